@@ -12,6 +12,7 @@ type commandGroup struct {
 	blocks         [4]int // block count of each call
 	do             [4]func(o *call, b int)
 	packedA        [4][]float32 // each call's packed or quantized copy of A
+	pipeline       pipeline
 }
 
 // buffer returns n scratch words that belong to the current call until its blocks have finished.

@@ -158,10 +158,6 @@ func laneSum(a []float32) float32 {
 }
 
 func fold(s *[lanes]float32) float32 {
-	for w := lanes / 2; w > 0; w /= 2 {
-		for j := range w {
-			s[j] += s[j+w]
-		}
-	}
-	return s[0]
+	quarter := func(j int) float32 { return (s[j] + s[j+8]) + (s[j+4] + s[j+12]) }
+	return (quarter(0) + quarter(2)) + (quarter(1) + quarter(3))
 }

@@ -67,8 +67,9 @@ type matmul struct {
 	act         uint16
 
 	// The remaining fields describe a convolution.
-	rowBias []float32      // one element for each row, added before the activation
-	image   *kernel.Window // if not nil, b holds an image, and B is its im2col matrix
+	rowBias  []float32      // one element for each row, added before the activation
+	residual []float32      // has the layout of dst, and is added after rowBias; only directTask supports it
+	image    *kernel.Window // if not nil, b holds an image, and B is its im2col matrix
 }
 
 func (o *call) gemm() {
@@ -107,7 +108,13 @@ func (o *call) multiply(p matmul, l int) {
 }
 
 // A grid divides a matrix into rowBlocks × colBlocks blocks, each with height × width elements.
-type grid struct{ rowBlocks, colBlocks, height, width int }
+type grid struct {
+	rowBlocks, colBlocks, height, width int
+	panels                              int // if not zero, the blocks share this many panels evenly and ignore width
+}
+
+// nr is the number of columns in a packed panel of B.
+const nr = 16
 
 // gridBlock returns the matmul that block i of the grid belongs to, and the block's row and column ranges.
 func (o *call) gridBlock(i int) (p matmul, r0, r1, c0, c1 int) {
@@ -118,6 +125,9 @@ func (o *call) gridBlock(i int) (p matmul, r0, r1, c0, c1 int) {
 	}
 	r0, c0 = i/g.colBlocks%g.rowBlocks*g.height, i%g.colBlocks*g.width
 	r1, c1 = min(p.m, r0+g.height), min(p.n, c0+g.width)
+	if j := i % g.colBlocks; g.panels > 0 {
+		c0, c1 = j*g.panels/g.colBlocks*nr, min(p.n, (j+1)*g.panels/g.colBlocks*nr)
+	}
 	if p.a.half == nil && p.b.half == nil {
 		return p, r0, r1, c0, c1
 	}
@@ -170,6 +180,7 @@ func rowsPerTask(p matmul) int {
 type scratch struct {
 	a, b, sums []float32
 	image      []float32
+	unfolder   unfolder
 	edge       [96]float32
 	zero       [32]float32
 }
@@ -208,6 +219,9 @@ func (p matmul) batch(c *kernel.Command, i int) matmul {
 		p.a, p.dst = p.a.from(i%groups*p.m*p.k), p.dst.from(i*p.m*p.n)
 		if p.b = p.b.from(i * int(c.K) / groups * p.b.rowStride); len(p.rowBias) > 0 {
 			p.rowBias = p.rowBias[i%groups*p.m:]
+		}
+		if len(p.residual) > 0 {
+			p.residual = p.residual[i*p.m*p.n:]
 		}
 		return p
 	}

@@ -23,7 +23,7 @@ func hasAVX512() bool {
 
 const (
 	// The GEMM microkernel accumulates a tile of mr rows and nr columns in registers.
-	mr, nr = 6, 16
+	mr = 6
 	// packedRows is the number of rows of A that are packed at a time. They fit in the L2 cache, while the current
 	// panel of B stays in L1.
 	packedRows = 32 * mr
@@ -53,6 +53,11 @@ func (o *call) tasks(m, n, k, l int) grid {
 	}
 	g := grid{height: ceilDiv(ceilDiv(m, down), mr) * mr, width: ceilDiv(ceilDiv(n, across), nr) * nr}
 	g.rowBlocks, g.colBlocks = ceilDiv(m, g.height), ceilDiv(n, g.width)
+	if p := &o.p; o.isDirect(p) && p.a.half == nil && p.b.half == nil {
+		// A direct task packs narrow blocks anyway. As tasks of their own, they let a fast thread help a slow one.
+		g.panels = ceilDiv(n, nr)
+		g.colBlocks = min(g.panels, g.colBlocks*ceilDiv(g.width, p.blockColumns(g.height)))
+	}
 	return g
 }
 
@@ -66,7 +71,7 @@ func (o *call) task(i int) {
 		s.sums = grow(s.sums, (r1-r0)*(c1-c0))
 		sums = matrix{v: s.sums, rowStride: c1 - c0, colStride: 1}
 	}
-	if !o.avx512 && p.a.colStride == 1 {
+	if o.isDirect(&p) {
 		o.directTask(&p, s, sums, r0, r1, c0, c1)
 		return
 	}
@@ -165,6 +170,10 @@ func (s *scratch) edgeTile(steps int, a, b *float32, sums matrix, h, w int, firs
 
 // packColumns packs columns c0 to c1 of b into panels of nr columns, padding the last panel with zeros.
 func packColumns(to []float32, b matrix, k0, steps, c0, c1 int) {
+	if b.colStride == 1 {
+		copyPanels(steps, c1-c0, &b.v[k0*b.rowStride+c0], b.rowStride, &to[0])
+		return
+	}
 	for j := c0; j < c1; j += nr {
 		panel := to[(j-c0)*steps:][:nr*steps]
 		from, done := b.v[k0*b.rowStride+j*b.colStride:], 0
@@ -172,9 +181,6 @@ func packColumns(to []float32, b matrix, k0, steps, c0, c1 int) {
 		case w < nr:
 			packEdge(panel, from, nr, w, b.rowStride, b.colStride)
 			continue
-		case b.colStride == 1:
-			copyPanel16(steps, &from[0], b.rowStride, &panel[0])
-			done = steps
 		case steps >= 4:
 			done = steps &^ 3
 			pack16(done, &from[0], b.colStride, &panel[0])

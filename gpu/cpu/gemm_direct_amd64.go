@@ -1,46 +1,106 @@
 package cpu
 
+import "idlemesh/gpu/kernel"
+
 // directColumns is the width of a packed block of B in directTask. The block stays in the L2 cache, while a strip of
 // rows of A stays in L1.
 const directColumns = 8 * nr
 
-type directKernel func(k int, a *float32, aStride int, b, from *float32, fromStride int, to *float32, toStride int,
-	ahead *float32, aheadStride int)
+// A directKernel multiplies a strip of rows of A by n packed columns of depth k, and stores the result at to. Strides
+// are in elements, and residual has that of to. For each panel it prefetches two rows from nextA, and k/8 cache lines
+// that are nextBStride apart from nextB.
+type directKernel func(k, n int, a *float32, aStride int, b, to *float32, toStride, flags int, alpha float32,
+	rowBias, columnBias, residual, nextA, nextB *float32, nextBStride int)
 
-// directKernels holds the microkernel for each number of rows.
-var directKernels = [mr + 1]directKernel{nil, direct1x16, direct2x16, direct3x16, direct4x16, direct5x16, direct6x16}
+// directKernels holds the microkernels for each number of rows: one for whole panels, and one for up to 8 columns.
+var directKernels = [mr + 1]struct{ panels, edge directKernel }{
+	{}, {direct1x16, direct1x8}, {direct2x16, direct2x8}, {direct3x16, direct3x8}, {direct4x16, direct4x8},
+	{direct5x16, direct5x8}, {direct6x16, direct6x8},
+}
+
+// These flags select the steps of a directKernel's epilogue, in their order.
+const (
+	addSums   = 1 << iota // add the sums of the earlier blocks, which are at to
+	lastBlock             // apply the other flags, and make NaNs canonical
+	timesAlpha
+	addRowBias
+	addColumnBias
+	addResidual
+	rectify
+)
+
+// epilogueFlags returns the flags for the last block of k, or zero if the epilogue needs finishRow.
+func (p *matmul) epilogueFlags() int {
+	if p.beta != 0 || p.act != 0 && (p.act != kernel.ReLU || p.alpha != 1) {
+		return 0
+	}
+	return lastBlock | pick(p.alpha != 1, timesAlpha, 0) | pick(len(p.rowBias) > 0, addRowBias, 0) |
+		pick(len(p.bias) > 0, addColumnBias, 0) | pick(len(p.residual) > 0, addResidual, 0) |
+		pick(p.act != 0, rectify, 0)
+}
 
 // A directBlock is the part of a matmul that shares one packed block of B.
 type directBlock struct {
 	*matmul
-	s         *scratch
+	packed    []float32
 	sums      matrix // starts at the block's first row and column
 	r0, r1    int
 	c0, c1    int
 	k0, steps int
-	next      matrix // the part of B that will be packed next; v is nil if it is not worth prefetching
-	nextSteps int
+	flags     int
+	nextK     int    // k0 of the next block
+	next      matrix // the part of B that will be packed next
+	nextSteps int    // its number of rows, or zero if it is not worth prefetching
+}
+
+// isDirect reports whether p runs as directTask.
+func (o *call) isDirect(p *matmul) bool { return !o.avx512 && p.a.colStride == 1 }
+
+// isRowMajor reports whether the kernels can prefetch B.
+func (p *matmul) isRowMajor() bool { return p.image == nil && p.b.colStride == 1 }
+
+// blockColumns returns the largest width of a packed block for a task with the given number of rows.
+func (p *matmul) blockColumns(rows int) int {
+	if p.isRowMajor() && p.k >= blockK && rows <= packedRows { // With narrow blocks, A stays in the L2 cache too.
+		return directColumns / 2
+	}
+	return directColumns
 }
 
 // directTask computes rows r0 to r1 and columns c0 to c1 without packing A, whose rows must be contiguous. Packing A
 // costs as much as the multiplications themselves if B is narrow, as it is in attention and in deep convolutions.
 func (o *call) directTask(p *matmul, s *scratch, sums matrix, r0, r1, c0, c1 int) {
-	width := ceilDiv(ceilDiv(c1-c0, ceilDiv(c1-c0, directColumns)), nr) * nr
+	width := ceilDiv(ceilDiv(c1-c0, ceilDiv(c1-c0, p.blockColumns(o.grid.height))), nr) * nr
 	s.b = grow(s.b, width*min(p.k, blockK))
 	for j := c0; j < c1; j += width {
 		for k0 := 0; k0 < p.k && !stopped(o.stop); k0 += blockK {
-			b := directBlock{matmul: p, s: s, sums: sums.from(j - c0), r0: r0, r1: r1, c0: j, c1: min(c1, j+width),
-				k0: k0, steps: min(blockK, p.k-k0)}
-			nextK, nextColumn := k0+blockK, j
-			if nextK >= p.k {
-				nextK, nextColumn = 0, j+width
+			b := directBlock{matmul: p, packed: s.b, sums: sums.from(j - c0), r0: r0, r1: r1, c0: j,
+				c1: min(c1, j+width), k0: k0, steps: min(blockK, p.k-k0), flags: pick(k0 > 0, addSums, 0)}
+			if b.nextK = k0 + blockK; b.nextK >= p.k {
+				b.nextK, b.flags = 0, b.flags|p.epilogueFlags()
 			}
-			if p.image == nil && p.b.colStride == 1 && nextColumn < c1 {
-				b.next, b.nextSteps = p.b.from(nextK*p.b.rowStride+nextColumn), min(blockK, p.k-nextK)
+			if p.isRowMajor() {
+				b.predictNext(&o.upcoming)
 			}
 			p.packB(s, k0, b.steps, b.c0, b.c1)
 			b.run()
 		}
+	}
+}
+
+// predictNext guesses which block of B this thread will pack next. Threads take blocks from both ends, and go on to the
+// same end of the upcoming matmul when they meet in the middle.
+func (b *directBlock) predictNext(u *upcoming) {
+	width, left := b.c1-b.c0, b.c0+b.c1 <= b.n
+	switch {
+	case b.nextK > 0:
+		b.next, b.nextSteps = b.b.from(b.nextK*b.b.rowStride+b.c0), min(blockK, b.k-b.nextK)
+	case left && 2*b.c1 < b.n:
+		b.next, b.nextSteps = b.b.from(b.c1), min(blockK, b.k)
+	case !left && 2*b.c0 > b.n:
+		b.next, b.nextSteps = b.b.from(max(0, b.c0-width)), min(blockK, b.k)
+	case u.k > 0:
+		b.next, b.nextSteps = u.b.from(pick(left, 0, max(0, u.n-width))), min(blockK, u.k)
 	}
 }
 
@@ -50,48 +110,41 @@ func (b *directBlock) run() {
 		if high = min(mr, b.r1-r); b.r1-r > mr && b.r1-r < mr+4 {
 			high = (b.r1 - r + 1) / 2
 		}
-		b.strip(r, high)
-		for i := r; i < r+high && b.k0+b.steps == b.k; i++ {
-			b.finishRow(i, b.c0, b.sums.v[(i-b.r0)*b.sums.rowStride:][:b.c1-b.c0])
+		n := b.c1 - b.c0
+		if n >= nr {
+			b.strip(directKernels[high].panels, r, high, 0, n/nr*nr)
+		}
+		for j := n / nr * nr; j < n; j += nr / 2 {
+			b.strip(directKernels[high].edge, r, high, j, min(nr/2, n-j))
+		}
+		for i := r; i < r+high && b.nextK == 0 && b.flags&lastBlock == 0; i++ {
+			b.finishRow(i, b.c0, b.sums.v[(i-b.r0)*b.sums.rowStride:][:n])
 		}
 	}
 }
 
-// strip multiplies a few rows of A by the packed block.
-func (b *directBlock) strip(r, high int) {
-	s, kernel, first := b.s, directKernels[high], b.k0 == 0
-	a := b.a.v[r*b.a.rowStride+b.k0:]
-	for j := 0; j < b.c1-b.c0; j += nr {
-		ahead, aheadStride := b.prefetchTarget(r, high, j/nr)
-		to, from, stride := s.tilePointers(b.sums, r-b.r0, j, first)
-		panel, w := &s.b[j*b.steps], b.c1-b.c0-j
-		if w >= nr {
-			kernel(b.steps, &a[0], b.a.rowStride, panel, from, stride, to, b.sums.rowStride, ahead, aheadStride)
-			continue
-		}
-		kernel(b.steps, &a[0], b.a.rowStride, panel, &s.zero[0], 0, &s.edge[0], nr, ahead, aheadStride)
-		for i := range high {
-			row, part := b.sums.v[(r-b.r0+i)*b.sums.rowStride+j:][:w], s.edge[i*nr:][:w]
-			if first {
-				copy(row, part)
-			} else {
-				add(row, row, part)
-			}
-		}
+// strip multiplies a few rows of A by n columns of the packed block, starting at its column j.
+func (b *directBlock) strip(multiply directKernel, r, high, j, n int) {
+	var rowBias, columnBias, residual *float32
+	if b.flags&addRowBias != 0 {
+		rowBias = &b.rowBias[r]
 	}
-}
-
-// prefetchTarget returns what a microkernel should prefetch. The first panels of a strip each fetch one row of the next
-// strip, and the others fetch the next block of B a column of cache lines at a time.
-func (b *directBlock) prefetchTarget(r, high, panel int) (start *float32, stride int) {
-	if panel < mr {
-		return &b.a.v[min(r+high+panel, b.m-1)*b.a.rowStride+b.k0], 4
+	if b.flags&addColumnBias != 0 {
+		columnBias = &b.bias[b.c0+j]
 	}
-	const panels = directColumns / nr
-	// Counting from the last strip keeps the lines from being evicted before they are packed.
-	turn, lines := (b.r1-r-1)/mr*(panels-mr)+panel-mr, b.steps/4
-	if row := turn / panels * lines; row < b.nextSteps {
-		return &b.next.v[min(row*b.next.rowStride+turn%panels*nr, len(b.next.v)-1)], b.next.rowStride
+	if b.flags&addResidual != 0 {
+		residual = &b.residual[r*b.sums.rowStride+b.c0+j]
 	}
-	return &b.s.zero[0], 0
+	nextA := b.r0*b.a.rowStride + b.nextK
+	if r+high < b.r1 {
+		nextA = min(r+high+j/nr*2, b.r1-1)*b.a.rowStride + b.k0
+	}
+	// Only the last strips prefetch B, which keeps its lines from being evicted before they are packed.
+	nextB, nextBStride := &b.packed[0], 0
+	if row := (b.r1 - r - 1) / mr * (b.steps / 8); row < b.nextSteps {
+		nextB, nextBStride = &b.next.v[min(row*b.next.rowStride+j, len(b.next.v)-1)], b.next.rowStride
+	}
+	multiply(b.steps, n, &b.a.v[r*b.a.rowStride+b.k0], b.a.rowStride, &b.packed[j/nr*nr*b.steps+j%nr],
+		&b.sums.v[(r-b.r0)*b.sums.rowStride+j], b.sums.rowStride, b.flags, b.alpha,
+		rowBias, columnBias, residual, &b.a.v[nextA], nextB, nextBStride)
 }

@@ -52,6 +52,15 @@ type convolution struct {
 	depth, from, firstPixel int
 }
 
+// An unfolder holds the tables with which the SIMD kernels pack 16 columns of an im2col matrix straight from the image.
+type unfolder struct {
+	// taps holds, for each filter position in a block of rows: its y and x in the window, its offset in the image, its
+	// offset in the panel, and the number of channels that the block has for it.
+	taps [][5]int32
+	// windows holds the top edge of each window, its left edge, and its offset in the image from the first window.
+	windows [3][16]int32
+}
+
 // im2colRow fills row i of the im2col matrix with the input values that filter weight i is multiplied by.
 func (o *call) im2colRow(i int) {
 	v := &o.conv

@@ -25,6 +25,10 @@ func (o *call) conv2dSIMD() bool {
 	if one := [2]int{1, 1}; w.Kernel == one && w.Stride == one && w.High == w.OutHigh && w.Wide == w.OutWide {
 		o.p.image = nil // The image is its own im2col matrix.
 	}
+	if len(o.fused) > 0 {
+		o.p.residual = floats(o.residual)
+		o.p.act = uint16(pick(len(o.fused) > 1, kernel.ReLU, 0))
+	}
 	l := int(c.M) * groups
 	o.grid = o.tasks(o.p.m, pixels, depth, l)
 	o.forBlocks(o.grid.rowBlocks*o.grid.colBlocks*l, (*call).task)
@@ -37,19 +41,58 @@ func (p *matmul) packB(s *scratch, k0, steps, c0, c1 int) {
 		packColumns(s.b, p.b, k0, steps, c0, c1)
 		return
 	}
-	const rowsAtOnce = 32
-	width := ceilDiv(c1-c0, nr) * nr
-	s.image = grow(s.image, rowsAtOnce*width)
-	for k := 0; k < steps; k += rowsAtOnce {
-		rows := min(rowsAtOnce, steps-k)
-		for i := range rows {
-			row := s.image[i*width:][:width]
-			unfold(row[:c1-c0], p.b.v, p.image, k0+k+i, c0, subsampleSIMD)
-			clear(row[c1-c0:])
+	if w := p.image; w.High+span(w, 0) < maxUnfoldIndex/(w.Wide+span(w, 1)) {
+		s.unfolder.pack(s.b, p.b.v, w, k0, steps, c0, c1)
+		return
+	}
+	s.image = grow(s.image, c1-c0)
+	for k := range steps {
+		unfold(s.image, p.b.v, p.image, k0+k, c0, subsampleSIMD)
+		for j := 0; j < c1-c0; j += nr {
+			copy(s.b[j*steps+k*nr:][:nr], s.image[j:])
 		}
-		for j := 0; j < width; j += nr {
-			copyPanel16(rows, &s.image[j], width, &s.b[j*steps+k*nr])
+	}
+}
+
+// maxUnfoldIndex limits the size of a padded channel, so that an unfolder's offsets fit in 32 bits.
+const maxUnfoldIndex = 1 << 28
+
+// span returns the distance between the first and the last tap of a filter along an axis.
+func span(w *kernel.Window, axis int) int { return (w.Kernel[axis] - 1) * w.Dilation[axis] }
+
+// pack packs steps rows of an image's im2col matrix from k0, and its columns c0 to c1.
+func (u *unfolder) pack(panels, image []float32, w *kernel.Window, k0, steps, c0, c1 int) {
+	size, plane := w.Kernel[0]*w.Kernel[1], w.High*w.Wide
+	u.taps = u.taps[:0]
+	for k := range min(size, steps) {
+		channel, tap := (k0%size+k)/size, (k0+k)%size
+		dy, dx := tap/w.Kernel[1]*w.Dilation[0], tap%w.Kernel[1]*w.Dilation[1]
+		u.taps = append(u.taps, [5]int32{
+			int32(dy), int32(dx), int32(channel*plane + dy*w.Wide + dx), int32(k * nr), int32(ceilDiv(steps-k, size)),
+		})
+	}
+	y, x := c0/w.OutWide, c0%w.OutWide
+	for j := c0; j < c1; j += nr {
+		first, regular := (y*w.Stride[0]-w.Pad[0])*w.Wide+x*w.Stride[1]-w.Pad[1], true
+		for i := range nr {
+			top, left := y*w.Stride[0]-w.Pad[0], x*w.Stride[1]-w.Pad[1]
+			offset := top*w.Wide + left - first
+			if j+i >= c1 { // A window below the image reads nothing.
+				top, offset = w.High, i*w.Stride[1]
+			}
+			u.windows[0][i], u.windows[1][i], u.windows[2][i] = int32(top), int32(left), int32(offset)
+			if regular, x = regular && offset == i*w.Stride[1], x+1; x == w.OutWide {
+				y, x = y+1, 0
+			}
 		}
+		unfold := unfoldGather
+		if regular && w.Stride[1] == 1 {
+			unfold = unfoldAdjacent
+		} else if regular && w.Stride[1] == 2 {
+			unfold = unfoldEvens
+		}
+		unfold(len(u.taps), &u.taps[0], &u.windows, &image[k0/size*plane], first, w.High, w.Wide,
+			&panels[(j-c0)*steps], size*nr)
 	}
 }
 
@@ -86,10 +129,21 @@ func (o *call) maxPoolSIMD(w *kernel.Window, i int) bool {
 		for kx := range w.Kernel[1] {
 			left := kx*w.Dilation[1] - w.Pad[1]
 			if from, to := taps(left, 1, len(s.sums), w.Wide); from < to {
-				o.combine(kernel.Most, s.sums[from:to], s.sums[from:], line[left+from:], 1, 1)
+				raise(s.sums[from:to], line[left+from:left+to])
 			}
 		}
 	}
 	subsampleSIMD(frow(o.dst, i, w.OutWide), s.sums, w.Stride[1])
 	return true
+}
+
+// raise replaces each element of most with the matching one of v, if that is larger or NaN.
+func raise(most, v []float32) {
+	n := len(v)
+	if n < 8 {
+		combineStrided(kernel.Most, most, most, v, 1, 1)
+		return
+	}
+	binaryMost8(n&^7, &most[0], &most[0], &v[0], 32, 32)
+	binaryMost8(8, &most[n-8], &most[n-8], &v[n-8], 32, 32) // The last vector may overlap the one before it.
 }

@@ -28,21 +28,21 @@ func (o *call) exponentials(v []float32) float32 {
 	if !o.simd || n == 0 {
 		return exponentials(v)
 	}
-	var most [8]float32
-	max8(n, &v[0], &most[0])
-	m := max(slices.Max(most[:]), slices.Max(v[len(v)-8:]))
-	if m != m {
+	m := max8(len(v), &v[0])
+	if m-m != 0 { // m is NaN or infinite.
 		return exponentials(v)
 	}
 	var s [lanes]float32
 	exp8(n, &v[0], m, &s[0])
-	for j := n; j < len(v); j++ {
-		if v[j] == m {
-			v[j] = 1
-		} else {
-			v[j] = exp(v[j] - m)
+	if n < len(v) { // One more vector is much faster than a few emulated FMAs.
+		tail := [8]float32{m, m, m, m, m, m, m, m}
+		var unused [lanes]float32
+		copy(tail[:], v[n:])
+		exp8(8, &tail[0], m, &unused[0])
+		for j := n; j < len(v); j++ {
+			v[j] = tail[j-n]
+			s[j%lanes] += v[j]
 		}
-		s[j%lanes] += v[j]
 	}
 	return fold(&s)
 }
@@ -241,9 +241,7 @@ func (o *call) largest(v []float32) int {
 	if !o.simd || n == 0 {
 		return largest(v)
 	}
-	var most [8]float32
-	max8(n, &v[0], &most[0])
-	m := max(slices.Max(most[:]), slices.Max(v[len(v)-8:]))
+	m := max8(len(v), &v[0])
 	if m != m {
 		return largest(v)
 	}

@@ -21,6 +21,10 @@ type call struct {
 	scratch      *sync.Pool
 	group        *commandGroup // group that this call belongs to
 
+	upcoming upcoming
+	fused    []kernel.Command // the commands after a convolution that run in its epilogue; see fusable
+	residual []uint32         // what the first of them adds
+
 	split
 	grid  grid
 	p     matmul
@@ -134,7 +138,7 @@ func (o *call) forRows(n, cost int, do func(o *call, i int)) {
 // forSpans divides the n elements of an elementwise kernel into ranges and invokes the callback for each range. The
 // cost parameter estimates the operations per element.
 func (o *call) forSpans(n, cost int, do func(o *call, lo, hi int)) {
-	o.n, o.size, o.span = n, grain/cost, do
+	o.n, o.size, o.span = n, ceilDiv(grain/cost, 64)*64, do // Whole vectors leave no remainder to plain Go.
 	o.forBlocks((n+o.size-1)/o.size, func(o *call, b int) {
 		o.span(o, b*o.size, min(o.n, (b+1)*o.size))
 	})

@@ -28,10 +28,11 @@ func pack16(k int, b *float32, stride int, panel *float32)
 //go:noescape
 func pack6x4(k int, a *float32, stride int, panel *float32)
 
-// copyPanel16 copies 16 elements from each of k rows, stride elements apart, to a panel.
+// copyPanels copies n elements from each of k rows, stride elements apart, to panels of 16 columns.
+// It pads the last panel with zeros.
 //
 //go:noescape
-func copyPanel16(k int, b *float32, stride int, panel *float32)
+func copyPanels(k int, n int, b *float32, stride int, panels *float32)
 
 // gemvT32 advances 4 groups of 8 dot products by k elements. It multiplies x by rows of b, which
 // are stride apart, updates the partial sums in chains and adds them to sums. cursors has four offsets
@@ -99,11 +100,10 @@ func axpy8(n int, v *float32, x *float32, by float32)
 //go:noescape
 func dot16(n int, a *float32, b *float32, lanes *float32)
 
-// max8 stores in most the maximum of each of 8 lanes over n elements, a multiple of 8.
-// A lane that contains a NaN gives NaN.
+// max8 returns the maximum of n elements, at least 8, or a NaN if there is one.
 //
 //go:noescape
-func max8(n int, v *float32, most *float32)
+func max8(n int, v *float32) float32
 
 // add8 sets n elements, a multiple of 8, to the sum of a and b.
 //
@@ -194,8 +194,8 @@ func expo8(n int, dst *float32, a *float32)
 //go:noescape
 func erf8(n int, dst *float32, a *float32)
 
-// exp8 replaces n elements, a multiple of 8, with exp(v - most), which is exactly 1 where
-// v equals most. It adds the results to 16 partial sums.
+// exp8 replaces n elements, a multiple of 8, with exp(v - most), where most is their maximum
+// and finite. It adds the results to 16 partial sums.
 //
 //go:noescape
 func exp8(n int, v *float32, most float32, lanes *float32)
@@ -215,46 +215,88 @@ func scaled8(n int, dst *float32, a *float32, b *float32, by float32)
 //go:noescape
 func swiglu8(n int, dst *float32, a *float32, b *float32)
 
-// direct1x16 is like gemm6x16, but reads rows of A that are aStride elements apart. For every four
-// steps of k it prefetches one address, starting at ahead and advancing by aheadStride elements.
+// direct1x16 is a directKernel.
 //
 //go:noescape
-func direct1x16(k int, a *float32, aStride int, b *float32, from *float32, fromStride int, to *float32, toStride int, ahead *float32, aheadStride int)
+func direct1x16(k int, n int, a *float32, aStride int, b *float32, to *float32, toStride int, flags int, alpha float32, rowBias *float32, columnBias *float32, residual *float32, nextA *float32, nextB *float32, nextBStride int)
 
-// direct2x16 is like gemm6x16, but reads rows of A that are aStride elements apart. For every four
-// steps of k it prefetches one address, starting at ahead and advancing by aheadStride elements.
+// direct1x8 is a directKernel.
 //
 //go:noescape
-func direct2x16(k int, a *float32, aStride int, b *float32, from *float32, fromStride int, to *float32, toStride int, ahead *float32, aheadStride int)
+func direct1x8(k int, n int, a *float32, aStride int, b *float32, to *float32, toStride int, flags int, alpha float32, rowBias *float32, columnBias *float32, residual *float32, nextA *float32, nextB *float32, nextBStride int)
 
-// direct3x16 is like gemm6x16, but reads rows of A that are aStride elements apart. For every four
-// steps of k it prefetches one address, starting at ahead and advancing by aheadStride elements.
+// direct2x16 is a directKernel.
 //
 //go:noescape
-func direct3x16(k int, a *float32, aStride int, b *float32, from *float32, fromStride int, to *float32, toStride int, ahead *float32, aheadStride int)
+func direct2x16(k int, n int, a *float32, aStride int, b *float32, to *float32, toStride int, flags int, alpha float32, rowBias *float32, columnBias *float32, residual *float32, nextA *float32, nextB *float32, nextBStride int)
 
-// direct4x16 is like gemm6x16, but reads rows of A that are aStride elements apart. For every four
-// steps of k it prefetches one address, starting at ahead and advancing by aheadStride elements.
+// direct2x8 is a directKernel.
 //
 //go:noescape
-func direct4x16(k int, a *float32, aStride int, b *float32, from *float32, fromStride int, to *float32, toStride int, ahead *float32, aheadStride int)
+func direct2x8(k int, n int, a *float32, aStride int, b *float32, to *float32, toStride int, flags int, alpha float32, rowBias *float32, columnBias *float32, residual *float32, nextA *float32, nextB *float32, nextBStride int)
 
-// direct5x16 is like gemm6x16, but reads rows of A that are aStride elements apart. For every four
-// steps of k it prefetches one address, starting at ahead and advancing by aheadStride elements.
+// direct3x16 is a directKernel.
 //
 //go:noescape
-func direct5x16(k int, a *float32, aStride int, b *float32, from *float32, fromStride int, to *float32, toStride int, ahead *float32, aheadStride int)
+func direct3x16(k int, n int, a *float32, aStride int, b *float32, to *float32, toStride int, flags int, alpha float32, rowBias *float32, columnBias *float32, residual *float32, nextA *float32, nextB *float32, nextBStride int)
 
-// direct6x16 is like gemm6x16, but reads rows of A that are aStride elements apart. For every four
-// steps of k it prefetches one address, starting at ahead and advancing by aheadStride elements.
+// direct3x8 is a directKernel.
 //
 //go:noescape
-func direct6x16(k int, a *float32, aStride int, b *float32, from *float32, fromStride int, to *float32, toStride int, ahead *float32, aheadStride int)
+func direct3x8(k int, n int, a *float32, aStride int, b *float32, to *float32, toStride int, flags int, alpha float32, rowBias *float32, columnBias *float32, residual *float32, nextA *float32, nextB *float32, nextBStride int)
+
+// direct4x16 is a directKernel.
+//
+//go:noescape
+func direct4x16(k int, n int, a *float32, aStride int, b *float32, to *float32, toStride int, flags int, alpha float32, rowBias *float32, columnBias *float32, residual *float32, nextA *float32, nextB *float32, nextBStride int)
+
+// direct4x8 is a directKernel.
+//
+//go:noescape
+func direct4x8(k int, n int, a *float32, aStride int, b *float32, to *float32, toStride int, flags int, alpha float32, rowBias *float32, columnBias *float32, residual *float32, nextA *float32, nextB *float32, nextBStride int)
+
+// direct5x16 is a directKernel.
+//
+//go:noescape
+func direct5x16(k int, n int, a *float32, aStride int, b *float32, to *float32, toStride int, flags int, alpha float32, rowBias *float32, columnBias *float32, residual *float32, nextA *float32, nextB *float32, nextBStride int)
+
+// direct5x8 is a directKernel.
+//
+//go:noescape
+func direct5x8(k int, n int, a *float32, aStride int, b *float32, to *float32, toStride int, flags int, alpha float32, rowBias *float32, columnBias *float32, residual *float32, nextA *float32, nextB *float32, nextBStride int)
+
+// direct6x16 is a directKernel.
+//
+//go:noescape
+func direct6x16(k int, n int, a *float32, aStride int, b *float32, to *float32, toStride int, flags int, alpha float32, rowBias *float32, columnBias *float32, residual *float32, nextA *float32, nextB *float32, nextBStride int)
+
+// direct6x8 is a directKernel.
+//
+//go:noescape
+func direct6x8(k int, n int, a *float32, aStride int, b *float32, to *float32, toStride int, flags int, alpha float32, rowBias *float32, columnBias *float32, residual *float32, nextA *float32, nextB *float32, nextBStride int)
 
 // evens8 sets n elements, a multiple of 8, to every other one of 2·n elements.
 //
 //go:noescape
 func evens8(n int, dst *float32, src *float32)
+
+// unfoldAdjacent packs the pixels under n taps of 16 windows; see unfolder.
+// The windows must start at consecutive elements of the image.
+//
+//go:noescape
+func unfoldAdjacent(n int, taps *[5]int32, windows *[3][16]int32, image *float32, start int, high int, wide int, panel *float32, panelStride int)
+
+// unfoldEvens packs the pixels under n taps of 16 windows; see unfolder.
+// The windows must start at every other element of the image.
+//
+//go:noescape
+func unfoldEvens(n int, taps *[5]int32, windows *[3][16]int32, image *float32, start int, high int, wide int, panel *float32, panelStride int)
+
+// unfoldGather packs the pixels under n taps of 16 windows; see unfolder.
+// The windows may start anywhere.
+//
+//go:noescape
+func unfoldGather(n int, taps *[5]int32, windows *[3][16]int32, image *float32, start int, high int, wide int, panel *float32, panelStride int)
 
 // binaryPlus8 sets n elements, a multiple of 8, to a + b. The steps are bytes per 8 elements.
 //

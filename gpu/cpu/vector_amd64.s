@@ -768,31 +768,78 @@ done:
 	VZEROUPPER
 	RET
 
-// func copyPanel16(k int, b *float32, stride int, panel *float32)
-// Requires: AVX, MMX+
-TEXT ·copyPanel16(SB), NOSPLIT, $0-32
-	MOVQ k+0(FP), AX
-	MOVQ b+8(FP), CX
-	MOVQ stride+16(FP), DX
-	MOVQ panel+24(FP), BX
-	SHLQ $0x02, DX
+// func copyPanels(k int, n int, b *float32, stride int, panels *float32)
+// Requires: AVX, AVX2, MMX+
+TEXT ·copyPanels(SB), NOSPLIT, $0-40
+	MOVQ         k+0(FP), AX
+	MOVQ         n+8(FP), CX
+	MOVQ         b+16(FP), DX
+	MOVQ         stride+24(FP), BX
+	SHLQ         $0x02, BX
+	MOVQ         panels+32(FP), SI
+	MOVQ         k+0(FP), DI
+	SHLQ         $0x06, DI
+	MOVQ         CX, R8
+	ANDQ         $-16, R8
+	SUBQ         R8, CX
+	VMOVQ        CX, X0
+	VPBROADCASTD X0, Y0
+	VPCMPGTD     lanes_copyPanels<>+0(SB), Y0, Y1
+	VPSUBD       eight<>+0(SB), Y0, Y0
+	VPCMPGTD     lanes_copyPanels<>+0(SB), Y0, Y0
 
-loop:
-	TESTQ      AX, AX
-	JZ         done
-	PREFETCHT0 (CX)(DX*8)
-	VMOVUPS    (CX), Y0
-	VMOVUPS    32(CX), Y1
-	VMOVUPS    Y0, (BX)
-	VMOVUPS    Y1, 32(BX)
-	ADDQ       DX, CX
-	ADDQ       $0x40, BX
-	DECQ       AX
-	JMP        loop
+row:
+	MOVQ DX, R9
+	MOVQ SI, R10
+	LEAQ (DX)(R8*4), R11
 
-done:
+panel:
+	CMPQ       R9, R11
+	JEQ        edge
+	PREFETCHT0 (R9)(BX*4)
+	VMOVUPS    (R9), Y2
+	VMOVUPS    Y2, (R10)
+	VMOVUPS    32(R9), Y2
+	VMOVUPS    Y2, 32(R10)
+	ADDQ       $0x40, R9
+	ADDQ       DI, R10
+	JMP        panel
+
+edge:
+	TESTQ      CX, CX
+	JZ         next
+	VMASKMOVPS (R9), Y1, Y2
+	VMOVUPS    Y2, (R10)
+	VMASKMOVPS 32(R9), Y0, Y2
+	VMOVUPS    Y2, 32(R10)
+
+next:
+	ADDQ BX, DX
+	ADDQ $0x40, SI
+	DECQ AX
+	JNZ  row
 	VZEROUPPER
 	RET
+
+DATA lanes_copyPanels<>+0(SB)/4, $0x00000000
+DATA lanes_copyPanels<>+4(SB)/4, $0x00000001
+DATA lanes_copyPanels<>+8(SB)/4, $0x00000002
+DATA lanes_copyPanels<>+12(SB)/4, $0x00000003
+DATA lanes_copyPanels<>+16(SB)/4, $0x00000004
+DATA lanes_copyPanels<>+20(SB)/4, $0x00000005
+DATA lanes_copyPanels<>+24(SB)/4, $0x00000006
+DATA lanes_copyPanels<>+28(SB)/4, $0x00000007
+GLOBL lanes_copyPanels<>(SB), RODATA|NOPTR, $32
+
+DATA eight<>+0(SB)/4, $0x00000008
+DATA eight<>+4(SB)/4, $0x00000008
+DATA eight<>+8(SB)/4, $0x00000008
+DATA eight<>+12(SB)/4, $0x00000008
+DATA eight<>+16(SB)/4, $0x00000008
+DATA eight<>+20(SB)/4, $0x00000008
+DATA eight<>+24(SB)/4, $0x00000008
+DATA eight<>+28(SB)/4, $0x00000008
+GLOBL eight<>(SB), RODATA|NOPTR, $32
 
 DATA masks<>+0(SB)/4, $0xffffffff
 DATA masks<>+4(SB)/4, $0xffffffff
@@ -3016,30 +3063,103 @@ done:
 	VZEROUPPER
 	RET
 
-// func max8(n int, v *float32, most *float32)
-// Requires: AVX
-TEXT ·max8(SB), NOSPLIT, $0-24
+// func max8(n int, v *float32) float32
+// Requires: AVX, SSE
+TEXT ·max8(SB), NOSPLIT, $0-20
 	MOVQ    n+0(FP), AX
 	MOVQ    v+8(FP), CX
-	VMOVUPS (CX), Y0
-	VXORPS  Y1, Y1, Y1
+	VMOVUPS -32(CX)(AX*4), Y0
+	VMOVUPS -32(CX)(AX*4), Y1
+	VCMPPS  $0x03, Y0, Y0, Y2
 
-loop:
-	TESTQ   AX, AX
-	JZ      done
-	VMOVUPS (CX), Y2
-	VCMPPS  $0x03, Y2, Y2, Y3
-	VORPS   Y3, Y1, Y1
-	VMAXPS  Y2, Y0, Y0
-	ADDQ    $0x20, CX
+group6:
+	CMPQ    AX, $0x30
+	JL      after6
+	VMOVUPS (CX), Y3
+	VMOVUPS 32(CX), Y4
+	VMAXPS  Y3, Y0, Y0
+	VMAXPS  Y4, Y1, Y1
+	VCMPPS  $0x03, Y3, Y4, Y3
+	VORPS   Y3, Y2, Y2
+	VMOVUPS 64(CX), Y3
+	VMOVUPS 96(CX), Y4
+	VMAXPS  Y3, Y0, Y0
+	VMAXPS  Y4, Y1, Y1
+	VCMPPS  $0x03, Y3, Y4, Y3
+	VORPS   Y3, Y2, Y2
+	VMOVUPS 128(CX), Y3
+	VMOVUPS 160(CX), Y4
+	VMAXPS  Y3, Y0, Y0
+	VMAXPS  Y4, Y1, Y1
+	VCMPPS  $0x03, Y3, Y4, Y3
+	VORPS   Y3, Y2, Y2
+	ADDQ    $0x000000c0, CX
+	SUBQ    $0x30, AX
+	JMP     group6
+
+after6:
+group4:
+	CMPQ    AX, $0x20
+	JL      after4
+	VMOVUPS (CX), Y3
+	VMOVUPS 32(CX), Y4
+	VMAXPS  Y3, Y0, Y0
+	VMAXPS  Y4, Y1, Y1
+	VCMPPS  $0x03, Y3, Y4, Y3
+	VORPS   Y3, Y2, Y2
+	VMOVUPS 64(CX), Y3
+	VMOVUPS 96(CX), Y4
+	VMAXPS  Y3, Y0, Y0
+	VMAXPS  Y4, Y1, Y1
+	VCMPPS  $0x03, Y3, Y4, Y3
+	VORPS   Y3, Y2, Y2
+	ADDQ    $0x00000080, CX
+	SUBQ    $0x20, AX
+	JMP     group4
+
+after4:
+group2:
+	CMPQ    AX, $0x10
+	JL      after2
+	VMOVUPS (CX), Y3
+	VMOVUPS 32(CX), Y4
+	VMAXPS  Y3, Y0, Y0
+	VMAXPS  Y4, Y1, Y1
+	VCMPPS  $0x03, Y3, Y4, Y3
+	VORPS   Y3, Y2, Y2
+	ADDQ    $0x00000040, CX
+	SUBQ    $0x10, AX
+	JMP     group2
+
+after2:
+group1:
+	CMPQ    AX, $0x08
+	JL      after1
+	VMOVUPS (CX), Y3
+	VMOVUPS (CX), Y4
+	VMAXPS  Y3, Y0, Y0
+	VMAXPS  Y4, Y1, Y1
+	VCMPPS  $0x03, Y3, Y4, Y3
+	VORPS   Y3, Y2, Y2
+	ADDQ    $0x00000020, CX
 	SUBQ    $0x08, AX
-	JMP     loop
+	JMP     group1
+
+after1:
+	VMAXPS       Y1, Y0, Y0
+	VEXTRACTF128 $0x01, Y0, X3
+	VMAXPS       X3, X0, X0
+	VMOVHLPS     X0, X0, X3
+	VMAXPS       X3, X0, X0
+	VMOVSHDUP    X0, X3
+	VMAXSS       X3, X0, X0
+	VTESTPS      Y2, Y2
+	JZ           done
+	VPCMPEQD     X0, X0, X0
 
 done:
-	VORPS   Y1, Y0, Y0
-	MOVQ    most+16(FP), AX
-	VMOVUPS Y0, (AX)
 	VZEROUPPER
+	MOVSS X0, ret+16(FP)
 	RET
 
 // func add8(n int, dst *float32, a *float32, b *float32)
@@ -4294,86 +4414,6 @@ DATA gelu1<>+24(SB)/4, $0x3fcc422a
 DATA gelu1<>+28(SB)/4, $0x3fcc422a
 GLOBL gelu1<>(SB), RODATA|NOPTR, $32
 
-DATA erfSign<>+0(SB)/4, $0x80000000
-DATA erfSign<>+4(SB)/4, $0x80000000
-DATA erfSign<>+8(SB)/4, $0x80000000
-DATA erfSign<>+12(SB)/4, $0x80000000
-DATA erfSign<>+16(SB)/4, $0x80000000
-DATA erfSign<>+20(SB)/4, $0x80000000
-DATA erfSign<>+24(SB)/4, $0x80000000
-DATA erfSign<>+28(SB)/4, $0x80000000
-GLOBL erfSign<>(SB), RODATA|NOPTR, $32
-
-DATA erfSlope<>+0(SB)/4, $0x3ea7ba05
-DATA erfSlope<>+4(SB)/4, $0x3ea7ba05
-DATA erfSlope<>+8(SB)/4, $0x3ea7ba05
-DATA erfSlope<>+12(SB)/4, $0x3ea7ba05
-DATA erfSlope<>+16(SB)/4, $0x3ea7ba05
-DATA erfSlope<>+20(SB)/4, $0x3ea7ba05
-DATA erfSlope<>+24(SB)/4, $0x3ea7ba05
-DATA erfSlope<>+28(SB)/4, $0x3ea7ba05
-GLOBL erfSlope<>(SB), RODATA|NOPTR, $32
-
-DATA erfMagnitude<>+0(SB)/4, $0x7fffffff
-DATA erfMagnitude<>+4(SB)/4, $0x7fffffff
-DATA erfMagnitude<>+8(SB)/4, $0x7fffffff
-DATA erfMagnitude<>+12(SB)/4, $0x7fffffff
-DATA erfMagnitude<>+16(SB)/4, $0x7fffffff
-DATA erfMagnitude<>+20(SB)/4, $0x7fffffff
-DATA erfMagnitude<>+24(SB)/4, $0x7fffffff
-DATA erfMagnitude<>+28(SB)/4, $0x7fffffff
-GLOBL erfMagnitude<>(SB), RODATA|NOPTR, $32
-
-DATA erf0<>+0(SB)/4, $0x3f87dc22
-DATA erf0<>+4(SB)/4, $0x3f87dc22
-DATA erf0<>+8(SB)/4, $0x3f87dc22
-DATA erf0<>+12(SB)/4, $0x3f87dc22
-DATA erf0<>+16(SB)/4, $0x3f87dc22
-DATA erf0<>+20(SB)/4, $0x3f87dc22
-DATA erf0<>+24(SB)/4, $0x3f87dc22
-DATA erf0<>+28(SB)/4, $0x3f87dc22
-GLOBL erf0<>(SB), RODATA|NOPTR, $32
-
-DATA erf1<>+0(SB)/4, $0xbfba00e3
-DATA erf1<>+4(SB)/4, $0xbfba00e3
-DATA erf1<>+8(SB)/4, $0xbfba00e3
-DATA erf1<>+12(SB)/4, $0xbfba00e3
-DATA erf1<>+16(SB)/4, $0xbfba00e3
-DATA erf1<>+20(SB)/4, $0xbfba00e3
-DATA erf1<>+24(SB)/4, $0xbfba00e3
-DATA erf1<>+28(SB)/4, $0xbfba00e3
-GLOBL erf1<>(SB), RODATA|NOPTR, $32
-
-DATA erf2<>+0(SB)/4, $0x3fb5f0e3
-DATA erf2<>+4(SB)/4, $0x3fb5f0e3
-DATA erf2<>+8(SB)/4, $0x3fb5f0e3
-DATA erf2<>+12(SB)/4, $0x3fb5f0e3
-DATA erf2<>+16(SB)/4, $0x3fb5f0e3
-DATA erf2<>+20(SB)/4, $0x3fb5f0e3
-DATA erf2<>+24(SB)/4, $0x3fb5f0e3
-DATA erf2<>+28(SB)/4, $0x3fb5f0e3
-GLOBL erf2<>(SB), RODATA|NOPTR, $32
-
-DATA erf3<>+0(SB)/4, $0xbe91a98e
-DATA erf3<>+4(SB)/4, $0xbe91a98e
-DATA erf3<>+8(SB)/4, $0xbe91a98e
-DATA erf3<>+12(SB)/4, $0xbe91a98e
-DATA erf3<>+16(SB)/4, $0xbe91a98e
-DATA erf3<>+20(SB)/4, $0xbe91a98e
-DATA erf3<>+24(SB)/4, $0xbe91a98e
-DATA erf3<>+28(SB)/4, $0xbe91a98e
-GLOBL erf3<>(SB), RODATA|NOPTR, $32
-
-DATA erf4<>+0(SB)/4, $0x3e827906
-DATA erf4<>+4(SB)/4, $0x3e827906
-DATA erf4<>+8(SB)/4, $0x3e827906
-DATA erf4<>+12(SB)/4, $0x3e827906
-DATA erf4<>+16(SB)/4, $0x3e827906
-DATA erf4<>+20(SB)/4, $0x3e827906
-DATA erf4<>+24(SB)/4, $0x3e827906
-DATA erf4<>+28(SB)/4, $0x3e827906
-GLOBL erf4<>(SB), RODATA|NOPTR, $32
-
 // func relu8(n int, dst *float32, a *float32)
 // Requires: AVX
 TEXT ·relu8(SB), NOSPLIT, $0-24
@@ -4387,8 +4427,9 @@ loop:
 	JZ        done
 	VMOVUPS   (DX), Y2
 	VMOVUPS   Y2, Y1
-	VXORPS    Y1, Y1, Y1
-	VMAXPS    Y2, Y1, Y1
+	VXORPS    Y3, Y3, Y3
+	VMAXPS    Y2, Y3, Y1
+	VADDPS    Y3, Y1, Y1
 	VCMPPS    $0x03, Y1, Y1, Y2
 	VBLENDVPS Y2, Y0, Y1, Y1
 	VMOVUPS   Y1, (CX)
@@ -4630,156 +4671,1113 @@ done:
 DATA nan_expo8<>+0(SB)/4, $0x7fc00000
 GLOBL nan_expo8<>(SB), RODATA|NOPTR, $4
 
+DATA magic<>+0(SB)/4, $0x4b4000bf
+DATA magic<>+4(SB)/4, $0x4b4000bf
+DATA magic<>+8(SB)/4, $0x4b4000bf
+DATA magic<>+12(SB)/4, $0x4b4000bf
+DATA magic<>+16(SB)/4, $0x4b4000bf
+DATA magic<>+20(SB)/4, $0x4b4000bf
+DATA magic<>+24(SB)/4, $0x4b4000bf
+DATA magic<>+28(SB)/4, $0x4b4000bf
+GLOBL magic<>(SB), RODATA|NOPTR, $32
+
+DATA unscale<>+0(SB)/4, $0x1f800000
+DATA unscale<>+4(SB)/4, $0x1f800000
+DATA unscale<>+8(SB)/4, $0x1f800000
+DATA unscale<>+12(SB)/4, $0x1f800000
+DATA unscale<>+16(SB)/4, $0x1f800000
+DATA unscale<>+20(SB)/4, $0x1f800000
+DATA unscale<>+24(SB)/4, $0x1f800000
+DATA unscale<>+28(SB)/4, $0x1f800000
+GLOBL unscale<>(SB), RODATA|NOPTR, $32
+
+DATA erfSign<>+0(SB)/4, $0x80000000
+DATA erfSign<>+4(SB)/4, $0x80000000
+DATA erfSign<>+8(SB)/4, $0x80000000
+DATA erfSign<>+12(SB)/4, $0x80000000
+DATA erfSign<>+16(SB)/4, $0x80000000
+DATA erfSign<>+20(SB)/4, $0x80000000
+DATA erfSign<>+24(SB)/4, $0x80000000
+DATA erfSign<>+28(SB)/4, $0x80000000
+GLOBL erfSign<>(SB), RODATA|NOPTR, $32
+
+DATA erfSlope<>+0(SB)/4, $0x3ea7ba05
+DATA erfSlope<>+4(SB)/4, $0x3ea7ba05
+DATA erfSlope<>+8(SB)/4, $0x3ea7ba05
+DATA erfSlope<>+12(SB)/4, $0x3ea7ba05
+DATA erfSlope<>+16(SB)/4, $0x3ea7ba05
+DATA erfSlope<>+20(SB)/4, $0x3ea7ba05
+DATA erfSlope<>+24(SB)/4, $0x3ea7ba05
+DATA erfSlope<>+28(SB)/4, $0x3ea7ba05
+GLOBL erfSlope<>(SB), RODATA|NOPTR, $32
+
+DATA erfMagnitude<>+0(SB)/4, $0x7fffffff
+DATA erfMagnitude<>+4(SB)/4, $0x7fffffff
+DATA erfMagnitude<>+8(SB)/4, $0x7fffffff
+DATA erfMagnitude<>+12(SB)/4, $0x7fffffff
+DATA erfMagnitude<>+16(SB)/4, $0x7fffffff
+DATA erfMagnitude<>+20(SB)/4, $0x7fffffff
+DATA erfMagnitude<>+24(SB)/4, $0x7fffffff
+DATA erfMagnitude<>+28(SB)/4, $0x7fffffff
+GLOBL erfMagnitude<>(SB), RODATA|NOPTR, $32
+
+DATA erfNaN<>+0(SB)/4, $0x7fc00000
+DATA erfNaN<>+4(SB)/4, $0x7fc00000
+DATA erfNaN<>+8(SB)/4, $0x7fc00000
+DATA erfNaN<>+12(SB)/4, $0x7fc00000
+DATA erfNaN<>+16(SB)/4, $0x7fc00000
+DATA erfNaN<>+20(SB)/4, $0x7fc00000
+DATA erfNaN<>+24(SB)/4, $0x7fc00000
+DATA erfNaN<>+28(SB)/4, $0x7fc00000
+GLOBL erfNaN<>(SB), RODATA|NOPTR, $32
+
+DATA erf0<>+0(SB)/4, $0x3f87dc22
+DATA erf0<>+4(SB)/4, $0x3f87dc22
+DATA erf0<>+8(SB)/4, $0x3f87dc22
+DATA erf0<>+12(SB)/4, $0x3f87dc22
+DATA erf0<>+16(SB)/4, $0x3f87dc22
+DATA erf0<>+20(SB)/4, $0x3f87dc22
+DATA erf0<>+24(SB)/4, $0x3f87dc22
+DATA erf0<>+28(SB)/4, $0x3f87dc22
+GLOBL erf0<>(SB), RODATA|NOPTR, $32
+
+DATA erf1<>+0(SB)/4, $0xbfba00e3
+DATA erf1<>+4(SB)/4, $0xbfba00e3
+DATA erf1<>+8(SB)/4, $0xbfba00e3
+DATA erf1<>+12(SB)/4, $0xbfba00e3
+DATA erf1<>+16(SB)/4, $0xbfba00e3
+DATA erf1<>+20(SB)/4, $0xbfba00e3
+DATA erf1<>+24(SB)/4, $0xbfba00e3
+DATA erf1<>+28(SB)/4, $0xbfba00e3
+GLOBL erf1<>(SB), RODATA|NOPTR, $32
+
+DATA erf2<>+0(SB)/4, $0x3fb5f0e3
+DATA erf2<>+4(SB)/4, $0x3fb5f0e3
+DATA erf2<>+8(SB)/4, $0x3fb5f0e3
+DATA erf2<>+12(SB)/4, $0x3fb5f0e3
+DATA erf2<>+16(SB)/4, $0x3fb5f0e3
+DATA erf2<>+20(SB)/4, $0x3fb5f0e3
+DATA erf2<>+24(SB)/4, $0x3fb5f0e3
+DATA erf2<>+28(SB)/4, $0x3fb5f0e3
+GLOBL erf2<>(SB), RODATA|NOPTR, $32
+
+DATA erf3<>+0(SB)/4, $0xbe91a98e
+DATA erf3<>+4(SB)/4, $0xbe91a98e
+DATA erf3<>+8(SB)/4, $0xbe91a98e
+DATA erf3<>+12(SB)/4, $0xbe91a98e
+DATA erf3<>+16(SB)/4, $0xbe91a98e
+DATA erf3<>+20(SB)/4, $0xbe91a98e
+DATA erf3<>+24(SB)/4, $0xbe91a98e
+DATA erf3<>+28(SB)/4, $0xbe91a98e
+GLOBL erf3<>(SB), RODATA|NOPTR, $32
+
+DATA erf4<>+0(SB)/4, $0x3e827906
+DATA erf4<>+4(SB)/4, $0x3e827906
+DATA erf4<>+8(SB)/4, $0x3e827906
+DATA erf4<>+12(SB)/4, $0x3e827906
+DATA erf4<>+16(SB)/4, $0x3e827906
+DATA erf4<>+20(SB)/4, $0x3e827906
+DATA erf4<>+24(SB)/4, $0x3e827906
+DATA erf4<>+28(SB)/4, $0x3e827906
+GLOBL erf4<>(SB), RODATA|NOPTR, $32
+
 // func erf8(n int, dst *float32, a *float32)
 // Requires: AVX, AVX2, FMA3
-TEXT ·erf8(SB), NOSPLIT, $0-24
-	MOVQ         n+0(FP), AX
-	MOVQ         dst+8(FP), CX
-	MOVQ         a+16(FP), DX
-	VBROADCASTSS nan_erf8<>+0(SB), Y0
+TEXT ·erf8(SB), NOSPLIT, $192-24
+	MOVQ    n+0(FP), AX
+	MOVQ    dst+8(FP), CX
+	MOVQ    a+16(FP), DX
+	VMOVUPS one<>+0(SB), Y0
 
-loop:
-	TESTQ       AX, AX
-	JZ          done
-	VMOVUPS     (DX), Y2
-	VMOVUPS     Y2, Y1
-	VMOVUPS     one<>+0(SB), Y3
-	VANDPS      erfMagnitude<>+0(SB), Y2, Y4
-	VFMADD132PS erfSlope<>+0(SB), Y3, Y4
-	VDIVPS      Y4, Y3, Y4
-	VMOVUPS     erf0<>+0(SB), Y5
-	VFMADD213PS erf1<>+0(SB), Y4, Y5
-	VFMADD213PS erf2<>+0(SB), Y4, Y5
-	VFMADD213PS erf3<>+0(SB), Y4, Y5
-	VFMADD213PS erf4<>+0(SB), Y4, Y5
-	VMULPS      Y4, Y5, Y5
+group6:
+	CMPQ        AX, $0x30
+	JL          after6
+	VMOVUPS     (DX), Y1
 	VMULPS      Y1, Y1, Y1
 	VXORPS      erfSign<>+0(SB), Y1, Y1
-	VCMPPS      $0x01, least<>+0(SB), Y1, Y7
-	VCMPPS      $0x0e, most<>+0(SB), Y1, Y8
+	VMOVUPS     32(DX), Y2
+	VMULPS      Y2, Y2, Y2
+	VXORPS      erfSign<>+0(SB), Y2, Y2
+	VMOVUPS     64(DX), Y3
+	VMULPS      Y3, Y3, Y3
+	VXORPS      erfSign<>+0(SB), Y3, Y3
+	VMOVUPS     96(DX), Y4
+	VMULPS      Y4, Y4, Y4
+	VXORPS      erfSign<>+0(SB), Y4, Y4
+	VMOVUPS     128(DX), Y5
+	VMULPS      Y5, Y5, Y5
+	VXORPS      erfSign<>+0(SB), Y5, Y5
+	VMOVUPS     160(DX), Y6
+	VMULPS      Y6, Y6, Y6
+	VXORPS      erfSign<>+0(SB), Y6, Y6
+	VCMPPS      $0x0d, least<>+0(SB), Y1, Y7
+	VANDPS      Y7, Y1, Y1
+	VMULPS      log2<>+0(SB), Y1, Y8
+	VADDPS      magic<>+0(SB), Y8, Y8
+	VPSLLD      $0x17, Y8, Y9
+	VANDPS      Y7, Y9, Y9
+	VMOVUPS     Y9, (SP)
+	VSUBPS      magic<>+0(SB), Y8, Y8
+	VFMADD231PS high<>+0(SB), Y8, Y1
+	VFMADD231PS low<>+0(SB), Y8, Y1
+	VCMPPS      $0x0d, least<>+0(SB), Y2, Y7
+	VANDPS      Y7, Y2, Y2
+	VMULPS      log2<>+0(SB), Y2, Y8
+	VADDPS      magic<>+0(SB), Y8, Y8
+	VPSLLD      $0x17, Y8, Y9
+	VANDPS      Y7, Y9, Y9
+	VMOVUPS     Y9, 32(SP)
+	VSUBPS      magic<>+0(SB), Y8, Y8
+	VFMADD231PS high<>+0(SB), Y8, Y2
+	VFMADD231PS low<>+0(SB), Y8, Y2
+	VCMPPS      $0x0d, least<>+0(SB), Y3, Y7
+	VANDPS      Y7, Y3, Y3
+	VMULPS      log2<>+0(SB), Y3, Y8
+	VADDPS      magic<>+0(SB), Y8, Y8
+	VPSLLD      $0x17, Y8, Y9
+	VANDPS      Y7, Y9, Y9
+	VMOVUPS     Y9, 64(SP)
+	VSUBPS      magic<>+0(SB), Y8, Y8
+	VFMADD231PS high<>+0(SB), Y8, Y3
+	VFMADD231PS low<>+0(SB), Y8, Y3
+	VCMPPS      $0x0d, least<>+0(SB), Y4, Y7
+	VANDPS      Y7, Y4, Y4
+	VMULPS      log2<>+0(SB), Y4, Y8
+	VADDPS      magic<>+0(SB), Y8, Y8
+	VPSLLD      $0x17, Y8, Y9
+	VANDPS      Y7, Y9, Y9
+	VMOVUPS     Y9, 96(SP)
+	VSUBPS      magic<>+0(SB), Y8, Y8
+	VFMADD231PS high<>+0(SB), Y8, Y4
+	VFMADD231PS low<>+0(SB), Y8, Y4
+	VCMPPS      $0x0d, least<>+0(SB), Y5, Y7
+	VANDPS      Y7, Y5, Y5
+	VMULPS      log2<>+0(SB), Y5, Y8
+	VADDPS      magic<>+0(SB), Y8, Y8
+	VPSLLD      $0x17, Y8, Y9
+	VANDPS      Y7, Y9, Y9
+	VMOVUPS     Y9, 128(SP)
+	VSUBPS      magic<>+0(SB), Y8, Y8
+	VFMADD231PS high<>+0(SB), Y8, Y5
+	VFMADD231PS low<>+0(SB), Y8, Y5
+	VCMPPS      $0x0d, least<>+0(SB), Y6, Y7
+	VANDPS      Y7, Y6, Y6
+	VMULPS      log2<>+0(SB), Y6, Y8
+	VADDPS      magic<>+0(SB), Y8, Y8
+	VPSLLD      $0x17, Y8, Y9
+	VANDPS      Y7, Y9, Y9
+	VMOVUPS     Y9, 160(SP)
+	VSUBPS      magic<>+0(SB), Y8, Y8
+	VFMADD231PS high<>+0(SB), Y8, Y6
+	VFMADD231PS low<>+0(SB), Y8, Y6
+	VMOVUPS     p0<>+0(SB), Y7
+	VMOVUPS     p0<>+0(SB), Y8
+	VMOVUPS     p0<>+0(SB), Y9
+	VMOVUPS     p0<>+0(SB), Y10
+	VMOVUPS     p0<>+0(SB), Y11
+	VMOVUPS     p0<>+0(SB), Y12
+	VMOVUPS     p1<>+0(SB), Y13
+	VFMADD213PS Y13, Y1, Y7
+	VFMADD213PS Y13, Y2, Y8
+	VFMADD213PS Y13, Y3, Y9
+	VFMADD213PS Y13, Y4, Y10
+	VFMADD213PS Y13, Y5, Y11
+	VFMADD213PS Y13, Y6, Y12
+	VMOVUPS     p2<>+0(SB), Y13
+	VFMADD213PS Y13, Y1, Y7
+	VFMADD213PS Y13, Y2, Y8
+	VFMADD213PS Y13, Y3, Y9
+	VFMADD213PS Y13, Y4, Y10
+	VFMADD213PS Y13, Y5, Y11
+	VFMADD213PS Y13, Y6, Y12
+	VMOVUPS     p3<>+0(SB), Y13
+	VFMADD213PS Y13, Y1, Y7
+	VFMADD213PS Y13, Y2, Y8
+	VFMADD213PS Y13, Y3, Y9
+	VFMADD213PS Y13, Y4, Y10
+	VFMADD213PS Y13, Y5, Y11
+	VFMADD213PS Y13, Y6, Y12
+	VMOVUPS     p4<>+0(SB), Y13
+	VFMADD213PS Y13, Y1, Y7
+	VFMADD213PS Y13, Y2, Y8
+	VFMADD213PS Y13, Y3, Y9
+	VFMADD213PS Y13, Y4, Y10
+	VFMADD213PS Y13, Y5, Y11
+	VFMADD213PS Y13, Y6, Y12
+	VMOVUPS     one<>+0(SB), Y13
+	VFMADD213PS Y13, Y1, Y7
+	VFMADD213PS Y13, Y2, Y8
+	VFMADD213PS Y13, Y3, Y9
+	VFMADD213PS Y13, Y4, Y10
+	VFMADD213PS Y13, Y5, Y11
+	VFMADD213PS Y13, Y6, Y12
+	VMOVUPS     one<>+0(SB), Y13
+	VFMADD213PS Y13, Y1, Y7
+	VFMADD213PS Y13, Y2, Y8
+	VFMADD213PS Y13, Y3, Y9
+	VFMADD213PS Y13, Y4, Y10
+	VFMADD213PS Y13, Y5, Y11
+	VFMADD213PS Y13, Y6, Y12
+	VMULPS      (SP), Y7, Y7
+	VMULPS      32(SP), Y8, Y8
+	VMULPS      64(SP), Y9, Y9
+	VMULPS      96(SP), Y10, Y10
+	VMULPS      128(SP), Y11, Y11
+	VMULPS      160(SP), Y12, Y12
+	VMULPS      unscale<>+0(SB), Y7, Y7
+	VMULPS      unscale<>+0(SB), Y8, Y8
+	VMULPS      unscale<>+0(SB), Y9, Y9
+	VMULPS      unscale<>+0(SB), Y10, Y10
+	VMULPS      unscale<>+0(SB), Y11, Y11
+	VMULPS      unscale<>+0(SB), Y12, Y12
+	VMOVUPS     Y7, (SP)
+	VMOVUPS     (DX), Y1
+	VANDPS      erfMagnitude<>+0(SB), Y1, Y1
+	VFMADD132PS erfSlope<>+0(SB), Y0, Y1
+	VDIVPS      Y1, Y0, Y1
+	VMOVUPS     Y8, 32(SP)
+	VMOVUPS     32(DX), Y2
+	VANDPS      erfMagnitude<>+0(SB), Y2, Y2
+	VFMADD132PS erfSlope<>+0(SB), Y0, Y2
+	VDIVPS      Y2, Y0, Y2
+	VMOVUPS     Y9, 64(SP)
+	VMOVUPS     64(DX), Y3
+	VANDPS      erfMagnitude<>+0(SB), Y3, Y3
+	VFMADD132PS erfSlope<>+0(SB), Y0, Y3
+	VDIVPS      Y3, Y0, Y3
+	VMOVUPS     Y10, 96(SP)
+	VMOVUPS     96(DX), Y4
+	VANDPS      erfMagnitude<>+0(SB), Y4, Y4
+	VFMADD132PS erfSlope<>+0(SB), Y0, Y4
+	VDIVPS      Y4, Y0, Y4
+	VMOVUPS     Y11, 128(SP)
+	VMOVUPS     128(DX), Y5
+	VANDPS      erfMagnitude<>+0(SB), Y5, Y5
+	VFMADD132PS erfSlope<>+0(SB), Y0, Y5
+	VDIVPS      Y5, Y0, Y5
+	VMOVUPS     Y12, 160(SP)
+	VMOVUPS     160(DX), Y6
+	VANDPS      erfMagnitude<>+0(SB), Y6, Y6
+	VFMADD132PS erfSlope<>+0(SB), Y0, Y6
+	VDIVPS      Y6, Y0, Y6
+	VMOVUPS     erf0<>+0(SB), Y7
+	VMOVUPS     erf0<>+0(SB), Y8
+	VMOVUPS     erf0<>+0(SB), Y9
+	VMOVUPS     erf0<>+0(SB), Y10
+	VMOVUPS     erf0<>+0(SB), Y11
+	VMOVUPS     erf0<>+0(SB), Y12
+	VMOVUPS     erf1<>+0(SB), Y13
+	VFMADD213PS Y13, Y1, Y7
+	VFMADD213PS Y13, Y2, Y8
+	VFMADD213PS Y13, Y3, Y9
+	VFMADD213PS Y13, Y4, Y10
+	VFMADD213PS Y13, Y5, Y11
+	VFMADD213PS Y13, Y6, Y12
+	VMOVUPS     erf2<>+0(SB), Y13
+	VFMADD213PS Y13, Y1, Y7
+	VFMADD213PS Y13, Y2, Y8
+	VFMADD213PS Y13, Y3, Y9
+	VFMADD213PS Y13, Y4, Y10
+	VFMADD213PS Y13, Y5, Y11
+	VFMADD213PS Y13, Y6, Y12
+	VMOVUPS     erf3<>+0(SB), Y13
+	VFMADD213PS Y13, Y1, Y7
+	VFMADD213PS Y13, Y2, Y8
+	VFMADD213PS Y13, Y3, Y9
+	VFMADD213PS Y13, Y4, Y10
+	VFMADD213PS Y13, Y5, Y11
+	VFMADD213PS Y13, Y6, Y12
+	VMOVUPS     erf4<>+0(SB), Y13
+	VFMADD213PS Y13, Y1, Y7
+	VFMADD213PS Y13, Y2, Y8
+	VFMADD213PS Y13, Y3, Y9
+	VFMADD213PS Y13, Y4, Y10
+	VFMADD213PS Y13, Y5, Y11
+	VFMADD213PS Y13, Y6, Y12
+	VMULPS      Y1, Y7, Y7
+	VMULPS      (SP), Y7, Y7
+	VSUBPS      Y7, Y0, Y7
+	VANDPS      erfMagnitude<>+0(SB), Y7, Y7
+	VMOVUPS     (DX), Y1
+	VANDPS      erfSign<>+0(SB), Y1, Y1
+	VORPS       Y1, Y7, Y7
+	VCMPPS      $0x03, Y7, Y7, Y1
+	VBLENDVPS   Y1, erfNaN<>+0(SB), Y7, Y7
+	VMOVUPS     Y7, (CX)
+	VMULPS      Y2, Y8, Y8
+	VMULPS      32(SP), Y8, Y8
+	VSUBPS      Y8, Y0, Y8
+	VANDPS      erfMagnitude<>+0(SB), Y8, Y8
+	VMOVUPS     32(DX), Y2
+	VANDPS      erfSign<>+0(SB), Y2, Y2
+	VORPS       Y2, Y8, Y8
+	VCMPPS      $0x03, Y8, Y8, Y2
+	VBLENDVPS   Y2, erfNaN<>+0(SB), Y8, Y8
+	VMOVUPS     Y8, 32(CX)
+	VMULPS      Y3, Y9, Y9
+	VMULPS      64(SP), Y9, Y9
+	VSUBPS      Y9, Y0, Y9
+	VANDPS      erfMagnitude<>+0(SB), Y9, Y9
+	VMOVUPS     64(DX), Y3
+	VANDPS      erfSign<>+0(SB), Y3, Y3
+	VORPS       Y3, Y9, Y9
+	VCMPPS      $0x03, Y9, Y9, Y3
+	VBLENDVPS   Y3, erfNaN<>+0(SB), Y9, Y9
+	VMOVUPS     Y9, 64(CX)
+	VMULPS      Y4, Y10, Y10
+	VMULPS      96(SP), Y10, Y10
+	VSUBPS      Y10, Y0, Y10
+	VANDPS      erfMagnitude<>+0(SB), Y10, Y10
+	VMOVUPS     96(DX), Y4
+	VANDPS      erfSign<>+0(SB), Y4, Y4
+	VORPS       Y4, Y10, Y10
+	VCMPPS      $0x03, Y10, Y10, Y4
+	VBLENDVPS   Y4, erfNaN<>+0(SB), Y10, Y10
+	VMOVUPS     Y10, 96(CX)
+	VMULPS      Y5, Y11, Y11
+	VMULPS      128(SP), Y11, Y11
+	VSUBPS      Y11, Y0, Y11
+	VANDPS      erfMagnitude<>+0(SB), Y11, Y11
+	VMOVUPS     128(DX), Y5
+	VANDPS      erfSign<>+0(SB), Y5, Y5
+	VORPS       Y5, Y11, Y11
+	VCMPPS      $0x03, Y11, Y11, Y5
+	VBLENDVPS   Y5, erfNaN<>+0(SB), Y11, Y11
+	VMOVUPS     Y11, 128(CX)
+	VMULPS      Y6, Y12, Y12
+	VMULPS      160(SP), Y12, Y12
+	VSUBPS      Y12, Y0, Y12
+	VANDPS      erfMagnitude<>+0(SB), Y12, Y12
+	VMOVUPS     160(DX), Y6
+	VANDPS      erfSign<>+0(SB), Y6, Y6
+	VORPS       Y6, Y12, Y12
+	VCMPPS      $0x03, Y12, Y12, Y6
+	VBLENDVPS   Y6, erfNaN<>+0(SB), Y12, Y12
+	VMOVUPS     Y12, 160(CX)
+	ADDQ        $0x000000c0, CX
+	ADDQ        $0x000000c0, DX
+	SUBQ        $0x30, AX
+	JMP         group6
+
+after6:
+group4:
+	CMPQ        AX, $0x20
+	JL          after4
+	VMOVUPS     (DX), Y1
+	VMULPS      Y1, Y1, Y1
+	VXORPS      erfSign<>+0(SB), Y1, Y1
+	VMOVUPS     32(DX), Y2
+	VMULPS      Y2, Y2, Y2
+	VXORPS      erfSign<>+0(SB), Y2, Y2
+	VMOVUPS     64(DX), Y3
+	VMULPS      Y3, Y3, Y3
+	VXORPS      erfSign<>+0(SB), Y3, Y3
+	VMOVUPS     96(DX), Y4
+	VMULPS      Y4, Y4, Y4
+	VXORPS      erfSign<>+0(SB), Y4, Y4
+	VCMPPS      $0x0d, least<>+0(SB), Y1, Y5
+	VANDPS      Y5, Y1, Y1
+	VMULPS      log2<>+0(SB), Y1, Y6
+	VADDPS      magic<>+0(SB), Y6, Y6
+	VPSLLD      $0x17, Y6, Y7
+	VANDPS      Y5, Y7, Y7
+	VMOVUPS     Y7, (SP)
+	VSUBPS      magic<>+0(SB), Y6, Y6
+	VFMADD231PS high<>+0(SB), Y6, Y1
+	VFMADD231PS low<>+0(SB), Y6, Y1
+	VCMPPS      $0x0d, least<>+0(SB), Y2, Y5
+	VANDPS      Y5, Y2, Y2
+	VMULPS      log2<>+0(SB), Y2, Y6
+	VADDPS      magic<>+0(SB), Y6, Y6
+	VPSLLD      $0x17, Y6, Y7
+	VANDPS      Y5, Y7, Y7
+	VMOVUPS     Y7, 32(SP)
+	VSUBPS      magic<>+0(SB), Y6, Y6
+	VFMADD231PS high<>+0(SB), Y6, Y2
+	VFMADD231PS low<>+0(SB), Y6, Y2
+	VCMPPS      $0x0d, least<>+0(SB), Y3, Y5
+	VANDPS      Y5, Y3, Y3
+	VMULPS      log2<>+0(SB), Y3, Y6
+	VADDPS      magic<>+0(SB), Y6, Y6
+	VPSLLD      $0x17, Y6, Y7
+	VANDPS      Y5, Y7, Y7
+	VMOVUPS     Y7, 64(SP)
+	VSUBPS      magic<>+0(SB), Y6, Y6
+	VFMADD231PS high<>+0(SB), Y6, Y3
+	VFMADD231PS low<>+0(SB), Y6, Y3
+	VCMPPS      $0x0d, least<>+0(SB), Y4, Y5
+	VANDPS      Y5, Y4, Y4
+	VMULPS      log2<>+0(SB), Y4, Y6
+	VADDPS      magic<>+0(SB), Y6, Y6
+	VPSLLD      $0x17, Y6, Y7
+	VANDPS      Y5, Y7, Y7
+	VMOVUPS     Y7, 96(SP)
+	VSUBPS      magic<>+0(SB), Y6, Y6
+	VFMADD231PS high<>+0(SB), Y6, Y4
+	VFMADD231PS low<>+0(SB), Y6, Y4
+	VMOVUPS     p0<>+0(SB), Y5
+	VMOVUPS     p0<>+0(SB), Y6
+	VMOVUPS     p0<>+0(SB), Y7
+	VMOVUPS     p0<>+0(SB), Y8
+	VMOVUPS     p1<>+0(SB), Y9
+	VFMADD213PS Y9, Y1, Y5
+	VFMADD213PS Y9, Y2, Y6
+	VFMADD213PS Y9, Y3, Y7
+	VFMADD213PS Y9, Y4, Y8
+	VMOVUPS     p2<>+0(SB), Y9
+	VFMADD213PS Y9, Y1, Y5
+	VFMADD213PS Y9, Y2, Y6
+	VFMADD213PS Y9, Y3, Y7
+	VFMADD213PS Y9, Y4, Y8
+	VMOVUPS     p3<>+0(SB), Y9
+	VFMADD213PS Y9, Y1, Y5
+	VFMADD213PS Y9, Y2, Y6
+	VFMADD213PS Y9, Y3, Y7
+	VFMADD213PS Y9, Y4, Y8
+	VMOVUPS     p4<>+0(SB), Y9
+	VFMADD213PS Y9, Y1, Y5
+	VFMADD213PS Y9, Y2, Y6
+	VFMADD213PS Y9, Y3, Y7
+	VFMADD213PS Y9, Y4, Y8
+	VMOVUPS     one<>+0(SB), Y9
+	VFMADD213PS Y9, Y1, Y5
+	VFMADD213PS Y9, Y2, Y6
+	VFMADD213PS Y9, Y3, Y7
+	VFMADD213PS Y9, Y4, Y8
+	VMOVUPS     one<>+0(SB), Y9
+	VFMADD213PS Y9, Y1, Y5
+	VFMADD213PS Y9, Y2, Y6
+	VFMADD213PS Y9, Y3, Y7
+	VFMADD213PS Y9, Y4, Y8
+	VMULPS      (SP), Y5, Y5
+	VMULPS      32(SP), Y6, Y6
+	VMULPS      64(SP), Y7, Y7
+	VMULPS      96(SP), Y8, Y8
+	VMULPS      unscale<>+0(SB), Y5, Y5
+	VMULPS      unscale<>+0(SB), Y6, Y6
+	VMULPS      unscale<>+0(SB), Y7, Y7
+	VMULPS      unscale<>+0(SB), Y8, Y8
+	VMOVUPS     Y5, (SP)
+	VMOVUPS     (DX), Y1
+	VANDPS      erfMagnitude<>+0(SB), Y1, Y1
+	VFMADD132PS erfSlope<>+0(SB), Y0, Y1
+	VDIVPS      Y1, Y0, Y1
+	VMOVUPS     Y6, 32(SP)
+	VMOVUPS     32(DX), Y2
+	VANDPS      erfMagnitude<>+0(SB), Y2, Y2
+	VFMADD132PS erfSlope<>+0(SB), Y0, Y2
+	VDIVPS      Y2, Y0, Y2
+	VMOVUPS     Y7, 64(SP)
+	VMOVUPS     64(DX), Y3
+	VANDPS      erfMagnitude<>+0(SB), Y3, Y3
+	VFMADD132PS erfSlope<>+0(SB), Y0, Y3
+	VDIVPS      Y3, Y0, Y3
+	VMOVUPS     Y8, 96(SP)
+	VMOVUPS     96(DX), Y4
+	VANDPS      erfMagnitude<>+0(SB), Y4, Y4
+	VFMADD132PS erfSlope<>+0(SB), Y0, Y4
+	VDIVPS      Y4, Y0, Y4
+	VMOVUPS     erf0<>+0(SB), Y5
+	VMOVUPS     erf0<>+0(SB), Y6
+	VMOVUPS     erf0<>+0(SB), Y7
+	VMOVUPS     erf0<>+0(SB), Y8
+	VMOVUPS     erf1<>+0(SB), Y9
+	VFMADD213PS Y9, Y1, Y5
+	VFMADD213PS Y9, Y2, Y6
+	VFMADD213PS Y9, Y3, Y7
+	VFMADD213PS Y9, Y4, Y8
+	VMOVUPS     erf2<>+0(SB), Y9
+	VFMADD213PS Y9, Y1, Y5
+	VFMADD213PS Y9, Y2, Y6
+	VFMADD213PS Y9, Y3, Y7
+	VFMADD213PS Y9, Y4, Y8
+	VMOVUPS     erf3<>+0(SB), Y9
+	VFMADD213PS Y9, Y1, Y5
+	VFMADD213PS Y9, Y2, Y6
+	VFMADD213PS Y9, Y3, Y7
+	VFMADD213PS Y9, Y4, Y8
+	VMOVUPS     erf4<>+0(SB), Y9
+	VFMADD213PS Y9, Y1, Y5
+	VFMADD213PS Y9, Y2, Y6
+	VFMADD213PS Y9, Y3, Y7
+	VFMADD213PS Y9, Y4, Y8
+	VMULPS      Y1, Y5, Y5
+	VMULPS      (SP), Y5, Y5
+	VSUBPS      Y5, Y0, Y5
+	VANDPS      erfMagnitude<>+0(SB), Y5, Y5
+	VMOVUPS     (DX), Y1
+	VANDPS      erfSign<>+0(SB), Y1, Y1
+	VORPS       Y1, Y5, Y5
+	VCMPPS      $0x03, Y5, Y5, Y1
+	VBLENDVPS   Y1, erfNaN<>+0(SB), Y5, Y5
+	VMOVUPS     Y5, (CX)
+	VMULPS      Y2, Y6, Y6
+	VMULPS      32(SP), Y6, Y6
+	VSUBPS      Y6, Y0, Y6
+	VANDPS      erfMagnitude<>+0(SB), Y6, Y6
+	VMOVUPS     32(DX), Y2
+	VANDPS      erfSign<>+0(SB), Y2, Y2
+	VORPS       Y2, Y6, Y6
+	VCMPPS      $0x03, Y6, Y6, Y2
+	VBLENDVPS   Y2, erfNaN<>+0(SB), Y6, Y6
+	VMOVUPS     Y6, 32(CX)
+	VMULPS      Y3, Y7, Y7
+	VMULPS      64(SP), Y7, Y7
+	VSUBPS      Y7, Y0, Y7
+	VANDPS      erfMagnitude<>+0(SB), Y7, Y7
+	VMOVUPS     64(DX), Y3
+	VANDPS      erfSign<>+0(SB), Y3, Y3
+	VORPS       Y3, Y7, Y7
+	VCMPPS      $0x03, Y7, Y7, Y3
+	VBLENDVPS   Y3, erfNaN<>+0(SB), Y7, Y7
+	VMOVUPS     Y7, 64(CX)
+	VMULPS      Y4, Y8, Y8
+	VMULPS      96(SP), Y8, Y8
+	VSUBPS      Y8, Y0, Y8
+	VANDPS      erfMagnitude<>+0(SB), Y8, Y8
+	VMOVUPS     96(DX), Y4
+	VANDPS      erfSign<>+0(SB), Y4, Y4
+	VORPS       Y4, Y8, Y8
+	VCMPPS      $0x03, Y8, Y8, Y4
+	VBLENDVPS   Y4, erfNaN<>+0(SB), Y8, Y8
+	VMOVUPS     Y8, 96(CX)
+	ADDQ        $0x00000080, CX
+	ADDQ        $0x00000080, DX
+	SUBQ        $0x20, AX
+	JMP         group4
+
+after4:
+group2:
+	CMPQ        AX, $0x10
+	JL          after2
+	VMOVUPS     (DX), Y1
+	VMULPS      Y1, Y1, Y1
+	VXORPS      erfSign<>+0(SB), Y1, Y1
+	VMOVUPS     32(DX), Y2
+	VMULPS      Y2, Y2, Y2
+	VXORPS      erfSign<>+0(SB), Y2, Y2
+	VCMPPS      $0x0d, least<>+0(SB), Y1, Y3
+	VANDPS      Y3, Y1, Y1
 	VMULPS      log2<>+0(SB), Y1, Y4
-	VROUNDPS    $0x00, Y4, Y4
+	VADDPS      magic<>+0(SB), Y4, Y4
+	VPSLLD      $0x17, Y4, Y5
+	VANDPS      Y3, Y5, Y5
+	VMOVUPS     Y5, (SP)
+	VSUBPS      magic<>+0(SB), Y4, Y4
 	VFMADD231PS high<>+0(SB), Y4, Y1
 	VFMADD231PS low<>+0(SB), Y4, Y1
-	VMOVUPS     p0<>+0(SB), Y6
-	VFMADD213PS p1<>+0(SB), Y1, Y6
-	VFMADD213PS p2<>+0(SB), Y1, Y6
-	VFMADD213PS p3<>+0(SB), Y1, Y6
-	VFMADD213PS p4<>+0(SB), Y1, Y6
-	VFMADD213PS one<>+0(SB), Y1, Y6
-	VFMADD213PS one<>+0(SB), Y1, Y6
-	VCVTPS2DQ   Y4, Y1
-	VPSRAD      $0x01, Y1, Y4
-	VPSUBD      Y4, Y1, Y1
-	VPADDD      bias<>+0(SB), Y4, Y4
-	VPSLLD      $0x17, Y4, Y4
-	VMULPS      Y4, Y6, Y6
-	VPADDD      bias<>+0(SB), Y1, Y1
-	VPSLLD      $0x17, Y1, Y1
-	VMULPS      Y1, Y6, Y6
-	VANDNPS     Y6, Y7, Y6
-	VBLENDVPS   Y8, inf<>+0(SB), Y6, Y1
-	VMULPS      Y5, Y1, Y1
-	VSUBPS      Y1, Y3, Y1
+	VCMPPS      $0x0d, least<>+0(SB), Y2, Y3
+	VANDPS      Y3, Y2, Y2
+	VMULPS      log2<>+0(SB), Y2, Y4
+	VADDPS      magic<>+0(SB), Y4, Y4
+	VPSLLD      $0x17, Y4, Y5
+	VANDPS      Y3, Y5, Y5
+	VMOVUPS     Y5, 32(SP)
+	VSUBPS      magic<>+0(SB), Y4, Y4
+	VFMADD231PS high<>+0(SB), Y4, Y2
+	VFMADD231PS low<>+0(SB), Y4, Y2
+	VMOVUPS     p0<>+0(SB), Y3
+	VMOVUPS     p0<>+0(SB), Y4
+	VMOVUPS     p1<>+0(SB), Y5
+	VFMADD213PS Y5, Y1, Y3
+	VFMADD213PS Y5, Y2, Y4
+	VMOVUPS     p2<>+0(SB), Y5
+	VFMADD213PS Y5, Y1, Y3
+	VFMADD213PS Y5, Y2, Y4
+	VMOVUPS     p3<>+0(SB), Y5
+	VFMADD213PS Y5, Y1, Y3
+	VFMADD213PS Y5, Y2, Y4
+	VMOVUPS     p4<>+0(SB), Y5
+	VFMADD213PS Y5, Y1, Y3
+	VFMADD213PS Y5, Y2, Y4
+	VMOVUPS     one<>+0(SB), Y5
+	VFMADD213PS Y5, Y1, Y3
+	VFMADD213PS Y5, Y2, Y4
+	VMOVUPS     one<>+0(SB), Y5
+	VFMADD213PS Y5, Y1, Y3
+	VFMADD213PS Y5, Y2, Y4
+	VMULPS      (SP), Y3, Y3
+	VMULPS      32(SP), Y4, Y4
+	VMULPS      unscale<>+0(SB), Y3, Y3
+	VMULPS      unscale<>+0(SB), Y4, Y4
+	VMOVUPS     Y3, (SP)
+	VMOVUPS     (DX), Y1
 	VANDPS      erfMagnitude<>+0(SB), Y1, Y1
-	VANDPS      erfSign<>+0(SB), Y2, Y4
-	VORPS       Y4, Y1, Y1
-	VCMPPS      $0x03, Y1, Y1, Y2
-	VBLENDVPS   Y2, Y0, Y1, Y1
-	VMOVUPS     Y1, (CX)
-	ADDQ        $0x20, CX
-	ADDQ        $0x20, DX
-	SUBQ        $0x08, AX
-	JMP         loop
+	VFMADD132PS erfSlope<>+0(SB), Y0, Y1
+	VDIVPS      Y1, Y0, Y1
+	VMOVUPS     Y4, 32(SP)
+	VMOVUPS     32(DX), Y2
+	VANDPS      erfMagnitude<>+0(SB), Y2, Y2
+	VFMADD132PS erfSlope<>+0(SB), Y0, Y2
+	VDIVPS      Y2, Y0, Y2
+	VMOVUPS     erf0<>+0(SB), Y3
+	VMOVUPS     erf0<>+0(SB), Y4
+	VMOVUPS     erf1<>+0(SB), Y5
+	VFMADD213PS Y5, Y1, Y3
+	VFMADD213PS Y5, Y2, Y4
+	VMOVUPS     erf2<>+0(SB), Y5
+	VFMADD213PS Y5, Y1, Y3
+	VFMADD213PS Y5, Y2, Y4
+	VMOVUPS     erf3<>+0(SB), Y5
+	VFMADD213PS Y5, Y1, Y3
+	VFMADD213PS Y5, Y2, Y4
+	VMOVUPS     erf4<>+0(SB), Y5
+	VFMADD213PS Y5, Y1, Y3
+	VFMADD213PS Y5, Y2, Y4
+	VMULPS      Y1, Y3, Y3
+	VMULPS      (SP), Y3, Y3
+	VSUBPS      Y3, Y0, Y3
+	VANDPS      erfMagnitude<>+0(SB), Y3, Y3
+	VMOVUPS     (DX), Y1
+	VANDPS      erfSign<>+0(SB), Y1, Y1
+	VORPS       Y1, Y3, Y3
+	VCMPPS      $0x03, Y3, Y3, Y1
+	VBLENDVPS   Y1, erfNaN<>+0(SB), Y3, Y3
+	VMOVUPS     Y3, (CX)
+	VMULPS      Y2, Y4, Y4
+	VMULPS      32(SP), Y4, Y4
+	VSUBPS      Y4, Y0, Y4
+	VANDPS      erfMagnitude<>+0(SB), Y4, Y4
+	VMOVUPS     32(DX), Y2
+	VANDPS      erfSign<>+0(SB), Y2, Y2
+	VORPS       Y2, Y4, Y4
+	VCMPPS      $0x03, Y4, Y4, Y2
+	VBLENDVPS   Y2, erfNaN<>+0(SB), Y4, Y4
+	VMOVUPS     Y4, 32(CX)
+	ADDQ        $0x00000040, CX
+	ADDQ        $0x00000040, DX
+	SUBQ        $0x10, AX
+	JMP         group2
 
-done:
+after2:
+group1:
+	CMPQ        AX, $0x08
+	JL          after1
+	VMOVUPS     (DX), Y1
+	VMULPS      Y1, Y1, Y1
+	VXORPS      erfSign<>+0(SB), Y1, Y1
+	VCMPPS      $0x0d, least<>+0(SB), Y1, Y2
+	VANDPS      Y2, Y1, Y1
+	VMULPS      log2<>+0(SB), Y1, Y3
+	VADDPS      magic<>+0(SB), Y3, Y3
+	VPSLLD      $0x17, Y3, Y4
+	VANDPS      Y2, Y4, Y4
+	VMOVUPS     Y4, (SP)
+	VSUBPS      magic<>+0(SB), Y3, Y3
+	VFMADD231PS high<>+0(SB), Y3, Y1
+	VFMADD231PS low<>+0(SB), Y3, Y1
+	VMOVUPS     p0<>+0(SB), Y2
+	VMOVUPS     p1<>+0(SB), Y3
+	VFMADD213PS Y3, Y1, Y2
+	VMOVUPS     p2<>+0(SB), Y3
+	VFMADD213PS Y3, Y1, Y2
+	VMOVUPS     p3<>+0(SB), Y3
+	VFMADD213PS Y3, Y1, Y2
+	VMOVUPS     p4<>+0(SB), Y3
+	VFMADD213PS Y3, Y1, Y2
+	VMOVUPS     one<>+0(SB), Y3
+	VFMADD213PS Y3, Y1, Y2
+	VMOVUPS     one<>+0(SB), Y3
+	VFMADD213PS Y3, Y1, Y2
+	VMULPS      (SP), Y2, Y2
+	VMULPS      unscale<>+0(SB), Y2, Y2
+	VMOVUPS     Y2, (SP)
+	VMOVUPS     (DX), Y1
+	VANDPS      erfMagnitude<>+0(SB), Y1, Y1
+	VFMADD132PS erfSlope<>+0(SB), Y0, Y1
+	VDIVPS      Y1, Y0, Y1
+	VMOVUPS     erf0<>+0(SB), Y2
+	VMOVUPS     erf1<>+0(SB), Y3
+	VFMADD213PS Y3, Y1, Y2
+	VMOVUPS     erf2<>+0(SB), Y3
+	VFMADD213PS Y3, Y1, Y2
+	VMOVUPS     erf3<>+0(SB), Y3
+	VFMADD213PS Y3, Y1, Y2
+	VMOVUPS     erf4<>+0(SB), Y3
+	VFMADD213PS Y3, Y1, Y2
+	VMULPS      Y1, Y2, Y2
+	VMULPS      (SP), Y2, Y2
+	VSUBPS      Y2, Y0, Y2
+	VANDPS      erfMagnitude<>+0(SB), Y2, Y2
+	VMOVUPS     (DX), Y1
+	VANDPS      erfSign<>+0(SB), Y1, Y1
+	VORPS       Y1, Y2, Y2
+	VCMPPS      $0x03, Y2, Y2, Y1
+	VBLENDVPS   Y1, erfNaN<>+0(SB), Y2, Y2
+	VMOVUPS     Y2, (CX)
+	ADDQ        $0x00000020, CX
+	ADDQ        $0x00000020, DX
+	SUBQ        $0x08, AX
+	JMP         group1
+
+after1:
 	VZEROUPPER
 	RET
 
-DATA nan_erf8<>+0(SB)/4, $0x7fc00000
-GLOBL nan_erf8<>(SB), RODATA|NOPTR, $4
-
 // func exp8(n int, v *float32, most float32, lanes *float32)
 // Requires: AVX, AVX2, FMA3
-TEXT ·exp8(SB), NOSPLIT, $0-32
+TEXT ·exp8(SB), NOSPLIT, $192-32
 	MOVQ         n+0(FP), AX
 	MOVQ         v+8(FP), CX
 	VBROADCASTSS most+16(FP), Y0
 	VXORPS       Y1, Y1, Y1
 	VXORPS       Y2, Y2, Y2
 
-loop:
-	TESTQ       AX, AX
-	JZ          done
+group6:
+	CMPQ        AX, $0x30
+	JL          after6
 	VMOVUPS     (CX), Y3
-	VCMPPS      $0x00, Y0, Y3, Y4
 	VSUBPS      Y0, Y3, Y3
-	VCMPPS      $0x01, least<>+0(SB), Y3, Y7
-	VCMPPS      $0x0e, most<>+0(SB), Y3, Y8
-	VMULPS      log2<>+0(SB), Y3, Y5
-	VROUNDPS    $0x00, Y5, Y5
-	VFMADD231PS high<>+0(SB), Y5, Y3
-	VFMADD231PS low<>+0(SB), Y5, Y3
-	VMOVUPS     p0<>+0(SB), Y6
-	VFMADD213PS p1<>+0(SB), Y3, Y6
-	VFMADD213PS p2<>+0(SB), Y3, Y6
-	VFMADD213PS p3<>+0(SB), Y3, Y6
-	VFMADD213PS p4<>+0(SB), Y3, Y6
-	VFMADD213PS one<>+0(SB), Y3, Y6
-	VFMADD213PS one<>+0(SB), Y3, Y6
-	VCVTPS2DQ   Y5, Y3
-	VPSRAD      $0x01, Y3, Y5
-	VPSUBD      Y5, Y3, Y3
-	VPADDD      bias<>+0(SB), Y5, Y5
-	VPSLLD      $0x17, Y5, Y5
-	VMULPS      Y5, Y6, Y6
-	VPADDD      bias<>+0(SB), Y3, Y3
-	VPSLLD      $0x17, Y3, Y3
-	VMULPS      Y3, Y6, Y6
-	VANDNPS     Y6, Y7, Y6
-	VBLENDVPS   Y8, inf<>+0(SB), Y6, Y3
-	VBLENDVPS   Y4, one<>+0(SB), Y3, Y3
-	VADDPS      Y3, Y1, Y1
-	VMOVUPS     Y3, (CX)
-	ADDQ        $0x20, CX
-	SUBQ        $0x08, AX
-	TESTQ       AX, AX
-	JZ          done
-	VMOVUPS     (CX), Y3
-	VCMPPS      $0x00, Y0, Y3, Y4
-	VSUBPS      Y0, Y3, Y3
-	VCMPPS      $0x01, least<>+0(SB), Y3, Y7
-	VCMPPS      $0x0e, most<>+0(SB), Y3, Y8
-	VMULPS      log2<>+0(SB), Y3, Y5
-	VROUNDPS    $0x00, Y5, Y5
-	VFMADD231PS high<>+0(SB), Y5, Y3
-	VFMADD231PS low<>+0(SB), Y5, Y3
-	VMOVUPS     p0<>+0(SB), Y6
-	VFMADD213PS p1<>+0(SB), Y3, Y6
-	VFMADD213PS p2<>+0(SB), Y3, Y6
-	VFMADD213PS p3<>+0(SB), Y3, Y6
-	VFMADD213PS p4<>+0(SB), Y3, Y6
-	VFMADD213PS one<>+0(SB), Y3, Y6
-	VFMADD213PS one<>+0(SB), Y3, Y6
-	VCVTPS2DQ   Y5, Y3
-	VPSRAD      $0x01, Y3, Y5
-	VPSUBD      Y5, Y3, Y3
-	VPADDD      bias<>+0(SB), Y5, Y5
-	VPSLLD      $0x17, Y5, Y5
-	VMULPS      Y5, Y6, Y6
-	VPADDD      bias<>+0(SB), Y3, Y3
-	VPSLLD      $0x17, Y3, Y3
-	VMULPS      Y3, Y6, Y6
-	VANDNPS     Y6, Y7, Y6
-	VBLENDVPS   Y8, inf<>+0(SB), Y6, Y3
-	VBLENDVPS   Y4, one<>+0(SB), Y3, Y3
-	VADDPS      Y3, Y2, Y2
-	VMOVUPS     Y3, (CX)
-	ADDQ        $0x20, CX
-	SUBQ        $0x08, AX
-	JMP         loop
+	VMOVUPS     32(CX), Y4
+	VSUBPS      Y0, Y4, Y4
+	VMOVUPS     64(CX), Y5
+	VSUBPS      Y0, Y5, Y5
+	VMOVUPS     96(CX), Y6
+	VSUBPS      Y0, Y6, Y6
+	VMOVUPS     128(CX), Y7
+	VSUBPS      Y0, Y7, Y7
+	VMOVUPS     160(CX), Y8
+	VSUBPS      Y0, Y8, Y8
+	VCMPPS      $0x0d, least<>+0(SB), Y3, Y9
+	VANDPS      Y9, Y3, Y3
+	VMULPS      log2<>+0(SB), Y3, Y10
+	VADDPS      magic<>+0(SB), Y10, Y10
+	VPSLLD      $0x17, Y10, Y11
+	VANDPS      Y9, Y11, Y11
+	VMOVUPS     Y11, (SP)
+	VSUBPS      magic<>+0(SB), Y10, Y10
+	VFMADD231PS high<>+0(SB), Y10, Y3
+	VFMADD231PS low<>+0(SB), Y10, Y3
+	VCMPPS      $0x0d, least<>+0(SB), Y4, Y9
+	VANDPS      Y9, Y4, Y4
+	VMULPS      log2<>+0(SB), Y4, Y10
+	VADDPS      magic<>+0(SB), Y10, Y10
+	VPSLLD      $0x17, Y10, Y11
+	VANDPS      Y9, Y11, Y11
+	VMOVUPS     Y11, 32(SP)
+	VSUBPS      magic<>+0(SB), Y10, Y10
+	VFMADD231PS high<>+0(SB), Y10, Y4
+	VFMADD231PS low<>+0(SB), Y10, Y4
+	VCMPPS      $0x0d, least<>+0(SB), Y5, Y9
+	VANDPS      Y9, Y5, Y5
+	VMULPS      log2<>+0(SB), Y5, Y10
+	VADDPS      magic<>+0(SB), Y10, Y10
+	VPSLLD      $0x17, Y10, Y11
+	VANDPS      Y9, Y11, Y11
+	VMOVUPS     Y11, 64(SP)
+	VSUBPS      magic<>+0(SB), Y10, Y10
+	VFMADD231PS high<>+0(SB), Y10, Y5
+	VFMADD231PS low<>+0(SB), Y10, Y5
+	VCMPPS      $0x0d, least<>+0(SB), Y6, Y9
+	VANDPS      Y9, Y6, Y6
+	VMULPS      log2<>+0(SB), Y6, Y10
+	VADDPS      magic<>+0(SB), Y10, Y10
+	VPSLLD      $0x17, Y10, Y11
+	VANDPS      Y9, Y11, Y11
+	VMOVUPS     Y11, 96(SP)
+	VSUBPS      magic<>+0(SB), Y10, Y10
+	VFMADD231PS high<>+0(SB), Y10, Y6
+	VFMADD231PS low<>+0(SB), Y10, Y6
+	VCMPPS      $0x0d, least<>+0(SB), Y7, Y9
+	VANDPS      Y9, Y7, Y7
+	VMULPS      log2<>+0(SB), Y7, Y10
+	VADDPS      magic<>+0(SB), Y10, Y10
+	VPSLLD      $0x17, Y10, Y11
+	VANDPS      Y9, Y11, Y11
+	VMOVUPS     Y11, 128(SP)
+	VSUBPS      magic<>+0(SB), Y10, Y10
+	VFMADD231PS high<>+0(SB), Y10, Y7
+	VFMADD231PS low<>+0(SB), Y10, Y7
+	VCMPPS      $0x0d, least<>+0(SB), Y8, Y9
+	VANDPS      Y9, Y8, Y8
+	VMULPS      log2<>+0(SB), Y8, Y10
+	VADDPS      magic<>+0(SB), Y10, Y10
+	VPSLLD      $0x17, Y10, Y11
+	VANDPS      Y9, Y11, Y11
+	VMOVUPS     Y11, 160(SP)
+	VSUBPS      magic<>+0(SB), Y10, Y10
+	VFMADD231PS high<>+0(SB), Y10, Y8
+	VFMADD231PS low<>+0(SB), Y10, Y8
+	VMOVUPS     p0<>+0(SB), Y9
+	VMOVUPS     p0<>+0(SB), Y10
+	VMOVUPS     p0<>+0(SB), Y11
+	VMOVUPS     p0<>+0(SB), Y12
+	VMOVUPS     p0<>+0(SB), Y13
+	VMOVUPS     p0<>+0(SB), Y14
+	VMOVUPS     p1<>+0(SB), Y15
+	VFMADD213PS Y15, Y3, Y9
+	VFMADD213PS Y15, Y4, Y10
+	VFMADD213PS Y15, Y5, Y11
+	VFMADD213PS Y15, Y6, Y12
+	VFMADD213PS Y15, Y7, Y13
+	VFMADD213PS Y15, Y8, Y14
+	VMOVUPS     p2<>+0(SB), Y15
+	VFMADD213PS Y15, Y3, Y9
+	VFMADD213PS Y15, Y4, Y10
+	VFMADD213PS Y15, Y5, Y11
+	VFMADD213PS Y15, Y6, Y12
+	VFMADD213PS Y15, Y7, Y13
+	VFMADD213PS Y15, Y8, Y14
+	VMOVUPS     p3<>+0(SB), Y15
+	VFMADD213PS Y15, Y3, Y9
+	VFMADD213PS Y15, Y4, Y10
+	VFMADD213PS Y15, Y5, Y11
+	VFMADD213PS Y15, Y6, Y12
+	VFMADD213PS Y15, Y7, Y13
+	VFMADD213PS Y15, Y8, Y14
+	VMOVUPS     p4<>+0(SB), Y15
+	VFMADD213PS Y15, Y3, Y9
+	VFMADD213PS Y15, Y4, Y10
+	VFMADD213PS Y15, Y5, Y11
+	VFMADD213PS Y15, Y6, Y12
+	VFMADD213PS Y15, Y7, Y13
+	VFMADD213PS Y15, Y8, Y14
+	VMOVUPS     one<>+0(SB), Y15
+	VFMADD213PS Y15, Y3, Y9
+	VFMADD213PS Y15, Y4, Y10
+	VFMADD213PS Y15, Y5, Y11
+	VFMADD213PS Y15, Y6, Y12
+	VFMADD213PS Y15, Y7, Y13
+	VFMADD213PS Y15, Y8, Y14
+	VMOVUPS     one<>+0(SB), Y15
+	VFMADD213PS Y15, Y3, Y9
+	VFMADD213PS Y15, Y4, Y10
+	VFMADD213PS Y15, Y5, Y11
+	VFMADD213PS Y15, Y6, Y12
+	VFMADD213PS Y15, Y7, Y13
+	VFMADD213PS Y15, Y8, Y14
+	VMULPS      (SP), Y9, Y9
+	VMULPS      32(SP), Y10, Y10
+	VMULPS      64(SP), Y11, Y11
+	VMULPS      96(SP), Y12, Y12
+	VMULPS      128(SP), Y13, Y13
+	VMULPS      160(SP), Y14, Y14
+	VMULPS      unscale<>+0(SB), Y9, Y9
+	VMULPS      unscale<>+0(SB), Y10, Y10
+	VMULPS      unscale<>+0(SB), Y11, Y11
+	VMULPS      unscale<>+0(SB), Y12, Y12
+	VMULPS      unscale<>+0(SB), Y13, Y13
+	VMULPS      unscale<>+0(SB), Y14, Y14
+	VADDPS      Y9, Y1, Y1
+	VMOVUPS     Y9, (CX)
+	VADDPS      Y10, Y2, Y2
+	VMOVUPS     Y10, 32(CX)
+	VADDPS      Y11, Y1, Y1
+	VMOVUPS     Y11, 64(CX)
+	VADDPS      Y12, Y2, Y2
+	VMOVUPS     Y12, 96(CX)
+	VADDPS      Y13, Y1, Y1
+	VMOVUPS     Y13, 128(CX)
+	VADDPS      Y14, Y2, Y2
+	VMOVUPS     Y14, 160(CX)
+	ADDQ        $0x000000c0, CX
+	SUBQ        $0x30, AX
+	JMP         group6
 
-done:
+after6:
+group4:
+	CMPQ        AX, $0x20
+	JL          after4
+	VMOVUPS     (CX), Y3
+	VSUBPS      Y0, Y3, Y3
+	VMOVUPS     32(CX), Y4
+	VSUBPS      Y0, Y4, Y4
+	VMOVUPS     64(CX), Y5
+	VSUBPS      Y0, Y5, Y5
+	VMOVUPS     96(CX), Y6
+	VSUBPS      Y0, Y6, Y6
+	VCMPPS      $0x0d, least<>+0(SB), Y3, Y7
+	VANDPS      Y7, Y3, Y3
+	VMULPS      log2<>+0(SB), Y3, Y8
+	VADDPS      magic<>+0(SB), Y8, Y8
+	VPSLLD      $0x17, Y8, Y9
+	VANDPS      Y7, Y9, Y9
+	VMOVUPS     Y9, (SP)
+	VSUBPS      magic<>+0(SB), Y8, Y8
+	VFMADD231PS high<>+0(SB), Y8, Y3
+	VFMADD231PS low<>+0(SB), Y8, Y3
+	VCMPPS      $0x0d, least<>+0(SB), Y4, Y7
+	VANDPS      Y7, Y4, Y4
+	VMULPS      log2<>+0(SB), Y4, Y8
+	VADDPS      magic<>+0(SB), Y8, Y8
+	VPSLLD      $0x17, Y8, Y9
+	VANDPS      Y7, Y9, Y9
+	VMOVUPS     Y9, 32(SP)
+	VSUBPS      magic<>+0(SB), Y8, Y8
+	VFMADD231PS high<>+0(SB), Y8, Y4
+	VFMADD231PS low<>+0(SB), Y8, Y4
+	VCMPPS      $0x0d, least<>+0(SB), Y5, Y7
+	VANDPS      Y7, Y5, Y5
+	VMULPS      log2<>+0(SB), Y5, Y8
+	VADDPS      magic<>+0(SB), Y8, Y8
+	VPSLLD      $0x17, Y8, Y9
+	VANDPS      Y7, Y9, Y9
+	VMOVUPS     Y9, 64(SP)
+	VSUBPS      magic<>+0(SB), Y8, Y8
+	VFMADD231PS high<>+0(SB), Y8, Y5
+	VFMADD231PS low<>+0(SB), Y8, Y5
+	VCMPPS      $0x0d, least<>+0(SB), Y6, Y7
+	VANDPS      Y7, Y6, Y6
+	VMULPS      log2<>+0(SB), Y6, Y8
+	VADDPS      magic<>+0(SB), Y8, Y8
+	VPSLLD      $0x17, Y8, Y9
+	VANDPS      Y7, Y9, Y9
+	VMOVUPS     Y9, 96(SP)
+	VSUBPS      magic<>+0(SB), Y8, Y8
+	VFMADD231PS high<>+0(SB), Y8, Y6
+	VFMADD231PS low<>+0(SB), Y8, Y6
+	VMOVUPS     p0<>+0(SB), Y7
+	VMOVUPS     p0<>+0(SB), Y8
+	VMOVUPS     p0<>+0(SB), Y9
+	VMOVUPS     p0<>+0(SB), Y10
+	VMOVUPS     p1<>+0(SB), Y11
+	VFMADD213PS Y11, Y3, Y7
+	VFMADD213PS Y11, Y4, Y8
+	VFMADD213PS Y11, Y5, Y9
+	VFMADD213PS Y11, Y6, Y10
+	VMOVUPS     p2<>+0(SB), Y11
+	VFMADD213PS Y11, Y3, Y7
+	VFMADD213PS Y11, Y4, Y8
+	VFMADD213PS Y11, Y5, Y9
+	VFMADD213PS Y11, Y6, Y10
+	VMOVUPS     p3<>+0(SB), Y11
+	VFMADD213PS Y11, Y3, Y7
+	VFMADD213PS Y11, Y4, Y8
+	VFMADD213PS Y11, Y5, Y9
+	VFMADD213PS Y11, Y6, Y10
+	VMOVUPS     p4<>+0(SB), Y11
+	VFMADD213PS Y11, Y3, Y7
+	VFMADD213PS Y11, Y4, Y8
+	VFMADD213PS Y11, Y5, Y9
+	VFMADD213PS Y11, Y6, Y10
+	VMOVUPS     one<>+0(SB), Y11
+	VFMADD213PS Y11, Y3, Y7
+	VFMADD213PS Y11, Y4, Y8
+	VFMADD213PS Y11, Y5, Y9
+	VFMADD213PS Y11, Y6, Y10
+	VMOVUPS     one<>+0(SB), Y11
+	VFMADD213PS Y11, Y3, Y7
+	VFMADD213PS Y11, Y4, Y8
+	VFMADD213PS Y11, Y5, Y9
+	VFMADD213PS Y11, Y6, Y10
+	VMULPS      (SP), Y7, Y7
+	VMULPS      32(SP), Y8, Y8
+	VMULPS      64(SP), Y9, Y9
+	VMULPS      96(SP), Y10, Y10
+	VMULPS      unscale<>+0(SB), Y7, Y7
+	VMULPS      unscale<>+0(SB), Y8, Y8
+	VMULPS      unscale<>+0(SB), Y9, Y9
+	VMULPS      unscale<>+0(SB), Y10, Y10
+	VADDPS      Y7, Y1, Y1
+	VMOVUPS     Y7, (CX)
+	VADDPS      Y8, Y2, Y2
+	VMOVUPS     Y8, 32(CX)
+	VADDPS      Y9, Y1, Y1
+	VMOVUPS     Y9, 64(CX)
+	VADDPS      Y10, Y2, Y2
+	VMOVUPS     Y10, 96(CX)
+	ADDQ        $0x00000080, CX
+	SUBQ        $0x20, AX
+	JMP         group4
+
+after4:
+group2:
+	CMPQ        AX, $0x10
+	JL          after2
+	VMOVUPS     (CX), Y3
+	VSUBPS      Y0, Y3, Y3
+	VMOVUPS     32(CX), Y4
+	VSUBPS      Y0, Y4, Y4
+	VCMPPS      $0x0d, least<>+0(SB), Y3, Y5
+	VANDPS      Y5, Y3, Y3
+	VMULPS      log2<>+0(SB), Y3, Y6
+	VADDPS      magic<>+0(SB), Y6, Y6
+	VPSLLD      $0x17, Y6, Y7
+	VANDPS      Y5, Y7, Y7
+	VMOVUPS     Y7, (SP)
+	VSUBPS      magic<>+0(SB), Y6, Y6
+	VFMADD231PS high<>+0(SB), Y6, Y3
+	VFMADD231PS low<>+0(SB), Y6, Y3
+	VCMPPS      $0x0d, least<>+0(SB), Y4, Y5
+	VANDPS      Y5, Y4, Y4
+	VMULPS      log2<>+0(SB), Y4, Y6
+	VADDPS      magic<>+0(SB), Y6, Y6
+	VPSLLD      $0x17, Y6, Y7
+	VANDPS      Y5, Y7, Y7
+	VMOVUPS     Y7, 32(SP)
+	VSUBPS      magic<>+0(SB), Y6, Y6
+	VFMADD231PS high<>+0(SB), Y6, Y4
+	VFMADD231PS low<>+0(SB), Y6, Y4
+	VMOVUPS     p0<>+0(SB), Y5
+	VMOVUPS     p0<>+0(SB), Y6
+	VMOVUPS     p1<>+0(SB), Y7
+	VFMADD213PS Y7, Y3, Y5
+	VFMADD213PS Y7, Y4, Y6
+	VMOVUPS     p2<>+0(SB), Y7
+	VFMADD213PS Y7, Y3, Y5
+	VFMADD213PS Y7, Y4, Y6
+	VMOVUPS     p3<>+0(SB), Y7
+	VFMADD213PS Y7, Y3, Y5
+	VFMADD213PS Y7, Y4, Y6
+	VMOVUPS     p4<>+0(SB), Y7
+	VFMADD213PS Y7, Y3, Y5
+	VFMADD213PS Y7, Y4, Y6
+	VMOVUPS     one<>+0(SB), Y7
+	VFMADD213PS Y7, Y3, Y5
+	VFMADD213PS Y7, Y4, Y6
+	VMOVUPS     one<>+0(SB), Y7
+	VFMADD213PS Y7, Y3, Y5
+	VFMADD213PS Y7, Y4, Y6
+	VMULPS      (SP), Y5, Y5
+	VMULPS      32(SP), Y6, Y6
+	VMULPS      unscale<>+0(SB), Y5, Y5
+	VMULPS      unscale<>+0(SB), Y6, Y6
+	VADDPS      Y5, Y1, Y1
+	VMOVUPS     Y5, (CX)
+	VADDPS      Y6, Y2, Y2
+	VMOVUPS     Y6, 32(CX)
+	ADDQ        $0x00000040, CX
+	SUBQ        $0x10, AX
+	JMP         group2
+
+after2:
+group1:
+	CMPQ        AX, $0x08
+	JL          after1
+	VMOVUPS     (CX), Y3
+	VSUBPS      Y0, Y3, Y3
+	VCMPPS      $0x0d, least<>+0(SB), Y3, Y4
+	VANDPS      Y4, Y3, Y3
+	VMULPS      log2<>+0(SB), Y3, Y5
+	VADDPS      magic<>+0(SB), Y5, Y5
+	VPSLLD      $0x17, Y5, Y6
+	VANDPS      Y4, Y6, Y6
+	VMOVUPS     Y6, (SP)
+	VSUBPS      magic<>+0(SB), Y5, Y5
+	VFMADD231PS high<>+0(SB), Y5, Y3
+	VFMADD231PS low<>+0(SB), Y5, Y3
+	VMOVUPS     p0<>+0(SB), Y4
+	VMOVUPS     p1<>+0(SB), Y5
+	VFMADD213PS Y5, Y3, Y4
+	VMOVUPS     p2<>+0(SB), Y5
+	VFMADD213PS Y5, Y3, Y4
+	VMOVUPS     p3<>+0(SB), Y5
+	VFMADD213PS Y5, Y3, Y4
+	VMOVUPS     p4<>+0(SB), Y5
+	VFMADD213PS Y5, Y3, Y4
+	VMOVUPS     one<>+0(SB), Y5
+	VFMADD213PS Y5, Y3, Y4
+	VMOVUPS     one<>+0(SB), Y5
+	VFMADD213PS Y5, Y3, Y4
+	VMULPS      (SP), Y4, Y4
+	VMULPS      unscale<>+0(SB), Y4, Y4
+	VADDPS      Y4, Y1, Y1
+	VMOVUPS     Y4, (CX)
+	ADDQ        $0x00000020, CX
+	SUBQ        $0x08, AX
+	JMP         group1
+
+after1:
 	MOVQ    lanes+24(FP), AX
 	VADDPS  (AX), Y1, Y1
 	VMOVUPS Y1, (AX)
@@ -4915,989 +5913,4112 @@ done:
 DATA nan3<>+0(SB)/4, $0x7fc00000
 GLOBL nan3<>(SB), RODATA|NOPTR, $4
 
-// func direct1x16(k int, a *float32, aStride int, b *float32, from *float32, fromStride int, to *float32, toStride int, ahead *float32, aheadStride int)
+// func direct1x16(k int, n int, a *float32, aStride int, b *float32, to *float32, toStride int, flags int, alpha float32, rowBias *float32, columnBias *float32, residual *float32, nextA *float32, nextB *float32, nextBStride int)
 // Requires: AVX, FMA3, MMX+
-TEXT ·direct1x16(SB), NOSPLIT, $0-80
-	MOVQ       k+0(FP), AX
-	MOVQ       a+8(FP), CX
-	MOVQ       aStride+16(FP), DX
-	SHLQ       $0x02, DX
-	MOVQ       b+24(FP), BX
-	MOVQ       ahead+64(FP), SI
-	MOVQ       aheadStride+72(FP), DI
+TEXT ·direct1x16(SB), NOSPLIT, $0-120
+	XORQ CX, CX
+	MOVQ b+32(FP), DX
+	MOVQ aStride+24(FP), BX
+	SHLQ $0x02, BX
+
+tile:
+	MOVQ       to+40(FP), SI
+	MOVQ       toStride+48(FP), DI
 	SHLQ       $0x02, DI
-	MOVQ       to+48(FP), R8
-	MOVQ       toStride+56(FP), R9
-	SHLQ       $0x02, R9
-	PREFETCHT0 (R8)
-	PREFETCHT0 60(R8)
-	ADDQ       R9, R8
-	LEAQ       (CX)(DX*2), R8
-	ADDQ       DX, R8
-	VXORPS     Y0, Y0, Y0
-	VXORPS     Y1, Y1, Y1
+	LEAQ       60(SI)(CX*1), AX
+	BYTE       $0x0f
+	BYTE       $0x0d
+	BYTE       $0x08
+	LEAQ       (SI)(CX*1), AX
+	BYTE       $0x0f
+	BYTE       $0x0d
+	BYTE       $0x08
+	ADDQ       DI, SI
+	MOVQ       flags+56(FP), AX
+	TESTQ      $0x00000020, AX
+	JZ         sums
+	MOVQ       residual+88(FP), AX
+	MOVQ       toStride+48(FP), SI
+	SHLQ       $0x02, SI
+	PREFETCHT0 60(AX)(CX*1)
+	PREFETCHT0 (AX)(CX*1)
+	ADDQ       SI, AX
+
+sums:
+	MOVQ   k+0(FP), AX
+	MOVQ   nextB+104(FP), DI
+	MOVQ   nextBStride+112(FP), R8
+	SHLQ   $0x02, R8
+	MOVQ   CX, SI
+	SHRQ   $0x05, SI
+	IMULQ  BX, SI
+	MOVQ   nextA+96(FP), R9
+	ADDQ   R9, SI
+	MOVQ   CX, R9
+	MOVQ   a+16(FP), R10
+	LEAQ   (R10)(BX*2), R11
+	ADDQ   BX, R11
+	VXORPS Y0, Y0, Y0
+	VXORPS Y1, Y1, Y1
 
 many:
-	CMPQ         AX, $0x04
+	CMPQ         AX, $0x08
 	JL           few
 	PREFETCHT1   (SI)
-	ADDQ         DI, SI
-	VMOVUPS      (BX), Y2
-	VMOVUPS      32(BX), Y3
-	VBROADCASTSS (CX), Y4
+	PREFETCHT1   (SI)(BX*1)
+	PREFETCHT1   (DI)(R9*1)
+	ADDQ         $0x20, SI
+	ADDQ         R8, R9
+	VMOVUPS      (DX), Y2
+	VMOVUPS      32(DX), Y3
+	VBROADCASTSS (R10), Y4
 	VFMADD231PS  Y4, Y2, Y0
 	VFMADD231PS  Y4, Y3, Y1
-	VMOVUPS      64(BX), Y2
-	VMOVUPS      96(BX), Y3
-	VBROADCASTSS 4(CX), Y4
+	VMOVUPS      64(DX), Y2
+	VMOVUPS      96(DX), Y3
+	VBROADCASTSS 4(R10), Y4
 	VFMADD231PS  Y4, Y2, Y0
 	VFMADD231PS  Y4, Y3, Y1
-	VMOVUPS      128(BX), Y2
-	VMOVUPS      160(BX), Y3
-	VBROADCASTSS 8(CX), Y4
+	VMOVUPS      128(DX), Y2
+	VMOVUPS      160(DX), Y3
+	VBROADCASTSS 8(R10), Y4
 	VFMADD231PS  Y4, Y2, Y0
 	VFMADD231PS  Y4, Y3, Y1
-	VMOVUPS      192(BX), Y2
-	VMOVUPS      224(BX), Y3
-	VBROADCASTSS 12(CX), Y4
+	VMOVUPS      192(DX), Y2
+	VMOVUPS      224(DX), Y3
+	VBROADCASTSS 12(R10), Y4
 	VFMADD231PS  Y4, Y2, Y0
 	VFMADD231PS  Y4, Y3, Y1
-	ADDQ         $0x00000010, CX
-	ADDQ         $0x00000010, R8
-	ADDQ         $0x00000100, BX
-	SUBQ         $0x04, AX
+	VMOVUPS      256(DX), Y2
+	VMOVUPS      288(DX), Y3
+	VBROADCASTSS 16(R10), Y4
+	VFMADD231PS  Y4, Y2, Y0
+	VFMADD231PS  Y4, Y3, Y1
+	VMOVUPS      320(DX), Y2
+	VMOVUPS      352(DX), Y3
+	VBROADCASTSS 20(R10), Y4
+	VFMADD231PS  Y4, Y2, Y0
+	VFMADD231PS  Y4, Y3, Y1
+	VMOVUPS      384(DX), Y2
+	VMOVUPS      416(DX), Y3
+	VBROADCASTSS 24(R10), Y4
+	VFMADD231PS  Y4, Y2, Y0
+	VFMADD231PS  Y4, Y3, Y1
+	VMOVUPS      448(DX), Y2
+	VMOVUPS      480(DX), Y3
+	VBROADCASTSS 28(R10), Y4
+	VFMADD231PS  Y4, Y2, Y0
+	VFMADD231PS  Y4, Y3, Y1
+	ADDQ         $0x00000020, R10
+	ADDQ         $0x00000020, R11
+	ADDQ         $0x00000200, DX
+	SUBQ         $0x08, AX
 	JMP          many
 
 few:
 	TESTQ        AX, AX
 	JZ           done
-	VMOVUPS      (BX), Y2
-	VMOVUPS      32(BX), Y3
-	VBROADCASTSS (CX), Y4
+	VMOVUPS      (DX), Y2
+	VMOVUPS      32(DX), Y3
+	VBROADCASTSS (R10), Y4
 	VFMADD231PS  Y4, Y2, Y0
 	VFMADD231PS  Y4, Y3, Y1
-	ADDQ         $0x00000004, CX
-	ADDQ         $0x00000004, R8
-	ADDQ         $0x00000040, BX
+	ADDQ         $0x00000004, R10
+	ADDQ         $0x00000004, R11
+	ADDQ         $0x00000040, DX
 	DECQ         AX
 	JMP          few
 
 done:
-	MOVQ         from+32(FP), AX
-	MOVQ         fromStride+40(FP), CX
-	SHLQ         $0x02, CX
-	MOVQ         to+48(FP), DX
+	MOVQ   flags+56(FP), AX
+	TESTQ  $0x00000001, AX
+	JZ     first
+	MOVQ   to+40(FP), AX
+	MOVQ   toStride+48(FP), SI
+	SHLQ   $0x02, SI
+	VADDPS (AX)(CX*1), Y0, Y0
+	VADDPS 32(AX)(CX*1), Y1, Y1
+	JMP    summed
+
+first:
+	VXORPS Y2, Y2, Y2
+	VADDPS Y0, Y2, Y0
+	VADDPS Y1, Y2, Y1
+
+summed:
+	MOVQ         flags+56(FP), AX
+	TESTQ        $0x00000002, AX
+	JZ           store
+	MOVQ         flags+56(FP), AX
+	TESTQ        $0x00000004, AX
+	JZ           scaled
+	VBROADCASTSS alpha+64(FP), Y2
+	VMULPS       Y0, Y2, Y0
+	VMULPS       Y1, Y2, Y1
+
+scaled:
+	MOVQ         flags+56(FP), AX
+	TESTQ        $0x00000008, AX
+	JZ           rows
+	MOVQ         rowBias+72(FP), AX
+	VBROADCASTSS (AX), Y2
+	VADDPS       Y2, Y0, Y0
+	VADDPS       Y2, Y1, Y1
+
+rows:
+	MOVQ   flags+56(FP), AX
+	TESTQ  $0x00000010, AX
+	JZ     columns
+	MOVQ   columnBias+80(FP), AX
+	VADDPS (AX)(CX*1), Y0, Y0
+	VADDPS 32(AX)(CX*1), Y1, Y1
+
+columns:
+	MOVQ   flags+56(FP), AX
+	TESTQ  $0x00000020, AX
+	JZ     added
+	MOVQ   residual+88(FP), AX
+	MOVQ   toStride+48(FP), SI
+	SHLQ   $0x02, SI
+	VADDPS (AX)(CX*1), Y0, Y0
+	VADDPS 32(AX)(CX*1), Y1, Y1
+
+added:
+	MOVQ   flags+56(FP), AX
+	TESTQ  $0x00000040, AX
+	JZ     rectified
+	VXORPS Y2, Y2, Y2
+	VMAXPS Y0, Y2, Y0
+	VMAXPS Y1, Y2, Y1
+
+rectified:
+	VXORPS       Y2, Y2, Y2
+	VCMPPS       $0x03, Y0, Y1, Y3
+	VORPS        Y3, Y2, Y2
+	VTESTPS      Y2, Y2
+	JZ           store
 	VBROADCASTSS nan_direct1x16<>+0(SB), Y2
-	VADDPS       (AX), Y0, Y0
 	VCMPPS       $0x03, Y0, Y0, Y3
 	VBLENDVPS    Y3, Y2, Y0, Y0
-	VMOVUPS      Y0, (DX)
-	VADDPS       32(AX), Y1, Y1
-	VCMPPS       $0x03, Y1, Y1, Y0
-	VBLENDVPS    Y0, Y2, Y1, Y1
-	VMOVUPS      Y1, 32(DX)
-	ADDQ         CX, AX
-	ADDQ         R9, DX
+	VCMPPS       $0x03, Y1, Y1, Y3
+	VBLENDVPS    Y3, Y2, Y1, Y1
+
+store:
+	MOVQ    to+40(FP), AX
+	MOVQ    toStride+48(FP), SI
+	SHLQ    $0x02, SI
+	VMOVUPS Y0, (AX)(CX*1)
+	VMOVUPS Y1, 32(AX)(CX*1)
+	ADDQ    $0x40, CX
+	MOVQ    n+8(FP), AX
+	SHLQ    $0x02, AX
+	CMPQ    CX, AX
+	JL      tile
 	VZEROUPPER
 	RET
 
 DATA nan_direct1x16<>+0(SB)/4, $0x7fc00000
 GLOBL nan_direct1x16<>(SB), RODATA|NOPTR, $4
 
-// func direct2x16(k int, a *float32, aStride int, b *float32, from *float32, fromStride int, to *float32, toStride int, ahead *float32, aheadStride int)
-// Requires: AVX, FMA3, MMX+
-TEXT ·direct2x16(SB), NOSPLIT, $0-80
-	MOVQ       k+0(FP), AX
-	MOVQ       a+8(FP), CX
-	MOVQ       aStride+16(FP), DX
-	SHLQ       $0x02, DX
-	MOVQ       b+24(FP), BX
-	MOVQ       ahead+64(FP), SI
-	MOVQ       aheadStride+72(FP), DI
+// func direct1x8(k int, n int, a *float32, aStride int, b *float32, to *float32, toStride int, flags int, alpha float32, rowBias *float32, columnBias *float32, residual *float32, nextA *float32, nextB *float32, nextBStride int)
+// Requires: AVX, AVX2, FMA3, MMX+
+TEXT ·direct1x8(SB), NOSPLIT, $0-120
+	XORQ       CX, CX
+	MOVQ       b+32(FP), DX
+	MOVQ       aStride+24(FP), BX
+	SHLQ       $0x02, BX
+	MOVQ       to+40(FP), SI
+	MOVQ       toStride+48(FP), DI
 	SHLQ       $0x02, DI
-	MOVQ       to+48(FP), R8
-	MOVQ       toStride+56(FP), R9
-	SHLQ       $0x02, R9
-	PREFETCHT0 (R8)
-	PREFETCHT0 60(R8)
-	ADDQ       R9, R8
-	PREFETCHT0 (R8)
-	PREFETCHT0 60(R8)
-	ADDQ       R9, R8
-	LEAQ       (CX)(DX*2), R8
-	ADDQ       DX, R8
-	VXORPS     Y0, Y0, Y0
-	VXORPS     Y1, Y1, Y1
-	VXORPS     Y2, Y2, Y2
-	VXORPS     Y3, Y3, Y3
+	LEAQ       60(SI)(CX*1), AX
+	BYTE       $0x0f
+	BYTE       $0x0d
+	BYTE       $0x08
+	LEAQ       (SI)(CX*1), AX
+	BYTE       $0x0f
+	BYTE       $0x0d
+	BYTE       $0x08
+	ADDQ       DI, SI
+	MOVQ       flags+56(FP), AX
+	TESTQ      $0x00000020, AX
+	JZ         sums
+	MOVQ       residual+88(FP), AX
+	MOVQ       toStride+48(FP), SI
+	SHLQ       $0x02, SI
+	PREFETCHT0 60(AX)(CX*1)
+	PREFETCHT0 (AX)(CX*1)
+	ADDQ       SI, AX
+
+sums:
+	MOVQ   k+0(FP), AX
+	MOVQ   nextB+104(FP), DI
+	MOVQ   nextBStride+112(FP), R8
+	SHLQ   $0x02, R8
+	MOVQ   CX, SI
+	SHRQ   $0x05, SI
+	IMULQ  BX, SI
+	MOVQ   nextA+96(FP), R9
+	ADDQ   R9, SI
+	MOVQ   CX, R9
+	MOVQ   a+16(FP), R10
+	LEAQ   (R10)(BX*2), R11
+	ADDQ   BX, R11
+	VXORPS Y0, Y0, Y0
 
 many:
-	CMPQ         AX, $0x04
+	CMPQ         AX, $0x08
 	JL           few
 	PREFETCHT1   (SI)
-	ADDQ         DI, SI
-	VMOVUPS      (BX), Y4
-	VMOVUPS      32(BX), Y5
-	VBROADCASTSS (CX), Y6
-	VFMADD231PS  Y6, Y4, Y0
-	VFMADD231PS  Y6, Y5, Y1
-	VBROADCASTSS (CX)(DX*1), Y6
-	VFMADD231PS  Y6, Y4, Y2
-	VFMADD231PS  Y6, Y5, Y3
-	VMOVUPS      64(BX), Y4
-	VMOVUPS      96(BX), Y5
-	VBROADCASTSS 4(CX), Y6
-	VFMADD231PS  Y6, Y4, Y0
-	VFMADD231PS  Y6, Y5, Y1
-	VBROADCASTSS 4(CX)(DX*1), Y6
-	VFMADD231PS  Y6, Y4, Y2
-	VFMADD231PS  Y6, Y5, Y3
-	VMOVUPS      128(BX), Y4
-	VMOVUPS      160(BX), Y5
-	VBROADCASTSS 8(CX), Y6
-	VFMADD231PS  Y6, Y4, Y0
-	VFMADD231PS  Y6, Y5, Y1
-	VBROADCASTSS 8(CX)(DX*1), Y6
-	VFMADD231PS  Y6, Y4, Y2
-	VFMADD231PS  Y6, Y5, Y3
-	VMOVUPS      192(BX), Y4
-	VMOVUPS      224(BX), Y5
-	VBROADCASTSS 12(CX), Y6
-	VFMADD231PS  Y6, Y4, Y0
-	VFMADD231PS  Y6, Y5, Y1
-	VBROADCASTSS 12(CX)(DX*1), Y6
-	VFMADD231PS  Y6, Y4, Y2
-	VFMADD231PS  Y6, Y5, Y3
-	ADDQ         $0x00000010, CX
-	ADDQ         $0x00000010, R8
-	ADDQ         $0x00000100, BX
-	SUBQ         $0x04, AX
+	PREFETCHT1   (SI)(BX*1)
+	PREFETCHT1   (DI)(R9*1)
+	ADDQ         $0x20, SI
+	ADDQ         R8, R9
+	VMOVUPS      (DX), Y1
+	VBROADCASTSS (R10), Y2
+	VFMADD231PS  Y2, Y1, Y0
+	VMOVUPS      64(DX), Y1
+	VBROADCASTSS 4(R10), Y2
+	VFMADD231PS  Y2, Y1, Y0
+	VMOVUPS      128(DX), Y1
+	VBROADCASTSS 8(R10), Y2
+	VFMADD231PS  Y2, Y1, Y0
+	VMOVUPS      192(DX), Y1
+	VBROADCASTSS 12(R10), Y2
+	VFMADD231PS  Y2, Y1, Y0
+	VMOVUPS      256(DX), Y1
+	VBROADCASTSS 16(R10), Y2
+	VFMADD231PS  Y2, Y1, Y0
+	VMOVUPS      320(DX), Y1
+	VBROADCASTSS 20(R10), Y2
+	VFMADD231PS  Y2, Y1, Y0
+	VMOVUPS      384(DX), Y1
+	VBROADCASTSS 24(R10), Y2
+	VFMADD231PS  Y2, Y1, Y0
+	VMOVUPS      448(DX), Y1
+	VBROADCASTSS 28(R10), Y2
+	VFMADD231PS  Y2, Y1, Y0
+	ADDQ         $0x00000020, R10
+	ADDQ         $0x00000020, R11
+	ADDQ         $0x00000200, DX
+	SUBQ         $0x08, AX
 	JMP          many
 
 few:
 	TESTQ        AX, AX
 	JZ           done
-	VMOVUPS      (BX), Y4
-	VMOVUPS      32(BX), Y5
-	VBROADCASTSS (CX), Y6
-	VFMADD231PS  Y6, Y4, Y0
-	VFMADD231PS  Y6, Y5, Y1
-	VBROADCASTSS (CX)(DX*1), Y6
-	VFMADD231PS  Y6, Y4, Y2
-	VFMADD231PS  Y6, Y5, Y3
-	ADDQ         $0x00000004, CX
-	ADDQ         $0x00000004, R8
-	ADDQ         $0x00000040, BX
+	VMOVUPS      (DX), Y1
+	VBROADCASTSS (R10), Y2
+	VFMADD231PS  Y2, Y1, Y0
+	ADDQ         $0x00000004, R10
+	ADDQ         $0x00000004, R11
+	ADDQ         $0x00000040, DX
 	DECQ         AX
 	JMP          few
 
 done:
-	MOVQ         from+32(FP), AX
-	MOVQ         fromStride+40(FP), CX
-	SHLQ         $0x02, CX
-	MOVQ         to+48(FP), DX
+	MOVQ         n+8(FP), AX
+	VMOVQ        AX, X1
+	VPBROADCASTD X1, Y1
+	VPCMPGTD     lanes_direct1x8<>+0(SB), Y1, Y1
+	MOVQ         flags+56(FP), AX
+	TESTQ        $0x00000001, AX
+	JZ           first
+	MOVQ         to+40(FP), AX
+	MOVQ         toStride+48(FP), DX
+	SHLQ         $0x02, DX
+	VMASKMOVPS   (AX)(CX*1), Y1, Y2
+	VADDPS       Y2, Y0, Y0
+	JMP          summed
+
+first:
+	VXORPS Y2, Y2, Y2
+	VADDPS Y0, Y2, Y0
+
+summed:
+	MOVQ         flags+56(FP), AX
+	TESTQ        $0x00000002, AX
+	JZ           store
+	MOVQ         flags+56(FP), AX
+	TESTQ        $0x00000004, AX
+	JZ           scaled
+	VBROADCASTSS alpha+64(FP), Y2
+	VMULPS       Y0, Y2, Y0
+
+scaled:
+	MOVQ         flags+56(FP), AX
+	TESTQ        $0x00000008, AX
+	JZ           rows
+	MOVQ         rowBias+72(FP), AX
+	VBROADCASTSS (AX), Y2
+	VADDPS       Y2, Y0, Y0
+
+rows:
+	MOVQ       flags+56(FP), AX
+	TESTQ      $0x00000010, AX
+	JZ         columns
+	MOVQ       columnBias+80(FP), AX
+	VMASKMOVPS (AX)(CX*1), Y1, Y2
+	VADDPS     Y2, Y0, Y0
+
+columns:
+	MOVQ       flags+56(FP), AX
+	TESTQ      $0x00000020, AX
+	JZ         added
+	MOVQ       residual+88(FP), AX
+	MOVQ       toStride+48(FP), DX
+	SHLQ       $0x02, DX
+	VMASKMOVPS (AX)(CX*1), Y1, Y2
+	VADDPS     Y2, Y0, Y0
+
+added:
+	MOVQ   flags+56(FP), AX
+	TESTQ  $0x00000040, AX
+	JZ     rectified
+	VXORPS Y2, Y2, Y2
+	VMAXPS Y0, Y2, Y0
+
+rectified:
+	VXORPS       Y2, Y2, Y2
+	VCMPPS       $0x03, Y0, Y0, Y3
+	VORPS        Y3, Y2, Y2
+	VTESTPS      Y2, Y2
+	JZ           store
+	VBROADCASTSS nan_direct1x8<>+0(SB), Y2
+	VCMPPS       $0x03, Y0, Y0, Y3
+	VBLENDVPS    Y3, Y2, Y0, Y0
+
+store:
+	MOVQ       to+40(FP), AX
+	MOVQ       toStride+48(FP), DX
+	SHLQ       $0x02, DX
+	VMASKMOVPS Y0, Y1, (AX)(CX*1)
+	VZEROUPPER
+	RET
+
+DATA lanes_direct1x8<>+0(SB)/4, $0x00000000
+DATA lanes_direct1x8<>+4(SB)/4, $0x00000001
+DATA lanes_direct1x8<>+8(SB)/4, $0x00000002
+DATA lanes_direct1x8<>+12(SB)/4, $0x00000003
+DATA lanes_direct1x8<>+16(SB)/4, $0x00000004
+DATA lanes_direct1x8<>+20(SB)/4, $0x00000005
+DATA lanes_direct1x8<>+24(SB)/4, $0x00000006
+DATA lanes_direct1x8<>+28(SB)/4, $0x00000007
+GLOBL lanes_direct1x8<>(SB), RODATA|NOPTR, $32
+
+DATA nan_direct1x8<>+0(SB)/4, $0x7fc00000
+GLOBL nan_direct1x8<>(SB), RODATA|NOPTR, $4
+
+// func direct2x16(k int, n int, a *float32, aStride int, b *float32, to *float32, toStride int, flags int, alpha float32, rowBias *float32, columnBias *float32, residual *float32, nextA *float32, nextB *float32, nextBStride int)
+// Requires: AVX, FMA3, MMX+
+TEXT ·direct2x16(SB), NOSPLIT, $0-120
+	XORQ CX, CX
+	MOVQ b+32(FP), DX
+	MOVQ aStride+24(FP), BX
+	SHLQ $0x02, BX
+
+tile:
+	MOVQ       to+40(FP), SI
+	MOVQ       toStride+48(FP), DI
+	SHLQ       $0x02, DI
+	LEAQ       60(SI)(CX*1), AX
+	BYTE       $0x0f
+	BYTE       $0x0d
+	BYTE       $0x08
+	LEAQ       (SI)(CX*1), AX
+	BYTE       $0x0f
+	BYTE       $0x0d
+	BYTE       $0x08
+	ADDQ       DI, SI
+	LEAQ       60(SI)(CX*1), AX
+	BYTE       $0x0f
+	BYTE       $0x0d
+	BYTE       $0x08
+	LEAQ       (SI)(CX*1), AX
+	BYTE       $0x0f
+	BYTE       $0x0d
+	BYTE       $0x08
+	ADDQ       DI, SI
+	MOVQ       flags+56(FP), AX
+	TESTQ      $0x00000020, AX
+	JZ         sums
+	MOVQ       residual+88(FP), AX
+	MOVQ       toStride+48(FP), SI
+	SHLQ       $0x02, SI
+	PREFETCHT0 60(AX)(CX*1)
+	PREFETCHT0 (AX)(CX*1)
+	ADDQ       SI, AX
+	PREFETCHT0 60(AX)(CX*1)
+	PREFETCHT0 (AX)(CX*1)
+	ADDQ       SI, AX
+
+sums:
+	MOVQ   k+0(FP), AX
+	MOVQ   nextB+104(FP), DI
+	MOVQ   nextBStride+112(FP), R8
+	SHLQ   $0x02, R8
+	MOVQ   CX, SI
+	SHRQ   $0x05, SI
+	IMULQ  BX, SI
+	MOVQ   nextA+96(FP), R9
+	ADDQ   R9, SI
+	MOVQ   CX, R9
+	MOVQ   a+16(FP), R10
+	LEAQ   (R10)(BX*2), R11
+	ADDQ   BX, R11
+	VXORPS Y0, Y0, Y0
+	VXORPS Y1, Y1, Y1
+	VXORPS Y2, Y2, Y2
+	VXORPS Y3, Y3, Y3
+
+many:
+	CMPQ         AX, $0x08
+	JL           few
+	PREFETCHT1   (SI)
+	PREFETCHT1   (SI)(BX*1)
+	PREFETCHT1   (DI)(R9*1)
+	ADDQ         $0x20, SI
+	ADDQ         R8, R9
+	VMOVUPS      (DX), Y4
+	VMOVUPS      32(DX), Y5
+	VBROADCASTSS (R10), Y6
+	VFMADD231PS  Y6, Y4, Y0
+	VFMADD231PS  Y6, Y5, Y1
+	VBROADCASTSS (R10)(BX*1), Y6
+	VFMADD231PS  Y6, Y4, Y2
+	VFMADD231PS  Y6, Y5, Y3
+	VMOVUPS      64(DX), Y4
+	VMOVUPS      96(DX), Y5
+	VBROADCASTSS 4(R10), Y6
+	VFMADD231PS  Y6, Y4, Y0
+	VFMADD231PS  Y6, Y5, Y1
+	VBROADCASTSS 4(R10)(BX*1), Y6
+	VFMADD231PS  Y6, Y4, Y2
+	VFMADD231PS  Y6, Y5, Y3
+	VMOVUPS      128(DX), Y4
+	VMOVUPS      160(DX), Y5
+	VBROADCASTSS 8(R10), Y6
+	VFMADD231PS  Y6, Y4, Y0
+	VFMADD231PS  Y6, Y5, Y1
+	VBROADCASTSS 8(R10)(BX*1), Y6
+	VFMADD231PS  Y6, Y4, Y2
+	VFMADD231PS  Y6, Y5, Y3
+	VMOVUPS      192(DX), Y4
+	VMOVUPS      224(DX), Y5
+	VBROADCASTSS 12(R10), Y6
+	VFMADD231PS  Y6, Y4, Y0
+	VFMADD231PS  Y6, Y5, Y1
+	VBROADCASTSS 12(R10)(BX*1), Y6
+	VFMADD231PS  Y6, Y4, Y2
+	VFMADD231PS  Y6, Y5, Y3
+	VMOVUPS      256(DX), Y4
+	VMOVUPS      288(DX), Y5
+	VBROADCASTSS 16(R10), Y6
+	VFMADD231PS  Y6, Y4, Y0
+	VFMADD231PS  Y6, Y5, Y1
+	VBROADCASTSS 16(R10)(BX*1), Y6
+	VFMADD231PS  Y6, Y4, Y2
+	VFMADD231PS  Y6, Y5, Y3
+	VMOVUPS      320(DX), Y4
+	VMOVUPS      352(DX), Y5
+	VBROADCASTSS 20(R10), Y6
+	VFMADD231PS  Y6, Y4, Y0
+	VFMADD231PS  Y6, Y5, Y1
+	VBROADCASTSS 20(R10)(BX*1), Y6
+	VFMADD231PS  Y6, Y4, Y2
+	VFMADD231PS  Y6, Y5, Y3
+	VMOVUPS      384(DX), Y4
+	VMOVUPS      416(DX), Y5
+	VBROADCASTSS 24(R10), Y6
+	VFMADD231PS  Y6, Y4, Y0
+	VFMADD231PS  Y6, Y5, Y1
+	VBROADCASTSS 24(R10)(BX*1), Y6
+	VFMADD231PS  Y6, Y4, Y2
+	VFMADD231PS  Y6, Y5, Y3
+	VMOVUPS      448(DX), Y4
+	VMOVUPS      480(DX), Y5
+	VBROADCASTSS 28(R10), Y6
+	VFMADD231PS  Y6, Y4, Y0
+	VFMADD231PS  Y6, Y5, Y1
+	VBROADCASTSS 28(R10)(BX*1), Y6
+	VFMADD231PS  Y6, Y4, Y2
+	VFMADD231PS  Y6, Y5, Y3
+	ADDQ         $0x00000020, R10
+	ADDQ         $0x00000020, R11
+	ADDQ         $0x00000200, DX
+	SUBQ         $0x08, AX
+	JMP          many
+
+few:
+	TESTQ        AX, AX
+	JZ           done
+	VMOVUPS      (DX), Y4
+	VMOVUPS      32(DX), Y5
+	VBROADCASTSS (R10), Y6
+	VFMADD231PS  Y6, Y4, Y0
+	VFMADD231PS  Y6, Y5, Y1
+	VBROADCASTSS (R10)(BX*1), Y6
+	VFMADD231PS  Y6, Y4, Y2
+	VFMADD231PS  Y6, Y5, Y3
+	ADDQ         $0x00000004, R10
+	ADDQ         $0x00000004, R11
+	ADDQ         $0x00000040, DX
+	DECQ         AX
+	JMP          few
+
+done:
+	MOVQ   flags+56(FP), AX
+	TESTQ  $0x00000001, AX
+	JZ     first
+	MOVQ   to+40(FP), AX
+	MOVQ   toStride+48(FP), SI
+	SHLQ   $0x02, SI
+	VADDPS (AX)(CX*1), Y0, Y0
+	VADDPS 32(AX)(CX*1), Y1, Y1
+	ADDQ   SI, AX
+	VADDPS (AX)(CX*1), Y2, Y2
+	VADDPS 32(AX)(CX*1), Y3, Y3
+	JMP    summed
+
+first:
+	VXORPS Y4, Y4, Y4
+	VADDPS Y0, Y4, Y0
+	VADDPS Y1, Y4, Y1
+	VADDPS Y2, Y4, Y2
+	VADDPS Y3, Y4, Y3
+
+summed:
+	MOVQ         flags+56(FP), AX
+	TESTQ        $0x00000002, AX
+	JZ           store
+	MOVQ         flags+56(FP), AX
+	TESTQ        $0x00000004, AX
+	JZ           scaled
+	VBROADCASTSS alpha+64(FP), Y4
+	VMULPS       Y0, Y4, Y0
+	VMULPS       Y1, Y4, Y1
+	VMULPS       Y2, Y4, Y2
+	VMULPS       Y3, Y4, Y3
+
+scaled:
+	MOVQ         flags+56(FP), AX
+	TESTQ        $0x00000008, AX
+	JZ           rows
+	MOVQ         rowBias+72(FP), AX
+	VBROADCASTSS (AX), Y4
+	VADDPS       Y4, Y0, Y0
+	VADDPS       Y4, Y1, Y1
+	VBROADCASTSS 4(AX), Y4
+	VADDPS       Y4, Y2, Y2
+	VADDPS       Y4, Y3, Y3
+
+rows:
+	MOVQ   flags+56(FP), AX
+	TESTQ  $0x00000010, AX
+	JZ     columns
+	MOVQ   columnBias+80(FP), AX
+	VADDPS (AX)(CX*1), Y0, Y0
+	VADDPS 32(AX)(CX*1), Y1, Y1
+	VADDPS (AX)(CX*1), Y2, Y2
+	VADDPS 32(AX)(CX*1), Y3, Y3
+
+columns:
+	MOVQ   flags+56(FP), AX
+	TESTQ  $0x00000020, AX
+	JZ     added
+	MOVQ   residual+88(FP), AX
+	MOVQ   toStride+48(FP), SI
+	SHLQ   $0x02, SI
+	VADDPS (AX)(CX*1), Y0, Y0
+	VADDPS 32(AX)(CX*1), Y1, Y1
+	ADDQ   SI, AX
+	VADDPS (AX)(CX*1), Y2, Y2
+	VADDPS 32(AX)(CX*1), Y3, Y3
+
+added:
+	MOVQ   flags+56(FP), AX
+	TESTQ  $0x00000040, AX
+	JZ     rectified
+	VXORPS Y4, Y4, Y4
+	VMAXPS Y0, Y4, Y0
+	VMAXPS Y1, Y4, Y1
+	VMAXPS Y2, Y4, Y2
+	VMAXPS Y3, Y4, Y3
+
+rectified:
+	VXORPS       Y4, Y4, Y4
+	VCMPPS       $0x03, Y0, Y1, Y5
+	VORPS        Y5, Y4, Y4
+	VCMPPS       $0x03, Y2, Y3, Y5
+	VORPS        Y5, Y4, Y4
+	VTESTPS      Y4, Y4
+	JZ           store
 	VBROADCASTSS nan_direct2x16<>+0(SB), Y4
-	VADDPS       (AX), Y0, Y0
 	VCMPPS       $0x03, Y0, Y0, Y5
 	VBLENDVPS    Y5, Y4, Y0, Y0
-	VMOVUPS      Y0, (DX)
-	VADDPS       32(AX), Y1, Y1
-	VCMPPS       $0x03, Y1, Y1, Y0
-	VBLENDVPS    Y0, Y4, Y1, Y1
-	VMOVUPS      Y1, 32(DX)
-	ADDQ         CX, AX
-	ADDQ         R9, DX
-	VADDPS       (AX), Y2, Y2
-	VCMPPS       $0x03, Y2, Y2, Y0
-	VBLENDVPS    Y0, Y4, Y2, Y2
-	VMOVUPS      Y2, (DX)
-	VADDPS       32(AX), Y3, Y3
-	VCMPPS       $0x03, Y3, Y3, Y0
-	VBLENDVPS    Y0, Y4, Y3, Y3
-	VMOVUPS      Y3, 32(DX)
-	ADDQ         CX, AX
-	ADDQ         R9, DX
+	VCMPPS       $0x03, Y1, Y1, Y5
+	VBLENDVPS    Y5, Y4, Y1, Y1
+	VCMPPS       $0x03, Y2, Y2, Y5
+	VBLENDVPS    Y5, Y4, Y2, Y2
+	VCMPPS       $0x03, Y3, Y3, Y5
+	VBLENDVPS    Y5, Y4, Y3, Y3
+
+store:
+	MOVQ    to+40(FP), AX
+	MOVQ    toStride+48(FP), SI
+	SHLQ    $0x02, SI
+	VMOVUPS Y0, (AX)(CX*1)
+	VMOVUPS Y1, 32(AX)(CX*1)
+	ADDQ    SI, AX
+	VMOVUPS Y2, (AX)(CX*1)
+	VMOVUPS Y3, 32(AX)(CX*1)
+	ADDQ    $0x40, CX
+	MOVQ    n+8(FP), AX
+	SHLQ    $0x02, AX
+	CMPQ    CX, AX
+	JL      tile
 	VZEROUPPER
 	RET
 
 DATA nan_direct2x16<>+0(SB)/4, $0x7fc00000
 GLOBL nan_direct2x16<>(SB), RODATA|NOPTR, $4
 
-// func direct3x16(k int, a *float32, aStride int, b *float32, from *float32, fromStride int, to *float32, toStride int, ahead *float32, aheadStride int)
-// Requires: AVX, FMA3, MMX+
-TEXT ·direct3x16(SB), NOSPLIT, $0-80
-	MOVQ       k+0(FP), AX
-	MOVQ       a+8(FP), CX
-	MOVQ       aStride+16(FP), DX
-	SHLQ       $0x02, DX
-	MOVQ       b+24(FP), BX
-	MOVQ       ahead+64(FP), SI
-	MOVQ       aheadStride+72(FP), DI
+// func direct2x8(k int, n int, a *float32, aStride int, b *float32, to *float32, toStride int, flags int, alpha float32, rowBias *float32, columnBias *float32, residual *float32, nextA *float32, nextB *float32, nextBStride int)
+// Requires: AVX, AVX2, FMA3, MMX+
+TEXT ·direct2x8(SB), NOSPLIT, $0-120
+	XORQ       CX, CX
+	MOVQ       b+32(FP), DX
+	MOVQ       aStride+24(FP), BX
+	SHLQ       $0x02, BX
+	MOVQ       to+40(FP), SI
+	MOVQ       toStride+48(FP), DI
 	SHLQ       $0x02, DI
-	MOVQ       to+48(FP), R8
-	MOVQ       toStride+56(FP), R9
-	SHLQ       $0x02, R9
-	PREFETCHT0 (R8)
-	PREFETCHT0 60(R8)
-	ADDQ       R9, R8
-	PREFETCHT0 (R8)
-	PREFETCHT0 60(R8)
-	ADDQ       R9, R8
-	PREFETCHT0 (R8)
-	PREFETCHT0 60(R8)
-	ADDQ       R9, R8
-	LEAQ       (CX)(DX*2), R8
-	ADDQ       DX, R8
-	VXORPS     Y0, Y0, Y0
-	VXORPS     Y1, Y1, Y1
-	VXORPS     Y2, Y2, Y2
-	VXORPS     Y3, Y3, Y3
-	VXORPS     Y4, Y4, Y4
-	VXORPS     Y5, Y5, Y5
+	LEAQ       60(SI)(CX*1), AX
+	BYTE       $0x0f
+	BYTE       $0x0d
+	BYTE       $0x08
+	LEAQ       (SI)(CX*1), AX
+	BYTE       $0x0f
+	BYTE       $0x0d
+	BYTE       $0x08
+	ADDQ       DI, SI
+	LEAQ       60(SI)(CX*1), AX
+	BYTE       $0x0f
+	BYTE       $0x0d
+	BYTE       $0x08
+	LEAQ       (SI)(CX*1), AX
+	BYTE       $0x0f
+	BYTE       $0x0d
+	BYTE       $0x08
+	ADDQ       DI, SI
+	MOVQ       flags+56(FP), AX
+	TESTQ      $0x00000020, AX
+	JZ         sums
+	MOVQ       residual+88(FP), AX
+	MOVQ       toStride+48(FP), SI
+	SHLQ       $0x02, SI
+	PREFETCHT0 60(AX)(CX*1)
+	PREFETCHT0 (AX)(CX*1)
+	ADDQ       SI, AX
+	PREFETCHT0 60(AX)(CX*1)
+	PREFETCHT0 (AX)(CX*1)
+	ADDQ       SI, AX
+
+sums:
+	MOVQ   k+0(FP), AX
+	MOVQ   nextB+104(FP), DI
+	MOVQ   nextBStride+112(FP), R8
+	SHLQ   $0x02, R8
+	MOVQ   CX, SI
+	SHRQ   $0x05, SI
+	IMULQ  BX, SI
+	MOVQ   nextA+96(FP), R9
+	ADDQ   R9, SI
+	MOVQ   CX, R9
+	MOVQ   a+16(FP), R10
+	LEAQ   (R10)(BX*2), R11
+	ADDQ   BX, R11
+	VXORPS Y0, Y0, Y0
+	VXORPS Y1, Y1, Y1
 
 many:
-	CMPQ         AX, $0x04
+	CMPQ         AX, $0x08
 	JL           few
 	PREFETCHT1   (SI)
-	ADDQ         DI, SI
-	VMOVUPS      (BX), Y6
-	VMOVUPS      32(BX), Y7
-	VBROADCASTSS (CX), Y8
-	VFMADD231PS  Y8, Y6, Y0
-	VFMADD231PS  Y8, Y7, Y1
-	VBROADCASTSS (CX)(DX*1), Y8
-	VFMADD231PS  Y8, Y6, Y2
-	VFMADD231PS  Y8, Y7, Y3
-	VBROADCASTSS (CX)(DX*2), Y8
-	VFMADD231PS  Y8, Y6, Y4
-	VFMADD231PS  Y8, Y7, Y5
-	VMOVUPS      64(BX), Y6
-	VMOVUPS      96(BX), Y7
-	VBROADCASTSS 4(CX), Y8
-	VFMADD231PS  Y8, Y6, Y0
-	VFMADD231PS  Y8, Y7, Y1
-	VBROADCASTSS 4(CX)(DX*1), Y8
-	VFMADD231PS  Y8, Y6, Y2
-	VFMADD231PS  Y8, Y7, Y3
-	VBROADCASTSS 4(CX)(DX*2), Y8
-	VFMADD231PS  Y8, Y6, Y4
-	VFMADD231PS  Y8, Y7, Y5
-	VMOVUPS      128(BX), Y6
-	VMOVUPS      160(BX), Y7
-	VBROADCASTSS 8(CX), Y8
-	VFMADD231PS  Y8, Y6, Y0
-	VFMADD231PS  Y8, Y7, Y1
-	VBROADCASTSS 8(CX)(DX*1), Y8
-	VFMADD231PS  Y8, Y6, Y2
-	VFMADD231PS  Y8, Y7, Y3
-	VBROADCASTSS 8(CX)(DX*2), Y8
-	VFMADD231PS  Y8, Y6, Y4
-	VFMADD231PS  Y8, Y7, Y5
-	VMOVUPS      192(BX), Y6
-	VMOVUPS      224(BX), Y7
-	VBROADCASTSS 12(CX), Y8
-	VFMADD231PS  Y8, Y6, Y0
-	VFMADD231PS  Y8, Y7, Y1
-	VBROADCASTSS 12(CX)(DX*1), Y8
-	VFMADD231PS  Y8, Y6, Y2
-	VFMADD231PS  Y8, Y7, Y3
-	VBROADCASTSS 12(CX)(DX*2), Y8
-	VFMADD231PS  Y8, Y6, Y4
-	VFMADD231PS  Y8, Y7, Y5
-	ADDQ         $0x00000010, CX
-	ADDQ         $0x00000010, R8
-	ADDQ         $0x00000100, BX
-	SUBQ         $0x04, AX
+	PREFETCHT1   (SI)(BX*1)
+	PREFETCHT1   (DI)(R9*1)
+	ADDQ         $0x20, SI
+	ADDQ         R8, R9
+	VMOVUPS      (DX), Y2
+	VBROADCASTSS (R10), Y3
+	VFMADD231PS  Y3, Y2, Y0
+	VBROADCASTSS (R10)(BX*1), Y3
+	VFMADD231PS  Y3, Y2, Y1
+	VMOVUPS      64(DX), Y2
+	VBROADCASTSS 4(R10), Y3
+	VFMADD231PS  Y3, Y2, Y0
+	VBROADCASTSS 4(R10)(BX*1), Y3
+	VFMADD231PS  Y3, Y2, Y1
+	VMOVUPS      128(DX), Y2
+	VBROADCASTSS 8(R10), Y3
+	VFMADD231PS  Y3, Y2, Y0
+	VBROADCASTSS 8(R10)(BX*1), Y3
+	VFMADD231PS  Y3, Y2, Y1
+	VMOVUPS      192(DX), Y2
+	VBROADCASTSS 12(R10), Y3
+	VFMADD231PS  Y3, Y2, Y0
+	VBROADCASTSS 12(R10)(BX*1), Y3
+	VFMADD231PS  Y3, Y2, Y1
+	VMOVUPS      256(DX), Y2
+	VBROADCASTSS 16(R10), Y3
+	VFMADD231PS  Y3, Y2, Y0
+	VBROADCASTSS 16(R10)(BX*1), Y3
+	VFMADD231PS  Y3, Y2, Y1
+	VMOVUPS      320(DX), Y2
+	VBROADCASTSS 20(R10), Y3
+	VFMADD231PS  Y3, Y2, Y0
+	VBROADCASTSS 20(R10)(BX*1), Y3
+	VFMADD231PS  Y3, Y2, Y1
+	VMOVUPS      384(DX), Y2
+	VBROADCASTSS 24(R10), Y3
+	VFMADD231PS  Y3, Y2, Y0
+	VBROADCASTSS 24(R10)(BX*1), Y3
+	VFMADD231PS  Y3, Y2, Y1
+	VMOVUPS      448(DX), Y2
+	VBROADCASTSS 28(R10), Y3
+	VFMADD231PS  Y3, Y2, Y0
+	VBROADCASTSS 28(R10)(BX*1), Y3
+	VFMADD231PS  Y3, Y2, Y1
+	ADDQ         $0x00000020, R10
+	ADDQ         $0x00000020, R11
+	ADDQ         $0x00000200, DX
+	SUBQ         $0x08, AX
 	JMP          many
 
 few:
 	TESTQ        AX, AX
 	JZ           done
-	VMOVUPS      (BX), Y6
-	VMOVUPS      32(BX), Y7
-	VBROADCASTSS (CX), Y8
-	VFMADD231PS  Y8, Y6, Y0
-	VFMADD231PS  Y8, Y7, Y1
-	VBROADCASTSS (CX)(DX*1), Y8
-	VFMADD231PS  Y8, Y6, Y2
-	VFMADD231PS  Y8, Y7, Y3
-	VBROADCASTSS (CX)(DX*2), Y8
-	VFMADD231PS  Y8, Y6, Y4
-	VFMADD231PS  Y8, Y7, Y5
-	ADDQ         $0x00000004, CX
-	ADDQ         $0x00000004, R8
-	ADDQ         $0x00000040, BX
+	VMOVUPS      (DX), Y2
+	VBROADCASTSS (R10), Y3
+	VFMADD231PS  Y3, Y2, Y0
+	VBROADCASTSS (R10)(BX*1), Y3
+	VFMADD231PS  Y3, Y2, Y1
+	ADDQ         $0x00000004, R10
+	ADDQ         $0x00000004, R11
+	ADDQ         $0x00000040, DX
 	DECQ         AX
 	JMP          few
 
 done:
-	MOVQ         from+32(FP), AX
-	MOVQ         fromStride+40(FP), CX
-	SHLQ         $0x02, CX
-	MOVQ         to+48(FP), DX
+	MOVQ         n+8(FP), AX
+	VMOVQ        AX, X2
+	VPBROADCASTD X2, Y2
+	VPCMPGTD     lanes_direct2x8<>+0(SB), Y2, Y2
+	MOVQ         flags+56(FP), AX
+	TESTQ        $0x00000001, AX
+	JZ           first
+	MOVQ         to+40(FP), AX
+	MOVQ         toStride+48(FP), DX
+	SHLQ         $0x02, DX
+	VMASKMOVPS   (AX)(CX*1), Y2, Y3
+	VADDPS       Y3, Y0, Y0
+	ADDQ         DX, AX
+	VMASKMOVPS   (AX)(CX*1), Y2, Y3
+	VADDPS       Y3, Y1, Y1
+	JMP          summed
+
+first:
+	VXORPS Y3, Y3, Y3
+	VADDPS Y0, Y3, Y0
+	VADDPS Y1, Y3, Y1
+
+summed:
+	MOVQ         flags+56(FP), AX
+	TESTQ        $0x00000002, AX
+	JZ           store
+	MOVQ         flags+56(FP), AX
+	TESTQ        $0x00000004, AX
+	JZ           scaled
+	VBROADCASTSS alpha+64(FP), Y3
+	VMULPS       Y0, Y3, Y0
+	VMULPS       Y1, Y3, Y1
+
+scaled:
+	MOVQ         flags+56(FP), AX
+	TESTQ        $0x00000008, AX
+	JZ           rows
+	MOVQ         rowBias+72(FP), AX
+	VBROADCASTSS (AX), Y3
+	VADDPS       Y3, Y0, Y0
+	VBROADCASTSS 4(AX), Y3
+	VADDPS       Y3, Y1, Y1
+
+rows:
+	MOVQ       flags+56(FP), AX
+	TESTQ      $0x00000010, AX
+	JZ         columns
+	MOVQ       columnBias+80(FP), AX
+	VMASKMOVPS (AX)(CX*1), Y2, Y3
+	VADDPS     Y3, Y0, Y0
+	VMASKMOVPS (AX)(CX*1), Y2, Y3
+	VADDPS     Y3, Y1, Y1
+
+columns:
+	MOVQ       flags+56(FP), AX
+	TESTQ      $0x00000020, AX
+	JZ         added
+	MOVQ       residual+88(FP), AX
+	MOVQ       toStride+48(FP), DX
+	SHLQ       $0x02, DX
+	VMASKMOVPS (AX)(CX*1), Y2, Y3
+	VADDPS     Y3, Y0, Y0
+	ADDQ       DX, AX
+	VMASKMOVPS (AX)(CX*1), Y2, Y3
+	VADDPS     Y3, Y1, Y1
+
+added:
+	MOVQ   flags+56(FP), AX
+	TESTQ  $0x00000040, AX
+	JZ     rectified
+	VXORPS Y3, Y3, Y3
+	VMAXPS Y0, Y3, Y0
+	VMAXPS Y1, Y3, Y1
+
+rectified:
+	VXORPS       Y3, Y3, Y3
+	VCMPPS       $0x03, Y0, Y1, Y4
+	VORPS        Y4, Y3, Y3
+	VTESTPS      Y3, Y3
+	JZ           store
+	VBROADCASTSS nan_direct2x8<>+0(SB), Y3
+	VCMPPS       $0x03, Y0, Y0, Y4
+	VBLENDVPS    Y4, Y3, Y0, Y0
+	VCMPPS       $0x03, Y1, Y1, Y4
+	VBLENDVPS    Y4, Y3, Y1, Y1
+
+store:
+	MOVQ       to+40(FP), AX
+	MOVQ       toStride+48(FP), DX
+	SHLQ       $0x02, DX
+	VMASKMOVPS Y0, Y2, (AX)(CX*1)
+	ADDQ       DX, AX
+	VMASKMOVPS Y1, Y2, (AX)(CX*1)
+	VZEROUPPER
+	RET
+
+DATA lanes_direct2x8<>+0(SB)/4, $0x00000000
+DATA lanes_direct2x8<>+4(SB)/4, $0x00000001
+DATA lanes_direct2x8<>+8(SB)/4, $0x00000002
+DATA lanes_direct2x8<>+12(SB)/4, $0x00000003
+DATA lanes_direct2x8<>+16(SB)/4, $0x00000004
+DATA lanes_direct2x8<>+20(SB)/4, $0x00000005
+DATA lanes_direct2x8<>+24(SB)/4, $0x00000006
+DATA lanes_direct2x8<>+28(SB)/4, $0x00000007
+GLOBL lanes_direct2x8<>(SB), RODATA|NOPTR, $32
+
+DATA nan_direct2x8<>+0(SB)/4, $0x7fc00000
+GLOBL nan_direct2x8<>(SB), RODATA|NOPTR, $4
+
+// func direct3x16(k int, n int, a *float32, aStride int, b *float32, to *float32, toStride int, flags int, alpha float32, rowBias *float32, columnBias *float32, residual *float32, nextA *float32, nextB *float32, nextBStride int)
+// Requires: AVX, FMA3, MMX+
+TEXT ·direct3x16(SB), NOSPLIT, $0-120
+	XORQ CX, CX
+	MOVQ b+32(FP), DX
+	MOVQ aStride+24(FP), BX
+	SHLQ $0x02, BX
+
+tile:
+	MOVQ       to+40(FP), SI
+	MOVQ       toStride+48(FP), DI
+	SHLQ       $0x02, DI
+	LEAQ       60(SI)(CX*1), AX
+	BYTE       $0x0f
+	BYTE       $0x0d
+	BYTE       $0x08
+	LEAQ       (SI)(CX*1), AX
+	BYTE       $0x0f
+	BYTE       $0x0d
+	BYTE       $0x08
+	ADDQ       DI, SI
+	LEAQ       60(SI)(CX*1), AX
+	BYTE       $0x0f
+	BYTE       $0x0d
+	BYTE       $0x08
+	LEAQ       (SI)(CX*1), AX
+	BYTE       $0x0f
+	BYTE       $0x0d
+	BYTE       $0x08
+	ADDQ       DI, SI
+	LEAQ       60(SI)(CX*1), AX
+	BYTE       $0x0f
+	BYTE       $0x0d
+	BYTE       $0x08
+	LEAQ       (SI)(CX*1), AX
+	BYTE       $0x0f
+	BYTE       $0x0d
+	BYTE       $0x08
+	ADDQ       DI, SI
+	MOVQ       flags+56(FP), AX
+	TESTQ      $0x00000020, AX
+	JZ         sums
+	MOVQ       residual+88(FP), AX
+	MOVQ       toStride+48(FP), SI
+	SHLQ       $0x02, SI
+	PREFETCHT0 60(AX)(CX*1)
+	PREFETCHT0 (AX)(CX*1)
+	ADDQ       SI, AX
+	PREFETCHT0 60(AX)(CX*1)
+	PREFETCHT0 (AX)(CX*1)
+	ADDQ       SI, AX
+	PREFETCHT0 60(AX)(CX*1)
+	PREFETCHT0 (AX)(CX*1)
+	ADDQ       SI, AX
+
+sums:
+	MOVQ   k+0(FP), AX
+	MOVQ   nextB+104(FP), DI
+	MOVQ   nextBStride+112(FP), R8
+	SHLQ   $0x02, R8
+	MOVQ   CX, SI
+	SHRQ   $0x05, SI
+	IMULQ  BX, SI
+	MOVQ   nextA+96(FP), R9
+	ADDQ   R9, SI
+	MOVQ   CX, R9
+	MOVQ   a+16(FP), R10
+	LEAQ   (R10)(BX*2), R11
+	ADDQ   BX, R11
+	VXORPS Y0, Y0, Y0
+	VXORPS Y1, Y1, Y1
+	VXORPS Y2, Y2, Y2
+	VXORPS Y3, Y3, Y3
+	VXORPS Y4, Y4, Y4
+	VXORPS Y5, Y5, Y5
+
+many:
+	CMPQ         AX, $0x08
+	JL           few
+	PREFETCHT1   (SI)
+	PREFETCHT1   (SI)(BX*1)
+	PREFETCHT1   (DI)(R9*1)
+	ADDQ         $0x20, SI
+	ADDQ         R8, R9
+	VMOVUPS      (DX), Y6
+	VMOVUPS      32(DX), Y7
+	VBROADCASTSS (R10), Y8
+	VFMADD231PS  Y8, Y6, Y0
+	VFMADD231PS  Y8, Y7, Y1
+	VBROADCASTSS (R10)(BX*1), Y8
+	VFMADD231PS  Y8, Y6, Y2
+	VFMADD231PS  Y8, Y7, Y3
+	VBROADCASTSS (R10)(BX*2), Y8
+	VFMADD231PS  Y8, Y6, Y4
+	VFMADD231PS  Y8, Y7, Y5
+	VMOVUPS      64(DX), Y6
+	VMOVUPS      96(DX), Y7
+	VBROADCASTSS 4(R10), Y8
+	VFMADD231PS  Y8, Y6, Y0
+	VFMADD231PS  Y8, Y7, Y1
+	VBROADCASTSS 4(R10)(BX*1), Y8
+	VFMADD231PS  Y8, Y6, Y2
+	VFMADD231PS  Y8, Y7, Y3
+	VBROADCASTSS 4(R10)(BX*2), Y8
+	VFMADD231PS  Y8, Y6, Y4
+	VFMADD231PS  Y8, Y7, Y5
+	VMOVUPS      128(DX), Y6
+	VMOVUPS      160(DX), Y7
+	VBROADCASTSS 8(R10), Y8
+	VFMADD231PS  Y8, Y6, Y0
+	VFMADD231PS  Y8, Y7, Y1
+	VBROADCASTSS 8(R10)(BX*1), Y8
+	VFMADD231PS  Y8, Y6, Y2
+	VFMADD231PS  Y8, Y7, Y3
+	VBROADCASTSS 8(R10)(BX*2), Y8
+	VFMADD231PS  Y8, Y6, Y4
+	VFMADD231PS  Y8, Y7, Y5
+	VMOVUPS      192(DX), Y6
+	VMOVUPS      224(DX), Y7
+	VBROADCASTSS 12(R10), Y8
+	VFMADD231PS  Y8, Y6, Y0
+	VFMADD231PS  Y8, Y7, Y1
+	VBROADCASTSS 12(R10)(BX*1), Y8
+	VFMADD231PS  Y8, Y6, Y2
+	VFMADD231PS  Y8, Y7, Y3
+	VBROADCASTSS 12(R10)(BX*2), Y8
+	VFMADD231PS  Y8, Y6, Y4
+	VFMADD231PS  Y8, Y7, Y5
+	VMOVUPS      256(DX), Y6
+	VMOVUPS      288(DX), Y7
+	VBROADCASTSS 16(R10), Y8
+	VFMADD231PS  Y8, Y6, Y0
+	VFMADD231PS  Y8, Y7, Y1
+	VBROADCASTSS 16(R10)(BX*1), Y8
+	VFMADD231PS  Y8, Y6, Y2
+	VFMADD231PS  Y8, Y7, Y3
+	VBROADCASTSS 16(R10)(BX*2), Y8
+	VFMADD231PS  Y8, Y6, Y4
+	VFMADD231PS  Y8, Y7, Y5
+	VMOVUPS      320(DX), Y6
+	VMOVUPS      352(DX), Y7
+	VBROADCASTSS 20(R10), Y8
+	VFMADD231PS  Y8, Y6, Y0
+	VFMADD231PS  Y8, Y7, Y1
+	VBROADCASTSS 20(R10)(BX*1), Y8
+	VFMADD231PS  Y8, Y6, Y2
+	VFMADD231PS  Y8, Y7, Y3
+	VBROADCASTSS 20(R10)(BX*2), Y8
+	VFMADD231PS  Y8, Y6, Y4
+	VFMADD231PS  Y8, Y7, Y5
+	VMOVUPS      384(DX), Y6
+	VMOVUPS      416(DX), Y7
+	VBROADCASTSS 24(R10), Y8
+	VFMADD231PS  Y8, Y6, Y0
+	VFMADD231PS  Y8, Y7, Y1
+	VBROADCASTSS 24(R10)(BX*1), Y8
+	VFMADD231PS  Y8, Y6, Y2
+	VFMADD231PS  Y8, Y7, Y3
+	VBROADCASTSS 24(R10)(BX*2), Y8
+	VFMADD231PS  Y8, Y6, Y4
+	VFMADD231PS  Y8, Y7, Y5
+	VMOVUPS      448(DX), Y6
+	VMOVUPS      480(DX), Y7
+	VBROADCASTSS 28(R10), Y8
+	VFMADD231PS  Y8, Y6, Y0
+	VFMADD231PS  Y8, Y7, Y1
+	VBROADCASTSS 28(R10)(BX*1), Y8
+	VFMADD231PS  Y8, Y6, Y2
+	VFMADD231PS  Y8, Y7, Y3
+	VBROADCASTSS 28(R10)(BX*2), Y8
+	VFMADD231PS  Y8, Y6, Y4
+	VFMADD231PS  Y8, Y7, Y5
+	ADDQ         $0x00000020, R10
+	ADDQ         $0x00000020, R11
+	ADDQ         $0x00000200, DX
+	SUBQ         $0x08, AX
+	JMP          many
+
+few:
+	TESTQ        AX, AX
+	JZ           done
+	VMOVUPS      (DX), Y6
+	VMOVUPS      32(DX), Y7
+	VBROADCASTSS (R10), Y8
+	VFMADD231PS  Y8, Y6, Y0
+	VFMADD231PS  Y8, Y7, Y1
+	VBROADCASTSS (R10)(BX*1), Y8
+	VFMADD231PS  Y8, Y6, Y2
+	VFMADD231PS  Y8, Y7, Y3
+	VBROADCASTSS (R10)(BX*2), Y8
+	VFMADD231PS  Y8, Y6, Y4
+	VFMADD231PS  Y8, Y7, Y5
+	ADDQ         $0x00000004, R10
+	ADDQ         $0x00000004, R11
+	ADDQ         $0x00000040, DX
+	DECQ         AX
+	JMP          few
+
+done:
+	MOVQ   flags+56(FP), AX
+	TESTQ  $0x00000001, AX
+	JZ     first
+	MOVQ   to+40(FP), AX
+	MOVQ   toStride+48(FP), SI
+	SHLQ   $0x02, SI
+	VADDPS (AX)(CX*1), Y0, Y0
+	VADDPS 32(AX)(CX*1), Y1, Y1
+	ADDQ   SI, AX
+	VADDPS (AX)(CX*1), Y2, Y2
+	VADDPS 32(AX)(CX*1), Y3, Y3
+	ADDQ   SI, AX
+	VADDPS (AX)(CX*1), Y4, Y4
+	VADDPS 32(AX)(CX*1), Y5, Y5
+	JMP    summed
+
+first:
+	VXORPS Y6, Y6, Y6
+	VADDPS Y0, Y6, Y0
+	VADDPS Y1, Y6, Y1
+	VADDPS Y2, Y6, Y2
+	VADDPS Y3, Y6, Y3
+	VADDPS Y4, Y6, Y4
+	VADDPS Y5, Y6, Y5
+
+summed:
+	MOVQ         flags+56(FP), AX
+	TESTQ        $0x00000002, AX
+	JZ           store
+	MOVQ         flags+56(FP), AX
+	TESTQ        $0x00000004, AX
+	JZ           scaled
+	VBROADCASTSS alpha+64(FP), Y6
+	VMULPS       Y0, Y6, Y0
+	VMULPS       Y1, Y6, Y1
+	VMULPS       Y2, Y6, Y2
+	VMULPS       Y3, Y6, Y3
+	VMULPS       Y4, Y6, Y4
+	VMULPS       Y5, Y6, Y5
+
+scaled:
+	MOVQ         flags+56(FP), AX
+	TESTQ        $0x00000008, AX
+	JZ           rows
+	MOVQ         rowBias+72(FP), AX
+	VBROADCASTSS (AX), Y6
+	VADDPS       Y6, Y0, Y0
+	VADDPS       Y6, Y1, Y1
+	VBROADCASTSS 4(AX), Y6
+	VADDPS       Y6, Y2, Y2
+	VADDPS       Y6, Y3, Y3
+	VBROADCASTSS 8(AX), Y6
+	VADDPS       Y6, Y4, Y4
+	VADDPS       Y6, Y5, Y5
+
+rows:
+	MOVQ   flags+56(FP), AX
+	TESTQ  $0x00000010, AX
+	JZ     columns
+	MOVQ   columnBias+80(FP), AX
+	VADDPS (AX)(CX*1), Y0, Y0
+	VADDPS 32(AX)(CX*1), Y1, Y1
+	VADDPS (AX)(CX*1), Y2, Y2
+	VADDPS 32(AX)(CX*1), Y3, Y3
+	VADDPS (AX)(CX*1), Y4, Y4
+	VADDPS 32(AX)(CX*1), Y5, Y5
+
+columns:
+	MOVQ   flags+56(FP), AX
+	TESTQ  $0x00000020, AX
+	JZ     added
+	MOVQ   residual+88(FP), AX
+	MOVQ   toStride+48(FP), SI
+	SHLQ   $0x02, SI
+	VADDPS (AX)(CX*1), Y0, Y0
+	VADDPS 32(AX)(CX*1), Y1, Y1
+	ADDQ   SI, AX
+	VADDPS (AX)(CX*1), Y2, Y2
+	VADDPS 32(AX)(CX*1), Y3, Y3
+	ADDQ   SI, AX
+	VADDPS (AX)(CX*1), Y4, Y4
+	VADDPS 32(AX)(CX*1), Y5, Y5
+
+added:
+	MOVQ   flags+56(FP), AX
+	TESTQ  $0x00000040, AX
+	JZ     rectified
+	VXORPS Y6, Y6, Y6
+	VMAXPS Y0, Y6, Y0
+	VMAXPS Y1, Y6, Y1
+	VMAXPS Y2, Y6, Y2
+	VMAXPS Y3, Y6, Y3
+	VMAXPS Y4, Y6, Y4
+	VMAXPS Y5, Y6, Y5
+
+rectified:
+	VXORPS       Y6, Y6, Y6
+	VCMPPS       $0x03, Y0, Y1, Y7
+	VORPS        Y7, Y6, Y6
+	VCMPPS       $0x03, Y2, Y3, Y7
+	VORPS        Y7, Y6, Y6
+	VCMPPS       $0x03, Y4, Y5, Y7
+	VORPS        Y7, Y6, Y6
+	VTESTPS      Y6, Y6
+	JZ           store
 	VBROADCASTSS nan_direct3x16<>+0(SB), Y6
-	VADDPS       (AX), Y0, Y0
 	VCMPPS       $0x03, Y0, Y0, Y7
 	VBLENDVPS    Y7, Y6, Y0, Y0
-	VMOVUPS      Y0, (DX)
-	VADDPS       32(AX), Y1, Y1
-	VCMPPS       $0x03, Y1, Y1, Y0
-	VBLENDVPS    Y0, Y6, Y1, Y1
-	VMOVUPS      Y1, 32(DX)
-	ADDQ         CX, AX
-	ADDQ         R9, DX
-	VADDPS       (AX), Y2, Y2
-	VCMPPS       $0x03, Y2, Y2, Y0
-	VBLENDVPS    Y0, Y6, Y2, Y2
-	VMOVUPS      Y2, (DX)
-	VADDPS       32(AX), Y3, Y3
-	VCMPPS       $0x03, Y3, Y3, Y0
-	VBLENDVPS    Y0, Y6, Y3, Y3
-	VMOVUPS      Y3, 32(DX)
-	ADDQ         CX, AX
-	ADDQ         R9, DX
-	VADDPS       (AX), Y4, Y4
-	VCMPPS       $0x03, Y4, Y4, Y0
-	VBLENDVPS    Y0, Y6, Y4, Y4
-	VMOVUPS      Y4, (DX)
-	VADDPS       32(AX), Y5, Y5
-	VCMPPS       $0x03, Y5, Y5, Y0
-	VBLENDVPS    Y0, Y6, Y5, Y5
-	VMOVUPS      Y5, 32(DX)
-	ADDQ         CX, AX
-	ADDQ         R9, DX
+	VCMPPS       $0x03, Y1, Y1, Y7
+	VBLENDVPS    Y7, Y6, Y1, Y1
+	VCMPPS       $0x03, Y2, Y2, Y7
+	VBLENDVPS    Y7, Y6, Y2, Y2
+	VCMPPS       $0x03, Y3, Y3, Y7
+	VBLENDVPS    Y7, Y6, Y3, Y3
+	VCMPPS       $0x03, Y4, Y4, Y7
+	VBLENDVPS    Y7, Y6, Y4, Y4
+	VCMPPS       $0x03, Y5, Y5, Y7
+	VBLENDVPS    Y7, Y6, Y5, Y5
+
+store:
+	MOVQ    to+40(FP), AX
+	MOVQ    toStride+48(FP), SI
+	SHLQ    $0x02, SI
+	VMOVUPS Y0, (AX)(CX*1)
+	VMOVUPS Y1, 32(AX)(CX*1)
+	ADDQ    SI, AX
+	VMOVUPS Y2, (AX)(CX*1)
+	VMOVUPS Y3, 32(AX)(CX*1)
+	ADDQ    SI, AX
+	VMOVUPS Y4, (AX)(CX*1)
+	VMOVUPS Y5, 32(AX)(CX*1)
+	ADDQ    $0x40, CX
+	MOVQ    n+8(FP), AX
+	SHLQ    $0x02, AX
+	CMPQ    CX, AX
+	JL      tile
 	VZEROUPPER
 	RET
 
 DATA nan_direct3x16<>+0(SB)/4, $0x7fc00000
 GLOBL nan_direct3x16<>(SB), RODATA|NOPTR, $4
 
-// func direct4x16(k int, a *float32, aStride int, b *float32, from *float32, fromStride int, to *float32, toStride int, ahead *float32, aheadStride int)
-// Requires: AVX, FMA3, MMX+
-TEXT ·direct4x16(SB), NOSPLIT, $0-80
-	MOVQ       k+0(FP), AX
-	MOVQ       a+8(FP), CX
-	MOVQ       aStride+16(FP), DX
-	SHLQ       $0x02, DX
-	MOVQ       b+24(FP), BX
-	MOVQ       ahead+64(FP), SI
-	MOVQ       aheadStride+72(FP), DI
+// func direct3x8(k int, n int, a *float32, aStride int, b *float32, to *float32, toStride int, flags int, alpha float32, rowBias *float32, columnBias *float32, residual *float32, nextA *float32, nextB *float32, nextBStride int)
+// Requires: AVX, AVX2, FMA3, MMX+
+TEXT ·direct3x8(SB), NOSPLIT, $0-120
+	XORQ       CX, CX
+	MOVQ       b+32(FP), DX
+	MOVQ       aStride+24(FP), BX
+	SHLQ       $0x02, BX
+	MOVQ       to+40(FP), SI
+	MOVQ       toStride+48(FP), DI
 	SHLQ       $0x02, DI
-	MOVQ       to+48(FP), R8
-	MOVQ       toStride+56(FP), R9
-	SHLQ       $0x02, R9
-	PREFETCHT0 (R8)
-	PREFETCHT0 60(R8)
-	ADDQ       R9, R8
-	PREFETCHT0 (R8)
-	PREFETCHT0 60(R8)
-	ADDQ       R9, R8
-	PREFETCHT0 (R8)
-	PREFETCHT0 60(R8)
-	ADDQ       R9, R8
-	PREFETCHT0 (R8)
-	PREFETCHT0 60(R8)
-	ADDQ       R9, R8
-	LEAQ       (CX)(DX*2), R8
-	ADDQ       DX, R8
-	VXORPS     Y0, Y0, Y0
-	VXORPS     Y1, Y1, Y1
-	VXORPS     Y2, Y2, Y2
-	VXORPS     Y3, Y3, Y3
-	VXORPS     Y4, Y4, Y4
-	VXORPS     Y5, Y5, Y5
-	VXORPS     Y6, Y6, Y6
-	VXORPS     Y7, Y7, Y7
+	LEAQ       60(SI)(CX*1), AX
+	BYTE       $0x0f
+	BYTE       $0x0d
+	BYTE       $0x08
+	LEAQ       (SI)(CX*1), AX
+	BYTE       $0x0f
+	BYTE       $0x0d
+	BYTE       $0x08
+	ADDQ       DI, SI
+	LEAQ       60(SI)(CX*1), AX
+	BYTE       $0x0f
+	BYTE       $0x0d
+	BYTE       $0x08
+	LEAQ       (SI)(CX*1), AX
+	BYTE       $0x0f
+	BYTE       $0x0d
+	BYTE       $0x08
+	ADDQ       DI, SI
+	LEAQ       60(SI)(CX*1), AX
+	BYTE       $0x0f
+	BYTE       $0x0d
+	BYTE       $0x08
+	LEAQ       (SI)(CX*1), AX
+	BYTE       $0x0f
+	BYTE       $0x0d
+	BYTE       $0x08
+	ADDQ       DI, SI
+	MOVQ       flags+56(FP), AX
+	TESTQ      $0x00000020, AX
+	JZ         sums
+	MOVQ       residual+88(FP), AX
+	MOVQ       toStride+48(FP), SI
+	SHLQ       $0x02, SI
+	PREFETCHT0 60(AX)(CX*1)
+	PREFETCHT0 (AX)(CX*1)
+	ADDQ       SI, AX
+	PREFETCHT0 60(AX)(CX*1)
+	PREFETCHT0 (AX)(CX*1)
+	ADDQ       SI, AX
+	PREFETCHT0 60(AX)(CX*1)
+	PREFETCHT0 (AX)(CX*1)
+	ADDQ       SI, AX
+
+sums:
+	MOVQ   k+0(FP), AX
+	MOVQ   nextB+104(FP), DI
+	MOVQ   nextBStride+112(FP), R8
+	SHLQ   $0x02, R8
+	MOVQ   CX, SI
+	SHRQ   $0x05, SI
+	IMULQ  BX, SI
+	MOVQ   nextA+96(FP), R9
+	ADDQ   R9, SI
+	MOVQ   CX, R9
+	MOVQ   a+16(FP), R10
+	LEAQ   (R10)(BX*2), R11
+	ADDQ   BX, R11
+	VXORPS Y0, Y0, Y0
+	VXORPS Y1, Y1, Y1
+	VXORPS Y2, Y2, Y2
 
 many:
-	CMPQ         AX, $0x04
+	CMPQ         AX, $0x08
 	JL           few
 	PREFETCHT1   (SI)
-	ADDQ         DI, SI
-	VMOVUPS      (BX), Y8
-	VMOVUPS      32(BX), Y9
-	VBROADCASTSS (CX), Y10
-	VFMADD231PS  Y10, Y8, Y0
-	VFMADD231PS  Y10, Y9, Y1
-	VBROADCASTSS (CX)(DX*1), Y10
-	VFMADD231PS  Y10, Y8, Y2
-	VFMADD231PS  Y10, Y9, Y3
-	VBROADCASTSS (CX)(DX*2), Y10
-	VFMADD231PS  Y10, Y8, Y4
-	VFMADD231PS  Y10, Y9, Y5
-	VBROADCASTSS (R8), Y10
-	VFMADD231PS  Y10, Y8, Y6
-	VFMADD231PS  Y10, Y9, Y7
-	VMOVUPS      64(BX), Y8
-	VMOVUPS      96(BX), Y9
-	VBROADCASTSS 4(CX), Y10
-	VFMADD231PS  Y10, Y8, Y0
-	VFMADD231PS  Y10, Y9, Y1
-	VBROADCASTSS 4(CX)(DX*1), Y10
-	VFMADD231PS  Y10, Y8, Y2
-	VFMADD231PS  Y10, Y9, Y3
-	VBROADCASTSS 4(CX)(DX*2), Y10
-	VFMADD231PS  Y10, Y8, Y4
-	VFMADD231PS  Y10, Y9, Y5
-	VBROADCASTSS 4(R8), Y10
-	VFMADD231PS  Y10, Y8, Y6
-	VFMADD231PS  Y10, Y9, Y7
-	VMOVUPS      128(BX), Y8
-	VMOVUPS      160(BX), Y9
-	VBROADCASTSS 8(CX), Y10
-	VFMADD231PS  Y10, Y8, Y0
-	VFMADD231PS  Y10, Y9, Y1
-	VBROADCASTSS 8(CX)(DX*1), Y10
-	VFMADD231PS  Y10, Y8, Y2
-	VFMADD231PS  Y10, Y9, Y3
-	VBROADCASTSS 8(CX)(DX*2), Y10
-	VFMADD231PS  Y10, Y8, Y4
-	VFMADD231PS  Y10, Y9, Y5
-	VBROADCASTSS 8(R8), Y10
-	VFMADD231PS  Y10, Y8, Y6
-	VFMADD231PS  Y10, Y9, Y7
-	VMOVUPS      192(BX), Y8
-	VMOVUPS      224(BX), Y9
-	VBROADCASTSS 12(CX), Y10
-	VFMADD231PS  Y10, Y8, Y0
-	VFMADD231PS  Y10, Y9, Y1
-	VBROADCASTSS 12(CX)(DX*1), Y10
-	VFMADD231PS  Y10, Y8, Y2
-	VFMADD231PS  Y10, Y9, Y3
-	VBROADCASTSS 12(CX)(DX*2), Y10
-	VFMADD231PS  Y10, Y8, Y4
-	VFMADD231PS  Y10, Y9, Y5
-	VBROADCASTSS 12(R8), Y10
-	VFMADD231PS  Y10, Y8, Y6
-	VFMADD231PS  Y10, Y9, Y7
-	ADDQ         $0x00000010, CX
-	ADDQ         $0x00000010, R8
-	ADDQ         $0x00000100, BX
-	SUBQ         $0x04, AX
+	PREFETCHT1   (SI)(BX*1)
+	PREFETCHT1   (DI)(R9*1)
+	ADDQ         $0x20, SI
+	ADDQ         R8, R9
+	VMOVUPS      (DX), Y3
+	VBROADCASTSS (R10), Y4
+	VFMADD231PS  Y4, Y3, Y0
+	VBROADCASTSS (R10)(BX*1), Y4
+	VFMADD231PS  Y4, Y3, Y1
+	VBROADCASTSS (R10)(BX*2), Y4
+	VFMADD231PS  Y4, Y3, Y2
+	VMOVUPS      64(DX), Y3
+	VBROADCASTSS 4(R10), Y4
+	VFMADD231PS  Y4, Y3, Y0
+	VBROADCASTSS 4(R10)(BX*1), Y4
+	VFMADD231PS  Y4, Y3, Y1
+	VBROADCASTSS 4(R10)(BX*2), Y4
+	VFMADD231PS  Y4, Y3, Y2
+	VMOVUPS      128(DX), Y3
+	VBROADCASTSS 8(R10), Y4
+	VFMADD231PS  Y4, Y3, Y0
+	VBROADCASTSS 8(R10)(BX*1), Y4
+	VFMADD231PS  Y4, Y3, Y1
+	VBROADCASTSS 8(R10)(BX*2), Y4
+	VFMADD231PS  Y4, Y3, Y2
+	VMOVUPS      192(DX), Y3
+	VBROADCASTSS 12(R10), Y4
+	VFMADD231PS  Y4, Y3, Y0
+	VBROADCASTSS 12(R10)(BX*1), Y4
+	VFMADD231PS  Y4, Y3, Y1
+	VBROADCASTSS 12(R10)(BX*2), Y4
+	VFMADD231PS  Y4, Y3, Y2
+	VMOVUPS      256(DX), Y3
+	VBROADCASTSS 16(R10), Y4
+	VFMADD231PS  Y4, Y3, Y0
+	VBROADCASTSS 16(R10)(BX*1), Y4
+	VFMADD231PS  Y4, Y3, Y1
+	VBROADCASTSS 16(R10)(BX*2), Y4
+	VFMADD231PS  Y4, Y3, Y2
+	VMOVUPS      320(DX), Y3
+	VBROADCASTSS 20(R10), Y4
+	VFMADD231PS  Y4, Y3, Y0
+	VBROADCASTSS 20(R10)(BX*1), Y4
+	VFMADD231PS  Y4, Y3, Y1
+	VBROADCASTSS 20(R10)(BX*2), Y4
+	VFMADD231PS  Y4, Y3, Y2
+	VMOVUPS      384(DX), Y3
+	VBROADCASTSS 24(R10), Y4
+	VFMADD231PS  Y4, Y3, Y0
+	VBROADCASTSS 24(R10)(BX*1), Y4
+	VFMADD231PS  Y4, Y3, Y1
+	VBROADCASTSS 24(R10)(BX*2), Y4
+	VFMADD231PS  Y4, Y3, Y2
+	VMOVUPS      448(DX), Y3
+	VBROADCASTSS 28(R10), Y4
+	VFMADD231PS  Y4, Y3, Y0
+	VBROADCASTSS 28(R10)(BX*1), Y4
+	VFMADD231PS  Y4, Y3, Y1
+	VBROADCASTSS 28(R10)(BX*2), Y4
+	VFMADD231PS  Y4, Y3, Y2
+	ADDQ         $0x00000020, R10
+	ADDQ         $0x00000020, R11
+	ADDQ         $0x00000200, DX
+	SUBQ         $0x08, AX
 	JMP          many
 
 few:
 	TESTQ        AX, AX
 	JZ           done
-	VMOVUPS      (BX), Y8
-	VMOVUPS      32(BX), Y9
-	VBROADCASTSS (CX), Y10
-	VFMADD231PS  Y10, Y8, Y0
-	VFMADD231PS  Y10, Y9, Y1
-	VBROADCASTSS (CX)(DX*1), Y10
-	VFMADD231PS  Y10, Y8, Y2
-	VFMADD231PS  Y10, Y9, Y3
-	VBROADCASTSS (CX)(DX*2), Y10
-	VFMADD231PS  Y10, Y8, Y4
-	VFMADD231PS  Y10, Y9, Y5
-	VBROADCASTSS (R8), Y10
-	VFMADD231PS  Y10, Y8, Y6
-	VFMADD231PS  Y10, Y9, Y7
-	ADDQ         $0x00000004, CX
-	ADDQ         $0x00000004, R8
-	ADDQ         $0x00000040, BX
+	VMOVUPS      (DX), Y3
+	VBROADCASTSS (R10), Y4
+	VFMADD231PS  Y4, Y3, Y0
+	VBROADCASTSS (R10)(BX*1), Y4
+	VFMADD231PS  Y4, Y3, Y1
+	VBROADCASTSS (R10)(BX*2), Y4
+	VFMADD231PS  Y4, Y3, Y2
+	ADDQ         $0x00000004, R10
+	ADDQ         $0x00000004, R11
+	ADDQ         $0x00000040, DX
 	DECQ         AX
 	JMP          few
 
 done:
-	MOVQ         from+32(FP), AX
-	MOVQ         fromStride+40(FP), CX
-	SHLQ         $0x02, CX
-	MOVQ         to+48(FP), DX
+	MOVQ         n+8(FP), AX
+	VMOVQ        AX, X3
+	VPBROADCASTD X3, Y3
+	VPCMPGTD     lanes_direct3x8<>+0(SB), Y3, Y3
+	MOVQ         flags+56(FP), AX
+	TESTQ        $0x00000001, AX
+	JZ           first
+	MOVQ         to+40(FP), AX
+	MOVQ         toStride+48(FP), DX
+	SHLQ         $0x02, DX
+	VMASKMOVPS   (AX)(CX*1), Y3, Y4
+	VADDPS       Y4, Y0, Y0
+	ADDQ         DX, AX
+	VMASKMOVPS   (AX)(CX*1), Y3, Y4
+	VADDPS       Y4, Y1, Y1
+	ADDQ         DX, AX
+	VMASKMOVPS   (AX)(CX*1), Y3, Y4
+	VADDPS       Y4, Y2, Y2
+	JMP          summed
+
+first:
+	VXORPS Y4, Y4, Y4
+	VADDPS Y0, Y4, Y0
+	VADDPS Y1, Y4, Y1
+	VADDPS Y2, Y4, Y2
+
+summed:
+	MOVQ         flags+56(FP), AX
+	TESTQ        $0x00000002, AX
+	JZ           store
+	MOVQ         flags+56(FP), AX
+	TESTQ        $0x00000004, AX
+	JZ           scaled
+	VBROADCASTSS alpha+64(FP), Y4
+	VMULPS       Y0, Y4, Y0
+	VMULPS       Y1, Y4, Y1
+	VMULPS       Y2, Y4, Y2
+
+scaled:
+	MOVQ         flags+56(FP), AX
+	TESTQ        $0x00000008, AX
+	JZ           rows
+	MOVQ         rowBias+72(FP), AX
+	VBROADCASTSS (AX), Y4
+	VADDPS       Y4, Y0, Y0
+	VBROADCASTSS 4(AX), Y4
+	VADDPS       Y4, Y1, Y1
+	VBROADCASTSS 8(AX), Y4
+	VADDPS       Y4, Y2, Y2
+
+rows:
+	MOVQ       flags+56(FP), AX
+	TESTQ      $0x00000010, AX
+	JZ         columns
+	MOVQ       columnBias+80(FP), AX
+	VMASKMOVPS (AX)(CX*1), Y3, Y4
+	VADDPS     Y4, Y0, Y0
+	VMASKMOVPS (AX)(CX*1), Y3, Y4
+	VADDPS     Y4, Y1, Y1
+	VMASKMOVPS (AX)(CX*1), Y3, Y4
+	VADDPS     Y4, Y2, Y2
+
+columns:
+	MOVQ       flags+56(FP), AX
+	TESTQ      $0x00000020, AX
+	JZ         added
+	MOVQ       residual+88(FP), AX
+	MOVQ       toStride+48(FP), DX
+	SHLQ       $0x02, DX
+	VMASKMOVPS (AX)(CX*1), Y3, Y4
+	VADDPS     Y4, Y0, Y0
+	ADDQ       DX, AX
+	VMASKMOVPS (AX)(CX*1), Y3, Y4
+	VADDPS     Y4, Y1, Y1
+	ADDQ       DX, AX
+	VMASKMOVPS (AX)(CX*1), Y3, Y4
+	VADDPS     Y4, Y2, Y2
+
+added:
+	MOVQ   flags+56(FP), AX
+	TESTQ  $0x00000040, AX
+	JZ     rectified
+	VXORPS Y4, Y4, Y4
+	VMAXPS Y0, Y4, Y0
+	VMAXPS Y1, Y4, Y1
+	VMAXPS Y2, Y4, Y2
+
+rectified:
+	VXORPS       Y4, Y4, Y4
+	VCMPPS       $0x03, Y0, Y1, Y5
+	VORPS        Y5, Y4, Y4
+	VCMPPS       $0x03, Y2, Y2, Y5
+	VORPS        Y5, Y4, Y4
+	VTESTPS      Y4, Y4
+	JZ           store
+	VBROADCASTSS nan_direct3x8<>+0(SB), Y4
+	VCMPPS       $0x03, Y0, Y0, Y5
+	VBLENDVPS    Y5, Y4, Y0, Y0
+	VCMPPS       $0x03, Y1, Y1, Y5
+	VBLENDVPS    Y5, Y4, Y1, Y1
+	VCMPPS       $0x03, Y2, Y2, Y5
+	VBLENDVPS    Y5, Y4, Y2, Y2
+
+store:
+	MOVQ       to+40(FP), AX
+	MOVQ       toStride+48(FP), DX
+	SHLQ       $0x02, DX
+	VMASKMOVPS Y0, Y3, (AX)(CX*1)
+	ADDQ       DX, AX
+	VMASKMOVPS Y1, Y3, (AX)(CX*1)
+	ADDQ       DX, AX
+	VMASKMOVPS Y2, Y3, (AX)(CX*1)
+	VZEROUPPER
+	RET
+
+DATA lanes_direct3x8<>+0(SB)/4, $0x00000000
+DATA lanes_direct3x8<>+4(SB)/4, $0x00000001
+DATA lanes_direct3x8<>+8(SB)/4, $0x00000002
+DATA lanes_direct3x8<>+12(SB)/4, $0x00000003
+DATA lanes_direct3x8<>+16(SB)/4, $0x00000004
+DATA lanes_direct3x8<>+20(SB)/4, $0x00000005
+DATA lanes_direct3x8<>+24(SB)/4, $0x00000006
+DATA lanes_direct3x8<>+28(SB)/4, $0x00000007
+GLOBL lanes_direct3x8<>(SB), RODATA|NOPTR, $32
+
+DATA nan_direct3x8<>+0(SB)/4, $0x7fc00000
+GLOBL nan_direct3x8<>(SB), RODATA|NOPTR, $4
+
+// func direct4x16(k int, n int, a *float32, aStride int, b *float32, to *float32, toStride int, flags int, alpha float32, rowBias *float32, columnBias *float32, residual *float32, nextA *float32, nextB *float32, nextBStride int)
+// Requires: AVX, FMA3, MMX+
+TEXT ·direct4x16(SB), NOSPLIT, $0-120
+	XORQ CX, CX
+	MOVQ b+32(FP), DX
+	MOVQ aStride+24(FP), BX
+	SHLQ $0x02, BX
+
+tile:
+	MOVQ       to+40(FP), SI
+	MOVQ       toStride+48(FP), DI
+	SHLQ       $0x02, DI
+	LEAQ       60(SI)(CX*1), AX
+	BYTE       $0x0f
+	BYTE       $0x0d
+	BYTE       $0x08
+	LEAQ       (SI)(CX*1), AX
+	BYTE       $0x0f
+	BYTE       $0x0d
+	BYTE       $0x08
+	ADDQ       DI, SI
+	LEAQ       60(SI)(CX*1), AX
+	BYTE       $0x0f
+	BYTE       $0x0d
+	BYTE       $0x08
+	LEAQ       (SI)(CX*1), AX
+	BYTE       $0x0f
+	BYTE       $0x0d
+	BYTE       $0x08
+	ADDQ       DI, SI
+	LEAQ       60(SI)(CX*1), AX
+	BYTE       $0x0f
+	BYTE       $0x0d
+	BYTE       $0x08
+	LEAQ       (SI)(CX*1), AX
+	BYTE       $0x0f
+	BYTE       $0x0d
+	BYTE       $0x08
+	ADDQ       DI, SI
+	LEAQ       60(SI)(CX*1), AX
+	BYTE       $0x0f
+	BYTE       $0x0d
+	BYTE       $0x08
+	LEAQ       (SI)(CX*1), AX
+	BYTE       $0x0f
+	BYTE       $0x0d
+	BYTE       $0x08
+	ADDQ       DI, SI
+	MOVQ       flags+56(FP), AX
+	TESTQ      $0x00000020, AX
+	JZ         sums
+	MOVQ       residual+88(FP), AX
+	MOVQ       toStride+48(FP), SI
+	SHLQ       $0x02, SI
+	PREFETCHT0 60(AX)(CX*1)
+	PREFETCHT0 (AX)(CX*1)
+	ADDQ       SI, AX
+	PREFETCHT0 60(AX)(CX*1)
+	PREFETCHT0 (AX)(CX*1)
+	ADDQ       SI, AX
+	PREFETCHT0 60(AX)(CX*1)
+	PREFETCHT0 (AX)(CX*1)
+	ADDQ       SI, AX
+	PREFETCHT0 60(AX)(CX*1)
+	PREFETCHT0 (AX)(CX*1)
+	ADDQ       SI, AX
+
+sums:
+	MOVQ   k+0(FP), AX
+	MOVQ   nextB+104(FP), DI
+	MOVQ   nextBStride+112(FP), R8
+	SHLQ   $0x02, R8
+	MOVQ   CX, SI
+	SHRQ   $0x05, SI
+	IMULQ  BX, SI
+	MOVQ   nextA+96(FP), R9
+	ADDQ   R9, SI
+	MOVQ   CX, R9
+	MOVQ   a+16(FP), R10
+	LEAQ   (R10)(BX*2), R11
+	ADDQ   BX, R11
+	VXORPS Y0, Y0, Y0
+	VXORPS Y1, Y1, Y1
+	VXORPS Y2, Y2, Y2
+	VXORPS Y3, Y3, Y3
+	VXORPS Y4, Y4, Y4
+	VXORPS Y5, Y5, Y5
+	VXORPS Y6, Y6, Y6
+	VXORPS Y7, Y7, Y7
+
+many:
+	CMPQ         AX, $0x08
+	JL           few
+	PREFETCHT1   (SI)
+	PREFETCHT1   (SI)(BX*1)
+	PREFETCHT1   (DI)(R9*1)
+	ADDQ         $0x20, SI
+	ADDQ         R8, R9
+	VMOVUPS      (DX), Y8
+	VMOVUPS      32(DX), Y9
+	VBROADCASTSS (R10), Y10
+	VFMADD231PS  Y10, Y8, Y0
+	VFMADD231PS  Y10, Y9, Y1
+	VBROADCASTSS (R10)(BX*1), Y10
+	VFMADD231PS  Y10, Y8, Y2
+	VFMADD231PS  Y10, Y9, Y3
+	VBROADCASTSS (R10)(BX*2), Y10
+	VFMADD231PS  Y10, Y8, Y4
+	VFMADD231PS  Y10, Y9, Y5
+	VBROADCASTSS (R11), Y10
+	VFMADD231PS  Y10, Y8, Y6
+	VFMADD231PS  Y10, Y9, Y7
+	VMOVUPS      64(DX), Y8
+	VMOVUPS      96(DX), Y9
+	VBROADCASTSS 4(R10), Y10
+	VFMADD231PS  Y10, Y8, Y0
+	VFMADD231PS  Y10, Y9, Y1
+	VBROADCASTSS 4(R10)(BX*1), Y10
+	VFMADD231PS  Y10, Y8, Y2
+	VFMADD231PS  Y10, Y9, Y3
+	VBROADCASTSS 4(R10)(BX*2), Y10
+	VFMADD231PS  Y10, Y8, Y4
+	VFMADD231PS  Y10, Y9, Y5
+	VBROADCASTSS 4(R11), Y10
+	VFMADD231PS  Y10, Y8, Y6
+	VFMADD231PS  Y10, Y9, Y7
+	VMOVUPS      128(DX), Y8
+	VMOVUPS      160(DX), Y9
+	VBROADCASTSS 8(R10), Y10
+	VFMADD231PS  Y10, Y8, Y0
+	VFMADD231PS  Y10, Y9, Y1
+	VBROADCASTSS 8(R10)(BX*1), Y10
+	VFMADD231PS  Y10, Y8, Y2
+	VFMADD231PS  Y10, Y9, Y3
+	VBROADCASTSS 8(R10)(BX*2), Y10
+	VFMADD231PS  Y10, Y8, Y4
+	VFMADD231PS  Y10, Y9, Y5
+	VBROADCASTSS 8(R11), Y10
+	VFMADD231PS  Y10, Y8, Y6
+	VFMADD231PS  Y10, Y9, Y7
+	VMOVUPS      192(DX), Y8
+	VMOVUPS      224(DX), Y9
+	VBROADCASTSS 12(R10), Y10
+	VFMADD231PS  Y10, Y8, Y0
+	VFMADD231PS  Y10, Y9, Y1
+	VBROADCASTSS 12(R10)(BX*1), Y10
+	VFMADD231PS  Y10, Y8, Y2
+	VFMADD231PS  Y10, Y9, Y3
+	VBROADCASTSS 12(R10)(BX*2), Y10
+	VFMADD231PS  Y10, Y8, Y4
+	VFMADD231PS  Y10, Y9, Y5
+	VBROADCASTSS 12(R11), Y10
+	VFMADD231PS  Y10, Y8, Y6
+	VFMADD231PS  Y10, Y9, Y7
+	VMOVUPS      256(DX), Y8
+	VMOVUPS      288(DX), Y9
+	VBROADCASTSS 16(R10), Y10
+	VFMADD231PS  Y10, Y8, Y0
+	VFMADD231PS  Y10, Y9, Y1
+	VBROADCASTSS 16(R10)(BX*1), Y10
+	VFMADD231PS  Y10, Y8, Y2
+	VFMADD231PS  Y10, Y9, Y3
+	VBROADCASTSS 16(R10)(BX*2), Y10
+	VFMADD231PS  Y10, Y8, Y4
+	VFMADD231PS  Y10, Y9, Y5
+	VBROADCASTSS 16(R11), Y10
+	VFMADD231PS  Y10, Y8, Y6
+	VFMADD231PS  Y10, Y9, Y7
+	VMOVUPS      320(DX), Y8
+	VMOVUPS      352(DX), Y9
+	VBROADCASTSS 20(R10), Y10
+	VFMADD231PS  Y10, Y8, Y0
+	VFMADD231PS  Y10, Y9, Y1
+	VBROADCASTSS 20(R10)(BX*1), Y10
+	VFMADD231PS  Y10, Y8, Y2
+	VFMADD231PS  Y10, Y9, Y3
+	VBROADCASTSS 20(R10)(BX*2), Y10
+	VFMADD231PS  Y10, Y8, Y4
+	VFMADD231PS  Y10, Y9, Y5
+	VBROADCASTSS 20(R11), Y10
+	VFMADD231PS  Y10, Y8, Y6
+	VFMADD231PS  Y10, Y9, Y7
+	VMOVUPS      384(DX), Y8
+	VMOVUPS      416(DX), Y9
+	VBROADCASTSS 24(R10), Y10
+	VFMADD231PS  Y10, Y8, Y0
+	VFMADD231PS  Y10, Y9, Y1
+	VBROADCASTSS 24(R10)(BX*1), Y10
+	VFMADD231PS  Y10, Y8, Y2
+	VFMADD231PS  Y10, Y9, Y3
+	VBROADCASTSS 24(R10)(BX*2), Y10
+	VFMADD231PS  Y10, Y8, Y4
+	VFMADD231PS  Y10, Y9, Y5
+	VBROADCASTSS 24(R11), Y10
+	VFMADD231PS  Y10, Y8, Y6
+	VFMADD231PS  Y10, Y9, Y7
+	VMOVUPS      448(DX), Y8
+	VMOVUPS      480(DX), Y9
+	VBROADCASTSS 28(R10), Y10
+	VFMADD231PS  Y10, Y8, Y0
+	VFMADD231PS  Y10, Y9, Y1
+	VBROADCASTSS 28(R10)(BX*1), Y10
+	VFMADD231PS  Y10, Y8, Y2
+	VFMADD231PS  Y10, Y9, Y3
+	VBROADCASTSS 28(R10)(BX*2), Y10
+	VFMADD231PS  Y10, Y8, Y4
+	VFMADD231PS  Y10, Y9, Y5
+	VBROADCASTSS 28(R11), Y10
+	VFMADD231PS  Y10, Y8, Y6
+	VFMADD231PS  Y10, Y9, Y7
+	ADDQ         $0x00000020, R10
+	ADDQ         $0x00000020, R11
+	ADDQ         $0x00000200, DX
+	SUBQ         $0x08, AX
+	JMP          many
+
+few:
+	TESTQ        AX, AX
+	JZ           done
+	VMOVUPS      (DX), Y8
+	VMOVUPS      32(DX), Y9
+	VBROADCASTSS (R10), Y10
+	VFMADD231PS  Y10, Y8, Y0
+	VFMADD231PS  Y10, Y9, Y1
+	VBROADCASTSS (R10)(BX*1), Y10
+	VFMADD231PS  Y10, Y8, Y2
+	VFMADD231PS  Y10, Y9, Y3
+	VBROADCASTSS (R10)(BX*2), Y10
+	VFMADD231PS  Y10, Y8, Y4
+	VFMADD231PS  Y10, Y9, Y5
+	VBROADCASTSS (R11), Y10
+	VFMADD231PS  Y10, Y8, Y6
+	VFMADD231PS  Y10, Y9, Y7
+	ADDQ         $0x00000004, R10
+	ADDQ         $0x00000004, R11
+	ADDQ         $0x00000040, DX
+	DECQ         AX
+	JMP          few
+
+done:
+	MOVQ   flags+56(FP), AX
+	TESTQ  $0x00000001, AX
+	JZ     first
+	MOVQ   to+40(FP), AX
+	MOVQ   toStride+48(FP), SI
+	SHLQ   $0x02, SI
+	VADDPS (AX)(CX*1), Y0, Y0
+	VADDPS 32(AX)(CX*1), Y1, Y1
+	ADDQ   SI, AX
+	VADDPS (AX)(CX*1), Y2, Y2
+	VADDPS 32(AX)(CX*1), Y3, Y3
+	ADDQ   SI, AX
+	VADDPS (AX)(CX*1), Y4, Y4
+	VADDPS 32(AX)(CX*1), Y5, Y5
+	ADDQ   SI, AX
+	VADDPS (AX)(CX*1), Y6, Y6
+	VADDPS 32(AX)(CX*1), Y7, Y7
+	JMP    summed
+
+first:
+	VXORPS Y8, Y8, Y8
+	VADDPS Y0, Y8, Y0
+	VADDPS Y1, Y8, Y1
+	VADDPS Y2, Y8, Y2
+	VADDPS Y3, Y8, Y3
+	VADDPS Y4, Y8, Y4
+	VADDPS Y5, Y8, Y5
+	VADDPS Y6, Y8, Y6
+	VADDPS Y7, Y8, Y7
+
+summed:
+	MOVQ         flags+56(FP), AX
+	TESTQ        $0x00000002, AX
+	JZ           store
+	MOVQ         flags+56(FP), AX
+	TESTQ        $0x00000004, AX
+	JZ           scaled
+	VBROADCASTSS alpha+64(FP), Y8
+	VMULPS       Y0, Y8, Y0
+	VMULPS       Y1, Y8, Y1
+	VMULPS       Y2, Y8, Y2
+	VMULPS       Y3, Y8, Y3
+	VMULPS       Y4, Y8, Y4
+	VMULPS       Y5, Y8, Y5
+	VMULPS       Y6, Y8, Y6
+	VMULPS       Y7, Y8, Y7
+
+scaled:
+	MOVQ         flags+56(FP), AX
+	TESTQ        $0x00000008, AX
+	JZ           rows
+	MOVQ         rowBias+72(FP), AX
+	VBROADCASTSS (AX), Y8
+	VADDPS       Y8, Y0, Y0
+	VADDPS       Y8, Y1, Y1
+	VBROADCASTSS 4(AX), Y8
+	VADDPS       Y8, Y2, Y2
+	VADDPS       Y8, Y3, Y3
+	VBROADCASTSS 8(AX), Y8
+	VADDPS       Y8, Y4, Y4
+	VADDPS       Y8, Y5, Y5
+	VBROADCASTSS 12(AX), Y8
+	VADDPS       Y8, Y6, Y6
+	VADDPS       Y8, Y7, Y7
+
+rows:
+	MOVQ   flags+56(FP), AX
+	TESTQ  $0x00000010, AX
+	JZ     columns
+	MOVQ   columnBias+80(FP), AX
+	VADDPS (AX)(CX*1), Y0, Y0
+	VADDPS 32(AX)(CX*1), Y1, Y1
+	VADDPS (AX)(CX*1), Y2, Y2
+	VADDPS 32(AX)(CX*1), Y3, Y3
+	VADDPS (AX)(CX*1), Y4, Y4
+	VADDPS 32(AX)(CX*1), Y5, Y5
+	VADDPS (AX)(CX*1), Y6, Y6
+	VADDPS 32(AX)(CX*1), Y7, Y7
+
+columns:
+	MOVQ   flags+56(FP), AX
+	TESTQ  $0x00000020, AX
+	JZ     added
+	MOVQ   residual+88(FP), AX
+	MOVQ   toStride+48(FP), SI
+	SHLQ   $0x02, SI
+	VADDPS (AX)(CX*1), Y0, Y0
+	VADDPS 32(AX)(CX*1), Y1, Y1
+	ADDQ   SI, AX
+	VADDPS (AX)(CX*1), Y2, Y2
+	VADDPS 32(AX)(CX*1), Y3, Y3
+	ADDQ   SI, AX
+	VADDPS (AX)(CX*1), Y4, Y4
+	VADDPS 32(AX)(CX*1), Y5, Y5
+	ADDQ   SI, AX
+	VADDPS (AX)(CX*1), Y6, Y6
+	VADDPS 32(AX)(CX*1), Y7, Y7
+
+added:
+	MOVQ   flags+56(FP), AX
+	TESTQ  $0x00000040, AX
+	JZ     rectified
+	VXORPS Y8, Y8, Y8
+	VMAXPS Y0, Y8, Y0
+	VMAXPS Y1, Y8, Y1
+	VMAXPS Y2, Y8, Y2
+	VMAXPS Y3, Y8, Y3
+	VMAXPS Y4, Y8, Y4
+	VMAXPS Y5, Y8, Y5
+	VMAXPS Y6, Y8, Y6
+	VMAXPS Y7, Y8, Y7
+
+rectified:
+	VXORPS       Y8, Y8, Y8
+	VCMPPS       $0x03, Y0, Y1, Y9
+	VORPS        Y9, Y8, Y8
+	VCMPPS       $0x03, Y2, Y3, Y9
+	VORPS        Y9, Y8, Y8
+	VCMPPS       $0x03, Y4, Y5, Y9
+	VORPS        Y9, Y8, Y8
+	VCMPPS       $0x03, Y6, Y7, Y9
+	VORPS        Y9, Y8, Y8
+	VTESTPS      Y8, Y8
+	JZ           store
 	VBROADCASTSS nan_direct4x16<>+0(SB), Y8
-	VADDPS       (AX), Y0, Y0
 	VCMPPS       $0x03, Y0, Y0, Y9
 	VBLENDVPS    Y9, Y8, Y0, Y0
-	VMOVUPS      Y0, (DX)
-	VADDPS       32(AX), Y1, Y1
-	VCMPPS       $0x03, Y1, Y1, Y0
-	VBLENDVPS    Y0, Y8, Y1, Y1
-	VMOVUPS      Y1, 32(DX)
-	ADDQ         CX, AX
-	ADDQ         R9, DX
-	VADDPS       (AX), Y2, Y2
-	VCMPPS       $0x03, Y2, Y2, Y0
-	VBLENDVPS    Y0, Y8, Y2, Y2
-	VMOVUPS      Y2, (DX)
-	VADDPS       32(AX), Y3, Y3
-	VCMPPS       $0x03, Y3, Y3, Y0
-	VBLENDVPS    Y0, Y8, Y3, Y3
-	VMOVUPS      Y3, 32(DX)
-	ADDQ         CX, AX
-	ADDQ         R9, DX
-	VADDPS       (AX), Y4, Y4
-	VCMPPS       $0x03, Y4, Y4, Y0
-	VBLENDVPS    Y0, Y8, Y4, Y4
-	VMOVUPS      Y4, (DX)
-	VADDPS       32(AX), Y5, Y5
-	VCMPPS       $0x03, Y5, Y5, Y0
-	VBLENDVPS    Y0, Y8, Y5, Y5
-	VMOVUPS      Y5, 32(DX)
-	ADDQ         CX, AX
-	ADDQ         R9, DX
-	VADDPS       (AX), Y6, Y6
-	VCMPPS       $0x03, Y6, Y6, Y0
-	VBLENDVPS    Y0, Y8, Y6, Y6
-	VMOVUPS      Y6, (DX)
-	VADDPS       32(AX), Y7, Y7
-	VCMPPS       $0x03, Y7, Y7, Y0
-	VBLENDVPS    Y0, Y8, Y7, Y7
-	VMOVUPS      Y7, 32(DX)
-	ADDQ         CX, AX
-	ADDQ         R9, DX
+	VCMPPS       $0x03, Y1, Y1, Y9
+	VBLENDVPS    Y9, Y8, Y1, Y1
+	VCMPPS       $0x03, Y2, Y2, Y9
+	VBLENDVPS    Y9, Y8, Y2, Y2
+	VCMPPS       $0x03, Y3, Y3, Y9
+	VBLENDVPS    Y9, Y8, Y3, Y3
+	VCMPPS       $0x03, Y4, Y4, Y9
+	VBLENDVPS    Y9, Y8, Y4, Y4
+	VCMPPS       $0x03, Y5, Y5, Y9
+	VBLENDVPS    Y9, Y8, Y5, Y5
+	VCMPPS       $0x03, Y6, Y6, Y9
+	VBLENDVPS    Y9, Y8, Y6, Y6
+	VCMPPS       $0x03, Y7, Y7, Y9
+	VBLENDVPS    Y9, Y8, Y7, Y7
+
+store:
+	MOVQ    to+40(FP), AX
+	MOVQ    toStride+48(FP), SI
+	SHLQ    $0x02, SI
+	VMOVUPS Y0, (AX)(CX*1)
+	VMOVUPS Y1, 32(AX)(CX*1)
+	ADDQ    SI, AX
+	VMOVUPS Y2, (AX)(CX*1)
+	VMOVUPS Y3, 32(AX)(CX*1)
+	ADDQ    SI, AX
+	VMOVUPS Y4, (AX)(CX*1)
+	VMOVUPS Y5, 32(AX)(CX*1)
+	ADDQ    SI, AX
+	VMOVUPS Y6, (AX)(CX*1)
+	VMOVUPS Y7, 32(AX)(CX*1)
+	ADDQ    $0x40, CX
+	MOVQ    n+8(FP), AX
+	SHLQ    $0x02, AX
+	CMPQ    CX, AX
+	JL      tile
 	VZEROUPPER
 	RET
 
 DATA nan_direct4x16<>+0(SB)/4, $0x7fc00000
 GLOBL nan_direct4x16<>(SB), RODATA|NOPTR, $4
 
-// func direct5x16(k int, a *float32, aStride int, b *float32, from *float32, fromStride int, to *float32, toStride int, ahead *float32, aheadStride int)
-// Requires: AVX, FMA3, MMX+
-TEXT ·direct5x16(SB), NOSPLIT, $0-80
-	MOVQ       k+0(FP), AX
-	MOVQ       a+8(FP), CX
-	MOVQ       aStride+16(FP), DX
-	SHLQ       $0x02, DX
-	MOVQ       b+24(FP), BX
-	MOVQ       ahead+64(FP), SI
-	MOVQ       aheadStride+72(FP), DI
+// func direct4x8(k int, n int, a *float32, aStride int, b *float32, to *float32, toStride int, flags int, alpha float32, rowBias *float32, columnBias *float32, residual *float32, nextA *float32, nextB *float32, nextBStride int)
+// Requires: AVX, AVX2, FMA3, MMX+
+TEXT ·direct4x8(SB), NOSPLIT, $0-120
+	XORQ       CX, CX
+	MOVQ       b+32(FP), DX
+	MOVQ       aStride+24(FP), BX
+	SHLQ       $0x02, BX
+	MOVQ       to+40(FP), SI
+	MOVQ       toStride+48(FP), DI
 	SHLQ       $0x02, DI
-	MOVQ       to+48(FP), R8
-	MOVQ       toStride+56(FP), R9
-	SHLQ       $0x02, R9
-	PREFETCHT0 (R8)
-	PREFETCHT0 60(R8)
-	ADDQ       R9, R8
-	PREFETCHT0 (R8)
-	PREFETCHT0 60(R8)
-	ADDQ       R9, R8
-	PREFETCHT0 (R8)
-	PREFETCHT0 60(R8)
-	ADDQ       R9, R8
-	PREFETCHT0 (R8)
-	PREFETCHT0 60(R8)
-	ADDQ       R9, R8
-	PREFETCHT0 (R8)
-	PREFETCHT0 60(R8)
-	ADDQ       R9, R8
-	LEAQ       (CX)(DX*2), R8
-	ADDQ       DX, R8
-	VXORPS     Y0, Y0, Y0
-	VXORPS     Y1, Y1, Y1
-	VXORPS     Y2, Y2, Y2
-	VXORPS     Y3, Y3, Y3
-	VXORPS     Y4, Y4, Y4
-	VXORPS     Y5, Y5, Y5
-	VXORPS     Y6, Y6, Y6
-	VXORPS     Y7, Y7, Y7
-	VXORPS     Y8, Y8, Y8
-	VXORPS     Y9, Y9, Y9
+	LEAQ       60(SI)(CX*1), AX
+	BYTE       $0x0f
+	BYTE       $0x0d
+	BYTE       $0x08
+	LEAQ       (SI)(CX*1), AX
+	BYTE       $0x0f
+	BYTE       $0x0d
+	BYTE       $0x08
+	ADDQ       DI, SI
+	LEAQ       60(SI)(CX*1), AX
+	BYTE       $0x0f
+	BYTE       $0x0d
+	BYTE       $0x08
+	LEAQ       (SI)(CX*1), AX
+	BYTE       $0x0f
+	BYTE       $0x0d
+	BYTE       $0x08
+	ADDQ       DI, SI
+	LEAQ       60(SI)(CX*1), AX
+	BYTE       $0x0f
+	BYTE       $0x0d
+	BYTE       $0x08
+	LEAQ       (SI)(CX*1), AX
+	BYTE       $0x0f
+	BYTE       $0x0d
+	BYTE       $0x08
+	ADDQ       DI, SI
+	LEAQ       60(SI)(CX*1), AX
+	BYTE       $0x0f
+	BYTE       $0x0d
+	BYTE       $0x08
+	LEAQ       (SI)(CX*1), AX
+	BYTE       $0x0f
+	BYTE       $0x0d
+	BYTE       $0x08
+	ADDQ       DI, SI
+	MOVQ       flags+56(FP), AX
+	TESTQ      $0x00000020, AX
+	JZ         sums
+	MOVQ       residual+88(FP), AX
+	MOVQ       toStride+48(FP), SI
+	SHLQ       $0x02, SI
+	PREFETCHT0 60(AX)(CX*1)
+	PREFETCHT0 (AX)(CX*1)
+	ADDQ       SI, AX
+	PREFETCHT0 60(AX)(CX*1)
+	PREFETCHT0 (AX)(CX*1)
+	ADDQ       SI, AX
+	PREFETCHT0 60(AX)(CX*1)
+	PREFETCHT0 (AX)(CX*1)
+	ADDQ       SI, AX
+	PREFETCHT0 60(AX)(CX*1)
+	PREFETCHT0 (AX)(CX*1)
+	ADDQ       SI, AX
+
+sums:
+	MOVQ   k+0(FP), AX
+	MOVQ   nextB+104(FP), DI
+	MOVQ   nextBStride+112(FP), R8
+	SHLQ   $0x02, R8
+	MOVQ   CX, SI
+	SHRQ   $0x05, SI
+	IMULQ  BX, SI
+	MOVQ   nextA+96(FP), R9
+	ADDQ   R9, SI
+	MOVQ   CX, R9
+	MOVQ   a+16(FP), R10
+	LEAQ   (R10)(BX*2), R11
+	ADDQ   BX, R11
+	VXORPS Y0, Y0, Y0
+	VXORPS Y1, Y1, Y1
+	VXORPS Y2, Y2, Y2
+	VXORPS Y3, Y3, Y3
 
 many:
-	CMPQ         AX, $0x04
+	CMPQ         AX, $0x08
 	JL           few
 	PREFETCHT1   (SI)
-	ADDQ         DI, SI
-	VMOVUPS      (BX), Y10
-	VMOVUPS      32(BX), Y11
-	VBROADCASTSS (CX), Y12
-	VFMADD231PS  Y12, Y10, Y0
-	VFMADD231PS  Y12, Y11, Y1
-	VBROADCASTSS (CX)(DX*1), Y12
-	VFMADD231PS  Y12, Y10, Y2
-	VFMADD231PS  Y12, Y11, Y3
-	VBROADCASTSS (CX)(DX*2), Y12
-	VFMADD231PS  Y12, Y10, Y4
-	VFMADD231PS  Y12, Y11, Y5
-	VBROADCASTSS (R8), Y12
-	VFMADD231PS  Y12, Y10, Y6
-	VFMADD231PS  Y12, Y11, Y7
-	VBROADCASTSS (R8)(DX*1), Y12
-	VFMADD231PS  Y12, Y10, Y8
-	VFMADD231PS  Y12, Y11, Y9
-	VMOVUPS      64(BX), Y10
-	VMOVUPS      96(BX), Y11
-	VBROADCASTSS 4(CX), Y12
-	VFMADD231PS  Y12, Y10, Y0
-	VFMADD231PS  Y12, Y11, Y1
-	VBROADCASTSS 4(CX)(DX*1), Y12
-	VFMADD231PS  Y12, Y10, Y2
-	VFMADD231PS  Y12, Y11, Y3
-	VBROADCASTSS 4(CX)(DX*2), Y12
-	VFMADD231PS  Y12, Y10, Y4
-	VFMADD231PS  Y12, Y11, Y5
-	VBROADCASTSS 4(R8), Y12
-	VFMADD231PS  Y12, Y10, Y6
-	VFMADD231PS  Y12, Y11, Y7
-	VBROADCASTSS 4(R8)(DX*1), Y12
-	VFMADD231PS  Y12, Y10, Y8
-	VFMADD231PS  Y12, Y11, Y9
-	VMOVUPS      128(BX), Y10
-	VMOVUPS      160(BX), Y11
-	VBROADCASTSS 8(CX), Y12
-	VFMADD231PS  Y12, Y10, Y0
-	VFMADD231PS  Y12, Y11, Y1
-	VBROADCASTSS 8(CX)(DX*1), Y12
-	VFMADD231PS  Y12, Y10, Y2
-	VFMADD231PS  Y12, Y11, Y3
-	VBROADCASTSS 8(CX)(DX*2), Y12
-	VFMADD231PS  Y12, Y10, Y4
-	VFMADD231PS  Y12, Y11, Y5
-	VBROADCASTSS 8(R8), Y12
-	VFMADD231PS  Y12, Y10, Y6
-	VFMADD231PS  Y12, Y11, Y7
-	VBROADCASTSS 8(R8)(DX*1), Y12
-	VFMADD231PS  Y12, Y10, Y8
-	VFMADD231PS  Y12, Y11, Y9
-	VMOVUPS      192(BX), Y10
-	VMOVUPS      224(BX), Y11
-	VBROADCASTSS 12(CX), Y12
-	VFMADD231PS  Y12, Y10, Y0
-	VFMADD231PS  Y12, Y11, Y1
-	VBROADCASTSS 12(CX)(DX*1), Y12
-	VFMADD231PS  Y12, Y10, Y2
-	VFMADD231PS  Y12, Y11, Y3
-	VBROADCASTSS 12(CX)(DX*2), Y12
-	VFMADD231PS  Y12, Y10, Y4
-	VFMADD231PS  Y12, Y11, Y5
-	VBROADCASTSS 12(R8), Y12
-	VFMADD231PS  Y12, Y10, Y6
-	VFMADD231PS  Y12, Y11, Y7
-	VBROADCASTSS 12(R8)(DX*1), Y12
-	VFMADD231PS  Y12, Y10, Y8
-	VFMADD231PS  Y12, Y11, Y9
-	ADDQ         $0x00000010, CX
-	ADDQ         $0x00000010, R8
-	ADDQ         $0x00000100, BX
-	SUBQ         $0x04, AX
+	PREFETCHT1   (SI)(BX*1)
+	PREFETCHT1   (DI)(R9*1)
+	ADDQ         $0x20, SI
+	ADDQ         R8, R9
+	VMOVUPS      (DX), Y4
+	VBROADCASTSS (R10), Y5
+	VFMADD231PS  Y5, Y4, Y0
+	VBROADCASTSS (R10)(BX*1), Y5
+	VFMADD231PS  Y5, Y4, Y1
+	VBROADCASTSS (R10)(BX*2), Y5
+	VFMADD231PS  Y5, Y4, Y2
+	VBROADCASTSS (R11), Y5
+	VFMADD231PS  Y5, Y4, Y3
+	VMOVUPS      64(DX), Y4
+	VBROADCASTSS 4(R10), Y5
+	VFMADD231PS  Y5, Y4, Y0
+	VBROADCASTSS 4(R10)(BX*1), Y5
+	VFMADD231PS  Y5, Y4, Y1
+	VBROADCASTSS 4(R10)(BX*2), Y5
+	VFMADD231PS  Y5, Y4, Y2
+	VBROADCASTSS 4(R11), Y5
+	VFMADD231PS  Y5, Y4, Y3
+	VMOVUPS      128(DX), Y4
+	VBROADCASTSS 8(R10), Y5
+	VFMADD231PS  Y5, Y4, Y0
+	VBROADCASTSS 8(R10)(BX*1), Y5
+	VFMADD231PS  Y5, Y4, Y1
+	VBROADCASTSS 8(R10)(BX*2), Y5
+	VFMADD231PS  Y5, Y4, Y2
+	VBROADCASTSS 8(R11), Y5
+	VFMADD231PS  Y5, Y4, Y3
+	VMOVUPS      192(DX), Y4
+	VBROADCASTSS 12(R10), Y5
+	VFMADD231PS  Y5, Y4, Y0
+	VBROADCASTSS 12(R10)(BX*1), Y5
+	VFMADD231PS  Y5, Y4, Y1
+	VBROADCASTSS 12(R10)(BX*2), Y5
+	VFMADD231PS  Y5, Y4, Y2
+	VBROADCASTSS 12(R11), Y5
+	VFMADD231PS  Y5, Y4, Y3
+	VMOVUPS      256(DX), Y4
+	VBROADCASTSS 16(R10), Y5
+	VFMADD231PS  Y5, Y4, Y0
+	VBROADCASTSS 16(R10)(BX*1), Y5
+	VFMADD231PS  Y5, Y4, Y1
+	VBROADCASTSS 16(R10)(BX*2), Y5
+	VFMADD231PS  Y5, Y4, Y2
+	VBROADCASTSS 16(R11), Y5
+	VFMADD231PS  Y5, Y4, Y3
+	VMOVUPS      320(DX), Y4
+	VBROADCASTSS 20(R10), Y5
+	VFMADD231PS  Y5, Y4, Y0
+	VBROADCASTSS 20(R10)(BX*1), Y5
+	VFMADD231PS  Y5, Y4, Y1
+	VBROADCASTSS 20(R10)(BX*2), Y5
+	VFMADD231PS  Y5, Y4, Y2
+	VBROADCASTSS 20(R11), Y5
+	VFMADD231PS  Y5, Y4, Y3
+	VMOVUPS      384(DX), Y4
+	VBROADCASTSS 24(R10), Y5
+	VFMADD231PS  Y5, Y4, Y0
+	VBROADCASTSS 24(R10)(BX*1), Y5
+	VFMADD231PS  Y5, Y4, Y1
+	VBROADCASTSS 24(R10)(BX*2), Y5
+	VFMADD231PS  Y5, Y4, Y2
+	VBROADCASTSS 24(R11), Y5
+	VFMADD231PS  Y5, Y4, Y3
+	VMOVUPS      448(DX), Y4
+	VBROADCASTSS 28(R10), Y5
+	VFMADD231PS  Y5, Y4, Y0
+	VBROADCASTSS 28(R10)(BX*1), Y5
+	VFMADD231PS  Y5, Y4, Y1
+	VBROADCASTSS 28(R10)(BX*2), Y5
+	VFMADD231PS  Y5, Y4, Y2
+	VBROADCASTSS 28(R11), Y5
+	VFMADD231PS  Y5, Y4, Y3
+	ADDQ         $0x00000020, R10
+	ADDQ         $0x00000020, R11
+	ADDQ         $0x00000200, DX
+	SUBQ         $0x08, AX
 	JMP          many
 
 few:
 	TESTQ        AX, AX
 	JZ           done
-	VMOVUPS      (BX), Y10
-	VMOVUPS      32(BX), Y11
-	VBROADCASTSS (CX), Y12
-	VFMADD231PS  Y12, Y10, Y0
-	VFMADD231PS  Y12, Y11, Y1
-	VBROADCASTSS (CX)(DX*1), Y12
-	VFMADD231PS  Y12, Y10, Y2
-	VFMADD231PS  Y12, Y11, Y3
-	VBROADCASTSS (CX)(DX*2), Y12
-	VFMADD231PS  Y12, Y10, Y4
-	VFMADD231PS  Y12, Y11, Y5
-	VBROADCASTSS (R8), Y12
-	VFMADD231PS  Y12, Y10, Y6
-	VFMADD231PS  Y12, Y11, Y7
-	VBROADCASTSS (R8)(DX*1), Y12
-	VFMADD231PS  Y12, Y10, Y8
-	VFMADD231PS  Y12, Y11, Y9
-	ADDQ         $0x00000004, CX
-	ADDQ         $0x00000004, R8
-	ADDQ         $0x00000040, BX
+	VMOVUPS      (DX), Y4
+	VBROADCASTSS (R10), Y5
+	VFMADD231PS  Y5, Y4, Y0
+	VBROADCASTSS (R10)(BX*1), Y5
+	VFMADD231PS  Y5, Y4, Y1
+	VBROADCASTSS (R10)(BX*2), Y5
+	VFMADD231PS  Y5, Y4, Y2
+	VBROADCASTSS (R11), Y5
+	VFMADD231PS  Y5, Y4, Y3
+	ADDQ         $0x00000004, R10
+	ADDQ         $0x00000004, R11
+	ADDQ         $0x00000040, DX
 	DECQ         AX
 	JMP          few
 
 done:
-	MOVQ         from+32(FP), AX
-	MOVQ         fromStride+40(FP), CX
-	SHLQ         $0x02, CX
-	MOVQ         to+48(FP), DX
+	MOVQ         n+8(FP), AX
+	VMOVQ        AX, X4
+	VPBROADCASTD X4, Y4
+	VPCMPGTD     lanes_direct4x8<>+0(SB), Y4, Y4
+	MOVQ         flags+56(FP), AX
+	TESTQ        $0x00000001, AX
+	JZ           first
+	MOVQ         to+40(FP), AX
+	MOVQ         toStride+48(FP), DX
+	SHLQ         $0x02, DX
+	VMASKMOVPS   (AX)(CX*1), Y4, Y5
+	VADDPS       Y5, Y0, Y0
+	ADDQ         DX, AX
+	VMASKMOVPS   (AX)(CX*1), Y4, Y5
+	VADDPS       Y5, Y1, Y1
+	ADDQ         DX, AX
+	VMASKMOVPS   (AX)(CX*1), Y4, Y5
+	VADDPS       Y5, Y2, Y2
+	ADDQ         DX, AX
+	VMASKMOVPS   (AX)(CX*1), Y4, Y5
+	VADDPS       Y5, Y3, Y3
+	JMP          summed
+
+first:
+	VXORPS Y5, Y5, Y5
+	VADDPS Y0, Y5, Y0
+	VADDPS Y1, Y5, Y1
+	VADDPS Y2, Y5, Y2
+	VADDPS Y3, Y5, Y3
+
+summed:
+	MOVQ         flags+56(FP), AX
+	TESTQ        $0x00000002, AX
+	JZ           store
+	MOVQ         flags+56(FP), AX
+	TESTQ        $0x00000004, AX
+	JZ           scaled
+	VBROADCASTSS alpha+64(FP), Y5
+	VMULPS       Y0, Y5, Y0
+	VMULPS       Y1, Y5, Y1
+	VMULPS       Y2, Y5, Y2
+	VMULPS       Y3, Y5, Y3
+
+scaled:
+	MOVQ         flags+56(FP), AX
+	TESTQ        $0x00000008, AX
+	JZ           rows
+	MOVQ         rowBias+72(FP), AX
+	VBROADCASTSS (AX), Y5
+	VADDPS       Y5, Y0, Y0
+	VBROADCASTSS 4(AX), Y5
+	VADDPS       Y5, Y1, Y1
+	VBROADCASTSS 8(AX), Y5
+	VADDPS       Y5, Y2, Y2
+	VBROADCASTSS 12(AX), Y5
+	VADDPS       Y5, Y3, Y3
+
+rows:
+	MOVQ       flags+56(FP), AX
+	TESTQ      $0x00000010, AX
+	JZ         columns
+	MOVQ       columnBias+80(FP), AX
+	VMASKMOVPS (AX)(CX*1), Y4, Y5
+	VADDPS     Y5, Y0, Y0
+	VMASKMOVPS (AX)(CX*1), Y4, Y5
+	VADDPS     Y5, Y1, Y1
+	VMASKMOVPS (AX)(CX*1), Y4, Y5
+	VADDPS     Y5, Y2, Y2
+	VMASKMOVPS (AX)(CX*1), Y4, Y5
+	VADDPS     Y5, Y3, Y3
+
+columns:
+	MOVQ       flags+56(FP), AX
+	TESTQ      $0x00000020, AX
+	JZ         added
+	MOVQ       residual+88(FP), AX
+	MOVQ       toStride+48(FP), DX
+	SHLQ       $0x02, DX
+	VMASKMOVPS (AX)(CX*1), Y4, Y5
+	VADDPS     Y5, Y0, Y0
+	ADDQ       DX, AX
+	VMASKMOVPS (AX)(CX*1), Y4, Y5
+	VADDPS     Y5, Y1, Y1
+	ADDQ       DX, AX
+	VMASKMOVPS (AX)(CX*1), Y4, Y5
+	VADDPS     Y5, Y2, Y2
+	ADDQ       DX, AX
+	VMASKMOVPS (AX)(CX*1), Y4, Y5
+	VADDPS     Y5, Y3, Y3
+
+added:
+	MOVQ   flags+56(FP), AX
+	TESTQ  $0x00000040, AX
+	JZ     rectified
+	VXORPS Y5, Y5, Y5
+	VMAXPS Y0, Y5, Y0
+	VMAXPS Y1, Y5, Y1
+	VMAXPS Y2, Y5, Y2
+	VMAXPS Y3, Y5, Y3
+
+rectified:
+	VXORPS       Y5, Y5, Y5
+	VCMPPS       $0x03, Y0, Y1, Y6
+	VORPS        Y6, Y5, Y5
+	VCMPPS       $0x03, Y2, Y3, Y6
+	VORPS        Y6, Y5, Y5
+	VTESTPS      Y5, Y5
+	JZ           store
+	VBROADCASTSS nan_direct4x8<>+0(SB), Y5
+	VCMPPS       $0x03, Y0, Y0, Y6
+	VBLENDVPS    Y6, Y5, Y0, Y0
+	VCMPPS       $0x03, Y1, Y1, Y6
+	VBLENDVPS    Y6, Y5, Y1, Y1
+	VCMPPS       $0x03, Y2, Y2, Y6
+	VBLENDVPS    Y6, Y5, Y2, Y2
+	VCMPPS       $0x03, Y3, Y3, Y6
+	VBLENDVPS    Y6, Y5, Y3, Y3
+
+store:
+	MOVQ       to+40(FP), AX
+	MOVQ       toStride+48(FP), DX
+	SHLQ       $0x02, DX
+	VMASKMOVPS Y0, Y4, (AX)(CX*1)
+	ADDQ       DX, AX
+	VMASKMOVPS Y1, Y4, (AX)(CX*1)
+	ADDQ       DX, AX
+	VMASKMOVPS Y2, Y4, (AX)(CX*1)
+	ADDQ       DX, AX
+	VMASKMOVPS Y3, Y4, (AX)(CX*1)
+	VZEROUPPER
+	RET
+
+DATA lanes_direct4x8<>+0(SB)/4, $0x00000000
+DATA lanes_direct4x8<>+4(SB)/4, $0x00000001
+DATA lanes_direct4x8<>+8(SB)/4, $0x00000002
+DATA lanes_direct4x8<>+12(SB)/4, $0x00000003
+DATA lanes_direct4x8<>+16(SB)/4, $0x00000004
+DATA lanes_direct4x8<>+20(SB)/4, $0x00000005
+DATA lanes_direct4x8<>+24(SB)/4, $0x00000006
+DATA lanes_direct4x8<>+28(SB)/4, $0x00000007
+GLOBL lanes_direct4x8<>(SB), RODATA|NOPTR, $32
+
+DATA nan_direct4x8<>+0(SB)/4, $0x7fc00000
+GLOBL nan_direct4x8<>(SB), RODATA|NOPTR, $4
+
+// func direct5x16(k int, n int, a *float32, aStride int, b *float32, to *float32, toStride int, flags int, alpha float32, rowBias *float32, columnBias *float32, residual *float32, nextA *float32, nextB *float32, nextBStride int)
+// Requires: AVX, FMA3, MMX+
+TEXT ·direct5x16(SB), NOSPLIT, $0-120
+	XORQ CX, CX
+	MOVQ b+32(FP), DX
+	MOVQ aStride+24(FP), BX
+	SHLQ $0x02, BX
+
+tile:
+	MOVQ       to+40(FP), SI
+	MOVQ       toStride+48(FP), DI
+	SHLQ       $0x02, DI
+	LEAQ       60(SI)(CX*1), AX
+	BYTE       $0x0f
+	BYTE       $0x0d
+	BYTE       $0x08
+	LEAQ       (SI)(CX*1), AX
+	BYTE       $0x0f
+	BYTE       $0x0d
+	BYTE       $0x08
+	ADDQ       DI, SI
+	LEAQ       60(SI)(CX*1), AX
+	BYTE       $0x0f
+	BYTE       $0x0d
+	BYTE       $0x08
+	LEAQ       (SI)(CX*1), AX
+	BYTE       $0x0f
+	BYTE       $0x0d
+	BYTE       $0x08
+	ADDQ       DI, SI
+	LEAQ       60(SI)(CX*1), AX
+	BYTE       $0x0f
+	BYTE       $0x0d
+	BYTE       $0x08
+	LEAQ       (SI)(CX*1), AX
+	BYTE       $0x0f
+	BYTE       $0x0d
+	BYTE       $0x08
+	ADDQ       DI, SI
+	LEAQ       60(SI)(CX*1), AX
+	BYTE       $0x0f
+	BYTE       $0x0d
+	BYTE       $0x08
+	LEAQ       (SI)(CX*1), AX
+	BYTE       $0x0f
+	BYTE       $0x0d
+	BYTE       $0x08
+	ADDQ       DI, SI
+	LEAQ       60(SI)(CX*1), AX
+	BYTE       $0x0f
+	BYTE       $0x0d
+	BYTE       $0x08
+	LEAQ       (SI)(CX*1), AX
+	BYTE       $0x0f
+	BYTE       $0x0d
+	BYTE       $0x08
+	ADDQ       DI, SI
+	MOVQ       flags+56(FP), AX
+	TESTQ      $0x00000020, AX
+	JZ         sums
+	MOVQ       residual+88(FP), AX
+	MOVQ       toStride+48(FP), SI
+	SHLQ       $0x02, SI
+	PREFETCHT0 60(AX)(CX*1)
+	PREFETCHT0 (AX)(CX*1)
+	ADDQ       SI, AX
+	PREFETCHT0 60(AX)(CX*1)
+	PREFETCHT0 (AX)(CX*1)
+	ADDQ       SI, AX
+	PREFETCHT0 60(AX)(CX*1)
+	PREFETCHT0 (AX)(CX*1)
+	ADDQ       SI, AX
+	PREFETCHT0 60(AX)(CX*1)
+	PREFETCHT0 (AX)(CX*1)
+	ADDQ       SI, AX
+	PREFETCHT0 60(AX)(CX*1)
+	PREFETCHT0 (AX)(CX*1)
+	ADDQ       SI, AX
+
+sums:
+	MOVQ   k+0(FP), AX
+	MOVQ   nextB+104(FP), DI
+	MOVQ   nextBStride+112(FP), R8
+	SHLQ   $0x02, R8
+	MOVQ   CX, SI
+	SHRQ   $0x05, SI
+	IMULQ  BX, SI
+	MOVQ   nextA+96(FP), R9
+	ADDQ   R9, SI
+	MOVQ   CX, R9
+	MOVQ   a+16(FP), R10
+	LEAQ   (R10)(BX*2), R11
+	ADDQ   BX, R11
+	VXORPS Y0, Y0, Y0
+	VXORPS Y1, Y1, Y1
+	VXORPS Y2, Y2, Y2
+	VXORPS Y3, Y3, Y3
+	VXORPS Y4, Y4, Y4
+	VXORPS Y5, Y5, Y5
+	VXORPS Y6, Y6, Y6
+	VXORPS Y7, Y7, Y7
+	VXORPS Y8, Y8, Y8
+	VXORPS Y9, Y9, Y9
+
+many:
+	CMPQ         AX, $0x08
+	JL           few
+	PREFETCHT1   (SI)
+	PREFETCHT1   (SI)(BX*1)
+	PREFETCHT1   (DI)(R9*1)
+	ADDQ         $0x20, SI
+	ADDQ         R8, R9
+	VMOVUPS      (DX), Y10
+	VMOVUPS      32(DX), Y11
+	VBROADCASTSS (R10), Y12
+	VFMADD231PS  Y12, Y10, Y0
+	VFMADD231PS  Y12, Y11, Y1
+	VBROADCASTSS (R10)(BX*1), Y12
+	VFMADD231PS  Y12, Y10, Y2
+	VFMADD231PS  Y12, Y11, Y3
+	VBROADCASTSS (R10)(BX*2), Y12
+	VFMADD231PS  Y12, Y10, Y4
+	VFMADD231PS  Y12, Y11, Y5
+	VBROADCASTSS (R11), Y12
+	VFMADD231PS  Y12, Y10, Y6
+	VFMADD231PS  Y12, Y11, Y7
+	VBROADCASTSS (R11)(BX*1), Y12
+	VFMADD231PS  Y12, Y10, Y8
+	VFMADD231PS  Y12, Y11, Y9
+	VMOVUPS      64(DX), Y10
+	VMOVUPS      96(DX), Y11
+	VBROADCASTSS 4(R10), Y12
+	VFMADD231PS  Y12, Y10, Y0
+	VFMADD231PS  Y12, Y11, Y1
+	VBROADCASTSS 4(R10)(BX*1), Y12
+	VFMADD231PS  Y12, Y10, Y2
+	VFMADD231PS  Y12, Y11, Y3
+	VBROADCASTSS 4(R10)(BX*2), Y12
+	VFMADD231PS  Y12, Y10, Y4
+	VFMADD231PS  Y12, Y11, Y5
+	VBROADCASTSS 4(R11), Y12
+	VFMADD231PS  Y12, Y10, Y6
+	VFMADD231PS  Y12, Y11, Y7
+	VBROADCASTSS 4(R11)(BX*1), Y12
+	VFMADD231PS  Y12, Y10, Y8
+	VFMADD231PS  Y12, Y11, Y9
+	VMOVUPS      128(DX), Y10
+	VMOVUPS      160(DX), Y11
+	VBROADCASTSS 8(R10), Y12
+	VFMADD231PS  Y12, Y10, Y0
+	VFMADD231PS  Y12, Y11, Y1
+	VBROADCASTSS 8(R10)(BX*1), Y12
+	VFMADD231PS  Y12, Y10, Y2
+	VFMADD231PS  Y12, Y11, Y3
+	VBROADCASTSS 8(R10)(BX*2), Y12
+	VFMADD231PS  Y12, Y10, Y4
+	VFMADD231PS  Y12, Y11, Y5
+	VBROADCASTSS 8(R11), Y12
+	VFMADD231PS  Y12, Y10, Y6
+	VFMADD231PS  Y12, Y11, Y7
+	VBROADCASTSS 8(R11)(BX*1), Y12
+	VFMADD231PS  Y12, Y10, Y8
+	VFMADD231PS  Y12, Y11, Y9
+	VMOVUPS      192(DX), Y10
+	VMOVUPS      224(DX), Y11
+	VBROADCASTSS 12(R10), Y12
+	VFMADD231PS  Y12, Y10, Y0
+	VFMADD231PS  Y12, Y11, Y1
+	VBROADCASTSS 12(R10)(BX*1), Y12
+	VFMADD231PS  Y12, Y10, Y2
+	VFMADD231PS  Y12, Y11, Y3
+	VBROADCASTSS 12(R10)(BX*2), Y12
+	VFMADD231PS  Y12, Y10, Y4
+	VFMADD231PS  Y12, Y11, Y5
+	VBROADCASTSS 12(R11), Y12
+	VFMADD231PS  Y12, Y10, Y6
+	VFMADD231PS  Y12, Y11, Y7
+	VBROADCASTSS 12(R11)(BX*1), Y12
+	VFMADD231PS  Y12, Y10, Y8
+	VFMADD231PS  Y12, Y11, Y9
+	VMOVUPS      256(DX), Y10
+	VMOVUPS      288(DX), Y11
+	VBROADCASTSS 16(R10), Y12
+	VFMADD231PS  Y12, Y10, Y0
+	VFMADD231PS  Y12, Y11, Y1
+	VBROADCASTSS 16(R10)(BX*1), Y12
+	VFMADD231PS  Y12, Y10, Y2
+	VFMADD231PS  Y12, Y11, Y3
+	VBROADCASTSS 16(R10)(BX*2), Y12
+	VFMADD231PS  Y12, Y10, Y4
+	VFMADD231PS  Y12, Y11, Y5
+	VBROADCASTSS 16(R11), Y12
+	VFMADD231PS  Y12, Y10, Y6
+	VFMADD231PS  Y12, Y11, Y7
+	VBROADCASTSS 16(R11)(BX*1), Y12
+	VFMADD231PS  Y12, Y10, Y8
+	VFMADD231PS  Y12, Y11, Y9
+	VMOVUPS      320(DX), Y10
+	VMOVUPS      352(DX), Y11
+	VBROADCASTSS 20(R10), Y12
+	VFMADD231PS  Y12, Y10, Y0
+	VFMADD231PS  Y12, Y11, Y1
+	VBROADCASTSS 20(R10)(BX*1), Y12
+	VFMADD231PS  Y12, Y10, Y2
+	VFMADD231PS  Y12, Y11, Y3
+	VBROADCASTSS 20(R10)(BX*2), Y12
+	VFMADD231PS  Y12, Y10, Y4
+	VFMADD231PS  Y12, Y11, Y5
+	VBROADCASTSS 20(R11), Y12
+	VFMADD231PS  Y12, Y10, Y6
+	VFMADD231PS  Y12, Y11, Y7
+	VBROADCASTSS 20(R11)(BX*1), Y12
+	VFMADD231PS  Y12, Y10, Y8
+	VFMADD231PS  Y12, Y11, Y9
+	VMOVUPS      384(DX), Y10
+	VMOVUPS      416(DX), Y11
+	VBROADCASTSS 24(R10), Y12
+	VFMADD231PS  Y12, Y10, Y0
+	VFMADD231PS  Y12, Y11, Y1
+	VBROADCASTSS 24(R10)(BX*1), Y12
+	VFMADD231PS  Y12, Y10, Y2
+	VFMADD231PS  Y12, Y11, Y3
+	VBROADCASTSS 24(R10)(BX*2), Y12
+	VFMADD231PS  Y12, Y10, Y4
+	VFMADD231PS  Y12, Y11, Y5
+	VBROADCASTSS 24(R11), Y12
+	VFMADD231PS  Y12, Y10, Y6
+	VFMADD231PS  Y12, Y11, Y7
+	VBROADCASTSS 24(R11)(BX*1), Y12
+	VFMADD231PS  Y12, Y10, Y8
+	VFMADD231PS  Y12, Y11, Y9
+	VMOVUPS      448(DX), Y10
+	VMOVUPS      480(DX), Y11
+	VBROADCASTSS 28(R10), Y12
+	VFMADD231PS  Y12, Y10, Y0
+	VFMADD231PS  Y12, Y11, Y1
+	VBROADCASTSS 28(R10)(BX*1), Y12
+	VFMADD231PS  Y12, Y10, Y2
+	VFMADD231PS  Y12, Y11, Y3
+	VBROADCASTSS 28(R10)(BX*2), Y12
+	VFMADD231PS  Y12, Y10, Y4
+	VFMADD231PS  Y12, Y11, Y5
+	VBROADCASTSS 28(R11), Y12
+	VFMADD231PS  Y12, Y10, Y6
+	VFMADD231PS  Y12, Y11, Y7
+	VBROADCASTSS 28(R11)(BX*1), Y12
+	VFMADD231PS  Y12, Y10, Y8
+	VFMADD231PS  Y12, Y11, Y9
+	ADDQ         $0x00000020, R10
+	ADDQ         $0x00000020, R11
+	ADDQ         $0x00000200, DX
+	SUBQ         $0x08, AX
+	JMP          many
+
+few:
+	TESTQ        AX, AX
+	JZ           done
+	VMOVUPS      (DX), Y10
+	VMOVUPS      32(DX), Y11
+	VBROADCASTSS (R10), Y12
+	VFMADD231PS  Y12, Y10, Y0
+	VFMADD231PS  Y12, Y11, Y1
+	VBROADCASTSS (R10)(BX*1), Y12
+	VFMADD231PS  Y12, Y10, Y2
+	VFMADD231PS  Y12, Y11, Y3
+	VBROADCASTSS (R10)(BX*2), Y12
+	VFMADD231PS  Y12, Y10, Y4
+	VFMADD231PS  Y12, Y11, Y5
+	VBROADCASTSS (R11), Y12
+	VFMADD231PS  Y12, Y10, Y6
+	VFMADD231PS  Y12, Y11, Y7
+	VBROADCASTSS (R11)(BX*1), Y12
+	VFMADD231PS  Y12, Y10, Y8
+	VFMADD231PS  Y12, Y11, Y9
+	ADDQ         $0x00000004, R10
+	ADDQ         $0x00000004, R11
+	ADDQ         $0x00000040, DX
+	DECQ         AX
+	JMP          few
+
+done:
+	MOVQ   flags+56(FP), AX
+	TESTQ  $0x00000001, AX
+	JZ     first
+	MOVQ   to+40(FP), AX
+	MOVQ   toStride+48(FP), SI
+	SHLQ   $0x02, SI
+	VADDPS (AX)(CX*1), Y0, Y0
+	VADDPS 32(AX)(CX*1), Y1, Y1
+	ADDQ   SI, AX
+	VADDPS (AX)(CX*1), Y2, Y2
+	VADDPS 32(AX)(CX*1), Y3, Y3
+	ADDQ   SI, AX
+	VADDPS (AX)(CX*1), Y4, Y4
+	VADDPS 32(AX)(CX*1), Y5, Y5
+	ADDQ   SI, AX
+	VADDPS (AX)(CX*1), Y6, Y6
+	VADDPS 32(AX)(CX*1), Y7, Y7
+	ADDQ   SI, AX
+	VADDPS (AX)(CX*1), Y8, Y8
+	VADDPS 32(AX)(CX*1), Y9, Y9
+	JMP    summed
+
+first:
+	VXORPS Y10, Y10, Y10
+	VADDPS Y0, Y10, Y0
+	VADDPS Y1, Y10, Y1
+	VADDPS Y2, Y10, Y2
+	VADDPS Y3, Y10, Y3
+	VADDPS Y4, Y10, Y4
+	VADDPS Y5, Y10, Y5
+	VADDPS Y6, Y10, Y6
+	VADDPS Y7, Y10, Y7
+	VADDPS Y8, Y10, Y8
+	VADDPS Y9, Y10, Y9
+
+summed:
+	MOVQ         flags+56(FP), AX
+	TESTQ        $0x00000002, AX
+	JZ           store
+	MOVQ         flags+56(FP), AX
+	TESTQ        $0x00000004, AX
+	JZ           scaled
+	VBROADCASTSS alpha+64(FP), Y10
+	VMULPS       Y0, Y10, Y0
+	VMULPS       Y1, Y10, Y1
+	VMULPS       Y2, Y10, Y2
+	VMULPS       Y3, Y10, Y3
+	VMULPS       Y4, Y10, Y4
+	VMULPS       Y5, Y10, Y5
+	VMULPS       Y6, Y10, Y6
+	VMULPS       Y7, Y10, Y7
+	VMULPS       Y8, Y10, Y8
+	VMULPS       Y9, Y10, Y9
+
+scaled:
+	MOVQ         flags+56(FP), AX
+	TESTQ        $0x00000008, AX
+	JZ           rows
+	MOVQ         rowBias+72(FP), AX
+	VBROADCASTSS (AX), Y10
+	VADDPS       Y10, Y0, Y0
+	VADDPS       Y10, Y1, Y1
+	VBROADCASTSS 4(AX), Y10
+	VADDPS       Y10, Y2, Y2
+	VADDPS       Y10, Y3, Y3
+	VBROADCASTSS 8(AX), Y10
+	VADDPS       Y10, Y4, Y4
+	VADDPS       Y10, Y5, Y5
+	VBROADCASTSS 12(AX), Y10
+	VADDPS       Y10, Y6, Y6
+	VADDPS       Y10, Y7, Y7
+	VBROADCASTSS 16(AX), Y10
+	VADDPS       Y10, Y8, Y8
+	VADDPS       Y10, Y9, Y9
+
+rows:
+	MOVQ   flags+56(FP), AX
+	TESTQ  $0x00000010, AX
+	JZ     columns
+	MOVQ   columnBias+80(FP), AX
+	VADDPS (AX)(CX*1), Y0, Y0
+	VADDPS 32(AX)(CX*1), Y1, Y1
+	VADDPS (AX)(CX*1), Y2, Y2
+	VADDPS 32(AX)(CX*1), Y3, Y3
+	VADDPS (AX)(CX*1), Y4, Y4
+	VADDPS 32(AX)(CX*1), Y5, Y5
+	VADDPS (AX)(CX*1), Y6, Y6
+	VADDPS 32(AX)(CX*1), Y7, Y7
+	VADDPS (AX)(CX*1), Y8, Y8
+	VADDPS 32(AX)(CX*1), Y9, Y9
+
+columns:
+	MOVQ   flags+56(FP), AX
+	TESTQ  $0x00000020, AX
+	JZ     added
+	MOVQ   residual+88(FP), AX
+	MOVQ   toStride+48(FP), SI
+	SHLQ   $0x02, SI
+	VADDPS (AX)(CX*1), Y0, Y0
+	VADDPS 32(AX)(CX*1), Y1, Y1
+	ADDQ   SI, AX
+	VADDPS (AX)(CX*1), Y2, Y2
+	VADDPS 32(AX)(CX*1), Y3, Y3
+	ADDQ   SI, AX
+	VADDPS (AX)(CX*1), Y4, Y4
+	VADDPS 32(AX)(CX*1), Y5, Y5
+	ADDQ   SI, AX
+	VADDPS (AX)(CX*1), Y6, Y6
+	VADDPS 32(AX)(CX*1), Y7, Y7
+	ADDQ   SI, AX
+	VADDPS (AX)(CX*1), Y8, Y8
+	VADDPS 32(AX)(CX*1), Y9, Y9
+
+added:
+	MOVQ   flags+56(FP), AX
+	TESTQ  $0x00000040, AX
+	JZ     rectified
+	VXORPS Y10, Y10, Y10
+	VMAXPS Y0, Y10, Y0
+	VMAXPS Y1, Y10, Y1
+	VMAXPS Y2, Y10, Y2
+	VMAXPS Y3, Y10, Y3
+	VMAXPS Y4, Y10, Y4
+	VMAXPS Y5, Y10, Y5
+	VMAXPS Y6, Y10, Y6
+	VMAXPS Y7, Y10, Y7
+	VMAXPS Y8, Y10, Y8
+	VMAXPS Y9, Y10, Y9
+
+rectified:
+	VXORPS       Y10, Y10, Y10
+	VCMPPS       $0x03, Y0, Y1, Y11
+	VORPS        Y11, Y10, Y10
+	VCMPPS       $0x03, Y2, Y3, Y11
+	VORPS        Y11, Y10, Y10
+	VCMPPS       $0x03, Y4, Y5, Y11
+	VORPS        Y11, Y10, Y10
+	VCMPPS       $0x03, Y6, Y7, Y11
+	VORPS        Y11, Y10, Y10
+	VCMPPS       $0x03, Y8, Y9, Y11
+	VORPS        Y11, Y10, Y10
+	VTESTPS      Y10, Y10
+	JZ           store
 	VBROADCASTSS nan_direct5x16<>+0(SB), Y10
-	VADDPS       (AX), Y0, Y0
 	VCMPPS       $0x03, Y0, Y0, Y11
 	VBLENDVPS    Y11, Y10, Y0, Y0
-	VMOVUPS      Y0, (DX)
-	VADDPS       32(AX), Y1, Y1
-	VCMPPS       $0x03, Y1, Y1, Y0
-	VBLENDVPS    Y0, Y10, Y1, Y1
-	VMOVUPS      Y1, 32(DX)
-	ADDQ         CX, AX
-	ADDQ         R9, DX
-	VADDPS       (AX), Y2, Y2
-	VCMPPS       $0x03, Y2, Y2, Y0
-	VBLENDVPS    Y0, Y10, Y2, Y2
-	VMOVUPS      Y2, (DX)
-	VADDPS       32(AX), Y3, Y3
-	VCMPPS       $0x03, Y3, Y3, Y0
-	VBLENDVPS    Y0, Y10, Y3, Y3
-	VMOVUPS      Y3, 32(DX)
-	ADDQ         CX, AX
-	ADDQ         R9, DX
-	VADDPS       (AX), Y4, Y4
-	VCMPPS       $0x03, Y4, Y4, Y0
-	VBLENDVPS    Y0, Y10, Y4, Y4
-	VMOVUPS      Y4, (DX)
-	VADDPS       32(AX), Y5, Y5
-	VCMPPS       $0x03, Y5, Y5, Y0
-	VBLENDVPS    Y0, Y10, Y5, Y5
-	VMOVUPS      Y5, 32(DX)
-	ADDQ         CX, AX
-	ADDQ         R9, DX
-	VADDPS       (AX), Y6, Y6
-	VCMPPS       $0x03, Y6, Y6, Y0
-	VBLENDVPS    Y0, Y10, Y6, Y6
-	VMOVUPS      Y6, (DX)
-	VADDPS       32(AX), Y7, Y7
-	VCMPPS       $0x03, Y7, Y7, Y0
-	VBLENDVPS    Y0, Y10, Y7, Y7
-	VMOVUPS      Y7, 32(DX)
-	ADDQ         CX, AX
-	ADDQ         R9, DX
-	VADDPS       (AX), Y8, Y8
-	VCMPPS       $0x03, Y8, Y8, Y0
-	VBLENDVPS    Y0, Y10, Y8, Y8
-	VMOVUPS      Y8, (DX)
-	VADDPS       32(AX), Y9, Y9
-	VCMPPS       $0x03, Y9, Y9, Y0
-	VBLENDVPS    Y0, Y10, Y9, Y9
-	VMOVUPS      Y9, 32(DX)
-	ADDQ         CX, AX
-	ADDQ         R9, DX
+	VCMPPS       $0x03, Y1, Y1, Y11
+	VBLENDVPS    Y11, Y10, Y1, Y1
+	VCMPPS       $0x03, Y2, Y2, Y11
+	VBLENDVPS    Y11, Y10, Y2, Y2
+	VCMPPS       $0x03, Y3, Y3, Y11
+	VBLENDVPS    Y11, Y10, Y3, Y3
+	VCMPPS       $0x03, Y4, Y4, Y11
+	VBLENDVPS    Y11, Y10, Y4, Y4
+	VCMPPS       $0x03, Y5, Y5, Y11
+	VBLENDVPS    Y11, Y10, Y5, Y5
+	VCMPPS       $0x03, Y6, Y6, Y11
+	VBLENDVPS    Y11, Y10, Y6, Y6
+	VCMPPS       $0x03, Y7, Y7, Y11
+	VBLENDVPS    Y11, Y10, Y7, Y7
+	VCMPPS       $0x03, Y8, Y8, Y11
+	VBLENDVPS    Y11, Y10, Y8, Y8
+	VCMPPS       $0x03, Y9, Y9, Y11
+	VBLENDVPS    Y11, Y10, Y9, Y9
+
+store:
+	MOVQ    to+40(FP), AX
+	MOVQ    toStride+48(FP), SI
+	SHLQ    $0x02, SI
+	VMOVUPS Y0, (AX)(CX*1)
+	VMOVUPS Y1, 32(AX)(CX*1)
+	ADDQ    SI, AX
+	VMOVUPS Y2, (AX)(CX*1)
+	VMOVUPS Y3, 32(AX)(CX*1)
+	ADDQ    SI, AX
+	VMOVUPS Y4, (AX)(CX*1)
+	VMOVUPS Y5, 32(AX)(CX*1)
+	ADDQ    SI, AX
+	VMOVUPS Y6, (AX)(CX*1)
+	VMOVUPS Y7, 32(AX)(CX*1)
+	ADDQ    SI, AX
+	VMOVUPS Y8, (AX)(CX*1)
+	VMOVUPS Y9, 32(AX)(CX*1)
+	ADDQ    $0x40, CX
+	MOVQ    n+8(FP), AX
+	SHLQ    $0x02, AX
+	CMPQ    CX, AX
+	JL      tile
 	VZEROUPPER
 	RET
 
 DATA nan_direct5x16<>+0(SB)/4, $0x7fc00000
 GLOBL nan_direct5x16<>(SB), RODATA|NOPTR, $4
 
-// func direct6x16(k int, a *float32, aStride int, b *float32, from *float32, fromStride int, to *float32, toStride int, ahead *float32, aheadStride int)
-// Requires: AVX, FMA3, MMX+
-TEXT ·direct6x16(SB), NOSPLIT, $0-80
-	MOVQ       k+0(FP), AX
-	MOVQ       a+8(FP), CX
-	MOVQ       aStride+16(FP), DX
-	SHLQ       $0x02, DX
-	MOVQ       b+24(FP), BX
-	MOVQ       ahead+64(FP), SI
-	MOVQ       aheadStride+72(FP), DI
+// func direct5x8(k int, n int, a *float32, aStride int, b *float32, to *float32, toStride int, flags int, alpha float32, rowBias *float32, columnBias *float32, residual *float32, nextA *float32, nextB *float32, nextBStride int)
+// Requires: AVX, AVX2, FMA3, MMX+
+TEXT ·direct5x8(SB), NOSPLIT, $0-120
+	XORQ       CX, CX
+	MOVQ       b+32(FP), DX
+	MOVQ       aStride+24(FP), BX
+	SHLQ       $0x02, BX
+	MOVQ       to+40(FP), SI
+	MOVQ       toStride+48(FP), DI
 	SHLQ       $0x02, DI
-	MOVQ       to+48(FP), R8
-	MOVQ       toStride+56(FP), R9
-	SHLQ       $0x02, R9
-	PREFETCHT0 (R8)
-	PREFETCHT0 60(R8)
-	ADDQ       R9, R8
-	PREFETCHT0 (R8)
-	PREFETCHT0 60(R8)
-	ADDQ       R9, R8
-	PREFETCHT0 (R8)
-	PREFETCHT0 60(R8)
-	ADDQ       R9, R8
-	PREFETCHT0 (R8)
-	PREFETCHT0 60(R8)
-	ADDQ       R9, R8
-	PREFETCHT0 (R8)
-	PREFETCHT0 60(R8)
-	ADDQ       R9, R8
-	PREFETCHT0 (R8)
-	PREFETCHT0 60(R8)
-	ADDQ       R9, R8
-	LEAQ       (CX)(DX*2), R8
-	ADDQ       DX, R8
-	VXORPS     Y0, Y0, Y0
-	VXORPS     Y1, Y1, Y1
-	VXORPS     Y2, Y2, Y2
-	VXORPS     Y3, Y3, Y3
-	VXORPS     Y4, Y4, Y4
-	VXORPS     Y5, Y5, Y5
-	VXORPS     Y6, Y6, Y6
-	VXORPS     Y7, Y7, Y7
-	VXORPS     Y8, Y8, Y8
-	VXORPS     Y9, Y9, Y9
-	VXORPS     Y10, Y10, Y10
-	VXORPS     Y11, Y11, Y11
+	LEAQ       60(SI)(CX*1), AX
+	BYTE       $0x0f
+	BYTE       $0x0d
+	BYTE       $0x08
+	LEAQ       (SI)(CX*1), AX
+	BYTE       $0x0f
+	BYTE       $0x0d
+	BYTE       $0x08
+	ADDQ       DI, SI
+	LEAQ       60(SI)(CX*1), AX
+	BYTE       $0x0f
+	BYTE       $0x0d
+	BYTE       $0x08
+	LEAQ       (SI)(CX*1), AX
+	BYTE       $0x0f
+	BYTE       $0x0d
+	BYTE       $0x08
+	ADDQ       DI, SI
+	LEAQ       60(SI)(CX*1), AX
+	BYTE       $0x0f
+	BYTE       $0x0d
+	BYTE       $0x08
+	LEAQ       (SI)(CX*1), AX
+	BYTE       $0x0f
+	BYTE       $0x0d
+	BYTE       $0x08
+	ADDQ       DI, SI
+	LEAQ       60(SI)(CX*1), AX
+	BYTE       $0x0f
+	BYTE       $0x0d
+	BYTE       $0x08
+	LEAQ       (SI)(CX*1), AX
+	BYTE       $0x0f
+	BYTE       $0x0d
+	BYTE       $0x08
+	ADDQ       DI, SI
+	LEAQ       60(SI)(CX*1), AX
+	BYTE       $0x0f
+	BYTE       $0x0d
+	BYTE       $0x08
+	LEAQ       (SI)(CX*1), AX
+	BYTE       $0x0f
+	BYTE       $0x0d
+	BYTE       $0x08
+	ADDQ       DI, SI
+	MOVQ       flags+56(FP), AX
+	TESTQ      $0x00000020, AX
+	JZ         sums
+	MOVQ       residual+88(FP), AX
+	MOVQ       toStride+48(FP), SI
+	SHLQ       $0x02, SI
+	PREFETCHT0 60(AX)(CX*1)
+	PREFETCHT0 (AX)(CX*1)
+	ADDQ       SI, AX
+	PREFETCHT0 60(AX)(CX*1)
+	PREFETCHT0 (AX)(CX*1)
+	ADDQ       SI, AX
+	PREFETCHT0 60(AX)(CX*1)
+	PREFETCHT0 (AX)(CX*1)
+	ADDQ       SI, AX
+	PREFETCHT0 60(AX)(CX*1)
+	PREFETCHT0 (AX)(CX*1)
+	ADDQ       SI, AX
+	PREFETCHT0 60(AX)(CX*1)
+	PREFETCHT0 (AX)(CX*1)
+	ADDQ       SI, AX
+
+sums:
+	MOVQ   k+0(FP), AX
+	MOVQ   nextB+104(FP), DI
+	MOVQ   nextBStride+112(FP), R8
+	SHLQ   $0x02, R8
+	MOVQ   CX, SI
+	SHRQ   $0x05, SI
+	IMULQ  BX, SI
+	MOVQ   nextA+96(FP), R9
+	ADDQ   R9, SI
+	MOVQ   CX, R9
+	MOVQ   a+16(FP), R10
+	LEAQ   (R10)(BX*2), R11
+	ADDQ   BX, R11
+	VXORPS Y0, Y0, Y0
+	VXORPS Y1, Y1, Y1
+	VXORPS Y2, Y2, Y2
+	VXORPS Y3, Y3, Y3
+	VXORPS Y4, Y4, Y4
 
 many:
-	CMPQ         AX, $0x04
+	CMPQ         AX, $0x08
 	JL           few
 	PREFETCHT1   (SI)
-	ADDQ         DI, SI
-	VMOVUPS      (BX), Y12
-	VMOVUPS      32(BX), Y13
-	VBROADCASTSS (CX), Y14
-	VFMADD231PS  Y14, Y12, Y0
-	VFMADD231PS  Y14, Y13, Y1
-	VBROADCASTSS (CX)(DX*1), Y14
-	VFMADD231PS  Y14, Y12, Y2
-	VFMADD231PS  Y14, Y13, Y3
-	VBROADCASTSS (CX)(DX*2), Y14
-	VFMADD231PS  Y14, Y12, Y4
-	VFMADD231PS  Y14, Y13, Y5
-	VBROADCASTSS (R8), Y14
-	VFMADD231PS  Y14, Y12, Y6
-	VFMADD231PS  Y14, Y13, Y7
-	VBROADCASTSS (R8)(DX*1), Y14
-	VFMADD231PS  Y14, Y12, Y8
-	VFMADD231PS  Y14, Y13, Y9
-	VBROADCASTSS (R8)(DX*2), Y14
-	VFMADD231PS  Y14, Y12, Y10
-	VFMADD231PS  Y14, Y13, Y11
-	VMOVUPS      64(BX), Y12
-	VMOVUPS      96(BX), Y13
-	VBROADCASTSS 4(CX), Y14
-	VFMADD231PS  Y14, Y12, Y0
-	VFMADD231PS  Y14, Y13, Y1
-	VBROADCASTSS 4(CX)(DX*1), Y14
-	VFMADD231PS  Y14, Y12, Y2
-	VFMADD231PS  Y14, Y13, Y3
-	VBROADCASTSS 4(CX)(DX*2), Y14
-	VFMADD231PS  Y14, Y12, Y4
-	VFMADD231PS  Y14, Y13, Y5
-	VBROADCASTSS 4(R8), Y14
-	VFMADD231PS  Y14, Y12, Y6
-	VFMADD231PS  Y14, Y13, Y7
-	VBROADCASTSS 4(R8)(DX*1), Y14
-	VFMADD231PS  Y14, Y12, Y8
-	VFMADD231PS  Y14, Y13, Y9
-	VBROADCASTSS 4(R8)(DX*2), Y14
-	VFMADD231PS  Y14, Y12, Y10
-	VFMADD231PS  Y14, Y13, Y11
-	VMOVUPS      128(BX), Y12
-	VMOVUPS      160(BX), Y13
-	VBROADCASTSS 8(CX), Y14
-	VFMADD231PS  Y14, Y12, Y0
-	VFMADD231PS  Y14, Y13, Y1
-	VBROADCASTSS 8(CX)(DX*1), Y14
-	VFMADD231PS  Y14, Y12, Y2
-	VFMADD231PS  Y14, Y13, Y3
-	VBROADCASTSS 8(CX)(DX*2), Y14
-	VFMADD231PS  Y14, Y12, Y4
-	VFMADD231PS  Y14, Y13, Y5
-	VBROADCASTSS 8(R8), Y14
-	VFMADD231PS  Y14, Y12, Y6
-	VFMADD231PS  Y14, Y13, Y7
-	VBROADCASTSS 8(R8)(DX*1), Y14
-	VFMADD231PS  Y14, Y12, Y8
-	VFMADD231PS  Y14, Y13, Y9
-	VBROADCASTSS 8(R8)(DX*2), Y14
-	VFMADD231PS  Y14, Y12, Y10
-	VFMADD231PS  Y14, Y13, Y11
-	VMOVUPS      192(BX), Y12
-	VMOVUPS      224(BX), Y13
-	VBROADCASTSS 12(CX), Y14
-	VFMADD231PS  Y14, Y12, Y0
-	VFMADD231PS  Y14, Y13, Y1
-	VBROADCASTSS 12(CX)(DX*1), Y14
-	VFMADD231PS  Y14, Y12, Y2
-	VFMADD231PS  Y14, Y13, Y3
-	VBROADCASTSS 12(CX)(DX*2), Y14
-	VFMADD231PS  Y14, Y12, Y4
-	VFMADD231PS  Y14, Y13, Y5
-	VBROADCASTSS 12(R8), Y14
-	VFMADD231PS  Y14, Y12, Y6
-	VFMADD231PS  Y14, Y13, Y7
-	VBROADCASTSS 12(R8)(DX*1), Y14
-	VFMADD231PS  Y14, Y12, Y8
-	VFMADD231PS  Y14, Y13, Y9
-	VBROADCASTSS 12(R8)(DX*2), Y14
-	VFMADD231PS  Y14, Y12, Y10
-	VFMADD231PS  Y14, Y13, Y11
-	ADDQ         $0x00000010, CX
-	ADDQ         $0x00000010, R8
-	ADDQ         $0x00000100, BX
-	SUBQ         $0x04, AX
+	PREFETCHT1   (SI)(BX*1)
+	PREFETCHT1   (DI)(R9*1)
+	ADDQ         $0x20, SI
+	ADDQ         R8, R9
+	VMOVUPS      (DX), Y5
+	VBROADCASTSS (R10), Y6
+	VFMADD231PS  Y6, Y5, Y0
+	VBROADCASTSS (R10)(BX*1), Y6
+	VFMADD231PS  Y6, Y5, Y1
+	VBROADCASTSS (R10)(BX*2), Y6
+	VFMADD231PS  Y6, Y5, Y2
+	VBROADCASTSS (R11), Y6
+	VFMADD231PS  Y6, Y5, Y3
+	VBROADCASTSS (R11)(BX*1), Y6
+	VFMADD231PS  Y6, Y5, Y4
+	VMOVUPS      64(DX), Y5
+	VBROADCASTSS 4(R10), Y6
+	VFMADD231PS  Y6, Y5, Y0
+	VBROADCASTSS 4(R10)(BX*1), Y6
+	VFMADD231PS  Y6, Y5, Y1
+	VBROADCASTSS 4(R10)(BX*2), Y6
+	VFMADD231PS  Y6, Y5, Y2
+	VBROADCASTSS 4(R11), Y6
+	VFMADD231PS  Y6, Y5, Y3
+	VBROADCASTSS 4(R11)(BX*1), Y6
+	VFMADD231PS  Y6, Y5, Y4
+	VMOVUPS      128(DX), Y5
+	VBROADCASTSS 8(R10), Y6
+	VFMADD231PS  Y6, Y5, Y0
+	VBROADCASTSS 8(R10)(BX*1), Y6
+	VFMADD231PS  Y6, Y5, Y1
+	VBROADCASTSS 8(R10)(BX*2), Y6
+	VFMADD231PS  Y6, Y5, Y2
+	VBROADCASTSS 8(R11), Y6
+	VFMADD231PS  Y6, Y5, Y3
+	VBROADCASTSS 8(R11)(BX*1), Y6
+	VFMADD231PS  Y6, Y5, Y4
+	VMOVUPS      192(DX), Y5
+	VBROADCASTSS 12(R10), Y6
+	VFMADD231PS  Y6, Y5, Y0
+	VBROADCASTSS 12(R10)(BX*1), Y6
+	VFMADD231PS  Y6, Y5, Y1
+	VBROADCASTSS 12(R10)(BX*2), Y6
+	VFMADD231PS  Y6, Y5, Y2
+	VBROADCASTSS 12(R11), Y6
+	VFMADD231PS  Y6, Y5, Y3
+	VBROADCASTSS 12(R11)(BX*1), Y6
+	VFMADD231PS  Y6, Y5, Y4
+	VMOVUPS      256(DX), Y5
+	VBROADCASTSS 16(R10), Y6
+	VFMADD231PS  Y6, Y5, Y0
+	VBROADCASTSS 16(R10)(BX*1), Y6
+	VFMADD231PS  Y6, Y5, Y1
+	VBROADCASTSS 16(R10)(BX*2), Y6
+	VFMADD231PS  Y6, Y5, Y2
+	VBROADCASTSS 16(R11), Y6
+	VFMADD231PS  Y6, Y5, Y3
+	VBROADCASTSS 16(R11)(BX*1), Y6
+	VFMADD231PS  Y6, Y5, Y4
+	VMOVUPS      320(DX), Y5
+	VBROADCASTSS 20(R10), Y6
+	VFMADD231PS  Y6, Y5, Y0
+	VBROADCASTSS 20(R10)(BX*1), Y6
+	VFMADD231PS  Y6, Y5, Y1
+	VBROADCASTSS 20(R10)(BX*2), Y6
+	VFMADD231PS  Y6, Y5, Y2
+	VBROADCASTSS 20(R11), Y6
+	VFMADD231PS  Y6, Y5, Y3
+	VBROADCASTSS 20(R11)(BX*1), Y6
+	VFMADD231PS  Y6, Y5, Y4
+	VMOVUPS      384(DX), Y5
+	VBROADCASTSS 24(R10), Y6
+	VFMADD231PS  Y6, Y5, Y0
+	VBROADCASTSS 24(R10)(BX*1), Y6
+	VFMADD231PS  Y6, Y5, Y1
+	VBROADCASTSS 24(R10)(BX*2), Y6
+	VFMADD231PS  Y6, Y5, Y2
+	VBROADCASTSS 24(R11), Y6
+	VFMADD231PS  Y6, Y5, Y3
+	VBROADCASTSS 24(R11)(BX*1), Y6
+	VFMADD231PS  Y6, Y5, Y4
+	VMOVUPS      448(DX), Y5
+	VBROADCASTSS 28(R10), Y6
+	VFMADD231PS  Y6, Y5, Y0
+	VBROADCASTSS 28(R10)(BX*1), Y6
+	VFMADD231PS  Y6, Y5, Y1
+	VBROADCASTSS 28(R10)(BX*2), Y6
+	VFMADD231PS  Y6, Y5, Y2
+	VBROADCASTSS 28(R11), Y6
+	VFMADD231PS  Y6, Y5, Y3
+	VBROADCASTSS 28(R11)(BX*1), Y6
+	VFMADD231PS  Y6, Y5, Y4
+	ADDQ         $0x00000020, R10
+	ADDQ         $0x00000020, R11
+	ADDQ         $0x00000200, DX
+	SUBQ         $0x08, AX
 	JMP          many
 
 few:
 	TESTQ        AX, AX
 	JZ           done
-	VMOVUPS      (BX), Y12
-	VMOVUPS      32(BX), Y13
-	VBROADCASTSS (CX), Y14
-	VFMADD231PS  Y14, Y12, Y0
-	VFMADD231PS  Y14, Y13, Y1
-	VBROADCASTSS (CX)(DX*1), Y14
-	VFMADD231PS  Y14, Y12, Y2
-	VFMADD231PS  Y14, Y13, Y3
-	VBROADCASTSS (CX)(DX*2), Y14
-	VFMADD231PS  Y14, Y12, Y4
-	VFMADD231PS  Y14, Y13, Y5
-	VBROADCASTSS (R8), Y14
-	VFMADD231PS  Y14, Y12, Y6
-	VFMADD231PS  Y14, Y13, Y7
-	VBROADCASTSS (R8)(DX*1), Y14
-	VFMADD231PS  Y14, Y12, Y8
-	VFMADD231PS  Y14, Y13, Y9
-	VBROADCASTSS (R8)(DX*2), Y14
-	VFMADD231PS  Y14, Y12, Y10
-	VFMADD231PS  Y14, Y13, Y11
-	ADDQ         $0x00000004, CX
-	ADDQ         $0x00000004, R8
-	ADDQ         $0x00000040, BX
+	VMOVUPS      (DX), Y5
+	VBROADCASTSS (R10), Y6
+	VFMADD231PS  Y6, Y5, Y0
+	VBROADCASTSS (R10)(BX*1), Y6
+	VFMADD231PS  Y6, Y5, Y1
+	VBROADCASTSS (R10)(BX*2), Y6
+	VFMADD231PS  Y6, Y5, Y2
+	VBROADCASTSS (R11), Y6
+	VFMADD231PS  Y6, Y5, Y3
+	VBROADCASTSS (R11)(BX*1), Y6
+	VFMADD231PS  Y6, Y5, Y4
+	ADDQ         $0x00000004, R10
+	ADDQ         $0x00000004, R11
+	ADDQ         $0x00000040, DX
 	DECQ         AX
 	JMP          few
 
 done:
-	MOVQ         from+32(FP), AX
-	MOVQ         fromStride+40(FP), CX
-	SHLQ         $0x02, CX
-	MOVQ         to+48(FP), DX
+	MOVQ         n+8(FP), AX
+	VMOVQ        AX, X5
+	VPBROADCASTD X5, Y5
+	VPCMPGTD     lanes_direct5x8<>+0(SB), Y5, Y5
+	MOVQ         flags+56(FP), AX
+	TESTQ        $0x00000001, AX
+	JZ           first
+	MOVQ         to+40(FP), AX
+	MOVQ         toStride+48(FP), DX
+	SHLQ         $0x02, DX
+	VMASKMOVPS   (AX)(CX*1), Y5, Y6
+	VADDPS       Y6, Y0, Y0
+	ADDQ         DX, AX
+	VMASKMOVPS   (AX)(CX*1), Y5, Y6
+	VADDPS       Y6, Y1, Y1
+	ADDQ         DX, AX
+	VMASKMOVPS   (AX)(CX*1), Y5, Y6
+	VADDPS       Y6, Y2, Y2
+	ADDQ         DX, AX
+	VMASKMOVPS   (AX)(CX*1), Y5, Y6
+	VADDPS       Y6, Y3, Y3
+	ADDQ         DX, AX
+	VMASKMOVPS   (AX)(CX*1), Y5, Y6
+	VADDPS       Y6, Y4, Y4
+	JMP          summed
+
+first:
+	VXORPS Y6, Y6, Y6
+	VADDPS Y0, Y6, Y0
+	VADDPS Y1, Y6, Y1
+	VADDPS Y2, Y6, Y2
+	VADDPS Y3, Y6, Y3
+	VADDPS Y4, Y6, Y4
+
+summed:
+	MOVQ         flags+56(FP), AX
+	TESTQ        $0x00000002, AX
+	JZ           store
+	MOVQ         flags+56(FP), AX
+	TESTQ        $0x00000004, AX
+	JZ           scaled
+	VBROADCASTSS alpha+64(FP), Y6
+	VMULPS       Y0, Y6, Y0
+	VMULPS       Y1, Y6, Y1
+	VMULPS       Y2, Y6, Y2
+	VMULPS       Y3, Y6, Y3
+	VMULPS       Y4, Y6, Y4
+
+scaled:
+	MOVQ         flags+56(FP), AX
+	TESTQ        $0x00000008, AX
+	JZ           rows
+	MOVQ         rowBias+72(FP), AX
+	VBROADCASTSS (AX), Y6
+	VADDPS       Y6, Y0, Y0
+	VBROADCASTSS 4(AX), Y6
+	VADDPS       Y6, Y1, Y1
+	VBROADCASTSS 8(AX), Y6
+	VADDPS       Y6, Y2, Y2
+	VBROADCASTSS 12(AX), Y6
+	VADDPS       Y6, Y3, Y3
+	VBROADCASTSS 16(AX), Y6
+	VADDPS       Y6, Y4, Y4
+
+rows:
+	MOVQ       flags+56(FP), AX
+	TESTQ      $0x00000010, AX
+	JZ         columns
+	MOVQ       columnBias+80(FP), AX
+	VMASKMOVPS (AX)(CX*1), Y5, Y6
+	VADDPS     Y6, Y0, Y0
+	VMASKMOVPS (AX)(CX*1), Y5, Y6
+	VADDPS     Y6, Y1, Y1
+	VMASKMOVPS (AX)(CX*1), Y5, Y6
+	VADDPS     Y6, Y2, Y2
+	VMASKMOVPS (AX)(CX*1), Y5, Y6
+	VADDPS     Y6, Y3, Y3
+	VMASKMOVPS (AX)(CX*1), Y5, Y6
+	VADDPS     Y6, Y4, Y4
+
+columns:
+	MOVQ       flags+56(FP), AX
+	TESTQ      $0x00000020, AX
+	JZ         added
+	MOVQ       residual+88(FP), AX
+	MOVQ       toStride+48(FP), DX
+	SHLQ       $0x02, DX
+	VMASKMOVPS (AX)(CX*1), Y5, Y6
+	VADDPS     Y6, Y0, Y0
+	ADDQ       DX, AX
+	VMASKMOVPS (AX)(CX*1), Y5, Y6
+	VADDPS     Y6, Y1, Y1
+	ADDQ       DX, AX
+	VMASKMOVPS (AX)(CX*1), Y5, Y6
+	VADDPS     Y6, Y2, Y2
+	ADDQ       DX, AX
+	VMASKMOVPS (AX)(CX*1), Y5, Y6
+	VADDPS     Y6, Y3, Y3
+	ADDQ       DX, AX
+	VMASKMOVPS (AX)(CX*1), Y5, Y6
+	VADDPS     Y6, Y4, Y4
+
+added:
+	MOVQ   flags+56(FP), AX
+	TESTQ  $0x00000040, AX
+	JZ     rectified
+	VXORPS Y6, Y6, Y6
+	VMAXPS Y0, Y6, Y0
+	VMAXPS Y1, Y6, Y1
+	VMAXPS Y2, Y6, Y2
+	VMAXPS Y3, Y6, Y3
+	VMAXPS Y4, Y6, Y4
+
+rectified:
+	VXORPS       Y6, Y6, Y6
+	VCMPPS       $0x03, Y0, Y1, Y7
+	VORPS        Y7, Y6, Y6
+	VCMPPS       $0x03, Y2, Y3, Y7
+	VORPS        Y7, Y6, Y6
+	VCMPPS       $0x03, Y4, Y4, Y7
+	VORPS        Y7, Y6, Y6
+	VTESTPS      Y6, Y6
+	JZ           store
+	VBROADCASTSS nan_direct5x8<>+0(SB), Y6
+	VCMPPS       $0x03, Y0, Y0, Y7
+	VBLENDVPS    Y7, Y6, Y0, Y0
+	VCMPPS       $0x03, Y1, Y1, Y7
+	VBLENDVPS    Y7, Y6, Y1, Y1
+	VCMPPS       $0x03, Y2, Y2, Y7
+	VBLENDVPS    Y7, Y6, Y2, Y2
+	VCMPPS       $0x03, Y3, Y3, Y7
+	VBLENDVPS    Y7, Y6, Y3, Y3
+	VCMPPS       $0x03, Y4, Y4, Y7
+	VBLENDVPS    Y7, Y6, Y4, Y4
+
+store:
+	MOVQ       to+40(FP), AX
+	MOVQ       toStride+48(FP), DX
+	SHLQ       $0x02, DX
+	VMASKMOVPS Y0, Y5, (AX)(CX*1)
+	ADDQ       DX, AX
+	VMASKMOVPS Y1, Y5, (AX)(CX*1)
+	ADDQ       DX, AX
+	VMASKMOVPS Y2, Y5, (AX)(CX*1)
+	ADDQ       DX, AX
+	VMASKMOVPS Y3, Y5, (AX)(CX*1)
+	ADDQ       DX, AX
+	VMASKMOVPS Y4, Y5, (AX)(CX*1)
+	VZEROUPPER
+	RET
+
+DATA lanes_direct5x8<>+0(SB)/4, $0x00000000
+DATA lanes_direct5x8<>+4(SB)/4, $0x00000001
+DATA lanes_direct5x8<>+8(SB)/4, $0x00000002
+DATA lanes_direct5x8<>+12(SB)/4, $0x00000003
+DATA lanes_direct5x8<>+16(SB)/4, $0x00000004
+DATA lanes_direct5x8<>+20(SB)/4, $0x00000005
+DATA lanes_direct5x8<>+24(SB)/4, $0x00000006
+DATA lanes_direct5x8<>+28(SB)/4, $0x00000007
+GLOBL lanes_direct5x8<>(SB), RODATA|NOPTR, $32
+
+DATA nan_direct5x8<>+0(SB)/4, $0x7fc00000
+GLOBL nan_direct5x8<>(SB), RODATA|NOPTR, $4
+
+// func direct6x16(k int, n int, a *float32, aStride int, b *float32, to *float32, toStride int, flags int, alpha float32, rowBias *float32, columnBias *float32, residual *float32, nextA *float32, nextB *float32, nextBStride int)
+// Requires: AVX, FMA3, MMX+
+TEXT ·direct6x16(SB), NOSPLIT, $0-120
+	XORQ CX, CX
+	MOVQ b+32(FP), DX
+	MOVQ aStride+24(FP), BX
+	SHLQ $0x02, BX
+
+tile:
+	MOVQ       to+40(FP), SI
+	MOVQ       toStride+48(FP), DI
+	SHLQ       $0x02, DI
+	LEAQ       60(SI)(CX*1), AX
+	BYTE       $0x0f
+	BYTE       $0x0d
+	BYTE       $0x08
+	LEAQ       (SI)(CX*1), AX
+	BYTE       $0x0f
+	BYTE       $0x0d
+	BYTE       $0x08
+	ADDQ       DI, SI
+	LEAQ       60(SI)(CX*1), AX
+	BYTE       $0x0f
+	BYTE       $0x0d
+	BYTE       $0x08
+	LEAQ       (SI)(CX*1), AX
+	BYTE       $0x0f
+	BYTE       $0x0d
+	BYTE       $0x08
+	ADDQ       DI, SI
+	LEAQ       60(SI)(CX*1), AX
+	BYTE       $0x0f
+	BYTE       $0x0d
+	BYTE       $0x08
+	LEAQ       (SI)(CX*1), AX
+	BYTE       $0x0f
+	BYTE       $0x0d
+	BYTE       $0x08
+	ADDQ       DI, SI
+	LEAQ       60(SI)(CX*1), AX
+	BYTE       $0x0f
+	BYTE       $0x0d
+	BYTE       $0x08
+	LEAQ       (SI)(CX*1), AX
+	BYTE       $0x0f
+	BYTE       $0x0d
+	BYTE       $0x08
+	ADDQ       DI, SI
+	LEAQ       60(SI)(CX*1), AX
+	BYTE       $0x0f
+	BYTE       $0x0d
+	BYTE       $0x08
+	LEAQ       (SI)(CX*1), AX
+	BYTE       $0x0f
+	BYTE       $0x0d
+	BYTE       $0x08
+	ADDQ       DI, SI
+	LEAQ       60(SI)(CX*1), AX
+	BYTE       $0x0f
+	BYTE       $0x0d
+	BYTE       $0x08
+	LEAQ       (SI)(CX*1), AX
+	BYTE       $0x0f
+	BYTE       $0x0d
+	BYTE       $0x08
+	ADDQ       DI, SI
+	MOVQ       flags+56(FP), AX
+	TESTQ      $0x00000020, AX
+	JZ         sums
+	MOVQ       residual+88(FP), AX
+	MOVQ       toStride+48(FP), SI
+	SHLQ       $0x02, SI
+	PREFETCHT0 60(AX)(CX*1)
+	PREFETCHT0 (AX)(CX*1)
+	ADDQ       SI, AX
+	PREFETCHT0 60(AX)(CX*1)
+	PREFETCHT0 (AX)(CX*1)
+	ADDQ       SI, AX
+	PREFETCHT0 60(AX)(CX*1)
+	PREFETCHT0 (AX)(CX*1)
+	ADDQ       SI, AX
+	PREFETCHT0 60(AX)(CX*1)
+	PREFETCHT0 (AX)(CX*1)
+	ADDQ       SI, AX
+	PREFETCHT0 60(AX)(CX*1)
+	PREFETCHT0 (AX)(CX*1)
+	ADDQ       SI, AX
+	PREFETCHT0 60(AX)(CX*1)
+	PREFETCHT0 (AX)(CX*1)
+	ADDQ       SI, AX
+
+sums:
+	MOVQ   k+0(FP), AX
+	MOVQ   nextB+104(FP), DI
+	MOVQ   nextBStride+112(FP), R8
+	SHLQ   $0x02, R8
+	MOVQ   CX, SI
+	SHRQ   $0x05, SI
+	IMULQ  BX, SI
+	MOVQ   nextA+96(FP), R9
+	ADDQ   R9, SI
+	MOVQ   CX, R9
+	MOVQ   a+16(FP), R10
+	LEAQ   (R10)(BX*2), R11
+	ADDQ   BX, R11
+	VXORPS Y0, Y0, Y0
+	VXORPS Y1, Y1, Y1
+	VXORPS Y2, Y2, Y2
+	VXORPS Y3, Y3, Y3
+	VXORPS Y4, Y4, Y4
+	VXORPS Y5, Y5, Y5
+	VXORPS Y6, Y6, Y6
+	VXORPS Y7, Y7, Y7
+	VXORPS Y8, Y8, Y8
+	VXORPS Y9, Y9, Y9
+	VXORPS Y10, Y10, Y10
+	VXORPS Y11, Y11, Y11
+
+many:
+	CMPQ         AX, $0x08
+	JL           few
+	PREFETCHT1   (SI)
+	PREFETCHT1   (SI)(BX*1)
+	PREFETCHT1   (DI)(R9*1)
+	ADDQ         $0x20, SI
+	ADDQ         R8, R9
+	VMOVUPS      (DX), Y12
+	VMOVUPS      32(DX), Y13
+	VBROADCASTSS (R10), Y14
+	VFMADD231PS  Y14, Y12, Y0
+	VFMADD231PS  Y14, Y13, Y1
+	VBROADCASTSS (R10)(BX*1), Y14
+	VFMADD231PS  Y14, Y12, Y2
+	VFMADD231PS  Y14, Y13, Y3
+	VBROADCASTSS (R10)(BX*2), Y14
+	VFMADD231PS  Y14, Y12, Y4
+	VFMADD231PS  Y14, Y13, Y5
+	VBROADCASTSS (R11), Y14
+	VFMADD231PS  Y14, Y12, Y6
+	VFMADD231PS  Y14, Y13, Y7
+	VBROADCASTSS (R11)(BX*1), Y14
+	VFMADD231PS  Y14, Y12, Y8
+	VFMADD231PS  Y14, Y13, Y9
+	VBROADCASTSS (R11)(BX*2), Y14
+	VFMADD231PS  Y14, Y12, Y10
+	VFMADD231PS  Y14, Y13, Y11
+	VMOVUPS      64(DX), Y12
+	VMOVUPS      96(DX), Y13
+	VBROADCASTSS 4(R10), Y14
+	VFMADD231PS  Y14, Y12, Y0
+	VFMADD231PS  Y14, Y13, Y1
+	VBROADCASTSS 4(R10)(BX*1), Y14
+	VFMADD231PS  Y14, Y12, Y2
+	VFMADD231PS  Y14, Y13, Y3
+	VBROADCASTSS 4(R10)(BX*2), Y14
+	VFMADD231PS  Y14, Y12, Y4
+	VFMADD231PS  Y14, Y13, Y5
+	VBROADCASTSS 4(R11), Y14
+	VFMADD231PS  Y14, Y12, Y6
+	VFMADD231PS  Y14, Y13, Y7
+	VBROADCASTSS 4(R11)(BX*1), Y14
+	VFMADD231PS  Y14, Y12, Y8
+	VFMADD231PS  Y14, Y13, Y9
+	VBROADCASTSS 4(R11)(BX*2), Y14
+	VFMADD231PS  Y14, Y12, Y10
+	VFMADD231PS  Y14, Y13, Y11
+	VMOVUPS      128(DX), Y12
+	VMOVUPS      160(DX), Y13
+	VBROADCASTSS 8(R10), Y14
+	VFMADD231PS  Y14, Y12, Y0
+	VFMADD231PS  Y14, Y13, Y1
+	VBROADCASTSS 8(R10)(BX*1), Y14
+	VFMADD231PS  Y14, Y12, Y2
+	VFMADD231PS  Y14, Y13, Y3
+	VBROADCASTSS 8(R10)(BX*2), Y14
+	VFMADD231PS  Y14, Y12, Y4
+	VFMADD231PS  Y14, Y13, Y5
+	VBROADCASTSS 8(R11), Y14
+	VFMADD231PS  Y14, Y12, Y6
+	VFMADD231PS  Y14, Y13, Y7
+	VBROADCASTSS 8(R11)(BX*1), Y14
+	VFMADD231PS  Y14, Y12, Y8
+	VFMADD231PS  Y14, Y13, Y9
+	VBROADCASTSS 8(R11)(BX*2), Y14
+	VFMADD231PS  Y14, Y12, Y10
+	VFMADD231PS  Y14, Y13, Y11
+	VMOVUPS      192(DX), Y12
+	VMOVUPS      224(DX), Y13
+	VBROADCASTSS 12(R10), Y14
+	VFMADD231PS  Y14, Y12, Y0
+	VFMADD231PS  Y14, Y13, Y1
+	VBROADCASTSS 12(R10)(BX*1), Y14
+	VFMADD231PS  Y14, Y12, Y2
+	VFMADD231PS  Y14, Y13, Y3
+	VBROADCASTSS 12(R10)(BX*2), Y14
+	VFMADD231PS  Y14, Y12, Y4
+	VFMADD231PS  Y14, Y13, Y5
+	VBROADCASTSS 12(R11), Y14
+	VFMADD231PS  Y14, Y12, Y6
+	VFMADD231PS  Y14, Y13, Y7
+	VBROADCASTSS 12(R11)(BX*1), Y14
+	VFMADD231PS  Y14, Y12, Y8
+	VFMADD231PS  Y14, Y13, Y9
+	VBROADCASTSS 12(R11)(BX*2), Y14
+	VFMADD231PS  Y14, Y12, Y10
+	VFMADD231PS  Y14, Y13, Y11
+	VMOVUPS      256(DX), Y12
+	VMOVUPS      288(DX), Y13
+	VBROADCASTSS 16(R10), Y14
+	VFMADD231PS  Y14, Y12, Y0
+	VFMADD231PS  Y14, Y13, Y1
+	VBROADCASTSS 16(R10)(BX*1), Y14
+	VFMADD231PS  Y14, Y12, Y2
+	VFMADD231PS  Y14, Y13, Y3
+	VBROADCASTSS 16(R10)(BX*2), Y14
+	VFMADD231PS  Y14, Y12, Y4
+	VFMADD231PS  Y14, Y13, Y5
+	VBROADCASTSS 16(R11), Y14
+	VFMADD231PS  Y14, Y12, Y6
+	VFMADD231PS  Y14, Y13, Y7
+	VBROADCASTSS 16(R11)(BX*1), Y14
+	VFMADD231PS  Y14, Y12, Y8
+	VFMADD231PS  Y14, Y13, Y9
+	VBROADCASTSS 16(R11)(BX*2), Y14
+	VFMADD231PS  Y14, Y12, Y10
+	VFMADD231PS  Y14, Y13, Y11
+	VMOVUPS      320(DX), Y12
+	VMOVUPS      352(DX), Y13
+	VBROADCASTSS 20(R10), Y14
+	VFMADD231PS  Y14, Y12, Y0
+	VFMADD231PS  Y14, Y13, Y1
+	VBROADCASTSS 20(R10)(BX*1), Y14
+	VFMADD231PS  Y14, Y12, Y2
+	VFMADD231PS  Y14, Y13, Y3
+	VBROADCASTSS 20(R10)(BX*2), Y14
+	VFMADD231PS  Y14, Y12, Y4
+	VFMADD231PS  Y14, Y13, Y5
+	VBROADCASTSS 20(R11), Y14
+	VFMADD231PS  Y14, Y12, Y6
+	VFMADD231PS  Y14, Y13, Y7
+	VBROADCASTSS 20(R11)(BX*1), Y14
+	VFMADD231PS  Y14, Y12, Y8
+	VFMADD231PS  Y14, Y13, Y9
+	VBROADCASTSS 20(R11)(BX*2), Y14
+	VFMADD231PS  Y14, Y12, Y10
+	VFMADD231PS  Y14, Y13, Y11
+	VMOVUPS      384(DX), Y12
+	VMOVUPS      416(DX), Y13
+	VBROADCASTSS 24(R10), Y14
+	VFMADD231PS  Y14, Y12, Y0
+	VFMADD231PS  Y14, Y13, Y1
+	VBROADCASTSS 24(R10)(BX*1), Y14
+	VFMADD231PS  Y14, Y12, Y2
+	VFMADD231PS  Y14, Y13, Y3
+	VBROADCASTSS 24(R10)(BX*2), Y14
+	VFMADD231PS  Y14, Y12, Y4
+	VFMADD231PS  Y14, Y13, Y5
+	VBROADCASTSS 24(R11), Y14
+	VFMADD231PS  Y14, Y12, Y6
+	VFMADD231PS  Y14, Y13, Y7
+	VBROADCASTSS 24(R11)(BX*1), Y14
+	VFMADD231PS  Y14, Y12, Y8
+	VFMADD231PS  Y14, Y13, Y9
+	VBROADCASTSS 24(R11)(BX*2), Y14
+	VFMADD231PS  Y14, Y12, Y10
+	VFMADD231PS  Y14, Y13, Y11
+	VMOVUPS      448(DX), Y12
+	VMOVUPS      480(DX), Y13
+	VBROADCASTSS 28(R10), Y14
+	VFMADD231PS  Y14, Y12, Y0
+	VFMADD231PS  Y14, Y13, Y1
+	VBROADCASTSS 28(R10)(BX*1), Y14
+	VFMADD231PS  Y14, Y12, Y2
+	VFMADD231PS  Y14, Y13, Y3
+	VBROADCASTSS 28(R10)(BX*2), Y14
+	VFMADD231PS  Y14, Y12, Y4
+	VFMADD231PS  Y14, Y13, Y5
+	VBROADCASTSS 28(R11), Y14
+	VFMADD231PS  Y14, Y12, Y6
+	VFMADD231PS  Y14, Y13, Y7
+	VBROADCASTSS 28(R11)(BX*1), Y14
+	VFMADD231PS  Y14, Y12, Y8
+	VFMADD231PS  Y14, Y13, Y9
+	VBROADCASTSS 28(R11)(BX*2), Y14
+	VFMADD231PS  Y14, Y12, Y10
+	VFMADD231PS  Y14, Y13, Y11
+	ADDQ         $0x00000020, R10
+	ADDQ         $0x00000020, R11
+	ADDQ         $0x00000200, DX
+	SUBQ         $0x08, AX
+	JMP          many
+
+few:
+	TESTQ        AX, AX
+	JZ           done
+	VMOVUPS      (DX), Y12
+	VMOVUPS      32(DX), Y13
+	VBROADCASTSS (R10), Y14
+	VFMADD231PS  Y14, Y12, Y0
+	VFMADD231PS  Y14, Y13, Y1
+	VBROADCASTSS (R10)(BX*1), Y14
+	VFMADD231PS  Y14, Y12, Y2
+	VFMADD231PS  Y14, Y13, Y3
+	VBROADCASTSS (R10)(BX*2), Y14
+	VFMADD231PS  Y14, Y12, Y4
+	VFMADD231PS  Y14, Y13, Y5
+	VBROADCASTSS (R11), Y14
+	VFMADD231PS  Y14, Y12, Y6
+	VFMADD231PS  Y14, Y13, Y7
+	VBROADCASTSS (R11)(BX*1), Y14
+	VFMADD231PS  Y14, Y12, Y8
+	VFMADD231PS  Y14, Y13, Y9
+	VBROADCASTSS (R11)(BX*2), Y14
+	VFMADD231PS  Y14, Y12, Y10
+	VFMADD231PS  Y14, Y13, Y11
+	ADDQ         $0x00000004, R10
+	ADDQ         $0x00000004, R11
+	ADDQ         $0x00000040, DX
+	DECQ         AX
+	JMP          few
+
+done:
+	MOVQ   flags+56(FP), AX
+	TESTQ  $0x00000001, AX
+	JZ     first
+	MOVQ   to+40(FP), AX
+	MOVQ   toStride+48(FP), SI
+	SHLQ   $0x02, SI
+	VADDPS (AX)(CX*1), Y0, Y0
+	VADDPS 32(AX)(CX*1), Y1, Y1
+	ADDQ   SI, AX
+	VADDPS (AX)(CX*1), Y2, Y2
+	VADDPS 32(AX)(CX*1), Y3, Y3
+	ADDQ   SI, AX
+	VADDPS (AX)(CX*1), Y4, Y4
+	VADDPS 32(AX)(CX*1), Y5, Y5
+	ADDQ   SI, AX
+	VADDPS (AX)(CX*1), Y6, Y6
+	VADDPS 32(AX)(CX*1), Y7, Y7
+	ADDQ   SI, AX
+	VADDPS (AX)(CX*1), Y8, Y8
+	VADDPS 32(AX)(CX*1), Y9, Y9
+	ADDQ   SI, AX
+	VADDPS (AX)(CX*1), Y10, Y10
+	VADDPS 32(AX)(CX*1), Y11, Y11
+	JMP    summed
+
+first:
+	VXORPS Y12, Y12, Y12
+	VADDPS Y0, Y12, Y0
+	VADDPS Y1, Y12, Y1
+	VADDPS Y2, Y12, Y2
+	VADDPS Y3, Y12, Y3
+	VADDPS Y4, Y12, Y4
+	VADDPS Y5, Y12, Y5
+	VADDPS Y6, Y12, Y6
+	VADDPS Y7, Y12, Y7
+	VADDPS Y8, Y12, Y8
+	VADDPS Y9, Y12, Y9
+	VADDPS Y10, Y12, Y10
+	VADDPS Y11, Y12, Y11
+
+summed:
+	MOVQ         flags+56(FP), AX
+	TESTQ        $0x00000002, AX
+	JZ           store
+	MOVQ         flags+56(FP), AX
+	TESTQ        $0x00000004, AX
+	JZ           scaled
+	VBROADCASTSS alpha+64(FP), Y12
+	VMULPS       Y0, Y12, Y0
+	VMULPS       Y1, Y12, Y1
+	VMULPS       Y2, Y12, Y2
+	VMULPS       Y3, Y12, Y3
+	VMULPS       Y4, Y12, Y4
+	VMULPS       Y5, Y12, Y5
+	VMULPS       Y6, Y12, Y6
+	VMULPS       Y7, Y12, Y7
+	VMULPS       Y8, Y12, Y8
+	VMULPS       Y9, Y12, Y9
+	VMULPS       Y10, Y12, Y10
+	VMULPS       Y11, Y12, Y11
+
+scaled:
+	MOVQ         flags+56(FP), AX
+	TESTQ        $0x00000008, AX
+	JZ           rows
+	MOVQ         rowBias+72(FP), AX
+	VBROADCASTSS (AX), Y12
+	VADDPS       Y12, Y0, Y0
+	VADDPS       Y12, Y1, Y1
+	VBROADCASTSS 4(AX), Y12
+	VADDPS       Y12, Y2, Y2
+	VADDPS       Y12, Y3, Y3
+	VBROADCASTSS 8(AX), Y12
+	VADDPS       Y12, Y4, Y4
+	VADDPS       Y12, Y5, Y5
+	VBROADCASTSS 12(AX), Y12
+	VADDPS       Y12, Y6, Y6
+	VADDPS       Y12, Y7, Y7
+	VBROADCASTSS 16(AX), Y12
+	VADDPS       Y12, Y8, Y8
+	VADDPS       Y12, Y9, Y9
+	VBROADCASTSS 20(AX), Y12
+	VADDPS       Y12, Y10, Y10
+	VADDPS       Y12, Y11, Y11
+
+rows:
+	MOVQ   flags+56(FP), AX
+	TESTQ  $0x00000010, AX
+	JZ     columns
+	MOVQ   columnBias+80(FP), AX
+	VADDPS (AX)(CX*1), Y0, Y0
+	VADDPS 32(AX)(CX*1), Y1, Y1
+	VADDPS (AX)(CX*1), Y2, Y2
+	VADDPS 32(AX)(CX*1), Y3, Y3
+	VADDPS (AX)(CX*1), Y4, Y4
+	VADDPS 32(AX)(CX*1), Y5, Y5
+	VADDPS (AX)(CX*1), Y6, Y6
+	VADDPS 32(AX)(CX*1), Y7, Y7
+	VADDPS (AX)(CX*1), Y8, Y8
+	VADDPS 32(AX)(CX*1), Y9, Y9
+	VADDPS (AX)(CX*1), Y10, Y10
+	VADDPS 32(AX)(CX*1), Y11, Y11
+
+columns:
+	MOVQ   flags+56(FP), AX
+	TESTQ  $0x00000020, AX
+	JZ     added
+	MOVQ   residual+88(FP), AX
+	MOVQ   toStride+48(FP), SI
+	SHLQ   $0x02, SI
+	VADDPS (AX)(CX*1), Y0, Y0
+	VADDPS 32(AX)(CX*1), Y1, Y1
+	ADDQ   SI, AX
+	VADDPS (AX)(CX*1), Y2, Y2
+	VADDPS 32(AX)(CX*1), Y3, Y3
+	ADDQ   SI, AX
+	VADDPS (AX)(CX*1), Y4, Y4
+	VADDPS 32(AX)(CX*1), Y5, Y5
+	ADDQ   SI, AX
+	VADDPS (AX)(CX*1), Y6, Y6
+	VADDPS 32(AX)(CX*1), Y7, Y7
+	ADDQ   SI, AX
+	VADDPS (AX)(CX*1), Y8, Y8
+	VADDPS 32(AX)(CX*1), Y9, Y9
+	ADDQ   SI, AX
+	VADDPS (AX)(CX*1), Y10, Y10
+	VADDPS 32(AX)(CX*1), Y11, Y11
+
+added:
+	MOVQ   flags+56(FP), AX
+	TESTQ  $0x00000040, AX
+	JZ     rectified
+	VXORPS Y12, Y12, Y12
+	VMAXPS Y0, Y12, Y0
+	VMAXPS Y1, Y12, Y1
+	VMAXPS Y2, Y12, Y2
+	VMAXPS Y3, Y12, Y3
+	VMAXPS Y4, Y12, Y4
+	VMAXPS Y5, Y12, Y5
+	VMAXPS Y6, Y12, Y6
+	VMAXPS Y7, Y12, Y7
+	VMAXPS Y8, Y12, Y8
+	VMAXPS Y9, Y12, Y9
+	VMAXPS Y10, Y12, Y10
+	VMAXPS Y11, Y12, Y11
+
+rectified:
+	VXORPS       Y12, Y12, Y12
+	VCMPPS       $0x03, Y0, Y1, Y13
+	VORPS        Y13, Y12, Y12
+	VCMPPS       $0x03, Y2, Y3, Y13
+	VORPS        Y13, Y12, Y12
+	VCMPPS       $0x03, Y4, Y5, Y13
+	VORPS        Y13, Y12, Y12
+	VCMPPS       $0x03, Y6, Y7, Y13
+	VORPS        Y13, Y12, Y12
+	VCMPPS       $0x03, Y8, Y9, Y13
+	VORPS        Y13, Y12, Y12
+	VCMPPS       $0x03, Y10, Y11, Y13
+	VORPS        Y13, Y12, Y12
+	VTESTPS      Y12, Y12
+	JZ           store
 	VBROADCASTSS nan_direct6x16<>+0(SB), Y12
-	VADDPS       (AX), Y0, Y0
 	VCMPPS       $0x03, Y0, Y0, Y13
 	VBLENDVPS    Y13, Y12, Y0, Y0
-	VMOVUPS      Y0, (DX)
-	VADDPS       32(AX), Y1, Y1
-	VCMPPS       $0x03, Y1, Y1, Y0
-	VBLENDVPS    Y0, Y12, Y1, Y1
-	VMOVUPS      Y1, 32(DX)
-	ADDQ         CX, AX
-	ADDQ         R9, DX
-	VADDPS       (AX), Y2, Y2
-	VCMPPS       $0x03, Y2, Y2, Y0
-	VBLENDVPS    Y0, Y12, Y2, Y2
-	VMOVUPS      Y2, (DX)
-	VADDPS       32(AX), Y3, Y3
-	VCMPPS       $0x03, Y3, Y3, Y0
-	VBLENDVPS    Y0, Y12, Y3, Y3
-	VMOVUPS      Y3, 32(DX)
-	ADDQ         CX, AX
-	ADDQ         R9, DX
-	VADDPS       (AX), Y4, Y4
-	VCMPPS       $0x03, Y4, Y4, Y0
-	VBLENDVPS    Y0, Y12, Y4, Y4
-	VMOVUPS      Y4, (DX)
-	VADDPS       32(AX), Y5, Y5
-	VCMPPS       $0x03, Y5, Y5, Y0
-	VBLENDVPS    Y0, Y12, Y5, Y5
-	VMOVUPS      Y5, 32(DX)
-	ADDQ         CX, AX
-	ADDQ         R9, DX
-	VADDPS       (AX), Y6, Y6
-	VCMPPS       $0x03, Y6, Y6, Y0
-	VBLENDVPS    Y0, Y12, Y6, Y6
-	VMOVUPS      Y6, (DX)
-	VADDPS       32(AX), Y7, Y7
-	VCMPPS       $0x03, Y7, Y7, Y0
-	VBLENDVPS    Y0, Y12, Y7, Y7
-	VMOVUPS      Y7, 32(DX)
-	ADDQ         CX, AX
-	ADDQ         R9, DX
-	VADDPS       (AX), Y8, Y8
-	VCMPPS       $0x03, Y8, Y8, Y0
-	VBLENDVPS    Y0, Y12, Y8, Y8
-	VMOVUPS      Y8, (DX)
-	VADDPS       32(AX), Y9, Y9
-	VCMPPS       $0x03, Y9, Y9, Y0
-	VBLENDVPS    Y0, Y12, Y9, Y9
-	VMOVUPS      Y9, 32(DX)
-	ADDQ         CX, AX
-	ADDQ         R9, DX
-	VADDPS       (AX), Y10, Y10
-	VCMPPS       $0x03, Y10, Y10, Y0
-	VBLENDVPS    Y0, Y12, Y10, Y10
-	VMOVUPS      Y10, (DX)
-	VADDPS       32(AX), Y11, Y11
-	VCMPPS       $0x03, Y11, Y11, Y0
-	VBLENDVPS    Y0, Y12, Y11, Y11
-	VMOVUPS      Y11, 32(DX)
-	ADDQ         CX, AX
-	ADDQ         R9, DX
+	VCMPPS       $0x03, Y1, Y1, Y13
+	VBLENDVPS    Y13, Y12, Y1, Y1
+	VCMPPS       $0x03, Y2, Y2, Y13
+	VBLENDVPS    Y13, Y12, Y2, Y2
+	VCMPPS       $0x03, Y3, Y3, Y13
+	VBLENDVPS    Y13, Y12, Y3, Y3
+	VCMPPS       $0x03, Y4, Y4, Y13
+	VBLENDVPS    Y13, Y12, Y4, Y4
+	VCMPPS       $0x03, Y5, Y5, Y13
+	VBLENDVPS    Y13, Y12, Y5, Y5
+	VCMPPS       $0x03, Y6, Y6, Y13
+	VBLENDVPS    Y13, Y12, Y6, Y6
+	VCMPPS       $0x03, Y7, Y7, Y13
+	VBLENDVPS    Y13, Y12, Y7, Y7
+	VCMPPS       $0x03, Y8, Y8, Y13
+	VBLENDVPS    Y13, Y12, Y8, Y8
+	VCMPPS       $0x03, Y9, Y9, Y13
+	VBLENDVPS    Y13, Y12, Y9, Y9
+	VCMPPS       $0x03, Y10, Y10, Y13
+	VBLENDVPS    Y13, Y12, Y10, Y10
+	VCMPPS       $0x03, Y11, Y11, Y13
+	VBLENDVPS    Y13, Y12, Y11, Y11
+
+store:
+	MOVQ    to+40(FP), AX
+	MOVQ    toStride+48(FP), SI
+	SHLQ    $0x02, SI
+	VMOVUPS Y0, (AX)(CX*1)
+	VMOVUPS Y1, 32(AX)(CX*1)
+	ADDQ    SI, AX
+	VMOVUPS Y2, (AX)(CX*1)
+	VMOVUPS Y3, 32(AX)(CX*1)
+	ADDQ    SI, AX
+	VMOVUPS Y4, (AX)(CX*1)
+	VMOVUPS Y5, 32(AX)(CX*1)
+	ADDQ    SI, AX
+	VMOVUPS Y6, (AX)(CX*1)
+	VMOVUPS Y7, 32(AX)(CX*1)
+	ADDQ    SI, AX
+	VMOVUPS Y8, (AX)(CX*1)
+	VMOVUPS Y9, 32(AX)(CX*1)
+	ADDQ    SI, AX
+	VMOVUPS Y10, (AX)(CX*1)
+	VMOVUPS Y11, 32(AX)(CX*1)
+	ADDQ    $0x40, CX
+	MOVQ    n+8(FP), AX
+	SHLQ    $0x02, AX
+	CMPQ    CX, AX
+	JL      tile
 	VZEROUPPER
 	RET
 
 DATA nan_direct6x16<>+0(SB)/4, $0x7fc00000
 GLOBL nan_direct6x16<>(SB), RODATA|NOPTR, $4
+
+// func direct6x8(k int, n int, a *float32, aStride int, b *float32, to *float32, toStride int, flags int, alpha float32, rowBias *float32, columnBias *float32, residual *float32, nextA *float32, nextB *float32, nextBStride int)
+// Requires: AVX, AVX2, FMA3, MMX+
+TEXT ·direct6x8(SB), NOSPLIT, $0-120
+	XORQ       CX, CX
+	MOVQ       b+32(FP), DX
+	MOVQ       aStride+24(FP), BX
+	SHLQ       $0x02, BX
+	MOVQ       to+40(FP), SI
+	MOVQ       toStride+48(FP), DI
+	SHLQ       $0x02, DI
+	LEAQ       60(SI)(CX*1), AX
+	BYTE       $0x0f
+	BYTE       $0x0d
+	BYTE       $0x08
+	LEAQ       (SI)(CX*1), AX
+	BYTE       $0x0f
+	BYTE       $0x0d
+	BYTE       $0x08
+	ADDQ       DI, SI
+	LEAQ       60(SI)(CX*1), AX
+	BYTE       $0x0f
+	BYTE       $0x0d
+	BYTE       $0x08
+	LEAQ       (SI)(CX*1), AX
+	BYTE       $0x0f
+	BYTE       $0x0d
+	BYTE       $0x08
+	ADDQ       DI, SI
+	LEAQ       60(SI)(CX*1), AX
+	BYTE       $0x0f
+	BYTE       $0x0d
+	BYTE       $0x08
+	LEAQ       (SI)(CX*1), AX
+	BYTE       $0x0f
+	BYTE       $0x0d
+	BYTE       $0x08
+	ADDQ       DI, SI
+	LEAQ       60(SI)(CX*1), AX
+	BYTE       $0x0f
+	BYTE       $0x0d
+	BYTE       $0x08
+	LEAQ       (SI)(CX*1), AX
+	BYTE       $0x0f
+	BYTE       $0x0d
+	BYTE       $0x08
+	ADDQ       DI, SI
+	LEAQ       60(SI)(CX*1), AX
+	BYTE       $0x0f
+	BYTE       $0x0d
+	BYTE       $0x08
+	LEAQ       (SI)(CX*1), AX
+	BYTE       $0x0f
+	BYTE       $0x0d
+	BYTE       $0x08
+	ADDQ       DI, SI
+	LEAQ       60(SI)(CX*1), AX
+	BYTE       $0x0f
+	BYTE       $0x0d
+	BYTE       $0x08
+	LEAQ       (SI)(CX*1), AX
+	BYTE       $0x0f
+	BYTE       $0x0d
+	BYTE       $0x08
+	ADDQ       DI, SI
+	MOVQ       flags+56(FP), AX
+	TESTQ      $0x00000020, AX
+	JZ         sums
+	MOVQ       residual+88(FP), AX
+	MOVQ       toStride+48(FP), SI
+	SHLQ       $0x02, SI
+	PREFETCHT0 60(AX)(CX*1)
+	PREFETCHT0 (AX)(CX*1)
+	ADDQ       SI, AX
+	PREFETCHT0 60(AX)(CX*1)
+	PREFETCHT0 (AX)(CX*1)
+	ADDQ       SI, AX
+	PREFETCHT0 60(AX)(CX*1)
+	PREFETCHT0 (AX)(CX*1)
+	ADDQ       SI, AX
+	PREFETCHT0 60(AX)(CX*1)
+	PREFETCHT0 (AX)(CX*1)
+	ADDQ       SI, AX
+	PREFETCHT0 60(AX)(CX*1)
+	PREFETCHT0 (AX)(CX*1)
+	ADDQ       SI, AX
+	PREFETCHT0 60(AX)(CX*1)
+	PREFETCHT0 (AX)(CX*1)
+	ADDQ       SI, AX
+
+sums:
+	MOVQ   k+0(FP), AX
+	MOVQ   nextB+104(FP), DI
+	MOVQ   nextBStride+112(FP), R8
+	SHLQ   $0x02, R8
+	MOVQ   CX, SI
+	SHRQ   $0x05, SI
+	IMULQ  BX, SI
+	MOVQ   nextA+96(FP), R9
+	ADDQ   R9, SI
+	MOVQ   CX, R9
+	MOVQ   a+16(FP), R10
+	LEAQ   (R10)(BX*2), R11
+	ADDQ   BX, R11
+	VXORPS Y0, Y0, Y0
+	VXORPS Y1, Y1, Y1
+	VXORPS Y2, Y2, Y2
+	VXORPS Y3, Y3, Y3
+	VXORPS Y4, Y4, Y4
+	VXORPS Y5, Y5, Y5
+
+many:
+	CMPQ         AX, $0x08
+	JL           few
+	PREFETCHT1   (SI)
+	PREFETCHT1   (SI)(BX*1)
+	PREFETCHT1   (DI)(R9*1)
+	ADDQ         $0x20, SI
+	ADDQ         R8, R9
+	VMOVUPS      (DX), Y6
+	VBROADCASTSS (R10), Y7
+	VFMADD231PS  Y7, Y6, Y0
+	VBROADCASTSS (R10)(BX*1), Y7
+	VFMADD231PS  Y7, Y6, Y1
+	VBROADCASTSS (R10)(BX*2), Y7
+	VFMADD231PS  Y7, Y6, Y2
+	VBROADCASTSS (R11), Y7
+	VFMADD231PS  Y7, Y6, Y3
+	VBROADCASTSS (R11)(BX*1), Y7
+	VFMADD231PS  Y7, Y6, Y4
+	VBROADCASTSS (R11)(BX*2), Y7
+	VFMADD231PS  Y7, Y6, Y5
+	VMOVUPS      64(DX), Y6
+	VBROADCASTSS 4(R10), Y7
+	VFMADD231PS  Y7, Y6, Y0
+	VBROADCASTSS 4(R10)(BX*1), Y7
+	VFMADD231PS  Y7, Y6, Y1
+	VBROADCASTSS 4(R10)(BX*2), Y7
+	VFMADD231PS  Y7, Y6, Y2
+	VBROADCASTSS 4(R11), Y7
+	VFMADD231PS  Y7, Y6, Y3
+	VBROADCASTSS 4(R11)(BX*1), Y7
+	VFMADD231PS  Y7, Y6, Y4
+	VBROADCASTSS 4(R11)(BX*2), Y7
+	VFMADD231PS  Y7, Y6, Y5
+	VMOVUPS      128(DX), Y6
+	VBROADCASTSS 8(R10), Y7
+	VFMADD231PS  Y7, Y6, Y0
+	VBROADCASTSS 8(R10)(BX*1), Y7
+	VFMADD231PS  Y7, Y6, Y1
+	VBROADCASTSS 8(R10)(BX*2), Y7
+	VFMADD231PS  Y7, Y6, Y2
+	VBROADCASTSS 8(R11), Y7
+	VFMADD231PS  Y7, Y6, Y3
+	VBROADCASTSS 8(R11)(BX*1), Y7
+	VFMADD231PS  Y7, Y6, Y4
+	VBROADCASTSS 8(R11)(BX*2), Y7
+	VFMADD231PS  Y7, Y6, Y5
+	VMOVUPS      192(DX), Y6
+	VBROADCASTSS 12(R10), Y7
+	VFMADD231PS  Y7, Y6, Y0
+	VBROADCASTSS 12(R10)(BX*1), Y7
+	VFMADD231PS  Y7, Y6, Y1
+	VBROADCASTSS 12(R10)(BX*2), Y7
+	VFMADD231PS  Y7, Y6, Y2
+	VBROADCASTSS 12(R11), Y7
+	VFMADD231PS  Y7, Y6, Y3
+	VBROADCASTSS 12(R11)(BX*1), Y7
+	VFMADD231PS  Y7, Y6, Y4
+	VBROADCASTSS 12(R11)(BX*2), Y7
+	VFMADD231PS  Y7, Y6, Y5
+	VMOVUPS      256(DX), Y6
+	VBROADCASTSS 16(R10), Y7
+	VFMADD231PS  Y7, Y6, Y0
+	VBROADCASTSS 16(R10)(BX*1), Y7
+	VFMADD231PS  Y7, Y6, Y1
+	VBROADCASTSS 16(R10)(BX*2), Y7
+	VFMADD231PS  Y7, Y6, Y2
+	VBROADCASTSS 16(R11), Y7
+	VFMADD231PS  Y7, Y6, Y3
+	VBROADCASTSS 16(R11)(BX*1), Y7
+	VFMADD231PS  Y7, Y6, Y4
+	VBROADCASTSS 16(R11)(BX*2), Y7
+	VFMADD231PS  Y7, Y6, Y5
+	VMOVUPS      320(DX), Y6
+	VBROADCASTSS 20(R10), Y7
+	VFMADD231PS  Y7, Y6, Y0
+	VBROADCASTSS 20(R10)(BX*1), Y7
+	VFMADD231PS  Y7, Y6, Y1
+	VBROADCASTSS 20(R10)(BX*2), Y7
+	VFMADD231PS  Y7, Y6, Y2
+	VBROADCASTSS 20(R11), Y7
+	VFMADD231PS  Y7, Y6, Y3
+	VBROADCASTSS 20(R11)(BX*1), Y7
+	VFMADD231PS  Y7, Y6, Y4
+	VBROADCASTSS 20(R11)(BX*2), Y7
+	VFMADD231PS  Y7, Y6, Y5
+	VMOVUPS      384(DX), Y6
+	VBROADCASTSS 24(R10), Y7
+	VFMADD231PS  Y7, Y6, Y0
+	VBROADCASTSS 24(R10)(BX*1), Y7
+	VFMADD231PS  Y7, Y6, Y1
+	VBROADCASTSS 24(R10)(BX*2), Y7
+	VFMADD231PS  Y7, Y6, Y2
+	VBROADCASTSS 24(R11), Y7
+	VFMADD231PS  Y7, Y6, Y3
+	VBROADCASTSS 24(R11)(BX*1), Y7
+	VFMADD231PS  Y7, Y6, Y4
+	VBROADCASTSS 24(R11)(BX*2), Y7
+	VFMADD231PS  Y7, Y6, Y5
+	VMOVUPS      448(DX), Y6
+	VBROADCASTSS 28(R10), Y7
+	VFMADD231PS  Y7, Y6, Y0
+	VBROADCASTSS 28(R10)(BX*1), Y7
+	VFMADD231PS  Y7, Y6, Y1
+	VBROADCASTSS 28(R10)(BX*2), Y7
+	VFMADD231PS  Y7, Y6, Y2
+	VBROADCASTSS 28(R11), Y7
+	VFMADD231PS  Y7, Y6, Y3
+	VBROADCASTSS 28(R11)(BX*1), Y7
+	VFMADD231PS  Y7, Y6, Y4
+	VBROADCASTSS 28(R11)(BX*2), Y7
+	VFMADD231PS  Y7, Y6, Y5
+	ADDQ         $0x00000020, R10
+	ADDQ         $0x00000020, R11
+	ADDQ         $0x00000200, DX
+	SUBQ         $0x08, AX
+	JMP          many
+
+few:
+	TESTQ        AX, AX
+	JZ           done
+	VMOVUPS      (DX), Y6
+	VBROADCASTSS (R10), Y7
+	VFMADD231PS  Y7, Y6, Y0
+	VBROADCASTSS (R10)(BX*1), Y7
+	VFMADD231PS  Y7, Y6, Y1
+	VBROADCASTSS (R10)(BX*2), Y7
+	VFMADD231PS  Y7, Y6, Y2
+	VBROADCASTSS (R11), Y7
+	VFMADD231PS  Y7, Y6, Y3
+	VBROADCASTSS (R11)(BX*1), Y7
+	VFMADD231PS  Y7, Y6, Y4
+	VBROADCASTSS (R11)(BX*2), Y7
+	VFMADD231PS  Y7, Y6, Y5
+	ADDQ         $0x00000004, R10
+	ADDQ         $0x00000004, R11
+	ADDQ         $0x00000040, DX
+	DECQ         AX
+	JMP          few
+
+done:
+	MOVQ         n+8(FP), AX
+	VMOVQ        AX, X6
+	VPBROADCASTD X6, Y6
+	VPCMPGTD     lanes_direct6x8<>+0(SB), Y6, Y6
+	MOVQ         flags+56(FP), AX
+	TESTQ        $0x00000001, AX
+	JZ           first
+	MOVQ         to+40(FP), AX
+	MOVQ         toStride+48(FP), DX
+	SHLQ         $0x02, DX
+	VMASKMOVPS   (AX)(CX*1), Y6, Y7
+	VADDPS       Y7, Y0, Y0
+	ADDQ         DX, AX
+	VMASKMOVPS   (AX)(CX*1), Y6, Y7
+	VADDPS       Y7, Y1, Y1
+	ADDQ         DX, AX
+	VMASKMOVPS   (AX)(CX*1), Y6, Y7
+	VADDPS       Y7, Y2, Y2
+	ADDQ         DX, AX
+	VMASKMOVPS   (AX)(CX*1), Y6, Y7
+	VADDPS       Y7, Y3, Y3
+	ADDQ         DX, AX
+	VMASKMOVPS   (AX)(CX*1), Y6, Y7
+	VADDPS       Y7, Y4, Y4
+	ADDQ         DX, AX
+	VMASKMOVPS   (AX)(CX*1), Y6, Y7
+	VADDPS       Y7, Y5, Y5
+	JMP          summed
+
+first:
+	VXORPS Y7, Y7, Y7
+	VADDPS Y0, Y7, Y0
+	VADDPS Y1, Y7, Y1
+	VADDPS Y2, Y7, Y2
+	VADDPS Y3, Y7, Y3
+	VADDPS Y4, Y7, Y4
+	VADDPS Y5, Y7, Y5
+
+summed:
+	MOVQ         flags+56(FP), AX
+	TESTQ        $0x00000002, AX
+	JZ           store
+	MOVQ         flags+56(FP), AX
+	TESTQ        $0x00000004, AX
+	JZ           scaled
+	VBROADCASTSS alpha+64(FP), Y7
+	VMULPS       Y0, Y7, Y0
+	VMULPS       Y1, Y7, Y1
+	VMULPS       Y2, Y7, Y2
+	VMULPS       Y3, Y7, Y3
+	VMULPS       Y4, Y7, Y4
+	VMULPS       Y5, Y7, Y5
+
+scaled:
+	MOVQ         flags+56(FP), AX
+	TESTQ        $0x00000008, AX
+	JZ           rows
+	MOVQ         rowBias+72(FP), AX
+	VBROADCASTSS (AX), Y7
+	VADDPS       Y7, Y0, Y0
+	VBROADCASTSS 4(AX), Y7
+	VADDPS       Y7, Y1, Y1
+	VBROADCASTSS 8(AX), Y7
+	VADDPS       Y7, Y2, Y2
+	VBROADCASTSS 12(AX), Y7
+	VADDPS       Y7, Y3, Y3
+	VBROADCASTSS 16(AX), Y7
+	VADDPS       Y7, Y4, Y4
+	VBROADCASTSS 20(AX), Y7
+	VADDPS       Y7, Y5, Y5
+
+rows:
+	MOVQ       flags+56(FP), AX
+	TESTQ      $0x00000010, AX
+	JZ         columns
+	MOVQ       columnBias+80(FP), AX
+	VMASKMOVPS (AX)(CX*1), Y6, Y7
+	VADDPS     Y7, Y0, Y0
+	VMASKMOVPS (AX)(CX*1), Y6, Y7
+	VADDPS     Y7, Y1, Y1
+	VMASKMOVPS (AX)(CX*1), Y6, Y7
+	VADDPS     Y7, Y2, Y2
+	VMASKMOVPS (AX)(CX*1), Y6, Y7
+	VADDPS     Y7, Y3, Y3
+	VMASKMOVPS (AX)(CX*1), Y6, Y7
+	VADDPS     Y7, Y4, Y4
+	VMASKMOVPS (AX)(CX*1), Y6, Y7
+	VADDPS     Y7, Y5, Y5
+
+columns:
+	MOVQ       flags+56(FP), AX
+	TESTQ      $0x00000020, AX
+	JZ         added
+	MOVQ       residual+88(FP), AX
+	MOVQ       toStride+48(FP), DX
+	SHLQ       $0x02, DX
+	VMASKMOVPS (AX)(CX*1), Y6, Y7
+	VADDPS     Y7, Y0, Y0
+	ADDQ       DX, AX
+	VMASKMOVPS (AX)(CX*1), Y6, Y7
+	VADDPS     Y7, Y1, Y1
+	ADDQ       DX, AX
+	VMASKMOVPS (AX)(CX*1), Y6, Y7
+	VADDPS     Y7, Y2, Y2
+	ADDQ       DX, AX
+	VMASKMOVPS (AX)(CX*1), Y6, Y7
+	VADDPS     Y7, Y3, Y3
+	ADDQ       DX, AX
+	VMASKMOVPS (AX)(CX*1), Y6, Y7
+	VADDPS     Y7, Y4, Y4
+	ADDQ       DX, AX
+	VMASKMOVPS (AX)(CX*1), Y6, Y7
+	VADDPS     Y7, Y5, Y5
+
+added:
+	MOVQ   flags+56(FP), AX
+	TESTQ  $0x00000040, AX
+	JZ     rectified
+	VXORPS Y7, Y7, Y7
+	VMAXPS Y0, Y7, Y0
+	VMAXPS Y1, Y7, Y1
+	VMAXPS Y2, Y7, Y2
+	VMAXPS Y3, Y7, Y3
+	VMAXPS Y4, Y7, Y4
+	VMAXPS Y5, Y7, Y5
+
+rectified:
+	VXORPS       Y7, Y7, Y7
+	VCMPPS       $0x03, Y0, Y1, Y8
+	VORPS        Y8, Y7, Y7
+	VCMPPS       $0x03, Y2, Y3, Y8
+	VORPS        Y8, Y7, Y7
+	VCMPPS       $0x03, Y4, Y5, Y8
+	VORPS        Y8, Y7, Y7
+	VTESTPS      Y7, Y7
+	JZ           store
+	VBROADCASTSS nan_direct6x8<>+0(SB), Y7
+	VCMPPS       $0x03, Y0, Y0, Y8
+	VBLENDVPS    Y8, Y7, Y0, Y0
+	VCMPPS       $0x03, Y1, Y1, Y8
+	VBLENDVPS    Y8, Y7, Y1, Y1
+	VCMPPS       $0x03, Y2, Y2, Y8
+	VBLENDVPS    Y8, Y7, Y2, Y2
+	VCMPPS       $0x03, Y3, Y3, Y8
+	VBLENDVPS    Y8, Y7, Y3, Y3
+	VCMPPS       $0x03, Y4, Y4, Y8
+	VBLENDVPS    Y8, Y7, Y4, Y4
+	VCMPPS       $0x03, Y5, Y5, Y8
+	VBLENDVPS    Y8, Y7, Y5, Y5
+
+store:
+	MOVQ       to+40(FP), AX
+	MOVQ       toStride+48(FP), DX
+	SHLQ       $0x02, DX
+	VMASKMOVPS Y0, Y6, (AX)(CX*1)
+	ADDQ       DX, AX
+	VMASKMOVPS Y1, Y6, (AX)(CX*1)
+	ADDQ       DX, AX
+	VMASKMOVPS Y2, Y6, (AX)(CX*1)
+	ADDQ       DX, AX
+	VMASKMOVPS Y3, Y6, (AX)(CX*1)
+	ADDQ       DX, AX
+	VMASKMOVPS Y4, Y6, (AX)(CX*1)
+	ADDQ       DX, AX
+	VMASKMOVPS Y5, Y6, (AX)(CX*1)
+	VZEROUPPER
+	RET
+
+DATA lanes_direct6x8<>+0(SB)/4, $0x00000000
+DATA lanes_direct6x8<>+4(SB)/4, $0x00000001
+DATA lanes_direct6x8<>+8(SB)/4, $0x00000002
+DATA lanes_direct6x8<>+12(SB)/4, $0x00000003
+DATA lanes_direct6x8<>+16(SB)/4, $0x00000004
+DATA lanes_direct6x8<>+20(SB)/4, $0x00000005
+DATA lanes_direct6x8<>+24(SB)/4, $0x00000006
+DATA lanes_direct6x8<>+28(SB)/4, $0x00000007
+GLOBL lanes_direct6x8<>(SB), RODATA|NOPTR, $32
+
+DATA nan_direct6x8<>+0(SB)/4, $0x7fc00000
+GLOBL nan_direct6x8<>(SB), RODATA|NOPTR, $4
 
 // func evens8(n int, dst *float32, src *float32)
 // Requires: AVX, AVX2
@@ -5920,6 +10041,220 @@ loop:
 	JMP     loop
 
 done:
+	VZEROUPPER
+	RET
+
+// func unfoldAdjacent(n int, taps *[5]int32, windows *[3][16]int32, image *float32, start int, high int, wide int, panel *float32, panelStride int)
+// Requires: AVX, AVX2
+TEXT ·unfoldAdjacent(SB), NOSPLIT, $0-72
+	MOVQ         n+0(FP), AX
+	MOVQ         taps+8(FP), CX
+	MOVQ         windows+16(FP), DX
+	MOVQ         panelStride+64(FP), BX
+	SHLQ         $0x02, BX
+	MOVQ         image+24(FP), SI
+	MOVQ         high+40(FP), DI
+	SHLQ         $0x02, DI
+	MOVQ         wide+48(FP), R8
+	IMULQ        R8, DI
+	MOVQ         start+32(FP), R8
+	SHLQ         $0x02, R8
+	ADDQ         R8, SI
+	MOVQ         high+40(FP), R8
+	VMOVQ        R8, X0
+	VPBROADCASTD X0, Y0
+	VMOVUPS      128(DX), Y1
+	MOVQ         wide+48(FP), R8
+	VMOVQ        R8, X1
+	VPBROADCASTD X1, Y1
+	VMOVUPS      160(DX), Y2
+
+tap:
+	VPBROADCASTD (CX), Y2
+	VPADDD       (DX), Y2, Y2
+	VPCMPGTD     Y2, Y0, Y3
+	VPANDN       Y3, Y2, Y3
+	VPBROADCASTD 4(CX), Y2
+	VPADDD       64(DX), Y2, Y2
+	VPCMPGTD     Y2, Y1, Y4
+	VPANDN       Y4, Y2, Y4
+	VPAND        Y3, Y4, Y3
+	VPBROADCASTD (CX), Y2
+	VPADDD       32(DX), Y2, Y2
+	VPCMPGTD     Y2, Y0, Y4
+	VPANDN       Y4, Y2, Y4
+	VPBROADCASTD 4(CX), Y2
+	VPADDD       96(DX), Y2, Y2
+	VPCMPGTD     Y2, Y1, Y5
+	VPANDN       Y5, Y2, Y5
+	VPAND        Y4, Y5, Y4
+	MOVLQSX      8(CX), R8
+	MOVLQSX      12(CX), R9
+	MOVLQSX      16(CX), R10
+	LEAQ         (SI)(R8*4), R8
+	MOVQ         panel+56(FP), R11
+	LEAQ         (R11)(R9*4), R9
+
+channel:
+	VMASKMOVPS (R8), Y3, Y2
+	VMOVUPS    Y2, (R9)
+	VMASKMOVPS 32(R8), Y4, Y2
+	VMOVUPS    Y2, 32(R9)
+	ADDQ       DI, R8
+	ADDQ       BX, R9
+	DECQ       R10
+	JNZ        channel
+	ADDQ       $0x14, CX
+	DECQ       AX
+	JNZ        tap
+	VZEROUPPER
+	RET
+
+// func unfoldEvens(n int, taps *[5]int32, windows *[3][16]int32, image *float32, start int, high int, wide int, panel *float32, panelStride int)
+// Requires: AVX, AVX2
+TEXT ·unfoldEvens(SB), NOSPLIT, $0-72
+	MOVQ         n+0(FP), AX
+	MOVQ         taps+8(FP), CX
+	MOVQ         windows+16(FP), DX
+	MOVQ         panelStride+64(FP), BX
+	SHLQ         $0x02, BX
+	MOVQ         image+24(FP), SI
+	MOVQ         high+40(FP), DI
+	SHLQ         $0x02, DI
+	MOVQ         wide+48(FP), R8
+	IMULQ        R8, DI
+	MOVQ         start+32(FP), R8
+	SHLQ         $0x02, R8
+	ADDQ         R8, SI
+	MOVQ         high+40(FP), R8
+	VMOVQ        R8, X0
+	VPBROADCASTD X0, Y0
+	VMOVUPS      128(DX), Y1
+	MOVQ         wide+48(FP), R8
+	VMOVQ        R8, X1
+	VPBROADCASTD X1, Y1
+	VMOVUPS      160(DX), Y2
+
+tap:
+	VPBROADCASTD (CX), Y2
+	VPADDD       (DX), Y2, Y2
+	VPCMPGTD     Y2, Y0, Y3
+	VPANDN       Y3, Y2, Y3
+	VPBROADCASTD 4(CX), Y2
+	VPADDD       64(DX), Y2, Y2
+	VPCMPGTD     Y2, Y1, Y4
+	VPANDN       Y4, Y2, Y4
+	VPAND        Y3, Y4, Y3
+	VPBROADCASTD (CX), Y2
+	VPADDD       32(DX), Y2, Y2
+	VPCMPGTD     Y2, Y0, Y4
+	VPANDN       Y4, Y2, Y4
+	VPBROADCASTD 4(CX), Y2
+	VPADDD       96(DX), Y2, Y2
+	VPCMPGTD     Y2, Y1, Y5
+	VPANDN       Y5, Y2, Y5
+	VPAND        Y4, Y5, Y4
+	MOVLQSX      8(CX), R8
+	MOVLQSX      12(CX), R9
+	MOVLQSX      16(CX), R10
+	LEAQ         (SI)(R8*4), R8
+	MOVQ         panel+56(FP), R11
+	LEAQ         (R11)(R9*4), R9
+
+channel:
+	VPMOVZXDQ    X3, Y5
+	VMASKMOVPS   (R8), Y5, Y2
+	VEXTRACTI128 $0x01, Y3, X5
+	VPMOVZXDQ    X5, Y5
+	VMASKMOVPS   32(R8), Y5, Y5
+	VSHUFPS      $0x88, Y5, Y2, Y2
+	VPERMPD      $0xd8, Y2, Y2
+	VMOVUPS      Y2, (R9)
+	VPMOVZXDQ    X4, Y5
+	VMASKMOVPS   64(R8), Y5, Y2
+	VEXTRACTI128 $0x01, Y4, X5
+	VPMOVZXDQ    X5, Y5
+	VMASKMOVPS   96(R8), Y5, Y5
+	VSHUFPS      $0x88, Y5, Y2, Y2
+	VPERMPD      $0xd8, Y2, Y2
+	VMOVUPS      Y2, 32(R9)
+	ADDQ         DI, R8
+	ADDQ         BX, R9
+	DECQ         R10
+	JNZ          channel
+	ADDQ         $0x14, CX
+	DECQ         AX
+	JNZ          tap
+	VZEROUPPER
+	RET
+
+// func unfoldGather(n int, taps *[5]int32, windows *[3][16]int32, image *float32, start int, high int, wide int, panel *float32, panelStride int)
+// Requires: AVX, AVX2
+TEXT ·unfoldGather(SB), NOSPLIT, $0-72
+	MOVQ         n+0(FP), AX
+	MOVQ         taps+8(FP), CX
+	MOVQ         windows+16(FP), DX
+	MOVQ         panelStride+64(FP), BX
+	SHLQ         $0x02, BX
+	MOVQ         image+24(FP), SI
+	MOVQ         high+40(FP), DI
+	SHLQ         $0x02, DI
+	MOVQ         wide+48(FP), R8
+	IMULQ        R8, DI
+	MOVQ         start+32(FP), R8
+	SHLQ         $0x02, R8
+	ADDQ         R8, SI
+	MOVQ         high+40(FP), R8
+	VMOVQ        R8, X0
+	VPBROADCASTD X0, Y0
+	VMOVUPS      128(DX), Y2
+	MOVQ         wide+48(FP), R8
+	VMOVQ        R8, X1
+	VPBROADCASTD X1, Y1
+	VMOVUPS      160(DX), Y3
+
+tap:
+	VPBROADCASTD (CX), Y4
+	VPADDD       (DX), Y4, Y4
+	VPCMPGTD     Y4, Y0, Y5
+	VPANDN       Y5, Y4, Y5
+	VPBROADCASTD 4(CX), Y4
+	VPADDD       64(DX), Y4, Y4
+	VPCMPGTD     Y4, Y1, Y6
+	VPANDN       Y6, Y4, Y6
+	VPAND        Y5, Y6, Y5
+	VPBROADCASTD (CX), Y4
+	VPADDD       32(DX), Y4, Y4
+	VPCMPGTD     Y4, Y0, Y6
+	VPANDN       Y6, Y4, Y6
+	VPBROADCASTD 4(CX), Y4
+	VPADDD       96(DX), Y4, Y4
+	VPCMPGTD     Y4, Y1, Y7
+	VPANDN       Y7, Y4, Y7
+	VPAND        Y6, Y7, Y6
+	MOVLQSX      8(CX), R8
+	MOVLQSX      12(CX), R9
+	MOVLQSX      16(CX), R10
+	LEAQ         (SI)(R8*4), R8
+	MOVQ         panel+56(FP), R11
+	LEAQ         (R11)(R9*4), R9
+
+channel:
+	VMOVUPS    Y5, Y7
+	VXORPS     Y4, Y4, Y4
+	VGATHERDPS Y7, (R8)(Y2*4), Y4
+	VMOVUPS    Y4, (R9)
+	VMOVUPS    Y6, Y7
+	VXORPS     Y4, Y4, Y4
+	VGATHERDPS Y7, (R8)(Y3*4), Y4
+	VMOVUPS    Y4, 32(R9)
+	ADDQ       DI, R8
+	ADDQ       BX, R9
+	DECQ       R10
+	JNZ        channel
+	ADDQ       $0x14, CX
+	DECQ       AX
+	JNZ        tap
 	VZEROUPPER
 	RET
 

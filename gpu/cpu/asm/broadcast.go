@@ -65,34 +65,6 @@ func clampKernel() {
 	finish()
 }
 
-// errorFunction returns a function that emits x = erf(x) as in the kernel table, where v holds a copy of x.
-func errorFunction(e exponential) func(x, v reg.VecVirtual) {
-	sign, slope := constant("erfSign", 1<<31), number("erfSlope", 0x1.4f740ap-2)
-	magnitude := constant("erfMagnitude", 1<<31-1)
-	coefficients := []Mem{number("erf0", 0x1.0fb844p+0), number("erf1", -0x1.7401c6p+0),
-		number("erf2", 0x1.6be1c6p+0), number("erf3", -0x1.23531cp-2), number("erf4", 0x1.04f20cp-2)}
-	return func(x, v reg.VecVirtual) {
-		one, t, p := YMM(), YMM(), YMM()
-		VMOVUPS(e.one, one)
-		VANDPS(magnitude, v, t)
-		VFMADD132PS(slope, one, t)
-		VDIVPS(t, one, t)
-		VMOVUPS(coefficients[0], p)
-		for _, c := range coefficients[1:] {
-			VFMADD213PS(c, t, p)
-		}
-		VMULPS(t, p, p)
-		VMULPS(x, x, x)
-		VXORPS(sign, x, x)
-		e.apply(x)
-		VMULPS(p, x, x)
-		VSUBPS(x, one, x)
-		VANDPS(magnitude, x, x)
-		VANDPS(sign, v, t)
-		VORPS(t, x, x)
-	}
-}
-
 // layerNormKernels emits the passes of layernorm that rmsnorm does not have.
 func layerNormKernels() {
 	function("sum16", "func(n int, a, lanes *float32)")

@@ -4,87 +4,230 @@ import (
 	"fmt"
 
 	. "github.com/mmcloughlin/avo/build"
+	"github.com/mmcloughlin/avo/ir"
 	. "github.com/mmcloughlin/avo/operand"
 	"github.com/mmcloughlin/avo/reg"
 )
 
-// gemmDirect emits an AVX2 GEMM microkernel for 16 columns and the given number of rows. Unlike gemm6x16, it reads the
-// rows of A where they are, which saves packing them.
-func gemmDirect(rows int) {
-	const wide = 2
-	name := fmt.Sprintf("direct%dx16", rows)
-	function(name, "func(k int, a *float32, aStride int, b, from *float32, fromStride int, to *float32, toStride int, "+
-		"ahead *float32, aheadStride int)")
-	Doc(name+" is like gemm6x16, but reads rows of A that are aStride elements apart. For every four",
-		"steps of k it prefetches one address, starting at ahead and advancing by aheadStride elements.")
-	bytes := func(param string) reg.Register {
-		r := Load(Param(param), GP64())
-		SHLQ(Imm(2), r)
-		return r
-	}
-	k, a, stride, b := Load(Param("k"), GP64()), Load(Param("a"), GP64()), bytes("aStride"), Load(Param("b"), GP64())
-	ahead, aheadStride := Load(Param("ahead"), GP64()), bytes("aheadStride")
-	line, toStride := Load(Param("to"), GP64()), bytes("toStride")
-	for range rows {
-		PREFETCHT0(Mem{Base: line})
-		PREFETCHT0(Mem{Base: line, Disp: 60})
-		ADDQ(toStride, line)
-	}
-	// Two pointers with three rows each address all rows without further arithmetic.
-	bases := []reg.Register{a, GP64()}
-	LEAQ(Mem{Base: a, Index: stride, Scale: 2}, bases[1])
-	ADDQ(stride, bases[1])
-	acc := zeros(rows * wide)
-	bs, as := []reg.VecVirtual{YMM(), YMM()}, []reg.VecVirtual{YMM(), YMM()}
-	loop(k, unroll, func(steps int) {
-		if steps > 1 {
-			PREFETCHT1(Mem{Base: ahead})
-			ADDQ(aheadStride, ahead)
-		}
-		for u := range steps {
-			for j, r := range bs {
-				VMOVUPS(at(b, (u*wide+j)*8), r)
-			}
-			for i := range rows {
-				element := at(bases[i/3], u)
-				if i%3 > 0 {
-					element.Index, element.Scale = stride, uint8(i%3)
-				}
-				VBROADCASTSS(element, as[i%2])
-				for j, r := range bs {
-					VFMADD231PS(as[i%2], r, acc[i*wide+j])
-				}
-			}
-		}
-		for _, base := range bases {
-			ADDQ(U32(uint32(steps*4)), base)
-		}
-		ADDQ(U32(uint32(steps*wide*32)), b)
-	})
-	from, fromStride, to := Load(Param("from"), GP64()), bytes("fromStride"), Load(Param("to"), GP64())
-	nan := broadcast("nan_"+name, 0x7fc00000)
-	for i, v := range acc {
-		VADDPS(at(from, i%wide*8), v, v)
-		canonNaN(nan, v)
-		if VMOVUPS(v, at(to, i%wide*8)); i%wide == wide-1 {
-			ADDQ(fromStride, from)
-			ADDQ(toStride, to)
-		}
+// These flags select the steps of a direct kernel's epilogue, in their order. Package cpu has the same constants.
+const (
+	addSums = 1 << iota
+	lastBlock
+	timesAlpha
+	addRowBias
+	addColumnBias
+	addResidual
+	rectify
+)
+
+// A direct emits an AVX2 GEMM microkernel that reads the rows of A where they are, which saves packing them, and
+// applies the epilogue while the tile is in registers.
+type direct struct {
+	rows, wide int // wide is the number of vectors in a row of the tile; a tile of one vector is masked
+	acc        []reg.VecVirtual
+	mask       reg.VecVirtual
+	column     reg.Register // byte offset of the tile in a row of the output
+}
+
+func word(param string) reg.Register { return Load(Param(param), GP64()) }
+
+// inBytes loads a parameter that counts float32 elements, and converts it to bytes.
+func inBytes(param string) reg.Register {
+	r := word(param)
+	SHLQ(Imm(2), r)
+	return r
+}
+
+func gemmDirect(rows, wide int) {
+	name := fmt.Sprintf("direct%dx%d", rows, 8*wide)
+	function(name, "func(k, n int, a *float32, aStride int, b, to *float32, toStride, flags int, alpha float32, "+
+		"rowBias, columnBias, residual, nextA, nextB *float32, nextBStride int)")
+	Doc(name + " is a directKernel.")
+	d := direct{rows: rows, wide: wide, column: GP64()}
+	XORQ(d.column, d.column)
+	b, stride := word("b"), inBytes("aStride")
+	Label("tile")
+	d.prefetchRows("to", prefetchForWrite)
+	d.unless(addResidual, "sums", func() { d.prefetchRows("residual", func(m Op) { PREFETCHT0(m) }) })
+	d.multiply(b, stride)
+	d.epilogue(name)
+	if wide > 1 {
+		ADDQ(Imm(64), d.column)
+		CMPQ(d.column, inBytes("n"))
+		JL(LabelRef("tile"))
 	}
 	finish()
 }
 
-// evens emits the copy that a convolution with a stride of 2 needs.
-func evens() {
-	function("evens8", "func(n int, dst, src *float32)")
-	Doc("evens8 sets n elements, a multiple of 8, to every other one of 2·n elements.")
-	n, dst, src := Load(Param("n"), GP64()), Load(Param("dst"), GP64()), Load(Param("src"), GP64())
-	v := YMM()
-	each(n, func() {
-		VMOVUPS(at(src, 0), v)
-		VSHUFPS(Imm(0x88), at(src, 8), v, v)
-		VPERMPD(Imm(0xd8), v, v)
-		VMOVUPS(v, at(dst, 0))
-	}, dst, src, src)
-	finish()
+// unless emits code that skips body unless the flag is set.
+func (d *direct) unless(flag uint32, label string, body func()) {
+	TESTQ(U32(flag), word("flags"))
+	JZ(LabelRef(label))
+	body()
+	Label(label)
+}
+
+// eachVector calls do with each accumulator and its address in a matrix with the layout of the output.
+func (d *direct) eachVector(param string, do func(v reg.VecVirtual, at Mem)) {
+	row, stride := word(param), inBytes("toStride")
+	for i, v := range d.acc {
+		if i > 0 && i%d.wide == 0 {
+			ADDQ(stride, row)
+		}
+		do(v, Mem{Base: row, Index: d.column, Scale: 1, Disp: 32 * (i % d.wide)})
+	}
+}
+
+func (d *direct) prefetchRows(param string, prefetch func(Op)) {
+	row, stride := word(param), inBytes("toStride")
+	for range d.rows {
+		prefetch(Mem{Base: row, Index: d.column, Scale: 1, Disp: 60})
+		prefetch(Mem{Base: row, Index: d.column, Scale: 1})
+		ADDQ(stride, row)
+	}
+}
+
+// prefetchForWrite emits PREFETCHW, which takes a cache line away from the other cores that have read it. Go's assembler
+// does not know the instruction, so it is encoded with the address in AX.
+func prefetchForWrite(m Op) {
+	LEAQ(m, reg.RAX)
+	for _, b := range []U8{0x0f, 0x0d, 0x08} {
+		Instruction(&ir.Instruction{Opcode: "BYTE", Operands: []Op{b}, Inputs: []Op{reg.RAX}})
+	}
+}
+
+// multiply emits the loop over k, which leaves b at the next panel.
+func (d *direct) multiply(b, stride reg.Register) {
+	k, aheadA, aheadB, aheadStride, offset := word("k"), GP64(), word("nextB"), inBytes("nextBStride"), GP64()
+	MOVQ(d.column, aheadA)
+	SHRQ(Imm(5), aheadA) // Each panel prefetches two rows.
+	IMULQ(stride, aheadA)
+	ADDQ(word("nextA"), aheadA)
+	MOVQ(d.column, offset)
+	// Two pointers with three rows each address all rows without further arithmetic.
+	bases := []reg.Register{word("a"), GP64()}
+	LEAQ(Mem{Base: bases[0], Index: stride, Scale: 2}, bases[1])
+	ADDQ(stride, bases[1])
+	d.acc = zeros(d.rows * d.wide)
+	loop(k, 8, func(steps int) {
+		if steps > 1 {
+			PREFETCHT1(Mem{Base: aheadA})
+			PREFETCHT1(Mem{Base: aheadA, Index: stride, Scale: 1})
+			PREFETCHT1(Mem{Base: aheadB, Index: offset, Scale: 1})
+			ADDQ(Imm(32), aheadA)
+			ADDQ(aheadStride, offset)
+		}
+		d.steps(steps, bases, stride, b)
+	})
+}
+
+// steps emits the multiplications for n steps of k, and advances the pointers.
+func (d *direct) steps(n int, bases []reg.Register, stride, b reg.Register) {
+	bs, as := []reg.VecVirtual{YMM(), YMM()}[:d.wide], []reg.VecVirtual{YMM(), YMM()}
+	for u := range n {
+		for j, r := range bs {
+			VMOVUPS(at(b, 16*u+8*j), r)
+		}
+		for i := range d.rows {
+			element := at(bases[i/3], u)
+			if i%3 > 0 {
+				element.Index, element.Scale = stride, uint8(i%3)
+			}
+			VBROADCASTSS(element, as[i%2])
+			for j, r := range bs {
+				VFMADD231PS(as[i%2], r, d.acc[i*d.wide+j])
+			}
+		}
+	}
+	for _, base := range bases {
+		ADDQ(U32(uint32(n*4)), base)
+	}
+	ADDQ(U32(uint32(n*64)), b)
+}
+
+// add emits code that adds the vector at an address to v.
+func (d *direct) add(v reg.VecVirtual, from Mem) {
+	if d.mask == nil {
+		VADDPS(from, v, v)
+		return
+	}
+	x := YMM()
+	VMASKMOVPS(from, d.mask, x)
+	VADDPS(x, v, v)
+}
+
+func (d *direct) epilogue(name string) {
+	if d.wide == 1 {
+		d.mask = YMM()
+		VMOVQ(word("n"), d.mask.AsX())
+		VPBROADCASTD(d.mask.AsX(), d.mask)
+		VPCMPGTD(laneNumbers("lanes_"+name), d.mask, d.mask)
+	}
+	all := func(op func(...Op), x reg.VecVirtual) {
+		for _, v := range d.acc {
+			op(v, x, v) // In this order, VMAXPS keeps a NaN.
+		}
+	}
+	d.unless(addSums, "first", func() {
+		d.eachVector("to", d.add)
+		JMP(LabelRef("summed"))
+	})
+	all(VADDPS, zeros(1)[0]) // The total starts from +0, which matters if the sum is -0.
+	Label("summed")
+	d.unless(lastBlock, "store", func() {
+		d.unless(timesAlpha, "scaled", func() { all(VMULPS, scalar("alpha")) })
+		d.biases()
+		d.unless(addResidual, "added", func() { d.eachVector("residual", d.add) })
+		d.unless(rectify, "rectified", func() { all(VMAXPS, zeros(1)[0]) })
+		d.canonicalize(name)
+	})
+	d.eachVector("to", func(v reg.VecVirtual, to Mem) {
+		if d.mask == nil {
+			VMOVUPS(v, to)
+		} else {
+			VMASKMOVPS(v, d.mask, to)
+		}
+	})
+}
+
+func (d *direct) biases() {
+	d.unless(addRowBias, "rows", func() {
+		bias, x := word("rowBias"), YMM()
+		for i, v := range d.acc {
+			if i%d.wide == 0 {
+				VBROADCASTSS(at(bias, i/d.wide), x)
+			}
+			VADDPS(x, v, v)
+		}
+	})
+	d.unless(addColumnBias, "columns", func() {
+		bias := word("columnBias")
+		for i, v := range d.acc {
+			d.add(v, Mem{Base: bias, Index: d.column, Scale: 1, Disp: 32 * (i % d.wide)})
+		}
+	})
+}
+
+// canonicalize emits canonNaN for the whole tile, behind a test that takes half as many instructions.
+func (d *direct) canonicalize(name string) {
+	found, x := zeros(1)[0], YMM()
+	for i := 0; i < len(d.acc); i += 2 {
+		VCMPPS(Imm(3), d.acc[i], d.acc[min(i+1, len(d.acc)-1)], x)
+		VORPS(x, found, found)
+	}
+	VTESTPS(found, found)
+	JZ(LabelRef("store"))
+	nan := broadcast("nan_"+name, 0x7fc00000)
+	for _, v := range d.acc {
+		canonNaN(nan, v)
+	}
+}
+
+// laneNumbers emits a read-only vector of the integers 0 to 7, and returns its address.
+func laneNumbers(name string) Mem {
+	m := GLOBL(name, RODATA|NOPTR)
+	for i := range 8 {
+		DATA(4*i, U32(i))
+	}
+	return m
 }

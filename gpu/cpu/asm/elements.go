@@ -51,6 +51,7 @@ func activations(e exponential) {
 			zero := YMM()
 			VXORPS(zero, zero, zero)
 			VMAXPS(v, zero, x) // a NaN input passes through unchanged
+			VADDPS(zero, x, x) // -0 becomes +0
 		}},
 		{"silu8", "v·sigmoid(v)", func(x, v reg.VecVirtual) {
 			sigmoid(x)
@@ -67,7 +68,6 @@ func activations(e exponential) {
 		}},
 		{"sigmoid8", "sigmoid(v)", func(x, _ reg.VecVirtual) { sigmoid(x) }},
 		{"expo8", "exp(v)", func(x, _ reg.VecVirtual) { e.apply(x) }},
-		{"erf8", "erf(v)", errorFunction(e)},
 	} {
 		function(f.name, "func(n int, dst, a *float32)")
 		Doc(f.name + " sets n elements, a multiple of 8, to " + f.doc + ", where v is the element of a.")

@@ -130,46 +130,6 @@ func dot() {
 	finish()
 }
 
-func largest() {
-	function("max8", "func(n int, v *float32, most *float32)")
-	Doc("max8 stores in most the maximum of each of 8 lanes over n elements, a multiple of 8.",
-		"A lane that contains a NaN gives NaN.")
-	n, v := Load(Param("n"), GP64()), Load(Param("v"), GP64())
-	most, none, x, m := YMM(), YMM(), YMM(), YMM()
-	VMOVUPS(at(v, 0), most)
-	VXORPS(none, none, none)
-	each(n, func() {
-		VMOVUPS(at(v, 0), x)
-		VCMPPS(Imm(3), x, x, m)
-		VORPS(m, none, none)
-		VMAXPS(x, most, most)
-	}, v)
-	// Make the maximum NaN in every SIMD lane that saw a NaN input. Register none is all ones in those lanes. That
-	// bit pattern is itself a NaN, so a bitwise OR is enough.
-	VORPS(none, most, most)
-	VMOVUPS(most, at(Load(Param("most"), GP64()), 0))
-	finish()
-}
-
-func softmax(e exponential) {
-	function("exp8", "func(n int, v *float32, most float32, lanes *float32)")
-	Doc("exp8 replaces n elements, a multiple of 8, with exp(v - most), which is exactly 1 where",
-		"v equals most. It adds the results to 16 partial sums.")
-	n, v, most := Load(Param("n"), GP64()), Load(Param("v"), GP64()), scalar("most")
-	acc, x, top := zeros(2), YMM(), YMM()
-	lanes(n, func(half int) {
-		VMOVUPS(at(v, 0), x)
-		VCMPPS(Imm(0), most, x, top)
-		VSUBPS(most, x, x)
-		e.apply(x)
-		VBLENDVPS(top, e.one, x, x)
-		VADDPS(x, acc[half], acc[half])
-		VMOVUPS(x, at(v, 0))
-	}, v)
-	addTo(Load(Param("lanes"), GP64()), acc)
-	finish()
-}
-
 func quotient() {
 	function("div8", "func(n int, v *float32, by float32)")
 	Doc("div8 divides n elements, a multiple of 8, by a scalar in place.")
