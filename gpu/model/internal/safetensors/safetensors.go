@@ -79,7 +79,7 @@ func readEntries(d *json.Decoder) (map[string]json.RawMessage, error) {
 		if err := cmp.Or(err, d.Decode(&value)); err != nil {
 			return nil, err
 		}
-		if len(entries) == maxTensors || len(value) > maxEntrySize && name != metadataKey {
+		if len(entries) == maxTensors || len(name) > maxEntrySize || len(value) > maxEntrySize && name != metadataKey {
 			return nil, fmt.Errorf("it exceeds the limit of %d tensors, each described in %d bytes", maxTensors,
 				maxEntrySize)
 		}

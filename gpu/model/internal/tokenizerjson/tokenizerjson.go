@@ -69,20 +69,31 @@ func (v *Vocab) UnmarshalJSON(b []byte) error {
 	if b[0] != '[' {
 		return json.Unmarshal(b, &v.IDs)
 	}
-	var entries [][2]any
+	var entries [][2]scalar
 	if err := json.Unmarshal(b, &entries); err != nil {
 		return err
 	}
 	v.IDs, v.Scores = map[string]int32{}, nil
 	for id, e := range entries {
-		token, isToken := e[0].(string)
-		score, isScore := e[1].(float64)
+		token, isToken := e[0].value.(string)
+		score, isScore := e[1].value.(float64)
 		if !isToken || !isScore {
 			return fmt.Errorf("entry %d of the vocabulary is not a token with a score", id)
 		}
 		v.IDs[token], v.Scores = int32(id), append(v.Scores, score)
 	}
 	return nil
+}
+
+// A scalar decodes a JSON value, but skips an array or an object. Nested ones need no commas, so Parse does not bound
+// them, and they would take sixty times their size in memory.
+type scalar struct{ value any }
+
+func (s *scalar) UnmarshalJSON(b []byte) error {
+	if b[0] == '[' || b[0] == '{' {
+		return nil
+	}
+	return json.Unmarshal(b, &s.value)
 }
 
 // A Merge holds the two tokens that a BPE merge joins.
