@@ -22,11 +22,21 @@ type outputs struct {
 	snapshotLeft uint64 // remaining quota of the current snapshot in bytes
 	snapshotDone bool   // a snapshot is complete, but its Saved event has not arrived
 	open         map[string]io.WriteCloser
-	file         string // most recent file under out/
+	file         string        // most recent file under out/
+	closing      []closingFile // oldest first
 	files        int
 	lines        int
 	logged       int // log size in bytes
 }
+
+// A closingFile has had its CloseWrite, but not its Close.
+type closingFile struct {
+	name string
+	io.Closer
+}
+
+// maxClosing is the number of files that a Host may be finishing at once.
+const maxClosing = 8
 
 // Limits on the outputs of one run. The engine stays within them.
 const (
@@ -122,8 +132,26 @@ func (o *outputs) writer(name string) (io.WriteCloser, error) {
 func (o *outputs) closeOutput(name string) error {
 	out := o.open[name]
 	delete(o.open, name)
-	if err := out.Close(); err != nil {
-		return fmt.Errorf("close %s: %w", name, err)
+	half, ok := out.(HalfCloser)
+	if !ok || name != o.file {
+		return closingFile{name, out}.close()
+	}
+	half.CloseWrite()
+	o.closing = append(o.closing, closingFile{name, out})
+	return o.closeOldest(maxClosing)
+}
+
+// closeOldest closes files until at most keep are left in o.closing.
+func (o *outputs) closeOldest(keep int) (err error) {
+	for ; len(o.closing) > keep; o.closing = o.closing[1:] {
+		err = errors.Join(err, o.closing[0].close())
+	}
+	return err
+}
+
+func (f closingFile) close() error {
+	if err := f.Close(); err != nil {
+		return fmt.Errorf("close %s: %w", f.name, err)
 	}
 	return nil
 }
@@ -173,7 +201,7 @@ func (o *outputs) complete(end End) error {
 	for name := range o.open {
 		errs = append(errs, o.closeOutput(name))
 	}
-	return errors.Join(errs...)
+	return errors.Join(append(errs, o.closeOldest(0))...)
 }
 
 // abandon closes the outputs that an aborted run left open. Their contents are invalid.
@@ -181,6 +209,7 @@ func (o *outputs) abandon() {
 	for _, out := range o.open {
 		_ = out.Close() // the caller returns the run's own error instead
 	}
+	_ = o.closeOldest(0)
 }
 
 func validPath(p string) bool {

@@ -2,6 +2,7 @@ package engine
 
 import (
 	"io/fs"
+	"slices"
 	"strings"
 	"unicode/utf8"
 
@@ -256,12 +257,13 @@ func (n *node) utimens(atime, mtime int64) esys.Errno {
 
 // deliver writes every file under /out to h, in path order.
 func (f *fileSystem) deliver(h sandbox.Host) error {
+	var buf []byte
 	return f.out.each("out", func(path string, n *node) error {
 		w, err := h.Create(path)
 		if err != nil {
 			return err
 		}
-		buf := make([]byte, min(chunk, n.size))
+		buf = slices.Grow(buf[:0], int(min(chunk, n.size)))[:min(chunk, n.size)]
 		for off := int64(0); off < n.size; off += chunk {
 			if _, err := w.Write(buf[:n.readAt(buf, off)]); err != nil {
 				return err
