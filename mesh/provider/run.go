@@ -242,6 +242,9 @@ type stored struct {
 
 func (o *output) Write(b []byte) (int, error) { return o.plain.Write(b) }
 
+// CloseWrite implements sandbox.HalfCloser.
+func (o *output) CloseWrite() { o.pipe.Close() }
+
 // Close returns once the output is stored.
 func (o *output) Close() error {
 	o.pipe.Close()
