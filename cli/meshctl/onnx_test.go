@@ -104,14 +104,12 @@ func compareQuote(ts *testscript.TestScript, _ bool, args []string) {
 	var bill struct{ Tasks []struct{ Work, Fuel int64 } }
 	ts.Check(json.Unmarshal([]byte(ts.ReadFile(args[0])), &quote))
 	ts.Check(json.Unmarshal([]byte(ts.ReadFile(args[1])), &bill))
-	var work, kernels int64
+	var work, kernels, fuel int64
 	for _, task := range bill.Tasks {
-		work += task.Work
+		work, fuel = work+task.Work, fuel+task.Fuel
 		kernels += task.Work - int64(record.DefaultParams().GuestWork(uint64(task.Fuel)))
 	}
-	// Go's runtime draws random numbers from the job's seed, which moves the fuel by some tens of nanoseconds of work.
-	const seedNoise = 1000
-	if gap := work - quote.Work.Total; kernels == 0 || kernels != quote.Work.Kernels || max(gap, -gap) > seedNoise {
+	if kernels == 0 || kernels != quote.Work.Kernels || fuel != quote.Work.Fuel || work != quote.Work.Total {
 		ts.Fatalf("the dry run gave %+v, and the bill %+v", quote.Work, bill.Tasks)
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"io/fs"
 	"os"
 	"path"
+	"runtime"
 	"strconv"
 
 	"idlemesh/gpu/model/onnx"
@@ -19,6 +20,9 @@ import (
 )
 
 func main() {
+	// The weights are on the device, so the heap is tiny, and without ballast it would be collected every few samples.
+	ballast := make([]byte, 8<<20)
+	defer runtime.KeepAlive(ballast)
 	if err := run(); err != nil {
 		fmt.Fprintln(os.Stderr, "onnx:", err)
 		os.Exit(1)

@@ -9,7 +9,6 @@ from runners import Mesh, Reference, save
 from tokenizers import Tokenizer
 
 REPOSITORY = "Xenova/all-MiniLM-L6-v2"
-FUEL_PER_WORK = 50  # in a mesh with the default parameters
 SENTENCES = [
     "A ledger records who paid whom.",
     "Idle GPUs run WebAssembly jobs for other people, and their owners are paid for the metered work.",
@@ -45,19 +44,18 @@ def check_embeddings(name, least):
     return cosine >= least
 
 
-def check_dry_run():
+def check_dry_run(path, feeds):
     with tempfile.TemporaryDirectory() as work:
-        job, inputs = Mesh(download()), save(encode(SENTENCES), work)
+        job, inputs = Mesh(path), save(feeds, work)
         quote, bill = job.submit(inputs, "--dry-run")["work"], job.submit(inputs)
     print(f"dry run: work {quote['total']}, fuel {quote['fuel']}; bill: work {bill['work']}, fuel {bill['fuel']}")
-    # Go's runtime draws random numbers from the job's seed, which changes the fuel by a few thousand units.
-    same_kernels = quote["kernels"] == bill["work"] - bill["fuel"] // FUEL_PER_WORK
-    return same_kernels and abs(quote["fuel"] - bill["fuel"]) <= bill["fuel"] // 1000
+    return (quote["total"], quote["fuel"]) == (bill["work"], bill["fuel"])
 
 
 def main():
     # Rounding an activation to 8 bits amplifies the last bit of a float, so the quantized model agrees less closely.
-    return all([check_embeddings("model", 0.9999), check_embeddings("model_quantized", 0.99), check_dry_run()])
+    agree = [check_embeddings("model", 0.9999), check_embeddings("model_quantized", 0.99)]
+    return all([*agree, check_dry_run(download(), encode(SENTENCES))])
 
 
 if __name__ == "__main__":
