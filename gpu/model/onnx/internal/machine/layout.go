@@ -178,7 +178,10 @@ func (m *Machine) Gather(x *Value, axis int, indices *Value) *Value {
 	table := x.Move(axis, 0)
 	shape, width := slices.Concat(indices.Shape, table.Shape[1:]), array.Count(table.Shape[1:])
 	var rows *Value
-	if n := array.Count(shape); n > 0 && size > 0 && (x.IsHeavy() || IsLarge(x.Type, n)) {
+	n := array.Count(shape)
+	// Even a tiny embedding table, such as BERT's for token types, is worth looking up where its result is needed.
+	isEmbedding := x.Type.IsFloat() && x.store.constant && indices.store.variable && n >= heavyLen && width >= 64
+	if n > 0 && size > 0 && (x.IsHeavy() || IsLarge(x.Type, n) || isEmbedding) {
 		rows = m.getRows(m.Dense(table), indices, shape)
 	} else {
 		rows = m.Eval(func(in []*array.Array) *array.Array {
