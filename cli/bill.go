@@ -3,6 +3,7 @@ package cli
 import (
 	"fmt"
 	"maps"
+	"math"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -25,6 +26,9 @@ func (t commands) printBill(m record.Mesh, o outcome, dir string, hasJobFile boo
 			n, humanize.Plural(n, "file"), humanize.Size(bytes), id))
 	}
 	t.State("bill", o.billText())
+	if text := o.stepsText(); text != "" {
+		t.State("steps", text)
+	}
 	x, ok := o.lastSettled()
 	if !ok {
 		return
@@ -113,6 +117,23 @@ func (o outcome) billText() string {
 	return fmt.Sprintf("%s cr for %s at %s cr/GPU-h (metered by %s) · refunded %s · %s",
 		humanize.Credits(o.spent()), workText(work), rate, strings.Join(slices.Sorted(maps.Keys(meter)), " and "),
 		humanize.Credits(o.refund()), strings.Join(providers, ", "))
+}
+
+// stepsText formats the average price of a training step, or returns "" unless the job is one task that reports the
+// metric "steps". The module cannot compute this price, because the auction sets it.
+func (o outcome) stepsText() string {
+	if o.info.Terms.Shards != 1 || len(o.tasks) != 1 {
+		return ""
+	}
+	for _, m := range o.tasks[0].manifest.Metrics {
+		if m.Name == "steps" && m.Value >= 1 && m.Value <= math.MaxUint32 {
+			// A step of a small model costs less than the smallest amount.
+			perThousand := record.Amount(record.MulDiv(uint64(o.spent()), 1000, uint64(m.Value)))
+			return fmt.Sprintf("%d · %s cr per 1,000 steps, including the start of the job",
+				uint64(m.Value), humanize.Credits(perThousand))
+		}
+	}
+	return ""
 }
 
 // workText formats an amount of work as the time that the reference GPU would need for it.
