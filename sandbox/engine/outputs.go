@@ -138,6 +138,8 @@ const (
 	logBurst         = 1000    // lines allowed before rate limiting starts
 	logInterval      = time.Millisecond
 	progressInterval = 20 * time.Millisecond
+
+	maxProgressInterval = 200 * time.Millisecond
 )
 
 // A logger forwards log lines and limits their length, number and rate. The rate limit delays the guest instead of
@@ -177,7 +179,8 @@ type progress struct {
 
 func (p *progress) report(e sandbox.Event) {
 	p.pending = &e
-	if time.Since(p.sent) >= progressInterval {
+	// Relaying a report interrupts the kernels' threads, so reports become rarer as the run goes on.
+	if time.Since(p.sent) >= min(max(time.Since(p.r.times.began)/8, progressInterval), maxProgressInterval) {
 		p.flush()
 	}
 }
