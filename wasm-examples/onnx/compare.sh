@@ -31,7 +31,8 @@ accuracy() {
     "$models"/media/usr/share/pocketsphinx/test/data/librivox/*-0880.wav
 }
 
-speed() { "$python" -B "$scripts/speed.py" "$models" "${ROUNDS:-3}"; }
+# The garbage collector settings of .ci/env are meant for compilers, and users do not have them.
+speed() { env -u GOGC -u GOMEMLIMIT "$python" -B "$scripts/speed.py" "$models" "${ROUNDS:-3}"; }
 
 for part; do
   case $part in

@@ -8,6 +8,7 @@ DIRECTORY keeps the exports between runs. IMAGE is a photograph, and WAV holds E
 import sys
 from pathlib import Path
 
+import minilm
 import numpy as np
 import soundfile
 import transformers
@@ -150,6 +151,8 @@ def main(directory, image, wav, *wanted):
         verdict = "same" if ours == theirs else f"DIFFERENT from {theirs!r}"
         print(f"{repository}: {ours!r}: {verdict}; largest error {error:.1e} of the largest output", flush=True)
         passed = passed and ours == theirs and error < 1e-3
+        if answer is classify:
+            passed = minilm.check_dry_run(model / "model.onnx", pixels(model, media)) and passed
     return passed
 
 

@@ -33,7 +33,7 @@ def cases(directory):
 
     text = " ".join(minilm.SENTENCES * 5)
     return [
-        ("MiniLM, 1 x 128 tokens", minilm.download(), minilm.encode([text], 128), 100),
+        ("MiniLM, 1 x 128 tokens", minilm.download(), minilm.encode([text], 128), 200),
         ("MiniLM, 32 x 128 tokens", minilm.download(), minilm.encode([text] * 32, 128), 4),
         (
             "ResNet-50, 1 image",
