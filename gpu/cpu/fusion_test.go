@@ -121,3 +121,22 @@ func TestEdgeValuesMakeTheSameBits(t *testing.T) {
 		}
 	}
 }
+
+// TestEveryUnfoldingMakesTheSameBits covers long lines with each stride, and a window too large for 32-bit offsets.
+func TestEveryUnfoldingMakesTheSameBits(t *testing.T) {
+	r := rand.New(rand.NewPCG(7, 8))
+	for _, w := range []struct{ stride, dilation uint32 }{{1, 1}, {2, 1}, {3, 2}, {1, 30000}} {
+		const both = 1<<16 + 1
+		c := kernel.Command{Op: kernel.Conv2D, M: 1, N: 7, K: 50, Params: [10]uint32{
+			5, 100, 4/w.stride + 1, 99/w.stride + 1, 3 * both, w.stride * both, w.dilation * both, w.dilation * both,
+		}}
+		var in [4][]float32
+		for i, n := range words(&c) {
+			in[i] = numbers(r, n, false)
+		}
+		want := compute(t, c, in, plainGo)
+		if !slices.Equal(compute(t, c, in, avx2), want) || !slices.Equal(compute(t, c, in, avx512), want) {
+			t.Errorf("%+v differs from plain Go", w)
+		}
+	}
+}

@@ -87,8 +87,8 @@ func (d *direct) prefetchRows(param string, prefetch func(Op)) {
 	}
 }
 
-// prefetchForWrite emits PREFETCHW, which takes a cache line away from the other cores that have read it. Go's assembler
-// does not know the instruction, so it is encoded with the address in AX.
+// prefetchForWrite emits PREFETCHW, which takes a cache line away from the other cores that have read it. Go's
+// assembler does not know the instruction, so it is encoded with the address in AX.
 func prefetchForWrite(m Op) {
 	LEAQ(m, reg.RAX)
 	for _, b := range []U8{0x0f, 0x0d, 0x08} {

@@ -42,7 +42,7 @@ func hostileFiles() []hostileFile {
 	)
 	nested := strings.Repeat(`{"":`, 9000) + "0" + strings.Repeat("}", 9000)
 	return []hostileFile{
-		{"truncated config", config, `{"model_type":"llama","architectures":[`, `"",`, "", 4<<20 - 99, "unexpected end"},
+		{"truncated config", config, `{"architectures":[`, `"",`, "", 4<<20 - 99, "unexpected end"},
 		{"oversized config", config, "{", " ", "}", 5 << 20, "4 MiB"},
 		{"deep config", config, `{"rope_scaling":`, "[", "", 1 << 20, "max depth"},
 		{"long list in config", config, `{"eos_token_id":[`, "0,", "0]}", 4<<20 - 99, "model_type"},
