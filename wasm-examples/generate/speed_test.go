@@ -5,6 +5,7 @@ import (
 	"flag"
 	"fmt"
 	"os"
+	"path/filepath"
 	"runtime"
 	"slices"
 	"strings"
@@ -13,65 +14,69 @@ import (
 	"time"
 
 	"idlemesh/gpu/model/gguf"
-	"idlemesh/gpu/model/modeltest"
+	"idlemesh/gpu/model/tokenizer"
 	"idlemesh/wasm-examples/trial"
 )
 
-var rounds = flag.Int("rounds", 3, "number of rounds in which TestSpeed alternates between both programs")
+var (
+	rounds = flag.Int("rounds", 3, "number of rounds in which TestSpeed alternates between both programs")
+	models = flag.String("models", "", "`paths` of the GGUF files for TestSpeed, separated as in PATH")
+)
 
 // TestSpeed prints the tokens per second of this module in the sandbox, and of llama.cpp with and without flash
-// attention. It reports the best round of each. The model has 12 of the 16 layers of Llama 3.2 1B.
+// attention. It reports the best round of each.
 func TestSpeed(t *testing.T) {
-	if *llamaCpp == "" {
-		t.Skip("requires -llama.cpp; see compare.sh")
+	if *llamaCpp == "" || *models == "" {
+		t.Skip("requires -llama.cpp and -models; see compare.sh")
 	}
+	for _, path := range filepath.SplitList(*models) {
+		t.Run(filepath.Base(path), func(t *testing.T) { compareSpeed(t, path) })
+	}
+}
+
+func compareSpeed(t *testing.T, path string) {
 	const prompt, steps = 512, 64
-	for _, typ := range []gguf.Type{gguf.Q4K, gguf.Q8} {
-		t.Run(typ.String(), func(t *testing.T) {
-			path := fileOf(t, modeltest.Model{Family: "llama", Dim: 2048, Hidden: 8192, Layers: 12, Heads: 32,
-				KVHeads: 8, Head: 64, Vocab: 128256,
-				Type: typ, Mixed: typ == gguf.Q4K, Shared: true})
-			b := must(os.ReadFile(path))
-			run := trial.Prepare(t, "exe", map[string]string{"model": string(b)})
-			job := func(steps int, text string) (seconds, generated float64) {
-				began := time.Now()
-				result := run("-temperature", "0", "-steps", fmt.Sprint(steps), "-prompt", text)
-				return time.Since(began).Seconds(), result.Metrics["tokens"]
-			}
-			var start, prefill, decode, memory []float64
-			var theirs, a answer
-			job(1, "")
-			for range *rounds {
-				for range 2 {
-					one, _ := job(1, "")
-					read, first := job(prompt, strings.Repeat("x", prompt-2))
-					written, generated := job(steps+1, "")
-					if first != 1 || generated != steps+1 {
-						t.Fatalf("wrote %v and %v tokens, want 1 and %d", first, generated, steps+1)
-					}
-					start, prefill, decode, memory = append(start, one), append(prefill, read), append(decode, written),
-						append(memory, readsPerSecond(b))
-					a = runLlamaCpp(t, request{
-						Model: path, Prompt: tokens(prompt), Steps: steps, Threads: runtime.GOMAXPROCS(0),
-						Flash: len(start)%2 == 0, Timed: true,
-					})
-					theirs.Prefill, theirs.Decode = max(theirs.Prefill, a.Prefill), max(theirs.Decode, a.Decode)
-				}
-			}
-			token := (slices.Min(decode) - slices.Min(start)) / steps
-			// Startup time is removed by subtracting a baseline run. That run also generated one token, so add the
-			// time of one token back.
-			ours := answer{Decode: 1 / token, Prefill: prompt / (slices.Min(prefill) - slices.Min(start) + token)}
-			gb := float64(len(b)) / 1e9
-			t.Logf("%d MB, %d threads; llama.cpp %s, %s", len(b)/1e6, runtime.GOMAXPROCS(0), a.Release, a.System)
-			t.Logf("prefill: ours %.1f, llama.cpp %.1f, ratio %.2f",
-				ours.Prefill, theirs.Prefill, ours.Prefill/theirs.Prefill)
-			t.Logf("decode: ours %.1f, llama.cpp %.1f, ratio %.2f",
-				ours.Decode, theirs.Decode, ours.Decode/theirs.Decode)
-			t.Logf("GB/s: ours %.1f, llama.cpp %.1f, a plain read %.1f; a job of one token %.2f s",
-				ours.Decode*gb, theirs.Decode*gb, slices.Max(memory)*gb, slices.Min(start))
-		})
+	b := must(os.ReadFile(path))
+	f := must(gguf.Read(bytes.NewReader(b), int64(len(b))))
+	tok := must(tokenizer.FromGGUF(f, len(f.Values["tokenizer.ggml.tokens"].([]string))))
+	// A trained model goes on counting, so it does not stop early.
+	short, long := "1, 2, 3,", "Once"+strings.Repeat(" again", prompt-1)
+	if n := len(tok.Encode(long)); n != prompt {
+		t.Fatalf("the prompt has %d tokens, want %d", n, prompt)
 	}
+	run := trial.Prepare(t, "exe", map[string]string{"model": string(b)})
+	seconds := func(text string, tokens int) float64 {
+		began := time.Now()
+		result := run("-temperature", "0", "-steps", fmt.Sprint(len(tok.Encode(text))+tokens), "-prompt", text)
+		if n := result.Metrics["tokens"]; n != float64(tokens) {
+			t.Fatalf("wrote %v tokens, want %d", n, tokens)
+		}
+		return time.Since(began).Seconds()
+	}
+	var empty, start, prefill, decode, memory []float64
+	var theirs, a answer
+	seconds(short, 1)
+	for i := range 2 * *rounds {
+		empty, prefill = append(empty, seconds(short, 0)), append(prefill, seconds(long, 1))
+		start, decode = append(start, seconds(short, 1)), append(decode, seconds(short, steps+1))
+		memory = append(memory, readsPerSecond(b))
+		a = runLlamaCpp(t, request{
+			Model: path, Prompt: tok.Encode(long), Steps: steps, Threads: runtime.GOMAXPROCS(0), Flash: i%2 == 1,
+			Timed: true,
+		})
+		theirs.Prefill, theirs.Decode = max(theirs.Prefill, a.Prefill), max(theirs.Decode, a.Decode)
+	}
+	// Each figure is the difference between two jobs, which leaves out starting the module and loading the model.
+	ours := answer{
+		Prefill: prompt / (slices.Min(prefill) - slices.Min(empty)),
+		Decode:  steps / (slices.Min(decode) - slices.Min(start)),
+	}
+	gb := float64(len(b)) / 1e9
+	t.Logf("%d MB, %d threads; llama.cpp %s, %s", len(b)/1e6, runtime.GOMAXPROCS(0), a.Release, a.System)
+	t.Logf("prefill: ours %.1f, llama.cpp %.1f, ratio %.2f", ours.Prefill, theirs.Prefill, ours.Prefill/theirs.Prefill)
+	t.Logf("decode: ours %.1f, llama.cpp %.1f, ratio %.2f", ours.Decode, theirs.Decode, ours.Decode/theirs.Decode)
+	t.Logf("GB/s: ours %.1f, llama.cpp %.1f, a plain read %.1f; a job of one token %.2f s",
+		ours.Decode*gb, theirs.Decode*gb, slices.Max(memory)*gb, slices.Min(start))
 }
 
 // readsPerSecond measures memory bandwidth, as the number of times per second that all threads together can read b.
