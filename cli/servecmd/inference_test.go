@@ -93,9 +93,8 @@ func (m *mesh) reclaimDuringTranscription(path string) {
 	if m.read(&s, "models", "show", "m"); len(s.Figures) != 1 {
 		m.Fatalf("got model statistics %+v, want one figure", s)
 	}
-	// The receipt also covers loading the model, which costs more than one short recording.
 	share := got.Usage.Cost / (s.Figures[0].PerMillion * s.Figures[0].Tokens / 1e6)
-	if m.Logf("keys were charged %.3f of the receipt", share); share < 0.1 || share > 1 {
+	if m.Logf("keys were charged %.3f of the receipt", share); share < 0.5 || share > 1 {
 		m.Error("want keys to be charged for everything except loading the model")
 	}
 }
