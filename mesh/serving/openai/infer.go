@@ -19,11 +19,7 @@ import (
 
 // mountInference registers the routes of the Open Inference Protocol.
 func (a API) mountInference(s *web.Server) {
-	handle := func(pattern string, access web.Access, h handler) {
-		s.Handle(pattern, access, a.withErrors(h, func(w http.ResponseWriter, _ *http.Request, e *web.Error) {
-			web.JSON(w, e.Status, object{"error": e.Message})
-		}))
-	}
+	handle := func(pattern string, access web.Access, h handler) { s.Handle(pattern, access, a.withErrors(h)) }
 	handle("GET /v2/health/live", web.Public, constant(object{"live": true}))
 	handle("GET /v2/health/ready", web.Public, a.serverReady)
 	handle("GET /v2", web.Keyed, constant(object{

@@ -56,7 +56,7 @@ func (a API) routes() map[string]handler {
 // Mount registers the API and the playground on a server.
 func (a API) Mount(s *web.Server) {
 	for pattern, h := range a.routes() {
-		s.Handle(pattern, web.Keyed, a.withErrors(h, web.Refuse))
+		s.Handle(pattern, web.Keyed, a.withErrors(h))
 	}
 	a.mountInference(s)
 	s.Handle("/", web.Public, a.withErrors(func(_ http.ResponseWriter, r *http.Request) error {
@@ -65,7 +65,7 @@ func (a API) Mount(s *web.Server) {
 			Message: fmt.Sprintf("no route for %.10s %.80s; the base URL must end in /v1, and /openapi.yaml lists the routes",
 				r.Method, r.URL.Path),
 		}
-	}, web.Refuse))
+	}))
 	html := page
 	if s.NeedsKeys() {
 		html = strings.Replace(page, `id="login" hidden`, `id="login"`, 1)
@@ -75,7 +75,7 @@ func (a API) Mount(s *web.Server) {
 	s.Handle("GET /openapi.yaml", web.Public, web.File("application/yaml", description))
 }
 
-func (a API) withErrors(h handler, refuse func(http.ResponseWriter, *http.Request, *web.Error)) http.HandlerFunc {
+func (a API) withErrors(h handler) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		err := h(w, r)
 		if err == nil {
@@ -87,7 +87,7 @@ func (a API) withErrors(h handler, refuse func(http.ResponseWriter, *http.Reques
 		} else if e.Status == 429 || e.Status == 503 {
 			w.Header().Set("Retry-After", "1")
 		}
-		refuse(w, r, e)
+		web.Refuse(w, r, e)
 	}
 }
 

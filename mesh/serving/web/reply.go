@@ -30,16 +30,20 @@ func (e *Error) MarshalJSON() ([]byte, error) {
 	return json.Marshal(map[string]any{"error": body})
 }
 
-// Refuse writes e as the response: as plain text if the client asked for HTML, and as JSON otherwise.
+// Refuse writes e as the response: as plain text if the client asked for HTML, and as JSON otherwise. On the routes
+// of the Open Inference Protocol, the error is a string.
 func Refuse(w http.ResponseWriter, r *http.Request, e *Error) {
 	if e.Status == http.StatusUnauthorized {
 		w.Header().Set("WWW-Authenticate", "Bearer")
 	}
-	if strings.HasPrefix(r.Header.Get("Accept"), "text/html") {
+	switch {
+	case strings.HasPrefix(r.Header.Get("Accept"), "text/html"):
 		http.Error(w, e.Message, e.Status)
-		return
+	case strings.HasPrefix(r.URL.Path+"/", "/v2/"):
+		JSON(w, e.Status, map[string]string{"error": e.Message})
+	default:
+		JSON(w, e.Status, e)
 	}
-	JSON(w, e.Status, e)
 }
 
 // JSON writes v as a JSON response.
