@@ -84,6 +84,10 @@ func (t commands) nodeCommand() *cli.Command {
 					Usage: "`SIZE` of device memory per tenant when the device is the CPU (default: 1GiB)",
 				},
 				&cli.UintFlag{Name: "slots", Usage: "Run up to `N` tasks at once (default: one per CPU or 4 GiB of GPU)"},
+				&cli.StringFlag{
+					Name:  "snapshot-every",
+					Usage: "Snapshot a task after each `DURATION` of work, and first after a quarter of it (default: 1m)",
+				},
 				&cli.DurationFlag{Name: "idle", Hidden: true},
 			}, slices.Concat(nodeweb.Flags(), localnode.ClusterFlags())...),
 			Description: "meshctl node run\n" +
@@ -166,6 +170,9 @@ func (t commands) nodeConfig(c *cli.Context) (node.Config, error) {
 		}
 		cfg.Workers.CPUMemory = n
 	}
+	if cfg.SaveEvery, err = durationFlag(c, "snapshot-every", time.Second, time.Hour); err != nil {
+		return cfg, err
+	}
 	cfg.Workers.Device, cfg.Workers.Slots = c.String("device"), int(cfg.Policy.Slots)
 	if err := checkDevice(cfg.Workers.Device); err != nil {
 		return cfg, err
@@ -185,13 +192,18 @@ const (
 
 // raftTimeout returns the value of --raft-timeout, or zero for the default.
 func raftTimeout(c *cli.Context) (time.Duration, error) {
-	if !c.IsSet("raft-timeout") {
+	return durationFlag(c, "raft-timeout", minRaftTimeout, maxRaftTimeout)
+}
+
+// durationFlag returns the value of a flag of node run, or zero if it is not set.
+func durationFlag(c *cli.Context, name string, least, most time.Duration) (time.Duration, error) {
+	if !c.IsSet(name) {
 		return 0, nil
 	}
-	d, err := time.ParseDuration(c.String("raft-timeout"))
-	if err != nil || d < minRaftTimeout || d > maxRaftTimeout {
-		return 0, term.Usage("", "node run: --raft-timeout: %q: expected a duration from %v to %v, such as 2s",
-			c.String("raft-timeout"), minRaftTimeout, maxRaftTimeout)
+	d, err := time.ParseDuration(c.String(name))
+	if err != nil || d < least || d > most {
+		return 0, term.Usage("", "node run: --%s: %q: expected a duration from %v to %v, such as 2s",
+			name, c.String(name), least, most)
 	}
 	return d, nil
 }

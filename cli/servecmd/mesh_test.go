@@ -110,9 +110,11 @@ func stop(cmd *exec.Cmd, by os.Signal) error {
 	return cmd.Wait()
 }
 
+// startProvider starts a provider that takes snapshots early. With the default, a fast machine would end a short
+// fine-tune's leases before their first snapshot.
 func (m *mesh) startProvider(i int) {
 	m.providers[i] = m.start(m.command(i, "node", "run", "--join", m.join, "--device", "cpu", "--cpu-memory",
-		"4GiB", "--slots", "4", "--floor", "0.0002"))
+		"4GiB", "--slots", "4", "--floor", "0.0002", "--snapshot-every", "8s"))
 }
 
 func small(typ gguf.Type) modeltest.Model {
