@@ -7,6 +7,7 @@ import (
 	"flag"
 	"math"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -18,22 +19,27 @@ import (
 )
 
 var (
-	deviceIndex = flag.Int("device", 0, "index of the OpenCL device to test")
+	deviceIndex = flag.Int("device", -1, "index of the OpenCL device to test, instead of PoCL's")
 	maxGroup    = flag.Uint64("group", simt.LargeGroup, "pretend that work-groups have at most this many threads")
 )
 
-// openDevice opens the device under test. It skips the test if this machine has no OpenCL device.
+// openDevice opens the device under test. The default is PoCL, without which the test is skipped, because other devices
+// may fail the cases that depend on optional features such as subnormal numbers.
 func openDevice(t *testing.T) *Backend {
 	t.Helper()
 	all, err := Devices()
-	if errors.Is(err, ErrNoDevice) {
-		t.Skip(err)
+	i := *deviceIndex
+	if i < 0 {
+		i = slices.IndexFunc(all, func(d Device) bool { return strings.Contains(d.Description, "Portable Computing") })
+	}
+	if i < 0 {
+		t.Skipf("requires pocl-opencl-icd or the flag -device: %d devices, %v", len(all), err)
 	}
 	cl, err := loadDriver(libraries()...)
-	if err != nil || *deviceIndex >= len(all) {
+	if err != nil || i >= len(all) {
 		t.Fatalf("%d devices, %v", len(all), err)
 	}
-	d := all[*deviceIndex]
+	d := all[i]
 	d.maxGroup = min(d.maxGroup, *maxGroup)
 	b, err := open(cl, d)
 	if err != nil {
