@@ -83,7 +83,10 @@ func (t commands) nodeCommand() *cli.Command {
 					Name:  "cpu-memory",
 					Usage: "`SIZE` of device memory per tenant when the device is the CPU (default: 1GiB)",
 				},
-				&cli.UintFlag{Name: "slots", Usage: "Run up to `N` tasks at once (default: one per CPU or 4 GiB of GPU)"},
+				&cli.UintFlag{
+					Name:  "slots",
+					Usage: "Run up to `N` tasks at once (default: one per CPU, at most one per 4 GiB of GPU memory)",
+				},
 				&cli.StringFlag{
 					Name:  "snapshot-every",
 					Usage: "Snapshot a task after each `DURATION` of work, and first after a quarter of it (default: 1m)",
