@@ -183,9 +183,12 @@ func rowsPerTask(p matmul) int {
 type scratch struct {
 	a, b, sums []float32
 	image      []float32
+	results    []float32 // results of the chunks of attentionPacked
 	unfolder   unfolder
-	edge       [96]float32
-	zero       [32]float32
+	// These arrays hold the byte offsets of a chunk's KV cache pages and of some more, in B and after expansion.
+	offsets, expanded [32]int
+	edge              [96]float32
+	zero              [32]float32
 }
 
 // getScratch takes a scratch from the pool. The caller must return it with o.scratch.Put.

@@ -24,13 +24,23 @@ func (o *call) dot(a, b []float32) float32 {
 }
 
 func (o *call) exponentials(v []float32) float32 {
-	n := len(v) &^ 7
-	if !o.simd || n == 0 {
+	if !o.simd || len(v) < 8 {
 		return exponentials(v)
 	}
-	m := max8(len(v), &v[0])
+	_, sum := o.exponentialsAndMaximum(v)
+	return sum
+}
+
+// exponentialsAndMaximum is like exponentials, and also returns the maximum that it has subtracted. It needs SIMD.
+func (o *call) exponentialsAndMaximum(v []float32) (m, sum float32) {
+	n := len(v) &^ 7
+	if n == 0 {
+		m = maxOrNaN(v)
+	} else {
+		m = max8(len(v), &v[0])
+	}
 	if m-m != 0 { // m is NaN or infinite.
-		return exponentials(v)
+		return m, exponentials(v)
 	}
 	var s [lanes]float32
 	exp8(n, &v[0], m, &s[0])
@@ -44,7 +54,7 @@ func (o *call) exponentials(v []float32) float32 {
 			s[j%lanes] += v[j]
 		}
 	}
-	return fold(&s)
+	return m, fold(&s)
 }
 
 func (o *call) divide(v []float32, by float32) {

@@ -27,12 +27,13 @@ type call struct {
 	residual  []uint32         // what the first of them adds
 
 	split
-	grid  grid
-	queue rangeQueue
-	p     matmul
-	conv  convolution
-	stats []float32 // inverse standard deviation and mean of each row, for normBack
-	axes  axes
+	grid         grid
+	queue        rangeQueue
+	p            matmul
+	conv         convolution
+	stats        []float32 // inverse standard deviation and mean of each row, for normBack
+	axes         axes
+	chunkResults []float32 // results of attentionPacked's chunks, if several threads share a bundle
 }
 
 // A split describes how forRows or forSpans divides a kernel's work into parallel blocks.
@@ -109,6 +110,10 @@ func (o *call) runToken(m, n int) error {
 		o.kvAppend()
 	case kernel.Attention, kernel.AttentionPaged:
 		o.attention()
+	case kernel.KVPack:
+		o.kvPack()
+	case kernel.AttentionPacked:
+		o.attentionPacked()
 	case kernel.ArgMax:
 		o.forRows(m, n, (*call).argmax)
 	case kernel.TopK:

@@ -368,3 +368,133 @@ func winogradOutput8(channels int, offsets *[8]int, masks *[8][2][8]int32, image
 //
 //go:noescape
 func winogradOutputMasked8(channels int, offsets *[8]int, masks *[8][2][8]int32, image *float32, wide int, plane int, matrices *float32, tiles int, stride int, bias *float32, floor float32)
+
+// pageScoresF16x1 is a pageKernel.
+//
+//go:noescape
+func pageScoresF16x1(pages int, k int, a *float32, b *byte, offsets *int, out *float32)
+
+// pageValuesF16x1 is a pageKernel.
+//
+//go:noescape
+func pageValuesF16x1(pages int, k int, a *float32, b *byte, offsets *int, out *float32)
+
+// pageScoresF32x1 is a pageKernel.
+//
+//go:noescape
+func pageScoresF32x1(pages int, k int, a *float32, b *byte, offsets *int, out *float32)
+
+// pageValuesF32x1 is a pageKernel.
+//
+//go:noescape
+func pageValuesF32x1(pages int, k int, a *float32, b *byte, offsets *int, out *float32)
+
+// pageScoresF16x2 is a pageKernel.
+//
+//go:noescape
+func pageScoresF16x2(pages int, k int, a *float32, b *byte, offsets *int, out *float32)
+
+// pageValuesF16x2 is a pageKernel.
+//
+//go:noescape
+func pageValuesF16x2(pages int, k int, a *float32, b *byte, offsets *int, out *float32)
+
+// pageScoresF32x2 is a pageKernel.
+//
+//go:noescape
+func pageScoresF32x2(pages int, k int, a *float32, b *byte, offsets *int, out *float32)
+
+// pageValuesF32x2 is a pageKernel.
+//
+//go:noescape
+func pageValuesF32x2(pages int, k int, a *float32, b *byte, offsets *int, out *float32)
+
+// pageScoresF16x3 is a pageKernel.
+//
+//go:noescape
+func pageScoresF16x3(pages int, k int, a *float32, b *byte, offsets *int, out *float32)
+
+// pageValuesF16x3 is a pageKernel.
+//
+//go:noescape
+func pageValuesF16x3(pages int, k int, a *float32, b *byte, offsets *int, out *float32)
+
+// pageScoresF32x3 is a pageKernel.
+//
+//go:noescape
+func pageScoresF32x3(pages int, k int, a *float32, b *byte, offsets *int, out *float32)
+
+// pageValuesF32x3 is a pageKernel.
+//
+//go:noescape
+func pageValuesF32x3(pages int, k int, a *float32, b *byte, offsets *int, out *float32)
+
+// pageScoresF16x4 is a pageKernel.
+//
+//go:noescape
+func pageScoresF16x4(pages int, k int, a *float32, b *byte, offsets *int, out *float32)
+
+// pageValuesF16x4 is a pageKernel.
+//
+//go:noescape
+func pageValuesF16x4(pages int, k int, a *float32, b *byte, offsets *int, out *float32)
+
+// pageScoresF32x4 is a pageKernel.
+//
+//go:noescape
+func pageScoresF32x4(pages int, k int, a *float32, b *byte, offsets *int, out *float32)
+
+// pageValuesF32x4 is a pageKernel.
+//
+//go:noescape
+func pageValuesF32x4(pages int, k int, a *float32, b *byte, offsets *int, out *float32)
+
+// pageScoresF16x5 is a pageKernel.
+//
+//go:noescape
+func pageScoresF16x5(pages int, k int, a *float32, b *byte, offsets *int, out *float32)
+
+// pageValuesF16x5 is a pageKernel.
+//
+//go:noescape
+func pageValuesF16x5(pages int, k int, a *float32, b *byte, offsets *int, out *float32)
+
+// pageScoresF32x5 is a pageKernel.
+//
+//go:noescape
+func pageScoresF32x5(pages int, k int, a *float32, b *byte, offsets *int, out *float32)
+
+// pageValuesF32x5 is a pageKernel.
+//
+//go:noescape
+func pageValuesF32x5(pages int, k int, a *float32, b *byte, offsets *int, out *float32)
+
+// pageScoresF16x6 is a pageKernel.
+//
+//go:noescape
+func pageScoresF16x6(pages int, k int, a *float32, b *byte, offsets *int, out *float32)
+
+// pageValuesF16x6 is a pageKernel.
+//
+//go:noescape
+func pageValuesF16x6(pages int, k int, a *float32, b *byte, offsets *int, out *float32)
+
+// pageScoresF32x6 is a pageKernel.
+//
+//go:noescape
+func pageScoresF32x6(pages int, k int, a *float32, b *byte, offsets *int, out *float32)
+
+// pageValuesF32x6 is a pageKernel.
+//
+//go:noescape
+func pageValuesF32x6(pages int, k int, a *float32, b *byte, offsets *int, out *float32)
+
+// expandKeys converts the Q8_0 blocks of keys at the given byte offsets from b to float32.
+//
+//go:noescape
+func expandKeys(pages int, dim int, b *byte, offsets *int, out *float32)
+
+// expandValues converts one 16×16 tile of Q8_0 values to float32 for each of the byte offsets.
+//
+//go:noescape
+func expandValues(pages int, ints *byte, scales *byte, offsets *int, out *float32)

@@ -27,3 +27,5 @@ func (o *call) maxPoolSIMD(*kernel.Window, int) bool { return false }
 func (o *call) storeRow(p *matmul, i, j int, sums []float32) { p.store(i, j, sums) }
 
 func (o *call) rotate(x, y, cos, sin []float32) { rotate(x, y, cos, sin) }
+
+func (o *call) attendChunkSIMD(*bundle, int, *scratch) bool { return false }

@@ -83,6 +83,11 @@ func validCommands() map[string]kernel.Command {
 			Op: kernel.AttentionPaged, Flags: kernel.Causal, M: 2, N: 4, K: 2, L: 2, Dst: d, A: a, B: b, C: i32(3),
 			Params: [10]uint32{3, 5, 5: 2},
 		},
+		"kv_pack": {Op: kernel.KVPack, M: 2, K: 32, L: 2, Dst: typed(1, kernel.Q80), A: at(2, 0), B: at(3, 0)},
+		"attention_packed": {
+			Op: kernel.AttentionPacked, M: 2, N: 4, K: 16, L: 2, Dst: at(1, 0), A: at(2, 0), B: typed(3, kernel.F16), C: i32(4),
+			Params: [10]uint32{1: 5, 5: 2},
+		},
 		"sgd":       {Op: kernel.SGD, M: 2, N: 3, Dst: d, A: a, C: c, Params: [10]uint32{1}},
 		"adamw":     {Op: kernel.AdamW, M: 2, N: 3, Dst: d, A: a, C: c},
 		"clip_norm": {Op: kernel.ClipNorm, M: 2, N: 3, Dst: d, A: a, B: b},
@@ -153,7 +158,8 @@ func TestOpNumbersAreStable(t *testing.T) {
 		"16 rmsnorm,17 layernorm,18 softmax,19 log_softmax,20 " +
 		"batchnorm,21 rmsnorm_back,22 layernorm_back,23 softmax_back,24 xent,25 xent_back,32 add,33 mul,34 unary,35 " +
 		"binary,36 unary_back,40 swiglu,41 swiglu_back,48 get_rows,49 rope,50 kv_append,51 attention,52 " +
-		"get_rows_back,53 attention_back,54 attention_paged,55 attention_f16,64 argmax,65 topk,66 sample,67 " +
+		"get_rows_back,53 attention_back,54 attention_paged,55 attention_f16,56 kv_pack," +
+		"57 attention_packed,64 argmax,65 topk,66 sample,67 " +
 		"reduce,68 pool2d,80 fill,81 copy,82 transpose,83 cast,84 random,96 sgd,97 adamw,98 clip_norm"
 	if s := strings.Join(got, ","); s != want {
 		t.Errorf("numbers are %s,\nwant %s", s, want)

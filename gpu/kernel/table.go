@@ -233,6 +233,20 @@ Cost: as in attention, and the size of C.`,
 		`Dst = the result of attention, for which queries, keys, values and softmax weights may be rounded to binary16
 Operands, flags, Params and cost as in attention, or as in attention_paged if Params[5] is not 0. A GPU may use fp16 tensor cores and an online softmax; a CPU runs attention. The result is unspecified if a query, key or value is not finite in binary16.`,
 		"MNKL", Causal, 6, false, anyAttention},
+	{KVPack, "kv_pack", "5", true,
+		`rows p..p+M-1 of the page Dst = the keys A[M,L,K] and the values B[M,L,K], in 16 or 8 bits
+Dst is F16, with K a multiple of 16, or Q8_0, with K a multiple of 32. K is at most 384. Params: 0 the row p; p+M is at most 16.
+A page has a block for the keys of each head, and then one for the values of each head. In a block, element d of row r has index 16·d + r for keys, and 256·(d/16) + 16·r + d mod 16 for values. An F16 block has 16·K binary16 numbers. A Q8_0 block has 16·K int8 integers and then binary16 scales, of which that of element d of row r has index 16·(d/32) + r.
+Rounding to binary16 is to nearest, ties to even, and saturates at ±65504; NaN gives 0x7e00. A scale is m/127 rounded to binary16, m the largest magnitude of its 32 elements, and NaN if one of them is not finite. An integer is v/scale rounded, ties to even, and at most 127 in magnitude; it is 0 unless the scale is above 0.
+Cost: 8·M·L·K FLOP; 12·M·L·K bytes.`,
+		"M-KL", 0, 1, false, kvPack},
+	{AttentionPacked, "attention_packed", "5", true,
+		`Dst[M,N,K] = attention over a KV cache whose pages kv_pack has written
+B holds the pages, and is F16 or Q8_0; an element of Q8_0 is scale·integer. Other operands, sizes, flags and Params as in attention_paged.
+A score is the sum over d, as in gemm, of (scale·query)·key, and is then capped. Rows 384·c to 384·c + 383 form chunk c. For the rows that a token sees of a chunk: m is the largest score; e = exp(score - m) as in softmax; s = lanes(e); p = the sum of e·value as in gemm.
+Over the chunks of which the token sees a row: w = exp(m - the largest m) as in softmax; Dst = the sum of w·p as in gemm, divided by lanes(w·s).
+Cost: as in attention_paged, with the bytes that the keys and values have in their type.`,
+		"MNKL", Causal, 6, false, attentionPacked},
 	{ArgMax, "argmax", "1", true, `Dst I32[M] = the lowest index of the maximum of each row of A[M,N]
 NaN is below everything; a row of NaN gives 0. Cost: M·N FLOP; each operand once.`,
 		"MN--", 0, 0, false, argmax},

@@ -3,6 +3,7 @@ package kerneltest
 import (
 	"fmt"
 	"math"
+	"slices"
 	"testing"
 
 	"idlemesh/gpu/internal/selftest"
@@ -33,7 +34,8 @@ func RunExact(t *testing.T, d, reference Backend) {
 			}
 		})
 	}
-	for _, c := range append(selftest.ExactCommands(), tiledCommands(kernel.Gemm, kernel.Attention)...) {
+	for _, c := range slices.Concat(selftest.ExactCommands(), tiledCommands(kernel.Gemm, kernel.Attention),
+		packedCommands()) {
 		for v, values := range []string{"ordinary", "tiny", "zeros", "special"} {
 			run(selftest.NewCase(selftest.Describe(c)+"/"+values, selftest.Values(v), c), 0)
 		}

@@ -102,6 +102,11 @@ type scoring struct {
 }
 
 func attention(name string, flags uint16, s [6]int, how scoring) testCase {
+	n := s[5] * s[3] * s[2]
+	return attentionOver(name, flags, s, how, numbers(62, n), numbers(63, n))
+}
+
+func attentionOver(name string, flags uint16, s [6]int, how scoring, keys, values []float64) testCase {
 	scale := how.scale
 	m, heads, dim, kvHeads, pos, rows := s[0], s[1], s[2], s[3], s[4], s[5]
 	c := kernel.Command{
@@ -112,7 +117,6 @@ func attention(name string, flags uint16, s [6]int, how scoring) testCase {
 		scale = 1 / math.Sqrt(float64(dim))
 	}
 	q, width := numbers(61, m*heads*dim), kvHeads*dim
-	keys, values := numbers(62, rows*width), numbers(63, rows*width)
 	tr := testCase{name: name, c: c, in: [4][]uint32{make([]uint32, len(q)), words(q), words(keys), words(values)}}
 	for h := range m * heads {
 		seen := rows

@@ -55,6 +55,7 @@ func main() {
 	clampKernel()
 	layerNormKernels()
 	winogradKernels()
+	pageKernels()
 	Generate()
 }
 

@@ -49,9 +49,25 @@ func ExactCommands() []kernel.Command {
 	windowed := Attention(kernel.AttentionPaged, 3, 4, 2, 32, 500)
 	windowed.Params[3], windowed.Params[4] = 401, math.Float32bits(2)
 	tiles := [10]uint32{6, 11, 6, 11, 3 * square, square, square, 8: 1, 9: 35}
-	return append(all, Attention(kernel.Attention, 3, 3, 1, 20, 390), Attention(kernel.Attention, 5, 6, 2, 64, 401),
+	all = append(all, Attention(kernel.Attention, 3, 3, 1, 20, 390), Attention(kernel.Attention, 5, 6, 2, 64, 401),
 		windowed, kernel.Command{Op: kernel.WinogradInput, M: 2, N: 3, L: 11, Params: tiles},
 		kernel.Command{Op: kernel.WinogradOutput, M: 2, N: 3, L: 11, C: Present, Params: tiles})
+	for _, t := range []kernel.DType{kernel.F16, kernel.Q80} {
+		all = append(all, PackedAttention(t, 3, 4, 2, 32, 770), kernel.Command{
+			Op: kernel.KVPack, M: 5, K: 64, L: 2, Dst: kernel.Operand{Type: t}, Params: [10]uint32{3},
+		})
+	}
+	return all
+}
+
+// PackedAttention is like Attention for a KV cache of type t. Its scale keeps the scores of generated keys moderate.
+func PackedAttention(t kernel.DType, tokens, heads, kvHeads, dim, rows uint32) kernel.Command {
+	c := Attention(kernel.AttentionPacked, tokens, heads, kvHeads, dim, rows)
+	c.B.Type, c.Params[2], c.Params[5] = t, math.Float32bits(0x1.3p-16), 4
+	if t == kernel.Q80 {
+		c.Params[2] = math.Float32bits(0x1.3p-22)
+	}
+	return c
 }
 
 func unaryParams(f kernel.Function) [10]uint32 {
@@ -105,7 +121,9 @@ func rowCommands() []kernel.Command {
 // Describe names a command by its kernel, the type of its weights and its sizes.
 func Describe(c kernel.Command) string {
 	name := kernel.Find(c.Op).Name
-	if format := c.A.Type.Format().Name + c.B.Type.Format().Name; format != "" {
+	if format := c.A.Type.Format().Name + c.B.Type.Format().Name; c.Op == kernel.KVPack {
+		name += "," + c.Dst.Type.Format().Name
+	} else if format != "" {
 		name += "," + format
 	}
 	return fmt.Sprintf("%s,%dx%dx%dx%d,flags=%d,p0=%#x", name, c.M, c.N, c.K, c.L, c.Flags, c.Params[0])

@@ -60,6 +60,18 @@ func (p *Plan) attentionTiled() {
 	}
 }
 
+func (p *Plan) attentionPacked() {
+	chunks, pairs := ceilDiv(uint64(p.c.Params[1]), kernel.ChunkRows), uint64(p.c.M)*uint64(p.c.N)
+	size := 4 * chunks * (2 + uint64(p.c.K) + kernel.ChunkRows)
+	batch := batchSize(pairs, size)
+	p.needScratch(batch * size)
+	for from := uint64(0); from < pairs; from += batch {
+		n, q := min(batch, pairs-from), [...]uint32{uint32(from), uint32(from >> 32), uint32(chunks)}
+		p.run("attention_packed", n*chunks, q[:]...)
+		p.run("attention_packed_merge", n, q[:]...)
+	}
+}
+
 func (p *Plan) attentionBack() {
 	rows, pairs := uint64(p.c.Params[1]), uint64(p.c.M)*uint64(p.c.N)
 	batch := batchSize(pairs, 8*rows)

@@ -127,6 +127,10 @@ func (p *Plan) Add(c *kernel.Command, at [4]uint64) {
 		p.normBack()
 	case kernel.Attention, kernel.AttentionPaged:
 		p.attention()
+	case kernel.KVPack:
+		p.threads(name, 2*m*l*k)
+	case kernel.AttentionPacked:
+		p.attentionPacked()
 	case kernel.AttentionBack:
 		p.attentionBack()
 	case kernel.TopK:

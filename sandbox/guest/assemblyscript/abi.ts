@@ -44,6 +44,8 @@ export const GET_ROWS_BACK: u16 = 52; // Dst[B[i],·] += A[i,·] for i < M in as
 export const ATTENTION_BACK: u16 = 53; // Dst = the gradients of attention's queries, keys and values, concatenated; A holds the queries, keys and values, concatenated, and B is the output gradient
 export const ATTENTION_PAGED: u16 = 54; // Dst[M,N,K] = attention over a KV cache in pages of 16 rows, bit-identical to attention
 export const ATTENTION_F16: u16 = 55; // Dst = the result of attention, for which queries, keys, values and softmax weights may be rounded to binary16
+export const KV_PACK: u16 = 56; // rows p..p+M-1 of the page Dst = the keys A[M,L,K] and the values B[M,L,K], in 16 or 8 bits
+export const ATTENTION_PACKED: u16 = 57; // Dst[M,N,K] = attention over a KV cache whose pages kv_pack has written
 export const ARGMAX: u16 = 64; // Dst I32[M] = the lowest index of the maximum of each row of A[M,N]
 export const TOPK: u16 = 65; // Dst[M,K], C I32[M,K] = the K largest of each row of A[M,N] and their indices
 export const SAMPLE: u16 = 66; // Dst I32[M] = an index sampled from each row of A[M,N]

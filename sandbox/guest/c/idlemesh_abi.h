@@ -48,6 +48,8 @@
 #define MESH_ATTENTION_BACK 53 // Dst = the gradients of attention's queries, keys and values, concatenated; A holds the queries, keys and values, concatenated, and B is the output gradient
 #define MESH_ATTENTION_PAGED 54 // Dst[M,N,K] = attention over a KV cache in pages of 16 rows, bit-identical to attention
 #define MESH_ATTENTION_F16 55 // Dst = the result of attention, for which queries, keys, values and softmax weights may be rounded to binary16
+#define MESH_KV_PACK 56 // rows p..p+M-1 of the page Dst = the keys A[M,L,K] and the values B[M,L,K], in 16 or 8 bits
+#define MESH_ATTENTION_PACKED 57 // Dst[M,N,K] = attention over a KV cache whose pages kv_pack has written
 #define MESH_ARGMAX 64 // Dst I32[M] = the lowest index of the maximum of each row of A[M,N]
 #define MESH_TOPK 65 // Dst[M,K], C I32[M,K] = the K largest of each row of A[M,N] and their indices
 #define MESH_SAMPLE 66 // Dst I32[M] = an index sampled from each row of A[M,N]

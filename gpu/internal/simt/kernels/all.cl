@@ -11,5 +11,6 @@
 #include "winograd.cl"
 #include "elements.cl"
 #include "sequence.cl"
+#include "packed_kv.cl"
 #include "choices.cl"
 #include "training.cl"
