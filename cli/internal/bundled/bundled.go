@@ -16,8 +16,8 @@ import (
 // Names returns the names of the bundled modules. Each is a main package in wasm-examples.
 func Names() []string {
 	return []string{
-		"chat", "digits", "echo", "eigen", "finetune", "generate", "hello", "infer", "onnx", "primes", "search",
-		"sweep", "train",
+		"chat", "digits", "echo", "eigen", "finetune", "generate", "hello", "infer", "multichat", "onnx", "primes",
+		"search", "sweep", "train",
 	}
 }
 

@@ -1,8 +1,8 @@
 // Package batching implements continuous batching over a paged KV cache.
 //
 // Sequences join and leave the batch between any two decode steps. The output of a sequence depends only on its
-// request, and not on other sequences, the prefix cache or the replica that began it. An Engine is not safe for
-// concurrent use.
+// request, and not on other sequences, the prefix cache, speculative decoding, how the model is divided into stages, or
+// the replica that began it. No type is safe for concurrent use.
 package batching
 
 import (
@@ -21,17 +21,30 @@ const prefillChunk = 66
 type Engine struct {
 	// Written counts the generated tokens of all sequences.
 	Written uint64
+	// Speculation configures speculative decoding. It must not change after the first call.
+	Speculation Speculation
+	// Drafted counts the tokens that speculative decoding has proposed, and Accepted those that were right.
+	Drafted, Accepted uint64
 
 	model     *llm.Batch
 	template  chattemplate.Template
 	cache     *pagedKVCache
 	sequences []*sequence // in order of arrival
+	progress  map[*sequence]*progress
 	events    []protocol.Event
 	replyDue  bool     // a sequence has produced its first token or ended, so the reply is due
 	lastCall  uint64   // number of the latest call
 	pieces    []string // text of each token; filled when a grammar first needs it
 	guestWork func() uint64
 	counted   uint64 // work already attributed to sequences
+	share     uint64 // weights the engine's work; see protocol.MicroBatch
+}
+
+// A progress holds the scheduler's state of a sequence that has KV cache pages.
+type progress struct {
+	awaited *pass // the pass that will give the sequence's next logits, while that is in other stages
+	lookup  promptLookup
+	drafter draftState
 }
 
 // New returns an engine for the model. The callback returns the cumulative CPU work of the Wasm module itself, which
@@ -39,7 +52,7 @@ type Engine struct {
 func New(model *llm.Batch, guestWork func() uint64) *Engine {
 	e := &Engine{
 		model: model, template: chattemplate.New(model.Tokenizer), cache: newPagedKVCache(llm.Pages(model.Room.Cache)),
-		guestWork: guestWork,
+		guestWork: guestWork, progress: map[*sequence]*progress{}, share: protocol.FullShare,
 	}
 	e.takeWork()
 	return e
@@ -49,14 +62,40 @@ func New(model *llm.Batch, guestWork func() uint64) *Engine {
 func (e *Engine) takeWork() uint64 {
 	before := e.counted
 	e.counted = e.model.Picos/1000 + e.guestWork()
-	return e.counted - before
+	if draft := e.Speculation.Draft; draft != nil {
+		e.counted += draft.Picos / 1000
+	}
+	return weigh(e.counted-before, e.share)
 }
 
-// Answer handles one call from the server and returns the reply. The caller must then check the model's Err field,
-// because the reply is invalid after a device error.
+func weigh(work, share uint64) uint64 {
+	return work/protocol.FullShare*share + work%protocol.FullShare*share/protocol.FullShare
+}
+
+// Err returns the first device error.
+func (e *Engine) Err() error {
+	if draft := e.Speculation.Draft; draft != nil && draft.Err != nil {
+		return draft.Err
+	}
+	return e.model.Err
+}
+
+// Answer handles one call from the server and returns the reply. The caller must then check Err, because the reply is
+// invalid after a device error.
 func (e *Engine) Answer(c protocol.Call) protocol.Reply {
-	if c.Number <= e.lastCall {
+	if !e.receive(c) {
 		return protocol.Reply{}
+	}
+	for i := 0; i < c.Steps && !e.replyDue && len(e.sequences) > 0; i++ {
+		e.step()
+	}
+	return e.reply()
+}
+
+// receive cancels and starts the sequences of a call. It reports false for a delayed call, which it ignores.
+func (e *Engine) receive(c protocol.Call) bool {
+	if c.Number <= e.lastCall {
+		return false
 	}
 	if e.lastCall = c.Number; c.Reset {
 		e.events = nil
@@ -66,9 +105,11 @@ func (e *Engine) Answer(c protocol.Call) protocol.Reply {
 	for _, s := range c.Start {
 		e.start(s)
 	}
-	for i := 0; i < c.Steps && !e.replyDue && len(e.sequences) > 0; i++ {
-		e.step()
-	}
+	return true
+}
+
+// reply takes as many events as fit in a message.
+func (e *Engine) reply() protocol.Reply {
 	n := 0
 	for size := 0; n < len(e.events); n++ {
 		if size += e.events[n].Size(); size > protocol.MaxBytes && n > 0 {
@@ -83,29 +124,50 @@ func (e *Engine) Answer(c protocol.Call) protocol.Reply {
 func (e *Engine) remove(gone func(*sequence) bool) {
 	e.sequences = slices.DeleteFunc(e.sequences, func(seq *sequence) bool {
 		if gone(seq) {
-			e.cache.release(seq)
+			e.release(seq)
 		}
 		return gone(seq)
 	})
 }
 
+// release frees the KV cache of a sequence, which starts again if it is scheduled.
+func (e *Engine) release(seq *sequence) {
+	e.cache.release(seq)
+	delete(e.progress, seq)
+}
+
 // step decodes one token for each sequence that is past its prompt, and prefills a chunk for the others.
 func (e *Engine) step() {
-	var decoding, prefilling []*sequence
-	for _, seq := range e.schedule() {
-		if seq.computed >= seq.promptLen {
-			decoding = append(decoding, seq)
-		} else if !slices.ContainsFunc(prefilling, seq.sharesNextPage) {
-			prefilling = append(prefilling, seq)
-		}
-	}
+	decoding, prefilling := e.runnable()
 	rows := e.model.Rows()
 	if len(decoding) > 0 {
 		rows = min(rows, prefillChunk)
 	}
-	e.forward(decoding, rows, false)
-	e.forward(prefilling, rows, true)
+	for i, sequences := range [][]*sequence{decoding, prefilling} {
+		if len(sequences) > 0 {
+			p := e.plan(sequences, rows, i == 1)
+			e.model.Forward(p.chunks, p.prefill)
+			e.complete(p, 0)
+		}
+	}
 	e.remove(func(seq *sequence) bool { return seq.ended })
+}
+
+// runnable returns the scheduled sequences that wait neither for logits nor for a page that another one computes.
+func (e *Engine) runnable() (decoding, prefilling []*sequence) {
+	for _, seq := range e.schedule() {
+		if e.progress[seq] == nil {
+			e.progress[seq] = &progress{}
+		}
+		switch {
+		case e.progress[seq].awaited != nil:
+		case seq.computed >= seq.promptLen:
+			decoding = append(decoding, seq)
+		case !slices.ContainsFunc(prefilling, seq.sharesNextPage):
+			prefilling = append(prefilling, seq)
+		}
+	}
+	return decoding, prefilling
 }
 
 // schedule reserves KV cache pages and returns the sequences that can run in this step. When pages run out, it
@@ -120,7 +182,7 @@ func (e *Engine) schedule() []*sequence {
 			spare = n
 		}
 		for last := len(e.sequences) - 1; !e.cache.reserve(seq, spare); last-- {
-			if e.cache.release(e.sequences[last]); last == n {
+			if e.release(e.sequences[last]); last == n {
 				return e.sequences[:n]
 			}
 		}
@@ -128,44 +190,8 @@ func (e *Engine) schedule() []*sequence {
 	return e.sequences[:n]
 }
 
-// forward runs one forward pass, dividing the token budget evenly among the sequences. It then samples a new token
-// for each sequence that has no input tokens left to process.
-func (e *Engine) forward(sequences []*sequence, rows int, prefill bool) {
-	if len(sequences) == 0 {
-		return
-	}
-	slices.SortStableFunc(sequences, func(seq, b *sequence) int { return seq.pending() - b.pending() })
-	chunks, used := make([]llm.Chunk, len(sequences)), 0
-	for i, seq := range sequences {
-		n := min(seq.pending(), max(1, (rows-used)/(len(sequences)-i)))
-		chunks[i] = llm.Chunk{
-			Tokens: seq.tokens[seq.computed:][:n], Position: seq.computed, Pages: seq.pages,
-			Last: seq.computed+n == len(seq.tokens),
-		}
-		used += n
-	}
-	e.model.Forward(chunks, prefill)
-	each := e.takeWork() / uint64(used)
-	var ready []*sequence
-	for i, seq := range sequences {
-		from := seq.computed
-		seq.computed += len(chunks[i].Tokens)
-		fresh := max(0, seq.computed-max(from, seq.charged))
-		seq.work, seq.charged = seq.work+each*uint64(fresh), max(seq.charged, seq.computed)
-		e.cache.publish(seq, from)
-		if chunks[i].Last {
-			ready = append(ready, seq)
-		} else if fresh > 0 {
-			e.emit(seq, protocol.Event{Kind: protocol.Read})
-		}
-	}
-	if len(ready) > 0 {
-		e.sample(ready)
-	}
-}
-
 func (e *Engine) emit(seq *sequence, ev protocol.Event) {
-	ev.ID, ev.Prompt, ev.Seen, ev.Cached, ev.Work = seq.id, seq.promptLen, min(seq.computed, seq.promptLen),
+	ev.ID, ev.Prompt, ev.Seen, ev.Cached, ev.Work = seq.id, seq.promptLen, min(seq.charged, seq.promptLen),
 		seq.cached, seq.work
 	seq.work, seq.ended = 0, ev.Kind >= protocol.Stopped
 	e.events, e.replyDue = append(e.events, ev), e.replyDue || seq.ended || len(seq.tokens) == seq.promptLen+1

@@ -92,8 +92,13 @@ func (c *pagedKVCache) reusePrefix(seq *sequence) {
 // number of spare pages.
 func (c *pagedKVCache) reserve(seq *sequence, spare int) bool {
 	c.reusePrefix(seq)
-	more := llm.Pages(len(seq.tokens)) - len(seq.pages)
-	if more+spare > c.free.Len() {
+	return c.extend(seq, len(seq.tokens), spare)
+}
+
+// extend allocates pages until a sequence has room for n tokens, unless that would leave too few spare ones.
+func (c *pagedKVCache) extend(seq *sequence, n, spare int) bool {
+	more := llm.Pages(n) - len(seq.pages)
+	if more > 0 && more+spare > c.free.Len() {
 		return false
 	}
 	for range more {
@@ -120,4 +125,12 @@ func (c *pagedKVCache) release(seq *sequence) {
 		c.unref(n)
 	}
 	seq.pages, seq.computed = nil, 0
+}
+
+// forgetPrefixes empties the prefix cache.
+func (c *pagedKVCache) forgetPrefixes() {
+	for _, n := range c.byPrefix {
+		c.pages[n].prefix = prefixHash{}
+	}
+	clear(c.byPrefix)
 }

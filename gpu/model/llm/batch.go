@@ -16,6 +16,13 @@ type BatchLimits struct {
 	Cache   int // tokens in the KV cache, over all sequences
 }
 
+// BatchOptions are the optional settings of a Batch.
+type BatchOptions struct {
+	KV KVType
+	// Stage, if not nil, loads part or all of a model that is stored by layers.
+	Stage *Stage
+}
+
 // Pages returns the number of KV cache pages that hold the given number of tokens.
 func Pages(tokens int) int { return (tokens + kernel.PageRows - 1) / kernel.PageRows }
 
@@ -34,10 +41,11 @@ type Batch struct {
 	Picos uint64
 	Err   error
 
-	pages      tensor.Tensor // paged KV cache, with one row for each layer and page
+	pages      tensor.Pages  // KV cache, one layer after another
 	pageTables tensor.Tensor // page numbers of the chunks in the current pass
 	values     tensor.Tensor // scratch space for two rows of logits
 	indices    tensor.Tensor // scratch space for one row of token IDs
+	selected   []int         // see Select
 	checker    kernel.Checker
 }
 
@@ -47,24 +55,44 @@ type Chunk struct {
 	Position int     // position of the first token
 	Pages    []int32 // page table of the sequence, covering at least these tokens
 	Last     bool    // true if the chunk ends with the sequence's latest token, so logits are needed
+	// Drafts is the number of final tokens that only guess how the sequence goes on. Each gets a further row of logits.
+	Drafts int
+}
+
+// Outputs returns the number of rows of logits that the chunk gets.
+func (c Chunk) Outputs() int {
+	if !c.Last {
+		return 0
+	}
+	return 1 + c.Drafts
 }
 
 // OpenBatch loads a GGUF model for batched inference.
 func OpenBatch(dev InputDevice, path string, open Opener, limits BatchLimits) (*Batch, error) {
+	return BatchOptions{}.Open(dev, path, open, limits)
+}
+
+// Open is like OpenBatch with these options.
+func (o BatchOptions) Open(dev InputDevice, path string, open Opener, limits BatchLimits) (*Batch, error) {
 	if limits.Texts < 1 || limits.Context < 2 || limits.Cache < limits.Context {
 		return nil, fmt.Errorf("model: invalid batch limits: %d sequences of %d tokens with a KV cache of %d tokens",
 			limits.Texts, limits.Context, limits.Cache)
 	}
-	m, err := loadGGUF(dev, path, open, limits.Context, limits.Texts)
+	m, err := loadGGUF(dev, path, open, limits.Context, limits.Texts, o.Stage)
 	if err != nil {
 		return nil, err
 	}
 	limits.Context = m.maxTokens
+	pages, err := o.KV.pages(m.Config, len(m.layers)*Pages(limits.Cache))
+	if err != nil {
+		return nil, err
+	}
 	alloc := &tensor.Allocator{Device: dev}
+	pages.Buffer = alloc.New(pages.Count, pages.PageSize()/4).Buffer
 	b := &Batch{
 		Model:      m,
 		Room:       limits,
-		pages:      alloc.New(m.Layers*Pages(limits.Cache), 2*kernel.PageRows*m.kvDim()),
+		pages:      pages,
 		pageTables: alloc.New(limits.Texts*Pages(limits.Context), 1).As(kernel.I32),
 		values:     alloc.New(2, m.Vocab),
 		indices:    alloc.New(m.Vocab, 1).As(kernel.I32),
@@ -79,56 +107,87 @@ func (b *Batch) keepError(err error) { b.Err = cmp.Or(b.Err, err) }
 // Rows returns the maximum number of tokens in one call of Forward. It is at least the number of sequences.
 func (b *Batch) Rows() int { return b.maxBatch }
 
-// Forward appends the chunks to the KV cache, and computes one row of logits for each chunk that has Last set.
+// Outputs returns the maximum number of rows of logits from one call of Forward. It is at least the number of
+// sequences.
+func (b *Batch) Outputs() int { return b.buf.logits.Rows }
+
+// Forward appends the chunks to the KV cache, and computes the rows of logits that they ask for, in order.
 //
 // With 16-bit weights, prefill and decode use different summation orders, each the fastest for its batch size. For
 // reproducible results, the caller must therefore pass the same prefill flag when it recomputes a token as it did the
 // first time.
 func (b *Batch) Forward(chunks []Chunk, prefill bool) {
-	var tokens, pageTables []int32
+	x := b.embedChunks(chunks)
+	b.runLayers(x, chunks, prefill)
+	end, outputs := 0, 0
 	for _, c := range chunks {
-		tokens, pageTables = append(tokens, c.Tokens...), append(pageTables, c.Pages...)
+		n := c.Outputs()
+		if end += len(c.Tokens); n > 0 {
+			b.ops.RMSNorm(b.buf.normed.Slice(outputs, n), x.Slice(end-n, n), b.outputNorm, b.Epsilon)
+			outputs += n
+		}
+	}
+	b.finishLogits(outputs)
+}
+
+func (b *Batch) embedChunks(chunks []Chunk) tensor.Tensor {
+	var tokens []int32
+	for _, c := range chunks {
+		tokens = append(tokens, c.Tokens...)
+	}
+	x, err := b.embed(tokens)
+	b.keepError(err)
+	return x
+}
+
+// finishLogits computes the logits of the first rows of the normalized hidden states, and submits all commands.
+func (b *Batch) finishLogits(rows int) {
+	if b.sumOrder, b.selected = kernel.Lanes, nil; rows > 0 {
+		b.computeLogits(b.buf.normed.Slice(0, rows))
+	}
+	b.flush()
+}
+
+// runLayers records the layers that the Batch holds, which update the residual stream x.
+func (b *Batch) runLayers(x tensor.Tensor, chunks []Chunk, prefill bool) {
+	var pageTables []int32
+	outputs := 0
+	for _, c := range chunks {
+		pageTables, outputs = append(pageTables, c.Pages...), outputs+c.Outputs()
 	}
 	if b.sumOrder = kernel.Lanes; prefill {
 		b.sumOrder = kernel.Chain
 	}
 	b.keepError(tensor.Write(b.dev, b.pageTables, pageTables))
-	x, err := b.embed(tokens)
-	b.keepError(err)
 	flush := func() error {
 		b.flush()
 		return b.Err
 	}
 	for l := range b.layers {
+		pages := b.pages.Slice(l*Pages(b.Room.Cache), Pages(b.Room.Cache))
 		q, k, v := b.projectQKV(l, x, chunks...)
-		b.keepError(b.finishLayer(l, x, b.pagedAttention(l, q, k, v, chunks), flush))
-	}
-	end, outputs := 0, 0
-	for _, c := range chunks {
-		if end += len(c.Tokens); c.Last {
-			b.ops.RMSNorm(b.buf.normed.Row(outputs), x.Row(end-1), b.outputNorm, b.Epsilon)
-			outputs++
+		// The output of the model's final layer is needed only for logits.
+		if b.storeKV(pages, k, v, chunks); outputs > 0 || b.firstLayer+l < b.Layers-1 {
+			b.keepError(b.finishLayer(l, x, b.pagedAttention(l, pages, q, chunks), flush))
 		}
 	}
-	if b.sumOrder = kernel.Lanes; outputs > 0 {
-		b.computeLogits(b.buf.normed.Slice(0, outputs))
-	}
-	b.flush()
 }
 
-// pagedAttention stores the keys and values of layer l in each chunk's pages, and returns the attention output.
-func (b *Batch) pagedAttention(l int, q, k, v tensor.Tensor, chunks []Chunk) tensor.Tensor {
+func (b *Batch) storeKV(pages tensor.Pages, k, v tensor.Tensor, chunks []Chunk) {
 	const pageSize = kernel.PageRows
-	pages := b.pages.Slice(l*Pages(b.Room.Cache), Pages(b.Room.Cache))
-	attended, row, tableStart := b.buf.attended.Slice(0, q.Rows), 0, 0
+	row := 0
 	for _, c := range chunks {
-		for i, n := 0, 0; i < len(c.Tokens); i += n {
+		for i, n := 0, 0; i < len(c.Tokens); i, row = i+n, row+n {
 			pos := c.Position + i
 			n = min(len(c.Tokens)-i, pageSize-pos%pageSize)
-			page := pages.Row(int(c.Pages[pos/pageSize])).Reshape(b.kvDim())
-			keys, values := page.Slice(0, pageSize), page.Slice(pageSize, pageSize)
-			b.ops.AppendKV(keys, values, k.Slice(row+i, n), v.Slice(row+i, n), pos%pageSize)
+			b.ops.StoreKV(pages.Slice(int(c.Pages[pos/pageSize]), 1), k.Slice(row, n), v.Slice(row, n), pos%pageSize)
 		}
+	}
+}
+
+func (b *Batch) pagedAttention(l int, pages tensor.Pages, q tensor.Tensor, chunks []Chunk) tensor.Tensor {
+	attended, row, tableStart := b.buf.attended.Slice(0, q.Rows), 0, 0
+	for _, c := range chunks {
 		n, pageTable := len(c.Tokens), b.pageTables.Slice(tableStart, len(c.Pages))
 		b.ops.PagedAttention(attended.Slice(row, n), q.Slice(row, n), pages, pageTable, c.Position,
 			b.attentionOptions(l))
@@ -136,6 +195,19 @@ func (b *Batch) pagedAttention(l int, q, k, v tensor.Tensor, chunks []Chunk) ten
 	}
 	return attended
 }
+
+// Select renumbers the rows of logits until the next forward pass: for the methods that take a row, row i then stands
+// for row rows[i] of the pass.
+func (b *Batch) Select(rows []int) { b.selected = rows }
+
+func (b *Batch) outputRow(row int) int {
+	if b.selected == nil {
+		return row
+	}
+	return b.selected[row]
+}
+
+func (b *Batch) logitsRow(row int) tensor.Tensor { return b.buf.logits.Row(b.outputRow(row)) }
 
 func (b *Batch) flush() { b.submitMetered(b.ops.Take()) }
 
@@ -164,12 +236,14 @@ func read[T int32 | float32](b *Batch, t tensor.Tensor) []T {
 }
 
 // Hidden returns the final hidden state from which a row of logits was computed.
-func (b *Batch) Hidden(row int) []float32 { return read[float32](b, b.buf.normed.Row(row)) }
+func (b *Batch) Hidden(row int) []float32 {
+	return read[float32](b, b.buf.normed.Row(b.outputRow(row)))
+}
 
 // Bias adds bias[i] to the logit of tokens[i] in a row. The tokens must be distinct. If tokens is nil, bias covers
 // the whole vocabulary.
 func (b *Batch) Bias(row int, tokens []int32, bias []float32) {
-	logits := b.buf.logits.Row(row)
+	logits := b.logitsRow(row)
 	if tokens == nil {
 		b.ops.Add(logits, b.values)
 	} else {
@@ -194,7 +268,7 @@ func (b *Batch) Sample(requests ...SampleRequest) []int32 {
 	for i, r := range requests {
 		s := r.at(r.Position)
 		s.TopK = min(max(r.TopK, 0), b.Vocab)
-		b.ops.Sample(b.buf.tokens.Row(i), b.buf.logits.Row(r.Row), s)
+		b.ops.Sample(b.buf.tokens.Row(i), b.logitsRow(r.Row), s)
 	}
 	return read[int32](b, b.buf.tokens.Slice(0, len(requests)))
 }
@@ -202,7 +276,7 @@ func (b *Batch) Sample(requests ...SampleRequest) []int32 {
 // Logprobs returns the given token followed by the k most likely tokens of a row, with the log probability of each.
 func (b *Batch) Logprobs(row int, token int32, k int) (tokens []int32, logprobs []float32) {
 	all := b.values.Row(0)
-	b.ops.LogSoftmax(all, b.buf.logits.Row(row))
+	b.ops.LogSoftmax(all, b.logitsRow(row))
 	tokens, logprobs = []int32{token}, read[float32](b, all.Reshape(1).Row(int(token)))
 	if k = min(k, b.Vocab); k <= 0 {
 		return tokens, logprobs

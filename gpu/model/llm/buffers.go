@@ -39,6 +39,9 @@ type buffers struct {
 // maxPrefillTokens is the number of prompt tokens that share one pass over the weights.
 const maxPrefillTokens = 264
 
+// minOutputs is the number of rows of logits that even a small Batch has, so that it can verify drafts.
+const minOutputs = 12
+
 // newModel allocates a model without its weights. The sequences parameter is the capacity of a Batch, or zero for a
 // Model with its own KV cache.
 func newModel(dev kernel.Device, c Config, v variant, steps, sequences int) (*Model, error) {
@@ -53,11 +56,11 @@ func newModel(dev kernel.Device, c Config, v variant, steps, sequences int) (*Mo
 	b.normed, b.attended = tensor.New(shared, n, m.Dim), tensor.New(shared, n, m.qDim())
 	b.q, b.k, b.v = alloc.New(n, m.qDim()), alloc.New(n, m.kvDim()), alloc.New(n, m.kvDim())
 	b.gate, b.up = alloc.New(n, m.Hidden), alloc.New(n, m.Hidden)
-	b.logits, b.tokens = alloc.New(max(1, sequences), m.Vocab), alloc.New(n, 1).As(kernel.I32)
-	cacheRows := m.Layers * m.maxTokens
+	cacheRows, outputs := m.Layers*m.maxTokens, 1
 	if sequences > 0 {
-		cacheRows = 0
+		cacheRows, outputs = 0, min(max(sequences, minOutputs), n)
 	}
+	b.logits, b.tokens = alloc.New(outputs, m.Vocab), alloc.New(n, 1).As(kernel.I32)
 	b.keys, b.values = alloc.New(cacheRows, m.kvDim()), alloc.New(cacheRows, m.kvDim())
 	if m.Group > 0 {
 		b.quantized = alloc.New(n*max(m.Dim, m.Hidden, m.qDim())/kernel.Block, kernel.Q8.BlockWords()).Buffer

@@ -96,7 +96,7 @@ func (m *Model) normalizeHeads(x, weight tensor.Tensor) {
 
 func (m *Model) applyRoPE(l int, x tensor.Tensor, chunks []Chunk) {
 	o := tensor.RoPEOptions{HeadDim: m.Head, Frequencies: m.buf.ropeFreqs, Halves: m.Halves}
-	if m.slidingWindow(l) > 0 {
+	if m.slidingWindow(m.firstLayer+l) > 0 {
 		o.Frequencies = m.buf.windowRoPEFreqs
 	}
 	row := 0
@@ -108,7 +108,8 @@ func (m *Model) applyRoPE(l int, x tensor.Tensor, chunks []Chunk) {
 
 func (m *Model) attentionOptions(l int) tensor.AttentionOptions {
 	return tensor.AttentionOptions{
-		HeadDim: m.Head, KVHeads: m.KVHeads, Scale: m.attnScale, Window: m.slidingWindow(l), SoftCap: m.attnSoftCap,
+		HeadDim: m.Head, KVHeads: m.KVHeads, Scale: m.attnScale, Window: m.slidingWindow(m.firstLayer + l),
+		SoftCap: m.attnSoftCap,
 	}
 }
 

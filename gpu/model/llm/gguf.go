@@ -20,37 +20,49 @@ func PartPath(path string, part int) string {
 	return fmt.Sprint(path, ".", part+1)
 }
 
-// loadGGUF loads a GGUF model, which may be split over several inputs.
-func loadGGUF(dev InputDevice, path string, open Opener, steps, sequences int) (*Model, error) {
+// loadGGUF loads a GGUF model, which may be split over several inputs. With a stage, it loads that part of a model
+// that is stored by layers.
+func loadGGUF(dev InputDevice, path string, open Opener, steps, sequences int, stage *Stage) (*Model, error) {
 	ld := ggufLoader{tensor.Loader{Device: dev}}
-	f, err := gguf.ReadSplit(func(part int) (*io.SectionReader, error) {
-		r, err := open(PartPath(path, part))
+	openPart := func(path string) (*io.SectionReader, error) {
+		r, err := open(path)
 		if err == nil {
-			ld.Parts = append(ld.Parts, tensor.Part{Path: PartPath(path, part), Size: uint64(r.Size())})
+			ld.Parts = append(ld.Parts, tensor.Part{Path: path, Size: uint64(r.Size())})
 		}
 		return r, err
-	})
+	}
+	var err error
+	if stage == nil {
+		ld.File, err = gguf.ReadSplit(func(part int) (*io.SectionReader, error) { return openPart(PartPath(path, part)) })
+	} else {
+		ld.File, err = stage.read(path, openPart)
+	}
 	if err != nil {
 		return nil, err
 	}
-	c, v, err := readArchitecture(f)
+	c, v, err := readArchitecture(ld.File)
 	if err != nil {
 		return nil, err
 	}
-	tok, err := tokenizer.FromGGUF(f, c.Vocab)
-	if err != nil {
-		return nil, err
+	stage = cmp.Or(stage, &Stage{Head: true, End: c.Layers})
+	if stage.End > c.Layers {
+		return nil, fmt.Errorf("model: %w: it has %d layers, not %d", ErrFormat, c.Layers, stage.End)
 	}
-	ld.File = f
-	w := ld.weights(c, v)
-	if err = cmp.Or(ld.Err, v.rope.readFactors(f, c.Head, c.contextFor(steps))); err != nil {
+	var tok *tokenizer.Tokenizer
+	if stage.Head {
+		if tok, err = tokenizer.FromGGUF(ld.File, c.Vocab); err != nil {
+			return nil, err
+		}
+	}
+	w := ld.weights(c, v, *stage)
+	if err = cmp.Or(ld.Err, v.rope.readFactors(ld.File, c.Head, c.contextFor(steps))); err != nil {
 		return nil, fmt.Errorf("model: %w", err)
 	}
 	m, err := newModel(dev, c, v, steps, sequences)
 	if err != nil {
 		return nil, err
 	}
-	m.Tokenizer, m.weights = tok, w
+	m.Tokenizer, m.weights, m.firstLayer = tok, w, stage.First
 	return m, nil
 }
 
@@ -76,7 +88,7 @@ func Complete(f *gguf.File) error {
 		return err
 	}
 	ld := ggufLoader{tensor.Loader{File: f}}
-	if ld.weights(c, v); ld.Err != nil {
+	if ld.weights(c, v, Stage{Head: true, End: c.Layers}); ld.Err != nil {
 		return fmt.Errorf("model: %w", ld.Err)
 	}
 	return Supported(f)
@@ -85,13 +97,14 @@ func Complete(f *gguf.File) error {
 // A ggufLoader loads the weights of a model by their GGUF names.
 type ggufLoader struct{ tensor.Loader }
 
-func (ld *ggufLoader) weights(c Config, v variant) weights {
-	w := weights{lmHead: ld.linear("token_embd", c.Dim, c.Vocab), outputNorm: ld.Load("output_norm.weight", c.Dim)}
-	w.embedding = w.lmHead.weight
-	if !c.Shared {
-		w.lmHead = ld.linear("output", c.Dim, c.Vocab)
+func (ld *ggufLoader) weights(c Config, v variant, s Stage) (w weights) {
+	if s.Head {
+		w.lmHead, w.outputNorm = ld.linear("token_embd", c.Dim, c.Vocab), ld.Load("output_norm.weight", c.Dim)
+		if w.embedding = w.lmHead.weight; !c.Shared {
+			w.lmHead = ld.linear("output", c.Dim, c.Vocab)
+		}
 	}
-	for i := 0; i < c.Layers && ld.Err == nil; i++ {
+	for i := s.First; i < s.End && ld.Err == nil; i++ {
 		w.layers = append(w.layers, ld.layer(c, v, fmt.Sprintf("blk.%d.", i)))
 	}
 	return w

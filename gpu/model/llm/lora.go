@@ -21,14 +21,15 @@ func (m *Model) Adapt(a *lora.Adapter) error {
 			{"attn_q", &l.q}, {"attn_k", &l.k}, {"attn_v", &l.v}, {"attn_output", &l.out},
 			{"ffn_gate", &l.gate}, {"ffn_up", &l.up}, {"ffn_down", &l.down},
 		} {
-			n, err := target.w.attachLoRA(alloc, a, fmt.Sprintf("blk.%d.%s.weight.lora_", i, target.name))
+			prefix := fmt.Sprintf("blk.%d.%s.weight.lora_", m.firstLayer+i, target.name)
+			n, err := target.w.attachLoRA(alloc, a, prefix)
 			if err != nil {
 				return fmt.Errorf("adapter: %w", err)
 			}
 			used += n
 		}
 	}
-	if used != len(a.Tensors) {
+	if used != len(a.Tensors) && len(m.layers) == m.Layers {
 		return fmt.Errorf("adapter: %w: %d of the adapter's tensors match no weight of the model",
 			lora.ErrFormat, len(a.Tensors)-used)
 	}

@@ -84,10 +84,11 @@ type Model struct {
 	buf buffers
 	ops tensor.Recorder
 
-	maxTokens int    // context length of one sequence
-	maxBatch  int    // tokens in one forward pass
-	pos       int    // tokens in the KV cache
-	sumOrder  uint16 // summation order of matmuls with 16-bit weights
+	firstLayer int    // number of the first of the layers, in a pipeline stage
+	maxTokens  int    // context length of one sequence
+	maxBatch   int    // tokens in one forward pass
+	pos        int    // tokens in the KV cache
+	sumOrder   uint16 // summation order of matmuls with 16-bit weights
 
 	decodeLists [][]kernel.Command // commands of the last single-token step, kept for reuse
 	sampled     int32              // last sampled token, which is still in buf.tokens
@@ -112,7 +113,7 @@ func Open(dev InputDevice, path string, open Opener, steps int) (*Model, error) 
 	}
 	var magic [4]byte
 	if _, err := r.ReadAt(magic[:], 0); err == nil && gguf.Is(magic[:]) {
-		return loadGGUF(dev, path, open, steps, 0)
+		return loadGGUF(dev, path, open, steps, 0, nil)
 	}
 	return loadLlama2c(dev, path, r, steps)
 }

@@ -47,3 +47,9 @@ func (l linear) slice(first, n int) linear {
 	}
 	return l
 }
+
+// DecodeWeights returns the number of weights that a Model multiplies by for one token.
+func (m *Model) DecodeWeights() float64 {
+	perLayer := 2*m.qDim() + 2*m.kvDim() + 3*m.Hidden*max(m.activeExperts, 1)
+	return float64(m.Dim) * (float64(m.Layers)*float64(perLayer) + float64(m.Vocab))
+}

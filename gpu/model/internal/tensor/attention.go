@@ -40,10 +40,46 @@ func (r *Recorder) Attention(dst, q, keys, values Tensor, pos int, o AttentionOp
 	r.attention(kernel.Attention, dst, q, keys, values, pos, o)
 }
 
-// PagedAttention is like Attention, but over a paged KV cache. Each row of the pages tensor is one page, with its
-// keys before its values. The pageTable tensor lists the pages of the sequence in order.
-func (r *Recorder) PagedAttention(dst, q, pages, pageTable Tensor, pos int, o AttentionOptions) {
-	r.attention(kernel.AttentionPaged, dst, q, pages, pageTable, pos, o).Params[5] = uint32(pages.Rows)
+// Pages is a paged KV cache. A page holds kernel.PageRows keys and as many values.
+type Pages struct {
+	kernel.Operand          // of type F32, or of a type that kernel.KVPack writes
+	Count, KVHeads, HeadDim int
+}
+
+// PageSize returns the size of one page in bytes, or zero if pages cannot have this type and head size.
+func (p Pages) PageSize() int {
+	if p.Type == kernel.F32 {
+		return 2 * 4 * kernel.PageRows * p.KVHeads * p.HeadDim
+	}
+	return 2 * p.KVHeads * kernel.PackedBlock(p.Type, p.HeadDim)
+}
+
+// Slice returns a view of n pages, starting at page first.
+func (p Pages) Slice(first, n int) Pages {
+	p.Offset, p.Count = p.Offset+uint64(first)*uint64(p.PageSize()), n
+	return p
+}
+
+// StoreKV writes k and v into the first page of p, starting at the given row.
+func (r *Recorder) StoreKV(p Pages, k, v Tensor, row int) {
+	const n = kernel.PageRows
+	page := Tensor{p.Operand, 2 * n, k.Cols}
+	if p.Type == kernel.F32 {
+		r.AppendKV(page.Slice(0, n), page.Slice(n, n), k, v, row)
+		return
+	}
+	c := r.record(kernel.KVPack, page, k, v)
+	c.M, c.N, c.K, c.L, c.Params[0] = uint32(k.Rows), 0, uint32(p.HeadDim), uint32(p.KVHeads), uint32(row)
+}
+
+// PagedAttention is like Attention, but over a paged KV cache. The pageTable tensor lists the pages of the sequence in
+// order.
+func (r *Recorder) PagedAttention(dst, q Tensor, p Pages, pageTable Tensor, pos int, o AttentionOptions) {
+	op := kernel.AttentionPacked
+	if p.Type == kernel.F32 {
+		op = kernel.AttentionPaged
+	}
+	r.attention(op, dst, q, Tensor{Operand: p.Operand}, pageTable, pos, o).Params[5] = uint32(p.Count)
 }
 
 func (r *Recorder) attention(op kernel.Op, dst, q, b, c Tensor, pos int, o AttentionOptions) *kernel.Command {

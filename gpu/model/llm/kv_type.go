@@ -1,0 +1,57 @@
+package llm
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+
+	"idlemesh/gpu/kernel"
+	"idlemesh/gpu/model/internal/tensor"
+)
+
+// A KVType is the element type of a KV cache. It implements flag.Value.
+type KVType string
+
+// These are the KV cache types. Each gives slightly different logits.
+const (
+	KVF32 KVType = ""
+	KVF16 KVType = "f16"
+	KVQ8  KVType = "q8_0" // 8 bits, and a 16-bit scale for every 32 elements
+)
+
+// ErrKVType is wrapped by the error for a model that cannot have a KV cache of the requested type.
+var ErrKVType = errors.New("unsupported KV cache type")
+
+// String returns the type's name.
+func (t KVType) String() string {
+	if t == KVF32 {
+		return "f32"
+	}
+	return string(t)
+}
+
+// Set parses the name of a type.
+func (t *KVType) Set(name string) error {
+	switch strings.ToLower(strings.TrimSpace(name)) {
+	case "f32", "fp32", "float32":
+		*t = KVF32
+	case "f16", "fp16", "float16":
+		*t = KVF16
+	case "q8_0", "q8", "int8":
+		*t = KVQ8
+	default:
+		return fmt.Errorf("%w %q: use f32, f16 or q8_0", ErrKVType, name)
+	}
+	return nil
+}
+
+// The pages method describes a KV cache of n pages, without its buffer.
+func (t KVType) pages(c Config, n int) (tensor.Pages, error) {
+	p := tensor.Pages{Count: n, KVHeads: c.KVHeads, HeadDim: c.Head}
+	p.Type = map[KVType]kernel.DType{KVF16: kernel.F16, KVQ8: kernel.Q80}[t]
+	if p.PageSize() == 0 {
+		return p, fmt.Errorf("%w %v for heads of size %d: f16 needs a multiple of 16 and q8_0 of 32, up to %d",
+			ErrKVType, t, c.Head, kernel.ChunkRows)
+	}
+	return p, nil
+}
