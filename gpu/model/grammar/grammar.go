@@ -1,161 +1,263 @@
 // Package grammar implements constrained decoding: it tests whether a text is a prefix of a JSON value that matches a
 // schema.
 //
-// The grammar runs as a pushdown automaton whose states are built lazily and cache their transitions, so testing a
-// whole vocabulary costs one lookup per byte. The states of one schema are not safe for concurrent use.
+// A schema is normalised to a union of shapes, each of one JSON type, and a nondeterministic pushdown automaton
+// follows the text through them. Its states are built lazily and cache their transitions, so testing a whole
+// vocabulary costs about one lookup per byte. Time and memory are limited for each grammar. The states of one grammar
+// are not safe for concurrent use.
 package grammar
 
 import (
 	"encoding/binary"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
 	"slices"
+	"strings"
 )
 
-// A rule is a byte range, a sequence of rules, or a choice between rules. Rules may be recursive.
-type rule struct {
-	lo, hi byte // byte range; hi is zero for sequences and choices
-	choice bool
-	parts  []*rule
-}
-
-func byteRange(lo, hi byte) *rule   { return &rule{lo: lo, hi: hi} }
-func seq(parts ...*rule) *rule      { return &rule{parts: parts} }
-func either(parts ...*rule) *rule   { return &rule{choice: true, parts: parts} }
-func optional(parts ...*rule) *rule { return either(seq(), seq(parts...)) }
-func oneOf(bytes string) *rule      { return either(literal(bytes).parts...) }
-
-func literal(s string) *rule {
-	r := seq()
-	for _, b := range []byte(s) {
-		r.parts = append(r.parts, byteRange(b, b))
-	}
-	return r
-}
-
-// repeat matches r between minCount and maxCount times. A negative maxCount means no upper bound.
-func repeat(r *rule, minCount, maxCount int) *rule {
-	rest := seq()
-	if maxCount < 0 {
-		*rest = *optional(r, rest)
-	}
-	for range maxCount - minCount {
-		rest = optional(r, rest)
-	}
-	return seq(append(slices.Repeat([]*rule{r}, minCount), rest)...)
-}
-
-// A stack is the list of rules that remain to be matched, as the index of its top frame. Zero is the empty stack.
-type stack uint32
-
-type frame struct {
-	rule  *rule
-	below stack
-}
-
-// These limits bound the cost of an ambiguous or recursive schema. When a limit is reached, the grammar may reject
-// valid text, but it never accepts invalid text.
 const (
-	maxVisits = 1 << 13 // stacks expanded in one transition
-	maxFrames = 1 << 17
-	maxSize   = 8 << 20 // bytes of cached states
+	// Work is limited by a token bucket, so that one request cannot slow the others in its batch for long.
+	maxWork, workPerToken = 2 << 20, 200 << 10
+
+	maxRetained     = 16 << 20 // bytes of compiled schema, which grows lazily
+	maxCached       = 4 << 20  // bytes of cached states
+	maxRecursion    = 2500
+	maxAlternatives = 1024 // shapes of one schema, and threads of one state
 )
 
+var errTooComplex = errors.New("the schema is too large or too complex; simplify it")
+
+// A Step is one part of an output: a JSON value that matches Schema, or else a text that matches all of the regular
+// expression Pattern, or else Text.
+type Step struct {
+	Schema  json.RawMessage `json:"schema,omitempty"`
+	Pattern string          `json:"pattern,omitempty"`
+	Text    string          `json:"text,omitempty"`
+	// Next lists the indexes of the steps that may follow, and End if the output may end here.
+	Next []int `json:"next"`
+}
+
+// End stands for the end of the output in Step.Next.
+const End = -1
+
+// A machine holds everything that the states of one grammar share.
 type machine struct {
-	frames []frame
-	stacks map[frame]stack
-	states map[string]*State
-	size   int
+	terms
+	nodes
+	steps       []compiledStep
+	unsupported map[string]bool
+	// The open field is set by the keyword x-open. It admits every valid instance, instead of only those that have
+	// the declared properties in their order.
+	open bool
+
+	stacks   map[frame]*stack
+	states   map[string]*State
+	rejected State // marks a cached transition that is invalid
+
+	lastID                        int
+	work, retained, cached, depth int
+	err                           error
+}
+
+type compiledStep struct {
+	value *node
+	text  *term // nil if the step is a JSON value
+	next  []int
+}
+
+// A failure is the panic value that abandons a grammar.
+type failure struct{ error }
+
+func fail(format string, args ...any) { panic(failure{fmt.Errorf(format, args...)}) }
+
+func (m *machine) catch() {
+	switch p := recover().(type) {
+	case nil:
+	case failure:
+		m.err = fmt.Errorf("JSON schema: %w", p.error)
+	default:
+		panic(p)
+	}
+}
+
+func (m *machine) spend(work int) {
+	if m.work += work; m.work > maxWork || m.retained > maxRetained || m.depth > maxRecursion {
+		panic(failure{errTooComplex})
+	}
+}
+
+func (m *machine) retain(bytes int) {
+	m.retained += bytes
+	m.spend(1 + bytes/32)
+}
+
+func (m *machine) enter() { m.depth++; m.spend(1) }
+func (m *machine) leave() { m.depth-- }
+
+func (m *machine) newID() int { m.lastID++; return m.lastID }
+
+// Compile returns the initial grammar state for a JSON Schema. Unless the schema has "x-open": true, objects have
+// their properties in the declared order, and undeclared ones only where the schema asks for them. State.Unsupported
+// lists the keywords that are not enforced.
+func Compile(jsonSchema []byte) (*State, error) {
+	if len(jsonSchema) == 0 {
+		jsonSchema = []byte("true")
+	}
+	return CompileSteps([]Step{{Pattern: " ?", Next: []int{1}}, {Schema: jsonSchema, Next: []int{End}}})
+}
+
+// CompileSteps returns the initial state for an output that begins with the first step.
+func CompileSteps(steps []Step) (s *State, err error) {
+	m := &machine{unsupported: map[string]bool{}, stacks: map[frame]*stack{}, states: map[string]*State{}}
+	defer func() { err = m.err }()
+	defer m.catch()
+	m.initTerms()
+	m.initNodes()
+	for _, step := range steps {
+		if slices.ContainsFunc(step.Next, func(i int) bool { return i < End || i >= len(steps) }) {
+			fail("a step is followed by one that does not exist")
+		}
+		m.steps = append(m.steps, m.compileStep(step))
+	}
+	var t transition
+	if t.machine = m; len(steps) > 0 {
+		t.beginSteps([]int{0}, map[int]bool{})
+	}
+	if s = m.state(t.threads); s == nil {
+		fail("no text matches")
+	}
+	return s, nil
+}
+
+func (m *machine) compileStep(step Step) compiledStep {
+	c := compiledStep{next: step.Next}
+	switch {
+	case len(step.Schema) > 0:
+		if c.value = m.compileSchema(step.Schema); !m.satisfiable(c.value) {
+			fail("no value matches the schema")
+		}
+	case step.Pattern != "":
+		var err error
+		if c.text, err = m.pattern("^(?:" + step.Pattern + ")$"); err != nil {
+			fail("pattern %.80q: %.200v", step.Pattern, err)
+		}
+	default:
+		c.text = m.literal(step.Text)
+	}
+	return c
 }
 
 // A State is the set of continuations that are valid after some text. A nil State means that the text is invalid.
 type State struct {
-	m      *machine
-	stacks []stack // sorted; each is empty or has a byte range on top
-	cached [256]bool
-	next   [256]*State
+	m       *machine
+	threads []thread
+	next    *[256]*State
 }
 
-func initialState(r *rule) *State {
-	m := &machine{frames: []frame{{}}, stacks: map[frame]stack{}, states: map[string]*State{}}
-	return m.state([]stack{m.push(r, 0)})
-}
-
-func (m *machine) push(r *rule, below stack) stack {
-	f := frame{r, below}
-	s, ok := m.stacks[f]
-	if !ok {
-		s = stack(len(m.frames))
-		m.frames, m.stacks[f] = append(m.frames, f), s
-	}
-	return s
-}
-
-// expand replaces rules with their parts until every stack is empty or has a byte range on top.
-func (m *machine) expand(todo []stack) (done []stack) {
-	seen := map[stack]bool{}
-	for i := 0; i < min(len(todo), maxVisits) && len(m.frames) < maxFrames; i++ {
-		s := todo[i]
-		switch f := m.frames[s]; {
-		case seen[s]:
-		case s == 0 || f.rule.hi != 0:
-			done = append(done, s)
-		case f.rule.choice:
-			for _, r := range f.rule.parts {
-				todo = append(todo, m.push(r, f.below))
-			}
-		default:
-			for _, r := range slices.Backward(f.rule.parts) {
-				f.below = m.push(r, f.below)
-			}
-			todo = append(todo, f.below)
-		}
-		seen[s] = true
-	}
-	slices.Sort(done)
-	return done
-}
-
-func (m *machine) state(stacks []stack) *State {
-	if stacks = m.expand(stacks); len(stacks) == 0 {
+// state returns the one State that has the given threads, or nil if there are none.
+func (m *machine) state(threads []thread) *State {
+	if len(threads) == 0 {
 		return nil
 	}
-	var name []byte
-	for _, s := range stacks {
-		name = binary.LittleEndian.AppendUint32(name, uint32(s))
+	slices.SortFunc(threads, compareThreads)
+	if threads = slices.Compact(threads); len(threads) > maxAlternatives {
+		panic(failure{errTooComplex})
 	}
+	var name []byte
+	for _, t := range threads {
+		name = binary.AppendUvarint(binary.AppendUvarint(name, uint64(t.id())), uint64(len(t.recorded)))
+		name = append(name, t.recorded...)
+	}
+	m.spend(8 + len(name)/32)
 	if s := m.states[string(name)]; s != nil {
 		return s
 	}
-	s := &State{m: m, stacks: stacks}
-	if m.size += 9*len(s.next) + 2*len(name); m.size > maxSize {
+	if m.cached += 128 + 2*len(name) + 32*len(threads); m.cached > maxCached {
 		for _, old := range m.states {
-			*old = State{m: m, stacks: old.stacks}
+			old.next = nil
 		}
-		m.states, m.size = map[string]*State{}, 0
+		m.states, m.stacks, m.cached = map[string]*State{}, map[frame]*stack{}, 0
 	}
+	s := &State{m: m, threads: threads}
 	m.states[string(name)] = s
 	return s
 }
 
 // After returns the state after consuming text.
 func (s *State) After(text string) *State {
+	if s != nil {
+		s.m.work = max(s.m.work-workPerToken, 0)
+	}
+	return s.after(text)
+}
+
+func (s *State) after(text string) *State {
 	for i := 0; i < len(text) && s != nil; i++ {
-		b := text[i]
-		if !s.cached[b] {
-			var rest []stack
-			for _, top := range s.stacks {
-				if f := s.m.frames[top]; top != 0 && f.rule.lo <= b && b <= f.rule.hi {
-					rest = append(rest, f.below)
-				}
-			}
-			s.next[b], s.cached[b] = s.m.state(rest), true
+		if s.next == nil || s.next[text[i]] == nil {
+			s = s.compute(text[i])
+		} else if s = s.next[text[i]]; s.m == nil {
+			return nil
 		}
-		s = s.next[b]
 	}
 	return s
 }
 
+func (s *State) compute(b byte) *State {
+	m := s.m
+	if m.err != nil {
+		return nil
+	}
+	defer m.catch()
+	t := transition{machine: m}
+	for _, from := range s.threads {
+		t.advance(from, b)
+	}
+	next := m.state(t.threads)
+	if s.next == nil {
+		s.next, m.cached = new([256]*State), m.cached+2048
+	}
+	if s.next[b] = next; next == nil {
+		s.next[b] = &m.rejected
+	}
+	return next
+}
+
+// Allowed reports for each piece of text whether it may come next. It is much faster than After for a vocabulary.
+func (s *State) Allowed(pieces []string) (allowed []bool) {
+	allowed = make([]bool, len(pieces))
+	if s = s.After(""); s == nil {
+		return allowed
+	}
+	defer s.m.catch()
+	// Recording the text of a key or of a unique item makes a new state for every prefix of every piece. A piece that
+	// cannot end the string is therefore tested without recording.
+	threads := slices.Clone(s.threads)
+	for i, t := range threads {
+		if t.recorded != "" && t.top.kind == inString {
+			threads[i].recorded = notRecorded
+		}
+	}
+	withinString := s.m.state(threads)
+	for i, piece := range pieces {
+		from := s
+		if withinString != s && strings.IndexByte(piece, '"') < 0 {
+			from = withinString
+		}
+		allowed[i] = piece != "" && from.after(piece) != nil
+	}
+	return allowed
+}
+
 // Accepting reports whether the text so far is a complete value.
-func (s *State) Accepting() bool { return s != nil && s.stacks[0] == 0 }
+func (s *State) Accepting() bool { return s != nil && s.threads[0].top == nil }
 
 // Ended reports whether the text is complete and nothing more can follow.
-func (s *State) Ended() bool { return s.Accepting() && len(s.stacks) == 1 }
+func (s *State) Ended() bool { return s.Accepting() && len(s.threads) == 1 }
+
+// Err returns an error once the grammar has exceeded a limit. From then on, it may reject valid text.
+func (s *State) Err() error { return s.m.err }
+
+// Unsupported returns the sorted keywords of the schema that the grammar does not enforce exactly.
+func (s *State) Unsupported() []string { return slices.Sorted(maps.Keys(s.m.unsupported)) }

@@ -1,205 +1,291 @@
 package grammar
 
 import (
-	"bytes"
-	"cmp"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"slices"
-	"strings"
 )
 
-// A schema holds the JSON Schema keywords that the grammar enforces.
-type schema struct {
-	ID                               string `json:"$id"`
-	Ref                              string `json:"$ref"`
-	Type, Const, Items               json.RawMessage
-	Properties, AdditionalProperties json.RawMessage
-	Enum, AnyOf, OneOf, AllOf        []json.RawMessage
-	Required                         []string
-	bounds
-}
-
-type bounds struct{ MinItems, MaxItems, MinLength, MaxLength int }
-
-const (
-	maxDepth  = 64
-	maxBudget = 4 << 20 // limit on compile cost, counted as bytes of schema plus 64 per repetition
-)
-
-type compiler struct {
-	syntax
-	depth, spent int
-	err          error
-}
-
-// A scope is the base for resolving $ref: the root schema, or one with an $id.
-type scope struct {
-	root json.RawMessage
-	refs map[string]*rule
-}
-
-// Compile returns the initial grammar state for a JSON Schema. The grammar requires an object's properties to appear
-// in the order in which the schema lists them. Constraints on the values of numbers and strings, such as minimum and
-// pattern, are ignored.
-func Compile(jsonSchema []byte) (*State, error) {
-	c := compiler{syntax: newSyntax()}
-	var compact bytes.Buffer
-	c.fail(json.Compact(&compact, jsonSchema))
-	r := c.compile(compact.Bytes(), scope{compact.Bytes(), map[string]*rule{}})
-	if initialState(r) == nil {
-		c.fail(errors.New("no value matches the schema"))
+// normalise returns the shapes of the values that a schema allows.
+func (m *machine) normalise(d *document, o *object) []*shape {
+	shapes := m.ownShapes(o)
+	restrict := func(by []*shape) { shapes = m.intersect(shapes, by) }
+	if ref, ok := keyword[string](o, "$ref"); ok {
+		restrict(m.shapes(m.reference(d, o, ref)))
 	}
-	if c.err != nil {
-		return nil, fmt.Errorf("JSON schema: %w", c.err)
+	if o.has("const") {
+		restrict(m.constants(o.values["const"]))
 	}
-	return initialState(seq(optional(literal(" ")), r)), nil
-}
-
-func (c *compiler) fail(err error) { c.err = cmp.Or(c.err, err) }
-
-// charge adds n to the compile cost, and reports whether the schema is still within its limits.
-func (c *compiler) charge(n int) bool {
-	if c.spent += n; c.spent > maxBudget || c.depth > maxDepth {
-		c.fail(errors.New("the schema is too large or too deeply nested"))
+	if values, ok := keyword[[]any](o, "enum"); ok {
+		restrict(m.constants(values...))
 	}
-	return c.err == nil
-}
-
-func (c *compiler) compile(raw json.RawMessage, in scope) *rule {
-	c.depth++
-	defer func() { c.depth-- }()
-	if !c.charge(len(raw)) || string(raw) == "false" {
-		return either()
+	for _, part := range m.subschemas(o, "allOf") {
+		restrict(m.shapes(part))
 	}
-	if len(raw) == 0 || string(raw) == "true" {
-		return c.value
+	if o.has("anyOf") {
+		restrict(m.union(m.subschemas(o, "anyOf")...))
 	}
-	s, r := schema{bounds: bounds{MaxItems: -1, MaxLength: -1}}, either()
-	if json.Unmarshal(raw, &s) != nil {
-		c.fail(fmt.Errorf("%.80s is not a schema", raw))
+	// OpenAPI's discriminator names a property that tells the choices apart, although it may have a default.
+	if tag, ok := o.members("discriminator").values["propertyName"].(string); ok && o.has("oneOf") {
+		restrict(m.union(m.subschemas(o, "oneOf")...))
+		restrict(m.forObjects(m.requiring(tag)))
+	} else if o.has("oneOf") {
+		restrict(m.exactlyOne(m.subschemas(o, "oneOf")))
 	}
-	if s.ID != "" && !bytes.Equal(raw, in.root) {
-		in = scope{raw, map[string]*rule{}}
+	if o.has("not") {
+		restrict(m.shapes(m.not(m.subschema(o, "not"), "not")))
 	}
-	switch choices := slices.Concat(s.AnyOf, s.OneOf, s.AllOf); {
-	case s.Ref != "":
-		return c.reference(s.Ref, in)
-	case s.Const != nil:
-		return literal(string(s.Const))
-	case s.Enum != nil:
-		for _, v := range s.Enum {
-			r.parts = append(r.parts, literal(string(v)))
+	if condition := m.subschema(o, "if"); o.has("if") && (o.has("then") || o.has("else")) {
+		restrict(m.union(m.and(condition, m.subschema(o, "then")), m.and(m.not(condition, "if"), m.subschema(o, "else"))))
+	}
+	for _, name := range []string{"dependentRequired", "dependentSchemas", "dependencies"} {
+		dependencies := o.members(name)
+		for _, trigger := range dependencies.names {
+			present := []*shape{m.requiring(trigger)}
+			if names, ok := dependencies.values[trigger].([]any); ok {
+				present[0] = m.requiring(append(textsOf(names, name), trigger)...)
+			} else {
+				present = m.intersect(present, m.shapes(m.nodeOf(dependencies.values[trigger])))
+			}
+			restrict(m.forObjects(append(present, m.withProperty(m.newShape(objectType), trigger, m.never))...))
 		}
-	case len(s.AllOf) > 1, len(choices) > 0 && s.Properties != nil:
-		c.fail(errors.New("combining several schemas for one value is not supported; merge them into one"))
-	case len(choices) > 0:
-		for _, choice := range choices {
-			r.parts = append(r.parts, c.compile(choice, in))
+	}
+	return shapes
+}
+
+func (m *machine) subschemas(o *object, name string) (nodes []*node) {
+	list, _ := keyword[[]any](o, name)
+	for _, schema := range list {
+		nodes = append(nodes, m.nodeOf(schema))
+	}
+	return nodes
+}
+
+// forObjects returns the given objects and all values of the other types.
+func (m *machine) forObjects(objects ...*shape) []*shape {
+	return slices.Concat(m.shapes(m.always)[:objectType], objects)
+}
+
+var typesByName = map[string][]jsonType{
+	"null": {nullType}, "boolean": {trueType, falseType}, "integer": {numberType}, "number": {numberType},
+	"string": {stringType}, "array": {arrayType}, "object": {objectType},
+}
+
+// ownShapes applies the keywords that constrain a single type.
+func (m *machine) ownShapes(o *object) (shapes []*shape) {
+	names := []string{"null", "boolean", "number", "string", "array", "object"}
+	if name, ok := o.values["type"].(string); ok {
+		names = []string{name}
+	} else if list, ok := keyword[[]any](o, "type"); ok {
+		names = textsOf(list, "type")
+	} else if !slices.ContainsFunc(o.names, constrainsOneType) {
+		return m.shapes(m.always)
+	}
+	for _, name := range names {
+		if typesByName[name] == nil {
+			fail("unknown type %.40q", name)
 		}
+		for _, typ := range typesByName[name] {
+			s := m.newShape(typ)
+			switch s.implied = typ != objectType && o.has("properties") && !o.has("type"); typ {
+			case numberType:
+				s.numbers = numbersOf(o, name == "integer")
+			case stringType:
+				m.constrainString(s, o)
+			case arrayType:
+				m.constrainArray(s, o)
+			case objectType:
+				m.constrainObject(s, o)
+			}
+			if !m.plainlyEmpty(s) {
+				shapes = append(shapes, s)
+			}
+		}
+	}
+	return shapes
+}
+
+func constrainsOneType(name string) bool {
+	switch name {
+	case "minimum", "maximum", "exclusiveMinimum", "exclusiveMaximum", "multipleOf", "minLength", "maxLength",
+		"pattern", "format", "items", "prefixItems", "minItems", "maxItems", "uniqueItems", "properties", "required",
+		"patternProperties", "additionalProperties", "propertyNames", "minProperties", "maxProperties":
+		return true
+	}
+	return false
+}
+
+func numbersOf(o *object, integer bool) (n numbers) {
+	if integer {
+		n.step = pow10(fractionDigits)
+	}
+	// In draft 4, exclusiveMinimum and exclusiveMaximum are booleans that modify the other two keywords.
+	if v, ok := keyword[json.Number](o, "minimum"); ok {
+		n.lo = bound(v, 1, o.values["exclusiveMinimum"] == true)
+	}
+	if v, ok := keyword[json.Number](o, "maximum"); ok {
+		n.hi = bound(v, -1, o.values["exclusiveMaximum"] == true)
+	}
+	if v, ok := o.values["exclusiveMinimum"].(json.Number); ok {
+		n.lo = larger(n.lo, bound(v, 1, true))
+	}
+	if v, ok := o.values["exclusiveMaximum"].(json.Number); ok {
+		n.hi = smaller(n.hi, bound(v, -1, true))
+	}
+	if v, ok := keyword[json.Number](o, "multipleOf"); ok {
+		if scaled(v).Sign() <= 0 {
+			fail("multipleOf must be positive")
+		}
+		n = n.intersect(numbers{step: scaled(v).Num()})
+	}
+	return n
+}
+
+// supportedPattern returns the term of a pattern, or records that the keyword cannot be enforced.
+func (m *machine) supportedPattern(name, source string) (*term, bool) {
+	t, err := m.pattern(source)
+	if err != nil {
+		m.unsupported[fmt.Sprintf("%s %.60q", name, source)] = true
+		return m.everything, false
+	}
+	return t, true
+}
+
+func (m *machine) constrainString(s *shape, o *object) {
+	s.min, s.max = o.count("minLength", 0), o.count("maxLength", unbounded)
+	source, hasPattern := keyword[string](o, "pattern")
+	if hasPattern {
+		s.text, _ = m.supportedPattern("pattern", source)
+	}
+	// zod spells out each format as a pattern. It names formats of its own, and its "time" has no offset.
+	switch format, hasFormat := keyword[string](o, "format"); {
+	case formats[format] != "":
+		t, _ := m.supportedPattern("format", "^(?:"+formats[format]+")$")
+		if both := m.allOf(s.text, t); !hasPattern || m.hasLength(both, s.min, s.max) {
+			s.text = both
+		}
+	case hasFormat && !hasPattern && !slices.Contains(anyString, format):
+		m.unsupported[fmt.Sprintf("format %.40q", format)] = true
+	}
+}
+
+func (m *machine) constrainArray(s *shape, o *object) {
+	s.min, s.max = o.count("minItems", 0), o.count("maxItems", unbounded)
+	s.unique, _ = keyword[bool](o, "uniqueItems")
+	prefix, rest := "prefixItems", "items"
+	if _, isTuple := o.values["items"].([]any); isTuple { // This is the spelling before draft 2020-12.
+		prefix, rest = "items", "additionalItems"
+	}
+	s.prefix, s.items = m.subschemas(o, prefix), m.subschema(o, rest)
+	s.declares, s.extensible = len(s.prefix) > 0, o.has(rest)
+	if s.items == m.never {
+		s.items, s.max = m.always, min(s.max, len(s.prefix))
+	}
+}
+
+func (m *machine) constrainObject(s *shape, o *object) {
+	s.min, s.max = o.count("minProperties", 0), o.count("maxProperties", unbounded)
+	properties, patterns := o.members("properties"), o.members("patternProperties")
+	rule := &memberRule{properties: map[string]*node{}, additional: m.subschema(o, "additionalProperties")}
+	for _, name := range properties.names {
+		rule.properties[name] = m.nodeOf(properties.values[name])
+	}
+	for _, source := range patterns.names {
+		if t, ok := m.supportedPattern("patternProperties", source); ok {
+			rule.patterns = append(rule.patterns, patternRule{t, m.nodeOf(patterns.values[source])})
+		}
+	}
+	required, _ := keyword[[]any](o, "required")
+	s.required = merged(textsOf(required, "required"))
+	s.names, s.rules, s.keys = merged(properties.names, s.required), []*memberRule{rule}, m.subschema(o, "propertyNames")
+	s.declares = o.has("properties") || len(s.required) > 0
+	s.extensible = o.has("additionalProperties") || o.has("patternProperties")
+}
+
+// constants returns the shapes of exactly the given values.
+func (m *machine) constants(values ...any) (shapes []*shape) {
+	var texts []*term
+	for _, v := range values {
+		if text, ok := v.(string); ok {
+			texts = append(texts, m.literal(text))
+		} else if s := m.constant(v); !m.plainlyEmpty(s) {
+			shapes = append(shapes, s)
+		}
+	}
+	if len(texts) > 0 {
+		s := m.newShape(stringType)
+		s.text, shapes = m.anyOf(texts...), append(shapes, s)
+	}
+	return shapes
+}
+
+func (m *machine) constantNode(v any) *node {
+	return m.newNode(func() []*shape { return m.constants(v) })
+}
+
+func (m *machine) constant(v any) (s *shape) {
+	switch v := v.(type) {
+	case bool:
+		if v {
+			return m.newShape(trueType)
+		}
+		return m.newShape(falseType)
+	case json.Number:
+		s = m.newShape(numberType)
+		if s.lo, s.hi = bound(v, 1, false), bound(v, -1, false); divides(pow10(fractionDigits), s.lo) {
+			s.step = pow10(fractionDigits)
+		}
+	case []any:
+		s = m.newShape(arrayType)
+		for _, item := range v {
+			s.prefix = append(s.prefix, m.constantNode(item))
+		}
+		s.min, s.max = len(v), len(v)
+	case *object:
+		s = m.requiring(v.names...)
+		rule := &memberRule{properties: map[string]*node{}, additional: m.always}
+		for _, name := range v.names {
+			rule.properties[name] = m.constantNode(v.values[name])
+		}
+		s.rules, s.max = []*memberRule{rule}, len(v.names)
 	default:
-		for _, name := range s.types() {
-			r.parts = append(r.parts, c.typed(name, s, in))
-		}
+		s = m.newShape(nullType)
 	}
-	return r
+	return s
 }
 
-func (s schema) types() (names []string) {
-	switch {
-	case json.Unmarshal(s.Type, &names) == nil:
-		return names
-	case s.Type != nil:
-		return []string{strings.Trim(string(s.Type), `"`)}
-	case s.Properties != nil:
-		return []string{"object"}
+// exactlyOne implements oneOf. It negates only the choices that overlap, which those of a tagged union do not.
+func (m *machine) exactlyOne(choices []*node) (all []*shape) {
+	exclusive := slices.Clone(choices)
+	for i, a := range choices {
+		for j, b := range choices[:i] {
+			if !m.disjoint(a, b, 2) {
+				exclusive[i], exclusive[j] = m.and(exclusive[i], m.not(b, "oneOf")), m.and(exclusive[j], m.not(a, "oneOf"))
+			}
+		}
 	}
-	return []string{"object", "array", "string", "number", "boolean", "null"}
+	return m.union(exclusive...)
 }
 
-func (c *compiler) typed(name string, s schema, in scope) *rule {
-	within := func(minCount, maxCount int) bool {
-		if minCount < 0 || maxCount < -1 || maxCount >= 0 && maxCount < minCount {
-			c.fail(fmt.Errorf("invalid length range %d to %d", minCount, maxCount))
-		}
-		return c.charge(64 * min(max(minCount, maxCount, 0), maxBudget))
+// disjoint reports whether it is evident, within the given depth of properties, that no value matches both nodes.
+func (m *machine) disjoint(a, b *node, depth int) bool {
+	cycles := m.cycles
+	left, right := m.shapes(a), m.shapes(b)
+	if m.cycles != cycles { // One of the schemas is still being normalised.
+		m.cycles = cycles
+		return false
 	}
-	switch {
-	case name == "object":
-		return c.object(s, in)
-	case name == "array" && within(s.MinItems, s.MaxItems):
-		return c.list("[]", c.compile(s.Items, in), s.MinItems, s.MaxItems)
-	case name == "string" && within(s.MinLength, s.MaxLength):
-		return c.quoted(s.MinLength, s.MaxLength)
-	case c.types[name] != nil:
-		return c.types[name]
-	}
-	c.fail(fmt.Errorf("unknown type %.40q", name))
-	return either()
-}
-
-func (c *compiler) object(s schema, in scope) *rule {
-	names, values := members(s.Properties)
-	required := map[string]bool{}
-	for _, name := range s.Required {
-		if values[name] == nil && !required[name] {
-			names = append(names, name)
-		}
-		required[name] = true
-	}
-	if len(names) == 0 && string(s.AdditionalProperties) != "false" &&
-		(s.Properties == nil || s.AdditionalProperties != nil) {
-		return c.dictionary(c.compile(s.AdditionalProperties, in))
-	}
-	// Build two rules, working backwards from the last member. Both match the remaining members of the object. The
-	// rule "first" applies if no member has been written yet. The rule "later" applies otherwise, and expects a
-	// leading comma.
-	first, later := seq(), c.space
-	for _, name := range slices.Backward(names) {
-		quoted, _ := json.Marshal(name) // Encoding a string cannot fail.
-		rest := seq(c.member(literal(string(quoted)), c.compile(values[name], in)), later)
-		if required[name] {
-			first, later = rest, seq(c.comma, rest)
-		} else {
-			first, later = either(rest, first), either(seq(c.comma, rest), later)
+	for _, x := range left {
+		for _, y := range right {
+			differs := func(name string) bool { return m.disjoint(m.member(x, name), m.member(y, name), depth-1) }
+			if m.spend(1); x.typ != y.typ ||
+				depth > 0 && (slices.ContainsFunc(x.required, differs) || slices.ContainsFunc(y.required, differs)) {
+				continue
+			}
+			if !m.plainlyEmpty(m.merge(x, y)) {
+				return false
+			}
 		}
 	}
-	return seq(literal("{"), c.space, first, literal("}"))
-}
-
-// members returns the members of a JSON object in order, or none if the value is not an object.
-func members(object json.RawMessage) (names []string, values map[string]json.RawMessage) {
-	d, values := json.NewDecoder(bytes.NewReader(object)), map[string]json.RawMessage{}
-	for open, _ := d.Token(); open == json.Delim('{') && d.More(); {
-		var value json.RawMessage
-		token, _ := d.Token()
-		name, ok := token.(string)
-		if !ok || d.Decode(&value) != nil {
-			break
-		}
-		if values[name] == nil {
-			names = append(names, name)
-		}
-		values[name] = value
-	}
-	return names, values
-}
-
-func (c *compiler) reference(ref string, in scope) *rule {
-	if r := in.refs[ref]; r != nil {
-		return r
-	}
-	path, at := strings.Split(ref, "/"), in.root
-	for i := 1; i < len(path) && c.charge(len(at)); i++ {
-		_, values := members(at)
-		at = values[strings.NewReplacer("~1", "/", "~0", "~").Replace(path[i])]
-	}
-	if path[0] != "#" || at == nil {
-		c.fail(fmt.Errorf("$ref %.80q does not resolve", ref))
-	}
-	r := seq()
-	in.refs[ref] = r
-	r.parts = []*rule{c.compile(at, in)}
-	return r
+	return true
 }
