@@ -46,7 +46,6 @@ var libraryOwners = map[string]string{
 	"github.com/NVIDIA/go-nvml":           "gpu/nvml",
 	"github.com/landlock-lsm/go-landlock": "sandbox/worker",
 	"github.com/elastic/go-seccomp-bpf":   "sandbox/worker",
-	"github.com/ardanlabs/jinja":          "gpu/model/chattemplate",
 	"github.com/kardianos/service":        "cli/service",
 	"github.com/mmcloughlin/avo":          "", // Only gpu/cpu/asm, a separate module, uses avo.
 	"github.com/urfave/cli/v2": "cli cli/internal/httpflags cli/ledgercmd cli/localnode cli/marketcmd cli/nodeweb " +

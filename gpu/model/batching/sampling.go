@@ -1,6 +1,9 @@
 package batching
 
 import (
+	"cmp"
+	"errors"
+	"fmt"
 	"math"
 
 	"idlemesh/gpu/model/llm"
@@ -45,7 +48,15 @@ func (seq *sequence) logitBias() (tokens []int32, bias []float32) {
 }
 
 // accept applies the grammar to a sampled token, appends it to the sequence and returns the resulting event.
-func (e *Engine) accept(seq *sequence, d llm.SampleRequest, token int32) protocol.Event {
+func (e *Engine) accept(seq *sequence, d llm.SampleRequest, token int32) (ev protocol.Event) {
+	defer func() { // A bug that one request triggers must not end the others.
+		if p := recover(); p != nil {
+			ev = invalid(fmt.Errorf("the request cannot be processed: %v", p))
+		}
+	}()
+	if len(seq.forced) > 0 {
+		token = seq.forced[0]
+	}
 	if seq.Embed {
 		return protocol.Event{Kind: protocol.Embedded, Vector: e.model.Hidden(d.Row)}
 	}
@@ -55,16 +66,14 @@ func (e *Engine) accept(seq *sequence, d llm.SampleRequest, token int32) protoco
 		e.model.Bias(d.Row, nil, e.grammarMask(seq))
 		d.Seed = ^d.Seed
 		if token = e.model.Sample(d)[0]; !e.grammarAllows(seq, token, e.tokenText(token)) {
-			return protocol.Event{
-				Kind: protocol.Invalid,
-				Text: []byte("no token can continue the output under the JSON schema; simplify the schema"),
-			}
+			return invalid(cmp.Or(seq.grammar.Err(),
+				errors.New("no token can continue the output under the JSON schema; simplify the schema")))
 		}
 	}
 	if e.model.Tokenizer.Ends(token) {
 		return protocol.Event{Kind: protocol.Stopped}
 	}
-	ev := protocol.Event{Kind: protocol.Wrote, Token: token, Text: []byte(e.tokenText(token))}
+	ev = protocol.Event{Kind: protocol.Wrote, Token: token, Text: []byte(e.tokenText(token))}
 	if seq.Logprobs > 0 {
 		tokens, logs := e.model.Logprobs(d.Row, token, seq.Logprobs-1)
 		for i, t := range tokens {
@@ -89,8 +98,11 @@ func (e *Engine) grammarMask(seq *sequence) []float32 {
 		e.pieces = append(e.pieces, e.tokenText(int32(len(e.pieces))))
 	}
 	mask := make([]float32, len(e.pieces))
-	for token, piece := range e.pieces {
-		if !e.grammarAllows(seq, int32(token), piece) {
+	for token, allowed := range seq.grammar.Allowed(e.pieces) {
+		if e.model.Tokenizer.Ends(int32(token)) {
+			allowed = seq.grammar.Accepting()
+		}
+		if !allowed {
 			mask[token] = float32(math.Inf(-1))
 		}
 	}

@@ -1,11 +1,15 @@
 package batching
 
 import (
+	"cmp"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
+	"idlemesh/gpu/model/chattemplate"
 	"idlemesh/gpu/model/grammar"
 	"idlemesh/gpu/model/protocol"
 	"idlemesh/gpu/model/tokenizer"
@@ -25,6 +29,7 @@ type sequence struct {
 	grammar   *grammar.State
 	counts    map[int32]int // occurrences of each generated token, if penalties apply
 	work      uint64        // work not yet reported in an event
+	forced    []int32       // tokens that must come next, to end the reasoning
 	ended     bool
 }
 
@@ -44,8 +49,12 @@ func (e *Engine) start(s protocol.Start) {
 		seq.work = work
 	}
 	switch limit := e.model.Room.Context; {
+	case errors.Is(err, errPromptSize):
+		e.emit(seq, protocol.Event{Kind: protocol.TooLong, Text: []byte(err.Error())})
 	case err != nil:
-		e.emit(seq, protocol.Event{Kind: protocol.Invalid, Text: fmt.Appendf(nil, "%.500v", err)})
+		e.emit(seq, invalid(err))
+	case seq.Options.Count:
+		e.emit(seq, protocol.Event{Kind: protocol.Stopped})
 	case seq.promptLen >= limit:
 		e.emit(seq, protocol.Event{Kind: protocol.TooLong,
 			Text: fmt.Appendf(nil,
@@ -58,8 +67,17 @@ func (e *Engine) start(s protocol.Start) {
 	}
 }
 
+func invalid(err error) protocol.Event {
+	return protocol.Event{Kind: protocol.Invalid, Text: fmt.Appendf(nil, "%.500v", err)}
+}
+
 // restore decodes the request into seq and replays the tokens that were already generated.
 func (e *Engine) restore(seq *sequence, s protocol.Start) (err error) {
+	defer func() { // A bug that one request triggers must not end the others.
+		if p := recover(); p != nil {
+			err = fmt.Errorf("the request cannot be processed: %v", p)
+		}
+	}()
 	if seq.Request, err = protocol.Decode[protocol.Request](s.Request); err != nil {
 		return err
 	}
@@ -75,26 +93,53 @@ func (e *Engine) restore(seq *sequence, s protocol.Start) (err error) {
 			return fmt.Errorf("this model has no token %d; send text, or token IDs below %d", token, e.model.Vocab)
 		}
 	}
-	if len(seq.Schema) > 0 {
-		if seq.grammar, err = grammar.Compile(seq.Schema); err != nil {
-			return err
-		}
+	if seq.grammar, err = compileGrammar(seq.Request); err != nil {
+		return err
 	}
 	for _, token := range s.Written {
 		seq.charged = len(seq.tokens)
-		e.appendToken(seq, token)
+		before := seq.grammar
+		if e.appendToken(seq, token); before != nil && seq.grammar == nil {
+			return cmp.Or(before.Err(), errors.New("the output so far does not match the grammar"))
+		}
 	}
 	return nil
 }
+
+func compileGrammar(r protocol.Request) (*grammar.State, error) {
+	var steps []grammar.Step
+	switch {
+	case len(r.Options.Grammar) > 0:
+		if err := json.Unmarshal(r.Options.Grammar, &steps); err != nil {
+			return nil, err
+		}
+		return grammar.CompileSteps(steps)
+	case len(r.Schema) > 0:
+		return grammar.Compile(r.Schema)
+	}
+	return nil, nil
+}
+
+// maxPromptBytes bounds the time and memory of the tokenizer, which are nearly linear in the text. A template can make
+// a prompt much longer than its request.
+const maxPromptBytes = 512 << 10
+
+var errPromptSize = fmt.Errorf("the prompt exceeds %d KiB after the chat template; shorten it", maxPromptBytes>>10)
 
 func (e *Engine) encode(r protocol.Request) (tokens []int32, err error) {
 	if len(r.Tokens) > 0 {
 		return r.Tokens, nil
 	}
 	if len(r.Messages) > 0 {
-		if r.Text, err = e.template.Prompt(r.Messages, r.Tools, time.Unix(r.Time, 0)); err != nil {
+		if r.Text, err = e.template.Render(chattemplate.Input{
+			Messages: r.Messages, Tools: r.Tools, Now: time.Unix(r.Time, 0),
+			Variables: r.Options.Variables, NoReply: r.Options.NoReply, CutAt: r.Options.CutAt,
+		}); err != nil {
 			return nil, err
 		}
+	}
+	if len(r.Text) > maxPromptBytes {
+		return nil, errPromptSize
 	}
 	t := e.model.Tokenizer
 	if t.Begin != tokenizer.None {
@@ -120,6 +165,23 @@ func (e *Engine) appendToken(seq *sequence, token int32) {
 	if seq.Sampling.Presence != 0 || seq.Sampling.Frequency != 0 {
 		seq.counts[token]++
 	}
+	if len(seq.forced) > 0 {
+		seq.forced = seq.forced[1:]
+	} else if limit := seq.Options.Thought; limit != nil && len(seq.tokens)-seq.promptLen == limit.Tokens {
+		seq.forced = e.endOfThought(seq.tokens[seq.promptLen:], limit)
+	}
+}
+
+// endOfThought returns the tokens that end the reasoning, or none if the output is not within it.
+func (e *Engine) endOfThought(output []int32, limit *protocol.ThoughtLimit) []int32 {
+	var b strings.Builder
+	for _, token := range output {
+		b.WriteString(e.tokenText(token))
+	}
+	if text := strings.TrimSpace(b.String()); !strings.HasPrefix(text, limit.Begin) || strings.Contains(text, limit.End) {
+		return nil
+	}
+	return e.model.Tokenizer.Encode("\n" + limit.End)
 }
 
 // finishIfDone ends a sequence that cannot take another token, and reports whether the sequence has ended.

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"idlemesh/gpu/model/chattemplate"
-	"idlemesh/gpu/model/gguf"
 	"idlemesh/gpu/model/tokenizer"
 )
 
@@ -25,15 +24,7 @@ func TestPrompt(t *testing.T) {
 		"it refuses":   {template: "{{ raise_exception('no such role') }}", err: "no such role"},
 		"it is broken": {template: "{% for %}", err: "without -chat"},
 	} {
-		tok, err := tokenizer.FromGGUF(gguf.New(nil,
-			map[string]any{"tokenizer.chat_template": tc.template, "tokenizer.ggml.add_bos_token": tc.begins,
-				"tokenizer.ggml.model": "llama", "tokenizer.ggml.tokens": []string{"<s>", "</s>"},
-				"tokenizer.ggml.scores":       []float64{0, 0},
-				"tokenizer.ggml.bos_token_id": int64(0), "tokenizer.ggml.eos_token_id": int64(1)}, nil), 2)
-		if err != nil {
-			t.Fatal(err)
-		}
-		got, err := chattemplate.Prompt(tok, tc.system, " why ")
+		got, err := chattemplate.Prompt(tokenizerWith(t, tc.template, tc.begins), tc.system, " why ")
 		if got != tc.want || (err == nil) != (tc.err == "") || err != nil && !strings.Contains(err.Error(), tc.err) {
 			t.Errorf("%s: %q, %v, want %q, %q", name, got, err, tc.want, tc.err)
 		}

@@ -53,8 +53,11 @@ func addTokenizer(values map[string]any, read ReadFunc, c config) error {
 	for name, v := range own {
 		values[tokenizerKey+name] = v
 	}
-	if settings.Template != "" {
-		values["tokenizer.chat_template"] = string(settings.Template)
+	if settings.Template.chat != "" {
+		values["tokenizer.chat_template"] = settings.Template.chat
+	}
+	if settings.Template.toolUse != "" {
+		values["tokenizer.chat_template.tool_use"] = settings.Template.toolUse
 	}
 	if c.arch() == "phi3" { // Readers of GGUF recognise Phi-3's special tokens by the model's name.
 		values["general.name"] = "Phi3"
@@ -170,18 +173,21 @@ func (t *tokenText) UnmarshalJSON(b []byte) error {
 	return json.Unmarshal(b, &struct{ Content *string }{(*string)(t)})
 }
 
-// A chatTemplate decodes either one template or a list of named ones, of which it keeps the default.
-type chatTemplate string
+// A chatTemplate decodes either one template or a list of named ones, of which it keeps default and tool_use.
+type chatTemplate struct{ chat, toolUse string }
 
 func (t *chatTemplate) UnmarshalJSON(b []byte) error {
 	if b[0] != '[' {
-		return json.Unmarshal(b, (*string)(t))
+		return json.Unmarshal(b, &t.chat)
 	}
 	var all []struct{ Name, Template string }
 	err := json.Unmarshal(b, &all)
 	for _, named := range all {
-		if named.Name == "default" {
-			*t = chatTemplate(named.Template)
+		switch named.Name {
+		case "default":
+			t.chat = named.Template
+		case "tool_use":
+			t.toolUse = named.Template
 		}
 	}
 	return err
@@ -201,7 +207,7 @@ func readSettings(read ReadFunc) (s settings, err error) {
 	if errors.Is(err, fs.ErrNotExist) {
 		err = nil
 	}
-	s.Template, s.stops = cmp.Or(chatTemplate(template), s.Template), generation.Ends
+	s.Template.chat, s.stops = cmp.Or(string(template), s.Template.chat), generation.Ends
 	return s, err
 }
 

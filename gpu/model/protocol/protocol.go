@@ -47,6 +47,31 @@ type Request struct {
 	Schema          []byte // JSON Schema that the output must match
 	Logprobs        int    // number of Logprob entries for each token
 	Sampling        Sampling
+	// Options follows the other fields as a second CBOR item, and only if it is not empty. A module that predates it
+	// therefore serves the requests that it understands, and refuses the others.
+	Options Options `cbor:"-"`
+}
+
+// Options holds the optional fields of a Request.
+type Options struct {
+	// Variables, NoReply and CutAt are the fields of chattemplate.Input.
+	Variables []byte `cbor:"1,keyasint,omitempty"`
+	NoReply   bool   `cbor:"2,keyasint,omitempty"`
+	CutAt     string `cbor:"3,keyasint,omitempty"`
+	// Grammar is a JSON list of grammar.Step that the output must match. It replaces Schema.
+	Grammar []byte `cbor:"4,keyasint,omitempty"`
+	// Count asks only for the length of the prompt, which a Stopped event reports.
+	Count bool `cbor:"5,keyasint,omitempty"`
+	// Thought limits the model's reasoning.
+	Thought *ThoughtLimit `cbor:"6,keyasint,omitempty"`
+}
+
+// A ThoughtLimit makes a model write End once its reasoning has the given number of Tokens. The output is reasoning if
+// it starts with Begin, which is empty if the prompt has already begun it.
+type ThoughtLimit struct {
+	_          struct{} `cbor:",toarray"`
+	Begin, End string
+	Tokens     int
 }
 
 // Sampling holds the sampling parameters of a request.
@@ -118,11 +143,21 @@ func (e Event) Size() int {
 // Encode returns the CBOR encoding of a message.
 func Encode[T Call | Request | Reply](v T) []byte {
 	b, _ := cbor.Marshal(&v) // Encoding these types cannot fail.
+	if r, ok := any(&v).(*Request); ok {
+		if options, _ := cbor.Marshal(r.Options); len(options) > 1 { // An empty map is one byte.
+			b = append(b, options...)
+		}
+	}
 	return b
 }
 
 // Decode parses a CBOR message.
 func Decode[T Call | Request | Reply](b []byte) (v T, err error) {
-	err = cbor.Unmarshal(b, &v)
+	r, ok := any(&v).(*Request)
+	if !ok {
+		err = cbor.Unmarshal(b, &v)
+	} else if b, err = cbor.UnmarshalFirst(b, r); err == nil && len(b) > 0 {
+		err = cbor.Unmarshal(b, &r.Options)
+	}
 	return v, err
 }

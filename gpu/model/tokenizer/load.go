@@ -91,6 +91,7 @@ func FromGGUF(f *gguf.File, n int) (*Tokenizer, error) {
 	t := &Tokenizer{Begin: None, End: None, ids: make(map[string]int32, n)}
 	t.tokenTypes, _ = f.Values["tokenizer.ggml.token_type"].([]int64)
 	t.Template, _ = f.Values["tokenizer.chat_template"].(string)
+	t.ToolTemplate, _ = f.Values["tokenizer.chat_template.tool_use"].(string)
 	switch kind {
 	case "llama":
 		err = t.loadSentencePiece(f, pieces)

@@ -25,6 +25,8 @@ type Tokenizer struct {
 	AddsEnd bool
 	// Template is the Jinja chat template, or "" if the file has none.
 	Template string
+	// ToolTemplate replaces Template in conversations with tools, unless it is empty.
+	ToolTemplate string
 
 	pieces            []string
 	ids               map[string]int32

@@ -24,10 +24,12 @@ type Facts struct {
 	Batch        int    `json:"batch"`
 	Context      int    `json:"context"`
 	Cache        int    `json:"cache"`
+	// ToolTemplate is the file's separate template for conversations with tools, if it has one.
+	ToolTemplate string `json:"tool_template,omitempty"`
 }
 
 // HasTools reports whether the chat template mentions tools.
-func (f Facts) HasTools() bool { return strings.Contains(f.Template, "tools") }
+func (f Facts) HasTools() bool { return strings.Contains(f.Template+f.ToolTemplate, "tools") }
 
 // Inspect loads a model as the chat module would, and returns its facts and the paths of all its parts.
 func Inspect(path string, limits llm.BatchLimits) (facts Facts, paths []string, err error) {
@@ -64,6 +66,7 @@ func InspectAdapted(path, adapter string, limits llm.BatchLimits) (facts Facts, 
 		Template: b.Tokenizer.Template, Memory: dev.rounded(), Batch: b.Room.Texts, Context: b.Room.Context,
 		Cache: b.Room.Cache,
 	}
+	facts.ToolTemplate = b.Tokenizer.ToolTemplate
 	facts.Family, _ = f.Values["general.architecture"].(string)
 	facts.Licence, _ = f.Values["general.license"].(string)
 	weights := map[gguf.Type]uint64{}
