@@ -47,6 +47,12 @@ type Entry struct {
 	Adapter *File `json:"adapter,omitempty"`
 	// Pipeline is nil for a language model.
 	Pipeline *Pipeline `json:"pipeline,omitempty"`
+	// Engine applies only to a language model.
+	Engine EngineOptions `json:"engine,omitzero"`
+	// Origin is set if the mesh stores the model, whose Files then have no paths.
+	Origin *Origin `json:"origin,omitempty"`
+	// Source is the hf: name or the path by which meshctl run has added the model.
+	Source string `json:"source,omitempty"`
 }
 
 // A File is one file of a model, as it was when the model was added.
