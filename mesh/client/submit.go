@@ -89,6 +89,16 @@ type Input struct {
 	// Public stores the input unencrypted, once for all tenants. Anyone who knows its hash can then read it, and
 	// providers that have it cached are preferred.
 	Public bool
+	// Source, if not nil, has the same content as Open, and lets it be uploaded without a copy on disk.
+	Source *blob.Source
+	// Stored, if not nil, replaces Open by a blob of a published model, which is not uploaded.
+	Stored *Stored
+}
+
+// Stored is a public blob that some gateways hold.
+type Stored struct {
+	Blob     record.Blob
+	Gateways []record.NodeID
 }
 
 // Signed is a prepared job. It can safely be sent more than once.
@@ -182,7 +192,7 @@ func (c *Client) withBlobs(ctx context.Context, r Request, send func(*uploader, 
 }
 
 func (c *Client) prepare(r Request, up *uploader, body record.Body) (Signed, error) {
-	gateways, err := c.gatewaysFor(r.Needs)
+	gateways, err := c.gatewaysWithInputs(r)
 	if err != nil {
 		return Signed{}, err
 	}

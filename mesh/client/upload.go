@@ -164,9 +164,17 @@ func digest(open func() (io.ReadCloser, error)) (record.Ref, int64, error) {
 	return blob.SumReader(r)
 }
 
-func (u *uploader) single(in Input) (record.Input, error) {
-	b, err := u.file(in.Open)
-	return record.Input{Name: in.Name, Blob: b}, err
+func (u *uploader) single(in Input) (_ record.Input, err error) {
+	out := record.Input{Name: in.Name}
+	switch {
+	case in.Stored != nil:
+		out.Blob = in.Stored.Blob
+	case in.Source != nil && u.lends(*in.Source):
+		out.Blob, err = u.lend(*in.Source)
+	default:
+		out.Blob, err = u.file(in.Open)
+	}
+	return out, err
 }
 
 // directory adds an input directory as pack blobs plus a record.Tree that locates each file in them.

@@ -111,6 +111,8 @@ type Gateway struct {
 	vouchers pendingVouchers
 	journal  *auction.Journal
 	bookings bookingTable
+
+	published publicationTable
 }
 
 // New returns a gateway of c.Mesh.
@@ -141,6 +143,7 @@ func New(c Config) (*Gateway, error) {
 	g.log = newFollower(c, g.apply)
 	g.uploads = openUploadLog(c.path(uploadsDir))
 	g.loadTombstones()
+	g.loadPublications()
 	return g, nil
 }
 
@@ -167,6 +170,10 @@ func (g *Gateway) Register(m *wire.Mux) {
 	wire.HandleStream(m, wire.Outlook, g.outlook)
 	wire.HandleStream(m, wire.Vacancies, g.vacancies)
 	wire.Handle(m, wire.Book, g.book)
+	wire.Handle(m, wire.Publish, g.publishModel)
+	wire.Handle(m, wire.Unpublish, g.unpublishModel)
+	wire.HandleStream(m, wire.Publications, g.listPublications)
+	wire.Handle(m, wire.Benchmarks, g.benchmarks)
 	wire.HandleStream(m, wire.Adverts, g.serveAdverts)
 	g.gossip = gossip.New(gossip.Config{Self: g.log.self, Picker: g.picker, Ready: g.upToDate, Report: g.peers.report,
 		Members: func() []record.NodeID { return wire.IDs(g.mesh().Gateways) }, Log: g.cfg.Log}, m)
@@ -225,6 +232,7 @@ func (g *Gateway) Run(ctx context.Context) error {
 		return fmt.Errorf("gateway: read the log: %w", err)
 	}
 	g.updateMarket(ctx)
+	g.renewPublications(ctx)
 	close(g.ready)
 	g.work.Go(g.log.follow)
 	g.work.Go(func(ctx context.Context) { g.keepCheckpoints(ctx, covered) })
@@ -237,6 +245,7 @@ func (g *Gateway) Run(ctx context.Context) error {
 	g.work.Go(g.trackUptime)
 	g.work.Go(g.standBy)
 	g.work.every(time.Minute, g.endFindings)
+	g.work.every(time.Hour, g.renewPublications)
 	for range checkWorkers {
 		g.work.Go(g.runChecks)
 	}
