@@ -1,8 +1,12 @@
 package catalogue
 
 import (
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+
 	"idlemesh/gpu/model/llm"
-	"idlemesh/ledger/record"
 )
 
 // EngineOptions say how replicas run a language model. The zero value holds the defaults.
@@ -13,12 +17,43 @@ type EngineOptions struct {
 	Draft *File `json:"draft,omitempty"`
 }
 
-// An Origin says where the files of a published model are, in an entry that has no files of its own.
-type Origin struct {
-	Publisher record.NodeID `json:"publisher"`
-	Name      string        `json:"name"`
-	// Blobs holds the public blobs of the model's inputs. A language model is stored by layers.
-	Blobs []record.Blob `json:"blobs"`
-	// Footprint is set for a language model.
-	Footprint llm.Footprint `json:"footprint,omitzero"`
+// ErrDraft is wrapped by errors about a file that cannot be a model's draft model.
+var ErrDraft = errors.New("unusable draft model")
+
+// SetDraft makes the GGUF file at path the entry's draft model. Call Remeasure afterwards.
+func (e *Entry) SetDraft(ctx context.Context, path string, progress Progress) error {
+	path, err := filepath.Abs(path)
+	if err != nil {
+		return err
+	}
+	file, err := hashFile(ctx, path, progress)
+	if err != nil {
+		return err
+	}
+	target, err := readGGUF(e.Files...)
+	if err != nil {
+		return err
+	}
+	draft, err := readGGUF(file)
+	if err == nil {
+		err = errors.Join(llm.Complete(draft), llm.CheckDraft(target, draft))
+	}
+	if err != nil {
+		return fmt.Errorf("%w: %v", ErrDraft, err)
+	}
+	arch, _ := draft.Values["general.architecture"].(string)
+	if n, _ := draft.Values[arch+".context_length"].(int64); n < int64(e.Context) {
+		return fmt.Errorf("%w: its context has only %d tokens; pass --context %[2]d", ErrDraft, n)
+	}
+	e.Engine.Draft = &file
+	return nil
+}
+
+// Remeasure sets the entry's Memory for its engine options.
+func (e *Entry) Remeasure(ctx context.Context) error {
+	l, err := e.ByLayers(ctx, nil)
+	if err == nil {
+		e.Memory = l.Memory(l.Whole())
+	}
+	return err
 }

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"idlemesh/gpu/model/gguf"
+	"idlemesh/gpu/model/llm"
 	"idlemesh/gpu/model/onnx"
 	"idlemesh/gpu/model/pipeline"
 	"idlemesh/ledger/record"
@@ -39,11 +40,26 @@ func (e *Entry) Task() pipeline.Task {
 	return e.Pipeline.Task
 }
 
-func (e *Entry) options() pipeline.Options {
-	if e.Pipeline == nil {
-		return pipeline.Options{}
+// runOptions holds what distinguishes the replicas of two entries with the same hash and limits.
+type runOptions struct {
+	pipeline      pipeline.Options
+	kv            llm.KVType
+	noSpeculation bool
+	draft, blobs  string
+}
+
+func (e *Entry) options() runOptions {
+	o := runOptions{kv: e.Engine.KV, noSpeculation: e.Engine.NoSpeculation}
+	if e.Pipeline != nil {
+		o.pipeline = e.Pipeline.Options
 	}
-	return e.Pipeline.Options
+	if e.Engine.Draft != nil {
+		o.draft = e.Engine.Draft.Hash
+	}
+	if e.Origin != nil { // Hash is only the publisher's claim.
+		o.blobs = e.Origin.Digest
+	}
+	return o
 }
 
 func isONNX(name string) bool { return strings.EqualFold(path.Ext(name), ".onnx") }

@@ -30,15 +30,19 @@ type DeviceStats struct {
 	PerMillion float64       `json:"credits_per_million_tokens"`
 	At         record.Millis `json:"measured_unix_ms"` // time of the newest receipt
 	Entry      uint64        `json:"entry"`            // ledger index of the newest receipt
+	// Benchmark is set if the figures are instead from the publisher's timed request, with the network's delays.
+	Benchmark bool `json:"benchmark,omitempty"`
 
 	seconds, credits float64
 }
 
-// A Placement is a node that currently has the model loaded.
+// A Placement is a node that currently has the model loaded, or a copy of its files.
 type Placement struct {
 	Node   record.NodeID `json:"node"`
 	Device record.Device `json:"device"`
 	Job    string        `json:"job"`
+	// Cached is set instead of Job for a node that has downloaded a published model. It is the fraction that it has.
+	Cached float64 `json:"cached,omitempty"`
 }
 
 // Stats queries the mesh for the model's 32 most recent replicas.
@@ -53,7 +57,7 @@ func (e *Entry) Stats(ctx context.Context, cl *client.Client) (Stats, error) {
 			case err != nil:
 				return s, err
 			case task.State == "running" && task.Device != nil:
-				s.Warm = append(s.Warm, Placement{task.Node, *task.Device, job.Job.JobID()})
+				s.Warm = append(s.Warm, Placement{Node: task.Node, Device: *task.Device, Job: job.Job.JobID()})
 			case task.Receipt != nil && task.Receipt.Value.End.Paid():
 				// Ignore the error, because the manifest is deleted once the job's retention period is over.
 				m, _ := cl.Manifest(ctx, task.Receipt.Value)

@@ -12,6 +12,7 @@ import (
 	"sync"
 	"time"
 
+	"idlemesh/gpu/model/llm"
 	"idlemesh/gpu/model/protocol"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/client"
@@ -29,6 +30,8 @@ const (
 	serverLabel = "serve"
 )
 
+var errLost = errors.New("the replica's node was lost or reclaimed by its owner")
+
 // A Mesh launches replicas as service jobs.
 type Mesh struct {
 	Client *client.Client
@@ -37,6 +40,8 @@ type Mesh struct {
 	// Server is a label that identifies this server's jobs among the account's others, across restarts.
 	Server string
 	Log    *slog.Logger
+	// Splitter divides a language model that fits on no device among several. Nil means that such a model fails to start.
+	Splitter *Splitter
 }
 
 // Sweep cancels the replicas that an earlier run of this server left behind.
@@ -55,11 +60,38 @@ func (m Mesh) Sweep(ctx context.Context) error {
 
 // Launch implements Launcher. On failure, the returned Job still names the node if one had been chosen.
 func (m Mesh) Launch(ctx context.Context, model *catalogue.Entry, avoid []record.NodeID) (Job, error) {
-	r, err := m.request(ctx, model, avoid)
+	r := m.request(model)
+	offers, err := m.Client.Offers(ctx, r)
 	if err != nil {
 		return Job{}, err
 	}
+	if m.Splitter != nil && model.Pipeline == nil && len(offers) > 0 && !slices.ContainsFunc(offers, fitsSoon) {
+		if job, split, err := m.launchSplit(ctx, model, avoid); split {
+			return job, err
+		}
+	}
+	if err := m.place(ctx, &r, offers, avoid); err != nil {
+		return Job{}, err
+	}
+	if r.Inputs, err = model.WholeInputs(ctx, m.Client); err != nil {
+		return Job{}, err
+	}
+	if o := model.Origin; o != nil && model.Pipeline == nil {
+		r.Args = append(r.Args, layersArg(o.Footprint.Whole()))
+	}
 	m.Log.Info("starting replica", "model", model.Name)
+	return m.start(ctx, r, model)
+}
+
+// fitsSoon reports whether an offer can take a job now, or once its other tasks have ended.
+func fitsSoon(o wire.NodeOffer) bool {
+	return !slices.ContainsFunc(o.Why, func(why string) bool {
+		return why != market.Busy.Explain() && why != market.Untested.Explain()
+	})
+}
+
+// start submits the job of a replica or of one of its stages, and waits until it has loaded its part of the model.
+func (m Mesh) start(ctx context.Context, r client.Request, model *catalogue.Entry) (Job, error) {
 	signed, err := m.Client.Prepare(ctx, r)
 	if err != nil {
 		return Job{}, err
@@ -92,9 +124,8 @@ func (m Mesh) pathRTT(job record.Ref) time.Duration {
 	return 0
 }
 
-func (m Mesh) request(
-	ctx context.Context, model *catalogue.Entry, avoid []record.NodeID,
-) (r client.Request, err error) {
+// request returns the job of an unsplit replica, without its inputs.
+func (m Mesh) request(model *catalogue.Entry) client.Request {
 	r, p := m.Terms, m.Client.Mesh().Value.Params
 	r.Name, r.Service, r.Labels = model.Name, true, map[string]string{
 		catalogue.Label: model.Hash, serverLabel: m.Server,
@@ -114,10 +145,7 @@ func (m Mesh) request(
 			m.Log.Info("starting replica", "model", model.Name, what, fmt.Sprint(100*done/max(total, 1), "%"))
 		}
 	}
-	if err = m.place(ctx, &r, avoid); err == nil {
-		r.Inputs, err = model.Inputs(ctx)
-	}
-	return r, err
+	return r
 }
 
 // moduleArgs returns the arguments of the chat module, or of the infer module.
@@ -135,16 +163,21 @@ func moduleArgs(model *catalogue.Entry, p record.Params) []string {
 	if model.Adapter != nil {
 		args = append(args, "-adapter")
 	}
+	if kv := model.Engine.KV; kv != llm.KVF32 {
+		args = append(args, "-kv", kv.String())
+	}
+	if model.Engine.NoSpeculation {
+		args = append(args, "-speculate=false")
+	}
+	if model.Engine.Draft != nil {
+		args = append(args, "-draft")
+	}
 	return args
 }
 
 // place checks that some node can run request r. It pins the request to the best node if there are nodes to
 // avoid, or if this server's round trips favour another node than the gateway does. Otherwise the auction chooses.
-func (m Mesh) place(ctx context.Context, r *client.Request, avoid []record.NodeID) error {
-	offers, err := m.Client.Offers(ctx, *r)
-	if err != nil {
-		return err
-	}
+func (m Mesh) place(ctx context.Context, r *client.Request, offers []wire.NodeOffer, avoid []record.NodeID) (err error) {
 	all := slices.Clone(offers)
 	offers = slices.DeleteFunc(offers, func(o wire.NodeOffer) bool { return slices.Contains(avoid, o.Node) })
 	switch {
@@ -237,7 +270,7 @@ func (m Mesh) await(ctx context.Context, ref record.Ref, kind wire.Kind) (wire.J
 			case err != nil, ev.Kind == kind:
 				return ev, err
 			case ev.Kind == wire.Lost, ev.Kind == wire.Preempted:
-				return ev, errors.New("the replica's node was lost or reclaimed by its owner")
+				return ev, errLost
 			case ev.Kind == wire.Paused:
 				return ev, errors.New("the replica has used up its --max-total budget")
 			case ev.Kind == wire.Ended:

@@ -1,0 +1,164 @@
+package catalogue
+
+import (
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"idlemesh/gpu/model/gguf"
+	"idlemesh/gpu/model/llm"
+	"idlemesh/gpu/model/modeltest"
+	"idlemesh/ledger/record"
+	"idlemesh/mesh/client"
+	"idlemesh/mesh/meshtest"
+	"idlemesh/mesh/wire"
+)
+
+func smallEntry(t *testing.T) Entry {
+	f, err := os.Create(filepath.Join(t.TempDir(), "m.gguf"))
+	if err == nil {
+		defer f.Close()
+		err = modeltest.Small("llama", gguf.Q8).Write(f)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	e, err := Describe(t.Context(), f.Name(), llm.BatchLimits{Texts: 2, Context: 64, Cache: 64}, noProgress)
+	if err != nil {
+		t.Fatal(err)
+	}
+	e.Name, e.Licence = "m", "mit"
+	return e
+}
+
+func noProgress(string, int64, int64) {}
+
+func published(t *testing.T, cl *client.Client) []Published {
+	t.Helper()
+	all, err := ListPublished(t.Context(), cl, func(err error) { t.Error(err) })
+	if err != nil {
+		t.Fatal(err)
+	}
+	return all
+}
+
+func TestMembersUseAPublishedModelWithoutItsFile(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m, e := meshtest.NewGateways(t, 2, &meshtest.Node{}), smallEntry(t)
+		publisher, member := m.FundedClient(), m.Client(meshtest.NewKey(t))
+		if _, err := e.Publish(t.Context(), member, nil, nil); !wire.Is(err, wire.Funds) {
+			t.Errorf("publishing without credits gave %v", err)
+		}
+		if _, err := e.Publish(t.Context(), publisher, []DeviceStats{{PerSecond: 7}}, nil); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := publisher.Deposit(t.Context(), member.ID(), 5*meshtest.Price, "member"); err != nil {
+			t.Fatal(err)
+		}
+		os.Remove(e.Files[0].Path)
+		m.Gate.Crash()
+		m.Gate.Restart()
+		m.Keepers[0].Crash()
+		time.Sleep(time.Minute)
+		all := Select(published(t, member), publisher.ID().Short()+"/m")
+		if len(all) != 1 || all[0].Entry.Licence != "mit" || all[0].Stats.Figures[0].PerSecond != 7 {
+			t.Fatalf("the restarted gateway lists %+v", all)
+		}
+		inputs, err := all[0].Entry.WholeInputs(t.Context(), member)
+		if err != nil || len(inputs) != 3 {
+			t.Fatal(inputs, err)
+		}
+		job := client.Request{Module: meshtest.Guest{Steps: 1}.Wasm(), Inputs: inputs, MaxPrice: meshtest.Price}
+		if _, err := member.Submit(t.Context(), job); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Minute)
+		if warm := published(t, member)[0].Stats.Warm; len(warm) != 1 || warm[0].Cached != 1 {
+			t.Errorf("the model is warm on %+v", warm)
+		}
+		m.Keepers[0].Restart()
+		time.Sleep(time.Minute)
+		if err := member.Unpublish(t.Context(), "m"); !wire.Is(err, wire.NotFound) {
+			t.Errorf("withdrawing another key's model gave %v", err)
+		}
+		if err := publisher.Unpublish(t.Context(), "m"); err != nil || len(published(t, member)) > 0 {
+			t.Errorf("the model is still listed: %v", err)
+		}
+		if _, err := all[0].Entry.WholeInputs(t.Context(), member); err == nil {
+			t.Error("a withdrawn model still has inputs")
+		}
+	})
+}
+
+func TestGatewayRefusesInvalidPublications(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := meshtest.New(t)
+		cl, stranger := m.FundedClient(), meshtest.NewKey(t)
+		inputs := []client.Input{{Open: func() (io.ReadCloser, error) { return io.NopCloser(strings.NewReader("x")), nil }}}
+		good, err := cl.Publish(t.Context(), wire.Publication{Name: "m", Licence: "mit"}, inputs, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, err := wire.Call(t.Context(), m.Endpoint(stranger), m.Gate.Key.ID(), wire.Publish,
+			wire.PublishRequest{Model: good}); !wire.Is(err, wire.Denied) {
+			t.Errorf("another key's publication gave %v", err)
+		}
+		tenant := m.Endpoint(m.Tenant)
+		send := func(change func(*wire.Publication)) error {
+			p := good.Value
+			p.Blobs = slices.Clone(p.Blobs)
+			change(&p)
+			signed, _ := record.Sign(m.Tenant, p)
+			_, err := wire.Call(t.Context(), tenant, m.Gate.Key.ID(), wire.Publish, wire.PublishRequest{Model: signed})
+			return err
+		}
+		for name, change := range map[string]func(*wire.Publication){
+			"no licence":   func(p *wire.Publication) { p.Licence = "" },
+			"older":        func(p *wire.Publication) { p.At-- },
+			"future":       func(p *wire.Publication) { p.At = p.Expires() },
+			"missing blob": func(p *wire.Publication) { p.Blobs[0].Ref[0]++ },
+			"private blob": func(p *wire.Publication) { p.Blobs[0].Key = make([]byte, 32) },
+			"too large":    func(p *wire.Publication) { p.Description = make([]byte, 200<<10) },
+		} {
+			if err := send(change); !wire.Is(err, wire.Invalid) {
+				t.Errorf("%s: %v", name, err)
+			}
+		}
+		for i := range 64 {
+			if err := send(func(p *wire.Publication) { p.Name += strings.Repeat("x", i+1) }); (err != nil) != (i == 63) {
+				t.Fatalf("model %d: %v", i+2, err)
+			}
+		}
+	})
+}
+
+func FuzzPublishedDescription(f *testing.F) {
+	e := Entry{Hash: strings.Repeat("a", 64), Files: []File{{}}}
+	e.Batch = 1
+	for _, change := range []func(*description){
+		func(*description) {}, func(d *description) { d.Entry.Files = []File{{Path: "/etc/passwd"}} },
+		func(d *description) { d.Entry.Adapter = &File{Path: "key"} },
+		func(d *description) { d.Entry.Engine.Draft = &File{Path: "key"} },
+		func(d *description) { d.Entry.Engine.KV = "-stage=9" }, func(d *description) { d.Entry.Batch = 0 },
+		func(d *description) { d.Footprint.Layers = []uint64{1, 1} },
+	} {
+		d := description{Entry: e, Footprint: llm.Footprint{Layers: []uint64{1}}}
+		change(&d)
+		b, _ := record.Encode(d)
+		f.Add(b)
+	}
+	f.Fuzz(func(t *testing.T, b []byte) {
+		var l wire.Listing
+		l.Model.Value = wire.Publication{Name: "m", Blobs: make([]record.Blob, 2), Description: b}
+		p, err := openListing(l)
+		if e := p.Entry; err == nil && (e.Files[0].Path != "" || e.Adapter != nil || e.Engine.Draft != nil ||
+			e.Batch < 1 || len(e.Engine.KV) > 4 || len(e.storedNames()) != 2) {
+			t.Errorf("accepted %+v", e)
+		}
+	})
+}
