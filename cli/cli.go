@@ -91,7 +91,7 @@ func (t commands) app() *cli.App {
 			t.newCommand(), t.moduleCommand(), t.setupCommand(), t.devCommand(),
 			t.withService(t.nodeCommand()), t.meshCommand(),
 			t.serving().WithAPIKeys(t.ledger().KeyCommand()),
-			t.serving().ModelsCommand(), t.serving().ServeCommand(),
+			t.serving().ModelsCommand(), t.serving().ServeCommand(), t.serving().RunCommand(),
 			nodeweb.DashboardCommand(t.Terminal), t.market().AlertsCommand(), t.benchCommand(), t.doctorCommand(),
 			t.completionCommand(), t.versionCommand(), t.workerCommand(), t.packagingCommand(),
 		},

@@ -23,8 +23,8 @@ import (
 // ModelsCommand returns `meshctl models`.
 func (t Commands) ModelsCommand() *cli.Command {
 	return &cli.Command{Name: "models", Usage: "Manage the catalogue of models to serve",
-		Subcommands: []*cli.Command{
-			{Name: "ls", Usage: "List models with their speed, price and loaded replicas",
+		Subcommands: append([]*cli.Command{
+			{Name: "ls", Usage: "List your models and the published ones, with their speed, price and warm nodes",
 				Description: "meshctl models ls\nmeshctl models ls -o json", Action: term.NoOperands(t.listModels)},
 			{Name: "show", Usage: "Show a model and its performance on each kind of device", ArgsUsage: "NAME",
 				Description: "meshctl models show llama\nmeshctl models show llama -o json",
@@ -34,7 +34,7 @@ func (t Commands) ModelsCommand() *cli.Command {
 				Description: "meshctl models rm llama\nmeshctl models rm llama -o json", Action: term.WithOperands(1,
 					1, t.removeModel)},
 			t.askCommand(),
-		}}
+		}, t.publishingCommands()...)}
 }
 
 func catalogueOf(c *cli.Context) (catalogue.Catalogue, error) {
@@ -72,7 +72,8 @@ func (t Commands) listModels(c *cli.Context) error {
 		return err
 	}
 	entries, listErr := cat.List()
-	if len(entries) == 0 {
+	views := t.withStats(c, cat, true, entries...)
+	if len(views) == 0 {
 		t.Hint("models", "none yet · meshctl models add FILE.gguf")
 	}
 	columns := append(entryColumns()[:5], taskColumn())
@@ -84,8 +85,8 @@ func (t Commands) listModels(c *cli.Context) error {
 			return f.Cell(v.Figures[0])
 		}})
 	}
-	return errors.Join(term.List(t.Terminal, c, t.withStats(c, cat, entries...),
-		append(columns, term.Column[modelView]{Head: "warm", Cell: modelView.warm})), listErr)
+	return errors.Join(term.List(t.Terminal, c, views,
+		append(columns, term.Column[modelView]{Head: "warm", Cell: modelView.warmBriefly})), listErr)
 }
 
 func (t Commands) showModel(c *cli.Context, args []string) error {
@@ -93,12 +94,29 @@ func (t Commands) showModel(c *cli.Context, args []string) error {
 	if err != nil {
 		return err
 	}
-	e, err := cat.Get(args[0])
-	if err != nil {
+	switch e, err := cat.Get(args[0]); {
+	case err == nil:
+		return t.showView(c, t.withStats(c, cat, false, e)[0])
+	case err != catalogue.ErrNotFound || !hasJoined(cat):
 		return notFoundError(c, args[0], err)
 	}
-	v := t.withStats(c, cat, e)[0]
-	err = term.Show(t.Terminal, c, v,
+	return localnode.Connect(c, t.Terminal, func(ctx context.Context, cl *client.Client) error {
+		p, err := t.findPublished(ctx, c, cl, args[0])
+		if err != nil {
+			return err
+		}
+		return t.showView(c, publishedView(p))
+	})
+}
+
+// hasJoined reports whether a home belongs to a mesh, in which others could have published models.
+func hasJoined(cat catalogue.Catalogue) bool {
+	_, joined, _ := localnode.JoinedMesh(cat.Home)
+	return joined
+}
+
+func (t Commands) showView(c *cli.Context, v modelView) error {
+	err := term.Show(t.Terminal, c, v,
 		append(v.columns(), term.Column[modelView]{Head: "warm", Cell: modelView.warm}))
 	if f := c.String("output"); err != nil || f != "table" && f != "wide" {
 		return err
@@ -111,23 +129,41 @@ func (t Commands) showModel(c *cli.Context, args []string) error {
 	return term.List(t.Terminal, c, v.Figures, figureColumns())
 }
 
-// withStats returns the entries with their performance figures and loaded replicas. If the mesh is unreachable, it
-// warns and omits those.
-func (t Commands) withStats(c *cli.Context, cat catalogue.Catalogue, entries ...catalogue.Entry) (views []modelView) {
+// withStats returns the entries with their performance figures and warm nodes, optionally followed by the published
+// models that they do not use. If the mesh is unreachable, it warns and returns only the entries.
+func (t Commands) withStats(
+	c *cli.Context, cat catalogue.Catalogue, withPublished bool, entries ...catalogue.Entry,
+) (views []modelView) {
 	for _, e := range entries {
 		views = append(views, viewOf(cat, e))
 	}
-	if len(views) == 0 || c.String("output") == "name" {
+	if len(views) == 0 && !hasJoined(cat) || c.String("output") == "name" {
 		return views
 	}
 	err := localnode.Connect(c, t.Terminal, func(ctx context.Context, cl *client.Client) (err error) {
 		for i := 0; i < len(views) && err == nil; i++ {
 			views[i].Stats, err = entries[i].Stats(ctx, cl)
 		}
+		if err != nil {
+			return err
+		}
+		published, err := catalogue.ListPublished(ctx, cl, t.warn)
+		for _, p := range published {
+			used := false
+			for i, e := range entries {
+				if e.Origin != nil && e.Origin.Digest == p.Entry.Origin.Digest {
+					views[i].addPublished(p.Stats)
+					used = used || e.Origin.Publisher == p.Entry.Origin.Publisher && e.Origin.Name == p.Entry.Name
+				}
+			}
+			if withPublished && !used {
+				views = append(views, publishedView(p))
+			}
+		}
 		return err
 	})
 	if err != nil {
-		t.State("warning", "cannot show performance and replicas: "+err.Error())
+		t.State("warning", "cannot show performance, replicas and published models: "+err.Error())
 	}
 	return views
 }
@@ -136,15 +172,37 @@ type modelView struct {
 	catalogue.Entry
 	catalogue.Stats
 	SignedBy string `json:"signed_by"`
+	// Listed is set for a published model that is not in this home's catalogue.
+	Listed bool `json:"not_in_catalogue,omitempty"`
+}
+
+func publishedView(p catalogue.Published) modelView {
+	v := modelView{p.Entry, p.Stats, p.Entry.Origin.Publisher.String(), true}
+	v.Name, v.Added = p.Entry.Origin.String(), p.At
+	return v
+}
+
+// addPublished adds a publisher's figures after the account's own, and the nodes that only have the model's files.
+func (v *modelView) addPublished(s catalogue.Stats) {
+	v.Figures = append(v.Figures, s.Figures...)
+	for _, p := range s.Warm {
+		if !slices.ContainsFunc(v.Warm, func(known catalogue.Placement) bool { return known.Node == p.Node }) {
+			v.Warm = append(v.Warm, p)
+		}
+	}
 }
 
 func viewOf(cat catalogue.Catalogue, e catalogue.Entry) modelView {
 	return modelView{
 		e, catalogue.Stats{Figures: []catalogue.DeviceStats{}, Warm: []catalogue.Placement{}}, cat.Key.ID().String(),
+		false,
 	}
 }
 
 func (v modelView) paths() string {
+	if v.Origin != nil {
+		return "on the mesh, as " + v.Origin.String()
+	}
 	if v.Pipeline != nil && len(v.Files) > 1 {
 		first := v.Files[0]
 		return fmt.Sprintf("%d files in %s", len(v.Files), filepath.Clean(first.Path[:len(first.Path)-len(first.Name)]))
@@ -156,15 +214,47 @@ func (v modelView) paths() string {
 	if v.Adapter != nil {
 		all = append(all, v.Adapter.Path)
 	}
+	if v.Engine.Draft != nil {
+		all = append(all, v.Engine.Draft.Path)
+	}
 	return strings.Join(all, ", ")
 }
 
 func (v modelView) warm() string {
 	var all []string
 	for _, p := range v.Warm {
-		all = append(all, p.Node.Short()+" "+device(p.Device.Model, p.Device.Simulated))
+		text := p.Node.Short() + " " + device(p.Device.Model, p.Device.Simulated)
+		if p.Cached == 1 {
+			text += " (cached)"
+		} else if p.Cached > 0 {
+			text += fmt.Sprintf(" (%.0f %% cached)", 100*p.Cached)
+		}
+		all = append(all, text)
 	}
 	return cmp.Or(strings.Join(all, ", "), "nowhere")
+}
+
+// warmBriefly is like warm for a row of a table.
+func (v modelView) warmBriefly() string {
+	if len(v.Warm) > 1 {
+		return fmt.Sprintf("%s +%d", v.Warm[0].Node.Short(), len(v.Warm)-1)
+	} else if len(v.Warm) == 1 {
+		return v.Warm[0].Node.Short()
+	}
+	return v.warm()
+}
+
+func (v modelView) context() string {
+	text := fmt.Sprintf("%d tokens · batch size %d · KV cache of %d tokens", v.Context, v.Batch, v.Cache)
+	if v.Engine.KV != "" {
+		text += " in " + v.Engine.KV.String()
+	}
+	if v.Engine.NoSpeculation {
+		text += " · no speculation"
+	} else if v.Engine.Draft != nil {
+		text += " · draft model"
+	}
+	return text
 }
 
 func (v modelView) template() string {
@@ -191,9 +281,7 @@ func entryColumns() []term.Column[modelView] {
 		{Head: "type", Cell: func(v modelView) string { return v.Quantisation }},
 		{Head: "memory", Cell: func(v modelView) string { return humanize.Size(v.Memory) }},
 		{Head: "licence", Cell: func(v modelView) string { return cmp.Or(v.Licence, "unknown") }},
-		{Head: "context", Cell: func(v modelView) string {
-			return fmt.Sprintf("%d tokens · batch size %d · KV cache of %d tokens", v.Context, v.Batch, v.Cache)
-		}},
+		{Head: "context", Cell: modelView.context},
 		{Head: "template", Cell: modelView.template},
 		{Head: "file", Cell: modelView.paths},
 		{Head: "sha256", Cell: func(v modelView) string { return v.Hash }},
@@ -252,6 +340,11 @@ func figureColumns() []term.Column[catalogue.DeviceStats] {
 			return fmt.Sprintf("%.10s", term.Stamp(f.At))
 		}},
 		{Head: "tokens", Cell: func(f catalogue.DeviceStats) string { return fmt.Sprintf("%.0f", f.Tokens) }},
-		{Head: "entry", Cell: func(f catalogue.DeviceStats) string { return fmt.Sprint(f.Entry) }},
+		{Head: "entry", Cell: func(f catalogue.DeviceStats) string {
+			if f.Benchmark {
+				return "publisher's benchmark"
+			}
+			return fmt.Sprint(f.Entry)
+		}},
 	}
 }

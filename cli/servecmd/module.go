@@ -17,8 +17,8 @@ import (
 )
 
 // loadModules loads the chat module, and the infer module if a model needs it already.
-func (s *server) loadModules(job *jobspec.Options) error {
-	err := s.loadModule(s.c, job)
+func (s *server) loadModules(job *jobspec.Options) (err error) {
+	err = s.loadModule(s.c, job)
 	if err == nil && slices.ContainsFunc(s.models(), func(e catalogue.Entry) bool { return e.Pipeline != nil }) {
 		_, err = s.infer.load(s.c.Context, s.Terminal)
 	}
@@ -26,23 +26,30 @@ func (s *server) loadModules(job *jobspec.Options) error {
 }
 
 // An inferModule loads the bundled infer module at its first use, because that may mean compiling it.
-type inferModule struct {
+type inferModule struct{ lazyModule }
+
+func (m *inferModule) load(ctx context.Context, t term.Terminal) ([]byte, error) {
+	return m.get(ctx, t, "infer", protocol.InferSignature)
+}
+
+// A lazyModule caches a bundled module.
+type lazyModule struct {
 	mu   sync.Mutex
 	wasm []byte
 }
 
-func (m *inferModule) load(ctx context.Context, t term.Terminal) ([]byte, error) {
+func (m *lazyModule) get(ctx context.Context, t term.Terminal, name, signature string) ([]byte, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.wasm != nil {
 		return m.wasm, nil
 	}
-	wasm, err := jobspec.LoadBundled(ctx, t, "infer")
+	wasm, err := jobspec.LoadBundled(ctx, t, name)
 	if err != nil {
 		return nil, err
 	}
-	if !bytes.Contains(wasm, []byte(protocol.InferSignature)) {
-		return nil, term.Usage("reinstall meshctl", "serve: infer.wasm is not the module of this version of meshctl")
+	if !bytes.Contains(wasm, []byte(signature)) {
+		return nil, term.Usage("reinstall meshctl", "serve: %s.wasm is not the module of this version of meshctl", name)
 	}
 	m.wasm = wasm
 	return wasm, nil
@@ -57,6 +64,21 @@ func (s *server) launch(ctx context.Context, model *catalogue.Entry, avoid []rec
 		}
 	}
 	return mesh.Launch(ctx, model, avoid)
+}
+
+// newSplitter returns the splitter for a command's optional flags --module and --trace.
+func (t Commands) newSplitter(c *cli.Context) (s *replica.Splitter, err error) {
+	s = &replica.Splitter{}
+	if !c.IsSet("module") {
+		var multichat lazyModule
+		s.MultiGPU = func(ctx context.Context) ([]byte, error) {
+			return multichat.get(ctx, t.Terminal, "multichat", protocol.Signature)
+		}
+	}
+	if c.IsSet("trace") {
+		s.Trace, err = t.newStageTrace(c.String("trace"))
+	}
+	return s, err
 }
 
 // loadModule loads the module of language models: the bundled chat module, or the one named by --module. Unlike

@@ -1,0 +1,150 @@
+package servecmd
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"log/slog"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"idlemesh/cli/jobspec"
+	"idlemesh/cli/term"
+	"idlemesh/gpu/model/protocol"
+	"idlemesh/mesh/client"
+	"idlemesh/mesh/serving/apikey"
+	"idlemesh/mesh/serving/catalogue"
+	"idlemesh/mesh/serving/replica"
+)
+
+// A session keeps one replica of a language model for the length of a command, without an HTTP server.
+type session struct {
+	model catalogue.Entry
+	pool  *replica.Pool
+}
+
+// replicaFlags returns the flags for the price and the placement of a session's replica.
+func replicaFlags() (flags []cli.Flag) {
+	for _, o := range jobspec.Known {
+		if slices.Contains(jobOptions, o.Name) {
+			flags = append(flags, &cli.StringFlag{
+				Name: o.Name, Usage: "For the replica, " + strings.ToLower(o.Usage[:1]) + o.Usage[1:],
+			})
+		}
+	}
+	return flags
+}
+
+func readReplicaFlags(c *cli.Context) (*jobspec.Options, error) {
+	var settings []jobspec.Setting
+	for _, name := range jobOptions {
+		if c.IsSet(name) {
+			where := term.Prefix(term.CommandName(c)) + "--" + name
+			settings = append(settings, jobspec.Setting{Option: name, Text: c.String(name), Where: where})
+		}
+	}
+	return jobspec.Read(settings)
+}
+
+// withSession starts to load a model, calls use, and stops the replica.
+func (t Commands) withSession(
+	ctx context.Context, c *cli.Context, cl *client.Client, model catalogue.Entry, use func(session) error,
+) error {
+	job, err := readReplicaFlags(c)
+	if err != nil {
+		return err
+	}
+	splitter, err := t.newSplitter(c)
+	if err = errors.Join(err, t.loadModule(c, job), job.Resolve(cl.Mesh().Value)); err != nil {
+		return err
+	}
+	job.WarnOfRegion(t.Terminal, cl.Mesh().Value)
+	log := term.NewEventLog(t.Err)
+	mesh := replica.Mesh{Client: cl, Terms: job.Request, Server: rand.Text(), Log: slog.New(log), Splitter: splitter}
+	s := session{model, replica.New(func() []catalogue.Entry { return []catalogue.Entry{model} }, mesh.Launch,
+		replica.Config{Max: 1, Log: slog.New(warningsOnly{log})})}
+	ctx, stop := context.WithCancel(ctx)
+	var running sync.WaitGroup
+	defer running.Wait()
+	defer stop()
+	running.Go(func() { s.pool.Run(ctx) })
+	// An empty group starts the replica, which then stops again if the session stays idle.
+	if _, err := s.pool.Submit(model.Name, "", nil, nil); err != nil {
+		return err
+	}
+	return use(s)
+}
+
+// warningsOnly keeps routine events from interrupting a reply.
+type warningsOnly struct{ slog.Handler }
+
+func (warningsOnly) Enabled(_ context.Context, level slog.Level) bool { return level >= slog.LevelWarn }
+
+func (h warningsOnly) WithAttrs(attrs []slog.Attr) slog.Handler {
+	return warningsOnly{h.Handler.WithAttrs(attrs)}
+}
+
+// A completion is the reply to one request of a session.
+type completion struct {
+	Text   string `json:"text"`
+	Finish string `json:"finish_reason"`
+	Usage  struct {
+		Prompt     int     `json:"prompt_tokens"`
+		Completion int     `json:"completion_tokens"`
+		Cost       float64 `json:"cost"`
+	} `json:"usage"`
+	// PerSecond is the rate of the tokens after the first.
+	PerSecond float64 `json:"tokens_per_second"`
+}
+
+var errTooLong = errors.New("the prompt is too long")
+
+// complete runs a request, and passes each token's text to a callback. That text may end within a UTF-8 character.
+func (s session) complete(ctx context.Context, r protocol.Request, onText func([]byte)) (a completion, err error) {
+	r.Time = time.Now().Unix()
+	group, err := s.pool.Submit(s.model.Name, "", []protocol.Request{r}, func(apikey.Picocredits) error { return nil })
+	if errors.Is(err, replica.ErrTooLarge) {
+		return a, errTooLong
+	} else if err != nil {
+		return a, err
+	}
+	defer group.Close()
+	var first time.Time
+	var cost apikey.Picocredits
+	for a.Finish == "" && err == nil {
+		var events []replica.Event
+		events, err = group.Next(ctx, nil)
+		for _, ev := range events {
+			cost += ev.Cost
+			a.Usage.Prompt, a.Usage.Cost = ev.Prompt, cost.Credits()
+			switch ev.Kind {
+			case protocol.Read:
+			case protocol.Wrote:
+				if a.Usage.Completion++; first.IsZero() {
+					first = time.Now()
+				} else {
+					a.PerSecond = float64(a.Usage.Completion-1) / max(time.Since(first), time.Microsecond).Seconds()
+				}
+				a.Text += string(ev.Text)
+				onText(ev.Text)
+			case protocol.Stopped:
+				a.Finish = "stop"
+			case protocol.Cut:
+				a.Finish = "length"
+			case protocol.TooLong:
+				return a, errTooLong
+			default:
+				return a, term.Usage("", "%s", term.Clean(string(ev.Text)))
+			}
+		}
+	}
+	a.Text = strings.ToValidUTF8(a.Text, "\uFFFD")
+	if errors.Is(err, replica.ErrNoNode) {
+		err = &term.Refusal{Status: 3, Text: err.Error(), Next: "meshctl market offers"}
+	}
+	return a, err
+}
