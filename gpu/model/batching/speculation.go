@@ -20,7 +20,7 @@ type Speculation struct {
 const (
 	// rowCost is the time of a further token in a pass, as a fraction of a pass with one token. A module has no real
 	// clock, so this is a constant. It was measured on a CPU, where further tokens cost the most.
-	rowCost = 0.3
+	rowCost = 0.25
 	// maxDraft limits the tokens in a draft.
 	maxDraft = 11
 )
