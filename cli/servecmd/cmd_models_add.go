@@ -26,7 +26,7 @@ func (t Commands) addCommand() *cli.Command {
 			"meshctl models add hf:HuggingFaceTB/SmolLM2-135M-Instruct --quantize q8_0\n" +
 			"meshctl models add hf:sentence-transformers/all-MiniLM-L6-v2\n" +
 			"meshctl models add resnet/model.onnx --memory 1GiB",
-		Flags: []cli.Flag{
+		Flags: append([]cli.Flag{
 			&cli.StringFlag{Name: "name", Usage: "`NAME` of the model (default: from the file name)"},
 			&cli.StringFlag{
 				Name: "licence", Aliases: []string{"license"},
@@ -55,7 +55,7 @@ func (t Commands) addCommand() *cli.Command {
 				Usage: "Reserve `SIZE` of device memory for an ONNX model, encoder or Whisper (default: an estimate)",
 			},
 			&cli.BoolFlag{Name: "public", Usage: "Store the model unencrypted, once for all tenants"},
-		},
+		}, engineFlags()...),
 		Action: term.WithOperands(1, 1, t.addModel),
 	}
 }
@@ -108,7 +108,7 @@ func (t Commands) addModel(c *cli.Context, args []string) error {
 	if err != nil {
 		return err
 	}
-	e, err := t.describe(c, cat, args[0], o)
+	e, err := t.describeWithEngine(c, cat, args[0], o)
 	if err != nil {
 		return cmp.Or(c.Context.Err(), err)
 	}

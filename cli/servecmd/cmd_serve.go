@@ -49,7 +49,8 @@ func (t Commands) ServeCommand() *cli.Command {
 			Usage: "Queue at most `N` requests per API key and model, and reject the rest",
 		},
 		&cli.DurationFlag{Name: "idle", Value: 5 * time.Minute, Usage: "Stop a replica that has been idle for `TIME`"},
-		&cli.StringFlag{Name: "module", Usage: "Run the chat module in `FILE` instead of the bundled one"})
+		&cli.StringFlag{Name: "module", Usage: "Run the chat module in `FILE` instead of the bundled one"},
+		traceFlag())
 	for _, o := range jobspec.Known {
 		if slices.Contains(jobOptions, o.Name) {
 			flags = append(flags, &cli.StringFlag{
@@ -73,6 +74,7 @@ type server struct {
 	http        *web.Server
 	mesh        replica.Mesh
 	infer       inferModule
+	splitter    *replica.Splitter
 	pool        *replica.Pool
 	lastListErr string // last catalogue error that was logged
 }

@@ -18,7 +18,9 @@ import (
 
 // loadModules loads the chat module, and the infer module if a model needs it already.
 func (s *server) loadModules(job *jobspec.Options) (err error) {
-	err = s.loadModule(s.c, job)
+	if s.splitter, err = s.newSplitter(s.c); err == nil {
+		err = s.loadModule(s.c, job)
+	}
 	if err == nil && slices.ContainsFunc(s.models(), func(e catalogue.Entry) bool { return e.Pipeline != nil }) {
 		_, err = s.infer.load(s.c.Context, s.Terminal)
 	}
@@ -58,6 +60,7 @@ func (m *lazyModule) get(ctx context.Context, t term.Terminal, name, signature s
 // launch starts a replica with the module that its model needs.
 func (s *server) launch(ctx context.Context, model *catalogue.Entry, avoid []record.NodeID) (_ replica.Job, err error) {
 	mesh := s.mesh
+	mesh.Splitter = s.splitter
 	if model.Pipeline != nil {
 		if mesh.Terms.Module, err = s.infer.load(ctx, s.Terminal); err != nil {
 			return replica.Job{}, err
