@@ -11,6 +11,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"idlemesh/cli/term"
+	"idlemesh/gpu/model/chattemplate"
 	"idlemesh/gpu/model/gguf"
 	"idlemesh/gpu/model/llm"
 	"idlemesh/gpu/model/lora"
@@ -120,6 +121,9 @@ func (t Commands) addModel(c *cli.Context, args []string) error {
 	e.Public = c.Bool("public")
 	if err := cat.Put(e); err != nil {
 		return fmt.Errorf("models add: %w", err)
+	}
+	if err := chattemplate.Probe(e.Template, e.ToolTemplate).Err; err != nil {
+		t.State("warning", term.Clean(fmt.Sprintf("%v; the model can complete texts, but every chat will fail", err)))
 	}
 	defer t.Hint("next", "meshctl serve")
 	v := viewOf(cat, e)

@@ -40,7 +40,7 @@ var jobOptions = []string{"tier", "max-price", "max-total", "gpu", "region", "mi
 
 // ServeCommand returns `meshctl serve`.
 func (t Commands) ServeCommand() *cli.Command {
-	flags := append(httpflags.Flags("the API and the playground", defaultAddr),
+	flags := append(httpflags.Flags("the API and the playground", defaultAddr), httpflags.OriginFlag(),
 		&cli.IntFlag{Name: "min-replicas", Usage: "Keep at least `N` replicas of each model loaded, on separate nodes"},
 		&cli.IntFlag{Name: "max-replicas", Value: 4, Usage: "Scale each model up to `N` replicas as requests queue"},
 		&cli.IntFlag{

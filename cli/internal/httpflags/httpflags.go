@@ -37,6 +37,14 @@ func Flags(what, addr string) []cli.Flag {
 	}
 }
 
+// OriginFlag returns the flag of a command whose routes web pages may call. Open reads it.
+func OriginFlag() cli.Flag {
+	return &cli.StringSliceFlag{
+		Name:  "http-origin",
+		Usage: "Allow requests from web pages of `ORIGIN`, such as http://localhost:5173; * requires API keys (repeatable)",
+	}
+}
+
 // Open starts listening as the flags specify, with the home's API keys and owner token.
 func Open(c *cli.Context, cfg web.Config) (*web.Server, error) {
 	home, key, err := localnode.HomeAndKey(c)
@@ -51,6 +59,13 @@ func Open(c *cli.Context, cfg web.Config) (*web.Server, error) {
 			return nil, term.Usage("",
 				"%s--http-host: %q: expected one host name without a port, such as mesh.example.org", command, name)
 		}
+	}
+	for _, text := range c.StringSlice("http-origin") {
+		origin, err := web.ParseOrigin(text)
+		if err != nil {
+			return nil, term.Usage("", "%s--http-origin: %v", command, err)
+		}
+		cfg.Origins = append(cfg.Origins, origin)
 	}
 	if file := c.String("http-cert"); file != "" {
 		cert, err := tls.LoadX509KeyPair(file, file)

@@ -185,7 +185,7 @@ func (f File) checkUnchanged(ctx context.Context) error {
 }
 
 var (
-	validName = regexp.MustCompile(`^[a-z0-9][a-z0-9._-]{0,99}$`)
+	validName = regexp.MustCompile(`^[a-zA-Z0-9][\w.-]*([/:][a-zA-Z0-9][\w.-]*)*$`)
 	notInName = regexp.MustCompile(`(-\d{5}-of-\d{5})?\.gguf$|[^a-z0-9._-]+`)
 )
 
@@ -196,11 +196,26 @@ func NameOf(path string) string {
 
 // CheckName returns an error if its argument is not a valid model name.
 func CheckName(name string) error {
-	if !validName.MatchString(name) {
-		return fmt.Errorf("invalid model name %q: use up to 100 lower-case letters, digits, dots, underscores or hyphens", name)
+	if len(name) > 100 || !validName.MatchString(name) {
+		return fmt.Errorf("invalid model name %q: use up to 100 letters, digits, dots, underscores, hyphens, slashes or "+
+			"colons, as in Qwen/Qwen3-0.6B or llama3.2:1b", name)
 	}
 	return nil
 }
+
+// fileNames returns the conversions from a model's name to the name of its file, and back. They avoid the characters
+// that some file systems forbid, and capitals, which some do not distinguish.
+func fileNames() (toFile, toModel *strings.Replacer) {
+	pairs := []string{"/", "=", ":", "@"}
+	for c := 'a'; c <= 'z'; c++ {
+		pairs = append(pairs, strings.ToUpper(string(c)), "+"+string(c))
+	}
+	toFile = strings.NewReplacer(pairs...)
+	slices.Reverse(pairs)
+	return toFile, strings.NewReplacer(pairs...)
+}
+
+var toFileName, toModelName = fileNames()
 
 // A Catalogue is the set of models in a home directory. Every entry must be signed by Key.
 type Catalogue struct {
@@ -212,6 +227,8 @@ const entryFile = ".cbor"
 
 func (c Catalogue) path(name string) string { return filepath.Join(c.Home, "models", name) }
 
+func (c Catalogue) entryPath(name string) string { return c.path(toFileName.Replace(name) + entryFile) }
+
 // Downloads returns the directory for downloaded models.
 func (c Catalogue) Downloads() string { return c.path("downloads") }
 
@@ -221,7 +238,7 @@ func (c Catalogue) Put(e Entry) error {
 	if err := errors.Join(err, CheckName(e.Name), os.MkdirAll(c.path(""), 0o700)); err != nil {
 		return err
 	}
-	return durable.WriteFile(c.path(e.Name+entryFile), signed.Raw())
+	return durable.WriteFile(c.entryPath(e.Name), signed.Raw())
 }
 
 // Get returns the named entry after verifying its signature.
@@ -229,7 +246,7 @@ func (c Catalogue) Get(name string) (Entry, error) {
 	if CheckName(name) != nil {
 		return Entry{}, ErrNotFound
 	}
-	raw, err := os.ReadFile(c.path(name + entryFile))
+	raw, err := os.ReadFile(c.entryPath(name))
 	if errors.Is(err, fs.ErrNotExist) {
 		return Entry{}, ErrNotFound
 	} else if err != nil {
@@ -252,7 +269,7 @@ func (c Catalogue) List() (entries []Entry, invalid error) {
 	}
 	for _, f := range files {
 		if name, ok := strings.CutSuffix(f.Name(), entryFile); ok {
-			if e, err := c.Get(name); err == nil {
+			if e, err := c.Get(toModelName.Replace(name)); err == nil {
 				entries = append(entries, e)
 			} else if err != ErrNotFound {
 				invalid = errors.Join(invalid, err)
@@ -270,5 +287,5 @@ func (c Catalogue) Remove(name string) (Entry, error) {
 	if e.Name = name; err == ErrNotFound {
 		return e, err
 	}
-	return e, os.Remove(c.path(name + entryFile))
+	return e, os.Remove(c.entryPath(name))
 }

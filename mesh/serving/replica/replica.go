@@ -28,7 +28,7 @@ const (
 
 const (
 	// maxLosses is how many replicas in a row may fail while running the same stream, without producing a token for
-	// it. Beyond that, the stream's request is assumed to be crashing the replicas.
+	// it. Beyond that, the stream's request is assumed to take down their nodes.
 	maxLosses  = 5
 	maxCall    = 10 * time.Minute
 	maxFailing = time.Minute // how long consecutive calls may fail before the replica is given up
@@ -45,7 +45,8 @@ type replica struct {
 	state    state
 	draining bool
 	streams  []*stream
-	cancel   []uint64 // stream IDs to cancel in the next call
+	suspects []*stream // of the failure of the latest calls
+	cancel   []uint64  // stream IDs to cancel in the next call
 	spent    apikey.Picocredits
 	wake     chan struct{}
 	end      context.CancelCauseFunc
@@ -132,10 +133,13 @@ func (r *replica) serve(ctx context.Context) {
 	log.Info("replica ready")
 	var watch sync.WaitGroup
 	watch.Go(func() { r.end(r.job.Wait(ctx)) })
-	r.end(r.drive(ctx))
+	err := r.drive(ctx)
+	r.awaitVerdict(ctx)
+	r.end(err)
 	why := context.Cause(ctx)
 	p.mu.Lock()
 	r.state = stopping
+	r.blameLocked(why)
 	for len(r.streams) > 0 {
 		st := r.streams[len(r.streams)-1]
 		if st.losses++; st.losses < maxLosses {
@@ -192,6 +196,7 @@ func (r *replica) nextCall(c protocol.Call) (protocol.Call, map[uint64]*stream) 
 	c.Steps, c.Cancel, r.cancel, r.began, r.prefilling = r.steps, r.cancel, nil, time.Now(), false
 	asked, size := map[uint64]*stream{}, 0
 	for _, st := range r.streams {
+		st.fresh = !st.sent
 		if st.sent = st.sent && !c.Reset; st.transfer != nil {
 			if part, ok := st.nextPart(protocol.MaxBytes - size); ok {
 				c.Start, size = append(c.Start, part), size+part.Size()
@@ -233,8 +238,10 @@ func (r *replica) handleReply(reply protocol.Reply, asked map[uint64]*stream, er
 	}
 	if err != nil {
 		r.state = max(r.state, stalled)
+		r.suspectLocked(asked)
 		return
 	}
+	r.acquitLocked()
 	if len(asked) > 0 {
 		r.observe(took, r.job.currentRoundTrip())
 	}

@@ -13,12 +13,13 @@ import (
 
 // A RequestGroup is a set of requests from one owner that are admitted together and fail together.
 type RequestGroup struct {
-	service *service
-	task    pipeline.Task // of the model when the group was admitted
-	owner   string
-	charge  func(apikey.Picocredits) error
-	began   time.Time
-	notify  chan struct{}
+	service    *service
+	task       pipeline.Task // of the model when the group was admitted
+	owner      string
+	charge     func(apikey.Picocredits) error
+	background bool
+	began      time.Time
+	notify     chan struct{}
 	// The pool's lock guards the remaining fields.
 	streams []*stream
 	events  []Event
@@ -50,6 +51,10 @@ type stream struct {
 	losses  int // replicas lost since the last token
 	ended   bool
 
+	fresh     bool      // whether the latest call is the first to carry the request
+	heldUntil time.Time // until when the stream is suspected of a crash, and may not move
+	probation int       // tokens that the stream must generate alone on a replica
+
 	transfer  *transfer          // nil unless Request is a protocol.Task
 	maxResult int                // bytes that the task's result may have
 	charged   apikey.Picocredits // for that task so far
@@ -61,17 +66,32 @@ type stream struct {
 func (p *Pool) Submit(
 	model, owner string, requests []protocol.Request, charge func(apikey.Picocredits) error,
 ) (*RequestGroup, error) {
-	o := newRequestGroup(owner, charge)
+	return p.SubmitAs(Caller{Owner: owner, Charge: charge}, model, requests)
+}
+
+// A Caller is the party that requests are queued for. Owner and Charge are the arguments of Submit.
+type Caller struct {
+	Owner  string
+	Charge func(apikey.Picocredits) error
+	// Background requests get only the slots that no other request wants. Config.Queue does not limit them.
+	Background bool
+}
+
+// SubmitAs is like Submit for any kind of caller.
+func (p *Pool) SubmitAs(c Caller, model string, requests []protocol.Request) (*RequestGroup, error) {
+	o := newRequestGroup(c)
 	for _, r := range requests {
-		if r.Owner = owner; o.add(protocol.Encode(r)).Size() > MaxRequest {
+		if r.Owner = c.Owner; o.add(protocol.Encode(r)).Size() > MaxRequest {
 			return nil, ErrTooLarge
 		}
 	}
 	return p.admit(model, o)
 }
 
-func newRequestGroup(owner string, charge func(apikey.Picocredits) error) *RequestGroup {
-	return &RequestGroup{owner: owner, charge: charge, began: time.Now(), notify: make(chan struct{}, 1)}
+func newRequestGroup(c Caller) *RequestGroup {
+	return &RequestGroup{
+		owner: c.Owner, charge: c.Charge, background: c.Background, began: time.Now(), notify: make(chan struct{}, 1),
+	}
 }
 
 func (o *RequestGroup) add(request []byte) *stream {
@@ -91,7 +111,7 @@ func (p *Pool) admit(model string, o *RequestGroup) (*RequestGroup, error) {
 		return nil, errReplaced
 	}
 	for _, st := range s.waiting {
-		if st.group.owner == o.owner {
+		if st.group.owner == o.owner && !st.group.background && !o.background {
 			waiting++
 		}
 	}
@@ -212,5 +232,6 @@ func (st *stream) deliverLocked(ev Event) {
 			o.events = append(o.events, ev)
 			o.endLocked(st)
 		}
+		st.serveProbationLocked()
 	}
 }

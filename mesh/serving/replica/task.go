@@ -23,7 +23,12 @@ type transfer struct {
 func (p *Pool) SubmitTasks(
 	model, owner string, tasks []protocol.Task, charge func(apikey.Picocredits) error,
 ) (*RequestGroup, error) {
-	o := newRequestGroup(owner, charge)
+	return p.SubmitTasksAs(Caller{Owner: owner, Charge: charge}, model, tasks)
+}
+
+// SubmitTasksAs is like SubmitTasks for any kind of caller.
+func (p *Pool) SubmitTasksAs(c Caller, model string, tasks []protocol.Task) (*RequestGroup, error) {
+	o := newRequestGroup(c)
 	for _, t := range tasks {
 		st := o.add(protocol.EncodeTask(t))
 		if st.transfer, st.maxResult = new(transfer), maxResult(t); len(st.Request) > protocol.MaxTask {

@@ -32,15 +32,17 @@ const (
 const contentPolicy = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; " +
 	"form-action 'self'; base-uri 'none'; frame-ancestors 'none'"
 
-// NeedsKeys reports whether the server may be reachable from other machines.
-func (s *Server) NeedsKeys() bool { return !s.addr.IP.IsLoopback() || len(s.cfg.Hosts) > 0 }
+// NeedsKeys reports whether the server may be reachable from other machines, or from any web page.
+func (s *Server) NeedsKeys() bool {
+	return !s.addr.IP.IsLoopback() || len(s.cfg.Hosts) > 0 || slices.Contains(s.cfg.Origins, AnyOrigin)
+}
 
 // OwnerURL returns a link to path that authenticates a browser for Owner routes.
 func (s *Server) OwnerURL(path string) string {
 	return s.URL() + path + "?token=" + url.QueryEscape(s.cfg.Token)
 }
 
-// ServeHTTP rejects cross-origin requests and unknown host names, and routes the rest.
+// ServeHTTP rejects unknown origins and host names, and routes the rest.
 func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	h := w.Header()
 	h.Set("Content-Security-Policy", contentPolicy)
@@ -54,10 +56,15 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			Status: 403, Code: "foreign_host",
 			Message: fmt.Sprintf("host name %.80q is not allowed; start the server with --http-host NAME", r.Host),
 		})
-	case !sameOrigin(r):
-		Refuse(w, r, &Error{Status: 403, Code: "foreign_origin", Message: "cross-origin requests are not allowed"})
-	default:
+	case sameOrigin(r):
 		s.mux.ServeHTTP(w, r)
+	case s.allowsOrigin(r.Header.Get("Origin")):
+		s.serveCrossOrigin(w, r)
+	default:
+		Refuse(w, r, &Error{
+			Status: 403, Code: "foreign_origin",
+			Message: "cross-origin requests are not allowed; meshctl serve accepts them with --http-origin ORIGIN",
+		})
 	}
 }
 
@@ -86,6 +93,11 @@ func KeyOf(r *http.Request) apikey.Key {
 	return k
 }
 
+// WithKey returns a context whose requests count as authenticated by k.
+func WithKey(ctx context.Context, k apikey.Key) context.Context {
+	return context.WithValue(ctx, keyInContext{}, k)
+}
+
 func (s *Server) guard(access Access, h http.HandlerFunc) http.HandlerFunc {
 	switch access {
 	case Public:
@@ -106,6 +118,9 @@ func bearer(r *http.Request) string {
 func (s *Server) requireKey(h http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		secret := bearer(r)
+		if !strings.HasPrefix(secret, apikey.Prefix) {
+			secret = r.Header.Get("X-Api-Key") // Anthropic's clients use this header.
+		}
 		// OpenAI clients always send an API key, so on loopback a key without our prefix is ignored rather than
 		// rejected.
 		if !s.NeedsKeys() && !strings.HasPrefix(secret, apikey.Prefix) {
@@ -118,7 +133,7 @@ func (s *Server) requireKey(h http.HandlerFunc) http.HandlerFunc {
 		}
 		switch {
 		case err == nil:
-			h(w, r.WithContext(context.WithValue(r.Context(), keyInContext{}, k)))
+			h(w, r.WithContext(WithKey(r.Context(), k)))
 		case errors.Is(err, apikey.ErrUnknown), errors.Is(err, apikey.ErrExpired):
 			Refuse(w, r, &Error{
 				Status: 401, Code: "invalid_api_key",
@@ -140,6 +155,8 @@ func (s *Server) requireOwner(h http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		cookie, err := r.Cookie(name)
 		switch q := r.URL.Query(); {
+		case !sameOrigin(r):
+			Refuse(w, r, &Error{Status: 403, Code: "foreign_origin", Message: "this page allows no other origin"})
 		case r.Method == http.MethodGet && is(q.Get("token"), s.cfg.Token):
 			http.SetCookie(w, &http.Cookie{
 				Name: name, Value: s.session, Path: "/", HttpOnly: true, Secure: r.TLS != nil,

@@ -1,6 +1,7 @@
 package web
 
 import (
+	"cmp"
 	"encoding/json"
 	"io"
 	"net/http"
@@ -30,8 +31,24 @@ func (e *Error) MarshalJSON() ([]byte, error) {
 	return json.Marshal(map[string]any{"error": body})
 }
 
+// Anthropic returns the error as a body in the format of Anthropic's API.
+func (e *Error) Anthropic() any {
+	kind := map[int]string{
+		401: "authentication_error", 403: "permission_error", 404: "not_found_error", 413: "request_too_large",
+		429: "rate_limit_error", 500: "api_error", 503: "overloaded_error",
+	}[e.Status]
+	return map[string]any{
+		"type": "error", "error": map[string]string{"type": cmp.Or(kind, "invalid_request_error"), "message": e.Message},
+	}
+}
+
+// FromAnthropicClient reports whether a request expects the formats of Anthropic's API.
+func FromAnthropicClient(r *http.Request) bool {
+	return strings.HasPrefix(r.URL.Path+"/", "/v1/messages/") || r.Header.Get("Anthropic-Version") != ""
+}
+
 // Refuse writes e as the response: as plain text if the client asked for HTML, and as JSON otherwise. On the routes
-// of the Open Inference Protocol, the error is a string.
+// of the Open Inference Protocol, the error is a string, and Anthropic's clients get their own format.
 func Refuse(w http.ResponseWriter, r *http.Request, e *Error) {
 	if e.Status == http.StatusUnauthorized {
 		w.Header().Set("WWW-Authenticate", "Bearer")
@@ -41,6 +58,8 @@ func Refuse(w http.ResponseWriter, r *http.Request, e *Error) {
 		http.Error(w, e.Message, e.Status)
 	case strings.HasPrefix(r.URL.Path+"/", "/v2/"):
 		JSON(w, e.Status, map[string]string{"error": e.Message})
+	case FromAnthropicClient(r):
+		JSON(w, e.Status, e.Anthropic())
 	default:
 		JSON(w, e.Status, e)
 	}

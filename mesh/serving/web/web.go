@@ -37,6 +37,9 @@ type Config struct {
 	// Hosts lists the accepted host names, in addition to localhost and IP addresses. A non-empty list implies that a
 	// proxy may be in front, so API keys are then required even on loopback.
 	Hosts []string
+	// Origins lists the web origins that may call the routes other than Owner's, in the form of ParseOrigin. With
+	// AnyOrigin, API keys are required even on loopback.
+	Origins []string
 	// Certificate enables HTTPS. Nil means HTTP.
 	Certificate *tls.Certificate
 	// Metrics is the registry behind /metrics. Nil means a new registry.
