@@ -156,7 +156,13 @@ func (s *server) run(ctx context.Context) error {
 	}
 	s.pool = replica.New(s.models, s.launch, s.cfg)
 	meter := apikey.NewMeter(apikey.In(s.catalogue.Home))
-	openai.API{Pool: s.pool, Meter: meter, Price: s.price, Log: s.cfg.Log}.Mount(s.http)
+	api := openai.API{Pool: s.pool, Meter: meter, Price: s.price, Log: s.cfg.Log}
+	batches, runBatches, err := s.openBatches(api)
+	if err != nil {
+		return fmt.Errorf("serve: read the stored batches: %w", err)
+	}
+	api.Batches = batches
+	api.Mount(s.http)
 	if err := s.printURLs(); err != nil {
 		return err
 	}
@@ -165,8 +171,9 @@ func (s *server) run(ctx context.Context) error {
 	var work sync.WaitGroup
 	work.Go(func() { s.pool.Run(poolCtx) })
 	work.Go(func() { meter.Run(poolCtx) })
+	work.Go(func() { runBatches(poolCtx) })
 	defer context.AfterFunc(ctx, func() { s.cfg.Log.Info("shutting down after in-flight requests finish") })()
-	err := s.http.Run(ctx)
+	err = s.http.Run(ctx)
 	stopPool()
 	work.Wait()
 	return errors.Join(err, meter.Close())

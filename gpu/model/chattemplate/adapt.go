@@ -74,6 +74,9 @@ func (p *Profile) Prepare(c Conversation, now time.Time) (out Prepared, err erro
 		return out, p.Err
 	}
 	outline, markers := outlineOf(c)
+	if len(c.Tools) > 0 && p.Tools != NativeTools { // The tools are then part of a system message, which may be dropped.
+		outline.Tools, markers = []json.RawMessage{[]byte(`{"function":"zqtools"}`)}, append(markers, marker{0, "zqtools"})
+	}
 	for _, a := range adaptations {
 		var text string
 		if text, err = p.template.Render(p.input(outline, a)); errors.Is(err, jinja.ErrLimit) {

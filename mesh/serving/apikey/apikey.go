@@ -69,8 +69,14 @@ func (s Store) Add(k Key) (secret string, err error) {
 }
 
 // Check returns the key for a secret, or an error if the key is unknown or expired.
-func (s Store) Check(secret string) (Key, error) {
-	k := Key{ID: idOf(secret)}
+func (s Store) Check(secret string) (Key, error) { return s.ByID(idOf(secret)) }
+
+// ByID is like Check for the ID of a key. The empty ID gives the zero Key.
+func (s Store) ByID(id string) (Key, error) {
+	k := Key{ID: id}
+	if id == "" {
+		return k, nil
+	}
 	err := s.read(k.ID+keyFile, &k)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io/fs"
+	"maps"
 	"math"
 	"sync"
 	"time"
@@ -35,7 +36,10 @@ func (p Picocredits) Credits() float64 { return float64(p) / 1e12 }
 type usage struct {
 	Spent    Picocredits `json:"spent_pcr"`
 	Reserved Picocredits `json:"reserved_pcr"`
-	changed  bool
+	// Settled holds what Spent includes of each running total, such as that of an unfinished batch.
+	Settled map[string]Picocredits `json:"settled_pcr,omitempty"`
+	held    Picocredits
+	changed bool
 }
 
 // Spent returns a key's spending as of the meter's last flush.
@@ -69,23 +73,14 @@ func (m *Meter) Charge(k Key, cost Picocredits) error {
 	if k.ID == "" {
 		return nil
 	}
-	limit := Picocredits(math.MaxInt64)
-	if k.Cap > 0 {
-		limit = min(Picocredits(k.Cap), limit/perAmount) * perAmount
-	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	t := m.usages[k.ID]
-	if t == nil {
-		old, err := m.store.readUsage(k)
-		if err != nil {
-			return err
-		}
-		t = &usage{Spent: min(old.Reserved, limit), Reserved: old.Reserved}
-		m.usages[k.ID] = t
+	t, limit, err := m.usageLocked(k)
+	if err != nil {
+		return err
 	}
-	left := limit - t.Spent
-	next := usage{t.Spent + min(cost, left), t.Reserved, true}
+	left, next := limit-t.Spent, *t
+	next.Spent, next.changed = t.Spent+min(cost, left), true
 	if next.Spent > next.Reserved {
 		next.Reserved = min(limit, next.Spent+min(limit/100, 1e9))
 		if err := m.store.write(k.ID+spentFile, next); err != nil {
@@ -96,6 +91,81 @@ func (m *Meter) Charge(k Key, cost Picocredits) error {
 		return ErrCap
 	}
 	return nil
+}
+
+// usageLocked returns the spending of a key and its limit.
+func (m *Meter) usageLocked(k Key) (t *usage, limit Picocredits, err error) {
+	if limit = math.MaxInt64; k.Cap > 0 {
+		limit = min(Picocredits(k.Cap), limit/perAmount) * perAmount
+	}
+	if m.usages[k.ID] == nil {
+		old, err := m.store.readUsage(k)
+		if err != nil {
+			return nil, 0, err
+		}
+		m.usages[k.ID] = &usage{Spent: min(old.Reserved, limit), Reserved: old.Reserved, Settled: old.Settled}
+	}
+	return m.usages[k.ID], limit, nil
+}
+
+// Hold counts a cost that will be settled later against the cap of key k, until it is released. It returns ErrCap if
+// spending and holds have reached the cap, and then counts the cost too. Holds do not outlive the Meter.
+func (m *Meter) Hold(k Key, cost Picocredits) error {
+	if k.ID == "" {
+		return nil
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	t, limit, err := m.usageLocked(k)
+	if err != nil {
+		return err
+	}
+	if t.held += cost; t.held >= limit-t.Spent {
+		return ErrCap
+	}
+	return nil
+}
+
+// Release ends holds of the key with the given ID.
+func (m *Meter) Release(keyID string, held Picocredits) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if t := m.usages[keyID]; t != nil {
+		t.held -= min(held, t.held)
+	}
+}
+
+// Settle charges key k for what a named running total has grown by since it was last settled, up to the key's cap.
+// The charge and the total are saved together, so repeating a call has no effect, even after a crash.
+func (m *Meter) Settle(k Key, name string, total Picocredits) error {
+	if k.ID == "" {
+		return nil
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	t, limit, err := m.usageLocked(k)
+	if err != nil || total <= t.Settled[name] {
+		return err
+	}
+	next := *t
+	next.Spent += min(total-t.Settled[name], limit-t.Spent)
+	next.Reserved, next.Settled = max(t.Reserved, next.Spent), map[string]Picocredits{}
+	maps.Copy(next.Settled, t.Settled)
+	next.Settled[name] = total
+	if err = m.store.write(k.ID+spentFile, next); err == nil {
+		*t = next
+	}
+	return err
+}
+
+// Forget drops a running total that will not be settled again.
+func (m *Meter) Forget(keyID, name string) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if t := m.usages[keyID]; t != nil {
+		delete(t.Settled, name)
+		t.changed = true
+	}
 }
 
 // Run flushes spending to disk every second, so that Store.Spent can read it, until ctx is cancelled.

@@ -5,162 +5,193 @@ import (
 	"crypto/rand"
 	"encoding/json"
 	"net/http"
-	"slices"
-	"strings"
-	"time"
 
-	"idlemesh/gpu/model/protocol"
-	"idlemesh/mesh/serving/catalogue"
+	"idlemesh/gpu/model/chattemplate"
+	"idlemesh/mesh/serving/internal/output"
 )
 
 type chatRequest struct {
 	options
-	toolOptions
+	guided
 	Messages            []message `json:"messages"`
 	MaxCompletionTokens *int      `json:"max_completion_tokens"`
 	Logprobs            bool      `json:"logprobs"`
 	TopLogprobs         int       `json:"top_logprobs"`
-	Format              struct {
-		Type       string `json:"type"`
-		JSONSchema struct {
-			Schema json.RawMessage `json:"schema"`
-		} `json:"json_schema"`
-	} `json:"response_format"`
+	Tools               []struct {
+		Type     string `json:"type"`
+		Function tool   `json:"function"`
+	} `json:"tools"`
+	ToolChoice   json.RawMessage `json:"tool_choice"`
+	Parallel     bool            `json:"parallel_tool_calls"`
+	Functions    []tool          `json:"functions"`
+	FunctionCall json.RawMessage `json:"function_call"`
+
+	Effort    string                     `json:"reasoning_effort"`
+	Reasoning reasoningOptions           `json:"reasoning"`
+	Variables map[string]json.RawMessage `json:"chat_template_kwargs"`
+	Continue  bool                       `json:"continue_final_message"`
+	AddPrompt bool                       `json:"add_generation_prompt"`
+}
+
+// The reasoningOptions type is the "reasoning" of responses, with OpenRouter's additions.
+type reasoningOptions struct {
+	Effort    string `json:"effort"`
+	Enabled   *bool  `json:"enabled"`
+	MaxTokens int    `json:"max_tokens"`
+}
+
+func (o reasoningOptions) reasoning() reasoning {
+	r := reasoning{param: "reasoning", effort: o.Effort, budget: o.MaxTokens}
+	if o.Enabled != nil && !*o.Enabled {
+		r.effort = "none"
+	} else if o.Enabled != nil || o.MaxTokens > 0 {
+		r.effort = cmp.Or(r.effort, "medium")
+	}
+	return r
 }
 
 type message struct {
-	Role       string     `json:"role"`
-	Content    any        `json:"content"`
-	Name       string     `json:"name,omitempty"`
-	ToolCalls  []toolCall `json:"tool_calls,omitempty"`
-	ToolCallID string     `json:"tool_call_id,omitempty"`
+	Role             string  `json:"role"`
+	Content          content `json:"content"`
+	Name             string  `json:"name"`
+	Refusal          string  `json:"refusal"`
+	ReasoningContent string  `json:"reasoning_content"`
+	Reasoning        string  `json:"reasoning"`
+	ToolCalls        []struct {
+		ID       string   `json:"id"`
+		Function function `json:"function"`
+	} `json:"tool_calls"`
+	FunctionCall *function `json:"function_call"`
+	ToolCallID   string    `json:"tool_call_id"`
+}
+
+type function struct {
+	Name      string          `json:"name"`
+	Arguments json.RawMessage `json:"arguments"`
 }
 
 func (a API) chat(w http.ResponseWriter, r *http.Request) error {
-	q := chatRequest{options: defaults(), toolOptions: toolOptions{Parallel: true}}
-	if err := read(w, r, &q); err != nil {
-		return err
-	}
-	model, err := a.modelFor(r, q.Model, catalogue.Generation)
+	q := chatRequest{options: defaults(), Parallel: true, AddPrompt: true}
+	ignored, err := readFields(w, r, &q)
 	if err != nil {
 		return err
 	}
-	request, err := q.request()
-	if err != nil {
+	g := &generation{options: q.options, ignored: ignored, reasoning: q.Reasoning.reasoning()}
+	if err := cmp.Or(q.addOptions(g), q.addTools(g), q.addMessages(g)); err != nil {
 		return err
 	}
-	tools, err := q.apply(model.HasTools(), &request)
-	if err != nil {
-		return err
-	}
-	q.MaxTokens = cmp.Or(q.MaxCompletionTokens, q.MaxTokens)
-	c := completion{
-		options: q.options, id: "chatcmpl-" + rand.Text(), kind: "chat.completion", tools: tools, render: q.render,
-	}
+	to := choicesEncoder{id: "chatcmpl-" + rand.Text(), kind: "chat.completion", choice: q.choice}
 	if q.Stream {
-		c.kind += ".chunk"
+		to.kind += ".chunk"
 	}
-	return a.respond(w, r, c, request)
+	return a.generate(w, r, g, to)
 }
 
-func (q *chatRequest) request() (r protocol.Request, err error) {
-	if len(q.Messages) == 0 {
-		return r, invalid("messages", "at least one message is required")
+func (q *chatRequest) addOptions(g *generation) (err error) {
+	if g.MaxTokens = cmp.Or(q.MaxCompletionTokens, q.MaxTokens); q.Logprobs {
+		g.logprobs = 1 + q.TopLogprobs
+	} else if q.TopLogprobs > 0 {
+		g.ignored = append(g.ignored, "top_logprobs")
 	}
-	for i := range q.Messages {
-		if err := q.Messages[i].normalize(); err != nil {
-			return r, err
-		}
+	if q.Effort != "" {
+		g.reasoning.param, g.reasoning.effort = "reasoning_effort", q.Effort
 	}
-	if q.Logprobs {
-		r.Logprobs = 1 + q.TopLogprobs
-	}
-	switch f := q.Format; {
-	case f.Type == "json_object":
-		r.Schema = []byte(`{"type":"object"}`)
-	case f.Type == "json_schema" && len(f.JSONSchema.Schema) > 0:
-		r.Schema = f.JSONSchema.Schema
-	case f.Type != "" && f.Type != "text":
-		return r, invalid("response_format",
-			"the type must be text, json_object, or json_schema with json_schema.schema")
-	}
-	r.Messages, r.Time = encode(q.Messages), time.Now().Unix()
-	return r, checkRange("top_logprobs", q.TopLogprobs, 0, 20)
+	g.format, err = q.format()
+	return cmp.Or(err, checkRange("top_logprobs", q.TopLogprobs, 0, 20))
 }
 
-// normalize converts a message to the form that chat templates expect: content as one string, and tool arguments as
-// objects.
-func (m *message) normalize() error {
-	if m.Role == "developer" {
-		m.Role = "system"
-	}
-	if !slices.Contains([]string{"system", "user", "assistant", "tool"}, m.Role) {
-		return invalid("messages", "invalid role %.40q: use system, developer, user, assistant or tool", m.Role)
-	}
-	parts, many := m.Content.([]any)
-	if !many && m.Content != nil {
-		parts = []any{m.Content}
-	}
-	var texts []string
-	for _, part := range parts {
-		if o, ok := part.(object); ok {
-			part = o["text"]
+// The legacy method reports whether the request uses functions, which preceded tools and allow one call.
+func (q *chatRequest) legacy() bool { return len(q.Functions) > 0 && len(q.Tools) == 0 }
+
+func (q *chatRequest) addTools(g *generation) (err error) {
+	for i, t := range q.Tools {
+		if t.Type != "" && t.Type != "function" {
+			return notAFunction(i, t.Type)
 		}
-		text, ok := part.(string)
-		if !ok {
-			return invalid("messages", "content must be text; images, audio and files are not supported")
-		}
-		texts = append(texts, text)
+		g.tools = append(g.tools, t.Function)
 	}
-	m.Content = strings.Join(texts, "\n")
-	for i := range m.ToolCalls {
-		f := &m.ToolCalls[i].Function
-		f.Arguments = unquoted(f.Arguments)
+	if g.tools = append(g.tools, q.Functions...); isNull(q.FunctionCall) {
+		g.toolChoice, err = parseToolChoice("tool_choice", q.ToolChoice, q.Parallel && !q.legacy())
+	} else {
+		g.toolChoice, err = parseToolChoice("function_call", q.FunctionCall, false)
+	}
+	return err
+}
+
+func (q *chatRequest) addMessages(g *generation) error {
+	g.conversation = chattemplate.Conversation{Variables: q.Variables, NoReply: !q.AddPrompt, Continue: q.Continue}
+	for _, in := range q.Messages {
+		if in.Role == "function" {
+			in.Role, in.ToolCallID = "tool", in.Name
+		}
+		m, err := newMessage("messages", in.Role, in.Content)
+		m.Name, m.CallID, m.Content = in.Name, in.ToolCallID, cmp.Or(m.Content, in.Refusal)
+		m.Reasoning = cmp.Or(in.ReasoningContent, in.Reasoning, m.Reasoning)
+		add := func(id string, f function) {
+			call, failed := newCall("messages", id, f.Name, f.Arguments)
+			m.Calls, err = append(m.Calls, call), cmp.Or(err, failed)
+		}
+		for _, call := range in.ToolCalls {
+			add(call.ID, call.Function)
+		}
+		if in.FunctionCall != nil {
+			add("", *in.FunctionCall)
+		}
+		if err != nil {
+			return err
+		}
+		g.conversation.Messages = append(g.conversation.Messages, m)
 	}
 	return nil
 }
 
-func (q *chatRequest) render(p delta) object {
+func (q *chatRequest) choice(d delta) object {
 	m, name := object{}, "delta"
 	if !q.Stream {
 		m["content"], m["refusal"], name = nil, nil, "message"
 	}
-	if p.first {
+	if d.first {
 		m["role"] = "assistant"
 	}
-	if p.text != "" || p.first && p.calls == nil {
-		m["content"] = p.text
+	calls, finish := callDeltas(d), d.finish
+	if text := d.text(output.Text); text != "" || d.first && calls == nil {
+		m["content"] = text
 	}
-	if p.calls != nil {
-		m["tool_calls"] = p.calls
+	if thought := d.text(output.Reasoning); thought != "" {
+		m["reasoning_content"] = thought
 	}
-	choice := object{name: m, "logprobs": nil}
+	if calls != nil && q.legacy() {
+		m["function_call"] = calls[0]["function"]
+	} else if calls != nil {
+		m["tool_calls"] = calls
+	}
+	if finish == finishCalls && q.legacy() {
+		finish = "function_call"
+	}
+	choice := object{name: m, "logprobs": nil, "finish_reason": orNull(finish)}
 	if q.Logprobs {
-		content := []object{}
-		for _, t := range p.tokens {
-			own, top := chatLogprob(t.logprobs[0]), []object{}
-			for _, o := range t.logprobs[1:] {
-				top = append(top, chatLogprob(o))
-			}
-			own["top_logprobs"], content = top, append(content, own)
-		}
-		choice["logprobs"] = object{"content": content, "refusal": nil}
+		choice["logprobs"] = object{"content": tokenLogprobs(d.tokens), "refusal": nil}
 	}
 	return choice
 }
 
-func chatLogprob(o protocol.Logprob) object {
-	numbers := make([]int, len(o.Text))
-	for i, b := range o.Text {
-		numbers[i] = int(b)
+// callDeltas returns one object for each call that a delta begins or continues.
+func callDeltas(d delta) (calls []object) {
+	for i, ev := range d.events {
+		p := d.Parts[ev.Part]
+		switch {
+		case p.Kind != output.Call:
+		case ev.Begins:
+			calls = append(calls, object{
+				"index": d.Calls(ev.Part), "id": p.ID, "type": "function",
+				"function": object{"name": p.Name, "arguments": ev.Text},
+			})
+		case i > 0:
+			f := calls[len(calls)-1]["function"].(object)
+			f["arguments"] = f["arguments"].(string) + ev.Text
+		default:
+			calls = append(calls, object{"index": d.Calls(ev.Part), "function": object{"arguments": ev.Text}})
+		}
 	}
-	return object{"token": string(o.Text), "logprob": logprob(o), "bytes": numbers}
-}
-
-// logprob clamps a log probability to [-9999, 0], because JSON cannot represent -Inf or NaN.
-func logprob(o protocol.Logprob) float32 {
-	if o.Logprob > -9999 {
-		return min(o.Logprob, 0)
-	}
-	return -9999
+	return calls
 }

@@ -21,6 +21,7 @@ type Client struct{ URL, Key string }
 // An Answer is a finished chat completion.
 type Answer struct {
 	Text        string `json:"text"`
+	Reasoning   string `json:"reasoning,omitempty"`
 	Finish      string `json:"finish_reason"`
 	Fingerprint string `json:"system_fingerprint"`
 	Usage       struct {
@@ -64,7 +65,10 @@ func readAnswer(r *http.Response, onText func(string)) (a Answer, err error) {
 			*Answer
 			Error   *web.Error
 			Choices []struct {
-				Delta  struct{ Content string }
+				Delta struct {
+					Content   string
+					Reasoning string `json:"reasoning_content"`
+				}
 				Finish string `json:"finish_reason"`
 			}
 		}{Answer: &a}
@@ -73,7 +77,7 @@ func readAnswer(r *http.Response, onText func(string)) (a Answer, err error) {
 			return a, chunk.Error
 		}
 		for _, c := range chunk.Choices {
-			a.Text, a.Finish = a.Text+c.Delta.Content, c.Finish
+			a.Text, a.Reasoning, a.Finish = a.Text+c.Delta.Content, a.Reasoning+c.Delta.Reasoning, c.Finish
 			onText(c.Delta.Content)
 		}
 	}

@@ -2,9 +2,11 @@ package openai
 
 import (
 	"encoding/binary"
+	"encoding/json"
 	"errors"
 	"math"
 	"net/http"
+	"regexp"
 
 	"idlemesh/gpu/model/pipeline"
 	"idlemesh/gpu/model/protocol"
@@ -21,12 +23,22 @@ type embedRequest struct {
 	Format     string            `json:"encoding_format"`
 	Dimensions *int              `json:"dimensions"`
 	Truncate   bool              `json:"truncate"`
+	// OwnTokens confirms that lists of token IDs come from the model's own tokenizer.
+	OwnTokens bool `json:"model_tokens"`
 }
+
+// tokenLists matches an input that is a list of lists. LangChain sends those with the IDs of OpenAI's tokenizer, which
+// would silently embed unrelated text.
+var tokenLists = regexp.MustCompile(`^\[\s*\[`)
 
 func (a API) embed(w http.ResponseWriter, r *http.Request) error {
 	var q embedRequest
-	if err := read(w, r, &q); err != nil {
+	var raw struct{ Input json.RawMessage }
+	if err := read(w, r, &q, &raw); err != nil {
 		return err
+	} else if !q.OwnTokens && tokenLists.Match(raw.Input) {
+		return invalid("input", "these token IDs may come from another model's tokenizer, so send text; in LangChain, "+
+			"set check_embedding_ctx_length=False. If they are this model's own, set model_tokens to true")
 	}
 	model, err := a.modelFor(r, q.Model, catalogue.Generation, pipeline.Embedding)
 	if err != nil {

@@ -1,5 +1,6 @@
-// Package openai implements the OpenAI-compatible HTTP API and its playground.
+// Package openai implements the HTTP APIs of OpenAI and Anthropic, and the playground.
 //
+// Each route that generates text decodes its request to a generation, and encodes the deltas of a completion.
 // openapi.yaml describes the routes under /v1. Those under /v2 follow the Open Inference Protocol. An API is safe for
 // concurrent use.
 package openai
@@ -10,8 +11,10 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"net/http"
 	"strings"
+	"time"
 
 	"idlemesh/gpu/model/protocol"
 	"idlemesh/mesh/serving/apikey"
@@ -29,41 +32,59 @@ var (
 	script []byte
 )
 
-// API serves the OpenAI-compatible routes from a pool of replicas. All fields are required.
+// API serves the OpenAI-compatible routes from a pool of replicas. All fields but Batches are required.
 type API struct {
 	Pool  *replica.Pool
 	Meter *apikey.Meter
 	// Price estimates the cost of a million tokens of a model, in credits.
 	Price func(replica.Status) float64
 	Log   *slog.Logger
+	// Batches enables the routes of files and batches.
+	Batches *Batches
+
+	templates *templates
+	responses *responseStore
+	// The batchCharge function, if not nil, makes requests run in the background and receives their charges.
+	batchCharge func(apikey.Picocredits) error
 }
 
 type handler func(http.ResponseWriter, *http.Request) error
 
 func (a API) routes() map[string]handler {
 	return map[string]handler{
-		"GET /v1/models":                a.models,
-		"GET /v1/models/{model}":        a.models,
-		"POST /v1/chat/completions":     a.chat,
-		"POST /v1/completions":          a.complete,
-		"POST /v1/embeddings":           a.embed,
-		"POST /v1/rerank":               a.rerank,
-		"POST /v1/audio/transcriptions": a.transcribe,
-		"POST /v1/audio/translations":   a.translate,
+		"GET /v1/models":                 a.models,
+		"GET /v1/models/{model...}":      a.models,
+		"POST /v1/chat/completions":      a.chat,
+		"POST /v1/completions":           a.complete,
+		"POST /v1/responses":             a.respond,
+		"GET /v1/responses/{id}":         a.storedResponse,
+		"DELETE /v1/responses/{id}":      a.deleteResponse,
+		"POST /v1/messages":              a.messages,
+		"POST /v1/messages/count_tokens": a.countTokens,
+		"POST /v1/embeddings":            a.embed,
+		"POST /v1/rerank":                a.rerank,
+		"POST /v1/audio/transcriptions":  a.transcribe,
+		"POST /v1/audio/translations":    a.translate,
 	}
 }
 
 // Mount registers the API and the playground on a server.
 func (a API) Mount(s *web.Server) {
-	for pattern, h := range a.routes() {
+	a.templates = newTemplates()
+	a.responses = &responseStore{owners: map[string]*storedResponses{}, limit: maxStoredBytes}
+	routes := a.routes()
+	if a.Batches != nil {
+		maps.Copy(routes, a.Batches.routes())
+	}
+	for pattern, h := range routes {
 		s.Handle(pattern, web.Keyed, a.withErrors(h))
 	}
 	a.mountInference(s)
 	s.Handle("/", web.Public, a.withErrors(func(_ http.ResponseWriter, r *http.Request) error {
 		return &web.Error{
 			Status: 404, Code: "unknown_url",
-			Message: fmt.Sprintf("no route for %.10s %.80s; the base URL must end in /v1, and /openapi.yaml lists the routes",
-				r.Method, r.URL.Path),
+			Message: fmt.Sprintf("no route for %.10s %.80s; /openapi.yaml lists the routes, and the base URL must end in /v1 "+
+				"for OpenAI's clients but not for Anthropic's", r.Method, r.URL.Path),
 		}
 	}))
 	html := page
@@ -105,6 +126,12 @@ func (a API) httpError(r *http.Request, err error) (e *web.Error) {
 		return &web.Error{
 			Status: 400, Code: "context_length_exceeded",
 			Message: fmt.Sprintf("the prompt exceeds %d KiB; shorten it", replica.MaxRequest>>10),
+		}
+	case errors.Is(err, replica.ErrCrashed): // Clients do not retry this status, which would crash another replica.
+		a.Log.Warn("a request crashed its replica", "key", web.KeyOf(r).Name, "why", err)
+		return &web.Error{
+			Status: 400, Code: "replica_crashed",
+			Message: "this request crashed the model's replica, so it was not retried; change or simplify it",
 		}
 	case errors.Is(err, replica.ErrFull):
 		return &web.Error{
@@ -164,14 +191,23 @@ func (a API) model(r *http.Request, name string) (*catalogue.Entry, error) {
 	return nil, fmt.Errorf("%.100q: %w", name, catalogue.ErrNotFound)
 }
 
+// caller returns the party that a request is queued for and charged to. It fails if that has reached its cap.
+func (a API) caller(r *http.Request) (replica.Caller, error) {
+	key := web.KeyOf(r)
+	c := replica.Caller{Owner: key.ID, Charge: a.batchCharge, Background: a.batchCharge != nil}
+	if !c.Background {
+		c.Charge = func(cost apikey.Picocredits) error { return a.Meter.Charge(key, cost) }
+	}
+	return c, c.Charge(0)
+}
+
 // submit queues requests and charges them to the caller's API key.
 func (a API) submit(r *http.Request, model string, requests []protocol.Request) (*replica.RequestGroup, error) {
-	key := web.KeyOf(r)
-	charge := func(cost apikey.Picocredits) error { return a.Meter.Charge(key, cost) }
-	if err := charge(0); err != nil {
+	c, err := a.caller(r)
+	if err != nil {
 		return nil, err
 	}
-	return a.Pool.Submit(model, key.ID, requests, charge)
+	return a.Pool.SubmitAs(c, model, requests)
 }
 
 type object = map[string]any
@@ -192,12 +228,15 @@ func (a API) models(w http.ResponseWriter, r *http.Request) error {
 	name, list := r.PathValue("model"), []object{}
 	for _, m := range a.Pool.Models() {
 		if web.KeyOf(r).Allows(m.Name) && (name == "" || name == m.Name) {
-			list = append(list, a.describe(m))
+			o := a.describe(m)
+			if list = append(list, o); web.FromAnthropicClient(r) {
+				o["type"], o["display_name"], o["created_at"] = "model", m.Name, time.UnixMilli(int64(m.Added)).UTC()
+			}
 		}
 	}
 	switch {
 	case name == "":
-		web.JSON(w, 200, object{"object": "list", "data": list})
+		web.JSON(w, 200, object{"object": "list", "data": list, "has_more": false})
 	case len(list) == 0:
 		return fmt.Errorf("%.100q: %w", name, catalogue.ErrNotFound)
 	default:

@@ -58,23 +58,25 @@ func document() (doc object) {
 	return doc
 }
 
-func launcher(t testing.TB) replica.Launcher {
-	var file bytes.Buffer
-	m := modeltest.Small("llama", gguf.Q8)
-	m.Values = object{"tokenizer.chat_template": template}
-	m.Write(&file)
-	b := must(llm.OpenBatch(modeltest.NewDevice(t, file.Bytes()), "model", func(string) (*io.SectionReader, error) {
-		return io.NewSectionReader(bytes.NewReader(file.Bytes()), 0, int64(file.Len())), nil
-	}, llm.BatchLimits{Texts: 4, Context: 200, Cache: 800}))
-	b.Reference = kernel.Reference{FLOPS: 1e10}
-	e, wait := batching.New(b, func() uint64 { return 0 }), func(ctx context.Context) error {
+// launcher runs each replica's engine in this process. A model without a file never starts.
+func launcher(t testing.TB, files map[string][]byte) replica.Launcher {
+	batches := map[string]*llm.Batch{}
+	for name, file := range files {
+		batches[name] = must(llm.OpenBatch(modeltest.NewDevice(t, file), "model", func(string) (*io.SectionReader, error) {
+			return io.NewSectionReader(bytes.NewReader(file), 0, int64(len(file))), nil
+		}, llm.BatchLimits{Texts: 4, Context: contextOf(name), Cache: 4 * contextOf(name)}))
+		batches[name].Reference = kernel.Reference{FLOPS: 1e10}
+	}
+	wait := func(ctx context.Context) error {
 		<-ctx.Done()
 		return ctx.Err()
 	}
 	return func(ctx context.Context, m *catalogue.Entry, _ []record.NodeID) (replica.Job, error) {
-		if m.Name == "cold" {
+		b := batches[m.Name]
+		if b == nil {
 			return replica.Job{}, wait(ctx)
 		}
+		e := batching.New(b, func() uint64 { return 0 })
 		return replica.Job{Rate: record.Credit, Escrow: 99 * record.Credit, Renew: time.Now().Add(time.Hour),
 			Wait: wait, Stop: func() {},
 			Call: func(_ context.Context, call []byte) ([]byte, error) {
@@ -83,14 +85,48 @@ func launcher(t testing.TB) replica.Launcher {
 	}
 }
 
-func newServer(t testing.TB) *server {
+func contextOf(model string) int {
+	if model == "m" {
+		return 200
+	}
+	return 1024
+}
+
+// A scripted model writes the given pieces, whatever the prompt.
+type scripted struct {
+	template, toolTemplate string
+	pieces                 []string
+}
+
+func newServer(t testing.TB) *server { return newServerWith(t, nil) }
+
+func newServerWith(t testing.TB, scripts map[string]scripted) *server {
 	s, log := &server{keys: apikey.In(t.TempDir()), schemas: jsonschema.NewCompiler()}, slog.New(slog.DiscardHandler)
 	entries := []catalogue.Entry{
 		{Name: "m", Hash: "0123456789ab", Facts: preflight.Facts{Template: template, Batch: 4, Context: 200}},
 		{Name: "cold", Facts: preflight.Facts{Batch: 1}},
 	}
-	s.API = API{Pool: replica.New(func() []catalogue.Entry { return entries }, launcher(t), replica.Config{Log: log}),
+	var file bytes.Buffer
+	m := modeltest.Small("llama", gguf.Q8)
+	m.Values = object{"tokenizer.chat_template": template}
+	m.Write(&file)
+	files := map[string][]byte{"m": file.Bytes()}
+	for name, script := range scripts {
+		var file bytes.Buffer
+		modeltest.WriteScripted(&file, object{
+			"tokenizer.chat_template": script.template, "tokenizer.chat_template.tool_use": script.toolTemplate,
+			"tokenizer.ggml.add_space_prefix": false,
+		}, script.pieces...)
+		files[name], entries = file.Bytes(), append(entries, catalogue.Entry{Name: name, Hash: "0123456789ab", Facts: preflight.Facts{
+			Template: script.template, ToolTemplate: script.toolTemplate, Batch: 4, Context: contextOf(name),
+		}})
+	}
+	s.API = API{Pool: replica.New(func() []catalogue.Entry { return entries }, launcher(t, files), replica.Config{Log: log}),
 		Meter: apikey.NewMeter(s.keys), Price: func(replica.Status) float64 { return 1 }, Log: log}
+	s.Batches = must(OpenBatches(BatchConfig{
+		API: s.API, Dir: t.TempDir(), Keys: s.keys,
+		OnDemand: func(_ *catalogue.Entry, _, completion int) float64 { return float64(completion) },
+	}))
 	s.http = must(web.Listen("0", web.Config{Keys: s.keys}))
 	s.http.Close()
 	s.Mount(s.http)
@@ -98,6 +134,7 @@ func newServer(t testing.TB) *server {
 	var run sync.WaitGroup
 	ctx := t.Context() // Get the context now, because a fuzz test may not call Context once its target is running.
 	run.Go(func() { s.Pool.Run(ctx) })
+	run.Go(func() { s.Batches.Run(ctx) })
 	t.Cleanup(run.Wait)
 	s.Pool.Submit("cold", "", make([]protocol.Request, 64), nil) // These requests fill the queue of "cold".
 	return s
@@ -119,10 +156,12 @@ func at(v any, path string) any {
 func (s *server) conforms(t *testing.T, schema, text string) (v any) {
 	t.Helper()
 	err := json.Unmarshal([]byte(text), &v)
-	if at(v, "error") != nil {
+	if at(v, "type") == "error" && at(v, "sequence_number") == nil {
+		schema = "MessagesError"
+	} else if at(v, "error") != nil && at(v, "custom_id") == nil {
 		schema = "Error"
 	}
-	if err == nil {
+	if err == nil && schema != "" {
 		err = s.schemas.MustCompile("openapi.json#/components/schemas/" + schema).Validate(v)
 	}
 	if err != nil {
@@ -131,11 +170,18 @@ func (s *server) conforms(t *testing.T, schema, text string) (v any) {
 	return v
 }
 
-const chat, text, embed = "POST /v1/chat/completions", "POST /v1/completions", "POST /v1/embeddings"
+const (
+	chat, text, embed          = "POST /v1/chat/completions", "POST /v1/completions", "POST /v1/embeddings"
+	responses, messages, count = "POST /v1/responses", "POST /v1/messages", "POST /v1/messages/count_tokens"
+)
 
-var schemas = map[string][2]string{chat: {"ChatRequest", "Completion"}, text: {"TextRequest", "Completion"},
-	embed:            {"EmbedRequest", "Embeddings"},
-	"GET /v1/models": {1: "Models"}, "GET /v1/models/m": {1: "Model"}}
+// schemas names the schemas of each route's request, response and events.
+var schemas = map[string][3]string{
+	chat: {"ChatRequest", "Completion", "Completion"}, text: {"TextRequest", "Completion", "Completion"},
+	embed: {"EmbedRequest", "Embeddings"}, "GET /v1/models": {1: "Models"}, "GET /v1/models/m": {1: "Model"},
+	responses: {"ResponsesRequest", "Response", "ResponseEvent"}, count: {"MessagesRequest", "TokenCount"},
+	messages: {"MessagesRequest", "MessagesResponse", "MessagesEvent"}, "POST /v1/batches": {"BatchRequest", "Batch"},
+}
 
 // send makes a request and returns the body or chunks of the response, validated against openapi.yaml.
 func (s *server) send(t *testing.T, route, key, body string) (w *httptest.ResponseRecorder, all []any) {
@@ -145,7 +191,10 @@ func (s *server) send(t *testing.T, route, key, body string) (w *httptest.Respon
 	r.Header.Set("Authorization", "Bearer "+key)
 	s.http.ServeHTTP(w, r)
 	for line := range strings.Lines(w.Body.String()) {
-		if line = strings.TrimSpace(strings.TrimPrefix(line, "data: ")); line != "" && line != ":" && line != "[DONE]" {
+		line, isEvent := strings.CutPrefix(strings.TrimSpace(line), "data: ")
+		if isEvent && line != "[DONE]" {
+			all = append(all, s.conforms(t, schemas[route][2], line))
+		} else if strings.HasPrefix(line, "{") {
 			all = append(all, s.conforms(t, schemas[route][1], line))
 		}
 	}
@@ -158,7 +207,7 @@ func with(fields string) string {
 		fields + `}`
 }
 
-const tool = `"max_tokens":150,"tools":[{"function":{"name":"other"}},{"function":{"name":"f","parameters":{"properties":{"n":{"$ref":"#/$defs/n"}},"required":["n"],"$defs":{"n":{"const":1}}}}}]`
+const tools = `"max_tokens":150,"tools":[{"function":{"name":"other"}},{"function":{"name":"f","parameters":{"properties":{"n":{"$ref":"#/$defs/n"}},"required":["n"],"$defs":{"n":{"const":1}}}}}]`
 
 var requests = []struct {
 	route, fields string
@@ -178,14 +227,14 @@ var requests = []struct {
 		"choices 0 logprobs content 7 top_logprobs 0 token", " w300",
 	},
 	{chat, `"stream":true,"stream_options":{"include_usage":true}`, 200, "usage completion_tokens", "8"},
-	{chat, tool + `,"tool_choice":{"function":{"name":"f"}}`, 200, "choices 0 message tool_calls 0 function name", "f"},
-	{chat, tool + `,"tool_choice":"required","stream":true`, 200, "choices 0 finish_reason", "tool_calls"},
+	{chat, tools + `,"tool_choice":{"function":{"name":"f"}}`, 200, "choices 0 message tool_calls 0 function name", "f"},
+	{chat, tools + `,"tool_choice":"required","stream":true`, 200, "choices 0 finish_reason", "tool_calls"},
 	{
 		chat, `"messages":[{"role":"assistant","content":null,"tool_calls":[{"id":"1","type":"function","function":{"name":"f","arguments":"{\"n\":1}"}}]}]`,
 		200, "model", "m",
 	},
 	{chat, `"messages":[{"role":"assistant","tool_calls":[{}]}]`, 400, "error code", "invalid_value"},
-	{chat, `"model":"cold",` + tool, 400, "error param", "tools"},
+	{chat, `"model":"cold",` + tools, 400, "error param", "tools"},
 	{chat, `"model":"cold"`, 429, "error code", "rate_limit_exceeded"},
 	{chat, `"model":"x"`, 404, "error code", "model_not_found"},
 	{chat, `"temperature":"hot"`, 400, "error param", "temperature"},
@@ -226,25 +275,38 @@ func TestRequests(t *testing.T) {
 
 func TestOpenAPINamesRoutesAndFields(t *testing.T) {
 	doc, routes := document(), API{}.routes()
-	for route := range routes {
-		if method, path, _ := strings.Cut(route, " "); at(doc, "paths "+path+" "+strings.ToLower(method)) == nil ||
-			len(doc["paths"].(object)) != len(routes) {
-			t.Errorf("%s is not described, or another route is", route)
+	maps.Copy(routes, new(Batches).routes())
+	for path, methods := range doc["paths"].(object) {
+		for method := range methods.(object) {
+			route := strings.ToUpper(method) + " " + strings.Replace(path, "{model}", "{model...}", 1)
+			if routes[route] == nil && method != "parameters" {
+				t.Errorf("%s does not exist", route)
+			}
+			delete(routes, route)
 		}
 	}
+	for route := range routes {
+		t.Errorf("%s is not described", route)
+	}
 	for name, v := range (object{
-		"Options": options{}, "ChatRequest": chatRequest{}, "TextRequest": textRequest{},
-		"EmbedRequest": embedRequest{}, "RerankRequest": rerankRequest{},
+		"ChatRequest": chatRequest{}, "TextRequest": textRequest{}, "ResponsesRequest": responsesRequest{},
+		"MessagesRequest": messagesRequest{}, "EmbedRequest": embedRequest{}, "RerankRequest": rerankRequest{},
+		"BatchRequest": batchRequest{},
 	}) {
-		var read []string
+		var read, described []string
 		for _, f := range reflect.VisibleFields(reflect.TypeOf(v)) {
-			if shared := len(f.Index) > 1 && f.Index[0] == 0; !f.Anonymous && !shared {
+			if !f.Anonymous {
 				read = append(read, f.Tag.Get("json"))
 			}
 		}
+		for name := name; name != ""; {
+			schema := at(doc, "components schemas "+name).(object)
+			described = slices.AppendSeq(described, maps.Keys(schema["properties"].(object)))
+			name, _ = schema["$ref"].(string)
+			name = strings.TrimPrefix(name, "#/components/schemas/")
+		}
 		slices.Sort(read)
-		if described := slices.Sorted(maps.Keys(at(doc,
-			"components schemas "+name+" properties").(object))); !slices.Equal(read, described) {
+		if slices.Sort(described); !slices.Equal(read, described) {
 			t.Errorf("%s has %q, the handler reads %q", name, described, read)
 		}
 	}
@@ -277,7 +339,7 @@ func FuzzRequest(f *testing.F) {
 	}
 	s := newServer(f)
 	f.Fuzz(func(t *testing.T, body string) {
-		for _, route := range []string{chat, text, embed} {
+		for _, route := range []string{chat, text, embed, responses, messages, count} {
 			if w, _ := s.send(t, route, "", body); w.Code >= 500 {
 				t.Errorf("%s: %s", route, w.Body)
 			}

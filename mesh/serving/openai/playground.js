@@ -116,7 +116,7 @@ class Pane {
 
   async follow(p, began, response) {
     const before = this.cost;
-    let first, frame;
+    let first, frame, thought;
     for await (const { choices: [choice], usage } of chunks(response)) {
       const now = performance.now();
       if (!first) {
@@ -130,6 +130,10 @@ class Pane {
           if (atEnd) this.chat.scrollTop = this.chat.scrollHeight;
           frame = 0;
         });
+      }
+      if (choice.delta.reasoning_content) {
+        thought ??= p.insertAdjacentElement('beforebegin', this.say('muted', ''));
+        thought.append(choice.delta.reasoning_content);
       }
       p.append(choice.delta.content ?? '');
       this.cost = before + usage.cost;

@@ -19,11 +19,13 @@ import (
 
 const (
 	maxBody    = 4 << 20
-	maxChoices = 16
+	maxChoices = 128 // over all prompts of a request
+	maxN       = 16
+	maxStops   = 256
 )
 
-// read decodes a JSON request body. It ignores unknown fields, because clients add new ones regularly.
-func read(w http.ResponseWriter, r *http.Request, v any) error {
+// read decodes a JSON request body into each of the values. It ignores unknown fields.
+func read(w http.ResponseWriter, r *http.Request, values ...any) error {
 	c := http.NewResponseController(w)
 	_ = c.SetReadDeadline(time.Now().Add(time.Minute)) // httptest recorders do not support deadlines.
 	b, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxBody))
@@ -39,7 +41,9 @@ func read(w http.ResponseWriter, r *http.Request, v any) error {
 	if !utf8.Valid(b) {
 		return invalid("", "the body is not valid UTF-8")
 	}
-	err = json.Unmarshal(bytes.TrimPrefix(b, []byte("\ufeff")), v)
+	for _, v := range values {
+		err = cmp.Or(err, json.Unmarshal(bytes.TrimPrefix(b, []byte("\ufeff")), v))
+	}
 	if wrong, ok := errors.AsType[*json.UnmarshalTypeError](err); ok && wrong.Field != "" {
 		return invalid(wrong.Field[strings.LastIndex(wrong.Field, ".")+1:],
 			"must not be a JSON %.40s; see /openapi.yaml", wrong.Value)
@@ -56,9 +60,9 @@ type oneOrMany[T any] []T
 
 func (l *oneOrMany[T]) UnmarshalJSON(b []byte) error {
 	var one T
-	if string(b) != "null" && json.Unmarshal(b, &one) == nil {
+	if err := json.Unmarshal(b, &one); string(b) != "null" && (err == nil || b[0] != '[') {
 		*l = []T{one}
-		return nil
+		return err
 	}
 	return json.Unmarshal(b, (*[]T)(l))
 }
@@ -76,11 +80,16 @@ func (p *prompt) UnmarshalJSON(b []byte) error {
 	return json.Unmarshal(b, &p.text)
 }
 
-// The options type holds the fields that chat and text completions share.
+// The options type holds the fields that all requests for text share, as chat and text completions name them.
 type options struct {
+	N int `json:"n"`
+	commonOptions
+}
+
+// The commonOptions type holds the options that every route accepts, even if its own API lacks them.
+type commonOptions struct {
 	Model         string            `json:"model"`
 	MaxTokens     *int              `json:"max_tokens"`
-	N             int               `json:"n"`
 	Seed          int64             `json:"seed"`
 	Temperature   float32           `json:"temperature"`
 	TopP          float32           `json:"top_p"`
@@ -96,7 +105,9 @@ type options struct {
 	} `json:"stream_options"`
 }
 
-func defaults() options { return options{N: 1, Seed: rand.Int64(), Temperature: 1, TopP: 1} }
+func defaults() options {
+	return options{1, commonOptions{Seed: rand.Int64(), Temperature: 1, TopP: 1}}
+}
 
 func checkRange[T int | float32](param string, v, lo, hi T) error {
 	if v < lo || v > hi {
@@ -106,7 +117,7 @@ func checkRange[T int | float32](param string, v, lo, hi T) error {
 }
 
 func (o options) check(prompts int) error {
-	err := cmp.Or(checkRange("n", o.N, 1, maxChoices/prompts), checkRange("temperature", o.Temperature, 0, 2),
+	err := cmp.Or(checkRange("n", o.N, 1, min(maxN, maxChoices/prompts)), checkRange("temperature", o.Temperature, 0, 2),
 		checkRange("top_p", o.TopP, 0, 1),
 		checkRange("top_k", o.TopK, -1, 1<<20), checkRange("presence_penalty", o.Presence, -2, 2),
 		checkRange("frequency_penalty", o.Frequency, -2, 2))
@@ -116,8 +127,8 @@ func (o options) check(prompts int) error {
 	if o.MaxTokens != nil && *o.MaxTokens < 1 {
 		return invalid("max_tokens", "must be at least 1")
 	}
-	if len(o.Stop) > 16 || slices.ContainsFunc(o.Stop, func(s string) bool { return len(s) > 256 }) {
-		return invalid("stop", "must have at most 16 strings of at most 256 bytes each")
+	if len(o.Stop) > maxStops || slices.ContainsFunc(o.Stop, func(s string) bool { return len(s) > 256 }) {
+		return invalid("stop", "must have at most %d strings of at most 256 bytes each", maxStops)
 	}
 	return err
 }

@@ -48,12 +48,11 @@ func (u taskUsage) body() object {
 
 // run returns the results of tasks in their order, and charges them to the caller's API key.
 func (a API) run(r *http.Request, model string, used *taskUsage, tasks ...protocol.Task) ([]protocol.Result, error) {
-	key := web.KeyOf(r)
-	charge := func(cost apikey.Picocredits) error { return a.Meter.Charge(key, cost) }
-	if err := charge(0); err != nil {
+	c, err := a.caller(r)
+	if err != nil {
 		return nil, err
 	}
-	group, err := a.Pool.SubmitTasks(model, key.ID, tasks, charge)
+	group, err := a.Pool.SubmitTasksAs(c, model, tasks)
 	if err != nil {
 		return nil, err
 	}

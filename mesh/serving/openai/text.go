@@ -5,12 +5,13 @@ import (
 	"net/http"
 	"slices"
 
-	"idlemesh/gpu/model/protocol"
 	"idlemesh/mesh/serving/catalogue"
+	"idlemesh/mesh/serving/internal/output"
 )
 
 type textRequest struct {
 	options
+	guided
 	Prompt   oneOrMany[prompt] `json:"prompt"`
 	Logprobs *int              `json:"logprobs"`
 	Echo     bool              `json:"echo"`
@@ -20,10 +21,11 @@ type textRequest struct {
 
 func (a API) complete(w http.ResponseWriter, r *http.Request) error {
 	q := textRequest{options: defaults()}
-	if err := read(w, r, &q); err != nil {
-		return err
+	ignored, err := readFields(w, r, &q)
+	if err == nil {
+		_, err = a.modelFor(r, q.Model, catalogue.Generation)
 	}
-	switch _, err := a.modelFor(r, q.Model, catalogue.Generation); {
+	switch {
 	case err != nil:
 		return err
 	case len(q.Prompt) == 0 || len(q.Prompt) > maxChoices:
@@ -35,41 +37,37 @@ func (a API) complete(w http.ResponseWriter, r *http.Request) error {
 	case q.Echo && (q.Logprobs != nil || slices.ContainsFunc(q.Prompt, func(p prompt) bool { return p.tokens != nil })):
 		return invalid("echo", "is supported only for text prompts without logprobs")
 	}
-	logprobs := 0
+	g := &generation{options: q.options, prompts: q.Prompt, ignored: ignored}
 	if q.Logprobs != nil {
 		if err := checkRange("logprobs", *q.Logprobs, 0, 20); err != nil {
 			return err
 		}
-		logprobs = 1 + *q.Logprobs
+		g.logprobs = 1 + *q.Logprobs
 	}
-	var prompts []protocol.Request
-	for _, p := range q.Prompt {
-		prompts = append(prompts, protocol.Request{Text: p.text, Tokens: p.tokens, MaxTokens: 16, Logprobs: logprobs})
+	if g.format, err = q.format(); err != nil {
+		return err
 	}
-	return a.respond(w, r, completion{
-		options: q.options, id: "cmpl-" + rand.Text(), kind: "text_completion", render: q.render,
-	}, prompts...)
+	return a.generate(w, r, g, choicesEncoder{id: "cmpl-" + rand.Text(), kind: "text_completion", choice: q.choice})
 }
 
-func (q *textRequest) render(p delta) object {
-	if q.Echo && p.first {
-		p.text = q.Prompt[p.index/q.N].text + p.text
+func (q *textRequest) choice(d delta) object {
+	text := d.text(output.Text)
+	if q.Echo && d.first {
+		text = q.Prompt[d.index/q.N].text + text
 	}
+	choice := object{"text": text, "logprobs": nil, "finish_reason": orNull(d.finish)}
 	if q.Logprobs == nil {
-		return object{"text": p.text, "logprobs": nil}
+		return choice
 	}
-	n := len(p.tokens)
+	n := len(d.tokens)
 	texts, logs, tops, offsets := make([]string, n), make([]float32, n), make([]object, n), make([]int, n)
-	for i, t := range p.tokens {
+	for i, t := range d.tokens {
 		texts[i], logs[i], tops[i], offsets[i] = string(t.logprobs[0].Text), logprob(t.logprobs[0]),
 			object{}, t.character
 		for _, o := range slices.Backward(t.logprobs) {
 			tops[i][string([]rune(string(o.Text)))] = logprob(o)
 		}
 	}
-	return object{
-		"text": p.text, "logprobs": object{
-			"tokens": texts, "token_logprobs": logs, "top_logprobs": tops, "text_offset": offsets,
-		},
-	}
+	choice["logprobs"] = object{"tokens": texts, "token_logprobs": logs, "top_logprobs": tops, "text_offset": offsets}
+	return choice
 }

@@ -73,7 +73,7 @@ type upload struct {
 func (u *upload) read(w http.ResponseWriter, r *http.Request) error {
 	body := newLargeBody(w, r, maxUpload)
 	r.Body, u.Values = body, url.Values{}
-	if err := body.finish(u.readParts(r)); err != nil {
+	if err := body.finish(u.readParts(r, u.store)); err != nil {
 		return err
 	}
 	if u.file == nil {
@@ -83,10 +83,11 @@ func (u *upload) read(w http.ResponseWriter, r *http.Request) error {
 	return err
 }
 
-func (u *upload) readParts(r *http.Request) error {
+// readParts collects the fields of a form, and passes its file to store.
+func (u *upload) readParts(r *http.Request, store func(filename string, content io.Reader) error) error {
 	parts, err := r.MultipartReader()
 	if err != nil {
-		return invalid("", "the body must be multipart/form-data, with the fields file and model")
+		return invalid("", "the body must be multipart/form-data, with a file and its fields")
 	}
 	for range maxFields {
 		part, err := parts.NextPart()
@@ -96,7 +97,7 @@ func (u *upload) readParts(r *http.Request) error {
 			return err
 		}
 		if name := part.FormName(); name == "file" {
-			err = u.store(part)
+			err = store(part.FileName(), part)
 		} else {
 			err = u.addField(name, part)
 		}
@@ -116,7 +117,7 @@ func (u *upload) addField(name string, r io.Reader) error {
 	return err
 }
 
-func (u *upload) store(r io.Reader) (err error) {
+func (u *upload) store(_ string, r io.Reader) (err error) {
 	if u.file != nil {
 		return invalid("file", "only one file is allowed")
 	}
