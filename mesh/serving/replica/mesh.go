@@ -271,6 +271,8 @@ func (m Mesh) await(ctx context.Context, ref record.Ref, kind wire.Kind) (wire.J
 				return ev, err
 			case ev.Kind == wire.Lost, ev.Kind == wire.Preempted:
 				return ev, errLost
+			case crashed(ev):
+				return ev, fmt.Errorf("%w; see meshctl job logs %s", ErrCrashed, ref.JobID())
 			case ev.Kind == wire.Paused:
 				return ev, errors.New("the replica has used up its --max-total budget")
 			case ev.Kind == wire.Ended:
