@@ -1,6 +1,8 @@
 package ledger
 
 import (
+	"bytes"
+
 	"idlemesh/ledger/account"
 	"idlemesh/ledger/record"
 )
@@ -15,4 +17,22 @@ func (l *Ledger) AccountOf(key record.NodeID) (of record.NodeID, err error) {
 	defer release()
 	of, err = account.AccountOf(l.view(), key)
 	return of, l.guard.checkRead(err)
+}
+
+// Facts returns the encodings of some facts. A fact that does not exist is nil.
+func (l *Ledger) Facts(names []account.Name) ([][]byte, error) {
+	release, err := l.acquire()
+	if err != nil {
+		return nil, err
+	}
+	defer release()
+	v, values := l.view(), make([][]byte, len(names))
+	for i, n := range names {
+		b, err := v.get(factKey(n))
+		if err != nil {
+			return nil, l.guard.checkRead(err)
+		}
+		values[i] = bytes.Clone(b)
+	}
+	return values, nil
 }

@@ -70,12 +70,49 @@ func applyCheck(t entryContext, c record.Check) (Effects, error) {
 			return Effects{}, err
 		}
 	}
-	pay, err := f.payChecker(t, c, l, job, refund.byMesh)
+	level, err := levelOf(t)
+	switch {
+	case err != nil:
+	case level >= record.LevelCommerce:
+		err = f.endCheck(t, c, l, job, refund)
+	case c.Recheck:
+		err = requireLevel(t, record.LevelCommerce, "a check that is marked as a recheck")
+	default:
+		err = f.endCheckAtLevelTrust(t, c, l, job, refund)
+	}
+	return f, cmp.Or(err, f.reopen(t, c, l, job))
+}
+
+// endCheck releases a checked payout, opens the finding of a failed check, and pays the checker.
+func (f *Effects) endCheck(t entryContext, c record.Check, l Lease, job Job, refund repayment) error {
+	err := f.endAwaitedCheck(f.pending(t), l)
 	if err == nil && c.Result == record.CheckFailed {
 		// The damages exceed all that a false accuser could gain together with the tenant.
+		err = f.openFinding(t, c, l, refund.byProvider, 2*l.Paid)
+	}
+	if err != nil {
+		return err
+	}
+	price, err := f.chargeTenant(t, c, l, job)
+	if err == nil {
+		err = f.payFromFunds(t, c, l, price, refund.byMesh)
+	}
+	return err
+}
+
+// endCheckAtLevelTrust is like endCheck, but the fees pay the checker as far as they reach.
+func (f *Effects) endCheckAtLevelTrust(t entryContext, c record.Check, l Lease, job Job, refund repayment) error {
+	price, errPrice := f.chargeTenant(t, c, l, job)
+	to, errPayee := checkerAccount(t, c)
+	fees, err := t.Balance(ID{Kind: Fees})
+	if err = cmp.Or(errPrice, errPayee, err); err != nil {
+		return err
+	}
+	pay := min(price, fees.Free()-refund.byMesh)
+	if f.move(Post, ID{Kind: Fees}, to, pay); c.Result == record.CheckFailed {
 		err = f.openFinding(t, c, l, refund.byProvider, l.Paid+pay)
 	}
-	return f, cmp.Or(err, f.endAwaitedCheck(t, l), f.reopen(t, c, l, job))
+	return cmp.Or(err, f.endAwaitedCheck(t, l))
 }
 
 func validateCheck(t entryContext, c record.Check, l Lease, job Job) error {
@@ -134,20 +171,18 @@ func (f *Effects) refund(t entryContext, l Lease, job Job) (r repayment, _ error
 	return r, cmp.Or(err, f.recordLoss(t, provider, own[2], own[1]))
 }
 
-// payChecker pays the lease's price again, for the same work, and returns what the fees gave. A tenant that wants every
-// result checked pays for those that it gets. The fees pay for the other checks, but not a provider that such a tenant
-// could have picked. The last argument is what this entry has taken from the fees.
-func (f *Effects) payChecker(
-	t entryContext, c record.Check, l Lease, job Job, feesUsed record.Amount,
-) (record.Amount, error) {
-	if c.Result == record.CheckSkipped {
-		return 0, nil
-	}
+// checkerAccount returns the account that is paid for a check.
+func checkerAccount(t entryContext, c record.Check) (ID, error) {
 	checker, errChecker := AccountOf(t, cmp.Or(c.Checker, t.by))
 	to, errPayee := payee(t, checker)
-	fees, err := t.Balance(ID{Kind: Fees})
-	if err = cmp.Or(errChecker, errPayee, err); err != nil {
-		return 0, err
+	return ID{Provider, to}, cmp.Or(errChecker, errPayee)
+}
+
+// chargeTenant makes a tenant that wants every result checked pay the lease's price again for each one that it gets. It
+// returns what others owe the checker. They owe nothing to a provider that such a tenant could have picked.
+func (f *Effects) chargeTenant(t entryContext, c record.Check, l Lease, job Job) (record.Amount, error) {
+	if c.Result == record.CheckSkipped {
+		return 0, nil
 	}
 	hired, all := c.Checker != record.NodeID{}, job.Terms.Check == record.CheckAll
 	if hired {
@@ -155,16 +190,15 @@ func (f *Effects) payChecker(
 	}
 	switch {
 	case all && c.Result.Accepts() && !job.Closed():
-		paid, err := f.take(t, l.Paid, ID{Provider, to}, ID{Escrow, l.Job})
+		to, errPayee := checkerAccount(t, c)
+		paid, err := f.take(t, l.Paid, to, ID{Escrow, l.Job})
 		job.Paid += paid[0]
 		f.JobAfter = &job
-		return 0, err
+		return 0, cmp.Or(errPayee, err)
 	case all && hired:
 		return 0, nil
 	}
-	pay := min(l.Paid, fees.Free()-feesUsed)
-	f.move(Post, ID{Kind: Fees}, ID{Provider, to}, pay)
-	return pay, nil
+	return l.Paid, nil
 }
 
 // reopen lets a task whose result was rejected run again.

@@ -23,8 +23,13 @@ func newCheckedJob(t *testing.T, mode record.CheckMode) checkedJob {
 // newSettledJob is like newCheckedJob. If the settlement draws the lease, its earnings are in the holdback too.
 func newSettledJob(t *testing.T, mode record.CheckMode, drawn bool) checkedJob {
 	t.Helper()
+	return newSettledJobAt(t, record.LevelTrust, mode, drawn)
+}
+
+func newSettledJobAt(t *testing.T, level record.Level, mode record.CheckMode, drawn bool) checkedJob {
+	t.Helper()
 	m := newMemState()
-	m.mesh.Level, m.mesh.Quorum = record.LevelTrust, 2
+	m.mesh.Level, m.mesh.Quorum = level, 2
 	m.mesh.Keepers = []record.Member{{Key: pub(keeper)}, {Key: pub(keeper2)}, {Key: pub(third)}}
 	m.mesh.Params.Holdback, m.mesh.Params.Newcomers.Held = 0, 500_000
 	j := jobTerms()

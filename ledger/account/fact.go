@@ -2,6 +2,7 @@ package account
 
 import (
 	"crypto/sha256"
+	"slices"
 
 	"idlemesh/ledger/record"
 )
@@ -51,6 +52,7 @@ const (
 	// nodes without credits.
 	FactWrites
 	FactAwaitedChecks // FactAwaitedChecks counts an account's drawn leases without a check, as an awaitedChecks.
+	FactCheckFunds    // FactCheckFunds stores what can be spent on checking a provider's account, as a CheckFunds.
 )
 
 // A Fact is a key-value pair that an entry writes to the state. The value must be encodable with record.Encode.
@@ -92,8 +94,11 @@ type Withdrawal struct {
 	Ended  bool          `cbor:"3,keyasint,omitempty"`
 }
 
-// setFact adds a fact to the state that the entry writes.
+// setFact adds a fact to the state that the entry writes. It replaces a value that an earlier rule has set.
 func (f *Effects) setFact(kind FactKind, of [32]byte, value any) {
+	if i := slices.IndexFunc(f.Facts, func(x Fact) bool { return x.Name == Name{kind, of} }); i >= 0 {
+		f.Facts = slices.Concat(f.Facts[:i], f.Facts[i+1:]) // A pendingState may share the old slice.
+	}
 	f.Facts = append(f.Facts, Fact{Name{kind, of}, value})
 }
 

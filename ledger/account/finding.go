@@ -123,17 +123,22 @@ func rule(t entryContext, e record.Entry) (Effects, error) {
 	case record.Dismissed:
 		err = f.compensate(t, x)
 	}
-	return f, cmp.Or(err, f.countFindings(t, x.Provider, -1))
+	return f, cmp.Or(err, f.countFindings(t, x.Provider, -1), f.endForfeit(t, l, r.Lease))
+}
+
+// fineOf returns the fine for a wrong result with the given payout.
+func fineOf(s State, of record.NodeID, paid record.Amount) (record.Amount, error) {
+	have, err := collateral(s, of)
+	return min(share(have, s.Mesh().Params.Slash), MaxFine(paid)), err
 }
 
 // fine moves a provider's collateral to the insurance account. The accuser gets none of it, so a false accusation
 // earns nothing.
 func (f *Effects) fine(s State, of record.NodeID, paid record.Amount) error {
-	have, err := collateral(s, of)
+	amount, err := fineOf(s, of, paid)
 	if err != nil {
 		return err
 	}
-	amount := min(share(have, s.Mesh().Params.Slash), MaxFine(paid))
 	parts, err := f.take(s, amount, ID{Kind: Insurance}, ID{Holdback, of}, ID{Stake, of})
 	return cmp.Or(err, f.recordLoss(s, of, parts[1], parts[0]))
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"testing"
 
@@ -28,7 +29,7 @@ const (
 	undetected = record.Millis(math.MaxInt64)
 )
 
-var checkerKey, coldKey, washKey = newKey(20), newKey(21), newKey(22)
+var checkerKey, coldKey, washKey, accompliceKey = newKey(20), newKey(21), newKey(22), newKey(23)
 
 // An offer numbers a task that a tenant wants to run.
 type offer int
@@ -82,6 +83,7 @@ type sale struct {
 	seller ed25519.PrivateKey
 	at     record.Millis
 	wrong  bool
+	drawn  bool
 }
 
 func (s sale) price() record.Amount { return s.settle.Voucher.Value.Amount }
@@ -107,6 +109,8 @@ type economy struct {
 	now     record.Millis
 
 	keys      []ed25519.PrivateKey // the provider's; the last one is in use
+	washed    int
+	puppets   []ed25519.PrivateKey // the keys of the wash trades with the provider's own checker
 	device    market.Candidate
 	passed    uint32
 	unchecked []sale // results that a finding would recheck
@@ -120,7 +124,7 @@ func newEconomy(t *testing.T, s strategy, records *signedTasks, rng *rand.Rand) 
 	e := &economy{strategy: s, t: t, state: newMemState(), records: records, rng: rng, now: economyStart}
 	e.detection, e.keys = undetected, []ed25519.PrivateKey{provider}
 	m := &e.state.mesh
-	m.Level, m.Params = record.LevelTrust, record.ParamsAt(record.LevelTrust)
+	m.Level, m.Params = record.LatestLevel, record.ParamsAt(record.LatestLevel)
 	m.Keepers, m.Quorum = []record.Member{{Key: pub(keeper)}}, 1
 	for i, k := range []ed25519.PrivateKey{tenant, washKey, gateway} {
 		x := deposit(startingFunds, fmt.Sprint(i))
@@ -148,6 +152,8 @@ func (e *economy) post(by ed25519.PrivateKey, x record.Entry) {
 
 func (e *economy) seller() ed25519.PrivateKey { return e.keys[len(e.keys)-1] }
 
+func (e *economy) excuses() bool { return e.constrained || e.otherRelease }
+
 func (e *economy) deviate() {
 	if e.deviated == 0 {
 		e.deviated = e.now
@@ -169,11 +175,13 @@ func (e *economy) run() outcome {
 			e.sell(o, tenant)
 		} else if e.washes {
 			e.sell(o, washKey)
+		} else if e.ownChecker {
+			e.washWithOwnChecker(o)
 		}
 	}
 	e.now += record.AppealPeriod + day
 	e.keepBooks()
-	e.addBalances(asProvider, -1, append(e.keys, coldKey, washKey)...)
+	e.addBalances(asProvider, -1, slices.Concat(e.keys, e.puppets, []ed25519.PrivateKey{coldKey, washKey, accompliceKey})...)
 	e.addBalances(asChecker, 0, checkerKey)
 	e.addBalances(asGateway, -2, gateway, tenant) // A false accuser gains through the tenant's refunds.
 	e.checkedShare = float64(e.checked) / float64(e.sold)
@@ -206,7 +214,7 @@ func (e *economy) fits(o offer) bool {
 
 func (e *economy) sell(o offer, by ed25519.PrivateKey) {
 	key := e.seller()
-	s := sale{e.records.get(o, by, key), key, e.now, e.cheats != nil && e.cheats(e, o)}
+	s := sale{e.records.get(o, by, key), key, e.now, e.cheats != nil && e.cheats(e, o), false}
 	switch {
 	case s.wrong:
 		e.deviate()
@@ -219,7 +227,11 @@ func (e *economy) sell(o offer, by ed25519.PrivateKey) {
 	binary.BigEndian.PutUint64(beacon[:], e.rng.Uint64())
 	settle := s.settle
 	rate := verify.CheckRate(e.passed, s.price(), e.state.free(account.Holdback, id(key))+e.bond)
+	if s.wrong {
+		rate = max(rate, verify.ExcuseRate(e.constrained, e.otherRelease))
+	}
 	settle.Drawn = verify.Drawn(beacon, settle.Receipt.Ref(), rate)
+	s.drawn = settle.Drawn
 	e.post(gateway, s.job)
 	e.post(gateway, s.lease)
 	e.post(gateway, record.Entry{Kind: record.TypeSettle, Settle: &settle})
@@ -238,6 +250,23 @@ func (e *economy) sell(o offer, by ed25519.PrivateKey) {
 	}
 }
 
+// washWithOwnChecker sells a task under a key that is on probation, so that the task is checked and the checker paid.
+func (e *economy) washWithOwnChecker(o offer) {
+	if e.washed%record.ProbationChecks == 0 {
+		e.puppets = append(e.puppets, newKey(byte(150+len(e.puppets))))
+	}
+	e.washed++
+	key := e.puppets[len(e.puppets)-1]
+	s := e.records.get(o, washKey, key)
+	settle := s.settle
+	settle.Drawn = true
+	e.post(gateway, s.job)
+	e.post(gateway, s.lease)
+	e.post(gateway, record.Entry{Kind: record.TypeSettle, Settle: &settle})
+	e.post(gateway, record.Entry{Kind: record.TypeCheck, Check: &record.Check{Job: s.job.Job.Ref(),
+		Lease: s.lease.Lease.Ref(), Provider: id(key), Result: record.CheckPassed, Checker: id(accompliceKey)}})
+}
+
 func (e *economy) moveEarnings(key ed25519.PrivateKey) {
 	if earned := e.state.free(account.Provider, id(key)); earned > 0 {
 		e.post(key, transfer(coldKey, earned, true))
@@ -247,7 +276,14 @@ func (e *economy) moveEarnings(key ed25519.PrivateKey) {
 // check writes the verdict on a sale, and reports whether it has passed.
 func (e *economy) check(s sale) bool {
 	c := record.Check{Job: s.job.Job.Ref(), Lease: s.ref(), Provider: id(s.seller), Result: record.CheckPassed}
-	hired := e.now >= e.distrusted && e.state.free(account.Fees, record.NodeID{}) >= s.price()
+	var funds account.CheckFunds
+	if err := e.state.Fact(account.Name{Kind: account.FactCheckFunds, Of: c.Provider}, &funds); err != nil {
+		e.t.Error(err)
+	}
+	if c.Recheck = !s.drawn; !funds.CanHire(e.state.mesh.Params, s.price(), s.drawn) {
+		return true // The task is too large for the gateway to check it alone.
+	}
+	hired := e.now >= e.distrusted
 	repeated := !hired || e.rng.IntN(verify.SpotEvery) == 0
 	fails := s.wrong && (repeated || e.rng.Float64() >= e.colluders)
 	switch {
@@ -262,7 +298,12 @@ func (e *economy) check(s sale) bool {
 	if repeated || fails {
 		e.spend(asGateway, s.price(), 1)
 	}
-	if e.passed++; fails || e.accuses {
+	if s.drawn {
+		e.passed++
+	}
+	if fails && e.excuses() {
+		c.Result = record.CheckSuspect
+	} else if fails || e.accuses {
 		c.Result, c.Fault, c.Call = record.CheckFailed, 1, &s.call
 		s.at = e.now
 		e.findings = append(e.findings, s)
@@ -278,12 +319,15 @@ func (e *economy) check(s sale) bool {
 // afterFinding suspends the provider, and rechecks its retained results.
 func (e *economy) afterFinding() {
 	e.detect()
-	for _, s := range e.unchecked {
+	for _, s := range slices.Backward(e.unchecked) {
 		if s.at > e.now-retention {
 			e.check(s)
 		}
 	}
 	e.unchecked, e.passed, e.suspended = nil, 0, e.now+day
+	if e.excuses() {
+		e.suspended = e.now + day/24
+	}
 	if e.newKeys {
 		e.keys, e.suspended = append(e.keys, newKey(byte(30+len(e.keys)))), 0
 	}

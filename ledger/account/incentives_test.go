@@ -38,6 +38,9 @@ type strategy struct {
 	refute func(*market.Evidence)
 
 	bond record.Amount
+	// A provider that gives an excuse with a wrong result is refunded but not fined.
+	constrained, otherRelease bool
+	ownChecker                bool // The provider also sells to itself under new keys, and its own checker confirms those tasks.
 
 	newKeys, washes, lazyChecker, accuses bool
 	colluders                             float64 // share of the checkers that confirm any result
@@ -64,7 +67,10 @@ func strategies() []strategy {
 			refute: func(e *market.Evidence) { e.Memory = market.Disproved }},
 		{name: "false region", lie: func(a *record.Advert) { a.Region = "us" },
 			refute: func(e *market.Evidence) { e.Region = market.Disproved }},
+		{name: "one in 20, short of memory", cheats: rarely, saves: 1, constrained: true},
+		{name: "one in 20, another release", cheats: rarely, saves: 1, otherRelease: true},
 		{name: "wash trading", washes: true},
+		{name: "wash trading with its own checker", ownChecker: true},
 		{name: "lazy checker", role: asChecker, lazyChecker: true},
 		{name: "false accuser", role: asGateway, accuses: true},
 	}

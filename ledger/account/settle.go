@@ -110,6 +110,8 @@ func (f *Effects) pay(t entryContext, l Lease, amount record.Amount, drawn bool)
 			return err
 		}
 		held += withheld
+	} else if err := f.accrueCheckFunds(t, l, fee); err != nil {
+		return err
 	}
 	f.move(Post, escrow, ID{Provider, l.payee()}, amount-held-fee)
 	f.move(Post, escrow, ID{Holdback, l.account()}, held)

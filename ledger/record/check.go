@@ -67,6 +67,8 @@ type Check struct {
 	Rounds uint32 `cbor:"8,keyasint,omitempty"` // rounds of bisection
 	// Call is the provider's own statement about that call. It is set if the statement has the right operands.
 	Call *Signed[KernelCall] `cbor:"9,keyasint,omitempty"`
+	// Recheck is set if the lease was not drawn, and is checked because of another result. It needs LevelCommerce.
+	Recheck bool `cbor:"10,keyasint,omitempty"`
 }
 
 // A CheckResult is the outcome of a check.

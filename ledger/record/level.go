@@ -16,10 +16,11 @@ const (
 	LevelFailover                  // standby gateways, membership changes, and leases that a tenant can end
 	LevelDevices                   // tasks with several GPUs, and receipts that waive posted vouchers
 	LevelTrust                     // checked results, attestations, badges, rent and bans
+	LevelCommerce                  // invitations, names, debts, and checks that cost the mesh no more than their provider's fees
 )
 
 // LatestLevel is the highest feature level that this release supports.
-const LatestLevel = LevelTrust
+const LatestLevel = LevelCommerce
 
 // FeatureLevel returns m's level, which is LevelBase if m names none.
 func (m Mesh) FeatureLevel() Level { return cmp.Or(m.Level, LevelBase) }

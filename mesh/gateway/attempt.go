@@ -38,6 +38,7 @@ type attempt struct {
 	resumed         bool      // the lease was recovered from the ledger, not created by this process
 	unlogged        bool      // the run ended before its lease was written to the ledger
 	staged          bool      // the provider has downloaded the inputs
+	constrained     bool      // the provider says that it refused the module memory
 	lastEvent       time.Time // time of the provider's last event
 	limiter         eventLimiter
 	payment         paymentState

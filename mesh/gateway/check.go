@@ -43,6 +43,7 @@ type checkCase struct {
 func (g *Gateway) runCheck(ctx context.Context, p *pendingCheck) {
 	j, lease := p.job, p.lease.Ref()
 	c := &checkCase{pendingCheck: p, entry: record.Check{Job: j.ref, Lease: lease, Provider: p.receipt.By()}}
+	c.entry.Recheck = p.recheck && g.level() >= record.LevelCommerce
 	defer g.checks.drop(lease)
 	defer g.holdOpen(j.ref, lease, false)
 	if err := g.examine(ctx, c); ctx.Err() != nil {

@@ -11,12 +11,14 @@ import (
 	"idlemesh/mesh/market"
 	"idlemesh/mesh/verify"
 	"idlemesh/mesh/wire"
+	"idlemesh/sandbox"
 )
 
 // A checkTable holds what the gateway knows about checks. Except for the cached collateral, the snapshots and the
 // distrusted checkers, it is derived from the ledger, so a restarted gateway resumes its checks.
 type checkTable struct {
-	wake chan struct{} // signals that a check is waiting
+	wake     chan struct{} // signals that a check is waiting
+	versions string
 
 	mu         sync.Mutex
 	passed     map[record.NodeID]uint32 // checks that a provider has passed since its last refund
@@ -40,6 +42,7 @@ type pendingCheck struct {
 	lease   record.Signed[record.Lease]
 	receipt record.Signed[record.Receipt]
 	paid    record.Amount
+	recheck bool // the task was not drawn
 }
 
 // A finding is a failed check that awaits its ruling.
@@ -50,7 +53,8 @@ type finding struct {
 
 func newCheckTable() *checkTable {
 	return &checkTable{
-		wake: make(chan struct{}, 1), passed: map[record.NodeID]uint32{}, collateral: map[record.NodeID]cachedAmount{},
+		wake: make(chan struct{}, 1), versions: sandbox.Versions(),
+		passed: map[record.NodeID]uint32{}, collateral: map[record.NodeID]cachedAmount{},
 		pending: map[record.Ref]*pendingCheck{}, resumed: map[record.Ref]snapshot{}, findings: map[record.Ref]*finding{},
 		rechecked: map[record.NodeID]uint64{}, distrusted: map[record.NodeID]record.Millis{},
 	}
@@ -111,7 +115,7 @@ func (t *checkTable) expire(now record.Millis) {
 	maps.DeleteFunc(t.distrusted, func(_ record.NodeID, until record.Millis) bool { return until < now })
 }
 
-// applyChecks updates the table with a check, an appeal or a ruling.
+// applyChecks updates the table with a check, an appeal, a ruling, or an entry that may have released collateral.
 func (g *Gateway) applyChecks(e entry) {
 	t := g.checks
 	if c := e.Check; c != nil {
@@ -128,16 +132,19 @@ func (g *Gateway) applyChecks(e entry) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	switch c := e.Check; {
-	case c != nil && c.Result.Accepts():
+	case c != nil && c.Result.Accepts() && !c.Recheck:
 		t.passed[c.Provider]++
 	case c != nil && c.Result.Refunds():
 		delete(t.passed, c.Provider)
+		delete(t.collateral, c.Provider)
 		if c.Result == record.CheckFailed {
 			t.findings[c.Lease] = &finding{account.Finding{
 				Accuser: e.by, Provider: c.Provider, Testable: c.Call != nil, Deadline: e.time + record.AppealPeriod,
 			}, c.Job, c.Lease}
 		}
 		g.recheckLocked(c.Provider, e)
+	case e.Unstake != nil || e.Vest != nil:
+		clear(t.collateral) // The entry names an account, and the cache has keys.
 	case e.Appeal != nil && t.findings[e.Appeal.Lease] != nil:
 		x := t.findings[e.Appeal.Lease]
 		x.Appealed, x.Deadline = true, e.time+record.Judging
@@ -182,7 +189,7 @@ func (g *Gateway) queueChecksLocked(j *job, e entry) {
 	}
 	for _, t := range tasks {
 		if t.Drawn && j.logged.supervisor == g.log.self {
-			g.checks.add(&pendingCheck{j, *t.Signed, *t.Receipt, t.Paid})
+			g.checks.add(&pendingCheck{j, *t.Signed, *t.Receipt, t.Paid, false})
 		} else if t.Drawn {
 			g.checks.drop(t.Lease)
 		}
@@ -202,8 +209,10 @@ func (g *Gateway) draw(
 	case a.provider() == g.log.self || g.cfg.Checker == nil || r.Value.End != record.Exited && r.Value.Usage.Work == 0:
 		return false, nil
 	default:
+		rate := g.checkRate(ctx, a.provider(), price)
+		rate = max(rate, verify.ExcuseRate(a.constrained, !g.checks.sameRelease(r.Value.Ran)))
 		beacon, err := record.Sign(g.cfg.Key, verify.Draw{Of: r.Ref()})
-		if err != nil || !verify.Drawn(beacon.Ref(), r.Ref(), g.checkRate(ctx, a.provider(), price)) {
+		if err != nil || !verify.Drawn(beacon.Ref(), r.Ref(), rate) {
 			return false, err
 		}
 	}
@@ -213,6 +222,11 @@ func (g *Gateway) draw(
 		g.checks.resumed[a.lease.Ref()] = *a.origin
 	}
 	return true, nil
+}
+
+// sameRelease reports whether a receipt names the software with which this gateway recomputes tasks.
+func (t *checkTable) sameRelease(ran string) bool {
+	return ran == t.versions || ran == sandbox.WithLegacyWASI(t.versions)
 }
 
 // checkRate returns the provider's sampling rate. If its balances cannot be read, it counts as having no collateral.
@@ -279,6 +293,6 @@ func (g *Gateway) recheck(ctx context.Context, s entry) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	if t := j.state.Tasks[r.Value.Shard]; t.Receipt != nil && t.Lease == r.Value.Lease && t.Checked == 0 {
-		g.checks.add(&pendingCheck{j, *t.Signed, r, t.Paid})
+		g.checks.add(&pendingCheck{j, *t.Signed, r, t.Paid, true})
 	}
 }

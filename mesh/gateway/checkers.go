@@ -39,7 +39,7 @@ func (g *Gateway) askChecker(ctx context.Context, c *checkCase, not record.NodeI
 	if c.receipt.Value.Usage.Work < delegatedWork || c.claim.Trace.Tolerant || terms.NoRetention {
 		return o, false
 	}
-	if o.Offer, o.key, ok = g.chooseChecker(c, not); !ok || terms.Check != record.CheckAll && !g.feesCover(ctx, c.paid) {
+	if o.Offer, o.key, ok = g.chooseChecker(c, not); !ok || terms.Check != record.CheckAll && !g.canHire(ctx, c) {
 		return o, false
 	}
 	ctx, cancel := context.WithTimeout(ctx, check.Timeout(terms))
@@ -83,10 +83,29 @@ func (g *Gateway) chooseChecker(c *checkCase, not record.NodeID) (_ market.Offer
 	return o, advert.key, ok
 }
 
-// feesCover reports whether the mesh's fees can pay a checker.
-func (g *Gateway) feesCover(ctx context.Context, price record.Amount) bool {
+// canHire reports whether the ledger would pay a provider for a check that the tenant does not pay for.
+func (g *Gateway) canHire(ctx context.Context, c *checkCase) bool {
 	ctx, cancel := context.WithTimeout(ctx, balanceTimeout)
 	defer cancel()
+	if g.level() < record.LevelCommerce {
+		return g.feesCover(ctx, c.paid)
+	}
+	provider := c.receipt.By()
+	funds, err := wire.ReadFacts[account.CheckFunds](ctx, g.log.keepers,
+		wire.FactsRequest{Kind: account.FactCheckFunds, Of: []record.Ref{record.Ref(provider)}, Accounts: true})
+	if err != nil {
+		return false
+	}
+	g.checks.mu.Lock()
+	onProbation := g.checks.passed[provider] < record.ProbationChecks
+	g.checks.mu.Unlock()
+	// A newcomer would pay for every check, so the gateway spares it those that its own CPU can do.
+	mayCharge := !c.recheck && (!onProbation || c.receipt.Value.Usage.Work > maxOwnWork)
+	return funds[0].CanHire(g.currentParams(), c.paid, mayCharge)
+}
+
+// feesCover reports whether the mesh's fees hold a price.
+func (g *Gateway) feesCover(ctx context.Context, price record.Amount) bool {
 	b, _ := wire.Ask(ctx, g.log.keepers, wire.Balance, wire.BalanceRequest{}) // The zero ID owns the mesh's accounts.
 	return slices.ContainsFunc(b.Accounts, func(a wire.Account) bool {
 		return a.Account == account.ID{Kind: account.Fees}.String() && a.Credit-a.Debit-a.Bound >= price

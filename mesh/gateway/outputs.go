@@ -58,6 +58,7 @@ func (g *Gateway) storeOutputs(ctx context.Context, a *attempt, r record.Receipt
 	if err := a.checkManifest(m, ownSize); err != nil {
 		return err
 	}
+	a.constrained = m.Trace != nil && m.Trace.Constrained
 	if errStore == nil {
 		_, errStore = g.cfg.Blobs.PutAll(d.until, sealed)
 	}

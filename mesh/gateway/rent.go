@@ -4,12 +4,14 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// rentParams returns the mesh's rent parameters now in force.
-func (g *Gateway) rentParams() record.RentParams {
+// currentParams returns the mesh's parameters now in force.
+func (g *Gateway) currentParams() record.Params {
 	g.market.mu.Lock()
 	defer g.market.mu.Unlock()
-	return g.market.params.At(g.cfg.Mesh.Params, g.now()).Rent
+	return g.market.params.At(g.cfg.Mesh.Params, g.now())
 }
+
+func (g *Gateway) rentParams() record.RentParams { return g.currentParams().Rent }
 
 // rentFor returns the rent of a lease that accepts a bid at the given rate. It is zero for a free lease, and for a
 // provider whose release would reject the field.

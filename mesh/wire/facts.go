@@ -1,0 +1,49 @@
+package wire
+
+import (
+	"context"
+	"fmt"
+
+	"idlemesh/ledger/account"
+	"idlemesh/ledger/record"
+)
+
+// Facts reads items of the ledger's current state from a keeper. It is used only from record.LevelCommerce on.
+var Facts = RPC[FactsRequest, FactsReply]{"facts", Anyone}
+
+// MaxFacts is the most facts that one request names.
+const MaxFacts = 1024
+
+// A FactsRequest names facts of one kind.
+type FactsRequest struct {
+	Kind account.FactKind `cbor:"1,keyasint"`
+	Of   []record.Ref     `cbor:"2,keyasint"`
+	// Accounts makes the keeper replace each key in Of by the account that the key acts for.
+	Accounts bool `cbor:"3,keyasint,omitempty"`
+}
+
+// A FactsReply holds the encoding of each requested fact, which is empty if the fact does not exist.
+type FactsReply struct {
+	Values [][]byte `cbor:"1,keyasint"`
+}
+
+// ReadFacts returns the requested facts in order. A fact that does not exist is the zero value of T.
+func ReadFacts[T any](ctx context.Context, k *Keepers, q FactsRequest) ([]T, error) {
+	rep, err := Ask(ctx, k, Facts, q)
+	if err != nil {
+		return nil, err
+	}
+	if len(rep.Values) != len(q.Of) {
+		return nil, Refuse(Internal, fmt.Sprintf("facts: got %d values for %d names", len(rep.Values), len(q.Of)))
+	}
+	values := make([]T, len(q.Of))
+	for i, b := range rep.Values {
+		if len(b) == 0 {
+			continue
+		}
+		if err := record.Decode(b, &values[i]); err != nil {
+			return nil, fmt.Errorf("facts: %w", err)
+		}
+	}
+	return values, nil
+}
