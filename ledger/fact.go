@@ -36,3 +36,14 @@ func (l *Ledger) Facts(names []account.Name) ([][]byte, error) {
 	}
 	return values, nil
 }
+
+// Admitted reports whether a key may trade if the mesh admits only invited members.
+func (l *Ledger) Admitted(key record.NodeID) (bool, error) {
+	release, err := l.acquire()
+	if err != nil {
+		return false, err
+	}
+	defer release()
+	ok, err := account.Admitted(l.view(), key)
+	return ok, l.guard.checkRead(err)
+}

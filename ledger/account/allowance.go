@@ -44,7 +44,7 @@ func writer(t entryContext, e record.Entry) (key record.NodeID, counted bool) {
 		return t.by, e.Revoke.Next != nil
 	case record.TypeLease, record.TypeTransfer, record.TypeWithdraw, record.TypeStake, record.TypeUnstake,
 		record.TypeVest, record.TypeTopUp, record.TypeDelegate, record.TypeRegister, record.TypeRotate,
-		record.TypeAttest:
+		record.TypeAttest, record.TypeName:
 		key = t.by
 	default:
 		return key, false
@@ -146,7 +146,7 @@ func checkMinBalance(t entryContext, e record.Transfer) error {
 // useFreeEntry admits an entry of an account that has no allowance left, if a node needs that entry to join the mesh.
 // All such nodes share one allowance, so more keys do not get more entries.
 func (f *Effects) useFreeEntry(t entryContext, e record.Entry, of record.NodeID, limit uint64) error {
-	if e.Attest == nil && e.Own == nil {
+	if e.Attest == nil && e.Own == nil && e.Naming == nil {
 		return rejectf(ErrAllowance, "the credits of account %s allow %d ledger entries a day; add credits",
 			of.Short(), limit)
 	}

@@ -58,7 +58,7 @@ func Apply(s State, by record.NodeID, now record.Millis, e record.Entry) (Effect
 		return Effects{}, err
 	}
 	t := entryContext{s, by, who, now}
-	if err := checkNotBanned(t, e); err != nil {
+	if err := cmp.Or(checkNotBanned(t, e), checkAdmitted(t, e), checkNoDebt(t, e)); err != nil {
 		return Effects{}, err
 	}
 	eff, err := effects(t, e)
@@ -74,7 +74,7 @@ func Apply(s State, by record.NodeID, now record.Millis, e record.Entry) (Effect
 	if err := eff.applyLegs(s); err != nil {
 		return Effects{}, err
 	}
-	if err := eff.chargeEntry(t, e); err != nil {
+	if err := cmp.Or(eff.chargeEntry(t, e), eff.followPurchases(s, e)); err != nil {
 		return Effects{}, err
 	}
 	eff.addParties(by, who)
@@ -123,6 +123,9 @@ func effects(t entryContext, e record.Entry) (Effects, error) {
 	case record.TypeCheck, record.TypeAppeal, record.TypeRuling, record.TypeBan, record.TypeObservation,
 		record.TypeEndorsement, record.TypeUptimeReward:
 		return applyTrust(t, e)
+	case record.TypeInvitation, record.TypeInvitationEnd, record.TypeJoin, record.TypeName, record.TypeExchange,
+		record.TypeChargeback, record.TypePayout:
+		return applyCommerce(t, e)
 	default:
 		return applyMoney(t, e)
 	}
@@ -148,6 +151,29 @@ func applyTrust(t entryContext, e record.Entry) (Effects, error) {
 		return endorse(t, e)
 	default:
 		return rewardUptime(t, *e.UptimeReward)
+	}
+}
+
+// applyCommerce applies the entry types that need LevelCommerce.
+func applyCommerce(t entryContext, e record.Entry) (Effects, error) {
+	if err := requireLevel(t, record.LevelCommerce, "an entry of type "+e.Kind.String()); err != nil {
+		return Effects{}, err
+	}
+	switch e.Kind {
+	case record.TypeInvitation:
+		return invite(t, *e.Invitation)
+	case record.TypeInvitationEnd:
+		return endInvitation(t, *e.InvitationEnd)
+	case record.TypeJoin:
+		return join(t, *e.Join)
+	case record.TypeName:
+		return setName(t, *e.Naming)
+	case record.TypeExchange:
+		return setExchange(t, *e.Exchange)
+	case record.TypeChargeback:
+		return chargeBack(t, *e.Chargeback)
+	default:
+		return approvePayout(t, *e.Payout)
 	}
 }
 

@@ -91,7 +91,7 @@ func checkNotBanned(t entryContext, e record.Entry) error {
 		keys = append(keys, e.Booking.Node.By(), e.Booking.Tenant.By())
 	case e.Own != nil && e.Own.Node != nil:
 		keys = append(keys, t.by, e.Own.Node.By())
-	case e.Own != nil, e.Register != nil, e.Attest != nil:
+	case e.Own != nil, e.Register != nil, e.Attest != nil, e.Join != nil, e.Naming != nil:
 		keys = append(keys, t.by)
 	default:
 		return nil

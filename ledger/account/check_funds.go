@@ -13,14 +13,14 @@ import (
 type CheckFunds struct {
 	// Fees is the part of the fees on the provider's tasks that no check or uptime reward has claimed.
 	Fees record.Amount `cbor:"1,keyasint,omitempty"`
-	// Forfeit is how much of the provider's collateral may still pay for checks because the lease Finding has failed. It
-	// starts at half of the fine, so a cheat that is its own checker still loses the other half.
+	// Forfeit is how much of the provider's collateral may still pay for checks because the lease Finding has failed.
+	// It starts at half of the fine, so a cheat that is its own checker still loses the other half.
 	Forfeit record.Amount `cbor:"2,keyasint,omitempty"`
 	Finding record.Ref    `cbor:"3,keyasint,omitzero"`
 }
 
-// ProviderShare returns the most that a provider pays for the check of a drawn task. The rest of the payout stays in its
-// holdback, so a newcomer builds up collateral even while all of its tasks are checked.
+// ProviderShare returns the most that a provider pays for the check of a drawn task. The rest of the payout stays in
+// its holdback, so a newcomer builds up collateral even while all of its tasks are checked.
 func ProviderShare(price record.Amount) record.Amount { return price - price/4 }
 
 // CanHire reports whether a provider that checks a task of the given price would get at least ProviderShare of it.
@@ -47,8 +47,8 @@ func (f *Effects) accrueCheckFunds(t entryContext, l Lease, fee record.Amount) e
 	return err
 }
 
-// payFromFunds pays a checker what the tenant does not. The last argument is what the entry has given back to the tenant
-// out of the lease's fee.
+// payFromFunds pays a checker what the tenant does not. The last argument is what the entry has given back to the
+// tenant out of the lease's fee.
 func (f *Effects) payFromFunds(t entryContext, c record.Check, l Lease, price, returned record.Amount) error {
 	var funds CheckFunds
 	t = f.pending(t)
@@ -78,8 +78,8 @@ func (f *Effects) payFromFunds(t entryContext, c record.Check, l Lease, price, r
 	return err
 }
 
-// payFromPayout takes an amount from a lease's own payout: first from the part that the check has just released, and then
-// from the holdback.
+// payFromPayout takes an amount from a lease's own payout: first from the part that the check has just released, and
+// then from the holdback.
 func (f *Effects) payFromPayout(s State, l Lease, provider record.NodeID, want record.Amount, to ID) error {
 	payee, err := AccountOf(s, l.payee())
 	if err != nil || to == (ID{Provider, payee}) { // The owner of both nodes would pay itself.

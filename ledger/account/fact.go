@@ -53,6 +53,14 @@ const (
 	FactWrites
 	FactAwaitedChecks // FactAwaitedChecks counts an account's drawn leases without a check, as an awaitedChecks.
 	FactCheckFunds    // FactCheckFunds stores what can be spent on checking a provider's account, as a CheckFunds.
+	FactInvitation    // FactInvitation stores an invitation under the ID of its key, as an Invitation.
+	FactInvited       // FactInvited marks an account that has joined with an invitation, as a bool.
+	FactName          // FactName stores an account's name, as a string.
+	FactExchange      // FactExchange stores the record.ExchangeTerms in force. Its key is zero.
+	FactDebt          // FactDebt stores what an account owes after a chargeback, as a record.Amount.
+	// FactPurchased stores how much of a balance was bought from the exchange, as a record.Amount. Its key comes from
+	// ID.FactKey.
+	FactPurchased
 )
 
 // A Fact is a key-value pair that an entry writes to the state. The value must be encodable with record.Encode.
@@ -92,6 +100,9 @@ type Withdrawal struct {
 	From   ID            `cbor:"1,keyasint"`
 	Amount record.Amount `cbor:"2,keyasint"`
 	Ended  bool          `cbor:"3,keyasint,omitempty"`
+	// Purchased is the part of Amount that was bought from the exchange, or earned from such credits.
+	Purchased record.Amount  `cbor:"4,keyasint,omitempty"`
+	Payout    *record.Payout `cbor:"5,keyasint,omitempty"` // set once the exchange may pay
 }
 
 // setFact adds a fact to the state that the entry writes. It replaces a value that an earlier rule has set.

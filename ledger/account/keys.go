@@ -138,14 +138,19 @@ func register(t entryContext, r record.Register) (Effects, error) {
 	return f, cmp.Or(checkNoFindings(t, t.by), f.moveFacts(t, t.by, to))
 }
 
-// moveFacts transfers an account's vesting schedule, pending stake withdrawals and owner to another account.
+// moveFacts transfers an account's vesting schedule, pending stake withdrawals, owner, name and admission to another
+// account.
 func (f *Effects) moveFacts(s State, from, to record.NodeID) error {
 	var (
-		v     Vesting
-		l     Unbonding
-		owner record.NodeID
+		v       Vesting
+		l       Unbonding
+		owner   record.NodeID
+		name    string
+		invited bool
 	)
-	for kind, into := range map[FactKind]any{FactVesting: &v, FactLeaving: &l, FactOwner: &owner} {
+	for kind, into := range map[FactKind]any{
+		FactVesting: &v, FactLeaving: &l, FactOwner: &owner, FactName: &name, FactInvited: &invited,
+	} {
 		if err := s.Fact(Name{kind, from}, into); err != nil {
 			return err
 		}
@@ -161,6 +166,12 @@ func (f *Effects) moveFacts(s State, from, to record.NodeID) error {
 	if owner != (record.NodeID{}) {
 		f.setFact(FactOwner, from, record.NodeID{})
 		f.setFact(FactOwner, to, owner)
+	}
+	if name != "" {
+		f.setFact(FactName, to, name)
+	}
+	if invited {
+		f.setFact(FactInvited, to, true)
 	}
 	return nil
 }

@@ -1,6 +1,7 @@
 package account
 
 import (
+	"cmp"
 	"errors"
 	"math"
 
@@ -44,23 +45,36 @@ func withdraw(t entryContext, e record.Entry) (Effects, error) {
 	from := payingAccount(t.account, w.Earned)
 	f := Effects{}
 	f.move(Reserve, from, ID{Kind: Mint}, w.Amount)
-	f.setFact(FactWithdrawal, e.Name(t.by), Withdrawal{From: from, Amount: w.Amount})
-	return f, nil
+	purchased, err := f.takePurchased(t, from, w.Amount)
+	f.setFact(FactWithdrawal, e.Name(t.by), Withdrawal{From: from, Amount: w.Amount, Purchased: purchased})
+	return f, err
+}
+
+// openWithdrawal returns a pending withdrawal to the mint.
+func openWithdrawal(t entryContext, ref record.Ref) (w Withdrawal, _ error) {
+	switch err := cmp.Or(t.Fact(Name{FactWithdrawal, ref}, &w), requireMint(t, "end a withdrawal")); {
+	case err != nil:
+		return w, err
+	case w.Amount == 0:
+		return w, rejectf(ErrUnknown, "no withdrawal %s", ref)
+	case w.Ended:
+		return w, rejectf(ErrDuplicate, "the withdrawal has ended")
+	}
+	return w, nil
 }
 
 // confirm ends a pending withdrawal by either paying it out or returning the credits.
 func confirm(t entryContext, c record.Confirm) (Effects, error) {
-	var w Withdrawal
-	if err := t.Fact(Name{FactWithdrawal, c.Withdrawal}, &w); err != nil {
-		return Effects{}, err
-	}
+	w, err := openWithdrawal(t, c.Withdrawal)
 	switch {
-	case t.by != t.Mesh().Mint.ID():
-		return Effects{}, rejectf(ErrAuthor, "only the mint can end a withdrawal")
-	case w.Amount == 0:
-		return Effects{}, rejectf(ErrUnknown, "no withdrawal %s", c.Withdrawal)
-	case w.Ended:
-		return Effects{}, rejectf(ErrDuplicate, "the withdrawal has ended")
+	case err != nil:
+		return Effects{}, err
+	case w.Payout != nil && !c.Approved:
+		return Effects{}, rejectf(ErrEntry,
+			"the exchange is paying this withdrawal; to end it by hand, stop the exchange, "+
+				"check that it has made no transfer, and add --force")
+	case w.Payout == nil && c.Approved:
+		return Effects{}, rejectf(ErrEntry, "the withdrawal was not approved for the exchange")
 	case !c.Paid && c.External != "":
 		return Effects{}, rejectf(ErrEntry, "a cancelled withdrawal must not have a payment reference")
 	}
@@ -71,6 +85,8 @@ func confirm(t entryContext, c record.Confirm) (Effects, error) {
 		if err := f.useReference(t, record.TypeConfirm, c.External); err != nil {
 			return Effects{}, err
 		}
+	} else if err := f.addPurchased(t, w.From, w.Purchased); err != nil {
+		return Effects{}, err
 	}
 	w.Ended = true
 	f.setFact(FactWithdrawal, c.Withdrawal, w)

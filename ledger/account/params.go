@@ -98,6 +98,9 @@ func CheckParams(p record.Params, level record.Level) error {
 	case level < record.LevelTrust && (p.Newcomers != off.Newcomers || p.Rent != off.Rent || p.Badges != off.Badges):
 		return rejectf(ErrEntry, "a parameter for newcomers, rent or badges needs feature level %d, "+
 			"but the mesh is at level %d; run meshctl mesh upgrade", record.LevelTrust, level)
+	case level < record.LevelCommerce && p.Access != off.Access:
+		return rejectf(ErrEntry, "invited_only needs feature level %d, but the mesh is at level %d; "+
+			"run meshctl mesh upgrade", record.LevelCommerce, level)
 	}
 	return nil
 }

@@ -19,7 +19,7 @@ const (
 
 // deposit applies an entry that issues new credits to a party, debiting the mint account.
 func deposit(t entryContext, e record.Entry) (Effects, error) {
-	day, d := Day(t.now), *e.Deposit
+	d := *e.Deposit
 	switch {
 	case t.by != t.Mesh().Mint.ID():
 		return Effects{}, rejectf(ErrAuthor, "only the mint can deposit")
@@ -27,7 +27,17 @@ func deposit(t entryContext, e record.Entry) (Effects, error) {
 		return Effects{}, rejectf(ErrEntry, "a deposit needs an amount and a receiver")
 	case d.External == "" || len(d.External) > maxText:
 		return Effects{}, rejectf(ErrEntry, "external reference of %d bytes: want 1 to %d", len(d.External), maxText)
+	case d.Purchased:
+		if err := requireExchange(t, "a purchase"); err != nil {
+			return Effects{}, err
+		}
 	}
+	return issue(t, e)
+}
+
+// issue creates the credits of a deposit, which first repay any debt of the receiver.
+func issue(t entryContext, e record.Entry) (Effects, error) {
+	day, d := Day(t.now), *e.Deposit
 	if used, err := t.Deposited(d.External); err != nil {
 		return Effects{}, err
 	} else if used {
@@ -43,7 +53,8 @@ func deposit(t entryContext, e record.Entry) (Effects, error) {
 	}
 	f := Effects{External: d.External, Day: day, Minted: sum, Parties: []Party{{to, Payer}}}
 	f.move(Post, ID{Kind: Mint}, ID{Tenant, to}, d.Amount)
-	return f, nil
+	err = f.collectDebt(f.pending(t), to, 0)
+	return f, err
 }
 
 // minted returns the total deposited on a day, including this deposit, or an error if the total exceeds the daily

@@ -123,6 +123,7 @@ type (
 		Attest    *unverifiedRecord[Bench]           `cbor:"38,keyasint,omitempty"`
 		Booking   *unverifiedBooking                 `cbor:"39,keyasint,omitempty"`
 		Check     *unverifiedCheck                   `cbor:"43,keyasint,omitempty"`
+		Join      *unverifiedRecord[Admission]       `cbor:"52,keyasint,omitempty"`
 	}
 
 	unverifiedLease struct {
@@ -197,6 +198,7 @@ func enqueueEntry(q *verifyQueue, l *unverifiedRecord[unverifiedEntry]) Signed[E
 	e.Cancel = enqueueOptional(q, v.Cancel)
 	e.Voucher = enqueueOptional(q, v.Voucher)
 	e.Attest = enqueueOptional(q, v.Attest)
+	e.Join = enqueueOptional(q, v.Join)
 	if v.Lease != nil {
 		x := &v.Lease.value
 		x.Lease.Bid = enqueue(q, &x.Bid, x.Bid.value)

@@ -24,7 +24,9 @@ func (e Entry) HasBody() bool {
 		TypeMembership: e.Membership != nil,
 		TypeCheck:      e.Check != nil, TypeAppeal: e.Appeal != nil, TypeRuling: e.Ruling != nil, TypeBan: e.Ban != nil,
 		TypeObservation: e.Observation != nil, TypeEndorsement: e.Endorsement != nil,
-		TypeUptimeReward: e.UptimeReward != nil,
+		TypeUptimeReward: e.UptimeReward != nil, TypeInvitation: e.Invitation != nil,
+		TypeInvitationEnd: e.InvitationEnd != nil, TypeJoin: e.Join != nil, TypeName: e.Naming != nil,
+		TypeExchange: e.Exchange != nil, TypeChargeback: e.Chargeback != nil, TypePayout: e.Payout != nil,
 	}
 	set := 0
 	for _, there := range bodies {

@@ -62,6 +62,15 @@ const (
 	TypeObservation  EntryType = 38 // Observation: what a gateway has measured about providers
 	TypeEndorsement  EntryType = 39 // Endorsement: the keepers vouch for a node
 	TypeUptimeReward EntryType = 40 // UptimeReward: pays for observed uptime from the fees
+	// Entries that admit and name members.
+	TypeInvitation    EntryType = 41 // Invitation: the mint lets the holders of a key join
+	TypeInvitationEnd EntryType = 42 // InvitationEnd: revokes an invitation
+	TypeJoin          EntryType = 43 // Admission: an account uses an invitation
+	TypeName          EntryType = 44 // Naming: names an account or a node
+	// Entries that connect credits to a currency.
+	TypeExchange   EntryType = 45 // ExchangeTerms: sets the price of a credit
+	TypeChargeback EntryType = 46 // Chargeback: takes back credits whose payment was reversed
+	TypePayout     EntryType = 47 // Payout: approves a withdrawal for the exchange to pay
 )
 
 var entryTypes = [...]string{TypeDeposit: "deposit", TypeJob: "job", TypeLease: "lease", TypeSettle: "settle",
@@ -75,7 +84,9 @@ var entryTypes = [...]string{TypeDeposit: "deposit", TypeJob: "job", TypeLease: 
 	TypeChallenge: "challenge", TypeAnswer: "answer", TypeResolve: "resolve", TypeAttest: "attestation",
 	TypeBooking: "booking", TypeBookingEnd: "booking-end", TypeUpgrade: "upgrade", TypeMembership: "membership",
 	TypeCheck: "check", TypeAppeal: "appeal", TypeRuling: "ruling", TypeBan: "ban",
-	TypeObservation: "observation", TypeEndorsement: "endorsement", TypeUptimeReward: "uptime-reward"}
+	TypeObservation: "observation", TypeEndorsement: "endorsement", TypeUptimeReward: "uptime-reward",
+	TypeInvitation: "invitation", TypeInvitationEnd: "invitation-end", TypeJoin: "join", TypeName: "name",
+	TypeExchange: "exchange", TypeChargeback: "chargeback", TypePayout: "payout"}
 
 // ParseEntryType reads a type's name.
 func ParseEntryType(s string) (EntryType, error) {
@@ -160,6 +171,15 @@ type Entry struct {
 	Observation  *Observation  `cbor:"47,keyasint,omitempty"`
 	Endorsement  *Endorsement  `cbor:"48,keyasint,omitempty"`
 	UptimeReward *UptimeReward `cbor:"49,keyasint,omitempty"`
+
+	Invitation    *Invitation        `cbor:"50,keyasint,omitempty"`
+	InvitationEnd *InvitationEnd     `cbor:"51,keyasint,omitempty"`
+	Join          *Signed[Admission] `cbor:"52,keyasint,omitempty"`
+	Naming        *Naming            `cbor:"53,keyasint,omitempty"`
+
+	Exchange   *ExchangeTerms `cbor:"54,keyasint,omitempty"`
+	Chargeback *Chargeback    `cbor:"55,keyasint,omitempty"`
+	Payout     *Payout        `cbor:"56,keyasint,omitempty"`
 }
 
 // Type implements Record.
@@ -170,6 +190,8 @@ type Deposit struct {
 	To       NodeID `cbor:"1,keyasint"`
 	Amount   Amount `cbor:"2,keyasint"`
 	External string `cbor:"3,keyasint"` // external payment reference, at most 128 bytes
+	// Purchased is set if the exchange was paid for the credits, and needs LevelCommerce. Other credits are granted.
+	Purchased bool `cbor:"4,keyasint,omitempty"`
 }
 
 // A Settle ends a lease with the provider's receipt and the payer's final voucher.

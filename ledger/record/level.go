@@ -16,7 +16,7 @@ const (
 	LevelFailover                  // standby gateways, membership changes, and leases that a tenant can end
 	LevelDevices                   // tasks with several GPUs, and receipts that waive posted vouchers
 	LevelTrust                     // checked results, attestations, badges, rent and bans
-	LevelCommerce                  // invitations, names, debts, and checks that cost the mesh no more than their provider's fees
+	LevelCommerce                  // invitations, names, the exchange, and a limit on the fees that checks spend
 )
 
 // LatestLevel is the highest feature level that this release supports.

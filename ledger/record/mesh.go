@@ -93,10 +93,12 @@ type Params struct {
 	Slash uint32 `cbor:"11,keyasint,omitempty"`
 	// Challenge is the minimum deposit for a challenge. The challenger forfeits it if the challenge is dismissed.
 	Challenge Amount `cbor:"12,keyasint,omitempty"`
-	// The remaining fields require LevelTrust. Their zero values turn their rules off.
+	// The next three fields require LevelTrust. Their zero values turn their rules off.
 	Newcomers NewcomerParams `cbor:"13,keyasint,omitzero"`
 	Rent      RentParams     `cbor:"14,keyasint,omitzero"`
 	Badges    BadgeParams    `cbor:"15,keyasint,omitzero"`
+	// Access requires LevelCommerce.
+	Access AccessParams `cbor:"16,keyasint,omitzero"`
 }
 
 // GuestWork converts fuel to work. One unit of fuel is about a nanosecond of guest CPU time, and by default 50

@@ -22,6 +22,8 @@ type Confirm struct {
 	Withdrawal Ref    `cbor:"1,keyasint"` // ID of the Withdraw entry, as returned by Entry.Name
 	Paid       bool   `cbor:"2,keyasint,omitempty"`
 	External   string `cbor:"3,keyasint,omitempty"` // payment reference; single use, at most 128 bytes
+	// Approved must be set if and only if a Payout has handed the withdrawal to the exchange.
+	Approved bool `cbor:"4,keyasint,omitempty"`
 }
 
 // A Stake adds to its author's bond.

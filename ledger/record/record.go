@@ -156,3 +156,18 @@ type Window struct {
 	From  Millis `cbor:"1,keyasint" json:"from"`
 	Until Millis `cbor:"2,keyasint" json:"until"`
 }
+
+// IDRange returns the lowest and the highest ID whose text starts with a prefix.
+func IDRange(prefix string) (lo, hi NodeID, err error) {
+	const digits = 52
+	if prefix == "" || len(prefix) >= digits {
+		lo, err = ParseNodeID(prefix)
+		return lo, lo, err
+	}
+	// The last character holds one bit of the ID, and padding.
+	if lo, err = ParseNodeID(prefix + strings.Repeat("a", digits-len(prefix))); err != nil {
+		return lo, hi, fmt.Errorf("invalid ID %.60q: an ID consists of the characters a to z and 2 to 7", prefix)
+	}
+	hi, err = ParseNodeID(prefix + strings.Repeat("7", digits-1-len(prefix)) + "q")
+	return lo, hi, err
+}

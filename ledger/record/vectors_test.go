@@ -158,6 +158,8 @@ var bodyName = map[EntryType]string{
 	TypeBooking: "Booking", TypeBookingEnd: "BookingEnd", TypeUpgrade: "Upgrade", TypeMembership: "Membership",
 	TypeCheck: "Check", TypeAppeal: "Appeal", TypeRuling: "Ruling", TypeBan: "Ban",
 	TypeObservation: "Observation", TypeEndorsement: "Endorsement", TypeUptimeReward: "UptimeReward",
+	TypeInvitation: "Invitation", TypeInvitationEnd: "InvitationEnd", TypeJoin: "Join", TypeName: "Naming",
+	TypeExchange: "Exchange", TypeChargeback: "Chargeback", TypePayout: "Payout",
 }
 
 func readVectors(t testing.TB) (out []vector) {
