@@ -18,6 +18,9 @@ func (g *Gateway) apply(e entry) {
 	if e.Job != nil {
 		g.storage.claimBody(*e.Job)
 	}
+	if e.Own != nil && e.Own.Node == nil {
+		g.admitted.Clear()
+	}
 	if e.Upgrade != nil {
 		g.upgradedTo.Store(uint32(e.Upgrade.Level))
 	}

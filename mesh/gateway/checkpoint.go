@@ -46,7 +46,7 @@ const (
 func summarised(kind record.EntryType) bool {
 	return kind <= record.TypeCancel || kind >= record.TypeVoucher && kind <= record.TypeAdopt ||
 		kind >= record.TypeEvidence && kind <= record.TypeAttest ||
-		kind >= record.TypeObservation && kind <= record.TypeUptimeReward
+		kind >= record.TypeObservation && kind <= record.TypePayout
 }
 
 // keepCheckpoints writes checkpoints until ctx is cancelled, and a last one then. It spends at most 5 % of its time on

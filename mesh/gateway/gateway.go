@@ -97,6 +97,8 @@ type Gateway struct {
 	upgradedTo atomic.Uint32
 	// The listed map holds the IDs of the gateways in the membership entries applied so far.
 	listed sync.Map
+	// The admitted map holds, for each provider that the keepers have confirmed as a member, until when that counts.
+	admitted sync.Map
 
 	log      *follower
 	jobs     *jobTable

@@ -23,9 +23,14 @@ func (g *Gateway) advertise(ctx context.Context, c wire.Caller, q wire.AdvertReq
 }
 
 // advertiseFeatures stores a provider's latest advert, its features and its current round-trip time.
-func (g *Gateway) advertiseFeatures(_ context.Context, c wire.Caller, q wire.FeatureAdvert) (wire.AdvertReply, error) {
+func (g *Gateway) advertiseFeatures(
+	ctx context.Context, c wire.Caller, q wire.FeatureAdvert,
+) (wire.AdvertReply, error) {
 	if q.Advert.By() != c.ID {
 		return wire.AdvertReply{}, wire.Refuse(wire.Denied, "advertise: the advert is signed by another node")
+	}
+	if err := g.checkAdmitted(ctx, q.Advert.By()); err != nil {
+		return wire.AdvertReply{}, err
 	}
 	err := g.acceptAdvert(q, len(q.Uplinks) > 0 && q.Uplinks[0] == g.log.self)
 	g.market.mu.Lock()
@@ -142,10 +147,13 @@ func (g *Gateway) nodeDevices(
 }
 
 func offerOf(c market.Candidate, now record.Millis) wire.Offer {
-	a := c.Advert
+	a, state := c.Advert, ""
+	if isOpen(a, now) && a.Free == 0 && c.Busy == 0 { // The advert does not say why the owner has taken the device back.
+		state = "paused"
+	}
 	return discount(wire.Offer{
 		Device: a.Device, Ask: a.Ask, Region: a.Region, Tiers: a.Tiers, Slots: a.Slots, Leases: c.Busy,
-		Open: isOpen(a, now), Windows: a.Windows, Grade: a.Grade, Measured: benchTime(a.Bench),
+		Open: isOpen(a, now), Windows: a.Windows, Grade: a.Grade, Measured: benchTime(a.Bench), State: state,
 	}, c.Evidence)
 }
 

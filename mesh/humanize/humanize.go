@@ -45,6 +45,20 @@ func Span(ms record.Millis) string {
 	return fmt.Sprintf("%d h %d min", int(d.Hours()), int(d.Minutes())%60)
 }
 
+// Age formats an elapsed time roughly, in one unit.
+func Age(ms record.Millis) string {
+	switch d := ms.Duration(); {
+	case d < 2*time.Minute:
+		return fmt.Sprintf("%d s", d/time.Second)
+	case d < 2*time.Hour:
+		return fmt.Sprintf("%d min", d/time.Minute)
+	case d < 48*time.Hour:
+		return fmt.Sprintf("%d h", d/time.Hour)
+	default:
+		return fmt.Sprintf("%d days", (d+time.Hour)/(24*time.Hour))
+	}
+}
+
 func Plural(n int, what string) string {
 	if n == 1 {
 		return what

@@ -32,3 +32,35 @@ func (k *Keeper) facts(ctx context.Context, _ wire.Caller, q wire.FactsRequest) 
 	}
 	return rep, nil
 }
+
+func (k *Keeper) admitted(ctx context.Context, _ wire.Caller, q wire.BalanceRequest) (ack wire.Ack, _ error) {
+	if err := k.catchUp(ctx); err != nil {
+		return ack, err
+	}
+	switch ok, err := k.ledger.Admitted(q.Of); {
+	case err != nil:
+		return ack, toWireError(err, wire.Internal)
+	case !ok:
+		return ack, &wire.Error{Code: wire.Denied,
+			Next: "ask the operator for an invitation, then: meshctl mesh join INVITE",
+			Text: fmt.Sprintf("the mesh admits only invited members, and %s is not one", q.Of.Short())}
+	}
+	return ack, nil
+}
+
+// maxParties is enough matches to tell a user that a prefix is ambiguous.
+const maxParties = 4
+
+func (k *Keeper) parties(ctx context.Context, _ wire.Caller, q wire.PartiesRequest) (rep wire.PartiesReply, _ error) {
+	lo, hi, err := record.IDRange(q.Prefix)
+	if err != nil {
+		return rep, wire.Refuse(wire.Invalid, err.Error())
+	}
+	if err := k.catchUp(ctx); err != nil {
+		return rep, err
+	}
+	if rep.IDs, err = k.ledger.Parties(lo, hi, maxParties); err != nil {
+		return rep, toWireError(err, wire.Internal)
+	}
+	return rep, nil
+}

@@ -57,6 +57,8 @@ func (k *Keeper) Register(m *wire.Mux) {
 	wire.Handle(m, wire.Prove, k.prove)
 	wire.Handle(m, wire.Balance, k.balance)
 	wire.Handle(m, wire.Facts, k.facts)
+	wire.Handle(m, wire.Admission, k.admitted)
+	wire.Handle(m, wire.Parties, k.parties)
 	wire.HandleStream(m, wire.Query, k.query)
 	wire.HandleStream(m, wire.Follow, k.follow)
 	wire.Handle(m, wire.Cosign, k.cosign)

@@ -1,0 +1,124 @@
+package client
+
+import (
+	"context"
+	"slices"
+
+	"idlemesh/ledger/account"
+	"idlemesh/ledger/record"
+	"idlemesh/mesh/wire"
+)
+
+// factsOf reads one kind of fact for each of some keys. Keepers that are too old to be asked have none of the facts
+// that this file reads.
+func factsOf[T any, K ~[32]byte](ctx context.Context, c *Client, q wire.FactsRequest, keys ...K) (all []T, _ error) {
+	for page := range slices.Chunk(keys, wire.MaxFacts) {
+		q.Of = make([]record.Ref, len(page))
+		for i, k := range page {
+			q.Of[i] = record.Ref(k)
+		}
+		values, err := wire.ReadFacts[T](ctx, c.keepers, q)
+		if wire.IsUnknownRPC(err) {
+			return make([]T, len(keys)), nil
+		} else if err != nil {
+			return nil, err
+		}
+		all = append(all, values...)
+	}
+	return all, nil
+}
+
+func factOf[T any, K ~[32]byte](ctx context.Context, c *Client, q wire.FactsRequest, key K) (value T, _ error) {
+	values, err := factsOf[T](ctx, c, q, key)
+	if err != nil {
+		return value, err
+	}
+	return values[0], nil
+}
+
+// Names returns the names of those keys and accounts that have one. A name is its owner's own choice and is not unique.
+func (c *Client) Names(ctx context.Context, ids ...record.NodeID) (map[record.NodeID]string, error) {
+	list, err := factsOf[string](ctx, c, wire.FactsRequest{Kind: account.FactName, Accounts: true}, ids...)
+	names := map[record.NodeID]string{}
+	for i, name := range list {
+		if name != "" && (record.Naming{Name: name}).Validate() == nil { // The keeper is not trusted.
+			names[ids[i]] = name
+		}
+	}
+	return names, err
+}
+
+// Owner returns the account that receives a node's earnings, or zero if the node has no owner.
+func (c *Client) Owner(ctx context.Context, node record.NodeID) (record.NodeID, error) {
+	return factOf[record.NodeID](ctx, c, wire.FactsRequest{Kind: account.FactOwner, Accounts: true}, node)
+}
+
+// ActiveAccount returns the account for which a key may sign now. It fails with Denied for a replaced or revoked key.
+func (c *Client) ActiveAccount(ctx context.Context, key record.NodeID) (record.NodeID, error) {
+	b, err := c.Balance(ctx, key)
+	if err != nil || b.Account == key {
+		return key, err
+	}
+	h, err := factOf[account.Holder](ctx, c, wire.FactsRequest{Kind: account.FactHolder}, b.Account)
+	if err == nil && h.At(record.At(c.now())) != key {
+		err = wire.Refuse(wire.Denied, "key "+key.Short()+" was replaced or revoked")
+	}
+	return b.Account, err
+}
+
+// CheckAdmitted fails with Denied if the mesh admits only invited members and the key is not one.
+func (c *Client) CheckAdmitted(ctx context.Context, key record.NodeID) error {
+	p, err := c.Params(ctx)
+	if err == nil && p.Access.InvitedOnly {
+		_, err = wire.Ask(ctx, c.keepers, wire.Admission, wire.BalanceRequest{Of: key})
+	}
+	return err
+}
+
+// Debt returns what an account owes because a payment for its credits was reversed.
+func (c *Client) Debt(ctx context.Context, of record.NodeID) (record.Amount, error) {
+	return factOf[record.Amount](ctx, c, wire.FactsRequest{Kind: account.FactDebt, Accounts: true}, of)
+}
+
+// ExchangeTerms returns the price of credits. The price is zero if the operator has set none.
+func (c *Client) ExchangeTerms(ctx context.Context) (record.ExchangeTerms, error) {
+	return factOf[record.ExchangeTerms](ctx, c, wire.FactsRequest{Kind: account.FactExchange}, record.Ref{})
+}
+
+// A Withdrawal is a request to pay out credits, with its current state.
+type Withdrawal struct {
+	ID       record.Ref
+	Index    uint64 // of the request in the ledger
+	Time     record.Millis
+	External string // the author's note on whom to pay
+	account.Withdrawal
+}
+
+// Withdrawals returns the withdrawals that were requested at or after a ledger index, oldest first.
+func (c *Client) Withdrawals(ctx context.Context, from uint64) (all []Withdrawal, _ error) {
+	var ids []record.Ref
+	for e, err := range c.Entries(ctx, wire.QueryRequest{Kind: record.TypeWithdraw, From: from}) {
+		if err != nil {
+			return nil, err
+		}
+		ids = append(ids, e.Value.Name(e.By()))
+		all = append(all, Withdrawal{ID: ids[len(ids)-1], Index: e.Index, Time: e.Time,
+			External: e.Value.Withdraw.External})
+	}
+	states, err := factsOf[account.Withdrawal](ctx, c, wire.FactsRequest{Kind: account.FactWithdrawal}, ids...)
+	for i, s := range states {
+		if all[i].Withdrawal = s; s.Amount == 0 {
+			return nil, wire.Refuse(wire.Invalid, "the keepers are too old to report withdrawals; upgrade them")
+		}
+	}
+	return all, err
+}
+
+// Parties returns a few of the keys and accounts in the ledger whose IDs start with a prefix.
+func (c *Client) Parties(ctx context.Context, prefix string) ([]record.NodeID, error) {
+	rep, err := wire.Ask(ctx, c.keepers, wire.Parties, wire.PartiesRequest{Prefix: prefix})
+	if wire.IsUnknownRPC(err) {
+		return nil, nil
+	}
+	return rep.IDs, err
+}
