@@ -4,10 +4,14 @@ import (
 	"cmp"
 	"context"
 	"crypto/tls"
+	"errors"
 	"fmt"
 	"net"
 	"net/mail"
+	"net/netip"
 	"net/smtp"
+	"os"
+	"slices"
 	"strings"
 	"time"
 )
@@ -85,11 +89,58 @@ func (m *Mail) logIn(conn net.Conn) (*smtp.Client, error) {
 	if err != nil {
 		return nil, err
 	}
+	name, _ := os.Hostname()
+	if err := c.Hello(helloName(name, conn.LocalAddr())); err != nil {
+		return nil, err
+	}
 	if offered, _ := c.Extension("STARTTLS"); offered {
 		err = c.StartTLS(secure)
 	}
-	if err == nil && m.User != "" {
-		err = c.Auth(smtp.PlainAuth("", m.User, m.Password, host))
+	if err != nil || m.User == "" {
+		return c, err
 	}
-	return c, err
+	auth := smtp.PlainAuth("", m.User, m.Password, host)
+	_, offered := c.Extension("AUTH")
+	if names := strings.Fields(strings.ToUpper(offered)); slices.Contains(names, "LOGIN") &&
+		!slices.Contains(names, "PLAIN") {
+		auth = &loginAuth{auth, []string{m.User, m.Password}}
+	}
+	return c, c.Auth(auth)
+}
+
+// helloName returns the argument of EHLO. RFC 5321 asks for a fully qualified domain name, or else an address literal,
+// and strict servers refuse anything else.
+func helloName(host string, local net.Addr) string {
+	if strings.Contains(host, ".") && !strings.HasPrefix(host, "localhost") && !strings.HasSuffix(host, ".local") {
+		return host
+	}
+	at, _ := netip.ParseAddrPort(local.String())
+	if ip := at.Addr().Unmap().WithZone(""); ip.Is6() {
+		return "[IPv6:" + ip.String() + "]"
+	}
+	return "[" + at.Addr().Unmap().String() + "]"
+}
+
+// A loginAuth implements AUTH LOGIN, which net/smtp lacks. Servers word their two prompts differently, so it answers
+// them in order.
+type loginAuth struct {
+	plain   smtp.Auth // decides whether the connection is secure enough for a password
+	answers []string
+}
+
+func (a *loginAuth) Start(server *smtp.ServerInfo) (string, []byte, error) {
+	_, _, err := a.plain.Start(server)
+	return "LOGIN", nil, err
+}
+
+func (a *loginAuth) Next(_ []byte, more bool) ([]byte, error) {
+	if !more {
+		return nil, nil
+	}
+	if len(a.answers) == 0 {
+		return nil, errors.New("the server asks for more than a user name and a password")
+	}
+	answer := a.answers[0]
+	a.answers = a.answers[1:]
+	return []byte(answer), nil
 }

@@ -47,8 +47,11 @@ const (
 // in seconds, and num_gpu. It returns the jobs of the last four weeks that ran on a GPU for between 30 seconds and 8
 // hours, and the number of rows skipped.
 func ReadJobs(text []byte) (jobs []Job, skipped int, err error) {
-	r := csv.NewReader(bytes.NewReader(bytes.TrimPrefix(text, []byte(bom))))
+	r := newCSVReader(text)
 	head, err := r.Read()
+	for err == nil && isBlank(head) {
+		head, err = r.Read()
+	}
 	if err != nil && err != io.EOF {
 		return nil, 0, err
 	}
@@ -66,7 +69,13 @@ func ReadJobs(text []byte) (jobs []Job, skipped int, err error) {
 		if err != nil {
 			return nil, 0, err
 		}
-		j, err := readJob(row, columns)
+		if isBlank(row) {
+			continue
+		}
+		j, err := readJob(row, columns, r.Comma != ',')
+		if len(row) > len(head) && !isBlank(row[len(head):]) {
+			err = fmt.Errorf("wrong number of fields: the row has %d, more than the header", len(row))
+		}
 		if err != nil {
 			line, _ := r.FieldPos(0)
 			return nil, 0, fmt.Errorf("line %d: %w", line, err)
@@ -88,11 +97,34 @@ func ReadJobs(text []byte) (jobs []Job, skipped int, err error) {
 	return jobs, rows - len(jobs), nil
 }
 
-// readJob parses one CSV row. It returns the zero Job if the job never ran.
-func readJob(row []string, columns [4]int) (_ Job, err error) {
+// newCSVReader returns a reader for any line ending, and for the separator that the header line uses.
+func newCSVReader(text []byte) *csv.Reader {
+	s := strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(strings.TrimPrefix(string(text), bom))
+	r := csv.NewReader(strings.NewReader(s))
+	header, _, _ := strings.Cut(strings.TrimLeft(s, ",;\t \n"), "\n")
+	for _, separator := range ";\t" {
+		if strings.Count(header, string(separator)) > strings.Count(header, string(r.Comma)) {
+			r.Comma = separator
+		}
+	}
+	r.FieldsPerRecord = -1 // A blank row may have any number of fields.
+	return r
+}
+
+func isBlank(row []string) bool { return strings.TrimSpace(strings.Join(row, "")) == "" }
+
+// readJob parses one CSV row. It returns the zero Job if the job never ran. Spreadsheets that separate fields with
+// another character than a comma write a decimal comma, which is accepted unless it could be a thousands separator.
+func readJob(row []string, columns [4]int, decimalComma bool) (_ Job, err error) {
 	var v [4]float64
 	for i, c := range columns {
+		if c >= len(row) {
+			return Job{}, fmt.Errorf("wrong number of fields: the row has %d, fewer than the header", len(row))
+		}
 		cell := strings.TrimSpace(row[c])
+		if whole, fraction, ok := strings.Cut(cell, ","); ok && decimalComma && len(fraction) != 3 {
+			cell = whole + "." + fraction
+		}
 		if cell == "" {
 			return Job{}, nil
 		}

@@ -327,7 +327,7 @@ func parseMinute(s string) (int, error) {
 	switch {
 	case s == "24:00":
 		return 24 * 60, nil
-	case err != nil || len(s) != len("15:04"):
+	case err != nil:
 		return 0, fmt.Errorf("invalid time of day %q: use a quoted time such as \"18:00\"", s)
 	}
 	return t.Hour()*60 + t.Minute(), nil
