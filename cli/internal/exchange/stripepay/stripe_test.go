@@ -1,0 +1,62 @@
+package stripepay
+
+import (
+	"net/http"
+	"os"
+	"testing"
+	"time"
+
+	"idlemesh/cli/internal/exchange"
+	"idlemesh/cli/internal/exchange/stripetest"
+	"idlemesh/ledger/record"
+)
+
+// Stripe's own mock checks each request against the API's OpenAPI description, and answers with fixed samples.
+func TestAgainstStripeMock(t *testing.T) {
+	api := os.Getenv("IDLEMESH_STRIPE_MOCK")
+	if api == "" {
+		t.Skip("IDLEMESH_STRIPE_MOCK must be the URL of stripe-mock")
+	}
+	p := New(Config{Key: "sk_test_123", API: api, Dir: t.TempDir(), MeshName: "lab", Done: "https://pay.example.org/done"})
+	ctx, account, price := t.Context(), record.NodeID{1}, exchange.Money{Currency: "EUR", Minor: 200}
+	check := func(call string, ok bool, err error) {
+		t.Helper()
+		if err != nil || !ok {
+			t.Errorf("%s: as expected: %v, error: %v", call, ok, err)
+		}
+	}
+	link, err := p.Checkout(ctx, exchange.Order{Account: account, Credits: 20 * record.Credit, Cost: price})
+	check("checkout", link != "", err)
+	payment, err := p.Payment(ctx, "pi_123")
+	check("another shop's payment", !payment.Paid, err)
+	reversals, err := p.reversals(ctx, "pi_123")
+	check("reversals", len(reversals) > 0, err)
+	for _, err := range p.Changed(ctx, time.Now()) {
+		check("events", true, err)
+	}
+	link, err = p.Onboard(ctx, account)
+	check("onboarding", link != "", err)
+	_, err = p.CanReceive(ctx, account)
+	check("account", true, err)
+	reference, err := p.Pay(ctx, record.Ref{1}, account, price) // The mock lists a transfer for every group.
+	check("earlier transfer", reference != "", err)
+	reference, err = p.transfer(ctx, "group", account, price)
+	check("transfer", reference != "", err)
+}
+
+func FuzzNotification(f *testing.F) {
+	f.Add([]byte(`{"data":{"object":{"object":"refund","id":"re_1","payment_intent":"pi_1"}}}`))
+	f.Add([]byte(`{"account":"acct_1","data":{"object":{"object":"payment_intent","id":"pi_1"}}}`))
+	p := New(Config{WebhookSecret: stripetest.WebhookSecret})
+	f.Fuzz(func(t *testing.T, body []byte) {
+		signed := func(secret string) http.Header {
+			return http.Header{"Stripe-Signature": {stripetest.Webhook(body).Signature(secret, time.Now())}}
+		}
+		if id, err := p.Notification(signed(stripetest.WebhookSecret), body); err != nil && id != "" {
+			t.Errorf("got %q and %v", id, err)
+		}
+		if _, err := p.Notification(signed("another"), body); err == nil {
+			t.Error("a forged webhook was accepted")
+		}
+	})
+}
