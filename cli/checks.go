@@ -1,127 +1,23 @@
 package cli
 
 import (
-	"context"
 	"fmt"
-	"strings"
 
+	"idlemesh/cli/internal/ledgerview"
 	"idlemesh/cli/term"
 	"idlemesh/ledger/record"
-	"idlemesh/mesh/client"
-	"idlemesh/mesh/humanize"
 	"idlemesh/mesh/wire"
 )
 
-// A checkView is the printed form of a task's check.
-type checkView struct {
-	// Result is a record.CheckResult, or one of the states that noCheck returns.
-	Result   string         `json:"result"`
-	Attempt  uint32         `json:"attempt,omitempty"`
-	Provider *record.NodeID `json:"provider,omitempty"`
-	Checker  *record.NodeID `json:"checker,omitempty"`
-	Entry    uint64         `json:"entry,omitempty"` // the verdict's index in the ledger
-	Refund   record.Amount  `json:"refunded_ucr,omitempty"`
-	Fault    uint64         `json:"kernel_call,omitempty"` // the first wrong kernel call
-	Rounds   uint32         `json:"rounds,omitempty"`
-}
-
-// States of a task that has no verdict.
-const (
-	unchecked    = "unchecked" // the job allows no checks
-	notSampled   = "not-sampled"
-	checkPending = "pending"
-)
-
-// taskChecks holds the verdicts on a task's attempts.
-type taskChecks struct {
-	Check    *checkView  `json:"check,omitempty"`    // of the latest attempt; nil until that has a receipt
-	Rejected []checkView `json:"rejected,omitempty"` // of earlier attempts
-}
-
-// checksOf reads the verdicts on a job's tasks from the ledger, by shard.
-func checksOf(
-	ctx context.Context, cl *client.Client, info wire.JobInfo, tasks []wire.TaskInfo,
-) (map[uint32]taskChecks, error) {
-	all := map[uint32]taskChecks{}
-	var found client.JobChecks
-	if info.Terms.Check != record.Unchecked {
-		var err error
-		if found, err = cl.Checks(ctx, info.Job); err != nil {
-			return nil, err
-		}
-	}
-	for _, x := range tasks {
-		if x.Receipt != nil {
-			all[x.Shard] = taskChecks{Check: &checkView{Result: noCheck(info.Terms.Check, found.Drawn[x.Lease])}}
-		}
-	}
-	for _, r := range found.Verdicts {
-		v, c := viewCheck(r), all[r.Shard]
-		if int(r.Shard) < len(tasks) && tasks[r.Shard].Lease == r.Lease && c.Check != nil {
-			c.Check = &v
-		} else {
-			c.Rejected = append(c.Rejected, v)
-		}
-		all[r.Shard] = c
-	}
-	return all, nil
-}
-
-func noCheck(mode record.CheckMode, drawn bool) string {
-	switch {
-	case mode == record.Unchecked:
-		return unchecked
-	case drawn:
-		return checkPending
-	}
-	return notSampled
-}
-
-func viewCheck(r client.CheckReport) checkView {
-	v := checkView{Result: r.Result.String(), Attempt: r.Attempt, Provider: &r.Provider, Checker: &r.Gateway,
-		Entry: r.Entry, Refund: r.Refund, Fault: r.Fault, Rounds: r.Rounds}
-	if r.Checker != (record.NodeID{}) {
-		v.Checker = &r.Checker
-	}
-	return v
-}
-
-// text describes a verdict in one line.
-func (v checkView) text() string {
-	s := v.Result
-	if v.Fault > 0 {
-		s += fmt.Sprintf(" at kernel call %d", v.Fault)
-	}
-	if v.Checker != nil && v.Result != record.CheckSkipped.String() {
-		s += ", recomputed by " + v.Checker.Short()
-	}
-	if v.Refund > 0 {
-		s += ", " + humanize.Credits(v.Refund) + " cr refunded"
-	}
-	return s
-}
-
-// cell returns the task's entry in a table.
-func (c taskChecks) cell() string {
-	s := ""
-	if c.Check != nil {
-		s = c.Check.Result
-	}
-	if n := len(c.Rejected); n > 0 {
-		s = strings.TrimSpace(fmt.Sprintf("%s (%d rejected)", s, n))
-	}
-	return s
-}
-
 // printFindings prints a line for each result that a check has rejected.
-func (t commands) printFindings(shard uint32, c taskChecks) {
+func (t commands) printFindings(shard uint32, c ledgerview.TaskChecks) {
 	all := c.Rejected
 	if c.Check != nil && c.Check.Refund+record.Amount(c.Check.Fault) > 0 {
 		all = append(all[:len(all):len(all)], *c.Check)
 	}
 	for _, v := range all {
 		t.State("finding",
-			fmt.Sprintf("task %d on %s: %s · ledger entry %d", shard, v.Provider.Short(), v.text(), v.Entry))
+			fmt.Sprintf("task %d on %s: %s · ledger entry %d", shard, v.Provider.Short(), v.Text(), v.Entry))
 	}
 }
 
@@ -129,12 +25,12 @@ func (t commands) printFindings(shard uint32, c taskChecks) {
 func (o outcome) checksText() string {
 	if len(o.tasks) == 1 && o.tasks[0].checks.Check != nil {
 		switch v := o.tasks[0].checks.Check; v.Result {
-		case unchecked:
+		case ledgerview.Unchecked:
 			return "result not checked"
-		case notSampled:
+		case ledgerview.NotSampled:
 			return "not drawn for a check"
 		default:
-			return "check: " + v.text()
+			return "check: " + v.Text()
 		}
 	}
 	passed := 0

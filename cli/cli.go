@@ -43,7 +43,7 @@ func Run(ctx context.Context, args []string, in io.Reader, out, errw io.Writer) 
 func (t commands) run(ctx context.Context, args []string) error {
 	app := t.app()
 	if len(args) > 0 && args[0] == completeName {
-		return t.complete(app, args[1:])
+		return t.complete(ctx, app, args[1:])
 	}
 	l, err := permute(app, args)
 	switch {
@@ -87,7 +87,7 @@ func (t commands) app() *cli.App {
 		Commands: []*cli.Command{
 			t.submitCommand(), t.callCommand(), t.jobCommand(), t.dataCommand(),
 			t.ledger().WithBadges(t.market().MarketCommand()), t.ledger().LedgerCommand(),
-			t.ledger().AccountCommand(),
+			t.ledger().AccountCommand(), t.ledger().ExchangeCommand(),
 			t.newCommand(), t.moduleCommand(), t.setupCommand(), t.devCommand(),
 			t.withService(t.nodeCommand()), t.meshCommand(),
 			t.serving().WithAPIKeys(t.ledger().KeyCommand()),

@@ -1,14 +1,20 @@
 package cli
 
 import (
+	"context"
 	"fmt"
 	"io"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/urfave/cli/v2"
 
+	"idlemesh/cli/localnode"
 	"idlemesh/cli/term"
+	"idlemesh/mesh/client"
+	"idlemesh/mesh/serving/catalogue"
+	"idlemesh/mesh/wire"
 )
 
 // completeName is the hidden command that the completion scripts call.
@@ -52,12 +58,12 @@ func (t commands) completionCommand() *cli.Command {
 
 // complete prints the completions for the last word that the user typed, one per line. If there are none, the shell
 // falls back to file names.
-func (t commands) complete(app *cli.App, typed []string) error {
+func (t commands) complete(ctx context.Context, app *cli.App, typed []string) error {
 	if len(typed) == 0 {
 		typed = []string{""}
 	}
 	last := typed[len(typed)-1]
-	for _, w := range candidates(app, typed[:len(typed)-1], last) {
+	for _, w := range candidates(ctx, app, typed[:len(typed)-1], last) {
 		if strings.HasPrefix(w, last) {
 			fmt.Fprintln(t.Out, w)
 		}
@@ -65,7 +71,7 @@ func (t commands) complete(app *cli.App, typed []string) error {
 	return nil
 }
 
-func candidates(app *cli.App, before []string, last string) []string {
+func candidates(ctx context.Context, app *cli.App, before []string, last string) []string {
 	if slices.Contains(before, "--") {
 		return nil
 	}
@@ -86,8 +92,56 @@ func candidates(app *cli.App, before []string, last string) []string {
 		return out
 	case l.cmd != nil && l.cmd.Name == "completion":
 		return []string{"bash", "fish", "zsh"}
+	case l.cmd != nil && len(l.cmd.Subcommands) == 0:
+		return operandValues(ctx, app, l, before)
 	}
 	return commandNames(l.commands(app))
+}
+
+// completionTimeout keeps the shell responsive when the mesh is not.
+const completionTimeout = 2 * time.Second
+
+// operandValues returns the jobs or models that a command takes as its first operand. Errors leave the list empty.
+func operandValues(ctx context.Context, app *cli.App, l parsedLine, before []string) (values []string) {
+	operand, _, _ := strings.Cut(strings.TrimPrefix(l.cmd.ArgsUsage, "["), " ")
+	args := []string{app.Name}
+	for i, word := range before {
+		if home, ok := strings.CutPrefix(word, "--home="); ok {
+			args = append(args, "--home", home)
+		} else if word == "--home" && i+1 < len(before) {
+			args = append(args, word, before[i+1])
+		}
+	}
+	lookup := func(c *cli.Context) error {
+		switch {
+		case strings.HasPrefix(operand, "JOB") && localnode.HasLedger(c):
+			return localnode.Connect(c, term.Terminal{Err: io.Discard}, func(ctx context.Context, cl *client.Client) error {
+				for j, err := range cl.Jobs(ctx, wire.JobsRequest{Limit: 100}) {
+					if err != nil {
+						return err
+					}
+					values = append(values, j.Job.JobID())
+				}
+				return nil
+			})
+		case strings.HasPrefix(operand, "MODEL") ||
+			strings.HasPrefix(operand, "NAME") && strings.Contains(l.name, " models "):
+			home, err := localnode.Home(c)
+			if err != nil {
+				return err
+			}
+			models, _ := catalogue.Catalogue{Home: home}.List()
+			for _, m := range models {
+				values = append(values, term.Clean(m.Name))
+			}
+		}
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, completionTimeout)
+	defer cancel()
+	_ = (&cli.App{Name: app.Name, Flags: app.Flags, Action: lookup, HideHelp: true,
+		Writer: io.Discard, ErrWriter: io.Discard, ExitErrHandler: app.ExitErrHandler}).RunContext(ctx, args)
+	return values
 }
 
 func flagValues(flag string) []string {

@@ -226,7 +226,7 @@ func (t commands) devTable(c *cli.Context, d *devMesh, nodes []wire.NodeInfo) er
 	return term.List(t.Terminal, c, rows, []term.Column[devView]{
 		{Head: "name", Cell: func(v devView) string { return v.Name }},
 		{Head: "pid", Cell: func(v devView) string { return fmt.Sprint(v.PID) }},
-		{Head: "node", Cell: func(v devView) string { return v.Node.Short() }},
+		term.PartyColumn("node", func(v devView) record.NodeID { return v.Node }),
 		{Head: "gpu", Cell: func(v devView) string { return term.Device(v.Device) }},
 		{Head: "vram", Cell: func(v devView) string { return humanize.Size(v.Device.VRAM) }},
 		{Head: "ask/h", Cell: func(v devView) string { return humanize.Credits(v.Ask) }},

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"log/slog"
 	"net"
@@ -35,7 +36,8 @@ func (t commands) doctorCommand() *cli.Command {
 	return &cli.Command{
 		Name: "doctor", Usage: "Check that this machine has what meshctl needs",
 		Flags: []cli.Flag{
-			&cli.StringFlag{Name: "join", Usage: "Test the connection to the mesh at `ADDR#MESHID` without joining it"},
+			&cli.StringFlag{Name: "join",
+				Usage: "Test the connection to a mesh without joining it, given an `INVITE` or ADDR#MESHID"},
 		},
 		Description: "meshctl doctor\nmeshctl doctor --join 192.0.2.7:7117#MESHID\nmeshctl doctor -o json",
 		Action:      term.NoOperands(t.doctor),
@@ -72,6 +74,9 @@ func (t commands) doctor(c *cli.Context) error {
 	if err := term.List(t.Terminal, c, rows, findingColumns()); err != nil {
 		return err
 	}
+	if c.String("output") == "table" {
+		printRemedies(t.Out, rows)
+	}
 	return checksError(rows)
 }
 
@@ -100,7 +105,18 @@ func findingColumns() []term.Column[finding] {
 		{Head: "check", Cell: func(f finding) string { return f.Check }},
 		{Head: "state", Cell: func(f finding) string { return f.State }},
 		{Head: "detail", Cell: func(f finding) string { return f.Found }},
-		{Head: "fix", Cell: func(f finding) string { return f.Remedy }},
+		{Head: "fix", Cell: func(f finding) string { return f.Remedy }, Wide: true},
+	}
+}
+
+// printRemedies lists the fixes below the table, where a command stays on one line and can be copied.
+func printRemedies(w io.Writer, rows []finding) {
+	separator := "\n"
+	for _, f := range rows {
+		if f.Remedy != "" {
+			fmt.Fprintf(w, "%sfix %s: %s\n", separator, f.Check, term.Clean(f.Remedy))
+			separator = ""
+		}
 	}
 }
 

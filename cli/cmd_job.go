@@ -40,7 +40,7 @@ func (t commands) jobCommand() *cli.Command {
 		t.singleJobCommand("wait", "Wait for a job to end and print its output",
 			"meshctl job wait j-5wq2k7rn\nmeshctl job wait j-5wq2k7rn --output-dir out", t.jobWait, outputDir),
 		t.singleJobCommand("logs", "Print a job's stdout, stderr and log",
-			"meshctl job logs j-5wq2k7rn\nmeshctl job logs j-5wq2k7rn --follow", t.jobLogs,
+			"meshctl job logs\nmeshctl job logs j-5wq2k7rn --follow", t.jobLogs,
 			&cli.BoolFlag{Name: "follow", Aliases: []string{"f"}, Usage: "Stream output until the job ends"}),
 		t.singleJobCommand("result", "List or download a job's outputs",
 			"meshctl job result j-5wq2k7rn\nmeshctl job result j-5wq2k7rn --output-dir out", t.jobResult, outputDir),
@@ -63,25 +63,45 @@ func (t commands) jobCommand() *cli.Command {
 	}}
 }
 
-// singleJobCommand builds a command that resolves one job ID and then runs the given callback.
+// singleJobCommand builds a command that resolves one job ID and then runs the given callback. Without an ID, a command
+// that changes nothing uses the latest job.
 func (t commands) singleJobCommand(
 	name, usage, examples string, do func(context.Context, *cli.Context, *client.Client, wire.JobInfo) error,
 	flags ...cli.Flag,
 ) *cli.Command {
-	return &cli.Command{Name: name, Usage: usage, ArgsUsage: "JOB", Description: examples, Flags: flags,
-		Action: term.WithOperands(1, 1, func(c *cli.Context, args []string) error {
-			prefix, err := jobspec.JobPrefix(args[0])
-			if err != nil {
-				return err
+	least, operand := 1, "JOB"
+	if slices.Contains([]string{"get", "explain", "wait", "logs", "result", "replay"}, name) {
+		least, operand, usage = 0, "[JOB]", usage+" (default: your latest job)"
+	}
+	return &cli.Command{Name: name, Usage: usage, ArgsUsage: operand, Description: examples, Flags: flags,
+		Action: term.WithOperands(least, 1, func(c *cli.Context, args []string) (err error) {
+			var prefix string
+			if len(args) > 0 {
+				if prefix, err = jobspec.JobPrefix(args[0]); err != nil {
+					return err
+				}
 			}
 			return localnode.Connect(c, t.Terminal, func(ctx context.Context, cl *client.Client) error {
-				info, err := jobspec.FindJob(ctx, cl, prefix)
+				info, err := t.findJobOrLatest(ctx, cl, prefix)
 				if err != nil {
 					return err
 				}
 				return do(ctx, c, cl, info)
 			})
 		})}
+}
+
+func (t commands) findJobOrLatest(ctx context.Context, cl *client.Client, prefix string) (wire.JobInfo, error) {
+	if prefix != "" {
+		return jobspec.FindJob(ctx, cl, prefix)
+	}
+	for j, err := range cl.Jobs(ctx, wire.JobsRequest{Limit: 1}) {
+		if err == nil {
+			t.Hint("job", j.Job.JobID())
+		}
+		return j, err
+	}
+	return wire.JobInfo{}, &term.Refusal{Status: 5, Text: "you have no jobs yet", Next: "meshctl submit hello"}
 }
 
 func jobOf(ctx context.Context, cl *client.Client, job record.Ref) (wire.JobInfo, error) {
@@ -141,7 +161,14 @@ var jobColumns = [...]term.Column[jobView]{
 	{Head: "state", Cell: func(v jobView) string { return v.State }},
 	{Head: "tasks", Cell: func(v jobView) string { return fmt.Sprintf("%d/%d", v.Done, v.Shards) }},
 	{Head: "spent", Cell: func(v jobView) string { return humanize.Credits(v.Spent) }},
-	{Head: "created", Cell: func(v jobView) string { return v.Created.String() }},
+	{Head: "age", Cell: func(v jobView) string { return v.Created.Age() }},
+	{Head: "took", Cell: func(v jobView) string {
+		if v.Ended == nil {
+			return ""
+		}
+		return humanize.Span(record.Millis(*v.Ended - v.Created))
+	}},
+	{Head: "created", Cell: func(v jobView) string { return v.Created.String() }, Wide: true},
 	{Head: "error", Cell: func(v jobView) string { return v.Error }, Wide: true},
 	{Head: "tier", Cell: func(v jobView) string { return v.Tier.String() }, Wide: true},
 	{Head: "max total", Cell: func(v jobView) string { return humanize.Credits(v.MaxTotal) }, Wide: true},
@@ -197,7 +224,7 @@ type liveTask struct {
 	// result of the audit, in which the gateway replays the task to check the provider's receipt
 	Audit   string                  `json:"audit,omitempty"`
 	Receipt *ledgerview.ReceiptView `json:"receipt"`
-	taskChecks
+	ledgerview.TaskChecks
 }
 
 func viewTask(x wire.TaskInfo) liveTask {
@@ -234,9 +261,9 @@ func liveTasks(ctx context.Context, cl *client.Client, info wire.JobInfo) ([]liv
 		}
 		tasks, infos = append(tasks, v), append(infos, x)
 	}
-	checks, err := checksOf(ctx, cl, info, infos)
+	checks, err := ledgerview.ChecksOf(ctx, cl, info, infos)
 	for i := range tasks {
-		tasks[i].taskChecks = checks[tasks[i].Shard]
+		tasks[i].TaskChecks = checks[tasks[i].Shard]
 	}
 	return tasks, err
 }
@@ -283,7 +310,7 @@ func (t commands) jobGet(ctx context.Context, c *cli.Context, cl *client.Client,
 	fmt.Fprintln(t.Out)
 	defer func() {
 		for _, x := range d.Tasks {
-			t.printFindings(x.Shard, x.taskChecks)
+			t.printFindings(x.Shard, x.TaskChecks)
 		}
 	}()
 	return term.List(t.Terminal, c, d.Tasks, []term.Column[liveTask]{
@@ -304,7 +331,7 @@ func (t commands) jobGet(ctx context.Context, c *cli.Context, cl *client.Client,
 		}},
 		{Head: "progress", Cell: func(v liveTask) string { return progressText(v.Done, v.Total, v.Text) }},
 		{Head: "cost", Cell: costText},
-		{Head: "check", Cell: func(v liveTask) string { return v.cell() }},
+		{Head: "check", Cell: func(v liveTask) string { return v.Cell() }},
 		{Head: "entry", Cell: func(v liveTask) string { return fmt.Sprint(v.Entry) }, Wide: true},
 		{Head: "audit", Cell: func(v liveTask) string { return v.Audit }, Wide: true},
 	})

@@ -15,7 +15,7 @@ import (
 )
 
 func (t commands) meshCommand() *cli.Command {
-	return &cli.Command{Name: "mesh", Usage: "Create, join and administer a mesh", Subcommands: []*cli.Command{
+	return &cli.Command{Name: "mesh", Usage: "Create, join and administer a mesh", Subcommands: append([]*cli.Command{
 		{
 			Name: "init", Usage: "Create a mesh with this node as gateway and keeper (ledger replica)",
 			Flags: []cli.Flag{
@@ -43,6 +43,7 @@ func (t commands) meshCommand() *cli.Command {
 					Usage: "Add a witness by its public `KEY`; get KEY by running 'meshctl key new --node' on the witness (repeatable)",
 				},
 				&cli.BoolFlag{Name: "simulated", Usage: "Let simulated devices earn credits (for demos)"},
+				&cli.BoolFlag{Name: "invited-only", Usage: "Admit only members who join with an invitation"},
 				&cli.StringSliceFlag{Name: "parameter",
 					Usage: "Start with `KEY=VALUE` instead of a default of 'meshctl mesh parameters' (repeatable)"},
 				&cli.UintFlag{Name: "level", Value: uint(record.LatestLevel),
@@ -62,20 +63,6 @@ func (t commands) meshCommand() *cli.Command {
 		t.banCommand(),
 		t.upgradeCommand(),
 		{
-			Name: "join", Usage: "Join a mesh, given a node's address and the mesh ID", ArgsUsage: "ADDR#MESHID",
-			Description: "meshctl mesh join 192.0.2.7:7117#MESHID",
-			Action: term.WithOperands(1, 1, func(c *cli.Context, args []string) error {
-				dir, key, err := localnode.HomeAndKey(c)
-				if err != nil {
-					return err
-				}
-				if err := (localnode.User{Home: dir, Key: key}).Join(c.Context, args[0]); err != nil {
-					return err
-				}
-				return t.meshShow(c, dir)
-			}),
-		},
-		{
 			Name: "show", Usage: "Show the mesh's members and settings",
 			Description: "meshctl mesh show\nmeshctl mesh show -o json",
 			Action: term.NoOperands(func(c *cli.Context) error {
@@ -89,7 +76,7 @@ func (t commands) meshCommand() *cli.Command {
 				return t.meshShow(c, dir)
 			}),
 		},
-	}}
+	}, append(t.invitationCommands(), t.membershipCommands()...)...)}
 }
 
 func (t commands) meshInit(c *cli.Context) error {
@@ -112,7 +99,8 @@ func (t commands) meshInit(c *cli.Context) error {
 	if old, ok, err := localnode.JoinedMesh(dir); err != nil {
 		return err
 	} else if ok {
-		return term.Usage("meshctl mesh show", "mesh init: this home already belongs to mesh %s (%s)",
+		return term.Usage("meshctl mesh show, or meshctl mesh leave",
+			"mesh init: this home already belongs to mesh %s (%s)",
 			old.Value.Name, old.Ref())
 	}
 	key, err := identity.Open(localnode.KeyFile(dir))
@@ -142,6 +130,11 @@ func (t commands) meshInit(c *cli.Context) error {
 	if m.Params, err = initialParams(c, m.Level); err != nil {
 		return err
 	}
+	if c.Bool("invited-only") {
+		if m.Params.Access.InvitedOnly = true; m.Level < record.LevelCommerce {
+			return term.Usage("", "mesh init: --invited-only needs --level %d or higher", record.LevelCommerce)
+		}
+	}
 	if err := localnode.InitMesh(dir, host, m, m.Params.AllowSimulated); err != nil {
 		return err
 	}
@@ -149,7 +142,11 @@ func (t commands) meshInit(c *cli.Context) error {
 		return err
 	}
 	t.State("address", addrs[0]+", "+reachText(addrs[0])+" · to change it: meshctl mesh address HOST[:PORT]")
-	return t.meshShow(c, dir)
+	if !term.ForPeople(c) {
+		return t.meshShow(c, dir)
+	}
+	defer t.State("next", "start it with meshctl node run --gateway --keeper, then: meshctl mesh invite --credits 5")
+	return t.meshSummary(dir)
 }
 
 // witnessesOf parses the --witness flags. A witness monitors the keepers (ledger replicas), so a keeper cannot also
@@ -216,22 +213,30 @@ func viewMesh(m localnode.SignedMesh) meshView {
 	return v
 }
 
-// meshShow prints the mesh with the members that the home knows. The table formats print YAML, because a mesh does not
-// fit a table.
-func (t commands) meshShow(c *cli.Context, dir string) error {
+// currentMeshView returns the mesh in use, with the members that the home knows.
+func currentMeshView(dir string) (v meshView, _ error) {
 	m, err := localnode.ReadMesh(localnode.CurrentMesh(dir))
 	if errors.Is(err, fs.ErrNotExist) {
-		return &term.Refusal{
+		return v, &term.Refusal{
 			Status: 5, Text: "no mesh has been created or joined yet",
-			Next: "meshctl mesh init, or meshctl mesh join ADDR#MESHID",
+			Next: "meshctl mesh init, or meshctl mesh join INVITE",
 		}
 	}
 	if err != nil {
-		return err
+		return v, err
 	}
-	v := viewMesh(m)
+	v = viewMesh(m)
 	if list := localnode.KnownAddresses(dir, m.Value.Gateways); len(list) > 0 {
 		v.Join = list[0].Addr + "#" + v.ID.String()
+	}
+	return v, nil
+}
+
+// meshShow prints the mesh in use. The table formats print YAML, because a mesh does not fit a table.
+func (t commands) meshShow(c *cli.Context, dir string) error {
+	v, err := currentMeshView(dir)
+	if err != nil {
+		return err
 	}
 	if c.String("output") == "name" {
 		_, err := fmt.Fprintln(t.Out, v.ID)

@@ -50,7 +50,7 @@ func (t commands) meshAddress(c *cli.Context, args []string) error {
 	}
 	return term.List(t.Terminal, c, localnode.KnownAddresses(dir, members), []term.Column[localnode.AddressView]{
 		{Head: "address", Cell: func(v localnode.AddressView) string { return v.Addr }},
-		{Head: "node", Cell: func(v localnode.AddressView) string { return v.Node.Short() }},
+		term.PartyColumn("node", func(v localnode.AddressView) record.NodeID { return v.Node }),
 		{Head: "reach", Cell: func(v localnode.AddressView) string { return reachText(v.Addr) }},
 	})
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"idlemesh/cli/internal/ledgerview"
 	"idlemesh/cli/ledgercmd"
 	"idlemesh/cli/localnode"
 	"idlemesh/cli/term"
@@ -65,15 +66,18 @@ func (t commands) addBan(c *cli.Context, args []string) error {
 
 func (t commands) postBan(c *cli.Context, subject string, until record.Millis) error {
 	b := record.Ban{Reason: c.String("reason"), Until: until}
-	if key, err := record.ParseNodeID(subject); err == nil {
-		b.Key = key
+	var err error
+	if ledgerview.CheckID(subject) == nil {
+		if b.Key, err = t.ledger().PartyID(c, subject); err != nil {
+			return err
+		}
 	} else if b.Module, err = record.ParseModuleHash(subject); err != nil {
-		return badBan(c, "%q: expected a 52-character ID, or the 64 hex digits that meshctl module show prints", subject)
+		return badBan(c, "%q: expected an ID, or the 64 hex digits that meshctl module show prints", subject)
 	}
 	if b.Reason == "" {
 		return badBan(c, "--reason is required")
 	}
-	err := localnode.Connect(c, t.Terminal, func(ctx context.Context, cl *client.Client) error {
+	err = localnode.Connect(c, t.Terminal, func(ctx context.Context, cl *client.Client) error {
 		b.N = 1
 		for e, err := range cl.Entries(ctx, wire.QueryRequest{Kind: record.TypeBan, Reverse: true, Limit: 1}) {
 			if err != nil {

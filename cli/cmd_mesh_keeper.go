@@ -200,9 +200,9 @@ func (t commands) changeKeepers(c *cli.Context, args []string, plan func([]recor
 	}
 	var ids []record.NodeID
 	for _, s := range args {
-		id, err := record.ParseNodeID(s)
+		id, err := t.ledger().PartyID(c, s)
 		if err != nil {
-			return term.Usage("meshctl mesh keeper list", "mesh keeper %s: %v", c.Command.Name, err)
+			return err
 		}
 		ids = append(ids, id)
 	}

@@ -49,11 +49,12 @@ type paramsView struct {
 	record.NewcomerParams
 	record.RentParams
 	record.BadgeParams
+	record.AccessParams
 }
 
 func viewParams(p record.Params) paramsView {
 	return paramsView{p.FLOPS, p.Bandwidth, p.GuestDiv, p.Reserve, p.Holdback, p.Fee, p.DailyMint, p.AllowSimulated,
-		p.VestDays, p.Unbond, p.Slash, p.Challenge, p.Newcomers, p.Rent, p.Badges}
+		p.VestDays, p.Unbond, p.Slash, p.Challenge, p.Newcomers, p.Rent, p.Badges, p.Access}
 }
 
 func (v paramsView) params() record.Params {
@@ -61,6 +62,7 @@ func (v paramsView) params() record.Params {
 		FLOPS: v.FLOPS, Bandwidth: v.Bandwidth, GuestDiv: v.GuestDiv, Reserve: v.Reserve, Holdback: v.Holdback,
 		Fee: v.Fee, DailyMint: v.DailyMint, AllowSimulated: v.AllowSimulated, VestDays: v.VestDays, Unbond: v.Unbond,
 		Slash: v.Slash, Challenge: v.Challenge, Newcomers: v.NewcomerParams, Rent: v.RentParams, Badges: v.BadgeParams,
+		Access: v.AccessParams,
 	}
 }
 

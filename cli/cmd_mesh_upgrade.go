@@ -97,7 +97,7 @@ func raiseLevel(ctx context.Context, c *cli.Context, cl *client.Client) error {
 }
 
 var releaseColumns = [...]term.Column[client.MemberRelease]{
-	{Head: "node", Cell: func(r client.MemberRelease) string { return r.Node.Short() }},
+	term.PartyColumn("node", func(r client.MemberRelease) record.NodeID { return r.Node }),
 	{Head: "roles", Cell: func(r client.MemberRelease) string { return strings.Join(r.Roles, ",") }},
 	{Head: "status", Cell: func(r client.MemberRelease) string {
 		switch {

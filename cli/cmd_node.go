@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net/http"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -49,7 +50,8 @@ func (t commands) nodeCommand() *cli.Command {
 					Name:  "witness",
 					Usage: "Monitor the keepers and cosign their tree heads; the mesh file must list this node as a witness",
 				},
-				&cli.StringFlag{Name: "join", Usage: "Join the mesh at `ADDR#MESHID` before starting"},
+				&cli.StringFlag{Name: "join", Usage: "Join a mesh before starting, given an `INVITE` or ADDR#MESHID"},
+				nameFlag(),
 				&cli.StringFlag{
 					Name:  "listen",
 					Usage: "Listen for UDP on `HOST:PORT`; a gateway or keeper also listens there for TCP",
@@ -97,7 +99,7 @@ func (t commands) nodeCommand() *cli.Command {
 				&cli.DurationFlag{Name: "idle", Hidden: true},
 			}, slices.Concat(nodeweb.Flags(), localnode.ClusterFlags())...),
 			Description: "meshctl node run\n" +
-				"meshctl node run --join 192.0.2.7:7117#MESHID --policy policy.yaml\n" +
+				"meshctl node run --join INVITE --policy policy.yaml\n" +
 				"meshctl node run --gateway --keeper",
 			Action: t.nodeRun,
 		},
@@ -106,12 +108,19 @@ func (t commands) nodeCommand() *cli.Command {
 			Description: "meshctl node status\nmeshctl node status -o json",
 			Action:      term.NoOperands(t.nodeStatus),
 		},
+		{
+			Name: "stop", Usage: "Stop this home's node; running tasks move to other nodes",
+			Description: "meshctl node drain\nmeshctl node stop", Action: term.NoOperands(t.nodeStop),
+		},
 		t.peersCommand(), t.market().EarningsCommand(), t.market().ExplainNodeCommand(),
 	}, t.ownerCommands()...)}
 }
 
 func (t commands) nodeRun(c *cli.Context) error {
 	if _, err := term.Operands(c, 0, 0); err != nil {
+		return err
+	}
+	if err := localnode.Return(c, c.String("join")); err != nil { // The policy to read depends on the profile.
 		return err
 	}
 	cfg, err := t.nodeConfig(c)
@@ -129,7 +138,7 @@ func (t commands) nodeRun(c *cli.Context) error {
 	defer stop()
 	u := localnode.User{Home: dir, Key: key}
 	if c.IsSet("join") {
-		if err := u.Join(c.Context, c.String("join")); err != nil {
+		if _, err := join(c, c.String("join")); err != nil {
 			return err
 		}
 	}
@@ -242,6 +251,9 @@ func (t commands) runEmbedded(c *cli.Context, u localnode.User, cfg node.Config)
 	if err != nil {
 		return errors.Join(err, s.Release())
 	}
+	if err := s.Announce(holderOf(c, r.Addr().String(), r.ID())); err != nil {
+		return errors.Join(err, r.Stop())
+	}
 	return t.serve(c, r, cfg, idle)
 }
 
@@ -257,6 +269,11 @@ func (t commands) runMember(c *cli.Context, u localnode.User, m localnode.Signed
 	if err := resolveRoles(&cfg, key.ID(), m.Value); err != nil {
 		return err
 	}
+	if cfg.Provider && !cfg.Gateway && !cfg.Keeper && !cfg.Witness {
+		if err := u.CheckAdmitted(c.Context, m, key.ID()); err != nil {
+			return err
+		}
+	}
 	if cfg.Listen == "" {
 		cfg.Listen = localnode.Listen(u.Home, key.ID(), m.Value)
 	}
@@ -271,10 +288,19 @@ func (t commands) runMember(c *cli.Context, u localnode.User, m localnode.Signed
 	if err != nil {
 		return errors.Join(err, s.Release())
 	}
-	if err := s.Announce(localnode.Holder{Addr: localnode.Loopback(r.Addr()), Node: r.ID()}); err != nil {
+	if err := s.Announce(holderOf(c, localnode.Loopback(r.Addr()), r.ID())); err != nil {
 		return errors.Join(err, r.Stop())
 	}
 	return t.serve(c, r, cfg, 0)
+}
+
+// holderOf describes the node that this command runs, with the flags that other commands must take into account.
+func holderOf(c *cli.Context, addr string, id record.NodeID) localnode.Holder {
+	h := localnode.Holder{Addr: addr, Node: id, Floor: c.String("floor"), Background: c.Duration("idle") > 0}
+	if path := c.String("policy"); path != "" {
+		h.Policy, _ = filepath.Abs(path) // Without the path, other commands read the home's policy.
+	}
+	return h
 }
 
 // lockNode takes the lock that allows only one process to run the node. If another process holds the lock, lockNode

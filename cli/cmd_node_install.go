@@ -52,7 +52,7 @@ func (t commands) withService(node *cli.Command) *cli.Command {
 			},
 		}, passed),
 		Description: "meshctl node install\n" +
-			"meshctl node install --join 192.0.2.7:7117#MESHID --device cuda:1\n" +
+			"meshctl node install --join INVITE --device cuda:1\n" +
 			"sudo meshctl --home ~/.local/share/idlemesh node install --system",
 		Action: func(c *cli.Context) error { return t.nodeInstall(c, passed) },
 	}, &cli.Command{
@@ -164,11 +164,11 @@ func (t commands) nodeInstall(c *cli.Context, passed []cli.Flag) error {
 }
 
 // flagArgs converts the flags that the user set into command-line arguments for the service. Paths are made absolute,
-// and --join is dropped because the install command has already joined the mesh.
+// and --join and --name are dropped because the install command has already joined the mesh.
 func flagArgs(c *cli.Context, flags []cli.Flag) (args []string, err error) {
 	for _, f := range flags {
 		name := f.Names()[0]
-		if !c.IsSet(name) || name == "join" {
+		if !c.IsSet(name) || name == "join" || name == "name" {
 			continue
 		}
 		values := []string{c.String(name)}
@@ -229,8 +229,14 @@ func (t commands) joinFirst(c *cli.Context, s service.Service, where string) err
 	if err != nil {
 		return err
 	}
-	t.Hint("mesh", "joining "+where)
-	return localnode.User{Home: s.Home, Key: key}.Join(c.Context, where)
+	name, err := joinName(c, where)
+	if err != nil {
+		return err
+	}
+	if addr, _, err := localnode.ParseJoin(where); err == nil { // An invitation is a secret, and is not printed.
+		t.Hint("mesh", "joining "+addr)
+	}
+	return localnode.User{Home: s.Home, Key: key, Name: name}.Join(c.Context, where)
 }
 
 func (t commands) install(c *cli.Context, s service.Service) error {

@@ -49,7 +49,7 @@ func (t commands) nodePeers(c *cli.Context) error {
 		return err
 	}
 	return term.List(t.Terminal, c, peers, []term.Column[wire.Peer]{
-		{Head: "node", Cell: func(p wire.Peer) string { return p.Node.Short() }},
+		term.PartyColumn("node", func(p wire.Peer) record.NodeID { return p.Node }),
 		{Head: "path", Cell: func(p wire.Peer) string { return p.Path }},
 		{Head: "address", Cell: func(p wire.Peer) string { return p.Addr }},
 		{Head: "round trip", Cell: func(p wire.Peer) string { return microsText(p.RTT) }},

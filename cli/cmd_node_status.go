@@ -7,9 +7,11 @@ import (
 	"io/fs"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/urfave/cli/v2"
 
+	"idlemesh/cli/internal/pricing"
 	"idlemesh/cli/localnode"
 	"idlemesh/cli/term"
 	"idlemesh/ledger/record"
@@ -36,6 +38,12 @@ type nodeView struct {
 	Paths []wire.Path `json:"paths,omitempty"`
 	// Devices lists the local node's devices.
 	Devices []wire.Device `json:"devices,omitempty"`
+	// Names holds the names of the listed nodes that have one.
+	Names map[record.NodeID]string `json:"names,omitempty"`
+	// Hours says in which time zone the policy's windows are, and when the next one opens.
+	Hours string `json:"hours,omitempty"`
+
+	reserve record.Amount
 }
 
 // nodeStatus prints the status without starting a node.
@@ -88,6 +96,7 @@ func statusOf(
 	}
 	if found {
 		v.Running, v.PID, v.Background = true, h.PID, h.Background
+		v.Hours = localnode.Hours(u.Home, h, time.Now())
 		if err := u.Own(ctx, m, base, v.queryNode); term.IsRefusal(err) && !joined && ctx.Err() == nil {
 			return v, localnode.Silent(base)
 		}
@@ -96,12 +105,14 @@ func statusOf(
 		if v.Node == nil && joined {
 			v.Paths = []wire.Path{cl.Path()}
 		}
+		ids := []record.NodeID{h.Node}
 		for n, err := range cl.Nodes(ctx) {
 			if err != nil {
 				return err
 			}
-			v.Nodes = append(v.Nodes, n)
+			v.Nodes, ids = append(v.Nodes, n), append(ids, n.ID)
 		}
+		v.Names, v.reserve = localnode.Names(ctx, cl, ids...), localnode.ReservePrice(ctx, cl)
 		return nil
 	}
 	if joined {
@@ -140,10 +151,11 @@ func (t commands) printStatus(c *cli.Context, v nodeView) error {
 	if c.String("output") == "name" {
 		return term.List(t.Terminal, c, v.Nodes, term.NodeColumns())
 	}
+	term.SetNamer(c, func([]record.NodeID) map[record.NodeID]string { return v.Names })
 	err := term.Show(t.Terminal, c, v, localNodeColumns())
 	if err == nil && len(v.Devices) > 1 {
 		fmt.Fprintln(t.Out)
-		err = term.List(t.Terminal, c, v.Devices, deviceColumns())
+		err = term.List(t.Terminal, c, v.Devices, deviceColumns(v))
 	}
 	if err != nil || len(v.Nodes) == 0 {
 		return err
@@ -153,10 +165,10 @@ func (t commands) printStatus(c *cli.Context, v nodeView) error {
 		rows = append(rows, n.PerDevice()...)
 	}
 	fmt.Fprintln(t.Out)
-	return term.List(t.Terminal, c, rows, term.NodeColumns())
+	return term.List(t.Terminal, c, rows, term.NodeColumnsAt(v.reserve))
 }
 
-func deviceColumns() []term.Column[wire.Device] {
+func deviceColumns(v nodeView) []term.Column[wire.Device] {
 	return []term.Column[wire.Device]{
 		{Head: "gpu", Cell: func(d wire.Device) string { return d.Name }},
 		{Head: "model", Cell: func(d wire.Device) string { return term.Device(d.Offer.Device) }},
@@ -167,11 +179,20 @@ func deviceColumns() []term.Column[wire.Device] {
 		{Head: "slots", Cell: func(d wire.Device) string {
 			return fmt.Sprintf("%d of %d", d.Offer.Leases, d.Offer.Slots)
 		}},
-		{Head: "state", Cell: func(d wire.Device) string { return offerState(d.Offer) }},
+		{Head: "state", Cell: func(d wire.Device) string { return v.state(d.Offer) }},
 		{Head: "speed", Cell: func(d wire.Device) string { return term.Speed(d.Offer) }, Wide: true},
 		{Head: "faults", Cell: func(d wire.Device) string { return fmt.Sprint(d.Faults) }, Wide: true},
 		{Head: "uuid", Cell: func(d wire.Device) string { return d.UUID }, Wide: true},
 	}
+}
+
+// state is like offerState, but does not call a device free if no tenant can pay for it.
+func (v nodeView) state(o wire.Offer) string {
+	if o.State != "free" || !term.TooExpensive(o, v.reserve) {
+		return offerState(o)
+	}
+	return fmt.Sprintf("too expensive: it asks %s cr an hour, and the mesh's reserve price allows %s",
+		humanize.Credits(o.Ask), humanize.Credits(pricing.PerDeviceHour(v.reserve, o.Device.Speed)))
 }
 
 // ofOnlyDevice returns a cell that is empty unless the node has exactly one device. Several get a table of their own.
@@ -205,28 +226,32 @@ func localNodeColumns() []term.Column[nodeView] {
 			}
 			return "running"
 		}},
-		{Head: "id", Cell: of(func(s wire.StatusReply) string { return s.ID.Short() })},
+		{Head: "id", Cell: func(v nodeView) string {
+			return of(func(s wire.StatusReply) string { return term.Named(s.ID.Short(), v.Names[s.ID]) })(v)
+		}},
 		{Head: "address", Cell: of(func(s wire.StatusReply) string { return s.Addr })},
 		{Head: "mesh", Cell: of(func(s wire.StatusReply) string { return s.Name + " (" + s.Mesh.String()[:12] + ")" })},
 		{Head: "path", Cell: nodeView.pathsText},
 		{Head: "roles", Cell: of(func(s wire.StatusReply) string { return strings.Join(s.Roles, ", ") })},
-		{Head: "device", Cell: ofOnlyDevice(offerState)},
+		{Head: "device", Cell: func(v nodeView) string { return ofOnlyDevice(v.state)(v) }},
+		{Head: "hours", Cell: func(v nodeView) string { return v.Hours }},
 		{Head: "speed", Cell: ofOnlyDevice(term.Speed)},
 		{Head: "reliability", Cell: func(v nodeView) string {
 			i := slices.IndexFunc(v.Nodes, func(n wire.NodeInfo) bool { return v.Node != nil && n.ID == v.Node.ID })
 			if i < 0 {
 				return ""
 			}
-			return term.Share(v.Nodes[i].Q)
+			return term.Reliability(v.Nodes[i].Q)
 		}},
-		{Head: "since", Cell: of(func(s wire.StatusReply) string { return term.Stamp(s.Since).String() })},
+		{Head: "up", Cell: of(func(s wire.StatusReply) string { return term.Stamp(s.Since).Age() })},
+		{Head: "since", Cell: of(func(s wire.StatusReply) string { return term.Stamp(s.Since).String() }), Wide: true},
 		{Head: "jobs", Cell: of(func(s wire.StatusReply) string { return fmt.Sprintf("%d active", s.Jobs) })},
 		{Head: "entries", Cell: of(func(s wire.StatusReply) string { return fmt.Sprint(s.Entries) }), Wide: true},
 		{Head: "process", Cell: func(v nodeView) string {
 			if !v.Running {
 				return ""
 			}
-			return fmt.Sprintf("%d; stop it with: %s", v.PID, localnode.KillCommand(v.PID, false))
+			return fmt.Sprintf("%d; stop it with: meshctl node stop", v.PID)
 		}},
 	}
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"idlemesh/cli/internal/pricing"
 	"idlemesh/cli/localnode"
 	"idlemesh/cli/service"
 	"idlemesh/cli/term"
@@ -25,7 +26,8 @@ func (t commands) setupCommand() *cli.Command {
 	return &cli.Command{
 		Name: "setup", Usage: "Set up this machine as a provider, interactively",
 		Flags: []cli.Flag{
-			&cli.StringFlag{Name: "join", Usage: "Join the mesh at `ADDR#MESHID`"},
+			&cli.StringFlag{Name: "join", Usage: "Join a mesh, given an `INVITE` or ADDR#MESHID"},
+			nameFlag(),
 			&cli.StringFlag{Name: "floor", Usage: "Minimum price for this device, in `CREDITS` per hour"},
 			&cli.StringFlag{
 				Name:  "hours",
@@ -42,17 +44,18 @@ func (t commands) setupCommand() *cli.Command {
 			&cli.BoolFlag{Name: "no-input", Usage: "Do not prompt; change only the settings given as flags"},
 		},
 		Description: "meshctl setup\n" +
-			"meshctl setup --join 192.0.2.7:7117#MESHID --floor 0.12 --hours \"mon-fri 18:00-08:00; sat,sun\" --service",
+			"meshctl setup --join INVITE --floor 0.12 --hours \"mon-fri 18:00-08:00; sat,sun\" --service",
 		Action: t.setup,
 	}
 }
 
 type setupView struct {
-	Policy  string       `json:"policy"`
-	Mesh    string       `json:"mesh,omitempty"`
-	Zone    string       `json:"zone"`
-	Checks  []finding    `json:"checks"`
-	Service *serviceView `json:"service,omitempty"`
+	Policy  string          `json:"policy"`
+	Mesh    string          `json:"mesh,omitempty"`
+	Zone    string          `json:"zone"`
+	Checks  []finding       `json:"checks"`
+	Service *serviceView    `json:"service,omitempty"`
+	Advice  *pricing.Advice `json:"estimate,omitempty"`
 }
 
 // A prompter reads each `meshctl setup` setting from a flag, or prompts the user if the flag is unset. Without a
@@ -64,6 +67,9 @@ type prompter struct {
 }
 
 func (t commands) setup(c *cli.Context) error {
+	if err := localnode.Return(c, c.String("join")); err != nil {
+		return err
+	}
 	s, err := serviceOf(c, serviceDrain)
 	if err == nil {
 		err = checkHomeOwner(c, s)
@@ -79,14 +85,16 @@ func (t commands) setup(c *cli.Context) error {
 	if v.Mesh, err = q.mesh(s); err != nil {
 		return err
 	}
-	if v.Zone, err = q.policy(v.Policy); err != nil {
+	v.Advice = q.advice(s.Home)
+	if v.Zone, err = q.policy(v.Policy, v.Advice); err != nil {
 		return err
 	}
 	t.Hint("doctor", "checking this machine")
 	v.Checks = runChecks(health{ctx: c.Context, home: s.Home})
-	if err := term.Table(t.Err, findingColumns(), v.Checks); err != nil {
+	if err := term.Table(t.Err, findingColumns()[:3], v.Checks); err != nil {
 		return err
 	}
+	printRemedies(t.Err, v.Checks)
 	if err = checksError(v.Checks); err == nil {
 		v.Service, err = q.service(s)
 	}
@@ -149,7 +157,8 @@ func (q prompter) mesh(s service.Service) (name string, err error) {
 	if err != nil {
 		return "", err
 	}
-	err = q.ask("join", fmt.Sprintf("Mesh to join (ADDR#MESHID from its operator) [%s]:", cmp.Or(m.Value.Name, "none")),
+	err = q.ask("join", fmt.Sprintf("Mesh to join (an invitation or ADDR#MESHID from its operator) [%s]:",
+		cmp.Or(m.Value.Name, "none")),
 		func(where string) error { return q.t.joinFirst(q.c, s, where) })
 	if err == nil {
 		m, _, err = localnode.JoinedMesh(s.Home)
@@ -163,7 +172,7 @@ var fileErrorParts = regexp.MustCompile(`policy: |line \d+: |, in quotes`)
 
 // policy asks for the provider's minimum price and selling hours, and writes them to the policy file at path. It
 // returns the policy's time zone.
-func (q prompter) policy(path string) (zone string, err error) {
+func (q prompter) policy(path string, advice *pricing.Advice) (zone string, err error) {
 	text, err := term.ReadFileLimit(path, localnode.MaxSmall)
 	if errors.Is(err, fs.ErrNotExist) {
 		text, err = policy.Amend(nil, policy.Change{Zone: localZone()})
@@ -189,6 +198,10 @@ func (q prompter) policy(path string) (zone string, err error) {
 		func(s string) error { return amend("floor", policy.Change{Floor: s}) })
 	if err != nil {
 		return "", err
+	}
+	if advice != nil && p.Floor > advice.Highest {
+		q.t.State("warning", "no tenant can pay this minimum price; to lower it: meshctl setup --floor "+
+			humanize.Credits(advice.Floor))
 	}
 	hours := "always"
 	if len(p.Windows) > 0 {

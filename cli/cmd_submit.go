@@ -184,7 +184,7 @@ func (t commands) submit(ctx context.Context, c *cli.Context, cl *client.Client,
 	jobspec.Links(t.Terminal, s.Inputs)
 	a, err := localnode.Submit(ctx, cl, s.Request)
 	if err != nil {
-		return err
+		return localnode.WithCreditHint(ctx, cl, err)
 	}
 	scr.Close() // Otherwise the last frame of the progress bars would overwrite the next output.
 	if c.Bool("detach") {

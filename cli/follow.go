@@ -76,6 +76,7 @@ type follower struct {
 	reported      map[eventKey]bool // events already handled, which the gateway sends again after a reconnection
 	end           wire.JobEvent
 	printedWrong  bool // stdout has received the output of a result that a check rejected
+	stopWaiting   func()
 }
 
 type eventKey struct {
@@ -141,9 +142,13 @@ func (f *follower) watch(ctx context.Context, cl *client.Client, job record.Ref)
 }
 
 func (f *follower) listen(ctx context.Context, cl *client.Client, job record.Ref) (received bool, err error) {
+	defer f.endWait()
 	for e, err := range cl.Watch(ctx, job, true) {
-		if err == nil {
+		if f.endWait(); err == nil {
 			received, err = true, f.handle(e)
+		}
+		if err == nil && e.Kind == wire.Waiting && len(f.places) == 0 {
+			f.explainWait(ctx, cl, waitText(e))
 		}
 		if err != nil {
 			return received, err
@@ -174,11 +179,7 @@ func (f *follower) handle(e wire.JobEvent) error {
 			f.say("auction", fmt.Sprintf("%s · %d won · %s", term.Fit(*a), a.Won, humanize.Span(a.Took)))
 		}
 	case wire.Waiting:
-		text := "all eligible nodes are busy"
-		if e.Auction != nil {
-			text = term.Fit(*e.Auction) + ", none free"
-		}
-		f.bar(name, 0, 0, "waiting: "+text)
+		f.bar(name, 0, 0, "waiting: "+waitText(e))
 	case wire.Leased:
 		f.places[e.Shard] = placeText(e.Node, e.Device, e.RTT)
 		f.bar(name, 0, 0, f.places[e.Shard])

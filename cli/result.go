@@ -31,7 +31,7 @@ type outcome struct {
 type taskOutcome struct {
 	wire.TaskInfo
 	manifest record.Manifest
-	checks   taskChecks
+	checks   ledgerview.TaskChecks
 	proof    tree.Proof        // verified proof that the ledger includes the payment for this task
 	head     uint64            // number of ledger entries in the Merkle tree that the proof refers to
 	renamed  map[string]string // local file name of each output that was saved under a different name, by original name
@@ -69,7 +69,7 @@ func gatherOnce(ctx context.Context, cl *client.Client, job record.Ref, end wire
 		}
 		o.tasks, infos = append(o.tasks, x), append(infos, info)
 	}
-	checks, err := checksOf(ctx, cl, o.info, infos)
+	checks, err := ledgerview.ChecksOf(ctx, cl, o.info, infos)
 	for i := range o.tasks {
 		o.tasks[i].checks = checks[o.tasks[i].Shard]
 	}
@@ -235,7 +235,7 @@ type taskView struct {
 	Receipt   *ledgerview.ReceiptView `json:"receipt"`
 	Entry     *uint64                 `json:"entry"`
 	Unsaved   string                  `json:"unsaved,omitempty"` // why no checkpoint could be saved
-	taskChecks
+	ledgerview.TaskChecks
 }
 
 type outputView struct {
@@ -292,7 +292,7 @@ func summary(tasks []taskView) taskView {
 }
 
 func (x taskOutcome) view(ctx context.Context, cl *client.Client) (taskView, error) {
-	v := taskView{Shard: &x.Shard, Price: x.Price, Rate: x.Rate, Outputs: []outputView{}, taskChecks: x.checks}
+	v := taskView{Shard: &x.Shard, Price: x.Price, Rate: x.Rate, Outputs: []outputView{}, TaskChecks: x.checks}
 	if x.Receipt == nil {
 		return v, nil
 	}

@@ -25,9 +25,26 @@ func (t Commands) AccountCommand() *cli.Command {
 	return &cli.Command{Name: "account", Usage: "Manage balances, transfers and stakes",
 		Subcommands: append([]*cli.Command{
 			{
-				Name: "show", Usage: "Show an account's balance (default: yours)", ArgsUsage: "[ACCOUNT]",
+				Name: "show", Usage: "Show an account's balance (default: yours, with your node's earnings)",
+				ArgsUsage:   "[ACCOUNT]",
 				Description: "meshctl account show\nmeshctl account show -o json",
-				Action:      term.WithOperands(0, 1, t.balance),
+				Action:      term.WithOperands(0, 1, t.accountShow),
+			},
+			{
+				Name: "name", Usage: "Set the public name of your account or node; \"\" removes it", ArgsUsage: "NAME",
+				Flags: []cli.Flag{&cli.BoolFlag{Name: "node",
+					Usage: "Name this machine's node instead of your account"}},
+				Description: "meshctl account name vision-team\nmeshctl account name rack-3 --node",
+				Action:      term.WithOperands(1, 1, t.name),
+			},
+			{
+				Name: "buy", Usage: "Buy credits; prints a checkout link or the operator's instructions",
+				ArgsUsage:   "CREDITS",
+				Description: "meshctl account buy 20", Action: term.WithOperands(1, 1, t.buy),
+			},
+			{
+				Name: "payout", Usage: "Print the link at which you say where withdrawals are paid to",
+				Flags: []cli.Flag{nodeFlag}, Description: "meshctl account payout", Action: term.NoOperands(t.payout),
 			},
 			{
 				Name:      "deposit",
@@ -51,12 +68,13 @@ type depositView struct {
 	Amount   record.Amount `json:"amount_ucr"`
 	External string        `json:"external"`
 	Entry    uint64        `json:"entry"`
+	Repeated bool          `json:"repeated"` // the ledger already had this deposit
 }
 
 func (t Commands) deposit(c *cli.Context, args []string) error {
-	to, err := record.ParseNodeID(args[0])
+	to, err := t.PartyID(c, args[0])
 	if err != nil {
-		return term.Usage("meshctl key show", "account deposit: %v", err)
+		return err
 	}
 	amount, err := amountOf(c, args[1])
 	if err != nil {
@@ -72,16 +90,22 @@ func (t Commands) deposit(c *cli.Context, args []string) error {
 		}
 		return t.Approved(c, e, mintOnly)
 	}
-	return localnode.Connect(c, t.Terminal, func(ctx context.Context, cl *client.Client) error {
-		if err := mintOnly(cl.Mesh().Value, cl.ID(), nil); err != nil {
+	return t.asMint(c, func(ctx context.Context, cl *client.Client) error {
+		before, err := cl.Head(ctx)
+		if err != nil {
 			return err
 		}
 		place, err := cl.Deposit(ctx, to, amount, external)
 		if err != nil {
 			return err
 		}
-		return term.Show(t.Terminal, c, depositView{to, amount, external, place.Index}, []term.Column[depositView]{
-			{Head: "account", Cell: func(v depositView) string { return v.Account.String() }},
+		v := depositView{to, amount, external, place.Index, place.Index < before.Size}
+		if v.Repeated {
+			t.State("repeated", fmt.Sprintf("this deposit was already made in entry %d; no credits were added", v.Entry))
+		}
+		return term.Show(t.Terminal, c, v, []term.Column[depositView]{
+			{Head: "account", Cell: func(v depositView) string { return v.Account.String() },
+				Party: func(v depositView) record.NodeID { return v.Account }},
 			{Head: "amount", Cell: func(v depositView) string { return humanize.Credits(v.Amount) + " cr" }},
 			{Head: "external", Cell: func(v depositView) string { return v.External }},
 			{Head: "entry", Cell: func(v depositView) string { return fmt.Sprint(v.Entry) }},
@@ -117,14 +141,14 @@ func (t Commands) moneyCommands() []*cli.Command {
 		},
 		{
 			Name:      "withdraw",
-			Usage:     "Request a payout; the credits are held until the mint (the credit issuer) confirms payment",
+			Usage:     "Request a payout of your earnings, your node's, and then your balance",
 			ArgsUsage: "CREDITS",
 			Flags: []cli.Flag{
 				&cli.StringFlag{Name: "external",
-					Usage: "Public reference `REF` that tells the mint whom to pay (required)"},
+					Usage: "Public reference `REF` that tells the mint whom to pay (default: your account ID)"},
 				earnedFlag, nodeFlag, onceFlag,
 			},
-			Description: "meshctl account withdraw 10 --external customer-17 --earned --node",
+			Description: "meshctl account withdraw 10\nmeshctl account withdraw 10 --external customer-17 --earned --node",
 			Action:      term.WithOperands(1, 1, t.withdraw),
 		},
 		{
@@ -137,8 +161,9 @@ func (t Commands) moneyCommands() []*cli.Command {
 					Usage: "Unique reference `REF` of the external payment",
 				},
 				&cli.BoolFlag{Name: "cancel", Usage: "Cancel the withdrawal and return the credits"},
+				&cli.BoolFlag{Name: "force", Usage: "End a withdrawal that was approved for the exchange to pay"},
 			},
-			Description: "meshctl ledger query --type withdraw\n" +
+			Description: "meshctl exchange withdrawals\n" +
 				"meshctl account confirm WITHDRAWAL --external payment-4711\n" +
 				"meshctl account confirm WITHDRAWAL --cancel",
 			Action: term.WithOperands(1, 1, t.confirm),
@@ -179,9 +204,9 @@ func (t Commands) moneyCommands() []*cli.Command {
 }
 
 func (t Commands) transfer(c *cli.Context, args []string) error {
-	to, err := record.ParseNodeID(args[0])
+	to, err := t.PartyID(c, args[0])
 	if err != nil {
-		return term.Usage("meshctl key show", "account transfer: %v", err)
+		return err
 	}
 	amount, err := amountOf(c, args[1])
 	if err != nil {
@@ -216,37 +241,6 @@ func (t Commands) topUp(c *cli.Context, args []string) error {
 	})
 }
 
-func (t Commands) withdraw(c *cli.Context, args []string) error {
-	amount, err := amountOf(c, args[0])
-	if err != nil {
-		return err
-	}
-	external, err := externalOf(c)
-	if err != nil {
-		return err
-	}
-	return t.post(c, record.Entry{
-		Kind: record.TypeWithdraw, Withdraw: &record.Withdraw{
-			Amount: amount, External: external, Earned: c.Bool("earned"),
-		},
-	})
-}
-
-func (t Commands) confirm(c *cli.Context, args []string) error {
-	name, err := record.ParseRef(args[0])
-	if err != nil {
-		return term.Usage("meshctl ledger query --type withdraw -o wide", "account confirm: %v", err)
-	}
-	if c.Bool("cancel") == c.IsSet("external") {
-		return term.Usage("meshctl account confirm --help",
-			"account confirm: specify either --external REF (the payment's reference) or --cancel")
-	}
-	body := record.Confirm{Withdrawal: name, Paid: !c.Bool("cancel"), External: c.String("external")}
-	return t.postAs(c, record.Entry{
-		Kind: record.TypeConfirm, Idem: sha256.Sum256(append([]byte("confirm"), name[:]...)), Confirm: &body,
-	}, mintOnly)
-}
-
 func (t Commands) stake(c *cli.Context, args []string) error {
 	amount, err := amountOf(c, args[0])
 	if err != nil {
@@ -268,8 +262,8 @@ func (t Commands) unstake(c *cli.Context, args []string) error {
 func (t Commands) vest(c *cli.Context, args []string) (err error) {
 	body := record.Vest{}
 	if len(args) == 1 {
-		if body.Of, err = record.ParseNodeID(args[0]); err != nil {
-			return term.Usage("meshctl key show", "account vest: %v", err)
+		if body.Of, err = t.PartyID(c, args[0]); err != nil {
+			return err
 		}
 	}
 	return t.postAs(c, record.Entry{Kind: record.TypeVest, Vest: &body},
@@ -282,9 +276,9 @@ func (t Commands) vest(c *cli.Context, args []string) (err error) {
 }
 
 func (t Commands) reward(c *cli.Context, args []string) error {
-	to, err := record.ParseNodeID(args[0])
+	to, err := t.PartyID(c, args[0])
 	if err != nil {
-		return term.Usage("", "account reward: %v", err)
+		return err
 	}
 	amount, err := amountOf(c, args[1])
 	if err != nil {

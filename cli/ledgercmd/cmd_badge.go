@@ -13,7 +13,6 @@ import (
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/badge"
 	"idlemesh/mesh/humanize"
-	"idlemesh/mesh/wire"
 )
 
 // WithBadges adds the commands badge and vouch to `meshctl market`.
@@ -40,9 +39,9 @@ func (t Commands) WithBadges(market *cli.Command) *cli.Command {
 
 func (t Commands) vouch(c *cli.Context, args []string) error {
 	const help = "meshctl market vouch --help"
-	node, err := record.ParseNodeID(args[0])
+	node, err := t.PartyID(c, args[0])
 	if err != nil {
-		return term.Usage("meshctl market offers -o name", "market vouch: %v", err)
+		return err
 	}
 	b, err := record.ParseBadge(args[1])
 	if err != nil {
@@ -100,8 +99,8 @@ func (t Commands) badge(c *cli.Context, args []string) error {
 // readBadges replays the log. A local copy was verified when it was written, but a keeper is not trusted, so the
 // signatures of its entries are verified.
 func (t Commands) readBadges(ctx context.Context, src ledgerview.Source, size uint64) (*badge.Book, error) {
-	book := badge.New(src.Mesh().Value)
 	if local, ok := src.(*localLedger); ok {
+		book := badge.New(src.Mesh().Value)
 		return book, local.ledger.Scan(ctx, size, func(index uint64, leaf record.Leaf) error {
 			s, err := record.Skim(leaf.Entry)
 			if err != nil {
@@ -111,17 +110,7 @@ func (t Commands) readBadges(ctx context.Context, src ledgerview.Source, size ui
 			return nil
 		})
 	}
-	q := wire.QueryRequest{Size: size}
-	for e, err := range wire.OpenRows(q, ledgerview.Pages(ctx, src, q)) {
-		if err != nil {
-			return nil, err
-		}
-		if next, _ := book.Head(); e.Index != next {
-			return nil, wire.Refuse(wire.Unverified, fmt.Sprintf("the keeper left out entry %d", next))
-		}
-		book.Add(e.Index, e.Time, record.Summarize(e.By(), e.Value))
-	}
-	return book, nil
+	return ledgerview.Badges(ctx, src, size)
 }
 
 // providerNamed resolves a full node ID, or a prefix of one that the ledger knows as a provider.
@@ -145,14 +134,14 @@ func providerNamed(book *badge.Book, name string) (record.NodeID, error) {
 
 func badgeColumns() []term.Column[badgeView] {
 	return []term.Column[badgeView]{
-		{Head: "node", Cell: func(v badgeView) string { return v.Node.Short() }},
+		term.PartyColumn("node", func(v badgeView) record.NodeID { return v.Node }),
 		{Head: "badge", Cell: func(v badgeView) string {
 			if v.Badge > v.Earned {
 				return v.Badge.String() + " (vouched)"
 			}
 			return v.Badge.String()
 		}},
-		{Head: "reliability", Cell: func(v badgeView) string { return term.Share(v.Reliability) }},
+		{Head: "reliability", Cell: func(v badgeView) string { return term.Reliability(v.Reliability) }},
 		{Head: "tasks", Cell: func(v badgeView) string { return fmt.Sprint(v.Tasks) }},
 		{Head: "tenants", Cell: func(v badgeView) string { return fmt.Sprint(v.Tenants) }},
 		{Head: "checks", Cell: func(v badgeView) string { return fmt.Sprint(v.Checks) }},

@@ -176,9 +176,9 @@ func (t Commands) keyRotate(c *cli.Context) error {
 }
 
 func (t Commands) keyVeto(c *cli.Context, args []string) error {
-	of, err := record.ParseNodeID(args[0])
+	of, err := t.PartyID(c, args[0])
 	if err != nil {
-		return term.Usage("meshctl account show", "key veto: %v", err)
+		return err
 	}
 	key, err := recoveryKey(c)
 	if err != nil {
@@ -209,8 +209,8 @@ func recoveryKey(c *cli.Context) (identity.Key, error) {
 func (t Commands) keyRevoke(c *cli.Context, args []string) (err error) {
 	var body record.Revoke
 	if len(args) == 1 {
-		if body.Account, err = record.ParseNodeID(args[0]); err != nil {
-			return term.Usage("meshctl account show", "key revoke: %v", err)
+		if body.Account, err = t.PartyID(c, args[0]); err != nil {
+			return err
 		}
 	}
 	by, key := signer, identity.Key{}
@@ -276,9 +276,9 @@ func (t Commands) own(c *cli.Context) error {
 			"account own: use --consent FILE, or --consent-to ACCOUNT with --out FILE, or no flags")
 	}
 	if c.IsSet("out") {
-		of, err := record.ParseNodeID(c.String("consent-to"))
+		of, err := t.PartyID(c, c.String("consent-to"))
 		if err != nil {
-			return term.Usage("meshctl account show", "account own: --consent-to: %v", err)
+			return err
 		}
 		s, err := t.nodeConsent(c, of)
 		if err == nil {
@@ -326,9 +326,9 @@ func (t Commands) nodeConsent(c *cli.Context, by record.NodeID) (s record.Signed
 }
 
 func (t Commands) disown(c *cli.Context, args []string) error {
-	node, err := record.ParseNodeID(args[0])
+	node, err := t.PartyID(c, args[0])
 	if err != nil {
-		return term.Usage("meshctl node status", "account disown: %v", err)
+		return err
 	}
 	return localnode.Connect(c, t.Terminal, func(ctx context.Context, cl *client.Client) error {
 		b, err := cl.Balance(ctx, node) // The node may be given by its key or by its account ID.

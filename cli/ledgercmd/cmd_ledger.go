@@ -72,7 +72,9 @@ func (t Commands) LedgerCommand() *cli.Command {
 			{
 				Name: "report", Usage: "Summarise accounts by month, for example for tax returns",
 				ArgsUsage: "[ACCOUNT…]",
-				Flags:     append(periodFlags(), &cli.StringFlag{Name: "as", Usage: "Export as `FORMAT`: csv"}),
+				Flags: append(periodFlags(), &cli.StringFlag{Name: "as", Usage: "Export as `FORMAT`: csv"},
+					&cli.BoolFlag{Name: "all",
+						Usage: "Summarise every account; the table does so if yours has no entries"}),
 				Description: "meshctl ledger report\n" +
 					"meshctl ledger report --since 2026-01-01T00:00:00Z --until 2027-01-01T00:00:00Z --as csv",
 				Action: t.ledgerReport,
@@ -127,7 +129,7 @@ func queryFlags() []cli.Flag {
 }
 
 func (t Commands) ledgerQuery(c *cli.Context) error {
-	q, prefix, err := readQuery(c)
+	q, prefix, err := t.readQuery(c)
 	if err != nil {
 		return err
 	}
@@ -151,13 +153,22 @@ func (t Commands) ledgerQuery(c *cli.Context) error {
 
 // readQuery parses the flags of `ledger query`. It returns the ID prefix of --job separately, because resolving it
 // needs the ledger.
-func readQuery(c *cli.Context) (q wire.QueryRequest, job string, err error) {
+func (t Commands) readQuery(c *cli.Context) (q wire.QueryRequest, job string, err error) {
 	q.Reverse, q.Follow = c.Bool("reverse"), c.Bool("follow")
 	for _, f := range ledgerview.Filters {
-		if c.IsSet(f.Name) {
-			if err := f.Set(&q, c.String(f.Name)); err != nil {
-				return q, "", term.Usage("meshctl ledger query --help", "ledger query: --%s: %v", f.Name, err)
+		if !c.IsSet(f.Name) {
+			continue
+		}
+		value := c.String(f.Name)
+		if f.NamesParty() && ledgerview.CheckID(value) == nil {
+			id, err := t.PartyID(c, value)
+			if err != nil {
+				return q, "", err
 			}
+			value = id.String()
+		}
+		if err := f.Set(&q, value); err != nil {
+			return q, "", term.Usage("meshctl ledger query --help", "ledger query: --%s: %v", f.Name, err)
 		}
 	}
 	if q.Size, err = height(c); err != nil {
@@ -229,8 +240,8 @@ func resolveJob(ctx context.Context, src ledgerview.Source, prefix string) (reco
 func (t Commands) balance(c *cli.Context, args []string) (err error) {
 	var of record.NodeID
 	if len(args) == 1 {
-		if of, err = record.ParseNodeID(args[0]); err != nil {
-			return term.Usage("meshctl key show", "ledger balance: %v", err)
+		if of, err = t.PartyID(c, args[0]); err != nil {
+			return err
 		}
 	}
 	at, err := height(c)

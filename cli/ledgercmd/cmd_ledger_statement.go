@@ -15,6 +15,7 @@ import (
 	"idlemesh/cli/term"
 	"idlemesh/ledger/books"
 	"idlemesh/ledger/record"
+	"idlemesh/mesh/wire"
 )
 
 func periodFlags() []cli.Flag {
@@ -65,7 +66,7 @@ func ownAccount(c *cli.Context) (record.NodeID, error) {
 
 // The accounts function parses the command's arguments as account IDs, up to the given maximum number. Without
 // arguments, it returns the user's own account.
-func accounts(c *cli.Context, most int) ([]record.NodeID, error) {
+func (t Commands) accounts(c *cli.Context, most int) ([]record.NodeID, error) {
 	args, err := term.Operands(c, 0, most)
 	if err != nil {
 		return nil, err
@@ -76,15 +77,15 @@ func accounts(c *cli.Context, most int) ([]record.NodeID, error) {
 	}
 	out := make([]record.NodeID, len(args))
 	for i, a := range args {
-		if out[i], err = record.ParseNodeID(a); err != nil {
-			return nil, term.Usage("meshctl key show", "%s%v", term.Prefix(term.CommandName(c)), err)
+		if out[i], err = t.PartyID(c, a); err != nil {
+			return nil, err
 		}
 	}
 	return out, nil
 }
 
 func (t Commands) ledgerStatement(c *cli.Context) error {
-	party, err := accounts(c, 1)
+	party, err := t.accounts(c, 1)
 	if err != nil {
 		return err
 	}
@@ -197,7 +198,7 @@ var statementColumns = [...]term.Column[statementRow]{
 }
 
 func (t Commands) ledgerReport(c *cli.Context) error {
-	parties, err := accounts(c, 1000)
+	parties, err := t.accounts(c, maxReported)
 	if err != nil {
 		return err
 	}
@@ -209,6 +210,14 @@ func (t Commands) ledgerReport(c *cli.Context) error {
 		return term.Usage("", "ledger report: --as: unknown format %q: use csv", as)
 	}
 	return t.readLog(c, func(ctx context.Context, src ledgerview.Source) error {
+		own, err := src.BalanceAt(ctx, parties[0], 0)
+		if err == nil && (c.Bool("all") || !c.Args().Present() && len(own.Accounts) == 0 && term.ForPeople(c)) {
+			t.Hint("report", "listing every account of the mesh")
+			parties, err = allAccounts(ctx, src)
+		}
+		if err != nil {
+			return err
+		}
 		rows := []sumView{}
 		for _, p := range parties {
 			s, err := ledgerview.StatementOf(ctx, src, p, since, until)
@@ -227,6 +236,40 @@ func (t Commands) ledgerReport(c *cli.Context) error {
 	})
 }
 
+// maxReported is the most accounts in one report.
+const maxReported = 1000
+
+// allAccounts returns the accounts that have received credits or have sold work, in order of appearance.
+func allAccounts(ctx context.Context, src ledgerview.Source) (all []record.NodeID, _ error) {
+	seen := map[record.NodeID]bool{}
+	for row, err := range ledgerview.Pages(ctx, src, wire.QueryRequest{}) {
+		if err != nil {
+			return nil, err
+		}
+		v, err := ledgerview.ViewRow(row)
+		if err != nil {
+			return nil, err
+		}
+		for _, id := range []*record.NodeID{&v.Author, v.To, v.Node, v.Of} {
+			if id == nil || seen[*id] {
+				continue
+			}
+			b, err := src.BalanceAt(ctx, *id, 0)
+			if err != nil {
+				return nil, err
+			}
+			if seen[*id] = true; len(b.Accounts) > 0 && !slices.Contains(all, b.Account) {
+				all = append(all, b.Account)
+			}
+		}
+		if len(all) > maxReported {
+			return nil, term.Usage("meshctl ledger report ACCOUNT…", "ledger report: the mesh has more than %d accounts",
+				maxReported)
+		}
+	}
+	return all, nil
+}
+
 type sumView struct {
 	Month     string        `json:"month"`
 	Party     record.NodeID `json:"account"`
@@ -242,7 +285,7 @@ type sumView struct {
 
 var reportColumns = [...]term.Column[sumView]{
 	{Head: "month", Cell: func(v sumView) string { return v.Month }},
-	{Head: "account", Cell: func(v sumView) string { return v.Party.Short() }},
+	term.PartyColumn("account", func(v sumView) record.NodeID { return v.Party }),
 	{Head: "opening", Cell: func(v sumView) string { return books.Credits(v.Opening) }},
 	{Head: "deposited", Cell: func(v sumView) string { return books.Credits(v.Deposited) }},
 	{Head: "withdrawn", Cell: func(v sumView) string { return books.Credits(v.Withdrawn) }},

@@ -80,6 +80,11 @@ func (t Commands) ledgerVerify(c *cli.Context) error {
 		return term.Usage("",
 			"ledger verify: --rebuild requires --dir DIR, the copy of the ledger to rebuild")
 	}
+	if !localnode.HasLedger(c) {
+		return &term.Refusal{Status: 5,
+			Text: "ledger verify: this home has joined no mesh, so there is no ledger to verify",
+			Next: "meshctl mesh join ADDR#MESHID, or meshctl ledger verify --dir DIR --mesh FILE"}
+	}
 	return localnode.Connect(c, t.Terminal, func(ctx context.Context, cl *client.Client) error {
 		mesh := cl.Mesh()
 		if c.IsSet("mesh") {

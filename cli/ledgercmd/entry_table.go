@@ -5,6 +5,7 @@ import (
 
 	"idlemesh/cli/internal/ledgerview"
 	"idlemesh/cli/term"
+	"idlemesh/ledger/record"
 	"idlemesh/mesh/humanize"
 )
 
@@ -12,7 +13,7 @@ var entryColumns = [...]term.Column[ledgerview.EntryView]{
 	{Head: "index", Cell: func(v ledgerview.EntryView) string { return fmt.Sprint(v.Index) }},
 	{Head: "time", Cell: func(v ledgerview.EntryView) string { return v.Time.String() }},
 	{Head: "kind", Cell: func(v ledgerview.EntryView) string { return v.Kind }},
-	{Head: "author", Cell: func(v ledgerview.EntryView) string { return v.Author.Short() }},
+	term.PartyColumn("author", func(v ledgerview.EntryView) record.NodeID { return v.Author }),
 	{Head: "about", Cell: func(v ledgerview.EntryView) string { return v.About() }},
 	{Head: "amount", Cell: func(v ledgerview.EntryView) string {
 		if v.Amount == 0 && v.Work == 0 && v.Rec == nil {

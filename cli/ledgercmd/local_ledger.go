@@ -145,6 +145,11 @@ func (f *localLedger) BalanceAt(ctx context.Context, of record.NodeID, size uint
 	return wire.Call(ctx, f, record.NodeID{}, wire.Balance, wire.BalanceRequest{Of: of, At: size})
 }
 
+func (f *localLedger) Parties(ctx context.Context, prefix string) ([]record.NodeID, error) {
+	rep, err := wire.Call(ctx, f, record.NodeID{}, wire.Parties, wire.PartiesRequest{Prefix: prefix})
+	return rep.IDs, err
+}
+
 func (f *localLedger) Prove(_ context.Context, index uint64) (tree.Proof, error) {
 	p, err := f.ledger.Prove(index)
 	if errors.Is(err, ledger.ErrReadOnly) {

@@ -39,6 +39,9 @@ type User struct {
 	ledgerOnly bool
 	// Patience is the timeout for an unresponsive node. Zero means responseTimeout.
 	Patience time.Duration
+	// Name is the public name that the account and the node get when they join with an invitation. Empty means the host
+	// name.
+	Name string
 }
 
 func (u User) timeout() time.Duration { return cmp.Or(u.Patience, responseTimeout) }
@@ -55,7 +58,7 @@ func Connect(c *cli.Context, t term.Terminal, use func(context.Context, *client.
 	}
 	u := User{Home: dir, Key: key, runsJobs: needsProvider(c), ledgerOnly: needsOnlyLedger(c)}
 	m, ok, err := JoinedMesh(dir)
-	switch {
+	switch use = withNames(c, use); {
 	case err != nil:
 		return err
 	case ok:
@@ -66,9 +69,35 @@ func Connect(c *cli.Context, t term.Terminal, use func(context.Context, *client.
 		}
 	}
 	if c.Command.Name == "submit" {
-		t.State("local", "no mesh joined; running on this machine only · to join one: meshctl mesh join ADDR#MESHID")
+		t.State("local", "no mesh joined; running on this machine only · to join one: meshctl mesh join INVITE")
 	}
 	return u.embedded(c.Context, use)
+}
+
+// withNames lets the tables that a callback prints show names. A table is printed without them if they cannot be read.
+func withNames(c *cli.Context, use UseFunc) UseFunc {
+	return func(ctx context.Context, cl *client.Client) error {
+		defer term.SetNamer(c, nil)
+		term.SetNamer(c, func(ids []record.NodeID) map[record.NodeID]string { return Names(ctx, cl, ids...) })
+		return use(ctx, cl)
+	}
+}
+
+// Names returns the names of accounts and nodes, or none if no keeper responds in time.
+func Names(ctx context.Context, cl *client.Client, ids ...record.NodeID) map[record.NodeID]string {
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
+	defer cancel()
+	names, _ := cl.Names(ctx, ids...)
+	return names
+}
+
+// ReservePrice returns the most that a tenant can pay for a GPU-hour. If no keeper responds in time, it returns the
+// mesh file's.
+func ReservePrice(ctx context.Context, cl *client.Client) record.Amount {
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
+	defer cancel()
+	p, _ := cl.Params(ctx)
+	return p.Reserve
 }
 
 // needsProvider reports whether a command waits for jobs to be run, or calls the provider.
@@ -88,7 +117,8 @@ func needsProvider(c *cli.Context) bool {
 func needsOnlyLedger(c *cli.Context) bool {
 	name := strings.TrimPrefix(term.CommandName(c), "meshctl ")
 	group, _, _ := strings.Cut(name, " ")
-	return name == "job cancel" || group == "account" || group == "ledger" || group == "mesh"
+	return name == "job cancel" || group == "account" || group == "ledger" || group == "mesh" ||
+		group == "exchange"
 }
 
 // ClientConfig returns the client configuration for the joined mesh.
@@ -350,6 +380,29 @@ func HomeAndKey(c *cli.Context) (dir string, key identity.Key, err error) {
 		key, err = identity.Open(KeyFile(dir))
 	}
 	return dir, key, err
+}
+
+// OwnIDs returns the IDs of the home's account key and node key, as far as they exist.
+func OwnIDs(c *cli.Context) (ids []record.NodeID) {
+	dir, err := Home(c)
+	if err != nil {
+		return nil
+	}
+	for _, path := range []string{KeyFile(dir), NodeKeyFile(dir)} {
+		if key, ok := ExistingKey(path); ok {
+			ids = append(ids, key.ID())
+		}
+	}
+	return ids
+}
+
+// ExistingKey opens a key file without creating it, and reports whether it could.
+func ExistingKey(path string) (key identity.Key, ok bool) {
+	_, err := os.Lstat(path)
+	if err == nil {
+		key, err = identity.Open(path)
+	}
+	return key, err == nil
 }
 
 // OwnOffer returns the device, price and state that the local node advertises. It returns nil if the node is not

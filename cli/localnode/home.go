@@ -25,9 +25,18 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// Home returns the directory that holds everything meshctl writes. If it does not exist, Home creates it with mode
-// 0700.
+// Home returns the directory that holds everything meshctl writes for the mesh in use. If it does not exist, Home
+// creates it with mode 0700.
 func Home(c *cli.Context) (string, error) {
+	root, err := rootHome(c)
+	if err != nil {
+		return "", err
+	}
+	return currentProfile(root)
+}
+
+// rootHome returns the directory that the user has chosen as the home.
+func rootHome(c *cli.Context) (string, error) {
 	dir := c.String("home")
 	if dir == "" {
 		base := os.Getenv("XDG_DATA_HOME")
@@ -73,6 +82,9 @@ func Home(c *cli.Context) (string, error) {
 //	api-keys/       the API keys of HTTP clients and their spending
 //	serve.lock      locked by the process that serves models
 //	cache/          blob caches, one directory per concurrent command
+//	invitation      the ID of the invitation with which the home joined
+//	payees/         the exchange's Stripe account for each payee
+//	meshes/N/       a further home for each other mesh; the file "current" names the one in use (see Profile)
 
 // KeyFile returns the path of the user's account key.
 func KeyFile(home string) string { return filepath.Join(home, "key") }
@@ -175,14 +187,18 @@ func StoreMesh(home string, m SignedMesh) error {
 	case ok && old.Ref() == m.Ref():
 		return nil
 	case ok:
-		return term.Usage("", "this home already belongs to mesh %s (%s); use another --home, or move %s away",
-			old.Value.Name, old.Ref(), MeshFile(home))
+		return errOtherMesh(old)
 	}
 	// A chain that is left from a mesh file that was moved away does not belong to m.
 	if err := os.Remove(MembersFile(MeshFile(home))); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	return durable.WriteFile(MeshFile(home), m.Raw())
+}
+
+func errOtherMesh(m SignedMesh) error {
+	return term.Usage("meshctl mesh leave, or use another --home", "this home already belongs to mesh %s (%s)",
+		m.Value.Name, m.Ref())
 }
 
 // CurrentMesh returns the path of the mesh file in use: the joined mesh's file if there is one, or else the file for
@@ -192,6 +208,16 @@ func CurrentMesh(home string) string {
 		return MeshFile(home)
 	}
 	return EmbeddedFile(home)
+}
+
+// HasLedger reports whether the home has joined a mesh or has run in single-node mode. Connect creates a ledger
+// otherwise.
+func HasLedger(c *cli.Context) bool {
+	dir, err := Home(c)
+	if err == nil {
+		_, err = os.Lstat(CurrentMesh(dir))
+	}
+	return !errors.Is(err, fs.ErrNotExist)
 }
 
 // OwnMesh returns the local node's mesh file and data directory, given the home directory dir.

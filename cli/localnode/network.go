@@ -87,9 +87,12 @@ func Loopback(a net.Addr) string {
 	return net.JoinHostPort("localhost", fmt.Sprint(u.Port))
 }
 
-// Join joins the mesh at ADDR#MESHID and saves the mesh file in the home directory. If the user has already joined
-// that mesh, Join succeeds even when the address does not respond, and saves the address for later attempts.
+// Join joins a mesh, given an invitation or ADDR#MESHID, and saves the mesh file in the home directory. If the user has
+// already joined that mesh, Join succeeds even when ADDR does not respond, and saves the address for later attempts.
 func (u User) Join(ctx context.Context, where string) error {
+	if v, err := client.ParseInvite(where); err == nil {
+		return u.accept(ctx, v)
+	}
 	addr, id, err := ParseJoin(where)
 	if err != nil {
 		return err
@@ -114,10 +117,15 @@ func (u User) Join(ctx context.Context, where string) error {
 	if err != nil {
 		return err
 	}
+	return u.store(ctx, m, addr, member)
+}
+
+// store saves a mesh that was fetched from addr. A home that was not a member yet also needs its membership chain.
+func (u User) store(ctx context.Context, m SignedMesh, addr string, member bool) error {
 	if err := StoreMesh(u.Home, m); err != nil || member || m.Value.MemberChanges() == 0 {
 		return err
 	}
-	_, _, err = u.ClientConfig().Join(ctx, u.Key, addr, id) // This call stores the chain.
+	_, _, err := u.ClientConfig().Join(ctx, u.Key, addr, m.Ref()) // This call stores the chain.
 	return err
 }
 
@@ -135,15 +143,22 @@ func (u User) Refreshed(ctx context.Context, m SignedMesh) SignedMesh {
 	return cl.Mesh()
 }
 
-// ParseJoin splits ADDR#MESHID.
+// ParseJoin splits ADDR#MESHID. For an invitation, it returns the first address.
 func ParseJoin(s string) (addr string, id record.Ref, err error) {
+	if client.IsInvite(s) {
+		v, err := client.ParseInvite(s)
+		if err != nil {
+			return "", id, term.Usage("", "%v", err)
+		}
+		return v.Addrs[0], v.Mesh, nil
+	}
 	addr, text, ok := strings.Cut(s, "#")
 	if addr, err = address.Parse(addr); err == nil {
 		id, err = record.ParseRef(strings.ToLower(strings.TrimSpace(text)))
 	}
 	if !ok || err != nil {
 		return "", id, term.Usage("meshctl mesh join --help",
-			"%q is not ADDR#MESHID, such as 192.0.2.7:7117#… with a 52-character mesh ID", s)
+			"%.80q is not ADDR#MESHID, such as 192.0.2.7:7117#… with a 52-character mesh ID, nor an invitation", s)
 	}
 	return addr, id, nil
 }

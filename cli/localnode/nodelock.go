@@ -26,6 +26,9 @@ type Holder struct {
 	Node       record.NodeID `json:"node"`
 	PID        int           `json:"pid"`
 	Background bool          `json:"background,omitempty"`
+	// Policy is the absolute path of the node's --policy file, and Floor its --floor flag. Either may be empty.
+	Policy string `json:"policy,omitempty"`
+	Floor  string `json:"floor,omitempty"`
 }
 
 // MaxSmall is the maximum size in bytes of a configuration or state file.
@@ -56,6 +59,16 @@ func TakeNodeLock(base string) (*NodeLock, error) {
 		return nil, errors.Join(err, f.Close())
 	}
 	return &NodeLock{base, f}, nil
+}
+
+// IsLocked reports whether some process holds the lock with the given path prefix.
+func IsLocked(base string) bool {
+	f, err := os.OpenFile(base+".lock", os.O_RDWR, 0)
+	if err != nil {
+		return false
+	}
+	defer f.Close()
+	return errors.Is(tryLock(f), ErrTaken)
 }
 
 // Announce publishes the node's address to other processes.

@@ -2,13 +2,18 @@ package localnode
 
 import (
 	"bytes"
+	"cmp"
+	"errors"
+	"fmt"
 	"log/slog"
 	"os"
+	"time"
 
 	"github.com/urfave/cli/v2"
 
 	"idlemesh/cli/term"
 	"idlemesh/ledger/record"
+	"idlemesh/mesh/humanize"
 	"idlemesh/mesh/policy"
 )
 
@@ -67,9 +72,51 @@ type policyWatch struct {
 func WatchPolicy(c *cli.Context, log *slog.Logger, sell func(policy.Policy)) *policyWatch {
 	w := &policyWatch{c: c, log: log, apply: sell}
 	if path := c.String("policy"); path != "" {
-		_, w.last, _ = ReadPolicy(c) // Later changes are detected by the next call to Look.
+		var p policy.Policy
+		p, w.last, _ = ReadPolicy(c) // Later changes are detected by the next call to Look.
+		if w.warnOfZone(p); isBlank(w.last) {
+			log.Warn("the policy file is empty, so the device is for sale at all hours", "file", path)
+		}
 	}
 	return w
+}
+
+// isBlank reports whether a file has no text, as after a save that failed.
+func isBlank(text []byte) bool { return len(bytes.Trim(text, " \t\r\n\ufeff")) == 0 }
+
+func (w *policyWatch) warnOfZone(p policy.Policy) {
+	if p.Zone == nil && len(p.Windows) > 0 {
+		w.log.Warn("the policy names no time zone; add one, such as zone: Europe/Berlin", "hours", hoursOf(p, time.Now()))
+	}
+}
+
+// Hours describes the selling hours of a running node, or returns "" if it sells at all hours.
+func Hours(home string, h Holder, now time.Time) string {
+	text, errRead := term.ReadFileLimit(cmp.Or(h.Policy, PolicyFile(home)), MaxSmall)
+	p, err := policy.Parse(text)
+	if errRead != nil || err != nil || len(p.Windows) == 0 || h.Background {
+		return ""
+	}
+	return hoursOf(p, now)
+}
+
+// hoursOf names the time zone of a policy's windows, and says when the current one closes or the next one opens.
+func hoursOf(p policy.Policy, now time.Time) string {
+	zone, at := cmp.Or(p.Zone, time.UTC), record.At(now)
+	text := "in " + zone.String()
+	if p.Zone == nil {
+		text += ", because the policy names no zone"
+	}
+	end := record.At(now.AddDate(0, 0, 8))
+	windows := p.Open(at, end)
+	if len(windows) == 0 || windows[0].From <= at && windows[0].Until >= end {
+		return text
+	}
+	verb, when := "opens", windows[0].From
+	if when <= at {
+		verb, when = "closes", windows[0].Until
+	}
+	return fmt.Sprintf("%s · %s %s, in %s", text, verb, when.Time().In(zone).Format("Mon 15:04"), humanize.Age(when-at))
 }
 
 // Look applies policy.yaml if it has changed. An invalid file is logged once and otherwise ignored.
@@ -78,6 +125,9 @@ func (w *policyWatch) Look() {
 		return
 	}
 	p, text, err := ReadPolicy(w.c)
+	if err == nil && isBlank(text) && !isBlank(w.last) {
+		err = errors.New("the file is empty; to sell without restrictions, write {} into it")
+	}
 	switch {
 	case err != nil && err.Error() != w.lastErr:
 		w.lastErr = err.Error()
@@ -86,6 +136,7 @@ func (w *policyWatch) Look() {
 		w.lastErr = ""
 		if !bytes.Equal(text, w.last) {
 			w.apply(p)
+			w.warnOfZone(p)
 		}
 		w.log.Info("policy reloaded", "floor", p.Floor)
 		w.last = text

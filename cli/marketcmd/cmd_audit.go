@@ -63,7 +63,7 @@ func findingColumns() []term.Column[auction.Finding] {
 	return []term.Column[auction.Finding]{
 		{Head: "entry", Cell: func(f auction.Finding) string { return fmt.Sprint(f.Entry) }},
 		{Head: "task", Cell: func(f auction.Finding) string { return fmt.Sprint(f.Shard) }},
-		{Head: "node", Cell: func(f auction.Finding) string { return f.Node.Short() }},
+		term.PartyColumn("node", func(f auction.Finding) record.NodeID { return f.Node }),
 		{Head: "bids", Cell: func(f auction.Finding) string { return fmt.Sprint(f.Bids) }},
 		{Head: "void", Cell: func(f auction.Finding) string { return fmt.Sprint(f.Void) }},
 		{Head: "rate", Cell: func(f auction.Finding) string { return humanize.Credits(f.Rate) }},

@@ -11,6 +11,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"idlemesh/cli/internal/ledgerview"
 	"idlemesh/cli/localnode"
 	"idlemesh/cli/term"
 	"idlemesh/ledger/record"
@@ -59,7 +60,7 @@ func (t Commands) nodeEarnings(c *cli.Context, args []string) error {
 	case days < 1 || days > 3660:
 		return term.Usage("", "--days: %d: must be between 1 and 3660", days)
 	}
-	node, err := nodeOrOwn(c, args)
+	node, err := t.nodeNamed(c, args)
 	if err != nil {
 		return err
 	}
@@ -118,7 +119,7 @@ func (t Commands) readEarnings(c *cli.Context, node record.NodeID) (v earningsVi
 
 // ownHistory returns the device history of the local node, or nil for any other node.
 func ownHistory(c *cli.Context, node record.NodeID, since record.Millis) ([]history.Line, error) {
-	if own, err := nodeOrOwn(c, nil); err != nil || own != node {
+	if own, err := ownNode(c); err != nil || own != node {
 		return nil, err
 	}
 	home, err := localnode.Home(c)
@@ -231,13 +232,25 @@ func forecastText(f *earnings.Forecast) string {
 	return fmt.Sprintf("about %s cr, based on %d days", humanize.Credits(f.Paid), f.Days)
 }
 
-func nodeOrOwn(c *cli.Context, args []string) (id record.NodeID, err error) {
-	if len(args) > 0 {
-		if id, err = record.ParseNodeID(args[0]); err != nil {
-			err = term.Usage("meshctl market offers -o json", "node %s: %v", c.Command.Name, err)
-		}
-		return id, err
+// nodeNamed returns the node that the first argument names, or else the home's.
+func (t Commands) nodeNamed(c *cli.Context, args []string) (id record.NodeID, err error) {
+	if len(args) == 0 {
+		return ownNode(c)
 	}
+	if err := ledgerview.CheckID(args[0]); err != nil {
+		return id, term.Usage("meshctl market offers", "node %s: %v", c.Command.Name, err)
+	}
+	if id, err = record.ParseNodeID(args[0]); err == nil {
+		return id, nil
+	}
+	err = localnode.Connect(c, t.Terminal, func(ctx context.Context, cl *client.Client) (err error) {
+		id, err = ledgerview.FindParty(ctx, cl, args[0], localnode.OwnIDs(c)...)
+		return err
+	})
+	return id, err
+}
+
+func ownNode(c *cli.Context) (id record.NodeID, err error) {
 	dir, err := localnode.Home(c)
 	if err != nil {
 		return id, err

@@ -34,7 +34,7 @@ func section[T any](t Commands, c *cli.Context, title string, rows []T, cols []t
 			title, maxTableRows, len(rows)), rows[len(rows)-maxTableRows:]
 	}
 	fmt.Fprintf(t.Out, "\n%s\n", title)
-	return term.Table(t.Out, cols, rows)
+	return term.List(t.Terminal, c, rows, cols)
 }
 
 func formatTime(at record.Millis) string { return at.Time().Local().Format("Jan 02 15:04:05") }
@@ -73,7 +73,7 @@ func (t Commands) ExplainJob(ctx context.Context, c *cli.Context, cl *client.Cli
 		}
 	}
 	return cmp.Or(err, section(t, c, "nodes not invited to bid", j.Out, []term.Column[explain.Out]{
-		{Head: "node", Cell: func(o explain.Out) string { return o.Node.Short() }},
+		term.PartyColumn("node", func(o explain.Out) record.NodeID { return o.Node }),
 		{Head: "device", Cell: func(o explain.Out) string { return term.Device(o.Device) }},
 		{Head: "why", Cell: func(o explain.Out) string { return o.Why }},
 	}), section(t, c, "relaxing these flags would add nodes", j.Relax, []term.Column[explain.Relaxation]{
@@ -85,10 +85,10 @@ func (t Commands) ExplainJob(ctx context.Context, c *cli.Context, cl *client.Cli
 
 func bidColumns() []term.Column[explain.Bid] {
 	return []term.Column[explain.Bid]{
-		{Head: "node", Cell: func(b explain.Bid) string { return b.Node.Short() }},
+		term.PartyColumn("node", func(b explain.Bid) record.NodeID { return b.Node }),
 		{Head: "device", Cell: func(b explain.Bid) string { return term.Device(b.Device) }},
 		{Head: "ask", Cell: func(b explain.Bid) string { return humanize.Credits(b.Ask) }},
-		{Head: "reliability", Cell: func(b explain.Bid) string { return term.Share(b.Reliability) }},
+		{Head: "reliability", Cell: func(b explain.Bid) string { return term.Reliability(b.Reliability) }},
 		{Head: "score", Cell: func(b explain.Bid) string { return humanize.Credits(b.Score) }},
 		{Head: "result", Cell: func(b explain.Bid) string { return b.Result }},
 		{Head: "paid", Cell: func(b explain.Bid) string { return creditsIf(b.Result == explain.Won, b.Paid) }},
@@ -133,7 +133,7 @@ func (t Commands) explainNode(c *cli.Context, args []string) error {
 		return term.Usage("", "node explain: --since: %q: expected a duration of at most 30d, such as 24h",
 			c.String("since"))
 	}
-	id, err := nodeOrOwn(c, args)
+	id, err := t.nodeNamed(c, args)
 	if err != nil {
 		return err
 	}
@@ -156,7 +156,7 @@ func (t Commands) printNode(c *cli.Context, n explain.Node) error {
 		count[x.Result]++
 	}
 	err := term.Show(t.Terminal, c, n, []term.Column[explain.Node]{
-		{Head: "node", Cell: func(n explain.Node) string { return n.Node.Short() }},
+		term.PartyColumn("node", func(n explain.Node) record.NodeID { return n.Node }),
 		{Head: "now", Cell: func(n explain.Node) string { return n.Now }},
 		{Head: "in " + c.String("since"), Cell: func(explain.Node) string {
 			return fmt.Sprintf("%d won · %d outbid · %d left out · %d given up",

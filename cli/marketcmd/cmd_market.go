@@ -86,12 +86,13 @@ type marketOffer struct {
 	wire.NodeInfo
 	Rate  record.Amount `json:"rate_ucr_per_gpu_hour"`
 	Index int           `json:"device_index,omitempty"` // position among the node's devices
+	State string        `json:"state"`
 }
 
 // matchingOffers returns the node's devices that meet a request, or none if they are fewer than the request needs.
 func matchingOffers(n wire.NodeInfo, r client.Request) (all []marketOffer) {
 	for i, d := range n.PerDevice() {
-		if o := (marketOffer{d, d.Offer.Device.Rate(d.Offer.Ask), i}); o.meets(r) {
+		if o := (marketOffer{d, d.Offer.Device.Rate(d.Offer.Ask), i, ""}); o.meets(r) {
 			all = append(all, o)
 		}
 	}
@@ -167,17 +168,25 @@ func (t Commands) marketOffers(c *cli.Context) error {
 				fmt.Sprintf("none of %d %s · meshctl submit --dry-run explains why a node does not fit a job",
 					all, humanize.Plural(all, "node")))
 		}
-		var cols []term.Column[marketOffer]
-		for _, col := range term.NodeColumns() {
-			cols = append(cols, term.Column[marketOffer]{
-				Head: col.Head, Wide: col.Wide, Cell: func(o marketOffer) string { return col.Cell(o.NodeInfo) },
-			})
+		reserve := localnode.ReservePrice(ctx, cl)
+		for i, o := range rows {
+			rows[i].State = term.OfferState(o.Offer, reserve)
 		}
-		return term.List(t.Terminal, c, rows, slices.Insert(cols, 3,
-			term.Column[marketOffer]{Head: "per gpu-h", Cell: func(o marketOffer) string {
-				return humanize.Credits(o.Rate)
-			}}))
+		return term.List(t.Terminal, c, rows, marketOfferColumns(reserve))
 	})
+}
+
+func marketOfferColumns(reserve record.Amount) (cols []term.Column[marketOffer]) {
+	for _, col := range term.NodeColumnsAt(reserve) {
+		cols = append(cols, term.Column[marketOffer]{
+			Head: col.Head, Wide: col.Wide || col.Head == "rtt",
+			Cell: func(o marketOffer) string { return col.Cell(o.NodeInfo) },
+		})
+	}
+	cols[0].Party = func(o marketOffer) record.NodeID { return o.ID }
+	return slices.Insert(cols, 3, term.Column[marketOffer]{Head: "per gpu-h", Cell: func(o marketOffer) string {
+		return humanize.Credits(o.Rate)
+	}})
 }
 
 type priceView struct {

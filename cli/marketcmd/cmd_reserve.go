@@ -200,7 +200,7 @@ func (v reservationView) stateText() string {
 func reservationColumns() []term.Column[reservationView] {
 	return []term.Column[reservationView]{
 		{Head: "reservation", Cell: func(v reservationView) string { return v.ID }},
-		{Head: "node", Cell: func(v reservationView) string { return v.Node.Short() }},
+		term.PartyColumn("node", func(v reservationView) record.NodeID { return v.Node }),
 		{Head: "device", Cell: func(v reservationView) string { return term.Device(v.Device) }},
 		{Head: "from", Cell: func(v reservationView) string { return formatTime(v.Window.From) }},
 		{Head: "for", Cell: func(v reservationView) string { return humanize.Span(v.Window.Until - v.Window.From) }},
@@ -240,7 +240,7 @@ func reservations(
 ) (rows []reservationView, err error) {
 	q := wire.QueryRequest{Account: cl.ID()}
 	if c.Bool("node") {
-		if q.Account, err = nodeOrOwn(c, nil); err != nil {
+		if q.Account, err = ownNode(c); err != nil {
 			return nil, err
 		}
 		q = wire.QueryRequest{Node: q.Account}

@@ -34,7 +34,7 @@ func rttText(us int64) string {
 }
 
 var distanceColumns = [...]term.Column[distanceView]{
-	{Head: "node", Cell: func(d distanceView) string { return d.Node.Short() }},
+	term.PartyColumn("node", func(d distanceView) record.NodeID { return d.Node }),
 	{Head: "measured", Cell: func(d distanceView) string { return rttText(d.Measured) }},
 	{Head: "estimated", Cell: func(d distanceView) string { return rttText(d.Estimated) }},
 	{Head: "path", Cell: func(d distanceView) string {

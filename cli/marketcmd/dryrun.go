@@ -140,7 +140,7 @@ func priceRange(low, high record.Amount) string {
 }
 
 var offerColumns = [...]term.Column[wire.NodeOffer]{
-	{Head: "node", Cell: func(o wire.NodeOffer) string { return o.Node.Short() }},
+	term.PartyColumn("node", func(o wire.NodeOffer) record.NodeID { return o.Node }),
 	{Head: "device", Cell: func(o wire.NodeOffer) string {
 		if len(o.Devices) > 1 {
 			return fmt.Sprintf("%s and %d more", term.Device(o.Device), len(o.Devices)-1)

@@ -37,6 +37,7 @@ func runNodeScripts(t *testing.T, dir string, examples ...string) {
 		Dir: dir,
 		Cmds: map[string]func(*testscript.TestScript, bool, []string){
 			"until": until, "crash": crash, "setenv": setenv, "public": public, "status": status,
+			"stripe": stripe, "race": race,
 		},
 		Setup: func(e *testscript.Env) error {
 			e.Setenv("IDLEMESH_HOME", filepath.Join(e.WorkDir, "home"))

@@ -112,6 +112,9 @@ func (t Commands) serve(c *cli.Context) (err error) {
 		return err
 	}
 	defer s.http.Close()
+	if err := lock.Announce(localnode.Holder{Addr: s.http.URL()}); err != nil { // The dashboard links to the playground.
+		return err
+	}
 	if keys, err := apikey.In(s.catalogue.Home).List(); s.http.NeedsKeys() && len(keys) == 0 {
 		return cmp.Or(err, term.Usage("meshctl key api new NAME",
 			"serve: this server is reachable from other machines, so it requires API keys, but none exist"))

@@ -24,10 +24,53 @@ func Speed(o wire.Offer) string {
 	return fmt.Sprintf("%d ‰, measured %s", o.Device.Speed, o.Measured.Time().Format(time.DateOnly))
 }
 
-// NodeColumns returns the table columns for a list of providers.
-func NodeColumns() []Column[wire.NodeInfo] {
+// Reliability formats a provider's reliability. The estimate is zero until the provider has completed a task.
+func Reliability(ppm uint32) string {
+	if ppm == 0 {
+		return "unproven"
+	}
+	return Share(ppm)
+}
+
+// TooExpensive reports whether an offer asks more than the mesh's reserve price lets any tenant pay. A zero reserve
+// price means that it is unknown.
+func TooExpensive(o wire.Offer, reserve record.Amount) bool {
+	return reserve > 0 && o.Device.Rate(o.Ask) > reserve
+}
+
+// NextOpening returns the start of an offer's next window, or zero if it has none.
+func NextOpening(o wire.Offer, now record.Millis) record.Millis {
+	for _, w := range o.Windows {
+		if w.From > now {
+			return w.From
+		}
+	}
+	return 0
+}
+
+// OfferState says whether a device that a gateway lists can take a task now, and otherwise why not.
+func OfferState(o wire.Offer, reserve record.Amount) string {
+	now := record.At(time.Now())
+	switch next := NextOpening(o, now); {
+	case !o.Open && next != 0:
+		return "opens in " + humanize.Age(next-now)
+	case !o.Open || o.State == "paused":
+		return "paused"
+	case TooExpensive(o, reserve):
+		return "too expensive"
+	case o.Leases >= o.Slots:
+		return "busy"
+	}
+	return "free"
+}
+
+// NodeColumns returns the table columns for a list of providers, in a mesh whose reserve price is unknown.
+func NodeColumns() []Column[wire.NodeInfo] { return NodeColumnsAt(0) }
+
+// NodeColumnsAt is like NodeColumns, but also marks the providers that ask more than the given reserve price.
+func NodeColumnsAt(reserve record.Amount) []Column[wire.NodeInfo] {
 	return []Column[wire.NodeInfo]{
-		{Head: "node", Cell: func(n wire.NodeInfo) string { return n.ID.Short() }},
+		PartyColumn("node", func(n wire.NodeInfo) record.NodeID { return n.ID }),
 		{Head: "device", Cell: func(n wire.NodeInfo) string { return Device(n.Offer.Device) }},
 		{Head: "vram", Cell: func(n wire.NodeInfo) string { return humanize.Size(n.Offer.Device.VRAM) }},
 		{Head: "ask/h", Cell: func(n wire.NodeInfo) string { return humanize.Credits(n.Offer.Ask) }},
@@ -40,7 +83,8 @@ func NodeColumns() []Column[wire.NodeInfo] {
 		{Head: "slots", Cell: func(n wire.NodeInfo) string {
 			return fmt.Sprintf("%d of %d", n.Offer.Leases, n.Offer.Slots)
 		}},
-		{Head: "reliability", Cell: func(n wire.NodeInfo) string { return Share(n.Q) }},
+		{Head: "reliability", Cell: func(n wire.NodeInfo) string { return Reliability(n.Q) }},
+		{Head: "state", Cell: func(n wire.NodeInfo) string { return OfferState(n.Offer, reserve) }},
 		{Head: "region", Cell: func(n wire.NodeInfo) string { return n.Offer.Region }},
 		{Head: "speed", Cell: func(n wire.NodeInfo) string { return Speed(n.Offer) }, Wide: true},
 		{Head: "missing isolation", Cell: func(n wire.NodeInfo) string {
@@ -79,6 +123,8 @@ func JobState(i wire.JobInfo) string {
 		return "running"
 	case i.Reason == record.ByTenant:
 		return "cancelled"
+	case i.Reason == record.Expired && i.Ended < i.Terms.Expires: // The gateway found that no node could ever run it.
+		return "refused"
 	case i.Reason == record.Expired:
 		return "expired"
 	case i.Reason != record.Finished || i.Failed > 0 || i.Err != nil:

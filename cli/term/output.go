@@ -16,6 +16,7 @@ import (
 	"golang.org/x/term"
 
 	"idlemesh/ledger/record"
+	"idlemesh/mesh/humanize"
 )
 
 // Formats lists the values of --output.
@@ -34,6 +35,8 @@ type Column[T any] struct {
 	Head string
 	Cell func(T) string
 	Wide bool // shown only with -o wide
+	// Party, if it is set, returns the account or node whose ID the cell shows. Tables add its name.
+	Party func(T) record.NodeID
 }
 
 // List prints rows in the format selected by --output. Commands print all data through List and Show, so that each
@@ -48,7 +51,7 @@ func List[T any](t Terminal, c *cli.Context, rows []T, cols []Column[T]) error {
 		}
 		return nil
 	}
-	return Table(t.Out, visibleColumns(c, cols), rows)
+	return table(t.Out, withNames(c, visibleColumns(c, cols), rows), rows, widthOf(c))
 }
 
 // Show prints one value in the format selected by --output. The table formats print one line per non-empty column.
@@ -61,7 +64,7 @@ func Show[T any](t Terminal, c *cli.Context, row T, cols []Column[T]) error {
 		return err
 	}
 	w := tabwriter.NewWriter(t.Out, 0, 8, 2, ' ', 0)
-	for _, col := range visibleColumns(c, cols) {
+	for _, col := range withNames(c, visibleColumns(c, cols), []T{row}) {
 		if v := Clean(col.Cell(row)); v != "" {
 			fmt.Fprintf(w, "%s\t%s\n", col.Head, v)
 		}
@@ -91,6 +94,15 @@ func (t Terminal) Encode(c *cli.Context, v any) (bool, error) {
 	return true, err
 }
 
+// YAML prints v as YAML, with the keys of its JSON encoding.
+func (t Terminal) YAML(v any) error {
+	b, err := marshal(v, "")
+	if err != nil {
+		return err
+	}
+	return toYAML(t.Out, b)
+}
+
 // toYAML converts JSON to block-style YAML, preserving key order.
 func toYAML(w io.Writer, b []byte) error {
 	var n yaml.Node
@@ -113,30 +125,6 @@ func setBlockStyle(n *yaml.Node) {
 	for _, x := range n.Content {
 		setBlockStyle(x)
 	}
-}
-
-// Table prints rows as an aligned table with a header.
-func Table[T any](out io.Writer, cols []Column[T], rows []T) error {
-	w := tabwriter.NewWriter(out, 0, 8, 2, ' ', 0)
-	line := func(cell func(Column[T]) string) {
-		for i, col := range cols {
-			sep := "\t"
-			if i == len(cols)-1 {
-				sep = "\n"
-			}
-			fmt.Fprint(w, cell(col)+sep)
-		}
-	}
-	line(func(c Column[T]) string { return strings.ToUpper(c.Head) })
-	for _, r := range rows {
-		line(func(c Column[T]) string {
-			if s := Clean(c.Cell(r)); s != "" {
-				return s
-			}
-			return "-"
-		})
-	}
-	return w.Flush()
 }
 
 func visibleColumns[T any](c *cli.Context, cols []Column[T]) []Column[T] {
@@ -175,12 +163,21 @@ func (s Stamp) String() string {
 	return record.Millis(s).Time().Format(time.RFC3339Nano)
 }
 
+// Age returns the time since s in its largest unit, such as "3 min". It is empty for the zero value.
+func (s Stamp) Age() string {
+	if s == 0 {
+		return ""
+	}
+	return humanize.Age(max(record.At(time.Now())-record.Millis(s), 0))
+}
+
 // tablePage is the number of rows aligned together, which bounds memory use for long lists.
 const tablePage = 500
 
 // A listing is the streaming form of List. Its output is the same, except that column widths are computed per page.
 type listing[T any] struct {
 	t      Terminal
+	c      *cli.Context
 	format string
 	cols   []Column[T]
 	live   bool // print each row immediately, and JSON as one value per line
@@ -190,7 +187,7 @@ type listing[T any] struct {
 
 // NewListing returns a streaming form of List. Call Add for each row, then Close.
 func NewListing[T any](t Terminal, c *cli.Context, cols []Column[T], live bool) *listing[T] {
-	return &listing[T]{t: t, format: c.String("output"), cols: visibleColumns(c, cols), live: live}
+	return &listing[T]{t: t, c: c, format: c.String("output"), cols: visibleColumns(c, cols), live: live}
 }
 
 func (l *listing[T]) Add(row T) error {
@@ -238,7 +235,7 @@ func (l *listing[T]) json(row T) error {
 // flush prints the buffered page, with a header if it is the first.
 func (l *listing[T]) flush() error {
 	var b bytes.Buffer
-	if err := Table(&b, l.cols, l.page); err != nil {
+	if err := table(&b, withNames(l.c, l.cols, l.page), l.page, widthOf(l.c)); err != nil {
 		return err
 	}
 	if l.count > len(l.page) {

@@ -99,7 +99,7 @@ func ViewEntry(index uint64, at record.Millis, e record.Signed[record.Entry]) (E
 		v.Node, v.Bench = &node, &b.Attest.Value
 	default:
 		if !v.fillMoney(b) && !v.fillKeys(b) && !v.fillSupervision(b) && !v.fillDispute(b) &&
-			!v.fillCheck(b) && !v.fillBan(b) && !v.fillObservation(b) {
+			!v.fillCheck(b) && !v.fillBan(b) && !v.fillObservation(b) && !v.fillCommerce(b) {
 			return v, wire.Refuse(wire.Unverified, fmt.Sprintf("entry %d has no body", index))
 		}
 	}

@@ -61,6 +61,11 @@ var Filters = [...]Filter{
 	}},
 }
 
+// NamesParty reports whether the filter's value is the ID of an account or a node, which FindParty can expand.
+func (f Filter) NamesParty() bool {
+	return f.Name == "account" || f.Name == "author" || f.Name == "node"
+}
+
 // ParseTimeOrAge parses an RFC 3339 time, or an age such as 24h, which means 24 hours ago.
 func ParseTimeOrAge(s string) (record.Millis, error) {
 	if at, err := time.Parse(time.RFC3339, s); err == nil {
@@ -91,6 +96,13 @@ func Search(
 	q.Reverse = true
 	for _, f := range Filters {
 		if s := value(f.Name); s != "" && f.Name != "limit" {
+			if f.NamesParty() {
+				id, err := FindParty(ctx, cl, s, cl.ID())
+				if err != nil {
+					return nil, err
+				}
+				s = id.String()
+			}
 			if err := f.Set(&q, s); err != nil {
 				return nil, term.Usage("", "%s: %v", f.Name, err)
 			}

@@ -1,0 +1,65 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"idlemesh/cli/internal/pricing"
+	"idlemesh/cli/localnode"
+	"idlemesh/ledger/record"
+	"idlemesh/mesh/client"
+	"idlemesh/mesh/humanize"
+	"idlemesh/mesh/identity"
+	"idlemesh/mesh/wire"
+)
+
+// adviceBenchTime is long enough for a rough speed.
+const adviceBenchTime = time.Second
+
+// advice measures the device and reads the market. It returns nil outside a mesh, or if either fails, because setup can
+// do without it.
+func (q prompter) advice(home string) (a *pricing.Advice) {
+	m, joined, _ := localnode.JoinedMesh(home)
+	key, err := identity.Open(localnode.KeyFile(home))
+	if err != nil || !joined {
+		return nil
+	}
+	err = localnode.User{Home: home, Key: key}.Joined(q.c.Context, m, func(ctx context.Context, cl *client.Client) error {
+		p, err := cl.Params(ctx)
+		if err != nil {
+			return err
+		}
+		var offers []wire.Offer
+		for n, err := range cl.Nodes(ctx) {
+			if err != nil {
+				return err
+			}
+			for _, d := range n.PerDevice() {
+				offers = append(offers, d.Offer)
+			}
+		}
+		sold, err := cl.Sales(ctx, record.NodeID{}, record.At(time.Now().AddDate(0, 0, -pricing.Days)),
+			func(record.Millis) {})
+		if err != nil {
+			return err
+		}
+		b, _, err := q.t.measure(ctx, key, "auto", adviceBenchTime)
+		if err == nil {
+			a = new(pricing.Advise(b.Value.Speed(p), p, sold, offers))
+		}
+		return err
+	})
+	if err != nil {
+		q.t.State("price", "cannot suggest one: "+err.Error())
+		return nil
+	}
+	q.t.State("price", fmt.Sprintf("suggested minimum: %s cr an hour; no tenant can pay more than %s for this device",
+		humanize.Credits(a.Floor), humanize.Credits(a.Highest)))
+	expected := "the mesh has sold nothing in the last week"
+	if a.Sales > 0 {
+		expected = "about " + humanize.Credits(a.Expected) + " cr a day at last week's demand"
+	}
+	q.t.State("income", fmt.Sprintf("estimate: %s; %s cr a day if always busy", expected, humanize.Credits(a.Busy)))
+	return a
+}

@@ -1,0 +1,29 @@
+package pricing
+
+import (
+	"testing"
+
+	"idlemesh/ledger/record"
+	"idlemesh/ledger/sales"
+	"idlemesh/mesh/wire"
+)
+
+func TestAdvise(t *testing.T) {
+	p := record.Params{Reserve: 500_000, Fee: 100_000}
+	sold := []sales.Sale{{Rate: 100_000, Paid: 7e6}, {Rate: 300_000, Paid: 21e6}}
+	rival := wire.Offer{Open: true, Device: record.Device{Speed: 1500}}
+	paused, expensive := wire.Offer{Device: rival.Device}, wire.Offer{Open: true, Ask: 1e9, Device: rival.Device}
+	for name, tc := range map[string]struct {
+		sold   []sales.Sale
+		offers []wire.Offer
+		want   Advice
+	}{
+		"a new mesh":               {nil, nil, Advice{125_000, 250_000, 0, 2_700_000, 0}},
+		"a quarter of the supply":  {sold, []wire.Offer{rival, paused, expensive}, Advice{50_000, 250_000, 900_000, 3_240_000, 2}},
+		"more work than it can do": {sold, nil, Advice{50_000, 250_000, 3_240_000, 3_240_000, 2}},
+	} {
+		if got := Advise(500, p, tc.sold, tc.offers); got != tc.want {
+			t.Errorf("%s: got %+v, want %+v", name, got, tc.want)
+		}
+	}
+}

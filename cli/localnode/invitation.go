@@ -1,0 +1,153 @@
+package localnode
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"golang.org/x/text/unicode/norm"
+
+	"idlemesh/cli/term"
+	"idlemesh/ledger/record"
+	"idlemesh/mesh/client"
+	"idlemesh/mesh/durable"
+	"idlemesh/mesh/identity"
+	"idlemesh/mesh/wire"
+)
+
+// usedInvitationFile names the last invitation with which the home has joined. A node that is restarted with the same
+// --join therefore needs no keeper.
+func usedInvitationFile(home string) string { return filepath.Join(home, "invitation") }
+
+// accept joins a mesh with an invitation. The home gets the mesh file only once the ledger has admitted it.
+func (u User) accept(ctx context.Context, v client.Invite) error {
+	old, member, err := JoinedMesh(u.Home)
+	if err != nil {
+		return err
+	}
+	if member && old.Ref() != v.Mesh {
+		return errOtherMesh(old)
+	}
+	if used, _ := os.ReadFile(usedInvitationFile(u.Home)); member && string(used) == v.ID().String() {
+		return nil
+	}
+	cfg := u.ClientConfig()
+	if !member {
+		cfg.Members = "" // A stored chain belongs to another mesh.
+	}
+	var (
+		m    SignedMesh
+		addr string
+	)
+	for _, addr = range v.Addrs {
+		if m, _, err = cfg.Join(ctx, u.Key, addr, v.Mesh); err == nil || ctx.Err() != nil {
+			break
+		}
+	}
+	if err == nil {
+		_, err = u.Through(ctx, m, cfg, func(ctx context.Context, cl *client.Client) error { return u.enrol(ctx, cl, v) })
+	}
+	if err == nil {
+		err = u.store(ctx, m, addr, member)
+	}
+	if err != nil {
+		return err
+	}
+	return durable.WriteFile(usedInvitationFile(u.Home), []byte(v.ID().String()))
+}
+
+// enrol uses an invitation, names the home's account and node, and makes the account the node's owner, so that it
+// receives the node's earnings. Every step can be repeated.
+func (u User) enrol(ctx context.Context, cl *client.Client, v client.Invite) error {
+	if err := client.Retry(ctx, func() error { return cl.Redeem(ctx, v) }); err != nil {
+		if refusal, ok := errors.AsType[*wire.Error](err); ok && refusal.Code == wire.Funds {
+			return &term.Refusal{Status: 6, Text: "join: " + refusal.Text,
+				Next: "try again tomorrow (UTC), or tell the operator"}
+		} else if ok && refusal.Code == wire.Denied {
+			return &term.Refusal{Status: 4, Text: "join: " + refusal.Text[strings.LastIndex(refusal.Text, ": ")+2:]}
+		}
+		return fmt.Errorf("join: %w", err)
+	}
+	node, err := identity.Open(NodeKeyFile(u.Home))
+	if err != nil {
+		return err
+	}
+	account, errAccount := cl.ActiveAccount(ctx, u.Key.ID())
+	owner, errOwner := cl.Owner(ctx, node.ID())
+	names, errNames := cl.Names(ctx, u.Key.ID(), node.ID())
+	consent, errSign := record.Sign(node, record.Owned{Owner: account})
+	if err = cmp.Or(errAccount, errOwner, errNames, errSign); err == nil && owner == (record.NodeID{}) {
+		_, err = cl.Append(ctx, record.Entry{
+			Kind: record.TypeOwn, Idem: sha256.Sum256([]byte("own" + v.ID().String())), Own: &record.Own{Node: &consent},
+		})
+	}
+	name := cmp.Or(u.Name, hostName())
+	for _, key := range []identity.Key{u.Key, node} {
+		if err == nil && name != "" && (names[key.ID()] == "" || u.Name != "") {
+			_, err = cl.AppendAs(ctx, key, record.Entry{Kind: record.TypeName,
+				Idem: sha256.Sum256([]byte("name" + v.ID().String() + name)), Naming: &record.Naming{Name: name}})
+		}
+	}
+	return err
+}
+
+// CheckAdmitted returns an error if a mesh that began as invited-only says that a node is not a member. An unreachable
+// mesh is no error, because a node waits for it.
+func (u User) CheckAdmitted(ctx context.Context, m SignedMesh, node record.NodeID) error {
+	if !m.Value.Params.Access.InvitedOnly {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, u.timeout())
+	defer cancel()
+	err := u.Joined(ctx, m, func(ctx context.Context, cl *client.Client) error { return cl.CheckAdmitted(ctx, node) })
+	if wire.Is(err, wire.Denied) {
+		return err
+	}
+	return nil
+}
+
+// CleanName trims a typed name and composes its accents, which some systems send as separate characters.
+func CleanName(s string) string { return norm.NFC.String(strings.TrimSpace(s)) }
+
+// hostName returns the first label of this machine's name, or "" if that is not a valid name.
+func hostName() string {
+	name, _ := os.Hostname()
+	name, _, _ = strings.Cut(name, ".")
+	if (record.Naming{Name: name}).Validate() != nil {
+		return ""
+	}
+	return name
+}
+
+// HowToGetCredits returns the next step for a user who has too few credits.
+func HowToGetCredits(ctx context.Context, cl *client.Client) string {
+	if cl.Mesh().Value.Mint.ID() == cl.ID() {
+		return fmt.Sprintf("meshctl account deposit %s 10 --external REF", cl.ID())
+	}
+	if terms, _ := cl.ExchangeTerms(ctx); terms.Price > 0 {
+		return "meshctl account buy 10"
+	}
+	return "ask the operator for an invitation with credits, or for a deposit to " + cl.ID().String()
+}
+
+// WithCreditHint says how to get credits if err is about funds and the user has none. It returns any other error
+// unchanged.
+func WithCreditHint(ctx context.Context, cl *client.Client, err error) error {
+	if !wire.Is(err, wire.Funds) {
+		return err
+	}
+	b, errBalance := cl.Balance(ctx, cl.ID())
+	if debt, _ := cl.Debt(ctx, cl.ID()); errBalance != nil || b.Free > 0 && debt == 0 {
+		return err
+	}
+	next := HowToGetCredits(ctx, cl)
+	if b.Earned > 0 {
+		next = fmt.Sprintf("meshctl account transfer %s %v --earned", cl.ID().Short(), b.Earned)
+	}
+	return &term.Refusal{Status: term.Status(err), Text: err.Error(), Next: next}
+}
