@@ -64,11 +64,7 @@ func entries(r *http.Request, cl *client.Client) (_ any, err error) {
 
 // selectedAccount returns the account that was searched for, or else the user's own.
 func selectedAccount(r *http.Request, cl *client.Client) (record.NodeID, error) {
-	id, err := record.ParseNodeID(cmp.Or(searchValue(r, "account"), cl.ID().String()))
-	if err != nil {
-		return id, term.Usage("meshctl key show", "%v", err)
-	}
-	return id, nil
+	return ledgerview.FindParty(r.Context(), cl, cmp.Or(searchValue(r, "account"), cl.ID().String()), cl.ID())
 }
 
 type balancesView struct {

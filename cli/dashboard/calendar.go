@@ -2,7 +2,6 @@ package dashboard
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"io/fs"
 	"net/http"
@@ -16,7 +15,6 @@ import (
 	"idlemesh/cli/localnode"
 	"idlemesh/cli/term"
 	"idlemesh/ledger/record"
-	"idlemesh/ledger/sales"
 	"idlemesh/mesh/client"
 	"idlemesh/mesh/durable"
 	"idlemesh/mesh/earnings"
@@ -64,6 +62,8 @@ type calendarView struct {
 	policy.Policy
 	Config Config
 	Hours  []hourView
+	// Saved is set after the form was saved, and Overridden if the node's --floor differs from the file's.
+	Saved, Overridden bool
 }
 
 type hourView struct {
@@ -77,7 +77,14 @@ func (d *Dashboard) calendar(r *http.Request) (any, error) {
 	if err != nil { // ignore the error here, because the page's estimate section displays it
 		p, err = d.readDraft(nil)
 	}
-	v := calendarView{Policy: p.changed, Config: d.cfg}
+	v := calendarView{Policy: p.changed, Config: d.cfg, Saved: r.FormValue("saved") != ""}
+	if _, base, err := localnode.OwnMesh(d.user.Home); err == nil {
+		h, _ := localnode.FindHolder(base)
+		v.Config.Floor = cmp.Or(v.Config.Floor, h.Floor)
+	}
+	if flag, err := record.ParseAmount(v.Config.Floor); err == nil && flag != v.Floor {
+		v.Overridden = true
+	}
 	for h, sold := range v.Week() {
 		v.Hours = append(v.Hours, hourView{time.Weekday((h/24 + 1) % 7), h % 24, sold})
 	}
@@ -102,9 +109,7 @@ func (d *Dashboard) estimate(r *http.Request, cl *client.Client) (any, error) {
 	if had, err := d.market.peek(); had.Value == nil || err != nil {
 		timeout = time.Hour
 	}
-	market, err := d.market.get(d, r, timeout, func(ctx context.Context) ([]sales.Sale, error) {
-		return cl.Sales(ctx, record.NodeID{}, daysAgo(days), func(record.Millis) {})
-	})
+	market, err := d.recentSales(r, cl, timeout)
 	if err != nil || market.Value == nil {
 		return nil, err
 	}

@@ -82,3 +82,6 @@ func curvesOf(file string) (curves []curve) {
 	}
 	return curves
 }
+
+// percent returns a part of a whole, from 0 to 100.
+func percent(part, whole uint64) uint64 { return min(record.MulDiv(part, 100, max(whole, 1)), 100) }

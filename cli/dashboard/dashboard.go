@@ -19,6 +19,7 @@ import (
 	"idlemesh/cli/localnode"
 	"idlemesh/ledger/record"
 	"idlemesh/ledger/sales"
+	"idlemesh/mesh/badge"
 	"idlemesh/mesh/client"
 	"idlemesh/mesh/delay"
 	"idlemesh/mesh/explain"
@@ -33,8 +34,8 @@ var files embed.FS
 type Config struct {
 	// Policy is the policy file that the calendar edits. Empty means the one in the home directory.
 	Policy string
-	// Floor is the node's --floor flag (its minimum price), which overrides the policy file. Empty means that the
-	// flag is not set.
+	// Floor is the node's --floor flag (its minimum price), which overrides the policy file. Empty means that of the
+	// running node, if it has one.
 	Floor string
 	// Refused lists the requests that this process's node has rejected. Nil means that no node runs in this process.
 	Refused *Refusals
@@ -55,6 +56,7 @@ type Dashboard struct {
 	market memo[[]sales.Sale]
 	costs  memo[costsView]
 	totals memo[totalsView]
+	badge  memo[badge.Standing]
 }
 
 // A connection is the client that all requests share, or the error that prevented connecting.
@@ -91,13 +93,14 @@ func (d *Dashboard) Run(ctx context.Context, s *web.Server) error {
 
 func (d *Dashboard) mount(s *web.Server) {
 	for pattern, h := range map[string]http.HandlerFunc{
-		"GET /{$}": http.RedirectHandler("/provider", http.StatusSeeOther).ServeHTTP,
+		"GET /{$}": d.page("overview", part{"roles", fastRefresh, d.overview}),
 		"GET /scripts/{name}": func(w http.ResponseWriter, r *http.Request) {
 			w.Header().Set("Content-Type", "text/javascript; charset=utf-8")
 			http.ServeFileFS(w, r, files, "scripts/"+r.PathValue("name"))
 		},
 
-		"GET /provider": d.page("provider", part{"now", 2 * tick, d.now}, part{"income", tick, d.online(d.earned)},
+		"GET /provider": d.page("provider", part{"now", 2 * tick, d.now}, part{"gpus", 2 * tick, d.gpus},
+			part{"income", tick, d.online(d.earned)},
 			part{"idle", tick, d.online(d.whyIdle)}, part{"device", slowRefresh, d.device}, part{"calendar", once,
 				d.calendar}, part{"estimate", once, d.online(d.estimate)}),
 		"POST /provider/wish":   d.action(d.setAvailability),
@@ -113,6 +116,11 @@ func (d *Dashboard) mount(s *web.Server) {
 		"POST /tenant/jobs":              d.withClient(d.submit),
 		"POST /tenant/jobs/{job}/cancel": d.withClient(cancelJob),
 
+		"GET /market": d.page("market", part{"classes", fastRefresh, d.online(d.deviceClasses)},
+			part{"offers", fastRefresh, d.online(offers)}),
+		"GET /models": d.page("models", part{"server", fastRefresh, d.server}, part{"catalogue", fastRefresh, d.catalogue},
+			part{"published", slowRefresh, d.online(published)}),
+
 		"GET /auditor": d.page("auditor", part{"entries", once, d.online(entries)},
 			part{"balances", once, d.online(balances)}, part{"totals", tick, d.verifyResult}),
 		"GET /auditor/entries/{index}":       d.page("entry", part{"proof", once, d.online(proof)}),
@@ -122,7 +130,13 @@ func (d *Dashboard) mount(s *web.Server) {
 
 		"GET /operator": d.page("operator", part{"nodes", fastRefresh, d.online(nodes)},
 			part{"gateways", fastRefresh, d.online(gateways)},
-			part{"keepers", fastRefresh, d.online(keepers)}, part{"refused", fastRefresh, d.refused}),
+			part{"keepers", fastRefresh, d.online(keepers)}, part{"refused", fastRefresh, d.refused},
+			part{"forms", once, d.online(operatorForms)}, part{"invitations", fastRefresh, d.online(invitations)},
+			part{"withdrawals", slowRefresh, d.online(withdrawals)}),
+		"POST /operator/invitations":             d.withClient(d.invite),
+		"POST /operator/invitations/{id}/revoke": d.withClient(revokeInvitation),
+		"POST /operator/deposits":                d.withClient(deposit),
+		"POST /operator/withdrawals/{id}":        d.withClient(endWithdrawal),
 	} {
 		s.Handle(pattern, web.Owner, h)
 	}

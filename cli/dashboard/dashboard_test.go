@@ -48,7 +48,7 @@ func TestPages(t *testing.T) {
 		"/tenant/jobs/j-aaaaaaaa":     "none of your jobs",
 		"/auditor":                    "issued 100.000291 cr, and all accounts hold 100.000291 cr",
 		"/auditor?before=100":         "?before=80",
-		"/auditor?by=node&q=<script>": "is not a valid node id",
+		"/auditor?by=node&q=<script>": "invalid ID",
 		"/auditor?by=index&q=7":       "Entry 7<",
 		"/auditor/entries/300":        "adds entries 0 to 255",
 		"/auditor/entries/x":          "invalid entry index",

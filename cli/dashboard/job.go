@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 
+	"idlemesh/cli/internal/ledgerview"
 	"idlemesh/cli/jobspec"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/client"
@@ -43,7 +44,9 @@ func findJob(r *http.Request, cl *client.Client) (wire.JobInfo, error) {
 
 type tasksView struct {
 	jobView
-	Tasks []wire.TaskInfo
+	Tasks  []wire.TaskInfo
+	Checks map[uint32]ledgerview.TaskChecks
+	Names  directory
 }
 
 func tasks(r *http.Request, cl *client.Client) (any, error) {
@@ -52,7 +55,12 @@ func tasks(r *http.Request, cl *client.Client) (any, error) {
 		return nil, err
 	}
 	list, err := collect(cl.Tasks(r.Context(), j.Job), maxTasks)
-	return tasksView{jobView{JobInfo: j}, list}, err
+	if err != nil {
+		return nil, err
+	}
+	checks, err := ledgerview.ChecksOf(r.Context(), cl, j, list)
+	names := lookUp(r.Context(), cl, list, func(t wire.TaskInfo) record.NodeID { return t.Node })
+	return tasksView{jobView{JobInfo: j}, list, checks, names}, err
 }
 
 type storyView struct {

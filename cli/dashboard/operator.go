@@ -11,6 +11,8 @@ import (
 	"sync"
 	"time"
 
+	"idlemesh/cli/localnode"
+	"idlemesh/cli/term"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/client"
 	"idlemesh/mesh/wire"
@@ -25,11 +27,13 @@ type nodesView struct {
 	Count       int
 	Busy, Slots uint32
 	Rings       map[record.Millis]int
+	Names       directory
 }
 
 type nodeView struct {
 	wire.NodeInfo
-	X, Y int
+	X, Y  int
+	State string
 }
 
 // radius maps a round-trip time to a distance on the latency map, whose rings are a factor of ten apart.
@@ -45,6 +49,7 @@ func nodes(r *http.Request, cl *client.Client) (any, error) {
 	for rtt := record.Millis(1); rtt <= 1000; rtt *= 10 {
 		v.Rings[rtt] = int(math.Round(radius(rtt)))
 	}
+	reserve := localnode.ReservePrice(r.Context(), cl)
 	for i, n := range list {
 		for _, d := range n.PerDevice() {
 			v.Busy, v.Slots = v.Busy+d.Offer.Leases, v.Slots+d.Offer.Slots
@@ -52,9 +57,11 @@ func nodes(r *http.Request, cl *client.Client) (any, error) {
 		if i < maxNodes {
 			// Rotate each node by the golden angle, so that consecutive nodes do not overlap on the map.
 			y, x := math.Sincos(float64(i) * 2 * math.Pi / math.Phi)
-			v.Nodes = append(v.Nodes, nodeView{n, int(x * radius(n.RTT)), int(y * radius(n.RTT))})
+			v.Nodes = append(v.Nodes, nodeView{n, int(x * radius(n.RTT)), int(y * radius(n.RTT)),
+				term.OfferState(n.Offer, reserve)})
 		}
 	}
+	v.Names = lookUp(r.Context(), cl, v.Nodes, func(n nodeView) record.NodeID { return n.ID })
 	return v, err
 }
 

@@ -14,6 +14,7 @@ import (
 	"sync"
 	"time"
 
+	"idlemesh/cli/internal/invitation"
 	"idlemesh/cli/term"
 	"idlemesh/ledger/books"
 	"idlemesh/ledger/record"
@@ -77,12 +78,16 @@ func (d *Dashboard) render(r *http.Request, p part) template.HTML {
 type pageData struct {
 	*http.Request
 	Problem string
+	Invite  *invitation.View // set on the page that shows a new invitation
 	w       http.ResponseWriter
 	parts   map[string]chan template.HTML
 }
 
 // Section returns the first element of the URL path.
-func (v pageData) Section() string { return strings.Split(v.URL.Path, "/")[1] }
+func (v pageData) Section() string { return cmp.Or(strings.Split(v.URL.Path, "/")[1], "overview") }
+
+// Live reports whether the page has parts. The reply to a form has none, and cannot be requested again.
+func (v pageData) Live() bool { return v.parts != nil }
 
 // Part flushes the HTML written so far, then waits for the named page section to be rendered.
 func (v pageData) Part(name string) template.HTML {
@@ -94,6 +99,7 @@ func live(r *http.Request) bool { return r.Header.Get("Accept") == "text/event-s
 
 // page returns a handler that serves the whole page, a single ?part=, or the stream of changes.
 func (d *Dashboard) page(name string, parts ...part) http.HandlerFunc {
+	parts = append(parts, part{"wallet", fastRefresh, d.wallet})
 	return func(w http.ResponseWriter, r *http.Request) {
 		// Call FormValue before rendering starts. The first call parses the form, which is not safe once the page's
 		// sections read it concurrently.
@@ -216,7 +222,7 @@ func message(err error) string {
 func parseTemplates() *template.Template {
 	return template.Must(template.New("").Funcs(template.FuncMap{
 		"credits": humanize.Credits, "signed": books.Credits, "span": humanize.Span, "size": humanize.Size,
-		"device": term.Device, "share": term.Share,
+		"device": term.Device, "share": term.Reliability, "percent": percent,
 		"state": term.JobState, "nonce": rand.Text, "words": strings.Fields,
 		"base64": base64.StdEncoding.EncodeToString, "kinds": entryKinds,
 		"title": func(s string) string { return strings.ToUpper(s[:1]) + s[1:] },

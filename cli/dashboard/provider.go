@@ -2,14 +2,17 @@ package dashboard
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
 	"slices"
 	"time"
 
+	"idlemesh/cli/internal/ledgerview"
 	"idlemesh/cli/localnode"
 	"idlemesh/cli/term"
 	"idlemesh/ledger/record"
+	"idlemesh/mesh/badge"
 	"idlemesh/mesh/client"
 	"idlemesh/mesh/earnings"
 	"idlemesh/mesh/explain"
@@ -35,6 +38,8 @@ func (d *Dashboard) withLocalNode(
 	return d.user.Own(ctx, m, base, use)
 }
 
+var errNoProvider = term.Usage("meshctl node run --provider", "the local node is not a provider")
+
 func (d *Dashboard) offer(ctx context.Context) (o *wire.Offer, err error) {
 	err = d.withLocalNode(ctx, func(ctx context.Context, cl *client.Client, id record.NodeID) error {
 		s, err := cl.Status(ctx, id)
@@ -42,7 +47,7 @@ func (d *Dashboard) offer(ctx context.Context) (o *wire.Offer, err error) {
 		return err
 	})
 	if err == nil && o == nil {
-		err = term.Usage("meshctl node run --provider", "the local node is not a provider")
+		err = errNoProvider
 	}
 	return o, err
 }
@@ -55,30 +60,74 @@ func (d *Dashboard) nodeID() (record.NodeID, error) {
 	return key.ID(), nil
 }
 
+// A nowView has no Offer if the home sells nothing.
 type nowView struct {
 	*wire.Offer
 	Paused, Alone bool
-	Devices       []wire.Device // empty unless the node has several
+	Running       bool
+	TooExpensive  bool
 }
 
-func (d *Dashboard) now(r *http.Request) (any, error) {
-	o, err := d.offer(r.Context())
-	if err != nil {
-		return nil, err
+// selling returns an error only if the home's node runs but does not respond.
+func (d *Dashboard) selling(ctx context.Context) (v nowView, err error) {
+	m, joined, err := localnode.JoinedMesh(d.user.Home)
+	v.Alone = !joined
+	if _, v.Running = localnode.RunningPID(d.user.Home); err != nil || !v.Running {
+		return v, err
 	}
-	if state := fmt.Sprint(o.State, o.Why == policy.WhyPaused, o.Leases > 0); d.state.Swap(state) != state {
+	if v.Offer, err = d.offer(ctx); errors.Is(err, errNoProvider) {
+		return v, nil
+	} else if err != nil {
+		return v, err
+	}
+	v.Paused, v.TooExpensive = v.Why == policy.WhyPaused, term.TooExpensive(*v.Offer, m.Value.Params.Reserve)
+	if state := fmt.Sprint(v.State, v.Paused, v.Leases > 0); d.state.Swap(state) != state {
 		d.idle.stale.Store(true)
 	}
-	var devices []wire.Device
-	err = d.withLocalNode(r.Context(), func(ctx context.Context, cl *client.Client, id record.NodeID) (err error) {
-		devices, err = cl.Devices(ctx, id)
+	return v, nil
+}
+
+func (d *Dashboard) now(r *http.Request) (any, error) { return d.selling(r.Context()) }
+
+type gpuView struct {
+	wire.Device
+	UsedVRAM, Busy, Slots uint64
+}
+
+type gpusView struct {
+	GPUs     []gpuView
+	Standing *badge.Standing // nil in single-node mode, and until the ledger has been read
+}
+
+func (d *Dashboard) gpus(r *http.Request) (any, error) {
+	var v gpusView
+	// The part "now" reports a node that does not respond.
+	_ = d.withLocalNode(r.Context(), func(ctx context.Context, cl *client.Client, id record.NodeID) error {
+		devices, err := cl.Devices(ctx, id)
+		for _, x := range devices {
+			o := x.Offer
+			v.GPUs = append(v.GPUs, gpuView{x, o.Device.VRAM - min(x.FreeVRAM, o.Device.VRAM),
+				uint64(o.Leases), uint64(o.Slots)})
+		}
 		return err
 	})
-	if err != nil || len(devices) == 1 { // A node of an older release does not list its one device.
-		devices = nil
+	c := d.conn.Load()
+	if _, joined, _ := localnode.JoinedMesh(d.user.Home); len(v.GPUs) == 0 || !joined || c == nil || c.err != nil {
+		return v, nil
 	}
-	_, joined, err := localnode.JoinedMesh(d.user.Home)
-	return nowView{o, o.Why == policy.WhyPaused, !joined, devices}, err
+	standing, err := d.badge.get(d, r, staleWait, func(ctx context.Context) (s badge.Standing, _ error) {
+		id, errID := d.nodeID()
+		book, err := ledgerview.Badges(ctx, c.client, 0)
+		if err = errors.Join(errID, err); err != nil {
+			return s, err
+		}
+		_, now := book.Head()
+		return book.Standing(id, now), nil
+	})
+	if err == nil {
+		v.Standing = standing.Value
+	}
+	return v, nil
 }
 
 func (d *Dashboard) setAvailability(w http.ResponseWriter, r *http.Request) error {

@@ -61,9 +61,9 @@ func CheckRate(passed uint32, price, collateral record.Amount) uint32 {
 	return uint32(min(max(record.MulDiv(uint64(price), 2e6, uint64(price+collateral+negligible)), sampleRate), 1e6))
 }
 
-// ExcuseRate returns the least share of tasks that are recomputed if a wrong result could not be fined, in ppm. An honest
-// node is rarely short of memory, so all such tasks are checked. Another release is checked often enough that the
-// probation after a refund costs more than the cheating saves.
+// ExcuseRate returns the least share of tasks that are recomputed if a wrong result could not be fined, in ppm. An
+// honest node is rarely short of memory, so all such tasks are checked. Another release is checked often enough that
+// the probation after a refund costs more than the cheating saves.
 func ExcuseRate(constrained, otherRelease bool) uint32 {
 	switch {
 	case constrained:

@@ -1,4 +1,5 @@
 // Streams a job's output into the page.
+import { plot } from './curves.js';
 import { listen } from './live.js';
 
 const log = document.getElementById('log'), text = new TextDecoder(), maxPieces = 2000;
@@ -7,7 +8,9 @@ listen(location.pathname + '/log', {
   message({ data }) {
     const atEnd = log.scrollTop + log.clientHeight >= log.scrollHeight - 8;
     log.parentNode.hidden = false;
-    log.append(text.decode(Uint8Array.from(atob(data), c => c.charCodeAt(0)), { stream: true }));
+    const piece = text.decode(Uint8Array.from(atob(data), c => c.charCodeAt(0)), { stream: true });
+    log.append(piece);
+    plot(piece);
     if (log.childNodes.length > maxPieces) log.firstChild.remove();
     if (atEnd) log.scrollTop = log.scrollHeight;
   },

@@ -1,5 +1,5 @@
 // Drives each page through its main task in Chromium, from empty homes.
-// Arguments: meshctl, draw.wasm. SCREENSHOTS names a directory for screenshots.
+// Arguments: meshctl, draw.wasm, a GGUF file. SCREENSHOTS names a directory for screenshots.
 import assert from 'node:assert/strict';
 import { execFileSync, execSync, spawn } from 'node:child_process';
 import { once } from 'node:events';
@@ -10,7 +10,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import axe from 'axe-core';
 import { chromium } from 'playwright-core';
 
-const [program, wasm] = process.argv.slice(2), shots = process.env.SCREENSHOTS;
+const [program, wasm, model] = process.argv.slice(2), shots = process.env.SCREENSHOTS;
 const home = fs.mkdtempSync(tmpdir() + '/dashboard-'), children = [], errors = [];
 const meshctl = (...args) => execFileSync(program, ['--home', home, ...args], { stdio: 'pipe' }).toString().trim();
 process.on('exit', () => {
@@ -80,7 +80,9 @@ async function submit(fields) {
 
 await until(async () => (await fetch(node.url + '/readyz')).ok);
 await page.goto(link);
-await sees('#now', 'For sale');
+await sees('#roles', 'For sale');
+await sees('#wallet', '100.000 cr');
+await sees('.empty', 'No jobs yet');
 assert(!node.said.includes(token) && !page.url().includes(token));
 
 // These steps test the tenant page.
@@ -103,6 +105,7 @@ assert.match(await (await post({ module: { name: 'a.txt', mimeType: 'text/plain'
 
 await submit({ name: '=1+1', arg: markup });
 await sees('#log', 'still here: ' + markup);
+await sees('#curves figcaption', 'loss');
 await follow('Tenant');
 await sees('#jobs', 'With --min-vram 16GiB');
 await seesAnew('#costs', 'note=<script>');
@@ -121,6 +124,7 @@ await inspect('operator');
 // These steps test the provider page.
 await follow('Provider');
 await sees('#now', 'Working');
+await sees('#gpus', /Memory.*Load\s*1 of/s);
 await press('Take my machine back');
 await sees('#now', 'Yours');
 assert.match(meshctl('node', 'status'), /paused/);
@@ -136,6 +140,8 @@ await sees('#now', 'For sale');
 await sees('#idle', 'Idle: for sale');
 await page.getByLabel('Minimum price').fill('90');
 await sees('#estimate', /With this change\s+0\.000 cr/);
+await press('Save');
+await sees('#hours .notice', /this price does not apply.*--floor 0\.01/);
 await page.getByLabel('Minimum price').fill('0.01');
 await sees('#estimate', /With this change\s+0\.0*[1-9]/);
 await page.getByLabel('Friday 22:00').hover();
@@ -146,7 +152,7 @@ await page.getByLabel('Saturday 0:00').focus();
 for (const key of ['ArrowDown', 'Space']) await page.keyboard.press(key);
 await inspect('provider');
 await press('Save');
-await sees('#estimate', 'Saved');
+await sees('#hours .good', 'Saved');
 assert.match(read(home + '/policy.yaml'), /"fri"\], from: "00:00", until: "18:00"[^]*"sun"\], from: "01:00"/);
 await until(() => node.said.includes('policy reloaded'));
 
@@ -184,7 +190,7 @@ await inspect('entry');
 // These steps verify an entry of a mesh whose members have changed twice.
 const changed = ['--home', home + '/changed'], inChanged = (...args) =>
   JSON.parse(execFileSync(program, [...changed, ...args, '-o', 'json'], { stdio: 'pipe' }));
-const { id: changedID } = inChanged('mesh', 'init', '--addr', `127.0.0.1:${20_000 + process.pid % 10_000}`);
+const { id: changedID } = inChanged('mesh', 'init', '--name', 'lab', '--simulated', '--addr', `127.0.0.1:${20_000 + process.pid % 10_000}`);
 const keeper = await start(...changed, 'node', 'run', '--gateway', '--keeper');
 await until(() => keeper.said.includes('started'));
 for (const whose of [['--node'], []]) inChanged('mesh', 'mint', 'replace', inChanged('key', 'show', ...whose).public_key);
@@ -201,13 +207,87 @@ for (const [text, verdict] of [
   await press('Verify');
   await sees('#verify [role=status]', verdict);
 }
+
+// These steps invite a provider and a tenant to that mesh, and follow their money.
+const at = name => (...args) => execFileSync(program, ['--home', `${home}/${name}`, ...args], { stdio: 'pipe' }).toString().trim();
+const visit = (name, server) => page.goto(at(name)('dashboard', '--link', server.url));
+await visit('changed', keeper);
+await follow('Invite, deposit and pay');
+await sees('#invitations', 'None yet');
+await page.getByLabel('Uses').fill('4');
+await page.getByLabel('Public note').fill(markup);
+await press('Create an invitation');
+const invite = await page.locator('.secret').textContent();
+await inspect('invitation');
+const sell = (name, device) => start('--home', `${home}/${name}`, 'node', 'run', '--join', invite, '--name', name,
+  '--listen', '127.0.0.1:0', '--device', device, '--floor', '0.02');
+const [rack] = await Promise.all([sell('rack-3', 'sim:t4'), sell('workstation', 'sim:rtx4090')]);
+at('vision')('mesh', 'join', invite, '--name', 'vision');
+const buyer = await start('--home', home + '/vision', 'dashboard');
+await page.goto(buyer.url);
+await sees('#wallet', /lab\s+5\.000 cr/);
+await sees('#roles', 'It is not for sale');
+await follow('Provider');
+await sees('#now', 'Not for sale');
+await follow('Market');
+await sees('#offers', 'rack-3');
+await sees('#offers', 'workstation');
+at('vision')('submit', wasm, '--gpu', 't4', '--verify');
+await seesAnew('#classes', 'Income per node');
+await inspect('market');
+await follow('Overview');
+await inspect('overview-tenant');
+await follow('draw.wasm');
+await sees('#tasks', /rack-3.*passed, recomputed by/s);
+await inspect('job-checked');
+await follow('Models');
+await sees('#catalogue', 'None yet');
+await sees('#server', 'Not serving');
+for (const name of ['first', 'second']) at('vision')('models', 'add', model, '--name', name);
+await start('--home', home + '/vision', 'serve');
+await seesAnew('#catalogue', 'Chat in the playground');
+await inspect('models');
+await page.getByRole('link', { name: 'Chat in the playground' }).last().click();
+await page.locator('#send:enabled').waitFor();
+assert.equal(await page.getByLabel('Model', { exact: true }).first().inputValue(), 'second');
+
+await visit('rack-3', rack);
+await sees('.tiles', /Earned\s*0\.0*[1-9]/);
+await inspect('overview-provider');
+await follow('Provider');
+await seesAnew('#gpus', 'badge');
+await inspect('provider-member');
+
+at('rack-3')('account', 'withdraw', '1', '--external', markup);
+at('vision')('account', 'withdraw', '2');
+await visit('changed', keeper);
+await sees('.tiles', '2 pending');
+await follow('Operator');
+await sees('#withdrawals', markup);
+await sees('#invitations', markup);
+await page.getByLabel('Account ID').fill(JSON.parse(at('vision')('key', 'show', '-o', 'json')).short);
+await page.getByLabel('Credits to deposit').fill('10');
+await press('Deposit');
+await sees('#forms', 'Deposited');
+await inspect('operator-members');
+await page.getByLabel('Payment reference').first().fill('transfer-1');
+await page.getByRole('button', { name: 'Paid' }).first().click();
+await page.waitForURL(/#withdrawals/);
+at('changed')('exchange', 'set', '--currency', 'EUR', '--rate', '0.10', '--url', 'https://pay.example.org');
+await page.reload();
+await press('Approve');
+await sees('#withdrawals', /vision.*0\.20 EUR.*approved/s);
+await press('Revoke');
+await sees('#invitations', 'revoked');
+assert.match(at('vision')('account', 'show'), /free +12\.9.*pending +2\.000/s);
 await page.close();
 
 // These steps test access control.
 const key = meshctl('key', 'api', 'new', 'models', '-o', 'name'), owner = { authorization: 'Bearer ' + token };
 for (const [method, paths] of Object.entries({
-  GET: ['/provider', '/tenant', '/auditor', '/operator', job, job + '/log', picture, '/tenant/jobs.csv', '/auditor/statement', '/auditor/entries/0'],
-  POST: ['/provider/wish', '/provider/policy', '/tenant/jobs', job + '/cancel', '/auditor/check'],
+  GET: ['/', '/market', '/models', '/provider', '/tenant', '/auditor', '/operator', job, job + '/log', picture, '/tenant/jobs.csv', '/auditor/statement', '/auditor/entries/0'],
+  POST: ['/provider/wish', '/provider/policy', '/tenant/jobs', job + '/cancel', '/auditor/check',
+    '/operator/invitations', '/operator/invitations/x/revoke', '/operator/deposits', '/operator/withdrawals/x'],
 })) {
   for (const [want, headers] of [[401, {}], [401, { authorization: 'Bearer ' + key }], [403, { ...owner, host: 'other.example' }], [403, { ...owner, origin: 'http://other.example' }]]) {
     for (const path of paths) {
@@ -223,6 +303,7 @@ const alone = await start('--home', home + '/other', 'dashboard');
 page = await browser.newPage({ javaScriptEnabled: false });
 page.setDefaultTimeout(120_000);
 await page.goto(alone.url);
+await follow('Provider');
 await seesAnew('#now', 'For sale');
 await press('Estimate');
 await sees('#estimate', 'With this change');

@@ -14,7 +14,8 @@ async function call(path, options) {
     throw new Error('The server is not responding. Is meshctl serve running?');
   });
   if (response.ok) return response;
-  throw new Error(await response.json().then(body => body.error.message, () => `The server returned ${response.status}.`));
+  const { message, code } = await response.json().then(body => body.error, () => ({ message: `The server returned ${response.status}.` }));
+  throw Object.assign(new Error(message), { code });
 }
 
 async function* chunks(response) {
@@ -100,11 +101,10 @@ class Pane {
     const question = { role: 'user', content };
     this.say('user', content);
     const p = this.say('muted', this.model.replicas ? 'Waiting for the first token…' : 'Loading the model…');
-    const body = { ...this.body([...this.messages, question]), stream: true, stream_options: { continuous_usage_stats: true } };
     this.chat.ariaBusy = $('pre', this.root).hidden = true;
     this.show('.copied', '');
     try {
-      await this.follow(p, performance.now(), await call('/chat/completions', { method: 'POST', body: JSON.stringify(body), signal }));
+      await this.follow(p, performance.now(), await this.send(question, p, signal));
     } catch (error) {
       this.say(signal.aborted ? 'muted' : 'bad', signal.aborted ? 'Stopped.' : error.message);
     }
@@ -112,6 +112,22 @@ class Pane {
     if (p.className === 'assistant') this.messages.push(question, { role: 'assistant', content: p.textContent });
     else p.remove();
     return p.isConnected;
+  }
+
+  // The send method leaves out the older half of the chat for as long as it exceeds the model's context. If the question alone
+  // is too long, the chat stays as it was.
+  async send(question, p, signal) {
+    for (let kept = this.messages; ; kept = kept.slice(2 * Math.ceil(kept.length / 4))) {
+      const body = { ...this.body([...kept, question]), stream: true, stream_options: { continuous_usage_stats: true } };
+      try {
+        const response = await call('/chat/completions', { method: 'POST', body: JSON.stringify(body), signal });
+        if (kept !== this.messages) p.before(this.say('muted', `The chat outgrew the model's context, so its ${this.messages.length - kept.length} oldest messages are left out.`));
+        this.messages = kept;
+        return response;
+      } catch (error) {
+        if (error.code !== 'context_length_exceeded' || !kept.length) throw error;
+      }
+    }
   }
 
   async follow(p, began, response) {
@@ -171,7 +187,8 @@ async function load() {
     $('#login').hidden = !keyed;
   }
   Object.assign($('#notice'), { hidden: !notice, textContent: notice });
-  panes.forEach((pane, i) => pane.list(models[i]));
+  const linked = models.find(m => m.id === new URLSearchParams(location.search).get('model'));
+  panes.forEach((pane, i) => pane.list(i === 0 && linked || models[i]));
   $('#send').disabled = !models.length;
 }
 

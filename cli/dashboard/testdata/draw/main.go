@@ -8,8 +8,8 @@ import (
 )
 
 func main() {
-	for len(os.Args) > 1 {
-		fmt.Println("still here:", os.Args[1])
+	for step := 1; len(os.Args) > 1; step++ {
+		fmt.Printf("still here: %s\nstep %d: loss %.3f\n", os.Args[1], step, 4/float64(step))
 		time.Sleep(300 * time.Millisecond)
 	}
 	note, _ := os.ReadFile("/in/note.txt")

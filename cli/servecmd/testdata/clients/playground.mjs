@@ -52,5 +52,17 @@ await page.emulateMedia({ colorScheme: 'dark' });
 assert.equal(await page.evaluate(() => document.documentElement.scrollWidth), 375);
 await screenshot('phone');
 assert.deepEqual(errors, []);
+
+// A chat that outgrows the context loses its oldest messages. The browser logs the request that was too long.
+await page.getByRole('button', { name: 'New chat' }).click();
+const trimmed = page.getByText('oldest messages are left out');
+for (let turn = 0; !await trimmed.count(); turn++) {
+  assert(turn < 50, 'the chat was never trimmed');
+  await page.getByPlaceholder('Message').fill('Tom and his dog went to the park to play. '.repeat(6));
+  await page.keyboard.press('Enter');
+  await page.locator('#send').waitFor();
+}
+assert.deepEqual(await page.locator('.chat .bad').allTextContents(), []);
+assert.deepEqual(errors.filter(text => !text.includes('status of 400')), []);
 await browser.close();
 console.log('ok two chats side by side, their statistics, copied snippets, no console errors');
