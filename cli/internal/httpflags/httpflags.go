@@ -41,7 +41,7 @@ func Flags(what, addr string) []cli.Flag {
 func OriginFlag() cli.Flag {
 	return &cli.StringSliceFlag{
 		Name:  "http-origin",
-		Usage: "Allow requests from web pages of `ORIGIN`, such as http://localhost:5173; * requires API keys (repeatable)",
+		Usage: "Allow web pages of `ORIGIN`, such as http://localhost:5173; * requires API keys (repeatable)",
 	}
 }
 

@@ -178,7 +178,8 @@ func (e *Engine) endOfThought(output []int32, limit *protocol.ThoughtLimit) []in
 	for _, token := range output {
 		b.WriteString(e.tokenText(token))
 	}
-	if text := strings.TrimSpace(b.String()); !strings.HasPrefix(text, limit.Begin) || strings.Contains(text, limit.End) {
+	text := strings.TrimSpace(b.String())
+	if !strings.HasPrefix(text, limit.Begin) || strings.Contains(text, limit.End) {
 		return nil
 	}
 	return e.model.Tokenizer.Encode("\n" + limit.End)

@@ -74,8 +74,9 @@ func (p *Profile) Prepare(c Conversation, now time.Time) (out Prepared, err erro
 		return out, p.Err
 	}
 	outline, markers := outlineOf(c)
-	if len(c.Tools) > 0 && p.Tools != NativeTools { // The tools are then part of a system message, which may be dropped.
-		outline.Tools, markers = []json.RawMessage{[]byte(`{"function":"zqtools"}`)}, append(markers, marker{0, "zqtools"})
+	if len(c.Tools) > 0 && p.Tools != NativeTools { // The template may drop the system message that has the tools.
+		outline.Tools = []json.RawMessage{[]byte(`{"function":"zqtools"}`)}
+		markers = append(markers, marker{0, "zqtools"})
 	}
 	for _, a := range adaptations {
 		var text string
@@ -186,7 +187,8 @@ func (p *Profile) withTools(messages []Message, tools []json.RawMessage) []Messa
 	if p.Tools == ToolsInMessage {
 		messages[0].tools = "[" + strings.Join(functions, ", ") + "]"
 	} else {
-		messages[0].Content = paragraphs(messages[0].Content, fmt.Sprintf(toolInstructions, strings.Join(functions, "\n")))
+		instructions := fmt.Sprintf(toolInstructions, strings.Join(functions, "\n"))
+		messages[0].Content = paragraphs(messages[0].Content, instructions)
 	}
 	return messages
 }
@@ -263,7 +265,8 @@ func alternating(messages []Message, fold bool) (all []Message) {
 			all = append(all, Message{Role: "user"})
 		}
 		if last := len(all) - 1; last >= 0 && all[last].Role == m.Role && m.Role != "tool" {
-			all[last].Content, all[last].Calls = paragraphs(all[last].Content, m.Content), append(all[last].Calls, m.Calls...)
+			all[last].Content = paragraphs(all[last].Content, m.Content)
+			all[last].Calls = append(all[last].Calls, m.Calls...)
 		} else {
 			all = append(all, m)
 		}
@@ -292,7 +295,8 @@ func encodeMessages(messages []Message) []byte {
 	}, len(messages))
 	for i, m := range messages {
 		to := &all[i]
-		to.Role, to.Content, to.Name, to.Reasoning, to.CallID, to.Tools = m.Role, m.Content, m.Name, m.Reasoning, m.CallID, m.tools
+		to.Role, to.Content, to.Name = m.Role, m.Content, m.Name
+		to.Reasoning, to.CallID, to.Tools = m.Reasoning, m.CallID, m.tools
 		for _, c := range m.Calls {
 			to.Calls = append(to.Calls, call{c.ID, "function", function{c.Name, c.Arguments}})
 		}

@@ -27,19 +27,27 @@ func TestPrepareAdaptsOnlyWhatTheTemplateNeeds(t *testing.T) {
 	}{
 		"nothing":        {each(""), []Message{system, user, user, system}, "<system>S<user>U<user>U<system>S"},
 		"system refused": {refuses("m.role == 'system'"), []Message{system, user}, "<user>S\n\nU"},
-		"system dropped": {each("{% if m.role == 'system' %}{% continue %}{% endif %}"), []Message{system, user}, "<user>S\n\nU"},
-		"late system":    {refuses("m.role == 'system' and not loop.first"), []Message{system, user, system}, "<system>S<user>U\n\nS"},
-		"user first":     {refuses("loop.first and m.role != 'user'"), []Message{{Role: "assistant", Content: "A"}, user}, "<user><assistant>A<user>U"},
-		"call IDs":       {refuses("m.role == 'tool' and m.tool_call_id|length != 9"), calls, "<user>U<assistant>fg<tool>G<tool>F"},
-		"single calls":   {refuses("m.tool_calls|length > 1"), calls, "<user>U<assistant>f<tool>F<assistant>g<tool>G"},
-		"no tool role":   {refuses("m.role == 'tool'"), calls, "</tool_call><user><tool_response>\nG\n</tool_response><user><tool_response>\nF\n</tool_response>"},
+		"system dropped": {each("{% if m.role == 'system' %}{% continue %}{% endif %}"), []Message{system, user},
+			"<user>S\n\nU"},
+		"late system": {refuses("m.role == 'system' and not loop.first"), []Message{system, user, system},
+			"<system>S<user>U\n\nS"},
+		"user first": {refuses("loop.first and m.role != 'user'"), []Message{{Role: "assistant", Content: "A"},
+			user}, "<user><assistant>A<user>U"},
+		"call IDs": {refuses("m.role == 'tool' and m.tool_call_id|length != 9"), calls,
+			"<user>U<assistant>fg<tool>G<tool>F"},
+		"single calls": {refuses("m.tool_calls|length > 1"), calls, "<user>U<assistant>f<tool>F<assistant>g<tool>G"},
+		"no tool role": {refuses("m.role == 'tool'"), calls,
+			"</tool_call><user><tool_response>\nG\n</tool_response><user><tool_response>\nF\n</tool_response>"},
 	} {
 		got, err := Probe(tc.template, "").Prepare(Conversation{Messages: tc.messages}, time.Time{})
 		if !strings.HasSuffix(got.Text, tc.want) {
 			t.Errorf("%s: %q, %v; want %q", name, got.Text, err, tc.want)
 		}
 	}
-	got, err := Probe(each("")+"<end>", "").Prepare(Conversation{Messages: []Message{user}, Continue: true}, time.Time{})
+	got, err := Probe(
+		each("")+"<end>",
+		"",
+	).Prepare(Conversation{Messages: []Message{user}, Continue: true}, time.Time{})
 	if got.Text != "<user>U" {
 		t.Errorf("a continued message: %q, %v", got.Text, err)
 	}

@@ -15,7 +15,7 @@ type ToolSupport uint8
 const (
 	NoTools        ToolSupport = iota // the model has no chat template
 	ToolsInPrompt                     // the template ignores tools, so the system message describes them
-	ToolsInMessage                    // the template reads them from a field of the system message, as Phi-4-mini's does
+	ToolsInMessage                    // the template reads them from the system message, as Phi-4-mini's does
 	NativeTools
 )
 
@@ -55,9 +55,11 @@ const probeTool = `{"type":"function","function":{"name":"probe_tool","descripti
 
 // Probe renders test conversations with a model's template, and with its separate template for tools if it has one.
 func Probe(source, toolSource string) *Profile {
-	p := &Profile{template: New(&tokenizer.Tokenizer{Template: source, ToolTemplate: toolSource, Begin: tokenizer.None})}
+	t := &tokenizer.Tokenizer{Template: source, ToolTemplate: toolSource, Begin: tokenizer.None}
+	p := &Profile{template: New(t)}
 	question := Message{Role: "user", Content: "probe question"}
-	plain, err := p.template.Render(Input{Messages: encodeMessages([]Message{question})})
+	in := Input{Messages: encodeMessages([]Message{question})}
+	plain, err := p.template.Render(in)
 	if p.Err = err; err == nil && !strings.Contains(plain, question.Content) {
 		p.Err = errors.New("the model's chat template leaves out the user's message")
 	}
@@ -65,9 +67,11 @@ func Probe(source, toolSource string) *Profile {
 		return p
 	}
 	for _, variables := range []string{
-		`{"enable_thinking":true}`, `{"enable_thinking":false}`, `{"reasoning_effort":"low"}`, `{"reasoning_effort":"high"}`,
+		`{"enable_thinking":true}`, `{"enable_thinking":false}`,
+		`{"reasoning_effort":"low"}`, `{"reasoning_effort":"high"}`,
 	} {
-		text, err := p.template.Render(Input{Messages: encodeMessages([]Message{question}), Variables: []byte(variables)})
+		in.Variables = []byte(variables)
+		text, err := p.template.Render(in)
 		p.ThinkingSwitch = p.ThinkingSwitch || err == nil && text != plain
 	}
 	for _, markers := range Thoughts() {

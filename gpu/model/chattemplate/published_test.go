@@ -14,7 +14,9 @@ import (
 )
 
 // supportedFamilies matches the templates of the models that the engine can run.
-var supportedFamilies = regexp.MustCompile(`(?i)^(llama-?3|mistral|ministral|qwen[23]|gemma3?[._]|phi|smollm|deepseek_r1)`)
+var supportedFamilies = regexp.MustCompile(
+	`(?i)^(llama-?3|mistral|ministral|qwen[23]|gemma3?[._]|phi|smollm|deepseek_r1)`,
+)
 
 // TestPublishedTemplates compares renderings with those of Jinja2 that testdata/reference.py has recorded.
 func TestPublishedTemplates(t *testing.T) {
@@ -77,7 +79,10 @@ func checkAdapts(t *testing.T, name, source string) {
 	}
 	got, err := chattemplate.Probe(source, "").Prepare(chattemplate.Conversation{
 		Messages: []chattemplate.Message{
-			{Role: "system", Content: "part3"}, {Role: "system", Content: "part4"}, {Role: "assistant", Content: "part5"},
+			{
+				Role:    "system",
+				Content: "part3",
+			}, {Role: "system", Content: "part4"}, {Role: "assistant", Content: "part5"},
 			{Role: "user", Content: "part6"}, {Role: "user", Content: "part7"}, {Role: "assistant", Calls: calls},
 			{Role: "tool", CallID: "call_1", Content: "part8"}, {Role: "tool", CallID: "call_2", Content: "part9"},
 		},

@@ -37,9 +37,17 @@ var cases = []struct{ schema, fit, others string }{
 	},
 	{`{"type":"array","items":{"$id":"inner","$ref":"#/$defs/t","$defs":{"t":{"const":1}}}}`, `[1]`, `[2]`},
 	{`{"type":"array","items":[{"type":"boolean"},{"type":"null"}]}`, `[true,null]|[]`, `[null]|[true,null,1]`},
-	{`{"type":"array","prefixItems":[{"type":"boolean"},{"const":"a"}],"minItems":2}`, `[false,"a"]`, `[true]|[true,"b"]`},
+	{
+		`{"type":"array","prefixItems":[{"type":"boolean"},{"const":"a"}],"minItems":2}`,
+		`[false,"a"]`,
+		`[true]|[true,"b"]`,
+	},
 	{`{"type":"string","maxLength":65535}`, `"` + strings.Repeat("x", 9000) + `"`, `1`},
-	{`{"type":"string","maxLength":4,"allOf":[{"pattern":"^a"},{"pattern":"b$"}]}`, `"ab"|"a\n€b"`, `"a"|"ba"|"axxxb"`},
+	{
+		`{"type":"string","maxLength":4,"format":"ends_with","allOf":[{"pattern":"^a"},{"pattern":"b$"}]}`,
+		`"ab"|"a\n€b"`,
+		`"a"|"ba"|"axxxb"`,
+	},
 	{`{"type":"string","pattern":"^(?!\\.)(?!.*\\.\\.)[a-z.]+$","minLength":3}`, `"a.b"`, `".ab"|"a..b"|"ab"`},
 	{`{"type":"string","format":"date"}`, `"2024-02-29"|"2000-02-29"`, `"1900-02-29"|"2024-04-31"|"24-01-01"`},
 	{`{"type":"string","format":"ipv6"}`, `"::"|"1::8"|"1:2:3:4:5:6:7::"`, `"1:2:3:4::5:6:7:8"|"1::2::3"|"1:2"`},
@@ -202,7 +210,11 @@ func TestGeneratedTextIsValid(t *testing.T) {
 		checkGenerated(t, tc.schema, 8)
 	}
 	for format := range formats {
-		checkGenerated(t, `{"$schema":"http://json-schema.org/draft-07/schema#","type":"string","format":"`+format+`"}`, 4)
+		checkGenerated(
+			t,
+			`{"$schema":"http://json-schema.org/draft-07/schema#","type":"string","format":"`+format+`"}`,
+			4,
+		)
 	}
 }
 

@@ -219,12 +219,15 @@ const (
 	timeSpan   = `T(?:\d+H(?:\d+M(?:\d+S)?)?|\d+M(?:\d+S)?|\d+S)`
 	octet      = `(?:25[0-5]|2[0-4]\d|1\d\d|[1-9]?\d)`
 	hexDigit   = `[0-9a-fA-F]`
+	ipv4       = octet + `(?:\.` + octet + `){3}`
+	uuidHead   = hexDigit + `{8}-` + hexDigit + `{4}-`
+	uuidTail   = hexDigit + `{3}-[89abAB]` + hexDigit + `{3}-` + hexDigit + `{12}`
 	group      = hexDigit + `{1,4}`
 	label      = `[a-zA-Z0-9](?:-?[a-zA-Z0-9]){0,30}`
 	hostname   = `(?:` + label + `\.){0,3}[a-zA-Z](?:-?[a-zA-Z0-9]){0,30}`
 	uriChar    = `(?:[\w.~!$&'()*+,;=:@/-]|%` + hexDigit + `{2})`
 	uriTail    = `(?:\?(?:` + uriChar + `|\?)*)?(?:#` + uriChar + `*)?`
-	uriFormat  = `[a-z][a-z0-9+.-]*://(?:` + hostname + `|` + octet + `(?:\.` + octet + `){3})(?::[1-9]\d{0,3})?` +
+	uriFormat  = `[a-z][a-z0-9+.-]*://(?:` + hostname + `|` + ipv4 + `)(?::[1-9]\d{0,3})?` +
 		`(?:/` + uriChar + `*)?` + uriTail
 )
 
@@ -235,11 +238,12 @@ var formats = map[string]string{
 	"email":    `[a-zA-Z0-9]+(?:[._+-][a-zA-Z0-9]+)*@(?:` + label + `\.){1,3}[a-zA-Z]{2,24}`,
 	"hostname": hostname, "uri": uriFormat, "uri-reference": uriFormat + `|(?:/[\w.~-]+)+/?` + uriTail,
 	"uuid":  hexDigit + `{8}(?:-` + hexDigit + `{4}){3}-` + hexDigit + `{12}`,
-	"uuid4": hexDigit + `{8}-` + hexDigit + `{4}-4` + hexDigit + `{3}-[89abAB]` + hexDigit + `{3}-` + hexDigit + `{12}`,
-	"ipv4":  octet + `(?:\.` + octet + `){3}`,
+	"uuid1": uuidHead + "1" + uuidTail, "uuid4": uuidHead + "4" + uuidTail, "uuid7": uuidHead + "7" + uuidTail,
+	"ipv4": ipv4, "ipvanyaddress": ipv4,
+	"base64": `(?:[A-Za-z0-9+/]{4})*(?:[A-Za-z0-9+/]{2}==|[A-Za-z0-9+/]{3}=)?`,
 	// An address with "::" has at most seven groups.
-	"ipv6": group + `(?::` + group + `){7}|(?!(?::*` + hexDigit + `+(?::|$)){8})(?:` + group + `(?::` + group + `)*)?::(?:` +
-		group + `(?::` + group + `)*)?`,
+	"ipv6": group + `(?::` + group + `){7}|(?!(?::*` + hexDigit + `+(?::|$)){8})` +
+		`(?:` + group + `(?::` + group + `)*)?::(?:` + group + `(?::` + group + `)*)?`,
 }
 
 // anyString lists the formats that every string has, or that describe numbers.

@@ -36,7 +36,8 @@ func (m *machine) normalise(d *document, o *object) []*shape {
 		restrict(m.shapes(m.not(m.subschema(o, "not"), "not")))
 	}
 	if condition := m.subschema(o, "if"); o.has("if") && (o.has("then") || o.has("else")) {
-		restrict(m.union(m.and(condition, m.subschema(o, "then")), m.and(m.not(condition, "if"), m.subschema(o, "else"))))
+		otherwise := m.and(m.not(condition, "if"), m.subschema(o, "else"))
+		restrict(m.union(m.and(condition, m.subschema(o, "then")), otherwise))
 	}
 	for _, name := range []string{"dependentRequired", "dependentSchemas", "dependencies"} {
 		dependencies := o.members(name)
@@ -157,6 +158,11 @@ func (m *machine) constrainString(s *shape, o *object) {
 	if hasPattern {
 		s.text, _ = m.supportedPattern("pattern", source)
 	}
+	parts, _ := keyword[[]any](o, "allOf")
+	hasPattern = hasPattern || slices.ContainsFunc(parts, func(part any) bool {
+		o, ok := part.(*object)
+		return ok && o.has("pattern")
+	})
 	// zod spells out each format as a pattern. It names formats of its own, and its "time" has no offset.
 	switch format, hasFormat := keyword[string](o, "format"); {
 	case formats[format] != "":
@@ -197,7 +203,8 @@ func (m *machine) constrainObject(s *shape, o *object) {
 	}
 	required, _ := keyword[[]any](o, "required")
 	s.required = merged(textsOf(required, "required"))
-	s.names, s.rules, s.keys = merged(properties.names, s.required), []*memberRule{rule}, m.subschema(o, "propertyNames")
+	s.names, s.rules = merged(properties.names, s.required), []*memberRule{rule}
+	s.keys = m.subschema(o, "propertyNames")
 	s.declares = o.has("properties") || len(s.required) > 0
 	s.extensible = o.has("additionalProperties") || o.has("patternProperties")
 }
@@ -260,7 +267,8 @@ func (m *machine) exactlyOne(choices []*node) (all []*shape) {
 	for i, a := range choices {
 		for j, b := range choices[:i] {
 			if !m.disjoint(a, b, 2) {
-				exclusive[i], exclusive[j] = m.and(exclusive[i], m.not(b, "oneOf")), m.and(exclusive[j], m.not(a, "oneOf"))
+				exclusive[i] = m.and(exclusive[i], m.not(b, "oneOf"))
+				exclusive[j] = m.and(exclusive[j], m.not(a, "oneOf"))
 			}
 		}
 	}

@@ -184,12 +184,14 @@ func (m *machine) merge(a, b *shape) *shape {
 		return a
 	}
 	s := m.newShape(a.typ)
-	s.min, s.max, s.numbers, s.text = max(a.min, b.min), min(a.max, b.max), a.intersect(b.numbers), m.allOf(a.text, b.text)
+	s.min, s.max = max(a.min, b.min), min(a.max, b.max)
+	s.numbers, s.text = a.intersect(b.numbers), m.allOf(a.text, b.text)
 	for i := range max(len(a.prefix), len(b.prefix)) {
 		s.prefix = append(s.prefix, m.and(a.item(i), b.item(i)))
 	}
 	s.items, s.unique, s.keys = m.and(a.items, b.items), a.unique || b.unique, m.and(a.keys, b.keys)
-	s.names, s.required, s.rules = merged(a.names, b.names), merged(a.required, b.required), slices.Concat(a.rules, b.rules)
+	s.names, s.required = merged(a.names, b.names), merged(a.required, b.required)
+	s.rules = slices.Concat(a.rules, b.rules)
 	s.implied, s.declares, s.extensible = a.implied || b.implied, a.declares || b.declares, a.extensible || b.extensible
 	m.retain(32*len(s.names) + 8*(len(s.rules)+len(s.prefix)+len(s.except)+len(s.notSteps)))
 	return s
@@ -261,11 +263,12 @@ func (m *machine) hasValue(s *shape) bool {
 			return false
 		}
 	}
-	if slices.ContainsFunc(s.required, func(name string) bool { return !m.allowsProperty(s, name) }) {
+	forbidden := func(name string) bool { return !m.allowsProperty(s, name) }
+	if slices.ContainsFunc(s.required, forbidden) {
 		return false
 	}
 	if s.typ == objectType && s.min > len(s.required) && len(m.undeclaredKeys(s, nil)) == 0 &&
-		len(slices.DeleteFunc(slices.Clone(s.names), func(name string) bool { return !m.allowsProperty(s, name) })) < s.min {
+		len(slices.DeleteFunc(slices.Clone(s.names), forbidden)) < s.min {
 		return false
 	}
 	s.satisfiable = true

@@ -66,7 +66,8 @@ func (c *suiteCounts) run(t *testing.T, g suiteGroup, exact bool) {
 	}
 	open, err := Compile([]byte(opened))
 	if err != nil && strings.Contains(err.Error(), "does not resolve") || err == nil && len(open.Unsupported()) > 0 ||
-		err != nil && slices.ContainsFunc(unsupportedKeywords, func(k string) bool { return strings.Contains(schema, k) }) {
+		err != nil &&
+			slices.ContainsFunc(unsupportedKeywords, func(k string) bool { return strings.Contains(schema, k) }) {
 		if c.refused += len(g.Tests); testing.Verbose() && err == nil {
 			t.Logf("refused: %q", open.Unsupported())
 		}

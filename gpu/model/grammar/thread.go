@@ -252,7 +252,9 @@ func characters(prefix string, inJSON bool) (ranges [][2]rune, complete bool) {
 	case !utf8.FullRuneInString(prefix):
 		// The second byte of some sequences has a narrower range than the other continuation bytes.
 		lo, hi := rune(utf8.MaxRune), rune(0)
-		for _, rest := range []string{"\x80\x80\x80", "\x90\x80\x80", "\xa0\x80", "\x8f\xbf\xbf", "\x9f\xbf", "\xbf\xbf\xbf"} {
+		for _, rest := range []string{
+			"\x80\x80\x80", "\x90\x80\x80", "\xa0\x80", "\x8f\xbf\xbf", "\x9f\xbf", "\xbf\xbf\xbf",
+		} {
 			if c, size := utf8.DecodeRuneInString(prefix + rest); size > 1 {
 				lo, hi = min(lo, c), max(hi, c)
 			}
@@ -283,6 +285,7 @@ func escaped(prefix string) (ranges [][2]rune, complete bool) {
 		return nil, false
 	}
 	return append(ranges, [2]rune{
-		utf16.DecodeRune(max(lo, 0xd800), max(units[2], 0xdc00)), utf16.DecodeRune(min(hi, 0xdbff), min(units[3], 0xdfff)),
+		utf16.DecodeRune(max(lo, 0xd800), max(units[2], 0xdc00)),
+		utf16.DecodeRune(min(hi, 0xdbff), min(units[3], 0xdfff)),
 	}), len(prefix) == 12
 }

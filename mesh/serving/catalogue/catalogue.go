@@ -197,8 +197,8 @@ func NameOf(path string) string {
 // CheckName returns an error if its argument is not a valid model name.
 func CheckName(name string) error {
 	if len(name) > 100 || !validName.MatchString(name) {
-		return fmt.Errorf("invalid model name %q: use up to 100 letters, digits, dots, underscores, hyphens, slashes or "+
-			"colons, as in Qwen/Qwen3-0.6B or llama3.2:1b", name)
+		return fmt.Errorf("invalid model name %q: use up to 100 letters, digits, dots, underscores, hyphens, "+
+			"slashes or colons, as in Qwen/Qwen3-0.6B or llama3.2:1b", name)
 	}
 	return nil
 }

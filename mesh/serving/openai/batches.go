@@ -71,14 +71,18 @@ func (b *Batches) storeError(err error) error {
 	case err == nil || errors.As(err, new(*web.Error)):
 		return err
 	case errors.Is(err, batch.ErrNotFound):
-		return &web.Error{Status: 404, Code: "not_found", Message: err.Error() + "; GET /v1/files or /v1/batches lists yours"}
+		return &web.Error{
+			Status: 404, Code: "not_found", Message: err.Error() + "; GET /v1/files or /v1/batches lists yours",
+		}
 	case errors.Is(err, batch.ErrQuota):
 		return &web.Error{Status: 400, Code: "limit_reached", Message: err.Error()}
 	case errors.Is(err, batch.ErrConflict):
 		return &web.Error{Status: 400, Code: "invalid_state", Message: err.Error()}
 	}
 	b.cfg.API.Log.Error("store a file or batch", "err", err)
-	return &web.Error{Status: 500, Code: "server_error", Message: "the file or batch cannot be stored; see the server's log"}
+	return &web.Error{
+		Status: 500, Code: "server_error", Message: "the file or batch cannot be stored; see the server's log",
+	}
 }
 
 // batchEndpoints holds the handlers of the routes that a batch may use.
@@ -150,7 +154,8 @@ func (b *Batches) usageOf(response []byte) batch.Usage {
 	in := body.Usage
 	u := batch.Usage{
 		Input: in.Prompt + in.Input, Output: in.Total - in.Prompt - in.Input, Cost: picocredits(in.Cost),
-		Cached: in.PromptDetails.Cached + in.InputDetails.Cached, Reasoning: in.CompletionDetails.Reasoning + in.OutputDetails.Reasoning,
+		Cached:    in.PromptDetails.Cached + in.InputDetails.Cached,
+		Reasoning: in.CompletionDetails.Reasoning + in.OutputDetails.Reasoning,
 	}
 	if model := b.cfg.API.Pool.Model(body.Model); model != nil {
 		u.OnDemand = picocredits(b.cfg.OnDemand(model, u.Input-u.Cached, u.Output))
@@ -195,7 +200,9 @@ func (b *Batches) create(w http.ResponseWriter, r *http.Request) error {
 		w.Header().Set("X-Should-Retry", "false")
 		return b.cfg.API.httpError(r, err)
 	}
-	created, err := b.store.Create(batch.Batch{Owner: key.ID, Endpoint: q.Endpoint, Input: q.Input, Metadata: q.Metadata, Keep: keep})
+	created, err := b.store.Create(batch.Batch{
+		Owner: key.ID, Endpoint: q.Endpoint, Input: q.Input, Metadata: q.Metadata, Keep: keep,
+	})
 	return reply(w, describeBatch(created), err)
 }
 

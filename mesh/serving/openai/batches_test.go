@@ -33,13 +33,19 @@ func (s *server) startBatch(t *testing.T, key, endpoint string, fields ...string
 		lines += fmt.Sprintf(`{"custom_id":"r%d","method":"POST","url":%q,"body":%s}`+"\r\n\n", i, endpoint, with(f))
 	}
 	_, file := s.uploadFile(t, key, "batch", "\ufeff"+lines)
-	_, all := s.send(t, "POST /v1/batches", key, fmt.Sprintf(`{"input_file_id":%q,"endpoint":%q,"completion_window":"24h"}`, file, endpoint))
+	_, all := s.send(
+		t,
+		"POST /v1/batches",
+		key,
+		fmt.Sprintf(`{"input_file_id":%q,"endpoint":%q,"completion_window":"24h"}`, file, endpoint),
+	)
 	return all[0]
 }
 
 // await returns a batch once it has ended, with the lines of its output and error files.
 func (s *server) await(t *testing.T, key string, batch any) (_ any, results, errors []any) {
-	for ; at(batch, "status") == "in_progress" || at(batch, "status") == "cancelling"; time.Sleep(5 * time.Millisecond) {
+	for ; at(batch, "status") == "in_progress" || at(batch,
+		"status") == "cancelling"; time.Sleep(5 * time.Millisecond) {
 		w, _ := s.send(t, fmt.Sprint("GET /v1/batches/", at(batch, "id")), key, "")
 		batch = s.conforms(t, "Batch", w.Body.String())
 	}
@@ -56,7 +62,11 @@ func TestBatchAnswersAndBillsEachEndpoint(t *testing.T) {
 	s := newServer(t)
 	key, total := must(s.keys.Add(apikey.Key{Name: "own"})), 0.0
 	for endpoint := range batchEndpoints {
-		batch, results, errors := s.await(t, key, s.startBatch(t, key, endpoint, `"seed":1`, `"model":"none"`, `"seed":2`))
+		batch, results, errors := s.await(
+			t,
+			key,
+			s.startBatch(t, key, endpoint, `"seed":1`, `"model":"none"`, `"seed":2`),
+		)
 		first, _ := at(results, "0 response body usage cost").(float64)
 		second, _ := at(results, "1 response body usage cost").(float64)
 		if total += first + second; fmt.Sprint(at(batch, "request_counts")) != "map[completed:2 failed:1 total:3]" ||
@@ -91,7 +101,8 @@ func TestBatchesAndFilesBelongToTheirKey(t *testing.T) {
 		t.Errorf("deleting the input of a running batch: %v", all)
 	}
 	s.send(t, "POST /v1/batches/"+id+"/cancel", own, "")
-	if batch, _, errors := s.await(t, own, batch); at(batch, "status") != "cancelled" || at(errors, "0 error code") != "batch_cancelled" {
+	if batch, _, errors := s.await(t, own, batch); at(batch, "status") != "cancelled" ||
+		at(errors, "0 error code") != "batch_cancelled" {
 		t.Errorf("after cancelling: %v, %v", batch, errors)
 	}
 	if w, _ := s.send(t, "DELETE /v1/files/"+file, own, ""); w.Code != 200 {
@@ -102,12 +113,19 @@ func TestBatchesAndFilesBelongToTheirKey(t *testing.T) {
 func TestBatchStopsAtTheCapAndRefusesBadInput(t *testing.T) {
 	s := newServer(t)
 	key := must(s.keys.Add(apikey.Key{Name: "poor", Cap: 5}))
-	_, _, errors := s.await(t, key, s.startBatch(t, key, "/v1/completions", strings.Fields(strings.Repeat(`"max_tokens":150 `, 20))...))
+	_, _, errors := s.await(
+		t,
+		key,
+		s.startBatch(t, key, "/v1/completions", strings.Fields(strings.Repeat(`"max_tokens":150 `, 20))...),
+	)
 	if spent := must(s.keys.Spent(must(s.keys.Check(key)))); len(errors) < 10 || spent.Amount() != 5 ||
 		at(errors, "9 response body error code") != "insufficient_quota" {
 		t.Errorf("spent %d, with the errors %v", spent, errors)
 	}
-	if batch := s.startBatch(t, "", "/v1/completions", `"n":1`, `"stream":true`); at(batch, "errors data 0 line") != 3.0 {
+	if batch := s.startBatch(t, "", "/v1/completions", `"n":1`, `"stream":true`); at(
+		batch,
+		"errors data 0 line",
+	) != 3.0 {
 		t.Errorf("a line with stream: %v", batch)
 	}
 	if status, _ := s.uploadFile(t, "", "fine-tune", "{}"); status != 400 {

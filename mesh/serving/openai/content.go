@@ -102,7 +102,8 @@ func parseToolChoice(param string, raw json.RawMessage, parallel bool) (c toolCh
 	for _, t := range choice.Tools {
 		c.names = append(c.names, cmp.Or(t.Function.Name, t.Name))
 	}
-	if c.none, c.required = choice.Mode == "none", choice.Mode == "required"; !c.none && !c.required && choice.Mode != "auto" {
+	c.none, c.required = choice.Mode == "none", choice.Mode == "required"
+	if !c.none && !c.required && choice.Mode != "auto" {
 		return c, invalid(param, "must be none, auto, required, or one of the functions in tools")
 	}
 	return c, nil

@@ -28,13 +28,16 @@ var unsupported = map[string][]string{
 	"top_n_sigma": {useTopP, "-1"}, "mirostat": {useTopP, "0"}, "dynatemp_range": {useTopP, "0"},
 	"xtc_probability": {useTopP, "0"}, "samplers": {useTopP}, "use_beam_search": {useTopP},
 
-	"repetition_penalty": {usePenalties, "1"}, "repeat_penalty": {usePenalties, "1"}, "dry_multiplier": {usePenalties, "0"},
-	"length_penalty": {usePenalties, "1"}, "no_repeat_ngram_size": {usePenalties, "0"},
+	"repetition_penalty": {usePenalties, "1"}, "repeat_penalty": {usePenalties, "1"},
+	"dry_multiplier": {usePenalties, "0"}, "length_penalty": {usePenalties, "1"},
+	"no_repeat_ngram_size": {usePenalties, "0"},
 
 	"grammar": {useSchema}, "guided_grammar": {useSchema}, "structured_outputs": {useSchema},
-	"json_schema": {"use response_format"}, "response_format": {"use this route's own field for a format", `{"type":"text"}`},
+	"json_schema":     {"use response_format"},
+	"response_format": {"use this route's own field for a format", `{"type":"text"}`},
 
-	"min_tokens": {omit, "0"}, "ignore_eos": {"give the EOS token a logit_bias of -100"}, "stop_token_ids": {"use stop"},
+	"min_tokens": {omit, "0"}, "ignore_eos": {"give the EOS token a logit_bias of -100"},
+	"stop_token_ids":             {"use stop"},
 	"include_stop_str_in_output": {omit}, "bad_words": {"use logit_bias"}, "allowed_token_ids": {"use logit_bias"},
 	"truncate_prompt_tokens": {"shorten the prompt"}, "prompt_logprobs": {omit}, "n_predict": {"use max_tokens", "-1"},
 	"n": {"send several requests", "1"}, "best_of": {"request n choices with logprobs and select one", "1"},
@@ -45,7 +48,8 @@ var unsupported = map[string][]string{
 	"modalities": {"only text is supported", `["text"]`}, "audio": {"only text is supported"},
 	"verbosity": {"ask for it in the prompt", `"medium"`}, "web_search_options": {omit}, "moderation": {omit},
 	"background": {"use /v1/batches"}, "conversation": {"use previous_response_id"},
-	"context_management": {"shorten the conversation yourself"}, "container": {omit}, "mcp_servers": {"use function tools"},
+	"context_management": {"shorten the conversation yourself"}, "container": {omit},
+	"mcp_servers": {"use function tools"},
 }
 
 // withoutEffect lists the fields that never change an answer, and so are not worth reporting.

@@ -121,7 +121,8 @@ func (p *plan) addConversation(g *generation, profile *chattemplate.Profile) (th
 	if len(c.Messages) == 0 {
 		return thought, invalid("messages", "at least one message is required")
 	} else if profile.Err != nil {
-		return thought, invalid("model", "%v; add the model again with a valid template, or use /v1/completions", profile.Err)
+		return thought, invalid("model",
+			"%v; add the model again with a valid template, or use /v1/completions", profile.Err)
 	}
 	if c.Tools, err = p.addTools(g, profile); err != nil {
 		return thought, err
@@ -145,7 +146,8 @@ func (p *plan) addConversation(g *generation, profile *chattemplate.Profile) (th
 	end, markers := strings.TrimSpace(in.Text), profile.Thought
 	switch p.syntax.MayThink = begun == ""; {
 	case markers[0] == "":
-	case strings.HasSuffix(end, markers[0]), strings.HasPrefix(begun, markers[0]) && !strings.Contains(begun, markers[1]):
+	case strings.HasSuffix(end, markers[0]),
+		strings.HasPrefix(begun, markers[0]) && !strings.Contains(begun, markers[1]):
 		p.syntax.Thinking = markers[1]
 	case begun == "" && !strings.HasSuffix(end, markers[1]):
 		thought = markers
@@ -173,7 +175,8 @@ func (p *plan) addTools(g *generation, profile *chattemplate.Profile) (definitio
 			t.Parameters = nil
 		}
 		if choice.names == nil || slices.Contains(choice.names, t.Name) {
-			p.syntax.Tools = append(p.syntax.Tools, output.Tool{Name: t.Name, Parameters: t.Parameters, Strict: t.Strict})
+			p.syntax.Tools = append(p.syntax.Tools,
+				output.Tool{Name: t.Name, Parameters: t.Parameters, Strict: t.Strict})
 		}
 		t.Strict = false // Models were trained on definitions without this field.
 		definitions = append(definitions, fmt.Appendf(nil, `{"type":"function","function":%s}`, encode(t)))
@@ -188,7 +191,9 @@ func (p *plan) addTools(g *generation, profile *chattemplate.Profile) (definitio
 var efforts = []string{"none", "minimal", "low", "medium", "high", "xhigh", "max"}
 
 // variables adds the template's switches for the effort to the variables that the request has set itself.
-func (r reasoning) variables(p *chattemplate.Profile, own map[string]json.RawMessage) (map[string]json.RawMessage, error) {
+func (r reasoning) variables(
+	p *chattemplate.Profile, own map[string]json.RawMessage,
+) (map[string]json.RawMessage, error) {
 	wanted, thinks := r.effort != "none" && r.effort != "minimal", p.Thought[0] != ""
 	switch {
 	case r.effort == "":

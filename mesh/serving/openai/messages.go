@@ -270,7 +270,8 @@ func (e *messagesEncoder) delta(c *completion, d delta) {
 			output.Text: {"text_delta", "text"}, output.Reasoning: {"thinking_delta", "thinking"},
 			output.Call: {"input_json_delta", "partial_json"},
 		}[p.Kind]
-		c.sendTyped("content_block_delta", object{"index": ev.Part, "delta": object{"type": names[0], names[1]: ev.Text}})
+		c.sendTyped("content_block_delta",
+			object{"index": ev.Part, "delta": object{"type": names[0], names[1]: ev.Text}})
 	}
 }
 

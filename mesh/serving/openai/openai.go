@@ -83,8 +83,8 @@ func (a API) Mount(s *web.Server) {
 	s.Handle("/", web.Public, a.withErrors(func(_ http.ResponseWriter, r *http.Request) error {
 		return &web.Error{
 			Status: 404, Code: "unknown_url",
-			Message: fmt.Sprintf("no route for %.10s %.80s; /openapi.yaml lists the routes, and the base URL must end in /v1 "+
-				"for OpenAI's clients but not for Anthropic's", r.Method, r.URL.Path),
+			Message: fmt.Sprintf("no route for %.10s %.80s; /openapi.yaml lists the routes, and the base URL "+
+				"must end in /v1 for OpenAI's clients but not for Anthropic's", r.Method, r.URL.Path),
 		}
 	}))
 	html := page

@@ -33,8 +33,10 @@ import (
 	"idlemesh/mesh/serving/web"
 )
 
-const template = `{% if tools %}{% for t in tools %}{{ t.function.name }};{% endfor %}{% endif %}{% for m in messages %}{{ m.role }}: {{ m.content }}` +
-	`{% if m.tool_calls and m.tool_calls[0].function.arguments.n != 1 %}{{ raise_exception('n is not 1') }}{% endif %}{% endfor %}`
+const template = `{% if tools %}{% for t in tools %}{{ t.function.name }};{% endfor %}{% endif %}` +
+	`{% for m in messages %}{{ m.role }}: {{ m.content }}` +
+	`{% if m.tool_calls and m.tool_calls[0].function.arguments.n != 1 %}{{ raise_exception('n is not 1') }}` +
+	`{% endif %}{% endfor %}`
 
 func must[T any](v T, err error) T {
 	if err != nil {
@@ -62,7 +64,8 @@ func document() (doc object) {
 func launcher(t testing.TB, files map[string][]byte) replica.Launcher {
 	batches := map[string]*llm.Batch{}
 	for name, file := range files {
-		batches[name] = must(llm.OpenBatch(modeltest.NewDevice(t, file), "model", func(string) (*io.SectionReader, error) {
+		batches[name] = must(llm.OpenBatch(modeltest.NewDevice(t, file), "model", func(string) (*io.SectionReader,
+			error) {
 			return io.NewSectionReader(bytes.NewReader(file), 0, int64(len(file))), nil
 		}, llm.BatchLimits{Texts: 4, Context: contextOf(name), Cache: 4 * contextOf(name)}))
 		batches[name].Reference = kernel.Reference{FLOPS: 1e10}
@@ -121,7 +124,8 @@ func newServerWith(t testing.TB, scripts map[string]scripted) *server {
 			Template: script.template, ToolTemplate: script.toolTemplate, Batch: 4, Context: contextOf(name),
 		}})
 	}
-	s.API = API{Pool: replica.New(func() []catalogue.Entry { return entries }, launcher(t, files), replica.Config{Log: log}),
+	s.API = API{Pool: replica.New(func() []catalogue.Entry { return entries }, launcher(t, files),
+		replica.Config{Log: log}),
 		Meter: apikey.NewMeter(s.keys), Price: func(replica.Status) float64 { return 1 }, Log: log}
 	s.Batches = must(OpenBatches(BatchConfig{
 		API: s.API, Dir: t.TempDir(), Keys: s.keys,
@@ -203,11 +207,13 @@ func (s *server) send(t *testing.T, route, key, body string) (w *httptest.Respon
 
 // The "with" helper returns a request body that is valid for every route and has the given additional fields.
 func with(fields string) string {
-	return `{"model":"m","seed":1,"max_tokens":8,"prompt":"a","input":"a","messages":[{"role":"user","content":"a question of more than a page"}],` +
+	return `{"model":"m","seed":1,"max_tokens":8,"prompt":"a","input":"a","messages":[{"role":"user",` +
+		`"content":"a question of more than a page"}],` +
 		fields + `}`
 }
 
-const tools = `"max_tokens":150,"tools":[{"function":{"name":"other"}},{"function":{"name":"f","parameters":{"properties":{"n":{"$ref":"#/$defs/n"}},"required":["n"],"$defs":{"n":{"const":1}}}}}]`
+const tools = `"max_tokens":150,"tools":[{"function":{"name":"other"}},{"function":{"name":"f",` +
+	`"parameters":{"properties":{"n":{"$ref":"#/$defs/n"}},"required":["n"],"$defs":{"n":{"const":1}}}}}]`
 
 var requests = []struct {
 	route, fields string
@@ -227,10 +233,12 @@ var requests = []struct {
 		"choices 0 logprobs content 7 top_logprobs 0 token", " w300",
 	},
 	{chat, `"stream":true,"stream_options":{"include_usage":true}`, 200, "usage completion_tokens", "8"},
-	{chat, tools + `,"tool_choice":{"function":{"name":"f"}}`, 200, "choices 0 message tool_calls 0 function name", "f"},
+	{chat, tools + `,"tool_choice":{"function":{"name":"f"}}`, 200, "choices 0 message tool_calls 0 function name",
+		"f"},
 	{chat, tools + `,"tool_choice":"required","stream":true`, 200, "choices 0 finish_reason", "tool_calls"},
 	{
-		chat, `"messages":[{"role":"assistant","content":null,"tool_calls":[{"id":"1","type":"function","function":{"name":"f","arguments":"{\"n\":1}"}}]}]`,
+		chat, `"messages":[{"role":"assistant","content":null,"tool_calls":[{"id":"1","type":"function",` +
+			`"function":{"name":"f","arguments":"{\"n\":1}"}}]}]`,
 		200, "model", "m",
 	},
 	{chat, `"messages":[{"role":"assistant","tool_calls":[{}]}]`, 400, "error code", "invalid_value"},

@@ -117,8 +117,8 @@ func checkRange[T int | float32](param string, v, lo, hi T) error {
 }
 
 func (o options) check(prompts int) error {
-	err := cmp.Or(checkRange("n", o.N, 1, min(maxN, maxChoices/prompts)), checkRange("temperature", o.Temperature, 0, 2),
-		checkRange("top_p", o.TopP, 0, 1),
+	err := cmp.Or(checkRange("n", o.N, 1, min(maxN, maxChoices/prompts)),
+		checkRange("temperature", o.Temperature, 0, 2), checkRange("top_p", o.TopP, 0, 1),
 		checkRange("top_k", o.TopK, -1, 1<<20), checkRange("presence_penalty", o.Presence, -2, 2),
 		checkRange("frequency_penalty", o.Frequency, -2, 2))
 	for _, v := range o.Bias {

@@ -21,7 +21,8 @@ type responsesEncoder struct {
 }
 
 func (e *responsesEncoder) itemID(p output.Part, index int) string {
-	return fmt.Sprintf("%s_%s_%d", [...]string{output.Text: "msg", output.Reasoning: "rs", output.Call: "fc"}[p.Kind], e.id, index)
+	prefix := [...]string{output.Text: "msg", output.Reasoning: "rs", output.Call: "fc"}[p.Kind]
+	return fmt.Sprintf("%s_%s_%d", prefix, e.id, index)
 }
 
 // textPart returns the only element of a message's content, or of a reasoning item's summary.
@@ -37,7 +38,8 @@ func (e *responsesEncoder) item(ch *choice, index int, finished bool) object {
 	p, text, parts, status := ch.Parts[index], "", []object{}, "in_progress"
 	if finished {
 		text, status = string(p.Text), "completed"
-		if parts = append(parts, textPart(p.Kind, text, ch.tokens[:ch.sent])); index == len(ch.Parts)-1 && ch.finish == finishLength {
+		parts = append(parts, textPart(p.Kind, text, ch.tokens[:ch.sent]))
+		if index == len(ch.Parts)-1 && ch.finish == finishLength {
 			status = "incomplete"
 		}
 	}
@@ -46,7 +48,9 @@ func (e *responsesEncoder) item(ch *choice, index int, finished bool) object {
 	case output.Reasoning:
 		return object{"type": "reasoning", "id": id, "summary": parts}
 	case output.Call:
-		return object{"type": "function_call", "id": id, "status": status, "call_id": p.ID, "name": p.Name, "arguments": text}
+		return object{
+			"type": "function_call", "id": id, "status": status, "call_id": p.ID, "name": p.Name, "arguments": text,
+		}
 	}
 	return object{"type": "message", "id": id, "status": status, "role": "assistant", "content": parts}
 }
@@ -56,7 +60,8 @@ func (e *responsesEncoder) response(c *completion) object {
 	q := e.request
 	o := object{
 		"id": "resp_" + e.id, "object": "response", "created_at": c.created, "model": c.Model, "status": "in_progress",
-		"output": []object{}, "usage": nil, "error": nil, "incomplete_details": nil, "instructions": orNull(q.Instructions),
+		"output": []object{}, "usage": nil, "error": nil, "incomplete_details": nil,
+		"instructions":         orNull(q.Instructions),
 		"previous_response_id": orNull(q.Previous), "max_output_tokens": c.MaxTokens, "store": q.Store,
 		"temperature": q.Temperature, "top_p": q.TopP, "metadata": q.Metadata, "text": q.Text, "truncation": "disabled",
 		"tools": q.Tools, "tool_choice": q.ToolChoice, "parallel_tool_calls": q.Parallel,
@@ -143,7 +148,8 @@ func (e *responsesEncoder) delta(c *completion, d delta) {
 		kind := d.Parts[ev.Part].Kind
 		if ev.Begins {
 			e.closeItem(c)
-			e.send(c, "response.output_item.added", object{"output_index": ev.Part, "item": e.item(d.choice, ev.Part, false)})
+			e.send(c, "response.output_item.added",
+				object{"output_index": ev.Part, "item": e.item(d.choice, ev.Part, false)})
 			if e.items++; kind != output.Call {
 				e.sendPart(c, itemEvents[kind].element+".added", object{"part": textPart(kind, "", nil)})
 			}

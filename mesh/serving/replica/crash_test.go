@@ -37,7 +37,10 @@ func (w *fixture) poison(token int32) *atomic.Int32 {
 			}
 			b, err := call(ctx, b)
 			if reply, _ := protocol.Decode[protocol.Reply](b); dead.Err() == nil &&
-				slices.ContainsFunc(reply.Events, func(ev protocol.Event) bool { return ev.ID == poisoned && ev.Token == token }) {
+				slices.ContainsFunc(
+					reply.Events,
+					func(ev protocol.Event) bool { return ev.ID == poisoned && ev.Token == token },
+				) {
 				crashes.Add(1)
 				die()
 			}
@@ -74,7 +77,11 @@ func TestCrashFailsOnlyItsRequest(t *testing.T) {
 func TestBackgroundRequestsYieldTheirSlots(t *testing.T) {
 	withFixture(t, 1, Config{Min: 1, Queue: 1}, func(t *testing.T, w *fixture) {
 		time.Sleep(time.Second)
-		o, _ := w.SubmitAs(Caller{Charge: free, Background: true}, "m", slices.Repeat([]protocol.Request{{MaxTokens: 200}}, 9))
+		o, _ := w.SubmitAs(
+			Caller{Charge: free, Background: true},
+			"m",
+			slices.Repeat([]protocol.Request{{MaxTokens: 200}}, 9),
+		)
 		time.Sleep(time.Second)
 		var pauses []<-chan time.Duration
 		for range 4 {

@@ -18,7 +18,8 @@ func ParseOrigin(text string) (string, error) {
 	}
 	u, err := url.Parse(strings.ToLower(strings.TrimSuffix(text, "/")))
 	if err != nil || u.Host == "" || strings.Contains(u.Host, "*") || u.String() != u.Scheme+"://"+u.Host {
-		return "", fmt.Errorf("%q: expected SCHEME://HOST[:PORT] without a path, such as http://localhost:5173, or *", text)
+		return "", fmt.Errorf("%q: expected SCHEME://HOST[:PORT] without a path, such as http://localhost:5173, or *",
+			text)
 	}
 	if u.Scheme == "http" && u.Port() == "80" || u.Scheme == "https" && u.Port() == "443" {
 		u.Host = strings.TrimSuffix(u.Host, ":"+u.Port())
@@ -27,7 +28,8 @@ func ParseOrigin(text string) (string, error) {
 }
 
 func (s *Server) allowsOrigin(origin string) bool {
-	return origin != "" && (slices.Contains(s.cfg.Origins, AnyOrigin) || slices.Contains(s.cfg.Origins, strings.ToLower(origin)))
+	return origin != "" &&
+		(slices.Contains(s.cfg.Origins, AnyOrigin) || slices.Contains(s.cfg.Origins, strings.ToLower(origin)))
 }
 
 // serveCrossOrigin answers a request from an allowed origin. Browsers may not send cookies with it.

@@ -38,7 +38,8 @@ func (e *Error) Anthropic() any {
 		429: "rate_limit_error", 500: "api_error", 503: "overloaded_error",
 	}[e.Status]
 	return map[string]any{
-		"type": "error", "error": map[string]string{"type": cmp.Or(kind, "invalid_request_error"), "message": e.Message},
+		"type":  "error",
+		"error": map[string]string{"type": cmp.Or(kind, "invalid_request_error"), "message": e.Message},
 	}
 }
 

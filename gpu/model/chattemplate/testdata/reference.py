@@ -4,9 +4,10 @@ Usage: reference.py DIRECTORY…, each with *.jinja files
 """
 import json
 import sys
-from datetime import datetime
+from datetime import datetime, timezone
 from pathlib import Path
 
+from jinja2 import TemplateError
 from transformers.utils.chat_template_utils import _compile_jinja_template
 
 WEATHER = {"type": "function", "function": {
@@ -50,7 +51,7 @@ CASES = [
 
 
 def main():
-    now = datetime(2025, 3, 4, 15, 6, 7)
+    now = datetime(2025, 3, 4, 15, 6, 7, tzinfo=timezone.utc)
     for path in sorted(p for directory in sys.argv[1:] for p in Path(directory).glob("*.jinja")):
         source, cases = path.read_text(encoding="utf-8"), []
         for case in CASES:
@@ -60,7 +61,7 @@ def main():
                     eos_token="</s>", add_generation_prompt=not case.get("no_reply"), strftime_now=now.strftime,
                     **case.get("variables", {}))
                 cases.append({**case, "text": text})
-            except Exception as e:
+            except (TemplateError, TypeError) as e:
                 cases.append({**case, "error": repr(e)})
         print(json.dumps({"name": path.name, "source": source, "cases": cases}))
 

@@ -150,7 +150,8 @@ func (c call) dictFilter(name string, v any) any {
 	if c.str(c.optional(1, "by", "key")) == "value" {
 		part = 1
 	}
-	return c.sorted(c.pairs(d), c.sortKey(part, c.optional(0, "case_sensitive", false)), c.optional(2, "reverse", false))
+	key := c.sortKey(part, c.optional(0, "case_sensitive", false))
+	return c.sorted(c.pairs(d), key, c.optional(2, "reverse", false))
 }
 
 // follow returns the part of v that an index or a dotted path names, or v itself if the path is None.

@@ -53,7 +53,8 @@ func TestLimits(t *testing.T) {
 		"{% set s = 'x' * 999999 %}{% for i in range(9999) %}{{ 'y' in s }}{% endfor %}",
 		"{{ range(10 ** 12) }}", "{{ 'x' * 10 ** 15 }}", "{{ [1] * 10 ** 15 }}", "{{ [1]|tojson(indent=10 ** 9) }}",
 		"{{ ('x' * 9999).replace('x', 'y' * 9999) }}", "{{ range(9999)|join('x' * 9999) }}",
-		grow("'x'", "n.v ~ n.v", "1"), grow("[]", "[n.v]", "n.v"), grow("[]", "[n.v, n.v] if i < 60 else n.v", "n.v == n.v"),
+		grow("'x'", "n.v ~ n.v", "1"), grow("[]", "[n.v]", "n.v"), grow("[]", "[n.v, n.v] if i < 60 else n.v",
+			"n.v == n.v"),
 		"{{ " + strings.Repeat("(", 9999) + " }}", "{{ 1" + strings.Repeat("+1", 9999) + " }}",
 		strings.Repeat("{% if 1 %}", 9999), strings.Repeat("x", maxSource+1),
 	} {

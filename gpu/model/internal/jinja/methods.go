@@ -248,7 +248,11 @@ func partition(s, separator string, fromRight bool) tuple {
 
 func (c call) hasAffix(s string, has func(s, affix string) bool) bool {
 	if affixes, ok := c.required(0, "").(tuple); ok {
-		return slices.ContainsFunc(affixes, func(affix any) bool { c.step(1); c.scan(affix); return has(s, c.str(affix)) })
+		return slices.ContainsFunc(affixes, func(affix any) bool {
+			c.step(1)
+			c.scan(affix)
+			return has(s, c.str(affix))
+		})
 	}
 	return has(s, c.text(0, ""))
 }

@@ -133,7 +133,8 @@ func (b *Batch) validate(input io.Reader) error {
 		case !utf8.Valid(line) || bytes.IndexByte(line, 0) >= 0:
 			report("invalid_json_line", "the line is not UTF-8; save the file in that encoding")
 		case err != nil:
-			report("invalid_json_line", "each line must be one JSON object with custom_id, method, url and body: %.200v", err)
+			report("invalid_json_line",
+				"each line must be one JSON object with custom_id, method, url and body: %.200v", err)
 		case r.CustomID == "" || len(r.CustomID) > 512:
 			report("invalid_request", "custom_id must be a text of 1 to 512 bytes")
 		case ids[r.CustomID]:
@@ -193,7 +194,8 @@ func (s *Store) checkBatchQuotaLocked(owner string) error {
 		}
 	}
 	if unfinished >= maxUnfinished || all >= maxOwnerItems {
-		return fmt.Errorf("%w of %d unfinished batches, or %d in 30 days; wait for some to end", ErrQuota, maxUnfinished, maxOwnerItems)
+		return fmt.Errorf("%w of %d unfinished batches, or %d in 30 days; wait for some to end",
+			ErrQuota, maxUnfinished, maxOwnerItems)
 	}
 	return nil
 }

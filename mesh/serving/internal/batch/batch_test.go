@@ -40,7 +40,8 @@ func withFixture(t *testing.T, fails func(Request) error, test func(*fixture)) {
 	synctest.Test(t, func(t *testing.T) {
 		f := &fixture{t: t, cfg: Config{
 			Dir: dir + "/batches", Keys: apikey.In(dir), Log: slog.New(slog.DiscardHandler), Concurrency: func(string) int { return 4 },
-			Execute: func(ctx context.Context, _ apikey.Key, r Request, charge func(apikey.Picocredits) error) (Answer, error) {
+			Execute: func(ctx context.Context, _ apikey.Key, r Request,
+				charge func(apikey.Picocredits) error) (Answer, error) {
 				err := errors.Join(fails(r), charge(price))
 				delay.Sleep(ctx, time.Second)
 				return Answer{Status: 200, Body: r.Body, Usage: Usage{Cost: price}}, errors.Join(err, ctx.Err())
@@ -112,7 +113,8 @@ func TestEachRequestIsAnsweredAndBilledOnceAcrossKills(t *testing.T) {
 				t.Errorf("line %d is %s", i, line)
 			}
 		}
-		if paid := must(f.cfg.Keys.Spent(f.key)); b.Status != Completed || len(results) != 40 || paid != 40*price || b.Cost != paid {
+		if paid := must(f.cfg.Keys.Spent(f.key)); b.Status != Completed || len(results) != 40 || paid != 40*price ||
+			b.Cost != paid {
 			t.Errorf("%+v has %d results, and the key paid %d", b, len(results), paid)
 		}
 	})
@@ -137,7 +139,10 @@ func TestBatchWaitsForCapacityUntilItExpires(t *testing.T) {
 		time.Sleep(Window + 2*time.Minute)
 		b = must(f.Batch(f.key.ID, b.ID))
 		if failed := f.read(b.Errors); b.Status != Expired || b.Completed != 1 || b.Failed != 2 ||
-			!strings.Contains(failed, "batch_expired") || !strings.Contains(failed, "server_error") || b.Cost > 2*price {
+			!strings.Contains(
+				failed,
+				"batch_expired",
+			) || !strings.Contains(failed, "server_error") || b.Cost > 2*price {
 			t.Errorf("%+v: %s", b, failed)
 		}
 		f.expire(time.Now().Add(Retention))
@@ -153,7 +158,8 @@ func TestRevokedKeyStopsItsBatch(t *testing.T) {
 		time.Sleep(1500 * time.Millisecond)
 		must(f.cfg.Keys.Remove("k"))
 		time.Sleep(time.Minute)
-		if b = must(f.Batch(f.key.ID, b.ID)); b.Completed != 8 || strings.Count(f.read(b.Errors), "invalid_api_key") != 12 {
+		if b = must(f.Batch(f.key.ID, b.ID)); b.Completed != 8 ||
+			strings.Count(f.read(b.Errors), "invalid_api_key") != 12 {
 			t.Errorf("%+v", b)
 		}
 	})
@@ -164,7 +170,10 @@ func TestQuotas(t *testing.T) {
 		for range maxUnfinished {
 			f.create(lines(1))
 		}
-		if _, err := f.Create(Batch{Owner: f.key.ID, Endpoint: "/u", Input: f.Files(f.key.ID)[0].ID}); !errors.Is(err, ErrQuota) {
+		if _, err := f.Create(Batch{Owner: f.key.ID, Endpoint: "/u", Input: f.Files(f.key.ID)[0].ID}); !errors.Is(
+			err,
+			ErrQuota,
+		) {
 			t.Errorf("one more batch: %v", err)
 		}
 		f.mu.Lock()
@@ -188,7 +197,8 @@ var invalidInputs = map[string]string{
 func TestValidation(t *testing.T) {
 	check := func(text, want string) {
 		b := Batch{Endpoint: "/u"}
-		if err := b.validate(strings.NewReader(text)); err != nil || len(b.Problems) != 1 || b.Problems[0].Code != want {
+		if err := b.validate(strings.NewReader(text)); err != nil || len(b.Problems) != 1 ||
+			b.Problems[0].Code != want {
 			t.Errorf("%.80q: %v, %v; want %s", text, b.Problems, err, want)
 		}
 	}
@@ -205,7 +215,8 @@ func FuzzValidate(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, text string) {
 		b := Batch{Endpoint: "/u"}
-		if err := b.validate(strings.NewReader(text)); err != nil || len(b.Problems) == 0 && (b.Total == 0 || b.Model == "") {
+		if err := b.validate(strings.NewReader(text)); err != nil ||
+			len(b.Problems) == 0 && (b.Total == 0 || b.Model == "") {
 			t.Errorf("%+v, %v", b, err)
 		}
 	})

@@ -159,7 +159,8 @@ func (r *run) answer(ctx context.Context, line int, q Request) (result, bool) {
 	for failures := 0; ctx.Err() == nil; delay.Sleep(ctx, retryPause) {
 		key, err := r.cfg.Keys.ByID(r.batch.Owner)
 		if errors.Is(err, apikey.ErrUnknown) || errors.Is(err, apikey.ErrExpired) {
-			return result{entry: r.entry(line, q, Answer{}, &Problem{Code: "invalid_api_key", Message: err.Error()})}, true
+			problem := &Problem{Code: "invalid_api_key", Message: err.Error()}
+			return result{entry: r.entry(line, q, Answer{}, problem)}, true
 		}
 		var a Answer
 		var charged atomic.Uint64
@@ -180,10 +181,12 @@ func (r *run) answer(ctx context.Context, line int, q Request) (result, bool) {
 		case err == nil:
 			a.Usage = Usage{Cost: held, OnDemand: held}
 		case ended && held > 0: // As on demand, the work for a request that its owner has stopped is billed.
-			a, problem = Answer{Usage: Usage{Cost: held, OnDemand: held}}, &Problem{Code: end.code, Message: end.message}
+			a = Answer{Usage: Usage{Cost: held, OnDemand: held}}
+			problem = &Problem{Code: end.code, Message: end.message}
 		case failures >= maxAttempts && ctx.Err() == nil:
 			r.cfg.Log.Warn("batch request failed", "batch", r.batch.ID, "line", line, "why", err)
-			a, problem = Answer{}, &Problem{Code: "server_error", Message: "the request failed repeatedly; see the server's log"}
+			a = Answer{}
+			problem = &Problem{Code: "server_error", Message: "the request failed repeatedly; see the server's log"}
 		default:
 			r.cfg.Meter.Release(r.batch.Owner, held)
 			continue
@@ -256,10 +259,11 @@ func (r *run) finish(end ending) error {
 			Name: r.batch.ID + "_" + name + ".jsonl", Purpose: "batch_output",
 			Created: now, Expires: now + int64(r.batch.Keep.Seconds()),
 		}
-		var err error
-		if f.Bytes, err = r.writeData(f.ID, func(w io.Writer) error { return r.writeResults(w, i == 0, end) }); err != nil {
+		size, err := r.writeData(f.ID, func(w io.Writer) error { return r.writeResults(w, i == 0, end) })
+		if err != nil {
 			return err
 		}
+		f.Bytes = size
 		files[i] = f
 	}
 	r.mu.Lock()

@@ -178,7 +178,9 @@ func (s *Store) writeData(id string, write func(io.Writer) error) (int64, error)
 
 // Upload stores the input of a batch. The receive function writes the content, of up to MaxFileBytes, and returns the
 // file's name and how long to keep it.
-func (s *Store) Upload(owner string, receive func(io.Writer) (name string, keep time.Duration, err error)) (File, error) {
+func (s *Store) Upload(
+	owner string, receive func(io.Writer) (name string, keep time.Duration, err error),
+) (File, error) {
 	f := File{ID: s.newID("file-"), Owner: owner, Purpose: "batch", Created: time.Now().Unix()}
 	s.mu.Lock()
 	err := s.checkQuotaLocked(owner)
@@ -241,7 +243,9 @@ func (s *Store) Files(owner string) (all []File) {
 			all = append(all, f)
 		}
 	}
-	slices.SortFunc(all, func(a, b File) int { return cmp.Or(cmp.Compare(b.Created, a.Created), cmp.Compare(b.ID, a.ID)) })
+	slices.SortFunc(all, func(a, b File) int {
+		return cmp.Or(cmp.Compare(b.Created, a.Created), cmp.Compare(b.ID, a.ID))
+	})
 	return all
 }
 

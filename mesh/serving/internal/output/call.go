@@ -153,7 +153,9 @@ func (t Tool) value(name, text string) string {
 	_ = json.Unmarshal(t.Parameters, &schema) // Without a type, the text decides.
 	p := schema.Properties[name]
 	allows := func(name string) bool {
-		return slices.ContainsFunc(append(p.AnyOf, p.typed), func(t typed) bool { return bytes.Contains(t.Type, []byte(name)) })
+		return slices.ContainsFunc(append(p.AnyOf, p.typed), func(t typed) bool {
+			return bytes.Contains(t.Type, []byte(name))
+		})
 	}
 	literal := strings.TrimSpace(text)
 	if python, ok := map[string]string{"True": "true", "False": "false", "None": "null"}[literal]; ok {

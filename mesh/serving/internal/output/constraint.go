@@ -20,9 +20,11 @@ type form struct {
 const jsonHead = `{"name": %s, "arguments": `
 
 var forms = map[chattemplate.CallFormat]form{
-	chattemplate.BareCalls:    {marker: "<|python_tag|>", head: jsonHead, tail: "}", bare: true},
-	chattemplate.LlamaCalls:   {marker: "<|python_tag|>", head: `{"name": %s, "parameters": `, tail: "}", bare: true},
-	chattemplate.TaggedCalls:  {"<tool_call>", `\n`, jsonHead, "}", "\n</tool_call>\n<tool_call>\n", "\n</tool_call>", false},
+	chattemplate.BareCalls:  {marker: "<|python_tag|>", head: jsonHead, tail: "}", bare: true},
+	chattemplate.LlamaCalls: {marker: "<|python_tag|>", head: `{"name": %s, "parameters": `, tail: "}", bare: true},
+	chattemplate.TaggedCalls: {
+		"<tool_call>", `\n`, jsonHead, "}", "\n</tool_call>\n<tool_call>\n", "\n</tool_call>", false,
+	},
 	chattemplate.MistralCalls: {"[TOOL_CALLS]", ` ?\[`, jsonHead, "}", ", ", "]", false},
 	chattemplate.TekkenCalls:  {marker: "[TOOL_CALLS]", head: "%s[ARGS]", separator: "[TOOL_CALLS]"},
 	chattemplate.PhiCalls:     {"<|tool_call|>", `\[`, jsonHead, "}", ", ", "]<|/tool_call|>", false},
@@ -111,7 +113,8 @@ func (s Syntax) addCalls(all *steps, onlyStrict bool) (marker int, heads []int) 
 		if s.Format == chattemplate.TekkenCalls {
 			name = t.Name
 		}
-		heads = append(heads, all.add(grammar.Step{Text: fmt.Sprintf(f.head, name)}, all.add(grammar.Step{Schema: schema}, tail)))
+		arguments := all.add(grammar.Step{Schema: schema}, tail)
+		heads = append(heads, all.add(grammar.Step{Text: fmt.Sprintf(f.head, name)}, arguments))
 	}
 	if !s.Single && f.separator != "" {
 		separator := all.add(grammar.Step{Text: f.separator}, heads...)

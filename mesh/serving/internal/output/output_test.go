@@ -22,23 +22,25 @@ var outputs = map[string]string{
 	"né 😀 EN END more":    "text(né 😀 EN )",
 	" a <tool EN\n":       "text( a <tool EN\n)",
 	"<think>\n\n</think>": "",
-	"\n<think>\nUse <tool_call>.\n</think>\n\nFour. ":                                       "think(Use <tool_call>.)text(Four. )",
-	"[THINK]a[/THINK][TOOL_CALLS]f[CALL_ID]a1[ARGS]{}":                                      "think(a)f({})",
-	"<think>a</think>\n\n<tool_call>" + call:                                                "think(a)" + called,
-	"<think>cut </thi":                                                                      "think(cut </thi)",
-	"So.\n<tool_call>\n" + call + "\n</tool_call>\n<tool_call>" + call + "</tool_call>\nOk": "text(So.)" + called + called + "text(\nOk)",
-	"<tool_call>" + call + "</tool_call>\nOne moment.":                                      called + "text(One moment.)",
-	"[TOOL_CALLS]f[ARGS]{}[TOOL_CALLS]f[ARGS]{}":                                            "f({})f({})",
-	`[TOOL_CALLS] [{"name":"f","arguments":{},"id":"a}"}, ` + call + "]":                    "f({})" + called,
-	"<|tool_call|>[" + call + "]<|/tool_call|>":                                             called,
-	` {"type": "function", "name": "f", "parameters": {}}; ` + call:                         "f({})" + called,
-	`<|python_tag|>{"arguments": "{\"n\":1}", "name": "f"}`:                                 `f({"n":1})`,
-	`<function=f>{"n": 1}</function>`:                                                       `f({"n": 1})`,
-	`<tool_call>{"name": "f"}</tool_call>`:                                                  "f({})",
-	`<tool_call>{"name": "f", "arguments": {"n": 1`:                                         `f({"n": 1)`,
-	`{"name": "g", "arguments": {}}`:                                                        `text({"name": "g", "arguments": {}})`,
-	`{"name": "f", "age": 3}`:                                                               `text({"name": "f", "age": 3})`,
-	`a <tool_call>{"name": "f", "arg`:                                                       `text(a <tool_call>{"name": "f", "arg)`,
+	"\n<think>\nUse <tool_call>.\n</think>\n\nFour. ":  "think(Use <tool_call>.)text(Four. )",
+	"[THINK]a[/THINK][TOOL_CALLS]f[CALL_ID]a1[ARGS]{}": "think(a)f({})",
+	"<think>a</think>\n\n<tool_call>" + call:           "think(a)" + called,
+	"<think>cut </thi":                                 "think(cut </thi)",
+	"So.\n<tool_call>\n" + call + "\n</tool_call>\n<tool_call>" + call + "</tool_call>\nOk": "text(So.)" + called +
+		called + "text(\nOk)",
+	"<tool_call>" + call + "</tool_call>\nOne moment.": called +
+		"text(One moment.)",
+	"[TOOL_CALLS]f[ARGS]{}[TOOL_CALLS]f[ARGS]{}":                         "f({})f({})",
+	`[TOOL_CALLS] [{"name":"f","arguments":{},"id":"a}"}, ` + call + "]": "f({})" + called,
+	"<|tool_call|>[" + call + "]<|/tool_call|>":                          called,
+	` {"type": "function", "name": "f", "parameters": {}}; ` + call:      "f({})" + called,
+	`<|python_tag|>{"arguments": "{\"n\":1}", "name": "f"}`:              `f({"n":1})`,
+	`<function=f>{"n": 1}</function>`:                                    `f({"n": 1})`,
+	`<tool_call>{"name": "f"}</tool_call>`:                               "f({})",
+	`<tool_call>{"name": "f", "arguments": {"n": 1`:                      `f({"n": 1)`,
+	`{"name": "g", "arguments": {}}`:                                     `text({"name": "g", "arguments": {}})`,
+	`{"name": "f", "age": 3}`:                                            `text({"name": "f", "age": 3})`,
+	`a <tool_call>{"name": "f", "arg`:                                    `text(a <tool_call>{"name": "f", "arg)`,
 	"<tool_call>\n<function=f>\n<parameter=s>\n1\n2\n</parameter>\n<parameter=n>\n3\n<parameter=b>\nTrue\n</parameter>\n" +
 		"</function>\n</tool_call>": `f({"s": "1\n2", "n": 3, "b": true})`,
 }
@@ -61,7 +63,9 @@ func decode(t *testing.T, s Syntax, written string, size int) (description strin
 		}
 	}
 	for i, p := range d.Parts {
-		if description += fmt.Sprintf("%s(%s)", []string{"text", "think", p.Name}[p.Kind], p.Text); string(p.Text) != texts[i] {
+		if description += fmt.Sprintf("%s(%s)", []string{"text", "think", p.Name}[p.Kind], p.Text); string(
+			p.Text,
+		) != texts[i] {
 			t.Fatalf("%q: the events give %q for the part %q", written, texts[i], p.Text)
 		}
 	}
@@ -107,7 +111,9 @@ func TestGrammarAndDecoderAgreeOnEachFormat(t *testing.T) {
 		s := syntax
 		s.Format, s.Constrained, written = format, true, "<think><tool_call></think>\n\n"+written
 		for _, mustCall := range []bool{false, true} {
-			g, err := grammar.CompileSteps(s.Grammar(Constraint{MustCall: mustCall, Thought: chattemplate.Thoughts()[0]}))
+			g, err := grammar.CompileSteps(
+				s.Grammar(Constraint{MustCall: mustCall, Thought: chattemplate.Thoughts()[0]}),
+			)
 			if !g.After(written).Accepting() || g.After(strings.Replace(written, "1", `"1"`, 1)) != nil ||
 				g.After("Just text.").Accepting() == mustCall {
 				t.Errorf("format %d, required %t: the grammar is wrong: %v", format, mustCall, err)
@@ -124,7 +130,8 @@ func FuzzDecoder(f *testing.F) {
 		f.Add(written)
 	}
 	f.Fuzz(func(t *testing.T, written string) {
-		if whole, bytewise := decode(t, syntax, written, len(written)+1), decode(t, syntax, written, 1); whole != bytewise {
+		if whole, bytewise := decode(t, syntax, written, len(written)+1), decode(t, syntax, written,
+			1); whole != bytewise {
 			t.Errorf("%q gives %q whole and %q byte by byte", written, whole, bytewise)
 		}
 	})

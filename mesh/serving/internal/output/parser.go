@@ -172,7 +172,8 @@ func (d *Decoder) afterCall() bool {
 	case text[0] == '{':
 		d.state, d.headerAt, d.resumeAt = (*Decoder).header, 0, 0
 	default: // Whitespace is kept only where it separates this text from an earlier one.
-		d.state, d.skipSpace = (*Decoder).text, !slices.ContainsFunc(d.Parts, func(p Part) bool { return p.Kind == Text })
+		d.state = (*Decoder).text
+		d.skipSpace = !slices.ContainsFunc(d.Parts, func(p Part) bool { return p.Kind == Text })
 	}
 	return true
 }

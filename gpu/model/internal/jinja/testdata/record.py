@@ -2,13 +2,14 @@
 import json
 from pathlib import Path
 
+from jinja2 import TemplateError
 from transformers.utils.chat_template_utils import _compile_jinja_template
 
 
 def render(source):
     try:
         return _compile_jinja_template(source).render()
-    except Exception:
+    except (TemplateError, TypeError, ZeroDivisionError):
         return None
 
 

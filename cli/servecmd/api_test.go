@@ -1,0 +1,265 @@
+package servecmd
+
+import (
+	"bufio"
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"io"
+	"math"
+	"mime/multipart"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"idlemesh/gpu/model/gguf"
+	"idlemesh/gpu/model/modeltest"
+	"idlemesh/mesh/serving/apikey"
+)
+
+func TestAPI(t *testing.T) {
+	m := newMesh(t, 2)
+	m.add("m", small(gguf.Q8))
+	for _, step := range []struct {
+		name string
+		do   func(*mesh)
+	}{{"sdks", (*mesh).useSDKs}, {"crash", (*mesh).crashReplica}, {"batch", (*mesh).runBatch}} {
+		t.Run(step.name, func(t *testing.T) {
+			own := *m
+			own.TB = t
+			step.do(&own)
+			own.check(stop(own.server, os.Interrupt))
+		})
+	}
+}
+
+// serveWith starts the server with default flags, apart from the given ones.
+func (m *mesh) serveWith(flags ...string) {
+	cmd := m.command(gateway, append([]string{"serve", "--http", "0", "-o", "name"}, flags...)...)
+	out, err := cmd.StdoutPipe()
+	m.check(err)
+	m.server = m.start(cmd)
+	url, err := bufio.NewReader(out).ReadString('\n')
+	m.check(err)
+	m.URL = strings.TrimSpace(url)
+}
+
+func (m *mesh) post(path, contentType string, body io.Reader, reply any) (status int) {
+	q, _ := http.NewRequest("POST", m.URL+path, body)
+	q.Header = http.Header{"Authorization": {"Bearer " + m.Key}, "Content-Type": {contentType}}
+	r, err := http.DefaultClient.Do(q)
+	m.check(err)
+	defer r.Body.Close()
+	m.check(json.NewDecoder(r.Body).Decode(reply))
+	return r.StatusCode
+}
+
+func (m *mesh) logged(text string) int {
+	log, err := os.ReadFile(filepath.Join(m.dir, "log"))
+	m.check(err)
+	return bytes.Count(log, []byte(text))
+}
+
+func (m *mesh) until(what string, done func() bool) {
+	m.Helper()
+	for began := time.Now(); !done(); time.Sleep(20 * time.Millisecond) {
+		if time.Since(began) > 2*time.Minute {
+			m.Fatal("timed out waiting for " + what)
+		}
+	}
+}
+
+// addScripted adds a model that writes the given pieces, and returns what the command says about it.
+func (m *mesh) addScripted(name, template string, pieces ...string) string {
+	var file bytes.Buffer
+	path := filepath.Join(m.TempDir(), "scripted.gguf")
+	m.check(modeltest.WriteScripted(&file, map[string]any{"tokenizer.chat_template": template}, pieces...))
+	m.check(os.WriteFile(path, file.Bytes(), 0o600))
+	out, err := m.command(gateway, "models", "add", path, "--name", name).CombinedOutput()
+	m.check(err)
+	return string(out)
+}
+
+const realModel = "HuggingFaceTB/SmolLM2-135M-Instruct"
+
+// useSDKs runs real clients. The model in IDLEMESH_CHAT_MODEL gives the answers. It is too small to reason or to choose
+// a tool by itself, so a scripted model does that.
+func (m *mesh) useSDKs() {
+	if os.Getenv("IDLEMESH_CHAT_MODEL") == "" {
+		m.Skip("requires IDLEMESH_CHAT_MODEL: see .ci/serve")
+	}
+	m.run(gateway, "models", "add", os.Getenv("IDLEMESH_CHAT_MODEL"), "--name", realModel)
+	m.addScripted(
+		"agent:1b",
+		"{% for m in messages %}{{ m.content }}{% endfor %}{{ '<think>' if enable_thinking is false }}"+
+			"{{ '</think>' if enable_thinking is false }}",
+		"<think>",
+		"I need the weather.",
+		"</think>",
+		"Checking.",
+		"<tool_call>",
+		`{"name": "weather", "arguments": {"city":`,
+		` "Oslo"}}`,
+		"</tool_call>",
+	)
+	if said := m.addScripted("broken", "{% if x %}"); !strings.Contains(said, "every chat will fail") {
+		m.Errorf("adding a broken template: %s", said)
+	}
+	m.serveWith("--http-origin", "http://localhost:5173")
+	for _, args := range [][]string{{"python3", "sdks.py"}, {"node", "sdks.mjs"}} {
+		cmd := exec.Command(args[0], args[1:]...)
+		cmd.Dir, cmd.Env = "testdata/clients", append(os.Environ(), "OPENAI_BASE_URL="+m.URL, "OPENAI_API_KEY="+m.Key,
+			"ANTHROPIC_BASE_URL="+strings.TrimSuffix(m.URL, "/v1"), "ANTHROPIC_API_KEY="+m.Key)
+		out, err := cmd.CombinedOutput()
+		if m.Logf("%s:\n%s", args[1], out); err != nil {
+			m.Error(err)
+		}
+	}
+	for _, name := range []string{realModel, "agent:1b", "broken"} {
+		m.run(gateway, "models", "rm", name)
+	}
+}
+
+// crashReplica sends a request that makes the module exit, while eight others are being answered.
+func (m *mesh) crashReplica() {
+	module := filepath.Join(m.TempDir(), "crash.wasm")
+	build := exec.Command("go", "build", "-o", module, "./testdata/crash")
+	build.Env = append(os.Environ(), "GOOS=wasip1", "GOARCH=wasm")
+	m.check(build.Run())
+	m.serveWith("--module", module, "--min-replicas", "2")
+	m.await(m.URL+"/models/m", `"replicas":2`)
+	var begun, done sync.WaitGroup
+	for i := range 8 {
+		begun.Add(1)
+		done.Go(func() {
+			begin := sync.OnceFunc(begun.Done)
+			defer begin()
+			m.ask(i, 600, func(string) { begin() })
+		})
+	}
+	begun.Wait()
+	var reply struct{ Error struct{ Code string } }
+	status := m.post("/completions", "application/json", strings.NewReader(`{"model":"m","prompt":"poison"}`), &reply)
+	done.Wait()
+	if crashes := m.logged("replica stopped") - m.logged("no longer needed"); status != 400 ||
+		reply.Error.Code != "replica_crashed" || crashes != 1 || m.metric("moves_total") == 0 {
+		m.Errorf("got %d %s after %d crashes and %g moves", status, reply.Error.Code, crashes, m.metric("moves_total"))
+	}
+}
+
+type batchView struct {
+	ID, Status string
+	Output     string                  `json:"output_file_id"`
+	Counts     struct{ Completed int } `json:"request_counts"`
+	Usage      struct {
+		Cost     float64
+		OnDemand float64 `json:"estimated_on_demand_cost"`
+	}
+}
+
+const batchRequests, batchTokens = 1000, 24
+
+func (m *mesh) createBatch() (b batchView) {
+	var body bytes.Buffer
+	form := multipart.NewWriter(&body)
+	m.check(form.WriteField("purpose", "batch"))
+	file, err := form.CreateFormFile("file", "requests.jsonl")
+	m.check(err)
+	for i := range batchRequests { // These are the requests that mesh.ask sends.
+		fmt.Fprintf(
+			file,
+			`{"custom_id":"%d","method":"POST","url":"/v1/chat/completions","body":{"model":"m","seed":%[1]d,`+
+				`"max_tokens":%d,"logit_bias":{"1":-100,"2":-100},"messages":[{"role":"user","content":"Hi"}]}}`+"\n",
+			i,
+			batchTokens,
+		)
+	}
+	m.check(form.Close())
+	m.post("/files", form.FormDataContentType(), &body, &b)
+	m.post("/batches", "application/json", strings.NewReader(
+		`{"input_file_id":"`+b.ID+`","endpoint":"/v1/chat/completions","completion_window":"24h"}`), &b)
+	return b
+}
+
+// runBatch has the owners of both nodes take their devices back five times during a batch, and kills the server once.
+func (m *mesh) runBatch() {
+	onDemandKey, flags := m.Key, []string{"--tier", "gold", "--max-replicas", "1"}
+	m.Key = m.run(gateway, "key", "api", "new", "night", "-o", "name")
+	m.serveWith(flags...)
+	b, began := m.createBatch(), time.Now()
+	progress := func(n int) func() bool {
+		return func() bool {
+			m.check(json.Unmarshal([]byte(m.get(m.URL+"/batches/"+b.ID)), &b))
+			return b.Counts.Completed >= n && n < batchRequests || b.Status != "in_progress"
+		}
+	}
+	for round := range 6 {
+		if m.until("progress", progress(b.Counts.Completed+60)); b.Status != "in_progress" {
+			m.Fatalf("the batch ended before disruption %d: %+v", round, b)
+		}
+		if jobs := m.run(gateway, "job", "list", "-o", "json"); strings.Contains(jobs, `"gold"`) {
+			m.Errorf("the batch has a gold replica: %s", jobs)
+		}
+		if round == 3 {
+			stop(m.server, os.Kill)
+			m.serveWith(flags...)
+			continue
+		}
+		losses := m.logged("reclaimed by its owner")
+		m.run(0, "node", "pause")
+		m.run(1, "node", "pause")
+		m.until("the preemption", func() bool { return m.logged("reclaimed by its owner") > losses })
+		progress(0)()
+		m.run(0, "node", "resume")
+		m.run(1, "node", "resume")
+	}
+	m.until("the end", progress(batchRequests))
+	m.Logf("%+v after %v", b, time.Since(began).Round(time.Second))
+	m.checkBatch(b, onDemandKey)
+}
+
+// checkBatch compares a batch's results with its bill, and some of them with the same requests on demand.
+func (m *mesh) checkBatch(b batchView, onDemandKey string) {
+	results, keys := m.get(
+		m.URL+"/files/"+b.Output+"/content",
+	), apikey.In(
+		filepath.Join(m.dir, fmt.Sprint("home", gateway)),
+	)
+	key, err := keys.Check(m.Key)
+	m.check(err)
+	spent, err := keys.Spent(key)
+	m.check(err)
+	m.Key = onDemandKey
+	n, sum, onDemand := 0, 0.0, 0.0
+	for line := range strings.Lines(results) {
+		var r struct {
+			CustomID string `json:"custom_id"`
+			Response struct {
+				Body struct {
+					Choices []struct{ Message struct{ Content string } }
+					Usage   struct{ Cost float64 }
+				}
+			}
+		}
+		if m.check(json.Unmarshal([]byte(line), &r)); r.CustomID != fmt.Sprint(n) {
+			m.Fatalf("result %d is %s", n, line)
+		}
+		if n%20 == 0 {
+			a := m.ask(n, batchTokens, func(string) {})
+			if onDemand += 20 * a.Usage.Cost; a.Text != r.Response.Body.Choices[0].Message.Content {
+				m.Errorf("result %d is %s, want the text %q", n, line, a.Text)
+			}
+		}
+		n, sum = n+1, sum+r.Response.Body.Usage.Cost
+	}
+	m.Logf("the batch cost %.3g; on demand, it is estimated at %.3g and measured at %.3g from every 20th request",
+		b.Usage.Cost, b.Usage.OnDemand, onDemand)
+	if n != batchRequests || sum == 0 || math.Abs(sum-b.Usage.Cost) > 1e-13 || spent.Credits() != b.Usage.Cost {
+		m.Errorf("%d results cost %g, the batch reports %g, and the key paid %g", n, sum, b.Usage.Cost, spent.Credits())
+	}
+}
