@@ -143,7 +143,9 @@ func TestStepsConstrainPartOfAText(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for text, want := range map[string]bool{"é <c": true, "a<c>1</c>b<c>2</c>": true, "a<c>": false, "<c>x</c>": false} {
+	for text, want := range map[string]bool{
+		"é <c": true, "a<c>1</c>b<c>2</c>": true, "a<c>": false, "<c>x</c>": false,
+	} {
 		if s.After(text).Accepting() != want {
 			t.Errorf("accepting %q should be %t", text, want)
 		}

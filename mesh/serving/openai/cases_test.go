@@ -312,7 +312,8 @@ func TestEachAPIStreamsReasoningCallsAndText(t *testing.T) {
 			`"Use <tool_call>." "" "{\"city\": " "\"Oslo\"}" "Wait."`},
 		{messages, hi + `,"max_tokens":99,"tools":[{"name":"weather"}]`, "type", `"message_start" ` +
 			`"content_block_start" "content_block_delta" "content_block_stop" ` +
-			`"content_block_start" "content_block_delta" "content_block_delta" "content_block_delta" "content_block_stop" ` +
+			`"content_block_start" "content_block_delta" "content_block_delta" "content_block_delta" ` +
+			`"content_block_stop" ` +
 			`"content_block_start" "content_block_delta" "content_block_stop" "message_delta" "message_stop"`},
 	} {
 		var got []string

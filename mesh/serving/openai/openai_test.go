@@ -120,7 +120,8 @@ func newServerWith(t testing.TB, scripts map[string]scripted) *server {
 			"tokenizer.chat_template": script.template, "tokenizer.chat_template.tool_use": script.toolTemplate,
 			"tokenizer.ggml.add_space_prefix": false,
 		}, script.pieces...)
-		files[name], entries = file.Bytes(), append(entries, catalogue.Entry{Name: name, Hash: "0123456789ab", Facts: preflight.Facts{
+		files[name] = file.Bytes()
+		entries = append(entries, catalogue.Entry{Name: name, Hash: "0123456789ab", Facts: preflight.Facts{
 			Template: script.template, ToolTemplate: script.toolTemplate, Batch: 4, Context: contextOf(name),
 		}})
 	}

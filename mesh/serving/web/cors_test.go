@@ -37,7 +37,8 @@ func TestAllowedOrigins(t *testing.T) {
 
 func TestParseOrigin(t *testing.T) {
 	for text, want := range map[string]string{
-		"HTTPS://App.example.org:443/": "https://app.example.org", "http://[::1]:80": "http://[::1]", "app://notes": "app://notes",
+		"HTTPS://App.example.org:443/": "https://app.example.org", "http://[::1]:80": "http://[::1]",
+		"app://notes":    "app://notes",
 		"localhost:5173": "", "http://a/path": "", "https://*.example.org": "", "null": "", "": "",
 	} {
 		if got, err := ParseOrigin(text); got != want || (err != nil) != (want == "") {

@@ -39,7 +39,8 @@ func withFixture(t *testing.T, fails func(Request) error, test func(*fixture)) {
 	dir := t.TempDir()
 	synctest.Test(t, func(t *testing.T) {
 		f := &fixture{t: t, cfg: Config{
-			Dir: dir + "/batches", Keys: apikey.In(dir), Log: slog.New(slog.DiscardHandler), Concurrency: func(string) int { return 4 },
+			Dir: dir + "/batches", Keys: apikey.In(dir), Log: slog.New(slog.DiscardHandler),
+			Concurrency: func(string) int { return 4 },
 			Execute: func(ctx context.Context, _ apikey.Key, r Request,
 				charge func(apikey.Picocredits) error) (Answer, error) {
 				err := errors.Join(fails(r), charge(price))

@@ -41,8 +41,8 @@ var outputs = map[string]string{
 	`{"name": "g", "arguments": {}}`:                                     `text({"name": "g", "arguments": {}})`,
 	`{"name": "f", "age": 3}`:                                            `text({"name": "f", "age": 3})`,
 	`a <tool_call>{"name": "f", "arg`:                                    `text(a <tool_call>{"name": "f", "arg)`,
-	"<tool_call>\n<function=f>\n<parameter=s>\n1\n2\n</parameter>\n<parameter=n>\n3\n<parameter=b>\nTrue\n</parameter>\n" +
-		"</function>\n</tool_call>": `f({"s": "1\n2", "n": 3, "b": true})`,
+	"<tool_call>\n<function=f>\n<parameter=s>\n1\n2\n</parameter>\n<parameter=n>\n3\n" +
+		"<parameter=b>\nTrue\n</parameter>\n</function>\n</tool_call>": `f({"s": "1\n2", "n": 3, "b": true})`,
 }
 
 // decode feeds a text in pieces of the given size, and describes the parts that the events add up to.
