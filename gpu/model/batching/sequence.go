@@ -49,7 +49,7 @@ func (e *Engine) start(s protocol.Start) {
 		seq.work = work
 	}
 	switch limit := e.model.Room.Context; {
-	case errors.Is(err, errPromptSize):
+	case errors.Is(err, errTooLong):
 		e.emit(seq, protocol.Event{Kind: protocol.TooLong, Text: []byte(err.Error())})
 	case err != nil:
 		e.emit(seq, invalid(err))
@@ -124,7 +124,22 @@ func compileGrammar(r protocol.Request) (*grammar.State, error) {
 // a prompt much longer than its request.
 const maxPromptBytes = 512 << 10
 
-var errPromptSize = fmt.Errorf("the prompt exceeds %d KiB after the chat template; shorten it", maxPromptBytes>>10)
+var errTooLong = errors.New("shorten it")
+
+// checkLength refuses a text that is far too long, without tokenizing all of it while other sequences wait.
+func (e *Engine) checkLength(r protocol.Request) error {
+	const bytesPerToken, slack = 8, 64 // The slack covers tokens that the end of the prefix cuts apart.
+	limit := e.model.Room.Context
+	if len(r.Text) > maxPromptBytes {
+		return fmt.Errorf("the prompt exceeds %d KiB after the chat template; %w", maxPromptBytes>>10, errTooLong)
+	}
+	if n := bytesPerToken * limit; !r.Options.Count && len(r.Text) > 2*n &&
+		len(e.model.Tokenizer.Encode(r.Text[:n])) > limit+slack {
+		return fmt.Errorf("this model's maximum context length is %d tokens, and the prompt has more; %w",
+			limit, errTooLong)
+	}
+	return nil
+}
 
 func (e *Engine) encode(r protocol.Request) (tokens []int32, err error) {
 	if len(r.Tokens) > 0 {
@@ -138,8 +153,8 @@ func (e *Engine) encode(r protocol.Request) (tokens []int32, err error) {
 			return nil, err
 		}
 	}
-	if len(r.Text) > maxPromptBytes {
-		return nil, errPromptSize
+	if err := e.checkLength(r); err != nil {
+		return nil, err
 	}
 	t := e.model.Tokenizer
 	if t.Begin != tokenizer.None {

@@ -108,7 +108,12 @@ func (*bufferedResponse) WriteHeader(int)     {}
 // execute answers a request of a batch with the handler of its route.
 func (b *Batches) execute(
 	ctx context.Context, key apikey.Key, q batch.Request, charge func(apikey.Picocredits) error,
-) (batch.Answer, error) {
+) (_ batch.Answer, err error) {
+	defer func() { // As in net/http, a panic fails one request. It would otherwise end the server after every restart.
+		if p := recover(); p != nil {
+			err = fmt.Errorf("the handler panicked: %v", p)
+		}
+	}()
 	a, w := b.cfg.API, new(bufferedResponse)
 	a.batchCharge = charge
 	r, err := http.NewRequestWithContext(web.WithKey(ctx, key), q.Method, q.URL, bytes.NewReader(q.Body))

@@ -53,6 +53,7 @@ var scripts = map[string]scripted{
 	"no-system":  {template: `{% for m in messages if m.role != 'system' %}[{{ m.role }}]{{ m.content }}{% endfor %}`},
 	"refuser":    {template: `{{ raise_exception('no') if messages[0].role == 'system' }}` + turns},
 	"named":      {template: turns, toolTemplate: `{{ tools[0].function.name }}{{ messages[0].content }}`},
+	"inflating":  {template: `{{ 'x' * 600000 }}` + turns},
 	"broken":     {template: `{% if x %}`},
 }
 
@@ -89,7 +90,14 @@ var cases = map[string]struct {
 		withSystem,
 		[]string{"usage prompt_tokens", promptOf("[user]French.\n\nhi")},
 	},
-	"named template":  {chat, "named", withWeather, []string{"usage prompt_tokens", promptOf("weatherhi")}},
+	"named template": {chat, "named", withWeather, []string{"usage prompt_tokens", promptOf("weatherhi")}},
+	"a far too long prompt": {
+		chat, "named", `"messages":[{"role":"user","content":"` + strings.Repeat("x", 20_000) + `"}]`,
+		[]string{"error code", "context_length_exceeded", "error message", ".* has more; .*"},
+	},
+	"a template that multiplies the prompt": {
+		chat, "inflating", hi, []string{"error code", "context_length_exceeded", "error message", ".* 512 KiB .*"},
+	},
 	"broken template": {chat, "broken", hi, []string{"error message", ".*line 1: expected {% endif %}.*"}},
 	"thinking": {chat, "think", hi, []string{
 		"choices 0 message reasoning_content", "Let me see.", "choices 0 message content", "Four.",
