@@ -230,7 +230,7 @@ func (t commands) devTable(c *cli.Context, d *devMesh, nodes []wire.NodeInfo) er
 		{Head: "gpu", Cell: func(v devView) string { return term.Device(v.Device) }},
 		{Head: "vram", Cell: func(v devView) string { return humanize.Size(v.Device.VRAM) }},
 		{Head: "ask/h", Cell: func(v devView) string { return humanize.Credits(v.Ask) }},
-		{Head: "speed", Cell: func(v devView) string { return fmt.Sprintf("%d ‰", v.Device.Speed) }},
+		{Head: "speed", Cell: func(v devView) string { return fmt.Sprintf("%d ‰", v.Device.Speed) }, Wide: true},
 		{Head: "region", Cell: func(v devView) string { return v.Region }},
 		{Head: "roles", Cell: func(v devView) string { return v.Roles }},
 		{Head: "home", Cell: func(v devView) string { return v.Home }, Wide: true},

@@ -141,9 +141,14 @@ func (u User) Joined(ctx context.Context, m SignedMesh, use UseFunc) error {
 	if g := m.Value.Gateways; len(g) == 1 {
 		why = fmt.Sprintf("%s at %s: %v", g[0].Key.ID().Short(), g[0].Addr, err)
 	}
-	return &term.Refusal{Status: 1,
-		Text: fmt.Sprintf("cannot reach any gateway of mesh %s: %s", m.Value.Name, why),
-		Next: "meshctl doctor; if the gateway has moved: meshctl mesh join NEWADDR#" + m.Ref().String()}
+	next := "meshctl doctor; if the gateway has moved: meshctl mesh join NEWADDR#" + m.Ref().String()
+	if key, ok := ExistingKey(NodeKeyFile(u.Home)); ok && !IsLocked(NodeBase(u.Home)) {
+		if _, gateway := m.Value.Gateway(key.ID()); gateway {
+			next = "this home's node is a gateway, and is not running: meshctl node run --gateway --keeper"
+		}
+	}
+	return &term.Refusal{Status: 1, Text: fmt.Sprintf("cannot reach any gateway of mesh %s: %s", m.Value.Name, why),
+		Next: next}
 }
 
 // Through passes a client with the given configuration to the callback. The done result is false only if no gateway

@@ -67,14 +67,14 @@ func TestHonestModelRunsPass(t *testing.T) {
 			Name: "model", Open: func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(weights)), nil },
 		}}}
 	m := &modelMesh{generate: r, chat: r, rng: rand.New(rand.NewPCG(1, 1))}
-	m.generate.Module, m.generate.Shards = meshtest.BuildExample(t, "generate", "c-shared"), 32
+	m.generate.Module, m.generate.Shards = meshtest.BuildExample(t, "generate", "c-shared"), 8
 	m.chat.Module, m.chat.Service = meshtest.BuildExample(t, "chat", "exe"), true
 	m.chat.Args = []string{"-context", "256", "-cache", "2048"}
 	m.start(t)
 	for m.checks < *modelChecks && !t.Failed() {
 		m.runWith(m.preempt)
 		m.runWith(m.failOver)
-		for range 16 {
+		for range 84 {
 			m.serveBatch()
 		}
 		t.Logf("%d checks: %d of resumed tasks, %d in adopted jobs, and %d of services with batches",
@@ -89,8 +89,9 @@ func TestHonestModelRunsPass(t *testing.T) {
 func (m *modelMesh) start(t *testing.T) {
 	owner, sellers := meshtest.NewKey(t), []*meshtest.Node{cpuSeller(1, nil), cpuSeller(2, nil)}
 	for _, s := range sellers {
-		s.Config.Workers.Start, s.Config.Operator, s.Config.SaveEvery = slowWorker, owner.ID(), 24*time.Millisecond
+		s.Config.Workers.Start, s.Config.Operator = slowWorker, owner.ID()
 	}
+	sellers[0].Config.SaveEvery = 200 * time.Millisecond // Only this one is preempted, and snapshots are large.
 	m.T, m.Mesh = t, checkedMesh(t, 3, 2, sellers...)
 	m.tenant, m.owner = m.FundedClient(), m.Client(owner, sellers[0])
 }
@@ -101,7 +102,7 @@ func (m *modelMesh) runWith(fault func(job record.Ref) (repair func())) {
 	r.Args = []string{"-prompt", "Once", "-steps", "60", "-seed", fmt.Sprint(1 + m.rng.Uint32())}
 	job := submit(m.T, m.tenant, r)
 	until(m.T, m.tenant, job, wire.Progress)
-	time.Sleep(time.Duration(m.rng.IntN(2000)) * time.Millisecond)
+	time.Sleep(time.Duration(m.rng.IntN(500)) * time.Millisecond)
 	repair := fault(job)
 	m.count(job, int(r.Shards))
 	repair()
