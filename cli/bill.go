@@ -162,9 +162,11 @@ func (o outcome) stepsText() string {
 	for _, m := range o.tasks[0].manifest.Metrics {
 		if m.Name == "steps" && m.Value >= 1 && m.Value <= math.MaxUint32 {
 			// A step of a small model costs less than the smallest amount.
-			perThousand := record.Amount(record.MulDiv(uint64(o.spent()), 1000, uint64(m.Value)))
-			return fmt.Sprintf("%d · %s cr per 1,000 steps, including the start of the job",
-				uint64(m.Value), humanize.Credits(perThousand))
+			perThousand := humanize.Credits(record.Amount(record.MulDiv(uint64(o.spent()), 1000, uint64(m.Value))))
+			if perThousand == humanize.Credits(0) {
+				perThousand = "under " + humanize.Credits(record.Amount(math.Ceil(1000/m.Value)))
+			}
+			return fmt.Sprintf("%d · %s cr per 1,000 steps, including the start of the job", uint64(m.Value), perThousand)
 		}
 	}
 	return ""

@@ -34,6 +34,9 @@ func (t Commands) accountShow(c *cli.Context, args []string) (err error) {
 		if w.Accounts == nil && len(args) == 0 && term.ForPeople(c) && w.Total.Earned+w.Total.Held == 0 {
 			defer t.Hint("next", localnode.HowToGetCredits(ctx, cl))
 		}
+		if w.Total.Held > 0 && term.ForPeople(c) {
+			defer t.Hint("held back", "a payout is held until its check, and a newcomer's half vests over the following weeks")
+		}
 		return term.Show(t.Terminal, c, w, walletColumns())
 	})
 }
