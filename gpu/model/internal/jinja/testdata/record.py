@@ -9,7 +9,7 @@ from transformers.utils.chat_template_utils import _compile_jinja_template
 def render(source):
     try:
         return _compile_jinja_template(source).render()
-    except (TemplateError, TypeError, ZeroDivisionError):
+    except (TemplateError, SyntaxError, TypeError, ZeroDivisionError):
         return None
 
 
