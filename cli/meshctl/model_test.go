@@ -4,7 +4,9 @@ import (
 	"bytes"
 	"errors"
 	"os"
+	"os/exec"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/rogpeppe/go-internal/testscript"
@@ -14,11 +16,19 @@ import (
 )
 
 func TestModelScripts(t *testing.T) {
+	caches, err := exec.Command("go", "env", "GOCACHE", "GOMODCACHE").Output()
+	if err != nil {
+		t.Fatal(err)
+	}
+	build, modules, _ := strings.Cut(strings.TrimSpace(string(caches)), "\n")
 	testscript.Run(t, testscript.Params{
 		Dir:  "testdata/model",
 		Cmds: map[string]func(*testscript.TestScript, bool, []string){"status": status},
 		Setup: func(e *testscript.Env) error {
 			e.Setenv("IDLEMESH_HOME", filepath.Join(e.WorkDir, "home"))
+			e.Setenv("GOCACHE", build) // meshctl run builds the chat module.
+			e.Setenv("GOMODCACHE", modules)
+			e.Setenv("XDG_CACHE_HOME", filepath.Join(e.WorkDir, "cache"))
 			return errors.Join(addExample(e, "generate"), writeModels(e.WorkDir), addModules(e))
 		},
 	})

@@ -1,0 +1,28 @@
+#!/usr/bin/env bash
+# Measures the engine on an idle Linux machine: cli/servecmd/speed.sh llama.cpp|speculation|split MODEL.gguf [FLAG…]
+# Flags go to go test, such as -draft SMALL.gguf for speculation, or -bench Beside/f16. llama.cpp needs Node.js 20.
+set -euo pipefail
+if [ $# -lt 2 ]; then
+  echo 'usage: cli/servecmd/speed.sh llama.cpp|speculation|split MODEL.gguf [FLAG…]' >&2
+  exit 2
+fi
+what=$1 model=$(realpath "$2")
+shift 2
+cd "$(dirname "$0")/../.."
+source .ci/env
+
+go build -o bin/meshctl ./cli/meshctl
+export IDLEMESH_MESHCTL=$PWD/bin/meshctl
+test=(go test -count=1 -timeout 2h -tags models -v)
+case $what in
+llama.cpp)
+  dir=$(mktemp -d) version=3.22.3
+  trap 'rm -rf "$dir"' EXIT
+  npm install --prefix "$dir" --silent --no-audit --ignore-scripts --omit=optional \
+    "node-llama-cpp@$version" "@node-llama-cpp/linux-$(node -p process.arch)@$version"
+  "${test[@]}" ./cli/servecmd -run '^$' -bench Beside -benchtime 1x -gguf "$model" -llama.cpp "$dir" "$@"
+  ;;
+speculation) "${test[@]}" ./cli/servecmd -run '^$' -bench Speculation -benchtime 1x -gguf "$model" "$@" ;;
+split) "${test[@]}" ./mesh/serving/replica -run SplitSpeed -gguf "$model" "$@" ;;
+*) echo "unknown measurement $what: use llama.cpp, speculation or split" >&2 && exit 2 ;;
+esac

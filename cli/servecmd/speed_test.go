@@ -1,0 +1,204 @@
+//go:build models && linux
+
+package servecmd
+
+import (
+	"bufio"
+	"bytes"
+	"encoding/json"
+	"errors"
+	"flag"
+	"fmt"
+	"maps"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"runtime"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"idlemesh/ledger/record"
+)
+
+var (
+	ggufFile = flag.String("gguf", "", "`path` of the model whose speed is measured")
+	llamaCpp = flag.String("llama.cpp", "", "`directory` in which node-llama-cpp is installed")
+	draft    = flag.String("draft", "", "`path` of a draft model for BenchmarkSpeculation")
+)
+
+// A timing describes one streamed completion.
+type timing struct {
+	text            string
+	prefill, decode float64 // tokens per second
+}
+
+// timeStream sends a greedy request to a route of the server.
+func (m *mesh) timeStream(route string, fields map[string]any) (t timing) {
+	fields["stream"], fields["stream_options"], fields["temperature"] = true, map[string]any{"include_usage": true}, 0
+	body, _ := json.Marshal(fields)
+	q, _ := http.NewRequest("POST", m.URL+route, bytes.NewReader(body))
+	q.Header = http.Header{"Content-Type": {"application/json"}, "Authorization": {"Bearer " + m.Key}}
+	began, first := time.Now(), time.Time{}
+	r, err := http.DefaultClient.Do(q)
+	m.check(err)
+	defer r.Body.Close()
+	for lines := bufio.NewScanner(r.Body); lines.Scan(); {
+		var chunk struct {
+			Choices []struct {
+				Text  string
+				Delta struct{ Content string }
+			}
+			Usage map[string]any
+		}
+		json.Unmarshal(bytes.TrimPrefix(lines.Bytes(), []byte("data: ")), &chunk)
+		for _, c := range chunk.Choices {
+			if t.text += c.Text + c.Delta.Content; t.text != "" && first.IsZero() {
+				first = time.Now()
+			}
+		}
+		if u := chunk.Usage; u != nil {
+			t.prefill = u["prompt_tokens"].(float64) / first.Sub(began).Seconds()
+			t.decode = (u["completion_tokens"].(float64) - 1) / time.Since(first).Seconds()
+		}
+	}
+	if t.decode == 0 {
+		m.Fatalf("the request gave %s and no usage", r.Status)
+	}
+	return t
+}
+
+// peakMemory returns the largest peak resident size among a process's children, in MB.
+func peakMemory(pid int) (mb float64) {
+	lists, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/children", pid))
+	for _, list := range lists {
+		children, _ := os.ReadFile(list)
+		for _, child := range strings.Fields(string(children)) {
+			status, _ := os.ReadFile("/proc/" + child + "/status")
+			_, rest, _ := strings.Cut(string(status), "VmHWM:")
+			var kb float64
+			fmt.Sscan(rest, &kb)
+			mb = max(mb, kb*1024/1e6)
+		}
+	}
+	return mb
+}
+
+// BenchmarkBesideLlamaCpp compares a long request through the whole stack, without speculation, with llama.cpp. Our
+// memory is the peak resident size of the worker.
+func BenchmarkBesideLlamaCpp(b *testing.B) {
+	const prompt, generated = 7936, 256
+	for _, kv := range []string{"f16", "q8_0", "f32"} {
+		b.Run(kv, func(b *testing.B) {
+			m, tokens := newMesh(b, 1), make([]int, prompt)
+			for i := range tokens {
+				tokens[i] = 1000 + i*7919%20000
+			}
+			m.run(gateway, "models", "add", *ggufFile, "--name", "m", "--kv-type", kv, "--no-speculation", "--batch", "1",
+				"--context", fmt.Sprint(prompt+generated), "--cache", fmt.Sprint(prompt+generated))
+			m.serve("1")
+			ours := m.timeStream("/completions", map[string]any{
+				"model": "m", "prompt": tokens, "max_tokens": generated, "logit_bias": map[int]int{0: -100, 2: -100},
+			})
+			memory := peakMemory(m.providers[0].Process.Pid)
+			stop(m.providers[0], os.Kill) // The gateway would otherwise check the replica while llama.cpp runs.
+			stop(m.server, os.Kill)
+			b.Logf("ours: prefill %.1f, decode %.1f, %.0f MB", ours.prefill, ours.decode, memory)
+			for _, flash := range []bool{true, false} {
+				if !flash && kv == "q8_0" { // llama.cpp quantises values only with flash attention.
+					continue
+				}
+				theirs := m.runLlamaCpp(map[string]any{
+					"Model": *ggufFile, "Prompt": tokens, "Steps": generated, "Threads": runtime.GOMAXPROCS(0),
+					"Flash": flash, "KV": strings.ToUpper(kv),
+				})
+				b.Logf("llama.cpp %s, flash attention %v: prefill %.1f, decode %.1f, %.0f MB; ratios %.2f, %.2f, %.2f",
+					theirs.Release, flash, theirs.Prefill, theirs.Decode, theirs.MB, ours.prefill/theirs.Prefill,
+					ours.decode/theirs.Decode, memory/theirs.MB)
+			}
+		})
+	}
+}
+
+type llamaCppResult struct {
+	Release             string
+	Prefill, Decode, MB float64
+}
+
+func (m *mesh) runLlamaCpp(request map[string]any) (r llamaCppResult) {
+	script, errRead := os.ReadFile("testdata/long_context.mjs")
+	input, _ := json.Marshal(request)
+	m.check(errors.Join(errRead, os.WriteFile(filepath.Join(*llamaCpp, "long_context.mjs"), script, 0o600)))
+	cmd := exec.Command("node", "long_context.mjs")
+	cmd.Dir, cmd.Stdin, cmd.Stderr = *llamaCpp, bytes.NewReader(input), os.Stderr
+	out, err := cmd.Output()
+	m.check(errors.Join(err, json.Unmarshal(out, &r)))
+	return r
+}
+
+// loops reports whether a text repeats 60 of its own bytes.
+func loops(text string) bool {
+	for i := 0; i+60 <= len(text); i += 10 {
+		if strings.Contains(text[i+1:], text[i:i+60]) {
+			return true
+		}
+	}
+	return false
+}
+
+// BenchmarkSpeculation compares the decode speed with and without speculation, for each kind of prompt in
+// testdata/prompts.json. It alternates between both, and takes the better of two runs of each.
+func BenchmarkSpeculation(b *testing.B) {
+	var prompts map[string][]string
+	m := newMesh(b, 1)
+	file, err := os.ReadFile("testdata/prompts.json")
+	m.check(errors.Join(err, json.Unmarshal(file, &prompts)))
+	add := []string{"models", "add", *ggufFile, "--context", "1024", "--cache", "4096", "--kv-type", "f16", "--name"}
+	m.run(gateway, append(add, "m", "--no-speculation")...)
+	m.serve("1")
+	for _, kind := range slices.Sorted(maps.Keys(prompts)) {
+		if args := append(slices.Clone(add), kind); *draft == "" {
+			m.run(gateway, args...)
+		} else {
+			m.run(gateway, append(args, "--draft", *draft)...)
+		}
+		m.await(m.URL+"/models/"+kind, `"replicas":1`)
+		var ratios []float64
+		for _, prompt := range prompts[kind] {
+			var best [2]timing
+			for i := range 4 {
+				t := m.timeStream("/chat/completions", map[string]any{
+					"model": []string{"m", kind}[i%2], "max_tokens": 128,
+					"messages": []map[string]string{{"role": "user", "content": prompt}},
+				})
+				if best[i%2].text = t.text; i == 0 && loops(t.text) {
+					break
+				}
+				best[i%2].decode = max(best[i%2].decode, t.decode)
+			}
+			if loops(best[0].text) {
+				continue
+			} else if best[0].text != best[1].text {
+				b.Errorf("speculation changed %q to %q", best[0].text, best[1].text)
+			}
+			ratios = append(ratios, best[1].decode/best[0].decode)
+		}
+		b.Logf("%s: %d of %d outputs do not loop; speed-ups %.2f", kind, len(ratios), len(prompts[kind]), ratios)
+	}
+	stop(m.server, os.Interrupt)
+	m.logAcceptance()
+}
+
+// logAcceptance reports the counts of drafted and accepted tokens of the replicas that have ended.
+func (m *mesh) logAcceptance() {
+	var jobs []struct{ Job, Name string }
+	m.read(&jobs, "job", "list")
+	for _, job := range jobs {
+		var result struct{ Metrics []record.Metric }
+		out, _ := m.command(gateway, "job", "result", job.Job, "-o", "json").Output() // A cancelled job gives status 1.
+		m.check(json.Unmarshal(out, &result))
+		m.Logf("%s: %v", job.Name, result.Metrics)
+	}
+}
