@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"path"
 	"slices"
 	"strings"
 	"time"
@@ -149,10 +150,7 @@ func (t Commands) unpublishModel(c *cli.Context, args []string) error {
 		Name string `json:"name"`
 	}
 	return localnode.Connect(c, t.Terminal, func(ctx context.Context, cl *client.Client) error {
-		name := args[0]
-		if publisher, rest, ok := strings.Cut(name, "/"); ok && strings.HasPrefix(cl.ID().String(), publisher) {
-			name = rest
-		}
+		name := path.Base(args[0])
 		if err := cl.Unpublish(ctx, name); err != nil {
 			return fmt.Errorf("models unpublish: %w", err)
 		}

@@ -95,7 +95,7 @@ func (t Commands) readPrompt(args []string) (string, error) {
 	if err != nil {
 		return "", term.Usage("pipe in a shorter text", "run: standard input: %v", err)
 	}
-	switch prompt = strings.TrimSpace(prompt + "\n\n" + string(piped)); {
+	switch prompt = strings.TrimSpace(prompt + "\n\n" + strings.TrimPrefix(string(piped), "\uFEFF")); {
 	case prompt == "":
 		return "", term.Usage("pass one as an argument, or pipe one in", "run: there is no prompt")
 	case !utf8.ValidString(prompt):

@@ -84,6 +84,16 @@ type warningsOnly struct{ slog.Handler }
 
 func (warningsOnly) Enabled(_ context.Context, level slog.Level) bool { return level >= slog.LevelWarn }
 
+// Handle drops the warning that no node is free, which is usual while a local node starts. A request reports it anyway.
+func (h warningsOnly) Handle(ctx context.Context, r slog.Record) error {
+	for a := range r.Attrs {
+		if err, _ := a.Value.Any().(error); errors.Is(err, replica.ErrNoNode) {
+			return nil
+		}
+	}
+	return h.Handler.Handle(ctx, r)
+}
+
 func (h warningsOnly) WithAttrs(attrs []slog.Attr) slog.Handler {
 	return warningsOnly{h.Handler.WithAttrs(attrs)}
 }

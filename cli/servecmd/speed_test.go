@@ -26,6 +26,7 @@ import (
 var (
 	ggufFile = flag.String("gguf", "", "`path` of the model whose speed is measured")
 	llamaCpp = flag.String("llama.cpp", "", "`directory` in which node-llama-cpp is installed")
+	noFlash  = flag.Bool("no-flash", false, "run llama.cpp only without flash attention")
 	draft    = flag.String("draft", "", "`path` of a draft model for BenchmarkSpeculation")
 )
 
@@ -99,6 +100,10 @@ func BenchmarkBesideLlamaCpp(b *testing.B) {
 			m.run(gateway, "models", "add", *ggufFile, "--name", "m", "--kv-type", kv, "--no-speculation", "--batch", "1",
 				"--context", fmt.Sprint(prompt+generated), "--cache", fmt.Sprint(prompt+generated))
 			m.serve("1")
+			stop(m.providers[0], os.Interrupt) // The next worker finds the module compiled, as it usually does.
+			m.await(m.URL+"/models/m", `"replicas":0`)
+			m.startProvider(0)
+			m.await(m.URL+"/models/m", `"replicas":1`)
 			ours := m.timeStream("/completions", map[string]any{
 				"model": "m", "prompt": tokens, "max_tokens": generated, "logit_bias": map[int]int{0: -100, 2: -100},
 			})
@@ -107,7 +112,7 @@ func BenchmarkBesideLlamaCpp(b *testing.B) {
 			stop(m.server, os.Kill)
 			b.Logf("ours: prefill %.1f, decode %.1f, %.0f MB", ours.prefill, ours.decode, memory)
 			for _, flash := range []bool{true, false} {
-				if !flash && kv == "q8_0" { // llama.cpp quantises values only with flash attention.
+				if !flash && kv == "q8_0" || flash && *noFlash { // llama.cpp quantises values only with flash attention.
 					continue
 				}
 				theirs := m.runLlamaCpp(map[string]any{

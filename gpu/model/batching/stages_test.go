@@ -3,6 +3,7 @@ package batching
 import (
 	"bytes"
 	"io"
+	"math"
 	"reflect"
 	"slices"
 	"strings"
@@ -228,4 +229,32 @@ func FuzzMicroBatch(f *testing.F) {
 			}
 		}
 	})
+}
+
+func TestSmallerKVTypesStayCloseToFloat32(t *testing.T) {
+	m := modeltest.Small("llama", gguf.F32)
+	logprob := func(kv llm.KVType) float64 {
+		r := protocol.Request{Text: strings.Repeat("abcdefghij", 9), MaxTokens: 1, Logprobs: 1}
+		return float64(collect(t, plainEngine(t, m, kv).Answer, []protocol.Start{startOf(r)})[0].logprobs[0].Logprob)
+	}
+	want := logprob(llm.KVF32)
+	for kv, tolerance := range map[llm.KVType]float64{llm.KVF16: 0.003, llm.KVQ8: 0.03} {
+		if got := logprob(kv); got == want || math.Abs(got-want) > tolerance {
+			t.Errorf("%v: the best token's logprob is %v, and %v in float32", kv, got, want)
+		}
+	}
+}
+
+func TestSpeculationFollowsASchema(t *testing.T) {
+	m := modeltest.Small("llama", gguf.Q8)
+	const list = `["abcabcabcabcabcabc","abcabcabcabcabcabd"]`
+	r := protocol.Request{Text: list, MaxTokens: 40, Logprobs: 1}
+	r.Schema = []byte(`{"type":"array","minItems":9,"items":{"enum":` + list + `}}`)
+	r.Sampling = protocol.Sampling{Seed: 1, Temperature: 1}
+	e, starts := plainEngine(t, m, llm.KVF16), []protocol.Start{startOf(r)}
+	e.Speculation.Off = false
+	wantSameOutput(t, "schema", collect(t, e.Answer, starts), collect(t, plainEngine(t, m, llm.KVF16).Answer, starts))
+	if e.Accepted == 0 {
+		t.Error("no guess was accepted")
+	}
 }

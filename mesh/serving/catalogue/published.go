@@ -5,6 +5,7 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"path"
 	"slices"
 	"strings"
 	"time"
@@ -53,7 +54,8 @@ type Published struct {
 }
 
 // Publish signs a model and stores it on every gateway, together with figures that the publisher has measured. It leaves
-// out the draft model and the paths of the files. If some gateways have the model, it is returned even with an error.
+// out the draft model, the paths of the files, and any part of the name before a slash, where the publisher goes.
+// If some gateways have the model, it is returned even with an error.
 func (e Entry) Publish(
 	ctx context.Context, cl *client.Client, figures []DeviceStats, progress Progress,
 ) (*Published, error) {
@@ -63,7 +65,7 @@ func (e Entry) Publish(
 	case e.Adapter != nil:
 		return nil, errors.New("an adapter is never public; publish the base model")
 	}
-	e.Engine.Draft, e.Public, e.Source = nil, true, ""
+	e.Name, e.Engine.Draft, e.Public, e.Source = path.Base(e.Name), nil, true, ""
 	d := description{Figures: figures}
 	inputs, err := e.Inputs(ctx)
 	if err == nil && e.Pipeline == nil {
@@ -150,6 +152,8 @@ func (e *Entry) checkPublished(blobs int) error {
 	case e.Adapter != nil || e.Engine.Draft != nil || e.Source != "" || len(e.Files) == 0 ||
 		slices.ContainsFunc(e.Files, func(f File) bool { return f.Path != "" || f.Size < 0 }):
 		return errors.New("it refers to local files")
+	case strings.Contains(e.Name, "/"):
+		return errors.New("its name could be taken for that of another publisher's model")
 	case len(e.Hash) != 2*sha256.Size || strings.Trim(e.Hash, "0123456789abcdef") != "":
 		return errors.New("its hash is invalid")
 	case e.Batch < 1 || e.Batch > 64 || e.Context < 0 || max(e.Context, e.Cache) > 1<<22 ||

@@ -65,9 +65,6 @@ func parseOptions() (o options) {
 
 // Run serves requests until the job is stopped. The callback selects a device, and is nil if the module cannot.
 func Run(setDevice func(int) error) {
-	// Collect garbage less often. The tokenizer's vocabulary consists of many small, long-lived objects, which every
-	// collection has to scan.
-	debug.SetGCPercent(300)
 	debug.SetMemoryLimit(768 << 20) // A job has 1 GiB of memory by default.
 	o := parseOptions()
 	switch {

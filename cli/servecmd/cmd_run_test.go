@@ -1,0 +1,35 @@
+package servecmd
+
+import (
+	"bufio"
+	"io"
+	"slices"
+	"strings"
+	"testing"
+)
+
+func TestTypedMessagesMaySpanLines(t *testing.T) {
+	input := bufio.NewReader(strings.NewReader("one\r\n\"\"\"two\n\nlines\"\"\"\n\"\"\"\nthree\n\"\"\"\nlast"))
+	var got []string
+	for {
+		text, err := readMessage(t.Context(), input)
+		if err == io.EOF {
+			break
+		}
+		got = append(got, text)
+	}
+	if want := []string{"one", "two\n\nlines", "three", "last"}; !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
+func TestPrinterJoinsCharactersAndDropsEscapes(t *testing.T) {
+	var out strings.Builder
+	p := textPrinter{out: &out}
+	for _, b := range []byte("ç€\x1b[2J\n") {
+		p.write([]byte{b})
+	}
+	if out.String() != "ç€[2J\n" {
+		t.Errorf("got %q", out.String())
+	}
+}
