@@ -174,7 +174,8 @@ func (t Commands) useModel(c *cli.Context, args []string) error {
 		}
 		e := p.Entry
 		e.Name = cmp.Or(c.String("name"), e.Name)
-		if old, err := cat.Get(e.Name); err == nil && (old.Origin == nil || old.Origin.Publisher != e.Origin.Publisher) {
+		old, err := cat.Get(e.Name)
+		if err == nil && (old.Origin == nil || old.Origin.Publisher != e.Origin.Publisher) {
 			return term.Usage("--name OTHER, or meshctl models rm "+e.Name,
 				"models use: the catalogue already has another model named %s", e.Name)
 		}

@@ -16,8 +16,8 @@ import (
 	"idlemesh/mesh/serving/catalogue"
 )
 
-// localModel returns the catalogue's entry for a name, a path or an hf: name, and adds one for the last two if necessary.
-// It reports false if the argument can only name a published model.
+// localModel returns the catalogue's entry for a name, a path or an hf: name, and adds one for the last two if
+// necessary. It reports false if the argument can only name a published model.
 func (t Commands) localModel(c *cli.Context, source string) (e catalogue.Entry, found bool, err error) {
 	cat, err := catalogueOf(c)
 	if err != nil {

@@ -29,7 +29,8 @@ func (t Commands) describeWithEngine(
 	} else if options.NoSpeculation && c.IsSet("draft") {
 		return e, term.Usage("", "models add: --draft and --no-speculation exclude each other")
 	}
-	if e, err = t.describe(c, cat, source, o); err != nil || options == (catalogue.EngineOptions{}) && !c.IsSet("draft") {
+	e, err = t.describe(c, cat, source, o)
+	if err != nil || options == (catalogue.EngineOptions{}) && !c.IsSet("draft") {
 		return e, err
 	} else if e.Pipeline != nil {
 		return e, term.Usage("", "models add: --kv-type, --draft and --no-speculation apply only to language models")

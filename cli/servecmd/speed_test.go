@@ -97,8 +97,8 @@ func BenchmarkBesideLlamaCpp(b *testing.B) {
 			for i := range tokens {
 				tokens[i] = 1000 + i*7919%20000
 			}
-			m.run(gateway, "models", "add", *ggufFile, "--name", "m", "--kv-type", kv, "--no-speculation", "--batch", "1",
-				"--context", fmt.Sprint(prompt+generated), "--cache", fmt.Sprint(prompt+generated))
+			m.run(gateway, "models", "add", *ggufFile, "--name", "m", "--kv-type", kv, "--no-speculation",
+				"--batch", "1", "--context", fmt.Sprint(prompt+generated), "--cache", fmt.Sprint(prompt+generated))
 			m.serve("1")
 			stop(m.providers[0], os.Interrupt) // The next worker finds the module compiled, as it usually does.
 			m.await(m.URL+"/models/m", `"replicas":0`)
@@ -112,7 +112,8 @@ func BenchmarkBesideLlamaCpp(b *testing.B) {
 			stop(m.server, os.Kill)
 			b.Logf("ours: prefill %.1f, decode %.1f, %.0f MB", ours.prefill, ours.decode, memory)
 			for _, flash := range []bool{true, false} {
-				if !flash && kv == "q8_0" || flash && *noFlash { // llama.cpp quantises values only with flash attention.
+				// llama.cpp quantises values only with flash attention.
+				if !flash && kv == "q8_0" || flash && *noFlash {
 					continue
 				}
 				theirs := m.runLlamaCpp(map[string]any{

@@ -25,7 +25,9 @@ func (m *mesh) startSmallProvider() string {
 	m.providers = append(m.providers, m.start(m.command(len(m.providers), "node", "run", "--join", m.join, "--device",
 		"cpu", "--cpu-memory", "128MiB", "--floor", "0.0002")))
 	for began := time.Now(); time.Since(began) < time.Minute; time.Sleep(200 * time.Millisecond) {
-		if added := slices.DeleteFunc(offered(), func(id string) bool { return slices.Contains(before, id) }); len(added) > 0 {
+		if added := slices.DeleteFunc(offered(), func(id string) bool {
+			return slices.Contains(before, id)
+		}); len(added) > 0 {
 			return added[0]
 		}
 	}
@@ -40,7 +42,8 @@ func TestPublishedModelIsSplitAndSurvivesALostStage(t *testing.T) {
 	model.Layers = 6
 	path := m.add("whole", model)
 	m.run(publisher, "mesh", "join", m.join)
-	m.run(gateway, "account", "deposit", m.run(publisher, "key", "show", "-o", "name"), "100", "--external", "publisher")
+	m.run(gateway, "account", "deposit", m.run(publisher, "key", "show", "-o", "name"), "100", "--external",
+		"publisher")
 	m.run(publisher, "models", "add", path, "--name", "m", "--cache", "50000", "--kv-type", "f16", "--licence", "mit")
 	m.run(publisher, "models", "publish", "m", "--no-benchmark")
 	m.run(gateway, "models", "rm", "whole")
@@ -81,9 +84,14 @@ func TestPublishedModelIsSplitAndSurvivesALostStage(t *testing.T) {
 }
 
 func TestModelIsSplitOverTheGPUsOfOneNode(t *testing.T) {
-	m, model := newMesh(t, 0), small(gguf.Q8)
+	if os.Getenv("IDLEMESH_MESHCTL") == "" {
+		t.Skip("requires IDLEMESH_MESHCTL: see .ci/serve")
+	}
+	m, model, web := &mesh{TB: t, dir: t.TempDir()}, small(gguf.Q8), freeAddr()
 	model.Layers = 6
 	m.add("m", model)
+	m.start(m.command(gateway, "node", "run", "--device", "sim:t4,sim:t4", "--http", web))
+	m.await("http://"+web+"/readyz", "ok")
 	m.run(gateway, "models", "publish", "m", "--licence", "mit", "--no-benchmark")
 	m.run(gateway, "models", "use", "m", "--name", "large")
 	// A simulated GPU has 1 GiB whatever it advertises, so the model only claims to need more than the 16 GB of one.
@@ -95,7 +103,6 @@ func TestModelIsSplitOverTheGPUsOfOneNode(t *testing.T) {
 	m.check(err)
 	e.Memory, e.Origin.Footprint.Layers = 18<<30, slices.Repeat([]uint64{3 << 30}, model.Layers)
 	m.check(cat.Put(e))
-	m.start(m.command(0, "node", "run", "--join", m.join, "--device", "sim:t4,sim:t4", "--floor", "0.01"))
 	run := func(name string) string {
 		return m.run(gateway, "run", name, "--audit", "none", "--seed", "1", "--max-tokens", "40", "Hi")
 	}

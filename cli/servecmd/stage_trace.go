@@ -35,8 +35,10 @@ func (t Commands) newStageTrace(path string) (func(replica.StageCall), error) {
 		if replicas[c.Replica] == 0 {
 			replicas[c.Replica] = len(replicas) + 1
 		}
-		event := fmt.Sprintf(",\n"+`{"name":"micro-batch %d","ph":"X","pid":%d,"tid":%d,"ts":%d,"dur":%d,"args":{"tokens":%d}}`,
-			c.MicroBatch, replicas[c.Replica], c.Stage+1, c.Began.Sub(began).Microseconds(), c.Took.Microseconds(), c.Tokens)
+		event := fmt.Sprintf(",\n"+
+			`{"name":"micro-batch %d","ph":"X","pid":%d,"tid":%d,"ts":%d,"dur":%d,"args":{"tokens":%d}}`,
+			c.MicroBatch, replicas[c.Replica], c.Stage+1, c.Began.Sub(began).Microseconds(), c.Took.Microseconds(),
+			c.Tokens)
 		f, err := os.OpenFile(path, os.O_WRONLY, 0)
 		if err == nil {
 			_, err = f.WriteAt([]byte(event+closing), end)

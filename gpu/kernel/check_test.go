@@ -85,8 +85,8 @@ func validCommands() map[string]kernel.Command {
 		},
 		"kv_pack": {Op: kernel.KVPack, M: 2, K: 32, L: 2, Dst: typed(1, kernel.Q80), A: at(2, 0), B: at(3, 0)},
 		"attention_packed": {
-			Op: kernel.AttentionPacked, M: 2, N: 4, K: 16, L: 2, Dst: at(1, 0), A: at(2, 0), B: typed(3, kernel.F16), C: i32(4),
-			Params: [10]uint32{1: 5, 5: 2},
+			Op: kernel.AttentionPacked, M: 2, N: 4, K: 16, L: 2, Dst: at(1, 0), A: at(2, 0), B: typed(3, kernel.F16),
+			C: i32(4), Params: [10]uint32{1: 5, 5: 2},
 		},
 		"sgd":       {Op: kernel.SGD, M: 2, N: 3, Dst: d, A: a, C: c, Params: [10]uint32{1}},
 		"adamw":     {Op: kernel.AdamW, M: 2, N: 3, Dst: d, A: a, C: c},

@@ -182,7 +182,9 @@ func (g *Gateway) unpublishModel(_ context.Context, c wire.Caller, q wire.Unpubl
 }
 
 // listPublications leaves out the models of banned keys.
-func (g *Gateway) listPublications(ctx context.Context, _ wire.Caller, _ wire.Ack, send func(wire.Listing) error) error {
+func (g *Gateway) listPublications(
+	ctx context.Context, _ wire.Caller, _ wire.Ack, send func(wire.Listing) error,
+) error {
 	if err := g.awaitReady(ctx); err != nil {
 		return err
 	}
@@ -215,7 +217,9 @@ func (g *Gateway) warmCopies(p wire.Publication) (copies []wire.WarmCopy) {
 	return copies[:min(len(copies), maxWarmListed)]
 }
 
-func (g *Gateway) benchmarks(_ context.Context, _ wire.Caller, q wire.BenchmarksRequest) (r wire.BenchmarksReply, _ error) {
+func (g *Gateway) benchmarks(
+	_ context.Context, _ wire.Caller, q wire.BenchmarksRequest,
+) (r wire.BenchmarksReply, _ error) {
 	g.market.mu.Lock()
 	defer g.market.mu.Unlock()
 	o := g.market.offers[q.Node]

@@ -11,8 +11,8 @@ var (
 	Benchmarks = RPC[BenchmarksRequest, BenchmarksReply]{"benchmarks", Anyone}
 )
 
-// A Publication offers a model to every member of the mesh, under its signer's name. Gateways keep its blobs for a year,
-// or until it is replaced or removed.
+// A Publication offers a model to every member of the mesh, under its signer's name. Gateways keep its blobs for a
+// year, or until it is replaced or removed.
 type Publication struct {
 	Name    string        `cbor:"1,keyasint"`
 	Licence string        `cbor:"2,keyasint"`

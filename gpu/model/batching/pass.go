@@ -23,7 +23,8 @@ func (e *Engine) plan(sequences []*sequence, rows int, prefill bool) *pass {
 	for i, seq := range sequences {
 		from, n := seq.computed, min(seq.pending(), max(1, (rows-p.rows)/(len(sequences)-i)))
 		c := llm.Chunk{
-			Tokens: slices.Clip(seq.tokens[from:][:n]), Position: from, Pages: seq.pages, Last: from+n == len(seq.tokens),
+			Tokens: slices.Clip(seq.tokens[from:][:n]), Position: from, Pages: seq.pages,
+			Last: from+n == len(seq.tokens),
 		}
 		if seq.computed += n; c.Last {
 			e.progress[seq].awaited = p

@@ -13,7 +13,8 @@ type Speculation struct {
 	Off bool
 	// Draft is a smaller model with the same vocabulary and limits, or nil. It guesses where prompt lookup cannot.
 	Draft *llm.Batch
-	// DraftCost is the time of a pass of Draft, as a fraction of the main model's. Zero means an estimate from their sizes.
+	// DraftCost is the time of a pass of Draft, as a fraction of the main model's. Zero means an estimate from their
+	// sizes.
 	DraftCost float64
 }
 

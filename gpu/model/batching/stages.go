@@ -8,8 +8,8 @@ import (
 	"idlemesh/gpu/model/protocol"
 )
 
-// A Head runs an Engine whose model holds only the head stage of a pipeline. It keeps one micro-batch in flight for each
-// stage, so that the stages work at the same time.
+// A Head runs an Engine whose model holds only the head stage of a pipeline. It keeps one micro-batch in flight for
+// each stage, so that the stages work at the same time.
 type Head struct {
 	*Engine
 	stages   int
@@ -58,7 +58,8 @@ func (h *Head) finish(done protocol.MicroBatch) {
 	passes := h.inFlight[done.Number]
 	delete(h.inFlight, done.Number)
 	if passes != nil && len(passes) != len(done.Passes) {
-		h.model.Err = cmp.Or(h.model.Err, fmt.Errorf("a stage returned %d passes for %d", len(done.Passes), len(passes)))
+		h.model.Err = cmp.Or(h.model.Err, fmt.Errorf("a stage returned %d passes for %d", len(done.Passes),
+			len(passes)))
 		return
 	}
 	for i, p := range passes {
@@ -131,8 +132,8 @@ func NewStage(model *llm.Batch, guestWork func() uint64) *Stage {
 	return &Stage{model: model, guestWork: guestWork, counted: guestWork()}
 }
 
-// Run returns a micro-batch with the activations after the stage's layers. It ignores a delayed micro-batch, whose pages
-// may have been reused, and then returns one with the Number zero. The caller must check the model's Err field.
+// Run returns a micro-batch with the activations after the stage's layers. It ignores a delayed micro-batch, whose
+// pages may have been reused, and then returns one with the Number zero. The caller must check the model's Err field.
 func (s *Stage) Run(b protocol.MicroBatch) protocol.MicroBatch {
 	if b.Number < s.batch.Number {
 		return protocol.MicroBatch{}

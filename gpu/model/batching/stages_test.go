@@ -116,7 +116,8 @@ func TestSpeculationLeavesTheOutputUnchanged(t *testing.T) {
 		e.Speculation.Off = false
 		wantSameOutput(t, kv.String(), collect(t, e.Answer, repetitive(5)), want)
 		if e.Accepted == 0 || e.Accepted == e.Drafted || e.cache.free.Len() != len(e.cache.pages) {
-			t.Errorf("%v: %d of %d guesses were accepted; %d pages are free", kv, e.Accepted, e.Drafted, e.cache.free.Len())
+			t.Errorf("%v: %d of %d guesses were accepted; %d pages are free", kv, e.Accepted, e.Drafted,
+				e.cache.free.Len())
 		}
 	}
 }
@@ -131,7 +132,8 @@ func TestDraftModelIsUsedOnlyWhileItPays(t *testing.T) {
 		e := plainEngine(t, m, llm.KVF16)
 		e.Speculation = Speculation{Draft: plainEngine(t, draft, llm.KVF16).model, DraftCost: 0.05}
 		wantSameOutput(t, draft.Family, collect(t, e.Answer, starts), want)
-		if perfect := draft.Family == m.Family; e.Err() != nil || perfect && e.Accepted < 24 || !perfect && e.Drafted > 10 {
+		perfect := draft.Family == m.Family
+		if e.Err() != nil || perfect && e.Accepted < 24 || !perfect && e.Drafted > 10 {
 			t.Errorf("%s: %d of %d guesses were accepted, %v", draft.Family, e.Accepted, e.Drafted, e.Err())
 		}
 	}

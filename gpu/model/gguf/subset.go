@@ -6,8 +6,8 @@ import (
 	"sort"
 )
 
-// Subset returns a GGUF file with the given metadata and some tensors of f. It copies nothing: the tensors are read from
-// f's files on demand. The result is safe for concurrent ReadAt calls if those files are.
+// Subset returns a GGUF file with the given metadata and some tensors of f. It copies nothing: the tensors are read
+// from f's files on demand. The result is safe for concurrent ReadAt calls if those files are.
 func (f *File) Subset(values map[string]any, names []string) (*io.SectionReader, error) {
 	tensors := make([]Tensor, len(names))
 	for i, name := range names {

@@ -33,7 +33,9 @@ func loadGGUF(dev InputDevice, path string, open Opener, steps, sequences int, s
 	}
 	var err error
 	if stage == nil {
-		ld.File, err = gguf.ReadSplit(func(part int) (*io.SectionReader, error) { return openPart(PartPath(path, part)) })
+		ld.File, err = gguf.ReadSplit(func(part int) (*io.SectionReader, error) {
+			return openPart(PartPath(path, part))
+		})
 	} else {
 		ld.File, err = stage.read(path, openPart)
 	}

@@ -16,8 +16,8 @@ import (
 )
 
 // ByLayers presents a model as the GGUF files that a Stage loads, by their input paths. The file at path has the
-// tokenizer and the weights outside the layers, and each layer has a file of its own. The files do not depend on how the
-// layers are divided, so nodes can reuse them when that changes. They read f on demand.
+// tokenizer and the weights outside the layers, and each layer has a file of its own. The files do not depend on how
+// the layers are divided, so nodes can reuse them when that changes. They read f on demand.
 func ByLayers(f *gguf.File, path string) (files map[string]*io.SectionReader, err error) {
 	c, _, err := readArchitecture(f)
 	if err != nil {

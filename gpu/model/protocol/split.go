@@ -3,8 +3,8 @@ package protocol
 import "github.com/fxamacker/cbor/v2"
 
 // The types in this file serve a model whose layers are divided among several jobs, called stages. The head stage
-// schedules and samples. The server carries each of its micro-batches through the other stages in order, and back. Every
-// stage must get the micro-batches in the order of their numbers, because the head reuses KV cache pages.
+// schedules and samples. The server carries each of its micro-batches through the other stages in order, and back.
+// Every stage must get the micro-batches in the order of their numbers, because the head reuses KV cache pages.
 
 // FullShare is the Share with which a stage counts its work unchanged.
 const FullShare = 1 << 20

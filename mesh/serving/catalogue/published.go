@@ -53,9 +53,9 @@ type Published struct {
 	At    record.Millis // time of publication
 }
 
-// Publish signs a model and stores it on every gateway, together with figures that the publisher has measured. It leaves
-// out the draft model, the paths of the files, and any part of the name before a slash, where the publisher goes.
-// If some gateways have the model, it is returned even with an error.
+// Publish signs a model and stores it on every gateway, together with figures that the publisher has measured. It
+// leaves out the draft model, the paths of the files, and any part of the name before a slash, where the publisher
+// goes. If some gateways have the model, it is returned even with an error.
 func (e Entry) Publish(
 	ctx context.Context, cl *client.Client, figures []DeviceStats, progress Progress,
 ) (*Published, error) {
@@ -184,10 +184,12 @@ func (e *Entry) storedInputs(ctx context.Context, cl *client.Client) (inputs []c
 		return nil, err
 	}
 	// Another name or publisher will do, because the digest identifies the files.
-	i := slices.IndexFunc(all, func(p client.Published) bool { return digestOf(p.Model.Value.Blobs) == e.Origin.Digest })
+	i := slices.IndexFunc(all,
+		func(p client.Published) bool { return digestOf(p.Model.Value.Blobs) == e.Origin.Digest })
 	if i < 0 {
-		return nil, fmt.Errorf("the files of %v are no longer published; see meshctl models ls, and run models use again",
-			e.Origin)
+		return nil,
+			fmt.Errorf("the files of %v are no longer published; see meshctl models ls, and run models use again",
+				e.Origin)
 	}
 	for j, name := range e.storedNames() {
 		stored := &client.Stored{Blob: all[i].Model.Value.Blobs[j], Gateways: all[i].Gateways}

@@ -99,7 +99,9 @@ func TestGatewayRefusesInvalidPublications(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := meshtest.New(t)
 		cl, stranger := m.FundedClient(), meshtest.NewKey(t)
-		inputs := []client.Input{{Open: func() (io.ReadCloser, error) { return io.NopCloser(strings.NewReader("x")), nil }}}
+		inputs := []client.Input{{Open: func() (io.ReadCloser, error) {
+			return io.NopCloser(strings.NewReader("x")), nil
+		}}}
 		good, err := cl.Publish(t.Context(), wire.Publication{Name: "m", Licence: "mit"}, inputs, nil)
 		if err != nil {
 			t.Fatal(err)
@@ -130,7 +132,9 @@ func TestGatewayRefusesInvalidPublications(t *testing.T) {
 			}
 		}
 		for i := range 64 {
-			if err := send(func(p *wire.Publication) { p.Name += strings.Repeat("x", i+1) }); (err != nil) != (i == 63) {
+			if err := send(func(p *wire.Publication) {
+				p.Name += strings.Repeat("x", i+1)
+			}); (err != nil) != (i == 63) {
 				t.Fatalf("model %d: %v", i+2, err)
 			}
 		}

@@ -40,7 +40,8 @@ type Mesh struct {
 	// Server is a label that identifies this server's jobs among the account's others, across restarts.
 	Server string
 	Log    *slog.Logger
-	// Splitter divides a language model that fits on no device among several. Nil means that such a model fails to start.
+	// Splitter divides a language model that fits on no device among several. Nil means that such a model fails to
+	// start.
 	Splitter *Splitter
 }
 
@@ -177,7 +178,9 @@ func moduleArgs(model *catalogue.Entry, p record.Params) []string {
 
 // place checks that some node can run request r. It pins the request to the best node if there are nodes to
 // avoid, or if this server's round trips favour another node than the gateway does. Otherwise the auction chooses.
-func (m Mesh) place(ctx context.Context, r *client.Request, offers []wire.NodeOffer, avoid []record.NodeID) (err error) {
+func (m Mesh) place(
+	ctx context.Context, r *client.Request, offers []wire.NodeOffer, avoid []record.NodeID,
+) (err error) {
 	all := slices.Clone(offers)
 	offers = slices.DeleteFunc(offers, func(o wire.NodeOffer) bool { return slices.Contains(avoid, o.Node) })
 	switch {

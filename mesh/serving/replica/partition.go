@@ -92,7 +92,9 @@ func byTime(l layout, devices []device) []device {
 		d.roundTrip = cmp.Or(d.roundTrip, time.Hour)
 		return float64(d.tokenTime(uint64(weights*float64(d.free)))) / float64(d.free+1)
 	}
-	return slices.SortedStableFunc(slices.Values(devices), func(a, b device) int { return cmp.Compare(cost(a), cost(b)) })
+	return slices.SortedStableFunc(slices.Values(devices), func(a, b device) int {
+		return cmp.Compare(cost(a), cost(b))
+	})
 }
 
 // acrossNodes returns the stages for near and fast devices that can hold the model together, and those devices.

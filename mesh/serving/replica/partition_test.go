@@ -35,7 +35,8 @@ func TestModelIsDividedAmongNearDevicesThatHoldIt(t *testing.T) {
 		{[]device{at(1, 60, 1), at(2, 60, 1), at(3, 60, 1)}, "", "3,5,4 on 1 2 3"},
 		{[]device{at(1, 60, 90), at(2, 60, 1), at(3, 60, 0), at(4, 100, 1)}, "", "7,5 on 4 2"},
 		{[]device{at(1, 50, 1), at(2, 50, 1), at(3, 39, 1), at(4, 9, 1)}, "", ""},
-		{[]device{at(1, 50, 1), at(1, 50, 1), at(1, 50, 1), at(2, 70, 9), at(2, 90, 9)}, "5,7 on 2 2", "3,5,4 on 1 1 1"},
+		{[]device{at(1, 50, 1), at(1, 50, 1), at(1, 50, 1), at(2, 70, 9), at(2, 90, 9)}, "5,7 on 2 2",
+			"3,5,4 on 1 1 1"},
 		{[]device{at(1, 120, 1), at(1, 30, 1)}, "", "10,2 on 1 1"},
 		{nil, "", ""},
 	} {

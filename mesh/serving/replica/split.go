@@ -19,8 +19,8 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// A Splitter lets a Mesh divide a language model by layers: over the GPUs of one node if they can hold it, and otherwise
-// over several nodes, with one job for each stage. It is safe for concurrent use.
+// A Splitter lets a Mesh divide a language model by layers: over the GPUs of one node if they can hold it, and
+// otherwise over several nodes, with one job for each stage. It is safe for concurrent use.
 type Splitter struct {
 	// MultiGPU returns the multichat module. Nil means that each GPU of a node gets a job of its own.
 	MultiGPU func(context.Context) ([]byte, error)
@@ -76,7 +76,7 @@ type split struct {
 	stages []llm.Stage
 }
 
-// launchSplit starts a replica on several devices. It reports false if no device is free, whatever its memory.
+// launchSplit starts a replica on several devices. It reports false if a split would not help.
 func (m Mesh) launchSplit(
 	ctx context.Context, model *catalogue.Entry, avoid []record.NodeID,
 ) (job Job, tried bool, err error) {
@@ -98,6 +98,8 @@ func (m Mesh) launchSplit(
 		job, err = s.launchOnOneNode(ctx, chosen)
 	} else if s.stages, chosen = acrossNodes(s.layers, devices); len(chosen) > 1 {
 		job, err = s.launchAcrossNodes(ctx, chosen)
+	} else if len(chosen) == 1 { // Memory is not what keeps the model off this device.
+		return job, false, nil
 	} else {
 		err = s.tooSmall(devices)
 	}
@@ -110,8 +112,8 @@ func (s *split) tooSmall(devices []device) error {
 	for _, d := range devices {
 		total += d.free
 	}
-	return fmt.Errorf("%w: the model needs %s of device memory, and more if it is split; the free devices have %s in all; "+
-		"add it with a smaller --context or --cache, or with --kv-type q8_0",
+	return fmt.Errorf("%w: the model needs %s of device memory, and more if it is split; "+
+		"the free devices have %s in all; add it with a smaller --context or --cache, or with --kv-type q8_0",
 		ErrNoNode, humanize.Size(s.model.Memory), humanize.Size(total))
 }
 
@@ -137,8 +139,8 @@ func (s *split) freeDevices(ctx context.Context, avoid []record.NodeID) (devices
 	return devices, err
 }
 
-// measure fills in the round trips, and replaces the advertised speeds by the benchmarks of decoding. A mesh of an older
-// release may give neither.
+// measure fills in the round trips, and replaces the advertised speeds by the benchmarks of decoding. A mesh of an
+// older release may give neither.
 func (s *split) measure(ctx context.Context, r client.Request, avoid []record.NodeID, devices []device) {
 	const benchmarkBytes = 1.1e9 * 36 / 32 // See record.Bench.Tokens.
 	ctx, cancel := context.WithTimeout(ctx, surveyTimeout)
@@ -251,8 +253,8 @@ func (s *split) launchAcrossNodes(ctx context.Context, devices []device) (Job, e
 	return newStageRouter(jobs, s.replace, s.Splitter.Trace, s.Log.With("model", s.model.Name)).job(), nil
 }
 
-// replace starts a stage on another node than the one that has lost it. It gives up if no device is free for a while, so
-// that the model can be divided differently.
+// replace starts a stage on another node than the one that has lost it. It gives up if no device is free for a while,
+// so that the model can be divided differently.
 func (s *split) replace(ctx context.Context, i int, lost record.NodeID) (Job, error) {
 	avoid, err := []record.NodeID{lost}, ErrNoNode
 	for end := time.Now().Add(nodeBackoff); time.Now().Before(end) && ctx.Err() == nil; {

@@ -63,7 +63,8 @@ func TestSplitSpeed(t *testing.T) {
 	}
 	cl, log := m.FundedClient(), slog.New(slog.NewTextHandler(os.Stdout, nil))
 	// Checks would compete with the measurement for the cores of this machine.
-	terms := client.Request{Module: meshtest.BuildExample(t, "chat", "exe"), MaxPrice: meshtest.Price, Audit: record.AuditNone}
+	terms := client.Request{Module: meshtest.BuildExample(t, "chat", "exe"), MaxPrice: meshtest.Price,
+		Audit: record.AuditNone}
 	mesh := Mesh{Client: cl, Terms: terms, Log: log, Splitter: &Splitter{Trace: r.trace}}
 	stop := r.serve(e, mesh)
 	want, _, _ := r.generate(1, nil)
@@ -136,7 +137,9 @@ func (r *speedRig) generate(streams int, midway func()) (text string, rate float
 	r.mu.Unlock()
 	requests := slices.Repeat([]protocol.Request{{Text: "Once upon a time", MaxTokens: tokens}}, streams)
 	for i := range requests {
-		requests[i].Sampling = protocol.Sampling{Seed: uint64(i), Temperature: 0.8, Bias: map[int32]float32{0: -100, 2: -100}}
+		requests[i].Sampling = protocol.Sampling{
+			Seed: uint64(i), Temperature: 0.8, Bias: map[int32]float32{0: -100, 2: -100},
+		}
 	}
 	group, err := r.pool.Submit("m", "", requests, func(apikey.Picocredits) error { return nil })
 	var first, last time.Time

@@ -20,11 +20,11 @@ import (
 )
 
 const (
-	// pollTime is the longest that a call to a split replica waits for a micro-batch. An empty reply then shows that the
-	// replica is alive, even while it replaces a stage.
+	// pollTime is the longest that a call to a split replica waits for a micro-batch. An empty reply then shows that
+	// the replica is alive, even while it replaces a stage.
 	pollTime = 100 * time.Millisecond
-	// stageTimeout, plus three times a stage's slowest call, is how long a call to it may take. The gateway reports a lost
-	// node much sooner, so this only catches a stage that hangs.
+	// stageTimeout, plus three times a stage's slowest call, is how long a call to it may take. The gateway reports a
+	// lost node much sooner, so this only catches a stage that hangs.
 	stageTimeout = time.Minute
 	// stageRetries is how many failed calls in a row a stage survives.
 	stageRetries = 5
@@ -118,7 +118,9 @@ func (p *stageRouter) forward(b protocol.MicroBatch, to, epoch int) {
 }
 
 // nextHeadCall waits until there is a reason to call the head, and reports false if there is none within pollTime.
-func (p *stageRouter) nextHeadCall(ctx context.Context, c protocol.Call, size int) (q protocol.HeadCall, epoch int, ok bool) {
+func (p *stageRouter) nextHeadCall(
+	ctx context.Context, c protocol.Call, size int,
+) (q protocol.HeadCall, epoch int, ok bool) {
 	poll := time.After(pollTime)
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -137,7 +139,8 @@ func (p *stageRouter) nextHeadCall(ctx context.Context, c protocol.Call, size in
 		p.mu.Lock()
 		return q, 0, false
 	}
-	if queue := p.queues[0]; len(queue) > 0 && (len(c.Start) == 0 || size+activationBytes(queue[0]) <= protocol.MaxBytes) {
+	if queue := p.queues[0]; len(queue) > 0 && (len(c.Start) == 0 ||
+		size+activationBytes(queue[0]) <= protocol.MaxBytes) {
 		q.Done, p.queues[0] = queue[0], queue[1:]
 	}
 	q.Restart, p.restart, q.Share = p.restart, false, p.shareOf(p.head)
@@ -280,7 +283,9 @@ func (p *stageRouter) take(i int) (b protocol.MicroBatch, epoch int) {
 	return b, p.epoch
 }
 
-func callStage(ctx context.Context, job Job, b protocol.MicroBatch, timeout time.Duration) (protocol.MicroBatch, error) {
+func callStage(
+	ctx context.Context, job Job, b protocol.MicroBatch, timeout time.Duration,
+) (protocol.MicroBatch, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, timeout, errors.New("the stage did not answer in time"))
 	defer cancel()
 	request := protocol.EncodeSplit(b)

@@ -1,7 +1,7 @@
 // Package service is the body of the chat and multichat modules. Package protocol defines its requests.
 //
-// The job input named "model" is a GGUF file, with any further parts in "model.2" and so on. With -layers, the inputs are
-// instead the files of llm.ByLayers that the job's stages need.
+// The job input named "model" is a GGUF file, with any further parts in "model.2" and so on. With -layers, the inputs
+// are instead the files of llm.ByLayers that the job's stages need.
 package service
 
 import (
