@@ -19,6 +19,14 @@ func TestSeveralGPUsNeedLevelDevices(t *testing.T) {
 		step{"two", now, gateway, gpus(2), nil})
 }
 
+func TestProviderFeaturesNeedLevelCommerce(t *testing.T) {
+	j := jobTerms()
+	j.Needs.Features = record.FeaturePackedKV
+	runSteps(t, funded(t), step{"before the upgrade", now, gateway, jobEntry(j, tenant), account.ErrEntry},
+		step{"upgrade", now, mint, upgradeTo(record.LevelCommerce), nil},
+		step{"after it", now, gateway, jobEntry(j, tenant), nil})
+}
+
 func upgradeTo(level record.Level) record.Entry {
 	return record.Entry{Kind: record.TypeUpgrade, Upgrade: &record.Upgrade{Level: level}}
 }

@@ -84,7 +84,7 @@ func openEscrow(t entryContext, signed record.Signed[record.Job]) (Effects, erro
 		return Effects{}, rejectf(ErrDuplicate, "%s already has an escrow", ref.JobID())
 	}
 	if err := cmp.Or(checkTerms(t.Mesh(), t.now, job), checkStandbys(t, job), checkNoRetention(t, job),
-		checkGPUs(t, job), checkMode(t, job)); err != nil {
+		checkGPUs(t, job), checkFeatures(t, job), checkMode(t, job)); err != nil {
 		return Effects{}, err
 	}
 	tenant := signed.By()

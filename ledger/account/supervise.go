@@ -125,6 +125,14 @@ func checkGPUs(s State, j record.Job) error {
 	return requireLevel(s, record.LevelDevices, "a job that names its number of GPUs")
 }
 
+// checkFeatures validates the provider features that a new job asks for.
+func checkFeatures(s State, j record.Job) error {
+	if j.Needs.Features == 0 {
+		return nil
+	}
+	return requireLevel(s, record.LevelCommerce, "a job that names provider features")
+}
+
 // CancelGrace is how long after a cancellation the tenant must wait before it may cut the job's leases itself. The
 // delay lets the gateway settle them, or their providers post their vouchers.
 const CancelGrace record.Millis = 30_000

@@ -68,7 +68,7 @@ func (j Job) Requires() (f Features) {
 	if j.Needs.Trust != nil { // A provider of an older release could not decode the job.
 		f |= FeatureChallenges
 	}
-	return f | j.Check.requires()
+	return f | j.Needs.Features | j.Check.requires()
 }
 
 // Type implements Record.
@@ -90,6 +90,9 @@ type Needs struct {
 	GPUs uint32 `cbor:"8,keyasint,omitempty" json:"gpus,omitempty"`
 	// Trust requires a badge, an isolation grade or one of a list of providers. The field requires LevelTrust.
 	Trust *Trust `cbor:"9,keyasint,omitempty" json:"trust,omitempty"`
+	// Features holds the provider features that the job's module needs. The field requires LevelCommerce, and must
+	// include one that only releases with that level have, because older providers could not decode the job.
+	Features Features `cbor:"10,keyasint,omitempty" json:"features,omitempty"`
 }
 
 // Limits holds the resource limits of one task.

@@ -56,8 +56,9 @@ const (
 	FeatureTraces                          // traces its runs, and recomputes tasks for a gateway
 	FeatureRent                            // accepts leases with rent, and reports how long their tasks wait
 	FeatureChallenges                      // answers challenges of its speed and memory
+	FeaturePackedKV                        // has the kernels for a KV cache in 16 and 8 bits
 )
 
 // AllFeatures holds the features that every provider of this release has.
 const AllFeatures = FeatureStandbys | FeatureSnapshots | FeatureSharing | FeatureErasure | FeatureDevices |
-	FeatureTraces | FeatureRent
+	FeatureTraces | FeatureRent | FeaturePackedKV

@@ -30,15 +30,18 @@ func streamWithFallback[Q, R any](
 	}
 }
 
-// checkNeeds rejects a number of GPUs or a record.Trust that the mesh cannot take yet. An older gateway could not even
-// decode the job.
+// checkNeeds rejects a number of GPUs, a record.Trust or features that the mesh cannot take yet. An older gateway could
+// not even decode the job.
 func (c *Client) checkNeeds(ctx context.Context, r Request) error {
-	if r.Needs.GPUs == 0 && r.Needs.Trust == nil {
+	if r.Needs.GPUs == 0 && r.Needs.Trust == nil && r.Needs.Features == 0 {
 		return nil
 	}
 	level, err := c.Level(ctx)
 	switch {
 	case err != nil:
+	case r.Needs.Features != 0 && level < record.LevelCommerce:
+		return &wire.Error{Code: wire.Invalid, Next: "have the operator run meshctl mesh upgrade",
+			Text: "a job that needs newer kernels, as for --kv-type f16 or q8_0, needs a mesh at feature level 5"}
 	case r.Needs.Trust != nil && level < record.LevelTrust:
 		return wire.RefuseTrust()
 	case level < record.LevelDevices:
