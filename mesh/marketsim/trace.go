@@ -122,8 +122,10 @@ func readJob(row []string, columns [4]int, decimalComma bool) (_ Job, err error)
 			return Job{}, fmt.Errorf("wrong number of fields: the row has %d, fewer than the header", len(row))
 		}
 		cell := strings.TrimSpace(row[c])
-		if whole, fraction, ok := strings.Cut(cell, ","); ok && decimalComma && len(fraction) != 3 {
-			cell = whole + "." + fraction
+		if at := strings.LastIndexAny(cell, ".,"); decimalComma && at > 0 && at <= 3 && len(cell)-at == 4 {
+			return Job{}, fmt.Errorf("%.40q is ambiguous: save the numbers without thousands separators", cell)
+		} else if decimalComma {
+			cell = strings.Replace(cell, ",", ".", 1)
 		}
 		if cell == "" {
 			return Job{}, nil

@@ -20,7 +20,7 @@ func TestReadJobsAsSpreadsheetsSaveThem(t *testing.T) {
 			t.Errorf("%s: got %v, %d skipped, %v", name, got, skipped, err)
 		}
 	}
-	for _, row := range []string{"0;10;1,500;1", "0;10", "0;10;100;1;7"} {
+	for _, row := range []string{"0;10;1,500;1", "0;10;1.500;1", "0;10", "0;10;100;1;7"} {
 		if _, _, err := ReadJobs([]byte("creation_time;scheduled_time;deletion_time;num_gpu\n" + row)); err == nil ||
 			!strings.Contains(err.Error(), "line 2") {
 			t.Errorf("%s: %v", row, err)

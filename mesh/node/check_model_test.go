@@ -91,7 +91,7 @@ func (m *modelMesh) start(t *testing.T) {
 	for _, s := range sellers {
 		s.Config.Workers.Start, s.Config.Operator = slowWorker, owner.ID()
 	}
-	sellers[0].Config.SaveEvery = 200 * time.Millisecond // Only this one is preempted, and snapshots are large.
+	sellers[0].Config.SaveEvery = 24 * time.Millisecond // Only this one is preempted, and snapshots are large.
 	m.T, m.Mesh = t, checkedMesh(t, 3, 2, sellers...)
 	m.tenant, m.owner = m.FundedClient(), m.Client(owner, sellers[0])
 }
