@@ -78,7 +78,8 @@ func (t Commands) listModels(c *cli.Context) error {
 	}
 	columns := append(entryColumns()[:5], taskColumn())
 	for _, f := range figureColumns()[:4] {
-		columns = append(columns, term.Column[modelView]{Head: f.Head, Cell: func(v modelView) string {
+		wide := f.Head == "measured"
+		columns = append(columns, term.Column[modelView]{Head: f.Head, Wide: wide, Cell: func(v modelView) string {
 			if len(v.Figures) == 0 {
 				return ""
 			}
