@@ -44,7 +44,7 @@ func (t Commands) withdraw(c *cli.Context, args []string) error {
 			}
 		}
 		if err == nil && !w.Earned && !c.Bool("node") {
-			err = collectEarnings(ctx, c, cl, key, w.Amount)
+			err = collectEarnings(ctx, c, cl, key, w.Amount, terms.URL != "")
 		}
 		if err == nil {
 			err = t.send(ctx, c, cl, key, record.Entry{Kind: record.TypeWithdraw, Idem: idempotencyKey(c), Withdraw: &w})
@@ -58,9 +58,9 @@ func (t Commands) withdraw(c *cli.Context, args []string) error {
 
 // collectEarnings moves earnings of the home's account and node to the account's free balance, from which an amount is
 // about to be withdrawn. With --external, it moves only what that balance lacks, because scripts rely on the earnings
-// staying.
+// staying. Before an unattended payout it moves all, because a transfer takes the granted credits first.
 func collectEarnings(
-	ctx context.Context, c *cli.Context, cl *client.Client, user identity.Key, amount record.Amount,
+	ctx context.Context, c *cli.Context, cl *client.Client, user identity.Key, amount record.Amount, unattended bool,
 ) error {
 	own, err := cl.Balance(ctx, user.ID())
 	var ofNode wire.BalanceReply
@@ -81,6 +81,8 @@ func collectEarnings(
 	case own.Free+earned < amount:
 		return &term.Refusal{Status: 6, Next: "meshctl account show",
 			Text: fmt.Sprintf("account withdraw: only %s cr can be withdrawn now", humanize.Credits(own.Free+earned))}
+	case unattended:
+		amount = earned
 	case c.IsSet("external"):
 		amount -= min(amount, own.Free)
 	}
@@ -178,7 +180,11 @@ func (t Commands) buy(c *cli.Context, args []string) error {
 		v := orderView{Credits: credits, Money: exchange.Cost(terms, credits)}
 		if terms.URL == "" {
 			v.Instructions, v.Reference = cmp.Or(terms.Instructions, "ask the operator"), cl.ID().String()
-		} else if v.URL, err = exchange.Ask(ctx, cl, key, terms, credits); err != nil {
+			err = cl.CheckAdmitted(ctx, cl.ID())
+		} else {
+			v.URL, err = exchange.Ask(ctx, cl, key, terms, credits)
+		}
+		if err != nil {
 			return err
 		}
 		defer t.Hint("next", "the credits arrive after the payment: meshctl account show")

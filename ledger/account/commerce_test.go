@@ -156,6 +156,8 @@ func TestDebtorCannotSpend(t *testing.T) {
 	runSteps(t, m, step{"buy", now, mint, purchase(150, "a"), nil}, step{"job", now, tenant, job, nil},
 		step{"by the tenant", now, tenant, back, account.ErrAuthor}, step{"chargeback", now, mint, back, nil},
 		step{"twice", now, mint, back, account.ErrDuplicate},
+		step{"top up", now, tenant, record.Entry{Kind: record.TypeTopUp,
+			TopUp: &record.TopUp{Job: job.Job.Ref(), Amount: 1}}, account.ErrAllowance},
 		step{"close", now, gateway, record.Entry{Kind: record.TypeClose,
 			Close: &record.Close{Job: job.Job.Ref(), Why: record.ByTenant}}, nil},
 		step{"transfer", now, tenant, transfer(stranger, 1, false), account.ErrAllowance},

@@ -70,6 +70,7 @@ func checkNoDebt(t entryContext, e record.Entry) error {
 		key = e.Job.By()
 	case e.Booking != nil:
 		key = e.Booking.Tenant.By()
+	case e.TopUp != nil && e.TopUp.Lease == record.Ref{}:
 	case e.Transfer == nil && e.Withdraw == nil && e.Stake == nil && e.Register == nil:
 		return nil
 	}

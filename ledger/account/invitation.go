@@ -103,6 +103,10 @@ func setName(t entryContext, n record.Naming) (f Effects, _ error) {
 // Admitted reports whether a key may trade in a mesh that admits only invited members. That is so for the mesh's own
 // keys, for an account that has used an invitation or has ever held credits, and for the nodes of such an account.
 func Admitted(s State, key record.NodeID) (bool, error) {
+	s, err := withCurrentMembers(s)
+	if err != nil {
+		return false, err
+	}
 	own, errOwn := AccountOf(s, key)
 	owner, err := payee(s, own)
 	if err = cmp.Or(errOwn, err); err != nil || isMember(s.Mesh(), key) || isMember(s.Mesh(), owner) {

@@ -13,8 +13,10 @@ import (
 	"iter"
 	"log/slog"
 	"net/http"
+	"strings"
 	"time"
 
+	"idlemesh/ledger/account"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/client"
 	"idlemesh/mesh/wire"
@@ -51,6 +53,7 @@ type Order struct {
 type Payment struct {
 	Order
 	Paid      bool
+	Test      bool // it was made in the provider's test mode, so no money has moved
 	Reversals []Reversal
 }
 
@@ -99,11 +102,16 @@ func (x *Exchange) Reconcile(ctx context.Context, id string) error {
 	if err != nil || !p.Paid {
 		return err
 	}
-	deposit := func(reference string, credits record.Amount) error {
-		return write(ctx, x.Ledger, reference, record.Entry{Kind: record.TypeDeposit,
-			Deposit: &record.Deposit{To: p.Account, Amount: credits, External: reference, Purchased: true}})
+	deposit := func(reference string, credits record.Amount, purchased bool) error {
+		err := write(ctx, x.Ledger, reference, record.Entry{Kind: record.TypeDeposit,
+			Deposit: &record.Deposit{To: p.Account, Amount: credits, External: reference, Purchased: purchased}})
+		// The operator may have credited the payment by hand. The wire has no code for that, only the text.
+		if err != nil && strings.Contains(err.Error(), account.ErrDuplicate.Error()) {
+			return nil
+		}
+		return err
 	}
-	if err := deposit(id, p.Credits); err != nil {
+	if err := deposit(id, p.Credits, !p.Test); err != nil {
 		return fmt.Errorf("payment %s: %w", id, err)
 	}
 	for _, r := range p.Reversals {
@@ -114,7 +122,8 @@ func (x *Exchange) Reconcile(ctx context.Context, id string) error {
 		err := write(ctx, x.Ledger, r.ID, record.Entry{Kind: record.TypeChargeback,
 			Chargeback: &record.Chargeback{From: p.Account, Amount: credits, External: r.ID}})
 		if err == nil && r.Undone {
-			err = deposit(r.ID+":undone", credits)
+			// The chargeback may have taken granted credits, so returning purchased ones could create some.
+			err = deposit(r.ID+":undone", credits, false)
 		}
 		if err != nil {
 			return fmt.Errorf("reversal %s of payment %s: %w", r.ID, id, err)

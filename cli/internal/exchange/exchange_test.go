@@ -9,6 +9,7 @@ import (
 	"math/rand/v2"
 	"net/http"
 	"net/http/httptest"
+	"path"
 	"slices"
 	"strings"
 	"sync"
@@ -112,6 +113,11 @@ func (s *shop) link(credits record.Amount) string {
 func (s *shop) withdraw(credits record.Amount) record.Ref {
 	return s.ledger.post(s.T, member, record.Entry{Kind: record.TypeWithdraw,
 		Withdraw: &record.Withdraw{Amount: credits * record.Credit, External: "x"}})
+}
+
+func (s *shop) grant(credits record.Amount, reference string) {
+	s.ledger.post(s.T, mint, record.Entry{Kind: record.TypeDeposit,
+		Deposit: &record.Deposit{To: member.ID(), Amount: credits * record.Credit, External: reference}})
 }
 
 func (s *shop) payOut() error { return s.PayOut(s.ctx, new(exchange.Queue)) }
@@ -218,8 +224,7 @@ func TestInvalidRequests(t *testing.T) {
 
 func TestWithdrawalsThatNeedApproval(t *testing.T) {
 	s := newShop(t)
-	s.ledger.post(t, mint, record.Entry{Kind: record.TypeDeposit,
-		Deposit: &record.Deposit{To: member.ID(), Amount: 5 * record.Credit, External: "welcome"}})
+	s.grant(5, "welcome")
 	s.deliver(s.stripe.Pay(s.link(150)))
 	s.withdraw(90)
 	must(0, s.payOut())
@@ -255,6 +260,42 @@ func TestChargebackOfSpentCreditsIsADebt(t *testing.T) {
 	if b := s.ledger.balances[account.ID{Kind: account.Tenant, Owner: member.ID()}]; b.Free() != record.Credit {
 		t.Errorf("after repaying its debt, the member has %v credits", b.Free())
 	}
+}
+
+func TestOnlyRealMoneyIsPaidOutUnattended(t *testing.T) {
+	for name, buy := range map[string]func(*shop){
+		"a test card": func(s *shop) {
+			s.stripe.TestMode = true
+			s.deliver(s.stripe.Pay(s.link(20)))
+		},
+		"granted credits have repaid a dispute that was then won": func(s *shop) {
+			link := s.link(20)
+			s.deliver(s.stripe.Pay(link))
+			s.ledger.post(t, member, record.Entry{Kind: record.TypeTransfer,
+				Transfer: &record.Transfer{To: mint.ID(), Amount: 20 * record.Credit}})
+			s.grant(20, "welcome")
+			w, win := s.stripe.Reverse(link, 200, true)
+			s.deliver(w)
+			s.deliver(win())
+		},
+	} {
+		s := newShop(t)
+		buy(s)
+		s.withdraw(20)
+		s.stripe.Onboard(s.link(0))
+		must(0, s.payOut())
+		s.want(name, 200, 200)
+	}
+}
+
+func TestPaymentCreditedByHandIsStillChargedBack(t *testing.T) {
+	s := newShop(t)
+	link := s.link(20)
+	s.stripe.Pay(link)
+	s.grant(20, path.Base(link))
+	s.stripe.Reverse(link, 50, false)
+	must(0, s.CatchUp(s.ctx, time.Time{}))
+	s.want("refunded in part", 150, 150)
 }
 
 func TestMoney(t *testing.T) {

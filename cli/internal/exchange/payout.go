@@ -84,7 +84,7 @@ func (x *Exchange) pay(ctx context.Context, w client.Withdrawal) (paid bool, _ e
 func (x *Exchange) mayApprove(ctx context.Context, w client.Withdrawal) (bool, error) {
 	terms, errTerms := x.Ledger.ExchangeTerms(ctx)
 	debt, errDebt := x.Ledger.Debt(ctx, record.NodeID(w.From.Owner))
-	if err := errors.Join(errTerms, errDebt); err != nil || debt > 0 {
+	if err := errors.Join(errTerms, errDebt); err != nil {
 		return false, err
 	}
 	total := Worth(terms, w.Amount).Minor
@@ -98,7 +98,12 @@ func (x *Exchange) mayApprove(ctx context.Context, w client.Withdrawal) (bool, e
 		}
 		total += e.Value.Payout.Amount
 	}
-	return total <= Worth(terms, x.DailyLimit).Minor, nil
+	ok := debt == 0 && total <= Worth(terms, x.DailyLimit).Minor
+	if !ok {
+		x.Log.Warn("a withdrawal exceeds the daily limit, or its account has a debt", "debt", debt,
+			"next", fmt.Sprintf("meshctl exchange approve %.12s", w.ID))
+	}
+	return ok, nil
 }
 
 // Approve hands a withdrawal to the exchange at the current price.

@@ -11,6 +11,7 @@ import (
 	"fmt"
 	"iter"
 	"net/http"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -47,6 +48,9 @@ func New(c Config) *Provider {
 	}
 	if c.API != "" {
 		backend.URL = &c.API
+	}
+	if strings.Contains(c.Key, "_test_") { // A connected account exists in only one of Stripe's two modes.
+		c.Dir = filepath.Join(c.Dir, "test")
 	}
 	return &Provider{c, stripe.NewClient(c.Key, stripe.WithBackends(stripe.NewBackendsWithConfig(backend)))}
 }
@@ -174,7 +178,7 @@ func (p *Provider) Payment(ctx context.Context, id string) (got exchange.Payment
 	if errCredits != nil || err != nil || pi.Amount <= 0 || pi.AmountReceived != pi.Amount {
 		return got, fmt.Errorf("stripe: payment %s has changed metadata or was paid in part; credit it by hand", id)
 	}
-	got.Paid, got.Credits = true, record.Amount(credits)
+	got.Paid, got.Test, got.Credits = true, !pi.Livemode, record.Amount(credits)
 	got.Cost = exchange.Money{Currency: strings.ToUpper(string(pi.Currency)), Minor: uint64(pi.Amount)}
 	got.Reversals, err = p.reversals(ctx, id)
 	return got, err

@@ -28,6 +28,8 @@ type object = map[string]any
 
 // A Server holds one Stripe account. Its zero value is empty.
 type Server struct {
+	TestMode bool // marks new payments as made with a test card
+
 	mu      sync.Mutex
 	objects []object
 	byID    map[string]object
@@ -94,7 +96,7 @@ func (s *Server) create(r *http.Request) object {
 			}
 		}
 		amount, _ := strconv.ParseInt(r.Form.Get("line_items[0][price_data][unit_amount]"), 10, 64)
-		pi := s.add("payment_intent", "pi", object{"amount": amount, "metadata": metadata,
+		pi := s.add("payment_intent", "pi", object{"amount": amount, "metadata": metadata, "livemode": !s.TestMode,
 			"currency": r.Form.Get("line_items[0][price_data][currency]"), "status": "requires_payment_method"})
 		return s.add("checkout.session", "cs", object{"url": fmt.Sprint("https://checkout.invalid/", pi["id"])})
 	case "/v1/accounts":
