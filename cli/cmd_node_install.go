@@ -103,7 +103,7 @@ func serviceOf(c *cli.Context, drain time.Duration) (s service.Service, err erro
 		return s, err
 	}
 	name, windows := term.Prefix(term.CommandName(c)), runtime.GOOS == "windows"
-	dir, err := localnode.Home(c)
+	dir, err := localnode.RootHome(c) // The service then follows a switch between meshes.
 	switch {
 	case err != nil:
 		return s, err
@@ -225,7 +225,14 @@ func (t commands) joinFirst(c *cli.Context, s service.Service, where string) err
 	if err := checkHomeOwner(c, s); err != nil {
 		return err
 	}
-	key, err := identity.Open(localnode.KeyFile(s.Home))
+	if err := localnode.Return(c, where); err != nil {
+		return err
+	}
+	profile, err := localnode.Home(c)
+	if err != nil {
+		return err
+	}
+	key, err := identity.Open(localnode.KeyFile(profile))
 	if err != nil {
 		return err
 	}
@@ -236,7 +243,7 @@ func (t commands) joinFirst(c *cli.Context, s service.Service, where string) err
 	if addr, _, err := localnode.ParseJoin(where); err == nil { // An invitation is a secret, and is not printed.
 		t.Hint("mesh", "joining "+addr)
 	}
-	return localnode.User{Home: s.Home, Key: key, Name: name}.Join(c.Context, where)
+	return localnode.User{Home: profile, Key: key, Name: name}.Join(c.Context, where)
 }
 
 func (t commands) install(c *cli.Context, s service.Service) error {

@@ -67,9 +67,6 @@ type prompter struct {
 }
 
 func (t commands) setup(c *cli.Context) error {
-	if err := localnode.Return(c, c.String("join")); err != nil {
-		return err
-	}
 	s, err := serviceOf(c, serviceDrain)
 	if err == nil {
 		err = checkHomeOwner(c, s)
@@ -81,16 +78,19 @@ func (t commands) setup(c *cli.Context) error {
 	if term.IsTerminal(t.In) && !c.Bool("no-input") {
 		q.answers = bufio.NewReader(t.In)
 	}
-	v := setupView{Policy: localnode.PolicyFile(s.Home)}
-	if v.Mesh, err = q.mesh(s); err != nil {
+	if err := q.join(s); err != nil {
 		return err
 	}
-	v.Advice = q.advice(s.Home)
+	profile, mesh, err := currentMesh(c)
+	if err != nil {
+		return err
+	}
+	v := setupView{Policy: localnode.PolicyFile(profile), Mesh: mesh, Advice: q.advice(profile)}
 	if v.Zone, err = q.policy(v.Policy, v.Advice); err != nil {
 		return err
 	}
 	t.Hint("doctor", "checking this machine")
-	v.Checks = runChecks(health{ctx: c.Context, home: s.Home})
+	v.Checks = runChecks(health{ctx: c.Context, home: profile})
 	if err := term.Table(t.Err, findingColumns()[:3], v.Checks); err != nil {
 		return err
 	}
@@ -152,18 +152,23 @@ func (q prompter) readLine() (string, error) {
 	}
 }
 
-func (q prompter) mesh(s service.Service) (name string, err error) {
-	m, _, err := localnode.JoinedMesh(s.Home)
+// currentMesh returns the directory of the profile in use, and the name of its mesh or "".
+func currentMesh(c *cli.Context) (profile, name string, err error) {
+	if profile, err = localnode.Home(c); err != nil {
+		return "", "", err
+	}
+	m, _, err := localnode.JoinedMesh(profile)
+	return profile, m.Value.Name, err
+}
+
+func (q prompter) join(s service.Service) error {
+	_, name, err := currentMesh(q.c)
 	if err != nil {
-		return "", err
+		return err
 	}
-	err = q.ask("join", fmt.Sprintf("Mesh to join (an invitation or ADDR#MESHID from its operator) [%s]:",
-		cmp.Or(m.Value.Name, "none")),
+	return q.ask("join", fmt.Sprintf("Mesh to join (an invitation or ADDR#MESHID from its operator) [%s]:",
+		cmp.Or(name, "none")),
 		func(where string) error { return q.t.joinFirst(q.c, s, where) })
-	if err == nil {
-		m, _, err = localnode.JoinedMesh(s.Home)
-	}
-	return m.Value.Name, err
 }
 
 // fileErrorParts matches the parts of a policy error that refer to the policy file, such as line numbers. They would

@@ -28,15 +28,15 @@ import (
 // Home returns the directory that holds everything meshctl writes for the mesh in use. If it does not exist, Home
 // creates it with mode 0700.
 func Home(c *cli.Context) (string, error) {
-	root, err := rootHome(c)
+	root, err := RootHome(c)
 	if err != nil {
 		return "", err
 	}
 	return currentProfile(root)
 }
 
-// rootHome returns the directory that the user has chosen as the home.
-func rootHome(c *cli.Context) (string, error) {
+// RootHome returns the directory that the user has chosen as the home.
+func RootHome(c *cli.Context) (string, error) {
 	dir := c.String("home")
 	if dir == "" {
 		base := os.Getenv("XDG_DATA_HOME")

@@ -83,14 +83,21 @@ func (u User) enrol(ctx context.Context, cl *client.Client, v client.Invite) err
 	consent, errSign := record.Sign(node, record.Owned{Owner: account})
 	if err = cmp.Or(errAccount, errOwner, errNames, errSign); err == nil && owner == (record.NodeID{}) {
 		_, err = cl.Append(ctx, record.Entry{
-			Kind: record.TypeOwn, Idem: sha256.Sum256([]byte("own" + v.ID().String())), Own: &record.Own{Node: &consent},
+			Kind: record.TypeOwn, Own: &record.Own{Node: &consent},
+			Idem: sha256.Sum256([]byte("own" + v.ID().String() + node.ID().String())),
 		})
+	}
+	if err != nil {
+		return err
 	}
 	name := cmp.Or(u.Name, hostName())
 	for _, key := range []identity.Key{u.Key, node} {
 		if err == nil && name != "" && (names[key.ID()] == "" || u.Name != "") {
 			_, err = cl.AppendAs(ctx, key, record.Entry{Kind: record.TypeName,
 				Idem: sha256.Sum256([]byte("name" + v.ID().String() + name)), Naming: &record.Naming{Name: name}})
+		}
+		if wire.Is(err, wire.Funds) && u.Name == "" { // The day's free entries are used up, and a name is optional.
+			return nil
 		}
 	}
 	return err

@@ -156,9 +156,9 @@ func ParseJoin(s string) (addr string, id record.Ref, err error) {
 	if addr, err = address.Parse(addr); err == nil {
 		id, err = record.ParseRef(strings.ToLower(strings.TrimSpace(text)))
 	}
-	if !ok || err != nil {
+	if !ok || err != nil { // The text may be a damaged invitation, so the error shows too little to hold its secret.
 		return "", id, term.Usage("meshctl mesh join --help",
-			"%.80q is not ADDR#MESHID, such as 192.0.2.7:7117#… with a 52-character mesh ID, nor an invitation", s)
+			"%.40q is not ADDR#MESHID, such as 192.0.2.7:7117#… with a 52-character mesh ID, nor an invitation", s)
 	}
 	return addr, id, nil
 }

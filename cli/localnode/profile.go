@@ -49,7 +49,7 @@ func currentProfile(root string) (string, error) {
 
 // Profiles lists the home's profiles, oldest first.
 func Profiles(c *cli.Context) (all []Profile, _ error) {
-	root, err := rootHome(c)
+	root, err := RootHome(c)
 	if err != nil {
 		return nil, err
 	}
@@ -77,7 +77,7 @@ func Profiles(c *cli.Context) (all []Profile, _ error) {
 // Switch makes commands use the profile in dir. It refuses while a node runs, because no command could reach that node
 // afterwards.
 func Switch(c *cli.Context, dir string) error {
-	root, errRoot := rootHome(c)
+	root, errRoot := RootHome(c)
 	old, err := Home(c)
 	if err = errors.Join(errRoot, err); err != nil || old == dir {
 		return err
@@ -101,9 +101,13 @@ func Leave(c *cli.Context) error {
 		return err
 	}
 	for _, p := range all {
-		if !p.Joined {
-			return Switch(c, p.Dir)
+		if p.Joined {
+			continue
 		}
+		if err := copyPolicy(old, p.Dir); err != nil {
+			return err
+		}
+		return Switch(c, p.Dir)
 	}
 	dir, err := newProfile(all[0].Dir, old)
 	if err != nil {
@@ -112,18 +116,24 @@ func Leave(c *cli.Context) error {
 	return Switch(c, dir)
 }
 
-// newProfile creates a profile with the policy of another, so that its node never sells more than the owner allows. The
-// profile appears only once it has that policy.
+// copyPolicy gives a profile the policy of another, so that its node never sells more than the owner allows.
+func copyPolicy(from, to string) error {
+	policy, err := os.ReadFile(PolicyFile(from))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	return durable.WriteFile(PolicyFile(to), policy)
+}
+
+// newProfile creates a profile, which appears only once it has the policy of another.
 func newProfile(root, from string) (string, error) {
 	staging := filepath.Join(filepath.Dir(profileDir(root, 1)), "new")
 	if err := os.MkdirAll(staging, 0o700); err != nil {
 		return "", err
 	}
-	policy, err := os.ReadFile(PolicyFile(from))
-	if err == nil {
-		err = durable.WriteFile(PolicyFile(staging), policy)
-	}
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := copyPolicy(from, staging); err != nil {
 		return "", err
 	}
 	for n := 1; ; n++ {
