@@ -66,6 +66,10 @@ compare-onnx:
 compare-models:
     .ci/models compare
 
+# Measure the serving engine; what is llama.cpp, speculation or split
+engine-speed what model *flags:
+    cli/servecmd/speed.sh {{what}} {{model}} {{flags}}
+
 # Test the OpenCL backend with a published model and with small work-groups
 opencl:
     .ci/opencl full
