@@ -99,7 +99,7 @@ func (m *modelMesh) start(t *testing.T) {
 // runWith generates text, and calls fault at a random time in the run.
 func (m *modelMesh) runWith(fault func(job record.Ref) (repair func())) {
 	r := m.generate
-	r.Args = []string{"-prompt", "Once", "-steps", "60", "-seed", fmt.Sprint(1 + m.rng.Uint32())}
+	r.Args = []string{"-prompt", "Once", "-steps", "120", "-seed", fmt.Sprint(1 + m.rng.Uint32())}
 	job := submit(m.T, m.tenant, r)
 	until(m.T, m.tenant, job, wire.Progress)
 	time.Sleep(time.Duration(m.rng.IntN(500)) * time.Millisecond)
@@ -108,12 +108,20 @@ func (m *modelMesh) runWith(fault func(job record.Ref) (repair func())) {
 	repair()
 }
 
-func (m *modelMesh) preempt(record.Ref) func() {
-	wish := func(w policy.Wish) { orFatal(m.owner.Wish(m.Context(), m.Sellers[0].Key.ID(), uint8(w)))(m.T) }
-	for range 10 {
-		wish(policy.Pause)
-		wish(policy.Sell)
-		time.Sleep(time.Duration(400+m.rng.IntN(400)) * time.Millisecond)
+// preempt pauses the cheaper provider whenever one of its tasks is far enough to have a snapshot.
+func (m *modelMesh) preempt(job record.Ref) func() {
+	seller := m.Sellers[0].Key.ID()
+	for running := true; running; time.Sleep(50 * time.Millisecond) {
+		running = false
+		for x, err := range m.tenant.Tasks(m.Context(), job) {
+			must(m.T, err)
+			running = running || x.Receipt == nil
+			if x.State == "running" && x.Node == seller && x.Attempt < 3 && x.Done > x.Total/2 {
+				orFatal(m.owner.Wish(m.Context(), seller, uint8(policy.Pause)))(m.T)
+				orFatal(m.owner.Wish(m.Context(), seller, uint8(policy.Sell)))(m.T)
+				break
+			}
+		}
 	}
 	return func() {}
 }
