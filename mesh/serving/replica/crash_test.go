@@ -98,3 +98,35 @@ func TestBackgroundRequestsYieldTheirSlots(t *testing.T) {
 		}
 	})
 }
+
+func TestBackgroundQueueIsBoundedForEachOwner(t *testing.T) {
+	withFixture(t, 0, Config{Queue: 1}, func(t *testing.T, w *fixture) {
+		submit := func(owner string, background bool) error {
+			_, err := w.SubmitAs(Caller{owner, free, background}, "m", make([]protocol.Request, 1))
+			return err
+		}
+		for i := range 9 { // Two replicas have eight slots.
+			if err := submit("a", true); errors.Is(err, ErrFull) != (i == 8) {
+				t.Errorf("request %d: %v", i, err)
+			}
+		}
+		if err := errors.Join(submit("a", false), submit("b", true)); err != nil {
+			t.Errorf("another queue: %v", err)
+		}
+	})
+}
+
+func TestRequestIsNotBlamedForAFailedStart(t *testing.T) {
+	for _, cause := range []error{ErrCrashed, errLost} {
+		withFixture(t, 1, Config{}, func(t *testing.T, w *fixture) {
+			w.launch = func(context.Context, *catalogue.Entry, []record.NodeID) (Job, error) { return Job{}, cause }
+			o, err := w.Submit("m", "", make([]protocol.Request, 1), free)
+			if err == nil {
+				_, err = o.Next(t.Context(), nil)
+			}
+			if err == nil || errors.Is(err, ErrCrashed) || errors.Is(err, ErrNoNode) != (cause == errLost) {
+				t.Errorf("%v: the request failed with %v", cause, err)
+			}
+		})
+	}
+}

@@ -73,7 +73,8 @@ func (p *Pool) Submit(
 type Caller struct {
 	Owner  string
 	Charge func(apikey.Picocredits) error
-	// Background requests get only the slots that no other request wants. Config.Queue does not limit them.
+	// Background requests get only the slots that no other request wants. They have a queue of their own for each
+	// owner, which holds Config.Queue requests, or enough to fill two replicas if that is more.
 	Background bool
 }
 
@@ -111,11 +112,11 @@ func (p *Pool) admit(model string, o *RequestGroup) (*RequestGroup, error) {
 		return nil, errReplaced
 	}
 	for _, st := range s.waiting {
-		if st.group.owner == o.owner && !st.group.background && !o.background {
+		if st.share() == (share{o.owner, o.background}) {
 			waiting++
 		}
 	}
-	if waiting >= p.cfg.Queue {
+	if waiting >= p.cfg.Queue && (!o.background || waiting >= 2*s.model.Batch) {
 		return nil, ErrFull
 	}
 	o.service, s.waiting, s.used = s, append(s.waiting, o.streams...), o.began

@@ -2,6 +2,7 @@ package replica
 
 import (
 	"errors"
+	"fmt"
 	"maps"
 	"slices"
 	"time"
@@ -185,12 +186,24 @@ func (s *service) failedLocked(r *replica, err error) {
 			timeout = 0
 		}
 		if !s.hasPlace(st) && time.Since(st.queued) >= timeout {
-			st.group.failLocked(err)
+			st.group.failLocked(startFailure(err))
 		}
 	}
 	if len(s.waiting)+s.count((*replica).healthy)+s.pool.cfg.Min == 0 { // The next request may retry immediately.
 		s.used, s.lastStartError.pause = time.Time{}, 0
 	}
+}
+
+// startFailure returns the error for the requests that have waited for a replica that did not start. They never reached
+// it, so they are not the cause of a crash, and the loss of its node only means that none is available yet.
+func startFailure(err error) error {
+	switch {
+	case errors.Is(err, ErrCrashed):
+		return fmt.Errorf("the model failed to load: %v", err)
+	case errors.Is(err, errLost):
+		return fmt.Errorf("%w: %w", ErrNoNode, err)
+	}
+	return err
 }
 
 // freeMemoryLocked makes device memory available for the model by draining another replica, on a node that is large
