@@ -99,11 +99,23 @@ func (b *Batches) concurrency(model string) int {
 	return 1
 }
 
-// A bufferedResponse holds the body that a handler writes.
-type bufferedResponse struct{ bytes.Buffer }
+// A bufferedResponse holds what a handler writes.
+type bufferedResponse struct {
+	bytes.Buffer
+	header http.Header
+}
 
-func (*bufferedResponse) Header() http.Header { return http.Header{} }
-func (*bufferedResponse) WriteHeader(int)     {}
+// ignored returns the names that reportIgnored has put in the header.
+func (w *bufferedResponse) ignored() (names []string) {
+	for _, quoted := range w.header.Values(ignoredHeader) {
+		name, _ := strconv.Unquote(quoted) // The quoting is valid.
+		names = append(names, name)
+	}
+	return names
+}
+
+func (w *bufferedResponse) Header() http.Header { return w.header }
+func (*bufferedResponse) WriteHeader(int)       {}
 
 // execute answers a request of a batch with the handler of its route.
 func (b *Batches) execute(
@@ -114,7 +126,7 @@ func (b *Batches) execute(
 			err = fmt.Errorf("the handler panicked: %v", p)
 		}
 	}()
-	a, w := b.cfg.API, new(bufferedResponse)
+	a, w := b.cfg.API, &bufferedResponse{header: http.Header{}}
 	a.batchCharge = charge
 	r, err := http.NewRequestWithContext(web.WithKey(ctx, key), q.Method, q.URL, bytes.NewReader(q.Body))
 	if err == nil {
@@ -122,8 +134,9 @@ func (b *Batches) execute(
 	}
 	switch {
 	case err == nil:
-		return batch.Answer{Status: 200, Body: w.Bytes(), Usage: b.usageOf(w.Bytes())}, nil
-	case errors.Is(err, replica.ErrNoNode) || wire.Is(err, wire.Funds) || wire.Is(err, wire.Unavailable):
+		return batch.Answer{Status: 200, Body: w.Bytes(), Ignored: w.ignored(), Usage: b.usageOf(w.Bytes())}, nil
+	case errors.Is(err, replica.ErrNoNode), errors.Is(err, replica.ErrFull), wire.Is(err, wire.Funds),
+		wire.Is(err, wire.Unavailable):
 		return batch.Answer{}, fmt.Errorf("%w: %w", batch.ErrNoCapacity, err)
 	case ctx.Err() != nil:
 		return batch.Answer{}, err

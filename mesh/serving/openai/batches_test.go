@@ -132,3 +132,11 @@ func TestBatchStopsAtTheCapAndRefusesBadInput(t *testing.T) {
 		t.Errorf("another purpose: %d", status)
 	}
 }
+
+func TestBatchResultNamesIgnoredFields(t *testing.T) {
+	s := newServer(t)
+	_, results, _ := s.await(t, "", s.startBatch(t, "", "/v1/completions", `"temprature":0`))
+	if got := fmt.Sprint(at(results, "0 response ignored")); got != "[input messages temprature]" {
+		t.Errorf("the result names %s", got)
+	}
+}

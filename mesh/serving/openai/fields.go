@@ -93,10 +93,12 @@ func isNeutral(name string, value json.RawMessage, neutral []string) bool {
 	return slices.Contains(neutral, text) || slices.Contains([]string{"null", "[]", "{}", `""`}, text)
 }
 
+const ignoredHeader = "Idlemesh-Ignored"
+
 // reportIgnored names what had no effect in a header of the response.
 func reportIgnored(w http.ResponseWriter, names []string) {
 	for _, name := range names[:min(len(names), 16)] {
-		w.Header().Add("Idlemesh-Ignored", strconv.QuoteToASCII(name[:min(len(name), 100)]))
+		w.Header().Add(ignoredHeader, strconv.QuoteToASCII(name[:min(len(name), 100)]))
 	}
 }
 

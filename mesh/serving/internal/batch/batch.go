@@ -95,6 +95,8 @@ type Request struct {
 type Answer struct {
 	Status int
 	Body   json.RawMessage
+	// Ignored names the parts of the request that had no effect.
+	Ignored []string
 	Usage
 }
 
@@ -140,7 +142,8 @@ func (b *Batch) validate(input io.Reader) error {
 		case ids[r.CustomID]:
 			report("duplicate_custom_id", "custom_id %.80q is used by an earlier line", r.CustomID)
 		case r.Method != "POST" || r.URL != b.Endpoint:
-			report("mismatched_endpoint", "method must be POST, and url must be the batch's endpoint %s", b.Endpoint)
+			report("mismatched_endpoint", "method %.10q and url %.80q must be POST and the batch's endpoint %s",
+				r.Method, r.URL, b.Endpoint)
 		case json.Unmarshal(r.Body, &body) != nil || body.Model == "" || len(body.Model) > 512 || body.Stream:
 			report("invalid_request", "body must be an object with a model, and without stream")
 		}

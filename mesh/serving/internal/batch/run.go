@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
+	"golang.org/x/sync/semaphore"
 
 	"idlemesh/mesh/delay"
 	"idlemesh/mesh/serving/apikey"
@@ -26,6 +27,8 @@ const (
 	// maxAttempts limits the tries of a request that fails for another reason than ErrNoCapacity.
 	maxAttempts     = 5
 	maxJournalBytes = 2 << 30
+	// maxRunningBytes limits the bodies of one owner's running requests, over all of its batches.
+	maxRunningBytes = 8 * maxLineBytes
 )
 
 // ErrNoCapacity is wrapped by an error of Config.Execute that waiting will cure, such as that no node is idle.
@@ -47,6 +50,7 @@ var (
 func (s *Store) Run(ctx context.Context) {
 	var running sync.WaitGroup
 	defer running.Wait()
+	budgets := map[string]*semaphore.Weighted{}
 	for tick := time.Tick(time.Minute); ctx.Err() == nil; {
 		s.expire(time.Now())
 		s.mu.Lock()
@@ -58,7 +62,10 @@ func (s *Store) Run(ctx context.Context) {
 			if s.cancel[id] = cancel; b.Status == Cancelling {
 				cancel(errCancelled)
 			}
-			r := &run{Store: s, batch: *b, stop: cancel}
+			if budgets[b.Owner] == nil {
+				budgets[b.Owner] = semaphore.NewWeighted(maxRunningBytes)
+			}
+			r := &run{Store: s, batch: *b, stop: cancel, budget: budgets[b.Owner]}
 			running.Go(func() { r.supervise(life) })
 		}
 		s.mu.Unlock()
@@ -76,6 +83,7 @@ type run struct {
 	batch   Batch
 	stop    context.CancelCauseFunc
 	journal *journal
+	budget  *semaphore.Weighted // of maxRunningBytes
 }
 
 // supervise runs a batch. After a disk error, Run starts it again at its next tick.
@@ -141,8 +149,10 @@ func (r *run) dispatch(ctx context.Context, finished map[int][2]int64, results c
 	var requests errgroup.Group
 	requests.SetLimit(cap(results))
 	err := r.eachRequest(func(line int, q Request) bool {
-		if _, done := finished[line]; !done {
+		size := int64(len(q.Body))
+		if _, done := finished[line]; !done && r.budget.Acquire(ctx, size) == nil {
 			requests.Go(func() error {
+				defer r.budget.Release(size)
 				if res, ok := r.answer(ctx, line, q); ok {
 					results <- res
 				}
@@ -200,7 +210,11 @@ func (r *run) entry(line int, q Request, a Answer, problem *Problem) entry {
 	id := fmt.Sprintf("batch_req_%s_%d", strings.TrimPrefix(r.batch.ID, "batch_"), line)
 	fields := map[string]any{"id": id, "custom_id": q.CustomID, "response": nil, "error": problem}
 	if problem == nil {
-		fields["response"] = map[string]any{"status_code": a.Status, "request_id": id, "body": a.Body}
+		response := map[string]any{"status_code": a.Status, "request_id": id, "body": a.Body}
+		if len(a.Ignored) > 0 {
+			response["ignored"] = a.Ignored
+		}
+		fields["response"] = response
 	}
 	text, _ := json.Marshal(fields) // Execute returns valid JSON.
 	return entry{Line: line, OK: a.Status == 200, Usage: a.Usage, Result: text}
