@@ -7,6 +7,7 @@ import (
 	"maps"
 	"runtime"
 	"slices"
+	"sort"
 	"strings"
 	"sync"
 	"time"
@@ -215,12 +216,8 @@ func (r reasoning) variables(
 // grammar returns the constraint in the form that the module takes: a schema if that suffices, and steps otherwise.
 func (p *plan) grammar(g *generation, c output.Constraint) (schema, steps []byte, err error) {
 	s := &p.syntax
-	for _, t := range s.Tools {
-		if t.Strict && t.Parameters != nil {
-			err = cmp.Or(err, checkStrict("tools", "function "+t.Name+": ", t.Parameters))
-		}
-		s.Constrained = s.Constrained || t.Strict
-	}
+	s.Constrained = slices.ContainsFunc(s.Tools, func(t output.Tool) bool { return t.Strict })
+	err = checkStrictTools(s.Tools)
 	if g.format.strict && c.Schema != nil {
 		err = cmp.Or(err, checkStrict(g.format.param, "", c.Schema))
 	}
@@ -244,8 +241,29 @@ func (p *plan) grammar(g *generation, c output.Constraint) (schema, steps []byte
 	return nil, encode(all), nil
 }
 
-func checkStrict(param, subject string, schema []byte) error {
-	start, err := grammar.Compile(schema)
+// checkStrictTools compiles the schemas together, so that they share one limit on work. If that fails, it bisects
+// them to name the function.
+func checkStrictTools(tools []output.Tool) error {
+	var names []string
+	var schemas []json.RawMessage
+	for _, t := range tools {
+		if t.Strict && t.Parameters != nil {
+			names, schemas = append(names, t.Name), append(schemas, t.Parameters)
+		}
+	}
+	checkUpTo := func(i int) error { return checkStrict("tools", "function "+names[i]+": ", schemas[:i+1]...) }
+	if len(names) == 0 || checkUpTo(len(names)-1) == nil {
+		return nil
+	}
+	return checkUpTo(sort.Search(len(names)-1, func(i int) bool { return checkUpTo(i) != nil }))
+}
+
+func checkStrict(param, subject string, schemas ...json.RawMessage) error {
+	var steps []grammar.Step
+	for _, schema := range schemas {
+		steps = append(steps, grammar.Step{Schema: schema, Next: []int{grammar.End}})
+	}
+	start, err := grammar.CompileSteps(steps)
 	if err != nil {
 		return invalid(param, "%s%v", subject, err)
 	} else if keywords := start.Unsupported(); len(keywords) > 0 {

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"net/http"
 	"slices"
+	"strings"
 
 	"idlemesh/gpu/model/chattemplate"
 	"idlemesh/mesh/serving/web"
@@ -112,38 +113,73 @@ func (q *responsesRequest) addOptions(g *generation) (err error) {
 }
 
 // history returns the conversation without its instructions, which a later response does not inherit.
-func (q *responsesRequest) history(store *responseStore, owner string) (messages []chattemplate.Message, err error) {
+func (q *responsesRequest) history(store *responseStore, owner string) ([]chattemplate.Message, error) {
+	var h historyBuilder
 	items := q.Input
 	if q.Previous != "" {
 		previous := store.get(owner, q.Previous)
 		if previous == nil {
 			return nil, notStored("previous_response_id", q.Previous)
 		}
-		messages, items = slices.Clone(previous.history), append(previous.output(), items...)
-	}
-	for _, in := range items {
-		if id := in.ID; in.Type == "item_reference" || in.Type == "" && in.Role == "" && id != "" {
-			all := store.get(owner, id).output()
-			i := slices.IndexFunc(all, func(i item) bool { return i.ID == id })
-			if i < 0 {
-				return nil, notStored("input", id)
-			}
-			in = all[i]
+		for _, m := range previous.history {
+			h.begin(m)
 		}
-		if messages, err = appendItem(messages, in); err != nil {
+		items = append(previous.output(), items...)
+	}
+	references := referenceResolver{store: store, owner: owner}
+	for _, in := range items {
+		var err error
+		if in.Type == "item_reference" || in.Type == "" && in.Role == "" && in.ID != "" {
+			if in, err = references.resolve(in.ID); err != nil {
+				return nil, err
+			}
+		}
+		m, err := in.message()
+		if err != nil {
 			return nil, err
 		}
+		h.add(m)
 	}
-	if len(messages) == 0 {
+	if len(h.messages) == 0 {
 		return nil, invalid("input", "a text or at least one item is required")
 	}
-	return messages, nil
+	return h.messages, nil
 }
 
-// appendItem adds an item to a conversation. The assistant's consecutive reasoning, text and calls form one message.
-func appendItem(messages []chattemplate.Message, in item) (_ []chattemplate.Message, err error) {
-	m := chattemplate.Message{Role: "assistant"}
-	switch in.Type {
+// A referenceResolver finds the stored items that one request refers to. A reference is much shorter than its item, so
+// the resolver parses each response once, and limits the items to the size of a request.
+type referenceResolver struct {
+	store *responseStore
+	owner string
+	items map[string]item // of the responses that have been parsed
+	bytes int
+}
+
+func (r *referenceResolver) resolve(id string) (item, error) {
+	if r.items == nil {
+		r.items = map[string]item{}
+	}
+	if _, parsed := r.items[id]; !parsed {
+		for _, stored := range r.store.get(r.owner, id).output() {
+			r.items[stored.ID] = stored
+		}
+	}
+	in, found := r.items[id]
+	if !found {
+		return in, notStored("input", id)
+	}
+	r.bytes += len(in.Name) + len(in.Arguments)
+	for _, p := range slices.Concat(in.Content, in.Summary) {
+		r.bytes += len(p.Text)
+	}
+	if r.bytes > maxBody {
+		return in, invalid("input", "the referenced items exceed %d MiB; refer to fewer", maxBody>>20)
+	}
+	return in, nil
+}
+
+func (in item) message() (m chattemplate.Message, err error) {
+	switch m.Role = "assistant"; in.Type {
 	case "", "message":
 		m, err = newMessage("input", in.Role, in.Content)
 	case "reasoning":
@@ -160,12 +196,39 @@ func appendItem(messages []chattemplate.Message, in item) (_ []chattemplate.Mess
 	default:
 		err = invalid("input", "an item of type %.40q is not supported", in.Type)
 	}
-	if n := len(messages); n > 0 && m.Role == "assistant" && messages[n-1].Role == m.Role &&
-		(m.Content == "" || messages[n-1].Content == "" || len(messages[n-1].Calls) > 0) {
-		last := &messages[n-1]
-		last.Content, last.Reasoning = last.Content+m.Content, last.Reasoning+m.Reasoning
-		last.Calls = slices.Concat(last.Calls, m.Calls)
-		return messages, err
+	return m, err
+}
+
+// A historyBuilder builds a conversation in time linear in its size.
+type historyBuilder struct {
+	messages           []chattemplate.Message
+	content, reasoning strings.Builder // of the last message, once another has been joined to it
+}
+
+// begin starts a new message.
+func (h *historyBuilder) begin(m chattemplate.Message) {
+	m.Calls = slices.Clip(m.Calls) // A stored history may share the array.
+	h.messages = append(h.messages, m)
+	h.content.Reset()
+	h.reasoning.Reset()
+}
+
+// add appends a message. The assistant's consecutive reasoning, text and calls form one message.
+func (h *historyBuilder) add(m chattemplate.Message) {
+	if n := len(h.messages); n > 0 && m.Role == "assistant" && h.messages[n-1].Role == m.Role {
+		if last := &h.messages[n-1]; m.Content == "" || last.Content == "" || len(last.Calls) > 0 {
+			last.Content = extend(&h.content, last.Content, m.Content)
+			last.Reasoning = extend(&h.reasoning, last.Reasoning, m.Reasoning)
+			last.Calls = append(last.Calls, m.Calls...)
+			return
+		}
 	}
-	return append(messages, m), err
+	h.begin(m)
+}
+
+// extend returns text followed by more. The builder must be empty or hold text.
+func extend(b *strings.Builder, text, more string) string {
+	b.WriteString(text[b.Len():])
+	b.WriteString(more)
+	return b.String()
 }
