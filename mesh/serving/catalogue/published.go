@@ -3,8 +3,10 @@ package catalogue
 import (
 	"context"
 	"crypto/sha256"
+	"encoding/binary"
 	"errors"
 	"fmt"
+	"math"
 	"path"
 	"slices"
 	"strings"
@@ -20,7 +22,7 @@ import (
 type Origin struct {
 	Publisher record.NodeID `json:"publisher"`
 	Name      string        `json:"name"`
-	// Digest is the SHA-256 of the names of the publication's blobs, so a publisher cannot swap the files unnoticed.
+	// Digest is the SHA-256 of the names and sizes of the publication's blobs, so nobody can swap the files unnoticed.
 	Digest string `json:"digest"`
 	// Footprint is set for a language model, which is published by layers.
 	Footprint llm.Footprint `json:"footprint,omitzero"`
@@ -31,8 +33,8 @@ func (o *Origin) String() string { return o.Publisher.Short() + "/" + o.Name }
 
 func digestOf(blobs []record.Blob) string {
 	h := sha256.New()
-	for _, b := range blobs {
-		h.Write(b.Ref[:])
+	for _, b := range blobs { // A gateway does not check a blob that claims to be empty, so its name is not enough.
+		h.Write(binary.BigEndian.AppendUint64(b.Ref[:], b.Size))
 	}
 	return fmt.Sprintf("%x", h.Sum(nil))
 }
@@ -129,8 +131,11 @@ func openListing(l wire.Listing) (p Published, err error) {
 	e := d.Entry
 	e.Name, e.Licence, e.Added, e.Public = model.Name, model.Licence, record.At(time.Now()), true
 	e.Origin = &Origin{Publisher: l.Model.By(), Name: model.Name, Digest: digestOf(model.Blobs), Footprint: d.Footprint}
-	if err := errors.Join(CheckName(e.Name), e.checkPublished(len(model.Blobs))); err != nil {
+	if err := errors.Join(CheckName(e.Name), e.checkPublished(len(model.Blobs)), checkFigures(d.Figures)); err != nil {
 		return p, err
+	}
+	for i := range d.Figures { // A publisher's figures are claims, and must not pass for those of the ledger.
+		d.Figures[i].Benchmark, d.Figures[i].Entry = true, 0
 	}
 	p = Published{e, Stats{Figures: append([]DeviceStats{}, d.Figures...), Warm: []Placement{}}, model.At}
 	var size uint64
@@ -142,6 +147,21 @@ func openListing(l wire.Listing) (p Published, err error) {
 		p.Stats.Warm = append(p.Stats.Warm, Placement{Node: w.Node, Device: w.Device, Cached: share})
 	}
 	return p, nil
+}
+
+// maxLabel limits the texts of a publication that tables show, in bytes.
+const maxLabel = 256
+
+// checkFigures rejects figures that would spoil a listing of all models. JSON cannot represent NaN or an infinity.
+func checkFigures(figures []DeviceStats) error {
+	const maxFigures = 64
+	if len(figures) > maxFigures || slices.ContainsFunc(figures, func(f DeviceStats) bool {
+		return len(f.Device) > maxLabel || !(min(f.Tokens, f.PerSecond, f.PerMillion) >= 0) ||
+			math.IsInf(max(f.Tokens, f.PerSecond, f.PerMillion), 1)
+	}) {
+		return errors.New("its figures are out of range")
+	}
+	return nil
 }
 
 // checkPublished rejects an entry that could make its user read a local file, or exceed the limits of models add.
@@ -156,9 +176,11 @@ func (e *Entry) checkPublished(blobs int) error {
 		return errors.New("its name could be taken for that of another publisher's model")
 	case len(e.Hash) != 2*sha256.Size || strings.Trim(e.Hash, "0123456789abcdef") != "":
 		return errors.New("its hash is invalid")
-	case e.Batch < 1 || e.Batch > 64 || e.Context < 0 || max(e.Context, e.Cache) > 1<<22 ||
+	case e.Batch < 1 || e.Batch > 64 || min(e.Context, e.Cache) < 0 || max(e.Context, e.Cache) > 1<<22 ||
 		slices.Max(append([]uint64{e.Memory, f.Head, f.Stage}, f.Layers...)) > maxMemory:
 		return errors.New("its limits are out of range")
+	case max(len(e.Family), len(e.Quantisation), len(e.Task())) > maxLabel:
+		return errors.New("its family, type or task is too long")
 	case kv.Set(kv.String()) != nil || kv != e.Engine.KV:
 		return errors.New("its KV cache type is unknown")
 	case len(e.storedNames()) != blobs || e.Pipeline == nil && len(f.Layers) == 0:
@@ -183,16 +205,28 @@ func (e *Entry) storedInputs(ctx context.Context, cl *client.Client) (inputs []c
 	if err != nil {
 		return nil, err
 	}
-	// Another name or publisher will do, because the digest identifies the files.
-	i := slices.IndexFunc(all,
-		func(p client.Published) bool { return digestOf(p.Model.Value.Blobs) == e.Origin.Digest })
-	if i < 0 {
+	// Another name or publisher will do, because the digest identifies the files. Each copy adds its gateways, so that
+	// a stranger's copy on one gateway cannot hide the others.
+	var blobs []record.Blob
+	var gateways []record.NodeID
+	for _, p := range all {
+		if digestOf(p.Model.Value.Blobs) != e.Origin.Digest {
+			continue
+		}
+		blobs = p.Model.Value.Blobs
+		for _, id := range p.Gateways {
+			if !slices.Contains(gateways, id) {
+				gateways = append(gateways, id)
+			}
+		}
+	}
+	if blobs == nil {
 		return nil,
 			fmt.Errorf("the files of %v are no longer published; see meshctl models ls, and run models use again",
 				e.Origin)
 	}
 	for j, name := range e.storedNames() {
-		stored := &client.Stored{Blob: all[i].Model.Value.Blobs[j], Gateways: all[i].Gateways}
+		stored := &client.Stored{Blob: blobs[j], Gateways: gateways}
 		inputs = append(inputs, client.Input{Name: name, Public: true, Stored: stored})
 	}
 	return inputs, nil

@@ -2,6 +2,7 @@ package catalogue
 
 import (
 	"io"
+	"math"
 	"os"
 	"path/filepath"
 	"slices"
@@ -165,4 +166,74 @@ func FuzzPublishedDescription(f *testing.F) {
 			t.Errorf("accepted %+v", e)
 		}
 	})
+}
+
+func TestStrangerCannotReplaceThePublishedFiles(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m, e := meshtest.NewGateways(t, 2), smallEntry(t)
+		cl := m.FundedClient()
+		own, err := e.Publish(t.Context(), cl, nil, nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		listed, err := cl.Publications(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		stranger := meshtest.NewKey(t)
+		if _, err := cl.Deposit(t.Context(), stranger.ID(), 5*meshtest.Price, "stranger"); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Minute)
+		// Both copies are on one gateway, and are listed before the original. The first claims that a blob is empty.
+		original, endpoint := listed[0].Model.Value, m.Endpoint(stranger)
+		for name, size := range map[string]uint64{"a": 0, "b": original.Blobs[0].Size} {
+			p := original
+			p.Name, p.Blobs = name, slices.Clone(p.Blobs)
+			p.Blobs[0].Size = size
+			signed, _ := record.Sign(stranger, p)
+			if _, err := wire.Call(t.Context(), endpoint, m.Gate.Key.ID(), wire.Publish,
+				wire.PublishRequest{Model: signed}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		inputs, err := own.Entry.WholeInputs(t.Context(), cl)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if s := inputs[0].Stored; s.Blob.Size != original.Blobs[0].Size || len(s.Gateways) != 2 {
+			t.Errorf("the first input is %+v", s)
+		}
+	})
+}
+
+func TestPublishedClaimsCannotSpoilTheListing(t *testing.T) {
+	open := func(change func(*description)) (Published, error) {
+		d := description{
+			Entry:     Entry{Hash: strings.Repeat("a", 64), Files: []File{{}}},
+			Footprint: llm.Footprint{Layers: []uint64{1}}, Figures: []DeviceStats{{PerSecond: 7, Entry: 9}},
+		}
+		d.Entry.Batch = 1
+		change(&d)
+		var l wire.Listing
+		l.Model.Value = wire.Publication{Name: "m", Blobs: make([]record.Blob, 2)}
+		l.Model.Value.Description, _ = record.Encode(d)
+		return openListing(l)
+	}
+	p, err := open(func(*description) {})
+	if want := []DeviceStats{{PerSecond: 7, Benchmark: true}}; err != nil || !slices.Equal(p.Stats.Figures, want) {
+		t.Errorf("the figures are %+v, %v", p.Stats.Figures, err)
+	}
+	for name, change := range map[string]func(*description){
+		"NaN":            func(d *description) { d.Figures[0].PerSecond = math.NaN() },
+		"infinity":       func(d *description) { d.Figures[0].PerMillion = math.Inf(1) },
+		"negative":       func(d *description) { d.Figures[0].Tokens = math.Inf(-1) },
+		"long device":    func(d *description) { d.Figures[0].Device = strings.Repeat("x", 1<<10) },
+		"long family":    func(d *description) { d.Entry.Family = strings.Repeat("x", 1<<10) },
+		"negative cache": func(d *description) { d.Entry.Cache = -1 },
+	} {
+		if _, err := open(change); err == nil {
+			t.Errorf("%s is accepted", name)
+		}
+	}
 }
