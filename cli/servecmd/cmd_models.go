@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"unicode/utf8"
 
 	"github.com/urfave/cli/v2"
 
@@ -76,6 +77,11 @@ func (t Commands) listModels(c *cli.Context) error {
 	if len(views) == 0 {
 		t.Hint("models", "none yet · meshctl models add FILE.gguf")
 	}
+	return errors.Join(term.List(t.Terminal, c, views, listColumns(views)), listErr)
+}
+
+// listColumns returns the columns of `models ls`. It leaves the least important ones to -o wide until the table fits.
+func listColumns(views []modelView) []term.Column[modelView] {
 	columns := append(entryColumns()[:5], taskColumn())
 	for _, f := range figureColumns()[:4] {
 		wide := f.Head == "measured"
@@ -86,8 +92,27 @@ func (t Commands) listModels(c *cli.Context) error {
 			return f.Cell(v.Figures[0])
 		}})
 	}
-	return errors.Join(term.List(t.Terminal, c, views,
-		append(columns, term.Column[modelView]{Head: "warm", Cell: modelView.warmBriefly})), listErr)
+	columns = append(columns, term.Column[modelView]{Head: "warm", Cell: modelView.warmBriefly})
+	for _, head := range []string{"memory", "family", "type", "device", "task"} {
+		if widthOf(columns, views) <= maxTableWidth {
+			break
+		}
+		columns[slices.IndexFunc(columns, func(c term.Column[modelView]) bool { return c.Head == head })].Wide = true
+	}
+	return columns
+}
+
+const maxTableWidth = 100
+
+// widthOf returns the longest line of a table without its wide columns.
+func widthOf(columns []term.Column[modelView], views []modelView) (width int) {
+	var table strings.Builder
+	narrow := slices.DeleteFunc(slices.Clone(columns), func(c term.Column[modelView]) bool { return c.Wide })
+	_ = term.Table(&table, narrow, views) // Writing to a Builder cannot fail.
+	for line := range strings.SplitSeq(table.String(), "\n") {
+		width = max(width, utf8.RuneCountInString(line))
+	}
+	return width
 }
 
 func (t Commands) showModel(c *cli.Context, args []string) error {
@@ -152,9 +177,9 @@ func (t Commands) withStats(
 		for _, p := range published {
 			used := false
 			for i, e := range entries {
-				if e.Origin != nil && e.Origin.Digest == p.Entry.Origin.Digest {
+				if isCopyOf(e, p) {
 					views[i].addPublished(p.Stats)
-					used = used || e.Origin.Publisher == p.Entry.Origin.Publisher && e.Origin.Name == p.Entry.Name
+					used = true
 				}
 			}
 			if withPublished && !used {
@@ -167,6 +192,13 @@ func (t Commands) withStats(
 		t.State("warning", "cannot show performance, replicas and published models: "+err.Error())
 	}
 	return views
+}
+
+// isCopyOf reports whether an entry uses a publication. Anyone can publish the same files with other figures, so the
+// digest is not enough.
+func isCopyOf(e catalogue.Entry, p catalogue.Published) bool {
+	own, listed := e.Origin, p.Entry.Origin
+	return own != nil && own.Digest == listed.Digest && own.Publisher == listed.Publisher && own.Name == listed.Name
 }
 
 type modelView struct {

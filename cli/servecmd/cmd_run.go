@@ -4,21 +4,21 @@ import (
 	"bufio"
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"math"
 	"math/rand/v2"
 	"os"
-	"slices"
 	"strings"
+	"time"
 	"unicode/utf8"
 
 	"github.com/urfave/cli/v2"
 
 	"idlemesh/cli/localnode"
 	"idlemesh/cli/term"
+	"idlemesh/gpu/model/chattemplate"
 	"idlemesh/gpu/model/protocol"
 	"idlemesh/mesh/client"
 	"idlemesh/mesh/serving/replica"
@@ -70,7 +70,7 @@ func (t Commands) runModel(c *cli.Context, args []string) error {
 			return term.Usage("meshctl serve", "run: %s is not a language model", model.Name)
 		}
 		return t.withSession(ctx, c, cl, model, func(s session) error {
-			chat := &chat{Commands: t, c: c, session: s}
+			chat := &chat{Commands: t, c: c, session: s, template: chattemplate.Probe(model.Template, model.ToolTemplate)}
 			if prompt != "" {
 				return chat.answer(ctx, prompt)
 			}
@@ -108,13 +108,9 @@ func (t Commands) readPrompt(args []string) (string, error) {
 type chat struct {
 	Commands
 	session
-	c     *cli.Context
-	turns []message // the user's and the model's, in turn
-}
-
-type message struct {
-	Role    string `json:"role"`
-	Content string `json:"content"`
+	c        *cli.Context
+	template *chattemplate.Profile
+	turns    []chattemplate.Message // the user's and the model's, in turn
 }
 
 // converse answers each line that the user types, until the end of the input.
@@ -180,10 +176,10 @@ func (ch *chat) answer(ctx context.Context, prompt string) error {
 		printer.out = ch.Out
 	}
 	turns := ch.turns
-	a, err := ch.complete(ctx, ch.request(turns, prompt), printer.write)
+	a, err := ch.reply(ctx, turns, prompt, printer.write)
 	for errors.Is(err, errTooLong) && len(turns) > 0 {
 		turns = turns[2:]
-		a, err = ch.complete(ctx, ch.request(turns, prompt), printer.write)
+		a, err = ch.reply(ctx, turns, prompt, printer.write)
 	}
 	if a.Text != "" {
 		fmt.Fprintln(printer.out)
@@ -200,25 +196,41 @@ func (ch *chat) answer(ctx context.Context, prompt string) error {
 	if a.Finish == "length" && a.Usage.Completion != ch.c.Int("max-tokens") {
 		ch.State("context", fmt.Sprintf("full; the reply was cut at %d tokens", ch.model.Context))
 	}
-	ch.turns = append(turns, message{"user", prompt}, message{"assistant", a.Text})
+	ch.turns = append(turns, chattemplate.Message{Role: "user", Content: prompt},
+		chattemplate.Message{Role: "assistant", Content: a.Text})
 	ch.Hint("usage", fmt.Sprintf("%d + %d tokens · %.1f tokens/s · %.9f cr",
 		a.Usage.Prompt, a.Usage.Completion, a.PerSecond, a.Usage.Cost))
 	_, err = ch.Encode(ch.c, a)
 	return err
 }
 
-func (ch *chat) request(turns []message, prompt string) protocol.Request {
-	var system []message
-	if ch.c.IsSet("system") {
-		system = []message{{"system", ch.c.String("system")}}
+// reply generates the reply to a prompt that follows some turns.
+func (ch *chat) reply(
+	ctx context.Context, turns []chattemplate.Message, prompt string, onText func([]byte),
+) (completion, error) {
+	r, err := adaptedRequest(ch.template, ch.c.String("system"), turns, prompt)
+	if err != nil {
+		return completion{}, term.Usage("", "run: %s", term.Clean(err.Error()))
 	}
-	r := protocol.Request{MaxTokens: ch.c.Int("max-tokens")}
-	r.Messages, _ = json.Marshal(slices.Concat(system, turns, []message{{"user", prompt}})) // Strings always encode.
+	r.MaxTokens = ch.c.Int("max-tokens")
 	r.Sampling = protocol.Sampling{Seed: rand.Uint64(), Temperature: float32(ch.c.Float64("temperature"))}
 	if ch.c.IsSet("seed") {
 		r.Sampling.Seed = ch.c.Uint64("seed")
 	}
-	return r
+	return ch.complete(ctx, r, onText)
+}
+
+// adaptedRequest adapts a conversation to a template as serve does, because some templates drop the system message.
+func adaptedRequest(
+	template *chattemplate.Profile, system string, turns []chattemplate.Message, prompt string,
+) (protocol.Request, error) {
+	var c chattemplate.Conversation
+	if system != "" {
+		c.Messages = []chattemplate.Message{{Role: "system", Content: system}}
+	}
+	c.Messages = append(append(c.Messages, turns...), chattemplate.Message{Role: "user", Content: prompt})
+	in, err := template.Prepare(c, time.Now())
+	return protocol.Request{Messages: in.Messages}, err
 }
 
 // A textPrinter prints whole characters, without those that could control the terminal.
