@@ -57,7 +57,7 @@ func hostileFiles() []hostileFile {
 		{"many added tokens", tokenizer, `{"added_tokens":[`, "{},", "{}]}", 6<<20 - 99, "no vocabulary"},
 		{"many tokens", tokenizer, model + "{", `"%029d":0,`, `"":-1}}}`, full, "has ID -1"},
 		{"nested scores", tokenizer, model + "[", "[" + nested + ",0],", "[]]}}", full, "token with a score"},
-		{"invalid UTF-8 in a token", tokenizer, model + `{"`, "\xff", `":-1}}}`, full, "has ID -1"},
+		{"invalid UTF-8 in a token", tokenizer, model + `{"`, "\xff", `":-1}}}`, full, "not UTF-8"},
 		{"truncated header", weights, "{", `"%d":{},`, "", 1 << 16, "header"},
 		{"oversized header", weights, "{", " ", "}", 65 << 20, "invalid header"},
 		{"many tensors", weights, "{", `"%d":{},`, `"":{}}`, 4 << 20, "65536 tensors"},

@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"unicode/utf8"
 )
 
 // These limits bound a file. Gemma 3 has one of the largest, with 33 MB, 262,144 tokens and 1.4 million values.
@@ -115,6 +116,9 @@ func Parse(b []byte) (*File, error) {
 	// Counting commas bounds the memory that decoding takes, since a value of two bytes can need fifty.
 	if len(b) > MaxSize || bytes.Count(b, []byte(",")) > maxValues {
 		return nil, fmt.Errorf("the file exceeds the limit of %d MiB or %d values", MaxSize>>20, maxValues)
+	}
+	if !utf8.Valid(b) { // The decoder would replace each invalid byte with three.
+		return nil, errors.New("the file is not UTF-8")
 	}
 	var f File
 	if err := json.Unmarshal(bytes.TrimPrefix(b, []byte("\ufeff")), &f); err != nil {
