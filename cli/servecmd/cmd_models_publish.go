@@ -150,7 +150,11 @@ func (t Commands) unpublishModel(c *cli.Context, args []string) error {
 		Name string `json:"name"`
 	}
 	return localnode.Connect(c, t.Terminal, func(ctx context.Context, cl *client.Client) error {
-		name := path.Base(args[0])
+		prefix, name := path.Dir(args[0]), path.Base(args[0])
+		_, _, errID := record.IDRange(prefix) // Any other prefix is part of a catalogue name, which publish drops.
+		if errID == nil && len(prefix) >= len(cl.ID().Short()) && !strings.HasPrefix(cl.ID().String(), prefix) {
+			return term.Usage("meshctl models ls", "models unpublish: %.80q is another publisher's model", args[0])
+		}
 		if err := cl.Unpublish(ctx, name); err != nil {
 			return fmt.Errorf("models unpublish: %w", err)
 		}
