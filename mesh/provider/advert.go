@@ -153,6 +153,25 @@ func (p *Provider) advertise(ctx context.Context, g *gatewayLink) bool {
 	return err == nil
 }
 
+// advertiseStop tells the gateways that answer at once that no slot is free. The adverts stay valid for the usual time,
+// so that jobs wait for a provider that only restarts.
+func (p *Provider) advertiseStop(ctx context.Context, links []*gatewayLink) {
+	ctx, cancel := context.WithTimeout(ctx, 500*time.Millisecond)
+	defer cancel()
+	var sent sync.WaitGroup
+	for _, g := range links {
+		if g.needsAdvert() {
+			continue
+		}
+		all, _ := p.adverts(g.gateway)
+		for i := range all {
+			all[i].Free = 0
+		}
+		sent.Go(func() { _, _ = p.sendAdverts(ctx, g, all) })
+	}
+	sent.Wait()
+}
+
 // sendAdverts sends the devices' adverts with the newest RPC that the gateway serves.
 func (p *Provider) sendAdverts(ctx context.Context, g *gatewayLink, all []record.Advert) (wire.AdvertReply, error) {
 	signed := make([]record.Signed[record.Advert], len(all))

@@ -137,7 +137,11 @@ func (p *Provider) announceLocked(d *device, was policy.DeviceState) {
 	case name == wire.StateFailed:
 		d.log.Error("the device has failed, and is withdrawn until it passes a check", "why", d.state.Why)
 	case d.state.Why != whyUnchecked && (was.Why != whyUnchecked || d.state.State != policy.Free):
-		d.log.Info("the device is "+name, "why", d.state.Why)
+		log := d.log
+		if d.state.Why != "" {
+			log = log.With("why", d.state.Why)
+		}
+		log.Info("the device is " + name)
 	}
 	if was.State == policy.Reclaimed { // The owner may have changed the driver in the meantime.
 		d.health.due = p.now()

@@ -182,6 +182,8 @@ func (p *Provider) Run(ctx context.Context) error {
 	p.runCtx = life
 	p.mu.Unlock()
 	defer p.saveDemands(0)
+	var links []*gatewayLink
+	defer func() { p.advertiseStop(context.WithoutCancel(ctx), links) }()
 	defer p.shutdown(end)
 	p.reconcile()
 	var watch sync.WaitGroup
@@ -189,7 +191,6 @@ func (p *Provider) Run(ctx context.Context) error {
 	watch.Go(func() { p.appealFindings(ctx) })
 	defer watch.Wait()
 	p.watchDevices(ctx, &watch)
-	var links []*gatewayLink
 	var advertsDue time.Time
 	for {
 		membersChanged := wire.MembersChanged(p.cfg.Open)
