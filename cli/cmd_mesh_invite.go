@@ -75,6 +75,7 @@ func (t commands) meshInvite(c *cli.Context) error {
 		fmt.Fprintln(t.Out, v.Invite)
 		t.Hint("terms", fmt.Sprintf("%d %s, %s cr each, expires in %s · keep it secret; it is not shown again",
 			v.Uses, humanize.Plural(int(v.Uses), "use"), humanize.Credits(v.Credits), v.Left()))
+		t.Hint("id", v.ID.Short())
 		t.Hint("tenants", "meshctl mesh join INVITE")
 		t.Hint("providers", "meshctl setup --join INVITE")
 		return nil

@@ -223,18 +223,17 @@ func (t Commands) ledgerTail(c *cli.Context) error {
 	})
 }
 
-// resolveJob expands a job ID prefix into a reference. A full reference may name any tenant's job, because the ledger
-// is public.
+// resolveJob expands a job ID prefix into a reference. It may name any tenant's job, because the ledger is public.
 func resolveJob(ctx context.Context, src ledgerview.Source, prefix string) (record.Ref, error) {
 	if r, err := record.ParseRef(prefix); err == nil {
 		return r, nil
 	}
-	cl, ok := src.(*client.Client)
-	if !ok {
-		return jobspec.FindJobIn(ledgerview.Pages(ctx, src, wire.QueryRequest{Kind: record.TypeJob}), prefix)
+	if cl, ok := src.(*client.Client); ok { // A gateway finds the user's own jobs without reading the ledger.
+		if info, err := jobspec.FindJob(ctx, cl, prefix); err == nil {
+			return info.Job, nil
+		}
 	}
-	info, err := jobspec.FindJob(ctx, cl, prefix)
-	return info.Job, err
+	return jobspec.FindJobIn(ledgerview.Pages(ctx, src, wire.QueryRequest{Kind: record.TypeJob}), prefix)
 }
 
 func (t Commands) balance(c *cli.Context, args []string) (err error) {

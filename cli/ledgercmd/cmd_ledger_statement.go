@@ -232,7 +232,7 @@ func (t Commands) ledgerReport(c *cli.Context) error {
 		if c.String("as") == "csv" {
 			return t.reportCSV(rows)
 		}
-		return term.List(t.Terminal, c, rows, reportColumns[:])
+		return term.List(t.Terminal, c, rows, usedColumns(rows))
 	})
 }
 
@@ -294,6 +294,16 @@ var reportColumns = [...]term.Column[sumView]{
 	{Head: "fees", Cell: func(v sumView) string { return books.Credits(v.Fees) }},
 	{Head: "other", Cell: func(v sumView) string { return books.Credits(v.Other) }},
 	{Head: "closing", Cell: func(v sumView) string { return books.Credits(v.Closing) }},
+}
+
+// usedColumns leaves the amounts that are zero in every row to -o wide, so that a report of several accounts fits.
+func usedColumns(rows []sumView) []term.Column[sumView] {
+	cols := reportColumns
+	for i, col := range cols[:len(cols)-1] {
+		used := func(r sumView) bool { return col.Cell(r) != books.Credits(0) }
+		cols[i].Wide = len(rows) > 1 && !slices.ContainsFunc(rows, used)
+	}
+	return cols[:]
 }
 
 func (t Commands) reportCSV(rows []sumView) error {

@@ -115,10 +115,10 @@ func (t Commands) explainPayout(
 	ctx context.Context, cl *client.Client, key identity.Key, terms record.ExchangeTerms, amount record.Amount,
 ) {
 	if terms.Price > 0 {
-		t.State("worth", exchange.Worth(terms, amount).String())
+		t.State("worth", exchange.Worth(terms, amount).String()+" now; the price at the time of payment applies")
 	}
 	if terms.URL == "" {
-		t.Hint("next", "the operator pays you and confirms it; until then the credits show as pending")
+		t.State("next", "the operator pays you and confirms it; until then the credits show as pending")
 		return
 	}
 	switch link, err := exchange.Ask(ctx, cl, key, terms, 0); {
@@ -302,16 +302,25 @@ func (t Commands) confirm(c *cli.Context, args []string) error {
 		return err
 	}
 	return t.asMint(c, func(ctx context.Context, cl *client.Client) error {
-		name, err := record.ParseRef(args[0])
+		w, errFind := findWithdrawal(ctx, cl, args[0])
+		name, err := record.ParseRef(args[0]) // A full ID also works if the keepers are too old to list withdrawals.
 		if err != nil {
-			w, err := findWithdrawal(ctx, cl, args[0])
-			if name = w.ID; err != nil {
-				return err
+			if name = w.ID; errFind != nil {
+				return errFind
 			}
 		}
-		return t.send(ctx, c, cl, key, exchange.Confirmation(record.Confirm{
+		outcome := "paid"
+		if c.Bool("cancel") {
+			outcome = "cancelled"
+		}
+		err = t.send(ctx, c, cl, key, exchange.Confirmation(record.Confirm{
 			Withdrawal: name, Paid: !c.Bool("cancel"), External: c.String("external"), Approved: c.Bool("force"),
 		}))
+		if err == nil && errFind == nil {
+			t.State(outcome, fmt.Sprintf("%s cr of account %s", humanize.Credits(w.Amount),
+				record.NodeID(w.From.Owner).Short()))
+		}
+		return err
 	})
 }
 

@@ -68,8 +68,11 @@ func Connect(c *cli.Context, t term.Terminal, use func(context.Context, *client.
 			return err
 		}
 	}
-	if c.Command.Name == "submit" {
+	switch name := term.CommandName(c); {
+	case c.Command.Name == "submit":
 		t.State("local", "no mesh joined; running on this machine only · to join one: meshctl mesh join INVITE")
+	case strings.HasPrefix(name, "meshctl account ") || strings.HasPrefix(name, "meshctl ledger "):
+		t.Hint("local", "no mesh joined; these credits exist only on this machine")
 	}
 	return u.embedded(c.Context, use)
 }

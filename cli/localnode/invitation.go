@@ -142,19 +142,24 @@ func HowToGetCredits(ctx context.Context, cl *client.Client) string {
 	return "ask the operator for an invitation with credits, or for a deposit to " + cl.ID().String()
 }
 
-// WithCreditHint says how to get credits if err is about funds and the user has none. It returns any other error
-// unchanged.
+// WithCreditHint says how to get credits if a job's err is about funds. It returns any other error unchanged.
 func WithCreditHint(ctx context.Context, cl *client.Client, err error) error {
 	if !wire.Is(err, wire.Funds) {
 		return err
 	}
 	b, errBalance := cl.Balance(ctx, cl.ID())
-	if debt, _ := cl.Debt(ctx, cl.ID()); errBalance != nil || b.Free > 0 && debt == 0 {
+	if errBalance != nil {
 		return err
 	}
 	next := HowToGetCredits(ctx, cl)
 	if b.Earned > 0 {
 		next = fmt.Sprintf("meshctl account transfer %s %v --earned", cl.ID().Short(), b.Earned)
+	}
+	if debt, _ := cl.Debt(ctx, cl.ID()); b.Free > 0 && debt == 0 {
+		if refusal, _ := errors.AsType[*wire.Error](err); refusal.Next != "meshctl account show" {
+			return err // The cause is a quota, and the error names its own next step.
+		}
+		next = "a lower --max-total, which is only held until the job ends, or: " + next
 	}
 	return &term.Refusal{Status: term.Status(err), Text: err.Error(), Next: next}
 }

@@ -205,7 +205,7 @@ func reservationColumns() []term.Column[reservationView] {
 		{Head: "from", Cell: func(v reservationView) string { return formatTime(v.Window.From) }},
 		{Head: "for", Cell: func(v reservationView) string { return humanize.Span(v.Window.Until - v.Window.From) }},
 		{Head: "price", Cell: func(v reservationView) string { return humanize.Credits(v.Price) }},
-		{Head: "guarantee", Cell: func(v reservationView) string { return humanize.Credits(v.Guarantee) }},
+		{Head: "guarantee", Cell: func(v reservationView) string { return humanize.Credits(v.Guarantee) }, Wide: true},
 		{Head: "promised", Cell: func(v reservationView) string { return objectivesText(&v.Promised) }, Wide: true},
 		{Head: "measured", Cell: func(v reservationView) string { return objectivesText(v.Measured) }, Wide: true},
 		{Head: "state", Cell: reservationView.stateText},

@@ -318,7 +318,7 @@ func entryColumns() []term.Column[modelView] {
 		{Head: "template", Cell: modelView.template},
 		{Head: "file", Cell: modelView.paths},
 		{Head: "sha256", Cell: func(v modelView) string { return v.Hash }},
-		{Head: "signed", Cell: func(v modelView) string {
+		{Head: "added", Cell: func(v modelView) string {
 			return fmt.Sprintf("%s by %.12s", term.Stamp(v.Added), v.SignedBy)
 		}},
 	}

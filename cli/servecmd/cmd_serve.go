@@ -185,7 +185,7 @@ func (s *server) run(ctx context.Context) error {
 func (s *server) printURLs() error {
 	s.cfg.Log.Info("serving", "at", s.http.URL())
 	if len(s.pool.Models()) == 0 {
-		s.State("models", "none yet · add one while this runs: meshctl models add FILE.gguf")
+		s.State("models", "none yet · add one while this runs: meshctl models add FILE.gguf, or models use NAME")
 	}
 	type view struct {
 		BaseURL    string `json:"base_url"`

@@ -13,6 +13,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"idlemesh/cli/jobspec"
+	"idlemesh/cli/localnode"
 	"idlemesh/cli/term"
 	"idlemesh/gpu/model/protocol"
 	"idlemesh/mesh/client"
@@ -76,7 +77,7 @@ func (t Commands) withSession(
 	if _, err := s.pool.Submit(model.Name, "", nil, nil); err != nil {
 		return err
 	}
-	return use(s)
+	return localnode.WithCreditHint(ctx, cl, use(s))
 }
 
 // warningsOnly keeps routine events from interrupting a reply.

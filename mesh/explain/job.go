@@ -163,7 +163,8 @@ func (s *timeline) addEntry(e entry) {
 		t := e.Job.Value
 		s.ceiling = min(s.ceiling, t.MaxPrice)
 		s.Events = slices.Insert(s.Events, 0, Event{
-			e.time, fmt.Sprintf("submitted as %s, for at most %v cr per GPU-hour", t.Tier, t.MaxPrice),
+			e.time, fmt.Sprintf("submitted as %s, for at most %v cr per GPU-hour and %v cr in all",
+				t.Tier, t.MaxPrice, t.MaxTotal),
 		})
 		for i := range min(t.Shards, account.MaxShards) {
 			s.waiting[i] = e.time

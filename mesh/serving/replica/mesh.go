@@ -104,6 +104,9 @@ func (m Mesh) start(ctx context.Context, r client.Request, model *catalogue.Entr
 		Wait:  func(ctx context.Context) error { _, err := m.await(ctx, ref, 0); return err },
 		Stop:  func() { m.stop(ctx, ref) }, pathRTT: func() time.Duration { return m.pathRTT(ref) }}
 	err = client.Retry(ctx, func() error { _, err := m.Client.Send(ctx, signed); return err })
+	if wire.Is(err, wire.Funds) { // The job was refused, so there is nothing to stop.
+		return job, err
+	}
 	if err == nil {
 		// Limit the loading time, because an unresponsive node would otherwise block every request. The limit is long
 		// enough to download the model at 1 MB/s.
