@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"math"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -28,6 +29,7 @@ type runSession struct {
 	sent          chan struct{} // closed once the Start frame has been sent
 	paused        bool          // the worker was told to pause the guest
 	pendingCredit int           // flow-control credit not yet sent to the worker
+	readBuffer    []byte        // reused, because fresh pages cost more than reading does
 	replay        bool
 	skipsWaits    bool // The run counts the waits of an earlier run without taking that time.
 
@@ -273,7 +275,7 @@ func (r *runSession) read(f frame.Frame, aborted bool) error {
 	var err error
 	if !aborted {
 		d.Err = ""
-		if d.Bytes, err = readBlob(r.h, q); err != nil {
+		if d.Bytes, err = r.readBlob(q); err != nil {
 			d.Err = clip(strings.ToValidUTF8(err.Error(), "?"), 1024)
 		}
 	}
@@ -281,12 +283,14 @@ func (r *runSession) read(f frame.Frame, aborted bool) error {
 	return errors.Join(err, r.send(frame.TypeData, d))
 }
 
-func readBlob(h Host, q frame.Read) ([]byte, error) {
-	b, err := h.Open(q.Blob)
+// readBlob returns bytes that are valid until the next call.
+func (r *runSession) readBlob(q frame.Read) ([]byte, error) {
+	b, err := r.h.Open(q.Blob)
 	if err != nil {
 		return nil, err
 	}
-	buf := make([]byte, q.N)
+	r.readBuffer = slices.Grow(r.readBuffer[:0], int(q.N))
+	buf := r.readBuffer[:q.N]
 	n, err := b.ReadAt(buf, q.Offset)
 	if err != nil && !errors.Is(err, io.EOF) {
 		return nil, err
