@@ -19,6 +19,7 @@ func (b blob) ReadAt(p []byte, off int64) (n int, err error) {
 		part := p[n:min(len(p), n+frame.Chunk)]
 		c := b.ahead.read(b.name, off+int64(n), len(part), b.fetch)
 		m := copy(part, c.data)
+		b.recycle(c.data)
 		if n += m; c.err != nil {
 			return n, c.err
 		} else if m < len(part) {
@@ -61,11 +62,26 @@ func (r *remote) expect() (uint32, <-chan frame.Data) {
 
 // deliverData passes a Data frame to the fetch that is waiting for it. The send never blocks, because each call has a
 // buffered channel.
-func (r *remote) deliverData(d frame.Data) {
+func (r *remote) deliverData(f frame.Frame) error {
+	var buf []byte
+	select {
+	case buf = <-r.spare:
+	default:
+	}
+	d, err := r.conn.DecodeData(f, buf)
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if c := r.reads[d.ID]; c != nil {
+	if c := r.reads[d.ID]; c != nil && err == nil {
 		delete(r.reads, d.ID)
 		c <- d
+	}
+	return err
+}
+
+// recycle offers a chunk's memory for a later one.
+func (r *remote) recycle(data []byte) {
+	select {
+	case r.spare <- data[:0]:
+	default:
 	}
 }
