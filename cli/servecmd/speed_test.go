@@ -71,24 +71,29 @@ func (m *mesh) timeStream(route string, fields map[string]any) (t timing) {
 	return t
 }
 
-// peakMemory returns the largest peak resident size among a process's children, in MB.
-func peakMemory(pid int) (mb float64) {
+// peakMemory returns the largest peak resident size among a process's children in MB, divided into the pages of the
+// program's files and the rest.
+func peakMemory(pid int) (mb, program float64) {
 	lists, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/children", pid))
 	for _, list := range lists {
 		children, _ := os.ReadFile(list)
 		for _, child := range strings.Fields(string(children)) {
 			status, _ := os.ReadFile("/proc/" + child + "/status")
-			_, rest, _ := strings.Cut(string(status), "VmHWM:")
-			var kb float64
-			fmt.Sscan(rest, &kb)
-			mb = max(mb, kb*1024/1e6)
+			field := func(name string) (kb float64) {
+				_, rest, _ := strings.Cut(string(status), name+":")
+				fmt.Sscan(rest, &kb)
+				return kb * 1024 / 1e6
+			}
+			if own := field("VmHWM") - field("RssFile"); own > mb {
+				mb, program = own, field("RssFile")
+			}
 		}
 	}
-	return mb
+	return mb, program
 }
 
 // BenchmarkBesideLlamaCpp compares a long request through the whole stack, without speculation, with llama.cpp. Our
-// memory is the peak resident size of the worker.
+// memory is the peak resident size of the worker. Like that of llama.cpp, it leaves out the program itself.
 func BenchmarkBesideLlamaCpp(b *testing.B) {
 	const prompt, generated = 7936, 256
 	for _, kv := range []string{"f16", "q8_0", "f32"} {
@@ -107,10 +112,11 @@ func BenchmarkBesideLlamaCpp(b *testing.B) {
 			ours := m.timeStream("/completions", map[string]any{
 				"model": "m", "prompt": tokens, "max_tokens": generated, "logit_bias": map[int]int{0: -100, 2: -100},
 			})
-			memory := peakMemory(m.providers[0].Process.Pid)
+			memory, program := peakMemory(m.providers[0].Process.Pid)
 			stop(m.providers[0], os.Kill) // The gateway would otherwise check the replica while llama.cpp runs.
 			stop(m.server, os.Kill)
-			b.Logf("ours: prefill %.1f, decode %.1f, %.0f MB", ours.prefill, ours.decode, memory)
+			b.Logf("ours: prefill %.1f, decode %.1f, %.0f MB, and %.0f MB of the program",
+				ours.prefill, ours.decode, memory, program)
 			for _, flash := range []bool{true, false} {
 				// llama.cpp quantises values only with flash attention.
 				if !flash && kv == "q8_0" || flash && *noFlash {

@@ -9,7 +9,7 @@ import (
 // Buffers of at least mmapThreshold words are allocated with mmap. On the Go heap, such buffers would raise the GC
 // target so far that garbage could grow as large as a model. They would also still count against the process's data
 // limit after being freed.
-const mmapThreshold = 16 << 20
+const mmapThreshold = 256 << 10
 
 // allocate returns n zeroed words. The caller must free them with the release function.
 func allocate(n uint64) (words []uint32, err error) {
