@@ -93,7 +93,7 @@ func (g *group) add(sample string, tensors []onnx.Tensor) {
 func (g *group) isFull() bool { return len(g.samples) >= groupSamples || g.bytes >= groupBytes }
 
 // flush saves the group's tensors as outputs, and empties it.
-func (g *group) flush() error {
+func (g *group) flush(session *onnx.Session) error {
 	defer func() { *g = group{} }()
 	for i, sample := range g.samples {
 		for _, t := range g.tensors[i] {
@@ -101,13 +101,14 @@ func (g *group) flush() error {
 				return job.InSample(sample, err)
 			}
 		}
+		session.Recycle(g.tensors[i]...)
 	}
 	return nil
 }
 
 func infer(j *job.Job, session *onnx.Session, samples []string) (err error) {
 	var outputs group
-	defer func() { err = errors.Join(err, outputs.flush()) }()
+	defer func() { err = errors.Join(err, outputs.flush(session)) }()
 	for done := 0; done < len(samples); {
 		var inputs group
 		for i := done; i < len(samples) && !inputs.isFull(); i++ {
@@ -123,7 +124,7 @@ func infer(j *job.Job, session *onnx.Session, samples []string) (err error) {
 				return job.InSample(sample, err)
 			}
 			if outputs.add(sample, tensors); outputs.isFull() {
-				if err := outputs.flush(); err != nil {
+				if err := outputs.flush(session); err != nil {
 					return err
 				}
 			}

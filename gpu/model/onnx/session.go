@@ -6,6 +6,7 @@ import (
 
 	"idlemesh/gpu/kernel"
 	"idlemesh/gpu/model/onnx/internal/abort"
+	"idlemesh/gpu/model/onnx/internal/array"
 	"idlemesh/gpu/model/onnx/internal/machine"
 	"idlemesh/gpu/model/onnx/internal/ops"
 )
@@ -62,6 +63,16 @@ func (s *Session) Run(inputs ...Tensor) ([]Tensor, error) {
 		return nil, err
 	}
 	return outputs, nil
+}
+
+// Recycle lets later runs reuse the memory of outputs that Run has returned, which saves garbage collections. The
+// caller must not use their data afterwards.
+func (s *Session) Recycle(outputs ...Tensor) {
+	for _, t := range outputs {
+		if t.Type == Float32 && len(t.Data) > 0 {
+			s.machine.Recycle(array.Decode(Float32, []int{len(t.Data) / 4}, t.Data[:len(t.Data)&^3]).F)
+		}
+	}
 }
 
 // Close frees the session's device memory.

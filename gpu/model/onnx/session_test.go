@@ -200,3 +200,20 @@ func TestRandomGraphsAgreeOnDeviceAndHost(t *testing.T) {
 		}
 	}
 }
+
+func TestRecycledOutputsAreReusedAndOthersAreKept(t *testing.T) {
+	s, _ := open(t, floatGraph("y = Relu x"))
+	ones, minus := slices.Repeat([]float32{1}, 1024), slices.Repeat([]float32{-1}, 1024)
+	kept := run(t, s, onnx.FromFloat32("x", []int{1024}, ones))[0]
+	recycled := run(t, s, onnx.FromFloat32("x", []int{1024}, ones))[0]
+	s.Recycle(recycled)
+	next := run(t, s, onnx.FromFloat32("x", []int{1024}, minus))[0]
+	last := run(t, s, onnx.FromFloat32("x", []int{1024}, ones))[0]
+	if &next.Data[0] != &recycled.Data[0] {
+		t.Error("the recycled memory was not reused")
+	}
+	if !slices.Equal(floats(t, kept), ones) || !slices.Equal(floats(t, last), ones) ||
+		!slices.Equal(floats(t, next), make([]float32, 1024)) {
+		t.Error("an output has the elements of another run")
+	}
+}

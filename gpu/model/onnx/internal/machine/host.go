@@ -157,7 +157,7 @@ func (m *Machine) onHost(v *Value) *Value {
 // reader returns a function that downloads a dense tensor, which starts at the given element of a block.
 func (m *Machine) reader(b block, start int, shape []int) func() *array.Array {
 	return func() *array.Array {
-		a := array.New(array.Float32, shape...)
+		a := m.spares.array(shape)
 		abort.On(m.device.Read(b.buffer, b.offset+4*uint64(start), a.Bytes()))
 		return a
 	}

@@ -37,6 +37,7 @@ type Machine struct {
 	folding bool            // results are constants
 	unused  []*storage      // storages that had no references when they were added
 
+	spares        spares
 	hostBytes     int
 	one, invSqrt2 *Value
 	winograd      winogradState
