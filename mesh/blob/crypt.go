@@ -7,6 +7,7 @@ import (
 	"crypto/sha256"
 	"encoding/binary"
 	"io"
+	"slices"
 
 	"idlemesh/ledger/record"
 )
@@ -25,7 +26,29 @@ func ContentKey(secret []byte, plain record.Ref) [32]byte {
 // plaintext (see ContentKey), because reusing the keystream would expose both. There is no authentication tag, since
 // the blob's hash authenticates the ciphertext.
 func Encrypt(key [32]byte, w io.Writer) io.Writer {
-	return &cipher.StreamWriter{S: cipher.NewCTR(block(key), make([]byte, aes.BlockSize)), W: w}
+	return &encrypter{stream: cipher.NewCTR(block(key), make([]byte, aes.BlockSize)), w: w}
+}
+
+// An encrypter is like cipher.StreamWriter, which allocates a copy of every write.
+type encrypter struct {
+	stream cipher.Stream
+	w      io.Writer
+	buf    []byte
+}
+
+// encryptChunk is the most bytes that an encrypter passes on at once.
+const encryptChunk = 64 << 10
+
+func (e *encrypter) Write(p []byte) (n int, err error) {
+	for part := range slices.Chunk(p, encryptChunk) {
+		e.buf = slices.Grow(e.buf[:0], len(part))[:len(part)]
+		e.stream.XORKeyStream(e.buf, part)
+		m, err := e.w.Write(e.buf)
+		if n += m; err != nil {
+			return n, err
+		}
+	}
+	return n, nil
 }
 
 // Decrypt returns a reader that decrypts r with random access.
