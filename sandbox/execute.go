@@ -29,7 +29,7 @@ type runSession struct {
 	sent          chan struct{} // closed once the Start frame has been sent
 	paused        bool          // the worker was told to pause the guest
 	pendingCredit int           // flow-control credit not yet sent to the worker
-	readBuffer    []byte        // reused, because fresh pages cost more than reading does
+	buffer        []byte        // holds the bytes of the current read or write, because fresh pages cost more than copying
 	replay        bool
 	skipsWaits    bool // The run counts the waits of an earlier run without taking that time.
 
@@ -226,8 +226,8 @@ func (r *runSession) handle(f frame.Frame) error {
 		return r.read(f, aborted)
 	case frame.TypeWrite:
 		var w frame.Write
-		if err = f.Into(&w); err == nil && !aborted {
-			err = r.out.write(w)
+		if w, err = r.w.conn.DecodeWrite(f, r.buffer[:0]); err == nil && !aborted {
+			r.buffer, err = w.Bytes, r.out.write(w)
 		}
 		if err == nil && strings.HasPrefix(w.Name, "out/") {
 			r.extendForDelivery()
@@ -289,8 +289,8 @@ func (r *runSession) readBlob(q frame.Read) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	r.readBuffer = slices.Grow(r.readBuffer[:0], int(q.N))
-	buf := r.readBuffer[:q.N]
+	r.buffer = slices.Grow(r.buffer[:0], int(q.N))
+	buf := r.buffer[:q.N]
 	n, err := b.ReadAt(buf, q.Offset)
 	if err != nil && !errors.Is(err, io.EOF) {
 		return nil, err

@@ -257,14 +257,15 @@ func (n *node) utimens(atime, mtime int64) esys.Errno {
 
 // deliver writes every file under /out to h, in path order.
 func (f *fileSystem) deliver(h sandbox.Host) error {
+	const batch = 4 * chunk // Each write wakes the agent.
 	var buf []byte
 	return f.out.each("out", func(path string, n *node) error {
 		w, err := h.Create(path)
 		if err != nil {
 			return err
 		}
-		buf = slices.Grow(buf[:0], int(min(chunk, n.size)))[:min(chunk, n.size)]
-		for off := int64(0); off < n.size; off += chunk {
+		buf = slices.Grow(buf[:0], int(min(batch, n.size)))[:min(batch, n.size)]
+		for off := int64(0); off < n.size; off += batch {
 			if _, err := w.Write(buf[:n.readAt(buf, off)]); err != nil {
 				return err
 			}

@@ -36,3 +36,31 @@ func TestDecodedDataSurvivesLaterFrames(t *testing.T) {
 		}
 	}
 }
+
+func TestDecodedWritesSurviveLaterFrames(t *testing.T) {
+	a, b := net.Pipe()
+	defer a.Close()
+	worker, agent := frame.NewConn(a), frame.NewConn(b)
+	var sent, got []frame.Write
+	for i, n := range []int{frame.Chunk, frame.Chunk - 9, 3, frame.Chunk, 0} {
+		sent = append(sent, frame.Write{Name: "out/a", Bytes: bytes.Repeat([]byte{byte(i)}, n), End: n == 0})
+	}
+	go func() {
+		for _, w := range sent {
+			worker.Send(frame.TypeWrite, 1, w)
+		}
+	}()
+	for range sent {
+		f, errReceive := agent.Receive()
+		w, err := agent.DecodeWrite(f, nil)
+		if errReceive != nil || err != nil {
+			t.Fatal(errReceive, err)
+		}
+		got = append(got, w)
+	}
+	for i, want := range sent {
+		if w := got[i]; w.Name != want.Name || w.End != want.End || !bytes.Equal(w.Bytes, want.Bytes) {
+			t.Errorf("frame %d has the name %q, End %v and %d wrong bytes", i, w.Name, w.End, len(w.Bytes))
+		}
+	}
+}
