@@ -24,7 +24,14 @@ func (r region) grow(n uint64) []byte {
 	if n > uint64(len(r)) || r == nil {
 		return nil
 	}
-	if n > 0 && unix.Mprotect(r[:n], unix.PROT_READ|unix.PROT_WRITE) != nil {
+	// A huge page must be accessible as a whole before its first touch, so a large memory grows by whole huge pages.
+	// The guest cannot reach the excess, because its accesses are checked against the length of the returned slice.
+	const hugePage, large = 2 << 20, 8 << 20
+	end := n
+	if n > large {
+		end = min((n+hugePage-1)&^(hugePage-1), uint64(len(r)))
+	}
+	if n > 0 && unix.Mprotect(r[:end], unix.PROT_READ|unix.PROT_WRITE) != nil {
 		return nil
 	}
 	return r[:n:n]
