@@ -39,6 +39,9 @@ const (
 	// goroutine that called Launch may be locked to its OS thread, so yielding there would force a costly thread
 	// switch.
 	yieldInterval = 100
+	// osYieldInterval is the number of polls between yields to the OS scheduler in a long wait. The scheduler may wake
+	// a thread on a CPU where another one spins, and would otherwise leave it waiting there for a whole tick.
+	osYieldInterval = 2048
 )
 
 // run invokes the callback for each block in [0, n) and waits until all blocks are done.
@@ -125,6 +128,9 @@ func (t *workerPool) await(yieldEvery int, ready func() bool) bool {
 		}
 		if i%yieldEvery == 0 {
 			runtime.Gosched()
+		}
+		if i >= spinLimit/2 && i%osYieldInterval == 0 {
+			osYield()
 		}
 	}
 	t.mu.Lock()
