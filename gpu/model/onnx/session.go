@@ -66,7 +66,7 @@ func (s *Session) Run(inputs ...Tensor) ([]Tensor, error) {
 }
 
 // Recycle lets later runs reuse the memory of outputs that Run has returned, which saves garbage collections. The
-// caller must not use their data afterwards.
+// caller must not use their data afterwards, nor a slice from Float32s, which shares it.
 func (s *Session) Recycle(outputs ...Tensor) {
 	for _, t := range outputs {
 		if t.Type == Float32 && len(t.Data) > 0 {
