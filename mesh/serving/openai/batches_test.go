@@ -140,3 +140,27 @@ func TestBatchResultNamesIgnoredFields(t *testing.T) {
 		t.Errorf("the result names %s", got)
 	}
 }
+
+func TestListingFilesContinuesAfterADeletedOne(t *testing.T) {
+	for _, order := range []string{"asc", "desc"} {
+		s := newServer(t)
+		for range 2 {
+			s.await(t, "", s.startBatch(t, "", "/v1/completions", `"seed":1`))
+		}
+		deleted := 0
+		for after, more := "", true; more; deleted++ {
+			w, page := s.send(t, "GET /v1/files?limit=1&order="+order+"&after="+after, "", "")
+			if after, _ = at(page, "0 last_id").(string); after == "" {
+				t.Fatalf("%s, after %d files: %s", order, deleted, w.Body)
+			}
+			more = at(page, "0 has_more") == true
+			s.send(t, "DELETE /v1/files/"+after, "", "")
+		}
+		if deleted != 4 {
+			t.Errorf("%s: listed %d files, want two inputs and two outputs", order, deleted)
+		}
+		if w, _ := s.send(t, "GET /v1/files?after=nonsense", "", ""); w.Code != 400 {
+			t.Errorf("an invalid cursor gave %d", w.Code)
+		}
+	}
+}

@@ -56,13 +56,23 @@ func (b *Batches) file(w http.ResponseWriter, r *http.Request) error {
 }
 
 func (b *Batches) listFiles(w http.ResponseWriter, r *http.Request) error {
-	var all []object
-	for _, f := range b.store.Files(web.KeyOf(r).ID) {
-		if purpose := r.URL.Query().Get("purpose"); purpose == "" || purpose == f.Purpose {
-			all = append(all, describeFile(f))
+	owner, query := web.KeyOf(r).ID, r.URL.Query()
+	files := slices.DeleteFunc(b.store.Files(owner), func(f batch.File) bool {
+		return query.Get("purpose") != "" && query.Get("purpose") != f.Purpose
+	})
+	// A client that deletes files while it lists them continues after one that is gone. The page starts after the
+	// cursor, so the placeholder is never shown.
+	if after := query.Get("after"); after != "" {
+		cursor, ok := b.store.Cursor(owner, after)
+		if i, found := slices.BinarySearchFunc(files, cursor, batch.NewestFirst); ok && !found {
+			files = slices.Insert(files, i, cursor)
 		}
 	}
-	if r.URL.Query().Get("order") == "asc" {
+	var all []object
+	for _, f := range files {
+		all = append(all, describeFile(f))
+	}
+	if query.Get("order") == "asc" {
 		slices.Reverse(all)
 	}
 	return replyWithPage(w, r, all, 10_000)

@@ -181,7 +181,8 @@ func (s *Store) writeData(id string, write func(io.Writer) error) (int64, error)
 func (s *Store) Upload(
 	owner string, receive func(io.Writer) (name string, keep time.Duration, err error),
 ) (File, error) {
-	f := File{ID: s.newID("file-"), Owner: owner, Purpose: "batch", Created: time.Now().Unix()}
+	id := s.newID("file-")
+	f := File{ID: id, Owner: owner, Purpose: "batch", Created: timeOf(id)}
 	s.mu.Lock()
 	err := s.checkQuotaLocked(owner)
 	s.uploading[owner] += MaxFileBytes
@@ -243,10 +244,36 @@ func (s *Store) Files(owner string) (all []File) {
 			all = append(all, f)
 		}
 	}
-	slices.SortFunc(all, func(a, b File) int {
-		return cmp.Or(cmp.Compare(b.Created, a.Created), cmp.Compare(b.ID, a.ID))
-	})
+	slices.SortFunc(all, NewestFirst)
 	return all
+}
+
+// NewestFirst is the order of Store.Files.
+func NewestFirst(a, b File) int {
+	return cmp.Or(cmp.Compare(b.Created, a.Created), cmp.Compare(b.ID, a.ID))
+}
+
+// Cursor returns the fields that place a file in the order NewestFirst, even if the file has been deleted. It reports
+// false if id is not a file ID.
+func (s *Store) Cursor(owner, id string) (File, bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if f, ok := s.files[id]; ok && f.Owner == owner {
+		return f, true
+	}
+	for _, b := range s.batches {
+		if b.Owner == owner && (b.Output == id || b.Errors == id) {
+			return File{ID: id, Created: b.Ended}, true
+		}
+	}
+	return File{ID: id, Created: timeOf(id)}, timeOf(id) > 0
+}
+
+// timeOf returns the Unix time in a file ID from newID, or zero.
+func timeOf(fileID string) int64 {
+	var micros int64
+	_, _ = fmt.Sscanf(fileID, "file-%14x", &micros) // Any other text leaves the zero.
+	return micros / 1e6
 }
 
 // Delete removes a file, unless an unfinished batch reads it.
