@@ -37,11 +37,12 @@ func (t Commands) withdraw(c *cli.Context, args []string) error {
 	}
 	return localnode.Connect(c, t.Terminal, func(ctx context.Context, cl *client.Client) error {
 		terms, err := cl.ExchangeTerms(ctx)
+		if err == nil && terms.Price > 0 && exchange.Worth(terms, amount).Minor == 0 {
+			return term.Usage("", "account withdraw: %s cr are worth less than %v; withdraw more at once",
+				humanize.Credits(amount), exchange.Money{Currency: terms.Currency, Minor: 1})
+		}
 		if err == nil && terms.URL != "" {
-			if w.Amount = exchange.Payable(terms, amount); w.Amount == 0 {
-				return term.Usage("", "account withdraw: %s cr are worth less than %v", humanize.Credits(amount),
-					exchange.Money{Currency: terms.Currency, Minor: 1})
-			}
+			w.Amount = exchange.Payable(terms, amount)
 		}
 		if err == nil && !w.Earned && !c.Bool("node") {
 			err = collectEarnings(ctx, c, cl, key, w.Amount, terms.URL != "")
