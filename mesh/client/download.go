@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"time"
 
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/blob"
@@ -91,11 +92,14 @@ func (c *Client) fetch(ctx context.Context, ref record.Ref, size int64, progress
 	if len(ids) == 1 {
 		return c.blobs.Fetch(ctx, ref, size, progress, ids[0])
 	}
+	// Only live gateways are polled at first. The others are then tried too, because one may have restarted.
+	const standbyWait = 2 * time.Second
+	began := time.Now()
 	return Retry(ctx, func() error {
 		var refused, unreachable error
 		for _, id := range c.picker.Order(ids) {
 			err := errors.New("no response")
-			if refused == nil || !c.picker.Down(id) {
+			if refused == nil || !c.picker.Down(id) || time.Since(began) > standbyWait {
 				err = c.picker.Call(ctx, id, func(ctx context.Context, id record.NodeID) error {
 					return c.blobs.Fetch(ctx, ref, size, progress, id)
 				})

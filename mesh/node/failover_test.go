@@ -113,6 +113,24 @@ func TestLeaseContinuesWhenItsGatewayFails(t *testing.T) {
 	}
 }
 
+// Below LevelFailover, only a job's own gateway has its outputs.
+func TestOutputIsReadFromAGatewayThatRestarts(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := meshtest.NewLayout(t, meshtest.Layout{Keepers: 3, Gateways: 2, Level: record.LevelBase}, seller(10, 0))
+		c := m.FundedClient()
+		settled := first(watchToEnd(t, c, submit(t, c, steps(1))), wire.Settled)
+		time.Sleep(time.Second)
+		m.Gate.Crash()
+		output := make(chan string)
+		go func() { output <- stdoutOf(t, c, settled.Receipt) }()
+		time.Sleep(3 * time.Second)
+		m.Gate.Restart()
+		if out := <-output; out != "done\n" {
+			t.Errorf("the output is %q", out)
+		}
+	})
+}
+
 func TestJobOutlivesTwoGateways(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cheapest := seller(10, 0)
