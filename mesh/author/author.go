@@ -211,6 +211,9 @@ func (a *Author) deliver(drafts []*pendingEntry, rep wire.Appended) (again []*pe
 		case r.Err != nil && r.Want != nil && d.tries < maxTries:
 			a.next[stream] = *r.Want
 			again = append(again, d)
+		case r.Err != nil && r.Want == nil && len(again) > 0:
+			// This rejection is not final, because the entry may depend on an earlier one that has yet to be resent.
+			again = append(again, d)
 		case r.Err != nil:
 			d.done <- outcome{err: r.Err}
 		default:

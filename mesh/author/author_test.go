@@ -19,6 +19,7 @@ type keeper struct {
 	mu     sync.Mutex
 	next   map[record.Ref]uint64
 	byIdem map[record.Ref]uint64
+	after  map[record.Ref]record.Ref // the entry that an entry depends on, by idempotency key
 	size   uint64
 	calls  int
 	lose   int // number of replies to drop after their requests were applied
@@ -53,6 +54,11 @@ func (k *keeper) appendOne(raw record.Raw) wire.AppendResult {
 	}
 	if v.Deposit == nil {
 		return wire.AppendResult{Err: wire.Refuse(wire.Invalid, "no body")}
+	}
+	if first, depends := k.after[v.Idem]; depends {
+		if _, stored := k.byIdem[first]; !stored {
+			return wire.AppendResult{Err: wire.Refuse(wire.NotFound, "the earlier entry is missing")}
+		}
 	}
 	k.next[v.Stream]++
 	k.byIdem[v.Idem] = k.size
@@ -141,5 +147,30 @@ func TestAppendAllUsesOneRequest(t *testing.T) {
 	if at, err = a.AppendAll(t.Context(), deposit(12), bad); !wire.Is(err, wire.Invalid) ||
 		len(at) != 1 || at[0].Index != 3 {
 		t.Errorf("with a bad one: %+v, %v", at, err)
+	}
+}
+
+// An Author does not know a stream's length after a restart, a lost reply or an eviction from its cache. A later entry
+// of a batch may then have the number that the ledger expects, and reach the rules before the entry that it depends on.
+func TestDependentEntriesSurviveAStaleSequenceNumber(t *testing.T) {
+	list := []record.Entry{deposit(0), deposit(3), deposit(6)}
+	for stored := range uint64(5) {
+		k := &keeper{after: map[record.Ref]record.Ref{list[1].Idem: list[0].Idem, list[2].Idem: list[1].Idem}}
+		a := start(t, k)
+		k.next[list[0].Stream] = stored
+		at, err := a.AppendAll(t.Context(), list...)
+		if err != nil || len(at) != 3 || k.size != 3 || k.calls > 2 {
+			t.Errorf("after %d entries: stored %d in %d requests: %v", stored, k.size, k.calls, err)
+		}
+	}
+}
+
+func TestInvalidEntryIsRejectedAfterRenumbering(t *testing.T) {
+	k := &keeper{}
+	a := start(t, k)
+	bad := deposit(3)
+	bad.Deposit, k.next[bad.Stream] = nil, 1
+	if at, err := a.AppendAll(t.Context(), deposit(0), bad); !wire.Is(err, wire.Invalid) || len(at) != 1 {
+		t.Errorf("got %+v, %v; want the first entry stored and the second rejected", at, err)
 	}
 }
