@@ -28,21 +28,70 @@ func BenchmarkSubmit(b *testing.B) {
 			s := newSolo(b)
 			s.start(b, node.Config{Policy: policy.Policy{Slots: 32}, Workers: sandbox.Config{Device: "cpu", Slots: 32}})
 			defer s.stop()
-			if _, err := s.Deposit(b.Context(), s.tenant.ID(), 10_000*record.Credit, "bench"); err != nil {
-				b.Fatal(err)
-			}
-			runNoop(b, s.Client) // warm-up job, so that worker start-up is not measured
-			before := processTime()
-			took := measure(b, s.Client, workers)
-			used := processTime() - before
-			slices.Sort(took)
-			b.ReportMetric(float64(b.N)/b.Elapsed().Seconds(), "jobs/s")
-			b.ReportMetric(ms(took[len(took)/2]), "p50-ms")
-			b.ReportMetric(ms(took[len(took)*95/100]), "p95-ms")
-			b.ReportMetric(ms(used)/float64(b.N), "cpu-ms/job")
-			b.ReportMetric(ms(fsync(b, s.dir)), "fsync-ms")
+			s.warmUp(b)
+			s.reportThroughput(b, workers)
 		})
 	}
+}
+
+// BenchmarkSeparateProvider is like BenchmarkSubmit, but with the parameters of a new mesh and a provider on a second
+// node. A gateway never checks its own node, so only this benchmark includes the draws and the sampled checks.
+func BenchmarkSeparateProvider(b *testing.B) {
+	for name, workers := range map[string]int{"concurrency=1": 1, "concurrency=16": 16} {
+		b.Run(name, func(b *testing.B) {
+			s := newSolo(b)
+			m := s.mesh.Value
+			m.Params = record.ParamsAt(m.Level)
+			var err error
+			if s.mesh, err = record.Sign(s.key, m); err != nil {
+				b.Fatal(err)
+			}
+			addrs := s.startRoles(b, node.Config{Gateway: true, Keeper: true, Patience: time.Minute})
+			defer s.stop()
+			_, stop := runNode(b, newKey(b), s.mesh, node.Config{
+				Dir: b.TempDir(), Provider: true, Addrs: addrs,
+				Policy: policy.Policy{Slots: 32}, Workers: sandbox.Config{Device: "cpu", Slots: 32},
+			})
+			defer stop()
+			s.warmUp(b)
+			before := s.passedChecks(b)
+			s.reportThroughput(b, workers)
+			b.ReportMetric(float64(s.passedChecks(b)-before)/float64(b.N), "checks/job")
+		})
+	}
+}
+
+// warmUp funds the tenant and runs some jobs, so that neither worker start-up nor a provider's probation is measured.
+func (s *solo) warmUp(b *testing.B) {
+	if _, err := s.Deposit(b.Context(), s.tenant.ID(), 10_000*record.Credit, "bench"); err != nil {
+		b.Fatal(err)
+	}
+	for range record.ProbationChecks {
+		runNoop(b, s.Client)
+	}
+}
+
+func (s *solo) reportThroughput(b *testing.B, workers int) {
+	before := processTime()
+	took := measure(b, s.Client, workers)
+	used := processTime() - before
+	slices.Sort(took)
+	b.ReportMetric(float64(b.N)/b.Elapsed().Seconds(), "jobs/s")
+	b.ReportMetric(ms(took[len(took)/2]), "p50-ms")
+	b.ReportMetric(ms(took[len(took)*95/100]), "p95-ms")
+	b.ReportMetric(ms(used)/float64(b.N), "cpu-ms/job")
+	b.ReportMetric(ms(fsync(b, s.dir)), "fsync-ms")
+}
+
+// passedChecks counts the checks in the ledger, all of which must have passed.
+func (s *solo) passedChecks(b *testing.B) (n int) {
+	for e, err := range s.Entries(b.Context(), wire.QueryRequest{Kind: record.TypeCheck}) {
+		if err != nil || e.Value.Check.Result != record.CheckPassed {
+			b.Fatalf("check %+v, %v", e.Value.Check, err)
+		}
+		n++
+	}
+	return n
 }
 
 // BenchmarkNeighbour measures how much a noisy neighbour slows down a tenant. It times the tenant's no-op jobs from

@@ -60,22 +60,39 @@ type solo struct {
 // start starts the node and connects a client. Calling s.stop shuts down the node and the client.
 func (s *solo) start(t testing.TB, c node.Config) {
 	t.Helper()
-	c.Dir, c.Gateway, c.Provider, c.Keeper = s.dir, true, true, true
+	c.Gateway, c.Provider, c.Keeper = true, true, true
+	s.startRoles(t, c)
+}
+
+// startRoles is like start, but enables only the roles that c names. It returns the node's address.
+func (s *solo) startRoles(t testing.TB, c node.Config) map[record.NodeID]string {
+	t.Helper()
+	c.Dir = s.dir
+	n, stop := runNode(t, s.key, s.mesh, c)
+	addrs := map[record.NodeID]string{n.ID(): n.Addr().String()}
+	var err error
+	if s.Client, err = client.Dial(t.Context(), s.tenant, s.mesh, client.Config{Addrs: addrs}); err != nil {
+		t.Fatal(err)
+	}
+	s.stop = func() {
+		s.Client.Close()
+		stop()
+	}
+	return addrs
+}
+
+// runNode runs a node that logs its warnings to the test, until the returned function is called.
+func runNode(t testing.TB, key identity.Key, m record.Signed[record.Mesh], c node.Config) (_ *node.Node, stop func()) {
+	t.Helper()
 	c.Log = slog.New(slog.NewTextHandler(testWriter{t}, &slog.HandlerOptions{Level: slog.LevelWarn}))
-	n, err := node.Open(s.key, s.mesh, c)
+	n, err := node.Open(key, m, c)
 	if err != nil {
 		t.Fatal(err)
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	done := make(chan error, 1)
 	go func() { done <- n.Run(ctx) }()
-	s.Client, err = client.Dial(t.Context(), s.tenant, s.mesh,
-		client.Config{Addrs: map[record.NodeID]string{n.ID(): n.Addr().String()}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	s.stop = func() {
-		s.Client.Close()
+	return n, func() {
 		cancel()
 		if err := <-done; err != nil {
 			t.Error(err)
