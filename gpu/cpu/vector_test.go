@@ -282,6 +282,7 @@ const (
 func compute(t testing.TB, c kernel.Command, in [4][]float32, set int) []uint32 {
 	t.Helper()
 	d := New(0)
+	defer d.Close() // Large buffers are not garbage collected.
 	d.simd, d.avx512, d.vnni = d.simd && set >= avx2, d.avx512 && set >= avx512, d.vnni && set >= vnni
 	for i, o := range []*kernel.Operand{&c.Dst, &c.A, &c.B, &c.C} {
 		if i < 3 || o.Buffer != 0 {
@@ -292,7 +293,7 @@ func compute(t testing.TB, c kernel.Command, in [4][]float32, set int) []uint32 
 	if err := d.Launch(nil, []kernel.Command{c}); err != nil {
 		t.Fatal(err)
 	}
-	return d.bufs[c.Dst.Buffer]
+	return slices.Clone(d.bufs[c.Dst.Buffer])
 }
 
 // TestWeightsMakeTheSameBits compares the SIMD kernels with plain Go for every weight type. Some blocks hold the
