@@ -31,6 +31,11 @@ type Recompute struct {
 	Probe trace.Probe `cbor:"4,keyasint,omitzero"`
 	// Export writes the call that Probe.Open names to the output Opening.
 	Export bool `cbor:"5,keyasint,omitempty"`
+
+	// Control perturbs the rounding of every kernel in a tolerant trace. See trace.Comparison.Excess.
+	Control bool `cbor:"6,keyasint,omitempty"`
+	// Exact says that the earlier run's device was sold as exact, so there is no tolerance before an inexact kernel.
+	Exact bool `cbor:"7,keyasint,omitempty"`
 }
 
 // traceLimits returns the most bytes that the run may write to the outputs Events and Opening.
