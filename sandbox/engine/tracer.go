@@ -25,11 +25,16 @@ type tracer struct {
 	events      *trace.Reader
 	info        []byte // data of the last Info event that was read
 	answer      trace.Answer
-	extraEvents kernel.Event // submissions that a probe has added to those of the guest
+	extraEvents kernel.Event // submissions that a probe or a control run has added to those of the guest
+	comparison  trace.Comparison
+	inexactOps  bool // the recomputation has run a kernel that is not exact
 }
 
 // eventBuffer is the number of bytes of events that are sent together.
 const eventBuffer = 32 << 10
+
+// eventHeader is the most bytes that an event has besides its data.
+const eventHeader = 1 + 2*binary.MaxVarintLen64
 
 // newTracer returns nil for a run that is not traced.
 func newTracer(r *run) (*tracer, error) {
@@ -49,6 +54,7 @@ func newTracer(r *run) (*tracer, error) {
 		}
 	}
 	t.events = trace.NewReader(io.NewSectionReader(at, in.Offset, in.Size))
+	t.comparison = trace.Comparison{}
 	t.answer.Digests = make([][32]byte, min(len(t.again.Probe.Calls), trace.MaxProbes))
 	return t, nil
 }
@@ -70,11 +76,16 @@ func (t *tracer) begin() {
 func (t *tracer) end() {
 	switch {
 	case t.r.life.stopping.Load():
-	case t.again != nil && t.again.Cut && t.pending.Steps > t.again.Steps:
+	case t.pastCut():
 		t.r.stop(sandbox.Cancelled, "the trace ends here")
 	case !t.committed.Cut:
 		t.committed = t.pending
 	}
+}
+
+// pastCut reports whether a recomputation is in the step after the earlier run's trace.
+func (t *tracer) pastCut() bool {
+	return t.again != nil && t.again.Cut && t.pending.Steps > t.again.Steps
 }
 
 // fold adds data to the hash chain.
@@ -87,8 +98,7 @@ func (t *tracer) fold(data []byte) {
 
 // record writes an event of the current step. A trace that is full ends, and the run goes on.
 func (t *tracer) record(kind trace.Kind, data []byte) {
-	const header = 1 + 2*binary.MaxVarintLen64
-	if len(data) > trace.MaxData || t.pending.Size+header+uint64(len(data)) > trace.Max {
+	if len(data) > trace.MaxData || t.pending.Size+eventHeader+uint64(len(data)) > trace.Max {
 		t.committed.Cut = true
 	}
 	if t.committed.Cut {
@@ -129,7 +139,18 @@ func (t *tracer) recorded(kind trace.Kind) ([]byte, bool) {
 	} else if err != nil {
 		t.r.abort(err)
 	}
+	if ok {
+		t.pending.Size += eventHeader + usedSize(kind, data)
+	}
 	return data, ok
+}
+
+// usedSize returns the size of an event's data without any padding that would make the trace look full.
+func usedSize(kind trace.Kind, data []byte) uint64 {
+	if kind == trace.Request || kind == trace.Restore || kind == trace.Read {
+		return uint64(len(data))
+	}
+	return uint64(min(len(data), sampleSize))
 }
 
 // required is like recorded, but ends the run if the event is missing.
@@ -229,6 +250,7 @@ func (t *tracer) finish(res *sandbox.Result) {
 	s := t.committed
 	s.Cut = s.Cut || res.End == sandbox.Cancelled || res.End == sandbox.TimedOut
 	s.Constrained = s.Constrained || t.r.isConstrained()
+	res.Comparison = t.comparison
 	if res.Trace, res.Ran = &s, t.r.ran(); t.again != nil && t.again.Probe.Last() > 0 {
 		res.Answer = &t.answer
 	}

@@ -1,9 +1,9 @@
 package engine
 
 import (
+	"bytes"
 	"encoding/binary"
 	"fmt"
-	"math"
 	"slices"
 
 	"idlemesh/gpu/kernel"
@@ -24,10 +24,9 @@ const (
 	samplesPerList = 2
 	minSampled     = 64      // bytes; a smaller result, such as a token, says too little about the work before it
 	sampleSize     = 4 << 10 // bytes of a result, or of a read, that enter the chain
-	// A tolerant trace compares only its first samples, because rounding errors grow without bound in training.
+	// A tolerant trace holds only its first samples. Its reads cover the rest of the run.
 	tolerantSamples = 256
 	tolerantSize    = 1 << 10 // bytes
-	tolerance       = 0.05    // relative error of a sample, in the Euclidean norm
 )
 
 // Alloc implements Accelerator.
@@ -73,10 +72,17 @@ func (d tracedDevice) Read(b kernel.Buffer, off uint64, p []byte) error {
 		t.fold(p[:min(len(p), sampleSize)])
 	case t.again == nil:
 		t.record(trace.Read, p)
+	case t.pastCut():
+		if len(p) > trace.MaxData {
+			t.committed.Size = trace.Max
+		}
 	default:
+		recorded := t.required(trace.Read)
+		t.requireExact(recorded, p)
+		t.comparison.AddRead(t.pending.Steps, recorded, p)
 		// The guest and the device both continue from the earlier run's values, so that a token that was chosen
 		// differently does not change everything after it. The write fails only for a read-only buffer.
-		copy(p, t.required(trace.Read))
+		copy(p, recorded)
 		_ = d.Accelerator.Write(b, off, p)
 	}
 	return err
@@ -88,9 +94,12 @@ func (d tracedDevice) Submit(cmds []kernel.Command) (ev kernel.Event, err error)
 	t.begin()
 	defer t.end()
 	t.relaxIfInexact(cmds)
-	if t.again != nil && t.again.Probe.Last() > 0 {
+	switch {
+	case t.again != nil && t.again.Probe.Last() > 0:
 		ev, err = t.submitProbed(cmds)
-	} else {
+	case t.again != nil && t.again.Control && t.pending.Tolerant:
+		ev, err = t.submitPerturbed(cmds)
+	default:
 		ev, err = d.Accelerator.Submit(cmds)
 	}
 	if err != nil {
@@ -112,6 +121,9 @@ func (t *tracer) relaxIfInexact(cmds []kernel.Command) {
 	inexact := func(c kernel.Command) bool {
 		spec := kernel.Find(c.Op)
 		return spec != nil && !spec.Exact
+	}
+	if t.again != nil && t.again.Exact && !t.inexactOps {
+		t.inexactOps = slices.ContainsFunc(cmds, inexact)
 	}
 	switch {
 	case t.pending.Tolerant:
@@ -153,24 +165,16 @@ func (t *tracer) commitSample(data []byte) {
 	t.pending.Samples++
 	if t.again == nil {
 		t.record(trace.Sample, data)
-	} else if claimed, _ := t.recorded(trace.Sample); !withinTolerance(claimed, data) {
-		t.pending.Outliers++
+	} else if !t.pastCut() && !t.r.life.stopping.Load() {
+		recorded, _ := t.recorded(trace.Sample)
+		t.requireExact(recorded, data)
+		t.comparison.AddSample(t.pending.Samples, recorded, data)
 	}
 }
 
-// withinTolerance compares two lists of float32 values. It ignores positions at which the reference is not finite.
-func withinTolerance(claimed, reference []byte) bool {
-	if len(claimed) != len(reference) {
-		return false
+// requireExact denies the tolerance to an exact device that has run only exact kernels.
+func (t *tracer) requireExact(recorded, recomputed []byte) {
+	if t.again.Exact && !t.inexactOps && !bytes.Equal(recorded, recomputed) {
+		t.comparison.AddMismatch()
 	}
-	var distance, norm float64
-	for i := 0; i < len(reference); i += 4 {
-		got := float64(math.Float32frombits(binary.LittleEndian.Uint32(claimed[i:])))
-		want := float64(math.Float32frombits(binary.LittleEndian.Uint32(reference[i:])))
-		if !math.IsNaN(want) && !math.IsInf(want, 0) {
-			distance, norm = distance+(got-want)*(got-want), norm+want*want
-		}
-	}
-	const floor = 1e-12 // A device may flush tiny values to zero.
-	return distance <= tolerance*tolerance*norm+floor
 }

@@ -21,11 +21,13 @@ type State struct {
 	// Constrained is set if the node ran out of a resource that another node may have, so that runs may differ.
 	Constrained bool `cbor:"6,keyasint,omitempty"`
 
-	Size       uint64   `cbor:"7,keyasint,omitempty"`  // bytes of events
+	// Size is the number of bytes of events. A recomputation counts those that the module has used, and reports Max if
+	// the next one would be too large. That of an older release, which compares no reads, counts none.
+	Size       uint64   `cbor:"7,keyasint,omitempty"`
 	NextSample uint64   `cbor:"8,keyasint,omitempty"`  // kernel effort at which the next sample is taken
 	Info       [32]byte `cbor:"9,keyasint,omitzero"`   // hash of the last Info event
 	Samples    uint32   `cbor:"10,keyasint,omitempty"` // number of Sample events
-	// Outliers counts the Sample events that a recomputation has found outside the tolerance.
+	// Outliers is above zero if a checker has found the trace outside the tolerance.
 	Outliers uint32 `cbor:"11,keyasint,omitempty"`
 	// Restored is set if the module has read a checkpoint that it wrote in an earlier run.
 	Restored bool `cbor:"12,keyasint,omitempty"`

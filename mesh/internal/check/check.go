@@ -31,9 +31,21 @@ func (c Claim) interrupted() bool {
 	return end == record.TimedOut || end == record.Cancelled || end == record.OverLimit && c.Trace.Cut
 }
 
-// full reports whether the trace may have been cut because it had no room for an event.
-func (c Claim) full() bool {
-	return c.Trace.Cut && (c.Trace.Tolerant || c.Trace.Events.Size > trace.Max-2*trace.MaxData)
+// fullSize is the size in bytes above which a trace may have had no room for its next step.
+const fullSize = trace.Max - 2*trace.MaxData
+
+// mayBeFull reports whether the trace may have been cut because it had no room for an event.
+func (c Claim) mayBeFull() bool {
+	return c.Trace.Cut && (c.Trace.Tolerant || c.Trace.Events.Size > fullSize)
+}
+
+// full reports whether a recomputation confirms that. Otherwise a provider could cut its trace wherever it stops working.
+func (c Claim) full(got wire.Recomputed) bool { return c.mayBeFull() && got.Trace.Size > fullSize }
+
+// Answers reports whether a checker's recomputation can decide the claim. A checker of an older release neither compares
+// reads nor measures the trace.
+func (c Claim) Answers(got wire.Recomputed) bool {
+	return got.Trace.Size > 0 || !got.Trace.Tolerant && !c.Trace.Tolerant && !c.mayBeFull()
 }
 
 // Recomputation returns what a checker is told about the run.
@@ -43,7 +55,7 @@ func (c Claim) Recomputation(body record.Body, time record.Millis) wire.Recomput
 	if before := c.Receipt.Before; before != nil {
 		fuel += min(before.Fuel, most)
 	}
-	t := record.Trace{Inline: c.Trace.Inline, Events: c.Trace.Events, Cut: c.interrupted() || c.full()}
+	t := record.Trace{Inline: c.Trace.Inline, Events: c.Trace.Events, Cut: c.interrupted() || c.mayBeFull()}
 	if t.Cut {
 		t.Steps = c.Trace.Steps
 	} else {
@@ -69,12 +81,15 @@ func Judge(c Claim, got wire.Recomputed, fromSnapshot bool) Verdict {
 	switch {
 	case got.Trace.Tolerant && onCPU && r.Before == nil:
 		return Verdict{record.CheckFailed, "a CPU claims that its results are not exact"}
+	case got.Trace.Tolerant && !c.Trace.Tolerant && !c.Trace.Constrained && r.Before == nil && r.End == record.Exited:
+		// The gateway would have sampled the task more often.
+		return Verdict{record.CheckFailed, "the manifest hides that the trace is not exact"}
 	case got.Trace.Restored && (r.Before == nil || c.Mode == record.CheckAll):
 		return Verdict{record.CheckFailed, "the run used a checkpoint that it was not given"}
 	}
 	why := difference(c, got, fromSnapshot)
 	switch {
-	case why == "" && c.full() && !c.Trace.Tolerant, why == "" && c.full() && !c.interrupted():
+	case why == "" && c.full(got):
 		return Verdict{record.CheckSkipped, "the trace is full; the part that it covers is right"}
 	case why == "" && got.Trace.Tolerant:
 		return Verdict{Result: record.CheckClose}
@@ -94,11 +109,11 @@ func Judge(c Claim, got wire.Recomputed, fromSnapshot bool) Verdict {
 func difference(c Claim, got wire.Recomputed, fromSnapshot bool) string {
 	r, t := c.Receipt, got.Trace
 	switch {
-	case 2*t.Outliers > t.Samples:
-		return fmt.Sprintf("%d of %d samples are outside the tolerance", t.Outliers, t.Samples)
+	case t.Outliers > 0:
+		return "the results are outside the tolerance"
 	case t.Chain != c.Trace.Chain || t.Steps != c.Trace.Steps || t.Calls != c.Trace.Calls:
 		return "the intermediate results differ"
-	case c.full() && !(c.Trace.Tolerant && c.interrupted()):
+	case c.full(got):
 		return ""
 	case c.interrupted():
 	case r.End != got.End || r.ExitCode() != (record.Outcome{End: got.End, Exit: got.Exit}).ExitCode():

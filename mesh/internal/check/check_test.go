@@ -26,6 +26,8 @@ func TestJudge(t *testing.T) {
 	short := func(c *Claim, _ *wire.Recomputed) { c.Trace.Constrained = true }
 	otherRelease := func(c *Claim, _ *wire.Recomputed) { c.Receipt.Ran = "other" }
 	overbills := func(c *Claim, _ *wire.Recomputed) { c.Receipt.Usage.Work *= 2 }
+	long := func(c *Claim, _ *wire.Recomputed) { c.Trace.Cut, c.Trace.Events.Size = true, trace.Max }
+	filled := func(_ *Claim, got *wire.Recomputed) { got.Trace.Size = trace.Max }
 	for name, tc := range map[string]struct {
 		changes []change
 		want    record.CheckResult
@@ -46,9 +48,11 @@ func TestJudge(t *testing.T) {
 		"a cut trace hides no output": {[]change{cancelled, func(c *Claim, _ *wire.Recomputed) {
 			c.Receipt.End = record.Exited
 		}}, record.CheckFailed},
-		"full trace": {[]change{func(c *Claim, _ *wire.Recomputed) {
-			c.Trace.Cut, c.Trace.Events.Size = true, trace.Max
-		}}, record.CheckSkipped},
+		"full trace":   {[]change{long, filled}, record.CheckSkipped},
+		"padded trace": {[]change{long, overbills}, record.CheckFailed},
+		"an inexact service works on after its trace is full": {
+			[]change{inexact, cancelled, long, filled, overbills}, record.CheckSkipped,
+		},
 		"bills the work before its snapshot": {[]change{resumed, stepped}, record.CheckFailed},
 		"resumed from a checkpoint":          {[]change{resumed, restored}, record.CheckPassed},
 		"invented a checkpoint":              {[]change{restored}, record.CheckFailed},
@@ -81,6 +85,15 @@ func TestJudge(t *testing.T) {
 		}
 		if v := Judge(c, got, false); v.Result != tc.want {
 			t.Errorf("%s: got %v (%s), want %v", name, v.Result, v.Why, tc.want)
+		}
+	}
+}
+
+func TestOlderCheckerAnswersOnlyExactClaims(t *testing.T) {
+	for _, tolerant := range []bool{false, true} {
+		c, got := Claim{Trace: record.Trace{Tolerant: tolerant}}, wire.Recomputed{Trace: trace.State{Tolerant: tolerant}}
+		if c.Answers(got) == tolerant {
+			t.Errorf("tolerant %v: Answers is %v", tolerant, c.Answers(got))
 		}
 	}
 }

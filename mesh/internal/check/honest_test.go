@@ -6,6 +6,7 @@ import (
 	"flag"
 	"io"
 	"math/rand/v2"
+	"strings"
 	"testing"
 
 	"idlemesh/gpu"
@@ -30,6 +31,8 @@ type bench struct {
 	provider *sandbox.Pool
 	checker  *check.Runner
 	tracing  sandbox.Tracing
+	mode     record.CheckMode
+	forge    func(*check.Claim) // changes the claim before its check, unless it is nil
 }
 
 func newPool(t testing.TB, device string, start sandbox.StartFunc) *sandbox.Pool {
@@ -89,7 +92,7 @@ func (h recordingHost) buffer(name string) *bytes.Buffer {
 // judge runs a job's task until it ends or ctx is cancelled, and returns the verdict of its check.
 func (b *bench) judge(ctx context.Context, body record.Body, requests chan sandbox.Request) check.Verdict {
 	b.Helper()
-	job, err := record.Sign(meshtest.NewKey(b), record.Job{Shards: 1})
+	job, err := record.Sign(meshtest.NewKey(b), record.Job{Shards: 1, Check: b.mode})
 	h := recordingHost{taskspec.NewFiles(b.checker.Blobs), map[string]*bytes.Buffer{}, requests}
 	defer h.Close()
 	s, errSpec := h.Spec(taskspec.Task{Job: job, Body: body}, b.checker.Params)
@@ -97,6 +100,9 @@ func (b *bench) judge(ctx context.Context, body record.Body, requests chan sandb
 	res, errRun := b.provider.Execute(ctx, "tenant", s, h)
 	if err != nil || errSpec != nil || errRun != nil || res.End != sandbox.Exited && res.End != sandbox.Cancelled {
 		b.Fatal(err, errSpec, errRun, res)
+	}
+	if res.End == sandbox.Exited && res.Exit != 0 {
+		b.Fatalf("exit code %d: %s", res.Exit, h.buffer("stderr"))
 	}
 	if res.Trace == nil {
 		return check.Verdict{Result: record.CheckSkipped} // The run was cancelled before it started.
@@ -110,12 +116,29 @@ func (b *bench) judge(ctx context.Context, body record.Body, requests chan sandb
 	c.Receipt.Usage = record.Usage{
 		Fuel: res.Usage.Fuel, Work: record.Work(res.Usage.Work) + b.checker.Params.GuestWork(res.Usage.Fuel),
 	}
-	c.Outputs, err = b.checker.HashOutputs(record.Manifest{Stdout: b.put(h.buffer("stdout").Bytes())})
+	c.Outputs, err = b.checker.HashOutputs(b.manifest(h, res))
+	if b.forge != nil {
+		b.forge(&c)
+	}
 	got, errRun := b.checker.Recompute(b.Context(), check.Run{Job: job, Recomputation: c.Recomputation(body, 0)})
 	if err != nil || errRun != nil {
 		b.Fatal(err, errRun)
 	}
 	return check.Judge(c, got, false)
+}
+
+func (b *bench) manifest(h recordingHost, res sandbox.Result) record.Manifest {
+	stored := func(name string) record.Blob { return b.put(h.buffer(name).Bytes()) }
+	m := record.Manifest{Stdout: stored("stdout"), Stderr: stored("stderr"), Log: stored("log")}
+	for name := range h.out {
+		if file, ok := strings.CutPrefix(name, "out/"); ok {
+			m.Outputs = append(m.Outputs, record.Output{Name: file, Blob: stored(name)})
+		}
+	}
+	for _, x := range res.Metrics {
+		m.Metrics = append(m.Metrics, record.Metric(x))
+	}
+	return m
 }
 
 // randomProgram returns a module that runs a random list of kernels on random bits, with some NaNs among them.

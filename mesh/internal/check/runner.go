@@ -53,22 +53,45 @@ func Timeout(j record.Job) time.Duration {
 }
 
 // Recompute runs a task again. An error means that this node could not do so, and says nothing about the claim.
-func (r *Runner) Recompute(ctx context.Context, run Run) (got wire.Recomputed, _ error) {
+func (r *Runner) Recompute(ctx context.Context, run Run) (wire.Recomputed, error) {
+	got, excess, err := r.measure(ctx, run)
+	if got.Trace.Outliers = 0; excess > 1 {
+		got.Trace.Outliers = 1
+	}
+	return got, err
+}
+
+// measure recomputes a task, and returns the trace.Comparison.Excess of a tolerant one. Only a task that is outside the
+// fixed tolerance costs a control run.
+func (r *Runner) measure(ctx context.Context, run Run) (_ wire.Recomputed, excess float64, _ error) {
+	got, compared, err := r.execute(ctx, run, false)
+	var control trace.Comparison
+	if err == nil && run.Probe.Last() == 0 && compared.Excess(nil) > 1 {
+		var again wire.Recomputed
+		if again, control, err = r.execute(ctx, run, true); err == nil && again.Trace.Steps != got.Trace.Steps {
+			err = fmt.Errorf("recompute: the control run has %d steps, want %d", again.Trace.Steps, got.Trace.Steps)
+		}
+	}
+	return got, compared.Excess(control), err
+}
+
+func (r *Runner) execute(ctx context.Context, run Run, control bool) (got wire.Recomputed, _ trace.Comparison, _ error) {
 	h := &host{Files: taskspec.NewFiles(r.Blobs), inline: run.Trace.Inline, outputs: map[string]*blake3.Hasher{}}
 	defer h.Files.Close()
 	s, err := r.spec(h, run)
 	if err != nil {
-		return got, err
+		return got, nil, err
 	}
+	s.Trace.Recompute.Control = control
 	if run.Opening != nil {
 		defer h.storeOpening(ctx, r.Blobs, run.Opening)()
 	}
 	res, err := r.Pool.ExecuteOn(ctx, run.Worker, cmp.Or(run.Devices, record.FirstDevice), s, h)
 	switch {
 	case err != nil || ctx.Err() != nil:
-		return got, cmp.Or(err, context.Cause(ctx))
+		return got, nil, cmp.Or(err, context.Cause(ctx))
 	case res.Trace == nil || res.End == sandbox.TimedOut:
-		return got, fmt.Errorf("recompute: %v: %s", res.End, res.Error)
+		return got, nil, fmt.Errorf("recompute: %v: %s", res.End, res.Error)
 	}
 	got = wire.Recomputed{
 		Trace: *res.Trace, End: record.End(res.End), Exit: res.Exit, Ran: res.Ran,
@@ -84,7 +107,7 @@ func (r *Runner) Recompute(ctx context.Context, run Run) (got wire.Recomputed, _
 	if got.Outputs = hashOutputs(h.outputs, metrics); res.Answer != nil {
 		got.Answer = *res.Answer
 	}
-	return got, nil
+	return got, res.Comparison, nil
 }
 
 func (r *Runner) spec(h *host, run Run) (sandbox.Spec, error) {
@@ -92,6 +115,8 @@ func (r *Runner) spec(h *host, run Run) (sandbox.Spec, error) {
 	again := &sandbox.Recompute{
 		Events: sandbox.Input{Blob: inlineEvents, Size: int64(len(h.inline))}, Cut: run.Trace.Cut, Steps: run.Trace.Steps,
 		Probe: run.Probe, Export: run.Opening != nil,
+		// A snapshot does not say whether an inexact kernel came before it.
+		Exact: run.Job.Value.Check == record.CheckAll && run.Resume.Size == 0,
 	}
 	if run.Trace.Events.Size > 0 {
 		again.Events = h.Register(run.Trace.Events)
