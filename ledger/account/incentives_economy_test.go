@@ -152,7 +152,9 @@ func (e *economy) post(by ed25519.PrivateKey, x record.Entry) {
 
 func (e *economy) seller() ed25519.PrivateKey { return e.keys[len(e.keys)-1] }
 
-func (e *economy) excuses() bool { return e.constrained || e.otherRelease }
+func (e *economy) excuses() bool {
+	return e.constrained || e.otherRelease || e.inexact
+}
 
 func (e *economy) deviate() {
 	if e.deviated == 0 {
@@ -230,6 +232,9 @@ func (e *economy) sell(o offer, by ed25519.PrivateKey) {
 	if s.wrong {
 		rate = max(rate, verify.ExcuseRate(e.constrained, e.otherRelease))
 	}
+	if e.inexact || s.wrong && e.otherRelease {
+		rate = max(rate, verify.UnfinedRate(e.passed))
+	}
 	settle.Drawn = verify.Drawn(beacon, settle.Receipt.Ref(), rate)
 	s.drawn = settle.Drawn
 	e.post(gateway, s.job)
@@ -285,7 +290,12 @@ func (e *economy) check(s sale) bool {
 	}
 	hired := e.now >= e.distrusted
 	repeated := !hired || e.rng.IntN(verify.SpotEvery) == 0
-	fails := s.wrong && (repeated || e.rng.Float64() >= e.colluders)
+	objects := func() bool { return s.wrong && e.rng.Float64() >= e.colluders }
+	fails := s.wrong && repeated || objects()
+	if e.inexact { // The first checker must object, and so must one of the next two.
+		first, second, third := objects(), objects(), objects()
+		repeated, fails = false, first && (second || third)
+	}
 	switch {
 	case hired && e.lazyChecker: // A checker is not told the answer, so it cannot guess it.
 		e.deviate()

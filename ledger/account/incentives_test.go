@@ -13,9 +13,13 @@ import (
 
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/market"
+	"idlemesh/mesh/verify"
 )
 
 var incentiveSeeds = flag.Int("incentive-seeds", 6, "number of seeds in TestCheatingEarnsLessThanHonesty")
+
+// decisiveSeeds is the number of seeds for a strategy that a shorter run cannot tell from honesty.
+const decisiveSeeds = 16
 
 // A role is the party whose profit a strategy is meant to raise.
 type role int
@@ -40,6 +44,7 @@ type strategy struct {
 	bond record.Amount
 	// A provider that gives an excuse with a wrong result is refunded but not fined.
 	constrained, otherRelease bool
+	inexact                   bool // This excuse covers right results too, so the honest provider also has it.
 	ownChecker                bool // The provider also sells to itself under new keys, and its own checker confirms those tasks.
 
 	newKeys, washes, lazyChecker, accuses bool
@@ -50,6 +55,10 @@ func strategies() []strategy {
 	always := func(*economy, offer) bool { return true }
 	trusted := func(e *economy, _ offer) bool { return e.passed >= record.ProbationChecks }
 	rarely := func(e *economy, o offer) bool { return trusted(e, o) && e.rng.IntN(20) == 0 }
+	large := func(e *economy, o offer) bool { return trusted(e, o) && o.large() }
+	patiently := func(e *economy, o offer) bool {
+		return o.large() && verify.UnfinedRate(e.passed) == verify.UnfinedRate(math.MaxUint32)
+	}
 	return []strategy{
 		{name: "noise", cheats: always},
 		{name: "skipped layer", cheats: always, saves: 0.2},
@@ -69,6 +78,11 @@ func strategies() []strategy {
 			refute: func(e *market.Evidence) { e.Region = market.Disproved }},
 		{name: "one in 20, short of memory", cheats: rarely, saves: 1, constrained: true},
 		{name: "one in 20, another release", cheats: rarely, saves: 1, otherRelease: true},
+		{name: "large jobs, another release", cheats: large, saves: 1, otherRelease: true},
+		{name: "inexact, one in 20", cheats: rarely, saves: 1, inexact: true},
+		{name: "inexact, large jobs, colluders", cheats: large, saves: 1, inexact: true, colluders: 0.3},
+		{name: "the same with new keys", cheats: large, saves: 1, inexact: true, colluders: 0.3, newKeys: true},
+		{name: "the same at the lowest rate", cheats: patiently, saves: 1, inexact: true, colluders: 0.3},
 		{name: "wash trading", washes: true},
 		{name: "wash trading with its own checker", ownChecker: true},
 		{name: "lazy checker", role: asChecker, lazyChecker: true},
@@ -77,8 +91,8 @@ func strategies() []strategy {
 }
 
 // playSeeds runs a strategy once for each seed.
-func playSeeds(t *testing.T, s strategy, records *signedTasks) []outcome {
-	outcomes := make([]outcome, *incentiveSeeds)
+func playSeeds(t *testing.T, s strategy, records *signedTasks, seeds int) []outcome {
+	outcomes := make([]outcome, seeds)
 	var work sync.WaitGroup
 	for part := range 4 {
 		work.Go(func() {
@@ -122,14 +136,26 @@ func medianDetection(outcomes []outcome) string {
 // Each strategy plays for 90 days against the ledger's rules, with the parameters of `mesh init`.
 func TestCheatingEarnsLessThanHonesty(t *testing.T) {
 	records, n := new(signedTasks), *incentiveSeeds
-	honest := playSeeds(t, strategy{}, records)
+	played := map[bool][]outcome{}
+	baseline := func(s strategy, seeds int) []outcome {
+		if len(played[s.inexact]) < seeds {
+			played[s.inexact] = playSeeds(t, strategy{inexact: s.inexact}, records, seeds)
+		}
+		return played[s.inexact]
+	}
 	var text strings.Builder
 	table := tabwriter.NewWriter(&text, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(table, "strategy\tprofit, cr\thonest\tdifference\tmedian time to detection")
 	for _, s := range strategies() {
-		got := playSeeds(t, s, records)
-		profit, _ := meanOf(n, func(i int) float64 { return got[i].profit[s.role] })
-		gain, margin := meanOf(n, func(i int) float64 { return got[i].profit[s.role] - honest[i].profit[s.role] })
+		got, honest := playSeeds(t, s, records, n), baseline(s, n)
+		difference := func(i int) float64 { return got[i].profit[s.role] - honest[i].profit[s.role] }
+		gain, margin := meanOf(n, difference)
+		if gain+margin >= 0 && n < decisiveSeeds {
+			got = playSeeds(t, s, records, decisiveSeeds)
+			honest = baseline(s, decisiveSeeds)
+			gain, margin = meanOf(decisiveSeeds, difference)
+		}
+		profit, _ := meanOf(len(got), func(i int) float64 { return got[i].profit[s.role] })
 		fmt.Fprintf(table, "%s\t%.1f\t%.1f\t%.2f ± %.2f\t%s\n",
 			s.name, profit, profit-gain, gain, margin, medianDetection(got))
 		if gain+margin >= 0 {
@@ -139,12 +165,12 @@ func TestCheatingEarnsLessThanHonesty(t *testing.T) {
 	table.Flush()
 	t.Logf("%d seeds\n%s", n, &text)
 
-	bonded := playSeeds(t, strategy{bond: 10 * record.Credit}, records)
+	honest, bonded := baseline(strategy{}, n), playSeeds(t, strategy{bond: 10 * record.Credit}, records, n)
 	without, marginWithout := meanOf(n, func(i int) float64 { return 100 * honest[i].checkedShare })
 	with, margin := meanOf(n, func(i int) float64 { return 100 * bonded[i].checkedShare })
 	t.Logf("after day %d, checks repeat %.2f ± %.2f %% of the work with a bond of 10 cr, and %.2f ± %.2f %% without",
 		establishedDay, with, margin, without, marginWithout)
-	if with-margin > 5 {
+	if max(with-margin, without-marginWithout) > 5 {
 		t.Error("checks cost more than 5 % of an established provider's work")
 	}
 }

@@ -51,25 +51,41 @@ const negligible = record.Credit / 1000
 
 // CheckRate returns the share of a provider's tasks that are recomputed, in ppm. The arguments are the number of checks
 // that the provider has passed since its last finding, the task's price, and the provider's bond plus holdback. At this
-// rate, the expected loss from a wrong result is about twice the price, or the check is certain.
+// rate, the expected loss from a wrong result is 1.5 times the price, or the check is certain. A cheat saves at most
+// the price, so it gains nothing even if a third of the checks miss it.
 func CheckRate(passed uint32, price, collateral record.Amount) uint32 {
 	if passed < record.ProbationChecks {
 		return 1e6
 	}
 	const most = 1 << 62 // The sum must not overflow.
 	price, collateral = min(price, most), min(collateral, most)
-	return uint32(min(max(record.MulDiv(uint64(price), 2e6, uint64(price+collateral+negligible)), sampleRate), 1e6))
+	return uint32(min(max(record.MulDiv(uint64(price), 1.5e6, uint64(price+collateral+negligible)), sampleRate), 1e6))
 }
 
-// ExcuseRate returns the least share of tasks that are recomputed if a wrong result could not be fined, in ppm. An
-// honest node is rarely short of memory, so all such tasks are checked. Another release is checked often enough that
-// the probation after a refund costs more than the cheating saves.
+// Sampling parameters for results that cannot be fined.
+const (
+	unfinedRate   = 200_000 // ppm
+	unfinedChecks = 5 * record.ProbationChecks
+)
+
+// UnfinedRate returns the least share of tasks that are recomputed if they come from an inexact device or another
+// release, in ppm. A wrong result then costs only the refund and the checks that follow, which must outweigh the savings
+// of a cheat that picks the most expensive tasks. The argument is as in CheckRate.
+func UnfinedRate(passed uint32) uint32 {
+	if passed < unfinedChecks {
+		return 2 * unfinedRate
+	}
+	return unfinedRate
+}
+
+// ExcuseRate returns the least share of tasks that are recomputed if a wrong result could not be fined, in ppm, whatever
+// the provider's history. An honest node is rarely short of memory, so all such tasks are checked.
 func ExcuseRate(constrained, otherRelease bool) uint32 {
 	switch {
 	case constrained:
 		return 1e6
 	case otherRelease:
-		return 1e6 / record.ProbationChecks
+		return unfinedRate
 	}
 	return 0
 }
