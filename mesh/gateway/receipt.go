@@ -67,6 +67,8 @@ func (c evidence) check(r record.Receipt) error {
 		return invalidReceipt(fmt.Sprintf("unknown meter %d", r.Usage.Meter))
 	case c.from != nil && (r.Before == nil || r.Before.Work < c.from.Used.Work):
 		return invalidReceipt("claims payment for work already saved in a snapshot")
+	case r.Before != nil && l.Attempt == 1: // A check would blame a wrong result on the snapshot.
+		return invalidReceipt("claims that the task's first attempt resumed from a snapshot")
 	case !r.Usage.RentAgrees(l.Rent) || r.Usage.Idle > uint64(max(c.took, 0))+clockTolerance:
 		return invalidReceipt(fmt.Sprintf("rent of %v ms of work for waiting %d of %d ms",
 			r.Usage.Rent, r.Usage.Idle, c.took))

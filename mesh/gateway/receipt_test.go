@@ -73,6 +73,12 @@ func TestImpossibleReceiptIsRejected(t *testing.T) {
 		"rent for longer than the lease has lasted": {func(r *record.Receipt, c *evidence) {
 			setRent(t, r, c, 11_000)
 		}, false},
+		"a first attempt that resumed": {func(r *record.Receipt, c *evidence) {
+			l := c.lease.Value
+			l.Attempt = 1
+			c.lease = sign(t, gateway, l)
+			r.Lease, r.Attempt, r.Before = c.lease.Ref(), 1, &record.Usage{}
+		}, false},
 		"a clock that went back": {func(r *record.Receipt, c *evidence) { c.took = -5000 }, false},
 		"another lease":          {func(r *record.Receipt, _ *evidence) { r.Lease[0]++ }, false},
 		"another shard":          {func(r *record.Receipt, _ *evidence) { r.Shard++ }, false},
