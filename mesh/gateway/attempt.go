@@ -39,6 +39,7 @@ type attempt struct {
 	unlogged        bool      // the run ended before its lease was written to the ledger
 	staged          bool      // the provider has downloaded the inputs
 	constrained     bool      // the provider says that it refused the module memory
+	tolerant        bool      // the provider says that its results are not exact
 	lastEvent       time.Time // time of the provider's last event
 	limiter         eventLimiter
 	payment         paymentState

@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"idlemesh/ledger/account"
 	"idlemesh/ledger/record"
@@ -19,6 +20,7 @@ import (
 type checkTable struct {
 	wake     chan struct{} // signals that a check is waiting
 	versions string
+	long     atomic.Bool // a large task is on the gateway's CPU, and has its full time limit
 
 	mu         sync.Mutex
 	passed     map[record.NodeID]uint32 // checks that a provider has passed since its last refund
@@ -209,8 +211,9 @@ func (g *Gateway) draw(
 	case a.provider() == g.log.self || g.cfg.Checker == nil || r.Value.End != record.Exited && r.Value.Usage.Work == 0:
 		return false, nil
 	default:
-		rate := g.checkRate(ctx, a.provider(), price)
-		rate = max(rate, verify.ExcuseRate(a.constrained, !g.checks.sameRelease(r.Value.Ran)))
+		otherRelease := !g.checks.sameRelease(r.Value.Ran)
+		rate := g.checkRate(ctx, a.provider(), price, a.tolerant || otherRelease)
+		rate = max(rate, verify.ExcuseRate(a.constrained, otherRelease))
 		beacon, err := record.Sign(g.cfg.Key, verify.Draw{Of: r.Ref()})
 		if err != nil || !verify.Drawn(beacon.Ref(), r.Ref(), rate) {
 			return false, err
@@ -230,7 +233,8 @@ func (t *checkTable) sameRelease(ran string) bool {
 }
 
 // checkRate returns the provider's sampling rate. If its balances cannot be read, it counts as having no collateral.
-func (g *Gateway) checkRate(ctx context.Context, provider record.NodeID, price record.Amount) uint32 {
+// The flag says that a wrong result could not be fined.
+func (g *Gateway) checkRate(ctx context.Context, provider record.NodeID, price record.Amount, unfined bool) uint32 {
 	t := g.checks
 	t.mu.Lock()
 	passed, c := t.passed[provider], t.collateral[provider]
@@ -244,7 +248,11 @@ func (g *Gateway) checkRate(ctx context.Context, provider record.NodeID, price r
 		t.collateral[provider] = c
 		t.mu.Unlock()
 	}
-	return verify.CheckRate(passed, price, c.amount)
+	rate := verify.CheckRate(passed, price, c.amount)
+	if unfined {
+		return max(rate, verify.UnfinedRate(passed))
+	}
+	return rate
 }
 
 // These constants limit how far back a refund makes the gateway look for the provider's other results.

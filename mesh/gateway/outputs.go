@@ -59,6 +59,7 @@ func (g *Gateway) storeOutputs(ctx context.Context, a *attempt, r record.Receipt
 		return err
 	}
 	a.constrained = m.Trace != nil && m.Trace.Constrained
+	a.tolerant = m.Trace != nil && m.Trace.Tolerant
 	if errStore == nil {
 		_, errStore = g.cfg.Blobs.PutAll(d.until, sealed)
 	}
