@@ -100,11 +100,17 @@ func (g *Gateway) referee(ctx context.Context, c *checkCase, first opinion) erro
 		c.entry.Result = record.CheckPassed
 	case !asked || second.got.Trace.Chain != first.got.Trace.Chain || second.got.Outputs != first.got.Outputs:
 		return errors.New("a checker contradicts the provider, but has no proof, and no other checker agrees")
-	case c.receipt.Value.Before != nil:
-		c.entry.Result, c.why = record.CheckTainted, "two checkers contradict a task that resumed from a snapshot"
 	default:
-		c.entry.Result, c.why = record.CheckSuspect, "two checkers contradict the provider"
+		c.outvote()
 	}
 	c.entry.Checker = second.Node
 	return nil
+}
+
+// outvote rejects a result that two checkers contradict without a proof.
+func (c *checkCase) outvote() {
+	c.entry.Result, c.why = record.CheckSuspect, "two checkers contradict the provider"
+	if c.receipt.Value.Before != nil {
+		c.entry.Result, c.why = record.CheckTainted, "two checkers contradict a task that resumed from a snapshot"
+	}
 }

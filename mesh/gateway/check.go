@@ -39,6 +39,16 @@ type checkCase struct {
 	why   string // reason for the entry's result
 }
 
+func (c *checkCase) large() bool { return c.receipt.Value.Usage.Work > maxOwnWork }
+
+// confirmed returns the result of a case whose claim a checker has confirmed.
+func (c *checkCase) confirmed() record.CheckResult {
+	if c.claim.Trace.Tolerant {
+		return record.CheckClose
+	}
+	return record.CheckPassed
+}
+
 // runCheck recomputes a task and writes the verdict to the ledger.
 func (g *Gateway) runCheck(ctx context.Context, p *pendingCheck) {
 	j, lease := p.job, p.lease.Ref()
@@ -93,24 +103,24 @@ func (g *Gateway) examine(ctx context.Context, c *checkCase) error {
 	if err := g.loadCase(ctx, c); err != nil || c.entry.Result != 0 {
 		return err
 	}
-	first, asked := g.askChecker(ctx, c, record.NodeID{})
-	large := c.receipt.Value.Usage.Work > maxOwnWork
+	first, asked := g.askChecker(ctx, c)
+	provable := asked && !c.claim.Trace.Tolerant
 	switch {
-	case first.confirms && (large || !spotCheck()):
-		c.entry.Result, c.entry.Checker = record.CheckPassed, first.Node
+	case first.confirms && (c.large() || !spotCheck()):
+		c.entry.Result, c.entry.Checker = c.confirmed(), first.Node
 		return nil
-	case large && asked:
+	case provable && c.large():
 		return g.referee(ctx, c, first)
-	case large && c.claim.Mode != record.CheckAll:
-		return errors.New("no provider could check the task, and it is too large for the gateway's CPU")
+	case asked && c.large() && g.vote(ctx, c, first):
+		return nil
 	}
 	begin := time.Now()
-	got, err := g.cfg.Checker.Recompute(ctx, c.run)
+	got, err := g.recomputeHere(ctx, c)
 	switch {
 	case err != nil && first.confirms: // The gateway may lack the memory, and then the checker's word stands.
 		c.entry.Result, c.entry.Checker = record.CheckPassed, first.Node
 		return nil
-	case err != nil && asked:
+	case err != nil && provable:
 		return g.referee(ctx, c, first)
 	case err != nil:
 		return err
@@ -124,6 +134,26 @@ func (g *Gateway) examine(ctx context.Context, c *checkCase) error {
 		g.attribute(ctx, c, got, time.Since(begin))
 	}
 	return nil
+}
+
+// recomputeHere runs a case's task on the gateway's CPU. Unless their tenants pay, only one large task at a time gets
+// the full time limit, so that small tasks are still checked.
+func (g *Gateway) recomputeHere(ctx context.Context, c *checkCase) (wire.Recomputed, error) {
+	if !c.large() || c.claim.Mode == record.CheckAll {
+		return g.cfg.Checker.Recompute(ctx, c.run)
+	}
+	limit := briefCheck
+	if c.receipt.Value.Usage.Work <= hopelessWork && g.checks.long.CompareAndSwap(false, true) {
+		defer g.checks.long.Store(false)
+		limit = check.Timeout(c.job.signed.Value)
+	}
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	got, err := g.cfg.Checker.Recompute(ctx, c.run)
+	if err != nil {
+		err = fmt.Errorf("no provider could check the task, nor the gateway's CPU within %v: %w", limit, err)
+	}
+	return got, err
 }
 
 // loadCase reads the task's inputs and the provider's claim. It decides a case whose claim has no trace.
