@@ -28,7 +28,7 @@ installs:
 
 # Measure job latency and throughput
 bench:
-    go test -run '^$' -bench BenchmarkSubmit ./mesh/node
+    go test -run '^$' -bench 'Submit|SeparateProvider' ./mesh/node
 
 # Count the copies that a gateway sends of a 200 MB input to 8 providers
 swarm:
@@ -105,6 +105,10 @@ honest runs="100000" device="cpu":
 # Check a trained model under batching, preemption and failover
 honest-model checks="1000":
     go test -count=1 -timeout 0 -v -run TestHonestModelRunsPass ./mesh/node -model-checks {{checks}}
+
+# Check generation and training on an inexact device, both honest and cheating
+inexact seeds="10":
+    go test -count=1 -timeout 0 -v -tags models -run TestInexactModels ./mesh/internal/check -inexact-seeds {{seeds}}
 
 # Simulate 90 days of each way to cheat
 incentives seeds="1000":

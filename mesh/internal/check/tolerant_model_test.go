@@ -1,4 +1,4 @@
-//go:build campaign
+//go:build models
 
 package check_test
 
