@@ -91,6 +91,8 @@ func (x *bench) run(ctx context.Context, t benchmark, limit time.Duration) (uint
 	if err != nil {
 		return 0, err
 	}
+	// A slow setup must not leave so few samples that one interruption decides their median.
+	end = time.Now().Add(max(time.Until(end), limit/2))
 	var rates []float64
 	for len(rates) < minRepeats || len(rates) < maxRepeats && time.Now().Before(end) {
 		rate, _, err := t.rate(ctx, part)
@@ -111,6 +113,10 @@ func (x *bench) calibrate(ctx context.Context, t benchmark, limit time.Duration)
 	}
 	for part := uint32(initialDivisor); ; part /= 4 {
 		_, took, err := t.rate(ctx, part)
+		// A small workload runs at a fraction of the device's speed, so one interrupted run must not end the search.
+		for try := 1; try < minRepeats && err == nil && part > 1 && 4*took > limit && took < 4*limit; try++ {
+			_, took, err = t.rate(ctx, part)
+		}
 		if err != nil || part == 1 || 4*took > limit {
 			return part, err
 		}
