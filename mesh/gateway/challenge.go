@@ -39,6 +39,9 @@ var schedules = map[record.Claim]schedule{
 // retestRefuted is how long a refuted claim stays so before the device gets another challenge, in ms.
 const retestRefuted = 3_600_000
 
+// retestBusy is the shortest time between a challenge and a scheduled one that runs beside tasks, in ms.
+const retestBusy = 20 * 60_000
+
 // retestMemory is the shortest time between two memory tests for which no job waits, in ms. The ledger's result does
 // not bound it, because a device whose owner holds some memory shows less than before, which leaves that result in
 // place.
@@ -85,11 +88,11 @@ func (g *Gateway) challengeForJobLocked(c market.Candidate, need record.Needs, n
 	}
 }
 
-// challengeIfDueLocked tests an idle device after it has joined, and then at random.
+// challengeIfDueLocked tests an idle device after it has joined, and then at random. It tests a busy device only if
+// that loses rent for lack of a test, because a device that hosts replicas may never be idle.
 func (g *Gateway) challengeIfDueLocked(c market.Candidate, s *subject, now record.Millis) {
 	t, a := s.trial(c.Index), &c.Advert
-	if !t.rested(now, 3_600_000) || g.correctSpeedLocked(c, t) || !isOpen(*a, now) || c.Busy > 0 || a.Free < a.Slots ||
-		c.Evidence.Duplicate {
+	if !t.rested(now, 3_600_000) || g.correctSpeedLocked(c, t) || !isOpen(*a, now) || c.Evidence.Duplicate {
 		return
 	}
 	due := func(claim record.Claim, unsupported bool) bool {
@@ -103,6 +106,12 @@ func (g *Gateway) challengeIfDueLocked(c market.Candidate, s *subject, now recor
 		return unsupported || now > last.At+min(record.Millis(float64(when.mean)*t.luck), when.most)
 	}
 	switch {
+	case c.Busy > 0 || a.Free < a.Slots:
+		p := g.market.book.Params()
+		losesRent := p.Rent.Charged() && c.Evidence.Speed == market.Pending && a.Device.Speed > attest.BaseSpeed
+		if losesRent && now > t.ended+retestBusy && g.market.challenges < maxChallenges/2 && due(record.ClaimSpeed, true) {
+			g.startChallengeLocked(c, t, attest.SpeedTest(a.Device.Speed, p), true)
+		}
 	case a.Bench != nil && due(record.ClaimSpeed, c.Evidence.Speed == market.Pending):
 		g.startChallengeLocked(c, t, attest.SpeedTest(a.Device.Speed, g.market.book.Params()), false)
 	case a.Device.VRAM > attest.BaseMemory && now > t.memoryAt+retestMemory && due(record.ClaimMemory, false):

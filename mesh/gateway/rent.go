@@ -2,6 +2,7 @@ package gateway
 
 import (
 	"idlemesh/ledger/record"
+	"idlemesh/mesh/internal/attest"
 )
 
 // currentParams returns the mesh's parameters now in force.
@@ -14,7 +15,8 @@ func (g *Gateway) currentParams() record.Params {
 func (g *Gateway) rentParams() record.RentParams { return g.currentParams().Rent }
 
 // rentFor returns the rent of a lease that accepts a bid at the given rate. It is zero for a free lease, and for a
-// provider whose release would reject the field.
+// provider whose release would reject the field. Rent is proportional to speed, so a speed that no challenge supports
+// counts only up to attest.BaseSpeed.
 func (g *Gateway) rentFor(terms record.Job, bid record.Signed[record.Bid], rate record.Amount) record.Rent {
 	p := g.rentParams()
 	if !p.Charged() || rate == 0 || g.market.featuresOf(bid.By())&record.FeatureRent == 0 {
@@ -23,7 +25,16 @@ func (g *Gateway) rentFor(terms record.Job, bid record.Signed[record.Bid], rate 
 	g.market.mu.Lock()
 	defer g.market.mu.Unlock()
 	slots := g.market.book.DeviceCandidate(g.now(), bid.By(), bid.Value.DeviceIndex()).Advert.Slots
-	return p.For(terms, bid.Value.Device, slots)
+	device := bid.Value.Device
+	for i := range bid.Value.Devices().All() {
+		c := g.market.book.DeviceCandidate(g.now(), bid.By(), i)
+		if c.Evidence.Speed != 0 {
+			device.Speed = min(device.Speed, attest.BaseSpeed)
+		} else if i == bid.Value.DeviceIndex() { // The evidence is about the advert, which may be newer than the bid.
+			device.Speed = min(device.Speed, c.Advert.Device.Speed)
+		}
+	}
+	return p.For(terms, device, slots)
 }
 
 // owedWithoutReceiptLocked returns the work for which a lease that ends without a receipt is paid. That is the work or

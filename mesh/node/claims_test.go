@@ -291,3 +291,31 @@ func TestUptimeIsReportedAndRewarded(t *testing.T) {
 		m.Verify()
 	})
 }
+
+// Rent is proportional to speed, so a forged benchmark could otherwise drain the budget of an idle service.
+func TestRentCountsOnlyTestedSpeed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := realSeller()
+		m := meshtest.NewLayout(t, meshtest.Layout{Keepers: 1, Gateways: 1, Params: func(p *record.Params) {
+			p.Badges.TestClaims, p.FLOPS, p.Rent = true, 2e9, record.ParamsAt(record.LatestLevel).Rent
+		}}, n)
+		benchmarked(t, n) // In this mesh, the node claims the speed of the reference GPU.
+		time.Sleep(20 * time.Second)
+		c := m.FundedClient()
+		rentOfService := func() (rent record.Rent) {
+			job := submit(t, c, idleService())
+			until(t, c, job, wire.Leased)
+			for e, err := range c.Entries(t.Context(), wire.QueryRequest{Job: job, Kind: record.TypeLease}) {
+				must(t, err)
+				rent = e.Value.Lease.Value.Rent
+			}
+			return rent
+		}
+		untested := rentOfService()
+		time.Sleep(4 * time.Minute) // The first service must not keep the device from being tested.
+		if tested := rentOfService(); untested != 2500 || tested != 250_000 {
+			t.Errorf("the rent is %d before the test and %d after it, want 2500 and 250000", untested, tested)
+		}
+		m.Verify()
+	})
+}
