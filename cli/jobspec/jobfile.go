@@ -13,6 +13,7 @@ import (
 
 	"idlemesh/cli/fetch"
 	"idlemesh/cli/term"
+	"idlemesh/mesh/humanize"
 )
 
 // maxJobFile is the maximum size of job.yaml in bytes.
@@ -50,7 +51,8 @@ func parseJobFile(path, dir string, b []byte) ([]Setting, error) {
 		return nil, nil
 	}
 	if err != nil {
-		return nil, term.Usage("", "submit: %s: %v", path, strings.TrimPrefix(err.Error(), "yaml: "))
+		return nil, term.Usage("", "submit: %s: %s%s", path, strings.TrimPrefix(err.Error(), "yaml: "),
+			humanize.YAMLHint(b))
 	}
 	if err := dec.Decode(&more); !errors.Is(err, io.EOF) {
 		return nil, term.Usage("", "submit: %s: expected a single YAML document", path)
@@ -58,7 +60,7 @@ func parseJobFile(path, dir string, b []byte) ([]Setting, error) {
 	f := jobFile{path: path, dir: dir, seen: map[string]bool{}}
 	root := doc.Content[0]
 	if root.Kind != yaml.MappingNode {
-		return nil, f.errorAt(root, "expected keys and values, such as shards: 4")
+		return nil, f.errorAt(root, "expected keys and values, such as shards: 4%s", humanize.YAMLHint(b))
 	}
 	for i := 0; i < len(root.Content); i += 2 {
 		if err := f.entry(root.Content[i], root.Content[i+1]); err != nil {
@@ -109,6 +111,10 @@ func (f *jobFile) entry(key, value *yaml.Node) error {
 			}
 		}
 		return nil
+	case value.Kind == yaml.SequenceNode && o.Name == "provider" && len(value.Content) == 0:
+		return f.errorAt(value, "provider: the list is empty; name a provider, or remove the key to allow all")
+	case value.Kind == yaml.SequenceNode && o.Name == "audit":
+		return f.add(o, commaSeparated(value), "")
 	case value.Kind == yaml.SequenceNode && o.Many:
 		for _, v := range value.Content {
 			if err := f.add(o, v, ""); err != nil {
@@ -118,6 +124,18 @@ func (f *jobFile) entry(key, value *yaml.Node) error {
 		return nil
 	}
 	return f.add(o, value, "")
+}
+
+// commaSeparated turns a list into the scalar that the flag takes. It returns the first item that is no scalar, if any.
+func commaSeparated(list *yaml.Node) *yaml.Node {
+	var items []string
+	for _, v := range list.Content {
+		if v.Kind != yaml.ScalarNode || v.Tag == "!!null" {
+			return v
+		}
+		items = append(items, v.Value)
+	}
+	return &yaml.Node{Kind: yaml.ScalarNode, Value: strings.Join(items, ","), Line: list.Line}
 }
 
 func (f *jobFile) add(o option, v *yaml.Node, before string) error {

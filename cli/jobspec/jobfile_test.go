@@ -52,6 +52,11 @@ func TestParseJobFileErrors(t *testing.T) {
 		"env: {a=b: c}":                 `job.yaml:1: env: "a=b": a name must not contain =`,
 		"env: x":                        `job.yaml:1: env: "x": expected NAME=VALUE`,
 		"shards: 1\nshards: 2":          "job.yaml:2: shards is given twice",
+		"provider: []":                  "job.yaml:1: provider: the list is empty",
+		"providers: [a]":                "did you mean provider?",
+		"audit: [a, ~]":                 "job.yaml:1: audit: expected a scalar value",
+		"```yaml\nverify: true":         "Markdown fence on line 1",
+		"verify:\u00a0true":             "non-breaking space on line 1",
 		"- a":                           "job.yaml:1: expected keys and values",
 		"shards: 1\n---\nshards: 2":     "expected a single YAML document",
 		"shards: [":                     "line 1",
@@ -68,6 +73,18 @@ func TestParseJobFileErrors(t *testing.T) {
 	}
 	if got, err := parseJobFile("job.yaml", "/", nil); len(got) != 0 || err != nil {
 		t.Errorf("an empty file: %v, %v", got, err)
+	}
+}
+
+func TestAuditTakesAListOfKeepers(t *testing.T) {
+	for _, text := range []string{"audit: [ab, cd]", "audit: ab, cd"} {
+		settings, err := parseJobFile("job.yaml", "/", []byte(text))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if d, err := Read(settings); err != nil || !slices.Equal(d.auditorPrefixes, []string{"ab", "cd"}) {
+			t.Errorf("%s: %+v, %v", text, d, err)
+		}
 	}
 }
 

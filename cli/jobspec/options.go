@@ -353,6 +353,9 @@ func setAudit(d *Options, s Setting) (err error) {
 		return nil
 	}
 	d.Audit, d.auditorPrefixes = record.AuditAny, strings.Split(s.Text, ",")
+	for i, prefix := range d.auditorPrefixes {
+		d.auditorPrefixes[i] = strings.TrimSpace(prefix)
+	}
 	if slices.Contains(d.auditorPrefixes, "") {
 		return fmt.Errorf("%q: expected self, any, none or comma-separated keeper IDs", s.Text)
 	}
