@@ -84,7 +84,7 @@ func providerNamed(nodes []wire.NodeInfo, prefix string) (id record.NodeID, _ er
 	}
 	if found != 1 {
 		return id, term.Usage("meshctl market offers",
-			"submit: --provider: %q matches %d connected nodes; give the full ID", prefix, found)
+			"--provider: %q matches %d connected nodes; give the full ID", prefix, found)
 	}
 	return id, nil
 }

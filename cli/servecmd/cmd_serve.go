@@ -9,8 +9,6 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
-	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -36,7 +34,8 @@ type Commands struct{ term.Terminal }
 const defaultAddr = "127.0.0.1:8080"
 
 // jobOptions are the options of `meshctl submit` that apply to replicas.
-var jobOptions = []string{"tier", "max-price", "max-total", "gpu", "region", "min-reliability", "audit", "retention"}
+var jobOptions = []string{"tier", "max-price", "max-total", "gpu", "region", "min-reliability", "badge", "isolation",
+	"provider", "audit", "retention"}
 
 // ServeCommand returns `meshctl serve`.
 func (t Commands) ServeCommand() *cli.Command {
@@ -51,14 +50,7 @@ func (t Commands) ServeCommand() *cli.Command {
 		&cli.DurationFlag{Name: "idle", Value: 5 * time.Minute, Usage: "Stop a replica that has been idle for `TIME`"},
 		&cli.StringFlag{Name: "module", Usage: "Run the chat module in `FILE` instead of the bundled one"},
 		traceFlag())
-	for _, o := range jobspec.Known {
-		if slices.Contains(jobOptions, o.Name) {
-			flags = append(flags, &cli.StringFlag{
-				Name:  o.Name,
-				Usage: "For each replica, " + strings.ToLower(o.Usage[:1]) + o.Usage[1:],
-			})
-		}
-	}
+	flags = append(flags, jobFlags("For each replica, ")...)
 	return &cli.Command{Name: "serve", Usage: "Serve your models over an OpenAI-compatible API until Ctrl-C",
 		Flags:       flags,
 		Description: "meshctl serve\nmeshctl serve --http :8080 --min-replicas 2 --max-price 0.30",
@@ -125,7 +117,7 @@ func (t Commands) serve(c *cli.Context) (err error) {
 	host, _ := os.Hostname() // Without a host name, the home's path alone identifies the server.
 	name := s.catalogue.Key.Secret("server " + host + base)
 	return localnode.Connect(c, t.Terminal, func(ctx context.Context, cl *client.Client) error {
-		if err := job.Resolve(cl.Mesh().Value); err != nil {
+		if err := errors.Join(job.Resolve(cl.Mesh().Value), job.ResolveNode(ctx, cl)); err != nil {
 			return err
 		}
 		job.WarnOfRegion(t.Terminal, cl.Mesh().Value)
@@ -142,15 +134,7 @@ func (s *server) readFlags() (*jobspec.Options, error) {
 	case c.Queue < 1 || c.Idle <= 0:
 		return nil, term.Usage("", "serve: --queue and --idle must be positive")
 	}
-	var settings []jobspec.Setting
-	for _, name := range jobOptions {
-		if s.c.IsSet(name) {
-			settings = append(settings, jobspec.Setting{
-				Option: name, Text: s.c.String(name), Where: "serve: --" + name,
-			})
-		}
-	}
-	return jobspec.Read(settings)
+	return readReplicaFlags(s.c)
 }
 
 func (s *server) run(ctx context.Context) error {

@@ -29,12 +29,17 @@ type session struct {
 }
 
 // replicaFlags returns the flags for the price and the placement of a session's replica.
-func replicaFlags() (flags []cli.Flag) {
+func replicaFlags() []cli.Flag { return jobFlags("For the replica, ") }
+
+// jobFlags returns the flags of jobOptions, whose usage starts with the given words.
+func jobFlags(lead string) (flags []cli.Flag) {
 	for _, o := range jobspec.Known {
-		if slices.Contains(jobOptions, o.Name) {
-			flags = append(flags, &cli.StringFlag{
-				Name: o.Name, Usage: "For the replica, " + strings.ToLower(o.Usage[:1]) + o.Usage[1:],
-			})
+		switch usage := lead + strings.ToLower(o.Usage[:1]) + o.Usage[1:]; {
+		case !slices.Contains(jobOptions, o.Name):
+		case o.Many:
+			flags = append(flags, &cli.StringSliceFlag{Name: o.Name, Usage: usage})
+		default:
+			flags = append(flags, &cli.StringFlag{Name: o.Name, Usage: usage})
 		}
 	}
 	return flags
@@ -42,10 +47,16 @@ func replicaFlags() (flags []cli.Flag) {
 
 func readReplicaFlags(c *cli.Context) (*jobspec.Options, error) {
 	var settings []jobspec.Setting
-	for _, name := range jobOptions {
-		if c.IsSet(name) {
-			where := term.Prefix(term.CommandName(c)) + "--" + name
-			settings = append(settings, jobspec.Setting{Option: name, Text: c.String(name), Where: where})
+	for _, o := range jobspec.Known {
+		if !slices.Contains(jobOptions, o.Name) || !c.IsSet(o.Name) {
+			continue
+		}
+		texts, where := []string{c.String(o.Name)}, term.Prefix(term.CommandName(c))+"--"+o.Name
+		if o.Many {
+			texts = c.StringSlice(o.Name)
+		}
+		for _, text := range texts {
+			settings = append(settings, jobspec.Setting{Option: o.Name, Text: text, Where: where})
 		}
 	}
 	return jobspec.Read(settings)
@@ -60,7 +71,7 @@ func (t Commands) withSession(
 		return err
 	}
 	splitter, err := t.newSplitter(c)
-	if err = errors.Join(err, t.loadModule(c, job), job.Resolve(cl.Mesh().Value)); err != nil {
+	if err = errors.Join(err, t.loadModule(c, job), job.Resolve(cl.Mesh().Value), job.ResolveNode(ctx, cl)); err != nil {
 		return err
 	}
 	job.WarnOfRegion(t.Terminal, cl.Mesh().Value)
