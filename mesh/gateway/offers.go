@@ -130,10 +130,11 @@ func (g *Gateway) nodeDevices(
 	for id, o := range g.market.offers {
 		c := g.market.book.Candidate(now, id)
 		n := wire.NodeInfo{
-			ID: id, Key: o.key, RTT: c.RTT, Q: c.Standing.Reliability(), Seen: o.received, Offer: offerOf(c, now),
+			ID: id, Key: o.key, RTT: c.RTT, Q: c.Standing.Reliability(), Seen: o.received,
+			Offer: g.listedOfferLocked(c, now),
 		}
 		for i := range o.more {
-			n.More = append(n.More, offerOf(g.market.book.DeviceCandidate(now, id, i+1), now))
+			n.More = append(n.More, g.listedOfferLocked(g.market.book.DeviceCandidate(now, id, i+1), now))
 		}
 		list = append(list, n)
 	}
@@ -144,6 +145,15 @@ func (g *Gateway) nodeDevices(
 		}
 	}
 	return nil
+}
+
+// listedOfferLocked is like offerOf, but tells a suspended node from a busy one, which the order book does not.
+func (g *Gateway) listedOfferLocked(c market.Candidate, now record.Millis) wire.Offer {
+	o := offerOf(c, now)
+	if g.market.book.Suspended(now, c.ID) {
+		o.State, o.Why = "suspended", "a check or an audit has rejected one of its results"
+	}
+	return o
 }
 
 func offerOf(c market.Candidate, now record.Millis) wire.Offer {

@@ -99,6 +99,12 @@ func (b *Book) Suspend(id record.NodeID, until record.Millis) {
 	n.suspendedUntil = max(n.suspendedUntil, until)
 }
 
+// Suspended reports whether the node gets no tasks because of Suspend.
+func (b *Book) Suspended(now record.Millis, id record.NodeID) bool {
+	n := b.nodes[id]
+	return n != nil && n.suspendedUntil > now
+}
+
 // Reinstate ends a node's suspension.
 func (b *Book) Reinstate(id record.NodeID) { b.node(id).suspendedUntil = 0 }
 
