@@ -23,16 +23,25 @@ import (
 	"idlemesh/sandbox/worker"
 )
 
-// cheatDir starts the name of the directory of a meshctl whose workers cheat. The cheat's name follows.
+// cheatDir starts the name of the directory of a meshctl whose workers or node cheat. The cheat's name follows.
 const cheatDir = "cheat-"
 
 // mainOrCheat is meshctl. A worker inherits neither flags nor variables, so its executable's path selects the cheat.
 func mainOrCheat() {
 	exe, _ := os.Executable()
-	cheat := meshtest.ModelCheats()[strings.TrimPrefix(filepath.Base(filepath.Dir(exe)), cheatDir)]
-	if cheat == nil || len(os.Args) < 2 || os.Args[1] != "worker" {
+	name := strings.TrimPrefix(filepath.Base(filepath.Dir(exe)), cheatDir)
+	var err error
+	switch cheat, isWorker := meshtest.ModelCheats()[name], len(os.Args) > 1 && os.Args[1] == "worker"; {
+	case isWorker && cheat != nil:
+		err = worker.MainWith(context.Background(), cheat.Open)
+	case isWorker && name == inflatedMemory:
+		err = worker.MainWith(context.Background(), openOvercommitted)
+	case !isWorker && (name == inflatedSpeed || name == farGateway):
+		err = runModifiedNode(name, os.Args[2]) // The arguments start with --home.
+	default:
 		main()
-	} else if err := worker.MainWith(context.Background(), cheat.Open); err != nil {
+	}
+	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(1)
 	}
@@ -42,7 +51,7 @@ func mainOrCheat() {
 type processMesh struct {
 	*testing.T
 	dir, join string
-	generate  []string // the arguments that submit a trained model
+	generate  []string // the arguments that submit the test's module
 }
 
 func newProcessMesh(t *testing.T) *processMesh {
@@ -186,14 +195,19 @@ func (m *processMesh) story(tokens int, flags ...string) []string {
 	return slices.Concat(m.generate, flags, args)
 }
 
-// catch gives a cheating provider jobs, every fourth of them large, until one fails its check.
-func (m *processMesh) catch(name string) {
+// modified returns the path of a copy of meshctl that has the named cheat.
+func (m *processMesh) modified(name string) string {
 	exe, err := exec.LookPath("meshctl")
 	program := filepath.Join(m.dir, cheatDir+name, "meshctl")
 	if err != nil || os.Mkdir(filepath.Dir(program), 0o700) != nil || exec.Command("cp", exe, program).Run() != nil {
 		m.Fatal("cannot copy meshctl")
 	}
-	id, stop := m.provider(program, name)
+	return program
+}
+
+// catch gives a cheating provider jobs, every fourth of them large, until one fails its check.
+func (m *processMesh) catch(name string) {
+	id, stop := m.provider(m.modified(name), name)
 	defer stop(syscall.SIGTERM)
 	for n := 1; n < 2000; n++ {
 		tokens := 60
@@ -213,6 +227,9 @@ func (m *processMesh) catch(name string) {
 				name, n, v.Call, v.Rounds, v.Refund, task.Price)
 			if v.Refund != task.Price || v.Call == 0 {
 				m.Errorf("%s: %+v", name, task)
+			}
+			if offers := m.run("tenant", "market", "offers"); !strings.Contains(offers, "suspended") {
+				m.Errorf("%s is not listed as suspended:\n%s", name, offers)
 			}
 			m.run("tenant", "job", "cancel", job)
 			return

@@ -1,164 +1,144 @@
 package main
 
 import (
-	"bytes"
-	"context"
 	"fmt"
-	"log/slog"
 	"math/rand/v2"
-	"net"
 	"os"
-	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
 
 	"idlemesh/cli/localnode"
 	"idlemesh/ledger/record"
-	"idlemesh/mesh"
 	"idlemesh/mesh/identity"
 	"idlemesh/mesh/meshtest"
-	"idlemesh/mesh/node"
+	"idlemesh/mesh/provider"
 )
 
-// BenchmarkLiars reports how many seconds after its first advert each lying provider is refuted in the ledger. The
-// gateway is a meshctl process with default flags. Run it with -benchtime 1x.
-func BenchmarkLiars(b *testing.B) {
-	for _, tc := range []struct {
-		name  string
-		start func(*liarMesh)
-		job   []string // flags of a job that depends on the lie
-	}{
-		{"cpu-memory", func(m *liarMesh) { m.provider("--cpu-memory", "2000GiB") }, []string{"--min-vram", "80GiB"}},
-		{"gpu-memory", func(m *liarMesh) { m.liar(meshtest.Liar{Speed: 1000, VRAM: 80 << 30, Guesses: true}) },
-			[]string{"--min-vram", "80GiB"}},
-		{"speed", func(m *liarMesh) { m.liar(meshtest.Liar{Speed: 40, VRAM: 1 << 30}) }, []string{"--gpu", "liar"}},
-		{"region", func(m *liarMesh) { m.farGateway(); m.provider("--region", "us-gov") }, nil},
-	} {
-		b.Run(tc.name, func(b *testing.B) {
-			m := newLiarMesh(b)
-			tc.start(m)
-			m.await(`"node"`, "market", "offers", "-o", "json")
-			begin := time.Now()
-			if tc.job != nil {
-				m.run(append([]string{"submit", "hello.wasm", "--detach"}, tc.job...)...)
-			}
-			m.await(`"status": "refuted"`, "market", "badge", "-o", "json")
-			b.ReportMetric(time.Since(begin).Seconds(), "s-to-refute")
-			b.ReportMetric(float64(len(strings.Fields(m.run("ledger", "query", "--type", "lease", "-o", "name")))),
-				"jobs-won")
-			m.run("ledger", "verify")
+// A lie is a false claim of a provider that otherwise bids and works like any other.
+type lie struct {
+	name     string
+	modified bool     // whether the provider runs the modified program of that name, or meshctl
+	flags    []string // flags of the provider
+	needs    []string // flags of a job that depends on the claim
+}
+
+// TestCheatsOnClaims runs a provider that lies in its advert until the ledger refutes it. IDLEMESH_CHEATS=all runs each
+// kind of lie.
+func TestCheatsOnClaims(t *testing.T) {
+	t.Parallel()
+	lies := []lie{
+		{"cpu-memory", false, []string{"--cpu-memory", "200TiB"}, []string{"--min-vram", "80GiB"}},
+		{inflatedMemory, true, nil, []string{"--min-vram", "64GiB"}},
+		{inflatedSpeed, true, nil, []string{"--gpu", "cpu"}},
+		{"false-region", false, []string{"--region", "us-gov"}, []string{"--region", "us"}},
+	}
+	if os.Getenv("IDLEMESH_CHEATS") != "all" {
+		lies = lies[:1]
+	}
+	for _, l := range lies {
+		t.Run(l.name, func(t *testing.T) {
+			t.Parallel()
+			m := &processMesh{T: t, dir: t.TempDir()}
+			m.startLiar(l)
+			m.refute(l)
+			m.run("tenant", "ledger", "verify")
 		})
 	}
 }
 
-// A liarMesh is a mesh of meshctl processes with one funded tenant.
-type liarMesh struct {
-	*testing.B
-	dir, addr, id string
-}
-
-func newLiarMesh(b *testing.B) *liarMesh {
-	m := &liarMesh{B: b, dir: b.TempDir(), addr: fmt.Sprint("127.0.0.1:", 20_000+rand.IntN(10_000))}
-	m.check(os.WriteFile(filepath.Join(m.dir, "hello.wasm"), meshtest.Guest{Says: "hello\n"}.Wasm(), 0o600))
-	m.id = m.run("mesh", "init", "--addr", m.addr, "-o", "name")
-	m.start("node", "run", "--gateway", "--keeper")
-	m.await(`"node"`, "node", "status", "-o", "json")
-	m.run("account", "deposit", m.run("key", "show", "-o", "name"), "10", "--external", "first")
-	return m
-}
-
-func (m *liarMesh) check(err error) {
+func (m *processMesh) check(err error) {
 	if m.Helper(); err != nil {
 		m.Fatal(err)
 	}
 }
 
-func (m *liarMesh) command(args ...string) *exec.Cmd {
-	cmd := exec.Command("meshctl", args...)
-	cmd.Dir, cmd.Env = m.dir, append(os.Environ(), "IDLEMESH_HOME="+filepath.Join(m.dir, "home"))
-	return cmd
-}
-
-func (m *liarMesh) run(args ...string) string {
-	var stderr bytes.Buffer
-	cmd := m.command(args...)
-	cmd.Stderr = &stderr
-	out, err := cmd.Output()
-	if err != nil {
-		m.Fatalf("%v: %v: %s", args, err, &stderr)
+// startLiar starts a mesh whose only provider tells the lie.
+func (m *processMesh) startLiar(l lie) {
+	module, port := filepath.Join(m.dir, "work.wasm"), 20_000+rand.IntN(10_000)
+	m.check(os.WriteFile(module, meshtest.Guest{Steps: 1, Spin: 20_000_000, Says: "done\n"}.Wasm(), 0o600))
+	m.generate = []string{"submit", module, "--max-price", "100", "-o", "json"}
+	m.found(port)
+	m.fund()
+	if slices.Contains(l.flags, "--region") {
+		m.addLandmarks(port)
 	}
-	return strings.TrimSpace(string(out))
-}
-
-func (m *liarMesh) await(text string, args ...string) {
-	for end := time.Now().Add(3 * time.Minute); time.Now().Before(end); time.Sleep(200 * time.Millisecond) {
-		if out, _ := m.command(args...).Output(); bytes.Contains(out, []byte(text)) {
-			return
-		}
+	program := "meshctl"
+	if l.modified {
+		program = m.modified(l.name)
 	}
-	m.Fatalf("%v never printed %s", args, text)
+	m.run("liar", "mesh", "join", m.join)
+	m.run("liar", "bench", "--device", "cpu", "--time", "1s")
+	if l.name == inflatedSpeed {
+		m.inflateBenchmark(filepath.Join(m.dir, "liar"))
+	}
+	m.provider(program, "liar", l.flags...)
 }
 
-func (m *liarMesh) start(args ...string) {
-	cmd := m.command(args...)
-	m.check(cmd.Start())
-	m.Cleanup(func() { cmd.Process.Signal(os.Interrupt); cmd.Wait() })
+// addLandmarks puts the first gateway in eu, and starts a distant one in us.
+func (m *processMesh) addLandmarks(port int) {
+	for i, g := range []struct{ home, region string }{{"gateway", "eu"}, {farGateway, "us"}} {
+		home := filepath.Join(m.dir, g.home)
+		m.check(os.MkdirAll(home, 0o700))
+		key, err := identity.Open(localnode.NodeKeyFile(home))
+		m.check(err)
+		m.run("gateway", "mesh", "gateway", "add", fmt.Sprint(key.PublicKey(), "@127.0.0.1:", port+i), "--region", g.region)
+	}
+	m.run(farGateway, "mesh", "join", m.join)
+	m.start(m.modified(farGateway), farGateway)
 }
 
-func (m *liarMesh) provider(flags ...string) {
-	m.start(append([]string{"--home", "liar", "node", "run", "--join", m.addr + "#" + m.id, "--device", "cpu"},
-		flags...)...)
-}
-
-func (m *liarMesh) file() record.Signed[record.Mesh] {
-	f, err := localnode.ReadMesh(localnode.MeshFile(filepath.Join(m.dir, "home")))
+// inflateBenchmark raises a node's stored benchmark to 4 TFLOPS, and signs it again.
+func (m *processMesh) inflateBenchmark(home string) {
+	key, err := identity.Open(localnode.NodeKeyFile(home))
 	m.check(err)
-	return f
+	raw, err := os.ReadFile(benchFile(home))
+	m.check(err)
+	b, err := record.Open[record.Bench](raw)
+	m.check(err)
+	b.Value.FLOPS, b.Value.Bandwidth = 4e12, 1e12
+	b, err = record.Sign(key, b.Value)
+	m.check(err)
+	m.check(provider.StoreBench(benchFile(home), b))
 }
 
-// background runs f in this process until the benchmark ends.
-func (m *liarMesh) background(f func(context.Context) error) {
-	done := make(chan error, 1)
-	go func() { done <- f(m.Context()) }()
-	m.Cleanup(func() { <-done })
+// refute gives the liar an ordinary job, which it must win, and one that depends on its lie, which it must not.
+func (m *processMesh) refute(l lie) {
+	before := m.balance()
+	var ordinary checkedResult
+	m.decode(m.run("tenant", m.generate...), &ordinary)
+	if ordinary.Stdout != "done\n" || ordinary.Price == 0 {
+		m.Fatalf("the ordinary job: %+v", ordinary)
+	}
+	refuted := func() bool {
+		return strings.Contains(m.run("gateway", "market", "badge", "-o", "json"), `"status": "refuted"`)
+	}
+	early, begin := refuted(), time.Now()
+	job, refusal, err := m.try("tenant", slices.Concat(m.generate, l.needs, []string{"--detach", "-o", "name"})...)
+	if err != nil && !strings.Contains(refusal, "no provider fits") {
+		m.Fatalf("the job that depends on the lie: %v: %s", err, refusal)
+	}
+	if m.await("the refutation", refuted); early {
+		m.Log("refuted before any job depended on the lie")
+	} else {
+		m.Logf("refuted %.1f s after the first job that depends on the lie", time.Since(begin).Seconds())
+	}
+	if job != "" {
+		_, _, _ = m.try("tenant", "job", "cancel", job) // The job may have failed already, for lack of a provider.
+	}
+	m.await("the return of the escrow", func() bool { return m.balance() == before-ordinary.Price })
+	if leases := strings.Fields(m.run("tenant", "ledger", "query", "--type", "lease", "-o", "name")); len(leases) != 1 {
+		m.Errorf("the liar won %d leases, want none for job %s", len(leases), job)
+	}
+	m.Logf("the tenant paid %d µcredits for the ordinary job, and nothing else", ordinary.Price)
 }
 
-func (m *liarMesh) socket() (identity.Key, net.PacketConn) {
-	conn, err := net.ListenPacket("udp", "127.0.0.1:0")
-	m.check(err)
-	return meshtest.NewKey(m), conn
-}
-
-func (m *liarMesh) liar(l meshtest.Liar) {
-	key, conn := m.socket()
-	cert, err := key.Certificate()
-	m.check(err)
-	e, err := mesh.New(conn, cert, mesh.Config{})
-	m.check(err)
-	gateway, err := net.ResolveUDPAddr("udp", m.addr)
-	m.check(err)
-	f := m.file().Value
-	e.Learn(f.Gateways[0].Key.ID(), gateway)
-	m.background(func(ctx context.Context) error { return l.Run(ctx, key, f, e) })
-}
-
-// farGateway puts the first gateway in eu, and adds one in us whose packets arrive 140 ms late.
-func (m *liarMesh) farGateway() {
-	key, conn := m.socket()
-	m.run("mesh", "gateway", "add", m.file().Value.Gateways[0].Key.String()+"@"+m.addr, "--region", "eu")
-	m.run("mesh", "gateway", "add", key.PublicKey().String()+"@"+conn.LocalAddr().String(), "--region", "us")
-	n, err := node.Open(key, m.file(), node.Config{Dir: m.TempDir(), Gateway: true, Packets: delayedConn{conn},
-		Log: slog.New(slog.DiscardHandler)})
-	m.check(err)
-	m.background(n.Run)
-}
-
-type delayedConn struct{ net.PacketConn }
-
-func (c delayedConn) WriteTo(p []byte, to net.Addr) (int, error) {
-	p = bytes.Clone(p)
-	time.AfterFunc(140*time.Millisecond, func() { c.PacketConn.WriteTo(p, to) })
-	return len(p), nil
+func (m *processMesh) balance() int {
+	var account struct {
+		Free int `json:"free_ucr"`
+	}
+	m.decode(m.run("tenant", "account", "show", "-o", "json"), &account)
+	return account.Free
 }
