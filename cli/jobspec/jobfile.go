@@ -111,8 +111,6 @@ func (f *jobFile) entry(key, value *yaml.Node) error {
 			}
 		}
 		return nil
-	case value.Kind == yaml.SequenceNode && o.Name == "provider" && len(value.Content) == 0:
-		return f.errorAt(value, "provider: the list is empty; name a provider, or remove the key to allow all")
 	case value.Kind == yaml.SequenceNode && o.Name == "audit":
 		return f.add(o, commaSeparated(value), "")
 	case value.Kind == yaml.SequenceNode && o.Many:

@@ -52,7 +52,6 @@ func TestParseJobFileErrors(t *testing.T) {
 		"env: {a=b: c}":                 `job.yaml:1: env: "a=b": a name must not contain =`,
 		"env: x":                        `job.yaml:1: env: "x": expected NAME=VALUE`,
 		"shards: 1\nshards: 2":          "job.yaml:2: shards is given twice",
-		"provider: []":                  "job.yaml:1: provider: the list is empty",
 		"providers: [a]":                "did you mean provider?",
 		"audit: [a, ~]":                 "job.yaml:1: audit: expected a scalar value",
 		"```yaml\nverify: true":         "Markdown fence on line 1",

@@ -115,21 +115,21 @@ devices: {}
 `
 
 type policyFile struct {
-	Floor     *yamlValue[record.Amount]   `yaml:"floor"`
-	Region    string                      `yaml:"region"`
-	Zone      *yamlValue[*time.Location]  `yaml:"zone"`
-	Windows   []windowSpec                `yaml:"windows"`
-	MinWindow *yamlValue[record.Millis]   `yaml:"min-window"`
-	Tiers     []*yamlValue[record.Tier]   `yaml:"tiers"`
-	Tenants   []*yamlValue[record.NodeID] `yaml:"tenants"`
-	Slots     *yamlValue[uint32]          `yaml:"slots"`
-	HandBack  *yamlValue[record.Millis]   `yaml:"hand-back"`
-	Load      *yamlValue[uint32]          `yaml:"foreign-load"`
-	On        []yamlValue[Signals]        `yaml:"reclaim-on"`
-	Quiet     *yamlValue[record.Millis]   `yaml:"quiet"`
-	Celsius   *yamlValue[uint32]          `yaml:"max-celsius"`
-	Watts     *yamlValue[uint32]          `yaml:"max-watts"`
-	Price     price                       `yaml:"price"`
+	Floor     *yamlValue[record.Amount]  `yaml:"floor"`
+	Region    string                     `yaml:"region"`
+	Zone      *yamlValue[*time.Location] `yaml:"zone"`
+	Windows   []windowSpec               `yaml:"windows"`
+	MinWindow *yamlValue[record.Millis]  `yaml:"min-window"`
+	Tiers     []yamlValue[record.Tier]   `yaml:"tiers"`
+	Tenants   []yamlValue[record.NodeID] `yaml:"tenants"`
+	Slots     *yamlValue[uint32]         `yaml:"slots"`
+	HandBack  *yamlValue[record.Millis]  `yaml:"hand-back"`
+	Load      *yamlValue[uint32]         `yaml:"foreign-load"`
+	On        []yamlValue[Signals]       `yaml:"reclaim-on"`
+	Quiet     *yamlValue[record.Millis]  `yaml:"quiet"`
+	Celsius   *yamlValue[uint32]         `yaml:"max-celsius"`
+	Watts     *yamlValue[uint32]         `yaml:"max-watts"`
+	Price     price                      `yaml:"price"`
 
 	Reservations reservations `yaml:"reservations"`
 	Workloads    workloads    `yaml:"workloads"`
@@ -186,9 +186,6 @@ func read(b []byte) (Policy, error) {
 		return Policy{}, errors.New("the file must contain only one YAML document")
 	}
 	p, err := f.policy()
-	if err == nil {
-		err = checkAllowLists(b, p.Workloads.Allow)
-	}
 	if err == nil && len(f.Devices) > 0 {
 		p.Devices, err = devicePolicies(b, f)
 	}
@@ -216,10 +213,6 @@ func (f policyFile) policy() (Policy, error) {
 		return p, fmt.Errorf("the policy has %d windows, the limit is %d", len(f.Windows), maxWindows)
 	case len(f.Tenants) > maxTenants:
 		return p, fmt.Errorf("the policy lists %d tenants, the limit is %d", len(f.Tenants), maxTenants)
-	case onlyEmptyItems(f.Tenants):
-		return p, errors.New("tenants: an item is empty; give an ID, or write [] to serve all")
-	case onlyEmptyItems(f.Tiers):
-		return p, errors.New("tiers: an item is empty; give a tier, or write [] to sell all")
 	case p.Slots > maxSlots:
 		return p, fmt.Errorf("slots: %d exceeds the limit of %d", p.Slots, maxSlots)
 	case p.Presence.Load > 99:
@@ -248,7 +241,12 @@ func (f policyFile) policy() (Policy, error) {
 		every := [7]bool{true, true, true, true, true, true, true}
 		p.Windows = append(p.Windows, Weekly{Days: w.Days.or(every), From: w.From.v, Until: cmp.Or(w.Until.v, 24*60)})
 	}
-	p.Tiers, p.Tenants = values(f.Tiers), values(f.Tenants)
+	for _, t := range f.Tiers {
+		p.Tiers = append(p.Tiers, t.v)
+	}
+	for _, t := range f.Tenants {
+		p.Tenants = append(p.Tenants, t.v)
+	}
 	p.Workloads = workload.Rules{Allow: f.Workloads.Allow.list(), Deny: f.Workloads.Deny.list()}
 	return p, f.Workloads.check(p)
 }

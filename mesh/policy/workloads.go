@@ -5,8 +5,6 @@ import (
 	"fmt"
 	"slices"
 
-	"go.yaml.in/yaml/v3"
-
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/workload"
 )
@@ -28,9 +26,7 @@ func (l workloadList) list() workload.List {
 
 func values[T any](list []*yamlValue[T]) (all []T) {
 	for _, x := range list {
-		if x != nil {
-			all = append(all, x.v)
-		}
+		all = append(all, x.or(*new(T)))
 	}
 	return all
 }
@@ -49,28 +45,6 @@ func (w workloads) check(p Policy) error {
 	// A tenant could otherwise reserve the device, submit a job that it refuses, and collect the node's guarantee.
 	case n > 0 && p.Reservations.Price > 0:
 		return errors.New("workloads cannot be combined with reservations, because a reserved device runs any job")
-	}
-	return nil
-}
-
-// onlyEmptyItems reports whether a list has items, all of which are null.
-func onlyEmptyItems[T any](list []*yamlValue[T]) bool { return len(list) > 0 && len(values(list)) == 0 }
-
-// checkAllowLists rejects a file whose allow lists are present but all empty. Removing the last trusted module would
-// otherwise open the node to all code.
-func checkAllowLists(text []byte, allow workload.List) error {
-	var f struct {
-		Workloads struct{ Allow map[string]yaml.Node }
-	}
-	if err := yaml.Unmarshal(text, &f); err != nil {
-		return oneLine(err)
-	}
-	for _, key := range []string{"modules", "publishers", "kinds"} {
-		n, given := f.Workloads.Allow[key]
-		if given && len(allow.Modules)+len(allow.Publishers) == 0 && (key != "kinds" || len(allow.Kinds) == 0) {
-			return fmt.Errorf("line %d: workloads: allow: %s is empty; list some, or remove the key to allow all",
-				n.Line, key)
-		}
 	}
 	return nil
 }

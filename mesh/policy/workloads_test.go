@@ -25,13 +25,8 @@ func TestWorkloadsAreParsedStrictly(t *testing.T) {
 		"workloads: {allow: {kinds: [mining]}}":                              "want batch, service or pool",
 		"workloads: {allow: {module: []}}":                                   "unknown key module",
 		"devices: {cpu: {" + deny + "}}":                                     "applies to the whole node",
-		"workloads: {allow: {modules: []}}":                                  "modules is empty",
-		"workloads:\n allow:\n  publishers:\n  # - x":                        "line 3: workloads: allow: publishers",
-		"workloads: {allow: {kinds: []}}":                                    "kinds is empty",
 		"workloads: {deny: {kinds: pool}}":                                   "line 1: expected a list",
 		"workloads: {deny: [pool]}":                                          "line 1: expected keys and values",
-		"tenants:\n- # x":                                                    "tenants: an item is empty",
-		"tiers: [~]":                                                         "tiers: an item is empty",
 		"```yaml\n" + deny:                                                   "Markdown fence on line 1",
 		"floor:\u00a01\n" + deny:                                             "non-breaking space on line 1",
 		"workloads:\n\tdeny: {}":                                             "indent line 2 with spaces",
@@ -41,5 +36,14 @@ func TestWorkloadsAreParsedStrictly(t *testing.T) {
 		if _, err := Parse([]byte(file)); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%.60s: %v, want %q", file, err, want)
 		}
+	}
+}
+
+// A node must start with a stored policy that earlier releases accepted.
+func TestEmptyListsRestrictNothing(t *testing.T) {
+	p, err := Parse([]byte("tenants: [~]\nworkloads: {allow: {modules: [], publishers: [], kinds: []}}"))
+	allow := p.Workloads.Allow
+	if err != nil || len(p.Tenants)+len(allow.Modules)+len(allow.Publishers)+len(allow.Kinds) > 0 {
+		t.Errorf("%+v, %v", p, err)
 	}
 }
