@@ -83,7 +83,7 @@ func (g *Gateway) challengeForJobLocked(c market.Candidate, need record.Needs, n
 	case !t.rested(now, 60_000) || g.correctSpeedLocked(c, t):
 	case c.Evidence.Memory == market.Pending && need.VRAM > c.Evidence.ProvenMemory:
 		g.startChallengeLocked(c, t, attest.MemoryTest(need.VRAM), true)
-	case c.Evidence.Speed == market.Pending && need.Model != "":
+	case c.Evidence.Speed == market.Pending && need.Model != "", c.LosesRent(g.market.book.Params().Rent):
 		g.startChallengeLocked(c, t, attest.SpeedTest(c.Advert.Device.Speed, g.market.book.Params()), true)
 	}
 }
@@ -108,8 +108,8 @@ func (g *Gateway) challengeIfDueLocked(c market.Candidate, s *subject, now recor
 	switch {
 	case c.Busy > 0 || a.Free < a.Slots:
 		p := g.market.book.Params()
-		losesRent := p.Rent.Charged() && c.Evidence.Speed == market.Pending && a.Device.Speed > attest.BaseSpeed
-		if losesRent && now > t.ended+retestBusy && g.market.challenges < maxChallenges/2 && due(record.ClaimSpeed, true) {
+		if c.LosesRent(p.Rent) && now > t.ended+retestBusy && g.market.challenges < maxChallenges/2 &&
+			due(record.ClaimSpeed, true) {
 			g.startChallengeLocked(c, t, attest.SpeedTest(a.Device.Speed, p), true)
 		}
 	case a.Bench != nil && due(record.ClaimSpeed, c.Evidence.Speed == market.Pending):

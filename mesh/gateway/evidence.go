@@ -137,7 +137,8 @@ func (g *Gateway) termsThatNeedTests() (list []record.Job) {
 	const most = 16
 	for _, j := range g.jobs.withRole(supervising) {
 		terms := j.signed.Value
-		if terms.Needs.VRAM <= attest.BaseMemory && terms.Needs.Model == "" || len(list) == most {
+		needsTest := terms.Needs.VRAM > attest.BaseMemory || terms.Needs.Model != "" || market.NeedsFullRent(&terms)
+		if !needsTest || len(list) == most {
 			continue
 		}
 		j.mu.Lock()

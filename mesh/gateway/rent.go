@@ -2,7 +2,7 @@ package gateway
 
 import (
 	"idlemesh/ledger/record"
-	"idlemesh/mesh/internal/attest"
+	"idlemesh/mesh/market"
 )
 
 // currentParams returns the mesh's parameters now in force.
@@ -16,7 +16,7 @@ func (g *Gateway) rentParams() record.RentParams { return g.currentParams().Rent
 
 // rentFor returns the rent of a lease that accepts a bid at the given rate. It is zero for a free lease, and for a
 // provider whose release would reject the field. Rent is proportional to speed, so a speed that no challenge supports
-// counts only up to attest.BaseSpeed.
+// counts only up to market.BaseSpeed.
 func (g *Gateway) rentFor(terms record.Job, bid record.Signed[record.Bid], rate record.Amount) record.Rent {
 	p := g.rentParams()
 	if !p.Charged() || rate == 0 || g.market.featuresOf(bid.By())&record.FeatureRent == 0 {
@@ -29,7 +29,7 @@ func (g *Gateway) rentFor(terms record.Job, bid record.Signed[record.Bid], rate 
 	for i := range bid.Value.Devices().All() {
 		c := g.market.book.DeviceCandidate(g.now(), bid.By(), i)
 		if c.Evidence.Speed != 0 {
-			device.Speed = min(device.Speed, attest.BaseSpeed)
+			device.Speed = min(device.Speed, market.BaseSpeed)
 		} else if i == bid.Value.DeviceIndex() { // The evidence is about the advert, which may be newer than the bid.
 			device.Speed = min(device.Speed, c.Advert.Device.Speed)
 		}

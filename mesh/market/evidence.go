@@ -36,6 +36,18 @@ func (b *Book) SetEvidence(id record.NodeID, index int, e Evidence) {
 	}
 }
 
+// BaseSpeed is the speed for which a device earns rent without a test, in ‰ of the reference GPU. CPUs reach it.
+const BaseSpeed = 10
+
+// LosesRent reports whether the device would earn more rent once it has passed a speed test.
+func (c *Candidate) LosesRent(p record.RentParams) bool {
+	return c.Evidence.Speed == Pending && c.Advert.Device.Speed > BaseSpeed && p.Charged()
+}
+
+// NeedsFullRent reports whether a job must wait for the test of a device that LosesRent. A lease keeps the rent that it
+// began with, so a long one could otherwise hold a new GPU for weeks at the rent of a CPU.
+func NeedsFullRent(terms *record.Job) bool { return terms.Limits.Wall > 3_600_000 }
+
 // evidenceReasons are the reasons that do not keep a tenant from its own nodes.
 const evidenceReasons = reasonSet(1<<Untested | 1<<Untestable | 1<<Refuted | 1<<LacksBadge)
 

@@ -105,6 +105,7 @@ func assess(t *Task, c *Candidate, now record.Millis, p record.Params) (s reason
 	need, a, limit := &t.Terms.Needs, &c.Advert, t.ceiling(p.Reserve)
 	s, cost = unmet(need, t.Terms.Tier, a, c.RTT), score(t, c, a.Ask, limit)
 	s |= c.distrust(need, t.Terms.Tier, p.Badges)
+	s.add(Untested, c.LosesRent(p.Rent) && NeedsFullRent(&t.Terms))
 	s.add(TooFar, !t.Nearby.Allows(c.ID))
 	s.add(Unreliable, need.Reliability > 0 && c.Standing.Reliability() < need.Reliability)
 	s.add(Outdated, t.requires()&c.lacks() != 0)

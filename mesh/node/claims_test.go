@@ -292,30 +292,49 @@ func TestUptimeIsReportedAndRewarded(t *testing.T) {
 	})
 }
 
+// untestedRent starts a mesh with a new device that claims the speed of the reference GPU. The returned function starts
+// an idle service with the given time limit there, and returns the rent of its lease.
+func untestedRent(t *testing.T) func(limit time.Duration) record.Rent {
+	n := realSeller()
+	m := meshtest.NewLayout(t, meshtest.Layout{Keepers: 1, Gateways: 1, Params: func(p *record.Params) {
+		p.Badges.TestClaims, p.FLOPS, p.Rent = true, 2e9, record.ParamsAt(record.LatestLevel).Rent
+	}}, n)
+	benchmarked(t, n)
+	time.Sleep(20 * time.Second)
+	c := m.FundedClient()
+	return func(limit time.Duration) (rent record.Rent) {
+		r := idleService()
+		r.Limits.Wall = uint64(limit.Milliseconds())
+		job := submit(t, c, r)
+		until(t, c, job, wire.Leased)
+		for e, err := range c.Entries(t.Context(), wire.QueryRequest{Job: job, Kind: record.TypeLease}) {
+			must(t, err)
+			rent = e.Value.Lease.Value.Rent
+		}
+		return rent
+	}
+}
+
 // Rent is proportional to speed, so a forged benchmark could otherwise drain the budget of an idle service.
 func TestRentCountsOnlyTestedSpeed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n := realSeller()
-		m := meshtest.NewLayout(t, meshtest.Layout{Keepers: 1, Gateways: 1, Params: func(p *record.Params) {
-			p.Badges.TestClaims, p.FLOPS, p.Rent = true, 2e9, record.ParamsAt(record.LatestLevel).Rent
-		}}, n)
-		benchmarked(t, n) // In this mesh, the node claims the speed of the reference GPU.
-		time.Sleep(20 * time.Second)
-		c := m.FundedClient()
-		rentOfService := func() (rent record.Rent) {
-			job := submit(t, c, idleService())
-			until(t, c, job, wire.Leased)
-			for e, err := range c.Entries(t.Context(), wire.QueryRequest{Job: job, Kind: record.TypeLease}) {
-				must(t, err)
-				rent = e.Value.Lease.Value.Rent
-			}
-			return rent
-		}
-		untested := rentOfService()
+		rentOfService := untestedRent(t)
+		untested := rentOfService(time.Hour)
 		time.Sleep(4 * time.Minute) // The first service must not keep the device from being tested.
-		if tested := rentOfService(); untested != 2500 || tested != 250_000 {
+		if tested := rentOfService(time.Hour); untested != 2500 || tested != 250_000 {
 			t.Errorf("the rent is %d before the test and %d after it, want 2500 and 250000", untested, tested)
 		}
-		m.Verify()
+	})
+}
+
+func TestLongServicePaysFullRentOnANewDevice(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		rentOfService, begin := untestedRent(t), time.Now()
+		if rent := rentOfService(700 * time.Hour); rent != 250_000 {
+			t.Errorf("the rent is %d, want 250000", rent)
+		}
+		if waited := time.Since(begin); waited > time.Minute { // The clock is simulated.
+			t.Errorf("the service waited %v for a scheduled test instead of starting one", waited)
+		}
 	})
 }

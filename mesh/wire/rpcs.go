@@ -148,7 +148,7 @@ type Offer struct {
 	Windows []record.Window `cbor:"8,keyasint,omitempty" json:"windows,omitempty"`
 	Done    uint64          `cbor:"9,keyasint" json:"done"` // leases ended since the node started
 	Grade   []string        `cbor:"10,keyasint,omitempty" json:"missing_layers,omitempty"`
-	State   string          `cbor:"11,keyasint,omitempty" json:"state,omitempty"` // free, draining, reclaimed
+	State   string          `cbor:"11,keyasint,omitempty" json:"state,omitempty"` // such as free, draining or suspended
 	Why     string          `cbor:"12,keyasint,omitempty" json:"why,omitempty"`   // why the device is not free
 	// Measured is when the device's speed was last benchmarked, or zero if never.
 	Measured record.Millis `cbor:"13,keyasint,omitempty" json:"measured_unix_ms,omitempty"`

@@ -33,9 +33,6 @@ func timeFor(work, reference uint64, speed uint32) time.Duration {
 	return time.Duration(min(record.MulDiv(work, uint64(time.Second), rate), uint64(time.Hour)))
 }
 
-// BaseSpeed is the speed for which a device earns rent without a test, in ‰ of the reference GPU. CPUs reach it.
-const BaseSpeed = 10
-
 // SpeedTest returns a challenge that takes a second at the claimed speed. The lowest speed, which every device may
 // claim, gets the smallest challenge.
 func SpeedTest(speed uint32, p record.Params) challenge.Spec {
