@@ -52,7 +52,9 @@ func (g *Gateway) nearest(ctx context.Context, c wire.Caller, q wire.NearestRequ
 		return rep, wire.Refuse(wire.Invalid, fmt.Sprintf(
 			"nearest: a request may list %d gateways and leave out %d providers", wire.MaxLandmarks, maxAvoid))
 	}
-	g.awaitOffers(ctx)
+	if err := g.awaitOffers(ctx); err != nil {
+		return rep, err
+	}
 	var matches []market.Match
 	var none *market.NoMatchError
 	reserved := g.bookings.heldBy(c.ID, g.now())
@@ -188,8 +190,12 @@ func (g *Gateway) checkNearby(n *record.Nearby) error {
 	return nil
 }
 
-// quotedTask returns a task of the job that a quote is for.
-func (g *Gateway) quotedTask(q wire.QuoteRequest) (market.Task, error) {
+// quotedTask returns a task of the job that a quote is for. It waits until the gateway has read the ledger, which holds
+// the feature level and the state of the order book.
+func (g *Gateway) quotedTask(ctx context.Context, q wire.QuoteRequest) (market.Task, error) {
+	if err := g.awaitReady(ctx); err != nil {
+		return market.Task{}, err
+	}
 	return market.Task{Terms: q.Terms, Nearby: q.Nearby}, cmp.Or(g.checkNearby(q.Nearby), g.checkGPUs(q.Terms))
 }
 

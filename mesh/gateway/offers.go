@@ -190,22 +190,29 @@ func benchTime(b *record.Signed[record.Bench]) record.Millis {
 	return b.Value.At
 }
 
-// awaitOffers blocks until the first advert arrives or the startup grace period ends.
-func (g *Gateway) awaitOffers(ctx context.Context) {
+// awaitOffers blocks until the gateway has read the ledger, and then until the first advert arrives or the startup grace
+// period ends. While the ledger is being read, leases that ended long ago occupy slots in the order book.
+func (g *Gateway) awaitOffers(ctx context.Context) error {
+	if err := g.awaitReady(ctx); err != nil {
+		return err
+	}
 	select {
 	case <-g.market.offered:
 	case <-time.After((g.market.graceUntil - g.now()).Duration()):
 	case <-ctx.Done():
 	}
+	return nil
 }
 
 // quote reports how many nodes match a job and at what price, without opening an escrow.
 func (g *Gateway) quote(ctx context.Context, c wire.Caller, q wire.QuoteRequest) (wire.QuoteReply, error) {
-	t, err := g.quotedTask(q)
+	t, err := g.quotedTask(ctx, q)
 	if err != nil {
 		return wire.QuoteReply{}, err
 	}
-	g.awaitOffers(ctx)
+	if err := g.awaitOffers(ctx); err != nil {
+		return wire.QuoteReply{}, err
+	}
 	got := g.market.quote(g.now(), t)
 	rep := wire.QuoteReply{Auction: census(got), Low: got.Low, High: got.High}
 	if held := g.heldOffers(c.ID, t); len(held) > 0 {
@@ -232,9 +239,9 @@ func (g *Gateway) listOffers(
 
 // listDeviceOffers lists the devices that a quote is based on.
 func (g *Gateway) listDeviceOffers(
-	_ context.Context, c wire.Caller, q wire.QuoteRequest, send func(wire.NodeOffer) error,
+	ctx context.Context, c wire.Caller, q wire.QuoteRequest, send func(wire.NodeOffer) error,
 ) error {
-	t, err := g.quotedTask(q)
+	t, err := g.quotedTask(ctx, q)
 	if err != nil {
 		return err
 	}
@@ -269,9 +276,9 @@ func (g *Gateway) listDeviceOffers(
 
 // outlook estimates a job's price, waiting time and probability of success in each tier.
 func (g *Gateway) outlook(
-	_ context.Context, c wire.Caller, q wire.QuoteRequest, send func(wire.TierOutlook) error,
+	ctx context.Context, c wire.Caller, q wire.QuoteRequest, send func(wire.TierOutlook) error,
 ) error {
-	t, err := g.quotedTask(q)
+	t, err := g.quotedTask(ctx, q)
 	if err != nil {
 		return err
 	}

@@ -29,7 +29,9 @@ const (
 func (g *Gateway) vacancies(
 	ctx context.Context, c wire.Caller, q wire.VacancyRequest, send func(wire.Vacancy) error,
 ) error {
-	g.awaitOffers(ctx)
+	if err := g.awaitOffers(ctx); err != nil {
+		return err
+	}
 	var nodes []market.Candidate
 	g.market.withBook(func(b *market.Book) {
 		for id, o := range g.market.offers {
