@@ -68,6 +68,7 @@ type status int32
 
 const (
 	success             status = 0
+	errUninitialized    status = 1
 	errNoPermission     status = 4
 	errNotFound         status = 6
 	errInsufficientSize status = 7

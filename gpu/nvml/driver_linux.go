@@ -19,6 +19,7 @@ const maxPID = 1 << 22
 type linuxDriver struct {
 	lib     nvml.Interface
 	symbols map[string]bool // caches whether the library exports each symbol
+	closed  bool
 }
 
 func loadDriver(path string) (driver, error) {
@@ -54,8 +55,17 @@ func call[T any](l *linuxDriver, f func() (T, nvml.Return), names ...string) (v 
 	return v, status(ret)
 }
 
-func (l *linuxDriver) init() status     { return status(l.lib.Init()) }
-func (l *linuxDriver) shutdown() status { return status(l.lib.Shutdown()) }
+func (l *linuxDriver) init() status { return status(l.lib.Init()) }
+
+// shutdown refuses a second call, in which go-nvml would jump into the library that it has unloaded.
+func (l *linuxDriver) shutdown() status {
+	if l.closed {
+		return errUninitialized
+	}
+	ret := status(l.lib.Shutdown())
+	l.closed = ret == success
+	return ret
+}
 
 func (l *linuxDriver) version() (string, status) {
 	return call(l, l.lib.SystemGetDriverVersion, "nvmlSystemGetDriverVersion")

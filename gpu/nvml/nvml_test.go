@@ -189,3 +189,17 @@ func TestGPUReadsOnlyItself(t *testing.T) {
 		t.Errorf("a lost GPU: %v", err)
 	}
 }
+
+func TestSecondCloseIsAnError(t *testing.T) {
+	t.Setenv("FAKE_NVML", os.DevNull)
+	s, err := nvml.Open(fake(t))
+	if err == nil {
+		err = s.Close()
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	if s.Close() == nil {
+		t.Error("the second Close succeeded")
+	}
+}
