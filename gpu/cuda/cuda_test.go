@@ -81,12 +81,22 @@ func openGPU(t *testing.T, number int) *cuda.Backend {
 // TestRealGPU runs the conformance suite on this machine's first NVIDIA GPU, if there is one.
 func TestRealGPU(t *testing.T) {
 	b, err := cuda.Open(0)
+	if errors.Is(err, cuda.ErrNoGPU) && !hasNVIDIADevice() {
+		t.Skipf("this machine has no NVIDIA device: %v", err)
+	}
 	if err != nil {
-		t.Skip(err)
+		t.Fatal(err)
 	}
 	t.Log(b.Hardware())
 	t.Cleanup(func() { b.Close() })
 	conform(t, b)
+}
+
+// hasNVIDIADevice reports whether the driver counts a GPU, or the kernel has a device file for one. Open also returns
+// ErrNoGPU if the driver's library is missing or broken, so its error alone cannot tell.
+func hasNVIDIADevice() bool {
+	files, _ := filepath.Glob("/dev/nvidia[0-9]*") // Glob fails only for a malformed pattern.
+	return len(files) > 0 || cuda.Count() > 0
 }
 
 func TestOpenErrors(t *testing.T) {
