@@ -2,14 +2,6 @@ package wire
 
 import "idlemesh/gpu/challenge"
 
-// Gateways call these RPCs on providers that have record.FeatureChallenges.
-var (
-	BeginChallenge = RPC[ChallengeRequest, ChallengeReply]{"begin-challenge", Gateway}
-	StepChallenge  = RPC[ChallengeStep, challenge.Answer]{"step-challenge", Gateway}
-	LimitSpeed     = RPC[SpeedLimit, Ack]{"limit-speed", Gateway}
-	Identify       = RPC[Ack, IdentifyReply]{"identify", Gateway}
-)
-
 // A ChallengeRequest asks a provider to prepare a test of one device.
 type ChallengeRequest struct {
 	ID     uint64         `cbor:"1,keyasint"` // names the challenge in its steps

@@ -5,16 +5,6 @@ import (
 	"idlemesh/sandbox/trace"
 )
 
-// RPCs for checking results. They are used only at record.LevelTrust.
-var (
-	// Recompute has a provider run a settled task again, as a checker or to answer a probe about its own lease.
-	Recompute = RPC[RecomputeRequest, Recomputed]{"recompute", Gateway}
-	// Opening gives a keeper the kernel call of a finding that was appealed.
-	Opening = RPC[JudgeRequest, OpeningReply]{"opening", Keeper}
-	// Review asks another keeper for its verdict on an appeal.
-	Review = RPC[JudgeRequest, JudgeReply]{"review", Keeper}
-)
-
 // SealRecomputation is the context of a sealed Recomputation.
 const SealRecomputation = "idlemesh/recomputation"
 

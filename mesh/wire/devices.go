@@ -2,18 +2,6 @@ package wire
 
 import "idlemesh/ledger/record"
 
-// These RPCs serve nodes that sell several devices. Each but DeviceStatus has a predecessor without the extra fields,
-// to which callers fall back.
-var (
-	// Gateway RPCs.
-	AdvertiseDevices = RPC[FeatureAdvert, AdvertReply]{"advertise/3", Anyone} // may set FeatureAdvert.More
-	NodeDevices      = RPC[NodesRequest, NodeInfo]{"nodes/2", Anyone}         // sets NodeInfo.More
-	DeviceOffers     = RPC[QuoteRequest, NodeOffer]{"offers/2", Anyone}       // sets NodeOffer.Devices
-
-	// Provider RPC with which the owner lists the node's devices.
-	DeviceStatus = RPC[StatusRequest, Device]{"devices", Operator}
-)
-
 // A Device is the state of one device of a provider, as its owner sees it.
 type Device struct {
 	Name  string `cbor:"1,keyasint" json:"name"` // such as cuda:1

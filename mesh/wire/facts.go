@@ -8,16 +8,6 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// RPCs that read the ledger's current state from a keeper. Keepers below record.LevelCommerce may lack them.
-var (
-	// Facts reads items of that state.
-	Facts = RPC[FactsRequest, FactsReply]{"facts", Anyone}
-	// Admission fails with Denied unless a key may trade in a mesh that admits only invited members.
-	Admission = RPC[BalanceRequest, Ack]{"admission", Anyone}
-	// Parties completes the prefix of an ID.
-	Parties = RPC[PartiesRequest, PartiesReply]{"parties", Anyone}
-)
-
 // A PartiesRequest asks for the keys and accounts in the ledger whose IDs start with a prefix.
 type PartiesRequest struct {
 	Prefix string `cbor:"1,keyasint"`

@@ -2,15 +2,6 @@ package wire
 
 import "idlemesh/ledger/record"
 
-// Gateways serve these RPCs for the models that members publish to the whole mesh.
-var (
-	Publish      = RPC[PublishRequest, Ack]{"publish", Anyone}     // the caller must have signed the publication
-	Unpublish    = RPC[UnpublishRequest, Ack]{"unpublish", Anyone} // callers remove only their own
-	Publications = RPC[Ack, Listing]{"publications", Anyone}
-	// Benchmarks returns the benchmarks of a provider's devices, from which a server estimates a model's speed.
-	Benchmarks = RPC[BenchmarksRequest, BenchmarksReply]{"benchmarks", Anyone}
-)
-
 // A Publication offers a model to every member of the mesh, under its signer's name. Gateways keep its blobs for a
 // year, or until it is replaced or removed.
 type Publication struct {

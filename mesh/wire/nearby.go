@@ -8,18 +8,6 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// These RPCs find the providers that are near a tenant.
-var (
-	// Gateway RPCs. A gateway introduces only a tenant who has credits.
-	RTTSamples    = RPC[SamplesRequest, SamplesReply]{"rtt-samples", Gateway}
-	Nearest       = RPC[NearestRequest, NearestReply]{"nearest", Anyone}
-	IntroducePing = RPC[IntroducePingRequest, PingRoute]{"introduce-ping", Anyone}
-
-	// Provider RPCs. A provider answers the pings of gateways, and of tenants that a gateway has named with AllowPing.
-	AllowPing = RPC[AllowPingRequest, Candidates]{"allow-ping", Gateway}
-	Ping      = RPC[Echo, Echo]{"ping", Anyone}
-)
-
 // These constants limit the search for nearby providers.
 const (
 	MaxLandmarks = 64 // gateways in a NearestRequest

@@ -1,10 +1,12 @@
 package wire
 
 import (
+	"idlemesh/gpu/challenge"
 	"idlemesh/ledger/record"
 )
 
-// This table lists every RPC. The last field of each gives the roles that may call it; all other callers are denied.
+// This file lists every RPC. The last field of each gives the roles that may call it; all other callers are denied.
+// The file testdata/rpcs.golden pins those roles, and TestAuthorizationTable in mesh/node checks them on real nodes.
 var (
 	// Gateway RPCs for tenants and providers.
 	Submit    = RPC[JobRequest, Admitted]{"submit", Anyone} // the job's signature identifies the tenant
@@ -113,56 +115,66 @@ var (
 	Peers     = RPC[PeersRequest, Peer]{"peers", Operator}
 )
 
+// Gateways call these RPCs on providers that have record.FeatureChallenges.
+var (
+	BeginChallenge = RPC[ChallengeRequest, ChallengeReply]{"begin-challenge", Gateway}
+	StepChallenge  = RPC[ChallengeStep, challenge.Answer]{"step-challenge", Gateway}
+	LimitSpeed     = RPC[SpeedLimit, Ack]{"limit-speed", Gateway}
+	Identify       = RPC[Ack, IdentifyReply]{"identify", Gateway}
+)
+
+// RPCs for checking results. They are used only at record.LevelTrust.
+var (
+	// Recompute has a provider run a settled task again, as a checker or to answer a probe about its own lease.
+	Recompute = RPC[RecomputeRequest, Recomputed]{"recompute", Gateway}
+	// Opening gives a keeper the kernel call of a finding that was appealed.
+	Opening = RPC[JudgeRequest, OpeningReply]{"opening", Keeper}
+	// Review asks another keeper for its verdict on an appeal.
+	Review = RPC[JudgeRequest, JudgeReply]{"review", Keeper}
+)
+
+// These RPCs serve nodes that sell several devices. Each but DeviceStatus has a predecessor without the extra fields,
+// to which callers fall back.
+var (
+	// Gateway RPCs.
+	AdvertiseDevices = RPC[FeatureAdvert, AdvertReply]{"advertise/3", Anyone} // may set FeatureAdvert.More
+	NodeDevices      = RPC[NodesRequest, NodeInfo]{"nodes/2", Anyone}         // sets NodeInfo.More
+	DeviceOffers     = RPC[QuoteRequest, NodeOffer]{"offers/2", Anyone}       // sets NodeOffer.Devices
+
+	// Provider RPC with which the owner lists the node's devices.
+	DeviceStatus = RPC[StatusRequest, Device]{"devices", Operator}
+)
+
+// RPCs that read the ledger's current state from a keeper. Keepers below record.LevelCommerce may lack them.
+var (
+	// Facts reads items of that state.
+	Facts = RPC[FactsRequest, FactsReply]{"facts", Anyone}
+	// Admission fails with Denied unless a key may trade in a mesh that admits only invited members.
+	Admission = RPC[BalanceRequest, Ack]{"admission", Anyone}
+	// Parties completes the prefix of an ID.
+	Parties = RPC[PartiesRequest, PartiesReply]{"parties", Anyone}
+)
+
+// Gateways serve these RPCs for the models that members publish to the whole mesh.
+var (
+	Publish      = RPC[PublishRequest, Ack]{"publish", Anyone}     // the caller must have signed the publication
+	Unpublish    = RPC[UnpublishRequest, Ack]{"unpublish", Anyone} // callers remove only their own
+	Publications = RPC[Ack, Listing]{"publications", Anyone}
+	// Benchmarks returns the benchmarks of a provider's devices, from which a server estimates a model's speed.
+	Benchmarks = RPC[BenchmarksRequest, BenchmarksReply]{"benchmarks", Anyone}
+)
+
+// These RPCs find the providers that are near a tenant.
+var (
+	// Gateway RPCs. A gateway introduces only a tenant who has credits.
+	RTTSamples    = RPC[SamplesRequest, SamplesReply]{"rtt-samples", Gateway}
+	Nearest       = RPC[NearestRequest, NearestReply]{"nearest", Anyone}
+	IntroducePing = RPC[IntroducePingRequest, PingRoute]{"introduce-ping", Anyone}
+
+	// Provider RPCs. A provider answers the pings of gateways, and of tenants that a gateway has named with AllowPing.
+	AllowPing = RPC[AllowPingRequest, Candidates]{"allow-ping", Gateway}
+	Ping      = RPC[Echo, Echo]{"ping", Anyone}
+)
+
 // An Ack is an empty reply that indicates success.
 type Ack struct{}
-
-// A StatusRequest asks for a node's roles and status.
-type StatusRequest struct{}
-
-// A StatusReply holds a node's public status.
-type StatusReply struct {
-	ID      record.NodeID `cbor:"1,keyasint" json:"node"`
-	Version string        `cbor:"2,keyasint" json:"version"`
-	Roles   []string      `cbor:"3,keyasint" json:"roles"`
-	Mesh    record.Ref    `cbor:"4,keyasint" json:"mesh"`
-	Name    string        `cbor:"5,keyasint" json:"mesh_name"`
-	Addr    string        `cbor:"6,keyasint" json:"addr"`
-	Since   record.Millis `cbor:"7,keyasint" json:"since_ms"`
-	Offer   *Offer        `cbor:"8,keyasint,omitempty" json:"offer,omitempty"`
-	// Jobs is the number of unfinished jobs that the node supervises.
-	Jobs    uint32 `cbor:"9,keyasint,omitempty" json:"jobs"`
-	Entries uint64 `cbor:"10,keyasint,omitempty" json:"entries"`
-	// Ledger is the current ledger time, if the node is a keeper.
-	Ledger record.Millis `cbor:"11,keyasint,omitempty" json:"ledger_time_ms,omitempty"`
-}
-
-// An Offer describes what a provider currently sells.
-type Offer struct {
-	Device  record.Device   `cbor:"1,keyasint" json:"device"`
-	Ask     record.Amount   `cbor:"2,keyasint" json:"ask_ucr"` // price per device-hour
-	Region  string          `cbor:"3,keyasint,omitempty" json:"region,omitempty"`
-	Tiers   []record.Tier   `cbor:"4,keyasint" json:"tiers"`
-	Slots   uint32          `cbor:"5,keyasint" json:"slots"`
-	Leases  uint32          `cbor:"6,keyasint" json:"leases"` // number of running leases
-	Open    bool            `cbor:"7,keyasint" json:"open"`
-	Windows []record.Window `cbor:"8,keyasint,omitempty" json:"windows,omitempty"`
-	Done    uint64          `cbor:"9,keyasint" json:"done"` // leases ended since the node started
-	Grade   []string        `cbor:"10,keyasint,omitempty" json:"missing_layers,omitempty"`
-	State   string          `cbor:"11,keyasint,omitempty" json:"state,omitempty"` // such as free, draining or suspended
-	Why     string          `cbor:"12,keyasint,omitempty" json:"why,omitempty"`   // why the device is not free
-	// Measured is when the device's speed was last benchmarked, or zero if never.
-	Measured record.Millis `cbor:"13,keyasint,omitempty" json:"measured_unix_ms,omitempty"`
-}
-
-// A WishRequest carries an owner's command to a provider (a policy.OwnerCommand): 0 sell, 1 drain, 2 pause.
-type WishRequest struct {
-	Wish uint8 `cbor:"1,keyasint"`
-}
-
-// A MeshRequest asks for the mesh file.
-type MeshRequest struct{}
-
-// A MeshReply holds the signed mesh file.
-type MeshReply struct {
-	File record.Signed[record.Mesh] `cbor:"1,keyasint"`
-}

@@ -1,0 +1,229 @@
+package node_test
+
+import (
+	"context"
+	"maps"
+	"os"
+	"reflect"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"idlemesh/ledger/record"
+	"idlemesh/mesh"
+	"idlemesh/mesh/identity"
+	"idlemesh/mesh/meshtest"
+	"idlemesh/mesh/wire"
+)
+
+// rpcTable lists each RPC with the roles that may call it. A test in mesh/wire keeps it complete.
+const rpcTable = "../wire/testdata/rpcs.golden"
+
+// TestAuthorizationTable sends every RPC from every kind of caller to every kind of node. A node that serves the RPC
+// must refuse exactly the callers that have none of its roles. Handlers may refuse more; other tests cover that.
+func TestAuthorizationTable(t *testing.T) {
+	table := map[string][]string{}
+	for line := range strings.Lines(string(orFatal(os.ReadFile(rpcTable))(t))) {
+		fields := strings.Fields(line)
+		table[fields[0]] = fields[1:]
+	}
+	synctest.Test(t, func(t *testing.T) {
+		servers, callers, calls := authorizationMesh(t)
+		refusals := 0
+		for _, name := range slices.Sorted(maps.Keys(table)) {
+			i := slices.IndexFunc(calls, func(c rpcCall) bool { return c.name == name })
+			if i < 0 {
+				t.Errorf("%s has no request; add one to everyRPC", name)
+				continue
+			}
+			served := false
+			for server, id := range servers {
+				for _, c := range callers {
+					err := calls[i].send(t.Context(), c.endpoint, id)
+					if wire.IsUnknownRPC(err) {
+						break
+					}
+					if served = true; wire.Is(err, wire.Invalid) && strings.HasPrefix(err.Error(), name+": decode") {
+						t.Fatalf("the request in everyRPC is malformed: %v", err)
+					}
+					allowed := slices.Contains(table[name], "Anyone") || slices.Contains(table[name], c.role)
+					refused := wire.Is(err, wire.Denied) && strings.HasPrefix(err.Error(), name+": permission denied for ")
+					if refused == allowed || wire.IsUnreachable(err) {
+						t.Errorf("%s from %s to the %s = %v, but its roles are %v", name, c.name, server, err, table[name])
+					} else if refused {
+						refusals++
+					}
+				}
+			}
+			if !served {
+				t.Errorf("no node serves %s", name)
+			}
+		}
+		t.Logf("%d RPCs, %d refusals", len(table), refusals)
+	})
+}
+
+// An rpcCaller is a peer that has at most one role besides Anyone.
+type rpcCaller struct {
+	name, role string
+	endpoint   *mesh.Endpoint
+}
+
+// authorizationMesh starts a mesh whose gateways, keepers and providers are separate nodes, and runs a job on it. It
+// returns one node of each kind, a caller for each role, and requests about that job.
+func authorizationMesh(t *testing.T) (map[string]record.NodeID, []rpcCaller, []rpcCall) {
+	m := meshtest.NewLayout(t, meshtest.Layout{Keepers: 3, Gateways: 2, Separate: true}, seller(10, 0), seller(20, 0))
+	operator, stranger := meshtest.NewKey(t), meshtest.NewKey(t)
+	servers := map[string]record.NodeID{}
+	for name, n := range map[string]*meshtest.Node{"gateway": m.Gate, "keeper": m.Keepers[1], "provider": m.Sellers[1]} {
+		n.Stop()
+		n.Config.Operator, n.Config.Auditor, servers[name] = operator.ID(), n.Config.Keeper, n.Key.ID()
+		n.Start()
+	}
+	time.Sleep(10 * time.Second)
+	c := m.FundedClient()
+	orFatal(c.Deposit(t.Context(), stranger.ID(), record.Credit, "stranger"))(t)
+	request := orFatal(c.Prepare(t.Context(), steps(1)))(t)
+	settled := first(watchToEnd(t, c, orFatal(c.Send(t.Context(), request))(t).Job), wire.Settled)
+	if settled.Node != m.Sellers[0].Key.ID() {
+		t.Fatalf("the job did not run on the cheaper provider: %+v", settled)
+	}
+	// These nodes stop, so that the test is the only user of their keys.
+	gateway, keeper, provider := m.Keepers[0], m.Keepers[2], m.Sellers[0]
+	for _, n := range []*meshtest.Node{gateway, keeper, provider} {
+		n.Stop()
+	}
+	time.Sleep(5 * time.Second)
+	return servers, []rpcCaller{
+		{"another tenant", "", m.Endpoint(stranger)},
+		{"the job's provider", "", m.Endpoint(provider.Key)},
+		{"a keeper", "Keeper", m.Endpoint(keeper.Key)},
+		{"a gateway", "Gateway", m.Endpoint(gateway.Key)},
+		{"the operator", "Operator", m.Endpoint(operator)},
+		{"the job's tenant", "Owner", m.Endpoint(m.Tenant)},
+	}, everyRPC(t, m.Tenant, request.Job, *settled.Receipt)
+}
+
+// An rpcCall sends one request, and returns the error of the first reply.
+type rpcCall struct {
+	name string
+	send func(ctx context.Context, from *mesh.Endpoint, to record.NodeID) error
+}
+
+func rpcCallOf[Q, R any](v wire.RPC[Q, R], q Q) rpcCall {
+	name := reflect.ValueOf(v).FieldByName("name").String()
+	return rpcCall{name, func(ctx context.Context, from *mesh.Endpoint, to record.NodeID) error {
+		ctx, cancel := context.WithTimeout(ctx, 2*time.Second) // A refusal is immediate, but a handler may wait.
+		defer cancel()
+		return upgradeError(ctx, from, to, v, q) // Unlike Call, Upgrade never reuses a stream that a handler took over.
+	}}
+}
+
+func signed[T record.Record](t *testing.T, key identity.Key, v T) record.Signed[T] {
+	return orFatal(record.Sign(key, v))(t)
+}
+
+// everyRPC returns a call for each RPC. A node decodes a request before it authorizes it, so all signed records are
+// present. Requests that have an owner name the given job.
+func everyRPC(
+	t *testing.T, key identity.Key, job record.Signed[record.Job], receipt record.Signed[record.Receipt],
+) []rpcCall {
+	ref, lease := job.Ref(), signed(t, key, record.Lease{Bid: signed(t, key, record.Bid{})})
+	advert, reservation := signed(t, key, record.Advert{}), signed(t, key, record.Reservation{})
+	return []rpcCall{
+		rpcCallOf(wire.AcceptRelay, wire.Relayed{}),
+		rpcCallOf(wire.Addresses, wire.AddressesRequest{}),
+		rpcCallOf(wire.Admission, wire.BalanceRequest{}),
+		rpcCallOf(wire.Advertise, wire.AdvertRequest{Advert: advert}),
+		rpcCallOf(wire.AdvertiseDevices, wire.FeatureAdvert{Advert: advert}),
+		rpcCallOf(wire.AdvertiseFeatures, wire.FeatureAdvert{Advert: advert}),
+		rpcCallOf(wire.Adverts, wire.AdvertsRequest{}),
+		rpcCallOf(wire.AllowPing, wire.AllowPingRequest{}),
+		rpcCallOf(wire.Append, wire.AppendRequest{}),
+		rpcCallOf(wire.Attend, wire.AttendRequest{}),
+		rpcCallOf(wire.Auctions, wire.AuctionsRequest{}),
+		rpcCallOf(wire.Audit, wire.AuditRequest{Job: job, Receipt: receipt}),
+		rpcCallOf(wire.Backup, wire.BackupRequest{}),
+		rpcCallOf(wire.Balance, wire.BalanceRequest{}),
+		rpcCallOf(wire.BeginChallenge, wire.ChallengeRequest{}),
+		rpcCallOf(wire.Benchmarks, wire.BenchmarksRequest{}),
+		rpcCallOf(wire.Book, record.Booking{Node: reservation, Tenant: reservation}),
+		rpcCallOf(wire.Cancel, wire.CancelRequest{Cancel: signed(t, key, record.Cancel{Job: ref})}),
+		rpcCallOf(wire.Chunks, wire.ChunksRequest{}),
+		rpcCallOf(wire.Claim, wire.Solicitation{Job: job}),
+		rpcCallOf(wire.Consistency, wire.ConsistencyRequest{}),
+		rpcCallOf(wire.Cosign, wire.CosignRequest{}),
+		rpcCallOf(wire.DeviceOffers, wire.QuoteRequest{}),
+		rpcCallOf(wire.DeviceStatus, wire.StatusRequest{}),
+		rpcCallOf(wire.Erase, wire.JobQuery{Job: ref}),
+		rpcCallOf(wire.Facts, wire.FactsRequest{}),
+		rpcCallOf(wire.Follow, wire.FollowRequest{}),
+		rpcCallOf(wire.Forget, wire.ForgetRequest{}),
+		rpcCallOf(wire.Forward, wire.InvokeRequest{Job: ref}),
+		rpcCallOf(wire.ForwardToRank, wire.InvokeRequest{Job: ref}),
+		rpcCallOf(wire.Gossip, wire.GossipPacket{}),
+		rpcCallOf(wire.GossipStream, wire.Ack{}),
+		rpcCallOf(wire.Head, wire.HeadRequest{}),
+		rpcCallOf(wire.Hello, wire.HelloRequest{}),
+		rpcCallOf(wire.Holders, wire.HoldersRequest{}),
+		rpcCallOf(wire.HostPool, wire.HostPoolRequest{}),
+		rpcCallOf(wire.Identify, wire.Ack{}),
+		rpcCallOf(wire.Introduce, wire.IntroduceRequest{Job: ref}),
+		rpcCallOf(wire.IntroduceHolder, wire.IntroduceHolderRequest{}),
+		rpcCallOf(wire.IntroducePing, wire.IntroducePingRequest{}),
+		rpcCallOf(wire.IntroduceRank, wire.IntroduceRequest{Job: ref}),
+		rpcCallOf(wire.Invoke, wire.InvokeRequest{Job: ref}),
+		rpcCallOf(wire.Jobs, wire.JobsRequest{}),
+		rpcCallOf(wire.Judge, wire.JudgeRequest{}),
+		rpcCallOf(wire.LimitSpeed, wire.SpeedLimit{}),
+		rpcCallOf(wire.Members, wire.MembersRequest{}),
+		rpcCallOf(wire.MeshFile, wire.MeshRequest{}),
+		rpcCallOf(wire.MeshFile2, wire.MeshRequest{}),
+		rpcCallOf(wire.Nearest, wire.NearestRequest{}),
+		rpcCallOf(wire.NodeDevices, wire.NodesRequest{}),
+		rpcCallOf(wire.Nodes, wire.NodesRequest{}),
+		rpcCallOf(wire.Offers, wire.QuoteRequest{}),
+		rpcCallOf(wire.Opening, wire.JudgeRequest{}),
+		rpcCallOf(wire.Outlook, wire.QuoteRequest{}),
+		rpcCallOf(wire.Parties, wire.PartiesRequest{}),
+		rpcCallOf(wire.Paths, wire.PathsRequest{}),
+		rpcCallOf(wire.Pay, wire.PayRequest{}),
+		rpcCallOf(wire.Peers, wire.PeersRequest{}),
+		rpcCallOf(wire.Ping, wire.Echo{}),
+		rpcCallOf(wire.Prove, wire.ProveRequest{}),
+		rpcCallOf(wire.Proxied, wire.ProxyRequest{}),
+		rpcCallOf(wire.Proxy, wire.ProxyRequest{}),
+		rpcCallOf(wire.Publications, wire.Ack{}),
+		rpcCallOf(wire.Publish, wire.PublishRequest{Model: signed(t, key, wire.Publication{})}),
+		rpcCallOf(wire.Punch, wire.PunchRequest{}),
+		rpcCallOf(wire.Query, wire.QueryRequest{}),
+		rpcCallOf(wire.Quorum, wire.QuorumRequest{}),
+		rpcCallOf(wire.Quote, wire.QuoteRequest{}),
+		rpcCallOf(wire.RTTSamples, wire.SamplesRequest{}),
+		rpcCallOf(wire.Recompute, wire.RecomputeRequest{Job: job, Lease: lease}),
+		rpcCallOf(wire.Relay, wire.RelayRequest{Job: ref}),
+		rpcCallOf(wire.Release, wire.ReleaseRequest{}),
+		rpcCallOf(wire.Releases, wire.ReleasesRequest{}),
+		rpcCallOf(wire.Request, wire.ServiceRequest{Job: ref}),
+		rpcCallOf(wire.Review, wire.JudgeRequest{}),
+		rpcCallOf(wire.Routes, wire.RoutesRequest{Job: ref}),
+		rpcCallOf(wire.Seat, wire.SeatRequest{Seating: signed(t, key, wire.MembershipChange{})}),
+		rpcCallOf(wire.Serve, wire.TaskRequest{}),
+		rpcCallOf(wire.Share, wire.ShareRequest{}),
+		rpcCallOf(wire.Solicit, wire.Solicitation{Job: job}),
+		rpcCallOf(wire.Start, wire.StartRequest{Lease: lease}),
+		rpcCallOf(wire.Status, wire.StatusRequest{}),
+		rpcCallOf(wire.StepChallenge, wire.ChallengeStep{}),
+		rpcCallOf(wire.Stop, wire.StopRequest{}),
+		rpcCallOf(wire.Submit, wire.JobRequest{Job: job}),
+		rpcCallOf(wire.Tasks, wire.JobQuery{Job: ref}),
+		rpcCallOf(wire.Tender, wire.TenderRequest{}),
+		rpcCallOf(wire.Tile, wire.TileRequest{}),
+		rpcCallOf(wire.Unpublish, wire.UnpublishRequest{}),
+		rpcCallOf(wire.Vacancies, wire.VacancyRequest{}),
+		rpcCallOf(wire.Watch, wire.WatchRequest{Job: ref}),
+		rpcCallOf(wire.Wish, wire.WishRequest{}),
+	}
+}
