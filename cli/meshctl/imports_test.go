@@ -129,6 +129,33 @@ func TestImportGraph(t *testing.T) {
 	checkGenerated(t, "testdata/imports.golden", text.String())
 }
 
+// TestPublicPackages pins the packages that other modules can import, because their exported names must stay
+// compatible. The flag -update leaves the list alone, so that a package becomes public only by a deliberate edit.
+func TestPublicPackages(t *testing.T) {
+	const list = "testdata/public-packages.txt"
+	public := map[string]bool{}
+	walkSources(t, func(name, path string) error {
+		file, err := parser.ParseFile(token.NewFileSet(), path, nil, parser.PackageClauseOnly)
+		if err == nil && file.Name.Name != "main" && !slices.Contains(strings.Split(name, "/"), "internal") {
+			public[name] = true
+		}
+		return err
+	})
+	text, err := os.ReadFile(list)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, name := range strings.Fields(string(text)) {
+		if !public[name] {
+			t.Errorf("%s is no longer public, which breaks its importers; keep aliases in its deprecated.go", name)
+		}
+		delete(public, name)
+	}
+	for _, name := range slices.Sorted(maps.Keys(public)) {
+		t.Errorf("%s is a new public package; move it under internal/, or add it to %s if users need it", name, list)
+	}
+}
+
 // TestPackageMap keeps the package map in docs/architecture.md equal to the package comments.
 func TestPackageMap(t *testing.T) {
 	const path, begin, end = repoRoot + "/docs/architecture.md", "<!-- package map -->\n", "<!-- end of package map -->"
@@ -169,20 +196,14 @@ func TestPackageMap(t *testing.T) {
 // imports under all build tags, and makes the go test cache notice changes to any file.
 func loadImportGraph(t *testing.T) importGraph {
 	graph := importGraph{}
-	err := filepath.WalkDir(repoRoot, func(path string, d fs.DirEntry, err error) error {
-		if err == nil && d.IsDir() && path != repoRoot && outsideModule(path) {
-			return filepath.SkipDir
-		}
-		if err != nil || filepath.Ext(path) != ".go" || strings.HasSuffix(path, "_test.go") ||
-			d.Name() == "deprecated.go" {
-			return err
+	walkSources(t, func(name, path string) error {
+		if filepath.Base(path) == "deprecated.go" {
+			return nil
 		}
 		file, err := parser.ParseFile(token.NewFileSet(), path, nil, parser.ImportsOnly|parser.ParseComments)
 		if err != nil {
 			return err
 		}
-		dir, _ := filepath.Rel(repoRoot, filepath.Dir(path))
-		name := filepath.ToSlash(dir)
 		if !slices.Contains(layers, layerOf(name)) {
 			t.Errorf("%s is outside the directories %q", path, layers)
 		}
@@ -198,10 +219,24 @@ func loadImportGraph(t *testing.T) importGraph {
 		}
 		return nil
 	})
+	return graph
+}
+
+// walkSources calls visit for each Go file of this module that is not a test, with the name of its package's directory.
+func walkSources(t *testing.T, visit func(name, path string) error) {
+	err := filepath.WalkDir(repoRoot, func(path string, d fs.DirEntry, err error) error {
+		if err == nil && d.IsDir() && path != repoRoot && outsideModule(path) {
+			return filepath.SkipDir
+		}
+		if err != nil || filepath.Ext(path) != ".go" || strings.HasSuffix(path, "_test.go") {
+			return err
+		}
+		dir, _ := filepath.Rel(repoRoot, filepath.Dir(path))
+		return visit(filepath.ToSlash(dir), path)
+	})
 	if err != nil {
 		t.Fatal(err)
 	}
-	return graph
 }
 
 // outsideModule reports whether the go command would ignore dir: it is hidden, test data or another module.
