@@ -41,8 +41,8 @@ func TestEscrowOutlivesItsGateway(t *testing.T) {
 	}
 }
 
-// Gateway b restarts and then sees a deposit, so that it may be reading the log from a's keeper when a dies. It must
-// still take a funded tenant's jobs.
+// Gateway b must take a funded tenant's jobs if a dies just after b's restart. Which keeper b then reads the log from
+// is a matter of timing; TestGatewayOutlivesTheKeeperThatItFollows in mesh/node covers the loss of that keeper.
 func TestSecondGatewayTakesJobs(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, "meshctl", 2, false)
@@ -52,7 +52,6 @@ func TestSecondGatewayTakesJobs(t *testing.T) {
 	c.run("t", "submit", hello)
 	c.stopNode("b", syscall.SIGTERM)
 	c.startNode("b")
-	time.Sleep(3700 * time.Millisecond)
 	c.run("a", "account", "deposit", c.run("t", "key", "show", "-o", "name"), "1", "--external", "later")
 	c.stopNode("a", syscall.SIGKILL)
 	for range 8 {
@@ -93,10 +92,18 @@ func TestRollingUpgrade(t *testing.T) {
 		}
 		time.Sleep(3 * time.Second)
 	}
+	// An old release that already has the latest feature level leaves mesh upgrade nothing to refuse.
+	var levels struct {
+		Level  int
+		Latest int `json:"latest_level"`
+	}
+	c.party("new").binary = "meshctl"
+	c.run("new", "mesh", "join", c.join)
+	c.decode(&levels, "new", "mesh", "upgrade", "--dry-run")
 	load := c.startLoad(map[string]int{"t1": 1, "t2": 1})
 	var long sync.WaitGroup
 	for _, name := range []string{"t1", "c", "p1", "a", "b", "p2"} {
-		if c.parties["t1"].binary != old && c.parties["a"].binary != old {
+		if levels.Level < levels.Latest && c.parties["t1"].binary != old && c.parties["a"].binary != old {
 			if _, err := c.try("a", "mesh", "upgrade"); err == nil {
 				t.Fatalf("the mesh was upgraded while %s ran the old release", name)
 			}

@@ -3,6 +3,7 @@ package node_test
 import (
 	"bytes"
 	"context"
+	"fmt"
 	"io"
 	"os"
 	"path/filepath"
@@ -227,6 +228,36 @@ func TestSubmissionFailsOver(t *testing.T) {
 		if out := stdoutOf(t, c, first(watchToEnd(t, c, late.Job), wire.Settled).Receipt); out != "done\n" {
 			t.Errorf("the output is %q", out)
 		}
+	})
+}
+
+// A gateway must take a funded tenant's jobs right after the keeper that streams the log to it has crashed. A gateway
+// leaves a keeper only when the stream fails, so crashing each keeper in turn is certain to hit that one.
+func TestGatewayOutlivesTheKeeperThatItFollows(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := meshtest.NewLayout(t, meshtest.Layout{Keepers: 3, Gateways: 2, Separate: true}, seller(10, 0))
+		m.FundedClient()
+		second, keepers := m.Keepers[0], m.Keepers[1:]
+		second.Stop()
+		second.Start()
+		c := m.ClientOf(second)
+		for i, keeper := range keepers {
+			time.Sleep(10 * time.Second)
+			orFatal(c.Deposit(t.Context(), c.ID(), record.Credit, fmt.Sprint("deposit ", i)))(t)
+			if keeper.Crash(); i == 0 {
+				m.Gate.Crash()
+			}
+			begin := time.Now()
+			for range 3 {
+				succeed(t, c, submit(t, c, steps(1)), 1)
+			}
+			// QUIC alone would need 30 seconds to notice the crash.
+			if took := time.Since(begin); took > 20*time.Second {
+				t.Errorf("three jobs took %v after the crash of keeper %d", took, i)
+			}
+			keeper.Restart()
+		}
+		m.Verify()
 	})
 }
 
