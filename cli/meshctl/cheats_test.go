@@ -55,19 +55,31 @@ type processMesh struct {
 }
 
 func newProcessMesh(t *testing.T) *processMesh {
-	data := os.Getenv("IDLEMESH_TESTDATA")
-	if data == "" {
-		t.Skip("IDLEMESH_TESTDATA is not set: no model to run")
-	}
 	m := &processMesh{T: t, dir: t.TempDir()}
 	module, model := filepath.Join(m.dir, "generate.wasm"), filepath.Join(m.dir, "model.gguf")
 	err := errors.Join(os.WriteFile(module, meshtest.BuildExample(t, "generate", "c-shared"), 0o600),
-		os.WriteFile(model, modeltest.Stories(t, filepath.Join(data, "models"), gguf.Q8), 0o600))
+		os.WriteFile(model, storyModel(t), 0o600))
 	if err != nil {
 		t.Fatal(err)
 	}
 	m.generate = []string{"submit", module, "--input", "model=" + model, "--max-price", "100", "-o", "json"}
 	return m
+}
+
+// storyModel returns stories260K from IDLEMESH_TESTDATA. Without that data, it returns random weights of about the
+// same shape, which suffice because a check compares kernel results and not text.
+func storyModel(t *testing.T) []byte {
+	if data := os.Getenv("IDLEMESH_TESTDATA"); data != "" {
+		return modeltest.Stories(t, filepath.Join(data, "models"), gguf.Q8)
+	}
+	var file bytes.Buffer
+	random := modeltest.Model{
+		Family: "llama", Dim: 64, Hidden: 192, Layers: 5, Heads: 8, KVHeads: 4, Head: 8, Vocab: 512, Type: gguf.Q8,
+	}
+	if err := random.Write(&file); err != nil {
+		t.Fatal(err)
+	}
+	return file.Bytes()
 }
 
 func (m *processMesh) try(home string, args ...string) (stdout, stderr string, err error) {

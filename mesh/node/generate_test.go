@@ -9,6 +9,9 @@ import (
 	"strings"
 	"testing"
 
+	"idlemesh/gpu/model/gguf"
+	"idlemesh/gpu/model/llm"
+	"idlemesh/gpu/model/modeltest"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/client"
 	"idlemesh/mesh/node"
@@ -21,6 +24,35 @@ func TestGenerate(t *testing.T) {
 	if os.Getenv("IDLEMESH_TESTDATA") == "" {
 		t.Skip("IDLEMESH_TESTDATA is not set: no model to run")
 	}
+	var prompts, wants [2]string
+	for i := range prompts {
+		prompts[i] = strings.TrimSuffix(read(t, models, fmt.Sprintf("greedy-%d.prompt", i)), "\n")
+		wants[i] = read(t, models, fmt.Sprintf("greedy-%d.txt", i))
+	}
+	checkGeneration(t, prompts, wants, file("model", models, "stories260K.bin"), file("tokenizer", models, "tok512.bin"))
+}
+
+// TestGenerateWithRandomWeights needs no data. It compares the job's output with that of the engine outside the sandbox.
+func TestGenerateWithRandomWeights(t *testing.T) {
+	var model bytes.Buffer
+	must(t, modeltest.Small("llama", gguf.Q8).Write(&model))
+	prompts, wants := [2]string{"Once upon a time", "The dog"}, [2]string{}
+	for i, prompt := range prompts {
+		file := io.NewSectionReader(bytes.NewReader(model.Bytes()), 0, int64(model.Len()))
+		m := orFatal(llm.LoadInput(modeltest.NewDevice(t, model.Bytes()), "model", file, 200))(t)
+		tokens := orFatal(llm.Generate(m, m.Tokenizer, prompt, 200, llm.SamplingParams{}, func(piece string, _ int) error {
+			wants[i] += piece
+			return nil
+		}))(t)
+		if wants[i] += "\n"; tokens < 20 {
+			t.Fatalf("the model stops after %d tokens, which is too few to compare", tokens)
+		}
+	}
+	checkGeneration(t, prompts, wants, bytesInput("model", model.Bytes()))
+}
+
+// checkGeneration runs the module generate as a job, and checks its 200 greedy steps for each prompt.
+func checkGeneration(t *testing.T, prompts, wants [2]string, inputs ...client.Input) {
 	s := newSolo(t)
 	s.start(t, node.Config{})
 	defer s.stop()
@@ -28,13 +60,7 @@ func TestGenerate(t *testing.T) {
 		t.Fatal(err)
 	}
 	wasm := example(t, "generate")
-	var prompts, wants [2]string
-	for i := range prompts {
-		prompts[i] = strings.TrimSuffix(read(t, models, fmt.Sprintf("greedy-%d.prompt", i)), "\n")
-		wants[i] = read(t, models, fmt.Sprintf("greedy-%d.txt", i))
-	}
 	flags := []string{"-steps", "200", "-temperature", "0"}
-	inputs := []client.Input{file("model", models, "stories260K.bin"), file("tokenizer", models, "tok512.bin")}
 	lines := client.Input{Name: "prompts", Open: func() (io.ReadCloser, error) {
 		return io.NopCloser(strings.NewReader(prompts[1] + "\n\n" + prompts[0] + "\n")), nil
 	}}

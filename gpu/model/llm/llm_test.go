@@ -86,11 +86,14 @@ func TestGreedy(t *testing.T) {
 }
 
 func TestSeedsRepeatAndDiffer(t *testing.T) {
-	dir := models(t)
+	file := randomGGUF(t, "llama", nil)
 	write := func(seed uint64) string {
-		m, tok := load(t, dir, 40)
+		m, err := loadFile(t, file, 40)
+		if err != nil {
+			t.Fatal(err)
+		}
 		var got strings.Builder
-		llm.Generate(m, tok, "Once", 40, llm.SamplingParams{Temperature: 1, TopP: 0.9, Seed: seed},
+		llm.Generate(m, m.Tokenizer, "Once", 40, llm.SamplingParams{Temperature: 1, TopP: 0.9, Seed: seed},
 			func(piece string, _ int) error {
 				got.WriteString(piece)
 				return nil
