@@ -13,11 +13,11 @@ dist *targets:
 address path:
     .ci/address {{quote(path)}}
 
-# Run the tests
+# Run the quick tests
 test:
     go test ./...
 
-# Run all CI checks, or the named ones
+# Run the checks that the changes call for, or all, or the named ones
 [positional-arguments]
 check *names:
     .ci/check "$@"
@@ -28,19 +28,19 @@ installs:
 
 # Measure job latency and throughput
 bench:
-    go test -run '^$' -bench 'Submit|SeparateProvider' ./mesh/node
+    go test -tags slow -run '^$' -bench 'Submit|SeparateProvider' ./mesh/node
 
 # Count the copies that a gateway sends of a 200 MB input to 8 providers
 swarm:
-    IDLEMESH_INPUT_MB=200 go test -count=1 -v -run TestGatewaySendsAnInputOnce ./mesh/node
+    IDLEMESH_INPUT_MB=200 go test -tags slow -count=1 -v -run TestGatewaySendsAnInputOnce ./mesh/node
 
 # Measure ten gateways with many providers
 scale providers="5000":
-    IDLEMESH_PROVIDERS={{providers}} go test -run '^$' -bench Scale -benchtime 20x ./mesh/node
+    IDLEMESH_PROVIDERS={{providers}} go test -tags slow -run '^$' -bench Scale -benchtime 20x ./mesh/node
 
 # Call a service across every pair of open, NAT, symmetric NAT and UDP-blocked networks; needs root
-networks: build
-    .ci/networks bin/meshctl pairs
+networks:
+    .ci/networks pairs
 
 # Kill, freeze, partition and remove each role of a mesh of processes while 2,000 jobs run; needs root
 chaos:
@@ -48,7 +48,7 @@ chaos:
 
 # Run the seeded simulation of faults with many seeds
 simulate seeds="2000":
-    IDLEMESH_SEEDS={{seeds}} go test -count=1 -timeout 0 -run 'TestSimulation$' ./mesh/node
+    IDLEMESH_SEEDS={{seeds}} go test -tags slow -count=1 -timeout 0 -run 'TestSimulation$' ./mesh/node
 
 # Check that the simulation finds a planted bug for each of its invariants
 mutants:
@@ -80,7 +80,7 @@ oclgrind:
 
 # Compare a published model's logits on every backend, and move a generation between two of them
 exact:
-    .ci/exact full
+    .ci/exact logits migration neon
 
 # Run the NEON kernels and a job under qemu
 arm64:
@@ -96,39 +96,39 @@ devices:
 
 # Run a provider with each kind of cheat until it is caught
 cheats:
-    IDLEMESH_CHEATS=all go test -count=1 -timeout 1h -v -run TestCheats ./cli/meshctl
+    IDLEMESH_CHEATS=all go test -tags slow -count=1 -timeout 1h -v -run TestCheats ./cli/meshctl
 
 # Check many honest runs, none of which may fail
 honest runs="100000" device="cpu":
-    go test -count=1 -timeout 0 -run TestHonestRunsPass ./mesh/internal/check -checks {{runs}} -device {{device}}
+    go test -tags slow -count=1 -timeout 0 -run TestHonestRunsPass ./mesh/internal/check -checks {{runs}} -device {{device}}
 
 # Check a trained model under batching, preemption and failover
 honest-model checks="1000":
-    go test -count=1 -timeout 0 -v -run TestHonestModelRunsPass ./mesh/node -model-checks {{checks}}
+    go test -tags slow -count=1 -timeout 0 -v -run TestHonestModelRunsPass ./mesh/node -model-checks {{checks}}
 
 # Check generation and training on an inexact device, both honest and cheating
 inexact seeds="10":
-    go test -count=1 -timeout 0 -v -tags models -run TestInexactModels ./mesh/internal/check -inexact-seeds {{seeds}}
+    go test -tags slow,models -count=1 -timeout 0 -v -run TestInexactModels ./mesh/internal/check -inexact-seeds {{seeds}}
 
 # Simulate 90 days of each way to cheat
 incentives seeds="1000":
-    go test -count=1 -timeout 0 -v -run TestCheatingEarnsLess ./ledger/account -incentive-seeds {{seeds}}
+    go test -tags slow -count=1 -timeout 0 -v -run TestCheatingEarnsLess ./ledger/account -incentive-seeds {{seeds}}
 
 # Run the linters
 lint:
     .ci/lint
 
-# Run the race detector, including the slow tests that CI leaves out
+# Run the race detector, including the slow tests
 race:
-    IDLEMESH_RACE_ALL=1 .ci/race
+    .ci/race all
 
 # Check that the examples are deterministic, with more runs than in CI
 deterministic:
-    IDLEMESH_RUNS=3 go test -count=1 -run TestDeterministic ./sandbox
+    IDLEMESH_RUNS=3 go test -tags slow -count=1 -run TestDeterministic ./sandbox
 
 # Run every fuzz target for ten seconds
 fuzz:
-    .ci/fuzz
+    .ci/fuzz 10s
 
 # Start a local mesh of three nodes with simulated GPUs
 dev:
