@@ -6,7 +6,6 @@ import (
 	"errors"
 	"net"
 	"os/signal"
-	"path/filepath"
 	"reflect"
 	"sync/atomic"
 	"syscall"
@@ -56,8 +55,6 @@ func runModifiedNode(name, home string) error {
 	})
 	return n.Run(ctx)
 }
-
-func benchFile(home string) string { return filepath.Join(localnode.NodeBase(home), node.BenchFile) }
 
 type delayedConn struct{ net.PacketConn }
 

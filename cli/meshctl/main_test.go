@@ -29,7 +29,10 @@ func TestMain(m *testing.M) {
 	testscript.Main(m, map[string]func(){"meshctl": mainOrCheat})
 }
 
-func TestScripts(t *testing.T) {
+// TestScripts runs the quick scripts of single-node mode.
+func TestScripts(t *testing.T) { runScripts(t, "testdata") }
+
+func runScripts(t *testing.T, dir string) {
 	t.Parallel()
 	// Pass the real Go build cache to the scripts. Each script has its own HOME, so it would otherwise recompile the
 	// standard library.
@@ -38,7 +41,7 @@ func TestScripts(t *testing.T) {
 		t.Fatal(err)
 	}
 	testscript.Run(t, testscript.Params{
-		Dir:  "testdata",
+		Dir:  dir,
 		Cmds: map[string]func(*testscript.TestScript, bool, []string){"status": status, "setenv": setenv},
 		Setup: func(e *testscript.Env) error {
 			e.Setenv("IDLEMESH_HOME", filepath.Join(e.WorkDir, "home"))

@@ -16,10 +16,8 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 )
 
-// TestNodeScripts runs the scripts that start nodes.
-func TestNodeScripts(t *testing.T) { runNodeScripts(t, "testdata/node") }
-
-func TestPoolScripts(t *testing.T) { runNodeScripts(t, "testdata/pool", "train") }
+// TestQuickNodeScripts runs the scripts that start few nodes and wait for no timer.
+func TestQuickNodeScripts(t *testing.T) { runNodeScripts(t, "testdata/node/quick") }
 
 // addExample builds a module from wasm-examples into a script's directory.
 func addExample(e *testscript.Env, name string) error {

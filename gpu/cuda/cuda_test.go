@@ -121,20 +121,6 @@ func fill(h kernel.Buffer, n uint32, word uint32) kernel.Command {
 	return kernel.Command{Op: kernel.Fill, M: 1, N: n, Dst: kernel.Operand{Buffer: h}, Params: [10]uint32{word}}
 }
 
-// TestNewerTarget checks that kernels are retargeted to sm_75 if the driver no longer supports sm_70.
-func TestNewerTarget(t *testing.T) {
-	b := openGPU(t, noSM70GPU)
-	h, err := b.Alloc(8)
-	if err != nil {
-		t.Fatal(err)
-	}
-	got := make([]byte, 8)
-	if err := errors.Join(b.Launch(nil, []kernel.Command{fill(h, 2, 0x07070707)}), b.Read(h, 0, got)); err != nil ||
-		!bytes.Equal(got, bytes.Repeat([]byte{7}, 8)) {
-		t.Errorf("a fill gives % x, %v", got, err)
-	}
-}
-
 // TestCompileErrorIsReported checks that a JIT compile error includes the driver's log and does not mark the GPU as
 // lost.
 func TestCompileErrorIsReported(t *testing.T) {

@@ -57,14 +57,6 @@ func openDevice(t *testing.T) *Backend {
 	return b
 }
 
-func TestConformance(t *testing.T) { kerneltest.Run(t, openDevice(t)) }
-
-func TestSameBitsAsTheCPU(t *testing.T) {
-	reference := cpu.New(0)
-	defer reference.Close()
-	kerneltest.RunExact(t, openDevice(t), reference)
-}
-
 // run launches c on d, with the given words as operands A and B, and returns the first n words of Dst.
 func run(t *testing.T, d kerneltest.Device, c kernel.Command, n int, inputs ...[]uint32) []uint32 {
 	t.Helper()

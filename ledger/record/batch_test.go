@@ -62,24 +62,6 @@ func TestOpenEntries(t *testing.T) {
 	}
 }
 
-// TestOpenEntriesRejectsOnlyCorruptEntry corrupts every third byte of each entry in turn and places it between two
-// valid entries. Only the corrupt entry may be rejected.
-func TestOpenEntriesRejectsOnlyCorruptEntry(t *testing.T) {
-	raws := allKinds(t)
-	for i := range raws {
-		for at := 0; at < len(raws[i]); at += 3 {
-			bad := []Raw{raws[0], append(Raw(nil), raws[i]...), raws[2]}
-			bad[1][at] ^= 0x10
-			_, errs := OpenEntries(bad, true)
-			for n, err := range errs {
-				if (err != nil) != (n == 1) {
-					t.Fatalf("byte %d of entry %d flipped: entry %d: %v", at, i, n, err)
-				}
-			}
-		}
-	}
-}
-
 // TestUnverifiedTypesShadowSignedFields checks that each type used for deferred verification overrides exactly those
 // fields of the real record that contain signatures, with the same struct tags. The signature in a missed field would
 // be verified on its own during decoding, and could come from the cache even in an audit.

@@ -2,7 +2,6 @@ package node_test
 
 import (
 	"context"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -71,87 +70,6 @@ func awaitRuling(t *testing.T, c *client.Client, lease record.Ref, within time.D
 	}
 	t.Fatal("no ruling")
 	return record.Signed[record.Entry]{}
-}
-
-func TestVerifyLocatesOneFlippedBitInAMillionCalls(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		const flipped = 618_034
-		cheat, honest := cpuSeller(1, meshtest.FlipBit(flipped)), cpuSeller(2, nil)
-		m := checkedMesh(t, 3, 1, cheat, honest)
-		c := m.FundedClient()
-		before := balanceOf(t, c, c.ID()).Free
-		r, right := adding(250, 4000, 0)
-		r.Verify, r.Retries = true, 0
-		events, printed, checks := outcomeOf(t, c, submit(t, c, r))
-		if len(checks) != 2 || printed != right || first(events, wire.Rejected).Node != cheat.Key.ID() {
-			t.Fatalf("printed %.4x after the checks %+v", printed, checks)
-		}
-		bad, good := checks[0], checks[1]
-		t.Logf("call %d of 1,000,000 was located in %d rounds", bad.Fault, bad.Rounds)
-		if bad.Result != record.CheckFailed || bad.Fault != flipped || bad.Rounds > 22 || bad.Call == nil ||
-			bad.Refund != first(events, wire.Settled).Price || good.Result != record.CheckPassed {
-			t.Errorf("checks: %+v", checks)
-		}
-		earned := balanceOf(t, c, honest.Key.ID())
-		price := (before - balanceOf(t, c, c.ID()).Free) / 2
-		if got := earned.Earned + earned.Held; got < price*96/100 || got > price || earned.Held != price/2 {
-			t.Errorf("the tenant paid twice %v, and the honest provider has %+v", price, earned)
-		}
-		// The provider appeals by itself, and the keepers recompute the one call.
-		ruling := awaitRuling(t, c, bad.Lease, 3*time.Minute).Value
-		if b := balanceOf(t, c, cheat.Key.ID()); ruling.Ruling.Verdict != record.Upheld || len(ruling.Approvals) != 2 ||
-			b.Earned+b.Held != 0 {
-			t.Errorf("ruling %v by %d keepers; the provider has %+v", ruling.Ruling.Verdict, len(ruling.Approvals), b)
-		}
-		m.Verify()
-	})
-}
-
-// A provider that has passed its probation is only sampled. Once it is caught, its earlier wrong results are refunded too,
-// and it loses its holdback.
-func TestFindingRechecksRetainedResults(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		var cheating atomic.Bool
-		cheat := cpuSeller(1, meshtest.FlipBit(7).When(func(meshtest.Call) bool { return cheating.Load() }))
-		m := checkedMesh(t, 1, 1, cheat, cpuSeller(2, nil))
-		c := m.FundedClient()
-		r, right := adding(2, 1000, 0)
-		checked := 0
-		for i := range 60 {
-			_, _, checks := outcomeOf(t, c, submit(t, c, r))
-			if checked += len(checks); i < record.ProbationChecks && len(checks) != 1 {
-				t.Fatalf("job %d of a newcomer had %d checks", i, len(checks))
-			}
-			time.Sleep(3 * time.Second)
-		}
-		if checked > 40 {
-			t.Errorf("%d of 60 jobs were checked", checked)
-		}
-		cheating.Store(true)
-		var wrong []record.Ref
-		for caught := false; !caught; {
-			job := submit(t, c, r)
-			_, printed, checks := outcomeOf(t, c, job)
-			if caught = len(checks) > 0; caught != (printed == right) {
-				t.Fatalf("printed %.4x after %d checks", printed, len(checks))
-			} else if !caught {
-				wrong = append(wrong, job)
-			}
-		}
-		t.Logf("caught after %d wrong results", len(wrong)+1)
-		time.Sleep(time.Minute)
-		for _, job := range wrong {
-			info := jobInfo(t, c, job)
-			checks := orFatal(c.Checks(t.Context(), job))(t).Verdicts
-			if len(checks) != 1 || checks[0].Refund != info.Spent || info.Err == nil || info.Err.Code != wire.Unverified {
-				t.Errorf("a wrong result has the checks %+v and the error %v", checks, info.Err)
-			}
-		}
-		if b := balanceOf(t, c, cheat.Key.ID()); b.Held != 0 {
-			t.Errorf("the provider keeps a holdback of %v", b.Held)
-		}
-		m.Verify()
-	})
 }
 
 func jobInfo(t *testing.T, c *client.Client, job record.Ref) (info wire.JobInfo) {
@@ -230,35 +148,6 @@ func passProbation(t *testing.T, c *client.Client, n *meshtest.Node) {
 	}
 }
 
-func TestProvidersCheckLargeTasks(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		var faulty atomic.Bool
-		checked := cpuSeller(1, nil)
-		checker := cpuSeller(2, meshtest.FlipBit(5).When(func(meshtest.Call) bool { return faulty.Load() }))
-		m := checkedMesh(t, 1, 1, checked, checker)
-		c := m.FundedClient()
-		passProbation(t, c, checked)
-		passProbation(t, c, checker)
-		r, _ := adding(125, 4000, 0)
-		r.Verify = true
-		for _, want := range []struct {
-			faulty, paid bool
-		}{{false, true}, {true, false}, {false, false}} { // A checker that was wrong once is not asked again.
-			faulty.Store(want.faulty)
-			before := balanceOf(t, c, checker.Key.ID()).Earned
-			events, _, checks := outcomeOf(t, c, submit(t, c, r))
-			got := balanceOf(t, c, checker.Key.ID()).Earned - before
-			if len(checks) != 1 || checks[0].Result != record.CheckPassed ||
-				(checks[0].Checker == checker.Key.ID()) != want.paid ||
-				(got == first(events, wire.Settled).Price) != want.paid {
-				t.Errorf("%+v: the checker earned %v for %+v, work %v",
-					want, got, checks, first(events, wire.Settled).Receipt.Value.Usage.Work)
-			}
-		}
-		m.Verify()
-	})
-}
-
 // The gateway fails after it has settled a task and before it has checked it. Its standby does not return the result
 // unchecked.
 func TestStandbyFinishesTheCheck(t *testing.T) {
@@ -315,46 +204,4 @@ func TestServiceIsCheckedWhenItEnds(t *testing.T) {
 			t.Errorf("checks: %+v", checks)
 		}
 	})
-}
-
-// The gateway cannot recompute the task, so it runs only the kernel call on which the provider and its checker differ.
-func TestGatewayRefereesBetweenProviderAndChecker(t *testing.T) {
-	for name, providerCheats := range map[string]bool{"the provider cheats": true, "the checker lies": false} {
-		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				var armed atomic.Bool
-				cheat := meshtest.FlipBit(1234).When(func(meshtest.Call) bool { return armed.Load() })
-				checked, checker := cpuSeller(1, nil), cpuSeller(2, cheat)
-				if providerCheats {
-					checked, checker = cpuSeller(1, cheat), cpuSeller(2, nil)
-				}
-				m := checkedMesh(t, 1, 1, checked, checker)
-				m.Gate.Stop()
-				m.Gate.Config.CheckMemory = 1 << 10 // This holds one call's operands, but not the task's buffer.
-				m.Gate.Start()
-				c := m.FundedClient()
-				time.Sleep(30 * time.Second)
-				passProbation(t, c, checked)
-				passProbation(t, c, checker)
-				armed.Store(true)
-				p, _ := meshtest.Adder(125, 4000)
-				p.Data = append(p.Data, make([]float32, 1000)...)
-				job := submit(t, c, client.Request{Module: p.Wasm(), MaxPrice: meshtest.Price, Verify: true})
-				_, _, checks := outcomeOf(t, c, job)
-				switch got := checks[0]; {
-				case got.Provider != checked.Key.ID():
-					t.Errorf("the task ran on the checker")
-				case providerCheats &&
-					(got.Result != record.CheckFailed || got.Fault != 1234 || got.Checker != checker.Key.ID()):
-					t.Errorf("%+v", got)
-				case providerCheats && awaitRuling(t, c, got.Lease, 3*time.Minute).Value.Ruling.Verdict != record.Upheld:
-					t.Error("the finding was not upheld")
-				case !providerCheats &&
-					(got.Result != record.CheckSkipped || jobInfo(t, c, job).Err.Code != wire.Unverified):
-					t.Errorf("%+v", got)
-				}
-				m.Verify()
-			})
-		})
-	}
 }

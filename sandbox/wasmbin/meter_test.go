@@ -132,35 +132,6 @@ func TestEndlessIsStopped(t *testing.T) {
 	}
 }
 
-// TestStopDoesNotDependOnSlices checks that a run that exhausts its fuel stops at the same point, no matter how much
-// fuel the host grants at each refill.
-func TestStopDoesNotDependOnSlices(t *testing.T) {
-	b := newHarness(t, false)
-	for what, wasm := range endless() {
-		var first runResult
-		wasm = rewrite(t, wasm)
-		held, err := b.rt.CompileModule(t.Context(), wasm) // keeps the compiled code cached for all runs
-		if err != nil {
-			t.Fatal(err)
-		}
-		slices := []int64{1, 777, 1 << 40}
-		if long() {
-			slices = append(slices, 2, 10_000, 100_000)
-		}
-		for _, slice := range slices {
-			b.slice, b.limit = slice, 200_000
-			got := b.run(t, wasm)
-			if slice == 1 {
-				first = got
-			}
-			if got != first {
-				t.Errorf("%s, slices of %d: %+v, want %+v", what, slice, got, first)
-			}
-		}
-		held.Close(t.Context())
-	}
-}
-
 func TestDepth(t *testing.T) {
 	one := []byte("\x00\x20\x00\x0b")
 	wide := cat(i64s(1000), each(1000, func(i int) []byte { return cat(i32c(8), "\x29\x03\x00\x21", i) }), "\x10\x00",

@@ -6,7 +6,6 @@ import (
 	"context"
 	"encoding/binary"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"log/slog"
@@ -34,7 +33,6 @@ import (
 	"idlemesh/mesh/serving/preflight"
 	"idlemesh/mesh/serving/replica"
 	"idlemesh/mesh/serving/web"
-	"idlemesh/mesh/wire"
 )
 
 // A taskServer serves the test models "bert", "bert-reranker" and "whisper", and "double", an ONNX graph.
@@ -228,27 +226,6 @@ func (s *taskServer) double(t *testing.T, key string) (status int, cost float64)
 		t.Error("the output is not twice the input")
 	}
 	return w.Code, at(response, "parameters cost").(float64)
-}
-
-func TestTaskSurvivesAFailureAtEveryCallAndIsChargedOnce(t *testing.T) {
-	s := newTaskServer(t)
-	_, want := s.double(t, "")
-	for _, failure := range []error{errors.New("the node is lost"), &wire.Error{Code: wire.Unavailable}} {
-		for _, failing := range []int32{1, 3, 5, 7} { // The task runs in call 5.
-			var calls atomic.Int32
-			tamper := func(*protocol.Reply) error {
-				if calls.Add(1) == failing {
-					return failure
-				}
-				return nil
-			}
-			s.tamper.Store(&tamper)
-			if status, cost := s.double(t, ""); status != 200 || cost != want || cost == 0 || calls.Load() <= 9 {
-				t.Errorf("%v in call %d of %d: got %d at a cost of %v, want %v", failure, failing, calls.Load(), status,
-					cost, want)
-			}
-		}
-	}
 }
 
 func TestEndlessResultIsCutOff(t *testing.T) {

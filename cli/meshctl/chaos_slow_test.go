@@ -1,0 +1,373 @@
+//go:build slow && linux
+
+package main
+
+import (
+	"bufio"
+	"context"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	"idlemesh/gpu/model/gguf"
+	"idlemesh/gpu/model/modeltest"
+	"idlemesh/ledger/record"
+	"idlemesh/mesh/client"
+	"idlemesh/mesh/meshtest"
+	"idlemesh/mesh/serving/openai"
+	"idlemesh/mesh/wire"
+)
+
+// A load submits jobs with default flags and counts the outcomes.
+type load struct {
+	c           *cluster
+	short, long string // modules
+	stopped     atomic.Bool
+	running     sync.WaitGroup
+
+	mu     sync.Mutex
+	done   int
+	failed []error
+}
+
+// startLoad keeps the given number of short jobs in flight for each tenant.
+func (c *cluster) startLoad(inFlight map[string]int) *load {
+	l := &load{c: c, short: c.module("short", meshtest.Guest{Spin: 160_000_000, Says: "done\n"}.Wasm()),
+		long: c.module("long", meshtest.Guest{Steps: 12, Pause: time.Second, Spin: 20_000_000, Says: "done\n"}.Wasm())}
+	c.Cleanup(func() { l.stop() })
+	for tenant, n := range inFlight {
+		for range n {
+			l.running.Go(func() {
+				for !l.stopped.Load() {
+					l.submit(tenant, l.short)
+				}
+			})
+		}
+	}
+	return l
+}
+
+func (l *load) submit(tenant, module string) {
+	out, err := l.c.try(tenant, "submit", module)
+	if err == nil && !strings.HasPrefix(out, "done") {
+		err = fmt.Errorf("%s printed %q", module, out)
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.done++; err != nil {
+		l.failed = append(l.failed, fmt.Errorf("%s: %w", time.Now().Format(time.TimeOnly), err))
+	}
+}
+
+func (l *load) count() int {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.done
+}
+
+func (l *load) stop() (done int, failed []error) {
+	l.stopped.Store(true)
+	l.running.Wait()
+	return l.done, l.failed
+}
+
+// A chaos is a cluster under load, with the measurements of its faults.
+type chaos struct {
+	*cluster
+	load            *load
+	ledger          *client.Client
+	api             openai.Client
+	answer          string // the completion of an undisturbed mesh
+	submits, pauses []time.Duration
+	spares          int
+	tiny            int // number of jobs that were too small for a bill
+}
+
+// TestChaos kills, freezes, partitions and removes each role of a mesh of real processes, while two tenants submit jobs
+// and a model is served. IDLEMESH_CHAOS is the minimum number of jobs, and IDLEMESH_FAULTS may list the faults to
+// inject, such as "gateway:kill provider:freeze". The test needs root and its own network namespace; see .ci/chaos.
+//
+// Slow: It injects faults into a mesh of processes for minutes.
+func TestChaos(t *testing.T) {
+	jobs, err := strconv.Atoi(os.Getenv("IDLEMESH_CHAOS"))
+	if err != nil {
+		t.Skip("requires IDLEMESH_CHAOS: see .ci/chaos")
+	}
+	c := &chaos{cluster: newCluster(t, "meshctl", 3, true)}
+	c.nft("add table inet chaos; add chain inet chaos out { type filter hook output priority 0; };" +
+		"add chain inet chaos in { type filter hook input priority 0; }")
+	for i := range 6 {
+		c.addProvider(fmt.Sprint("p", i))
+	}
+	c.addTenant("t1", 2000)
+	c.addTenant("t2", 2000)
+	c.ledger = c.observer()
+	stopServing := c.serve("t1")
+	c.load = c.startLoad(map[string]int{"t1": 2, "t2": 2})
+	c.Logf("without a fault, submits took %v", c.timeSubmits())
+	faults := strings.Fields(os.Getenv("IDLEMESH_FAULTS"))
+	for _, kind := range []string{"kill", "freeze", "partition", "remove"} {
+		for _, role := range []string{"provider", "tenant", "keeper", "gateway"} {
+			if len(faults) == 0 || slices.Contains(faults, role+":"+kind) {
+				c.inject(role, kind)
+			}
+		}
+	}
+	for c.load.count() < jobs+jobs/100+c.tiny {
+		time.Sleep(time.Second)
+	}
+	done, failed := c.load.stop()
+	stopServing()
+	billed := c.checkLedger(c.ledger, "t1")
+	t.Logf("%d submits, %d failed, %d jobs with a bill", done, len(failed), billed)
+	t.Logf("p95 after a gateway was killed: a new submit takes %v (of %d), a running job is adopted in %v (of %d)",
+		p95(c.submits), len(c.submits), p95(c.pauses), len(c.pauses))
+	for _, err := range failed[:min(len(failed), 20)] {
+		t.Log(err)
+	}
+	if len(failed)*1000 > done || billed < jobs {
+		t.Errorf("want at most 0.1 %% of submits to fail, and at least %d bills", jobs)
+	}
+}
+
+func p95(all []time.Duration) time.Duration {
+	if len(all) == 0 {
+		return 0
+	}
+	return slices.Sorted(slices.Values(all))[len(all)*95/100].Round(10 * time.Millisecond)
+}
+
+func (c *chaos) nft(script string) {
+	if out, err := exec.Command("nft", script).CombinedOutput(); err != nil {
+		c.Fatalf("nft %s: %v: %s", script, err, out)
+	}
+}
+
+// serve starts meshctl serve with a small model of random weights, and records one completion.
+func (c *chaos) serve(tenant string) (stop func()) {
+	model := modeltest.Small("llama", gguf.Q4K)
+	model.Values = map[string]any{"tokenizer.chat_template": "{% for m in messages %}{{ m.content }};{% endfor %}"}
+	f, err := os.Create(filepath.Join(c.dir, "model.gguf"))
+	c.check(err)
+	c.check(model.Write(f))
+	c.check(f.Close())
+	c.run(tenant, "models", "add", f.Name(), "--name", "m")
+	cmd := c.command(context.Background(), tenant, "serve", "--http", "0", "-o", "name")
+	out, err := cmd.StdoutPipe()
+	c.check(err)
+	cmd.Stderr = c.logFile(tenant)
+	c.check(cmd.Start())
+	c.Cleanup(func() { cmd.Process.Kill() })
+	url, err := bufio.NewReader(out).ReadString('\n')
+	c.check(err)
+	c.api.URL = strings.TrimSpace(url)
+	c.answer, err = c.complete(func(string) {})
+	c.check(err)
+	return func() {
+		cmd.Process.Signal(os.Interrupt)
+		c.check(cmd.Wait())
+	}
+}
+
+func (c *chaos) complete(onToken func(string)) (string, error) {
+	a, err := c.api.Chat(c.Context(), map[string]any{"model": "m", "seed": 1, "max_tokens": 400,
+		"logit_bias": map[int]int{1: -100, 2: -100}, "messages": []map[string]string{{"role": "user", "content": "Hi"}},
+	}, onToken)
+	return a.Text, err
+}
+
+// inject applies one fault while long jobs and a completion are in progress, waits for them, and repairs the mesh.
+func (c *chaos) inject(role, kind string) {
+	var running sync.WaitGroup
+	from := c.head()
+	victim := c.chooseVictim(role, from, func() { running.Go(func() { c.load.submit("t1", c.load.long) }) })
+	streaming := make(chan struct{})
+	running.Go(func() {
+		first := sync.OnceFunc(func() { close(streaming) })
+		defer first()
+		if text, err := c.complete(func(string) { first() }); err != nil || text != c.answer {
+			c.Errorf("%s:%s: the completion differs or failed: %v", role, kind, err)
+		}
+	})
+	<-streaming
+	begin, heal := time.Now(), c.disrupt(victim, kind)
+	if role == "gateway" && (kind == "kill" || kind == "remove") {
+		c.measureFailover(begin, from)
+	}
+	time.Sleep(15*time.Second - time.Since(begin))
+	heal()
+	running.Wait()
+	c.Logf("%s %s:%s on %s, over after %v; %d submits so far", begin.Format(time.TimeOnly), role, kind, victim,
+		time.Since(begin).Round(time.Second), c.load.count())
+	c.until("three voting keepers", func() bool {
+		out, _ := c.try("t1", "mesh", "keeper", "list", "-o", "json")
+		return strings.Count(out, `"up": true`) == 3 && strings.Count(out, `"votes": true`) == 3
+	})
+}
+
+func (c *chaos) head() uint64 {
+	return c.entries(c.ledger, wire.QueryRequest{Reverse: true, Limit: 1})[0].Index
+}
+
+// chooseVictim starts long jobs, and returns a party of the given role on which one of them depends.
+func (c *chaos) chooseVictim(role string, from uint64, startLong func()) string {
+	for range 5 {
+		startLong()
+	}
+	if role == "tenant" {
+		return c.startDoomedTenant()
+	}
+	time.Sleep(2 * time.Second)
+	var long []wire.OpenRow
+	c.until("a long job's lease", func() bool {
+		long = c.runningLeases(from)
+		return len(long) > 0
+	})
+	switch role {
+	case "gateway":
+		return c.nameOf(long[0].By())
+	case "provider": // The replica's provider is chosen, so that the fault also hits the completion.
+		replica := c.runningLeases(0)[0].Value.Lease.Value.Bid.By()
+		onReplica := func(e wire.OpenRow) bool { return e.Value.Lease.Value.Bid.By() == replica }
+		c.until("a long job beside the replica", func() bool {
+			if slices.ContainsFunc(c.runningLeases(from), onReplica) {
+				return true
+			}
+			// The replica's provider is busy and therefore more expensive, so the others must fill up first.
+			for range 6 {
+				startLong()
+			}
+			time.Sleep(1500 * time.Millisecond)
+			return false
+		})
+		return c.nameOf(replica)
+	}
+	for k, err := range c.ledger.Keepers(c.Context()) {
+		if c.check(err); k.Leads {
+			return c.nameOf(k.ID)
+		}
+	}
+	c.Fatal("the keepers have no leader")
+	return ""
+}
+
+// runningLeases returns the leases since a log index that have run for over a second and not ended, oldest first.
+func (c *chaos) runningLeases(from uint64) (list []wire.OpenRow) {
+	for _, e := range c.entries(c.ledger, wire.QueryRequest{From: from}) {
+		var ended record.Ref
+		switch v := e.Value; {
+		case v.Lease != nil && time.Since(e.Time.Time()) > time.Second:
+			list = append(list, e)
+		case v.Settle != nil:
+			ended = v.Settle.Receipt.Value.Lease
+		case v.Cut != nil:
+			ended = v.Cut.Lease
+		}
+		list = slices.DeleteFunc(list, func(l wire.OpenRow) bool { return l.Value.Lease.Ref() == ended })
+	}
+	return list
+}
+
+// startDoomedTenant starts a third tenant whose process is a waiting submit. Its job must end without it.
+func (c *chaos) startDoomedTenant() string {
+	name := c.spare("t")
+	c.addTenant(name, 10)
+	p := c.party(name)
+	p.node = c.command(context.Background(), name, "submit", c.load.long)
+	c.check(p.node.Start())
+	time.Sleep(2 * time.Second)
+	return name
+}
+
+func (c *chaos) spare(prefix string) string {
+	c.spares++
+	return fmt.Sprint(prefix, "-spare", c.spares)
+}
+
+// disrupt applies a fault to a party and returns the function that repairs it.
+func (c *chaos) disrupt(victim, kind string) (heal func()) {
+	p := c.party(victim)
+	switch kind {
+	case "freeze":
+		c.check(p.node.Process.Signal(syscall.SIGSTOP))
+		return func() { c.check(p.node.Process.Signal(syscall.SIGCONT)) }
+	case "partition": // Every flow on which the party sends is marked, and marked flows are dropped in both directions.
+		c.nft(fmt.Sprintf("add rule inet chaos out meta skgid %d ct mark set %[1]d; "+
+			"add rule inet chaos in ct mark %[1]d drop", p.group))
+		return func() { c.nft("flush table inet chaos") }
+	}
+	c.stopNode(victim, syscall.SIGKILL)
+	switch {
+	case p.args == nil: // A tenant's submit is not restarted.
+		return func() {}
+	case kind == "kill":
+		return func() { c.startNode(victim) }
+	case slices.Contains(p.args, "--provider"):
+		return func() { c.addProvider(c.spare("p")) }
+	}
+	return func() { c.replaceMember(victim) }
+}
+
+// replaceMember replaces a keeper and gateway that is gone for good with a node that has a new key.
+func (c *chaos) replaceMember(victim string) {
+	old, name := c.run(victim, "key", "show", "--node", "-o", "name"), c.spare("k")
+	next := c.nodeKey(name) + "@" + c.addr(2+c.spares)
+	var keepers []string
+	for name, p := range c.parties {
+		if p.node != nil && slices.Contains(p.args, "--keeper") {
+			keepers = append(keepers, name)
+		}
+	}
+	for i, change := range [][]string{
+		{"mesh", "gateway", "add", next}, {"mesh", "gateway", "remove", old}, {"mesh", "keeper", "replace", old, next},
+	} {
+		approval := fmt.Sprint(name, "-approval", i)
+		c.run(keepers[0], append(change, "--approval-out", approval)...)
+		c.run(keepers[1], append(change, "--approve", "--approval", approval)...)
+	}
+	var shown struct{ Join string }
+	c.decode(&shown, keepers[1], "mesh", "show")
+	c.join = shown.Join
+	c.startNode(name, "--keeper", "--gateway", "--join", c.join)
+}
+
+// timeSubmits starts a submit every 300 ms and returns how long each took. Its jobs are tiny, because ten more of the
+// load's jobs would measure the queue for this machine's cores.
+func (c *chaos) timeSubmits() []time.Duration {
+	tiny := c.module("tiny", meshtest.Guest{Spin: 20_000_000, Says: "done\n"}.Wasm())
+	var wg sync.WaitGroup
+	took := make([]time.Duration, 10)
+	for i := range took {
+		wg.Go(func() {
+			begin := time.Now()
+			c.load.submit("t2", tiny)
+			took[i] = time.Since(begin).Round(10 * time.Millisecond)
+		})
+		time.Sleep(300 * time.Millisecond)
+	}
+	wg.Wait()
+	c.tiny += len(took)
+	return took
+}
+
+// measureFailover times submits that start just after a gateway was killed, and the takeover of its jobs.
+func (c *chaos) measureFailover(killed time.Time, from uint64) {
+	took := c.timeSubmits()
+	c.Logf("submits that began every 300 ms after the kill took %v", took)
+	c.submits = append(c.submits, took...)
+	time.Sleep(12*time.Second - time.Since(killed))
+	for _, e := range c.entries(c.ledger, wire.QueryRequest{From: from, Kind: record.TypeAdopt}) {
+		if pause := e.Time.Time().Sub(killed); pause > 0 {
+			c.pauses = append(c.pauses, pause)
+		}
+	}
+}

@@ -1,0 +1,91 @@
+//go:build slow && linux && cgo
+
+package cuda_test
+
+import (
+	"strings"
+	"testing"
+
+	"idlemesh/gpu/cuda"
+	"idlemesh/gpu/internal/selftest"
+	"idlemesh/gpu/internal/simt"
+	"idlemesh/gpu/kernel"
+)
+
+// Slow: PoCL needs minutes to compile every kernel for the fake driver.
+func TestConformance(t *testing.T) { conform(t, openGPU(t, healthyGPU)) }
+
+// The portable twins are slower than the plain kernels, so the trials must find them right and still reject most.
+//
+// Slow: PoCL compiles every fast kernel for the fake driver.
+func TestEveryFastKernelPassesItsTrial(t *testing.T) {
+	reported := 0
+	choices, err := openGPU(t, healthyGPU).Choices(func(int, int, string) { reported++ })
+	if err != nil || reported != len(choices) || len(choices) != len(simt.FastNames()) {
+		t.Fatalf("%d choices, %d reports, %v", len(choices), reported, err)
+	}
+	for _, c := range choices {
+		if c.Used != (c.Speedup > 1) || (c.Speedup == 0) != (c.Name == simt.CuBLAS) {
+			t.Errorf("%+v", c)
+		}
+	}
+}
+
+// Slow: PoCL compiles the kernels of the trials for the fake driver.
+func TestAWrongFastKernelIsNotUsed(t *testing.T) {
+	openGPU(t, healthyGPU)
+	b, err := cuda.OpenLibrary(driver(t, `-DSKIPPED_KERNEL="gemv"`), healthyGPU)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer b.Close()
+	if err := selftest.Verify(b); err != nil {
+		t.Error(err)
+	}
+	if c := b.Choose("gemv__Q4_K"); c.Used || !strings.Contains(c.Reason, "wrong") {
+		t.Errorf("%+v", c)
+	}
+	if b.Force("gemv__Q4_K"); selftest.Verify(b) == nil {
+		t.Error("the self-test passes with the wrong kernel")
+	}
+}
+
+// cuBLAS must agree with the built-in kernel, and only relaxed commands may reach it.
+//
+// Slow: PoCL compiles the GEMM kernels for the fake driver.
+func TestCuBLAS(t *testing.T) {
+	lib, own := driver(t), openGPU(t, healthyGPU)
+	gemm := func(op kernel.Op) *selftest.Case {
+		return selftest.NewCase("gemm", selftest.Ordinary, kernel.Command{Op: op, M: 9, N: 40, K: 70})
+	}
+	want, err := gemm(kernel.Gemm).Run(own)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, tc := range []struct{ library, reason string }{
+		{library(t, "libcublas"), ""}, {library(t, "libcublas", "-DWRONG"), "wrong"}, {"libnone.so", "not installed"},
+	} {
+		b, err := cuda.OpenLibrary(lib, healthyGPU, tc.library)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer b.Close()
+		if _, err := b.Alloc(1); err != nil {
+			t.Fatal(err)
+		}
+		if c := b.Choose(simt.CuBLAS); !strings.Contains(c.Reason, tc.reason) || (c.Speedup > 0) != (tc.reason == "") {
+			t.Errorf("want the reason %q: %+v", tc.reason, c)
+		}
+		if tc.reason == "not installed" {
+			continue
+		}
+		b.Force(simt.CuBLAS)
+		if got, err := gemm(kernel.Gemm).Run(b); err != nil || selftest.Compare(got, want, 0) != nil {
+			t.Errorf("gemm is not exact: %v", err)
+		}
+		got, err := gemm(kernel.GemmFast).Run(b)
+		if err != nil || (selftest.Compare(got, want, 0x1p-16) == nil) != (tc.reason == "") {
+			t.Errorf("gemm_fast does not have the result of the library (%q): %v", tc.reason, err)
+		}
+	}
+}
