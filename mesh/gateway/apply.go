@@ -4,80 +4,60 @@ import (
 	"slices"
 
 	"idlemesh/ledger/record"
+	"idlemesh/mesh/gateway/internal/follower"
 	"idlemesh/mesh/plan"
 	"idlemesh/mesh/wire"
 )
 
-// The apply method updates the gateway's state with the next ledger entry. It handles old and new entries from all
+// apply updates the gateway's state with the next ledger entry. It handles old and new entries from all
 // authors. No other code changes the job, task and lease state that comes from the ledger.
-func (g *Gateway) apply(e entry) {
-	g.market.apply(e, g.cfg.Mesh.Params)
-	g.applyEvidence(e)
-	g.bookings.apply(e)
-	g.applyChecks(e)
-	if e.Job != nil {
-		g.storage.claimBody(*e.Job)
-	}
-	if e.Own != nil && e.Own.Node == nil {
-		g.admitted.Clear()
-	}
-	if e.Upgrade != nil {
-		g.upgradedTo.Store(uint32(e.Upgrade.Level))
-	}
-	if e.Membership != nil {
-		for _, x := range e.Membership.Gateways {
-			g.listed.Store(x.Key.ID(), true)
-		}
-	}
+func (g *Gateway) apply(e follower.Entry) {
+	g.fleet.Apply(e)
+	g.reservations.Apply(e)
+	g.verifier.Apply(e)
+	g.storage.Apply(e)
 	j := g.jobOf(e)
 	if j == nil {
 		return
 	}
-	now := e.time
-	select {
-	case <-g.ready:
-		now = g.now()
-	default:
+	now := e.Time
+	if g.env.IsReady() {
+		now = g.env.Now()
 	}
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	if ended := j.endedLocked(); !g.applyToJobLocked(j, e, now) || ended && e.Check != nil {
+	if was := j.state; !g.applyToJobLocked(j, e, now) || was == ended && e.Check != nil {
 		return
 	}
-	role := j.roleLocked(g.log.self)
 	g.reactLocked(j, e)
-	if role != supervising || j.state.Cancelled() {
-		g.market.drop(j.ref)
+	if !j.state.supervised() || j.plan.Cancelled() {
+		g.fleet.Drop(j.ref)
 	}
-	g.jobs.assign(j, role, now)
+	g.jobs.assign(j, j.roleLocked(), now)
 }
 
 // reactLocked updates the state outside a job after an entry has changed the job.
-func (g *Gateway) reactLocked(j *job, e entry) {
-	terms := j.signed.Value
-	mine := j.logged.supervisor == g.log.self
+func (g *Gateway) reactLocked(j *job, e follower.Entry) {
 	g.restoreDataLocked(j, e)
 	g.queueChecksLocked(j, e)
 	switch {
-	case e.Delegate != nil && !e.own && j.vouched:
+	case e.Delegate != nil && !e.Local && j.vouched:
 		_ = g.loadBodyLocked(j) // After a restart the body is here. Otherwise the tenant is about to send it.
 	case e.Adopt != nil:
 		g.handOverLocked(j)
 	case e.Lease != nil:
 		g.jobs.beginLease(j, e)
-		if mine {
-			g.storage.allowOutputs(e.Lease.Value.Bid.By(), terms, g.now())
-			g.market.observe(e)
+		if j.state.supervised() {
+			g.storage.AllowOutputs(e.Lease.Value.Bid.By(), j.signed.Value)
+			g.fleet.LeaseBegan(e)
 		}
 	case e.Settle != nil:
-		begin := g.jobs.endLease(e.Settle.Receipt.Value.Lease)
-		g.market.observe(begin, e)
-		g.market.recordRun(j.signed.By(), e.time-begin.time, e.Settle.Receipt.Value)
+		g.fleet.LeaseEnded(j.signed.By(), g.jobs.endLease(e.Settle.Receipt.Value.Lease), e)
 	case e.Cut != nil:
-		g.market.observe(g.jobs.endLease(e.Cut.Lease), e)
+		g.fleet.LeaseEnded(j.signed.By(), g.jobs.endLease(e.Cut.Lease), e)
 	// Skip a job that this process has not started yet. Its tasks are stopped later, when the gateway reconnects to
 	// their providers.
-	case e.Cancel != nil && j.stage != unstarted:
+	case e.Cancel != nil && j.startedLocked():
 		for _, l := range j.runningLocked() {
 			g.halt(l)
 		}
@@ -86,11 +66,11 @@ func (g *Gateway) reactLocked(j *job, e entry) {
 
 // jobOf returns the job that a ledger entry refers to. It does not rely on the entry's Stream field. Jobs that no
 // gateway has admitted are not tracked, so that they cannot use up memory.
-func (g *Gateway) jobOf(e entry) *job {
+func (g *Gateway) jobOf(e follower.Entry) *job {
 	switch {
 	case e.Job != nil:
-		if g.everGateway(e.by) {
-			j := newJob(*e.Job, g.now())
+		if g.env.EverGateway(e.By) {
+			j := newJob(*e.Job, g.env.Now())
 			j.vouched = true
 			return j
 		}
@@ -119,24 +99,24 @@ func (g *Gateway) jobOf(e entry) *job {
 }
 
 // applyToJobLocked is the part of apply that modifies only j. It reports whether the entry changed the job.
-func (g *Gateway) applyToJobLocked(j *job, e entry, now record.Millis) bool {
-	if e.Delegate != nil && e.Delegate.Gateway == g.log.self {
-		j.logged.delegation = e.index
+func (g *Gateway) applyToJobLocked(j *job, e follower.Entry, now record.Millis) bool {
+	if e.Delegate != nil && e.Delegate.Gateway == g.env.ID {
+		j.logged.delegation = e.Index
+		j.onLocked(evNamed)
 		return true
 	}
-	if j.state.Apply(e.time, e.Entry) != nil {
+	if j.plan.Apply(e.Time, e.Entry) != nil {
 		return false
 	}
-	if e.Check != nil {
+	switch {
+	case e.Check != nil:
 		j.recordCheckLocked(e, now)
 		return true
-	}
-	switch {
 	case e.Job != nil:
-		j.logged.index, j.logged.created, j.logged.supervisor = e.index, e.time, e.Job.Value.Delegate
-		j.feed.record(now, wire.JobEvent{Kind: wire.Opened, Price: e.Job.Value.MaxTotal, Entry: e.index})
+		j.logged.index, j.logged.created, j.logged.supervisor = e.Index, e.Time, e.Job.Value.Delegate
+		j.feed.record(now, wire.JobEvent{Kind: wire.Opened, Price: e.Job.Value.MaxTotal, Entry: e.Index})
 	case e.Adopt != nil:
-		j.logged.supervisor, j.logged.adopted, j.stage = e.by, e.time, unstarted
+		j.logged.supervisor, j.logged.adopted = e.By, e.Time
 	case e.Lease != nil:
 		l := e.Lease.Value
 		j.tasks[l.Shard], j.failure.refusals = task{snapshot: j.tasks[l.Shard].snapshot}, 0
@@ -149,17 +129,17 @@ func (g *Gateway) applyToJobLocked(j *job, e entry, now record.Millis) bool {
 	case e.Settle != nil:
 		r := &e.Settle.Receipt
 		t := &j.tasks[r.Value.Shard]
-		t.receipt, t.settledAt, t.snapshot = r, e.index, nil
+		t.receipt, t.settledAt, t.snapshot = r, e.Index, nil
 		j.feed.record(now,
 			wire.JobEvent{Kind: wire.Settled, Shard: r.Value.Shard, Attempt: r.Value.Attempt, Node: r.By(), Receipt: r,
-				Price: e.Settle.Voucher.Value.Amount, Entry: e.index})
+				Price: e.Settle.Voucher.Value.Amount, Entry: e.Index})
 		if e.Settle.Drawn {
 			j.feed.record(now, wire.JobEvent{Kind: wire.Checking, Shard: r.Value.Shard, Attempt: r.Value.Attempt})
 		}
 	case e.Cut != nil:
-		i := slices.IndexFunc(j.state.Tasks, func(t plan.Task) bool { return t.Lease == e.Cut.Lease })
+		i := slices.IndexFunc(j.plan.Tasks, func(t plan.Task) bool { return t.Lease == e.Cut.Lease })
 		lost := wire.JobEvent{
-			Kind: wire.Lost, Shard: uint32(i), Attempt: j.state.Tasks[i].Attempt, Node: j.state.Tasks[i].Node,
+			Kind: wire.Lost, Shard: uint32(i), Attempt: j.plan.Tasks[i].Attempt, Node: j.plan.Tasks[i].Node,
 		}
 		if e.Cut.Preempted {
 			lost.Kind = wire.Preempted
@@ -167,15 +147,68 @@ func (g *Gateway) applyToJobLocked(j *job, e entry, now record.Millis) bool {
 		j.feed.record(now, lost)
 	// Trust the entry's Detail field only if a gateway wrote the entry. The field refers to a stored error
 	// message, so a tenant could otherwise use it to read the error of another tenant's job.
-	case e.Close != nil && j.failure.cause == nil && (e.by == g.log.self || j.signed.Value.HasGateway(e.by)):
-		j.failure.cause = g.readCause(e.Close.Detail)
+	case e.Close != nil && j.failure.cause == nil && (e.By == g.env.ID || j.signed.Value.HasGateway(e.By)):
+		j.failure.cause = g.storage.ReadCause(e.Close.Detail)
 	}
-	if j.endedLocked() {
-		j.logged.ended, j.body = e.time, summary(j.body)
+	j.logged.ours = j.logged.ours || j.usesLocked(g.env.ID)
+	if j.onLocked(g.eventOfLocked(j, e)); j.endedLocked() {
+		j.logged.ended, j.body = e.Time, summary(j.body)
 		j.feed.record(now, wire.JobEvent{
-			Kind: wire.Ended, Reason: j.state.Closed, Price: j.state.Spent, Err: j.failure.cause,
+			Kind: wire.Ended, Reason: j.plan.Closed, Price: j.plan.Spent, Err: j.failure.cause,
 		})
 	}
-	j.logged.ours = j.logged.ours || j.usesLocked(g.log.self)
 	return true
+}
+
+// eventOfLocked returns what an entry that has just been applied means for the job's state.
+func (g *Gateway) eventOfLocked(j *job, e follower.Entry) jobEvent {
+	switch {
+	case j.plan.Closed != 0:
+		return evClosed
+	case (e.Job != nil || e.Adopt != nil) && j.logged.supervisor == g.env.ID:
+		return evAssigned
+	case e.Adopt != nil:
+		return evReplaced
+	case e.Job != nil && j.logged.ours:
+		return evNamed
+	}
+	return evNone
+}
+
+// recordCheckLocked withdraws a task's result if a check has made the task run again.
+func (j *job) recordCheckLocked(e follower.Entry, now record.Millis) {
+	if !e.Check.Rerun || j.endedLocked() {
+		return
+	}
+	i := slices.IndexFunc(j.plan.Tasks, func(t plan.Task) bool { return t.Lease == e.Check.Lease })
+	j.tasks[i] = task{}
+	j.feed.record(now, wire.JobEvent{
+		Kind: wire.Rejected, Shard: uint32(i), Attempt: j.plan.Tasks[i].Attempt, Node: e.Check.Provider, Entry: e.Index,
+	})
+}
+
+// queueChecksLocked queues the checks of a job's drawn tasks after an entry that concerns them.
+func (g *Gateway) queueChecksLocked(j *job, e follower.Entry) {
+	tasks := j.plan.Tasks
+	switch {
+	case e.Settle != nil && e.Settle.Drawn:
+		tasks = tasks[e.Settle.Receipt.Value.Shard:][:1]
+	case e.Adopt == nil:
+		return
+	}
+	for _, t := range tasks {
+		if t.Drawn && j.logged.supervisor == g.env.ID {
+			g.verifier.Check(j.settledLocked(t))
+		} else if t.Drawn {
+			g.verifier.Cancel(t.Lease)
+		}
+	}
+}
+
+// rttForLocked returns the round trip to a provider from where the job wants to be near, or -1 if it is unknown.
+func (g *Gateway) rttForLocked(j *job, id record.NodeID) record.Millis {
+	if j.body.Nearby != nil {
+		return j.body.Nearby.RTT(id)
+	}
+	return g.rtts.To(id)
 }

@@ -13,9 +13,12 @@ import (
 	"time"
 
 	"idlemesh/ledger/record"
-	"idlemesh/mesh/badge"
 	"idlemesh/mesh/delay"
-	"idlemesh/mesh/market"
+	"idlemesh/mesh/gateway/internal/env"
+	"idlemesh/mesh/gateway/internal/fleet"
+	"idlemesh/mesh/gateway/internal/follower"
+	"idlemesh/mesh/gateway/internal/packed"
+	"idlemesh/mesh/gateway/internal/storage"
 	"idlemesh/mesh/wire"
 )
 
@@ -27,10 +30,9 @@ type checkpoint struct {
 	next uint64   // number of entries that the checkpoint covers
 	last [32]byte // fingerprint of the last of those entries
 	jobs []record.Ref
-	// The remaining fields are tables that the exchange and the storage pack and unpack.
-	reputations, runHistory []byte
-	bodies, grants, quotas  []byte
-	claims, badges          []byte
+
+	fleet   fleet.Tables
+	storage storage.Tables
 }
 
 const (
@@ -52,14 +54,14 @@ func summarised(kind record.EntryType) bool {
 // keepCheckpoints writes checkpoints until ctx is cancelled, and a last one then. It spends at most 5 % of its time on
 // them.
 func (g *Gateway) keepCheckpoints(ctx context.Context, covered uint64) {
-	for on, pause := true, time.Duration(0); on && g.cfg.Dir != ""; {
+	for on, pause := true, time.Duration(0); on && g.env.Dir != ""; {
 		on = delay.Sleep(ctx, pause)
 		begin := time.Now()
-		if next, _ := g.log.position(); next >= covered+checkpointAfter {
+		if g.env.Ledger.Next() >= covered+checkpointAfter {
 			if c, ok := g.takeCheckpoint(); ok {
 				covered = c.next
-				if err := writeStateFile(g.cfg.path(checkpointFile), c.encode()); err != nil {
-					g.cfg.Log.Warn("cannot write a checkpoint; the next start will be slower", "err", err)
+				if err := env.WriteFile(g.env.Path(checkpointFile), c.encode()); err != nil {
+					g.env.Log.Warn("cannot write a checkpoint; the next start will be slower", "err", err)
 				}
 			}
 		}
@@ -69,53 +71,45 @@ func (g *Gateway) keepCheckpoints(ctx context.Context, covered uint64) {
 
 // takeCheckpoint returns false while a dispute's verdict has yet to reach its provider's reputation.
 func (g *Gateway) takeCheckpoint() (c checkpoint, ok bool) {
-	g.log.paused(func(next uint64, last entry) {
-		c.next, c.last = next, last.fingerprint()
+	g.env.Ledger.Paused(func(next uint64, last follower.Entry) {
+		c.next, c.last = next, fingerprint(last)
 		// A job whose data is still being copied or checked is listed even if it has ended, so that this is resumed.
-		c.jobs = slices.Concat(g.jobs.openJobs(), g.copies.jobs(), g.checks.jobs())
-		c.reputations, c.runHistory, ok = g.market.pack()
-		var err error
-		g.market.withBook(func(*market.Book) { c.badges, err = g.market.badges.MarshalBinary() })
-		ok = ok && err == nil
+		c.jobs = slices.Concat(g.jobs.openJobs(), g.storage.Copying(), g.verifier.Checking())
+		c.fleet, ok = g.fleet.Pack()
 	})
-	// Later grants may be included, because applying an entry again grants nothing new.
-	c.bodies, c.grants, c.quotas = g.storage.pack()
-	c.claims = g.claims.pack()
+	c.storage = g.storage.Pack()
 	return c, ok
 }
 
 // restore loads the checkpoint, if there is a usable one, and returns the number of entries that it covers. It changes
 // nothing if it returns an error.
 func (g *Gateway) restore(ctx context.Context) (uint64, error) {
-	c, err := readCheckpoint(g.cfg.path(checkpointFile))
-	var replay []entry
-	badges := badge.New(g.cfg.Mesh)
-	if err == nil {
-		err = badges.UnmarshalBinary(c.badges)
-	}
+	c, err := readCheckpoint(g.env.Path(checkpointFile))
+	var replay []follower.Entry
 	if err == nil {
 		replay, err = g.entriesToReplay(ctx, c)
 	}
-	switch {
-	case isUnavailable(err) || ctx.Err() != nil:
+	if isUnavailable(err) || ctx.Err() != nil {
 		return 0, cmp.Or(err, ctx.Err())
+	}
+	if err == nil {
+		err = g.fleet.Unpack(c.fleet, c.next, func() {
+			g.storage.Unpack(c.storage)
+			g.env.Ledger.SkipTo(c.next, replay)
+		})
+	}
+	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return 0, nil
 	case err != nil:
-		g.cfg.Log.Warn("cannot use the checkpoint; reading the whole ledger", "err", err)
+		g.env.Log.Warn("cannot use the checkpoint; reading the whole ledger", "err", err)
 		return 0, nil
 	}
-	g.storage.unpack(c.bodies, c.grants, c.quotas)
-	g.claims.unpack(c.claims)
-	g.market.withBook(func(*market.Book) { g.market.badges = badges })
-	g.log.skipTo(c.next, replay)
-	// The replayed leases are already counted in the saved reputations, which therefore replace the current ones.
-	g.market.unpack(c.reputations, c.runHistory, c.next)
 	return c.next, nil
 }
 
 // entriesToReplay returns the entries that a checkpoint covers but does not summarise, in log order.
-func (g *Gateway) entriesToReplay(ctx context.Context, c checkpoint) (list []entry, _ error) {
+func (g *Gateway) entriesToReplay(ctx context.Context, c checkpoint) (list []follower.Entry, _ error) {
 	queries := []wire.QueryRequest{{From: c.next - 1, Limit: 1}}
 	for kind := record.TypeDeposit; kind.String() != "unknown"; kind++ {
 		if !summarised(kind) {
@@ -126,43 +120,44 @@ func (g *Gateway) entriesToReplay(ctx context.Context, c checkpoint) (list []ent
 		queries = append(queries, wire.QueryRequest{Job: job, Size: c.next})
 	}
 	for i, q := range queries {
-		for e, err := range g.log.query(ctx, q) {
+		for e, err := range g.env.Ledger.Query(ctx, q) {
 			if err != nil {
 				return nil, err
 			}
 			list = append(list, e)
 		}
-		if i == 0 && (len(list) == 0 || list[0].fingerprint() != c.last) {
+		if i == 0 && (len(list) == 0 || fingerprint(list[0]) != c.last) {
 			return nil, errors.New("it belongs to a different log, for example one that was restored from a backup")
 		}
 	}
 	list = list[1:]
-	slices.SortFunc(list, func(a, b entry) int { return cmp.Compare(a.index, b.index) })
-	return slices.CompactFunc(list, func(a, b entry) bool { return a.index == b.index }), nil
+	slices.SortFunc(list, func(a, b follower.Entry) int { return cmp.Compare(a.Index, b.Index) })
+	return slices.CompactFunc(list, func(a, b follower.Entry) bool { return a.Index == b.Index }), nil
 }
 
 // fingerprint identifies an entry and its place in the log.
-func (e entry) fingerprint() [32]byte {
-	return idem(fmt.Sprint(e.index, " ", e.time, " ", e.by), e.Idem)
+func fingerprint(e follower.Entry) [32]byte {
+	return follower.Idem(fmt.Sprint(e.Index, " ", e.Time, " ", e.By), e.Idem)
 }
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 // sections returns the checkpoint's tables, in the order in which the file stores them.
-func (c *checkpoint) sections() []*[]byte {
-	return []*[]byte{&c.reputations, &c.runHistory, &c.bodies, &c.grants, &c.quotas, &c.claims, &c.badges}
+func (c *checkpoint) sections() []*packed.Table {
+	f, s := &c.fleet, &c.storage
+	return []*packed.Table{&f.Reputations, &f.RunHistory, &s.Bodies, &s.Grants, &s.Quotas, &s.Claims, &f.Badges}
 }
 
 // encode returns the file's contents: the magic line, the position, the length-prefixed tables and a CRC-32C.
 func (c checkpoint) encode() []byte {
-	var head, jobs row
-	head.putUint(c.next)
-	head.putID(c.last)
+	var head, jobs packed.Table
+	head.PutUint(c.next)
+	head.PutID(c.last)
 	for _, job := range c.jobs {
-		jobs.putID(job)
+		jobs.PutID(job)
 	}
 	parts := [][]byte{[]byte(checkpointMagic), head}
-	for _, s := range append(c.sections(), (*[]byte)(&jobs)) {
+	for _, s := range append(c.sections(), &jobs) {
 		parts = append(parts, binary.BigEndian.AppendUint64(nil, uint64(len(*s))), *s)
 	}
 	b := slices.Concat(append(parts, make([]byte, crc32.Size))...)
@@ -187,18 +182,18 @@ func decodeCheckpoint(b []byte) (c checkpoint, _ error) {
 		binary.BigEndian.Uint32(b[end:]) != crc32.Checksum(b[:end], castagnoli) {
 		return c, errCheckpoint
 	}
-	r := row(b[len(checkpointMagic):end])
-	c.next, c.last = r.uint(), r.id()
-	var jobs []byte
+	r := packed.Table(b[len(checkpointMagic):end])
+	c.next, c.last = r.Uint(), r.ID()
+	var jobs packed.Table
 	for _, s := range append(c.sections(), &jobs) {
-		n := r.uint()
+		n := r.Uint()
 		if n > uint64(len(r)) {
 			return c, errCheckpoint
 		}
 		*s, r = r[:n], r[n:]
 	}
-	for r := row(jobs); len(r) > 0; {
-		c.jobs = append(c.jobs, r.id())
+	for len(jobs) > 0 {
+		c.jobs = append(c.jobs, jobs.ID())
 	}
 	if c.next == 0 {
 		return c, errCheckpoint

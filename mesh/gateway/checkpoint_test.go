@@ -6,16 +6,19 @@ import (
 	"encoding/binary"
 	"hash/crc32"
 	"log/slog"
-	"maps"
 	"os"
 	"path/filepath"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"idlemesh/ledger/record"
+	"idlemesh/mesh/gateway/internal/env"
+	"idlemesh/mesh/gateway/internal/packed"
+	"idlemesh/mesh/gateway/internal/storage"
 )
 
 // startedFrom returns a gateway that has read the mesh's log, starting from the given checkpoint file.
@@ -31,7 +34,7 @@ func (c *testMesh) startedFrom(file []byte) (g *Gateway, covered uint64, log str
 		covered, err = g.restore(c.t.Context())
 	}
 	if err == nil {
-		err = g.log.sync(c.t.Context())
+		err = g.env.Ledger.Sync(c.t.Context())
 	}
 	if err != nil {
 		c.t.Fatal(err)
@@ -39,17 +42,41 @@ func (c *testMesh) startedFrom(file []byte) (g *Gateway, covered uint64, log str
 	return g, covered, out.String()
 }
 
+// rows returns the set of a table's rows, which have a fixed size.
+func rows(t packed.Table, size int) map[string]bool {
+	set := map[string]bool{}
+	for row := range slices.Chunk(t, size) {
+		set[string(row)] = true
+	}
+	return set
+}
+
+// groupedRows is like rows for a table of groups. Each has an ID, the given number of other integers, and a count of
+// rows. The set holds each row together with its group's ID.
+func groupedRows(t packed.Table, integers, size int) map[string]bool {
+	set := map[string]bool{}
+	for len(t) > 0 {
+		id := t.ID()
+		t = t[8*integers:]
+		for range t.Uint() {
+			set[string(id[:])+string(t[:size])], t = true, t[size:]
+		}
+	}
+	return set
+}
+
 func stateOf(g *Gateway) map[string]any {
 	jobs := map[record.Ref]any{}
 	for _, ref := range g.jobs.openJobs() {
 		j := g.jobs.get(ref)
-		jobs[ref] = []any{j.info(), j.logged, j.body, len(j.feed.events)}
+		jobs[ref] = []any{j.info(), j.state, j.logged, j.body, len(j.feed.events)}
 	}
-	next, _ := g.log.position()
-	return map[string]any{"position": next, "jobs": jobs, "leases": len(g.jobs.leases), "bodies": g.storage.bodies,
-		"grants": g.storage.readers, "quotas": g.storage.quotas, "history": g.market.runHistory,
-		"claims":      g.claims.count,
-		"reputations": maps.Collect(g.market.book.Reputations()), "lease time": g.market.leaseTime, "level": g.level()}
+	s := g.storage.Pack()
+	f, _ := g.fleet.Pack()
+	return map[string]any{"position": g.env.Ledger.Next(), "jobs": jobs, "leases": len(g.jobs.leases),
+		"bodies": rows(s.Bodies, 32), "grants": rows(s.Grants, 72), "quotas": groupedRows(s.Quotas, 0, 48),
+		"claims": groupedRows(s.Claims, 1, 32), "reputations": rows(f.Reputations, 64),
+		"history": rows(f.RunHistory[8:], 80), "lease time": f.RunHistory.Uint(), "level": g.env.Level()}
 }
 
 // A start from a checkpoint must reach the state of a full replay, wherever the checkpoint was taken.
@@ -78,9 +105,8 @@ func TestCheckpointEqualsReplay(t *testing.T) {
 		}
 		replayed, _, _ := c.startedFrom(nil)
 		want := stateOf(replayed)
-		if len(replayed.jobs.leases) == 0 || len(replayed.storage.readers) == 0 || replayed.market.leaseTime == 0 {
-			t.Fatalf("the log needs running and finished jobs: %d leases, %d grants, lease time %d",
-				len(replayed.jobs.leases), len(replayed.storage.readers), replayed.market.leaseTime)
+		if want["leases"] == 0 || len(replayed.storage.Pack().Grants) == 0 || want["lease time"] == uint64(0) {
+			t.Fatalf("the log needs running and finished jobs, and grants: %+v", want)
 		}
 		for i, file := range files {
 			g, covered, log := c.startedFrom(file)
@@ -106,48 +132,78 @@ func TestUnusableCheckpointIsIgnored(t *testing.T) {
 		"a longer log": longer.encode(), "another log": other.encode(), "a flipped bit": flipped, "empty": {},
 	} {
 		g, covered, log := c.startedFrom(file)
-		if next, _ := g.log.position(); covered != 0 || next != good.next || !strings.Contains(log, "whole ledger") {
+		if next := g.env.Ledger.Next(); covered != 0 || next != good.next || !strings.Contains(log, "whole ledger") {
 			t.Errorf("%s: it covered %d entries, the gateway read %d and logged %q", name, covered, next, log)
 		}
 	}
 }
 
 func FuzzCheckpoint(f *testing.F) {
-	seed := checkpoint{next: 1, jobs: []record.Ref{{1}},
-		grants: make([]byte, grantRow), quotas: make([]byte, 88)}.encode()
-	f.Add(seed[:len(seed)-crc32.Size])
+	key := newKey(f)
+	cfg := Config{Key: key, Open: opener(nil), Log: slog.New(slog.DiscardHandler)}
+	empty, err := New(cfg)
+	if err != nil {
+		f.Fatal(err)
+	}
+	seed, _ := empty.takeCheckpoint()
+	seed.next, seed.jobs = 1, []record.Ref{{1}}
+	seed.storage.Grants, seed.storage.Quotas = make([]byte, 72), make([]byte, 88)
+	file := seed.encode()
+	f.Add(file[:len(file)-crc32.Size])
 	f.Fuzz(func(t *testing.T, b []byte) {
 		c, err := decodeCheckpoint(binary.BigEndian.AppendUint32(bytes.Clone(b), crc32.Checksum(b, castagnoli)))
 		if err != nil {
 			return
 		}
-		s := newStorage()
-		s.unpack(c.bodies, c.grants, c.quotas)
-		newClaimTable().unpack(c.claims)
-		newExchange(Config{Now: time.Now}).unpack(c.reputations, c.runHistory, c.next)
-		if len(s.readers) > len(b) {
-			t.Errorf("%d bytes held %d grants", len(b), len(s.readers))
+		g, err := New(cfg)
+		if err != nil {
+			t.Fatal(err)
+		}
+		g.storage.Unpack(c.storage)
+		if err := g.fleet.Unpack(c.fleet, c.next, func() {}); err != nil {
+			c.fleet.Badges = seed.fleet.Badges // Valid badges let the other tables be read.
+			if err := g.fleet.Unpack(c.fleet, c.next, func() {}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if grants := len(g.storage.Pack().Grants) / 72; grants > len(b) {
+			t.Errorf("%d bytes held %d grants", len(b), grants)
 		}
 	})
 }
 
 // BenchmarkCheckpoint measures the tables of a million entries, all of them from retained jobs with two standbys.
 func BenchmarkCheckpoint(b *testing.B) {
-	s := newStorage()
-	for i := range uint64(1_000_000) { // A job has three entries, and also three blobs of its own.
-		blob := record.Blob{Ref: sha256.Sum256(binary.BigEndian.AppendUint64(nil, i)), Size: 1}
+	var tables storage.Tables
+	const entries = 1_000_000
+	tables.Quotas.PutID(record.NodeID{})
+	tables.Quotas.PutUint(entries)
+	for i := range uint64(entries) { // A job has three entries, and also three blobs of its own.
+		blob := sha256.Sum256(binary.BigEndian.AppendUint64(nil, i))
 		for reader := range byte(3) {
-			s.grant(record.NodeID{reader}, 1, blob)
+			tables.Grants.PutID(record.NodeID{reader})
+			tables.Grants.PutID(blob)
+			tables.Grants.PutUint(1)
 		}
-		if s.count(record.NodeID{}, 1, blob); i%3 == 0 {
-			s.bodies[halfHash(blob.Ref[:])] = halfHash{}
+		tables.Quotas.PutID(blob)
+		tables.Quotas.PutUint(1)
+		if tables.Quotas.PutUint(1); i%3 == 0 {
+			tables.Bodies.PutID(blob)
 		}
 	}
-	c, path := checkpoint{next: 1}, filepath.Join(b.TempDir(), checkpointFile)
+	cfg, path := Config{Key: newKey(b), Open: opener(nil)}, filepath.Join(b.TempDir(), checkpointFile)
+	unpack := func(b *testing.B, t storage.Tables) *storage.Service {
+		g, err := New(cfg)
+		if err != nil {
+			b.Fatal(err)
+		}
+		g.storage.Unpack(t)
+		return g.storage
+	}
+	s := unpack(b, tables)
 	b.Run("write", func(b *testing.B) {
 		for b.Loop() {
-			c.bodies, c.grants, c.quotas = s.pack()
-			if err := writeStateFile(path, c.encode()); err != nil {
+			if err := env.WriteFile(path, checkpoint{next: 1, storage: s.Pack()}.encode()); err != nil {
 				b.Fatal(err)
 			}
 		}
@@ -158,7 +214,7 @@ func BenchmarkCheckpoint(b *testing.B) {
 			if err != nil {
 				b.Fatal(err)
 			}
-			newStorage().unpack(c.bodies, c.grants, c.quotas)
+			unpack(b, c.storage)
 		}
 	})
 }

@@ -9,6 +9,8 @@ import (
 
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/blob"
+	"idlemesh/mesh/gateway/internal/fleet"
+	"idlemesh/mesh/gateway/internal/receipt"
 	"idlemesh/mesh/identity"
 	"idlemesh/mesh/wire"
 )
@@ -99,7 +101,7 @@ func TestDishonestProviderIsNotPaid(t *testing.T) {
 			return ctx.Err()
 		}},
 		"oversized event": {stream: func(_ context.Context, send func(wire.LeaseEvent) error) error {
-			return send(wire.LeaseEvent{Channel: wire.Stdout, Data: bytes.Repeat([]byte("x"), maxEventData+1)})
+			return send(wire.LeaseEvent{Channel: wire.Stdout, Data: bytes.Repeat([]byte("x"), receipt.MaxEventData+1)})
 		}},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -190,7 +192,7 @@ func TestSilentBiddersDoNotStallAuction(t *testing.T) {
 			t.Fatal(err)
 		}
 		c.end(q)
-		if d := time.Since(begin); d > 2*bidTimeout || c.earned(honest.key.ID()) == 0 {
+		if d := time.Since(begin); d > 2*fleet.BidTimeout || c.earned(honest.key.ID()) == 0 {
 			t.Errorf("after %v the responsive provider has earned %v", d, c.earned(honest.key.ID()))
 		}
 	})

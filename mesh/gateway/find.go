@@ -11,14 +11,14 @@ func errNoJob() error { return wire.Refuse(wire.NotFound, "no such job") }
 
 // find returns any job in the ledger. A job that is no longer in memory is reloaded from the ledger.
 func (g *Gateway) find(ctx context.Context, ref record.Ref) (*job, error) {
-	if err := g.awaitReady(ctx); err != nil {
+	if err := g.env.AwaitReady(ctx); err != nil {
 		return nil, err
 	}
 	if j := g.jobs.get(ref); j != nil {
 		return j, nil
 	}
-	if g.hasPeers() { // Another gateway may have just admitted the job.
-		if err := g.log.sync(ctx); err != nil {
+	if g.env.HasPeers() { // Another gateway may have just admitted the job.
+		if err := g.env.Ledger.Sync(ctx); err != nil {
 			return nil, err
 		}
 	}
@@ -40,8 +40,8 @@ func (g *Gateway) findCurrent(ctx context.Context, ref record.Ref) (*job, error)
 	if err != nil {
 		return nil, err
 	}
-	if _, remote := g.supervisorOf(j); remote || !g.upToDate() {
-		err = g.log.sync(ctx)
+	if _, remote := g.supervisorOf(j); remote || !g.env.UpToDate() {
+		err = g.env.Ledger.Sync(ctx)
 	}
 	return j, err
 }
@@ -50,29 +50,29 @@ func (g *Gateway) findCurrent(ctx context.Context, ref record.Ref) (*job, error)
 func (g *Gateway) supervisorOf(j *job) (_ record.NodeID, remote bool) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	return j.logged.supervisor, !j.endedLocked() && j.logged.supervisor != g.log.self
+	return j.logged.supervisor, !j.endedLocked() && j.logged.supervisor != g.env.ID
 }
 
 // loadJob rebuilds a job by replaying its ledger entries. An ended job is cached for a while, because clients tend to
 // ask about it repeatedly.
 func (g *Gateway) loadJob(ctx context.Context, ref record.Ref) (j *job, _ error) {
-	for e, err := range g.log.query(ctx, wire.QueryRequest{Job: ref}) {
+	for e, err := range g.env.Ledger.Query(ctx, wire.QueryRequest{Job: ref}) {
 		if err != nil {
 			return nil, err
 		}
 		if j == nil && e.Job != nil {
-			j = newJob(*e.Job, e.time)
-			j.body, _ = g.readBody(j) // best effort: supplies the name and labels while the body is retained
+			j = newJob(*e.Job, e.Time)
+			j.body, _ = g.storage.ReadBody(j.signed) // The body has the name and labels, for as long as it is retained.
 		}
 		if j != nil {
-			g.applyToJobLocked(j, e, e.time) // no lock is needed because j is not shared yet
+			g.applyToJobLocked(j, e, e.Time) // no lock is needed because j is not shared yet
 		}
 	}
 	if j == nil {
 		return nil, errNoJob()
 	}
 	if j.endedLocked() {
-		g.jobs.cacheEnded(j, g.now())
+		g.jobs.cacheEnded(j, g.env.Now())
 	}
 	return j, nil
 }
@@ -82,11 +82,11 @@ func (g *Gateway) loadJob(ctx context.Context, ref record.Ref) (j *job, _ error)
 func forward[Q, R any](
 	ctx context.Context, g *Gateway, c wire.Caller, to record.NodeID, v wire.RPC[Q, R], q Q, send func(R) error,
 ) error {
-	if c.Roles&wire.Owner == 0 || g.peers.isDown(to) {
+	if c.Roles&wire.Owner == 0 || g.env.Peers.IsDown(to) {
 		return errMoving()
 	}
-	return g.picker.Call(ctx, to, func(ctx context.Context, to record.NodeID) error {
-		for r, err := range wire.Stream(ctx, g.cfg.Open, to, v, q) {
+	return g.env.Open.Call(ctx, to, func(ctx context.Context, to record.NodeID) error {
+		for r, err := range wire.Stream(ctx, g.env.Open, to, v, q) {
 			if wire.Is(err, wire.Denied) { // This gateway has been removed from the mesh, or was only just added.
 				return errMoving()
 			}

@@ -3,7 +3,6 @@ package gateway
 import (
 	"context"
 	"io"
-	"slices"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -37,11 +36,11 @@ func TestReplayIgnoresOldCancels(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	g.work.open(t.Context())
-	if err := g.log.sync(t.Context()); err != nil {
+	g.env.Work.Open(t.Context())
+	if err := g.env.Ledger.Sync(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	g.work.close()
+	g.env.Work.Close()
 	if g.jobs.get(q.Job.Ref()).info().Ended == 0 || calls.Load() != 0 {
 		t.Errorf("the provider was called %d times while the log was read", calls.Load())
 	}
@@ -51,18 +50,6 @@ type opener func(context.Context, record.NodeID, string) (io.ReadWriteCloser, er
 
 func (f opener) Open(ctx context.Context, to record.NodeID, protocol string) (io.ReadWriteCloser, error) {
 	return f(ctx, to, protocol)
-}
-
-// Entries are applied once and in order, even if they arrive out of order or repeatedly.
-func TestEntriesInOrder(t *testing.T) {
-	var got []uint64
-	f := newFollower(Config{Key: newKey(t)}, func(e entry) { got = append(got, e.index) })
-	for _, index := range []uint64{2, 1, 2, 0, 1, 4, 3, 4, 6} {
-		f.receive(entry{index: index})
-	}
-	if !slices.Equal(got, []uint64{0, 1, 2, 3, 4}) || len(f.outOfOrder) != 1 {
-		t.Errorf("applied %v with %d entries buffered, want 0 to 4 with 1 buffered", got, len(f.outOfOrder))
-	}
 }
 
 // An idle gateway notices an entry that a tenant writes directly to the ledger.

@@ -4,11 +4,15 @@
 // ledger/account what each party is paid. The gateway is event-sourced: the state of jobs, tasks and leases is
 // derived from ledger entries (see apply), so recovery after a restart uses the same code as normal operation.
 //
+// This package is the job supervisor. A job passes through submit, scheduleLocked, auction and runAttempt, and state.go
+// lists its states. The services under internal do the rest: storage, fleet, verifier, rendezvous, reservation and rtt.
+// They get copies of a job's facts, and ask for more through jobView.
+//
 // A job names standby gateways, which copy its data (see replicate.go) and take over if its supervisor fails (see
 // standby.go). Any gateway can answer a tenant's questions about any job.
 //
-// A job passes through submit, scheduleLocked, auction, runAttempt and settle. A Gateway is safe for concurrent use.
-// The lock order is follower, then job, then any other.
+// A Gateway is safe for concurrent use. The lock order is the follower's, then a job's, then that of the job table or a
+// service. Except in jobTable, the suffix Locked means that the caller holds the job's lock.
 package gateway
 
 import (
@@ -16,14 +20,19 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
-	"path/filepath"
-	"sync"
-	"sync/atomic"
 	"time"
 
 	"idlemesh/ledger/record"
-	"idlemesh/mesh/auction"
+	"idlemesh/mesh"
 	"idlemesh/mesh/author"
+	"idlemesh/mesh/gateway/internal/env"
+	"idlemesh/mesh/gateway/internal/fleet"
+	"idlemesh/mesh/gateway/internal/rendezvous"
+	"idlemesh/mesh/gateway/internal/reservation"
+	"idlemesh/mesh/gateway/internal/rtt"
+	"idlemesh/mesh/gateway/internal/storage"
+	"idlemesh/mesh/gateway/internal/verifier"
+	"idlemesh/mesh/gateway/internal/work"
 	"idlemesh/mesh/identity"
 	"idlemesh/mesh/internal/check"
 	"idlemesh/mesh/internal/gossip"
@@ -74,47 +83,20 @@ type Config struct {
 	Log *slog.Logger
 }
 
-// path returns the path of a file in Dir, or "" if Dir is not set.
-func (c *Config) path(name string) string {
-	if c.Dir == "" {
-		return ""
-	}
-	return filepath.Join(c.Dir, name)
-}
-
 // A Gateway admits and supervises jobs. It is safe for concurrent use.
 type Gateway struct {
-	cfg    Config
-	sealer *identity.Sealer
-	opener *identity.Opener
-	ready  chan struct{} // closed once the gateway has caught up with the ledger
-	work   workers
-	picker *wire.Picker
-	peers  peerHealth
-	gossip *gossip.Detector // set by Register
-	feeds  advertFeeds
-	// The upgradedTo field holds the feature level of the last Upgrade entry, or zero if there is none.
-	upgradedTo atomic.Uint32
-	// The listed map holds the IDs of the gateways in the membership entries applied so far.
-	listed sync.Map
-	// The admitted map holds, for each provider that the keepers have confirmed as a member, until when that counts.
-	admitted sync.Map
-
-	log      *follower
+	cfg      Config
+	env      *env.Env
+	gossip   *gossip.Detector // set by Register
 	jobs     *jobTable
-	market   *exchange
-	storage  *storage
-	copies   *copyQueue
-	claims   *claimTable
-	checks   *checkTable
-	uploads  *uploadLog
-	warm     warmTable
-	latency  *latencyTable
 	vouchers pendingVouchers
-	journal  *auction.Journal
-	bookings bookingTable
 
-	published publicationTable
+	storage      *storage.Service
+	fleet        *fleet.Service
+	verifier     *verifier.Service
+	rendezvous   *rendezvous.Service
+	reservations *reservation.Service
+	rtts         *rtt.Service
 }
 
 // New returns a gateway of c.Mesh.
@@ -128,24 +110,26 @@ func New(c Config) (*Gateway, error) {
 	c.Patience = cmp.Or(c.Patience, 15*time.Second)
 	c.Quota = cmp.Or(c.Quota, 5<<30)
 	c.Log = cmp.Or(c.Log, slog.Default())
-	picker := wire.PickerOf(c.Open)
-	c.Open = picker
-	opener, err := identity.NewOpener(c.Key)
-	if err != nil {
+	g := &Gateway{cfg: c, jobs: newJobTable(), vouchers: pendingVouchers{to: map[record.NodeID][]record.Raw{}}}
+	var err error
+	if g.env, err = env.New(env.Config{
+		Key: c.Key, Mesh: c.Mesh, Open: c.Open, Author: c.Author, Dir: c.Dir, RTT: c.RTT, Now: c.Now, Log: c.Log,
+	}, g.apply); err != nil {
 		return nil, fmt.Errorf("gateway: %w", err)
 	}
-	g := &Gateway{cfg: c, sealer: identity.NewSealer(), opener: opener, ready: make(chan struct{}),
-		jobs: newJobTable(), market: newExchange(c), storage: newStorage(), copies: newCopyQueue(),
-		claims: newClaimTable(), picker: picker, peers: peerHealth{downSince: map[record.NodeID]time.Time{}},
-		feeds:    advertFeeds{all: map[record.NodeID]*advertFeed{}},
-		vouchers: pendingVouchers{to: map[record.NodeID][]record.Raw{}}}
-	g.latency = newLatencyTable()
-	g.checks = newCheckTable()
-	g.journal = &auction.Journal{Dir: c.path("auctions")}
-	g.log = newFollower(c, g.apply)
-	g.uploads = openUploadLog(c.path(uploadsDir))
-	g.loadTombstones()
-	g.loadPublications()
+	jobs := jobView{g}
+	g.rtts = rtt.New(g.env, func() []record.NodeID { return g.fleet.Providers() })
+	g.reservations = reservation.New(g.env, jobs, func(id record.NodeID, d record.Device) bool {
+		return g.fleet.Advertises(id, d)
+	})
+	g.fleet = fleet.New(g.env, fleet.Config{
+		Jobs: jobs, Blobs: c.Blobs, Reservations: g.reservations, RTTs: g.rtts, Patience: c.Patience,
+	})
+	g.storage = storage.New(g.env, storage.Config{Jobs: jobs, Providers: g.fleet, Blobs: c.Blobs, Quota: c.Quota})
+	g.verifier = verifier.New(g.env, verifier.Config{
+		Jobs: jobs, Data: g.storage, Providers: g.fleet, Runner: c.Checker, Auditor: c.Auditor,
+	})
+	g.rendezvous = rendezvous.New(g.env, jobs, g.fleet, g.reservations)
 	return g, nil
 }
 
@@ -157,40 +141,39 @@ func (g *Gateway) Register(m *wire.Mux) {
 	wire.HandleStream(m, wire.Tasks, g.tasks)
 	wire.Handle(m, wire.Cancel, g.cancel)
 	wire.Handle(m, wire.Erase, g.erase)
-	wire.Handle(m, wire.Opening, g.showOpening)
 	wire.Handle(m, wire.Request, g.request)
-	wire.Handle(m, wire.Quote, g.quote)
-	wire.Handle(m, wire.Advertise, g.advertise)
-	wire.Handle(m, wire.AdvertiseFeatures, g.advertiseFeatures)
-	wire.Handle(m, wire.AdvertiseDevices, g.advertiseFeatures)
-	wire.HandleStream(m, wire.Releases, g.releases)
-	wire.HandleStream(m, wire.Offers, g.listOffers)
-	wire.HandleStream(m, wire.Nodes, g.nodes)
-	wire.HandleStream(m, wire.DeviceOffers, g.listDeviceOffers)
-	wire.HandleStream(m, wire.NodeDevices, g.nodeDevices)
-	wire.HandleStream(m, wire.Auctions, g.listAuctions)
-	wire.HandleStream(m, wire.Outlook, g.outlook)
-	wire.HandleStream(m, wire.Vacancies, g.vacancies)
-	wire.Handle(m, wire.Book, g.book)
-	wire.Handle(m, wire.Publish, g.publishModel)
-	wire.Handle(m, wire.Unpublish, g.unpublishModel)
-	wire.HandleStream(m, wire.Publications, g.listPublications)
-	wire.Handle(m, wire.Benchmarks, g.benchmarks)
-	wire.HandleStream(m, wire.Adverts, g.serveAdverts)
-	g.gossip = gossip.New(gossip.Config{Self: g.log.self, Picker: g.picker, Ready: g.upToDate, Report: g.peers.report,
-		Members: func() []record.NodeID { return wire.IDs(g.mesh().Gateways) }, Log: g.cfg.Log}, m)
+	g.storage.Register(m)
+	g.fleet.Register(m)
+	g.verifier.Register(m)
+	g.reservations.Register(m)
+	g.rtts.Register(m)
+	g.gossip = gossip.New(gossip.Config{
+		Self: g.env.ID, Picker: g.env.Open, Ready: g.env.UpToDate, Report: g.env.Peers.Report, Log: g.env.Log,
+		Members: func() []record.NodeID { return wire.IDs(g.env.Mesh().Gateways) },
+	}, m)
 }
+
+// RegisterPaths registers the RPCs that give tenants direct and relayed paths to providers. The endpoint must be the
+// one that serves m.
+func (g *Gateway) RegisterPaths(m *wire.Mux, e *mesh.Endpoint) {
+	e.SetSummoner(g.fleet.Summon)
+	g.rendezvous.RegisterPaths(m, e)
+}
+
+// RegisterPings registers the RPCs with which tenants find the providers that are near them. The endpoint must be the
+// one that serves m.
+func (g *Gateway) RegisterPings(m *wire.Mux, e *mesh.Endpoint) { g.rendezvous.RegisterPings(m, e) }
 
 // Owner returns the tenant of a job, for use as wire.Mux.Owner. Any peer can trigger this lookup, so it must be
 // cheap: for a job that is not in memory, it reads only the job's first ledger entry.
 func (g *Gateway) Owner(ctx context.Context, ref record.Ref) (record.NodeID, error) {
-	if err := g.awaitReady(ctx); err != nil {
+	if err := g.env.AwaitReady(ctx); err != nil {
 		return record.NodeID{}, err
 	}
 	if j := g.jobs.get(ref); j != nil {
 		return j.signed.By(), nil
 	}
-	for e, err := range g.log.query(ctx, wire.QueryRequest{Job: ref, Kind: record.TypeJob, Limit: 1}) {
+	for e, err := range g.env.Ledger.Query(ctx, wire.QueryRequest{Job: ref, Kind: record.TypeJob, Limit: 1}) {
 		if err != nil {
 			return record.NodeID{}, err
 		}
@@ -199,126 +182,62 @@ func (g *Gateway) Owner(ctx context.Context, ref record.Ref) (record.NodeID, err
 	return record.NodeID{}, errNoJob()
 }
 
-// awaitReady blocks until the gateway has caught up with the ledger. If that takes long and another gateway is ready,
-// it returns Unavailable, so that the caller fails over. Below LevelFailover, callers cannot do that.
-func (g *Gateway) awaitReady(ctx context.Context) error {
-	for {
-		select {
-		case <-g.ready:
-			return nil
-		default:
-		}
-		select {
-		case <-g.ready:
-		case <-ctx.Done():
-			return context.Cause(ctx)
-		case <-time.After(time.Second):
-			if up, _ := g.peers.list(); len(up) > 0 && g.level() >= record.LevelFailover {
-				return &wire.Error{Code: wire.Unavailable, Text: "the gateway is still reading the ledger",
-					Next: "try again"}
-			}
-		}
-	}
-}
-
 // Run follows the ledger and places tasks until ctx is cancelled, then waits for its goroutines to stop.
 func (g *Gateway) Run(ctx context.Context) error {
-	defer g.journal.Close()
-	g.work.open(ctx)
-	defer g.work.close()
-	g.work.Go(g.monitorPeers)
+	defer g.fleet.Close()
+	g.env.Work.Open(ctx)
+	defer g.env.Work.Close()
+	g.env.Work.Go(g.monitorPeers)
 	covered, err := g.catchUp(ctx)
 	if ctx.Err() != nil {
 		return nil
 	} else if err != nil {
 		return fmt.Errorf("gateway: read the log: %w", err)
 	}
-	g.updateMarket(ctx)
-	g.renewPublications(ctx)
-	close(g.ready)
-	g.work.Go(g.log.follow)
-	g.work.Go(func(ctx context.Context) { g.keepCheckpoints(ctx, covered) })
-	g.work.every(250*time.Millisecond, func(context.Context) { g.scheduleAll() })
-	g.work.every(time.Second, func(context.Context) { g.preempt(); g.superviseBookings() })
-	g.work.every(time.Minute, func(ctx context.Context) { g.sweep(g.now()); g.updateMarket(ctx) })
-	g.work.every(time.Second, g.resumeDeferredCopies)
-	g.work.every(time.Second, g.testClaims)
-	g.work.Go(g.writeResults)
-	g.work.Go(g.trackUptime)
-	g.work.Go(g.standBy)
-	g.work.every(time.Minute, g.endFindings)
-	g.work.every(time.Hour, g.renewPublications)
-	for range checkWorkers {
-		g.work.Go(g.runChecks)
+	g.fleet.Refresh(ctx)
+	g.storage.RenewPublications(ctx)
+	g.env.SetReady()
+	for _, loop := range []func(context.Context){
+		g.env.Ledger.Follow, g.storage.Run, g.fleet.Run, g.verifier.Run, g.standBy,
+		func(ctx context.Context) { g.keepCheckpoints(ctx, covered) },
+		work.Every(250*time.Millisecond, func(context.Context) { g.scheduleAll() }),
+		work.Every(time.Second, func(context.Context) { g.preempt(); g.reservations.Supervise() }),
+		work.Every(time.Minute, func(ctx context.Context) { g.sweep(g.env.Now()); g.fleet.Refresh(ctx) }),
+	} {
+		g.env.Work.Go(loop)
 	}
-	for g.scheduleAll(); ; {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-g.market.changed:
-		}
-		for _, s := range g.market.next(g.now()) {
-			g.work.Go(func(ctx context.Context) { g.auction(ctx, round{Step: s}) })
-		}
+	g.scheduleAll()
+	for r := range g.fleet.Rounds(ctx) {
+		g.startAuction(r)
 	}
+	return nil
 }
 
 // catchUp applies the log from the checkpoint on, and returns the number of entries that the checkpoint covers.
 func (g *Gateway) catchUp(ctx context.Context) (covered uint64, err error) {
-	err = retry(ctx, isUnavailable, func() (err error) {
+	err = work.Retry(ctx, isUnavailable, func() (err error) {
 		covered, err = g.restore(ctx)
 		return err
 	})
 	if err != nil {
 		return 0, err
 	}
-	return covered, retry(ctx, isUnavailable, func() error { return g.log.sync(ctx) })
+	return covered, work.Retry(ctx, isUnavailable, func() error { return g.env.Ledger.Sync(ctx) })
 }
 
 // sweep removes expired state.
 func (g *Gateway) sweep(now record.Millis) {
-	g.storage.expire(now)
-	g.warm.expire(now)
-	g.claims.expire(now)
-	g.checks.expire(now)
-	g.uploads.expire(now)
-	g.loadTombstones()
 	g.jobs.expire(now)
-	g.market.expire(now)
-	g.dropSavedStates()
-	if err := g.journal.Expire(now); err != nil {
-		g.cfg.Log.Warn("cannot remove old auction records", "err", err)
-	}
+	g.storage.Expire(now)
+	g.fleet.Expire(now)
+	g.verifier.Expire(now)
 }
 
 // Busy returns the number of open jobs that the gateway supervises.
-func (g *Gateway) Busy() int { return len(g.jobs.withRole(supervising)) }
+func (g *Gateway) Busy() int { return len(g.jobs.withRole(roleSupervisor)) }
 
-func (g *Gateway) now() record.Millis { return record.At(g.cfg.Now()) }
+// Greeted samples the round trip to a node that has called Hello. A provider greets even the gateways to which it
+// keeps no connection, and does so before they have its advert.
+func (g *Gateway) Greeted(c wire.Caller) { g.rtts.Greeted(c) }
 
-// seal encodes v and encrypts it for the given keys.
-func (g *Gateway) seal(v any, purpose string, to ...record.PublicKey) ([]byte, error) {
-	plain, err := record.Encode(v)
-	if err != nil {
-		return nil, err
-	}
-	return g.sealer.Seal(plain, purpose, to...)
-}
-
-// unseal decrypts a message that was sealed to this gateway and decodes it into v.
-func (g *Gateway) unseal(sealed []byte, purpose string, v any) error {
-	plain, err := g.opener.Open(sealed, purpose)
-	if err != nil {
-		return err
-	}
-	return record.Decode(plain, v)
-}
-
-// unsealBlob unseals a locally stored blob of at most limit bytes.
-func (g *Gateway) unsealBlob(ref record.Ref, limit int64, purpose string, v any) error {
-	sealed, err := g.cfg.Blobs.Bytes(ref, limit)
-	if err != nil {
-		return err
-	}
-	return g.unseal(sealed, purpose, v)
-}
+func isUnavailable(err error) bool { return wire.Is(err, wire.Unavailable) }

@@ -17,6 +17,7 @@ import (
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/author"
 	"idlemesh/mesh/blob"
+	"idlemesh/mesh/gateway/internal/env"
 	"idlemesh/mesh/identity"
 	"idlemesh/mesh/keeper"
 	"idlemesh/mesh/wire"
@@ -48,7 +49,8 @@ func (f dialer) Open(ctx context.Context, to record.NodeID, _ string) (io.ReadWr
 	return here, nil
 }
 
-func newTestMesh(t *testing.T) *testMesh {
+// newTestMesh starts a mesh. The functions may change the gateway's configuration.
+func newTestMesh(t *testing.T, changes ...func(*Config)) *testMesh {
 	t.Helper()
 	c := &testMesh{t: t, tenant: newKey(t)}
 	key := newKey(t)
@@ -67,10 +69,13 @@ func newTestMesh(t *testing.T) *testMesh {
 	}
 	me0 := dialer{c, key.ID()}
 	c.disk = &fillableStore{Store: c.blobs, refused: map[record.Ref][]byte{}}
-	c.gateway, err = New(Config{Key: key, Mesh: c.mesh, Open: me0, Author: author.New(key, me0, c.mesh),
+	cfg := Config{Key: key, Mesh: c.mesh, Open: me0, Author: author.New(key, me0, c.mesh),
 		Blobs: c.disk, Log: quiet,
-		Now: func() time.Time { return time.Now().Add(time.Duration(c.clockOffset.Load())) }})
-	if err != nil {
+		Now: func() time.Time { return time.Now().Add(time.Duration(c.clockOffset.Load())) }}
+	for _, change := range changes {
+		change(&cfg)
+	}
+	if c.gateway, err = New(cfg); err != nil {
 		t.Fatal(err)
 	}
 	m := c.mux(key)
@@ -149,7 +154,7 @@ func (v *fakeProvider) advertise(seq uint64) {
 	bench := sign(v.t, v.key, record.Bench{Model: testGPU.Model, FLOPS: 20e12, Bandwidth: 500e9})
 	a := record.Advert{Seq: seq, Expires: now + 30_000, Ask: v.ask, Device: testGPU, Slots: 1, Free: 1,
 		Tiers: []record.Tier{record.Bronze}, Bench: &bench,
-		Windows: []record.Window{{From: now - 1000, Until: now + day}}}
+		Windows: []record.Window{{From: now - 1000, Until: now + env.Day}}}
 	_, err := wire.Call(v.t.Context(), dialer{v.testMesh, v.key.ID()}, v.gateway.cfg.Key.ID(), wire.Advertise,
 		wire.AdvertRequest{Advert: sign(v.t, v.key, a)})
 	if err != nil {
@@ -178,9 +183,30 @@ func TestAdvertWithUnprovenSpeedIsRejected(t *testing.T) {
 			t.Errorf("%s: %v, want a refusal that names the bench", name, err)
 		}
 	}
-	if len(v.gateway.market.offers) != 1 {
-		t.Errorf("got %d offers, want only the first", len(v.gateway.market.offers))
+	if nodes := v.nodes(v.gateway); len(nodes) != 1 || len(nodes[0].Offer.Windows) != 1 {
+		t.Errorf("got %+v, want only the first offer, which has a window", nodes)
 	}
+}
+
+// serve returns an opener that reaches the RPCs of a gateway's fleet as the tenant, even if that gateway is not
+// running.
+func (c *testMesh) serve(g *Gateway) wire.Opener {
+	own := &testMesh{t: c.t, mesh: c.mesh}
+	g.fleet.Register(own.mux(g.env.Key))
+	c.t.Cleanup(own.busy.Wait)
+	return dialer{own, c.tenant.ID()}
+}
+
+// nodes returns the providers that a gateway lists.
+func (c *testMesh) nodes(g *Gateway) (list []wire.NodeInfo) {
+	c.t.Helper()
+	for n, err := range wire.Stream(c.t.Context(), c.serve(g), g.env.ID, wire.Nodes, wire.NodesRequest{}) {
+		if err != nil {
+			c.t.Fatal(err)
+		}
+		list = append(list, n)
+	}
+	return list
 }
 
 var testGPU = record.Device{Model: "gpu", Speed: 1000}
@@ -193,7 +219,7 @@ func (v *fakeProvider) bid(_ context.Context, _ wire.Caller, q wire.Solicitation
 	now := record.At(time.Now())
 	b, err := record.Sign(v.key,
 		record.Bid{Job: q.Job.Ref(), Device: testGPU, Ask: v.ask, Expires: now + 2000, Nonce: uint64(n),
-			Window: record.Window{From: now - 1000, Until: now + day}})
+			Window: record.Window{From: now - 1000, Until: now + env.Day}})
 	return wire.BidReply{Bids: []record.Signed[record.Bid]{b}}, err
 }
 
@@ -237,23 +263,23 @@ func (c *testMesh) request(retries uint32) wire.JobRequest {
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	sealed, err := identity.NewSealer().Seal(plain, wire.SealBody, c.gateway.cfg.Key.PublicKey())
+	sealed, err := identity.NewSealer().Seal(plain, wire.SealBody, c.gateway.env.Key.PublicKey())
 	if err != nil {
 		c.t.Fatal(err)
 	}
 	return wire.JobRequest{Body: sealed,
 		Job: sign(c.t, c.tenant, record.Job{Body: blob.Sum(sealed), Shards: 1, Tier: record.Bronze,
 			MaxPrice: record.Credit / 2, MaxTotal: record.Credit, Retries: retries, Limits: record.Limits{Wall: 60_000},
-			Expires: record.At(time.Now()) + 600_000, Nonce: make([]byte, 16), Delegate: c.gateway.cfg.Key.ID()})}
+			Expires: record.At(time.Now()) + 600_000, Nonce: make([]byte, 16), Delegate: c.gateway.env.Key.ID()})}
 }
 
 func (c *testMesh) submit(q wire.JobRequest) (wire.Admitted, error) {
-	return wire.Call(c.t.Context(), dialer{c, c.tenant.ID()}, c.gateway.cfg.Key.ID(), wire.Submit, q)
+	return wire.Call(c.t.Context(), dialer{c, c.tenant.ID()}, c.gateway.env.Key.ID(), wire.Submit, q)
 }
 
 // cancel cancels a job as its tenant.
 func (c *testMesh) cancel(q wire.JobRequest) error {
-	_, err := wire.Call(c.t.Context(), dialer{c, c.tenant.ID()}, c.gateway.cfg.Key.ID(), wire.Cancel,
+	_, err := wire.Call(c.t.Context(), dialer{c, c.tenant.ID()}, c.gateway.env.Key.ID(), wire.Cancel,
 		wire.CancelRequest{Cancel: sign(c.t, c.tenant, record.Cancel{Job: q.Job.Ref()})})
 	return err
 }
@@ -261,7 +287,7 @@ func (c *testMesh) cancel(q wire.JobRequest) error {
 // count returns the number of a job's ledger entries of the given kind.
 func (c *testMesh) count(q wire.JobRequest, kind record.EntryType) (n int) {
 	c.t.Helper()
-	for _, err := range wire.Stream(c.t.Context(), dialer{c, c.tenant.ID()}, c.gateway.cfg.Key.ID(), wire.Query,
+	for _, err := range wire.Stream(c.t.Context(), dialer{c, c.tenant.ID()}, c.gateway.env.Key.ID(), wire.Query,
 		wire.QueryRequest{Job: q.Job.Ref(), Kind: kind}) {
 		if err != nil {
 			c.t.Fatal(err)
@@ -276,7 +302,7 @@ func (c *testMesh) end(q wire.JobRequest) (kinds []wire.Kind, last wire.JobEvent
 	c.t.Helper()
 	ctx, cancel := context.WithTimeout(c.t.Context(), 30*time.Second)
 	defer cancel()
-	for e, err := range wire.Stream(ctx, dialer{c, c.tenant.ID()}, c.gateway.cfg.Key.ID(), wire.Watch,
+	for e, err := range wire.Stream(ctx, dialer{c, c.tenant.ID()}, c.gateway.env.Key.ID(), wire.Watch,
 		wire.WatchRequest{Job: q.Job.Ref()}) {
 		if err != nil {
 			c.t.Fatalf("after %v: %v", kinds, err)
@@ -290,7 +316,7 @@ func (c *testMesh) end(q wire.JobRequest) (kinds []wire.Kind, last wire.JobEvent
 
 func (c *testMesh) earned(id record.NodeID) record.Amount {
 	c.t.Helper()
-	b, err := wire.Call(c.t.Context(), dialer{c, c.tenant.ID()}, c.gateway.cfg.Key.ID(), wire.Balance,
+	b, err := wire.Call(c.t.Context(), dialer{c, c.tenant.ID()}, c.gateway.env.Key.ID(), wire.Balance,
 		wire.BalanceRequest{Of: id})
 	if err != nil {
 		c.t.Fatal(err)
@@ -512,4 +538,22 @@ func TestTenantLoadIsLimited(t *testing.T) {
 	if l := c.gateway.jobs.loads[id]; l.jobs != 0 || l.tasks != 0 {
 		t.Errorf("after the end: %+v", l)
 	}
+}
+
+func newKey(t testing.TB) identity.Key {
+	t.Helper()
+	k, err := identity.New()
+	if err != nil {
+		t.Fatal(err)
+	}
+	return k
+}
+
+func sign[T record.Record](t testing.TB, k identity.Key, v T) record.Signed[T] {
+	t.Helper()
+	s, err := record.Sign(k, v)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return s
 }

@@ -4,6 +4,7 @@ import (
 	"sync"
 
 	"idlemesh/ledger/record"
+	"idlemesh/mesh/gateway/internal/verifier"
 	"idlemesh/mesh/plan"
 	"idlemesh/mesh/wire"
 )
@@ -16,15 +17,15 @@ type job struct {
 	// The vouched field is true if a gateway wrote the Job entry, and so has checked that the tenant may use the blobs.
 	vouched bool
 
-	mu sync.Mutex
+	mu    sync.Mutex
+	state jobState
 	// These fields are derived from the ledger.
-	state  plan.State
+	plan   plan.State
 	logged ledgerInfo
 	// These fields are local to this process.
-	body      record.Body // reduced to its summary once the job has ended
-	stage     stage
+	body      record.Body         // reduced to its summary once the job has ended
 	attempts  map[uint32]*attempt // active attempts by shard, from award to settlement
-	refuted   map[record.Ref]bool // leases with a wrong result whose finding is not in the ledger yet
+	disputed  map[record.Ref]bool // leases with a contradicted result whose verdict is not in the ledger yet
 	failure   failureState
 	placement placementState
 	// These fields are reported to clients.
@@ -42,14 +43,6 @@ type ledgerInfo struct {
 	ours           bool   // the job names this gateway, or this gateway has supervised it
 	delegation     uint64 // index of the Delegate entry that names this gateway; zero if there is none
 }
-
-type stage uint8
-
-const (
-	unstarted stage = iota // not scheduled yet
-	started
-	closing // the Close entry is being written
-)
 
 // failureState tracks a job's errors and its backoff.
 type failureState struct {
@@ -72,9 +65,9 @@ type task struct {
 
 func newJob(signed record.Signed[record.Job], now record.Millis) *job {
 	return &job{ref: signed.Ref(), signed: signed, seen: now, attempts: map[uint32]*attempt{},
-		refuted: map[record.Ref]bool{},
-		tasks:   make([]task, signed.Value.Shards),
-		feed:    feed{grown: make(chan struct{}), subscribers: map[*subscriber]bool{}}}
+		disputed: map[record.Ref]bool{},
+		tasks:    make([]task, signed.Value.Shards),
+		feed:     feed{grown: make(chan struct{}), subscribers: map[*subscriber]bool{}}}
 }
 
 // summary returns only the fields of a body that job listings show.
@@ -82,38 +75,47 @@ func summary(b record.Body) record.Body {
 	return record.Body{Name: b.Name, Labels: b.Labels, Service: b.Service}
 }
 
-func (j *job) endedLocked() bool { return j.state.Closed != 0 }
+func (j *job) endedLocked() bool { return j.state == ended }
+
+// startedLocked reports whether this process has begun to schedule the job since it became its supervisor.
+func (j *job) startedLocked() bool { return j.state == active || j.state == closing }
 
 // usesLocked reports whether the job names a gateway or is supervised by it.
 func (j *job) usesLocked(gateway record.NodeID) bool {
 	return j.signed.Value.HasGateway(gateway) || j.logged.supervisor == gateway
 }
 
-func (j *job) roleLocked(gateway record.NodeID) role {
+// roleLocked returns the role under which the job table lists the job.
+func (j *job) roleLocked() role {
 	switch {
-	case j.endedLocked() && j.logged.ours:
-		return caching
-	case j.endedLocked():
-		return none
-	case j.logged.supervisor == gateway:
-		return supervising
-	case j.logged.ours || j.logged.delegation != 0:
-		return standingBy
+	case j.state.supervised():
+		return roleSupervisor
+	case j.state == standingBy:
+		return roleStandby
+	case j.state == observing:
+		return roleObserver
+	case j.logged.ours:
+		return roleCache
 	}
-	return observing
+	return roleNone
+}
+
+// settledLocked returns a copy of the facts about a task that has a receipt.
+func (j *job) settledLocked(t plan.Task) verifier.Task {
+	return verifier.Task{Job: j.signed, Created: j.logged.created, Lease: *t.Signed, Receipt: *t.Receipt, Paid: t.Paid}
 }
 
 // stopping reports whether the job has ended or been cancelled.
 func (j *job) stopping() bool {
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	return j.endedLocked() || j.state.Cancelled()
+	return j.endedLocked() || j.plan.Cancelled()
 }
 
 // runningLocked returns the running leases in shard order.
 func (j *job) runningLocked() (list []record.Signed[record.Lease]) {
-	for i := 0; len(list) < j.state.Live(); i++ {
-		if t := &j.state.Tasks[i]; t.Phase == plan.Leased {
+	for i := 0; len(list) < j.plan.Live(); i++ {
+		if t := &j.plan.Tasks[i]; t.Phase == plan.Leased {
 			list = append(list, *t.Signed)
 		}
 	}

@@ -4,17 +4,19 @@ import (
 	"sync"
 
 	"idlemesh/ledger/record"
+	"idlemesh/mesh/gateway/internal/env"
+	"idlemesh/mesh/gateway/internal/follower"
 )
 
-// A role is this gateway's relationship to a job.
+// A role groups the states of a job for the job table, which must not take a job's lock.
 type role uint8
 
 const (
-	none       role = iota
-	observing       // another gateway supervises the job
-	standingBy      // this gateway takes over if the supervisor fails
-	supervising
-	caching // the job has ended and is cached
+	roleNone role = iota // the job has ended, and never concerned this gateway
+	roleObserver
+	roleStandby
+	roleSupervisor
+	roleCache // the job has ended and is cached
 )
 
 // These constants bound the cache of ended jobs. Evicted jobs can be reloaded from the ledger.
@@ -38,7 +40,7 @@ type jobTable struct {
 // A runningLease links a lease to its job and to the ledger entry that started it.
 type runningLease struct {
 	job   *job
-	entry entry
+	entry follower.Entry
 }
 
 type endedJob struct {
@@ -94,16 +96,16 @@ func (t *jobTable) assign(j *job, r role, now record.Millis) {
 	switch was := t.roles[j]; {
 	case was == r:
 		return
-	case r == supervising:
+	case r == roleSupervisor:
 		t.countLocked(j, 1)
-	case was == supervising:
+	case was == roleSupervisor:
 		t.countLocked(j, -1)
 	}
 	delete(t.roles, j)
 	switch r {
-	case none:
+	case roleNone:
 		delete(t.all, j.ref)
-	case caching:
+	case roleCache:
 		t.cacheEndedLocked(j, now)
 	default:
 		t.all[j.ref], t.roles[j] = j, r
@@ -118,7 +120,7 @@ func (t *jobTable) countLocked(j *job, sign int) {
 	l.trusted = true
 	t.loads[j.signed.By()] = l
 	for id, l := range t.loads {
-		if len(t.loads) <= maxTenants {
+		if len(t.loads) <= env.MaxTenants {
 			break
 		}
 		if l.jobs == 0 {
@@ -142,14 +144,14 @@ func (t *jobTable) distrust(id record.NodeID) {
 	}
 }
 
-func (t *jobTable) beginLease(j *job, e entry) {
+func (t *jobTable) beginLease(j *job, e follower.Entry) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.leases[e.Lease.Ref()] = runningLease{j, e}
 }
 
 // endLease removes a running lease and returns the entry that started it.
-func (t *jobTable) endLease(lease record.Ref) entry {
+func (t *jobTable) endLease(lease record.Ref) follower.Entry {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	defer delete(t.leases, lease)
@@ -157,7 +159,7 @@ func (t *jobTable) endLease(lease record.Ref) entry {
 }
 
 // leaseEntry returns the entry that started a running lease.
-func (t *jobTable) leaseEntry(lease record.Ref) entry {
+func (t *jobTable) leaseEntry(lease record.Ref) follower.Entry {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.leases[lease].entry
@@ -181,20 +183,28 @@ func (t *jobTable) runsOn(tenant, node record.NodeID) bool {
 	return false
 }
 
-// outputOverhead is the extra upload allowance per lease for the log and the manifest, on top of the job's output
-// limit.
-const outputOverhead = 64 << 20 // bytes
-
-// outputAllowance returns how many bytes a provider may upload for its running leases with this gateway.
-func (t *jobTable) outputAllowance(provider record.NodeID) (n int64) {
+// outputLimits returns the output limit of each lease that a provider runs for this gateway.
+func (t *jobTable) outputLimits(provider record.NodeID) (limits []uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, l := range t.leases {
-		if t.roles[l.job] == supervising && l.entry.Lease.Value.Bid.By() == provider {
-			n += int64(min(l.job.signed.Value.Limits.Output, 1<<40)) + outputOverhead
+		if t.roles[l.job] == roleSupervisor && l.entry.Lease.Value.Bid.By() == provider {
+			limits = append(limits, l.job.signed.Value.Limits.Output)
 		}
 	}
-	return n
+	return limits
+}
+
+// budgetsOf returns the sum of the budgets of a tenant's open jobs.
+func (t *jobTable) budgetsOf(tenant record.NodeID) (sum record.Amount) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for j := range t.roles {
+		if j.signed.By() == tenant {
+			sum += j.signed.Value.MaxTotal
+		}
+	}
+	return sum
 }
 
 // cacheEnded caches an ended job that was loaded from the ledger, unless it is already in memory.

@@ -12,6 +12,8 @@ import (
 
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/author"
+	"idlemesh/mesh/gateway/internal/env"
+	"idlemesh/mesh/gateway/internal/follower"
 	"idlemesh/mesh/identity"
 	"idlemesh/mesh/wire"
 )
@@ -25,16 +27,16 @@ func (c *testMesh) history(n int) []wire.JobRequest {
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	sealed, err := identity.NewSealer().Seal(plain, wire.SealBody, c.gateway.cfg.Key.PublicKey())
+	sealed, err := identity.NewSealer().Seal(plain, wire.SealBody, c.gateway.env.Key.PublicKey())
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	refs, err := c.blobs.PutAll(c.gateway.now()+day, sealed)
+	refs, err := c.blobs.PutAll(c.gateway.env.Now()+env.Day, sealed)
 	if err != nil {
 		c.t.Fatal(err)
 	}
 	like := c.request(0)
-	a := author.New(c.gateway.cfg.Key, c.gateway.cfg.Open, c.mesh)
+	a := author.New(c.gateway.env.Key, c.gateway.cfg.Open, c.mesh)
 	jobs := make([]wire.JobRequest, n)
 	var wg sync.WaitGroup
 	for part := range 64 {
@@ -45,7 +47,7 @@ func (c *testMesh) history(n int) []wire.JobRequest {
 				job := sign(c.t, c.tenant, t)
 				jobs[i] = wire.JobRequest{Job: job, Body: sealed}
 				for _, e := range []record.Entry{jobEntry(job),
-					{Kind: record.TypeClose, Stream: job.Ref(), Idem: idem("close", job.Ref()),
+					{Kind: record.TypeClose, Stream: job.Ref(), Idem: follower.Idem("close", job.Ref()),
 						Close: &record.Close{Job: job.Ref(), Why: record.Expired}}} {
 					if _, err := a.Append(c.t.Context(), e); err != nil {
 						c.t.Error(err)
@@ -74,7 +76,7 @@ func (c *testMesh) restart() *Gateway {
 			c.t.Error(err)
 		}
 	})
-	if err := g.awaitReady(c.t.Context()); err != nil {
+	if err := g.env.AwaitReady(c.t.Context()); err != nil {
 		c.t.Fatal(err)
 	}
 	return g
@@ -151,7 +153,7 @@ func TestEndedJobCacheIsBounded(t *testing.T) {
 	if n := g.jobsInMemory(); n > maxEnded {
 		t.Errorf("%d jobs in memory after the queries, want at most maxEnded", n)
 	}
-	if g.sweep(g.now() + endedJobTTL + 1000); g.jobsInMemory() != 0 || len(g.jobs.ended) != 0 ||
+	if g.sweep(g.env.Now() + endedJobTTL + 1000); g.jobsInMemory() != 0 || len(g.jobs.ended) != 0 ||
 		g.jobs.endedTasks != 0 {
 		t.Errorf("%d jobs in memory ten minutes later", g.jobsInMemory())
 	}
@@ -163,12 +165,12 @@ func TestEvictedJobIsNotRestarted(t *testing.T) {
 	q := c.history(1)[0]
 	g := c.restart()
 	for range 3 {
-		g.sweep(g.now() + endedJobTTL + 1000)
+		g.sweep(g.env.Now() + endedJobTTL + 1000)
 		a, err := g.submit(t.Context(), wire.Caller{ID: c.tenant.ID()}, q)
 		if err != nil || !a.Known || a.Job != q.Job.Ref() || g.Busy() != 0 {
 			t.Fatalf("sent again: %+v, %v, %d jobs live", a, err, g.Busy())
 		}
-		g.sweep(g.now() + endedJobTTL + 1000)
+		g.sweep(g.env.Now() + endedJobTTL + 1000)
 		wish := wire.CancelRequest{Cancel: sign(t, c.tenant, record.Cancel{Job: q.Job.Ref()})}
 		if _, err := g.cancel(t.Context(), wire.Caller{ID: c.tenant.ID()}, wish); err != nil {
 			t.Errorf("cancelled: %v", err)

@@ -6,18 +6,19 @@ import (
 	"strings"
 
 	"idlemesh/ledger/record"
+	"idlemesh/mesh/gateway/internal/follower"
 	"idlemesh/mesh/plan"
 	"idlemesh/mesh/wire"
 )
 
 // list sends the caller's jobs, the newest first.
 func (g *Gateway) list(ctx context.Context, c wire.Caller, q wire.JobsRequest, send func(wire.JobInfo) error) error {
-	if err := g.awaitReady(ctx); err != nil {
+	if err := g.env.AwaitReady(ctx); err != nil {
 		return err
 	}
 	// Catch up with the ledger, so that the tenant sees its latest changes. The only gateway of a mesh supervises every
 	// job, so its state is current even if the keepers are down.
-	if err := g.log.sync(ctx); err != nil && g.hasPeers() {
+	if err := g.env.Ledger.Sync(ctx); err != nil && g.env.HasPeers() {
 		return err
 	}
 	left := cmp.Or(q.Limit, wire.DefaultJobsLimit)
@@ -44,7 +45,7 @@ func (g *Gateway) list(ctx context.Context, c wire.Caller, q wire.JobsRequest, s
 			return err
 		}
 		for _, e := range page {
-			before = e.index
+			before = e.Index
 			if ref := e.Job.Ref(); e.Job.By() == c.ID && strings.HasPrefix(ref.String(), q.Prefix) {
 				if err := show(ref); err != nil || left == 0 {
 					return err
@@ -62,8 +63,10 @@ const listPage = 32
 // jobEntries reads one page of a tenant's Job entries. The page ends just before the given log index, or at the
 // newest entry if that index is zero. The entries are returned as a slice instead of being streamed, because the
 // caller makes further queries, which a half-read stream would block.
-func (g *Gateway) jobEntries(ctx context.Context, tenant record.NodeID, before uint64) (page []entry, _ error) {
-	for e, err := range g.log.query(ctx, wire.QueryRequest{
+func (g *Gateway) jobEntries(
+	ctx context.Context, tenant record.NodeID, before uint64,
+) (page []follower.Entry, _ error) {
+	for e, err := range g.env.Ledger.Query(ctx, wire.QueryRequest{
 		Account: tenant, Kind: record.TypeJob, Reverse: true, Size: before, Limit: listPage,
 	}) {
 		if err != nil {
@@ -79,15 +82,15 @@ func (j *job) info() wire.JobInfo {
 	defer j.mu.Unlock()
 	i := wire.JobInfo{Job: j.ref, Terms: j.signed.Value, Name: j.body.Name, Labels: j.body.Labels,
 		Created: j.logged.created, Ended: j.logged.ended,
-		Reason: j.state.Closed, Spent: j.state.Spent, Entry: j.logged.index, Served: j.served.sum(),
-		Added: j.state.Added}
+		Reason: j.plan.Closed, Spent: j.plan.Spent, Entry: j.logged.index, Served: j.served.sum(),
+		Added: j.plan.Added}
 	if j.endedLocked() {
 		i.Err = j.failure.cause
 	}
-	for n, t := range j.state.Tasks {
+	for n, t := range j.plan.Tasks {
 		// Vouchers in the ledger count as spent, because they are paid no matter how the task ends.
 		i.Spent += t.Vouched
-		if i.Err == nil && j.state.Closed == record.Finished && t.Receipt != nil {
+		if i.Err == nil && j.plan.Closed == record.Finished && t.Receipt != nil {
 			i.Err = cmp.Or(taskFailure(n, t.Receipt.Value, j.body.Service), checkFailure(n, t, i.Terms.Check))
 		}
 		switch t.Phase {
@@ -113,7 +116,7 @@ func (g *Gateway) tasks(ctx context.Context, c wire.Caller, q wire.JobQuery, sen
 	if err != nil {
 		return err
 	}
-	if to, remote := g.supervisorOf(j); remote && g.mesh().MayHold(g.log.self, j.signed.Value.Needs.Region) {
+	if to, remote := g.supervisorOf(j); remote && g.env.Mesh().MayHold(g.env.ID, j.signed.Value.Needs.Region) {
 		begun := false
 		err := forward(ctx, g, c, to, wire.Tasks, q, func(t wire.TaskInfo) error {
 			begun = true
@@ -138,7 +141,7 @@ func (g *Gateway) tasks(ctx context.Context, c wire.Caller, q wire.JobQuery, sen
 }
 
 func (j *job) taskInfoLocked(shard int) wire.TaskInfo {
-	p, t := &j.state.Tasks[shard], &j.tasks[shard]
+	p, t := &j.plan.Tasks[shard], &j.tasks[shard]
 	i := wire.TaskInfo{Shard: uint32(shard), Attempt: p.Attempt, State: p.Phase.String(), Node: p.Node, Lease: p.Lease,
 		Price:     p.Spent + p.Vouched,
 		Preempted: p.Preempted, Done: t.done, Total: t.total, Text: t.text, Receipt: t.receipt,
@@ -151,7 +154,7 @@ func (j *job) taskInfoLocked(shard int) wire.TaskInfo {
 		i.State = "paused"
 	case p.Phase == plan.Leased:
 		i.State = "running"
-	case p.Phase != plan.Done && j.state.Closed == record.ByTenant:
+	case p.Phase != plan.Done && j.plan.Closed == record.ByTenant:
 		i.State = "cancelled"
 	case p.Phase != plan.Done && j.endedLocked():
 		i.State = "failed"

@@ -10,7 +10,7 @@ import (
 // A job's spending includes the posted vouchers of tasks that are still running.
 func TestSpentIncludesPostedVouchers(t *testing.T) {
 	j := newJob(record.Signed[record.Job]{Value: record.Job{Shards: 2}}, 0)
-	j.state = plan.State{
+	j.plan = plan.State{
 		Spent: 5, Tasks: []plan.Task{{Phase: plan.Done, Spent: 3}, {Phase: plan.Leased, Spent: 2, Vouched: 4}},
 	}
 	if i := j.info(); i.Spent != 9 || i.Running != 1 || i.Done != 1 {

@@ -19,7 +19,7 @@ import (
 // the penalty equals fifty lost leases.
 func TestPenaltyIsInverseOfAuditRate(t *testing.T) {
 	bad := market.Reputation{}.After(0, record.Entry{Resolve: &record.Resolve{Verdict: record.Upheld}}).Bad
-	if share := verify.Rate(1 << 20); bad*uint64(share) != 1e12 {
+	if share := verify.CheckRate(1<<20, 0, 0); bad*uint64(share) != 1e12 {
 		t.Errorf("it counts as %d millionths of a lease, where %d in a million are audited", bad, share)
 	}
 }
@@ -28,14 +28,16 @@ func TestPenaltyIsInverseOfAuditRate(t *testing.T) {
 // the disputed lease.
 func TestVerdictCountsOnce(t *testing.T) {
 	c := newTestMesh(t)
-	key, provider := c.gateway.cfg.Key, newKey(t)
+	key, provider := c.gateway.env.Key, newKey(t)
 	// Use a separate, fake keeper here, because the first gateway still needs the real one.
 	fake := &testMesh{t: t, mesh: c.mesh}
 	cfg := c.gateway.cfg
 	cfg.Open = dialer{fake, key.ID()}
 	cfg.Author = author.New(key, cfg.Open, c.mesh)
 	lease := sign(t, key, record.Lease{Bid: sign(t, provider, record.Bid{})})
-	row := func(e record.Entry) wire.Row { return wire.Row{Time: c.gateway.now(), Entry: sign(t, key, e).Raw()} }
+	row := func(e record.Entry) wire.Row {
+		return wire.Row{Time: c.gateway.env.Now(), Entry: sign(t, key, e).Raw()}
+	}
 	resolve := row(record.Entry{
 		Kind: record.TypeResolve, Resolve: &record.Resolve{Lease: lease.Ref(), Verdict: record.Upheld},
 	})
@@ -65,13 +67,16 @@ func TestVerdictCountsOnce(t *testing.T) {
 				return send(row(record.Entry{Kind: record.TypeLease, Lease: &lease}))
 			})
 		for range 3 {
-			if err := g.log.sync(t.Context()); err != nil {
+			if err := g.env.Ledger.Sync(t.Context()); err != nil {
 				t.Fatal(err)
 			}
-			g.updateMarket(t.Context())
+			g.fleet.Refresh(t.Context())
 		}
-		if got, want := g.market.book.Candidate(g.now(), provider.ID()).Standing.Bad, (market.Reputation{}).After(0,
-			record.Entry{Resolve: &record.Resolve{Verdict: record.Upheld}}).Bad; got != want {
+		// A row of the table holds the provider, and then its good and bad leases.
+		tables, _ := g.fleet.Pack()
+		id, _, got := tables.Reputations.ID(), tables.Reputations.Uint(), tables.Reputations.Uint()
+		want := market.Reputation{}.After(0, record.Entry{Resolve: &record.Resolve{Verdict: record.Upheld}}).Bad
+		if id != provider.ID() || got != want {
 			t.Errorf("%s: penalty is %d, want %d", name, got, want)
 		}
 	}
@@ -81,7 +86,7 @@ func TestVerdictCountsOnce(t *testing.T) {
 // ledger would reject any lease with a higher price.
 func TestLoweredCeilingTakesEffect(t *testing.T) {
 	if testing.Short() {
-		t.Skip("simulates a full day of gateway timers")
+		t.Skip("simulates a full env.Day of gateway timers")
 	}
 	synctest.Test(t, func(t *testing.T) {
 		c := newTestMesh(t)
@@ -93,13 +98,15 @@ func TestLoweredCeilingTakesEffect(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		e.Approvals = append(e.Approvals, sign(t, c.gateway.cfg.Key, record.Approval{Matter: matter}))
+		e.Approvals = append(e.Approvals, sign(t, c.gateway.env.Key, record.Approval{Matter: matter}))
 		c.append(e)
 		ceiling := func() record.Amount {
-			c.gateway.market.mu.Lock()
-			defer c.gateway.market.mu.Unlock()
-			return c.gateway.market.book.Quote(c.gateway.now(),
-				record.Job{Shards: 1, MaxPrice: record.Credit, MaxTotal: record.Credit}, 0).Ceiling
+			rep, err := wire.Call(t.Context(), c.serve(c.gateway), c.gateway.env.ID, wire.Nearest,
+				wire.NearestRequest{Terms: record.Job{Shards: 1, MaxPrice: record.Credit, MaxTotal: record.Credit}})
+			if err != nil {
+				t.Fatal(err)
+			}
+			return rep.Ceiling
 		}
 		time.Sleep(24 * time.Hour)
 		if got := ceiling(); got != record.Credit/2 {
@@ -110,33 +117,4 @@ func TestLoweredCeilingTakesEffect(t *testing.T) {
 			t.Errorf("ceiling after the effective date is %v", got)
 		}
 	})
-}
-
-func TestAdvertIntervalGrowsWithTheMesh(t *testing.T) {
-	for providers, want := range map[int]record.Millis{
-		0: 10_000, 1500: 10_000, 1501: 20_000, 5000: 40_000, 65_536: 60_000,
-	} {
-		if got := advertInterval(providers); got != want {
-			t.Errorf("%d providers renew every %d ms, want %d", providers, got, want)
-		}
-	}
-}
-
-func TestOnlyUnchangedOffersWaitForTheHeartbeat(t *testing.T) {
-	const now = 1_000_000
-	previous := offer{Advert: record.Advert{Expires: now + 20_000, Ask: 5, Slots: 2, Free: 1}}
-	if !previous.renews(previous, now) || previous.renews(previous, now+19_000) || previous.renews(offer{}, now) {
-		t.Error("only an offer that is known and not about to expire counts as renewed")
-	}
-	for name, change := range map[string]func(*offer){
-		"free slots": func(o *offer) { o.Free++ },
-		"ask":        func(o *offer) { o.Ask++ },
-		"window":     func(o *offer) { o.Windows = []record.Window{{From: now, Until: now + 1}} },
-		"uplinks":    func(o *offer) { o.uplinks = []record.NodeID{{1}} },
-	} {
-		o := previous
-		if change(&o); o.renews(previous, now) {
-			t.Errorf("a change of the %s counts as a renewal", name)
-		}
-	}
 }

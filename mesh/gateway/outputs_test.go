@@ -3,6 +3,7 @@ package gateway
 import (
 	"context"
 	"fmt"
+	"slices"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -84,16 +85,17 @@ func testFullDiskAtSettlement(t *testing.T) {
 	time.Sleep(time.Second) // Retention ends on the next full hour, and virtual time starts on one.
 	c := newTestMesh(t)
 	s := c.disk
-	_, outputs := settleOnFullDisk(t, c)
+	job, outputs := settleOnFullDisk(t, c)
 	collect := func(full bool) (pending int) {
 		s.fill(full)
-		time.Sleep(2 * maxCopyDelay)
-		c.gateway.copies.mu.Lock()
-		defer c.gateway.copies.mu.Unlock()
-		return len(c.gateway.copies.pending)
+		time.Sleep(2 * time.Minute) // Copies are retried at least once a minute.
+		return len(c.gateway.storage.Copying())
 	}
 	if n := collect(true); n != 1 || c.blobs.Has(outputs) {
 		t.Errorf("%d pending fetches while the disk is full, want 1", n)
+	}
+	if saved, _ := c.gateway.takeCheckpoint(); !slices.Contains(saved.jobs, job) {
+		t.Errorf("the checkpoint lists %v, but not the job whose outputs are missing", saved.jobs)
 	}
 	if n := collect(false); n != 0 || !c.blobs.Has(outputs) || !c.gateway.MayRead(c.tenant.ID(), outputs) {
 		t.Errorf("%d pending fetches once there is space, want 0; manifest stored: %v", n, c.blobs.Has(outputs))
@@ -128,6 +130,32 @@ func TestEventFloodIsRateLimited(t *testing.T) {
 		}
 		if least := (events - burst - 10) * eventInterval; took < least {
 			t.Errorf("%d events in %v, want no less than %v", events, took, least)
+		}
+	})
+}
+
+// A copy that the storage had to defer is queued again from the job's ledger entries.
+func TestRestoreDataQueuesMissingOutputs(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		time.Sleep(time.Second) // Retention ends on the next full hour, and virtual time starts on one.
+		c := newTestMesh(t)
+		job, outputs := settleOnFullDisk(t, c)
+		g, err := New(c.gateway.cfg) // This gateway has applied no entry, so it has queued nothing.
+		if err != nil {
+			t.Fatal(err)
+		}
+		ctx, cancel := context.WithCancel(t.Context())
+		g.env.Work.Open(ctx)
+		g.env.SetReady()
+		defer g.env.Work.Close()
+		defer cancel()
+		if err := (jobView{g}).RestoreData(ctx, job); err != nil || !slices.Contains(g.storage.Copying(), job) {
+			t.Fatalf("copying %v: %v", g.storage.Copying(), err)
+		}
+		c.disk.fill(false)
+		time.Sleep(time.Minute)
+		if !g.MayRead(c.tenant.ID(), outputs) || len(g.storage.Copying()) != 0 {
+			t.Errorf("copied: %v; jobs left in the queue: %v", c.blobs.Has(outputs), g.storage.Copying())
 		}
 	})
 }

@@ -9,6 +9,7 @@ import (
 
 	"idlemesh/ledger/account"
 	"idlemesh/ledger/record"
+	"idlemesh/mesh/gateway/internal/env"
 	"idlemesh/mesh/wire"
 )
 
@@ -22,24 +23,24 @@ type paymentState struct {
 	toppingUp atomic.Bool   // a top-up of the lease's reserve is in flight
 }
 
-// The pay method issues a voucher for the work that a running task has reported. The amount is capped at the work
+// pay issues a voucher for the work that a running task has reported. The amount is capped at the work
 // that the device could have done in the elapsed time.
 func (g *Gateway) pay(a *attempt, e wire.LeaseEvent) {
-	p, now := &a.payment, g.now()
-	task, running := a.task()
-	if !running {
+	p, now := &a.payment, g.env.Now()
+	task, leased := a.task()
+	if !leased {
 		return // the lease is not in the ledger yet
 	}
-	a.took = now - a.begin
+	a.Took = now - a.begin
 	mine := p.last.N
 	p.last.N = max(mine, e.Paid) // the provider may hold vouchers issued before a gateway restart
-	v, more := account.PaymentTerms{Rate: a.lease.Value.Rate, Reserve: task.Reserve}.Pay(e.Work, a.maxWork(), p.last)
+	v, more := account.PaymentTerms{Rate: a.Lease.Value.Rate, Reserve: task.Reserve}.Pay(e.Work, a.MaxWork(), p.last)
 	if p.last = v; !more && e.Paid >= mine {
 		return
 	}
-	signed, err := record.Sign(g.cfg.Key, v)
+	signed, err := record.Sign(g.env.Key, v)
 	if err != nil {
-		g.cfg.Log.Error("voucher", "job", a.job.ref.JobID(), "err", err)
+		g.env.Log.Error("voucher", "job", a.job.ref.JobID(), "err", err)
 		return
 	}
 	g.sendVoucher(a.provider(), signed)
@@ -51,12 +52,14 @@ func (g *Gateway) pay(a *attempt, e wire.LeaseEvent) {
 	if more && now-p.posted >= postEvery && a.snapshotLocked() == nil {
 		p.posted = now
 		// The ledger write fails harmlessly if the run has already ended.
-		g.work.Go(func(ctx context.Context) { _ = g.postVoucher(ctx, a, signed) })
+		g.env.Work.Go(func(ctx context.Context) { _ = g.postVoucher(ctx, a, signed) })
 	}
 }
 
 func (g *Gateway) postVoucher(ctx context.Context, a *attempt, v record.Signed[record.Voucher]) error {
-	return g.log.write(ctx, record.Entry{Kind: record.TypeVoucher, Stream: a.job.ref, Idem: v.Ref(), Voucher: &v})
+	return g.env.Ledger.Write(ctx, record.Entry{
+		Kind: record.TypeVoucher, Stream: a.job.ref, Idem: v.Ref(), Voucher: &v,
+	})
 }
 
 // maxVouchers limits how many vouchers are sent in one RPC. The provider verifies them as a batch.
@@ -92,11 +95,11 @@ func (g *Gateway) sendVoucher(to record.NodeID, v record.Signed[record.Voucher])
 	if sending {
 		return
 	}
-	g.work.Go(func(ctx context.Context) {
+	g.env.Work.Go(func(ctx context.Context) {
 		for due := p.take(to); due != nil; due = p.take(to) {
-			short, cancel := context.WithTimeout(ctx, providerTimeout)
-			if _, err := wire.Call(short, g.cfg.Open, to, wire.Pay, wire.PayRequest{Vouchers: due}); err != nil {
-				g.cfg.Log.Debug("pay", "node", to.Short(), "err", err)
+			short, cancel := context.WithTimeout(ctx, env.ProviderTimeout)
+			if _, err := wire.Call(short, g.env.Open, to, wire.Pay, wire.PayRequest{Vouchers: due}); err != nil {
+				g.env.Log.Debug("pay", "node", to.Short(), "err", err)
 			}
 			cancel()
 		}
@@ -106,122 +109,30 @@ func (g *Gateway) sendVoucher(to record.NodeID, v record.Signed[record.Voucher])
 // updatePaused records whether a run is paused because its credits ran out. It tops up a paused run from the
 // unreserved part of the escrow, which may include credits that the tenant has added.
 func (g *Gateway) updatePaused(a *attempt, paused bool) {
-	j, l := a.job, a.lease.Value
+	j, l := a.job, a.Lease.Value
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	task, running := a.taskLocked()
-	if j.tasks[l.Shard].paused = paused; !paused || !running {
+	task, leased := a.taskLocked()
+	if j.tasks[l.Shard].paused = paused; !paused || !leased {
 		return
 	}
-	j.feed.broadcast(g.now(), wire.JobEvent{Kind: wire.Paused, Shard: l.Shard, Attempt: l.Attempt, Node: a.provider()})
-	more := j.state.Extra()
+	j.feed.broadcast(g.env.Now(), wire.JobEvent{
+		Kind: wire.Paused, Shard: l.Shard, Attempt: l.Attempt, Node: a.provider(),
+	})
+	more := j.plan.Extra()
 	if more == 0 || a.payment.toppingUp.Swap(true) {
 		return
 	}
-	g.work.Go(func(ctx context.Context) {
+	g.env.Work.Go(func(ctx context.Context) {
 		defer a.payment.toppingUp.Store(false)
 		key := sha256.Sum256(binary.BigEndian.AppendUint64(append([]byte("raise"), task.Lease[:]...),
 			uint64(task.Reserve)))
-		err := g.log.write(ctx, record.Entry{
+		err := g.env.Ledger.Write(ctx, record.Entry{
 			Kind: record.TypeTopUp, Stream: j.ref, Idem: key,
 			TopUp: &record.TopUp{Job: j.ref, Lease: task.Lease, Amount: more},
 		})
 		if err != nil && ctx.Err() == nil {
-			g.cfg.Log.Warn("cannot top up a paused task", "job", j.ref.JobID(), "shard", l.Shard, "err", err)
+			g.env.Log.Warn("cannot top up a paused task", "job", j.ref.JobID(), "shard", l.Shard, "err", err)
 		}
-	})
-}
-
-// settle verifies a receipt, stores the outputs and writes the settlement. Package ledger/account derives the payout,
-// fee, holdback and refund from that entry.
-func (g *Gateway) settle(ctx context.Context, a *attempt, end wire.LeaseEvent) error {
-	r := *end.Receipt
-	a.stop = a.job.stopping()
-	if err := a.check(r.Value); err != nil {
-		return err
-	}
-	if err := g.storeOutputs(ctx, a, r.Value, end.Manifest); err != nil {
-		return err
-	}
-	for {
-		before, _ := a.task()
-		err := g.postReceipt(ctx, a, r)
-		if err == nil {
-			g.sample(a, r)
-			return nil
-		}
-		// Retry only if the provider has posted a higher voucher in the meantime.
-		if after, _ := a.task(); after.Vouched <= before.Vouched {
-			return err
-		}
-	}
-}
-
-// postReceipt writes the settlement for a receipt. The amount is at least the highest posted voucher, unless the
-// receipt waives that.
-func (g *Gateway) postReceipt(ctx context.Context, a *attempt, r record.Signed[record.Receipt]) error {
-	j, l := a.job, a.lease.Value
-	j.mu.Lock()
-	t, last := j.state.Tasks[l.Shard], j.state.Last(r)
-	j.mu.Unlock()
-	var list []record.Entry
-	if a.unlogged {
-		list, t.Reserve = append(list, a.leaseEntry()), l.Reserve
-	}
-	v := record.Voucher{
-		Lease: a.lease.Ref(), Epoch: l.Epoch, N: a.payment.last.N + 1, Amount: t.Vouched, Receipt: r.Ref(),
-	}
-	if r.Value.End.Paid() {
-		v.Work = r.Value.Usage.Billable()
-		v.Amount = max(v.Amount, min(account.Charge(l.Rate, v.Work), t.Reserve))
-	} else if r.Value.End.Waives(g.level()) {
-		v.Amount = 0
-	}
-	signed, err := record.Sign(g.cfg.Key, v)
-	if err != nil {
-		return err
-	}
-	drawn, err := g.draw(ctx, a, r, v.Amount)
-	if err != nil {
-		return err
-	}
-	return g.log.write(ctx, append(list, record.Entry{
-		Kind: record.TypeSettle, Stream: j.ref, Idem: r.Ref(),
-		Settle: &record.Settle{Receipt: r, Voucher: signed, Last: last && !drawn, Drawn: drawn},
-	})...)
-}
-
-// paySaved pays the provider of a lost run for the work saved in the run's last snapshot. Later work is not paid,
-// because another provider is paid to redo it.
-func (g *Gateway) paySaved(ctx context.Context, a *attempt) error {
-	j, l := a.job, a.lease.Value
-	a.took = g.now() - a.begin
-	j.mu.Lock()
-	owed, task, posted := a.owedWithoutReceiptLocked(), j.state.Tasks[l.Shard], j.state.Posted(a.lease.Ref())
-	j.mu.Unlock()
-	if owed > a.maxWork() {
-		return nil
-	}
-	v := record.Voucher{
-		Lease: a.lease.Ref(), Epoch: l.Epoch, N: max(a.payment.last.N, posted) + 1, Work: owed,
-		Amount: min(account.Charge(l.Rate, owed), task.Reserve),
-	}
-	if v.Amount <= task.Vouched {
-		return nil
-	}
-	signed, err := record.Sign(g.cfg.Key, v)
-	if err != nil {
-		return err
-	}
-	return g.postVoucher(ctx, a, signed)
-}
-
-// The cut method ends a failed lease without a receipt, so that the task can be leased again. Vouchers that are
-// already in the ledger are still paid.
-func (g *Gateway) cut(ctx context.Context, a *attempt) error {
-	ref := a.lease.Ref()
-	return g.log.write(ctx, record.Entry{
-		Kind: record.TypeCut, Stream: a.job.ref, Idem: idem("cut", ref),
-		Cut: &record.Cut{Lease: ref, Preempted: a.preemptDeadline.Load() != 0},
 	})
 }

@@ -1,17 +1,19 @@
 package gateway
 
 import (
+	"slices"
 	"testing"
+	"time"
 
 	"idlemesh/ledger/record"
+	"idlemesh/mesh/gateway/internal/follower"
 	"idlemesh/mesh/wire"
 )
 
 // Each account has its own storage quota, which limits both uploads and jobs.
 func TestQuota(t *testing.T) {
-	c := newTestMesh(t)
+	c := newTestMesh(t, func(c *Config) { c.Quota = 1000 })
 	g, me, other := c.gateway, c.tenant.ID(), record.NodeID{7}
-	g.cfg.Quota = 1000
 	ref := func(n byte) record.Ref { return record.Ref{n, 99} }
 	for _, x := range []struct {
 		who  record.NodeID
@@ -34,47 +36,29 @@ func TestQuota(t *testing.T) {
 	if b := c.earned(me); b != 5*record.Credit {
 		t.Errorf("the refused job has cost %v", 5*record.Credit-b)
 	}
-	g.sweep(g.now() + uploadTTL + 1000)
-	if len(g.storage.quotas) != 0 {
-		t.Errorf("%d quotas remain after their blobs expired", len(g.storage.quotas))
+	g.sweep(g.env.Now() + record.Span(time.Hour) + 1000)
+	if left := g.storage.Pack().Quotas; len(left) != 0 {
+		t.Errorf("%d bytes of quotas remain after their blobs expired", len(left))
 	}
 	if _, err := c.submit(q); err != nil {
 		t.Errorf("an hour later: %v", err)
 	}
-	if s := g.storage.quotas[me]; s == nil || s.bytes != int64(module.Size) {
-		t.Errorf("its job's module is not counted: %+v", s)
+	if free := 1000 - int64(module.Size); g.MayStore(me, ref(5), free+1) || !g.MayStore(me, ref(5), free) {
+		t.Error("its job's module is not counted")
 	}
 }
 
-// A provider may exceed its own storage quota to upload the outputs of its tasks. After settlement, those outputs
-// count against the tenant's quota.
-func TestOutputsMoveToTenantQuota(t *testing.T) {
-	c := newTestMesh(t)
-	key, terms := newKey(t), c.request(0).Job.Value
-	terms.Limits.Output = 5000
-	g, v, me, j := c.gateway, key.ID(), c.tenant.ID(), newJob(sign(t, c.tenant, terms), 0)
-	lease := sign(t, key, record.Lease{Bid: sign(t, key, record.Bid{})})
-	g.cfg.Quota = 1000
-	g.jobs.assign(j, supervising, 0)
-	g.jobs.beginLease(j, entry{Entry: record.Entry{Lease: &lease}})
-	out := record.Blob{Ref: record.Ref{2}, Size: outputOverhead + 5500}
-	if !g.MayStore(v, out.Ref, int64(out.Size)) || g.MayStore(v, record.Ref{3}, 501) {
-		t.Error("the provider's extra allowance does not match its lease's output limit")
+// Only the leases that this gateway supervises raise a provider's quota.
+func TestOutputLimitsFollowLeases(t *testing.T) {
+	key, jobs := newKey(t), newJobTable()
+	for i, r := range []role{roleSupervisor, roleStandby} {
+		j := newJob(sign(t, key, record.Job{Shards: 1, Limits: record.Limits{Output: uint64(5000 + i)}}), 0)
+		lease := sign(t, key, record.Lease{Job: j.ref, Bid: sign(t, key, record.Bid{})})
+		jobs.assign(j, r, 0)
+		jobs.beginLease(j, follower.Entry{Entry: record.Entry{Lease: &lease}})
 	}
-	g.grantOutputs(pendingFetch{job: j, from: v, until: g.now() + day}, record.Manifest{Stdout: out})
-	a, b := g.storage.quotas[v].bytes, g.storage.quotas[me].bytes
-	if a != 0 || b != outputOverhead+5500 {
-		t.Errorf("the provider has %d bytes, the tenant %d", a, b)
-	}
-	if g.MayStore(me, record.Ref{4}, 1) {
-		t.Error("a tenant whose outputs fill its quota can still upload")
-	}
-}
-
-// A blob that a job declares as empty is not pinned.
-func TestEmptyBlobsAreNotPinned(t *testing.T) {
-	big := record.Blob{Ref: record.Ref{1}, Size: 0}
-	if refs := refsOf([]record.Blob{big, module}); len(refs) != 1 || refs[0] != module.Ref {
-		t.Errorf("pins %v", refs)
+	got := jobs.outputLimits(key.ID())
+	if !slices.Equal(got, []uint64{5000}) || jobs.outputLimits(record.NodeID{1}) != nil {
+		t.Errorf("the provider's limits are %v, want 5000", got)
 	}
 }

@@ -1,71 +1,28 @@
 package gateway
 
 import (
-	"context"
-	"errors"
-
 	"idlemesh/ledger/record"
-	"idlemesh/mesh/blob"
+	"idlemesh/mesh/gateway/internal/follower"
 	"idlemesh/mesh/wire"
 )
 
-// copyBlobs downloads the blobs that are not stored locally, each from the first holder that has it.
-func (g *Gateway) copyBlobs(ctx context.Context, holders []record.NodeID, list ...record.Blob) error {
-	for _, b := range list {
-		if b.Size > 0 {
-			if err := g.copyBlob(ctx, holders, b); err != nil {
-				return err
-			}
-		}
-	}
-	return nil
-}
-
-// copyBlob downloads one blob. A size of zero means that the size is unknown.
-func (g *Gateway) copyBlob(ctx context.Context, holders []record.NodeID, b record.Blob) error {
-	if _, here := g.cfg.Blobs.Size(b.Ref); here {
-		return nil
-	}
-	err := error(wire.Refuse(wire.Unavailable, "no node that holds the data is reachable"))
-	for _, id := range g.picker.Order(holders) {
-		if id == g.log.self || g.picker.Down(id) && g.peers.isDown(id) {
-			continue
-		}
-		err = g.picker.Call(ctx, id, func(ctx context.Context, id record.NodeID) error { return g.fetch(ctx, id, b) })
-		if err == nil || errors.Is(err, blob.ErrFull) {
-			break
-		}
-	}
-	return err
-}
-
-// hasBlobs reports whether all of the blobs are stored locally.
-func (g *Gateway) hasBlobs(list []record.Blob) bool {
-	for _, ref := range refsOf(list) {
-		if _, here := g.cfg.Blobs.Size(ref); !here {
-			return false
-		}
-	}
-	return true
-}
-
 // hasInputsLocked reports whether this gateway has everything that an open job's tasks need.
 func (g *Gateway) hasInputsLocked(j *job) bool {
-	return j.body.Module.Ref != (record.Ref{}) && g.hasBlobs(j.body.Blobs())
+	return j.body.Module.Ref != (record.Ref{}) && g.storage.Has(j.body.Blobs())
 }
 
 // restoreDataLocked loads or copies the data that an entry names, if that data belongs on this gateway.
-func (g *Gateway) restoreDataLocked(j *job, e entry) {
+func (g *Gateway) restoreDataLocked(j *job, e follower.Entry) {
 	terms := j.signed.Value
-	holder := terms.HasGateway(g.log.self)
+	holder := terms.HasGateway(g.env.ID)
 	switch {
-	case e.Job != nil && holder && !e.own:
+	case e.Job != nil && holder && !e.Local:
 		g.restoreInputsLocked(j)
 	// Outputs belong here if this gateway verified the receipt before a restart, or if one of the job's other gateways
 	// did.
-	case e.Settle != nil && !e.own && (e.by == g.log.self || holder && terms.Replicated() && terms.HasGateway(e.by)):
-		g.restoreOutputs(j, e)
-	case e.Close != nil && holder && terms.HasGateway(e.by):
+	case e.Settle != nil && !e.Local && (e.By == g.env.ID || holder && terms.Replicated() && terms.HasGateway(e.By)):
+		g.storage.RestoreOutputs(j.signed, e)
+	case e.Close != nil && holder && terms.HasGateway(e.By):
 		g.restoreCauseLocked(j, e)
 	}
 }
@@ -73,48 +30,52 @@ func (g *Gateway) restoreDataLocked(j *job, e entry) {
 // restoreInputsLocked is called for a Job entry that names this gateway and was read from the ledger. It loads the
 // job's body, and copies whatever is missing from the job's other gateways.
 func (g *Gateway) restoreInputsLocked(j *job) {
-	until := retainUntil(j.signed.Value)
 	if g.loadBodyLocked(j) == nil && g.hasInputsLocked(j) || !j.signed.Value.Replicated() {
 		return
 	}
-	g.copyLater(j, j.ref, until, func(ctx context.Context) error { return g.copyInputs(ctx, j) })
+	g.storage.CopyInputs(j.signed, func(body record.Body) { g.setBody(j, body) })
 }
 
-// copyInputs fetches a job's body and inputs from its other gateways.
-func (g *Gateway) copyInputs(ctx context.Context, j *job) error {
-	terms := j.signed.Value
-	g.claims.add(j.ref, retainUntil(terms), terms.Body) // An erasure must also find a copy that was interrupted.
-	if err := g.copyBlob(ctx, terms.Gateways(), record.Blob{Ref: terms.Body}); err != nil {
-		return err
+// restoreCauseLocked is called for a Close entry by one of the job's gateways.
+func (g *Gateway) restoreCauseLocked(j *job, e follower.Entry) {
+	var copied func(*wire.Error)
+	if j.failure.cause == nil {
+		copied = func(cause *wire.Error) {
+			j.mu.Lock()
+			defer j.mu.Unlock()
+			j.failure.cause = cause
+		}
 	}
-	body, err := g.readBody(j)
-	if err != nil {
-		return err
-	}
-	if err := g.storage.checkQuota(j.signed.By(), body.Blobs(), g.cfg.Quota); err != nil {
-		return err
-	}
-	g.claims.add(j.ref, retainUntil(terms), refsOf(body.Blobs())...)
-	if err := g.copyBlobs(ctx, terms.Gateways(), body.Blobs()...); err != nil {
-		return err
-	}
-	sealed, err := g.cfg.Blobs.Bytes(terms.Body, maxBody)
-	if err != nil {
-		return err
-	}
-	return g.keepInputs(j, sealed, body)
+	g.storage.RestoreCause(j.signed, e, copied)
 }
 
 // keepInputs stores the body of a job that is already in the ledger, and pins the job's inputs.
-func (g *Gateway) keepInputs(j *job, sealed []byte, body record.Body) error {
-	if err := g.storage.checkBodyOwner(j.signed); err != nil {
-		return err
+func (g *Gateway) keepInputs(j *job, q wire.JobRequest, body record.Body) error {
+	err := g.storage.StoreInputs(q, body)
+	if err == nil {
+		g.setBody(j, body)
 	}
-	if err := g.storeJob(j.signed.Value, sealed, body); err != nil {
-		return err
+	return err
+}
+
+func (g *Gateway) loadBodyLocked(j *job) error {
+	body, err := g.storage.ReadBody(j.signed)
+	if err == nil {
+		g.setBodyLocked(j, body)
 	}
+	return err
+}
+
+func (g *Gateway) setBody(j *job, body record.Body) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	g.setBodyLocked(j, body)
-	return nil
+}
+
+// setBodyLocked sets a job's body and lets the tenant download the blobs that it references.
+func (g *Gateway) setBodyLocked(j *job, body record.Body) {
+	if j.body = body; j.endedLocked() {
+		j.body = summary(body)
+	}
+	g.storage.GrantInputs(j.signed, body)
 }

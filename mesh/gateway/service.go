@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"idlemesh/ledger/record"
 	"idlemesh/mesh/wire"
 )
 
@@ -43,14 +44,14 @@ func (g *Gateway) request(ctx context.Context, _ wire.Caller, q wire.ServiceRequ
 		return wire.ServiceReply{}, err
 	}
 	j.mu.Lock()
-	leases, ended, pool := j.runningLocked(), j.endedLocked(), j.body.Pool
-	party := j.usesLocked(g.log.self)
+	leases, over, pool := j.runningLocked(), j.endedLocked(), j.body.Pool
+	party := j.usesLocked(g.env.ID)
 	turn := j.served.calls
 	j.mu.Unlock()
 	switch {
 	case pool:
 		return wire.ServiceReply{}, wire.Refuse(wire.Invalid, "call: the job is a pool, not a service")
-	case ended:
+	case over:
 		return wire.ServiceReply{}, wire.Refuse(wire.NotFound, "call: the service has ended")
 	case !party:
 		return wire.ServiceReply{}, wire.Refuse(wire.Unavailable, wire.NotTheJobsGateway)
@@ -61,12 +62,32 @@ func (g *Gateway) request(ctx context.Context, _ wire.Caller, q wire.ServiceRequ
 	}
 	l := leases[turn%uint64(len(leases))]
 	begin := time.Now()
-	rep, err := wire.Call(ctx, g.cfg.Open, l.Value.Bid.By(), wire.Serve, wire.TaskRequest{Lease: l.Ref(), Data: q.Data})
+	rep, err := wire.Call(ctx, g.env.Open, l.Value.Bid.By(), wire.Serve, wire.TaskRequest{Lease: l.Ref(), Data: q.Data})
 	if err == nil {
-		g.bookings.recordLatency(l.Value.Bid.By(), time.Since(begin), g.now())
+		g.reservations.RecordLatency(l.Value.Bid.By(), time.Since(begin))
 		j.mu.Lock()
 		j.served.add(time.Since(begin))
 		j.mu.Unlock()
 	}
 	return rep, err
+}
+
+// serviceLeases returns the running leases of a job, which must be an open service.
+func (g *Gateway) serviceLeases(j *job) (list []wire.Route, _ error) {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	switch {
+	case j.endedLocked():
+		return nil, wire.Refuse(wire.NotFound, "call: the service has ended")
+	case !j.usesLocked(g.env.ID):
+		return nil, wire.Refuse(wire.Unavailable, wire.NotTheJobsGateway)
+	case j.body.Module.Ref == record.Ref{}: // The gateway has just restarted or adopted the job.
+		return nil, &wire.Error{Code: wire.Unavailable, Text: "call: the job is not loaded yet", Next: "try again"}
+	case !j.body.Service:
+		return nil, wire.Refuse(wire.Invalid, "call: the job is not a service")
+	}
+	for _, l := range j.runningLocked() {
+		list = append(list, wire.Route{Lease: l.Ref(), Node: l.Value.Bid.By()})
+	}
+	return list, nil
 }

@@ -8,6 +8,7 @@ import (
 
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/delay"
+	"idlemesh/mesh/gateway/internal/follower"
 	"idlemesh/mesh/wire"
 )
 
@@ -28,14 +29,14 @@ const (
 // copy of the job's body and inputs.
 func (g *Gateway) submitAsStandby(ctx context.Context, q wire.JobRequest) (wire.Admitted, error) {
 	find := g.find
-	if !q.Job.Value.HasGateway(g.log.self) { // The Delegate entry follows the Job entry, and may not be here yet.
+	if !q.Job.Value.HasGateway(g.env.ID) { // The Delegate entry follows the Job entry, and may not be here yet.
 		find = g.findCurrent
 	}
 	j, err := find(ctx, q.Job.Ref())
 	switch {
 	case err != nil && !wire.Is(err, wire.NotFound):
 		return wire.Admitted{}, err
-	case !q.Job.Value.HasGateway(g.log.self):
+	case !q.Job.Value.HasGateway(g.env.ID):
 		return g.submitAsDelegated(j, q)
 	case admitted(j).Known:
 		return admitted(j), nil
@@ -44,12 +45,12 @@ func (g *Gateway) submitAsStandby(ctx context.Context, q wire.JobRequest) (wire.
 	if err != nil {
 		return wire.Admitted{}, err
 	}
-	vouched := j != nil && j.vouched
-	if vouched { // The job is funded. If the copy fails, checkBlobs tells the tenant to upload what is missing.
-		g.storage.allowUploads(q.Job.By(), g.now()+balanceCacheTTL) // All of its credits may be in the escrow.
-		_ = g.copyBlobs(ctx, q.Job.Value.Gateways(), body.Blobs()...)
+	if j != nil && j.vouched {
+		err = g.storage.AdmitCopy(ctx, q.Job, body.Blobs())
+	} else {
+		err = g.storage.Admit(q.Job.By(), body.Blobs())
 	}
-	if err := g.checkBlobs(q.Job.By(), body, vouched); err != nil {
+	if err != nil {
 		return wire.Admitted{}, err
 	}
 	if j == nil { // The tenant could not reach its delegate.
@@ -57,7 +58,7 @@ func (g *Gateway) submitAsStandby(ctx context.Context, q wire.JobRequest) (wire.
 	}
 	a := admitted(j)
 	a.Known = true
-	return a, g.keepInputs(j, q.Body, body)
+	return a, g.keepInputs(j, q, body)
 }
 
 // submitAsDelegated stores a job that the tenant delegated to this gateway with a Delegate entry. The job is nil if it
@@ -72,13 +73,19 @@ func (g *Gateway) submitAsDelegated(j *job, q wire.JobRequest) (wire.Admitted, e
 	switch {
 	case a.Entry == 0:
 		return a, wire.Refuse(wire.Denied, "submit: the job is delegated to another gateway")
-	case len(g.jobs.withRole(standingBy)) > maxStandby:
+	case len(g.jobs.withRole(roleStandby)) > maxStandby:
 		return a, wire.Refuse(wire.Funds,
 			fmt.Sprintf("submit: this gateway is already a standby for %d jobs", maxStandby))
 	}
-	body, err := g.check(q)
+	body, err := g.openRequest(q)
 	if err == nil {
-		err = g.keepInputs(j, q.Body, body)
+		err = g.storage.Admit(q.Job.By(), body.Blobs())
+	}
+	if err == nil {
+		err = g.fleet.CheckJob(q.Job.By(), body.Module)
+	}
+	if err == nil {
+		err = g.keepInputs(j, q, body)
 	}
 	return a, err
 }
@@ -88,14 +95,14 @@ func (g *Gateway) submitAsDelegated(j *job, q wire.JobRequest) (wire.Admitted, e
 func (g *Gateway) adoptOrphans(ctx context.Context) {
 	for behindAt := time.Now(); delay.Sleep(ctx, adoptEvery); {
 		// While the keepers have no quorum, every gateway is down. The others get time to recover as this one did.
-		if !g.upToDate() {
+		if !g.env.UpToDate() {
 			behindAt = time.Now()
 		}
-		if _, down := g.peers.list(); len(down) == 0 {
+		if _, down := g.env.Peers.List(); len(down) == 0 {
 			continue
 		}
 		var adoptions sync.WaitGroup
-		for _, j := range g.jobs.withRole(standingBy) {
+		for _, j := range g.jobs.withRole(roleStandby) {
 			if a, from, due := g.adoption(j, time.Since(behindAt)-syncEvery); due {
 				adoptions.Go(func() { g.adopt(ctx, from, a) })
 			}
@@ -109,33 +116,33 @@ func (g *Gateway) adoption(j *job, upToDateFor time.Duration) (_ record.Adopt, f
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	from = j.logged.supervisor
-	a := record.Adopt{Job: j.ref, Epoch: j.state.Epoch + 1}
-	downFor, down := g.peers.downFor(from)
+	a := record.Adopt{Job: j.ref, Epoch: j.plan.Epoch + 1}
+	downFor, down := g.env.Peers.DownFor(from)
 	if !down || j.endedLocked() {
 		return a, from, false
 	}
 	wait, allowed := g.adoptionDelayLocked(j)
 	// Two gateways that cannot reach each other would trade the job back and forth, so each takeover waits longer.
-	heldUntil := j.logged.adopted + min(record.Millis(1000)<<min(j.state.Epoch, 8), record.Span(lastResortAfter))
-	return a, from, allowed && min(downFor, upToDateFor) >= wait && g.now() >= heldUntil
+	heldUntil := j.logged.adopted + min(record.Millis(1000)<<min(j.plan.Epoch, 8), record.Span(lastResortAfter))
+	return a, from, allowed && min(downFor, upToDateFor) >= wait && g.env.Now() >= heldUntil
 }
 
 // adoptionDelayLocked returns how long the job's supervisor must be down before this gateway takes over.
 func (g *Gateway) adoptionDelayLocked(j *job) (wait time.Duration, allowed bool) {
 	terms := j.signed.Value
 	if !terms.Replicated() {
-		return lastResortAfter, g.hasInputsLocked(j) && terms.Expires >= g.now()
+		return lastResortAfter, g.hasInputsLocked(j) && terms.Expires >= g.env.Now()
 	}
 	wait = failoverAfter
 	// A pool's message hub is in its supervisor's memory, so a takeover fails the job.
-	if j.body.Pool || !g.hasInputsLocked(j) && !j.state.Cancelled() {
+	if j.body.Pool || !g.hasInputsLocked(j) && !j.plan.Cancelled() {
 		wait = lastResortAfter
 	}
 	for _, id := range terms.Gateways() {
-		if id == g.log.self {
+		if id == g.env.ID {
 			break
 		}
-		if !g.peers.isDown(id) {
+		if !g.env.Peers.IsDown(id) {
 			wait += failoverStep
 		}
 	}
@@ -143,13 +150,13 @@ func (g *Gateway) adoptionDelayLocked(j *job) (wait time.Duration, allowed bool)
 }
 
 func (g *Gateway) adopt(ctx context.Context, from record.NodeID, a record.Adopt) {
-	_, err := g.log.append(ctx, record.Entry{
-		Kind: record.TypeAdopt, Stream: a.Job, Idem: idem(fmt.Sprint("adopt", a.Epoch), a.Job), Adopt: &a,
+	_, err := g.env.Ledger.Append(ctx, record.Entry{
+		Kind: record.TypeAdopt, Stream: a.Job, Idem: follower.Idem(fmt.Sprint("adopt", a.Epoch), a.Job), Adopt: &a,
 	})
 	if err == nil {
-		g.cfg.Log.Info("adopted job", "job", a.Job.JobID(), "from", from.Short())
+		g.env.Log.Info("adopted job", "job", a.Job.JobID(), "from", from.Short())
 	} else if ctx.Err() == nil { // Another gateway adopted the job first, or the job has ended.
-		g.cfg.Log.Warn("cannot adopt job", "job", a.Job.JobID(), "from", from.Short(), "err", err)
+		g.env.Log.Warn("cannot adopt job", "job", a.Job.JobID(), "from", from.Short(), "err", err)
 	}
 }
 
@@ -161,12 +168,12 @@ func (g *Gateway) handOverLocked(j *job) {
 	for _, a := range j.attempts {
 		a.abandon()
 	}
-	if j.logged.supervisor != g.log.self {
+	if !j.state.supervised() {
 		return
 	}
-	// The error can be ignored, because startLocked tries to load the body again and reports any failure.
+	// The error can be ignored, because loadLocked tries to load the body again and reports any failure.
 	_ = g.loadBodyLocked(j)
 	for _, l := range j.runningLocked() {
-		g.market.observe(g.jobs.leaseEntry(l.Ref()))
+		g.fleet.LeaseBegan(g.jobs.leaseEntry(l.Ref()))
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"idlemesh/ledger/record"
+	"idlemesh/mesh/gateway/internal/env"
 	"idlemesh/mesh/wire"
 )
 
@@ -41,24 +42,6 @@ func TestUploadPermissions(t *testing.T) {
 	if !c.gateway.MayWrite(v.key.ID()) {
 		t.Error("a provider with a lease cannot upload")
 	}
-	if c.gateway.sweep(c.gateway.now() + 2*day); len(c.gateway.storage.writers) != 0 {
-		t.Errorf("%d upload permissions never expired", len(c.gateway.storage.writers))
-	}
-}
-
-// A read grant covers one peer and one blob, and it expires.
-func TestGrantsExpire(t *testing.T) {
-	c := newTestMesh(t)
-	g, ref, id := c.gateway, record.Ref{5}, record.NodeID{6}
-	g.storage.grant(id, g.now()+day, record.Blob{Ref: ref})
-	g.storage.grant(id, g.now(), record.Blob{Ref: ref}) // an earlier expiry does not shorten the grant
-	if !g.MayRead(id, ref) || g.MayRead(record.NodeID{7}, ref) || g.MayRead(id, record.Ref{}) {
-		t.Error("the grant does not cover exactly its peer and blob")
-	}
-	g.sweep(g.now() + 2*day)
-	if g.MayRead(id, ref) || len(g.storage.readers) != 0 {
-		t.Error("the grant did not expire")
-	}
 }
 
 // An attacker who obtains another tenant's sealed body can neither run it nor see its name, even after a restart.
@@ -87,7 +70,9 @@ func TestAnotherJobsBlobIsNoOutput(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	c.gateway.claims.add(record.Ref{7}, c.gateway.now()+day, ref)
+	if err := c.gateway.storage.Retain(record.Ref{7}, c.gateway.env.Now()+env.Day, ref); err != nil {
+		t.Fatal(err)
+	}
 	v := &fakeProvider{ask: 1000, stdout: record.Blob{Ref: ref, Size: 6}}
 	v.open(c)
 	q := c.request(0)
@@ -96,20 +81,6 @@ func TestAnotherJobsBlobIsNoOutput(t *testing.T) {
 	}
 	if _, last := c.end(q); last.Reason == record.Finished || c.gateway.MayRead(c.tenant.ID(), ref) {
 		t.Errorf("the job ended with %v, or its tenant may read the blob", last.Reason)
-	}
-}
-
-func TestUploadLogSurvivesRestartAndExpires(t *testing.T) {
-	dir, who := t.TempDir(), record.NodeID{1}
-	if err := openUploadLog(dir).add(who, 1, []record.Ref{{2}, {3}}); err != nil {
-		t.Fatal(err)
-	}
-	l := openUploadLog(dir)
-	if !l.has(who, record.Ref{3}) || l.has(who, record.Ref{4}) || l.has(record.NodeID{2}, record.Ref{3}) {
-		t.Error("the log does not hold exactly the peer's uploads")
-	}
-	if l.expire(2 * day); l.has(who, record.Ref{3}) || openUploadLog(dir).has(who, record.Ref{3}) {
-		t.Error("an upload did not expire")
 	}
 }
 

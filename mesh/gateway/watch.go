@@ -88,7 +88,7 @@ func (g *Gateway) watch(ctx context.Context, c wire.Caller, q wire.WatchRequest,
 		return err
 	}
 	if to, remote := g.supervisorOf(j); remote {
-		if !g.mesh().MayHold(g.log.self, j.signed.Value.Needs.Region) {
+		if !g.env.Mesh().MayHold(g.env.ID, j.signed.Value.Needs.Region) {
 			return errMoving() // The task's output must not pass through this gateway.
 		}
 		return forward(ctx, g, c, to, wire.Watch, q, send)
@@ -138,7 +138,7 @@ func (g *Gateway) streamFeed(ctx context.Context, j *job, x *subscriber, send fu
 			}
 		case <-grown:
 		case <-check.C:
-			if !g.upToDate() { // Another gateway may have taken over without this one's knowledge.
+			if !g.env.UpToDate() { // Another gateway may have taken over without this one's knowledge.
 				return errMoving()
 			}
 		case <-ctx.Done():

@@ -11,32 +11,22 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// Audit sampling parameters.
-const (
-	alwaysAudited = 10     // number of a provider's first tasks that are always audited
-	sampleRate    = 20_000 // audit rate for later tasks, in ppm
-)
+// sampleRate is the least share of a provider's tasks that are tested, in ppm.
+const sampleRate = 20_000
 
-// Rate returns the fraction of a provider's auditable tasks to audit, in ppm, given how many were audited so far.
-func Rate(audited uint32) uint32 {
-	if audited < alwaysAudited {
-		return 1e6
-	}
-	return sampleRate
-}
 
 // A Draw is a record that a gateway signs to generate a verifiable random value (beacon). The beacon is the hash of
 // the signed record. A keeper cannot bias the beacon by choosing the tree head, because it cannot predict the
 // gateway's signature. Anyone can verify the beacon afterwards from the signed record.
 type Draw struct {
-	Root record.Ref `cbor:"1,keyasint"` // root of a tree head that is newer than the subject of the draw
+	Root record.Ref `cbor:"1,keyasint"` // for tied bids, the root of a tree head that is newer than the bids
 	Of   record.Ref `cbor:"2,keyasint"` // subject of the draw: a receipt, or a job with tied bids
 }
 
 // Type implements record.Record.
 func (Draw) Type() record.Type { return "idlemesh/draw" }
 
-// Drawn reports whether the receipt is selected for audit at the given rate in ppm. The beacon must come from a Draw
+// Drawn reports whether the receipt is selected at the given rate in ppm. The beacon must come from a Draw
 // record for that receipt.
 func Drawn(beacon, receipt record.Ref, rate uint32) bool {
 	h := sha256.Sum256(append(beacon[:], receipt[:]...))
@@ -53,6 +43,8 @@ const negligible = record.Credit / 1000
 // that the provider has passed since its last finding, the task's price, and the provider's bond plus holdback. At this
 // rate, the expected loss from a wrong result is 1.5 times the price, or the check is certain. A cheat saves at most
 // the price, so it gains nothing even if a third of the checks miss it.
+//
+// Audits follow the same rule, with the number of earlier audits and neither price nor collateral.
 func CheckRate(passed uint32, price, collateral record.Amount) uint32 {
 	if passed < record.ProbationChecks {
 		return 1e6

@@ -15,12 +15,15 @@ func TestDrawn(t *testing.T) {
 	for _, tc := range []struct {
 		audited   uint32
 		low, high int
-	}{{0, receipts, receipts}, {alwaysAudited - 1, receipts, receipts}, {alwaysAudited, receipts / 60, receipts / 40}} {
+	}{
+		{0, receipts, receipts}, {record.ProbationChecks - 1, receipts, receipts},
+		{record.ProbationChecks, receipts / 60, receipts / 40},
+	} {
 		n := 0
 		for i := range uint64(receipts) {
 			var r record.Ref
 			binary.BigEndian.PutUint64(r[:], i)
-			if Drawn(record.Ref{7}, r, Rate(tc.audited)) {
+			if Drawn(record.Ref{7}, r, CheckRate(tc.audited, 0, 0)) {
 				n++
 			}
 		}

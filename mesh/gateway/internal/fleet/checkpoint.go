@@ -1,0 +1,62 @@
+package fleet
+
+import (
+	"idlemesh/ledger/record"
+	"idlemesh/mesh/badge"
+	"idlemesh/mesh/gateway/internal/packed"
+	"idlemesh/mesh/market"
+)
+
+// Tables are the service's part of a checkpoint.
+type Tables struct{ Reputations, RunHistory, Badges packed.Table }
+
+// Pack returns the service's tables. It returns false while a dispute's verdict has yet to reach its provider's
+// reputation. No entry may be applied meanwhile.
+func (f *Service) Pack() (t Tables, ok bool) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for id, r := range f.book.Reputations() {
+		t.Reputations.PutID(id)
+		for _, n := range []uint64{r.Good, r.Bad, uint64(r.Day), uint64(r.Filled)} {
+			t.Reputations.PutUint(n)
+		}
+	}
+	t.RunHistory.PutUint(uint64(f.leaseTime))
+	for p, h := range f.runHistory {
+		t.RunHistory.PutID(p.tenant)
+		t.RunHistory.PutID(p.module)
+		t.RunHistory.PutUint(uint64(h.Took))
+		t.RunHistory.PutUint(uint64(h.Speed))
+	}
+	var err error
+	t.Badges, err = f.badges.MarshalBinary()
+	return t, err == nil && len(f.verdicts) == 0
+}
+
+// Unpack restores the tables of a checkpoint that covers the given number of entries. It calls replay to apply those of
+// the entries that the checkpoint does not summarise. After an error, nothing has changed and replay was not called.
+func (f *Service) Unpack(t Tables, entries uint64, replay func()) error {
+	badges := badge.New(f.env.MeshFile)
+	if err := badges.UnmarshalBinary(t.Badges); err != nil {
+		return err
+	}
+	f.mu.Lock()
+	f.badges = badges
+	f.mu.Unlock()
+	replay()
+
+	// The saved tables already count the replayed leases and verdicts, so they replace the current values.
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for r := &t.Reputations; len(*r) > 0; {
+		f.book.SetReputation(r.ID(), market.Reputation{
+			Good: r.Uint(), Bad: r.Uint(), Day: int64(r.Uint()), Filled: record.Millis(r.Uint()),
+		})
+	}
+	f.verdicts, f.leaseTime, f.entries = nil, record.Millis(t.RunHistory.Uint()), entries
+	for r := &t.RunHistory; len(*r) > 0; {
+		p := program{tenant: r.ID(), module: r.ID()}
+		f.runHistory[p] = market.RunHistory{Took: record.Millis(r.Uint()), Speed: uint32(r.Uint())}
+	}
+	return nil
+}

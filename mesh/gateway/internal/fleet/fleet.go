@@ -1,0 +1,195 @@
+// Package fleet is a gateway's view of the providers. It keeps the order book, collects bids and picks the winners,
+// answers quotes, tests what providers claim about their devices, and measures their uptime.
+//
+// A Service is safe for concurrent use. It calls Jobs without holding a lock, so a caller may hold a job's lock.
+package fleet
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"idlemesh/ledger/account"
+	"idlemesh/ledger/record"
+	"idlemesh/mesh/auction"
+	"idlemesh/mesh/badge"
+	"idlemesh/mesh/gateway/internal/env"
+	"idlemesh/mesh/gateway/internal/follower"
+	"idlemesh/mesh/gateway/internal/reservation"
+	"idlemesh/mesh/gateway/internal/rtt"
+	"idlemesh/mesh/gateway/internal/work"
+	"idlemesh/mesh/market"
+	"idlemesh/mesh/wire"
+)
+
+// Jobs is what the service needs from the job supervisor.
+type Jobs interface {
+	// Demand returns the waiting tasks of a job that the gateway supervises. It returns false if there are none.
+	Demand(job record.Ref) (Demand, bool)
+	// Waiting returns the terms of at most limit jobs that match and have a waiting task.
+	Waiting(match func(record.Job) bool, limit int) []record.Job
+}
+
+// Blobs is the part of the blob store that the service reads modules from.
+type Blobs interface {
+	Bytes(ref record.Ref, max int64) ([]byte, error)
+}
+
+// Config configures a Service. All fields are required.
+type Config struct {
+	Jobs         Jobs
+	Blobs        Blobs
+	Reservations *reservation.Service
+	RTTs         *rtt.Service
+	// Patience is how long after the start a job that no provider matches waits instead of failing.
+	Patience time.Duration
+}
+
+// A Service holds the providers of one gateway.
+type Service struct {
+	env          *env.Env
+	jobs         Jobs
+	blobs        Blobs
+	reservations *reservation.Service
+	rtts         *rtt.Service
+
+	changed    chan struct{}         // signals that the book may have new rounds
+	offered    chan struct{}         // closed at the first advert
+	results    chan record.ClaimTest // test results on their way to the ledger
+	firstOffer sync.Once
+	graceUntil record.Millis // until this time, quotes wait for the first advert
+
+	// Each of these tables has its own lock, which may be taken under mu.
+	journal  *auction.Journal
+	feeds    advertFeeds
+	warm     warmTable
+	modules  moduleTable
+	admitted sync.Map // until when the keepers' word holds that a provider is a member
+
+	mu         sync.Mutex
+	book       *market.Book
+	offers     map[record.NodeID]offer
+	verdicts   []follower.Entry // upheld challenges whose provider has not been looked up yet
+	owners     account.Owners
+	entries    uint64 // number of ledger entries applied to the order book and the node owners
+	runHistory map[program]market.RunHistory
+	leaseTime  record.Millis // moving average of lease durations
+	badges     *badge.Book
+	subjects   map[record.NodeID]*subject // the providers in offers, from LevelTrust on
+	challenges int                        // number of running challenges
+	locating   bool                       // regions are being judged
+	locateAt   record.Millis              // earliest time at which they are judged again
+}
+
+// New returns a service without providers.
+func New(e *env.Env, c Config) *Service {
+	return &Service{
+		env: e, jobs: c.Jobs, blobs: c.Blobs, reservations: c.Reservations, rtts: c.RTTs,
+		changed: make(chan struct{}, 1), offered: make(chan struct{}),
+		results:    make(chan record.ClaimTest, record.MaxClaimTests),
+		graceUntil: e.Now() + record.Span(c.Patience),
+		journal:    &auction.Journal{Dir: e.Path("auctions")},
+		feeds:      advertFeeds{all: map[record.NodeID]*advertFeed{}},
+		book:       market.NewBook(e.MeshFile.Params, record.Span(c.Patience)),
+		offers:     map[record.NodeID]offer{},
+		runHistory: map[program]market.RunHistory{},
+		badges:     badge.New(e.MeshFile),
+		subjects:   map[record.NodeID]*subject{},
+	}
+}
+
+// Register registers the RPCs of adverts, quotes, auction records and vacancies.
+func (f *Service) Register(m *wire.Mux) {
+	wire.Handle(m, wire.Advertise, f.advertise)
+	wire.Handle(m, wire.AdvertiseFeatures, f.advertiseFeatures)
+	wire.Handle(m, wire.AdvertiseDevices, f.advertiseFeatures)
+	wire.HandleStream(m, wire.Adverts, f.serveAdverts)
+	wire.Handle(m, wire.Proxy, f.proxy)
+	wire.HandleStream(m, wire.Nodes, f.nodes)
+	wire.HandleStream(m, wire.NodeDevices, f.nodeDevices)
+	wire.HandleStream(m, wire.Releases, f.releases)
+	wire.Handle(m, wire.Benchmarks, f.benchmarks)
+	wire.Handle(m, wire.Quote, f.quote)
+	wire.HandleStream(m, wire.Offers, f.listOffers)
+	wire.HandleStream(m, wire.DeviceOffers, f.listDeviceOffers)
+	wire.HandleStream(m, wire.Outlook, f.outlook)
+	wire.Handle(m, wire.Nearest, f.nearest)
+	wire.HandleStream(m, wire.Auctions, f.listAuctions)
+	wire.HandleStream(m, wire.Vacancies, f.vacancies)
+}
+
+// Apply updates the service with the next ledger entry. The supervisor reports leases with LeaseBegan and LeaseEnded.
+func (f *Service) Apply(e follower.Entry) {
+	f.applyToBook(e)
+	f.applyEvidence(e)
+	if e.Own != nil && e.Own.Node == nil {
+		f.admitted.Clear()
+	}
+}
+
+// applyToBook follows node ownership, bans and the verdicts of disputes.
+func (f *Service) applyToBook(e follower.Entry) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	switch {
+	case f.owners.Apply(e.By, e.Time, e.Entry):
+		f.entries = e.Index + 1
+		for id := range f.offers {
+			f.book.SetOwner(id, f.owners.Of(id))
+		}
+	case e.Resolve != nil && e.Resolve.Verdict == record.Upheld:
+		f.verdicts, f.entries = append(f.verdicts, e), e.Index+1
+	}
+}
+
+// Run tests providers' claims and measures their uptime until ctx is cancelled.
+func (f *Service) Run(ctx context.Context) {
+	work.All(ctx, f.writeResults, f.trackUptime, work.Every(time.Second, f.testClaims))
+}
+
+// Close closes the auction records. No auction may run afterwards.
+func (f *Service) Close() error { return f.journal.Close() }
+
+// Expire removes the adverts, cache entries and auction records whose time is over.
+func (f *Service) Expire(now record.Millis) {
+	f.warm.expire(now)
+	f.expireOffers(now)
+	if err := f.journal.Expire(now); err != nil {
+		f.env.Log.Warn("cannot remove old auction records", "err", err)
+	}
+}
+
+// Refresh passes the current mesh parameters to the order book, so that new leases respect any change in the
+// price ceiling. It also lowers the reputation of providers that have lost a dispute.
+func (f *Service) Refresh(ctx context.Context) {
+	f.mu.Lock()
+	f.book.SetParams(f.env.Params())
+	for id := range f.offers { // The parameters or the feature level may have changed.
+		f.weighLocked(id, f.env.Now())
+	}
+	verdicts := slices.Clone(f.verdicts)
+	f.mu.Unlock()
+	for _, v := range verdicts {
+		for e, err := range f.env.Ledger.Query(ctx, wire.QueryRequest{
+			Lease: v.Resolve.Lease, Kind: record.TypeLease, Limit: 1,
+		}) {
+			if err == nil { // on error, the next update retries
+				f.withBook(func(b *market.Book) {
+					b.Resolved(v.Time, e.Lease.Value.Bid.By(), v.Entry)
+					f.verdicts = slices.DeleteFunc(f.verdicts, func(x follower.Entry) bool {
+						return x.Index == v.Index
+					})
+				})
+			}
+			break
+		}
+	}
+}
+
+// withBook calls do under the service's lock.
+func (f *Service) withBook(do func(*market.Book)) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	do(f.book)
+}

@@ -1,0 +1,88 @@
+package fleet
+
+import (
+	"context"
+	"slices"
+
+	"idlemesh/ledger/record"
+	"idlemesh/mesh/gateway/internal/env"
+	"idlemesh/mesh/wire"
+)
+
+// One key at a time may sell a device. Providers tell gateways their devices' UUIDs, and the ledger has only the
+// hashes, so a node cannot claim another's device without having had it.
+
+// These intervals between requests for a provider's UUIDs are in milliseconds.
+const (
+	identifyEvery = 10 * 60_000
+	identifyRetry = 15_000 // applies after an error, and while another key sells one of the devices
+)
+
+func (f *Service) identifyIfDueLocked(id record.NodeID, s *subject, now record.Millis) {
+	wait := record.Millis(identifyEvery)
+	for i := range 1 + len(f.offers[id].more) {
+		if f.book.DeviceCandidate(now, id, i).Evidence.Duplicate {
+			wait = identifyRetry
+		}
+	}
+	if now < s.identified+wait {
+		return
+	}
+	s.identified = now
+	f.env.Work.Go(func(ctx context.Context) {
+		uuids, err := f.identify(ctx, id)
+		if err != nil {
+			f.mu.Lock()
+			defer f.mu.Unlock()
+			s.identified = now - identifyEvery + identifyRetry
+		}
+		for i, uuid := range uuids {
+			f.checkUnique(ctx, id, i, uuid)
+		}
+	})
+}
+
+// identify returns the hashes of the UUIDs of a provider's devices. A device without a UUID has the zero hash.
+func (f *Service) identify(ctx context.Context, id record.NodeID) (hashes []record.Ref, _ error) {
+	ctx, cancel := context.WithTimeout(ctx, env.ProbeTimeout)
+	defer cancel()
+	rep, err := wire.Call(ctx, f.env.Open, id, wire.Identify, wire.Ack{})
+	if err != nil {
+		return nil, err
+	}
+	hashes = make([]record.Ref, min(len(rep.UUIDs), record.MaxDevices))
+	for i := range hashes {
+		if rep.UUIDs[i] != "" {
+			hashes[i] = record.HashUUID(rep.UUIDs[i])
+		}
+	}
+	return hashes, nil
+}
+
+// checkUnique makes a provider the seller of a device, unless the current seller still has the device.
+func (f *Service) checkUnique(ctx context.Context, id record.NodeID, device int, uuid record.Ref) {
+	f.mu.Lock()
+	last, seller := f.badges.Test(id, device, record.ClaimUnique), f.badges.Seller(uuid)
+	contested := seller != id && f.offers[seller].Expires > f.env.Now()
+	f.mu.Unlock()
+	t := record.ClaimTest{Node: id, Device: uint8(device), Claim: record.ClaimUnique, Status: record.Consistent,
+		UUID: uuid}
+	switch {
+	case uuid == record.Ref{}:
+		if t.Status = record.Claimed; last.UUID == uuid {
+			return
+		}
+	case contested:
+		others, err := f.identify(ctx, seller)
+		if err != nil && last.UUID == uuid {
+			return // The seller may only be slow. If it has left, its advert will expire.
+		}
+		if slices.Contains(others, uuid) {
+			t.Status = record.Refuted
+		}
+	}
+	takesOver := t.Status == record.Consistent && seller != id
+	if t != last.ClaimTest || takesOver || !last.Valid(f.env.Now()+env.Day) {
+		f.report(ctx, t)
+	}
+}

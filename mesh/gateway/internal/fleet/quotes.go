@@ -1,0 +1,176 @@
+package fleet
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"idlemesh/ledger/record"
+	"idlemesh/mesh/market"
+	"idlemesh/mesh/wire"
+)
+
+// awaitOffers blocks until the gateway has read the ledger, and then until the first advert arrives or the startup
+// grace period ends. While the ledger is being read, leases that ended long ago occupy slots in the order book.
+func (f *Service) awaitOffers(ctx context.Context) error {
+	if err := f.env.AwaitReady(ctx); err != nil {
+		return err
+	}
+	select {
+	case <-f.offered:
+	case <-time.After((f.graceUntil - f.env.Now()).Duration()):
+	case <-ctx.Done():
+	}
+	return nil
+}
+
+// quote reports how many nodes match a job and at what price, without opening an escrow.
+func (f *Service) quote(ctx context.Context, c wire.Caller, q wire.QuoteRequest) (wire.QuoteReply, error) {
+	t, err := f.quotedTask(ctx, q)
+	if err != nil {
+		return wire.QuoteReply{}, err
+	}
+	if err := f.awaitOffers(ctx); err != nil {
+		return wire.QuoteReply{}, err
+	}
+	got := f.quoteFor(t)
+	rep := wire.QuoteReply{Auction: census(got), Low: got.Low, High: got.High}
+	if held := f.heldOffers(c.ID, t); len(held) > 0 {
+		rep.Low, rep.Auction.Fit = 0, max(rep.Auction.Fit, uint32(len(held)))
+	} else if got.NoMatch != nil {
+		rep.Err = &wire.Error{Code: wire.NoMatch, Text: got.NoMatch.Error(), Next: got.NoMatch.Next()}
+	}
+	return rep, nil
+}
+
+// maxOffers is the maximum length of each of the two lists of offers: matching nodes and non-matching nodes. The
+// totals in a quote are not limited.
+const maxOffers = 20
+
+// listOffers answers a release that does not know the indexes of devices.
+func (f *Service) listOffers(
+	ctx context.Context, c wire.Caller, q wire.QuoteRequest, send func(wire.NodeOffer) error,
+) error {
+	return f.listDeviceOffers(ctx, c, q, func(o wire.NodeOffer) error {
+		o.Devices = nil
+		return send(o)
+	})
+}
+
+// listDeviceOffers lists the devices that a quote is based on.
+func (f *Service) listDeviceOffers(
+	ctx context.Context, c wire.Caller, q wire.QuoteRequest, send func(wire.NodeOffer) error,
+) error {
+	t, err := f.quotedTask(ctx, q)
+	if err != nil {
+		return err
+	}
+	f.mu.Lock()
+	offers := f.book.OffersFor(f.env.Now(), t)
+	f.mu.Unlock()
+	held := f.heldOffers(c.ID, t)
+	offers = slices.Concat(held, slices.DeleteFunc(offers, func(o market.Offer) bool {
+		return slices.ContainsFunc(held, func(h market.Offer) bool {
+			return h.Node == o.Node && h.Devices&o.Devices != 0
+		})
+	}))
+	listed := map[bool]int{}
+	for _, o := range offers {
+		fits := len(o.Why) == 0
+		if listed[fits]++; listed[fits] > maxOffers {
+			continue
+		}
+		x := wire.NodeOffer{Node: o.Node, Device: o.Device, Rate: o.Rate, Time: o.Time}
+		if f.deviceCount(o.Node) > 1 {
+			x.Devices = slices.Collect(o.Devices.All())
+		}
+		for _, r := range o.Why {
+			x.Why = append(x.Why, r.Explain())
+		}
+		if err := send(x); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// outlook estimates a job's price, waiting time and probability of success in each tier.
+func (f *Service) outlook(
+	ctx context.Context, c wire.Caller, q wire.QuoteRequest, send func(wire.TierOutlook) error,
+) error {
+	t, err := f.quotedTask(ctx, q)
+	if err != nil {
+		return err
+	}
+	for t.Terms.Tier = record.Bronze; t.Terms.Tier <= record.Gold; t.Terms.Tier++ {
+		var o market.Estimate
+		f.withBook(func(b *market.Book) { o = b.EstimateFor(f.env.Now(), t, f.leaseTime) })
+		if held := f.heldOffers(c.ID, t); len(held) > 0 {
+			o = o.WithHeld(len(held))
+		}
+		if err := send(wire.TierOutlook{
+			Tier: t.Terms.Tier, Fit: uint32(o.Fits + o.Busy), Low: o.Low, High: o.High, Wait: o.Wait, Chance: o.Chance,
+		}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// heldOffers returns the tenant's owned or reserved nodes that could start the job now, free of charge.
+func (f *Service) heldOffers(tenant record.NodeID, t market.Task) (offers []market.Offer) {
+	reserved := f.reservations.HeldBy(tenant, f.env.Now())
+	f.withBook(func(b *market.Book) {
+		offers = b.HeldOffersFor(f.env.Now(), market.Holding{
+			Reserved: reserved, Owned: b.Owned(f.owners.Account(tenant)),
+		}, t)
+	})
+	return offers
+}
+
+// census summarizes how many nodes match a job and why the others do not.
+func census(q market.Quote) wire.Auction {
+	a := wire.Auction{Nodes: uint32(q.Nodes), Fit: uint32(q.Fits + q.Busy)}
+	for why, n := range q.Counts {
+		a.Others = append(a.Others, wire.Count{N: uint32(n), Why: why.String()})
+	}
+	slices.SortFunc(a.Others, func(x, y wire.Count) int { return int(y.N) - int(x.N) })
+	return a
+}
+
+// CheckNeeds rejects a job or a quote whose GPU count or list of round trips the mesh cannot handle.
+func (f *Service) CheckNeeds(t record.Job, nearby *record.Nearby) error {
+	if err := nearby.Check(); err != nil {
+		return wire.Refuse(wire.Invalid, err.Error())
+	}
+	switch n := t.Needs.GPUs; {
+	case nearby != nil && f.env.Level() < record.LevelFailover: // A standby might be too old to read the list.
+		return wire.RefuseNearby()
+	case n > record.MaxDevices:
+		return wire.Refuse(wire.Invalid, fmt.Sprintf("%d GPUs for each task: want at most %d", n, record.MaxDevices))
+	case n > 0 && f.env.Level() < record.LevelDevices:
+		return wire.RefuseGPUs()
+	}
+	return nil
+}
+
+func (f *Service) quoteFor(t market.Task) market.Quote {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.book.QuoteFor(f.env.Now(), t)
+}
+
+// Census reports how many nodes match a job and why the others do not.
+func (f *Service) Census(t record.Job, nearby *record.Nearby) wire.Auction {
+	return census(f.quoteFor(market.Task{Terms: t, Nearby: nearby}))
+}
+
+// quotedTask returns a task of the job that a quote is for. It waits until the gateway has read the ledger, which holds
+// the feature level and the state of the order book.
+func (f *Service) quotedTask(ctx context.Context, q wire.QuoteRequest) (market.Task, error) {
+	if err := f.env.AwaitReady(ctx); err != nil {
+		return market.Task{}, err
+	}
+	return market.Task{Terms: q.Terms, Nearby: q.Nearby}, f.CheckNeeds(q.Terms, q.Nearby)
+}

@@ -1,0 +1,204 @@
+package storage
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+
+	"idlemesh/ledger/record"
+	"idlemesh/mesh/gateway/internal/env"
+	"idlemesh/mesh/humanize"
+	"idlemesh/mesh/wire"
+)
+
+// A quota tracks the bytes stored for one account: its uploads and its jobs' inputs and outputs. Each blob is counted
+// once. Without quotas, a tenant could fill the disk for free by submitting jobs that end up being refunded.
+type quota struct {
+	bytes int64
+	items map[record.Ref]quotaItem
+}
+
+type quotaItem struct {
+	size  int64
+	until record.Millis
+}
+
+func (q *quota) put(ref record.Ref, size int64, until record.Millis) {
+	was := q.items[ref]
+	q.bytes += max(size-was.size, 0)
+	q.items[ref] = quotaItem{max(was.size, size), max(was.until, until)}
+}
+
+func (q *quota) drop(ref record.Ref) {
+	q.bytes -= q.items[ref].size
+	delete(q.items, ref)
+}
+
+func (t *accessTable) quotaLocked(key record.NodeID) *quota {
+	who := cmp.Or(t.accounts[key], key)
+	if t.quotas[who] == nil {
+		t.quotas[who] = &quota{items: map[record.Ref]quotaItem{}}
+	}
+	if early := t.quotas[key]; who != key && early != nil { // The key stored these blobs before its account was known.
+		for ref, item := range early.items {
+			t.quotas[who].put(ref, item.size, item.until)
+		}
+		delete(t.quotas, key)
+	}
+	return t.quotas[who]
+}
+
+// bytesWith returns how many bytes an account would store if it added the blobs.
+func (t *accessTable) bytesWith(who record.NodeID, list ...record.Blob) int64 {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	q := t.quotaLocked(who)
+	n, seen := q.bytes, map[record.Ref]bool{}
+	for _, b := range list {
+		if _, known := q.items[b.Ref]; !known && !seen[b.Ref] {
+			seen[b.Ref] = true
+			n += int64(min(b.Size, 1<<40)) // the cap prevents overflow; no stored blob is this large
+		}
+	}
+	return n
+}
+
+// checkQuota returns an error if the blobs would take an account over its quota.
+func (t *accessTable) checkQuota(who record.NodeID, list []record.Blob, limit int64) error {
+	if n := t.bytesWith(who, list...); n > limit {
+		return &wire.Error{Code: wire.Funds,
+			Text: fmt.Sprintf("submit: this account would store %d bytes on the gateway, but the quota is %d",
+				n, limit),
+			Next: "use smaller inputs, or wait until the --retention of earlier jobs is over"}
+	}
+	return nil
+}
+
+// count charges blobs to an account's quota until the given time.
+func (t *accessTable) count(who record.NodeID, until record.Millis, list ...record.Blob) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, b := range list {
+		if b.Size > 0 {
+			t.quotaLocked(who).put(b.Ref, int64(b.Size), until)
+		}
+	}
+}
+
+func (t *accessTable) uncount(who record.NodeID, list ...record.Blob) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, b := range list {
+		t.quotaLocked(who).drop(b.Ref)
+	}
+}
+
+func (t *accessTable) isCounted(who record.NodeID, ref record.Ref) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	_, counted := t.quotaLocked(who).items[ref]
+	return counted
+}
+
+// knownFunds caches the credits that back a key's storage quota. A cached amount stays valid, because the ledger does
+// not let an account transfer the credits that back its quota.
+type knownFunds struct {
+	amount record.Amount
+	until  record.Millis
+}
+
+func (t *accessTable) isSeller(id record.NodeID, now record.Millis) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.sellers[id] >= now
+}
+
+func (t *accessTable) fundsOf(key record.NodeID) record.Amount {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.funds[key].amount
+}
+
+// cacheFunds remembers the credits that back a key's quota, and the account that the key belongs to.
+func (t *accessTable) cacheFunds(key, account record.NodeID, funds knownFunds) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.funds[key] = funds; account != key {
+		t.accounts[key] = account
+	}
+}
+
+// countWithin charges a blob to an account's quota, unless that would exceed the limit.
+func (t *accessTable) countWithin(limit int64, who record.NodeID, ref record.Ref, item quotaItem) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	q := t.quotaLocked(who)
+	if _, known := q.items[ref]; !known && item.size > limit-q.bytes {
+		return false
+	}
+	q.put(ref, item.size, item.until)
+	return true
+}
+
+// readFunds returns a key's balances from the ledger. In a mesh with a minimum balance, it also caches the key's
+// account and the credits that back its quota: those that it can spend, its bond, and the budgets of its open jobs.
+func (s *Service) readFunds(key record.NodeID) (wire.BalanceReply, error) {
+	b, err := s.env.Balance(context.Background(), key)
+	least, funds := s.env.Params().Rent.MinBalance, b.Free+b.Staked
+	if err != nil || least == 0 {
+		return b, err
+	}
+	if funds < least {
+		funds += s.jobs.Budgets(key)
+	}
+	if funds > 0 {
+		s.access.cacheFunds(key, b.Account, knownFunds{funds, s.env.Now() + env.BalanceCacheTTL})
+	}
+	return b, nil
+}
+
+// fundedQuota returns the part of the gateway's quota that a key's credits back. It reads the ledger only if the cached
+// credits are too few to add the blobs.
+func (s *Service) fundedQuota(key record.NodeID, adding ...record.Blob) (limit int64, err error) {
+	p := s.env.Params().Rent
+	limit = p.Storage(s.quota, s.access.fundsOf(key))
+	if limit < s.quota && limit < s.access.bytesWith(key, adding...) {
+		_, err = s.readFunds(key)
+	}
+	return p.Storage(s.quota, s.access.fundsOf(key)), err
+}
+
+// checkFundedQuota returns an error if a job's blobs would take its tenant over the quota, or over the part of it that
+// the tenant's credits back.
+func (s *Service) checkFundedQuota(tenant record.NodeID, blobs []record.Blob) error {
+	limit, err := s.fundedQuota(tenant, blobs...)
+	if err != nil {
+		return wire.Refuse(wire.Unavailable, "submit: cannot read the account's balance: "+err.Error())
+	}
+	if n := s.access.bytesWith(tenant, blobs...); n > limit && n <= s.quota {
+		return &wire.Error{Code: wire.Funds,
+			Text: fmt.Sprintf("submit: this account would store %s on the gateway, but its credits back only %s",
+				humanize.Size(uint64(n)), humanize.Size(uint64(limit))),
+			Next: fmt.Sprintf("add credits; %s cr back the whole quota",
+				humanize.Credits(s.env.Params().Rent.MinBalance))}
+	}
+	return s.access.checkQuota(tenant, blobs, s.quota)
+}
+
+// outputOverhead is the extra upload allowance per lease for the log and the manifest, on top of the job's output
+// limit.
+const outputOverhead = 64 << 20 // bytes
+
+// MayStore reports whether a blob fits in the peer's quota, and charges it to the quota if so. A provider gets an
+// additional allowance for the outputs of its running leases.
+func (s *Service) MayStore(peer record.NodeID, ref record.Ref, size int64) bool {
+	limit := s.quota
+	for _, n := range s.jobs.OutputLimits(peer) {
+		limit += int64(min(n, 1<<40)) + outputOverhead
+	}
+	if limit == s.quota && !s.access.isSeller(peer, s.env.Now()) {
+		// If the keepers do not answer, the limit is that of the last known balance.
+		limit, _ = s.fundedQuota(peer, record.Blob{Ref: ref, Size: uint64(size)})
+	}
+	return s.access.countWithin(limit, peer, ref, quotaItem{size, s.env.Now() + uploadTTL})
+}

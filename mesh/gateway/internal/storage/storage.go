@@ -1,0 +1,131 @@
+// Package storage keeps the data of a gateway's jobs. It decides who may upload, download and use each blob, charges
+// blobs to quotas, copies them between a job's gateways, and erases them. It also holds the published models.
+//
+// A Service is safe for concurrent use. Each of its tables has its own lock, and it calls Jobs and Providers without
+// holding one, so a caller may hold a job's lock.
+package storage
+
+import (
+	"context"
+	"time"
+
+	"idlemesh/ledger/record"
+	"idlemesh/mesh/gateway/internal/env"
+	"idlemesh/mesh/gateway/internal/follower"
+	"idlemesh/mesh/gateway/internal/work"
+	"idlemesh/mesh/wire"
+)
+
+// Blobs is the blob store. See gateway.Blobs.
+type Blobs interface {
+	PutAll(until record.Millis, blobs ...[]byte) ([]record.Ref, error)
+	Bytes(ref record.Ref, max int64) ([]byte, error)
+	Size(ref record.Ref) (int64, bool)
+	Fetch(ctx context.Context, ref record.Ref, size int64, progress func(int64), holders ...record.NodeID) error
+	PinAll(until record.Millis, refs ...record.Ref) error
+}
+
+// Jobs is what the service needs from the job supervisor.
+type Jobs interface {
+	// HasJobs reports whether the gateway supervises an open job of a tenant.
+	HasJobs(tenant record.NodeID) bool
+	// Budgets returns the sum of the budgets of a tenant's open jobs.
+	Budgets(tenant record.NodeID) record.Amount
+	// OutputLimits returns the output limit of each lease that a provider runs for this gateway, in bytes.
+	OutputLimits(provider record.NodeID) []uint64
+	// MayResume reports whether a task of a job may still be leased again.
+	MayResume(job record.Ref) bool
+	// RestoreData repeats the calls of the Copy and Restore methods that a job's ledger entries require.
+	RestoreData(ctx context.Context, job record.Ref) error
+}
+
+// Providers is what the service needs from the fleet.
+type Providers interface {
+	// CheckKey returns a Denied error if a key is banned.
+	CheckKey(key record.NodeID) error
+	// WarmCopies lists the providers that have downloaded some of the public blobs, those with the most bytes first.
+	WarmCopies(blobs []record.Blob) []wire.WarmCopy
+}
+
+// A Job is a job as its tenant signed it.
+type Job = record.Signed[record.Job]
+
+// Config configures a Service. All fields are required.
+type Config struct {
+	Blobs     Blobs
+	Quota     int64 // bytes per account
+	Jobs      Jobs
+	Providers Providers
+}
+
+// A Service keeps one gateway's data.
+type Service struct {
+	env       *env.Env
+	blobs     Blobs
+	quota     int64
+	jobs      Jobs
+	providers Providers
+
+	access    *accessTable
+	claims    *claimTable
+	copies    *copyQueue
+	uploads   *uploadLog
+	published publicationTable
+}
+
+// New returns a service with the uploads, tombstones and publications of an earlier run.
+func New(e *env.Env, c Config) *Service {
+	s := &Service{env: e, blobs: c.Blobs, quota: c.Quota, jobs: c.Jobs, providers: c.Providers,
+		access: newAccessTable(), claims: newClaimTable(), copies: newCopyQueue(),
+		uploads: openUploadLog(e.Path(uploadsDir))}
+	s.loadTombstones()
+	s.loadPublications()
+	return s
+}
+
+// Register registers the RPCs of published models.
+func (s *Service) Register(m *wire.Mux) {
+	wire.Handle(m, wire.Publish, s.publishModel)
+	wire.Handle(m, wire.Unpublish, s.unpublishModel)
+	wire.HandleStream(m, wire.Publications, s.listPublications)
+}
+
+// Apply updates the service with the next ledger entry.
+func (s *Service) Apply(e follower.Entry) {
+	if e.Job != nil {
+		s.access.claimBody(*e.Job)
+	}
+}
+
+// Run resumes deferred copies and renews publications until ctx is cancelled.
+func (s *Service) Run(ctx context.Context) {
+	work.All(ctx, work.Every(time.Second, s.resumeDeferredCopies), work.Every(time.Hour, s.RenewPublications))
+}
+
+// Expire removes the permissions, quota charges and files whose time is over.
+func (s *Service) Expire(now record.Millis) {
+	s.access.expire(now)
+	s.claims.expire(now)
+	s.uploads.expire(now)
+	s.loadTombstones()
+	s.dropSnapshots()
+}
+
+// unsealBlob unseals a locally stored blob of at most limit bytes.
+func (s *Service) unsealBlob(ref record.Ref, limit int64, purpose string, v any) error {
+	sealed, err := s.blobs.Bytes(ref, limit)
+	if err != nil {
+		return err
+	}
+	return s.env.Unseal(sealed, purpose, v)
+}
+
+func refsOf(list []record.Blob) []record.Ref {
+	refs := make([]record.Ref, 0, len(list)+1)
+	for _, b := range list {
+		if b.Size > 0 { // Empty blobs are never stored.
+			refs = append(refs, b.Ref)
+		}
+	}
+	return refs
+}

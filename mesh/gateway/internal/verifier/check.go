@@ -1,0 +1,201 @@
+package verifier
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"time"
+
+	"idlemesh/ledger/record"
+	"idlemesh/mesh/gateway/internal/follower"
+	"idlemesh/mesh/gateway/internal/storage"
+	"idlemesh/mesh/internal/check"
+	"idlemesh/mesh/verify"
+	"idlemesh/mesh/wire"
+)
+
+// A checkCase is a check in progress. One goroutine owns it.
+type checkCase struct {
+	*pendingCase
+	facts
+	claim check.Claim
+	run   check.Run
+	entry record.Check
+	why   string // reason for the entry's result
+
+	calls  uint64           // kernel calls in the gateway's last run of the task
+	took   time.Duration    // duration of the gateway's run of the whole task
+	origin storage.Snapshot // snapshot from which the lease resumed, once stepRecomputeFromSnapshot has found it
+}
+
+// runCheck decides a check and writes the verdict to the ledger.
+func (v *Service) runCheck(ctx context.Context, p *pendingCase) {
+	r := p.Receipt.Value
+	c := &checkCase{pendingCase: p, entry: record.Check{Job: r.Job, Lease: r.Lease, Provider: p.Receipt.By(),
+		Recheck: p.recheck && v.env.Level() >= record.LevelCommerce}}
+	defer v.Cancel(r.Lease)
+	defer v.jobs.SetDisputed(r.Job, r.Lease, false)
+	if err := v.examine(ctx, c); ctx.Err() != nil {
+		return
+	} else if err != nil {
+		c.entry.Result, c.why = record.CheckSkipped, err.Error()
+	}
+	c.entry.Rerun = c.entry.Result.Rejects() && !c.run.Body.Pool && !c.run.Trace.Cut
+	if !c.entry.Result.Accepts() {
+		v.env.Log.Warn("check "+c.entry.Result.String(), "job", r.Job.JobID(), "shard", r.Shard,
+			"node", c.entry.Provider.Short(), "why", c.why)
+	}
+	v.writeCheck(ctx, c.entry)
+}
+
+func (v *Service) writeCheck(ctx context.Context, c record.Check) {
+	err := v.env.Ledger.Write(ctx, record.Entry{
+		Kind: record.TypeCheck, Stream: c.Job, Idem: follower.Idem("check", c.Lease), Check: &c,
+	})
+	if err != nil && ctx.Err() == nil {
+		v.env.Log.Warn("cannot record a check", "job", c.Job.JobID(), "err", err)
+	}
+}
+
+// examine takes the steps that decide asks for, and fills in the case's entry. An error means that the task's data
+// could not be loaded.
+func (v *Service) examine(ctx context.Context, c *checkCase) error {
+	if v.runner == nil {
+		return errors.New("the gateway has no checker")
+	}
+	release, ok := v.data.Hold(c.entry.Job)
+	if !ok {
+		return errors.New("the job's data has been erased")
+	}
+	defer release()
+	if c.Job.Value.NoRetention {
+		defer func() { _ = v.runner.Pool.Erase(c.run.Worker) }() // The pool has no other use for the worker.
+	}
+	if err := v.load(ctx, c); err != nil || c.entry.Result != 0 {
+		return err
+	}
+	for ctx.Err() == nil {
+		d := decide(c.facts)
+		if d.disputed {
+			v.jobs.SetDisputed(c.entry.Job, c.entry.Lease, true)
+		}
+		switch d.next {
+		case stepAskChecker:
+			c.opinions = append(c.opinions, v.askChecker(ctx, c))
+		case stepRecompute:
+			c.own = v.recompute(ctx, c)
+		case stepReferee:
+			c.referee = v.seekProof(ctx, c)
+		case stepRecomputeFromSnapshot:
+			c.fromSnapshot = v.recomputeFromSnapshot(ctx, c)
+		case stepNone:
+			v.enforce(ctx, c, d)
+			return nil
+		}
+	}
+	return ctx.Err()
+}
+
+// load reads the task's inputs and the provider's claim. It decides a case whose claim has no trace.
+func (v *Service) load(ctx context.Context, c *checkCase) error {
+	terms, r := c.Job.Value, c.Receipt.Value
+	body, m, err := v.data.LoadResult(ctx, c.Job, c.Receipt)
+	switch c.run.Body = body; {
+	case err != nil:
+		return err
+	case body.Secrets != nil:
+		return errors.New("the task has secrets")
+	case m.Trace == nil && r.End == record.Exited:
+		c.entry.Result, c.why = record.CheckFailed, "the provider sent no trace"
+		return nil
+	case m.Trace == nil:
+		return fmt.Errorf("the task ended as %v without a trace", r.End)
+	}
+	c.facts = facts{large: r.Usage.Work > maxOwnWork, tolerant: m.Trace.Tolerant, resumed: r.Before != nil,
+		retried: r.Attempt > 1, spotCheck: rand.N(verify.SpotEvery) == 0}
+	c.claim = check.Claim{Receipt: r, Trace: *m.Trace, Mode: terms.Check}
+	c.run = check.Run{
+		Job: c.Job, Shard: r.Shard, Recomputation: c.claim.Recomputation(body, c.Created), Worker: c.Job.By().String(),
+	}
+	if terms.NoRetention {
+		c.run.Worker = r.Lease.String()
+	}
+	c.claim.Outputs, err = v.runner.HashOutputs(m)
+	return err
+}
+
+// recompute runs a case's whole task on the gateway's CPU. Unless their tenants pay, only one large task at a time gets
+// the full time limit, so that small tasks are still checked.
+func (v *Service) recompute(ctx context.Context, c *checkCase) *recomputation {
+	begin := time.Now()
+	defer func() { c.took = time.Since(begin) }()
+	if !c.large || c.claim.Mode == record.CheckAll {
+		return v.runHere(ctx, c, false)
+	}
+	limit := briefCheck
+	if c.Receipt.Value.Usage.Work <= hopelessWork && v.long.CompareAndSwap(false, true) {
+		defer v.long.Store(false)
+		limit = check.Timeout(c.Job.Value)
+	}
+	ctx, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+	own := v.runHere(ctx, c, false)
+	if own.err != nil {
+		own.err = fmt.Errorf("no provider could check the task, nor the gateway's CPU within %v: %w", limit, own.err)
+	}
+	return own
+}
+
+// recomputeFromSnapshot runs only the part of a task that the case's lease did.
+func (v *Service) recomputeFromSnapshot(ctx context.Context, c *checkCase) *recomputation {
+	v.mu.Lock()
+	origin, known := v.origins[c.entry.Lease]
+	v.mu.Unlock()
+	if !known {
+		return &recomputation{err: errors.New("the snapshot is unknown")}
+	}
+	c.origin, c.run.Resume, c.wholeSnapshot = origin, origin.Blob, origin.LeaseWork == origin.Used.Work
+	return v.runHere(ctx, c, true)
+}
+
+func (v *Service) runHere(ctx context.Context, c *checkCase, fromSnapshot bool) *recomputation {
+	got, err := v.runner.Recompute(ctx, c.run)
+	if err != nil {
+		return &recomputation{err: err}
+	}
+	c.calls = got.Trace.Calls
+	return &recomputation{verdict: check.Judge(c.claim, got, fromSnapshot), stepped: got.Trace.Stepped}
+}
+
+// enforce copies a verdict into the case's entry, and acts on the providers that it concerns.
+func (v *Service) enforce(ctx context.Context, c *checkCase, d decision) {
+	c.entry.Result, c.entry.Checker, c.why = d.Result, d.pay, d.Why
+	if d.distrust != (record.NodeID{}) {
+		v.env.Log.Warn("a checker gave a wrong answer", "node", d.distrust.Short(), "job", c.entry.Job.JobID())
+		v.mu.Lock()
+		v.distrusted[d.distrust] = v.env.Now() + recheckAge
+		v.mu.Unlock()
+	}
+	if d.snapshotResult != 0 {
+		v.blameSnapshot(ctx, c, d.snapshotResult)
+	}
+	if d.locate {
+		if v.suspend(c.entry.Provider, v.env.Now(), d.Result); d.Result == record.CheckFailed {
+			v.bisect(ctx, c)
+		}
+	}
+}
+
+// blameSnapshot records a finding against the lease that began a task and saved a wrong state.
+func (v *Service) blameSnapshot(ctx context.Context, c *checkCase, result record.CheckResult) {
+	var provider record.NodeID
+	q := wire.QueryRequest{Lease: c.origin.Lease, Kind: record.TypeLease, Limit: 1}
+	for e, err := range v.env.Ledger.Query(ctx, q) {
+		if err != nil {
+			return
+		}
+		provider = e.Lease.Value.Bid.By()
+	}
+	v.writeCheck(ctx, record.Check{Job: c.entry.Job, Lease: c.origin.Lease, Provider: provider, Result: result})
+}

@@ -1,0 +1,121 @@
+package verifier
+
+import (
+	"context"
+	"errors"
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"idlemesh/ledger/account"
+	"idlemesh/ledger/record"
+	"idlemesh/mesh/gateway/internal/env"
+	"idlemesh/mesh/gateway/internal/fleet"
+	"idlemesh/mesh/internal/check"
+	"idlemesh/mesh/wire"
+	"idlemesh/sandbox/trace"
+)
+
+const (
+	// delegatedWork is the work above which a provider is asked to check a task. It takes a CPU several seconds.
+	delegatedWork record.Work = 50e6
+	// maxOwnWork is the work above which a task is large. The gateway recomputes such a task only as a last resort.
+	maxOwnWork = 200 * delegatedWork
+	// hopelessWork is more than a CPU can be expected to finish within check.Timeout.
+	hopelessWork = 10 * maxOwnWork
+	// briefCheck is enough to expose a small task whose bill was inflated to make it look large.
+	briefCheck = time.Minute
+)
+
+// askChecker has a provider that has not yet given an opinion recompute a task. The checker is not told an exact claim,
+// so every such case tests the checker too.
+func (v *Service) askChecker(ctx context.Context, c *checkCase) opinion {
+	terms := c.Job.Value
+	// A tolerant trace holds the results, so a checker could confirm it without doing the work.
+	ownCheck := c.tolerant && (!c.large || terms.Check == record.CheckAll)
+	if c.Receipt.Value.Usage.Work < delegatedWork || ownCheck || terms.NoRetention {
+		return opinion{}
+	}
+	checker, ok := v.chooseChecker(c)
+	if !ok || terms.Check != record.CheckAll && !v.canHire(ctx, c) {
+		return opinion{}
+	}
+	ctx, cancel := context.WithTimeout(ctx, check.Timeout(terms))
+	defer cancel()
+	begin := time.Now()
+	got, err := v.recomputeOn(ctx, c, checker.Key, checker.Devices, trace.Probe{})
+	if err == nil && !c.claim.Answers(got) {
+		err = errors.New("the checker's release cannot judge this trace")
+	}
+	if err != nil {
+		v.env.Log.Debug("checker", "node", checker.Key.ID().Short(), "err", err)
+		return opinion{}
+	}
+	result := check.Judge(c.claim, got, false).Result
+	if result == record.CheckSkipped {
+		return opinion{}
+	}
+	return opinion{checker, checker.Key.ID(), got, time.Since(begin), result.Accepts()}
+}
+
+// chooseChecker picks at random one of the providers that can check a task. It must have passed its own probation, and
+// must not be distrusted.
+func (v *Service) chooseChecker(c *checkCase) (fleet.Checker, bool) {
+	list := v.providers.Checkers(c.Job, c.Lease.Value)
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	list = slices.DeleteFunc(list, func(x fleet.Checker) bool {
+		id := x.Key.ID()
+		return v.passed[id] < record.ProbationChecks || v.distrusted[id] > v.env.Now() ||
+			slices.ContainsFunc(c.opinions, func(o opinion) bool { return o.node == id })
+	})
+	if len(list) == 0 {
+		return fleet.Checker{}, false
+	}
+	return list[rand.N(len(list))], true
+}
+
+// canHire reports whether the ledger would pay a provider for a check that the tenant does not pay for.
+func (v *Service) canHire(ctx context.Context, c *checkCase) bool {
+	ctx, cancel := context.WithTimeout(ctx, env.BalanceTimeout)
+	defer cancel()
+	if v.env.Level() < record.LevelCommerce {
+		return v.feesCover(ctx, c.Paid)
+	}
+	provider := c.Receipt.By()
+	funds, err := wire.ReadFacts[account.CheckFunds](ctx, v.env.Keepers,
+		wire.FactsRequest{Kind: account.FactCheckFunds, Of: []record.Ref{record.Ref(provider)}, Accounts: true})
+	if err != nil {
+		return false
+	}
+	v.mu.Lock()
+	onProbation := v.passed[provider] < record.ProbationChecks
+	v.mu.Unlock()
+	// A newcomer would pay for every check, so the gateway spares it those that its own CPU can do.
+	mayCharge := !c.recheck && (!onProbation || c.large)
+	return funds[0].CanHire(v.env.Params(), c.Paid, mayCharge)
+}
+
+// feesCover reports whether the mesh's fees hold a price.
+func (v *Service) feesCover(ctx context.Context, price record.Amount) bool {
+	b, _ := v.env.Balance(ctx, record.NodeID{}) // The zero ID owns the mesh's accounts.
+	return slices.ContainsFunc(b.Accounts, func(a wire.Account) bool {
+		return a.Account == account.ID{Kind: account.Fees}.String() && a.Credit-a.Debit-a.Bound >= price
+	})
+}
+
+// recomputeOn has a provider run a case's task again.
+func (v *Service) recomputeOn(
+	ctx context.Context, c *checkCase, to record.PublicKey, on record.DeviceSet, p trace.Probe,
+) (wire.Recomputed, error) {
+	sealed, err := v.env.Seal(c.run.Recomputation, wire.SealRecomputation, to)
+	if err != nil {
+		return wire.Recomputed{}, err
+	}
+	v.data.Grant(to.ID(), v.env.Now()+record.Span(env.TransferAllowance), c.run.Blobs()...)
+	if p.Open > 0 { // A checker uploads the opening.
+		v.data.AllowUploads(to.ID(), v.env.Now()+record.Span(check.Timeout(c.Job.Value)))
+	}
+	return wire.Call(ctx, v.env.Open, to.ID(), wire.Recompute,
+		wire.RecomputeRequest{Job: c.Job, Lease: c.Lease, Task: sealed, Devices: on, Probe: p})
+}

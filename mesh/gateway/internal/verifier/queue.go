@@ -1,0 +1,155 @@
+package verifier
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"idlemesh/ledger/record"
+)
+
+// A kind says how a case tests its task.
+type kind uint8
+
+const (
+	kindCheck kind = iota
+	kindAudit
+	kinds
+)
+
+// These constants limit the cases in progress. The limits are separate, so that audits, which can take an hour, never
+// delay a check that a tenant waits for. Checks on the gateway's own CPU also wait for its pool.
+const (
+	maxChecks = 8
+	maxAudits = 4
+)
+
+// A pendingCase is a settled task that the gateway has decided to test.
+type pendingCase struct {
+	Task
+	kind     kind
+	recheck  bool      // the task was not drawn, and is checked because its provider has failed another check
+	deadline time.Time // when an audit is given up
+	release  func()    // ends the hold that an audit has on the job's data
+}
+
+type caseKey struct {
+	kind  kind
+	lease record.Ref
+}
+
+func (c *pendingCase) key() caseKey { return caseKey{c.kind, c.Receipt.Value.Lease} }
+
+// A queue holds the pending cases. The service's lock guards it.
+type queue struct {
+	wake    chan struct{} // signals that a case may be able to start
+	pending map[caseKey]*pendingCase
+	waiting [kinds][]*pendingCase // cases that no worker has taken, oldest first
+	running [kinds]int
+}
+
+func newQueue() queue {
+	return queue{wake: make(chan struct{}, 1), pending: map[caseKey]*pendingCase{}}
+}
+
+// add queues a case, and returns false if it is pending already.
+func (q *queue) add(c *pendingCase) bool {
+	if q.pending[c.key()] != nil {
+		return false
+	}
+	q.pending[c.key()], q.waiting[c.kind] = c, append(q.waiting[c.kind], c)
+	q.signal()
+	return true
+}
+
+func (q *queue) signal() {
+	select {
+	case q.wake <- struct{}{}:
+	default:
+	}
+}
+
+// take returns the case to run now, or nil. The newest check goes first, because a tenant may be waiting for it. The
+// oldest audit goes first, because it keeps its job from being erased. The caller must call finish.
+func (q *queue) take() *pendingCase {
+	for k, limit := range [kinds]int{kindCheck: maxChecks, kindAudit: maxAudits} {
+		for q.running[k] < limit && len(q.waiting[k]) > 0 {
+			i := 0
+			if kind(k) == kindCheck {
+				i = len(q.waiting[k]) - 1
+			}
+			c := q.waiting[k][i]
+			if q.waiting[k] = slices.Delete(q.waiting[k], i, i+1); q.pending[c.key()] == c {
+				q.running[k]++
+				q.signal()
+				return c
+			}
+		}
+	}
+	return nil
+}
+
+func (q *queue) finish(c *pendingCase) {
+	if q.running[c.kind]--; q.pending[c.key()] == c {
+		delete(q.pending, c.key())
+	}
+	q.signal()
+}
+
+// runCases works off the queue until ctx is cancelled.
+func (v *Service) runCases(ctx context.Context) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-v.queue.wake:
+		}
+		v.mu.Lock()
+		c := v.queue.take()
+		v.mu.Unlock()
+		switch {
+		case c == nil:
+			continue
+		case c.kind == kindCheck:
+			v.runCheck(ctx, c)
+		default:
+			v.runAudit(ctx, c)
+		}
+		v.mu.Lock()
+		v.queue.finish(c)
+		v.mu.Unlock()
+	}
+}
+
+// Check queues the check of a task whose settlement says that it was drawn. A pending check is not queued twice.
+func (v *Service) Check(t Task) { v.add(&pendingCase{Task: t, kind: kindCheck}) }
+
+func (v *Service) add(c *pendingCase) bool {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	return v.queue.add(c)
+}
+
+// Cancel removes a lease's check from the queue, because another gateway has taken over its job.
+func (v *Service) Cancel(lease record.Ref) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	v.cancelLocked(lease)
+}
+
+func (v *Service) cancelLocked(lease record.Ref) {
+	delete(v.queue.pending, caseKey{kindCheck, lease})
+	delete(v.origins, lease)
+}
+
+// Checking lists the jobs that have pending checks.
+func (v *Service) Checking() (jobs []record.Ref) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	for _, c := range v.queue.pending {
+		if c.kind == kindCheck {
+			jobs = append(jobs, c.Receipt.Value.Job)
+		}
+	}
+	return jobs
+}

@@ -1,0 +1,208 @@
+package verifier
+
+import (
+	"time"
+
+	"idlemesh/ledger/record"
+	"idlemesh/mesh/gateway/internal/fleet"
+	"idlemesh/mesh/internal/check"
+	"idlemesh/mesh/wire"
+)
+
+// The facts of a check are all that its verdict depends on. Each step adds one answer.
+type facts struct {
+	large     bool // the gateway's CPU recomputes the task only as a last resort
+	tolerant  bool // the provider's results are not exact, so no kernel call can prove them wrong
+	resumed   bool // the receipt says that the run began from a snapshot
+	retried   bool // the lease is not the task's first
+	spotCheck bool // the gateway repeats the check even if a checker confirms the result
+
+	opinions []opinion      // one for each time that a checker was sought
+	own      *recomputation // the gateway's run of the whole task
+	referee  proof
+	// The gateway's run from the lease's snapshot shows whether the snapshot or the lease was wrong.
+	fromSnapshot  *recomputation
+	wholeSnapshot bool // a single lease did all the work in that snapshot
+}
+
+// An opinion is a checker's answer. It is zero if no checker answered.
+type opinion struct {
+	fleet.Checker
+	node     record.NodeID
+	got      wire.Recomputed
+	took     time.Duration
+	confirms bool // the answer agrees with the provider's claim
+}
+
+func (o opinion) answered() bool { return o.node != record.NodeID{} }
+
+func (o opinion) agreesWith(other opinion) bool {
+	return o.got.Trace.Chain == other.got.Trace.Chain && o.got.Outputs == other.got.Outputs
+}
+
+// A recomputation is the outcome of a run on the gateway's CPU.
+type recomputation struct {
+	err     error
+	verdict check.Verdict
+	stepped bool // the module can be snapshotted
+}
+
+// A proof is the outcome of a bisection between a provider and a checker.
+type proof uint8
+
+const (
+	proofUntried proof = iota
+	proofFailed
+	proofFound // the gateway has run a kernel call that the provider signed, and got another result
+)
+
+// A step is an action that adds to the facts.
+type step uint8
+
+const (
+	stepNone step = iota // the verdict is final
+	stepAskChecker
+	stepRecompute
+	stepReferee
+	stepRecomputeFromSnapshot
+)
+
+// A decision is either the next step of a check or its verdict.
+type decision struct {
+	next     step
+	disputed bool // the result is contradicted, so its job must stay open until the verdict is in the ledger
+
+	check.Verdict
+	pay      record.NodeID // checker whose answer was borne out
+	distrust record.NodeID // checker whose answer was wrong
+	// The locate field is true if the gateway's own run has refuted the lease. Its provider is then suspended at once,
+	// and a failed result is bisected for a proof.
+	locate bool
+	// The snapshotResult field is the finding against the lease that saved the snapshot, or zero.
+	snapshotResult record.CheckResult
+}
+
+func verdict(result record.CheckResult, why string) decision {
+	return decision{Verdict: check.Verdict{Result: result, Why: why}}
+}
+
+// assess pays a checker that was right, and distrusts one that was wrong.
+func (d decision) assess(checker opinion, right bool) decision {
+	if right {
+		d.pay = checker.node
+	} else {
+		d.distrust = checker.node
+	}
+	return d
+}
+
+// decide returns the verdict of a check, or the step that it needs next.
+func decide(f facts) decision {
+	if len(f.opinions) == 0 {
+		return decision{next: stepAskChecker}
+	}
+	first := f.opinions[0]
+	provable := first.answered() && !f.tolerant
+	switch {
+	case first.confirms && (f.large || !f.spotCheck):
+		return f.confirmed().assess(first, true)
+	case provable && f.large:
+		return f.byProof()
+	case first.answered() && f.large:
+		if d, enough := f.byVote(); enough {
+			return d
+		}
+	}
+	switch {
+	case f.own == nil:
+		return decision{next: stepRecompute}
+	case f.own.err == nil:
+		return f.byRecomputation()
+	case first.confirms: // The gateway may lack the memory, and then the checker's word stands.
+		return verdict(record.CheckPassed, "").assess(first, true)
+	case provable:
+		return f.byProof()
+	}
+	return verdict(record.CheckSkipped, f.own.err.Error())
+}
+
+// confirmed returns the verdict on a claim that checkers have confirmed.
+func (f facts) confirmed() decision {
+	if f.tolerant {
+		return verdict(record.CheckClose, "")
+	}
+	return verdict(record.CheckPassed, "")
+}
+
+// outvoted returns the verdict on a claim that two checkers contradict without a proof.
+func (f facts) outvoted() decision {
+	if f.resumed {
+		return verdict(record.CheckTainted, "two checkers contradict a task that resumed from a snapshot")
+	}
+	return verdict(record.CheckSuspect, "two checkers contradict the provider")
+}
+
+// byProof decides an exact task that the first checker contradicts and the gateway cannot recompute. Only a wrong
+// kernel call leads to a fine. Without one, a second checker decides whether the tenant is refunded.
+func (f facts) byProof() decision {
+	first := f.opinions[0]
+	switch {
+	case f.referee == proofUntried:
+		return decision{next: stepReferee, disputed: true}
+	case f.referee == proofFound:
+		return verdict(record.CheckFailed, "a kernel call is wrong").assess(first, true)
+	case len(f.opinions) == 1:
+		return decision{next: stepAskChecker, disputed: true}
+	}
+	switch second := f.opinions[1]; {
+	case second.confirms:
+		return verdict(record.CheckPassed, "").assess(first, false).assess(second, true)
+	case second.answered() && second.agreesWith(first):
+		return f.outvoted().assess(second, true)
+	}
+	return verdict(record.CheckSkipped,
+		"a checker contradicts the provider, but has no proof, and no other checker agrees")
+}
+
+// byVote decides a tolerant task that the first checker contradicts. Two of three checkers must agree. It reports false
+// if there are too few.
+func (f facts) byVote() (_ decision, enough bool) {
+	last := f.opinions[len(f.opinions)-1]
+	switch n := len(f.opinions); {
+	case n == 1 || n == 2 && last.confirms:
+		return decision{next: stepAskChecker, disputed: true}, true
+	case !last.answered():
+		return decision{}, false
+	}
+	d := f.outvoted()
+	if last.confirms {
+		d = f.confirmed()
+	}
+	first, second := f.opinions[0], f.opinions[1]
+	return d.assess(second, second.confirms == last.confirms).assess(first, !last.confirms), true
+}
+
+// byRecomputation decides a task that the gateway has recomputed. A lease that resumed from a snapshot is at fault only
+// if its result is also wrong for that snapshot.
+func (f facts) byRecomputation() decision {
+	d := decision{Verdict: f.own.verdict}
+	if first := f.opinions[0]; first.answered() && d.Result != record.CheckSkipped {
+		d = d.assess(first, first.confirms == d.Result.Accepts())
+	}
+	if d.disputed = d.Result.Refunds(); !d.disputed {
+		return d
+	}
+	switch again := f.fromSnapshot; {
+	case !f.resumed || !f.retried || !f.own.stepped:
+		d.locate = true
+	case again == nil:
+		return decision{next: stepRecomputeFromSnapshot, disputed: true}
+	case again.err == nil && again.verdict.Result.Refunds():
+		d.locate = true
+	case again.err == nil && again.verdict.Result.Accepts() && f.wholeSnapshot:
+		d.snapshotResult, d.Result = d.Result, record.CheckTainted
+	default:
+		d.Result = record.CheckTainted
+	}
+	return d
+}

@@ -1,0 +1,191 @@
+// Package verifier tests a sample of the results that a gateway has settled, and records the verdicts in the ledger.
+//
+// There are two kinds of case. A check recomputes a task and compares the results, and an audit replays a task's
+// transcript and compares the bill. Both are selected by one rule (sample.go) and wait in one queue (queue.go). The
+// verdict of a check is a pure function of the answers gathered so far (verdict.go).
+//
+// A Service is safe for concurrent use. It calls Jobs, Data and Providers without holding its lock, so a caller may
+// hold a job's lock.
+package verifier
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"idlemesh/ledger/account"
+	"idlemesh/ledger/record"
+	"idlemesh/mesh/gateway/internal/env"
+	"idlemesh/mesh/gateway/internal/fleet"
+	"idlemesh/mesh/gateway/internal/follower"
+	"idlemesh/mesh/gateway/internal/storage"
+	"idlemesh/mesh/gateway/internal/work"
+	"idlemesh/mesh/internal/check"
+	"idlemesh/mesh/wire"
+	"idlemesh/sandbox"
+)
+
+// A Task is a copy of the facts about one settled lease.
+type Task struct {
+	Job     record.Signed[record.Job]
+	Created record.Millis // when the ledger admitted the job
+	Lease   record.Signed[record.Lease]
+	Receipt record.Signed[record.Receipt]
+	Paid    record.Amount
+}
+
+// Jobs is what the service needs from the job supervisor.
+type Jobs interface {
+	// Terms returns a job's terms.
+	Terms(ctx context.Context, job record.Ref) (record.Job, error)
+	// Unchecked returns the task of a receipt, if the receipt is still the task's result and has had no check.
+	Unchecked(ctx context.Context, r record.Signed[record.Receipt]) (Task, bool)
+	// SetDisputed keeps a job from closing while a lease's result is contradicted and has no verdict in the ledger.
+	SetDisputed(job, lease record.Ref, disputed bool)
+	// SetAudit shows the result of an audit to the job's tenant.
+	SetAudit(job record.Ref, shard uint32, summary string)
+}
+
+// Data is what the service needs from the storage.
+type Data interface {
+	Hold(job record.Ref) (release func(), ok bool)
+	IsErased(job record.Ref) bool
+	LoadResult(context.Context, storage.Job, record.Signed[record.Receipt]) (record.Body, record.Manifest, error)
+	Retain(job record.Ref, until record.Millis, ref record.Ref) error
+	Grant(who record.NodeID, until record.Millis, blobs ...record.Blob)
+	AllowUploads(who record.NodeID, until record.Millis)
+}
+
+// Providers is what the service needs from the fleet.
+type Providers interface {
+	Checkers(job record.Signed[record.Job], lease record.Lease) []fleet.Checker
+	Suspend(provider record.NodeID, until record.Millis)
+	Reinstate(provider record.NodeID)
+}
+
+// Config configures a Service.
+type Config struct {
+	// These fields are required.
+	Jobs      Jobs
+	Data      Data
+	Providers Providers
+
+	// Runner recomputes tasks on this node's CPU. Nil disables checks.
+	Runner *check.Runner
+	// Auditor is the key of the node that replays tasks. Zero disables audits.
+	Auditor record.PublicKey
+}
+
+// A Service verifies one gateway's results. The pending checks, the passed checks and the findings are derived from the
+// ledger, so a restarted gateway resumes its checks. It does not resume audits.
+type Service struct {
+	env       *env.Env
+	jobs      Jobs
+	data      Data
+	providers Providers
+	runner    *check.Runner
+	auditor   record.PublicKey
+	versions  string      // the software with which the runner recomputes tasks
+	long      atomic.Bool // a large task is on the gateway's CPU, and has its full time limit
+
+	mu         sync.Mutex
+	queue      queue
+	passed     map[record.NodeID]uint32 // checks that a provider has passed since its last refund
+	audited    map[record.NodeID]uint32 // audits of a provider since the gateway started
+	collateral map[record.NodeID]cachedAmount
+	origins    map[record.Ref]storage.Snapshot // snapshots from which drawn leases resumed, until their checks end
+	findings   map[record.Ref]*finding         // findings without a ruling, by lease
+	rechecked  map[record.NodeID]uint64        // ledger index up to which a provider's results have been rechecked
+	distrusted map[record.NodeID]record.Millis // when a checker that gave a wrong answer may check again
+}
+
+// New returns a service without cases.
+func New(e *env.Env, c Config) *Service {
+	return &Service{
+		env: e, jobs: c.Jobs, data: c.Data, providers: c.Providers, runner: c.Runner, auditor: c.Auditor,
+		versions: sandbox.Versions(), queue: newQueue(),
+		passed: map[record.NodeID]uint32{}, audited: map[record.NodeID]uint32{},
+		collateral: map[record.NodeID]cachedAmount{}, origins: map[record.Ref]storage.Snapshot{},
+		findings: map[record.Ref]*finding{}, rechecked: map[record.NodeID]uint64{},
+		distrusted: map[record.NodeID]record.Millis{},
+	}
+}
+
+// Register registers the RPC with which keepers judge an appeal.
+func (v *Service) Register(m *wire.Mux) { wire.Handle(m, wire.Opening, v.showOpening) }
+
+// Run works off the queue and ends overdue findings until ctx is cancelled.
+func (v *Service) Run(ctx context.Context) {
+	workers := slices.Repeat([]func(context.Context){v.runCases}, maxChecks+maxAudits)
+	work.All(ctx, append(workers, work.Every(time.Minute, v.endFindings))...)
+}
+
+// Apply updates the service with a check, an appeal, a ruling, or an entry that may have released collateral.
+func (v *Service) Apply(e follower.Entry) {
+	switch {
+	case e.Check != nil:
+		v.applyCheck(e)
+	case e.Ruling != nil:
+		if provider, cleared := v.endFinding(*e.Ruling); cleared {
+			v.providers.Reinstate(provider)
+		}
+	case e.Appeal != nil:
+		v.mu.Lock()
+		defer v.mu.Unlock()
+		if x := v.findings[e.Appeal.Lease]; x != nil {
+			x.Appealed, x.Deadline = true, e.Time+record.Judging
+		}
+	case e.Unstake != nil || e.Vest != nil:
+		v.mu.Lock()
+		defer v.mu.Unlock()
+		clear(v.collateral) // The entry names an account, and the cache has keys.
+	}
+}
+
+func (v *Service) applyCheck(e follower.Entry) {
+	c := e.Check
+	if c.Result.Refunds() {
+		v.suspend(c.Provider, e.Time, c.Result)
+	}
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	v.cancelLocked(c.Lease)
+	switch {
+	case c.Result.Accepts() && !c.Recheck:
+		v.passed[c.Provider]++
+	case c.Result.Refunds():
+		delete(v.passed, c.Provider)
+		delete(v.collateral, c.Provider)
+		if c.Result == record.CheckFailed {
+			v.findings[c.Lease] = &finding{account.Finding{
+				Accuser: e.By, Provider: c.Provider, Testable: c.Call != nil, Deadline: e.Time + record.AppealPeriod,
+			}, c.Job, c.Lease}
+		}
+		v.recheckLocked(c.Provider, e)
+	}
+}
+
+// Expire removes the cached balances and the distrust whose time is over.
+func (v *Service) Expire(now record.Millis) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	maps.DeleteFunc(v.collateral, func(_ record.NodeID, c cachedAmount) bool { return c.until < now })
+	maps.DeleteFunc(v.distrusted, func(_ record.NodeID, until record.Millis) bool { return until < now })
+}
+
+// These constants say how long a provider gets no tasks from this gateway, in ms.
+const (
+	failedPeriod  = env.Day   // after a result or a bill that is proven wrong
+	suspectPeriod = 3_600_000 // after a result that is only suspect
+)
+
+func (v *Service) suspend(provider record.NodeID, from record.Millis, result record.CheckResult) {
+	period := record.Millis(suspectPeriod)
+	if result == record.CheckFailed {
+		period = failedPeriod
+	}
+	v.providers.Suspend(provider, from+period)
+}

@@ -1,0 +1,92 @@
+package gateway
+
+import (
+	"fmt"
+
+	"idlemesh/ledger/record"
+	"idlemesh/mesh/blob"
+	"idlemesh/mesh/gateway/internal/env"
+	"idlemesh/mesh/gateway/internal/storage"
+	"idlemesh/mesh/pool"
+	"idlemesh/mesh/wire"
+)
+
+// These constants limit a single job. Longer durations are probably mistakes and would tie up the gateway's disk.
+const (
+	maxTasks     = 10_000
+	maxLabels    = 64
+	maxWait      = 30 * env.Day // maximum wait for a provider, in ms
+	maxWall      = 30 * env.Day
+	maxRetention = 366 * env.Day // maximum retention, in ms
+)
+
+// These constants limit a tenant's open jobs and tasks. Requiring funds is not enough to prevent flooding, because a
+// job that is refunded costs the tenant nothing.
+const (
+	maxJobs    = 10_000
+	maxWaiting = 100_000 // tasks
+)
+
+// checkTerms rejects a request whose terms are out of range, or that would exceed its tenant's load.
+func checkTerms(q wire.JobRequest, m record.Mesh, l load, now record.Millis) error {
+	t := q.Job.Value
+	invalid := func(why string, args ...any) error {
+		return wire.Refuse(wire.Invalid, "submit: "+fmt.Sprintf(why, args...))
+	}
+	switch {
+	case t.Shards == 0 || t.Shards > maxTasks:
+		return invalid("the job has %d shards, want 1 to %d", t.Shards, maxTasks)
+	case len(q.Body) > storage.MaxBody:
+		return invalid("the job's body has %d bytes, the limit is %d", len(q.Body), storage.MaxBody)
+	case blob.Sum(q.Body) != t.Body:
+		return invalid("the body does not match the hash in the job")
+	case t.Expires < now:
+		return invalid("the job has expired; check this machine's clock")
+	case t.Expires > now+maxWait:
+		return invalid("the job must expire within 30 days; check this machine's clock")
+	case t.Limits.Wall > maxWall:
+		return invalid("a task may run for 30 days at most; give a shorter --timeout")
+	case t.Retention < 0 || t.Retention > maxRetention:
+		return invalid("outputs are kept for 366 days at most; give a shorter --retention")
+	}
+	if id, outside := m.OutsideRegion(t); outside {
+		return wire.RefuseRegion(id, t.Needs.Region)
+	}
+	if l.jobs+1 > maxJobs || l.tasks+int(t.Shards) > maxWaiting {
+		return &wire.Error{Code: wire.Funds,
+			Text: fmt.Sprintf("submit: %d jobs with %d tasks are open; the limit per tenant is %d jobs and %d tasks",
+				l.jobs, l.tasks, maxJobs, maxWaiting), Next: "wait for some to end, or meshctl job cancel"}
+	}
+	return nil
+}
+
+func checkPool(t record.Job, body record.Body) error {
+	if body.Pool && (t.Shards > pool.MaxRanks || t.Retries > 0 || t.Preemptions > 0 || body.Service) {
+		return wire.Refuse(wire.Invalid,
+			fmt.Sprintf("submit: a pool can have at most %d tasks, cannot be a service, "+
+				"and cannot allow retries or preemptions", pool.MaxRanks))
+	}
+	return nil
+}
+
+func checkLabels(body record.Body) error {
+	long := len(body.Name) > env.MaxLabel || len(body.Labels) > maxLabels
+	for k, v := range body.Labels {
+		long = long || len(k) > env.MaxLabel || len(v) > env.MaxLabel
+	}
+	if long {
+		return wire.Refuse(wire.Invalid,
+			fmt.Sprintf("submit: names and labels are limited to %d bytes, and a job to %d labels",
+				env.MaxLabel, maxLabels))
+	}
+	return nil
+}
+
+// checkMode rejects a job that asks for checks that no one could run.
+func checkMode(t record.Job, body record.Body) error {
+	if t.Check != record.Unchecked && body.Secrets != nil {
+		return wire.Refuse(wire.Invalid,
+			"submit: a job with secrets cannot be checked, because a checker would need them")
+	}
+	return nil
+}

@@ -1,0 +1,39 @@
+package gateway
+
+import (
+	"context"
+
+	"idlemesh/ledger/record"
+	"idlemesh/mesh/market"
+)
+
+// preempt shows the fleet all running leases, and gives notice to those that it selects.
+func (g *Gateway) preempt() {
+	var runs []market.Run
+	attempts := map[record.Ref]*attempt{}
+	for _, j := range g.jobs.withRole(roleSupervisor) {
+		j.mu.Lock()
+		for _, a := range j.attempts {
+			if t, ok := a.taskLocked(); ok && !j.plan.Cancelled() {
+				attempts[t.Lease] = a
+				runs = append(runs, market.Run{Lease: t.Lease, Node: t.Node, Tier: a.Terms.Tier,
+					Opened: j.logged.created, Since: t.Since,
+					Preempted: t.Preempted, Most: a.Terms.Preemptions, Saved: a.snapshotLocked() != nil,
+					Leaving: a.preempted(), Devices: a.Lease.Value.Bid.Value.Devices()})
+			}
+		}
+		j.mu.Unlock()
+	}
+	for _, n := range g.fleet.Preempt(runs) {
+		g.giveNotice(attempts[n.Lease], n.Period)
+	}
+}
+
+func (g *Gateway) giveNotice(a *attempt, notice record.Millis) {
+	a.preemptDeadline.Store(int64(g.env.Now() + notice))
+	g.env.Work.Go(func(ctx context.Context) {
+		if err := g.stop(ctx, a.Lease, notice); err != nil { // The next pass retries or picks another run.
+			a.preemptDeadline.Store(0)
+		}
+	})
+}

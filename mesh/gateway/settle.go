@@ -1,0 +1,124 @@
+package gateway
+
+import (
+	"context"
+
+	"idlemesh/ledger/account"
+	"idlemesh/ledger/record"
+	"idlemesh/mesh/gateway/internal/follower"
+	"idlemesh/mesh/gateway/internal/verifier"
+)
+
+// settle verifies a receipt, stores the outputs and writes the settlement. Package ledger/account derives the payout,
+// fee, holdback and refund from that entry.
+func (g *Gateway) settle(ctx context.Context, a *attempt) error {
+	r := *a.end.Receipt
+	a.Stopped = a.job.stopping()
+	if err := a.Check(r.Value); err != nil {
+		return err
+	}
+	m, err := g.storage.StoreOutputs(ctx, a.job.signed, a.Run, r.Value, a.end.Manifest)
+	if err != nil {
+		return err
+	}
+	for {
+		before, _ := a.task()
+		err := g.postReceipt(ctx, a, r, m)
+		// Another try can succeed only if the provider has posted a higher voucher in the meantime.
+		if after, _ := a.task(); err == nil || after.Vouched <= before.Vouched {
+			return err
+		}
+	}
+}
+
+// postReceipt writes the settlement for a receipt. The amount is at least the highest posted voucher, unless the
+// receipt waives that.
+func (g *Gateway) postReceipt(
+	ctx context.Context, a *attempt, r record.Signed[record.Receipt], m record.Manifest,
+) error {
+	j, l := a.job, a.Lease.Value
+	j.mu.Lock()
+	t, last := j.plan.Tasks[l.Shard], j.plan.Last(r)
+	settled := verifier.Task{Job: j.signed, Created: j.logged.created, Lease: a.Lease, Receipt: r}
+	j.mu.Unlock()
+	var list []record.Entry
+	if a.logged == leaseUnwritten {
+		list, t.Reserve = append(list, a.leaseEntry()), l.Reserve
+	}
+	v := record.Voucher{
+		Lease: a.Lease.Ref(), Epoch: l.Epoch, N: a.payment.last.N + 1, Amount: t.Vouched, Receipt: r.Ref(),
+	}
+	if r.Value.End.Paid() {
+		v.Work = r.Value.Usage.Billable()
+		v.Amount = max(v.Amount, min(account.Charge(l.Rate, v.Work), t.Reserve))
+	} else if r.Value.End.Waives(g.env.Level()) {
+		v.Amount = 0
+	}
+	signed, err := record.Sign(g.env.Key, v)
+	if err != nil {
+		return err
+	}
+	settled.Paid = v.Amount
+	drawn, err := g.verifier.Draw(ctx, settled, m, a.origin)
+	if err != nil {
+		return err
+	}
+	err = g.env.Ledger.Write(ctx, append(list, record.Entry{
+		Kind: record.TypeSettle, Stream: j.ref, Idem: r.Ref(),
+		Settle: &record.Settle{Receipt: r, Voucher: signed, Last: last && !drawn, Drawn: drawn},
+	})...)
+	if err == nil {
+		g.verifier.Settled(settled, a.Body)
+	}
+	return err
+}
+
+// paySaved pays the provider of a lost run for the work saved in the run's last snapshot. Later work is not paid,
+// because another provider is paid to redo it.
+func (g *Gateway) paySaved(ctx context.Context, a *attempt) error {
+	j, l := a.job, a.Lease.Value
+	a.Took = g.env.Now() - a.begin
+	j.mu.Lock()
+	owed, task, posted := a.owedWithoutReceiptLocked(), j.plan.Tasks[l.Shard], j.plan.Posted(a.Lease.Ref())
+	j.mu.Unlock()
+	if owed > a.MaxWork() {
+		return nil
+	}
+	v := record.Voucher{
+		Lease: a.Lease.Ref(), Epoch: l.Epoch, N: max(a.payment.last.N, posted) + 1, Work: owed,
+		Amount: min(account.Charge(l.Rate, owed), task.Reserve),
+	}
+	if v.Amount <= task.Vouched {
+		return nil
+	}
+	signed, err := record.Sign(g.env.Key, v)
+	if err != nil {
+		return err
+	}
+	return g.postVoucher(ctx, a, signed)
+}
+
+// cut ends a failed lease without a receipt, so that the task can be leased again. Vouchers that are
+// already in the ledger are still paid.
+func (g *Gateway) cut(ctx context.Context, a *attempt) error {
+	ref := a.Lease.Ref()
+	return g.env.Ledger.Write(ctx, record.Entry{
+		Kind: record.TypeCut, Stream: a.job.ref, Idem: follower.Idem("cut", ref),
+		Cut: &record.Cut{Lease: ref, Preempted: a.preempted()},
+	})
+}
+
+// owedWithoutReceiptLocked returns the work for which a lease that ends without a receipt is paid. That is the work or
+// rent in its last snapshot. A service that is preempted has already delivered its responses, so it is paid for
+// everything that it has reported.
+func (a *attempt) owedWithoutReceiptLocked() record.Work {
+	var owed record.Work
+	rent := a.Lease.Value.Rent
+	if s := a.snapshotLocked(); s != nil {
+		owed = max(s.LeaseWork, rent.Due(min(s.Used.Idle, uint64(max(a.Took, 0)))))
+	}
+	if rent > 0 && a.Body.Service && a.preempted() {
+		owed = max(owed, a.payment.last.Work)
+	}
+	return owed
+}
