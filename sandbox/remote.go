@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -80,7 +81,11 @@ func (p *Pool) startIn(ctx context.Context, devices []*Device, s frame.Setup) (*
 
 // launch starts a worker and waits for its Hello. A worker without devices uses the CPU.
 func (p *Pool) launch(ctx context.Context, devices []*Device, s frame.Setup) (*worker, error) {
-	ctx, cancel := context.WithTimeout(ctx, startTimeout)
+	limit := startTimeout
+	if slices.ContainsFunc(devices, func(d *Device) bool { return strings.HasPrefix(d.name, "opencl:") }) {
+		limit = compileTimeout
+	}
+	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	proc, err := p.startProcess(ctx, devices)
 	if err != nil {

@@ -1,0 +1,46 @@
+package sandbox
+
+import (
+	"os"
+	"path/filepath"
+	"runtime"
+	"slices"
+	"strings"
+)
+
+// These environment variables locate the GPU drivers and their kernel caches. Those that hide or reorder CUDA GPUs are
+// left out, so that a worker numbers the GPUs in the same way as the NVML sensors.
+var (
+	driverPaths     = []string{"LD_LIBRARY_PATH", "CUDA_CACHE_PATH", "CUDA_PATH", "OCL_ICD_VENDORS", "POCL_CACHE_DIR"}
+	driverLibraries = []string{"OCL_ICD_FILENAMES"}
+	driverOptions   = []string{"CUDA_CACHE_MAXSIZE", "CUDA_MODULE_LOADING", "RUSTICL_ENABLE", "HSA_OVERRIDE_GFX_VERSION"}
+)
+
+// driverEnv returns a worker's environment.
+func driverEnv() []string {
+	env := []string{}
+	for _, name := range slices.Concat(driverPaths, driverLibraries, driverOptions, systemPaths) {
+		value, isLibrary := os.Getenv(name), slices.Contains(driverLibraries, name)
+		if isLibrary || slices.Contains(driverPaths, name) {
+			// A relative path would be resolved in the world-writable temp directory. A bare library name is safe
+			// outside Windows, because dlopen does not look for it in the working directory.
+			list := slices.DeleteFunc(filepath.SplitList(value), func(path string) bool {
+				bare := isLibrary && runtime.GOOS != "windows" && path != "" && !strings.Contains(path, "/")
+				return !filepath.IsAbs(path) && !bare
+			})
+			value = strings.Join(list, string(filepath.ListSeparator))
+		}
+		if value != "" {
+			env = append(env, name+"="+value)
+		}
+	}
+	// OpenCL drivers cache compiled kernels here. Without it, PoCL would load code from the temp directory.
+	if dir, err := os.UserCacheDir(); err == nil {
+		env = append(env, "XDG_CACHE_HOME="+dir)
+	}
+	// A driver may run the system's linker while it compiles the kernels, which happens before the worker is confined.
+	if runtime.GOOS != "windows" {
+		env = append(env, "PATH=/usr/bin:/bin")
+	}
+	return env
+}
