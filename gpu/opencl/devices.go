@@ -1,6 +1,7 @@
 package opencl
 
 import (
+	"cmp"
 	"fmt"
 	"regexp"
 	"unsafe"
@@ -64,7 +65,8 @@ var softwareRenderer = regexp.MustCompile(`(?i)llvmpipe|softpipe|swiftshader|bas
 
 // describe interprets a device's properties.
 func describe(platform string, get func(property uintptr) []byte) Device {
-	d := Device{Name: text(get(deviceName))}
+	// AMD's drivers name a device after its architecture, such as gfx1100. Other drivers have no board name.
+	d := Device{Name: cmp.Or(text(get(deviceBoardNameAMD)), text(get(deviceName)))}
 	version, fp := text(get(deviceVersion)), number(get(deviceSingleFPConfig))
 	d.Description = fmt.Sprintf("%s, %s, driver %s", d.Name, platform, text(get(driverVersion)))
 	d.GPU = number(get(deviceType))&(typeCPU|typeGPU) == typeGPU && !softwareRenderer.MatchString(d.Name)

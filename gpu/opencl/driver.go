@@ -9,7 +9,7 @@ import (
 	"idlemesh/gpu/internal/dl"
 )
 
-// These constants are from Khronos's CL/cl.h.
+// These constants are from Khronos's CL/cl.h and CL/cl_ext.h.
 const (
 	platformName = 0x0902
 
@@ -26,6 +26,7 @@ const (
 	deviceName              = 0x102b
 	driverVersion           = 0x102d
 	deviceVersion           = 0x102f
+	deviceBoardNameAMD      = 0x4038
 
 	typeCPU = 1 << 1
 	typeGPU = 1 << 2
