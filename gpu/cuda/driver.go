@@ -3,6 +3,7 @@ package cuda
 import (
 	"fmt"
 	"os"
+	"path/filepath"
 	"runtime"
 	"unsafe"
 
@@ -85,9 +86,19 @@ func (d *driver) required() []dl.Symbol {
 // libraryNames returns this system's name for the driver, and those to try for cuBLAS.
 func libraryNames() (driver string, cuBLAS []string) {
 	if runtime.GOOS == "windows" {
-		return "nvcuda.dll", []string{"cublas64_13.dll", "cublas64_12.dll"}
+		return "nvcuda.dll", windowsCuBLAS(os.Getenv("CUDA_PATH"))
 	}
 	return "libcuda.so.1", []string{"libcublas.so.13", "libcublas.so.12"}
+}
+
+// windowsCuBLAS returns where cuBLAS may be, given the directory that the CUDA Toolkit's installer records. The DLLs are
+// in bin\x64 since CUDA 13. A name without a directory is looked up in System32.
+func windowsCuBLAS(toolkit string) []string {
+	const v13, v12 = "cublas64_13.dll", "cublas64_12.dll"
+	if !filepath.IsAbs(toolkit) {
+		return []string{v13, v12}
+	}
+	return []string{filepath.Join(toolkit, "bin", "x64", v13), filepath.Join(toolkit, "bin", v12), v13, v12}
 }
 
 // loadDriver loads the driver library. It does not initialize it.
