@@ -46,3 +46,9 @@ func (b *Backend) Launches(cmds []kernel.Command) int {
 	_ = b.prepare(cmds)
 	return len(b.plan.Launches)
 }
+
+// Modules returns the PTX of each shipped kernel, by name.
+var Modules = modules
+
+// SetModules replaces the PTX that b gives its driver. It must be called before the first Alloc.
+func (b *Backend) SetModules(ptx map[string]string) { b.kernels = ptx }
