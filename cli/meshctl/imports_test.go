@@ -132,7 +132,7 @@ func TestImportGraph(t *testing.T) {
 // TestPublicPackages pins the packages that other modules can import, because their exported names must stay
 // compatible. The flag -update leaves the list alone, so that a package becomes public only by a deliberate edit.
 func TestPublicPackages(t *testing.T) {
-	const list = "testdata/public-packages.txt"
+	const list = "testdata/public-packages.list"
 	public := map[string]bool{}
 	walkSources(t, func(name, path string) error {
 		file, err := parser.ParseFile(token.NewFileSet(), path, nil, parser.PackageClauseOnly)
