@@ -14,6 +14,8 @@ import (
 
 	"idlemesh/ledger"
 	"idlemesh/ledger/record"
+
+	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 )
 
 // TestFlip flips single bits in each file of a ledger. The ledger must either recover fully or report corruption
@@ -128,5 +130,49 @@ func writeAll(t *testing.T, fs vfs.FS, path string, b []byte) {
 	defer f.Close()
 	if _, err := f.Write(slices.Clone(b)); err != nil {
 		t.Fatal(err)
+	}
+}
+
+// unsyncedShares returns the percentages of unsynced data that survive in the simulated crashes. Short tests use only
+// 50.
+func unsyncedShares(all ...int) []int {
+	if testing.Short() {
+		return []int{50}
+	}
+	return all
+}
+
+// TestCrash simulates a power failure at each file write, keeping none, half or all of the unsynced data.
+// IDLEMESH_LONG=1 runs 500 appends instead of 16.
+//
+// Slow: This campaign reopens the ledger after a power failure at each write.
+func TestCrash(t *testing.T) {
+	jobs := 8
+	if os.Getenv("IDLEMESH_LONG") != "" {
+		jobs = 250
+	}
+	w := newFixture()
+	rng := rand.New(rand.NewPCG(1, 2))
+	mem := vfs.NewCrashableMem()
+	h := history{roots: map[uint64]record.Ref{}}
+	ops := 0
+	fs := errorfs.Wrap(mem, errorfs.InjectorFunc(func(op errorfs.Op) error {
+		if op.Kind.ReadOrWrite() == errorfs.OpIsRead {
+			return nil
+		}
+		h.mu.Lock()
+		defer h.mu.Unlock()
+		ops++
+		for _, kept := range unsyncedShares(0, 50, 100) {
+			left := mem.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: kept, RNG: rng})
+			w.checkRecovery(t, left, &h, op.Path)
+		}
+		return nil
+	}))
+	if err := w.appendJobs(fs, jobs, &h); err != nil {
+		t.Fatal(err)
+	}
+	if h.acked != uint64(3*jobs+1) || ops < 100 {
+		t.Errorf("acknowledged %d in %d operations", h.acked, ops)
 	}
 }

@@ -2,7 +2,6 @@ package ledger_test
 
 import (
 	"errors"
-	"math/rand/v2"
 	"os"
 	"strings"
 	"sync"
@@ -87,48 +86,6 @@ func (w *fixture) checkRecovery(t *testing.T, fs vfs.FS, h *history, what string
 			To: mint, Amount: 1, External: "after it",
 		}}))
 	apply(t, l, next.Raw())
-}
-
-// unsyncedShares returns the percentages of unsynced data that survive in the simulated crashes. Short tests use only
-// 50.
-func unsyncedShares(all ...int) []int {
-	if testing.Short() {
-		return []int{50}
-	}
-	return all
-}
-
-// TestCrash simulates a power failure at each file write, keeping none, half or all of the unsynced data.
-// IDLEMESH_LONG=1 runs 500 appends instead of 16.
-func TestCrash(t *testing.T) {
-	jobs := 8
-	if os.Getenv("IDLEMESH_LONG") != "" {
-		jobs = 250
-	}
-	w := newFixture()
-	rng := rand.New(rand.NewPCG(1, 2))
-	mem := vfs.NewCrashableMem()
-	h := history{roots: map[uint64]record.Ref{}}
-	ops := 0
-	fs := errorfs.Wrap(mem, errorfs.InjectorFunc(func(op errorfs.Op) error {
-		if op.Kind.ReadOrWrite() == errorfs.OpIsRead {
-			return nil
-		}
-		h.mu.Lock()
-		defer h.mu.Unlock()
-		ops++
-		for _, kept := range unsyncedShares(0, 50, 100) {
-			left := mem.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: kept, RNG: rng})
-			w.checkRecovery(t, left, &h, op.Path)
-		}
-		return nil
-	}))
-	if err := w.appendJobs(fs, jobs, &h); err != nil {
-		t.Fatal(err)
-	}
-	if h.acked != uint64(3*jobs+1) || ops < 100 {
-		t.Errorf("acknowledged %d in %d operations", h.acked, ops)
-	}
 }
 
 // TestDiskError makes one file write fail with EIO or ENOSPC, at many points of a run. The append must return, and no

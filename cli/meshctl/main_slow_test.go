@@ -8,5 +8,5 @@ import (
 
 // TestSlowScripts runs the other scripts of single-node mode.
 //
-// Slow: Each script compiles Go modules to machine code in a new home, or starts dozens of processes.
+// Slow: Each script compiles Go modules in a new home, starts dozens of processes, or waits in real time.
 func TestSlowScripts(t *testing.T) { runScripts(t, "testdata/slow") }

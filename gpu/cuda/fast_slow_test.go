@@ -10,6 +10,8 @@ import (
 	"idlemesh/gpu/internal/selftest"
 	"idlemesh/gpu/internal/simt"
 	"idlemesh/gpu/kernel"
+
+	"idlemesh/gpu/cpu"
 )
 
 // Slow: PoCL needs minutes to compile every kernel for the fake driver.
@@ -87,5 +89,30 @@ func TestCuBLAS(t *testing.T) {
 		if err != nil || (selftest.Compare(got, want, 0x1p-16) == nil) != (tc.reason == "") {
 			t.Errorf("gemm_fast does not have the result of the library (%q): %v", tc.reason, err)
 		}
+	}
+}
+
+// A decode loop repeats its kernels with other positions and buffers, which a graph must take over.
+//
+// Slow: It loads the fake driver, for which PoCL compiles kernels.
+func TestGraphFollowsChangingArguments(t *testing.T) {
+	b, reference := openGPU(t, healthyGPU), cpu.New(0)
+	defer reference.Close()
+	b.UseFastKernels(true)
+	for rows := uint32(62); rows < 68; rows++ {
+		c := selftest.NewCase("step", selftest.Ordinary)
+		var x kernel.Operand
+		for range 4 {
+			attention := selftest.Attention(kernel.Attention, 1, 4, 2, 16, rows)
+			attention.A = c.Add(kernel.Command{Op: kernel.RMSNorm, M: 1, N: 64, A: x}).Dst
+			x = c.Add(attention).Dst
+		}
+		want, _ := c.Run(reference)
+		if got, err := c.Run(b); err != nil || selftest.Compare(got, want, 0) != nil {
+			t.Fatalf("%d rows: the result differs from the CPU's: %v", rows, err)
+		}
+	}
+	if b.Graphs() != 1 {
+		t.Errorf("%d graphs, want one", b.Graphs())
 	}
 }

@@ -53,61 +53,6 @@ func (p *runningPool) submit(rounds int) {
 	})
 }
 
-// finish waits for the job, and returns the number of ranks that got the right sum in every round.
-func (p *runningPool) finish() (correct int) {
-	for _, e := range until(p.t, p.c, p.job, wire.Ended) {
-		if e.Kind == wire.Settled && e.Receipt.Value.ExitCode() == 0 {
-			correct++
-		}
-	}
-	return correct
-}
-
-func (p *runningPool) gatewayPercent() int64 { return 100 * p.gateway.Load() / p.all.Load() }
-
-func TestPoolChoosesItsHub(t *testing.T) {
-	for name, tc := range map[string]struct {
-		ranks, rounds       int
-		delay               time.Duration
-		partitioned, direct bool
-	}{
-		"near each other": {3, 100, 0, false, true},
-		"no direct path":  {3, 5, 0, true, false},
-		"too many ranks":  {wire.MaxHostedRanks + 1, 5, 0, false, false},
-		"nearer gateway":  {3, 5, 80 * time.Millisecond, false, false},
-	} {
-		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				p := newPool(t, tc.ranks, tc.delay)
-				p.partitioned.Store(tc.partitioned)
-				p.submit(tc.rounds)
-				correct := p.finish()
-				share := p.gatewayPercent()
-				if correct != tc.ranks || tc.direct && share >= 2 || !tc.direct && share < 90 {
-					t.Errorf("%d ranks succeeded, and the gateway saw %d %% of the bytes", correct, share)
-				}
-			})
-		})
-	}
-}
-
-func TestPoolSurvivesTheLossOfItsLinks(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		p := newPool(t, 3, 0)
-		p.submit(200)
-		time.Sleep(5 * time.Second)
-		p.partitioned.Store(true)
-		time.Sleep(10 * time.Second)
-		p.partitioned.Store(false)
-		time.Sleep(25 * time.Second)
-		p.all.Store(0)
-		p.gateway.Store(0)
-		if correct := p.finish(); correct != 3 || p.gatewayPercent() > 10 {
-			t.Errorf("%d ranks succeeded; the gateway saw %d %% of the later bytes", correct, p.gatewayPercent())
-		}
-	})
-}
-
 // The other ranks must get an error and end by themselves, whether or not the lost node ran the hub.
 func TestPoolLearnsOfALostNode(t *testing.T) {
 	for rank := range uint32(2) {

@@ -9,6 +9,9 @@ import (
 
 	"idlemesh/mesh/meshtest"
 	"idlemesh/mesh/wire"
+
+	"idlemesh/ledger/record"
+	"idlemesh/mesh/policy"
 )
 
 // A task may be backfilled into the idle time before a reservation if its module is known to finish quickly or
@@ -44,5 +47,48 @@ func TestBackfillBeforeReservation(t *testing.T) {
 			t.Errorf("the unknown module: %+v", at)
 		}
 		checkAudit(t, c, short, long, unknown)
+	})
+}
+
+// While a device is reserved, neither its owner's processes nor other tenants can take it. If a task runs past the
+// end of the reservation, the tenant is charged for the extra time only.
+//
+// Slow: It simulates long tasks before and during a reservation.
+func TestReservationKept(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n, sensorStub := seller(10, 0), &fakeSensor{}
+		n.Config.Sensor = sensorStub
+		m := meshtest.New(t, n)
+		c := m.FundedClient()
+		w := reserve(t, m, c, time.Second, 100*time.Second)
+		other := otherTenant(t, m, c)
+		waits := submit(t, other, steps(1))
+		sensorStub.set(policy.SensorReading{Processes: 1}, nil)
+		job, at, _ := submitAndPlace(t, c, steps(20))
+		if end := first(until(t, c, job, wire.Ended), wire.Settled); at.Rate != 0 ||
+			end.Attempt != 1 || end.Price != 0 {
+			t.Errorf("leased %+v, settled %+v", at, end)
+		}
+		sensorStub.set(policy.SensorReading{}, nil)
+		if o := orFatal(c.Offers(t.Context(), steps(1)))(t); len(o) != 1 || o[0].Rate != 0 || len(o[0].Why) > 0 {
+			t.Errorf("offers: %+v", o)
+		}
+		if o := orFatal(c.Outlook(t.Context(), steps(1)))(t)[0]; o.Fit != 1 || o.Low != 0 || o.Wait != 0 {
+			t.Errorf("outlook: %+v", o)
+		}
+		leaves := steps(90)
+		leaves.Preemptions = 2
+		for _, job := range []record.Ref{submit(t, c, steps(90)), submit(t, c, leaves)} {
+			if end := first(until(t, c, job, wire.Ended), wire.Settled); end.Attempt != 2 || end.Price == 0 {
+				t.Errorf("a task beyond the window: %+v", end)
+			}
+		}
+		if at := first(until(t, other, waits, wire.Ended), wire.Leased); at.Time < w.Until {
+			t.Errorf("another tenant's job was leased during the reservation: %+v", at)
+		}
+		if bill := billOf(t, c, w); bill.Paid != 100*record.Credit || len(bill.Missed) > 0 {
+			t.Errorf("bill: %+v", bill)
+		}
+		m.Verify()
 	})
 }

@@ -164,21 +164,6 @@ func checkRegisterPressure(t *testing.T, compiler, interpreter *harness, code in
 	}
 }
 
-func TestRegisterPressure(t *testing.T) {
-	compiler, interpreter := newHarness(t, false), newHarness(t, true)
-	seeds := uint64(1)
-	if long() {
-		seeds = 4
-	}
-	for _, prefix := range []int{0, opMisc << 8, opVector << 8} {
-		for code := range 256 {
-			for seed := range seeds {
-				checkRegisterPressure(t, compiler, interpreter, prefix|code, seed)
-			}
-		}
-	}
-}
-
 func FuzzCrowded(f *testing.F) {
 	compiler, interpreter := newHarness(f, false), newHarness(f, true)
 	f.Add(uint16(opCopysign32), uint64(0))

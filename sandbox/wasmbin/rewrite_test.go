@@ -144,20 +144,6 @@ func (b *harness) try(wasm []byte, args ...string) (r runResult, _ error) {
 	return r, nil
 }
 
-func TestRewrittenGoProgram(t *testing.T) {
-	if testing.Short() {
-		t.Skip("builds a Go guest")
-	}
-	wasm := rewrite(t, hello(t))
-	if got := newHarness(t, false).run(t, wasm); got.out != "hello from the sandbox\n" || got.exit != 0 ||
-		got.err != "" || got.fuel == 0 {
-		t.Errorf("rewritten module: %+v", got)
-	}
-	if !slices.Equal(wasm, rewrite(t, hello(t))) {
-		t.Error("Rewrite is not deterministic")
-	}
-}
-
 // memory returns the first eight bytes of a command's memory after it ran.
 func (b *harness) memory(t testing.TB, wasm []byte) []byte {
 	t.Helper()

@@ -2,7 +2,6 @@ package bundled
 
 import (
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -29,25 +28,6 @@ func TestLibrariesMatchGoMod(t *testing.T) {
 		if !strings.Contains(string(goMod), strings.TrimSuffix(library, "/go.mod")) {
 			t.Errorf("go.mod does not require %s; copy the current lines from go.sum to libraries.sum", library)
 		}
-	}
-}
-
-func TestEmbeddedSourcesCompileOutsideTheRepository(t *testing.T) {
-	tree, err := sourceTree()
-	if err != nil {
-		t.Fatal(err)
-	}
-	dir := t.TempDir()
-	if err := tree.write(dir); err != nil {
-		t.Fatal(err)
-	}
-	cmd := exec.Command("go", "build", "-trimpath", "-mod=readonly")
-	for _, name := range Names() {
-		cmd.Args = append(cmd.Args, "./wasm-examples/"+name)
-	}
-	cmd.Dir, cmd.Env = dir, append(os.Environ(), "GOOS=wasip1", "GOARCH=wasm", "GOWORK=off")
-	if out, err := cmd.CombinedOutput(); err != nil {
-		t.Fatalf("%v\n%s", err, out)
 	}
 }
 

@@ -168,15 +168,6 @@ var exactOps = []kernel.Op{kernel.Gemm, kernel.Add, kernel.Mul, kernel.Softmax, 
 
 func (b *bench) body(p meshtest.Program) record.Body { return record.Body{Module: b.put(p.Wasm())} }
 
-func TestHonestRunsPass(t *testing.T) {
-	b, rng := newBench(t, worker.InProcess), rand.New(rand.NewPCG(1, 1))
-	for i := range *honestRuns {
-		if v := b.judge(t.Context(), b.body(randomProgram(rng, exactOps...)), nil); v.Result != record.CheckPassed {
-			t.Fatalf("run %d: %+v", i, v)
-		}
-	}
-}
-
 // A cancellation can arrive inside any host call.
 func TestInterruptedRunsPass(t *testing.T) {
 	var cancel context.CancelFunc

@@ -9,7 +9,6 @@ import (
 	"os"
 	"strings"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -220,26 +219,6 @@ func FuzzValidate(f *testing.F) {
 		if err := b.validate(strings.NewReader(text)); err != nil ||
 			len(b.Problems) == 0 && (b.Total == 0 || b.Model == "") {
 			t.Errorf("%+v, %v", b, err)
-		}
-	})
-}
-
-func TestBatchesOfOneKeyShareALimitOnMemory(t *testing.T) {
-	var started atomic.Int64
-	withFixture(t, func(r Request) error { started.Add(int64(len(r.Body))); return nil }, func(f *fixture) {
-		padding := fmt.Sprintf(`"m","input":%q`, strings.Repeat("x", 3<<20))
-		input := must(f.upload(strings.ReplaceAll(lines(4), `"m"`, padding)))
-		for range 3 {
-			must(f.Create(Batch{Owner: f.key.ID, Endpoint: "/u", Input: input.ID, Keep: Retention}))
-		}
-		if synctest.Wait(); started.Load() > maxRunningBytes {
-			t.Errorf("%d MiB of requests run at once", started.Load()>>20)
-		}
-		time.Sleep(time.Minute)
-		for _, b := range f.Batches(f.key.ID) {
-			if b.Completed != 4 {
-				t.Errorf("%+v", b)
-			}
 		}
 	})
 }

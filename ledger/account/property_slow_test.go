@@ -1,3 +1,5 @@
+//go:build slow
+
 package account_test
 
 import (
@@ -81,6 +83,8 @@ func newCache() *cache {
 
 // TestProperty applies random entries to both the rules and an oracle. IDLEMESH_OPERATIONS sets the number of
 // entries, which defaults to 200,000. A failure prints the seed that reproduces it.
+//
+// Slow: This campaign checks thousands of random operations against an oracle.
 func TestProperty(t *testing.T) {
 	ops := 200_000
 	if s := os.Getenv("IDLEMESH_OPERATIONS"); s != "" {

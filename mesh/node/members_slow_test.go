@@ -1,0 +1,30 @@
+//go:build slow
+
+package node_test
+
+import (
+	"testing"
+	"testing/synctest"
+
+	"idlemesh/mesh/meshtest"
+	"idlemesh/mesh/wire"
+)
+
+// The removed gateway keeps running, and the tenant submits another job before it has heard of the change.
+//
+// Slow: It simulates the heartbeats of several keepers through a membership change.
+func TestJobsOutliveTheRemovalOfTheirGateway(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := meshtest.NewLayout(t, meshtest.Layout{Keepers: 3, Gateways: 2, Separate: true},
+			seller(10, 0), seller(20, 0))
+		c := m.FundedClient()
+		running := submit(t, c, steps(40))
+		until(t, c, running, wire.Leased)
+		setGateways(t, m, m.Keepers[0])
+		late := submit(t, c, steps(2))
+		checkRanOnce(t, c, running)
+		checkRanOnce(t, c, late)
+		checkAudit(t, c, late)
+		m.Verify()
+	})
+}
