@@ -1,6 +1,10 @@
 // This is a fake cuBLAS for the fake driver in libcuda.c, where device memory is host memory and a stream is an
 // OpenCL queue. With -DWRONG it ignores the batch stride of A and the last term.
+#ifdef INTERPRETER // The PTX interpreter has no queue to wait for.
+#define clFinish(queue) 0
+#else
 #include <CL/cl.h>
+#endif
 #include <stdlib.h>
 
 enum { OK, NOT_INITIALIZED };
