@@ -14,7 +14,6 @@ import (
 // sampleRate is the least share of a provider's tasks that are tested, in ppm.
 const sampleRate = 20_000
 
-
 // A Draw is a record that a gateway signs to generate a verifiable random value (beacon). The beacon is the hash of
 // the signed record. A keeper cannot bias the beacon by choosing the tree head, because it cannot predict the
 // gateway's signature. Anyone can verify the beacon afterwards from the signed record.
