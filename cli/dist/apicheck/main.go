@@ -72,12 +72,14 @@ func load(dir string) (*apidiff.Module, error) {
 	}
 	module := &apidiff.Module{Path: pkgs[0].Module.Path}
 	for _, p := range pkgs {
-		if p.Name != "main" && !slices.Contains(strings.Split(p.PkgPath, "/"), "internal") {
+		if p.Name != "main" && !isInternal(p.PkgPath) {
 			module.Packages = append(module.Packages, p.Types)
 		}
 	}
 	return module, nil
 }
+
+func isInternal(path string) bool { return slices.Contains(strings.Split(path, "/"), "internal") }
 
 // compile builds source against the module in dir. The file lies outside the module, so it cannot import internal
 // packages.

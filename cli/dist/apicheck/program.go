@@ -86,7 +86,7 @@ func (g *generator) useType(name string, t types.Type) {
 }
 
 // The unexported pattern matches a type name that another package cannot refer to.
-var unexported = regexp.MustCompile(`\bp\d+\.[a-z]|untyped |struct\{[a-z_]`)
+var unexported = regexp.MustCompile(`\bp\d+\.[a-z]|\binternal\.|untyped |struct\{[a-z_]`)
 
 func (g *generator) assign(t types.Type, expr string) {
 	g.uses++
@@ -132,6 +132,9 @@ func (g *generator) typeString(t types.Type) string { return types.TypeString(t,
 
 func (g *generator) qualifier(pkg *types.Package) string {
 	path := pkg.Path()
+	if isInternal(path) { // An export may have such a type, but the program cannot import it.
+		return "internal"
+	}
 	if rest, ours := strings.CutPrefix(path, g.oldPath+"/"); ours {
 		path = g.newPath + "/" + rest
 	}
