@@ -53,7 +53,10 @@ func TestPaysForProgress(t *testing.T) {
 			t.Fatal(err)
 		}
 		v.end(q)
-		rate := v.gateway.jobs.get(q.Job.Ref()).taskInfoLocked(0).Rate
+		j := v.gateway.jobs.get(q.Job.Ref())
+		j.mu.Lock()
+		rate := j.taskInfoLocked(0).Rate
+		j.mu.Unlock()
 		var works []record.Work
 		for i, x := range got {
 			works = append(works, x.Work)
