@@ -10,7 +10,7 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// The removed gateway keeps running, and the tenant submits another job before it has heard of the change.
+// The removed gateway keeps running, and the tenant submits another job before it learns of the membership change.
 //
 // Slow: It simulates the heartbeats of several keepers through a membership change.
 func TestJobsOutliveTheRemovalOfTheirGateway(t *testing.T) {
