@@ -50,6 +50,27 @@ static struct {
 } memory[KEPT];
 static int kept;
 
+// append_source copies a file of KERNELS and the files that it includes.
+static void append_source(FILE *to, const char *name) {
+  char line[4096], included[64];
+  snprintf(line, sizeof line, "%s/%s", KERNELS, name);
+  FILE *from = fopen(line, "r");
+  while (from && fgets(line, sizeof line, from))
+    if (sscanf(line, "#include \"%63[^\"]", included) == 1) append_source(to, included);
+    else fputs(line, to);
+  if (from) fclose(from);
+}
+
+// build_program gives PoCL no path, because its cache of compiled kernels would then be useless in another clone.
+static cl_int build_program(void) {
+  char *source;
+  size_t size;
+  FILE *text = open_memstream(&source, &size);
+  append_source(text, "fast.cl"), fclose(text);
+  program = clCreateProgramWithSource(cl, 1, (const char **)&source, 0, 0), free(source);
+  return clBuildProgram(program, 1, &device, "", 0, 0);
+}
+
 #ifdef MACHINE
 #include "machine.h"
 #else
@@ -109,9 +130,7 @@ result cuModuleLoadDataEx(void **module, const void *ptx, unsigned n, int *optio
   pthread_mutex_lock(&lock);
   cl_int e = 0;
   if (!program) {
-    const char *source = "#include \"fast.cl\"\n";
-    program = clCreateProgramWithSource(cl, 1, &source, 0, &e);
-    e = clBuildProgram(program, 1, &device, "-I " KERNELS, 0, 0);
+    e = build_program();
     if (e) clGetProgramBuildInfo(program, device, CL_PROGRAM_BUILD_LOG, size, log, 0);
   }
   pthread_mutex_unlock(&lock);

@@ -50,10 +50,8 @@ static result machine_init(void) {
          fscanf(f, "%d %d %zu %63[^\n]", &gpus[count].id, &gpus[count].capability, &gpus[count].mib, gpus[count].model) == 4)
     count++;
   fclose(f);
-  const char *source = "#include \"fast.cl\"\n";
   size_t size;
-  program = clCreateProgramWithSource(cl, 1, &source, 0, 0);
-  if (clBuildProgram(program, 1, &device, "-I " KERNELS, 0, 0)) return UNKNOWN;
+  if (build_program()) return UNKNOWN;
   return clGetProgramInfo(program, CL_PROGRAM_BINARY_SIZES, sizeof size, &size, 0) ? UNKNOWN : OK;
 }
 
