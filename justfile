@@ -117,6 +117,7 @@ incentives seeds="1000":
 # Run the linters
 lint:
     .ci/lint
+    .ci/cross-vet
 
 # Run the race detector, including the slow tests
 race:
