@@ -6,7 +6,10 @@ import (
 	"idlemesh/gpu/cuda"
 )
 
-var _ Backend = (*cuda.Backend)(nil)
+var (
+	_ Backend      = (*cuda.Backend)(nil)
+	_ asyncBackend = (*cuda.Backend)(nil)
+)
 
 // uuidPrefix starts the UUID of an NVIDIA GPU.
 const uuidPrefix = "GPU-"

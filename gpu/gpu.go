@@ -46,8 +46,9 @@ type Device struct {
 	b         Backend
 	maxQuota  uint64        // largest value that Resize can give quota, in bytes
 	scheduler fairScheduler // lets one session at a time run commands
-	onLost    func(error)   // called when the device fails for good; may be nil
-	onFault   func(error)   // see OnFault; may be nil
+	queue     queue
+	onLost    func(error) // called when the device fails for good; may be nil
+	onFault   func(error) // see OnFault; may be nil
 
 	mu      sync.Mutex
 	quota   uint64
@@ -111,7 +112,9 @@ func New(b Backend, quota uint64) *Device {
 	if vram := b.Info().VRAM; quota == 0 || quota > vram {
 		quota = vram
 	}
-	return &Device{b: b, maxQuota: quota, quota: quota, weights: map[string]*weights{}, maxWarm: quota}
+	d := &Device{b: b, maxQuota: quota, quota: quota, weights: map[string]*weights{}, maxWarm: quota}
+	d.queue.backend, _ = b.(asyncBackend)
+	return d
 }
 
 // Info describes the device.
@@ -130,7 +133,10 @@ func (d *Device) Resize(most uint64) {
 }
 
 // Close frees all device memory. Calls on sessions that are still open fail afterwards.
-func (d *Device) Close() error { return d.b.Close() }
+func (d *Device) Close() error {
+	d.drain()
+	return d.b.Close()
+}
 
 // alloc allocates size bytes of device memory and counts charge bytes (size, rounded up) against the device's quota.
 // It evicts unused cached model weights if memory is short.
@@ -188,25 +194,30 @@ func (d *Device) OnLost(f func(error)) {
 	}
 }
 
-// launch waits until the scheduler grants the device to the session that owns s, then runs cmds. It returns how long
-// the device was busy. The result begun is false if stop was closed before the commands started.
-func (d *Device) launch(
-	s *share, stop <-chan struct{}, cmds []kernel.Command,
-) (busy time.Duration, begun bool, err error) {
+// watch reports the device as lost unless the returned function is called within the backend's MaxLaunch.
+func (d *Device) watch() (done func() bool) {
+	if d.onLost == nil {
+		return func() bool { return true }
+	}
+	limit := maxLaunch
+	if b, ok := d.b.(interface{ MaxLaunch() time.Duration }); ok {
+		limit = b.MaxLaunch()
+	}
+	return time.AfterFunc(limit, func() { d.onLost(errHung) }).Stop
+}
+
+// launch waits until the scheduler grants the device to the session that owns s, then runs cmds. The result begun is
+// false if stop was closed before the commands started.
+func (d *Device) launch(s *share, stop <-chan struct{}, cmds []kernel.Command) (begun bool, err error) {
 	if !d.scheduler.acquire(s, stop) {
-		return 0, false, ErrClosed
+		return false, ErrClosed
 	}
-	if d.onLost != nil {
-		limit := maxLaunch
-		if b, ok := d.b.(interface{ MaxLaunch() time.Duration }); ok {
-			limit = b.MaxLaunch()
-		}
-		defer time.AfterFunc(limit, func() { d.onLost(errHung) }).Stop()
-	}
+	defer d.watch()()
 	start := time.Now()
 	defer func() {
-		busy = time.Since(start)
+		busy := time.Since(start)
+		s.busy.Add(uint64(busy))
 		d.scheduler.release(s, busy)
 	}()
-	return 0, true, d.launchFailed(stop, d.b.Launch(stop, cmds))
+	return true, d.launchFailed(stop, d.b.Launch(stop, cmds))
 }

@@ -1,6 +1,7 @@
 package gpu
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -13,8 +14,8 @@ import (
 // A Group is one run's access to several devices. It has the methods of a Session. Alloc and Load use the selected
 // device, and the other methods use the device that their buffer or event belongs to.
 //
-// Unlike a Session's, its Submit returns before the commands finish, so that the devices work at the same time. Spent
-// and Close may be called from any goroutine, and the other methods from one at a time.
+// On every kind of device, its Submit returns before the commands finish, so that the devices work at the same time.
+// Spent and Close may be called from any goroutine, and the other methods from one at a time.
 type Group struct {
 	members  []*member
 	selected int
@@ -26,8 +27,8 @@ type Group struct {
 	spent kernel.Spent
 }
 
-// A member is a Group's session on one device. The session's mutex is held while its commands run, and guards the
-// other fields.
+// A member is a Group's session on one device. The session's mutex is held while its commands are launched, and
+// guards the other fields.
 type member struct {
 	*Session
 	list []kernel.Command // commands in flight
@@ -100,7 +101,7 @@ func (g *Group) Read(b kernel.Buffer, off uint64, p []byte) error {
 	return m.Read(b, off, p)
 }
 
-// await waits for the commands in flight and returns the first error of any launch.
+// await waits until the last list has been launched, and returns the first error of any launch.
 func (m *member) await() error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -143,11 +144,9 @@ func (g *Group) Submit(cmds []kernel.Command) (kernel.Event, error) {
 	g.count(picos, kernel.Spent{FLOP: cost.FLOP, Bytes: cost.Bytes, Relaxed: m.spent.Relaxed})
 	go func() { // Close waits for this goroutine by taking the session's mutex.
 		defer m.mu.Unlock()
-		before := m.spent.Busy
 		if _, err := m.launchLocked(m.list, cost); m.err == nil {
 			m.err = err
 		}
-		g.count(0, kernel.Spent{Busy: m.spent.Busy - before})
 	}()
 	g.event++
 	return kernel.Event(index)<<eventShift | g.event, nil
@@ -159,7 +158,6 @@ func (g *Group) count(picos uint64, s kernel.Spent) {
 	g.picos += picos
 	g.spent.FLOP += s.FLOP
 	g.spent.Bytes += s.Bytes
-	g.spent.Busy += s.Busy
 	g.spent.Relaxed = g.spent.Relaxed || s.Relaxed
 }
 
@@ -169,7 +167,8 @@ func (g *Group) Wait(_ context.Context, ev kernel.Event) error {
 	if index >= len(g.members) || n == 0 || n > g.event {
 		return fmt.Errorf("wait: event %d was not submitted", ev)
 	}
-	if err := g.members[index].await(); err != nil {
+	m := g.members[index]
+	if err := cmp.Or(m.await(), m.d.await(&m.share, allEvents)); err != nil {
 		return fmt.Errorf("wait: %w", err)
 	}
 	return nil
@@ -181,6 +180,9 @@ func (g *Group) Spent() kernel.Spent {
 	defer g.mu.Unlock()
 	spent := g.spent
 	spent.Work = g.picos / 1000
+	for _, m := range g.members {
+		spent.Busy += m.share.busy.Load()
+	}
 	return spent
 }
 

@@ -80,10 +80,8 @@ const paddingAllowance = 256 << 20
 
 // launchFailed classifies the error of a launch, which is not a fault if the launch was interrupted.
 func (d *Device) launchFailed(stop <-chan struct{}, err error) error {
-	select {
-	case <-stop:
+	if isClosed(stop) {
 		return err
-	default:
-		return d.fault(err)
 	}
+	return d.fault(err)
 }

@@ -13,6 +13,7 @@ import (
 func (s *Session) Save() kernel.Held {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	_ = s.d.await(&s.share, allEvents) // Read reports a failure.
 	h := kernel.Held{Last: s.last, Event: s.event, Picos: s.picos, FLOP: s.spent.FLOP, Bytes: s.spent.Bytes,
 		Relaxed: s.spent.Relaxed}
 	for b, buf := range s.bufs {

@@ -3,6 +3,7 @@ package gpu
 import (
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -19,11 +20,16 @@ type fairScheduler struct {
 	busy        bool          // commands are running, or the device is reserved
 	reservedFor *share        // session that the idle device is reserved for, if any
 	virtualTime time.Duration // highest virtual time of any session when it was granted the device
+	recent      []*share      // sessions that may have used the device within contentionWindow
 	queue       []*waiter     // sessions waiting for the device, in arrival order
 }
 
-// A share is one session's scheduling state. Its fields are guarded by fairScheduler.mu.
+// A share is one session's scheduling state.
 type share struct {
+	busy   atomic.Uint64 // nanoseconds of device time that the session's finished commands took
+	failed error         // first error of commands that ran asynchronously; guarded by queue.mu
+
+	// The other fields are guarded by fairScheduler.mu.
 	virtualTime time.Duration
 	lastRelease time.Time // when the session last released the device
 	// prompt is true if the session's latest request for the device came within anticipationWindow of its last
@@ -88,6 +94,34 @@ func (t *fairScheduler) release(s *share, took time.Duration) {
 		return
 	}
 	t.nextLocked()
+}
+
+// charge adds device time to a session that need not hold the device.
+func (t *fairScheduler) charge(s *share, took time.Duration) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	s.virtualTime += took
+}
+
+// contentionWindow is how long after its last command list a session still counts as competing for the device.
+const contentionWindow = time.Second
+
+// isContended reports whether another session competes with s, which holds the device.
+func (t *fairScheduler) isContended(s *share) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.recent = slices.DeleteFunc(t.recent, func(other *share) bool {
+		return other == s || time.Since(other.lastRelease) > contentionWindow
+	})
+	t.recent = append(t.recent, s)
+	return len(t.recent) > 1 || len(t.queue) > 0
+}
+
+// leave notes that a session has ended.
+func (t *fairScheduler) leave(s *share) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.recent = slices.DeleteFunc(t.recent, func(other *share) bool { return other == s })
 }
 
 // expire runs when the device has been kept idle for session s for anticipationWindow. If s has not used it since,

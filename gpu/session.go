@@ -1,6 +1,7 @@
 package gpu
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -40,16 +41,18 @@ type Session struct {
 	stop  chan struct{}
 	share share
 
-	mu    sync.Mutex
-	bufs  map[kernel.Buffer]buffer
-	cache [64]cacheEntry // direct-mapped cache of bufs, indexed by the handle's low bits
-	last  kernel.Buffer
-	used  uint64
-	event kernel.Event
-	cmds  []kernel.Command // copy of the submitted commands, using the backend's buffer handles
-	check kernel.Checker
-	picos uint64
-	spent kernel.Spent
+	mu      sync.Mutex
+	bufs    map[kernel.Buffer]buffer
+	cache   [64]cacheEntry // direct-mapped cache of bufs, indexed by the handle's low bits
+	last    kernel.Buffer
+	used    uint64
+	event   kernel.Event
+	cmds    []kernel.Command // copy of the submitted commands, using the backend's buffer handles
+	check   kernel.Checker
+	picos   uint64
+	spent   kernel.Spent
+	unread  bool  // a ReadLater may be incomplete
+	readErr error // first failure to complete one
 }
 
 type cacheEntry struct {
@@ -147,7 +150,7 @@ func (s *Session) freeLocked(b kernel.Buffer, buf buffer) {
 	s.cache[b%64] = cacheEntry{}
 }
 
-// Write copies p to the buffer at off.
+// Write copies p to the buffer at off, after the submitted commands. It need not wait for them.
 func (s *Session) Write(b kernel.Buffer, off uint64, p []byte) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -161,7 +164,7 @@ func (s *Session) Write(b kernel.Buffer, off uint64, p []byte) error {
 	return s.d.fault(s.d.b.Write(buf.b, off, p))
 }
 
-// Read copies from the buffer at off into p.
+// Read waits for the submitted commands, and copies from the buffer at off into p.
 func (s *Session) Read(b kernel.Buffer, off uint64, p []byte) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -169,8 +172,45 @@ func (s *Session) Read(b kernel.Buffer, off uint64, p []byte) error {
 	if err != nil {
 		return fmt.Errorf("read: %w", err)
 	}
-	return s.d.fault(s.d.b.Read(buf.b, off, p))
+	if err := s.d.fault(s.d.b.Read(buf.b, off, p)); err != nil {
+		return err
+	}
+	s.unread = s.unread && len(p) == 0
+	return s.d.await(&s.share, allEvents)
 }
+
+// ReadLater is like Read, but need not wait. The contents of p are valid once Flush has returned nil.
+func (s *Session) ReadLater(b kernel.Buffer, off uint64, p []byte) error {
+	if !s.Asynchronous() {
+		return s.Read(b, off, p)
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	buf, err := s.checkRangeLocked(b, off, len(p))
+	if err != nil {
+		return fmt.Errorf("read: %w", err)
+	}
+	s.unread = true
+	return s.d.fault(s.d.queue.backend.ReadLater(buf.b, off, p))
+}
+
+// Flush completes all calls of ReadLater, even after Close. It does not wait if a Read has followed them.
+func (s *Session) Flush() error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.flushLocked()
+}
+
+func (s *Session) flushLocked() error {
+	if s.unread {
+		defer s.d.watch()()
+		s.unread, s.readErr = false, cmp.Or(s.readErr, s.d.fault(s.d.queue.backend.Sync()))
+	}
+	return s.readErr
+}
+
+// Asynchronous reports whether Submit can return before its commands have finished.
+func (s *Session) Asynchronous() bool { return s.d.queue.backend != nil }
 
 func (s *Session) checkRangeLocked(b kernel.Buffer, off uint64, n int) (buffer, error) {
 	buf, ok := s.bufs[b]
@@ -183,10 +223,13 @@ func (s *Session) checkRangeLocked(b kernel.Buffer, off uint64, n int) (buffer, 
 	return buf, nil
 }
 
-// Submit validates every command and then runs them in order. If any command is invalid, none runs. Submit blocks
-// until the commands finish, including any time spent waiting for other sessions, unless Close interrupts it. Once
-// the first command starts, all of them are billed. The returned event numbers the session's successful submissions,
-// starting at 1.
+// Submit validates every command and then runs them in order. If any command is invalid, none runs. Once the first
+// command starts, all of them are billed. The returned event numbers the session's successful submissions, starting
+// at 1.
+//
+// On a GPU, Submit returns when the commands are queued, and blocks only while the queue is full or other sessions
+// compete for the device. A failure of the commands is then returned by later calls of Submit, Read and Wait. On other
+// devices it blocks until the commands finish, unless Close interrupts it.
 func (s *Session) Submit(cmds []kernel.Command) (kernel.Event, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -235,77 +278,90 @@ func operands(c *kernel.Command) [4]*kernel.Operand {
 // between the chunks. A chunk may cost 1/16 of the FLOP and memory traffic that one Submit call is allowed.
 const chunksPerList = 16
 
-// launchLocked runs the submitted commands in chunks and releases the device to other sessions between chunks. The
-// result begun reports whether any chunk started.
+// launchLocked starts the submitted commands. Unless the device is known to run them quickly, it does so in chunks, and
+// releases the device to other sessions between chunks. The result begun reports whether any chunk started.
 //
 // The cmds parameter holds the commands as the caller of Submit wrote them, and cost is their total cost. Both serve
 // only to choose the chunk boundaries. The device executes s.cmds, a copy in which Submit has replaced each buffer
 // handle with the one that the backend allocated.
 func (s *Session) launchLocked(cmds []kernel.Command, cost kernel.Cost) (begun bool, err error) {
-	for from := 0; from < len(cmds); {
-		to := len(cmds)
-		if cost.FLOP > kernel.MaxFLOP/chunksPerList || cost.Bytes > kernel.MaxBytes/chunksPerList {
-			to = s.chunkEndLocked(cmds, from)
+	whole := fitsChunk(cost) || s.d.queue.isShort(cost, len(cmds))
+	for from, to := 0, len(cmds); from < len(cmds) && err == nil; from = to {
+		if !whole {
+			to, cost = s.chunkEndLocked(cmds, from)
 		}
-		busy, started, err := s.d.launch(&s.share, s.stop, s.cmds[from:to])
-		s.spent.Busy += uint64(busy)
+		var started bool
+		if s.Asynchronous() {
+			b := batch{owner: &s.share, event: s.event + 1, nominal: nominalTime(cost, to-from)}
+			started, err = s.d.enqueue(b, s.stop, s.cmds[from:to])
+		} else {
+			started, err = s.d.launch(&s.share, s.stop, s.cmds[from:to])
+		}
 		begun = begun || started
-		if err != nil {
-			return begun, err
-		}
-		from = to
 	}
-	return true, nil
+	return begun, err
+}
+
+func fitsChunk(c kernel.Cost) bool {
+	return c.FLOP <= kernel.MaxFLOP/chunksPerList && c.Bytes <= kernel.MaxBytes/chunksPerList
 }
 
 // chunkEndLocked returns the largest index end for which cmds[from:end] is cheap enough to run without yielding the
-// device to other sessions. That range always has at least one command.
-func (s *Session) chunkEndLocked(cmds []kernel.Command, from int) int {
-	var sum kernel.Cost
-	for i := from; i < len(cmds); i++ {
-		c, err := kernel.Check(&cmds[i], s.check.Size)
-		if sum = sum.Add(c); err != nil ||
-			i > from && (sum.FLOP > kernel.MaxFLOP/chunksPerList || sum.Bytes > kernel.MaxBytes/chunksPerList) {
-			return max(i, from+1)
+// device to other sessions, and the cost of that range. The range always has at least one command.
+func (s *Session) chunkEndLocked(cmds []kernel.Command, from int) (end int, sum kernel.Cost) {
+	for end = from; end < len(cmds); end++ {
+		c, _ := kernel.Check(&cmds[end], s.check.Size) // The list has been validated.
+		if end > from && !fitsChunk(sum.Add(c)) {
+			break
 		}
+		sum = sum.Add(c)
 	}
-	return len(cmds)
+	return end, sum
 }
 
-// Wait returns an error unless ev came from a Submit call on this session. It never has to wait for commands, because
-// Submit is synchronous.
+// Wait blocks until the commands of ev have finished. It returns an error unless ev came from a Submit call on this
+// session.
 func (s *Session) Wait(_ context.Context, ev kernel.Event) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if ev == 0 || ev > s.event {
 		return fmt.Errorf("wait: event %d was not submitted", ev)
 	}
+	if err := s.d.await(&s.share, ev); err != nil {
+		return fmt.Errorf("wait: %w", err)
+	}
 	return nil
 }
 
-// Spent returns the session's usage so far: FLOP, bytes of memory traffic, device time and metered work.
+// Spent returns the session's usage so far: FLOP, bytes of memory traffic, device time and metered work. The device
+// time leaves out commands in flight.
 func (s *Session) Spent() kernel.Spent {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	spent := s.spent
-	spent.Work = s.picos / 1000
+	spent.Work, spent.Busy = s.picos/1000, s.share.busy.Load()
 	return spent
 }
 
-// Close interrupts any running command list, then zeroes and frees all of the session's buffers.
+// Close interrupts any running command list or waits for those in flight, then zeroes and frees all of the session's buffers.
 func (s *Session) Close() error {
 	s.once.Do(func() { close(s.stop) })
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	// Their errors have gone to the OnFault callback, and do not keep the memory from being freed.
+	_, _ = s.flushLocked(), s.d.await(&s.share, allEvents)
+	s.d.scheduler.leave(&s.share)
 	for b, buf := range s.bufs {
 		s.freeLocked(b, buf)
 	}
 	return nil
 }
 
-func (s *Session) closed() bool {
+func (s *Session) closed() bool { return isClosed(s.stop) }
+
+func isClosed(stop <-chan struct{}) bool {
 	select {
-	case <-s.stop:
+	case <-stop:
 		return true
 	default:
 		return false

@@ -147,6 +147,7 @@ func (b *Backend) destroyContextLocked() {
 	if !b.hasContext {
 		return
 	}
+	b.gpu.sync() // Transfers may still use the staging buffer. An error changes nothing about what follows.
 	b.trimLocked()
 	b.releaseLocked(&b.scratch)
 	b.gpu.end()
@@ -154,11 +155,14 @@ func (b *Backend) destroyContextLocked() {
 	b.tuner.Forget(simt.CuBLAS)
 }
 
-// closeIfIdle destroys the CUDA context if no buffers are allocated.
+// closeIfIdle destroys the CUDA context if no buffers are allocated and all launches have been waited for.
 func (b *Backend) closeIfIdle() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.liveBuffers == 0 {
+	b.gpu.spans.Lock()
+	inFlight := b.gpu.spans.taken
+	b.gpu.spans.Unlock()
+	if b.liveBuffers == 0 && inFlight == 0 {
 		b.destroyContextLocked()
 	}
 }

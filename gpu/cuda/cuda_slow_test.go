@@ -12,6 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"idlemesh/gpu"
 	"idlemesh/gpu/cuda"
 )
 
@@ -207,5 +208,36 @@ func TestTransfersSpanStagingBuffers(t *testing.T) {
 			t.Errorf("%d bytes do not read back as written: %v", size, err)
 		}
 		b.Free(h)
+	}
+}
+
+// Transfers and launches must take effect in the order of their calls, also when the staging buffer wraps around.
+//
+// Slow: It loads the fake driver, for which PoCL compiles kernels.
+func TestWorkInFlightKeepsItsOrder(t *testing.T) {
+	const words = 100_000
+	s := gpu.New(openGPU(t, healthyGPU), 0).Session(0, kernel.Reference{})
+	h, err := s.Alloc(8 * words)
+	if err != nil {
+		t.Fatal(err)
+	}
+	source, results := make([]byte, 4*words), make([][]byte, 40)
+	for i := range results {
+		source[0], source[len(source)-1], results[i] = byte(i), byte(i), make([]byte, len(source))
+		err = errors.Join(err, s.Write(h, 0, source))
+		_, errSubmit := s.Submit([]kernel.Command{{Op: kernel.Copy, M: 1, N: words,
+			Dst: kernel.Operand{Buffer: h, Offset: 4 * words}, A: kernel.Operand{Buffer: h}}})
+		err = errors.Join(err, errSubmit, s.ReadLater(h, 4*words, results[i]))
+	}
+	if err := errors.Join(err, s.Close(), s.Flush()); err != nil {
+		t.Fatal(err)
+	}
+	for i, p := range results {
+		if p[0] != byte(i) || p[len(p)-1] != byte(i) {
+			t.Errorf("read %d has the data of writes %d and %d", i, p[0], p[len(p)-1])
+		}
+	}
+	if s.Spent().Busy == 0 {
+		t.Error("the session has used no device time")
 	}
 }

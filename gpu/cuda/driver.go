@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
+	"sync"
 	"unsafe"
 
 	"idlemesh/gpu/internal/dl"
@@ -14,10 +15,11 @@ import (
 type result int32
 
 const (
-	success      result = 0
-	outOfMemory  result = 2 // the only driver error that is treated as recoverable
-	notSupported result = 801
-	unknownError result = 999
+	success        result = 0
+	outOfMemory    result = 2 // the only driver error that is treated as recoverable
+	invalidContext result = 201
+	notSupported   result = 801
+	unknownError   result = 999
 )
 
 const (
@@ -46,7 +48,7 @@ type driver struct {
 
 	graphs graphCache
 
-	deviceGetUUID, memGetInfo dl.Func // optional
+	deviceGetUUID, memGetInfo, eventElapsedTime dl.Func // optional
 }
 
 // required lists the functions that every supported driver has. One that a driver may lack is bound with
@@ -122,6 +124,7 @@ func loadDriver(name string) (*driver, error) {
 	// Under MIG, the first version returns the UUID of the whole GPU, which is the one that NVML has sensors for.
 	library.Optional([]dl.Symbol{
 		{Name: "cuDeviceGetUuid", Func: &d.deviceGetUUID}, {Name: "cuMemGetInfo_v2", Func: &d.memGetInfo},
+		{Name: "cuEventElapsedTime", Func: &d.eventElapsedTime},
 	})
 	return d, nil
 }
@@ -184,17 +187,19 @@ func (d *driver) describe(ordinal int) (p properties, r result) {
 	return p, r
 }
 
-// stageSize is the size in bytes of each half of the pinned staging buffer.
-const stageSize = 4 << 20
-
 // A device is one GPU and the resources that begin creates on it.
 type device struct {
 	*driver
-	handle                int32 // CUdevice
-	context, stream, done uintptr
-	copied                [2]uintptr          // events that mark the end of the transfer of each half of stage
-	stage                 *[2][stageSize]byte // One half is filled while the other is transferred.
-	cuBLAS                cuBLAS
+	handle          int32 // CUdevice
+	context, stream uintptr
+	stage           staging
+	cuBLAS          cuBLAS
+
+	spans struct {
+		sync.Mutex
+		unused []span
+		taken  int
+	}
 }
 
 // enter pins the goroutine to its thread and makes the context current there, because the driver keeps the current
@@ -214,10 +219,10 @@ func (d *device) begin() result {
 	r := d.enter()
 	defer d.leave()
 	r.then(d.streamCreate, uintptr(unsafe.Pointer(&d.stream)), streamNonBlocking)
-	for _, event := range []*uintptr{&d.done, &d.copied[0], &d.copied[1]} {
+	for _, event := range []*uintptr{&d.stage.done[0], &d.stage.done[1]} {
 		r.then(d.eventCreate, uintptr(unsafe.Pointer(event)), eventBlockingSync|eventNoTiming)
 	}
-	r.then(d.memHostAlloc, uintptr(unsafe.Pointer(&d.stage)), 2*stageSize, 0)
+	r.then(d.memHostAlloc, uintptr(unsafe.Pointer(&d.stage.memory)), 2*stageSize, 0)
 	return r
 }
 
@@ -230,10 +235,16 @@ func (d *device) end() {
 	defer d.leave()
 	d.cuBLAS.close()
 	d.graphs.clear()
-	if d.stage != nil {
-		call(d.memFreeHost, uintptr(unsafe.Pointer(d.stage)))
+	if d.stage.memory != nil {
+		call(d.memFreeHost, uintptr(unsafe.Pointer(d.stage.memory)))
 	}
-	for _, event := range []uintptr{d.copied[0], d.copied[1], d.done} {
+	d.spans.Lock()
+	defer d.spans.Unlock()
+	events := []uintptr{d.stage.done[0], d.stage.done[1]}
+	for _, s := range d.spans.unused {
+		events = append(events, s.start, s.end)
+	}
+	for _, event := range events {
 		if event != 0 {
 			call(d.eventDestroy, event)
 		}
@@ -243,7 +254,7 @@ func (d *device) end() {
 	}
 	call(d.ctxSetCurrent, 0)
 	call(d.primaryCtxRelease, uintptr(d.handle))
-	d.context, d.stream, d.done, d.copied, d.stage = 0, 0, 0, [2]uintptr{}, nil
+	d.context, d.stream, d.stage, d.spans.unused = 0, 0, staging{}, nil
 }
 
 // loadFunction JIT-compiles a PTX module and looks up the named kernel. It also returns the compiler's error log.
@@ -300,50 +311,8 @@ func (d *device) release(m buffer) result {
 	defer d.leave()
 	r.then(d.memsetD8Async, uintptr(m.addr), 0, uintptr(m.size), d.stream)
 	if r == success {
-		r = d.wait(d.copied[0])
+		r = d.sync()
 	}
 	r.then(d.memFree, uintptr(m.addr))
-	return r
-}
-
-// copyIn copies from host memory to the device, and returns when the transfer has finished.
-func (d *device) copyIn(to uint64, from []byte) result {
-	r := d.enter()
-	defer d.leave()
-	for half := 0; len(from) > 0; half ^= 1 {
-		if r.then(d.eventSynchronize, d.copied[half]); r != success {
-			return r
-		}
-		n := copy(d.stage[half][:], from)
-		r.then(d.memcpyHtoDAsync, uintptr(to), uintptr(unsafe.Pointer(&d.stage[half])), uintptr(n), d.stream)
-		r.then(d.eventRecord, d.copied[half], d.stream)
-		to, from = to+uint64(n), from[n:]
-	}
-	for _, event := range d.copied {
-		r.then(d.eventSynchronize, event)
-	}
-	return r
-}
-
-// copyOut copies from the device to host memory.
-func (d *device) copyOut(to []byte, from uint64) result {
-	r := d.enter()
-	defer d.leave()
-	var pending []byte // destination of the half that is being transferred
-	for half := 0; len(to) > 0 || len(pending) > 0; half ^= 1 {
-		n := min(len(to), stageSize)
-		if n > 0 {
-			r.then(d.memcpyDtoHAsync, uintptr(unsafe.Pointer(&d.stage[half])), uintptr(from), uintptr(n), d.stream)
-			r.then(d.eventRecord, d.copied[half], d.stream)
-		}
-		if len(pending) > 0 {
-			r.then(d.eventSynchronize, d.copied[half^1])
-		}
-		if r != success {
-			return r
-		}
-		copy(pending, d.stage[half^1][:])
-		pending, to, from = to[:n], to[n:], from+uint64(n)
-	}
 	return r
 }

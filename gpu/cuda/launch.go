@@ -27,10 +27,11 @@ func (b *Backend) Launch(stop <-chan struct{}, cmds []kernel.Command) error {
 
 // launch runs cmds with the kernels that the tuner has chosen so far. The caller holds b.running.
 func (b *Backend) launch(cmds []kernel.Command) error {
-	if err := b.prepare(cmds); err != nil {
-		return err
+	wait, err := b.enqueue(cmds, 1)
+	if err == nil {
+		_, err = wait()
 	}
-	return b.check("launch", b.gpu.run(b.plan.Launches, b.plan.Fast[simt.Graphs]))
+	return err
 }
 
 // arguments returns pointers to the arguments of l's kernel, in the form that the driver takes.
@@ -41,11 +42,9 @@ func arguments(l *simt.Launch) [6]unsafe.Pointer {
 	}
 }
 
-// run enqueues the launches in order and waits for them to finish.
-func (d *device) run(launches []simt.Launch, useGraphs bool) result {
-	r := d.enter()
-	defer d.leave()
-	if r == success && useGraphs {
+// run enqueues the launches in order. The context must be current.
+func (d *device) run(launches []simt.Launch, useGraphs bool) (r result) {
+	if useGraphs {
 		if g := d.graphs.find(launches); g != nil {
 			r.then(d.graphs.launch, g.exec, d.stream)
 			launches = nil
@@ -60,10 +59,7 @@ func (d *device) run(launches []simt.Launch, useGraphs bool) result {
 			r = d.enqueue(l.Function, l.Groups, simt.LargeGroup, params[:])
 		}
 	}
-	if r != success {
-		return r
-	}
-	return d.wait(d.done)
+	return r
 }
 
 // prepare plans the kernel launches for cmds and allocates the scratch memory that they need.

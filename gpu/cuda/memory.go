@@ -1,6 +1,7 @@
 package cuda
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 	"time"
@@ -110,22 +111,43 @@ func (b *Backend) releaseLocked(m *buffer) {
 	*m = buffer{}
 }
 
-// Write copies p into the buffer at off.
+// Write copies p into the buffer at off, after all earlier work. It does not wait for that work.
 func (b *Backend) Write(h kernel.Buffer, off uint64, p []byte) error {
-	if len(p) == 0 {
-		return nil
-	}
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.check("write", b.gpu.copyIn(b.bufs[h].addr+off, p))
+	return b.transfer("write", h, p, func(addr uint64) result { return b.gpu.copyIn(addr+off, p) })
 }
 
-// Read copies from the buffer at off into p.
+// Read copies from the buffer at off into p, after all earlier work.
 func (b *Backend) Read(h kernel.Buffer, off uint64, p []byte) error {
+	return b.transfer("read", h, p, func(addr uint64) result {
+		return cmp.Or(b.gpu.copyOut(p, addr+off), b.gpu.sync())
+	})
+}
+
+// ReadLater is like Read, but does not wait. The contents of p are valid after a later Sync, or a later Read of at
+// least one byte.
+func (b *Backend) ReadLater(h kernel.Buffer, off uint64, p []byte) error {
+	return b.transfer("read", h, p, func(addr uint64) result { return b.gpu.copyOut(p, addr+off) })
+}
+
+// transfer calls do with the address of a buffer, unless p is empty.
+func (b *Backend) transfer(what string, h kernel.Buffer, p []byte, do func(addr uint64) result) error {
 	if len(p) == 0 {
 		return nil
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return b.check("read", b.gpu.copyOut(p, b.bufs[h].addr+off))
+	if !b.hasContext {
+		return b.check(what, invalidContext)
+	}
+	return b.check(what, do(b.bufs[h].addr))
+}
+
+// Sync waits for all launches and transfers.
+func (b *Backend) Sync() error {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if !b.hasContext {
+		return nil
+	}
+	return b.check("read", b.gpu.sync())
 }
