@@ -70,6 +70,14 @@ compare-models:
 engine-speed what model *flags:
     cli/servecmd/speed.sh {{what}} {{model}} {{flags}}
 
+# Count the kernels, waits and CPU time of 8B models on a CUDA driver that computes nothing
+null-gpu:
+    go test -tags slow -count=1 -v -run TestBudgets -bench WorkerCPU -benchtime 1x ./gpu/cuda/nullgpu
+
+# Do the same with model files of the real size, and with long sequences
+null-gpu-full:
+    go test -tags slow -count=1 -timeout 0 -v ./gpu/cuda/nullgpu -full-size -large
+
 # Test the OpenCL backend with a published model and with small work-groups
 opencl:
     .ci/opencl full

@@ -1,0 +1,140 @@
+//go:build slow && linux && cgo
+
+package nullgpu_test
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+
+	"idlemesh/gpu/model/gguf"
+)
+
+// A shape holds the dimensions of a published model.
+type shape struct {
+	family                                              string
+	layers, dim, hidden, heads, kvHeads, vocab, experts uint64
+}
+
+var (
+	llama3With8B = shape{"llama", 32, 4096, 14336, 32, 8, 128256, 0}
+	qwen3With30B = shape{"qwen3moe", 48, 2048, 768, 32, 4, 151936, 128}
+)
+
+const headDim = 128
+
+func (s shape) metadata() map[string]any {
+	// The vocabulary has no letters, so each letter of a prompt becomes one byte token.
+	pieces, kinds := []string{"<unk>", "<s>", "</s>", "▁"}, []int64{2, 3, 3, 1}
+	for b := range 256 {
+		pieces, kinds = append(pieces, fmt.Sprintf("<0x%02X>", b)), append(kinds, 6)
+	}
+	for i := len(pieces); i < int(s.vocab); i++ {
+		pieces, kinds = append(pieces, fmt.Sprint("▁w", i)), append(kinds, 1)
+	}
+	values := map[string]any{
+		"general.architecture": s.family, "tokenizer.ggml.model": "llama", "tokenizer.ggml.tokens": pieces,
+		"tokenizer.ggml.token_type": kinds, "tokenizer.ggml.scores": make([]float64, s.vocab),
+		"tokenizer.ggml.bos_token_id": int64(1), "tokenizer.ggml.eos_token_id": int64(2),
+		s.family + ".attention.layer_norm_rms_epsilon": 1e-5, s.family + ".rope.freq_base": 5e5,
+	}
+	sizes := map[string]uint64{
+		"embedding_length": s.dim, "feed_forward_length": s.hidden, "block_count": s.layers, "context_length": 131072,
+		"attention.head_count": s.heads, "attention.head_count_kv": s.kvHeads,
+		"attention.key_length": headDim, "attention.value_length": headDim,
+	}
+	if s.experts > 0 {
+		sizes["expert_count"], sizes["expert_used_count"], sizes["expert_feed_forward_length"] = s.experts, 8, s.hidden
+	}
+	for name, n := range sizes {
+		values[s.family+"."+name] = int64(n)
+	}
+	return values
+}
+
+// tensors lists the model's tensors with the types of Q4_K_M, and without data.
+func (s shape) tensors() (all []gguf.Part) {
+	prefix := ""
+	add := func(name string, t gguf.Type, dims ...uint64) {
+		all = append(all, gguf.Part{Name: prefix + name + ".weight", Type: t, Shape: dims})
+	}
+	feedForward := func(name string, t gguf.Type, in, out uint64) {
+		if s.experts > 0 {
+			add(name+"_exps", t, in, out, s.experts)
+		} else {
+			add(name, t, in, out)
+		}
+	}
+	add("token_embd", gguf.Q4K, s.dim, s.vocab)
+	add("output_norm", gguf.F32, s.dim)
+	add("output", gguf.Q6K, s.dim, s.vocab)
+	for l := range s.layers {
+		prefix = fmt.Sprint("blk.", l, ".")
+		fine := [2]gguf.Type{gguf.Q6K, gguf.Q4K}[l%2]
+		add("attn_norm", gguf.F32, s.dim)
+		add("attn_q", gguf.Q4K, s.dim, s.heads*headDim)
+		add("attn_k", gguf.Q4K, s.dim, s.kvHeads*headDim)
+		add("attn_v", fine, s.dim, s.kvHeads*headDim)
+		add("attn_output", gguf.Q4K, s.heads*headDim, s.dim)
+		add("ffn_norm", gguf.F32, s.dim)
+		feedForward("ffn_gate", gguf.Q4K, s.dim, s.hidden)
+		feedForward("ffn_up", gguf.Q4K, s.dim, s.hidden)
+		feedForward("ffn_down", fine, s.hidden, s.dim)
+		if s.experts > 0 {
+			add("ffn_gate_inp", gguf.F32, s.dim, s.experts)
+			add("attn_q_norm", gguf.F32, headDim)
+			add("attn_k_norm", gguf.F32, headDim)
+		}
+	}
+	return all
+}
+
+// file returns a GGUF file whose weights are all zero. Unless fullSize is set, its tensors overlap, so that it is quick
+// to upload.
+func (s shape) file(t testing.TB, fullSize bool) *blob {
+	bytesPer256 := map[gguf.Type]uint64{gguf.F32: 1024, gguf.Q4K: 144, gguf.Q6K: 210}
+	parts, sizes := s.tensors(), []uint64(nil)
+	for _, p := range parts {
+		elements := uint64(1)
+		for _, n := range p.Shape {
+			elements *= n
+		}
+		sizes = append(sizes, elements*bytesPer256[p.Type]/256)
+	}
+	zeros := make([]byte, slices.Max(sizes))
+	for i := range parts {
+		if parts[i].Data = zeros[:32]; fullSize {
+			parts[i].Data = zeros[:sizes[i]]
+		}
+	}
+	file := new(blob)
+	if err := gguf.Write(file, s.metadata(), parts); err != nil {
+		t.Fatal(err)
+	}
+	if !fullSize {
+		file.size += int64(len(zeros))
+	}
+	return file
+}
+
+// A blob is a file in which only zeros follow the head.
+type blob struct {
+	head []byte
+	size int64
+}
+
+func blobOf(data []byte) *blob { return &blob{data, int64(len(data))} }
+
+// Write keeps only the data of its first call, which for a GGUF file is the header.
+func (b *blob) Write(p []byte) (int, error) {
+	if b.size == 0 {
+		b.head = slices.Clone(p)
+	}
+	b.size += int64(len(p))
+	return len(p), nil
+}
+
+func (b *blob) ReadAt(p []byte, off int64) (int, error) {
+	clear(p[copy(p, b.head[min(off, int64(len(b.head))):]):])
+	return len(p), nil
+}

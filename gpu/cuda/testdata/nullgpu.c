@@ -1,0 +1,236 @@
+// This is a CUDA driver for a GPU that computes nothing. It counts the calls that it receives, so it shows what a
+// workload of real size costs the host. Its memory is mapped lazily, and large uploads are counted but not stored.
+//
+// The stream advances only while the host waits for it, as if the host were infinitely fast. A wait is a stall if no
+// kernel is queued behind the position that it waits for, because a real GPU would then be idle.
+//
+// A unit of work ends at the first stall that returns data after a token was sampled or the optimizer ran. The driver
+// then appends the unit's counts to the file LOG, as one line of JSON.
+#include <fcntl.h>
+#include <stdint.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/mman.h>
+#include <time.h>
+#include <unistd.h>
+
+typedef int result;
+typedef uint64_t address;
+
+enum { OK, INVALID, OUT_OF_MEMORY, BAD_DEVICE = 101, NOT_READY = 600 };
+enum { PAGE = 4096, LARGEST_STORED = 4 << 20, FIRST_WORD = 300 };
+static const size_t memory = (size_t)24 << 30;
+
+#define COUNTERS(X)                                                                                                \
+  X(Kernels) X(SlowKernels) X(Launches) X(GraphLaunches) X(NodeUpdates) X(NodesBuilt) X(Waits) X(Stalls)           \
+  X(Uploads) X(UploadBytes) X(Downloads) X(DownloadBytes) X(Allocations) X(Frees) X(Samples) X(Optimizer)
+#define FIELD(name) uint64_t name;
+static struct counts { COUNTERS(FIELD) } unit;
+#define ADD(name, n) __atomic_fetch_add(&unit.name, n, __ATOMIC_RELAXED)
+
+static size_t used, peak;
+static int result_on_its_way; // A download has followed the unit's last kernel.
+
+// These are positions in the stream: its end, its last kernel, and the last operation that the host has waited for.
+static uint64_t enqueued, last_kernel, finished;
+// The clock is the simulated time at the end of the stream, in microseconds.
+static uint64_t clock_us;
+
+static uint64_t cpu_ns(void) {
+  struct timespec t;
+  clock_gettime(CLOCK_PROCESS_CPUTIME_ID, &t);
+  return t.tv_sec * 1000000000ull + t.tv_nsec;
+}
+
+static void end_unit(void) {
+  static int fd;
+  static uint64_t began;
+  char line[2048], *p = line;
+  if (!fd) fd = open(LOG, O_WRONLY | O_CREAT | O_APPEND, 0600);
+  p += sprintf(p, "{\"CPU\": %lu, \"PeakBytes\": %zu", cpu_ns() - began, peak);
+#define PRINT(name) p += sprintf(p, ", \"" #name "\": %lu", unit.name);
+  COUNTERS(PRINT)
+  p += sprintf(p, "}\n");
+  if (write(fd, line, p - line) < 0) abort();
+  unit = (struct counts){0}, result_on_its_way = 0, began = cpu_ns();
+}
+
+static void wait_for(uint64_t position) {
+  if (position <= finished) return;
+  finished = position, ADD(Waits, 1);
+  if (position < last_kernel) return;
+  ADD(Stalls, 1);
+  if (result_on_its_way) end_unit();
+}
+
+result cuInit(unsigned flags) { return OK; }
+result cuDriverGetVersion(int *v) { return *v = 13000, OK; }
+result cuGetErrorString(result r, const char **s) { return *s = "an error", OK; }
+result cuDeviceGetCount(int *n) { return *n = 1, OK; }
+result cuDeviceGet(int *d, int n) { return *d = n, n ? BAD_DEVICE : OK; }
+result cuDeviceGetName(char *name, int n, int d) { return snprintf(name, n, "Null GPU"), OK; }
+result cuDeviceTotalMem_v2(size_t *n, int d) { return *n = memory, OK; }
+result cuDeviceGetAttribute(int *v, int which, int d) { return *v = which == 75 ? 8 : which == 76 ? 9 : 0, OK; }
+result cuDeviceGetUuid(unsigned char id[16], int d) { return memset(id, 0, 16), OK; }
+result cuMemGetInfo_v2(size_t *free, size_t *total) { return *free = memory - used, *total = memory, OK; }
+result cuDevicePrimaryCtxRetain(void **c, int d) { return *c = &unit, OK; }
+result cuDevicePrimaryCtxRelease_v2(int d) { return OK; }
+result cuCtxSetCurrent(void *c) { return OK; }
+result cuStreamCreate(void **s, unsigned flags) { return *s = &unit, OK; }
+result cuStreamDestroy_v2(void *s) { return OK; }
+result cuMemHostAlloc(void **p, size_t n, unsigned flags) { return *p = malloc(n), *p ? OK : OUT_OF_MEMORY; }
+result cuMemFreeHost(void *p) { return free(p), OK; }
+
+typedef struct {
+  uint64_t position, time_us;
+} event;
+
+result cuEventCreate(event **e, unsigned flags) { return *e = calloc(1, sizeof **e), OK; }
+result cuEventDestroy_v2(event *e) { return free(e), OK; }
+result cuEventRecord(event *e, void *stream) { return *e = (event){enqueued, clock_us}, OK; }
+result cuEventSynchronize(event *e) { return wait_for(e->position), OK; }
+result cuEventElapsedTime(float *ms, event *start, event *end) {
+  return *ms = (end->time_us - start->time_us) / 1e3, end->position > finished ? NOT_READY : OK;
+}
+
+// The page before an allocation holds its size. The mapping is shared because, like real device memory, it must not
+// count as the worker's host memory.
+result cuMemAlloc_v2(address *at, size_t n) {
+  if (used + n > memory) return OUT_OF_MEMORY;
+  size_t *p = mmap(0, PAGE + n, PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS | MAP_NORESERVE, -1, 0);
+  if (p == MAP_FAILED) return OUT_OF_MEMORY;
+  madvise(p, PAGE + n, MADV_NOHUGEPAGE);
+  if ((used += *p = n) > peak) peak = used;
+  return ADD(Allocations, 1), *at = (address)p + PAGE, OK;
+}
+
+// A real driver waits for the device before it frees memory.
+result cuMemFree_v2(address at) {
+  size_t *p = (size_t *)(at - PAGE);
+  wait_for(enqueued);
+  used -= *p;
+  return ADD(Frees, 1), munmap(p, PAGE + *p) ? INVALID : OK;
+}
+
+result cuMemsetD8Async(address at, unsigned char v, size_t n, void *stream) { return enqueued++, OK; }
+
+// Weights arrive in chunks of one MiB, which would fill the host's memory.
+static int is_stored(size_t n) { return n < LARGEST_STORED && n != 1 << 20; }
+
+result cuMemcpyHtoDAsync_v2(address to, const void *from, size_t n, void *stream) {
+  if (is_stored(n)) memcpy((void *)to, from, n);
+  return enqueued++, ADD(Uploads, 1), ADD(UploadBytes, n), OK;
+}
+
+result cuMemcpyDtoHAsync_v2(void *to, address from, size_t n, void *stream) {
+  memcpy(to, (void *)from, n);
+  result_on_its_way = unit.Samples || unit.Optimizer;
+  return enqueued++, ADD(Downloads, 1), ADD(DownloadBytes, n), OK;
+}
+
+// A function's handle tells which of these kinds of kernel it is. The SLOW ones always have a fast replacement.
+enum { OTHER, SLOW, GEMM, RMSNORM, ARGMAX, SAMPLE, TOPK, ADAMW, KINDS };
+
+result cuModuleLoadDataEx(void **module, const void *ptx, unsigned n, int *options, void **values) {
+  return *module = &unit, OK;
+}
+
+result cuModuleGetFunction(uint64_t *f, void *module, const char *name) {
+  static const struct {
+    const char *name;
+    int kind;
+  } kinds[] = {{"gemm_gguf_chain", SLOW}, {"gemm_gguf_lanes", SLOW}, {"attention", SLOW}, {"gemm", GEMM},
+               {"rmsnorm", RMSNORM},      {"argmax", ARGMAX},        {"sample", SAMPLE},  {"topk", TOPK},
+               {"adamw", ADAMW}};
+  static uint64_t functions;
+  *f = ++functions * KINDS;
+  for (size_t i = 0; i < sizeof kinds / sizeof *kinds; i++)
+    if (!strcmp(name, kinds[i].name)) *f += kinds[i].kind;
+  return OK;
+}
+
+// A launch holds the parts of a simt.Launch that this driver uses.
+typedef struct {
+  int kind;
+  uint32_t *dst, *c;
+  uint32_t first, rows; // the rows that a kernel which chooses tokens or experts handles
+  uint32_t n, k;
+} launch;
+
+// decode is the only function that knows the layout of a kernel's arguments.
+static launch decode(uint64_t function, void **args) {
+  const struct {
+    uint32_t op, flags, types[4], m, n, k, l, p[10], q[6];
+  } *x = args[5];
+  int kind = function % KINDS;
+  return (launch){kind, *(uint32_t **)args[0], *(uint32_t **)args[3], kind == ARGMAX ? 0 : x->q[0],
+                  kind == ARGMAX ? x->m : x->q[1], x->n, x->k};
+}
+
+// execute writes only the results that steer the host: random tokens, and distinct random experts. The plain kernels
+// take longer than all others, so that the tuner chooses their replacements.
+static void execute(const launch *l) {
+  static unsigned seed = 1;
+  unit.Kernels++;
+  clock_us += l->kind == SLOW || l->kind == GEMM ? 100 : 10;
+  switch (l->kind) {
+  case SLOW: unit.SlowKernels++; break;
+  case ADAMW: unit.Optimizer++; break;
+  case ARGMAX:
+  case SAMPLE:
+    for (uint32_t r = l->first; r < l->first + l->rows; r++, unit.Samples++)
+      l->dst[r] = l->n > FIRST_WORD ? FIRST_WORD + rand_r(&seed) % (l->n - FIRST_WORD) : 0;
+    break;
+  case TOPK:
+    for (uint32_t r = l->first; r < l->first + l->rows; r++)
+      for (uint32_t i = 0, start = rand_r(&seed) % l->n; i < l->k; i++) l->c[r * l->k + i] = (start + i) % l->n;
+  }
+}
+
+// loses_trial recognizes the plain side of the tuner's trials by the odd sizes in simt/trials.go.
+static int loses_trial(const launch *l) {
+  if (l->kind == RMSNORM) return l->n == 100;
+  return (l->kind == SLOW || l->kind == GEMM) && (l->n == 37 || l->k == 401 || l->n == 6);
+}
+
+result cuLaunchKernel(uint64_t f, unsigned gx, unsigned gy, unsigned gz, unsigned bx, unsigned by, unsigned bz,
+                      unsigned shared, void *stream, void **args, void **extra) {
+  if (!gx || gx > 0x7fffffff) return INVALID;
+  launch l = decode(f, args);
+  if (loses_trial(&l)) usleep(l.kind == RMSNORM ? 2000 : 50000);
+  execute(&l);
+  return clock_us += 3, last_kernel = ++enqueued, ADD(Launches, 1), OK;
+}
+
+typedef struct {
+  uint64_t function;
+  unsigned grid[3], block[3], shared;
+  void **args, **extra;
+} node_params;
+
+// A graph is its own executable graph, and a node's handle is its index plus one.
+typedef struct {
+  size_t count;
+  launch *nodes;
+} graph;
+
+result cuGraphCreate(graph **g, unsigned flags) { return *g = calloc(1, sizeof **g), OK; }
+result cuGraphDestroy(graph *g) { return free(g->nodes), free(g), OK; }
+result cuGraphInstantiateWithFlags(graph **exec, graph *g, unsigned long long flags) { return *exec = g, OK; }
+result cuGraphExecDestroy(graph *g) { return OK; }
+
+result cuGraphAddKernelNode(size_t *handle, graph *g, const size_t *after, size_t count, const node_params *p) {
+  if (!(g->count & (g->count - 1))) g->nodes = realloc(g->nodes, (2 * g->count + 1) * sizeof(launch));
+  g->nodes[g->count] = decode(p->function, p->args);
+  return ADD(NodesBuilt, 1), *handle = ++g->count, OK;
+}
+
+result cuGraphExecKernelNodeSetParams(graph *g, size_t handle, const node_params *p) {
+  return ADD(NodeUpdates, 1), g->nodes[handle - 1] = decode(p->function, p->args), OK;
+}
+
+result cuGraphLaunch(graph *g, void *stream) {
+  for (size_t i = 0; i < g->count; i++) execute(&g->nodes[i]);
+  return last_kernel = ++enqueued, ADD(GraphLaunches, 1), OK;
+}
