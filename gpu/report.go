@@ -15,6 +15,8 @@ import (
 
 // SelfTest checks that the device reproduces the golden vectors of the exact kernels. With tuneAll, it first tries all
 // of the device's fast kernels, and not just those that the test needs. It calls report before each step.
+//
+// A device that passes also stores its choice of fast kernels for later processes, if it has a place for that.
 func (d *Device) SelfTest(tuneAll bool, report func(Step)) (r kernel.Report, err error) {
 	type tuner interface {
 		Choices(report func(done, total int, name string)) ([]kernel.Choice, error)
@@ -28,6 +30,8 @@ func (d *Device) SelfTest(tuneAll bool, report func(Step)) (r kernel.Report, err
 	report(Step{Total: 1, Name: "golden vectors"})
 	if err = selftest.Verify(d.b); errors.Is(err, selftest.ErrInexact) {
 		r.Inexact, err = err.Error(), nil
+	} else if b, ok := d.b.(interface{ StoreChoices() error }); ok && err == nil {
+		_ = b.StoreChoices() // A failure costs later processes only the time to tune again.
 	}
 	return r, err
 }

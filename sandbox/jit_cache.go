@@ -4,7 +4,6 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
-	"io/fs"
 	"os"
 	"path/filepath"
 	"strings"
@@ -12,7 +11,8 @@ import (
 
 // The CUDA driver compiles the kernels from PTX on first use, and caches the machine code in a directory. Each worker
 // gets a private copy of its device's cache, which is deleted when the worker exits. Only the copy of a worker that
-// has checked the device replaces the original, so nothing that a tenant's worker writes reaches another worker.
+// has checked or tested the device replaces the original, so nothing that a tenant's worker writes reaches another
+// worker. The cache also holds the device's choice of fast kernels.
 
 // jitDir is the subdirectory that holds the devices' caches in Config.Dir, and a worker's copy in its directory.
 const jitDir = "jit"
@@ -48,19 +48,20 @@ func (d *Device) copyJITCache(workerDir string) string {
 }
 
 // publishJITCache makes the cache of a worker that has exited the device's cache. It replaces the device's spares if
-// they were started without one.
+// they were started with fewer files.
 func (d *Device) publishJITCache(from string) {
-	if _, err := os.Stat(from); err != nil {
+	has, err := os.ReadDir(from)
+	if err != nil {
 		return
 	}
 	d.jit.Lock()
 	defer d.jit.Unlock()
 	to := d.jitCache()
-	_, was := os.Stat(to)
+	had, _ := os.ReadDir(to) // There is no directory before the first check.
 	if err := errors.Join(os.RemoveAll(to), os.MkdirAll(filepath.Dir(to), 0o700), os.Rename(from, to)); err != nil {
 		d.p.cfg.Log.Warn("cannot keep the JIT cache", "err", err)
 	}
-	if errors.Is(was, fs.ErrNotExist) {
+	if len(has) > len(had) {
 		d.p.mu.Lock()
 		defer d.p.mu.Unlock()
 		d.dropSparesLocked()

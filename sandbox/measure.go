@@ -97,10 +97,11 @@ func (p *Pool) List(ctx context.Context) ([]frame.Path, error) {
 func (d *Device) query(
 	ctx context.Context, q frame.Measure, report func(frame.Measured),
 ) (frame.Hello, frame.Measured, error) {
-	return d.converse(ctx, q.Check, func(w *worker) (frame.Measured, error) { return w.measure(q, report) })
+	return d.converse(ctx, q.Check || q.SelfTest, func(w *worker) (frame.Measured, error) { return w.measure(q, report) })
 }
 
-// converse calls talk with a dedicated worker. With publish, later workers get the kernels that this one compiled.
+// converse calls talk with a dedicated worker. With publish, later workers get the kernels that this one compiled
+// and chose.
 func (d *Device) converse(
 	ctx context.Context, publish bool, talk func(*worker) (frame.Measured, error),
 ) (frame.Hello, frame.Measured, error) {

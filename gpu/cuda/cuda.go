@@ -78,6 +78,7 @@ func open(library string, number int, cuBLAS ...string) (*Backend, error) {
 		return nil, fmt.Errorf("%w: %s; the kernels require compute capability %d.%d",
 			ErrOld, b.description, minCapability/10, minCapability%10)
 	}
+	b.tuner.Earlier = b.loadChoices()
 	return b, nil
 }
 

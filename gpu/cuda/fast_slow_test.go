@@ -27,7 +27,8 @@ func TestEveryFastKernelPassesItsTrial(t *testing.T) {
 		t.Fatalf("%d choices, %d reports, %v", len(choices), reported, err)
 	}
 	for _, c := range choices {
-		if c.Used != (c.Speedup > 1) || (c.Speedup == 0) != (c.Name == simt.CuBLAS) {
+		if c.Speedup > 1 && !c.Used || c.Speedup <= simt.MinSpeedup && c.Used ||
+			(c.Speedup == 0) != (c.Name == simt.CuBLAS) {
 			t.Errorf("%+v", c)
 		}
 	}

@@ -1,8 +1,14 @@
 package cuda
 
 import (
+	"crypto/sha256"
+	"encoding/json"
 	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
 	"slices"
+	"time"
 	"unsafe"
 
 	"idlemesh/gpu/internal/simt"
@@ -13,6 +19,50 @@ import (
 type trialDevice struct{ *Backend }
 
 func (d trialDevice) Launch(_ <-chan struct{}, cmds []kernel.Command) error { return d.launch(cmds) }
+
+// TimeLaunches implements selftest.Timer.
+func (d trialDevice) TimeLaunches(cmds []kernel.Command, times int) (time.Duration, error) {
+	wait, err := d.enqueue(cmds, times)
+	if err != nil {
+		return 0, err
+	}
+	return wait()
+}
+
+// choicesFile returns the file that holds the tuner's decisions for this GPU, driver and set of kernels, or "" if there
+// is none. It lies in the driver's JIT cache, which a node keeps for each GPU and copies for each worker.
+func (b *Backend) choicesFile() string {
+	dir := os.Getenv("CUDA_CACHE_PATH")
+	if dir == "" {
+		return ""
+	}
+	key := sha256.Sum256(append([]byte(b.uuid+b.description), compressedPTX...))
+	return filepath.Join(dir, fmt.Sprintf("idlemesh-choices-%x.json", key[:8]))
+}
+
+// loadChoices returns the stored decisions. Without a valid file there are none, and the tuner makes its own.
+func (b *Backend) loadChoices() (all []kernel.Choice) {
+	if text, err := os.ReadFile(b.choicesFile()); err != nil || json.Unmarshal(text, &all) != nil {
+		return nil
+	}
+	return all
+}
+
+// StoreChoices decides on every fast path, so that later processes with the same CUDA_CACHE_PATH need no trials. It
+// does nothing if that variable is not set.
+func (b *Backend) StoreChoices() error {
+	file := b.choicesFile()
+	if file == "" {
+		return nil
+	}
+	all, err := b.Choices(func(int, int, string) {})
+	if err != nil {
+		return err
+	}
+	// A trial that did not finish may have had a passing cause, such as a lack of memory.
+	text, err := json.Marshal(slices.DeleteFunc(all, func(c kernel.Choice) bool { return c.Speedup == 0 && !c.Wrong }))
+	return errors.Join(err, os.MkdirAll(filepath.Dir(file), 0o700), os.WriteFile(file, text, 0o600))
+}
 
 // prepareFastPath loads what the named fast path needs. cuBLAS is loaded only now, because it is slow to initialize.
 func (b *Backend) prepareFastPath(name string) error {
@@ -34,7 +84,8 @@ func (b *Backend) prepareFastPath(name string) error {
 	return err
 }
 
-// Choices tries every fast path that has not been tried, and returns the decisions. It calls report before each.
+// Choices tries every fast path that has not been tried, or that an earlier process has rejected, and returns the
+// decisions. It calls report before each.
 func (b *Backend) Choices(report func(done, total int, name string)) (all []kernel.Choice, err error) {
 	// The context lasts only while a buffer exists.
 	h, err := b.Alloc(1)
@@ -45,6 +96,7 @@ func (b *Backend) Choices(report func(done, total int, name string)) (all []kern
 	b.running.Lock()
 	defer b.running.Unlock()
 	names := simt.FastNames()
+	b.tuner.RetryRejected()
 	for i, name := range names {
 		report(i, len(names), name)
 		all = append(all, b.tuner.Choose(name))

@@ -15,6 +15,10 @@
 #include <time.h>
 #include <unistd.h>
 
+#ifndef KERNEL_US
+#define KERNEL_US 10 // the simulated time of a kernel
+#endif
+
 typedef int result;
 typedef uint64_t address;
 
@@ -130,7 +134,7 @@ result cuMemcpyDtoHAsync_v2(void *to, address from, size_t n, void *stream) {
 }
 
 // A function's handle tells which of these kinds of kernel it is. The SLOW ones always have a fast replacement.
-enum { OTHER, SLOW, GEMM, RMSNORM, ARGMAX, SAMPLE, TOPK, ADAMW, KINDS };
+enum { OTHER, SLOW, GEMM, ARGMAX, SAMPLE, TOPK, ADAMW, KINDS };
 
 result cuModuleLoadDataEx(void **module, const void *ptx, unsigned n, int *options, void **values) {
   return *module = &unit, OK;
@@ -141,8 +145,7 @@ result cuModuleGetFunction(uint64_t *f, void *module, const char *name) {
     const char *name;
     int kind;
   } kinds[] = {{"gemm_gguf_chain", SLOW}, {"gemm_gguf_lanes", SLOW}, {"attention", SLOW}, {"gemm", GEMM},
-               {"rmsnorm", RMSNORM},      {"argmax", ARGMAX},        {"sample", SAMPLE},  {"topk", TOPK},
-               {"adamw", ADAMW}};
+               {"argmax", ARGMAX},        {"sample", SAMPLE},        {"topk", TOPK},      {"adamw", ADAMW}};
   static uint64_t functions;
   *f = ++functions * KINDS;
   for (size_t i = 0; i < sizeof kinds / sizeof *kinds; i++)
@@ -168,12 +171,17 @@ static launch decode(uint64_t function, void **args) {
                   kind == ARGMAX ? x->m : x->q[1], x->n, x->k};
 }
 
-// execute writes only the results that steer the host: random tokens, and distinct random experts. The plain kernels
-// take longer than all others, so that the tuner chooses their replacements.
+// loses_trial recognizes the plain side of the tuner's small trials by the odd sizes in simt/trials.go.
+static int loses_trial(const launch *l) {
+  return (l->kind == SLOW || l->kind == GEMM) && (l->n == 37 || l->k == 401 || l->n == 6);
+}
+
+// execute writes only the results that steer the host: random tokens, and distinct random experts. A plain kernel takes
+// so long in a trial that the tuner chooses its replacement without running the large command.
 static void execute(const launch *l) {
   static unsigned seed = 1;
   unit.Kernels++;
-  clock_us += l->kind == SLOW || l->kind == GEMM ? 100 : 10;
+  clock_us += loses_trial(l) ? 2000 : KERNEL_US;
   switch (l->kind) {
   case SLOW: unit.SlowKernels++; break;
   case ADAMW: unit.Optimizer++; break;
@@ -188,17 +196,10 @@ static void execute(const launch *l) {
   }
 }
 
-// loses_trial recognizes the plain side of the tuner's trials by the odd sizes in simt/trials.go.
-static int loses_trial(const launch *l) {
-  if (l->kind == RMSNORM) return l->n == 100;
-  return (l->kind == SLOW || l->kind == GEMM) && (l->n == 37 || l->k == 401 || l->n == 6);
-}
-
 result cuLaunchKernel(uint64_t f, unsigned gx, unsigned gy, unsigned gz, unsigned bx, unsigned by, unsigned bz,
                       unsigned shared, void *stream, void **args, void **extra) {
   if (!gx || gx > 0x7fffffff) return INVALID;
   launch l = decode(f, args);
-  if (loses_trial(&l)) usleep(l.kind == RMSNORM ? 2000 : 50000);
   execute(&l);
   return clock_us += 3, last_kernel = ++enqueued, ADD(Launches, 1), OK;
 }

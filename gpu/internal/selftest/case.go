@@ -3,6 +3,7 @@
 package selftest
 
 import (
+	"cmp"
 	"encoding/binary"
 	"fmt"
 	"math"
@@ -79,8 +80,28 @@ func (c *Case) Run(d Device) ([]byte, error) {
 	return result, err
 }
 
+// A Timer is a Device that can time its own work, which leaves out the time to launch it and to wake the host.
+type Timer interface {
+	// TimeLaunches runs cmds a number of times. It returns the total device time, or zero if that is unknown.
+	TimeLaunches(cmds []kernel.Command, times int) (time.Duration, error)
+}
+
 // Time is like Run, but first repeats the commands, and also returns their shortest time.
 func (c *Case) Time(d Device) ([]byte, time.Duration, error) { return c.run(d, 4) }
+
+// A Timer measures enough launches together to fill timedSpan, up to maxTimed.
+const timedSpan, maxTimed = 2 * time.Millisecond, 50
+
+// timeLaunches returns the mean time of a number of launches.
+func timeLaunches(d Device, cmds []kernel.Command, times int) (took time.Duration, err error) {
+	start := time.Now()
+	if t, ok := d.(Timer); ok {
+		took, err = t.TimeLaunches(cmds, times)
+	} else {
+		times, err = 1, d.Launch(nil, cmds)
+	}
+	return max(1, cmp.Or(took, time.Since(start))/time.Duration(times)), err
+}
 
 func (c *Case) run(d Device, repeats int) (result []byte, best time.Duration, err error) {
 	handles := make([]kernel.Buffer, len(c.buffers))
@@ -99,11 +120,15 @@ func (c *Case) run(d Device, repeats int) (result []byte, best time.Duration, er
 				err = d.Write(handles[j], 0, b.data)
 			}
 		}
-		start := time.Now()
-		if err == nil {
-			err = d.Launch(nil, cmds)
+		times := 1
+		if i < repeats {
+			times = int(min(1+timedSpan/best, maxTimed))
 		}
-		best = max(1, min(best, time.Since(start)))
+		if err == nil {
+			var took time.Duration
+			took, err = timeLaunches(d, cmds, times)
+			best = min(best, took)
+		}
 	}
 	for i, b := range c.buffers {
 		if b.output && err == nil {

@@ -11,7 +11,8 @@ import (
 )
 
 // A Tuner decides which fast kernels a device runs. It enables one only if it agrees with the kernel that would run
-// otherwise, and beats it. Each is tried when a command first needs it, because compiling them all takes long.
+// otherwise, and is not clearly slower. Each is tried when a command first needs it, because compiling them all takes
+// long, unless an earlier process has decided.
 type Tuner struct {
 	// Plan is the plan that the device launches. The Tuner sets its fields Fast and Eager.
 	Plan *Plan
@@ -19,6 +20,9 @@ type Tuner struct {
 	Device selftest.Device
 	// Prepare makes a fast path usable, or returns why the device lacks it.
 	Prepare func(name string) error
+
+	// Earlier holds the decisions of an earlier process for the same device, driver and kernels.
+	Earlier []kernel.Choice
 
 	choices map[string]kernel.Choice
 }
@@ -52,16 +56,31 @@ func (t *Tuner) Choose(name string) kernel.Choice {
 	if ok {
 		return choice
 	}
+	i := slices.IndexFunc(t.Earlier, func(c kernel.Choice) bool { return c.Name == name })
+	if i < 0 || t.Earlier[i].Used && t.Prepare(name) != nil {
+		choice = t.judge(name)
+	} else {
+		choice = t.Earlier[i]
+	}
+	t.Set(choice)
+	return choice
+}
+
+// MinSpeedup is the speedup above which an exact fast path is used. It is below 1 because a mistake costs little if the
+// two are close, whereas noise that turns off a fast kernel can make prefill eight times slower.
+const MinSpeedup = 0.8
+
+func (t *Tuner) judge(name string) kernel.Choice {
 	all := trials()
-	speedup, err := t.try(all[slices.IndexFunc(all, func(t trial) bool { return t.name == name })])
-	if err == nil && speedup <= 1 {
+	tr := all[slices.IndexFunc(all, func(t trial) bool { return t.name == name })]
+	speedup, err := t.try(tr)
+	if err == nil && (speedup <= MinSpeedup || speedup <= 1 && tr.tolerance > 0) {
 		err = errors.New("it is slower")
 	}
-	choice = kernel.Choice{Name: name, Used: err == nil, Speedup: speedup, Wrong: errors.Is(err, errWrong)}
+	choice := kernel.Choice{Name: name, Used: err == nil, Speedup: speedup, Wrong: errors.Is(err, errWrong)}
 	if err != nil {
 		choice.Reason = err.Error()
 	}
-	t.Set(choice)
 	return choice
 }
 
@@ -72,6 +91,16 @@ func (t *Tuner) Set(c kernel.Choice) {
 	}
 	t.choices[c.Name] = c
 	t.enable(c.Name, c.Used)
+}
+
+// RetryRejected discards the rejections in Earlier, which may be due to other work on the device at the time.
+func (t *Tuner) RetryRejected() {
+	t.Earlier = slices.DeleteFunc(t.Earlier, func(c kernel.Choice) bool {
+		if !c.Used {
+			t.Forget(c.Name)
+		}
+		return !c.Used
+	})
 }
 
 // Forget disables a fast path until it has been prepared and tried again.
