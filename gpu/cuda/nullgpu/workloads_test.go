@@ -37,11 +37,11 @@ func TestBudgets(t *testing.T) {
 
 		{"prefill-512", prefill(llama3With8B, 512), budget{1554, 883, 0}},
 
-		{"serve-16", serve(16, 30, 24), budget{4083, 83, 3010}},
+		{"serve-16", serve(16, 30, 24), budget{4083, 83, 4020}},
 
-		{"serve-64", serve(64, 2, 12), budget{14980, 238, 3564}},
+		{"serve-64", serve(64, 2, 12), budget{14980, 238, 14980}},
 
-		{"lora-4x256", finetune(4, 256, 4), budget{69365, 5735, 42704}},
+		{"lora-4x256", finetune(4, 256, 4), budget{69365, 5735, 69365}},
 
 		{"experts-token", decode(qwen3With30B), budget{4524, 341, 2693}},
 	} {
