@@ -7,17 +7,43 @@ import (
 	"strings"
 
 	"idlemesh/cli/localnode"
+	"idlemesh/cli/term"
 	"idlemesh/gpu/nvml"
+	"idlemesh/mesh/policy"
 	"idlemesh/sandbox/frame"
 )
 
 // The gpu check reports which devices will run kernels and why others were skipped. Each NVIDIA GPU is tried in a
 // worker that is confined like a tenant's. If there are several, each also gets a finding in h.gpus.
 func (h *health) gpu() finding {
-	paths, err := localnode.Paths(h.ctx)
+	paths, foreignPIDs, err := localnode.Inspect(h.ctx)
 	if err != nil {
 		return warn("", "unknown: could not start a worker (%v)", err)
 	}
+	for i, p := range paths {
+		if p.Denied != "" {
+			paths[i].Why += " (the sandbox denied these system calls of the driver: " + p.Denied + ")"
+		}
+	}
+	f := h.describeGPUs(paths)
+	if foreignPIDs && !h.isDedicated(paths) {
+		return warn("if nothing else uses the GPU, set dedicated: true in the policy; "+
+			"otherwise start the container with --pid=host",
+			"%s; the node would stop its own tasks as your work, because the driver reports the host's process IDs", f.Found)
+	}
+	return f
+}
+
+// isDedicated reports whether the home's policy says of every NVIDIA GPU that nothing else uses it.
+func (h *health) isDedicated(paths []frame.Path) bool {
+	text, err := term.ReadFileLimit(localnode.PolicyFile(h.home), localnode.MaxSmall)
+	p, errParse := policy.Parse(text)
+	return err == nil && errParse == nil && !slices.ContainsFunc(paths, func(gpu frame.Path) bool {
+		return localnode.IsCUDA(gpu.Device) && !p.For(gpu.Device, gpu.UUID).Presence.Dedicated
+	})
+}
+
+func (h *health) describeGPUs(paths []frame.Path) finding {
 	samples, err := localnode.SampleGPUs()
 	gpus := slices.DeleteFunc(slices.Clone(paths), func(p frame.Path) bool { return !localnode.IsCUDA(p.Device) })
 	if len(gpus) > 1 {

@@ -42,6 +42,12 @@ func (d *Device) ContextMemory() uint64 {
 	return 0
 }
 
+// Exclusive reports whether only one process at a time can hold buffers on the device.
+func (d *Device) Exclusive() bool {
+	b, ok := d.b.(interface{ Exclusive() bool })
+	return ok && b.Exclusive()
+}
+
 // OnFault registers f to be called when the backend fails a request that was valid and within its quota, for example
 // because another program has taken the memory. The run is not to blame for such an error. Call OnFault before the
 // first Session, and only if the quota is backed by real device memory.

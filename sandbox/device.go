@@ -27,6 +27,9 @@ type Device struct {
 	memory    frame.Memory // as the last worker described it
 	available uint64       // see SetAvailable
 	checking  int          // number of running checks
+	// These say who has an exclusive device: the last tenant's worker to use it, or a dedicated worker.
+	holder    *tenantWorker
+	dedicated bool
 }
 
 func (p *Pool) newDevice(index int, name string) *Device {
@@ -209,19 +212,36 @@ const checkTimeout = 3 * time.Minute
 // Check tests the device in a new worker, which is confined like a tenant's. A new process is needed because a driver
 // upgrade or a suspend can break CUDA for new processes only, and because CUDA errors persist within a process. Check
 // returns the bytes of device memory that no process uses, or zero if that is unknown.
+//
+// An exclusive device that is in use passes without a test, because its worker would report a failure.
 func (d *Device) Check(ctx context.Context) (free uint64, err error) {
+	end, err := d.check(ctx, nil)
+	return end.Free, err
+}
+
+// check is like Check. If inspect is not nil, the result names the denied system calls, and inspect is called with the
+// worker's process ID after a check that has passed, while the worker still has its context.
+func (d *Device) check(ctx context.Context, inspect func(pid int)) (end frame.Measured, err error) {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
 	d.addChecking(1)
 	defer d.addChecking(-1)
 	if err := d.rebalance(ctx); err != nil { // This makes room for the worker's context.
-		return 0, err
+		return end, err
 	}
-	_, end, err := d.query(ctx, frame.Measure{Check: true, Prepare: d.p.cfg.Dir != ""}, nil)
-	if errors.Is(err, context.DeadlineExceeded) {
+	_, end, err = d.converse(ctx, true, frame.Setup{Diagnoses: inspect != nil}, func(w *worker) (frame.Measured, error) {
+		end, err := w.measure(frame.Measure{Check: true, Prepare: d.p.cfg.Dir != ""}, nil)
+		if err == nil && end.Err == "" && inspect != nil {
+			inspect(w.proc.ID)
+		}
+		return end, err
+	})
+	if errors.Is(err, ErrInUse) {
+		err = nil
+	} else if errors.Is(err, context.DeadlineExceeded) {
 		err = fmt.Errorf("the device did not respond within %v", checkTimeout)
 	}
-	return end.Free, err
+	return end, err
 }
 
 func (d *Device) addChecking(n int) {

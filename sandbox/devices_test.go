@@ -4,6 +4,8 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"strconv"
+	"sync"
 	"testing"
 
 	"idlemesh/gpu"
@@ -34,6 +36,8 @@ func (driverBackend) Info() kernel.Info {
 }
 func (driverBackend) ContextMemory() uint64 { return 300 << 20 }
 
+func (b driverBackend) Exclusive() bool { return b.is("exclusive") }
+
 func (b driverBackend) Prepare() error { return b.useCache("check ") }
 
 // useCache logs the names of the earlier users that it finds in the JIT cache, and adds its own.
@@ -51,6 +55,16 @@ func (b driverBackend) useCache(name string) error {
 func (b driverBackend) Alloc(size uint64) (kernel.Buffer, error) {
 	if b.is("full") {
 		return 0, errors.New("out of memory")
+	}
+	if b.Exclusive() {
+		holder := filepath.Join(b.dir, "holder")
+		text, _ := os.ReadFile(holder)
+		if pid, _ := strconv.Atoi(string(text)); pid != os.Getpid() && sandbox.IsWorker(pid) {
+			return 0, errors.New("error 46")
+		}
+		if err := os.WriteFile(holder, []byte(strconv.Itoa(os.Getpid())), 0o600); err != nil {
+			return 0, err
+		}
 	}
 	return b.Backend.Alloc(size)
 }
@@ -164,4 +178,33 @@ func TestWithdrawnDeviceKeepsNoWorker(t *testing.T) {
 	if err := d.StopIdleWorkers(t.Context()); err != nil || len(p.Processes()) != 0 {
 		t.Errorf("workers %v are left: %v", p.Processes(), err)
 	}
+}
+
+// Tenants and checks take turns on a device that fails every process but the first.
+func TestExclusiveDeviceServesOneWorkerAtATime(t *testing.T) {
+	dir := t.TempDir()
+	if err := os.WriteFile(filepath.Join(dir, "exclusive"), nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	p := openPool(t, sandbox.Config{Device: fakeGPU + dir})
+	check := func() {
+		if _, err := p.Devices()[0].Check(t.Context()); err != nil {
+			t.Error(err)
+		}
+	}
+	run := func(tenant string) {
+		wasm := filling(7, 0).wasm()
+		if res, err := p.Execute(t.Context(), tenant, spec(wasm), newHost(wasm)); err != nil || res.End != sandbox.Exited {
+			t.Errorf("%s: %+v, %v", tenant, res, err)
+		}
+	}
+	run("alice")
+	run("bob")
+	check()
+	var wg sync.WaitGroup
+	wg.Go(check)
+	for _, tenant := range []string{"alice", "bob", "alice"} {
+		wg.Go(func() { run(tenant) })
+	}
+	wg.Wait()
 }

@@ -61,13 +61,22 @@ func (d *Device) SelfTest(
 }
 
 // Paths lists the backends that could run kernels on this machine, best first. Each NVIDIA GPU must pass a Check.
-func (p *Pool) Paths(ctx context.Context) ([]frame.Path, error) {
+func (p *Pool) Paths(ctx context.Context) ([]frame.Path, error) { return p.Inspect(ctx, nil) }
+
+// Inspect is like Paths. If holding is not nil, it also fills in Path.Denied, and calls holding for each GPU that works,
+// while the worker with the given process ID has a context on it. The calls are concurrent.
+func (p *Pool) Inspect(ctx context.Context, holding func(device string, pid int)) ([]frame.Path, error) {
 	paths, err := p.List(ctx)
 	var wg sync.WaitGroup
 	for i := range paths {
 		if path := &paths[i]; path.Opens && mayUseCUDA(path.Device) {
 			wg.Go(func() { // The index is in no DeviceSet, because the GPU is not one of the pool's.
-				if _, err := p.newDevice(record.MaxDevices, path.Device).Check(ctx); err != nil {
+				var inspect func(int)
+				if holding != nil {
+					inspect = func(pid int) { holding(path.Device, pid) }
+				}
+				end, err := p.newDevice(record.MaxDevices, path.Device).check(ctx, inspect)
+				if path.Denied = end.Denied; err != nil {
 					path.Opens, path.Why = false, path.Why+": "+err.Error()
 				}
 			})
@@ -93,25 +102,35 @@ func (p *Pool) List(ctx context.Context) ([]frame.Path, error) {
 	return end.Paths, err
 }
 
-// query runs a benchmark or a check in a dedicated worker.
+// query runs a benchmark or a self-test in a dedicated worker.
 func (d *Device) query(
 	ctx context.Context, q frame.Measure, report func(frame.Measured),
 ) (frame.Hello, frame.Measured, error) {
-	return d.converse(ctx, q.Check || q.SelfTest, func(w *worker) (frame.Measured, error) { return w.measure(q, report) })
+	talk := func(w *worker) (frame.Measured, error) { return w.measure(q, report) }
+	return d.converse(ctx, q.SelfTest, frame.Setup{}, talk)
 }
 
 // converse calls talk with a dedicated worker. With publish, later workers get the kernels that this one compiled
 // and chose.
 func (d *Device) converse(
-	ctx context.Context, publish bool, talk func(*worker) (frame.Measured, error),
+	ctx context.Context, publish bool, s frame.Setup, talk func(*worker) (frame.Measured, error),
 ) (frame.Hello, frame.Measured, error) {
 	dir, err := d.p.workerDir()
 	if err != nil {
 		return frame.Hello{}, frame.Measured{}, err
 	}
 	defer os.RemoveAll(dir)
-	s := frame.Setup{JITCache: d.copyJITCache(dir)}
-	hello, end, err := d.p.queryWorker(ctx, []*Device{d}, s, talk)
+	s.JITCache = d.copyJITCache(dir)
+	release := func() {}
+	hello, end, err := d.p.queryWorker(ctx, []*Device{d}, s, func(w *worker) (end frame.Measured, err error) {
+		if w.hello.Exclusive {
+			if release, err = d.dedicate(ctx); err != nil {
+				return end, err
+			}
+		}
+		return talk(w)
+	})
+	release()
 	if err == nil && end.Err != "" {
 		err = errors.New(end.Err)
 	}

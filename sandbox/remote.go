@@ -158,7 +158,7 @@ func (w *worker) handshake(s frame.Setup) error {
 
 // memories describes the memory of each of the worker's devices.
 func (w *worker) memories() []frame.Memory {
-	first := frame.Memory{VRAM: w.hello.VRAM, Context: w.hello.Context}
+	first := frame.Memory{VRAM: w.hello.VRAM, Context: w.hello.Context, Exclusive: w.hello.Exclusive}
 	return append([]frame.Memory{first}, w.hello.More...)[:len(w.devices)]
 }
 

@@ -36,10 +36,13 @@ func (p *Pool) reserveVRAM(ctx context.Context, tw *tenantWorker, vram uint64) (
 		p.mu.Lock()
 		freed, free := p.vramFreed, true
 		for i, d := range tw.w.devices {
-			free = free && d.leasedLocked() <= memories[i].VRAM-vram
+			free = free && d.leasedLocked() <= memories[i].VRAM-vram && (!memories[i].Exclusive || d.vacateLocked(tw))
 		}
 		if free {
 			tw.vram += vram
+			for _, d := range tw.w.devices {
+				d.holder = tw
+			}
 		}
 		p.mu.Unlock()
 		if free {
@@ -55,8 +58,7 @@ func (p *Pool) reserveVRAM(ctx context.Context, tw *tenantWorker, vram uint64) (
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		tw.vram -= vram
-		close(p.vramFreed)
-		p.vramFreed = make(chan struct{})
+		p.wakeWaitingRunsLocked()
 	}
 	for _, d := range tw.w.devices {
 		if err := d.rebalance(ctx); err != nil {
@@ -65,6 +67,12 @@ func (p *Pool) reserveVRAM(ctx context.Context, tw *tenantWorker, vram uint64) (
 		}
 	}
 	return release, nil
+}
+
+// wakeWaitingRunsLocked makes the runs that wait in reserveVRAM try again.
+func (p *Pool) wakeWaitingRunsLocked() {
+	close(p.vramFreed)
+	p.vramFreed = make(chan struct{})
 }
 
 // leasedLocked returns the total device memory reserved for runs, in bytes.

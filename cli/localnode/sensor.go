@@ -7,8 +7,10 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"idlemesh/cli/term"
@@ -107,6 +109,25 @@ func CountGPUs() (n int) {
 // Paths lists the devices on which workers could run kernels, best first.
 func Paths(ctx context.Context) ([]frame.Path, error) {
 	return probePool().Paths(ctx)
+}
+
+// Inspect is like Paths, but also fills in Path.Denied. It reports whether NVML lists a worker under another process ID
+// than its own, so that a node would take its tasks for its owner's work.
+func Inspect(ctx context.Context) (paths []frame.Path, foreignPIDs bool, err error) {
+	list := func() []int { return nil }
+	if s, err := nvml.Open(""); err == nil {
+		defer s.Close()
+		list = s.ComputePIDs
+	}
+	var found atomic.Bool
+	before := list()
+	paths, err = probePool().Inspect(ctx, func(_ string, worker int) {
+		unknown := func(pid int) bool { return !slices.Contains(before, pid) && !sandbox.IsWorker(pid) }
+		if now := list(); !slices.Contains(now, worker) && slices.ContainsFunc(now, unknown) {
+			found.Store(true)
+		}
+	})
+	return paths, found.Load(), err
 }
 
 func probePool() *sandbox.Pool {

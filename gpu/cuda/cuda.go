@@ -27,6 +27,7 @@ type Backend struct {
 	total       uint64 // bytes of memory, including the part that is not for sale
 	description string // description returned by Hardware
 	vram        uint64
+	exclusive   bool
 	onLost      func(error)
 
 	kernels map[string]string // PTX module of each kernel, keyed by name
@@ -71,7 +72,7 @@ func open(library string, number int, cuBLAS ...string) (*Backend, error) {
 	}
 	b.gpu = device{driver: d, handle: p.handle}
 	b.model, b.vram = p.name, simt.UsableMemory(p.memory)
-	b.uuid, b.total = p.uuid, p.memory
+	b.uuid, b.total, b.exclusive = p.uuid, p.memory, p.computeMode == computeModeExclusiveProcess
 	b.description = fmt.Sprintf("%s, compute capability %d.%d, driver for CUDA %d.%d",
 		b.model, p.major, p.minor, p.driverVersion/1000, p.driverVersion%1000/10)
 	if p.major*10+p.minor < minCapability {
@@ -117,7 +118,11 @@ func (b *Backend) createContextLocked() error {
 	if b.hasContext {
 		return nil
 	}
-	err := b.check("begin", b.gpu.begin())
+	what, r := "begin", b.gpu.begin()
+	if r == deviceUnavailable && b.exclusive {
+		what = "the GPU is in exclusive-process mode, and another process is using it"
+	}
+	err := b.check(what, r)
 	if err == nil && b.kernels == nil {
 		b.kernels, err = modules()
 	}

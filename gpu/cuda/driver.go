@@ -15,16 +15,20 @@ import (
 type result int32
 
 const (
-	success        result = 0
-	outOfMemory    result = 2 // the only driver error that is treated as recoverable
-	invalidContext result = 201
-	notSupported   result = 801
-	unknownError   result = 999
+	success           result = 0
+	outOfMemory       result = 2 // the only driver error that is treated as recoverable
+	deviceUnavailable result = 46
+	invalidContext    result = 201
+	notSupported      result = 801
+	unknownError      result = 999
 )
 
 const (
+	attributeComputeMode     = 20
 	attributeCapabilityMajor = 75
 	attributeCapabilityMinor = 76
+
+	computeModeExclusiveProcess = 3
 
 	streamNonBlocking = 1 // The stream does not synchronize with the default stream.
 	eventBlockingSync = 1 // A waiting thread sleeps.
@@ -165,7 +169,8 @@ type properties struct {
 	uuid          string // in NVML's notation; empty if unknown
 	memory        uint64 // total bytes
 	major, minor  int32  // compute capability
-	driverVersion int32  // 1000 × major + 10 × minor
+	computeMode   int32
+	driverVersion int32 // 1000 × major + 10 × minor
 }
 
 // describe initializes the driver and queries a GPU without creating a context.
@@ -179,6 +184,7 @@ func (d *driver) describe(ordinal int) (p properties, r result) {
 	r.then(d.deviceTotalMem, uintptr(unsafe.Pointer(&p.memory)), handle)
 	r.then(d.deviceGetAttribute, uintptr(unsafe.Pointer(&p.major)), attributeCapabilityMajor, handle)
 	r.then(d.deviceGetAttribute, uintptr(unsafe.Pointer(&p.minor)), attributeCapabilityMinor, handle)
+	call(d.deviceGetAttribute, uintptr(unsafe.Pointer(&p.computeMode)), attributeComputeMode, handle)
 	p.name = dl.BufferString(name[:])
 	var id [16]byte
 	if r == success && call(d.deviceGetUUID, uintptr(unsafe.Pointer(&id)), handle) == success {

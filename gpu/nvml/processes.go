@@ -58,6 +58,23 @@ func (s *Sensor) processes(x *Sample, d device, ours []int) {
 	}
 }
 
+// ComputePIDs returns the process IDs under which the driver lists the compute processes of all GPUs. In a container
+// with its own PID namespace, many drivers use the IDs of the host.
+func (s *Sensor) ComputePIDs() (pids []int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	n, _ := s.lib.deviceCount()
+	for i := range n {
+		if d, ret := s.lib.deviceByIndex(i); ret == success {
+			running, _ := d.computeProcesses() // Sample.OwnerUndetectable reports a driver without a list.
+			for _, p := range running {
+				pids = append(pids, int(p.pid))
+			}
+		}
+	}
+	return pids
+}
+
 // graphicsMemory returns the known memory use of the display server, games and other graphics processes. A process that
 // also computes is in both of the driver's lists, and is left out here.
 func (s *Sensor) graphicsMemory(d device, computing map[int]gpuProcess) (bytes uint64) {

@@ -91,6 +91,10 @@ hand-back: 5s
 # time for 3 seconds.
 foreign-load: 5
 
+# dedicated: true says that nothing else uses the GPU, so no process on it counts as your work.
+# Set it in a rented container, where the driver does not tell the node's processes from others.
+dedicated: false
+
 # reclaim-on: other signs of your return that reclaim the device: input (keyboard or mouse
 # activity), fullscreen (a full-screen application) and battery (no mains power). Example:
 #   reclaim-on: [input, fullscreen, battery]
@@ -125,6 +129,7 @@ type policyFile struct {
 	Slots     *yamlValue[uint32]         `yaml:"slots"`
 	HandBack  *yamlValue[record.Millis]  `yaml:"hand-back"`
 	Load      *yamlValue[uint32]         `yaml:"foreign-load"`
+	Dedicated bool                       `yaml:"dedicated"`
 	On        []yamlValue[Signals]       `yaml:"reclaim-on"`
 	Quiet     *yamlValue[record.Millis]  `yaml:"quiet"`
 	Celsius   *yamlValue[uint32]         `yaml:"max-celsius"`
@@ -198,7 +203,7 @@ func (f policyFile) policy() (Policy, error) {
 		Price: Price{f.Price.Ceiling.or(0), f.Price.Fill.or(0), f.Price.Electricity.or(0), f.Price.Watts.or(0)},
 		Presence: ReclaimPolicy{
 			Load: int(f.Load.or(0)), Quiet: f.Quiet.or(0), MaxCelsius: int(f.Celsius.or(0)),
-			MaxWatts: int(f.Watts.or(0)), On: union(f.On),
+			MaxWatts: int(f.Watts.or(0)), On: union(f.On), Dedicated: f.Dedicated,
 		}}
 	r := f.Reservations
 	p.Reservations = Reservations{

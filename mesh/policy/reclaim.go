@@ -107,6 +107,17 @@ type ReclaimPolicy struct {
 	MaxCelsius int
 	MaxWatts   int
 	On         Signals // signs of the owner at the machine that also reclaim the device
+	// Dedicated says that only the node uses the device. See Attribute.
+	Dedicated bool
+}
+
+// Attribute returns a reading as the policy understands it. On a dedicated device, every process is the node's own,
+// although the sensor may not recognize it, so the sensor's division of load and memory is discarded.
+func (p Policy) Attribute(s SensorReading) SensorReading {
+	if p.Presence.Dedicated {
+		s.Processes, s.Load, s.Held, s.Available = 0, 0, 0, 0
+	}
+	return s
 }
 
 // Next returns the device state after a sensor reading. It considers the owner's command first, then the sale

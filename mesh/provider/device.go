@@ -41,6 +41,7 @@ type device struct {
 	history history.Recorder
 
 	info       record.Device // zero until the device has been opened
+	exclusive  bool          // only one worker at a time can use the device
 	context    uint64        // bytes of device memory that each worker needs for itself
 	available  uint64        // bytes that other programs have left for buffers; zero if unknown
 	policy     policy.Policy
@@ -119,7 +120,14 @@ func (p *Provider) names(set record.DeviceSet) string {
 func (d *device) setPolicy(node policy.Policy) {
 	d.policy = node.For(d.Name, d.UUID)
 	d.slotsSet = d.policy.Slots
-	d.policy.Slots = cmp.Or(d.slotsSet, defaultSlots(d.info))
+	d.fillSlots()
+}
+
+// fillSlots decides the number of slots. An exclusive device has one, because a second tenant's task would only wait.
+func (d *device) fillSlots() {
+	if d.policy.Slots = cmp.Or(d.slotsSet, defaultSlots(d.info)); d.exclusive {
+		d.policy.Slots = 1
+	}
 }
 
 // warnOfUnknownDevices logs the entries of a policy that match no device. The device that such an entry was meant for
@@ -169,9 +177,9 @@ func (p *Provider) openDevice(ctx context.Context, d *device) error {
 	if info.Simulated {
 		d.info.Speed = info.Speed
 	}
-	d.context, d.health.canFail = hello.Context, hello.Driver
+	d.context, d.health.canFail, d.exclusive = hello.Context, hello.Driver, hello.Exclusive
 	d.bench.missing, d.bench.versions, d.bench.hardware = hello.Layers, hello.Version, hello.Hardware
-	d.policy.Slots = cmp.Or(d.slotsSet, defaultSlots(d.info))
+	d.fillSlots()
 	return nil
 }
 

@@ -47,6 +47,7 @@ func (p *Provider) monitor(ctx context.Context, d *device) {
 		s, err := p.readSensor(d)
 		s.DiskFull, s.Present = p.cfg.Blobs.Space(0) != nil, p.ownerPresence(d)
 		p.mu.Lock()
+		s = d.policy.Attribute(s)
 		d.sensors.add(s.Device)
 		if d.reading = s; s.Available > 0 {
 			d.available = max(s.Available-min(s.Available, d.context), 1)

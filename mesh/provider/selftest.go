@@ -2,6 +2,7 @@ package provider
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"time"
 
@@ -44,7 +45,7 @@ func (p *Provider) selfTestIfDue(ctx context.Context, d *device) {
 	}
 	p.mu.Lock()
 	d.interrupt = nil
-	valid := ctx.Err() == nil && d.health.faults == faults
+	valid := ctx.Err() == nil && d.health.faults == faults && !errors.Is(err, sandbox.ErrInUse)
 	d.health.selfTested, d.health.exact = valid, valid && r.Inexact == ""
 	p.mu.Unlock()
 	if valid && r.Inexact != "" {

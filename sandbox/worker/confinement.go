@@ -1,5 +1,11 @@
 package worker
 
+import (
+	"slices"
+	"strings"
+	"sync"
+)
+
 // A confinement restricts a worker in three stages. First, the worker drops privileges before it opens its device.
 // Second, it sets resource limits once the device is open. Third, before it is bound to a tenant, it loses the
 // ability to open files and sockets and to start processes.
@@ -31,6 +37,29 @@ type permissions struct {
 	dir    string // directory that the worker may read; empty means none
 	writes bool   // the worker may also create files in dir
 	driver bool   // a GPU driver needs to open files and make arbitrary system calls
+	// If denied is not nil, it receives the system calls that are refused, where the system can tell.
+	denied *callLog
+}
+
+// A callLog is a set of names of system calls. It is safe for concurrent use.
+type callLog struct {
+	mu    sync.Mutex
+	names []string
+}
+
+func (l *callLog) add(name string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if i, found := slices.BinarySearch(l.names, name); !found {
+		l.names = slices.Insert(l.names, i, name)
+	}
+}
+
+// String lists the names in alphabetical order.
+func (l *callLog) String() string {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return strings.Join(l.names, ", ")
 }
 
 // hasDriver reports whether a backend uses a GPU driver. Such a driver keeps opening files and making system calls

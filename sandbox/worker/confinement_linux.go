@@ -43,6 +43,9 @@ func applySeccomp(n permissions) error {
 		return err
 	}
 	all, err := filters(n)
+	if err == nil && n.denied != nil && loadLogging(all, n.denied) == nil {
+		return nil
+	}
 	for _, p := range all {
 		if err == nil {
 			err = filter.LoadFilter(filter.Filter{Flag: filter.FilterFlagTSync, Policy: p})

@@ -51,6 +51,9 @@ func (w *process) openDevices(s frame.Setup) (memory uint64, err error) {
 
 // fail tells the agent which device has failed and exits, before a guest can see the error and be billed for it.
 func (w *process) fail(device int, why error) {
+	if calls := w.denied.String(); calls != "" {
+		why = fmt.Errorf("%w; the sandbox denied these system calls: %s", why, calls)
+	}
 	fmt.Fprintln(os.Stderr, "worker exiting:", why)
 	_ = w.conn.Send(frame.TypeFault, 0, frame.Fault{Device: uint8(device), Why: clipText(why.Error())})
 	w.die()
@@ -85,7 +88,7 @@ func (w *process) moreInfo() (all []kernel.Info) {
 
 func (w *process) moreMemory() (all []frame.Memory) {
 	for _, d := range w.devices[1:] {
-		all = append(all, frame.Memory{VRAM: sharedVRAM(d), Context: d.ContextMemory()})
+		all = append(all, frame.Memory{VRAM: sharedVRAM(d), Context: d.ContextMemory(), Exclusive: d.Exclusive()})
 	}
 	return all
 }

@@ -33,7 +33,11 @@ func (w *process) measure(ctx context.Context, f frame.Frame) error {
 		if err != nil {
 			end.Err = clipText(err.Error())
 		}
-		return w.conn.Send(frame.TypeMeasured, 0, end)
+		end.Denied = clipText(w.denied.String())
+		if err = w.conn.Send(frame.TypeMeasured, 0, end); err == nil && w.diagnoses {
+			_, _ = w.conn.Receive() // The context must last until the agent has looked at it, and disconnects.
+		}
+		return err
 	}
 	if q.Limit == 0 && !q.SelfTest {
 		for _, p := range gpu.Paths() {

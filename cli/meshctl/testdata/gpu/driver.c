@@ -6,12 +6,15 @@
 //   reads          grows by one byte each time NVML lists the processes
 //   wsl            if it exists, NVML cannot list processes
 //   watched        if it exists, creating a context blocks until NVML has listed the processes three times
+//   container      if it exists, NVML reports process IDs of another namespace
+//   sockets        if it exists, creating a context also tries to create a pair of sockets
 #include <dirent.h>
 #include <fcntl.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/mman.h>
+#include <sys/socket.h>
 #include <sys/stat.h>
 #include <unistd.h>
 
@@ -40,6 +43,8 @@ int cuInit(unsigned flags) {
   return access(STATE "/uvm", F_OK) ? 999 : started++ ? 0 : use_resources();
 }
 int cuDevicePrimaryCtxRetain(void **c, int d) {
+  int pair[2];
+  if (!access(STATE "/sockets", F_OK)) socketpair(AF_UNIX, SOCK_STREAM, 0, pair);
   FILE *f = process(getpid(), "w");
   fputs("1 90\n", f), fclose(f);
   for (long n = reads(); !access(STATE "/watched", F_OK) && reads() < n + 3;) usleep(10000);
@@ -84,6 +89,7 @@ int nvmlDeviceGetComputeRunningProcesses_v3(void *d, unsigned *n, void *to) {
   for (struct dirent *e; count < 16 && (e = readdir(dir));) {
     unsigned pid = atoi(e->d_name), gib, load;
     FILE *f = getpgid(pid) < 0 ? 0 : process(pid, "r");
+    if (!access(STATE "/container", F_OK)) pid += 1000000;
     if (f && fscanf(f, "%u %u", &gib, &load) == 2)
       running[count] = (struct running){pid, (u64)gib << 30}, samples[count++] = (struct sample){pid, reads(), load};
     if (f) fclose(f);
