@@ -39,6 +39,8 @@ var (
 	_ Backend = (*cpu.Backend)(nil)
 	_ Backend = (*opencl.Backend)(nil)
 	_ Backend = (*simgpu.Backend)(nil)
+
+	_ asyncBackend = (*opencl.Backend)(nil)
 )
 
 // A Device wraps a Backend with a memory quota, a weight cache and a fair scheduler.

@@ -38,6 +38,9 @@ const (
 
 	contextPlatform     = 0x1084
 	memReadWrite        = 1 << 0
+	queueProfiling      = 1 << 1
+	profilingStart      = 0x1282
+	profilingEnd        = 0x1283
 	programBinarySizes  = 0x1165
 	programBuildLog     = 0x1183
 	kernelWorkGroupSize = 0x11b0
@@ -64,6 +67,7 @@ type driver struct {
 	createKernel, getKernelWorkGroupInfo, setKernelArg, releaseKernel      dl.Func
 	createBuffer, releaseMemObject, enqueueFillBuffer                      dl.Func
 	enqueueWriteBuffer, enqueueReadBuffer, enqueueNDRange, finish          dl.Func
+	flush, waitForEvents, getEventProfilingInfo, releaseEvent              dl.Func
 }
 
 // loadDriver loads the first of the named libraries that exists. The library stays loaded, because drivers run threads.
@@ -97,6 +101,8 @@ func bind(library string, lookup func(string) dl.Func) (*driver, error) {
 		{"clEnqueueFillBuffer", &d.enqueueFillBuffer}, {"clEnqueueWriteBuffer", &d.enqueueWriteBuffer},
 		{"clEnqueueReadBuffer", &d.enqueueReadBuffer}, {"clEnqueueNDRangeKernel", &d.enqueueNDRange},
 		{"clFinish", &d.finish}, {"clGetProgramInfo", &d.getProgramInfo},
+		{"clFlush", &d.flush}, {"clWaitForEvents", &d.waitForEvents},
+		{"clGetEventProfilingInfo", &d.getEventProfilingInfo}, {"clReleaseEvent", &d.releaseEvent},
 	} {
 		if *f.addr = lookup(f.name); *f.addr == 0 {
 			return nil, fmt.Errorf("%w: %s lacks %s of OpenCL 1.2", ErrNoDevice, library, f.name)

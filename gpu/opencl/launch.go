@@ -1,7 +1,9 @@
 package opencl
 
 import (
+	"cmp"
 	"fmt"
+	"time"
 	"unsafe"
 
 	"idlemesh/gpu/internal/simt"
@@ -11,24 +13,70 @@ import (
 // Launch runs cmds in order and returns when they have finished. Command lists are short, so the stop channel is
 // checked only once, before the first command.
 func (b *Backend) Launch(stop <-chan struct{}, cmds []kernel.Command) error {
-	b.running.Lock()
-	defer b.running.Unlock()
 	select {
 	case <-stop:
 		return ErrStopped
 	default:
 	}
-	if err := b.prepare(cmds); err != nil {
-		return err
+	wait, err := b.Enqueue(cmds)
+	if err == nil {
+		_, err = wait()
 	}
-	s, args := success, new(arguments)
+	return err
+}
+
+// Enqueue is like Launch, but returns once cmds are queued. Later calls of all methods see their results. The caller
+// must call wait once, before Close. That blocks until cmds have finished, and returns how long the device took, or
+// zero if the driver does not say.
+func (b *Backend) Enqueue(cmds []kernel.Command) (wait func() (time.Duration, error), err error) {
+	b.running.Lock()
+	defer b.running.Unlock()
+	if err := b.prepare(cmds); err != nil {
+		return nil, err
+	}
+	s, args, events := success, new(arguments), new([2]uintptr) // The events are those of the first and the last launch.
 	for i := 0; i < len(b.plan.Launches) && s == success; i++ {
 		l := &b.plan.Launches[i]
 		copy(args.mems[:], b.operands[i][:])
 		args.mems[4], args.call, args.offsets = b.scratch.mem, l.Args, [4]uint64(l.Addrs[:4])
+		if args.event = nil; i == 0 || i == len(b.plan.Launches)-1 {
+			args.event = &events[min(i, 1)]
+		}
 		s = b.enqueue(uintptr(l.Function), l.Groups, args)
 	}
-	return b.check("launch", b.finish(s))
+	if s == success {
+		s = call(b.cl.flush, b.queue)
+	}
+	if s != success {
+		b.releaseEvents(events)
+		return nil, b.check("launch", b.finish(s))
+	}
+	return func() (time.Duration, error) { return b.await(events) }, nil
+}
+
+// await waits for the launches from the first event to the second, if there is one, and returns their time.
+func (b *Backend) await(events *[2]uintptr) (time.Duration, error) {
+	defer b.releaseEvents(events)
+	last := cmp.Or(events[1], events[0])
+	if last == 0 {
+		return 0, nil
+	}
+	if err := b.check("launch", call(b.cl.waitForEvents, 1, uintptr(unsafe.Pointer(&last)))); err != nil {
+		return 0, err
+	}
+	start := number(query(b.cl.getEventProfilingInfo, events[0], profilingStart))
+	if end := number(query(b.cl.getEventProfilingInfo, last, profilingEnd)); start > 0 && end > start {
+		return time.Duration(end - start), nil
+	}
+	return 0, nil
+}
+
+func (b *Backend) releaseEvents(events *[2]uintptr) {
+	for _, event := range events {
+		if event != 0 {
+			call(b.cl.releaseEvent, event)
+		}
+	}
 }
 
 // prepare plans the kernel launches for cmds and allocates the scratch memory that they need.
@@ -66,6 +114,7 @@ type arguments struct {
 	call          simt.Args
 	offsets       [4]uint64 // in bytes; see preamble
 	global, local uintptr
+	event         *uintptr // receives the launch's event, unless it is nil
 }
 
 func (b *Backend) enqueue(k uintptr, groups uint64, a *arguments) (s status) {
@@ -85,5 +134,5 @@ func (b *Backend) enqueue(k uintptr, groups uint64, a *arguments) (s status) {
 	a.local = uintptr(b.program.groupSize)
 	a.global = uintptr(groups) * a.local
 	return call(b.cl.enqueueNDRange, b.queue, k, 1, 0, uintptr(unsafe.Pointer(&a.global)),
-		uintptr(unsafe.Pointer(&a.local)), 0, 0, 0)
+		uintptr(unsafe.Pointer(&a.local)), 0, 0, uintptr(unsafe.Pointer(a.event)))
 }

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"unsafe"
 
-	"idlemesh/gpu/internal/dl"
 	"idlemesh/gpu/kernel"
 )
 
@@ -81,24 +80,4 @@ func (b *Backend) memObject(h kernel.Buffer) uintptr {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return b.buffers[h].mem
-}
-
-// Write copies p into the buffer at off.
-func (b *Backend) Write(h kernel.Buffer, off uint64, p []byte) error {
-	return b.check("write", b.transfer(b.cl.enqueueWriteBuffer, h, off, p))
-}
-
-// Read copies from the buffer at off into p.
-func (b *Backend) Read(h kernel.Buffer, off uint64, p []byte) error {
-	return b.check("read", b.transfer(b.cl.enqueueReadBuffer, h, off, p))
-}
-
-// transfer makes a blocking copy, so the driver no longer uses p when it returns.
-func (b *Backend) transfer(f dl.Func, h kernel.Buffer, off uint64, p []byte) status {
-	if len(p) == 0 {
-		return success
-	}
-	const blocking = 1
-	return call(f, b.queue, b.memObject(h), blocking, uintptr(off), uintptr(len(p)), uintptr(unsafe.Pointer(&p[0])),
-		0, 0, 0)
 }

@@ -46,6 +46,8 @@ type Backend struct {
 	operands [][4]uintptr // memory objects of each launch in plan
 	scratch  buffer
 
+	transfers transfers
+
 	mu      sync.Mutex
 	buffers []buffer // indexed by handle; index 0 is unused
 	free    []kernel.Buffer
@@ -86,7 +88,8 @@ func (b *Backend) start() (err error) {
 	if s != success {
 		return fmt.Errorf("create a context: %w", s)
 	}
-	if b.queue = create(b.cl.createCommandQueue, b.context, id, 0, uintptr(unsafe.Pointer(&s))); s != success {
+	b.queue = create(b.cl.createCommandQueue, b.context, id, queueProfiling, uintptr(unsafe.Pointer(&s)))
+	if s != success {
 		return fmt.Errorf("create a command queue: %w", s)
 	}
 	if b.program, err = b.compile(); err != nil {
@@ -148,6 +151,9 @@ func (b *Backend) Close() error {
 	defer b.running.Unlock()
 	b.mu.Lock()
 	defer b.mu.Unlock()
+	if b.queue != 0 {
+		_ = b.Sync() // A failure reaches the OnLost callback.
+	}
 	for i := range b.buffers {
 		b.release(&b.buffers[i])
 	}
