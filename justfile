@@ -78,6 +78,10 @@ null-gpu:
 null-gpu-full:
     go test -tags slow -count=1 -timeout 0 -v ./gpu/cuda/nullgpu -full-size -large
 
+# Save a task with much device memory and resume it in another worker; needs that much RAM and disk
+large-snapshot gib="8":
+    go test -tags slow -count=1 -v -run TestLargeDeviceStateIsResumed ./sandbox -state-mib $(({{gib}} * 1024))
+
 # Test the OpenCL backend with a published model and with small work-groups
 opencl:
     .ci/opencl full

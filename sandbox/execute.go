@@ -117,6 +117,7 @@ func (p *Pool) serve(ctx context.Context, w *worker, s Spec, h Host, body []byte
 		out:    outputs{h: h, left: s.Limits.Output, transcript: s.transcriptLimit(), snapshots: s.Every > 0},
 		began:  time.Now(), grace: p.cfg.Grace}
 	r.out.events, r.out.opening = s.traceLimits()
+	r.out.maxSnapshot = s.SnapshotLimit()
 	r.skipsWaits = r.replay || s.Trace != nil && s.Trace.Recompute != nil
 	w.add(r)
 	defer r.out.abandon()

@@ -3,6 +3,8 @@ package sandbox
 import (
 	"cmp"
 	"time"
+
+	"idlemesh/sandbox/snapshot"
 )
 
 // replaySlowdown multiplies the time limit of a replay, which may run on a slower machine than the recording did.
@@ -16,6 +18,9 @@ func (s Spec) Timeout() time.Duration {
 	}
 	return time.Duration(wall) * time.Millisecond
 }
+
+// SnapshotLimit returns the size in bytes of the largest snapshot that the run may write.
+func (s Spec) SnapshotLimit() uint64 { return max(s.MaxSnapshot, snapshot.Max) }
 
 // withDefaults replaces zero limits with their defaults.
 func withDefaults(l Limits) Limits {

@@ -9,7 +9,6 @@ import (
 	"unicode/utf8"
 
 	"idlemesh/sandbox/frame"
-	"idlemesh/sandbox/snapshot"
 )
 
 // outputs forwards a run's outputs to the Host. It enforces the limits again because the agent does not trust the
@@ -20,6 +19,7 @@ type outputs struct {
 	transcript      uint64 // remaining transcript quota in bytes
 	events, opening uint64 // remaining quotas of a traced run in bytes
 	snapshots       bool   // the run may write snapshots
+	maxSnapshot     uint64 // quota of each snapshot in bytes
 	snapshotLeft    uint64 // remaining quota of the current snapshot in bytes
 	snapshotDone    bool   // a snapshot is complete, but its Saved event has not arrived
 	open            map[string]io.WriteCloser
@@ -58,7 +58,7 @@ func (o *outputs) write(w frame.Write) error {
 		left = &o.opening
 	case w.Name == Snapshot && o.snapshots:
 		if o.open[Snapshot] == nil {
-			o.snapshotLeft, o.snapshotDone = snapshot.Max, false
+			o.snapshotLeft, o.snapshotDone = o.maxSnapshot, false
 		}
 		left = &o.snapshotLeft
 	}

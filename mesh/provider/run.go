@@ -68,6 +68,7 @@ func (p *Provider) stage(
 		return r, s, err
 	}
 	s.Record, s.Every, s.Limits.VRAM, s.Trace = body.Record, uint64(p.cfg.SaveEvery), l.vram, p.tracing(l)
+	s.MaxSnapshot = uint64(p.cfg.Blobs.Capacity() / 2) // The previous snapshot is kept until the next is complete.
 	if err := p.openSecrets(&s, l.job.Key.ID(), body.Secrets); err != nil {
 		return r, s, err
 	}
@@ -122,6 +123,9 @@ func (r *run) close() {
 func (r *run) Create(name string) (io.WriteCloser, error) {
 	if name == sandbox.Events {
 		return &eventsOutput{run: r}, nil
+	}
+	if name == sandbox.Snapshot {
+		return &snapshotOutput{output: r.createBlob(name)}, nil
 	}
 	return r.createBlob(name), nil
 }

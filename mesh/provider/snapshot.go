@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"idlemesh/ledger/record"
+	"idlemesh/mesh/blob"
 	"idlemesh/mesh/wire"
 	"idlemesh/sandbox"
 )
@@ -18,6 +19,7 @@ type snapshotState struct {
 	before  *record.Usage // usage at the snapshot that the run resumed from; nil for a fresh start
 	unsaved string        // why the task could not be snapshotted
 
+	noRoom  error            // why the last snapshot was not stored; nil if it was
 	written record.Blob      // last snapshot blob that the worker wrote, possibly incomplete
 	latest  *record.Snapshot // newest complete snapshot
 	unsent  bool             // the latest snapshot is waiting for the current upload to finish
@@ -26,6 +28,28 @@ type snapshotState struct {
 
 	uploading sync.Mutex // keeps an older snapshot from being announced after a newer one
 	resender  sync.WaitGroup
+}
+
+// A snapshotOutput stores a snapshot. If the store is full, it discards the snapshot instead of failing the run.
+type snapshotOutput struct{ *output }
+
+// Write implements io.Writer.
+func (o *snapshotOutput) Write(b []byte) (int, error) {
+	if n, err := o.output.Write(b); !errors.Is(err, blob.ErrFull) {
+		return n, err
+	}
+	return len(b), nil
+}
+
+// Close implements io.Closer.
+func (o *snapshotOutput) Close() error {
+	err := o.output.Close()
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.noRoom = nil; errors.Is(err, blob.ErrFull) {
+		o.noRoom, err = err, nil
+	}
+	return err
 }
 
 // resume downloads a snapshot from the gateway and configures the run to resume from it.
@@ -54,7 +78,12 @@ func (r *run) save(e sandbox.Event) {
 		r.unsaved = e.Text
 		return
 	}
-	if r.latest == nil && r.l.job.Value.Replicated() {
+	if r.noRoom != nil {
+		r.unsaved = "the node has no room for its snapshot"
+		r.p.cfg.Log.Warn("a snapshot is discarded; raise --quota", "job", r.l.signed.Value.Job.JobID(), "err", r.noRoom)
+		return
+	}
+	if r.unsaved = ""; r.latest == nil && r.l.job.Value.Replicated() {
 		gateway := r.l.currentSupervisor()
 		r.resender.Go(func() { r.resendAfterTakeover(gateway) })
 	}

@@ -82,7 +82,7 @@ func (t *recorder) resume(written []byte) error {
 func (t *recorder) header(module [32]byte) (h transcript.Header, err error) {
 	s := t.r.spec
 	s.Replay, s.Record, s.Resume, s.Every = sandbox.Input{}, true, sandbox.Input{}, 0
-	s.Secrets, s.Trace = redactSecrets(s.Secrets), nil
+	s.Secrets, s.Trace, s.MaxSnapshot = redactSecrets(s.Secrets), nil, 0
 	h = transcript.Header{Ran: t.r.eng.cfg.Ran, Module: module}
 	if h.Spec, err = canonical.Marshal(s); err == nil {
 		told := t.r.gpu.info

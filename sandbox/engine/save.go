@@ -8,6 +8,7 @@ import (
 	"maps"
 	"math"
 	"slices"
+	"time"
 
 	"github.com/tetratelabs/wazero/api"
 	"github.com/tetratelabs/wazero/experimental"
@@ -24,7 +25,7 @@ var errLater = errors.New("cannot take a snapshot at this step")
 // takeSnapshot writes a snapshot. If snapshots are impossible for this run, it reports the reason once.
 func (r *run) takeSnapshot(ctx context.Context, m *module, g api.Module) error {
 	s := r.task.save
-	err := error(nil)
+	began, err := time.Now(), error(nil)
 	if s.why == "" {
 		err = r.writeSnapshot(ctx, m, g)
 	}
@@ -32,7 +33,8 @@ func (r *run) takeSnapshot(ctx context.Context, m *module, g api.Module) error {
 	case errors.Is(err, errLater):
 		return nil
 	case errors.Is(err, snapshot.ErrFull):
-		s.disable(err.Error())
+		s.disable(fmt.Sprintf("the snapshot would be larger than %d MiB, which is this node's limit",
+			r.spec.SnapshotLimit()>>20))
 	case err != nil:
 		return r.abort(err)
 	}
@@ -41,10 +43,29 @@ func (r *run) takeSnapshot(ctx context.Context, m *module, g api.Module) error {
 		r.rawHost.Event(sandbox.Event{Kind: sandbox.Saved, Text: s.why})
 		return nil
 	}
-	s.next = r.busy() + s.every
+	s.took, s.next = time.Since(began), r.busy()+s.every
+	if r.writableBytes() > snapshot.Max {
+		s.next = max(s.next, r.busy()+workPerSave*uint64(s.took))
+	}
 	used := r.usage()
 	r.rawHost.Event(sandbox.Event{Kind: sandbox.Saved, Used: &used})
 	return nil
+}
+
+// workPerSave is how many times as long as the last snapshot took a run with much device memory works before the next.
+const workPerSave = 10
+
+// writableBytes returns the size of the device buffers that a snapshot has to hold.
+func (r *run) writableBytes() (sum uint64) {
+	if r.life.acc == nil {
+		return 0
+	}
+	for _, b := range r.gpu.device.Save().Buffers {
+		if b.Loaded == "" {
+			sum += b.Size
+		}
+	}
+	return sum
 }
 
 func (r *run) writeSnapshot(ctx context.Context, m *module, g api.Module) error {
@@ -61,7 +82,7 @@ func (r *run) writeSnapshot(ctx context.Context, m *module, g api.Module) error 
 	if err != nil {
 		return err
 	}
-	w, err := snapshot.NewWriter(out, s)
+	w, err := snapshot.NewLimitedWriter(out, s, r.spec.SnapshotLimit())
 	if err == nil {
 		err = r.writeContents(w, g, s, files)
 	}

@@ -65,7 +65,7 @@ func (r *run) betweenSteps(ctx context.Context, m *module, g api.Module, took ti
 	}
 	deadline := r.preemptDeadline()
 	last := !deadline.IsZero() && r.task.save != nil && r.task.save.why == "" &&
-		time.Until(deadline) < 2*took+lastSaveMargin
+		time.Until(deadline) < 2*took+r.task.save.took+lastSaveMargin
 	if !last && !r.task.save.due(r) {
 		return nil
 	}
@@ -77,7 +77,7 @@ func (r *run) betweenSteps(ctx context.Context, m *module, g api.Module, took ti
 }
 
 // lastSaveMargin is the safety margin for the final snapshot before preemption. The snapshot is taken once the
-// remaining time is less than this margin plus the duration of two steps.
+// remaining time is less than this margin plus the duration of two steps and of the previous snapshot.
 const lastSaveMargin = 5 * time.Second
 
 // errPreempted ends a run that was snapshotted so that another node can continue it.
@@ -90,6 +90,7 @@ type saver struct {
 	next     uint64
 	why      string // why snapshots are disabled; empty if they are enabled
 	reported bool
+	took     time.Duration // to write the last snapshot
 
 	remaining int // bytes of output that may still be retained
 	streams   map[string][]byte

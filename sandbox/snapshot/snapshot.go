@@ -3,7 +3,7 @@
 // device buffers.
 //
 // A snapshot consists of a magic string, a length-prefixed CBOR State and the bulk contents that the State lists, in
-// that order. All-zero pages take no space. Snapshots are untrusted: a Reader bounds what it reads, and the code that
+// that order. All-zero pages take no space. Snapshots are untrusted: a Reader bounds what it allocates, and the code that
 // restores a run validates the rest. Readers and Writers are not safe for concurrent use.
 package snapshot
 
@@ -23,7 +23,7 @@ import (
 
 const magic = "idlemesh snapshot 1\n"
 
-// Max bounds the size of a snapshot in bytes, and maxState the size of its encoded State.
+// Max is the default limit on the size of a snapshot in bytes, and maxState bounds the size of its encoded State.
 const (
 	Max      = 1 << 30
 	maxState = 32 << 20
@@ -32,8 +32,8 @@ const (
 // ErrFormat is returned for data that is not a valid snapshot.
 var ErrFormat = errors.New("not a snapshot")
 
-// ErrFull is returned when a snapshot would exceed Max.
-var ErrFull = fmt.Errorf("the snapshot would be larger than %d MiB", Max>>20)
+// ErrFull is returned when a snapshot would exceed its limit.
+var ErrFull = errors.New("the snapshot would be too large")
 
 // A State describes a Wasm run that is paused between two calls of the module's step function. Large data, such as
 // memory and file contents, is stored after the State in the snapshot.
@@ -129,14 +129,17 @@ type Part struct {
 // A Writer writes one snapshot. It is not safe for concurrent use.
 type Writer struct {
 	w    *bufio.Writer
-	left uint64 // bytes that may still be written before the snapshot reaches its size limit, Max
+	left uint64 // bytes that may still be written before the snapshot reaches its size limit
 	buf  []byte
 }
 
 const buffered = 256 << 10
 
 // NewWriter writes the magic string and s to w, and returns a Writer for the contents.
-func NewWriter(w io.Writer, s State) (*Writer, error) {
+func NewWriter(w io.Writer, s State) (*Writer, error) { return NewLimitedWriter(w, s, Max) }
+
+// NewLimitedWriter is like NewWriter, with a limit in bytes in place of Max.
+func NewLimitedWriter(w io.Writer, s State, limit uint64) (*Writer, error) {
 	b, err := cbor.Marshal(s)
 	if err != nil {
 		return nil, fmt.Errorf("snapshot: %w", err)
@@ -144,7 +147,7 @@ func NewWriter(w io.Writer, s State) (*Writer, error) {
 	if len(b) > maxState {
 		return nil, ErrFull
 	}
-	x := &Writer{w: bufio.NewWriterSize(w, buffered), left: Max}
+	x := &Writer{w: bufio.NewWriterSize(w, buffered), left: limit}
 	return x, x.put(binary.AppendUvarint([]byte(magic), uint64(len(b))), b)
 }
 
@@ -217,7 +220,7 @@ type Reader struct {
 
 // NewReader reads the State from r and returns a Reader for the contents.
 func NewReader(r io.Reader) (*Reader, State, error) {
-	x, s := &Reader{r: bufio.NewReaderSize(io.LimitReader(r, Max), buffered)}, State{}
+	x, s := &Reader{r: bufio.NewReaderSize(r, buffered)}, State{}
 	start := make([]byte, len(magic))
 	if _, err := io.ReadFull(x.r, start); err != nil || string(start) != magic {
 		return nil, s, fmt.Errorf("%w: missing magic string %q", ErrFormat, magic[:len(magic)-1])

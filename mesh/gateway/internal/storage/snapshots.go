@@ -11,12 +11,8 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-const (
-	// maxSnapshot is the sandbox's limit on the size of a snapshot, in bytes.
-	maxSnapshot = 1 << 30
-	// maxSnapshotFile limits the size of a snapshotFile, in bytes.
-	maxSnapshotFile = 64 << 10
-)
+// maxSnapshotFile limits the size of a snapshotFile, in bytes. The provider's upload quota limits that of a snapshot.
+const maxSnapshotFile = 64 << 10
 
 // A Snapshot is the saved state of an unfinished task.
 type Snapshot struct {
@@ -51,7 +47,7 @@ func (s *Service) unsealSnapshot(sealed []byte) (snap record.Snapshot, _ error) 
 		return snap, err
 	}
 	b := snap.Blob
-	if n, here := s.blobs.Size(b.Ref); !here || uint64(n) != b.Size || n > maxSnapshot || len(b.Key) != 32 {
+	if n, here := s.blobs.Size(b.Ref); !here || uint64(n) != b.Size || len(b.Key) != 32 {
 		return snap, fmt.Errorf("the snapshot's blob of %d bytes was not uploaded", b.Size)
 	}
 	return snap, nil
