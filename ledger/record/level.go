@@ -17,10 +17,11 @@ const (
 	LevelDevices                   // tasks with several GPUs, and receipts that waive posted vouchers
 	LevelTrust                     // checked results, attestations, badges, rent and bans
 	LevelCommerce                  // invitations, names, the exchange, and a limit on the fees that checks spend
+	LevelKernels                   // gateways and keepers can recompute tasks that use version 6 of the kernel table
 )
 
 // LatestLevel is the highest feature level that this release supports.
-const LatestLevel = LevelCommerce
+const LatestLevel = LevelKernels
 
 // FeatureLevel returns m's level, which is LevelBase if m names none.
 func (m Mesh) FeatureLevel() Level { return cmp.Or(m.Level, LevelBase) }
@@ -57,8 +58,9 @@ const (
 	FeatureRent                            // accepts leases with rent, and reports how long their tasks wait
 	FeatureChallenges                      // answers challenges of its speed and memory
 	FeaturePackedKV                        // has the kernels for a KV cache in 16 and 8 bits
+	FeatureKernels6                        // has version 6 of the kernel table
 )
 
 // AllFeatures holds the features that every provider of this release has.
 const AllFeatures = FeatureStandbys | FeatureSnapshots | FeatureSharing | FeatureErasure | FeatureDevices |
-	FeatureTraces | FeatureRent | FeaturePackedKV
+	FeatureTraces | FeatureRent | FeaturePackedKV | FeatureKernels6

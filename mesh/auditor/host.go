@@ -81,6 +81,8 @@ func checkSpec(s sandbox.Spec, job record.Job, body record.Body, ref record.Ref,
 		return fmt.Errorf("the task ran with a different seed")
 	case int(max(s.Devices, 1)) != job.Needs.DeviceCount():
 		return fmt.Errorf("the task ran on %d devices instead of %d", max(s.Devices, 1), job.Needs.DeviceCount())
+	case s.Kernels != sandbox.KernelsOf(job):
+		return fmt.Errorf("the task ran with a different version of the kernel table")
 	case s.FLOPS != p.FLOPS || s.Bandwidth != p.Bandwidth:
 		return fmt.Errorf("the work was metered against a different reference GPU")
 	}

@@ -136,6 +136,9 @@ func (c *Client) Quote(ctx context.Context, r Request) (wire.QuoteReply, error) 
 // quoteRequest returns the gateways that could admit a job, and the job's terms without its body. The terms name a
 // standby if the job would have one, so that providers without that feature are not counted.
 func (c *Client) quoteRequest(ctx context.Context, r Request) (ids []record.NodeID, q wire.QuoteRequest, err error) {
+	if err := c.chooseKernels(ctx, &r); err != nil {
+		return nil, q, err
+	}
 	if err := cmp.Or(c.checkNeeds(ctx, r), c.checkVerify(ctx, r)); err != nil {
 		return nil, q, err
 	}
@@ -153,6 +156,9 @@ func (c *Client) quoteRequest(ctx context.Context, r Request) (ids []record.Node
 // Prepare continues with another one.
 func (c *Client) Prepare(ctx context.Context, r Request) (s Signed, err error) {
 	c.refreshIfDue(ctx)
+	if err := c.chooseKernels(ctx, &r); err != nil {
+		return s, err
+	}
 	if err := cmp.Or(c.checkNoRetention(ctx, r), c.checkNeeds(ctx, r), c.checkVerify(ctx, r)); err != nil {
 		return s, err
 	}

@@ -339,6 +339,9 @@ func (r *run) config() (wazero.ModuleConfig, error) {
 	for _, k := range slices.Sorted(maps.Keys(env)) {
 		cfg = cfg.WithEnv(k, env[k])
 	}
+	if r.spec.Kernels > kernel.BaseVersion {
+		cfg = cfg.WithEnv(kernel.VersionVariable, fmt.Sprint(r.spec.Kernels))
+	}
 	return cfg, nil
 }
 

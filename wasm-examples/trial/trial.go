@@ -12,6 +12,7 @@ import (
 	"strings"
 	"testing"
 
+	"idlemesh/gpu/kernel"
 	"idlemesh/sandbox"
 	"idlemesh/sandbox/worker"
 )
@@ -78,7 +79,7 @@ func prepare(t testing.TB, dir, mode string, inputs map[string]string) (*sandbox
 	}
 	blobs := host{blobs: map[string]string{"module": build(t, dir, mode)}, outs: map[string]*bytes.Buffer{}}
 	s := sandbox.Spec{Module: blobs.input("module"), Inputs: map[string]sandbox.Input{}, Seed: make([]byte, 32),
-		FLOPS: 20e12, Bandwidth: 500e9}
+		FLOPS: 20e12, Bandwidth: 500e9, Kernels: kernel.LatestVersion}
 	for name, text := range inputs {
 		blobs.blobs["in/"+name] = text
 		s.Inputs[name] = blobs.input("in/" + name)

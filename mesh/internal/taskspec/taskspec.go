@@ -34,7 +34,7 @@ func (f *Files) Spec(t Task, p record.Params) (sandbox.Spec, error) {
 	s := sandbox.Spec{
 		Module: f.Register(t.Body.Module), Inputs: map[string]sandbox.Input{}, Args: t.Body.Args, Env: map[string]string{},
 		Seed: t.Body.TaskSeed(t.Job.Ref(), t.Shard), Limits: t.Job.Value.Limits, Time: int64(t.Time),
-		FLOPS: p.FLOPS, Bandwidth: p.Bandwidth,
+		FLOPS: p.FLOPS, Bandwidth: p.Bandwidth, Kernels: sandbox.KernelsOf(t.Job.Value),
 	}
 	maps.Copy(s.Env, t.Body.Env)
 	s.Env["MESH_JOB"] = t.Job.Ref().JobID()

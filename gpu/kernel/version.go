@@ -1,0 +1,21 @@
+package kernel
+
+// A Version is a version of the kernel table. Every run has one, which is the same on each node that runs, resumes,
+// replays or checks it.
+type Version uint8
+
+// The zero Version stands for BaseVersion.
+const (
+	BaseVersion   Version = 5 // the version of a job that asks for no other
+	LatestVersion Version = 6
+)
+
+// VersionVariable names the environment variable that tells a module its version, if that is above BaseVersion. A
+// module whose binary contains this name thereby declares that it can use newer kernels.
+const VersionVariable = "MESH_KERNELS"
+
+// Has reports whether op is a kernel of version v.
+func (v Version) Has(op Op) bool {
+	s := Find(op)
+	return s != nil && Version(s.Since[0]-'0') <= max(v, BaseVersion)
+}
