@@ -116,6 +116,8 @@ func abiDocument(t *testing.T) []byte {
 		kind := "exact on every device that passes its self-test"
 		if !k.Exact {
 			kind = "exact on CPU backends, within a tolerance on others"
+		} else if base := kernel.BaseVersion; base.Has(k.Op) && !base.IsExact(k.Op) {
+			kind = "exact on CPU backends, and since version 6 on every device that passes its self-test"
 		}
 		fmt.Fprintf(&b, "\n### %d %s\n\nSince table version %s; %s.\n\n```text\n%s\n```\n",
 			k.Op, k.Name, k.Since, kind, k.Doc)

@@ -9,7 +9,7 @@ import (
 const (
 	// blockK is the number of terms along k that are accumulated with FMAs before the partial sum is added to the
 	// total. It affects rounding, so kernel.Specs specifies it.
-	blockK = 384
+	blockK = kernel.ChainLength
 	// panelCols is the number of columns accumulated at once, to hide FMA latency. It does not affect results.
 	panelCols = 4
 	// panelRows is the number of rows that share a packed panel of B.

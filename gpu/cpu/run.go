@@ -31,6 +31,7 @@ type call struct {
 	queue        rangeQueue
 	p            matmul
 	conv         convolution
+	tile         weightTile
 	stats        []float32 // inverse standard deviation and mean of each row, for normBack
 	axes         axes
 	chunkResults []float32 // results of attentionPacked's chunks, if several threads share a bundle
@@ -54,6 +55,8 @@ func (o *call) run() error {
 		o.gemmQuantized()
 	case kernel.GemmGGUF:
 		o.gemmWeights()
+	case kernel.GemmGGUFBack:
+		o.gemmWeightsBack()
 	case kernel.Quantize:
 		o.forSpans(m*n/kernel.Block, 2*kernel.Block, (*call).quantize)
 	case kernel.Conv2D:

@@ -43,6 +43,8 @@ func validCommands() map[string]kernel.Command {
 			Op: kernel.GemmQ4, M: 2, N: 3, K: 64, Dst: d, A: typed(1, kernel.Q8), B: typed(2, kernel.Q4), C: c,
 		},
 		"gemm_gguf": {Op: kernel.GemmGGUF, M: 2, N: 3, K: 256, Dst: d, A: a, B: typed(2, kernel.Q6K), C: c},
+		"gemm_gguf_back": {Op: kernel.GemmGGUFBack, Flags: kernel.Accumulate, M: 2, N: 32, K: 3, Dst: d, A: a,
+			B: typed(2, kernel.Q80), Params: [10]uint32{5}},
 		"gemm_i8": {
 			Op: kernel.GemmI8, M: 2, N: 3, K: 8, Dst: i32(4), A: typed(1, kernel.I8), B: typed(2, kernel.I8),
 		},
@@ -155,7 +157,7 @@ func TestOpNumbersAreStable(t *testing.T) {
 	}
 	const want = "1 gemm,2 gemm_q8,3 gemm_q4,4 gemm_i8,5 quantize,6 gemm_gguf,7 gemm_fast,8 conv2d,9 " +
 		"conv2d_back_data,10 conv2d_back_filter,11 gemm_f16,12 winograd_input,13 winograd_output," +
-		"16 rmsnorm,17 layernorm,18 softmax,19 log_softmax,20 " +
+		"14 gemm_gguf_back,16 rmsnorm,17 layernorm,18 softmax,19 log_softmax,20 " +
 		"batchnorm,21 rmsnorm_back,22 layernorm_back,23 softmax_back,24 xent,25 xent_back,32 add,33 mul,34 unary,35 " +
 		"binary,36 unary_back,40 swiglu,41 swiglu_back,48 get_rows,49 rope,50 kv_append,51 attention,52 " +
 		"get_rows_back,53 attention_back,54 attention_paged,55 attention_f16,56 kv_pack," +
@@ -177,6 +179,8 @@ func TestInvalidCommandsAreRejected(t *testing.T) {
 		"not a weight type":       {"gemm_gguf", func(c *kernel.Command) { c.B.Type = 255 }, "not of a type of GGUF"},
 		"K too large for weights": {"gemm_gguf", func(c *kernel.Command) { c.K = 1<<17 + 256 }, "at most 2^17"},
 		"weights out of bounds":   {"gemm_gguf", func(c *kernel.Command) { c.N = 21 }, "B needs 4412 bytes"},
+		"partial block in a row":  {"gemm_gguf_back", func(c *kernel.Command) { c.N = 16 }, "not whole blocks"},
+		"gradient rows overlap":   {"gemm_gguf_back", func(c *kernel.Command) { c.Params[0] = 2 }, "shorter than a row"},
 		"no kernel":               {"add", func(c *kernel.Command) { c.Op = 0 }, "no kernel"},
 		"stream":                  {"add", func(c *kernel.Command) { c.Stream = 1 }, "stream 1"},
 		"flag":                    {"add", func(c *kernel.Command) { c.Flags = 2 }, "unknown flags 0x2"},
@@ -324,6 +328,7 @@ func TestInPlaceMatchesTableDoc(t *testing.T) {
 func TestCosts(t *testing.T) {
 	for name, want := range map[string]kernel.Cost{
 		"gemm":               {FLOP: 2 * 24, Bytes: 4 * (6 + 8 + 12 + 3)},
+		"gemm_gguf_back":     {FLOP: 2 * 192, Bytes: 4*(2*64+6) + 104},
 		"gemm_q8":            {FLOP: 2 * 384, Bytes: 4 * (6 + 36 + 54 + 3)},
 		"gemm_q4":            {FLOP: 2 * 384, Bytes: 4 * (6 + 36 + 30 + 3)},
 		"gemm_i8":            {FLOP: 2 * 48, Bytes: 4*6 + 16 + 24},

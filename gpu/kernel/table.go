@@ -6,7 +6,8 @@ type Spec struct {
 	Name  string
 	Since string // table version that introduced the kernel
 	// Exact reports whether equal inputs give bit-identical results on every device that passes its self-test. Other
-	// kernels are bit-identical on all CPUs, and within the tolerance of kerneltest on GPUs.
+	// kernels are bit-identical on all CPUs, and within the tolerance of kerneltest on GPUs. Some kernels are exact only
+	// since a later version than their first; see Version.IsExact.
 	Exact bool
 	// Doc specifies the kernel's operands, sizes, parameters, result and cost. Tensors are dense and row-major unless
 	// Doc names a leading dimension. Operands are F32 unless Doc gives a type.
@@ -98,12 +99,12 @@ Params: 0,1 h, w; 2,3 h', w'; 4 kernel, 5 stride, 6 top and left padding, 7 dila
 The sum runs over channel, row and column of the kernel in that order, like the sum over k in gemm; then plus C; activation as in gemm.
 Cost: 2·M·N·h'·w'·(K/L)·kh·kw FLOP, 20 more per element for GELU and SiLU; each operand once.`,
 		"MNK?", activation, 8, false, conv2d},
-	{Conv2DBackData, "conv2d_back_data", "1", false,
+	{Conv2DBackData, "conv2d_back_data", "1", true,
 		`Dst[M,K,h,w] = the gradient of conv2d's input; A[M,N,h',w'] is the output gradient and B the filters
 Sizes and Params as in conv2d. The sum for an element is one chain over filter, row and column of the kernel, using only the weights that touch that element. Use reduce for the bias gradient.
 Cost: 2·M·N·h'·w'·(K/L)·kh·kw FLOP; each operand once.`,
 		"MNK?", 0, 8, false, conv2dBackData},
-	{Conv2DBackFilter, "conv2d_back_filter", "1", false,
+	{Conv2DBackFilter, "conv2d_back_filter", "1", true,
 		`Dst[N,K/L,kh,kw] = the gradient of conv2d's filters; A[M,K,h,w] is the input and B[M,N,h',w'] the output gradient
 Sizes and Params as in conv2d. The sum for a weight is one chain over image, row and column of the output, using only the positions where the weight falls inside A.
 Cost: 2·M·N·h'·w'·(K/L)·kh·kw FLOP; each operand once.`,
@@ -124,6 +125,12 @@ Sizes and Params as in winograd_input. C (bias) is optional. Flags: ReLU. Other 
 The transform of m0..m5, with p = m1 + m2, q = m1 - m2, r = m3 + m4 and s = m3 - m4, is (m0 + p) + r, fma(2, s, q), fma(4, r, p), fma(8, s, q) + m5. It is applied to each column of a tile's 6×6 elements and then to each row; then plus C; activation as in gemm.
 Cost: 146·N·L FLOP; 212·N·L bytes.`,
 		"MN-L", ReLU, 10, false, winogradOutput},
+	{GemmGGUFBack, "gemm_gguf_back", "6", true,
+		`Dst[M,N] = A[M,K]·B[K,N], the gradient of gemm_gguf's input; A is the output gradient and B the weights
+B has a type of gemm_gguf, and N is a multiple of its block size. An element of B has the value that get_rows gives; A is not quantized. With the flag Accumulate the product is added to Dst. Params: 0 the leading dimension of A in elements (0: dense).
+The sum over k is as in gemm, but with Accumulate the chains' sums are added to +0 + Dst. The result is therefore that of one gemm with beta = 1 for every 384 rows of B.
+Cost: 2·M·N·K FLOP; 4·M·K bytes, B, and Dst, twice with Accumulate.`,
+		"MNK-", Accumulate, 1, false, gemmWeightsBack},
 	{RMSNorm, "rmsnorm", "1", true, `Dst[M,N] = (inv·A[M,N])·B[N], inv = 1/sqrt(lanes(A·A)/N + eps) for each row
 B is optional (without it, the result is inv·A). Params: 0 eps as binary32. Dst may be A.
 Cost: 4·M·N FLOP; each operand once.`,
@@ -145,17 +152,17 @@ A NaN makes its row NaN; elements equal to m count as exp(0). Dst may be A. Cost
 B[4,N] holds the scale, bias, mean and variance of the channels. Params: 0 eps as binary32. Dst may be A.
 Cost: 2·M·N·K FLOP; each operand once.`,
 		"MNK-", 0, 1, true, batchnorm},
-	{RMSNormBack, "rmsnorm_back", "1", false,
+	{RMSNormBack, "rmsnorm_back", "1", true,
 		`Dst[M+1,N] = the gradient of rmsnorm's input, followed by one row with the weight gradient
 A[M,N] is the input, B[N] the weight (optional) and C[M,N] the output gradient. Params: 0 eps. h = inv·A, g = C·B: inv·(g - h·(lanes(g·h)/N)); the last row is a chain of C·h over the rows.
 Cost: 12·M·N FLOP; each operand once.`,
 		"MN--", 0, 1, false, normBack},
-	{LayerNormBack, "layernorm_back", "1", false,
+	{LayerNormBack, "layernorm_back", "1", true,
 		`Dst[M+2,N] = the gradient of layernorm's input, followed by two rows with the weight and bias gradients
 A[M,N] is the input, B[N] the weight (optional) and C[M,N] the output gradient. Params: 0 eps. h = inv·(A - mean), g = C·B: inv·((g - lanes(g)/N) - h·(lanes(g·h)/N)); then a chain of C·h and a sum of C over the rows, in order.
 Cost: 12·M·N FLOP; each operand once.`,
 		"MN--", 0, 1, false, normBack},
-	{SoftmaxBack, "softmax_back", "1", false,
+	{SoftmaxBack, "softmax_back", "1", true,
 		`Dst[M,N] = A·(B - lanes(A·B)), where A is the softmax output and B its gradient
 Dst may be A or B. Cost: 4·M·N FLOP; each operand once.`,
 		"MN--", 0, 0, true, softmaxBack},
@@ -182,14 +189,16 @@ Dst may be A. Cost: 20·M·N FLOP; each operand once.`,
 Params: 0 f; 1..4 strides of A in elements along M, N, K, L, 5..8 those of B; 0 broadcasts. f: 1 A+B; 2 A-B; 3 A·B; 4 A/B; 5 min; 6 max; 7 A < 0 ? A·B : A. min and max propagate NaN, and return A if both are zeros.
 Cost: M·N·K·L FLOP; every word that an operand spans.`,
 		"MNKL", 0, 9, false, binaryShape},
-	{UnaryBack, "unary_back", "1", false,
+	{UnaryBack, "unary_back", "1", true,
 		`Dst[M,N] = B·f'(A), where A is unary's input, B the output gradient and f one of 1 to 18
-Params as in unary. At 0, functions 13 to 15 use the derivative from the left, and function 2 uses 0. Dst may be A or B. Cost: 22·M·N FLOP; each operand once.`,
+Params as in unary. At 0, functions 13 to 15 use the derivative from the left, and function 2 uses 0.
+With s = sigmoid v, f'(v) is: 1 -1; 2 sign v; 3 2·v; 4 0.5/sqrt v; 5 -1/(v·v); 6 exp v; 7 1/v; 8 cos v; 9 -sin v; 10 1 - tanh v·tanh v; 11 s·(1 - s); 12 0x1.20dd76p+0·exp(-v·v); 13 to 15: 1 for v > 0, else 0, p and p·exp v; 16 s; 17 s·fma(v, 1 - s, 1); 18 t·fma(v·(0x1.988454p+0·fma(3·(0x1.6e4e26p-5·v), v, 1)), 1 - t, 1), t the sigmoid of gelu in gemm.
+Dst may be A or B. Cost: 22·M·N FLOP; each operand once.`,
 		"MN--", 0, 3, true, unaryBack},
 	{SwiGLU, "swiglu", "1", true, `Dst[M,N] = (A·sigmoid(A))·B, element by element
 Dst may be A or B. Cost: 22·M·N FLOP; each operand once.`,
 		"MN--", 0, 0, true, swiglu},
-	{SwiGLUBack, "swiglu_back", "1", false,
+	{SwiGLUBack, "swiglu_back", "1", true,
 		`Dst[2,M,N] = the gradients of swiglu's A and B, where C is the output gradient
 s = sigmoid(A): (C·B)·(s·fma(A, 1 - s, 1)), and C·(A·s). Cost: 28·M·N FLOP; each operand once.`,
 		"MN--", 0, 0, false, swigluBack},
@@ -218,7 +227,7 @@ Cost: (4·K + 20) FLOP for each row seen by each head, 20 more with a cap, at mo
 		`Dst[B[i],·] += A[i,·] for i < M in ascending order, Dst a table of K rows of N, B I32[M]
 Row numbers outside 0..K-1 are ignored. Cost: M·N FLOP; 12·M·N + 4·M bytes.`,
 		"MNK-", 0, 0, false, getRowsBack},
-	{AttentionBack, "attention_back", "1", false,
+	{AttentionBack, "attention_back", "1", true,
 		`Dst = the gradients of attention's queries, keys and values, concatenated; A holds the queries, keys and values, concatenated, and B is the output gradient
 Sizes, flags and Params 0..2 as in attention; keys and values have Params[1] rows. p = e/lanes(e); d = lanes(B·value); s = scale·(p·(d - lanes(p·d))). The query gradient is a chain of s·key over rows. The key and value gradients are chains of s·query and p·B over the heads of a group and then over tokens.
 Cost: (10·K + 24) FLOP for each row seen by each head; each operand once.`,

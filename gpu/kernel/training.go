@@ -1,5 +1,24 @@
 package kernel
 
+func gemmWeightsBack(c *Command, f *footprint) string {
+	m, n, k := u(c.M), u(c.N), u(c.K)
+	b, ok := weights(c.B.Type, k, n)
+	if !ok {
+		return "B is not of a type of GGUF, or N is not whole blocks of it"
+	}
+	a, ok := matrix(m, k, false, u(c.Params[0]), 1, 0)
+	if !ok {
+		return "the leading dimension Params[0] is shorter than a row of A"
+	}
+	out := prod(m, n)
+	f.ops = [4]extent{writes(out), reads(a), b}
+	f.flop, f.moved = prod(2, out, k), prod(4, sum(out, prod(m, k), b.words))
+	if c.Flags&Accumulate != 0 {
+		f.moved = sum(f.moved, prod(4, out))
+	}
+	return ""
+}
+
 // conv2dExtents returns the extents of the forward convolution's output, input and filters.
 func conv2dExtents(c *Command, f *footprint) (out, in, filters extent, err string) {
 	d := *c

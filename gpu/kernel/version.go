@@ -19,3 +19,13 @@ func (v Version) Has(op Op) bool {
 	s := Find(op)
 	return s != nil && Version(s.Since[0]-'0') <= max(v, BaseVersion)
 }
+
+// IsExact reports whether op is exact on every node that has version v. Before version 6, GPUs ran some backward
+// kernels with another order of summation.
+func (v Version) IsExact(op Op) bool {
+	switch op {
+	case Conv2DBackData, Conv2DBackFilter, RMSNormBack, LayerNormBack, SoftmaxBack, UnaryBack, SwiGLUBack, AttentionBack:
+		return v >= 6
+	}
+	return v.Has(op) && Find(op).Exact
+}

@@ -35,12 +35,12 @@ func RunExact(t *testing.T, d, reference Backend) {
 		})
 	}
 	for _, c := range slices.Concat(selftest.ExactCommands(), tiledCommands(kernel.Gemm, kernel.Attention),
-		packedCommands()) {
+		packedCommands(), backwardCommands()) {
 		for v, values := range []string{"ordinary", "tiny", "zeros", "special"} {
 			run(selftest.NewCase(selftest.Describe(c)+"/"+values, selftest.Values(v), c), 0)
 		}
 	}
-	for _, c := range weightCommands() {
+	for _, c := range append(weightCommands(), largeBackwardCommands()...) {
 		run(selftest.NewCase(selftest.Describe(c), selftest.Ordinary, c), 0)
 	}
 	for _, c := range tiledCommands(kernel.GemmF16, kernel.AttentionF16) {
@@ -101,4 +101,22 @@ func layer(rows uint32) *selftest.Case {
 	c.Add(kernel.Command{Op: kernel.Add, M: rows, N: width, Dst: norm.Dst, A: norm.Dst})
 	linear(kernel.Q40, norm.Dst)
 	return c
+}
+
+// backwardCommands returns commands whose sums cross the edges of a work-group.
+func backwardCommands() []kernel.Command {
+	return []kernel.Command{
+		{Op: kernel.RMSNormBack, M: 19, N: 7}, {Op: kernel.LayerNormBack, M: 19, N: 7},
+		selftest.Attention(kernel.AttentionBack, 2, 2, 1, 300, 3),
+		{Op: kernel.AttentionBack, M: 7, N: 4, K: 5, L: 2, Params: [10]uint32{1: 3}},
+	}
+}
+
+// largeBackwardCommands returns a matmul with several tiles in each direction, and a sum that needs several launches.
+func largeBackwardCommands() []kernel.Command {
+	const one = 1 | 1<<16
+	return []kernel.Command{
+		selftest.LinearBack(kernel.Q40, 0, 131, 160, 35),
+		{Op: kernel.Conv2DBackFilter, M: 3, N: 1, K: 1, Params: [10]uint32{300, 301, 300, 301, one, one}},
+	}
 }

@@ -19,7 +19,8 @@ func weights() (all []testCase) {
 		}
 		lanes, chain := weightProduct(t, 9, 5, 2*f.Elements), weightProduct(t, 1, 5, 2*f.Elements)
 		lanes.c.Flags, chain.c.Flags = kernel.Lanes, kernel.Chain
-		all = append(all, lanes, chain)
+		all = append(all, lanes, chain, weightGradient(t, 0, 1, f.Elements, 1),
+			weightGradient(t, kernel.Accumulate, 5, 2*f.Elements, 21))
 		n := 3 * f.Elements
 		table, values := randomWeights(t, 5*n)
 		c := kernel.Command{
@@ -32,7 +33,7 @@ func weights() (all []testCase) {
 					slices.Concat(words(values[4*n:]), words(values[n:2*n]), slices.Repeat([]uint32{0x7fc00000}, n)),
 				}})
 	}
-	return all
+	return append(all, weightGradient(kernel.Q80, 0, 3, 32, 800))
 }
 
 // randomWeights returns random blocks of type t and the n values that they decode to, all below 100 in magnitude.
@@ -85,6 +86,30 @@ func weightProduct(t kernel.DType, m, n, k int) testCase {
 		}
 		if c.Flags == kernel.ReLU {
 			sum.v = max(sum.v, 0)
+		}
+		tr.want = append(tr.want, sum)
+	}
+	return tr
+}
+
+// weightGradient returns a case of GemmGGUFBack in which the rows of A are padded.
+func weightGradient(t kernel.DType, flags uint16, m, n, k int) testCase {
+	ld := k + 3
+	before, a := numbers(74, m*n), numbers(75, (m-1)*ld+k)
+	blocks, b := randomWeights(t, k*n)
+	tr := testCase{
+		name: fmt.Sprint(t.Format().Name, []int{m, n, k}), in: [4][]uint32{words(before), words(a), blocks},
+		c: kernel.Command{Op: kernel.GemmGGUFBack, Flags: flags, M: uint32(m), N: uint32(n), K: uint32(k),
+			B: kernel.Operand{Type: t}, Params: [10]uint32{uint32(ld)}},
+	}
+	for i, old := range before {
+		var sum approx
+		if flags == kernel.Accumulate {
+			sum = approx{old, math.Abs(old)}
+		}
+		for e := range k {
+			p := a[i/n*ld+e] * b[e*n+i%n]
+			sum = approx{sum.v + p, sum.size + math.Abs(p)}
 		}
 		tr.want = append(tr.want, sum)
 	}

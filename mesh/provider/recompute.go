@@ -12,6 +12,7 @@ import (
 	"idlemesh/mesh/delay"
 	"idlemesh/mesh/internal/check"
 	"idlemesh/mesh/wire"
+	"idlemesh/sandbox"
 	"idlemesh/sandbox/trace"
 )
 
@@ -100,10 +101,10 @@ func (p *Provider) holdForRecompute(
 // makes none about a call whose bits may differ there.
 func (p *Provider) signCall(q wire.RecomputeRequest, got *wire.Recomputed) error {
 	a, device := got.Answer, q.Lease.Value.Bid.Value.Device
-	spec := kernel.Find(kernel.Op(a.Kernel))
+	op := kernel.Op(a.Kernel)
 	onCPU := kernel.Info{Backend: device.Backend, Simulated: device.Simulated}.OnCPU()
-	if q.Probe.Open == 0 || spec == nil || q.Devices != q.Lease.Value.Bid.Value.Devices() ||
-		!onCPU && !(spec.Exact && p.isExact(q.Devices)) {
+	if q.Probe.Open == 0 || kernel.Find(op) == nil || q.Devices != q.Lease.Value.Bid.Value.Devices() ||
+		!onCPU && !(sandbox.KernelsOf(q.Job.Value).IsExact(op) && p.isExact(q.Devices)) {
 		return nil
 	}
 	call, err := record.Sign(p.cfg.Key, record.KernelCall{

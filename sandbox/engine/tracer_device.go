@@ -118,10 +118,8 @@ func (d tracedDevice) Submit(cmds []kernel.Command) (ev kernel.Event, err error)
 
 // relaxIfInexact makes the trace tolerant if another device may compute other bits for cmds.
 func (t *tracer) relaxIfInexact(cmds []kernel.Command) {
-	inexact := func(c kernel.Command) bool {
-		spec := kernel.Find(c.Op)
-		return spec != nil && !spec.Exact
-	}
+	version := t.r.spec.Kernels
+	inexact := func(c kernel.Command) bool { return version.Has(c.Op) && !version.IsExact(c.Op) }
 	if t.again != nil && t.again.Exact && !t.inexactOps {
 		t.inexactOps = slices.ContainsFunc(cmds, inexact)
 	}

@@ -57,7 +57,7 @@ func ExactCommands() []kernel.Command {
 			Op: kernel.KVPack, M: 5, K: 64, L: 2, Dst: kernel.Operand{Type: t}, Params: [10]uint32{3},
 		})
 	}
-	return all
+	return append(all, backwardCommands()...)
 }
 
 // PackedAttention is like Attention for a KV cache of type t. Its scale keeps the scores of generated keys moderate.

@@ -71,15 +71,3 @@ func (p *Plan) attentionPacked() {
 		p.run("attention_packed_merge", n, q[:]...)
 	}
 }
-
-func (p *Plan) attentionBack() {
-	rows, pairs := uint64(p.c.Params[1]), uint64(p.c.M)*uint64(p.c.N)
-	batch := batchSize(pairs, 8*rows)
-	p.needScratch(8 * rows * batch)
-	for from := uint64(0); from < pairs; from += batch {
-		n := min(batch, pairs-from)
-		q := []uint32{uint32(from), uint32(n), groupColumns(p.c.K, p.GroupSize)}
-		p.run("attention_back", n, q...)
-		p.run("attention_back_cache", rows*uint64(p.c.L), q...)
-	}
-}

@@ -101,6 +101,8 @@ func (p *Plan) Add(c *kernel.Command, at [4]uint64) {
 		p.run(name, m*ceilDiv(n, 8))
 	case kernel.GemmGGUF:
 		p.gemmWeights()
+	case kernel.GemmGGUFBack:
+		p.gemmWeightsBack()
 	case kernel.GetRows:
 		p.threads(name, m*n, uint32(c.A.Type.Format().Bytes))
 	case kernel.Quantize:
@@ -182,45 +184,6 @@ func groupColumns(n, most uint32) uint32 { return 1 << bits.Len32(min(n, most)-1
 // result is at least 1.
 func batchSize(n, bytes uint64) uint64 { return max(1, min(n, scratchBudget/bytes)) }
 
-func (p *Plan) images(name string) {
-	c, w := &p.c, p.c.Window()
-	m, n, k, pixels := uint64(c.M), uint64(c.N), uint64(c.K), uint64(w.OutHigh)*uint64(w.OutWide)
-	switch c.Op {
-	case kernel.Conv2D:
-		groups := uint64(max(c.L, 1))
-		if filters := n / groups; filters >= 16 { // With fewer filters, the tiles would be mostly empty.
-			p.run("conv2d_wide", groups*p.tiles(filters, m*pixels))
-			return
-		}
-		p.threads(name, m*n*pixels)
-	case kernel.Pool2D:
-		p.threads(name, m*pixels)
-	case kernel.Conv2DBackFilter:
-		p.run(name, n*k/uint64(max(c.L, 1))*uint64(w.Kernel[0])*uint64(w.Kernel[1]))
-	default:
-		high, backHigh := strides(w.Stride[0], w.Dilation[0])
-		wide, backWide := strides(w.Stride[1], w.Dilation[1])
-		p.threads(name, m*k*uint64(w.High)*uint64(w.Wide), high, wide, backHigh, backWide)
-	}
-}
-
-// strides returns two values that the backward convolution kernel needs. The first is the distance between the filter
-// taps that touch one input position. The second is the modular inverse of the dilation, modulo that distance. Stride
-// and dilation are first divided by their GCD.
-func strides(stride, dilation int) (step, inverse uint32) {
-	common, rest := stride, dilation
-	for rest != 0 {
-		common, rest = rest, common%rest
-	}
-	stride, dilation = stride/common, dilation/common
-	// This is the extended Euclidean algorithm. Modulo the stride, it maintains a ≡ x·dilation and b ≡ y·dilation.
-	a, b, x, y := stride, dilation%stride, 0, 1
-	for b != 0 {
-		a, b, x, y = b, a%b, y, x-a/b*y
-	}
-	return uint32(stride), uint32((x%stride + stride) % stride)
-}
-
 func (p *Plan) reduce() {
 	const lanes = 16
 	m, n, k := uint64(p.c.M), uint64(p.c.N), uint64(p.c.K)
@@ -245,17 +208,6 @@ func (p *Plan) reduce() {
 		columns := groupColumns(p.c.K, p.GroupSize/lanes)
 		p.run("reduce", m*ceilDiv(k, uint64(columns)), columns, 1, lanes*columns, p.c.N)
 	}
-}
-
-func (p *Plan) normBack() {
-	m, columns := uint64(p.c.M), groupColumns(p.c.N, 32)
-	batch := batchSize(m, 8)
-	for from := uint64(0); from < m; from += batch {
-		rows := min(batch, m-from)
-		p.run("norm_back", rows, uint32(from), uint32(rows))
-		p.run("norm_back_weights", ceilDiv(uint64(p.c.N), uint64(columns)), uint32(from), uint32(rows), columns)
-	}
-	p.needScratch(8 * batch)
 }
 
 func (p *Plan) sample() {

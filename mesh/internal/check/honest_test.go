@@ -32,6 +32,7 @@ type bench struct {
 	checker  *check.Runner
 	tracing  sandbox.Tracing
 	mode     record.CheckMode
+	features record.Features    // what the job needs
 	forge    func(*check.Claim) // changes the claim before its check, unless it is nil
 }
 
@@ -92,7 +93,9 @@ func (h recordingHost) buffer(name string) *bytes.Buffer {
 // judge runs a job's task until it ends or ctx is cancelled, and returns the verdict of its check.
 func (b *bench) judge(ctx context.Context, body record.Body, requests chan sandbox.Request) check.Verdict {
 	b.Helper()
-	job, err := record.Sign(meshtest.NewKey(b), record.Job{Shards: 1, Check: b.mode})
+	job, err := record.Sign(meshtest.NewKey(b), record.Job{
+		Shards: 1, Check: b.mode, Needs: record.Needs{Features: b.features},
+	})
 	h := recordingHost{taskspec.NewFiles(b.checker.Blobs), map[string]*bytes.Buffer{}, requests}
 	defer h.Close()
 	s, errSpec := h.Spec(taskspec.Task{Job: job, Body: body}, b.checker.Params)

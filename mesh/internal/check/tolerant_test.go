@@ -25,7 +25,7 @@ func rounding(seed int) meshtest.Cheat {
 		switch {
 		case c.Op == kernel.GemmF16 || c.Op == kernel.AttentionF16:
 			size = 0x1p-11
-		case spec.Exact && !c.IsMatmul() && !strings.HasPrefix(spec.Name, "attention"):
+		case kernel.BaseVersion.IsExact(c.Op) && !c.IsMatmul() && !strings.HasPrefix(spec.Name, "attention"):
 			return c.Honest()
 		}
 		return errors.Join(c.Honest(), c.Edit(false, func(b []byte) {

@@ -23,6 +23,7 @@
 #define MESH_GEMM_F16 11 // Dst = the result of gemm_fast, for which A and B may be rounded to binary16
 #define MESH_WINOGRAD_INPUT 12 // Dst[36,N,L] = the input transform of Winograd's F(4×4, 3×3) convolution for L tiles of A[M,N,h,w]
 #define MESH_WINOGRAD_OUTPUT 13 // L tiles of Dst[M,N,h',w'] = act(the output transform of A[36,N,L] + C[N])
+#define MESH_GEMM_GGUF_BACK 14 // Dst[M,N] = A[M,K]·B[K,N], the gradient of gemm_gguf's input; A is the output gradient and B the weights
 #define MESH_RMSNORM 16 // Dst[M,N] = (inv·A[M,N])·B[N], inv = 1/sqrt(lanes(A·A)/N + eps) for each row
 #define MESH_LAYERNORM 17 // Dst[M,N] = (inv·(A - mean))·B[N] + C[N], mean = lanes(A)/N, inv = 1/sqrt(lanes((A-mean)²)/N + eps) for each row
 #define MESH_SOFTMAX 18 // Dst[M,N] = e/lanes(e), e = exp(A - m), m the maximum of the row
@@ -76,6 +77,7 @@
 #define MESH_CAUSAL 0x1 // Attention: token i attends only to rows up to its own
 #define MESH_LANES 0x4 // GemmGGUF: always use 32 partial sums, as for M <= FewRows
 #define MESH_CHAIN 0x8 // GemmGGUF: always use a single sum, as for M > FewRows
+#define MESH_ACCUMULATE 0x1 // GemmGGUFBack: add the product to Dst
 
 // Element types.
 #define MESH_TYPE_F32 0

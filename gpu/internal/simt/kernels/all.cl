@@ -14,3 +14,5 @@
 #include "packed_kv.cl"
 #include "choices.cl"
 #include "training.cl"
+#include "attention_back.cl"
+#include "weights_back.cl"

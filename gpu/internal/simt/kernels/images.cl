@@ -105,23 +105,28 @@ KERNEL(conv2d_back_data) {
   dst[i] = canon(sum);
 }
 
-// conv2d_back_filter uses one work-group per filter weight.
+// conv2d_back_filter has one thread per filter weight. It continues the weight's chain over the q[0]-th run of q[1]
+// output positions, which are numbered by image, row and column.
 KERNEL(conv2d_back_filter) {
-  local float s[SIZE];
   axis v = over(&x, 0), h = over(&x, 1);
-  size_t i = get_group_id(0), places = v.out * h.out;
+  size_t i = get_global_id(0), places = v.out * h.out;
   uint groups = max(x.l, 1u), channels = x.k / groups;
-  size_t filter = i / h.taps / v.taps / channels, channel = filter / (x.n / groups) * channels + i / h.taps / v.taps % channels;
+  size_t filter = i / h.taps / v.taps / channels;
+  if (filter >= x.n) return;
+  size_t channel = filter / (x.n / groups) * channels + i / h.taps / v.taps % channels;
   long top = i / h.taps % v.taps * v.dilation - v.pad, left = i % h.taps * h.dilation - h.pad;
-  float part = 0;
-  for (size_t j = get_local_id(0); j < x.m * places; j += SIZE) {
-    size_t image = j / places, place = j % places;
-    long py = place / h.out * v.stride + top, px = place % h.out * h.stride + left;
+  size_t from = (size_t)x.q[0] * x.q[1], image = from / places;
+  long oy = from % places / h.out, ox = from % h.out;
+  float sum = x.q[0] ? dst[i] : 0;
+  for (uint j = 0; j < x.q[1] && image < x.m; j++) {
+    long py = oy * v.stride + top, px = ox * h.stride + left;
     if (py >= 0 && py < v.in && px >= 0 && px < h.in)
-      part = fma(b[(image * x.n + filter) * places + place], a[((image * x.k + channel) * v.in + py) * h.in + px], part);
+      sum = fma(b[(image * x.n + filter) * places + oy * h.out + ox],
+                a[((image * x.k + channel) * v.in + py) * h.in + px], sum);
+    if (++ox == h.out) ox = 0, oy++;
+    if (oy == v.out) oy = 0, image++;
   }
-  part = sum(part, 1, s);
-  if (get_local_id(0) == 0) dst[i] = canon(part);
+  dst[i] = canon(sum);
 }
 
 KERNEL(pool2d) {

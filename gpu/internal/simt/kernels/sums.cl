@@ -32,9 +32,6 @@ static float fold(uint how, float v, uint threads, uint columns, local float *s)
 
 static float group_reduce(uint how, float v, uint columns, local float *s) { return fold(how, v, SIZE, columns, s); }
 
-// sum depends on the size of the work-group, so only kernels that are not exact use it.
-static float sum(float v, uint columns, local float *s) { return group_reduce(SUM, v, columns, s); }
-
 // add_chains adds the sums of consecutive chains to a total in thread order. Only a column's first thread gets the
 // result. A thread without a chain passes +0, which changes nothing because the total is never -0.
 static float add_chains(float total, float chain, uint columns, local float *s) {

@@ -1,58 +1,69 @@
 // This file has the backward and optimizer kernels.
 
+// lane_products returns the lane sum of v[i]·w[i]. Every thread of the work-group must call it.
+static float lane_products(global const float *v, global const float *w, size_t n, local float *s) {
+  uint t = get_local_id(0);
+  float sum = 0;
+  for (size_t i = t; t < LANES && i < n; i += LANES) sum = fma(v[i], w[i], sum);
+  return fold(SUM, sum, LANES, 1, s);
+}
+
 // norm_back computes the input gradients of q[1] rows starting at row q[0], one per work-group. It leaves each
 // row's inverse standard deviation and mean in scratch for norm_back_weights.
 KERNEL(norm_back) {
+  enum { HALF = STAGE / 2 };
   local float s[STAGE];
   size_t row = x.q[0] + get_group_id(0), n = x.n;
+  uint t = get_local_id(0);
   a += row * n;
   c += row * n;
   bool centred = x.op == LAYERNORM_BACK;
   float mean, inv = inv_stddev(a, &x, centred, &mean, s), all = 0, along = 0;
-  for (size_t i = get_local_id(0); i < n; i += SIZE) {
-    float g = b ? c[i] * b[i] : c[i];
-    all += g;
-    along = fma(g, inv * (a[i] - mean), along);
+  for (size_t from = 0; from < n; from += HALF) { // As in lane_sum, all threads load the terms.
+    uint count = min(n - from, (size_t)HALF);
+    for (uint i = t; i < count; i += SIZE) {
+      s[i] = b ? c[from + i] * b[from + i] : c[from + i];
+      s[HALF + i] = inv * (a[from + i] - mean);
+    }
+    barrier(CLK_LOCAL_MEM_FENCE);
+    for (uint i = t; t < LANES && i < count; i += LANES) all += s[i], along = fma(s[i], s[HALF + i], along);
+    barrier(CLK_LOCAL_MEM_FENCE);
   }
-  all = sum(all, 1, s);
-  along = sum(along, 1, s) / n;
-  if (get_local_id(0) == 0) {
+  all = fold(SUM, all, LANES, 1, s);
+  along = fold(SUM, along, LANES, 1, s) / n;
+  if (t == 0) {
     scratch[2 * get_group_id(0)] = inv;
     scratch[2 * get_group_id(0) + 1] = mean;
   }
-  for (size_t i = get_local_id(0); i < n; i += SIZE) {
+  for (size_t i = t; i < n; i += SIZE) {
     float g = b ? c[i] * b[i] : c[i];
     if (centred) g -= all / n;
     dst[row * n + i] = canon(inv * (g - inv * (a[i] - mean) * along));
   }
 }
 
-// norm_back_weights adds to the weight gradients the contributions of the rows that norm_back has just processed,
-// with q[2] columns per work-group.
+// norm_back_weights continues the chains of the weight gradients over the rows that norm_back has just processed.
+// Each thread has one column.
 KERNEL(norm_back_weights) {
-  local float s[SIZE];
-  uint columns = x.q[2], t = get_local_id(0);
-  size_t n = x.n, at = get_group_id(0) * columns + t % columns;
-  float w = 0, v = 0;
-  for (size_t i = t / columns; at < n && i < x.q[1]; i += SIZE / columns) {
-    float g = c[(x.q[0] + i) * n + at];
-    w = fma(g, scratch[2 * i] * (a[(x.q[0] + i) * n + at] - scratch[2 * i + 1]), w);
-    v += g;
-  }
-  w = sum(w, columns, s);
-  v = sum(v, columns, s);
-  if (t >= columns || at >= n) return;
+  size_t n = x.n, at = get_global_id(0);
+  if (at >= n) return;
+  bool centred = x.op == LAYERNORM_BACK;
   dst += x.m * n + at;
-  dst[0] = canon(x.q[0] ? dst[0] + w : w);
-  if (x.op == LAYERNORM_BACK) dst[n] = canon(x.q[0] ? dst[n] + v : v);
+  float w = x.q[0] ? dst[0] : 0, v = x.q[0] && centred ? dst[n] : 0;
+  at += x.q[0] * n;
+  for (uint i = 0; i < x.q[1]; i++, at += n) {
+    w = fma(c[at], scratch[2 * i] * (a[at] - scratch[2 * i + 1]), w);
+    v += c[at];
+  }
+  dst[0] = canon(w);
+  if (centred) dst[n] = canon(v);
 }
 
 KERNEL(softmax_back) {
   local float s[SIZE];
   size_t row = get_group_id(0) * (size_t)x.n;
-  float along = 0;
-  EACH(i) along = fma(a[row + i], b[row + i], along);
-  along = sum(along, 1, s);
+  float along = lane_products(a + row, b + row, x.n, s);
+  barrier(CLK_GLOBAL_MEM_FENCE); // Dst may be A or B.
   EACH(i) dst[row + i] = canon(a[row + i] * (b[row + i] - along));
 }
 

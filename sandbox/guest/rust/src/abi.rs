@@ -20,6 +20,7 @@ pub const CONV2D_BACK_FILTER: u16 = 10; // Dst[N,K/L,kh,kw] = the gradient of co
 pub const GEMM_F16: u16 = 11; // Dst = the result of gemm_fast, for which A and B may be rounded to binary16
 pub const WINOGRAD_INPUT: u16 = 12; // Dst[36,N,L] = the input transform of Winograd's F(4×4, 3×3) convolution for L tiles of A[M,N,h,w]
 pub const WINOGRAD_OUTPUT: u16 = 13; // L tiles of Dst[M,N,h',w'] = act(the output transform of A[36,N,L] + C[N])
+pub const GEMM_GGUF_BACK: u16 = 14; // Dst[M,N] = A[M,K]·B[K,N], the gradient of gemm_gguf's input; A is the output gradient and B the weights
 pub const RMSNORM: u16 = 16; // Dst[M,N] = (inv·A[M,N])·B[N], inv = 1/sqrt(lanes(A·A)/N + eps) for each row
 pub const LAYERNORM: u16 = 17; // Dst[M,N] = (inv·(A - mean))·B[N] + C[N], mean = lanes(A)/N, inv = 1/sqrt(lanes((A-mean)²)/N + eps) for each row
 pub const SOFTMAX: u16 = 18; // Dst[M,N] = e/lanes(e), e = exp(A - m), m the maximum of the row
@@ -73,6 +74,7 @@ pub const BACK: u16 = 0x2; // RoPE: inverse rotation, for the backward pass
 pub const CAUSAL: u16 = 0x1; // Attention: token i attends only to rows up to its own
 pub const LANES: u16 = 0x4; // GemmGGUF: always use 32 partial sums, as for M <= FewRows
 pub const CHAIN: u16 = 0x8; // GemmGGUF: always use a single sum, as for M > FewRows
+pub const ACCUMULATE: u16 = 0x1; // GemmGGUFBack: add the product to Dst
 
 // Element types.
 pub const TYPE_F32: u8 = 0;

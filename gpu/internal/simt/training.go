@@ -1,0 +1,38 @@
+package simt
+
+// maxChain limits the terms that one thread adds to a chain in one launch, so that the launch stays short. The next
+// launch continues the chain.
+const maxChain = 1 << 16
+
+// gemmWeightsBack launches one work-group for each tile of Dst, in which a thread has 8 × 8 elements.
+func (p *Plan) gemmWeightsBack() {
+	c := &p.c
+	p.run("gemm_gguf_back", p.tiles(ceilDiv(uint64(c.M), 2), ceilDiv(uint64(c.N), 2)), uint32(c.B.Type.Format().Bytes))
+}
+
+func (p *Plan) normBack() {
+	m := uint64(p.c.M)
+	batch := min(m, maxChain)
+	p.needScratch(8 * batch)
+	for from := uint64(0); from < m; from += batch {
+		rows := min(batch, m-from)
+		p.run("norm_back", rows, uint32(from), uint32(rows))
+		p.threads("norm_back_weights", uint64(p.c.N), uint32(from), uint32(rows))
+	}
+}
+
+// attentionBack processes the (head, token) pairs in batches whose softmax weights fit in scratch memory.
+func (p *Plan) attentionBack() {
+	c := &p.c
+	rows, pairs := uint64(c.Params[1]), uint64(c.M)*uint64(c.N)
+	perKVHead := pairs / uint64(c.L)
+	batch := min(batchSize(pairs, 8*rows), maxChain)
+	p.needScratch(8 * rows * batch)
+	for from := uint64(0); from < pairs; from += batch {
+		n := min(batch, pairs-from)
+		first, last := from/perKVHead, (from+n-1)/perKVHead
+		q := [...]uint32{uint32(from), uint32(from >> 32), uint32(n), uint32(first), uint32(last - first + 1)}
+		p.run("attention_back", n, q[:]...)
+		p.threads("attention_back_cache", (last-first+1)*rows*uint64(c.K), q[:]...)
+	}
+}

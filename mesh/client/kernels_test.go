@@ -1,0 +1,34 @@
+package client_test
+
+import (
+	"testing"
+	"testing/synctest"
+
+	"idlemesh/gpu/kernel"
+	"idlemesh/ledger/record"
+	"idlemesh/mesh/client"
+	"idlemesh/mesh/meshtest"
+)
+
+// A module gets the newer kernels only if it declares that it can use them, and every gateway and keeper has them.
+func TestKernelVersionFollowsTheModuleAndTheLevel(t *testing.T) {
+	const name, plain = kernel.VersionVariable, "\x00asm\x01\x00\x00\x00"
+	declaring := append([]byte(plain+"\x00"), 1+byte(len(name)), byte(len(name))) // a custom section
+	declaring = append(declaring, name...)
+	for _, level := range []record.Level{record.LevelCommerce, record.LevelKernels} {
+		synctest.Test(t, func(t *testing.T) {
+			cl := meshtest.NewLayout(t, meshtest.Layout{Keepers: 1, Gateways: 1, Level: level}, &meshtest.Node{}).
+				FundedClient()
+			for declares, module := range map[bool][]byte{false: []byte(plain), true: declaring} {
+				s, err := cl.Prepare(t.Context(), client.Request{Module: module, MaxPrice: meshtest.Price})
+				if err != nil {
+					t.Fatal(err)
+				}
+				got := s.Job.Value.Requires()&record.FeatureKernels6 != 0
+				if want := declares && level >= record.LevelKernels; got != want {
+					t.Errorf("level %d, declared %v: the job requires version 6: %v", level, declares, got)
+				}
+			}
+		})
+	}
+}
