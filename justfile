@@ -94,6 +94,10 @@ oclgrind:
 exact:
     .ci/exact logits migration neon
 
+# Fine-tune a published model for twenty steps on AVX2 and on OpenCL, and compare the adapters
+exact-training:
+    .ci/exact adapter
+
 # Run the NEON kernels and a job under qemu
 arm64:
     .ci/arm64 full

@@ -138,7 +138,8 @@ func FitModel(ctx context.Context, cl *client.Client, r *client.Request) error {
 		return term.Usage("use complete files in the formats that docs/reference/models.md lists",
 			"submit: %s", term.Clean(err.Error()))
 	}
-	return fit(ctx, cl, r, need, "the model and its KV cache", "fewer -steps, a smaller quantisation")
+	what, remedy := preflight.Explain(r)
+	return fit(ctx, cl, r, need, what, remedy+", a smaller quantisation")
 }
 
 // Fit is like FitModel, and also covers an ONNX job that CheckONNX has accepted.

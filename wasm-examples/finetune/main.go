@@ -47,7 +47,7 @@ func step() bool {
 		return false
 	}
 	check(err)
-	current.Release(guest.Device{}.Free)
+	check(current.Clear())
 	return true
 }
 
@@ -64,6 +64,7 @@ func start() (*session, error) {
 		fmt.Fprintf(os.Stderr, "finetune: %v; use -h to list the flags\n", err)
 		os.Exit(2)
 	}
+	o.Kernels = guest.KernelVersion()
 	guest.Progress(0, 0, "loading the model")
 	var files []*os.File
 	defer func() {

@@ -128,6 +128,7 @@ func (l *session) finish() error {
 
 // start creates a trainer, from the checkpoint input if there is one.
 func start(device guest.Device, p trainer.Plan, steps int) (*session, error) {
+	guest.KernelVersion() // The call asks for version 6 of the kernels, in which the backward pass is exact on GPUs.
 	text, err := os.ReadFile("/in/text")
 	if err != nil {
 		return nil, fmt.Errorf("%w: submit it with --input text=FILE", err)

@@ -31,7 +31,7 @@ const input = "model"
 func Prepare(r *client.Request) (uint64, error) {
 	set := flag.NewFlagSet("", flag.ContinueOnError)
 	set.SetOutput(io.Discard)
-	if bytes.Contains(r.Module, []byte(finetune.Signature)) {
+	if isFinetune(r) {
 		return prepareFinetune(r, set)
 	}
 	options, err := llm.ParseOptions(set, r.Args)
@@ -62,6 +62,24 @@ func Prepare(r *client.Request) (uint64, error) {
 	return dev.rounded(), nil
 }
 
+// reader1 is the finetune.Signature of older modules. They accept the same inputs, but allocate other buffers.
+const reader1 = "finetune, reader 1 of models and datasets"
+
+func isFinetune(r *client.Request) bool {
+	return bytes.Contains(r.Module, []byte(finetune.Signature)) || bytes.Contains(r.Module, []byte(reader1))
+}
+
+// Explain says what needs the memory that Prepare has returned, and which arguments would lower it.
+func Explain(r *client.Request) (what, remedy string) {
+	if !isFinetune(r) {
+		return "the model and its KV cache", "fewer -steps"
+	}
+	set := flag.NewFlagSet("", flag.ContinueOnError)
+	set.SetOutput(io.Discard)
+	options, _ := finetune.ParseOptions(set, r.Args) // Prepare returns no memory for invalid arguments.
+	return "the model and its activations", options.Remedy()
+}
+
 // prepareFinetune also checks the dataset.
 func prepareFinetune(r *client.Request, set *flag.FlagSet) (uint64, error) {
 	options, err := finetune.ParseOptions(set, r.Args)
@@ -75,7 +93,7 @@ func prepareFinetune(r *client.Request, set *flag.FlagSet) (uint64, error) {
 	}
 	var dev countingDevice
 	unreadable := false
-	_, err = finetune.Load(&dev, func(path string) (f *io.SectionReader, err error) {
+	run, err := finetune.Load(&dev, func(path string) (f *io.SectionReader, err error) {
 		name := strings.TrimPrefix(path, finetune.InputDir)
 		if strings.HasPrefix(name, input) {
 			return in.part(name)
@@ -89,6 +107,10 @@ func prepareFinetune(r *client.Request, set *flag.FlagSet) (uint64, error) {
 	}, options)
 	if unreadable {
 		return 0, nil
+	}
+	if err == nil && bytes.Contains(r.Module, []byte(reader1)) {
+		now, older := run.ScratchBytes()
+		dev.bytes += older - now
 	}
 	return dev.rounded(), err
 }

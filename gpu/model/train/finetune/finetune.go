@@ -1,7 +1,7 @@
 // Package finetune trains a LoRA adapter for a pretrained language model on a dataset.
 //
-// A run depends only on its inputs and options, so on CPUs it always produces the same adapter. A Run is not safe for
-// concurrent use.
+// A run depends only on its inputs and options, so it produces the same adapter on every exact device. A Run is not
+// safe for concurrent use.
 package finetune
 
 import (
@@ -117,6 +117,13 @@ func (r *Run) Validate() error {
 
 // Release passes the device buffers that hold nothing between steps to free, which keeps a snapshot small.
 func (r *Run) Release(free func(kernel.Buffer)) { r.net.Release(free) }
+
+// Clear zeroes those buffers instead, so that the next step allocates nothing. A snapshot omits memory that is zero.
+func (r *Run) Clear() error { return r.net.Clear() }
+
+// ScratchBytes returns the size of those buffers, and a bound for their size in a module that says "reader 1" in its
+// Signature.
+func (r *Run) ScratchBytes() (now, reader1 uint64) { return r.net.ScratchBytes() }
 
 // An Output is a file that a run produces.
 type Output struct {

@@ -56,8 +56,10 @@ func train(t *testing.T, inputs map[string]string, release bool) (*finetune.Run,
 	check(err)
 	check(r.Validate())
 	for range 20 {
-		if release {
+		if release && len(r.Steps)%2 == 0 {
 			r.Release(func(b kernel.Buffer) { check(dev.Free(b)) })
+		} else if release {
+			check(r.Clear())
 		}
 		_, err := r.Step()
 		check(err)
@@ -84,7 +86,7 @@ func TestValidationLossFallsAndReleaseChangesNothing(t *testing.T) {
 		t.Errorf("%d FLOP in the first step, and the history:\n%s", r.Steps[0].FLOP, want["losses.csv"])
 	}
 	if _, got := train(t, inputs, true); !maps.Equal(got, want) {
-		t.Error("releasing the activations between steps changes the outputs")
+		t.Error("releasing or clearing the activations between steps changes the outputs")
 	}
 }
 

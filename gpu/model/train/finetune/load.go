@@ -34,8 +34,10 @@ func Load(dev llm.InputDevice, open llm.Opener, o Options) (r *Run, err error) {
 	if err != nil {
 		return nil, err
 	}
-	base := transformer.Base{Device: dev, Path: InputDir + "model", File: file}
-	if r.net, err = transformer.Adapt(base, o.Length, o.Batch, o.LoRA); err != nil {
+	base := transformer.Base{Device: dev, Path: InputDir + "model", File: file, Kernels: o.Kernels}
+	if r.net, err = transformer.Adapt(base, o.Length, o.Batch, o.LoRA); errors.Is(err, transformer.ErrMemory) {
+		return nil, fmt.Errorf("%w; use %s", err, o.Remedy())
+	} else if err != nil {
 		return nil, err
 	}
 	r.tokenizer, err = tokenizer.FromGGUF(file, r.net.Vocab)

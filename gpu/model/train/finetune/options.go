@@ -11,8 +11,8 @@ import (
 
 // Signature is a marker string that meshctl looks for in a module's binary. It identifies a module that parses
 // Options and passes its inputs to Load, so meshctl can validate both before uploading the model. The string must
-// change whenever Options or Load changes what it accepts.
-const Signature = "finetune, reader 1 of models and datasets"
+// change whenever Options or Load changes what it accepts or allocates.
+const Signature = "finetune, reader 2 of models and datasets"
 
 // Options are the command-line arguments of the finetune module.
 type Options struct {
@@ -21,6 +21,8 @@ type Options struct {
 	Rate                 float64
 	Holdout              float64 // fraction of the examples for validation
 	LoRA                 transformer.LoRAConfig
+	// Kernels is the version of the kernel table that the device accepts. No flag sets it.
+	Kernels kernel.Version
 }
 
 // ParseOptions defines the flags of the finetune module in the given flag set, and parses args.
@@ -47,4 +49,12 @@ func ParseOptions(set *flag.FlagSet, args []string) (o Options, err error) {
 		err = errors.New("-rate must be at least 0, and -alpha above 0")
 	}
 	return o, err
+}
+
+// Remedy names the flags that would lower the device memory of a run.
+func (o Options) Remedy() string {
+	if o.Batch > 1 && o.Length < transformer.PassTokens {
+		return "-batch 1 or a smaller -length"
+	}
+	return "a smaller -length"
 }

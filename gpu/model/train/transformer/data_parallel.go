@@ -17,40 +17,38 @@ type DataParallelGroup struct {
 }
 
 // Learn is like Network.Learn, but shards the batch across the group. In each round, every rank processes one
-// sequence. Gradients are added in batch order, so the weights are bit-identical for any group size.
+// pass. Gradients are added in batch order, so the weights are bit-identical for any group size.
 func (t *DataParallelGroup) Learn(n *Network, batch []Sequence, r weights.AdamW) (float64, error) {
 	grads, size := n.params.Gradients()
-	count, err := n.load(batch)
+	passes, count, err := n.load(batch)
 	if err == nil && t.total == (kernel.Operand{}) {
 		t.total.Buffer, err = n.dev.Alloc(4 * uint64(size))
 	}
 	if err != nil {
 		return 0, err
 	}
-	zero := func(o kernel.Operand, size uint32) { n.record(kernel.Command{Op: kernel.Fill, M: 1, N: size, Dst: o}) }
-	losses := at(n.losses, uint64(4*n.length))
-	zero(losses, uint32(len(batch)))
-	for first := 0; first < len(batch); first += max(t.Size, 1) {
+	losses := at(n.losses, 0)
+	n.zero(losses, 1, len(passes))
+	for first := 0; first < len(passes); first += max(t.Size, 1) {
 		// Only rank 0 keeps the gradient total from earlier rounds. The other ranks clear their copies, so that the
 		// all-reduce includes that total exactly once.
 		if first == 0 || t.Rank > 0 {
-			zero(t.total, size)
+			n.zero(t.total, 1, int(size))
 		}
-		if i := first + t.Rank; i < len(batch) {
-			n.forward(i, len(batch[i].Tokens))
-			n.backward(i, len(batch[i].Tokens), 1/float64(count))
-			n.addTo(t.total, grads, size)
-			zero(grads, size)
+		if i := first + t.Rank; i < len(passes) {
+			n.run(&passes[i], 1/float64(count))
+			n.addTo(t.total, grads, 1, int(size))
+			n.zero(grads, 1, int(size))
 		}
 		if err := t.allReduce(n, t.total, size); err != nil {
 			return 0, err
 		}
 	}
-	if err := t.allReduce(n, losses, uint32(len(batch))); err != nil {
+	if err := t.allReduce(n, losses, uint32(len(passes))); err != nil {
 		return 0, err
 	}
-	n.addTo(grads, t.total, size)
-	return n.optimizerStep(batch, count, r)
+	n.addTo(grads, t.total, 1, int(size))
+	return n.optimizerStep(len(passes), count, r)
 }
 
 // allReduce sums a range of values element-wise across the devices of the group. The range starts at operand o and

@@ -28,6 +28,8 @@ type Base struct {
 	Device llm.InputDevice
 	Path   string // for a split model, the path of its first part
 	File   *gguf.File
+	// Kernels is the version of the kernel table that the device accepts. It affects the speed, but not the results.
+	Kernels kernel.Version
 }
 
 // Adapt returns a network that trains a LoRA adapter on every projection of a frozen base model. The base weights stay
@@ -40,7 +42,7 @@ func Adapt(b Base, length, batch int, lora LoRAConfig) (*Network, error) {
 	if lora.Rank <= 0 || lora.Rank > min(c.Dim, c.Hidden) {
 		return nil, fmt.Errorf("invalid LoRA rank %d for a model of width %d", lora.Rank, c.Dim)
 	}
-	n := &Network{Config: c, dev: b.Device, length: length, batch: batch, lora: lora}
+	n := &Network{Config: c, dev: b.Device, kernels: b.Kernels, length: length, batch: batch, lora: lora}
 	if n.ropeFactors, err = llm.RoPEFactors(b.File, c); err != nil {
 		return nil, err
 	}
@@ -55,7 +57,7 @@ func Adapt(b Base, length, batch int, lora LoRAConfig) (*Network, error) {
 	if err := n.attachLoRA(); err != nil {
 		return nil, err
 	}
-	return n, n.allocateScratch(length)
+	return n, n.allocateScratch(n.capacity())
 }
 
 // loader returns a loader that maps each part of the model up to the end of its last tensor.
@@ -104,15 +106,17 @@ func (n *Network) attachLoRA() error {
 		return err
 	}
 	n.params = set
+	count := 0
 	n.eachMatrix(func(name string, w *matrix) {
 		w.loraA, w.loraB = set.Find(name+".weight.lora_a"), set.Find(name+".weight.lora_b")
+		w.index, count = count%projections, count+1
 	})
-	numbers := make([]int32, maxTileRows)
+	numbers := make([]int32, kernel.ChainLength)
 	for i := range numbers {
 		numbers[i] = int32(i)
 	}
 	alloc := tensor.Allocator{Device: n.dev}
-	rows := alloc.New(maxTileRows, 1).As(kernel.I32)
+	rows := alloc.New(kernel.ChainLength, 1).As(kernel.I32)
 	if n.rowNumbers = rows.Operand; alloc.Err != nil {
 		return alloc.Err
 	}

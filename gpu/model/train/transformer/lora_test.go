@@ -4,22 +4,25 @@ import (
 	"bytes"
 	"math"
 	"math/rand/v2"
+	"slices"
 	"testing"
 
 	"idlemesh/gpu/kernel"
 	"idlemesh/gpu/model/gguf"
-	"idlemesh/gpu/model/llm"
 	"idlemesh/gpu/model/modeltest"
-	"idlemesh/gpu/model/train/weights"
 )
 
-func adapt(t *testing.T, dev llm.InputDevice, file []byte, length int) *Network {
+func adapt(t *testing.T, file []byte, v kernel.Version, length, batch int) *Network {
 	t.Helper()
 	f, err := gguf.Read(bytes.NewReader(file), int64(len(file)))
 	if err != nil {
 		t.Fatal(err)
 	}
-	n, err := Adapt(Base{Device: dev, File: f}, length, 2, LoRAConfig{Rank: 2, Alpha: 4, Seed: 1})
+	n, err := Adapt(Base{Device: modeltest.NewDevice(t, file), File: f, Kernels: v}, length, batch,
+		LoRAConfig{Rank: 2, Alpha: 4, Seed: 1})
+	if err == nil {
+		err = n.params.Init(3, 0.5, 0.01) // While B is zero, A has no gradient.
+	}
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -54,87 +57,94 @@ func dequantized(t *testing.T, file []byte) []byte {
 	return b.Bytes()
 }
 
-// TestQuantizedBaseGivesTheSameGradient compares with the same weights in F32. The vocabulary spans three tiles, and
+// TestQuantizedBaseGivesTheSameGradient compares with the same weights in F32. The vocabulary spans several chains, and
 // the first tokens are a prompt. Quantised weights round the activations to 8 bits, which explains their tolerance.
 func TestQuantizedBaseGivesTheSameGradient(t *testing.T) {
 	seqs := batch(rand.New(rand.NewPCG(1, 2)), 1, 12)
 	seqs[0].Next[0], seqs[0].Next[1], seqs[0].Next[11] = -1, -1, 2400
 	gradient := func(file []byte) []float32 {
-		n := adapt(t, modeltest.NewDevice(t, file), file, 12)
-		if _, err := n.load(seqs); err != nil {
-			t.Fatal(err)
-		}
-		n.forward(0, 12)
-		n.backward(0, 12, 1)
-		if err := n.submit(); err != nil {
-			t.Fatal(err)
-		}
-		grads, size := n.params.Gradients()
-		return numbers(t, n, grads, uint64(size))
+		return gradientOf(t, adapt(t, file, kernel.LatestVersion, 12, 2), seqs)
 	}
 	for typ, tolerance := range map[gguf.Type]float64{gguf.F16: 1e-4, gguf.BF16: 1e-4, gguf.Q8: 0.05, gguf.Q4K: 0.05} {
 		m := modeltest.Small("qwen3", typ)
 		m.Vocab = 2500
 		file := written(t, m)
-		got, difference, norm := gradient(file), 0.0, 0.0
-		for i, want := range gradient(dequantized(t, file)) {
-			difference, norm = math.Hypot(difference, float64(got[i]-want)), math.Hypot(norm, float64(want))
-		}
-		if !(difference/norm < tolerance) {
-			t.Errorf("%v: the gradients differ by %.2g of their norm", typ, difference/norm)
+		if d := distance(gradient(file), gradient(dequantized(t, file))); !(d < tolerance) {
+			t.Errorf("%v: the gradients differ by %.2g of their norm", typ, d)
 		}
 	}
 }
 
-// A dryDevice checks commands against the limits of a device and adds up allocations, but computes nothing.
-type dryDevice struct{ allocated uint64 }
-
-func (d *dryDevice) Alloc(size uint64) (kernel.Buffer, error) {
-	d.allocated += size
-	return kernel.Buffer(d.allocated / 4), nil
+// distance returns the norm of the difference between two vectors, relative to the norm of want.
+func distance(got, want []float32) float64 {
+	difference, norm := 0.0, 0.0
+	for i := range want {
+		difference, norm = math.Hypot(difference, float64(got[i]-want[i])), math.Hypot(norm, float64(want[i]))
+	}
+	return difference / norm
 }
 
-func (*dryDevice) FromInput(string, uint64, uint64) (kernel.Buffer, error) {
-	return math.MaxUint32, nil
-}
-func (*dryDevice) Write(kernel.Buffer, uint64, []byte) error { return nil }
-func (*dryDevice) Read(kernel.Buffer, uint64, []byte) error  { return nil }
-
-func (*dryDevice) Submit(cmds []kernel.Command) (kernel.Event, error) {
-	checker := kernel.Checker{Size: func(kernel.Buffer) uint64 { return math.MaxInt64 }}
-	_, _, err := checker.List(cmds, kernel.Reference{})
-	return 0, err
+func ofLengths(lengths ...int) (all []Sequence) {
+	r := rand.New(rand.NewPCG(1, 2))
+	for _, length := range lengths {
+		all = append(all, batch(r, 1, length)...)
+	}
+	return all
 }
 
-// TestLlama3FitsTheDeviceLimits records a step on 1,024 tokens with the shapes of Llama 3 8B in Q4_K.
-func TestLlama3FitsTheDeviceLimits(t *testing.T) {
-	const dim, hidden, vocab, length = 4096, 14336, 128256, 1024
-	small := written(t, modeltest.Small("llama", gguf.Q4K))
-	f, err := gguf.Read(bytes.NewReader(small), int64(len(small)))
-	if err != nil {
+func TestKernelVersionAndRecomputationChangeNoBit(t *testing.T) {
+	seqs := ofLengths(3, 9, 8)
+	for _, typ := range []gguf.Type{gguf.BF16, gguf.Q4K} {
+		m := modeltest.Small("qwen3", typ)
+		m.Layers = 3
+		file := written(t, m)
+		want := gradientOf(t, adapt(t, file, kernel.LatestVersion, 9, 3), seqs)
+		if !slices.Equal(gradientOf(t, adapt(t, file, kernel.BaseVersion, 9, 3), seqs), want) {
+			t.Errorf("%v: the older kernels give other gradients", typ)
+		}
+		n := adapt(t, file, kernel.LatestVersion, 9, 3)
+		n.Release(func(kernel.Buffer) {})
+		n.scratch.budget = 1
+		if !slices.Equal(gradientOf(t, n, seqs), want) || n.scratch.shared != 3 {
+			t.Errorf("%v: recomputing %d layers gives other gradients", typ, n.scratch.shared-1)
+		}
+	}
+}
+
+// The lengths give one pass with a padded bucket, and another with four buckets.
+func TestBatchGivesTheSumOfItsSequences(t *testing.T) {
+	file, seqs := base(t, "qwen3"), ofLengths(5, 270, 300, 200, 290, 100, 1)
+	seqs[6].Next[0] = -1
+	together, apart := adapt(t, file, 0, 300, len(seqs)), adapt(t, file, 0, 300, 1)
+	passes, count, err := together.load(seqs)
+	if err != nil || len(passes) != 2 || passes[0].buckets[0].sequences != 3 || len(passes[1].buckets) != 4 {
+		t.Fatalf("the passes are %+v, %v", passes, err)
+	}
+	for i := range seqs {
+		passes, _, err := apart.load(seqs[i : i+1])
+		if err == nil {
+			err = apart.runAll(passes, 1/float64(count))
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	grads, size := apart.params.Gradients()
+	if d := distance(gradientOf(t, together, seqs), numbers(t, apart, grads, uint64(size))); !(d < 1e-5) {
+		t.Errorf("the gradients differ by %.2g of their norm", d)
+	}
+}
+
+func TestClearLeavesOnlyZeros(t *testing.T) {
+	n := adapt(t, base(t, "qwen3"), 0, 12, 2)
+	gradientOf(t, n, ofLengths(12, 11))
+	gradientOf(t, n, ofLengths(3))
+	if err := n.Clear(); err != nil {
 		t.Fatal(err)
 	}
-	for key, n := range map[string]int64{
-		"embedding_length": dim, "feed_forward_length": hidden, "attention.head_count": 32,
-		"attention.head_count_kv": 1, "attention.key_length": 128,
-	} {
-		f.Values["llama."+key] = n
-	}
-	for name, x := range f.Tensors {
-		for i, d := range x.Shape {
-			x.Shape[i] = map[uint64]uint64{128: 128, 256: dim, 512: hidden}[d]
+	for i, r := range n.scratch.regions {
+		if slices.ContainsFunc(numbers(t, n, at(r.buffer, 0), r.words), func(v float32) bool { return v != 0 }) {
+			t.Errorf("region %d is not zero", i)
 		}
-		if name == "token_embd.weight" || name == "output.weight" {
-			x.Shape[1] = vocab
-		}
-	}
-	var dev dryDevice
-	n, err := Adapt(Base{Device: &dev, File: f}, length, 1, LoRAConfig{Rank: 8, Alpha: 16})
-	if err == nil {
-		_, err = n.Learn([]Sequence{{make([]int32, length), make([]int32, length)}}, weights.AdamW{})
-	}
-	// The embedding alone would take 2 GB in float32.
-	if err != nil || dev.allocated > 1600<<20 {
-		t.Errorf("%d MiB allocated, %v", dev.allocated>>20, err)
 	}
 }

@@ -1,14 +1,14 @@
 // Package transformer trains Llama-style language models on a device.
 //
-// The forward pass, backward pass and AdamW all run as kernels. The sequences of a batch run one after another with
-// gradient accumulation, so activation memory is that of one sequence. A Network is not safe for concurrent use.
+// The forward pass, backward pass and AdamW all run as kernels. A batch runs in passes with gradient accumulation, and
+// layers are recomputed if their activations exceed a fixed budget. The commands depend only on the model and the
+// batch, so results and costs are the same on every device. A Network is not safe for concurrent use.
 package transformer
 
 import (
 	"encoding/binary"
 	"fmt"
 	"math"
-	"slices"
 
 	"idlemesh/gpu/kernel"
 	"idlemesh/gpu/model/internal/tensor"
@@ -24,50 +24,66 @@ type Network struct {
 	// Work is the total cost of the commands submitted so far.
 	Work kernel.Cost
 
-	dev                     kernel.Device
-	length, batch           int
-	params                  *weights.Set
-	embedding, norm         weights.Weight
-	lmHead                  matrix
-	layers                  []layer
-	ids, losses, ropeFreqs  kernel.Buffer
-	last, final, logits     kernel.Operand // final hidden state, its norm and the logits of the current sequence
-	grad                    gradients
-	lora                    LoRAConfig     // zero unless an adapter is being trained
-	ropeFactors             []float32      // optional divisors of the RoPE frequencies
-	dequantized, rowNumbers kernel.Operand // one tile of a frozen weight in float32, and the numbers of its rows
-	scratch                 scratch
-	firstTarget             []int // position of the first target in each sequence of the batch
-	cmds                    []kernel.Command
+	dev                        kernel.Device
+	kernels                    kernel.Version
+	length, batch              int
+	params                     *weights.Set
+	embedding, norm            weights.Weight
+	lmHead                     matrix
+	layers                     []layer
+	indices, losses, ropeFreqs kernel.Buffer
+	lora                       LoRAConfig // zero unless an adapter is being trained
+	ropeFactors                []float32  // optional divisors of the RoPE frequencies
+	rowNumbers                 kernel.Operand
+	temporaries
+	grad    gradients
+	scratch scratch
+	maxFLOP uint64 // limit of one command; tests lower it
+	cmds    []kernel.Command
 }
 
-// A layer holds the weights of a transformer block and its activations for the current sequence.
+// A layer holds the weights of a transformer block and its activations for the current pass.
 type layer struct {
 	normAtt, normFFN           weights.Weight
 	normQ, normK               weights.Weight // optional RMSNorm of each query and key head
 	q, k, v, o, gate, up, down matrix
+	in                         kernel.Operand
 	activations
 }
 
-// activations holds the results of the forward pass that the backward pass needs.
+// projections is the number of matrices in a layer.
+const projections = 7
+
+// activations holds the results of the forward pass that the backward pass needs, and that are expensive to recompute.
 type activations struct {
-	in, normed, qkv, attended           kernel.Operand
-	afterAttn, ffnNormed, g, u, product kernel.Operand
-	rawQ, rawK                          kernel.Operand // queries and keys before the QK norm
+	qkv, attended, afterAttn, g, u kernel.Operand
+	rawQ, rawK                     kernel.Operand // queries and keys before the QK norm
+	lowRank                        [projections]kernel.Operand
+}
+
+// temporaries holds the tensors that belong to no layer.
+type temporaries struct {
+	normed, product                 kernel.Operand // results of the most recent RMSNorm and SwiGLU
+	last, scored, logits, rowLosses kernel.Operand // the final hidden state, and what the head makes of it
+	reordered, reorderedHeads       kernel.Operand // attention's operands on their way to or from a bucket's order
+	chunk                           kernel.Operand // the operand of one part of attention's backward pass
+	dequantized                     kernel.Operand // one tile of a frozen weight in float32
 }
 
 // gradients holds the gradients of activations during the backward pass.
-type gradients struct{ x, normed, norm, qkv, attended, product, gates, rawQ, rawK, lowRank kernel.Operand }
+type gradients struct{ x, normed, norm, qkv, attended, product, gates, rawQ, rawK, lowRank, chunk kernel.Operand }
 
 // A matrix is a linear projection whose weight has the shape out × in.
 type matrix struct {
 	weights.Weight
 	out, in uint32
 	bias    kernel.Operand // frozen
-	// An optional LoRA adapter projects the input through loraA to lowRank, and back through loraB.
+	// An optional LoRA adapter projects the input through loraA to the layer's lowRank[index], and back through loraB.
 	loraA, loraB weights.Weight
-	lowRank      kernel.Operand
+	index        int
 }
+
+func (w *matrix) adapted() bool { return w.loraA.Value != kernel.Operand{} }
 
 // New returns a network with random weights and tied embeddings. The batch parameter is the maximum number of
 // sequences in a batch, and length is the maximum number of tokens in a sequence.
@@ -89,7 +105,7 @@ func (n *Network) buildTrainable() error {
 	if err := n.build(func(name string, _ ...int) weights.Weight { return n.params.Find(name) }); err != nil {
 		return err
 	}
-	return n.allocateScratch(n.length)
+	return n.allocateScratch(n.capacity())
 }
 
 // tensorsOf lists the trainable tensors of a model under their GGUF names.
@@ -116,6 +132,7 @@ func tensorsOf(c llm.Config) []weights.Tensor {
 
 // build looks up each layer's weights by name and GGUF shape with the callback, and allocates everything else.
 func (n *Network) build(find func(name string, shape ...int) weights.Weight) error {
+	n.maxFLOP = kernel.MaxFLOP
 	dim, heads, kvDim := n.Dim, n.Heads*n.Head, n.KVHeads*n.Head
 	take := func(name string, in, out int) matrix {
 		return matrix{Weight: find(name+".weight", in, out), out: uint32(out), in: uint32(in)}
@@ -143,6 +160,7 @@ func (n *Network) build(find func(name string, shape ...int) weights.Weight) err
 	}
 	alloc := tensor.Allocator{Device: n.dev}
 	n.ropeFreqs = alloc.Vector(freqs).Buffer
+	n.indices, n.losses = alloc.New(indicesPerToken*n.length, n.batch).Buffer, alloc.New(n.batch, 1).Buffer
 	return alloc.Err
 }
 
@@ -161,76 +179,53 @@ func (s Sequence) Targets() (count int) {
 
 // Learn takes one optimizer step on a batch. It returns the mean loss before the step, in nats per token.
 func (n *Network) Learn(batch []Sequence, r weights.AdamW) (float64, error) {
-	count, err := n.load(batch)
+	passes, count, err := n.load(batch)
+	if err == nil {
+		err = n.runAll(passes, 1/float64(count))
+	}
 	if err != nil {
 		return 0, err
 	}
-	for i, s := range batch {
-		n.forward(i, len(s.Tokens))
-		n.backward(i, len(s.Tokens), 1/float64(count))
+	return n.optimizerStep(len(passes), count, r)
+}
+
+// runAll submits passes, which accumulate gradients unless lossScale is zero.
+func (n *Network) runAll(passes []pass, lossScale float64) error {
+	for i := range passes {
+		n.run(&passes[i], lossScale)
 		if err := n.submit(); err != nil {
-			return 0, err
+			return err
 		}
 	}
-	return n.optimizerStep(batch, count, r)
+	return nil
 }
 
 // optimizerStep applies the accumulated gradients and returns the mean loss.
-func (n *Network) optimizerStep(batch []Sequence, count int, r weights.AdamW) (float64, error) {
+func (n *Network) optimizerStep(passes, count int, r weights.AdamW) (float64, error) {
 	n.Steps++
 	n.cmds = append(n.cmds, n.params.Step(n.Steps, r)...)
 	if err := n.submit(); err != nil {
 		return 0, err
 	}
-	return n.loss(batch, count)
+	return n.loss(passes, count)
 }
 
 // Loss returns the mean loss of a batch, in nats per token.
 func (n *Network) Loss(batch []Sequence) (float64, error) {
-	count, err := n.load(batch)
+	passes, count, err := n.load(batch)
+	if err == nil {
+		err = n.runAll(passes, 0)
+	}
 	if err != nil {
 		return 0, err
 	}
-	for i, s := range batch {
-		n.forward(i, len(s.Tokens))
-	}
-	if err := n.submit(); err != nil {
-		return 0, err
-	}
-	return n.loss(batch, count)
+	return n.loss(len(passes), count)
 }
 
-// load writes the batch to the device and returns the number of tokens that count towards the loss.
-func (n *Network) load(batch []Sequence) (count int, err error) {
-	if len(batch) == 0 || len(batch) > n.batch {
-		return 0, fmt.Errorf("the batch has %d sequences, want 1 to %d", len(batch), n.batch)
-	}
-	ids, longest := make([]int32, 2*n.length*len(batch)), 0
-	n.firstTarget = n.firstTarget[:0]
-	for i, s := range batch {
-		if len(s.Tokens) == 0 || len(s.Tokens) > n.length || len(s.Next) != len(s.Tokens) {
-			return 0, fmt.Errorf("a sequence has %d tokens and %d targets, want 1 to %d of each",
-				len(s.Tokens), len(s.Next), n.length)
-		}
-		copy(ids[2*i*n.length:], s.Tokens)
-		copy(ids[(2*i+1)*n.length:], s.Next)
-		n.firstTarget = append(n.firstTarget, max(0, slices.IndexFunc(s.Next, func(id int32) bool { return id >= 0 })))
-		count, longest = count+s.Targets(), max(longest, len(s.Tokens))
-	}
-	if err := n.allocateScratch(longest); err != nil {
-		return 0, err
-	}
-	p, err := binary.Append(nil, binary.LittleEndian, ids)
-	if err != nil {
-		return 0, err
-	}
-	return max(count, 1), n.dev.Write(n.ids, 0, p)
-}
-
-// loss reads the per-sequence losses and returns their mean per token.
-func (n *Network) loss(batch []Sequence, count int) (float64, error) {
-	p := make([]byte, 4*len(batch))
-	if err := n.dev.Read(n.losses, uint64(4*n.length), p); err != nil {
+// loss reads the loss of each pass and returns their mean per token. It is the only wait of a step.
+func (n *Network) loss(passes, count int) (float64, error) {
+	p := make([]byte, 4*passes)
+	if err := n.dev.Read(n.losses, 0, p); err != nil {
 		return 0, err
 	}
 	sum := 0.0

@@ -116,20 +116,24 @@ func base(t *testing.T, family string) []byte {
 	return b.Bytes()
 }
 
-func checkGradients(t *testing.T, n *Network) {
+// gradientOf accumulates the gradients of a batch's mean loss, and returns all gradients so far.
+func gradientOf(t *testing.T, n *Network, seqs []Sequence) []float32 {
 	t.Helper()
-	seqs := batch(rand.New(rand.NewPCG(1, 2)), 2, 12)
-	count, err := n.load(seqs)
+	passes, count, err := n.load(seqs)
+	if err == nil {
+		err = n.runAll(passes, 1/float64(count))
+	}
 	if err != nil {
 		t.Fatal(err)
 	}
-	for i, s := range seqs {
-		n.forward(i, len(s.Tokens))
-		n.backward(i, len(s.Tokens), 1/float64(count))
-	}
-	if err := n.submit(); err != nil {
-		t.Fatal(err)
-	}
+	grads, size := n.params.Gradients()
+	return numbers(t, n, grads, uint64(size))
+}
+
+func checkGradients(t *testing.T, n *Network) {
+	t.Helper()
+	seqs := batch(rand.New(rand.NewPCG(1, 2)), 2, 12)
+	gradientOf(t, n, seqs)
 	for _, p := range n.params.Tensors {
 		checkGradient(t, n, p, seqs)
 	}

@@ -1,0 +1,142 @@
+package transformer
+
+import (
+	"math"
+
+	"idlemesh/gpu/kernel"
+)
+
+// widths returns the columns of the queries, keys and values of one token.
+func (n *Network) widths() [3]int {
+	return [3]int{n.Heads * n.Head, n.KVHeads * n.Head, n.KVHeads * n.Head}
+}
+
+// splitQKV returns the queries, keys and values of m tokens within o.
+func (n *Network) splitQKV(o kernel.Operand, m int) [3]kernel.Operand {
+	w := n.widths()
+	return [3]kernel.Operand{o, row(o, m, w[0]), row(o, m, w[0]+w[1])}
+}
+
+// storedQKV returns where a layer keeps a bucket's queries, keys and values.
+func (n *Network) storedQKV(l *layer, b *bucket) kernel.Operand {
+	return row(l.qkv, b.firstSlot, (n.Heads+2*n.KVHeads)*n.Head)
+}
+
+// attentionCommand returns a forward or backward command for a bucket, without its operands.
+func (n *Network) attentionCommand(op kernel.Op, b *bucket) kernel.Command {
+	return kernel.Command{
+		Op: op, Flags: kernel.Causal, M: uint32(b.length), N: uint32(b.sequences * n.Heads), K: uint32(n.Head),
+		L: uint32(b.sequences * n.KVHeads), Params: [10]uint32{0, uint32(b.length)},
+	}
+}
+
+// attend computes a bucket's rows of l.attended from the projected queries, keys and values.
+func (n *Network) attend(l *layer, p *pass, b *bucket) {
+	qkv, widths := n.splitQKV(n.storedQKV(l, b), b.slots()), n.widths()
+	c := n.attentionCommand(kernel.Attention, b)
+	c.Dst, c.A, c.B, c.C = l.attended, qkv[0], qkv[1], qkv[2]
+	if !p.alone() {
+		c.Dst = n.reorderedHeads
+		for i, projected := range n.splitQKV(n.reordered, p.rows) {
+			n.gather(qkv[i], projected, b.slotRows, b.slots(), widths[i], p.rows)
+		}
+	}
+	n.applyRoPE(qkv, b, 0)
+	for _, part := range n.splitTokens(nil, c) {
+		first, columns := int(part.Params[0]), b.sequences*widths[0]
+		part.Dst, part.A = row(c.Dst, first, columns), row(c.A, first, columns)
+		n.record(part)
+	}
+	if !p.alone() {
+		n.gather(row(l.attended, b.firstRow, widths[0]), c.Dst, b.rowSlots, b.rows, widths[0], b.slots())
+	}
+}
+
+// attendBackward computes a bucket's rows of grad.qkv from grad.attended.
+func (n *Network) attendBackward(l *layer, p *pass, b *bucket) {
+	c, widths := n.attentionCommand(kernel.AttentionBack, b), n.widths()
+	c.Dst, c.A, c.B = n.grad.qkv, n.storedQKV(l, b), n.grad.attended
+	if !p.alone() {
+		c.Dst, c.B = n.reordered, n.reorderedHeads
+		n.gather(c.B, n.grad.attended, b.gradientRows, b.slots(), widths[0], p.rows+1)
+	}
+	if parts := n.splitTokens(nil, c); len(parts) > 1 {
+		n.attendBackwardInParts(c, parts, b)
+	} else {
+		n.record(c)
+	}
+	grad := n.splitQKV(c.Dst, b.slots())
+	if n.applyRoPE(grad, b, kernel.Back); !p.alone() {
+		for i, to := range n.splitQKV(n.grad.qkv, p.rows) {
+			n.gather(row(to, b.firstRow, widths[i]), grad[i], b.rowSlots, b.rows, widths[i], b.slots())
+		}
+	}
+}
+
+// attendBackwardInParts adds up the parts of the command c. The kernel takes queries, keys and values as one operand,
+// so each part works on a copy.
+func (n *Network) attendBackwardInParts(c kernel.Command, parts []kernel.Command, b *bucket) {
+	in, grad, widths := n.splitQKV(c.A, b.slots()), n.splitQKV(c.Dst, b.slots()), n.widths()
+	copyRows := func(dst, src kernel.Operand, rows, columns int) {
+		n.record(kernel.Command{Op: kernel.Copy, M: uint32(rows), N: uint32(columns), Dst: dst, A: src})
+	}
+	n.zero(grad[1], 2*b.slots(), widths[1])
+	for _, part := range parts {
+		first, queries, seen := int(part.Params[0])*b.sequences, int(part.M)*b.sequences, int(part.Params[1])*b.sequences
+		cache := func(o kernel.Operand, i int) kernel.Operand {
+			return row(row(o, queries, widths[0]), i*seen, widths[1])
+		}
+		copyRows(n.chunk, row(in[0], first, widths[0]), queries, widths[0])
+		for i := range 2 {
+			copyRows(cache(n.chunk, i), in[1+i], seen, widths[1])
+		}
+		part.Dst, part.A, part.B = n.grad.chunk, n.chunk, row(c.B, first, widths[0])
+		n.record(part)
+		copyRows(row(grad[0], first, widths[0]), n.grad.chunk, queries, widths[0])
+		for i := range 2 {
+			n.addTo(grad[1+i], cache(n.grad.chunk, i), seen, widths[1])
+		}
+	}
+}
+
+// splitTokens halves the tokens of a causal attention command until each part is within the cost limit of a command
+// list, and appends the parts to a slice. The caller must set their operands.
+func (n *Network) splitTokens(parts []kernel.Command, c kernel.Command) []kernel.Command {
+	if c.M == 1 || attentionFLOP(c) <= n.maxFLOP {
+		return append(parts, c)
+	}
+	early, late := c, c
+	early.M, early.Params[1] = c.M/2, c.Params[0]+c.M/2
+	late.M, late.Params[0] = c.M-early.M, early.Params[1]
+	return n.splitTokens(n.splitTokens(parts, early), late)
+}
+
+func attentionFLOP(c kernel.Command) uint64 {
+	c.Dst, c.A, c.B = at(1, 0), at(2, 0), at(3, 0)
+	if c.Op == kernel.Attention {
+		c.C = at(4, 0)
+	}
+	// An invalid command has no cost, and the device reports the error.
+	cost, _ := kernel.Check(&c, func(kernel.Buffer) uint64 { return math.MaxInt64 })
+	return cost.FLOP
+}
+
+// splitsAttention reports whether a pass with t slots can have a backward command that must be split.
+func (n *Network) splitsAttention(t int) bool {
+	length := min(t, n.length)
+	worst := bucket{sequences: (t + length - 1) / length, length: length}
+	return attentionFLOP(n.attentionCommand(kernel.AttentionBack, &worst)) > n.maxFLOP
+}
+
+// applyRoPE rotates a bucket's queries and keys. With kernel.Back it applies the inverse rotation, for gradients.
+func (n *Network) applyRoPE(qkv [3]kernel.Operand, b *bucket, flags uint16) {
+	if n.Halves {
+		flags |= kernel.Halves
+	}
+	for i, heads := range [...]int{n.Heads, n.KVHeads} {
+		n.record(kernel.Command{
+			Op: kernel.RoPE, Flags: flags, M: uint32(b.length), N: uint32(b.sequences * heads), K: uint32(n.Head),
+			Dst: qkv[i], A: qkv[i], B: at(n.ropeFreqs, 0),
+		})
+	}
+}
