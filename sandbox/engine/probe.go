@@ -73,6 +73,7 @@ func isValid(device Accelerator, cmds []kernel.Command) bool {
 // digest hashes the run's state after a kernel call. It includes the chain, so that a difference persists even after
 // the memory that held it has been overwritten.
 func (t *tracer) digest(call uint64) error {
+	t.settle()
 	sum, err := hashMemory(t.r.gpu.device, t.r.gpu.device.Save().Buffers)
 	if i := slices.Index(t.again.Probe.Calls, call); i < len(t.answer.Digests) {
 		t.answer.Digests[i] = sha256.Sum256(append(sum, t.pending.Chain[:]...))

@@ -21,6 +21,11 @@ type tracer struct {
 	out io.WriteCloser // nil until the first events are sent
 	buf []byte         // events that have not been sent
 
+	// These samples are on their way from the device, and have yet to enter the chain. Only the first deferredKept belong
+	// to committed steps.
+	deferred     [][]byte
+	deferredKept int
+
 	again       *sandbox.Recompute // nil in an original run
 	events      *trace.Reader
 	info        []byte // data of the last Info event that was read
@@ -79,7 +84,7 @@ func (t *tracer) end() {
 	case t.pastCut():
 		t.r.stop(sandbox.Cancelled, "the trace ends here")
 	case !t.committed.Cut:
-		t.committed = t.pending
+		t.committed, t.deferredKept = t.pending, len(t.deferred)
 	}
 }
 
@@ -90,10 +95,16 @@ func (t *tracer) pastCut() bool {
 
 // fold adds data to the hash chain.
 func (t *tracer) fold(data []byte) {
+	t.settle()
+	t.pending.Chain = extend(t.pending.Chain, data)
+}
+
+func extend(chain [32]byte, data []byte) [32]byte {
 	h := sha256.New()
-	h.Write(t.pending.Chain[:])
+	h.Write(chain[:])
 	h.Write(data)
-	h.Sum(t.pending.Chain[:0])
+	h.Sum(chain[:0])
+	return chain
 }
 
 // record writes an event of the current step. A trace that is full ends, and the run goes on.
@@ -227,6 +238,7 @@ func (t *tracer) save() *trace.State {
 	if t == nil {
 		return nil
 	}
+	t.settle()
 	t.committed.Info = [32]byte{}
 	s := t.committed
 	s.Constrained = s.Constrained || t.r.isConstrained()
@@ -246,6 +258,7 @@ func (t *tracer) finish(res *sandbox.Result) {
 	if t == nil {
 		return
 	}
+	t.settle()
 	t.flush()
 	s := t.committed
 	s.Cut = s.Cut || res.End == sandbox.Cancelled || res.End == sandbox.TimedOut

@@ -2,7 +2,6 @@ package engine
 
 import (
 	"bytes"
-	"encoding/binary"
 	"fmt"
 	"slices"
 
@@ -130,43 +129,6 @@ func (t *tracer) relaxIfInexact(cmds []kernel.Command) {
 	case !t.r.gpu.onCPU() && (t.r.spec.Trace.Inexact || slices.ContainsFunc(cmds, inexact)):
 		t.pending.Tolerant = true
 		t.record(trace.Relax, nil)
-	}
-}
-
-// sample commits to part of the last results of a command list, which depend on most of the work before them.
-func (t *tracer) sample(cmds []kernel.Command) error {
-	var buf [sampleSize]byte
-	for i, left := len(cmds)-1, samplesPerList; i >= max(len(cmds)-sampleWindow, 0) && left > 0; i-- {
-		sizes, types := cmds[i].Layout()
-		n := min(sizes[0], sampleSize)
-		if t.pending.Tolerant {
-			n = min(n, tolerantSize)
-		}
-		if n < minSampled || t.pending.Tolerant && (types[0] != kernel.F32 || t.pending.Samples >= tolerantSamples) {
-			continue
-		}
-		skip := (binary.LittleEndian.Uint64(t.pending.Chain[:]) + t.pending.Steps*n) % (sizes[0] - n + 1) &^ 3
-		if err := t.r.gpu.device.Read(cmds[i].Dst.Buffer, cmds[i].Dst.Offset+skip, buf[:n]); err != nil {
-			return err
-		}
-		left--
-		t.commitSample(buf[:n])
-	}
-	return nil
-}
-
-func (t *tracer) commitSample(data []byte) {
-	if !t.pending.Tolerant {
-		t.fold(data)
-		return
-	}
-	t.pending.Samples++
-	if t.again == nil {
-		t.record(trace.Sample, data)
-	} else if !t.pastCut() && !t.r.life.stopping.Load() {
-		recorded, _ := t.recorded(trace.Sample)
-		t.requireExact(recorded, data)
-		t.comparison.AddSample(t.pending.Samples, recorded, data)
 	}
 }
 

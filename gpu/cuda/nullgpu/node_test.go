@@ -16,6 +16,7 @@ import (
 	"slices"
 	"testing"
 
+	"idlemesh/gpu/kernel"
 	"idlemesh/sandbox"
 	"idlemesh/sandbox/worker"
 )
@@ -114,6 +115,9 @@ func (n *node) newTask(t testing.TB, module string, model shape, args ...any) *t
 		k.spec.Trace = &sandbox.Tracing{}
 	}
 	k.spec.Module = k.add(n.module(t, module))
+	if bytes.Contains(n.module(t, module).head, []byte(kernel.VersionVariable)) { // A client does the same.
+		k.spec.Kernels = kernel.LatestVersion
+	}
 	k.spec.Inputs["model"] = k.add(model.file(t, *fullSize))
 	for _, a := range args {
 		k.spec.Args = append(k.spec.Args, fmt.Sprint(a))
