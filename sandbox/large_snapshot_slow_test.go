@@ -19,20 +19,20 @@ import (
 
 var stateMiB = flag.Int64("state-mib", 1088, "device memory of TestLargeDeviceStateIsResumed, a multiple of 64")
 
-// A diskHost keeps its snapshot in a file.
-type diskHost struct {
+// A snapshotFileHost keeps its snapshot in a file.
+type snapshotFileHost struct {
 	*savingHost
 	file *os.File
 }
 
-func (h diskHost) Open(name string) (io.ReaderAt, error) {
+func (h snapshotFileHost) Open(name string) (io.ReaderAt, error) {
 	if name == sandbox.Snapshot {
 		return h.file, nil
 	}
 	return h.savingHost.Open(name)
 }
 
-func (h diskHost) Create(name string) (io.WriteCloser, error) {
+func (h snapshotFileHost) Create(name string) (io.WriteCloser, error) {
 	if name == sandbox.Snapshot {
 		return os.Create(h.file.Name())
 	}
@@ -86,7 +86,7 @@ func TestLargeDeviceStateIsResumed(t *testing.T) {
 	run := func() *savingHost {
 		defer p.StopTenantWorkers()
 		h := &savingHost{testHost: newHost(wasm)}
-		if res, err := p.Execute(t.Context(), "alice", s, diskHost{h, file}); err != nil || res.End != sandbox.Exited {
+		if res, err := p.Execute(t.Context(), "alice", s, snapshotFileHost{h, file}); err != nil || res.End != sandbox.Exited {
 			t.Fatalf("%+v, %v", res, err)
 		}
 		return h

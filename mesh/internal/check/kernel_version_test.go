@@ -31,7 +31,9 @@ func TestBackwardKernelsHaveAToleranceOnlyBeforeVersion6(t *testing.T) {
 
 // A node that has a kernel must refuse it like one that has not, or the two would disagree about an honest run.
 func TestNewKernelRunsOnlyInItsVersion(t *testing.T) {
-	at := func(t kernel.DType, off uint64) kernel.Operand { return kernel.Operand{Buffer: 1, Type: t, Offset: off} }
+	at := func(t kernel.DType, off uint64) kernel.Operand {
+		return kernel.Operand{Buffer: 1, Type: t, Offset: off}
+	}
 	p := meshtest.Program{Steps: 1, Data: make([]float32, 128), List: []kernel.Command{{
 		Op: kernel.GemmGGUFBack, M: 1, N: 32, K: 1, Dst: at(kernel.F32, 0), A: at(kernel.F32, 128), B: at(kernel.F16, 256),
 	}}}
