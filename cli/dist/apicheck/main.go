@@ -13,6 +13,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -48,7 +49,7 @@ func run(oldDir, newDir string) error {
 	moved := 0
 	for _, change := range apidiff.ModuleChanges(before, after).Changes {
 		switch {
-		case change.Compatible:
+		case change.Compatible, describesRelease.MatchString(change.Message):
 		case strings.Contains(change.Message, ": changed from "):
 			moved++
 		default:
@@ -59,6 +60,10 @@ func run(oldDir, newDir string) error {
 		uses, moved, len(broken))
 	return errors.Join(broken...)
 }
+
+// describesRelease matches a new value of a constant whose purpose is to say what the current release supports.
+var describesRelease = regexp.MustCompile(`^\./(ledger/record\.(LatestLevel|AllFeatures)|mesh/policy\.Template|` +
+	`gpu/model/train/finetune\.Signature): value changed `)
 
 // load type-checks the importable packages of the module in dir.
 func load(dir string) (*apidiff.Module, error) {
