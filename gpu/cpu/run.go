@@ -26,6 +26,8 @@ type call struct {
 	fused     []kernel.Command // the commands after a convolution that run in its epilogue; see fusable
 	residual  []uint32         // what the first of them adds
 
+	part kernel.Command // the matmul that gemmGrouped is running
+
 	split
 	grid         grid
 	queue        rangeQueue
@@ -57,6 +59,10 @@ func (o *call) run() error {
 		o.gemmWeights()
 	case kernel.GemmGGUFBack:
 		o.gemmWeightsBack()
+	case kernel.GemmGrouped:
+		o.gemmGrouped()
+	case kernel.GroupBy:
+		o.groupBy()
 	case kernel.Quantize:
 		o.forSpans(m*n/kernel.Block, 2*kernel.Block, (*call).quantize)
 	case kernel.Conv2D:

@@ -60,7 +60,7 @@ func Open(number int) (*Backend, error) {
 
 func open(library string, number int, cuBLAS ...string) (*Backend, error) {
 	b := &Backend{bufs: make([]buffer, 1), pool: map[uint64][]uint64{}, cuBLAS: cuBLAS}
-	b.plan = simt.Plan{GroupSize: simt.LargeGroup, Function: b.compile}
+	b.plan = simt.Plan{GroupSize: simt.LargeGroup, Function: b.compile, FlatMemory: true}
 	b.tuner = simt.Tuner{Plan: &b.plan, Device: trialDevice{b}, Prepare: b.prepareFastPath}
 	d, err := loadDriver(library)
 	if err != nil {

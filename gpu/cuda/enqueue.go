@@ -23,7 +23,11 @@ func (b *Backend) Enqueue(cmds []kernel.Command) (wait func() (time.Duration, er
 
 // enqueue queues cmds a number of times, with the kernels that the tuner has chosen so far. The caller holds b.running.
 func (b *Backend) enqueue(cmds []kernel.Command, times int) (wait func() (time.Duration, error), err error) {
-	if err := b.prepare(cmds); err != nil {
+	table, address, err := b.prepare(cmds)
+	if table != nil {
+		err = b.check("write", b.gpu.copyIn(address, table))
+	}
+	if err != nil {
 		return nil, err
 	}
 	d := &b.gpu

@@ -38,7 +38,7 @@ func estimates() (all []estimate) {
 	size := func(t kernel.DType) float64 { return float64(t.Format().Bytes) / float64(t.Format().Elements) }
 	chain := func(t kernel.DType, rows int) []string {
 		return []string{"x.b", fmt.Sprint(t), "x.q[2]", fmt.Sprint(t.Format().Bytes),
-			"min((uint)ROWS, x.q[1] - first)", fmt.Sprint(rows),
+			"run_end(c, &x, first, end) - first", fmt.Sprint(rows),
 			"for (uint j = 0; t / WARPS", "_Pragma(\"nounroll\") for (uint j = 0; t / WARPS"}
 	}
 	// One warp in eight runs the 32 trips of the plain kernel's inner loop.
@@ -101,9 +101,9 @@ func (e estimate) row(m machineCode) (string, bool) {
 
 // specialize compiles one plain kernel as go generate does, after replacing parts of the source.
 func specialize(t *testing.T, name string, replacements []string) string {
-	others := regexp.MustCompile(`(?ms)^KERNEL\((\w+)\) \{$.*?^\}$`)
+	others := regexp.MustCompile(`(?ms)^(BATCH_)?KERNEL\((\w+)\) \{$.*?^\}$`)
 	source := others.ReplaceAllStringFunc(simt.Source(), func(text string) string {
-		if strings.HasPrefix(text, "KERNEL("+name+")") {
+		if strings.HasPrefix(strings.TrimPrefix(text, "BATCH_"), "KERNEL("+name+")") {
 			return text
 		}
 		return ""

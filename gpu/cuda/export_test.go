@@ -43,7 +43,7 @@ func (b *Backend) Graphs() (n int) {
 
 // Launches plans cmds, reusing b's plan, and returns the number of kernel launches.
 func (b *Backend) Launches(cmds []kernel.Command) int {
-	_ = b.prepare(cmds)
+	_, _, _ = b.prepare(cmds)
 	return len(b.plan.Launches)
 }
 

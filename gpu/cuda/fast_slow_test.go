@@ -113,7 +113,8 @@ func TestGraphFollowsChangingArguments(t *testing.T) {
 			t.Fatalf("%d rows: the result differs from the CPU's: %v", rows, err)
 		}
 	}
-	if b.Graphs() != 1 {
-		t.Errorf("%d graphs, want one", b.Graphs())
+	// The allocator alternates between two sets of addresses, and a graph belongs to the addresses of operand B.
+	if b.Graphs() != 2 {
+		t.Errorf("%d graphs, want two", b.Graphs())
 	}
 }

@@ -1,18 +1,20 @@
 package cuda
 
 import (
+	"math/bits"
 	"unsafe"
 
 	"idlemesh/gpu/internal/dl"
 	"idlemesh/gpu/internal/simt"
 )
 
-// maxGraphs limits the number of kernel sequences that are remembered.
-const maxGraphs = 16
+// maxGraphs limits the number of command lists that are remembered. A step of a large batch has dozens, because the
+// cost of one list is limited.
+const maxGraphs = 256
 
-// A graphCache turns launches that repeat the same sequence of kernels into a CUDA graph, which the driver starts with
-// one call. The steps of a decode loop differ only in some arguments, so just those nodes are updated. Its methods need
-// a current context.
+// A graphCache turns launches that repeat the same kernels on the same weights into a CUDA graph, which the driver
+// starts with one call. Positions and seeds are not among their arguments, so a decode step replays its graphs
+// unchanged. If a size changes, only the nodes that have it are updated. Its methods need a current context.
 type graphCache struct {
 	supported                               bool
 	create, addKernelNode, instantiate      dl.Func
@@ -53,12 +55,14 @@ func (c *graphCache) find(launches []simt.Launch) *graph {
 	if len(launches) < simt.MinGraph {
 		return nil
 	}
+	const prime = 0x100000001b3
 	var key uint64
 	for i := range launches {
 		if launches[i].Function == 0 { // A call of cuBLAS is not a kernel node.
 			return nil
 		}
-		key = (key ^ launches[i].Function) * 0x100000001b3
+		// The layers of a model have the same kernels, and differ in their weights, which are operand B.
+		key = bits.RotateLeft64((key^launches[i].Function)*prime^launches[i].Addrs[2], 29) * prime
 	}
 	g, seen := c.graphs[key]
 	switch {

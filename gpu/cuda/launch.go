@@ -62,8 +62,9 @@ func (d *device) run(launches []simt.Launch, useGraphs bool) (r result) {
 	return r
 }
 
-// prepare plans the kernel launches for cmds and allocates the scratch memory that they need.
-func (b *Backend) prepare(cmds []kernel.Command) error {
+// prepare plans the kernel launches for cmds and allocates the scratch memory that they need. The caller must
+// copy the returned table to its address before the first launch.
+func (b *Backend) prepare(cmds []kernel.Command) (table []byte, address uint64, err error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	p := &b.plan
@@ -75,23 +76,24 @@ func (b *Backend) prepare(cmds []kernel.Command) error {
 		})
 	}
 	if p.Err != nil {
-		return p.Err
+		return nil, 0, p.Err
 	}
 	if size := p.ScratchSize(b.scratch.size); size != b.scratch.size {
 		b.releaseLocked(&b.scratch)
 		m, err := b.allocLocked(size)
 		if err != nil {
-			return fmt.Errorf("memory for kernels: %w", err)
+			return nil, 0, fmt.Errorf("memory for kernels: %w", err)
 		}
 		b.scratch = m
 	}
+	table, offset := p.Finish(b.scratch.size)
 	for i := range p.Launches {
 		l := &p.Launches[i]
 		if l.Addrs[4] = b.scratch.addr; l.Groups > maxGroups {
-			return fmt.Errorf("%w: a command for more than %d groups of threads", ErrMemory, maxGroups)
+			return nil, 0, fmt.Errorf("%w: a command for more than %d groups of threads", ErrMemory, maxGroups)
 		}
 	}
-	return nil
+	return table, b.scratch.addr + offset, nil
 }
 
 // addressLocked returns the device address of an operand, or 0 if the operand is unused.

@@ -73,6 +73,12 @@ func (m machineCode) count(opcode string, trips float64) map[string]float64 {
 		return n
 	}
 	loops := slices.DeleteFunc(slices.Clone(m.loops), func(l [2]int) bool { return trips == 0 && m.hasInner(l) })
+	// On tensor cores, a third level of loops only repeats the main loop, once for each expert.
+	loops = slices.DeleteFunc(loops, func(outer [2]int) bool {
+		return slices.ContainsFunc(m.loops, func(l [2]int) bool {
+			return within(l, outer) && matches(l) == matches(outer) && m.hasInner(l) && opcode == "IMMA"
+		})
+	})
 	main := slices.MaxFunc(loops, func(a, b [2]int) int {
 		return (matches(a)-matches(b))<<16 + (a[1] - a[0]) - (b[1] - b[0])
 	})

@@ -129,6 +129,10 @@ func validCommands() map[string]kernel.Command {
 		"sample":        {Op: kernel.Sample, M: 2, N: 3, Dst: i32(4), A: a},
 		"fill":          {Op: kernel.Fill, M: 2, N: 3, Dst: d},
 		"copy":          {Op: kernel.Copy, M: 2, N: 3, Dst: d, A: a},
+		"group_by":      {Op: kernel.GroupBy, M: 2, N: 3, Dst: i32(4), A: i32(1), B: b, C: c},
+		"gemm_grouped": {
+			Op: kernel.GemmGrouped, M: 2, N: 2, K: 32, L: 3, Dst: d, A: a, B: typed(2, kernel.Q40), C: i32(3),
+		},
 	}
 }
 
@@ -162,7 +166,8 @@ func TestOpNumbersAreStable(t *testing.T) {
 		"binary,36 unary_back,40 swiglu,41 swiglu_back,48 get_rows,49 rope,50 kv_append,51 attention,52 " +
 		"get_rows_back,53 attention_back,54 attention_paged,55 attention_f16,56 kv_pack," +
 		"57 attention_packed,64 argmax,65 topk,66 sample,67 " +
-		"reduce,68 pool2d,80 fill,81 copy,82 transpose,83 cast,84 random,96 sgd,97 adamw,98 clip_norm"
+		"reduce,68 pool2d,80 fill,81 copy,82 transpose,83 cast,84 random,96 sgd,97 adamw,98 clip_norm," +
+		"112 group_by,113 gemm_grouped"
 	if s := strings.Join(got, ","); s != want {
 		t.Errorf("numbers are %s,\nwant %s", s, want)
 	}

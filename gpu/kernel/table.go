@@ -302,6 +302,16 @@ Params: 0 lr, 1 b1, 2 b2, 3 eps, 4 decay, 5 c1, 6 c2 as binary32; c1 = 1 - b1^t 
 	{ClipNorm, "clip_norm", "1", true, `Dst[M,N] = A·s, s = n > max ? max/n : 1, n = sqrt(B[1])
 Params: 0 max as binary32. B is the sum of squares, computed with reduce, of all tensors that are clipped together. Dst may be A. Cost: M·N FLOP; each operand once.`,
 		"MN--", 0, 1, true, clipNorm},
+	{GroupBy, "group_by", "6", true,
+		`Dst I32[2,M·N], C[M·N] = the keys A I32[M,N] in ascending order, then the row of each, and its value in B[M,N]
+Equal keys keep their order. With each token's experts as keys and their weights as values, this groups tokens by expert.
+Cost: (M·N)² FLOP; each operand once.`,
+		"MN--", 0, 0, false, groupBy},
+	{GemmGrouped, "gemm_grouped", "6", true,
+		`Dst[i,·] = A[i,·]·B[C[i],·,·]ᵀ for i < M, A[M,K], B[L,N,K] quantized weights, C I32[M]
+A row has the bits of gemm_gguf with the flag Chain, and B has one of its types other than BF16 and F16. A matrix fills whole words. A number outside 0..L-1 means matrix L-1. Rows with the same matrix are fastest if they are adjacent.
+Cost: 2·M·N·K FLOP; Dst, A and C once, and min(M, L) matrices.`,
+		"MNKL", 0, 0, false, gemmGrouped},
 }
 
 // tableIndex maps an Op to its index in Specs plus one. Zero means that no such kernel exists.

@@ -49,6 +49,9 @@ func RunExact(t *testing.T, d, reference Backend) {
 	for _, rows := range []uint32{1, 7} {
 		run(layer(rows), 0)
 	}
+	for _, c := range batchCases() {
+		run(c, 0)
+	}
 }
 
 // weightCommands returns matmuls for the kernels of decode, batched decode and prefill.
@@ -60,6 +63,9 @@ func weightCommands() (all []kernel.Command) {
 		all = append(all, unaligned, selftest.Linear(t, kernel.Lanes, 6, 67, 3*k),
 			selftest.Linear(t, kernel.Chain, 3, 35, 13*k), selftest.Linear(t, kernel.Chain, 19, 35, 3*k),
 			selftest.Linear(t, kernel.Chain|kernel.GELU, 67, 131, 2*k))
+		if t.Format().Group > 0 {
+			all = append(all, selftest.Grouped(t, 19, 34, 3*k))
+		}
 	}
 	return all
 }

@@ -72,11 +72,8 @@ func weightProduct(t kernel.DType, m, n, k int) testCase {
 		name: fmt.Sprint(t.Format().Name, []int{m, n, k}), c: c,
 		in: [4][]uint32{words(before), words(a), blocks, words(bias)},
 	}
-	for at := 0; t.Format().Group > 0 && at < len(a); at += kernel.Block {
-		q := quantized(a[at:at+kernel.Block], kernel.Q8)
-		for e := range kernel.Block {
-			a[at+e] = element(q, e, kernel.Q8)
-		}
+	if t.Format().Group > 0 {
+		roundToQ8(a)
 	}
 	for i, old := range before {
 		sum := approx{old/2 + bias[i%n], math.Abs(old) + math.Abs(bias[i%n])}
@@ -114,4 +111,14 @@ func weightGradient(t kernel.DType, flags uint16, m, n, k int) testCase {
 		tr.want = append(tr.want, sum)
 	}
 	return tr
+}
+
+// roundToQ8 replaces activations by the values that they have after quantization.
+func roundToQ8(a []float64) {
+	for at := 0; at < len(a); at += kernel.Block {
+		q := quantized(a[at:at+kernel.Block], kernel.Q8)
+		for e := range kernel.Block {
+			a[at+e] = element(q, e, kernel.Q8)
+		}
+	}
 }

@@ -105,6 +105,9 @@ func (b *Backend) prepare(cmds []kernel.Command) (err error) {
 			return fmt.Errorf("memory for kernels: %w", err)
 		}
 	}
+	if table, offset := b.plan.Finish(b.scratch.size); table != nil {
+		return b.check("write", b.upload(b.scratch.mem, offset, table))
+	}
 	return nil
 }
 

@@ -20,7 +20,7 @@ typedef struct { ulong dst, a, b, c; } offsets;
 `
 
 // kernelStart matches the first line of a kernel.
-var kernelStart = regexp.MustCompile(`(?m)^KERNEL\(\w+\) \{$`)
+var kernelStart = regexp.MustCompile(`(?m)^(BATCH_)?KERNEL\(\w+\) \{$`)
 
 // A program holds the compiled kernels.
 type program struct {

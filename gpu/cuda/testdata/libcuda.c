@@ -221,7 +221,7 @@ result cuLaunchKernel(void *f, unsigned gx, unsigned gy, unsigned gz, unsigned b
   if (!strcmp(name + 1, SKIPPED_KERNEL)) return OK;
 #endif
 #ifdef PREFER_FAST // The plain kernels that have fast ones are delayed, so that the portable twins win their trials.
-  if (strstr(" gemm_gguf_chain gemm_gguf_lanes attention ", strcat(name, " "))) usleep(200000);
+  if (strstr(" gemm_gguf_chain gemm_gguf_tiled gemm_gguf_lanes attention ", strcat(name, " "))) usleep(200000);
 #endif
   pthread_mutex_lock(&lock);
   cl_int e = 0;

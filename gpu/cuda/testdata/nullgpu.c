@@ -19,6 +19,8 @@
 #define KERNEL_US 10 // the simulated time of a kernel
 #endif
 
+#include "call.h"
+
 typedef int result;
 typedef uint64_t address;
 
@@ -145,7 +147,8 @@ result cuModuleGetFunction(uint64_t *f, void *module, const char *name) {
     const char *name;
     int kind;
   } kinds[] = {{"gemm_gguf_chain", SLOW}, {"gemm_gguf_lanes", SLOW}, {"attention", SLOW}, {"gemm", GEMM},
-               {"argmax", ARGMAX},        {"sample", SAMPLE},        {"topk", TOPK},      {"adamw", ADAMW}};
+               {"argmax", ARGMAX},        {"sample", SAMPLE},        {"topk", TOPK},      {"adamw", ADAMW},
+               {"gemm_gguf_tiled", SLOW}};
   static uint64_t functions;
   *f = ++functions * KINDS;
   for (size_t i = 0; i < sizeof kinds / sizeof *kinds; i++)
@@ -157,23 +160,24 @@ result cuModuleGetFunction(uint64_t *f, void *module, const char *name) {
 typedef struct {
   int kind;
   uint32_t *dst, *c;
-  uint32_t first, rows; // the rows that a kernel which chooses tokens or experts handles
-  uint32_t n, k;
+  address scratch;
+  call x;
 } launch;
 
-// decode is the only function that knows the layout of a kernel's arguments.
 static launch decode(uint64_t function, void **args) {
-  const struct {
-    uint32_t op, flags, types[4], m, n, k, l, p[10], q[6];
-  } *x = args[5];
-  int kind = function % KINDS;
-  return (launch){kind, *(uint32_t **)args[0], *(uint32_t **)args[3], kind == ARGMAX ? 0 : x->q[0],
-                  kind == ARGMAX ? x->m : x->q[1], x->n, x->k};
+  return (launch){function % KINDS, *(uint32_t **)args[0], *(uint32_t **)args[3], *(address *)args[4], *(call *)args[5]};
 }
 
 // loses_trial recognizes the plain side of the tuner's small trials by the odd sizes in simt/trials.go.
 static int loses_trial(const launch *l) {
-  return (l->kind == SLOW || l->kind == GEMM) && (l->n == 37 || l->k == 401 || l->n == 6);
+  if (l->kind != SLOW && l->kind != GEMM) return 0;
+  const call *x = l->x.op == BATCH ? &members_of(l->scratch, &l->x)->x : &l->x;
+  return x->n == 37 || x->k == 401 || x->n == 6;
+}
+
+static void write_tokens(uint32_t *dst, uint32_t rows, uint32_t vocabulary, unsigned *seed) {
+  for (uint32_t r = 0; r < rows; r++, unit.Samples++)
+    dst[r] = vocabulary > FIRST_WORD ? FIRST_WORD + rand_r(seed) % (vocabulary - FIRST_WORD) : 0;
 }
 
 // execute writes only the results that steer the host: random tokens, and distinct random experts. A plain kernel takes
@@ -185,14 +189,17 @@ static void execute(const launch *l) {
   switch (l->kind) {
   case SLOW: unit.SlowKernels++; break;
   case ADAMW: unit.Optimizer++; break;
-  case ARGMAX:
+  case ARGMAX: write_tokens(l->dst, l->x.m, l->x.n, &seed); break;
   case SAMPLE:
-    for (uint32_t r = l->first; r < l->first + l->rows; r++, unit.Samples++)
-      l->dst[r] = l->n > FIRST_WORD ? FIRST_WORD + rand_r(&seed) % (l->n - FIRST_WORD) : 0;
+    for (uint32_t i = 0, before = 0; i < l->x.m; i++) {
+      const member *m = members_of(l->scratch, &l->x) + i;
+      write_tokens(l->dst + (int64_t)m->distances[0] / 4 + m->x.q[0], m->end[0] - before, m->x.n, &seed);
+      before = m->end[0];
+    }
     break;
   case TOPK:
-    for (uint32_t r = l->first; r < l->first + l->rows; r++)
-      for (uint32_t i = 0, start = rand_r(&seed) % l->n; i < l->k; i++) l->c[r * l->k + i] = (start + i) % l->n;
+    for (uint32_t r = l->x.q[0], n = l->x.n, k = l->x.k; r < l->x.q[0] + l->x.q[1]; r++)
+      for (uint32_t i = 0, start = rand_r(&seed) % n; i < k; i++) l->c[r * k + i] = (start + i) % n;
   }
 }
 

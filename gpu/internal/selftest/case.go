@@ -67,7 +67,7 @@ func (c *Case) Add(cmd kernel.Command) kernel.Command {
 }
 
 func writesC(op kernel.Op) bool {
-	return op == kernel.KVAppend || op == kernel.TopK || op == kernel.SGD || op == kernel.AdamW
+	return op == kernel.KVAppend || op == kernel.TopK || op == kernel.SGD || op == kernel.AdamW || op == kernel.GroupBy
 }
 
 func operands(c *kernel.Command) [4]*kernel.Operand {

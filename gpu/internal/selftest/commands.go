@@ -13,6 +13,11 @@ func Linear(t kernel.DType, flags uint16, m, n, k uint32) kernel.Command {
 		Params: [10]uint32{math.Float32bits(1)}}
 }
 
+// Grouped returns a GemmGrouped command with four matrices.
+func Grouped(t kernel.DType, m, n, k uint32) kernel.Command {
+	return kernel.Command{Op: kernel.GemmGrouped, M: m, N: n, K: k, L: 4, B: kernel.Operand{Type: t}}
+}
+
 // Attention returns a causal attention command for the last tokens of a KV cache with the given number of rows.
 func Attention(op kernel.Op, tokens, heads, kvHeads, dim, rows uint32) kernel.Command {
 	c := kernel.Command{Op: op, Flags: kernel.Causal, M: tokens, N: heads, K: dim, L: kvHeads,
@@ -57,7 +62,9 @@ func ExactCommands() []kernel.Command {
 			Op: kernel.KVPack, M: 5, K: 64, L: 2, Dst: kernel.Operand{Type: t}, Params: [10]uint32{3},
 		})
 	}
-	return append(all, backwardCommands()...)
+	all = append(all, backwardCommands()...)
+	return append(all, kernel.Command{Op: kernel.GroupBy, M: 9, N: 4}, Grouped(kernel.Q4K, 3, 9, 512),
+		Grouped(kernel.Q6K, 19, 10, 256))
 }
 
 // PackedAttention is like Attention for a KV cache of type t. Its scale keeps the scores of generated keys moderate.

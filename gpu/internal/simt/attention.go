@@ -10,14 +10,17 @@ const (
 	flashQueries  = 128
 )
 
+// sharedHeads must match SHARED in packed_kv.cl.
+const sharedHeads = 4
+
 func (p *Plan) attention() {
 	c := &p.c
 	rows, heads := uint64(c.Params[1]), uint64(c.M)*uint64(c.N)
 	switch p.fast {
 	case "":
 		groups := batchSize(heads, 4*rows)
-		p.needScratch(4 * rows * groups)
-		p.run("attention", groups, groupColumns(c.K, p.GroupSize))
+		p.batched(4*rows*groups, [6]uint32{groupColumns(c.K, p.GroupSize), uint32(groups)},
+			stage{kernel: "attention", groups: groups})
 	case attentionTiled:
 		p.attentionTiled()
 	default:
@@ -49,25 +52,50 @@ func (p *Plan) attentionTiled() {
 	bundles := ceilDiv(uint64(c.M), uint64(tokens)) * uint64(c.N/heads)
 	size := 4 * bundleQueries * (tiles*scoreRows + chains*dim + 4)
 	batch := batchSize(bundles, size)
-	p.needScratch(batch * size)
 	for from := uint64(0); from < bundles; from += batch {
 		n := min(batch, bundles-from)
-		q := [...]uint32{uint32(from), uint32(n), tokens, heads, uint32(tiles * scoreRows), uint32(chains)}
-		p.run(attentionTiled, n*tiles, q[:]...)
-		p.run("attention_tiled_softmax", n*bundleQueries, q[:]...)
-		p.threads("attention_tiled_values", n*chains*dim, q[:]...)
-		p.threads("attention_tiled_result", n*bundleQueries*dim, q[:]...)
+		p.batched(n*size, [6]uint32{uint32(from), uint32(n), tokens, heads, uint32(tiles * scoreRows), uint32(chains)},
+			stage{kernel: attentionTiled, groups: n * tiles, grows: true},
+			stage{kernel: "attention_tiled_softmax", groups: n * bundleQueries},
+			stage{kernel: "attention_tiled_values", groups: ceilDiv(n*chains*dim, LargeGroup), grows: true},
+			stage{kernel: "attention_tiled_result", groups: n * bundleQueries})
 	}
 }
 
+// quantizeAttention has the open batch quantize its results, if those are exactly the input of the current matmul. It
+// reports whether it could.
+func (p *Plan) quantizeAttention(size uint64) bool {
+	c, b := &p.c, p.openBatch()
+	if b == nil || b.stages[0].kernel != attentionTiled || b.buffers[0] != c.A.Buffer || b.scratch+size > scratchBudget {
+		return false
+	}
+	at := c.A.Offset
+	for i := range b.members {
+		m := &p.table[b.first+i]
+		// The last part of a command that was split does not start at its first bundle.
+		if m.distances[0] != at || m.args.Q[0] != 0 || m.args.K%kernel.Block != 0 {
+			return false
+		}
+		at += 4 * uint64(m.args.M) * uint64(m.args.N) * uint64(m.args.K)
+	}
+	if at != c.A.Offset+4*uint64(c.M)*uint64(c.K) {
+		return false
+	}
+	b.quantized, b.rows, b.columns, b.quantizedBytes = c.A, c.M, c.K, size
+	p.needScratch(size + b.scratch)
+	return true
+}
+
 func (p *Plan) attentionPacked() {
-	chunks, pairs := ceilDiv(uint64(p.c.Params[1]), kernel.ChunkRows), uint64(p.c.M)*uint64(p.c.N)
-	size := 4 * chunks * (2 + uint64(p.c.K) + kernel.ChunkRows)
-	batch := batchSize(pairs, size)
-	p.needScratch(batch * size)
-	for from := uint64(0); from < pairs; from += batch {
-		n, q := min(batch, pairs-from), [...]uint32{uint32(from), uint32(from >> 32), uint32(chunks)}
-		p.run("attention_packed", n*chunks, q[:]...)
-		p.run("attention_packed_merge", n, q[:]...)
+	c := &p.c
+	chunks := ceilDiv(uint64(c.Params[1]), kernel.ChunkRows)
+	bundles := uint64(c.M) * uint64(c.L) * ceilDiv(uint64(c.N/c.L), sharedHeads)
+	size := 4 * sharedHeads * chunks * (2 + uint64(c.K))
+	batch := batchSize(bundles, size)
+	for from := uint64(0); from < bundles; from += batch {
+		n := min(batch, bundles-from)
+		p.batched(n*size, [6]uint32{uint32(from), uint32(chunks)},
+			stage{kernel: "attention_packed", groups: n * chunks, grows: true},
+			stage{kernel: "attention_packed_merge", groups: n * sharedHeads})
 	}
 }

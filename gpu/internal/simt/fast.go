@@ -54,6 +54,8 @@ func candidates(c *kernel.Command, eager bool) (names [3]string) {
 		return gemmCandidates(c, eager)
 	case kernel.GemmGGUF:
 		names[0] = weightsCandidate(c, eager)
+	case kernel.GemmGrouped:
+		names[0] = groupedCandidate(c)
 	case kernel.Attention, kernel.AttentionPaged:
 		return attentionCandidates(c, eager)
 	}
@@ -114,6 +116,17 @@ func weightsCandidate(c *kernel.Command, eager bool) string {
 		return mmaPrefill[t]
 	}
 	return ""
+}
+
+// groupedCandidate uses tiles only if there are enough rows for each matrix to be shared.
+func groupedCandidate(c *kernel.Command) string {
+	switch {
+	case !aligned(&c.B):
+		return ""
+	case c.M/2 <= c.L:
+		return gemv[c.B.Type]
+	}
+	return mmaBatch[c.B.Type]
 }
 
 func attentionCandidates(c *kernel.Command, eager bool) (names [3]string) {

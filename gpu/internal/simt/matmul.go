@@ -36,10 +36,16 @@ func (p *Plan) gemm() {
 	}
 }
 
+// multipliesWeights reports whether a kernel is a matmul with GGUF weights.
+func multipliesWeights(op kernel.Op) bool { return op == kernel.GemmGGUF || op == kernel.GemmGrouped }
+
+// inLanes reports whether a matmul with GGUF weights uses partial sums.
+func inLanes(c *kernel.Command) bool { return c.Op == kernel.GemmGGUF && c.InLanes() }
+
 func (p *Plan) gemmWeights() {
 	c := &p.c
 	m, quantized := uint64(c.M), c.B.Type.Format().Group > 0
-	if !quantized && !c.InLanes() {
+	if !quantized && !inLanes(c) {
 		p.gemmAsSingleSum()
 		return
 	}
@@ -49,11 +55,16 @@ func (p *Plan) gemmWeights() {
 		rows := min(batch, m-from)
 		if quantized {
 			p.needScratch(rows * row)
-			p.quantizeRows(from, rows)
+			p.quantizeRows(from, rows, rows*row)
 		}
 		name, height, width := p.weightsKernel()
 		groups := ceilDiv(rows, height) * ceilDiv(uint64(c.N), width)
-		p.run(name, groups, uint32(from), uint32(rows), uint32(c.B.Type.Format().Bytes))
+		q := [6]uint32{uint32(from), uint32(rows), uint32(c.B.Type.Format().Bytes)}
+		if quantized && p.fast != "" { // No launch lies between the members of a batch, so they have the same input.
+			p.batched(0, q, stage{kernel: name, groups: groups})
+		} else {
+			p.run(name, groups, q[:]...)
+		}
 	}
 }
 
@@ -69,11 +80,16 @@ func (p *Plan) gemmAsSingleSum() {
 	p.run("gemm", p.tiles(uint64(p.c.M), uint64(p.c.N)))
 }
 
-// weightsKernel returns the kernel for a GemmGGUF, and the rows and columns that one of its work-groups computes.
+// untiledRows is the number of rows up to which the tiles of gemm_gguf_tiled would be mostly empty.
+const untiledRows = 32
+
+// weightsKernel returns the kernel for GGUF weights, and the rows and columns that one of its work-groups computes.
 func (p *Plan) weightsKernel() (name string, height, width uint64) {
 	switch t := p.c.B.Type; {
-	case p.fast == "" && p.c.InLanes():
+	case p.fast == "" && inLanes(&p.c):
 		return "gemm_gguf_lanes", 4, uint64(p.GroupSize / 32)
+	case p.fast == "" && p.c.Op == kernel.GemmGGUF && p.c.M > untiledRows:
+		return "gemm_gguf_tiled", p.tileSide(), p.tileSide()
 	case p.fast == "":
 		return "gemm_gguf_chain", 4, uint64(p.GroupSize / 32)
 	case p.fast == gemvLanes[t]:
@@ -86,15 +102,21 @@ func (p *Plan) weightsKernel() (name string, height, width uint64) {
 	return p.fast, 64, 128
 }
 
-// quantizeRows puts rows of A into scratch memory as Q8. This needs no launch of its own if the previous command
-// normalized those rows, or was a matmul that quantized them too.
-func (p *Plan) quantizeRows(from, rows uint64) {
+// quantizeRows puts rows of A into the given bytes of scratch memory as Q8. This needs no launch of its own if the
+// kernel that has just computed those rows can do it, or if the previous command was a matmul that quantized them too.
+func (p *Plan) quantizeRows(from, rows, size uint64) {
 	c, last := &p.c, &p.last
-	whole := rows == uint64(c.M) && last.M == c.M
+	whole := rows == uint64(c.M)
+	computed := whole && last.M == c.M && last.Dst == c.A && last.N == c.K
 	switch {
-	case whole && last.Op == kernel.GemmGGUF && last.A == c.A && last.K == c.K && last.B.Type.Format().Group > 0:
-	case whole && last.Op == kernel.RMSNorm && last.Dst == c.A && last.N == c.K:
+	case whole && multipliesWeights(last.Op) && last.M == c.M && last.A == c.A && last.K == c.K &&
+		last.B.Type.Format().Group > 0:
+	case computed && last.Op == kernel.RMSNorm:
 		p.Launches[len(p.Launches)-1].Function = p.function("rmsnorm_quantize")
+	case computed && last.Op == kernel.SwiGLU:
+		l := &p.Launches[len(p.Launches)-1]
+		l.Function, l.Groups = p.function("swiglu_quantize"), ceilDiv(l.Groups, 4)
+	case whole && p.quantizeAttention(size):
 	default:
 		p.threads("gemm_gguf_quantize", rows*uint64(c.K/4), uint32(from), uint32(rows))
 	}

@@ -6,7 +6,7 @@
 package simt
 
 import (
-	"math"
+	"cmp"
 	"math/bits"
 
 	"idlemesh/gpu/kernel"
@@ -36,8 +36,9 @@ const (
 )
 
 // scratchBudget is the target size in bytes of the scratch memory for intermediate results between launches. Larger
-// work is split into batches, although a single item may exceed the budget.
-const scratchBudget = 64 << 20
+// work is split into parts, although a single item may exceed the budget. Together with the table of a plan, it stays
+// within keptScratch, which a backend holds on to between plans.
+const scratchBudget, keptScratch = 63 << 20, 64 << 20
 
 // entryPoints maps an Op to its kernel function if that function's name differs from the name in kernel.Specs.
 var entryPoints = map[kernel.Op]string{
@@ -56,6 +57,8 @@ type Plan struct {
 	Fast map[string]bool
 	// Eager uses a fast kernel even for commands that are too small to gain from it.
 	Eager bool
+	// FlatMemory says that locations are addresses, so that a kernel can reach one buffer from a pointer to another.
+	FlatMemory bool
 
 	Launches []Launch
 	Err      error // first error from Function
@@ -65,21 +68,30 @@ type Plan struct {
 	fast    string // fast kernel for c, if any
 	next    Launch
 	last    kernel.Command // the command before c
+
+	batches []batch
+	table   []member
+	hazards hazards // of the last batch
+	checker kernel.Checker
 }
 
 // Reset empties the plan and keeps its memory.
-func (p *Plan) Reset() { p.Launches, p.scratch, p.Err, p.c = p.Launches[:0], 0, nil, kernel.Command{} }
+func (p *Plan) Reset() {
+	p.Launches, p.batches, p.table = p.Launches[:0], p.batches[:0], p.table[:0]
+	p.scratch, p.Err, p.c = 0, nil, kernel.Command{}
+}
 
 // ScratchSize returns the size in bytes that the scratch memory should have, given its current size. The size changes
 // only if it is too small for this plan, or if an earlier plan made it grow beyond the budget.
 func (p *Plan) ScratchSize(current uint64) uint64 {
-	if p.scratch > current || p.scratch <= scratchBudget && current > scratchBudget {
-		return 1 << bits.Len64(max(p.scratch, 256)-1)
+	if need := p.scratch + p.tableSize(); need > current || need <= keptScratch && current > keptScratch {
+		return 1 << bits.Len64(max(need, 256)-1)
 	}
 	return current
 }
 
 // Add appends the kernel launches that execute command c. The array holds the locations of the command's four operands.
+// The launches are complete only after Finish.
 func (p *Plan) Add(c *kernel.Command, at [4]uint64) {
 	p.last, p.c, p.fast = p.c, *c, p.choose(c)
 	c = &p.c
@@ -99,7 +111,7 @@ func (p *Plan) Add(c *kernel.Command, at [4]uint64) {
 		p.run(name, m*ceilDiv(n, uint64(p.GroupSize/8)))
 	case kernel.GemmI8:
 		p.run(name, m*ceilDiv(n, 8))
-	case kernel.GemmGGUF:
+	case kernel.GemmGGUF, kernel.GemmGrouped:
 		p.gemmWeights()
 	case kernel.GemmGGUFBack:
 		p.gemmWeightsBack()
@@ -109,8 +121,12 @@ func (p *Plan) Add(c *kernel.Command, at [4]uint64) {
 		p.threads(name, m*n/kernel.Block)
 	case kernel.Binary, kernel.Transpose:
 		p.threads(name, m*n*k*l)
-	case kernel.BatchNorm, kernel.RoPE:
+	case kernel.BatchNorm:
 		p.threads(name, m*n*k)
+	case kernel.RoPE:
+		p.batchedThreads(name, m*n*(k-cmp.Or(l, k)/2))
+	case kernel.KVAppend:
+		p.batchedThreads(name, m*n)
 	case kernel.WinogradInput, kernel.WinogradOutput:
 		p.threads(name, n*l)
 	case kernel.Random:
@@ -130,13 +146,13 @@ func (p *Plan) Add(c *kernel.Command, at [4]uint64) {
 	case kernel.Attention, kernel.AttentionPaged:
 		p.attention()
 	case kernel.KVPack:
-		p.threads(name, 2*m*l*k)
+		p.batchedThreads(name, 2*m*l*k)
 	case kernel.AttentionPacked:
 		p.attentionPacked()
 	case kernel.AttentionBack:
 		p.attentionBack()
 	case kernel.TopK:
-		p.withSortKeys(true, func(rows uint64, q [5]uint32) { p.threads(name, rows*k, q[:]...) })
+		p.topK()
 	case kernel.Sample:
 		p.sample()
 	default: // one thread per element
@@ -164,11 +180,17 @@ func (p *Plan) threads(name string, n uint64, q ...uint32) {
 	p.run(name, ceilDiv(n, uint64(p.GroupSize)), q...)
 }
 
+// batchedThreads is like threads for a kernel that runs as a batch and needs no scratch memory.
+func (p *Plan) batchedThreads(name string, n uint64) {
+	p.batched(0, [6]uint32{}, stage{kernel: name, groups: ceilDiv(n, uint64(p.GroupSize))})
+}
+
 // tiles returns the number of square tiles that cover a matrix, where each thread of a work-group has 4 × 4 elements.
 func (p *Plan) tiles(rows, columns uint64) uint64 {
-	side := uint64(4) << (bits.TrailingZeros32(p.GroupSize) / 2)
-	return ceilDiv(rows, side) * ceilDiv(columns, side)
+	return ceilDiv(rows, p.tileSide()) * ceilDiv(columns, p.tileSide())
 }
+
+func (p *Plan) tileSide() uint64 { return 4 << (bits.TrailingZeros32(p.GroupSize) / 2) }
 
 // needScratch records that the current command needs the given number of bytes of scratch memory.
 func (p *Plan) needScratch(bytes uint64) { p.scratch = max(p.scratch, bytes) }
@@ -207,49 +229,5 @@ func (p *Plan) reduce() {
 	default:
 		columns := groupColumns(p.c.K, p.GroupSize/lanes)
 		p.run("reduce", m*ceilDiv(k, uint64(columns)), columns, 1, lanes*columns, p.c.N)
-	}
-}
-
-func (p *Plan) sample() {
-	temperature, topP := math.Float32frombits(p.c.Params[4]), math.Float32frombits(p.c.Params[5])
-	if !(temperature > 0) {
-		p.run("argmax", uint64(p.c.M))
-		return
-	}
-	p.withSortKeys(p.c.K > 0 || topP > 0 && topP < 1, func(rows uint64, q [5]uint32) { p.run("sample", rows, q[:]...) })
-}
-
-// logLocalSort returns log2 of the number of keys that one work-group sorts in local memory.
-func (p *Plan) logLocalSort() uint32 { return uint32(bits.Len32(p.GroupSize)) }
-
-// withSortKeys splits the rows into batches that fit in scratch memory. For each batch, it appends launches that
-// build the sort keys and optionally sort them. It then passes the batch's row count and kernel arguments to the
-// callback.
-func (p *Plan) withSortKeys(sorted bool, use func(rows uint64, q [5]uint32)) {
-	logLen := max(p.logLocalSort(), uint32(bits.Len32(p.c.N-1)))
-	m, batch := uint64(p.c.M), batchSize(uint64(p.c.M), uint64(8)<<logLen)
-	p.needScratch(batch * 8 << logLen)
-	for from := uint64(0); from < m; from += batch {
-		rows := min(batch, m-from)
-		q := [5]uint32{uint32(from), uint32(rows), logLen, 1, p.logLocalSort()}
-		p.threads("ranks", rows<<logLen, q[:]...)
-		if sorted {
-			p.sort(rows, q)
-		}
-		use(rows, q)
-	}
-}
-
-func (p *Plan) sort(rows uint64, q [5]uint32) {
-	logLen, logLocalSort := q[2], p.logLocalSort()
-	groups := rows << (logLen - logLocalSort)
-	p.run("sort_near", groups, q[:]...)
-	for run := logLocalSort + 1; run <= logLen; run++ {
-		q[3] = run
-		for q[4] = run - 1; q[4] >= logLocalSort; q[4]-- {
-			p.threads("sort_far", rows<<(logLen-1), q[:]...)
-		}
-		q[4] = run
-		p.run("sort_near", groups, q[:]...)
 	}
 }

@@ -16,7 +16,7 @@ func Source() string { return expand("all.cl") }
 // FastSource is like Source, but includes the fast kernels.
 func FastSource() string { return expand("fast.cl") }
 
-var definition = regexp.MustCompile(`(?m)^(?:KERNEL|EACH_FORMAT)\((\w+)\)|\bANY_VARIANT\((\w+), x\.\w\)`)
+var definition = regexp.MustCompile(`(?m)^(?:KERNEL|BATCH_KERNEL|EACH_FORMAT)\((\w+)\)|\bANY_VARIANT\((\w+), x\.\w\)`)
 
 // KernelNames lists the kernels that a source defines outside PTX.
 func KernelNames(source string) (names []string) {

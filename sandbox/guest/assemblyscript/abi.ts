@@ -60,6 +60,8 @@ export const RANDOM: u16 = 84; // Dst[M,N] = random values from Philox4x32-10 wi
 export const SGD: u16 = 96; // Dst[M,N] = Dst - lr·v, v = g, or with C[M,N] C = mu·C + g and v = C; g = A + decay·Dst
 export const ADAMW: u16 = 97; // Dst[M,N] = w - lr·((m/c1)/(sqrt(v/c2) + eps)), w = Dst - (lr·decay)·Dst
 export const CLIP_NORM: u16 = 98; // Dst[M,N] = A·s, s = n > max ? max/n : 1, n = sqrt(B[1])
+export const GROUP_BY: u16 = 112; // Dst I32[2,M·N], C[M·N] = the keys A I32[M,N] in ascending order, then the row of each, and its value in B[M,N]
+export const GEMM_GROUPED: u16 = 113; // Dst[i,·] = A[i,·]·B[C[i],·,·]ᵀ for i < M, A[M,K], B[L,N,K] quantized weights, C I32[M]
 
 // Flags.
 export const TRANS_A: u16 = 0x1; // Gemm: A is stored K×M

@@ -64,6 +64,8 @@
 #define MESH_SGD 96 // Dst[M,N] = Dst - lr·v, v = g, or with C[M,N] C = mu·C + g and v = C; g = A + decay·Dst
 #define MESH_ADAMW 97 // Dst[M,N] = w - lr·((m/c1)/(sqrt(v/c2) + eps)), w = Dst - (lr·decay)·Dst
 #define MESH_CLIP_NORM 98 // Dst[M,N] = A·s, s = n > max ? max/n : 1, n = sqrt(B[1])
+#define MESH_GROUP_BY 112 // Dst I32[2,M·N], C[M·N] = the keys A I32[M,N] in ascending order, then the row of each, and its value in B[M,N]
+#define MESH_GEMM_GROUPED 113 // Dst[i,·] = A[i,·]·B[C[i],·,·]ᵀ for i < M, A[M,K], B[L,N,K] quantized weights, C I32[M]
 
 // Flags.
 #define MESH_TRANS_A 0x1 // Gemm: A is stored K×M

@@ -1,10 +1,11 @@
 // This file executes single instructions as NVIDIA's PTX ISA manual defines them. It traps on a misaligned or
 // out-of-bounds access, and on a data race in shared memory. It does not see races in global memory.
 
-static region regions[MAX_VARIABLES];  // the allocations that the kernel's arguments point into
+static region regions[1024];  // the allocations that the kernel's arguments, or those of its batch, point into
 static int region_count;
 static u64 phase;  // changes at every barrier
 static instruction *running;
+enum { ATOMIC = 0xfffe };  // stands for the writer of a word that threads update atomically
 
 // locate returns the host address of an access. A store's value tells harmless repeated writes from races.
 static inline unsigned char *locate(kernel *k, instruction *in, u64 at, u64 size, int thread, const void *stored) {
@@ -22,6 +23,12 @@ static inline unsigned char *locate(kernel *k, instruction *in, u64 at, u64 size
   if (v->shadows)
     for (u64 b = 0; b < size; b += size < 4 ? 1 : 4) {
       shadow *s = &v->shadows[at + b];
+      if (in->op == op_atom) {  // Atomic operations race only with other accesses.
+        if (s->written == phase && s->writer != ATOMIC && s->writer != thread || s->read == phase && s->reader != thread)
+          TRAP("thread %d: data race at byte %lu of a shared variable", thread, at + b);
+        s->written = phase, s->writer = ATOMIC;
+        continue;
+      }
       int changes = stored && memcmp(v->data + at + b, (char *)stored + b, size < 4 ? 1 : 4);
       if (s->written == phase && s->writer != thread && (changes || !stored) ||
           changes && s->read == phase && s->reader != thread)
@@ -247,6 +254,13 @@ static void execute(kernel *k, instruction *in, lanes *r, u32 active, int first_
       }
       return;
     }
+    case op_atom:
+      if (!HAS(add) || !HAS(shared) || real || bits != 32) break;
+      EACH {
+        u32 *p = (u32 *)locate(k, in, a[l] + in->offset, 4, first_thread + l, 0), before = *p;
+        *p += b[l], d[l] = before;
+      }
+      return;
     case op_prefetch:
       EACH
         locate(k, in, d[l] + in->offset, 1, first_thread + l, 0);

@@ -6,6 +6,7 @@
 #endif
 #include <pthread.h>
 
+#include "../call.h"
 #include "ptx.h"
 #include "parse.h"
 #include "execute.h"
@@ -83,6 +84,15 @@ result cuModuleGetFunction(kernel **f, kernel *module, const char *name) {
   return *f = module, strcmp(name, module->name) ? NOT_FOUND : OK;
 }
 
+// allow lets the next launch access the allocation that an address points into.
+static void allow(address at) {
+  for (int i = 0; i < region_count; i++)
+    if (at - regions[i].base < regions[i].size) return;
+  for (int i = allocated; at && i--;)
+    if (at - allocations[i].base < allocations[i].size && region_count < sizeof regions / sizeof *regions)
+      regions[region_count++] = allocations[i];
+}
+
 result cuLaunchKernel(void *f, unsigned gx, unsigned gy, unsigned gz, unsigned bx, unsigned by, unsigned bz,
                       unsigned shared, void *stream, void **args, void **extra) {
   kernel *k = f;
@@ -91,12 +101,11 @@ result cuLaunchKernel(void *f, unsigned gx, unsigned gy, unsigned gz, unsigned b
   region_count = 0, running = 0;
   for (int i = 0; i < k->variables && k->variable[i].space == mod_param; i++) {
     memcpy(k->variable[i].data, args[i], k->variable[i].size);
-    for (int j = allocated; k->variable[i].size == 8 && *(address *)args[i] && j--;)
-      if (*(address *)args[i] - allocations[j].base < allocations[j].size) {
-        regions[region_count++] = allocations[j];
-        break;
-      }
+    if (k->variable[i].size == 8) allow(*(address *)args[i]);
   }
+  const call *x = args[5];
+  for (uint32_t i = 0; x->op == BATCH && i < x->m; i++)
+    for (int j = 0; j < 4; j++) allow(*(address *)args[j] + members_of(*(address *)args[4], x)[i].distances[j]);
   if (setjmp(trapped)) return report(k, 1), pthread_mutex_unlock(&lock), ILLEGAL_ADDRESS;
   launch(k, gx, bx);
   if (k->fresh) report(k, 0);

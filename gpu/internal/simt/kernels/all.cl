@@ -1,6 +1,7 @@
 // This file includes every plain kernel, so that they compile as one module.
 #include "float64.cl"
 #include "base.cl"
+#include "batch.cl"
 #include "sums.cl"
 #include "products.cl"
 #include "quantized.cl"
@@ -13,6 +14,8 @@
 #include "sequence.cl"
 #include "packed_kv.cl"
 #include "choices.cl"
+#include "sampling.cl"
+#include "experts.cl"
 #include "training.cl"
 #include "attention_back.cl"
 #include "weights_back.cl"

@@ -23,10 +23,11 @@ enum { SIZE = GROUP_SIZE };
 #define EXTRA_ARGS
 #define PROLOGUE
 #endif
-#define KERNEL(name)                                                                     \
+#define SIGNATURE(name, arguments)                                                       \
   kernel __attribute__((reqd_work_group_size(SIZE, 1, 1))) void name(                    \
       global float *dst, global const float *a, global const float *b, global float *c, \
-      global float *scratch, const call x EXTRA_ARGS)
+      global float *scratch, const call arguments EXTRA_ARGS)
+#define KERNEL(name) SIGNATURE(name, x)
 
 #define INLINE static __attribute__((always_inline))
 
@@ -34,7 +35,7 @@ enum { SIZE = GROUP_SIZE };
 enum { F32, BF16, I8, Q8, Q4, I32 };
 enum { F16 = 16, Q4_0, Q4_1, Q5_0, Q5_1, Q8_0, IQ4_NL, Q2_K, Q3_K, Q4_K, Q5_K, Q6_K, IQ4_XS };
 enum { TRANS_A = 1, TRANS_B = 2, BY_ROW = 1, HALVES = 1, BACK = 2, CAUSAL = 1 };
-enum { GEMM_Q4 = 3, SOFTMAX = 18, LAYERNORM_BACK = 22, MUL = 33 };
+enum { GEMM_Q4 = 3, SOFTMAX = 18, LAYERNORM_BACK = 22, MUL = 33, GEMM_GROUPED = 113 };
 
 static size_t area(const call *x) { return (size_t)x->m * x->n; }
 
@@ -66,6 +67,8 @@ static float exp_(float x) {
 static float sigmoid(float x) { return 1 / (1 + exp_(-x)); }
 
 static float silu(float x) { return x * sigmoid(x); }
+
+static float swiglu_of(float gate, float up) { return canon(silu(gate) * up); }
 
 static float gelu(float x) {
   float u = 0x1.6e4e26p-5f * x;

@@ -72,7 +72,7 @@ KERNEL(pairwise) {
 
 KERNEL(swiglu) {
   size_t i = get_global_id(0);
-  if (i < area(&x)) dst[i] = canon(silu(a[i]) * b[i]);
+  if (i < area(&x)) dst[i] = swiglu_of(a[i], b[i]);
 }
 
 KERNEL(fill) {

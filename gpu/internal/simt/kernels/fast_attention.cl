@@ -36,11 +36,12 @@ INLINE size_t offset_of(const bundle *u, uint i, const call *x) {
 }
 
 // attention_tiled computes the scores of SCORE_ROWS rows. Each of four threads holds 4 of a score's 16 lanes.
-KERNEL(attention_tiled) {
+BATCH_KERNEL(attention_tiled) {
   WARP_MEMORY;
   local float4 queries[QUERIES][MAX_HEAD / 4];
-  uint t = get_local_id(0), tiles = (x.q[4] - 1) / SCORE_ROWS + 1, row = get_group_id(0) % tiles * SCORE_ROWS + t / 4;
-  bundle u = bundle_at(get_group_id(0) / tiles, b, c, scratch, &x);
+  BATCHED
+  uint t = get_local_id(0), tiles = (x.q[4] - 1) / SCORE_ROWS + 1, row = (uint)group % tiles * SCORE_ROWS + t / 4;
+  bundle u = bundle_at((uint)group / tiles, b, c, scratch, &x);
   uint quads = row - t / 4 < u.rows ? x.k / 4 : 0;
   global const float4 *query = (global const float4 *)(a + offset_of(&u, t / WARP, &x));
   for (uint d = t % WARP; d < quads; d += WARP) queries[t / WARP][d] = query[d];
@@ -65,13 +66,15 @@ KERNEL(attention_tiled) {
   UNROLL for (uint j = 0; j < 2; j++)
     if (row < u.rows)
       u.scores[(t % 4 * 2 + j) * x.q[4] + row] = capped(&x, scale_of(&x) * ((l[j].x + l[j].z) + (l[j].y + l[j].w)));
+  RECONVERGE
 }
 
 // attention_tiled_softmax replaces one query's scores by their exponentials, and stores the denominator.
-KERNEL(attention_tiled_softmax) {
+BATCH_KERNEL(attention_tiled_softmax) {
   local float s[STAGE];
-  uint i = get_group_id(0) % QUERIES;
-  bundle u = bundle_at(get_group_id(0) / QUERIES, b, c, scratch, &x);
+  BATCHED
+  uint i = group % QUERIES;
+  bundle u = bundle_at(group / QUERIES, b, c, scratch, &x);
   uint rows = rows_of(&u, i, &x);
   global float *e = u.scores + i * x.q[4];
   float m = row_maximum(e, rows, s);
@@ -79,11 +82,13 @@ KERNEL(attention_tiled_softmax) {
   barrier(CLK_GLOBAL_MEM_FENCE);
   float all = lane_sum(VALUES, e, rows, 0, s);
   if (get_local_id(0) == 0) u.denominators[i] = all;
+  RECONVERGE
 }
 
 // attention_tiled_values has one thread for each chain and element of a bundle's values.
-KERNEL(attention_tiled_values) {
-  uint n = get_global_id(0), d = n % x.k, chain = n / x.k % x.q[5];
+BATCH_KERNEL(attention_tiled_values) {
+  BATCHED
+  uint n = thread_of(group), d = n % x.k, chain = n / x.k % x.q[5];
   if (n / x.k / x.q[5] >= x.q[1]) return;
   bundle u = bundle_at(n / x.k / x.q[5], b, c, scratch, &x);
   cache values = values_of(u.keys, c, &x, u.kv_head);
@@ -112,15 +117,25 @@ KERNEL(attention_tiled_values) {
   UNROLL for (uint i = 0; i < QUERIES; i++) u.partials[(i * x.q[5] + chain) * x.k + d] = sums[i];
 }
 
-// attention_tiled_result adds the chains of one element and divides by the denominator.
-KERNEL(attention_tiled_result) {
-  uint n = get_global_id(0), d = n % x.k, i = n / x.k % QUERIES;
-  if (n / x.k / QUERIES >= x.q[1]) return;
-  bundle u = bundle_at(n / x.k / QUERIES, b, c, scratch, &x);
+// attention_tiled_result adds the chains of one query and divides by the denominator. If the batch's k is not zero, the
+// results form a matrix of l rows of k elements that starts q[3]·2^32 + q[2] bytes into Dst, and the kernel also
+// quantizes it for the matmul that follows.
+BATCH_KERNEL(attention_tiled_result) {
+  activations out = activations_in(scratch, launch.l, launch.k);
+  global const float *whole = dst + upsample(launch.q[3], launch.q[2]) / 4;
+  BATCHED
+  uint d = get_local_id(0), i = group % QUERIES;
+  bundle u = bundle_at(group / QUERIES, b, c, scratch, &x);
   if (rows_of(&u, i, &x) == 0) return;
-  float all = 0;
-  for (uint chain = 0; chain < x.q[5]; chain++) all += u.partials[(i * x.q[5] + chain) * x.k + d];
-  dst[offset_of(&u, i, &x) + d] = canon(all / u.denominators[i]);
+  dst += offset_of(&u, i, &x);
+  if (d < x.k) {
+    float all = 0;
+    for (uint chain = 0; chain < x.q[5]; chain++) all += u.partials[(i * x.q[5] + chain) * x.k + d];
+    dst[d] = canon(all / u.denominators[i]);
+  }
+  barrier(CLK_GLOBAL_MEM_FENCE);
+  quantize_blocks(out, whole, (dst - whole) / 32, launch.k ? x.k / 32 : 0);
+  RECONVERGE
 }
 
 // attention_flash computes attention in one pass with an online softmax, on the tensor cores in binary16. A work-group

@@ -1,12 +1,12 @@
 // This file has the fast kernels for GGUF weights. They have the arguments and results of those in weights.cl.
 
 // EACH_FORMAT defines a kernel's variants. Their arguments are the weight type and the size of its blocks.
-#define EACH_FORMAT(name)                                                                                      \
-  VARIANT(name, Q4_0, Q4_0, 18) VARIANT(name, Q4_1, Q4_1, 20) VARIANT(name, Q5_0, Q5_0, 22)                    \
-  VARIANT(name, Q5_1, Q5_1, 24) VARIANT(name, Q8_0, Q8_0, 34) VARIANT(name, IQ4_NL, IQ4_NL, 18)                \
-  VARIANT(name, Q2_K, Q2_K, 84) VARIANT(name, Q3_K, Q3_K, 110) VARIANT(name, Q4_K, Q4_K, 144)                  \
-  VARIANT(name, Q5_K, Q5_K, 176) VARIANT(name, Q6_K, Q6_K, 210) VARIANT(name, IQ4_XS, IQ4_XS, 136)             \
-  ANY_VARIANT(name, x.b, x.q[2])
+#define FORMAT(name, type, size) VARIANT_OF(BATCH_KERNEL, name, type, type, size)
+#define EACH_FORMAT(name)                                                                            \
+  FORMAT(name, Q4_0, 18) FORMAT(name, Q4_1, 20) FORMAT(name, Q5_0, 22) FORMAT(name, Q5_1, 24)        \
+  FORMAT(name, Q8_0, 34) FORMAT(name, IQ4_NL, 18) FORMAT(name, Q2_K, 84) FORMAT(name, Q3_K, 110)     \
+  FORMAT(name, Q4_K, 144) FORMAT(name, Q5_K, 176) FORMAT(name, Q6_K, 210) FORMAT(name, IQ4_XS, 136) \
+  ANY_VARIANT_OF(BATCH_KERNEL, name, x.b, x.q[2])
 
 INLINE piece aligned_piece(bytes w, uint type, uint size, uint i) {
   return piece_of(w, type, size, size % 16 == 0 ? 16 : size % 4 == 0 ? 4 : 2, i);
@@ -24,10 +24,10 @@ INLINE void prefetch_blocks(bytes w, uint type, uint size, uint first, uint bloc
 // gemv_chain computes one row of the result for 32 rows of weights. Eight lanes share a row of weights, and each
 // computes the terms of AHEAD blocks at a time. The sum then passes from lane to lane.
 INLINE void gemv_chain(global float *dst, global const float *b, global float *c, global float *scratch, const call *x,
-                       uint type, uint size, local uint *warp) {
-  uint t = get_local_id(0), blocks = x->k / 32, row = get_group_id(0) % x->q[1];
-  size_t column = get_group_id(0) / x->q[1] * (SIZE / 8) + t / 8;
-  bytes w = weight_row(b, type, size, x->k, min(column, (size_t)x->n - 1));
+                       uint group, uint type, uint size, local uint *warp) {
+  uint t = get_local_id(0), blocks = x->k / 32, row = group % x->q[1];
+  size_t column = (size_t)(group / x->q[1]) * (SIZE / 8) + t / 8;
+  bytes w = weight_row(b, type, size, x->k, first_weight_row(c, x, row) + min(column, (size_t)x->n - 1));
   activations in = activations_in(scratch, x->q[1], x->k);
   in.ints += 2 * row * blocks, in.headers += row * blocks;
   float sum = 0;
@@ -48,12 +48,14 @@ INLINE void gemv_chain(global float *dst, global const float *b, global float *c
       sum = warp_shuffle(add_terms(type, sum, scale[i / 8], v[i / 8]), t / 8 * 8 + i % 8, warp);
   }
   if (t % 8 == 0 && column < x->n)
-    store_result(dst + (size_t)(x->q[0] + row) * x->n, c, column, sum, param(x, 0), x->flags);
+    store_result(dst + (size_t)(x->q[0] + row) * x->n, bias_of(c, x), column, sum, param(x, 0), x->flags);
 }
 
-#define gemv_body(type, size) \
-  WARP_MEMORY;                \
-  gemv_chain(dst, b, c, scratch, &x, type, size, warp);
+#define gemv_body(type, size)                                  \
+  WARP_MEMORY;                                                 \
+  MAYBE_BATCHED                                                \
+  gemv_chain(dst, b, c, scratch, &x, group, type, size, warp); \
+  RECONVERGE
 EACH_FORMAT(gemv)
 
 // A stage holds some blocks of a work-group's rows of weights or activations in local memory. Each row of integers is
@@ -72,12 +74,13 @@ INLINE void stage_block(stage s, uint row, uint block, uint4 low, uint4 high, fl
   to[0] = low, to[1] = high, s.headers[block * (s.rows + 1) + row] = header;
 }
 
-// stage_weights decodes blocks from rows of weights. Rows and blocks past the end repeat the last ones.
-INLINE void stage_weights(stage s, global const float *b, const call *x, uint type, uint size, size_t first,
-                          uint from) {
+// stage_weights decodes blocks from the matrix that starts at row base of the weights. Rows and blocks past its end
+// repeat the last ones.
+INLINE void stage_weights(stage s, global const float *b, const call *x, uint type, uint size, size_t base,
+                          size_t first, uint from) {
   UNROLL for (uint n = 0; n < s.rows * s.blocks / SIZE; n++) {
     uint i = n * SIZE + get_local_id(0), row = i / s.blocks, block = min(from + i % s.blocks, x->k / 32 - 1);
-    bytes w = weight_row(b, type, size, x->k, min(first + row, (size_t)x->n - 1));
+    bytes w = weight_row(b, type, size, x->k, base + min(first + row, (size_t)x->n - 1));
     uint ahead = min(block + 4 * s.blocks, x->k / 32 - 1);
     prefetch_line(w + ahead * size / (type < Q2_K ? 1 : 8));
     piece p = aligned_piece(w, type, size, 2 * block), q = aligned_piece(w, type, size, 2 * block + 1);
@@ -110,15 +113,15 @@ INLINE void multiply_block(float2 *sums, uint side, uint type, stage tokens, uin
   }
 }
 
-// mma_chain computes a tile of 16·side rows and 32·side columns on the tensor cores. Their integer products are exact,
-// and every result stays in one thread, which adds its terms in order.
+// mma_chain computes rows r0 to end, at most 16·side, of 32·side columns on the tensor cores. Their integer products are
+// exact, and every result stays in one thread, which adds its terms in order.
 INLINE void mma_chain(global float *dst, global const float *b, global float *c, global float *scratch, const call *x,
-                      uint type, uint size, uint side, stage tokens, stage weights, float2 *sums, local uint *warp) {
-  uint t = get_local_id(0), down = (x->q[1] - 1) / tokens.rows + 1, r0 = get_group_id(0) % down * tokens.rows;
-  uint row = t / WARP / 4 * 8 * side, column = t / WARP % 4 * 8 * side;
-  size_t c0 = get_group_id(0) / down * weights.rows;
+                      uint type, uint size, uint side, uint r0, uint end, size_t c0, stage tokens, stage weights,
+                      float2 *sums, local uint *warp) {
+  uint t = get_local_id(0), row = t / WARP / 4 * 8 * side, column = t / WARP % 4 * 8 * side;
+  size_t base = side == 1 ? first_weight_row(c, x, r0) : 0;
   for (uint from = 0; from < x->k / 32; from += weights.blocks) {
-    stage_weights(weights, b, x, type, size, c0, from);
+    stage_weights(weights, b, x, type, size, base, c0, from);
     stage_activations(tokens, activations_in(scratch, x->q[1], x->k), x, r0, from);
     barrier(CLK_LOCAL_MEM_FENCE);
 #pragma nounroll
@@ -137,7 +140,8 @@ INLINE void mma_chain(global float *dst, global const float *b, global float *c,
     }
     size_t at = c0 + column + tile % side * 8 + t % 4 * 2 + i % 2;
     float v = ((local const float *)(own + tile % side * SIZE))[i % 2];
-    if (r < x->q[1] && at < x->n) store_result(dst + (size_t)(x->q[0] + r) * x->n, c, at, v, param(x, 0), x->flags);
+    if (r < end && at < x->n)
+      store_result(dst + (size_t)(x->q[0] + r) * x->n, bias_of(c, x), at, v, param(x, 0), x->flags);
   }
 }
 
@@ -145,12 +149,23 @@ INLINE void mma_chain(global float *dst, global const float *b, global float *c,
   local uint name##_ints[(rows) * (8 * blocks + 4)] ALIGNED; \
   local float4 name##_headers[blocks * ((rows) + 1)];
 
-#define MMA_BODY(type, size, side, blocks)                                                                 \
-  WARP_MEMORY;                                                                                             \
-  STAGE_MEMORY(tokens, 16 * side, blocks) STAGE_MEMORY(weights, 32 * side, blocks)                         \
-  float2 sums[side * side] = {0};                                                                          \
-  mma_chain(dst, b, c, scratch, &x, type, size, side, (stage){tokens_ints, tokens_headers, 16 * side, blocks}, \
-            (stage){weights_ints, weights_headers, 32 * side, blocks}, sums, warp);
+// Only the small tiles run gemm_grouped, in one pass for each run of rows that have the same matrix.
+#define MMA_BODY(type, size, side, blocks)                                                       \
+  WARP_MEMORY;                                                                                   \
+  STAGE_MEMORY(tokens, 16 * side, blocks) STAGE_MEMORY(weights, 32 * side, blocks)               \
+  MAYBE_BATCHED                                                                                  \
+  uint down = (x.q[1] - 1) / (16 * side) + 1, first = (uint)group % down * 16 * side;            \
+  for (uint last = min(first + 16 * side, x.q[1]), end;; first = end) {                          \
+    end = side == 1 ? run_end(c, &x, first, last) : last;                                        \
+    float2 sums[side * side] = {0};                                                              \
+    mma_chain(dst, b, c, scratch, &x, type, size, side, first, end,                              \
+              (size_t)((uint)group / down) * 32 * side,                                          \
+              (stage){tokens_ints, tokens_headers, 16 * side, blocks},                           \
+              (stage){weights_ints, weights_headers, 32 * side, blocks}, sums, warp);            \
+    if (end == last) break;                                                                      \
+    barrier(CLK_LOCAL_MEM_FENCE);                                                                \
+  }                                                                                              \
+  RECONVERGE
 
 // The small tiles of mma_batch keep every SM busy when a few sequences decode together.
 #define mma_batch_body(type, size) MMA_BODY(type, size, 1, 8)

@@ -19,8 +19,9 @@ static uint packed_index(bool values, uint r, uint d) { return values ? d / 16 *
 static uint scale_offset(uint dim, uint r, uint d) { return 16 * dim + 2 * (d / 32 * 16 + r); }
 
 // kv_pack has one thread for each element of the keys, and then of the values.
-KERNEL(kv_pack) {
-  size_t i = get_global_id(0), n = (size_t)x.m * x.l * x.k;
+BATCH_KERNEL(kv_pack) {
+  BATCHED
+  size_t i = thread_of(group), n = (size_t)x.m * x.l * x.k;
   if (i >= 2 * n) return;
   bool values = i >= n;
   i %= n;
@@ -42,55 +43,130 @@ static bytes packed_at(global const float *b, global const float *c, const call 
   return (bytes)b + ((2 * page + (values ? 1 : 0)) * x->l + head) * packed_block(x->b, x->k);
 }
 
-static float packed_element(bytes block, const call *x, bool values, uint row, uint d) {
-  uint r = row % PAGE_ROWS, i = packed_index(values, r, d);
-  return x->b == F16 ? half_at(block + 2 * i) : half_at(block + scale_offset(x->k, r, d)) * (char)block[i];
+INLINE float2 half_pair(bytes at) {
+  uint word = *(global const uint *)at;
+  ushort low = word, high = word >> 16;
+  return (float2)(vload_half(0, (half *)&low), vload_half(0, (half *)&high));
 }
 
-// The two kernels of attention_packed process the (token, head) pairs from q[1]·2^32 + q[0] on, each of which has q[2]
-// chunks. A pair's scratch memory holds the largest score of each chunk, then their sums of exponentials, then their
-// weighted sums of values, and then their scores.
-static global float *chunk_results(global float *scratch, size_t pair, const call *x) {
-  return scratch + pair * x->q[2] * (2 + x->k + DEPTH);
+// key_pair returns element d of the keys in rows r and r + 1 of a page, where r is even.
+INLINE float2 key_pair(bytes block, uint type, uint dim, uint r, uint d) {
+  uint i = packed_index(false, r, d);
+  if (type == F16) return half_pair(block + 2 * i);
+  return half_pair(block + scale_offset(dim, r, d)) * (float2)((char)block[i], (char)block[i + 1]);
 }
 
-// attention_packed has one work-group for each chunk of each pair.
-KERNEL(attention_packed) {
-  local float s[STAGE];
-  uint t = get_local_id(0), chunks = x.q[2], chunk = get_group_id(0) % chunks;
-  size_t pair = get_group_id(0) / chunks, i = upsample(x.q[1], x.q[0]) + pair;
-  uint head = i % x.n / (x.n / x.l), rows = seen(&x, i / x.n);
-  uint lo = max((uint)window_start(&x, rows), chunk * DEPTH), hi = min(rows, (chunk + 1) * DEPTH);
-  uint n = lo < hi ? hi - lo : 0;
-  global float *results = chunk_results(scratch, pair, &x), *e = results + chunks * (2 + x.k) + chunk * DEPTH;
-  float scale = scale_of(&x);
-  for (uint r = t; r < n; r += SIZE) {
-    bytes keys = packed_at(b, c, &x, false, head, lo + r);
-    float v = 0;
-    for (uint d = 0; d < x.k; d++) v = fma(scale * a[i * x.k + d], packed_element(keys, &x, false, lo + r, d), v);
-    e[r] = capped(&x, v);
+INLINE float value_at(bytes block, uint type, uint dim, uint r, uint d) {
+  uint i = packed_index(true, r, d);
+  return type == F16 ? half_at(block + 2 * i) : half_at(block + scale_offset(dim, r, d)) * (char)block[i];
+}
+
+// The two kernels of attention_packed share each key and value among a bundle of SHARED heads of one token. They
+// process the bundles from q[0] on, each of which has q[1] chunks. A query's scratch memory holds the largest score of
+// each chunk, then their sums of exponentials, and then their weighted sums of values.
+enum { SHARED = 4 };
+
+typedef struct {
+  uint token, kv_head, head, heads;
+} packed_bundle;
+
+INLINE packed_bundle packed_bundle_at(const call *x, uint i) {
+  uint heads = x->n / x->l, across = (heads + SHARED - 1) / SHARED, n = x->q[0] + i;
+  uint kv_head = n / across % x->l, first = n % across * SHARED;
+  return (packed_bundle){n / across / x->l, kv_head, kv_head * heads + first, min((uint)SHARED, heads - first)};
+}
+
+static global float *chunk_results(global float *scratch, size_t query, const call *x) {
+  return scratch + query * x->q[1] * (2 + x->k);
+}
+
+// packed_scores stores the scores of rows lo to hi in e. A thread takes two rows, whose keys are adjacent.
+INLINE void packed_scores(local float4 *e, local const float4 *queries, global const float *b, global const float *c,
+                          const call *x, uint type, uint head, uint lo, uint hi) {
+  for (uint r = lo / 2 * 2 + 2 * get_local_id(0); r < hi; r += 2 * SIZE) {
+    bytes keys = packed_at(b, c, x, false, head, r);
+    float4 even = 0, odd = 0;
+#pragma nounroll
+    for (uint from = 0; from < x->k; from += 16) {
+      float2 v[16];
+#pragma unroll
+      for (uint d = 0; d < 16; d++) v[d] = key_pair(keys, type, x->k, r % PAGE_ROWS, from + d);
+#pragma unroll
+      for (uint d = 0; d < 16; d++)
+        even = fma(queries[from + d], v[d].xxxx, even), odd = fma(queries[from + d], v[d].yyyy, odd);
+    }
+    if (r >= lo) e[r - lo] = even;
+    if (r + 1 < hi) e[r + 1 - lo] = odd;
   }
-  barrier(CLK_GLOBAL_MEM_FENCE);
-  float m = row_maximum(e, n, s);
-  for (uint r = t; r < n; r += SIZE) e[r] = weight(e[r], m);
-  barrier(CLK_GLOBAL_MEM_FENCE);
-  float all = lane_sum(VALUES, e, n, 0, s);
-  if (t == 0) results[chunk] = m, results[chunks + chunk] = all;
-  for (uint d = t; d < x.k; d += SIZE) {
-    float v = 0;
-    for (uint r = 0; r < n; r++)
-      v = fma(e[r], packed_element(packed_at(b, c, &x, true, head, lo + r), &x, true, lo + r, d), v);
-    results[2 * chunks + chunk * x.k + d] = v;
-  }
 }
 
-// attention_packed_merge has one work-group for each pair.
-KERNEL(attention_packed_merge) {
+// packed_values returns the sums of element d of the values in rows lo to hi, weighted by e.
+INLINE float4 packed_values(local const float4 *e, global const float *b, global const float *c, const call *x,
+                            uint type, uint head, uint lo, uint hi, uint d) {
+  float4 sums = 0;
+#pragma nounroll
+  for (uint from = lo / PAGE_ROWS * PAGE_ROWS; from < hi; from += PAGE_ROWS) {
+    bytes values = packed_at(b, c, x, true, head, from);
+    float v[PAGE_ROWS];
+#pragma unroll
+    for (uint r = 0; r < PAGE_ROWS; r++) v[r] = value_at(values, type, x->k, r, d);
+#pragma unroll
+    for (uint r = 0; r < PAGE_ROWS; r++)
+      if (from + r >= lo && from + r < hi) sums = fma(e[from + r - lo], (float4)(v[r]), sums);
+  }
+  return sums;
+}
+
+// attention_packed has one work-group for each chunk of each bundle. In the softmax, thread t works for query
+// t % SHARED.
+BATCH_KERNEL(attention_packed) {
+  local float4 queries[DEPTH], e[DEPTH];
   local float s[SIZE];
-  uint t = get_local_id(0), chunks = x.q[2];
-  size_t i = upsample(x.q[1], x.q[0]) + get_group_id(0), rows = seen(&x, i / x.n);
+  BATCHED
+  uint t = get_local_id(0), chunks = x.q[1], chunk = (uint)group % chunks, index = (uint)group / chunks;
+  packed_bundle u = packed_bundle_at(&x, index);
+  uint rows = seen(&x, u.token), lo = max((uint)window_start(&x, rows), chunk * DEPTH);
+  uint hi = min(rows, (chunk + 1) * DEPTH);
+  if (lo >= hi) return;
+  a += ((size_t)u.token * x.n + u.head + min(t % SHARED, u.heads - 1)) * x.k;
+  for (uint i = t; i < SHARED * x.k; i += SIZE) ((local float *)queries)[i] = scale_of(&x) * a[i / SHARED];
+  barrier(CLK_LOCAL_MEM_FENCE);
+  if (x.b == F16) packed_scores(e, queries, b, c, &x, F16, u.kv_head, lo, hi);
+  else packed_scores(e, queries, b, c, &x, Q8_0, u.kv_head, lo, hi);
+  barrier(CLK_LOCAL_MEM_FENCE);
+
+  local float *each = (local float *)e;
+  uint n = SHARED * (hi - lo);
+  float m = -INFINITY, all = 0;
+  for (uint i = t; i < n; i += SIZE) m = join(LARGEST, m, each[i] = capped(&x, each[i]));
+  m = group_reduce(LARGEST, m, SHARED, s);
+  for (uint i = t; i < n; i += SIZE) each[i] = weight(each[i], m);
+  barrier(CLK_LOCAL_MEM_FENCE);
+  for (uint i = t; t < SHARED * LANES && i < n; i += SHARED * LANES) all += each[i];
+  all = fold(SUM, all, SHARED * LANES, SHARED, s);
+
+  global float *results = chunk_results(scratch, (size_t)index * SHARED, &x);
+  size_t apart = (size_t)chunks * (2 + x.k);
+  if (t < SHARED) results[t * apart + chunk] = m, results[t * apart + chunks + chunk] = all;
+  for (uint d = t; d < x.k; d += SIZE) {
+    float4 v = x.b == F16 ? packed_values(e, b, c, &x, F16, u.kv_head, lo, hi, d)
+                          : packed_values(e, b, c, &x, Q8_0, u.kv_head, lo, hi, d);
+    global float *to = results + 2 * chunks + chunk * x.k + d;
+    to[0] = v.x, to[apart] = v.y, to[2 * apart] = v.z, to[3 * apart] = v.w;
+  }
+  RECONVERGE
+}
+
+// attention_packed_merge has one work-group for each query.
+BATCH_KERNEL(attention_packed_merge) {
+  local float s[SIZE];
+  BATCHED
+  uint t = get_local_id(0), chunks = x.q[1];
+  packed_bundle u = packed_bundle_at(&x, group / SHARED);
+  if (group % SHARED >= u.heads) return;
+  size_t i = (size_t)u.token * x.n + u.head + group % SHARED, rows = seen(&x, u.token);
   uint first = window_start(&x, rows) / DEPTH, n = (rows + DEPTH - 1) / DEPTH - first;
-  global float *results = chunk_results(scratch, get_group_id(0), &x), *w = results + first;
+  global float *results = chunk_results(scratch, group, &x), *w = results + first;
   float m = row_maximum(w, n, s);
   for (uint j = t; j < n; j += SIZE) w[j] = weight(w[j], m);
   barrier(CLK_GLOBAL_MEM_FENCE);
@@ -104,4 +180,5 @@ KERNEL(attention_packed_merge) {
     }
     dst[i * x.k + d] = canon(all / denominator);
   }
+  RECONVERGE
 }

@@ -23,17 +23,19 @@ KERNEL(get_rows) {
   *to = as_uint(canon(block[0] * ((global const char *)(block + 1))[at % 32]));
 }
 
-KERNEL(kv_append) {
-  size_t i = get_global_id(0), at = (size_t)x.p[0] * x.n + i;
+BATCH_KERNEL(kv_append) {
+  BATCHED
+  size_t i = thread_of(group), at = (size_t)x.p[0] * x.n + i;
   if (i >= area(&x)) return;
   ((global uint *)dst)[at] = ((global const uint *)a)[i];
   ((global uint *)c)[at] = ((global const uint *)b)[i];
 }
 
 // rope rotates one pair per thread, or copies an element that is outside the rotary dimensions.
-KERNEL(rope) {
+BATCH_KERNEL(rope) {
+  BATCHED
   uint turned = x.l ? x.l : x.k, each = x.k - turned / 2;
-  size_t i = get_global_id(0), pair = i % each, token = i / each / x.n;
+  size_t i = thread_of(group), pair = i % each, token = i / each / x.n;
   if (i >= area(&x) * each) return;
   a += i / each * x.k;
   dst += i / each * x.k;
@@ -119,13 +121,14 @@ static cache values_of(cache keys, global const float *c, const call *x, uint he
   return values;
 }
 
-// attention implements both attention and attention_paged. Each work-group processes (token, head) pairs in
+// attention implements both attention and attention_paged. Each of q[1] work-groups processes (token, head) pairs in
 // turn, and has scratch space for one score per row. q[0] is the columns argument of mix.
-KERNEL(attention) {
+BATCH_KERNEL(attention) {
   local float s[STAGE];
+  BATCHED
   uint columns = x.q[0], t = get_local_id(0);
-  global float *e = scratch + get_group_id(0) * (size_t)x.p[1];
-  for (size_t i = get_group_id(0); i < area(&x); i += get_num_groups(0)) {
+  global float *e = scratch + group * x.p[1];
+  for (size_t i = group; i < area(&x); i += x.q[1]) {
     size_t rows = seen(&x, i / x.n), head = i % x.n / (x.n / x.l);
     cache keys = keys_of(b, c, &x, head, rows), values = values_of(keys, c, &x, head);
     rows -= keys.first;
@@ -141,4 +144,5 @@ KERNEL(attention) {
       if (t < columns && d < x.k) dst[i * x.k + d] = canon(v / all);
     }
   }
+  RECONVERGE
 }

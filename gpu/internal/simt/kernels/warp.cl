@@ -113,11 +113,13 @@ INLINE void prefetch_line(bytes p) {
 // VARIANT defines the kernel name__variant, in which the compiler knows the arguments of name_body. The portable build
 // has a single kernel for all variants instead, which compiles faster.
 #ifdef __NVPTX__
-#define VARIANT(name, variant, ...) KERNEL(name##__##variant) { name##_body(__VA_ARGS__) }
-#define ANY_VARIANT(name, ...)
+#define VARIANT_OF(kind, name, variant, ...) kind(name##__##variant) { name##_body(__VA_ARGS__) }
+#define ANY_VARIANT_OF(kind, name, ...)
 #else
-#define VARIANT(name, variant, ...)
-#define ANY_VARIANT(name, ...) KERNEL(name) { PROLOGUE name##_body(__VA_ARGS__) }
+#define VARIANT_OF(kind, name, variant, ...)
+#define ANY_VARIANT_OF(kind, name, ...) kind(name) { PROLOGUE name##_body(__VA_ARGS__) }
 #endif
+#define VARIANT(...) VARIANT_OF(KERNEL, __VA_ARGS__)
+#define ANY_VARIANT(...) ANY_VARIANT_OF(KERNEL, __VA_ARGS__)
 
 #define ALIGNED __attribute__((aligned(16)))
