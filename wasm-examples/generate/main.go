@@ -74,6 +74,7 @@ func run(o llm.Options, pause func()) error {
 	if err != nil {
 		return err
 	}
+	m.Kernels = guest.KernelVersion()
 	if err := m.AdaptFile("/in/adapter"); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}

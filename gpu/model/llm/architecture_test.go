@@ -31,7 +31,7 @@ func narrow(family string, typ gguf.Type) modeltest.Model {
 // TestPrefillMatchesDecode checks that processing a prompt in batches gives the same logits as processing it token by
 // token. The prompt length is chosen so that the last batch has a single token.
 func TestPrefillMatchesDecode(t *testing.T) {
-	b, prompt := bytesOf(t, narrow("gemma2", gguf.F32)), make([]int32, 1+2*264+1)
+	b, prompt := bytesOf(t, narrow("gemma2", gguf.F32)), make([]int32, 1+512+1)
 	for i := range prompt {
 		prompt[i] = int32(i * i % 260)
 	}

@@ -3,7 +3,6 @@ package llm
 import (
 	"cmp"
 	"fmt"
-	"math"
 
 	"idlemesh/gpu/kernel"
 	"idlemesh/gpu/model/internal/tensor"
@@ -46,7 +45,6 @@ type Batch struct {
 	values     tensor.Tensor // scratch space for two rows of logits
 	indices    tensor.Tensor // scratch space for one row of token IDs
 	selected   []int         // see Select
-	checker    kernel.Checker
 }
 
 // A Chunk is a run of consecutive tokens of one sequence.
@@ -96,7 +94,6 @@ func (o BatchOptions) Open(dev InputDevice, path string, open Opener, limits Bat
 		pageTables: alloc.New(limits.Texts*Pages(limits.Context), 1).As(kernel.I32),
 		values:     alloc.New(2, m.Vocab),
 		indices:    alloc.New(m.Vocab, 1).As(kernel.I32),
-		checker:    kernel.Checker{Size: func(kernel.Buffer) uint64 { return math.MaxInt64 }},
 	}
 	b.Err = alloc.Err
 	return b, b.Err
@@ -119,12 +116,13 @@ func (b *Batch) Outputs() int { return b.buf.logits.Rows }
 func (b *Batch) Forward(chunks []Chunk, prefill bool) {
 	x := b.embedChunks(chunks)
 	b.runLayers(x, chunks, prefill)
-	end, outputs := 0, 0
-	for _, c := range chunks {
-		n := c.Outputs()
-		if end += len(c.Tokens); n > 0 {
-			b.ops.RMSNorm(b.buf.normed.Slice(outputs, n), x.Slice(end-n, n), b.outputNorm, b.Epsilon)
-			outputs += n
+	end, outputs, pending := 0, 0, 0
+	for i, c := range chunks {
+		end, pending = end+len(c.Tokens), pending+c.Outputs()
+		// In a decode step, the rows of all chunks are adjacent, and one command normalizes them.
+		if adjacent := i+1 < len(chunks) && chunks[i+1].Outputs() == len(chunks[i+1].Tokens); pending > 0 && !adjacent {
+			b.ops.RMSNorm(b.buf.normed.Slice(outputs, pending), x.Slice(end-pending, pending), b.outputNorm, b.Epsilon)
+			outputs, pending = outputs+pending, 0
 		}
 	}
 	b.finishLogits(outputs)
@@ -209,22 +207,17 @@ func (b *Batch) outputRow(row int) int {
 
 func (b *Batch) logitsRow(row int) tensor.Tensor { return b.buf.logits.Row(b.outputRow(row)) }
 
-func (b *Batch) flush() { b.submitMetered(b.ops.Take()) }
-
-// submitMetered submits commands and adds their cost to Picos. It splits a list in two if the list exceeds the
-// device's limits.
-func (b *Batch) submitMetered(cmds []kernel.Command) {
-	if len(cmds) == 0 || b.Err != nil {
+// flush submits the recorded commands and adds their cost to Picos.
+func (b *Batch) flush() {
+	cmds := b.ops.Take()
+	if b.Err != nil {
 		return
 	}
-	_, picos, err := b.checker.List(cmds, b.Reference)
-	if half := len(cmds) / 2; err != nil && half > 0 {
-		b.submitMetered(cmds[:half])
-		b.submitMetered(cmds[half:])
-		return
-	}
+	lists, _, picos := tensor.SplitMetered(cmds, b.Reference)
 	b.Picos += picos
-	_, b.Err = b.dev.Submit(cmds)
+	for i := 0; i < len(lists) && b.Err == nil; i++ {
+		_, b.Err = b.dev.Submit(lists[i])
+	}
 }
 
 // read runs the pending commands and returns the elements of t.

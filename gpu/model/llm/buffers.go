@@ -37,7 +37,15 @@ type buffers struct {
 }
 
 // maxPrefillTokens is the number of prompt tokens that share one pass over the weights.
-const maxPrefillTokens = 264
+const maxPrefillTokens = 512
+
+// smallPassTokens returns the size of a pass where it must not grow. The catalogue stores the memory that a Batch
+// needs. In a Model with 16-bit weights, the order of summation depends on whether a pass has more than kernel.FewRows
+// tokens, so another size would change the results of some prompts.
+func (m *Model) smallPassTokens() int {
+	flopPerToken := max(3*m.Dim*max(m.Hidden, m.qDim()), m.maxTokens*m.Heads*(4*m.Head+40))
+	return max(1, min(264, m.maxTokens, kernel.MaxFLOP/flopPerToken))
+}
 
 // minOutputs is the number of rows of logits that even a small Batch has, so that it can verify drafts.
 const minOutputs = 12
@@ -46,9 +54,9 @@ const minOutputs = 12
 // Model with its own KV cache.
 func newModel(dev kernel.Device, c Config, v variant, steps, sequences int) (*Model, error) {
 	m := &Model{Config: c, variant: v, dev: dev, maxTokens: c.contextFor(steps)}
-	// Limit the batch size, so that no single command exceeds the FLOP limit for a command list.
-	flopPerToken := max(3*m.Dim*max(m.Hidden, m.qDim()), m.maxTokens*m.Heads*(4*m.Head+40))
-	m.maxBatch = max(1, sequences, min(maxPrefillTokens, m.maxTokens, kernel.MaxFLOP/flopPerToken))
+	if m.maxBatch = max(1, min(maxPrefillTokens, m.maxTokens)); sequences > 0 {
+		m.maxBatch = max(sequences, m.smallPassTokens())
+	}
 
 	alloc, b, n := &tensor.Allocator{Device: dev}, &m.buf, m.maxBatch
 	b.hidden, b.branch = alloc.New(n, m.Dim), alloc.New(n, m.Dim)

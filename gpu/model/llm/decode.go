@@ -41,7 +41,7 @@ func (m *Model) Next(tokens []int32, params SamplingParams) (int32, error) {
 	}
 	logits := m.computeLogits(m.rmsNorm(x, m.outputNorm))
 	m.ops.Sample(m.buf.tokens.Row(0), logits, params.at(m.pos))
-	if len(tokens) == 1 && m.experts == 0 { // With experts, the commands depend on the token.
+	if len(tokens) == 1 && (m.experts == 0 || m.routesOnDevice(1)) { // Otherwise the commands depend on the token.
 		m.saveDecodeCommands()
 	}
 	if err := m.submit(); err != nil {

@@ -14,7 +14,8 @@ type routingBuffers struct {
 	scores       tensor.Tensor // router logits of each token
 	top, chosen  tensor.Tensor // weights and numbers of each token's active experts
 	rows, shares tensor.Tensor // token rows and their weights, grouped by expert
-	inputs       tensor.Tensor // hidden states of one expert's tokens
+	groups       tensor.Tensor // result of tensor.Recorder.GroupBy
+	inputs       tensor.Tensor // hidden states of the tokens in rows, or of a part of them
 }
 
 func (m *Model) newRoutingBuffers(alloc *tensor.Allocator) routingBuffers {
@@ -22,6 +23,7 @@ func (m *Model) newRoutingBuffers(alloc *tensor.Allocator) routingBuffers {
 	return routingBuffers{
 		scores: alloc.New(n, m.experts), top: alloc.New(n, k), chosen: alloc.New(n, k).As(kernel.I32),
 		rows: alloc.New(n*k, 1).As(kernel.I32), shares: alloc.New(n*k, 1), inputs: alloc.New(n, m.Dim),
+		groups: alloc.New(2*n, 1).As(kernel.I32),
 	}
 }
 
@@ -29,8 +31,16 @@ func (m *Model) newRoutingBuffers(alloc *tensor.Allocator) routingBuffers {
 // expert runs once, on all of its tokens, so only active experts are computed and billed. The outputs are added in
 // the order of the experts, which keeps a token's result independent of the other tokens in the batch.
 func (m *Model) addExperts(x, h tensor.Tensor, w *layer, flush func() error) error {
-	counts, err := m.route(h, w, flush)
 	b, first := &m.buf.routing, 0
+	scores, top, chosen := b.scores.Slice(0, h.Rows), b.top.Slice(0, h.Rows), b.chosen.Slice(0, h.Rows)
+	m.project(scores, h, &w.router)
+	m.ops.TopK(top, chosen, scores)
+	m.ops.Softmax(top)
+	if m.routesOnDevice(h.Rows) {
+		m.addGroupedExperts(x, h, chosen, top, &w.experts)
+		return nil
+	}
+	counts, err := m.groupOnHost(chosen, top, flush)
 	for e, n := range counts {
 		if n == 0 {
 			continue
@@ -49,14 +59,44 @@ func (m *Model) addExperts(x, h tensor.Tensor, w *layer, flush func() error) err
 	return err
 }
 
-// route picks the top experts for each row of h, with a softmax over their scores as weights. It fills the rows and
-// shares of the routing buffers, and returns the number of tokens of each expert.
-func (m *Model) route(h tensor.Tensor, w *layer, flush func() error) (counts []int, err error) {
+// routesOnDevice reports whether a pass of n tokens can run all experts of a layer in one grouped matmul. That needs
+// quantized weights, and a row of the activation buffers for each of a token's experts. A long prompt has more, but its
+// matmuls are also large enough to outweigh a wait for the router.
+func (m *Model) routesOnDevice(n int) bool {
+	if !m.Kernels.Has(kernel.GemmGrouped) || n*m.activeExperts > m.maxBatch {
+		return false
+	}
+	groupable := func(w *linear) bool {
+		f := w.weight.Type.Format()
+		return f.Group > 0 && f.Size(m.Dim*m.Hidden)%4 == 0
+	}
+	for i := range m.layers {
+		if w := &m.layers[i].experts; !groupable(&w.gate) || !groupable(&w.up) || !groupable(&w.down) {
+			return false
+		}
+	}
+	return true
+}
+
+// addGroupedExperts is the rest of addExperts without a read, so its commands are the same for any tokens.
+func (m *Model) addGroupedExperts(x, h, chosen, top tensor.Tensor, w *feedForward) {
+	b, n := &m.buf.routing, h.Rows*m.activeExperts
+	experts, rows, shares := b.groups.Slice(0, n), b.groups.Slice(n, n), b.shares.Slice(0, n)
+	in, out := b.inputs.Slice(0, n), m.buf.branch.Slice(0, n)
+	gate, up := m.buf.gate.Slice(0, n), m.buf.up.Slice(0, n)
+	m.ops.GroupBy(b.groups, shares, chosen, top)
+	m.ops.Gather(in, h, rows)
+	m.ops.GroupedMatMul(gate, in, w.gate.weight, experts)
+	m.ops.GroupedMatMul(up, in, w.up.weight, experts)
+	m.ops.GroupedMatMul(out, m.applyGate(gate, up), w.down.weight, experts)
+	m.ops.ScaleRows(in, out, shares)
+	m.ops.ScatterAdd(x, in, rows)
+}
+
+// groupOnHost reads the experts that the router has chosen and their weights. It fills the rows and shares of the
+// routing buffers, and returns the number of tokens of each expert.
+func (m *Model) groupOnHost(chosen, top tensor.Tensor, flush func() error) (counts []int, err error) {
 	b := &m.buf.routing
-	scores, top, chosen := b.scores.Slice(0, h.Rows), b.top.Slice(0, h.Rows), b.chosen.Slice(0, h.Rows)
-	m.project(scores, h, &w.router)
-	m.ops.TopK(top, chosen, scores)
-	m.ops.Softmax(top)
 	if err := flush(); err != nil {
 		return nil, err
 	}

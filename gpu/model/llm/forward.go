@@ -29,8 +29,8 @@ func (m *Model) projectQKV(l int, x tensor.Tensor, chunks ...Chunk) (q, k, v ten
 	m.project(v, h, &w.v)
 
 	m.normalizeHeads(q, w.qNorm)
-	m.applyRoPE(l, q, chunks)
 	m.normalizeHeads(k, w.kNorm)
+	m.applyRoPE(l, q, chunks) // A GPU runs consecutive commands of this kernel in one launch.
 	m.applyRoPE(l, k, chunks)
 	if m.buf.queryScale.Exists() {
 		m.ops.MulRow(q.Reshape(m.Head), m.buf.queryScale)
@@ -39,7 +39,7 @@ func (m *Model) projectQKV(l int, x tensor.Tensor, chunks ...Chunk) (q, k, v ten
 }
 
 // finishLayer adds the projected attention output of layer l to x, and then the output of its feed-forward network.
-// A mixture of experts calls flush to run the recorded commands, because it must read the router's choice.
+// A mixture of experts calls flush to run the recorded commands if it must read the router's choice.
 func (m *Model) finishLayer(l int, x, attended tensor.Tensor, flush func() error) error {
 	w := &m.layers[l]
 	m.addResidual(x, attended, &w.out, w.postAttnNorm)
@@ -57,6 +57,10 @@ func (m *Model) gatedActivation(h tensor.Tensor, w *feedForward) tensor.Tensor {
 	h = m.matmulInput(h)
 	m.project(gate, h, &w.gate)
 	m.project(up, h, &w.up)
+	return m.applyGate(gate, up)
+}
+
+func (m *Model) applyGate(gate, up tensor.Tensor) tensor.Tensor {
 	if m.gemma {
 		m.ops.GELU(gate)
 		m.ops.Mul(gate, up)

@@ -65,6 +65,9 @@ func loadGGUF(dev InputDevice, path string, open Opener, steps, sequences int, s
 		return nil, err
 	}
 	m.Tokenizer, m.weights, m.firstLayer = tok, w, stage.First
+	if sequences == 0 && w.hasHalves() {
+		m.maxBatch = m.smallPassTokens()
+	}
 	return m, nil
 }
 

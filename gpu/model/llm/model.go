@@ -77,6 +77,9 @@ type Model struct {
 	Config
 	// Tokenizer is the tokenizer stored in the model file, or nil if the file has none.
 	Tokenizer *tokenizer.Tokenizer
+	// Kernels is the version of the kernel table that the device accepts. From version 6 on, a decode step routes tokens
+	// to their experts on the device. The results are the same.
+	Kernels kernel.Version
 
 	variant
 	weights

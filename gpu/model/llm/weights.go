@@ -1,6 +1,9 @@
 package llm
 
-import "idlemesh/gpu/model/internal/tensor"
+import (
+	"idlemesh/gpu/kernel"
+	"idlemesh/gpu/model/internal/tensor"
+)
 
 // weights holds the parameters of a model on the device.
 type weights struct {
@@ -46,6 +49,21 @@ func (l linear) slice(first, n int) linear {
 		l.bias = l.bias.Slice(first, n)
 	}
 	return l
+}
+
+// hasHalves reports whether a projection of some layer has 16-bit weights.
+func (w *weights) hasHalves() bool {
+	for i := range w.layers {
+		l := &w.layers[i]
+		for _, p := range []*linear{
+			&l.q, &l.k, &l.v, &l.out, &l.gate, &l.up, &l.down, &l.router, &l.experts.gate, &l.experts.up, &l.experts.down,
+		} {
+			if t := p.weight.Type; t == kernel.F16 || t == kernel.BF16 {
+				return true
+			}
+		}
+	}
+	return false
 }
 
 // DecodeWeights returns the number of weights that a Model multiplies by for one token.

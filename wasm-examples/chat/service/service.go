@@ -103,7 +103,7 @@ func (o options) load(stage int) *llm.Batch {
 	if o.adapter {
 		check(model.AdaptFile("/in/adapter"))
 	}
-	model.Reference = o.reference
+	model.Reference, model.Kernels = o.reference, guest.KernelVersion()
 	return model
 }
 

@@ -125,6 +125,19 @@ func (r *Recorder) MatMul(dst, x, w Tensor, o MatMulOptions) {
 	}
 }
 
+// GroupBy sorts the int32 keys, and writes them to the start of groups, followed by the row that each came from. It
+// writes the values to sorted in the same order.
+func (r *Recorder) GroupBy(groups, sorted, keys, values Tensor) {
+	c := r.record(kernel.GroupBy, groups, keys, values)
+	c.M, c.N, c.C = uint32(keys.Rows), uint32(keys.Cols), sorted.Operand
+}
+
+// GroupedMatMul computes dst[i] = x[i]·w[which[i]]ᵀ, where w holds the rows of several quantized matrices.
+func (r *Recorder) GroupedMatMul(dst, x, w, which Tensor) {
+	c := r.record(kernel.GemmGrouped, dst, x, w)
+	c.K, c.L, c.C = uint32(w.Cols), uint32(w.Rows/dst.Cols), which.Operand
+}
+
 // Sampling holds the parameters for sampling one token. The result depends only on these parameters and on the
 // logits.
 type Sampling struct {
