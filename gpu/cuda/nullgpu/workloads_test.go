@@ -33,17 +33,12 @@ func TestBudgets(t *testing.T) {
 		run  workload
 		most budget
 	}{
-		{"token", decode(llama3With8B), budget{660, 7, 271}},
-
-		{"prefill-512", prefill(llama3With8B, 512), budget{1554, 883, 0}},
-
-		{"serve-16", serve(16, 30, 24), budget{4083, 83, 4020}},
-
-		{"serve-64", serve(64, 2, 12), budget{14980, 238, 14980}},
-
-		{"lora-4x256", finetune(4, 256, 4), budget{69365, 5735, 69365}},
-
-		{"experts-token", decode(qwen3With30B), budget{4524, 341, 2693}},
+		{"token", decode(llama3With8B), budget{450, 1, 8}},
+		{"prefill-512", prefill(llama3With8B, 512), budget{900, 2, 8}},
+		{"serve-16", serve(16, 30, 24), budget{550, 1, 8}},
+		{"serve-64", serve(64, 2, 12), budget{550, 1, 8}},
+		{"lora-4x256", finetune(4, 256, 4), budget{4000, 2, 64}},
+		{"experts-token", decode(qwen3With30B), budget{1500, 1, 8}},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			u := measure(t, n, tc.run)
