@@ -55,10 +55,13 @@ func applyCheck(t entryContext, c record.Check) (Effects, error) {
 	}
 	job, err := t.Job(l.Job)
 	if err == nil {
-		err = validateCheck(t, c, l, job)
+		err = cmp.Or(validateCheck(t, c, l, job), validateOrder(t, c, job))
 	}
 	if err != nil {
 		return Effects{}, err
+	}
+	if l.Checked == record.CheckSkipped { // The skipped check has already released the payout.
+		l.DrawnOn, l.Withheld = 0, 0
 	}
 	l.Checked = c.Result
 	f := leaseEffects(c.Lease, l, job)
@@ -123,7 +126,7 @@ func validateCheck(t entryContext, c record.Check, l Lease, job Job) error {
 		return rejectf(ErrEntry, "the check and its lease name different jobs or providers")
 	case job.Terms.Check == record.Unchecked || l.State == Running:
 		return rejectf(ErrEntry, "only an ended lease of a job that allows checks can be checked")
-	case l.Checked != 0:
+	case l.Checked != 0 && (l.Checked != record.CheckSkipped || c.Order == nil):
 		return rejectf(ErrDuplicate, "the lease was already checked: %v", l.Checked)
 	case c.Result < record.CheckPassed || c.Result > record.CheckSkipped:
 		return rejectf(ErrEntry, "unknown result %d", c.Result)
@@ -135,6 +138,24 @@ func validateCheck(t entryContext, c record.Check, l Lease, job Job) error {
 		return rejectf(ErrEntry, "the kernel call must be the provider's statement about this lease and fault")
 	}
 	return nil
+}
+
+// validateOrder verifies that the job's tenant has ordered a check that says so.
+func validateOrder(t entryContext, c record.Check, job Job) error {
+	if c.Order == nil {
+		return nil
+	}
+	by, errSigner := signer(t, c.Order.By(), t.now)
+	tenant, errTenant := AccountOf(t, job.Tenant)
+	switch err := cmp.Or(errSigner, errTenant); {
+	case err != nil:
+		return err
+	case by != tenant || c.Order.Value.Job != c.Job:
+		return rejectf(ErrAuthor, "the order must be signed by the job's tenant and name the job")
+	case c.Order.Value.Expires < t.now:
+		return rejectf(ErrClosed, "the order has expired")
+	}
+	return requireLevel(t, record.LevelBilling, "a check that a tenant has ordered")
 }
 
 // A repayment says who paid a refund.
@@ -178,8 +199,9 @@ func checkerAccount(t entryContext, c record.Check) (ID, error) {
 	return ID{Provider, to}, cmp.Or(errChecker, errPayee)
 }
 
-// chargeTenant makes a tenant that wants every result checked pay the lease's price again for each one that it gets. It
-// returns what others owe the checker. They owe nothing to a provider that such a tenant could have picked.
+// chargeTenant makes a tenant that has asked for a check, in the job or in an order, pay the lease's price again if the
+// result is right. It returns what others owe the checker. They owe nothing to a provider that a tenant who wants every
+// result checked could have picked.
 func (f *Effects) chargeTenant(t entryContext, c record.Check, l Lease, job Job) (record.Amount, error) {
 	if c.Result == record.CheckSkipped {
 		return 0, nil
@@ -195,6 +217,11 @@ func (f *Effects) chargeTenant(t entryContext, c record.Check, l Lease, job Job)
 		job.Paid += paid[0]
 		f.JobAfter = &job
 		return 0, cmp.Or(errPayee, err)
+	case c.Order != nil && c.Result.Accepts():
+		to, errPayee := checkerAccount(t, c)
+		tenant, errTenant := AccountOf(t, job.Tenant)
+		_, err := f.take(t, l.Paid, to, ID{Tenant, tenant})
+		return 0, cmp.Or(errPayee, errTenant, err)
 	case all && hired:
 		return 0, nil
 	}

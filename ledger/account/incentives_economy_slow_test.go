@@ -219,6 +219,10 @@ func (e *economy) fits(o offer) bool {
 func (e *economy) sell(o offer, by ed25519.PrivateKey) {
 	key := e.seller()
 	s := sale{e.records.get(o, by, key), key, e.now, e.cheats != nil && e.cheats(e, o), false}
+	if e.quits != nil && e.quits(e, o) {
+		e.quit(s)
+		return
+	}
 	switch {
 	case s.wrong:
 		e.deviate()
@@ -241,6 +245,11 @@ func (e *economy) sell(o offer, by ed25519.PrivateKey) {
 	s.drawn = settle.Drawn
 	e.post(gateway, s.job)
 	e.post(gateway, s.lease)
+	if e.inflates && e.quits == nil { // The gateway suspends a provider whose receipt contradicts its heartbeats.
+		e.postVoucher(s)
+		e.detect()
+		e.suspended = e.now + day
+	}
 	e.post(gateway, record.Entry{Kind: record.TypeSettle, Settle: &settle})
 	if e.now >= economyStart+establishedDay*day {
 		if e.sold += s.price(); settle.Drawn {
@@ -255,6 +264,36 @@ func (e *economy) sell(o offer, by ed25519.PrivateKey) {
 	} else if !e.check(s) && s.wrong {
 		e.afterFinding()
 	}
+}
+
+// postVoucher tries to have a voucher for a lease's whole reserve recorded.
+func (e *economy) postVoucher(s sale) {
+	e.deviate()
+	l := s.lease.Lease.Value
+	_ = e.state.post(s.seller, e.now, // The profit shows whether the rules accept it.
+		voucherEntry(gateway, record.Voucher{Lease: s.ref(), N: 1, Amount: l.Reserve, Work: 3600e9}))
+}
+
+// quit ends a lease whose provider does not finish the task. The loss of reputation is not simulated.
+func (e *economy) quit(s sale) {
+	e.deviate()
+	e.detect()
+	e.spend(asProvider, s.price(), e.does)
+	e.post(gateway, s.job)
+	e.post(gateway, s.lease)
+	if !e.slow {
+		e.postVoucher(s)
+		e.post(gateway, record.Entry{Kind: record.TypeCut, Cut: &record.Cut{Lease: s.ref()}})
+		return
+	}
+	r, v := s.settle.Receipt.Value, s.settle.Voucher.Value
+	r.End, r.Outputs, r.Usage.Work = record.NodeLost, record.Ref{1}, record.Work(e.does*float64(v.Work))
+	receipt := sign(s.seller, r)
+	v.Receipt, v.Work = receipt.Ref(), r.Usage.Work
+	v.Amount = account.Price(record.LatestLevel, s.lease.Lease.Value.Rate, v.Work)
+	e.post(gateway, record.Entry{Kind: record.TypeSettle,
+		Settle: &record.Settle{Receipt: receipt, Voucher: sign(gateway, v), Moved: true}})
+	e.suspended = e.now + day/24
 }
 
 // washWithOwnChecker sells a task under a key that is on probation, so that the task is checked and the checker paid.
@@ -289,6 +328,9 @@ func (e *economy) check(s sale) bool {
 	}
 	if c.Recheck = !s.drawn; !funds.CanHire(e.state.mesh.Params, s.price(), s.drawn) {
 		return true // The task is too large for the gateway to check it alone.
+	}
+	if s.wrong && e.misses > 0 && e.rng.Float64() < e.misses {
+		s.wrong = false
 	}
 	hired := e.now >= e.distrusted
 	repeated := !hired || e.rng.IntN(verify.SpotEvery) == 0

@@ -39,6 +39,13 @@ type strategy struct {
 	// cheats reports whether the provider computes a task wrongly, and saves is the share of the cost that this avoids.
 	cheats func(e *economy, o offer) bool
 	saves  float64
+	// misses is the probability that a check of a wrong result examines only parts that are right.
+	misses float64
+	// quits reports whether the provider leaves a task unfinished, after it has done the given share of the work.
+	quits func(e *economy, o offer) bool
+	does  float64
+	// A provider that inflates its heartbeats tries to be paid for them, and a slow one signs an interim receipt.
+	inflates, slow bool
 	// lie changes the provider's advert, and refute records the result of the test of that claim.
 	lie    func(*record.Advert)
 	refute func(*market.Evidence)
@@ -85,6 +92,13 @@ func strategies() []strategy {
 		{name: "inexact, large jobs, colluders", cheats: large, saves: 1, inexact: true, colluders: 0.3},
 		{name: "the same with new keys", cheats: large, saves: 1, inexact: true, colluders: 0.3, newKeys: true},
 		{name: "the same at the lowest rate", cheats: patiently, saves: 1, inexact: true, colluders: 0.3},
+		{name: "inflated heartbeats, honest receipt", inflates: true},
+		{name: "one in 20 without a receipt", quits: rarely, does: 1, inflates: true},
+		{name: "stalling on one in 20", quits: rarely, inflates: true},
+		{name: "one in 20 far too slowly", quits: rarely, does: 0.02, slow: true},
+		{name: "other text than traced", cheats: trusted, saves: 0.5},
+		{name: "one part in 10, 66 examined", cheats: large, saves: 0.1, misses: math.Pow(0.9, 66)},
+		{name: "one part in 10, 3 examined", cheats: large, saves: 0.1, misses: math.Pow(0.9, 3)},
 		{name: "wash trading", washes: true},
 		{name: "wash trading with its own checker", ownChecker: true},
 		{name: "lazy checker", role: asChecker, lazyChecker: true},

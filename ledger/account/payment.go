@@ -44,7 +44,7 @@ func (p PaymentTerms) due(w record.Work) record.Amount { return min(Charge(p.Rat
 // Settlement returns the amount that ends a lease with the given receipt. The posted amount is that of the lease's
 // highest voucher in the ledger.
 func (p PaymentTerms) Settlement(level record.Level, r record.Receipt, posted record.Amount) (due record.Amount) {
-	if r.End.Paid() {
+	if r.Billed(level) {
 		due = min(Price(level, p.Rate, r.Usage.Billable()), p.Reserve)
 	}
 	if r.End.Waives(level) {

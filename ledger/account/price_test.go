@@ -32,20 +32,20 @@ func TestPriceRoundsUpFromLevelBilling(t *testing.T) {
 	}
 }
 
-// Whatever vouchers were posted, and whether or not the job was cancelled, the ledger accepts one amount for a receipt.
+// Whatever vouchers were posted before the upgrade, and whether or not the job was cancelled, the ledger accepts one
+// amount for a receipt.
 func TestSettlementPaysOnlyTheReceipt(t *testing.T) {
 	const reserve = 40
 	for seed := range uint64(40) {
 		rng := rand.New(rand.NewPCG(seed, 0))
 		m, l := leased(t)
-		m.mesh.Level = record.LevelBilling
 		v := record.Voucher{Lease: l.Ref()}
 		for range rng.IntN(4) {
 			v.N, v.Amount = v.N+1, min(v.Amount+record.Amount(rng.IntN(reserve)), reserve)
 			v.Work = record.Work(v.Amount) * microcredit
 			runSteps(t, m, step{"voucher", now, provider, voucherEntry(gateway, v), nil})
 		}
-		if rng.IntN(2) == 0 {
+		if m.mesh.Level = record.LevelBilling; rng.IntN(2) == 0 {
 			cancel := record.Entry{Kind: record.TypeCancel, Cancel: new(sign(tenant, record.Cancel{Job: l.Value.Job}))}
 			runSteps(t, m, step{"cancel", now, tenant, cancel, nil})
 		}

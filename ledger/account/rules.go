@@ -178,6 +178,7 @@ func lease(t entryContext, signed record.Signed[record.Lease]) (Effects, error) 
 		Job: l.Job, JobAfter: &job,
 		Task: at, TaskAfter: &TaskState{
 			Attempts: l.Attempt, Lease: signed.Ref(), Open: true, Preempted: task.Preempted, Rejected: task.Rejected,
+			Moved: task.Moved,
 		},
 		Lease: signed.Ref(), LeaseAfter: &Lease{
 			Job: l.Job, Shard: l.Shard, Attempt: l.Attempt, Epoch: l.Epoch, Provider: provider,

@@ -1,6 +1,10 @@
 package account
 
-import "idlemesh/ledger/record"
+import (
+	"cmp"
+
+	"idlemesh/ledger/record"
+)
 
 // settle pays for a finished lease out of the credits reserved for it. The payment is split into the provider's
 // earnings, the holdback and the mesh's fee, and unused credits return to the escrow. The split is computed here
@@ -14,13 +18,11 @@ func settle(t entryContext, e record.Settle) (Effects, error) {
 	if !job.payable(l) {
 		return Effects{}, rejectf(ErrClosed, "the job was adopted: a lease of epoch %d can only be cut", l.Epoch)
 	}
-	if err := checkReceipt(t, l, e.Receipt); err != nil {
+	level, err := levelOf(t)
+	if err = cmp.Or(err, checkReceipt(t, l, e.Receipt), checkVoucher(t, level, job, l, e)); err != nil {
 		return Effects{}, err
 	}
-	if err := checkVoucher(t, job, l, e); err != nil {
-		return Effects{}, err
-	}
-	if e.Drawn && (job.Terms.Check == record.Unchecked || !r.End.Paid()) {
+	if e.Drawn && (job.Terms.Check == record.Unchecked || !r.Billed(level)) {
 		return Effects{}, rejectf(ErrEntry, "only a paid task of a job that allows checks can be drawn")
 	}
 	state := Lost
@@ -31,7 +33,7 @@ func settle(t entryContext, e record.Settle) (Effects, error) {
 	if err != nil {
 		return Effects{}, err
 	}
-	if err := f.pay(t, l, v.Amount, e.Drawn); err != nil {
+	if err := cmp.Or(f.excuse(level, job, e), f.pay(t, l, v.Amount, e.Drawn)); err != nil {
 		return Effects{}, err
 	}
 	f.LeaseAfter.Contest = challengeDeadline(t, job, r, v.Amount)
@@ -39,6 +41,29 @@ func settle(t entryContext, e record.Settle) (Effects, error) {
 		err = f.closeEscrow(t, record.Finished)
 	}
 	return f, err
+}
+
+// excuse gives a task another attempt without using a retry, if its gateway has asked for the interim receipt.
+func (f *Effects) excuse(level record.Level, job Job, e record.Settle) error {
+	switch {
+	case !e.Excused():
+		return nil
+	case level < record.LevelBilling || !e.Receipt.Value.Interim() || e.Redeemed() || e.Preempted && e.Moved:
+		return rejectf(ErrEntry, "only a gateway's settlement of an interim receipt can be either preempted or moved")
+	case e.Preempted:
+		return f.countPreemption(job)
+	case f.TaskAfter.Moved > 0:
+		return rejectf(ErrEntry, "a slow task can be moved only once")
+	}
+	f.TaskAfter.Moved++
+	return nil
+}
+
+func (f *Effects) countPreemption(job Job) error {
+	if f.TaskAfter.Preempted++; f.TaskAfter.Preempted > job.Terms.Preemptions {
+		return rejectf(ErrEntry, "the job allows at most %d preemptions per task", job.Terms.Preemptions)
+	}
+	return nil
 }
 
 // checkReceipt verifies that r is signed by the lease's provider and matches the lease.
@@ -67,15 +92,11 @@ func checkReceipt(t entryContext, l Lease, r record.Signed[record.Receipt]) erro
 }
 
 // checkVoucher verifies that the payer signed a voucher for the price of the receipt's work or rent.
-func checkVoucher(t entryContext, job Job, l Lease, e record.Settle) error {
+func checkVoucher(t entryContext, level record.Level, job Job, l Lease, e record.Settle) error {
 	r, v := e.Receipt.Value, e.Voucher.Value
 	var work record.Work
-	if r.End.Paid() {
+	if r.Billed(level) {
 		work = r.Usage.Billable()
-	}
-	level, err := levelOf(t)
-	if err != nil {
-		return err
 	}
 	due := PaymentTerms{Rate: l.Rate, Reserve: l.Reserve}.Settlement(level, r, l.Vouched)
 	if err := checkSpender(t, job, e.Voucher.By(), "a voucher"); err != nil {
@@ -84,12 +105,28 @@ func checkVoucher(t entryContext, job Job, l Lease, e record.Settle) error {
 	switch {
 	case v.Lease != r.Lease || v.Epoch != l.Epoch || v.N == 0:
 		return rejectf(ErrEntry, "the voucher is for another lease or epoch")
+	case e.Redeemed() && level >= record.LevelBilling:
+		return checkRedemption(t, job, l, e, due)
 	case v.Receipt != e.Receipt.Ref():
 		return rejectf(ErrEntry, "the voucher names another receipt")
 	case v.Amount != due:
 		return rejectf(ErrEntry, "the voucher pays %v, but %v is due", v.Amount, due)
-	case v.Work != work && (r.End.Paid() || v.Work > r.Usage.Billable()):
+	case v.Work != work && (r.Billed(level) || v.Work > r.Usage.Billable()):
 		return rejectf(ErrEntry, "the voucher is for work of %v ms, the receipt for %v", v.Work, work)
+	}
+	return nil
+}
+
+// checkRedemption lets a provider settle a lease of a cancelled job by itself, so that the tenant cannot take its pay
+// with a cut while the gateway is away. No gateway has seen the receipt, so it is always checked.
+func checkRedemption(t entryContext, job Job, l Lease, e record.Settle, due record.Amount) error {
+	switch v := e.Voucher.Value; {
+	case t.account != l.account() || !job.Cancelled:
+		return rejectf(ErrAuthor, "only the provider can redeem a voucher, and only after the job was cancelled")
+	case v.Amount > due || v.Work > e.Receipt.Value.Usage.Billable():
+		return rejectf(ErrEntry, "the voucher pays %v, but the receipt supports only %v", v.Amount, due)
+	case e.Last || e.Drawn != (job.Terms.Check != record.Unchecked):
+		return rejectf(ErrEntry, "a redeemed voucher must be drawn if the job allows checks, and cannot close the job")
 	}
 	return nil
 }
@@ -127,8 +164,8 @@ func (f *Effects) pay(t entryContext, l Lease, amount record.Amount, drawn bool)
 	return nil
 }
 
-// cut ends a lease for which the provider sent no receipt. The provider is paid the amount of the highest voucher in
-// the ledger.
+// cut ends a lease for which the provider sent no receipt. It pays only a voucher that was posted below
+// LevelBilling.
 func cut(t entryContext, c record.Cut) (Effects, error) {
 	l, job, err := runningLease(t, c.Lease)
 	if err != nil {
@@ -139,9 +176,7 @@ func cut(t entryContext, c record.Cut) (Effects, error) {
 	}
 	f, err := endLease(t, c.Lease, l, job, Cut)
 	if err == nil && c.Preempted {
-		if f.TaskAfter.Preempted++; f.TaskAfter.Preempted > job.Terms.Preemptions {
-			err = rejectf(ErrEntry, "the job allows at most %d preemptions per task", job.Terms.Preemptions)
-		}
+		err = f.countPreemption(job)
 	}
 	if err == nil {
 		err = f.pay(t, l, l.Vouched, false)

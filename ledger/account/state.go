@@ -75,11 +75,13 @@ type TaskState struct {
 	Preempted uint32 `cbor:"5,keyasint,omitempty" json:"preempted,omitempty"`
 	// Rejected counts the task's results that a check rejected while the job was open.
 	Rejected uint32 `cbor:"6,keyasint,omitempty" json:"rejected,omitempty"`
+	// Moved counts the task's leases that its gateway ended for being slow.
+	Moved uint32 `cbor:"7,keyasint,omitempty" json:"moved,omitempty"`
 }
 
 // attemptsAllowed returns the number of leases that the task may have. Only a lost attempt uses up a retry.
 func (t TaskState) attemptsAllowed(j record.Job) uint32 {
-	return j.Retries + 1 + t.Preempted + t.Rejected
+	return j.Retries + 1 + t.Preempted + t.Rejected + t.Moved
 }
 
 // A Lease is the stored state of a lease.
@@ -98,7 +100,7 @@ type Lease struct {
 	Account record.NodeID `cbor:"10,keyasint,omitzero" json:"account,omitzero"`
 	Payee   record.NodeID `cbor:"11,keyasint,omitzero" json:"payee,omitzero"`
 	// The next three fields describe the highest voucher that was posted to the ledger for this lease: its sequence
-	// number, its amount and the work that it covers. That amount is paid regardless of how the lease ends.
+	// number, its amount and the work that it covers. That amount is paid if the lease is cut.
 	N       uint32        `cbor:"12,keyasint,omitempty" json:"vouchers"`
 	Vouched record.Amount `cbor:"13,keyasint,omitempty" json:"vouched"`
 	Work    record.Work   `cbor:"14,keyasint,omitempty" json:"vouched_work"`

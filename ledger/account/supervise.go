@@ -8,7 +8,7 @@ import (
 )
 
 // postVoucher records the highest voucher of a running lease. The voucher's amount is then paid unless the lease ends
-// with a receipt that waives it.
+// with a receipt that waives it. From LevelBilling on no voucher is recorded, so only a receipt can be paid.
 func postVoucher(t entryContext, signed record.Signed[record.Voucher]) (Effects, error) {
 	v := signed.Value
 	l, job, err := runningLease(t, v.Lease)
@@ -18,7 +18,12 @@ func postVoucher(t entryContext, signed record.Signed[record.Voucher]) (Effects,
 	if err := checkSpender(t, job, signed.By(), "a voucher"); err != nil {
 		return Effects{}, err
 	}
-	switch {
+	switch level, err := levelOf(t); {
+	case err != nil:
+		return Effects{}, err
+	case level >= record.LevelBilling:
+		return Effects{}, rejectf(ErrEntry, "from feature level %d on, a voucher is paid only together with a receipt",
+			record.LevelBilling)
 	case v.Epoch != l.Epoch || !job.payable(l):
 		return Effects{}, rejectf(ErrEntry, "epoch mismatch: voucher has %d, lease has %d, job has %d",
 			v.Epoch, l.Epoch, job.Epoch)
@@ -134,7 +139,7 @@ func checkFeatures(s State, j record.Job) error {
 }
 
 // CancelGrace is how long after a cancellation the tenant must wait before it may cut the job's leases itself. The
-// delay lets the gateway settle them, or their providers post their vouchers.
+// delay lets the gateway settle them, or their providers redeem their vouchers.
 const CancelGrace record.Millis = 30_000
 
 // checkCutter verifies that the author may end a lease without a receipt. The supervising gateway always may. The

@@ -160,7 +160,8 @@ type (
 
 	unverifiedCheck struct {
 		Check
-		Call *unverifiedRecord[KernelCall] `cbor:"9,keyasint,omitempty"`
+		Call  *unverifiedRecord[KernelCall] `cbor:"9,keyasint,omitempty"`
+		Order *unverifiedRecord[CheckOrder] `cbor:"20,keyasint,omitempty"`
 	}
 )
 
@@ -229,6 +230,7 @@ func enqueueEntry(q *verifyQueue, l *unverifiedRecord[unverifiedEntry]) Signed[E
 	if x := v.Check; x != nil {
 		e.Check = &x.Check
 		e.Check.Call = enqueueOptional(q, x.Call)
+		e.Check.Order = enqueueOptional(q, x.Order)
 	}
 	return enqueue(q, l, *e)
 }

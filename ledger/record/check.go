@@ -69,7 +69,19 @@ type Check struct {
 	Call *Signed[KernelCall] `cbor:"9,keyasint,omitempty"`
 	// Recheck is set if the lease was not drawn, and is checked because of another result. It needs LevelCommerce.
 	Recheck bool `cbor:"10,keyasint,omitempty"`
+	// Order is set if the tenant has asked for the check after the task ended. It needs LevelBilling.
+	Order *Signed[CheckOrder] `cbor:"20,keyasint,omitempty"`
 }
+
+// A CheckOrder is a tenant's request to have a job's results checked. It lets the job's gateways take a lease's price
+// from the tenant's balance once more, for each result that a check accepts.
+type CheckOrder struct {
+	Job     Ref    `cbor:"1,keyasint"`
+	Expires Millis `cbor:"2,keyasint"` // ledger time after which the order pays for no check
+}
+
+// Type implements Record.
+func (CheckOrder) Type() Type { return "idlemesh/check-order" }
 
 // A CheckResult is the outcome of a check.
 type CheckResult uint8

@@ -36,7 +36,7 @@ const (
 	TypeRevoke   EntryType = 19 // Revoke: revokes an account's key immediately
 	TypeOwn      EntryType = 20 // Own: sets or clears the owner of a node
 	// Entries that concern job supervision and mesh parameters.
-	TypeVoucher  EntryType = 21 // Voucher: records the amount owed so far on a running lease
+	TypeVoucher  EntryType = 21 // Voucher: records the amount owed on a running lease, below LevelBilling
 	TypeDelegate EntryType = 22 // Delegation: another gateway may supervise a job
 	TypeAdopt    EntryType = 23 // Adopt: a gateway takes over supervision of a job
 	TypeParams   EntryType = 24 // Change: schedules new mesh parameters
@@ -202,10 +202,22 @@ type Settle struct {
 	Last bool `cbor:"3,keyasint,omitempty"`
 	// Drawn is true if the gateway has drawn the task for a check. The field requires LevelTrust.
 	Drawn bool `cbor:"4,keyasint,omitempty"`
+	// Preempted is like Cut.Preempted, for an interim receipt.
+	Preempted bool `cbor:"5,keyasint,omitempty"`
+	// Moved is set if the gateway has asked for the interim receipt because the task ran slowly. The module may be the
+	// cause, so the lease does not count as lost. A task can be moved once.
+	Moved bool `cbor:"6,keyasint,omitempty"`
 }
 
-// A Cut ends a lease without a receipt, typically because the provider went offline. The provider is paid the amount
-// of its highest voucher in the ledger. The remaining credits reserved for the lease return to the job's escrow.
+// Excused reports whether the lease was ended early through no fault of its provider.
+func (s Settle) Excused() bool { return s.Preempted || s.Moved }
+
+// Redeemed reports whether the provider has settled the lease without its gateway. Such a settlement has a voucher from
+// the run, which names no receipt. It needs LevelBilling.
+func (s Settle) Redeemed() bool { return s.Voucher.Value.Receipt == Ref{} }
+
+// A Cut ends a lease without a receipt, typically because the provider went offline. The credits reserved for the
+// lease return to the job's escrow, except for a voucher that was posted below LevelBilling.
 type Cut struct {
 	Lease Ref `cbor:"1,keyasint"`
 	// Preempted is set if a task of a higher tier preempted this task, which is not the provider's fault.

@@ -17,7 +17,7 @@ type Summary struct {
 	Paid Amount
 	Last bool
 
-	Preempted bool        // set for a cut
+	Preempted bool        // set for a cut or a settlement that is not the provider's fault
 	Result    CheckResult // set for a check
 	// Entry is the whole entry, for the rare types that concern keys, members, parameters, verdicts and observations.
 	Entry *Entry
@@ -44,6 +44,7 @@ func Summarize(author NodeID, e Entry) Summary {
 	case e.Settle != nil:
 		r := &e.Settle.Receipt.Value
 		s.Job, s.Lease, s.End, s.Paid, s.Last = r.Job, r.Lease, r.End, e.Settle.Voucher.Value.Amount, e.Settle.Last
+		s.Preempted = e.Settle.Excused()
 	case e.Cut != nil:
 		s.Lease, s.Preempted = e.Cut.Lease, e.Cut.Preempted
 	case e.Close != nil:
@@ -110,6 +111,7 @@ func (k *skimmer) settle(s *Summary, settle []byte) {
 	}
 	s.Lease, s.Job, s.End = k.ref(lease), k.ref(field(outcome, 2)), End(k.number(field(outcome, 10)))
 	s.Paid, s.Last = Amount(k.number(field(voucher, 4))), field(settle, 3) != nil
+	s.Preempted = field(settle, 5) != nil || field(settle, 6) != nil
 }
 
 // signed returns the signer and the payload of a signed record.

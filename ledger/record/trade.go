@@ -217,7 +217,7 @@ type Phases struct {
 // An End says why a task ended.
 type End uint8
 
-// These are the ways in which a task can end. The provider is paid in every case except NodeLost.
+// These are the ways in which a task can end. NodeLost is paid only with an interim receipt.
 const (
 	Exited    End = iota + 1 // the module returned or called exit
 	Trapped                  // unreachable, out of bounds, stack overflow
@@ -242,7 +242,7 @@ func (e End) String() string {
 // MarshalText returns the end's name.
 func (e End) MarshalText() ([]byte, error) { return []byte(e.String()), nil }
 
-// Paid reports whether the metered work is paid for a task that ended this way.
+// Paid reports whether a task that ended this way is complete, and so is paid at every feature level.
 func (e End) Paid() bool { return e >= Exited && e < NodeLost }
 
 // Waives reports whether a receipt with this end gives up the vouchers that the ledger already holds for its lease.
@@ -250,4 +250,13 @@ func (e End) Paid() bool { return e >= Exited && e < NodeLost }
 // only the receipt that a provider signs when its device fails does.
 func (e End) Waives(level Level) bool {
 	return level >= LevelBilling || e == NodeLost && level >= LevelDevices
+}
+
+// Interim reports whether the provider has given up an unfinished task, and commits to its work so far. From
+// LevelBilling on, such a receipt is paid and checked like any other, and the task runs again.
+func (o Outcome) Interim() bool { return o.End == NodeLost && o.Outputs != Ref{} }
+
+// Billed reports whether the receipt's work or rent is paid at the given feature level.
+func (o Outcome) Billed(level Level) bool {
+	return o.End.Paid() || o.Interim() && level >= LevelBilling
 }

@@ -52,13 +52,15 @@ func (r *Reader) Add(at record.Millis, e record.Entry) {
 		r.pay(e.Voucher.Value)
 	case e.Settle != nil:
 		receipt := e.Settle.Receipt.Value
-		if receipt.End.Paid() {
-			r.pay(e.Settle.Voucher.Value)
-		} else if s, ok := r.open[receipt.Lease]; ok && e.Settle.Voucher.Value.Amount == 0 { // The vouchers were waived.
+		v := e.Settle.Voucher.Value
+		if s, ok := r.open[receipt.Lease]; ok && (v.Amount < s.Paid || v.Amount == 0) { // The vouchers were waived.
 			s.Paid, s.Work = 0, 0
 			r.open[receipt.Lease] = s
 		}
-		r.end(receipt.Lease, at, !receipt.End.Paid())
+		if receipt.End.Paid() || receipt.Interim() {
+			r.pay(v)
+		}
+		r.end(receipt.Lease, at, !receipt.End.Paid() && !e.Settle.Excused())
 	case e.Cut != nil:
 		r.end(e.Cut.Lease, at, !e.Cut.Preempted)
 	case e.Booking != nil:
