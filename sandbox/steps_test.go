@@ -240,8 +240,8 @@ func TestPreemption(t *testing.T) {
 			}, spec(wasm)
 			s.Every, s.Limits.Wall, s.Limits.Output = uint64(time.Hour), 600_000, 1<<30
 			res, err := p.Execute(t.Context(), "alice", s, h)
-			if step && (err == nil || !strings.Contains(err.Error(), "preempted after saving a snapshot") ||
-				len(h.snapshots) != 1) {
+			if step && (err != nil || res.End != sandbox.Cancelled ||
+				!strings.Contains(res.Error, "preempted after saving a snapshot") || len(h.snapshots) != 1) {
 				t.Errorf("%+v, %v, saved %d times", res, err, len(h.snapshots))
 			}
 			if !step && (err != nil || res.End != sandbox.Exited) {

@@ -64,8 +64,10 @@ func (w *Watcher) checkPayouts(ctx context.Context, m Mesh, node record.NodeID, 
 	w.State.Payouts[node] = p
 	err := forEachEntry(ctx, m, wire.QueryRequest{Node: node, Kind: record.TypeSettle, Since: w.State.Began,
 		From: p.Next}, func(row wire.Row, e record.Entry) {
-		if p.Next = row.Index + 1; e.Settle != nil && e.Settle.Receipt.Value.End.Paid() {
-			p.Leases, p.Paid = p.Leases+1, p.Paid+e.Settle.Voucher.Value.Amount
+		if p.Next = row.Index + 1; e.Settle != nil {
+			if p.Paid += e.Settle.Voucher.Value.Amount; e.Settle.Receipt.Value.End.Paid() {
+				p.Leases++
+			}
 		}
 		// Treat a payout as activity. A short task can run entirely between two usage samples, and the node would
 		// otherwise appear idle.

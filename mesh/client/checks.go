@@ -48,6 +48,7 @@ type CheckReport struct {
 	Entry          uint64        // index in the ledger
 	Gateway        record.NodeID // author of the verdict
 	Refund         record.Amount // what the tenant got back
+	Cost           record.Amount // what the tenant paid for a check that it ordered
 }
 
 // JobChecks holds the ledger's record of a job's checks.
@@ -78,13 +79,13 @@ func (c *Client) Checks(ctx context.Context, job record.Ref) (JobChecks, error) 
 				CheckReport{Check: *e.Check, Shard: l.Shard, Attempt: l.Attempt, Entry: row.Index, Gateway: signed.By()})
 		}
 	}
-	if !slices.ContainsFunc(all.Verdicts, func(r CheckReport) bool { return r.Result.Refunds() }) {
+	if !slices.ContainsFunc(all.Verdicts, func(r CheckReport) bool { return r.Result.Refunds() || r.Order != nil }) {
 		return all, nil
 	}
 	return all, c.addRefunds(ctx, job, all.Verdicts)
 }
 
-// addRefunds fills in what each verdict has added to the client's balance.
+// addRefunds fills in what each verdict has added to the client's balance, or taken from it.
 func (c *Client) addRefunds(ctx context.Context, job record.Ref, verdicts []CheckReport) error {
 	for row, err := range c.Query(ctx, wire.QueryRequest{Job: job, Kind: record.TypeCheck, Account: c.ID()}) {
 		if err != nil {
@@ -94,6 +95,7 @@ func (c *Client) addRefunds(ctx context.Context, job record.Ref, verdicts []Chec
 		for _, m := range row.Moves {
 			if i >= 0 && strings.HasPrefix(m.Account, account.Tenant.String()+":") {
 				verdicts[i].Refund += m.Credit
+				verdicts[i].Cost += m.Debit
 			}
 		}
 	}

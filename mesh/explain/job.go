@@ -175,6 +175,9 @@ func (s *timeline) addEntry(e entry) {
 		s.addLostLease(e.time, e.Cut.Lease)
 	case e.Settle != nil && !e.Settle.Receipt.Value.End.Paid():
 		s.addLostLease(e.time, e.Settle.Receipt.Value.Lease)
+		if paid := e.Settle.Voucher.Value.Amount; paid > 0 {
+			s.addEvent(e.time, "task %d cost %v cr until then", e.Settle.Receipt.Value.Shard, paid)
+		}
 	case e.Settle != nil:
 		r := e.Settle.Receipt.Value
 		s.addEvent(e.time, "task %d ended on %s (%s, exit code %d) and cost %v cr",

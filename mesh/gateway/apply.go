@@ -119,13 +119,18 @@ func (g *Gateway) applyToJobLocked(j *job, e follower.Entry, now record.Millis) 
 		j.logged.supervisor, j.logged.adopted = e.By, e.Time
 	case e.Lease != nil:
 		l := e.Lease.Value
-		j.tasks[l.Shard], j.failure.refusals = task{snapshot: j.tasks[l.Shard].snapshot}, 0
+		was := j.tasks[l.Shard]
+		j.tasks[l.Shard], j.failure.refusals = task{snapshot: was.snapshot, slow: was.slow}, 0
 		j.feed.record(now, wire.JobEvent{Kind: wire.Leased, Shard: l.Shard, Attempt: l.Attempt, Node: l.Bid.By(),
 			Device: &l.Bid.Value.Device,
 			Rate:   l.Rate, RTT: g.rttForLocked(j, l.Bid.By())})
 	case e.Settle != nil && !e.Settle.Receipt.Value.End.Paid(): // The task keeps its snapshot for the next attempt.
 		r := &e.Settle.Receipt
-		j.feed.record(now, wire.JobEvent{Kind: wire.Lost, Shard: r.Value.Shard, Attempt: r.Value.Attempt, Node: r.By()})
+		lost := wire.JobEvent{Kind: wire.Lost, Shard: r.Value.Shard, Attempt: r.Value.Attempt, Node: r.By()}
+		if e.Settle.Preempted {
+			lost.Kind = wire.Preempted
+		}
+		j.feed.record(now, lost)
 	case e.Settle != nil:
 		r := &e.Settle.Receipt
 		t := &j.tasks[r.Value.Shard]
@@ -175,12 +180,21 @@ func (g *Gateway) eventOfLocked(j *job, e follower.Entry) jobEvent {
 	return evNone
 }
 
-// recordCheckLocked withdraws a task's result if a check has made the task run again.
+// recordCheckLocked withdraws a task's result if a check has made the task run again. It also drops the snapshot of a
+// lease whose interim receipt was rejected.
 func (j *job) recordCheckLocked(e follower.Entry, now record.Millis) {
-	if !e.Check.Rerun || j.endedLocked() {
+	if !e.Check.Result.Rejects() || j.endedLocked() {
 		return
 	}
+	for i := range j.tasks {
+		if s := j.tasks[i].snapshot; s != nil && s.Lease == e.Check.Lease {
+			j.tasks[i].snapshot = nil
+		}
+	}
 	i := slices.IndexFunc(j.plan.Tasks, func(t plan.Task) bool { return t.Lease == e.Check.Lease })
+	if !e.Check.Rerun || i < 0 || j.tasks[i].receipt == nil {
+		return
+	}
 	j.tasks[i] = task{}
 	j.feed.record(now, wire.JobEvent{
 		Kind: wire.Rejected, Shard: uint32(i), Attempt: j.plan.Tasks[i].Attempt, Node: e.Check.Provider, Entry: e.Index,
@@ -197,10 +211,16 @@ func (g *Gateway) queueChecksLocked(j *job, e follower.Entry) {
 		return
 	}
 	for _, t := range tasks {
-		if t.Drawn && j.logged.supervisor == g.env.ID {
-			g.verifier.Check(j.settledLocked(t))
-		} else if t.Drawn {
-			g.verifier.Cancel(t.Lease)
+		for _, s := range t.Settlements() {
+			if s.Drawn && j.logged.supervisor == g.env.ID {
+				drawn := j.settledLocked(s)
+				// A gateway that was down may be unable to reach the provider, which is not the provider's fault.
+				drawn.Redeemed = e.Settle != nil && e.Settle.Redeemed() && e.Settle.Receipt.Ref() == s.Receipt.Ref() &&
+					g.env.IsReady()
+				g.verifier.Check(drawn)
+			} else if s.Drawn {
+				g.verifier.Cancel(s.Receipt.Value.Lease)
+			}
 		}
 	}
 }

@@ -42,6 +42,7 @@ type attempt struct {
 	lastEvent time.Time       // time of the provider's last event
 	limiter   eventLimiter
 	payment   paymentState
+	progress  progressState
 
 	preemptDeadline atomic.Int64 // record.Millis by which the run must stop; zero if it is not being preempted
 }
@@ -147,19 +148,32 @@ func (g *Gateway) awaitEnd(ctx context.Context, a *attempt) attemptState {
 	return settling
 }
 
-// acceptEnd settles a run's receipt. A receipt in which the provider reports the run as lost still counts as a loss.
+// acceptEnd settles a run's receipt. A receipt in which the provider reports the run as lost still counts as a loss,
+// unless the gateway has asked for it.
 func (g *Gateway) acceptEnd(ctx context.Context, a *attempt) attemptState {
-	if a.err = g.settle(ctx, a); a.err != nil {
+	r := a.end.Receipt.Value
+	preempted := r.Interim() && a.preempted()
+	moved := r.Interim() && !preempted && a.progress.slow != nil
+	if a.err = g.settle(ctx, a, preempted, moved); a.err != nil {
 		return failing
 	}
-	if !a.end.Receipt.Value.End.Paid() {
+	switch u := r.Usage; {
+	case r.End.Paid():
+		kernels := u.Work - min(u.Work, g.env.Params().GuestWork(u.Fuel))
+		g.blameSlowRun(a, wire.Activity{Work: kernels, Busy: u.Kernel})
+		g.blameHeartbeats(a, r)
+		return finished
+	case moved:
+		a.rememberSlowRun()
+		a.err = errors.New("the task ran far below its provider's advertised speed")
+	case !preempted:
 		a.err = wire.Refuse(wire.Internal, "the provider: "+cmp.Or(a.end.Text, "the run was lost"))
-		g.fleet.RecordLoss(a.Lease, a.err)
 	}
+	g.fleet.RecordLoss(a.Lease, a.err)
 	return finished
 }
 
-// recordFailure stops a run that has no acceptable receipt, and pays for the work that it has saved.
+// recordFailure stops a run that has no acceptable receipt. Below record.LevelBilling, it pays for the saved work.
 func (g *Gateway) recordFailure(ctx context.Context, a *attempt) attemptState {
 	// The lease is written even though the run failed, so that the failure counts as an attempt.
 	if _, leased := a.task(); a.logged == leaseUnwritten && !leased {
@@ -177,7 +191,9 @@ func (g *Gateway) recordFailure(ctx context.Context, a *attempt) attemptState {
 		a.err = nil // A preempted run is expected to end without a receipt.
 	}
 	g.fleet.RecordLoss(a.Lease, a.err)
-	a.err = errors.Join(a.err, g.paySaved(ctx, a))
+	if g.env.Level() < record.LevelBilling {
+		a.err = errors.Join(a.err, g.paySaved(ctx, a))
+	}
 	return cutting
 }
 

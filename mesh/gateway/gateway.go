@@ -141,6 +141,7 @@ func (g *Gateway) Register(m *wire.Mux) {
 	wire.HandleStream(m, wire.Tasks, g.tasks)
 	wire.Handle(m, wire.Cancel, g.cancel)
 	wire.Handle(m, wire.Erase, g.erase)
+	wire.HandleStream(m, wire.CheckJob, g.checkJob)
 	wire.Handle(m, wire.Request, g.request)
 	g.storage.Register(m)
 	g.fleet.Register(m)

@@ -61,6 +61,8 @@ type task struct {
 	settledAt   uint64 // ledger index of the settlement
 	audit       string // result of the audit, if any
 	snapshot    *snapshot
+	vouched     record.Amount // a recent voucher of the running lease that is not in the ledger
+	slow        *slowRun      // the run from which the task was moved, until it is proven slow
 }
 
 func newJob(signed record.Signed[record.Job], now record.Millis) *job {
@@ -101,8 +103,16 @@ func (j *job) roleLocked() role {
 }
 
 // settledLocked returns a copy of the facts about a task that has a receipt.
-func (j *job) settledLocked(t plan.Task) verifier.Task {
-	return verifier.Task{Job: j.signed, Created: j.logged.created, Lease: *t.Signed, Receipt: *t.Receipt, Paid: t.Paid}
+func (j *job) settledLocked(s plan.Settlement) verifier.Task {
+	return verifier.Task{Job: j.signed, Created: j.logged.created, Lease: *s.Lease, Receipt: *s.Receipt, Paid: s.Paid}
+}
+
+// runningCostLocked returns what a task's running lease has cost so far, according to its vouchers.
+func (j *job) runningCostLocked(shard int) record.Amount {
+	if t := &j.plan.Tasks[shard]; t.Phase == plan.Leased {
+		return max(t.Vouched, j.tasks[shard].vouched)
+	}
+	return 0
 }
 
 // stopping reports whether the job has ended or been cancelled.

@@ -95,8 +95,10 @@ func (v jobView) Unchecked(ctx context.Context, r record.Signed[record.Receipt])
 	}
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	if t := j.plan.Tasks[r.Value.Shard]; t.Receipt != nil && t.Lease == r.Value.Lease && t.Checked == 0 {
-		return j.settledLocked(t), true
+	for _, s := range j.plan.Tasks[r.Value.Shard].Settlements() {
+		if s.Receipt.Value.Lease == r.Value.Lease && s.Checked == 0 {
+			return j.settledLocked(s), true
+		}
 	}
 	return verifier.Task{}, false
 }

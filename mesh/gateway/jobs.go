@@ -158,6 +158,13 @@ func (t *jobTable) endLease(lease record.Ref) follower.Entry {
 	return t.leases[lease].entry
 }
 
+// leaseCount returns the number of running leases.
+func (t *jobTable) leaseCount() int {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return len(t.leases)
+}
+
 // leaseEntry returns the entry that started a running lease.
 func (t *jobTable) leaseEntry(lease record.Ref) follower.Entry {
 	t.mu.Lock()

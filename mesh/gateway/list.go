@@ -88,8 +88,7 @@ func (j *job) info() wire.JobInfo {
 		i.Err = j.failure.cause
 	}
 	for n, t := range j.plan.Tasks {
-		// Vouchers in the ledger count as spent, because they are paid no matter how the task ends.
-		i.Spent += t.Vouched
+		i.Spent += j.runningCostLocked(n)
 		if i.Err == nil && j.plan.Closed == record.Finished && t.Receipt != nil {
 			i.Err = cmp.Or(taskFailure(n, t.Receipt.Value, j.body.Service), checkFailure(n, t, i.Terms.Check))
 		}
@@ -143,7 +142,7 @@ func (g *Gateway) tasks(ctx context.Context, c wire.Caller, q wire.JobQuery, sen
 func (j *job) taskInfoLocked(shard int) wire.TaskInfo {
 	p, t := &j.plan.Tasks[shard], &j.tasks[shard]
 	i := wire.TaskInfo{Shard: uint32(shard), Attempt: p.Attempt, State: p.Phase.String(), Node: p.Node, Lease: p.Lease,
-		Price:     p.Spent + p.Vouched,
+		Price:     p.Spent + j.runningCostLocked(shard),
 		Preempted: p.Preempted, Done: t.done, Total: t.total, Text: t.text, Receipt: t.receipt,
 		Entry: t.settledAt, Audit: t.audit}
 	if p.Signed != nil {

@@ -13,7 +13,8 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// postEvery is the interval, in milliseconds, at which a running lease's latest voucher is posted to the ledger.
+// postEvery is the interval, in milliseconds, at which a running lease's latest voucher is shown as spent. Below
+// record.LevelBilling, the voucher is also posted to the ledger then.
 const postEvery = 60_000
 
 // A paymentState tracks the vouchers that this gateway has issued for an attempt.
@@ -50,7 +51,10 @@ func (g *Gateway) pay(a *attempt, e wire.LeaseEvent) {
 	// if this run is lost, only the work up to its last snapshot should be paid (see paySaved). The later work is
 	// redone by another provider, and would otherwise be paid twice.
 	if more && now-p.posted >= postEvery && a.snapshotLocked() == nil {
-		p.posted = now
+		if p.posted = now; g.env.Level() >= record.LevelBilling {
+			a.job.tasks[a.Lease.Value.Shard].vouched = v.Amount
+			return
+		}
 		// The ledger write fails harmlessly if the run has already ended.
 		g.env.Work.Go(func(ctx context.Context) { _ = g.postVoucher(ctx, a, signed) })
 	}
@@ -135,4 +139,15 @@ func (g *Gateway) updatePaused(a *attempt, paused bool) {
 			g.env.Log.Warn("cannot top up a paused task", "job", j.ref.JobID(), "shard", l.Shard, "err", err)
 		}
 	})
+}
+
+// blameHeartbeats suspends a provider for a day if its heartbeats have claimed over twice the work of its receipt. Only
+// a task that exits is judged, because a service or an interrupted task may bill less than it has reported.
+func (g *Gateway) blameHeartbeats(a *attempt, r record.Receipt) {
+	if a.Level >= record.LevelBilling && r.End == record.Exited && !a.Body.Service && !a.Body.Pool &&
+		a.payment.last.Work/2 > r.Usage.Billable() {
+		g.env.Log.Warn("provider suspended", "node", a.provider().Short(), "job", r.Job.JobID(),
+			"why", "its heartbeats claimed more work than its receipt")
+		g.fleet.Suspend(a.provider(), g.env.Now()+env.Day)
+	}
 }

@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -96,7 +97,10 @@ func (g *Gateway) streamEvents(ctx context.Context, a *attempt, req wire.StartRe
 			g.pay(a, e)
 			g.updatePaused(a, e.Spent)
 		}
-		if err := a.limiter.wait(ctx); err != nil {
+		if e.Activity != nil {
+			err = g.watchProgress(a, *e.Activity)
+		}
+		if err = cmp.Or(err, a.limiter.wait(ctx)); err != nil {
 			return e, err
 		}
 		by := record.Millis(a.preemptDeadline.Load())

@@ -11,9 +11,9 @@ import (
 
 // settle verifies a receipt, stores the outputs and writes the settlement. Package ledger/account derives the payout,
 // fee, holdback and refund from that entry.
-func (g *Gateway) settle(ctx context.Context, a *attempt) error {
+func (g *Gateway) settle(ctx context.Context, a *attempt, preempted, moved bool) error {
 	r := *a.end.Receipt
-	a.Stopped = a.job.stopping()
+	a.Stopped, a.Level = a.job.stopping(), g.env.Level()
 	if err := a.Check(r.Value); err != nil {
 		return err
 	}
@@ -24,7 +24,7 @@ func (g *Gateway) settle(ctx context.Context, a *attempt) error {
 	for {
 		before, _ := a.task()
 		level := g.env.Level()
-		err := g.postReceipt(ctx, a, r, m, level)
+		err := g.postReceipt(ctx, a, record.Settle{Receipt: r, Preempted: preempted, Moved: moved}, m, level)
 		// Another try can succeed only if the amount due has changed, through a higher voucher or an upgrade.
 		if after, _ := a.task(); err == nil || after.Vouched <= before.Vouched && g.env.Level() == level {
 			return err
@@ -32,11 +32,11 @@ func (g *Gateway) settle(ctx context.Context, a *attempt) error {
 	}
 }
 
-// postReceipt writes the settlement for a receipt, under the rules of the given feature level.
+// postReceipt completes and writes a settlement, under the rules of the given feature level.
 func (g *Gateway) postReceipt(
-	ctx context.Context, a *attempt, r record.Signed[record.Receipt], m record.Manifest, level record.Level,
+	ctx context.Context, a *attempt, s record.Settle, m record.Manifest, level record.Level,
 ) error {
-	j, l := a.job, a.Lease.Value
+	j, l, r := a.job, a.Lease.Value, s.Receipt
 	j.mu.Lock()
 	t, last := j.plan.Tasks[l.Shard], j.plan.Last(r)
 	settled := verifier.Task{Job: j.signed, Created: j.logged.created, Lease: a.Lease, Receipt: r}
@@ -49,7 +49,7 @@ func (g *Gateway) postReceipt(
 		Lease: a.Lease.Ref(), Epoch: l.Epoch, N: a.payment.last.N + 1, Receipt: r.Ref(),
 		Amount: account.PaymentTerms{Rate: l.Rate, Reserve: t.Reserve}.Settlement(level, r.Value, t.Vouched),
 	}
-	if r.Value.End.Paid() {
+	if r.Value.Billed(level) {
 		v.Work = r.Value.Usage.Billable()
 	}
 	signed, err := record.Sign(g.env.Key, v)
@@ -61,10 +61,9 @@ func (g *Gateway) postReceipt(
 	if err != nil {
 		return err
 	}
-	err = g.env.Ledger.Write(ctx, append(list, record.Entry{
-		Kind: record.TypeSettle, Stream: j.ref, Idem: r.Ref(),
-		Settle: &record.Settle{Receipt: r, Voucher: signed, Last: last && !drawn, Drawn: drawn},
-	})...)
+	s.Voucher, s.Last, s.Drawn = signed, last && !drawn, drawn
+	err = g.env.Ledger.Write(ctx,
+		append(list, record.Entry{Kind: record.TypeSettle, Stream: j.ref, Idem: r.Ref(), Settle: &s})...)
 	if err == nil {
 		g.verifier.Settled(settled, a.Body)
 	}
@@ -96,8 +95,8 @@ func (g *Gateway) paySaved(ctx context.Context, a *attempt) error {
 	return g.postVoucher(ctx, a, signed)
 }
 
-// cut ends a failed lease without a receipt, so that the task can be leased again. Vouchers that are
-// already in the ledger are still paid.
+// cut ends a failed lease without a receipt, so that the task can be leased again. It pays only the vouchers that
+// were posted below record.LevelBilling.
 func (g *Gateway) cut(ctx context.Context, a *attempt) error {
 	ref := a.Lease.Ref()
 	return g.env.Ledger.Write(ctx, record.Entry{

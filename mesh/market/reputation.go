@@ -39,6 +39,7 @@ func (s Reputation) After(at record.Millis, e record.Entry) Reputation {
 	case e.Kind == record.TypeSettle && e.Settle != nil && e.Settle.Receipt.Value.End.Paid():
 		s.Good = min(s.Good+decayed(ppm, late), maxLeaseWeight)
 	case e.Kind == record.TypeCut && e.Cut != nil && e.Cut.Preempted: // preemption is not the provider's fault
+	case e.Kind == record.TypeSettle && e.Settle != nil && e.Settle.Excused():
 	case e.Kind == record.TypeSettle, e.Kind == record.TypeCut:
 		s.Bad = min(s.Bad+decayed(ppm, late), maxLeaseWeight)
 	case e.Resolve != nil && e.Resolve.Verdict == record.Upheld:

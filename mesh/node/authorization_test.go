@@ -157,6 +157,7 @@ func everyRPC(
 		rpcCallOf(wire.Cosign, wire.CosignRequest{}),
 		rpcCallOf(wire.DeviceOffers, wire.QuoteRequest{}),
 		rpcCallOf(wire.DeviceStatus, wire.StatusRequest{}),
+		rpcCallOf(wire.CheckJob, wire.CheckRequest{Order: signed(t, key, record.CheckOrder{Job: ref})}),
 		rpcCallOf(wire.Erase, wire.JobQuery{Job: ref}),
 		rpcCallOf(wire.Facts, wire.FactsRequest{}),
 		rpcCallOf(wire.Follow, wire.FollowRequest{}),

@@ -110,7 +110,7 @@ func TestAppealDismissesAFalseFinding(t *testing.T) {
 	})
 }
 
-// A provider saves a wrong snapshot and leaves. The finding goes to it, and not to the provider that resumed.
+// A provider saves a wrong snapshot and vanishes unpaid. The finding goes to it, and not to the provider that resumed.
 func TestWrongSnapshotIsBlamedOnItsAuthor(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cheat, honest := cpuSeller(1, meshtest.FlipBit(5)), cpuSeller(2, nil)
@@ -120,7 +120,7 @@ func TestWrongSnapshotIsBlamedOnItsAuthor(t *testing.T) {
 		r, right := adding(20, 4000, time.Second)
 		job := submit(t, c, r)
 		time.Sleep(10 * time.Second)
-		cheat.Stop()
+		cheat.Crash()
 		_, printed, checks := outcomeOf(t, c, job)
 		want := []struct {
 			node   *meshtest.Node
@@ -130,7 +130,7 @@ func TestWrongSnapshotIsBlamedOnItsAuthor(t *testing.T) {
 			t.Fatalf("printed %.4x after the checks %+v", printed, checks)
 		}
 		for i, w := range want {
-			if c := checks[i]; c.Provider != w.node.Key.ID() || c.Result != w.result || (c.Refund > 0) != (i == 0) {
+			if c := checks[i]; c.Provider != w.node.Key.ID() || c.Result != w.result || c.Refund > 0 {
 				t.Errorf("check %d: %+v", i, c)
 			}
 		}

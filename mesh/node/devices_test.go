@@ -165,13 +165,13 @@ func startFaulty(fail *atomic.Bool) sandbox.StartFunc {
 	}
 }
 
-// The ledger holds a voucher for the first minute when the device fails. The provider gives it up.
+// Below LevelBilling, the ledger holds a voucher for the first minute when the device fails. The provider gives it up.
 func TestDeviceFailureIsNotBilled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var fail atomic.Bool
 		n, _ := server()
 		n.Config.Workers.Start = startFaulty(&fail)
-		m := meshtest.New(t, n)
+		m := meshtest.NewLayout(t, meshtest.Layout{Keepers: 1, Gateways: 1, Level: record.LevelCommerce}, n)
 		c := m.FundedClient()
 		job := submit(t, c, steps(100))
 		time.Sleep(80 * time.Second)

@@ -227,7 +227,9 @@ func TestTaskMovesWhenProviderShutsDown(t *testing.T) {
 		if settled.Node != m.Sellers[1].Key.ID() {
 			t.Errorf("settled %+v", settled)
 		}
-		checkBalances(t, m, c, settled.Price, map[*meshtest.Node]record.Amount{m.Sellers[1]: settled.Price})
+		interim := interimOf(t, c, job).Voucher.Value.Amount
+		checkBalances(t, m, c, interim+settled.Price,
+			map[*meshtest.Node]record.Amount{m.Sellers[0]: interim, m.Sellers[1]: settled.Price})
 		m.Verify()
 	})
 }

@@ -34,11 +34,12 @@ func vouchers(t *testing.T, c *client.Client, job record.Ref) (all []record.Vouc
 	return all
 }
 
-// During a long run, the latest voucher is written to the ledger once a minute, and the settlement pays the total. A
-// short run writes no vouchers.
+// Below LevelBilling, the latest voucher of a long run is written to the ledger once a minute, and the settlement pays
+// the total. A short run writes no vouchers.
 func TestPaidWhileItRuns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := meshtest.New(t, seller(10, 0), seller(20, 0))
+		m := meshtest.NewLayout(t, meshtest.Layout{Keepers: 1, Gateways: 1, Level: record.LevelCommerce},
+			seller(10, 0), seller(20, 0))
 		c := m.FundedClient()
 		short := submit(t, c, steps(1))
 		paid := first(until(t, c, short, wire.Ended), wire.Settled).Price
@@ -52,7 +53,7 @@ func TestPaidWhileItRuns(t *testing.T) {
 		if len(posted) != 2 || posted[0].Amount == 0 || posted[0].Amount >= posted[1].Amount {
 			t.Errorf("posted: %+v", posted)
 		}
-		want := account.Price(record.LatestLevel, first(all, wire.Leased).Rate, settled.Receipt.Value.Usage.Work)
+		want := account.Charge(first(all, wire.Leased).Rate, settled.Receipt.Value.Usage.Work)
 		if settled.Price <= posted[1].Amount || settled.Price != want {
 			t.Errorf("settled for %v", settled.Price)
 		}
@@ -61,11 +62,12 @@ func TestPaidWhileItRuns(t *testing.T) {
 	})
 }
 
-// When a provider dies, it keeps the payment for the vouchers that are already in the ledger. The provider of the
+// Below LevelBilling, a provider that dies keeps the payment for the vouchers in the ledger. The provider of the
 // next attempt is paid only for its own work, and no provider is paid twice.
 func TestLostAfterVouchers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := meshtest.New(t, seller(10, 0), seller(20, 0))
+		m := meshtest.NewLayout(t, meshtest.Layout{Keepers: 1, Gateways: 1, Level: record.LevelCommerce},
+			seller(10, 0), seller(20, 0))
 		c := m.FundedClient()
 		job := submit(t, c, steps(100))
 		until(t, c, job, wire.Progress)
@@ -148,35 +150,36 @@ func inflateFuel(f frame.Frame) []byte {
 	return b
 }
 
-// A provider whose heartbeats overstate its work gets vouchers for that, but is paid only for its receipt.
+// A provider's heartbeats claim 0.9 reference GPUs while its module sleeps. It gets vouchers for that, but is paid only
+// for its receipt, and nothing without one.
 func TestHeartbeatsDoNotSetTheBill(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		cheat := seller(10, 0)
-		cheat.Config.Workers.Start = func(ctx context.Context) (*sandbox.Process, error) {
-			return rewritingWorker(ctx, func(f frame.Frame) []byte {
-				var u sandbox.Usage
-				if f.Type != frame.TypeUsage || f.Into(&u) != nil {
-					return f.Body
+	for name, crashes := range map[string]bool{"an honest receipt": false, "no receipt": true} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				cheat := reporting(t, seller(10, 0), func(u *sandbox.Usage) { u.Work = u.Wall * 900_000 })
+				m := meshtest.New(t, cheat, seller(20, 0))
+				c := m.FundedClient()
+				job := submit(t, c, steps(70))
+				time.Sleep(66 * time.Second)
+				vouched, paid := jobInfo(t, c, job).Spent, cheat
+				if crashes {
+					cheat.Crash()
+					paid = m.Sellers[1]
 				}
-				u.Fuel *= 10
-				return orFatal(frame.Encode(u))(t)
+				all := until(t, c, job, wire.Ended)
+				settled := first(all, wire.Settled)
+				most := account.Price(record.LatestLevel, meshtest.Price, settled.Receipt.Value.Usage.Billable())
+				if total := first(all, wire.Ended).Price; total != settled.Price || total > most || vouched < 5*total {
+					t.Errorf("the job cost %v, after vouchers of %v and a receipt of at most %v", total, vouched, most)
+				}
+				if !crashes && !isSuspended(t, c, cheat) {
+					t.Error("the provider is not suspended")
+				}
+				checkBalances(t, m, c, settled.Price, map[*meshtest.Node]record.Amount{paid: settled.Price})
+				m.Verify()
 			})
-		}
-		m := meshtest.New(t, cheat, seller(20, 0))
-		c := m.FundedClient()
-		job := submit(t, c, steps(70))
-		all := until(t, c, job, wire.Ended)
-		settled, posted := first(all, wire.Settled), vouchers(t, c, job)
-		want := account.Price(record.LatestLevel, first(all, wire.Leased).Rate, settled.Receipt.Value.Usage.Billable())
-		if len(posted) != 1 || posted[0].Amount < 5*want {
-			t.Fatalf("posted %+v for a receipt of %v", posted, want)
-		}
-		if total := first(all, wire.Ended).Price; settled.Price != want || total != want {
-			t.Errorf("the task cost %v and the job %v, want %v", settled.Price, total, want)
-		}
-		checkBalances(t, m, c, want, map[*meshtest.Node]record.Amount{m.Sellers[0]: want})
-		m.Verify()
-	})
+		})
+	}
 }
 
 // A top-up appears in the job listing even if the job did not need it.

@@ -59,7 +59,12 @@ func TestOwnerReclaimsDevice(t *testing.T) {
 		if settled.Node != m.Sellers[1].Key.ID() || settled.Price == 0 {
 			t.Errorf("settled %+v", settled)
 		}
-		checkBalances(t, m, c, settled.Price, map[*meshtest.Node]record.Amount{m.Sellers[1]: settled.Price})
+		interim := interimOf(t, c, job).Voucher.Value.Amount
+		if interim == 0 {
+			t.Error("the work before the reclaim was not paid")
+		}
+		checkBalances(t, m, c, interim+settled.Price,
+			map[*meshtest.Node]record.Amount{cheap: interim, m.Sellers[1]: settled.Price})
 		// A sensor error does not count as owner activity.
 		sensorStub.set(policy.SensorReading{}, errors.New("the driver is being updated"))
 		time.Sleep(178 * time.Second)
@@ -102,7 +107,8 @@ func TestPause(t *testing.T) {
 		if settled.Node != one.Key.ID() || settled.Attempt != 2 {
 			t.Errorf("settled %+v", settled)
 		}
-		checkBalances(t, m, c, settled.Price, map[*meshtest.Node]record.Amount{one: settled.Price})
+		paid := interimOf(t, c, job).Voucher.Value.Amount + settled.Price
+		checkBalances(t, m, c, paid, map[*meshtest.Node]record.Amount{one: paid})
 		m.Verify()
 	})
 }

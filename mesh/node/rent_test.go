@@ -130,7 +130,7 @@ func TestRentFollowsASnapshot(t *testing.T) {
 		})
 		leased := first(until(t, c, job, wire.Leased), wire.Leased)
 		time.Sleep(20 * time.Second)
-		m.Seller(leased.Node).Crash()
+		m.Seller(leased.Node).Stop()
 		settled := first(until(t, c, job, wire.Ended), wire.Settled)
 		r := settled.Receipt.Value
 		if r.Before == nil || r.Before.Rent != 0 {

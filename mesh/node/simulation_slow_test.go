@@ -252,8 +252,8 @@ func (s *simulation) checkNoLeaseRemains() {
 	}
 }
 
-// checkPayments checks that each task has one paid receipt, that providers earned what the receipts and the vouchers of
-// cut leases are worth, and that the tenant has everything else back.
+// checkPayments checks that each task has one final receipt, that providers earned what the receipts
+// are worth, and that the tenant has everything else back.
 func (s *simulation) checkPayments() {
 	c := s.m.Client(s.m.Tenant)
 	leases, owed, receipts := map[record.Ref]record.Lease{}, map[record.Ref]record.Amount{}, map[account.Task]int{}
@@ -261,12 +261,15 @@ func (s *simulation) checkPayments() {
 		switch must(s.T, err); {
 		case e.Value.Lease != nil:
 			leases[e.Value.Lease.Ref()] = e.Value.Lease.Value
-		case e.Value.Voucher != nil:
-			owed[e.Value.Voucher.Value.Lease] = e.Value.Voucher.Value.Amount
-		case e.Value.Settle != nil && e.Value.Settle.Receipt.Value.End.Paid():
+		case e.Value.Settle != nil && e.Value.Settle.Receipt.Value.Billed(record.LatestLevel):
 			r := e.Value.Settle.Receipt.Value
 			owed[r.Lease] = account.Price(record.LatestLevel, leases[r.Lease].Rate, r.Usage.Work)
-			receipts[account.Task{Job: r.Job, Shard: r.Shard}]++
+			if e.Value.Settle.Redeemed() {
+				owed[r.Lease] = min(owed[r.Lease], e.Value.Settle.Voucher.Value.Amount)
+			}
+			if r.End.Paid() {
+				receipts[account.Task{Job: r.Job, Shard: r.Shard}]++
+			}
 		}
 	}
 	var total, earned record.Amount

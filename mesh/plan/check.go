@@ -15,25 +15,38 @@ func (s *State) check(at record.Millis, c record.Check) error {
 	if s.ID == (record.Ref{}) || c.Job != s.ID {
 		return ErrForeign
 	}
-	i := slices.IndexFunc(s.Tasks, func(t Task) bool { return t.Lease == c.Lease })
-	if i < 0 || s.Tasks[i].Phase != Done || s.Tasks[i].Checked != 0 {
-		return ErrOrder
+	open := func(was record.CheckResult) bool { return was == 0 || was == record.CheckSkipped && c.Order != nil }
+	for i := range s.Tasks {
+		t := &s.Tasks[i]
+		for k := range t.Interim {
+			if x := &t.Interim[k]; x.Receipt.Value.Lease == c.Lease && open(x.Checked) {
+				x.Drawn, x.Checked = false, c.Result
+				s.chargeCheck(t, x.Paid, c.Result)
+				return nil
+			}
+		}
+		if t.Lease != c.Lease || t.Phase != Done || !open(t.Checked) {
+			continue
+		}
+		if t.Drawn {
+			s.drawn--
+		}
+		t.Drawn, t.Checked = false, c.Result
+		if s.chargeCheck(t, t.Paid, c.Result); c.Rerun && s.Closed == 0 {
+			t.Receipt, t.Rejected, t.NotTill, t.Lost = nil, t.Rejected+1, at, append(t.Lost, t.Node)
+			s.setPhase(t, Waiting, at)
+		}
+		return nil
 	}
-	t := &s.Tasks[i]
-	if t.Drawn {
-		s.drawn--
-	}
-	t.Drawn, t.Checked = false, c.Result
-	switch {
-	case s.Closed != 0:
-	case c.Rerun:
-		t.Receipt, t.Rejected, t.NotTill, t.Lost = nil, t.Rejected+1, at, append(t.Lost, t.Node)
-		s.setPhase(t, Waiting, at)
-	case s.Job.Value.Check == record.CheckAll && c.Result.Accepts():
-		fee := min(t.Paid, s.Free)
+	return ErrOrder
+}
+
+// chargeCheck takes a price from the escrow again, if the tenant wants every result checked and this one is right.
+func (s *State) chargeCheck(t *Task, price record.Amount, result record.CheckResult) {
+	if s.Closed == 0 && s.Job.Value.Check == record.CheckAll && result.Accepts() {
+		fee := min(price, s.Free)
 		s.Free, s.Spent, t.Spent = s.Free-fee, s.Spent+fee, t.Spent+fee
 	}
-	return nil
 }
 
 // awaitsCheck reports whether the job must stay open because a task may have to run again.
@@ -55,10 +68,14 @@ func (s *State) spendable() record.Amount {
 	}
 	var owed record.Amount
 	for i := range s.Tasks {
-		if t := &s.Tasks[i]; t.Drawn {
+		t := &s.Tasks[i]
+		if owed += t.Reserve; t.Drawn {
 			owed += t.Paid
-		} else {
-			owed += t.Reserve
+		}
+		for _, x := range t.Interim {
+			if x.Drawn {
+				owed += x.Paid
+			}
 		}
 	}
 	return (s.Free - min(owed, s.Free)) / 2

@@ -9,6 +9,7 @@ package plan
 import (
 	"errors"
 	"fmt"
+	"slices"
 
 	"idlemesh/ledger/record"
 )
@@ -53,7 +54,7 @@ type Task struct {
 	Node    record.NodeID                // provider of the latest attempt
 	Epoch   uint32                       // the job's epoch when the latest attempt began
 	Reserve record.Amount                // escrow reserved for the live lease
-	Vouched record.Amount                // part of Reserve covered by vouchers, which is paid even if the lease is lost
+	Vouched record.Amount                // part of Reserve covered by posted vouchers, which a cut pays
 	Spent   record.Amount                // total paid for finished attempts, including lost ones
 	Since   record.Millis                // when the task entered its current phase
 	NotTill record.Millis                // earliest time of the next attempt (backoff)
@@ -67,6 +68,28 @@ type Task struct {
 	Checked record.CheckResult // result of the latest attempt's check; zero if there is none
 	// Rejected counts the attempts that a check rejected. They do not count against the retry limit.
 	Rejected uint32
+	// Moved counts the attempts that were ended for being slow. They do not count against the retry limit.
+	Moved uint32
+	// Interim lists the attempts that were settled with an interim receipt.
+	Interim []Settlement
+}
+
+// A Settlement is an attempt that was settled with a receipt that a check can examine.
+type Settlement struct {
+	Lease   *record.Signed[record.Lease]
+	Receipt *record.Signed[record.Receipt]
+	Paid    record.Amount
+	At      record.Millis
+	Drawn   bool // the attempt awaits its check
+	Checked record.CheckResult
+}
+
+// Settlements returns the task's interim settlements, followed by that of its result if it has one.
+func (t Task) Settlements() []Settlement {
+	if t.Receipt == nil {
+		return t.Interim
+	}
+	return append(slices.Clip(t.Interim), Settlement{t.Signed, t.Receipt, t.Paid, t.Since, t.Drawn, t.Checked})
 }
 
 // A State holds a job and its tasks. The zero value is empty, and the first entry applied to it must be the job
@@ -182,7 +205,7 @@ func (s *State) settle(at record.Millis, e record.Settle) error {
 		return ErrOrder
 	}
 	t, pay := &s.Tasks[i], e.Voucher.Value.Amount // The ledger has checked the amount against the posted vouchers.
-	if !r.End.Paid() {
+	if !r.End.Paid() && !r.Interim() {
 		pay = min(pay, t.Vouched)
 	}
 	if pay > t.Reserve {
@@ -200,7 +223,10 @@ func (s *State) settle(at record.Millis, e record.Settle) error {
 		}
 		s.setPhase(t, Done, at)
 	} else {
-		s.retryOrFail(t, at)
+		if r.Interim() {
+			t.Interim = append(t.Interim, Settlement{Lease: t.Signed, Receipt: &e.Receipt, Paid: pay, At: at, Drawn: e.Drawn})
+		}
+		s.requeue(t, at, e.Preempted, e.Moved)
 	}
 	if e.Last {
 		s.Closed = record.Finished
@@ -221,13 +247,24 @@ func (s *State) cut(at record.Millis, c record.Cut) error {
 	t := &s.Tasks[i]
 	s.cuts[c.Lease] = cutLease{i, t.Vouched}
 	s.releaseReserve(t, t.Vouched)
-	if c.Preempted { // preemption is not a failure, so it causes no backoff and uses no retry
-		t.Preempted, t.NotTill = t.Preempted+1, at
-		s.setPhase(t, Waiting, at)
-		return nil
-	}
-	s.retryOrFail(t, at)
+	s.requeue(t, at, c.Preempted, false)
 	return nil
+}
+
+// requeue follows an attempt that has not completed its task. A preemption or a move is not a failure, so it causes no
+// backoff and uses no retry.
+func (s *State) requeue(t *Task, at record.Millis, preempted, moved bool) {
+	switch {
+	case preempted:
+		t.Preempted++
+	case moved:
+		t.Moved, t.Lost = t.Moved+1, append(t.Lost, t.Node)
+	default:
+		s.retryOrFail(t, at)
+		return
+	}
+	t.NotTill = at
+	s.setPhase(t, Waiting, at)
 }
 
 func (s *State) close(c record.Close) error {
@@ -277,7 +314,7 @@ func (s *State) retryOrFail(t *Task, at record.Millis) {
 	if len(t.Lost) > maxLost {
 		t.Lost = t.Lost[len(t.Lost)-maxLost:]
 	}
-	failed := t.Attempt - t.Preempted - t.Rejected
+	failed := t.Attempt - t.Preempted - t.Rejected - t.Moved
 	t.NotTill = at + min(record.Millis(backOff)<<min(failed-1, 20), maxBackOff)
 	if failed > s.Job.Value.Retries {
 		s.setPhase(t, Failed, at)

@@ -15,6 +15,25 @@ type feed struct {
 	last        *wire.LeaseEvent // latest progress event
 	lastSent    time.Time        // when progress was last sent to listeners
 	saved       *wire.LeaseEvent // event for the latest snapshot; nil before the first
+	activity    *wire.Activity   // nil below record.LevelBilling; replaced, and never changed
+}
+
+// enter reports a new stage of a run with the next heartbeats.
+func (p *Provider) enter(l *lease, s wire.Stage) { p.reportActivity(l, wire.Activity{Stage: s}) }
+
+func (p *Provider) reportActivity(l *lease, a wire.Activity) {
+	if !p.paysOnlyReceipts() { // An older gateway would reject the field.
+		return
+	}
+	p.mu.Lock()
+	a.Sharing = p.slots.running + uint32(len(p.slots.recomputing))
+	p.mu.Unlock()
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if was := l.feed.activity; was != nil {
+		a.Sharing = max(a.Sharing, was.Sharing)
+	}
+	l.feed.activity = &a
 }
 
 // The publish method sends an event to every listener, skipping listeners whose queue is full. A skipped listener
@@ -60,6 +79,10 @@ func (l *lease) relay(ctx context.Context, events chan *wire.LeaseEvent, send fu
 				e, sent = *l.feed.last, l.feed.last
 			}
 			e.Work, e.Paid, e.Spent = l.payment.work, l.payment.claims.Paid.N, l.payment.action == account.Spent
+			if a := l.feed.activity; a != nil {
+				e.Activity = new(*a)
+				e.Activity.Ticks += l.written.Load()
+			}
 			l.mu.Unlock()
 			err = send(e)
 			if s := l.newerSnapshot(saved); s != nil && err == nil {
@@ -72,7 +95,8 @@ func (l *lease) relay(ctx context.Context, events chan *wire.LeaseEvent, send fu
 			for len(events) > 0 && err == nil {
 				err = send(*<-events)
 			}
-			if s := l.newerSnapshot(saved); s != nil && err == nil && l.result.err != nil {
+			unfinished := l.result.err != nil || l.result.end.Receipt.Value.Interim()
+			if s := l.newerSnapshot(saved); s != nil && err == nil && unfinished {
 				err = send(*s)
 			}
 			if err == nil && l.result.interrupted {

@@ -1,6 +1,7 @@
 package provider
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -41,6 +42,7 @@ type lease struct {
 	requests   chan sandbox.Request // requests for a service task
 	waiting    atomic.Int32         // number of unanswered requests
 	finish     chan struct{}        // closed when the lease ends
+	written    atomic.Uint64        // bytes of outputs and snapshots so far
 	peerJoined chan struct{}        // signals that another provider wants the same inputs
 	// The inputs field holds the sizes of the blobs that peers may be granted. It is nil until the body is open.
 	inputs atomic.Pointer[map[record.Ref]int64]
@@ -152,9 +154,12 @@ func (p *Provider) beginLocked(
 	for _, d := range p.devicesOf(a.devices) {
 		d.running++
 	}
+	life := p.runCtx
 	p.runs.Go(func() {
-		defer cancel(nil)
 		p.runLease(ctx, l, do)
+		if cancel(nil); l.result.end != nil && p.paysOnlyReceipts() {
+			p.awaitSettlement(life, l)
+		}
 	})
 	return l
 }
@@ -261,6 +266,7 @@ func (p *Provider) execute(ctx context.Context, l *lease, q wire.StartRequest) (
 	if err != nil {
 		return wire.LeaseEvent{}, err
 	}
+	p.enter(l, wire.Staging)
 	run, spec, err := p.stage(ctx, l, body, q)
 	defer run.close()
 	if err == nil {
@@ -270,6 +276,7 @@ func (p *Provider) execute(ctx context.Context, l *lease, q wire.StartRequest) (
 		return wire.LeaseEvent{}, lost(fmt.Errorf("stage: %w", err))
 	}
 	staged := p.now()
+	p.enter(l, 0)
 	res := sandbox.Result{End: sandbox.BadModule}
 	if err != nil {
 		res.Error = err.Error()
@@ -281,11 +288,20 @@ func (p *Provider) execute(ctx context.Context, l *lease, q wire.StartRequest) (
 		}
 		return wire.LeaseEvent{}, lost(why)
 	}
+	p.enter(l, 0)
 	if res.End == sandbox.Cancelled && context.Cause(ctx) == errSpent {
 		res.End, res.Error = sandbox.OverLimit, errSpent.Error()
 	}
+	var interrupted error
 	if res.End == sandbox.Cancelled && context.Cause(ctx) != errStopped {
-		return wire.LeaseEvent{}, lost(cancelReason(ctx))
+		run.senders.Wait() // A preempted run may still be sending its last snapshot.
+		var interim bool
+		if interim, interrupted = p.interruption(ctx, l); !interim {
+			return wire.LeaseEvent{}, lost(interrupted)
+		}
+		var end context.CancelFunc
+		life, end = context.WithTimeout(context.WithoutCancel(life), interimUpload)
+		defer end()
 	}
 	ran := p.now()
 	sealed, err := p.manifest(run, l, res)
@@ -297,11 +313,17 @@ func (p *Provider) execute(ctx context.Context, l *lease, q wire.StartRequest) (
 	}
 	r := p.receipt(l, run, body, res)
 	r.Outputs, r.Relaxed = blob.Sum(sealed), res.Usage.Relaxed && p.meshLevel(life, l) >= record.LevelDevices
-	r.Usage = r.Usage.WithRent(l.signed.Value.Rent, res.Usage.Idle)
+	if r.Usage = run.billedUsage(res, body, interrupted); interrupted != nil {
+		r.End = record.NodeLost
+	}
 	r.Started, r.Phases = begin, record.Phases{Stage: staged - begin, Run: ran - staged}
 	// Deliver under the provider's context, not the run's, so that results are uploaded even if the tenant stopped
 	// the run.
-	return p.deliver(life, l, r, run.refs(), sealed)
+	end, err := p.deliver(life, l, r, run.refs(), sealed)
+	if interrupted != nil {
+		end.Text = interrupted.Error()
+	}
+	return end, err
 }
 
 // logEnd logs that a lease has ended, with the amount paid through vouchers so far. It does not log the amount on the
@@ -344,7 +366,7 @@ func (p *Provider) stop(ctx context.Context, c wire.Caller, q wire.StopRequest) 
 		l.preempt(min(q.Notice.Duration(), maxNotice))
 	} else {
 		l.mu.Lock()
-		l.payment.stopped = true
+		l.payment.stopped = cmp.Or(l.payment.stopped, p.now())
 		l.mu.Unlock()
 		l.cancel(errStopped)
 	}

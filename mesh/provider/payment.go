@@ -26,8 +26,9 @@ type payment struct {
 	renting bool        // the rent exceeds the work
 	action  account.Action
 	since   record.Millis // when the action field last changed
-	// The stopped flag is set once the tenant has cancelled the run. The tenant may then cut the lease itself.
-	stopped bool
+	// The stopped field is when the tenant cancelled the run, or zero. The tenant may then cut the lease itself.
+	stopped record.Millis
+	receipt *record.Receipt // set once the run has ended and its outputs are stored on this node
 }
 
 const (
@@ -73,7 +74,13 @@ func (r *run) Used(u sandbox.Usage) bool {
 	r.l.mu.Lock()
 	r.l.payment.renting = used.PaysRent()
 	r.l.mu.Unlock()
-	return r.p.meter(r.l, used.Billable())
+	paid := r.p.meter(r.l, used.Billable())
+	a := wire.Activity{Ticks: u.Fuel + u.Work + u.Kernel + u.Idle, Work: record.Work(u.Work), Busy: u.Kernel, Fuel: u.Fuel}
+	if paid {
+		a.Stage = wire.Running
+	}
+	r.p.reportActivity(r.l, a)
+	return paid
 }
 
 // usageWithRent returns a run's usage with the rent that is due under its lease.
@@ -154,7 +161,7 @@ func (p *Provider) accept(v record.Signed[record.Voucher]) error {
 }
 
 // watchPayment monitors a run's payment until ctx is cancelled. When the lease's credits run out, it checks the
-// ledger for top-ups. When the gateway disconnects or stops paying, it writes the highest voucher to the ledger,
+// ledger for top-ups. When the gateway disconnects or stops paying, it secures the pay against a cut by the tenant,
 // and checks that the lease has not been cut.
 func (p *Provider) watchPayment(ctx context.Context, l *lease) {
 	tick := time.NewTicker(paymentEvery)
@@ -172,7 +179,11 @@ func (p *Provider) watchPayment(ctx context.Context, l *lease) {
 			p.logPaymentError(l, p.refreshReserve(ctx, l))
 		}
 		unattended := away || t.action == account.Unpaid
-		if (unattended || t.stopped) && t.claims.Paid.N > t.posted {
+		if p.paysOnlyReceipts() {
+			if (unattended || t.stopped != 0) && p.mayRedeem(t) && p.redeemIfCancelled(ctx, l) {
+				return
+			}
+		} else if (unattended || t.stopped != 0) && t.claims.Paid.N > t.posted {
 			p.logPaymentError(l, p.post(ctx, l, t.voucher))
 		}
 		if unattended {

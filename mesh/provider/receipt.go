@@ -68,6 +68,7 @@ func (p *Provider) uploadAndSign(
 	l.mu.Lock()
 	l.result.outputs = append(outputs[:len(outputs):len(outputs)], r.Outputs)
 	send := l.result.outputs
+	l.payment.receipt = new(r)
 	l.mu.Unlock()
 	if len(sealed) <= maxInline {
 		send = outputs
@@ -77,9 +78,13 @@ func (p *Provider) uploadAndSign(
 	err := l.withGateway(ctx, func(ctx context.Context, gateway record.NodeID) error {
 		return p.push(ctx, send, gateway)
 	})
-	if isOutOfSpace(err) { // the gateway still pays, and fetches the outputs once it has space
-		p.cfg.Log.Warn("gateway is out of space; keeping the outputs on this node",
-			"gateway", l.currentSupervisor().id.Short(), "err", err)
+	// The gateway still pays, and fetches the outputs once it has space or is back.
+	if isOutOfSpace(err) || err != nil && !isRefusal(err) && p.paysOnlyReceipts() {
+		why := "gateway is out of space"
+		if !isOutOfSpace(err) {
+			why = "the upload is incomplete"
+		}
+		p.cfg.Log.Warn(why+"; keeping the outputs on this node", "gateway", l.currentSupervisor().id.Short(), "err", err)
 		l.mu.Lock()
 		l.result.unsent = true
 		l.mu.Unlock()

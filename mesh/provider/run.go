@@ -166,7 +166,10 @@ type stored struct {
 	err  error
 }
 
-func (o *output) Write(b []byte) (int, error) { return o.plain.Write(b) }
+func (o *output) Write(b []byte) (int, error) {
+	o.l.written.Add(uint64(len(b)))
+	return o.plain.Write(b)
+}
 
 // CloseWrite implements sandbox.HalfCloser.
 func (o *output) CloseWrite() { o.pipe.Close() }

@@ -19,6 +19,8 @@ type snapshotState struct {
 	before  *record.Usage // usage at the snapshot that the run resumed from; nil for a fresh start
 	unsaved string        // why the task could not be snapshotted
 
+	announced *record.Usage // usage at the newest snapshot that a gateway has received
+
 	noRoom  error            // why the last snapshot was not stored; nil if it was
 	written record.Blob      // last snapshot blob that the worker wrote, possibly incomplete
 	latest  *record.Snapshot // newest complete snapshot
@@ -155,6 +157,9 @@ func (r *run) uploadSnapshot(ctx context.Context, gateway record.NodeID, s recor
 	}
 	if e.Saved, err = r.p.sealer.Seal(plain, wire.SealSnapshot, g.Key); err == nil {
 		r.l.publishSnapshot(&e)
+		r.mu.Lock()
+		r.announced = &s.Used
+		r.mu.Unlock()
 	}
 	return err
 }

@@ -52,3 +52,17 @@ type Recomputed struct {
 type OpeningReply struct {
 	Opening record.Blob `cbor:"1,keyasint"`
 }
+
+// A CheckRequest asks one of a job's gateways to check all results of the job that have no verdict yet.
+type CheckRequest struct {
+	Order record.Signed[record.CheckOrder] `cbor:"1,keyasint"`
+}
+
+// Object implements Owned.
+func (q CheckRequest) Object() record.Ref { return q.Order.Value.Job }
+
+// CheckProgress counts the checks of a CheckRequest. Their verdicts are in the ledger.
+type CheckProgress struct {
+	Done  uint32 `cbor:"1,keyasint,omitempty"`
+	Total uint32 `cbor:"2,keyasint,omitempty"`
+}

@@ -70,7 +70,30 @@ type LeaseEvent struct {
 	// Before accompanies Saved for a job with standbys. It is the part of the snapshot's work that earlier leases did,
 	// which a gateway that has taken over the lease cannot know.
 	Before record.Work `cbor:"15,keyasint,omitempty"`
+	// Activity accompanies each heartbeat from record.LevelBilling on.
+	Activity *Activity `cbor:"20,keyasint,omitempty"`
 }
+
+// An Activity tells a gateway whether a run advances, and how fast its device is. It has no part in the bill.
+type Activity struct {
+	Stage Stage `cbor:"1,keyasint,omitempty"`
+	// Ticks changes whenever the module computes, waits of its own accord or writes.
+	Ticks uint64      `cbor:"2,keyasint,omitempty"`
+	Work  record.Work `cbor:"3,keyasint,omitempty"` // metered work of the kernels
+	Busy  uint64      `cbor:"4,keyasint,omitempty"` // nanoseconds that the kernels took
+	Fuel  uint64      `cbor:"5,keyasint,omitempty"`
+	// Sharing is the highest number of tasks that the node has run at once during the lease.
+	Sharing uint32 `cbor:"6,keyasint,omitempty"`
+}
+
+// A Stage is what a run is doing. The zero value covers compilation, a pause for payment and the upload of outputs.
+type Stage uint8
+
+// Stages in which a run must advance.
+const (
+	Staging Stage = iota + 1 // the node is downloading the inputs
+	Running                  // the module is running
+)
 
 // Reasons that a provider gives, in an error or in LeaseEvent.Lost, for ending a run. Peers match on the exact text.
 const (
@@ -92,7 +115,7 @@ func (e LeaseEvent) Last() bool { return e.Receipt != nil }
 // stream of the Start RPC.
 type StopRequest struct {
 	Lease record.Ref `cbor:"1,keyasint"`
-	// Notice is the grace period for a preempted run. The provider checkpoints the run within that time and sends no
-	// receipt, and the task resumes elsewhere. Zero stops the task immediately and permanently.
+	// Notice is the grace period for a preempted run. The provider checkpoints the run within that time and sends at
+	// most an interim receipt, and the task resumes elsewhere. Zero stops the task immediately and permanently.
 	Notice record.Millis `cbor:"2,keyasint,omitempty"`
 }

@@ -131,6 +131,8 @@ var (
 	Opening = RPC[JudgeRequest, OpeningReply]{"opening", Keeper}
 	// Review asks another keeper for its verdict on an appeal.
 	Review = RPC[JudgeRequest, JudgeReply]{"review", Keeper}
+	// CheckJob has a gateway check a job's retained results at the tenant's expense. It needs record.LevelBilling.
+	CheckJob = RPC[CheckRequest, CheckProgress]{"check-job", Owner}
 )
 
 // These RPCs serve nodes that sell several devices. Each but DeviceStatus has a predecessor without the extra fields,

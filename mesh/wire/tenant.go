@@ -145,7 +145,7 @@ type JobInfo struct {
 	Created record.Millis     `cbor:"5,keyasint"` // ledger time
 	Ended   record.Millis     `cbor:"6,keyasint,omitempty"`
 	Reason  record.Reason     `cbor:"7,keyasint,omitempty"` // set once the job has ended
-	Spent   record.Amount     `cbor:"8,keyasint"`           // includes logged vouchers of tasks that are still running
+	Spent   record.Amount     `cbor:"8,keyasint"`           // includes recent vouchers of tasks that are still running
 	Entry   uint64            `cbor:"9,keyasint"`           // log index of the entry that admitted the job
 	Waiting uint32            `cbor:"10,keyasint"`
 	Running uint32            `cbor:"11,keyasint"`

@@ -73,7 +73,8 @@ func (r *run) betweenSteps(ctx context.Context, m *module, g api.Module, took ti
 	if err := r.takeSnapshot(ctx, m, g); err != nil || !last || r.task.save.next == was {
 		return err
 	}
-	return r.abort(errPreempted)
+	r.stop(sandbox.Cancelled, errPreempted.Error()) // The result keeps the trace, which an interim receipt needs.
+	return errPreempted
 }
 
 // lastSaveMargin is the safety margin for the final snapshot before preemption. The snapshot is taken once the

@@ -28,7 +28,8 @@ const fuelSlack = 64 << 20
 // as over its limit.
 func (c Claim) interrupted() bool {
 	end := c.Receipt.End
-	return end == record.TimedOut || end == record.Cancelled || end == record.OverLimit && c.Trace.Cut
+	return end == record.TimedOut || end == record.Cancelled || end == record.NodeLost ||
+		end == record.OverLimit && c.Trace.Cut
 }
 
 // fullSize is the size in bytes above which a trace may have had no room for its next step.

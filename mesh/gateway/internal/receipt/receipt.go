@@ -20,6 +20,7 @@ type Run struct {
 	From    *record.Snapshot // snapshot that the run resumed from; nil for a fresh start
 	Took    record.Millis    // time from lease to receipt, by the gateway's clock
 	Stopped bool             // the run was stopped on the tenant's behalf
+	Level   record.Level     // the mesh's feature level
 }
 
 // These constants limit the values that a provider may report in a receipt.
@@ -138,6 +139,17 @@ func (c Run) CheckManifest(m record.Manifest, size func(record.Ref) (int64, bool
 		default:
 			left -= min(left, b.Size)
 		}
+	}
+	return nil
+}
+
+// CheckEvidence rejects a bill that no check could examine. Only a worker that a limit has killed leaves no trace of
+// its work, and a check fails a task that claims to have exited without one.
+func (c Run) CheckEvidence(r record.Receipt, m record.Manifest) error {
+	excused := r.End == record.TimedOut || r.End == record.OverLimit || r.End == record.Exited
+	if c.Level >= record.LevelBilling && c.Terms.Check != record.Unchecked && m.Trace == nil &&
+		r.Usage.Billable() > 0 && !excused {
+		return Invalid(fmt.Sprintf("bills a task that ended as %v without a trace", r.End))
 	}
 	return nil
 }

@@ -1,6 +1,7 @@
 package storage
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -57,7 +58,7 @@ func (s *Service) StoreOutputs(
 		n, here := size(ref)
 		return n, here && !s.isForeign(j, d.from, ref)
 	}
-	if err := run.CheckManifest(m, ownSize); err != nil {
+	if err := cmp.Or(run.CheckManifest(m, ownSize), run.CheckEvidence(r, m)); err != nil {
 		return m, err
 	}
 	if errStore == nil {

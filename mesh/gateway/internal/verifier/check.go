@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"idlemesh/ledger/record"
-	"idlemesh/mesh/gateway/internal/follower"
 	"idlemesh/mesh/gateway/internal/storage"
 	"idlemesh/mesh/internal/check"
 	"idlemesh/mesh/verify"
@@ -33,13 +32,13 @@ type checkCase struct {
 func (v *Service) runCheck(ctx context.Context, p *pendingCase) {
 	r := p.Receipt.Value
 	c := &checkCase{pendingCase: p, entry: record.Check{Job: r.Job, Lease: r.Lease, Provider: p.Receipt.By(),
-		Recheck: p.recheck && v.env.Level() >= record.LevelCommerce}}
+		Recheck: p.recheck && v.env.Level() >= record.LevelCommerce, Order: p.order}}
 	defer v.Cancel(r.Lease)
 	defer v.jobs.SetDisputed(r.Job, r.Lease, false)
 	if err := v.examine(ctx, c); ctx.Err() != nil {
 		return
 	} else if err != nil {
-		c.entry.Result, c.why = record.CheckSkipped, err.Error()
+		c.entry.Result, c.why = v.unexamined(ctx, c.Task), err.Error()
 	}
 	c.entry.Rerun = c.entry.Result.Rejects() && !c.run.Body.Pool && !c.run.Trace.Cut
 	if !c.entry.Result.Accepts() {
@@ -51,7 +50,7 @@ func (v *Service) runCheck(ctx context.Context, p *pendingCase) {
 
 func (v *Service) writeCheck(ctx context.Context, c record.Check) {
 	err := v.env.Ledger.Write(ctx, record.Entry{
-		Kind: record.TypeCheck, Stream: c.Job, Idem: follower.Idem("check", c.Lease), Check: &c,
+		Kind: record.TypeCheck, Stream: c.Job, Idem: checkKey(c), Check: &c,
 	})
 	if err != nil && ctx.Err() == nil {
 		v.env.Log.Warn("cannot record a check", "job", c.Job.JobID(), "err", err)

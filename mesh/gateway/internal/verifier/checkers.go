@@ -37,7 +37,7 @@ func (v *Service) askChecker(ctx context.Context, c *checkCase) opinion {
 		return opinion{}
 	}
 	checker, ok := v.chooseChecker(c)
-	if !ok || terms.Check != record.CheckAll && !v.canHire(ctx, c) {
+	if !ok || terms.Check != record.CheckAll && c.order == nil && !v.canHire(ctx, c) {
 		return opinion{}
 	}
 	ctx, cancel := context.WithTimeout(ctx, check.Timeout(terms))

@@ -28,9 +28,10 @@ const (
 type pendingCase struct {
 	Task
 	kind     kind
-	recheck  bool      // the task was not drawn, and is checked because its provider has failed another check
-	deadline time.Time // when an audit is given up
-	release  func()    // ends the hold that an audit has on the job's data
+	recheck  bool                              // the task was not drawn, and is checked because its provider has failed another check
+	order    *record.Signed[record.CheckOrder] // set if the tenant has asked for the check
+	deadline time.Time                         // when an audit is given up
+	release  func()                            // ends the hold that an audit has on the job's data
 }
 
 type caseKey struct {

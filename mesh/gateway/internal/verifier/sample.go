@@ -43,11 +43,11 @@ func (v *Service) sample(r record.Signed[record.Receipt], s stake) (bool, error)
 func (v *Service) Draw(ctx context.Context, t Task, m record.Manifest, origin *storage.Snapshot) (bool, error) {
 	r, provider := t.Receipt.Value, t.Receipt.By()
 	switch mode := t.Job.Value.Check; {
-	case mode == record.Unchecked || !r.End.Paid():
+	case mode == record.Unchecked || !r.End.Paid() && (!r.Interim() || t.Paid == 0):
 		return false, nil
 	case mode == record.CheckAll:
 	// A node that checked itself would prove nothing, and a task that never ran has nothing to check.
-	case provider == v.env.ID || v.runner == nil || r.End != record.Exited && r.Usage.Work == 0:
+	case provider == v.env.ID || v.runner == nil || r.End != record.Exited && r.Usage.Billable() == 0:
 		return false, nil
 	default:
 		s := stake{price: t.Paid, otherRelease: r.Ran != v.versions && r.Ran != sandbox.WithLegacyWASI(v.versions)}

@@ -35,6 +35,8 @@ type Task struct {
 	Lease   record.Signed[record.Lease]
 	Receipt record.Signed[record.Receipt]
 	Paid    record.Amount
+	// Redeemed is set if the provider has just settled the lease without this gateway.
+	Redeemed bool
 }
 
 // Jobs is what the service needs from the job supervisor.
@@ -53,6 +55,7 @@ type Jobs interface {
 type Data interface {
 	Hold(job record.Ref) (release func(), ok bool)
 	IsErased(job record.Ref) bool
+	Has([]record.Blob) bool
 	LoadResult(context.Context, storage.Job, record.Signed[record.Receipt]) (record.Body, record.Manifest, error)
 	Retain(job record.Ref, until record.Millis, ref record.Ref) error
 	Grant(who record.NodeID, until record.Millis, blobs ...record.Blob)
