@@ -57,6 +57,8 @@ func (t commands) jobCommand() *cli.Command {
 				Name:  "secret",
 				Usage: "Supply a secret that the job used, as `NAME=PATH` (repeatable)",
 			}),
+		t.singleJobCommand("check", "Have an ended job's results recomputed; you pay their price again only if they are right",
+			"meshctl job check j-5wq2k7rn\nmeshctl job check j-5wq2k7rn -o json", t.jobCheck),
 		t.jobCancelCommand(),
 		t.singleJobCommand("erase", "Delete an ended job's module, inputs and outputs from its gateways",
 			"meshctl job erase j-5wq2k7rn", t.jobErase),

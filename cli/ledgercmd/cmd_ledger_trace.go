@@ -275,11 +275,14 @@ func (tr *tracer) voucher(
 ) {
 	v, r := s.Voucher, s.Receipt.Value
 	due := account.PaymentTerms{Rate: lease.Value.Rate, Reserve: math.MaxUint64}.Settlement(level, r, posted)
+	// A provider that settles without its gateway has only a voucher from the run, which may pay less.
+	redeemed := s.Redeemed() && level >= record.LevelBilling
 	// A payment below the amount due is valid if the lease ran out of credits. The lease's initial reserve is only a
 	// lower bound on those credits, because of top-ups.
-	capped := v.Value.Amount < due && v.Value.Amount >= lease.Value.Reserve
+	capped := v.Value.Amount < due && (v.Value.Amount >= lease.Value.Reserve || redeemed)
 	tr.check("voucher's signer", v.By() == job.By() || v.By() == gateway, "%s", v.By().Short())
-	tr.check("voucher is for the receipt", v.Value.Lease == lease.Ref() && v.Value.Receipt == s.Receipt.Ref(),
+	tr.check("voucher is for the receipt",
+		v.Value.Lease == lease.Ref() && (v.Value.Receipt == s.Receipt.Ref() || redeemed),
 		"voucher %d of the lease", v.Value.N)
 	tr.check("amount", v.Value.Amount == due || capped, "%s paid; %s × %s ms of %s is %s, and %s was reserved",
 		v.Value.Amount, lease.Value.Rate, r.Usage.Billable(), ledgerview.Basis(r.Usage), due, lease.Value.Reserve)

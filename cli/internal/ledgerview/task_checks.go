@@ -55,10 +55,10 @@ func ChecksOf(
 		}
 	}
 	for _, r := range found.Verdicts {
-		v, c := viewCheck(r), all[r.Shard]
+		v, c := ViewCheck(r), all[r.Shard]
 		if int(r.Shard) < len(tasks) && tasks[r.Shard].Lease == r.Lease && c.Check != nil {
 			c.Check = &v
-		} else {
+		} else if r.Result.Rejects() { // An earlier attempt may also have passed, with an interim receipt.
 			c.Rejected = append(c.Rejected, v)
 		}
 		all[r.Shard] = c
@@ -76,7 +76,8 @@ func noCheck(mode record.CheckMode, drawn bool) string {
 	return NotSampled
 }
 
-func viewCheck(r client.CheckReport) CheckView {
+// ViewCheck returns the printed form of a verdict.
+func ViewCheck(r client.CheckReport) CheckView {
 	v := CheckView{Result: r.Result.String(), Attempt: r.Attempt, Provider: &r.Provider, Checker: &r.Gateway,
 		Entry: r.Entry, Refund: r.Refund, Fault: r.Fault, Rounds: r.Rounds}
 	if r.Checker != (record.NodeID{}) {

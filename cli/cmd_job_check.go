@@ -1,0 +1,90 @@
+package cli
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/urfave/cli/v2"
+
+	"idlemesh/cli/internal/ledgerview"
+	"idlemesh/cli/term"
+	"idlemesh/ledger/record"
+	"idlemesh/mesh/client"
+	"idlemesh/mesh/humanize"
+	"idlemesh/mesh/wire"
+)
+
+// A checkedLease is the verdict on one attempt of a task.
+type checkedLease struct {
+	Shard uint32 `json:"shard"`
+	ledgerview.CheckView
+	Cost record.Amount `json:"cost_ucr"` // what the tenant has paid for ordering the check
+}
+
+// jobCheck implements `job check`.
+func (t commands) jobCheck(ctx context.Context, c *cli.Context, cl *client.Client, info wire.JobInfo) error {
+	id := info.Job.JobID()
+	if info.Ended == 0 {
+		return &term.Refusal{Status: 1, Text: id + " has not ended", Next: "meshctl job wait " + id}
+	}
+	scr := term.NewScreen(t.Terminal)
+	err := cl.CheckJob(ctx, info, func(p wire.CheckProgress) {
+		scr.At("check", uint64(p.Done), uint64(p.Total), fmt.Sprintf("%d of %d results checked", p.Done, p.Total))
+	})
+	if scr.Close(); err != nil {
+		return err
+	}
+	found, err := cl.Checks(ctx, info.Job)
+	if err != nil {
+		return err
+	}
+	verdicts := finalVerdicts(found.Verdicts)
+	rows := []checkedLease{}
+	for _, r := range verdicts {
+		rows = append(rows, checkedLease{r.Shard, ledgerview.ViewCheck(r), r.Cost})
+	}
+	err = term.List(t.Terminal, c, rows, []term.Column[checkedLease]{
+		{Head: "task", Cell: func(v checkedLease) string { return fmt.Sprint(v.Shard) }},
+		{Head: "attempt", Cell: func(v checkedLease) string { return fmt.Sprint(v.Attempt) }},
+		{Head: "provider", Cell: func(v checkedLease) string { return v.Provider.Short() }},
+		{Head: "cost", Cell: func(v checkedLease) string { return humanize.Credits(v.Cost) }},
+		{Head: "result", Cell: checkedLease.Text},
+	})
+	if err != nil {
+		return err
+	}
+	return checkOutcome(ctx, cl, info, verdicts)
+}
+
+// finalVerdicts returns the last verdict on each lease, by task and attempt.
+func finalVerdicts(all []client.CheckReport) []client.CheckReport {
+	last := slices.Clone(all)
+	slices.Reverse(last)
+	slices.SortStableFunc(last, func(a, b client.CheckReport) int {
+		return slices.Compare([]uint32{a.Shard, a.Attempt}, []uint32{b.Shard, b.Attempt})
+	})
+	return slices.CompactFunc(last, func(a, b client.CheckReport) bool { return a.Lease == b.Lease })
+}
+
+// checkOutcome returns an error unless every result of a job has been accepted. An attempt that was replaced has no say.
+func checkOutcome(ctx context.Context, cl *client.Client, info wire.JobInfo, verdicts []client.CheckReport) error {
+	results, id := map[record.Ref]record.CheckResult{}, info.Job.JobID()
+	for _, r := range verdicts {
+		results[r.Lease] = r.Result
+	}
+	var undecided error
+	for x, err := range cl.Tasks(ctx, info.Job) {
+		switch result := results[x.Lease]; {
+		case err != nil:
+			return err
+		case result.Rejects():
+			return &term.Refusal{Status: 7, Text: fmt.Sprintf("%s: task %d: the result is wrong", id, x.Shard),
+				Next: "discard its outputs, and submit the job again"}
+		case x.Receipt != nil && !result.Accepts() && undecided == nil:
+			undecided = &term.Refusal{Status: 1, Next: "ask the gateway's operator why, or try again",
+				Text: fmt.Sprintf("%s: task %d: the result could not be checked, and you were not charged", id, x.Shard)}
+		}
+	}
+	return undecided
+}
