@@ -90,14 +90,15 @@ func (k *Checker) List(cmds []Command, ref Reference) (total Cost, picos uint64,
 	f := &k.footprint
 	f.readOnly = k.Fixed
 	var last Cost
-	var each uint64
+	var each, rate uint64
 	for i := range cmds {
 		cost, err := f.check(&cmds[i], k.Size)
 		if err != nil {
 			return Cost{}, 0, fmt.Errorf("command %d: %w", i, err)
 		}
-		if cost != last { // The divisions are slow, and the commands for the sequences of a batch mostly cost the same.
-			last, each = cost, ref.Picoseconds(cost)
+		// The divisions are slow, and the commands for the sequences of a batch mostly cost the same.
+		if r := ref.For(&cmds[i]); cost != last || r.FLOPS != rate {
+			last, rate, each = cost, r.FLOPS, r.Picoseconds(cost)
 		}
 		total, picos = total.Add(cost), add(picos, each)
 	}

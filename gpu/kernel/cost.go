@@ -23,6 +23,37 @@ func (c Cost) Add(d Cost) Cost { return Cost{add(c.FLOP, d.FLOP), add(c.Bytes, d
 type Reference struct {
 	FLOPS     uint64 // binary32 operations per second
 	Bandwidth uint64 // bytes per second
+	// Kernels is the run's version of the kernel table. The reference GPU has tensor cores from version 6 on.
+	Kernels Version
+}
+
+// The tensor cores of the reference GPU do so many times its FLOPS in binary16 and in 8-bit integers.
+const (
+	HalfSpeedup = 4
+	Int8Speedup = 8
+)
+
+// For returns the reference GPU with the rate of arithmetic at which it runs c. A command counts at the rate of the
+// tensor cores only if the CUDA backend can run it there.
+func (r Reference) For(c *Command) Reference {
+	if r.Kernels < 6 {
+		return r
+	}
+	switch c.Op {
+	case GemmGGUF, GemmGrouped:
+		if c.B.Type.Format().Group > 0 && (c.Op == GemmGrouped || !c.InLanes()) {
+			r.FLOPS = mul(r.FLOPS, Int8Speedup)
+		}
+	case GemmF16:
+		if c.A.Type == F32 && c.B.Type == F32 {
+			r.FLOPS = mul(r.FLOPS, HalfSpeedup)
+		}
+	case AttentionF16:
+		if (c.K == 64 || c.K == 128) && c.Params[4] == 0 && u(c.M)*u(c.N) >= FlashQueries/2*u(c.L) {
+			r.FLOPS = mul(r.FLOPS, HalfSpeedup)
+		}
+	}
+	return r
 }
 
 // Picoseconds returns the time that c takes on the reference GPU under the roofline model: the longer of compute time

@@ -47,7 +47,7 @@ func (r *run) deviceCount() int { return int(max(r.spec.Devices, 1)) }
 
 // newAccelerator opens the run's devices.
 func (r *run) newAccelerator() Accelerator {
-	ref := kernel.Reference{FLOPS: r.spec.FLOPS, Bandwidth: r.spec.Bandwidth}
+	ref := kernel.Reference{FLOPS: r.spec.FLOPS, Bandwidth: r.spec.Bandwidth, Kernels: r.spec.Kernels}
 	if r.deviceCount() == 1 {
 		return r.eng.open(r.spec.Limits.VRAM, ref)
 	}

@@ -103,7 +103,8 @@ func (o options) load(stage int) *llm.Batch {
 	if o.adapter {
 		check(model.AdaptFile("/in/adapter"))
 	}
-	model.Reference, model.Kernels = o.reference, guest.KernelVersion()
+	o.reference.Kernels = guest.KernelVersion()
+	model.Reference, model.Kernels = o.reference, o.reference.Kernels
 	return model
 }
 

@@ -34,7 +34,7 @@ func SplitMetered(cmds []kernel.Command, ref kernel.Reference) (lists [][]kernel
 			cmds, start, i = slices.Concat(cmds[start:i], []kernel.Command{first, second}, cmds[i+1:]), 0, i-start
 			cost = checker.Cost(&first)
 		}
-		sum, total, picos = sum.Add(cost), total.Add(cost), picos+ref.Picoseconds(cost)
+		sum, total, picos = sum.Add(cost), total.Add(cost), picos+ref.For(&cmds[i]).Picoseconds(cost)
 		if i > start && (exceedsLimits(sum) || i-start == kernel.MaxCommands) {
 			lists, start, sum = append(lists, cmds[start:i]), i, cost
 		}
