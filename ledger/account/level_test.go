@@ -27,6 +27,19 @@ func TestProviderFeaturesNeedLevelCommerce(t *testing.T) {
 		step{"after it", now, gateway, jobEntry(j, tenant), nil})
 }
 
+func TestClassNeedsLevelBilling(t *testing.T) {
+	job := func(c record.Class) record.Entry {
+		j := jobTerms()
+		j.Needs.Class = c
+		return jobEntry(j, tenant)
+	}
+	runSteps(t, funded(t), step{"upgrade to level 5", now, mint, upgradeTo(record.LevelCommerce), nil},
+		step{"at level 5", now, gateway, job(record.MemoryBound), account.ErrEntry},
+		step{"upgrade", now, mint, upgradeTo(record.LevelBilling), nil},
+		step{"an unknown class", now, gateway, job(record.ComputeBound + 1), account.ErrEntry},
+		step{"at level 6", now, gateway, job(record.MemoryBound), nil})
+}
+
 func upgradeTo(level record.Level) record.Entry {
 	return record.Entry{Kind: record.TypeUpgrade, Upgrade: &record.Upgrade{Level: level}}
 }

@@ -130,9 +130,14 @@ func checkGPUs(s State, j record.Job) error {
 	return requireLevel(s, record.LevelDevices, "a job that names its number of GPUs")
 }
 
-// checkFeatures validates the provider features that a new job asks for.
+// checkFeatures validates the provider features and the class of kernels that a new job names.
 func checkFeatures(s State, j record.Job) error {
-	if j.Needs.Features == 0 {
+	switch {
+	case j.Needs.Class > record.ComputeBound:
+		return rejectf(ErrEntry, "%v is not a class of kernels", j.Needs.Class)
+	case j.Needs.Class != 0:
+		return requireLevel(s, record.LevelBilling, "a job that names its class of kernels")
+	case j.Needs.Features == 0:
 		return nil
 	}
 	return requireLevel(s, record.LevelCommerce, "a job that names provider features")

@@ -68,6 +68,9 @@ func (j Job) Requires() (f Features) {
 	if j.Needs.Trust != nil { // A provider of an older release could not decode the job.
 		f |= FeatureChallenges
 	}
+	if j.Needs.Class != 0 {
+		f |= FeatureClasses
+	}
 	return f | j.Needs.Features | j.Check.requires()
 }
 
@@ -93,6 +96,8 @@ type Needs struct {
 	// Features holds the provider features that the job's module needs. The field requires LevelCommerce, and must
 	// include one that only releases with that level have, because older providers could not decode the job.
 	Features Features `cbor:"10,keyasint,omitempty" json:"features,omitempty"`
+	// Class selects the speed by which devices are ranked for the job. The field requires LevelBilling.
+	Class Class `cbor:"11,keyasint,omitempty" json:"class,omitempty"`
 }
 
 // Limits holds the resource limits of one task.

@@ -63,8 +63,9 @@ const (
 	FeatureChallenges                      // answers challenges of its speed and memory
 	FeaturePackedKV                        // has the kernels for a KV cache in 16 and 8 bits
 	FeatureKernels6                        // has version 6 of the kernel table
+	FeatureClasses                         // bids with its speed for a job's class of kernels
 )
 
 // AllFeatures holds the features that every provider of this release has.
 const AllFeatures = FeatureStandbys | FeatureSnapshots | FeatureSharing | FeatureErasure | FeatureDevices |
-	FeatureTraces | FeatureRent | FeaturePackedKV | FeatureKernels6
+	FeatureTraces | FeatureRent | FeaturePackedKV | FeatureKernels6 | FeatureClasses

@@ -124,6 +124,37 @@ const (
 
 var tiers = [...]string{Bronze: "bronze", Silver: "silver", Gold: "gold"}
 
+// percentOfGold returns the tier's price from LevelBilling on.
+func (t Tier) percentOfGold() uint64 {
+	switch t {
+	case Gold:
+		return 100
+	case Silver:
+		return 80
+	}
+	return 65
+}
+
+// Discount converts a price for gold work to the tier's, rounding down. It applies from LevelBilling on.
+func (t Tier) Discount(gold Amount) Amount {
+	return Amount(MulDiv(uint64(gold), t.percentOfGold(), 100))
+}
+
+// Markup converts a provider's ask, which is for bronze work, to the tier's, rounding down. It applies from
+// LevelBilling on.
+func (t Tier) Markup(bronze Amount) Amount {
+	return Amount(MulDiv(uint64(bronze), t.percentOfGold(), Bronze.percentOfGold()))
+}
+
+// HighestAsk returns the highest ask whose Markup is within a limit.
+func (t Tier) HighestAsk(limit Amount) Amount {
+	ask := Amount(MulDiv(uint64(limit), Bronze.percentOfGold(), t.percentOfGold()))
+	if t.Markup(ask+1) <= limit && ask < limit {
+		ask++
+	}
+	return ask
+}
+
 // ParseTier reads a tier's name.
 func ParseTier(s string) (Tier, error) {
 	for t, name := range tiers {
