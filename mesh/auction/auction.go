@@ -37,6 +37,8 @@ type Round struct {
 	Bids     []Bid         `cbor:"5,keyasint"`
 	// Own is set if the only node asked to bid was one that the tenant owns or has reserved.
 	Own bool `cbor:"6,keyasint,omitempty"`
+	// Tiered is market.Task.Tiered.
+	Tiered bool `cbor:"7,keyasint,omitempty"`
 }
 
 // An Attempt identifies one attempt to run a task.

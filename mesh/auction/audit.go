@@ -106,7 +106,7 @@ func (a *Audit) replayRound(signed record.Signed[Record]) {
 	}
 	tasks := make([]market.Task, len(r.Tasks))
 	for i, t := range r.Tasks {
-		tasks[i] = market.Task{Job: a.job, Terms: *a.terms, Shard: t.Shard, Attempt: t.Attempt}
+		tasks[i] = market.Task{Job: a.job, Terms: *a.terms, Shard: t.Shard, Attempt: t.Attempt, Tiered: r.Tiered}
 	}
 	res := market.Assign(tasks, bids)
 	if !r.Own { // if Decide fails, the round has no winner

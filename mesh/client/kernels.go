@@ -21,7 +21,16 @@ func (c *Client) KernelVersion(ctx context.Context, module []byte) (kernel.Versi
 	return kernel.LatestVersion, nil
 }
 
+// chooseKernels sets the request's version of the kernel table. It drops the class of kernels in a mesh that does not
+// rank devices by class.
 func (c *Client) chooseKernels(ctx context.Context, r *Request) error {
+	if r.Needs.Class != 0 {
+		if level, err := c.Level(ctx); err != nil {
+			return err
+		} else if level < record.LevelBilling {
+			r.Needs.Class = 0
+		}
+	}
 	version, err := c.KernelVersion(ctx, r.Module)
 	if version > kernel.BaseVersion {
 		r.Needs.Features |= record.FeatureKernels6

@@ -73,8 +73,8 @@ func TestReplay(t *testing.T) {
 		`price: {ceiling: "0.40"}`:              250_000, // idle hours have lowered the dynamic price to the floor
 		`{floor: 0, windows: [{days: mon, from: "08:00", until: "18:00"}]}`: 100_000,
 		`{floor: 0, windows: [{days: mon, from: "08:00", until: "12:20"}]}`: 0,
-		// Four idle hours leave the default floor above the rival's ask.
-		`windows: [{days: mon, from: "08:00", until: "18:00"}]`: 0,
+		// The default floor is below the rival's ask.
+		`windows: [{days: mon, from: "08:00", until: "18:00"}]`: 100_000,
 	} {
 		p, err := policy.Parse([]byte(text))
 		if got := sales.Total(Seller{me, device, p}.Replay(mesh, record.DefaultParams())).Paid; got != want ||

@@ -32,7 +32,7 @@ func (g *Gateway) waitingLocked(j *job, now record.Millis) (tasks []market.Task)
 		}
 		t := market.Task{
 			Job: j.ref, Terms: j.signed.Value, Tenant: j.signed.By(), Shard: w.Shard, Attempt: w.Attempt,
-			Since: w.Since, Avoid: w.Avoid, Warm: warm, Nearby: j.body.Nearby,
+			Since: w.Since, Avoid: w.Avoid, Warm: warm, Nearby: j.body.Nearby, Tiered: g.fleet.Tiered(),
 		}
 		if s := j.tasks[w.Shard].snapshot; s != nil {
 			t.Requires = s.requires

@@ -59,6 +59,9 @@ var ErrMixed = errors.New("all tasks in one auction must belong to the same job 
 // misstating its cost, withholding devices or posing as several owners. The payment is divided exactly among the
 // owner's leases. No lease's rate is below its ask or above Ceiling.
 //
+// For a Tiered task, asks are marked up for the tier, and no replacement counts for more than the tier's part of the
+// ceiling. A winner that asks more than that part is paid its ask.
+//
 // A bid is rejected if the lookup callback does not know its node, if the bid exceeds the advertised ask or names
 // another device, or if its score exceeds the ceiling. Ties go to the node whose last lease is oldest, and are then
 // broken by SHA-256(job‖node‖beacon). Decide returns ErrTie if it needs the beacon and the beacon is zero. The result
@@ -125,10 +128,11 @@ func (a *auction) rank(bids []Bid, of func(*Bid) Candidate) {
 	a.ranked = make([]*rankedBid, 0, len(bids))
 	for i := range bids {
 		b, r, c := &bids[i], &all[i], of(&bids[i])
-		*r = rankedBid{Bid: b, owner: c.owner(), penalty: penalty(&a.t, &c, a.limit), lastLease: c.Standing.Filled}
-		r.score = saturatingAdd(c.Advert.Device.Rate(b.Ask), r.penalty)
+		as := c.bidding(b)
+		*r = rankedBid{Bid: b, owner: c.owner(), penalty: penalty(&a.t, as, a.limit), lastLease: c.Standing.Filled}
+		r.score = saturatingAdd(a.t.rate(as), r.penalty)
 		switch {
-		case b.Job != a.t.Job || !c.advertises(b):
+		case b.Job != a.t.Job || !c.advertises(&a.t, b):
 			a.lost = append(a.lost, Loss{ID: b.By, Why: OtherOffer})
 		case r.score > a.limit:
 			a.overLimit = append(a.overLimit, r)
@@ -194,8 +198,7 @@ func (a *auction) tied() bool {
 // The rates method returns the VCG price per hour of work for each winner. The winners are the first n ranked bids.
 //
 // An owner's total payment is split evenly among its winning bids, and any remainder goes to the best-ranked ones. No
-// winner is paid less than it asked, because the payment comes from losing scores, which are at least as high as
-// winning scores.
+// winner is paid less than it asked.
 func (a *auction) rates(n int) []record.Amount {
 	rates := make([]record.Amount, n)
 	mine := map[record.NodeID][]int{}
@@ -205,10 +208,11 @@ func (a *auction) rates(n int) []record.Amount {
 	for owner, wins := range mine {
 		sum, m := a.replacementCost(owner, n, len(wins)), record.Amount(len(wins))
 		for j, i := range wins {
-			rates[i] = sum/m - a.ranked[i].penalty
+			paid := sum / m
 			if record.Amount(j) < sum%m {
-				rates[i]++
+				paid++
 			}
+			rates[i] = max(paid, a.ranked[i].score) - a.ranked[i].penalty
 		}
 	}
 	return rates
@@ -218,16 +222,17 @@ func (a *auction) rates(n int) []record.Amount {
 // scores among other owners' losing bids. If there are too few such bids, each missing one is valued at the price
 // ceiling.
 func (a *auction) replacementCost(owner record.NodeID, n, m int) (sum record.Amount) {
+	most := a.t.discount(a.limit)
 	for _, r := range a.ranked[n:] {
 		if m == 0 {
 			break
 		}
 		if r.owner != owner {
-			sum += r.score
+			sum += min(r.score, most)
 			m--
 		}
 	}
-	return sum + record.Amount(m)*a.limit
+	return sum + record.Amount(m)*most
 }
 
 // The losses method returns a Loss for every bid that did not win. The winners are the first n ranked bids.
@@ -252,21 +257,12 @@ func (a *auction) losses(n int) []Loss {
 // the bid must beat the worst of the n winners. Otherwise it only has to stay within the price ceiling.
 func (a *auction) winsAt(b rankedBid, n int) record.Amount {
 	if n < a.k {
-		return highestAsk(b.Device, a.limit, b.penalty)
+		return a.t.highestAsk(b.Device, a.limit, b.penalty)
 	}
 	last := a.ranked[n-1]
-	level, below := highestAsk(b.Device, last.score, b.penalty), highestAsk(b.Device, last.score, b.penalty+1)
+	level, below := a.t.highestAsk(b.Device, last.score, b.penalty), a.t.highestAsk(b.Device, last.score, b.penalty+1)
 	if b.score = last.score; level == below || a.order(&b, last) > 0 {
 		return below
 	}
 	return level
-}
-
-// highestAsk returns the highest price per device-hour that keeps a bid's score within the given limit. The score is
-// the device's rate at that price plus the penalty q.
-func highestAsk(d record.Device, top, q record.Amount) record.Amount {
-	if top < q {
-		return 0
-	}
-	return askFor(top-q, d.Speed)
 }

@@ -36,6 +36,7 @@ var ErrAdvert = errors.New("advert refused")
 // Book is not safe for concurrent use.
 type Book struct {
 	params      record.Params
+	reference   record.Params // the first parameters, by which providers state their speeds
 	gracePeriod record.Millis
 	startedAt   record.Millis // time of the first call, or of the first call after a suspension
 	lastNext    record.Millis // time of the last Next call
@@ -88,9 +89,9 @@ type lease struct {
 // period starts when the book is first used, and restarts when the process wakes from a suspension. If no node is
 // advertising, each job gets its own grace period, starting when the job is enqueued.
 func NewBook(p record.Params, gracePeriod record.Millis) *Book {
-	return &Book{params: p, gracePeriod: gracePeriod, nodes: map[record.NodeID]*node{}, jobs: map[record.Ref]*queue{},
-		lastServed: map[record.NodeID]uint64{},
-		owned:      map[record.NodeID][]record.NodeID{}, holds: map[taskKey]hold{}, leases: map[record.Ref]lease{}}
+	return &Book{params: p, reference: p, gracePeriod: gracePeriod, nodes: map[record.NodeID]*node{},
+		jobs: map[record.Ref]*queue{}, lastServed: map[record.NodeID]uint64{},
+		owned: map[record.NodeID][]record.NodeID{}, holds: map[taskKey]hold{}, leases: map[record.Ref]lease{}}
 }
 
 // Suspend stops assigning tasks to the node until the given time.
@@ -145,6 +146,7 @@ func (b *Book) Adverts(now record.Millis, id record.NodeID, all []record.Advert)
 		if i < len(all) {
 			d.advert = all[i]
 		}
+		d.speeds = speedsOf(&d.advert, b.reference)
 	}
 	return nil
 }
@@ -401,7 +403,8 @@ func (b *Book) QuoteFor(now record.Millis, t Task) Quote {
 	for _, f := range n.fits {
 		for i := range min(f.free(), k) {
 			nonce := record.BidNonce(f.Index, f.devices(), uint64(i))
-			bids = append(bids, Bid{f.ID, record.Bid{Device: f.Advert.Device, Ask: f.Advert.Ask, Nonce: nonce}})
+			bids = append(bids,
+				Bid{f.ID, record.Bid{Job: t.Job, Device: t.device(f.Candidate), Ask: f.Advert.Ask, Nonce: nonce}})
 		}
 	}
 	of := func(x *Bid) Candidate { return b.bidder(now, Step{}, x) }

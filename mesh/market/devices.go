@@ -17,6 +17,7 @@ type device struct {
 	node         *node
 	index        int
 	advert       record.Advert
+	speeds       classSpeeds
 	evidence     Evidence
 	busy         uint32
 	backoffUntil record.Millis // counts as busy until this time or its next advert
@@ -51,7 +52,7 @@ func (d *device) candidate(now record.Millis) Candidate {
 	n := d.node
 	c := Candidate{
 		ID: n.id, Index: d.index, Owner: n.owner, Advert: d.advert, Standing: n.reputation.decayedTo(now),
-		Age: now - n.since, RTT: n.rtt, Busy: d.busy, Lacks: n.lacks, Evidence: d.evidence,
+		Age: now - n.since, RTT: n.rtt, Busy: d.busy, Lacks: n.lacks, Evidence: d.evidence, speeds: d.speeds,
 	}
 	if max(d.backoffUntil, n.suspendedUntil, d.claimedUntil, n.poolHeldUntil) > now {
 		c.Busy = max(c.Busy, c.Advert.Slots)
@@ -170,7 +171,7 @@ func (t *Task) groups(all []Candidate, now record.Millis, p record.Params) (grou
 		g.misfits.add(TooFewGPUs, len(members) < want)
 		for _, m := range members[:min(want, len(members))] {
 			g.devices, g.misfits, g.free = g.devices|m.devices(), g.misfits|m.bad, min(g.free, m.free())
-			if m.rate() > lead.rate() {
+			if t.rate(m.Candidate) > t.rate(lead) {
 				lead = m.Candidate
 			}
 		}
@@ -179,9 +180,6 @@ func (t *Task) groups(all []Candidate, now record.Millis, p record.Params) (grou
 	}
 	return groups
 }
-
-// rate returns the candidate's ask per hour of reference-GPU work.
-func (c *Candidate) rate() record.Amount { return c.Advert.Device.Rate(c.Advert.Ask) }
 
 // setDevices records in the step which of the given fits each node may bid on.
 func (b *Book) setDevices(s *Step, fits []fit) {

@@ -39,7 +39,8 @@ func (b *Book) EstimateFor(now record.Millis, t Task, lease record.Millis) Estim
 		return o
 	}
 	if o.Fits == 0 {
-		o.Low, o.High = best.Advert.Device.Rate(best.Advert.Ask), o.Ceiling
+		o.Low = t.rate(best.Candidate)
+		o.High = max(o.Low, t.discount(o.Ceiling))
 	}
 	if slots > 0 && lease > 0 {
 		o.lowerWait(record.Millis(b.tasksAhead(t.Terms.Tier)+1) * lease / slots)

@@ -136,15 +136,16 @@ func (s scored) compare(r scored) int {
 func (x *index) lowest(now record.Millis, t *Task, ceiling record.Amount, most int) []scored {
 	need, near, work := t.Terms.Needs, t.near(), t.work()
 	best, top := make([]scored, 0, most+1), ceiling
+	ceiling = t.discount(ceiling)
 	scan := func(entries []indexEntry) {
-		for i := len(entries) - 1; i >= 0 && entries[i].rate <= top; i-- {
-			e := &entries[i]
-			if e.rate+ceiling*record.Amount(e.minPenalty)/ppm > top || e.reliability < need.Reliability {
+		for i := len(entries) - 1; i >= 0 && t.markup(entries[i].rate) <= top; i-- {
+			e, rate := &entries[i], t.markup(entries[i].rate)
+			if rate+ceiling*record.Amount(e.minPenalty)/ppm > top || e.reliability < need.Reliability {
 				continue
 			}
 			share := riskPenalty(e.reliability, now-e.since, span(work, t.Terms.Limits.Wall, e.speed)) +
 				latencyPenalty(near, record.Millis(e.rtt))
-			s := scored{e.rate + ceiling*record.Amount(share)/ppm, e.device}
+			s := scored{rate + ceiling*record.Amount(share)/ppm, e.device}
 			if s.score > top {
 				continue
 			}
@@ -175,7 +176,8 @@ func (x *index) lowest(now record.Millis, t *Task, ceiling record.Amount, most i
 // if too many of the cheap nodes are ineligible. The result is valid only until the next call.
 func (b *Book) cheapest(now record.Millis, q *queue, most int) []Candidate {
 	t := q.tasks[0]
-	if t.Nearby != nil || t.Terms.Needs.GPUs > 1 { // The index holds only the gateway's round trips, and no groups.
+	// The index holds only the gateway's round trips and the advertised speeds, and no groups.
+	if t.Nearby != nil || t.Terms.Needs.GPUs > 1 || t.Terms.Needs.Class != 0 {
 		return nil
 	}
 	b.index.found = slices.Grow(b.index.found, most)

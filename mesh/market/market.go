@@ -49,6 +49,8 @@ type Task struct {
 	Warm map[record.NodeID]uint64
 	// Nearby, if not nil, holds the tenant's round trips, which replace Candidate.RTT. See Task.Distance.
 	Nearby *record.Nearby
+	// Tiered makes prices depend on the tier, as they do from record.LevelBilling on.
+	Tiered bool
 }
 
 func (t *Task) requires() record.Features { return t.Requires | t.Terms.Requires() }
@@ -67,7 +69,8 @@ type Candidate struct {
 	Index    int             // position of the device in the node's adverts
 	Evidence Evidence
 
-	group *group // set if the candidate stands for several devices
+	speeds classSpeeds
+	group  *group // set if the candidate stands for several devices
 }
 
 func (c *Candidate) owner() record.NodeID { return cmp.Or(c.Owner, c.ID) }
@@ -83,7 +86,7 @@ func askFor(rate record.Amount, speed uint32) record.Amount {
 func Span(t Task, c Candidate) record.Millis { return t.span(&c) }
 
 func (t *Task) span(c *Candidate) record.Millis {
-	return span(t.work(), t.Terms.Limits.Wall, c.Advert.Device.Speed)
+	return span(t.work(), t.Terms.Limits.Wall, t.device(c).Speed)
 }
 
 func span(work record.Work, wall uint64, speed uint32) record.Millis {
@@ -121,7 +124,7 @@ func (t *Task) amount(rate record.Amount) record.Amount {
 // reference-GPU work. All tasks in an auction have equal work, so ranking by total cost would give the same order.
 // Total costs are not used because they lose precision for tasks that cost only a few µcredits.
 func score(t *Task, c *Candidate, ask, ceiling record.Amount) record.Amount {
-	return saturatingAdd(c.Advert.Device.Rate(ask), penalty(t, c, ceiling))
+	return saturatingAdd(t.markup(t.device(c).Rate(ask)), penalty(t, c, ceiling))
 }
 
 // These constants weight the penalty that is added to a bid's score. They are in ppm of the job's price ceiling,
@@ -143,6 +146,7 @@ const (
 // node must download. It must not depend on the node's asking price, because a node could then profit from bidding
 // above its true cost.
 func penalty(t *Task, c *Candidate, ceiling record.Amount) record.Amount {
+	ceiling = t.discount(ceiling)
 	share := riskPenalty(c.Standing.Reliability(), c.Age, t.span(c)) + latencyPenalty(t.near(), t.Distance(c))
 	var data uint64
 	if c.Missing > 0 {

@@ -39,9 +39,14 @@ type Match struct {
 
 // Matches lists the nodes that meet a job's terms, apart from those about distance, lowest score first. If there are
 // none, the error says why. Matches does not modify the book.
-func (b *Book) Matches(now record.Millis, h Holding, terms record.Job) (list []Match, _ *NoMatchError) {
-	terms.Needs.MaxRTT = 0
-	t, all, own := Task{Terms: terms}, b.candidates(now), map[record.NodeID]bool{}
+func (b *Book) Matches(now record.Millis, h Holding, terms record.Job) ([]Match, *NoMatchError) {
+	return b.MatchesFor(now, h, Task{Terms: terms})
+}
+
+// MatchesFor is like Matches for a job whose tasks are like t.
+func (b *Book) MatchesFor(now record.Millis, h Holding, t Task) (list []Match, _ *NoMatchError) {
+	t.Terms.Needs.MaxRTT = 0
+	all, own := b.candidates(now), map[record.NodeID]bool{}
 	add := func(m Match) { // A node is listed once, with its best device.
 		if last := len(list) - 1; last < 0 || list[last].Node != m.Node {
 			list = append(list, m)
@@ -59,7 +64,7 @@ func (b *Book) Matches(now record.Millis, h Holding, terms record.Job) (list []M
 	}
 	for _, c := range t.groups(all, now, b.params) {
 		if bad, score := assess(&t, &c, now, b.params); bad&^transientReasons == 0 && !own[c.ID] {
-			add(Match{c.ID, c.rate(), score, bad != 0})
+			add(Match{c.ID, t.rate(&c), score, bad != 0})
 		}
 	}
 	if len(list) == 0 {

@@ -168,7 +168,11 @@ func (n *census) describeReason(r Reason) string {
 	case Untested, Untestable, Refuted, LacksBadge, WeakIsolation, NotListed:
 		return one(n.describeTrust(r))
 	case Declined:
-		return one("declines", "decline") + " this job"
+		text := one("declines", "decline") + " this job"
+		if memory := n.t.Terms.Limits.Memory; memory > 1<<30 {
+			text += ", perhaps for its --memory of " + formatBytes(memory)
+		}
+		return text
 	}
 	return one("is busy", "are busy")
 }
@@ -178,13 +182,13 @@ func (n *census) nearestAsk() string {
 	if len(expensive) == 0 {
 		return ""
 	}
-	return " (nearest asks " + formatCredits(cheapest(expensive)) + ")"
+	return " (nearest asks " + formatCredits(n.t.lowestRate(expensive)) + ")"
 }
 
-func cheapest(cs []Candidate) record.Amount {
+func (t *Task) lowestRate(cs []Candidate) record.Amount {
 	best := record.Amount(1<<64 - 1)
 	for _, c := range cs {
-		best = min(best, c.Advert.Device.Rate(c.Advert.Ask))
+		best = min(best, t.rate(&c))
 	}
 	return best
 }
@@ -193,8 +197,7 @@ func cheapest(cs []Candidate) record.Amount {
 // that would make at least one of them eligible.
 func (n *census) relax(r Reason, cs []Candidate) (Relaxation, bool) {
 	slices.SortFunc(cs, func(a, b Candidate) int {
-		return cmp.Or(cmp.Compare(a.Advert.Device.Rate(a.Advert.Ask), b.Advert.Device.Rate(b.Advert.Ask)),
-			bytes.Compare(a.ID[:], b.ID[:]))
+		return cmp.Or(cmp.Compare(n.t.rate(&a), n.t.rate(&b)), bytes.Compare(a.ID[:], b.ID[:]))
 	})
 	first := cs[0].Advert
 	switch r {
@@ -229,7 +232,15 @@ func (n *census) relax(r Reason, cs []Candidate) (Relaxation, bool) {
 			t.Terms.Needs.Reliability = most
 		})
 	case TooExpensive:
-		return n.relaxPrice(cs)
+		if x, ok := n.relaxPrice(cs); ok || !n.t.Tiered {
+			return x, ok
+		}
+		for tier := min(n.t.Terms.Tier, record.Gold); tier > record.Bronze; tier-- {
+			lower := tier - 1
+			if x, ok := n.tryRelaxation(r, "--tier "+lower.String(), cs, func(t *Task) { t.Terms.Tier = lower }); ok {
+				return x, true
+			}
+		}
 	case LacksBadge, WeakIsolation:
 		return n.relaxTrust(r, cs)
 	}
@@ -264,7 +275,7 @@ func (n *census) tryRelaxation(r Reason, flags string, cs []Candidate, change fu
 			in = append(in, c)
 		}
 	}
-	return Relaxation{Reason: r, Flags: flags, Fits: len(in), Price: cheapest(in)}, len(in) > 0
+	return Relaxation{Reason: r, Flags: flags, Fits: len(in), Price: t.lowestRate(in)}, len(in) > 0
 }
 
 // relaxPrice suggests the --max-price and --max-total at which the cheapest candidate becomes eligible. It returns
@@ -297,7 +308,7 @@ func (n *census) relaxPrice(cs []Candidate) (Relaxation, bool) {
 // minCeiling returns the lowest price ceiling at which candidate c is eligible. Raising the ceiling also raises the
 // candidate's penalty, but by less. Eligibility is therefore monotonic, and binary search finds the answer.
 func minCeiling(t Task, c Candidate) record.Amount {
-	ask := c.Advert.Device.Rate(c.Advert.Ask)
+	ask := t.rate(&c)
 	if ask >= maxRate {
 		return maxRate
 	}

@@ -34,7 +34,7 @@ func (b *Book) OffersFor(now record.Millis, t Task) []Offer {
 	}
 	var all []scoredOffer
 	for _, c := range t.groups(b.candidates(now), now, b.params) {
-		o := c.offer()
+		o := t.offer(&c)
 		bad, score := assess(&t, &c, now, b.params)
 		bad.add(Declined, b.jobs[t.Job] != nil && b.jobs[t.Job].declined[c.ID])
 		for ; bad != 0; bad &= bad - 1 {
@@ -53,9 +53,10 @@ func (b *Book) OffersFor(now record.Millis, t Task) []Offer {
 	return offers
 }
 
-func (c *Candidate) offer() Offer {
+func (t *Task) offer(c *Candidate) Offer {
 	return Offer{
-		Node: c.ID, Device: c.Advert.Device, Rate: c.rate(), Time: Span(Task{}, *c), Devices: c.devices(), Index: c.Index,
+		Node: c.ID, Device: c.Advert.Device, Rate: t.rate(c), Time: span(DefaultWork, 0, t.device(c).Speed),
+		Devices: c.devices(), Index: c.Index,
 	}
 }
 
@@ -92,16 +93,12 @@ func (b *Book) Rows(now record.Millis, s Step, bids []Bid, res Result) []Row {
 	rows, t := make([]Row, len(bids)), s.Tasks[0]
 	for i, x := range bids {
 		c, r := b.bidder(now, s, &x), &rows[i]
-		r.Score = score(&t, &c, x.Ask, Ceiling(t, b.params))
+		r.Score = score(&t, c.bidding(&x), x.Ask, Ceiling(t, b.params))
 		if r.Rate, r.Won = won[x]; !r.Won {
-			r.Void, r.WinsAt = s.void(&x, now) || !c.advertises(&x), winsAt[x.By]
+			r.Void, r.WinsAt = s.void(&x, now) || !c.advertises(&t, &x), winsAt[x.By]
 		}
 	}
 	return rows
-}
-
-func (c *Candidate) advertises(x *Bid) bool {
-	return c.ID == x.By && x.Device == c.Advert.Device && x.Ask <= c.Advert.Ask
 }
 
 // FitsAt returns the highest price per device-hour that the node could ask for task t while keeping its score within
@@ -113,7 +110,7 @@ func (b *Book) FitsAt(now record.Millis, t Task, id record.NodeID, top record.Am
 // CandidateFitsAt is like FitsAt for any device of a node.
 func (b *Book) CandidateFitsAt(t Task, c Candidate, top record.Amount) record.Amount {
 	limit := Ceiling(t, b.params)
-	return highestAsk(c.Advert.Device, min(top, limit), penalty(&t, &c, limit))
+	return t.highestAsk(t.device(&c), min(top, limit), penalty(&t, &c, limit))
 }
 
 // Params returns the current market parameters.

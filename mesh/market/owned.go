@@ -162,7 +162,7 @@ func (b *Book) held(now record.Millis, h Holding, t Task) (list []Candidate, cos
 			continue
 		}
 		for _, c := range t.groups(all, now, b.params) {
-			if list, cost = append(list, c), min(cost, c.rate()); reserved {
+			if list, cost = append(list, c), min(cost, t.device(&c).Rate(c.Advert.Ask)); reserved {
 				cost = 0
 			}
 		}
@@ -213,7 +213,7 @@ func (b *Book) HeldOffersFor(now record.Millis, h Holding, t Task) (offers []Off
 	held, _ := b.held(now, h, t)
 	for _, c := range held {
 		if c.free() > 0 {
-			offers = append(offers, c.offer())
+			offers = append(offers, t.offer(&c))
 			offers[len(offers)-1].Rate = 0
 		}
 	}

@@ -250,7 +250,7 @@ func (q *queue) group(most int) []Task {
 	first := q.tasks[0]
 	var g []Task
 	for _, t := range q.tasks {
-		if len(g) < most && t.work() == first.work() && t.Past == first.Past &&
+		if len(g) < most && t.work() == first.work() && t.Past == first.Past && t.Tiered == first.Tiered &&
 			t.Terms.MaxPrice == first.Terms.MaxPrice && slices.Equal(t.Avoid, first.Avoid) {
 			g = append(g, *t)
 		}

@@ -24,7 +24,7 @@ func (n *census) shortlist(k int, beacon record.Ref) []record.NodeID {
 	if len(n.fits) <= most {
 		return ids(n.fits)
 	}
-	top := n.fits[0].score + record.Amount(record.MulDiv(uint64(Ceiling(n.t, n.p)), shortlistMargin, ppm))
+	top := n.fits[0].score + record.Amount(record.MulDiv(uint64(n.t.discount(Ceiling(n.t, n.p))), shortlistMargin, ppm))
 	pool := slices.IndexFunc(n.fits, func(f fit) bool { return f.score > top })
 	if pool < 0 {
 		pool = len(n.fits)

@@ -31,8 +31,9 @@ const (
 // sale, and open to all tenants.
 const Template = `# policy.yaml: what this node sells. Every key is optional.
 
-# floor: your minimum price for one hour of each device, in credits, such as "0.12". With
-# null, the node asks half of the mesh's maximum price, and less while it finds no work.
+# floor: your minimum price for one hour of each device, in credits, such as "0.12". It is
+# the price of bronze work; silver and gold pay more. With null, the node asks half of the
+# mesh's maximum price for gold, and less while it finds no work.
 floor: null
 
 # price: dynamic pricing above the floor. The ask rises towards ceiling while more than fill

@@ -24,8 +24,8 @@ const (
 	// maxStep caps the elapsed time used in one price update, so that a long gap such as a suspend cannot cause a
 	// jump.
 	maxStep = 10_000 // ms
-	// The default floor falls from the first of these shares of the mesh's maximum price to the second, within
-	// maxIdle of idle time.
+	// The default price of gold work falls from the first of these shares of the mesh's maximum price to the second,
+	// within maxIdle of idle time.
 	highestDefault, lowestDefault = 500_000, 100_000 // ppm
 	maxIdle                       = 24 * 3_600_000   // ms
 )
@@ -43,12 +43,14 @@ type Demand struct {
 }
 
 // InMesh returns the policy with its default floor worked out, for a device in a mesh with the given maximum price per
-// hour of reference-GPU work. A floor that the owner has named stays, even if it is zero.
+// hour of reference-GPU work. A floor that the owner has named stays, even if it is zero. Like every ask, the floor is
+// the price of bronze work.
 func (p Policy) InMesh(maxPrice record.Amount, device record.Device, d Demand) Policy {
 	if !p.DefaultFloor {
 		return p
 	}
 	share := highestDefault - (highestDefault-lowestDefault)*uint64(min(max(d.Idle, 0), maxIdle))/maxIdle
+	maxPrice = record.Bronze.Discount(maxPrice)
 	p.Floor = record.Amount(record.MulDiv(uint64(maxPrice), share*uint64(max(device.Speed, 1)), million*1000))
 	if p.Price.Ceiling > 0 {
 		p.Floor = min(p.Floor, p.Price.Ceiling)

@@ -75,16 +75,16 @@ func TestDefaultFloorFollowsIdleTime(t *testing.T) {
 		for range step.hours * 360 {
 			p.Learn(&d, SensorReading{At: d.At + 10_000}, step.busy)
 		}
-		if got := p.InMesh(record.Credit/2, device, d).Ask(d, d.At); got != step.want {
-			t.Errorf("after %d hours with %d tasks, the ask is %v, want %v", step.hours, step.busy, got, step.want)
+		if got := record.Gold.Markup(p.InMesh(record.Credit/2, device, d).Ask(d, d.At)); got != step.want {
+			t.Errorf("after %d hours with %d tasks, the ask for gold is %v, want %v", step.hours, step.busy, got, step.want)
 		}
 	}
 }
 
 func TestOnlyAMissingFloorGetsTheDefault(t *testing.T) {
 	for text, want := range map[string]record.Amount{
-		"": 250_000, "slots: 2": 250_000, Template: 250_000, `floor: "0"`: 0, "floor: 0": 0, "floor: 0.4": 400_000,
-		"price: {ceiling: 0.1}": 100_000, "devices: {cpu: {floor: 0}}": 0, "devices: {cpu: {slots: 1}}": 250_000,
+		"": 162_500, "slots: 2": 162_500, Template: 162_500, `floor: "0"`: 0, "floor: 0": 0, "floor: 0.4": 400_000,
+		"price: {ceiling: 0.1}": 100_000, "devices: {cpu: {floor: 0}}": 0, "devices: {cpu: {slots: 1}}": 162_500,
 	} {
 		p, err := Parse([]byte(text))
 		got := p.For("cpu", "").InMesh(record.Credit/2, record.Device{Speed: 1000}, Demand{}).Floor

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"slices"
 	"time"
 
 	"github.com/fxamacker/cbor/v2"
@@ -14,6 +15,7 @@ import (
 	"idlemesh/gpu/kernel"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/durable"
+	"idlemesh/mesh/market"
 	"idlemesh/mesh/wire"
 	"idlemesh/sandbox"
 	"idlemesh/sandbox/frame"
@@ -152,26 +154,35 @@ func (p *Provider) applyBench(d *device, b record.Signed[record.Bench]) {
 		"at", b.Value.At.Time().Format(time.RFC3339))
 }
 
-// warnOfFloor logs a warning if the owner's minimum price is so high that the device can never win a job. That
-// happens when the price, adjusted for the device's speed, exceeds the mesh's price ceiling. The warning is logged
-// once for each price.
+// warnOfFloor logs a warning if the owner's minimum price is so high that the device can never win a job, or never one
+// of the gold tier. That happens when the price, adjusted for the device's speed, exceeds the mesh's price ceiling. The
+// warning is logged once for each price.
 func (p *Provider) warnOfFloor(d *device) {
 	p.mu.Lock()
 	info, floor := d.info, d.policy.Least(d.price.demand)
 	// Do not warn until the device's speed is known. A benchmark may have to run first.
 	known := info.Simulated || d.bench.signed != nil || d.bench.tried || p.cfg.Gauge == 0
+	most, gold := p.cfg.Mesh.Params.Reserve, p.cfg.Mesh.Params.Reserve
+	if current := p.maxPriceLocked(); current > 0 {
+		most, gold = current, market.HighestNewRate(record.Gold, current)
+	}
+	sellsGold := slices.Contains(d.policy.Sells(), record.Gold)
 	p.mu.Unlock()
-	most := p.cfg.Mesh.Params.Reserve
 	rate := info.Rate(floor)
-	if !known || rate < most {
+	if !known || rate < most && (rate < gold || !sellsGold) {
 		d.bench.warnedRate = 0
 		return
 	}
-	if rate != d.bench.warnedRate {
-		d.bench.warnedRate = rate
-		d.log.Warn("no job can hire this device: its price floor exceeds the mesh's maximum price for its speed",
-			"floor", floor, "want below", record.Amount(record.MulDiv(uint64(most), uint64(max(info.Speed, 1)), 1000)))
+	if rate == d.bench.warnedRate {
+		return
 	}
+	d.bench.warnedRate = rate
+	text := "no job can hire this device: its price floor exceeds the mesh's maximum price for its speed"
+	if rate < most {
+		text, most = "gold jobs may not afford this device: its floor is for bronze work, and gold costs 54 % more", gold
+	}
+	d.log.Warn(text, "floor", floor,
+		"want below", record.Amount(record.MulDiv(uint64(most), uint64(max(info.Speed, 1)), 1000)))
 }
 
 // errOtherHardware means that the stored benchmark was run on a different device.

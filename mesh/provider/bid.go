@@ -10,6 +10,7 @@ import (
 	"slices"
 
 	"idlemesh/ledger/record"
+	"idlemesh/mesh/humanize"
 	"idlemesh/mesh/policy"
 	"idlemesh/mesh/wire"
 )
@@ -53,10 +54,15 @@ func (p *Provider) bidFor(
 	return p.signBids(gateway, q, forSale, ttl)
 }
 
-// admit returns an error if the policies of too many devices reject a job. The gateway then stops asking the node.
+// admit returns an error if a worker could not grant a job's memory, or if the policies of too many devices reject the
+// job. The gateway then stops asking the node.
 func (p *Provider) admit(job record.Signed[record.Job], now record.Millis) (refusal error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	if memory := min(job.Value.Limits.Memory, 4<<30); p.maxPriceLocked() > 0 && memory > p.cfg.Pool.GuestMemory() {
+		return fmt.Errorf("bid: the job may use %s of memory, and this node grants a task %s",
+			humanize.Size(memory), humanize.Size(p.cfg.Pool.GuestMemory()))
+	}
 	accept := 0
 	for _, d := range p.devices {
 		if err := d.policy.Admit(job.By(), job.Value, now); err != nil {
@@ -173,6 +179,7 @@ func (p *Provider) draftLocked(
 	b := record.Bid{Job: job.Ref(), Window: record.Window{Until: math.MaxInt64}, HandBack: math.MaxInt64}
 	for i, d := range devices {
 		window, ask, open := p.termsLocked(d, now, u)
+		info := p.biddingLocked(d, job)
 		switch {
 		case p.runCtx == nil || !open:
 			return draft{}, errors.New("not for sale now: " + cmp.Or(d.state.Why, "outside its owner's windows"))
@@ -182,8 +189,8 @@ func (p *Provider) draftLocked(
 			return draft{}, errors.New("the device's memory is in use")
 		case u == forSale && d.policy.Admit(job.By(), job.Value, now) != nil:
 			return draft{}, errors.New("the device's policy rejects the job")
-		case i == 0 || d.info.Rate(ask) > b.Device.Rate(b.Ask):
-			b.Device, b.Ask, b.Nonce = d.info, ask, record.BidNonce(d.index, set, 0)
+		case i == 0 || info.Rate(ask) > b.Device.Rate(b.Ask):
+			b.Device, b.Ask, b.Nonce = info, ask, record.BidNonce(d.index, set, 0)
 		}
 		b.Window = record.Window{From: max(b.Window.From, window.From), Until: min(b.Window.Until, window.Until)}
 		b.HandBack = min(b.HandBack, cmp.Or(d.policy.HandBack, policy.HandBack))

@@ -289,6 +289,7 @@ func (p *Provider) execute(ctx context.Context, l *lease, q wire.StartRequest) (
 		return wire.LeaseEvent{}, lost(why)
 	}
 	p.enter(l, 0)
+	p.recordClass(l.job, res.Usage)
 	if res.End == sandbox.Cancelled && context.Cause(ctx) == errSpent {
 		res.End, res.Error = sandbox.OverLimit, errSpent.Error()
 	}

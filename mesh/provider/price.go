@@ -33,13 +33,17 @@ func (s *priceState) confirm(gateway record.NodeID, ask record.Amount) {
 // interval of updates.
 const saveDemandEvery = 10 * 60_000
 
+// maxPriceLocked returns the mesh's maximum price, or zero if the mesh is below record.LevelBilling.
+func (p *Provider) maxPriceLocked() record.Amount {
+	if p.maxPrice == 0 && p.cfg.Mesh.FeatureLevel() >= record.LevelBilling { // No gateway has answered yet.
+		return p.cfg.Mesh.Params.Reserve
+	}
+	return p.maxPrice
+}
+
 // ownAskLocked returns the price that a device's policy sets now.
 func (p *Provider) ownAskLocked(d *device, now record.Millis) record.Amount {
-	maxPrice := p.maxPrice
-	if maxPrice == 0 && p.cfg.Mesh.FeatureLevel() >= record.LevelBilling { // No gateway has answered yet.
-		maxPrice = p.cfg.Mesh.Params.Reserve
-	}
-	return d.policy.InMesh(maxPrice, d.info, d.price.demand).Ask(d.price.demand, now)
+	return d.policy.InMesh(p.maxPriceLocked(), d.info, d.price.demand).Ask(d.price.demand, now)
 }
 
 // askLocked returns the price to bid now. Gateways reject bids above the advertised ask, so a price increase

@@ -89,6 +89,7 @@ type Provider struct {
 	uplinks uplinkState
 	// The maxPrice field is the last wire.AdvertReply.MaxPrice, or zero.
 	maxPrice record.Amount
+	classes  classRecords
 }
 
 const (

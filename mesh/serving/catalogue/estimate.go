@@ -6,6 +6,14 @@ import (
 	"idlemesh/mesh/serving/apikey"
 )
 
+// Class returns the class of the kernels on which the model's replicas spend most of their time.
+func (e *Entry) Class() record.Class {
+	if e.Pipeline != nil {
+		return 0
+	}
+	return record.MemoryBound
+}
+
 // EstimateRequest returns the approximate price in credits of one request that is not batched with others. Each
 // generated token costs what Estimate says. A language model reads its weights once for the whole prompt.
 func (e *Entry) EstimateRequest(p record.Params, rate record.Amount, prompt, completion int) float64 {

@@ -74,6 +74,9 @@ func (m Mesh) Launch(ctx context.Context, model *catalogue.Entry, avoid []record
 	if err := m.place(ctx, &r, offers, avoid); err != nil {
 		return Job{}, err
 	}
+	if r.Needs.Node == m.Terms.Needs.Node { // The price limit of a pinned replica comes from offers without a class.
+		r.Needs.Class = model.Class()
+	}
 	if r.Inputs, err = model.WholeInputs(ctx, m.Client); err != nil {
 		return Job{}, err
 	}

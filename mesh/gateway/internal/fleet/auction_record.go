@@ -35,7 +35,7 @@ func (f *Service) closeRound(
 	first := r.Tasks[0]
 	held := &auction.Round{
 		Entries: f.entries, MaxPrice: min(first.Terms.MaxPrice, f.book.Params().Reserve), Beacon: r.beacon,
-		Own: r.Kind == HeldRound,
+		Own: r.Kind == HeldRound, Tiered: first.Tiered,
 	}
 	for _, t := range r.Tasks {
 		held.Tasks = append(held.Tasks, auction.Attempt{Shard: t.Shard, Attempt: t.Attempt})

@@ -29,10 +29,11 @@ func (f *Service) nearest(ctx context.Context, c wire.Caller, q wire.NearestRequ
 	var matches []market.Match
 	var none *market.NoMatchError
 	reserved := f.reservations.HeldBy(c.ID, f.env.Now())
+	t := market.Task{Terms: q.Terms, Tiered: f.Tiered()}
 	f.withBook(func(b *market.Book) {
 		held := market.Holding{Reserved: reserved, Owned: b.Owned(f.owners.Account(c.ID))}
-		matches, none = b.Matches(f.env.Now(), held, q.Terms)
-		rep.Ceiling = market.Ceiling(market.Task{Terms: q.Terms}, b.Params())
+		matches, none = b.MatchesFor(f.env.Now(), held, t)
+		rep.Ceiling = market.Ceiling(t, b.Params())
 	})
 	if none != nil {
 		rep.Err = &wire.Error{Code: wire.NoMatch, Text: none.Error(), Next: none.Next()}

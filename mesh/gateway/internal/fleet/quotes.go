@@ -155,6 +155,9 @@ func (f *Service) CheckNeeds(t record.Job, nearby *record.Nearby) error {
 	return nil
 }
 
+// Tiered reports whether prices depend on the tier.
+func (f *Service) Tiered() bool { return f.env.Level() >= record.LevelBilling }
+
 func (f *Service) quoteFor(t market.Task) market.Quote {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -163,7 +166,7 @@ func (f *Service) quoteFor(t market.Task) market.Quote {
 
 // Census reports how many nodes match a job and why the others do not.
 func (f *Service) Census(t record.Job, nearby *record.Nearby) wire.Auction {
-	return census(f.quoteFor(market.Task{Terms: t, Nearby: nearby}))
+	return census(f.quoteFor(market.Task{Terms: t, Nearby: nearby, Tiered: f.Tiered()}))
 }
 
 // quotedTask returns a task of the job that a quote is for. It waits until the gateway has read the ledger, which holds
@@ -172,5 +175,5 @@ func (f *Service) quotedTask(ctx context.Context, q wire.QuoteRequest) (market.T
 	if err := f.env.AwaitReady(ctx); err != nil {
 		return market.Task{}, err
 	}
-	return market.Task{Terms: q.Terms, Nearby: q.Nearby}, f.CheckNeeds(q.Terms, q.Nearby)
+	return market.Task{Terms: q.Terms, Nearby: q.Nearby, Tiered: f.Tiered()}, f.CheckNeeds(q.Terms, q.Nearby)
 }

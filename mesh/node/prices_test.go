@@ -1,0 +1,93 @@
+package node_test
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+	"testing/synctest"
+
+	"idlemesh/gpu/kernel"
+	"idlemesh/ledger/record"
+	"idlemesh/mesh/client"
+	"idlemesh/mesh/meshtest"
+	"idlemesh/mesh/wire"
+)
+
+func TestBronzeIsPaidLessThanGoldFromLevelBilling(t *testing.T) {
+	const unset = 0
+	for _, tc := range []struct {
+		level   record.Level
+		floors  []record.Amount
+		percent record.Amount
+	}{
+		{record.LevelBilling, []record.Amount{unset}, 65}, {record.LevelBilling, []record.Amount{unset, unset}, 65},
+		{record.LevelBilling, []record.Amount{300}, 65}, {record.LevelBilling, []record.Amount{100, 400, 500}, 65},
+		{record.LevelCommerce, []record.Amount{300}, 100},
+	} {
+		t.Run(fmt.Sprint("level ", tc.level, " floors ", tc.floors), func(t *testing.T) {
+			paid := map[record.Tier]record.Amount{}
+			for _, tier := range []record.Tier{record.Bronze, record.Gold} {
+				synctest.Test(t, func(t *testing.T) { // A new mesh for each tier keeps the reputations equal.
+					var sellers []*meshtest.Node
+					for _, floor := range tc.floors {
+						s := seller(floor, 0)
+						s.Config.Policy.DefaultFloor, sellers = floor == unset, append(sellers, s)
+					}
+					c := meshtest.NewLayout(t, meshtest.Layout{Keepers: 1, Gateways: 1, Level: tc.level}, sellers...).
+						FundedClient()
+					r := steps(3)
+					r.Tier = tier
+					quote := orFatal(c.Quote(t.Context(), r))(t)
+					all := watchToEnd(t, c, submit(t, c, r))
+					paid[tier] = first(all, wire.Settled).Price
+					if rate := first(all, wire.Leased).Rate; rate < quote.High*99/100 || rate > quote.High*101/100 {
+						t.Errorf("%v: the quote is %v, and the rate %v", tier, quote.High, rate)
+					}
+				})
+			}
+			if bronze, gold := 100*paid[record.Bronze], paid[record.Gold]; gold == 0 ||
+				bronze < (tc.percent-1)*gold || bronze > (tc.percent+1)*gold {
+				t.Errorf("paid %v, want %d %% for bronze", paid, tc.percent)
+			}
+		})
+	}
+}
+
+func TestCheckReproducesTheBillUnderEitherMetering(t *testing.T) {
+	const n, name = 64, kernel.VersionVariable
+	at := func(matrix uint64) kernel.Operand { return kernel.Operand{Buffer: 1, Offset: matrix * 4 * n * n} }
+	module := meshtest.Program{Data: make([]float32, 2*n*n), Steps: 1, List: []kernel.Command{
+		{Op: kernel.GemmF16, M: n, N: n, K: n, Dst: at(0), A: at(1), B: at(1)},
+	}}.Wasm()
+	module = slices.Concat(module, []byte{0, 1 + byte(len(name)), byte(len(name))}, []byte(name)) // a custom section
+	const millisAtFP32 = 2 * n * n * n / 1024
+	for level, want := range map[record.Level]record.Work{
+		record.LevelCommerce: millisAtFP32, record.LevelBilling: millisAtFP32 / kernel.HalfSpeedup,
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			c := meshtest.NewLayout(t, meshtest.Layout{Keepers: 1, Gateways: 1, Level: level,
+				Params: func(p *record.Params) { p.FLOPS = 1_024_000 }}, seller(1, 0)).FundedClient()
+			all, _, checks := outcomeOf(t, c,
+				submit(t, c, client.Request{Module: module, MaxPrice: meshtest.Price, Verify: true}))
+			if work := first(all, wire.Settled).Receipt.Value.Usage.Work; work/1e6 != want ||
+				len(checks) != 1 || checks[0].Result != record.CheckPassed {
+				t.Errorf("level %d: %v ms of work, want %d; the checks are %+v", level, work, want, checks)
+			}
+		})
+	}
+}
+
+func TestProviderDeclinesMemoryThatItCannotGrant(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		small, large := seller(1, 0), seller(2, 0)
+		large.Config.Workers.Memory = 5 << 30
+		c := meshtest.New(t, small, large).FundedClient()
+		for memory, want := range map[uint64]*meshtest.Node{1 << 30: small, 4 << 30: large, 8 << 30: large} {
+			r := steps(1)
+			r.Limits.Memory = memory
+			if got := first(watchToEnd(t, c, submit(t, c, r)), wire.Leased).Node; got != want.Key.ID() {
+				t.Errorf("a job with %d GiB went to the other node", memory>>30)
+			}
+		}
+	})
+}
