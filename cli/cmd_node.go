@@ -26,6 +26,7 @@ import (
 	"idlemesh/mesh/node"
 	"idlemesh/mesh/policy"
 	"idlemesh/mesh/wire"
+	"idlemesh/sandbox"
 )
 
 func (t commands) nodeCommand() *cli.Command {
@@ -86,6 +87,10 @@ func (t commands) nodeCommand() *cli.Command {
 				&cli.StringFlag{
 					Name:  "cpu-memory",
 					Usage: "`SIZE` of device memory per tenant when the device is the CPU (default: 1GiB)",
+				},
+				&cli.StringFlag{
+					Name:  "task-memory",
+					Usage: "Accept jobs with a --memory of up to `SIZE`, which is at most 4GiB (default: 2GiB)",
 				},
 				&cli.UintFlag{
 					Name: "slots",
@@ -186,6 +191,12 @@ func (t commands) nodeConfig(c *cli.Context) (node.Config, error) {
 		}
 		cfg.Workers.CPUMemory = n
 	}
+	taskMemory, err := jobspec.ParseSize(cmp.Or(c.String("task-memory"), "2GiB"))
+	if err != nil || taskMemory < 1<<20 || taskMemory > 4<<30 {
+		return cfg, term.Usage("", "node run: --task-memory: %q: expected a size from 1MiB to 4GiB",
+			c.String("task-memory"))
+	}
+	cfg.Workers.Memory = taskMemory + sandbox.WorkerOverhead
 	if cfg.SaveEvery, err = durationFlag(c, "snapshot-every", time.Second, time.Hour); err != nil {
 		return cfg, err
 	}
@@ -241,6 +252,9 @@ func (t commands) runEmbedded(c *cli.Context, u localnode.User, cfg node.Config)
 	}
 	cfg.Quota = cmp.Or(cfg.Quota, own.Quota)
 	cfg.Workers.CPUMemory = cmp.Or(cfg.Workers.CPUMemory, own.Workers.CPUMemory)
+	if !c.IsSet("task-memory") {
+		cfg.Workers.Memory = own.Workers.Memory
+	}
 	idle := c.Duration("idle")
 	s, err := lockNode(c.Context, localnode.EmbeddedBase(u.Home), idle)
 	if err != nil {

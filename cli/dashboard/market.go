@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"idlemesh/cli/internal/pricing"
 	"idlemesh/cli/localnode"
 	"idlemesh/cli/term"
 	"idlemesh/ledger/record"
@@ -96,8 +97,8 @@ func classesOf(sold []sales.Sale, offers []wire.NodeInfo, reserve record.Amount)
 
 type offerView struct {
 	wire.NodeInfo
-	Rate  record.Amount
-	State string
+	Rate, Price record.Amount // the ask, and what a bronze task would pay now
+	State       string
 }
 
 type offersView struct {
@@ -110,8 +111,10 @@ func offers(r *http.Request, cl *client.Client) (any, error) {
 	var v offersView
 	nodes, err := collect(cl.Nodes(r.Context()), math.MaxInt)
 	reserve := localnode.ReservePrice(r.Context(), cl)
+	tariff := pricing.Quote(r.Context(), cl, client.Request{})
 	for _, n := range perDevice(nodes) {
-		v.Offers = append(v.Offers, offerView{n, n.Offer.Device.Rate(n.Offer.Ask), term.OfferState(n.Offer, reserve)})
+		v.Offers = append(v.Offers,
+			offerView{n, tariff.Ask(n.Offer), tariff.Price(n.Offer), term.OfferState(n.Offer, reserve)})
 	}
 	slices.SortStableFunc(v.Offers, func(a, b offerView) int {
 		return cmp.Or(cmp.Compare(a.Rate, b.Rate), slices.Compare(a.ID[:], b.ID[:]))

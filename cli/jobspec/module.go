@@ -39,6 +39,9 @@ func LoadModule(ctx context.Context, t term.Terminal, d *Options) error {
 		name, b, err = fetchModule(ctx, t, path)
 	} else if d.Source.isBundled() {
 		name, d.isONNX = path+".wasm", path == onnxModule
+		if !d.hasClass {
+			d.Needs.Class = bundledClass(path)
+		}
 		b, err = LoadBundled(ctx, t, path)
 	} else if isONNX(path) {
 		name, d.isONNX = filepath.Base(path), true
@@ -61,6 +64,17 @@ func LoadModule(ctx context.Context, t term.Terminal, d *Options) error {
 	}
 	d.Name, d.Module = name, b
 	return nil
+}
+
+// bundledClass returns the class of the kernels on which a bundled module spends most of its time.
+func bundledClass(name string) record.Class {
+	switch name {
+	case "generate":
+		return record.MemoryBound
+	case "finetune":
+		return record.ComputeBound
+	}
+	return 0
 }
 
 // ModuleForms lists the ways to specify a module, for help and error messages.

@@ -57,6 +57,7 @@ type Options struct {
 	delegatePrefixes []string // ID prefixes of the --delegate gateways
 	providerPrefixes []string // IDs or ID prefixes of --provider
 	auditorPrefixes  []string // ID prefixes of the --audit keepers
+	hasClass         bool     // whether --class is set
 	public           bool     // whether all inputs are public
 	stdin            bool     // whether stdin is already in use
 }
@@ -127,6 +128,12 @@ var Known = [...]option{
 	{
 		Name: "gpus", Usage: "Give each task `N` GPUs of one node; --gpu and --min-vram apply to each (default: 1)",
 		set: setGPUs,
+	},
+	{
+		Name: "class",
+		Usage: "Rank devices by their speed for the `CLASS` of kernels: memory, compute or mixed " +
+			"(default: memory for generate, compute for finetune, otherwise mixed)",
+		set: setClass,
 	},
 	{
 		Name: "gpu", Usage: "Require the GPU `MODEL`", set: stringSetter(func(d *Options) *string {
@@ -379,6 +386,12 @@ func Count(s string) (uint32, error) {
 		return 0, fmt.Errorf("%q: expected a non-negative integer", s)
 	}
 	return uint32(n), nil
+}
+
+func setClass(d *Options, s Setting) (err error) {
+	d.hasClass = true
+	d.Needs.Class, err = record.ParseClass(s.Text)
+	return err
 }
 
 func setTier(d *Options, s Setting) (err error) {

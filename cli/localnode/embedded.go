@@ -21,6 +21,7 @@ import (
 	"idlemesh/mesh/identity"
 	"idlemesh/mesh/node"
 	"idlemesh/mesh/policy"
+	"idlemesh/sandbox"
 )
 
 const (
@@ -38,6 +39,7 @@ func EmbeddedConfig() node.Config {
 		Log: slog.New(slog.DiscardHandler),
 	}
 	c.Workers.CPUMemory, c.CheckMemory = OwnMemory(), OwnMemory()
+	c.Workers.Memory = min(max(OwnMemory(), 2<<30), 4<<30) + sandbox.WorkerOverhead
 	return c
 }
 

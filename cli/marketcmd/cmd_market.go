@@ -14,6 +14,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"idlemesh/cli/internal/pricing"
 	"idlemesh/cli/jobspec"
 	"idlemesh/cli/localnode"
 	"idlemesh/cli/term"
@@ -84,15 +85,16 @@ func (t Commands) MarketCommand() *cli.Command {
 
 type marketOffer struct {
 	wire.NodeInfo
-	Rate  record.Amount `json:"rate_ucr_per_gpu_hour"`
+	Rate  record.Amount `json:"rate_ucr_per_gpu_hour"`  // the ask in the request's tier
+	Price record.Amount `json:"price_ucr_per_gpu_hour"` // what a task would pay now
 	Index int           `json:"device_index,omitempty"` // position among the node's devices
 	State string        `json:"state"`
 }
 
 // matchingOffers returns the node's devices that meet a request, or none if they are fewer than the request needs.
-func matchingOffers(n wire.NodeInfo, r client.Request) (all []marketOffer) {
+func matchingOffers(n wire.NodeInfo, r client.Request, tariff pricing.Tariff) (all []marketOffer) {
 	for i, d := range n.PerDevice() {
-		if o := (marketOffer{d, d.Offer.Device.Rate(d.Offer.Ask), i, ""}); o.meets(r) {
+		if o := (marketOffer{d, tariff.Ask(d.Offer), tariff.Price(d.Offer), i, ""}); o.meets(r) {
 			all = append(all, o)
 		}
 	}
@@ -150,14 +152,14 @@ func (t Commands) marketOffers(c *cli.Context) error {
 				return err
 			}
 		}
-		rows, all := []marketOffer{}, 0
+		rows, all, tariff := []marketOffer{}, 0, pricing.Quote(ctx, cl, wanted.Request)
 		for n, err := range cl.Nodes(ctx) {
 			if err != nil {
 				return err
 			}
 			all++
 			if warm == nil || warm[n.ID] {
-				rows = append(rows, matchingOffers(n, wanted.Request)...)
+				rows = append(rows, matchingOffers(n, wanted.Request, tariff)...)
 			}
 		}
 		slices.SortFunc(rows, func(a, b marketOffer) int {
@@ -170,7 +172,9 @@ func (t Commands) marketOffers(c *cli.Context) error {
 		}
 		reserve := localnode.ReservePrice(ctx, cl)
 		for i, o := range rows {
-			rows[i].State = term.OfferState(o.Offer, reserve)
+			if rows[i].State = term.OfferState(o.Offer, reserve); rows[i].State == "free" && reserve > 0 && o.Rate > reserve {
+				rows[i].State = "too expensive"
+			}
 		}
 		return term.List(t.Terminal, c, rows, marketOfferColumns(reserve))
 	})
@@ -183,9 +187,11 @@ func marketOfferColumns(reserve record.Amount) (cols []term.Column[marketOffer])
 			Cell: func(o marketOffer) string { return col.Cell(o.NodeInfo) },
 		})
 	}
+	cols[slices.IndexFunc(cols, func(c term.Column[marketOffer]) bool { return c.Head == "state" })].Cell =
+		func(o marketOffer) string { return o.State }
 	cols[0].Party = func(o marketOffer) record.NodeID { return o.ID }
 	return slices.Insert(cols, 3, term.Column[marketOffer]{Head: "per gpu-h", Cell: func(o marketOffer) string {
-		return humanize.Credits(o.Rate)
+		return humanize.Credits(o.Price)
 	}})
 }
 

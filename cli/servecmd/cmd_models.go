@@ -86,7 +86,10 @@ func listColumns(views []modelView) []term.Column[modelView] {
 	for _, f := range figureColumns()[:4] {
 		wide := f.Head == "measured"
 		columns = append(columns, term.Column[modelView]{Head: f.Head, Wide: wide, Cell: func(v modelView) string {
-			if len(v.Figures) == 0 {
+			switch {
+			case f.Head == priceHead && v.Now > 0:
+				return f.Cell(catalogue.DeviceStats{PerMillion: v.Now})
+			case len(v.Figures) == 0:
 				return ""
 			}
 			return f.Cell(v.Figures[0])
@@ -102,7 +105,10 @@ func listColumns(views []modelView) []term.Column[modelView] {
 	return columns
 }
 
-const maxTableWidth = 100
+const (
+	maxTableWidth = 100
+	priceHead     = "cr/M tokens"
+)
 
 // widthOf returns the longest line of a table without its wide columns.
 func widthOf(columns []term.Column[modelView], views []modelView) (width int) {
@@ -186,6 +192,10 @@ func (t Commands) withStats(
 				views = append(views, publishedView(p))
 			}
 		}
+		for i := range views {
+			e := &views[i].Entry
+			views[i].Now = e.Estimate(cl.Mesh().Value.Params, replicaRate(ctx, cl, client.Request{}, e))
+		}
 		return err
 	})
 	if err != nil {
@@ -207,10 +217,12 @@ type modelView struct {
 	SignedBy string `json:"signed_by"`
 	// Listed is set for a published model that is not in this home's catalogue.
 	Listed bool `json:"not_in_catalogue,omitempty"`
+	// Now estimates the price of a million tokens on a new bronze replica. It is zero if no node could start one.
+	Now float64 `json:"credits_per_million_tokens_now,omitempty"`
 }
 
 func publishedView(p catalogue.Published) modelView {
-	v := modelView{p.Entry, p.Stats, p.Entry.Origin.Publisher.String(), true}
+	v := modelView{p.Entry, p.Stats, p.Entry.Origin.Publisher.String(), true, 0}
 	v.Name, v.Added = p.Entry.Origin.String(), p.At
 	return v
 }
@@ -228,7 +240,7 @@ func (v *modelView) addPublished(s catalogue.Stats) {
 func viewOf(cat catalogue.Catalogue, e catalogue.Entry) modelView {
 	return modelView{
 		e, catalogue.Stats{Figures: []catalogue.DeviceStats{}, Warm: []catalogue.Placement{}}, cat.Key.ID().String(),
-		false,
+		false, 0,
 	}
 }
 
@@ -368,7 +380,7 @@ func figureColumns() []term.Column[catalogue.DeviceStats] {
 	return []term.Column[catalogue.DeviceStats]{
 		{Head: "device", Cell: func(f catalogue.DeviceStats) string { return device(f.Device, f.Simulated) }},
 		{Head: "tokens/s", Cell: func(f catalogue.DeviceStats) string { return fmt.Sprintf("%.1f", f.PerSecond) }},
-		{Head: "cr/M tokens", Cell: func(f catalogue.DeviceStats) string { return fmt.Sprintf("%.4f", f.PerMillion) }},
+		{Head: priceHead, Cell: func(f catalogue.DeviceStats) string { return fmt.Sprintf("%.4f", f.PerMillion) }},
 		{Head: "measured", Cell: func(f catalogue.DeviceStats) string {
 			return fmt.Sprintf("%.10s", term.Stamp(f.At))
 		}},

@@ -30,11 +30,14 @@ type Advice struct {
 
 // Advise suggests a floor for a device that joins the given offers. The auction pays the winner the next-best price, so
 // a low floor costs little, and the suggestion is the price that nine tenths of the recent payments exceeded. Without
-// sales, it is half the reserve price.
-func Advise(speed uint32, p record.Params, sold []sales.Sale, offers []wire.Offer) Advice {
+// sales, it is the default floor: half the reserve price, less the discount of bronze work at the levels that have one.
+func Advise(speed uint32, level record.Level, p record.Params, sold []sales.Sale, offers []wire.Offer) Advice {
 	sum := sales.Total(slices.Clone(sold))
 	if sum.Leases == 0 {
-		sum.Low, sum.Median = p.Reserve/2, p.Reserve/2
+		if sum.Low = p.Reserve / 2; level >= record.LevelBilling {
+			sum.Low = record.Bronze.Discount(sum.Low)
+		}
+		sum.Median = sum.Low
 	}
 	supply := uint64(max(speed, 1))
 	for _, o := range offers {

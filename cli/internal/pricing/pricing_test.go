@@ -22,8 +22,14 @@ func TestAdvise(t *testing.T) {
 		"a quarter of the supply":  {sold, []wire.Offer{rival, paused, expensive}, Advice{50_000, 250_000, 900_000, 3_240_000, 2}},
 		"more work than it can do": {sold, nil, Advice{50_000, 250_000, 3_240_000, 3_240_000, 2}},
 	} {
-		if got := Advise(500, p, tc.sold, tc.offers); got != tc.want {
+		if got := Advise(500, record.LevelCommerce, p, tc.sold, tc.offers); got != tc.want {
 			t.Errorf("%s: got %+v, want %+v", name, got, tc.want)
 		}
+	}
+}
+
+func TestAdviceInANewMeshIsTheDefaultFloor(t *testing.T) {
+	if got := Advise(1000, record.LevelBilling, record.DefaultParams(), nil, nil).Floor; got != 162_500 {
+		t.Errorf("the suggested floor is %v, want 65 %% of half the maximum", got)
 	}
 }

@@ -1,0 +1,43 @@
+package pricing
+
+import (
+	"context"
+	"time"
+
+	"idlemesh/ledger/record"
+	"idlemesh/mesh/client"
+	"idlemesh/mesh/wire"
+)
+
+// quoteTimeout is how long a list waits for its prices.
+const quoteTimeout = 2 * time.Second
+
+// A Tariff says what a request would pay now, per hour of reference-GPU work. The zero value knows only the asks.
+type Tariff struct {
+	tier record.Tier // zero if prices do not depend on the tier
+	// Clearing is the price that an auction would give. It is zero if no node could start the request.
+	Clearing record.Amount
+}
+
+// Quote asks the mesh for a request's tariff. Lists can do without one, so a failure gives the zero value.
+func Quote(ctx context.Context, cl *client.Client, r client.Request) (t Tariff) {
+	ctx, cancel := context.WithTimeout(ctx, quoteTimeout)
+	defer cancel()
+	if level, err := cl.Level(ctx); err == nil && level >= record.LevelBilling {
+		t.tier = r.Tier
+	}
+	for _, err := range cl.Nodes(ctx) { // A gateway that has no advert yet would delay its quote.
+		if err == nil {
+			q, _ := cl.Quote(ctx, r)
+			t.Clearing = q.High
+		}
+		break
+	}
+	return t
+}
+
+// Ask returns what an offer asks in the request's tier.
+func (t Tariff) Ask(o wire.Offer) record.Amount { return t.tier.Markup(o.Device.Rate(o.Ask)) }
+
+// Price returns what the request would pay on an offer's device: the clearing price, or the ask if that is higher.
+func (t Tariff) Price(o wire.Offer) record.Amount { return max(t.Ask(o), t.Clearing) }
