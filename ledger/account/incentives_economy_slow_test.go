@@ -241,7 +241,7 @@ func (e *economy) sell(o offer, by ed25519.PrivateKey) {
 	if e.inexact || s.wrong && e.otherRelease {
 		rate = max(rate, verify.UnfinedRate(e.passed))
 	}
-	settle.Drawn = verify.Drawn(beacon, settle.Receipt.Ref(), rate)
+	settle.Drawn = verify.Drawn(beacon, settle.Receipt.Ref(), rate) || s.wrong && e.untraced
 	s.drawn = settle.Drawn
 	e.post(gateway, s.job)
 	e.post(gateway, s.lease)

@@ -41,6 +41,8 @@ type strategy struct {
 	saves  float64
 	// misses is the probability that a check of a wrong result examines only parts that are right.
 	misses float64
+	// A response that was delivered but is not in the trace always causes a check.
+	untraced bool
 	// quits reports whether the provider leaves a task unfinished, after it has done the given share of the work.
 	quits func(e *economy, o offer) bool
 	does  float64
@@ -96,9 +98,13 @@ func strategies() []strategy {
 		{name: "one in 20 without a receipt", quits: rarely, does: 1, inflates: true},
 		{name: "stalling on one in 20", quits: rarely, inflates: true},
 		{name: "one in 20 far too slowly", quits: rarely, does: 0.02, slow: true},
-		{name: "other text than traced", cheats: trusted, saves: 0.5},
-		{name: "one part in 10, 66 examined", cheats: large, saves: 0.1, misses: math.Pow(0.9, 66)},
-		{name: "one part in 10, 3 examined", cheats: large, saves: 0.1, misses: math.Pow(0.9, 3)},
+		{name: "one answer in 10 differs from the trace", cheats: trusted, saves: 0.1, untraced: true},
+		// A check of requests or samples examines between 8 and 64 of them.
+		{name: "one answer or sample in 10, 8 examined", cheats: large, saves: 0.1, misses: math.Pow(0.9, 8)},
+		{name: "one answer or sample in 10, 64 examined", cheats: large, saves: 0.1, misses: math.Pow(0.9, 64)},
+		// A check of a fine-tune repeats the steps between two snapshots, here ten or more.
+		{name: "one step in 10 skipped", cheats: large, saves: 0.1},
+		{name: "one snapshot interval in 10 skipped", cheats: large, saves: 0.1, misses: 0.9},
 		{name: "wash trading", washes: true},
 		{name: "wash trading with its own checker", ownChecker: true},
 		{name: "lazy checker", role: asChecker, lazyChecker: true},
@@ -164,7 +170,7 @@ func TestCheatingEarnsLessThanHonesty(t *testing.T) {
 	var text strings.Builder
 	table := tabwriter.NewWriter(&text, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(table, "strategy\tprofit, cr\thonest\tdifference\tmedian time to detection")
-	for _, s := range strategies() {
+	compare := func(t *testing.T, s strategy) {
 		got, honest := playSeeds(t, s, records, n), baseline(s, n)
 		difference := func(i int) float64 { return got[i].profit[s.role] - honest[i].profit[s.role] }
 		gain, margin := meanOf(n, difference)
@@ -179,6 +185,9 @@ func TestCheatingEarnsLessThanHonesty(t *testing.T) {
 		if gain+margin >= 0 {
 			t.Errorf("%s gains %.2f ± %.2f credits", s.name, gain, margin)
 		}
+	}
+	for _, s := range strategies() {
+		t.Run(s.name, func(t *testing.T) { compare(t, s) })
 	}
 	table.Flush()
 	t.Logf("%d seeds\n%s", n, &text)

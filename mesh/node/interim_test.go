@@ -92,6 +92,22 @@ func TestStalledTaskMovesAndUsesARetry(t *testing.T) {
 	})
 }
 
+func TestIdleServiceIsNotStalled(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := meshtest.New(t, seller(10, 0), seller(20, 0))
+		c := m.FundedClient()
+		job := submit(t, c, idleService())
+		until(t, c, job, wire.Leased)
+		time.Sleep(7 * time.Minute)
+		must(t, c.Cancel(t.Context(), job))
+		all := until(t, c, job, wire.Ended)
+		if settled := first(all, wire.Settled); settled.Attempt != 1 || settled.Receipt.Value.End != record.Cancelled {
+			t.Errorf("events: %+v", all)
+		}
+		m.Verify()
+	})
+}
+
 // A slow task moves once, and its first provider is paid. That provider is suspended only if the second one is fast.
 func TestSlowTaskMoves(t *testing.T) {
 	slow := func(u *sandbox.Usage) { u.Kernel, u.Fuel = u.Wall*1e6, 1 }
