@@ -102,7 +102,7 @@ func joinPool(job record.Ref, size int, ranks []*attempt) {
 
 // needsProviderLocked reports whether a task is still waiting for a provider.
 func (j *job) needsProviderLocked(t market.Task) bool {
-	if j.state != active || j.plan.Cancelled() || j.attempts[t.Shard] != nil {
+	if j.state != active || j.plan.Cancelled() || j.placement.cancelling > 0 || j.attempts[t.Shard] != nil {
 		return false
 	}
 	is := &j.plan.Tasks[t.Shard]

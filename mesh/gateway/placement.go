@@ -13,6 +13,7 @@ type placementState struct {
 	refused      []record.NodeID // nodes that refused a claim or a place in the job's pool
 	recordedWait bool            // a wait record has been written since the last award
 	assembled    bool            // the tasks of a pool job have been awarded
+	cancelling   int             // cancellations in progress, during which no task is awarded
 }
 
 // waitingLocked returns up to maxQueuedTasks of the job's tasks that need a node. The rest follow once these are

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"time"
 
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/gateway/internal/env"
@@ -164,6 +165,10 @@ func (g *Gateway) cancel(ctx context.Context, _ wire.Caller, q wire.CancelReques
 	ctx, stop := context.WithTimeoutCause(ctx, env.ProviderTimeout, &wire.Error{Code: wire.Unavailable,
 		Text: "cancel: the ledger is unavailable, so the job is still running", Next: "try again"})
 	defer stop()
+	defer j.suspendAwards()()
+	if err := j.awaitLeases(ctx); err != nil {
+		return wire.Ack{}, err
+	}
 	err = g.env.Ledger.Write(ctx, record.Entry{
 		Kind: record.TypeCancel, Stream: ref, Idem: follower.Idem("cancel", ref), Cancel: &q.Cancel,
 	})
@@ -176,4 +181,39 @@ func (g *Gateway) cancel(ctx context.Context, _ wire.Caller, q wire.CancelReques
 		g.scheduleLocked(j)
 	}
 	return wire.Ack{}, nil
+}
+
+// suspendAwards keeps the job's waiting tasks from starting until resume is called.
+func (j *job) suspendAwards() (resume func()) {
+	add := func(n int) {
+		j.mu.Lock()
+		defer j.mu.Unlock()
+		j.placement.cancelling += n
+	}
+	add(1)
+	return func() { add(-1) }
+}
+
+// awaitLeases waits until the lease of every started task is in the ledger. The ledger accepts no lease of a cancelled
+// job, so a cancellation that overtook one would leave its provider unpaid.
+func (j *job) awaitLeases(ctx context.Context) error {
+	for j.hasUnwrittenLease() {
+		select {
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		case <-time.After(leaseLogDelay / 5):
+		}
+	}
+	return nil
+}
+
+func (j *job) hasUnwrittenLease() bool {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	for shard, a := range j.attempts {
+		if !j.endedLocked() && j.plan.Tasks[shard].Attempt < a.Lease.Value.Attempt {
+			return true
+		}
+	}
+	return false
 }
