@@ -118,6 +118,10 @@ cheats:
 honest runs="100000" device="cpu":
     go test -tags slow -count=1 -timeout 0 -run TestHonestRunsPass ./mesh/internal/check -checks {{runs}} -device {{device}}
 
+# Run generated modules that probe limits, all of which must leave their provider paid and unpunished
+probes modules="500":
+    go test -count=1 -timeout 0 -v -run TestProbesOfLimits ./mesh/node -probes {{modules}}
+
 # Check a trained model under batching, preemption and failover
 honest-model checks="1000":
     go test -tags slow -count=1 -timeout 0 -v -run TestHonestModelRunsPass ./mesh/node -model-checks {{checks}}
