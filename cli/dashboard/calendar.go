@@ -113,9 +113,13 @@ func (d *Dashboard) estimate(r *http.Request, cl *client.Client) (any, error) {
 	if err != nil || market.Value == nil {
 		return nil, err
 	}
+	level, err := cl.Level(r.Context())
+	if err != nil {
+		return nil, err
+	}
 	paid := func(p policy.Policy) record.Amount {
-		return earnings.Seller{Node: id, Device: offer.Device, Policy: p}.Estimate(*market.Value,
-			cl.Mesh().Value.Params, time.Now(), days).Total.Paid
+		seller := earnings.Seller{Node: id, Device: offer.Device, Policy: p, Tiered: level >= record.LevelBilling}
+		return seller.Estimate(*market.Value, cl.Mesh().Value.Params, time.Now(), days).Total.Paid
 	}
 	return scaled([]bar{
 		{Name: "As saved", Amount: paid(p.saved)}, {Name: "With this change", Amount: paid(p.changed)},

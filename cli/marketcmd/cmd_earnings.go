@@ -109,6 +109,11 @@ func (t Commands) readEarnings(c *cli.Context, node record.NodeID) (v earningsVi
 		if v.Node, v.Report = node, earnings.Summarize(own, lines, now, days); err != nil || !c.IsSet("policy") {
 			return err
 		}
+		level, err := cl.Level(ctx)
+		if err != nil {
+			return err
+		}
+		seller.Tiered = level >= record.LevelBilling
 		if seller.Device, err = deviceOf(ctx, cl, node, own); err == nil {
 			v.WithPolicy = new(seller.Estimate(all, cl.Mesh().Value.Params, now, days))
 		}

@@ -73,12 +73,29 @@ func TestReplay(t *testing.T) {
 		`price: {ceiling: "0.40"}`:              250_000, // idle hours have lowered the dynamic price to the floor
 		`{floor: 0, windows: [{days: mon, from: "08:00", until: "18:00"}]}`: 100_000,
 		`{floor: 0, windows: [{days: mon, from: "08:00", until: "12:20"}]}`: 0,
-		// The default floor is below the rival's ask.
+		// Below record.LevelBilling, no floor means 0.
 		`windows: [{days: mon, from: "08:00", until: "18:00"}]`: 100_000,
 	} {
 		p, err := policy.Parse([]byte(text))
-		if got := sales.Total(Seller{me, device, p}.Replay(mesh, record.DefaultParams())).Paid; got != want ||
+		if got := sales.Total(Seller{me, device, p, false}.Replay(mesh, record.DefaultParams())).Paid; got != want ||
 			err != nil {
+			t.Errorf("%s: %v, %v; want %v", text, got, err, want)
+		}
+	}
+}
+
+func TestReplayPricesEachSaleInItsTier(t *testing.T) {
+	mesh := []sales.Sale{sale(me, monday.Add(time.Hour)), sale(rival, monday.Add(12*time.Hour))}
+	for i := range mesh {
+		mesh[i].Terms.Tier = record.Gold
+	}
+	for text, want := range map[string]record.Amount{
+		`floor: "0.10"`: 150_000 + record.Gold.Markup(100_000),
+		`floor: "0.25"`: 0, // The ask for gold is above the 0.30 that the seller was paid.
+	} {
+		p, err := policy.Parse([]byte(text))
+		got := sales.Total(Seller{me, device, p, true}.Replay(mesh, record.DefaultParams())).Paid
+		if got != want || err != nil {
 			t.Errorf("%s: %v, %v; want %v", text, got, err, want)
 		}
 	}

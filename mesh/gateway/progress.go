@@ -108,7 +108,7 @@ func (g *Gateway) watchProgress(a *attempt, did wire.Activity) error {
 		return wire.Refuse(wire.Internal, fmt.Sprintf("the task has made no progress for %v", limit))
 	}
 	g.blameSlowRun(a, did)
-	switch device := a.Lease.Value.Bid.Value.Device; {
+	switch device := g.fleet.PromisedDevice(a.Terms, a.Lease.Value.Bid); {
 	case p.slow != nil && did.Stage == wire.Running && time.Now().After(p.moveBy):
 		return wire.Refuse(wire.Internal, "the provider did not give up a slow task")
 	case p.slow != nil: // The request is repeated, in case it was lost.

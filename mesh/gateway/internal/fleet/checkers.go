@@ -15,6 +15,7 @@ type Checker struct {
 // lease's provider and the other nodes of that provider's owner.
 func (f *Service) Checkers(job record.Signed[record.Job], lease record.Lease) (list []Checker) {
 	task, accused := market.Task{Terms: job.Value, Tenant: job.By(), Requires: record.FeatureExact}, lease.Bid.By()
+	task.Tiered = f.Tiered()
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, o := range f.book.OffersFor(f.env.Now(), task) {
