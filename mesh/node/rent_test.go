@@ -107,7 +107,7 @@ func TestServiceEndsSoonAfterItsRentRunsOut(t *testing.T) {
 		m := rentMesh(t, seller(10, 0))
 		c := m.FundedClient()
 		r, begin := idleService(), time.Now()
-		r.MaxTotal = record.Credit / 3 // The budget pays for about four minutes.
+		r.MaxTotal = record.Bronze.Discount(record.Credit / 3) // The budget pays for about four minutes.
 		settled := first(until(t, c, submit(t, c, r), wire.Ended), wire.Settled)
 		if end := settled.Receipt.Value.End; end != record.OverLimit || settled.Price != r.MaxTotal ||
 			time.Since(begin) > 6*time.Minute {
