@@ -136,6 +136,10 @@ func validateCheck(t entryContext, c record.Check, l Lease, job Job) error {
 		return rejectf(ErrEntry, "a check with the result %v names no fault and no rerun", c.Result)
 	case c.Call != nil && (c.Call.By() != l.Provider || c.Call.Value.Lease != c.Lease || c.Call.Value.Index != c.Fault):
 		return rejectf(ErrEntry, "the kernel call must be the provider's statement about this lease and fault")
+	case c.Parts > 0 && job.Terms.Check == record.CheckAll:
+		return rejectf(ErrEntry, "a job that pays for its checks is checked whole")
+	case c.Parts > 0:
+		return requireLevel(t, record.LevelBilling, "a check of parts")
 	}
 	return nil
 }

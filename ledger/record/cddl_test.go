@@ -42,7 +42,7 @@ const cddlIntro = `; The Idlemesh records in CDDL (RFC 8610). This file is gener
 func rootTypes() []reflect.Type {
 	return []reflect.Type{
 		reflect.TypeFor[Signed[Entry]](), reflect.TypeFor[Leaf](), reflect.TypeFor[Signed[Mesh]](),
-		reflect.TypeFor[Signed[Advert]](),
+		reflect.TypeFor[Signed[Advert]](), reflect.TypeFor[Signed[Delivery]](),
 		reflect.TypeFor[Body](), reflect.TypeFor[Tree](), reflect.TypeFor[Manifest](),
 	}
 }

@@ -69,6 +69,9 @@ type Check struct {
 	Call *Signed[KernelCall] `cbor:"9,keyasint,omitempty"`
 	// Recheck is set if the lease was not drawn, and is checked because of another result. It needs LevelCommerce.
 	Recheck bool `cbor:"10,keyasint,omitempty"`
+	// Parts is the number of requests, samples or segments that were examined, or zero if the whole task was. It needs
+	// LevelBilling.
+	Parts uint32 `cbor:"12,keyasint,omitempty"`
 	// Order is set if the tenant has asked for the check after the task ended. It needs LevelBilling.
 	Order *Signed[CheckOrder] `cbor:"20,keyasint,omitempty"`
 }

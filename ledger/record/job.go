@@ -54,6 +54,9 @@ func (j Job) HasGateway(id NodeID) bool { return id == j.Delegate || slices.Cont
 // Replicated reports whether the job has standbys. The leases of a replicated job survive an adoption.
 func (j Job) Replicated() bool { return len(j.Standbys) > 0 }
 
+// HasParts reports whether the job's providers commit to each response and snapshot. See FeatureParts.
+func (j Job) HasParts() bool { return j.Check != Unchecked && j.Needs.Features&FeatureParts != 0 }
+
 // Requires returns the features that a provider needs to run the job.
 func (j Job) Requires() (f Features) {
 	if j.Replicated() {
@@ -213,6 +216,9 @@ type Manifest struct {
 	Unsaved string `cbor:"8,keyasint,omitempty"`
 	// Trace is set if the job's tasks can be checked.
 	Trace *Trace `cbor:"9,keyasint,omitempty"`
+	// Snapshots lists the run's snapshots in order, if the job has FeatureParts. They divide the run into segments, of
+	// which a check may draw any.
+	Snapshots []Snapshot `cbor:"10,keyasint,omitempty"`
 }
 
 // MaxManifest is the size in bytes of the largest sealed Manifest. It has room for 65,536 outputs whose paths have

@@ -64,8 +64,9 @@ const (
 	FeaturePackedKV                        // has the kernels for a KV cache in 16 and 8 bits
 	FeatureKernels6                        // has version 6 of the kernel table
 	FeatureClasses                         // bids with its speed for a job's class of kernels
+	FeatureParts                           // signs and traces responses, and lists its snapshots, so that parts can be checked
 )
 
 // AllFeatures holds the features that every provider of this release has.
 const AllFeatures = FeatureStandbys | FeatureSnapshots | FeatureSharing | FeatureErasure | FeatureDevices |
-	FeatureTraces | FeatureRent | FeaturePackedKV | FeatureKernels6 | FeatureClasses
+	FeatureTraces | FeatureRent | FeaturePackedKV | FeatureKernels6 | FeatureClasses | FeatureParts
