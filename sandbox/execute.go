@@ -148,7 +148,7 @@ func (r *runSession) loop() (Result, error) {
 		select {
 		case <-r.wake:
 		case q := <-requests:
-			_ = r.send(frame.TypeRequest, frame.Request{ID: r.expect(q.Answer), Bytes: q.Body})
+			_ = r.send(frame.TypeRequest, frame.Request{ID: r.expect(q), Bytes: q.Body})
 			continue
 		case left := <-leave:
 			_ = r.send(frame.TypeLeave, frame.Leave{Left: uint64(max(left, 0).Milliseconds())})

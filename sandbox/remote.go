@@ -268,8 +268,8 @@ type mailbox struct {
 
 	mu      sync.Mutex
 	queue   []frame.Frame
-	pending map[uint32]chan<- []byte // unanswered service requests by ID
-	last    uint32                   // last request ID assigned
+	pending map[uint32]Request // unanswered service requests by ID
+	last    uint32             // last request ID assigned
 	bytes   int
 	reads   int
 	usage   Usage // latest usage that the worker reported
@@ -327,15 +327,15 @@ func (m *mailbox) takeUsage() (u Usage, fresh bool) {
 	return m.usage, fresh
 }
 
-// expect registers the answer channel of a service request and returns the request's ID.
-func (m *mailbox) expect(answer chan<- []byte) uint32 {
+// expect registers a service request and returns its ID.
+func (m *mailbox) expect(q Request) uint32 {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.pending == nil {
-		m.pending = map[uint32]chan<- []byte{}
+		m.pending = map[uint32]Request{}
 	}
 	m.last++
-	m.pending[m.last] = answer
+	m.pending[m.last] = q
 	return m.last
 }
 
@@ -345,12 +345,15 @@ func (m *mailbox) answeredLocked(f frame.Frame) error {
 	if err := f.Into(&a); err != nil {
 		return err
 	}
-	answer := m.pending[a.ID]
-	if answer == nil {
+	q, known := m.pending[a.ID]
+	if !known {
 		return fmt.Errorf("%w: run %d answered an unknown request", errProtocol, f.Run)
 	}
 	delete(m.pending, a.ID)
-	answer <- a.Bytes
+	if q.Answered != nil {
+		q.Answered(a.Bytes)
+	}
+	q.Answer <- a.Bytes
 	return nil
 }
 

@@ -18,6 +18,8 @@ type Tracing struct {
 	NoCheckpoints bool `cbor:"2,keyasint,omitempty"`
 	// Recompute makes the run repeat an earlier one.
 	Recompute *Recompute `cbor:"3,keyasint,omitempty"`
+	// Parts adds responses and marks to the events, so that a checker can refute the run without reaching its end.
+	Parts bool `cbor:"4,keyasint,omitempty"`
 }
 
 // A Recompute describes the earlier run that a run repeats. It leaves out that run's hash chain, so the only way to
@@ -36,6 +38,8 @@ type Recompute struct {
 	Control bool `cbor:"6,keyasint,omitempty"`
 	// Exact says that the earlier run's device was sold as exact, so there is no tolerance before an inexact kernel.
 	Exact bool `cbor:"7,keyasint,omitempty"`
+	// Save writes a snapshot if the cut lies between two calls of the module's step function. It needs Spec.Every.
+	Save bool `cbor:"8,keyasint,omitempty"`
 }
 
 // traceLimits returns the most bytes that the run may write to the outputs Events and Opening.

@@ -57,11 +57,11 @@ func respond(_ context.Context, r *run, mem api.Memory, s []uint64) {
 	}
 	b = b[:min(len(b), sandbox.MaxRequest)]
 	r.sys.moved += uint64(len(b))
-	r.tracer.respond(b)
+	send := r.tracer.respond(b)
 	if r.recorder != nil {
 		_, _ = r.recorder.record(transcript.Event{Op: transcript.Respond}, b) // a failure stops the run
 	}
-	if r.control != nil && (r.recorder == nil || r.recorder.replay == nil) {
+	if send && r.control != nil && (r.recorder == nil || r.recorder.replay == nil) {
 		r.control.Answer(b)
 	}
 }

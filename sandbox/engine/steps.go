@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -54,7 +55,7 @@ func (r *run) betweenSteps(ctx context.Context, m *module, g api.Module, took ti
 	if short && r.control != nil {
 		r.control.Wait(r.life.ctx)
 	}
-	if r.shouldStop() {
+	if r.tracer.mark(); r.shouldStop() {
 		return sys.NewExitError(stoppedCode)
 	}
 	if short {
@@ -62,6 +63,11 @@ func (r *run) betweenSteps(ctx context.Context, m *module, g api.Module, took ti
 	}
 	if err := resetDepth(g); err != nil {
 		return err
+	}
+	if r.tracer.savesHere() && r.task.save != nil {
+		err := r.takeSnapshot(ctx, m, g)
+		r.stop(sandbox.Cancelled, "the trace ends here")
+		return cmp.Or(err, error(sys.NewExitError(stoppedCode)))
 	}
 	deadline := r.preemptDeadline()
 	last := !deadline.IsZero() && r.task.save != nil && r.task.save.why == "" &&

@@ -33,6 +33,8 @@ type tracer struct {
 	extraEvents kernel.Event // submissions that a probe or a control run has added to those of the guest
 	comparison  trace.Comparison
 	inexactOps  bool // the recomputation has run a kernel that is not exact
+
+	nextMark uint64 // the run's busy time from which a mark is due
 }
 
 // eventBuffer is the number of bytes of events that are sent together.
@@ -158,7 +160,7 @@ func (t *tracer) recorded(kind trace.Kind) ([]byte, bool) {
 
 // usedSize returns the size of an event's data without any padding that would make the trace look full.
 func usedSize(kind trace.Kind, data []byte) uint64 {
-	if kind == trace.Request || kind == trace.Restore || kind == trace.Read {
+	if kind == trace.Request || kind == trace.Response || kind == trace.Restore || kind == trace.Read {
 		return uint64(len(data))
 	}
 	return uint64(min(len(data), sampleSize))
@@ -203,15 +205,6 @@ func (t *tracer) request(data []byte) []byte {
 	return data
 }
 
-// respond is the step in which a service answers.
-func (t *tracer) respond(data []byte) {
-	if t != nil {
-		t.begin()
-		t.fold(data)
-		t.end()
-	}
-}
-
 // deviceInfo is the step in which the guest reads the description of its device.
 func (t *tracer) deviceInfo(data []byte) []byte {
 	if t == nil {
@@ -250,6 +243,7 @@ func (t *tracer) resumeEvents(written []byte) {
 	if t.again == nil {
 		t.r.task.save.retain(sandbox.Events, written)
 		t.buf = append(t.buf, written...)
+		t.recordResume()
 	}
 }
 

@@ -31,9 +31,15 @@ const (
 	Relax                   // no data; it sets State.Tolerant
 	Read                    // the bytes of a device read, in a tolerant trace
 	Sample                  // float32 results of a kernel, in a tolerant trace
+
+	// The following events are not inputs. They are claims, which a recomputation compares with its own results.
+
+	Response // the response of a service
+	Mark     // a hash of the chain between two calls of the module's step function
+	Resume   // no data; the following events belong to another run, which resumed from a snapshot
 )
 
-// An Event is an input of one step that does not follow from the module and its Spec.
+// An Event is an input of one step that does not follow from the module and its Spec, or a claim about the step.
 type Event struct {
 	Kind Kind
 	Step uint64
@@ -82,7 +88,7 @@ func (r *Reader) read() (Event, error) {
 	}
 	step, errStep := binary.ReadUvarint(r.r)
 	size, errSize := binary.ReadUvarint(r.r)
-	if Kind(kind) < Request || Kind(kind) > Sample || errStep != nil || errSize != nil || size > MaxData {
+	if Kind(kind) < Request || Kind(kind) > Resume || errStep != nil || errSize != nil || size > MaxData {
 		return Event{}, fmt.Errorf("%w: invalid event of kind %d with %d bytes", ErrFormat, kind, size)
 	}
 	var data bytes.Buffer // The buffer grows as data arrives, so a forged size allocates nothing.

@@ -1,7 +1,7 @@
 // Package trace defines what a run commits to, so that another node can recompute the run and compare.
 //
 // A run is a function of its module, its Spec and a few external events, such as service requests and failed
-// allocations. The run writes only these events. It folds samples of its kernels' results, its device reads and its
+// allocations. The run writes these events. It folds samples of its kernels' results, its device reads and its
 // responses into a hash chain, and a checker that is given the events alone must arrive at the same chain.
 //
 // A step is a host call that can be external or that adds to the chain. Steps and kernel calls are numbered from 1
