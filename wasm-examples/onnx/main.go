@@ -36,9 +36,12 @@ func main() {
 }
 
 func run(device guest.Device) error {
+	checking := guest.Checking()
 	var paths []string
 	err := fs.WalkDir(os.DirFS("/in"), ".", func(path string, d fs.DirEntry, err error) error {
-		if err == nil && !d.IsDir() {
+		if checking != nil && "/in/"+path == guest.ClaimedDir {
+			return fs.SkipDir
+		} else if err == nil && !d.IsDir() {
 			paths = append(paths, path)
 		}
 		return err
@@ -50,13 +53,20 @@ func run(device guest.Device) error {
 	if err != nil {
 		return err
 	}
-	session, err := j.Model.NewSessionFor(onnx.Target{Backend: guest.GPUBackend(), Math: device.Math}, device)
+	target := onnx.Target{Backend: guest.GPUBackend(), Math: device.Math}
+	if checking != nil { // The commands must be those that the task's device got.
+		target.Backend = checking.Backend
+	}
+	session, err := j.Model.NewSessionFor(target, device)
 	if err != nil {
 		return err
 	}
 	shard, _ := strconv.Atoi(os.Getenv("MESH_SHARD_INDEX"))
 	shards, _ := strconv.Atoi(os.Getenv("MESH_SHARD_COUNT"))
 	samples := j.Shard(shard, max(shards, 1))
+	if checking != nil {
+		return verify(checking, j, session, samples)
+	}
 	if err := infer(j, session, samples); err != nil {
 		return err
 	}

@@ -16,6 +16,8 @@ type Speculation struct {
 	// DraftCost is the time of a pass of Draft, as a fraction of the main model's. Zero means an estimate from their
 	// sizes.
 	DraftCost float64
+
+	claimed []int32 // the output of the sequence that Verify examines, which replaces all guesses
 }
 
 const (
@@ -37,14 +39,23 @@ func (e *Engine) addDrafts(p *pass, spare int) {
 	plainRate := n / (1 + rowCost*(n-1))
 	for i, seq := range p.sequences {
 		c := &p.chunks[i]
-		limit := min(maxDraft, spare/(len(p.sequences)-i), e.model.Room.Context-len(seq.tokens)-1)
+		limit := min(spare/(len(p.sequences)-i), e.model.Room.Context-len(seq.tokens)-1)
+		claimed := e.Speculation.claimed
+		if claimed = claimed[min(len(claimed), len(seq.tokens)-seq.promptLen):]; len(claimed) > 0 {
+			limit = min(limit, len(claimed))
+		} else {
+			limit = min(limit, maxDraft)
+		}
 		if seq.MaxTokens > 0 {
 			limit = min(limit, seq.promptLen+seq.MaxTokens-len(seq.tokens)-1)
 		}
 		if !c.Last || limit <= 0 || !e.cache.extend(seq, len(seq.tokens)+limit, len(e.sequences)) {
 			continue
 		}
-		draft := e.progress[seq].lookup.draft(seq.tokens, seq.promptLen, limit, plainRate)
+		draft := claimed[:min(len(claimed), limit)]
+		if len(draft) == 0 {
+			draft = e.progress[seq].lookup.draft(seq.tokens, seq.promptLen, limit, plainRate)
+		}
 		if len(draft) == 0 && e.Speculation.Draft != nil {
 			draft = e.runDraftModel(seq, limit, plainRate)
 		}

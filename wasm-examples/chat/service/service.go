@@ -67,7 +67,12 @@ func parseOptions() (o options) {
 func Run(setDevice func(int) error) {
 	debug.SetMemoryLimit(768 << 20) // A job has 1 GiB of memory by default.
 	o := parseOptions()
-	switch {
+	switch checking := guest.Checking(); {
+	case checking != nil:
+		if o.only < 0 && len(o.stages) <= 1 { // One stage of a split model cannot compute a completion.
+			o.draft = false
+			verify(checking, o.engine())
+		}
 	case o.only >= len(o.stages) || o.only < 0 && len(o.stages) > 1 && setDevice == nil:
 		check(errors.New("-stage must name one of the stages of -layers"))
 	case o.only > 0:
