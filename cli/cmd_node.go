@@ -166,6 +166,9 @@ func (t commands) nodeConfig(c *cli.Context) (node.Config, error) {
 		Keeper: c.Bool("keeper"), Witness: c.Bool("witness"),
 		Listen: c.String("listen"), Log: slog.New(term.NewEventLog(t.Err))}
 	cfg.Presence = presence.New(cfg.Log).Present
+	cfg.Bundled = func(ctx context.Context, name string) ([]byte, error) {
+		return jobspec.LoadBundled(ctx, t.Terminal, name)
+	}
 	err := localnode.ReadListen(c, &cfg)
 	if err != nil {
 		return cfg, err

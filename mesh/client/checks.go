@@ -1,6 +1,7 @@
 package client
 
 import (
+	"bytes"
 	"context"
 	"slices"
 	"strings"
@@ -22,6 +23,23 @@ func (c *Client) checkMode(r Request) record.CheckMode {
 		return record.Unchecked
 	}
 	return record.CheckSample
+}
+
+// stepExport is how the export section of a Wasm module names a function "step".
+const stepExport = "\x04step\x00"
+
+// partsFeature returns record.FeatureParts for a checked job that has responses or snapshots to commit to. Other jobs
+// do without it, and so still run on providers of older releases.
+func (c *Client) partsFeature(r Request) record.Features {
+	if r.Pool || c.checkMode(r) == record.Unchecked || !r.Service && !bytes.Contains(r.Module, []byte(stepExport)) {
+		return 0
+	}
+	c.choice.mu.Lock()
+	defer c.choice.mu.Unlock()
+	if c.choice.level < record.LevelBilling {
+		return 0
+	}
+	return record.FeatureParts
 }
 
 // checkVerify returns an error if a request asks for checks that it cannot have.

@@ -61,6 +61,7 @@ type Client struct {
 	opener   *identity.Opener
 	now      func() time.Time
 	services serviceTable
+	inboxes  inboxTable
 
 	membersAt     atomic.Int64  // when the client last asked for membership changes, in Unix milliseconds
 	brokenWatches atomic.Uint32 // watches that failed since the last one that saw its job end
@@ -145,6 +146,7 @@ func (c Config) learnAddresses(end *mesh.Endpoint, m record.Mesh) {
 // Close closes all connections. Submitted jobs keep running.
 func (c *Client) Close() error {
 	c.services.close()
+	c.reportAllDeliveries()
 	err := c.endpoint.Close()
 	if e := c.blobs.Close(); err == nil {
 		err = e

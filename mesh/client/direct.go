@@ -71,21 +71,28 @@ type directCall struct {
 
 // callDirect sends a call over a direct or relayed link. If done is false, the call has not run, and the caller sends
 // it through the gateway. A call whose link fails is repeated through the gateway, and the provider runs it only once.
-func (c *Client) callDirect(ctx context.Context, job record.Ref, data []byte) (response []byte, done bool, err error) {
+func (c *Client) callDirect(
+	ctx context.Context, job record.Ref, in *inbox, data []byte,
+) (response []byte, done bool, err error) {
 	call, ok := c.beginCall(job)
 	if !ok {
 		return nil, false, nil
 	}
 	begin := time.Now()
-	q := wire.InvokeRequest{Job: job, Lease: call.route.Lease, Slot: call.slot.id, Seq: call.slot.seq, Data: data}
+	q := wire.InvokeRequest{
+		Job: job, Lease: call.route.Lease, Slot: call.slot.id, Seq: call.slot.seq, Data: data, Signed: in.signed,
+	}
 	rep, err := wire.Call(ctx, call.link, call.route.Node, wire.Invoke, q)
 	if wire.Is(err, wire.Unavailable) && ctx.Err() == nil {
 		rep, err = c.repeatCall(ctx, q)
 	}
 	c.services.endCall(call, err == nil && rep.Outcome == wire.CallAnswered, time.Since(begin))
 	switch {
-	case err != nil, rep.Outcome == wire.CallAnswered:
-		return rep.Data, true, err
+	case err != nil:
+		return nil, true, err
+	case rep.Outcome == wire.CallAnswered:
+		response, err = c.accept(in, &call.route, data, wire.ServiceReply{Data: rep.Data, Delivery: rep.Delivery})
+		return response, true, err
 	case rep.Outcome == wire.CallNotRun:
 		return nil, false, nil
 	case rep.Outcome == wire.CallBusy:

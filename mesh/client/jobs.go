@@ -89,6 +89,7 @@ func (c *Client) Tasks(ctx context.Context, job record.Ref) iter.Seq2[wire.TaskI
 // Cancel cancels a job and returns once the cancellation is in the ledger. Work done so far is charged. Cancelling a
 // job that has ended or is already cancelled has no effect. If no gateway is reachable, use Reclaim.
 func (c *Client) Cancel(ctx context.Context, job record.Ref) error {
+	c.reportDeliveries(ctx, job, reportTimeout) // The gateway compares them when it settles the job.
 	s, err := record.Sign(c.key, record.Cancel{Job: job})
 	if err == nil {
 		_, err = wire.CallAny(ctx, c.picker, c.gateways(), wire.Cancel, wire.CancelRequest{Cancel: s})
@@ -98,12 +99,22 @@ func (c *Client) Cancel(ctx context.Context, job record.Ref) error {
 
 // Call sends a request to a service job and returns the response. After an Unavailable error the request may or may not
 // have run. If a gateway failed, the next call uses another.
+//
+// From record.LevelBilling, the provider of a checked job signs each response, and Call returns an Unverified error in
+// place of one that differs. The client reports the signatures to the job's gateways, which compare them with the trace.
 func (c *Client) Call(ctx context.Context, job record.Ref, data []byte) ([]byte, error) {
-	if response, done, err := c.callDirect(ctx, job, data); done {
+	in, err := c.inboxOf(ctx, job)
+	if err != nil {
+		return nil, err
+	}
+	if response, done, err := c.callDirect(ctx, job, in, data); done {
 		return response, err
 	}
-	r, err := callJobGateway(ctx, c, job, wire.Request, wire.ServiceRequest{Job: job, Data: data})
-	return r.Data, err
+	rep, err := callJobGateway(ctx, c, job, wire.Request, wire.ServiceRequest{Job: job, Data: data, Signed: in.signed})
+	if err != nil {
+		return nil, err
+	}
+	return c.accept(in, nil, data, rep)
 }
 
 // callJobGateway invokes an RPC through withJobGateway.

@@ -50,7 +50,7 @@ func (c *Client) followRoutes(ctx context.Context, job record.Ref, s *service) {
 			c.setRoutesLocked(ctx, job, s, wire.RoutesReply{})
 		}
 		t.mu.Unlock()
-		if over {
+		if c.reportDeliveries(ctx, job, reportTimeout); over {
 			break
 		}
 		delay.Sleep(ctx, pause)

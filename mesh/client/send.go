@@ -18,6 +18,9 @@ func (c *Client) Send(ctx context.Context, s Signed) (a wire.Admitted, err error
 	if terms.Needs.Region != "" {
 		c.rememberRegion(s.Job.Ref(), terms.Needs.Region)
 	}
+	if terms.HasParts() {
+		c.inboxes.open(s.Job.Ref(), terms)
+	}
 	if !terms.Replicated() {
 		return c.sendUnreplicated(ctx, s)
 	}

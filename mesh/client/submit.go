@@ -281,6 +281,7 @@ func (c *Client) terms(r Request, delegate record.NodeID) record.Job {
 	if r.Nearby != nil { // Needs.Near selects the auction's weight for distance, which an audit must know.
 		r.Needs.Near, r.Needs.MaxRTT = delegate, 0
 	}
+	r.Needs.Features |= c.partsFeature(r)
 	shards, gpus := max(r.Shards, 1), record.Amount(r.Needs.DeviceCount())
 	price := cmp.Or(r.MaxPrice, record.Credit/2)
 	return record.Job{

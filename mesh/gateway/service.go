@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"idlemesh/ledger/record"
+	"idlemesh/mesh/internal/delivery"
 	"idlemesh/mesh/wire"
 )
 
@@ -62,7 +63,12 @@ func (g *Gateway) request(ctx context.Context, _ wire.Caller, q wire.ServiceRequ
 	}
 	l := leases[turn%uint64(len(leases))]
 	begin := time.Now()
-	rep, err := wire.Call(ctx, g.env.Open, l.Value.Bid.By(), wire.Serve, wire.TaskRequest{Lease: l.Ref(), Data: q.Data})
+	route := wire.Route{Lease: l.Ref(), Node: l.Value.Bid.By()}
+	rep, err := wire.Call(ctx, g.env.Open, route.Node, wire.Serve,
+		wire.TaskRequest{Lease: route.Lease, Data: q.Data, Signed: q.Signed})
+	if err == nil && q.Signed { // The tenant does not know which provider must have signed.
+		err = delivery.Verify(rep.Delivery, &route, q.Data, rep.Data)
+	}
 	if err == nil {
 		g.reservations.RecordLatency(l.Value.Bid.By(), time.Since(begin))
 		j.mu.Lock()

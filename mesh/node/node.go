@@ -87,6 +87,9 @@ type Config struct {
 	Quota int64
 	// SaveEvery is the interval between a task's snapshots. See provider.Config.
 	SaveEvery time.Duration
+	// Bundled returns a module of this release by name. A gateway lets only those modules reject parts of a result. Nil
+	// means that it has none.
+	Bundled func(ctx context.Context, name string) ([]byte, error)
 	// Version is the version string that the Status RPC reports.
 	Version string
 	// Now returns the current time. Nil means time.Now.

@@ -54,7 +54,8 @@ func (n *Node) openChecker() error {
 		Start: n.cfg.Workers.Start, Device: "cpu", CPUMemory: n.cfg.CheckMemory, Dir: filepath.Join(n.cfg.Dir, "checks"),
 		Spares: -1, Slots: 2, Log: n.cfg.Log,
 	})
-	n.checker, n.runs = &check.Runner{Pool: pool, Blobs: n.blobs, Params: n.mesh.Value.Params}, append(n.runs, pool.Run)
+	n.checker = &check.Runner{Pool: pool, Blobs: n.blobs, Params: n.mesh.Value.Params, Bundled: n.cfg.Bundled}
+	n.runs = append(n.runs, pool.Run)
 	if !n.cfg.Keeper {
 		return nil
 	}

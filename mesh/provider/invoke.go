@@ -27,7 +27,7 @@ type serviceCall struct {
 	used uint64 // the cache's clock at the last lookup
 
 	lock   chan struct{} // a mutex that can be abandoned; it guards the following fields
-	answer chan []byte   // nil until the task has taken the request
+	answer *response     // nil until the task has taken the request
 	reply  *wire.InvokeReply
 }
 
@@ -94,6 +94,9 @@ func (t *pathTable) invoke(ctx context.Context, c wire.Caller, q wire.InvokeRequ
 	}
 	if call.reply == nil {
 		reply, err := call.run(ctx, paths.lease, q.Data)
+		if err == nil && reply.Outcome == wire.CallAnswered {
+			reply.Delivery, err = t.p.signDelivery(call.answer, q.Signed)
+		}
 		if err != nil {
 			return reply, err
 		}
@@ -110,9 +113,9 @@ func (c *serviceCall) run(ctx context.Context, l *lease, data []byte) (wire.Invo
 		if waiting > maxWaiting {
 			return wire.InvokeReply{Outcome: wire.CallBusy}, nil
 		}
-		answer := make(chan []byte, 1)
+		request, answer := l.newRequest(data)
 		select {
-		case l.requests <- sandbox.Request{Body: data, Answer: answer}:
+		case l.requests <- request:
 			c.answer = answer
 		case <-l.finish:
 			return wire.InvokeReply{Outcome: wire.CallNotRun}, nil
@@ -121,11 +124,11 @@ func (c *serviceCall) run(ctx context.Context, l *lease, data []byte) (wire.Invo
 		}
 	}
 	select {
-	case b := <-c.answer:
+	case b := <-c.answer.data:
 		return wire.InvokeReply{Data: b}, nil
 	case <-l.finish:
-		if len(c.answer) > 0 { // The task responded just before it ended.
-			return wire.InvokeReply{Data: <-c.answer}, nil
+		if len(c.answer.data) > 0 { // The task responded just before it ended.
+			return wire.InvokeReply{Data: <-c.answer.data}, nil
 		}
 		return wire.InvokeReply{}, wire.Refuse(wire.NotFound, "call: the service has ended")
 	case <-ctx.Done():

@@ -43,7 +43,7 @@ func TestCallOutcomes(t *testing.T) {
 	if rep, _ := call.run(t.Context(), l, nil); rep.Outcome != wire.CallNotRun {
 		t.Errorf("outcome after the lease = %v", rep.Outcome)
 	}
-	call.answer = make(chan []byte, 1)
+	_, call.answer = l.newRequest(nil)
 	if _, err := call.run(t.Context(), l, nil); !wire.Is(err, wire.NotFound) {
 		t.Errorf("a call that the task took and never answered: %v", err)
 	}

@@ -41,6 +41,7 @@ type lease struct {
 	preemption chan time.Duration   // delivers a preemption notice: the time that the run has left
 	requests   chan sandbox.Request // requests for a service task
 	waiting    atomic.Int32         // number of unanswered requests
+	delivered  record.Ref           // head of the chain of deliveries; only sandbox.Request.Answered uses it
 	finish     chan struct{}        // closed when the lease ends
 	written    atomic.Uint64        // bytes of outputs and snapshots so far
 	peerJoined chan struct{}        // signals that another provider wants the same inputs

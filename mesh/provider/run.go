@@ -228,6 +228,9 @@ func (p *Provider) manifest(r *run, l *lease, res sandbox.Result) ([]byte, error
 	m := record.Manifest{Stdout: r.outputs["stdout"], Stderr: r.outputs["stderr"],
 		Log: r.outputs["log"], Error: res.Error,
 		Transcript: r.outputs[sandbox.Transcript], Unsaved: r.unsaved, Trace: r.commitment(res.Trace)}
+	if res.Trace != nil && res.Trace.Stepped { // Any other module's snapshots are checkpoints, which nobody can verify.
+		m.Snapshots = r.listed
+	}
 	for name, b := range r.outputs {
 		if rest, ok := strings.CutPrefix(name, "out/"); ok {
 			m.Outputs = append(m.Outputs, record.Output{Name: rest, Blob: b})

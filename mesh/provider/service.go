@@ -35,16 +35,19 @@ func (p *Provider) serve(ctx context.Context, c wire.Caller, q wire.TaskRequest)
 			Next: "try again",
 		}
 	}
-	answer := make(chan []byte, 1)
+	request, answer := l.newRequest(q.Data)
 	select {
-	case l.requests <- sandbox.Request{Body: q.Data, Answer: answer}:
+	case l.requests <- request:
 	case <-l.finish:
 	case <-ctx.Done():
 		return wire.ServiceReply{}, ctx.Err()
 	}
 	select {
-	case b := <-answer:
-		return wire.ServiceReply{Data: b}, nil
+	case b := <-answer.data:
+		rep := wire.ServiceReply{Data: b}
+		var err error
+		rep.Delivery, err = p.signDelivery(answer, q.Signed)
+		return rep, err
 	case <-l.finish:
 		return wire.ServiceReply{}, wire.Refuse(wire.NotFound, "call: the service has ended")
 	case <-ctx.Done():

@@ -21,10 +21,11 @@ type snapshotState struct {
 
 	announced *record.Usage // usage at the newest snapshot that a gateway has received
 
-	noRoom  error            // why the last snapshot was not stored; nil if it was
-	written record.Blob      // last snapshot blob that the worker wrote, possibly incomplete
-	latest  *record.Snapshot // newest complete snapshot
-	unsent  bool             // the latest snapshot is waiting for the current upload to finish
+	noRoom  error             // why the last snapshot was not stored; nil if it was
+	written record.Blob       // last snapshot blob that the worker wrote, possibly incomplete
+	latest  *record.Snapshot  // newest complete snapshot
+	listed  []record.Snapshot // see record.Manifest.Snapshots
+	unsent  bool              // the latest snapshot is waiting for the current upload to finish
 	sending bool
 	senders sync.WaitGroup
 
@@ -90,7 +91,7 @@ func (r *run) save(e sandbox.Event) {
 		r.resender.Go(func() { r.resendAfterTakeover(gateway) })
 	}
 	r.latest, r.unsent = &record.Snapshot{Blob: r.written, Used: r.p.usageWithRent(r.l, *e.Used)}, true
-	if !r.sending {
+	if r.listSnapshotLocked(*r.latest); !r.sending {
 		r.sending = true
 		r.senders.Go(r.send)
 	}

@@ -13,7 +13,9 @@ func (p *Provider) tracing(l *lease) *sandbox.Tracing {
 	if l.job.Value.Check == record.Unchecked {
 		return nil
 	}
-	return &sandbox.Tracing{Inexact: !p.isExact(l.devices), NoCheckpoints: l.job.Value.Check == record.CheckAll}
+	return &sandbox.Tracing{
+		Inexact: !p.isExact(l.devices), NoCheckpoints: l.job.Value.Check == record.CheckAll, Parts: l.job.Value.HasParts(),
+	}
 }
 
 // isExact reports whether all of the devices have passed their self-test.
@@ -32,6 +34,23 @@ func (r *run) commitment(s *trace.State) *record.Trace {
 		Steps: s.Steps, Calls: s.Calls, Chain: s.Chain, Cut: s.Cut, Tolerant: s.Tolerant, Constrained: s.Constrained,
 		Inline: r.events, Events: r.outputs[sandbox.Events],
 	}
+}
+
+// maxListed limits the snapshots in a manifest.
+const maxListed = 2048
+
+// listSnapshotLocked adds a snapshot to those of the manifest. A full list loses every second one.
+func (r *run) listSnapshotLocked(s record.Snapshot) {
+	if !r.l.job.Value.HasParts() {
+		return
+	}
+	if len(r.listed) == maxListed {
+		for i := range maxListed / 2 {
+			r.listed[i] = r.listed[2*i+1]
+		}
+		r.listed = r.listed[:maxListed/2]
+	}
+	r.listed = append(r.listed, s)
 }
 
 // maxInlineEvents is the size in bytes up to which events travel in the manifest. Most tasks have next to none, and a

@@ -86,6 +86,7 @@ type InvokeRequest struct {
 	Data  []byte     `cbor:"5,keyasint"`
 	// Repeat says that the call was sent before, and may have run.
 	Repeat bool `cbor:"6,keyasint,omitempty"`
+	Signed bool `cbor:"7,keyasint,omitempty"` // see ServiceRequest
 }
 
 // Object implements Owned.
@@ -93,8 +94,9 @@ func (q InvokeRequest) Object() record.Ref { return q.Job }
 
 // An InvokeReply holds the outcome of a call, and the service's response if there is one.
 type InvokeReply struct {
-	Outcome CallOutcome `cbor:"1,keyasint,omitempty"`
-	Data    []byte      `cbor:"2,keyasint,omitempty"`
+	Outcome  CallOutcome                     `cbor:"1,keyasint,omitempty"`
+	Data     []byte                          `cbor:"2,keyasint,omitempty"`
+	Delivery *record.Signed[record.Delivery] `cbor:"3,keyasint,omitempty"`
 }
 
 // A CallOutcome says whether a call ran.

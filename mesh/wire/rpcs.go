@@ -135,6 +135,9 @@ var (
 	CheckJob = RPC[CheckRequest, CheckProgress]{"check-job", Owner}
 )
 
+// ReportDeliveries is the gateway RPC with which a tenant says what its service has sent it.
+var ReportDeliveries = RPC[DeliveryReport, Ack]{"report-deliveries", Owner}
+
 // These RPCs serve nodes that sell several devices. Each but DeviceStatus has a predecessor without the extra fields,
 // to which callers fall back.
 var (

@@ -6,6 +6,8 @@ import "idlemesh/ledger/record"
 type ServiceRequest struct {
 	Job  record.Ref `cbor:"1,keyasint"`
 	Data []byte     `cbor:"2,keyasint"` // at most 256 KiB
+	// Signed asks for the reply's Delivery. It may be set only for a job with record.FeatureParts.
+	Signed bool `cbor:"3,keyasint,omitempty"`
 }
 
 // Object implements Owned.
@@ -13,14 +15,28 @@ func (q ServiceRequest) Object() record.Ref { return q.Job }
 
 // A TaskRequest forwards a service call to the task of a lease.
 type TaskRequest struct {
-	Lease record.Ref `cbor:"1,keyasint"`
-	Data  []byte     `cbor:"2,keyasint"`
+	Lease  record.Ref `cbor:"1,keyasint"`
+	Data   []byte     `cbor:"2,keyasint"`
+	Signed bool       `cbor:"3,keyasint,omitempty"` // see ServiceRequest
 }
 
 // A ServiceReply holds the service's response.
 type ServiceReply struct {
-	Data []byte `cbor:"1,keyasint"`
+	Data     []byte                          `cbor:"1,keyasint"`
+	Delivery *record.Signed[record.Delivery] `cbor:"2,keyasint,omitempty"`
 }
+
+// MaxDeliveries limits a DeliveryReport.
+const MaxDeliveries = 64
+
+// A DeliveryReport gives a gateway deliveries that a tenant has received, to compare with the traces of their leases.
+type DeliveryReport struct {
+	Job        record.Ref                       `cbor:"1,keyasint"`
+	Deliveries []record.Signed[record.Delivery] `cbor:"2,keyasint"`
+}
+
+// Object implements Owned.
+func (q DeliveryReport) Object() record.Ref { return q.Job }
 
 // Served holds a service's call count and latency. The gateway measures the calls that it forwards, and the tenant
 // reports those that took a direct or relayed path.

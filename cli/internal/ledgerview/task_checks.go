@@ -22,6 +22,7 @@ type CheckView struct {
 	Refund   record.Amount  `json:"refunded_ucr,omitempty"`
 	Fault    uint64         `json:"kernel_call,omitempty"` // the first wrong kernel call
 	Rounds   uint32         `json:"rounds,omitempty"`
+	Parts    uint32         `json:"parts,omitempty"` // how many were examined, unless the whole task was
 }
 
 // States of a task that has no verdict.
@@ -79,7 +80,7 @@ func noCheck(mode record.CheckMode, drawn bool) string {
 // ViewCheck returns the printed form of a verdict.
 func ViewCheck(r client.CheckReport) CheckView {
 	v := CheckView{Result: r.Result.String(), Attempt: r.Attempt, Provider: &r.Provider, Checker: &r.Gateway,
-		Entry: r.Entry, Refund: r.Refund, Fault: r.Fault, Rounds: r.Rounds}
+		Entry: r.Entry, Refund: r.Refund, Fault: r.Fault, Rounds: r.Rounds, Parts: r.Parts}
 	if r.Checker != (record.NodeID{}) {
 		v.Checker = &r.Checker
 	}
@@ -91,6 +92,11 @@ func (v CheckView) Text() string {
 	s := v.Result
 	if v.Fault > 0 {
 		s += fmt.Sprintf(" at kernel call %d", v.Fault)
+	}
+	if v.Parts == 1 {
+		s += " on 1 part"
+	} else if v.Parts > 1 {
+		s += fmt.Sprintf(" on %d parts", v.Parts)
 	}
 	if v.Checker != nil && v.Result != record.CheckSkipped.String() {
 		s += ", recomputed by " + v.Checker.Short()

@@ -19,6 +19,8 @@ type Claim struct {
 	Trace   record.Trace
 	Outputs record.Ref // hash of the outputs that the tenant received; see Runner.HashOutputs
 	Mode    record.CheckMode
+	// Untraced is set if the provider has signed a delivery that the trace lacks. See Runner.Traces.
+	Untraced bool
 }
 
 // fuelSlack is how much further than the claimed fuel an interrupted run is recomputed.
@@ -77,6 +79,11 @@ type Verdict struct {
 // Only a difference that no honest node can produce is a failure. One that an inexact device, another release or a
 // shortage of memory could explain is at most suspect.
 func Judge(c Claim, got wire.Recomputed, fromSnapshot bool) Verdict {
+	return c.verdict(got, difference(c, got, fromSnapshot))
+}
+
+// verdict returns the verdict on a claim from which a recomputation differs as why says, or not at all if that is "".
+func (c Claim) verdict(got wire.Recomputed, why string) Verdict {
 	r := c.Receipt
 	onCPU := kernel.Info{Backend: r.Device.Backend, Simulated: r.Device.Simulated}.OnCPU()
 	switch {
@@ -88,7 +95,6 @@ func Judge(c Claim, got wire.Recomputed, fromSnapshot bool) Verdict {
 	case got.Trace.Restored && (r.Before == nil || c.Mode == record.CheckAll):
 		return Verdict{record.CheckFailed, "the run used a checkpoint that it was not given"}
 	}
-	why := difference(c, got, fromSnapshot)
 	switch {
 	case why == "" && c.full(got):
 		return Verdict{record.CheckSkipped, "the trace is full; the part that it covers is right"}
@@ -116,6 +122,8 @@ func difference(c Claim, got wire.Recomputed, fromSnapshot bool) string {
 		return "the intermediate results differ"
 	case c.full(got):
 		return ""
+	case c.Untraced:
+		return whyUntraced
 	case c.interrupted():
 	case r.End != got.End || r.ExitCode() != (record.Outcome{End: got.End, Exit: got.Exit}).ExitCode():
 		return fmt.Sprintf("the task ends as %v with code %d, not as %v with %d", got.End, got.Exit, r.End, r.Exit)

@@ -1,10 +1,8 @@
 package check
 
 import (
-	"bytes"
 	"cmp"
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"io"
@@ -23,11 +21,13 @@ import (
 	"idlemesh/sandbox/trace"
 )
 
-// A Runner recomputes tasks in a pool's workers. All fields are required.
+// A Runner recomputes tasks in a pool's workers. All fields but Bundled are required.
 type Runner struct {
 	Pool   *sandbox.Pool
 	Blobs  *blob.Store
 	Params record.Params
+	// Bundled returns a module that comes with this release, by name. See Runner.CheckParts.
+	Bundled func(ctx context.Context, name string) ([]byte, error)
 }
 
 // A Run is one recomputation. Its blobs must be in the Runner's store.
@@ -42,6 +42,8 @@ type Run struct {
 	VRAM    uint64           // zero means all of the device's memory
 	// Opening, if it is not nil, receives the blob that holds the opening of Probe.Open.
 	Opening *record.Blob
+
+	snapshot io.Writer // receives a snapshot of the state at the trace's cut, unless it is nil
 }
 
 // Timeout returns how long a recomputation of a job's task may take.
@@ -76,13 +78,17 @@ func (r *Runner) measure(ctx context.Context, run Run) (_ wire.Recomputed, exces
 }
 
 func (r *Runner) execute(ctx context.Context, run Run, control bool) (got wire.Recomputed, _ trace.Comparison, _ error) {
-	h := &host{Files: taskspec.NewFiles(r.Blobs), inline: run.Trace.Inline, outputs: map[string]*blake3.Hasher{}}
+	h := newHost(r.Blobs, run.Trace.Inline)
 	defer h.Files.Close()
 	s, err := r.spec(h, run)
 	if err != nil {
 		return got, nil, err
 	}
 	s.Trace.Recompute.Control = control
+	if run.snapshot != nil && !control {
+		const never = 1 << 62
+		s.Trace.Recompute.Save, s.Every, s.MaxSnapshot, h.snapshot = true, never, never, run.snapshot
+	}
 	if run.Opening != nil {
 		defer h.storeOpening(ctx, r.Blobs, run.Opening)()
 	}
@@ -113,13 +119,10 @@ func (r *Runner) execute(ctx context.Context, run Run, control bool) (got wire.R
 func (r *Runner) spec(h *host, run Run) (sandbox.Spec, error) {
 	s, err := h.Spec(taskspec.Task{Job: run.Job, Body: run.Body, Shard: run.Shard, Time: run.Time}, r.Params)
 	again := &sandbox.Recompute{
-		Events: sandbox.Input{Blob: inlineEvents, Size: int64(len(h.inline))}, Cut: run.Trace.Cut, Steps: run.Trace.Steps,
+		Events: h.events(run.Trace), Cut: run.Trace.Cut, Steps: run.Trace.Steps,
 		Probe: run.Probe, Export: run.Opening != nil,
 		// A snapshot does not say whether an inexact kernel came before it.
 		Exact: run.Job.Value.Check == record.CheckAll && run.Resume.Size == 0,
-	}
-	if run.Trace.Events.Size > 0 {
-		again.Events = h.Register(run.Trace.Events)
 	}
 	if run.Resume.Size > 0 {
 		s.Resume = h.Register(run.Resume)
@@ -127,7 +130,7 @@ func (r *Runner) spec(h *host, run Run) (sandbox.Spec, error) {
 	if n := run.Job.Value.Needs.DeviceCount(); n > 1 {
 		s.Devices = uint8(n)
 	}
-	s.Trace, s.Limits.VRAM = &sandbox.Tracing{Recompute: again}, run.VRAM
+	s.Trace, s.Limits.VRAM = &sandbox.Tracing{Recompute: again, Parts: run.Job.Value.HasParts()}, run.VRAM
 	s.Limits.Wall = uint64(Timeout(run.Job.Value).Milliseconds())
 	s.Limits.Fuel = min(cmp.Or(s.Limits.Fuel, run.Fuel), run.Fuel)
 	return s, err
@@ -138,7 +141,7 @@ var ErrOpening = errors.New("invalid opening")
 
 // RunOpening runs the single kernel call in a stored opening, and returns its hashes.
 func (r *Runner) RunOpening(ctx context.Context, opening record.Blob) (trace.Answer, error) {
-	h := &host{Files: taskspec.NewFiles(r.Blobs), outputs: map[string]*blake3.Hasher{}}
+	h := newHost(r.Blobs, nil)
 	defer h.Files.Close()
 	const worker = "appeal"
 	res, err := r.Pool.Execute(ctx, worker, sandbox.Spec{Opening: h.Register(opening)}, h)
@@ -184,61 +187,4 @@ func hashOutputs(sums map[string]*blake3.Hasher, metrics []record.Metric) record
 		fmt.Fprintf(h, "metric %q %x\n", m.Name, m.Value)
 	}
 	return record.Ref(h.Sum(nil))
-}
-
-// A host is the sandbox.Host of a recomputation. It keeps only the hashes of the outputs.
-type host struct {
-	*taskspec.Files
-	inline  []byte
-	outputs map[string]*blake3.Hasher
-	opening io.Writer
-}
-
-// inlineEvents is the blob name of events that came in the manifest.
-const inlineEvents = "events"
-
-// Open implements sandbox.Host.
-func (h *host) Open(name string) (io.ReaderAt, error) {
-	if name == inlineEvents {
-		return bytes.NewReader(h.inline), nil
-	}
-	return h.Files.Open(name)
-}
-
-// Create implements sandbox.Host.
-func (h *host) Create(name string) (io.WriteCloser, error) {
-	if name == sandbox.Opening {
-		return nopCloser{h.opening}, nil
-	}
-	h.outputs[name] = blake3.New(32, nil)
-	return nopCloser{h.outputs[name]}, nil
-}
-
-// Event implements sandbox.Host.
-func (*host) Event(sandbox.Event) {}
-
-type nopCloser struct{ io.Writer }
-
-// Close implements io.Closer.
-func (nopCloser) Close() error { return nil }
-
-// storeOpening encrypts the run's opening into a blob. The returned function waits until that is stored, and leaves the
-// blob zero if it is not.
-func (h *host) storeOpening(ctx context.Context, store *blob.Store, into *record.Blob) (wait func()) {
-	var key [32]byte
-	rand.Read(key[:])
-	in, out := io.Pipe()
-	h.opening = blob.Encrypt(key, out)
-	done := make(chan struct{})
-	go func() {
-		defer close(done)
-		ref, size, err := store.Put(ctx, in)
-		if in.CloseWithError(err); err == nil && size > 0 {
-			*into = record.Blob{Ref: ref, Size: uint64(size), Key: key[:]}
-		}
-	}()
-	return func() {
-		out.Close()
-		<-done
-	}
 }

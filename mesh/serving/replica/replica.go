@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"idlemesh/gpu/model/protocol"
@@ -15,6 +16,7 @@ import (
 	"idlemesh/mesh/serving/apikey"
 	"idlemesh/mesh/serving/catalogue"
 	"idlemesh/mesh/wire"
+	"idlemesh/sandbox/trace"
 )
 
 type state int
@@ -33,6 +35,9 @@ const (
 	maxCall    = 10 * time.Minute
 	maxFailing = time.Minute // how long consecutive calls may fail before the replica is given up
 	retryPause = 200 * time.Millisecond
+	// maxTraced is the traffic in bytes after which a language model's replica is replaced. A check cannot pass a trace
+	// of more than half of trace.Max on its parts, because it may be full.
+	maxTraced = trace.Max / 8 * 3
 )
 
 var errInvalidReply = errors.New("the replica sent an invalid reply")
@@ -48,6 +53,7 @@ type replica struct {
 	suspects []*stream // of the failure of the latest calls
 	cancel   []uint64  // stream IDs to cancel in the next call
 	spent    apikey.Picocredits
+	traced   atomic.Int64 // bytes of calls and replies, which fill the job's trace
 	wake     chan struct{}
 	end      context.CancelCauseFunc
 	callTiming
@@ -97,7 +103,8 @@ func (r *replica) late() bool { return r.state == stalled }
 func (r *replica) current() bool { return r.healthy() && !r.draining && !r.outdated() }
 
 func (r *replica) outdated() bool {
-	return !r.model.Same(r.service.model) || time.Now().After(r.job.Renew) || r.spent.Amount() > r.job.Escrow/4*3
+	return !r.model.Same(r.service.model) || time.Now().After(r.job.Renew) || r.spent.Amount() > r.job.Escrow/4*3 ||
+		!r.runsTasks && r.traced.Load() > maxTraced
 }
 
 // run launches the replica, serves until it ends, and removes it from its service.
@@ -212,8 +219,9 @@ func (r *replica) nextCall(c protocol.Call) (protocol.Call, map[uint64]*stream) 
 func (r *replica) call(ctx context.Context, c protocol.Call) (protocol.Reply, error) {
 	ctx, cancel := context.WithTimeout(ctx, maxCall)
 	defer cancel()
-	b, err := r.job.Call(ctx, protocol.Encode(c))
-	if err != nil {
+	request := protocol.Encode(c)
+	b, err := r.job.Call(ctx, request)
+	if r.traced.Add(int64(len(request) + len(b))); err != nil {
 		return protocol.Reply{}, err
 	}
 	reply, err := protocol.Decode[protocol.Reply](b)

@@ -23,6 +23,8 @@ type checkCase struct {
 	entry record.Check
 	why   string // reason for the entry's result
 
+	division division
+
 	calls  uint64           // kernel calls in the gateway's last run of the task
 	took   time.Duration    // duration of the gateway's run of the whole task
 	origin storage.Snapshot // snapshot from which the lease resumed, once stepRecomputeFromSnapshot has found it
@@ -83,7 +85,7 @@ func (v *Service) examine(ctx context.Context, c *checkCase) error {
 		case stepAskChecker:
 			c.opinions = append(c.opinions, v.askChecker(ctx, c))
 		case stepRecompute:
-			c.own = v.recompute(ctx, c)
+			c.own = v.recomputeOrDraw(ctx, c)
 		case stepReferee:
 			c.referee = v.seekProof(ctx, c)
 		case stepRecomputeFromSnapshot:
@@ -96,7 +98,8 @@ func (v *Service) examine(ctx context.Context, c *checkCase) error {
 	return ctx.Err()
 }
 
-// load reads the task's inputs and the provider's claim. It decides a case whose claim has no trace.
+// load reads the task's inputs and the provider's claim. It decides a case whose claim has no trace, or
+// whose trace lacks a response that the tenant received.
 func (v *Service) load(ctx context.Context, c *checkCase) error {
 	terms, r := c.Job.Value, c.Receipt.Value
 	body, m, err := v.data.LoadResult(ctx, c.Job, c.Receipt)
@@ -120,6 +123,14 @@ func (v *Service) load(ctx context.Context, c *checkCase) error {
 	if terms.NoRetention {
 		c.run.Worker = r.Lease.String()
 	}
+	if c.claim.Untraced, err = v.isUntraced(c.Task, m); err != nil {
+		return err
+	}
+	if verdict, refuted := c.claim.Refuted(); refuted {
+		c.entry.Result, c.why = verdict.Result, verdict.Why
+		return nil
+	}
+	c.division = v.divide(c, m)
 	c.claim.Outputs, err = v.runner.HashOutputs(m)
 	return err
 }
@@ -169,7 +180,7 @@ func (v *Service) runHere(ctx context.Context, c *checkCase, fromSnapshot bool) 
 
 // enforce copies a verdict into the case's entry, and acts on the providers that it concerns.
 func (v *Service) enforce(ctx context.Context, c *checkCase, d decision) {
-	c.entry.Result, c.entry.Checker, c.why = d.Result, d.pay, d.Why
+	c.entry.Result, c.entry.Checker, c.entry.Parts, c.why = d.Result, d.pay, d.parts, d.Why
 	if d.distrust != (record.NodeID{}) {
 		v.env.Log.Warn("a checker gave a wrong answer", "node", d.distrust.Short(), "job", c.entry.Job.JobID())
 		v.mu.Lock()

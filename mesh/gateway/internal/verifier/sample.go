@@ -54,7 +54,8 @@ func (v *Service) Draw(ctx context.Context, t Task, m record.Manifest, origin *s
 		if s.passed, s.collateral = v.standing(ctx, provider); m.Trace != nil {
 			s.tolerant, s.constrained = m.Trace.Tolerant, m.Trace.Constrained
 		}
-		if drawn, err := v.sample(t.Receipt, s); !drawn {
+		untraced, _ := v.isUntraced(t, m) // A trace that cannot be read yet is left to the draw.
+		if drawn, err := v.sample(t.Receipt, s); !drawn && !untraced {
 			return false, err
 		}
 	}

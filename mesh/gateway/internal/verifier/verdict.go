@@ -18,7 +18,7 @@ type facts struct {
 	spotCheck bool // the gateway repeats the check even if a checker confirms the result
 
 	opinions []opinion      // one for each time that a checker was sought
-	own      *recomputation // the gateway's run of the whole task
+	own      *recomputation // the gateway's run of the whole task, or of some parts
 	referee  proof
 	// The gateway's run from the lease's snapshot shows whether the snapshot or the lease was wrong.
 	fromSnapshot  *recomputation
@@ -44,7 +44,8 @@ func (o opinion) agreesWith(other opinion) bool {
 type recomputation struct {
 	err     error
 	verdict check.Verdict
-	stepped bool // the module can be snapshotted
+	stepped bool   // the module can be snapshotted
+	parts   uint32 // see record.Check.Parts
 }
 
 // A proof is the outcome of a bisection between a provider and a checker.
@@ -73,6 +74,7 @@ type decision struct {
 	disputed bool // the result is contradicted, so its job must stay open until the verdict is in the ledger
 
 	check.Verdict
+	parts    uint32        // see record.Check.Parts
 	pay      record.NodeID // checker whose answer was borne out
 	distrust record.NodeID // checker whose answer was wrong
 	// The locate field is true if the gateway's own run has refuted the lease. Its provider is then suspended at once,
@@ -116,6 +118,8 @@ func decide(f facts) decision {
 	switch {
 	case f.own == nil:
 		return decision{next: stepRecompute}
+	case f.own.err == nil && f.own.parts > 0: // A bisection would have to repeat the work before the part.
+		return decision{Verdict: f.own.verdict, parts: f.own.parts, disputed: f.own.verdict.Result.Refunds()}
 	case f.own.err == nil:
 		return f.byRecomputation()
 	case first.confirms: // The gateway may lack the memory, and then the checker's word stands.

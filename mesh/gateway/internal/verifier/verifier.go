@@ -100,6 +100,7 @@ type Service struct {
 	audited    map[record.NodeID]uint32 // audits of a provider since the gateway started
 	collateral map[record.NodeID]cachedAmount
 	origins    map[record.Ref]storage.Snapshot // snapshots from which drawn leases resumed, until their checks end
+	reports    map[record.Ref]report           // what tenants have received, by job
 	findings   map[record.Ref]*finding         // findings without a ruling, by lease
 	rechecked  map[record.NodeID]uint64        // ledger index up to which a provider's results have been rechecked
 	distrusted map[record.NodeID]record.Millis // when a checker that gave a wrong answer may check again
@@ -113,12 +114,15 @@ func New(e *env.Env, c Config) *Service {
 		passed: map[record.NodeID]uint32{}, audited: map[record.NodeID]uint32{},
 		collateral: map[record.NodeID]cachedAmount{}, origins: map[record.Ref]storage.Snapshot{},
 		findings: map[record.Ref]*finding{}, rechecked: map[record.NodeID]uint64{},
-		distrusted: map[record.NodeID]record.Millis{},
+		distrusted: map[record.NodeID]record.Millis{}, reports: map[record.Ref]report{},
 	}
 }
 
-// Register registers the RPC with which keepers judge an appeal.
-func (v *Service) Register(m *wire.Mux) { wire.Handle(m, wire.Opening, v.showOpening) }
+// Register registers the RPCs with which keepers judge an appeal, and tenants report their deliveries.
+func (v *Service) Register(m *wire.Mux) {
+	wire.Handle(m, wire.Opening, v.showOpening)
+	wire.Handle(m, wire.ReportDeliveries, v.reportDeliveries)
+}
 
 // Run works off the queue and ends overdue findings until ctx is cancelled.
 func (v *Service) Run(ctx context.Context) {
@@ -171,11 +175,12 @@ func (v *Service) applyCheck(e follower.Entry) {
 	}
 }
 
-// Expire removes the cached balances and the distrust whose time is over.
+// Expire removes the cached balances, the reports and the distrust whose time is over.
 func (v *Service) Expire(now record.Millis) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	maps.DeleteFunc(v.collateral, func(_ record.NodeID, c cachedAmount) bool { return c.until < now })
+	maps.DeleteFunc(v.reports, func(_ record.Ref, r report) bool { return r.until < now })
 	maps.DeleteFunc(v.distrusted, func(_ record.NodeID, until record.Millis) bool { return until < now })
 }
 
