@@ -133,8 +133,15 @@ func (n *Node) estimateMissed(ctx context.Context, c *client.Client, since recor
 		if err != nil {
 			return err
 		}
-		job := e.Value.Settle.Receipt.Value.Job
-		work[job], tasks[job] = work[job]+e.Value.Settle.Voucher.Value.Work, tasks[job]+1
+		r := e.Value.Settle.Receipt.Value
+		work[r.Job] += e.Value.Settle.Voucher.Value.Work
+		if !r.Interim() { // An interim receipt covers only a part of its task.
+			tasks[r.Job]++
+		}
+	}
+	level, err := c.Level(ctx)
+	if err != nil {
+		return err
 	}
 	slices.SortFunc(lost, func(x, y *Opportunity) int { return cmp.Compare(y.WinsAt, x.WinsAt) })
 	const steps = 5
@@ -142,7 +149,7 @@ func (n *Node) estimateMissed(ctx context.Context, c *client.Client, since recor
 	counted := map[record.Ref]record.Work{}
 	for i, x := range lost {
 		if counted[x.Job]++; counted[x.Job] <= tasks[x.Job] { // a task that was auctioned twice pays only once
-			x.Missed = account.Charge(x.device.Rate(x.WinsAt), work[x.Job]/tasks[x.Job])
+			x.Missed = account.Price(level, x.device.Rate(x.WinsAt), work[x.Job]/tasks[x.Job])
 		}
 		f = Floor{x.WinsAt, f.Auctions + 1, f.Earned + x.Missed}
 		if i == len(lost)-1 || lost[i+1].WinsAt < x.WinsAt && f.Auctions*steps >= (len(n.Floors)+1)*len(lost) {
