@@ -82,8 +82,12 @@ func TestProviderDeclinesMemoryThatItCannotGrant(t *testing.T) {
 		small, large := seller(1, 0), seller(2, 0)
 		large.Config.Workers.Memory = 5 << 30
 		c := meshtest.New(t, small, large).FundedClient()
-		for memory, want := range map[uint64]*meshtest.Node{1 << 30: small, 4 << 30: large, 8 << 30: large} {
-			r := steps(1)
+		// The small job goes first, because a completed lease gives a node an advantage in later auctions.
+		for _, memory := range []uint64{1 << 30, 4 << 30, 8 << 30} {
+			r, want := steps(1), large
+			if memory == 1<<30 {
+				want = small
+			}
 			r.Limits.Memory = memory
 			if got := first(watchToEnd(t, c, submit(t, c, r)), wire.Leased).Node; got != want.Key.ID() {
 				t.Errorf("a job with %d GiB went to the other node", memory>>30)
