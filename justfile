@@ -114,9 +114,13 @@ devices:
 cheats:
     IDLEMESH_CHEATS=all go test -tags slow -count=1 -timeout 1h -v -run TestCheats ./cli/meshctl
 
+# Have a gateway with a hundredth of its provider's speed check parts of tasks
+parts task="120s":
+    go test -tags slow -count=1 -timeout 0 -v -run TestSlowGatewayChecksParts ./mesh/node -parts-task {{task}}
+
 # Check many honest runs, none of which may fail
 honest runs="100000" device="cpu":
-    go test -tags slow -count=1 -timeout 0 -run TestHonestRunsPass ./mesh/internal/check -checks {{runs}} -device {{device}}
+    go test -tags slow -count=1 -timeout 0 -run 'TestHonest(Runs|Segments)Pass' ./mesh/internal/check -checks {{runs}} -device {{device}}
 
 # Run generated modules that probe limits, all of which must leave their provider paid and unpunished
 probes modules="500":

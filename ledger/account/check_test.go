@@ -131,6 +131,27 @@ func TestInvalidChecks(t *testing.T) {
 		step{"a pass with a rerun", now, gateway, c.check(1, func(x *record.Check) { x.Rerun = true }), account.ErrEntry})
 }
 
+func TestCheckOfPartsNeedsItsLevelAndASampledJob(t *testing.T) {
+	for _, tc := range []struct {
+		mode   record.CheckMode
+		level  record.Level
+		accept bool
+	}{
+		{record.CheckSample, record.LevelBilling, true},
+		{record.CheckSample, record.LevelCommerce, false},
+		{record.CheckAll, record.LevelBilling, false},
+	} {
+		c := newCheckedJob(t, tc.mode)
+		c.mesh.Level = tc.level
+		want := account.ErrEntry
+		if tc.accept {
+			want = nil
+		}
+		entry := c.check(record.CheckPassed, func(x *record.Check) { x.Parts = 8 })
+		runSteps(t, c.memState, step{"a check of parts", now, gateway, entry, want})
+	}
+}
+
 // The mesh never makes up for earnings that a provider has taken away.
 func TestRefundCannotDrainTheMesh(t *testing.T) {
 	c := newCheckedJob(t, record.CheckSample)

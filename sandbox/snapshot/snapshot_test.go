@@ -137,3 +137,47 @@ func FuzzReader(f *testing.F) {
 		}
 	})
 }
+
+func TestEqualComparesOnlyTheGuestsState(t *testing.T) {
+	ours := written(t, state, memory(), []byte("out"))
+	changed := func(change func(*snapshot.State), pieces ...[]byte) []byte {
+		s := state
+		change(&s)
+		return written(t, s, pieces...)
+	}
+	same, other := func(*snapshot.State) {}, memory()
+	other[12_345] = 1
+	for name, tc := range map[string]struct {
+		theirs []byte
+		want   bool
+	}{
+		"the same":        {ours, true},
+		"another release": {changed(func(s *snapshot.State) { s.Ran = "test 2" }, memory(), []byte("out")), true},
+		"an ignored stream": {changed(func(s *snapshot.State) {
+			s.Streams = []snapshot.Stream{{Name: "events", Size: 2}, state.Streams[0]}
+		}, memory(), []byte("ev"), []byte("out")), true},
+		"one byte of memory": {changed(same, other, []byte("out")), false},
+		"other output":       {changed(same, memory(), []byte("OUT")), false},
+		"more contents":      {changed(same, memory(), []byte("out"), make([]byte, 1)), false},
+		"other fuel":         {changed(func(s *snapshot.State) { s.Fuel++ }, memory(), []byte("out")), false},
+	} {
+		got, err := snapshot.Equal(bytes.NewReader(ours), bytes.NewReader(tc.theirs), "events")
+		if err != nil || got != tc.want {
+			t.Errorf("%s: Equal = %v, %v", name, got, err)
+		}
+	}
+}
+
+func FuzzEqual(f *testing.F) {
+	ours := written(f, state, memory(), []byte("out"))
+	f.Add(ours)
+	f.Fuzz(func(t *testing.T, b []byte) {
+		same, err := snapshot.Equal(bytes.NewReader(ours), bytes.NewReader(b))
+		if err != nil && !errors.Is(err, snapshot.ErrFormat) {
+			t.Fatalf("an error that does not blame the snapshot: %v", err)
+		}
+		if _, s, _ := snapshot.NewReader(bytes.NewReader(b)); same && (s.Fuel != state.Fuel || s.Memory != state.Memory) {
+			t.Fatalf("the state %+v is called equal", s)
+		}
+	})
+}

@@ -48,7 +48,7 @@ func BenchmarkTrace(b *testing.B) {
 }
 
 func (b *bench) time(body record.Body, tracing *sandbox.Tracing) time.Duration {
-	h := recordingHost{taskspec.NewFiles(b.checker.Blobs), map[string]*bytes.Buffer{}, nil}
+	h := recordingHost{taskspec.NewFiles(b.checker.Blobs), map[string]*bytes.Buffer{}, nil, nil}
 	defer h.Close()
 	s, err := h.Spec(taskspec.Task{Body: body}, b.checker.Params)
 	s.Trace = tracing

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"idlemesh/ledger/record"
+	"idlemesh/mesh/internal/check"
 	"idlemesh/sandbox/worker"
 )
 
@@ -16,6 +17,20 @@ func TestHonestRunsPass(t *testing.T) {
 	for i := range *honestRuns {
 		if v := b.judge(t.Context(), b.body(randomProgram(rng, exactOps...)), nil); v.Result != record.CheckPassed {
 			t.Fatalf("run %d: %+v", i, v)
+		}
+	}
+}
+
+// Slow: This campaign recomputes a segment of many random runs.
+func TestHonestSegmentsPass(t *testing.T) {
+	b, rng := newPartsBench(t, worker.InProcess), rand.New(rand.NewPCG(1, 1))
+	for i := range *honestRuns {
+		p := randomProgram(rng, exactOps...)
+		p.Steps += 2
+		task := b.provide(t.Context(), b.body(p), nil)
+		s, _ := check.DrawSegment(task.segments(t), rng.Uint64N)
+		if v := b.checkSegment(task, s); v.Result != record.CheckPassed {
+			t.Fatalf("run %d, segment %+v: %+v", i, s, v)
 		}
 	}
 }

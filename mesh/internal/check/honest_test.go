@@ -34,6 +34,7 @@ type bench struct {
 	mode     record.CheckMode
 	features record.Features    // what the job needs
 	forge    func(*check.Claim) // changes the claim before its check, unless it is nil
+	every    uint64             // see sandbox.Spec.Every
 }
 
 func newPool(t testing.TB, device string, start sandbox.StartFunc) *sandbox.Pool {
@@ -71,6 +72,7 @@ type recordingHost struct {
 	*taskspec.Files
 	out      map[string]*bytes.Buffer
 	requests chan sandbox.Request
+	saved    func(sandbox.Usage, []byte)
 }
 
 type nopCloser struct{ io.Writer }
@@ -78,9 +80,18 @@ type nopCloser struct{ io.Writer }
 func (nopCloser) Close() error { return nil }
 
 func (h recordingHost) Create(name string) (io.WriteCloser, error) {
+	if name == sandbox.Snapshot {
+		h.buffer(name).Reset()
+	}
 	return nopCloser{h.buffer(name)}, nil
 }
-func (recordingHost) Event(sandbox.Event)                {}
+
+func (h recordingHost) Event(e sandbox.Event) {
+	if e.Kind == sandbox.Saved {
+		h.saved(*e.Used, h.buffer(sandbox.Snapshot).Bytes())
+	}
+}
+
 func (h recordingHost) Requests() <-chan sandbox.Request { return h.requests }
 
 func (h recordingHost) buffer(name string) *bytes.Buffer {
@@ -90,16 +101,45 @@ func (h recordingHost) buffer(name string) *bytes.Buffer {
 	return h.out[name]
 }
 
+// A finishedTask is what a gateway has of a task that has ended.
+type finishedTask struct {
+	run      check.Run
+	claim    check.Claim
+	manifest record.Manifest
+}
+
 // judge runs a job's task until it ends or ctx is cancelled, and returns the verdict of its check.
 func (b *bench) judge(ctx context.Context, body record.Body, requests chan sandbox.Request) check.Verdict {
+	b.Helper()
+	task := b.provide(ctx, body, requests)
+	if task == nil {
+		return check.Verdict{Result: record.CheckSkipped}
+	}
+	got, err := b.checker.Recompute(b.Context(), task.run)
+	if err != nil {
+		b.Fatal(err)
+	}
+	return check.Judge(task.claim, got, false)
+}
+
+func (b *bench) usage(u sandbox.Usage) record.Usage {
+	return record.Usage{Fuel: u.Fuel, Work: record.Work(u.Work) + b.checker.Params.GuestWork(u.Fuel)}
+}
+
+// provide runs a job's task as its provider. It returns nil if the run was cancelled before it started.
+func (b *bench) provide(ctx context.Context, body record.Body, requests chan sandbox.Request) *finishedTask {
 	b.Helper()
 	job, err := record.Sign(meshtest.NewKey(b), record.Job{
 		Shards: 1, Check: b.mode, Needs: record.Needs{Features: b.features},
 	})
-	h := recordingHost{taskspec.NewFiles(b.checker.Blobs), map[string]*bytes.Buffer{}, requests}
+	var snapshots []record.Snapshot
+	h := recordingHost{taskspec.NewFiles(b.checker.Blobs), map[string]*bytes.Buffer{}, requests,
+		func(u sandbox.Usage, data []byte) {
+			snapshots = append(snapshots, record.Snapshot{Blob: b.put(data), Used: b.usage(u)})
+		}}
 	defer h.Close()
 	s, errSpec := h.Spec(taskspec.Task{Job: job, Body: body}, b.checker.Params)
-	s.Trace = &b.tracing
+	s.Trace, s.Every = &b.tracing, b.every
 	res, errRun := b.provider.Execute(ctx, "tenant", s, h)
 	if err != nil || errSpec != nil || errRun != nil || res.End != sandbox.Exited && res.End != sandbox.Cancelled {
 		b.Fatal(err, errSpec, errRun, res)
@@ -108,7 +148,7 @@ func (b *bench) judge(ctx context.Context, body record.Body, requests chan sandb
 		b.Fatalf("exit code %d: %s", res.Exit, h.buffer("stderr"))
 	}
 	if res.Trace == nil {
-		return check.Verdict{Result: record.CheckSkipped} // The run was cancelled before it started.
+		return nil
 	}
 	x := res.Trace
 	c := check.Claim{Trace: record.Trace{
@@ -116,18 +156,15 @@ func (b *bench) judge(ctx context.Context, body record.Body, requests chan sandb
 		Inline: h.buffer(sandbox.Events).Bytes(),
 	}}
 	c.Receipt.Ran, c.Receipt.End, c.Receipt.Exit = res.Ran, record.End(res.End), res.Exit
-	c.Receipt.Usage = record.Usage{
-		Fuel: res.Usage.Fuel, Work: record.Work(res.Usage.Work) + b.checker.Params.GuestWork(res.Usage.Fuel),
+	c.Receipt.Usage = b.usage(res.Usage)
+	m := b.manifest(h, res)
+	if c.Outputs, err = b.checker.HashOutputs(m); err != nil {
+		b.Fatal(err)
 	}
-	c.Outputs, err = b.checker.HashOutputs(b.manifest(h, res))
-	if b.forge != nil {
+	if m.Snapshots = snapshots; b.forge != nil {
 		b.forge(&c)
 	}
-	got, errRun := b.checker.Recompute(b.Context(), check.Run{Job: job, Recomputation: c.Recomputation(body, 0)})
-	if err != nil || errRun != nil {
-		b.Fatal(err, errRun)
-	}
-	return check.Judge(c, got, false)
+	return &finishedTask{check.Run{Job: job, Recomputation: c.Recomputation(body, 0)}, c, m}
 }
 
 func (b *bench) manifest(h recordingHost, res sandbox.Result) record.Manifest {
