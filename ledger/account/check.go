@@ -224,13 +224,20 @@ func (f *Effects) chargeTenant(t entryContext, c record.Check, l Lease, job Job)
 	case c.Order != nil && c.Result.Accepts():
 		to, errPayee := checkerAccount(t, c)
 		tenant, errTenant := AccountOf(t, job.Tenant)
-		_, err := f.take(t, l.Paid, to, ID{Tenant, tenant})
+		price := l.Paid
+		if c.Parts > 0 {
+			price /= partialCheckDivisor
+		}
+		_, err := f.take(t, price, to, ID{Tenant, tenant})
 		return 0, cmp.Or(errPayee, errTenant, err)
 	case all && hired:
 		return 0, nil
 	}
 	return l.Paid, nil
 }
+
+// partialCheckDivisor sets the price of an ordered check of parts, which repeats about that fraction of the work.
+const partialCheckDivisor = 20
 
 // reopen lets a task whose result was rejected run again.
 func (f *Effects) reopen(s State, c record.Check, l Lease, job Job) error {

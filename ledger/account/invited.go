@@ -88,7 +88,7 @@ func (f *Effects) withdrawInvited(s State, from ID, amount record.Amount) (recor
 	}
 	allowed := b.Free() - min(b.Free(), x.Unspent)
 	if amount > allowed {
-		return 0, rejectf(ErrEntry, "%v credits are from an invitation and can only pay for work; withdraw at most %v",
+		return 0, rejectf(ErrAllowance, "%v credits are from an invitation and can only pay for work; withdraw at most %v",
 			x.Unspent, allowed)
 	}
 	others := allowed - min(allowed, x.Earned)

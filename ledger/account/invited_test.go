@@ -25,7 +25,7 @@ func TestUnspentInvitationCannotBeWithdrawn(t *testing.T) {
 		"after a refund": {{"job", now, tenant, job, nil}, {"close", now, gateway, closing, nil}},
 		"by another account": {
 			{"transfer", now, tenant, transfer(stranger, 50, false), nil},
-			{"withdraw", now, stranger, withdraw(1, "x", false), account.ErrEntry},
+			{"withdraw", now, stranger, withdraw(1, "x", false), account.ErrAllowance},
 		},
 		"after a stake": {
 			{"stake", now, tenant, record.Entry{Kind: record.TypeStake, Stake: &record.Stake{Amount: 50}}, nil},
@@ -35,9 +35,9 @@ func TestUnspentInvitationCannotBeWithdrawn(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			runSteps(t, invitedTenant(t, record.LevelBilling), append(steps,
-				step{"more than the deposit", later, tenant, withdraw(8, "x", false), account.ErrEntry},
+				step{"more than the deposit", later, tenant, withdraw(8, "x", false), account.ErrAllowance},
 				step{"the deposit", later, tenant, withdraw(7, "x", false), nil},
-				step{"one more", later, tenant, withdraw(1, "y", false), account.ErrEntry})...)
+				step{"one more", later, tenant, withdraw(1, "y", false), account.ErrAllowance})...)
 		})
 	}
 	runSteps(t, invitedTenant(t, record.LevelCommerce), step{"below the level", now, tenant, withdraw(107, "x", false), nil})

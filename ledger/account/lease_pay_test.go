@@ -209,6 +209,12 @@ func TestOrderedCheckChargesOnlyForARightResult(t *testing.T) {
 			t.Errorf("%v: the tenant has %v, want %v", result, got, want)
 		}
 	}
-	c := newSettledJobAt(t, record.LevelCommerce, record.CheckSample, false)
+	c := newSettledJobAt(t, record.LevelBilling, record.CheckSample, true)
+	parts := c.check(record.CheckPassed, order(c, tenant, now))
+	parts.Check.Parts = 8
+	if runSteps(t, c.memState, step{"parts", now, gateway, parts, nil}); c.free(account.Tenant, id(tenant)) != 749 {
+		t.Errorf("after a check of parts, the tenant has %v", c.free(account.Tenant, id(tenant)))
+	}
+	c = newSettledJobAt(t, record.LevelCommerce, record.CheckSample, false)
 	runSteps(t, c.memState, step{"level 5", now, gateway, c.check(record.CheckPassed, order(c, tenant, now)), account.ErrEntry})
 }

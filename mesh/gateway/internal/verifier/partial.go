@@ -25,7 +25,7 @@ type division struct {
 
 func (d division) exists() bool { return len(d.segments) > 0 || d.byModule }
 
-// divide finds the parts of a case's task. A tenant that pays for its checks gets whole ones.
+// divide finds the parts of a case's task. A job with record.CheckAll has paid for whole checks.
 func (v *Service) divide(c *checkCase, m record.Manifest) division {
 	if c.claim.Mode == record.CheckAll || v.env.Level() < record.LevelBilling {
 		return division{}
