@@ -212,10 +212,9 @@ func (tc partsCase) run(t *testing.T) {
 
 	v, _ := tc.check(t, c)
 	share := 100 * float64(gateway.work.Load()) / float64(provider.work.Load())
-	attempt := 100 * float64(time.Minute/partsSlowdown) / float64(*partsTaskTime)
-	t.Logf("an honest task passes on %d parts, for %.1f %% of its work; the attempt at the whole task may take %.1f %%",
-		v.Parts, share, attempt)
-	if v.Result != record.CheckPassed || v.Parts == 0 || share > attempt+8 {
+	t.Logf("an honest task passes on %d parts, for %.1f %% of its work", v.Parts, share)
+	// In a short task, the minute for the attempt at the whole of it is a large share.
+	if v.Result != record.CheckPassed || v.Parts == 0 || share > 5 && *partsTaskTime >= 2*time.Minute {
 		t.Fatalf("the honest task: %+v", v)
 	}
 
