@@ -38,6 +38,8 @@ type Engine struct {
 	guestWork func() uint64
 	counted   uint64 // work already attributed to sequences
 	share     uint64 // weights the engine's work; see protocol.MicroBatch
+
+	claimed []int32 // the output of the sequence that Verify examines, which replaces all guesses
 }
 
 // A progress holds the scheduler's state of a sequence that has KV cache pages.

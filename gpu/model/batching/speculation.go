@@ -16,8 +16,6 @@ type Speculation struct {
 	// DraftCost is the time of a pass of Draft, as a fraction of the main model's. Zero means an estimate from their
 	// sizes.
 	DraftCost float64
-
-	claimed []int32 // the output of the sequence that Verify examines, which replaces all guesses
 }
 
 const (
@@ -40,7 +38,7 @@ func (e *Engine) addDrafts(p *pass, spare int) {
 	for i, seq := range p.sequences {
 		c := &p.chunks[i]
 		limit := min(spare/(len(p.sequences)-i), e.model.Room.Context-len(seq.tokens)-1)
-		claimed := e.Speculation.claimed
+		claimed := e.claimed
 		if claimed = claimed[min(len(claimed), len(seq.tokens)-seq.promptLen):]; len(claimed) > 0 {
 			limit = min(limit, len(claimed))
 		} else {

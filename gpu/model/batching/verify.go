@@ -100,12 +100,12 @@ func walk(
 // pass verifies many of them. The engine must have no other sequences.
 func (e *Engine) Verify(c Completion) (bool, error) {
 	defer e.remove(func(*sequence) bool { return true })
-	e.events, e.Speculation = nil, Speculation{claimed: slices.Clone(c.Start.Written)}
+	e.events, e.Speculation, e.claimed = nil, Speculation{}, slices.Clone(c.Start.Written)
 	for _, ev := range c.Events {
 		if ev.Kind != protocol.Wrote || ev.Token < 0 || int(ev.Token) >= e.model.Vocab {
 			break
 		}
-		e.Speculation.claimed = append(e.Speculation.claimed, ev.Token)
+		e.claimed = append(e.claimed, ev.Token)
 	}
 	e.start(c.Start)
 	for rest := c.Events; ; e.step() {
