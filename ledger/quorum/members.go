@@ -39,6 +39,8 @@ func (m *Member) state() peerState {
 	s := peerState{Name: m.name.String(), Size: m.cfg.Ledger.Head().Size, Now: record.At(m.cfg.Now())}
 	if r := m.running(); r != nil {
 		s.Last, s.Blank = r.LastIndex(), len(members(r).Servers) == 0
+	} else {
+		s.Blank = m.snaps.index() == 0
 	}
 	return s
 }
@@ -69,6 +71,7 @@ func (m *Member) join(ctx context.Context) {
 func (m *Member) joinOnce(ctx context.Context, r *raft.Raft) error {
 	var first raft.Configuration
 	var missing error
+	var entries uint64
 	mesh := m.cfg.current().Value
 	for _, k := range mesh.Keepers {
 		id := k.Key.ID()
@@ -84,6 +87,7 @@ func (m *Member) joinOnce(ctx context.Context, r *raft.Raft) error {
 		if !s.Blank {
 			return m.requestJoin(ctx, id)
 		}
+		entries = max(entries, s.Size)
 		first.Servers = append(first.Servers, raft.Server{ID: n.server(), Address: n.address()})
 	}
 	if missing != nil || mesh.MemberChanges() > 0 { // A membership change proves that a ledger exists elsewhere.
@@ -91,8 +95,8 @@ func (m *Member) joinOnce(ctx context.Context, r *raft.Raft) error {
 	}
 	// All keepers are up and none has a raft log, so the first keeper bootstraps the cluster. Bootstrapping requires
 	// all keepers and not just a majority. Otherwise two keepers that lost their disks could start a new ledger while
-	// the third still has the old one.
-	if first.Servers[0].ID != m.name.server() || m.cfg.Ledger.Head().Size > 0 {
+	// the third still has the old one. If any keeper has entries, it founds the cluster in awaitCluster.
+	if first.Servers[0].ID != m.name.server() || entries > 0 {
 		return nil
 	}
 	return r.BootstrapCluster(first).Error()
@@ -177,7 +181,7 @@ func (m *Member) addNonvoter(r *raft.Raft, n serverName) error {
 	switch {
 	case there && n.is(old):
 		return nil
-	case there && len(voters(members(r))) <= 1:
+	case there && old.Suffrage == raft.Voter && len(voters(members(r))) <= 1:
 		return fmt.Errorf("%w: the only keeper that has the log cannot be replaced", ErrMember)
 	case there:
 		m.cfg.Log.Info("quorum: replacing a keeper that has lost its raft log", "keeper", n.id.Short())

@@ -16,6 +16,7 @@ import (
 	"io"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -134,6 +135,8 @@ type Member struct {
 	heads  quorumHead
 	halted chan struct{} // closed when a fatal error is stored in fatalErr
 
+	forming atomic.Bool // set from the wait in awaitCluster until raft runs, so that peers never miss a founder
+
 	mu       sync.Mutex
 	raft     *raft.Raft // nil unless Run is active
 	term     uint64     // latest term in which this keeper was leader and had applied all batches of earlier terms
@@ -217,12 +220,19 @@ func (m *Member) Close() error {
 // Run participates in the cluster until ctx is cancelled; a leader then transfers leadership before returning. An
 // error means that this keeper cannot continue, for example because its disk has failed.
 func (m *Member) Run(ctx context.Context) error {
+	defer m.forming.Store(false)
+	if start, err := m.awaitCluster(ctx); err != nil {
+		return fmt.Errorf("quorum: %w", err)
+	} else if !start {
+		return nil
+	}
 	trans := newValidatingTransport(m)
 	r, err := raft.NewRaft(m.raftConfig(), m.fsm, cached(m.logs), m.logs, m.snaps, trans)
 	if err != nil {
 		return fmt.Errorf("quorum: %w", errors.Join(err, trans.close()))
 	}
 	m.setRaft(r)
+	m.forming.Store(false)
 	working, done := context.WithCancel(context.WithoutCancel(ctx))
 	defer done()
 	g, working := errgroup.WithContext(working)

@@ -13,10 +13,12 @@ import (
 // them, one server at a time.
 
 // isPeer reports whether a node may open streams to this keeper. A removed keeper may until it has been evicted,
-// because raft's majority can depend on it until then.
+// because raft's majority can depend on it until then. The raft instance is nil if it is not running.
 func (m *Member) isPeer(r *raft.Raft, id record.NodeID) bool {
 	mesh := m.cfg.current().Value
-	if _, ok := mesh.Keeper(id); ok {
+	if _, ok := mesh.Keeper(id); r == nil {
+		return ok && m.forming.Load()
+	} else if ok {
 		return true
 	}
 	_, server := findServer(members(r), id)

@@ -306,7 +306,8 @@ func (l *streamLayer) serve(ctx context.Context, c *conn) {
 func (m *Member) Serve(ctx context.Context, from record.NodeID, s io.ReadWriteCloser) {
 	c := newConn(s, m.name, serverName{id: from})
 	defer c.Close()
-	if r := m.running(); r == nil || !m.isPeer(r, from) {
+	r := m.running()
+	if !m.isPeer(r, from) {
 		return
 	}
 	c.deadline(time.Now().Add(replyTimeout))
@@ -316,8 +317,10 @@ func (m *Member) Serve(ctx context.Context, from record.NodeID, s io.ReadWriteCl
 	}
 	switch kind[0] {
 	case streamRaft:
-		c.deadline(time.Time{})
-		m.layer.serve(ctx, c)
+		if r != nil {
+			c.deadline(time.Time{})
+			m.layer.serve(ctx, c)
+		}
 	case streamState:
 		serveRPC(c, func(emptyRequest) peerState { return m.state() })
 	case streamSign:
