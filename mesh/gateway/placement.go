@@ -5,6 +5,7 @@ import (
 	"idlemesh/mesh/gateway/internal/fleet"
 	"idlemesh/mesh/market"
 	"idlemesh/mesh/wire"
+	"slices"
 )
 
 // placementState tracks the search for nodes for a job's waiting tasks.
@@ -21,6 +22,7 @@ type placementState struct {
 func (g *Gateway) waitingLocked(j *job, now record.Millis) (tasks []market.Task) {
 	var past market.RunHistory
 	var warm map[record.NodeID]uint64
+	var cooling []record.NodeID
 	for w := range j.plan.Todo(now) {
 		if len(tasks) == maxQueuedTasks {
 			break
@@ -30,10 +32,12 @@ func (g *Gateway) waitingLocked(j *job, now record.Millis) (tasks []market.Task)
 		}
 		if len(tasks) == 0 {
 			past, warm = g.fleet.Forecast(j.signed.By(), j.body)
+			cooling = g.fleet.CoolingDown(now)
 		}
 		t := market.Task{
 			Job: j.ref, Terms: j.signed.Value, Tenant: j.signed.By(), Shard: w.Shard, Attempt: w.Attempt,
-			Since: w.Since, Avoid: w.Avoid, Warm: warm, Nearby: j.body.Nearby, Tiered: g.fleet.Tiered(),
+			Since: w.Since, Avoid: slices.Concat(w.Avoid, cooling), Warm: warm, Nearby: j.body.Nearby,
+			Tiered: g.fleet.Tiered(),
 		}
 		if s := j.tasks[w.Shard].snapshot; s != nil {
 			t.Requires = s.requires

@@ -48,6 +48,7 @@ type Book struct {
 	owned       map[record.NodeID][]record.NodeID // nodes by owner
 	holds       map[taskKey]hold
 	leases      map[record.Ref]lease
+	streaks     map[record.NodeID]lossStreak
 	index       index
 }
 
@@ -91,7 +92,8 @@ type lease struct {
 func NewBook(p record.Params, gracePeriod record.Millis) *Book {
 	return &Book{params: p, reference: p, gracePeriod: gracePeriod, nodes: map[record.NodeID]*node{},
 		jobs: map[record.Ref]*queue{}, lastServed: map[record.NodeID]uint64{},
-		owned: map[record.NodeID][]record.NodeID{}, holds: map[taskKey]hold{}, leases: map[record.Ref]lease{}}
+		owned: map[record.NodeID][]record.NodeID{}, holds: map[taskKey]hold{}, leases: map[record.Ref]lease{},
+		streaks: map[record.NodeID]lossStreak{}}
 }
 
 // Suspend stops assigning tasks to the node until the given time.
@@ -266,6 +268,7 @@ func (b *Book) end(at record.Millis, ref record.Ref, e record.Entry) {
 	delete(b.leases, ref)
 	b.occupy(l.node, l.devices, -1)
 	b.backOff(l.node, l.devices, 0)
+	b.trackLosses(at, l.node, e)
 	if e.Settle != nil && e.Settle.Receipt.Value.End.Paid() {
 		b.FreedOn(l.node, l.devices)
 	}

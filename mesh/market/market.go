@@ -39,8 +39,8 @@ type Task struct {
 	Attempt uint32
 	Since   record.Millis // when the task began to wait
 	Work    record.Work   // estimated work; zero means DefaultWork
-	// Avoid lists the nodes on which earlier attempts of this task were lost. Such a node is chosen only if no other
-	// node is eligible.
+	// Avoid lists the nodes on which earlier attempts of this task were lost, and those of Book.CoolingDown. Such a node is
+	// chosen only if no other node is eligible.
 	Avoid []record.NodeID
 	Past  RunHistory // earlier runs of the same module
 	// Requires holds the provider features that this attempt needs in addition to those of Terms.

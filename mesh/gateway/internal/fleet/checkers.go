@@ -34,6 +34,13 @@ func (f *Service) Suspend(provider record.NodeID, until record.Millis) {
 	f.withBook(func(b *market.Book) { b.Suspend(provider, until) })
 }
 
+// CoolingDown returns the providers that keep losing leases.
+func (f *Service) CoolingDown(now record.Millis) []record.NodeID {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.book.CoolingDown(now)
+}
+
 // Reinstate ends a provider's suspension.
 func (f *Service) Reinstate(provider record.NodeID) {
 	f.withBook(func(b *market.Book) { b.Reinstate(provider) })
