@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"os"
+	"sync/atomic"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/urfave/cli/v2"
@@ -32,8 +33,10 @@ func Start(c *cli.Context, home string, cfg *node.Config) (stop func(), err erro
 	}
 	metrics, log := prometheus.NewRegistry(), cfg.Log
 	cfg.Network.Metrics, cfg.Ledger.Metrics, cfg.Workers.Metrics = metrics, metrics, metrics
+	var opened atomic.Pointer[node.Node]
+	cfg.Opened = opened.Store
 	s, err := httpflags.Open(c, web.Config{
-		Metrics: metrics, Log: log, Ready: func(context.Context) error { return ready(home) },
+		Metrics: metrics, Log: log, Ready: func(context.Context) error { return ready(home, opened.Load()) },
 	})
 	if err != nil {
 		return nil, err
@@ -59,11 +62,11 @@ func Start(c *cli.Context, home string, cfg *node.Config) (stop func(), err erro
 	return func() { cancel(); <-done }, nil
 }
 
-// ready returns an error until this process has announced its node's address.
-func ready(home string) error {
-	if _, base, err := localnode.OwnMesh(home); err == nil {
+// ready returns an error until this process has announced its node's address, and then while the node cannot work.
+func ready(home string, n *node.Node) error {
+	if _, base, err := localnode.OwnMesh(home); err == nil && n != nil {
 		if h, found := localnode.FindHolder(base); found && h.PID == os.Getpid() {
-			return nil
+			return n.Health()
 		}
 	}
 	return errors.New("the node is not ready yet")

@@ -35,6 +35,9 @@ func (m statusMetrics) Collect(to chan<- prometheus.Metric) {
 	if m.n.keeper != nil {
 		gauge("keeper_entries", "Entries in this keeper's log.", float64(s.Entries),
 			prometheus.Labels{"mesh": s.Mesh.String()[:12]})
+		known, leads := m.n.leadership()
+		gauge("keeper_has_leader", "1 if this keeper knows a leader, which needs a quorum.", oneIf(known), nil)
+		gauge("keeper_is_leader", "1 if this keeper is the leader.", oneIf(leads), nil)
 	}
 	if o := s.Offer; o != nil {
 		gauge("provider_slots", "Tasks that can run at once.", float64(o.Slots), nil)
@@ -42,12 +45,15 @@ func (m statusMetrics) Collect(to chan<- prometheus.Metric) {
 		gauge("provider_ask_credits", "Minimum price of one hour of the device.",
 			float64(o.Ask)/float64(record.Credit), nil)
 		for state := policy.Free; state <= policy.Reclaimed; state++ {
-			is := 0.0
-			if state.String() == o.State {
-				is = 1
-			}
 			gauge("provider_state", "1 for the state that the device is in.",
-				is, prometheus.Labels{"state": state.String()})
+				oneIf(state.String() == o.State), prometheus.Labels{"state": state.String()})
 		}
 	}
+}
+
+func oneIf(b bool) float64 {
+	if b {
+		return 1
+	}
+	return 0
 }

@@ -90,6 +90,8 @@ type Config struct {
 	// Bundled returns a module of this release by name. A gateway lets only those modules reject parts of a result. Nil
 	// means that it has none.
 	Bundled func(ctx context.Context, name string) ([]byte, error)
+	// Opened, unless it is nil, receives the node before Open returns it.
+	Opened func(*Node)
 	// Version is the version string that the Status RPC reports.
 	Version string
 	// Now returns the current time. Nil means time.Now.
@@ -153,6 +155,9 @@ func Open(key identity.Key, m record.Signed[record.Mesh], c Config) (*Node, erro
 	wire.Handle(&n.mux, wire.MeshFile, n.baseMeshFile)
 	wire.Handle(&n.mux, wire.MeshFile2, n.meshFile)
 	wire.Handle(&n.mux, wire.Members, n.memberChain)
+	if c.Opened != nil {
+		c.Opened(n)
+	}
 	return n, nil
 }
 

@@ -16,6 +16,11 @@ groups:
         for: 5m
         labels: {severity: critical}
         annotations: {summary: "{{ $labels.instance }} is minutes behind the ledger; see meshctl mesh keeper list"}
+      - alert: IdlemeshNoLeader
+        expr: idlemesh_keeper_has_leader == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations: {summary: "{{ $labels.instance }} knows no leader; see meshctl mesh keeper list"}
       - alert: IdlemeshSlowCommits
         expr: histogram_quantile(0.95, rate(idlemesh_ledger_commit_seconds_bucket[5m])) > 0.25
         for: 10m

@@ -8,7 +8,14 @@ tests:
       - {series: 'idlemesh_keeper_entries{instance="c",mesh="other"}', values: 1+0x20}
       - {series: 'idlemesh_mesh_connections{instance="a"}', values: 1+0x20}
       - {series: 'idlemesh_mesh_connections{instance="gone"}', values: 1 1 stale}
+      - {series: 'idlemesh_keeper_has_leader{instance="a"}', values: 1+0x13 0 1+0x6}
+      - {series: 'idlemesh_keeper_has_leader{instance="stuck"}', values: 1+0x10 0+0x10}
     alert_rule_test:
+      - eval_time: 15m
+        alertname: IdlemeshNoLeader
+        exp_alerts:
+          - exp_labels: {instance: stuck, severity: critical}
+            exp_annotations: {summary: stuck knows no leader; see meshctl mesh keeper list}
       - eval_time: 15m
         alertname: IdlemeshKeeperBehind
         exp_alerts:
