@@ -16,6 +16,7 @@ import (
 	"idlemesh/cli/localnode"
 	"idlemesh/cli/term"
 	"idlemesh/ledger"
+	"idlemesh/ledger/quorum"
 	"idlemesh/ledger/record"
 	"idlemesh/ledger/tree"
 	"idlemesh/mesh/client"
@@ -44,6 +45,7 @@ func (t Commands) backupCommands() []*cli.Command {
 				"meshctl ledger restore /mnt/backup/ledger-1 --replace",
 			Action: term.WithOperands(1, 1, t.ledgerRestore),
 		},
+		t.recoverCommand(),
 	}
 }
 
@@ -118,40 +120,32 @@ func backup(ctx context.Context, at, base string, m localnode.SignedMesh, dir st
 }
 
 func (t Commands) ledgerRestore(c *cli.Context, args []string) error {
-	at, err := localnode.Home(c)
-	if err != nil {
-		return err
-	}
-	m, base, err := localnode.OwnMesh(at)
-	if err != nil {
-		return err
-	}
-	s, err := localnode.TakeNodeLock(base)
-	if errors.Is(err, localnode.ErrTaken) {
-		return &term.Refusal{
-			Status: 1, Text: fmt.Sprintf("ledger restore: the node is running (process %d)", localnode.LockPID(base)),
-			Next: "stop it first",
-		}
-	}
-	if err != nil {
-		return err
-	}
-	defer s.Release()
-	head, err := verifyBackup(c.Context, t, args[0], m)
+	return withStoppedNode(c, "ledger restore", func(_, base string, m localnode.SignedMesh) error {
+		return t.restore(c, args[0], base, m)
+	})
+}
+
+func (t Commands) restore(c *cli.Context, from, base string, m localnode.SignedMesh) error {
+	head, err := verifyBackup(c.Context, t, from, m)
 	if err != nil {
 		return err
 	}
 	to := filepath.Join(base, "ledger")
-	if _, err := os.Stat(to); err == nil {
-		if !c.Bool("replace") {
-			return term.Usage("meshctl ledger restore "+args[0]+" --replace",
-				"ledger restore: %s already exists %s; the backup has %d entries", to, sizeOf(to, m), head.Size)
-		}
+	_, errAbsent := os.Stat(to)
+	if errAbsent == nil && !c.Bool("replace") {
+		return term.Usage("meshctl ledger restore "+from+" --replace",
+			"ledger restore: %s already exists %s; the backup has %d entries", to, sizeOf(to, m), head.Size)
+	}
+	// The raft log belongs to the old ledger, and would skip the batches between the backup and its own snapshot.
+	if err := quorum.Retire(nil, filepath.Join(base, "quorum"), time.Now()); err != nil {
+		return fmt.Errorf("ledger restore: %w", err)
+	}
+	if errAbsent == nil {
 		if err := os.Rename(to, to+time.Now().UTC().Format(".20060102T150405.000Z")); err != nil {
 			return fmt.Errorf("ledger restore: %w", err)
 		}
 	}
-	if err := copyLedger(args[0], to); err != nil {
+	if err := copyLedger(from, to); err != nil {
 		return fmt.Errorf("ledger restore: %w", err)
 	}
 	return term.Show(t.Terminal, c, backupView{to, headView{head.Size, head.Root}}, backupColumns)
