@@ -17,7 +17,7 @@ func served(e *Engine, n uint64) Exchanges {
 	for id := uint64(0); id < n || len(e.sequences) > 0; id++ {
 		call := protocol.Call{Number: id + 1, Steps: 3}
 		if id < n {
-			r := protocol.Request{Tokens: []int32{7, 300, 41, int32(260 + id)}, MaxTokens: 20}
+			r := protocol.Request{Tokens: []int32{7, 300, 41, int32(260 + id%200)}, MaxTokens: 20}
 			r.Sampling = protocol.Sampling{Seed: id, Temperature: float32(id%2) * 0.8, TopP: 1}
 			call.Start = []protocol.Start{{ID: id, Request: protocol.Encode(r)}}
 		}
