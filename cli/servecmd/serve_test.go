@@ -148,7 +148,8 @@ func (m *mesh) restart() {
 		m.Fatalf("got model statistics %+v, want one figure of 4000 tokens", s)
 	}
 	share := charged / (s.Figures[0].PerMillion * 4000 / 1e6)
-	if m.Logf("keys were charged %.3f of the receipt", share); share < 0.9 || share > 1 {
+	// The work that belongs to no request is 5 to 10 % of so short a lease, and varies between runs.
+	if m.Logf("keys were charged %.3f of the receipt", share); share < 0.85 || share > 1 {
 		m.Error("want keys to be charged for everything except loading the model")
 	}
 	m.run(gateway, "ledger", "verify")
