@@ -39,7 +39,7 @@ func (g *Gateway) checkJob(
 		}
 		if b.Free < price {
 			return &wire.Error{Code: wire.Funds, Next: "meshctl account show",
-				Text: fmt.Sprintf("check: it costs %v credits if the results are right, and you have %v", price, b.Free)}
+				Text: fmt.Sprintf("check: checking the job costs up to %v credits, and you have %v", price, b.Free)}
 		}
 	}
 	return g.verifier.Order(ctx, q.Order, tasks, send)

@@ -228,7 +228,8 @@ func (p *Provider) manifest(r *run, l *lease, res sandbox.Result) ([]byte, error
 	m := record.Manifest{Stdout: r.outputs["stdout"], Stderr: r.outputs["stderr"],
 		Log: r.outputs["log"], Error: res.Error,
 		Transcript: r.outputs[sandbox.Transcript], Unsaved: r.unsaved, Trace: r.commitment(res.Trace)}
-	if res.Trace != nil && res.Trace.Stepped { // Any other module's snapshots are checkpoints, which nobody can verify.
+	// A module without a step function saves its own state with guest.Checkpoint, which a checker cannot verify.
+	if res.Trace != nil && res.Trace.Stepped {
 		m.Snapshots = r.listed
 	}
 	for name, b := range r.outputs {
