@@ -164,9 +164,9 @@ func (p *plan) accept(o verifiedEntry, eff account.Effects) (Outcome, error) {
 		return Outcome{}, err
 	}
 	deriveTree(p, at, &p.compactRange)
-	p.head.Size, p.prior = p.head.Size+1, p.now
+	p.head.Size, p.now, p.prior = p.head.Size+1, at.timeAfter(), at.timeAfter()
 	p.raws = append(p.raws, o.entry.Raw())
-	return Outcome{Index: at.index, Time: p.now}, nil
+	return Outcome{Index: at.index, Time: at.time}, nil
 }
 
 // commit makes a plan durable and then publishes its tree head. It writes the head file while Pebble syncs its WAL;
@@ -179,7 +179,7 @@ func (l *Ledger) commit(p *plan) error {
 	}
 	err := l.headFile.write(savedHead{
 		Mesh: l.mesh.Ref(), Before: before.Size, Prior: before.Root,
-		Size: p.head.Size, Root: p.head.Root, Time: p.now, Batch: p.raws, Mark: p.raftIndex,
+		Size: p.head.Size, Root: p.head.Root, Time: p.stamped, Batch: p.raws, Mark: p.raftIndex,
 	})
 	if err := cmp.Or(p.batch.SyncWait(), err); err != nil {
 		return l.guard.fail(writeError(err))

@@ -62,12 +62,9 @@ func (v view) computeHash(level int, of int64) (tlog.Hash, error) {
 	var e tree.CompactRange
 	for i := range uint64(1) << level {
 		at := uint64(of)<<level + i
-		leaf, err := v.get(key(keyEntry, u64(at)))
+		leaf, err := v.rawLeaf(at)
 		if err != nil {
 			return tlog.Hash{}, err
-		}
-		if leaf == nil {
-			return tlog.Hash{}, fmt.Errorf("%w: entry %d is missing", ErrCorrupt, at)
 		}
 		e.Add(i, leaf)
 	}

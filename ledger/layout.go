@@ -11,11 +11,11 @@ import (
 )
 
 // Key prefixes of the store. Numbers are big-endian so that keys sort numerically. The entries under e/ are the
-// source of truth; everything else is derived from them, and Verify recomputes it. Entries are never pruned, because
-// the rules could not be replayed without them.
+// source of truth; everything else is derived from them, and Verify recomputes it. Entries can be moved to an archive
+// but never pruned, because the rules could not be replayed without them.
 const (
 	keyEntry  = "e/" // maps an entry's index to its encoded record.Leaf
-	keyMinute = "d/" // maps a minute of ledger time to the index of its first entry
+	keyMinute = "d/" // maps a minute of ledger time to the index of its first entry; see time_index.go
 
 	// Hash-prefix indexes; see prefix_index.go.
 	keyRef  = "h/" // finds entries by a prefix of their hash (Ref)
@@ -42,6 +42,8 @@ const (
 	metaFormat = "m/format" // stores the layout version and the mesh ID
 	metaHead   = "m/head"   // stores the log's size, root hash and ledger time
 	metaMark   = "m/mark"   // raft index of the last batch; see ApplyAt
+	// metaArchive stores how many entries have been moved to an archive, and its directory. Copies of the store lack it.
+	metaArchive = "m/archive"
 )
 
 // format is the version number of this key layout. In every version, entries must stay under "e/" and the tree head
@@ -82,19 +84,18 @@ func depositKey(external string) []byte {
 	return key(stateDeposit, h[:])
 }
 
-func minute(t record.Millis) uint64 { return uint64(t) / 60_000 }
-
 // A positionedEntry is an entry with its log index and ledger time.
 type positionedEntry struct {
 	index uint64
 	time  record.Millis
-	prior record.Millis // ledger time of the previous entry
+	prior record.Millis // ledger time before the entry
 	entry *record.Signed[record.Entry]
 	leaf  []byte // encoded record.Leaf
 }
 
 // A writer receives the keys and values derived from entries.
 type writer interface {
+	account.State
 	// set stores v under the key k. For a key of a hash-prefix index, v is an entry index and is appended to the
 	// existing value.
 	set(k, v []byte)
@@ -115,8 +116,8 @@ func derive(to writer, p positionedEntry, f account.Effects) error {
 	to.set(refPrefixKey(ref), at)
 	to.set(idemPrefixKey(by, e.Idem), at)
 	to.state(keyIn(b, stateSeq, by[:], e.Stream[:]), u64(e.Seq+1))
-	if p.index == 0 || minute(p.time) > minute(p.prior) {
-		to.set(key(keyMinute, u64(minute(p.time))), at)
+	if err := deriveTimeIndex(to, p); err != nil {
+		return err
 	}
 	offset := byte(p.index % bucketSize)
 	to.list(keyIn(b, keyKind, []byte{byte(e.Kind >> 8), byte(e.Kind)}), p, offset)

@@ -30,7 +30,7 @@ import (
 type Config struct {
 	// FS is the file system. Nil means the operating system's.
 	FS vfs.FS
-	// Now is the clock for ledger time, which never decreases even if the clock does. Nil means time.Now.
+	// Now is the clock for ledger time, which decreases only through a record.Rewind. Nil means time.Now.
 	Now func() time.Time
 	// Log receives events. Nil means slog.Default().
 	Log *slog.Logger
@@ -109,6 +109,7 @@ type Ledger struct {
 	headFile *headFile // nil if read-only
 	guard    *diskGuard
 	metrics  metrics
+	archive  *archive
 
 	members atomic.Pointer[record.Signed[record.Mesh]] // the last result of Mesh
 	signed  tree.Head                                  // quorum-signed head saved with a read-only copy
@@ -163,7 +164,8 @@ func (l *Ledger) UnsignedHead() tree.Head {
 	return l.head
 }
 
-// Time returns the ledger time of the last entry.
+// Time returns the earliest ledger time that the next entry can have. That is the time of the last entry, unless it is
+// a record.Rewind.
 func (l *Ledger) Time() record.Millis {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
@@ -173,8 +175,15 @@ func (l *Ledger) Time() record.Millis {
 // view returns a reader for the store. The reader may see a commit that is still in progress and not yet included in
 // the tree head.
 func (l *Ledger) view() view {
-	return view{mesh: l.mesh.Value, get: func(k []byte) ([]byte, error) { return getFrom(l.db, k) }}
+	return l.viewOf(l.db)
 }
+
+func (l *Ledger) viewOf(r pebble.Reader) view {
+	return view{mesh: l.mesh.Value, archive: l.archive, get: func(k []byte) ([]byte, error) { return getFrom(r, k) }}
+}
+
+// Err returns why the ledger cannot store entries now, or nil. A full disk gives ErrFull.
+func (l *Ledger) Err() error { return l.guard.writable() }
 
 // acquire takes a reference to the store and returns a function that releases it. Close waits until all references
 // are released.

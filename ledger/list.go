@@ -61,10 +61,7 @@ type indexIter struct {
 
 // newIndexIter returns an iterator over the indexes in [lo, hi) under prefix k, descending if reverse is set.
 func newIndexIter(r pebble.Reader, k []byte, lo, hi uint64, reverse bool) (*indexIter, error) {
-	from, to := u64(lo), u64(hi)
-	if itemSize(k) > 0 {
-		from, to = u64(lo/bucketSize), u64((hi+bucketSize-1)/bucketSize)
-	}
+	from, to := u64(lo/bucketSize), u64((hi+bucketSize-1)/bucketSize)
 	it, err := r.NewIter(&pebble.IterOptions{LowerBound: key("", k, from), UpperBound: key("", k, to)})
 	return &indexIter{it: it, prefix: len(k), lo: lo, hi: hi, reverse: reverse}, err
 }
@@ -102,10 +99,6 @@ func (w *indexIter) read() error {
 	k := w.it.Key()
 	n := binary.BigEndian.Uint64(k[w.prefix:])
 	w.pending = w.pending[:0]
-	if itemSize(k) == 0 {
-		w.pending = append(w.pending, n)
-		return nil
-	}
 	all, err := items(k, w.it.Value())
 	for i := range all {
 		x := all[i]

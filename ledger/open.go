@@ -45,7 +45,7 @@ func open(dir string, m record.Signed[record.Mesh], key crypto.Signer, c Config)
 	}
 	l := &Ledger{
 		cfg: c, dir: dir, mesh: m, key: key, metrics: count, guard: newDiskGuard(c.FS, dir, c.MinFree, c.Log),
-		writeLock: make(chan struct{}, 1), grown: make(chan struct{}),
+		writeLock: make(chan struct{}, 1), grown: make(chan struct{}), archive: &archive{fs: c.FS},
 	}
 	l.mesh.Value = m.Value.File()
 	l.members.Store(&m)

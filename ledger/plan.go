@@ -22,6 +22,7 @@ type plan struct {
 	uncommitted  map[string][]byte // entries and idempotency keys written by this batch, which it may read back
 	head         tree.Head
 	compactRange tree.CompactRange
+	stamped      record.Millis // ledger time of the batch's first entry
 	now          record.Millis
 	prior        record.Millis // ledger time of the previous entry
 	raftIndex    uint64
@@ -40,7 +41,8 @@ func (l *Ledger) plan(batch iter.Seq[verifiedEntry], at stamp) (p *plan, outs []
 	defer func() { err = cmp.Or(err, it.Close()) }()
 	p = &plan{
 		batch: l.db.NewBatch(), lists: map[string][]byte{}, uncommitted: map[string][]byte{},
-		now: at.time, prior: l.Time(), raftIndex: at.raftIndex, head: tree.Head{Size: l.UnsignedHead().Size},
+		stamped: at.time, now: at.time, prior: l.Time(), raftIndex: at.raftIndex,
+		head: tree.Head{Size: l.UnsignedHead().Size},
 	}
 	get := func(k []byte) ([]byte, error) {
 		v, err := seek(it, k)
@@ -56,7 +58,7 @@ func (l *Ledger) plan(batch iter.Seq[verifiedEntry], at stamp) (p *plan, outs []
 		v, err := get(k)
 		return state{stored: v}, err
 	}}
-	p.view = view{mesh: l.mesh.Value, get: func(k []byte) ([]byte, error) {
+	p.view = view{mesh: l.mesh.Value, archive: l.archive, get: func(k []byte) ([]byte, error) {
 		if k[0] == 's' {
 			h, err := p.read(k)
 			if err != nil {

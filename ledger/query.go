@@ -3,10 +3,10 @@ package ledger
 import (
 	"cmp"
 	"context"
-	"encoding/binary"
 	"fmt"
 	"iter"
 	"math"
+	"slices"
 
 	"github.com/cockroachdb/pebble/v2"
 	"golang.org/x/mod/sumdb/tlog"
@@ -63,9 +63,7 @@ func (l *Ledger) Query(ctx context.Context, q Query) iter.Seq2[Row, error] {
 		if q.Size > 0 {
 			size = min(size, q.Size)
 		}
-		s := search{
-			q: q, r: snap, size: size, view: view{get: func(k []byte) ([]byte, error) { return getFrom(snap, k) }},
-		}
+		s := search{q: q, r: snap, size: size, view: l.viewOf(snap)}
 		stopped := false // Once the caller stops iterating, yield must not be called again.
 		err = s.run(ctx, func(row Row, err error) bool {
 			stopped = !yield(row, err)
@@ -152,7 +150,7 @@ func (l *Ledger) ProveUnder(head tree.Head, index uint64) (p tree.Proof, err err
 		return p, fmt.Errorf("%w: index %d is out of range for a log of %d entries", ErrNotFound, index, head.Size)
 	}
 	v := l.view()
-	leaf, err := v.get(key(keyEntry, u64(index)))
+	leaf, err := v.rawLeaf(index)
 	if err != nil {
 		return p, l.guard.checkRead(err)
 	}
@@ -191,95 +189,88 @@ func (q Query) filters() (out [][]byte) {
 	add(q.Author != record.NodeID{}, keyNode, q.Author[:])
 	add(q.Account != record.NodeID{}, keyNode, q.Account[:])
 	add(q.Kind != 0, keyKind, []byte{byte(q.Kind >> 8), byte(q.Kind)})
-	return append(out, []byte(keyEntry))
+	return out
 }
 
 func (s *search) run(ctx context.Context, yield func(Row, error) bool) error {
-	lo, hi, err := s.bounds()
-	if err != nil || lo >= hi {
-		return err
+	ranges, err := s.ranges()
+	if s.q.Reverse {
+		slices.Reverse(ranges)
 	}
-	all := s.q.filters()
-	w, err := newIndexIter(s.r, all[0], lo, hi, s.q.Reverse)
-	if err != nil {
-		return err
+	left := cmp.Or(s.q.Limit, math.MaxInt)
+	for i := 0; i < len(ranges) && left > 0 && err == nil; i++ {
+		err = s.scan(ctx, ranges[i], func(row Row) bool {
+			if left--; !yield(row, nil) {
+				left = 0
+			}
+			return left > 0
+		})
 	}
-	for left := cmp.Or(s.q.Limit, math.MaxInt); left > 0 && ctx.Err() == nil; {
-		index, ok, err := w.next()
-		if err != nil || !ok {
-			return cmp.Or(err, w.close())
-		}
-		row, matches, err := s.row(index, all[1:])
-		if err != nil {
-			return cmp.Or(err, w.close())
-		}
-		if !matches {
-			continue
-		}
-		if left--; !yield(row, nil) {
-			return w.close()
-		}
-	}
-	return cmp.Or(w.close(), context.Cause(ctx))
+	return err
 }
 
-// bounds converts the query's time range, hash and From to the index range [lo, hi).
-func (s *search) bounds() (lo, hi uint64, err error) {
-	hi = s.size
+// scan passes the matching rows of a range to more until it returns false.
+func (s *search) scan(ctx context.Context, r indexRange, more func(Row) bool) (err error) {
+	if r.lo >= r.hi {
+		return nil
+	}
+	all, next := s.q.filters(), r.counter(s.q.Reverse)
+	if len(all) > 0 {
+		w, opening := newIndexIter(s.r, all[0], r.lo, r.hi, s.q.Reverse)
+		if opening != nil {
+			return opening
+		}
+		defer func() { err = cmp.Or(err, w.close()) }()
+		all, next = all[1:], w.next
+	}
+	for ctx.Err() == nil {
+		index, ok, err := next()
+		if err != nil || !ok {
+			return err
+		}
+		if row, matches, err := s.row(index, all); err != nil || matches && !more(row) {
+			return err
+		}
+	}
+	return context.Cause(ctx)
+}
+
+// counter returns a function like indexIter.next that returns every index of the range.
+func (r indexRange) counter(reverse bool) func() (uint64, bool, error) {
+	return func() (uint64, bool, error) {
+		switch {
+		case r.lo >= r.hi:
+			return 0, false, nil
+		case reverse:
+			r.hi--
+			return r.hi, true, nil
+		}
+		r.lo++
+		return r.lo - 1, true, nil
+	}
+}
+
+// ranges converts the query's time range, hash and From to index ranges. The method row checks the exact time.
+func (s *search) ranges() ([]indexRange, error) {
+	r := indexRange{hi: s.size}
 	if s.q.Reverse && s.q.From > 0 {
-		hi = min(hi, s.q.From+1)
+		r.hi = min(r.hi, s.q.From+1)
 	} else {
-		lo = s.q.From
-	}
-	if s.q.Since > 0 {
-		at, err := s.firstIn(s.q.Since)
-		if err != nil {
-			return 0, 0, err
-		}
-		lo = max(lo, at)
-	}
-	if s.q.Until > 0 {
-		at, err := s.firstIn(s.q.Until + 59_999) // Round up to a whole minute; search.row checks the exact time.
-		if err != nil {
-			return 0, 0, err
-		}
-		hi = min(hi, at)
+		r.lo = s.q.From
 	}
 	if s.q.Hash != (record.Ref{}) {
 		at, there, err := s.find(s.q.Hash)
 		if err != nil || !there {
-			return 0, 0, err
+			return nil, err
 		}
-		lo, hi = max(lo, at), min(hi, at+1)
+		r = indexRange{max(r.lo, at), min(r.hi, at+1)}
 	}
-	return lo, hi, nil
-}
-
-// firstIn rounds t down to a whole minute and returns the index of the first entry at or after that time.
-func (s *search) firstIn(t record.Millis) (uint64, error) {
-	it, err := s.r.NewIter(&pebble.IterOptions{
-		LowerBound: key(keyMinute, u64(uint64(t)/60_000)), UpperBound: prefixEnd(keyMinute),
-	})
-	if err != nil {
-		return 0, err
-	}
-	at := s.size
-	if it.First() {
-		if v := it.Value(); len(v) == 8 {
-			at = binary.BigEndian.Uint64(v)
-		} else {
-			err = corrupt("minute", v)
-		}
-	}
-	return at, cmp.Or(err, it.Error(), it.Close())
+	return timeRanges(s.r, r, s.q.Since, s.q.Until)
 }
 
 // row reads the entry at index and reports whether it matches the remaining filters.
 func (s *search) row(index uint64, others [][]byte) (row Row, matches bool, err error) {
 	for _, k := range others {
-		if itemSize(k) == 0 {
-			continue // This filter selects the whole log, so every entry matches it.
-		}
 		if there, err := s.item(k, index); err != nil || there == nil {
 			return row, false, err
 		}

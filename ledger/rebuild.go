@@ -25,7 +25,8 @@ func (l *Ledger) Rebuild(ctx context.Context, dir string, progress func(done, to
 	defer release()
 	snap := l.db.NewSnapshot()
 	defer snap.Close()
-	to := &Ledger{cfg: l.cfg, dir: dir, mesh: l.mesh, guard: newDiskGuard(l.cfg.FS, dir, l.cfg.MinFree, l.cfg.Log)}
+	to := &Ledger{cfg: l.cfg, dir: dir, mesh: l.mesh, archive: l.archive,
+		guard: newDiskGuard(l.cfg.FS, dir, l.cfg.MinFree, l.cfg.Log)}
 	rep, err := to.rebuild(ctx, snap, progress)
 	if err != nil {
 		return rep, fmt.Errorf("rebuild in %s: %w", dir, l.guard.checkRead(err))
@@ -47,7 +48,11 @@ func (l *Ledger) rebuild(
 	if rep, err = l.rewrite(ctx, from, progress); err != nil {
 		return rep, err
 	}
-	if rep.Keys, err = sameStore(from, l.db); err != nil {
+	archived, err := l.viewOf(from).archived()
+	if err != nil {
+		return rep, err
+	}
+	if rep.Keys, err = sameStore(from, l.db, archived.size); err != nil {
 		return rep, err
 	}
 	s, err := l.readStoreInfo(savedHead{})
@@ -62,7 +67,7 @@ func (l *Ledger) rewrite(
 	ctx context.Context, from pebble.Reader, progress func(done, total uint64),
 ) (rep Report, err error) {
 	r := rebuilder{to: l.db, batch: l.db.NewBatch()}
-	a := newAudit(from, l.mesh.Value)
+	a := l.newAudit(from)
 	a.write = r.put
 	if rep, err = a.replay(ctx, progress); err != nil {
 		return rep, err
@@ -114,8 +119,8 @@ func (r *rebuilder) finish(a *audit, from pebble.Reader) error {
 	return errors.Join(r.batch.Commit(pebble.Sync), r.to.Flush())
 }
 
-// sameStore compares two stores key by key.
-func sameStore(a, b pebble.Reader) (keys uint64, err error) {
+// sameStore compares two stores key by key, except for the entries that the first has archived.
+func sameStore(a, b pebble.Reader, archived uint64) (keys uint64, err error) {
 	x, err := a.NewIter(nil)
 	if err != nil {
 		return 0, err
@@ -127,6 +132,12 @@ func sameStore(a, b pebble.Reader) (keys uint64, err error) {
 	}
 	defer func() { err = cmp.Or(err, y.Close()) }()
 	for more, also := x.First(), y.First(); more || also; more, also = x.Next(), y.Next() {
+		if more && string(x.Key()) == metaArchive {
+			more = x.Next()
+		}
+		if also && archived > 0 && bytes.Equal(y.Key(), key(keyEntry, u64(0))) {
+			also = y.SeekGE(key(keyEntry, u64(archived)))
+		}
 		switch {
 		case !also || more && bytes.Compare(x.Key(), y.Key()) < 0:
 			return keys, fmt.Errorf("%w: the stored %s does not correspond to any ledger entry",

@@ -16,7 +16,8 @@ import (
 const replaceDir = "store.new"
 
 // Checkpoint writes a copy of the store to dir, which must be on the same file system and must not exist. It returns
-// a lower bound for the copy's raft index. The copy hard-links the store's tables, so it is very cheap.
+// a lower bound for the copy's raft index. The copy hard-links the store's tables, so it is very cheap,
+// except that archived entries are written back into it.
 func (l *Ledger) Checkpoint(dir string) (mark uint64, err error) {
 	release, err := l.acquire()
 	if err != nil {
@@ -25,6 +26,9 @@ func (l *Ledger) Checkpoint(dir string) (mark uint64, err error) {
 	defer release()
 	mark = l.storedRaftIndex()
 	err = l.guard.run(l.guard.whenFull(), func() error { return l.db.Checkpoint(dir, pebble.WithFlushedWAL()) })
+	if err == nil {
+		err = l.unarchive(dir)
+	}
 	if err != nil {
 		return 0, fmt.Errorf("checkpoint: %w", err)
 	}
@@ -110,7 +114,7 @@ func (l *Ledger) compareCopy(c *Ledger, trusted tree.Head) error {
 	if record.Ref(root) != trusted.Root {
 		return fmt.Errorf("%w: the copy does not match its tree head", ErrCorrupt)
 	}
-	_, err = auditStore(context.Background(), c.db, c.mesh.Value, nil)
+	_, err = c.auditStore(context.Background(), c.db, nil)
 	return err
 }
 

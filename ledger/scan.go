@@ -1,11 +1,7 @@
 package ledger
 
 import (
-	"cmp"
 	"context"
-	"fmt"
-
-	"github.com/cockroachdb/pebble/v2"
 
 	"idlemesh/ledger/record"
 )
@@ -21,24 +17,19 @@ func (l *Ledger) Scan(ctx context.Context, size uint64, f func(index uint64, lea
 	if all := l.UnsignedHead().Size; size == 0 || size > all {
 		size = all
 	}
-	it, err := l.db.NewIter(&pebble.IterOptions{LowerBound: []byte(keyEntry), UpperBound: key(keyEntry, u64(size))})
-	if err != nil {
-		return l.guard.checkRead(err)
-	}
-	defer func() { err = cmp.Or(l.guard.checkRead(it.Close()), err) }()
-	index := uint64(0)
-	for it.First(); it.Valid() && ctx.Err() == nil; it.Next() {
-		leaf, err := record.OpenLeaf(it.Value())
+	var stopped error // An error of the caller must not mark the ledger as damaged.
+	err = l.view().eachLeaf(l.db, indexRange{0, size}, func(index uint64, raw []byte) error {
+		leaf, err := record.OpenLeaf(raw)
 		if err != nil {
-			return fmt.Errorf("%w: entry %d: %w", ErrCorrupt, index, err)
+			return entryError(index, err)
 		}
-		if err := f(index, leaf); err != nil {
-			return err
+		if stopped = context.Cause(ctx); stopped == nil {
+			stopped = f(index, leaf)
 		}
-		index++
+		return stopped
+	})
+	if stopped != nil {
+		return stopped
 	}
-	if index < size {
-		return cmp.Or(context.Cause(ctx), fmt.Errorf("%w: only %d of %d entries are present", ErrCorrupt, index, size))
-	}
-	return nil
+	return l.guard.checkRead(err)
 }

@@ -1,10 +1,9 @@
 package ledger
 
 import (
-	"errors"
+	"encoding/binary"
 	"fmt"
 
-	"github.com/cockroachdb/pebble/v2"
 	"golang.org/x/mod/sumdb/tlog"
 
 	"idlemesh/ledger/record"
@@ -71,24 +70,15 @@ func (l *Ledger) Bundle(index uint64, width int) ([]byte, error) {
 		return nil, fmt.Errorf("%w: bundle %d with %d entries does not exist in a log of %d entries",
 			ErrNotFound, index, width, size)
 	}
-	first := index << tileHeight
-	it, err := l.db.NewIter(&pebble.IterOptions{
-		LowerBound: key(keyEntry, u64(first)), UpperBound: key(keyEntry, u64(first+uint64(width))),
-	})
-	if err != nil {
-		return nil, l.guard.checkRead(err)
-	}
-	var out []byte
-	n := 0
-	for it.First(); it.Valid(); it.Next() {
-		leaf := it.Value()
-		out = append(out, byte(len(leaf)>>8), byte(len(leaf)))
-		out = append(out, leaf...)
-		n++
-	}
-	err = errors.Join(it.Error(), it.Close())
-	if err == nil && n != width {
-		err = fmt.Errorf("%w: only %d of %d entries are present", ErrCorrupt, n, width)
-	}
+	out, err := l.bundle(index, width)
 	return out, l.guard.checkRead(err)
+}
+
+func (l *Ledger) bundle(index uint64, width int) (out []byte, err error) {
+	first := index << tileHeight
+	err = l.view().eachLeaf(l.db, indexRange{first, first + uint64(width)}, func(_ uint64, leaf []byte) error {
+		out = append(binary.BigEndian.AppendUint16(out, uint16(len(leaf))), leaf...)
+		return nil
+	})
+	return out, err
 }

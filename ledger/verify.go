@@ -39,7 +39,7 @@ func (l *Ledger) Verify(ctx context.Context, progress func(done, total uint64)) 
 	defer release()
 	snap := l.db.NewSnapshot()
 	defer snap.Close()
-	rep, err := auditStore(ctx, snap, l.mesh.Value, progress)
+	rep, err := l.auditStore(ctx, snap, progress)
 	if err != nil {
 		return rep, fmt.Errorf("verify: %w", l.guard.checkRead(err))
 	}
@@ -52,16 +52,14 @@ func (l *Ledger) Verify(ctx context.Context, progress func(done, total uint64)) 
 // auditStore recomputes a store's indexes and state from its entries, and compares them with the stored ones. It
 // compares multiset hashes of all keys and values, which takes one sequential pass instead of a lookup per key. If
 // the hashes differ, a slower second pass looks up each key to find the first wrong one.
-func auditStore(
-	ctx context.Context, r pebble.Reader, m record.Mesh, progress func(done, total uint64),
-) (Report, error) {
-	a := newAudit(r, m)
+func (l *Ledger) auditStore(ctx context.Context, r pebble.Reader, progress func(done, total uint64)) (Report, error) {
+	a := l.newAudit(r)
 	a.sum = newMultisetHash()
 	rep, err := a.run(ctx, progress)
 	if err == nil || ctx.Err() != nil {
 		return rep, err
 	}
-	exact := newAudit(r, m)
+	exact := l.newAudit(r)
 	if rep, named := exact.run(ctx, nil); named != nil {
 		return rep, named
 	}
@@ -82,9 +80,9 @@ type audit struct {
 	mismatch     error             // the first mismatch found
 }
 
-func newAudit(r pebble.Reader, m record.Mesh) *audit {
+func (l *Ledger) newAudit(r pebble.Reader) *audit {
 	a := &audit{r: r, stateCache: stateCache{states: map[string]*state{}}, lists: map[string]*[]byte{}}
-	a.view = view{mesh: m, get: func(k []byte) ([]byte, error) {
+	a.view = view{mesh: l.mesh.Value, archive: l.archive, get: func(k []byte) ([]byte, error) {
 		if k[0] == 's' { // State must come from the replay, never from the store being audited.
 			if h := a.states[string(k)]; h != nil {
 				return h.stored, nil
@@ -99,7 +97,7 @@ func newAudit(r pebble.Reader, m record.Mesh) *audit {
 func (a *audit) run(ctx context.Context, progress func(done, total uint64)) (Report, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	var stored tally
+	stored := tally{archived: a.archive != nil}
 	if a.sum != nil {
 		stored.sum = a.sum.newEmpty()
 	}
@@ -204,33 +202,19 @@ func (a *audit) readChunk(from, n uint64) verifiedChunk {
 	return verifiedChunk{entries: placed}
 }
 
-// leaves reads n entries starting at the given index, without verifying them. It fails if an entry is missing or an
-// unexpected key lies among the entries.
+// leaves reads n entries starting at the given index, without verifying them.
 func (a *audit) leaves(from, n uint64) ([]positionedEntry, []record.Raw, error) {
-	it, err := a.r.NewIter(&pebble.IterOptions{
-		LowerBound: key(keyEntry, u64(from)), UpperBound: key(keyEntry, u64(from+n)),
-	})
-	if err != nil {
-		return nil, nil, err
-	}
-	found, raws, at := make([]positionedEntry, 0, n), make([]record.Raw, 0, n), from
-	for it.First(); it.Valid() && bytes.Equal(it.Key(), key(keyEntry, u64(at))); it.Next() {
-		raw := bytes.Clone(it.Value())
+	found, raws := make([]positionedEntry, 0, n), make([]record.Raw, 0, n)
+	err := a.eachLeaf(a.r, indexRange{from, from + n}, func(at uint64, raw []byte) error {
+		raw = bytes.Clone(raw)
 		leaf, err := record.OpenLeaf(raw)
 		if err != nil {
-			return nil, nil, cmp.Or(fmt.Errorf("%w: entry %d: %w", ErrCorrupt, at, err), it.Close())
+			return entryError(at, err)
 		}
 		found, raws = append(found, positionedEntry{index: at, time: leaf.Time, leaf: raw}), append(raws, leaf.Entry)
-		at++
-	}
-	more := it.Valid()
-	if err := cmp.Or(it.Error(), it.Close()); err != nil {
-		return nil, nil, err
-	}
-	if more || at < from+n {
-		return nil, nil, fmt.Errorf("%w: entry %d is missing", ErrCorrupt, at)
-	}
-	return found, raws, nil
+		return nil
+	})
+	return found, raws, err
 }
 
 func (a *audit) replayEntry(p positionedEntry) error {
@@ -249,7 +233,7 @@ func (a *audit) replayEntry(p positionedEntry) error {
 			return err
 		}
 	}
-	p.prior, a.time = a.time, p.time
+	p.prior, a.time = a.time, p.timeAfter()
 	eff, err := account.Apply(a, by, p.time, e)
 	if err != nil {
 		return err
@@ -311,6 +295,8 @@ func (a *audit) set(k, v []byte) {
 type tally struct {
 	keys uint64
 	sum  *multisetHash // nil if no hash is needed
+	// archived is set if the store may name an archive, which another keeper's copy must not.
+	archived bool
 }
 
 // count tallies the stored index keys. It runs concurrently with the replay.
@@ -339,6 +325,7 @@ func (t *tally) count(ctx context.Context, r pebble.Reader, part *pebble.IterOpt
 	for it.First(); it.Valid() && ctx.Err() == nil; it.Next() {
 		switch k := it.Key(); {
 		case string(k) == metaFormat || string(k) == metaHead || string(k) == metaMark:
+		case string(k) == metaArchive && t.archived:
 		case isPrefixKey(k):
 			for at := range slices.Chunk(it.Value(), 8) {
 				t.add(k, at)

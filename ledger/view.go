@@ -1,6 +1,8 @@
 package ledger
 
 import (
+	"bytes"
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -13,7 +15,8 @@ import (
 
 // A view reads stored values by key. It implements account.State and tlog.HashReader.
 type view struct {
-	mesh record.Mesh
+	mesh    record.Mesh
+	archive *archive // nil for a copy of a store, which has all entries
 	// get returns the value, or nil when there is none.
 	get func(key []byte) ([]byte, error)
 }
@@ -94,17 +97,55 @@ func (v view) decode(k []byte, into any) error {
 
 // leaf returns the leaf at index, both decoded and encoded.
 func (v view) leaf(index uint64) (l record.Leaf, raw []byte, err error) {
-	raw, err = v.get(key(keyEntry, u64(index)))
-	if err != nil {
+	if raw, err = v.rawLeaf(index); err != nil {
 		return l, nil, err
-	}
-	if raw == nil {
-		return l, nil, fmt.Errorf("%w: entry %d is missing", ErrCorrupt, index)
 	}
 	if l, err = record.OpenLeaf(raw); err != nil {
 		return l, nil, fmt.Errorf("%w: entry %d: %w", ErrCorrupt, index, err)
 	}
 	return l, raw, nil
+}
+
+// rawLeaf returns the encoded leaf at index, from the store or else from the archive.
+func (v view) rawLeaf(index uint64) ([]byte, error) {
+	raw, err := v.get(key(keyEntry, u64(index)))
+	if err != nil || raw != nil {
+		return raw, err
+	}
+	return v.archivedLeaf(index)
+}
+
+// eachLeaf calls f for the encoded leaves of a range in order, which is faster than rawLeaf for each. The view must read
+// from r. A leaf is valid only during the call. It is an error if an unexpected key lies among the entries.
+func (v view) eachLeaf(r pebble.Reader, of indexRange, f func(index uint64, raw []byte) error) (err error) {
+	it, err := r.NewIter(&pebble.IterOptions{LowerBound: key(keyEntry, u64(of.lo)), UpperBound: key(keyEntry, u64(of.hi))})
+	if err != nil {
+		return err
+	}
+	defer func() { err = cmp.Or(it.Close(), err) }()
+	it.First()
+	for at := of.lo; at < of.hi; at++ {
+		stored := it.Valid() && bytes.Equal(it.Key(), key(keyEntry, u64(at)))
+		var raw []byte
+		if stored {
+			raw, err = it.ValueAndErr()
+		} else {
+			raw, err = v.archivedLeaf(at)
+		}
+		if err == nil {
+			err = f(at, raw)
+		}
+		if err != nil {
+			return err
+		}
+		if stored {
+			it.Next()
+		}
+	}
+	if it.Valid() {
+		return fmt.Errorf("%w: the key %q lies among the entries", ErrCorrupt, it.Key())
+	}
+	return nil
 }
 
 func corrupt(what string, v []byte) error {

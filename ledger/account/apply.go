@@ -118,6 +118,8 @@ func effects(t entryContext, e record.Entry) (Effects, error) {
 		return endBooking(t, *e.BookingEnd)
 	case record.TypeUpgrade:
 		return upgrade(t, *e.Upgrade)
+	case record.TypeRewind:
+		return rewind(t, e)
 	case record.TypeMembership:
 		return changeMembers(t, e)
 	case record.TypeCheck, record.TypeAppeal, record.TypeRuling, record.TypeBan, record.TypeObservation,
@@ -250,7 +252,7 @@ func check(e record.Entry) error {
 	case e.Idem == record.Ref{}:
 		return rejectf(ErrEntry, "no idempotency key")
 	case len(e.Approvals) > 0 && e.Deposit == nil && e.Reward == nil && e.Change == nil && e.Resolve == nil &&
-		e.Membership == nil && e.Ruling == nil && e.Ban == nil && e.Endorsement == nil:
+		e.Membership == nil && e.Ruling == nil && e.Ban == nil && e.Endorsement == nil && e.Rewind == nil:
 		return rejectf(ErrEntry, "a %v entry must not carry approvals", e.Kind)
 	}
 	return nil

@@ -49,7 +49,7 @@ func (f *Effects) endAwaitedCheck(t entryContext, l Lease) error {
 		return nil
 	}
 	w, err := awaitedChecksOf(t, l.account())
-	w.Counts[age]--
+	w.Counts[age] -= min(w.Counts[age], 1) // The count is gone if ledger time has left the day and was rewound.
 	if f.setFact(FactAwaitedChecks, l.account(), w); err != nil || l.Checked.Refunds() || l.Withheld == 0 {
 		return err
 	}

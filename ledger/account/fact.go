@@ -64,6 +64,7 @@ const (
 	// FactInvitedCredits stores how much of a balance comes from invitations, as an Invited. Its key comes from
 	// ID.FactKey, and the zero key holds all that invitations have granted.
 	FactInvitedCredits
+	FactRewinds // FactRewinds counts the Rewind entries, as a uint32. Its key is zero.
 )
 
 // A Fact is a key-value pair that an entry writes to the state. The value must be encodable with record.Encode.

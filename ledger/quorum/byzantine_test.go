@@ -114,12 +114,6 @@ func TestWrongClock(t *testing.T) {
 				c := newCluster(t, 3).start()
 				a := c.author()
 				mustAccept(t, c.append(a.next(5)))
-				if off < 0 {
-					// A batch is never stamped earlier than the previous one, which hides a slow leader clock while
-					// the previous batch is recent. Wait until that batch's timestamp is too old for the followers to
-					// accept.
-					time.Sleep(2 * time.Minute)
-				}
 				wrong := c.leader()
 				wrong.skew.Store(int64(off))
 				raws := a.next(1)
@@ -141,21 +135,25 @@ func TestWrongClock(t *testing.T) {
 	}
 }
 
-// TestClockBehindLedgerTime sets the leader's clock to a time before the last ledger entry. The leader must return
-// ErrClock and step down.
-func TestClockBehindLedgerTime(t *testing.T) {
+// TestLedgerTimeInTheFuture checks that the keepers still commit after all their clocks were a day ahead. Otherwise they
+// could not append the entry that corrects ledger time.
+func TestLedgerTimeInTheFuture(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3).start()
 		a := c.author()
-		mustAccept(t, c.append(a.next(5)))
-		wrong := c.leader()
-		wrong.skew.Store(int64(-time.Minute))
-		raws := a.next(1)
-		if _, err := wrong.member.Order(t.Context(), raws); !errors.Is(err, quorum.ErrClock) {
-			t.Errorf("Order = %v, want ErrClock", err)
+		var times []record.Millis
+		for _, skew := range []time.Duration{24 * time.Hour, 0} {
+			for _, s := range c.all {
+				s.skew.Store(int64(skew))
+			}
+			o := c.append(a.next(1))
+			mustAccept(t, o)
+			times = append(times, o[0].Time)
+			c.checkConverged(uint64(len(times)))
 		}
-		c.waitFor("a new leader", func() bool { s := c.leader(); return s != nil && s != wrong })
-		mustAccept(t, c.append(raws))
+		if times[1] != times[0] {
+			t.Errorf("ledger time went from %d to %d, want it to stand still", times[0], times[1])
+		}
 	})
 }
 

@@ -62,11 +62,11 @@ func (m *ledgerFSM) applyLog(log *raft.Log) ([]ledger.Outcome, error) {
 		switch {
 		case err == nil, errors.Is(err, ledger.ErrAlreadyApplied):
 			return outs, err
-		case !errors.Is(err, ledger.ErrFull):
+		case !errors.Is(err, ledger.ErrFull) && !errors.Is(err, ledger.ErrArchive):
 			m.halt(fmt.Errorf("apply batch %d of the raft log: %w", log.Index, err))
 			return nil, err
 		}
-		// A committed batch cannot be rejected, so wait for free disk space and retry.
+		// A committed batch cannot be rejected, so wait for free disk space or for the archive, and retry.
 		select {
 		case <-time.After(diskRetryInterval):
 		case <-m.ended:

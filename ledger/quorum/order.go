@@ -116,12 +116,8 @@ func (m *Member) propose(r *raft.Raft, batch []record.Raw, outs []ledger.Outcome
 	if len(p.good) == 0 {
 		return p, nil
 	}
-	now := record.At(m.cfg.Now())
-	if cmd.Time = max(now, m.cfg.Ledger.Time()); cmd.Time-now > record.Span(maxClockSkew) {
-		m.stepDown("its clock is behind ledger time")
-		return p, fmt.Errorf("%w: this keeper's clock is %v behind the ledger's time",
-			ErrClock, (cmd.Time - now).Duration())
-	}
+	// The followers compare this time with their clocks. If ledger time is later, the ledger uses that instead.
+	cmd.Time = record.At(m.cfg.Now())
 	data, err := record.Encode(cmd)
 	if err != nil {
 		return p, err

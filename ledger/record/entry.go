@@ -71,6 +71,8 @@ const (
 	TypeExchange   EntryType = 45 // ExchangeTerms: sets the price of a credit
 	TypeChargeback EntryType = 46 // Chargeback: takes back credits whose payment was reversed
 	TypePayout     EntryType = 47 // Payout: approves a withdrawal for the exchange to pay
+
+	TypeRewind EntryType = 48 // Rewind: sets ledger time back after a wrong clock has moved it into the future
 )
 
 var entryTypes = [...]string{TypeDeposit: "deposit", TypeJob: "job", TypeLease: "lease", TypeSettle: "settle",
@@ -86,7 +88,7 @@ var entryTypes = [...]string{TypeDeposit: "deposit", TypeJob: "job", TypeLease: 
 	TypeCheck: "check", TypeAppeal: "appeal", TypeRuling: "ruling", TypeBan: "ban",
 	TypeObservation: "observation", TypeEndorsement: "endorsement", TypeUptimeReward: "uptime-reward",
 	TypeInvitation: "invitation", TypeInvitationEnd: "invitation-end", TypeJoin: "join", TypeName: "name",
-	TypeExchange: "exchange", TypeChargeback: "chargeback", TypePayout: "payout"}
+	TypeExchange: "exchange", TypeChargeback: "chargeback", TypePayout: "payout", TypeRewind: "rewind"}
 
 // ParseEntryType reads a type's name.
 func ParseEntryType(s string) (EntryType, error) {
@@ -180,6 +182,8 @@ type Entry struct {
 	Exchange   *ExchangeTerms `cbor:"54,keyasint,omitempty"`
 	Chargeback *Chargeback    `cbor:"55,keyasint,omitempty"`
 	Payout     *Payout        `cbor:"56,keyasint,omitempty"`
+
+	Rewind *Rewind `cbor:"57,keyasint,omitempty"`
 }
 
 // Type implements Record.
@@ -269,9 +273,17 @@ func (r Reason) String() string {
 // MarshalText returns the reason's name.
 func (r Reason) MarshalText() ([]byte, error) { return []byte(r.String()), nil }
 
+// A Rewind sets ledger time back after a wrong clock has moved it into the future. A quorum of keepers must approve it,
+// and it needs LevelBilling. The entry itself has the wrong time, and the entries after it have at least the right one.
+type Rewind struct {
+	N    uint32 `cbor:"1,keyasint"` // number of rewinds, including this one
+	From Millis `cbor:"2,keyasint"` // the wrong ledger time
+	To   Millis `cbor:"3,keyasint"` // the right time
+}
+
 // A Leaf is what the Merkle tree hashes: the ledger's time and the signed entry.
 type Leaf struct {
-	Time  Millis `cbor:"1,keyasint"` // ledger time, which never decreases
+	Time  Millis `cbor:"1,keyasint"` // ledger time, which decreases only after a Rewind
 	Entry Raw    `cbor:"2,keyasint"` // an encoded Signed[Entry]
 }
 

@@ -159,7 +159,7 @@ var bodyName = map[EntryType]string{
 	TypeCheck: "Check", TypeAppeal: "Appeal", TypeRuling: "Ruling", TypeBan: "Ban",
 	TypeObservation: "Observation", TypeEndorsement: "Endorsement", TypeUptimeReward: "UptimeReward",
 	TypeInvitation: "Invitation", TypeInvitationEnd: "InvitationEnd", TypeJoin: "Join", TypeName: "Naming",
-	TypeExchange: "Exchange", TypeChargeback: "Chargeback", TypePayout: "Payout",
+	TypeExchange: "Exchange", TypeChargeback: "Chargeback", TypePayout: "Payout", TypeRewind: "Rewind",
 }
 
 func readVectors(t testing.TB) (out []vector) {

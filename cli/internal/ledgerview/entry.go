@@ -3,6 +3,7 @@ package ledgerview
 import (
 	"fmt"
 	"strings"
+	"time"
 
 	"idlemesh/cli/term"
 	"idlemesh/ledger/record"
@@ -176,6 +177,8 @@ func (v *EntryView) fillSupervision(e record.Entry) bool {
 		v.Job, v.Reason = &e.Adopt.Job, fmt.Sprintf("epoch %d", e.Adopt.Epoch)
 	case e.Change != nil:
 		v.Reason = fmt.Sprintf("change %d from %s on", e.Change.N, term.Stamp(e.Change.From))
+	case e.Rewind != nil:
+		v.Reason = "ledger time set back to " + e.Rewind.To.Time().UTC().Format(time.RFC3339)
 	case e.Upgrade != nil:
 		v.Reason = fmt.Sprintf("feature level %d", e.Upgrade.Level)
 	case e.Membership != nil:

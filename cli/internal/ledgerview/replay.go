@@ -152,7 +152,7 @@ func (r *Replay) Add(row wire.Row) error {
 			return err
 		}
 	}
-	if row.Time < r.now {
+	if row.Time < r.now && row.Time < r.Ledger.Time() { // A Rewind entry lowers the ledger's time.
 		return &term.Refusal{
 			Status: 7, Text: fmt.Sprintf("%s: entry %d has an earlier timestamp than entry %d",
 				r.name, row.Index, row.Index-1),
