@@ -164,7 +164,7 @@ func (t commands) nodeRun(c *cli.Context) error {
 func (t commands) nodeConfig(c *cli.Context) (node.Config, error) {
 	cfg := node.Config{Auditor: c.Bool("auditor"), Gateway: c.Bool("gateway"), Provider: c.Bool("provider"),
 		Keeper: c.Bool("keeper"), Witness: c.Bool("witness"),
-		Listen: c.String("listen"), Log: slog.New(term.NewEventLog(t.Err))}
+		Listen: c.String("listen"), Now: localnode.Now, Log: slog.New(term.NewEventLog(t.Err))}
 	cfg.Presence = presence.New(cfg.Log).Present
 	cfg.Bundled = func(ctx context.Context, name string) ([]byte, error) {
 		return jobspec.LoadBundled(ctx, t.Terminal, name)

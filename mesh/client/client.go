@@ -173,6 +173,11 @@ func (c *Client) Status(ctx context.Context, id record.NodeID) (wire.StatusReply
 	return wire.Call(ctx, c.endpoint, id, wire.Status, wire.StatusRequest{})
 }
 
+// Health returns a node's clock, problems and load.
+func (c *Client) Health(ctx context.Context, id record.NodeID) (wire.HealthReply, error) {
+	return wire.Call(ctx, c.endpoint, id, wire.Health, wire.StatusRequest{})
+}
+
 // Wish tells a provider to sell, drain or pause, and returns its resulting offer. The caller must be the provider's
 // operator. A pause returns once no task is running.
 func (c *Client) Wish(ctx context.Context, id record.NodeID, w uint8) (wire.Offer, error) {

@@ -88,6 +88,12 @@ func (c *Client) Backup(ctx context.Context, id record.NodeID, dir string) (wire
 	return wire.Call(ctx, c.endpoint, id, wire.Backup, wire.BackupRequest{Dir: dir})
 }
 
+// Archive tells a keeper to move the entries from before a time to a directory on the keeper's machine, and yields its
+// progress. The caller must be the keeper's operator.
+func (c *Client) Archive(ctx context.Context, id record.NodeID, q wire.ArchiveRequest) iter.Seq2[wire.ArchiveReply, error] {
+	return wire.Stream(ctx, c.endpoint, id, wire.Archive, q)
+}
+
 // ReadLog runs the callback for every ledger entry in order, and then verifies that exactly these entries hash to a
 // tree head signed by the keepers. If ReadLog returns an error, the caller must discard all entries it was given.
 func (c *Client) ReadLog(

@@ -16,6 +16,7 @@ func (g *Gateway) apply(e follower.Entry) {
 	g.reservations.Apply(e)
 	g.verifier.Apply(e)
 	g.storage.Apply(e)
+	g.countCheck(e)
 	j := g.jobOf(e)
 	if j == nil {
 		return
@@ -26,8 +27,12 @@ func (g *Gateway) apply(e follower.Entry) {
 	}
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	if was := j.state; !g.applyToJobLocked(j, e, now) || was == ended && e.Check != nil {
+	was := j.state
+	if !g.applyToJobLocked(j, e, now) || was == ended && e.Check != nil {
 		return
+	}
+	if was.supervised() && j.endedLocked() {
+		g.countEnd(j.plan.Closed)
 	}
 	g.reactLocked(j, e)
 	if !j.state.supervised() || j.plan.Cancelled() {

@@ -90,6 +90,7 @@ type Gateway struct {
 	gossip   *gossip.Detector // set by Register
 	jobs     *jobTable
 	vouchers pendingVouchers
+	counters counters
 
 	storage      *storage.Service
 	fleet        *fleet.Service

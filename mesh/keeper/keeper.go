@@ -8,7 +8,6 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"path/filepath"
 
 	"idlemesh/ledger"
 	"idlemesh/ledger/account"
@@ -65,6 +64,7 @@ func (k *Keeper) Register(m *wire.Mux) {
 	wire.Handle(m, wire.Consistency, k.consistency)
 	wire.Handle(m, wire.Tile, k.tile)
 	wire.Handle(m, wire.Backup, k.backup)
+	wire.HandleStream(m, wire.Archive, k.archive)
 }
 
 // Size returns the number of entries in the log.
@@ -142,6 +142,8 @@ func toWireError(err error, fallback wire.Code) *wire.Error {
 		code, next = wire.Internal, "meshctl ledger verify"
 	case errors.Is(err, ledger.ErrUnordered):
 		code, next = wire.Unavailable, "meshctl mesh keeper list"
+	case errors.Is(err, ledger.ErrArchive):
+		code = wire.Unavailable
 	case errors.Is(err, ledger.ErrReplaced), errors.Is(err, ledger.ErrClosed), errors.Is(err, context.Canceled),
 		errors.Is(err, context.DeadlineExceeded):
 		code = wire.Unavailable
@@ -195,17 +197,6 @@ func (k *Keeper) tile(_ context.Context, _ wire.Caller, q wire.TileRequest) (rep
 				q.Index, len(rep.Data)))
 	}
 	return rep, nil
-}
-
-func (k *Keeper) backup(ctx context.Context, _ wire.Caller, q wire.BackupRequest) (wire.HeadReply, error) {
-	if !filepath.IsAbs(q.Dir) {
-		return wire.HeadReply{}, wire.Refuse(wire.Invalid, "backup: the directory must be an absolute path")
-	}
-	h := k.cfg.Quorum.Head(ctx)
-	if err := k.ledger.Backup(q.Dir, h); err != nil {
-		return wire.HeadReply{}, toWireError(err, wire.Internal)
-	}
-	return wire.HeadReply{Size: h.Size, Root: h.Root, Note: h.Note}, nil
 }
 
 func (k *Keeper) prove(ctx context.Context, _ wire.Caller, q wire.ProveRequest) (wire.ProveReply, error) {

@@ -134,6 +134,9 @@ func everyRPC(
 	advert, reservation := signed(t, key, record.Advert{}), signed(t, key, record.Reservation{})
 	return []rpcCall{
 		rpcCallOf(wire.AcceptRelay, wire.Relayed{}),
+		rpcCallOf(wire.ApproveRewind, record.Rewind{}),
+		rpcCallOf(wire.Archive, wire.ArchiveRequest{}),
+		rpcCallOf(wire.Health, wire.StatusRequest{}),
 		rpcCallOf(wire.Addresses, wire.AddressesRequest{}),
 		rpcCallOf(wire.Admission, wire.BalanceRequest{}),
 		rpcCallOf(wire.Advertise, wire.AdvertRequest{Advert: advert}),

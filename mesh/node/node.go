@@ -27,6 +27,7 @@ import (
 	"idlemesh/mesh/gateway"
 	"idlemesh/mesh/identity"
 	"idlemesh/mesh/internal/check"
+	"idlemesh/mesh/internal/clock"
 	"idlemesh/mesh/keeper"
 	"idlemesh/mesh/policy"
 	"idlemesh/mesh/provider"
@@ -68,6 +69,10 @@ type Config struct {
 	Heartbeat time.Duration
 	// CommitTimeout is the interval at which an idle raft leader sends its commit index. Zero means 20 ms.
 	CommitTimeout time.Duration
+	// Backups is the directory to which a keeper backs up its ledger after each BackupEvery. Empty means that it does not.
+	Backups string
+	// BackupEvery is the interval between scheduled backups. Zero means 6 hours.
+	BackupEvery time.Duration
 	// Packets is the packet connection that QUIC uses. If it is nil, the node opens a UDP socket on the Listen
 	// address.
 	Packets net.PacketConn
@@ -94,7 +99,7 @@ type Config struct {
 	Opened func(*Node)
 	// Version is the version string that the Status RPC reports.
 	Version string
-	// Now returns the current time. Nil means time.Now.
+	// Now is the system clock. Nil means time.Now. The node ignores a jump of it that its peers contradict.
 	Now func() time.Time
 	// Log receives events. Nil means slog.Default().
 	Log *slog.Logger
@@ -126,6 +131,11 @@ type Node struct {
 	since    record.Millis
 	ready    chan struct{}
 
+	clock      *clock.Clock
+	clockCheck clockCheck
+	tasks      keeperTasks
+	usage      usage
+
 	mu         sync.Mutex
 	lastActive time.Time // last time the node was active
 }
@@ -140,7 +150,9 @@ func Open(key identity.Key, m record.Signed[record.Mesh], c Config) (*Node, erro
 		c.Now = time.Now
 	}
 	c.Log = cmp.Or(c.Log, slog.Default())
-	n := &Node{cfg: c, key: key, mesh: m, since: record.At(c.Now()), lastActive: c.Now(), ready: make(chan struct{})}
+	n := &Node{cfg: c, key: key, mesh: m, since: record.At(c.Now()), lastActive: time.Now(), ready: make(chan struct{})}
+	n.clock, n.clockCheck.answered = clock.New(c.Now), make(chan struct{})
+	n.cfg.Now, n.runs = n.clock.Now, append(n.runs, n.watchClock, n.logProblems)
 	for _, step := range []func() error{
 		n.connect, n.openBlobs, n.openKeeper, n.openChecker, n.openGateway, n.openAuditor, n.openProvider,
 		n.openWitness, n.openPaths, n.exportStatus,
@@ -151,6 +163,7 @@ func Open(key identity.Key, m record.Signed[record.Mesh], c Config) (*Node, erro
 		}
 	}
 	wire.Handle(&n.mux, wire.Status, n.status)
+	wire.Handle(&n.mux, wire.Health, n.health)
 	wire.Handle(&n.mux, wire.Hello, n.hello)
 	wire.Handle(&n.mux, wire.MeshFile, n.baseMeshFile)
 	wire.Handle(&n.mux, wire.MeshFile2, n.meshFile)
@@ -210,7 +223,7 @@ func (n *Node) close() {
 func (n *Node) touch() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.lastActive = n.cfg.Now()
+	n.lastActive = time.Now()
 }
 
 // diskReserve is the disk space, in bytes, that the blob store must leave free. It is more than the ledger needs to
@@ -241,6 +254,9 @@ func (n *Node) sweep(ctx context.Context) error {
 		case <-ctx.Done():
 			return nil
 		case <-tick.C:
+			if n.clockCheck.problem.Load() != nil { // A wrong clock must not delete data.
+				continue
+			}
 			if err := n.blobs.Sweep(record.At(n.cfg.Now())); err != nil {
 				n.cfg.Log.Warn("sweep blobs", "err", err)
 			}

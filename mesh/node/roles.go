@@ -41,6 +41,7 @@ func (n *Node) openKeeper() error {
 	n.ledger, n.runs = l, append(n.runs, n.followMembers)
 	n.keeper = keeper.New(l, keeper.Config{ID: n.ID(), Open: n.endpoint, Key: n.key, Mesh: n.mesh})
 	n.keeper.Register(&n.mux)
+	n.startKeeperTasks()
 	return n.setUpReplication(c)
 }
 
@@ -86,7 +87,7 @@ func (n *Node) openGateway() (err error) {
 	}
 	n.gateway.Register(&n.mux)
 	n.mux.Owner = n.gateway.Owner
-	n.runs = append(n.runs, n.gateway.Run)
+	n.runs = append(n.runs, n.afterClockCheck(n.gateway.Run))
 	return nil
 }
 

@@ -27,6 +27,9 @@ func (s *State) Cancelled() bool { return s.cancelled }
 // Live returns how many tasks have a provider.
 func (s *State) Live() int { return s.count[Leased] }
 
+// Waiting returns the number of tasks that wait for a provider.
+func (s *State) Waiting() int { return s.count[Waiting] }
+
 // Begun reports whether any task has ever had a provider.
 func (s *State) Begun() bool {
 	return slices.ContainsFunc(s.Tasks, func(t Task) bool { return t.Attempt > 0 })

@@ -103,9 +103,14 @@ var (
 	Consistency = RPC[ConsistencyRequest, ConsistencyReply]{"consistency", Anyone}
 	Tile        = RPC[TileRequest, TileReply]{"tile", Anyone}
 	Backup      = RPC[BackupRequest, HeadReply]{"backup", Operator} // writes to the keeper's own disk
+	Archive     = RPC[ArchiveRequest, ArchiveReply]{"archive", Operator}
+
+	// ApproveRewind returns a keeper's approval of a correction of ledger time, if its own clock agrees.
+	ApproveRewind = RPC[record.Rewind, record.Signed[record.Approval]]{"approve-rewind", Keeper}
 
 	// RPCs that every node serves.
 	Status    = RPC[StatusRequest, StatusReply]{"status", Anyone}
+	Health    = RPC[StatusRequest, HealthReply]{"health", Anyone}
 	Hello     = RPC[HelloRequest, HelloReply]{"hello", Anyone}
 	MeshFile  = RPC[MeshRequest, MeshReply]{"mesh", Anyone}
 	MeshFile2 = RPC[MeshRequest, MeshReply]{"mesh/2", Anyone} // The caller can read a mesh file with a feature level.

@@ -94,7 +94,8 @@ func (d *Detector) memberlistConfig() *memberlist.Config {
 	c := memberlist.DefaultLANConfig()
 	c.Name, c.Transport = d.cfg.Self.String(), d.transport
 	c.Delegate, c.Events, c.Ping = delegate{d}, delegate{d}, delegate{d}
-	c.Logger = slog.NewLogLogger(d.cfg.Log.Handler(), slog.LevelDebug)
+	// The detector reports each change itself, so the library's lines get a level that no node prints.
+	c.Logger = slog.NewLogLogger(d.cfg.Log.Handler(), slog.LevelDebug-4)
 	c.ProbeInterval, c.ProbeTimeout, c.AwarenessMaxMultiplier = probeInterval, probeInterval/2, maxBackoff
 	// With up to ten gateways, a suspect has 1.5 seconds to refute, or 3 if no other gateway suspects it.
 	c.SuspicionMult, c.SuspicionMaxTimeoutMult = 3, 2

@@ -1,0 +1,12 @@
+package gateway
+
+import "idlemesh/mesh/wire"
+
+// Problems returns what is wrong with the gateway now. It does not block.
+func (g *Gateway) Problems() (all []wire.Problem) {
+	if !g.env.UpToDate() {
+		all = append(all, wire.Problem{Kind: wire.ProblemUnreachable, Blocking: true,
+			Detail: "the gateway cannot read the ledger from the keepers; see meshctl mesh keeper list"})
+	}
+	return all
+}

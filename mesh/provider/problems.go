@@ -1,0 +1,8 @@
+package provider
+
+import "idlemesh/mesh/wire"
+
+// Problems returns what is wrong with the provider now. It does not block.
+func (p *Provider) Problems() (all []wire.Problem) {
+	return all
+}
