@@ -27,6 +27,7 @@ type diskGuard struct {
 	log     *slog.Logger
 
 	stuck   chan struct{} // closed once Pebble must not be called again
+	stick   sync.Once     // closes stuck
 	closing chan struct{} // closed by Close to abort waits for disk space
 
 	mu     sync.Mutex
@@ -211,3 +212,6 @@ func isDiskFull(err error) bool {
 	return errors.Is(err, syscall.ENOSPC) ||
 		runtime.GOOS == "windows" && (errors.Is(err, diskFull) || errors.Is(err, handleDiskFull))
 }
+
+// Failure returns the error with which the ledger has failed permanently, or nil.
+func (l *Ledger) Failure() error { return l.guard.usable() }

@@ -126,8 +126,7 @@ func (g *diskGuard) parkOnError(err error) error {
 
 // park marks the ledger as permanently failed and Pebble as unusable, and blocks the calling goroutine forever.
 func (g *diskGuard) park(err error) {
-	if g.fail(err) == err {
-		close(g.stuck)
-	}
+	_ = g.fail(err)
+	g.stick.Do(func() { close(g.stuck) })
 	select {}
 }

@@ -227,6 +227,10 @@ func (m *Member) Run(ctx context.Context) error {
 		return nil
 	}
 	trans := newValidatingTransport(m)
+	m.logs.failed = func(err error) {
+		_ = m.layer.Close() // Close always returns nil.
+		m.halt(fmt.Errorf("write the raft log: %w", err))
+	}
 	r, err := raft.NewRaft(m.raftConfig(), m.fsm, cached(m.logs), m.logs, m.snaps, trans)
 	if err != nil {
 		return fmt.Errorf("quorum: %w", errors.Join(err, trans.close()))
@@ -252,6 +256,7 @@ func (m *Member) Run(ctx context.Context) error {
 	}
 	m.setRaft(nil)
 	m.fsm.stop()
+	m.logs.guard.Interrupt()
 	shutdown := r.Shutdown()
 	trans.disconnect()
 	err = shutdown.Error()

@@ -8,7 +8,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"sync"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -21,15 +20,10 @@ import (
 // A store implements raft.LogStore and raft.StableStore on Pebble. Each call syncs once, however many log entries it
 // writes.
 type store struct {
-	fs      vfs.FS
-	dir     string
-	minFree uint64
-	log     *slog.Logger
-	db      *pebble.DB
-	stuck   chan struct{} // closed once Pebble must not be called again
-
-	mu     sync.Mutex
-	broken error
+	guard *ledger.StoreGuard
+	db    *pebble.DB
+	// The failed function, if not nil, receives a permanent failure. It must cut raft off from the other keepers.
+	failed func(error)
 }
 
 const (
@@ -40,9 +34,12 @@ const (
 func logKey(i uint64) []byte { return binary.BigEndian.AppendUint64([]byte{prefixLog}, i) }
 
 func openStore(fs vfs.FS, dir string, minFree uint64, log *slog.Logger) (*store, error) {
-	s := &store{fs: fs, dir: dir, minFree: minFree, log: log, stuck: make(chan struct{})}
+	s := &store{guard: ledger.NewStoreGuard(fs, dir, minFree, log)}
 	var err error
-	if s.db, err = pebble.Open(dir, s.options()); err != nil {
+	if s.db, err = s.guard.Open(&pebble.Options{
+		FormatMajorVersion: pebble.FormatValueSeparation,
+		MemTableSize:       16 << 20, MemTableStopWritesThreshold: 4, CacheSize: 4 << 20, MaxOpenFiles: 64,
+	}); err != nil {
 		return nil, fmt.Errorf("open the raft log: %w", err)
 	}
 	if err := s.initIncarnation(); err != nil {
@@ -67,20 +64,7 @@ func (s *store) initIncarnation() error {
 	if err := s.Set([]byte(keyIncarnation), []byte(hex.EncodeToString(id[:]))); err != nil {
 		return err
 	}
-	return s.db.Flush()
-}
-
-func (s *store) options() *pebble.Options {
-	return &pebble.Options{
-		FS: ledger.SyncManifestFS(s.fs), Logger: s, FormatMajorVersion: pebble.FormatValueSeparation,
-		MemTableSize: 16 << 20, MemTableStopWritesThreshold: 4, CacheSize: 4 << 20, MaxOpenFiles: 64,
-		EventListener: &pebble.EventListener{
-			BackgroundError: func(err error) { _ = s.fail(err) },
-			DataCorruption: func(i pebble.DataCorruptionInfo) {
-				_ = s.fail(fmt.Errorf("%w: %s: %w", ledger.ErrCorrupt, i.Path, i.Details))
-			},
-		},
-	}
+	return s.guard.Run(s.db.Flush)
 }
 
 // keyIncarnation is the key of the random ID that distinguishes this store from any earlier store of the same keeper.
@@ -91,60 +75,15 @@ func (s *store) incarnation() (string, error) {
 	return string(b), err
 }
 
-func (s *store) fail(err error) error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.broken == nil {
-		s.broken = err
-		s.log.Error("quorum: raft log failed permanently", "err", err)
-	}
-	return s.broken
-}
-
-func (s *store) usable() error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.broken
-}
-
-// Infof implements pebble.Logger. It discards Pebble's informational messages.
-func (s *store) Infof(string, ...any) {}
-
-// Errorf implements pebble.Logger.
-func (s *store) Errorf(format string, args ...any) {
-	s.log.Error("quorum: " + fmt.Sprintf(format, args...))
-}
-
-// Fatalf implements pebble.Logger. Pebble must not continue after a fatal error, but the process must not exit
-// either. The calling goroutine therefore blocks forever, and later calls to the store return the error.
-func (s *store) Fatalf(format string, args ...any) {
-	if err := fmt.Errorf("%w: %s", ledger.ErrCorrupt, fmt.Sprintf(format, args...)); s.fail(err) == err {
-		close(s.stuck)
-	}
-	select {}
-}
-
-// commit durably writes a batch. It checks for free space first, because Pebble's writes block forever on a full
-// disk.
+// commit durably writes a batch. On a disk without any space, it waits.
 func (s *store) commit(b *pebble.Batch) error {
-	if err := s.usable(); err != nil {
+	if err := s.guard.Run(func() error { return b.Commit(pebble.Sync) }); err != nil {
+		if s.failed != nil {
+			s.failed(err)
+		}
 		return err
 	}
-	if u, err := s.fs.GetDiskUsage(s.dir); err == nil && u.AvailBytes < s.minFree {
-		return fmt.Errorf("%w: the raft log needs %d MiB free in %s", ledger.ErrFull, s.minFree>>20, s.dir)
-	}
-	done := make(chan error, 1)
-	// Pebble's Commit cannot be cancelled, so it runs in its own goroutine.
-	go func() { done <- b.Commit(pebble.Sync) }()
-	select {
-	case err := <-done:
-		if err != nil {
-			return s.fail(err)
-		}
-		return b.Close()
-	case <-s.stuck:
-		return s.usable()
-	}
+	return b.Close()
 }
 
 // FirstIndex implements raft.LogStore.
@@ -223,8 +162,12 @@ func (s *store) lastCommand(i uint64) (uint64, error) {
 // StoreLog implements raft.LogStore.
 func (s *store) StoreLog(l *raft.Log) error { return s.StoreLogs([]*raft.Log{l}) }
 
-// StoreLogs implements raft.LogStore, with one sync.
+// StoreLogs implements raft.LogStore, with one sync. It refuses entries before the disk is completely full, which leaves
+// space for raft's terms and votes.
 func (s *store) StoreLogs(logs []*raft.Log) error {
+	if err := s.guard.Writable(); err != nil && s.guard.Failure() == nil {
+		return err
+	}
 	b := s.db.NewBatch()
 	for _, l := range logs {
 		if err := b.Set(logKey(l.Index), encodeLog(l), nil); err != nil {
@@ -248,13 +191,17 @@ func stableKey(k []byte) []byte { return append([]byte{prefixStable}, k...) }
 // errNoValue must have exactly this text, because raft compares the error string.
 var errNoValue = errors.New("not found")
 
-// Set implements raft.StableStore.
+// Set implements raft.StableStore. Raft panics if it cannot store its term, so Set hides a failure from a raft that has
+// been cut off, and can therefore no longer act on the lost value.
 func (s *store) Set(k, v []byte) error {
 	b := s.db.NewBatch()
 	if err := b.Set(stableKey(k), v, nil); err != nil {
 		return err
 	}
-	return s.commit(b)
+	if err := s.commit(b); s.failed == nil {
+		return err
+	}
+	return nil
 }
 
 // Get implements raft.StableStore.
@@ -286,14 +233,7 @@ func (s *store) GetUint64(k []byte) (uint64, error) {
 	return binary.BigEndian.Uint64(v), nil
 }
 
-func (s *store) close() error {
-	select {
-	case <-s.stuck:
-		return s.usable()
-	default:
-		return s.db.Close()
-	}
-}
+func (s *store) close() error { return s.guard.Close(s.db) }
 
 // cached wraps s in a cache of the newest batches, which the leader reads to replicate them.
 func cached(s *store) raft.LogStore {

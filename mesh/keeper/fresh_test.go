@@ -2,11 +2,15 @@ package keeper
 
 import (
 	"context"
+	"crypto/ed25519"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
+
 	"idlemesh/ledger"
+	"idlemesh/ledger/record"
 )
 
 // An election is a fake quorum that simulates a leader election: it has no leader until a preset time.
@@ -25,12 +29,25 @@ func (e election) Fresh(context.Context) error {
 // A read during an election waits for the new leader, so that it sees every acknowledged entry. It waits no longer
 // than catchUpTimeout.
 func TestReadsWaitForALeader(t *testing.T) {
+	pub, key, _ := ed25519.GenerateKey(nil)
+	self := record.PublicKey(pub)
+	mesh, err := record.Sign(key, record.Mesh{
+		Name: "m", Keepers: []record.Member{{Key: self}}, Quorum: 1, Mint: self, Params: record.DefaultParams(),
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	l, err := ledger.Open("l", mesh, key, ledger.Config{FS: vfs.NewMem()})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
 	for takes, want := range map[time.Duration]time.Duration{
 		0: 0, 15 * retryDelay: 15 * retryDelay, time.Hour: catchUpTimeout,
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			begin := time.Now()
-			k := &Keeper{cfg: Config{Quorum: election{over: begin.Add(takes)}}}
+			k := &Keeper{ledger: l, cfg: Config{Quorum: election{over: begin.Add(takes)}}}
 			if k.catchUp(t.Context()); time.Since(begin) != want {
 				t.Errorf("an election of %v: read after %v, want %v", takes, time.Since(begin), want)
 			}

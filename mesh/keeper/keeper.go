@@ -136,12 +136,12 @@ func toWireError(err error, fallback wire.Code) *wire.Error {
 		code = wire.Unverified
 	case errors.Is(err, fs.ErrExist):
 		code, next = wire.Invalid, "choose a directory that does not exist"
+	case errors.Is(err, ledger.ErrUnordered): // The cause may be the leader's full disk, and then another takes over.
+		code, next = wire.Unavailable, "meshctl mesh keeper list"
 	case errors.Is(err, ledger.ErrFull):
 		code, next = wire.Funds, "free disk space on the keeper"
 	case errors.Is(err, ledger.ErrCorrupt):
 		code, next = wire.Internal, "meshctl ledger verify"
-	case errors.Is(err, ledger.ErrUnordered):
-		code, next = wire.Unavailable, "meshctl mesh keeper list"
 	case errors.Is(err, ledger.ErrArchive):
 		code = wire.Unavailable
 	case errors.Is(err, ledger.ErrReplaced), errors.Is(err, ledger.ErrClosed), errors.Is(err, context.Canceled),

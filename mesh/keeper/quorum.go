@@ -98,7 +98,9 @@ func (k *Keeper) forward(ctx context.Context, leader record.NodeID, q wire.Appen
 	if err != nil {
 		return rep, err
 	}
-	_ = k.ledger.Await(one, rep.Size) // the entries are durable even if this wait times out
+	if k.ledger.Err() == nil {
+		_ = k.ledger.Await(one, rep.Size) // the entries are durable even if this wait times out
+	}
 	return rep, nil
 }
 
@@ -121,7 +123,11 @@ func (k *Keeper) watchLeader(ctx context.Context, leader record.NodeID, lost con
 // Unavailable if no leader confirms that in time. A stale replica must not answer, because a reader would see the log
 // shrink, or mistake a missing entry for one that was never written.
 func (k *Keeper) catchUp(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, catchUpTimeout)
+	timeout, why := catchUpTimeout, "the keeper is behind the others or cannot reach a quorum"
+	if k.ledger.Err() != nil {
+		timeout, why = catchUpTimeout/10, "the keeper's disk is full or fails" // The caller had better ask another.
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	for {
 		err := k.cfg.Quorum.Fresh(ctx)
@@ -130,7 +136,7 @@ func (k *Keeper) catchUp(ctx context.Context) error {
 		}
 		if !errors.Is(err, ledger.ErrUnordered) || !delay.Sleep(ctx, retryDelay) {
 			return &wire.Error{Code: wire.Unavailable, Next: "meshctl mesh keeper list",
-				Text: "cannot read the ledger: the keeper is behind the others or cannot reach a quorum"}
+				Text: "cannot read the ledger: " + why}
 		}
 	}
 }
