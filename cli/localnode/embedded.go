@@ -192,6 +192,9 @@ func (r *Running) shutdown() error {
 
 // Explain adds a hint to an error from starting a node.
 func Explain(err error, c node.Config) error {
+	if damaged, ok := errors.AsType[*node.StateError](err); ok {
+		return &term.Refusal{Status: term.Status(err), Text: err.Error(), Next: damaged.Next}
+	}
 	const winsockInUse, winsockNotAvailable syscall.Errno = 10048, 10049 // Windows has its own numbers for these.
 	if errors.Is(err, syscall.EADDRINUSE) || errors.Is(err, winsockInUse) {
 		return &term.Refusal{

@@ -87,7 +87,8 @@ func OpenWitness(c WitnessConfig) (*Witness, error) {
 		w.last, err = tree.Open(string(b), w.mesh())
 	}
 	if err != nil {
-		return nil, fmt.Errorf("open witness: %s: %w", c.File, err)
+		return nil, fmt.Errorf("open witness: %s: %w; move the file away to trust the ledger's current head",
+			c.File, err)
 	}
 	return w, nil
 }

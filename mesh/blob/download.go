@@ -28,7 +28,7 @@ type download struct {
 func (s *Store) openDownload(ref record.Ref, size int64, leaves []leaf) (*download, error) {
 	w, err := s.resume(ref, size)
 	if err != nil {
-		return nil, wrapDiskFull(err)
+		return nil, s.diskError(err)
 	}
 	n := groupsOf(size)
 	d := &download{size: size, leaves: leaves, w: w, have: newBitmap(n), missing: n, extent: min(w.written, size)}
@@ -56,7 +56,7 @@ func (s *Store) closeDownload(d *download) (err error) {
 	if d.w, w.written = nil, d.extent; d.missing == 0 {
 		err = w.publish(w.ref, d.leaves)
 	}
-	return wrapDiskFull(err)
+	return s.diskError(err)
 }
 
 func (s *Store) downloadOf(ref record.Ref) *download {
@@ -83,7 +83,7 @@ func (d *download) write(b []byte, i int64) error {
 		return err
 	}
 	if _, err := d.w.s.log.write(d.w.f, b, i*groupBytes); err != nil {
-		return wrapDiskFull(err)
+		return d.w.s.diskError(err)
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()

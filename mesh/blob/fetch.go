@@ -124,7 +124,7 @@ func (s *Store) fetchFrom(
 		// Do not sync to disk, because the blob can be fetched again after a crash. If the blob is pinned later, it
 		// is synced then.
 		if err := s.putSmall([]segRecord{{ref: ref, data: b}}, false); err != nil {
-			return wrapDiskFull(err)
+			return s.diskError(err)
 		}
 		progress(a.Size)
 		return nil
@@ -139,7 +139,7 @@ func (s *Store) fetchLarge(c *timeoutConn, ref record.Ref, size int64, progress 
 	}
 	d, err := s.resume(ref, size)
 	if err != nil {
-		return wrapDiskFull(err)
+		return s.diskError(err)
 	}
 	defer d.discard()
 	if err := s.trim(d, leaves); err != nil {

@@ -256,7 +256,7 @@ func (s *Store) PinAll(until record.Millis, refs ...record.Ref) error {
 		recs[i] = segRecord{ref: ref, until: until, pin: true}
 	}
 	if err := s.putSmall(recs, true); err != nil {
-		return fmt.Errorf("pin blobs: %w", wrapDiskFull(err))
+		return fmt.Errorf("pin blobs: %w", s.diskError(err))
 	}
 	return nil
 }

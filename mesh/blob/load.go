@@ -1,8 +1,10 @@
 package blob
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -46,7 +48,8 @@ func (s *Store) loadLarge() error {
 			return err
 		}
 		e := &entry{ref: ref, size: sizeOf(i.Size())}
-		if e.size < 0 {
+		if e.size <= 0 {
+			s.cfg.Log.Warn("removing a truncated blob", "file", path)
 			remove(path)
 			return nil
 		}
@@ -131,7 +134,7 @@ func (s *Store) loadSegment(path string, id uint32, last bool) error {
 		// The header is missing or corrupt. Without its salt, no record in the segment can be validated.
 		s.cfg.Log.Warn("skipping corrupt blob segment", "file", path, "err", err)
 		f.Close()
-		return os.Rename(path, path+".damaged")
+		return os.Rename(path, path+damagedSuffix)
 	}
 	if err != nil {
 		f.Close()
@@ -140,8 +143,17 @@ func (s *Store) loadSegment(path string, id uint32, last bool) error {
 	seg.salt, seg.size = slices.Clone(salt), end
 	s.log.all[seg] = true
 	if last && end < segSize {
+		if hasData(f, end, i.Size()) {
+			s.cfg.Log.Warn("dropping an incomplete record; the file was cut short by a crash or damaged", "file", path)
+		}
 		s.log.active = seg
 		return f.Truncate(end)
 	}
 	return nil
+}
+
+// hasData reports whether a range of a segment holds anything but the zeros of erased records.
+func hasData(f io.ReaderAt, from, to int64) bool {
+	b, err := io.ReadAll(io.NewSectionReader(f, from, to-from))
+	return err != nil || len(bytes.TrimLeft(b, "\x00")) > 0
 }

@@ -91,7 +91,7 @@ func (s *Store) servePut(ctx context.Context, from record.NodeID, l *timeoutConn
 	if err := frames.Write(l, nil, a); err != nil || len(p.want) == 0 {
 		return
 	}
-	if err := p.receiveAll(); err != nil {
+	if err := s.diskError(p.receiveAll()); err != nil {
 		_ = frames.Write(l, nil, response{Status: statusOf(err), Text: publicErrorText(err)})
 		return
 	}

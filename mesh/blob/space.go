@@ -10,13 +10,21 @@ import (
 const evictAfter = time.Hour
 
 // Space returns ErrFull unless the disk has n free bytes in addition to Config.Reserve. It evicts stale cached blobs
-// if that frees enough. It logs when the disk becomes full and when space is available again.
+// if that frees enough. It logs when the disk becomes full and when space is available again. It also fails from a
+// failed test write of CheckDisk until the next one succeeds.
 func (s *Store) Space(n int64) error {
 	if s.dir == "" {
 		return nil
 	}
+	if failure := s.disk.failure.Load(); failure != nil {
+		return *failure
+	}
+	return s.space(n)
+}
+
+func (s *Store) space(n int64) error {
 	for {
-		free, err := FreeSpace(s.dir)
+		free, err := s.cfg.FreeSpace(s.dir)
 		if err != nil || free >= uint64(n+s.cfg.Reserve) { // if free space is unknown, let the write itself fail
 			if wanted := s.spaceNeeded.Load(); wanted > 0 && free >= uint64(wanted) &&
 				s.spaceNeeded.CompareAndSwap(wanted, 0) {

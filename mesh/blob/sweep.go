@@ -32,7 +32,7 @@ func (s *Store) Sweep(now record.Millis) error {
 		}
 	}
 	if err := errors.Join(errs...); err != nil {
-		return fmt.Errorf("sweep blobs: %w", wrapDiskFull(err))
+		return fmt.Errorf("sweep blobs: %w", s.diskError(err))
 	}
 	return nil
 }

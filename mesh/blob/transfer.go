@@ -135,7 +135,7 @@ func (s *Store) receive(c io.Reader, d *blobWriter, leaves []leaf, size int64, p
 	if err == nil {
 		err = d.publish(d.ref, leaves)
 	}
-	return wrapDiskFull(err)
+	return s.diskError(err)
 }
 
 // receiveSmall reads and verifies a blob of at most maxSmallBlob bytes.

@@ -84,7 +84,7 @@ func (s status) err(text string) error {
 	case statusDenied:
 		return ErrDenied
 	case statusFull:
-		return fmt.Errorf("%w: the peer's disk is full, or its blob store is at its limit", ErrFull)
+		return fmt.Errorf("%w: the peer's disk is full, or its blob store is at its limit or fails", ErrFull)
 	case statusOverQuota:
 		return ErrQuota
 	}

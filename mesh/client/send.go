@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -27,7 +28,9 @@ func (c *Client) Send(ctx context.Context, s Signed) (a wire.Admitted, err error
 	var first record.NodeID
 	err = c.picker.Try(ctx, terms.Gateways(), func(ctx context.Context, id record.NodeID) (err error) {
 		first = id
-		a, err = c.sendTo(ctx, id, s)
+		if a, err = c.sendTo(ctx, id, s); errors.Is(err, blob.ErrFull) { // The next gateway may have space.
+			return wire.Refuse(wire.Unavailable, err.Error())
+		}
 		return err
 	})
 	if err != nil {

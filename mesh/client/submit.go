@@ -130,7 +130,23 @@ func (c *Client) Quote(ctx context.Context, r Request) (wire.QuoteReply, error) 
 	if err != nil {
 		return wire.QuoteReply{}, err
 	}
-	return wire.CallAny(ctx, c.picker, ids, wire.Quote, q)
+	rep, err := wire.CallAny(ctx, c.picker, ids, wire.Quote, q)
+	if err != nil || rep.Err == nil || q.Terms.Needs.MaxRTT > 0 {
+		return rep, err
+	}
+	// A provider may reach only some gateways, and a job is then handed over to one of them.
+	for _, id := range slices.DeleteFunc(c.picker.Order(ids)[1:], c.picker.Down) {
+		var other wire.QuoteReply
+		err := c.picker.Call(ctx, id, func(ctx context.Context, id record.NodeID) (err error) {
+			other, err = wire.Call(ctx, c.endpoint, id, wire.Quote, q)
+			return err
+		})
+		if err == nil && other.Err == nil {
+			c.prefer(id)
+			return other, nil
+		}
+	}
+	return rep, nil
 }
 
 // quoteRequest returns the gateways that could admit a job, and the job's terms without its body. The terms name a

@@ -8,6 +8,7 @@ import (
 	"io"
 	"io/fs"
 	"maps"
+	"slices"
 	"time"
 	"unicode/utf8"
 
@@ -277,7 +278,7 @@ func (u *uploader) collect(r Request) (body record.Body, err error) {
 	return body, nil
 }
 
-// finish uploads the blobs to the first of the gateways that is up, and returns that gateway.
+// finish uploads the blobs to the first of the gateways that is up and has space, and returns that gateway.
 func (u *uploader) finish(gateways []record.NodeID) (to record.NodeID, err error) {
 	var total int64
 	for _, b := range u.blobs {
@@ -289,6 +290,13 @@ func (u *uploader) finish(gateways []record.NodeID) (to record.NodeID, err error
 			return u.explain(ctx, u.push(ctx, id, progress))
 		})
 	})
+	if errors.Is(err, blob.ErrFull) && len(gateways) > 1 {
+		others := slices.DeleteFunc(slices.Clone(gateways), func(id record.NodeID) bool { return id == to })
+		if next, errNext := u.finish(others); errNext == nil {
+			u.c.prefer(next)
+			return next, nil
+		}
+	}
 	if errors.Is(err, blob.ErrDenied) {
 		return to, &wire.Error{
 			Code: wire.Funds, Text: "upload: the gateway accepts uploads only from accounts that have credits",

@@ -29,7 +29,9 @@ func (g *Gateway) auction(ctx context.Context, r *fleet.Round) {
 		return // The job has ended in the meantime.
 	}
 	if r.Err != nil {
-		g.giveUp(j, r.Step)
+		if !g.offerUnmatched(ctx, j, r.Err) {
+			g.giveUp(j, r.Step)
+		}
 		return
 	}
 	j.mu.Lock()

@@ -142,6 +142,7 @@ func (g *Gateway) Register(m *wire.Mux) {
 	wire.HandleStream(m, wire.Tasks, g.tasks)
 	wire.Handle(m, wire.Cancel, g.cancel)
 	wire.Handle(m, wire.Erase, g.erase)
+	wire.Handle(m, wire.HandOver, g.acceptJob)
 	wire.HandleStream(m, wire.CheckJob, g.checkJob)
 	wire.Handle(m, wire.Request, g.request)
 	g.storage.Register(m)
@@ -159,6 +160,7 @@ func (g *Gateway) Register(m *wire.Mux) {
 // one that serves m.
 func (g *Gateway) RegisterPaths(m *wire.Mux, e *mesh.Endpoint) {
 	e.SetSummoner(g.fleet.Summon)
+	g.fleet.UseEndpoint(e)
 	g.rendezvous.RegisterPaths(m, e)
 }
 

@@ -2,6 +2,7 @@ package gateway
 
 import (
 	"sync"
+	"sync/atomic"
 
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/gateway/internal/verifier"
@@ -16,6 +17,8 @@ type job struct {
 	seen   record.Millis // when this process first saw the job
 	// The vouched field is true if a gateway wrote the Job entry, and so has checked that the tenant may use the blobs.
 	vouched bool
+	// The offering field is set while the job is being offered to its standbys.
+	offering atomic.Bool
 
 	mu    sync.Mutex
 	state jobState

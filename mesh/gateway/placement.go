@@ -14,6 +14,7 @@ type placementState struct {
 	refused      []record.NodeID // nodes that refused a claim or a place in the job's pool
 	recordedWait bool            // a wait record has been written since the last award
 	assembled    bool            // the tasks of a pool job have been awarded
+	offered      record.Millis   // when the job was last offered to its standbys for lack of its body
 	cancelling   int             // cancellations in progress, during which no task is awarded
 }
 

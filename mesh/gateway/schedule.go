@@ -82,6 +82,7 @@ func (g *Gateway) scheduleLocked(j *job) {
 func (g *Gateway) loadLocked(j *job, now record.Millis) {
 	if err := g.loadBodyLocked(j); err != nil {
 		if now < j.seen+bodyDelay {
+			g.offerUnloadedLocked(j, now)
 			return
 		}
 		g.env.Log.Warn("job body is missing", "job", j.ref.JobID(), "err", err)

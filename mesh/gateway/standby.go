@@ -104,7 +104,12 @@ func (g *Gateway) adoptOrphans(ctx context.Context) {
 		var adoptions sync.WaitGroup
 		for _, j := range g.jobs.withRole(roleStandby) {
 			if a, from, due := g.adoption(j, time.Since(behindAt)-syncEvery); due {
-				adoptions.Go(func() { g.adopt(ctx, from, a) })
+				adoptions.Go(func() {
+					// After an error, another gateway has adopted the job first, or the job has ended.
+					if err := g.adopt(ctx, from, a); err != nil && ctx.Err() == nil {
+						g.env.Log.Warn("cannot adopt job", "job", a.Job.JobID(), "from", from.Short(), "err", err)
+					}
+				})
 			}
 		}
 		adoptions.Wait()
@@ -122,9 +127,13 @@ func (g *Gateway) adoption(j *job, upToDateFor time.Duration) (_ record.Adopt, f
 		return a, from, false
 	}
 	wait, allowed := g.adoptionDelayLocked(j)
-	// Two gateways that cannot reach each other would trade the job back and forth, so each takeover waits longer.
-	heldUntil := j.logged.adopted + min(record.Millis(1000)<<min(j.plan.Epoch, 8), record.Span(lastResortAfter))
-	return a, from, allowed && min(downFor, upToDateFor) >= wait && g.env.Now() >= heldUntil
+	return a, from, allowed && min(downFor, upToDateFor) >= wait && g.env.Now() >= j.heldUntilLocked()
+}
+
+// heldUntilLocked returns the earliest time of the job's next takeover. Two gateways that cannot reach each other would
+// trade the job back and forth, so each takeover waits longer.
+func (j *job) heldUntilLocked() record.Millis {
+	return j.logged.adopted + min(record.Millis(1000)<<min(j.plan.Epoch, 8), record.Span(lastResortAfter))
 }
 
 // adoptionDelayLocked returns how long the job's supervisor must be down before this gateway takes over.
@@ -149,15 +158,14 @@ func (g *Gateway) adoptionDelayLocked(j *job) (wait time.Duration, allowed bool)
 	return wait, true
 }
 
-func (g *Gateway) adopt(ctx context.Context, from record.NodeID, a record.Adopt) {
+func (g *Gateway) adopt(ctx context.Context, from record.NodeID, a record.Adopt) error {
 	_, err := g.env.Ledger.Append(ctx, record.Entry{
 		Kind: record.TypeAdopt, Stream: a.Job, Idem: follower.Idem(fmt.Sprint("adopt", a.Epoch), a.Job), Adopt: &a,
 	})
 	if err == nil {
 		g.env.Log.Info("adopted job", "job", a.Job.JobID(), "from", from.Short())
-	} else if ctx.Err() == nil { // Another gateway adopted the job first, or the job has ended.
-		g.env.Log.Warn("cannot adopt job", "job", a.Job.JobID(), "from", from.Short(), "err", err)
 	}
+	return err
 }
 
 // handOverLocked reacts to an Adopt entry. The new supervisor starts counting the job's running leases against their

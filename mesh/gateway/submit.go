@@ -3,6 +3,7 @@ package gateway
 import (
 	"cmp"
 	"context"
+	"slices"
 	"sync"
 
 	"idlemesh/ledger/record"
@@ -89,6 +90,11 @@ func (g *Gateway) escrow(ctx context.Context, q wire.JobRequest, body record.Bod
 	j := g.jobs.get(q.Job.Ref())
 	if j == nil { // The job was resubmitted, and ended long ago.
 		return at, err
+	}
+	// The tenant sends the job to a standby next, and loadLocked hands it over.
+	if up, _ := g.env.Peers.List(); err != nil && !wire.Is(err, wire.Denied) &&
+		slices.ContainsFunc(up, q.Job.Value.HasGateway) {
+		return at, &wire.Error{Code: wire.Unavailable, Text: err.Error(), Next: "meshctl mesh status"}
 	}
 	j.mu.Lock()
 	defer j.mu.Unlock()

@@ -55,6 +55,7 @@ type Node struct {
 	mesh *Mesh
 	addr *net.UDPAddr
 	stop func()
+	disk disk
 }
 
 // New starts a mesh with the given provider nodes, and fills in their roles and directories. The mesh is stopped when
@@ -100,7 +101,7 @@ func NewLayout(t *testing.T, l Layout, sellers ...*Node) *Mesh {
 	for i := range max(firstKeeper+l.Keepers, l.Gateways) {
 		n := &Node{Key: NewKey(t)}
 		n.Config.Gateway, n.Config.Keeper = i < l.Gateways, i >= firstKeeper && i < firstKeeper+l.Keepers
-		n.Config.Ledger.FS = vfs.NewMem()
+		n.Config.Ledger.FS = diskFS{vfs.NewMem(), &n.disk}
 		nodes = append(nodes, n)
 	}
 	m.Gate, m.Keepers = nodes[0], nodes[1:]
@@ -191,7 +192,7 @@ func (m *Mesh) Add(n *Node) {
 func (m *Mesh) prepare(n *Node) {
 	m.t.Helper()
 	n.mesh, n.addr, n.Delay = m, m.net.addr(), cmp.Or(n.Delay, 5*time.Millisecond)
-	n.Config.Dir = m.t.TempDir()
+	n.Config.Dir, n.Config.FreeSpace = m.t.TempDir(), n.disk.freeSpace
 	if n.Config.Workers.Start == nil {
 		n.Config.Workers.Start = worker.InProcess
 	} else {

@@ -169,6 +169,7 @@ func everyRPC(
 		rpcCallOf(wire.ForwardToRank, wire.InvokeRequest{Job: ref}),
 		rpcCallOf(wire.Gossip, wire.GossipPacket{}),
 		rpcCallOf(wire.GossipStream, wire.Ack{}),
+		rpcCallOf(wire.HandOver, wire.HandOverRequest{}),
 		rpcCallOf(wire.Head, wire.HeadRequest{}),
 		rpcCallOf(wire.Hello, wire.HelloRequest{}),
 		rpcCallOf(wire.Holders, wire.HoldersRequest{}),

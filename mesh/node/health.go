@@ -17,6 +17,10 @@ import (
 
 // Problems returns what is wrong with the node now. It does not wait for the network.
 func (n *Node) Problems() (all []wire.Problem) {
+	if p := n.duplicate.Load(); p != nil { // The roles have not started.
+		return []wire.Problem{*p}
+	}
+	all = slices.Clone(n.diskStatus().problems)
 	if p := n.clockCheck.problem.Load(); p != nil {
 		all = append(all, *p)
 	}

@@ -62,6 +62,8 @@ type Config struct {
 	Workers sandbox.Config
 	// CheckMemory limits the device memory of a task that a gateway recomputes on its CPU, in bytes. Zero means 1 GiB.
 	CheckMemory uint64
+	// FreeSpace returns the free bytes on the disk of the blob store. Nil means blob.FreeSpace.
+	FreeSpace func(dir string) (uint64, error)
 	// Ledger configures the keeper's ledger.
 	Ledger ledger.Config
 	// Heartbeat is the raft timeout, which sets the heartbeat, election and leader lease timeouts. Zero means 300 ms.
@@ -135,6 +137,8 @@ type Node struct {
 	clockCheck clockCheck
 	tasks      keeperTasks
 	usage      usage
+	disk       atomic.Pointer[diskStatus]
+	duplicate  atomic.Pointer[wire.Problem] // set while another node holds the key
 
 	mu         sync.Mutex
 	lastActive time.Time // last time the node was active
@@ -152,7 +156,7 @@ func Open(key identity.Key, m record.Signed[record.Mesh], c Config) (*Node, erro
 	c.Log = cmp.Or(c.Log, slog.Default())
 	n := &Node{cfg: c, key: key, mesh: m, since: record.At(c.Now()), lastActive: time.Now(), ready: make(chan struct{})}
 	n.clock, n.clockCheck.answered = clock.New(c.Now), make(chan struct{})
-	n.cfg.Now, n.runs = n.clock.Now, append(n.runs, n.watchClock, n.logProblems)
+	n.cfg.Now, n.runs = n.clock.Now, append(n.runs, n.watchClock)
 	for _, step := range []func() error{
 		n.connect, n.openBlobs, n.openKeeper, n.openChecker, n.openGateway, n.openAuditor, n.openProvider,
 		n.openWitness, n.openPaths, n.exportStatus,
@@ -194,13 +198,18 @@ func (n *Node) Run(ctx context.Context) error {
 		return n.endpoint.Serve(serving, n.handlers())
 	})
 	var roles sync.WaitGroup
-	for _, run := range n.runs {
-		roles.Add(1)
-		g.Go(func() error {
-			defer roles.Done()
-			return run(ctx)
-		})
+	start := func(runs ...func(context.Context) error) {
+		for _, run := range runs {
+			roles.Add(1)
+			g.Go(func() error {
+				defer roles.Done()
+				return run(ctx)
+			})
+		}
 	}
+	start(n.logProblems, n.watchDisk, func(ctx context.Context) error {
+		return n.guardKey(ctx, func() { start(n.runs...) })
+	})
 	close(n.ready)
 	<-ctx.Done()
 	roles.Wait()
@@ -232,7 +241,8 @@ const diskReserve = 96 << 20
 
 func (n *Node) openBlobs() (err error) {
 	n.blobs, err = blob.Open(filepath.Join(n.cfg.Dir, "blobs"), n.endpoint, blob.Config{
-		Size: max(10<<30, n.cfg.Quota+5<<30), Reserve: diskReserve, May: n.authorizeBlob, Room: n.chargeQuota,
+		Size: max(10<<30, n.cfg.Quota+5<<30), Reserve: diskReserve, FreeSpace: n.cfg.FreeSpace,
+		May: n.authorizeBlob, Room: n.chargeQuota,
 		// The store calls these two only for a peer that may write, which implies a gateway.
 		Knows:    func(peer record.NodeID, ref record.Ref) bool { return n.gateway.MayUse(peer, ref) },
 		Received: func(peer record.NodeID, refs ...record.Ref) { n.gateway.Uploaded(peer, refs...) },

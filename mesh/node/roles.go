@@ -35,14 +35,14 @@ func (n *Node) openKeeper() error {
 	}
 	l, err := ledger.Open(filepath.Join(n.cfg.Dir, "ledger"), n.mesh, n.key, c)
 	if err != nil {
-		return err
+		return n.explainKeeperState(err)
 	}
 	n.closers = append(n.closers, l.Close)
 	n.ledger, n.runs = l, append(n.runs, n.followMembers)
 	n.keeper = keeper.New(l, keeper.Config{ID: n.ID(), Open: n.endpoint, Key: n.key, Mesh: n.mesh})
 	n.keeper.Register(&n.mux)
 	n.startKeeperTasks()
-	return n.setUpReplication(c)
+	return n.explainKeeperState(n.setUpReplication(c))
 }
 
 // openChecker sets up the CPU workers in which a gateway recomputes tasks and a keeper reviews appeals. They start on
@@ -215,6 +215,7 @@ func (n *Node) hello(_ context.Context, c wire.Caller, _ wire.HelloRequest) (rep
 	if n.gateway != nil {
 		n.gateway.Greeted(c)
 		rep = n.gateway.Hello()
+		rep.Ready = rep.Ready && !n.diskStatus().refusing
 	}
 	rep.Version, rep.Supports = n.cfg.Version, record.LatestLevel
 	return rep, nil

@@ -139,7 +139,7 @@ func (p Policy) Next(c DeviceState, s SensorReading) DeviceState {
 	case s.Cordoned != "":
 		return DeviceState{State: Draining, Why: s.Cordoned, foreignLoadSince: c.foreignLoadSince}
 	case s.DiskFull:
-		return DeviceState{State: Draining, Why: "its disk is full", foreignLoadSince: c.foreignLoadSince}
+		return DeviceState{State: Draining, Why: "its disk is full or fails", foreignLoadSince: c.foreignLoadSince}
 	}
 	return DeviceState{foreignLoadSince: c.foreignLoadSince}
 }

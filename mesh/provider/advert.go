@@ -134,7 +134,7 @@ func (p *Provider) advertise(ctx context.Context, g *gatewayLink) bool {
 		d.price.confirm(g.gateway, all[i].Ask)
 	}
 	if ctx.Err() == nil {
-		p.reportAdvertLocked(g.gateway, err == nil)
+		p.reportAdvertLocked(g.gateway, err)
 	}
 	p.mu.Unlock()
 	status := fmt.Sprint(err, open)

@@ -41,6 +41,8 @@ type journal struct {
 	io   sync.Mutex
 	f    *os.File
 	size int64
+
+	torn []string // files that ended in an incomplete entry when the journal was opened
 }
 
 // A batch is a group of entries committed by one write and one fsync.
@@ -69,6 +71,9 @@ func openJournal(dir string) (*journal, map[record.Ref]journalEntry, error) {
 		end, err := readEntries(path, notes)
 		if err != nil {
 			return nil, nil, err
+		}
+		if info, err := os.Stat(path); err == nil && info.Size() > end {
+			j.torn = append(j.torn, path)
 		}
 		j.size = end
 	}

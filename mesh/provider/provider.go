@@ -118,6 +118,9 @@ func New(c Config) (*Provider, error) {
 	if err != nil {
 		return nil, fmt.Errorf("provider: open the lease journal: %w", err)
 	}
+	for _, path := range j.torn {
+		c.Log.Warn("the lease journal was cut short by a crash or damaged; the last tasks may run again", "file", path)
+	}
 	p := &Provider{cfg: c, journal: j, sealer: identity.NewSealer(), opener: opener,
 		readvertise: make(chan struct{}, 1), keepers: wire.KeepersOf(c.Mesh, c.Open, c.Key.ID()),
 		devices: devices, uplinks: newUplinkState(), accused: make(chan record.Ref, maxAccused),

@@ -36,13 +36,14 @@ type uplinkState struct {
 	ranking  []record.NodeID
 	current  []record.NodeID
 	accepted map[record.NodeID]bool      // uplinks that accepted their last advert
+	refusals map[record.NodeID]error     // error of each gateway's last advert
 	failed   map[record.NodeID]time.Time // time of each gateway's last failed advert
 	used     map[record.NodeID]time.Time // time at which each gateway last needed its connection
 }
 
 func newUplinkState() uplinkState {
 	return uplinkState{accepted: map[record.NodeID]bool{}, failed: map[record.NodeID]time.Time{},
-		used: map[record.NodeID]time.Time{}}
+		used: map[record.NodeID]time.Time{}, refusals: map[record.NodeID]error{}}
 }
 
 // Uplinks returns the gateways that the provider stays connected to, or nil if it connects to all of them.
@@ -139,9 +140,9 @@ func rankGateways(self record.NodeID, all []record.NodeID, rtts map[record.NodeI
 }
 
 // reportAdvertLocked records the outcome of an advert, and has a failed uplink replaced.
-func (p *Provider) reportAdvertLocked(gateway record.NodeID, accepted bool) {
+func (p *Provider) reportAdvertLocked(gateway record.NodeID, err error) {
 	u := &p.uplinks
-	if u.accepted[gateway] = accepted; accepted {
+	if u.accepted[gateway], u.refusals[gateway] = err == nil, err; err == nil {
 		delete(u.failed, gateway)
 		wire.PickerOf(p.cfg.Open).Report(gateway, true) // The node's other requests then prefer the uplinks too.
 	} else if u.ranking != nil && u.failed[gateway].IsZero() {

@@ -66,3 +66,16 @@ func asError(err error) *Error {
 func IsDiskFull(err error) bool {
 	return Is(err, Funds) && strings.Contains(err.Error(), "disk is full")
 }
+
+const duplicateKey = "another node with this key is running"
+
+// RefuseDuplicateKey returns the error for a node whose key is in use by the node at the given address.
+func RefuseDuplicateKey(addr string) *Error {
+	return &Error{Code: Denied, Text: duplicateKey + " at " + addr,
+		Next: "stop one of the two, or give this machine a home of its own"}
+}
+
+// IsDuplicateKey reports whether err comes from RefuseDuplicateKey.
+func IsDuplicateKey(err error) bool {
+	return Is(err, Denied) && strings.Contains(err.Error(), duplicateKey)
+}

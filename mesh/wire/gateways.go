@@ -36,3 +36,8 @@ type ProxyReply struct {
 	BidReply BidReply `cbor:"1,keyasint"`
 	Refusal  *Error   `cbor:"2,keyasint,omitempty"`
 }
+
+// A HandOverRequest asks a standby to adopt a job that its supervisor cannot run.
+type HandOverRequest struct {
+	Job record.Ref `cbor:"1,keyasint"`
+}

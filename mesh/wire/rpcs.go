@@ -29,6 +29,7 @@ var (
 	GossipStream = RPC[Ack, Ack]{"gossip-stream", Gateway}
 	Adverts      = RPC[AdvertsRequest, AdvertBatch]{"adverts", Gateway}
 	Proxy        = RPC[ProxyRequest, ProxyReply]{"proxy", Gateway}
+	HandOver     = RPC[HandOverRequest, Ack]{"hand-over", Gateway} // the caller must supervise the job
 
 	// Provider RPC with which an uplink passes a ProxyRequest on.
 	Proxied = RPC[ProxyRequest, ProxyReply]{"proxied", Gateway}

@@ -52,3 +52,8 @@ type MeshRequest struct{}
 type MeshReply struct {
 	File record.Signed[record.Mesh] `cbor:"1,keyasint"`
 }
+
+// StartedBefore orders the processes that share a key. Both orders are false for two replies from the same process.
+func (s StatusReply) StartedBefore(other StatusReply) bool {
+	return s.Since < other.Since || s.Since == other.Since && s.Addr < other.Addr
+}

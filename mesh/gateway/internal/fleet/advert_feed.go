@@ -142,7 +142,7 @@ func (f *Service) readAdverts(ctx context.Context, from record.NodeID) error {
 			return err
 		}
 		for _, a := range batch.Adverts {
-			_ = f.acceptAdvert(a, false) // The order book may already hold a newer one.
+			_ = f.acceptAdvert(a, nil, false) // The order book may already hold a newer one.
 		}
 		watchdog.Reset(feedTimeout)
 	}

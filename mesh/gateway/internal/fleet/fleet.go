@@ -12,6 +12,7 @@ import (
 
 	"idlemesh/ledger/account"
 	"idlemesh/ledger/record"
+	"idlemesh/mesh"
 	"idlemesh/mesh/auction"
 	"idlemesh/mesh/badge"
 	"idlemesh/mesh/gateway/internal/env"
@@ -53,6 +54,7 @@ type Service struct {
 	blobs        Blobs
 	reservations *reservation.Service
 	rtts         *rtt.Service
+	endpoint     *mesh.Endpoint // set by UseEndpoint
 
 	changed    chan struct{}         // signals that the book may have new rounds
 	offered    chan struct{}         // closed at the first advert

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"net"
 	"slices"
 
 	"idlemesh/ledger/record"
@@ -23,6 +24,7 @@ type offer struct {
 	supports record.Level // highest feature level of the provider's release
 	uplinks  []record.NodeID
 	received record.Millis
+	from     net.Addr // the provider's address; nil if another gateway forwarded the advert
 	// The forwarded field holds the advert as it was received, if this gateway forwards it to others.
 	forwarded *wire.FeatureAdvert
 }
@@ -56,7 +58,10 @@ func (f *Service) advertiseFeatures(
 	if err := f.checkAdmitted(ctx, q.Advert.By()); err != nil {
 		return wire.AdvertReply{}, err
 	}
-	err := f.acceptAdvert(q, len(q.Uplinks) > 0 && q.Uplinks[0] == f.env.ID)
+	if err := f.checkSoleHolder(ctx, c); err != nil {
+		return wire.AdvertReply{}, err
+	}
+	err := f.acceptAdvert(q, c.Addr, len(q.Uplinks) > 0 && q.Uplinks[0] == f.env.ID)
 	var maxPrice record.Amount
 	if min(f.env.Level(), q.Supports) >= record.LevelBilling {
 		maxPrice = f.env.Params().Reserve
@@ -72,8 +77,9 @@ func advertInterval(providers int) record.Millis {
 	return min(record.Millis(1+(providers-1)/1500)*wire.MinAdvertInterval, wire.MaxAdvertInterval)
 }
 
-// acceptAdvert adds an advert to the order book, and forwards it to the other gateways if asked to.
-func (f *Service) acceptAdvert(q wire.FeatureAdvert, forward bool) error {
+// acceptAdvert adds an advert to the order book, and forwards it to the other gateways if asked to. The address
+// is the provider's, or nil for a forwarded advert.
+func (f *Service) acceptAdvert(q wire.FeatureAdvert, from net.Addr, forward bool) error {
 	if len(q.Uplinks) > wire.MaxUplinks {
 		return wire.Refuse(wire.Invalid,
 			fmt.Sprintf("advertise: the advert lists %d uplinks, the limit is %d", len(q.Uplinks), wire.MaxUplinks))
@@ -87,7 +93,7 @@ func (f *Service) acceptAdvert(q wire.FeatureAdvert, forward bool) error {
 	}
 	id := q.Advert.By()
 	o := offer{Advert: adverts[0], more: adverts[1:], key: q.Advert.Key, features: q.Features, supports: q.Supports,
-		uplinks: q.Uplinks, received: f.env.Now()}
+		uplinks: q.Uplinks, received: f.env.Now(), from: from}
 	if forward {
 		if len(q.More) > 0 && f.env.Level() < record.LevelDevices { // Another gateway might reject the field.
 			q.More = nil

@@ -164,6 +164,9 @@ func (f *Service) quoteFor(t market.Task) market.Quote {
 	return f.book.QuoteFor(f.env.Now(), t)
 }
 
+// Matches reports whether a provider can run a task, now or once it is free.
+func (f *Service) Matches(t market.Task) bool { return f.quoteFor(t).NoMatch == nil }
+
 // Census reports how many nodes match a job and why the others do not.
 func (f *Service) Census(t record.Job, nearby *record.Nearby) wire.Auction {
 	return census(f.quoteFor(market.Task{Terms: t, Nearby: nearby, Tiered: f.Tiered()}))

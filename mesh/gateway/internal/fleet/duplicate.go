@@ -1,0 +1,48 @@
+package fleet
+
+import (
+	"context"
+	"net"
+	"sync"
+	"time"
+
+	"idlemesh/mesh"
+	"idlemesh/mesh/wire"
+)
+
+// Two providers have one key if a home was copied. A gateway would send a lease to the one that made no bid, so it deals
+// only with the one that started first. The other keeps advertising, and takes over when the first stops answering.
+
+// duplicateProbeTimeout is how long a provider's previous address has to answer.
+const duplicateProbeTimeout = time.Second
+
+// UseEndpoint lets the service tell apart providers that share a key. It must be called before requests are served.
+func (f *Service) UseEndpoint(e *mesh.Endpoint) { f.endpoint = e }
+
+// checkSoleHolder refuses a provider if an older one with the same key is connected from another address.
+func (f *Service) checkSoleHolder(ctx context.Context, c wire.Caller) error {
+	f.mu.Lock()
+	known := f.offers[c.ID].from
+	f.mu.Unlock()
+	if f.endpoint == nil || known == nil || c.Addr == nil || known.String() == c.Addr.String() {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, duplicateProbeTimeout)
+	defer cancel()
+	var holder, caller wire.StatusReply
+	var probes sync.WaitGroup
+	probe := func(at net.Addr, status *wire.StatusReply) {
+		if conn := f.endpoint.ConnectionFrom(c.ID, at); conn != nil {
+			*status, _ = wire.Call(ctx, conn, c.ID, wire.Status, wire.StatusRequest{}) // A silent node has no status.
+		}
+	}
+	probes.Go(func() { probe(known, &holder) })
+	probes.Go(func() { probe(c.Addr, &caller) })
+	probes.Wait()
+	if holder.ID != c.ID || caller.ID == c.ID && !holder.StartedBefore(caller) {
+		f.endpoint.Prefer(c.ID, c.Addr)
+		return nil
+	}
+	f.endpoint.Prefer(c.ID, known)
+	return wire.RefuseDuplicateKey(known.String())
+}
