@@ -59,7 +59,7 @@ func open(dir string, m record.Signed[record.Mesh], key crypto.Signer, c Config)
 func (l *Ledger) open(dir string) error {
 	fs, store := l.cfg.FS, l.cfg.FS.PathJoin(dir, storeDir)
 	if l.key != nil {
-		if err := l.finishReplace(dir, store); err != nil {
+		if err := cmp.Or(checkNoRestore(fs, dir), l.finishReplace(dir, store)); err != nil {
 			return err
 		}
 		if err := fs.MkdirAll(store, 0o700); err != nil {

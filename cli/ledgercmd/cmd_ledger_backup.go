@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"log/slog"
 	"os"
@@ -21,7 +20,6 @@ import (
 	"idlemesh/ledger/tree"
 	"idlemesh/mesh/client"
 	"idlemesh/mesh/identity"
-	"idlemesh/mesh/wire"
 )
 
 func (t Commands) backupCommands() []*cli.Command {
@@ -46,6 +44,7 @@ func (t Commands) backupCommands() []*cli.Command {
 			Action: term.WithOperands(1, 1, t.ledgerRestore),
 		},
 		t.recoverCommand(),
+		t.archiveCommand(),
 	}
 }
 
@@ -64,15 +63,16 @@ func (t Commands) ledgerBackup(c *cli.Context, args []string) error {
 	if err != nil {
 		return err
 	}
-	at, err := localnode.Home(c)
-	if err != nil {
+	var head headView
+	err = onOwnLedger(c, func(ctx context.Context, cl *client.Client, id record.NodeID) error {
+		rep, err := cl.Backup(ctx, id, dir)
+		head = headView{rep.Size, rep.Root}
 		return err
-	}
-	m, base, err := localnode.OwnMesh(at)
-	if err != nil {
-		return err
-	}
-	head, err := backup(c.Context, at, base, m, dir)
+	}, func(l *ledger.Ledger) error {
+		signed := l.Head()
+		head = headView{signed.Size, signed.Root}
+		return l.Backup(dir, signed)
+	})
 	if errors.Is(err, fs.ErrExist) {
 		return term.Usage("", "ledger backup: %s already exists; choose a new directory", args[0])
 	}
@@ -83,40 +83,44 @@ func (t Commands) ledgerBackup(c *cli.Context, args []string) error {
 	return term.Show(t.Terminal, c, backupView{args[0], head}, backupColumns)
 }
 
-// backup asks the running node to write the copy, or writes it directly if no node is running.
-func backup(ctx context.Context, at, base string, m localnode.SignedMesh, dir string) (headView, error) {
-	s, err := localnode.TakeNodeLock(base)
-	if errors.Is(err, localnode.ErrTaken) {
-		key, err := identity.Open(localnode.KeyFile(at))
-		if err != nil {
-			return headView{}, err
-		}
-		var rep wire.HeadReply
-		err = localnode.User{Home: at, Key: key, Patience: time.Hour}.Own(ctx, m, base,
-			func(ctx context.Context, cl *client.Client, id record.NodeID) error {
-				rep, err = cl.Backup(ctx, id, dir)
-				return err
-			})
-		return headView{rep.Size, rep.Root}, err
-	}
+// onOwnLedger calls running with a client of this home's keeper if its node runs, and otherwise calls stopped with its
+// ledger.
+func onOwnLedger(
+	c *cli.Context, running func(context.Context, *client.Client, record.NodeID) error, stopped func(*ledger.Ledger) error,
+) error {
+	home, err := localnode.Home(c)
 	if err != nil {
-		return headView{}, err
+		return err
 	}
-	defer s.Release()
+	m, base, err := localnode.OwnMesh(home)
+	if err != nil {
+		return err
+	}
 	if _, err := os.Stat(filepath.Join(base, "ledger")); err != nil {
-		return headView{}, term.Usage("meshctl ledger mirror DIR",
-			"ledger backup: this node is not a keeper; use ledger mirror to copy the mesh's ledger")
+		return term.Usage("meshctl ledger mirror DIR", "%sthis node is not a keeper; use ledger mirror to copy the mesh's ledger",
+			term.Prefix(term.CommandName(c)))
 	}
-	key, err := identity.Open(localnode.NodeKeyFile(at))
+	lock, err := localnode.TakeNodeLock(base)
+	if errors.Is(err, localnode.ErrTaken) {
+		key, err := identity.Open(localnode.KeyFile(home))
+		if err != nil {
+			return err
+		}
+		return localnode.User{Home: home, Key: key, Patience: 24 * time.Hour}.Own(c.Context, m, base, running)
+	}
 	if err != nil {
-		return headView{}, err
+		return err
+	}
+	defer lock.Release()
+	key, err := identity.Open(localnode.NodeKeyFile(home))
+	if err != nil {
+		return err
 	}
 	l, err := ledger.Open(filepath.Join(base, "ledger"), m, key, ledger.Config{Log: slog.New(slog.DiscardHandler)})
 	if err != nil {
-		return headView{}, err
+		return err
 	}
-	head := l.Head()
-	return headView{head.Size, head.Root}, errors.Join(l.Backup(dir, head), l.Close())
+	return errors.Join(stopped(l), l.Close())
 }
 
 func (t Commands) ledgerRestore(c *cli.Context, args []string) error {
@@ -137,15 +141,8 @@ func (t Commands) restore(c *cli.Context, from, base string, m localnode.SignedM
 			"ledger restore: %s already exists %s; the backup has %d entries", to, sizeOf(to, m), head.Size)
 	}
 	// The raft log belongs to the old ledger, and would skip the batches between the backup and its own snapshot.
-	if err := quorum.Retire(nil, filepath.Join(base, "quorum"), time.Now()); err != nil {
-		return fmt.Errorf("ledger restore: %w", err)
-	}
-	if errAbsent == nil {
-		if err := os.Rename(to, to+time.Now().UTC().Format(".20060102T150405.000Z")); err != nil {
-			return fmt.Errorf("ledger restore: %w", err)
-		}
-	}
-	if err := copyLedger(from, to); err != nil {
+	retire := func() error { return quorum.Retire(nil, filepath.Join(base, "quorum"), time.Now()) }
+	if err := ledger.Restore(nil, from, to, time.Now(), retire); err != nil {
 		return fmt.Errorf("ledger restore: %w", err)
 	}
 	return term.Show(t.Terminal, c, backupView{to, headView{head.Size, head.Root}}, backupColumns)
@@ -177,48 +174,4 @@ func sizeOf(dir string, m localnode.SignedMesh) string {
 	}
 	defer l.Close()
 	return fmt.Sprintf("with %d entries", l.Head().Size)
-}
-
-// copyLedger copies a ledger's files atomically, through a temporary directory and a rename.
-func copyLedger(from, to string) error {
-	fresh := to + ".new"
-	if err := os.RemoveAll(fresh); err != nil {
-		return err
-	}
-	err := filepath.WalkDir(from, func(path string, d fs.DirEntry, err error) error {
-		if err != nil {
-			return err
-		}
-		rel, err := filepath.Rel(from, path)
-		if err != nil {
-			return err
-		}
-		switch {
-		case d.IsDir():
-			return os.MkdirAll(filepath.Join(fresh, rel), 0o700)
-		case rel == "head" || rel == "ballast" || rel == "mesh.cbor" || d.Name() == "LOCK":
-			return nil
-		case !d.Type().IsRegular():
-			return fmt.Errorf("%s is not a regular file", path)
-		}
-		return copyFile(path, filepath.Join(fresh, rel))
-	})
-	if err != nil {
-		return err
-	}
-	return os.Rename(fresh, to)
-}
-
-func copyFile(from, to string) error {
-	in, err := os.Open(from)
-	if err != nil {
-		return err
-	}
-	defer in.Close()
-	out, err := os.OpenFile(to, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
-	if err != nil {
-		return err
-	}
-	_, err = io.Copy(out, in)
-	return errors.Join(err, out.Sync(), out.Close())
 }

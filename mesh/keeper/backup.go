@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"idlemesh/ledger"
 	"idlemesh/mesh/durable"
 	"idlemesh/mesh/wire"
 )
@@ -19,7 +20,7 @@ func (k *Keeper) backup(ctx context.Context, _ wire.Caller, q wire.BackupRequest
 	}
 	h := k.cfg.Quorum.Head(ctx)
 	if err := k.ledger.Backup(q.Dir, h); err != nil {
-		return wire.HeadReply{}, toWireError(err, wire.Internal)
+		return wire.HeadReply{}, operatorError(err)
 	}
 	return wire.HeadReply{Size: h.Size, Root: h.Root, Note: h.Note}, nil
 }
@@ -32,9 +33,17 @@ func (k *Keeper) archive(ctx context.Context, _ wire.Caller, q wire.ArchiveReque
 		_ = send(wire.ArchiveReply{Done: done, Total: total}) // If the caller has gone, ctx ends the work.
 	})
 	if err != nil {
-		return toWireError(err, wire.Internal)
+		return operatorError(err)
 	}
 	return send(wire.ArchiveReply{Done: size, Total: size})
+}
+
+// operatorError is like toWireError for the keeper's operator, who must mend a missing archive instead of retrying.
+func operatorError(err error) error {
+	if errors.Is(err, ledger.ErrArchive) {
+		return wire.Refuse(wire.Internal, err.Error())
+	}
+	return toWireError(err, wire.Internal)
 }
 
 // keptBackups is the number of scheduled backups that a keeper retains.
