@@ -119,8 +119,10 @@ func logLevel(from hclog.Level, topic logTopic, err error) slog.Level {
 		return trace // This keeper closed the connection itself, in order to stop or step down.
 	case errors.Is(err, raft.ErrLogNotFound), startsWith("no known peers", "heartbeat timeout reached", "rejecting ",
 		"duplicate requestVote", "appendEntries rejected", "skipping application of old log"):
-		return slog.LevelInfo // These messages are part of a normal start, election or catch-up.
-	case from == hclog.Warn, topic.peer != "", startsWith("failed to decode incoming", "failed to flush response"):
+		return trace // These messages are part of a normal start, election or catch-up.
+	case startsWith("failed to decode incoming", "failed to flush response"):
+		return trace // A peer has dropped a stream, and it is the sender that reports a failed call.
+	case from == hclog.Warn, topic.peer != "":
 		return slog.LevelWarn
 	}
 	return slog.LevelError

@@ -85,11 +85,11 @@ func TestRaftLogLevels(t *testing.T) {
 	}{
 		{l.Error, "failed to append to logs", []any{"error", errors.New("disk full")}, "ERROR"},
 		{l.Error, "failed to install snapshot", []any{"peer", peer, "error", errors.New("timeout")}, "WARN"},
-		{l.Error, "failed to decode incoming command", []any{"error", errors.New("reset")}, "WARN"},
-		{l.Error, "failed to get log", []any{"index", 7, "error", raft.ErrLogNotFound}, "INFO"},
+		{l.Error, "failed to decode incoming command", []any{"error", errors.New("reset")}, ""},
+		{l.Error, "failed to get log", []any{"index", 7, "error", raft.ErrLogNotFound}, ""},
 		{l.Error, "failed to heartbeat to", []any{"peer", peer, "error", net.ErrClosed}, ""},
 		{l.Warn, "failed to contact quorum of nodes, stepping down", nil, "WARN"},
-		{l.Warn, "rejecting vote request since we have a leader", []any{"from", peer}, "INFO"},
+		{l.Warn, "rejecting vote request since we have a leader", []any{"from", peer}, ""},
 		{l.Info, "entering follower state", nil, ""},
 	} {
 		tc.log(tc.msg, tc.args...)
