@@ -20,12 +20,13 @@ import (
 	"idlemesh/mesh/client"
 	"idlemesh/mesh/delay"
 	"idlemesh/mesh/identity"
+	"idlemesh/mesh/node"
 	"idlemesh/mesh/policy"
 	"idlemesh/mesh/wire"
 )
 
-// A supervisor wraps the node for `node run`. It chooses the device, restarts the node when a GPU becomes available,
-// and drains the node before stopping it.
+// A supervisor wraps the node for `node run`. It chooses the device, restarts the node when a GPU becomes available
+// or the ledger was restored, and drains the node before stopping it.
 type supervisor struct {
 	t    commands
 	c    *cli.Context
@@ -136,7 +137,10 @@ func (s supervisor) runOn(ctx context.Context, device string, gpuErr error) (nex
 		s.drain(drainCtx)
 	})
 	s.c.Context = nodeCtx
-	err = s.t.nodeRun(s.c)
+	for err = s.t.nodeRun(s.c); errors.Is(err, node.ErrRestart) && delay.Sleep(ctx, time.Second); {
+		s.log.Warn("restarting the node", "why", err)
+		err = s.t.nodeRun(s.c)
+	}
 	stopNode()
 	stopWatch()
 	watch.Wait()

@@ -5,7 +5,6 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
-	"fmt"
 	"hash/crc32"
 	"io/fs"
 	"os"
@@ -72,7 +71,7 @@ func (g *Gateway) keepCheckpoints(ctx context.Context, covered uint64) {
 // takeCheckpoint returns false while a dispute's verdict has yet to reach its provider's reputation.
 func (g *Gateway) takeCheckpoint() (c checkpoint, ok bool) {
 	g.env.Ledger.Paused(func(next uint64, last follower.Entry) {
-		c.next, c.last = next, fingerprint(last)
+		c.next, c.last = next, last.Fingerprint()
 		// A job whose data is still being copied or checked is listed even if it has ended, so that this is resumed.
 		c.jobs = slices.Concat(g.jobs.openJobs(), g.storage.Copying(), g.verifier.Checking())
 		c.fleet, ok = g.fleet.Pack()
@@ -86,8 +85,9 @@ func (g *Gateway) takeCheckpoint() (c checkpoint, ok bool) {
 func (g *Gateway) restore(ctx context.Context) (uint64, error) {
 	c, err := readCheckpoint(g.env.Path(checkpointFile))
 	var replay []follower.Entry
+	var last follower.Entry
 	if err == nil {
-		replay, err = g.entriesToReplay(ctx, c)
+		replay, last, err = g.entriesToReplay(ctx, c)
 	}
 	if isUnavailable(err) || ctx.Err() != nil {
 		return 0, cmp.Or(err, ctx.Err())
@@ -95,7 +95,7 @@ func (g *Gateway) restore(ctx context.Context) (uint64, error) {
 	if err == nil {
 		err = g.fleet.Unpack(c.fleet, c.next, func() {
 			g.storage.Unpack(c.storage)
-			g.env.Ledger.SkipTo(c.next, replay)
+			g.env.Ledger.SkipTo(last, replay)
 		})
 	}
 	switch {
@@ -108,8 +108,9 @@ func (g *Gateway) restore(ctx context.Context) (uint64, error) {
 	return c.next, nil
 }
 
-// entriesToReplay returns the entries that a checkpoint covers but does not summarise, in log order.
-func (g *Gateway) entriesToReplay(ctx context.Context, c checkpoint) (list []follower.Entry, _ error) {
+// entriesToReplay returns the entries that a checkpoint covers but does not summarise, in log order, and the last one
+// that it covers.
+func (g *Gateway) entriesToReplay(ctx context.Context, c checkpoint) (list []follower.Entry, last follower.Entry, _ error) {
 	queries := []wire.QueryRequest{{From: c.next - 1, Limit: 1}}
 	for kind := record.TypeDeposit; kind.String() != "unknown"; kind++ {
 		if !summarised(kind) {
@@ -122,22 +123,17 @@ func (g *Gateway) entriesToReplay(ctx context.Context, c checkpoint) (list []fol
 	for i, q := range queries {
 		for e, err := range g.env.Ledger.Query(ctx, q) {
 			if err != nil {
-				return nil, err
+				return nil, last, err
 			}
 			list = append(list, e)
 		}
-		if i == 0 && (len(list) == 0 || fingerprint(list[0]) != c.last) {
-			return nil, errors.New("it belongs to a different log, for example one that was restored from a backup")
+		if i == 0 && (len(list) == 0 || list[0].Fingerprint() != c.last) {
+			return nil, last, errors.New("it belongs to a different log, for example one that was restored from a backup")
 		}
 	}
-	list = list[1:]
+	last, list = list[0], list[1:]
 	slices.SortFunc(list, func(a, b follower.Entry) int { return cmp.Compare(a.Index, b.Index) })
-	return slices.CompactFunc(list, func(a, b follower.Entry) bool { return a.Index == b.Index }), nil
-}
-
-// fingerprint identifies an entry and its place in the log.
-func fingerprint(e follower.Entry) [32]byte {
-	return follower.Idem(fmt.Sprint(e.Index, " ", e.Time, " ", e.By), e.Idem)
+	return slices.CompactFunc(list, func(a, b follower.Entry) bool { return a.Index == b.Index }), last, nil
 }
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)

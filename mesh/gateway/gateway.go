@@ -27,6 +27,7 @@ import (
 	"idlemesh/mesh/author"
 	"idlemesh/mesh/gateway/internal/env"
 	"idlemesh/mesh/gateway/internal/fleet"
+	"idlemesh/mesh/gateway/internal/follower"
 	"idlemesh/mesh/gateway/internal/rendezvous"
 	"idlemesh/mesh/gateway/internal/reservation"
 	"idlemesh/mesh/gateway/internal/rtt"
@@ -186,8 +187,27 @@ func (g *Gateway) Owner(ctx context.Context, ref record.Ref) (record.NodeID, err
 	return record.NodeID{}, errNoJob()
 }
 
+// ErrLedgerDiverged is returned by Run if the ledger has lost entries, as it does in a restore from a backup. The gateway's
+// state is derived from them, so the caller should start a new gateway.
+var ErrLedgerDiverged = follower.ErrDiverged
+
 // Run follows the ledger and places tasks until ctx is cancelled, then waits for its goroutines to stop.
 func (g *Gateway) Run(ctx context.Context) error {
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	done := make(chan error, 1)
+	go func() { done <- g.run(ctx) }()
+	select {
+	case err := <-done:
+		return err
+	case <-g.env.Ledger.Diverged():
+		stop()
+		<-done
+		return ErrLedgerDiverged
+	}
+}
+
+func (g *Gateway) run(ctx context.Context) error {
 	defer g.fleet.Close()
 	g.env.Work.Open(ctx)
 	defer g.env.Work.Close()

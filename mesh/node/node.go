@@ -187,6 +187,9 @@ func (n *Node) Addr() net.Addr { return n.endpoint.Addr() }
 // Ready returns a channel that is closed once the node is serving.
 func (n *Node) Ready() <-chan struct{} { return n.ready }
 
+// ErrRestart is returned by Run if the node must be opened again, because the ledger was restored under its gateway.
+var ErrRestart = gateway.ErrLedgerDiverged
+
 // Run serves until ctx is cancelled. It then waits for all roles and workers to stop, and releases the node's
 // resources.
 func (n *Node) Run(ctx context.Context) error {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/sha256"
 	"errors"
+	"fmt"
 	"iter"
 	"sync"
 	"time"
@@ -41,7 +42,13 @@ type Follower struct {
 	outOfOrder map[uint64]Entry // entries received out of order, waiting for their predecessors
 	advanced   chan struct{}    // closed and replaced each time an entry is applied
 	syncedAt   time.Time        // when the last successful sync ended
+
+	diverged chan struct{}
+	diverge  func() // closes diverged once
 }
+
+// ErrDiverged means that the ledger lacks entries that the follower has applied, as it does after a restore from a backup.
+var ErrDiverged = errors.New("the ledger has lost entries that this gateway has seen")
 
 const (
 	// gapTimeout applies when a newly written entry cannot be applied because earlier entries have not arrived yet.
@@ -57,8 +64,18 @@ const (
 
 // New returns a follower that writes as self and passes each entry to apply.
 func New(self record.NodeID, keepers *wire.Keepers, author *author.Author, apply func(Entry)) *Follower {
+	diverged := make(chan struct{})
 	return &Follower{self: self, keepers: keepers, author: author, apply: apply,
-		outOfOrder: map[uint64]Entry{}, advanced: make(chan struct{})}
+		outOfOrder: map[uint64]Entry{}, advanced: make(chan struct{}),
+		diverged: diverged, diverge: sync.OnceFunc(func() { close(diverged) })}
+}
+
+// Diverged returns a channel that is closed when the follower has met ErrDiverged. Its state is then useless.
+func (f *Follower) Diverged() <-chan struct{} { return f.diverged }
+
+// Fingerprint identifies an entry and its place in the log.
+func (e Entry) Fingerprint() [32]byte {
+	return Idem(fmt.Sprint(e.Index, " ", e.Time, " ", e.By), e.Idem)
 }
 
 // Next returns the index of the next entry to apply.
@@ -80,14 +97,14 @@ func (f *Follower) Paused(do func(next uint64, last Entry)) {
 	do(f.next, f.last)
 }
 
-// SkipTo applies only the given entries of the log's first next entries. It must be called before any other is applied.
-func (f *Follower) SkipTo(next uint64, replay []Entry) {
+// SkipTo applies only the given entries of the log up to the entry last. It must be called before any other is applied.
+func (f *Follower) SkipTo(last Entry, replay []Entry) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, e := range replay {
 		f.apply(e)
 	}
-	f.next = next
+	f.last, f.next = last, last.Index+1
 }
 
 func (f *Follower) receive(e Entry) {
@@ -110,9 +127,13 @@ func (f *Follower) receive(e Entry) {
 
 // Follow applies new entries as they arrive, until ctx is cancelled.
 func (f *Follower) Follow(ctx context.Context) {
-	for on := true; on; on = delay.Sleep(ctx, time.Second) {
+	for on, echo := true, 0; on; on = delay.Sleep(ctx, time.Second) {
+		// The keepers may have been restored while the stream was broken, which only Sync notices.
+		if echo <= maxEcho && f.Sync(ctx) != nil {
+			continue
+		}
 		from, _ := f.position()
-		echo := 0
+		echo = 0
 		for e, err := range f.Query(ctx, wire.QueryRequest{From: from, Follow: true}) {
 			if echo++; e.By != f.self {
 				echo = 0
@@ -133,13 +154,22 @@ func (f *Follower) Sync(ctx context.Context) error {
 		cancel(wire.Refuse(wire.Unavailable, "the keepers do not answer"))
 	})
 	defer silent.Stop()
-	from, _ := f.position()
-	for e, err := range f.Query(ctx, wire.QueryRequest{From: from}) {
+	var last Entry
+	confirmed := false // The read starts at the last applied entry, to confirm that the log still has it.
+	f.Paused(func(next uint64, e Entry) { last, confirmed = e, next == 0 })
+	for e, err := range f.Query(ctx, wire.QueryRequest{From: last.Index}) {
 		if err != nil {
 			return err
 		}
+		if confirmed = confirmed || e.Fingerprint() == last.Fingerprint(); !confirmed {
+			break
+		}
 		f.receive(e)
 		silent.Reset(keeperTimeout)
+	}
+	if !confirmed {
+		f.diverge()
+		return ErrDiverged
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -176,8 +206,13 @@ func (f *Follower) await(ctx context.Context, index uint64) error {
 
 // Append writes entries in one commit, waits until they are applied, and returns the position of the last one.
 func (f *Follower) Append(ctx context.Context, list ...record.Entry) (last author.Position, _ error) {
+	before := f.Next()
 	places, err := f.author.AppendAll(ctx, list...)
 	for i, at := range places {
+		if !at.Known && at.Index < before {
+			f.diverge()
+			return at, wire.Refuse(wire.Unavailable, ErrDiverged.Error())
+		}
 		if last = at; !at.Known {
 			f.receive(Entry{list[i], at.Index, at.Time, f.self, true})
 		}

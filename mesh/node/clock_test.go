@@ -1,0 +1,168 @@
+package node_test
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"idlemesh/ledger/record"
+	"idlemesh/mesh/client"
+	"idlemesh/mesh/meshtest"
+	"idlemesh/mesh/wire"
+)
+
+// withOffset restarts the nodes with a system clock that is off by the returned value.
+func withOffset(start time.Duration, nodes ...*meshtest.Node) *atomic.Int64 {
+	offset := new(atomic.Int64)
+	offset.Store(int64(start))
+	for _, n := range nodes {
+		n.Stop()
+	}
+	for _, n := range nodes {
+		n.Config.Now = func() time.Time { return time.Now().Add(time.Duration(offset.Load())) }
+		n.Start()
+	}
+	return offset
+}
+
+func clockProblem(n *meshtest.Node) string {
+	problems := n.Problems()
+	if i := slices.IndexFunc(problems, func(p wire.Problem) bool { return p.Kind == wire.ProblemClock }); i >= 0 {
+		return problems[i].Detail
+	}
+	return ""
+}
+
+// checkFinishes checks that a job finishes in its first attempt, with entries at the right time.
+func checkFinishes(t *testing.T, c *client.Client, job record.Ref) {
+	t.Helper()
+	events := watchToEnd(t, c, job)
+	if end := first(events, wire.Ended); end.Reason != record.Finished || first(events, wire.Settled).Attempt != 1 {
+		t.Fatalf("the job ended with %v: %v; events: %+v", end.Reason, end.Err, events)
+	}
+	proof := orFatal(c.Prove(t.Context(), first(events, wire.Settled).Entry))(t)
+	if at := orFatal(record.OpenLeaf(proof.Leaf))(t).Time; time.Since(at.Time()).Abs() > time.Minute {
+		t.Errorf("the job was settled at %v, but it is %v", at.Time(), time.Now())
+	}
+}
+
+// TestClockJumpDisturbsNoJob makes one node's clock jump while a job runs. The node must name the fault until it is undone.
+func TestClockJumpDisturbsNoJob(t *testing.T) {
+	for _, keepers := range []int{1, 3} {
+		for _, role := range []string{"gateway", "provider"} {
+			for _, jump := range []time.Duration{48 * time.Hour, -48 * time.Hour} {
+				t.Run(fmt.Sprint(keepers, role, jump), func(t *testing.T) {
+					synctest.Test(t, func(t *testing.T) {
+						m := meshtest.NewQuorum(t, keepers, seller(10, 0))
+						victim := map[string]*meshtest.Node{"gateway": m.Gate, "provider": m.Sellers[0]}[role]
+						offset := withOffset(0, victim)
+						c := m.FundedClient()
+						time.Sleep(15 * time.Second)
+						running := submit(t, c, steps(10))
+						time.Sleep(2 * time.Second)
+						offset.Store(int64(jump))
+						checkFinishes(t, c, running)
+						checkFinishes(t, c, submit(t, c, steps(1)))
+						if p := clockProblem(victim); !strings.Contains(p, "48 h 0 min") && !strings.Contains(p, "47 h 59 min") {
+							t.Errorf("the node's problem is %q", p)
+						}
+						offset.Store(0)
+						if time.Sleep(5 * time.Second); len(victim.Problems()) > 0 {
+							t.Errorf("problems remain: %v", victim.Problems())
+						}
+						m.Verify()
+					})
+				})
+			}
+		}
+	}
+}
+
+func TestMemberThatStartsWithAWrongClockUsesTheKeepersTime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := meshtest.NewQuorum(t, 3, seller(10, 0))
+		c := m.FundedClient()
+		running := submit(t, c, steps(20))
+		time.Sleep(2 * time.Second)
+		withOffset(365*24*time.Hour, m.Gate)
+		if checkFinishes(t, c, running); clockProblem(m.Gate) == "" || m.Gate.Health() != nil {
+			t.Errorf("problems: %v", m.Gate.Problems())
+		}
+	})
+}
+
+func TestProviderWithAWrongClockSaysSoAndResumes(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := meshtest.New(t, seller(10, 0))
+		offset, c := withOffset(time.Hour, m.Sellers[0]), m.FundedClient()
+		if time.Sleep(5 * time.Second); m.Sellers[0].Health() == nil || !strings.Contains(clockProblem(m.Sellers[0]), "ahead") {
+			t.Errorf("problems: %v", m.Sellers[0].Problems())
+		}
+		offset.Store(0)
+		time.Sleep(15 * time.Second)
+		if checkFinishes(t, c, submit(t, c, steps(1))); m.Sellers[0].Health() != nil {
+			t.Error(m.Sellers[0].Health())
+		}
+	})
+}
+
+// TestLedgerTimeIsCorrected lets every node write and trade in the future, as if they shared a wrong time server. Jobs
+// must run again soon after the clocks are set right.
+func TestLedgerTimeIsCorrected(t *testing.T) {
+	for _, keepers := range []int{1, 3} {
+		for _, wrong := range []time.Duration{time.Hour, 3650 * 24 * time.Hour} {
+			t.Run(fmt.Sprint(keepers, wrong), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					m := meshtest.NewQuorum(t, keepers, seller(10, 0))
+					c := m.FundedClient()
+					offset := withOffset(wrong, append(m.Members(), m.Sellers...)...)
+					time.Sleep(15 * time.Second)
+					orFatal(c.Deposit(t.Context(), c.ID(), 1, "in the future"))(t)
+					offset.Store(0)
+					time.Sleep(20 * time.Second)
+					if checkFinishes(t, c, submit(t, c, steps(1))); len(m.Gate.Problems()) > 0 {
+						t.Errorf("problems remain: %v", m.Gate.Problems())
+					}
+					m.Verify()
+				})
+			})
+		}
+	}
+}
+
+func TestOnlyKeeperDoesNotRewindToAClockThatHasFallenBehind(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := meshtest.New(t)
+		c := m.FundedClient()
+		size := orFatal(c.Head(t.Context()))(t).Size
+		withOffset(-365*24*time.Hour, m.Gate)
+		time.Sleep(15 * time.Second)
+		if p := clockProblem(m.Gate); !strings.Contains(p, "probably wrong") || orFatal(c.Head(t.Context()))(t).Size != size {
+			t.Errorf("the ledger has grown, or the problem is %q", p)
+		}
+	})
+}
+
+// TestNodeAcceptsTheTimeAfterASuspend stops a provider's clock for the time that it is away, as a suspend does with the
+// monotonic clock.
+func TestNodeAcceptsTheTimeAfterASuspend(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := meshtest.New(t, seller(10, 0))
+		laptop := m.Sellers[0]
+		laptop.Cut(true)
+		offset, c := withOffset(-8*time.Hour, laptop), m.FundedClient()
+		offset.Store(0)
+		if time.Sleep(40 * time.Second); !strings.Contains(clockProblem(laptop), "has jumped") {
+			t.Errorf("problems: %v", laptop.Problems())
+		}
+		laptop.Cut(false)
+		time.Sleep(15 * time.Second)
+		if checkFinishes(t, c, submit(t, c, steps(1))); len(laptop.Problems()) > 0 {
+			t.Errorf("problems remain: %v", laptop.Problems())
+		}
+	})
+}
