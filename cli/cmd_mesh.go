@@ -56,6 +56,7 @@ func (t commands) meshCommand() *cli.Command {
 		{
 			Name: "keeper", Usage: "Manage the keepers that replicate the ledger", Subcommands: t.keeperCommands(),
 		},
+		t.meshStatusCommand(),
 		t.gatewayCommand(),
 		t.mintCommand(),
 		t.addressCommand(),

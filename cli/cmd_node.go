@@ -84,6 +84,8 @@ func (t commands) nodeCommand() *cli.Command {
 					Usage: "As a keeper, elect a new leader after `DURATION` without contact; " +
 						"use 2s for keepers on different continents (default: 300ms)",
 				},
+				&cli.StringFlag{Name: "backup", Usage: "As a keeper, back up the ledger to `DIR` on schedule, and keep eight backups"},
+				&cli.StringFlag{Name: "backup-every", Usage: "Take a backup after each `DURATION` (default: 6h)"},
 				&cli.StringFlag{
 					Name:  "cpu-memory",
 					Usage: "`SIZE` of device memory per tenant when the device is the CPU (default: 1GiB)",
@@ -186,6 +188,9 @@ func (t commands) nodeConfig(c *cli.Context) (node.Config, error) {
 	if cfg.Heartbeat, err = raftTimeout(c); err != nil {
 		return cfg, err
 	}
+	if err := readBackupFlags(c, &cfg); err != nil {
+		return cfg, err
+	}
 	if cfg.CheckMemory = localnode.OwnMemory(); c.IsSet("cpu-memory") {
 		n, err := jobspec.ParseSize(c.String("cpu-memory"))
 		if err != nil || n < 1<<20 || n > 1<<50 {
@@ -207,6 +212,18 @@ func (t commands) nodeConfig(c *cli.Context) (node.Config, error) {
 		err = localnode.ReadCluster(c, &cfg)
 	}
 	return cfg, err
+}
+
+func readBackupFlags(c *cli.Context, cfg *node.Config) (err error) {
+	if cfg.BackupEvery, err = durationFlag(c, "backup-every", time.Second, 30*24*time.Hour); err != nil {
+		return err
+	}
+	if c.String("backup") != "" {
+		cfg.Backups, err = filepath.Abs(c.String("backup"))
+	} else if c.IsSet("backup") || c.IsSet("backup-every") {
+		err = term.Usage("meshctl node run --keeper --backup DIR", "node run: scheduled backups need a directory")
+	}
+	return err
 }
 
 // Below minRaftTimeout, scheduling delays alone cause elections. Above maxRaftTimeout, the loss of a leader stops the
@@ -285,6 +302,9 @@ func (t commands) runMember(c *cli.Context, u localnode.User, m localnode.Signed
 	}
 	if err := resolveRoles(&cfg, key.ID(), m.Value); err != nil {
 		return err
+	}
+	if cfg.Backups != "" && !cfg.Keeper {
+		return term.Usage("meshctl ledger mirror DIR --follow", "node run: --backup: only a keeper has a ledger to back up")
 	}
 	if cfg.Provider && !cfg.Gateway && !cfg.Keeper && !cfg.Witness {
 		if err := u.CheckAdmitted(c.Context, m, key.ID()); err != nil {

@@ -175,7 +175,7 @@ func flagArgs(c *cli.Context, flags []cli.Flag) (args []string, err error) {
 		if _, many := f.(*cli.StringSliceFlag); many {
 			values = c.StringSlice(name)
 		}
-		if (name == "policy" || name == "http-cert") && values[0] != "" {
+		if (name == "policy" || name == "http-cert" || name == "backup") && values[0] != "" {
 			if values[0], err = filepath.Abs(values[0]); err != nil {
 				return nil, err
 			}

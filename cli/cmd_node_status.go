@@ -38,6 +38,8 @@ type nodeView struct {
 	Paths []wire.Path `json:"paths,omitempty"`
 	// Devices lists the local node's devices.
 	Devices []wire.Device `json:"devices,omitempty"`
+	// Problems lists what is wrong with the local node now.
+	Problems []wire.Problem `json:"problems,omitempty"`
 	// Names holds the names of the listed nodes that have one.
 	Names map[record.NodeID]string `json:"names,omitempty"`
 	// Hours says in which time zone the policy's windows are, and when the next one opens.
@@ -132,6 +134,8 @@ func (v *nodeView) queryNode(ctx context.Context, cl *client.Client, id record.N
 		v.Node = &s
 		v.Paths, _ = cl.Paths(ctx, id)     // Older nodes do not report paths.
 		v.Devices, _ = cl.Devices(ctx, id) // Nor do they, or nodes that sell nothing, report devices.
+		health, _ := cl.Health(ctx, id)    // Nor do they report problems.
+		v.Problems = health.Problems
 	}
 	return err
 }
@@ -153,6 +157,9 @@ func (t commands) printStatus(c *cli.Context, v nodeView) error {
 	}
 	term.SetNamer(c, func([]record.NodeID) map[record.NodeID]string { return v.Names })
 	err := term.Show(t.Terminal, c, v, localNodeColumns())
+	for _, p := range v.Problems {
+		fmt.Fprintf(t.Out, "problem: %s\n", term.Clean(p.Detail))
+	}
 	if err == nil && len(v.Devices) > 1 {
 		fmt.Fprintln(t.Out)
 		err = term.List(t.Terminal, c, v.Devices, deviceColumns(v))

@@ -128,7 +128,8 @@ func (d *Dashboard) mount(s *web.Server) {
 		"GET /auditor/statement":             d.withClient(sendStatement),
 		"POST /auditor/check":                d.withClient(d.startVerify),
 
-		"GET /operator": d.page("operator", part{"nodes", fastRefresh, d.online(nodes)},
+		"GET /operator": d.page("operator", part{"health", fastRefresh, d.online(health)},
+			part{"nodes", fastRefresh, d.online(nodes)},
 			part{"gateways", fastRefresh, d.online(gateways)},
 			part{"keepers", fastRefresh, d.online(keepers)}, part{"refused", fastRefresh, d.refused},
 			part{"forms", once, d.online(operatorForms)}, part{"invitations", fastRefresh, d.online(invitations)},

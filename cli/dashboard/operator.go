@@ -11,12 +11,17 @@ import (
 	"sync"
 	"time"
 
+	"idlemesh/cli/internal/meshhealth"
 	"idlemesh/cli/localnode"
 	"idlemesh/cli/term"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/client"
 	"idlemesh/mesh/wire"
 )
+
+func health(r *http.Request, cl *client.Client) (any, error) {
+	return meshhealth.Check(r.Context(), cl), nil
+}
 
 // maxNodes is the number of providers displayed, nearest first. The totals count all of them.
 const maxNodes = 300

@@ -99,6 +99,12 @@ func TestRules(t *testing.T) {
 	must(t, os.WriteFile(board, []byte(queries(t)), 0o600))
 	t.Log(run(t, "promtool", "check", "rules", "rules.yaml", board))
 	run(t, "promtool", "test", "rules", "rules_test.yaml")
+	tests := run(t, "cat", "rules_test.yaml")
+	for _, alert := range regexp.MustCompile(`alert: (\w+)`).FindAllStringSubmatch(run(t, "cat", "rules.yaml"), -1) {
+		if !strings.Contains(tests, "alertname: "+alert[1]+"\n") {
+			t.Errorf("rules_test.yaml does not fire %s", alert[1])
+		}
+	}
 }
 
 // A fake implements the kubelet and the API server for one machine.
