@@ -159,8 +159,8 @@ func judge(members []Member, readable bool) (State, []Finding) {
 	switch {
 	case !readable || storing <= keepers/2:
 		findings = append(findings, Finding{Kind: "no_quorum", Detail: fmt.Sprintf(
-			"the ledger takes no entries: %d of %s can store them, and a majority must elect a leader",
-			storing, humanize.Plural(keepers, "keeper"))})
+			"the ledger takes no entries: %d of %d %s can store them, and a majority must elect a leader",
+			storing, keepers, humanize.Plural(keepers, "keeper"))})
 	case gateways == 0:
 		findings = append(findings, Finding{Kind: "no_gateway", Detail: "no gateway can take jobs"})
 	case providers == 0:
