@@ -34,7 +34,7 @@ func (s *Store) Erase(refs ...record.Ref) (bytes int64, err error) {
 		}
 		erased = append(erased, e)
 	}
-	err = errors.Join(err, s.overwrite(erased))
+	err = errors.Join(err, s.overwrite(erased), s.Err())
 	for dir := range dirs {
 		err = errors.Join(err, durable.SyncDir(dir))
 	}
@@ -49,7 +49,7 @@ func (s *Store) overwrite(deleted []*entry) (err error) {
 	written := map[*segment]bool{}
 	for _, e := range deleted {
 		for _, at := range append(e.duplicates, recordAt{e.seg, e.off}) {
-			if at.seg != nil && s.log.has(at.seg) {
+			if at.seg != nil && s.log.segment(at.seg.id) != nil {
 				_, errWrite := s.log.write(at.seg.f, make([]byte, e.cost()), at.off-recHeaderSize)
 				err, written[at.seg] = errors.Join(err, errWrite), true
 			}
@@ -68,11 +68,8 @@ func (s *Store) unindex(ref record.Ref) (*entry, error) {
 	if p := s.parts[ref]; p != nil {
 		s.forgetPartLocked(ref, p)
 	}
-	if seg := s.pins[ref].seg; seg != nil {
-		seg.live -= recHeaderSize
-	}
-	delete(s.pins, ref)
-	e := s.blobs[ref]
+	e := s.entryLocked(ref)
+	s.unpinLocked(ref)
 	if e == nil {
 		return nil, nil
 	}
@@ -85,9 +82,12 @@ func (s *Store) unindex(ref record.Ref) (*entry, error) {
 	return e, nil
 }
 
-// has reports whether a segment has not been deleted by compaction.
-func (j *journal) has(seg *segment) bool {
+// The segment method returns nil if compaction has deleted the segment, or the store is in memory.
+func (j *journal) segment(id uint32) *segment {
+	if j == nil {
+		return nil
+	}
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	return j.all[seg]
+	return j.all[id]
 }

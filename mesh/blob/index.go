@@ -9,10 +9,23 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// A pin protects a blob from eviction until the given time. Its record is stored in seg.
+// A pin protects a blob from eviction until the given time. Its record is stored in the segment with the ID seg.
 type pin struct {
 	until record.Millis
-	seg   *segment
+	seg   uint32
+}
+
+func (s *Store) pinOf(ref record.Ref) pin {
+	p, _ := s.pins.Get(ref)
+	return p
+}
+
+// unpinLocked forgets a blob's pin. The caller must also delete the blob or pin it again.
+func (s *Store) unpinLocked(ref record.Ref) {
+	p, _ := s.pins.Delete(ref)
+	if seg := s.log.segment(p.seg); seg != nil {
+		seg.live -= recHeaderSize
+	}
 }
 
 // A partialBlob is the data received before a transfer was interrupted.
@@ -34,6 +47,9 @@ func (s *Store) reserve(n int64) error {
 			continue
 		}
 		last := s.lru.Back()
+		if n <= s.cfg.Size && s.evictColdLocked(s.used+n-s.cfg.Size) {
+			continue
+		}
 		if last == nil || n > s.cfg.Size {
 			return fmt.Errorf("%w: %d bytes are needed, but pinned blobs use %d of %d; raise the store's size or wait for retention to end",
 				ErrFull, n, s.used, s.cfg.Size)
@@ -71,7 +87,7 @@ func (s *Store) forgetPartLocked(ref record.Ref, p *partialBlob) {
 
 // insertLocked adds an entry to the index, replacing any older one. Its space must already be reserved.
 func (s *Store) insertLocked(e *entry) {
-	if old := s.blobs[e.ref]; old != nil {
+	if old := s.entryLocked(e.ref); old != nil {
 		s.forgetLocked(old)
 		if old.seg != nil {
 			e.duplicates = append(old.duplicates, recordAt{old.seg, old.off})
@@ -81,7 +97,7 @@ func (s *Store) insertLocked(e *entry) {
 		e.seg.live += e.cost()
 	}
 	s.blobs[e.ref], e.used = e, s.cfg.Now()
-	if s.pins[e.ref].until == 0 {
+	if s.pinOf(e.ref).until == 0 {
 		e.elem = s.lru.PushFront(e)
 	}
 }
@@ -107,18 +123,16 @@ func (s *Store) dropLocked(e *entry) {
 }
 
 func (s *Store) pinLocked(ref record.Ref, until record.Millis, seg *segment) {
-	old := s.pins[ref]
-	if until <= old.until {
+	if until <= s.pinOf(ref).until {
 		return
 	}
-	if old.seg != nil {
-		old.seg.live -= recHeaderSize
-	}
-	if seg != nil {
+	e, p := s.entryLocked(ref), pin{until: until}
+	if s.unpinLocked(ref); seg != nil {
 		seg.live += recHeaderSize
+		p.seg = seg.id
 	}
-	s.pins[ref] = pin{until, seg}
-	if e := s.blobs[ref]; e != nil && e.elem != nil {
+	s.pins.Set(ref, p)
+	if e != nil && e.elem != nil {
 		s.lru.Remove(e.elem)
 		e.elem = nil
 	}
@@ -132,7 +146,8 @@ func (s *Store) lookup(ref record.Ref) (*entry, bool) {
 }
 
 func (s *Store) lookupLocked(ref record.Ref) (*entry, bool) {
-	e, ok := s.blobs[ref]
+	e := s.entryLocked(ref)
+	ok := e != nil
 	if ok && e.elem != nil {
 		e.used = s.cfg.Now()
 		s.lru.MoveToFront(e.elem)
@@ -175,7 +190,7 @@ func (s *Store) check(ref record.Ref) error {
 // dropCorrupt deletes a blob whose bytes do not match its hash, logs that, and returns an ErrMissing.
 func (s *Store) dropCorrupt(e *entry, why string) error {
 	s.mu.Lock()
-	if s.blobs[e.ref] == e {
+	if s.entryLocked(e.ref).isAt(e) {
 		s.dropLocked(e)
 	}
 	s.mu.Unlock()
@@ -214,7 +229,7 @@ func (s *Store) filterNew(recs []segRecord) (need []segRecord, cost int64) {
 			r = segRecord{ref: r.ref, until: r.until, pin: true}
 		}
 		s.mu.Lock()
-		pinned := r.until <= s.pins[r.ref].until
+		pinned := r.until <= s.pinOf(r.ref).until
 		s.mu.Unlock()
 		if r.pin && pinned {
 			continue
@@ -265,11 +280,11 @@ func (s *Store) PinAll(until record.Millis, refs ...record.Ref) error {
 func (s *Store) Size(ref record.Ref) (int64, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	e := s.blobs[ref]
-	if e == nil {
-		return 0, false
+	if e := s.blobs[ref]; e != nil {
+		return e.size, true
 	}
-	return e.size, true
+	c, ok := s.cold.entries.Get(ref)
+	return int64(c.size), ok
 }
 
 func (s *Store) largePath(ref record.Ref) string { return largePath(s.dir, ref) }

@@ -16,7 +16,7 @@ import (
 // load rebuilds the index from the files in the store's directory.
 func (s *Store) load() error {
 	s.log = &journal{
-		dir: filepath.Join(s.dir, "small"), write: (*os.File).WriteAt, sync: syncData, all: map[*segment]bool{},
+		dir: filepath.Join(s.dir, "small"), write: (*os.File).WriteAt, sync: syncData, all: map[uint32]*segment{},
 	}
 	// Files in tmp were left by interrupted puts.
 	if err := os.RemoveAll(filepath.Join(s.dir, "tmp")); err != nil {
@@ -31,6 +31,9 @@ func (s *Store) load() error {
 		return err
 	}
 	s.expireHashCache()
+	defer s.pins.BulkLoad()()
+	defer s.cold.entries.BulkLoad()()
+	defer s.demote()
 	return s.loadSegments()
 }
 
@@ -122,6 +125,7 @@ func (s *Store) loadSegment(path string, id uint32, last bool) error {
 		return err
 	}
 	seg := &segment{f: f, id: id}
+	s.log.all[id] = seg
 	salt, end, err := scan(f, i.Size(), func(r segRecord, off, n int64) {
 		s.pinLocked(r.ref, r.until, seg)
 		if !r.pin {
@@ -134,6 +138,7 @@ func (s *Store) loadSegment(path string, id uint32, last bool) error {
 		// The header is missing or corrupt. Without its salt, no record in the segment can be validated.
 		s.cfg.Log.Warn("skipping corrupt blob segment", "file", path, "err", err)
 		f.Close()
+		delete(s.log.all, id)
 		return os.Rename(path, path+damagedSuffix)
 	}
 	if err != nil {
@@ -141,7 +146,6 @@ func (s *Store) loadSegment(path string, id uint32, last bool) error {
 		return err
 	}
 	seg.salt, seg.size = slices.Clone(salt), end
-	s.log.all[seg] = true
 	if last && end < segSize {
 		if hasData(f, end, i.Size()) {
 			s.cfg.Log.Warn("dropping an incomplete record; the file was cut short by a crash or damaged", "file", path)

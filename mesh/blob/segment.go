@@ -132,7 +132,7 @@ type journal struct {
 
 	mu   sync.Mutex
 	next *batch // batch that is still collecting records
-	all  map[*segment]bool
+	all  map[uint32]*segment
 
 	io     sync.Mutex
 	active *segment
@@ -237,7 +237,7 @@ func (j *journal) rollLocked() error {
 	j.last++
 	j.active = seg
 	j.mu.Lock()
-	j.all[seg] = true
+	j.all[seg.id] = seg
 	j.mu.Unlock()
 	return nil
 }
@@ -249,7 +249,7 @@ func (j *journal) close() error {
 	if j.active != nil {
 		err = j.sync(j.active.f)
 	}
-	for seg := range j.all {
+	for _, seg := range j.all {
 		err = errors.Join(err, seg.f.Close())
 	}
 	return err

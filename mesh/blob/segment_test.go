@@ -152,11 +152,11 @@ func TestCompaction(t *testing.T) {
 				t.Fatalf("blob %d: %v", i, err)
 			}
 		}
-		if len(s.pins) != 31 || s.pins[absent].until != 2000 {
-			t.Errorf("%d pins, want 31", len(s.pins))
+		if s.pins.Len() != 31 || s.pinOf(absent).until != 2000 {
+			t.Errorf("%d pins, want 31", s.pins.Len())
 		}
 		var live int64
-		for seg := range s.log.all {
+		for _, seg := range s.log.all {
 			live += seg.live
 		}
 		if want := int64(30*(300+2*recHeaderSize) + recHeaderSize); live != want {
@@ -189,8 +189,8 @@ func TestScanFindsWhatFollowsDamage(t *testing.T) {
 		t.Fatal(err)
 	}
 	s = openDisk(t, dir)
-	if s.Has(refs[0]) || !s.Has(refs[1]) || !s.Has(refs[2]) || len(s.pins) != 0 {
-		t.Errorf("after damage %d blobs and %d pins, want 2 and 0", len(s.blobs), len(s.pins))
+	if s.Has(refs[0]) || !s.Has(refs[1]) || !s.Has(refs[2]) || s.pins.Len() != 0 {
+		t.Errorf("after damage %d blobs and %d pins, want 2 and 0", len(s.blobs), s.pins.Len())
 	}
 }
 

@@ -29,8 +29,10 @@ func (s *Store) Sweep(now record.Millis) error {
 		s.mu.Unlock()
 		if spare {
 			errs = append(errs, s.compact(seg))
+			s.demote()
 		}
 	}
+	s.demote()
 	if err := errors.Join(errs...); err != nil {
 		return fmt.Errorf("sweep blobs: %w", s.diskError(err))
 	}
@@ -39,21 +41,22 @@ func (s *Store) Sweep(now record.Millis) error {
 
 // The expire method returns the entries of the blobs that it has deleted.
 func (s *Store) expire(now record.Millis) (expired []*entry) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for ref, p := range s.pins {
+	for ref, p := range s.pins.All() {
 		if p.until > now {
 			continue
 		}
-		delete(s.pins, ref)
-		if p.seg != nil {
-			p.seg.live -= recHeaderSize
+		s.mu.Lock()
+		if p, pinned := s.pins.Get(ref); pinned && p.until <= now {
+			if e := s.entryLocked(ref); e != nil {
+				s.dropLocked(e)
+				expired = append(expired, e)
+			}
+			s.unpinLocked(ref)
 		}
-		if e := s.blobs[ref]; e != nil {
-			s.dropLocked(e)
-			expired = append(expired, e)
-		}
+		s.mu.Unlock()
 	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	for ref, p := range s.parts {
 		if s.inflight[ref] == nil && record.At(p.interruptedAt.Add(partialTTL)) <= now {
 			s.forgetPartLocked(ref, p)
@@ -69,7 +72,7 @@ func (j *journal) sealed() []*segment {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	var list []*segment
-	for seg := range j.all {
+	for _, seg := range j.all {
 		if seg != j.active && seg.unindexed.Load() == 0 {
 			list = append(list, seg)
 		}
@@ -97,13 +100,13 @@ func (s *Store) compact(seg *segment) error {
 		}
 	})
 	flush()
-	if err := errors.Join(err, failed); err != nil {
+	if err := errors.Join(err, failed, s.Err()); err != nil {
 		return err
 	}
 	seg.inUse.Lock() // wait for readers of the segment to finish
 	defer seg.inUse.Unlock()
 	s.log.mu.Lock()
-	delete(s.log.all, seg)
+	delete(s.log.all, seg.id)
 	s.log.mu.Unlock()
 	err = seg.f.Close() // Windows cannot remove an open file.
 	remove(seg.f.Name())
@@ -118,10 +121,9 @@ type movedRecord struct {
 // liveRecord returns the part of a record (data, pin or both) that is still needed, and whether there is any.
 func (s *Store) liveRecord(seg *segment, r segRecord, off, size int64) (movedRecord, bool) {
 	s.mu.Lock()
-	p := s.pins[r.ref]
-	e := s.blobs[r.ref]
+	p, e := s.pinOf(r.ref), s.entryLocked(r.ref)
 	s.mu.Unlock()
-	if p.seg != seg || p.until != r.until {
+	if p.seg != seg.id || p.until != r.until {
 		r.until = 0
 	}
 	if r.pin || e == nil || e.seg != seg || e.off != off {
@@ -149,10 +151,10 @@ func (s *Store) move(seg *segment, batch []movedRecord) error {
 	}
 	s.mu.Lock()
 	for i, m := range batch {
-		if p := s.pins[m.ref]; m.until != 0 && p.seg == seg && p.until == m.until {
+		if p := s.pinOf(m.ref); m.until != 0 && p.seg == seg.id && p.until == m.until {
 			seg.live -= recHeaderSize
 			b.seg.live += recHeaderSize
-			s.pins[m.ref] = pin{p.until, b.seg}
+			s.pins.Set(m.ref, pin{p.until, b.seg.id})
 		}
 		if m.e != nil && s.blobs[m.ref] == m.e && m.e.seg == seg {
 			seg.live -= m.e.cost()

@@ -1,19 +1,22 @@
 package gateway
 
 import (
+	"bufio"
 	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
 	"hash/crc32"
+	"io"
 	"io/fs"
+	"iter"
 	"os"
 	"slices"
 	"time"
 
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/delay"
-	"idlemesh/mesh/gateway/internal/env"
+	"idlemesh/mesh/durable"
 	"idlemesh/mesh/gateway/internal/fleet"
 	"idlemesh/mesh/gateway/internal/follower"
 	"idlemesh/mesh/gateway/internal/packed"
@@ -31,12 +34,14 @@ type checkpoint struct {
 	jobs []record.Ref
 
 	fleet   fleet.Tables
-	storage storage.Tables
+	storage iter.Seq[storage.Tables]
 }
 
 const (
 	checkpointFile  = "checkpoint"
-	checkpointMagic = "idlemesh gateway checkpoint 3\n"
+	checkpointMagic = "idlemesh gateway checkpoint 4\n"
+	// unchunkedMagic marks the format whose storage tables have a single chunk.
+	unchunkedMagic = "idlemesh gateway checkpoint 3\n"
 	// checkpointAfter is the number of new entries that justifies a checkpoint. Replaying them takes about 0.2 s.
 	checkpointAfter = 2000
 	checkpointEvery = 10 * time.Second
@@ -59,13 +64,22 @@ func (g *Gateway) keepCheckpoints(ctx context.Context, covered uint64) {
 		if g.env.Ledger.Next() >= covered+checkpointAfter {
 			if c, ok := g.takeCheckpoint(); ok {
 				covered = c.next
-				if err := env.WriteFile(g.env.Path(checkpointFile), c.encode()); err != nil {
+				if err := g.saveCheckpoint(c); err != nil {
 					g.env.Log.Warn("cannot write a checkpoint; the next start will be slower", "err", err)
 				}
 			}
 		}
 		pause = max(checkpointEvery, 20*time.Since(begin))
 	}
+}
+
+func (g *Gateway) saveCheckpoint(c checkpoint) error {
+	if err := os.MkdirAll(g.env.Dir, 0o700); err != nil {
+		return err
+	}
+	return durable.Write(g.env.Path(checkpointFile), func(w io.Writer) error {
+		return cmp.Or(c.write(w), g.storage.Err())
+	})
 }
 
 // takeCheckpoint returns false while a dispute's verdict has yet to reach its provider's reputation.
@@ -138,28 +152,44 @@ func (g *Gateway) entriesToReplay(ctx context.Context, c checkpoint) (list []fol
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// sections returns the checkpoint's tables, in the order in which the file stores them.
-func (c *checkpoint) sections() []*packed.Table {
-	f, s := &c.fleet, &c.storage
-	return []*packed.Table{&f.Reputations, &f.RunHistory, &s.Bodies, &s.Grants, &s.Quotas, &s.Claims, &f.Badges}
+// sections returns the tables with which the file starts, in their order. They include the first chunk of the storage
+// tables, and the other chunks follow.
+func (c *checkpoint) sections(first *storage.Tables, jobs *packed.Table) []*packed.Table {
+	f := &c.fleet
+	return slices.Concat([]*packed.Table{&f.Reputations, &f.RunHistory}, chunkSections(first),
+		[]*packed.Table{&f.Badges, jobs})
 }
 
-// encode returns the file's contents: the magic line, the position, the length-prefixed tables and a CRC-32C.
-func (c checkpoint) encode() []byte {
-	var head, jobs packed.Table
+func chunkSections(s *storage.Tables) []*packed.Table {
+	return []*packed.Table{&s.Bodies, &s.Grants, &s.Quotas, &s.Claims}
+}
+
+// The write method streams the file's contents: the magic line, the position, the length-prefixed tables and a CRC-32C.
+func (c checkpoint) write(to io.Writer) error {
+	head, jobs := packed.Table(checkpointMagic), packed.Table(nil)
 	head.PutUint(c.next)
 	head.PutID(c.last)
 	for _, job := range c.jobs {
 		jobs.PutID(job)
 	}
-	parts := [][]byte{[]byte(checkpointMagic), head}
-	for _, s := range append(c.sections(), &jobs) {
-		parts = append(parts, binary.BigEndian.AppendUint64(nil, uint64(len(*s))), *s)
+	sum := crc32.New(castagnoli)
+	w := bufio.NewWriter(io.MultiWriter(to, sum)) // Flush reports the error of any write.
+	put := func(sections []*packed.Table) {
+		for _, s := range sections {
+			w.Write(binary.BigEndian.AppendUint64(nil, uint64(len(*s))))
+			w.Write(*s)
+		}
 	}
-	b := slices.Concat(append(parts, make([]byte, crc32.Size))...)
-	end := len(b) - crc32.Size
-	binary.BigEndian.PutUint32(b[end:], crc32.Checksum(b[:end], castagnoli))
-	return b
+	w.Write(head)
+	put(c.sections(new(storage.Tables), &jobs))
+	for chunk := range c.storage {
+		put(chunkSections(&chunk))
+	}
+	if err := w.Flush(); err != nil {
+		return err
+	}
+	_, err := to.Write(sum.Sum(nil))
+	return err
 }
 
 func readCheckpoint(path string) (checkpoint, error) {
@@ -174,24 +204,35 @@ var errCheckpoint = errors.New("the file is damaged, or was written by another r
 
 func decodeCheckpoint(b []byte) (c checkpoint, _ error) {
 	end := len(b) - crc32.Size
-	if end < len(checkpointMagic) || string(b[:len(checkpointMagic)]) != checkpointMagic ||
+	if end < len(checkpointMagic) ||
+		!slices.Contains([]string{checkpointMagic, unchunkedMagic}, string(b[:len(checkpointMagic)])) ||
 		binary.BigEndian.Uint32(b[end:]) != crc32.Checksum(b[:end], castagnoli) {
 		return c, errCheckpoint
 	}
 	r := packed.Table(b[len(checkpointMagic):end])
 	c.next, c.last = r.Uint(), r.ID()
-	var jobs packed.Table
-	for _, s := range append(c.sections(), &jobs) {
-		n := r.Uint()
-		if n > uint64(len(r)) {
-			return c, errCheckpoint
+	take := func(sections []*packed.Table) bool {
+		for _, s := range sections {
+			n := r.Uint()
+			if n > uint64(len(r)) {
+				return false
+			}
+			*s, r = r[:n], r[n:]
 		}
-		*s, r = r[:n], r[n:]
+		return true
 	}
+	var jobs packed.Table
+	chunks := make([]storage.Tables, 1)
+	ok := take(c.sections(&chunks[0], &jobs))
+	for ok && len(r) > 0 {
+		chunks = append(chunks, storage.Tables{})
+		ok = take(chunkSections(&chunks[len(chunks)-1]))
+	}
+	c.storage = slices.Values(chunks)
 	for len(jobs) > 0 {
 		c.jobs = append(c.jobs, jobs.ID())
 	}
-	if c.next == 0 {
+	if !ok || c.next == 0 {
 		return c, errCheckpoint
 	}
 	return c, nil

@@ -5,6 +5,7 @@ import (
 	"crypto/sha256"
 	"encoding/binary"
 	"hash/crc32"
+	"iter"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -65,13 +66,29 @@ func groupedRows(t packed.Table, integers, size int) map[string]bool {
 	return set
 }
 
+// tablesOf joins the chunks of a gateway's storage tables.
+func tablesOf(g *Gateway) (all storage.Tables) {
+	for chunk := range g.storage.Pack() {
+		for i, s := range chunkSections(&all) {
+			*s = append(*s, *chunkSections(&chunk)[i]...)
+		}
+	}
+	return all
+}
+
+func (c checkpoint) encode() []byte {
+	var b bytes.Buffer
+	_ = c.write(&b) // A buffer cannot fail.
+	return b.Bytes()
+}
+
 func stateOf(g *Gateway) map[string]any {
 	jobs := map[record.Ref]any{}
 	for _, ref := range g.jobs.openJobs() {
 		j := g.jobs.get(ref)
 		jobs[ref] = []any{j.info(), j.state, j.logged, j.body, len(j.feed.events)}
 	}
-	s := g.storage.Pack()
+	s := tablesOf(g)
 	f, _ := g.fleet.Pack()
 	return map[string]any{"position": g.env.Ledger.Next(), "jobs": jobs, "leases": len(g.jobs.leases),
 		"bodies": rows(s.Bodies, 32), "grants": rows(s.Grants, 72), "quotas": groupedRows(s.Quotas, 0, 48),
@@ -105,7 +122,7 @@ func TestCheckpointEqualsReplay(t *testing.T) {
 		}
 		replayed, _, _ := c.startedFrom(nil)
 		want := stateOf(replayed)
-		if want["leases"] == 0 || len(replayed.storage.Pack().Grants) == 0 || want["lease time"] == uint64(0) {
+		if want["leases"] == 0 || len(tablesOf(replayed).Grants) == 0 || want["lease time"] == uint64(0) {
 			t.Fatalf("the log needs running and finished jobs, and grants: %+v", want)
 		}
 		for i, file := range files {
@@ -138,6 +155,24 @@ func TestUnusableCheckpointIsIgnored(t *testing.T) {
 	}
 }
 
+// Tables that outgrow their caches and a chunk of the file come back unchanged.
+func TestLargeTablesSurviveCheckpoint(t *testing.T) {
+	c := newTestMesh(t)
+	g, _, _ := c.startedFrom(nil)
+	for i := range uint64(10_000) {
+		ref := sha256.Sum256(binary.BigEndian.AppendUint64(nil, i))
+		g.storage.Grant(record.NodeID{1}, g.env.Now()+env.Day, record.Blob{Ref: ref})
+	}
+	saved, _ := g.takeCheckpoint()
+	restored, _, _ := c.startedFrom(saved.encode())
+	defer g.storage.Close()
+	defer restored.storage.Close()
+	got, want := rows(tablesOf(restored).Grants, 72), rows(tablesOf(g).Grants, 72)
+	if len(want) < 10_000 || !reflect.DeepEqual(got, want) {
+		t.Errorf("%d grants were restored, want %d", len(got), len(want))
+	}
+}
+
 func FuzzCheckpoint(f *testing.F) {
 	key := newKey(f)
 	cfg := Config{Key: key, Open: opener(nil), Log: slog.New(slog.DiscardHandler)}
@@ -147,7 +182,7 @@ func FuzzCheckpoint(f *testing.F) {
 	}
 	seed, _ := empty.takeCheckpoint()
 	seed.next, seed.jobs = 1, []record.Ref{{1}}
-	seed.storage.Grants, seed.storage.Quotas = make([]byte, 72), make([]byte, 88)
+	seed.storage = slices.Values([]storage.Tables{{Grants: make([]byte, 72), Quotas: make([]byte, 88)}})
 	file := seed.encode()
 	f.Add(file[:len(file)-crc32.Size])
 	f.Fuzz(func(t *testing.T, b []byte) {
@@ -166,7 +201,7 @@ func FuzzCheckpoint(f *testing.F) {
 				t.Fatal(err)
 			}
 		}
-		if grants := len(g.storage.Pack().Grants) / 72; grants > len(b) {
+		if grants := len(tablesOf(g).Grants) / 72; grants > len(b) {
 			t.Errorf("%d bytes held %d grants", len(b), grants)
 		}
 	})
@@ -191,30 +226,31 @@ func BenchmarkCheckpoint(b *testing.B) {
 			tables.Bodies.PutID(blob)
 		}
 	}
-	cfg, path := Config{Key: newKey(b), Open: opener(nil)}, filepath.Join(b.TempDir(), checkpointFile)
-	unpack := func(b *testing.B, t storage.Tables) *storage.Service {
+	cfg := Config{Key: newKey(b), Open: opener(nil), Dir: b.TempDir()}
+	unpack := func(b *testing.B, chunks iter.Seq[storage.Tables]) *Gateway {
 		g, err := New(cfg)
 		if err != nil {
 			b.Fatal(err)
 		}
-		g.storage.Unpack(t)
-		return g.storage
+		g.storage.Unpack(chunks)
+		return g
 	}
-	s := unpack(b, tables)
+	g := unpack(b, slices.Values([]storage.Tables{tables}))
+	defer g.storage.Close()
 	b.Run("write", func(b *testing.B) {
 		for b.Loop() {
-			if err := env.WriteFile(path, checkpoint{next: 1, storage: s.Pack()}.encode()); err != nil {
+			if err := g.saveCheckpoint(checkpoint{next: 1, storage: g.storage.Pack()}); err != nil {
 				b.Fatal(err)
 			}
 		}
 	})
 	b.Run("read", func(b *testing.B) {
 		for b.Loop() {
-			c, err := readCheckpoint(path)
+			c, err := readCheckpoint(g.env.Path(checkpointFile))
 			if err != nil {
 				b.Fatal(err)
 			}
-			unpack(b, c.storage)
+			unpack(b, c.storage).storage.Close()
 		}
 	})
 }

@@ -209,6 +209,7 @@ func (g *Gateway) Run(ctx context.Context) error {
 
 func (g *Gateway) run(ctx context.Context) error {
 	defer g.fleet.Close()
+	defer g.storage.Close()
 	g.env.Work.Open(ctx)
 	defer g.env.Work.Close()
 	g.env.Work.Go(g.monitorPeers)

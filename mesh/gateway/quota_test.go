@@ -37,7 +37,7 @@ func TestQuota(t *testing.T) {
 		t.Errorf("the refused job has cost %v", 5*record.Credit-b)
 	}
 	g.sweep(g.env.Now() + record.Span(time.Hour) + 1000)
-	if left := g.storage.Pack().Quotas; len(left) != 0 {
+	if left := tablesOf(g).Quotas; len(left) != 0 {
 		t.Errorf("%d bytes of quotas remain after their blobs expired", len(left))
 	}
 	if _, err := c.submit(q); err != nil {

@@ -1,28 +1,34 @@
 package storage
 
 import (
+	"cmp"
 	"maps"
 	"sync"
 	"time"
 
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/gateway/internal/env"
+	"idlemesh/mesh/internal/diskmap"
 )
 
 // An accessTable controls who may download and upload blobs, and tracks each account's storage quota.
 type accessTable struct {
+	readers *diskmap.Map[grant, record.Millis] // read grants and their expiry times
+	// This map gives, for each job body, the tenant that first submitted it. The map is never pruned, and grows by 32
+	// bytes per job.
+	bodies *diskmap.Map[halfHash, halfHash]
+
 	mu      sync.Mutex
-	readers map[grant]record.Millis // read grants and their expiry times
 	writers map[record.NodeID]record.Millis
-	quotas  map[record.NodeID]*quota
 	funds   map[record.NodeID]knownFunds
 	sellers map[record.NodeID]record.Millis // providers that may upload outputs, with expiry times
 	// This map gives the account of each registered key that has stored something. All keys of an account share a
 	// quota.
 	accounts map[record.NodeID]record.NodeID
-	// This map gives, for each job body, the tenant that first submitted it. The map is never pruned, and grows by 32
-	// bytes per job.
-	bodies map[halfHash]halfHash
+	// These fields track the blobs that count against each account's quota: its uploads and its jobs' inputs and
+	// outputs. Without quotas, a tenant could fill the disk for free by submitting jobs that end up being refunded.
+	charges *diskmap.Map[grant, quotaItem]
+	stored  map[record.NodeID]int64 // the sum of an account's charges, in bytes
 }
 
 type halfHash [16]byte
@@ -41,45 +47,47 @@ const (
 	readyTimeout = 20 * time.Second
 )
 
-func newAccessTable() *accessTable {
-	return &accessTable{readers: map[grant]record.Millis{}, writers: map[record.NodeID]record.Millis{},
-		quotas: map[record.NodeID]*quota{}, bodies: map[halfHash]halfHash{},
+func newAccessTable(e *env.Env) *accessTable {
+	return &accessTable{
+		readers: diskmap.New[grant, record.Millis](e.Path("readers.index")),
+		bodies:  diskmap.New[halfHash, halfHash](e.Path("bodies.index")),
+		charges: diskmap.New[grant, quotaItem](e.Path("charges.index")),
+		writers: map[record.NodeID]record.Millis{}, stored: map[record.NodeID]int64{},
 		funds: map[record.NodeID]knownFunds{}, sellers: map[record.NodeID]record.Millis{},
-		accounts: map[record.NodeID]record.NodeID{}}
+		accounts: map[record.NodeID]record.NodeID{},
+	}
+}
+
+// extend makes a grant last at least until the given time.
+func extend(grants *diskmap.Map[grant, record.Millis], g grant, until record.Millis) {
+	grants.Update(g, func(old record.Millis, _ bool) (record.Millis, bool) { return max(old, until), true })
 }
 
 func (t *accessTable) grant(who record.NodeID, until record.Millis, list ...record.Blob) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
 	for _, b := range list {
-		t.readers[grant{who, b.Ref}] = max(t.readers[grant{who, b.Ref}], until)
+		extend(t.readers, grant{who, b.Ref}, until)
 	}
 }
 
 func (t *accessTable) mayRead(who record.NodeID, ref record.Ref, now record.Millis) bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return t.readers[grant{who, ref}] >= now
+	until, _ := t.readers.Get(grant{who, ref})
+	return until >= now
 }
 
 // claimBody records the job's tenant as the owner of the job's encrypted body, unless the body already has an owner.
 // The first claimant is always the real owner, because no one else knows the body's hash until the job is in the
 // ledger.
 func (t *accessTable) claimBody(j Job) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	body, tenant := halfHash(j.Value.Body[:]), j.By()
-	if _, claimed := t.bodies[body]; !claimed {
-		t.bodies[body] = halfHash(tenant[:])
-	}
+	tenant := j.By()
+	t.bodies.Update(halfHash(j.Value.Body[:]), func(owner halfHash, _ bool) (halfHash, bool) {
+		return cmp.Or(owner, halfHash(tenant[:])), true
+	})
 }
 
 // ownsBody reports whether a job's body is unclaimed or belongs to the job's tenant.
 func (t *accessTable) ownsBody(j Job) bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
 	tenant := j.By()
-	owner, claimed := t.bodies[halfHash(j.Value.Body[:])]
+	owner, claimed := t.bodies.Get(halfHash(j.Value.Body[:]))
 	return !claimed || owner == halfHash(tenant[:])
 }
 
@@ -102,22 +110,21 @@ func (t *accessTable) mayWrite(who record.NodeID, now record.Millis) bool {
 }
 
 func (t *accessTable) expire(now record.Millis) {
+	t.readers.DeleteFunc(func(_ grant, until record.Millis) bool { return until < now })
+	for g, item := range t.charges.All() {
+		if item.until < now {
+			t.mu.Lock()
+			if current, _ := t.charges.Get(g); current.until < now {
+				t.refundLocked(g)
+			}
+			t.mu.Unlock()
+		}
+	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	maps.DeleteFunc(t.readers, func(_ grant, until record.Millis) bool { return until < now })
 	maps.DeleteFunc(t.writers, func(_ record.NodeID, until record.Millis) bool { return until < now })
 	maps.DeleteFunc(t.sellers, func(_ record.NodeID, until record.Millis) bool { return until < now })
 	maps.DeleteFunc(t.funds, func(_ record.NodeID, f knownFunds) bool { return f.until < now })
-	for who, q := range t.quotas {
-		for ref, item := range q.items {
-			if item.until < now {
-				q.drop(ref)
-			}
-		}
-		if len(q.items) == 0 {
-			delete(t.quotas, who)
-		}
-	}
 }
 
 // grantToTenant charges blobs to the quota of a job's tenant. It also lets the tenant and the job's auditors and

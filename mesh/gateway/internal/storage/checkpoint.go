@@ -1,76 +1,112 @@
 package storage
 
 import (
+	"iter"
+
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/gateway/internal/packed"
 )
 
-// Tables are the service's part of a checkpoint.
+// Tables hold some of the rows of the service's part of a checkpoint.
 type Tables struct{ Bodies, Grants, Quotas, Claims packed.Table }
 
-// Pack returns the service's tables. They may include the effects of entries that the checkpoint does not cover,
-// because applying an entry again grants nothing new.
-func (s *Service) Pack() (t Tables) {
-	t.Bodies, t.Grants, t.Quotas = s.access.pack()
-	t.Claims = s.claims.pack()
-	return t
-}
+// chunkSize is the number of bytes after which Pack yields its rows.
+const chunkSize = 64 << 10
 
-// Unpack restores the tables of a checkpoint. It must be called before any entry is applied.
-func (s *Service) Unpack(t Tables) {
-	s.access.unpack(t.Bodies, t.Grants, t.Quotas)
-	s.claims.unpack(t.Claims)
-}
-
-// These constants are the sizes of rows in bytes.
-const (
-	bodyRow  = 32
-	grantRow = 32 + 32 + 8
-)
-
-// pack returns the tables for a checkpoint.
-func (t *accessTable) pack() (bodies, grants, quotas packed.Table) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	bodies, grants = make(packed.Table, 0, len(t.bodies)*bodyRow), make(packed.Table, 0, len(t.readers)*grantRow)
-	for body, tenant := range t.bodies {
-		bodies = append(append(bodies, body[:]...), tenant[:]...)
-	}
-	for g, until := range t.readers {
-		grants.PutID(g.who)
-		grants.PutID(g.blob)
-		grants.PutUint(uint64(until))
-	}
-	for who, q := range t.quotas {
-		quotas.PutID(who)
-		quotas.PutUint(uint64(len(q.items)))
-		for ref, item := range q.items {
-			quotas.PutID(ref)
-			quotas.PutUint(uint64(item.size))
-			quotas.PutUint(uint64(item.until))
+// Pack yields the service's tables in chunks, each of which is valid until the next one. They may include the effects
+// of entries that the checkpoint does not cover, because applying an entry again grants nothing new. They are
+// incomplete if Err returns an error afterwards.
+func (s *Service) Pack() iter.Seq[Tables] {
+	return func(yield func(Tables) bool) {
+		var t Tables
+		stopped := func() bool {
+			if len(t.Bodies)+len(t.Grants)+len(t.Quotas)+len(t.Claims) < chunkSize {
+				return false
+			}
+			more := yield(t)
+			t = Tables{t.Bodies[:0], t.Grants[:0], t.Quotas[:0], t.Claims[:0]}
+			return !more
 		}
+		for body, tenant := range s.access.bodies.All() {
+			if t.Bodies = append(append(t.Bodies, body[:]...), tenant[:]...); stopped() {
+				return
+			}
+		}
+		for g, until := range s.access.readers.All() {
+			t.Grants.PutID(g.who)
+			t.Grants.PutID(g.blob)
+			if t.Grants.PutUint(uint64(until)); stopped() {
+				return
+			}
+		}
+		for g, item := range s.access.charges.All() {
+			t.Quotas.PutID(g.who)
+			t.Quotas.PutUint(1) // The format allows several charges after one account.
+			t.Quotas.PutID(g.blob)
+			t.Quotas.PutUint(uint64(item.size))
+			if t.Quotas.PutUint(uint64(item.until)); stopped() {
+				return
+			}
+		}
+		for job := range s.claims.jobs.All() {
+			if s.claims.pack(job, &t.Claims); stopped() {
+				return
+			}
+		}
+		yield(t)
 	}
-	return bodies, grants, quotas
 }
 
-// unpack replaces the tables with those of a checkpoint.
+// Unpack adds the rows of a checkpoint. It must be called before any entry is applied.
+func (s *Service) Unpack(chunks iter.Seq[Tables]) {
+	for _, m := range s.indexes() {
+		defer m.BulkLoad()()
+	}
+	for t := range chunks {
+		s.access.unpack(t.Bodies, t.Grants, t.Quotas)
+		s.claims.unpack(t.Claims)
+	}
+}
+
 func (t *accessTable) unpack(bodies, grants, quotas packed.Table) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.bodies, t.readers = make(map[halfHash]halfHash, len(bodies)/bodyRow),
-		make(map[grant]record.Millis, len(grants)/grantRow)
 	for len(bodies) > 0 {
 		pair := bodies.ID()
-		t.bodies[halfHash(pair[:16])] = halfHash(pair[16:])
+		t.bodies.Set(halfHash(pair[:16]), halfHash(pair[16:]))
 	}
 	for len(grants) > 0 {
-		g := grant{who: grants.ID(), blob: grants.ID()}
-		t.readers[g] = record.Millis(grants.Uint())
+		extend(t.readers, grant{who: grants.ID(), blob: grants.ID()}, record.Millis(grants.Uint()))
 	}
 	for len(quotas) > 0 {
-		q := t.quotaLocked(quotas.ID())
+		who := t.accountLocked(quotas.ID())
 		for n := quotas.Uint(); n > 0 && len(quotas) > 0; n-- {
-			q.put(quotas.ID(), int64(quotas.Uint()), record.Millis(quotas.Uint()))
+			t.chargeLocked(grant{who, quotas.ID()}, quotaItem{int64(quotas.Uint()), record.Millis(quotas.Uint())})
 		}
+	}
+}
+
+func (t *claimTable) pack(job record.Ref, r *packed.Table) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	c, refs := t.blobsLocked(job)
+	r.PutID(job)
+	r.PutUint(uint64(c.until))
+	r.PutUint(uint64(len(refs)))
+	for _, ref := range refs {
+		r.PutID(ref)
+	}
+}
+
+// unpack adds the claims of a checkpoint, except those of jobs that have been erased since.
+func (t *claimTable) unpack(r packed.Table) {
+	var refs []record.Ref
+	for len(r) > 0 {
+		job, until := r.ID(), record.Millis(r.Uint())
+		refs = refs[:0]
+		for n := r.Uint(); n > 0 && len(r) > 0; n-- {
+			refs = append(refs, r.ID())
+		}
+		t.add(job, until, refs...)
 	}
 }

@@ -1,68 +1,78 @@
 package storage
 
 import (
-	"maps"
 	"sync"
 
 	"idlemesh/ledger/record"
-	"idlemesh/mesh/gateway/internal/packed"
+	"idlemesh/mesh/gateway/internal/env"
+	"idlemesh/mesh/internal/diskmap"
 )
 
 // A claimTable counts references to blobs, by the jobs that retain them. Erasing a job deletes only the blobs that no
 // other job claims. Without that rule, a tenant could delete another's data by naming its hash as an input.
 type claimTable struct {
 	mu    sync.Mutex
-	jobs  map[record.Ref]*claim
-	count map[record.Ref]int32 // number of jobs that claim each blob
+	jobs  *diskmap.Map[record.Ref, claim]
+	links *diskmap.Map[claimedBlob, record.Ref] // A job's blobs form a linked list. This map gives the next one.
+	count *diskmap.Map[record.Ref, int32]       // number of jobs that claim each blob
+	users map[record.Ref]int                    // audits and copies in progress, by job
 }
 
 type claim struct {
 	until  record.Millis
-	blobs  map[record.Ref]struct{}
-	users  int  // audits and copies in progress
-	erased bool // No audit or copy may start.
+	first  record.Ref // head of the list of blobs
+	blobs  uint32     // length of that list
+	erased bool       // No audit or copy may start.
 }
 
-func newClaimTable() *claimTable {
-	return &claimTable{jobs: map[record.Ref]*claim{}, count: map[record.Ref]int32{}}
-}
+type claimedBlob struct{ job, blob record.Ref }
 
-func (t *claimTable) ofLocked(job record.Ref, until record.Millis) *claim {
-	c := t.jobs[job]
-	if c == nil {
-		c = &claim{blobs: map[record.Ref]struct{}{}}
-		t.jobs[job] = c
+func newClaimTable(e *env.Env) *claimTable {
+	return &claimTable{
+		jobs:  diskmap.New[record.Ref, claim](e.Path("claims.index")),
+		links: diskmap.New[claimedBlob, record.Ref](e.Path("claimed.index")),
+		count: diskmap.New[record.Ref, int32](e.Path("references.index")), users: map[record.Ref]int{},
 	}
-	c.until = max(c.until, until)
-	return c
+}
+
+func (t *claimTable) blobsLocked(job record.Ref) (c claim, refs []record.Ref) {
+	c, _ = t.jobs.Get(job)
+	for ref := c.first; len(refs) < int(c.blobs); ref, _ = t.links.Get(claimedBlob{job, ref}) {
+		refs = append(refs, ref)
+	}
+	return c, refs
 }
 
 // add records that a job retains the blobs until the given time.
 func (t *claimTable) add(job record.Ref, until record.Millis, refs ...record.Ref) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	c := t.ofLocked(job, until)
+	c, _ := t.jobs.Get(job)
+	c.until = max(c.until, until)
 	for _, ref := range refs {
-		if _, known := c.blobs[ref]; !known && !c.erased {
-			c.blobs[ref] = struct{}{}
-			t.count[ref]++
+		if _, known := t.links.Get(claimedBlob{job, ref}); !known && !c.erased {
+			t.links.Set(claimedBlob{job, ref}, c.first)
+			c.first, c.blobs = ref, c.blobs+1
+			t.count.Update(ref, func(n int32, _ bool) (int32, bool) { return n + 1, true })
 		}
 	}
+	t.jobs.Set(job, c)
 }
 
 // use keeps a job from being erased until done is called. It returns false if the job has been erased already.
 func (t *claimTable) use(job record.Ref) (done func(), ok bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	c := t.ofLocked(job, 0)
-	if c.erased {
+	if t.isErased(job) {
 		return nil, false
 	}
-	c.users++
+	t.users[job]++
 	return func() {
 		t.mu.Lock()
 		defer t.mu.Unlock()
-		c.users--
+		if t.users[job]--; t.users[job] == 0 {
+			delete(t.users, job)
+		}
 	}, true
 }
 
@@ -71,95 +81,65 @@ func (t *claimTable) use(job record.Ref) (done func(), ok bool) {
 func (t *claimTable) seal(job record.Ref, until record.Millis) (own []record.Ref, shared uint32, ok bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	c := t.ofLocked(job, until)
-	if c.users > 0 {
+	if t.users[job] > 0 {
 		return nil, 0, false
 	}
-	c.erased = true
-	for ref := range c.blobs {
-		if t.count[ref] == 1 {
+	c, refs := t.blobsLocked(job)
+	c.until, c.erased = max(c.until, until), true
+	t.jobs.Set(job, c)
+	for _, ref := range refs {
+		if n, _ := t.count.Get(ref); n == 1 {
 			own = append(own, ref)
 		}
 	}
-	return own, uint32(len(c.blobs) - len(own)), true
+	return own, uint32(len(refs) - len(own)), true
 }
 
 func (t *claimTable) release(job record.Ref) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.releaseLocked(t.ofLocked(job, 0))
+	t.releaseLocked(job)
 }
 
-func (t *claimTable) releaseLocked(c *claim) {
-	for ref := range c.blobs {
-		if t.count[ref]--; t.count[ref] == 0 {
-			delete(t.count, ref)
-		}
+func (t *claimTable) releaseLocked(job record.Ref) {
+	c, refs := t.blobsLocked(job)
+	for _, ref := range refs {
+		t.links.Delete(claimedBlob{job, ref})
+		t.count.Update(ref, func(n int32, _ bool) (int32, bool) { return n - 1, n > 1 })
 	}
-	clear(c.blobs)
+	t.jobs.Set(job, claim{until: c.until, erased: c.erased})
 }
 
+// isClaimed reports whether a job may claim a blob. That holds for every blob once the index is unreadable.
 func (t *claimTable) isClaimed(ref record.Ref) bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return t.count[ref] > 0
+	_, claimed := t.count.Get(ref)
+	return claimed || t.count.Err() != nil
 }
 
 // onlyOthersClaim reports whether a blob is claimed, but not by the given job.
 func (t *claimTable) onlyOthersClaim(job, ref record.Ref) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	own := false
-	if c := t.jobs[job]; c != nil {
-		_, own = c.blobs[ref]
-	}
-	return t.count[ref] > 0 && !own
+	_, own := t.links.Get(claimedBlob{job, ref})
+	return !own && t.isClaimed(ref)
 }
 
 func (t *claimTable) isErased(job record.Ref) bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	c := t.jobs[job]
-	return c != nil && c.erased
+	c, _ := t.jobs.Get(job)
+	return c.erased
 }
 
 func (t *claimTable) expire(now record.Millis) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	maps.DeleteFunc(t.jobs, func(_ record.Ref, c *claim) bool {
-		over := c.until < now && c.users == 0
-		if over {
-			t.releaseLocked(c)
+	for job, c := range t.jobs.All() {
+		if c.until >= now {
+			continue
 		}
-		return over
-	})
-}
-
-// pack returns the claims for a checkpoint.
-func (t *claimTable) pack() (r packed.Table) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	for job, c := range t.jobs {
-		r.PutID(job)
-		r.PutUint(uint64(c.until))
-		r.PutUint(uint64(len(c.blobs)))
-		for ref := range c.blobs {
-			r.PutID(ref)
+		t.mu.Lock()
+		if c, _ = t.jobs.Get(job); c.until < now && t.users[job] == 0 {
+			t.releaseLocked(job)
+			t.jobs.Delete(job)
 		}
-	}
-	return r
-}
-
-// unpack adds the claims of a checkpoint, except those of jobs that have been erased since.
-func (t *claimTable) unpack(r packed.Table) {
-	var refs []record.Ref
-	for len(r) > 0 {
-		job, until := r.ID(), record.Millis(r.Uint())
-		refs = refs[:0]
-		for n := r.Uint(); n > 0 && len(r) > 0; n-- {
-			refs = append(refs, r.ID())
-		}
-		t.add(job, until, refs...)
+		t.mu.Unlock()
 	}
 }
 

@@ -50,6 +50,9 @@ func (s *Service) Erase(j Job) (rep wire.EraseReply, _ error) {
 		return rep, &wire.Error{Code: wire.Unavailable, Text: "erase: the job's data is being audited or copied",
 			Next: "try again"}
 	}
+	if err := s.Err(); err != nil {
+		return rep, err
+	}
 	n, err := store.Erase(own...)
 	if err == nil && s.env.Dir != "" {
 		err = env.WriteFile(filepath.Join(s.env.Path(erasedDir), fmt.Sprintf("%s-%d", j.Ref(), int64(until))), nil)

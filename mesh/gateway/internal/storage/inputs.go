@@ -26,7 +26,7 @@ func (s *Service) CheckBodyOwner(j Job) error {
 	if !s.access.ownsBody(j) {
 		return wire.Refuse(wire.Denied, "submit: the job's body blob belongs to another tenant's job")
 	}
-	return nil
+	return s.Err()
 }
 
 // OpenBody decrypts the body that was submitted with a job.

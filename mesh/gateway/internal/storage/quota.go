@@ -11,51 +11,51 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// A quota tracks the bytes stored for one account: its uploads and its jobs' inputs and outputs. Each blob is counted
-// once. Without quotas, a tenant could fill the disk for free by submitting jobs that end up being refunded.
-type quota struct {
-	bytes int64
-	items map[record.Ref]quotaItem
-}
-
+// A quotaItem is the charge for one blob. A blob counts once for each account.
 type quotaItem struct {
 	size  int64
 	until record.Millis
 }
 
-func (q *quota) put(ref record.Ref, size int64, until record.Millis) {
-	was := q.items[ref]
-	q.bytes += max(size-was.size, 0)
-	q.items[ref] = quotaItem{max(was.size, size), max(was.until, until)}
-}
-
-func (q *quota) drop(ref record.Ref) {
-	q.bytes -= q.items[ref].size
-	delete(q.items, ref)
-}
-
-func (t *accessTable) quotaLocked(key record.NodeID) *quota {
-	who := cmp.Or(t.accounts[key], key)
-	if t.quotas[who] == nil {
-		t.quotas[who] = &quota{items: map[record.Ref]quotaItem{}}
-	}
-	if early := t.quotas[key]; who != key && early != nil { // The key stored these blobs before its account was known.
-		for ref, item := range early.items {
-			t.quotas[who].put(ref, item.size, item.until)
+func (t *accessTable) chargeLocked(g grant, item quotaItem) {
+	t.charges.Update(g, func(was quotaItem, _ bool) (quotaItem, bool) {
+		if item.size > was.size {
+			t.stored[g.who] += item.size - was.size
 		}
-		delete(t.quotas, key)
+		return quotaItem{max(was.size, item.size), max(was.until, item.until)}, true
+	})
+}
+
+func (t *accessTable) refundLocked(g grant) {
+	item, _ := t.charges.Delete(g)
+	if t.stored[g.who] -= item.size; t.stored[g.who] == 0 {
+		delete(t.stored, g.who)
 	}
-	return t.quotas[who]
+}
+
+// accountLocked returns the account whose quota a key uses.
+func (t *accessTable) accountLocked(key record.NodeID) record.NodeID {
+	who := cmp.Or(t.accounts[key], key)
+	if who != key && t.stored[key] > 0 { // The key stored blobs before its account was known.
+		for g, item := range t.charges.All() {
+			if g.who == key {
+				t.refundLocked(g)
+				t.chargeLocked(grant{who, g.blob}, item)
+			}
+		}
+		delete(t.stored, key)
+	}
+	return who
 }
 
 // bytesWith returns how many bytes an account would store if it added the blobs.
 func (t *accessTable) bytesWith(who record.NodeID, list ...record.Blob) int64 {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	q := t.quotaLocked(who)
-	n, seen := q.bytes, map[record.Ref]bool{}
+	who = t.accountLocked(who)
+	n, seen := t.stored[who], map[record.Ref]bool{}
 	for _, b := range list {
-		if _, known := q.items[b.Ref]; !known && !seen[b.Ref] {
+		if _, known := t.charges.Get(grant{who, b.Ref}); !known && !seen[b.Ref] {
 			seen[b.Ref] = true
 			n += int64(min(b.Size, 1<<40)) // the cap prevents overflow; no stored blob is this large
 		}
@@ -80,7 +80,7 @@ func (t *accessTable) count(who record.NodeID, until record.Millis, list ...reco
 	defer t.mu.Unlock()
 	for _, b := range list {
 		if b.Size > 0 {
-			t.quotaLocked(who).put(b.Ref, int64(b.Size), until)
+			t.chargeLocked(grant{t.accountLocked(who), b.Ref}, quotaItem{int64(b.Size), until})
 		}
 	}
 }
@@ -89,14 +89,14 @@ func (t *accessTable) uncount(who record.NodeID, list ...record.Blob) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for _, b := range list {
-		t.quotaLocked(who).drop(b.Ref)
+		t.refundLocked(grant{t.accountLocked(who), b.Ref})
 	}
 }
 
 func (t *accessTable) isCounted(who record.NodeID, ref record.Ref) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	_, counted := t.quotaLocked(who).items[ref]
+	_, counted := t.charges.Get(grant{t.accountLocked(who), ref})
 	return counted
 }
 
@@ -132,11 +132,11 @@ func (t *accessTable) cacheFunds(key, account record.NodeID, funds knownFunds) {
 func (t *accessTable) countWithin(limit int64, who record.NodeID, ref record.Ref, item quotaItem) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	q := t.quotaLocked(who)
-	if _, known := q.items[ref]; !known && item.size > limit-q.bytes {
+	g := grant{t.accountLocked(who), ref}
+	if _, known := t.charges.Get(g); !known && item.size > limit-t.stored[g.who] {
 		return false
 	}
-	q.put(ref, item.size, item.until)
+	t.chargeLocked(g, item)
 	return true
 }
 

@@ -76,11 +76,41 @@ type Service struct {
 // New returns a service with the uploads, tombstones and publications of an earlier run.
 func New(e *env.Env, c Config) *Service {
 	s := &Service{env: e, blobs: c.Blobs, quota: c.Quota, jobs: c.Jobs, providers: c.Providers,
-		access: newAccessTable(), claims: newClaimTable(), copies: newCopyQueue(),
+		access: newAccessTable(e), claims: newClaimTable(e), copies: newCopyQueue(),
 		uploads: openUploadLog(e.Path(uploadsDir))}
 	s.loadTombstones()
 	s.loadPublications()
 	return s
+}
+
+// An index is a table that has rows for each retained job, and is therefore kept on disk.
+type index interface {
+	BulkLoad() (done func())
+	Err() error
+	Close()
+}
+
+func (s *Service) indexes() []index {
+	a, c := s.access, s.claims
+	return []index{a.readers, a.bodies, a.charges, c.jobs, c.links, c.count, s.uploads.rows}
+}
+
+// Err returns an Unavailable error once the disk has failed to return a part of the service's tables. The service then
+// opens no job's body and erases nothing, because it no longer knows who owns what. A restart rebuilds the tables.
+func (s *Service) Err() error {
+	for _, m := range s.indexes() {
+		if err := m.Err(); err != nil {
+			return &wire.Error{Code: wire.Unavailable, Text: err.Error(), Next: "restart the gateway"}
+		}
+	}
+	return nil
+}
+
+// Close deletes the service's scratch files.
+func (s *Service) Close() {
+	for _, m := range s.indexes() {
+		m.Close()
+	}
 }
 
 // Register registers the RPCs of published models.

@@ -69,7 +69,7 @@ func TestGrantsExpire(t *testing.T) {
 		t.Error("a provider with a lease cannot upload")
 	}
 	s.Expire(now + 2*env.Day)
-	if s.MayRead(id, ref) || len(s.access.readers)+len(s.access.writers)+len(s.access.sellers) != 0 {
+	if s.MayRead(id, ref) || s.access.readers.Len()+len(s.access.writers)+len(s.access.sellers) != 0 {
 		t.Error("a permission did not expire")
 	}
 }

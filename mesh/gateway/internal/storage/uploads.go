@@ -10,6 +10,7 @@ import (
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/gateway/internal/env"
 	"idlemesh/mesh/gateway/internal/packed"
+	"idlemesh/mesh/internal/diskmap"
 )
 
 const (
@@ -26,31 +27,35 @@ const (
 type uploadLog struct {
 	dir string // empty means that the log is only in memory
 
-	mu    sync.Mutex
-	hours map[record.Millis]map[grant]struct{} // by expiry time
+	rows *diskmap.Map[grant, record.Millis] // expiry times
+	mu   sync.Mutex                         // held while a file is written
 }
 
 func openUploadLog(dir string) *uploadLog {
-	l := &uploadLog{dir: dir, hours: map[record.Millis]map[grant]struct{}{}}
-	files, _ := os.ReadDir(dir) // The directory does not exist before the first upload.
-	for _, f := range files {
-		until, err := strconv.ParseInt(f.Name(), 10, 64)
-		if err != nil {
-			continue
-		}
-		b, _ := os.ReadFile(filepath.Join(dir, f.Name())) // An unreadable file counts as lost.
+	index := dir
+	if dir != "" {
+		index += ".index"
+	}
+	l := &uploadLog{dir: dir, rows: diskmap.New[grant, record.Millis](index)}
+	defer l.rows.BulkLoad()()
+	for _, until := range l.files() {
+		b, _ := os.ReadFile(l.path(until)) // An unreadable file counts as lost.
 		for r := packed.Table(b); len(r) >= uploadRow; {
-			l.addLocked(record.Millis(until), grant{who: r.ID(), blob: r.ID()})
+			extend(l.rows, grant{who: r.ID(), blob: r.ID()}, until)
 		}
 	}
 	return l
 }
 
-func (l *uploadLog) addLocked(until record.Millis, g grant) {
-	if l.hours[until] == nil {
-		l.hours[until] = map[grant]struct{}{}
+// files returns the expiry times of the log's files.
+func (l *uploadLog) files() (hours []record.Millis) {
+	files, _ := os.ReadDir(l.dir) // The directory does not exist before the first upload.
+	for _, f := range files {
+		if until, err := strconv.ParseInt(f.Name(), 10, 64); err == nil {
+			hours = append(hours, record.Millis(until))
+		}
 	}
-	l.hours[until][g] = struct{}{}
+	return hours
 }
 
 func (l *uploadLog) path(until record.Millis) string {
@@ -64,7 +69,7 @@ func (l *uploadLog) add(who record.NodeID, now record.Millis, refs []record.Ref)
 	until := (now + uploadProofTTL).WholeHour()
 	var rows packed.Table
 	for _, ref := range refs {
-		l.addLocked(until, grant{who, ref})
+		extend(l.rows, grant{who, ref}, until)
 		rows.PutID(who)
 		rows.PutID(ref)
 	}
@@ -86,25 +91,15 @@ func (l *uploadLog) add(who record.NodeID, now record.Millis, refs []record.Ref)
 }
 
 func (l *uploadLog) has(who record.NodeID, ref record.Ref) bool {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	for _, uploads := range l.hours {
-		if _, ok := uploads[grant{who, ref}]; ok {
-			return true
-		}
-	}
-	return false
+	_, ok := l.rows.Get(grant{who, ref})
+	return ok
 }
 
 func (l *uploadLog) expire(now record.Millis) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	for until := range l.hours {
-		if until >= now {
-			continue
-		}
-		if delete(l.hours, until); l.dir != "" {
-			_ = os.Remove(l.path(until)) // A file that stays is found again at the next start.
+	l.rows.DeleteFunc(func(_ grant, until record.Millis) bool { return until < now })
+	for _, until := range l.files() {
+		if until < now {
+			_ = os.Remove(l.path(until)) // The next sweep tries again.
 		}
 	}
 }
