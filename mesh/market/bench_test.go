@@ -42,7 +42,7 @@ func BenchmarkNextWhileBusy(b *testing.B) {
 			b.Fatal(err)
 		}
 		book.SetRTT(c.ID, 1)
-		book.holdSlot(taskKey{record.Ref{1}, uint32(i)}, c.ID, record.FirstDevice, now+slotHoldTimeout)
+		book.holdSlot(&Task{Job: record.Ref{1}, Shard: uint32(i)}, c.ID, record.FirstDevice, now+slotHoldTimeout)
 	}
 	for i := range 1000 {
 		t := task()

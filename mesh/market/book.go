@@ -45,6 +45,7 @@ type Book struct {
 	nodes       map[record.NodeID]*node
 	jobs        map[record.Ref]*queue
 	lastServed  map[record.NodeID]uint64          // for each tenant, the value of stepSeq when it was last served
+	slotsHeld   map[record.NodeID]int             // by tenant; set by Book.order
 	owned       map[record.NodeID][]record.NodeID // nodes by owner
 	holds       map[taskKey]hold
 	leases      map[record.Ref]lease
@@ -76,12 +77,14 @@ type hold struct {
 	node    record.NodeID
 	devices record.DeviceSet
 	until   record.Millis
+	tenant  record.NodeID
 }
 
 type lease struct {
 	node    record.NodeID
 	devices record.DeviceSet
 	task    taskKey
+	tenant  record.NodeID // zero if this book has not awarded the lease
 }
 
 // NewBook returns an empty book with the parameters p.
@@ -93,7 +96,7 @@ func NewBook(p record.Params, gracePeriod record.Millis) *Book {
 	return &Book{params: p, reference: p, gracePeriod: gracePeriod, nodes: map[record.NodeID]*node{},
 		jobs: map[record.Ref]*queue{}, lastServed: map[record.NodeID]uint64{},
 		owned: map[record.NodeID][]record.NodeID{}, holds: map[taskKey]hold{}, leases: map[record.Ref]lease{},
-		streaks: map[record.NodeID]lossStreak{}}
+		streaks: map[record.NodeID]lossStreak{}, slotsHeld: map[record.NodeID]int{}}
 }
 
 // Suspend stops assigning tasks to the node until the given time.
@@ -203,7 +206,8 @@ func (b *Book) Observe(at record.Millis, e record.Entry) {
 	switch {
 	case e.Kind == record.TypeLease && e.Lease != nil:
 		v := e.Lease.Value
-		b.begin(at, e.Lease.Ref(), lease{v.Bid.By(), v.Bid.Value.Devices(), taskKey{v.Job, v.Shard}}, e)
+		b.begin(at, e.Lease.Ref(),
+			lease{node: v.Bid.By(), devices: v.Bid.Value.Devices(), task: taskKey{v.Job, v.Shard}}, e)
 	case e.Kind == record.TypeSettle && e.Settle != nil:
 		b.end(at, e.Settle.Receipt.Value.Lease, e)
 	case e.Kind == record.TypeCut && e.Cut != nil:
@@ -237,7 +241,7 @@ func (b *Book) AdvertisedSince(id record.NodeID, since record.Millis) { b.node(i
 
 // Leased is the simulator's equivalent of calling Observe with a lease entry. It needs no signed records.
 func (b *Book) Leased(at record.Millis, ref record.Ref, id record.NodeID, t Task) {
-	l := lease{id, record.FirstDevice, taskKey{t.Job, t.Shard}}
+	l := lease{node: id, devices: record.FirstDevice, task: taskKey{t.Job, t.Shard}}
 	b.begin(at, ref, l, record.Entry{Kind: record.TypeLease, Idem: ref})
 }
 
@@ -254,6 +258,7 @@ func (b *Book) begin(at record.Millis, ref record.Ref, l lease, e record.Entry) 
 	if _, known := b.leases[ref]; known {
 		return
 	}
+	l.tenant = b.holds[l.task].tenant
 	b.release(l.task)
 	b.leases[ref] = l
 	b.occupy(l.node, l.devices, 1)
@@ -301,9 +306,10 @@ func (b *Book) release(p taskKey) {
 	}
 }
 
-func (b *Book) holdSlot(p taskKey, id record.NodeID, on record.DeviceSet, until record.Millis) {
+func (b *Book) holdSlot(t *Task, id record.NodeID, on record.DeviceSet, until record.Millis) {
+	p := taskKey{t.Job, t.Shard}
 	b.release(p)
-	b.holds[p] = hold{id, on, until}
+	b.holds[p] = hold{id, on, until, t.Tenant}
 	b.occupy(id, on, 1)
 }
 

@@ -77,7 +77,7 @@ func (b *Book) Claim(now record.Millis, h Holding, tasks ...Task) (c Claim) {
 		s := Step{Tasks: tasks[:shares[i]], Ask: []record.NodeID{x.ID}}
 		b.setDevices(&s, []fit{{Candidate: &x}})
 		for _, t := range s.Tasks {
-			b.holdSlot(taskKey{t.Job, t.Shard}, x.ID, x.devices(), now+slotHoldTimeout)
+			b.holdSlot(&t, x.ID, x.devices(), now+slotHoldTimeout)
 		}
 		if tasks = tasks[len(s.Tasks):]; len(s.Tasks) > 0 {
 			c.Steps = append(c.Steps, s)

@@ -48,7 +48,7 @@ func (b *Book) Assemble(now record.Millis, tasks []Task, refused []record.NodeID
 		return Step{}, false
 	}
 	for i, t := range tasks {
-		b.holdSlot(taskKey{t.Job, t.Shard}, n.fits[i].ID, n.fits[i].devices(), now+slotHoldTimeout)
+		b.holdSlot(&t, n.fits[i].ID, n.fits[i].devices(), now+slotHoldTimeout)
 	}
 	s := Step{Tasks: tasks, Ask: ids(n.fits[:min(len(n.fits), shortlistSize(len(tasks)))])}
 	b.setDevices(&s, devices)

@@ -41,7 +41,7 @@ type queue struct {
 	declined     map[record.NodeID]bool
 	enqueuedAt   record.Millis
 	lastStep     uint64 // value of stepSeq when the job was last served; the least recently served job wins ties
-	rankInTenant int    // rank among the tenant's jobs in this tier; set by Book.order
+	rankInTenant int    // the tenant's slots, plus the rank among its jobs in this tier; set by Book.order
 	ratio        uint64 // response ratio; set by Book.order
 }
 
@@ -93,9 +93,9 @@ func (b *Book) Decline(job record.Ref, id record.NodeID) {
 // Next returns the steps to perform at the given time. Call it after every Enqueue, Advert and Observe, and at least
 // once a second while tasks are waiting.
 //
-// Higher tiers are served first. Within a tier, free slots go round-robin to tenants, one task at a time, starting
-// with the least recently served tenant. Each tenant's slots go round-robin to its jobs, starting with the highest
-// response ratio. A tenant therefore cannot starve others with many jobs or with one large job.
+// Higher tiers are served first. Within a tier, tenants get max-min fair shares: each free slot goes to the tenant
+// that holds the fewest, and among equals to the least recently served. Each tenant's slots go round-robin to its jobs,
+// starting with the highest response ratio. A tenant therefore cannot starve others with many, large or long jobs.
 func (b *Book) Next(now record.Millis) []Step {
 	b.detectSuspend(now)
 	for p, h := range b.holds {
@@ -164,9 +164,10 @@ func (b *Book) order(now record.Millis) []*queue {
 		tier   record.Tier
 	}
 	jobs := map[lane]int{}
+	b.countSlots(qs)
 	for _, q := range qs {
 		l := lane{q.tenant, q.terms.Tier}
-		q.rankInTenant = jobs[l]
+		q.rankInTenant = b.slotsHeld[q.tenant] + jobs[l]
 		jobs[l]++
 	}
 	slices.SortStableFunc(qs, func(x, y *queue) int {
@@ -174,6 +175,20 @@ func (b *Book) order(now record.Millis) []*queue {
 			cmp.Compare(b.lastServed[x.tenant], b.lastServed[y.tenant]))
 	})
 	return qs
+}
+
+// countSlots counts the leases and holds of each tenant. It skips the count if the queues have only one tenant.
+func (b *Book) countSlots(qs []*queue) {
+	clear(b.slotsHeld)
+	if !slices.ContainsFunc(qs, func(q *queue) bool { return q.tenant != qs[0].tenant }) {
+		return
+	}
+	for _, l := range b.leases {
+		b.slotsHeld[l.tenant]++
+	}
+	for _, h := range b.holds {
+		b.slotsHeld[h.tenant]++
+	}
 }
 
 // responseRatio returns how long the job has waited, divided by the amount of work it has queued. Serving the highest
@@ -277,8 +292,8 @@ func (n *census) freeSlots() (sum int) {
 	return sum
 }
 
-// allocateSlots distributes the free slots among the jobs of one tier, round-robin by tenant. Each slot is set aside
-// for its job until the auction ends.
+// allocateSlots distributes the free slots among the jobs of one tier, by progressive filling: the tenants that hold
+// the fewest get one more each. Each slot is set aside for its job until the auction ends.
 func (b *Book) allocateSlots(now record.Millis, ws []*allocation) {
 	var tenants [][]*allocation // for each tenant, the jobs that can use more slots, in the order they will be served
 	of := map[record.NodeID]int{}
@@ -290,17 +305,23 @@ func (b *Book) allocateSlots(now record.Millis, ws []*allocation) {
 		}
 		tenants[i] = append(tenants[i], w)
 	}
-	for more := true; more; {
-		more = false
+	heldBy := func(jobs []*allocation) int { return b.slotsHeld[jobs[0].tenant] }
+	for len(tenants) > 0 {
+		fewest := heldBy(slices.MinFunc(tenants, func(x, y []*allocation) int { return heldBy(x) - heldBy(y) }))
 		for i, jobs := range tenants {
+			if heldBy(jobs) > fewest {
+				continue
+			}
 			for len(jobs) > 0 && !b.grant(now, jobs[0]) {
 				jobs = jobs[1:]
 			}
 			if len(jobs) > 0 {
-				jobs, more = append(jobs[1:], jobs[0]), true
+				b.slotsHeld[jobs[0].tenant]++
+				jobs = append(jobs[1:], jobs[0])
 			}
 			tenants[i] = jobs
 		}
+		tenants = slices.DeleteFunc(tenants, func(jobs []*allocation) bool { return len(jobs) == 0 })
 	}
 }
 
@@ -315,7 +336,7 @@ func (b *Book) grant(now record.Millis, w *allocation) bool {
 	if w.at == len(w.fits) {
 		return false
 	}
-	b.holdSlot(taskKey{w.job, w.group[w.got].Shard}, w.fits[w.at].ID, w.fits[w.at].devices(), now+slotHoldTimeout)
+	b.holdSlot(&w.group[w.got], w.fits[w.at].ID, w.fits[w.at].devices(), now+slotHoldTimeout)
 	w.got++
 	return true
 }
@@ -371,7 +392,7 @@ func (b *Book) Decide(now record.Millis, s Step, bids []Bid, beacon record.Ref) 
 		}
 	}
 	for _, a := range res.Awards {
-		b.holdSlot(taskKey{a.Task.Job, a.Task.Shard}, a.Bid.By, a.Bid.Devices(), a.Bid.Expires)
+		b.holdSlot(&a.Task, a.Bid.By, a.Bid.Devices(), a.Bid.Expires)
 	}
 	for _, id := range s.Ask {
 		if b.nodes[id] != nil && !bid[id] && (q == nil || !q.declined[id]) {
