@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/urfave/cli/v2"
 
@@ -182,7 +183,11 @@ func (t commands) submit(ctx context.Context, c *cli.Context, cl *client.Client,
 	t.printHeader(ctx, cl, s)
 	s.Progress = scr.Moved
 	jobspec.Links(t.Terminal, s.Inputs)
-	a, err := localnode.Submit(ctx, cl, s.Request)
+	a, err := localnode.SubmitWaiting(ctx, cl, s.Request, func(reason error, wait time.Duration) {
+		scr.Close()
+		t.State("waiting", fmt.Sprintf("%s · trying again in %v",
+			term.Clean(strings.TrimPrefix(reason.Error(), "submit: ")), wait))
+	})
 	if err != nil {
 		return localnode.WithCreditHint(ctx, cl, err)
 	}

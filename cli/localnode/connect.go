@@ -433,22 +433,3 @@ func OwnOffer(ctx context.Context, c *cli.Context, m SignedMesh) (offer *wire.Of
 	return offer
 }
 
-// Submit uploads and submits a job, retrying as needed. The job is signed once, so retries cannot create duplicates.
-func Submit(ctx context.Context, cl *client.Client, r client.Request) (a wire.Admitted, err error) {
-	var job client.Signed
-	err = client.Retry(ctx, func() (err error) {
-		job, err = cl.Prepare(ctx, r)
-		return err
-	})
-	if err != nil {
-		return a, fmt.Errorf("submit: %w", err)
-	}
-	err = client.Retry(ctx, func() (err error) {
-		a, err = cl.Send(ctx, job)
-		return err
-	})
-	if cl.NamesRemovedGateway(ctx, job, err) {
-		return Submit(ctx, cl, r)
-	}
-	return a, err
-}

@@ -62,6 +62,7 @@ type Client struct {
 	now      func() time.Time
 	services serviceTable
 	inboxes  inboxTable
+	pause    submitPause
 
 	membersAt     atomic.Int64  // when the client last asked for membership changes, in Unix milliseconds
 	brokenWatches atomic.Uint32 // watches that failed since the last one that saw its job end

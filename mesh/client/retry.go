@@ -2,6 +2,8 @@ package client
 
 import (
 	"context"
+	"math/rand/v2"
+	"sync"
 	"time"
 
 	"idlemesh/mesh/wire"
@@ -13,17 +15,50 @@ const (
 )
 
 // Retry calls f until it returns something other than [wire.Unavailable], for up to 12 seconds. It returns the last
-// error of f, which must be idempotent.
+// error of f, which must be idempotent. It waits as long as an overloaded gateway asks, or returns at once if that is
+// longer than the time that is left.
 func Retry(ctx context.Context, f func() error) error {
 	for deadline := time.Now().Add(retryWindow); ; {
 		err := f()
-		if !wire.Is(err, wire.Unavailable) || time.Now().After(deadline) {
+		wait, _ := wire.RetryAfter(err)
+		if !wire.Is(err, wire.Unavailable) || time.Now().Add(wait).After(deadline) {
 			return err
 		}
 		select {
 		case <-ctx.Done():
 			return err
-		case <-time.After(retryInterval):
+		case <-time.After(max(wait, retryInterval)):
 		}
 	}
+}
+
+// A submitPause keeps a client from submitting for as long as an overloaded gateway has asked.
+type submitPause struct {
+	mu     sync.Mutex
+	until  time.Time
+	reason string
+}
+
+// check returns the gateway's refusal with the time that is left, or nil once that is over.
+func (p *submitPause) check() error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if left := time.Until(p.until); left > 0 {
+		return wire.Overloaded(p.reason, left.Truncate(time.Second)+time.Second)
+	}
+	return nil
+}
+
+// observe starts a pause if err asks for one, and returns the error to report. Jitter keeps the clients that were shed
+// together from returning together.
+func (p *submitPause) observe(err error) error {
+	wait, overloaded := wire.RetryAfter(err)
+	if !overloaded {
+		return err
+	}
+	wait += rand.N(wait/4 + 1)
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.until, p.reason = time.Now().Add(wait), err.Error()
+	return wire.Overloaded(p.reason, wait.Truncate(time.Second)+time.Second)
 }

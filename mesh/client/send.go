@@ -14,7 +14,18 @@ import (
 
 // Send submits a prepared job. It is idempotent. For a job with standbys, it fails over to them, and returns once two
 // gateways have stored the job and its inputs, if two are reachable.
-func (c *Client) Send(ctx context.Context, s Signed) (a wire.Admitted, err error) {
+//
+// An overloaded gateway refuses the job with an error for which [wire.RetryAfter] returns a time. Until then, Send
+// returns such an error for every job without calling a gateway.
+func (c *Client) Send(ctx context.Context, s Signed) (wire.Admitted, error) {
+	if err := c.pause.check(); err != nil {
+		return wire.Admitted{}, err
+	}
+	a, err := c.send(ctx, s)
+	return a, c.pause.observe(err)
+}
+
+func (c *Client) send(ctx context.Context, s Signed) (a wire.Admitted, err error) {
 	terms := s.Job.Value
 	if terms.Needs.Region != "" {
 		c.rememberRegion(s.Job.Ref(), terms.Needs.Region)

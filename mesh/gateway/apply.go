@@ -39,6 +39,7 @@ func (g *Gateway) apply(e follower.Entry) {
 		g.fleet.Drop(j.ref)
 	}
 	g.jobs.assign(j, j.roleLocked(), now)
+	g.updateBacklogLocked(j)
 }
 
 // reactLocked updates the state outside a job after an entry has changed the job.

@@ -92,6 +92,7 @@ type Gateway struct {
 	jobs     *jobTable
 	vouchers pendingVouchers
 	counters counters
+	shedder  shedder
 
 	storage      *storage.Service
 	fleet        *fleet.Service

@@ -8,5 +8,11 @@ func (g *Gateway) Problems() (all []wire.Problem) {
 		all = append(all, wire.Problem{Kind: wire.ProblemUnreachable, Blocking: true,
 			Detail: "the gateway cannot read the ledger from the keepers; see meshctl mesh keeper list"})
 	}
+	if detail, overloaded := g.shedder.overload(); overloaded {
+		all = append(all, wire.Problem{Kind: wire.ProblemOverloaded, Detail: detail + "; add providers"})
+	}
+	if err := g.storage.Err(); err != nil {
+		all = append(all, wire.Problem{Kind: wire.ProblemIO, Blocking: true, Detail: err.Error() + "; restart the node"})
+	}
 	return all
 }

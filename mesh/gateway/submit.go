@@ -20,6 +20,11 @@ func (g *Gateway) submit(ctx context.Context, _ wire.Caller, q wire.JobRequest) 
 	if a := admitted(g.jobs.get(ref)); a.Known {
 		return a, nil
 	}
+	done, err := g.shedLoad(q.Job)
+	if err != nil {
+		return wire.Admitted{}, err
+	}
+	defer done()
 	if q.Job.Value.Delegate != g.env.ID {
 		return g.submitAsStandby(ctx, q)
 	}

@@ -44,6 +44,8 @@ func (m statusMetrics) Collect(to chan<- prometheus.Metric) {
 	if m.n.gateway != nil {
 		gauge("gateway_jobs", "Jobs that have not ended.", float64(s.Jobs), nil)
 		collectGateway(to, stats)
+		to <- metric(prometheus.CounterValue, "gateway_shed_total", "Submissions refused because too many jobs wait.",
+			float64(m.n.gateway.Shed()), nil)
 	}
 	if m.n.keeper != nil {
 		gauge("keeper_entries", "Entries in this keeper's log.", float64(s.Entries),
