@@ -14,10 +14,14 @@ type eventLog struct {
 	mu    *sync.Mutex
 	w     io.Writer
 	attrs string
+	limit *logLimiter
 }
 
-// NewEventLog returns a slog.Handler that prints one human-readable line per record to w.
-func NewEventLog(w io.Writer) eventLog { return eventLog{mu: &sync.Mutex{}, w: w} }
+// NewEventLog returns a slog.Handler that prints one human-readable line per record to w. It drops lines whose
+// message repeats too often.
+func NewEventLog(w io.Writer) eventLog {
+	return eventLog{mu: &sync.Mutex{}, w: w, limit: &logLimiter{kinds: map[string]*logKind{}}}
+}
 
 // Enabled implements slog.Handler.
 func (e eventLog) Enabled(_ context.Context, l slog.Level) bool { return l >= slog.LevelDebug }
@@ -34,9 +38,13 @@ func (e eventLog) Handle(_ context.Context, r slog.Record) error {
 		b.WriteString(attr(a))
 		return true
 	})
+	line, ok := e.limit.filter(r.Message, b.String())
+	if !ok {
+		return nil
+	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	_, err := fmt.Fprintln(e.w, b.String())
+	_, err := fmt.Fprintln(e.w, line)
 	return err
 }
 
