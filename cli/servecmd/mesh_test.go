@@ -134,9 +134,10 @@ func (m *mesh) add(name string, model modeltest.Model) (path string) {
 	return f.Name()
 }
 
-func (m *mesh) serve(replicas string) {
+func (m *mesh) serve(replicas string, flags ...string) {
 	cmd := m.command(gateway, "serve", "--http", "0", "--http-host", "mesh.test", "-o", "name", "--min-replicas",
 		replicas, "--max-replicas", replicas)
+	cmd.Args = append(cmd.Args, flags...)
 	out, err := cmd.StdoutPipe()
 	m.check(err)
 	m.server = m.start(cmd)

@@ -86,7 +86,7 @@ func Listen(addr string, c Config) (*Server, error) {
 	if c.Certificate != nil {
 		s.listener = tls.NewListener(l, &tls.Config{Certificates: []tls.Certificate{*c.Certificate}})
 	}
-	c.Metrics.MustRegister(s.requests,
+	c.Metrics.MustRegister(s.requests, collectors.NewGoCollector(),
 		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{Namespace: "idlemesh"}))
 	s.Handle("GET /healthz", Public, File("text/plain", []byte("ok\n")))
 	s.Handle("GET /readyz", Public, s.ready)
@@ -94,7 +94,7 @@ func Listen(addr string, c Config) (*Server, error) {
 	if c.PublicMetrics {
 		readers = Public
 	}
-	s.Handle("GET /metrics", readers, promhttp.HandlerFor(c.Metrics, promhttp.HandlerOpts{}).ServeHTTP)
+	s.Handle("GET /metrics", readers, s.metrics)
 	s.Handle("GET /style.css", Public, File("text/css", style))
 	s.Handle("GET /favicon.ico", Public, func(w http.ResponseWriter, _ *http.Request) {
 		w.WriteHeader(http.StatusNoContent)
