@@ -30,6 +30,14 @@ installs:
 bench:
     go test -tags slow -run '^$' -bench 'Submit|SeparateProvider' ./mesh/node
 
+# Run jobs at a steady rate on a mesh of processes, and fail if a node's memory or other resources keep growing
+soak time="30m" jobs="51000":
+    go test -tags slow -timeout 0 -run '^$' -bench Soak -benchtime 1x ./cli/meshctl -soak-time {{time}} -soak-jobs {{jobs}}
+
+# Offer a mesh of processes ten times its capacity, and measure goodput, memory and another tenant's latency
+overload:
+    go test -tags slow -timeout 0 -run '^$' -bench Overload -benchtime 1x ./cli/meshctl
+
 # Count the copies that a gateway sends of a 200 MB input to 8 providers
 swarm:
     IDLEMESH_INPUT_MB=200 go test -tags slow -count=1 -v -run TestGatewaySendsAnInputOnce ./mesh/node

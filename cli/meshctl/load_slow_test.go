@@ -1,0 +1,379 @@
+//go:build slow && linux
+
+package main
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"io/fs"
+	"maps"
+	"math/rand/v2"
+	"net"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	"idlemesh/cli/localnode"
+	"idlemesh/ledger/record"
+	"idlemesh/mesh"
+	"idlemesh/mesh/client"
+	"idlemesh/mesh/identity"
+	"idlemesh/mesh/meshtest"
+)
+
+var (
+	soakTime = flag.Duration("soak-time", 30*time.Minute, "duration of BenchmarkSoak")
+	soakJobs = flag.Int("soak-jobs", 51_000, "jobs that BenchmarkSoak submits")
+)
+
+// A loadMesh is a mesh of processes whose resources can be sampled. Its first node is the gateway.
+type loadMesh struct {
+	*testing.B
+	dir, join string
+	file      record.Signed[record.Mesh]
+	nodes     []loadNode
+}
+
+type loadNode struct {
+	name, home, metrics string
+	pid                 int
+}
+
+// newLoadMesh starts a gateway that is also a keeper, the other keepers, and a provider with the given flags.
+func newLoadMesh(b *testing.B, keepers int, providerFlags ...string) *loadMesh {
+	m, port := &loadMesh{B: b, dir: b.TempDir()}, 20_000+10*rand.IntN(1000)
+	addr := func() string { port++; return fmt.Sprint("127.0.0.1:", port) }
+	args := []string{"mesh", "init", "--addr", addr()}
+	for i := 2; i <= keepers; i++ {
+		var key struct {
+			Public string `json:"public_key"`
+		}
+		m.check(json.Unmarshal([]byte(m.run(fmt.Sprint("keeper", i), "key", "new", "--node", "-o", "json")), &key))
+		args = append(args, "--keeper", key.Public+"@"+addr())
+	}
+	m.run("gateway", args...)
+	var show struct{ Join string }
+	err := json.Unmarshal([]byte(m.run("gateway", "mesh", "show", "-o", "json")), &show)
+	m.check(err)
+	m.join = show.Join
+	m.file, err = localnode.ReadMesh(localnode.MeshFile(filepath.Join(m.dir, "gateway")))
+	m.check(err)
+	m.start("gateway", addr(), "--gateway", "--keeper")
+	for i := 2; i <= keepers; i++ {
+		m.run(fmt.Sprint("keeper", i), "mesh", "join", m.join)
+		m.start(fmt.Sprint("keeper", i), addr(), "--keeper")
+	}
+	m.run("provider", "mesh", "join", m.join)
+	m.start("provider", addr(), append([]string{"--device", "cpu", "--floor", "0"}, providerFlags...)...)
+	return m
+}
+
+func (m *loadMesh) check(err error) {
+	if m.Helper(); err != nil {
+		m.Fatal(err)
+	}
+}
+
+func (m *loadMesh) command(home string, args ...string) *exec.Cmd {
+	cmd := exec.Command("meshctl", append([]string{"--home", filepath.Join(m.dir, home)}, args...)...)
+	cmd.Env = append(os.Environ(), "GOGC=", "GOMEMLIMIT=") // CI sets these for the compiler.
+	return cmd
+}
+
+// run retries a command while the mesh is starting.
+func (m *loadMesh) run(home string, args ...string) string {
+	for tries := 0; ; tries++ {
+		out, err := m.command(home, args...).Output()
+		if exit, ok := errors.AsType[*exec.ExitError](err); ok && tries == 20 {
+			m.Fatalf("%v: %s", args, exit.Stderr)
+		} else if !ok {
+			m.check(err)
+			return strings.TrimSpace(string(out))
+		}
+		time.Sleep(time.Second)
+	}
+}
+
+func (m *loadMesh) start(name, web string, flags ...string) {
+	log, err := os.Create(filepath.Join(m.dir, name+".log"))
+	m.check(err)
+	defer log.Close()
+	cmd := m.command(name, append([]string{"node", "run", "--http", web}, flags...)...)
+	cmd.Stderr = log
+	m.check(cmd.Start())
+	m.Cleanup(func() {
+		_, _ = cmd.Process.Signal(syscall.SIGTERM), cmd.Wait()
+		if text, _ := os.ReadFile(log.Name()); m.Failed() {
+			fmt.Printf("%s:\n%s\n", name, text[max(len(text)-1000, 0):])
+		}
+	})
+	m.nodes = append(m.nodes, loadNode{name, filepath.Join(m.dir, name), "http://" + web + "/metrics", cmd.Process.Pid})
+}
+
+// tenant funds a new home, and returns its key and a client.
+func (m *loadMesh) tenant(home string) (identity.Key, *client.Client) {
+	m.run(home, "mesh", "join", m.join)
+	m.run("gateway", "account", "deposit", m.run(home, "key", "show", "-o", "name"), "1000", "--external", home)
+	key, err := identity.Open(localnode.KeyFile(filepath.Join(m.dir, home)))
+	m.check(err)
+	c, err := client.Dial(m.Context(), key, m.file, client.Config{})
+	m.check(err)
+	m.Cleanup(func() { c.Close() })
+	return key, c
+}
+
+func (m *loadMesh) endpoint(key identity.Key) *mesh.Endpoint {
+	cert, err := key.Certificate()
+	m.check(err)
+	socket, err := net.ListenPacket("udp", "127.0.0.1:0")
+	m.check(err)
+	e, err := mesh.New(socket, cert, mesh.Config{})
+	m.check(err)
+	m.Cleanup(func() { e.Close() })
+	e.LearnMesh(m.file.Value, nil)
+	return e
+}
+
+func cheapJob(sleep time.Duration) client.Request {
+	return client.Request{Module: meshtest.Guest{Steps: 1, Pause: sleep, Says: "done\n"}.Wasm(),
+		MaxTotal: record.Credit / 100, Limits: record.Limits{Memory: 16 << 20}, Retries: 2}
+}
+
+// resources lists what a sample holds, with the growth that counts as noise in addition to 5 %.
+var resources = []struct {
+	name  string
+	noise float64
+}{{"RSS MB", 2}, {"heap MB", 1}, {"workers MB", 4}, {"descriptors", 4}, {"goroutines", 10}, {"temporary files", 1}}
+
+func number(text []byte, pattern string) float64 {
+	found := regexp.MustCompile(`(?m)^` + pattern + `\s+(\S+)`).FindSubmatch(text)
+	if found == nil {
+		return 0
+	}
+	v, _ := strconv.ParseFloat(string(found[1]), 64)
+	return v
+}
+
+// residentMB leaves out the pages of the executable, which processes share and the kernel may drop.
+func residentMB(pid string) float64 {
+	status, _ := os.ReadFile("/proc/" + pid + "/status") // A worker may have just exited.
+	return number(status, "RssAnon:") * 1024 / 1e6
+}
+
+func (m *loadMesh) scrape(n loadNode) []byte {
+	r, err := http.Get(n.metrics)
+	m.check(err)
+	defer r.Body.Close()
+	text, err := io.ReadAll(r.Body)
+	m.check(err)
+	return text
+}
+
+// sample returns the resources of a node. The heap is half of the collector's goal, and so about the live heap.
+func (m *loadMesh) sample(n loadNode) []float64 {
+	text, workers, temporary := m.scrape(n), 0.0, 0.0
+	lists, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/children", n.pid))
+	for _, list := range lists {
+		pids, _ := os.ReadFile(list)
+		for pid := range strings.FieldsSeq(string(pids)) {
+			workers += residentMB(pid)
+		}
+	}
+	isTemporary := regexp.MustCompile(`/(\.|(tmp|part|workers|checks|leases|snapshots)/)`)
+	eachFile(n.home, func(path string, _ int64) {
+		if isTemporary.MatchString(path) {
+			temporary++
+		}
+	})
+	// Pebble keeps a bounded number of its tables open, but the ledger of a soak has fewer than that.
+	descriptors := 0.0
+	eachOpenFile(n, func(_, target string) {
+		if !strings.HasSuffix(target, ".sst") {
+			descriptors++
+		}
+	})
+	return []float64{residentMB(strconv.Itoa(n.pid)), number(text, "go_memstats_next_gc_bytes") / 2e6, workers,
+		descriptors, number(text, "go_goroutines"), temporary}
+}
+
+// eachFile passes the relative path and the size of each file below a directory. Files may vanish meanwhile.
+func eachFile(dir string, f func(path string, size int64)) {
+	_ = filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
+		if info, errStat := os.Lstat(path); err == nil && errStat == nil && !d.IsDir() {
+			f(strings.TrimPrefix(path, dir), info.Size())
+		}
+		return nil
+	})
+}
+
+func eachOpenFile(n loadNode, f func(fd, target string)) {
+	open, _ := filepath.Glob(fmt.Sprintf("/proc/%d/fd/*", n.pid))
+	for _, fd := range open {
+		if target, err := os.Readlink(fd); err == nil {
+			f(fd, target)
+		}
+	}
+}
+
+// diskUse returns a node's bytes by directory, with write-ahead logs and unlinked index files apart.
+func diskUse(n loadNode) map[string]int64 {
+	use := map[string]int64{}
+	eachFile(filepath.Join(n.home, "node")+"/", func(path string, size int64) {
+		dir, _, _ := strings.Cut(path, "/")
+		if strings.Contains(path, "raft") {
+			dir = "raft"
+		}
+		if strings.HasSuffix(path, ".log") {
+			dir += " WAL"
+		}
+		use[dir] += size
+	})
+	eachOpenFile(n, func(fd, target string) {
+		if info, err := os.Stat(fd); err == nil && strings.HasSuffix(target, ".index (deleted)") {
+			use["indexes"] += info.Size()
+		}
+	})
+	return use
+}
+
+// floor returns the first decile of a resource, which the jobs in progress and the phase of the collector affect least.
+func floor(samples [][]float64, resource int) float64 {
+	var values []float64
+	for _, s := range samples {
+		values = append(values, s[resource])
+	}
+	slices.Sort(values)
+	return values[len(values)/10]
+}
+
+// BenchmarkSoak runs jobs at a steady rate, and fails if a resource of a node grows over the second half. It compares
+// the floors of the sixth of the run that follows its middle, and of the last sixth.
+func BenchmarkSoak(b *testing.B) {
+	const samples = 180
+	m := newLoadMesh(b, 3)
+	_, c := m.tenant("tenant")
+	m.check(meshtest.RunJob(b.Context(), c, cheapJob(0)))
+	var done, failed atomic.Int64
+	var load sync.WaitGroup
+	defer load.Wait()
+	load.Go(func() {
+		meshtest.Pace(float64(*soakJobs)/soakTime.Seconds(), *soakTime, func() {
+			if err := meshtest.RunJob(b.Context(), c, cheapJob(0)); err == nil {
+				done.Add(1)
+			} else if failed.Add(1) <= 5 {
+				fmt.Println("a job failed:", err)
+			}
+		})
+	})
+	fmt.Println("columns: RSS, heap and workers in MB; descriptors, goroutines, temporary files")
+	series, begin := make([][][]float64, len(m.nodes)), time.Now()
+	for i := 1; i <= samples; i++ {
+		time.Sleep(time.Until(begin.Add(*soakTime * time.Duration(i) / samples)))
+		for k, n := range m.nodes {
+			if series[k] = append(series[k], m.sample(n)); i%6 == 0 {
+				fmt.Printf("%6v %6d jobs  %-9s %.1f\n", time.Since(begin).Round(time.Second), done.Load(), n.name, series[k][i-1])
+			}
+		}
+	}
+	load.Wait()
+	fmt.Printf("%d jobs finished, %d failed\n", done.Load(), failed.Load())
+	if done.Load() < int64(*soakJobs)*99/100 || failed.Load() > 0 {
+		b.Error("jobs failed, or the machine could not keep the pace")
+	}
+	for k, n := range m.nodes {
+		for i, r := range resources {
+			middle, end := floor(series[k][samples/2:samples*2/3], i), floor(series[k][samples*5/6:], i)
+			fmt.Printf("%-9s %-16s %6.1f -> %6.1f\n", n.name, r.name, middle, end)
+			if end > middle*1.05+r.noise {
+				b.Errorf("%s: %s grew from %.1f to %.1f", n.name, r.name, middle, end)
+			}
+		}
+		use := diskUse(n)
+		for _, dir := range slices.Sorted(maps.Keys(use)) {
+			if size := use[dir]; size > 100_000 {
+				fmt.Printf("%-9s disk %-11s %6.1f MB, %5d bytes/job\n", n.name, dir, float64(size)/1e6, size/done.Load())
+			}
+		}
+	}
+}
+
+// BenchmarkOverload offers ten times the capacity of a mesh, which either its provider's slots or the CPUs limit. The
+// load generator shares those CPUs, so only the first case has targets.
+func BenchmarkOverload(b *testing.B) {
+	b.Run("slots", func(b *testing.B) {
+		m, l := newOverload(b, 500*time.Millisecond)
+		const capacity, period = 32, 30 * time.Second
+		normal := m.measure(l, 0, period)
+		peak := m.measure(l, 1.5*capacity, period)
+		m.measure(l, 10*capacity, period)
+		before := m.sample(m.nodes[0])
+		over := m.measure(l, 10*capacity, 2*period)
+		if over.Goodput < 0.9*peak.Goodput || over.P95 > 2*normal.P95 || m.sample(m.nodes[0])[1] > 1.5*before[1] {
+			b.Error("goodput fell below 90 % of its peak, the modest tenant's p95 doubled, or the heap kept growing")
+		}
+		if number(m.scrape(m.nodes[0]), "idlemesh_gateway_shed_total") < float64(over.Shed) || over.Shed == 0 {
+			b.Errorf("the gateway's metrics do not count the %d shed submissions", over.Shed)
+		}
+		m.submitWhileOverloaded(l)
+	})
+	b.Run("cpu", func(b *testing.B) {
+		m, l := newOverload(b, 0)
+		for _, rate := range []float64{0, 100, 200, 400, 4000} {
+			m.measure(l, rate, 15*time.Second)
+		}
+	})
+}
+
+func newOverload(b *testing.B, sleep time.Duration) (*loadMesh, meshtest.Load) {
+	m := newLoadMesh(b, 1, "--slots", "16")
+	key, heavy := m.tenant("heavy")
+	_, modest := m.tenant("modest")
+	m.check(meshtest.RunJob(b.Context(), modest, cheapJob(sleep)))
+	m.check(meshtest.RunJob(b.Context(), heavy, cheapJob(sleep)))
+	return m, meshtest.Load{
+		Request: cheapJob(sleep), Modest: modest, Heavy: heavy, Endpoint: m.endpoint(key), ModestRate: 3,
+	}
+}
+
+func (m *loadMesh) measure(l meshtest.Load, rate float64, period time.Duration) meshtest.LoadResult {
+	r := l.Run(m, rate, period)
+	s := m.sample(m.nodes[0])
+	fmt.Printf("offered %4.0f/s  goodput %5.1f/s  shed %5d  modest p95 %-6v  gateway RSS %3.0f MB, heap %3.0f MB\n",
+		r.Offered, r.Goodput, r.Shed, r.P95.Round(time.Millisecond), s[0], s[1])
+	return r
+}
+
+// submitWhileOverloaded requires meshctl to show why it waits, and to get its job in once the overload ends.
+func (m *loadMesh) submitWhileOverloaded(l meshtest.Load) {
+	module := filepath.Join(m.dir, "job.wasm")
+	m.check(os.WriteFile(module, l.Request.Module, 0o600))
+	var load sync.WaitGroup
+	defer load.Wait()
+	load.Go(func() { l.Run(m, 320, 10*time.Second) })
+	var out []byte
+	for range 20 { // A submission may happen to take a place that has just become free.
+		var err error
+		if out, err = m.command("heavy", "submit", module, "--detach").CombinedOutput(); err != nil {
+			m.Fatalf("%v: %s", err, out)
+		}
+		if bytes.Contains(out, []byte("overloaded")) && bytes.Contains(out, []byte("trying again in")) {
+			fmt.Printf("%s", out)
+			return
+		}
+	}
+	m.Errorf("meshctl submit did not report the overload: %s", out)
+}
