@@ -432,4 +432,3 @@ func OwnOffer(ctx context.Context, c *cli.Context, m SignedMesh) (offer *wire.Of
 		})
 	return offer
 }
-

@@ -134,10 +134,9 @@ func (m *mesh) add(name string, model modeltest.Model) (path string) {
 	return f.Name()
 }
 
-func (m *mesh) serve(replicas string, flags ...string) {
+func (m *mesh) serve(replicas string) {
 	cmd := m.command(gateway, "serve", "--http", "0", "--http-host", "mesh.test", "-o", "name", "--min-replicas",
 		replicas, "--max-replicas", replicas)
-	cmd.Args = append(cmd.Args, flags...)
 	out, err := cmd.StdoutPipe()
 	m.check(err)
 	m.server = m.start(cmd)
