@@ -15,8 +15,8 @@ func Submit(ctx context.Context, cl *client.Client, r client.Request) (wire.Admi
 	return SubmitWaiting(ctx, cl, r, nil)
 }
 
-// SubmitWaiting is like Submit, but if notify is not nil, it waits for an overloaded gateway until the job would expire.
-// It calls notify before each wait.
+// SubmitWaiting is like Submit, but if notify is not nil, it waits for an overloaded gateway until the job would
+// expire. It calls notify before each wait.
 func SubmitWaiting(
 	ctx context.Context, cl *client.Client, r client.Request, notify func(reason error, wait time.Duration),
 ) (a wire.Admitted, err error) {

@@ -6,11 +6,11 @@
 package badge
 
 import (
-	"maps"
 	"slices"
 
 	"idlemesh/ledger/account"
 	"idlemesh/ledger/record"
+	"idlemesh/mesh/internal/diskmap"
 )
 
 const (
@@ -31,7 +31,7 @@ type Book struct {
 	saved
 	numbers map[record.NodeID]uint32 // positions in saved.Parties
 	jobs    map[shortRef]uint32      // the tenant of each open job
-	leases  map[shortRef]lease
+	leases  *diskmap.Map[shortRef, lease]
 }
 
 // saved is the part of a Book that MarshalBinary encodes by reflection.
@@ -72,10 +72,14 @@ type finding struct {
 }
 
 // New returns the Book of a mesh's empty log.
-func New(m record.Mesh) *Book {
+func New(m record.Mesh) *Book { return NewOnDisk(m, "") }
+
+// NewOnDisk is like New, but keeps the leases of the last two months in a scratch file at path. The caller must close
+// the Book.
+func NewOnDisk(m record.Mesh, path string) *Book {
 	b := &Book{
 		file: m.Params, gateways: map[record.NodeID]bool{}, numbers: map[record.NodeID]uint32{},
-		jobs: map[shortRef]uint32{}, leases: map[shortRef]lease{},
+		jobs: map[shortRef]uint32{}, leases: diskmap.New[shortRef, lease](path),
 		saved: saved{Nodes: map[record.NodeID]*node{}, Sellers: map[record.Ref]record.NodeID{}},
 	}
 	for _, g := range m.File().Gateways {
@@ -83,6 +87,12 @@ func New(m record.Mesh) *Book {
 	}
 	return b
 }
+
+// Err returns an error once the scratch file could not be read. Badges may then ignore some entries.
+func (b *Book) Err() error { return b.leases.Err() }
+
+// Close deletes the scratch file.
+func (b *Book) Close() { b.leases.Close() }
 
 // Head returns the number of entries so far, and the ledger time of the last one.
 func (b *Book) Head() (entries uint64, at record.Millis) { return b.Entries, b.Time }
@@ -97,7 +107,7 @@ func (b *Book) Add(index uint64, at record.Millis, s record.Summary) (changed []
 		return nil
 	}
 	if today := account.Day(at); today/pruneEvery != account.Day(b.Time)/pruneEvery {
-		maps.DeleteFunc(b.leases, func(_ shortRef, l lease) bool { return l.day+leaseMemory < today })
+		b.leases.DeleteFunc(func(_ shortRef, l lease) bool { return l.day+leaseMemory < today })
 	}
 	b.Entries, b.Time = index+1, at
 	switch s.Kind {
@@ -181,8 +191,8 @@ func (b *Book) beginLease(at record.Millis, s record.Summary) {
 		return
 	}
 	b.seen(s.Party, at)
-	b.leases[short(s.Lease)] = lease{provider: b.number(s.Party), tenant: tenant, day: account.Day(at),
-		counts: b.gateways[s.Author] && b.group(s.Party) != b.group(b.Parties[tenant])}
+	b.leases.Set(short(s.Lease), lease{provider: b.number(s.Party), tenant: tenant, day: account.Day(at),
+		counts: b.gateways[s.Author] && b.group(s.Party) != b.group(b.Parties[tenant])})
 }
 
 // endLease applies a settlement, a cut or the close of a job. A cut by the tenant and a preemption are not the
@@ -191,7 +201,7 @@ func (b *Book) endLease(at record.Millis, s record.Summary) {
 	if s.Last || s.Kind == record.TypeClose {
 		delete(b.jobs, short(s.Job))
 	}
-	l := b.leases[short(s.Lease)]
+	l, _ := b.leases.Get(short(s.Lease))
 	if !l.counts || s.Preempted || s.Kind == record.TypeCut && !b.gateways[s.Author] {
 		return
 	}
@@ -220,7 +230,7 @@ func (b *Book) tally(l lease, at record.Millis) *tally {
 
 // addCheck counts a passed check like its lease. A failed check counts whoever the tenant was.
 func (b *Book) addCheck(at record.Millis, ref record.Ref, result record.CheckResult) []record.NodeID {
-	l, known := b.leases[short(ref)]
+	l, known := b.leases.Get(short(ref))
 	switch {
 	case known && result == record.CheckFailed:
 		n := b.node(b.Parties[l.provider])
@@ -236,7 +246,7 @@ func (b *Book) addCheck(at record.Millis, ref record.Ref, result record.CheckRes
 
 // addRuling removes a finding that the keepers have dismissed.
 func (b *Book) addRuling(r record.Ruling) []record.NodeID {
-	l, known := b.leases[short(r.Lease)]
+	l, known := b.leases.Get(short(r.Lease))
 	if !known || r.Verdict != record.Dismissed {
 		return nil
 	}

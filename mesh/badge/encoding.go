@@ -6,6 +6,7 @@ import (
 	"encoding/gob"
 	"errors"
 	"fmt"
+	"iter"
 
 	"idlemesh/ledger/record"
 )
@@ -22,30 +23,56 @@ const (
 
 // MarshalBinary returns a cache of the Book for the same release. It omits keys, owners, members and parameters.
 func (b *Book) MarshalBinary() ([]byte, error) {
-	var head bytes.Buffer
-	if err := gob.NewEncoder(&head).Encode(b.saved); err != nil {
+	out, leases, err := b.Snapshot()
+	if err != nil {
 		return nil, err
 	}
-	head.Grow(rowSize * (len(b.jobs) + len(b.leases)))
-	out := head.Bytes()
-	put := func(ref shortRef, l lease, kind byte) {
-		out = append(out, ref[:]...)
-		for _, n := range [...]uint32{l.provider, l.tenant, l.day} {
-			out = binary.BigEndian.AppendUint32(out, n)
-		}
-		out = append(out, kind)
+	for chunk := range leases {
+		out = append(out, chunk...)
 	}
+	return out, b.Err()
+}
+
+// Snapshot is like MarshalBinary, but yields the leases that follow the head in chunks, each valid until the next. They
+// may be read while the Book changes: a lease never changes, and adding a later one again has no effect.
+func (b *Book) Snapshot() (head []byte, leases iter.Seq[[]byte], _ error) {
+	var encoded bytes.Buffer
+	if err := gob.NewEncoder(&encoded).Encode(b.saved); err != nil {
+		return nil, nil, err
+	}
+	head, parties := encoded.Bytes(), uint32(len(b.Parties))
 	for ref, tenant := range b.jobs {
-		put(ref, lease{tenant: tenant}, jobRow)
+		head = appendRow(head, ref, lease{tenant: tenant}, jobRow)
 	}
-	for ref, l := range b.leases {
-		if l.counts {
-			put(ref, l, countedLeaseRow)
-		} else {
-			put(ref, l, leaseRow)
+	return head, func(yield func([]byte) bool) {
+		var chunk []byte
+		for ref, l := range b.leases.All() {
+			switch {
+			case max(l.provider, l.tenant) >= parties: // The lease is newer than the head.
+			case l.counts:
+				chunk = appendRow(chunk, ref, l, countedLeaseRow)
+			default:
+				chunk = appendRow(chunk, ref, l, leaseRow)
+			}
+			if len(chunk) >= chunkRows*rowSize {
+				if !yield(chunk) {
+					return
+				}
+				chunk = chunk[:0]
+			}
 		}
+		yield(chunk)
+	}, nil
+}
+
+const chunkRows = 2048
+
+func appendRow(out []byte, ref shortRef, l lease, kind byte) []byte {
+	out = append(out, ref[:]...)
+	for _, n := range [...]uint32{l.provider, l.tenant, l.day} {
+		out = binary.BigEndian.AppendUint32(out, n)
 	}
-	return out, nil
+	return append(out, kind)
 }
 
 var errCache = errors.New("the saved badges are damaged")
@@ -60,7 +87,8 @@ func (b *Book) UnmarshalBinary(data []byte) error {
 	if r.Len()%rowSize != 0 {
 		return errCache
 	}
-	b.numbers, b.leases = make(map[record.NodeID]uint32, len(b.Parties)), make(map[shortRef]lease, r.Len()/rowSize)
+	defer b.leases.BulkLoad()()
+	b.numbers = make(map[record.NodeID]uint32, len(b.Parties))
 	for i, id := range b.Parties {
 		b.numbers[id] = uint32(i)
 	}
@@ -73,7 +101,7 @@ func (b *Book) UnmarshalBinary(data []byte) error {
 		case kind == jobRow:
 			b.jobs[ref] = l.tenant
 		default:
-			b.leases[ref] = l
+			b.leases.Set(ref, l)
 		}
 	}
 	return nil

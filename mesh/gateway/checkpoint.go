@@ -78,9 +78,12 @@ func (g *Gateway) saveCheckpoint(c checkpoint) error {
 		return err
 	}
 	return durable.Write(g.env.Path(checkpointFile), func(w io.Writer) error {
-		return cmp.Or(c.write(w), g.storage.Err())
+		return cmp.Or(c.write(w), g.indexErr())
 	})
 }
+
+// indexErr returns an error once one of the tables that the gateway keeps on disk could not be read.
+func (g *Gateway) indexErr() error { return cmp.Or(g.storage.Err(), g.fleet.Err()) }
 
 // takeCheckpoint returns false while a dispute's verdict has yet to reach its provider's reputation.
 func (g *Gateway) takeCheckpoint() (c checkpoint, ok bool) {
@@ -124,7 +127,9 @@ func (g *Gateway) restore(ctx context.Context) (uint64, error) {
 
 // entriesToReplay returns the entries that a checkpoint covers but does not summarise, in log order, and the last one
 // that it covers.
-func (g *Gateway) entriesToReplay(ctx context.Context, c checkpoint) (list []follower.Entry, last follower.Entry, _ error) {
+func (g *Gateway) entriesToReplay(
+	ctx context.Context, c checkpoint,
+) (list []follower.Entry, last follower.Entry, _ error) {
 	queries := []wire.QueryRequest{{From: c.next - 1, Limit: 1}}
 	for kind := record.TypeDeposit; kind.String() != "unknown"; kind++ {
 		if !summarised(kind) {
@@ -153,7 +158,7 @@ func (g *Gateway) entriesToReplay(ctx context.Context, c checkpoint) (list []fol
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
 // sections returns the tables with which the file starts, in their order. They include the first chunk of the storage
-// tables, and the other chunks follow.
+// tables, and the other chunks follow. Each of those ends with a section that continues the badges.
 func (c *checkpoint) sections(first *storage.Tables, jobs *packed.Table) []*packed.Table {
 	f := &c.fleet
 	return slices.Concat([]*packed.Table{&f.Reputations, &f.RunHistory}, chunkSections(first),
@@ -183,7 +188,10 @@ func (c checkpoint) write(to io.Writer) error {
 	w.Write(head)
 	put(c.sections(new(storage.Tables), &jobs))
 	for chunk := range c.storage {
-		put(chunkSections(&chunk))
+		put(append(chunkSections(&chunk), new(packed.Table)))
+	}
+	for rows := range c.fleet.Leases {
+		put(append(chunkSections(new(storage.Tables)), new(packed.Table(rows))))
 	}
 	if err := w.Flush(); err != nil {
 		return err
@@ -217,7 +225,7 @@ func decodeCheckpoint(b []byte) (c checkpoint, _ error) {
 			if n > uint64(len(r)) {
 				return false
 			}
-			*s, r = r[:n], r[n:]
+			*s, r = r[:n:n], r[n:]
 		}
 		return true
 	}
@@ -226,7 +234,9 @@ func decodeCheckpoint(b []byte) (c checkpoint, _ error) {
 	ok := take(c.sections(&chunks[0], &jobs))
 	for ok && len(r) > 0 {
 		chunks = append(chunks, storage.Tables{})
-		ok = take(chunkSections(&chunks[len(chunks)-1]))
+		var leases packed.Table
+		ok = take(append(chunkSections(&chunks[len(chunks)-1]), &leases))
+		c.fleet.Badges = append(c.fleet.Badges, leases...)
 	}
 	c.storage = slices.Values(chunks)
 	for len(jobs) > 0 {

@@ -90,10 +90,15 @@ func stateOf(g *Gateway) map[string]any {
 	}
 	s := tablesOf(g)
 	f, _ := g.fleet.Pack()
+	var leases packed.Table
+	for chunk := range f.Leases {
+		leases = append(leases, chunk...)
+	}
 	return map[string]any{"position": g.env.Ledger.Next(), "jobs": jobs, "leases": len(g.jobs.leases),
 		"bodies": rows(s.Bodies, 32), "grants": rows(s.Grants, 72), "quotas": groupedRows(s.Quotas, 0, 48),
 		"claims": groupedRows(s.Claims, 1, 32), "reputations": rows(f.Reputations, 64),
-		"history": rows(f.RunHistory[8:], 80), "lease time": f.RunHistory.Uint(), "level": g.env.Level()}
+		"history": rows(f.RunHistory[8:], 80), "lease time": f.RunHistory.Uint(), "level": g.env.Level(),
+		"badges' leases": rows(leases, 29)}
 }
 
 // A start from a checkpoint must reach the state of a full replay, wherever the checkpoint was taken.
@@ -239,7 +244,9 @@ func BenchmarkCheckpoint(b *testing.B) {
 	defer g.storage.Close()
 	b.Run("write", func(b *testing.B) {
 		for b.Loop() {
-			if err := g.saveCheckpoint(checkpoint{next: 1, storage: g.storage.Pack()}); err != nil {
+			c, _ := g.takeCheckpoint()
+			c.next = 1
+			if err := g.saveCheckpoint(c); err != nil {
 				b.Fatal(err)
 			}
 		}

@@ -11,7 +11,7 @@ func (g *Gateway) Problems() (all []wire.Problem) {
 	if detail, overloaded := g.shedder.overload(); overloaded {
 		all = append(all, wire.Problem{Kind: wire.ProblemOverloaded, Detail: detail + "; add providers"})
 	}
-	if err := g.storage.Err(); err != nil {
+	if err := g.indexErr(); err != nil {
 		all = append(all, wire.Problem{Kind: wire.ProblemIO, Blocking: true, Detail: err.Error() + "; restart the node"})
 	}
 	return all

@@ -5,10 +5,26 @@ import (
 	"idlemesh/mesh/badge"
 	"idlemesh/mesh/gateway/internal/packed"
 	"idlemesh/mesh/market"
+	"iter"
 )
 
 // Tables are the service's part of a checkpoint.
-type Tables struct{ Reputations, RunHistory, Badges packed.Table }
+type Tables struct {
+	Reputations, RunHistory, Badges packed.Table
+	// Leases yields the rest of Badges, and may be read while entries are applied. Unpack needs both joined in Badges.
+	Leases iter.Seq[[]byte]
+}
+
+const leaseIndex = "leases.index"
+
+// Err returns an error once the disk has failed to return a part of the service's tables.
+func (f *Service) Err() error { return f.currentBadges().Err() }
+
+func (f *Service) currentBadges() *badge.Book {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.badges
+}
 
 // Pack returns the service's tables. It returns false while a dispute's verdict has yet to reach its provider's
 // reputation. No entry may be applied meanwhile.
@@ -29,15 +45,16 @@ func (f *Service) Pack() (t Tables, ok bool) {
 		t.RunHistory.PutUint(uint64(h.Speed))
 	}
 	var err error
-	t.Badges, err = f.badges.MarshalBinary()
+	t.Badges, t.Leases, err = f.badges.Snapshot()
 	return t, err == nil && len(f.verdicts) == 0
 }
 
 // Unpack restores the tables of a checkpoint that covers the given number of entries. It calls replay to apply those of
 // the entries that the checkpoint does not summarise. After an error, nothing has changed and replay was not called.
 func (f *Service) Unpack(t Tables, entries uint64, replay func()) error {
-	badges := badge.New(f.env.MeshFile)
+	badges := badge.NewOnDisk(f.env.MeshFile, f.env.Path(leaseIndex))
 	if err := badges.UnmarshalBinary(t.Badges); err != nil {
+		badges.Close()
 		return err
 	}
 	f.mu.Lock()

@@ -96,7 +96,7 @@ func New(e *env.Env, c Config) *Service {
 		book:       market.NewBook(e.MeshFile.Params, record.Span(c.Patience)),
 		offers:     map[record.NodeID]offer{},
 		runHistory: map[program]market.RunHistory{},
-		badges:     badge.New(e.MeshFile),
+		badges:     badge.NewOnDisk(e.MeshFile, e.Path(leaseIndex)),
 		subjects:   map[record.NodeID]*subject{},
 	}
 }
@@ -151,7 +151,10 @@ func (f *Service) Run(ctx context.Context) {
 }
 
 // Close closes the auction records. No auction may run afterwards.
-func (f *Service) Close() error { return f.journal.Close() }
+func (f *Service) Close() error {
+	f.currentBadges().Close()
+	return f.journal.Close()
+}
 
 // Expire removes the adverts, cache entries and auction records whose time is over.
 func (f *Service) Expire(now record.Millis) {
