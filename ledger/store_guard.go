@@ -1,9 +1,11 @@
 package ledger
 
 import (
+	"errors"
 	"fmt"
 	"log/slog"
 	"sync"
+	"syscall"
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -34,7 +36,10 @@ func (s *StoreGuard) Open(o *pebble.Options) (*pebble.DB, error) {
 	})
 	if err != nil {
 		s.stop()
-		return nil, classifyOpenError(err)
+		if _, system := errors.AsType[syscall.Errno](err); !system && !errors.Is(err, ErrFull) {
+			err = corrupted(err) // Pebble does not mark every inconsistency, such as a table of the wrong size.
+		}
+		return nil, err
 	}
 	return db, nil
 }

@@ -37,7 +37,8 @@ func (s *Store) space(n int64) error {
 		}
 		err = fmt.Errorf("%w: the disk is full: %d MB are free in %s, %d MB are needed",
 			ErrFull, free/1e6, s.dir, (n+s.cfg.Reserve)/1e6+1)
-		if before := s.spaceNeeded.Swap(n + s.cfg.Reserve); before == 0 || n+s.cfg.Reserve < before {
+		if before := s.spaceNeeded.Load(); (before == 0 || n+s.cfg.Reserve < before) &&
+			s.spaceNeeded.CompareAndSwap(before, n+s.cfg.Reserve) {
 			s.cfg.Log.Warn("new data is refused until there is room", "err", err)
 		}
 		return err

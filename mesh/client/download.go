@@ -86,17 +86,18 @@ func (c *Client) Read(ctx context.Context, b record.Blob, from uint64, w io.Writ
 }
 
 // fetch downloads a blob from the first gateway that has it. It reports the blob as missing only if every gateway
-// said so. If some did and others are down, it retries for a while, because a standby may still be copying the blob.
+// said so. It retries for a while if some are down, or if one should have the blob but lacks it, as after a full disk,
+// because a standby may still be copying the blob.
 func (c *Client) fetch(ctx context.Context, ref record.Ref, size int64, progress func(int64)) error {
 	ids := c.gatewaysFrom(c.Gateway())
 	if len(ids) == 1 {
 		return c.blobs.Fetch(ctx, ref, size, progress, ids[0])
 	}
 	// Only live gateways are polled at first. The others are then tried too, because one may have restarted.
-	const standbyWait = 2 * time.Second
+	const standbyWait, copyWait = 2 * time.Second, 5 * time.Second
 	began := time.Now()
 	return Retry(ctx, func() error {
-		var refused, unreachable error
+		var refused, missing, unreachable error
 		for _, id := range c.picker.Order(ids) {
 			err := errors.New("no response")
 			if refused == nil || !c.picker.Down(id) || time.Since(began) > standbyWait {
@@ -105,7 +106,9 @@ func (c *Client) fetch(ctx context.Context, ref record.Ref, size int64, progress
 				})
 			}
 			switch {
-			case errors.Is(err, blob.ErrDenied), errors.Is(err, blob.ErrMissing):
+			case errors.Is(err, blob.ErrMissing):
+				refused, missing = cmp.Or(refused, err), err
+			case errors.Is(err, blob.ErrDenied):
 				refused = cmp.Or(refused, err)
 			case err == nil || ctx.Err() != nil || !isConnectionError(err):
 				return err
@@ -114,7 +117,10 @@ func (c *Client) fetch(ctx context.Context, ref record.Ref, size int64, progress
 					Text: fmt.Sprintf("no reachable gateway has the data; gateway %s: %v", id.Short(), err)}
 			}
 		}
-		return cmp.Or(unreachable, refused)
+		if unreachable == nil && missing != nil && time.Since(began) < copyWait {
+			return wire.Refuse(wire.Unavailable, "no gateway has the data yet")
+		}
+		return cmp.Or(unreachable, missing, refused)
 	})
 }
 
@@ -123,7 +129,8 @@ func blobError(what string, err error) error {
 	switch {
 	case errors.Is(err, blob.ErrMissing):
 		return &wire.Error{
-			Code: wire.NotFound, Text: what + ": " + err.Error(), Next: "outputs are kept for the job's --retention",
+			Code: wire.NotFound, Text: what + ": " + err.Error(),
+			Next: "outputs are kept for the job's --retention; meshctl mesh status shows a gateway that cannot store them",
 		}
 	case errors.Is(err, blob.ErrDenied):
 		return wire.Refuse(wire.Denied, what+": "+err.Error())

@@ -156,6 +156,13 @@ func (b *Book) Adverts(now record.Millis, id record.NodeID, all []record.Advert)
 	return nil
 }
 
+// Withdraw forgets a node's adverts.
+func (b *Book) Withdraw(id record.NodeID) {
+	for _, d := range b.node(id).devices {
+		d.advert = record.Advert{}
+	}
+}
+
 func checkAdvert(now record.Millis, a *record.Advert) error {
 	switch {
 	case a.Expires <= now || a.Expires > now+maxAdvertTTL:

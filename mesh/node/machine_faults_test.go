@@ -179,6 +179,37 @@ func TestJobMovesToTheGatewayThatItsProviderReaches(t *testing.T) {
 	})
 }
 
+// With more than three gateways, the provider's adverts still arrive by way of the others.
+func TestJobMovesWhenItsProviderCannotDialBack(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := meshtest.NewLayout(t, meshtest.Layout{Keepers: 1, Gateways: 4, Separate: true}, seller(10, 0))
+		m.FundedClient()
+		m.Sever(m.Sellers[0], m.Gate)
+		time.Sleep(40 * time.Second)
+		c := m.ClientOf(m.Gate)
+		for range 2 {
+			r := steps(1)
+			r.Retries = 1
+			wantDone(t, c, submit(t, c, r))
+		}
+		m.Verify()
+	})
+}
+
+func TestOutputsAreReadFromAStandbyWhileTheGatewayIsFull(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := meshtest.NewLayout(t, meshtest.Layout{Keepers: 1, Gateways: 2, Separate: true}, seller(10, 0))
+		c, r := m.FundedClient(), steps(1)
+		want := strings.Repeat("x", 40_000)
+		r.Module = meshtest.Guest{Steps: 1, Pause: time.Second, Says: want}.Wasm()
+		job := submit(t, c, r)
+		m.Gate.FillDisk(true)
+		if got := stdoutOf(t, c, first(watchToEnd(t, c, job), wire.Settled).Receipt); got != want {
+			t.Errorf("read %d bytes of output, want %d", len(got), len(want))
+		}
+	})
+}
+
 func TestSecondProviderWithAKeyWaitsForTheFirst(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := meshtest.NewGateways(t, 2, seller(10, 0))

@@ -25,6 +25,8 @@ type offer struct {
 	uplinks  []record.NodeID
 	received record.Millis
 	from     net.Addr // the provider's address; nil if another gateway forwarded the advert
+	// Until ignoredUntil, only an advert from the provider itself replaces this one.
+	ignoredUntil record.Millis
 	// The forwarded field holds the advert as it was received, if this gateway forwards it to others.
 	forwarded *wire.FeatureAdvert
 }
@@ -101,6 +103,10 @@ func (f *Service) acceptAdvert(q wire.FeatureAdvert, from net.Addr, forward bool
 		o.forwarded = new(q)
 	}
 	f.mu.Lock()
+	if from == nil && f.offers[id].ignoredUntil > o.received {
+		f.mu.Unlock()
+		return nil
+	}
 	urgent := !o.renews(f.offers[id], f.env.Now())
 	err = f.book.Adverts(f.env.Now(), id, adverts)
 	if err == nil {
@@ -155,7 +161,7 @@ func (f *Service) HasAdvert(id record.NodeID) bool {
 func (f *Service) expireOffers(now record.Millis) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	maps.DeleteFunc(f.offers, func(_ record.NodeID, o offer) bool { return o.Expires < now })
+	maps.DeleteFunc(f.offers, func(_ record.NodeID, o offer) bool { return max(o.Expires, o.ignoredUntil) < now })
 	maps.DeleteFunc(f.subjects, func(id record.NodeID, _ *subject) bool { return f.offers[id].Expires < now })
 }
 

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"idlemesh/ledger/record"
+	"idlemesh/mesh"
 	"idlemesh/mesh/wire"
 )
 
@@ -55,15 +56,39 @@ func (f *Service) requestRelease(ctx context.Context, id record.NodeID, q wire.R
 
 // Summon has a provider connect to this gateway. It is a mesh.Summoner.
 func (f *Service) Summon(ctx context.Context, id record.NodeID, proto string) error {
+	// A provider makes a Blob connection only when it has data to move, so a standby may lack one.
+	if proto == mesh.Blob && f.endpoint != nil && f.endpoint.RemoteAddr(id) != nil {
+		rep, err := wire.Call(ctx, f.env.Open, id, wire.Proxied, wire.ProxyRequest{Peer: f.env.ID, DialBack: proto})
+		if err == nil && rep.Refusal != nil {
+			return rep.Refusal
+		}
+		return err
+	}
 	uplinks := f.otherUplinks(id)
 	if len(uplinks) == 0 {
 		return errNoUplink
 	}
 	rep, err := wire.CallAny(ctx, f.env.Open, uplinks, wire.Proxy, wire.ProxyRequest{Peer: id, DialBack: proto})
 	if err == nil && rep.Refusal != nil {
+		f.withdraw(id)
 		return rep.Refusal
 	}
 	return err
+}
+
+// unreachableFor is how long the forwarded adverts of a provider that could not dial back are ignored, in ms.
+const unreachableFor = 60_000
+
+// withdraw takes a provider that is alive but cannot connect to this gateway out of the order book. Jobs then go to other
+// providers, or to a gateway that this one reaches.
+func (f *Service) withdraw(id record.NodeID) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if o, known := f.offers[id]; known && o.from == nil {
+		o.ignoredUntil = f.env.Now() + unreachableFor
+		f.offers[id] = o
+		f.book.Withdraw(id)
+	}
 }
 
 // proxy passes another gateway's request on to a connected provider. It never summons the provider, which could loop.
