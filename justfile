@@ -50,7 +50,7 @@ scale providers="5000":
 networks:
     .ci/networks pairs
 
-# Kill, freeze, partition and remove each role of a mesh of processes while 2,000 jobs run; needs root
+# Run 2,000 jobs on processes that crash, pause, lose links, fill their disks and have their clocks jump; needs root
 chaos:
     .ci/chaos 2000
 

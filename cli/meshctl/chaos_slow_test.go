@@ -4,8 +4,10 @@ package main
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -89,12 +91,12 @@ type chaos struct {
 	answer          string // the completion of an undisturbed mesh
 	submits, pauses []time.Duration
 	spares          int
-	tiny            int // number of jobs that were too small for a bill
 }
 
-// TestChaos kills, freezes, partitions and removes each role of a mesh of real processes, while two tenants submit jobs
-// and a model is served. IDLEMESH_CHAOS is the minimum number of jobs, and IDLEMESH_FAULTS may list the faults to
-// inject, such as "gateway:kill provider:freeze". The test needs root and its own network namespace; see .ci/chaos.
+// TestChaos kills, freezes, partitions and removes each role of a mesh of real processes, and applies the machineFaults
+// to each node's role, while two tenants submit jobs and a model is served. IDLEMESH_CHAOS is the minimum number of jobs,
+// and IDLEMESH_FAULTS may list the faults to inject, such as "gateway:kill provider:freeze". The test needs root, network
+// and mount namespaces of its own, and the build tag faults; see .ci/chaos.
 //
 // Slow: It injects faults into a mesh of processes for minutes.
 func TestChaos(t *testing.T) {
@@ -111,32 +113,57 @@ func TestChaos(t *testing.T) {
 	c.addTenant("t1", 2000)
 	c.addTenant("t2", 2000)
 	c.ledger = c.observer()
-	stopServing := c.serve("t1")
+	c.addTenant("server", 2000)
+	stopServing := c.serve("server")
 	c.load = c.startLoad(map[string]int{"t1": 2, "t2": 2})
 	c.Logf("without a fault, submits took %v", c.timeSubmits())
 	faults := strings.Fields(os.Getenv("IDLEMESH_FAULTS"))
-	for _, kind := range []string{"kill", "freeze", "partition", "remove"} {
+	kinds := append(slices.Sorted(maps.Keys(machineFaults)), "kill", "freeze", "partition", "remove")
+	for _, kind := range kinds {
 		for _, role := range []string{"provider", "tenant", "keeper", "gateway"} {
+			if role == "tenant" && machineFaults[kind] > 0 {
+				continue
+			}
 			if len(faults) == 0 || slices.Contains(faults, role+":"+kind) {
 				c.inject(role, kind)
 			}
 		}
 	}
-	for c.load.count() < jobs+jobs/100+c.tiny {
+	for c.load.count() < jobs {
 		time.Sleep(time.Second)
 	}
 	done, failed := c.load.stop()
 	stopServing()
-	billed := c.checkLedger(c.ledger, "t1")
+	c.checkLedger(c.ledger, "t1")
+	billed := c.countBills("t1", "t2")
 	t.Logf("%d submits, %d failed, %d jobs with a bill", done, len(failed), billed)
 	t.Logf("p95 after a gateway was killed: a new submit takes %v (of %d), a running job is adopted in %v (of %d)",
 		p95(c.submits), len(c.submits), p95(c.pauses), len(c.pauses))
 	for _, err := range failed[:min(len(failed), 20)] {
 		t.Log(err)
 	}
-	if len(failed)*1000 > done || billed < jobs {
-		t.Errorf("want at most 0.1 %% of submits to fail, and at least %d bills", jobs)
+	if len(failed)*1000 > done || billed < done-len(failed) || billed > done {
+		t.Error("want at most 0.1 % of submits to fail, and one bill for each of the others")
 	}
+}
+
+// countBills returns the number of the tenants' tasks that were run to their end and paid for.
+func (c *chaos) countBills(tenants ...string) (bills int) {
+	var ids []string
+	for _, name := range tenants {
+		ids = append(ids, c.run(name, "key", "show", "-o", "name"))
+	}
+	theirs := map[record.Ref]bool{}
+	for _, e := range c.entries(c.ledger, wire.QueryRequest{}) {
+		if job := e.Value.Job; job != nil {
+			theirs[job.Ref()] = slices.Contains(ids, job.By().String())
+		}
+		if s := e.Value.Settle; s != nil && theirs[s.Receipt.Value.Job] && s.Receipt.Value.End.Paid() &&
+			s.Voucher.Value.Amount > 0 {
+			bills++
+		}
+	}
+	return bills
 }
 
 func p95(all []time.Duration) time.Duration {
@@ -199,11 +226,11 @@ func (c *chaos) inject(role, kind string) {
 		}
 	})
 	<-streaming
-	begin, heal := time.Now(), c.disrupt(victim, kind)
+	begin, heal := time.Now(), c.disrupt(victim, role, kind)
 	if role == "gateway" && (kind == "kill" || kind == "remove") {
 		c.measureFailover(begin, from)
 	}
-	time.Sleep(15*time.Second - time.Since(begin))
+	time.Sleep(cmp.Or(machineFaults[kind], 15*time.Second) - time.Since(begin))
 	heal()
 	running.Wait()
 	c.Logf("%s %s:%s on %s, over after %v; %d submits so far", begin.Format(time.TimeOnly), role, kind, victim,
@@ -294,7 +321,10 @@ func (c *chaos) spare(prefix string) string {
 }
 
 // disrupt applies a fault to a party and returns the function that repairs it.
-func (c *chaos) disrupt(victim, kind string) (heal func()) {
+func (c *chaos) disrupt(victim, role, kind string) (heal func()) {
+	if machineFaults[kind] > 0 {
+		return c.breakMachine(victim, role, kind)
+	}
 	p := c.party(victim)
 	switch kind {
 	case "freeze":
@@ -355,7 +385,6 @@ func (c *chaos) timeSubmits() []time.Duration {
 		time.Sleep(300 * time.Millisecond)
 	}
 	wg.Wait()
-	c.tiny += len(took)
 	return took
 }
 

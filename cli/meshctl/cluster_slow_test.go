@@ -29,7 +29,7 @@ type cluster struct {
 	*testing.T
 	dir, join string
 	port      int
-	isolate   bool // run each party in its own Unix group, so that partition can drop its packets
+	isolate   bool // give each party a Unix group, a file system and a clock of its own, so that faults can hit it
 
 	mu      sync.Mutex
 	parties map[string]*party
@@ -83,6 +83,9 @@ func (c *cluster) party(name string) *party {
 	defer c.mu.Unlock()
 	if c.parties[name] == nil {
 		c.parties[name] = &party{binary: c.binary, group: uint32(40_000 + len(c.parties))}
+		if c.isolate {
+			c.mountHome(name)
+		}
 	}
 	return c.parties[name]
 }
@@ -95,6 +98,7 @@ func (c *cluster) command(ctx context.Context, name string, args ...string) *exe
 	cmd.Dir, cmd.SysProcAttr = c.dir, &syscall.SysProcAttr{}
 	if c.isolate {
 		cmd.SysProcAttr.Credential = &syscall.Credential{Gid: p.group}
+		cmd.Env = append(os.Environ(), "IDLEMESH_CLOCK_OFFSET_FILE="+c.clockFile(name))
 	}
 	return cmd
 }

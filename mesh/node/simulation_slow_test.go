@@ -7,6 +7,7 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
+	"net"
 	"os"
 	"slices"
 	"strconv"
@@ -25,8 +26,9 @@ import (
 )
 
 // TestSimulation runs jobs on three keepers and three or five gateways, in virtual time, under random packet loss,
-// partitions, crashes, clock jumps and membership changes. It then checks the invariants below. IDLEMESH_SEEDS is the
-// number of seeds, and IDLEMESH_SEED the first. A seed fixes the faults, but not the keys or the schedule.
+// partitions, crashes, pauses, full disks, clock jumps and membership changes. It then checks the invariants below.
+// IDLEMESH_SEEDS is the number of seeds, and IDLEMESH_SEED the first. A seed fixes the faults, but not the keys or the
+// schedule.
 //
 // Slow: This campaign simulates a mesh with several gateways for each seed.
 func TestSimulation(t *testing.T) {
@@ -47,7 +49,7 @@ type simulation struct {
 	tenant   *client.Client
 	offsets  map[*meshtest.Node]*atomic.Int64 // of each node's clock
 	loss     atomic.Int64                     // percentage of packets that are dropped
-	severed  atomic.Pointer[[2]string]        // two addresses that cannot reach each other
+	severed  atomic.Pointer[[2][]string]      // two groups of addresses that cannot reach each other
 	ended    sync.Map                         // events of each acknowledged job, once it has ended
 	gateways sync.Map                         // gateways of each job
 	deposits atomic.Int64                     // acknowledged deposits of one µcredit to the account below
@@ -74,8 +76,11 @@ func newSimulation(t *testing.T, seed uint64) *simulation {
 	}
 	s.tenant = s.m.FundedClient()
 	s.m.Filter(func(p meshtest.Packet) bool {
-		link := s.severed.Load()
-		severed := link != nil && slices.Contains(link[:], p.From.String()) && slices.Contains(link[:], p.To.String())
+		sides := s.severed.Load()
+		crosses := func(a, b net.Addr) bool {
+			return slices.Contains(sides[0], a.String()) && slices.Contains(sides[1], b.String())
+		}
+		severed := sides != nil && (crosses(p.From, p.To) || crosses(p.To, p.From))
 		return !severed && rand.Int64N(100) >= s.loss.Load()
 	})
 	return s
@@ -121,7 +126,7 @@ func (s *simulation) chooseVictim() *meshtest.Node {
 func (s *simulation) injectFault() (repair func()) {
 	nodes := s.nodes()
 	n, other := s.chooseVictim(), s.chooseVictim()
-	kind := []int{0, 0, 1, 2, 2, 3, 4, 5, 6}[s.rng.IntN(9)]
+	kind := []int{0, 0, 1, 2, 2, 3, 4, 5, 6, 7, 8, 9, 10}[s.rng.IntN(13)]
 	s.Logf("%v: fault %d on node %d (%s), other node %d", time.Now().Format(time.TimeOnly), kind,
 		slices.Index(nodes, n), n.Key.ID().Short(), slices.Index(nodes, other))
 	switch kind {
@@ -135,7 +140,7 @@ func (s *simulation) injectFault() (repair func()) {
 		n.Cut(true)
 		return func() { n.Cut(false) }
 	case 3:
-		s.severed.Store(&[2]string{n.Addr().String(), other.Addr().String()})
+		s.severed.Store(&[2][]string{{n.Addr().String()}, {other.Addr().String()}})
 		return func() { s.severed.Store(nil) }
 	case 4:
 		s.loss.Store(1 + s.rng.Int64N(15))
@@ -143,6 +148,25 @@ func (s *simulation) injectFault() (repair func()) {
 	case 5:
 		s.offsets[n].Store(int64(time.Duration(s.rng.IntN(40)-20) * time.Second))
 		return func() { s.offsets[n].Store(0) }
+	case 7:
+		n.FillDisk(true)
+		return func() { n.FillDisk(false) }
+	case 8:
+		jump := []time.Duration{2 * time.Minute, 3 * time.Hour, 400 * 24 * time.Hour}[s.rng.IntN(3)]
+		s.offsets[n].Store(int64(jump) * (2*s.rng.Int64N(2) - 1))
+		return func() { s.offsets[n].Store(0) }
+	case 9: // A suspend outlasts the node's connections.
+		n.Cut(true)
+		time.Sleep(40 * time.Second)
+		return func() { n.Cut(false) }
+	case 10: // One member loses every provider, for longer than their adverts last.
+		sides := [2][]string{{s.m.Members()[s.rng.IntN(2)].Addr().String()}}
+		for _, p := range s.m.Sellers {
+			sides[1] = append(sides[1], p.Addr().String())
+		}
+		s.severed.Store(&sides)
+		time.Sleep(30 * time.Second)
+		return func() { s.severed.Store(nil) }
 	}
 	removed := record.Gateway{Key: nodes[s.rng.IntN(3)].Key.PublicKey()}
 	s.removed = append(s.removed, removed.Key.ID())
