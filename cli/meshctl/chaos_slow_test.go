@@ -94,9 +94,9 @@ type chaos struct {
 }
 
 // TestChaos kills, freezes, partitions and removes each role of a mesh of real processes, and applies the machineFaults
-// to each node's role, while two tenants submit jobs and a model is served. IDLEMESH_CHAOS is the minimum number of jobs,
-// and IDLEMESH_FAULTS may list the faults to inject, such as "gateway:kill provider:freeze". The test needs root, network
-// and mount namespaces of its own, and the build tag faults; see .ci/chaos.
+// to each node's role, while two tenants submit jobs and a model is served. IDLEMESH_CHAOS is the minimum number of
+// jobs, and IDLEMESH_FAULTS may list the faults to inject, such as "gateway:kill provider:freeze". The test needs root,
+// network and mount namespaces of its own, and the build tag faults; see .ci/chaos.
 //
 // Slow: It injects faults into a mesh of processes for minutes.
 func TestChaos(t *testing.T) {

@@ -162,8 +162,8 @@ func (s *store) lastCommand(i uint64) (uint64, error) {
 // StoreLog implements raft.LogStore.
 func (s *store) StoreLog(l *raft.Log) error { return s.StoreLogs([]*raft.Log{l}) }
 
-// StoreLogs implements raft.LogStore, with one sync. It refuses entries before the disk is completely full, which leaves
-// space for raft's terms and votes.
+// StoreLogs implements raft.LogStore, with one sync. It refuses entries before the disk is completely full, which
+// leaves space for raft's terms and votes.
 func (s *store) StoreLogs(logs []*raft.Log) error {
 	if err := s.guard.Writable(); err != nil && s.guard.Failure() == nil {
 		return err

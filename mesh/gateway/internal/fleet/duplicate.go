@@ -10,8 +10,8 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// Two providers have one key if a home was copied. A gateway would send a lease to the one that made no bid, so it deals
-// only with the one that started first. The other keeps advertising, and takes over when the first stops answering.
+// Two providers have one key if a home was copied. A gateway would send a lease to the one that made no bid, so it
+// deals only with the one that started first. The other keeps advertising, and takes over when the first falls silent.
 
 // duplicateProbeTimeout is how long a provider's previous address has to answer.
 const duplicateProbeTimeout = time.Second

@@ -79,8 +79,8 @@ func (f *Service) Summon(ctx context.Context, id record.NodeID, proto string) er
 // unreachableFor is how long the forwarded adverts of a provider that could not dial back are ignored, in ms.
 const unreachableFor = 60_000
 
-// withdraw takes a provider that is alive but cannot connect to this gateway out of the order book. Jobs then go to other
-// providers, or to a gateway that this one reaches.
+// withdraw takes a provider that is alive but cannot connect to this gateway out of the order book. Jobs then go to
+// other providers, or to a gateway that the provider reaches.
 func (f *Service) withdraw(id record.NodeID) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
