@@ -261,28 +261,36 @@ func floor(samples [][]float64, resource int) float64 {
 }
 
 // BenchmarkSoak runs jobs at a steady rate, and fails if a resource of a node grows over the second half. It compares
-// the floors of the sixth of the run that follows its middle, and of the last sixth.
+// the floors of the sixth of the run that follows its middle, and of the last sixth. If the machine cannot keep the
+// pace, the run takes longer.
 func BenchmarkSoak(b *testing.B) {
 	const samples = 180
 	m := newLoadMesh(b, 3)
 	_, c := m.tenant("tenant")
 	m.check(meshtest.RunJob(b.Context(), c, cheapJob(0)))
 	var done, failed atomic.Int64
+	ended := func() int { return int(done.Load() + failed.Load()) }
 	var load sync.WaitGroup
-	defer load.Wait()
+	b.Cleanup(load.Wait)
 	load.Go(func() {
-		meshtest.Pace(float64(*soakJobs)/soakTime.Seconds(), *soakTime, func() {
+		run := func() {
 			if err := meshtest.RunJob(b.Context(), c, cheapJob(0)); err == nil {
 				done.Add(1)
 			} else if failed.Add(1) <= 5 {
 				fmt.Println("a job failed:", err)
 			}
-		})
+		}
+		rate := float64(*soakJobs) / soakTime.Seconds()
+		for period := *soakTime; ended() < *soakJobs && b.Context().Err() == nil; period = 10 * time.Second {
+			meshtest.Pace(rate, period, run)
+		}
 	})
 	fmt.Println("columns: RSS, heap and workers in MB; descriptors, goroutines, temporary files")
 	series, begin := make([][][]float64, len(m.nodes)), time.Now()
 	for i := 1; i <= samples; i++ {
-		time.Sleep(time.Until(begin.Add(*soakTime * time.Duration(i) / samples)))
+		for ended() < *soakJobs*i/samples {
+			time.Sleep(100 * time.Millisecond)
+		}
 		for k, n := range m.nodes {
 			if series[k] = append(series[k], m.sample(n)); i%6 == 0 {
 				fmt.Printf("%6v %6d jobs  %-9s %.1f\n", time.Since(begin).Round(time.Second), done.Load(), n.name, series[k][i-1])
@@ -291,8 +299,8 @@ func BenchmarkSoak(b *testing.B) {
 	}
 	load.Wait()
 	fmt.Printf("%d jobs finished, %d failed\n", done.Load(), failed.Load())
-	if done.Load() < int64(*soakJobs)*99/100 || failed.Load() > 0 {
-		b.Error("jobs failed, or the machine could not keep the pace")
+	if failed.Load() > 0 {
+		b.Error("jobs failed")
 	}
 	for k, n := range m.nodes {
 		for i, r := range resources {
