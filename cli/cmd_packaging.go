@@ -4,6 +4,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"strings"
 
 	"github.com/urfave/cli/v2"
 
@@ -11,6 +12,7 @@ import (
 	"idlemesh/cli/jobspec"
 	"idlemesh/cli/service"
 	"idlemesh/cli/term"
+	"idlemesh/gpu/model/onnx"
 )
 
 // packagingCommand generates the files that OS packages ship, so that they always match the program.
@@ -32,6 +34,9 @@ func (t commands) packagingCommand() *cli.Command {
 			}),
 			{Name: "modules", Usage: "Write every bundled module to a directory", ArgsUsage: "DIR",
 				Action: term.WithOperands(1, 1, t.writeBundledModules)},
+			file("operators", "Print the graph runner's operators, for the Python package", func() string {
+				return strings.Join(onnx.Operators(), "\n") + "\n"
+			}),
 			file("unit", "Print the systemd unit", s.Unit),
 		}}
 }

@@ -111,6 +111,9 @@ func (d *Options) CheckONNX(t term.Terminal) error {
 		problems.add("", fmt.Errorf("%d shards cannot share %d %s; pass directories of .npy files as inputs",
 			d.Shards, n, humanize.Plural(n, "sample")))
 	}
+	if d.Shards > 1 && j.Model.HasState() {
+		problems.add("", errors.New("the model has state, so its samples must run in order; remove --shards"))
+	}
 	if len(problems) == 0 {
 		d.estimate(j, distinct, &problems)
 	}

@@ -146,6 +146,13 @@ func (m *Model) checkOperators() error {
 	return nil
 }
 
+// Operators returns the sorted names of the runner's operators. Outside ONNX's own domain, a name has its domain and a dot in
+// front.
+func Operators() []string { return ops.Names() }
+
+// HasState reports whether the model has variables, so that each run depends on the earlier ones, as in training.
+func (m *Model) HasState() bool { return ops.HasState(m.source.Graph) }
+
 // Check compares the names, types and shapes of inputs with the model's declarations, without looking at their data.
 // The error joins one error for the missing operators and one for each input that does not fit.
 func (m *Model) Check(inputs ...Tensor) error {

@@ -70,6 +70,16 @@ func (s *Session) Run(inputs ...Tensor) ([]Tensor, error) {
 	return outputs, nil
 }
 
+// State passes the current value of each variable that a run has used to f, until f fails.
+func (s *Session) State(f func(Tensor) error) error {
+	return abort.Catch(func() {
+		for _, v := range s.machine.Variables() {
+			a := s.machine.Export(v)
+			abort.On(f(Tensor{v.Name, a.Type, slices.Clone(a.Shape), a.Bytes()}))
+		}
+	})
+}
+
 // Recycle lets later runs reuse the memory of outputs that Run has returned, which saves garbage collections. The
 // caller must not use their data afterwards, nor a slice from Float32s, which shares it.
 func (s *Session) Recycle(outputs ...Tensor) {

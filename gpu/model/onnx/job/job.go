@@ -7,6 +7,7 @@
 //	/in/INPUT/SAMPLE.npy       or one file for each sample
 //	/out/OUTPUT.npy            the result if no input is a directory
 //	/out/OUTPUT/SAMPLE.npy     the results otherwise
+//	/out/model.onnx.state/VARIABLE.npy   the variables after the last sample, if the model has state
 package job
 
 import (
@@ -187,6 +188,9 @@ func OutputPath(output, sample string) string {
 	}
 	return FileName(output) + "/" + sample
 }
+
+// StatePath returns the path under /out of a variable. FileName keeps outputs out of its directory.
+func StatePath(variable string) string { return ModelFile + ".state/" + FileName(variable) + ".npy" }
 
 // InSample adds the name of a sample, if it has one, to an error.
 func InSample(sample string, err error) error {

@@ -18,7 +18,7 @@ type Graph struct {
 	// Code lists nodes, separated by newlines or semicolons, in the form "y,z = Op a b name=value".
 	//
 	// An input is a name, _ if it is omitted, or a constant: 0.5 is float32, 2 is int64 and [1,2] is an int64 vector.
-	// An attribute is such a constant, the name of a subgraph, or else a string.
+	// An attribute is such a constant, the name of a subgraph, or else a string. Strings that | separates are a list.
 	Code      string
 	Subgraphs map[string]Graph
 	// External is the location of a file that holds the weights. Empty means the model file itself.
@@ -105,6 +105,11 @@ func (g Graph) attribute(value string) (b []byte) {
 	switch sub, isGraph := g.Subgraphs[value]; {
 	case isGraph:
 		return Message(6, sub.encode())
+	case strings.Contains(value, "|"):
+		for s := range strings.SplitSeq(value, "|") {
+			b = append(b, text(9, s)...)
+		}
+		return b
 	case !ok:
 		return text(4, value)
 	case t.Type == onnx.Float32:

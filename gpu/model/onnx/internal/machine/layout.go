@@ -198,9 +198,8 @@ func (m *Machine) Gather(x *Value, axis int, indices *Value) *Value {
 	return rows
 }
 
-func (m *Machine) getRows(table, indices *Value, shape []int) *Value {
-	size := table.Shape[0]
-	// The kernel takes int32 row numbers, which travel as the bit patterns of floats.
+// rowNumbers uploads indices into a table of the given size. Kernels take int32, which travels as the bits of floats.
+func (m *Machine) rowNumbers(indices *Value, size int) kernel.Operand {
 	numbers := m.operand(m.Eval(func(in []*array.Array) *array.Array {
 		out := array.New(array.Float32, in[0].Len())
 		for i, index := range in[0].I {
@@ -209,6 +208,27 @@ func (m *Machine) getRows(table, indices *Value, shape []int) *Value {
 		return out
 	}, indices))
 	numbers.Type = kernel.I32
+	return numbers
+}
+
+// SumRows returns a table of the given size, whose row i is the sum of the rows that have the index i. It is the gradient of
+// Gather along the first axis.
+func (m *Machine) SumRows(rows, indices *Value, size int) *Value {
+	out := m.Empty(rows.Type, append([]int{size}, rows.Shape[indices.Rank():]...)...)
+	if out.Len() > 0 {
+		m.emit(kernel.Command{Op: kernel.Fill, Dst: m.operand(out), M: 1, N: uint32(out.Len())})
+	}
+	if rows.Len() > 0 {
+		numbers := m.rowNumbers(indices, size)
+		m.emit(kernel.Command{Op: kernel.GetRowsBack, A: m.operand(m.Dense(rows)), B: numbers, Dst: m.operand(out),
+			M: uint32(indices.Len()), N: uint32(out.Len() / size), K: uint32(size)})
+	}
+	return out
+}
+
+func (m *Machine) getRows(table, indices *Value, shape []int) *Value {
+	size := table.Shape[0]
+	numbers := m.rowNumbers(indices, size)
 	a, out := m.operand(table), m.Empty(table.Type, shape...)
 	m.emit(kernel.Command{Op: kernel.GetRows, Dst: m.operand(out), A: a, B: numbers,
 		M: uint32(indices.Len()), N: uint32(table.Len() / size), K: uint32(size)})

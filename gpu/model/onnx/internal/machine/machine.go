@@ -42,9 +42,12 @@ type Machine struct {
 	hostBytes     int
 	one, invSqrt2 *Value
 	winograd      winogradState
+	numbers       []*Value // see Literal
+	variables     []Variable
 
 	checker kernel.Checker
 	pending []kernel.Command
+	patches []pendingPatch
 	cost    kernel.Cost // of pending
 
 	plan  *plan   // being traced; nil outside a run, or if the trace has grown too large
@@ -139,8 +142,14 @@ func (m *Machine) emit(cmds ...kernel.Command) {
 
 func (m *Machine) flush() {
 	if list := m.pending; len(list) > 0 {
-		m.pending, m.cost = nil, kernel.Cost{}
-		m.step(len(list)*kernel.Size, func() { m.submit(list...) })
+		patches := m.patches
+		m.pending, m.patches, m.cost = nil, nil, kernel.Cost{}
+		m.step(len(list)*kernel.Size, func() {
+			for _, p := range patches {
+				p.Set(&list[p.index], p.From.array())
+			}
+			m.submit(list...)
+		})
 	}
 }
 

@@ -70,7 +70,10 @@ func (m *Machine) Run(inputs []*array.Array, trace func(inputs []*Value) []*Valu
 	}
 	defer func(constants int) { m.hostBytes = constants }(m.hostBytes)
 	m.arena.reset() // An earlier run may have aborted.
-	m.pending, m.cost, m.unused = nil, kernel.Cost{}, nil
+	m.pending, m.patches, m.cost, m.unused = nil, nil, kernel.Cost{}, nil
+	for _, v := range m.variables { // An earlier run may have left a copy, and a later one changed the variable.
+		v.value.store.host = nil
+	}
 	for _, a := range inputs {
 		s := m.newStorage(storage{host: a, variable: true, heavy: a.Type.IsFloat()})
 		p.inputs, p.variables = append(p.inputs, newValue(a.Type, slices.Clone(a.Shape), s)), append(p.variables, s)

@@ -133,6 +133,20 @@ func (v *Value) Slice(axis, start, count, step int) *Value {
 	return w
 }
 
+// Restride returns a view of the elements of the dense tensor v, given its strides and its first element.
+func (v *Value) Restride(shape, strides []int, offset int) *Value {
+	ok, last := v.isDense() && len(strides) == len(shape) && offset >= 0 && offset <= v.Len(), offset
+	for i, n := range shape {
+		if ok = ok && strides[i] >= 0 && strides[i] <= v.Len(); ok {
+			last = min(last+max(n-1, 0)*strides[i], v.Len())
+		}
+	}
+	if !ok || array.Count(shape) > 0 && last >= v.Len() {
+		abort.Errorf("shape %v with strides %v from %d exceeds shape %v", shape, strides, offset, v.Shape)
+	}
+	return v.view(shape, strides, offset)
+}
+
 // At returns position i of an axis, without that axis.
 func (v *Value) At(axis, i int) *Value {
 	axis = v.Axis(axis)

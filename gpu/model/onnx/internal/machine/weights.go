@@ -2,6 +2,7 @@ package machine
 
 import (
 	"io"
+	"math"
 	"slices"
 
 	"idlemesh/gpu/kernel"
@@ -33,6 +34,19 @@ type InputDevice interface {
 // Constant returns a value that lasts for the whole session.
 func (m *Machine) Constant(a *array.Array) *Value {
 	return newValue(a.Type, a.Shape, &storage{host: a, constant: true, heavy: a.Type.IsFloat() && a.Len() >= heavyLen})
+}
+
+// Literal returns a float32 constant without axes. Unlike a Scalar, it is uploaded only once in a session.
+func (m *Machine) Literal(x float32) *Value {
+	for _, v := range m.numbers {
+		if math.Float32bits(v.store.host.F[0]) == math.Float32bits(x) {
+			return v
+		}
+	}
+	v := m.Constant(&array.Array{Type: array.Float32, F: []float32{x}})
+	v.store.refs = 1 // Folding must not free it.
+	m.numbers = append(m.numbers, v)
+	return v
 }
 
 // Weight returns the constant that w describes.

@@ -1,4 +1,4 @@
-// Package ops implements ONNX's operators.
+// Package ops implements ONNX's operators, PyTorch's in the domain aten, and those for training in the domain idlemesh.
 //
 // A Program executes a graph of them on a machine. An operator is a formula over machine values. It never frees
 // memory, and it reports errors through package abort. A Program is not safe for concurrent use.
@@ -36,7 +36,8 @@ type table []operator
 func newTable(extra ...operator) table {
 	t := slices.Concat(extra, unaryOperators(), binaryOperators(), logicOperators(), shapeOperators(),
 		indexOperators(), reduceOperators(), linearOperators(), normOperators(), imageOperators(), resizeOperators(),
-		quantizeOperators(), recurrentOperators(), controlOperators(), selectOperators(), lossOperators())
+		quantizeOperators(), recurrentOperators(), controlOperators(), selectOperators(), lossOperators(),
+		stateOperators(), atenOperators())
 	slices.SortFunc(t, func(a, b operator) int { return cmp.Compare(a.name, b.name) })
 	return t
 }
@@ -47,6 +48,14 @@ func (t table) find(name string) func(*call) []*value {
 		return nil
 	}
 	return t[i].run
+}
+
+// Names returns the sorted names of the implemented operators.
+func Names() (names []string) {
+	for _, o := range newTable() {
+		names = append(names, o.name)
+	}
+	return names
 }
 
 // Missing returns the sorted names of the operators in g that are not implemented.
@@ -149,7 +158,8 @@ func (p *Program) fold(g *graph.Graph) *graph.Graph {
 	rest := &graph.Graph{Inputs: g.Inputs, Outputs: g.Outputs}
 	local := make([]bool, p.source.Vars)
 	for _, n := range g.Nodes {
-		if len(n.Graphs) > 0 || slices.ContainsFunc(n.In, func(v graph.Var) bool { return v != 0 && !p.constant[v] }) {
+		varies := func(v graph.Var) bool { return v != 0 && !p.constant[v] }
+		if len(n.Graphs) > 0 || n.Op == variableOp || slices.ContainsFunc(n.In, varies) {
 			rest.Nodes = append(rest.Nodes, n)
 			continue
 		}

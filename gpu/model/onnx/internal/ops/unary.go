@@ -18,20 +18,23 @@ func unaryOperators() []operator {
 		single("Cast", func(c *call) *value { return c.cast(c.in(0), array.Type(c.Int("to", 0))) }),
 		single("CastLike", func(c *call) *value { return c.cast(c.in(0), c.in(1).Type) }),
 	}
-	for _, f := range []unary{
-		abs, sqrt, exp, log, round, relu, tanh, sigmoid,
-		{"Neg", kernel.Neg, func(x float64) float64 { return -x }},
-		{"Reciprocal", kernel.Reciprocal, func(x float64) float64 { return 1 / x }},
-		{"Sign", kernel.Sign, sign}, {"Floor", kernel.Floor, math.Floor}, {"Ceil", kernel.Ceil, math.Ceil},
-		{"Sin", kernel.Sin, math.Sin}, {"Cos", kernel.Cos, math.Cos}, {"Erf", kernel.Erf, math.Erf},
-		{"Softplus", kernel.Softplus, softplus},
-		{"Tan", 0, math.Tan}, {"Asin", 0, math.Asin}, {"Acos", 0, math.Acos}, {"Atan", 0, math.Atan},
-		{"Sinh", 0, math.Sinh}, {"Cosh", 0, math.Cosh},
-		{"Asinh", 0, math.Asinh}, {"Acosh", 0, math.Acosh}, {"Atanh", 0, math.Atanh},
-	} {
+	for _, f := range append(elementaryFunctions(), unary{"Softplus", kernel.Softplus, softplus}) {
 		list = append(list, single(f.name, func(c *call) *value { return c.apply(f, c.in(0).Donate()) }))
 	}
 	return list
+}
+
+// elementaryFunctions lists the functions that have the same name and meaning in ONNX and in PyTorch.
+func elementaryFunctions() []unary {
+	return []unary{
+		abs, sqrt, exp, log, round, relu, tanh, sigmoid, floor, reciprocal,
+		{"Neg", kernel.Neg, func(x float64) float64 { return -x }},
+		{"Sign", kernel.Sign, sign}, {"Ceil", kernel.Ceil, math.Ceil},
+		{"Sin", kernel.Sin, math.Sin}, {"Cos", kernel.Cos, math.Cos}, {"Erf", kernel.Erf, math.Erf},
+		{"Tan", 0, math.Tan}, {"Asin", 0, math.Asin}, {"Acos", 0, math.Acos}, {"Atan", 0, math.Atan},
+		{"Sinh", 0, math.Sinh}, {"Cosh", 0, math.Cosh},
+		{"Asinh", 0, math.Asinh}, {"Acosh", 0, math.Acosh}, {"Atanh", 0, math.Atanh},
+	}
 }
 
 // A unary is an elementwise function without parameters.
@@ -42,14 +45,16 @@ type unary struct {
 }
 
 var (
-	abs     = unary{"Abs", kernel.Abs, math.Abs}
-	sqrt    = unary{"Sqrt", kernel.Sqrt, math.Sqrt}
-	exp     = unary{"Exp", kernel.Exp, math.Exp}
-	log     = unary{"Log", kernel.Log, math.Log}
-	round   = unary{"Round", kernel.Round, math.RoundToEven}
-	tanh    = unary{"Tanh", kernel.Tanh, math.Tanh}
-	relu    = unary{"Relu", kernel.Rectify, func(x float64) float64 { return max(x, 0) }}
-	sigmoid = unary{"Sigmoid", kernel.Sigmoid, func(x float64) float64 { return 1 / (1 + math.Exp(-x)) }}
+	abs        = unary{"Abs", kernel.Abs, math.Abs}
+	sqrt       = unary{"Sqrt", kernel.Sqrt, math.Sqrt}
+	exp        = unary{"Exp", kernel.Exp, math.Exp}
+	log        = unary{"Log", kernel.Log, math.Log}
+	round      = unary{"Round", kernel.Round, math.RoundToEven}
+	floor      = unary{"Floor", kernel.Floor, math.Floor}
+	reciprocal = unary{"Reciprocal", kernel.Reciprocal, func(x float64) float64 { return 1 / x }}
+	tanh       = unary{"Tanh", kernel.Tanh, math.Tanh}
+	relu       = unary{"Relu", kernel.Rectify, func(x float64) float64 { return max(x, 0) }}
+	sigmoid    = unary{"Sigmoid", kernel.Sigmoid, func(x float64) float64 { return 1 / (1 + math.Exp(-x)) }}
 )
 
 func softplus(x float64) float64 { return max(x, 0) + math.Log1p(math.Exp(-math.Abs(x))) }

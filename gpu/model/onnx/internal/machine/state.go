@@ -1,0 +1,122 @@
+package machine
+
+import (
+	"slices"
+
+	"idlemesh/gpu/kernel"
+	"idlemesh/gpu/model/onnx/internal/abort"
+	"idlemesh/gpu/model/onnx/internal/array"
+)
+
+// A Variable is a tensor that stays on the device from run to run, and that runs may change, such as a trained weight.
+type Variable struct {
+	Name  string
+	value *Value
+}
+
+// Variable returns the variable with the given name. At its first use it gets the elements of initial, which must be a
+// constant. Its commands bypass the trace, since they run only once.
+func (m *Machine) Variable(name string, initial *Value) *Value {
+	if i := slices.IndexFunc(m.variables, func(v Variable) bool { return v.Name == name }); i >= 0 {
+		return m.variables[i].value
+	}
+	n, from := initial.Len(), initial.store
+	v := newValue(initial.Type, initial.Shape, &storage{heavy: true, variable: true, refs: 1, block: m.newBuffer(4 * uint64(n))})
+	switch {
+	case !from.constant || n == 0:
+		abort.Errorf("variable %q needs a constant with elements as its initial value", name)
+	case from.len == 1:
+		m.submit(kernel.Command{Op: kernel.Binary, Dst: m.operand(v), A: m.operand(initial), B: m.operand(m.one),
+			M: 1, N: 1, K: 1, L: uint32(n), Params: [10]uint32{kernel.Times}})
+	case !initial.isDense() || from.len != n:
+		abort.Errorf("variable %q needs a whole tensor as its initial value", name)
+	case from.weight != nil:
+		loaded := m.loadWeight(from.weight) // Its buffer may be read-only.
+		m.submit(kernel.Command{Op: kernel.Copy, Dst: m.operand(v), A: kernel.Operand{Buffer: loaded.buffer}, M: 1, N: uint32(n)})
+		m.freeBuffer(loaded.buffer)
+	default:
+		m.upload(v.store.block, m.Read(initial))
+	}
+	m.variables = append(m.variables, Variable{name, v})
+	return v
+}
+
+// Variables lists the variables in the order of their first use.
+func (m *Machine) Variables() []Variable { return m.variables }
+
+// Export downloads a variable's elements between two runs.
+func (m *Machine) Export(v Variable) *array.Array {
+	return m.reader(v.value.store.block, 0, v.value.Shape)().Cast(v.value.Type)
+}
+
+// isVariable reports whether v is a view of a variable.
+func (m *Machine) isVariable(v *Value) bool {
+	return slices.ContainsFunc(m.variables, func(x Variable) bool { return x.value.store == v.store })
+}
+
+// target returns the address of a whole variable that a command is about to change.
+func (m *Machine) target(v *Value) kernel.Operand {
+	if !m.isVariable(v) || !v.isDense() || v.Len() != v.store.len {
+		abort.Errorf("only a whole variable can be changed")
+	}
+	v.store.host = nil
+	return m.operand(v)
+}
+
+// Assign stores values in variables of the same lengths, as if all at once.
+func (m *Machine) Assign(variables, values []*Value) {
+	values = slices.Clone(values)
+	for i, v := range values {
+		if m.isVariable(v) || !v.isDense() {
+			values[i] = m.copyOnDevice(v)
+		}
+	}
+	for i, v := range variables {
+		if v.Len() != values[i].Len() {
+			abort.Errorf("cannot store shape %v in a variable of shape %v", values[i].Shape, v.Shape)
+		}
+		m.emit(kernel.Command{Op: kernel.Copy, A: m.operand(values[i]), Dst: m.target(v), M: 1, N: uint32(v.Len())})
+	}
+}
+
+// A Patch sets parameters of a command from a tensor that differs from run to run, such as a learning rate.
+type Patch struct {
+	From *Value
+	Set  func(c *kernel.Command, from *array.Array)
+}
+
+type pendingPatch struct {
+	Patch
+	index int // of the command in Machine.pending
+}
+
+// emitPatched is like emit for one command, which is patched before each submission.
+func (m *Machine) emitPatched(c kernel.Command, p Patch) {
+	p.From = m.onHost(p.From)
+	p.Set(&c, p.From.array())
+	m.emit(c)
+	m.patches = append(m.patches, pendingPatch{p, len(m.pending) - 1})
+}
+
+// Update runs an optimiser's kernel on a variable. The optimiser's state is another variable, or nil.
+func (m *Machine) Update(op kernel.Op, variable, gradient, state *Value, rows int, p Patch) {
+	n := variable.Len()
+	if gradient.Len() != n || state != nil && state.Len() != rows*n {
+		abort.Errorf("the gradient or the optimiser's state does not match shape %v", variable.Shape)
+	}
+	c := kernel.Command{Op: op, A: m.operand(m.Dense(gradient)), Dst: m.target(variable), M: 1, N: uint32(n)}
+	if state != nil {
+		c.C = m.target(state)
+	}
+	m.emitPatched(c, p)
+}
+
+// Random returns random numbers of a distribution of the random kernel. The patch sets its seed and counter.
+func (m *Machine) Random(distribution kernel.Function, shape []int, p Patch) *Value {
+	out := m.Empty(array.Float32, shape...)
+	if out.Len() > 0 {
+		m.emitPatched(kernel.Command{Op: kernel.Random, Dst: m.operand(out), M: 1, N: uint32(out.Len()),
+			Params: [10]uint32{4: distribution}}, p)
+	}
+	return out
+}

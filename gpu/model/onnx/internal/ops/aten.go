@@ -1,0 +1,142 @@
+package ops
+
+import (
+	"slices"
+
+	"idlemesh/gpu/kernel"
+	"idlemesh/gpu/model/onnx/internal/abort"
+	"idlemesh/gpu/model/onnx/internal/array"
+	"idlemesh/gpu/model/onnx/internal/machine"
+	"idlemesh/gpu/model/onnx/internal/proto"
+)
+
+// A node of the domain aten is a call of the PyTorch operator of that name, as cli/python traces it. Tensors and scalars are
+// its inputs, and the attribute "args" has the name from the operator's schema for each. Other arguments are attributes of
+// their own names. The attributes "shape" and "to" give the shape and the type of the first result, so PyTorch's rules for
+// both are not repeated here. PyTorch decomposes the operators that are missing into these.
+//
+// On the device a boolean is the float32 0 or 1, so that masks never cross the bus.
+
+func atenOperators() []operator {
+	list := slices.Concat(atenShapeOperators(), atenElementwiseOperators(), atenReduceOperators(), atenIndexOperators(),
+		atenLayerOperators(), atenImageOperators())
+	for i := range list {
+		list[i].name = "aten." + list[i].name
+	}
+	return list
+}
+
+// aliases makes one operator for each name.
+func aliases(run func(c *call) *value, names ...string) (list []operator) {
+	for _, name := range names {
+		list = append(list, single(name, run))
+	}
+	return list
+}
+
+// args returns the tensors of an argument that is a list. An element may be nil.
+func (c *call) args(name string) (list []*value) {
+	for i, arg := range c.Attribute("args").Strings {
+		if arg == name {
+			list = append(list, c.optional(i))
+		}
+	}
+	return list
+}
+
+// optionalArg returns the tensor of an argument, or nil.
+func (c *call) optionalArg(name string) *value {
+	if list := c.args(name); len(list) > 0 {
+		return list[0]
+	}
+	return nil
+}
+
+func (c *call) arg(name string) *value {
+	v := c.optionalArg(name)
+	if v == nil || !v.IsTensor() {
+		abort.Errorf("argument %s must be a tensor", name)
+	}
+	return v
+}
+
+func (c *call) self() *value { return c.arg("self") }
+
+// scalarArg returns an argument that is a number, or the fallback if it is omitted.
+func (c *call) scalarArg(name string, fallback float64) float64 {
+	if v := c.optionalArg(name); v != nil {
+		return c.Number(v)
+	}
+	return fallback
+}
+
+func (c *call) ints(name string) []int { return c.Attribute(name).Ints }
+
+func (c *call) resultShape() []int { return slices.Clone(c.ints("shape")) }
+
+// resultType returns the type of the first result. Every floating-point type is computed as float32.
+func (c *call) resultType() array.Type {
+	if t := array.Type(c.Int("to", int(array.Float32))); !t.IsFloat() {
+		return t
+	}
+	return array.Float32
+}
+
+// convert is like cast, but keeps a value on the device where that needs no rounding.
+func (c *call) convert(x *value, t array.Type) *value {
+	switch {
+	case x.Type == t:
+		return x
+	case x.IsHeavy() && t == array.Bool:
+		return c.not(c.equal(x, c.Literal(0)))
+	case x.IsHeavy() && !x.Type.IsFloat():
+		return x.As(t)
+	}
+	return c.cast(x, t)
+}
+
+// real returns x as float32.
+func (c *call) real(x *value) *value { return c.convert(x, array.Float32) }
+
+func (c *call) scale(x *value, factor float64) *value {
+	if factor == 1 {
+		return x
+	}
+	return c.mul(x, c.Literal(float32(factor)))
+}
+
+// filled returns a tensor of one repeated number. A long one is on the device, so that the host never expands it.
+func (c *call) filled(t array.Type, x float64, shape []int) *value {
+	const long = 1 << 12
+	switch {
+	case !t.IsFloat():
+		return c.Scalar(t, x).Expand(shape)
+	case array.Count(shape) >= long:
+		return c.Binary(kernel.Times, c.Literal(float32(x)), c.Literal(1)).Expand(shape)
+	}
+	return c.Literal(float32(x)).Expand(shape)
+}
+
+// withAttributes returns a call of an ONNX operator's code, which reads the given attributes in place of the node's.
+func (c *call) withAttributes(inputs []*value, attributes ...proto.Attribute) *call {
+	node, s, derived := *c.Node, *c.step, *c
+	node.Attributes, s.Node, derived.step, derived.inputs = attributes, &node, &s, inputs
+	return &derived
+}
+
+func intsAttribute(name string, list ...int) proto.Attribute {
+	return proto.Attribute{Name: name, Ints: list}
+}
+
+// random returns random numbers in the result's shape. The argument "seed" holds the job's seed and the step, and the
+// attribute "stream" differs between the nodes of a graph.
+func (c *call) random(distribution kernel.Function) *value {
+	seed, stream := c.arg("seed"), c.Int("stream", 0)
+	if seed.Len() != 2 || seed.Type.IsFloat() {
+		abort.Errorf("the seed must be two integers")
+	}
+	return c.Random(distribution, c.resultShape(), machine.Patch{From: seed,
+		Set: func(command *kernel.Command, from *array.Array) {
+			command.Params[0], command.Params[1], command.Params[3] = uint32(from.I[0]), uint32(stream), uint32(from.I[1])
+		}})
+}

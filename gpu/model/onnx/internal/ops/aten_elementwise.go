@@ -1,0 +1,181 @@
+package ops
+
+import (
+	"cmp"
+	"math"
+	"slices"
+	"strings"
+
+	"idlemesh/gpu/kernel"
+	"idlemesh/gpu/model/onnx/internal/abort"
+	"idlemesh/gpu/model/onnx/internal/array"
+)
+
+func atenElementwiseOperators() []operator {
+	list := []operator{
+		single("add", scaledSum(plus)), single("sub", scaledSum(minus)), single("div", atenDiv), single("pow", atenPow),
+		single("mul", arithmetic(times)), single("minimum", arithmetic(minimum)), single("maximum", arithmetic(maximum)),
+		single("remainder", func(c *call) *value {
+			a, b := c.operands()
+			if a.Type.IsFloat() {
+				return c.sub(a, c.mul(c.apply(floor, c.div(a, b)), b))
+			}
+			return mod(c.withAttributes([]*value{a, b}))
+		}),
+		single("fmod", func(c *call) *value {
+			a, b := c.operands()
+			return mod(c.withAttributes([]*value{a, b}, intsAttribute("fmod", 1)))
+		}),
+		single("clamp", atenClamp), single("isnan", func(c *call) *value { return c.not(c.isNumber(c.self())) }),
+		single("where", func(c *call) *value {
+			a, b := c.operands()
+			return c.choose(c.arg("condition"), a, b)
+		}),
+		single("masked_fill", func(c *call) *value { return c.choose(c.arg("mask"), c.operand("value"), c.self()) }),
+		single("rsqrt", func(c *call) *value { return c.apply(reciprocal, c.apply(sqrt, c.real(c.self()).Donate()).Donate()) }),
+		single("log1p", func(c *call) *value { return c.apply(log, c.add(c.real(c.self()), c.Literal(1)).Donate()) }),
+		single("expm1", func(c *call) *value { return c.sub(c.apply(exp, c.real(c.self())), c.Literal(1)) }),
+		single("silu", func(c *call) *value { return c.Unary(kernel.SwishOf, c.self().Donate(), 0, 0) }),
+		single("gelu", gelu), single("gelu_backward", geluBackward),
+		single("silu_backward", func(c *call) *value { return c.unaryBack(kernel.SwishOf, c.self()) }),
+		single("threshold_backward", func(c *call) *value {
+			x := c.self()
+			if limit := c.scalarArg("threshold", 0); limit != 0 {
+				x = c.sub(x, c.Literal(float32(limit)))
+			}
+			return c.unaryBack(kernel.Rectify, x)
+		}),
+		single("rand", uniform), single("rand_like", uniform), single("randn", normal), single("randn_like", normal),
+		single("randint", randomInteger), single("randint_like", randomInteger), single("bernoulli", bernoulli),
+		{"native_dropout", nativeDropout},
+	}
+	for _, f := range elementaryFunctions() {
+		list = append(list, single(strings.ToLower(f.name), func(c *call) *value {
+			if c.Int("decimals", 0) != 0 {
+				abort.Errorf("rounding to decimals is not supported")
+			}
+			return c.apply(f, c.operand("self").Donate())
+		}))
+	}
+	return slices.Concat(list, atenLogicOperators())
+}
+
+// operand returns an argument in the type of the result.
+func (c *call) operand(name string) *value { return c.convert(c.arg(name), c.resultType()) }
+
+func (c *call) operands() (self, other *value) { return c.operand("self"), c.operand("other") }
+
+// calculate is like combine, but also keeps integers on the device if a kernel has computed them. They are exact up to 2^24.
+func (c *call) calculate(f binary, a, b *value) *value {
+	if t := a.Type; !t.IsFloat() && (a.IsHeavy() || b.IsHeavy()) {
+		return c.convert(c.combine(f, c.real(a), c.real(b)).As(array.Int64), t)
+	}
+	return c.combine(f, a, b)
+}
+
+func arithmetic(f binary) func(c *call) *value {
+	return func(c *call) *value {
+		a, b := c.operands()
+		return c.calculate(f, a.Donate(), b.Donate())
+	}
+}
+
+func scaledSum(f binary) func(c *call) *value {
+	return func(c *call) *value {
+		a, b := c.operands()
+		if c.scalarArg("alpha", 1) != 1 {
+			b = c.calculate(times, b, c.operand("alpha"))
+		}
+		return c.calculate(f, a.Donate(), b.Donate())
+	}
+}
+
+func atenDiv(c *call) *value {
+	a, b := c.operands()
+	mode := c.choice("rounding_mode", "", "floor", "trunc")
+	switch {
+	case mode == "" || mode == "trunc" && !a.Type.IsFloat():
+		return c.div(a, b)
+	case !a.Type.IsFloat():
+		return c.div(c.sub(a, mod(c.withAttributes([]*value{a, b}))), b)
+	case mode == "floor":
+		return c.apply(floor, c.div(a, b))
+	}
+	return c.each(c.div(a, b), a.Type, math.Trunc)
+}
+
+func atenPow(c *call) *value {
+	x, y := c.operand("self"), c.operand("exponent")
+	if onDevice(x) && y.IsStatic() && y.Len() == 1 {
+		switch p := c.Number(y); {
+		case p == 0:
+			return c.filled(x.Type, 1, c.resultShape())
+		case p == -2 || p == 4:
+			square := c.mul(x, x)
+			if p < 0 {
+				return c.apply(reciprocal, square.Donate())
+			}
+			return c.mul(square, square)
+		case p != math.Trunc(p) && p != 0.5: // A negative base gives NaN either way.
+			return c.apply(exp, c.scale(c.apply(log, x), p).Donate())
+		}
+	}
+	return pow(c.withAttributes([]*value{x, y}))
+}
+
+func atenClamp(c *call) *value {
+	x := c.operand("self")
+	if c.optionalArg("min") != nil {
+		x = c.calculate(maximum, x, c.operand("min"))
+	}
+	if c.optionalArg("max") != nil {
+		x = c.calculate(minimum, x, c.operand("max"))
+	}
+	return x
+}
+
+// unaryBack multiplies the argument grad_output by the derivative of a function at x.
+func (c *call) unaryBack(f kernel.Function, x *value) *value {
+	command := kernel.Command{Op: kernel.UnaryBack, M: 1, N: uint32(x.Len()), Params: [10]uint32{f}}
+	return c.InPlace(command, x.Donate(), c.arg("grad_output").Expand(x.Shape))
+}
+
+func geluBackward(c *call) *value {
+	x := c.self()
+	if c.choice("approximate", "none", "tanh") == "tanh" {
+		return c.unaryBack(kernel.GELUOf, x)
+	}
+	z := c.scale(x, 1/math.Sqrt2)
+	distribution := c.Unary(kernel.HardSigmoid, c.Unary(kernel.Erf, z, 0, 0).Donate(), 0.5, 0.5)
+	// The derivative of erf at z, times z/2, is x times the normal density at x.
+	command := kernel.Command{Op: kernel.UnaryBack, M: 1, N: uint32(x.Len()), Params: [10]uint32{kernel.Erf}}
+	slope := c.InPlace(command, z, c.scale(z, 0.5))
+	return c.mul(c.add(distribution.Donate(), slope).Donate(), c.arg("grad_output"))
+}
+
+func uniform(c *call) *value { return c.random(kernel.Uniform) }
+
+func normal(c *call) *value { return c.random(kernel.Normal) }
+
+func randomInteger(c *call) *value {
+	low, high := c.Int("low", 0), c.Int("high", 1)
+	x := c.clamp(c.apply(floor, c.scale(uniform(c), float64(high-low)).Donate()).Donate(), 0, float32(high-low-1))
+	return c.add(x, c.Literal(float32(low))).As(c.resultType())
+}
+
+func bernoulli(c *call) *value {
+	p := c.optionalArg("p")
+	if p == nil && c.Attribute("p").Floats != nil {
+		p = c.Literal(c.Float("p", 0))
+	}
+	return c.greater(c.real(cmp.Or(p, c.self())), uniform(c)).As(c.resultType())
+}
+
+func nativeDropout(c *call) []*value {
+	x, keep := c.arg("input"), 1-float64(c.Float("p", 0))
+	if c.Int("train", 1) == 0 {
+		keep = 1
+	}
+	mask := c.greater(c.Literal(float32(keep)), uniform(c))
+	return []*value{c.scale(c.mul(x, c.real(mask)), 1/max(keep, math.SmallestNonzeroFloat32*(1<<24))), mask}
+}

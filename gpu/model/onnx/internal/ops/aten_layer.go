@@ -1,0 +1,73 @@
+package ops
+
+import (
+	"cmp"
+	"math"
+
+	"idlemesh/gpu/kernel"
+	"idlemesh/gpu/model/onnx/internal/array"
+	"idlemesh/gpu/model/onnx/internal/proto"
+)
+
+func atenLayerOperators() []operator {
+	product := func(c *call) *value { return c.matmul(c.self(), c.arg("mat2")) }
+	return []operator{
+		single("mm", product), single("bmm", product),
+		single("addmm", func(c *call) *value {
+			var bias *value
+			if beta := c.scalarArg("beta", 1); beta != 0 {
+				bias = c.scale(c.self(), beta)
+			}
+			return c.affine(c.arg("mat1"), c.arg("mat2"), bias, float32(c.scalarArg("alpha", 1)))
+		}),
+		single("_softmax", func(c *call) *value { return c.alongDim(kernel.Softmax, c.self().Donate()) }),
+		single("_log_softmax", func(c *call) *value { return c.alongDim(kernel.LogSoftmax, c.self().Donate()) }),
+		single("_safe_softmax", func(c *call) *value {
+			visible := c.visible(c.self().Move(c.dim(), -1)).Move(-1, c.dim())
+			return c.mul(c.alongDim(kernel.Softmax, c.self().Donate()).Donate(), visible)
+		}),
+		single("_softmax_backward_data", func(c *call) *value {
+			return c.alongDim(kernel.SoftmaxBack, c.arg("output").Donate(), c.arg("grad_output").Move(c.dim(), -1))
+		}),
+		{"native_layer_norm", func(c *call) []*value {
+			x := c.arg("input")
+			return layerNorm(c.withEpsilon([]*value{x, c.optionalArg("weight"), c.optionalArg("bias")},
+				intsAttribute("axis", -len(c.ints("normalized_shape")))))
+		}},
+		{"native_layer_norm_backward", layerNormBackward},
+		single("_native_batch_norm_legit_no_training", func(c *call) *value {
+			mean := c.arg("running_mean")
+			return batchNorm(c.withEpsilon([]*value{
+				c.arg("input"), cmp.Or(c.optionalArg("weight"), c.Literal(1).Expand(mean.Shape)),
+				cmp.Or(c.optionalArg("bias"), c.Literal(0).Expand(mean.Shape)), mean, c.arg("running_var"),
+			}))
+		}),
+	}
+}
+
+// alongDim runs a kernel over the axis in the attribute dim. Other operands have that axis last.
+func (c *call) alongDim(op kernel.Op, x *value, others ...*value) *value {
+	if x.Axis(c.dim()) == x.Rank()-1 {
+		return c.rowwise(kernel.Command{Op: op}, x, others...)
+	}
+	return c.rowwise(kernel.Command{Op: op}, x.Move(c.dim(), -1), others...).Move(-1, c.dim())
+}
+
+func (c *call) withEpsilon(inputs []*value, attributes ...proto.Attribute) *call {
+	return c.withAttributes(inputs, append(attributes, proto.Attribute{Name: "epsilon", Floats: c.Attribute("eps").Floats})...)
+}
+
+// layerNormBackward takes the forward node's eps in place of its statistics, because the kernel computes them again.
+func layerNormBackward(c *call) []*value {
+	x, shape := c.arg("input"), c.ints("normalized_shape")
+	n := array.Count(shape)
+	rows := x.Len() / n
+	all := c.Launch(kernel.Command{Op: kernel.LayerNormBack, M: uint32(rows), N: uint32(n),
+		Params: [10]uint32{math.Float32bits(c.Float("eps", 1e-5))}}, []int{rows + 2, n},
+		x, c.optionalArg("weight"), c.arg("grad_out"))
+	// The parameters' gradients are copied, since they would keep the whole block alive until the update.
+	return []*value{
+		c.Reshape(all.Slice(0, 0, rows, 1), x.Shape...),
+		c.Reshape(c.Concat(0, all.At(0, rows)), shape...), c.Reshape(c.Concat(0, all.At(0, rows+1)), shape...),
+	}
+}

@@ -1,0 +1,90 @@
+package onnx_test
+
+import (
+	"math"
+	"slices"
+	"strings"
+	"testing"
+
+	"idlemesh/gpu/model/onnx"
+	"idlemesh/gpu/model/onnx/onnxtest"
+)
+
+// The tests in cli/python compare the operators of the domain aten with PyTorch.
+
+func stateOf(t *testing.T, s *onnx.Session) map[string][]float32 {
+	state := map[string][]float32{}
+	if err := s.State(func(v onnx.Tensor) error {
+		state[v.Name] = floats(t, v)
+		return nil
+	}); err != nil {
+		t.Fatal(err)
+	}
+	return state
+}
+
+// TestReplayedStepUsesItsOwnLearningRate minimises w², with x as the hyperparameters.
+func TestReplayedStepUsesItsOwnLearningRate(t *testing.T) {
+	g := floatGraph(`w = idlemesh.Variable initial; loss = aten.sum w args=self; gradient = aten.mul w 2.0 args=self|other
+		y = idlemesh.SGD loss w gradient x`, onnx.FromFloat32("initial", []int{2}, []float32{8, -16}))
+	s, d := open(t, g)
+	for i, step := range []struct{ rate, loss float32 }{{0.25, -8}, {0.125, -4}, {0, -3}, {0.25, -3}} {
+		d.reads = 0
+		if loss := floats(t, run(t, s, vector(step.rate, 0, 0))[0]); loss[0] != step.loss || d.reads != 1 {
+			t.Errorf("step %d: loss %v with %d reads, want %v with one", i, loss, d.reads, step.loss)
+		}
+	}
+	if w := stateOf(t, s)["w"]; !slices.Equal(w, []float32{1.5, -3}) || !load(t, g).HasState() {
+		t.Errorf("w = %v", w)
+	}
+}
+
+func TestAssignSwapsVariables(t *testing.T) {
+	s, _ := open(t, floatGraph("a = idlemesh.Variable 1.0; b = idlemesh.Variable 2.0; y = idlemesh.Assign x a b b a"))
+	for range 3 {
+		run(t, s, vector(0))
+	}
+	if state := stateOf(t, s); state["a"][0] != 2 || state["b"][0] != 1 {
+		t.Errorf("state after three swaps: %v", state)
+	}
+}
+
+func TestOnlyVariablesChange(t *testing.T) {
+	for code, want := range map[string]string{
+		"y = idlemesh.Assign x 1.0 2.0":                         "only a whole variable",
+		"y = idlemesh.Variable x":                               "needs a constant",
+		"w = idlemesh.Variable 1.0; y = idlemesh.SGD x w x x":   "does not match",
+		"w = idlemesh.Variable 1.0; y = idlemesh.AdamW x w w x": "7 hyperparameters",
+		"y = aten.as_strided x args=self shape=[2] stride=[3]":  "exceeds",
+	} {
+		s, _ := open(t, floatGraph(code))
+		if _, err := s.Run(vector(1, 2, 3)); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: got %v, want %q", code, err, want)
+		}
+	}
+}
+
+func TestMasksStayOnTheDevice(t *testing.T) {
+	s, d := open(t, floatGraph(`positive = aten.gt x 0.0 args=self|other; log = aten.log x args=self
+		y = aten.where positive log -7.0 args=condition|self|other`))
+	inf, nan := float32(math.Inf(1)), float32(math.NaN())
+	if y := floats(t, run(t, s, vector(1, 0, -1, inf, -inf, nan))[0]); !slices.Equal(y, []float32{0, -7, -7, inf, -7, -7}) ||
+		d.reads != 1 {
+		t.Errorf("y = %v with %d reads", y, d.reads)
+	}
+}
+
+func TestRandomNumbersFollowTheSeedAndTheStep(t *testing.T) {
+	s, _ := open(t, onnxtest.Graph{Inputs: onnxtest.Values(onnx.Int64, "seed"), Outputs: onnxtest.Values(onnx.Float32, "a", "b"),
+		Code: "a = aten.rand seed args=seed shape=[4] stream=1; b = aten.rand seed args=seed shape=[4] stream=2"})
+	var seen [][]float32
+	for i, seed := range [][]int64{{1, 1}, {1, 2}, {2, 1}, {1, 1}} {
+		for _, y := range run(t, s, onnx.FromInt64("seed", []int{2}, seed)) {
+			numbers := floats(t, y)
+			if repeats := slices.ContainsFunc(seen, func(x []float32) bool { return slices.Equal(x, numbers) }); repeats != (i == 3) {
+				t.Errorf("run %d: %s = %v after %v", i, y.Name, numbers, seen)
+			}
+			seen = append(seen, numbers)
+		}
+	}
+}
