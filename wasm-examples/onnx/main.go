@@ -1,7 +1,8 @@
 // Onnx runs an ONNX model on NumPy .npy files.
 //
 // The job input "model.onnx" is the model, and each other input is named after an input of the model. The outputs go to
-// /out/OUTPUT.npy. If inputs are directories, their files are samples that the job's shards divide among themselves.
+// /out/OUTPUT.npy. If inputs are directories, their files are samples that the job's shards divide among themselves. A
+// model with state, such as a training step, runs on its samples in order, and its variables are saved at the end.
 package main
 
 import (
@@ -21,21 +22,55 @@ import (
 	"idlemesh/sandbox/guest"
 )
 
+// The weights are on the device, so the heap is tiny, and without ballast it would be collected every few samples.
+var ballast []byte
+
+// current holds the state that persists between steps.
+var current *task
+
+// main runs all steps when the program is built as a command.
 func main() {
-	// The weights are on the device, so the heap is tiny, and without ballast it would be collected every few samples.
-	ballast := make([]byte, 8<<20)
-	defer runtime.KeepAlive(ballast)
+	for step() {
+	}
+}
+
+// step is called by the node when the program is built as a library. The node can snapshot the program between calls.
+//
+//go:wasmexport step
+func step() (more bool) {
+	var err error
+	if current == nil {
+		current, err = start()
+	}
+	if err == nil {
+		more, err = current.advance()
+	}
+	if err != nil {
+		fmt.Fprintln(os.Stderr, "onnx:", err)
+		os.Exit(1)
+	}
+	runtime.KeepAlive(ballast)
+	return more
+}
+
+// A task runs the model on the samples of one shard.
+type task struct {
+	job      *job.Job
+	session  *onnx.Session
+	samples  []string
+	checking *guest.PartialCheck // nil unless the task only checks an earlier one
+	hasState bool
+
+	done            int
+	inputs, outputs group
+}
+
+func start() (*task, error) {
+	ballast = make([]byte, 8<<20)
 	var device guest.Device
 	flag.Var(&device.Math, "math", kernel.MathUsage)
 	flag.Parse()
 	guest.KernelVersion() // The call asks for version 6 of the kernels, in which checks do not make a GPU wait.
-	if err := run(device); err != nil {
-		fmt.Fprintln(os.Stderr, "onnx:", err)
-		os.Exit(1)
-	}
-}
-
-func run(device guest.Device) error {
 	checking := guest.Checking()
 	var paths []string
 	err := fs.WalkDir(os.DirFS("/in"), ".", func(path string, d fs.DirEntry, err error) error {
@@ -47,31 +82,24 @@ func run(device guest.Device) error {
 		return err
 	})
 	if err != nil {
-		return err
+		return nil, err
 	}
 	j, err := job.Open(paths, open)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	target := onnx.Target{Backend: guest.GPUBackend(), Math: device.Math}
 	if checking != nil { // The commands must be those that the task's device got.
 		target.Backend = checking.Backend
 	}
-	session, err := j.Model.NewSessionFor(target, device)
-	if err != nil {
-		return err
-	}
 	shard, _ := strconv.Atoi(os.Getenv("MESH_SHARD_INDEX"))
 	shards, _ := strconv.Atoi(os.Getenv("MESH_SHARD_COUNT"))
-	samples := j.Shard(shard, max(shards, 1))
-	if checking != nil {
-		return verify(checking, j, session, samples)
+	t := &task{job: j, samples: j.Shard(shard, max(shards, 1)), checking: checking, hasState: j.Model.HasState()}
+	if t.hasState && (shards > 1 || checking != nil) {
+		return nil, errors.New("the samples of a model with state depend on each other, so they cannot be divided")
 	}
-	if err := infer(j, session, samples); err != nil {
-		return err
-	}
-	guest.Metric("samples", float64(len(samples)))
-	return nil
+	t.session, err = j.Model.NewSessionFor(target, device)
+	return t, err
 }
 
 func open(name string) (onnx.File, func(), error) {
@@ -117,33 +145,58 @@ func (g *group) flush(session *onnx.Session) error {
 	return nil
 }
 
-func infer(j *job.Job, session *onnx.Session, samples []string) (err error) {
-	var outputs group
-	defer func() { err = errors.Join(err, outputs.flush(session)) }()
-	for done := 0; done < len(samples); {
-		var inputs group
-		for i := done; i < len(samples) && !inputs.isFull(); i++ {
-			tensors, err := j.Read(samples[i])
+// advance runs the next sample, and reports whether work remains. After an error it saves the outputs so far.
+func (t *task) advance() (more bool, err error) {
+	switch {
+	case t.checking != nil:
+		return false, verify(t.checking, t.job, t.session, t.samples)
+	case t.done == len(t.samples):
+		return false, t.finish()
+	}
+	if err := t.runSample(); err != nil {
+		return false, errors.Join(err, t.outputs.flush(t.session))
+	}
+	return true, nil
+}
+
+func (t *task) runSample() error {
+	if len(t.inputs.samples) == 0 {
+		t.inputs = group{}
+		for i := t.done; i < len(t.samples) && !t.inputs.isFull(); i++ {
+			tensors, err := t.job.Read(t.samples[i])
 			if err != nil {
-				return job.InSample(samples[i], err)
+				return job.InSample(t.samples[i], err)
 			}
-			inputs.add(samples[i], tensors)
-		}
-		for i, sample := range inputs.samples {
-			tensors, err := session.Run(inputs.tensors[i]...)
-			if err != nil {
-				return job.InSample(sample, err)
-			}
-			if outputs.add(sample, tensors); outputs.isFull() {
-				if err := outputs.flush(session); err != nil {
-					return err
-				}
-			}
-			done++
-			guest.Progress(uint64(done), uint64(len(samples)), "samples")
+			t.inputs.add(t.samples[i], tensors)
 		}
 	}
+	sample := t.inputs.samples[0]
+	tensors, err := t.session.Run(t.inputs.tensors[0]...)
+	if err != nil {
+		return job.InSample(sample, err)
+	}
+	t.inputs.samples, t.inputs.tensors, t.done = t.inputs.samples[1:], t.inputs.tensors[1:], t.done+1
+	guest.Progress(uint64(t.done), uint64(len(t.samples)), t.describe(tensors))
+	if t.outputs.add(sample, tensors); t.outputs.isFull() {
+		return t.outputs.flush(t.session)
+	}
 	return nil
+}
+
+// describe returns the text of a progress report. For a training step it has the first number of the output, the loss.
+func (t *task) describe(outputs []onnx.Tensor) string {
+	if t.hasState && len(outputs) > 0 {
+		if x, _ := outputs[0].Float32s(); len(x) > 0 {
+			return fmt.Sprintf("steps, %s %.4g", outputs[0].Name, x[0])
+		}
+	}
+	return "samples"
+}
+
+func (t *task) finish() error {
+	guest.Metric("samples", float64(len(t.samples)))
+	return errors.Join(t.outputs.flush(t.session),
+		t.session.State(func(v onnx.Tensor) error { return save("/out/"+job.StatePath(v.Name), v) }))
 }
 
 func save(name string, t onnx.Tensor) error {

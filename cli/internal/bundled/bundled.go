@@ -27,7 +27,7 @@ func Has(name string) bool { return slices.Contains(Names(), name) }
 // BuildMode returns the go build -buildmode of a module. A module that exports a "step" function is built as a
 // library, which lets a node snapshot it between steps.
 func BuildMode(name string) string {
-	if name == "eigen" || name == "finetune" || name == "generate" || name == "primes" || name == "train" {
+	if slices.Contains([]string{"eigen", "finetune", "generate", "onnx", "primes", "train"}, name) {
 		return "c-shared"
 	}
 	return "exe"

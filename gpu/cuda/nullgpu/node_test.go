@@ -83,7 +83,7 @@ func execute(t testing.TB, cmd *exec.Cmd) {
 func (n *node) module(t testing.TB, name string) *blob {
 	if n.modules[name] == nil {
 		mode, out := "c-shared", filepath.Join(t.TempDir(), "m.wasm")
-		if name == "chat" || name == "onnx" {
+		if name == "chat" {
 			mode = "exe"
 		}
 		cmd := exec.Command("go", "build", "-buildmode="+mode, "-buildvcs=false", "-o", out, "idlemesh/wasm-examples/"+name)
