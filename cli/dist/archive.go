@@ -78,11 +78,15 @@ func (b bundle) tar(dirs []tar.Header, files []file) (_ []byte, err error) {
 	return packed.Bytes(), err
 }
 
-func (b bundle) zip() ([]byte, error) {
+func (b bundle) zip() ([]byte, error) { return b.zipOf(withPrefix(b.target.name(), b.files)) }
+
+func (b bundle) zipOf(files []file) ([]byte, error) {
 	var packed bytes.Buffer
 	z := zip.NewWriter(&packed)
-	for _, f := range withPrefix(b.target.name(), b.files) {
-		w, err := z.CreateHeader(&zip.FileHeader{Name: f.path, Method: zip.Deflate, Modified: b.time})
+	for _, f := range files {
+		header := &zip.FileHeader{Name: f.path, Method: zip.Deflate, Modified: b.time}
+		header.SetMode(f.mode)
+		w, err := z.CreateHeader(header)
 		if err != nil {
 			return nil, err
 		}

@@ -1,7 +1,8 @@
-// Dist builds the release files into dist/ at the repository root: archives, packages, images, bills of materials and
-// checksums.
+// Dist builds the release files into dist/ at the repository root: archives, packages, images, wheels, bills of
+// materials and checksums.
 //
 //	go run -C cli/dist . [host | OS/ARCH]…
+//	go run -C cli/dist . wheel ABSOLUTE-DIR
 //
 // The build is reproducible for a given commit and Go version. Dist is a separate module, so that meshctl does not
 // depend on packaging libraries.
@@ -58,6 +59,10 @@ func main() {
 }
 
 func run(args []string) error {
+	var wheelDir string
+	if len(args) == 2 && args[0] == "wheel" {
+		wheelDir, args = args[1], []string{"host"}
+	}
 	chosen, err := choose(args)
 	if err != nil {
 		return err
@@ -79,6 +84,9 @@ func run(args []string) error {
 	common, err := r.commonFiles()
 	if err != nil {
 		return err
+	}
+	if wheelDir != "" {
+		return r.writeWheel(wheelDir, common)
 	}
 	if err := os.RemoveAll("dist"); err != nil {
 		return err
@@ -150,26 +158,32 @@ type bundle struct {
 	modules []module
 }
 
-// pack returns all release files for a target.
-func (r release) pack(t target, common []file) (made []file, err error) {
+// bundle builds the files for a target.
+func (r release) bundle(t target, common []file) (bundle, error) {
 	b := bundle{release: r, target: t}
 	path, err := r.build(t)
 	if err != nil {
-		return nil, err
+		return b, err
 	}
 	if b.program, err = os.ReadFile(path); err != nil {
-		return nil, err
+		return b, err
 	}
 	if b.modules, err = modulesOf(path); err != nil {
-		return nil, err
+		return b, err
 	}
 	notices, err := licences(b.modules)
-	if err != nil {
-		return nil, err
-	}
 	b.files = append([]file{
 		{"bin/" + filepath.Base(path), 0o755, b.program}, {"share/doc/idlemesh/THIRD-PARTY", 0o644, notices},
 	}, common...)
+	return b, err
+}
+
+// pack returns all release files for a target.
+func (r release) pack(t target, common []file) (made []file, err error) {
+	b, err := r.bundle(t, common)
+	if err != nil {
+		return nil, err
+	}
 	for _, format := range []struct {
 		ending string
 		wanted bool
@@ -191,7 +205,8 @@ func (r release) pack(t target, common []file) (made []file, err error) {
 		}
 		made = append(made, file{t.name() + format.ending, 0o644, data})
 	}
-	return made, nil
+	wheel, err := b.wheel()
+	return append(made, wheel), err
 }
 
 // output runs a command with additional environment variables, and returns its standard output.

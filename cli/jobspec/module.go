@@ -48,6 +48,9 @@ func LoadModule(ctx context.Context, t term.Terminal, d *Options) error {
 		if err = d.addModel(t, resolvePath(d.Source.dir, path)); err == nil {
 			b, err = LoadBundled(ctx, t, onnxModule)
 		}
+	} else if strings.EqualFold(filepath.Ext(path), ".py") {
+		return term.Usage("the Python package, which runs and trains PyTorch models: docs/python.md",
+			"submit: %s: the mesh runs WebAssembly and model graphs, not Python", filepath.Base(path))
 	} else {
 		path = resolvePath(d.Source.dir, path)
 		name, b, err = readModule(ctx, t, path)

@@ -1,0 +1,70 @@
+package main
+
+import (
+	"crypto/sha256"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"os"
+	"path"
+	"slices"
+	"strings"
+)
+
+// wheel returns the Python package with the bundle's meshctl and modules, which pip installs as the archives lay them out.
+func (b bundle) wheel() (file, error) {
+	tag, errTag := b.wheelTag()
+	metadata, errMetadata := os.ReadFile("cli/python/METADATA")
+	files, errSource := readFiles("cli/python/idlemesh", "*.py", "idlemesh")
+	if err := errors.Join(errTag, errMetadata, errSource); err != nil {
+		return file{}, err
+	}
+	version := strings.ReplaceAll(b.version, "-", ".") // A hyphen would end the version in the file's name.
+	data, info := "idlemesh-"+version+".data/", "idlemesh-"+version+".dist-info/"
+	for _, f := range b.files {
+		switch name := path.Base(f.path); {
+		case path.Dir(f.path) == "bin":
+			files = append(files, file{data + "scripts/" + name, f.mode, f.data})
+		case path.Ext(name) == ".wasm":
+			files = append(files, file{data + "data/" + f.path, f.mode, f.data})
+		case slices.Contains([]string{"LICENSE", "THIRD-PARTY"}, name):
+			files = append(files, file{info + name, f.mode, f.data})
+		}
+	}
+	files = append(files, file{"idlemesh/py.typed", 0o644, nil},
+		file{info + "METADATA", 0o644, fmt.Appendf(metadata, "Version: %s\n", version)},
+		file{info + "WHEEL", 0o644, []byte("Wheel-Version: 1.0\nGenerator: idlemesh\nRoot-Is-Purelib: false\nTag: " + tag + "\n")})
+	var record []byte
+	for _, f := range files {
+		sum := sha256.Sum256(f.data)
+		record = fmt.Appendf(record, "%s,sha256=%s,%d\n", f.path, base64.RawURLEncoding.EncodeToString(sum[:]), len(f.data))
+	}
+	packed, err := b.zipOf(append(files, file{info + "RECORD", 0o644, fmt.Appendf(record, "%sRECORD,,\n", info)}))
+	return file{"idlemesh-" + version + "-" + tag + ".whl", 0o644, packed}, err
+}
+
+func (b bundle) wheelTag() (string, error) {
+	arch := map[string]string{"amd64": "x86_64", "arm64": "aarch64"}[b.target.arch]
+	switch b.target.os {
+	case "windows":
+		return "py3-none-win_" + b.target.arch, nil
+	case "darwin": // Go 1.26 needs macOS 12.
+		return "py3-none-macosx_12_0_" + strings.Replace(arch, "aarch64", "arm64", 1), nil
+	}
+	glibc, err := minGlibc(b.program)
+	return "py3-none-manylinux_" + strings.Replace(glibc, ".", "_", 1) + "_" + arch, err
+}
+
+// writeWheel builds only this machine's wheel, and prints its name for the build backend in cli/python.
+func (r release) writeWheel(dir string, common []file) error {
+	b, err := r.bundle(host, common)
+	if err != nil {
+		return err
+	}
+	f, err := b.wheel()
+	if err != nil {
+		return err
+	}
+	fmt.Println(f.path)
+	return f.write(dir)
+}

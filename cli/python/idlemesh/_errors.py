@@ -1,0 +1,52 @@
+"""The package's exceptions, most of which stand for an exit code of meshctl."""
+
+
+class Error(Exception):
+    """The base class. The message names the cause and, if there is one, the next step."""
+
+
+class InvalidInput(Error):
+    """An option, a file or a model is invalid."""
+
+
+class Unsupported(InvalidInput):
+    """The model or the optimizer uses something that the mesh cannot run. Nothing was uploaded."""
+
+
+class NoProvider(Error):
+    """No provider matches the job, or none at its price."""
+
+
+class PermissionDenied(Error):
+    """The key may not do this."""
+
+
+class NotFound(Error):
+    """There is no such job or entry."""
+
+
+class InsufficientFunds(Error):
+    """Credits, the storage quota or disk space do not suffice."""
+
+
+class VerificationFailed(Error):
+    """A signature, a proof or a result is wrong."""
+
+
+class JobFailed(Error):
+    """The job was cancelled, or its module failed."""
+
+
+class TimedOut(JobFailed):
+    """A task has reached its time limit."""
+
+
+BY_EXIT_CODE: dict[int, type[Error]] = {
+    2: InvalidInput,
+    3: NoProvider,
+    4: PermissionDenied,
+    5: NotFound,
+    6: InsufficientFunds,
+    7: VerificationFailed,
+    124: TimedOut,
+}

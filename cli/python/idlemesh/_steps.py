@@ -1,0 +1,150 @@
+"""Traces training and validation steps, and writes the files of their job."""
+
+import copy
+import warnings
+from collections.abc import Callable, Iterable, Mapping
+from pathlib import Path
+from typing import Any
+from urllib.parse import unquote
+
+import torch
+from tqdm.auto import tqdm
+
+from . import _onnx as onnx
+from ._errors import InvalidInput, Unsupported
+from ._optim import HYPERPARAMETERS, Optimizer, state_name
+from ._program import Program, key_of, value_name
+from ._samples import Samples, load
+from ._tree import flatten, to_numpy
+
+# A task can create 65,536 files, and a step writes one. The rest is for the state.
+MAX_STEPS = 60_000
+
+
+class Steps:
+    """The steps of one training job. Each is a sample, whose output holds its loss and whether it trains."""
+
+    def __init__(
+        self,
+        model: torch.nn.Module,
+        loss_fn: Callable[[Any, Any], Any],
+        optimizer: torch.optim.Optimizer,
+        directory: Path,
+        clip_grad_norm: float | None,
+        seed: int | None,
+    ) -> None:
+        self.program, self.optimizer = Program(model, directory), Optimizer(optimizer, model)
+        self.samples, self.trained = Samples(directory / "in"), 0
+        self._loss_fn, self._max_norm = loss_fn, clip_grad_norm
+        self._seed = int(torch.randint(2**31, ())) if seed is None else seed % 2**32
+
+    def add(self, batch: Any, training: bool) -> None:
+        """Adds a step. A validation step runs in evaluation mode and changes nothing."""
+        if self.samples.count == MAX_STEPS:
+            raise Unsupported(f"a run has at most {MAX_STEPS:,} steps; call train again to continue")
+        tensors, structure = flatten(batch)
+        variant = self.program.find(key := (training, key_of(tensors, structure)))
+        if variant is None:
+            variant = len(self.program.variants)
+            (self._trace_training if training else self._trace_validation)(key, (tensors, structure))
+        self.trained += training
+        more = {HYPERPARAMETERS: self.optimizer.hyperparameters(max(self.trained, 1))}
+        self.samples.add(self.program.sample(variant, tensors, self._seed, self.samples.count, **more))
+
+    def _trace_training(self, key: Any, batch: Any) -> None:
+        variant = self.program.add(key, self._loss_fn, batch, self._differentiate)
+        report, *gradients = variant.results
+        # The buffers change first, because their new values may be views of parameters.
+        for name, tensor in self.program.tensors.items():
+            if value_name(name) in variant.assigned:
+                self.program.add_variable(name, to_numpy(tensor))
+        assigned = [*variant.assigned, *variant.assigned.values()]
+        variant.nodes.append(onnx.node("idlemesh.Assign", [report, *assigned], [report + " assigned"]))
+        used = {name: gradient for name, gradient in zip(self.optimizer.parameters, gradients) if gradient}
+        variant.results = [self.optimizer.add_updates(self.program, variant, report + " assigned", used)]
+
+    def _differentiate(self, loss: Any, tensors: Mapping[str, torch.Tensor]) -> list[Any]:
+        report = _report(loss, training=True)
+        if not loss.requires_grad:
+            raise InvalidInput("the loss does not depend on a parameter that requires a gradient")
+        gradients = list(
+            torch.autograd.grad(loss, [tensors[name] for name in self.optimizer.parameters], allow_unused=True)
+        )
+        if self._max_norm is not None:
+            norm = torch.stack([(g * g).sum() for g in gradients if g is not None]).sum().sqrt()
+            factor = (self._max_norm / (norm + 1e-6)).clamp(max=1.0)
+            return [report, *(None if g is None else g * factor for g in gradients)]
+        return [report, *gradients]
+
+    def _trace_validation(self, key: Any, batch: Any) -> None:
+        modes = {module: module.training for module in self.program.model.modules()}
+        self.program.model.eval()
+        try:
+            with torch.no_grad():
+                self.program.add(key, self._loss_fn, batch, lambda loss, _: [_report(loss, training=False)])
+        finally:
+            for module, mode in modes.items():
+                module.training = mode
+
+    def add_epochs(
+        self, loader: Iterable[Any], epochs: int, validation: Iterable[Any] | None, scheduler: Any, per_epoch: bool
+    ) -> None:
+        """Adds all steps, and advances the scheduler as a local loop would."""
+        if isinstance(scheduler, torch.optim.lr_scheduler.ReduceLROnPlateau):
+            raise Unsupported("ReduceLROnPlateau needs the losses, but the schedule is computed before the run")
+        with warnings.catch_warnings():
+            warnings.filterwarnings("ignore", "Detected call of `lr_scheduler.step")
+            for epoch in range(epochs):
+                before = self.trained
+                for batch in tqdm(loader, f"preparing epoch {epoch + 1}", disable=None, delay=1, leave=False):
+                    self.add(batch, training=True)
+                    if scheduler is not None and not per_epoch:
+                        scheduler.step()
+                if self.trained == before:
+                    raise InvalidInput(
+                        f"the loader has no batches in epoch {epoch + 1}; a generator lasts for one epoch"
+                    )
+                for batch in () if validation is None else validation:
+                    self.add(batch, training=False)
+                if scheduler is not None and per_epoch:
+                    scheduler.step()
+
+
+def _report(loss: Any, training: bool) -> torch.Tensor:
+    if not isinstance(loss, torch.Tensor) or loss.numel() != 1:
+        raise InvalidInput("loss_fn must return a tensor with one element")
+    return torch.stack([loss.detach().float().reshape(()), torch.full((), float(training))])
+
+
+def saved_schedule(optimizer: torch.optim.Optimizer, scheduler: Any) -> Callable[[], None]:
+    """Returns a function that undoes the scheduler's later steps."""
+    groups = [{key: value for key, value in group.items() if key != "params"} for group in optimizer.param_groups]
+    groups, state = copy.deepcopy((groups, None if scheduler is None else scheduler.state_dict()))
+
+    def restore() -> None:
+        for group, saved in zip(optimizer.param_groups, groups):
+            group.update(saved)
+        if scheduler is not None:
+            scheduler.load_state_dict(state)
+
+    return restore
+
+
+def load_state(directory: Path, model: torch.nn.Module, optimizer: torch.optim.Optimizer | None, steps: int) -> None:
+    """Copies a run's variables into the model and the optimizer. It changes neither unless all of them fit."""
+    tensors = {**dict(model.named_parameters()), **dict(model.named_buffers())}
+    adapter = None if optimizer is None else Optimizer(optimizer, model)
+    owners = {state_name(name): name for name in tensors}
+    state = {unquote(path.stem): torch.from_numpy(load(path)) for path in directory.glob("*.npy")}
+    if not state:
+        raise InvalidInput("the job has no trained state")
+    for name, value in state.items():
+        target = tensors.get(owners.get(name, name))
+        if target is None or target.shape != value.shape[name in owners :]:
+            raise InvalidInput(f"the run has a tensor {name} of shape {list(value.shape)}, but the model does not")
+    with torch.no_grad():
+        for name, value in state.items():
+            if name not in owners:
+                tensors[name].copy_(value)
+            elif adapter is not None and owners[name] in adapter.parameters:
+                adapter.load(owners[name], value, steps)

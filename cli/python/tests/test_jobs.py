@@ -1,0 +1,28 @@
+import idlemesh
+import pytest
+
+
+def test_job_from_quote_to_ledger(tmp_path):
+    before = idlemesh.balance()
+    assert "credits per GPU-hour" in str(idlemesh.quote("hello"))
+    job = idlemesh.submit("hello", max_total=0.25, max_price=0.4, label={"by": "a test"})
+    status = idlemesh.Job(job.id).wait()
+    assert status["labels"] == {"by": "a test"} and "hello" in job.logs()
+    assert "hello" in (job.download(tmp_path / "out") / "stdout").read_text()
+    assert idlemesh.jobs(limit=1)[0].id == job.id and len(idlemesh.ledger(job=job.id, type="settle")) == 1
+    assert idlemesh.balance() == pytest.approx(before - status["spent_ucr"] / 1e6, abs=1e-9)
+
+
+def test_exceptions_name_the_cause(tmp_path):
+    with pytest.raises(idlemesh.NotFound, match="j-nope"):
+        idlemesh.Job("j-nope").status()
+    with pytest.raises(idlemesh.InvalidInput, match="not Python"):
+        idlemesh.submit(__file__)
+    with pytest.raises(idlemesh.InsufficientFunds):
+        idlemesh.submit("hello", max_total=1e6)
+    with pytest.raises(idlemesh.JobFailed, match="want a number"):
+        idlemesh.submit("primes", ["-nope"]).wait()
+    service = idlemesh.submit("echo", service=True)
+    service.cancel()
+    with pytest.raises(idlemesh.JobFailed, match="cancel"):
+        service.wait()
