@@ -144,6 +144,7 @@ func (l *Ledger) Archive(
 		b := l.db.NewBatch()
 		must(b.DeleteRange(from, to, nil))
 		must(b.Set([]byte(metaArchive), append(u64(size), dir...), nil))
+		must(b.Set([]byte(metaFormat), l.formatValue(archivedFormat), nil))
 		if err := cmp.Or(b.Commit(pebble.Sync), b.Close()); err != nil {
 			return err
 		}
@@ -231,8 +232,30 @@ func (l *Ledger) unarchive(dir string) (err error) {
 			return err
 		}
 		must(r.batch.Delete([]byte(metaArchive), nil))
+		must(r.batch.Set([]byte(metaFormat), l.formatValue(format), nil))
 		return errors.Join(r.batch.Commit(pebble.Sync), c.db.Flush())
 	})
+}
+
+// Screen marks the entries that cannot be compared with a possible duplicate, because that is in an unavailable archive. A
+// leader leaves them out, since the keepers would have to wait for their archives before they apply any later entry.
+func (l *Ledger) Screen(c Checked) {
+	release, err := l.acquire()
+	if err != nil {
+		return
+	}
+	defer release()
+	v := l.view()
+	if s, _ := v.archived(); s.size == 0 { // Applying the entries reports a store that fails.
+		return
+	}
+	for i, o := range c.entries {
+		if o.err == nil {
+			if _, err := v.idem(o.entry.By(), o.entry.Value.Idem); errors.Is(err, ErrArchive) {
+				c.entries[i].err = err
+			}
+		}
+	}
 }
 
 // CheckArchive returns ErrArchive if the ledger has an archive whose last bundle cannot be read.

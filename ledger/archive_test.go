@@ -90,7 +90,12 @@ func TestLedgerWorksWithoutItsArchive(t *testing.T) {
 	_, errMissing := l.Entry(256)
 	_, errDuplicate := l.Apply([]record.Raw{first})
 	_, errVerify := l.Verify(t.Context(), nil)
-	for i, err := range []error{errDamaged, errMissing, errDuplicate, errVerify, l.CheckArchive(), l.Backup("b", l.Head())} {
+	screened := ledger.Check([]record.Raw{first, w.deposit(1)})
+	w.seq[public(w.mint).ID()]--
+	if l.Screen(screened); screened.Err(1) != nil {
+		t.Errorf("a new entry was screened out: %v", screened.Err(1))
+	}
+	for i, err := range []error{screened.Err(0), errDamaged, errMissing, errDuplicate, errVerify, l.CheckArchive(), l.Backup("b", l.Head())} {
 		if !errors.Is(err, ledger.ErrArchive) || errors.Is(err, ledger.ErrCorrupt) {
 			t.Errorf("operation %d: got %v, want ErrArchive", i, err)
 		}

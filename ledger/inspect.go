@@ -70,9 +70,9 @@ func (l *Ledger) readStoreInfo(saved savedHead) (s storeInfo, err error) {
 	switch {
 	case len(form) != 33 || form[0] == 0:
 		return s, fmt.Errorf("%w: invalid format marker %x", ErrCorrupt, form)
-	case form[0] > format:
+	case form[0] > archivedFormat:
 		return s, fmt.Errorf("%w: it has format %d, but this program supports at most %d; install a newer release",
-			errFormat, form[0], format)
+			errFormat, form[0], archivedFormat)
 	case form[0] < format:
 		return s, fmt.Errorf("%w %d: start its keeper once to upgrade it to format %d", errOlder, form[0], format)
 	}

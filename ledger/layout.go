@@ -50,6 +50,9 @@ const (
 // under "m/head", because an upgrade rebuilds the store from only those keys.
 const format = 3
 
+// archivedFormat replaces format while a store has an archive, so that a release without archives refuses it.
+const archivedFormat = 4
+
 func key(prefix string, parts ...[]byte) []byte {
 	n := len(prefix) + 8 // Leave space for a bucket number.
 	for _, p := range parts {

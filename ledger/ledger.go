@@ -43,6 +43,9 @@ type Config struct {
 	MemTable uint64
 }
 
+// DefaultMinFree is the default of Config.MinFree.
+const DefaultMinFree = 64 << 20
+
 func (c Config) withDefaults() Config {
 	if c.FS == nil {
 		c.FS = vfs.Default
@@ -51,7 +54,7 @@ func (c Config) withDefaults() Config {
 		c.Now = time.Now
 	}
 	c.Log = cmp.Or(c.Log, slog.Default())
-	c.MinFree = cmp.Or(c.MinFree, 64<<20)
+	c.MinFree = cmp.Or(c.MinFree, DefaultMinFree)
 	c.MemTable = cmp.Or(c.MemTable, 16<<20)
 	return c
 }

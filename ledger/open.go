@@ -236,10 +236,9 @@ func (l *Ledger) create() error {
 		return err
 	}
 	l.head = tree.Head{Root: record.Ref(root)}
-	mesh := l.mesh.Ref()
 	return l.guard.run(l.guard.whenFull(), func() error {
 		b := l.db.NewBatch()
-		if err := b.Set([]byte(metaFormat), append([]byte{format}, mesh[:]...), nil); err != nil {
+		if err := b.Set([]byte(metaFormat), l.formatValue(format), nil); err != nil {
 			return err
 		}
 		if err := b.Set([]byte(metaHead), headValue(l.head, 0), nil); err != nil {
@@ -250,6 +249,12 @@ func (l *Ledger) create() error {
 		}
 		return l.db.Flush()
 	})
+}
+
+// formatValue returns the value of metaFormat.
+func (l *Ledger) formatValue(version byte) []byte {
+	mesh := l.mesh.Ref()
+	return append([]byte{version}, mesh[:]...)
 }
 
 // replaySavedBatch applies the batch from the head file to a store that is missing it.

@@ -144,7 +144,7 @@ func sameStore(a, b pebble.Reader, archived uint64) (keys uint64, err error) {
 				ErrCorrupt, describeKey(x.Key()))
 		case !more || bytes.Compare(x.Key(), y.Key()) > 0:
 			return keys, fmt.Errorf("%w: %s is missing", ErrCorrupt, describeKey(y.Key()))
-		case !bytes.Equal(x.Value(), y.Value()):
+		case !bytes.Equal(x.Value(), y.Value()) && (archived == 0 || string(x.Key()) != metaFormat):
 			return keys, fmt.Errorf("%w: %s differs", ErrCorrupt, describeKey(x.Key()))
 		}
 		keys++

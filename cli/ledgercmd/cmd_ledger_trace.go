@@ -140,8 +140,7 @@ func (tr *tracer) run(ctx context.Context, q wire.QueryRequest) error {
 		return wire.Refuse(wire.Unverified,
 			"the keeper returned proofs for the wrong entries; expected the lease and job entries")
 	}
-	tr.check("order", opened.Index < leased.Index && leased.Index < pay.Index && opened.Time <= leased.Time &&
-		leased.Time <= pay.Time,
+	tr.check("order", opened.Index < leased.Index && leased.Index < pay.Index,
 		"job %d, lease %d, payout %d", opened.Index, leased.Index, pay.Index)
 	gateway, err := tr.supervisor(ctx, *job, lease.Value.Epoch, leased.Index)
 	if err != nil {

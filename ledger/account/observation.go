@@ -67,7 +67,11 @@ func (s *observed) addTests(now record.Millis, o record.Observation) error {
 }
 
 func (s *observed) addUptime(now record.Millis, o record.Observation) error {
-	switch current := record.PeriodOf(now); {
+	current := record.PeriodOf(now)
+	if s.Period >= current { // Ledger time has been set back since the last report.
+		s.Period, s.NextPage = 0, 0
+	}
+	switch {
 	case o.Period >= current || current-o.Period > maxReportDelay:
 		return rejectf(ErrEntry, "uptime can be reported only for the last %d finished periods", maxReportDelay)
 	case o.Period < s.Period || o.Period == s.Period && o.Page < s.NextPage:

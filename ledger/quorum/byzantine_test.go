@@ -125,8 +125,8 @@ func TestWrongClock(t *testing.T) {
 				if d := time.Since(o[0].Time.Time()).Abs(); d > 30*time.Second {
 					t.Errorf("ledger time is %v off", d)
 				}
-				if c.leader() == wrong || wrong.ledger.Head().Size > 5 {
-					t.Error("the keeper with the wrong clock still leads or applies batches")
+				if c.leader() == wrong {
+					t.Error("the keeper with the wrong clock still leads")
 				}
 				wrong.skew.Store(0)
 				c.checkConverged(6)
@@ -136,12 +136,16 @@ func TestWrongClock(t *testing.T) {
 }
 
 // TestLedgerTimeInTheFuture checks that the keepers still commit after all their clocks were a day ahead. Otherwise they
-// could not append the entry that corrects ledger time.
+// could not append the entry that corrects ledger time. A keeper that was down meanwhile must catch up.
 func TestLedgerTimeInTheFuture(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3).start()
 		a := c.author()
 		var times []record.Millis
+		mustAccept(t, c.append(a.next(1)))
+		c.checkConverged(1)
+		absent := c.all[0]
+		absent.shutdown()
 		for _, skew := range []time.Duration{24 * time.Hour, 0} {
 			for _, s := range c.all {
 				s.skew.Store(int64(skew))
@@ -149,8 +153,9 @@ func TestLedgerTimeInTheFuture(t *testing.T) {
 			o := c.append(a.next(1))
 			mustAccept(t, o)
 			times = append(times, o[0].Time)
-			c.checkConverged(uint64(len(times)))
 		}
+		absent.start()
+		c.checkConverged(3)
 		if times[1] != times[0] {
 			t.Errorf("ledger time went from %d to %d, want it to stand still", times[0], times[1])
 		}

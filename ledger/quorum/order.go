@@ -104,6 +104,7 @@ type proposal struct {
 // single such entry would make the followers reject the whole command.
 func (m *Member) propose(r *raft.Raft, batch []record.Raw, outs []ledger.Outcome) (proposal, error) {
 	checked := ledger.Check(batch)
+	m.cfg.Ledger.Screen(checked)
 	var (
 		p   proposal
 		cmd command

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -67,12 +68,22 @@ func (g *validatingTransport) validate(rpc raft.RPC) error {
 		known = req.Entries[n-1].Index
 	}
 	req.LeaderCommitIndex = min(req.LeaderCommitIndex, known)
+	// A majority may have committed batches while their clocks were wrong. The leader's word for that is not enough, or it
+	// could set any time. If another follower has reached the index, a different batch here would be a detectable fork.
+	reached := sync.OnceValue(func() uint64 { return g.m.lastIndexOfFollowers(string(req.ID)) })
 	for _, l := range req.Entries {
 		if l.Type != raft.LogCommand {
 			continue
 		}
 		fresh := l.Term == req.Term && l.Index > req.LeaderCommitIndex
-		if err := g.m.validateCommand(l.Data, fresh); err != nil {
+		err := g.m.validateCommand(l.Data, func(batch record.Millis) error {
+			err := checkBatchTime(batch, record.At(g.m.cfg.Now()), fresh)
+			if err != nil && l.Index <= req.LeaderCommitIndex && l.Index <= reached() {
+				return nil
+			}
+			return err
+		})
+		if err != nil {
 			err = fmt.Errorf("batch %d of term %d: %w", l.Index, l.Term, err)
 			g.m.cfg.Log.Warn("quorum: rejected a batch from the leader", "err", err)
 			return err
@@ -81,15 +92,30 @@ func (g *validatingTransport) validate(rpc raft.RPC) error {
 	return nil
 }
 
-// validateCommand checks a batch's timestamp and signatures, and caches the result for the FSM. The boolean argument
-// says whether the timestamp must be recent. It is false for batches that are already committed or come from an
-// earlier term, since those may legitimately be old.
-func (m *Member) validateCommand(data []byte, fresh bool) error {
+// lastIndexOfFollowers returns the highest raft index of the keepers other than this one and the named leader.
+func (m *Member) lastIndexOfFollowers(leader string) (last uint64) {
+	name, err := parseName(leader)
+	if err != nil {
+		return 0
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), m.probeTimeout())
+	defer cancel()
+	for _, k := range m.cfg.current().Value.Keepers {
+		if id := k.Key.ID(); id != m.id && id != name.id {
+			s, _ := m.stateOf(ctx, id) // A keeper that is down confirms nothing.
+			last = max(last, s.Last)
+		}
+	}
+	return last
+}
+
+// validateCommand checks a batch's timestamp and signatures, and caches the result for the FSM.
+func (m *Member) validateCommand(data []byte, checkTime func(record.Millis) error) error {
 	var cmd command
 	if err := record.Decode(data, &cmd); err != nil {
 		return err
 	}
-	if err := checkBatchTime(cmd.Time, record.At(m.cfg.Now()), fresh); err != nil {
+	if err := checkTime(cmd.Time); err != nil {
 		return err
 	}
 	checked := ledger.Check(cmd.Entries)
@@ -103,7 +129,8 @@ func (m *Member) validateCommand(data []byte, fresh bool) error {
 }
 
 // checkBatchTime rejects a batch whose timestamp is more than maxClockSkew in the future. If the fresh flag is set,
-// it also rejects a timestamp that far in the past. This check runs before a batch is stored and not when it is
+// it also rejects a timestamp that far in the past. A batch that is committed or from an earlier term is not fresh,
+// since it may legitimately be old. This check runs before a batch is stored and not when it is
 // applied, because applying a batch must give the same result on every replay.
 func checkBatchTime(batch, now record.Millis, fresh bool) error {
 	ahead := (batch - now).Duration()

@@ -80,7 +80,7 @@ func (g *Gateway) acceptJob(ctx context.Context, c wire.Caller, q wire.HandOverR
 		err = wire.Refuse(wire.Invalid, "hand-over: this gateway is not the caller's standby for the job")
 	case !g.hasProviderLocked(j):
 		err = wire.Refuse(wire.NoMatch, "hand-over: no provider of this gateway fits")
-	case g.env.Now() < j.heldUntilLocked():
+	case g.env.Now() < j.heldUntilLocked(g.env.Now()):
 		err = wire.Refuse(wire.Unavailable, "hand-over: the job has just changed its gateway")
 	case !g.hasInputsLocked(j) && (g.loadBodyLocked(j) != nil || !g.hasInputsLocked(j)):
 		err = wire.Refuse(wire.Unavailable, "hand-over: this gateway lacks the job's inputs")

@@ -8,6 +8,7 @@ import (
 
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/delay"
+	"idlemesh/mesh/gateway/internal/env"
 	"idlemesh/mesh/gateway/internal/follower"
 	"idlemesh/mesh/wire"
 )
@@ -127,12 +128,15 @@ func (g *Gateway) adoption(j *job, upToDateFor time.Duration) (_ record.Adopt, f
 		return a, from, false
 	}
 	wait, allowed := g.adoptionDelayLocked(j)
-	return a, from, allowed && min(downFor, upToDateFor) >= wait && g.env.Now() >= j.heldUntilLocked()
+	return a, from, allowed && min(downFor, upToDateFor) >= wait && g.env.Now() >= j.heldUntilLocked(g.env.Now())
 }
 
 // heldUntilLocked returns the earliest time of the job's next takeover. Two gateways that cannot reach each other would
 // trade the job back and forth, so each takeover waits longer.
-func (j *job) heldUntilLocked() record.Millis {
+func (j *job) heldUntilLocked(now record.Millis) record.Millis {
+	if j.logged.adopted > now+env.MaxClockSkew { // Ledger time has been set back since.
+		return now
+	}
 	return j.logged.adopted + min(record.Millis(1000)<<min(j.plan.Epoch, 8), record.Span(lastResortAfter))
 }
 

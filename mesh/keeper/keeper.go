@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"sync/atomic"
 
 	"idlemesh/ledger"
 	"idlemesh/ledger/account"
@@ -24,6 +25,7 @@ type Keeper struct {
 	quorum *replaceableQuorum // the same value as cfg.Quorum
 
 	cosigned cosigned
+	refusal  atomic.Pointer[wire.Error] // set by Suspend
 }
 
 // Config configures a Keeper.
@@ -67,6 +69,9 @@ func (k *Keeper) Register(m *wire.Mux) {
 	wire.HandleStream(m, wire.Archive, k.archive)
 }
 
+// Suspend makes the keeper refuse all appends and current reads from now on, because another node has its key.
+func (k *Keeper) Suspend(why string) { k.refusal.Store(wire.Refuse(wire.Unavailable, why)) }
+
 // Size returns the number of entries in the log.
 func (k *Keeper) Size() uint64 { return k.ledger.UnsignedHead().Size }
 
@@ -78,6 +83,9 @@ func (k *Keeper) Time() record.Millis { return k.ledger.Time() }
 const maxEntries = 1024
 
 func (k *Keeper) append(ctx context.Context, _ wire.Caller, q wire.AppendRequest) (wire.Appended, error) {
+	if err := k.refusal.Load(); err != nil {
+		return wire.Appended{}, err
+	}
 	if len(q.Entries) > maxEntries {
 		return wire.Appended{}, wire.Refuse(wire.Invalid,
 			fmt.Sprintf("append: the request has %d entries, the limit is %d", len(q.Entries), maxEntries))

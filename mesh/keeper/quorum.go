@@ -123,6 +123,9 @@ func (k *Keeper) watchLeader(ctx context.Context, leader record.NodeID, lost con
 // Unavailable if no leader confirms that in time. A stale replica must not answer, because a reader would see the log
 // shrink, or mistake a missing entry for one that was never written.
 func (k *Keeper) catchUp(ctx context.Context) error {
+	if err := k.refusal.Load(); err != nil {
+		return err
+	}
 	timeout, why := catchUpTimeout, "the keeper is behind the others or cannot reach a quorum"
 	if k.ledger.Err() != nil {
 		timeout, why = catchUpTimeout/10, "the keeper's disk is full or fails" // The caller had better ask another.

@@ -1,6 +1,7 @@
 package keeper
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -25,8 +26,9 @@ func (k *Keeper) LedgerAhead(now record.Millis) time.Duration {
 	return 0
 }
 
-// ProposeRewind returns an entry that sets ledger time back to now, with the approvals of a quorum of keepers.
-func (k *Keeper) ProposeRewind(ctx context.Context, now record.Millis) (record.Entry, error) {
+// ProposeRewind returns an entry that sets ledger time back to now, with the approvals of a quorum of keepers. The last
+// argument is that of ApproveRewind.
+func (k *Keeper) ProposeRewind(ctx context.Context, now record.Millis, confirmed bool) (record.Entry, error) {
 	done, err := k.rewinds(ctx)
 	if err != nil {
 		return record.Entry{}, err
@@ -37,7 +39,7 @@ func (k *Keeper) ProposeRewind(ctx context.Context, now record.Millis) (record.E
 	for _, id := range wire.IDs(m.Keepers) {
 		var a record.Signed[record.Approval]
 		if id == k.cfg.ID {
-			a, err = k.ApproveRewind(ctx, r, now)
+			a, err = k.ApproveRewind(ctx, r, now, confirmed)
 		} else {
 			one, cancel := context.WithTimeout(ctx, leaderTimeout/2)
 			a, err = wire.Call(one, k.cfg.Open, id, wire.ApproveRewind, r)
@@ -70,15 +72,16 @@ func (k *Keeper) rewinds(ctx context.Context) (n uint32, _ error) {
 	return n, nil
 }
 
-// ApproveRewind signs a correction of ledger time if it agrees with this keeper's ledger and with its clock.
+// ApproveRewind signs a correction of ledger time if it agrees with this keeper's ledger and with its clock. Unless
+// other evidence has confirmed that clock, a large correction also needs a jump in the log.
 func (k *Keeper) ApproveRewind(
-	ctx context.Context, r record.Rewind, now record.Millis,
+	ctx context.Context, r record.Rewind, now record.Millis, confirmed bool,
 ) (a record.Signed[record.Approval], err error) {
 	m, ahead := k.ledger.Mesh().Value, k.LedgerAhead(now)
 	switch {
 	case ahead == 0 || r.From != k.ledger.Time() || (r.To-now).Duration().Abs() > clock.MaxSkew:
 		return a, wire.Refuse(wire.Denied, "keeper "+k.cfg.ID.Short()+" has another time")
-	case m.Quorum <= 1 && ahead > maxBlindRewind:
+	case !confirmed && ahead > maxBlindRewind:
 		if err := k.checkJump(ctx, now); err != nil {
 			return a, err
 		}
@@ -93,6 +96,10 @@ func (k *Keeper) ApproveRewind(
 // checkJump returns an error unless the log shows that ledger time has jumped into the future. Such a jump leaves a gap
 // around the present that is at least as long as the error. Without one, it is this keeper's clock that has fallen behind.
 func (k *Keeper) checkJump(ctx context.Context, now record.Millis) error {
+	errBehind := errors.New("the ledger shows no such jump, so this machine's clock is probably wrong; set it and enable NTP")
+	if first, err := k.ledger.Entry(0); err != nil || first.Time > now { // This saves reading the whole log.
+		return cmp.Or(err, errBehind)
+	}
 	next := k.ledger.Time()
 	for row, err := range k.ledger.Query(ctx, ledger.Query{Reverse: true}) {
 		if err != nil {
@@ -106,5 +113,5 @@ func (k *Keeper) checkJump(ctx context.Context, now record.Millis) error {
 		}
 		next = row.Time
 	}
-	return errors.New("the ledger shows no such jump, so this machine's clock is probably wrong; set it and enable NTP")
+	return errBehind
 }

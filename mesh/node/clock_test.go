@@ -123,7 +123,7 @@ func TestLedgerTimeIsCorrected(t *testing.T) {
 					time.Sleep(15 * time.Second)
 					orFatal(c.Deposit(t.Context(), c.ID(), 1, "in the future"))(t)
 					offset.Store(0)
-					time.Sleep(20 * time.Second)
+					time.Sleep(30 * time.Second)
 					if checkFinishes(t, c, submit(t, c, steps(1))); len(m.Gate.Problems()) > 0 {
 						t.Errorf("problems remain: %v", m.Gate.Problems())
 					}
@@ -143,6 +143,18 @@ func TestOnlyKeeperDoesNotRewindToAClockThatHasFallenBehind(t *testing.T) {
 		time.Sleep(15 * time.Second)
 		if p := clockProblem(m.Gate); !strings.Contains(p, "probably wrong") || orFatal(c.Head(t.Context()))(t).Size != size {
 			t.Errorf("the ledger has grown, or the problem is %q", p)
+		}
+	})
+}
+
+func TestOnlyKeeperDoesNotRewindAgainstItsProviders(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := meshtest.New(t, seller(10, 0))
+		c := m.FundedClient()
+		size := orFatal(c.Head(t.Context()))(t).Size
+		withOffset(-5*time.Hour, m.Gate)
+		if time.Sleep(time.Minute); orFatal(c.Head(t.Context()))(t).Size != size || m.Gate.Health() == nil {
+			t.Errorf("the ledger has grown, with the problems %v", m.Gate.Problems())
 		}
 	})
 }

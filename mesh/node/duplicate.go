@@ -37,6 +37,7 @@ func (n *Node) guardKey(ctx context.Context, start func()) error {
 		// A copy of a keeper has missed the entries and the votes of the original, so only an operator may start it.
 		if n.cfg.Keeper {
 			p.Detail += "; this keeper waits until it is restarted"
+			n.keeper.Suspend(p.Detail)
 		}
 		n.duplicate.Store(&p)
 		for missed := 0; missed < keyReleasedAfter; missed++ {

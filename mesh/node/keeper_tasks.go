@@ -12,6 +12,7 @@ import (
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/delay"
 	"idlemesh/mesh/humanize"
+	"idlemesh/mesh/internal/clock"
 	"idlemesh/mesh/wire"
 )
 
@@ -30,6 +31,7 @@ func failure(p *atomic.Pointer[error]) error {
 
 const (
 	rewindEvery        = 2 * time.Second
+	rewindAfter        = 8 * time.Second // lets peers reconnect and NTP set the clock after a start
 	archiveCheckEvery  = time.Minute
 	defaultBackupEvery = 6 * time.Hour
 	backupRetry        = time.Minute
@@ -38,7 +40,7 @@ const (
 func (n *Node) startKeeperTasks() {
 	wire.Handle(&n.mux, wire.ApproveRewind,
 		func(ctx context.Context, _ wire.Caller, r record.Rewind) (record.Signed[record.Approval], error) {
-			return n.keeper.ApproveRewind(ctx, r, record.At(n.cfg.Now()))
+			return n.keeper.ApproveRewind(ctx, r, record.At(n.cfg.Now()), n.quorumConfirmsClock())
 		})
 	n.runs = append(n.runs, n.afterClockCheck(n.correctLedgerTime), n.watchArchive)
 	if n.cfg.Backups != "" {
@@ -46,24 +48,53 @@ func (n *Node) startKeeperTasks() {
 	}
 }
 
+// quorumConfirmsClock reports whether the approvals of several keepers are evidence for their time. Clocks that were all
+// reset agree too, but on a time before the mesh existed.
+func (n *Node) quorumConfirmsClock() bool {
+	m := n.current()
+	return m.Quorum > 1 && record.At(n.cfg.Now()) >= m.Created
+}
+
 // correctLedgerTime sets ledger time back whenever it is in the future and this keeper leads, until ctx is cancelled.
 func (n *Node) correctLedgerTime(ctx context.Context) error {
-	for delay.Sleep(ctx, rewindEvery) {
-		now := record.At(n.cfg.Now())
-		ahead := n.keeper.LedgerAhead(now)
+	for right := time.Now(); delay.Sleep(ctx, rewindEvery); {
+		ahead := n.keeper.LedgerAhead(record.At(n.cfg.Now()))
 		if _, leads := n.leadership(); ahead == 0 || !leads {
+			right = time.Now()
 			n.tasks.rewind.Store(nil)
-			continue
-		}
-		e, err := n.keeper.ProposeRewind(ctx, now)
-		if err == nil {
-			_, err = n.author.Append(ctx, e)
-		}
-		if n.tasks.rewind.Store(&err); err == nil {
-			n.cfg.Log.Warn("ledger time was in the future, and has been set back", "by", humanize.Span(record.Span(ahead)))
+		} else if time.Since(right) >= rewindAfter {
+			err := n.rewind(ctx)
+			if n.tasks.rewind.Store(&err); err == nil {
+				n.cfg.Log.Warn("ledger time was in the future, and has been set back", "by", humanize.Span(record.Span(ahead)))
+			}
 		}
 	}
 	return nil
+}
+
+// rewind appends a correction of ledger time. A keeper that needs no other approval first asks its peers for the time.
+func (n *Node) rewind(ctx context.Context) error {
+	confirmed := n.quorumConfirmsClock()
+	if n.current().Quorum <= 1 {
+		peers := n.clockPeers()
+		if len(peers.ids) == 0 { // A gateway with a wrong clock rejects all adverts, but the providers stay connected.
+			for _, p := range n.endpoint.Peers() {
+				if p.ID != n.ID() && len(peers.ids) < maxClockPeers {
+					peers.ids = append(peers.ids, p.ID)
+				}
+			}
+		}
+		times, _ := n.askTime(ctx, peers)
+		agreed, ok := clock.Agreed(times, len(times)/2+1)
+		if confirmed = ok && agreed.Sub(n.cfg.Now()).Abs() <= clock.MaxSkew; len(times) > 0 && !confirmed {
+			return fmt.Errorf("the %s contradict this machine's clock; see meshctl mesh status", peers.name)
+		}
+	}
+	e, err := n.keeper.ProposeRewind(ctx, record.At(n.cfg.Now()), confirmed)
+	if err == nil {
+		_, err = n.author.Append(ctx, e)
+	}
+	return err
 }
 
 func (n *Node) watchArchive(ctx context.Context) error {

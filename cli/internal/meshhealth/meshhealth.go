@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"idlemesh/ledger"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/client"
 	"idlemesh/mesh/humanize"
@@ -177,12 +178,9 @@ func judge(members []Member, readable bool) (State, []Finding) {
 	return state, findings
 }
 
-// stores reports whether a keeper is running and its disk takes entries.
+// stores reports whether a keeper is running and has the disk space for entries, which is less than uploads need.
 func (m Member) stores() bool {
-	return m.Up && !slices.Contains(m.notRun, "keeper") && (m.Health == nil ||
-		!slices.ContainsFunc(m.Health.Problems, func(p wire.Problem) bool {
-			return p.Blocking && (p.Kind == wire.ProblemDiskFull || p.Kind == wire.ProblemIO || p.Kind == wire.ProblemStateFile)
-		}))
+	return m.Up && !slices.Contains(m.notRun, "keeper") && (m.Health == nil || m.Health.DiskFree >= ledger.DefaultMinFree)
 }
 
 func (m Member) findings(longest uint64) (all []Finding) {

@@ -32,7 +32,11 @@ func TestJudge(t *testing.T) {
 		"lag":               {func(m []Member) { m[1].Entries = 1 }, Degraded, []string{"lag"}},
 		"a role is not run": {func(m []Member) { m[0].notRun = []string{"gateway"} }, Down, []string{"no_gateway", "role"}},
 		"no provider":       {func(m []Member) { m[0].Health.Providers = 0 }, Down, []string{"no_provider"}},
-		"two full disks": {func(m []Member) { m[1].Health.Problems, m[2].Health.Problems = full, full },
+		"two disks too full for uploads": {func(m []Member) { m[1].Health.Problems, m[2].Health.Problems = full, full },
+			Degraded, []string{"disk_full", "disk_full"}},
+		"two full disks": {func(m []Member) {
+			m[1].Health, m[2].Health = &wire.HealthReply{Problems: full}, &wire.HealthReply{Problems: full}
+		},
 			Down, []string{"no_quorum", "disk_full", "disk_full"}},
 	} {
 		members := make([]Member, 3)
