@@ -23,6 +23,7 @@ class Encoded:
     nodes: list[bytes] = field(default_factory=list)
     results: list[str] = field(default_factory=list)  # empty for None
     assigned: dict[str, str] = field(default_factory=dict)  # the new value of each input that the function changes
+    captured: list[torch.Tensor] = field(default_factory=list)  # tensors that it reads without having them as inputs
 
 
 def _arguments(node: Node) -> Iterator[tuple[str, str, Any]]:
@@ -75,8 +76,8 @@ class _Encoder:
             if node not in self.live or node in self.names:
                 continue
             if node.op == "get_attr":
-                tensor = to_numpy(operator.attrgetter(node.target)(self.graph))
-                self.names[node] = self.constants.add(self.prefix + node.name, tensor)
+                self.out.captured.append(tensor := operator.attrgetter(node.target)(self.graph))
+                self.names[node] = self.constants.add(self.prefix + node.name, to_numpy(tensor))
             elif node.op == "output":
                 self.out.results = [self.names[result] for result in node.args[0]]
             elif node.target is aten.copy_.default:

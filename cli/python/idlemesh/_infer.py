@@ -34,7 +34,7 @@ class TracedModel:
             raise InvalidInput(f"expected a torch.nn.Module or the path of an ONNX file, not {type(model).__name__}")
         self._program = Program(model, directory)
         self._results: list[_Result] = []
-        self._seed, self._count = torch.initial_seed() % 2**32, 0
+        self._seed, self._count = int(torch.randint(2**31, ())), 0
 
     def prepare(self, batch: Any) -> tuple[dict[str, Array], Any, int]:
         tensors, structure = flatten(batch)

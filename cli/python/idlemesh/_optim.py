@@ -28,11 +28,14 @@ class Optimizer:
         if type(optimizer) not in (torch.optim.SGD, torch.optim.Adam, torch.optim.AdamW):
             raise Unsupported(f"the mesh has the optimizers SGD, Adam and AdamW, not {type(optimizer).__name__}")
         self.optimizer, self.is_adam = optimizer, type(optimizer) is not torch.optim.SGD
+        if optimizer._optimizer_step_pre_hooks or optimizer._optimizer_step_post_hooks:
+            raise Unsupported("the optimizer's step hooks cannot run on the mesh")
         names = {parameter: name for name, parameter in model.named_parameters()}
         self.parameters: dict[str, torch.nn.Parameter] = {}
         # Parameters share a row of hyperparameters if they have the same group and the same number of earlier steps.
         self.rows: list[tuple[int, int]] = []
         self._row_of: dict[str, int] = {}
+        self._updated: set[str] | None = None
         for number, group in enumerate(optimizer.param_groups):
             for option in ("nesterov", "dampening", "amsgrad", "maximize"):
                 if group.get(option):
@@ -40,6 +43,8 @@ class Optimizer:
             for parameter in (p for p in group["params"] if p.requires_grad):
                 if parameter not in names:
                     raise InvalidInput("the optimizer has a parameter that is not the model's")
+                if parameter._backward_hooks or parameter._post_accumulate_grad_hooks:
+                    raise Unsupported(f"the gradient hooks of {names[parameter]} cannot run on the mesh")
                 row = number, int(optimizer.state.get(parameter, {}).get("step", 0))
                 self.rows += [] if row in self.rows else [row]
                 self.parameters[names[parameter]], self._row_of[names[parameter]] = parameter, self.rows.index(row)
@@ -81,6 +86,9 @@ class Optimizer:
 
     def add_updates(self, program: Program, variant: Encoded, loss: str, gradients: Mapping[str, str]) -> str:
         """Appends an update for each gradient to a variant, and returns the name of the loss after them."""
+        if self.is_adam and self._updated not in (None, set(gradients)):
+            raise Unsupported("Adam counts steps for each parameter, so all batches must reach the same parameters")
+        self._updated = set(gradients)
         prefix = f"{len(program.variants) - 1} update "
         for name, gradient in gradients.items():
             program.add_variable(name, to_numpy(self.parameters[name]))

@@ -71,7 +71,12 @@ class Program:
             own = dict(zip(names, tensors))
             prefixed = {"model." + name: tensor for name, tensor in own.items()}
             args = (function, structure.fill(tensors[len(names) :]))
-            return finish(torch.func.functional_call(_Caller(self.model), prefixed, args), own)
+            results = finish(torch.func.functional_call(_Caller(self.model), prefixed, args), own)
+            with torch.no_grad():  # functional_call stores what the module has assigned to its buffers.
+                replaced = {n: prefixed["model." + n].clone() for n in names if prefixed["model." + n] is not own[n]}
+                for name, value in replaced.items():
+                    own[name].copy_(value)
+            return results
 
         graph = trace(flat, [*self.tensors.values(), *examples])
         inputs = [*map(value_name, names), *(f"x{i}" for i in range(len(examples)))]

@@ -54,6 +54,11 @@ class Steps:
     def _trace_training(self, key: Any, batch: Any) -> None:
         variant = self.program.add(key, self._loss_fn, batch, self._differentiate)
         report, *gradients = variant.results
+        captured = {tensor.untyped_storage().data_ptr() for tensor in variant.captured}
+        for name, tensor in self.program.tensors.items():
+            changes = name in self.optimizer.parameters or value_name(name) in variant.assigned
+            if changes and tensor.untyped_storage().data_ptr() in captured:
+                raise Unsupported(f"{name} is used through a saved reference; read it from the model inside loss_fn")
         # The buffers change first, because their new values may be views of parameters.
         for name, tensor in self.program.tensors.items():
             if value_name(name) in variant.assigned:
@@ -104,8 +109,11 @@ class Steps:
                     raise InvalidInput(
                         f"the loader has no batches in epoch {epoch + 1}; a generator lasts for one epoch"
                     )
+                before = self.samples.count
                 for batch in () if validation is None else validation:
                     self.add(batch, training=False)
+                if validation is not None and self.samples.count == before:
+                    raise InvalidInput(f"there are no validation batches in epoch {epoch + 1}; pass a list or a loader")
                 if scheduler is not None and per_epoch:
                     scheduler.step()
 

@@ -73,11 +73,27 @@ def _batch_norm(
     return decomposed(x, weight, bias, mean, var, training, momentum, eps)
 
 
+def _put_by_mask(x: Any, indices: Sequence[Any], values: Any, accumulate: bool = False) -> Any:
+    """Replaces x[mask] = value by a selection. The number of other values would depend on the mask."""
+    if not any(index is not None and index.dtype in (torch.bool, torch.uint8) for index in indices):
+        return NotImplemented
+    if len(indices) > 1 or values.numel() != 1 or accumulate:
+        raise Unsupported(_DATA_DEPENDENT + _location(traceback.extract_stack()))
+    mask = indices[0].bool()
+    return torch.where(mask.reshape(*mask.shape, *[1] * (x.dim() - mask.dim())), values.reshape(()), x)
+
+
+def _put_by_mask_in_place(x: Any, *args: Any, **kwargs: Any) -> Any:
+    result = _put_by_mask(x, *args, **kwargs)
+    return result if result is NotImplemented else x.copy_(result)
+
+
 @functools.cache
 def _decompositions() -> dict[Any, Callable[..., Any]]:
     table = {**core_aten_decompositions(), **get_decompositions([getattr(aten, name) for name in _ALSO_DECOMPOSED])}
     table[aten.native_batch_norm.default] = _batch_norm
-    return {op: f for op, f in table.items() if name_of(op) not in _supported()}
+    masks = {aten.index_put.default: _put_by_mask, aten.index_put_.default: _put_by_mask_in_place}
+    return {op: f for op, f in table.items() if name_of(op) not in _supported()} | masks
 
 
 def _location(frames: Sequence[traceback.FrameSummary]) -> str:
@@ -137,9 +153,15 @@ def trace(function: Callable[..., Any], tensors: Sequence[Any]) -> torch.fx.Grap
     Nothing is computed, and the given tensors stay as they are.
     """
     try:
-        recorded = _fx(function, tensors, _decompositions())
+        with mock.patch("torch.set_rng_state") as set_rng_state:
+            recorded = _fx(function, tensors, _decompositions())
     except (GuardOnDataDependentSymNode, DataDependentOutputException, DynamicOutputShapeException) as e:
         raise Unsupported(_DATA_DEPENDENT + _location(traceback.extract_tb(e.__traceback__))) from None
+    tags = (tag for node in recorded.graph.nodes for tag in getattr(node.target, "tags", ()))
+    if set_rng_state.called and torch.Tag.nondeterministic_seeded in tags:
+        raise Unsupported(
+            "random numbers cannot be drawn again, as activation checkpointing does for dropout; turn it off"
+        )
     with torch.no_grad():
         pure = _fx(torch.func.functionalize(recorded), [t.detach() for t in tensors], _decompositions())
     pure.graph.eliminate_dead_code()

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal
 
-from ._errors import InvalidInput
+from ._errors import Error, InvalidInput
 from ._jobs import Job, Quote, quote, submit
 from ._samples import load
 
@@ -21,6 +21,7 @@ class Run(Job):
     def __init__(self, id: str, model: "torch.nn.Module", optimizer: "torch.optim.Optimizer | None" = None) -> None:
         super().__init__(id)
         self._model, self._optimizer, self._loaded = model, optimizer, False
+        self._restore_schedule: Callable[[], None] | None = None
         self.quote: Quote | None = None
         """The quote from before the submission, in the process that submitted the run."""
         self.losses: list[float] = []
@@ -29,10 +30,19 @@ class Run(Job):
         """The mean loss of the validation batches after each epoch, after wait."""
 
     def wait(self, *, progress: bool = True) -> dict[str, Any]:
-        """Waits for the run, and copies the trained state into the model and the optimizer."""
+        """Waits for the run, and copies the trained state into the model and the optimizer.
+
+        If the run has failed or was cancelled, the scheduler goes back to where the run started.
+        """
         from ._steps import load_state
 
-        status = super().wait(progress=progress)
+        try:
+            status = super().wait(progress=progress)
+        except Error:
+            if self._restore_schedule is not None and self.status()["ended"] is not None and not self._loaded:
+                self._restore_schedule()
+                self._restore_schedule = None
+            raise
         if not self._loaded:
             with tempfile.TemporaryDirectory(prefix="idlemesh-") as temporary:
                 outputs = self.download(temporary)
@@ -83,5 +93,5 @@ def train(
         except BaseException:
             restore_schedule()
             raise
-    run.quote = quoted
+    run.quote, run._restore_schedule = quoted, restore_schedule
     return run

@@ -32,7 +32,12 @@ class Operators(nn.Module):
         written = x.clone()
         written[1, ::2], written[:, 1:3] = 5, x[:, :2]
         written[index[:2], :, 0] = x[:2, :, 1]
+        written[x < -1] = 0
+        written[index[:3] > 0] = written[0, 0, 0]
+        tiny = x * 1e-7
         return {
+            "precision": [tiny.log1p() / tiny, tiny.expm1() / tiny, F.softplus(x - 30).log(), (x * 0 + 1) % 0.1],
+            "rounding": [torch.div(x * 0 + 1, 0.1, rounding_mode="floor"), (index * 100).byte().any()],
             "compare": [a > b, a >= b, a < b, a <= b, a == b, a != b, special.isnan(), special.isinf(), index > 0.5],
             "select": [torch.where(a > 0, a, b), special.masked_fill(special.isnan(), 3), x.clamp(-0.5, 0.2)],
             "logic": [(a > 0) & (b < 1) | ~(a < b), (a > 0) ^ (b > 0), (x > 0).any(1), (x > -2).all(), special.bool()],

@@ -5,6 +5,7 @@ import peft
 import pytest
 import torch
 import torch.nn.functional as F
+import torch.utils.checkpoint
 import transformers as T
 from torch import nn
 
@@ -214,3 +215,47 @@ def test_limits_are_named_with_the_source_line_before_any_upload():
     with pytest.raises(idlemesh.Unsupported, match="not RMSprop"):
         idlemesh.train(model, branches, torch.optim.RMSprop(model.parameters()), [torch.ones(4, 4)])
     assert len(idlemesh.jobs(limit=1000)) == before and optimizer.param_groups[0]["lr"] == 0.1
+
+
+class Centred(nn.Linear):
+    def __init__(self):
+        super().__init__(4, 1)
+        self.register_buffer("mean", torch.zeros(4))
+
+    def forward(self, x):
+        self.mean = 0.5 * self.mean + 0.5 * x.mean(0)
+        return super().forward(x - self.mean)
+
+
+def test_buffer_that_is_assigned_anew_is_state():
+    model, batches = Centred(), [torch.randn(3, 4) for _ in range(3)]
+    local = copy.deepcopy(model)
+    idlemesh.train(model, lambda m, x: m(x).sum(), torch.optim.SGD(model.parameters(), 0.1), batches).wait()
+    train_locally(local, lambda m, x: m(x).sum(), torch.optim.SGD(local.parameters(), 0.1), batches)
+    torch.testing.assert_close(model.state_dict(), local.state_dict())
+
+
+def test_what_a_trace_would_get_wrong_is_refused():
+    model = nn.Sequential(nn.Linear(4, 4), nn.Dropout(0.5), nn.Linear(4, 4))
+    weight, x = model[0].weight, torch.ones(4, 4)
+
+    def refused(message, loss_fn, batches=(x,), **options):
+        with pytest.raises(idlemesh.InvalidInput, match=message):
+            idlemesh.train(model, loss_fn, torch.optim.Adam(model.parameters()), batches, **options)
+
+    refused("saved reference", lambda m, x: m(x).sum() + weight.abs().sum())
+    refused("checkpointing", lambda m, x: torch.utils.checkpoint.checkpoint(m, x, use_reentrant=False).sum())
+    refused("same parameters", lambda m, b: m[b[0]](b[1]).sum(), [(0, x), (2, x)])
+    refused("no validation batches in epoch 2", lambda m, x: m(x).sum(), epochs=2, validation=iter([x]))
+    weight.register_hook(lambda gradient: gradient * 0)
+    refused("gradient hooks of 0.weight", lambda m, x: m(x).sum())
+
+
+def test_failed_run_sets_the_schedule_back():
+    model, batches = nn.Linear(4, 1), [torch.tensor([0]), torch.tensor([9])]
+    optimizer = torch.optim.SGD(model.parameters(), 0.1)
+    scheduler = torch.optim.lr_scheduler.StepLR(optimizer, 1, 0.5)
+    run = idlemesh.train(model, lambda m, x: m.weight[0, m.bias.argmax() + x].sum(), optimizer, batches, scheduler=scheduler)
+    with pytest.raises(idlemesh.JobFailed, match="out of range"):
+        run.wait()
+    assert optimizer.param_groups[0]["lr"] == 0.1 and scheduler.last_epoch == 0

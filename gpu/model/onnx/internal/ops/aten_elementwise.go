@@ -17,10 +17,7 @@ func atenElementwiseOperators() []operator {
 		single("mul", arithmetic(times)), single("minimum", arithmetic(minimum)), single("maximum", arithmetic(maximum)),
 		single("remainder", func(c *call) *value {
 			a, b := c.operands()
-			if a.Type.IsFloat() {
-				return c.sub(a, c.mul(c.apply(floor, c.div(a, b)), b))
-			}
-			return mod(c.withAttributes([]*value{a, b}))
+			return c.remainder(a, b)
 		}),
 		single("fmod", func(c *call) *value {
 			a, b := c.operands()
@@ -33,8 +30,14 @@ func atenElementwiseOperators() []operator {
 		}),
 		single("masked_fill", func(c *call) *value { return c.choose(c.arg("mask"), c.operand("value"), c.self()) }),
 		single("rsqrt", func(c *call) *value { return c.apply(reciprocal, c.apply(sqrt, c.real(c.self()).Donate()).Donate()) }),
-		single("log1p", func(c *call) *value { return c.apply(log, c.add(c.real(c.self()), c.Literal(1)).Donate()) }),
-		single("expm1", func(c *call) *value { return c.sub(c.apply(exp, c.real(c.self())), c.Literal(1)) }),
+		single("log1p", func(c *call) *value {
+			x := c.real(c.self())
+			return c.nearZero(x, -1.0/2, 1.0/3, c.apply(log, c.add(x, c.Literal(1)).Donate()))
+		}),
+		single("expm1", func(c *call) *value {
+			x := c.real(c.self())
+			return c.nearZero(x, 1.0/2, 1.0/6, c.sub(c.apply(exp, x), c.Literal(1)))
+		}),
 		single("silu", func(c *call) *value { return c.Unary(kernel.SwishOf, c.self().Donate(), 0, 0) }),
 		single("gelu", gelu), single("gelu_backward", geluBackward),
 		single("silu_backward", func(c *call) *value { return c.unaryBack(kernel.SwishOf, c.self()) }),
@@ -96,12 +99,34 @@ func atenDiv(c *call) *value {
 	switch {
 	case mode == "" || mode == "trunc" && !a.Type.IsFloat():
 		return c.div(a, b)
-	case !a.Type.IsFloat():
-		return c.div(c.sub(a, mod(c.withAttributes([]*value{a, b}))), b)
 	case mode == "floor":
-		return c.apply(floor, c.div(a, b))
+		multiple := c.div(c.sub(a, c.remainder(a, b)), b)
+		if a.Type.IsFloat() {
+			return c.apply(round, multiple)
+		}
+		return multiple
 	}
 	return c.each(c.div(a, b), a.Type, math.Trunc)
+}
+
+// remainder returns a modulo b with the sign of b. It runs on the host, because a - b·floor(a/b) is not exact.
+func (c *call) remainder(a, b *value) *value {
+	if !a.Type.IsFloat() {
+		return mod(c.withAttributes([]*value{a, b}))
+	}
+	return c.combine(binary{float: func(a, b float32) float32 {
+		r := float32(math.Mod(float64(a), float64(b)))
+		if r != 0 && r < 0 != (b < 0) {
+			r += b
+		}
+		return r
+	}}, a, b)
+}
+
+// nearZero returns x + p·x² + q·x³ for small x, at which the general formula loses its precision.
+func (c *call) nearZero(x *value, p, q float64, general *value) *value {
+	series := c.mul(c.add(c.mul(c.add(c.scale(x, q), c.Literal(float32(p))), x), c.Literal(1)), x)
+	return c.choose(c.greater(c.Literal(0.02), c.apply(abs, x)), series, general)
 }
 
 func atenPow(c *call) *value {
@@ -158,6 +183,9 @@ func uniform(c *call) *value { return c.random(kernel.Uniform) }
 func normal(c *call) *value { return c.random(kernel.Normal) }
 
 func randomInteger(c *call) *value {
+	if c.optionalArg("high") != nil {
+		abort.Errorf("the limit must be a Python integer, not a tensor")
+	}
 	low, high := c.Int("low", 0), c.Int("high", 1)
 	x := c.clamp(c.apply(floor, c.scale(uniform(c), float64(high-low)).Donate()).Donate(), 0, float32(high-low-1))
 	return c.add(x, c.Literal(float32(low))).As(c.resultType())

@@ -50,7 +50,7 @@ func (c *call) indexing() (s indexing) {
 			others = append(others, axis)
 			continue
 		}
-		if indices[axis].Type == array.Bool {
+		if t := indices[axis].Type; t == array.Bool || t == array.Uint8 {
 			abort.Errorf("a boolean index is not supported; use torch.where")
 		}
 		size, before := x.Dim(axis), s.rows

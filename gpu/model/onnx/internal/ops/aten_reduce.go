@@ -10,9 +10,12 @@ func atenReduceOperators() []operator {
 	over := func(name string, reduce func(c *call, x *value, axes uint64) *value) operator {
 		return single(name, func(c *call) *value { return c.reduceArg(c.operand("self"), reduce) })
 	}
+	logical := func(name string, reduce func(c *call, x *value, axes uint64) *value) operator {
+		return single(name, func(c *call) *value { return c.reduceArg(c.convert(c.self(), array.Bool), reduce).As(c.resultType()) })
+	}
 	return []operator{
 		over("sum", (*call).sum), over("mean", (*call).mean), over("amax", (*call).max), over("amin", (*call).min),
-		over("any", (*call).max), over("all", (*call).min),
+		logical("any", (*call).max), logical("all", (*call).min),
 		{"max", extreme(maximum, true)}, {"min", extreme(minimum, false)},
 		single("argmax", func(c *call) *value { return c.positionOf(true) }),
 		single("argmin", func(c *call) *value { return c.positionOf(false) }),
