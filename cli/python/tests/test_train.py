@@ -252,10 +252,19 @@ def test_what_a_trace_would_get_wrong_is_refused():
 
 
 def test_failed_run_sets_the_schedule_back():
-    model, batches = nn.Linear(4, 1), [torch.tensor([0]), torch.tensor([9])]
+    model = nn.Sequential(nn.Embedding(4, 1024), nn.Linear(1024, 1024))
     optimizer = torch.optim.SGD(model.parameters(), 0.1)
     scheduler = torch.optim.lr_scheduler.StepLR(optimizer, 1, 0.5)
-    run = idlemesh.train(model, lambda m, x: m.weight[0, m.bias.argmax() + x].sum(), optimizer, batches, scheduler=scheduler)
-    with pytest.raises(idlemesh.JobFailed, match="out of range"):
+
+    def train(batches):
+        return idlemesh.train(model, lambda m, x: m(x).mean(), optimizer, batches, scheduler=scheduler)
+
+    with pytest.raises(idlemesh.InvalidInput, match="out of range"):
+        train([torch.tensor([0]), torch.tensor([9])])
+    assert optimizer.param_groups[0]["lr"] == 0.1 and scheduler.last_epoch == 0
+
+    run = train([torch.zeros(8192, dtype=torch.long)] * 100)  # These 5 TFLOP cannot finish before the cancellation.
+    run.cancel()
+    with pytest.raises(idlemesh.JobFailed):
         run.wait()
     assert optimizer.param_groups[0]["lr"] == 0.1 and scheduler.last_epoch == 0
