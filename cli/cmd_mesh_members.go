@@ -21,23 +21,28 @@ import (
 	"idlemesh/mesh/identity"
 )
 
-// withMembers calls use with a client that has asked the keepers for the current members. It needs no gateway.
-func withMembers(c *cli.Context, use localnode.UseFunc) error {
+// dialMembers returns a client for the mesh that the home has joined. It needs no gateway.
+func dialMembers(c *cli.Context) (*client.Client, error) {
 	dir, key, err := localnode.HomeAndKey(c)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	m, joined, err := localnode.JoinedMesh(dir)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	if !joined {
-		return &term.Refusal{
+		return nil, &term.Refusal{
 			Status: 5, Text: "no mesh has been created or joined yet",
 			Next: "meshctl mesh init, or meshctl mesh join ADDR#MESHID",
 		}
 	}
-	cl, err := client.Dial(c.Context, key, m, localnode.User{Home: dir, Key: key}.ClientConfig())
+	return client.Dial(c.Context, key, m, localnode.User{Home: dir, Key: key}.ClientConfig())
+}
+
+// withMembers calls use with a client that has asked the keepers for the current members.
+func withMembers(c *cli.Context, use localnode.UseFunc) error {
+	cl, err := dialMembers(c)
 	if err != nil {
 		return err
 	}

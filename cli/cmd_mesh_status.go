@@ -10,9 +10,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"idlemesh/cli/internal/meshhealth"
-	"idlemesh/cli/localnode"
 	"idlemesh/cli/term"
-	"idlemesh/mesh/client"
 	"idlemesh/mesh/humanize"
 	"idlemesh/mesh/wire"
 )
@@ -27,18 +25,7 @@ func (t commands) meshStatusCommand() *cli.Command {
 
 // meshStatus dials the members itself, because it must work while the gateways are down.
 func (t commands) meshStatus(c *cli.Context) error {
-	dir, key, err := localnode.HomeAndKey(c)
-	if err != nil {
-		return err
-	}
-	m, joined, err := localnode.JoinedMesh(dir)
-	if err != nil {
-		return err
-	}
-	if !joined {
-		return term.Usage("meshctl node status", "mesh status: no mesh has been created or joined")
-	}
-	cl, err := client.Dial(c.Context, key, m, localnode.User{Home: dir, Key: key}.ClientConfig())
+	cl, err := dialMembers(c)
 	if err != nil {
 		return err
 	}
