@@ -24,6 +24,9 @@ type validatingTransport struct {
 func newValidatingTransport(m *Member) *validatingTransport {
 	t := raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 		Stream: m.layer, MaxPool: 3, Timeout: 10 * time.Second, Logger: logger(m.cfg.Log),
+		// One request at a time disables raft's pipeline. Its sender can block forever after a follower has rejected a
+		// batch, which stops replication to that follower and the leader's shutdown.
+		MaxRPCsInFlight: 1,
 	})
 	return &validatingTransport{NetworkTransport: t, m: m, in: make(chan raft.RPC)}
 }
