@@ -174,8 +174,8 @@ func geluBackward(c *call) *value {
 	distribution := c.Unary(kernel.HardSigmoid, c.Unary(kernel.Erf, z, 0, 0).Donate(), 0.5, 0.5)
 	// The derivative of erf at z, times z/2, is x times the normal density at x.
 	command := kernel.Command{Op: kernel.UnaryBack, M: 1, N: uint32(x.Len()), Params: [10]uint32{kernel.Erf}}
-	slope := c.InPlace(command, z, c.scale(z, 0.5))
-	return c.mul(c.add(distribution.Donate(), slope).Donate(), c.arg("grad_output"))
+	xDensity := c.InPlace(command, z, c.scale(z, 0.5))
+	return c.mul(c.add(distribution.Donate(), xDensity).Donate(), c.arg("grad_output"))
 }
 
 func uniform(c *call) *value { return c.random(kernel.Uniform) }
