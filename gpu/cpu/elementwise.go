@@ -7,8 +7,10 @@ import (
 )
 
 func (o *call) unary(lo, hi int) {
-	dst, a := floats(o.dst)[lo:hi], floats(o.a)[lo:hi]
-	f, p, q := o.c.Params[0], o.param(1), o.param(2)
+	o.apply(o.c.Params[0], floats(o.dst)[lo:hi], floats(o.a)[lo:hi], o.param(1), o.param(2))
+}
+
+func (o *call) apply(f kernel.Function, dst, a []float32, p, q float32) {
 	n := o.unarySIMD(f, dst, a, p, q)
 	for i, v := range a[n:] {
 		dst[n+i] = canon(apply(f, v, p, q))
@@ -153,6 +155,14 @@ func combine(f kernel.Function, x, y float32) float32 {
 		return smaller(x, y)
 	case kernel.Most:
 		return larger(x, y)
+	case kernel.Equal:
+		return truth(x == y)
+	case kernel.NotEqual:
+		return truth(x != y)
+	case kernel.Less:
+		return truth(x < y)
+	case kernel.LessOrEqual:
+		return truth(x <= y)
 	}
 	if x < 0 {
 		return float32(x * y)
@@ -160,41 +170,18 @@ func combine(f kernel.Function, x, y float32) float32 {
 	return x
 }
 
-// reduce computes output element i of a reduction.
-func (o *call) reduce(i int) {
-	n, k := int(o.c.N), int(o.c.K)
-	a := floats(o.a)[i/k*n*k+i%k:]
-	if k == 1 && o.c.Params[0] == kernel.SumOf {
-		floats(o.dst)[i] = canon(o.laneSum(a[:n]))
-		return
+func truth(holds bool) float32 { return float32(pick(holds, 1, 0)) }
+
+// combineWith applies a function of the binary kernel to each element of a and one number.
+func (o *call) combineWith(f kernel.Function, dst, a []float32, number float32) {
+	o.combine(f, dst, a, []float32{number}, 1, 0)
+}
+
+// fma sets dst to a·b + c, rounded once. The factor a has the length of dst, or one element for all.
+func (o *call) fma(dst, a, b, c []float32) {
+	for j := o.fmaSIMD(dst, a, b, c); j < len(dst); j++ {
+		dst[j] = canon(fma(a[j*strideOf(a)], b[j], c[j]))
 	}
-	var s [lanes]float32
-	r := a[0]
-	product := float32(1)
-	for j := range n {
-		v := a[j*k]
-		switch o.c.Params[0] {
-		case kernel.SumOf, kernel.MeanOf:
-			s[j%lanes] += v
-		case kernel.SquaresOf:
-			s[j%lanes] = fma(v, v, s[j%lanes])
-		case kernel.MaxOf:
-			r = larger(r, v)
-		case kernel.MinOf:
-			r = smaller(r, v)
-		default:
-			product = float32(product * v)
-		}
-	}
-	switch o.c.Params[0] {
-	case kernel.SumOf, kernel.SquaresOf:
-		r = fold(&s)
-	case kernel.MeanOf:
-		r = fold(&s) / float32(n)
-	case kernel.ProductOf:
-		r = product
-	}
-	floats(o.dst)[i] = canon(r)
 }
 
 // transpose permutes the axes of A, splitting the rows of Dst among threads.
@@ -275,6 +262,9 @@ func (o *call) random(lo, hi int) {
 	p := o.c.Params
 	counter := uint64(p[2]) | uint64(p[3])<<32
 	n := int(o.c.M) * int(o.c.N)
+	if p[4] == kernel.Uniform {
+		lo += o.uniformSIMD(floats(o.dst)[4*lo:min(n, 4*hi)], counter+uint64(lo), [2]uint32{p[0], p[1]}) / 4
+	}
 	for i := lo; i < hi; i++ {
 		c := counter + uint64(i)
 		w := philox([4]uint32{uint32(c), uint32(c >> 32)}, [2]uint32{p[0], p[1]})

@@ -9,7 +9,7 @@ import (
 // fuse lets o, which is bound to the first of cmds, also run the commands that fusable finds. It returns their number.
 func (b *Backend) fuse(o *call, cmds []kernel.Command) int {
 	o.fused, o.residual = nil, nil
-	if !b.simd || b.avx512 || runtime.GOARCH != "amd64" { // Only directTask adds a residual.
+	if !b.simd || runtime.GOARCH != "amd64" { // Only directTask adds a residual.
 		return 0
 	}
 	n, residual := fusable(cmds)

@@ -20,7 +20,6 @@ func checkLaunch(t *testing.T, r *rand.Rand, words int, cmds []kernel.Command) [
 	})
 	together, alone, memory := New(0), New(0), numbers(r, words, r.IntN(4) == 0)
 	for _, d := range []*Backend{together, alone} {
-		d.avx512 = false
 		if _, err := d.Alloc(4 * uint64(words)); err != nil {
 			t.Fatal(err)
 		}

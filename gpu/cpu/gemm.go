@@ -187,8 +187,8 @@ type scratch struct {
 	unfolder   unfolder
 	// These arrays hold the byte offsets of a chunk's KV cache pages and of some more, in B and after expansion.
 	offsets, expanded [32]int
-	edge              [96]float32
-	zero              [32]float32
+	//lint:ignore U1000 Only the NEON kernels use it.
+	edge [96]float32
 }
 
 // getScratch takes a scratch from the pool. The caller must return it with o.scratch.Put.

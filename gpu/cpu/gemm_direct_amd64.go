@@ -18,6 +18,13 @@ var directKernels = [mr + 1]struct{ panels, edge directKernel }{
 	{direct5x16, direct5x8}, {direct6x16, direct6x8},
 }
 
+// wideKernels holds the AVX-512 microkernels by their numbers of rows and panels. Each computes a single tile.
+var wideKernels = [mr + 1][maxWidePanels + 1]directKernel{
+	4: {2: direct4x32, direct4x48, direct4x64}, {2: direct5x32, direct5x48, direct5x64}, {2: direct6x32, direct6x48, direct6x64},
+}
+
+const maxWidePanels = 4
+
 // These flags select the steps of a directKernel's epilogue, in their order.
 const (
 	addSums   = 1 << iota // add the sums of the earlier blocks, which are at to
@@ -42,6 +49,8 @@ func (p *matmul) epilogueFlags() int {
 // A directBlock is the part of a matmul that shares one packed block of B.
 type directBlock struct {
 	*matmul
+	rows      matrix   // the part of A from r0 and k0 on
+	nextRows  *float32 // where the next block starts in A
 	packed    []float32
 	sums      matrix // starts at the block's first row and column
 	r0, r1    int
@@ -53,15 +62,15 @@ type directBlock struct {
 	nextSteps int    // its number of rows, or zero if it is not worth prefetching
 }
 
-// isDirect reports whether p runs as directTask.
-func (o *call) isDirect(p *matmul) bool { return !o.avx512 && p.a.colStride == 1 }
+// hasContiguousRows reports whether the microkernels can read A where it is.
+func (p *matmul) hasContiguousRows() bool { return p.a.colStride == 1 }
 
 // isRowMajor reports whether the kernels can prefetch B.
 func (p *matmul) isRowMajor() bool { return p.image == nil && p.b.colStride == 1 }
 
 // blockColumns returns the largest width of a packed block for a task with the given number of rows.
 func (p *matmul) blockColumns(rows int) int {
-	if p.isRowMajor() && p.k >= blockK && rows <= packedRows { // With narrow blocks, A stays in the L2 cache too.
+	if p.isRowMajor() && p.k >= blockK && rows <= cachedRows { // With narrow blocks, A stays in the L2 cache too.
 		return directColumns / 2
 	}
 	if p.k <= blockK/6 { // Shallow products are bound by their stores, which prefer long rows.
@@ -79,11 +88,8 @@ func (o *call) directTask(p *matmul, s *scratch, sums matrix, r0, r1, c0, c1 int
 	}
 	for j := c0; j < c1; j += width {
 		for k0 := 0; k0 < p.k && !stopped(o.stop); k0 += blockK {
-			b := directBlock{matmul: p, packed: s.b, sums: sums.from(j - c0), r0: r0, r1: r1, c0: j,
-				c1: min(c1, j+width), k0: k0, steps: min(blockK, p.k-k0), flags: pick(k0 > 0, addSums, 0)}
-			if b.nextK = k0 + blockK; b.nextK >= p.k {
-				b.nextK, b.flags = 0, b.flags|p.epilogueFlags()
-			}
+			b := p.newBlock(s, sums.from(j-c0), r0, r1, j, min(c1, j+width), k0)
+			b.rows, b.nextRows = p.a.from(r0*p.a.rowStride+k0), &p.a.v[r0*p.a.rowStride+b.nextK]
 			if p.isRowMajor() {
 				b.predictNext(&o.upcoming, c1-c0 == p.n && p.prepacked)
 			}
@@ -92,9 +98,37 @@ func (o *call) directTask(p *matmul, s *scratch, sums matrix, r0, r1, c0, c1 int
 			} else {
 				p.packB(s.b, s, k0, b.steps, b.c0, b.c1)
 			}
-			b.run()
+			b.run(o.avx512)
 		}
 	}
+}
+
+// transposedTask is directTask for a column-major A. It transposes each block of k once for all columns.
+func (o *call) transposedTask(p *matmul, s *scratch, sums matrix, r0, r1, c0, c1 int) {
+	depth := min(p.k, blockK)
+	stride := (ceilDiv(depth, nr) | 1) * nr // An odd number of cache lines spreads the rows over all cache sets.
+	s.a, s.b = grow(s.a, (r1-r0)*stride), grow(s.b, directColumns*depth)
+	for k0 := 0; k0 < p.k && !stopped(o.stop); k0 += blockK {
+		transposeSIMD(s.a, stride, p.a.v[k0*p.a.colStride+r0:], p.a.colStride, min(blockK, p.k-k0), r1-r0)
+		for j := c0; j < c1 && !stopped(o.stop); j += directColumns {
+			b := p.newBlock(s, sums.from(j-c0), r0, r1, j, min(c1, j+directColumns), k0)
+			b.rows, b.nextRows = matrix{v: s.a, rowStride: stride, colStride: 1}, &s.a[0]
+			if p.isRowMajor() && b.c1 < c1 {
+				b.next, b.nextSteps = p.b.from(k0*p.b.rowStride+b.c1), b.steps
+			}
+			p.packB(s.b, s, k0, b.steps, b.c0, b.c1)
+			b.run(o.avx512)
+		}
+	}
+}
+
+func (p *matmul) newBlock(s *scratch, sums matrix, r0, r1, c0, c1, k0 int) directBlock {
+	b := directBlock{matmul: p, packed: s.b, sums: sums, r0: r0, r1: r1, c0: c0, c1: c1, k0: k0,
+		steps: min(blockK, p.k-k0), flags: pick(k0 > 0, addSums, 0), nextK: k0 + blockK}
+	if b.nextK >= p.k {
+		b.nextK, b.flags = 0, b.flags|p.epilogueFlags()
+	}
+	return b
 }
 
 // predictNext guesses which block of B this thread will pack next. Threads take blocks from both ends, and go on to the
@@ -125,14 +159,20 @@ func (u *upcoming) block(k0, c0, width int) (matrix, int) {
 	return u.b.from(k0*u.b.rowStride + c0), steps
 }
 
-func (b *directBlock) run() {
+func (b *directBlock) run(avx512 bool) {
 	for r, high := b.r0, 0; r < b.r1; r += high {
 		// Fewer than four rows cannot hide the latency of an FMA, so the last two strips share their rows.
 		if high = min(mr, b.r1-r); b.r1-r > mr && b.r1-r < mr+4 {
 			high = (b.r1 - r + 1) / 2
 		}
 		n := b.c1 - b.c0
-		if n/nr == 1 && high == mr { // A single panel has to prefetch all rows of the next strip.
+		if panels := n / nr; avx512 && panels > 1 && high >= 4 {
+			for j, tiles := 0, ceilDiv(panels, maxWidePanels); tiles > 0; tiles-- {
+				wide := (panels - j) / tiles
+				b.strip(wideKernels[high][wide], r, high, j*nr, wide*nr)
+				j += wide
+			}
+		} else if panels == 1 && high == mr { // A single panel has to prefetch all rows of the next strip.
 			b.strip(directNarrow6x16, r, high, 0, nr)
 		} else if n >= nr {
 			b.strip(directKernels[high].panels, r, high, 0, n/nr*nr)
@@ -158,16 +198,16 @@ func (b *directBlock) strip(multiply directKernel, r, high, j, n int) {
 	if b.flags&addResidual != 0 {
 		residual = &b.residual[r*b.sums.rowStride+b.c0+j]
 	}
-	nextA := b.r0*b.a.rowStride + b.nextK
+	nextA := b.nextRows
 	if r+high < b.r1 {
-		nextA = min(r+high+j/nr*2, b.r1-1)*b.a.rowStride + b.k0
+		nextA = &b.rows.v[(min(r+high+j/nr*2, b.r1-1)-b.r0)*b.rows.rowStride]
 	}
 	// Only the last strips prefetch B, which keeps its lines from being evicted before they are packed.
 	nextB, nextBStride := &b.packed[0], 0
 	if row := (b.r1 - r - 1) / mr * (b.steps / 8); row < b.nextSteps {
 		nextB, nextBStride = &b.next.v[min(row*b.next.rowStride+j, len(b.next.v)-1)], b.next.rowStride
 	}
-	multiply(b.steps, n, &b.a.v[r*b.a.rowStride+b.k0], b.a.rowStride, &b.packed[j/nr*nr*b.steps+j%nr],
+	multiply(b.steps, n, &b.rows.v[(r-b.r0)*b.rows.rowStride], b.rows.rowStride, &b.packed[j/nr*nr*b.steps+j%nr],
 		&b.sums.v[(r-b.r0)*b.sums.rowStride+j], b.sums.rowStride, b.flags, b.alpha,
-		rowBias, columnBias, residual, &b.a.v[nextA], nextB, nextBStride)
+		rowBias, columnBias, residual, nextA, nextB, nextBStride)
 }

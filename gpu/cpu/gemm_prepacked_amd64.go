@@ -1,7 +1,7 @@
 package cpu
 
 // readsPrepacked reports whether every matmul that isPrepackable runs as directTask.
-func (b *Backend) readsPrepacked() bool { return b.simd && !b.avx512 }
+func (b *Backend) readsPrepacked() bool { return b.simd }
 
 // multiplyPrepacked computes a matmul with prepacked weights. Narrow blocks cost no extra packing, so the threads can
 // take their panels from a queue.
@@ -24,7 +24,7 @@ const sharedColumns, sharedWords = 16 * nr, 1 << 20
 func (o *call) convolveShared(l int) bool {
 	p := &o.p
 	width := ceilDiv(p.n, nr) * nr
-	if l > 1 || !o.isDirect(p) || p.m < packedRows || width > sharedColumns || p.k*width > sharedWords {
+	if l > 1 || p.m < cachedRows || width > sharedColumns || p.k*width > sharedWords {
 		return false
 	}
 	panels := o.group.buffer(p.k * width)
@@ -33,7 +33,7 @@ func (o *call) convolveShared(l int) bool {
 	o.grid = grid{height: p.m}
 	const rows = 2 * mr // in the shortest range
 	n := ceilDiv(p.m, rows)
-	o.forQueue(n, n, 2*packedRows/rows, func(o *call, lo, hi int) {
+	o.forQueue(n, n, 2*cachedRows/rows, func(o *call, lo, hi int) {
 		o.computeTask(&o.p, lo*rows, min(o.p.m, hi*rows), 0, o.p.n)
 	})
 	return true

@@ -171,3 +171,26 @@ func raise(most, v []float32) {
 	binaryMost8(n&^7, &most[0], &most[0], &v[0], 32, 32)
 	binaryMost8(8, &most[n-8], &most[n-8], &v[n-8], 32, 32) // The last vector may overlap the one before it.
 }
+
+func (o *call) subsample(dst, src []float32, step int) {
+	if o.simd {
+		subsampleSIMD(dst, src, step)
+	} else {
+		subsample(dst, src, step)
+	}
+}
+
+// addSpacedSIMD adds a prefix of src to elements of dst that are step apart, and returns the length of that prefix. It may
+// add +0 to those between them, which changes no sum that started from +0.
+func (o *call) addSpacedSIMD(dst, src []float32, step int) int {
+	if !o.simd || step > 2 {
+		return 0
+	}
+	n := min(len(src), len(dst)>>(step-1)) &^ 7
+	if n > 0 && step == 1 {
+		add8(n, &dst[0], &dst[0], &src[0])
+	} else if n > 0 {
+		addEvens8(n, &dst[0], &src[0])
+	}
+	return n
+}

@@ -31,7 +31,6 @@ func TestPrepackingCannotBeObserved(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			packing, plain := New(0), New(0)
-			packing.avx512 = false
 			var results [2][]byte
 			for i, d := range []*Backend{packing, plain} {
 				r := rand.New(rand.NewPCG(1, 2))

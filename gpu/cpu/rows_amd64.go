@@ -162,6 +162,12 @@ func (o *call) unarySIMD(f kernel.Function, dst, a []float32, p, q float32) int 
 		return 0
 	}
 	switch f {
+	case kernel.Neg:
+		o.combineWith(kernel.Times, dst[:n], a, -1)
+	case kernel.Square:
+		mul8(n, &dst[0], &a[0], &a[0])
+	case kernel.Tanh:
+		tanh8(n, &dst[0], &a[0])
 	case kernel.Exp:
 		expo8(n, &dst[0], &a[0])
 	case kernel.Sigmoid:
@@ -211,7 +217,7 @@ func (o *call) affineSIMD(v, weight, bias []float32, by float32) int {
 }
 
 func (o *call) combine(f kernel.Function, dst, a, b []float32, sa, sb int) {
-	if o.simd && f != kernel.PReLU && max(sa, sb) <= 1 {
+	if o.simd && len(dst) >= 8 && f != kernel.PReLU && max(sa, sb) <= 1 {
 		combineSIMD(f, dst, a, b, sa, sb)
 	} else {
 		combineStrided(f, dst, a, b, sa, sb)
@@ -222,13 +228,7 @@ func (o *call) combine(f kernel.Function, dst, a, b []float32, sa, sb int) {
 func combineSIMD(f kernel.Function, dst, a, b []float32, sa, sb int) {
 	n := len(dst) &^ 7
 	var repeated [2][8]float32
-	x, y := &a[0], &b[0]
-	if v := *x; sa == 0 {
-		repeated[0], x = [8]float32{v, v, v, v, v, v, v, v}, &repeated[0][0]
-	}
-	if v := *y; sb == 0 {
-		repeated[1], y = [8]float32{v, v, v, v, v, v, v, v}, &repeated[1][0]
-	}
+	x, y := firstVector(a, sa, &repeated[0]), firstVector(b, sb, &repeated[1])
 	switch f { // A table of functions would move the arrays to the heap.
 	case kernel.Plus:
 		binaryPlus8(n, &dst[0], x, y, 32*sa, 32*sb)
@@ -240,6 +240,14 @@ func combineSIMD(f kernel.Function, dst, a, b []float32, sa, sb int) {
 		binaryOver8(n, &dst[0], x, y, 32*sa, 32*sb)
 	case kernel.Least:
 		binaryLeast8(n, &dst[0], x, y, 32*sa, 32*sb)
+	case kernel.Equal:
+		binaryEqual8(n, &dst[0], x, y, 32*sa, 32*sb)
+	case kernel.NotEqual:
+		binaryNotEqual8(n, &dst[0], x, y, 32*sa, 32*sb)
+	case kernel.Less:
+		binaryLess8(n, &dst[0], x, y, 32*sa, 32*sb)
+	case kernel.LessOrEqual:
+		binaryLessOrEqual8(n, &dst[0], x, y, 32*sa, 32*sb)
 	case kernel.Most:
 		binaryMost8(n, &dst[0], x, y, 32*sa, 32*sb)
 	}
@@ -276,5 +284,61 @@ func (o *call) adamwSIMD(w, g, m, v []float32, shrink float32) int {
 	}
 	b1, b2 := o.param(1), o.param(2)
 	adamw8(n, &w[0], &g[0], &m[0], &v[0], -o.param(0), b1, 1-b1, b2, 1-b2, o.param(3), o.param(5), o.param(6), shrink)
+	return n
+}
+
+// firstVector returns the first eight elements of an operand with a stride of 1, or fills repeated for a stride of 0.
+func firstVector(v []float32, stride int, repeated *[8]float32) *float32 {
+	if stride != 0 {
+		return &v[0]
+	}
+	x := v[0]
+	*repeated = [8]float32{x, x, x, x, x, x, x, x}
+	return &repeated[0]
+}
+
+// chooseSIMD computes a prefix of choose's result, and returns the length of that prefix.
+func (o *call) chooseSIMD(dst, condition, yes, no []float32) int {
+	n := len(dst) &^ 7
+	if !o.simd || n == 0 {
+		return 0
+	}
+	var repeated [3][8]float32
+	sc, sy, sn := strideOf(condition), strideOf(yes), strideOf(no)
+	select8(n, &dst[0], firstVector(condition, sc, &repeated[0]), firstVector(yes, sy, &repeated[1]),
+		firstVector(no, sn, &repeated[2]), 32*sc, 32*sy, 32*sn)
+	return n
+}
+
+// fmaSIMD computes a prefix of the result of call.fma, and returns the length of that prefix.
+func (o *call) fmaSIMD(dst, a, b, c []float32) int {
+	n := len(dst) &^ 7
+	if !o.simd || n == 0 {
+		return 0
+	}
+	var repeated [8]float32
+	fma8(n, &dst[0], firstVector(a, strideOf(a), &repeated), &b[0], &c[0], 32*strideOf(a))
+	return n
+}
+
+// maxOrNaN may differ from the plain function in the sign of a zero.
+func (o *call) maxOrNaN(v []float32) float32 {
+	if !o.simd || len(v) < 8 {
+		return maxOrNaN(v)
+	}
+	return max8(len(v), &v[0])
+}
+
+// uniformSIMD fills a prefix of dst with the uniform numbers from a counter on, and returns the length of that prefix.
+func (o *call) uniformSIMD(dst []float32, counter uint64, key [2]uint32) int {
+	n := len(dst) &^ 15
+	if !o.simd || n == 0 {
+		return 0
+	}
+	var keys [10][2]uint32
+	for i := range keys {
+		keys[i], key = key, nextPhiloxKey(key)
+	}
+	uniform16(n, &dst[0], &[4]uint64{counter, counter + 2, counter + 1, counter + 3}, &keys)
 	return n
 }

@@ -36,6 +36,7 @@ type call struct {
 	tile         weightTile
 	stats        []float32 // inverse standard deviation and mean of each row, for normBack
 	axes         axes
+	program      program
 	chunkResults []float32 // results of attentionPacked's chunks, if several threads share a bundle
 }
 
@@ -83,7 +84,11 @@ func (o *call) run() error {
 	case kernel.Binary:
 		o.forSpans(m*n*int(o.c.K)*int(o.c.L), 2, (*call).binary)
 	case kernel.Reduce:
-		o.forRows(m*int(o.c.K), n, (*call).reduce)
+		o.reduce()
+	case kernel.Expression:
+		o.expression()
+	case kernel.Im2col, kernel.Col2im:
+		o.im2col()
 	case kernel.Transpose:
 		o.transpose()
 	case kernel.Cast:

@@ -199,8 +199,11 @@ func philox(ctr [4]uint32, key [2]uint32) [4]uint32 {
 	for range 10 {
 		x, y := uint64(ctr[0])*0xD2511F53, uint64(ctr[2])*0xCD9E8D57
 		ctr = [4]uint32{uint32(y>>32) ^ ctr[1] ^ key[0], uint32(y), uint32(x>>32) ^ ctr[3] ^ key[1], uint32(x)}
-		key[0] += 0x9E3779B9
-		key[1] += 0xBB67AE85
+		key = nextPhiloxKey(key)
 	}
 	return ctr
+}
+
+func nextPhiloxKey(key [2]uint32) [2]uint32 {
+	return [2]uint32{key[0] + 0x9E3779B9, key[1] + 0xBB67AE85}
 }

@@ -46,7 +46,7 @@ func (o *call) normBack(m, n int) {
 	s.image = grow(s.image, 2*m)
 	o.stats = s.image
 	o.forRows(m, 12*n, (*call).normRowBack)
-	o.forSpans(n, min(4*m, grain), (*call).normWeightsBack)
+	o.forSpans(n, min(4*m, grain/128), (*call).normWeightsBack)
 }
 
 func (o *call) normRowBack(i int) {
@@ -58,52 +58,55 @@ func (o *call) normRowBack(i int) {
 	h, g := s.a, s.b
 	mean, layer := float32(0), o.c.Op == kernel.LayerNormBack
 	if layer {
-		mean = laneSum(a) / float32(n)
+		mean = o.laneSum(a) / float32(n)
 	}
-	for j, v := range a {
-		h[j] = v - mean
-	}
+	o.combineWith(kernel.Minus, h, a, mean)
 	inv := 1 / sqrt(o.dot(h, h)/float32(n)+o.param(0))
 	o.stats[2*i], o.stats[2*i+1] = inv, mean
-	for j, v := range h {
-		h[j], g[j] = float32(inv*v), dy[j]
-		if o.b != nil {
-			g[j] = float32(g[j] * floats(o.b)[j])
-		}
+	o.combineWith(kernel.Times, h, h, inv)
+	if o.b != nil {
+		o.mul(g, dy, floats(o.b)[:n])
+	} else {
+		g = dy
 	}
 	projection := o.dot(g, h) / float32(n)
 	if layer {
-		mean = laneSum(g) / float32(n)
+		mean = o.laneSum(g) / float32(n)
 	}
-	for j, v := range g {
-		dst[j] = canon(float32(inv * float32((v-mean)-float32(h[j]*projection))))
-	}
+	o.combineWith(kernel.Minus, dst, g, mean)
+	o.combineWith(kernel.Times, h, h, projection)
+	o.combine(kernel.Minus, dst, dst, h, 1, 1)
+	o.combineWith(kernel.Times, dst, dst, inv)
 }
 
 func (o *call) normWeightsBack(lo, hi int) {
-	m, n := int(o.c.M), int(o.c.N)
-	a, dy, dst := floats(o.a), floats(o.d), floats(o.dst)
-	for j := lo; j < hi; j++ {
-		var w, b float32
-		for i := range m {
-			v := dy[i*n+j]
-			w = fma(v, float32(o.stats[2*i]*float32(a[i*n+j]-o.stats[2*i+1])), w)
-			b += v
-		}
-		dst[m*n+j] = canon(w)
-		if o.c.Op == kernel.LayerNormBack {
-			dst[(m+1)*n+j] = canon(b)
-		}
+	m, n, width := int(o.c.M), int(o.c.N), hi-lo
+	s := o.getScratch()
+	defer o.scratch.Put(s)
+	s.a = grow(s.a, 3*width)
+	clear(s.a)
+	h, weights, biases := s.a[:width], s.a[width:2*width], s.a[2*width:]
+	for i := range m {
+		dy := frow(o.d, i, n)[lo:hi]
+		o.combineWith(kernel.Minus, h, frow(o.a, i, n)[lo:hi], o.stats[2*i+1])
+		o.combineWith(kernel.Times, h, h, o.stats[2*i])
+		o.fma(weights, dy, h, weights)
+		o.add(biases, biases, dy)
+	}
+	copy(frow(o.dst, m, n)[lo:], weights)
+	if o.c.Op == kernel.LayerNormBack {
+		copy(frow(o.dst, m+1, n)[lo:], biases)
 	}
 }
 
 func (o *call) softmaxBack(i int) {
 	n := int(o.c.N)
-	dst, y, dy := frow(o.dst, i, n), frow(o.a, i, n), frow(o.b, i, n)
-	projection := o.dot(y, dy)
-	for j, v := range dy {
-		dst[j] = canon(float32(y[j] * float32(v-projection)))
-	}
+	y, dy := frow(o.a, i, n), frow(o.b, i, n)
+	s := o.getScratch()
+	defer o.scratch.Put(s)
+	s.a = grow(s.a, n)
+	o.combineWith(kernel.Minus, s.a, dy, o.dot(y, dy))
+	o.mul(frow(o.dst, i, n), y, s.a)
 }
 
 // class returns the target class of row i, and false if it is out of range.
@@ -244,20 +247,21 @@ func (o *call) getRowsBack(lo, hi int) {
 }
 
 func (o *call) sgd(lo, hi int) {
-	w, grad := floats(o.dst), floats(o.a)
+	w, g := floats(o.dst)[lo:hi], floats(o.a)[lo:hi]
 	rate, mu, decay := o.param(0), o.param(1), o.param(2)
-	for i := lo; i < hi; i++ {
-		g := grad[i]
-		if decay != 0 {
-			g = fma(decay, w[i], g)
-		}
-		if o.d != nil {
-			v := floats(o.d)
-			g = canon(fma(mu, v[i], g))
-			v[i] = g
-		}
-		w[i] = canon(fma(-rate, g, w[i]))
+	if decay != 0 {
+		s := o.getScratch()
+		defer o.scratch.Put(s)
+		s.a = grow(s.a, len(w))
+		o.fma(s.a, []float32{decay}, w, g)
+		g = s.a
 	}
+	if o.d != nil {
+		velocity := floats(o.d)[lo:hi]
+		o.fma(velocity, []float32{mu}, velocity, g)
+		g = velocity
+	}
+	o.fma(w, []float32{-rate}, g, w)
 }
 
 func (o *call) adamw(lo, hi int) {

@@ -4,29 +4,16 @@
 
 package cpu
 
-// gemm6x16 multiplies packed panels of A and B of depth k, adds the 6×16 tile at from and
-// stores the result at to. Strides are in elements.
-//
-//go:noescape
-func gemm6x16(k int, a *float32, b *float32, from *float32, fromStride int, to *float32, toStride int)
-
-// gemm12x32 is like gemm6x16 for a 12×32 tile. It reads two consecutive panels of A and
-// two of B.
-//
-//go:noescape
-func gemm12x32(k int, a *float32, b *float32, from *float32, fromStride int, to *float32, toStride int)
-
 // pack16 transposes 16 rows, stride elements apart, into a panel with 16 elements per k.
 // k must be a multiple of 4.
 //
 //go:noescape
 func pack16(k int, b *float32, stride int, panel *float32)
 
-// pack6x4 transposes 6 rows, stride elements apart, into a panel with 6 elements per k.
-// k must be a multiple of 4.
+// transposeRows8 transposes 8 rows of n elements, a multiple of 8. Strides are in elements.
 //
 //go:noescape
-func pack6x4(k int, a *float32, stride int, panel *float32)
+func transposeRows8(n int, from *float32, fromStride int, to *float32, toStride int)
 
 // copyPanels copies n elements from each of k rows, stride elements apart, to panels of 16 columns.
 // It pads the last panel with zeros.
@@ -184,6 +171,11 @@ func gelu8(n int, dst *float32, a *float32)
 //go:noescape
 func sigmoid8(n int, dst *float32, a *float32)
 
+// tanh8 sets n elements, a multiple of 8, to tanh(v), where v is the element of a.
+//
+//go:noescape
+func tanh8(n int, dst *float32, a *float32)
+
 // expo8 sets n elements, a multiple of 8, to exp(v), where v is the element of a.
 //
 //go:noescape
@@ -280,6 +272,51 @@ func direct6x8(k int, n int, a *float32, aStride int, b *float32, to *float32, t
 //go:noescape
 func directNarrow6x16(k int, n int, a *float32, aStride int, b *float32, to *float32, toStride int, flags int, alpha float32, rowBias *float32, columnBias *float32, residual *float32, nextA *float32, nextB *float32, nextBStride int)
 
+// direct4x32 is a directKernel.
+//
+//go:noescape
+func direct4x32(k int, n int, a *float32, aStride int, b *float32, to *float32, toStride int, flags int, alpha float32, rowBias *float32, columnBias *float32, residual *float32, nextA *float32, nextB *float32, nextBStride int)
+
+// direct4x48 is a directKernel.
+//
+//go:noescape
+func direct4x48(k int, n int, a *float32, aStride int, b *float32, to *float32, toStride int, flags int, alpha float32, rowBias *float32, columnBias *float32, residual *float32, nextA *float32, nextB *float32, nextBStride int)
+
+// direct4x64 is a directKernel.
+//
+//go:noescape
+func direct4x64(k int, n int, a *float32, aStride int, b *float32, to *float32, toStride int, flags int, alpha float32, rowBias *float32, columnBias *float32, residual *float32, nextA *float32, nextB *float32, nextBStride int)
+
+// direct5x32 is a directKernel.
+//
+//go:noescape
+func direct5x32(k int, n int, a *float32, aStride int, b *float32, to *float32, toStride int, flags int, alpha float32, rowBias *float32, columnBias *float32, residual *float32, nextA *float32, nextB *float32, nextBStride int)
+
+// direct5x48 is a directKernel.
+//
+//go:noescape
+func direct5x48(k int, n int, a *float32, aStride int, b *float32, to *float32, toStride int, flags int, alpha float32, rowBias *float32, columnBias *float32, residual *float32, nextA *float32, nextB *float32, nextBStride int)
+
+// direct5x64 is a directKernel.
+//
+//go:noescape
+func direct5x64(k int, n int, a *float32, aStride int, b *float32, to *float32, toStride int, flags int, alpha float32, rowBias *float32, columnBias *float32, residual *float32, nextA *float32, nextB *float32, nextBStride int)
+
+// direct6x32 is a directKernel.
+//
+//go:noescape
+func direct6x32(k int, n int, a *float32, aStride int, b *float32, to *float32, toStride int, flags int, alpha float32, rowBias *float32, columnBias *float32, residual *float32, nextA *float32, nextB *float32, nextBStride int)
+
+// direct6x48 is a directKernel.
+//
+//go:noescape
+func direct6x48(k int, n int, a *float32, aStride int, b *float32, to *float32, toStride int, flags int, alpha float32, rowBias *float32, columnBias *float32, residual *float32, nextA *float32, nextB *float32, nextBStride int)
+
+// direct6x64 is a directKernel.
+//
+//go:noescape
+func direct6x64(k int, n int, a *float32, aStride int, b *float32, to *float32, toStride int, flags int, alpha float32, rowBias *float32, columnBias *float32, residual *float32, nextA *float32, nextB *float32, nextBStride int)
+
 // evens8 sets n elements, a multiple of 8, to every other one of 2·n elements.
 //
 //go:noescape
@@ -337,6 +374,26 @@ func binaryLeast8(n int, dst *float32, a *float32, b *float32, aStep int, bStep 
 //
 //go:noescape
 func binaryMost8(n int, dst *float32, a *float32, b *float32, aStep int, bStep int)
+
+// binaryEqual8 sets n elements, a multiple of 8, to a == b. The steps are bytes per 8 elements.
+//
+//go:noescape
+func binaryEqual8(n int, dst *float32, a *float32, b *float32, aStep int, bStep int)
+
+// binaryNotEqual8 sets n elements, a multiple of 8, to a != b. The steps are bytes per 8 elements.
+//
+//go:noescape
+func binaryNotEqual8(n int, dst *float32, a *float32, b *float32, aStep int, bStep int)
+
+// binaryLess8 sets n elements, a multiple of 8, to a < b. The steps are bytes per 8 elements.
+//
+//go:noescape
+func binaryLess8(n int, dst *float32, a *float32, b *float32, aStep int, bStep int)
+
+// binaryLessOrEqual8 sets n elements, a multiple of 8, to a <= b. The steps are bytes per 8 elements.
+//
+//go:noescape
+func binaryLessOrEqual8(n int, dst *float32, a *float32, b *float32, aStep int, bStep int)
 
 // clamp8 sets n elements, a multiple of 8, to scale·a + shift, rounded twice and clamped to
 // [low, high]. low must not be above high.
@@ -498,3 +555,24 @@ func expandKeys(pages int, dim int, b *byte, offsets *int, out *float32)
 //
 //go:noescape
 func expandValues(pages int, ints *byte, scales *byte, offsets *int, out *float32)
+
+// select8 sets n elements, a multiple of 8, to c where a is zero, and to b elsewhere.
+//
+//go:noescape
+func select8(n int, dst *float32, a *float32, b *float32, c *float32, aStep int, bStep int, cStep int)
+
+// addEvens8 adds n elements, a multiple of 8, to every other one of 2·n elements, and +0 to the rest.
+//
+//go:noescape
+func addEvens8(n int, dst *float32, src *float32)
+
+// uniform16 stores n uniform numbers, a multiple of 16, given the keys of the ten rounds and the first
+// four counters in the order 0, 2, 1, 3.
+//
+//go:noescape
+func uniform16(n int, dst *float32, counters *[4]uint64, keys *[10][2]uint32)
+
+// fma8 sets n elements, a multiple of 8, to a·b + c. The step is bytes per 8 elements.
+//
+//go:noescape
+func fma8(n int, dst *float32, a *float32, b *float32, c *float32, aStep int)

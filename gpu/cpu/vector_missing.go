@@ -29,3 +29,15 @@ func (o *call) storeRow(p *matmul, i, j int, sums []float32) { p.store(i, j, sum
 func (o *call) rotate(x, y, cos, sin []float32) { rotate(x, y, cos, sin) }
 
 func (o *call) attendChunkSIMD(*bundle, int, *scratch) bool { return false }
+
+func (o *call) subsample(dst, src []float32, step int) { subsample(dst, src, step) }
+
+func (o *call) addSpacedSIMD(_, _ []float32, _ int) int { return 0 }
+
+func (o *call) chooseSIMD(_, _, _, _ []float32) int { return 0 }
+
+func (o *call) fmaSIMD(_, _, _, _ []float32) int { return 0 }
+
+func (o *call) maxOrNaN(v []float32) float32 { return maxOrNaN(v) }
+
+func (o *call) uniformSIMD([]float32, uint64, [2]uint32) int { return 0 }

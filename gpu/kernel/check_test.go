@@ -69,6 +69,10 @@ func validCommands() map[string]kernel.Command {
 			Op: kernel.WinogradOutput, M: 2, N: 3, L: 2, Dst: d, A: a, C: c,
 			Params: [10]uint32{5, 5, 3, 3, 3 | 3<<16, 1 | 1<<16, 9: 6},
 		},
+		"expression": {Op: kernel.Expression, Flags: kernel.Broadcast(1, 0), M: 2, N: 3, K: 4, L: 5, Dst: d, A: a, B: b,
+			Params: kernel.Load(0, 0).Apply(kernel.Exp).Mul(kernel.Load(1, 1)).Params()},
+		"im2col":         {Op: kernel.Im2col, M: 2, K: 2, Dst: d, A: a, Params: [10]uint32{5, 5, 3, 3, 3 | 3<<16, 1 | 1<<16}},
+		"col2im":         {Op: kernel.Col2im, M: 2, K: 2, Dst: d, A: a, Params: [10]uint32{5, 5, 3, 3, 3 | 3<<16, 1 | 1<<16}},
 		"rmsnorm_back":   {Op: kernel.RMSNormBack, M: 2, N: 3, Dst: d, A: a, B: b, C: c},
 		"layernorm_back": {Op: kernel.LayerNormBack, M: 2, N: 3, Dst: d, A: a, B: b, C: c},
 		"softmax_back":   {Op: kernel.SoftmaxBack, M: 2, N: 3, Dst: d, A: a, B: b},
@@ -163,10 +167,10 @@ func TestOpNumbersAreStable(t *testing.T) {
 		"conv2d_back_data,10 conv2d_back_filter,11 gemm_f16,12 winograd_input,13 winograd_output," +
 		"14 gemm_gguf_back,16 rmsnorm,17 layernorm,18 softmax,19 log_softmax,20 " +
 		"batchnorm,21 rmsnorm_back,22 layernorm_back,23 softmax_back,24 xent,25 xent_back,32 add,33 mul,34 unary,35 " +
-		"binary,36 unary_back,40 swiglu,41 swiglu_back,48 get_rows,49 rope,50 kv_append,51 attention,52 " +
+		"binary,36 unary_back,37 expression,40 swiglu,41 swiglu_back,48 get_rows,49 rope,50 kv_append,51 attention,52 " +
 		"get_rows_back,53 attention_back,54 attention_paged,55 attention_f16,56 kv_pack," +
 		"57 attention_packed,64 argmax,65 topk,66 sample,67 " +
-		"reduce,68 pool2d,80 fill,81 copy,82 transpose,83 cast,84 random,96 sgd,97 adamw,98 clip_norm," +
+		"reduce,68 pool2d,80 fill,81 copy,82 transpose,83 cast,84 random,85 im2col,86 col2im,96 sgd,97 adamw,98 clip_norm," +
 		"112 group_by,113 gemm_grouped"
 	if s := strings.Join(got, ","); s != want {
 		t.Errorf("numbers are %s,\nwant %s", s, want)
@@ -343,6 +347,9 @@ func TestCosts(t *testing.T) {
 		"conv2d_back_filter": {FLOP: 2 * 72 * 18, Bytes: 4 * (72 + 100 + 72)},
 		"winograd_input":     {FLOP: 216 * 6, Bytes: 288 * 6},
 		"winograd_output":    {FLOP: 146 * 6, Bytes: 212 * 6},
+		"expression":         {FLOP: 21 * 120, Bytes: 4 * (120 + 120 + 2*60)},
+		"im2col":             {Bytes: 4 * (100 + 324)},
+		"col2im":             {FLOP: 324, Bytes: 4 * (100 + 324)},
 		"rmsnorm_back":       {FLOP: 72, Bytes: 4 * (9 + 6 + 3 + 6)},
 		"layernorm_back":     {FLOP: 72, Bytes: 4 * (12 + 6 + 3 + 6)},
 		"softmax_back":       {FLOP: 24, Bytes: 4 * 18},

@@ -101,3 +101,22 @@ func batchnorm(c *Command, f *footprint) string {
 	f.flop = prod(2, n)
 	return ""
 }
+
+// unfolded returns the elements of an Im2col command's images and of its matrix.
+func unfolded(c *Command) (images, matrix uint64, err string) {
+	w, planes := c.Window(), prod(u(c.M), u(c.K))
+	return prod(planes, uint64(w.High), uint64(w.Wide)),
+		prod(planes, uint64(w.Kernel[0]), uint64(w.Kernel[1]), uint64(w.OutHigh), uint64(w.OutWide)), w.validate()
+}
+
+func im2col(c *Command, f *footprint) string {
+	images, matrix, err := unfolded(c)
+	f.ops = [4]extent{writes(matrix), reads(images)}
+	return err
+}
+
+func col2im(c *Command, f *footprint) string {
+	images, matrix, err := unfolded(c)
+	f.ops, f.flop = [4]extent{writes(images), reads(matrix)}, matrix
+	return err
+}

@@ -195,6 +195,11 @@ Params as in unary. At 0, functions 13 to 15 use the derivative from the left, a
 With s = sigmoid v, f'(v) is: 1 -1; 2 sign v; 3 2·v; 4 0.5/sqrt v; 5 -1/(v·v); 6 exp v; 7 1/v; 8 cos v; 9 -sin v; 10 1 - tanh v·tanh v; 11 s·(1 - s); 12 0x1.20dd76p+0·exp(-v·v); 13 to 15: 1 for v > 0, else 0, p and p·exp v; 16 s; 17 s·fma(v, 1 - s, 1); 18 t·fma(v·(0x1.988454p+0·fma(3·(0x1.6e4e26p-5·v), v, 1)), 1 - t, 1), t the sigmoid of gelu in gemm.
 Dst may be A or B. Cost: 22·M·N FLOP; each operand once.`,
 		"MN--", 0, 3, true, unaryBack},
+	{Expression, "expression", "6", true, `Dst[M,N,K,L] = a stack program over A, B and C, element by element
+Flags: bit 4·i + d broadcasts operand i (A is 0) along axis d (M is 0), where it then has length 1. An operand holds one or more planes, which are dense tensors of that shape. An operand that the program does not load must be zero.
+Params: the program, in up to 40 little-endian bytes followed by zeros. It may have 4 values on the stack, and must leave one. 1: push the binary32 in the next 4 bytes; 2: replace c, x, y by y if c is zero, else by x; 3: push the top value again; 32 + 8·i + p: push the element of plane p of operand i; 64 + f: apply a function of unary other than 14, 15 and 19 to 21; 96 + f: replace x, y by a function of binary, or by 1 or 0 for 8 x = y, 9 x ≠ y, 10 x < y, 11 x ≤ y. Each instruction rounds its result.
+Dst may be A, B or C if that has one plane. Cost: for each element, 20 FLOP for a function of unary and 1 for any other function or a selection; each operand once.`,
+		"MNKL", 1<<12 - 1, 10, true, expression},
 	{SwiGLU, "swiglu", "1", true, `Dst[M,N] = (A·sigmoid(A))·B, element by element
 Dst may be A or B. Cost: 22·M·N FLOP; each operand once.`,
 		"MN--", 0, 0, true, swiglu},
@@ -292,6 +297,12 @@ To BF16: ties to even. To integers: towards zero, saturating, 0 for NaN. Cost: e
 Params: 0,1 seed; 2,3 counter (low word first); 4 distribution: 1 the raw word, Dst I32; 2 uniform, (word >> 8)·2^-24; 3 normal (Box-Muller): from the words u and v of an even and an odd element, r = sqrt(-2·log(((u >> 8) + 1)·2^-24)), the angle a = (v >> 8)·(2^-24·6.283185307179586) in binary64; the even one is r·cos a, the odd one r·sin a.
 Cost: 40·M·N FLOP; each operand once.`,
 		"MN--", 0, 5, false, random},
+	{Im2col, "im2col", "6", true, `Dst[K,kh,kw,M,h',w'] = the windows of A[M,K,h,w], with +0 outside A
+Params as in conv2d. With this matrix, a convolution and its gradients are matmuls. Cost: each operand once.`,
+		"M-K-", 0, 8, false, im2col},
+	{Col2im, "col2im", "6", true, `Dst[M,K,h,w] = the gradient of im2col's input, where A[K,kh,kw,M,h',w'] is the output gradient
+Params as in conv2d. The terms of an element are added to +0 in the order of A. Cost: one FLOP for each element of A; each operand once.`,
+		"M-K-", 0, 8, false, col2im},
 	{SGD, "sgd", "1", true, `Dst[M,N] = Dst - lr·v, v = g, or with C[M,N] C = mu·C + g and v = C; g = A + decay·Dst
 Params: 0 lr, 1 mu, 2 decay as binary32. Each step is one fma; the decay step is skipped if decay is 0. Cost: 6·M·N FLOP; each operand once, outputs twice.`,
 		"MN--", 0, 3, false, sgd},

@@ -197,3 +197,28 @@ func logSoftmax(name string, m, n int, a []float64) testCase {
 	}
 	return tr
 }
+
+// unfoldings returns a case of im2col and one of col2im for each shape.
+func unfoldings() (all []testCase) {
+	wide := []shape{{2, 0, 2, 0, 3, 37, 2, 19, 3, 3, 2, 2, 1, 1, 0}, {1, 0, 2, 0, 2, 21, 2, 21, 3, 3, 1, 1, 1, 1, 0}}
+	for i, s := range append(wide, shapesOfImages...) {
+		windows := s.outHigh * s.outWide
+		image, matrix := special(191, s.m*s.k*s.high*s.wide), special(192, s.k*s.kernelH*s.kernelW*s.m*windows)
+		unfolded, folded := make([]float64, len(matrix)), make([]approx, len(image))
+		for j := range s.m * s.k * windows {
+			plane, window := j/windows, j%windows
+			s.eachTap(window/s.outWide, window%s.outWide, func(ky, kx, at int) {
+				element := (((plane%s.k*s.kernelH+ky)*s.kernelW+kx)*s.m+plane/s.k)*windows + window
+				at += plane * s.high * s.wide
+				unfolded[element] = image[at]
+				folded[at] = approx{folded[at].v + matrix[element], folded[at].size + math.Abs(matrix[element])}
+			})
+		}
+		c := kernel.Command{Op: kernel.Im2col, M: uint32(s.m), K: uint32(s.k), Params: s.params()}
+		all = append(all, testCase{name: fmt.Sprint(i), c: c, in: [4][]uint32{words(matrix), words(image)},
+			bits: [4][]uint32{words(unfolded)}})
+		c.Op = kernel.Col2im
+		all = append(all, testCase{name: fmt.Sprint(i), c: c, in: [4][]uint32{words(image), words(matrix)}, want: folded})
+	}
+	return all
+}

@@ -38,6 +38,7 @@ func longCommands() []kernel.Command {
 		{Op: kernel.Conv2D, M: 1, N: 2, K: 101, C: present, Params: [10]uint32{4, 5, 4, 4, 3 | 4<<16, one, one}},
 		{Op: kernel.Conv2D, M: 1, N: 16, K: 101, Params: [10]uint32{4, 4, 2, 2, 3 * one, one}},
 		{Op: kernel.Conv2DBackData, M: 1, N: 31, K: 2, Params: [10]uint32{7, 7, 3, 5, 5 * one, 2 | 1<<16, one}},
+		{Op: kernel.Col2im, M: 1, K: 1, Params: [10]uint32{3, 3, 19, 19, 17 * one, one, 16 * one}},
 		{Op: kernel.GetRowsBack, M: 300, N: 70, K: 5},
 		{Op: kernel.Add, M: 3, N: 50_001},
 		{Op: kernel.Softmax, M: 70, N: 300},

@@ -16,6 +16,13 @@ func broadcastKernels() {
 			VORPS(y, x, x)
 		}
 	}
+	one := number("truth", 1)
+	compare := func(predicate uint64) func(x, y reg.VecVirtual) {
+		return func(x, y reg.VecVirtual) {
+			VCMPPS(Imm(predicate), y, x, x)
+			VANDPS(one, x, x)
+		}
+	}
 	for _, f := range []struct {
 		name, doc string
 		body      func(x, y reg.VecVirtual) // emits x = f(x, y)
@@ -26,6 +33,8 @@ func broadcastKernels() {
 		{"binaryOver8", "a/b", func(x, y reg.VecVirtual) { VDIVPS(y, x, x) }},
 		{"binaryLeast8", "min(a, b)", extreme(VMINPS)},
 		{"binaryMost8", "max(a, b)", extreme(VMAXPS)},
+		{"binaryEqual8", "a == b", compare(0)}, {"binaryNotEqual8", "a != b", compare(4)},
+		{"binaryLess8", "a < b", compare(1)}, {"binaryLessOrEqual8", "a <= b", compare(2)},
 	} {
 		function(f.name, "func(n int, dst, a, b *float32, aStep, bStep int)")
 		Doc(f.name + " sets n elements, a multiple of 8, to " + f.doc + ". The steps are bytes per 8 elements.")
@@ -87,5 +96,25 @@ func layerNormKernels() {
 		canonNaN(nan, y)
 		VMOVUPS(y, at(v, 0))
 	}, v, weight, bias)
+	finish()
+}
+
+// selectKernel emits the selection of the expression kernel.
+func selectKernel() {
+	function("select8", "func(n int, dst, a, b, c *float32, aStep, bStep, cStep int)")
+	Doc("select8 sets n elements, a multiple of 8, to c where a is zero, and to b elsewhere.")
+	n, dst, a, b, c := word("n"), word("dst"), word("a"), word("b"), word("c")
+	aStep, bStep, cStep := word("aStep"), word("bStep"), word("cStep")
+	nan, zero, isZero, x := broadcast("nan_select8", 0x7fc00000), zeros(1)[0], YMM(), YMM()
+	each(n, func() {
+		VCMPPS(Imm(0), at(a, 0), zero, isZero)
+		VMOVUPS(at(b, 0), x)
+		VBLENDVPS(isZero, at(c, 0), x, x)
+		canonNaN(nan, x)
+		VMOVUPS(x, at(dst, 0))
+		ADDQ(aStep, a)
+		ADDQ(bStep, b)
+		ADDQ(cStep, c)
+	}, dst)
 	finish()
 }

@@ -20,11 +20,12 @@ const (
 	rectify
 )
 
-// A direct emits an AVX2 GEMM microkernel that reads the rows of A where they are, which saves packing them, and
+// A direct emits a GEMM microkernel that reads the rows of A where they are, which saves packing them, and
 // applies the epilogue while the tile is in registers.
 type direct struct {
-	rows, wide int // wide is the number of vectors in a row of the tile; a tile of one vector is masked
-	ahead      int // rows of A that each panel prefetches
+	rows, wide int  // wide is the number of vectors in a row of the tile; a tile of one vector is masked
+	avx512     bool // a vector is then a whole panel of B, and a tile spans several panels
+	ahead      int  // rows of A that each panel prefetches
 	acc        []reg.VecVirtual
 	mask       reg.VecVirtual
 	column     reg.Register // byte offset of the tile in a row of the output
@@ -45,6 +46,26 @@ func directKernels() {
 		gemmDirect(fmt.Sprintf("direct%dx8", rows), direct{rows: rows, wide: 1, ahead: 2})
 	}
 	gemmDirect("directNarrow6x16", direct{rows: 6, wide: 2, ahead: 6})
+	for rows := 4; rows <= 6; rows++ {
+		for wide := 2; wide <= 4; wide++ {
+			gemmDirect(fmt.Sprintf("direct%dx%d", rows, 16*wide), direct{rows: rows, wide: wide, avx512: true})
+		}
+	}
+}
+
+func (d *direct) vector() reg.VecVirtual {
+	if d.avx512 {
+		return ZMM()
+	}
+	return YMM()
+}
+
+func (d *direct) vectorBytes() int { return int(d.vector().Size()) }
+
+func (d *direct) zero() reg.VecVirtual {
+	v := d.vector()
+	VXORPS(v, v, v)
+	return v
 }
 
 func gemmDirect(name string, d direct) {
@@ -57,9 +78,13 @@ func gemmDirect(name string, d direct) {
 	Label("tile")
 	d.prefetchRows("to", prefetchForWrite)
 	d.unless(addResidual, "sums", func() { d.prefetchRows("residual", func(m Op) { PREFETCHT0(m) }) })
-	d.multiply(b, stride)
+	if d.avx512 {
+		d.multiplyPanels(b, stride)
+	} else {
+		d.multiply(b, stride)
+	}
 	d.epilogue(name)
-	if d.wide > 1 {
+	if d.wide > 1 && !d.avx512 {
 		ADDQ(Imm(64), d.column)
 		CMPQ(d.column, inBytes("n"))
 		JL(LabelRef("tile"))
@@ -82,14 +107,16 @@ func (d *direct) eachVector(param string, do func(v reg.VecVirtual, at Mem)) {
 		if i > 0 && i%d.wide == 0 {
 			ADDQ(stride, row)
 		}
-		do(v, Mem{Base: row, Index: d.column, Scale: 1, Disp: 32 * (i % d.wide)})
+		do(v, Mem{Base: row, Index: d.column, Scale: 1, Disp: d.vectorBytes() * (i % d.wide)})
 	}
 }
 
 func (d *direct) prefetchRows(param string, prefetch func(Op)) {
 	row, stride := word(param), inBytes("toStride")
 	for range d.rows {
-		prefetch(Mem{Base: row, Index: d.column, Scale: 1, Disp: 60})
+		for line := 0; line < d.wide*d.vectorBytes(); line += 64 {
+			prefetch(Mem{Base: row, Index: d.column, Scale: 1, Disp: line + 60})
+		}
 		prefetch(Mem{Base: row, Index: d.column, Scale: 1})
 		ADDQ(stride, row)
 	}
@@ -129,6 +156,42 @@ func (d *direct) multiply(b, stride reg.Register) {
 			ADDQ(aheadStride, offset)
 		}
 		d.steps(steps, bases, stride, b)
+	})
+}
+
+// multiplyPanels is multiply for AVX-512. It prefetches all rows of the next strip, and a line of the next B for each panel.
+func (d *direct) multiplyPanels(b, stride reg.Register) {
+	k, panel, aheadB, aheadStride := word("k"), word("k"), word("nextB"), inBytes("nextBStride")
+	SHLQ(Imm(6), panel)
+	bases, aheads, panels := rowPointers(word("a"), stride), rowPointers(word("nextA"), stride), rowPointers(b, panel)
+	for range d.rows * d.wide {
+		d.acc = append(d.acc, d.zero())
+	}
+	bs, as := []reg.VecVirtual{ZMM(), ZMM(), ZMM(), ZMM()}[:d.wide], []reg.VecVirtual{ZMM(), ZMM()}
+	loop(k, 8, func(steps int) {
+		for u := range steps {
+			if u < 6 {
+				PREFETCHT1(rowOf(aheads, stride, u))
+			}
+			if steps > 1 && u < d.wide {
+				PREFETCHT1(at(aheadB, 16*u))
+			}
+			for j, r := range bs {
+				VMOVUPS(rowOf(panels, panel, j).Offset(64*u), r)
+			}
+			for i := range d.rows {
+				VBROADCASTSS(rowOf(bases, stride, i).Offset(4*u), as[i%2])
+				for j, r := range bs {
+					VFMADD231PS(as[i%2], r, d.acc[i*d.wide+j])
+				}
+			}
+		}
+		for i := range bases {
+			ADDQ(U32(4*steps), bases[i])
+			ADDQ(U32(4*steps), aheads[i])
+			ADDQ(U32(64*steps), panels[i])
+		}
+		ADDQ(aheadStride, aheadB)
 	})
 }
 
@@ -195,13 +258,13 @@ func (d *direct) epilogue(name string) {
 		d.eachVector("to", d.add)
 		JMP(LabelRef("summed"))
 	})
-	all(VADDPS, zeros(1)[0]) // The total starts from +0, which matters if the sum is -0.
+	all(VADDPS, d.zero()) // The total starts from +0, which matters if the sum is -0.
 	Label("summed")
 	d.unless(lastBlock, "store", func() {
-		d.unless(timesAlpha, "scaled", func() { all(VMULPS, scalar("alpha")) })
+		d.unless(timesAlpha, "scaled", func() { all(VMULPS, broadcastParam("alpha", d.vector())) })
 		d.biases()
 		d.unless(addResidual, "added", func() { d.eachVector("residual", d.add) })
-		d.unless(rectify, "rectified", func() { all(VMAXPS, zeros(1)[0]) })
+		d.unless(rectify, "rectified", func() { all(VMAXPS, d.zero()) })
 		d.canonicalize(name)
 	})
 	d.eachVector("to", func(v reg.VecVirtual, to Mem) {
@@ -215,7 +278,7 @@ func (d *direct) epilogue(name string) {
 
 func (d *direct) biases() {
 	d.unless(addRowBias, "rows", func() {
-		bias, x := word("rowBias"), YMM()
+		bias, x := word("rowBias"), d.vector()
 		for i, v := range d.acc {
 			if i%d.wide == 0 {
 				VBROADCASTSS(at(bias, i/d.wide), x)
@@ -226,13 +289,22 @@ func (d *direct) biases() {
 	d.unless(addColumnBias, "columns", func() {
 		bias := word("columnBias")
 		for i, v := range d.acc {
-			d.add(v, Mem{Base: bias, Index: d.column, Scale: 1, Disp: 32 * (i % d.wide)})
+			d.add(v, Mem{Base: bias, Index: d.column, Scale: 1, Disp: d.vectorBytes() * (i % d.wide)})
 		}
 	})
 }
 
-// canonicalize emits canonNaN for the whole tile, behind a test that takes half as many instructions.
+// canonicalize emits canonNaN for the whole tile. With AVX2 it comes behind a test of half as many instructions.
 func (d *direct) canonicalize(name string) {
+	if d.avx512 {
+		nan, isNaN := ZMM(), K()
+		VBROADCASTSS(constant("nan_"+name, 0x7fc00000), nan)
+		for _, v := range d.acc {
+			VCMPPS(Imm(3), v, v, isNaN)
+			VMOVAPS(nan, isNaN, v)
+		}
+		return
+	}
 	found, x := zeros(1)[0], YMM()
 	for i := 0; i < len(d.acc); i += 2 {
 		VCMPPS(Imm(3), d.acc[i], d.acc[min(i+1, len(d.acc)-1)], x)

@@ -1,6 +1,8 @@
 package main
 
 import (
+	"fmt"
+
 	. "github.com/mmcloughlin/avo/build"
 	. "github.com/mmcloughlin/avo/operand"
 	"github.com/mmcloughlin/avo/reg"
@@ -67,6 +69,7 @@ func activations(e exponential) {
 			VMULPS(v, x, x)
 		}},
 		{"sigmoid8", "sigmoid(v)", func(x, _ reg.VecVirtual) { sigmoid(x) }},
+		{"tanh8", "tanh(v)", func(x, v reg.VecVirtual) { tanh(e, sign, x, v) }},
 		{"expo8", "exp(v)", func(x, _ reg.VecVirtual) { e.apply(x) }},
 	} {
 		function(f.name, "func(n int, dst, a *float32)")
@@ -82,4 +85,28 @@ func activations(e exponential) {
 		}, dst, a)
 		finish()
 	}
+}
+
+// tanh emits x = tanh(v). It computes both formulas of kernel.Specs, and selects by the magnitude of v.
+func tanh(e exponential, sign Mem, x, v reg.VecVirtual) {
+	signs, isSmall, s, p := YMM(), YMM(), YMM(), YMM()
+	VANDPS(sign, v, signs)
+	VXORPS(signs, v, x)
+	VCMPPS(Imm(1), number("tanhLimit", 0.625), x, isSmall)
+	VADDPS(x, x, x)
+	e.apply(x)
+	VMOVUPS(e.one, p)
+	VADDPS(p, x, x)
+	VADDPS(p, p, s)
+	VDIVPS(x, s, x)
+	VSUBPS(x, p, x)
+	VORPS(signs, x, x)
+	VMULPS(v, v, s)
+	VMOVUPS(number("tanh", -0x1.75e1d4p-8), p)
+	for i, c := range []float32{0x1.52269cp-6, -0x1.b83c5ap-5, 0x1.110726p-3, -0x1.555532p-2} {
+		VFMADD213PS(number(fmt.Sprint("tanh", i), c), s, p)
+	}
+	VMULPS(s, p, p)
+	VFMADD213PS(v, v, p)
+	VBLENDVPS(isSmall, p, x, x)
 }

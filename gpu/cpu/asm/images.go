@@ -173,3 +173,20 @@ func maxEvens() {
 	VMOVUPS(most, at(word("dst"), 0))
 	finish()
 }
+
+// addEvens emits the accumulation that the gradient of a stride of 2 needs.
+func addEvens() {
+	function("addEvens8", "func(n int, dst, src *float32)")
+	Doc("addEvens8 adds n elements, a multiple of 8, to every other one of 2·n elements, and +0 to the rest.")
+	n, dst, src := word("n"), word("dst"), word("src")
+	nan, v := broadcast("nan_addEvens8", 0x7fc00000), YMM()
+	each(n, func() {
+		for half := range 2 {
+			VPMOVZXDQ(at(src, 4*half), v)
+			VADDPS(at(dst, 8*half), v, v)
+			canonNaN(nan, v)
+			VMOVUPS(v, at(dst, 8*half))
+		}
+	}, dst, dst, src)
+	finish()
+}

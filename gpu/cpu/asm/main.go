@@ -20,10 +20,8 @@ func main() {
 		Generate()
 		return
 	}
-	gemm()
-	gemmWide()
 	pack()
-	packSix()
+	transposeRows()
 	copyRows()
 	gemvTransposed()
 	gemvTransposedAVX512()
@@ -56,6 +54,10 @@ func main() {
 	layerNormKernels()
 	winogradKernels()
 	pageKernels()
+	selectKernel()
+	addEvens()
+	uniform()
+	fusedMultiplyAdd()
 	Generate()
 }
 
@@ -101,105 +103,32 @@ func loop(k reg.Register, by int, body func(steps int)) {
 	Label("done")
 }
 
-// gemm emits the AVX2 GEMM microkernel, which computes a 6×16 tile of the output matrix. The tile takes twelve of the
-// sixteen vector registers, and values of the input matrices A and B take the other four.
-func gemm() {
-	const rows, wide = 6, 2
-	function("gemm6x16", "func(k int, a, b, from *float32, fromStride int, to *float32, toStride int)")
-	Doc("gemm6x16 multiplies packed panels of A and B of depth k, adds the 6×16 tile at from and",
-		"stores the result at to. Strides are in elements.")
-	k, a, b := Load(Param("k"), GP64()), Load(Param("a"), GP64()), Load(Param("b"), GP64())
-	from, stride := Load(Param("from"), GP64()), Load(Param("fromStride"), GP64())
-	SHLQ(Imm(2), stride)
-	line := GP64()
-	MOVQ(from, line)
-	for range rows {
-		PREFETCHT0(Mem{Base: line})
-		PREFETCHT0(Mem{Base: line, Disp: 60})
-		ADDQ(stride, line)
-	}
-	acc := zeros(rows * wide)
-	bs, as := []reg.VecVirtual{YMM(), YMM()}, []reg.VecVirtual{YMM(), YMM()}
-	loop(k, unroll, func(steps int) {
-		if steps > 1 {
-			PREFETCHT0(Mem{Base: a, Disp: 512})
-			PREFETCHT0(Mem{Base: a, Disp: 576})
+// transposeRows emits the transposition of eight rows, in tiles of 8×4.
+func transposeRows() {
+	function("transposeRows8", "func(n int, from *float32, fromStride int, to *float32, toStride int)")
+	Doc("transposeRows8 transposes 8 rows of n elements, a multiple of 8. Strides are in elements.")
+	n, stride, to, toStride := word("n"), inBytes("fromStride"), word("to"), inBytes("toStride")
+	rows := rowPointers(word("from"), stride)
+	rows = append(rows, rowPointers(rows[1], stride)[1])
+	ahead := GP64()
+	each(n, func() {
+		LEAQ(Mem{Base: rows[0], Index: stride, Scale: 8}, ahead)
+		for range 8 {
+			PREFETCHT1(Mem{Base: ahead})
+			ADDQ(stride, ahead)
 		}
-		for u := range steps {
-			for j, r := range bs {
-				VMOVUPS(at(b, (u*wide+j)*8), r)
+		for half := range 2 {
+			v := []reg.VecVirtual{YMM(), YMM(), YMM(), YMM()}
+			for i, r := range v {
+				VBROADCASTF128(rowOf(rows, stride, i).Offset(16*half), r)
+				VINSERTF128(Imm(1), rowOf(rows, stride, i+4).Offset(16*half), r, r)
 			}
-			for i := range rows {
-				VBROADCASTSS(at(a, u*rows+i), as[i%2])
-				for j, r := range bs {
-					VFMADD231PS(as[i%2], r, acc[i*wide+j])
-				}
+			for _, column := range transposeHalves(v) {
+				VMOVUPS(column, at(to, 0))
+				ADDQ(toStride, to)
 			}
 		}
-		ADDQ(U32(uint32(steps*rows*4)), a)
-		ADDQ(U32(uint32(steps*wide*32)), b)
-	})
-	to, toStride := Load(Param("to"), GP64()), Load(Param("toStride"), GP64())
-	SHLQ(Imm(2), toStride)
-	nan := broadcast("nan", 0x7fc00000)
-	for i := range rows {
-		for j := range wide {
-			v := acc[i*wide+j]
-			VADDPS(at(from, j*8), v, v)
-			VCMPPS(Imm(3), v, v, as[0])
-			VBLENDVPS(as[0], nan, v, v)
-			VMOVUPS(v, at(to, j*8))
-		}
-		if i < rows-1 {
-			ADDQ(stride, from)
-			ADDQ(toStride, to)
-		}
-	}
-	finish()
-}
-
-// packSix emits pack6x4, which transposes six rows of matrix A into the contiguous layout (packed panel) that the
-// GEMM microkernel reads.
-func packSix() {
-	function("pack6x4", "func(k int, a *float32, stride int, panel *float32)")
-	Doc("pack6x4 transposes 6 rows, stride elements apart, into a panel with 6 elements per k.",
-		"k must be a multiple of 4.")
-	k := Load(Param("k"), GP64())
-	a, stride := Load(Param("a"), GP64()), Load(Param("stride"), GP64())
-	panel := Load(Param("panel"), GP64())
-	SHLQ(Imm(2), stride)
-	stride3, low := GP64(), GP64()
-	LEAQ(Mem{Base: stride, Index: stride, Scale: 2}, stride3)
-	LEAQ(Mem{Base: a, Index: stride, Scale: 4}, low)
-	in, t := make([]reg.VecVirtual, 6), make([]reg.VecVirtual, 6)
-	for i := range in {
-		in[i], t[i] = XMM(), XMM()
-	}
-	Label("loop")
-	TESTQ(k, k)
-	JZ(LabelRef("done"))
-	for i, m := range []Mem{{Base: a}, {Base: a, Index: stride, Scale: 1}, {Base: a, Index: stride, Scale: 2},
-		{Base: a, Index: stride3, Scale: 1}, {Base: low}, {Base: low, Index: stride, Scale: 1}} {
-		VMOVUPS(m, in[i])
-	}
-	for i := range 3 {
-		VUNPCKLPS(in[2*i+1], in[2*i], t[2*i])
-		VUNPCKHPS(in[2*i+1], in[2*i], t[2*i+1])
-	}
-	// Matrix rows 2*i and 2*i+1 are now interleaved: t[2*i] holds their columns 0 and 1, and t[2*i+1] their columns 2
-	// and 3. Store them column by column.
-	for half := range 2 {
-		for i := range 3 {
-			VMOVLPS(t[2*i+half], Mem{Base: panel, Disp: 48*half + 8*i})
-			VMOVHPS(t[2*i+half], Mem{Base: panel, Disp: 48*half + 24 + 8*i})
-		}
-	}
-	ADDQ(Imm(16), a)
-	ADDQ(Imm(16), low)
-	ADDQ(Imm(96), panel)
-	SUBQ(Imm(4), k)
-	JMP(LabelRef("loop"))
-	Label("done")
+	}, rows...)
 	finish()
 }
 

@@ -107,8 +107,9 @@ func fold8(v, t reg.VecVirtual) {
 	VADDSS(t.AsX(), v.AsX(), v.AsX())
 }
 
-func scalar(name string) reg.VecVirtual {
-	v := YMM()
+func scalar(name string) reg.VecVirtual { return broadcastParam(name, YMM()) }
+
+func broadcastParam(name string, v reg.VecVirtual) reg.VecVirtual {
 	p, err := Param(name).Resolve()
 	if err != nil {
 		panic(err)

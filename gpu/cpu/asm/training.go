@@ -47,3 +47,20 @@ func adamw() {
 	}, w, g, m, v)
 	finish()
 }
+
+// fusedMultiplyAdd emits the step from which SGD and the norms' weight gradients are built.
+func fusedMultiplyAdd() {
+	function("fma8", "func(n int, dst, a, b, c *float32, aStep int)")
+	Doc("fma8 sets n elements, a multiple of 8, to a·b + c. The step is bytes per 8 elements.")
+	n, dst, a, b, c, aStep := word("n"), word("dst"), word("a"), word("b"), word("c"), word("aStep")
+	nan, x, y := broadcast("nan_fma8", 0x7fc00000), YMM(), YMM()
+	each(n, func() {
+		VMOVUPS(at(a, 0), x)
+		VMOVUPS(at(c, 0), y)
+		VFMADD231PS(at(b, 0), x, y)
+		canonNaN(nan, y)
+		VMOVUPS(y, at(dst, 0))
+		ADDQ(aStep, a)
+	}, dst, b, c)
+	finish()
+}

@@ -63,8 +63,9 @@ func ExactCommands() []kernel.Command {
 		})
 	}
 	all = append(all, backwardCommands()...)
-	return append(all, kernel.Command{Op: kernel.GroupBy, M: 9, N: 4}, Grouped(kernel.Q4K, 3, 9, 512),
+	all = append(all, kernel.Command{Op: kernel.GroupBy, M: 9, N: 4}, Grouped(kernel.Q4K, 3, 9, 512),
 		Grouped(kernel.Q6K, 19, 10, 256))
+	return append(all, graphCommands()...)
 }
 
 // PackedAttention is like Attention for a KV cache of type t. Its scale keeps the scores of generated keys moderate.

@@ -27,12 +27,14 @@ func (p *Plan) depthOf(name string) depth {
 	case "pairwise", "fill", "copy", "cast", "swiglu", "swiglu_back", "batchnorm", "clip_norm", "sgd", "adamw", "get_rows",
 		"kv_append", "gemm_end", "ranks", "sort_far", "topk":
 		return depth{fixed: 4}
-	case "unary", "unary_back", "binary", "transpose":
+	case "unary", "unary_back", "binary", "transpose", "im2col":
 		return depth{fixed: 8}
 	case "rope", "kv_pack", "random", "winograd_input", "winograd_output", "gemm_gguf_quantize":
 		return fixed(0)
 	case "quantize", "sort_near":
 		return fixed(32)
+	case "expression":
+		return depth{fixed: 4 + p.checker.Cost(c).FLOP/(m*n*k*uint64(c.L))/4 + kernel.MaxProgram/8}
 	case "group_by":
 		return fixed(m * n / 4)
 
@@ -86,7 +88,7 @@ func (p *Plan) depthOf(name string) depth {
 	case "reduce_pieces":
 		return fixed(2 * uint64(q[1]))
 
-	case "conv2d", "conv2d_wide", "conv2d_back_data", "conv2d_back_filter", "pool2d":
+	case "conv2d", "conv2d_wide", "conv2d_back_data", "conv2d_back_filter", "pool2d", "col2im":
 		return p.imageDepth(name)
 
 	case "attention":
@@ -146,9 +148,9 @@ func (p *Plan) imageDepth(name string) depth {
 	switch name {
 	case "pool2d":
 		return depth{8, uint64(min(w.Kernel[0], w.High)) * uint64(min(w.Kernel[1], w.Wide)), 1}
-	case "conv2d_back_data":
+	case "conv2d_back_data", "col2im":
 		taps = uint64(min(w.Kernel[0], w.OutHigh)) * uint64(min(w.Kernel[1], w.OutWide)) // Only these touch one input.
-		return depth{16, 2 * uint64(c.N) / groups * taps, 1}
+		return depth{16, 2 * uint64(max(c.N, 1)) / groups * taps, 1}
 	case "conv2d_back_filter":
 		return depth{fixed: 16 + min(uint64(p.next.Args.Q[1]), uint64(c.M)*uint64(w.OutHigh)*uint64(w.OutWide))}
 	}

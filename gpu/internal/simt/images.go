@@ -15,6 +15,8 @@ func (p *Plan) images(name string) {
 		p.threads(name, m*n*pixels)
 	case kernel.Pool2D:
 		p.threads(name, m*pixels)
+	case kernel.Im2col:
+		p.threads(name, m*k*pixels*uint64(w.Kernel[0])*uint64(w.Kernel[1]))
 	case kernel.Conv2DBackFilter:
 		weights := n * k / uint64(max(c.L, 1)) * uint64(w.Kernel[0]) * uint64(w.Kernel[1])
 		// Short runs let one launch have many weights, which a large GPU needs to be busy.

@@ -132,7 +132,7 @@ func (p *Plan) Add(c *kernel.Command, at [4]uint64) {
 		p.threads(name, m*n, uint32(c.A.Type.Format().Bytes))
 	case kernel.Quantize:
 		p.threads(name, m*n/kernel.Block)
-	case kernel.Binary, kernel.Transpose:
+	case kernel.Binary, kernel.Expression, kernel.Transpose:
 		p.threads(name, m*n*k*l)
 	case kernel.BatchNorm:
 		p.threads(name, m*n*k)
@@ -147,7 +147,7 @@ func (p *Plan) Add(c *kernel.Command, at [4]uint64) {
 	case kernel.GetRowsBack:
 		remainders := max(1, min(64, 1<<14/c.N))
 		p.threads(name, n*uint64(remainders), remainders)
-	case kernel.Conv2D, kernel.Pool2D, kernel.Conv2DBackData, kernel.Conv2DBackFilter:
+	case kernel.Conv2D, kernel.Pool2D, kernel.Conv2DBackData, kernel.Conv2DBackFilter, kernel.Im2col, kernel.Col2im:
 		p.images(name)
 	case kernel.RMSNorm, kernel.LayerNorm, kernel.Softmax, kernel.LogSoftmax, kernel.SoftmaxBack, kernel.CrossEntropy,
 		kernel.CrossEntropyBack, kernel.ArgMax:

@@ -36,7 +36,7 @@ func smallest(op kernel.Op) (all []kernel.Command) {
 			{B: typed(kernel.F16), Flags: kernel.Lanes}, {B: typed(kernel.F16), Flags: kernel.Chain}}
 	case kernel.GemmGGUFBack, kernel.GemmGrouped:
 		variants[0].B = typed(kernel.Q80)
-	case kernel.Conv2D, kernel.Conv2DBackData, kernel.Conv2DBackFilter:
+	case kernel.Conv2D, kernel.Conv2DBackData, kernel.Conv2DBackFilter, kernel.Im2col, kernel.Col2im:
 		variants[0].Params = [10]uint32{1, 1, 1, 1, one, one}
 	case kernel.Pool2D:
 		variants[0].Params = [10]uint32{1, 1, 1, 1, one, one, 8: kernel.MaxOf}
@@ -44,6 +44,8 @@ func smallest(op kernel.Op) (all []kernel.Command) {
 		variants[0].Params = [10]uint32{3, 3, 1, 1, 3 * one, one, 9: 1 << 28}
 	case kernel.Unary, kernel.UnaryBack, kernel.Binary:
 		variants[0].Params[0] = 1
+	case kernel.Expression:
+		variants[0].Params = kernel.Load(0, 0).Apply(kernel.Sin).Params()
 	case kernel.Transpose:
 		variants[0].Params[0] = 0x0123
 	case kernel.Random:
@@ -83,7 +85,7 @@ func axes(c *kernel.Command) [][]*uint32 {
 	p := &c.Params
 	all := [][]*uint32{{&c.M}, {&c.N}, {&c.K}, {&c.L}, {&c.N, &c.K}, {&c.N, &c.L}}
 	switch c.Op {
-	case kernel.Conv2D, kernel.Conv2DBackData, kernel.Conv2DBackFilter, kernel.Pool2D:
+	case kernel.Conv2D, kernel.Conv2DBackData, kernel.Conv2DBackFilter, kernel.Pool2D, kernel.Im2col, kernel.Col2im:
 		return append(all, []*uint32{&p[0], &p[2]}, []*uint32{&p[0], &p[1], &p[4]})
 	case kernel.Attention, kernel.AttentionBack, kernel.AttentionF16, kernel.AttentionPaged, kernel.AttentionPacked:
 		return append(all, []*uint32{&p[1]})

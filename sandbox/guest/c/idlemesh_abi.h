@@ -39,6 +39,7 @@
 #define MESH_UNARY 34 // Dst[M,N] = f(A[M,N]), element by element
 #define MESH_BINARY 35 // Dst[M,N,K,L] = f(A, B), element by element, Dst dense
 #define MESH_UNARY_BACK 36 // Dst[M,N] = B·f'(A), where A is unary's input, B the output gradient and f one of 1 to 18
+#define MESH_EXPRESSION 37 // Dst[M,N,K,L] = a stack program over A, B and C, element by element
 #define MESH_SWIGLU 40 // Dst[M,N] = (A·sigmoid(A))·B, element by element
 #define MESH_SWIGLU_BACK 41 // Dst[2,M,N] = the gradients of swiglu's A and B, where C is the output gradient
 #define MESH_GET_ROWS 48 // Dst[M,N] = A[B[i],·] for i < M, A a table of K rows of N, B I32[M]
@@ -61,6 +62,8 @@
 #define MESH_TRANSPOSE 82 // Dst[i0,i1,i2,i3] = A with its axes permuted, both F32 or both I32
 #define MESH_CAST 83 // Dst[M,N] = A[M,N] converted to another type: F32, BF16, I8 or I32
 #define MESH_RANDOM 84 // Dst[M,N] = random values from Philox4x32-10 with key seed and counter {counter + i/4, 0, 0}, word i mod 4 of its output for element i
+#define MESH_IM2COL 85 // Dst[K,kh,kw,M,h',w'] = the windows of A[M,K,h,w], with +0 outside A
+#define MESH_COL2IM 86 // Dst[M,K,h,w] = the gradient of im2col's input, where A[K,kh,kw,M,h',w'] is the output gradient
 #define MESH_SGD 96 // Dst[M,N] = Dst - lr·v, v = g, or with C[M,N] C = mu·C + g and v = C; g = A + decay·Dst
 #define MESH_ADAMW 97 // Dst[M,N] = w - lr·((m/c1)/(sqrt(v/c2) + eps)), w = Dst - (lr·decay)·Dst
 #define MESH_CLIP_NORM 98 // Dst[M,N] = A·s, s = n > max ? max/n : 1, n = sqrt(B[1])

@@ -12,6 +12,7 @@
 #include "images.cl"
 #include "winograd.cl"
 #include "elements.cl"
+#include "expression.cl"
 #include "sequence.cl"
 #include "packed_kv.cl"
 #include "choices.cl"

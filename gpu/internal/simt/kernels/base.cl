@@ -88,7 +88,7 @@ static float gelu(float x) {
 }
 
 // sincos_ returns the sine of the angle a and stores the cosine in *cos.
-static float sincos_(f64 a, float *cos) {
+INLINE float sincos_(f64 a, float *cos) {
   const f64 limit = 0x4130000000000000ul;       // 2^20
   const f64 two_over_pi = 0x3fe45f306dc9c883ul; // 0.6366197723675814
   const f64 high = 0x3ff921fb54400000ul;        // 0x1.921fb544p+0, the leading bits of π/2

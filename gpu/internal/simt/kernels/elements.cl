@@ -4,7 +4,7 @@ static float bounded(float v, float lo, float hi) { return v < lo ? lo : v > hi 
 
 static float sign_(float v) { return v > 0 ? 1 : v < 0 ? -1 : v; }
 
-static float apply(uint f, float v, float p, float q) {
+INLINE float apply(uint f, float v, float p, float q) {
   float cosine;
   switch (f) {
   case 1: return -v;

@@ -108,6 +108,8 @@ static long first_tap(const axis *v, long place, long step, long back, long *end
   return first < least ? first + (least - first + step - 1) / step * step : first;
 }
 
+INLINE uint count_taps(long first, long end, uint step) { return end > first ? (uint)(end - first - 1) / step + 1 : 0; }
+
 // conv2d_back_data receives in q the step and back arguments of first_tap for both axes.
 KERNEL(conv2d_back_data) {
   axis v = over(&x, 0), h = over(&x, 1);
@@ -117,7 +119,7 @@ KERNEL(conv2d_back_data) {
   size_t image = i / plane / x.k, first = channel / channels * filters;
   long py = i / h.in % v.in, px = i % h.in, y1, x1;
   long y0 = first_tap(&v, py, x.q[0], x.q[2], &y1), x0 = first_tap(&h, px, x.q[1], x.q[3], &x1);
-  uint high = y1 > y0 ? (uint)(y1 - y0 - 1) / x.q[0] + 1 : 0, wide = x1 > x0 ? (uint)(x1 - x0 - 1) / x.q[1] + 1 : 0;
+  uint high = count_taps(y0, y1, x.q[0]), wide = count_taps(x0, x1, x.q[1]);
   cursor u = cursor_of(scratch, &x);
   begin_pass(&u, (size_t)filters * high * wide, 1);
   float sum = resume(&u, 0, 0);
@@ -180,5 +182,36 @@ KERNEL(pool2d) {
   case 3: sum = most; break;
   default: sum /= (float)(v.taps * h.taps);
   }
+  dst[i] = canon(sum);
+}
+
+KERNEL(im2col) {
+  axis v = over(&x, 0), h = over(&x, 1);
+  size_t i = thread_id(&x), places = v.out * h.out;
+  tap k = tap_at(i / places / x.m, v.taps, h.taps);
+  if (k.plane >= x.k) return;
+  long py = i / h.out % v.out * v.stride - v.pad + k.y * v.dilation, px = i % h.out * h.stride - h.pad + k.x * h.dilation;
+  global const uint *plane = (global const uint *)a + (i / places % x.m * x.k + k.plane) * v.in * h.in;
+  ((global uint *)dst)[i] = py >= 0 && py < v.in && px >= 0 && px < h.in ? plane[py * h.in + px] : 0;
+}
+
+// col2im has one thread per pixel, and the extra arguments of conv2d_back_data.
+KERNEL(col2im) {
+  axis v = over(&x, 0), h = over(&x, 1);
+  size_t i = thread_id(&x), plane = v.in * h.in, channel = i / plane % x.k, image = i / plane / x.k;
+  if (image >= x.m) return;
+  long py = i / h.in % v.in, px = i % h.in, y1, x1;
+  long y0 = first_tap(&v, py, x.q[0], x.q[2], &y1), x0 = first_tap(&h, px, x.q[1], x.q[3], &x1);
+  uint high = count_taps(y0, y1, x.q[0]), wide = count_taps(x0, x1, x.q[1]);
+  cursor u = cursor_of(scratch, &x);
+  begin_pass(&u, (size_t)high * wide, 1);
+  float sum = resume(&u, 0, 0);
+  tap k = tap_at(u.from, high, wide);
+  for (size_t j = u.from; j < u.to; j++, next_tap(&k, high, wide)) {
+    long ky = y0 + k.y * x.q[0], kx = x0 + k.x * x.q[1];
+    long oy = (py + v.pad - ky * v.dilation) / v.stride, ox = (px + h.pad - kx * h.dilation) / h.stride;
+    sum += a[((((channel * v.taps + ky) * h.taps + kx) * x.m + image) * v.out + oy) * h.out + ox];
+  }
+  suspend(&u, sum);
   dst[i] = canon(sum);
 }

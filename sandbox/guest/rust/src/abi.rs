@@ -36,6 +36,7 @@ pub const MUL: u16 = 33; // Dst[M,N] = A[M,N]·B[M,N], or B[N] for every row wit
 pub const UNARY: u16 = 34; // Dst[M,N] = f(A[M,N]), element by element
 pub const BINARY: u16 = 35; // Dst[M,N,K,L] = f(A, B), element by element, Dst dense
 pub const UNARY_BACK: u16 = 36; // Dst[M,N] = B·f'(A), where A is unary's input, B the output gradient and f one of 1 to 18
+pub const EXPRESSION: u16 = 37; // Dst[M,N,K,L] = a stack program over A, B and C, element by element
 pub const SWIGLU: u16 = 40; // Dst[M,N] = (A·sigmoid(A))·B, element by element
 pub const SWIGLU_BACK: u16 = 41; // Dst[2,M,N] = the gradients of swiglu's A and B, where C is the output gradient
 pub const GET_ROWS: u16 = 48; // Dst[M,N] = A[B[i],·] for i < M, A a table of K rows of N, B I32[M]
@@ -58,6 +59,8 @@ pub const COPY: u16 = 81; // Dst[M,N] = A[M,N], both F32 or both I32
 pub const TRANSPOSE: u16 = 82; // Dst[i0,i1,i2,i3] = A with its axes permuted, both F32 or both I32
 pub const CAST: u16 = 83; // Dst[M,N] = A[M,N] converted to another type: F32, BF16, I8 or I32
 pub const RANDOM: u16 = 84; // Dst[M,N] = random values from Philox4x32-10 with key seed and counter {counter + i/4, 0, 0}, word i mod 4 of its output for element i
+pub const IM2COL: u16 = 85; // Dst[K,kh,kw,M,h',w'] = the windows of A[M,K,h,w], with +0 outside A
+pub const COL2IM: u16 = 86; // Dst[M,K,h,w] = the gradient of im2col's input, where A[K,kh,kw,M,h',w'] is the output gradient
 pub const SGD: u16 = 96; // Dst[M,N] = Dst - lr·v, v = g, or with C[M,N] C = mu·C + g and v = C; g = A + decay·Dst
 pub const ADAMW: u16 = 97; // Dst[M,N] = w - lr·((m/c1)/(sqrt(v/c2) + eps)), w = Dst - (lr·decay)·Dst
 pub const CLIP_NORM: u16 = 98; // Dst[M,N] = A·s, s = n > max ? max/n : 1, n = sqrt(B[1])

@@ -1,0 +1,101 @@
+package cpu
+
+import "idlemesh/gpu/kernel"
+
+// reducedColumns is the number of columns that a block reduces together. Their partial sums fit in the L1 cache.
+const reducedColumns = 256
+
+func (o *call) reduce() {
+	m, n, k := int(o.c.M), int(o.c.N), int(o.c.K)
+	if k >= 8 && o.c.Params[0] != kernel.SquaresOf {
+		o.forRows(m*ceilDiv(k, reducedColumns), n*min(k, reducedColumns), (*call).reduceColumns)
+		return
+	}
+	o.forRows(m*k, n, func(o *call, i int) {
+		n, k := int(o.c.N), int(o.c.K)
+		if a := floats(o.a)[i/k*n*k+i%k:]; k == 1 {
+			floats(o.dst)[i] = canon(o.reduceRow(a[:n]))
+		} else {
+			floats(o.dst)[i] = canon(reduceStrided(o.c.Params[0], a, n, k))
+		}
+	})
+}
+
+func (o *call) reduceRow(a []float32) float32 {
+	switch o.c.Params[0] {
+	case kernel.SumOf:
+		return o.laneSum(a)
+	case kernel.MeanOf:
+		return o.laneSum(a) / float32(len(a))
+	case kernel.SquaresOf:
+		return o.dot(a, a)
+	case kernel.MaxOf:
+		if m := o.maxOrNaN(a); m != 0 { // The sign of a zero depends on the order.
+			return m
+		}
+	}
+	return reduceStrided(o.c.Params[0], a, len(a), 1)
+}
+
+// reduceColumns computes block i of adjacent outputs, with one vector operation for each row.
+func (o *call) reduceColumns(i int) {
+	n, k := int(o.c.N), int(o.c.K)
+	blocks := ceilDiv(k, reducedColumns)
+	outer, first := i/blocks, i%blocks*reducedColumns
+	dst, a := floats(o.dst)[outer*k+first:][:min(reducedColumns, k-first)], floats(o.a)[outer*n*k+first:]
+	f := o.c.Params[0]
+	if f == kernel.SumOf || f == kernel.MeanOf {
+		o.sumColumns(dst, a, n, k, float32(pick(f == kernel.MeanOf, n, 1)))
+		return
+	}
+	join := [...]kernel.Function{kernel.MaxOf: kernel.Most, kernel.MinOf: kernel.Least, kernel.ProductOf: kernel.Times}[f]
+	o.combineWith(kernel.Times, dst, a, 1)
+	for j := 1; j < n; j++ {
+		o.combine(join, dst, dst, a[j*k:], 1, 1)
+	}
+}
+
+// sumColumns sets dst to the lane sums over n rows that are stride apart, divided by the divisor.
+func (o *call) sumColumns(dst, a []float32, n, stride int, divisor float32) {
+	s, width := o.getScratch(), len(dst)
+	defer o.scratch.Put(s)
+	s.a = grow(s.a, lanes*width)
+	clear(s.a)
+	for j := range n {
+		lane := s.a[j%lanes*width:][:width]
+		o.add(lane, lane, a[j*stride:][:width])
+	}
+	for half := lanes / 2 * width; half >= width; half /= 2 {
+		o.add(s.a[:half], s.a[:half], s.a[half:2*half])
+	}
+	o.combineWith(kernel.Over, dst, s.a, divisor)
+}
+
+// reduceStrided reduces n elements that are stride apart.
+func reduceStrided(f kernel.Function, a []float32, n, stride int) float32 {
+	var s [lanes]float32
+	extreme, product := a[0], float32(1)
+	for j := range n {
+		switch v := a[j*stride]; f {
+		case kernel.SumOf, kernel.MeanOf:
+			s[j%lanes] += v
+		case kernel.SquaresOf:
+			s[j%lanes] = fma(v, v, s[j%lanes])
+		case kernel.MaxOf:
+			extreme = larger(extreme, v)
+		case kernel.MinOf:
+			extreme = smaller(extreme, v)
+		default:
+			product = float32(product * v)
+		}
+	}
+	switch f {
+	case kernel.SumOf, kernel.SquaresOf:
+		return fold(&s)
+	case kernel.MeanOf:
+		return fold(&s) / float32(n)
+	case kernel.ProductOf:
+		return product
+	}
+	return extreme
+}
