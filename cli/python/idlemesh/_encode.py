@@ -36,6 +36,8 @@ def _arguments(node: Node) -> Iterator[tuple[str, str, Any]]:
             forward = forward.args[0]
         omitted = ("mean", "rstd")
         yield "eps", "float", forward.args[4]
+    if op is aten.native_batch_norm_backward.default:  # The eighth argument says whether the layer trains.
+        omitted = ("running_mean", "running_var") if node.args[7] else ("save_mean", "save_invstd")
     for i, arg in enumerate(op._schema.arguments):
         value = node.args[i] if i < len(node.args) else node.kwargs.get(arg.name, arg.default_value)
         if value is not None and arg.name not in omitted:

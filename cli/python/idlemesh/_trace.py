@@ -25,7 +25,6 @@ _ALSO_DECOMPOSED = [
     "_adaptive_avg_pool2d",
     "_log_softmax_backward_data",
     "_native_batch_norm_legit",
-    "_native_batch_norm_legit_functional",
     "clamp_max",
     "clamp_min",
     "diagonal",
@@ -34,7 +33,6 @@ _ALSO_DECOMPOSED = [
     "leaky_relu",
     "linalg_vector_norm",
     "mse_loss",
-    "native_batch_norm_backward",
     "native_dropout_backward",
     "native_group_norm",
     "native_group_norm_backward",
@@ -69,6 +67,13 @@ def _batch_norm(
     """Replaces an operator whose schema hides that it changes the running statistics."""
     if not training:
         return aten._native_batch_norm_legit_no_training(x, weight, bias, mean, var, momentum, eps)
+    if mean is not None:
+        *results, new_mean, new_var = aten._native_batch_norm_legit_functional(
+            x, weight, bias, mean, var, training, momentum, eps
+        )
+        mean.copy_(new_mean)
+        var.copy_(new_var)
+        return tuple(results)
     decomposed = get_decompositions([aten.native_batch_norm])[aten.native_batch_norm.default]
     return decomposed(x, weight, bias, mean, var, training, momentum, eps)
 

@@ -119,18 +119,6 @@ func (m *Machine) ArgMax(x *Value) *Value {
 	return out
 }
 
-// Truncate rounds towards zero by way of int32, so it saturates, and NaN becomes 0.
-func (m *Machine) Truncate(x *Value) *Value {
-	distinct := m.Dense(x.Compact())
-	in, n := m.operand(distinct), uint32(distinct.Len())
-	integers, out := m.operand(m.Empty(array.Int32, int(n))), m.Empty(x.Type, distinct.Shape...)
-	if integers.Type = kernel.I32; n > 0 {
-		m.emit(kernel.Command{Op: kernel.Cast, Dst: integers, A: in, M: 1, N: n},
-			kernel.Command{Op: kernel.Cast, Dst: m.operand(out), A: integers, M: 1, N: n})
-	}
-	return out.Expand(x.Shape)
-}
-
 // Conv2D runs a convolution command whose M is the batch size, in as many parts as the limit on FLOP requires.
 func (m *Machine) Conv2D(c kernel.Command, shape []int, x, filters, bias *Value) *Value {
 	m.bind(&c, []*Value{x, filters, bias})

@@ -49,11 +49,16 @@ func (m *Machine) upload(b block, a *array.Array) {
 	abort.On(m.device.Write(b.buffer, b.offset, (&array.Array{Type: array.Float32, F: a.F}).Bytes()))
 }
 
+// isDisposable reports whether a kernel may overwrite all of the dense tensor v.
+func (v *Value) isDisposable() bool {
+	return v.donated && v.store.refs <= 0 && !v.store.constant && v.Len() == v.store.len
+}
+
 // overwrite returns the tensor for the result of an in-place kernel that reads the dense tensor x, whose address the
 // caller has already taken. It is the memory of x if x is donated and has no other use.
 func (m *Machine) overwrite(x *Value) *Value {
 	s := x.store
-	if !x.donated || s.refs > 0 || s.constant || x.Len() != s.len {
+	if !x.isDisposable() {
 		return m.Empty(x.Type, x.Shape...)
 	}
 	v := newValue(x.Type, x.Shape, m.newStorage(storage{heavy: true, variable: true, block: s.block}))

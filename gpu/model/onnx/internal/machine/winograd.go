@@ -17,33 +17,39 @@ const (
 	maxWinogradBytes = 128 << 20
 	// matrixGap keeps the 36 matrices from being a power of two apart, which would map them to the same cache sets.
 	matrixGap = 16
+	// square encodes a height and a width of 1 in the Params of a window.
+	square = 1 | 1<<16
 )
 
 // winogradState is what a machine knows about Winograd convolution.
 type winogradState struct {
 	probed, supported bool
 	bytes             int // of transformed filters
+	bases             *winogradBases
 }
 
 // SuitsWinograd reports whether Winograd can run a Conv2D command, and is faster than that kernel.
 func (m *Machine) SuitsWinograd(c kernel.Command, filters *Value) bool {
-	w, one, s := c.Window(), [2]int{1, 1}, filters.store
-	rows, columns := w.Tiles()
-	switch {
-	case w.Kernel != [2]int{3, 3} || w.Stride != one || w.Dilation != one || c.L != 1,
-		min(c.N, c.K) < minWinogradChannels || min(w.OutHigh, w.OutWide) < kernel.WinogradTile,
-		int(c.M)*rows*columns < minWinogradTiles,
-		m.folding || !s.constant || !filters.isDense() || filters.Len() != s.len:
+	s := filters.store
+	if !hasWinogradShape(c, minWinogradTiles) || m.folding || !s.constant || !filters.isDense() || filters.Len() != s.len {
 		return false
 	}
 	return s.transformed != 0 || m.winograd.bytes+4*points*(s.len/9) <= maxWinogradBytes && m.hasWinograd()
+}
+
+// hasWinogradShape reports whether a Conv2D command has a 3×3 window, enough channels, and the given number of tiles.
+func hasWinogradShape(c kernel.Command, tiles int) bool {
+	w, one := c.Window(), [2]int{1, 1}
+	rows, columns := w.Tiles()
+	return w.Kernel == [2]int{3, 3} && w.Stride == one && w.Dilation == one && c.L == 1 &&
+		min(c.N, c.K) >= minWinogradChannels && min(w.OutHigh, w.OutWide) >= kernel.WinogradTile &&
+		int(c.M)*rows*columns >= tiles
 }
 
 // hasWinograd reports whether the device has the Winograd kernels, which older nodes lack.
 func (m *Machine) hasWinograd() bool {
 	if !m.winograd.probed {
 		b := m.newBuffer(4 * (1 + points)).buffer
-		const square = 1 | 1<<16
 		_, err := m.device.Submit([]kernel.Command{{Op: kernel.WinogradInput, M: 1, N: 1, L: 1,
 			Dst: kernel.Operand{Buffer: b, Offset: 4}, A: kernel.Operand{Buffer: b},
 			Params: [10]uint32{1, 1, 1, 1, 3 * square, square, 9: 1}}})
@@ -60,14 +66,21 @@ func (m *Machine) hasWinograd() bool {
 func (m *Machine) Winograd(c kernel.Command, shape []int, x, filters, bias *Value) *Value {
 	m.bind(&c, []*Value{x, nil, bias})
 	transformed, out := m.transformFilters(filters), m.Empty(x.Type, shape...)
+	m.convolveTiles(c, out, transformed, int(c.N*c.K), 0)
+	return out
+}
+
+// convolveTiles computes a bound Conv2D command from transformed filters, whose matrices are stride elements apart. The
+// flags are those of the matmuls.
+func (m *Machine) convolveTiles(c kernel.Command, out *Value, transformed kernel.Operand, stride int, flags uint16) {
 	rows, columns := c.Window().Tiles()
 	tiles := int(c.M) * rows * columns
 	// The tiles are transformed in parts, which bounds the memory and the cost of a command.
 	most := max(1, m.TileLen()/(points*int(max(c.N, c.K))*minWinogradTiles)) * minWinogradTiles
 	part := min(tiles, max(most, 4*minWinogradTiles))
 	inStride, outStride := c.K*uint32(part)+matrixGap, c.N*uint32(part)+matrixGap
-	patches := m.operand(m.Empty(x.Type, points, int(inStride)))
-	products := m.operand(m.Empty(x.Type, points, int(outStride)))
+	patches := m.operand(m.Empty(out.Type, points, int(inStride)))
+	products := m.operand(m.Empty(out.Type, points, int(outStride)))
 	for at := 0; at < tiles; at += part {
 		n := uint32(min(part, tiles-at))
 		input := kernel.Command{Op: kernel.WinogradInput, Dst: patches, A: c.A, M: c.M, N: c.K, L: n, Params: c.Params}
@@ -75,10 +88,9 @@ func (m *Machine) Winograd(c kernel.Command, shape []int, x, filters, bias *Valu
 			M: c.M, N: c.N, L: n, Params: c.Params}
 		input.Params[8], input.Params[9] = uint32(at), inStride
 		output.Params[8], output.Params[9] = uint32(at), outStride
-		m.emit(input, kernel.Command{Op: kernel.Gemm, Dst: products, A: transformed, B: patches,
-			M: c.N, N: n, K: c.K, L: points, Params: [10]uint32{3: c.N * c.K, 4: inStride, 5: outStride}}, output)
+		m.emit(input, kernel.Command{Op: kernel.Gemm, Flags: flags, Dst: products, A: transformed, B: patches,
+			M: c.N, N: n, K: c.K, L: points, Params: [10]uint32{3: uint32(stride), 4: inStride, 5: outStride}}, output)
 	}
-	return out
 }
 
 // transformFilters returns G·f·Gᵀ for each 3×3 filter f, as 36 matrices of filters by channels. Its commands bypass the
@@ -107,12 +119,16 @@ func (m *Machine) transformFilters(filters *Value) kernel.Operand {
 
 // filterBasis returns the Kronecker product of G with itself, which maps the 9 weights of a filter to its 36 points.
 func filterBasis() *array.Array {
-	const denominator = 24
-	g := [kernel.WinogradPatch][3]int{{6, 0, 0}, {-4, -4, -4}, {-4, 4, -4}, {1, 2, 4}, {1, -2, 4}, {0, 0, 24}}
-	a := array.New(array.Float32, points, 9)
+	return kroneckerSquare([][]int{{6, 0, 0}, {-4, -4, -4}, {-4, 4, -4}, {1, 2, 4}, {1, -2, 4}, {0, 0, 24}}, 24)
+}
+
+// kroneckerSquare returns the Kronecker product of g/denominator with itself.
+func kroneckerSquare(g [][]int, denominator int) *array.Array {
+	high, wide := len(g), len(g[0])
+	a := array.New(array.Float32, high*high, wide*wide)
 	for i := range a.F {
-		point, weight := i/9, i%9
-		a.F[i] = float32(g[point/len(g)][weight/3]*g[point%len(g)][weight%3]) / (denominator * denominator)
+		row, column := i/(wide*wide), i%(wide*wide)
+		a.F[i] = float32(g[row/high][column/wide]*g[row%high][column%wide]) / float32(denominator*denominator)
 	}
 	return a
 }

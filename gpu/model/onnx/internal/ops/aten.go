@@ -17,6 +17,11 @@ import (
 //
 // On the device a boolean is the float32 0 or 1, so that masks never cross the bus.
 
+// These are the operands of an expression, in the order in which Express takes them.
+var x0, x1, x2, x3, x4, x5 = machine.Arg(0), machine.Arg(1), machine.Arg(2), machine.Arg(3), machine.Arg(4), machine.Arg(5)
+
+func number(v float64) kernel.Expr { return kernel.Constant(float32(v)) }
+
 func atenOperators() []operator {
 	list := slices.Concat(atenShapeOperators(), atenElementwiseOperators(), atenReduceOperators(), atenIndexOperators(),
 		atenLayerOperators(), atenImageOperators())
@@ -88,7 +93,7 @@ func (c *call) convert(x *value, t array.Type) *value {
 	case x.Type == t:
 		return x
 	case x.IsHeavy() && t == array.Bool:
-		return c.not(c.equal(x, c.Literal(0)))
+		return c.compare(kernel.NotEqual, x, c.Literal(0))
 	case x.IsHeavy() && !x.Type.IsFloat():
 		return x.As(t)
 	}
@@ -105,13 +110,15 @@ func (c *call) scale(x *value, factor float64) *value {
 	return c.mul(x, c.Literal(float32(factor)))
 }
 
+// longLen is the number of elements from which a kernel is cheaper than the same loop in the module.
+const longLen = 1 << 12
+
 // filled returns a tensor of one repeated number. A long one is on the device, so that the host never expands it.
 func (c *call) filled(t array.Type, x float64, shape []int) *value {
-	const long = 1 << 12
 	switch {
 	case !t.IsFloat():
 		return c.Scalar(t, x).Expand(shape)
-	case array.Count(shape) >= long:
+	case array.Count(shape) >= longLen:
 		return c.Binary(kernel.Times, c.Literal(float32(x)), c.Literal(1)).Expand(shape)
 	}
 	return c.Literal(float32(x)).Expand(shape)

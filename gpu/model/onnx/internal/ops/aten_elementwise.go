@@ -23,12 +23,12 @@ func atenElementwiseOperators() []operator {
 			a, b := c.operands()
 			return mod(c.withAttributes([]*value{a, b}, intsAttribute("fmod", 1)))
 		}),
-		single("clamp", atenClamp), single("isnan", func(c *call) *value { return c.not(c.isNumber(c.self())) }),
+		single("clamp", atenClamp),
 		single("where", func(c *call) *value {
 			a, b := c.operands()
-			return c.choose(c.arg("condition"), a, b)
+			return c.choose(c.arg("condition"), a.Donate(), b.Donate())
 		}),
-		single("masked_fill", func(c *call) *value { return c.choose(c.arg("mask"), c.operand("value"), c.self()) }),
+		single("masked_fill", func(c *call) *value { return c.choose(c.arg("mask"), c.operand("value"), c.self().Donate()) }),
 		single("rsqrt", func(c *call) *value { return c.apply(reciprocal, c.apply(sqrt, c.real(c.self()).Donate()).Donate()) }),
 		single("log1p", func(c *call) *value {
 			x := c.real(c.self())
@@ -39,14 +39,15 @@ func atenElementwiseOperators() []operator {
 			return c.nearZero(x, 1.0/2, 1.0/6, c.sub(c.apply(exp, x), c.Literal(1)))
 		}),
 		single("silu", func(c *call) *value { return c.Unary(kernel.SwishOf, c.self().Donate(), 0, 0) }),
-		single("gelu", gelu), single("gelu_backward", geluBackward),
-		single("silu_backward", func(c *call) *value { return c.unaryBack(kernel.SwishOf, c.self()) }),
+		single("gelu", atenGELU), single("gelu_backward", geluBackward),
+		single("silu_backward", func(c *call) *value {
+			s, one := x1.Apply(kernel.Sigmoid), number(1)
+			return c.backward("self", one.Sub(s).Mul(x1).Add(one).Mul(s).Mul(x0))
+		}),
+		single("tanh_backward", func(c *call) *value { return c.backward("output", number(1).Sub(x1.Mul(x1)).Mul(x0)) }),
+		single("sigmoid_backward", func(c *call) *value { return c.backward("output", number(1).Sub(x1).Mul(x1).Mul(x0)) }),
 		single("threshold_backward", func(c *call) *value {
-			x := c.self()
-			if limit := c.scalarArg("threshold", 0); limit != 0 {
-				x = c.sub(x, c.Literal(float32(limit)))
-			}
-			return c.unaryBack(kernel.Rectify, x)
+			return c.backward("self", x1.Combine(kernel.LessOrEqual, number(c.scalarArg("threshold", 0))).Select(number(0), x0))
 		}),
 		single("rand", uniform), single("rand_like", uniform), single("randn", normal), single("randn_like", normal),
 		single("randint", randomInteger), single("randint_like", randomInteger), single("bernoulli", bernoulli),
@@ -126,7 +127,7 @@ func (c *call) remainder(a, b *value) *value {
 // nearZero returns x + p·x² + q·x³ for small x, at which the general formula loses its precision.
 func (c *call) nearZero(x *value, p, q float64, general *value) *value {
 	series := c.mul(c.add(c.mul(c.add(c.scale(x, q), c.Literal(float32(p))), x), c.Literal(1)), x)
-	return c.choose(c.greater(c.Literal(0.02), c.apply(abs, x)), series, general)
+	return c.choose(c.compare(kernel.Less, c.apply(abs, x), c.Literal(0.02)), series, general)
 }
 
 func atenPow(c *call) *value {
@@ -159,23 +160,32 @@ func atenClamp(c *call) *value {
 	return x
 }
 
-// unaryBack multiplies the argument grad_output by the derivative of a function at x.
-func (c *call) unaryBack(f kernel.Function, x *value) *value {
-	command := kernel.Command{Op: kernel.UnaryBack, M: 1, N: uint32(x.Len()), Params: [10]uint32{f}}
-	return c.InPlace(command, x.Donate(), c.arg("grad_output").Expand(x.Shape))
+// backward evaluates an expression of the argument grad_output and of a tensor that the forward pass has saved.
+func (c *call) backward(saved string, e kernel.Expr) *value {
+	return c.Express(e, c.arg("grad_output").Donate(), c.arg(saved).Donate())
+}
+
+// twiceNormalCDF returns 2·Φ(x).
+func twiceNormalCDF(x kernel.Expr) kernel.Expr {
+	return x.Mul(number(1 / math.Sqrt2)).Apply(kernel.Erf).Add(number(1))
+}
+
+func atenGELU(c *call) *value {
+	if c.choice("approximate", "none", "tanh") == "tanh" {
+		return gelu(c)
+	}
+	return c.Express(twiceNormalCDF(x0).Mul(number(0.5)).Mul(x0), c.self().Donate())
 }
 
 func geluBackward(c *call) *value {
-	x := c.self()
-	if c.choice("approximate", "none", "tanh") == "tanh" {
-		return c.unaryBack(kernel.GELUOf, x)
+	if x := c.self(); c.choice("approximate", "none", "tanh") == "tanh" {
+		command := kernel.Command{Op: kernel.UnaryBack, M: 1, N: uint32(x.Len()), Params: [10]uint32{kernel.GELUOf}}
+		return c.InPlace(command, x.Donate(), c.arg("grad_output").Expand(x.Shape))
 	}
-	z := c.scale(x, 1/math.Sqrt2)
-	distribution := c.Unary(kernel.HardSigmoid, c.Unary(kernel.Erf, z, 0, 0).Donate(), 0.5, 0.5)
-	// The derivative of erf at z, times z/2, is x times the normal density at x.
-	command := kernel.Command{Op: kernel.UnaryBack, M: 1, N: uint32(x.Len()), Params: [10]uint32{kernel.Erf}}
-	xDensity := c.InPlace(command, z, c.scale(z, 0.5))
-	return c.mul(c.add(distribution.Donate(), xDensity).Donate(), c.arg("grad_output"))
+	// The derivative is Φ(x) + x·φ(x). One half is an operand, because the program has no room for a fifth constant.
+	twiceDensity := x1.Mul(x1).Mul(number(-0.5)).Apply(kernel.Exp).Mul(number(math.Sqrt2 / math.SqrtPi))
+	return c.Express(twiceNormalCDF(x1).Add(twiceDensity.Mul(x1)).Mul(x2).Mul(x0),
+		c.arg("grad_output").Donate(), c.self().Donate(), c.Literal(0.5))
 }
 
 func uniform(c *call) *value { return c.random(kernel.Uniform) }
@@ -196,7 +206,7 @@ func bernoulli(c *call) *value {
 	if p == nil && c.Attribute("p").Floats != nil {
 		p = c.Literal(c.Float("p", 0))
 	}
-	return c.greater(c.real(cmp.Or(p, c.self())), uniform(c)).As(c.resultType())
+	return c.compare(kernel.Less, uniform(c).Donate(), cmp.Or(p, c.self())).As(c.resultType())
 }
 
 func nativeDropout(c *call) []*value {
@@ -204,6 +214,7 @@ func nativeDropout(c *call) []*value {
 	if c.Int("train", 1) == 0 {
 		keep = 1
 	}
-	mask := c.greater(c.Literal(float32(keep)), uniform(c))
-	return []*value{c.scale(c.mul(x, c.real(mask)), 1/max(keep, math.SmallestNonzeroFloat32*(1<<24))), mask}
+	mask := c.compare(kernel.Less, uniform(c).Donate(), c.Literal(float32(keep)))
+	factor := number(1 / max(keep, math.SmallestNonzeroFloat32*(1<<24)))
+	return []*value{c.Express(x0.Mul(x1).Mul(factor), x.Donate(), mask), mask}
 }

@@ -1,7 +1,6 @@
 package ops
 
 import (
-	"math"
 	"slices"
 
 	"idlemesh/gpu/kernel"
@@ -12,14 +11,7 @@ import (
 
 func atenImageOperators() []operator {
 	return []operator{
-		single("convolution", func(c *call) *value {
-			x, filters, bias := c.arg("input"), c.arg("weight"), c.optionalArg("bias")
-			conv := c.convolution(x, filters, bias)
-			if c.flag("transposed") {
-				return convTranspose(conv)
-			}
-			return conv.convolve(x, filters, bias)
-		}),
+		single("convolution", atenConvolution),
 		{"convolution_backward", convolutionBackward},
 		pooler("max_pool2d_with_indices", func(_, pool *call) *value { return pool.pool(kernel.MaxOf) }),
 		pooler("max_pool2d_with_indices_backward", maxPoolBackward),
@@ -71,50 +63,87 @@ func (c *call) sliding(strides []int) []proto.Attribute {
 func (c *call) convolution(x, filters, bias *value) *call {
 	n := filters.Rank() - 2
 	return c.withAttributes([]*value{x, filters, bias}, append(c.sliding(c.spatial("stride", n, 1)),
-		intsAttribute("group", c.Int("groups", 1)), intsAttribute("output_padding", c.spatial("output_padding", n, 0)...))...)
+		intsAttribute("group", c.Int("groups", 1)))...)
+}
+
+func atenConvolution(c *call) *value {
+	const smallImage = 256 // With more pixels, one image fills a matmul's tiles well enough.
+	x, filters, bias, shape := c.arg("input"), c.arg("weight"), c.optionalArg("bias"), c.resultShape()
+	conv := c.convolution(x, filters, bias)
+	var y *value
+	if c.flag("transposed") { // A transposed convolution is the gradient of one whose input and output are exchanged.
+		y = conv.inputGradient(shape, x, filters)
+	} else {
+		x, windows := conv.convInput(x, filters, bias)
+		command, _ := conv.convCommand(x, filters, windows, 0)
+		if len(windows) > 2 || x.Dim(0) < 2 || array.Count(shape[2:]) > smallImage || c.SuitsWinograd(command, filters) {
+			return conv.slide(x, filters, bias, windows, 0)
+		}
+		y = c.ConvOfBatch(command, shape, c.Dense(x), filters)
+	}
+	if bias != nil {
+		y = c.Express(x0.Add(x1), y.Donate(), c.along(bias, y, 1))
+	}
+	return y
+}
+
+// forwardCommand returns the command of the convolution that maps an input of the given shape to out. Kernels refuse
+// padding that is as wide as the filter, so the input grows by the returned margins instead.
+func (c *call) forwardCommand(shape []int, out, filters *value) (command kernel.Command, margins []int) {
+	if filters.Rank() > 4 {
+		abort.Errorf("the gradient or the transpose of a convolution over more than two axes is not supported")
+	}
+	in := c.Literal(0).Expand(shape)
+	windows, _ := c.attributeWindows(in, filters.Shape[2:])
+	margins = make([]int, len(shape))
+	for i := range windows {
+		w := &windows[i]
+		if w.out = out.Dim(2 + i); w.before >= w.span() {
+			margins[2+i], w.in, w.before = w.before, w.in+2*w.before, 0
+		}
+	}
+	command, _ = c.convCommand(in, filters, windows, 0)
+	return command, margins
+}
+
+func (c *call) inputGradient(shape []int, gradient, filters *value) *value {
+	command, margins := c.forwardCommand(shape, gradient, filters)
+	padded := tabulate(len(shape), func(i int) int { return shape[i] + 2*margins[i] })
+	x := c.InputGradient(command, padded, c.Dense(gradient), filters)
+	for axis, margin := range margins {
+		x = x.Slice(axis, margin, shape[axis], 1)
+	}
+	return x
+}
+
+func (c *call) filterGradient(x, gradient, filters *value) *value {
+	command, margins := c.forwardCommand(x.Shape, gradient, filters)
+	for axis, margin := range margins {
+		x = c.padAxis(x, axis, margin, margin, c.Literal(0))
+	}
+	return c.FilterGradient(command, filters.Shape, c.Dense(x), c.Dense(gradient))
 }
 
 func convolutionBackward(c *call) []*value {
-	gradient, x, filters := c.arg("grad_output"), c.arg("input"), c.arg("weight")
-	if filters.Rank() > 4 {
-		abort.Errorf("the gradient of a convolution over more than two axes is not supported")
-	}
-	// A transposed convolution is the gradient of one whose input and output are exchanged.
-	conv, in, out := c.convolution(x, filters, nil), x, gradient
-	if c.flag("transposed") {
-		in, out = gradient, x
-	}
-	command, _ := conv.convCommand(in, filters, conv.windows(in, filters.Shape[2:]), 0)
-	results := make([]*value, 3)
-	if command.Op = kernel.Conv2DBackData; c.wants(0) && c.flag("transposed") {
+	gradient, x, filters := c.Dense(c.arg("grad_output")), c.arg("input"), c.arg("weight")
+	conv, transposed, results := c.convolution(x, filters, nil), c.flag("transposed"), make([]*value, 3)
+	if c.wants(0) && transposed {
 		results[0] = conv.convolve(gradient, filters, nil)
+		for axis, n := range x.Shape { // Output padding can make room for further windows.
+			results[0] = results[0].Slice(axis, 0, n, 1)
+		}
 	} else if c.wants(0) {
-		results[0] = c.Conv2D(command, x.Shape, gradient, filters, nil)
+		results[0] = conv.inputGradient(x.Shape, gradient, filters)
 	}
-	if c.wants(1) {
-		results[1] = c.filterGradient(command, in, out, filters)
+	if c.wants(1) && transposed {
+		results[1] = conv.filterGradient(gradient, x, filters)
+	} else if c.wants(1) {
+		results[1] = conv.filterGradient(x, gradient, filters)
 	}
 	if c.wants(2) {
-		results[2] = c.Reshape(c.sum(gradient, axesFrom(gradient, 0)&^2), gradient.Dim(1))
+		results[2] = c.channelSum(kernel.SumOf, c.planes(gradient)).At(1, 0)
 	}
 	return results
-}
-
-// filterGradient adds up the gradients for as many images at a time as the limit on a command's FLOP allows.
-func (c *call) filterGradient(command kernel.Command, in, out, filters *value) (total *value) {
-	in, out = c.Dense(in), c.Dense(out)
-	images := in.Dim(0)
-	most := max(1, kernel.MaxFLOP/4/(2*out.Len()/images)/(filters.Len()/filters.Dim(0)))
-	for at := 0; at < images; at += most {
-		n := min(most, images-at)
-		command.Op, command.M = kernel.Conv2DBackFilter, uint32(n)
-		part := c.Launch(command, filters.Shape, in.Slice(0, at, n, 1), out.Slice(0, at, n, 1))
-		if total != nil {
-			part = c.add(part.Donate(), total)
-		}
-		total = part
-	}
-	return total
 }
 
 // pooler makes an operator from a function that also gets the call of ONNX's pool, whose input always has a batch axis.
@@ -140,32 +169,34 @@ func (c *call) pooling() *call {
 		intsAttribute("ceil_mode", c.Int("ceil_mode", 0)), intsAttribute("count_include_pad", padded))...)
 }
 
-// spread is the gradient of a pool. It takes planes [images·channels, n, h', w'], and adds each element to the positions of
-// its window, weighted with the filter of its plane.
-func (c *call) spread(planes, filters, x *value, windows []window) *value {
-	command := kernel.Command{Op: kernel.Conv2DBackData, M: uint32(planes.Dim(0)), N: uint32(planes.Dim(1)), K: 1, L: 1,
-		Params: windowParams(windows)}
-	return c.Conv2D(command, x.Shape, planes, filters, nil)
+// poolGradient returns the gradient of a pool's input x. For a range of x's planes and their output gradient, spread
+// returns the gradient of each position of each window.
+func (c *call) poolGradient(x *value, windows []window, spread func(planes, gradient *value) *value) *value {
+	n, taps, outputs := x.Dim(0)*x.Dim(1), windows[0].size*windows[1].size, windows[0].out*windows[1].out
+	x = c.Reshape(c.Dense(x), 1, n, x.Dim(2), x.Dim(3))
+	gradient, out := c.Reshape(c.arg("grad_output"), n, 1, outputs), c.Empty(x.Type, x.Shape...)
+	for at, count := range c.Parts(n, taps*outputs, c.TileLen()) {
+		columns := spread(x.Slice(1, at, count, 1), gradient.Slice(0, at, count, 1))
+		c.FoldInto(out.Slice(1, at, count, 1), columns.Expand([]int{count, taps, outputs}), windowParams(windows))
+	}
+	return out
 }
 
 // maxPoolBackward gives the gradient to the first maximum of each window, which it finds again instead of taking indices.
 func maxPoolBackward(c, pool *call) *value {
 	x := pool.in(0)
-	largest, windows := pool.pool(kernel.MaxOf), pool.windows(x, pool.ints("kernel_shape"))
-	padded, h, w := x, windows[0], windows[1]
-	for i, s := range windows {
-		after := (s.out-1)*s.stride + s.span() - s.before - s.in
-		padded = c.padAxis(padded, 2+i, s.before, max(after, 0), c.Literal(float32(math.Inf(-1))))
-	}
-	n, left := h.size*w.size, c.arg("grad_output")
-	planes, oneHot := make([]*value, n), array.New(array.Float32, n, 1, h.size, w.size)
-	for i := range planes {
-		candidates := padded.Slice(2, i/w.size*h.dilation, h.out, h.stride).Slice(3, i%w.size*w.dilation, w.out, w.stride)
-		later := c.mul(c.real(c.greater(largest, candidates)).Donate(), left)
-		planes[i], left = c.Reshape(c.sub(left, later), x.Dim(0)*x.Dim(1), 1, h.out, w.out), later
-		oneHot.F[i*n+i] = 1
-	}
-	return c.spread(c.Concat(1, planes...), c.Static(oneHot), x, windows)
+	windows := pool.windows(x, pool.ints("kernel_shape"))
+	params, taps := windowParams(windows), windows[0].size*windows[1].size
+	// Earlier positions of a window have higher ranks, and those in the padding have rank 0.
+	descending := c.Static(array.Ints(tabulate(taps, func(i int) int { return taps - i })...)).Unsqueeze(1)
+	inside := c.Unfold(c.Express(x0, c.Literal(1)).Expand([]int{1, 1, x.Dim(2), x.Dim(3)}), params)
+	ranks := c.Express(x0.Mul(x1), inside.Donate(), descending)
+	return c.poolGradient(x, windows, func(planes, gradient *value) *value {
+		largest := c.Reshape(pool.withAttributes([]*value{planes}, pool.Attributes...).pool(kernel.MaxOf), gradient.Shape...)
+		candidates := c.Express(x0.Combine(kernel.Less, x1).Select(number(0), x2), c.Unfold(planes, params).Donate(), largest, ranks)
+		first := c.max(candidates, 1<<1)
+		return c.Express(x0.Combine(kernel.Equal, x1).Select(x2, number(0)), candidates.Donate(), first, gradient)
+	})
 }
 
 func averagePoolBackward(c, pool *call) *value {
@@ -182,6 +213,6 @@ func averagePoolBackward(c, pool *call) *value {
 	for i := range counts.F {
 		counts.F[i] = float32(counted(h, i/w.out) * counted(w, i%w.out))
 	}
-	planes := c.Reshape(c.div(c.arg("grad_output"), c.Static(counts)), x.Dim(0)*x.Dim(1), 1, h.out, w.out)
-	return c.spread(planes, c.Literal(1).Expand([]int{1, 1, h.size, w.size}), x, windows)
+	divisors := c.Reshape(c.Static(counts), counts.Len())
+	return c.poolGradient(x, windows, func(_, gradient *value) *value { return c.div(gradient, divisors) })
 }

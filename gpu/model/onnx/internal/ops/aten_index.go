@@ -3,6 +3,7 @@ package ops
 import (
 	"slices"
 
+	"idlemesh/gpu/kernel"
 	"idlemesh/gpu/model/onnx/internal/abort"
 	"idlemesh/gpu/model/onnx/internal/array"
 )
@@ -26,7 +27,7 @@ func embeddingBackward(c *call) *value {
 	}
 	gradient, indices := c.arg("grad_output"), c.arg("indices")
 	if padding := c.Int("padding_idx", -1); padding >= 0 {
-		used := c.not(c.equal(indices, c.Scalar(array.Int64, float64(padding))))
+		used := c.compare(kernel.NotEqual, indices, c.Scalar(array.Int64, float64(padding)))
 		gradient = c.mul(gradient, c.real(used).Unsqueeze(indices.Rank()))
 	}
 	return c.SumRows(gradient, indices, c.Int("num_weights", 0))
@@ -152,7 +153,7 @@ func nllLossBackward(c *call) *value {
 	const mean = 1 // PyTorch's number for that reduction
 	x, target := c.self(), c.arg("target")
 	classes := x.Dim(-1)
-	counted := c.not(c.equal(target, c.Scalar(array.Int64, float64(c.Int("ignore_index", -100)))))
+	counted := c.compare(kernel.NotEqual, target, c.Scalar(array.Int64, float64(c.Int("ignore_index", -100))))
 	target = c.choose(counted, target, c.Scalar(target.Type, 0))
 	gradient := c.scale(c.arg("grad_output"), -1)
 	if c.Int("reduction", mean) == mean {

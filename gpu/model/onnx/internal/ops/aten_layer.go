@@ -23,8 +23,9 @@ func atenLayerOperators() []operator {
 		single("_softmax", func(c *call) *value { return c.alongDim(kernel.Softmax, c.self().Donate()) }),
 		single("_log_softmax", func(c *call) *value { return c.alongDim(kernel.LogSoftmax, c.self().Donate()) }),
 		single("_safe_softmax", func(c *call) *value {
-			visible := c.visible(c.self().Move(c.dim(), -1)).Move(-1, c.dim())
-			return c.mul(c.alongDim(kernel.Softmax, c.self().Donate()).Donate(), visible)
+			largest := c.max(c.self(), 1<<c.self().Axis(c.dim()))
+			return c.Express(x0.Mul(x1.Combine(kernel.NotEqual, number(math.Inf(-1)))),
+				c.alongDim(kernel.Softmax, c.self().Donate()).Donate(), largest)
 		}),
 		single("_softmax_backward_data", func(c *call) *value {
 			return c.alongDim(kernel.SoftmaxBack, c.arg("output").Donate(), c.arg("grad_output").Move(c.dim(), -1))
@@ -35,6 +36,7 @@ func atenLayerOperators() []operator {
 				intsAttribute("axis", -len(c.ints("normalized_shape")))))
 		}},
 		{"native_layer_norm_backward", layerNormBackward},
+		{"_native_batch_norm_legit_functional", batchNormTraining}, {"native_batch_norm_backward", batchNormBackward},
 		single("_native_batch_norm_legit_no_training", func(c *call) *value {
 			mean := c.arg("running_mean")
 			return batchNorm(c.withEpsilon([]*value{
