@@ -272,6 +272,7 @@ func (in *inputFiles) close() {
 func withPool(ctx context.Context, compute bool, do func(context.Context, *sandbox.Pool) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	cfg := sandbox.Config{Log: slog.New(slog.DiscardHandler), Device: auditor.Device}
+	cfg.Memory = 4<<30 + sandbox.WorkerOverhead // No provider grants a task more.
 	if compute {
 		cfg.Device, cfg.CPUMemory = "cpu", localnode.OwnMemory()
 	}

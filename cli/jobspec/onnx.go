@@ -14,6 +14,7 @@ import (
 	"idlemesh/gpu/model/onnx/job"
 	"idlemesh/mesh/client"
 	"idlemesh/mesh/humanize"
+	"idlemesh/sandbox"
 )
 
 const (
@@ -122,7 +123,7 @@ func (d *Options) CheckONNX(t term.Terminal) error {
 
 func (d *Options) estimate(j *job.Job, samples []string, problems *problemList) {
 	d.Fixed = true
-	var most uint64
+	var most, state uint64
 	targets := []onnx.Target{{}}
 	if len(samples) == 1 { // The memory must suffice on whichever device wins the auction.
 		targets = onnx.Targets()
@@ -132,10 +133,13 @@ func (d *Options) estimate(j *job.Job, samples []string, problems *problemList) 
 		for i := 0; i < len(targets) && err == nil; i++ {
 			var e onnx.Estimate
 			e, err = j.Model.EstimateFor(targets[i], inputs...)
-			d.Fixed, most = d.Fixed && e.Fixed, max(most, e.Memory)
+			d.Fixed, most, state = d.Fixed && e.Fixed, max(most, e.Memory), max(state, e.State)
 		}
 		problems.add(sample, err)
 		d.Fixed = d.Fixed && err == nil
+	}
+	if state > 0 {
+		problems.add("", d.reserveOutput(state, len(j.Samples)))
 	}
 	// On a GPU this figure becomes the job's quota, so it is set only if it is certain to be enough. Buffers that were
 	// sized for one shape can be useless for the next.
@@ -143,6 +147,25 @@ func (d *Options) estimate(j *job.Job, samples []string, problems *problemList) 
 		const step = 16 << 20
 		d.modelMemory = (most/step + 1) * step
 	}
+}
+
+// reserveOutput raises the job's limits, so that it goes only to a node that can save a state of the given size. Any
+// other node would fail after the last step, when all the work has been paid for.
+func (d *Options) reserveOutput(state uint64, samples int) error {
+	const (
+		defaultLimit, maxMemory = 1 << 30, 4 << 30
+		perSample, slack        = 1 << 10, 32 << 20 // These cover the losses, and the rounding of files to chunks.
+	)
+	files := state + perSample*uint64(samples) + slack
+	if most := uint64(maxMemory+sandbox.WorkerOverhead) / sandbox.FileShare; files > most {
+		return fmt.Errorf("the trained parameters and the optimizer's state take %s, but a task can save %s; "+
+			"freeze parameters, or use LoRA or SGD", humanize.Size(state), humanize.Size(most-min(most, files-state)))
+	}
+	if worker := files * sandbox.FileShare; worker > defaultLimit+sandbox.WorkerOverhead {
+		d.Limits.Memory = max(d.Limits.Memory, worker-sandbox.WorkerOverhead)
+		d.Limits.Output = max(d.Limits.Output, defaultLimit, files)
+	}
+	return nil
 }
 
 // A problemList collects the reasons why a job cannot run. It merges equal problems of different samples.

@@ -53,7 +53,7 @@ func (n *Node) openChecker() error {
 	}
 	pool := sandbox.NewPool(sandbox.Config{
 		Start: n.cfg.Workers.Start, Device: "cpu", CPUMemory: n.cfg.CheckMemory, Dir: filepath.Join(n.cfg.Dir, "checks"),
-		Spares: -1, Slots: 2, Log: n.cfg.Log,
+		Memory: max(n.cfg.Workers.Memory, 2<<30), Spares: -1, Slots: 2, Log: n.cfg.Log,
 	})
 	n.checker = &check.Runner{Pool: pool, Blobs: n.blobs, Params: n.mesh.Value.Params, Bundled: n.cfg.Bundled}
 	n.runs = append(n.runs, pool.Run)

@@ -16,6 +16,8 @@ type Estimate struct {
 	Memory uint64
 	// Cost is the exact cost of the kernels.
 	Cost kernel.Cost
+	// State is the size in bytes of the tensors of Session.State.
+	State uint64
 }
 
 // Estimate traces a run without computing or loading large weights. It returns the error that Run would, such as for
@@ -32,6 +34,10 @@ func (m *Model) EstimateFor(t Target, inputs ...Tensor) (Estimate, error) {
 	s, err := m.newSession(on)
 	if err == nil {
 		_, err = s.Run(inputs...)
+		for _, v := range s.savedVariables() {
+			value := on.Variable(v.Name, nil)
+			d.State += uint64(value.Len() * value.Type.Size())
+		}
 	}
 	if d.Fixed = err == nil; errors.Is(err, machine.ErrNotFixed) {
 		err = nil

@@ -3,6 +3,7 @@ package onnx
 import (
 	"errors"
 	"slices"
+	"strings"
 
 	"idlemesh/gpu/kernel"
 	"idlemesh/gpu/model/onnx/internal/abort"
@@ -70,14 +71,20 @@ func (s *Session) Run(inputs ...Tensor) ([]Tensor, error) {
 	return outputs, nil
 }
 
-// State passes the current value of each variable that a run has used to f, until f fails.
+// State passes the current value of each variable that a run has used to f, until f fails. It leaves out the variables
+// whose names start with a dot, which are scratch space such as accumulated gradients.
 func (s *Session) State(f func(Tensor) error) error {
 	return abort.Catch(func() {
-		for _, v := range s.machine.Variables() {
+		for _, v := range s.savedVariables() {
 			a := s.machine.Export(v)
 			abort.On(f(Tensor{v.Name, a.Type, slices.Clone(a.Shape), a.Bytes()}))
 		}
 	})
+}
+
+func (s *Session) savedVariables() []machine.Variable {
+	isScratch := func(v machine.Variable) bool { return strings.HasPrefix(v.Name, ".") }
+	return slices.DeleteFunc(slices.Clone(s.machine.Variables()), isScratch)
 }
 
 // Recycle lets later runs reuse the memory of outputs that Run has returned, which saves garbage collections. The

@@ -49,6 +49,16 @@ func TestAssignSwapsVariables(t *testing.T) {
 	}
 }
 
+func TestScratchVariablesAreNotState(t *testing.T) {
+	g := floatGraph("a = idlemesh.Variable 1.0; .b = idlemesh.Variable 2.0; y = idlemesh.Assign x a .b")
+	s, _ := open(t, g)
+	run(t, s, vector(0))
+	e, err := load(t, g).Estimate(vector(0))
+	if state := stateOf(t, s); len(state) != 1 || state["a"][0] != 2 || e.State != 4 || err != nil {
+		t.Errorf("state %v, estimated at %d bytes: %v", state, e.State, err)
+	}
+}
+
 func TestOnlyVariablesChange(t *testing.T) {
 	for code, want := range map[string]string{
 		"y = idlemesh.Assign x 1.0 2.0":                         "only a whole variable",
