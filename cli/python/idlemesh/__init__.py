@@ -17,7 +17,8 @@ from ._errors import (
     VerificationFailed,
 )
 from ._jobs import Job, Quote, balance, jobs, ledger, quote, submit
-from ._map import map
+from ._map import Results, map
+from ._sweep import sweep
 from ._train import Run, train
 
 __all__ = [
@@ -30,6 +31,7 @@ __all__ = [
     "NotFound",
     "PermissionDenied",
     "Quote",
+    "Results",
     "Run",
     "TimedOut",
     "Unsupported",
@@ -40,5 +42,6 @@ __all__ = [
     "map",
     "quote",
     "submit",
+    "sweep",
     "train",
 ]

@@ -1,6 +1,7 @@
 """Jobs, quotes and the ledger."""
 
 import os
+import sys
 import time
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
@@ -17,6 +18,12 @@ PathLike = str | os.PathLike[str]
 MICROCREDITS = 1_000_000
 
 
+def progress_bar(wanted: bool, **options: Any) -> "tqdm[Any]":
+    """Returns a bar that appears after a second in a terminal or a notebook, but not in a log file."""
+    visible = "ipykernel" in sys.modules or sys.stderr is not None and sys.stderr.isatty()
+    return tqdm(disable=not (wanted and visible), delay=1, **options)
+
+
 @dataclass(frozen=True)
 class Quote:
     """What a job would cost now. Prices are in credits."""
@@ -28,6 +35,8 @@ class Quote:
     gpu_seconds: float | None
     """The job's work, or None if it is not known before the run."""
     kernel_flop: int | None
+    per_batch: bool = False
+    """Whether the work and the price are those of an average batch of a stream."""
 
     @property
     def price(self) -> tuple[float, float] | None:
@@ -38,11 +47,14 @@ class Quote:
 
     def __str__(self) -> str:
         work = "work not known before the run" if self.gpu_seconds is None else f"{self.gpu_seconds:.3g} GPU-seconds"
+        if self.per_batch and self.gpu_seconds is not None:
+            work = "per batch: " + work
         if not self.providers:
             return f"{work}; no provider is free now"
         if self.price is None:
             return f"{work}, at {self.rates[0]:.4g} to {self.rates[1]:.4g} credits per GPU-hour"
-        return f"{work} for {self.price[0]:.6f} to {self.price[1]:.6f} credits"
+        digits = 9 if self.per_batch else 6  # A batch can cost less than the ledger's smallest amount.
+        return f"{work} for {self.price[0]:.{digits}f} to {self.price[1]:.{digits}f} credits"
 
 
 class Job:
@@ -61,7 +73,7 @@ class Job:
 
     def wait(self, *, progress: bool = True) -> dict[str, Any]:
         """Waits until the job has ended and returns its status. It raises an exception unless every task succeeded."""
-        with tqdm(desc=self.id, disable=None if progress else True, delay=1) as bar:
+        with progress_bar(progress, desc=self.id) as bar:
             pause = 0.05
             while (status := self.status())["ended"] is None and not bar.disable:
                 tasks = status.get("tasks") or []

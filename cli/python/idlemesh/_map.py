@@ -1,27 +1,32 @@
 """Runs a model over a stream of batches."""
 
+import functools
 import itertools
+import operator
 import os
 import shutil
 import tempfile
 from collections import deque
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, Protocol
 
 import numpy as np
 
 from ._errors import Error, InvalidInput
-from ._jobs import Job, submit
+from ._jobs import Job, Quote, quote, submit
+from ._onnx import input_names
 from ._samples import Samples, outputs_of
 from ._tree import Array, is_tensor
 
-# A stream is cut into jobs whose tasks have about this many batches, or this many bytes of inputs and known outputs.
-# Both are well below a task's limits, and two jobs fit in a gateway's default quota.
+# A stream is cut into jobs at these sizes. Two jobs fit in a gateway's default quota, and their outputs in the memory
+# that one provider has for a tenant's files.
 _TASK_BATCHES = 1024
 _JOB_BYTES = 512 << 20
+_JOB_OUTPUT_BYTES = 256 << 20
+_ASSUMED_OUTPUT_BYTES = 8 << 20  # for a batch of an ONNX file, until a result has come back
 _JOBS_IN_FLIGHT = 2
 
 
@@ -29,7 +34,7 @@ class Model(Protocol):
     """Converts between a user's objects and a job's files."""
 
     def prepare(self, batch: Any) -> tuple[dict[str, Array], Any, int]:
-        """Returns a batch's inputs, a value for restore, and the bytes of its outputs if they are known."""
+        """Returns a batch's inputs, a value for restore, and the expected bytes of its outputs."""
 
     def file(self) -> Path:
         """Returns an ONNX file that can run all batches so far."""
@@ -40,49 +45,68 @@ class Model(Protocol):
 
 class _ONNXModel:
     def __init__(self, path: Path) -> None:
-        self._path = path
+        self._path, self._inputs = path, input_names(path)
+        self._largest_output = 0
 
     def prepare(self, batch: Any) -> tuple[dict[str, Array], Any, int]:
-        if not isinstance(batch, Mapping) or not all(is_tensor(x) for x in batch.values()):
-            raise InvalidInput("a batch for an ONNX file must be a dict from the names of its inputs to arrays")
-        return {name: np.asarray(x) for name, x in batch.items()}, None, 0
+        if not isinstance(batch, Mapping):
+            items = batch if isinstance(batch, (tuple, list)) else [batch]
+            if len(items) != len(self._inputs):
+                raise InvalidInput(f"{self._path.name} has the inputs {self._inputs}, but a batch has {len(items)}")
+            batch = dict(zip(self._inputs, items))
+        if not all(is_tensor(x) for x in batch.values()):
+            raise InvalidInput("a batch for an ONNX file must be an array, or a tuple or a dict of arrays")
+        return {name: np.asarray(x) for name, x in batch.items()}, None, self._largest_output or _ASSUMED_OUTPUT_BYTES
 
     def file(self) -> Path:
         return self._path
 
     def restore(self, outputs: Mapping[str, Array], hint: Any) -> Any:
+        self._largest_output = max(self._largest_output, sum(x.nbytes for x in outputs.values()))
         return dict(outputs)
 
 
 @dataclass
 class _Part:
-    job: Job
+    """The batches of one job."""
+
+    file: Path
+    inputs: Mapping[str, Path]
     shards: int
     hints: list[Any]
 
+    def quote(self, length: int, options: Mapping[str, Any]) -> Quote:
+        """Quotes the job if it has all batches of a stream of this length, and otherwise its average batch."""
+        whole, count = quote(self.file, inputs=self.inputs, shards=self.shards, **options), len(self.hints)
+        if count == length or whole.gpu_seconds is None or whole.kernel_flop is None:
+            return whole
+        return replace(
+            whole, gpu_seconds=whole.gpu_seconds / count, kernel_flop=whole.kernel_flop // count, per_batch=True
+        )
 
-def _submit_next(
-    model: Model, batches: Iterator[Any], directory: Path, shards: int, options: Mapping[str, Any]
-) -> _Part | None:
-    samples, hints, output_bytes = Samples(directory), [], 0
-    for batch in itertools.islice(batches, min(_TASK_BATCHES * shards, 50_000)):
-        inputs, hint, size = model.prepare(batch)
-        samples.add(inputs)
-        hints.append(hint)
-        if samples.bytes + (output_bytes := output_bytes + size) >= _JOB_BYTES:
-            break
-    if not hints:
-        return None
-    shards = min(shards, len(hints))
-    job = submit(model.file(), inputs=samples.inputs, shards=shards, **options)
-    shutil.rmtree(directory)
-    return _Part(job, shards, hints)
+
+def _parts(model: Model, batches: Iterator[Any], directory: Path, shards: int) -> Iterator[_Part]:
+    """Cuts a stream into jobs. The files of each last until the next is requested."""
+    while True:
+        samples, hints, output_bytes = Samples(directory), [], 0
+        for batch in itertools.islice(batches, min(_TASK_BATCHES * shards, 50_000)):
+            inputs, hint, size = model.prepare(batch)
+            samples.add(inputs)
+            hints.append(hint)
+            output_bytes += size
+            if samples.bytes + output_bytes >= _JOB_BYTES or output_bytes + size > _JOB_OUTPUT_BYTES:
+                break
+        if not hints:
+            return
+        yield _Part(model.file(), samples.inputs, min(shards, len(hints)), hints)
+        shutil.rmtree(directory)
 
 
 def _stream(
-    model: Any, batches: Iterator[Any], shards: int, progress: bool, options: Mapping[str, Any]
-) -> Iterator[Any]:
-    running: deque[_Part] = deque()
+    model: Any, batches: Iterator[Any], shards: int, progress: bool, start: Callable[[_Part], Job]
+) -> Generator[Any, None, None]:
+    """Yields the first part before it is submitted, so that it can be quoted, and then the results."""
+    running: deque[tuple[Job, _Part]] = deque()
     with tempfile.TemporaryDirectory(prefix="idlemesh-") as temporary:
         scratch = Path(temporary)
         converter: Model
@@ -92,35 +116,78 @@ def _stream(
             from ._infer import TracedModel
 
             converter = TracedModel(model, scratch)
+        parts = _parts(converter, batches, scratch / "in", shards)
+        if (first := next(parts, None)) is None:
+            return
+        yield first
+        running.append((start(first), first))
         try:
             while True:
-                while len(running) < _JOBS_IN_FLIGHT and (
-                    part := _submit_next(converter, batches, scratch / "in", shards, options)
-                ):
-                    running.append(part)
+                while len(running) < _JOBS_IN_FLIGHT and (part := next(parts, None)):
+                    running.append((start(part), part))
                 if not running:
                     return
-                running[0].job.wait(progress=progress)
-                done = running.popleft()
-                outputs = done.job.download(scratch / "out")
+                running[0][0].wait(progress=progress)
+                job, done = running.popleft()
+                outputs = job.download(scratch / "out")
                 for i, hint in enumerate(done.hints):
                     yield converter.restore(outputs_of(outputs, i, done.shards), hint)
                 shutil.rmtree(outputs)
         finally:  # No one would read these results.
-            for abandoned in running:
+            for abandoned, _ in running:
                 with suppress(Error):
-                    abandoned.job.cancel()
+                    abandoned.cancel()
 
 
-def map(model: Any, batches: Iterable[Any], *, shards: int = 1, progress: bool = True, **options: Any) -> Iterator[Any]:
+class Results(Iterator[Any]):
+    """The results of map. Nothing is submitted before the first one is requested."""
+
+    def __init__(
+        self, model: Any, batches: Iterable[Any], shards: int, progress: bool, options: Mapping[str, Any]
+    ) -> None:
+        jobs: list[Job] = []
+
+        def start(part: _Part) -> Job:  # A reference to self would make a cycle, which delays the cancellation.
+            jobs.append(submit(part.file, inputs=part.inputs, shards=part.shards, **options))
+            return jobs[-1]
+
+        self.jobs = jobs
+        """The jobs that have been submitted so far."""
+        self._length, self._options = operator.length_hint(batches), options
+        self._stream = _stream(model, iter(batches), shards, progress, start)
+
+    @functools.cached_property
+    def _first(self) -> _Part | None:
+        return next(self._stream, None)
+
+    @functools.cached_property
+    def quote(self) -> Quote:
+        """The quote for all batches, or per batch if their number is unknown or they need several jobs."""
+        if self.jobs:
+            raise InvalidInput("the first job has been submitted; read the quote before the first result")
+        if self._first is None:
+            raise InvalidInput("there are no batches to quote")
+        return self._first.quote(self._length, self._options)
+
+    def __next__(self) -> Any:
+        if self._first is None:
+            raise StopIteration
+        return next(self._stream)
+
+    def close(self) -> None:
+        """Cancels the jobs that are still running. So does dropping the last reference."""
+        self._stream.close()
+
+
+def map(model: Any, batches: Iterable[Any], *, shards: int = 1, progress: bool = True, **options: Any) -> Results:
     """Yields the result of a torch.nn.Module or an ONNX file for each batch, in order.
 
     A module is called with a batch's items if the batch is a tuple, a list or a mapping, and otherwise with the batch.
-    It runs in its current mode, so call eval() first. An ONNX file takes and returns dicts of arrays.
+    It runs in its current mode, so call eval() first. An ONNX file takes the same, and returns dicts of arrays.
 
     A long stream becomes several jobs, and the options of submit apply to each. The jobs that are still running are
     cancelled if the iteration stops early.
     """
     if shards < 1:
         raise InvalidInput(f"shards must be at least 1, not {shards}")
-    return _stream(model, iter(batches), shards, progress, options)
+    return Results(model, batches, shards, progress, options)

@@ -46,12 +46,20 @@ def flags(options: Mapping[str, Any]) -> list[str]:
     return words
 
 
+def _message(stderr: str) -> str:
+    """Returns a command's error, followed by the details that were printed before it. Routine notices are left out."""
+    details, _, error = ("\n" + stderr).rpartition("\nmeshctl: ")
+    cause, _, next_step = error.strip().partition("\n")
+    lines = (line for line in details.splitlines() if line and not line.startswith(("local     ", "model     ")))
+    return "\n".join([cause, *lines, next_step]).strip()
+
+
 def run(*args: str, failure: type[Error] = Error) -> tuple[str, str]:
     """Returns a command's standard output and error. An exit code without an exception of its own raises failure."""
     done = subprocess.run([executable(), *args], stdin=subprocess.DEVNULL, capture_output=True, check=False)
     out, err = (text.decode(errors="replace") for text in (done.stdout, done.stderr))
     if done.returncode != 0:
-        raise BY_EXIT_CODE.get(done.returncode, failure)(err.strip() or f"meshctl exited with {done.returncode}")
+        raise BY_EXIT_CODE.get(done.returncode, failure)(_message(err) or f"meshctl exited with {done.returncode}")
     return out, err
 
 

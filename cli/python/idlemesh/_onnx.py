@@ -1,13 +1,14 @@
-"""Writes ONNX files. The field numbers are those of onnx.proto3."""
+"""Writes ONNX files, and reads the names of their inputs. The field numbers are those of onnx.proto3."""
 
+import io
 import struct
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any, BinaryIO, NamedTuple
 
 import numpy as np
 
-from ._errors import Unsupported
+from ._errors import InvalidInput, Unsupported
 from ._tree import Array
 
 _TYPES = {"float32": 1, "uint8": 2, "int8": 3, "int16": 5, "int32": 6, "int64": 7, "bool": 9}
@@ -120,3 +121,37 @@ def save(path: Path, main: Graph) -> None:
     """Writes a model file."""
     opsets = (_field(1, domain) + _field(2, version) for domain, version in (("", 17), ("aten", 1), ("idlemesh", 1)))
     path.write_bytes(_field(1, 8) + _field(2, "idlemesh") + _field(7, main.data) + _field(8, *opsets))
+
+
+def _read_varint(file: BinaryIO) -> int:
+    n = 0
+    for shift in range(0, 70, 7):
+        (byte,) = file.read(1)
+        n |= (byte & 127) << shift
+        if byte < 128:
+            return n
+    raise ValueError("a number is too long")
+
+
+def _find(file: BinaryIO, start: int, end: int, number: int, *nested: int) -> Iterator[bytes]:
+    """Yields the fields at a path of field numbers. It seeks over the others, which may hold gigabytes of weights."""
+    while file.seek(start) < end:
+        found, wire_type = divmod(_read_varint(file), 8)
+        size = _read_varint(file) if wire_type in (0, 2) else {1: 8, 5: 4}[wire_type]
+        if (start := file.tell() + (size if wire_type else 0)) > end:
+            raise ValueError("a field is truncated")
+        if (found, wire_type) == (number, 2):
+            yield from _find(file, file.tell(), start, *nested) if nested else [file.read(size)]
+
+
+def input_names(path: Path) -> list[str]:
+    """Returns a model's inputs in order, without the weights that old exporters list among them."""
+    try:
+        with path.open("rb") as file:
+            size = file.seek(0, io.SEEK_END)
+            weights = set(_find(file, 0, size, 7, 5, 8))
+            return [name.decode() for name in _find(file, 0, size, 7, 11, 1) if name not in weights]
+    except OSError as e:
+        raise InvalidInput(f"cannot read {path}: {e.strerror}") from None
+    except (KeyError, ValueError):
+        raise InvalidInput(f"{path} is truncated or not an ONNX file; export or download it again") from None

@@ -12,13 +12,17 @@ from ._errors import InvalidInput, Unsupported
 from ._program import Program, value_name
 from ._tree import Array, to_numpy
 
-HYPERPARAMETERS = "hyperparameters"  # the input with one row for each Optimizer.rows
-_L2 = 7  # the column with Adam's weight decay, which the kernel lacks
+HYPERPARAMETERS = "hyperparameters"  # the input with two rows for each of Optimizer.rows
+_L2 = 7  # the column with a weight decay that the kernel cannot apply
 
 
 def state_name(parameter: str) -> str:
     """Returns the name of the variable with a parameter's momentum, or with both of Adam's moments."""
     return parameter + " (optimizer)"
+
+
+def _row(program: Program, number: int, output: str) -> bytes:
+    return onnx.node("Gather", [HYPERPARAMETERS, program.constants.number(number)], [output])
 
 
 class Optimizer:
@@ -37,7 +41,7 @@ class Optimizer:
         self._row_of: dict[str, int] = {}
         self._updated: set[str] | None = None
         for number, group in enumerate(optimizer.param_groups):
-            for option in ("nesterov", "dampening", "amsgrad", "maximize"):
+            for option in ("dampening", "amsgrad", "maximize"):
                 if group.get(option):
                     raise Unsupported(f"the optimizer's option {option} is not supported")
             for parameter in (p for p in group["params"] if p.requires_grad):
@@ -59,10 +63,13 @@ class Optimizer:
 
     def hyperparameters(self, step: int) -> Array:
         """Returns the rows for a step of this run, counted from 1, from the optimizer's current settings."""
-        table = np.zeros((len(self.rows), _L2 + 1), np.float32)
-        for row, (number, earlier) in zip(table, self.rows):
+        table = np.zeros((2 * len(self.rows), _L2 + 1), np.float32)
+        for row, lookahead, (number, earlier) in zip(table[::2], table[1::2], self.rows):
             group = self.optimizer.param_groups[number]
             rate, decay = float(group["lr"]), group["weight_decay"]
+            if group.get("nesterov"):  # Its step, rate * (momentum * buffer + gradient), is two calls of the kernel.
+                row[0], row[1], row[_L2], lookahead[0] = rate * group["momentum"], group["momentum"], decay, rate
+                continue
             if not self.is_adam:
                 row[:3] = rate, group["momentum"], decay
                 continue
@@ -93,10 +100,8 @@ class Optimizer:
         for name, gradient in gradients.items():
             program.add_variable(name, to_numpy(self.parameters[name]))
             group, own, row = self._group(name), prefix + name, f"{prefix}{name} row"
-            variant.nodes.append(
-                onnx.node("Gather", [HYPERPARAMETERS, program.constants.number(self._row_of[name])], [row])
-            )
-            if self.is_adam and group["weight_decay"] and not self._decoupled(group):
+            variant.nodes.append(_row(program, 2 * self._row_of[name], row))
+            if group["weight_decay"] and (group.get("nesterov") or self.is_adam and not self._decoupled(group)):
                 variant.nodes += [
                     onnx.node("Gather", [row, program.constants.number(_L2)], [own + " l2"]),
                     onnx.node("Mul", [value_name(name), own + " l2"], [own + " decay"]),
@@ -105,6 +110,11 @@ class Optimizer:
                 gradient = own + " gradient"
             inputs = [loss, value_name(name), gradient, row, self._add_state(program, name)]
             variant.nodes.append(onnx.node("idlemesh.AdamW" if self.is_adam else "idlemesh.SGD", inputs, [loss := own]))
+            if group.get("nesterov"):
+                variant.nodes += [
+                    _row(program, 2 * self._row_of[name] + 1, row := own + " lookahead row"),
+                    onnx.node("idlemesh.SGD", [loss, value_name(name), gradient, row], [loss := own + " lookahead"]),
+                ]
         return loss
 
     def load(self, name: str, state: torch.Tensor, steps: int) -> None:

@@ -13,8 +13,10 @@ from ._errors import Unsupported
 from ._trace import trace
 from ._tree import Array, Structure, to_numpy
 
-# This input selects a trace by its length. It has no elements, so the choice is made once for each shape.
+# The first axis of this input selects a trace, and the second whether the epilogue runs. The input has no elements, so
+# the choice is made once for each shape.
 VARIANT = "variant"
+RESULT = "result"  # the name under which the epilogue reads the variant's only result
 MAX_VARIANTS = 500  # The runner allows 1,024 subgraphs, and each variant takes two.
 
 
@@ -44,6 +46,7 @@ class Program:
         self.variants: list[Encoded] = []
         self.variables: dict[str, str] = {}  # maps the name of each to that of its initial value
         self.nodes: list[bytes] = []  # that precede the variants
+        self.epilogue: Encoded | None = None  # follows the variant in the samples that ask for it
         self._keys: list[Any] = []
         self._types: dict[str, Any] = {}
 
@@ -86,10 +89,15 @@ class Program:
         self._keys.append(key)
         return variant
 
-    def sample(self, variant: int, tensors: Sequence[Any], seed: int, step: int, **more: Array) -> dict[str, Array]:
+    def sample(
+        self, variant: int, tensors: Sequence[Any], seed: int, step: int, epilogue: bool = False, /, **more: Array
+    ) -> dict[str, Array]:
         """Returns the model's inputs for a batch."""
         inputs = {f"x{i}": to_numpy(x) for i, x in enumerate(tensors)} | more
-        inputs[VARIANT], inputs[SEED] = np.empty((variant, 0), np.int64), np.array([seed, step], np.int64)
+        inputs[VARIANT], inputs[SEED] = (
+            np.empty((variant, int(epilogue), 0), np.int64),
+            np.array([seed, step], np.int64),
+        )
         types = {name: array.dtype for name, array in inputs.items()}
         if self._types and types != self._types:
             raise Unsupported(f"all batches must have the same number and types of tensors, but number {step} differs")
@@ -114,15 +122,23 @@ class Program:
                 self.constants.add(value_name(name), to_numpy(tensor))
         nodes = [*self.nodes, onnx.node("Shape", [VARIANT], ["chosen"], end=1)]
         results = [self.constants.number(0.0)] * len(outputs)
+        final = [RESULT] if self.epilogue else list(outputs)
         for i, variant in enumerate(self.variants):
             earlier, last = results, i == len(self.variants) - 1
-            results = list(outputs) if last else [f"result {i}.{k}" for k in range(len(outputs))]
+            results = final if last else [f"result {i}.{k}" for k in range(len(outputs))]
             nodes.append(onnx.node("Equal", ["chosen", self.constants.number(i)], [f"is {i}"]))
             branches = {
                 "then_branch": onnx.graph(variant.nodes, variant.results),
                 "else_branch": onnx.graph([], earlier),
             }
             nodes.append(onnx.node("If", [f"is {i}"], results, f"trace {i}", **branches))
+        if self.epilogue:
+            run, skip = onnx.graph(self.epilogue.nodes, self.epilogue.results), onnx.graph([], final)
+            nodes += [
+                onnx.node("Shape", [VARIANT], ["epilogues"], start=1, end=2),
+                onnx.node("Equal", ["epilogues", self.constants.number(1)], ["has epilogue"]),
+                onnx.node("If", ["has epilogue"], outputs, "epilogue", then_branch=run, else_branch=skip),
+            ]
         path = self.directory / "model.onnx"
         onnx.save(path, onnx.graph(nodes, outputs, self._types, list(self.constants.tensors.values())))
         return path

@@ -1,12 +1,21 @@
 """The files of a job for the graph runner."""
 
 from collections.abc import Mapping
+from enum import IntEnum
 from pathlib import Path
 from urllib.parse import unquote
 
 import numpy as np
 
 from ._tree import Array
+
+
+class StepKind(IntEnum):
+    """What a sample of a training job does. Its output holds this number after the loss."""
+
+    VALIDATION = 0
+    UPDATE = 1
+    ACCUMULATION = 2
 
 
 def file_name(name: str) -> str:

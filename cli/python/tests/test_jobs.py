@@ -16,9 +16,9 @@ def test_job_from_quote_to_ledger(tmp_path):
 def test_exceptions_name_the_cause(tmp_path):
     with pytest.raises(idlemesh.NotFound, match="j-nope"):
         idlemesh.Job("j-nope").status()
-    with pytest.raises(idlemesh.InvalidInput, match="not Python"):
+    with pytest.raises(idlemesh.InvalidInput, match=r"not Python\n.*docs/python.md"):
         idlemesh.submit(__file__)
-    with pytest.raises(idlemesh.InsufficientFunds):
+    with pytest.raises(idlemesh.InsufficientFunds, match="^account .* holds"):
         idlemesh.submit("hello", max_total=1e6)
     with pytest.raises(idlemesh.JobFailed, match="want a number"):
         idlemesh.submit("primes", ["-nope"]).wait()

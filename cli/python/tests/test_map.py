@@ -4,6 +4,7 @@ import pytest
 import torch
 import torch.nn.functional as F
 import transformers as T
+from eager import billed_flop
 from idlemesh import _map, _onnx
 from torch import nn
 
@@ -73,14 +74,37 @@ def test_operators_follow_pytorch():
     torch.testing.assert_close(got, Operators()(*batch), equal_nan=True, rtol=1e-4, atol=1e-5)
 
 
-def test_onnx_file_takes_and_returns_dicts(tmp_path):
+def test_onnx_file_takes_dicts_tuples_and_tensors(tmp_path):
     graph = _onnx.graph([_onnx.node("Neg", ["a/b"], ["c/d"])], ["c/d"], {"a/b": np.dtype("float32")})
     _onnx.save(tmp_path / "neg.onnx", graph)
-    batches = [{"a/b": np.full(n, n, np.float32)} for n in (1, 2, 3)]
+    batches = [{"a/b": np.full(1, 1, np.float32)}, (np.full(2, 2, np.float32),), torch.full([3], 3.0)]
     results = idlemesh.map(tmp_path / "neg.onnx", batches, shards=8)
     assert [result["c/d"].tolist() for result in results] == [[-1], [-2, -2], [-3, -3, -3]]
     with pytest.raises(idlemesh.InvalidInput, match='no input "x"'):
         list(idlemesh.map(tmp_path / "neg.onnx", [{"x": np.zeros(1)}]))
+    with pytest.raises(idlemesh.InvalidInput, match="but a batch has 2"):
+        list(idlemesh.map(tmp_path / "neg.onnx", [(np.zeros(1), np.zeros(1))]))
+    (tmp_path / "cut.onnx").write_bytes((tmp_path / "neg.onnx").read_bytes()[:30])
+    with pytest.raises(idlemesh.InvalidInput, match="truncated"):
+        list(idlemesh.map(tmp_path / "cut.onnx", batches))
+
+
+def test_list_is_quoted_whole_and_a_stream_per_batch():
+    model, batches = nn.Linear(64, 64), list(torch.randn(6, 16, 64))
+    whole, stream = idlemesh.map(model, batches, shards=2), idlemesh.map(model, (x for x in batches), shards=2)
+    assert not whole.quote.per_batch and str(stream.quote).startswith("per batch: ") and not whole.jobs + stream.jobs
+    torch.testing.assert_close(list(stream), [model(x) for x in batches])
+    assert billed_flop(stream.jobs[0].status()) == whole.quote.kernel_flop == 6 * stream.quote.kernel_flop > 0
+
+
+def test_leaving_the_loop_cancels_the_next_job(monkeypatch):
+    monkeypatch.setattr(_map, "_TASK_BATCHES", 1)
+    model = nn.Sequential(nn.Embedding(1, 1024), *[nn.Linear(1024, 1024)] * 100, nn.Linear(1024, 1))
+    results = idlemesh.map(model, [torch.zeros(n, dtype=torch.long) for n in (1, 32768)])  # The second takes 7 TFLOP.
+    jobs, _ = results.jobs, next(results)
+    del results
+    with pytest.raises(idlemesh.JobFailed, match="cancel"):
+        jobs[1].wait()
 
 
 def test_module_that_changes_its_buffers_is_refused():

@@ -1,142 +1,77 @@
 import copy
 
+import cases
 import idlemesh
-import peft
 import pytest
 import torch
-import torch.nn.functional as F
 import torch.utils.checkpoint
-import transformers as T
+from cases import classify
+from eager import assert_training_follows_pytorch, billed_flop, train_locally
 from torch import nn
 
 
-def classify(model, batch):
-    return F.cross_entropy(model(batch[0]), batch[1])
-
-
-def own_loss(model, batch):
-    return model(**batch).loss
-
-
-def images(size, classes=4):
-    return lambda: (torch.randn(4, 3, size, size), torch.randint(classes, (4,)))
-
-
-def text(labels):
-    def batch():
-        ids, mask = torch.randint(1, 100, (3, 12)), torch.ones(3, 12, dtype=torch.long)
-        mask[1, 7:] = 0
-        return {"input_ids": ids, "attention_mask": mask, "labels": labels(ids, mask)}
-
-    return batch
-
-
-def mlp():
-    model = nn.Sequential(nn.Linear(20, 32), nn.ReLU(), nn.Linear(32, 32), nn.Tanh(), nn.Linear(32, 4))
-    weights = torch.tensor([1.0, 2.0, 0.5, 1.0])
-    return (
-        model,
-        lambda m, b: F.cross_entropy(m(b[0]), b[1], weights, label_smoothing=0.1),
-        lambda: (torch.randn(8, 20), torch.randint(4, (8,))),
-    )
-
-
-def resnet():
-    config = T.ResNetConfig(embedding_size=8, hidden_sizes=[8, 16], depths=[1, 1], layer_type="basic", num_labels=4)
-    return T.ResNetForImageClassification(config), lambda m, b: m(b[0], labels=b[1]).loss, images(32)
-
-
-def vit():
-    config = T.ViTConfig(32, 2, 2, 64, image_size=16, patch_size=8, num_labels=4)
-    return T.ViTForImageClassification(config), lambda m, b: m(b[0], labels=b[1]).loss, images(16)
-
-
-def distilbert():
-    config = T.DistilBertConfig(100, n_layers=2, n_heads=2, dim=32, hidden_dim=64)
-    config.dropout = config.attention_dropout = config.seq_classif_dropout = 0
-    return T.DistilBertForSequenceClassification(config), own_loss, text(lambda ids, mask: ids[:, 0] % 2)
-
-
-def gpt2_lora():
-    config = T.GPT2Config(100, 32, 32, 2, 2, resid_pdrop=0, embd_pdrop=0, attn_pdrop=0, use_cache=False)
-    lora = peft.LoraConfig(r=4, target_modules=["c_attn"], fan_in_fan_out=True, init_lora_weights=False)
-    model = peft.get_peft_model(T.GPT2LMHeadModel(config), lora)
-    return model, own_loss, text(lambda ids, mask: ids.masked_fill(mask == 0, -100))
-
-
-def llama():
-    config = T.LlamaConfig(100, 32, 64, 2, 2, 1, tie_word_embeddings=True, use_cache=False)
-    return T.LlamaForCausalLM(config), own_loss, text(lambda ids, mask: ids)
-
-
-class Forecaster(nn.Module):
-    def __init__(self):
-        super().__init__()
-        self.lstm, self.out = nn.LSTM(8, 16, batch_first=True), nn.Linear(16, 1)
-
-    def forward(self, x):
-        return self.out(self.lstm(x)[0][:, -1])
-
-
-def lstm():
-    return Forecaster(), lambda m, b: F.mse_loss(m(b[0]), b[1]), lambda: (torch.randn(4, 5, 8), torch.randn(4, 1))
-
-
-def autoencoder():
-    model = nn.Sequential(
-        nn.Conv2d(3, 8, 3, padding=1),
-        nn.GroupNorm(2, 8),
-        nn.SiLU(),
-        nn.AvgPool2d(3, 2, 1),
-        nn.Conv2d(8, 8, 3, 2, 1, groups=2),
-        nn.LeakyReLU(),
-        nn.Upsample(scale_factor=2),
-        nn.ConvTranspose2d(8, 3, 3, 2, 1, output_padding=1),
-        nn.Sigmoid(),
-    )
-    return model, lambda m, b: F.smooth_l1_loss(m(b[0]), b[0]), images(12)
-
-
-def train_locally(model, loss_fn, optimizer, batches, scheduler=None, clip=None):
-    losses = []
-    for batch in batches:
-        optimizer.zero_grad()
-        loss = loss_fn(model, batch)
-        loss.backward()
-        if clip:
-            nn.utils.clip_grad_norm_(model.parameters(), clip)
-        optimizer.step()
-        if scheduler:
-            scheduler.step()
-        losses.append(loss.item())
-    return losses
-
-
-def relative_error(got, want):
-    got, want = (torch.cat([t.detach().flatten().double() for t in tensors]) for tensors in (got, want))
-    return float((got - want).norm() / want.norm())
-
-
-@pytest.mark.parametrize("case", [mlp, resnet, vit, distilbert, gpt2_lora, llama, lstm, autoencoder])
+@pytest.mark.parametrize(
+    "case", ["mlp", "resnet", "vit", "distilbert", "gpt2_lora", "llama", "lstm", "autoencoder", "unet"]
+)
 def test_training_follows_pytorch(case):
-    model, loss_fn, batch = case()
-    local, batches = copy.deepcopy(model.train()), [batch() for _ in range(20)]
-    remote_sgd, local_sgd = (torch.optim.SGD(m.parameters(), 0.02, momentum=0.9) for m in (model, local))
+    assert_training_follows_pytorch(*getattr(cases, case)())
 
-    # After one step, the momentum is the gradient. The second run continues from that state.
-    first = idlemesh.train(model, loss_fn, remote_sgd, batches[:1])
-    first.wait()
-    want = train_locally(local, loss_fn, local_sgd, batches[:1])
-    pairs = [(p, q) for p, q in zip(model.parameters(), local.parameters()) if q.grad is not None]
-    assert len(remote_sgd.state) == len(pairs)
-    assert relative_error([remote_sgd.state[p]["momentum_buffer"] for p, _ in pairs], [q.grad for _, q in pairs]) < 1e-4
 
-    rest = idlemesh.train(model, loss_fn, remote_sgd, batches[1:])
-    status = rest.wait()
-    want += train_locally(local, loss_fn, local_sgd, batches[1:])
-    assert first.losses + rest.losses == pytest.approx(want, rel=1e-3)
-    assert relative_error(model.state_dict().values(), local.state_dict().values()) < 1e-3
-    assert rest.quote.kernel_flop == status["tasks"][0]["receipt"]["usage"]["flop"]
+@pytest.mark.parametrize(
+    ("kind", "settings", "clip", "accumulation"),
+    [
+        (torch.optim.AdamW, {}, 0.5, 3),
+        (torch.optim.SGD, {}, None, 3),
+        (torch.optim.SGD, {"momentum": 0.9, "nesterov": True}, 0.5, 8),
+        (torch.optim.SGD, {"momentum": 0.9, "nesterov": True}, None, 1),
+    ],
+)
+def test_picked_up_run_with_accumulation_follows_a_local_loop(kind, settings, clip, accumulation):
+    initial = nn.Sequential(nn.Linear(20, 256, bias=False), nn.BatchNorm1d(256), nn.GELU(), nn.Linear(256, 4))
+    batches = [(torch.randn(n, 20), torch.randint(4, (n,))) for n in (8, 8, 8, 5, 8, 8, 8, 5)]
+
+    def setup():
+        model = copy.deepcopy(initial)
+        optimizer = kind(model.parameters(), 0.01, weight_decay=0.1, **settings)
+        return model, optimizer, torch.optim.lr_scheduler.StepLR(optimizer, 2, 0.5)
+
+    (model, optimizer, scheduler), picked_up, local = setup(), setup(), setup()
+    options = {"accumulation_steps": accumulation, "clip_grad_norm": clip, "validation": batches[:1]}
+    submitted = idlemesh.train(model, classify, optimizer, batches, epochs=2, scheduler=scheduler, **options)
+    run = idlemesh.Run(submitted.id, *picked_up)
+    assert billed_flop(run.wait()) == submitted.quote.kernel_flop
+
+    (model, optimizer, scheduler), losses, validation = local, [], []
+    for _ in range(2):
+        losses += train_locally(model.train(), classify, optimizer, batches, scheduler, clip, accumulation)
+        validation.append(classify(model.eval(), batches[0]).item())
+    assert run.losses + run.validation_losses == pytest.approx(losses + validation, rel=1e-4)
+    for got, want in zip(picked_up, local):
+        torch.testing.assert_close(got.state_dict(), want.state_dict(), rtol=1e-3, atol=1e-4)
+
+
+def test_sweep_trains_each_configuration_from_the_same_start():
+    batches, made = [(torch.randn(8, 20), torch.randint(4, (8,))) for _ in range(3)], []
+
+    def setup(lr, **more):
+        made.append(copy.deepcopy(model := nn.Linear(20, 4)))
+        return {"model": model, "optimizer": torch.optim.SGD(model.parameters(), lr), **more}
+
+    configurations, shared = [{"lr": 0.1}, {"lr": 0.5, "epochs": 2}], {"loss_fn": classify, "loader": batches}
+    runs = idlemesh.sweep(setup, configurations, epochs=1, label="team=a", **shared)
+    assert [run.configuration for run in runs] == configurations and torch.equal(made[0].weight, made[1].weight)
+    for run, local, lr, epochs in zip(runs, made, (0.1, 0.5), (1, 2)):
+        assert run.wait()["labels"].items() >= {"lr": str(lr), "team": "a"}.items()
+        train_locally(local, classify, torch.optim.SGD(local.parameters(), lr), batches * epochs)
+        torch.testing.assert_close(run.model.state_dict(), local.state_dict())
+
+    with pytest.raises(idlemesh.InvalidInput, match="accumulation_steps must be"):
+        idlemesh.sweep(setup, [{"lr": 0.1}, {"lr": 0.1, "accumulation_steps": 0}], **shared)
+    with pytest.raises(idlemesh.InvalidInput, match="same parameters"):
+        idlemesh.sweep(dict, [{}, {}], **setup(0.1), **shared)
+    with pytest.raises(idlemesh.InvalidInput, match="loss_fn"):
+        idlemesh.sweep(setup, configurations)
+    assert idlemesh.jobs(limit=1)[0].id == runs[1].id
 
 
 @pytest.mark.parametrize("kind", [torch.optim.Adam, torch.optim.AdamW])
