@@ -359,7 +359,7 @@ func (b *Book) census(now record.Millis, t Task, all []Candidate, declined map[r
 	for devices := range byNode(t.groups(all, now, b.params)) {
 		n.add(devices, declined[devices[0].ID])
 	}
-	if len(n.fits) == 0 && n.busy == 0 {
+	if len(n.fits) == 0 && !n.worthWaiting {
 		n.fits = n.avoided
 	}
 	slices.SortFunc(n.fits, func(x, y fit) int {

@@ -238,6 +238,16 @@ func TestBookWaits(t *testing.T) {
 			t.Errorf("asks %v, want both", s.Ask)
 		}
 	})
+	t.Run("a task does not wait for a busy node that has lost it too", func(t *testing.T) {
+		w, ids := newTestBook(t, 1, 1)
+		k, busy := task(), w.Candidate(now, ids[0]).Advert
+		k.Avoid, busy.Free, busy.Seq = ids, 0, busy.Seq+1
+		w.advertise(now, ids[0], busy)
+		w.Enqueue(now, k)
+		if s := w.wantOneStep(); !slices.Equal(s.Ask, ids[1:]) {
+			t.Errorf("asks %v, want the free one", s.Ask)
+		}
+	})
 	t.Run("a job that all nodes decline has no match", func(t *testing.T) {
 		w, ids := newTestBook(t, 1)
 		w.Enqueue(now, task())

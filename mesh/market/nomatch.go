@@ -48,11 +48,13 @@ type census struct {
 	p       record.Params
 	fits    []fit // devices that can start t now, lowest score first
 	avoided []fit // eligible nodes on which an earlier attempt of the task was lost
-	busy    int   // nodes that fit once a slot or window opens
-	expired int   // nodes that fit except for an expired advert; they may return
-	nodes   int
-	counts  map[Reason]int
-	single  map[Reason][]Candidate // nodes excluded by exactly one permanent reason
+	// worthWaiting reports whether a busy node has not lost the task, and so is better than the avoided ones.
+	worthWaiting bool
+	busy         int // nodes that fit once a slot or window opens
+	expired      int // nodes that fit except for an expired advert; they may return
+	nodes        int
+	counts       map[Reason]int
+	single       map[Reason][]Candidate // nodes excluded by exactly one permanent reason
 }
 
 type fit struct {
@@ -86,6 +88,7 @@ func (n *census) add(devices []Candidate, declined bool) {
 	switch {
 	case lasting == 0 && bad != 1<<Avoided:
 		n.busy++
+		n.worthWaiting = n.worthWaiting || bad&(1<<Avoided) == 0
 	case lasting == 1<<Stale:
 		n.expired++
 	}
