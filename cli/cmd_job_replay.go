@@ -137,7 +137,7 @@ func (t commands) replayTask(
 	v.Checks = []wire.Finding{
 		{Check: "receipt", OK: true, Detail: fmt.Sprintf("signed by %s, ledger entry %d", v.Node.Short(), x.Entry)},
 	}
-	err := withPool(ctx, c.Bool("compute"), func(ctx context.Context, pool *sandbox.Pool) (err error) {
+	err := withPool(ctx, c.Bool("compute"), "", func(ctx context.Context, pool *sandbox.Pool) (err error) {
 		var found []wire.Finding
 		v.OK, found, err = task.Replay(ctx, pool)
 		v.Checks = append(v.Checks, found...)
@@ -268,10 +268,10 @@ func (in *inputFiles) close() {
 }
 
 // withPool starts a worker pool and passes it to the callback. If the boolean argument is true, the workers recompute
-// kernels on the CPU. Otherwise they have no real device.
-func withPool(ctx context.Context, compute bool, do func(context.Context, *sandbox.Pool) error) error {
+// kernels on the CPU. Otherwise they have no real device. The directory for compiled modules may be empty.
+func withPool(ctx context.Context, compute bool, cache string, do func(context.Context, *sandbox.Pool) error) error {
 	ctx, cancel := context.WithCancel(ctx)
-	cfg := sandbox.Config{Log: slog.New(slog.DiscardHandler), Device: auditor.Device}
+	cfg := sandbox.Config{Log: slog.New(slog.DiscardHandler), Device: auditor.Device, Dir: cache, Cache: 128 << 20}
 	cfg.Memory = 4<<30 + sandbox.WorkerOverhead // No provider grants a task more.
 	if compute {
 		cfg.Device, cfg.CPUMemory = "cpu", localnode.OwnMemory()

@@ -208,7 +208,7 @@ func (t commands) dryRun(
 ) (err error) {
 	var work *marketcmd.Work
 	if s.Fixed {
-		if work, err = measureWork(ctx, cl, s.Options); err != nil {
+		if work, err = measureWork(ctx, c, cl, s.Options); err != nil {
 			return err
 		}
 	}

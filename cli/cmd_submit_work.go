@@ -4,14 +4,19 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"crypto/sha256"
 	"fmt"
 	"io"
 	"maps"
+	"path/filepath"
 	"strconv"
 	"strings"
 	"time"
 
+	"github.com/urfave/cli/v2"
+
 	"idlemesh/cli/jobspec"
+	"idlemesh/cli/localnode"
 	"idlemesh/cli/marketcmd"
 	"idlemesh/cli/term"
 	"idlemesh/ledger/record"
@@ -21,7 +26,7 @@ import (
 
 // measureWork returns the work of a job whose kernels' results do not affect what it does next. It runs every task in a
 // local sandbox, which counts fuel and meters the kernels without computing them.
-func measureWork(ctx context.Context, cl *client.Client, o *jobspec.Options) (*marketcmd.Work, error) {
+func measureWork(ctx context.Context, c *cli.Context, cl *client.Client, o *jobspec.Options) (*marketcmd.Work, error) {
 	files, err := jobspec.Files(o.Inputs)
 	if err != nil {
 		return nil, fmt.Errorf("submit: %w", term.PlainError(err))
@@ -31,8 +36,9 @@ func measureWork(ctx context.Context, cl *client.Client, o *jobspec.Options) (*m
 		return nil, fmt.Errorf("submit: %w", err)
 	}
 	host, p := &dryHost{module: o.Module, files: files}, cl.Mesh().Value.Params
+	module := sandbox.Input{Blob: fmt.Sprintf("%s%x", modulePrefix, sha256.Sum256(o.Module)), Size: int64(len(o.Module))}
 	spec := sandbox.Spec{
-		Module: sandbox.Input{Blob: moduleBlob, Size: int64(len(o.Module))}, Inputs: map[string]sandbox.Input{},
+		Module: module, Inputs: map[string]sandbox.Input{},
 		Args: o.Args, Env: map[string]string{}, Limits: o.Limits, Seed: make([]byte, 32),
 		Time: time.Now().UnixMilli(), FLOPS: p.FLOPS, Bandwidth: p.Bandwidth, Kernels: kernels,
 	}
@@ -43,7 +49,9 @@ func measureWork(ctx context.Context, cl *client.Client, o *jobspec.Options) (*m
 	maps.Copy(spec.Env, o.Env)
 	work, shards := &marketcmd.Work{}, int(max(o.Shards, 1))
 	spec.Env["MESH_JOB"], spec.Env["MESH_SHARD_COUNT"] = record.Ref{}.JobID(), strconv.Itoa(shards)
-	return work, withPool(ctx, false, func(ctx context.Context, pool *sandbox.Pool) error {
+	cache, release := dryRunCache(c)
+	defer release()
+	return work, withPool(ctx, false, cache, func(ctx context.Context, pool *sandbox.Pool) error {
 		for shard := range shards {
 			spec.Env["MESH_SHARD_INDEX"] = strconv.Itoa(shard)
 			r, err := pool.Execute(ctx, "dry run", spec, host)
@@ -62,8 +70,23 @@ func measureWork(ctx context.Context, cl *client.Client, o *jobspec.Options) (*m
 	})
 }
 
-// moduleBlob cannot be the path of an input, because those are relative.
-const moduleBlob = "/module"
+// dryRunCache returns a directory for the compiled runner, because compiling takes longer than most dry runs. Pools
+// cannot share it, so the result is empty while another process has it, and also if the home is read-only.
+func dryRunCache(c *cli.Context) (dir string, release func()) {
+	home, err := localnode.Home(c)
+	if err == nil {
+		dir, err = filepath.Abs(filepath.Join(home, "dry-runs"))
+	}
+	if err == nil {
+		if lock, err := localnode.TakeNodeLock(dir); err == nil {
+			return dir, func() { lock.Release() }
+		}
+	}
+	return "", func() {}
+}
+
+// modulePrefix cannot start the path of an input, because those are relative. The hash after it is the key of the cache.
+const modulePrefix = "/module/"
 
 // A dryHost serves a job's files from the tenant's disk, and discards the outputs.
 type dryHost struct {
@@ -73,7 +96,7 @@ type dryHost struct {
 }
 
 func (h *dryHost) Open(blob string) (io.ReaderAt, error) {
-	if blob == moduleBlob {
+	if strings.HasPrefix(blob, modulePrefix) {
 		return bytes.NewReader(h.module), nil
 	}
 	return jobspec.FindFile(h.files, blob)
