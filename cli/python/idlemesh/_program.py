@@ -43,12 +43,27 @@ class Program:
         self.model, self.directory = model, directory
         self.constants = onnx.Initializers(directory)
         self.tensors: dict[str, torch.Tensor] = {**dict(model.named_parameters()), **dict(model.named_buffers())}
+        self._slots = self._find_slots()
         self.variants: list[Encoded] = []
         self.variables: dict[str, str] = {}  # maps the name of each to that of its initial value
         self.nodes: list[bytes] = []  # that precede the variants
         self.epilogue: Encoded | None = None  # follows the variant in the samples that ask for it
         self._keys: list[Any] = []
         self._types: dict[str, Any] = {}
+
+    def _find_slots(self) -> dict[str, str]:
+        """Maps each attribute of a _Caller that holds a tensor to the tensor's name.
+
+        A module that is used twice appears once. With both of its paths, as tie_weights gives them, functional_call
+        would leave the trace's fake tensors in the user's model.
+        """
+        names = {tensor: name for name, tensor in self.tensors.items()}
+        return {
+            slot: names[tensor]
+            for path, module in self.model.named_modules(prefix="model")
+            for members in (module.named_parameters, module.named_buffers)
+            for slot, tensor in members(path, recurse=False, remove_duplicate=False)
+        }
 
     def find(self, key: Any) -> int | None:
         """Returns the number of the variant with this key."""
@@ -72,9 +87,9 @@ class Program:
 
         def flat(*tensors: torch.Tensor) -> list[Any]:
             own = dict(zip(names, tensors))
-            prefixed = {"model." + name: tensor for name, tensor in own.items()}
+            prefixed = {slot: own[name] for slot, name in self._slots.items()}
             args = (function, structure.fill(tensors[len(names) :]))
-            results = finish(torch.func.functional_call(_Caller(self.model), prefixed, args), own)
+            results = finish(torch.func.functional_call(_Caller(self.model), prefixed, args, tie_weights=False), own)
             with torch.no_grad():  # functional_call stores what the module has assigned to its buffers.
                 replaced = {n: prefixed["model." + n].clone() for n in names if prefixed["model." + n] is not own[n]}
                 for name, value in replaced.items():

@@ -30,7 +30,8 @@ def text(labels):
 
 
 def mlp():
-    model = nn.Sequential(nn.Linear(20, 32), nn.ReLU(), nn.Linear(32, 32), nn.Tanh(), nn.Linear(32, 4))
+    shared = nn.Linear(32, 32)
+    model = nn.Sequential(nn.Linear(20, 32), nn.ReLU(), shared, nn.Tanh(), shared, nn.Linear(32, 4))
     weights = torch.tensor([1.0, 2.0, 0.5, 1.0])
     return (
         model,
