@@ -74,6 +74,10 @@ compare-onnx:
 compare-models:
     .ci/models compare
 
+# Run and train published PyTorch models beside eager PyTorch, with providers that are killed, leave or cheat
+pytorch:
+    .ci/python published faults
+
 # Measure the serving engine; what is llama.cpp, speculation or split
 engine-speed what model *flags:
     cli/servecmd/speed.sh {{what}} {{model}} {{flags}}

@@ -34,6 +34,11 @@ func driverEnv() []string {
 			env = append(env, name+"="+value)
 		}
 	}
+	// Go's switches for CPU features, such as cpu.avx512f=off, select the CPU's kernels, which run only in workers.
+	isOther := func(setting string) bool { return !strings.HasPrefix(setting, "cpu.") }
+	if features := slices.DeleteFunc(strings.Split(os.Getenv("GODEBUG"), ","), isOther); len(features) > 0 {
+		env = append(env, "GODEBUG="+strings.Join(features, ","))
+	}
 	// OpenCL drivers cache compiled kernels here. Without it, PoCL would load code from the temp directory.
 	if dir, err := os.UserCacheDir(); err == nil {
 		env = append(env, "XDG_CACHE_HOME="+dir)

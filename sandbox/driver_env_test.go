@@ -16,6 +16,7 @@ func TestWorkerGetsOnlySafeDriverVariables(t *testing.T) {
 		"CUDA_PATH":                {"cuda", ""},
 		"CUDA_VISIBLE_DEVICES":     {"1", ""},
 		"PATH":                     {".:/home/me/bin", "/usr/bin:/bin"},
+		"GODEBUG":                  {"gctrace=1,cpu.avx512f=off", "cpu.avx512f=off"},
 	} {
 		t.Setenv(name, tc.set)
 		env, got := driverEnv(), ""

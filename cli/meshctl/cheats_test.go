@@ -22,6 +22,8 @@ func mainOrCheat() {
 	switch cheat, isWorker := meshtest.ModelCheats()[name], len(os.Args) > 1 && os.Args[1] == "worker"; {
 	case isWorker && cheat != nil:
 		err = worker.MainWith(context.Background(), cheat.Open)
+	case isWorker && name == "gradient-bit": // The tests in cli/python use this one, which passes the self-test.
+		err = worker.MainWith(context.Background(), meshtest.FlipGradientBit(100).Open)
 	case isWorker && name == inflatedMemory:
 		err = worker.MainWith(context.Background(), openOvercommitted)
 	case !isWorker && (name == inflatedSpeed || name == farGateway):

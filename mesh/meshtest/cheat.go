@@ -57,6 +57,20 @@ func FlipBit(index int) Cheat {
 	}
 }
 
+// FlipGradientBit returns a cheat that flips one bit of one gradient, just before the given optimiser call reads it.
+func FlipGradientBit(update int) Cheat {
+	return func(c Call) error {
+		if c.Op != kernel.SGD && c.Op != kernel.AdamW {
+			return c.Honest()
+		} else if update--; update != 0 {
+			return c.Honest()
+		}
+		gradient := c
+		gradient.Dst = c.A
+		return errors.Join(gradient.Edit(false, func(b []byte) { b[1] ^= 1 }), c.Honest())
+	}
+}
+
 // When returns a cheat that is honest in all calls for which the condition is false.
 func (cheat Cheat) When(condition func(Call) bool) Cheat {
 	return func(c Call) error {

@@ -1,9 +1,20 @@
 import os
 import subprocess
+from contextlib import closing
 
 import pytest
 import torch
 from idlemesh import _meshctl
+from processes import Mesh
+
+
+@pytest.fixture
+def mesh(tmp_path, monkeypatch):
+    """Makes the package a tenant of a new mesh, which has no provider yet."""
+    monkeypatch.setenv("IDLEMESH_HOME", str(tmp_path / "tenant"))
+    with closing(Mesh(tmp_path)) as mesh:
+        mesh.create()
+        yield mesh
 
 
 @pytest.fixture(scope="session", autouse=True)
