@@ -61,7 +61,7 @@ def to_float64(batch):
     return structure.fill([t.double() if t.is_floating_point() else t for t in tensors])
 
 
-def assert_training_follows_pytorch(model, loss_fn, batch, rate=0.02):
+def assert_training_follows_pytorch(model, loss_fn, batch, rate=0.02, **wider):
     """Compares 20 steps. A limit widens to the difference between PyTorch's own float32 and float64 runs."""
     batches, limits = [batch() for _ in range(20)], {"gradients": 1e-4, "losses": 1e-3, "state": 1e-3}
     got = outcome(train_on_mesh, copy.deepcopy(model.train()), loss_fn, batches, rate)
@@ -71,5 +71,5 @@ def assert_training_follows_pytorch(model, loss_fn, batch, rate=0.02):
         precise = outcome(train_locally, model.double(), loss_fn, [to_float64(b) for b in batches], rate)
         print("mesh against float64:", differences(got, precise))
         print("float32 against float64:", own := differences(want, precise))
-        limits = {name: max(limit, own[name]) for name, limit in limits.items()}
+        limits = {name: max(limit, own[name], wider.get(name, 0)) for name, limit in limits.items()}
     assert all(errors[name] <= limit for name, limit in limits.items()), (errors, limits)

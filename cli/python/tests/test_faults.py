@@ -32,7 +32,7 @@ def map_with_a_killed_provider(mesh, model, batches):
     """Returns the results from three providers, of which one is killed, and checks the bill."""
     homes = {mesh.provider(home): home for home in "abc"}
     mesh.await_providers(3)
-    results = idlemesh.map(model, batches, shards=3)
+    results = idlemesh.map(model, batches, shards=3, audit="none")  # The gateway would compute everything again.
     quoted, first_shard = results.quote.kernel_flop, idlemesh.map(model, batches[::3]).quote.kernel_flop
     with ThreadPoolExecutor() as pool:
         outputs = pool.submit(list, results)
@@ -103,7 +103,7 @@ def test_run_that_alternates_between_pocl_and_avx2_ends_with_the_same_bytes(mesh
     while not (run := alternate(mesh, devices, epochs)):
         epochs *= 4  # A fast machine needs a longer run.
     got, receipts = final_bytes(run), paid_receipts(run)
-    undisturbed = dropout_run(epochs)
+    undisturbed = dropout_run(epochs, audit="none")
     assert got == final_bytes(undisturbed)
     assert [receipt["device"]["backend"] for receipt in receipts] == devices
     work = [receipt["usage"]["flop"] for receipt in receipts]
