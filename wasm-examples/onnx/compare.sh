@@ -27,6 +27,7 @@ accuracy() {
     for package in "$IDLEMESH_HOME"/*.deb; do dpkg -x "$package" "$models/media"; done
   fi
   "$python" -B "$scripts/minilm.py"
+  "$python" -B "$scripts/speech.py"
   "$python" -B "$scripts/accuracy.py" "$models" "$models"/media/usr/lib/python3/dist-packages/skimage/data/chelsea.png \
     "$models"/media/usr/share/pocketsphinx/test/data/librivox/*-0880.wav
 }

@@ -50,6 +50,9 @@ type Machine struct {
 	patches []pendingPatch
 	cost    kernel.Cost // of pending
 
+	inputs    []*Value // of the run that is being traced
+	inputHash *Value   // nil until a random operator needs it
+
 	plan  *plan   // being traced; nil outside a run, or if the trace has grown too large
 	plans []*plan // most recently used first
 }

@@ -1,6 +1,7 @@
 package machine
 
 import (
+	"hash/fnv"
 	"slices"
 
 	"idlemesh/gpu/kernel"
@@ -119,4 +120,20 @@ func (m *Machine) Random(distribution kernel.Function, shape []int, p Patch) *Va
 			Params: [10]uint32{4: distribution}}, p)
 	}
 	return out
+}
+
+// RandomFromInputs is like Random, with a key that also depends on the elements of the run's inputs.
+func (m *Machine) RandomFromInputs(distribution kernel.Function, shape []int, seed, stream uint32) *Value {
+	if m.inputHash == nil {
+		m.inputHash = m.Eval(func(in []*array.Array) *array.Array {
+			h := fnv.New32a()
+			for _, a := range in {
+				h.Write(a.Bytes())
+			}
+			return array.Ints(int(h.Sum32()))
+		}, m.inputs...)
+	}
+	return m.Random(distribution, shape, Patch{From: m.inputHash, Set: func(c *kernel.Command, hash *array.Array) {
+		c.Params[0], c.Params[1], c.Params[3] = seed, uint32(hash.I[0]), stream
+	}})
 }

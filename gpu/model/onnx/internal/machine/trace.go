@@ -78,6 +78,7 @@ func (m *Machine) Run(inputs []*array.Array, trace func(inputs []*Value) []*Valu
 		s := m.newStorage(storage{host: a, variable: true, heavy: a.Type.IsFloat()})
 		p.inputs, p.variables = append(p.inputs, newValue(a.Type, slices.Clone(a.Shape), s)), append(p.variables, s)
 	}
+	m.inputs, m.inputHash = p.inputs, nil
 	for _, v := range trace(p.inputs) {
 		read := m.exporter(v)
 		m.step(staticBytes(v), func() { p.results = append(p.results, read()) })

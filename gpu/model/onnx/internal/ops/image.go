@@ -12,7 +12,7 @@ import (
 func imageOperators() []operator {
 	return []operator{
 		single("Conv", func(c *call) *value { return c.convolve(c.float(0), c.float(1), c.optional(2)) }),
-		single("ConvTranspose", convTranspose),
+		single("ConvTranspose", convTranspose), single("GridSample", gridSample),
 		single("MaxPool", func(c *call) *value { return c.pool(kernel.MaxOf) }),
 		single("AveragePool", func(c *call) *value { return c.pool(kernel.MeanOf) }),
 	}

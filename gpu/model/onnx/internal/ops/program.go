@@ -37,7 +37,7 @@ func newTable(extra ...operator) table {
 	t := slices.Concat(extra, unaryOperators(), binaryOperators(), logicOperators(), shapeOperators(),
 		indexOperators(), reduceOperators(), linearOperators(), normOperators(), imageOperators(), resizeOperators(),
 		quantizeOperators(), recurrentOperators(), controlOperators(), selectOperators(), lossOperators(),
-		stateOperators(), atenOperators())
+		multiHeadOperators(), signalOperators(), randomOperators(), contribOperators(), stateOperators(), atenOperators())
 	slices.SortFunc(t, func(a, b operator) int { return cmp.Compare(a.name, b.name) })
 	return t
 }
@@ -86,7 +86,8 @@ type Program struct {
 	values    []*value // by Var: the constants, and the live values of the current run
 	constant  []bool
 	main      *routine
-	calls     int // of routines
+	calls     int    // of routines
+	streams   uint32 // of random numbers in the current run
 }
 
 // A routine is a compiled graph or subgraph.
@@ -159,7 +160,7 @@ func (p *Program) fold(g *graph.Graph) *graph.Graph {
 	local := make([]bool, p.source.Vars)
 	for _, n := range g.Nodes {
 		varies := func(v graph.Var) bool { return v != 0 && !p.constant[v] }
-		if len(n.Graphs) > 0 || n.Op == variableOp || slices.ContainsFunc(n.In, varies) {
+		if len(n.Graphs) > 0 || n.Op == variableOp || isRandom(n.Op) || slices.ContainsFunc(n.In, varies) {
 			rest.Nodes = append(rest.Nodes, n)
 			continue
 		}
@@ -201,6 +202,7 @@ func (p *Program) Run(inputs []*value) []*value {
 			p.values[v] = nil
 		}
 	}
+	p.streams = 0
 	return p.call(p.main, inputs)
 }
 

@@ -98,3 +98,9 @@ func qlinearConv(c *call) *value {
 	y := c.convolve(c.centred(0, 2, 1), c.centred(3, 5, 0), bias)
 	return c.quantize(c.mul(y, c.mul(c.parameter(1, y, 1), c.parameter(4, y, 1))), 6, 1)
 }
+
+// scaledIntegerMatMul takes two integer matrices, their scales, their optional zero points and an optional bias.
+func scaledIntegerMatMul(c *call) *value {
+	y := c.matmul(c.centred(0, 4, -2), c.centred(1, 5, -1))
+	return c.plusInput(c.mul(y.Donate(), c.mul(c.float(2), c.float(3))).Donate(), 6)
+}

@@ -121,16 +121,19 @@ func nearest(rounding string, x float64) int {
 	return int(math.Ceil(x - 0.5))
 }
 
+// cubicWeight is Keys' cubic convolution kernel with the coefficient a, at a distance d of at most 2.
+func cubicWeight(d, a float64) float64 {
+	if d <= 1 {
+		return ((a+2)*d-(a+3))*d*d + 1
+	}
+	return ((a*d-5*a)*d+8*a)*d - 4*a
+}
+
 // interpolate adds up the two or four neighbours of every output position, each gathered and weighted as a whole.
 func (c *call) interpolate(x *value, r resampler, at func(i int) float64, cubic bool) *value {
 	offsets, weigh := []int{0, 1}, func(d float64) float64 { return 1 - d }
 	if a := float64(c.Float("cubic_coeff_a", -0.75)); cubic {
-		offsets, weigh = []int{-1, 0, 1, 2}, func(d float64) float64 {
-			if d <= 1 {
-				return ((a+2)*d-(a+3))*d*d + 1
-			}
-			return ((a*d-5*a)*d+8*a)*d - 4*a
-		}
+		offsets, weigh = []int{-1, 0, 1, 2}, func(d float64) float64 { return cubicWeight(d, a) }
 	}
 	weights, excludeOutside := array.New(array.Float32, r.out, len(offsets)), c.flag("exclude_outside")
 	for i, row := range slices.Collect(slices.Chunk(weights.F, len(offsets))) {
