@@ -32,12 +32,13 @@ func FuzzExpression(f *testing.F) {
 	})
 }
 
-func TestTrainingKernelsMakeTheSameBits(t *testing.T) {
+func TestGraphKernelsMakeTheSameBits(t *testing.T) {
 	half := math.Float32bits(0.5)
 	all := []kernel.Command{
 		{Op: kernel.Random, M: 1, N: 9001, Params: [10]uint32{1, 2, math.MaxUint32 - 5, 7, kernel.Uniform}},
 		{Op: kernel.SGD, M: 1, N: 9001, C: selftest.Present, Params: [10]uint32{half, half, half}},
 		{Op: kernel.LayerNormBack, M: 300, N: 259, B: selftest.Present}, {Op: kernel.SoftmaxBack, M: 3, N: 259},
+		{Op: kernel.GemmAffine, M: 67, N: 144, K: 44},
 		{Op: kernel.Gemm, Flags: kernel.TransA, M: 531, N: 150, K: 389},
 	}
 	for f := kernel.SumOf; f <= kernel.SquaresOf; f++ {

@@ -83,9 +83,13 @@ func blockDot(a, b []uint32, t kernel.DType) (d [8]int32) {
 // intRow computes columns lo to hi of row r of an int8 GEMM.
 func (o *call) intRow(r, lo, hi int) {
 	k := o.p.k
-	a, b, dst := asBytes(o.a)[r*k:][:k], asBytes(o.b), ints(o.dst)[r*o.p.n:]
-	done := o.intColumns(a, b[lo*k:hi*k], dst[lo:hi])
-	for j := lo; j < hi; j++ {
+	o.intDots(ints(o.dst)[r*o.p.n:][lo:hi], asBytes(o.a)[r*k:][:k], asBytes(o.b)[lo*k:hi*k])
+}
+
+// intDots sets dst to the dot products of the signed bytes of a with each row of b.
+func (o *call) intDots(dst []int32, a, b []byte) {
+	k, done := len(a), o.intColumns(a, b, dst)
+	for j := range dst {
 		sum := int32(0)
 		if done > 0 {
 			sum = dst[j]

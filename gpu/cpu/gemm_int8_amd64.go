@@ -45,3 +45,40 @@ func (o *call) quantizeSIMD(lo, hi int) int {
 	n := hi - lo
 	return n - quantQ8(n, &floats(o.a)[lo*kernel.Block], &o.dst[lo*kernel.Q8.BlockWords()])
 }
+
+// quantizeAffineSIMD quantizes a prefix of a row of GemmAffine. It returns its length and the sum of its integers.
+func (o *call) quantizeAffineSIMD(q []byte, a []float32, scale float32, zero int32) (n int, total int32) {
+	if n = len(a) &^ 7; !o.simd || n == 0 {
+		return 0, 0
+	}
+	var totals [8]int32
+	quantizeAffine8(n, &q[0], &a[0], scale, float32(zero), &totals[0])
+	for _, v := range totals {
+		total += v
+	}
+	return n, total
+}
+
+// affineColumnsSIMD stores the product of a block's rows and some panels at row r0 and column c0 of Dst. It returns false
+// if there are no SIMD kernels.
+func (o *call) affineColumnsSIMD(b *affineBlock, weights []uint32, r0, c0 int) bool {
+	if !o.simd {
+		return false
+	}
+	n, columns := int(o.c.N), len(weights)/(b.k/4)
+	for r := 0; r < b.rows; r += affineRows {
+		if o.vnni && columns == affineColumns {
+			// The 16 strips of a whole task prefetch the next columns' weights between them.
+			affineVNNI4x64(b.k, &b.q[r*b.k], &weights[0], &b.sums[0], (affineColumns+r)*b.k)
+		} else {
+			for j := 0; j < columns; j += kernel.PanelColumns {
+				affine4x16(b.k, &b.q[r*b.k], &weights[j*b.k/4], &b.sums[j], affineColumns*b.k+r*b.k/4)
+			}
+		}
+		for i := r; i < min(b.rows, r+affineRows); i++ {
+			dequantizeAffine8(columns, &floats(o.dst)[(r0+i)*n+c0], &b.sums[(i-r)*affineColumns], &o.d[c0], n,
+				b.scale, b.zero, b.totals[i])
+		}
+	}
+	return true
+}

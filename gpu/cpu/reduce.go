@@ -33,6 +33,10 @@ func (o *call) reduceRow(a []float32) float32 {
 		if m := o.maxOrNaN(a); m != 0 { // The sign of a zero depends on the order.
 			return m
 		}
+	case kernel.MinOf:
+		if m := o.minOrNaN(a); m != 0 {
+			return m
+		}
 	}
 	return reduceStrided(o.c.Params[0], a, len(a), 1)
 }

@@ -342,3 +342,11 @@ func (o *call) uniformSIMD(dst []float32, counter uint64, key [2]uint32) int {
 	uniform16(n, &dst[0], &[4]uint64{counter, counter + 2, counter + 1, counter + 3}, &keys)
 	return n
 }
+
+// minOrNaN is the counterpart of maxOrNaN.
+func (o *call) minOrNaN(v []float32) float32 {
+	if !o.simd || len(v) < 8 {
+		return reduceStrided(kernel.MinOf, v, len(v), 1)
+	}
+	return min8(len(v), &v[0])
+}

@@ -56,6 +56,8 @@ func (o *call) run() error {
 		o.gemm()
 	case kernel.GemmQ8, kernel.GemmQ4, kernel.GemmI8:
 		o.gemmQuantized()
+	case kernel.GemmAffine:
+		o.gemmAffine()
 	case kernel.GemmGGUF:
 		o.gemmWeights()
 	case kernel.GemmGGUFBack:

@@ -92,6 +92,11 @@ func dot16(n int, a *float32, b *float32, lanes *float32)
 //go:noescape
 func max8(n int, v *float32) float32
 
+// min8 returns the minimum of n elements, at least 8, or a NaN if there is one.
+//
+//go:noescape
+func min8(n int, v *float32) float32
+
 // add8 sets n elements, a multiple of 8, to the sum of a and b.
 //
 //go:noescape
@@ -571,6 +576,28 @@ func addEvens8(n int, dst *float32, src *float32)
 //
 //go:noescape
 func uniform16(n int, dst *float32, counters *[4]uint64, keys *[10][2]uint32)
+
+// quantizeAffine8 converts n elements, a multiple of 8, to unsigned bytes, and stores 8 partial sums of them.
+//
+//go:noescape
+func quantizeAffine8(n int, q *byte, a *float32, scale float32, zero float32, totals *int32)
+
+// dequantizeAffine8 turns n sums, a multiple of 8, into results. The table's rows are stride elements apart.
+//
+//go:noescape
+func dequantizeAffine8(n int, dst *float32, sums *int32, table *uint32, stride int, scale float32, zero int32, total int32)
+
+// affine4x16 multiplies 4 rows of k unsigned bytes by panels of weights, and stores rows of sums that are
+// 64 elements apart. It prefetches from ahead bytes after b.
+//
+//go:noescape
+func affine4x16(k int, a *byte, b *uint32, sums *int32, ahead int)
+
+// affineVNNI4x64 multiplies 4 rows of k unsigned bytes by panels of weights, and stores rows of sums that are
+// 64 elements apart. It prefetches from ahead bytes after b.
+//
+//go:noescape
+func affineVNNI4x64(k int, a *byte, b *uint32, sums *int32, ahead int)
 
 // fma8 sets n elements, a multiple of 8, to a·b + c. The step is bytes per 8 elements.
 //

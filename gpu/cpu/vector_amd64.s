@@ -2547,7 +2547,106 @@ after1:
 	VMOVHLPS     X0, X0, X3
 	VMAXPS       X3, X0, X0
 	VMOVSHDUP    X0, X3
-	VMAXSS       X3, X0, X0
+	VMAXPS       X3, X0, X0
+	VTESTPS      Y2, Y2
+	JZ           done
+	VPCMPEQD     X0, X0, X0
+
+done:
+	VZEROUPPER
+	MOVSS X0, ret+16(FP)
+	RET
+
+// func min8(n int, v *float32) float32
+// Requires: AVX, SSE
+TEXT ·min8(SB), NOSPLIT, $0-20
+	MOVQ    n+0(FP), AX
+	MOVQ    v+8(FP), CX
+	VMOVUPS -32(CX)(AX*4), Y0
+	VMOVUPS -32(CX)(AX*4), Y1
+	VCMPPS  $0x03, Y0, Y0, Y2
+
+group6:
+	CMPQ    AX, $0x30
+	JL      after6
+	VMOVUPS (CX), Y3
+	VMOVUPS 32(CX), Y4
+	VMINPS  Y3, Y0, Y0
+	VMINPS  Y4, Y1, Y1
+	VCMPPS  $0x03, Y3, Y4, Y3
+	VORPS   Y3, Y2, Y2
+	VMOVUPS 64(CX), Y3
+	VMOVUPS 96(CX), Y4
+	VMINPS  Y3, Y0, Y0
+	VMINPS  Y4, Y1, Y1
+	VCMPPS  $0x03, Y3, Y4, Y3
+	VORPS   Y3, Y2, Y2
+	VMOVUPS 128(CX), Y3
+	VMOVUPS 160(CX), Y4
+	VMINPS  Y3, Y0, Y0
+	VMINPS  Y4, Y1, Y1
+	VCMPPS  $0x03, Y3, Y4, Y3
+	VORPS   Y3, Y2, Y2
+	ADDQ    $0x000000c0, CX
+	SUBQ    $0x30, AX
+	JMP     group6
+
+after6:
+group4:
+	CMPQ    AX, $0x20
+	JL      after4
+	VMOVUPS (CX), Y3
+	VMOVUPS 32(CX), Y4
+	VMINPS  Y3, Y0, Y0
+	VMINPS  Y4, Y1, Y1
+	VCMPPS  $0x03, Y3, Y4, Y3
+	VORPS   Y3, Y2, Y2
+	VMOVUPS 64(CX), Y3
+	VMOVUPS 96(CX), Y4
+	VMINPS  Y3, Y0, Y0
+	VMINPS  Y4, Y1, Y1
+	VCMPPS  $0x03, Y3, Y4, Y3
+	VORPS   Y3, Y2, Y2
+	ADDQ    $0x00000080, CX
+	SUBQ    $0x20, AX
+	JMP     group4
+
+after4:
+group2:
+	CMPQ    AX, $0x10
+	JL      after2
+	VMOVUPS (CX), Y3
+	VMOVUPS 32(CX), Y4
+	VMINPS  Y3, Y0, Y0
+	VMINPS  Y4, Y1, Y1
+	VCMPPS  $0x03, Y3, Y4, Y3
+	VORPS   Y3, Y2, Y2
+	ADDQ    $0x00000040, CX
+	SUBQ    $0x10, AX
+	JMP     group2
+
+after2:
+group1:
+	CMPQ    AX, $0x08
+	JL      after1
+	VMOVUPS (CX), Y3
+	VMOVUPS (CX), Y4
+	VMINPS  Y3, Y0, Y0
+	VMINPS  Y4, Y1, Y1
+	VCMPPS  $0x03, Y3, Y4, Y3
+	VORPS   Y3, Y2, Y2
+	ADDQ    $0x00000020, CX
+	SUBQ    $0x08, AX
+	JMP     group1
+
+after1:
+	VMINPS       Y1, Y0, Y0
+	VEXTRACTF128 $0x01, Y0, X3
+	VMINPS       X3, X0, X0
+	VMOVHLPS     X0, X0, X3
+	VMINPS       X3, X0, X0
+	VMOVSHDUP    X0, X3
+	VMINPS       X3, X0, X0
 	VTESTPS      Y2, Y2
 	JZ           done
 	VPCMPEQD     X0, X0, X0
@@ -22968,6 +23067,290 @@ DATA philoxScale<>+20(SB)/4, $0x33800000
 DATA philoxScale<>+24(SB)/4, $0x33800000
 DATA philoxScale<>+28(SB)/4, $0x33800000
 GLOBL philoxScale<>(SB), RODATA|NOPTR, $32
+
+// func quantizeAffine8(n int, q *byte, a *float32, scale float32, zero float32, totals *int32)
+// Requires: AVX, AVX2
+TEXT ·quantizeAffine8(SB), NOSPLIT, $0-40
+	MOVQ         n+0(FP), AX
+	MOVQ         q+8(FP), CX
+	MOVQ         a+16(FP), DX
+	VBROADCASTSS scale+24(FP), Y0
+	VBROADCASTSS zero+28(FP), Y1
+	VXORPS       Y2, Y2, Y2
+	VXORPS       Y3, Y3, Y3
+
+loop:
+	TESTQ        AX, AX
+	JZ           done
+	VMOVUPS      (DX), Y4
+	VDIVPS       Y0, Y4, Y4
+	VROUNDPS     $0x00, Y4, Y4
+	VADDPS       Y1, Y4, Y4
+	VMAXPS       Y2, Y4, Y4
+	VMINPS       largestByte<>+0(SB), Y4, Y4
+	VCVTPS2DQ    Y4, Y4
+	VPADDD       Y4, Y3, Y3
+	VEXTRACTI128 $0x01, Y4, X5
+	VPACKUSDW    X5, X4, X5
+	VPACKUSWB    X5, X5, X5
+	VMOVQ        X5, (CX)
+	ADDQ         $0x08, CX
+	ADDQ         $0x20, DX
+	SUBQ         $0x08, AX
+	JMP          loop
+
+done:
+	MOVQ    totals+32(FP), AX
+	VMOVDQU Y3, (AX)
+	VZEROUPPER
+	RET
+
+DATA largestByte<>+0(SB)/4, $0x437f0000
+DATA largestByte<>+4(SB)/4, $0x437f0000
+DATA largestByte<>+8(SB)/4, $0x437f0000
+DATA largestByte<>+12(SB)/4, $0x437f0000
+DATA largestByte<>+16(SB)/4, $0x437f0000
+DATA largestByte<>+20(SB)/4, $0x437f0000
+DATA largestByte<>+24(SB)/4, $0x437f0000
+DATA largestByte<>+28(SB)/4, $0x437f0000
+GLOBL largestByte<>(SB), RODATA|NOPTR, $32
+
+// func dequantizeAffine8(n int, dst *float32, sums *int32, table *uint32, stride int, scale float32, zero int32, total int32)
+// Requires: AVX, AVX2
+TEXT ·dequantizeAffine8(SB), NOSPLIT, $0-52
+	MOVQ         n+0(FP), AX
+	MOVQ         dst+8(FP), CX
+	MOVQ         sums+16(FP), DX
+	MOVQ         stride+32(FP), BX
+	SHLQ         $0x02, BX
+	MOVQ         table+24(FP), SI
+	LEAQ         (SI)(BX*2), DI
+	ADDQ         BX, DI
+	VBROADCASTSS scale+40(FP), Y0
+	VBROADCASTSS total+48(FP), Y1
+	VBROADCASTSS zero+44(FP), Y2
+	VBROADCASTSS nan_dequantize<>+0(SB), Y3
+
+loop:
+	TESTQ     AX, AX
+	JZ        done
+	VMOVDQU   (DX), Y4
+	VPMULLD   (SI)(BX*2), Y1, Y5
+	VPSUBD    Y5, Y4, Y4
+	VPMULLD   (DI), Y2, Y5
+	VPSUBD    Y5, Y4, Y4
+	VCVTDQ2PS Y4, Y4
+	VMULPS    (SI), Y0, Y5
+	VMULPS    Y5, Y4, Y4
+	VADDPS    (SI)(BX*1), Y4, Y4
+	VCMPPS    $0x03, Y4, Y4, Y5
+	VBLENDVPS Y5, Y3, Y4, Y4
+	VMOVUPS   Y4, (CX)
+	ADDQ      $0x20, CX
+	ADDQ      $0x20, DX
+	ADDQ      $0x20, SI
+	ADDQ      $0x20, DI
+	SUBQ      $0x08, AX
+	JMP       loop
+
+done:
+	VZEROUPPER
+	RET
+
+DATA nan_dequantize<>+0(SB)/4, $0x7fc00000
+GLOBL nan_dequantize<>(SB), RODATA|NOPTR, $4
+
+DATA lowBytes<>+0(SB)/4, $0x00ff00ff
+DATA lowBytes<>+4(SB)/4, $0x00ff00ff
+DATA lowBytes<>+8(SB)/4, $0x00ff00ff
+DATA lowBytes<>+12(SB)/4, $0x00ff00ff
+DATA lowBytes<>+16(SB)/4, $0x00ff00ff
+DATA lowBytes<>+20(SB)/4, $0x00ff00ff
+DATA lowBytes<>+24(SB)/4, $0x00ff00ff
+DATA lowBytes<>+28(SB)/4, $0x00ff00ff
+GLOBL lowBytes<>(SB), RODATA|NOPTR, $32
+
+// func affine4x16(k int, a *byte, b *uint32, sums *int32, ahead int)
+// Requires: AVX, AVX2, MMX+
+TEXT ·affine4x16(SB), NOSPLIT, $0-40
+	MOVQ   k+0(FP), AX
+	MOVQ   k+0(FP), CX
+	MOVQ   k+0(FP), DX
+	MOVQ   ahead+32(FP), BX
+	SHLQ   $0x04, DX
+	MOVQ   a+8(FP), SI
+	LEAQ   (SI)(CX*2), DI
+	ADDQ   CX, DI
+	MOVQ   b+16(FP), R8
+	LEAQ   (R8)(DX*2), R9
+	ADDQ   DX, R9
+	ADDQ   R8, BX
+	VXORPS Y0, Y0, Y0
+	VXORPS Y1, Y1, Y1
+	VXORPS Y2, Y2, Y2
+	VXORPS Y3, Y3, Y3
+	VXORPS Y4, Y4, Y4
+	VXORPS Y5, Y5, Y5
+	VXORPS Y6, Y6, Y6
+	VXORPS Y7, Y7, Y7
+
+loop:
+	PREFETCHT1   (BX)
+	VMOVDQU      (R8), Y10
+	VPSLLW       $0x08, Y10, Y8
+	VPSRAW       $0x08, Y8, Y8
+	VPSRAW       $0x08, Y10, Y10
+	VMOVDQU      32(R8), Y11
+	VPSLLW       $0x08, Y11, Y9
+	VPSRAW       $0x08, Y9, Y9
+	VPSRAW       $0x08, Y11, Y11
+	VPBROADCASTD (SI), Y13
+	VPAND        lowBytes<>+0(SB), Y13, Y12
+	VPSRLW       $0x08, Y13, Y13
+	VPMADDWD     Y8, Y12, Y14
+	VPADDD       Y14, Y0, Y0
+	VPMADDWD     Y10, Y13, Y14
+	VPADDD       Y14, Y0, Y0
+	VPMADDWD     Y9, Y12, Y14
+	VPADDD       Y14, Y1, Y1
+	VPMADDWD     Y11, Y13, Y14
+	VPADDD       Y14, Y1, Y1
+	VPBROADCASTD (SI)(CX*1), Y13
+	VPAND        lowBytes<>+0(SB), Y13, Y12
+	VPSRLW       $0x08, Y13, Y13
+	VPMADDWD     Y8, Y12, Y14
+	VPADDD       Y14, Y2, Y2
+	VPMADDWD     Y10, Y13, Y14
+	VPADDD       Y14, Y2, Y2
+	VPMADDWD     Y9, Y12, Y14
+	VPADDD       Y14, Y3, Y3
+	VPMADDWD     Y11, Y13, Y14
+	VPADDD       Y14, Y3, Y3
+	VPBROADCASTD (SI)(CX*2), Y13
+	VPAND        lowBytes<>+0(SB), Y13, Y12
+	VPSRLW       $0x08, Y13, Y13
+	VPMADDWD     Y8, Y12, Y14
+	VPADDD       Y14, Y4, Y4
+	VPMADDWD     Y10, Y13, Y14
+	VPADDD       Y14, Y4, Y4
+	VPMADDWD     Y9, Y12, Y14
+	VPADDD       Y14, Y5, Y5
+	VPMADDWD     Y11, Y13, Y14
+	VPADDD       Y14, Y5, Y5
+	VPBROADCASTD (DI), Y13
+	VPAND        lowBytes<>+0(SB), Y13, Y12
+	VPSRLW       $0x08, Y13, Y13
+	VPMADDWD     Y8, Y12, Y8
+	VPADDD       Y8, Y6, Y6
+	VPMADDWD     Y10, Y13, Y8
+	VPADDD       Y8, Y6, Y6
+	VPMADDWD     Y9, Y12, Y8
+	VPADDD       Y8, Y7, Y7
+	VPMADDWD     Y11, Y13, Y8
+	VPADDD       Y8, Y7, Y7
+	ADDQ         $0x04, SI
+	ADDQ         $0x40, R8
+	ADDQ         $0x04, DI
+	ADDQ         $0x40, R9
+	ADDQ         $0x00000004, BX
+	SUBQ         $0x04, AX
+	JNZ          loop
+	MOVQ         sums+24(FP), AX
+	VMOVUPS      Y0, (AX)
+	VMOVUPS      Y1, 32(AX)
+	VMOVUPS      Y2, 256(AX)
+	VMOVUPS      Y3, 288(AX)
+	VMOVUPS      Y4, 512(AX)
+	VMOVUPS      Y5, 544(AX)
+	VMOVUPS      Y6, 768(AX)
+	VMOVUPS      Y7, 800(AX)
+	VZEROUPPER
+	RET
+
+// func affineVNNI4x64(k int, a *byte, b *uint32, sums *int32, ahead int)
+// Requires: AVX, AVX512DQ, AVX512F, AVX512VNNI, MMX+
+TEXT ·affineVNNI4x64(SB), NOSPLIT, $0-40
+	MOVQ   k+0(FP), AX
+	MOVQ   k+0(FP), CX
+	MOVQ   k+0(FP), DX
+	MOVQ   ahead+32(FP), BX
+	SHLQ   $0x04, DX
+	MOVQ   a+8(FP), SI
+	LEAQ   (SI)(CX*2), DI
+	ADDQ   CX, DI
+	MOVQ   b+16(FP), R8
+	LEAQ   (R8)(DX*2), R9
+	ADDQ   DX, R9
+	ADDQ   R8, BX
+	VXORPS Z0, Z0, Z0
+	VXORPS Z1, Z1, Z1
+	VXORPS Z2, Z2, Z2
+	VXORPS Z3, Z3, Z3
+	VXORPS Z4, Z4, Z4
+	VXORPS Z5, Z5, Z5
+	VXORPS Z6, Z6, Z6
+	VXORPS Z7, Z7, Z7
+	VXORPS Z8, Z8, Z8
+	VXORPS Z9, Z9, Z9
+	VXORPS Z10, Z10, Z10
+	VXORPS Z11, Z11, Z11
+	VXORPS Z12, Z12, Z12
+	VXORPS Z13, Z13, Z13
+	VXORPS Z14, Z14, Z14
+	VXORPS Z15, Z15, Z15
+
+loop:
+	PREFETCHT1   (BX)
+	VMOVDQU32    (R8), Z16
+	VMOVDQU32    (R8)(DX*1), Z17
+	VMOVDQU32    (R8)(DX*2), Z18
+	VMOVDQU32    (R9), Z19
+	VPBROADCASTD (SI), Z20
+	VPDPBUSD     Z16, Z20, Z0
+	VPDPBUSD     Z17, Z20, Z1
+	VPDPBUSD     Z18, Z20, Z2
+	VPDPBUSD     Z19, Z20, Z3
+	VPBROADCASTD (SI)(CX*1), Z20
+	VPDPBUSD     Z16, Z20, Z4
+	VPDPBUSD     Z17, Z20, Z5
+	VPDPBUSD     Z18, Z20, Z6
+	VPDPBUSD     Z19, Z20, Z7
+	VPBROADCASTD (SI)(CX*2), Z20
+	VPDPBUSD     Z16, Z20, Z8
+	VPDPBUSD     Z17, Z20, Z9
+	VPDPBUSD     Z18, Z20, Z10
+	VPDPBUSD     Z19, Z20, Z11
+	VPBROADCASTD (DI), Z20
+	VPDPBUSD     Z16, Z20, Z12
+	VPDPBUSD     Z17, Z20, Z13
+	VPDPBUSD     Z18, Z20, Z14
+	VPDPBUSD     Z19, Z20, Z15
+	ADDQ         $0x04, SI
+	ADDQ         $0x40, R8
+	ADDQ         $0x04, DI
+	ADDQ         $0x40, R9
+	ADDQ         $0x00000010, BX
+	SUBQ         $0x04, AX
+	JNZ          loop
+	MOVQ         sums+24(FP), AX
+	VMOVUPS      Z0, (AX)
+	VMOVUPS      Z1, 64(AX)
+	VMOVUPS      Z2, 128(AX)
+	VMOVUPS      Z3, 192(AX)
+	VMOVUPS      Z4, 256(AX)
+	VMOVUPS      Z5, 320(AX)
+	VMOVUPS      Z6, 384(AX)
+	VMOVUPS      Z7, 448(AX)
+	VMOVUPS      Z8, 512(AX)
+	VMOVUPS      Z9, 576(AX)
+	VMOVUPS      Z10, 640(AX)
+	VMOVUPS      Z11, 704(AX)
+	VMOVUPS      Z12, 768(AX)
+	VMOVUPS      Z13, 832(AX)
+	VMOVUPS      Z14, 896(AX)
+	VMOVUPS      Z15, 960(AX)
+	VZEROUPPER
+	RET
 
 // func fma8(n int, dst *float32, a *float32, b *float32, c *float32, aStep int)
 // Requires: AVX, FMA3

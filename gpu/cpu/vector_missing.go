@@ -41,3 +41,9 @@ func (o *call) fmaSIMD(_, _, _, _ []float32) int { return 0 }
 func (o *call) maxOrNaN(v []float32) float32 { return maxOrNaN(v) }
 
 func (o *call) uniformSIMD([]float32, uint64, [2]uint32) int { return 0 }
+
+func (o *call) minOrNaN(v []float32) float32 { return reduceStrided(kernel.MinOf, v, len(v), 1) }
+
+func (o *call) quantizeAffineSIMD([]byte, []float32, float32, int32) (int, int32) { return 0, 0 }
+
+func (o *call) affineColumnsSIMD(*affineBlock, []uint32, int, int) bool { return false }

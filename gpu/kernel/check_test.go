@@ -48,7 +48,8 @@ func validCommands() map[string]kernel.Command {
 		"gemm_i8": {
 			Op: kernel.GemmI8, M: 2, N: 3, K: 8, Dst: i32(4), A: typed(1, kernel.I8), B: typed(2, kernel.I8),
 		},
-		"quantize": {Op: kernel.Quantize, M: 2, N: 64, Dst: typed(4, kernel.Q8), A: a},
+		"gemm_affine": {Op: kernel.GemmAffine, M: 2, N: 16, K: 8, Dst: d, A: a, B: typed(2, kernel.I8), C: c},
+		"quantize":    {Op: kernel.Quantize, M: 2, N: 64, Dst: typed(4, kernel.Q8), A: a},
 		"conv2d": {
 			Op: kernel.Conv2D, M: 2, N: 4, K: 2, Dst: d, A: a, B: b, C: c,
 			Params: [10]uint32{5, 5, 3, 3, 3 | 3<<16, 1 | 1<<16},
@@ -165,7 +166,7 @@ func TestOpNumbersAreStable(t *testing.T) {
 	}
 	const want = "1 gemm,2 gemm_q8,3 gemm_q4,4 gemm_i8,5 quantize,6 gemm_gguf,7 gemm_fast,8 conv2d,9 " +
 		"conv2d_back_data,10 conv2d_back_filter,11 gemm_f16,12 winograd_input,13 winograd_output," +
-		"14 gemm_gguf_back,16 rmsnorm,17 layernorm,18 softmax,19 log_softmax,20 " +
+		"14 gemm_gguf_back,15 gemm_affine,16 rmsnorm,17 layernorm,18 softmax,19 log_softmax,20 " +
 		"batchnorm,21 rmsnorm_back,22 layernorm_back,23 softmax_back,24 xent,25 xent_back,32 add,33 mul,34 unary,35 " +
 		"binary,36 unary_back,37 expression,40 swiglu,41 swiglu_back,48 get_rows,49 rope,50 kv_append,51 attention,52 " +
 		"get_rows_back,53 attention_back,54 attention_paged,55 attention_f16,56 kv_pack," +
@@ -183,7 +184,7 @@ func TestInvalidCommandsAreRejected(t *testing.T) {
 		change func(c *kernel.Command)
 		want   string
 	}{
-		"unknown kernel":          {"add", func(c *kernel.Command) { c.Op = 15 }, "no kernel has number 15"},
+		"unknown kernel":          {"add", func(c *kernel.Command) { c.Op = 31 }, "no kernel has number 31"},
 		"partial super-block":     {"gemm_gguf", func(c *kernel.Command) { c.K = 128 }, "not whole blocks"},
 		"not a weight type":       {"gemm_gguf", func(c *kernel.Command) { c.B.Type = 255 }, "not of a type of GGUF"},
 		"K too large for weights": {"gemm_gguf", func(c *kernel.Command) { c.K = 1<<17 + 256 }, "at most 2^17"},
@@ -340,6 +341,7 @@ func TestCosts(t *testing.T) {
 		"gemm_gguf_back":     {FLOP: 2 * 192, Bytes: 4*(2*64+6) + 104},
 		"gemm_q8":            {FLOP: 2 * 384, Bytes: 4 * (6 + 36 + 54 + 3)},
 		"gemm_q4":            {FLOP: 2 * 384, Bytes: 4 * (6 + 36 + 30 + 3)},
+		"gemm_affine":        {FLOP: 2 * 256, Bytes: 4*(32+16+66) + 128},
 		"gemm_i8":            {FLOP: 2 * 48, Bytes: 4*6 + 16 + 24},
 		"quantize":           {FLOP: 4 * 128, Bytes: 4 * (128 + 36)},
 		"conv2d":             {FLOP: 2 * 72 * 18, Bytes: 4 * (72 + 100 + 72 + 4)},

@@ -131,6 +131,12 @@ B has a type of gemm_gguf, and N is a multiple of its block size. An element of 
 The sum over k is as in gemm, but with Accumulate the chains' sums are added to +0 + Dst. The result is therefore that of one gemm with beta = 1 for every 384 rows of B.
 Cost: 2·M·N·K FLOP; 4·M·K bytes, B, and Dst, twice with Accumulate.`,
 		"MNK-", Accumulate, 1, false, gemmWeightsBack},
+	{GemmAffine, "gemm_affine", "6", true,
+		`Dst[M,N] = A[M,K], quantized to 8 bits, times the weights B I8[N/16,K/4,16,4], dequantized
+Weight (k, n) is B[n/16, k/4, n mod 16, k mod 4], and K is at most 2^15. C holds four rows of N: each column's scale and bias, and as int32 its zero point and the sum of its weights. The scale s and the zero point of A follow.
+byte(v) is v rounded towards zero and clamped to 0..255, and 0 for NaN. z = byte(A's zero point); q = byte(A/s rounded to an integer, ties to even, plus z). In wrapping int32, d = Σ q·weight - z·the column's sum - its zero point·Σ (q - z). Dst = d·(s·scale) + bias, with d and each operation rounded.
+Cost: 2·M·N·K FLOP; each operand once.`,
+		"MNK-", 0, 0, false, gemmAffine},
 	{RMSNorm, "rmsnorm", "1", true, `Dst[M,N] = (inv·A[M,N])·B[N], inv = 1/sqrt(lanes(A·A)/N + eps) for each row
 B is optional (without it, the result is inv·A). Params: 0 eps as binary32. Dst may be A.
 Cost: 4·M·N FLOP; each operand once.`,

@@ -177,3 +177,33 @@ func quantized(v []float64, t kernel.DType) []uint32 {
 	}
 	return append([]uint32{f32(scale)}, w...)
 }
+
+// affineCases returns cases of gemm_affine, whose reference is the product of the centred integers.
+func affineCases() (all []testCase) {
+	const scale, zero = 1.0 / 64, 100 // Some activations then saturate at each end.
+	for _, s := range [][3]int{{1, 16, 4}, {7, 80, 76}, {70, 144, 132}} {
+		m, n, k := s[0], s[1], s[2]
+		a, factors, weights := special(201, m*k), numbers(202, 2*n), words(numbers(203, n*k/4))
+		weight := func(e, j int) int { return int(int8(weights[(j/16*k/4+e/4)*16+j%16] >> (e % 4 * 8))) }
+		table := make([]int, 2*n)
+		for i := range n * k {
+			table[i%n], table[n+i%n] = i%n*37%256-128, table[n+i%n]+weight(i/n, i%n)
+		}
+		tr := testCase{name: fmt.Sprint(s), c: kernel.Command{Op: kernel.GemmAffine, M: uint32(m), N: uint32(n), K: uint32(k),
+			B: kernel.Operand{Type: kernel.I8}}}
+		tr.in = [4][]uint32{make([]uint32, m*n), words(a), weights, append(append(words(factors), indices(table)...), f32(scale), f32(zero))}
+		for i := range m * n {
+			j, sum := i%n, 0.0
+			for e, v := range a[i/n*k:][:k] {
+				q := min(max(math.RoundToEven(v/scale)+zero, 0), 255)
+				if math.IsNaN(q) {
+					q = 0
+				}
+				sum += (q - zero) * float64(weight(e, j)-table[j]) * scale * factors[j]
+			}
+			tr.want = append(tr.want, approx{sum + factors[n+j], math.Abs(sum) + math.Abs(factors[n+j])})
+		}
+		all = append(all, tr)
+	}
+	return all
+}

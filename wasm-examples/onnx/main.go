@@ -15,6 +15,7 @@ import (
 	"path"
 	"runtime"
 	"strconv"
+	"strings"
 
 	"idlemesh/gpu/kernel"
 	"idlemesh/gpu/model/onnx"
@@ -45,6 +46,9 @@ func step() (more bool) {
 	if err == nil {
 		more, err = current.advance()
 	}
+	if err != nil && guest.KernelVersion() < 6 && strings.Contains(err.Error(), "no kernel has number") {
+		err = fmt.Errorf("%w; PyTorch's operators need feature level 6, so ask the mesh's operator to upgrade", err)
+	}
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "onnx:", err)
 		os.Exit(1)
@@ -70,7 +74,6 @@ func start() (*task, error) {
 	var device guest.Device
 	flag.Var(&device.Math, "math", kernel.MathUsage)
 	flag.Parse()
-	guest.KernelVersion() // The call asks for version 6 of the kernels, in which checks do not make a GPU wait.
 	checking := guest.Checking()
 	var paths []string
 	err := fs.WalkDir(os.DirFS("/in"), ".", func(path string, d fs.DirEntry, err error) error {
@@ -88,7 +91,7 @@ func start() (*task, error) {
 	if err != nil {
 		return nil, err
 	}
-	target := onnx.Target{Backend: guest.GPUBackend(), Math: device.Math}
+	target := onnx.Target{Backend: guest.GPUBackend(), Math: device.Math, Kernels: guest.KernelVersion()}
 	if checking != nil { // The commands must be those that the task's device got.
 		target.Backend = checking.Backend
 	}

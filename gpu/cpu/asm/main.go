@@ -31,7 +31,8 @@ func main() {
 	axpyRows()
 	epilogueKernels()
 	dot()
-	largest()
+	extremum("max8", "maximum", VMAXPS)
+	extremum("min8", "minimum", VMINPS)
 	binaryKernels()
 	scores()
 	rotate()
@@ -57,6 +58,7 @@ func main() {
 	selectKernel()
 	addEvens()
 	uniform()
+	affineKernels()
 	fusedMultiplyAdd()
 	Generate()
 }

@@ -148,9 +148,9 @@ func errorFunction(d decay) {
 	finish()
 }
 
-func largest() {
-	function("max8", "func(n int, v *float32) float32")
-	Doc("max8 returns the maximum of n elements, at least 8, or a NaN if there is one.")
+func extremum(name, what string, op func(...Op)) {
+	function(name, "func(n int, v *float32) float32")
+	Doc(name + " returns the " + what + " of n elements, at least 8, or a NaN if there is one.")
 	n, v := word("n"), word("v")
 	most, none, x, y := []reg.VecVirtual{YMM(), YMM()}, YMM(), YMM(), YMM()
 	for _, m := range most { // The last vector may overlap the one before it.
@@ -161,20 +161,20 @@ func largest() {
 		for i := 0; i < vectors; i += 2 {
 			VMOVUPS(at(v, 8*i), x)
 			VMOVUPS(at(v, 8*min(i+1, vectors-1)), y)
-			VMAXPS(x, most[0], most[0])
-			VMAXPS(y, most[1], most[1])
+			op(x, most[0], most[0])
+			op(y, most[1], most[1])
 			VCMPPS(Imm(3), x, y, x)
 			VORPS(x, none, none)
 		}
 	}, v)
 	m, t := most[0].AsX(), x.AsX()
-	VMAXPS(most[1], most[0], most[0])
+	op(most[1], most[0], most[0])
 	VEXTRACTF128(Imm(1), most[0], t)
-	VMAXPS(t, m, m)
+	op(t, m, m)
 	VMOVHLPS(m, m, t)
-	VMAXPS(t, m, m)
+	op(t, m, m)
 	VMOVSHDUP(m, t)
-	VMAXSS(t, m, m)
+	op(t, m, m)
 	VTESTPS(none, none)
 	JZ(LabelRef("done"))
 	VPCMPEQD(m, m, m) // A word of ones is a NaN.

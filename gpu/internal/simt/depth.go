@@ -58,7 +58,7 @@ func (p *Plan) depthOf(name string) depth {
 		return fixed(k / 16)
 	case "gemm_gguf_chain":
 		return fixed(ceilDiv(k, 1024) * 8 * p.runs(4))
-	case "gemm_gguf_tiled", "mma_prefill":
+	case "gemm_gguf_tiled", "mma_prefill", "gemm_affine":
 		return fixed(k / 3)
 	case "gemv":
 		return fixed(k / 128)

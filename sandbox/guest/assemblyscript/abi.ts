@@ -20,6 +20,7 @@ export const GEMM_F16: u16 = 11; // Dst = the result of gemm_fast, for which A a
 export const WINOGRAD_INPUT: u16 = 12; // Dst[36,N,L] = the input transform of Winograd's F(4×4, 3×3) convolution for L tiles of A[M,N,h,w]
 export const WINOGRAD_OUTPUT: u16 = 13; // L tiles of Dst[M,N,h',w'] = act(the output transform of A[36,N,L] + C[N])
 export const GEMM_GGUF_BACK: u16 = 14; // Dst[M,N] = A[M,K]·B[K,N], the gradient of gemm_gguf's input; A is the output gradient and B the weights
+export const GEMM_AFFINE: u16 = 15; // Dst[M,N] = A[M,K], quantized to 8 bits, times the weights B I8[N/16,K/4,16,4], dequantized
 export const RMSNORM: u16 = 16; // Dst[M,N] = (inv·A[M,N])·B[N], inv = 1/sqrt(lanes(A·A)/N + eps) for each row
 export const LAYERNORM: u16 = 17; // Dst[M,N] = (inv·(A - mean))·B[N] + C[N], mean = lanes(A)/N, inv = 1/sqrt(lanes((A-mean)²)/N + eps) for each row
 export const SOFTMAX: u16 = 18; // Dst[M,N] = e/lanes(e), e = exp(A - m), m the maximum of the row

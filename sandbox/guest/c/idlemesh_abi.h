@@ -24,6 +24,7 @@
 #define MESH_WINOGRAD_INPUT 12 // Dst[36,N,L] = the input transform of Winograd's F(4×4, 3×3) convolution for L tiles of A[M,N,h,w]
 #define MESH_WINOGRAD_OUTPUT 13 // L tiles of Dst[M,N,h',w'] = act(the output transform of A[36,N,L] + C[N])
 #define MESH_GEMM_GGUF_BACK 14 // Dst[M,N] = A[M,K]·B[K,N], the gradient of gemm_gguf's input; A is the output gradient and B the weights
+#define MESH_GEMM_AFFINE 15 // Dst[M,N] = A[M,K], quantized to 8 bits, times the weights B I8[N/16,K/4,16,4], dequantized
 #define MESH_RMSNORM 16 // Dst[M,N] = (inv·A[M,N])·B[N], inv = 1/sqrt(lanes(A·A)/N + eps) for each row
 #define MESH_LAYERNORM 17 // Dst[M,N] = (inv·(A - mean))·B[N] + C[N], mean = lanes(A)/N, inv = 1/sqrt(lanes((A-mean)²)/N + eps) for each row
 #define MESH_SOFTMAX 18 // Dst[M,N] = e/lanes(e), e = exp(A - m), m the maximum of the row

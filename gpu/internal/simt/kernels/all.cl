@@ -6,6 +6,7 @@
 #include "sums.cl"
 #include "products.cl"
 #include "quantized.cl"
+#include "affine.cl"
 #include "rows.cl"
 #include "formats.cl"
 #include "weights.cl"

@@ -47,6 +47,8 @@ def cases(directory):
     return {
         "minilm-1": lambda: (minilm.download(), text(1), 80),
         "minilm-32": lambda: (minilm.download(), text(32), 2),
+        "minilm-int8-1": lambda: (minilm.download("model_quantized"), text(1), 200),
+        "minilm-int8-32": lambda: (minilm.download("model_quantized"), text(32), 8),
         "resnet-50": lambda: (
             exported(directory, "microsoft/resnet-50", "model.onnx"),
             noise("pixel_values", 1, 3, 224, 224),

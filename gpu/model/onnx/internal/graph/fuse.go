@@ -18,6 +18,9 @@ const (
 	Attention = "fused Attention"
 	// Linear computes a × b + bias, where the bias is optional.
 	Linear = "fused MatMul"
+	// QuantizedLinear takes x, the scale and the zero point that quantize it to uint8, integer weights, their scale, their
+	// optional zero point and an optional bias.
+	QuantizedLinear = "fused MatMulInteger"
 	// ResidualConv is a Conv that adds its fourth input before the activation.
 	ResidualConv = "fused Conv"
 	// SiLU computes x·sigmoid(x).
@@ -39,7 +42,7 @@ func (g *Graph) Fuse(vars int, c Constants, residuals bool) *Graph {
 	m := &matcher{Constants: c, producer: make([]*Node, vars)}
 	g = g.bypassIdentities(vars, c)
 	// Epilogues come second, because they need the exact number of readers after the other fusions.
-	for _, rules := range [][]rule{slices.Concat(m.activations(), m.norms(), m.attention()), m.epilogues(residuals)} {
+	for _, rules := range [][]rule{slices.Concat(m.activations(), m.norms(), m.attention(), m.quantized()), m.epilogues(residuals)} {
 		g, m.uses = g.Prune(vars)
 		for i, n := range g.Nodes {
 			if n.Out[0] == 0 {
@@ -134,6 +137,27 @@ func (m *matcher) attention() []rule {
 	return []rule{
 		{m.op("MatMul", m.once(weights), bind(&v)), replace()},
 		{m.op("MatMul", m.once(safe), bind(&v)), replace(proto.Attribute{Name: "safe", Ints: []int{1}})},
+	}
+}
+
+// quantized recognises the layers that onnxruntime's dynamic quantization writes.
+func (m *matcher) quantized() []rule {
+	var scale, bias Var
+	var quantize, product, layer *Node
+	output := func(i int) pattern {
+		return func(v Var) bool { return v != 0 && len(quantize.Out) == 3 && quantize.Out[i] == v }
+	}
+	integers := m.node(&product, m.op("MatMulInteger", m.node(&quantize, m.op("DynamicQuantizeLinear")), bind(new(Var)), output(2)))
+	toFloat := func(v Var) bool { return array.Type(m.producer[v].Int("to", 0)) == array.Float32 }
+	lacksBias := func(Var) bool { return layer.Op == QuantizedLinear && layer.Input(6) == 0 }
+	return []rule{
+		{m.op("Mul", both(m.once(m.op("Cast", m.once(integers))), toFloat), m.op("Mul", output(1), bind(&scale))), func() Node {
+			return Node{Op: QuantizedLinear,
+				In: []Var{quantize.Input(0), quantize.Out[1], quantize.Out[2], product.In[1], scale, product.Input(3)}}
+		}},
+		{m.op("Add", m.once(m.node(&layer, lacksBias)), both(m.isVector, bind(&bias))), func() Node {
+			return Node{Op: QuantizedLinear, In: append(slices.Clone(layer.In), bias)}
+		}},
 	}
 }
 

@@ -185,7 +185,8 @@ func (m *Machine) Gather(x *Value, axis int, indices *Value) *Value {
 	var rows *Value
 	n := array.Count(shape)
 	// Even a tiny embedding table, such as BERT's for token types, is worth looking up where its result is needed.
-	isEmbedding := x.Type.IsFloat() && x.store.constant && indices.store.variable && n >= heavyLen && width >= 64
+	isEmbedding := (x.Type.IsFloat() || canWiden(x.Type)) && x.store.constant && indices.store.variable &&
+		n >= heavyLen && width >= 64
 	if n > 0 && size > 0 && (x.IsHeavy() || IsLarge(x.Type, n) || isEmbedding) {
 		rows = m.getRows(m.Dense(table), indices, shape)
 	} else {

@@ -43,6 +43,7 @@ type Machine struct {
 	one, invSqrt2 *Value
 	winograd      winogradState
 	numbers       []*Value // see Literal
+	packed        []packedLayer
 	variables     []Variable
 
 	checker kernel.Checker

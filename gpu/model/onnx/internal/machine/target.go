@@ -9,6 +9,8 @@ type Target struct {
 	// TensorCores says that the device relaxes Gemm and Attention to binary16, so that other kernels should give way to
 	// them. Results may then change by rounding.
 	TensorCores bool
+	// Kernels is the version of the kernel table that ONNX's operators may use.
+	Kernels kernel.Version
 }
 
 // TileLen returns the number of elements that a sequence of kernels should work on at a time. On a CPU they then stay

@@ -33,8 +33,8 @@ func contribOperators() []operator {
 		}), 4, conv+" activation activation_params"),
 		contrib(single("MatMulIntegerToFloat", scaledIntegerMatMul), 7, ""),
 		contrib(single("DynamicQuantizeMatMul", func(c *call) *value {
-			a := dynamicQuantize(c)
-			return scaledIntegerMatMul(c.withAttributes([]*value{a[0], c.in(1), a[1], c.in(2), a[2], c.optional(3), c.optional(4)}))
+			scale, zero := c.quantization(c.float(0))
+			return quantizedLinear(c.withAttributes(slices.Insert(slices.Clone(c.inputs), 1, scale, zero)))
 		}), 5, ""),
 		contrib(operator{"Attention", projectedAttention}, 6, "num_heads scale mask_filter_value unidirectional qkv_hidden_sizes"),
 		contrib(operator{"MultiHeadAttention", multiHeadAttention}, 8, "num_heads scale mask_filter_value unidirectional"),

@@ -2,12 +2,14 @@ package ops
 
 import (
 	"math"
+	"slices"
 
 	"idlemesh/gpu/model/onnx/internal/abort"
 	"idlemesh/gpu/model/onnx/internal/array"
+	"idlemesh/gpu/model/onnx/internal/machine"
 )
 
-// Quantized operators compute with integers held as float32, which is exact while sums stay below 2^24.
+// Apart from quantizedLinear, quantized operators compute with integers held as float32. That is exact below 2^24.
 func quantizeOperators() []operator {
 	return []operator{
 		single("QuantizeLinear", func(c *call) *value { return c.quantize(c.in(0), 1, c.quantizedAxis()) }),
@@ -79,15 +81,35 @@ func (c *call) quantize(x *value, scale, axis int) *value {
 	return c.saturate(c.div(x, c.parameter(scale, x, axis)), zero, t)
 }
 
-func dynamicQuantize(c *call) []*value {
-	x, inf := c.float(0), float32(math.Inf(1))
+// quantization returns the scale and the zero point that map the range of x, widened to include 0, to uint8.
+func (c *call) quantization(x *value) (scale, zero *value) {
 	// Reducing the rows first lets the device work on them in parallel.
-	last, all := uint64(1)<<x.Rank()>>1, axesFrom(x, 0)
+	last, all, inf := uint64(1)<<x.Rank()>>1, axesFrom(x, 0), float32(math.Inf(1))
 	low := c.Reshape(c.clamp(c.min(c.min(x, last), all), -inf, 0))
 	high := c.Reshape(c.clamp(c.max(c.max(x, last), all), 0, inf))
-	scale := c.clamp(c.div(c.sub(high, low), c.like(x, 255)), 0x1p-126, inf)
-	zero := c.saturate(c.div(c.sub(c.like(x, 0), low), scale), c.like(x, 0), array.Uint8)
-	return []*value{c.saturate(c.div(x, scale), c.cast(zero, x.Type), array.Uint8), scale, zero}
+	scale = c.clamp(c.div(c.sub(high, low), c.Literal(255)), 0x1p-126, inf)
+	return scale, c.saturate(c.div(c.sub(c.Literal(0), low), scale), c.Literal(0), array.Uint8)
+}
+
+func (c *call) toUint8(x, scale, zero *value) *value {
+	return c.saturate(c.div(x, scale), c.cast(zero, x.Type), array.Uint8)
+}
+
+func dynamicQuantize(c *call) []*value {
+	scale, zero := c.quantization(c.float(0))
+	if slices.Contains(c.dying, c.Out[0]) { // Fused layers quantize the input themselves.
+		return []*value{nil, scale, zero}
+	}
+	return []*value{c.toUint8(c.in(0), scale, zero), scale, zero}
+}
+
+func quantizedLinear(c *call) *value {
+	x, scale, zero := c.float(0), c.float(1), c.in(2)
+	l := machine.QuantizedLayer{Weights: c.in(3), Scale: c.float(4), Zero: c.optional(5), Bias: c.optional(6)}
+	if c.SuitsInt8(x, l) {
+		return c.Int8Linear(x, scale, zero, l)
+	}
+	return scaledIntegerMatMul(c.withAttributes([]*value{c.toUint8(x, scale, zero), l.Weights, scale, l.Scale, zero, l.Zero, l.Bias}))
 }
 
 func qlinearConv(c *call) *value {

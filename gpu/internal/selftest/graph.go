@@ -2,7 +2,7 @@ package selftest
 
 import "idlemesh/gpu/kernel"
 
-// graphCommands returns the part of ExactCommands for the kernels that PyTorch's graphs need.
+// graphCommands returns the part of ExactCommands for the kernels that version 6 adds for the graph runner.
 func graphCommands() []kernel.Command {
 	a, b, c := kernel.Load(0, 0), kernel.Load(1, 0), kernel.Load(2, 1)
 	window := [10]uint32{11, 37, 6, 19, 3 | 3<<16, 2 | 2<<16, 1 | 1<<16}
@@ -15,5 +15,5 @@ func graphCommands() []kernel.Command {
 		all = append(all, kernel.Command{Op: kernel.Expression, Flags: kernel.Broadcast(1, 1) | kernel.Broadcast(2, 3),
 			M: 2, N: 3, K: 2, L: 27, Params: e.Params()})
 	}
-	return all
+	return append(all, kernel.Command{Op: kernel.GemmAffine, M: 5, N: 80, K: 76})
 }
