@@ -59,6 +59,16 @@ func (o *call) gather(r *tapRegion, row, plane []float32) {
 	if r.high*r.wide < len(row) {
 		clear(row)
 	}
+	if r.right == 1 && r.down == r.windowsPerRow { // One copy covers all rows, and the gaps between them are zeroed again.
+		run := row[r.window:][:(r.high-1)*r.down+r.wide]
+		copy(run, plane[r.pixel:])
+		for x := r.wide; x < r.down; x++ {
+			for at := x; at < len(run); at += r.down {
+				run[at] = 0
+			}
+		}
+		return
+	}
 	for y := range r.high {
 		dst, src := row[r.window+y*r.windowsPerRow:][:r.wide], plane[r.pixel+y*r.down:]
 		if r.wide >= shortestSIMDRow {
