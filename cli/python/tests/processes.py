@@ -44,10 +44,10 @@ class Mesh:
             "gateway", "account", "deposit", self.on("tenant", "key", "show", "--output=name"), "100", "--external=x"
         )
 
-    def start(self, home, ready, *flags, program=None, **env):
+    def start(self, home, ready, *flags, program=None, one_core=False, **env):
         path = self.directory / f"{home}.log"
         command = [program or _meshctl.executable(), f"--home={self.directory / home}", "node", "run", *flags]
-        if home != "gateway":  # Providers share one core, so that a job outlasts a few snapshots on any machine.
+        if one_core:  # A job then outlasts a few snapshots on any machine.
             command = ["taskset", "--cpu-list", str(max(os.sched_getaffinity(0))), *command]
         with path.open("w") as log:
             node = self.nodes[home] = subprocess.Popen(command, stdout=log, stderr=log, env=os.environ | env)
@@ -63,6 +63,7 @@ class Mesh:
             f"--device={device}",
             "--slots=1",
             "--snapshot-every=1s",
+            one_core=True,
             **options,
         )
         return self.on(home, "key", "show", "--node", "--output=name")

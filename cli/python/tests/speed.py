@@ -1,0 +1,97 @@
+"""Compares the speed and the memory of training with eager PyTorch, on two threads: speed.py [ROUNDS [CASE...]]
+
+The jobs run on a separate provider, and take snapshots at the default interval. Checks are off, since they would repeat a
+job on the same cores. A step's time is the difference between a long job and a short one, which leaves out loading and
+saving the state. Each round compares one such pair with PyTorch's steps just before and after it. Weights and data are
+random, which changes no command.
+"""
+
+import os
+import statistics
+import sys
+import tempfile
+import time
+from concurrent.futures import ProcessPoolExecutor
+from contextlib import closing, suppress
+from multiprocessing import get_context
+from pathlib import Path
+
+import idlemesh
+import torch
+import transformers as T
+from cases import own_loss
+from processes import Mesh
+
+THREADS, WARM_UP, STEPS = 2, 2, 12
+
+
+def resnet18():
+    sizes = {"layer_type": "basic", "depths": [2] * 4, "hidden_sizes": [64, 128, 256, 512], "num_labels": 1000}
+    model = T.ResNetForImageClassification(T.ResNetConfig(**sizes))
+    batch = {"pixel_values": torch.randn(16, 3, 224, 224), "labels": torch.randint(1000, (16,))}
+    return model, torch.optim.SGD(model.parameters(), 1e-3, momentum=0.9), batch
+
+
+def distilbert():
+    model = T.DistilBertForSequenceClassification(T.DistilBertConfig())
+    mask = (torch.arange(128) < torch.randint(64, 129, (8, 1))).long()
+    batch = {"input_ids": torch.randint(30000, (8, 128)) * mask, "attention_mask": mask, "labels": torch.arange(8) % 2}
+    return model, torch.optim.AdamW(model.parameters(), 1e-5), batch
+
+
+CASES = {case.__name__: case for case in (resnet18, distilbert)}
+
+
+def peak_mib(pid):
+    return int(Path(f"/proc/{pid}/status").read_text().split("VmHWM:")[1].split()[0]) >> 10
+
+
+def time_eager(name):
+    """Returns the median seconds of a step, and the peak memory of this process."""
+    torch.set_num_threads(THREADS)
+    (model, optimizer, batch), seconds = CASES[name](), []
+    for _ in range(WARM_UP + STEPS // 3):
+        start = time.perf_counter()
+        own_loss(model, batch).backward()
+        optimizer.step()
+        optimizer.zero_grad()
+        seconds.append(time.perf_counter() - start)
+    return statistics.median(seconds[WARM_UP:]), peak_mib("self")
+
+
+def time_job(name, steps, provider):
+    """Returns the seconds of a task, and the peak memory of the provider's largest worker."""
+    model, optimizer, batch = CASES[name]()
+    job, peak = idlemesh.Job(idlemesh.train(model, own_loss, optimizer, [batch] * steps, audit="none").id), 0
+    status = job.wait(progress=False)
+    for children in Path(f"/proc/{provider}/task").glob("*/children"):
+        with suppress(FileNotFoundError):  # Threads and spare workers come and go.
+            peak = max([peak, *map(peak_mib, children.read_text().split())])
+    return status["tasks"][0]["receipt"]["usage"]["wall_ms"] / 1e3, peak
+
+
+def compare(name, rounds, directory):
+    """Yields each round's seconds for a step on the mesh and in PyTorch, and then the peak memory of each."""
+    with closing(Mesh(directory)) as mesh, ProcessPoolExecutor(1, get_context("spawn"), max_tasks_per_child=1) as eager:
+        os.environ["IDLEMESH_HOME"] = str(directory / "tenant")
+        mesh.create()
+        mesh.start("provider", "for sale", f"--join={mesh.join}", "--cpu-memory=2GiB", "--task-memory=4GiB")
+        after = eager.submit(time_eager, name).result()
+        for _ in range(rounds):
+            short, long = (time_job(name, WARM_UP + n, mesh.nodes["provider"].pid) for n in (0, STEPS))
+            before, after = after, eager.submit(time_eager, name).result()
+            yield (long[0] - short[0]) / STEPS, (before[0] + after[0]) / 2, long[1], after[1]
+
+
+def main(rounds="3", *names):
+    os.sched_setaffinity(0, sorted(os.sched_getaffinity(0))[-THREADS:])  # A worker starts a thread for each core.
+    print("| case | ms, mesh / PyTorch | speed ratio | peak MiB, mesh / PyTorch | memory ratio |")
+    for name in names or CASES:
+        with tempfile.TemporaryDirectory() as directory:
+            for ours, theirs, our_peak, their_peak in compare(name, int(rounds), Path(directory)):
+                speed = f"{ours * 1e3:.0f} / {theirs * 1e3:.0f} | {theirs / ours:.2f}"
+                print(f"| {name} | {speed} | {our_peak} / {their_peak} | {our_peak / their_peak:.2f} |", flush=True)
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])

@@ -1,0 +1,39 @@
+"""Counts what a training step of real size asks of a CUDA driver that computes nothing."""
+
+import json
+import statistics
+import subprocess
+from pathlib import Path
+
+import idlemesh
+import speed
+import torch
+from cases import own_loss
+
+GPU = Path(__file__).parents[3] / "gpu"
+
+
+def test_step_waits_only_for_its_loss(mesh, tmp_path):
+    log, sensors = tmp_path / "units", tmp_path / "sensors"
+    sensors.write_text("1 0 40 30000 0 -1 0 0 0\n")
+    for library, source in {"libcuda": "cuda/testdata/nullgpu.c", "libnvidia-ml": "nvml/testdata/fake.c"}.items():
+        flags = ["-shared", "-fPIC", "-O1", "-w", f'-DLOG="{log}"']
+        subprocess.run(["gcc", *flags, "-o", tmp_path / f"{library}.so.1", GPU / source], check=True)
+    log.touch()
+    flags = [f"--join={mesh.join}", "--device=cuda:0", "--task-memory=4GiB"]
+    mesh.start("provider", "for sale", *flags, LD_LIBRARY_PATH=str(tmp_path), FAKE_NVML=str(sensors))
+
+    for name, case in speed.CASES.items():
+        model, _, batch = case()
+        log.write_text("")
+        # The driver knows the end of a step by AdamW. Its results are wrong, so they must not be checked.
+        run = idlemesh.train(
+            model, own_loss, torch.optim.AdamW(model.parameters()), [batch] * 6, clip_grad_norm=1, audit="none"
+        )
+        idlemesh.Job(run.id).wait()
+        steps = [json.loads(line) for line in log.read_text().splitlines()][-4:]
+        step = {key: statistics.median_high(step[key] for step in steps) for key in steps[0]}
+        print(name, step)
+        assert step["Optimizer"] == len(list(model.parameters()))
+        assert step["Stalls"] <= 2 and step["Allocations"] == 0
+        assert (step["Downloads"], step["DownloadBytes"]) == (1, 8)
