@@ -50,7 +50,7 @@ func (o *call) affineTask(i int) {
 	for j := c0; j < min(n, c0+g.width) && !stopped(o.stop); j += affineColumns {
 		columns := min(affineColumns, n-j)
 		if weights := o.b[j*k/4:][:columns*k/4]; !o.affineColumnsSIMD(&b, weights, r0, j) {
-			o.multiplyPanels(&b, weights, s)
+			o.multiplyUnpacked(&b, weights, s)
 			o.dequantizeSums(&b, r0, j, columns)
 		}
 	}
@@ -58,8 +58,8 @@ func (o *call) affineTask(i int) {
 
 func toByte(v float32) int32 { return int32(integer(float64(v), 0, math.MaxUint8)) }
 
-// multiplyPanels sets b.sums with the kernels of GemmI8, for which it unpacks the weights and makes the rows signed.
-func (o *call) multiplyPanels(b *affineBlock, weights []uint32, s *scratch) {
+// multiplyUnpacked sets b.sums with the kernels of GemmI8, for which it unpacks the weights and makes the rows signed.
+func (o *call) multiplyUnpacked(b *affineBlock, weights []uint32, s *scratch) {
 	const width = kernel.PanelColumns
 	words, columns := b.k/4, len(weights)/(b.k/4)
 	s.b = grow(s.b, len(weights)+words)
