@@ -63,12 +63,16 @@ mutants:
     .ci/mutants
 
 # Run the comparisons below, and compare logits, tokens and speed with llama.cpp; needs Node.js
-compare: compare-onnx compare-models
+compare: compare-onnx compare-training compare-models
     wasm-examples/generate/compare.sh
 
 # Compare the ONNX runner's results and speed with onnxruntime; installs PyTorch
 compare-onnx:
     wasm-examples/onnx/compare.sh
+
+# Compare the speed and the memory of a training step with eager PyTorch
+compare-training:
+    .ci/python speed
 
 # Compare a trained model's perplexity and fine-tuning with transformers, llama.cpp and peft; installs PyTorch
 compare-models:
