@@ -110,9 +110,9 @@ oclgrind:
 exact:
     .ci/exact logits migration neon
 
-# Fine-tune a published model for twenty steps on AVX2 and on OpenCL, and compare the adapters
+# Fine-tune a published model for twenty steps on AVX2 and on OpenCL, compare the adapters, and check the job
 exact-training:
-    .ci/exact adapter
+    .ci/exact adapter checked
 
 # Run the NEON kernels and a job under qemu
 arm64:

@@ -80,7 +80,7 @@ func BenchmarkWorkerCPU(b *testing.B) {
 	for _, tc := range []struct {
 		name string
 		run  workload
-	}{{"serve-16", serve(16, 30, 200)}, {"lora-4x256", finetune(4, 256, 9)}} {
+	}{{"serve-16", serve(16, 30, 200)}, {"serve-64", serve(64, 2, 100)}, {"lora-4x256", finetune(4, 256, 9)}} {
 		b.Run(tc.name, func(b *testing.B) {
 			var cpu time.Duration
 			var steps int
