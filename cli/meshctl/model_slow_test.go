@@ -24,6 +24,8 @@ func TestModelScripts(t *testing.T) {
 		t.Fatal(err)
 	}
 	build, modules, _ := strings.Cut(strings.TrimSpace(string(caches)), "\n")
+	files := modeltest.Adapter(t, "phi3-window")
+	files["phi3.gguf"] = modeltest.Converted(t, "phi3-window")
 	testscript.Run(t, testscript.Params{
 		Dir:  "testdata/model",
 		Cmds: map[string]func(*testscript.TestScript, bool, []string){"status": status},
@@ -32,7 +34,8 @@ func TestModelScripts(t *testing.T) {
 			e.Setenv("GOCACHE", build) // meshctl run builds the chat module.
 			e.Setenv("GOMODCACHE", modules)
 			e.Setenv("XDG_CACHE_HOME", filepath.Join(e.WorkDir, "cache"))
-			return errors.Join(addExample(e, "generate"), writeModels(e.WorkDir), addModules(e))
+			return errors.Join(addExample(e, "generate"), writeModels(e.WorkDir), addModules(e),
+				writeDirectory(filepath.Join(e.WorkDir, "peft"), files))
 		},
 	})
 }
@@ -47,13 +50,17 @@ func TestHuggingFaceScripts(t *testing.T) {
 		Cmds: map[string]func(*testscript.TestScript, bool, []string){"status": status},
 		Setup: func(e *testscript.Env) error {
 			e.Setenv("IDLEMESH_HOME", filepath.Join(e.WorkDir, "home"))
-			err := errors.Join(addExample(e, "finetune"), os.Mkdir(filepath.Join(e.WorkDir, "tiny"), 0o700))
-			for name, b := range files {
-				err = errors.Join(err, os.WriteFile(filepath.Join(e.WorkDir, "tiny", name), b, 0o600))
-			}
-			return err
+			return errors.Join(addExample(e, "finetune"), writeDirectory(filepath.Join(e.WorkDir, "tiny"), files))
 		},
 	})
+}
+
+func writeDirectory(dir string, files map[string][]byte) error {
+	err := os.Mkdir(dir, 0o700)
+	for name, b := range files {
+		err = errors.Join(err, os.WriteFile(filepath.Join(dir, name), b, 0o600))
+	}
+	return err
 }
 
 func writeModels(dir string) error {
@@ -66,7 +73,7 @@ func writeModels(dir string) error {
 		Vocab: 512, Type: gguf.Q4,
 		Values: map[string]any{".context_length": 1 << 20}}
 	err := errors.Join(chat.Write(&whole), chat.Write(&first, &second), wide.Write(&long),
-		modeltest.Small("mamba", gguf.Q4K).Write(&mamba), modeltest.Small("llama", 16).Write(&tiny))
+		modeltest.Small("mamba", gguf.Q4K).Write(&mamba), modeltest.Small("llama", gguf.IQ2XXS).Write(&tiny))
 	for name, b := range map[string]*bytes.Buffer{
 		"whole": &whole, "m-00001-of-00002": &first, "m-00002-of-00002": &second, "mamba": &mamba,
 		"tiny": &tiny, "long": &long,

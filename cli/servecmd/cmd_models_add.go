@@ -37,7 +37,7 @@ func (t Commands) addCommand() *cli.Command {
 				Name: "quantize", Aliases: []string{"quantise"},
 				Usage: "Convert the weights to `TYPE`: q8_0, q4_k_m or f16 (default: keep their type)",
 			},
-			&cli.StringFlag{Name: "adapter", Usage: "Apply the LoRA adapter in `FILE`, as written by finetune"},
+			&cli.StringFlag{Name: "adapter", Usage: "Apply the LoRA adapter at `PATH`, as written by finetune or peft"},
 			&cli.IntFlag{
 				Name: "context", Value: 4096,
 				Usage: "Limit the context to `N` tokens per request; the model's own maximum also applies",
@@ -88,14 +88,15 @@ func readAddOptions(c *cli.Context) (o addOptions, err error) {
 	if o.mix, err = gguf.ParseMix(c.String("quantize")); err != nil {
 		return o, term.Usage("", "models add: %v", err)
 	}
-	if info, err := os.Stat(o.adapter); c.IsSet("adapter") && (err != nil || !info.Mode().IsRegular()) {
-		return o, term.Usage(adapterHint, "models add: --adapter %s is not a file", o.adapter)
+	info, err := os.Stat(o.adapter)
+	if c.IsSet("adapter") && (err != nil || !info.Mode().IsRegular() && !info.IsDir()) {
+		return o, term.Usage(adapterHint, "models add: --adapter %s is not a file or a directory", o.adapter)
 	}
 	return o, o.readPipelineFlags(c)
 }
 
 const (
-	adapterHint = "pass the adapter.safetensors that finetune wrote for this model"
+	adapterHint = "pass the adapter.safetensors that finetune wrote for this model, or the directory that peft saved"
 	formatHint  = "use a complete model of a family and type listed in docs/reference/models.md, " +
 		"or an encoder, Whisper or an ONNX export as in docs/reference/inference.md"
 )
@@ -178,8 +179,12 @@ func (o addOptions) describeLanguageModel(
 	if err != nil && !errors.Is(err, gguf.ErrFormat) && !errors.Is(err, fs.ErrNotExist) {
 		return e, fmt.Errorf("models add: %s: %w", source, err)
 	}
+	adapter := o.adapter
+	if err == nil && adapter != "" {
+		adapter, err = cat.ConvertAdapter(adapter, path)
+	}
 	if err == nil {
-		e, err = catalogue.DescribeAdapted(c.Context, path, o.adapter, o.limits, progress)
+		e, err = catalogue.DescribeAdapted(c.Context, path, adapter, o.limits, progress)
 	}
 	if errors.Is(err, lora.ErrFormat) {
 		return e, term.Usage(adapterHint, "models add: %s: %v", o.adapter, err)

@@ -2,8 +2,10 @@
 //
 // The job input "model" is the model file, with "model.2" and so on for a split model. The input "tokenizer" is
 // needed if the model file has no tokenizer. A LoRA adapter and a file with one prompt on each line are optional
-// inputs. The program streams each prompt and its completion to standard output, followed by a newline. With -chat it
-// prints only the completion.
+// inputs, and an adapter from peft also needs the input "adapter_config".
+//
+// The program streams each prompt and its completion to standard output, followed by a newline. With -chat it prints
+// only the completion.
 package main
 
 import (
@@ -75,7 +77,7 @@ func run(o llm.Options, pause func()) error {
 		return err
 	}
 	m.Kernels = guest.KernelVersion()
-	if err := m.AdaptFile("/in/adapter"); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := adapt(m); err != nil {
 		return err
 	}
 	tok := m.Tokenizer
@@ -91,6 +93,9 @@ func run(o llm.Options, pause func()) error {
 		steps = m.Context
 	}
 	o.Steps = steps
+	if err := preparePrompts(m, tok, prompts, o); err != nil {
+		return err
+	}
 	generated := 0
 	for i, p := range prompts {
 		n, err := complete(m, tok, p, o, func(done int) {
@@ -108,18 +113,29 @@ func run(o llm.Options, pause func()) error {
 	return nil
 }
 
+// preparePrompts applies the chat template in place, and checks every length before any kernel is billed.
+func preparePrompts(m *llm.Model, tok *tokenizer.Tokenizer, prompts []string, o llm.Options) (err error) {
+	for i := range prompts {
+		if o.Chat {
+			prompts[i], err = chattemplate.Prompt(tok, o.System, prompts[i])
+		}
+		if err == nil {
+			err = m.CheckPrompt(len(tok.Encode(prompts[i])), o.Steps)
+		}
+		if err != nil && len(prompts) > 1 {
+			return fmt.Errorf("prompt %d: %w", i+1, err)
+		}
+	}
+	return err
+}
+
 // complete prints the completion of one prompt, and returns the number of generated tokens.
 func complete(
 	m *llm.Model, tok *tokenizer.Tokenizer, prompt string, o llm.Options, progress func(done int),
 ) (generated int, err error) {
 	steps, hidden := o.Steps, 0
 	if o.Chat {
-		if prompt, err = chattemplate.Prompt(tok, o.System, prompt); err != nil {
-			return 0, err
-		}
-		if hidden = len(tok.Encode(prompt)); hidden >= steps {
-			return 0, fmt.Errorf("the prompt uses %d of %d tokens; raise -steps, up to %d", hidden, steps, m.Context)
-		}
+		hidden = len(tok.Encode(prompt))
 	}
 	m.Reset()
 	generated, err = llm.Generate(m, tok, prompt, steps, o.Choice, func(piece string, done int) error {
@@ -136,6 +152,26 @@ func complete(
 	fmt.Println()
 	progress(steps) // Report full progress, even if generation stopped before the step limit.
 	return generated, nil
+}
+
+// adapt applies the job's adapter, if it has one.
+func adapt(m *llm.Model) error {
+	config, err := os.Open("/in/adapter_config")
+	if errors.Is(err, fs.ErrNotExist) {
+		if err := m.AdaptFile("/in/adapter"); !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+		return nil
+	} else if err != nil {
+		return err
+	}
+	defer config.Close()
+	weights, err := os.Open("/in/adapter")
+	if err != nil {
+		return fmt.Errorf("%w: submit it with --input adapter=FILE", err)
+	}
+	defer weights.Close()
+	return m.AdaptPEFT(weights, config)
 }
 
 func readPrompts(path string) ([]string, error) {

@@ -111,6 +111,18 @@ func references() map[string]modeltest.Model {
 				".rope.scaling.factor": 8.0,
 			},
 		},
+		"gemma":   {Shared: true},
+		"smollm3": {Layers: 2},
+		"granite": {
+			Values: values{".embedding_scale": 3.0, ".attention.scale": 0.2, ".residual_scale": 0.4, ".logit_scale": 1.5},
+		},
+		"olmo2": {},
+		"olmo2-window": {
+			Values: values{
+				".attention.sliding_window": 9, ".attention.sliding_window_pattern": []bool{false, true},
+				".rope.scaling.type": "yarn", ".rope.scaling.factor": 4.0, ".rope.scaling.original_context_length": 256,
+			},
+		},
 		"phi3": {Vectors: factors, Values: values{".rope.dimension_count": 48, ".rope.scaling.attn_factor": 1.2}},
 		"phi3-long": {
 			Vectors: factors, Values: values{".rope.dimension_count": 48, ".rope.scaling.original_context_length": 64},

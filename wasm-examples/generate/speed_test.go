@@ -53,11 +53,11 @@ func compareSpeed(t *testing.T, path string) {
 		}
 		return time.Since(began).Seconds()
 	}
-	var empty, start, prefill, decode, memory []float64
+	var single, start, prefill, decode, memory []float64
 	var theirs, a answer
 	seconds(short, 1)
 	for i := range 2 * *rounds {
-		empty, prefill = append(empty, seconds(short, 0)), append(prefill, seconds(long, 1))
+		single, prefill = append(single, seconds("Once", 1)), append(prefill, seconds(long, 1))
 		start, decode = append(start, seconds(short, 1)), append(decode, seconds(short, steps+1))
 		memory = append(memory, readsPerSecond(b))
 		a = runLlamaCpp(t, request{
@@ -67,10 +67,9 @@ func compareSpeed(t *testing.T, path string) {
 		theirs.Prefill, theirs.Decode = max(theirs.Prefill, a.Prefill), max(theirs.Decode, a.Decode)
 	}
 	// Each figure is the difference between two jobs, which leaves out starting the module and loading the model.
-	ours := answer{
-		Prefill: prompt / (slices.Min(prefill) - slices.Min(empty)),
-		Decode:  steps / (slices.Min(decode) - slices.Min(start)),
-	}
+	// The job with a single token has also made one pass over the weights, which is added back.
+	ours := answer{Decode: steps / (slices.Min(decode) - slices.Min(start))}
+	ours.Prefill = prompt / (slices.Min(prefill) - slices.Min(single) + 1/ours.Decode)
 	gb := float64(len(b)) / 1e9
 	t.Logf("%d MB, %d threads; llama.cpp %s, %s", len(b)/1e6, runtime.GOMAXPROCS(0), a.Release, a.System)
 	t.Logf("prefill: ours %.1f, llama.cpp %.1f, ratio %.2f", ours.Prefill, theirs.Prefill, ours.Prefill/theirs.Prefill)

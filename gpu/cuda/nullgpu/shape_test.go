@@ -17,8 +17,11 @@ type shape struct {
 }
 
 var (
-	llama3With8B = shape{"llama", 32, 4096, 14336, 32, 8, 128256, 0}
-	qwen3With30B = shape{"qwen3moe", 48, 2048, 768, 32, 4, 151936, 128}
+	llama3With8B  = shape{"llama", 32, 4096, 14336, 32, 8, 128256, 0}
+	qwen3With30B  = shape{"qwen3moe", 48, 2048, 768, 32, 4, 151936, 128}
+	smolLM3With3B = shape{"smollm3", 36, 2048, 11008, 16, 4, 128256, 0}
+	graniteWith8B = shape{"granite", 40, 4096, 12800, 32, 8, 49152, 0}
+	olmo2With7B   = shape{"olmo2", 32, 4096, 11008, 32, 32, 100352, 0}
 )
 
 const headDim = 128
@@ -46,6 +49,9 @@ func (s shape) metadata() map[string]any {
 	if s.experts > 0 {
 		sizes["expert_count"], sizes["expert_used_count"], sizes["expert_feed_forward_length"] = s.experts, 8, s.hidden
 	}
+	if s.family == "granite" {
+		values["granite.embedding_scale"], values["granite.residual_scale"], values["granite.logit_scale"] = 12.0, 0.22, 16.0
+	}
 	for name, n := range sizes {
 		values[s.family+"."+name] = int64(n)
 	}
@@ -71,12 +77,18 @@ func (s shape) tensors() (all []gguf.Part) {
 	for l := range s.layers {
 		prefix = fmt.Sprint("blk.", l, ".")
 		fine := [2]gguf.Type{gguf.Q6K, gguf.Q4K}[l%2]
-		add("attn_norm", gguf.F32, s.dim)
+		norms := [2]string{"attn_norm", "ffn_norm"}
+		if s.family == "olmo2" {
+			norms = [2]string{"post_attention_norm", "post_ffw_norm"}
+			add("attn_q_norm", gguf.F32, s.heads*headDim)
+			add("attn_k_norm", gguf.F32, s.kvHeads*headDim)
+		}
+		add(norms[0], gguf.F32, s.dim)
+		add(norms[1], gguf.F32, s.dim)
 		add("attn_q", gguf.Q4K, s.dim, s.heads*headDim)
 		add("attn_k", gguf.Q4K, s.dim, s.kvHeads*headDim)
 		add("attn_v", fine, s.dim, s.kvHeads*headDim)
 		add("attn_output", gguf.Q4K, s.heads*headDim, s.dim)
-		add("ffn_norm", gguf.F32, s.dim)
 		feedForward("ffn_gate", gguf.Q4K, s.dim, s.hidden)
 		feedForward("ffn_up", gguf.Q4K, s.dim, s.hidden)
 		feedForward("ffn_down", fine, s.hidden, s.dim)

@@ -46,6 +46,9 @@ func TestBudgets(t *testing.T) {
 		{"serve-64", serve(64, 2, 12), budget{550, 1, 8}},
 		{"lora-4x256", finetune(4, 256, 4), budget{4000, 2, 64}},
 		{"experts-token", decode(qwen3With30B), budget{1500, 1, 8}},
+		{"smollm3-token", decode(smolLM3With3B), budget{500, 1, 8}},
+		{"granite-token", decode(graniteWith8B), budget{750, 1, 8}},
+		{"olmo2-token", decode(olmo2With7B), budget{650, 1, 8}},
 	} {
 		t.Run(tc.name, func(t *testing.T) { tc.most.check(t, measure(t, n, tc.run)) })
 	}

@@ -9,7 +9,6 @@ import (
 	"testing"
 
 	"idlemesh/gpu/model/gguf"
-	"idlemesh/gpu/model/modeltest"
 	"idlemesh/gpu/model/protocol"
 )
 
@@ -17,12 +16,9 @@ import (
 func TestOutputIsBatchInvariant(t *testing.T) {
 	for family, typ := range map[string]gguf.Type{
 		"llama": gguf.Q4K, "qwen3": gguf.Q8, "gemma2": gguf.F16, "phi3": gguf.F32, "qwen3moe": gguf.BF16,
+		"smollm3": gguf.Q8, "granite": gguf.Q4K, "olmo2": gguf.Q8,
 	} {
-		m := modeltest.Small(family, typ)
-		m.Values = map[string]any{".attention.sliding_window": 24}
-		if family == "qwen3moe" {
-			m.Experts = 4
-		}
+		m := relative(family, typ)
 		var alone []result
 		var whole, resumed []protocol.Start
 		e := engineOf(t, m, 1024)

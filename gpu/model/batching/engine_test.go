@@ -25,6 +25,20 @@ func load(t testing.TB, m modeltest.Model) (modeltest.Device, llm.Opener) {
 	}
 }
 
+// relative returns a small model with a sliding window, and with the features of its family.
+func relative(family string, typ gguf.Type) modeltest.Model {
+	m := modeltest.Small(family, typ)
+	switch m.Values = map[string]any{".attention.sliding_window": 24}; family {
+	case "qwen3moe":
+		m.Experts = 4
+	case "smollm3":
+		m.Values[".attention.rope_pattern"] = 2
+	case "granite":
+		m.Values[".embedding_scale"], m.Values[".residual_scale"], m.Values[".logit_scale"] = 3.0, 0.4, 1.5
+	}
+	return m
+}
+
 func engineOf(t testing.TB, m modeltest.Model, cache int) *Engine {
 	dev, open := load(t, m)
 	b, err := llm.OpenBatch(dev, "model", open, llm.BatchLimits{Texts: 8, Context: 160, Cache: cache})
@@ -74,8 +88,8 @@ func finish(t testing.TB, e *Engine, atOnce int, starts ...protocol.Start) []res
 }
 
 func TestBatchMatchesSingleSequence(t *testing.T) {
-	for _, family := range []string{"llama", "qwen2", "gemma3"} {
-		m := modeltest.Small(family, gguf.F32)
+	for _, family := range []string{"llama", "qwen2", "gemma3", "phi3", "smollm3", "granite", "olmo2"} {
+		m := relative(family, gguf.F32)
 		dev, open := load(t, m)
 		single, err := llm.Open(dev, "model", open, 160)
 		if err != nil {

@@ -159,13 +159,13 @@ func TestPromptLookupFollowsAnEditAndBacksOff(t *testing.T) {
 }
 
 func TestStagesGiveTheOutputOfTheWholeModel(t *testing.T) {
-	for family, kv := range map[string]llm.KVType{"gemma2": llm.KVF16, "qwen3moe": llm.KVF32, "phi3": llm.KVQ8} {
-		m := modeltest.Small(family, gguf.Q8)
-		m.Layers, m.Shared, m.Values = 3, family == "gemma2", map[string]any{".attention.sliding_window": 24}
-		if family == "qwen3moe" {
-			m.Experts = 4
-		}
-		first := map[string]int{"gemma2": 1, "phi3": 1}[family] // The other head has no layers.
+	for family, kv := range map[string]llm.KVType{
+		"gemma2": llm.KVF16, "qwen3moe": llm.KVF32, "phi3": llm.KVQ8, "smollm3": llm.KVF16, "granite": llm.KVF32,
+		"olmo2": llm.KVF32,
+	} {
+		m := relative(family, gguf.Q8)
+		m.Layers, m.Shared = 3, family == "gemma2"
+		first := map[string]int{"gemma2": 1, "phi3": 1}[family] // The other heads have no layers.
 		p, err := NewPipeline(New(stageOf(t, m, kv, llm.Stage{Head: true, End: first}), noWork), []*llm.Batch{
 			stageOf(t, m, kv, llm.Stage{First: first, End: 2}), stageOf(t, m, kv, llm.Stage{First: 2, End: 3}),
 		})

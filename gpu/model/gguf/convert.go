@@ -20,7 +20,10 @@ func (f *File) Convert(w io.Writer, mix Mix, progress func(done, total int64) er
 	targets, total := make([]Tensor, len(names)), int64(0)
 	for i, name := range names {
 		t, to := f.Tensors[name], mix.typeOf(f, name)
-		if t.Type != F32 && t.Type != F16 && t.Type != BF16 {
+		if _, err := t.Type.blockSize(); err != nil {
+			return fmt.Errorf("tensor %s: %w", name, err)
+		}
+		if mix != "" && t.Type != F32 && t.Type != F16 && t.Type != BF16 {
 			return fmt.Errorf("%w: tensor %s is already quantised to %v; start from F32, F16 or BF16 weights",
 				ErrFormat, name, t.Type)
 		}

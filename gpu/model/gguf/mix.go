@@ -5,7 +5,7 @@ import (
 	"strings"
 )
 
-// A Mix assigns a type to each tensor of a model. The zero value keeps the type of every matrix.
+// A Mix assigns a type to each tensor of a model. The zero value keeps the type of every matrix that kernels read.
 type Mix string
 
 // These are the supported mixes. They have the same names and tensor types as in llama.cpp.
@@ -37,6 +37,8 @@ func (m Mix) typeOf(f *File, name string) Type {
 	switch {
 	case len(t.Shape) == 1 || strings.HasSuffix(name, ".ffn_gate_inp.weight"):
 		return F32
+	case m == "" && t.Type.NeedsConversion():
+		return Q8
 	case m == "":
 		return t.Type
 	case m == MixF16 || t.Shape[0]%32 != 0:

@@ -59,6 +59,9 @@ func (t Type) String() string {
 // Kernel returns the element type with which kernels read a tensor of this type in place.
 func (t Type) Kernel() (kernel.DType, error) {
 	as, ok := kernelTypes[t]
+	if t.NeedsConversion() {
+		return 0, fmt.Errorf("%w: the tensor's type is %v; use the file that `meshctl models add` converts it to", ErrFormat, t)
+	}
 	if !ok {
 		return 0, fmt.Errorf("%w: the tensor's type is %v, want one of %v", ErrFormat, t, Types())
 	}
@@ -69,6 +72,9 @@ func (t Type) Kernel() (kernel.DType, error) {
 type blockSize struct{ elements, bytes uint64 }
 
 func (t Type) blockSize() (blockSize, error) {
+	if c, ok := codebooks[t]; ok {
+		return blockSize{codebookBlock, uint64(c.blockBytes)}, nil
+	}
 	as, err := t.Kernel()
 	switch f := as.Format(); {
 	case as == kernel.F32:
@@ -208,6 +214,9 @@ func encode(out []byte, values []float32, as kernel.DType) []byte {
 
 // floats appends the dequantized values of whole blocks of a supported type.
 func (t Type) floats(out []float32, in []byte) []float32 {
+	if c, ok := codebooks[t]; ok {
+		return c.floats(out, in)
+	}
 	if t == F32 {
 		for ; len(in) > 0; in = in[4:] {
 			out = append(out, math.Float32frombits(binary.LittleEndian.Uint32(in)))

@@ -3,12 +3,10 @@ package huggingface_test
 import (
 	"bytes"
 	"encoding/binary"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
-	"math"
 	"slices"
 	"strings"
 	"testing"
@@ -19,7 +17,7 @@ import (
 	"idlemesh/gpu/model/modeltest"
 )
 
-var families = []string{"llama", "mistral", "mixtral", "qwen2", "qwen3", "qwen3_moe", "gemma2", "gemma3_text", "phi3"}
+var families = modeltest.Repositories()
 
 func section(b []byte) *io.SectionReader {
 	return io.NewSectionReader(bytes.NewReader(b), 0, int64(len(b)))
@@ -62,15 +60,7 @@ func TestConvertedModelsMatchTransformers(t *testing.T) {
 	for _, family := range families {
 		t.Run(family, func(t *testing.T) {
 			files := modeltest.Repository(t, family)
-			var want struct {
-				Text   string
-				IDs    []int32
-				Logits []float32
-			}
-			if err := json.Unmarshal(files["expected.json"], &want); err != nil {
-				t.Fatal(err)
-			}
-			m := load(t, files)
+			m, want := load(t, files), modeltest.Expected(t, files)
 			ids := m.Tokenizer.Encode(want.Text)
 			if m.Tokenizer.Begin >= 0 {
 				ids = slices.Insert(ids, 0, m.Tokenizer.Begin)
@@ -81,13 +71,8 @@ func TestConvertedModelsMatchTransformers(t *testing.T) {
 			}
 			_, err := m.Next(ids, llm.SamplingParams{})
 			got, unread := m.Logits()
-			if err != nil || unread != nil || len(got) != len(want.Logits) {
-				t.Fatal(len(got), err, unread)
-			}
-			for i, logit := range want.Logits {
-				if !(math.Abs(float64(got[i]-logit)) < 1e-4) {
-					t.Fatalf("logit %d is %v, want %v", i, got[i], logit)
-				}
+			if d := modeltest.MaxDifference(got, want.Logits); err != nil || unread != nil || !(d < 1e-4) {
+				t.Errorf("the logits differ by %v: %v, %v", d, err, unread)
 			}
 		})
 	}
@@ -116,8 +101,8 @@ func TestRefusesUnsupportedRepositories(t *testing.T) {
 		{"llama", "config.json", `{`, "{" + strings.Repeat(" ", 4<<20), "4 MiB"},
 		{"llama", "config.json", `"vocab_size": 40`, `"vocab_size": 4000000000`, "out of range"},
 		{"llama", "tokenizer.json", `{1,3}`, `{1,4}`, "no name for the pre-tokenizer"},
-		{"qwen2", "config.json", `"use_sliding_window": false`, `"use_sliding_window": true`, "use_sliding_window"},
-		{"gemma2", "config.json", `"query_pre_attn_scalar": 16`, `"query_pre_attn_scalar": 9`, "query_pre_attn"},
+		{"gemma2", "config.json", `"sliding_attention"`, `"chunked_attention"`, "layer_types"},
+		{"llama", "config.json", `"tie_word_embeddings": true`, `"tie_word_embeddings": false`, "tie_word_embeddings"},
 		{"qwen3_moe", "config.json", `"norm_topk_prob": true`, `"norm_topk_prob": false`, "norm_topk_prob"},
 		{"qwen3_moe", "config.json", `"num_experts": 4`, `"num_experts": 5`, "have 4 experts"},
 		{"mixtral", shard, `experts.1.w1`, `experts.7.w1`, "expert 1 is missing"},

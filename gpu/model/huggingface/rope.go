@@ -5,76 +5,118 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"reflect"
+
+	"idlemesh/gpu/model/internal/arch"
 )
 
 // ropeSettings holds the fields of config.json that describe the rotary position embedding (RoPE). Older files keep
 // most of them at the top level, and newer files keep all of them in rope_parameters.
 type ropeSettings struct {
 	ropeBasics
-	WindowBase float64 `json:"rope_local_base_freq"`
-	Scaling    *rope   `json:"rope_scaling"`
-	RoPE       rope    `json:"rope_parameters"` // holds all settings after fillRoPE
+	WindowBase *float64 `json:"rope_local_base_freq"`
+	Scaling    rope     `json:"rope_scaling"`
+	RoPE       rope     `json:"rope_parameters"` // holds all settings after resolveRoPE
 }
 
 type ropeBasics struct {
-	Base            float64 `json:"rope_theta"`
-	Rotated         float64 `json:"partial_rotary_factor"`
-	OriginalContext int64   `json:"original_max_position_embeddings"`
+	Base            float64  `json:"rope_theta"`
+	Rotated         *float64 `json:"partial_rotary_factor"`
+	OriginalContext *int64   `json:"original_max_position_embeddings"`
 }
 
 type rope struct {
 	ropeBasics
-	Type    string  `json:"rope_type"`
-	OldType string  `json:"type"`
-	Factor  float64 `json:"factor"`
+	Type       string   `json:"rope_type"`
+	OldType    string   `json:"type"`
+	Factor     float64  `json:"factor"`
+	AttnFactor *float64 `json:"attention_factor"`
 
 	LowFrequency  float64   `json:"low_freq_factor"` // Llama 3
 	HighFrequency float64   `json:"high_freq_factor"`
 	Long          []float32 `json:"long_factor"` // LongRoPE
 	Short         []float32 `json:"short_factor"`
-	AttnFactor    float64   `json:"attention_factor"`
 	BetaFast      float64   `json:"beta_fast"` // YaRN
 	BetaSlow      float64   `json:"beta_slow"`
+	MScale        float64   `json:"mscale"`
+	MScaleAll     float64   `json:"mscale_all_dim"`
+	Truncate      *bool     `json:"truncate"`
 
-	Global *rope `json:"full_attention"` // Gemma 3 has settings for each kind of layer
+	Global *rope `json:"full_attention"` // Gemma 3 and OLMo 3 have settings for each kind of layer
 	Window *rope `json:"sliding_attention"`
 }
 
-func (c *config) fillRoPE() {
-	if c.RoPE.Window != nil {
-		c.WindowBase = c.RoPE.Window.Base
+func (r *rope) kind() string { return cmp.Or(r.Type, r.OldType, "default") }
+
+func (r *rope) empty() bool { return reflect.ValueOf(*r).IsZero() }
+
+// resolveRoPE gathers the settings in c.RoPE with the precedence that they have in transformers, and checks them.
+func (c *config) resolveRoPE() error {
+	r, whole := c.RoPE, 1.0
+	if !c.Scaling.empty() {
+		if r = c.Scaling; c.RoPE.Global != nil || c.RoPE.Window != nil {
+			return errors.New("rope_scaling conflicts with rope_parameters for each kind of layer; keep one of them")
+		}
 	}
-	r := *cmp.Or(c.Scaling, c.RoPE.Global, &c.RoPE)
-	r.Type, r.Base = cmp.Or(r.Type, r.OldType, "default"), cmp.Or(r.Base, c.Base, c.RoPE.Base, 10000)
-	r.Rotated = cmp.Or(r.Rotated, c.Rotated, 1)
-	r.OriginalContext = cmp.Or(r.OriginalContext, c.OriginalContext, c.Context)
+	if c.family.PlainLocalRoPE && c.reads("layer_types") {
+		if c.Scaling.Type == "" && c.Scaling.OldType != "" { // Here transformers 4 reads the older key, and 5 does not.
+			return errors.New("rope_scaling has a type but no rope_type; rename that key")
+		}
+		local := cmp.Or(r.Window, &rope{})
+		if local.kind() != "default" || valueOr(local.Rotated, 1) != 1 {
+			return errors.New("sliding_attention needs the default rope_type, and no partial_rotary_factor")
+		}
+		base := cmp.Or(local.Base, valueOr(c.WindowBase, c.Base))
+		r, c.WindowBase, c.OriginalContext = *cmp.Or(r.Global, &r), &base, nil
+	} else if r.Global != nil || r.Window != nil {
+		return fmt.Errorf("rope_parameters for each kind of layer are not supported for %s", c.ModelType)
+	}
+	r.Type, r.Base, r.Rotated = r.kind(), cmp.Or(r.Base, c.Base), cmp.Or(r.Rotated, c.Rotated, &whole)
+	if c.ModelType == "phi3" && r.Type == "yarn" || r.Type == "su" { // Early Phi-3 models used these names.
+		r.Type = "longrope"
+	}
+	context := c.Context
+	r.OriginalContext = cmp.Or(c.OriginalContext, r.OriginalContext, &context)
 	c.RoPE = r
+	return cmp.Or(c.checkRoPE(), c.checkRoPEScaling())
 }
 
 // rotated returns the number of elements of a head that RoPE rotates.
-func (c *config) rotated() int64 { return int64(float64(c.Head) * c.RoPE.Rotated) }
+func (c *config) rotated() int64 { return int64(float64(c.Head) * *c.RoPE.Rotated) }
 
 func (c *config) checkRoPE() error {
-	r, valid := c.RoPE, false
-	if !(r.Rotated > 0 && r.Rotated <= 1) || r.Rotated < 1 && c.arch() != "phi3" {
+	switch r := c.RoPE; {
+	case !(*r.Rotated > 0 && *r.Rotated <= 1) || *r.Rotated < 1 && c.ModelType != "phi3":
 		return errors.New("partial_rotary_factor must be 1, or between 0 and 1 for phi3")
+	case r.Base <= 0:
+		return errors.New("rope_theta must be positive")
+	case r.Type != "default" && (*r.OriginalContext < 2 || *r.OriginalContext > maxDimension):
+		return fmt.Errorf("original_max_position_embeddings must be between 2 and %d", maxDimension)
+	case r.AttnFactor != nil && *r.AttnFactor <= 0:
+		return errors.New("attention_factor must be positive")
 	}
+	return nil
+}
+
+func (c *config) checkRoPEScaling() error {
+	r, valid, needs := c.RoPE, true, ""
 	switch pairs := int(c.rotated() / 2); r.Type {
 	case "default":
-		valid = true
 	case "linear":
-		valid = r.Factor > 0
+		valid, needs = r.Factor > 0, "a positive factor"
 	case "yarn":
-		valid = r.Factor > 0 && r.AttnFactor == 0 && cmp.Or(r.BetaFast, 32) == 32 && cmp.Or(r.BetaSlow, 1) == 1
+		valid, needs = r.Factor > 0 && (r.Truncate == nil || *r.Truncate), "a positive factor, and truncate left on"
 	case "llama3":
 		valid = r.Factor > 0 && r.LowFrequency > 0 && r.HighFrequency > r.LowFrequency
-	case "longrope", "su":
-		valid = len(r.Long) == pairs && len(r.Short) == pairs && r.OriginalContext > 1
+		needs = "a positive factor and low_freq_factor, and a greater high_freq_factor"
+	case "longrope":
+		valid, needs = len(r.Long) == pairs && len(r.Short) == pairs, "a long_factor and a short_factor for each pair"
 	default:
-		return fmt.Errorf("RoPE scaling is %.80q, want linear, yarn, llama3 or longrope", r.Type)
+		return fmt.Errorf("the rope_type of rope_scaling or rope_parameters is %.80q, "+
+			"want linear, yarn, llama3 or longrope", r.Type)
 	}
 	if !valid {
-		return fmt.Errorf("RoPE scaling %q has missing or unsupported parameters", r.Type)
+		return fmt.Errorf("RoPE scaling %q needs %s", r.Type, needs)
 	}
 	return nil
 }
@@ -82,17 +124,28 @@ func (c *config) checkRoPE() error {
 // addRoPE adds GGUF metadata, without the architecture in the keys.
 func (c *config) addRoPE(values map[string]any) {
 	r := c.RoPE
-	values["rope.freq_base"], values["rope.freq_base_swa"], values["rope.dimension_count"] = r.Base, c.WindowBase,
-		c.rotated()
+	if values["rope.freq_base"], values["rope.dimension_count"] = r.Base, c.rotated(); c.WindowBase != nil {
+		values["rope.freq_base_swa"] = *c.WindowBase
+	}
 	switch r.Type {
-	case "linear", "yarn":
+	case "yarn":
+		values["rope.scaling.yarn_beta_fast"], values["rope.scaling.yarn_beta_slow"] = r.BetaFast, r.BetaSlow
+		// GGUF's factor multiplies the default one, whereas those of config.json replace it.
+		if usual := arch.YaRNFactor(r.Factor); r.AttnFactor != nil {
+			values["rope.scaling.attn_factor"] = *r.AttnFactor / usual
+		} else if r.MScale != 0 && r.MScaleAll != 0 {
+			values["rope.scaling.attn_factor"] = (1 + (usual-1)*r.MScale) / (1 + (usual-1)*r.MScaleAll) / usual
+		}
+		fallthrough
+	case "linear":
 		values["rope.scaling.type"], values["rope.scaling.factor"] = r.Type, r.Factor
-		values["rope.scaling.original_context_length"] = r.OriginalContext
-	case "longrope", "su":
-		original := float64(r.OriginalContext)
-		extension := max(1, float64(c.Context)/original)
-		values["rope.scaling.attn_factor"] = cmp.Or(r.AttnFactor, math.Sqrt(1+math.Log(extension)/math.Log(original)))
-		values["rope.scaling.original_context_length"] = r.OriginalContext
+		values["rope.scaling.original_context_length"] = *r.OriginalContext
+	case "longrope":
+		original := float64(*r.OriginalContext)
+		extension := max(1, cmp.Or(r.Factor, float64(c.Context)/original))
+		usual := math.Sqrt(1 + math.Log(extension)/math.Log(original))
+		values["rope.scaling.attn_factor"] = valueOr(r.AttnFactor, usual)
+		values["rope.scaling.original_context_length"] = *r.OriginalContext
 	}
 }
 
@@ -100,14 +153,14 @@ func (c *config) addRoPE(values map[string]any) {
 func (c *config) ropeTensors() map[string][]float32 {
 	r := c.RoPE
 	switch r.Type {
-	case "longrope", "su":
+	case "longrope":
 		return map[string][]float32{"rope_factors_long.weight": r.Long, "rope_factors_short.weight": r.Short}
 	case "llama3":
 		// Pairs that rotate often within the original context keep their frequency, and slow ones are divided by the
 		// whole factor. The frequencies between them are interpolated.
 		divisors := make([]float32, c.Head/2)
 		for i := range divisors {
-			rotations := float64(r.OriginalContext) / (2 * math.Pi * math.Pow(r.Base, float64(2*i)/float64(c.Head)))
+			rotations := float64(*r.OriginalContext) / (2 * math.Pi * math.Pow(r.Base, float64(2*i)/float64(c.Head)))
 			kept := min(max((rotations-r.LowFrequency)/(r.HighFrequency-r.LowFrequency), 0), 1)
 			divisors[i] = float32(1 / ((1-kept)/r.Factor + kept))
 		}

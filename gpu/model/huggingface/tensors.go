@@ -14,6 +14,7 @@ import (
 	"strings"
 
 	"idlemesh/gpu/model/gguf"
+	"idlemesh/gpu/model/internal/arch"
 	"idlemesh/gpu/model/internal/safetensors"
 )
 
@@ -25,7 +26,7 @@ var ggufNames = map[string]string{
 	"model.norm":                  "output_norm",
 	"lm_head":                     "output",
 	"input_layernorm":             "attn_norm",
-	"post_attention_layernorm":    "ffn_norm", // See ggufName for Gemma.
+	"post_attention_layernorm":    "ffn_norm", // See ggufName for models with post-norms.
 	"pre_feedforward_layernorm":   "ffn_norm",
 	"post_feedforward_layernorm":  "post_ffw_norm",
 	"self_attn.q_proj":            "attn_q",
@@ -56,16 +57,27 @@ var tensorName = regexp.MustCompile(
 func (c *config) ggufName(original string) (name string, expert int, err error) {
 	m := tensorName.FindStringSubmatch(original)
 	if m == nil || ggufNames[m[2]+m[4]] == "" {
-		return "", 0, fmt.Errorf("it is not part of a %s model", c.Family)
+		return "", 0, fmt.Errorf("it is not part of a %s model", c.ModelType)
 	}
-	if name = ggufNames[m[2]+m[4]]; c.gemma() && m[4] == "post_attention_layernorm" {
+	if name = ggufNames[m[2]+m[4]]; c.family.Norms != arch.PreNorm && m[4] == "post_attention_layernorm" {
 		name = "post_attention_norm"
+	}
+	if m[5] == "bias" && !c.hasBias(name) {
+		return "", 0, fmt.Errorf("a %s model with these values of attention_bias and mlp_bias has no such bias", c.ModelType)
 	}
 	if m[1] != "" {
 		name = "blk." + m[1] + "." + name
 	}
 	expert, _ = strconv.Atoi(cmp.Or(m[3], "0")) // The pattern allows only digits.
 	return name + "." + m[5], expert, nil
+}
+
+// hasBias reports whether transformers gives a bias to the module with a GGUF name.
+func (c *config) hasBias(module string) bool {
+	if c.ModelType == "qwen2" {
+		return module == "attn_q" || module == "attn_k" || module == "attn_v"
+	}
+	return c.AttentionBias && strings.HasPrefix(module, "attn_") || c.MLPBias && strings.HasPrefix(module, "ffn_")
 }
 
 // A source is a tensor in a shard.
@@ -140,19 +152,19 @@ func (t *translator) addSource(r io.ReaderAt, shard int, h *safetensors.Header, 
 
 // finish adds every tensor in GGUF's layout.
 func (t *translator) finish() error {
-	if t.Shared {
-		delete(t.sources, "output.weight")
+	if err := t.tieEmbeddings(); err != nil {
+		return err
 	}
 	for _, name := range slices.Sorted(maps.Keys(t.sources)) {
 		var err error
 		switch s := t.sources[name][0]; {
 		case strings.Contains(name, "_exps."):
 			err = t.stackExperts(name)
-		case t.gemma() && strings.HasSuffix(name, "norm.weight"):
+		case t.family.NormOffset && strings.HasSuffix(name, "norm.weight"):
 			err = t.addOne(name, s.Tensor)
-		case t.arch() == "llama" && strings.Contains(name, ".attn_q."):
+		case !t.family.NeoXRoPE && strings.Contains(name, ".attn_q."):
 			err = t.interleave(name, s, uint64(t.Heads))
-		case t.arch() == "llama" && strings.Contains(name, ".attn_k."):
+		case !t.family.NeoXRoPE && strings.Contains(name, ".attn_k."):
 			err = t.interleave(name, s, uint64(t.KVHeads))
 		default:
 			t.file.Tensors[name] = s.Tensor
@@ -165,6 +177,29 @@ func (t *translator) finish() error {
 		t.addVector(name, values)
 	}
 	return nil
+}
+
+// tieEmbeddings drops a language model head that only repeats the embedding. Like transformers, it keeps one that
+// differs, whatever config.json says.
+func (t *translator) tieEmbeddings() error {
+	head, hasHead := t.sources["output.weight"][0]
+	embedding, hasEmbedding := t.sources["token_embd.weight"][0]
+	if hasEmbedding && !hasHead && !t.Shared {
+		return errors.New("the shards have no lm_head, but tie_word_embeddings is not set")
+	}
+	if !t.Shared || !hasHead || !hasEmbedding || head.Type != embedding.Type || head.Size != embedding.Size {
+		return nil
+	}
+	same, other := true, make([]byte, 1<<18)
+	err := t.file.Chunks(head.Tensor, uint64(len(other)), func(off uint64, p []byte) error {
+		_, err := io.ReadFull(io.NewSectionReader(embedding.data, int64(off), int64(len(p))), other[:len(p)])
+		same = same && bytes.Equal(p, other[:len(p)])
+		return err
+	})
+	if same {
+		delete(t.sources, "output.weight")
+	}
+	return err
 }
 
 func (t *translator) addVector(name string, values []float32) {

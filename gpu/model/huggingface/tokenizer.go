@@ -59,7 +59,7 @@ func addTokenizer(values map[string]any, read ReadFunc, c config) error {
 	if settings.Template.toolUse != "" {
 		values["tokenizer.chat_template.tool_use"] = settings.Template.toolUse
 	}
-	if c.arch() == "phi3" { // Readers of GGUF recognise Phi-3's special tokens by the model's name.
+	if c.arch == "phi3" { // Readers of GGUF recognise Phi-3's special tokens by the model's name.
 		values["general.name"] = "Phi3"
 	}
 	return nil

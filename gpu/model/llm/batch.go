@@ -81,7 +81,7 @@ func (o BatchOptions) Open(dev InputDevice, path string, open Opener, limits Bat
 		return nil, err
 	}
 	limits.Context = m.maxTokens
-	pages, err := o.KV.pages(m.Config, len(m.layers)*Pages(limits.Cache))
+	pages, err := o.KV.pages(m.Config, len(m.weights.Layers)*Pages(limits.Cache))
 	if err != nil {
 		return nil, err
 	}
@@ -134,7 +134,7 @@ func (b *Batch) recordPass(chunks []Chunk, prefill bool) {
 		end, pending = end+len(c.Tokens), pending+c.Outputs()
 		// In a decode step, the rows of all chunks are adjacent, and one command normalizes them.
 		if adjacent := i+1 < len(chunks) && chunks[i+1].Outputs() == len(chunks[i+1].Tokens); pending > 0 && !adjacent {
-			b.ops.RMSNorm(b.buf.normed.Slice(outputs, pending), x.Slice(end-pending, pending), b.outputNorm, b.Epsilon)
+			b.ops.RMSNorm(b.buf.normed.Slice(outputs, pending), x.Slice(end-pending, pending), b.weights.OutputNorm, b.Epsilon)
 			outputs, pending = outputs+pending, 0
 		}
 	}
@@ -185,7 +185,7 @@ func (b *Batch) recordLayers(x tensor.Tensor, chunks []Chunk, prefill bool) {
 		b.flush()
 		return b.Err
 	}
-	for l := range b.layers {
+	for l := range b.weights.Layers {
 		pages := b.pages.Slice(l*Pages(b.Room.Cache), Pages(b.Room.Cache))
 		q, k, v := b.projectQKV(l, x, chunks...)
 		// The output of the model's final layer is needed only for logits.

@@ -37,7 +37,7 @@ func (b *Batch) decodeShape(chunks []Chunk, prefill bool) (s stepShape, ok bool)
 		last = max(last, c.Position)
 	}
 	s = stepShape{len(chunks), prefill, min(1<<bits.Len(uint(last)), b.Room.Context), b.Reference}
-	return s, len(chunks) > 0 && (b.experts == 0 || b.routesOnDevice(len(chunks)))
+	return s, len(chunks) > 0 && (b.spec.Experts == 0 || b.routesOnDevice(len(chunks)))
 }
 
 // decodeBatch is Forward for a decode step. It reuses the commands of the previous step if that had the same shape.

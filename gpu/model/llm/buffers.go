@@ -2,10 +2,10 @@ package llm
 
 import (
 	"fmt"
-	"math"
 	"slices"
 
 	"idlemesh/gpu/kernel"
+	"idlemesh/gpu/model/internal/arch"
 	"idlemesh/gpu/model/internal/tensor"
 )
 
@@ -16,7 +16,7 @@ type buffers struct {
 	hidden   tensor.Tensor // residual stream
 	normed   tensor.Tensor // hidden states after an RMSNorm
 	attended tensor.Tensor // attention output; shares its memory with normed
-	branch   tensor.Tensor // output of a sublayer that is normalized before it joins the residual stream
+	branch   tensor.Tensor // output of a sublayer that is normalized or scaled before it joins the residual stream
 	q, k, v  tensor.Tensor
 	gate, up tensor.Tensor
 	logits   tensor.Tensor
@@ -29,9 +29,9 @@ type buffers struct {
 	// The KV cache of a Model has maxTokens rows for each layer. A Batch has its own paged cache instead.
 	keys, values tensor.Tensor
 
-	ropeFreqs, windowRoPEFreqs tensor.Tensor
-	queryScale                 tensor.Tensor // optional attention factor of RoPE scaling
-	embeddingScale             tensor.Tensor // optional sqrt(Dim)
+	rotations []arch.Rotation // for each layer of the whole model
+	// These optional rows repeat a factor of arch.Scales.
+	embeddingScale, residualScale, logitScale tensor.Tensor
 	// Logit soft-capping computes cap·tanh(x/cap) as sigmoid(x·capIn)·capOut + capOffset.
 	capIn, capOut, capOffset tensor.Tensor
 }
@@ -52,8 +52,9 @@ const minOutputs = 12
 
 // newModel allocates a model without its weights. The sequences parameter is the capacity of a Batch, or zero for a
 // Model with its own KV cache.
-func newModel(dev kernel.Device, c Config, v variant, steps, sequences int) (*Model, error) {
-	m := &Model{Config: c, variant: v, dev: dev, maxTokens: c.contextFor(steps)}
+func newModel(dev kernel.Device, s *arch.Spec, steps, sequences int) (*Model, error) {
+	c := Config(s.Config)
+	m := &Model{Config: c, spec: s, dev: dev, maxTokens: c.contextFor(steps)}
 	if m.maxBatch = max(1, min(maxPrefillTokens, m.maxTokens)); sequences > 0 {
 		m.maxBatch = max(sequences, m.smallPassTokens())
 	}
@@ -73,7 +74,7 @@ func newModel(dev kernel.Device, c Config, v variant, steps, sequences int) (*Mo
 	if m.Group > 0 {
 		b.quantized = alloc.New(n*max(m.Dim, m.Hidden, m.qDim())/kernel.Block, kernel.Q8.BlockWords()).Buffer
 	}
-	if m.experts > 0 {
+	if m.spec.Experts > 0 {
 		b.routing = m.newRoutingBuffers(alloc)
 	}
 	m.uploadConstants(alloc)
@@ -85,21 +86,18 @@ func newModel(dev kernel.Device, c Config, v variant, steps, sequences int) (*Mo
 
 func (m *Model) uploadConstants(alloc *tensor.Allocator) {
 	repeat := func(v float32, n int) []float32 { return slices.Repeat([]float32{v}, n) }
-	b, r := &m.buf, m.rope
-	b.ropeFreqs = alloc.Vector(r.frequencies(m.Head, m.Base))
-	b.windowRoPEFreqs = b.ropeFreqs
-	if m.windowRoPEBase != 0 {
-		b.windowRoPEFreqs = alloc.Vector(ropeConfig{unrotated: r.unrotated}.frequencies(m.Head, m.windowRoPEBase))
+	b, s := &m.buf, m.spec
+	b.rotations = s.Rotations(alloc)
+	if s.EmbeddingScale != 0 {
+		b.embeddingScale = alloc.Vector(repeat(float32(s.EmbeddingScale), m.Dim))
 	}
-	// RoPE scaling multiplies both queries and keys by an attention factor. Multiplying only the queries by the
-	// square of that factor gives the same scores.
-	if f := float32(r.attnFactor * r.attnFactor); f != 0 && f != 1 {
-		b.queryScale = alloc.Vector(append(repeat(f, m.Head-r.unrotated), repeat(1, r.unrotated)...))
+	if s.ResidualScale != 0 {
+		b.residualScale = alloc.Vector(repeat(float32(s.ResidualScale), m.Dim))
 	}
-	if m.gemma {
-		b.embeddingScale = alloc.Vector(repeat(float32(math.Sqrt(float64(m.Dim))), m.Dim))
+	if s.LogitDivisor != 0 {
+		b.logitScale = alloc.Vector(repeat(float32(1/s.LogitDivisor), m.Vocab))
 	}
-	if c := float32(m.logitSoftCap); c != 0 {
+	if c := float32(s.LogitSoftCap); c != 0 {
 		b.capIn, b.capOut = alloc.Vector(repeat(2/c, m.Vocab)), alloc.Vector(repeat(2*c, m.Vocab))
 		b.capOffset = alloc.Vector(repeat(-c, m.Vocab))
 	}

@@ -39,9 +39,9 @@ func (m *Model) Next(tokens []int32, params SamplingParams) (int32, error) {
 	if err != nil {
 		return 0, err
 	}
-	logits := m.computeLogits(m.rmsNorm(x, m.outputNorm))
+	logits := m.computeLogits(m.rmsNorm(x, m.weights.OutputNorm))
 	m.ops.Sample(m.buf.tokens.Row(0), logits, params.at(m.pos))
-	if len(tokens) == 1 && (m.experts == 0 || m.routesOnDevice(1)) { // Otherwise the commands depend on the token.
+	if len(tokens) == 1 && (m.spec.Experts == 0 || m.routesOnDevice(1)) { // Otherwise the commands depend on the token.
 		m.saveDecodeCommands()
 	}
 	if err := m.submit(); err != nil {
@@ -63,13 +63,13 @@ func (m *Model) prefill(tokens []int32) (x tensor.Tensor, err error) {
 		return x, err
 	}
 	x = m.embed(len(tokens))
-	for l := range m.layers {
+	for l := range m.weights.Layers {
 		pos := m.pos
 		keys, values := m.buf.keys.Slice(l*m.maxTokens, m.maxTokens), m.buf.values.Slice(l*m.maxTokens, m.maxTokens)
 		q, k, v := m.projectQKV(l, x, Chunk{Tokens: tokens, Position: pos})
 		m.ops.AppendKV(keys, values, k, v, pos)
 		// The output of the final layer is needed only for the last token.
-		if last := x.Rows - 1; l == len(m.layers)-1 && last > 0 {
+		if last := x.Rows - 1; l == len(m.weights.Layers)-1 && last > 0 {
 			m.ops.Copy(x.Row(0), x.Row(last))
 			x, q, pos = x.Row(0), q.Row(last), pos+last
 		}

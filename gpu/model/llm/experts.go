@@ -4,10 +4,9 @@ import (
 	"cmp"
 
 	"idlemesh/gpu/kernel"
+	"idlemesh/gpu/model/internal/arch"
 	"idlemesh/gpu/model/internal/tensor"
 )
-
-const maxExperts = 1 << 10
 
 // routingBuffers holds the state of a mixture of experts within one layer.
 type routingBuffers struct {
@@ -19,9 +18,9 @@ type routingBuffers struct {
 }
 
 func (m *Model) newRoutingBuffers(alloc *tensor.Allocator) routingBuffers {
-	n, k := m.maxBatch, m.activeExperts
+	n, k := m.maxBatch, m.spec.ActiveExperts
 	return routingBuffers{
-		scores: alloc.New(n, m.experts), top: alloc.New(n, k), chosen: alloc.New(n, k).As(kernel.I32),
+		scores: alloc.New(n, m.spec.Experts), top: alloc.New(n, k), chosen: alloc.New(n, k).As(kernel.I32),
 		rows: alloc.New(n*k, 1).As(kernel.I32), shares: alloc.New(n*k, 1), inputs: alloc.New(n, m.Dim),
 		groups: alloc.New(2*n, 1).As(kernel.I32),
 	}
@@ -30,14 +29,14 @@ func (m *Model) newRoutingBuffers(alloc *tensor.Allocator) routingBuffers {
 // addExperts adds to each row of x the weighted outputs of the experts that the router picks for that row of h. Each
 // expert runs once, on all of its tokens, so only active experts are computed and billed. The outputs are added in
 // the order of the experts, which keeps a token's result independent of the other tokens in the batch.
-func (m *Model) addExperts(x, h tensor.Tensor, w *layer, flush func() error) error {
+func (m *Model) addExperts(x, h tensor.Tensor, w *arch.Layer, flush func() error) error {
 	b, first := &m.buf.routing, 0
 	scores, top, chosen := b.scores.Slice(0, h.Rows), b.top.Slice(0, h.Rows), b.chosen.Slice(0, h.Rows)
-	m.project(scores, h, &w.router)
+	m.project(scores, h, &w.Router)
 	m.ops.TopK(top, chosen, scores)
 	m.ops.Softmax(top)
 	if m.routesOnDevice(h.Rows) {
-		m.addGroupedExperts(x, h, chosen, top, &w.experts)
+		m.addGroupedExperts(x, h, chosen, top, &w.Experts)
 		return nil
 	}
 	counts, err := m.groupOnHost(chosen, top, flush)
@@ -45,13 +44,13 @@ func (m *Model) addExperts(x, h tensor.Tensor, w *layer, flush func() error) err
 		if n == 0 {
 			continue
 		}
-		expert := feedForward{
-			gate: w.experts.gate.slice(e*m.Hidden, m.Hidden), up: w.experts.up.slice(e*m.Hidden, m.Hidden),
-			down: w.experts.down.slice(e*m.Dim, m.Dim),
+		expert := arch.FeedForward{
+			Gate: w.Experts.Gate.Slice(e*m.Hidden, m.Hidden), Up: w.Experts.Up.Slice(e*m.Hidden, m.Hidden),
+			Down: w.Experts.Down.Slice(e*m.Dim, m.Dim),
 		}
 		rows, in, out := b.rows.Slice(first, n), b.inputs.Slice(0, n), m.buf.branch.Slice(0, n)
 		m.ops.Gather(in, h, rows)
-		m.project(out, m.gatedActivation(in, &expert), &expert.down)
+		m.project(out, m.gatedActivation(in, &expert), &expert.Down)
 		m.ops.ScaleRows(in, out, b.shares.Slice(first, n))
 		m.ops.ScatterAdd(x, in, rows)
 		first += n
@@ -63,15 +62,15 @@ func (m *Model) addExperts(x, h tensor.Tensor, w *layer, flush func() error) err
 // quantized weights, and a row of the activation buffers for each of a token's experts. A long prompt has more, but its
 // matmuls are also large enough to outweigh a wait for the router.
 func (m *Model) routesOnDevice(n int) bool {
-	if !m.Kernels.Has(kernel.GemmGrouped) || n*m.activeExperts > m.maxBatch {
+	if !m.Kernels.Has(kernel.GemmGrouped) || n*m.spec.ActiveExperts > m.maxBatch {
 		return false
 	}
-	groupable := func(w *linear) bool {
-		f := w.weight.Type.Format()
+	groupable := func(w *arch.Linear) bool {
+		f := w.Weight.Type.Format()
 		return f.Group > 0 && f.Size(m.Dim*m.Hidden)%4 == 0
 	}
-	for i := range m.layers {
-		if w := &m.layers[i].experts; !groupable(&w.gate) || !groupable(&w.up) || !groupable(&w.down) {
+	for i := range m.weights.Layers {
+		if w := &m.weights.Layers[i].Experts; !groupable(&w.Gate) || !groupable(&w.Up) || !groupable(&w.Down) {
 			return false
 		}
 	}
@@ -79,16 +78,16 @@ func (m *Model) routesOnDevice(n int) bool {
 }
 
 // addGroupedExperts is the rest of addExperts without a read, so its commands are the same for any tokens.
-func (m *Model) addGroupedExperts(x, h, chosen, top tensor.Tensor, w *feedForward) {
-	b, n := &m.buf.routing, h.Rows*m.activeExperts
+func (m *Model) addGroupedExperts(x, h, chosen, top tensor.Tensor, w *arch.FeedForward) {
+	b, n := &m.buf.routing, h.Rows*m.spec.ActiveExperts
 	experts, rows, shares := b.groups.Slice(0, n), b.groups.Slice(n, n), b.shares.Slice(0, n)
 	in, out := b.inputs.Slice(0, n), m.buf.branch.Slice(0, n)
 	gate, up := m.buf.gate.Slice(0, n), m.buf.up.Slice(0, n)
 	m.ops.GroupBy(b.groups, shares, chosen, top)
 	m.ops.Gather(in, h, rows)
-	m.ops.GroupedMatMul(gate, in, w.gate.weight, experts)
-	m.ops.GroupedMatMul(up, in, w.up.weight, experts)
-	m.ops.GroupedMatMul(out, m.applyGate(gate, up), w.down.weight, experts)
+	m.ops.GroupedMatMul(gate, in, w.Gate.Weight, experts)
+	m.ops.GroupedMatMul(up, in, w.Up.Weight, experts)
+	m.ops.GroupedMatMul(out, m.applyGate(gate, up), w.Down.Weight, experts)
 	m.ops.ScaleRows(in, out, shares)
 	m.ops.ScatterAdd(x, in, rows)
 }
@@ -105,7 +104,7 @@ func (m *Model) groupOnHost(chosen, top tensor.Tensor, flush func() error) (coun
 	if err := cmp.Or(errExperts, errWeights); err != nil {
 		return nil, err
 	}
-	slots := make([][]int, m.experts)
+	slots := make([][]int, m.spec.Experts)
 	for slot, e := range experts {
 		slots[e] = append(slots[e], slot)
 	}
@@ -114,7 +113,7 @@ func (m *Model) groupOnHost(chosen, top tensor.Tensor, flush func() error) (coun
 	for _, own := range slots {
 		counts = append(counts, len(own))
 		for _, slot := range own {
-			rows, shares = append(rows, int32(slot/m.activeExperts)), append(shares, weights[slot])
+			rows, shares = append(rows, int32(slot/m.spec.ActiveExperts)), append(shares, weights[slot])
 		}
 	}
 	return counts, cmp.Or(tensor.Write(m.dev, b.rows, rows), tensor.Write(m.dev, b.shares, shares))

@@ -2,6 +2,7 @@ package llm
 
 import (
 	"idlemesh/gpu/kernel"
+	"idlemesh/gpu/model/internal/arch"
 	"idlemesh/gpu/model/internal/tensor"
 )
 
@@ -11,29 +12,27 @@ import (
 // embed looks up the embeddings of the first n tokens of buf.tokens, and returns them as the residual stream.
 func (m *Model) embed(n int) tensor.Tensor {
 	x := m.buf.hidden.Slice(0, n)
-	m.ops.Gather(x, m.embedding, m.buf.tokens)
-	if m.buf.embeddingScale.Exists() {
-		m.ops.MulRow(x, m.buf.embeddingScale)
-	}
+	m.ops.Gather(x, m.weights.Embedding, m.buf.tokens)
+	m.scale(x, m.buf.embeddingScale)
 	return x
 }
 
 // projectQKV computes the queries, keys and values of layer l. The chunks give the positions of the rows of x.
 func (m *Model) projectQKV(l int, x tensor.Tensor, chunks ...Chunk) (q, k, v tensor.Tensor) {
-	w, n := &m.layers[l], x.Rows
+	w, n := &m.weights.Layers[l], x.Rows
 	q, k, v = m.buf.q.Slice(0, n), m.buf.k.Slice(0, n), m.buf.v.Slice(0, n)
 
-	h := m.matmulInput(m.rmsNorm(x, w.attnNorm))
-	m.project(q, h, &w.q)
-	m.project(k, h, &w.k)
-	m.project(v, h, &w.v)
+	h := m.matmulInput(m.rmsNorm(x, w.AttnNorm))
+	m.project(q, h, &w.Q)
+	m.project(k, h, &w.K)
+	m.project(v, h, &w.V)
 
-	m.normalizeHeads(q, w.qNorm)
-	m.normalizeHeads(k, w.kNorm)
-	m.applyRoPE(l, q, chunks) // A GPU runs consecutive commands of this kernel in one launch.
-	m.applyRoPE(l, k, chunks)
-	if m.buf.queryScale.Exists() {
-		m.ops.MulRow(q.Reshape(m.Head), m.buf.queryScale)
+	m.normalizeInPlace(q, w.QNorm)
+	m.normalizeInPlace(k, w.KNorm)
+	if r := &m.buf.rotations[m.firstLayer+l]; r.Frequencies.Exists() {
+		m.applyRoPE(q, r.Frequencies, chunks) // A GPU runs consecutive commands of this kernel in one launch.
+		m.applyRoPE(k, r.Frequencies, chunks)
+		m.scale(q.Reshape(m.Head), r.QueryScale)
 	}
 	return q, k, v
 }
@@ -41,27 +40,27 @@ func (m *Model) projectQKV(l int, x tensor.Tensor, chunks ...Chunk) (q, k, v ten
 // finishLayer adds the projected attention output of layer l to x, and then the output of its feed-forward network.
 // A mixture of experts calls flush to run the recorded commands if it must read the router's choice.
 func (m *Model) finishLayer(l int, x, attended tensor.Tensor, flush func() error) error {
-	w := &m.layers[l]
-	m.addResidual(x, attended, &w.out, w.postAttnNorm)
-	h := m.rmsNorm(x, w.ffnNorm)
-	if m.experts > 0 {
+	w := &m.weights.Layers[l]
+	m.addResidual(x, attended, &w.Out, w.PostAttnNorm)
+	h := m.rmsNorm(x, w.FFNNorm)
+	if m.spec.Experts > 0 {
 		return m.addExperts(x, h, w, flush)
 	}
-	m.addResidual(x, m.gatedActivation(h, &w.feedForward), &w.down, w.postFFNNorm)
+	m.addResidual(x, m.gatedActivation(h, &w.FeedForward), &w.Down, w.PostFFNNorm)
 	return nil
 }
 
 // gatedActivation computes the hidden layer of the feed-forward network: GeGLU for Gemma, and SwiGLU otherwise.
-func (m *Model) gatedActivation(h tensor.Tensor, w *feedForward) tensor.Tensor {
+func (m *Model) gatedActivation(h tensor.Tensor, w *arch.FeedForward) tensor.Tensor {
 	gate, up := m.buf.gate.Slice(0, h.Rows), m.buf.up.Slice(0, h.Rows)
 	h = m.matmulInput(h)
-	m.project(gate, h, &w.gate)
-	m.project(up, h, &w.up)
+	m.project(gate, h, &w.Gate)
+	m.project(up, h, &w.Up)
 	return m.applyGate(gate, up)
 }
 
 func (m *Model) applyGate(gate, up tensor.Tensor) tensor.Tensor {
-	if m.gemma {
+	if m.spec.GeGLU {
 		m.ops.GELU(gate)
 		m.ops.Mul(gate, up)
 	} else {
@@ -73,7 +72,8 @@ func (m *Model) applyGate(gate, up tensor.Tensor) tensor.Tensor {
 // computeLogits applies the language model head to normalized hidden states.
 func (m *Model) computeLogits(h tensor.Tensor) tensor.Tensor {
 	logits := m.buf.logits.Slice(0, h.Rows)
-	m.project(logits, m.matmulInput(h), &m.lmHead)
+	m.project(logits, m.matmulInput(h), &m.weights.LMHead)
+	m.scale(logits, m.buf.logitScale)
 	if m.buf.capIn.Exists() {
 		m.ops.MulRow(logits, m.buf.capIn)
 		m.ops.Sigmoid(logits)
@@ -83,26 +83,33 @@ func (m *Model) computeLogits(h tensor.Tensor) tensor.Tensor {
 	return logits
 }
 
-// rmsNorm normalizes x into a buffer that the next rmsNorm or attention overwrites.
+// rmsNorm normalizes x into a buffer that the next rmsNorm or attention overwrites. Without a weight it returns x.
 func (m *Model) rmsNorm(x, weight tensor.Tensor) tensor.Tensor {
+	if !weight.Exists() {
+		return x
+	}
 	h := m.buf.normed.Slice(0, x.Rows)
 	m.ops.RMSNorm(h, x, weight, m.Epsilon)
 	return h
 }
 
-// normalizeHeads applies QK-norm to x in place, if the model has the weight for it.
-func (m *Model) normalizeHeads(x, weight tensor.Tensor) {
+// normalizeInPlace applies an RMSNorm, if the model has it, to each part of x that is as wide as the weight.
+func (m *Model) normalizeInPlace(x, weight tensor.Tensor) {
 	if weight.Exists() {
-		heads := x.Reshape(m.Head)
-		m.ops.RMSNorm(heads, heads, weight, m.Epsilon)
+		parts := x.Reshape(weight.Cols)
+		m.ops.RMSNorm(parts, parts, weight, m.Epsilon)
 	}
 }
 
-func (m *Model) applyRoPE(l int, x tensor.Tensor, chunks []Chunk) {
-	o := tensor.RoPEOptions{HeadDim: m.Head, Frequencies: m.buf.ropeFreqs, Halves: m.Halves}
-	if m.slidingWindow(m.firstLayer+l) > 0 {
-		o.Frequencies = m.buf.windowRoPEFreqs
+// scale multiplies each row of x by the factors, if the model has them.
+func (m *Model) scale(x, factors tensor.Tensor) {
+	if factors.Exists() {
+		m.ops.MulRow(x, factors)
 	}
+}
+
+func (m *Model) applyRoPE(x, frequencies tensor.Tensor, chunks []Chunk) {
+	o := tensor.RoPEOptions{HeadDim: m.Head, Frequencies: frequencies, Halves: m.Halves}
 	row := 0
 	for _, c := range chunks {
 		m.ops.RoPE(x.Slice(row, len(c.Tokens)), c.Position, o)
@@ -112,21 +119,22 @@ func (m *Model) applyRoPE(l int, x tensor.Tensor, chunks []Chunk) {
 
 func (m *Model) attentionOptions(l int) tensor.AttentionOptions {
 	return tensor.AttentionOptions{
-		HeadDim: m.Head, KVHeads: m.KVHeads, Scale: m.attnScale, Window: m.slidingWindow(m.firstLayer + l),
-		SoftCap: m.attnSoftCap,
+		HeadDim: m.Head, KVHeads: m.KVHeads, Scale: m.spec.AttnScale, Window: m.spec.Attention[m.firstLayer+l].Window,
+		SoftCap: m.spec.AttnSoftCap,
 	}
 }
 
-// addResidual computes x += norm(w(h)). Without a norm, the matmul accumulates into x directly.
-func (m *Model) addResidual(x, h tensor.Tensor, w *linear, norm tensor.Tensor) {
+// addResidual computes x += scale·norm(w(h)). Without a norm or a scale, the matmul accumulates into x directly.
+func (m *Model) addResidual(x, h tensor.Tensor, w *arch.Linear, norm tensor.Tensor) {
 	h = m.matmulInput(h)
-	if !norm.Exists() {
+	if !norm.Exists() && !m.buf.residualScale.Exists() {
 		m.matmul(x, h, w, true)
 		return
 	}
 	branch := m.buf.branch.Slice(0, x.Rows)
 	m.project(branch, h, w)
-	m.ops.RMSNorm(branch, branch, norm, m.Epsilon)
+	m.normalizeInPlace(branch, norm)
+	m.scale(branch, m.buf.residualScale)
 	m.ops.Add(x, branch)
 }
 
@@ -143,17 +151,17 @@ func (m *Model) quantizedCopy(x tensor.Tensor) tensor.Tensor {
 }
 
 // project computes dst = w(x), where x is the latest result of matmulInput.
-func (m *Model) project(dst, x tensor.Tensor, w *linear) { m.matmul(dst, x, w, false) }
+func (m *Model) project(dst, x tensor.Tensor, w *arch.Linear) { m.matmul(dst, x, w, false) }
 
-func (m *Model) matmul(dst, x tensor.Tensor, w *linear, accumulate bool) {
+func (m *Model) matmul(dst, x tensor.Tensor, w *arch.Linear, accumulate bool) {
 	input := x
 	if m.Group > 0 {
 		input = m.quantizedCopy(x)
 	}
-	m.ops.MatMul(dst, input, w.weight, tensor.MatMulOptions{Bias: w.bias, Accumulate: accumulate, Order: m.sumOrder})
-	if w.loraA.Exists() {
+	m.ops.MatMul(dst, input, w.Weight, tensor.MatMulOptions{Bias: w.Bias, Accumulate: accumulate, Order: m.sumOrder})
+	if w.LoRAA.Exists() {
 		lowRank := m.buf.lowRank.Slice(0, x.Rows)
-		m.ops.MatMul(lowRank, x, w.loraA, tensor.MatMulOptions{})
-		m.ops.MatMul(dst, lowRank, w.loraB, tensor.MatMulOptions{Scale: w.loraScale, Accumulate: true})
+		m.ops.MatMul(lowRank, x, w.LoRAA, tensor.MatMulOptions{})
+		m.ops.MatMul(dst, lowRank, w.LoRAB, tensor.MatMulOptions{Scale: w.LoRAScale, Accumulate: true})
 	}
 }

@@ -84,7 +84,7 @@ func TestRefusesGGUF(t *testing.T) {
 		values map[string]any
 		want   string
 	}{
-		"another family":   {map[string]any{"general.architecture": "gemma"}, `"gemma"`},
+		"another family":   {map[string]any{"general.architecture": "mamba"}, `"mamba"`},
 		"no family":        {map[string]any{"general.architecture": nil}, "general.architecture"},
 		"no heads":         {map[string]any{"llama.attention.head_count": int64(0)}, "dimension 0"},
 		"heads of one":     {map[string]any{"llama.attention.key_length": int64(1)}, "heads of size 1"},

@@ -12,6 +12,7 @@ import (
 
 	"idlemesh/gpu/kernel"
 	"idlemesh/gpu/model/gguf"
+	"idlemesh/gpu/model/internal/arch"
 	"idlemesh/gpu/model/lora"
 )
 
@@ -19,16 +20,16 @@ import (
 // tokenizer and the weights outside the layers, and each layer has a file of its own. The files do not depend on how
 // the layers are divided, so nodes can reuse them when that changes. They read f on demand.
 func ByLayers(f *gguf.File, path string) (files map[string]*io.SectionReader, err error) {
-	c, _, err := readArchitecture(f)
+	c, err := arch.Read(f)
 	if err != nil {
 		return nil, err
 	}
-	arch, _ := f.Values["general.architecture"].(string)
-	shared, head := map[string]any{"general.architecture": arch}, map[string]any{"general.architecture": arch}
+	family, _ := f.Values["general.architecture"].(string)
+	shared, head := map[string]any{"general.architecture": family}, map[string]any{"general.architecture": family}
 	for key, v := range f.Values {
 		switch _, nested := v.([]any); {
 		case nested: // Nothing reads nested arrays, and they cannot be written.
-		case strings.HasPrefix(key, arch+"."):
+		case strings.HasPrefix(key, family+"."):
 			shared[key], head[key] = v, v
 		case strings.HasPrefix(key, "tokenizer.") || key == "general.name":
 			head[key] = v
@@ -99,9 +100,9 @@ func Measure(f *gguf.File, adapter *lora.Adapter, limits BatchLimits, kv KVType)
 	if p.Head = size; err != nil {
 		return p, err
 	}
-	c, scratch := head.Config, new(memoryCounter)
+	c, scratch := *head.spec, new(memoryCounter)
 	c.Vocab = 1
-	if _, err := newModel(scratch, c, head.variant, limits.Context, limits.Texts); err != nil {
+	if _, err := newModel(scratch, &c, limits.Context, limits.Texts); err != nil {
 		return p, err
 	}
 	p.Stage = uint64(*scratch)

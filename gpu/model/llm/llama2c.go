@@ -6,6 +6,7 @@ import (
 	"io"
 
 	"idlemesh/gpu/kernel"
+	"idlemesh/gpu/model/internal/arch"
 	"idlemesh/gpu/model/internal/tensor"
 )
 
@@ -54,7 +55,7 @@ func newLlama2cModel(dev kernel.Device, r io.Reader, size int64, steps int) (*Mo
 		return nil, l, 0, fmt.Errorf("model: %w: the header declares %d bytes of weights, but only %d bytes follow it",
 			ErrFormat, l.fileSize, max(size-header, 0))
 	}
-	m, err := newModel(dev, c, variant{}, steps, 0)
+	m, err := newModel(dev, arch.Llama(arch.Config(c)), steps, 0)
 	return m, l, header, err
 }
 
@@ -74,7 +75,7 @@ func readHeader(r io.Reader) (Config, int64, error) {
 	if !c.Shared {
 		c.Vocab = -c.Vocab
 	}
-	return c, legacyHeaderSize, c.validate()
+	return c, legacyHeaderSize, arch.Config(c).Validate()
 }
 
 // readVersionedHeader reads the rest of a header of version 1 or 2, whose first words are h.
@@ -95,7 +96,7 @@ func readVersionedHeader(r io.Reader, h [7]int32) (Config, int64, error) {
 	if c.Version != 1 && c.Version != 2 {
 		return Config{}, 0, fmt.Errorf("model: %w: version %d, want 0, 1 or 2", ErrFormat, c.Version)
 	}
-	if err := c.validate(); err != nil || c.Version == 1 {
+	if err := arch.Config(c).Validate(); err != nil || c.Version == 1 {
 		return c, headerSize, err
 	}
 	c.Group = int(rest.Group)
@@ -184,28 +185,31 @@ func (m *Model) bindWeights(b kernel.Buffer, l layout) {
 	norm := func(offset uint64, layer int) tensor.Tensor {
 		return tensor.Tensor{Operand: kernel.Operand{Buffer: b, Offset: offset}, Cols: m.Dim}.Row(layer)
 	}
-	matrix := func(offset uint64, layer, out, in int) linear {
+	matrix := func(name string, offset uint64, layer, out, in int) arch.Linear {
 		all := tensor.Tensor{Operand: kernel.Operand{Buffer: b, Offset: offset}, Cols: in}
 		if m.Group > 0 {
 			all.Type = kernel.Q8
 		}
-		return linear{weight: all.Slice(layer*out, out)}
+		return arch.Linear{Weight: all.Slice(layer*out, out), Source: arch.Source{Name: name + ".weight", Rows: out}}
 	}
-	m.outputNorm = norm(l.outputNorm, 0)
-	m.embedding = matrix(l.embedding, 0, m.Vocab, m.Dim).weight
-	m.lmHead = matrix(l.lmHead, 0, m.Vocab, m.Dim)
+	m.weights = arch.Weights{
+		OutputNorm: norm(l.outputNorm, 0),
+		Embedding:  matrix("token_embd", l.embedding, 0, m.Vocab, m.Dim).Weight,
+		LMHead:     matrix("output", l.lmHead, 0, m.Vocab, m.Dim),
+	}
 	for i := range m.Layers {
-		m.layers = append(m.layers, layer{
-			attnNorm: norm(l.attnNorm, i),
-			q:        matrix(l.q, i, m.Dim, m.Dim),
-			k:        matrix(l.k, i, m.kvDim(), m.Dim),
-			v:        matrix(l.v, i, m.kvDim(), m.Dim),
-			out:      matrix(l.out, i, m.Dim, m.Dim),
-			ffnNorm:  norm(l.ffnNorm, i),
-			feedForward: feedForward{
-				gate: matrix(l.gate, i, m.Hidden, m.Dim),
-				up:   matrix(l.up, i, m.Hidden, m.Dim),
-				down: matrix(l.down, i, m.Dim, m.Hidden),
+		p := fmt.Sprintf("blk.%d.", i)
+		m.weights.Layers = append(m.weights.Layers, arch.Layer{
+			AttnNorm: norm(l.attnNorm, i),
+			Q:        matrix(p+"attn_q", l.q, i, m.Dim, m.Dim),
+			K:        matrix(p+"attn_k", l.k, i, m.kvDim(), m.Dim),
+			V:        matrix(p+"attn_v", l.v, i, m.kvDim(), m.Dim),
+			Out:      matrix(p+"attn_output", l.out, i, m.Dim, m.Dim),
+			FFNNorm:  norm(l.ffnNorm, i),
+			FeedForward: arch.FeedForward{
+				Gate: matrix(p+"ffn_gate", l.gate, i, m.Hidden, m.Dim),
+				Up:   matrix(p+"ffn_up", l.up, i, m.Hidden, m.Dim),
+				Down: matrix(p+"ffn_down", l.down, i, m.Dim, m.Hidden),
 			},
 		})
 	}

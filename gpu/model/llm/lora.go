@@ -2,8 +2,11 @@ package llm
 
 import (
 	"fmt"
+	"io"
 	"os"
 
+	"idlemesh/gpu/model/gguf"
+	"idlemesh/gpu/model/internal/arch"
 	"idlemesh/gpu/model/internal/tensor"
 	"idlemesh/gpu/model/lora"
 )
@@ -11,27 +14,17 @@ import (
 // Adapt applies a LoRA adapter to a model that has none. The base weights are not modified, so they can stay shared
 // between runs.
 func (m *Model) Adapt(a *lora.Adapter) error {
-	alloc, used := &tensor.Allocator{Device: m.dev}, 0
-	for i := range m.layers {
-		l := &m.layers[i]
-		for _, target := range []struct {
-			name string
-			w    *linear
-		}{
-			{"attn_q", &l.q}, {"attn_k", &l.k}, {"attn_v", &l.v}, {"attn_output", &l.out},
-			{"ffn_gate", &l.gate}, {"ffn_up", &l.up}, {"ffn_down", &l.down},
-		} {
-			prefix := fmt.Sprintf("blk.%d.%s.weight.lora_", m.firstLayer+i, target.name)
-			n, err := target.w.attachLoRA(alloc, a, prefix)
-			if err != nil {
+	alloc, uploaded := &tensor.Allocator{Device: m.dev}, map[string]tensor.Tensor{}
+	for i := range m.weights.Layers {
+		for _, w := range m.weights.Layers[i].Projections() {
+			if err := attachLoRA(w, a, alloc, uploaded); err != nil {
 				return fmt.Errorf("adapter: %w", err)
 			}
-			used += n
 		}
 	}
-	if used != len(a.Tensors) && len(m.layers) == m.Layers {
+	if len(uploaded) != len(a.Tensors) && len(m.weights.Layers) == m.Layers {
 		return fmt.Errorf("adapter: %w: %d of the adapter's tensors match no weight of the model",
-			lora.ErrFormat, len(a.Tensors)-used)
+			lora.ErrFormat, len(a.Tensors)-len(uploaded))
 	}
 	m.decodeLists, m.batchStep = nil, cachedStep{}
 	m.buf.lowRank = alloc.New(m.maxBatch, a.Rank)
@@ -52,18 +45,41 @@ func (m *Model) AdaptFile(path string) error {
 	return m.Adapt(a)
 }
 
-// attachLoRA uploads the adapter's tensors prefix+"a" and prefix+"b", if it has them, and returns how many it used.
-func (l *linear) attachLoRA(alloc *tensor.Allocator, adapter *lora.Adapter, prefix string) (int, error) {
-	a, hasA := adapter.Tensors[prefix+"a"]
-	b, hasB := adapter.Tensors[prefix+"b"]
-	if !hasA && !hasB {
-		return 0, nil
+// AdaptPEFT is like Adapt for the two files of an adapter that peft has saved.
+func (m *Model) AdaptPEFT(weights, config io.Reader) error {
+	a, err := lora.ReadPEFT(weights, config, m.InterleavedHead())
+	if err != nil {
+		return err
 	}
-	if a.Rows != adapter.Rank || b.Columns != adapter.Rank || a.Columns != l.weight.Cols || b.Rows != l.weight.Rows {
-		return 0, fmt.Errorf("%w: %sa is %dx%d and %sb is %dx%d, which does not fit this model's %dx%d weight",
-			lora.ErrFormat, prefix, a.Rows, a.Columns, prefix, b.Rows, b.Columns, l.weight.Rows, l.weight.Cols)
+	return m.Adapt(a)
+}
+
+// ReadPEFT converts such an adapter for a model that is not loaded.
+func ReadPEFT(base *gguf.File, weights, config io.Reader) (*lora.Adapter, error) {
+	s, err := arch.Read(base)
+	if err != nil {
+		return nil, err
 	}
-	l.loraA, l.loraB = alloc.FromBytes(a.Rows, a.Columns, a.Data), alloc.FromBytes(b.Rows, b.Columns, b.Data)
-	l.loraScale = adapter.Alpha / float64(adapter.Rank)
-	return 2, alloc.Err
+	return lora.ReadPEFT(weights, config, Config(s.Config).InterleavedHead())
+}
+
+// attachLoRA gives a projection its part of the adapter, if there is one. Fused projections share uploaded tensors.
+func attachLoRA(w *arch.Linear, adapter *lora.Adapter, alloc *tensor.Allocator, uploaded map[string]tensor.Tensor) error {
+	nameA, nameB := w.Source.Name+".lora_a", w.Source.Name+".lora_b"
+	a, hasA := adapter.Tensors[nameA]
+	b, hasB := adapter.Tensors[nameB]
+	if !hasA && !hasB || !w.Weight.Exists() {
+		return nil
+	}
+	if a.Rows != adapter.Rank || b.Columns != adapter.Rank || a.Columns != w.Weight.Cols || b.Rows != w.Source.Rows {
+		return fmt.Errorf("%w: %s is %dx%d and %s is %dx%d, which does not fit this model's %dx%d weight",
+			lora.ErrFormat, nameA, a.Rows, a.Columns, nameB, b.Rows, b.Columns, w.Source.Rows, w.Weight.Cols)
+	}
+	if _, ok := uploaded[nameA]; !ok {
+		uploaded[nameA] = alloc.FromBytes(a.Rows, a.Columns, a.Data)
+		uploaded[nameB] = alloc.FromBytes(b.Rows, b.Columns, b.Data)
+	}
+	w.LoRAA, w.LoRAB = uploaded[nameA], uploaded[nameB].Slice(w.Source.FirstRow, w.Weight.Rows)
+	w.LoRAScale = adapter.Alpha / float64(adapter.Rank)
+	return alloc.Err
 }

@@ -1,6 +1,6 @@
 // Package llm runs decoder-only language models on a device.
 //
-// It loads GGUF files of the llama, gemma2, gemma3, phi3, qwen2, qwen3 and qwen3moe architectures, and llama2.c
+// It loads GGUF files of Llama and its relatives, which docs/reference/models.md lists, and llama2.c
 // checkpoints of versions 0 to 2. Weights and the KV cache stay on the device. A Model generates one sequence, and a
 // Batch generates many over a paged KV cache. Neither is safe for concurrent use.
 package llm
@@ -12,6 +12,7 @@ import (
 
 	"idlemesh/gpu/kernel"
 	"idlemesh/gpu/model/gguf"
+	"idlemesh/gpu/model/internal/arch"
 	"idlemesh/gpu/model/internal/tensor"
 	"idlemesh/gpu/model/tokenizer"
 )
@@ -19,42 +20,37 @@ import (
 // ErrFormat is wrapped by errors about invalid or unsupported model files.
 var ErrFormat = gguf.ErrFormat
 
-// A Config holds the hyperparameters of a model. The comments give their names in Hugging Face's config.json.
-type Config struct {
-	Dim     int // hidden_size
-	Hidden  int // intermediate_size
-	Layers  int // num_hidden_layers
-	Heads   int // num_attention_heads
-	KVHeads int // num_key_value_heads
-	Head    int // head_dim
-	Vocab   int // vocab_size
-	Context int // max_position_embeddings
+// A Config holds the hyperparameters of a model, such as Dim, Layers, Heads, Vocab and Context.
+type Config arch.Config
 
-	Epsilon float64 // rms_norm_eps
-	Base    float64 // rope_theta
-	// Halves selects GPT-NeoX style RoPE, which pairs the two halves of a head instead of adjacent elements.
-	Halves bool
-	Shared bool // tie_word_embeddings
-	// Version is the version of a llama2.c checkpoint.
-	Version int
-	// Group is the quantization group size of a llama2.c checkpoint of version 2, and zero otherwise.
-	Group int
+// ConfigOf returns the hyperparameters of a GGUF model. It rejects a model that needs features beyond those that Config
+// and RoPEFactors can express.
+func ConfigOf(f *gguf.File) (Config, error) {
+	s, err := arch.Read(f)
+	if err != nil {
+		return Config{}, err
+	}
+	if !s.IsLlama() {
+		err = fmt.Errorf("model: %w: this %s model differs from Llama in more than its sizes; use a dense llama, "+
+			"qwen2 or qwen3 model without RoPE scaling or a sliding window", ErrFormat, f.Values["general.architecture"])
+	}
+	return Config(s.Config), err
 }
 
-func (c Config) validate() error {
-	for _, v := range [...]int{c.Dim, c.Hidden, c.Layers, c.Heads, c.KVHeads, c.Head, c.Vocab, c.Context} {
-		if v <= 0 || v > 1<<20 {
-			return fmt.Errorf("model: %w: dimension %d is out of range in %+v", ErrFormat, v, c)
-		}
+// RoPEFactors returns the divisors of a model's RoPE frequencies, or nil if it has none.
+func RoPEFactors(f *gguf.File, c Config) ([]float32, error) {
+	s := arch.Llama(arch.Config(c))
+	err := s.ReadRoPEFactors(f, 0)
+	return s.GlobalRoPE.Factors, err
+}
+
+// InterleavedHead returns the size of a head if RoPE pairs adjacent elements, and zero otherwise. Package lora needs it
+// to convert adapters from and to peft, whose models always pair the halves of a head.
+func (c Config) InterleavedHead() int {
+	if c.Halves {
+		return 0
 	}
-	if c.Layers > 1<<12 {
-		return fmt.Errorf("model: %w: %d layers exceed the limit of 4096", ErrFormat, c.Layers)
-	}
-	if c.Head%2 != 0 || c.qDim() > 1<<20 || c.Heads%c.KVHeads != 0 {
-		return fmt.Errorf("model: %w: invalid attention shape: %d heads of size %d with %d KV heads",
-			ErrFormat, c.Heads, c.Head, c.KVHeads)
-	}
-	return nil
+	return c.Head
 }
 
 // qDim returns the width of the queries of one token.
@@ -81,11 +77,11 @@ type Model struct {
 	// to their experts on the device. The results are the same.
 	Kernels kernel.Version
 
-	variant
-	weights
-	dev kernel.Device
-	buf buffers
-	ops tensor.Recorder
+	spec    *arch.Spec
+	weights arch.Weights
+	dev     kernel.Device
+	buf     buffers
+	ops     tensor.Recorder
 
 	firstLayer int    // number of the first of the layers, in a pipeline stage
 	maxTokens  int    // context length of one sequence

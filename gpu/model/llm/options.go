@@ -10,7 +10,7 @@ import (
 
 // Signature is a marker string that meshctl looks for in a module's binary. It identifies a module that parses
 // Options and passes its model input to Open, so meshctl can validate the arguments and the model file before
-// uploading the model. The string must change whenever Options or Open changes what it accepts.
+// uploading the model. The string must change whenever that validation would be wrong for an older module.
 const Signature = "generate, reader 2 of GGUF models"
 
 // Options are the command-line arguments of the generate module.

@@ -101,7 +101,7 @@ func (b *Batch) writeActivations(activations []byte, mostRows int) (x tensor.Ten
 // Activations waits for StartPass or ContinuePass, and returns the residual stream as float32 rows. After the model's
 // final layer, it returns only the rows that get logits.
 func (b *Batch) Activations(chunks []Chunk) (all []byte) {
-	final, end := b.firstLayer+len(b.layers) == b.Layers, 0
+	final, end := b.firstLayer+len(b.weights.Layers) == b.Layers, 0
 	for _, c := range chunks {
 		n := len(c.Tokens)
 		if end += n; final {
@@ -126,7 +126,7 @@ func (b *Batch) FinishPass(chunks []Chunk, activations []byte) {
 	if !ok || x.Rows != outputs {
 		b.keepError(errActivations)
 	} else if outputs > 0 {
-		b.rmsNorm(x, b.outputNorm)
+		b.rmsNorm(x, b.weights.OutputNorm)
 		b.recordLogits(outputs)
 		b.selected = nil
 		b.flush()

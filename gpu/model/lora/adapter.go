@@ -64,10 +64,15 @@ func writeTensors(w io.Writer, metadata map[string]string, all map[string]Tensor
 }
 
 // Read decodes an adapter of at most 1 GiB.
-func Read(r io.Reader) (*Adapter, error) {
+func Read(r io.Reader) (*Adapter, error) { return read(r, decode) }
+
+func read(r io.Reader, decode func([]byte) (*Adapter, error)) (*Adapter, error) {
 	b, err := io.ReadAll(io.LimitReader(r, maxFileSize+1))
 	if err != nil {
 		return nil, fmt.Errorf("adapter: %w", err)
+	}
+	if len(b) > maxFileSize {
+		return nil, fmt.Errorf("adapter: %w: the file is larger than 1 GiB", ErrFormat)
 	}
 	a, err := decode(b)
 	if err != nil {
@@ -77,9 +82,6 @@ func Read(r io.Reader) (*Adapter, error) {
 }
 
 func decode(b []byte) (*Adapter, error) {
-	if len(b) > maxFileSize {
-		return nil, errors.New("the file is larger than 1 GiB")
-	}
 	header, err := safetensors.ReadHeader(bytes.NewReader(b), uint64(len(b)))
 	if err != nil {
 		return nil, err
@@ -93,7 +95,8 @@ func decode(b []byte) (*Adapter, error) {
 		a.Alpha, err = strconv.ParseFloat(metadata.Alpha, 64)
 	}
 	if err != nil || a.Rank <= 0 || a.Rank > maxDimension {
-		return nil, errors.New("the metadata must have rank and alpha, as in the adapter.safetensors of finetune")
+		return nil, errors.New("the metadata must have rank and alpha, as in the adapter.safetensors of finetune; " +
+			"an adapter from peft needs its " + PEFTConfig)
 	}
 	for _, name := range header.Names() {
 		t, err := header.Tensor(name)

@@ -9,6 +9,7 @@ import (
 	"math/rand/v2"
 	"strings"
 
+	"idlemesh/gpu/kernel"
 	"idlemesh/gpu/model/gguf"
 )
 
@@ -109,8 +110,13 @@ func (m Model) tensors() (parts []gguf.Part) {
 	q, kv := m.Heads*m.Head, m.KVHeads*m.Head
 	for i := range m.Layers {
 		l := fmt.Sprintf("blk.%d.", i)
-		vector(l+"attn_norm.weight", m.Dim)
-		vector(l+"ffn_norm.weight", m.Dim)
+		if m.Family == "olmo2" {
+			vector(l+"attn_q_norm.weight", q)
+			vector(l+"attn_k_norm.weight", kv)
+		} else {
+			vector(l+"attn_norm.weight", m.Dim)
+			vector(l+"ffn_norm.weight", m.Dim)
+		}
 		if m.Family == "phi3" {
 			matrix(l+"attn_qkv", m.Dim, q+2*kv, false)
 			matrix(l+"ffn_up", m.Dim, 2*m.Hidden, false)
@@ -135,7 +141,7 @@ func (m Model) tensors() (parts []gguf.Part) {
 			vector(l+"attn_q_norm.weight", m.Head)
 			vector(l+"attn_k_norm.weight", m.Head)
 		}
-		if strings.HasPrefix(m.Family, "gemma") {
+		if m.Family == "gemma2" || m.Family == "gemma3" || m.Family == "olmo2" {
 			vector(l+"post_attention_norm.weight", m.Dim)
 			vector(l+"post_ffw_norm.weight", m.Dim)
 		}
@@ -182,7 +188,7 @@ var blockScales = map[gguf.Type]struct {
 	gguf.Q4: {0, 4.6, 0}, gguf.Q41: {0, 4.6, -7.5}, gguf.Q50: {0, 9, 0}, gguf.Q51: {0, 9, -15.5}, gguf.Q8: {0, 74, 0},
 	gguf.IQ4NL: {0, 67, 0},
 	gguf.Q2K:   {80, 14, 1.5}, gguf.Q3K: {108, 43, 0}, gguf.Q4K: {0, 260, 7.5}, gguf.Q5K: {0, 530, 15.5},
-	gguf.Q6K: {208, 1370, 0}, gguf.IQ4XS: {0, 1240, 0},
+	gguf.Q6K: {208, 1370, 0}, gguf.IQ4XS: {0, 1240, 0}, gguf.IQ2XXS: {0, 50, 0},
 }
 
 // random returns a random matrix that preserves the variance of its input.
@@ -196,8 +202,10 @@ func random(r *rand.ChaCha8, typ gguf.Type, in, out int) []byte {
 		}
 		return Pack(typ, v)
 	}
-	as, _ := typ.Kernel() // Every type in blockScales is supported.
-	f := as.Format()
+	f := kernel.Format{Elements: 256, Bytes: 66} // IQ2_XXS is the only type in blockScales without a kernel.
+	if as, err := typ.Kernel(); err == nil {
+		f = as.Format()
+	}
 	data := make([]byte, f.Size(in*out))
 	r.Read(data)
 	scale, least := half(size/s.stddev), half(size/s.stddev*s.minimum)

@@ -4,19 +4,97 @@ import (
 	"archive/zip"
 	"bytes"
 	_ "embed"
+	"encoding/json"
+	"io"
 	"io/fs"
+	"math"
 	"path"
+	"slices"
 	"testing"
+
+	"idlemesh/gpu/model/huggingface"
 )
 
 //go:embed testdata/repositories.zip
 var repositories []byte
 
-// Repository returns the files that transformers saved for a tiny random model of the given model_type. The file
-// expected.json holds a text, its token IDs, and the logits that transformers computes after them.
+//go:embed testdata/adapters.zip
+var adapters []byte
+
+// Repositories returns the names of the tiny models. Each is a model_type, with a suffix if there are several.
+func Repositories() []string {
+	return []string{
+		"llama", "mistral", "mixtral", "qwen2", "qwen3", "qwen3_moe", "gemma2", "gemma3_text", "phi3", "gemma",
+		"ministral", "smollm3", "granite", "olmo2", "olmo3",
+		"phi3-window", "gemma3_text-aperiodic", "qwen2-window", "smollm3-window",
+	}
+}
+
+// Repository returns the files that transformers saved for a tiny random model with one of the names of Repositories.
 func Repository(t testing.TB, family string) map[string][]byte {
 	t.Helper()
 	return unzip(t, repositories, family)
+}
+
+// DenseRepositories returns the Repositories that are not mixtures of experts.
+func DenseRepositories() []string {
+	return slices.DeleteFunc(Repositories(), func(name string) bool { return name == "mixtral" || name == "qwen3_moe" })
+}
+
+// Converted returns a Repository as a GGUF file.
+func Converted(t testing.TB, family string) []byte {
+	t.Helper()
+	files := Repository(t, family)
+	m, err := huggingface.Inspect(huggingface.Files(files))
+	if err != nil {
+		t.Fatal(err)
+	}
+	f, err := m.Open(func(name string) (*io.SectionReader, error) {
+		return io.NewSectionReader(bytes.NewReader(files[name]), 0, int64(len(files[name]))), nil
+	})
+	var b bytes.Buffer
+	if err == nil {
+		err = f.Convert(&b, "", func(int64, int64) error { return nil })
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	return b.Bytes()
+}
+
+// Adapter returns the files that peft saved for a random adapter. See testdata/adapters.py for the names.
+func Adapter(t testing.TB, name string) map[string][]byte {
+	t.Helper()
+	return unzip(t, adapters, name)
+}
+
+// An Expectation holds a text, its token IDs, and the logits that transformers computes after them.
+type Expectation struct {
+	Text   string
+	IDs    []int32
+	Logits []float32
+	Loss   float64 // only for an Adapter
+}
+
+// Expected returns what was recorded with the files of a Repository or an Adapter.
+func Expected(t testing.TB, files map[string][]byte) (e Expectation) {
+	t.Helper()
+	if err := json.Unmarshal(files["expected.json"], &e); err != nil {
+		t.Fatal(err)
+	}
+	return e
+}
+
+// MaxDifference returns the largest difference between the elements of two vectors. It is NaN if an element is NaN, or
+// if the vectors are empty or differ in length.
+func MaxDifference(a, b []float32) (most float64) {
+	if len(a) != len(b) || len(a) == 0 {
+		return math.NaN()
+	}
+	for i := range a {
+		most = max(most, math.Abs(float64(a[i]-b[i])))
+	}
+	return most
 }
 
 // unzip returns the files in one directory of an archive.

@@ -30,7 +30,7 @@ func BenchmarkTrace(b *testing.B) {
 	body := record.Body{Module: x.put(module), Inputs: []record.Input{{Name: "model", Blob: x.put(weights)}}}
 	for name, args := range map[string][]string{
 		"decode":  {"-prompt", "1, 2, 3, 4,", "-steps", "128", "-temperature", "0"},
-		"prefill": {"-prompt", strings.Repeat("The ledger records every payment. ", 80), "-steps", "1"},
+		"prefill": {"-prompt", "Once" + strings.Repeat(" again", 511), "-steps", "513"},
 	} {
 		body.Args = args
 		x.time(body, nil) // The first run compiles the module and loads the weights.

@@ -26,7 +26,7 @@ func (c Catalogue) Convert(ctx context.Context, source string, mix gguf.Mix, pro
 		return "", err
 	}
 	info, err := os.Stat(source)
-	if err != nil || !info.IsDir() && mix == "" {
+	if err != nil {
 		return source, err
 	}
 	var files openFiles
@@ -36,6 +36,9 @@ func (c Catalogue) Convert(ctx context.Context, source string, mix gguf.Mix, pro
 		read = files.readDirectory
 	}
 	model, err := read(source)
+	if !info.IsDir() && mix == "" && (err != nil || !model.NeedsConversion()) {
+		return source, nil // Describe reports what is wrong with the file.
+	}
 	if err == nil {
 		err = llm.Complete(model)
 	}

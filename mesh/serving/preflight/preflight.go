@@ -53,13 +53,21 @@ func Prepare(r *client.Request) (uint64, error) {
 	if err == nil {
 		err = options.Check(m.Tokenizer)
 	}
+	for _, prompt := range options.Prompts {
+		if err == nil && !options.Chat { // Only the job runs the chat template.
+			err = m.CheckPrompt(len(m.Tokenizer.Encode(prompt)), options.Steps)
+		}
+	}
 	if err != nil {
 		return 0, err
 	}
-	if adapter, err := in.open("adapter"); err == nil {
+	adapter, noAdapter := in.open("adapter")
+	if config, noConfig := in.open("adapter_config"); noAdapter == nil && noConfig == nil {
+		err = m.AdaptPEFT(adapter, config)
+	} else if noAdapter == nil {
 		dev.bytes += uint64(adapter.Size())
 	}
-	return dev.rounded(), nil
+	return dev.rounded(), err
 }
 
 // reader1 is the finetune.Signature of older modules. They accept the same inputs, but allocate other buffers.

@@ -50,6 +50,7 @@ func (ld *Loader) Load(name string, shape ...int) Tensor {
 	switch {
 	case !ok || !slices.EqualFunc(t.Shape, shape, func(a uint64, b int) bool { return a == uint64(b) }):
 		ld.Err = fmt.Errorf("%w: tensor %s has shape %d, want %d", gguf.ErrFormat, name, t.Shape, shape)
+	case ld.Device == nil && t.Type.NeedsConversion():
 	case err != nil:
 		ld.Err = fmt.Errorf("tensor %s: %w", name, err)
 	case ld.Device == nil:

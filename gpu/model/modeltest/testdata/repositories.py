@@ -1,6 +1,6 @@
 """Writes tiny random models of each supported architecture, with the logits that transformers computes for them.
 
-Usage: repositories.py OUT.zip
+Usage, with transformers 4.57: repositories.py OUT.zip
 """
 
 import json
@@ -26,6 +26,10 @@ LLAMA3 = {
     "original_max_position_embeddings": 64,
 }
 LONGROPE = {"type": "longrope", "short_factor": [1.0] * 6, "long_factor": [1.0, 1.5, 2.0, 3.0, 4.0, 5.0]}
+YARN = {
+    "rope_type": "yarn", "factor": 4.0, "original_max_position_embeddings": 32, "mscale": 2.0, "mscale_all_dim": 1.0,
+}
+S, F = "sliding_attention", "full_attention"
 MODELS = {
     "llama": {"rope_scaling": LLAMA3, "tie_word_embeddings": True},
     "mistral": {"sliding_window": 64, "head_dim": 32},
@@ -39,6 +43,20 @@ MODELS = {
     "gemma2": GEMMA | {"attn_logit_softcapping": 2.0, "final_logit_softcapping": 5.0},
     "gemma3_text": GEMMA | {"sliding_window_pattern": 2, "rope_scaling": {"rope_type": "linear", "factor": 8.0}},
     "phi3": {"rope_scaling": LONGROPE, "original_max_position_embeddings": 16, "partial_rotary_factor": 0.75},
+    "gemma": {"head_dim": 16},
+    "ministral": {"head_dim": 16, "sliding_window": 5, "layer_types": [F, S]},
+    "smollm3": {"num_hidden_layers": 4},
+    "granite": {
+        "embedding_multiplier": 3.0, "attention_multiplier": 0.4, "residual_multiplier": 0.3, "logits_scaling": 0.8,
+        "attention_bias": True, "mlp_bias": True,
+    },
+    "olmo2": {"num_attention_heads": 4, "num_key_value_heads": 2},
+    "olmo3": {"sliding_window": 5, "layer_types": [S, F], "rope_theta": 5e5, "rope_scaling": YARN},
+    # The part of a name after the hyphen only distinguishes models of one type.
+    "phi3-window": {"sliding_window": 5, "num_attention_heads": 4, "num_key_value_heads": 2},
+    "gemma3_text-aperiodic": GEMMA | {"num_hidden_layers": 4, "layer_types": [S, F, F, S], "query_pre_attn_scalar": 9},
+    "qwen2-window": {"use_sliding_window": True, "sliding_window": 5, "max_window_layers": 1, "rope_scaling": YARN},
+    "smollm3-window": {"use_sliding_window": True, "sliding_window": 5, "no_rope_layer_interval": 2},
 }
 WORDS = (
     r"(?i:'s|'t|'re|'ve|'m|'ll|'d)|[^\r\n\p{L}\p{N}]?\p{L}+|\p{N}%s| ?[^\s\p{L}\p{N}]+[\r\n]*|\s*[\r\n]+|\s+(?!\S)|\s+"
@@ -66,7 +84,7 @@ def make_tokenizer(family):
 
 def save(family, directory):
     torch.manual_seed(1)
-    config = AutoConfig.for_model(family, **SIZES | MODELS[family])
+    config = AutoConfig.for_model(family.split("-")[0], **SIZES | MODELS[family])
     model = AutoModelForCausalLM.from_config(config, attn_implementation="eager")
     for name, weight in model.named_parameters():
         # A few levels are exact in BF16, and compress well.

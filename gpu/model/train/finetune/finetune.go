@@ -137,13 +137,9 @@ func (r *Run) Outputs() ([]Output, error) {
 	if err != nil {
 		return nil, err
 	}
-	interleavedHead := r.net.Head
-	if r.net.Halves {
-		interleavedHead = 0
-	}
 	return []Output{
 		{"adapter.safetensors", a.Write},
-		{"adapter_model.safetensors", func(w io.Writer) error { return a.WritePEFT(w, interleavedHead) }},
+		{"adapter_model.safetensors", func(w io.Writer) error { return a.WritePEFT(w, r.net.InterleavedHead()) }},
 		{"adapter_config.json", a.WritePEFTConfig},
 		{"losses.csv", r.writeLosses},
 	}, nil

@@ -26,7 +26,7 @@ func (n *Network) storedQKV(l *layer, b *bucket) kernel.Operand {
 func (n *Network) attentionCommand(op kernel.Op, b *bucket) kernel.Command {
 	return kernel.Command{
 		Op: op, Flags: kernel.Causal, M: uint32(b.length), N: uint32(b.sequences * n.Heads), K: uint32(n.Head),
-		L: uint32(b.sequences * n.KVHeads), Params: [10]uint32{0, uint32(b.length)},
+		L: uint32(b.sequences * n.KVHeads), Params: [10]uint32{0, uint32(b.length), bits(n.spec.AttnScale)},
 	}
 }
 
@@ -35,13 +35,14 @@ func (n *Network) attend(l *layer, p *pass, b *bucket) {
 	qkv, widths := n.splitQKV(n.storedQKV(l, b), b.slots()), n.widths()
 	c := n.attentionCommand(kernel.Attention, b)
 	c.Dst, c.A, c.B, c.C = l.attended, qkv[0], qkv[1], qkv[2]
+	c.Params[3], c.Params[4] = uint32(l.window), bits(n.spec.AttnSoftCap)
 	if !p.alone() {
 		c.Dst = n.reorderedHeads
 		for i, projected := range n.splitQKV(n.reordered, p.rows) {
 			n.gather(qkv[i], projected, b.slotRows, b.slots(), widths[i], p.rows)
 		}
 	}
-	n.applyRoPE(qkv, b, 0)
+	n.applyRoPE(l, qkv, b, 0)
 	for _, part := range n.splitTokens(nil, c) {
 		first, columns := int(part.Params[0]), b.sequences*widths[0]
 		part.Dst, part.A = row(c.Dst, first, columns), row(c.A, first, columns)
@@ -60,13 +61,15 @@ func (n *Network) attendBackward(l *layer, p *pass, b *bucket) {
 		c.Dst, c.B = n.reordered, n.reorderedHeads
 		n.gather(c.B, n.grad.attended, b.gradientRows, b.slots(), widths[0], p.rows+1)
 	}
-	if parts := n.splitTokens(nil, c); len(parts) > 1 {
+	if n.needsMask(l, b.length) {
+		n.attendBackwardMasked(c, l, b)
+	} else if parts := n.splitTokens(nil, c); len(parts) > 1 {
 		n.attendBackwardInParts(c, parts, b)
 	} else {
 		n.record(c)
 	}
 	grad := n.splitQKV(c.Dst, b.slots())
-	if n.applyRoPE(grad, b, kernel.Back); !p.alone() {
+	if n.applyRoPE(l, grad, b, kernel.Back); !p.alone() {
 		for i, to := range n.splitQKV(n.grad.qkv, p.rows) {
 			n.gather(row(to, b.firstRow, widths[i]), grad[i], b.rowSlots, b.rows, widths[i], b.slots())
 		}
@@ -129,14 +132,21 @@ func (n *Network) splitsAttention(t int) bool {
 }
 
 // applyRoPE rotates a bucket's queries and keys. With kernel.Back it applies the inverse rotation, for gradients.
-func (n *Network) applyRoPE(qkv [3]kernel.Operand, b *bucket, flags uint16) {
+func (n *Network) applyRoPE(l *layer, qkv [3]kernel.Operand, b *bucket, flags uint16) {
+	freqs, scale := l.rotation.Frequencies, l.rotation.QueryScale
+	if !freqs.Exists() {
+		return
+	}
 	if n.Halves {
 		flags |= kernel.Halves
 	}
 	for i, heads := range [...]int{n.Heads, n.KVHeads} {
 		n.record(kernel.Command{
 			Op: kernel.RoPE, Flags: flags, M: uint32(b.length), N: uint32(b.sequences * heads), K: uint32(n.Head),
-			Dst: qkv[i], A: qkv[i], B: at(n.ropeFreqs, 0),
+			L: uint32(2 * freqs.Cols), Dst: qkv[i], A: qkv[i], B: freqs.Operand,
 		})
+	}
+	if scale.Exists() { // Both elements of a pair have the same factor, so it commutes with the rotation.
+		elementwise{n, b.slots() * n.Heads, n.Head}.apply(kernel.Mul, qkv[0], qkv[0], scale.Operand).Flags = kernel.ByRow
 	}
 }

@@ -2,6 +2,7 @@ package transformer
 
 import (
 	"idlemesh/gpu/kernel"
+	"idlemesh/gpu/model/internal/tensor"
 	"idlemesh/gpu/model/train/weights"
 )
 
@@ -16,16 +17,7 @@ func (n *Network) backward(p *pass) {
 	for i := len(n.layers) - 1; i >= 0; i-- {
 		l := &n.layers[i]
 		// The last of the layers that share their activations still has them from the forward pass.
-		if i < n.scratch.shared-1 {
-			n.selfAttention(l, p)
-			n.gateAndUp(l, m)
-			n.swiGLU(l, m)
-			n.projectDown(l, n.product, &l.down, m)
-		} else {
-			n.rmsNorm(l.afterAttn, l.normFFN, m)
-			n.swiGLU(l, m)
-		}
-		n.feedForwardBackward(l, m)
+		n.feedForwardBackward(l, n.restore(l, p, i < n.scratch.shared-1), m)
 		n.attentionBackward(l, p)
 	}
 	if n.embedding.Slope != (kernel.Operand{}) {
@@ -36,47 +28,79 @@ func (n *Network) backward(p *pass) {
 	}
 }
 
-// feedForwardBackward backpropagates grad.x through the feed-forward sublayer, whose n.normed and n.product it needs.
-func (n *Network) feedForwardBackward(l *layer, m int) {
-	g := &n.grad
-	n.linearBackward(l, g.product, n.product, m, output{g.x, &l.down})
-	n.record(kernel.Command{
-		Op: kernel.SwiGLUBack, M: uint32(m), N: uint32(n.Hidden), Dst: g.gates, A: l.g, B: l.u, C: g.product,
-	})
-	n.linearBackward(l, g.normed, n.normed, m, output{g.gates, &l.gate}, output{row(g.gates, m, n.Hidden), &l.up})
+// restore recomputes n.product, and the layer's activations too if they were overwritten. It returns the input of the
+// gate and up projections.
+func (n *Network) restore(l *layer, p *pass, overwritten bool) (x kernel.Operand) {
+	if !overwritten {
+		x = n.rmsNorm(l.afterAttn, l.normFFN, p.rows)
+		n.activate(l, p.rows)
+		return x
+	}
+	n.selfAttention(l, p)
+	x = n.gateAndUp(l, p.rows)
+	if n.activate(l, p.rows); l.postFFN.Exists() {
+		n.linear(l, n.product, p.rows, output{l.rawFFN, &l.down})
+	} else {
+		n.projectDown(l, n.product, &l.down, p.rows)
+	}
+	return x
+}
+
+// residualBackward backpropagates grad.x through addResidual, and returns the gradient of the projection's output.
+func (n *Network) residualBackward(raw kernel.Operand, norm tensor.Tensor, m int) kernel.Operand {
+	grad := n.outputNormBackward(n.grad.x, raw, n.grad.branch, norm, m, n.Dim)
+	return elementwise{n, m, n.Dim}.scaleTo(n.grad.branch, grad, n.spec.ResidualScale)
+}
+
+// feedForwardBackward backpropagates grad.x through the feed-forward sublayer, after restore has returned x.
+func (n *Network) feedForwardBackward(l *layer, x kernel.Operand, m int) {
+	g, all := &n.grad, elementwise{n, m, n.Hidden}
+	gate, up := g.gates, row(g.gates, m, n.Hidden)
+	n.linearBackward(l, g.product, n.product, m, output{n.residualBackward(l.rawFFN, l.postFFN, m), &l.down})
+	if n.spec.GeGLU {
+		all.apply(kernel.Mul, gate, g.product, l.u)
+		all.unaryBackward(kernel.GELUOf, gate, l.g)
+		all.unary(kernel.GELUOf, up, l.g)
+		all.apply(kernel.Mul, up, up, g.product)
+	} else {
+		all.apply(kernel.SwiGLUBack, g.gates, l.g, l.u).C = g.product
+	}
+	n.linearBackward(l, g.normed, x, m, output{gate, &l.gate}, output{up, &l.up})
 	n.rmsNormBackward(l.afterAttn, l.normFFN, m)
 }
 
 // attentionBackward backpropagates grad.x through the attention sublayer.
 func (n *Network) attentionBackward(l *layer, p *pass) {
 	m, g := p.rows, &n.grad
-	n.linearBackward(l, g.attended, l.attended, m, output{g.x, &l.o})
+	n.linearBackward(l, g.attended, l.attended, m, output{n.residualBackward(l.rawAtt, l.postAtt, m), &l.o})
 	for i := range p.buckets {
 		n.attendBackward(l, p, &p.buckets[i])
 	}
 	qkv := n.splitQKV(g.qkv, m)
-	q := n.headNormBackward(qkv[0], l.rawQ, g.rawQ, l.normQ, m*n.Heads)
-	k := n.headNormBackward(qkv[1], l.rawK, g.rawK, l.normK, m*n.KVHeads)
-	n.rmsNorm(l.in, l.normAtt, m)
-	n.linearBackward(l, g.normed, n.normed, m, output{q, &l.q}, output{k, &l.k}, output{qkv[2], &l.v})
+	q := n.outputNormBackward(qkv[0], l.rawQ, g.rawQ, l.normQ, m, n.Heads*n.Head)
+	k := n.outputNormBackward(qkv[1], l.rawK, g.rawK, l.normK, m, n.KVHeads*n.Head)
+	x := n.rmsNorm(l.in, l.normAtt, m)
+	n.linearBackward(l, g.normed, x, m, output{q, &l.q}, output{k, &l.k}, output{qkv[2], &l.v})
 	n.rmsNormBackward(l.in, l.normAtt, m)
 }
 
-// headNormBackward backpropagates through the QK norm, if the model has one. The norm's weight is frozen.
-func (n *Network) headNormBackward(grad, raw, to kernel.Operand, norm weights.Weight, heads int) kernel.Operand {
-	if norm.Value == (kernel.Operand{}) {
+// outputNormBackward backpropagates through outputNorm, whose weight is frozen, and returns where the gradient is.
+func (n *Network) outputNormBackward(grad, raw, to kernel.Operand, norm tensor.Tensor, m, columns int) kernel.Operand {
+	if !norm.Exists() {
 		return grad
 	}
-	n.record(kernel.Command{
-		Op: kernel.RMSNormBack, M: uint32(heads), N: uint32(n.Head), Dst: to, A: raw, B: norm.Value, C: grad,
-		Params: [10]uint32{bits(n.Epsilon)},
-	})
+	c := elementwise{n, m * (columns / norm.Cols), norm.Cols}.apply(kernel.RMSNormBack, to, raw, norm.Operand)
+	c.C, c.Params[0] = grad, bits(n.Epsilon)
 	return to
 }
 
 // rmsNormBackward backpropagates grad.normed through the RMSNorm of src, and adds the result to grad.x.
 func (n *Network) rmsNormBackward(src kernel.Operand, w weights.Weight, m int) {
 	g := &n.grad
+	if w.Value == (kernel.Operand{}) {
+		n.addTo(g.x, g.normed, m, n.Dim)
+		return
+	}
 	n.record(kernel.Command{
 		Op: kernel.RMSNormBack, M: uint32(m), N: uint32(n.Dim), Dst: g.norm, A: src, B: w.Value, C: g.normed,
 		Params: [10]uint32{bits(n.Epsilon)},

@@ -1,7 +1,10 @@
 package transformer
 
 import (
+	"cmp"
+
 	"idlemesh/gpu/kernel"
+	"idlemesh/gpu/model/internal/tensor"
 	"idlemesh/gpu/model/train/weights"
 )
 
@@ -21,6 +24,7 @@ func (n *Network) run(p *pass, lossScale float64) {
 		x = n.layers[0].in
 	}
 	n.gather(x, n.embedding.Value, p.tokens, p.rows, n.Dim, n.Vocab)
+	elementwise{n, p.rows, n.Dim}.scale(x, n.spec.EmbeddingScale)
 	for i := range n.layers {
 		l, out := &n.layers[i], n.last
 		if i+1 < len(n.layers) {
@@ -28,9 +32,9 @@ func (n *Network) run(p *pass, lossScale float64) {
 		}
 		n.selfAttention(l, p)
 		n.gateAndUp(l, p.rows)
-		n.swiGLU(l, p.rows)
-		n.linear(l, n.product, p.rows, output{out, &l.down})
-		n.addTo(out, l.afterAttn, p.rows, n.Dim)
+		n.activate(l, p.rows)
+		n.linear(l, n.product, p.rows, output{beforeNorm(out, l.rawFFN, l.postFFN), &l.down})
+		n.addResidual(out, l.rawFFN, l.afterAttn, l.postFFN, p.rows)
 	}
 	n.head(p, lossScale)
 	if lossScale != 0 {
@@ -49,12 +53,14 @@ func (n *Network) head(p *pass, lossScale float64) {
 	}
 	for first, step := 0, n.logitRows(); first < p.scored; first += step {
 		m := min(step, p.scored-first)
-		n.linear(nil, row(x, first, n.Dim), m, output{n.logits, &n.lmHead})
+		n.computeLogits(row(x, first, n.Dim), m)
 		c := kernel.Command{Op: kernel.CrossEntropy, M: uint32(m), N: uint32(n.Vocab), Dst: row(n.rowLosses, first, 1),
 			A: n.logits, B: row(p.targets, first, 1)}
 		if n.record(c); lossScale != 0 {
-			c.Op, c.Dst, c.Params[0] = kernel.CrossEntropyBack, n.logits, bits(lossScale)
-			n.record(c)
+			c.Op, c.Dst, c.Params[0] = kernel.CrossEntropyBack, n.logits, bits(lossScale/cmp.Or(n.spec.LogitDivisor, 1))
+			if n.record(c); n.spec.LogitSoftCap != 0 {
+				elementwise{n, m, n.Vocab}.unaryBackward(kernel.Tanh, n.logits, n.uncapped)
+			}
 			n.linearBackward(nil, row(grad, first, n.Dim), row(x, first, n.Dim), m, output{n.logits, &n.lmHead})
 		}
 	}
@@ -71,6 +77,19 @@ func (n *Network) head(p *pass, lossScale float64) {
 	}
 }
 
+// computeLogits computes n.logits from m rows of normalized hidden states.
+func (n *Network) computeLogits(x kernel.Operand, m int) {
+	all, raw, softCap := elementwise{n, m, n.Vocab}, n.logits, n.spec.LogitSoftCap
+	if softCap != 0 {
+		raw = n.uncapped
+	}
+	n.linear(nil, x, m, output{raw, &n.lmHead})
+	if all.scale(raw, 1/(cmp.Or(n.spec.LogitDivisor, 1)*cmp.Or(softCap, 1))); softCap != 0 {
+		all.unary(kernel.Tanh, n.logits, raw)
+		all.scale(n.logits, softCap)
+	}
+}
+
 // selfAttention computes the attention sublayer, from l.in to l.afterAttn.
 func (n *Network) selfAttention(l *layer, p *pass) {
 	m, projected := p.rows, n.reordered
@@ -79,52 +98,63 @@ func (n *Network) selfAttention(l *layer, p *pass) {
 	}
 	qkv := n.splitQKV(projected, m)
 	q, k := beforeNorm(qkv[0], l.rawQ, l.normQ), beforeNorm(qkv[1], l.rawK, l.normK)
-	n.rmsNorm(l.in, l.normAtt, m)
-	n.linear(l, n.normed, m, output{q, &l.q}, output{k, &l.k}, output{qkv[2], &l.v})
-	n.headNorm(qkv[0], q, l.normQ, m*n.Heads)
-	n.headNorm(qkv[1], k, l.normK, m*n.KVHeads)
+	n.linear(l, n.rmsNorm(l.in, l.normAtt, m), m, output{q, &l.q}, output{k, &l.k}, output{qkv[2], &l.v})
+	n.outputNorm(qkv[0], q, l.normQ, m, n.Heads*n.Head)
+	n.outputNorm(qkv[1], k, l.normK, m, n.KVHeads*n.Head)
 	for i := range p.buckets {
 		n.attend(l, p, &p.buckets[i])
 	}
-	n.linear(l, l.attended, m, output{l.afterAttn, &l.o})
-	n.addTo(l.afterAttn, l.in, m, n.Dim)
+	n.linear(l, l.attended, m, output{beforeNorm(l.afterAttn, l.rawAtt, l.postAtt), &l.o})
+	n.addResidual(l.afterAttn, l.rawAtt, l.in, l.postAtt, m)
 }
 
-// beforeNorm returns where queries or keys are projected to, which is raw if the model has a QK norm.
-func beforeNorm(dst, raw kernel.Operand, norm weights.Weight) kernel.Operand {
-	if norm.Value == (kernel.Operand{}) {
+// addResidual finishes a sublayer whose last projection has written to beforeNorm(dst, raw, norm).
+func (n *Network) addResidual(dst, raw, residual kernel.Operand, norm tensor.Tensor, m int) {
+	n.outputNorm(dst, raw, norm, m, n.Dim)
+	elementwise{n, m, n.Dim}.scale(dst, n.spec.ResidualScale)
+	n.addTo(dst, residual, m, n.Dim)
+}
+
+// beforeNorm returns where a projection must write, which is raw if a norm follows it.
+func beforeNorm(dst, raw kernel.Operand, norm tensor.Tensor) kernel.Operand {
+	if !norm.Exists() {
 		return dst
 	}
 	return raw
 }
 
-// headNorm applies the QK norm, if the model has one.
-func (n *Network) headNorm(dst, raw kernel.Operand, norm weights.Weight, heads int) {
-	if norm.Value != (kernel.Operand{}) {
-		n.record(kernel.Command{
-			Op: kernel.RMSNorm, M: uint32(heads), N: uint32(n.Head), Dst: dst, A: raw, B: norm.Value,
-			Params: [10]uint32{bits(n.Epsilon)},
-		})
+// outputNorm applies a QK norm or a post-norm, if the model has it, to each part of raw that is as wide as its weight.
+func (n *Network) outputNorm(dst, raw kernel.Operand, norm tensor.Tensor, m, columns int) {
+	if norm.Exists() {
+		parts := elementwise{n, m * (columns / norm.Cols), norm.Cols}
+		parts.apply(kernel.RMSNorm, dst, raw, norm.Operand).Params[0] = bits(n.Epsilon)
 	}
 }
 
-// gateAndUp computes l.g and l.u from l.afterAttn.
-func (n *Network) gateAndUp(l *layer, m int) {
-	n.rmsNorm(l.afterAttn, l.normFFN, m)
-	n.linear(l, n.normed, m, output{l.g, &l.gate}, output{l.u, &l.up})
+// gateAndUp computes l.g and l.u from l.afterAttn, and returns the input of their projections.
+func (n *Network) gateAndUp(l *layer, m int) kernel.Operand {
+	x := n.rmsNorm(l.afterAttn, l.normFFN, m)
+	n.linear(l, x, m, output{l.g, &l.gate}, output{l.u, &l.up})
+	return x
 }
 
-// swiGLU computes n.product.
-func (n *Network) swiGLU(l *layer, m int) {
-	n.record(kernel.Command{Op: kernel.SwiGLU, M: uint32(m), N: uint32(n.Hidden), Dst: n.product, A: l.g, B: l.u})
+// activate computes n.product with SwiGLU or GeGLU.
+func (n *Network) activate(l *layer, m int) {
+	if all := (elementwise{n, m, n.Hidden}); n.spec.GeGLU {
+		all.unary(kernel.GELUOf, n.product, l.g)
+		all.apply(kernel.Mul, n.product, n.product, l.u)
+	} else {
+		all.apply(kernel.SwiGLU, n.product, l.g, l.u)
+	}
 }
 
-// rmsNorm computes n.normed.
-func (n *Network) rmsNorm(src kernel.Operand, w weights.Weight, m int) {
-	n.record(kernel.Command{
-		Op: kernel.RMSNorm, M: uint32(m), N: uint32(n.Dim), Dst: n.normed, A: src, B: w.Value,
-		Params: [10]uint32{bits(n.Epsilon)},
-	})
+// rmsNorm computes and returns n.normed. It returns src if the model lacks the norm.
+func (n *Network) rmsNorm(src kernel.Operand, w weights.Weight, m int) kernel.Operand {
+	if w.Value == (kernel.Operand{}) {
+		return src
+	}
+	elementwise{n, m, n.Dim}.apply(kernel.RMSNorm, n.normed, src, w.Value).Params[0] = bits(n.Epsilon)
+	return n.normed
 }
 
 // gather copies to dst the m rows of a table that a list names.

@@ -78,7 +78,8 @@ func llama3(t *testing.T, layers int) *gguf.File {
 	}
 	for key, n := range map[string]int64{
 		"embedding_length": dim, "feed_forward_length": hidden, "attention.head_count": 32,
-		"attention.head_count_kv": 8, "attention.key_length": 128, "block_count": int64(layers),
+		"attention.head_count_kv": 8, "attention.key_length": 128, "attention.value_length": 128,
+		"block_count": int64(layers),
 	} {
 		f.Values["llama."+key] = n
 	}

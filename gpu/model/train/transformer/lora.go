@@ -3,11 +3,10 @@ package transformer
 import (
 	"cmp"
 	"fmt"
-	"maps"
-	"slices"
 
 	"idlemesh/gpu/kernel"
 	"idlemesh/gpu/model/gguf"
+	"idlemesh/gpu/model/internal/arch"
 	"idlemesh/gpu/model/internal/tensor"
 	"idlemesh/gpu/model/llm"
 	"idlemesh/gpu/model/lora"
@@ -35,29 +34,27 @@ type Base struct {
 // Adapt returns a network that trains a LoRA adapter on every projection of a frozen base model. The base weights stay
 // in their stored types on the device.
 func Adapt(b Base, length, batch int, lora LoRAConfig) (*Network, error) {
-	c, err := llm.ConfigOf(b.File)
+	s, err := arch.Read(b.File)
 	if err != nil {
 		return nil, err
 	}
+	if s.Experts > 0 {
+		return nil, fmt.Errorf("model: %w: a mixture of experts supports inference only; train a dense model", gguf.ErrFormat)
+	}
+	c := llm.Config(s.Config)
 	if lora.Rank <= 0 || lora.Rank > min(c.Dim, c.Hidden) {
 		return nil, fmt.Errorf("invalid LoRA rank %d for a model of width %d", lora.Rank, c.Dim)
 	}
-	n := &Network{Config: c, dev: b.Device, kernels: b.Kernels, length: length, batch: batch, lora: lora}
-	if n.ropeFactors, err = llm.RoPEFactors(b.File, c); err != nil {
+	w, err := s.Load(b.loader(), true, 0, s.Layers)
+	if err = cmp.Or(err, s.ReadRoPEFactors(b.File, length)); err != nil {
 		return nil, err
 	}
-	ld := b.loader()
-	err = n.build(func(name string, shape ...int) weights.Weight {
-		return weights.Weight{Value: ld.Load(name, shape...).Operand}
-	})
-	n.loadOptional(ld)
-	if err = cmp.Or(ld.Err, err); err != nil {
-		return nil, fmt.Errorf("model: %w", err)
-	}
+	n := &Network{Config: c, spec: s, dev: b.Device, kernels: b.Kernels, length: length, batch: batch, lora: lora}
+	n.bindFrozen(w)
 	if err := n.attachLoRA(); err != nil {
 		return nil, err
 	}
-	return n, n.allocateScratch(n.capacity())
+	return n, n.allocate()
 }
 
 // loader returns a loader that maps each part of the model up to the end of its last tensor.
@@ -75,28 +72,35 @@ func (b Base) loader() *tensor.Loader {
 	return ld
 }
 
-// loadOptional loads the biases and QK norms, which only some models have.
-func (n *Network) loadOptional(ld *tensor.Loader) {
-	n.eachMatrix(func(name string, w *matrix) { w.bias = ld.Optional(name+".bias", int(w.out)).Operand })
-	for i := range n.layers {
-		n.layers[i].normQ.Value = ld.Optional(fmt.Sprintf("blk.%d.attn_q_norm.weight", i), n.Head).Operand
-		n.layers[i].normK.Value = ld.Optional(fmt.Sprintf("blk.%d.attn_k_norm.weight", i), n.Head).Operand
+// bindFrozen gives the network the weights of its base model.
+func (n *Network) bindFrozen(w arch.Weights) {
+	frozen := func(t tensor.Tensor) weights.Weight { return weights.Weight{Value: t.Operand} }
+	take := func(l arch.Linear) matrix {
+		return matrix{
+			Weight: frozen(l.Weight), out: uint32(l.Weight.Rows), in: uint32(l.Weight.Cols), bias: l.Bias.Operand,
+			source: l.Source,
+		}
+	}
+	n.embedding, n.norm, n.lmHead = frozen(w.Embedding), frozen(w.OutputNorm), take(w.LMHead)
+	for _, l := range w.Layers {
+		n.layers = append(n.layers, layer{
+			normAtt: frozen(l.AttnNorm), normFFN: frozen(l.FFNNorm),
+			normQ: l.QNorm, normK: l.KNorm, postAtt: l.PostAttnNorm, postFFN: l.PostFFNNorm,
+			q: take(l.Q), k: take(l.K), v: take(l.V), o: take(l.Out), gate: take(l.Gate), up: take(l.Up), down: take(l.Down),
+		})
 	}
 }
 
-// matrices returns the projections of a layer by their GGUF names.
-func (l *layer) matrices() map[string]*matrix {
-	return map[string]*matrix{"attn_q": &l.q, "attn_k": &l.k, "attn_v": &l.v, "attn_output": &l.o,
-		"ffn_gate": &l.gate, "ffn_up": &l.up, "ffn_down": &l.down}
-}
-
-// attachLoRA creates the trainable adapter weights.
+// attachLoRA creates the trainable adapter weights. As in peft, fused projections have one adapter: they share A, and
+// each has its rows of B.
 func (n *Network) attachLoRA() error {
 	var all []weights.Tensor
-	n.eachMatrix(func(name string, w *matrix) {
-		all = append(all, weights.Tensor{Name: name + ".weight.lora_a", In: int(w.in), Out: n.lora.Rank},
-			// B starts at zero, so the adapted model initially equals the base.
-			weights.Tensor{Name: name + ".weight.lora_b", In: n.lora.Rank, Out: int(w.out), Plain: true})
+	n.eachMatrix(func(_ int, w *matrix) {
+		if s := w.source; s.FirstRow == 0 {
+			all = append(all, weights.Tensor{Name: s.Name + ".lora_a", In: int(w.in), Out: n.lora.Rank},
+				// B starts at zero, so the adapted model initially equals the base.
+				weights.Tensor{Name: s.Name + ".lora_b", In: n.lora.Rank, Out: s.Rows, Plain: true})
+		}
 	})
 	set, err := weights.New(n.dev, all)
 	if err != nil {
@@ -106,10 +110,10 @@ func (n *Network) attachLoRA() error {
 		return err
 	}
 	n.params = set
-	count := 0
-	n.eachMatrix(func(name string, w *matrix) {
-		w.loraA, w.loraB = set.Find(name+".weight.lora_a"), set.Find(name+".weight.lora_b")
-		w.index, count = count%projections, count+1
+	n.eachMatrix(func(index int, w *matrix) {
+		b, first := set.Find(w.source.Name+".lora_b"), w.source.FirstRow
+		w.index, w.loraA = index, set.Find(w.source.Name+".lora_a")
+		w.loraB = weights.Weight{Value: row(b.Value, first, n.lora.Rank), Slope: row(b.Slope, first, n.lora.Rank)}
 	})
 	numbers := make([]int32, kernel.ChainLength)
 	for i := range numbers {
@@ -123,12 +127,12 @@ func (n *Network) attachLoRA() error {
 	return tensor.Write(n.dev, rows, numbers)
 }
 
-// eachMatrix visits the projections of all layers in a fixed order.
-func (n *Network) eachMatrix(do func(name string, w *matrix)) {
+// eachMatrix visits the projections of all layers. Their order determines the adapter's initial values.
+func (n *Network) eachMatrix(do func(index int, w *matrix)) {
 	for i := range n.layers {
-		all := n.layers[i].matrices()
-		for _, name := range slices.Sorted(maps.Keys(all)) {
-			do(fmt.Sprintf("blk.%d.%s", i, name), all[name])
+		l := &n.layers[i]
+		for index, w := range [projections]*matrix{&l.k, &l.o, &l.q, &l.v, &l.down, &l.gate, &l.up} {
+			do(index, w)
 		}
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"idlemesh/gpu/kernel"
+	"idlemesh/gpu/model/internal/arch"
 )
 
 const (
@@ -145,7 +146,21 @@ func (n *Network) place(t int) []uint64 {
 	if n.splitsAttention(t) {
 		n.chunk, g.chunk = p.first(t, qkv), p.next(t, qkv)
 	}
+	n.placeOptional(&p, t)
 	return p.sizes
+}
+
+// placeOptional lays out the tensors that a Llama model does not need.
+func (n *Network) placeOptional(p *placer, t int) {
+	if n.spec.Norms != arch.PreNorm || n.spec.Scales != (arch.Scales{}) {
+		n.grad.branch, n.factors = p.first(t+1, n.Dim), p.next(1, max(n.Dim, n.Vocab, t))
+	}
+	if n.spec.LogitSoftCap != 0 {
+		n.uncapped = p.first(min(t, n.logitRows()), n.Vocab)
+	}
+	if n.hasMasks {
+		n.placeMasked(p, t)
+	}
 }
 
 func (n *Network) placeLayer(p *placer, l *layer, t int) {
@@ -154,8 +169,11 @@ func (n *Network) placeLayer(p *placer, l *layer, t int) {
 		qkv: p.next(t, heads+2*kvDim), attended: p.next(t, heads), afterAttn: p.next(t, n.Dim),
 		g: p.next(t, n.Hidden), u: p.next(t, n.Hidden),
 	}
-	if l.normQ.Value != (kernel.Operand{}) || l.normK.Value != (kernel.Operand{}) {
+	if l.normQ.Exists() || l.normK.Exists() {
 		l.rawQ, l.rawK = p.next(t, heads), p.next(t, kvDim)
+	}
+	if l.postAtt.Exists() {
+		l.rawAtt, l.rawFFN = p.next(t, n.Dim), p.next(t, n.Dim)
 	}
 	for i := range l.lowRank {
 		l.lowRank[i] = p.next(t, n.lora.Rank)
@@ -174,7 +192,7 @@ func (n *Network) ScratchBytes() (now, unbatched uint64) {
 	const tile = 4 << 20 // dequantised weights
 	heads, kvDim := n.Heads*n.Head, n.KVHeads*n.Head
 	perLayer := 4*n.Dim + 2*heads + 2*kvDim + 3*n.Hidden + projections*n.lora.Rank
-	if len(n.layers) > 0 && n.layers[0].normQ.Value != (kernel.Operand{}) {
+	if len(n.layers) > 0 && n.layers[0].normQ.Exists() {
 		perLayer += heads + kvDim
 	}
 	rest := n.Vocab + 5*n.Dim + 3*heads + 3*kvDim + 3*n.Hidden + n.lora.Rank

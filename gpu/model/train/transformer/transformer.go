@@ -11,6 +11,7 @@ import (
 	"math"
 
 	"idlemesh/gpu/kernel"
+	"idlemesh/gpu/model/internal/arch"
 	"idlemesh/gpu/model/internal/tensor"
 	"idlemesh/gpu/model/llm"
 	"idlemesh/gpu/model/train/weights"
@@ -24,17 +25,18 @@ type Network struct {
 	// Work is the total cost of the commands submitted so far.
 	Work kernel.Cost
 
-	dev                        kernel.Device
-	kernels                    kernel.Version
-	length, batch              int
-	params                     *weights.Set
-	embedding, norm            weights.Weight
-	lmHead                     matrix
-	layers                     []layer
-	indices, losses, ropeFreqs kernel.Buffer
-	lora                       LoRAConfig // zero unless an adapter is being trained
-	ropeFactors                []float32  // optional divisors of the RoPE frequencies
-	rowNumbers                 kernel.Operand
+	spec            *arch.Spec
+	dev             kernel.Device
+	kernels         kernel.Version
+	length, batch   int
+	params          *weights.Set
+	embedding, norm weights.Weight
+	lmHead          matrix
+	layers          []layer
+	indices, losses kernel.Buffer
+	lora            LoRAConfig // zero unless an adapter is being trained
+	hasMasks        bool       // see uploadMasks
+	rowNumbers      kernel.Operand
 	temporaries
 	grad    gradients
 	scratch scratch
@@ -46,10 +48,14 @@ type Network struct {
 
 // A layer holds the weights of a transformer block and its activations for the current pass.
 type layer struct {
-	normAtt, normFFN           weights.Weight
-	normQ, normK               weights.Weight // optional RMSNorm of each query and key head
-	q, k, v, o, gate, up, down matrix
-	in                         kernel.Operand
+	// A model may lack any of the norms. Only the first two can be trainable.
+	normAtt, normFFN               weights.Weight
+	normQ, normK, postAtt, postFFN tensor.Tensor
+	rotation                       arch.Rotation
+	window                         int           // see arch.Attention
+	mask                           tensor.Tensor // see uploadMasks
+	q, k, v, o, gate, up, down     matrix
+	in                             kernel.Operand
 	activations
 }
 
@@ -60,26 +66,33 @@ const projections = 7
 type activations struct {
 	qkv, attended, afterAttn, g, u kernel.Operand
 	rawQ, rawK                     kernel.Operand // queries and keys before the QK norm
+	rawAtt, rawFFN                 kernel.Operand // outputs of the sublayers before their post-norms
 	lowRank                        [projections]kernel.Operand
 }
 
 // temporaries holds the tensors that belong to no layer.
 type temporaries struct {
-	normed, product                 kernel.Operand // results of the most recent RMSNorm and SwiGLU
+	normed, product                 kernel.Operand // results of the most recent RMSNorm and gated activation
 	last, scored, logits, rowLosses kernel.Operand // the final hidden state, and what the head makes of it
 	reordered, reorderedHeads       kernel.Operand // attention's operands on their way to or from a bucket's order
 	chunk                           kernel.Operand // the operand of one part of attention's backward pass
 	dequantized                     kernel.Operand // one tile of a frozen weight in float32
+	uncapped                        kernel.Operand // the logits divided by their soft cap
+	factors                         kernel.Operand // one row that repeats a constant
+	masked                          maskedScratch
 }
 
 // gradients holds the gradients of activations during the backward pass.
-type gradients struct{ x, normed, norm, qkv, attended, product, gates, rawQ, rawK, lowRank, chunk kernel.Operand }
+type gradients struct {
+	x, normed, norm, branch, qkv, attended, product, gates, rawQ, rawK, lowRank, chunk kernel.Operand
+}
 
 // A matrix is a linear projection whose weight has the shape out × in.
 type matrix struct {
 	weights.Weight
 	out, in uint32
 	bias    kernel.Operand // frozen
+	source  arch.Source
 	// An optional LoRA adapter projects the input through loraA to the layer's lowRank[index], and back through loraB.
 	loraA, loraB weights.Weight
 	index        int
@@ -104,10 +117,24 @@ func New(dev kernel.Device, c llm.Config, length, batch int, seed uint64) (*Netw
 
 // buildTrainable builds a network whose weights are all in n.params.
 func (n *Network) buildTrainable() error {
-	if err := n.build(func(name string, _ ...int) weights.Weight { return n.params.Find(name) }); err != nil {
-		return err
+	n.spec = arch.Llama(arch.Config(n.Config))
+	find, dim, heads, kvDim := n.params.Find, n.Dim, n.Heads*n.Head, n.KVHeads*n.Head
+	take := func(name string, in, out int) matrix {
+		return matrix{Weight: find(name + ".weight"), out: uint32(out), in: uint32(in)}
 	}
-	return n.allocateScratch(n.capacity())
+	for l := range n.Layers {
+		p := fmt.Sprintf("blk.%d.", l)
+		n.layers = append(n.layers, layer{
+			normAtt: find(p + "attn_norm.weight"), normFFN: find(p + "ffn_norm.weight"),
+			q: take(p+"attn_q", dim, heads), k: take(p+"attn_k", dim, kvDim), v: take(p+"attn_v", dim, kvDim),
+			o:    take(p+"attn_output", heads, dim),
+			gate: take(p+"ffn_gate", dim, n.Hidden), up: take(p+"ffn_up", dim, n.Hidden),
+			down: take(p+"ffn_down", n.Hidden, dim),
+		})
+	}
+	n.lmHead, n.norm = take("token_embd", dim, n.Vocab), find("output_norm.weight")
+	n.embedding = n.lmHead.Weight
+	return n.allocate()
 }
 
 // tensorsOf lists the trainable tensors of a model under their GGUF names.
@@ -132,38 +159,19 @@ func tensorsOf(c llm.Config) []weights.Tensor {
 	return all
 }
 
-// build looks up each layer's weights by name and GGUF shape with the callback, and allocates everything else.
-func (n *Network) build(find func(name string, shape ...int) weights.Weight) error {
+// allocate creates everything on the device except the weights.
+func (n *Network) allocate() error {
 	n.maxFLOP = kernel.MaxFLOP
-	dim, heads, kvDim := n.Dim, n.Heads*n.Head, n.KVHeads*n.Head
-	take := func(name string, in, out int) matrix {
-		return matrix{Weight: find(name+".weight", in, out), out: uint32(out), in: uint32(in)}
+	alloc := &tensor.Allocator{Device: n.dev}
+	for i, rotation := range n.spec.Rotations(alloc) {
+		n.layers[i].rotation, n.layers[i].window = rotation, n.spec.Attention[i].Window
 	}
-	for l := range n.Layers {
-		p := fmt.Sprintf("blk.%d.", l)
-		n.layers = append(n.layers, layer{
-			normAtt: find(p+"attn_norm.weight", dim), normFFN: find(p+"ffn_norm.weight", dim),
-			q: take(p+"attn_q", dim, heads), k: take(p+"attn_k", dim, kvDim), v: take(p+"attn_v", dim, kvDim),
-			o:    take(p+"attn_output", heads, dim),
-			gate: take(p+"ffn_gate", dim, n.Hidden), up: take(p+"ffn_up", dim, n.Hidden),
-			down: take(p+"ffn_down", n.Hidden, dim),
-		})
-	}
-	n.lmHead, n.norm = take("token_embd", dim, n.Vocab), find("output_norm.weight", dim)
-	if n.embedding = n.lmHead.Weight; !n.Shared {
-		n.lmHead = take("output", dim, n.Vocab)
-	}
-	freqs := make([]float32, n.Head/2)
-	for i := range freqs {
-		freqs[i] = float32(math.Pow(n.Base, -2*float64(i)/float64(n.Head)))
-		if n.ropeFactors != nil {
-			freqs[i] /= n.ropeFactors[i]
-		}
-	}
-	alloc := tensor.Allocator{Device: n.dev}
-	n.ropeFreqs = alloc.Vector(freqs).Buffer
+	n.uploadMasks(alloc)
 	n.indices, n.losses = alloc.New(indicesPerToken*n.length, n.batch).Buffer, alloc.New(n.batch, 1).Buffer
-	return alloc.Err
+	if alloc.Err != nil {
+		return alloc.Err
+	}
+	return n.allocateScratch(n.capacity())
 }
 
 // A Sequence holds input tokens and the target of each. A target of -1 is excluded from the loss.

@@ -1,0 +1,153 @@
+// Package arch describes the architectures of decoder-only language models.
+//
+// Conversion, inference and training all work from the table in this file, so a relative of Llama needs only an entry
+// there. Metadata and tensors that the description does not cover are refused by name. All files may be untrusted.
+package arch
+
+import (
+	"maps"
+	"slices"
+)
+
+// A Family holds what is known of a GGUF architecture without reading a file. The zero value describes Llama.
+type Family struct {
+	NeoXRoPE        bool // see Config.Halves
+	Norms           NormPlacement
+	NormOffset      bool // Hugging Face checkpoints store each norm's weight minus one
+	WideQKNorm      bool // the QK norm spans all heads of a token
+	FusedGateUp     bool // one tensor holds the gate and up projections
+	GeGLU           bool // the gate's activation is GELU instead of SiLU
+	ScaledEmbedding bool // embeddings are multiplied by sqrt(Dim)
+	PlainLocalRoPE  bool // RoPE scaling does not apply to sliding-window layers
+	// Layers27B is the depth by which Gemma's 27B models are recognised. They scale attention by 1/sqrt(Dim/Heads).
+	Layers27B int
+	// RoPESwitch names a GGUF key that turns RoPE off if it is false.
+	RoPESwitch string
+
+	// Defaults holds the values of the GGUF keys that a file omits. Unused lists the keys that have no effect in the
+	// family's reference implementation. Both leave out the architecture's name.
+	Defaults map[string]any
+	Unused   []string
+	// ModelTypes has an entry for each model_type of Hugging Face that converts to this architecture.
+	ModelTypes map[string]Keys
+}
+
+// Keys lists the keys of config.json that transformers reads for a model type, with their defaults. It leaves out those
+// that package huggingface reads for every model, unless the default differs.
+type Keys map[string]any
+
+// A NormPlacement says where a layer has its RMSNorms.
+type NormPlacement int
+
+// Attention and the feed-forward network have a norm of their input, of their output, or of both.
+const (
+	PreNorm NormPlacement = iota
+	PostNorm
+	SandwichNorm
+)
+
+const tanhGELU = "gelu_pytorch_tanh"
+
+var families = map[string]Family{
+	"llama": {ModelTypes: map[string]Keys{
+		"llama":     {"attention_bias": false, "mlp_bias": false},
+		"mistral":   {"num_key_value_heads": 8, "sliding_window": 4096, "layer_types": nil},
+		"ministral": {"num_key_value_heads": 8, "sliding_window": 4096, "layer_types": nil},
+		"mixtral": {"num_key_value_heads": 8, "rms_norm_eps": 1e-5, "rope_theta": 1e6, "sliding_window": nil,
+			"num_local_experts": 8, "num_experts": nil, "num_experts_per_tok": 2},
+	}},
+	"smollm3": {
+		Defaults: map[string]any{"attention.rope_pattern": int64(4)},
+		ModelTypes: map[string]Keys{"smollm3": {"num_key_value_heads": 4, "rope_theta": 2e6, "tie_word_embeddings": true,
+			"attention_bias": false, "mlp_bias": false, "no_rope_layers": nil, "no_rope_layer_interval": 4,
+			"use_sliding_window": false, "sliding_window": nil, "layer_types": nil}},
+	},
+	"granite": {
+		RoPESwitch: "rope.scaling.finetuned",
+		ModelTypes: map[string]Keys{"granite": {"attention_bias": false, "mlp_bias": false,
+			"embedding_multiplier": 1, "attention_multiplier": 1, "residual_multiplier": 1, "logits_scaling": 1}},
+	},
+	"olmo2": {
+		NeoXRoPE: true, Norms: PostNorm, WideQKNorm: true, PlainLocalRoPE: true,
+		Defaults: map[string]any{"attention.sliding_window_pattern": int64(4)},
+		ModelTypes: map[string]Keys{
+			"olmo2": {"rms_norm_eps": 1e-5, "attention_bias": false},
+			"olmo3": {"rms_norm_eps": 1e-5, "attention_bias": false, "rope_theta": 5e5, "sliding_window": 4096,
+				"layer_types": nil},
+		},
+	},
+	"qwen2": {
+		NeoXRoPE: true,
+		ModelTypes: map[string]Keys{"qwen2": {
+			"use_sliding_window": false, "sliding_window": 4096, "max_window_layers": 28, "layer_types": nil}},
+	},
+	"qwen3": {
+		NeoXRoPE: true,
+		ModelTypes: map[string]Keys{"qwen3": {"head_dim": 128, "attention_bias": false,
+			"use_sliding_window": false, "sliding_window": 4096, "max_window_layers": 28, "layer_types": nil}},
+	},
+	"qwen3moe": {
+		NeoXRoPE: true,
+		ModelTypes: map[string]Keys{"qwen3_moe": {"num_key_value_heads": 4, "attention_bias": false,
+			"use_sliding_window": false, "sliding_window": 4096,
+			"num_local_experts": 128, "num_experts": nil, "num_experts_per_tok": 8, "moe_intermediate_size": 768,
+			"norm_topk_prob": false, "decoder_sparse_step": 1, "mlp_only_layers": nil}},
+	},
+	"phi3": {
+		NeoXRoPE: true, FusedGateUp: true,
+		ModelTypes: map[string]Keys{"phi3": {
+			"rms_norm_eps": 1e-5, "sliding_window": nil, "original_max_position_embeddings": 4096}},
+	},
+	"gemma": {
+		NeoXRoPE: true, NormOffset: true, GeGLU: true, ScaledEmbedding: true,
+		ModelTypes: map[string]Keys{"gemma": {"head_dim": 256, "tie_word_embeddings": true, "attention_bias": false,
+			"hidden_act": tanhGELU, "use_bidirectional_attention": false}},
+	},
+	"gemma2": {
+		NeoXRoPE: true, Norms: SandwichNorm, NormOffset: true, GeGLU: true, ScaledEmbedding: true, Layers27B: 46,
+		Defaults: map[string]any{"attention.sliding_window": int64(4096), "attention.sliding_window_pattern": int64(2),
+			"attn_logit_softcapping": 50.0, "final_logit_softcapping": 30.0},
+		ModelTypes: map[string]Keys{"gemma2": {"num_key_value_heads": 4, "head_dim": 256, "tie_word_embeddings": true,
+			"attention_bias": false, "hidden_activation": tanhGELU, "use_bidirectional_attention": false,
+			"query_pre_attn_scalar": 256, "sliding_window": 4096, "layer_types": nil,
+			"attn_logit_softcapping": 50, "final_logit_softcapping": 30}},
+	},
+	"gemma3": {
+		NeoXRoPE: true, Norms: SandwichNorm, NormOffset: true, GeGLU: true, ScaledEmbedding: true, Layers27B: 62,
+		PlainLocalRoPE: true,
+		Defaults:       map[string]any{"attention.sliding_window_pattern": int64(6), "rope.freq_base_swa": 1e4},
+		Unused:         []string{"attn_logit_softcapping"},
+		ModelTypes: map[string]Keys{"gemma3_text": {"num_key_value_heads": 4, "head_dim": 256, "tie_word_embeddings": true,
+			"attention_bias": false, "hidden_activation": tanhGELU, "use_bidirectional_attention": false,
+			"query_pre_attn_scalar": 256, "sliding_window": 4096, "layer_types": nil, "sliding_window_pattern": 6,
+			"rope_theta": 1e6, "rope_local_base_freq": 1e4, "final_logit_softcapping": nil}},
+	},
+}
+
+// ForModelType returns the architecture to which a model_type converts. The name is empty if there is none.
+func ForModelType(modelType string) (name string, f Family) {
+	for name, f := range families {
+		if f.ModelTypes[modelType] != nil {
+			return name, f
+		}
+	}
+	return "", Family{}
+}
+
+// ModelTypes returns the supported values of model_type, sorted.
+func ModelTypes() (all []string) {
+	for _, f := range families {
+		all = slices.AppendSeq(all, maps.Keys(f.ModelTypes))
+	}
+	slices.Sort(all)
+	return all
+}
+
+// AllButEvery returns a flag for each layer, which is false for every nth. If n is zero, all are true.
+func AllButEvery(n, layers int) []bool {
+	flags := make([]bool, layers)
+	for i := range flags {
+		flags[i] = n == 0 || (i+1)%n != 0
+	}
+	return flags
+}

@@ -1,0 +1,134 @@
+package arch
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+	"strings"
+
+	"idlemesh/gpu/model/gguf"
+)
+
+const maxExperts = 1 << 10
+
+// A Spec describes the computation of one model.
+type Spec struct {
+	Config
+	Family
+	Scales
+	// Attention has an entry for each layer.
+	Attention []Attention
+	// GlobalRoPE and LocalRoPE are the position embeddings of the layers without and with a sliding window.
+	GlobalRoPE, LocalRoPE RoPE
+	// A mixture of experts routes each token to ActiveExperts of its Experts. Config.Hidden is the width of one.
+	Experts, ActiveExperts int
+}
+
+// Scales holds the constant factors and bounds of a model. Zero means that the model does not have one.
+type Scales struct {
+	EmbeddingScale float64
+	AttnScale      float64 // replaces 1/sqrt(Head)
+	ResidualScale  float64 // multiplies the output of each sublayer
+	LogitDivisor   float64
+	// A soft cap replaces x with cap·tanh(x/cap).
+	AttnSoftCap, LogitSoftCap float64
+}
+
+// Attention describes how a layer attends.
+type Attention struct {
+	Window int  // number of recent tokens that a token sees, including itself; zero means all
+	Local  bool // the layer uses Spec.LocalRoPE
+	NoPE   bool // the layer has no position embedding
+}
+
+// Llama returns the Spec of a Llama 2 model.
+func Llama(c Config) *Spec {
+	return &Spec{Config: c, Attention: make([]Attention, c.Layers), GlobalRoPE: plainRoPE(c.Head, c.Base)}
+}
+
+// IsLlama reports whether Config and the RoPE factors in the file describe the model completely.
+func (s *Spec) IsLlama() bool {
+	r := s.GlobalRoPE
+	return s.Norms == PreNorm && !s.GeGLU && !s.FusedGateUp && s.Scales == Scales{} && s.Experts == 0 &&
+		r.rotated == s.Head && r.scale == 1 && r.attnFactor == 1 &&
+		!slices.ContainsFunc(s.Attention, func(a Attention) bool { return a != Attention{} })
+}
+
+// Read returns the Spec of a GGUF model. It needs only the header of the first file.
+func Read(f *gguf.File) (*Spec, error) {
+	name, err := gguf.Get[string](f, "general.architecture")
+	if err != nil {
+		return nil, err
+	}
+	family, known := families[name]
+	if !known {
+		return nil, fmt.Errorf("model: %w: its architecture is %q, want one of %s",
+			gguf.ErrFormat, name, strings.Join(slices.Sorted(maps.Keys(families)), ", "))
+	}
+	// This is the only key outside the architecture's own that changes what llama.cpp computes from the weights.
+	if key := "prism.hadamard.version"; f.Values[key] != nil {
+		return nil, fmt.Errorf("model: %w: rotated weights (%s) are not supported", gguf.ErrFormat, key)
+	}
+	md, s := newMetadata(f, name, family), &Spec{Family: family}
+	if s.Config, err = readConfig(f, md); err != nil {
+		return nil, err
+	}
+	s.Halves = s.NeoXRoPE
+	s.readScales(md)
+	s.readAttention(md)
+	s.readRoPE(md)
+	s.readExperts(md)
+	const lastToken = 3 // Embeddings are the hidden state of the last token.
+	if pooling := md.int("pooling_type", 0); pooling != 0 && pooling != lastToken {
+		md.refuse("pooling_type", "is %d, but only the last token's embedding (%d) is supported", pooling, lastToken)
+	}
+	if md.refuseUnread(); md.err != nil {
+		return nil, md.err
+	}
+	return s, nil
+}
+
+func (s *Spec) readScales(md *metadata) {
+	if s.ScaledEmbedding {
+		s.EmbeddingScale = math.Sqrt(float64(s.Dim))
+	}
+	if s.Layers == s.Layers27B {
+		s.AttnScale = 1 / math.Sqrt(float64(s.Dim/s.Heads))
+	}
+	s.EmbeddingScale, s.AttnScale = md.float("embedding_scale", s.EmbeddingScale), md.float("attention.scale", s.AttnScale)
+	s.ResidualScale, s.LogitDivisor = md.float("residual_scale", 0), md.float("logit_scale", 0)
+	s.AttnSoftCap, s.LogitSoftCap = md.float("attn_logit_softcapping", 0), md.float("final_logit_softcapping", 0)
+}
+
+func (s *Spec) readAttention(md *metadata) {
+	expect(md, "attention.causal", true)
+	expect(md, "attention.value_length", int64(s.Head))
+	window, slides := md.int("attention.sliding_window", 0), md.pattern("attention.sliding_window_pattern", s.Layers)
+	hasRoPE := s.RoPESwitch == "" || take(md, s.RoPESwitch, true)
+	for i, rotates := range md.pattern("attention.rope_pattern", s.Layers) {
+		a := Attention{Local: window > 0 && slides[i], NoPE: !hasRoPE || !rotates}
+		if a.Local && window < s.Context {
+			a.Window = window
+		}
+		s.Attention = append(s.Attention, a)
+	}
+}
+
+func (s *Spec) readExperts(md *metadata) {
+	const softmax = int64(1)
+	expect(md, "expert_gating_func", softmax)
+	expect(md, "expert_weights_norm", true)
+	if scale := md.float("expert_weights_scale", 0); cmp.Or(scale, 1) != 1 {
+		md.refuse("expert_weights_scale", "is %v, but only 1 is supported", scale)
+	}
+	s.Experts, s.ActiveExperts = md.int("expert_count", 0), md.int("expert_used_count", 0)
+	switch {
+	case s.Experts == 0:
+	case s.Experts > maxExperts || s.ActiveExperts == 0 || s.ActiveExperts > s.Experts:
+		md.refuse("expert_count", "gives an invalid mixture of %d experts with %d active", s.Experts, s.ActiveExperts)
+	case s.Norms != PreNorm || s.ResidualScale != 0:
+		md.refuse("expert_count", "is not supported for layers that normalize or scale their output")
+	}
+}
