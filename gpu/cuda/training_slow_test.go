@@ -72,10 +72,10 @@ func TestTrainingOnShippedPTX(t *testing.T) {
 	}
 }
 
-// Slow: it interprets every instruction of two training steps of three models.
+// Slow: it interprets every instruction of two training steps of four models.
 func TestTrainingOnShippedPTXForOtherFamilies(t *testing.T) {
 	in := newInterpreter(t)
-	for _, family := range []string{"gemma2", "olmo3", "phi3"} {
+	for _, family := range []string{"gemma2", "gemma4", "olmo3", "phi3"} {
 		file, b := modeltest.Converted(t, family), in.open(t)
 		if b.UseFastKernels(true); !bytes.Equal(trainedAdapter(t, b, file), trainedAdapter(t, cpu.New(0), file)) {
 			t.Errorf("%s: the adapter differs from the CPU's", family)

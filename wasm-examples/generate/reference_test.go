@@ -111,8 +111,11 @@ func references() map[string]modeltest.Model {
 				".rope.scaling.factor": 8.0,
 			},
 		},
-		"gemma":   {Shared: true},
-		"smollm3": {Layers: 2},
+		"gemma":          {Shared: true},
+		"gemma4":         {},
+		"gemma4-shared":  {Layers: 2, SharedKV: 2},
+		"gemma4-experts": {Experts: 4},
+		"smollm3":        {Layers: 2},
 		"granite": {
 			Values: values{".embedding_scale": 3.0, ".attention.scale": 0.2, ".residual_scale": 0.4, ".logit_scale": 1.5},
 		},
@@ -131,7 +134,7 @@ func references() map[string]modeltest.Model {
 		family, _, _ := strings.Cut(name, "-")
 		m := modeltest.Small(family, gguf.F32)
 		m.Layers, m.Shared, m.Values, m.Vectors = m.Layers+more.Layers, more.Shared, more.Values, more.Vectors
-		m.Experts = more.Experts
+		m.Experts, m.SharedKV = more.Experts, more.SharedKV
 		all[name] = m
 	}
 	return all

@@ -5,6 +5,7 @@ package nullgpu_test
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 
 	"idlemesh/gpu/model/gguf"
@@ -22,6 +23,7 @@ var (
 	smolLM3With3B = shape{"smollm3", 36, 2048, 11008, 16, 4, 128256, 0}
 	graniteWith8B = shape{"granite", 40, 4096, 12800, 32, 8, 49152, 0}
 	olmo2With7B   = shape{"olmo2", 32, 4096, 11008, 32, 32, 100352, 0}
+	gemma4With26B = shape{"gemma4", 30, 2816, 2112, 16, 8, 262144, 128}
 )
 
 const headDim = 128
@@ -52,6 +54,9 @@ func (s shape) metadata() map[string]any {
 	if s.family == "granite" {
 		values["granite.embedding_scale"], values["granite.residual_scale"], values["granite.logit_scale"] = 12.0, 0.22, 16.0
 	}
+	if s.family == "gemma4" {
+		s.addGemma4Metadata(values, sizes)
+	}
 	for name, n := range sizes {
 		values[s.family+"."+name] = int64(n)
 	}
@@ -76,6 +81,10 @@ func (s shape) tensors() (all []gguf.Part) {
 	add("output", gguf.Q6K, s.dim, s.vocab)
 	for l := range s.layers {
 		prefix = fmt.Sprint("blk.", l, ".")
+		if s.family == "gemma4" {
+			all = append(all, s.gemma4Layer(l)...)
+			continue
+		}
 		fine := [2]gguf.Type{gguf.Q6K, gguf.Q4K}[l%2]
 		norms := [2]string{"attn_norm", "ffn_norm"}
 		if s.family == "olmo2" {
@@ -101,10 +110,60 @@ func (s shape) tensors() (all []gguf.Part) {
 	return all
 }
 
+const gemma4ExpertWidth = 704
+
+// gemma4Heads returns the size of a layer's heads and the number of its KV heads. Every sixth layer is global.
+func (s shape) gemma4Heads(layer uint64) (size, kvHeads uint64) {
+	if layer%6 == 5 {
+		return 512, 2
+	}
+	return 256, s.kvHeads
+}
+
+func (s shape) addGemma4Metadata(values map[string]any, sizes map[string]uint64) {
+	var kvHeads []int64
+	for l := range s.layers {
+		_, n := s.gemma4Heads(l)
+		kvHeads = append(kvHeads, int64(n))
+	}
+	delete(sizes, "attention.head_count_kv")
+	values["gemma4.attention.head_count_kv"], values["gemma4.final_logit_softcapping"] = kvHeads, 30.0
+	sizes["attention.key_length"], sizes["attention.value_length"], sizes["attention.key_length_swa"] = 512, 512, 256
+	sizes["attention.sliding_window"], sizes["expert_feed_forward_length"] = 1024, gemma4ExpertWidth
+}
+
+func (s shape) gemma4Layer(layer uint64) (all []gguf.Part) {
+	add := func(names string, t gguf.Type, dims ...uint64) {
+		for name := range strings.FieldsSeq(names) {
+			if !strings.HasSuffix(name, ".scale") {
+				name += ".weight"
+			}
+			all = append(all, gguf.Part{Name: fmt.Sprint("blk.", layer, ".", name), Type: t, Shape: dims})
+		}
+	}
+	head, kvHeads := s.gemma4Heads(layer)
+	add("attn_norm post_attention_norm ffn_norm post_ffw_norm", gguf.F32, s.dim)
+	add("pre_ffw_norm_2 post_ffw_norm_1 post_ffw_norm_2 ffn_gate_inp.scale", gguf.F32, s.dim)
+	add("attn_q_norm attn_k_norm", gguf.F32, head)
+	add("attn_q", gguf.Q4K, s.dim, s.heads*head)
+	if add("attn_k", gguf.Q4K, s.dim, kvHeads*head); kvHeads == s.kvHeads {
+		add("attn_v", gguf.Q6K, s.dim, kvHeads*head)
+	}
+	add("attn_output", gguf.Q4K, s.heads*head, s.dim)
+	add("ffn_gate ffn_up", gguf.Q4K, s.dim, s.hidden)
+	add("ffn_down", gguf.Q8, s.hidden, s.dim)
+	add("ffn_gate_inp", gguf.F32, s.dim, s.experts)
+	add("ffn_gate_up_exps", gguf.Q4K, s.dim, 2*gemma4ExpertWidth, s.experts)
+	add("ffn_down_exps", gguf.Q8, gemma4ExpertWidth, s.dim, s.experts)
+	add("ffn_down_exps.scale", gguf.F32, s.experts)
+	add("layer_output_scale", gguf.F32, 1)
+	return all
+}
+
 // file returns a GGUF file whose weights are all zero. Unless fullSize is set, its tensors overlap, so that it is quick
 // to upload.
 func (s shape) file(t testing.TB, fullSize bool) *blob {
-	bytesPer256 := map[gguf.Type]uint64{gguf.F32: 1024, gguf.Q4K: 144, gguf.Q6K: 210}
+	bytesPer256 := map[gguf.Type]uint64{gguf.F32: 1024, gguf.Q4K: 144, gguf.Q6K: 210, gguf.Q8: 272}
 	parts, sizes := s.tensors(), []uint64(nil)
 	for _, p := range parts {
 		elements := uint64(1)

@@ -52,6 +52,10 @@ func TestBudgets(t *testing.T) {
 	} {
 		t.Run(tc.name, func(t *testing.T) { tc.most.check(t, measure(t, n, tc.run)) })
 	}
+	t.Run("gemma4-token", func(t *testing.T) {
+		const globalLayers = 5 // Their heads are too large for the fast attention kernels.
+		budget{1600, 1, 8}.check(t, measureWithPlain(t, n, decode(gemma4With26B), globalLayers))
+	})
 }
 
 var large = flag.Bool("large", false, "run TestLargeWorkloadsFit")
@@ -99,7 +103,10 @@ func BenchmarkWorkerCPU(b *testing.B) {
 }
 
 // measure runs a workload, and logs and returns the median of each count.
-func measure(t *testing.T, n *node, run workload) unit {
+func measure(t *testing.T, n *node, run workload) unit { return measureWithPlain(t, n, run, 0) }
+
+// measureWithPlain is like measure, but allows some launches of plain kernels.
+func measureWithPlain(t *testing.T, n *node, run workload, plain uint64) unit {
 	units, median := run(t, n), unit{}
 	for name := range units[0] {
 		var all []uint64
@@ -111,7 +118,7 @@ func measure(t *testing.T, n *node, run workload) unit {
 	}
 	t.Logf("%d kernels, %d stalls, %d node updates, %.1f ms of CPU, %d MiB of device memory\n%v", median["Kernels"],
 		median["Stalls"], median["NodeUpdates"], float64(median["CPU"])/1e6, median["PeakBytes"]>>20, median)
-	if median["SlowKernels"] > 0 {
+	if median["SlowKernels"] > plain {
 		t.Error("a plain kernel ran in place of a fast one")
 	}
 	return median

@@ -29,7 +29,9 @@ func load(t testing.TB, m modeltest.Model) (modeltest.Device, llm.Opener) {
 func relative(family string, typ gguf.Type) modeltest.Model {
 	m := modeltest.Small(family, typ)
 	switch m.Values = map[string]any{".attention.sliding_window": 24}; family {
-	case "qwen3moe":
+	case "gemma4-shared":
+		m.Family, m.Layers, m.SharedKV = "gemma4", 4, 2
+	case "qwen3moe", "gemma4":
 		m.Experts = 4
 	case "smollm3":
 		m.Values[".attention.rope_pattern"] = 2
@@ -88,7 +90,9 @@ func finish(t testing.TB, e *Engine, atOnce int, starts ...protocol.Start) []res
 }
 
 func TestBatchMatchesSingleSequence(t *testing.T) {
-	for _, family := range []string{"llama", "qwen2", "gemma3", "phi3", "smollm3", "granite", "olmo2"} {
+	for _, family := range []string{
+		"llama", "qwen2", "gemma3", "phi3", "smollm3", "granite", "olmo2", "gemma4", "gemma4-shared",
+	} {
 		m := relative(family, gguf.F32)
 		dev, open := load(t, m)
 		single, err := llm.Open(dev, "model", open, 160)

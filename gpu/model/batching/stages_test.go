@@ -161,7 +161,7 @@ func TestPromptLookupFollowsAnEditAndBacksOff(t *testing.T) {
 func TestStagesGiveTheOutputOfTheWholeModel(t *testing.T) {
 	for family, kv := range map[string]llm.KVType{
 		"gemma2": llm.KVF16, "qwen3moe": llm.KVF32, "phi3": llm.KVQ8, "smollm3": llm.KVF16, "granite": llm.KVF32,
-		"olmo2": llm.KVF32,
+		"olmo2": llm.KVF32, "gemma4": llm.KVF16,
 	} {
 		m := relative(family, gguf.Q8)
 		m.Layers, m.Shared = 3, family == "gemma2"
@@ -181,6 +181,30 @@ func TestStagesGiveTheOutputOfTheWholeModel(t *testing.T) {
 		if most != 3 || p.Err() != nil {
 			t.Errorf("%s: at most %d micro-batches were in flight, %v", family, most, p.Err())
 		}
+	}
+}
+
+func TestModelWithSharedKVIsOneStage(t *testing.T) {
+	m := relative("gemma4-shared", gguf.Q8)
+	dev, _ := load(t, m)
+	f, err := gguf.Read(bytes.NewReader(dev.Input), int64(len(dev.Input)))
+	if err != nil {
+		t.Fatal(err)
+	}
+	p, err := llm.Measure(f, nil, testLimits, llm.KVF16)
+	if err != nil || p.Of(llm.Stage{Head: true}) != p.Of(p.Whole()) {
+		t.Fatalf("a part of %+v seems to need less than the whole: %v", p, err)
+	}
+	wantSameOutput(t, "by layers", collect(t, New(stageOf(t, m, llm.KVF16, p.Whole()), noWork).Answer, repetitive(2)),
+		collect(t, plainEngine(t, m, llm.KVF16).Answer, repetitive(2)))
+
+	files, err := llm.ByLayers(f, "model")
+	if err == nil {
+		_, err = llm.BatchOptions{Stage: &llm.Stage{First: 2, End: 4}}.Open(dev, "model",
+			func(path string) (*io.SectionReader, error) { return files[path], nil }, testLimits)
+	}
+	if err == nil || !strings.Contains(err.Error(), "single device") {
+		t.Errorf("opening a part: %v", err)
 	}
 }
 

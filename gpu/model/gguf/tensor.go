@@ -60,7 +60,8 @@ func (t Type) String() string {
 func (t Type) Kernel() (kernel.DType, error) {
 	as, ok := kernelTypes[t]
 	if t.NeedsConversion() {
-		return 0, fmt.Errorf("%w: the tensor's type is %v; use the file that `meshctl models add` converts it to", ErrFormat, t)
+		return 0, fmt.Errorf("%w: the tensor's type is %v; use the file that `meshctl models add` converts it to",
+			ErrFormat, t)
 	}
 	if !ok {
 		return 0, fmt.Errorf("%w: the tensor's type is %v, want one of %v", ErrFormat, t, Types())

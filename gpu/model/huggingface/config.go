@@ -58,11 +58,12 @@ type config struct {
 	AttentionBias   bool                       `json:"attention_bias"`
 	MLPBias         bool                       `json:"mlp_bias"`
 	Causal          bool                       `json:"is_causal"`
-	Bidirectional   bool                       `json:"use_bidirectional_attention"`
+	Bidirectional   any                        `json:"use_bidirectional_attention"`
 	PerLayer        map[string]json.RawMessage `json:"per_layer_config"`
 
 	ropeSettings
 	layerSettings
+	mixedSettings
 	scales
 	experts
 }
@@ -118,10 +119,13 @@ func readConfig(read ReadFunc) (c config, err error) {
 	} else if err != nil {
 		return c, err
 	}
-	if err = c.decode(b); err == nil {
+	if err = c.decode(textConfig(b)); err == nil {
 		c.KVHeads, c.Head = cmp.Or(c.KVHeads, c.Heads), cmp.Or(c.Head, c.Dim/max(c.Heads, 1))
 		c.Experts = cmp.Or(c.Experts, c.LocalExperts)
-		err = cmp.Or(c.checkRanges(), c.checkFeatures(), c.checkLayers(), c.resolveRoPE())
+		err = cmp.Or(c.checkRanges(), c.checkLayers())
+	}
+	if err == nil {
+		err = cmp.Or(c.resolveMixed(), c.checkFeatures(), c.resolveRoPE())
 	}
 	if err != nil {
 		return c, fmt.Errorf("config.json: %w: %v", gguf.ErrFormat, err)
@@ -195,7 +199,7 @@ func (c *config) checkFeatures() error {
 	switch {
 	case !slices.Contains(want, activation):
 		return fmt.Errorf("%s is %.80q, want %s", key, activation, want[0])
-	case !c.Causal || c.Bidirectional:
+	case !c.Causal || c.Bidirectional != nil && c.Bidirectional != false && c.Bidirectional != "vision":
 		return errors.New("is_causal or use_bidirectional_attention lets tokens see later ones, which is not supported")
 	case len(c.PerLayer) > 0:
 		return errors.New("per_layer_config is not supported")
@@ -232,7 +236,9 @@ func (c *config) values() map[string]any {
 		"attn_logit_softcapping": valueOr(c.AttnSoftCap, 0), "final_logit_softcapping": valueOr(c.LogitSoftCap, 0),
 	}
 	c.addLayers(own)
-	c.addRoPE(own)
+	if c.addRoPE(own); c.family.MixedLayers {
+		c.addMixed(own)
+	}
 	maps.DeleteFunc(own, func(name string, v any) bool { // A zero is needed only to override a default.
 		return (v == int64(0) || v == 0.0) && c.family.Defaults[name] == nil
 	})

@@ -39,6 +39,9 @@ func TestEveryKeyIsHonouredOrRefusedByName(t *testing.T) {
 	}
 	defer recorded.Close()
 	for _, family := range families {
+		if family == "gemma4" { // Its text_config is that of gemma4_text.
+			continue
+		}
 		t.Run(family, func(t *testing.T) {
 			lines, err := fs.ReadFile(recorded, family+".jsonl")
 			if err != nil {

@@ -42,7 +42,7 @@ type rope struct {
 	MScaleAll     float64   `json:"mscale_all_dim"`
 	Truncate      *bool     `json:"truncate"`
 
-	Global *rope `json:"full_attention"` // Gemma 3 and OLMo 3 have settings for each kind of layer
+	Global *rope `json:"full_attention"` // Gemma 3 and 4 and OLMo 3 have settings for each kind of layer
 	Window *rope `json:"sliding_attention"`
 }
 
@@ -86,8 +86,8 @@ func (c *config) rotated() int64 { return int64(float64(c.Head) * *c.RoPE.Rotate
 
 func (c *config) checkRoPE() error {
 	switch r := c.RoPE; {
-	case !(*r.Rotated > 0 && *r.Rotated <= 1) || *r.Rotated < 1 && c.ModelType != "phi3":
-		return errors.New("partial_rotary_factor must be 1, or between 0 and 1 for phi3")
+	case !(*r.Rotated > 0 && *r.Rotated <= 1) || *r.Rotated < 1 && c.ModelType != "phi3" && r.Type != "proportional":
+		return errors.New("partial_rotary_factor must be 1, or between 0 and 1 for phi3 or the rope_type proportional")
 	case r.Base <= 0:
 		return errors.New("rope_theta must be positive")
 	case r.Type != "default" && (*r.OriginalContext < 2 || *r.OriginalContext > maxDimension):
@@ -102,6 +102,8 @@ func (c *config) checkRoPEScaling() error {
 	r, valid, needs := c.RoPE, true, ""
 	switch pairs := int(c.rotated() / 2); r.Type {
 	case "default":
+	case "proportional":
+		valid, needs = c.family.MixedLayers && r.Factor >= 0, "Gemma 4, and no negative factor"
 	case "linear":
 		valid, needs = r.Factor > 0, "a positive factor"
 	case "yarn":
@@ -155,6 +157,8 @@ func (c *config) ropeTensors() map[string][]float32 {
 	switch r.Type {
 	case "longrope":
 		return map[string][]float32{"rope_factors_long.weight": r.Long, "rope_factors_short.weight": r.Short}
+	case "proportional":
+		return map[string][]float32{"rope_freqs.weight": c.proportionalDivisors()}
 	case "llama3":
 		// Pairs that rotate often within the original context keep their frequency, and slow ones are divided by the
 		// whole factor. The frequencies between them are interpolated.

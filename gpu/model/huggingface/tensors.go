@@ -48,15 +48,45 @@ var ggufNames = map[string]string{
 	"block_sparse_moe.experts.w1": "ffn_gate_exps",
 	"block_sparse_moe.experts.w3": "ffn_up_exps",
 	"block_sparse_moe.experts.w2": "ffn_down_exps",
+
+	"model.embed_tokens_per_layer":     "per_layer_token_embd",
+	"model.per_layer_model_projection": "per_layer_model_proj",
+	"model.per_layer_projection_norm":  "per_layer_proj_norm",
+	"per_layer_input_gate":             "inp_gate",
+	"per_layer_projection":             "proj",
+	"post_per_layer_input_norm":        "post_norm",
+	"router.proj":                      "ffn_gate_inp",
+	"pre_feedforward_layernorm_2":      "pre_ffw_norm_2",
+	"post_feedforward_layernorm_1":     "post_ffw_norm_1",
+	"post_feedforward_layernorm_2":     "post_ffw_norm_2",
 }
+
+// bareNames is like ggufNames for the tensors of a layer that are neither a module's weight nor its bias.
+var bareNames = map[string]string{
+	"layer_scalar":            "layer_output_scale.weight",
+	"router.scale":            "ffn_gate_inp.scale",
+	"router.per_expert_scale": "ffn_down_exps.scale",
+	"experts.gate_up_proj":    "ffn_gate_up_exps.weight",
+	"experts.down_proj":       "ffn_down_exps.weight",
+}
+
+var (
+	layerName = regexp.MustCompile(`^model\.layers\.(\d{1,5})\.(.+)$`)
+	// RoPE's frequencies are computed from the config, and text needs no encoder of images or audio.
+	unneeded = regexp.MustCompile(`\.rotary_emb\.inv_freq$|^model\.((vision|audio)_tower|embed_(vision|audio))\.`)
+)
 
 var tensorName = regexp.MustCompile(
 	`^(?:model\.layers\.(\d{1,5})\.)?(?:(.+\.experts\.)(\d{1,4})\.)?(.+)\.(weight|bias)$`)
 
 // ggufName returns the GGUF name of a tensor, and the number of its expert or zero.
 func (c *config) ggufName(original string) (name string, expert int, err error) {
+	original = strings.Replace(original, "model.language_model.", "model.", 1)
+	if m := layerName.FindStringSubmatch(original); m != nil && bareNames[m[2]] != "" {
+		return "blk." + m[1] + "." + bareNames[m[2]], 0, nil
+	}
 	m := tensorName.FindStringSubmatch(original)
-	if m == nil || ggufNames[m[2]+m[4]] == "" {
+	if m == nil || ggufNames[m[2]+m[4]] == "" || m[3] != "" && c.family.MixedLayers {
 		return "", 0, fmt.Errorf("it is not part of a %s model", c.ModelType)
 	}
 	if name = ggufNames[m[2]+m[4]]; c.family.Norms != arch.PreNorm && m[4] == "post_attention_layernorm" {
@@ -108,7 +138,7 @@ func (t *translator) readShard(r *io.SectionReader, index int) error {
 	}
 	total := uint64(0)
 	for _, original := range header.Names() {
-		if strings.HasSuffix(original, ".rotary_emb.inv_freq") { // The frequencies are computed from the config.
+		if unneeded.MatchString(original) {
 			continue
 		}
 		size, err := t.addSource(r, index, header, original)
@@ -132,7 +162,8 @@ func (t *translator) addSource(r io.ReaderAt, shard int, h *safetensors.Header, 
 	if err != nil {
 		return 0, err
 	}
-	if len(x.Shape) == 0 || len(x.Shape) > 2 {
+	stacked := t.family.MixedLayers && len(x.Shape) == 3 && strings.HasSuffix(name, "_exps.weight")
+	if len(x.Shape) == 0 || len(x.Shape) > 2 && !stacked {
 		return 0, fmt.Errorf("shape %d is neither a vector nor a matrix", x.Shape)
 	}
 	if _, twice := t.sources[name][expert]; twice || t.count == maxTensors {
@@ -152,13 +183,16 @@ func (t *translator) addSource(r io.ReaderAt, shard int, h *safetensors.Header, 
 
 // finish adds every tensor in GGUF's layout.
 func (t *translator) finish() error {
-	if err := t.tieEmbeddings(); err != nil {
+	err := t.tieEmbeddings()
+	if err == nil && t.family.MixedLayers {
+		err = t.checkMixedTensors()
+	}
+	if err != nil {
 		return err
 	}
 	for _, name := range slices.Sorted(maps.Keys(t.sources)) {
-		var err error
 		switch s := t.sources[name][0]; {
-		case strings.Contains(name, "_exps."):
+		case strings.Contains(name, "_exps.") && !t.family.MixedLayers: // Gemma 4 stores its experts stacked.
 			err = t.stackExperts(name)
 		case t.family.NormOffset && strings.HasSuffix(name, "norm.weight"):
 			err = t.addOne(name, s.Tensor)

@@ -102,10 +102,12 @@ func TestConfigOfRejectsUntrainableModels(t *testing.T) {
 // FuzzFamilies corrupts valid files, which must then run or be rejected without a panic.
 func FuzzFamilies(f *testing.F) {
 	var files [][]byte
-	for i, family := range []string{"llama", "gemma2", "gemma3", "phi3", "qwen2", "qwen3moe"} {
+	for i, family := range []string{"llama", "gemma2", "gemma3", "phi3", "qwen2", "qwen3moe", "olmo2", "gemma4"} {
 		m := narrow(family, gguf.Q50)
 		if family == "qwen3moe" {
 			m.Experts = 3
+		} else if family == "gemma4" {
+			m.Layers, m.SharedKV, m.Experts = 4, 2, 2
 		}
 		files = append(files, bytesOf(f, m))
 		f.Add(uint8(i), uint16(100*i), []byte{1})

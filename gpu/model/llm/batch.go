@@ -40,11 +40,11 @@ type Batch struct {
 	Picos uint64
 	Err   error
 
-	pages      tensor.Pages  // KV cache, one layer after another
-	pageTables tensor.Tensor // page numbers of the chunks in the current pass
-	values     tensor.Tensor // scratch space for two rows of logits
-	indices    tensor.Tensor // scratch space for one row of token IDs
-	selected   []int         // see Select
+	pages      []tensor.Pages // KV cache of each layer
+	pageTables tensor.Tensor  // page numbers of the chunks in the current pass
+	values     tensor.Tensor  // scratch space for two rows of logits
+	indices    tensor.Tensor  // scratch space for one row of token IDs
+	selected   []int          // see Select
 }
 
 // A Chunk is a run of consecutive tokens of one sequence.
@@ -81,12 +81,11 @@ func (o BatchOptions) Open(dev InputDevice, path string, open Opener, limits Bat
 		return nil, err
 	}
 	limits.Context = m.maxTokens
-	pages, err := o.KV.pages(m.Config, len(m.weights.Layers)*Pages(limits.Cache))
+	alloc := &tensor.Allocator{Device: dev}
+	pages, err := m.newPagedCache(alloc, o.KV, Pages(limits.Cache))
 	if err != nil {
 		return nil, err
 	}
-	alloc := &tensor.Allocator{Device: dev}
-	pages.Buffer = alloc.New(pages.Count, pages.PageSize()/4).Buffer
 	b := &Batch{
 		Model:      m,
 		Room:       limits,
@@ -185,11 +184,14 @@ func (b *Batch) recordLayers(x tensor.Tensor, chunks []Chunk, prefill bool) {
 		b.flush()
 		return b.Err
 	}
-	for l := range b.weights.Layers {
-		pages := b.pages.Slice(l*Pages(b.Room.Cache), Pages(b.Room.Cache))
+	b.embedForLayers(x)
+	for l, pages := range b.pages {
 		q, k, v := b.projectQKV(l, x, chunks...)
+		if k.Exists() {
+			b.storeKV(pages, k, v, chunks)
+		}
 		// The output of the model's final layer is needed only for logits.
-		if b.storeKV(pages, k, v, chunks); outputs > 0 || b.firstLayer+l < b.Layers-1 {
+		if outputs > 0 || b.firstLayer+l < b.Layers-1 {
 			b.keepError(b.finishLayer(l, x, b.pagedAttention(l, pages, q, chunks), flush))
 		}
 	}
@@ -208,7 +210,7 @@ func (b *Batch) storeKV(pages tensor.Pages, k, v tensor.Tensor, chunks []Chunk) 
 }
 
 func (b *Batch) pagedAttention(l int, pages tensor.Pages, q tensor.Tensor, chunks []Chunk) tensor.Tensor {
-	attended, row, tableStart := b.buf.attended.Slice(0, q.Rows), 0, 0
+	attended, row, tableStart := b.buf.attended.Shaped(q.Rows, q.Cols), 0, 0
 	for _, c := range chunks {
 		n, pageTable := len(c.Tokens), b.pageTables.Slice(tableStart, len(c.Pages))
 		b.ops.PagedAttention(attended.Slice(row, n), q.Slice(row, n), pages, pageTable, c.Position,

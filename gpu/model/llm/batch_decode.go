@@ -52,11 +52,11 @@ func (b *Batch) decodeBatch(chunks []Chunk, shape stepShape) {
 }
 
 func (b *Batch) slots(chunks []Chunk) []tensor.Slot {
-	slots, pageSize, tableStart := make([]tensor.Slot, len(chunks)), uint64(b.pages.PageSize()), 0
+	slots, tableStart := make([]tensor.Slot, len(chunks)), 0
 	for i := range chunks {
 		c := &chunks[i]
 		page := uint64(c.Pages[c.Position/kernel.PageRows])
-		slots[i] = tensor.Slot{Position: c.Position, Page: page * pageSize, PageTable: 4 * uint64(tableStart)}
+		slots[i] = tensor.Slot{Position: c.Position, Page: page, PageTable: 4 * uint64(tableStart)}
 		tableStart += len(c.Pages)
 	}
 	return slots

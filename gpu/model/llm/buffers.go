@@ -2,7 +2,6 @@ package llm
 
 import (
 	"fmt"
-	"slices"
 
 	"idlemesh/gpu/kernel"
 	"idlemesh/gpu/model/internal/arch"
@@ -21,13 +20,14 @@ type buffers struct {
 	gate, up tensor.Tensor
 	logits   tensor.Tensor
 
-	routing routingBuffers // allocated only for a mixture of experts
+	routing  routingBuffers // allocated only for a mixture of experts
+	perLayer layerEmbeddingBuffers
 
 	quantized kernel.Buffer // matmul input in Q8, for quantized llama2.c weights
 	lowRank   tensor.Tensor // intermediate result of a LoRA adapter
 
 	// The KV cache of a Model has maxTokens rows for each layer. A Batch has its own paged cache instead.
-	keys, values tensor.Tensor
+	keys, values []tensor.Tensor
 
 	rotations []arch.Rotation // for each layer of the whole model
 	// These optional rows repeat a factor of arch.Scales.
@@ -65,17 +65,20 @@ func newModel(dev kernel.Device, s *arch.Spec, steps, sequences int) (*Model, er
 	b.normed, b.attended = tensor.New(shared, n, m.Dim), tensor.New(shared, n, m.qDim())
 	b.q, b.k, b.v = alloc.New(n, m.qDim()), alloc.New(n, m.kvDim()), alloc.New(n, m.kvDim())
 	b.gate, b.up = alloc.New(n, m.Hidden), alloc.New(n, m.Hidden)
-	cacheRows, outputs := m.Layers*m.maxTokens, 1
+	cacheRows, outputs := m.maxTokens, 1
 	if sequences > 0 {
 		cacheRows, outputs = 0, min(max(sequences, minOutputs), n)
 	}
 	b.logits, b.tokens = alloc.New(outputs, m.Vocab), alloc.New(n, 1).As(kernel.I32)
-	b.keys, b.values = alloc.New(cacheRows, m.kvDim()), alloc.New(cacheRows, m.kvDim())
+	b.keys, b.values = m.newCache(alloc, cacheRows), m.newCache(alloc, cacheRows)
 	if m.Group > 0 {
 		b.quantized = alloc.New(n*max(m.Dim, m.Hidden, m.qDim())/kernel.Block, kernel.Q8.BlockWords()).Buffer
 	}
 	if m.spec.Experts > 0 {
 		b.routing = m.newRoutingBuffers(alloc)
+	}
+	if s.LayerEmbedding > 0 {
+		b.perLayer = m.newLayerEmbeddingBuffers(alloc)
 	}
 	m.uploadConstants(alloc)
 	if alloc.Err != nil {
@@ -84,21 +87,38 @@ func newModel(dev kernel.Device, s *arch.Spec, steps, sequences int) (*Model, er
 	return m, nil
 }
 
+// newCache allocates the keys, or the values, of all layers in one buffer. It returns those that each layer attends to.
+func (m *Model) newCache(alloc *tensor.Allocator, tokens int) []tensor.Tensor {
+	all, columns := make([]tensor.Tensor, m.Layers), 0
+	for l, z := range m.spec.Sizes {
+		if from := m.spec.KVSource(l); from != l {
+			all[l] = all[from]
+			continue
+		}
+		all[l] = tensor.Tensor{Rows: tokens, Cols: z.KVHeads * z.Head}
+		all[l].Offset, columns = 4*uint64(tokens)*uint64(columns), columns+all[l].Cols
+	}
+	buffer := alloc.New(tokens, columns).Buffer
+	for l := range all {
+		all[l].Buffer = buffer
+	}
+	return all
+}
+
 func (m *Model) uploadConstants(alloc *tensor.Allocator) {
-	repeat := func(v float32, n int) []float32 { return slices.Repeat([]float32{v}, n) }
 	b, s := &m.buf, m.spec
 	b.rotations = s.Rotations(alloc)
 	if s.EmbeddingScale != 0 {
-		b.embeddingScale = alloc.Vector(repeat(float32(s.EmbeddingScale), m.Dim))
+		b.embeddingScale = alloc.Repeat(s.EmbeddingScale, m.Dim)
 	}
 	if s.ResidualScale != 0 {
-		b.residualScale = alloc.Vector(repeat(float32(s.ResidualScale), m.Dim))
+		b.residualScale = alloc.Repeat(s.ResidualScale, m.Dim)
 	}
 	if s.LogitDivisor != 0 {
-		b.logitScale = alloc.Vector(repeat(float32(1/s.LogitDivisor), m.Vocab))
+		b.logitScale = alloc.Repeat(1/s.LogitDivisor, m.Vocab)
 	}
-	if c := float32(s.LogitSoftCap); c != 0 {
-		b.capIn, b.capOut = alloc.Vector(repeat(2/c, m.Vocab)), alloc.Vector(repeat(2*c, m.Vocab))
-		b.capOffset = alloc.Vector(repeat(-c, m.Vocab))
+	if c := s.LogitSoftCap; c != 0 {
+		b.capIn, b.capOut = alloc.Repeat(2/c, m.Vocab), alloc.Repeat(2*c, m.Vocab)
+		b.capOffset = alloc.Repeat(-c, m.Vocab)
 	}
 }

@@ -63,17 +63,23 @@ func (m *Model) prefill(tokens []int32) (x tensor.Tensor, err error) {
 		return x, err
 	}
 	x = m.embed(len(tokens))
+	m.embedForLayers(x)
 	for l := range m.weights.Layers {
 		pos := m.pos
-		keys, values := m.buf.keys.Slice(l*m.maxTokens, m.maxTokens), m.buf.values.Slice(l*m.maxTokens, m.maxTokens)
+		keys, values := m.buf.keys[l], m.buf.values[l]
 		q, k, v := m.projectQKV(l, x, Chunk{Tokens: tokens, Position: pos})
-		m.ops.AppendKV(keys, values, k, v, pos)
+		if k.Exists() {
+			m.ops.AppendKV(keys, values, k, v, pos)
+		}
 		// The output of the final layer is needed only for the last token.
 		if last := x.Rows - 1; l == len(m.weights.Layers)-1 && last > 0 {
 			m.ops.Copy(x.Row(0), x.Row(last))
+			if inputs := m.buf.perLayer.inputs; inputs.Exists() {
+				m.ops.Copy(inputs.Row(0), inputs.Row(last))
+			}
 			x, q, pos = x.Row(0), q.Row(last), pos+last
 		}
-		attended := m.buf.attended.Slice(0, x.Rows)
+		attended := m.buf.attended.Shaped(q.Rows, q.Cols)
 		m.ops.Attention(attended, q, keys, values, pos, m.attentionOptions(l))
 		if err := m.finishLayer(l, x, attended, m.submit); err != nil {
 			return x, err

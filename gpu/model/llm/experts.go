@@ -2,6 +2,7 @@ package llm
 
 import (
 	"cmp"
+	"math"
 
 	"idlemesh/gpu/kernel"
 	"idlemesh/gpu/model/internal/arch"
@@ -15,28 +16,65 @@ type routingBuffers struct {
 	rows, shares tensor.Tensor // token rows and their weights, grouped by expert
 	groups       tensor.Tensor // result of tensor.Recorder.GroupBy
 	inputs       tensor.Tensor // hidden states of the tokens in rows, or of a part of them
+
+	// Only experts beside a dense network need the rest.
+	dense, mixed tensor.Tensor // outputs of that network and of the experts
+	gateUp       tensor.Tensor
+	routerScale  tensor.Tensor // repeats 1/sqrt(Dim)
 }
 
 func (m *Model) newRoutingBuffers(alloc *tensor.Allocator) routingBuffers {
 	n, k := m.maxBatch, m.spec.ActiveExperts
-	return routingBuffers{
+	b := routingBuffers{
 		scores: alloc.New(n, m.spec.Experts), top: alloc.New(n, k), chosen: alloc.New(n, k).As(kernel.I32),
 		rows: alloc.New(n*k, 1).As(kernel.I32), shares: alloc.New(n*k, 1), inputs: alloc.New(n, m.Dim),
 		groups: alloc.New(2*n, 1).As(kernel.I32),
 	}
+	if m.spec.MixedLayers {
+		b.dense, b.mixed, b.gateUp = alloc.New(n, m.Dim), alloc.New(n, m.Dim), alloc.New(n, 2*m.spec.ExpertHidden)
+		b.routerScale = alloc.Repeat(1/math.Sqrt(float64(m.Dim)), m.spec.Experts)
+	}
+	return b
 }
 
-// addExperts adds to each row of x the weighted outputs of the experts that the router picks for that row of h. Each
+// route picks the experts for each row of h, and their weights.
+func (m *Model) route(h tensor.Tensor, w *arch.Layer) {
+	b := &m.buf.routing
+	scores, top := b.scores.Slice(0, h.Rows), b.top.Slice(0, h.Rows)
+	m.project(scores, h, &w.Router)
+	m.scale(scores, b.routerScale)
+	m.ops.TopK(top, b.chosen, scores)
+	if m.ops.Softmax(top); w.Beside.Scales.Exists() {
+		scales := b.shares.Slice(0, top.Rows*top.Cols)
+		m.ops.Gather(scales, w.Beside.Scales, b.chosen)
+		m.ops.Mul(top, scales)
+	}
+}
+
+// addDenseAndExperts adds to x the output of Gemma 4's dense network for h, together with that of its experts. The
+// router and the experts have their own norms of x.
+func (m *Model) addDenseAndExperts(x, h tensor.Tensor, w *arch.Layer, flush func() error) error {
+	dense, mixed := m.buf.routing.dense.Slice(0, x.Rows), m.buf.routing.mixed.Slice(0, x.Rows)
+	m.project(dense, m.gatedActivation(h, &w.FeedForward), &w.Down)
+	m.normalizeInPlace(dense, w.Beside.DenseNorm)
+	m.route(m.rmsNorm(x, w.Beside.RouterNorm), w)
+	m.ops.Zero(mixed)
+	err := m.addExperts(mixed, m.rmsNorm(x, w.Beside.PreNorm), w, flush)
+	m.normalizeInPlace(mixed, w.Beside.PostNorm)
+	m.ops.Add(dense, mixed)
+	m.normalizeInPlace(dense, w.PostFFNNorm)
+	m.ops.Add(x, dense)
+	return err
+}
+
+// addExperts adds to each row of x the weighted outputs of the experts that route has picked for that row of h. Each
 // expert runs once, on all of its tokens, so only active experts are computed and billed. The outputs are added in
 // the order of the experts, which keeps a token's result independent of the other tokens in the batch.
 func (m *Model) addExperts(x, h tensor.Tensor, w *arch.Layer, flush func() error) error {
 	b, first := &m.buf.routing, 0
-	scores, top, chosen := b.scores.Slice(0, h.Rows), b.top.Slice(0, h.Rows), b.chosen.Slice(0, h.Rows)
-	m.project(scores, h, &w.Router)
-	m.ops.TopK(top, chosen, scores)
-	m.ops.Softmax(top)
+	top, chosen := b.top.Slice(0, h.Rows), b.chosen.Slice(0, h.Rows)
 	if m.routesOnDevice(h.Rows) {
-		m.addGroupedExperts(x, h, chosen, top, &w.Experts)
+		m.addGroupedExperts(x, h, chosen, top, w)
 		return nil
 	}
 	counts, err := m.groupOnHost(chosen, top, flush)
@@ -44,10 +82,7 @@ func (m *Model) addExperts(x, h tensor.Tensor, w *arch.Layer, flush func() error
 		if n == 0 {
 			continue
 		}
-		expert := arch.FeedForward{
-			Gate: w.Experts.Gate.Slice(e*m.Hidden, m.Hidden), Up: w.Experts.Up.Slice(e*m.Hidden, m.Hidden),
-			Down: w.Experts.Down.Slice(e*m.Dim, m.Dim),
-		}
+		expert := w.Expert(e)
 		rows, in, out := b.rows.Slice(first, n), b.inputs.Slice(0, n), m.buf.branch.Slice(0, n)
 		m.ops.Gather(in, h, rows)
 		m.project(out, m.gatedActivation(in, &expert), &expert.Down)
@@ -67,10 +102,10 @@ func (m *Model) routesOnDevice(n int) bool {
 	}
 	groupable := func(w *arch.Linear) bool {
 		f := w.Weight.Type.Format()
-		return f.Group > 0 && f.Size(m.Dim*m.Hidden)%4 == 0
+		return f.Group > 0 && f.Size(m.Dim*m.spec.ExpertHidden)%4 == 0
 	}
 	for i := range m.weights.Layers {
-		if w := &m.weights.Layers[i].Experts; !groupable(&w.Gate) || !groupable(&w.Up) || !groupable(&w.Down) {
+		if w := m.weights.Layers[i].Expert(0); !groupable(&w.Gate) || !groupable(&w.Up) || !groupable(&w.Down) {
 			return false
 		}
 	}
@@ -78,16 +113,22 @@ func (m *Model) routesOnDevice(n int) bool {
 }
 
 // addGroupedExperts is the rest of addExperts without a read, so its commands are the same for any tokens.
-func (m *Model) addGroupedExperts(x, h, chosen, top tensor.Tensor, w *arch.FeedForward) {
+func (m *Model) addGroupedExperts(x, h, chosen, top tensor.Tensor, w *arch.Layer) {
 	b, n := &m.buf.routing, h.Rows*m.spec.ActiveExperts
 	experts, rows, shares := b.groups.Slice(0, n), b.groups.Slice(n, n), b.shares.Slice(0, n)
 	in, out := b.inputs.Slice(0, n), m.buf.branch.Slice(0, n)
-	gate, up := m.buf.gate.Slice(0, n), m.buf.up.Slice(0, n)
+	gate, up := m.buf.gate.Shaped(n, m.spec.ExpertHidden), m.buf.up.Shaped(n, m.spec.ExpertHidden)
 	m.ops.GroupBy(b.groups, shares, chosen, top)
 	m.ops.Gather(in, h, rows)
-	m.ops.GroupedMatMul(gate, in, w.Gate.Weight, experts)
-	m.ops.GroupedMatMul(up, in, w.Up.Weight, experts)
-	m.ops.GroupedMatMul(out, m.applyGate(gate, up), w.Down.Weight, experts)
+	if fused := w.Beside.GateUp.Weight; fused.Exists() {
+		m.ops.GroupedMatMul(b.gateUp.Slice(0, n), in, fused, experts)
+		m.ops.CopyColumns(gate, b.gateUp, 0)
+		m.ops.CopyColumns(up, b.gateUp, gate.Cols)
+	} else {
+		m.ops.GroupedMatMul(gate, in, w.Experts.Gate.Weight, experts)
+		m.ops.GroupedMatMul(up, in, w.Experts.Up.Weight, experts)
+	}
+	m.ops.GroupedMatMul(out, m.applyGate(gate, up), w.Experts.Down.Weight, experts)
 	m.ops.ScaleRows(in, out, shares)
 	m.ops.ScatterAdd(x, in, rows)
 }

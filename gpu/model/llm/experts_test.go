@@ -23,7 +23,13 @@ func (d *readCounter) Read(b kernel.Buffer, off uint64, p []byte) error {
 }
 
 func TestRoutingOnTheDeviceGivesTheSameLogitsWithoutReads(t *testing.T) {
-	mixture := narrow("qwen3moe", gguf.Q4)
+	for _, family := range []string{"qwen3moe", "gemma4"} {
+		t.Run(family, func(t *testing.T) { compareRouting(t, family) })
+	}
+}
+
+func compareRouting(t *testing.T, family string) {
+	mixture := narrow(family, gguf.Q4)
 	mixture.Experts = 5
 	file := bytesOf(t, mixture)
 	// The prompt of 30 tokens has too many rows for a grouped matmul, and the others do not.

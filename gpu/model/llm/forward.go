@@ -18,41 +18,68 @@ func (m *Model) embed(n int) tensor.Tensor {
 }
 
 // projectQKV computes the queries, keys and values of layer l. The chunks give the positions of the rows of x.
+// The keys and values are absent if the layer shares those of another.
 func (m *Model) projectQKV(l int, x tensor.Tensor, chunks ...Chunk) (q, k, v tensor.Tensor) {
-	w, n := &m.weights.Layers[l], x.Rows
-	q, k, v = m.buf.q.Slice(0, n), m.buf.k.Slice(0, n), m.buf.v.Slice(0, n)
-
+	w, z := &m.weights.Layers[l], m.spec.Sizes[m.firstLayer+l]
 	h := m.matmulInput(m.rmsNorm(x, w.AttnNorm))
-	m.project(q, h, &w.Q)
-	m.project(k, h, &w.K)
-	m.project(v, h, &w.V)
-
+	q = m.buf.q.Shaped(x.Rows, m.Heads*z.Head)
+	if m.project(q, h, &w.Q); w.K.Weight.Exists() {
+		k, v = m.projectKV(h, w, z)
+	}
 	m.normalizeInPlace(q, w.QNorm)
 	m.normalizeInPlace(k, w.KNorm)
 	if r := &m.buf.rotations[m.firstLayer+l]; r.Frequencies.Exists() {
-		m.applyRoPE(q, r.Frequencies, chunks) // A GPU runs consecutive commands of this kernel in one launch.
-		m.applyRoPE(k, r.Frequencies, chunks)
-		m.scale(q.Reshape(m.Head), r.QueryScale)
+		o := tensor.RoPEOptions{HeadDim: z.Head, Frequencies: r.Frequencies, Halves: m.Halves}
+		// A GPU runs consecutive commands of this kernel in one launch.
+		if m.applyRoPE(q, chunks, o); k.Exists() {
+			m.applyRoPE(k, chunks, o)
+		}
+		m.scale(q.Reshape(z.Head), r.QueryScale)
 	}
 	return q, k, v
 }
 
+func (m *Model) projectKV(h tensor.Tensor, w *arch.Layer, z arch.Sizes) (k, v tensor.Tensor) {
+	k, v = m.buf.k.Shaped(h.Rows, z.KVHeads*z.Head), m.buf.v.Shaped(h.Rows, z.KVHeads*z.Head)
+	values := k
+	if m.project(k, h, &w.K); w.V.Weight.Exists() {
+		m.project(v, h, &w.V)
+		values = v
+	}
+	if m.spec.MixedLayers {
+		m.ops.RMSNorm(v.Reshape(z.Head), values, tensor.Tensor{}, m.Epsilon)
+	}
+	return k, v
+}
+
 // finishLayer adds the projected attention output of layer l to x, and then the output of its feed-forward network.
 // A mixture of experts calls flush to run the recorded commands if it must read the router's choice.
-func (m *Model) finishLayer(l int, x, attended tensor.Tensor, flush func() error) error {
+func (m *Model) finishLayer(l int, x, attended tensor.Tensor, flush func() error) (err error) {
 	w := &m.weights.Layers[l]
 	m.addResidual(x, attended, &w.Out, w.PostAttnNorm)
-	h := m.rmsNorm(x, w.FFNNorm)
-	if m.spec.Experts > 0 {
-		return m.addExperts(x, h, w, flush)
+	switch h := m.rmsNorm(x, w.FFNNorm); {
+	case m.spec.Experts == 0:
+		m.addResidual(x, m.gatedActivation(h, &w.FeedForward), &w.Down, w.PostFFNNorm)
+	case m.spec.MixedLayers:
+		err = m.addDenseAndExperts(x, h, w, flush)
+	default:
+		m.route(h, w)
+		err = m.addExperts(x, h, w, flush)
 	}
-	m.addResidual(x, m.gatedActivation(h, &w.FeedForward), &w.Down, w.PostFFNNorm)
-	return nil
+	if w.InputGate.Weight.Exists() {
+		m.addLayerEmbedding(l, x, w)
+	}
+	if w.OutputScale.Exists() {
+		scaled := m.buf.branch.Shaped(1, x.Rows*x.Cols)
+		m.ops.ScaleRows(scaled, x.Reshape(scaled.Cols), w.OutputScale)
+		m.ops.Copy(x, scaled)
+	}
+	return err
 }
 
 // gatedActivation computes the hidden layer of the feed-forward network: GeGLU for Gemma, and SwiGLU otherwise.
 func (m *Model) gatedActivation(h tensor.Tensor, w *arch.FeedForward) tensor.Tensor {
-	gate, up := m.buf.gate.Slice(0, h.Rows), m.buf.up.Slice(0, h.Rows)
+	gate, up := m.buf.gate.Shaped(h.Rows, w.Up.Weight.Rows), m.buf.up.Shaped(h.Rows, w.Up.Weight.Rows)
 	h = m.matmulInput(h)
 	m.project(gate, h, &w.Gate)
 	m.project(up, h, &w.Up)
@@ -108,8 +135,7 @@ func (m *Model) scale(x, factors tensor.Tensor) {
 	}
 }
 
-func (m *Model) applyRoPE(x, frequencies tensor.Tensor, chunks []Chunk) {
-	o := tensor.RoPEOptions{HeadDim: m.Head, Frequencies: frequencies, Halves: m.Halves}
+func (m *Model) applyRoPE(x tensor.Tensor, chunks []Chunk, o tensor.RoPEOptions) {
 	row := 0
 	for _, c := range chunks {
 		m.ops.RoPE(x.Slice(row, len(c.Tokens)), c.Position, o)
@@ -118,9 +144,10 @@ func (m *Model) applyRoPE(x, frequencies tensor.Tensor, chunks []Chunk) {
 }
 
 func (m *Model) attentionOptions(l int) tensor.AttentionOptions {
+	s, z := m.spec, m.spec.Sizes[m.firstLayer+l]
 	return tensor.AttentionOptions{
-		HeadDim: m.Head, KVHeads: m.KVHeads, Scale: m.spec.AttnScale, Window: m.spec.Attention[m.firstLayer+l].Window,
-		SoftCap: m.spec.AttnSoftCap,
+		HeadDim: z.Head, KVHeads: z.KVHeads, Scale: s.AttnScale, Window: s.Attention[m.firstLayer+l].Window,
+		SoftCap: s.AttnSoftCap,
 	}
 }
 

@@ -2,6 +2,7 @@ package llm
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"io"
 	"maps"
@@ -20,6 +21,8 @@ func PartPath(path string, part int) string {
 	}
 	return fmt.Sprint(path, ".", part+1)
 }
+
+var errIndivisible = errors.New("model: its layers share KV caches or embeddings, so it needs a single device")
 
 // loadGGUF loads a GGUF model, which may be split over several inputs. With a stage, it loads that part of a model
 // that is stored by layers.
@@ -50,6 +53,9 @@ func loadGGUF(dev InputDevice, path string, open Opener, steps, sequences int, s
 	stage = cmp.Or(stage, &Stage{Head: true, End: s.Layers})
 	if stage.End > s.Layers {
 		return nil, fmt.Errorf("model: %w: it has %d layers, not %d", ErrFormat, s.Layers, stage.End)
+	}
+	if !s.Divisible() && (!stage.Head || stage.End < s.Layers) {
+		return nil, errIndivisible
 	}
 	var tok *tokenizer.Tokenizer
 	if stage.Head {

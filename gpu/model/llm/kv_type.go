@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"idlemesh/gpu/kernel"
+	"idlemesh/gpu/model/internal/arch"
 	"idlemesh/gpu/model/internal/tensor"
 )
 
@@ -46,7 +47,7 @@ func (t *KVType) Set(name string) error {
 }
 
 // The pages method describes a KV cache of n pages, without its buffer.
-func (t KVType) pages(c Config, n int) (tensor.Pages, error) {
+func (t KVType) pages(c arch.Sizes, n int) (tensor.Pages, error) {
 	p := tensor.Pages{Count: n, KVHeads: c.KVHeads, HeadDim: c.Head}
 	p.Type = map[KVType]kernel.DType{KVF16: kernel.F16, KVQ8: kernel.Q80}[t]
 	if p.PageSize() == 0 {
@@ -54,4 +55,25 @@ func (t KVType) pages(c Config, n int) (tensor.Pages, error) {
 			ErrKVType, t, c.Head, kernel.ChunkRows)
 	}
 	return p, nil
+}
+
+// newPagedCache allocates n pages for each layer that has its own keys and values, in one buffer. It returns the pages
+// that each layer attends to.
+func (m *Model) newPagedCache(alloc *tensor.Allocator, t KVType, n int) (all []tensor.Pages, err error) {
+	all, bytesPerPage := make([]tensor.Pages, len(m.weights.Layers)), 0
+	for l := range all {
+		if from := m.spec.KVSource(m.firstLayer+l) - m.firstLayer; from != l {
+			all[l] = all[from]
+			continue
+		}
+		if all[l], err = t.pages(m.spec.Sizes[m.firstLayer+l], n); err != nil {
+			return nil, err
+		}
+		all[l].Offset, bytesPerPage = uint64(n)*uint64(bytesPerPage), bytesPerPage+all[l].PageSize()
+	}
+	buffer := alloc.New(n, bytesPerPage/4).Buffer
+	for l := range all {
+		all[l].Buffer = buffer
+	}
+	return all, nil
 }

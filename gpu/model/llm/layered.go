@@ -96,6 +96,10 @@ func Measure(f *gguf.File, adapter *lora.Adapter, limits BatchLimits, kv KVType)
 		}
 		return b, uint64(dev), err
 	}
+	if s, _ := arch.Read(f); !s.Divisible() { // Any stage then counts as the whole model, so a split never helps.
+		_, size, err := measure(Stage{Head: true, End: s.Layers})
+		return Footprint{Head: size, Stage: size, Layers: make([]uint64, s.Layers)}, err
+	}
 	head, size, err := measure(Stage{Head: true})
 	if p.Head = size; err != nil {
 		return p, err

@@ -14,17 +14,17 @@ import (
 // Adapt applies a LoRA adapter to a model that has none. The base weights are not modified, so they can stay shared
 // between runs.
 func (m *Model) Adapt(a *lora.Adapter) error {
-	alloc, uploaded := &tensor.Allocator{Device: m.dev}, map[string]tensor.Tensor{}
+	alloc, loaded := &tensor.Allocator{Device: m.dev}, map[string]tensor.Tensor{}
 	for i := range m.weights.Layers {
 		for _, w := range m.weights.Layers[i].Projections() {
-			if err := attachLoRA(w, a, alloc, uploaded); err != nil {
+			if err := attachLoRA(w, a, alloc, loaded); err != nil {
 				return fmt.Errorf("adapter: %w", err)
 			}
 		}
 	}
-	if len(uploaded) != len(a.Tensors) && len(m.weights.Layers) == m.Layers {
+	if len(loaded) != len(a.Tensors) && len(m.weights.Layers) == m.Layers {
 		return fmt.Errorf("adapter: %w: %d of the adapter's tensors match no weight of the model",
-			lora.ErrFormat, len(a.Tensors)-len(uploaded))
+			lora.ErrFormat, len(a.Tensors)-len(loaded))
 	}
 	m.decodeLists, m.batchStep = nil, cachedStep{}
 	m.buf.lowRank = alloc.New(m.maxBatch, a.Rank)
@@ -63,8 +63,8 @@ func ReadPEFT(base *gguf.File, weights, config io.Reader) (*lora.Adapter, error)
 	return lora.ReadPEFT(weights, config, Config(s.Config).InterleavedHead())
 }
 
-// attachLoRA gives a projection its part of the adapter, if there is one. Fused projections share uploaded tensors.
-func attachLoRA(w *arch.Linear, adapter *lora.Adapter, alloc *tensor.Allocator, uploaded map[string]tensor.Tensor) error {
+// attachLoRA gives a projection its part of the adapter, if there is one. Fused projections share loaded tensors.
+func attachLoRA(w *arch.Linear, adapter *lora.Adapter, alloc *tensor.Allocator, loaded map[string]tensor.Tensor) error {
 	nameA, nameB := w.Source.Name+".lora_a", w.Source.Name+".lora_b"
 	a, hasA := adapter.Tensors[nameA]
 	b, hasB := adapter.Tensors[nameB]
@@ -75,11 +75,11 @@ func attachLoRA(w *arch.Linear, adapter *lora.Adapter, alloc *tensor.Allocator, 
 		return fmt.Errorf("%w: %s is %dx%d and %s is %dx%d, which does not fit this model's %dx%d weight",
 			lora.ErrFormat, nameA, a.Rows, a.Columns, nameB, b.Rows, b.Columns, w.Source.Rows, w.Weight.Cols)
 	}
-	if _, ok := uploaded[nameA]; !ok {
-		uploaded[nameA] = alloc.FromBytes(a.Rows, a.Columns, a.Data)
-		uploaded[nameB] = alloc.FromBytes(b.Rows, b.Columns, b.Data)
+	if _, ok := loaded[nameA]; !ok {
+		loaded[nameA] = alloc.FromBytes(a.Rows, a.Columns, a.Data)
+		loaded[nameB] = alloc.FromBytes(b.Rows, b.Columns, b.Data)
 	}
-	w.LoRAA, w.LoRAB = uploaded[nameA], uploaded[nameB].Slice(w.Source.FirstRow, w.Weight.Rows)
+	w.LoRAA, w.LoRAB = loaded[nameA], loaded[nameB].Slice(w.Source.FirstRow, w.Weight.Rows)
 	w.LoRAScale = adapter.Alpha / float64(adapter.Rank)
 	return alloc.Err
 }

@@ -19,7 +19,7 @@ var peftModules = map[string]string{
 
 var tensorName = regexp.MustCompile(`^blk\.(\d+)\.(\w+)\.weight\.lora_([ab])$`)
 
-// fusedGateUp is the module that GGUF calls ffn_up in Phi-3, which is also the only family with attn_qkv in transformers.
+// fusedGateUp is the module that GGUF calls ffn_up in Phi-3, the only family with attn_qkv in transformers.
 const fusedGateUp = "mlp.gate_up_proj"
 
 // moduleOf returns the module of a projection in a layer, or the empty string.

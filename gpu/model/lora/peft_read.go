@@ -21,7 +21,8 @@ const (
 
 const mergeAdvice = "merge the adapter into its model with peft's merge_and_unload"
 
-var peftName = regexp.MustCompile(`^base_model\.model\.(model\.layers\.(\d+)\.(.+))\.lora_([AB])\.weight$`)
+var peftName = regexp.MustCompile(
+	`^base_model\.model\.(model\.(?:language_model\.)?layers\.(\d+)\.(.+))\.lora_([AB])\.weight$`)
 
 // ReadPEFT decodes the two files of an adapter that peft has saved. See WritePEFT for interleavedHead. If the modules
 // differ in rank or scale, their tensors are padded to the highest rank, and the scales are folded into B.

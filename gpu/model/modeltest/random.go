@@ -24,6 +24,8 @@ type Model struct {
 	Shared bool
 	// Experts makes the model a mixture of that many experts, two of which are active for each token.
 	Experts int
+	// SharedKV is the number of Gemma 4's last layers that reuse keys and values. It also adds per-layer embeddings.
+	SharedKV int
 	// Values are added to the metadata. A key that starts with a dot is prefixed with the architecture.
 	Values map[string]any
 	// Vectors maps the names of additional one-dimensional tensors to their lengths.
@@ -72,6 +74,9 @@ func (m Model) values() map[string]any {
 		short[".expert_count"], short[".expert_used_count"] = m.Experts, 2
 		short[".expert_feed_forward_length"] = m.Hidden
 	}
+	if m.Family == "gemma4" {
+		m.addGemma4Values(short)
+	}
 	maps.Copy(short, m.Values)
 	values := map[string]any{}
 	for name, v := range short {
@@ -106,6 +111,9 @@ func (m Model) tensors() (parts []gguf.Part) {
 	}
 	for name, n := range m.Vectors {
 		vector(name, n)
+	}
+	if m.Family == "gemma4" {
+		return append(parts, m.gemma4Tensors()...)
 	}
 	q, kv := m.Heads*m.Head, m.KVHeads*m.Head
 	for i := range m.Layers {

@@ -27,6 +27,7 @@ func Repositories() []string {
 		"llama", "mistral", "mixtral", "qwen2", "qwen3", "qwen3_moe", "gemma2", "gemma3_text", "phi3", "gemma",
 		"ministral", "smollm3", "granite", "olmo2", "olmo3",
 		"phi3-window", "gemma3_text-aperiodic", "qwen2-window", "smollm3-window",
+		"gemma4", "gemma4_text", "gemma4_text-shared", "gemma4_text-experts",
 	}
 }
 
@@ -38,7 +39,9 @@ func Repository(t testing.TB, family string) map[string][]byte {
 
 // DenseRepositories returns the Repositories that are not mixtures of experts.
 func DenseRepositories() []string {
-	return slices.DeleteFunc(Repositories(), func(name string) bool { return name == "mixtral" || name == "qwen3_moe" })
+	return slices.DeleteFunc(Repositories(), func(name string) bool {
+		return name == "mixtral" || name == "qwen3_moe" || name == "gemma4_text-experts"
+	})
 }
 
 // Converted returns a Repository as a GGUF file.

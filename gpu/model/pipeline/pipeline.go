@@ -152,7 +152,9 @@ func ReadConfig(open Opener) (c Config, err error) {
 func (c Config) Supported() bool { return slices.Contains(Families(), c.Family) }
 
 // Generates reports whether the model is a causal language model.
-func (c Config) Generates() bool { return c.hasClass("ForCausalLM") || c.hasClass("LMHeadModel") }
+func (c Config) Generates() bool {
+	return c.hasClass("ForCausalLM") || c.hasClass("LMHeadModel") || c.hasClass("Gemma4ForConditionalGeneration")
+}
 
 func (c Config) hasClass(suffix string) bool {
 	return len(c.Classes) > 0 && strings.HasSuffix(c.Classes[0], suffix)

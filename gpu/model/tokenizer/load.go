@@ -2,6 +2,7 @@ package tokenizer
 
 import (
 	"bufio"
+	"cmp"
 	"encoding/binary"
 	"fmt"
 	"io"
@@ -96,9 +97,12 @@ func FromGGUF(f *gguf.File, n int) (*Tokenizer, error) {
 	case "llama":
 		err = t.loadSentencePiece(f, pieces)
 	case "gpt2":
-		err = t.loadByteLevelBPE(f, pieces)
+		err = cmp.Or(t.loadMerges(f, pieces), t.loadByteLevelBPE(f, pieces))
+	case "gemma4": // This is SentencePiece's alphabet with a list of merges.
+		err = cmp.Or(t.loadMerges(f, pieces), t.loadSentencePiece(f, pieces))
+		t.addSpacePrefix = false
 	default:
-		err = fmt.Errorf("tokenizer: %w: its type is %q, want llama or gpt2", gguf.ErrFormat, kind)
+		err = fmt.Errorf("tokenizer: %w: its type is %q, want llama, gpt2 or gemma4", gguf.ErrFormat, kind)
 	}
 	if err != nil {
 		return nil, err
@@ -115,6 +119,7 @@ func (t *Tokenizer) isSpecial(id int) bool {
 // stopPieces lists tokens that always end generation, even if the model file does not mark them as stop tokens.
 var stopPieces = []string{
 	"<|eot_id|>", "<|eom_id|>", "<|end_of_text|>", "<|im_end|>", "<|endoftext|>", "<|end|>", "<end_of_turn>",
+	"<turn|>", "<|tool_response>",
 }
 
 // readBoundaryTokens finds the BOS, EOS and other stop tokens.
@@ -144,7 +149,8 @@ func (t *Tokenizer) readBoundaryTokens(f *gguf.File, kind string) error {
 			t.AddsEnd, _ = f.Values["tokenizer.ggml.add_eos_token"].(bool)
 		}
 		add, present := f.Values["tokenizer.ggml.add_bos_token"].(bool)
-		if name == "bos" && (add || !present && (kind == "llama" || t.ignoreMerges)) {
+		// Gemma 4 needs its BOS token, although some of its files say otherwise.
+		if name == "bos" && (add || kind == "gemma4" || !present && (kind == "llama" || t.ignoreMerges)) {
 			t.Begin = int32(id)
 		}
 	}
@@ -198,10 +204,6 @@ func (t *Tokenizer) loadSentencePiece(f *gguf.File, pieces []string) error {
 // loadByteLevelBPE loads a byte-level BPE vocabulary. Tokens and merges stay in the file's byte-level encoding,
 // because decoding all of them at the start of each job would be too slow.
 func (t *Tokenizer) loadByteLevelBPE(f *gguf.File, pieces []string) error {
-	merges, err := gguf.Get[[]string](f, "tokenizer.ggml.merges")
-	if err != nil {
-		return err
-	}
 	name, _ := f.Values["tokenizer.ggml.pre"].(string)
 	pre, ok := subword.PreTokenizers[name]
 	if !ok {
@@ -222,7 +224,15 @@ func (t *Tokenizer) loadByteLevelBPE(f *gguf.File, pieces []string) error {
 		}
 		t.bytes = append(t.bytes, id)
 	}
-	t.ranks = make(map[string]int32, len(merges))
+	return nil
+}
+
+func (t *Tokenizer) loadMerges(f *gguf.File, pieces []string) error {
+	merges, err := gguf.Get[[]string](f, "tokenizer.ggml.merges")
+	if err != nil {
+		return err
+	}
+	t.stored, t.ranks = pieces, make(map[string]int32, len(merges))
 	for i := len(merges) - 1; i >= 0; i-- {
 		t.ranks[merges[i]] = int32(i)
 	}

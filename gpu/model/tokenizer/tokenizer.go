@@ -38,7 +38,8 @@ type Tokenizer struct {
 	stripAfterSpecial bool             // whether whitespace after a special token is dropped
 
 	scores         []float32           // SentencePiece merge priority of each token
-	ranks          map[string]int32    // byte-level BPE merge ranks; nil for SentencePiece
+	ranks          map[string]int32    // merge ranks, which replace the scores unless they are nil
+	stored         []string            // the pieces as the merges spell them
 	byteDecoder    subword.ByteDecoder // inverse of the byte-level encoding
 	words          []*subword.Pattern  // pre-tokenizer; merges never cross its word boundaries
 	ignoreMerges   bool                // whether a word in the vocabulary is used without applying merges
@@ -57,7 +58,7 @@ func (t *Tokenizer) Encode(text string) []int32 {
 	for len(text) > 0 {
 		end, special := t.special.Find(text)
 		plain := text[:end]
-		if t.ranks == nil { // SentencePiece treats its space marker as a space.
+		if t.byteDecoder == nil { // SentencePiece treats its space marker as a space.
 			plain = strings.ReplaceAll(plain, "▁", " ")
 		}
 		if t.addSpacePrefix && plain != "" {
@@ -111,7 +112,7 @@ func (t *Tokenizer) initialTokens(text string) []int32 {
 	var tokens []int32
 	for len(text) > 0 {
 		_, n := utf8.DecodeRuneInString(text)
-		if id, ok := t.ids[text[:n]]; ok && t.ranks == nil {
+		if id, ok := t.ids[text[:n]]; ok && t.byteDecoder == nil {
 			tokens = append(tokens, id)
 		} else {
 			for _, b := range []byte(text[:n]) {
@@ -128,7 +129,7 @@ func (t *Tokenizer) initialTokens(text string) []int32 {
 // lookupMerge returns the token that a and b merge into, and the priority of that merge.
 func (t *Tokenizer) lookupMerge(a, b int32) (id int32, score float32, ok bool) {
 	if t.ranks != nil {
-		rank, ok := t.ranks[t.pieces[a]+" "+t.pieces[b]]
+		rank, ok := t.ranks[t.stored[a]+" "+t.stored[b]]
 		if !ok {
 			return 0, 0, false
 		}

@@ -212,3 +212,16 @@ func FuzzFromGGUF(f *testing.F) {
 		}
 	})
 }
+
+func TestGemma4FollowsItsMergesInsteadOfItsScores(t *testing.T) {
+	values := sentencePiece()
+	values["tokenizer.ggml.model"], values["tokenizer.ggml.merges"] = "gemma4", []string{"a b", "▁ a"}
+	values["tokenizer.ggml.add_bos_token"] = false
+	tok, err := fromMetadata(values)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got := written(tok, "b ab a\n"); got != "b| |ab| a|\n" || tok.Begin != 1 {
+		t.Errorf("%q, with the BOS token %d", got, tok.Begin)
+	}
+}

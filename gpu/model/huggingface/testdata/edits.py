@@ -1,9 +1,10 @@
 """Changes each key of each tiny model's config.json in turn, and records the logits that transformers 5 computes.
 
-Usage: edits.py repositories.zip OUT.zip
+Usage: edits.py repositories.zip OUT.zip [MODEL…]
 
 Each model is edited in the format that transformers 4 wrote, and in that of transformers 5. The keys are those of the
 file, its config class and all other models. An edit is left out if transformers refuses it or has to invent weights.
+If models are named, OUT.zip keeps what it has for the others.
 """
 
 import copy
@@ -57,7 +58,7 @@ def edits(config, more, path=()):
             if new != old:
                 yield (*path, key), new
         if isinstance(old, dict):
-            yield from edits(old, {} if F in old else ROPE_VALUES, (*path, key))
+            yield from edits(old, ROPE_VALUES if {"type", "rope_type"} & old.keys() else {}, (*path, key))
 
 
 def edited(config, path, value):
@@ -80,7 +81,7 @@ def logits(directory, config, ids):
             directory, config=c, dtype=torch.float32, attn_implementation="eager", output_loading_info=True
         )
         result = model(torch.tensor([ids]), use_cache=False)[0][0, -1]
-    except Exception:
+    except Exception:  # noqa: BLE001 (an invalid config fails in many ways)
         return None
     if any(not key.endswith(".bias") for key in report["missing_keys"]) or not result.isfinite().all():
         return None
@@ -95,8 +96,12 @@ def record(directory):
     more["layer_types"] = [[S] * n, [F] * n, [F, S, S, F][:n]]
     # Without its lists of layers, a file shows the effect of the keys from which transformers derives them.
     old = {key: value for key, value in old.items() if key not in ("layer_types", "no_rope_layers")}
-    for config, more in (old, VALUES), (new, more):
-        for path, value in edits(config, more):
+    if "per_layer_config" in old:  # Gemma 4 was published with two keys for the sizes of its global layers.
+        sizes = old.pop("per_layer_config").popitem()[1]
+        old |= {"global_head_dim": sizes["head_dim"], "num_global_key_value_heads": sizes.get("num_key_value_heads")}
+        old["layer_types"] = new["layer_types"]
+    for config, values in (old, VALUES), (new, more):
+        for path, value in edits(config, values):
             changed = edited(config, path, value)
             # Here transformers 5 applies rope_theta only to the global layers, unlike transformers 4 and llama.cpp.
             if directory.name == "olmo3" and config is old and path == ("rope_theta",):
@@ -109,8 +114,11 @@ if __name__ == "__main__":
     logging.set_verbosity(logging.CRITICAL)
     logging.disable_progress_bar()
     torch.set_num_threads(1)
+    kept = {f.name: f.read_text() for f in zipfile.Path(sys.argv[2]).iterdir()} if sys.argv[3:] else {}
     with tempfile.TemporaryDirectory() as work, zipfile.ZipFile(sys.argv[2], "w") as out, torch.no_grad():
         zipfile.ZipFile(sys.argv[1]).extractall(work)
         for directory in sorted(Path(work).iterdir()):
-            lines = "".join(record(directory))
-            out.writestr(zipfile.ZipInfo(directory.name + ".jsonl"), lines, zipfile.ZIP_DEFLATED, 9)
+            if directory.name != "gemma4" and directory.name in (sys.argv[3:] or [directory.name]):
+                kept[directory.name + ".jsonl"] = "".join(record(directory))
+        for name, lines in sorted(kept.items()):
+            out.writestr(zipfile.ZipInfo(name), lines, zipfile.ZIP_DEFLATED, 9)

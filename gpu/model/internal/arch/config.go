@@ -30,17 +30,19 @@ type Config struct {
 	Group int
 }
 
+const maxDimension = 1 << 20
+
 // Validate checks that the sizes are consistent and within limits.
 func (c Config) Validate() error {
 	for _, v := range [...]int{c.Dim, c.Hidden, c.Layers, c.Heads, c.KVHeads, c.Head, c.Vocab, c.Context} {
-		if v <= 0 || v > 1<<20 {
+		if v <= 0 || v > maxDimension {
 			return fmt.Errorf("model: %w: dimension %d is out of range in %+v", gguf.ErrFormat, v, c)
 		}
 	}
 	if c.Layers > 1<<12 {
 		return fmt.Errorf("model: %w: %d layers exceed the limit of 4096", gguf.ErrFormat, c.Layers)
 	}
-	if c.Head%2 != 0 || c.Head*c.Heads > 1<<20 || c.Heads%c.KVHeads != 0 {
+	if c.Head%2 != 0 || c.Head*c.Heads > maxDimension || c.Heads%c.KVHeads != 0 {
 		return fmt.Errorf("model: %w: invalid attention shape: %d heads of size %d with %d KV heads",
 			gguf.ErrFormat, c.Heads, c.Head, c.KVHeads)
 	}
@@ -49,8 +51,9 @@ func (c Config) Validate() error {
 
 func readConfig(f *gguf.File, md *metadata) (c Config, err error) {
 	required := func(key string) int {
-		_, missing := gguf.Get[int64](f, md.prefix+key)
-		err = cmp.Or(err, missing)
+		if md.unread[key] == nil {
+			md.refuse(key, "is missing")
+		}
 		return md.int(key, 0)
 	}
 	const epsilon = "attention.layer_norm_rms_epsilon"
@@ -58,7 +61,6 @@ func readConfig(f *gguf.File, md *metadata) (c Config, err error) {
 	c.Epsilon = md.float(epsilon, 0)
 	c.Dim, c.Hidden, c.Layers = required("embedding_length"), required("feed_forward_length"), required("block_count")
 	c.Heads, c.Context = required("attention.head_count"), required("context_length")
-	c.Hidden = md.int("expert_feed_forward_length", c.Hidden)
 	c.Base = md.float("rope.freq_base", 10000)
 	c.KVHeads = md.int("attention.head_count_kv", c.Heads)
 	c.Head = md.int("attention.key_length", c.Dim/max(c.Heads, 1))

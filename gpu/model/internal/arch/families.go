@@ -19,6 +19,9 @@ type Family struct {
 	GeGLU           bool // the gate's activation is GELU instead of SiLU
 	ScaledEmbedding bool // embeddings are multiplied by sqrt(Dim)
 	PlainLocalRoPE  bool // RoPE scaling does not apply to sliding-window layers
+	// MixedLayers stands for what Gemma 4 adds: Sizes by layer, a norm of the values, layers that use their keys as values
+	// or share a KV cache, per-layer embeddings, and experts beside a dense feed-forward network.
+	MixedLayers bool
 	// Layers27B is the depth by which Gemma's 27B models are recognised. They scale attention by 1/sqrt(Dim/Heads).
 	Layers27B int
 	// RoPESwitch names a GGUF key that turns RoPE off if it is false.
@@ -121,6 +124,17 @@ var families = map[string]Family{
 			"attention_bias": false, "hidden_activation": tanhGELU, "use_bidirectional_attention": false,
 			"query_pre_attn_scalar": 256, "sliding_window": 4096, "layer_types": nil, "sliding_window_pattern": 6,
 			"rope_theta": 1e6, "rope_local_base_freq": 1e4, "final_logit_softcapping": nil}},
+	},
+	"gemma4": {
+		NeoXRoPE: true, Norms: SandwichNorm, GeGLU: true, ScaledEmbedding: true, PlainLocalRoPE: true, MixedLayers: true,
+		Defaults: map[string]any{"attention.sliding_window_pattern": int64(6), "rope.freq_base_swa": 1e4,
+			"attention.scale": 1.0, "embedding_length_per_layer_input": int64(0)},
+		ModelTypes: map[string]Keys{"gemma4_text": {"num_key_value_heads": 4, "head_dim": 256, "tie_word_embeddings": true,
+			"attention_bias": false, "hidden_activation": tanhGELU, "use_bidirectional_attention": nil,
+			"sliding_window": 512, "layer_types": nil, "final_logit_softcapping": nil,
+			"global_head_dim": 512, "num_global_key_value_heads": nil, "attention_k_eq_v": false,
+			"num_kv_shared_layers": 0, "use_double_wide_mlp": false, "hidden_size_per_layer_input": 256,
+			"enable_moe_block": false, "num_experts": nil, "top_k_experts": nil, "moe_intermediate_size": nil}},
 	},
 }
 

@@ -18,12 +18,16 @@ type Spec struct {
 	Config
 	Family
 	Scales
-	// Attention has an entry for each layer.
+	// Attention and Sizes have an entry for each layer.
 	Attention []Attention
+	Sizes     []Sizes
 	// GlobalRoPE and LocalRoPE are the position embeddings of the layers without and with a sliding window.
 	GlobalRoPE, LocalRoPE RoPE
-	// A mixture of experts routes each token to ActiveExperts of its Experts. Config.Hidden is the width of one.
-	Experts, ActiveExperts int
+	// A mixture of experts routes each token to ActiveExperts of its Experts. ExpertHidden is the width of one.
+	Experts, ActiveExperts, ExpertHidden int
+
+	SharedKV       int // see KVSource
+	LayerEmbedding int // width of the per-layer embeddings, or zero
 }
 
 // Scales holds the constant factors and bounds of a model. Zero means that the model does not have one.
@@ -45,7 +49,9 @@ type Attention struct {
 
 // Llama returns the Spec of a Llama 2 model.
 func Llama(c Config) *Spec {
-	return &Spec{Config: c, Attention: make([]Attention, c.Layers), GlobalRoPE: plainRoPE(c.Head, c.Base)}
+	return &Spec{
+		Config: c, Attention: make([]Attention, c.Layers), Sizes: c.uniformSizes(), GlobalRoPE: plainRoPE(c.Head, c.Base),
+	}
 }
 
 // IsLlama reports whether Config and the RoPE factors in the file describe the model completely.
@@ -72,14 +78,20 @@ func Read(f *gguf.File) (*Spec, error) {
 		return nil, fmt.Errorf("model: %w: rotated weights (%s) are not supported", gguf.ErrFormat, key)
 	}
 	md, s := newMetadata(f, name, family), &Spec{Family: family}
+	var lists sizeLists
+	if s.MixedLayers {
+		lists = sizeLists{md.takeList("attention.head_count_kv"), md.takeList("feed_forward_length")}
+	}
 	if s.Config, err = readConfig(f, md); err != nil {
 		return nil, err
 	}
-	s.Halves = s.NeoXRoPE
+	s.Halves, s.Sizes = s.NeoXRoPE, s.uniformSizes()
 	s.readScales(md)
 	s.readAttention(md)
 	s.readRoPE(md)
-	s.readExperts(md)
+	if s.readExperts(md); s.MixedLayers {
+		s.readMixedLayers(md, lists)
+	}
 	const lastToken = 3 // Embeddings are the hidden state of the last token.
 	if pooling := md.int("pooling_type", 0); pooling != 0 && pooling != lastToken {
 		md.refuse("pooling_type", "is %d, but only the last token's embedding (%d) is supported", pooling, lastToken)
@@ -124,11 +136,18 @@ func (s *Spec) readExperts(md *metadata) {
 		md.refuse("expert_weights_scale", "is %v, but only 1 is supported", scale)
 	}
 	s.Experts, s.ActiveExperts = md.int("expert_count", 0), md.int("expert_used_count", 0)
+	s.ExpertHidden = md.int("expert_feed_forward_length", s.Hidden)
 	switch {
 	case s.Experts == 0:
+	case s.ExpertHidden == 0 || s.ExpertHidden > maxDimension:
+		md.refuse("expert_feed_forward_length", "is out of range")
 	case s.Experts > maxExperts || s.ActiveExperts == 0 || s.ActiveExperts > s.Experts:
 		md.refuse("expert_count", "gives an invalid mixture of %d experts with %d active", s.Experts, s.ActiveExperts)
+	case s.MixedLayers && s.ResidualScale == 0:
+		s.Hidden = max(s.Hidden, s.ExpertHidden)
 	case s.Norms != PreNorm || s.ResidualScale != 0:
 		md.refuse("expert_count", "is not supported for layers that normalize or scale their output")
+	default:
+		s.Hidden = s.ExpertHidden
 	}
 }

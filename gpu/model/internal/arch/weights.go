@@ -16,19 +16,40 @@ type Weights struct {
 	Layers     []Layer
 	OutputNorm tensor.Tensor
 	LMHead     Linear
+	PerLayer   LayerEmbeddings
 }
 
-// A Layer holds the weights of one transformer block. Each of its norms may be absent.
+// LayerEmbeddings holds the weights that give each layer a further input for each token, if the model has them.
+type LayerEmbeddings struct {
+	Table, Norm tensor.Tensor
+	Projection  Linear
+}
+
+// A Layer holds the weights of one transformer block. Each of its norms may be absent. It has no V if its keys serve as
+// values, and neither K nor V if it shares another layer's.
 type Layer struct {
 	AttnNorm, PostAttnNorm tensor.Tensor
 	Q, K, V, Out           Linear
 	QNorm, KNorm           tensor.Tensor // as wide as one head, or as all of them
 
 	FFNNorm, PostFFNNorm tensor.Tensor
-	FeedForward          // absent in a mixture of experts
+	FeedForward          // absent in most mixtures of experts
 
 	Router  Linear      // scores the experts, if the model has any
 	Experts FeedForward // each weight holds the rows of all experts, one after another
+	Beside  BesideDense
+
+	InputGate, InputOut Linear // for the per-layer embedding
+	PostInputNorm       tensor.Tensor
+	OutputScale         tensor.Tensor // optional; one factor for the layer's result
+}
+
+// BesideDense holds the further weights of experts that run beside a dense feed-forward network.
+type BesideDense struct {
+	RouterNorm, PreNorm, PostNorm, DenseNorm tensor.Tensor
+	Scales                                   tensor.Tensor // a column with a factor for each expert
+	// GateUp replaces Gate and Up of the experts, and has the rows of both for each expert in turn.
+	GateUp Linear
 }
 
 // Projections returns the projections that a LoRA adapter can apply to.
@@ -77,8 +98,15 @@ func (s *Spec) Load(from *tensor.Loader, head bool, first, end int) (w Weights, 
 			w.LMHead = ld.linear("output", s.Dim, s.Vocab)
 		}
 	}
+	if all := s.Layers * s.LayerEmbedding; head && all > 0 {
+		w.PerLayer = LayerEmbeddings{
+			Table:      ld.load("per_layer_token_embd.weight", all, s.Vocab),
+			Projection: ld.linear("per_layer_model_proj", s.Dim, all),
+			Norm:       ld.load("per_layer_proj_norm.weight", s.LayerEmbedding),
+		}
+	}
 	for i := first; i < end && from.Err == nil; i++ {
-		w.Layers = append(w.Layers, ld.layer(fmt.Sprintf("blk.%d.", i)))
+		w.Layers = append(w.Layers, ld.layer(i))
 	}
 	if from.Err != nil {
 		return w, fmt.Errorf("model: %w", from.Err)
@@ -117,52 +145,94 @@ func (ld loader) linear(name string, in, out int) Linear {
 	}
 }
 
-func (ld loader) layer(prefix string) (l Layer) {
+func (ld loader) layer(i int) (l Layer) {
+	prefix := fmt.Sprintf("blk.%d.", i)
 	if ld.Norms != PostNorm {
 		l.AttnNorm, l.FFNNorm = ld.load(prefix+"attn_norm.weight", ld.Dim), ld.load(prefix+"ffn_norm.weight", ld.Dim)
 	}
-	ld.attention(&l, prefix)
-	ld.feedForward(&l, prefix)
+	ld.attention(&l, prefix, ld.Sizes[i], ld.KVSource(i) != i)
+	if ld.Experts > 0 {
+		ld.experts(&l, prefix)
+	}
+	if ld.Experts == 0 || ld.MixedLayers {
+		ld.feedForward(&l, prefix, ld.Sizes[i].Hidden)
+	}
 	if ld.Norms != PreNorm {
 		l.PostAttnNorm = ld.load(prefix+"post_attention_norm.weight", ld.Dim)
 		l.PostFFNNorm = ld.load(prefix+"post_ffw_norm.weight", ld.Dim)
 	}
+	if width := ld.LayerEmbedding; width > 0 {
+		l.InputGate, l.InputOut = ld.linear(prefix+"inp_gate", ld.Dim, width), ld.linear(prefix+"proj", width, ld.Dim)
+		l.PostInputNorm = ld.load(prefix+"post_norm.weight", ld.Dim)
+	}
+	if ld.MixedLayers {
+		l.OutputScale = ld.optional(prefix+"layer_output_scale.weight", 1)
+	}
 	return l
 }
 
-func (ld loader) attention(l *Layer, prefix string) {
-	qDim, kvDim := ld.Heads*ld.Head, ld.KVHeads*ld.Head
+func (ld loader) attention(l *Layer, prefix string, z Sizes, sharesKV bool) {
+	qDim, kvDim := ld.Heads*z.Head, z.KVHeads*z.Head
 	if q, k := prefix+"attn_q_norm.weight", prefix+"attn_k_norm.weight"; ld.WideQKNorm {
 		l.QNorm, l.KNorm = ld.load(q, qDim), ld.load(k, kvDim)
+	} else if ld.MixedLayers && !sharesKV {
+		l.QNorm, l.KNorm = ld.load(q, z.Head), ld.load(k, z.Head)
 	} else {
-		l.QNorm, l.KNorm = ld.optional(q, ld.Head), ld.optional(k, ld.Head)
+		l.QNorm, l.KNorm = ld.optional(q, z.Head), ld.optional(k, z.Head)
 	}
-	if ld.from.Has(prefix + "attn_qkv.weight") {
+	switch {
+	case sharesKV: // Some files still have the projections that such a layer does not use.
+		l.Q, l.KNorm = ld.linear(prefix+"attn_q", ld.Dim, qDim), tensor.Tensor{}
+		delete(ld.unused, prefix+"attn_k.weight")
+		delete(ld.unused, prefix+"attn_v.weight")
+	case ld.from.Has(prefix + "attn_qkv.weight"):
 		qkv := ld.linear(prefix+"attn_qkv", ld.Dim, qDim+2*kvDim)
 		l.Q, l.K, l.V = qkv.Slice(0, qDim), qkv.Slice(qDim, kvDim), qkv.Slice(qDim+kvDim, kvDim)
-	} else {
-		l.Q = ld.linear(prefix+"attn_q", ld.Dim, qDim)
-		l.K, l.V = ld.linear(prefix+"attn_k", ld.Dim, kvDim), ld.linear(prefix+"attn_v", ld.Dim, kvDim)
+	default:
+		l.Q, l.K = ld.linear(prefix+"attn_q", ld.Dim, qDim), ld.linear(prefix+"attn_k", ld.Dim, kvDim)
+		if !ld.MixedLayers || ld.from.Has(prefix+"attn_v.weight") {
+			l.V = ld.linear(prefix+"attn_v", ld.Dim, kvDim)
+		}
 	}
 	l.Out = ld.linear(prefix+"attn_output", qDim, ld.Dim)
 }
 
-func (ld loader) feedForward(l *Layer, prefix string) {
-	dim, hidden := ld.Dim, ld.Hidden
-	switch {
-	case ld.Experts > 0:
-		l.Router = ld.linear(prefix+"ffn_gate_inp", dim, ld.Experts)
-		l.Experts = FeedForward{
-			Gate: Linear{Weight: ld.load(prefix+"ffn_gate_exps.weight", dim, hidden, ld.Experts)},
-			Up:   Linear{Weight: ld.load(prefix+"ffn_up_exps.weight", dim, hidden, ld.Experts)},
-			Down: Linear{Weight: ld.load(prefix+"ffn_down_exps.weight", hidden, dim, ld.Experts)},
-		}
-		return
-	case ld.FusedGateUp:
-		gateUp := ld.linear(prefix+"ffn_up", dim, 2*hidden)
+func (ld loader) feedForward(l *Layer, prefix string, hidden int) {
+	if ld.FusedGateUp {
+		gateUp := ld.linear(prefix+"ffn_up", ld.Dim, 2*hidden)
 		l.Gate, l.Up = gateUp.Slice(0, hidden), gateUp.Slice(hidden, hidden)
-	default:
-		l.Gate, l.Up = ld.linear(prefix+"ffn_gate", dim, hidden), ld.linear(prefix+"ffn_up", dim, hidden)
+	} else {
+		l.Gate, l.Up = ld.linear(prefix+"ffn_gate", ld.Dim, hidden), ld.linear(prefix+"ffn_up", ld.Dim, hidden)
 	}
-	l.Down = ld.linear(prefix+"ffn_down", hidden, dim)
+	l.Down = ld.linear(prefix+"ffn_down", hidden, ld.Dim)
+}
+
+func (ld loader) experts(l *Layer, prefix string) {
+	dim, hidden := ld.Dim, ld.ExpertHidden
+	stacked := func(name string, in, out int) Linear {
+		return Linear{Weight: ld.load(prefix+name+"_exps.weight", in, out, ld.Experts)}
+	}
+	if l.Router = ld.linear(prefix+"ffn_gate_inp", dim, ld.Experts); ld.MixedLayers {
+		l.Beside = BesideDense{
+			RouterNorm: ld.load(prefix+"ffn_gate_inp.scale", dim), PreNorm: ld.load(prefix+"pre_ffw_norm_2.weight", dim),
+			PostNorm: ld.load(prefix+"post_ffw_norm_2.weight", dim), DenseNorm: ld.load(prefix+"post_ffw_norm_1.weight", dim),
+			Scales: ld.load(prefix+"ffn_down_exps.scale", ld.Experts).Reshape(1),
+		}
+	}
+	if ld.MixedLayers && ld.from.Has(prefix+"ffn_gate_up_exps.weight") {
+		l.Beside.GateUp = stacked("ffn_gate_up", dim, 2*hidden)
+	} else {
+		l.Experts.Gate, l.Experts.Up = stacked("ffn_gate", dim, hidden), stacked("ffn_up", dim, hidden)
+	}
+	l.Experts.Down = stacked("ffn_down", hidden, dim)
+}
+
+// Expert returns the weights of one expert.
+func (l *Layer) Expert(e int) FeedForward {
+	dim, hidden := l.Router.Weight.Cols, l.Experts.Down.Weight.Cols
+	down := l.Experts.Down.Slice(e*dim, dim)
+	if fused := l.Beside.GateUp; fused.Weight.Exists() {
+		return FeedForward{fused.Slice(2*e*hidden, hidden), fused.Slice((2*e+1)*hidden, hidden), down}
+	}
+	return FeedForward{l.Experts.Gate.Slice(e*hidden, hidden), l.Experts.Up.Slice(e*hidden, hidden), down}
 }

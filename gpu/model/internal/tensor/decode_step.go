@@ -9,7 +9,7 @@ import (
 // A Slot locates the new token of one sequence in a paged KV cache.
 type Slot struct {
 	Position  int
-	Page      uint64 // offset in bytes of the token's page from the first page of a layer
+	Page      uint64 // number of the token's page within a layer
 	PageTable uint64 // offset in bytes of the sequence's page table from the first page table
 }
 
@@ -92,12 +92,22 @@ func (s *sequenceCommands) move(to Slot) {
 		c.Params[0] = position
 	}
 	for _, c := range s.stores {
-		if c.Params[0], c.Dst.Offset = position%kernel.PageRows, c.Dst.Offset+page; c.Op == kernel.KVAppend {
-			c.C.Offset += page
+		if c.Params[0] = position % kernel.PageRows; page != 0 {
+			movePage(c, page)
 		}
 	}
 	for _, c := range s.attention {
 		c.Params[0], c.Params[1], c.C.Offset = position, position+1, c.C.Offset+pageTable
 	}
 	s.slot = to
+}
+
+// movePage moves a KV store by a number of pages, whose size depends on the layer.
+func movePage(c *kernel.Command, by uint64) {
+	if c.Op == kernel.KVPack {
+		c.Dst.Offset += by * uint64(Pages{Operand: c.Dst, KVHeads: int(c.L), HeadDim: int(c.K)}.PageSize())
+		return
+	}
+	by *= uint64(Pages{KVHeads: 1, HeadDim: int(c.N)}.PageSize())
+	c.Dst.Offset, c.C.Offset = c.Dst.Offset+by, c.C.Offset+by
 }

@@ -31,6 +31,14 @@ func bits(v float64) uint32 { return math.Float32bits(float32(v)) }
 // Copy computes dst = src.
 func (r *Recorder) Copy(dst, src Tensor) { r.record(kernel.Copy, dst, src, Tensor{}) }
 
+// CopyColumns fills dst with the columns of src from first on.
+func (r *Recorder) CopyColumns(dst, src Tensor, first int) {
+	r.record(kernel.Copy, dst, src.Reshape(1).Row(first), Tensor{}).Params[0] = uint32(src.Cols)
+}
+
+// Zero computes x = 0.
+func (r *Recorder) Zero(x Tensor) { r.record(kernel.Fill, x, Tensor{}, Tensor{}) }
+
 // Add computes x += y.
 func (r *Recorder) Add(x, y Tensor) { r.record(kernel.Add, x, x, y) }
 

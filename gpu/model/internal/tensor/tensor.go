@@ -7,6 +7,7 @@ package tensor
 
 import (
 	"encoding/binary"
+	"slices"
 
 	"idlemesh/gpu/kernel"
 )
@@ -37,6 +38,9 @@ func (t Tensor) Slice(first, n int) Tensor {
 	t.Rows = n
 	return t
 }
+
+// Shaped returns a view of the start of t with another shape.
+func (t Tensor) Shaped(rows, cols int) Tensor { return Tensor{t.Operand, rows, cols} }
 
 // Row returns a view of row i.
 func (t Tensor) Row(i int) Tensor { return t.Slice(i, 1) }
@@ -102,4 +106,9 @@ func (a *Allocator) Vector(values []float32) Tensor {
 		a.Err = Write(a.Device, t, values)
 	}
 	return t
+}
+
+// Repeat allocates a tensor of one row that holds a value n times.
+func (a *Allocator) Repeat(v float64, n int) Tensor {
+	return a.Vector(slices.Repeat([]float32{float32(v)}, n))
 }

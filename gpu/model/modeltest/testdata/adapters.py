@@ -1,8 +1,11 @@
 """Writes a random LoRA adapter for each dense tiny model, with the logits, loss and gradient that peft computes.
 
-Usage, with transformers 4.57: adapters.py repositories.zip OUT.zip
+Usage: adapters.py repositories.zip adapters.zip
+
+Like repositories.py, it replaces those of Gemma 4 with transformers 5, and the others with transformers 4.57.
 """
 
+import io
 import json
 import sys
 import tempfile
@@ -11,6 +14,7 @@ from pathlib import Path
 
 import peft
 import torch
+import transformers
 from safetensors.torch import save_file
 from transformers import AutoModelForCausalLM
 
@@ -26,7 +30,8 @@ def save(base, directory, options):
     torch.manual_seed(1)
     model = AutoModelForCausalLM.from_pretrained(base, dtype=torch.float32, attn_implementation="eager")
     model.name_or_path = base.name
-    config = peft.LoraConfig(**{"r": 2, "lora_alpha": 4, "target_modules": "all-linear"} | options)
+    targets = r"model\.(language_model\.)?layers\..*_proj" if "gemma4" in base.name else "all-linear"
+    config = peft.LoraConfig(**{"r": 2, "lora_alpha": 4, "target_modules": targets} | options)
     model = peft.get_peft_model(model, config).eval()
     trained = {name.replace(".default", ""): w for name, w in model.named_parameters() if w.requires_grad}
     for weight in trained.values():
@@ -38,7 +43,7 @@ def save(base, directory, options):
     labels[:, :3] = -100
     loss = model(tokens, labels=labels).loss
     loss.backward()
-    directory.mkdir(parents=True)
+    directory.mkdir(parents=True, exist_ok=True)
     (directory / "expected.json").write_text(json.dumps({"ids": ids, "logits": logits, "loss": loss.item()}))
     if options:
         model.to(torch.bfloat16)
@@ -49,13 +54,16 @@ def save(base, directory, options):
 
 
 if __name__ == "__main__":
+    previous, newer = io.BytesIO(Path(sys.argv[2]).read_bytes()), int(transformers.__version__.split(".")[0]) >= 5
     with tempfile.TemporaryDirectory() as work, zipfile.ZipFile(sys.argv[2], "w") as out:
         bases, adapters = Path(work, "bases"), Path(work, "adapters")
         zipfile.ZipFile(sys.argv[1]).extractall(bases)
+        zipfile.ZipFile(previous).extractall(adapters)
         for base in bases.iterdir():
-            if "num_experts_per_tok" not in (base / "config.json").read_text():
+            config = json.loads((base / "config.json").read_text())
+            if ("gemma4" in base.name) == newer and not config.get("num_experts_per_tok", config.get("top_k_experts")):
                 save(base, adapters / base.name, {})
-        for name, options in VARIANTS.items():
+        for name, options in () if newer else VARIANTS.items():
             save(bases / "llama", adapters / name, options)
         for path in sorted(adapters.glob("*/*")):
             out.writestr(zipfile.ZipInfo(str(path.relative_to(adapters))), path.read_bytes(), zipfile.ZIP_DEFLATED, 9)

@@ -1,8 +1,12 @@
 """Writes tiny random models of each supported architecture, with the logits that transformers computes for them.
 
-Usage, with transformers 4.57: repositories.py OUT.zip
+Usage: repositories.py repositories.zip
+
+With transformers 5 it replaces the Gemma 4 models, and with transformers 4.57 the others, so that each has the format
+in which its family was published.
 """
 
+import io
 import json
 import string
 import sys
@@ -11,6 +15,7 @@ import zipfile
 from pathlib import Path
 
 import torch
+import transformers
 from tokenizers import Regex, Tokenizer, decoders, models, processors
 from tokenizers import pre_tokenizers as p
 from transformers import AutoConfig, AutoModelForCausalLM, PreTrainedTokenizerFast
@@ -58,6 +63,28 @@ MODELS = {
     "qwen2-window": {"use_sliding_window": True, "sliding_window": 5, "max_window_layers": 1, "rope_scaling": YARN},
     "smollm3-window": {"use_sliding_window": True, "sliding_window": 5, "no_rope_layer_interval": 2},
 }
+GEMMA4 = {
+    "head_dim": 8, "global_head_dim": 16, "sliding_window": 5, "layer_types": [S, F], "num_key_value_heads": 2,
+    "hidden_size_per_layer_input": 0, "vocab_size_per_layer_input": 40, "final_logit_softcapping": 5.0,
+}
+SHARED = GEMMA4 | {
+    "num_hidden_layers": 4, "layer_types": [S, F, S, F], "num_kv_shared_layers": 2, "use_double_wide_mlp": True,
+    "hidden_size_per_layer_input": 8, "intermediate_size": 16,
+}
+VISION = {
+    "hidden_size": 8, "intermediate_size": 8, "num_hidden_layers": 1, "num_attention_heads": 1, "head_dim": 8,
+    "num_key_value_heads": 1, "patch_size": 2, "position_embedding_size": 4,
+}
+if int(transformers.__version__.split(".")[0]) >= 5:
+    MODELS = {
+        "gemma4": {"text_config": SIZES | SHARED | {"use_bidirectional_attention": "vision"}, "vision_config": VISION},
+        "gemma4_text": GEMMA4 | {"attention_k_eq_v": True, "num_global_key_value_heads": 1},
+        "gemma4_text-shared": SHARED,
+        "gemma4_text-experts": GEMMA4 | {
+            "enable_moe_block": True, "num_experts": 3, "top_k_experts": 2, "moe_intermediate_size": 32,
+            "intermediate_size": 16,
+        },
+    }
 WORDS = (
     r"(?i:'s|'t|'re|'ve|'m|'ll|'d)|[^\r\n\p{L}\p{N}]?\p{L}+|\p{N}%s| ?[^\s\p{L}\p{N}]+[\r\n]*|\s*[\r\n]+|\s+(?!\S)|\s+"
 )
@@ -84,11 +111,15 @@ def make_tokenizer(family):
 
 def save(family, directory):
     torch.manual_seed(1)
-    config = AutoConfig.for_model(family.split("-")[0], **SIZES | MODELS[family])
+    config = AutoConfig.for_model(family.split("-")[0], **({} if family == "gemma4" else SIZES) | MODELS[family])
     model = AutoModelForCausalLM.from_config(config, attn_implementation="eager")
+    offset = "gemma" in family and "gemma4" not in family  # These norms add one to their weights.
     for name, weight in model.named_parameters():
         # A few levels are exact in BF16, and compress well.
-        weight.data = torch.randint_like(weight, -2, 3) / 8 + ("norm" in name and "gemma" not in family)
+        weight.data = torch.randint_like(weight, -2, 3) / 8 + (weight.ndim == 1 and "bias" not in name and not offset)
+    for name, buffer in model.named_buffers():
+        if name.endswith("layer_scalar"):
+            buffer.fill_(0.75)
     tokenizer = make_tokenizer(family)
     ids = tokenizer(TEXT).input_ids
     logits = [round(x, 5) for x in model(torch.tensor([ids])).logits[0, -1].tolist()]
@@ -98,7 +129,9 @@ def save(family, directory):
 
 
 if __name__ == "__main__":
+    previous = zipfile.ZipFile(io.BytesIO(Path(sys.argv[1]).read_bytes()))
     with tempfile.TemporaryDirectory() as work, zipfile.ZipFile(sys.argv[1], "w") as out:
+        previous.extractall(work, [name for name in previous.namelist() if name.split("/")[0] not in MODELS])
         for family in MODELS:
             save(family, Path(work, family))
         for path in sorted(Path(work).glob("*/*")):

@@ -4,45 +4,53 @@ import (
 	"math"
 
 	"idlemesh/gpu/kernel"
+	"idlemesh/gpu/model/internal/arch"
 )
 
 // widths returns the columns of the queries, keys and values of one token.
-func (n *Network) widths() [3]int {
-	return [3]int{n.Heads * n.Head, n.KVHeads * n.Head, n.KVHeads * n.Head}
+func (n *Network) widths(l *layer) [3]int {
+	return [3]int{n.Heads * l.Head, l.KVHeads * l.Head, l.KVHeads * l.Head}
+}
+
+// largestLayer returns a layer without weights whose sizes bound those of every other.
+func (n *Network) largestLayer() *layer {
+	return &layer{Sizes: arch.Sizes{Head: n.Head, KVHeads: n.KVHeads, Hidden: n.Hidden}}
 }
 
 // splitQKV returns the queries, keys and values of m tokens within o.
-func (n *Network) splitQKV(o kernel.Operand, m int) [3]kernel.Operand {
-	w := n.widths()
+func (n *Network) splitQKV(l *layer, o kernel.Operand, m int) [3]kernel.Operand {
+	w := n.widths(l)
 	return [3]kernel.Operand{o, row(o, m, w[0]), row(o, m, w[0]+w[1])}
 }
 
 // storedQKV returns where a layer keeps a bucket's queries, keys and values.
 func (n *Network) storedQKV(l *layer, b *bucket) kernel.Operand {
-	return row(l.qkv, b.firstSlot, (n.Heads+2*n.KVHeads)*n.Head)
+	return row(l.qkv, b.firstSlot, (n.Heads+2*l.KVHeads)*l.Head)
 }
 
 // attentionCommand returns a forward or backward command for a bucket, without its operands.
-func (n *Network) attentionCommand(op kernel.Op, b *bucket) kernel.Command {
+func (n *Network) attentionCommand(l *layer, op kernel.Op, b *bucket) kernel.Command {
 	return kernel.Command{
-		Op: op, Flags: kernel.Causal, M: uint32(b.length), N: uint32(b.sequences * n.Heads), K: uint32(n.Head),
-		L: uint32(b.sequences * n.KVHeads), Params: [10]uint32{0, uint32(b.length), bits(n.spec.AttnScale)},
+		Op: op, Flags: kernel.Causal, M: uint32(b.length), N: uint32(b.sequences * n.Heads), K: uint32(l.Head),
+		L: uint32(b.sequences * l.KVHeads), Params: [10]uint32{0, uint32(b.length), bits(n.spec.AttnScale)},
 	}
 }
 
 // attend computes a bucket's rows of l.attended from the projected queries, keys and values.
 func (n *Network) attend(l *layer, p *pass, b *bucket) {
-	qkv, widths := n.splitQKV(n.storedQKV(l, b), b.slots()), n.widths()
-	c := n.attentionCommand(kernel.Attention, b)
+	qkv, widths := n.splitQKV(l, n.storedQKV(l, b), b.slots()), n.widths(l)
+	c := n.attentionCommand(l, kernel.Attention, b)
 	c.Dst, c.A, c.B, c.C = l.attended, qkv[0], qkv[1], qkv[2]
 	c.Params[3], c.Params[4] = uint32(l.window), bits(n.spec.AttnSoftCap)
 	if !p.alone() {
 		c.Dst = n.reorderedHeads
-		for i, projected := range n.splitQKV(n.reordered, p.rows) {
+		for i, projected := range n.splitQKV(l, n.reordered, p.rows) {
 			n.gather(qkv[i], projected, b.slotRows, b.slots(), widths[i], p.rows)
 		}
 	}
-	n.applyRoPE(l, qkv, b, 0)
+	if n.applyRoPE(l, qkv, b, 0); l.shared != nil {
+		n.shareKV(l, b, qkv[1])
+	}
 	for _, part := range n.splitTokens(nil, c) {
 		first, columns := int(part.Params[0]), b.sequences*widths[0]
 		part.Dst, part.A = row(c.Dst, first, columns), row(c.A, first, columns)
@@ -55,7 +63,7 @@ func (n *Network) attend(l *layer, p *pass, b *bucket) {
 
 // attendBackward computes a bucket's rows of grad.qkv from grad.attended.
 func (n *Network) attendBackward(l *layer, p *pass, b *bucket) {
-	c, widths := n.attentionCommand(kernel.AttentionBack, b), n.widths()
+	c, widths := n.attentionCommand(l, kernel.AttentionBack, b), n.widths(l)
 	c.Dst, c.A, c.B = n.grad.qkv, n.storedQKV(l, b), n.grad.attended
 	if !p.alone() {
 		c.Dst, c.B = n.reordered, n.reorderedHeads
@@ -64,13 +72,16 @@ func (n *Network) attendBackward(l *layer, p *pass, b *bucket) {
 	if n.needsMask(l, b.length) {
 		n.attendBackwardMasked(c, l, b)
 	} else if parts := n.splitTokens(nil, c); len(parts) > 1 {
-		n.attendBackwardInParts(c, parts, b)
+		n.attendBackwardInParts(l, c, parts, b)
 	} else {
 		n.record(c)
 	}
-	grad := n.splitQKV(c.Dst, b.slots())
+	grad := n.splitQKV(l, c.Dst, b.slots())
+	if l.shared != nil {
+		n.shareKVBackward(l, b, grad[1])
+	}
 	if n.applyRoPE(l, grad, b, kernel.Back); !p.alone() {
-		for i, to := range n.splitQKV(n.grad.qkv, p.rows) {
+		for i, to := range n.splitQKV(l, n.grad.qkv, p.rows) {
 			n.gather(row(to, b.firstRow, widths[i]), grad[i], b.rowSlots, b.rows, widths[i], b.slots())
 		}
 	}
@@ -78,8 +89,8 @@ func (n *Network) attendBackward(l *layer, p *pass, b *bucket) {
 
 // attendBackwardInParts adds up the parts of the command c. The kernel takes queries, keys and values as one operand,
 // so each part works on a copy.
-func (n *Network) attendBackwardInParts(c kernel.Command, parts []kernel.Command, b *bucket) {
-	in, grad, widths := n.splitQKV(c.A, b.slots()), n.splitQKV(c.Dst, b.slots()), n.widths()
+func (n *Network) attendBackwardInParts(l *layer, c kernel.Command, parts []kernel.Command, b *bucket) {
+	in, grad, widths := n.splitQKV(l, c.A, b.slots()), n.splitQKV(l, c.Dst, b.slots()), n.widths(l)
 	copyRows := func(dst, src kernel.Operand, rows, columns int) {
 		n.record(kernel.Command{Op: kernel.Copy, M: uint32(rows), N: uint32(columns), Dst: dst, A: src})
 	}
@@ -128,7 +139,7 @@ func attentionFLOP(c kernel.Command) uint64 {
 func (n *Network) splitsAttention(t int) bool {
 	length := min(t, n.length)
 	worst := bucket{sequences: (t + length - 1) / length, length: length}
-	return attentionFLOP(n.attentionCommand(kernel.AttentionBack, &worst)) > n.maxFLOP
+	return attentionFLOP(n.attentionCommand(n.largestLayer(), kernel.AttentionBack, &worst)) > n.maxFLOP
 }
 
 // applyRoPE rotates a bucket's queries and keys. With kernel.Back it applies the inverse rotation, for gradients.
@@ -140,13 +151,13 @@ func (n *Network) applyRoPE(l *layer, qkv [3]kernel.Operand, b *bucket, flags ui
 	if n.Halves {
 		flags |= kernel.Halves
 	}
-	for i, heads := range [...]int{n.Heads, n.KVHeads} {
+	for i, heads := range [...]int{n.Heads, l.KVHeads} {
 		n.record(kernel.Command{
-			Op: kernel.RoPE, Flags: flags, M: uint32(b.length), N: uint32(b.sequences * heads), K: uint32(n.Head),
+			Op: kernel.RoPE, Flags: flags, M: uint32(b.length), N: uint32(b.sequences * heads), K: uint32(l.Head),
 			L: uint32(2 * freqs.Cols), Dst: qkv[i], A: qkv[i], B: freqs.Operand,
 		})
 	}
 	if scale.Exists() { // Both elements of a pair have the same factor, so it commutes with the rotation.
-		elementwise{n, b.slots() * n.Heads, n.Head}.apply(kernel.Mul, qkv[0], qkv[0], scale.Operand).Flags = kernel.ByRow
+		elementwise{n, b.slots() * n.Heads, l.Head}.apply(kernel.Mul, qkv[0], qkv[0], scale.Operand).Flags = kernel.ByRow
 	}
 }

@@ -10,14 +10,17 @@ import (
 func (n *Network) backward(p *pass) {
 	m, g := p.rows, &n.grad
 	n.zero(g.x, m, n.Dim)
-	if !p.alone() {
-		n.zero(row(g.attended, m, n.Heads*n.Head), 1, n.Heads*n.Head) // the gradient of the buckets' padding
-	}
+	n.zeroSharedGradients(p)
 	n.rmsNormBackward(n.last, n.norm, m)
 	for i := len(n.layers) - 1; i >= 0; i-- {
 		l := &n.layers[i]
+		if width := n.Heads * l.Head; !p.alone() && (i == len(n.layers)-1 || l.Head != n.layers[i+1].Head) {
+			n.zero(row(g.attended, m, width), 1, width) // the gradient of the buckets' padding
+		}
 		// The last of the layers that share their activations still has them from the forward pass.
-		n.feedForwardBackward(l, n.restore(l, p, i < n.scratch.shared-1), m)
+		x := n.restore(l, p, i < n.scratch.shared-1)
+		n.finishMixedBackward(l, m)
+		n.feedForwardBackward(l, x, m)
 		n.attentionBackward(l, p)
 	}
 	if n.embedding.Slope != (kernel.Operand{}) {
@@ -39,7 +42,7 @@ func (n *Network) restore(l *layer, p *pass, overwritten bool) (x kernel.Operand
 	n.selfAttention(l, p)
 	x = n.gateAndUp(l, p.rows)
 	if n.activate(l, p.rows); l.postFFN.Exists() {
-		n.linear(l, n.product, p.rows, output{l.rawFFN, &l.down})
+		n.finishLayer(l, n.grad.normed, p.rows) // Only the activations on the way to this result are needed.
 	} else {
 		n.projectDown(l, n.product, &l.down, p.rows)
 	}
@@ -54,8 +57,8 @@ func (n *Network) residualBackward(raw kernel.Operand, norm tensor.Tensor, m int
 
 // feedForwardBackward backpropagates grad.x through the feed-forward sublayer, after restore has returned x.
 func (n *Network) feedForwardBackward(l *layer, x kernel.Operand, m int) {
-	g, all := &n.grad, elementwise{n, m, n.Hidden}
-	gate, up := g.gates, row(g.gates, m, n.Hidden)
+	g, all := &n.grad, elementwise{n, m, l.Hidden}
+	gate, up := g.gates, row(g.gates, m, l.Hidden)
 	n.linearBackward(l, g.product, n.product, m, output{n.residualBackward(l.rawFFN, l.postFFN, m), &l.down})
 	if n.spec.GeGLU {
 		all.apply(kernel.Mul, gate, g.product, l.u)
@@ -76,17 +79,21 @@ func (n *Network) attentionBackward(l *layer, p *pass) {
 	for i := range p.buckets {
 		n.attendBackward(l, p, &p.buckets[i])
 	}
-	qkv := n.splitQKV(g.qkv, m)
-	q := n.outputNormBackward(qkv[0], l.rawQ, g.rawQ, l.normQ, m, n.Heads*n.Head)
-	k := n.outputNormBackward(qkv[1], l.rawK, g.rawK, l.normK, m, n.KVHeads*n.Head)
+	qkv := n.splitQKV(l, g.qkv, m)
+	q := n.outputNormBackward(qkv[0], l.rawQ, g.rawQ, l.normQ, m, n.Heads*l.Head)
+	k := n.outputNormBackward(qkv[1], l.rawK, g.rawK, l.normK, m, l.KVHeads*l.Head)
+	v := n.outputNormBackward(qkv[2], l.rawValues(), g.rawV, l.normV, m, l.KVHeads*l.Head)
+	if l.k.exists() && !l.v.exists() {
+		n.addTo(k, v, m, l.KVHeads*l.Head)
+	}
 	x := n.rmsNorm(l.in, l.normAtt, m)
-	n.linearBackward(l, g.normed, x, m, output{q, &l.q}, output{k, &l.k}, output{qkv[2], &l.v})
+	n.linearBackward(l, g.normed, x, m, output{q, &l.q}, output{k, &l.k}, output{v, &l.v})
 	n.rmsNormBackward(l.in, l.normAtt, m)
 }
 
 // outputNormBackward backpropagates through outputNorm, whose weight is frozen, and returns where the gradient is.
 func (n *Network) outputNormBackward(grad, raw, to kernel.Operand, norm tensor.Tensor, m, columns int) kernel.Operand {
-	if !norm.Exists() {
+	if norm.Cols == 0 {
 		return grad
 	}
 	c := elementwise{n, m * (columns / norm.Cols), norm.Cols}.apply(kernel.RMSNormBack, to, raw, norm.Operand)

@@ -14,6 +14,10 @@ func (e elementwise) apply(op kernel.Op, dst, a, b kernel.Operand) *kernel.Comma
 	return &e.n.cmds[len(e.n.cmds)-1]
 }
 
+func (e elementwise) copy(dst, x kernel.Operand) *kernel.Command {
+	return e.apply(kernel.Copy, dst, x, kernel.Operand{})
+}
+
 func (e elementwise) unary(f kernel.Function, dst, x kernel.Operand) {
 	e.apply(kernel.Unary, dst, x, kernel.Operand{}).Params[0] = f
 }

@@ -25,6 +25,9 @@ func (n *Network) run(p *pass, lossScale float64) {
 	}
 	n.gather(x, n.embedding.Value, p.tokens, p.rows, n.Dim, n.Vocab)
 	elementwise{n, p.rows, n.Dim}.scale(x, n.spec.EmbeddingScale)
+	if n.spec.LayerEmbedding > 0 {
+		n.embedForLayers(p, x)
+	}
 	for i := range n.layers {
 		l, out := &n.layers[i], n.last
 		if i+1 < len(n.layers) {
@@ -33,13 +36,19 @@ func (n *Network) run(p *pass, lossScale float64) {
 		n.selfAttention(l, p)
 		n.gateAndUp(l, p.rows)
 		n.activate(l, p.rows)
-		n.linear(l, n.product, p.rows, output{beforeNorm(out, l.rawFFN, l.postFFN), &l.down})
-		n.addResidual(out, l.rawFFN, l.afterAttn, l.postFFN, p.rows)
+		n.finishLayer(l, out, p.rows)
 	}
 	n.head(p, lossScale)
 	if lossScale != 0 {
 		n.backward(p)
 	}
+}
+
+// finishLayer computes the layer's result from n.product.
+func (n *Network) finishLayer(l *layer, dst kernel.Operand, m int) {
+	n.linear(l, n.product, m, output{beforeNorm(dst, l.rawFFN, l.postFFN), &l.down})
+	n.addResidual(dst, l.rawFFN, l.afterAttn, l.postFFN, m)
+	n.finishMixed(l, dst, m)
 }
 
 // head computes the loss of a pass from n.last. Unless lossScale is zero, it also computes the gradient of the final
@@ -96,16 +105,26 @@ func (n *Network) selfAttention(l *layer, p *pass) {
 	if p.alone() {
 		projected = l.qkv
 	}
-	qkv := n.splitQKV(projected, m)
+	qkv := n.splitQKV(l, projected, m)
 	q, k := beforeNorm(qkv[0], l.rawQ, l.normQ), beforeNorm(qkv[1], l.rawK, l.normK)
-	n.linear(l, n.rmsNorm(l.in, l.normAtt, m), m, output{q, &l.q}, output{k, &l.k}, output{qkv[2], &l.v})
-	n.outputNorm(qkv[0], q, l.normQ, m, n.Heads*n.Head)
-	n.outputNorm(qkv[1], k, l.normK, m, n.KVHeads*n.Head)
+	v := beforeNorm(qkv[2], l.rawValues(), l.normV)
+	n.linear(l, n.rmsNorm(l.in, l.normAtt, m), m, output{q, &l.q}, output{k, &l.k}, output{v, &l.v})
+	n.outputNorm(qkv[0], q, l.normQ, m, n.Heads*l.Head)
+	n.outputNorm(qkv[1], k, l.normK, m, l.KVHeads*l.Head)
+	n.outputNorm(qkv[2], v, l.normV, m, l.KVHeads*l.Head)
 	for i := range p.buckets {
 		n.attend(l, p, &p.buckets[i])
 	}
 	n.linear(l, l.attended, m, output{beforeNorm(l.afterAttn, l.rawAtt, l.postAtt), &l.o})
 	n.addResidual(l.afterAttn, l.rawAtt, l.in, l.postAtt, m)
+}
+
+// rawValues returns the input of the values' norm, which is the keys' if the layer has no projection for them.
+func (l *layer) rawValues() kernel.Operand {
+	if l.v.exists() {
+		return l.rawV
+	}
+	return l.rawK
 }
 
 // addResidual finishes a sublayer whose last projection has written to beforeNorm(dst, raw, norm).
@@ -117,7 +136,7 @@ func (n *Network) addResidual(dst, raw, residual kernel.Operand, norm tensor.Ten
 
 // beforeNorm returns where a projection must write, which is raw if a norm follows it.
 func beforeNorm(dst, raw kernel.Operand, norm tensor.Tensor) kernel.Operand {
-	if !norm.Exists() {
+	if norm.Cols == 0 {
 		return dst
 	}
 	return raw
@@ -125,7 +144,7 @@ func beforeNorm(dst, raw kernel.Operand, norm tensor.Tensor) kernel.Operand {
 
 // outputNorm applies a QK norm or a post-norm, if the model has it, to each part of raw that is as wide as its weight.
 func (n *Network) outputNorm(dst, raw kernel.Operand, norm tensor.Tensor, m, columns int) {
-	if norm.Exists() {
+	if norm.Cols > 0 {
 		parts := elementwise{n, m * (columns / norm.Cols), norm.Cols}
 		parts.apply(kernel.RMSNorm, dst, raw, norm.Operand).Params[0] = bits(n.Epsilon)
 	}
@@ -140,7 +159,7 @@ func (n *Network) gateAndUp(l *layer, m int) kernel.Operand {
 
 // activate computes n.product with SwiGLU or GeGLU.
 func (n *Network) activate(l *layer, m int) {
-	if all := (elementwise{n, m, n.Hidden}); n.spec.GeGLU {
+	if all := (elementwise{n, m, l.Hidden}); n.spec.GeGLU {
 		all.unary(kernel.GELUOf, n.product, l.g)
 		all.apply(kernel.Mul, n.product, n.product, l.u)
 	} else {

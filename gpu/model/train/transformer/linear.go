@@ -1,6 +1,8 @@
 package transformer
 
 import (
+	"slices"
+
 	"idlemesh/gpu/kernel"
 	"idlemesh/gpu/model/internal/tensor"
 )
@@ -11,9 +13,12 @@ type output struct {
 	w  *matrix
 }
 
+func (o output) absent() bool { return !o.w.exists() }
+
 // linear computes x·wᵀ for m rows and each output, including the LoRA adapters of layer l. The base matmuls are
 // consecutive, so that a GPU quantises x once.
 func (n *Network) linear(l *layer, x kernel.Operand, m int, outputs ...output) {
+	outputs = slices.DeleteFunc(outputs, output.absent)
 	for _, o := range outputs {
 		c := kernel.Command{
 			Op: kernel.Gemm, Flags: kernel.TransB, M: uint32(m), N: o.w.out, K: o.w.in, Dst: o.at, A: x, B: o.w.Value,
@@ -47,7 +52,7 @@ func (n *Network) projectDown(l *layer, x kernel.Operand, w *matrix, m int) {
 // linearBackward takes the gradients of some projections of x, and computes the gradient of x in dst. It also
 // accumulates the gradients of their trainable weights.
 func (n *Network) linearBackward(l *layer, dst, x kernel.Operand, m int, grads ...output) {
-	for i, g := range grads {
+	for i, g := range slices.DeleteFunc(grads, output.absent) {
 		w := g.w
 		c := kernel.Command{Op: kernel.Gemm, M: uint32(m), N: w.in, K: w.out, Dst: dst, A: g.at, B: w.Value}
 		if c.B.Type != kernel.F32 {

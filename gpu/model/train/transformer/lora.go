@@ -82,12 +82,20 @@ func (n *Network) bindFrozen(w arch.Weights) {
 		}
 	}
 	n.embedding, n.norm, n.lmHead = frozen(w.Embedding), frozen(w.OutputNorm), take(w.LMHead)
-	for _, l := range w.Layers {
+	n.perLayer = layerEmbeddings{table: w.PerLayer.Table, norm: w.PerLayer.Norm, projection: take(w.PerLayer.Projection)}
+	for i, l := range w.Layers {
 		n.layers = append(n.layers, layer{
 			normAtt: frozen(l.AttnNorm), normFFN: frozen(l.FFNNorm),
 			normQ: l.QNorm, normK: l.KNorm, postAtt: l.PostAttnNorm, postFFN: l.PostFFNNorm,
 			q: take(l.Q), k: take(l.K), v: take(l.V), o: take(l.Out), gate: take(l.Gate), up: take(l.Up), down: take(l.Down),
+			inputGate: take(l.InputGate), inputOut: take(l.InputOut), postInput: l.PostInputNorm, outputScale: l.OutputScale,
 		})
+		if own, source := &n.layers[i], &n.layers[n.spec.KVSource(i)]; source != own {
+			source.shared = cmp.Or(source.shared, new(sharedKV))
+			own.shared = source.shared
+		} else if n.spec.MixedLayers {
+			own.normV.Cols = n.spec.Sizes[i].Head
+		}
 	}
 }
 
@@ -132,7 +140,9 @@ func (n *Network) eachMatrix(do func(index int, w *matrix)) {
 	for i := range n.layers {
 		l := &n.layers[i]
 		for index, w := range [projections]*matrix{&l.k, &l.o, &l.q, &l.v, &l.down, &l.gate, &l.up} {
-			do(index, w)
+			if w.exists() {
+				do(index, w)
+			}
 		}
 	}
 }

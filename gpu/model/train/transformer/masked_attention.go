@@ -53,7 +53,7 @@ func (n *Network) uploadMasks(alloc *tensor.Allocator) {
 }
 
 func (n *Network) placeMasked(p *placer, t int) {
-	w, scores := n.widths(), min(maxQueryTile, n.length)*n.Heads
+	w, scores := n.widths(n.largestLayer()), min(maxQueryTile, n.length)*n.Heads
 	n.masked = maskedScratch{
 		q: p.first(t, w[0]), gradOut: p.next(t, w[0]), gradQKV: p.next(t, w[0]+w[1]+w[2]),
 		scores: p.first(t, scores), probs: p.first(t, scores), gradient: p.first(t, scores),
@@ -62,41 +62,41 @@ func (n *Network) placeMasked(p *placer, t int) {
 
 // attendBackwardMasked computes what the AttentionBack command c would, if it knew the layer's window and soft cap.
 func (n *Network) attendBackwardMasked(c kernel.Command, l *layer, b *bucket) {
-	s, kvHeads, widths := &n.masked, b.sequences*n.KVHeads, n.widths()
-	in, grad := n.splitQKV(c.A, b.slots()), n.splitQKV(s.gradQKV, b.slots())
-	n.swapAxes(s.q, in[0], b.length, kvHeads, widths[0]/n.KVHeads)
-	n.swapAxes(s.gradOut, c.B, b.length, kvHeads, widths[0]/n.KVHeads)
+	s, kvHeads, widths := &n.masked, b.sequences*l.KVHeads, n.widths(l)
+	in, grad := n.splitQKV(l, c.A, b.slots()), n.splitQKV(l, s.gradQKV, b.slots())
+	n.swapAxes(s.q, in[0], b.length, kvHeads, widths[0]/l.KVHeads)
+	n.swapAxes(s.gradOut, c.B, b.length, kvHeads, widths[0]/l.KVHeads)
 	n.zero(s.gradQKV, b.slots(), widths[0]+widths[1]+widths[2])
-	flopPerToken := uint64(b.slots()) * uint64(n.Heads) * uint64(2*n.Head+kernel.ExpFLOP)
+	flopPerToken := uint64(b.slots()) * uint64(n.Heads) * uint64(2*l.Head+kernel.ExpFLOP)
 	step := int(max(1, min(maxQueryTile, n.maxFLOP/flopPerToken)))
 	for first := 0; first < b.length; first += step {
 		t := tile{first: first, tokens: min(step, b.length-first), firstKey: max(0, first+1-n.reach(l))}
-		t.keys, t.kvHeads, t.group = first+t.tokens-t.firstKey, kvHeads, n.Heads/n.KVHeads
+		t.keys, t.kvHeads, t.group = first+t.tokens-t.firstKey, kvHeads, n.Heads/l.KVHeads
 		n.tileBackward(l, t, b.length, in, grad)
 	}
-	for i, dst := range n.splitQKV(c.Dst, b.slots()) {
-		n.swapAxes(dst, grad[i], kvHeads, b.length, widths[i]/n.KVHeads)
+	for i, dst := range n.splitQKV(l, c.Dst, b.slots()) {
+		n.swapAxes(dst, grad[i], kvHeads, b.length, widths[i]/l.KVHeads)
 	}
 }
 
-// A tile is a run of tokens with the keys that any of them sees. Its scores have the shape [kvHeads, tokens, group, keys].
+// A tile is a run of tokens with the keys that any of them sees. Its scores are [kvHeads, tokens, group, keys].
 type tile struct{ first, tokens, firstKey, keys, kvHeads, group int }
 
 // tileBackward adds a tile's share to the gradients of the queries, keys and values.
 func (n *Network) tileBackward(l *layer, t tile, length int, in, grad [3]kernel.Operand) {
 	s, rows := &n.masked, t.tokens*t.group
 	queries := func(o kernel.Operand) matrices {
-		return matrices{row(o, t.first*t.group, n.Head), t.kvHeads, rows, n.Head, n.Head, length * t.group * n.Head}
+		return matrices{row(o, t.first*t.group, l.Head), t.kvHeads, rows, l.Head, l.Head, length * t.group * l.Head}
 	}
 	cached := func(o kernel.Operand) matrices { // Keys and values are still ordered by token.
-		return matrices{row(o, t.firstKey*t.kvHeads, n.Head), t.kvHeads, t.keys, n.Head, t.kvHeads * n.Head, n.Head}
+		return matrices{row(o, t.firstKey*t.kvHeads, l.Head), t.kvHeads, t.keys, l.Head, t.kvHeads * l.Head, l.Head}
 	}
 	cacheGrad := func(o kernel.Operand) matrices {
-		return matrices{row(o, t.firstKey, n.Head), t.kvHeads, t.keys, n.Head, n.Head, length * n.Head}
+		return matrices{row(o, t.firstKey, l.Head), t.kvHeads, t.keys, l.Head, l.Head, length * l.Head}
 	}
 	scores := func(o kernel.Operand) matrices { return matrices{o, t.kvHeads, rows, t.keys, t.keys, rows * t.keys} }
 	all, softCap := elementwise{n, t.kvHeads * rows, t.keys}, n.spec.AttnSoftCap
-	scale, capped := cmp.Or(n.spec.AttnScale, 1/math.Sqrt(float64(n.Head))), s.scores
+	scale, capped := cmp.Or(n.spec.AttnScale, 1/math.Sqrt(float64(l.Head))), s.scores
 
 	n.batchedMatmul(scores(s.scores), queries(s.q), cached(in[1]), kernel.TransB, scale/cmp.Or(softCap, 1), 0)
 	if softCap != 0 {

@@ -140,7 +140,7 @@ func (n *Network) place(t int) []uint64 {
 			n.reordered, n.reorderedHeads = p.first(t, qkv), p.next(t, heads)
 		}
 		if !n.kernels.Has(kernel.GemmGGUFBack) {
-			n.dequantized = p.first(kernel.ChainLength, max(dim, heads, n.Hidden))
+			n.dequantized = p.first(kernel.ChainLength, max(dim, heads, n.Hidden, n.spec.LayerEmbedding))
 		}
 	}
 	if n.splitsAttention(t) {
@@ -153,10 +153,13 @@ func (n *Network) place(t int) []uint64 {
 // placeOptional lays out the tensors that a Llama model does not need.
 func (n *Network) placeOptional(p *placer, t int) {
 	if n.spec.Norms != arch.PreNorm || n.spec.Scales != (arch.Scales{}) {
-		n.grad.branch, n.factors = p.first(t+1, n.Dim), p.next(1, max(n.Dim, n.Vocab, t))
+		n.grad.branch, n.factors = p.first(t+1, n.Dim), p.next(1, max(n.Dim, n.Vocab, t, n.Layers*n.spec.LayerEmbedding))
 	}
 	if n.spec.LogitSoftCap != 0 {
 		n.uncapped = p.first(min(t, n.logitRows()), n.Vocab)
+	}
+	if n.spec.MixedLayers {
+		n.placeMixed(p, t)
 	}
 	if n.hasMasks {
 		n.placeMasked(p, t)
@@ -174,6 +177,9 @@ func (n *Network) placeLayer(p *placer, l *layer, t int) {
 	}
 	if l.postAtt.Exists() {
 		l.rawAtt, l.rawFFN = p.next(t, n.Dim), p.next(t, n.Dim)
+	}
+	if n.spec.MixedLayers {
+		l.rawV, l.rawGate, l.rawInput = p.next(t, kvDim), p.next(t, n.spec.LayerEmbedding), p.next(t, n.Dim)
 	}
 	for i := range l.lowRank {
 		l.lowRank[i] = p.next(t, n.lora.Rank)

@@ -33,6 +33,7 @@ type Network struct {
 	embedding, norm weights.Weight
 	lmHead          matrix
 	layers          []layer
+	perLayer        layerEmbeddings
 	indices, losses kernel.Buffer
 	lora            LoRAConfig // zero unless an adapter is being trained
 	hasMasks        bool       // see uploadMasks
@@ -48,6 +49,8 @@ type Network struct {
 
 // A layer holds the weights of a transformer block and its activations for the current pass.
 type layer struct {
+	number int
+	arch.Sizes
 	// A model may lack any of the norms. Only the first two can be trainable.
 	normAtt, normFFN               weights.Weight
 	normQ, normK, postAtt, postFFN tensor.Tensor
@@ -57,6 +60,12 @@ type layer struct {
 	q, k, v, o, gate, up, down     matrix
 	in                             kernel.Operand
 	activations
+
+	// The rest is for arch.Family.MixedLayers, with which k and v may also be absent.
+	normV                  tensor.Tensor // has a width but no weight
+	shared                 *sharedKV     // nil unless several layers attend to the same keys and values
+	inputGate, inputOut    matrix
+	postInput, outputScale tensor.Tensor
 }
 
 // projections is the number of matrices in a layer.
@@ -67,6 +76,7 @@ type activations struct {
 	qkv, attended, afterAttn, g, u kernel.Operand
 	rawQ, rawK                     kernel.Operand // queries and keys before the QK norm
 	rawAtt, rawFFN                 kernel.Operand // outputs of the sublayers before their post-norms
+	rawV, rawGate, rawInput        kernel.Operand // inputs of normV, of the embedding's GELU and of postInput
 	lowRank                        [projections]kernel.Operand
 }
 
@@ -84,7 +94,7 @@ type temporaries struct {
 
 // gradients holds the gradients of activations during the backward pass.
 type gradients struct {
-	x, normed, norm, branch, qkv, attended, product, gates, rawQ, rawK, lowRank, chunk kernel.Operand
+	x, normed, norm, branch, qkv, attended, product, gates, rawQ, rawK, rawV, lowRank, chunk kernel.Operand
 }
 
 // A matrix is a linear projection whose weight has the shape out × in.
@@ -97,6 +107,8 @@ type matrix struct {
 	loraA, loraB weights.Weight
 	index        int
 }
+
+func (w *matrix) exists() bool { return w.out > 0 }
 
 func (w *matrix) adapted() bool { return w.loraA.Value != kernel.Operand{} }
 
@@ -164,7 +176,8 @@ func (n *Network) allocate() error {
 	n.maxFLOP = kernel.MaxFLOP
 	alloc := &tensor.Allocator{Device: n.dev}
 	for i, rotation := range n.spec.Rotations(alloc) {
-		n.layers[i].rotation, n.layers[i].window = rotation, n.spec.Attention[i].Window
+		l := &n.layers[i]
+		l.number, l.Sizes, l.rotation, l.window = i, n.spec.Sizes[i], rotation, n.spec.Attention[i].Window
 	}
 	n.uploadMasks(alloc)
 	n.indices, n.losses = alloc.New(indicesPerToken*n.length, n.batch).Buffer, alloc.New(n.batch, 1).Buffer
