@@ -53,7 +53,7 @@ class Quote:
             return f"{work}; no provider is free now"
         if self.price is None:
             return f"{work}, at {self.rates[0]:.4g} to {self.rates[1]:.4g} credits per GPU-hour"
-        digits = 9 if self.per_batch else 6  # A batch can cost less than the ledger's smallest amount.
+        digits = 9 if self.price[0] < 1e-4 else 6  # A batch can cost less than the ledger's smallest amount.
         return f"{work} for {self.price[0]:.{digits}f} to {self.price[1]:.{digits}f} credits"
 
 

@@ -16,6 +16,7 @@ from torch.fx.experimental.symbolic_shapes import GuardOnDataDependentSymNode
 from torch.nn.attention import SDPBackend, sdpa_kernel
 
 from . import _meshctl as meshctl
+from ._decompositions import BACKWARD
 from ._errors import Unsupported
 
 aten = torch.ops.aten
@@ -97,6 +98,7 @@ def _put_by_mask_in_place(x: Any, *args: Any, **kwargs: Any) -> Any:
 def _decompositions() -> dict[Any, Callable[..., Any]]:
     table = {**core_aten_decompositions(), **get_decompositions([getattr(aten, name) for name in _ALSO_DECOMPOSED])}
     table[aten.native_batch_norm.default] = _batch_norm
+    table |= BACKWARD
     masks = {aten.index_put.default: _put_by_mask, aten.index_put_.default: _put_by_mask_in_place}
     return {op: f for op, f in table.items() if name_of(op) not in _supported()} | masks
 

@@ -96,6 +96,20 @@ def autoencoder():
     return model, lambda m, b: F.smooth_l1_loss(m(b[0]), b[0]), images(12)
 
 
+def resizer():
+    model = nn.Sequential(
+        nn.Conv2d(3, 4, (3, 2)),
+        nn.Upsample(scale_factor=1.7, mode="bilinear"),
+        nn.Upsample((5, 9), mode="bicubic", align_corners=True),
+    )
+
+    def pooled(model, batch):  # Pooling a transposed tensor, as Swin does, restrides the result in place.
+        tokens = model(batch[0]).flatten(2).mT.tanh().contiguous()
+        return F.cross_entropy(F.adaptive_avg_pool1d(tokens.mT, 1).flatten(1), batch[1])
+
+    return model, pooled, images(8)
+
+
 def unet(channels=(8, 16), size=8):
     model = diffusers.UNet2DModel(
         size,

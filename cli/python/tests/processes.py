@@ -63,7 +63,7 @@ class Mesh:
             f"--device={device}",
             "--slots=1",
             "--snapshot-every=1s",
-            one_core=True,
+            one_core=device == "cpu",  # PoCL may have to compile its kernels.
             **options,
         )
         return self.on(home, "key", "show", "--node", "--output=name")

@@ -124,6 +124,7 @@ def test_flipped_gradient_bit_is_refunded(mesh):
 
     mesh.provider("honest")
     (task,) = run.wait()["tasks"]
-    assert task["check"]["result"] == "passed" and round((before - idlemesh.balance()) * 1e6) == task["price_ucr"]
-    assert final_bytes(run) == final_bytes(dropout_run(5))
+    assert task["check"]["result"] == "passed"
+    assert round((before - idlemesh.balance()) * 1e6) == task["price_ucr"] - verdict["refunded_ucr"]
+    assert final_bytes(run) == final_bytes(dropout_run(5, audit="none"))
     mesh.on("tenant", "ledger", "verify")

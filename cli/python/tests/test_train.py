@@ -11,7 +11,7 @@ from torch import nn
 
 
 @pytest.mark.parametrize(
-    "case", ["mlp", "resnet", "vit", "distilbert", "gpt2_lora", "llama", "lstm", "autoencoder", "unet"]
+    "case", ["mlp", "resnet", "vit", "distilbert", "gpt2_lora", "llama", "lstm", "autoencoder", "resizer", "unet"]
 )
 def test_training_follows_pytorch(case):
     assert_training_follows_pytorch(*getattr(cases, case)())
