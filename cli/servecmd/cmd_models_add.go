@@ -139,8 +139,12 @@ func (t Commands) describe(
 	defer scr.Close()
 	path, licence := source, ""
 	if catalogue.OnHub(source) {
+		token, unreadable := hubToken()
+		if unreadable != nil {
+			t.State("warning", fmt.Sprintf("continuing without the saved login: %v", unreadable))
+		}
 		hub := catalogue.Hub{
-			URL: cmp.Or(os.Getenv("HF_ENDPOINT"), "https://huggingface.co"), Token: os.Getenv("HF_TOKEN"),
+			URL: cmp.Or(os.Getenv("HF_ENDPOINT"), "https://huggingface.co"), Token: token,
 			Dir: cat.Downloads(), Progress: scr.Moved, Mix: o.mix,
 			Retrying: func(cause error, wait time.Duration) {
 				scr.Say("warning", fmt.Sprintf("%v; retrying in %v", cause, wait.Round(time.Second)))

@@ -12,6 +12,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strconv"
 	"strings"
 	"time"
@@ -24,7 +25,8 @@ const (
 	maxWait      = 5 * time.Minute
 )
 
-var errGated = fmt.Errorf("%w: check the name; for a gated model, accept its terms and set HF_TOKEN", fs.ErrPermission)
+var errGated = fmt.Errorf("%w: check the name; for a gated model, accept its terms, "+
+	"and set HF_TOKEN or run hf auth login", fs.ErrPermission)
 
 // A transientError is a failure after which the same request may succeed.
 type transientError struct {
@@ -99,6 +101,9 @@ func statusError(r *http.Response) error {
 		return ErrNotFound
 	case code == http.StatusTooManyRequests || code >= 500:
 		after := r.Header.Get("Retry-After")
+		if code == http.StatusTooManyRequests && after == "" {
+			return transientError{err, untilReset(r.Header)}
+		}
 		if at, notDate := http.ParseTime(after); notDate == nil {
 			return transientError{err, time.Until(at)}
 		}
@@ -106,6 +111,17 @@ func statusError(r *http.Response) error {
 		return transientError{err, time.Duration(seconds) * time.Second}
 	}
 	return err
+}
+
+var secondsToReset = regexp.MustCompile(`;\s*t=(\d+)`)
+
+// untilReset returns the rest of the rate limit's window, from a header such as `RateLimit: "api";r=0;t=55`.
+func untilReset(h http.Header) (wait time.Duration) {
+	for _, match := range secondsToReset.FindAllStringSubmatch(strings.Join(h.Values("RateLimit"), ","), -1) {
+		seconds, _ := strconv.ParseUint(match[1], 10, 16)      // A huge value gives the maximum.
+		wait = max(wait, time.Duration(seconds+1)*time.Second) // The header may be rounded down.
+	}
+	return wait
 }
 
 // A watchedBody restarts the stall timer on each read, and marks read errors as transient.

@@ -206,6 +206,26 @@ func TestFetchObeysRetryAfter(t *testing.T) {
 	}
 }
 
+func TestFetchWaitsUntilTheRateLimitResets(t *testing.T) {
+	for code, want := range map[int]time.Duration{429: 241 * time.Second, 503: time.Nanosecond} {
+		h := newFakeHub(t, nil)
+		h.fail("r", func(w http.ResponseWriter, _ *http.Request) {
+			w.Header().Set("RateLimit", `"api";r=0;t=240`)
+			w.WriteHeader(code)
+		}, status(404, ""))
+		ctx, cancel := context.WithCancel(t.Context())
+		var got time.Duration
+		h.Retrying = func(_ error, wait time.Duration) {
+			got = wait
+			cancel()
+		}
+		if _, _, err := h.Fetch(ctx, "hf:o/r"); err == nil || got != want {
+			t.Errorf("status %d waits %v, want %v; %v", code, got, want, err)
+		}
+		cancel()
+	}
+}
+
 func TestFetchRejectsWrongResponses(t *testing.T) {
 	files := modeltest.Repository(t, "llama")
 	send := func(b []byte) http.HandlerFunc { return sendPart(b, len(b)) }
