@@ -417,7 +417,7 @@ components:
       required: [model, file]
       properties:
         model: {type: string}
-        file: {type: string, format: binary, description: "WAV, MP3 or FLAC of up to 2 GiB"}
+        file: {type: string, format: binary, description: "WAV, MP3 or FLAC, or with ffmpeg M4A, AAC, WebM or Ogg; up to 2 GiB"}
         language: {type: string, description: An ISO 639-1 code. Defaults to the detected language}
         prompt: {type: string, description: "Text that precedes every window, such as names to spell right"}
         response_format: {enum: [json, text, verbose_json, srt, vtt], default: json}

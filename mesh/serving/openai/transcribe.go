@@ -2,6 +2,7 @@ package openai
 
 import (
 	"cmp"
+	"encoding/binary"
 	"errors"
 	"io"
 	"net/http"
@@ -41,6 +42,7 @@ func (a API) speech(w http.ResponseWriter, r *http.Request, translate bool) erro
 	if err != nil {
 		return invalid("file", "%v", err)
 	}
+	defer samples.Close()
 	if err := a.transcribeWindows(r, model, t, samples); err != nil {
 		return err
 	}
@@ -82,6 +84,11 @@ func (a API) transcribeWindows(r *http.Request, model string, t *transcript, sam
 			return invalid("file", "it contains no audio")
 		case filled == 0:
 			return nil
+		case r.Context().Err() != nil:
+			return r.Context().Err()
+		case isSilent(window[:filled]):
+			t.samples, filled = t.samples+filled/sampleSize, 0
+			continue
 		}
 		q := t.request
 		q.PCM = window[:filled]
@@ -101,6 +108,17 @@ func (a API) transcribeWindows(r *http.Request, model string, t *transcript, sam
 		t.add(part)
 		filled = copy(window, window[sampleSize*part.Samples:filled])
 	}
+}
+
+// isSilent reports whether no sample exceeds -66 dBFS, which leaves room for dither. Whisper invents words for such audio.
+func isSilent(pcm []byte) bool {
+	const limit = 16
+	for sample := range slices.Chunk(pcm, sampleSize) {
+		if x := int16(binary.LittleEndian.Uint16(sample)); x < -limit || x > limit {
+			return false
+		}
+	}
+	return true
 }
 
 // isValid checks a replica's transcript of a window with the given number of samples.

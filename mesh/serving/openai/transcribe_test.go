@@ -11,11 +11,11 @@ import (
 	"idlemesh/gpu/model/protocol"
 )
 
-// silence returns a WAV file with 8-bit samples at 16 kHz, and without a size.
-func silence(seconds int) string {
+// hum returns a WAV file with 8-bit samples at 16 kHz, and without a size.
+func hum(seconds int) string {
 	return "RIFF\x00\x00\x00\x00WAVE" +
 		"fmt \x10\x00\x00\x00\x01\x00\x01\x00\x80\x3e\x00\x00\x80\x3e\x00\x00\x01\x00\x08\x00" +
-		"data\x00\x00\x00\x00" + strings.Repeat("\x80", seconds*pipeline.SampleRate)
+		"data\x00\x00\x00\x00" + strings.Repeat("\x81", seconds*pipeline.SampleRate)
 }
 
 // upload sends a form whose fields are given as names and values in turn.
@@ -43,11 +43,22 @@ func (s *taskServer) dictate(windows ...protocol.Transcript) {
 	s.tamper.Store(&tamper)
 }
 
+func TestSilenceGivesNoWordsAndCostsNothing(t *testing.T) {
+	s := newTaskServer(t)
+	s.dictate(protocol.Transcript{Samples: pipeline.SampleRate, Segments: []protocol.Segment{{Text: "you"}}})
+	silence := hum(0) + strings.Repeat("\x80", 35*pipeline.SampleRate)
+	got := s.conforms(t, "Transcript",
+		s.upload("transcriptions", "file", silence, "response_format", "verbose_json").Body.String())
+	if at(got, "text") != "" || at(got, "duration") != 35.0 || at(got, "usage cost") != 0.0 {
+		t.Errorf("got %v", got)
+	}
+}
+
 func TestLongAudioInEveryFormat(t *testing.T) {
 	const second = pipeline.SampleRate
 	s := newTaskServer(t)
 	got := s.conforms(t, "Transcript",
-		s.upload("translations", "file", silence(1), "response_format", "verbose_json").Body.String())
+		s.upload("translations", "file", hum(1), "response_format", "verbose_json").Body.String())
 	if at(got, "duration") != 1.0 || at(got, "task") != "translate" || at(got, "usage cost") == 0.0 {
 		t.Errorf("got %v", got)
 	}
@@ -64,13 +75,13 @@ func TestLongAudioInEveryFormat(t *testing.T) {
 
 		"verbose_json": `{"id":1,"seek":2800,"start":28.5,"end":34,`,
 	} {
-		w := s.upload("transcriptions", "file", silence(35), "response_format", format)
+		w := s.upload("transcriptions", "file", hum(35), "response_format", format)
 		if !strings.Contains(w.Body.String(), want) {
 			t.Errorf("got %q, want %q", w.Body, want)
 		}
 	}
 	s.dictate(protocol.Transcript{Samples: 0})
-	if w := s.upload("transcriptions", "file", silence(1)); w.Code != 503 {
+	if w := s.upload("transcriptions", "file", hum(1)); w.Code != 503 {
 		t.Errorf("got %d %s from a replica that makes no progress", w.Code, w.Body)
 	}
 }
@@ -80,13 +91,13 @@ func TestInvalidUploads(t *testing.T) {
 	for want, fields := range map[string][]string{
 		"an audio file is required": {},
 		"only one file":             {"file", "", "file", ""},
-		"not WAV, MP3 or FLAC":      {"file", "text"},
-		"contains no audio":         {"file", silence(0)},
+		"not WAV, MP3, FLAC":        {"file", "text"},
+		"contains no audio":         {"file", hum(0)},
 		"temperature: must be":      {"file", "", "temperature", "NaN"},
 		"response_format: must be":  {"file", "", "response_format", "xml"},
 		"only segment":              {"file", "", "timestamp_granularities[]", "word"},
 		"stream: is not supported":  {"file", "", "stream", "true"},
-		"no language":               {"file", silence(1), "language", "xx"},
+		"no language":               {"file", hum(1), "language", "xx"},
 		"exceeds 16 KiB":            {"prompt", strings.Repeat("a", maxFieldSize+1)},
 		"fewer than 64 fields":      strings.Fields(strings.Repeat("a b ", maxFields)),
 	} {

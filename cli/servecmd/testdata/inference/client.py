@@ -62,7 +62,7 @@ def check_speech(model):
         print(f"Whisper: {name}, {got.duration:.1f} s, {len(words(got.text))} words, same text: {got.text == want}")
         assert words(got.text) == words(want) and got.language == "en", (got.text, want)
         assert got.duration - 2 < got.segments[-1].end <= got.duration
-    refused("not WAV, MP3 or FLAC", create, model=model, file=("a.ogg", b"OggS" + bytes(100)))
+    refused("unsupported Ogg file", create, model=model, file=("a.ogg", b"OggS" + bytes(100)))
     refused("truncated", create, model=model, file=("a.flac", files["wide.flac"][:9000]))
     refused('no language "xx"', create, model=model, file=("a.wav", files["short.wav"]), language="xx")
 

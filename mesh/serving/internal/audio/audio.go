@@ -1,5 +1,6 @@
-// Package audio decodes WAV, MP3 and FLAC files to one channel at a chosen sample rate.
+// Package audio decodes recordings to one channel at a chosen sample rate.
 //
+// It decodes WAV, FLAC and most MP3 itself, and has an installed ffmpeg decode the formats of phones and browsers.
 // Files are untrusted. They are decoded as they are read, so memory does not grow with their length. A Reader is not
 // safe for concurrent use.
 package audio
@@ -12,17 +13,24 @@ import (
 	"fmt"
 	"io"
 	"math"
+	"os/exec"
 )
 
 // The resampler's work for each sample grows with the ratio of the rates, so the input's rate is bounded.
 const minRate, maxRate = 1_000, 768_000
 
 // A decoder appends the next samples of a file to dst, mixed to one channel and scaled to [-1, 1]. It returns io.EOF
-// after the last.
+// after the last, or errNewRate if the rest of the file needs another decoder.
 type decoder func(dst []float32) ([]float32, error)
+
+var errNewRate = errors.New("the sample rate changes")
 
 // A Reader yields little-endian 16-bit samples.
 type Reader struct {
+	in        *bufio.Reader
+	rate      int
+	parts     int       // of the file so far, each with its own decoder
+	child     *exec.Cmd // ffmpeg, while it runs
 	format    string
 	decode    decoder
 	resampler *resampler
@@ -32,12 +40,36 @@ type Reader struct {
 }
 
 // NewReader recognises a file's format by its contents, and converts it to rate samples a second.
-func NewReader(file io.Reader, rate int) (r *Reader, err error) {
-	in := bufio.NewReaderSize(file, 64<<10)
+// The caller must close the reader.
+func NewReader(file io.Reader, rate int) (*Reader, error) {
+	r := &Reader{in: bufio.NewReaderSize(file, 64<<10), rate: rate}
+	if err := r.start(); err != nil {
+		return nil, err
+	}
+	return r, nil
+}
+
+// Close ends a decoder that has not reached the end of the file.
+func (r *Reader) Close() {
+	if r.child != nil {
+		_, _ = r.child.Process.Kill(), r.child.Wait() // Its result no longer matters.
+		r.child = nil
+	}
+}
+
+// start opens a decoder at the current position.
+func (r *Reader) start() (err error) {
+	const maxParts = 100 // Each may start a process.
+	if r.parts++; r.parts > maxParts {
+		return r.invalid(errors.New("its sample rate changes too often"))
+	}
+	in := r.in
 	tagged := skipTags(in)
 	magic, _ := in.Peek(12) // A shorter file matches no format.
 	var open func(*bufio.Reader) (decoder, int, error)
-	switch r = new(Reader); {
+	switch name, demuxer := ffmpegFormat(magic); {
+	case demuxer != "":
+		r.format, open = name, func(in *bufio.Reader) (decoder, int, error) { return r.openFFmpeg(in, demuxer) }
 	case bytes.HasSuffix(magic, []byte("WAVE")) && (string(magic[:4]) == "RIFF" || string(magic[:4]) == "RF64"):
 		r.format, open = "WAV", openWAV
 	case bytes.HasPrefix(magic, []byte("fLaC")):
@@ -45,7 +77,8 @@ func NewReader(file io.Reader, rate int) (r *Reader, err error) {
 	case tagged || len(magic) > 1 && magic[0] == 0xff && magic[1]&0xe6 == 0xe2: // the sync word of layer III
 		r.format, open = "MP3", openMP3
 	default:
-		return nil, errors.New("the format is not WAV, MP3 or FLAC; convert it, as with ffmpeg -i FILE audio.flac")
+		return errors.New("the format is not WAV, MP3, FLAC, M4A, AAC, WebM or Ogg; " +
+			"convert it, as with ffmpeg -i FILE audio.flac")
 	}
 	var from int
 	err = contain(func() (err error) {
@@ -56,10 +89,10 @@ func NewReader(file io.Reader, rate int) (r *Reader, err error) {
 		err = fmt.Errorf("the sample rate is %d Hz, want %d to %d", from, minRate, maxRate)
 	}
 	if err != nil {
-		return nil, r.invalid(err)
+		return r.invalid(err)
 	}
-	r.resampler = newResampler(from, rate)
-	return r, nil
+	r.resampler = newResampler(from, r.rate)
+	return nil
 }
 
 // skipTags skips ID3v2 tags, and reports whether there were any. The MP3 library would allocate their declared size.
@@ -112,15 +145,17 @@ func (r *Reader) fill() {
 		r.block, err = r.decode(r.block[:0])
 		return err
 	})
-	if err != nil && err != io.EOF {
+	if err != nil && err != io.EOF && err != errNewRate {
 		r.err = r.invalid(err)
 		return
 	}
 	r.err = err
 	out := r.pending.AvailableBuffer()
-	r.resampler.write(r.block, err == io.EOF, func(v float32) {
+	r.resampler.write(r.block, err != nil, func(v float32) {
 		out = binary.LittleEndian.AppendUint16(out, uint16(int16(min(max(math.Round(float64(v)*(1<<15)),
 			math.MinInt16), math.MaxInt16))))
 	})
-	r.pending.Write(out)
+	if r.pending.Write(out); err == errNewRate {
+		r.err = r.start()
+	}
 }

@@ -28,6 +28,7 @@ func decode(b []byte) (samples []float64, err error) {
 	if err != nil {
 		return nil, err
 	}
+	defer r.Close()
 	pcm, err := io.ReadAll(io.LimitReader(r, 8*rate))
 	for word := range slices.Chunk(pcm, 2) {
 		samples = append(samples, float64(int16(binary.LittleEndian.Uint16(word)))/(1<<15))
@@ -113,13 +114,14 @@ func TestStreamedWAVHasNoSize(t *testing.T) {
 }
 
 func TestInvalidFiles(t *testing.T) {
+	t.Setenv("PATH", "")
 	wav, flac := file(t, "u8.wav"), file(t, "s16.flac")
 	for _, c := range []struct {
 		want string
 		file []byte
 	}{
-		{"not WAV, MP3 or FLAC", nil},
-		{"not WAV, MP3 or FLAC", []byte("OggS and so on")},
+		{"not WAV, MP3, FLAC", nil},
+		{"Ogg file: it needs ffmpeg", []byte("OggS and so on")},
 		{"WAV file: it is truncated", wav[:30]},
 		{"encoding 0x2", patched(wav, 20, 2)},
 		{"65 channels", patched(wav, 22, 65)},
@@ -130,7 +132,8 @@ func TestInvalidFiles(t *testing.T) {
 		{"checksum", patched(flac, len(flac)-1, ^flac[len(flac)-1])},
 		{"no STREAMINFO", patched(flac, 4, 6)},
 		{"MP3 file: it is truncated", []byte("ID3\x04\x00\x00\x7f\x7f\x7f\x7f")},
-		{"version 2.5", file(t, "mpeg2.5.mp3")},
+		{"changes too often", bytes.Repeat(slices.Concat(file(t, "mpeg1.mp3")[:417], file(t, "mpeg2.mp3")[:288]), 51)},
+		{"MP3 file: it needs ffmpeg", file(t, "mpeg2.5.mp3")},
 	} {
 		if _, err := decode(c.file); err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("got %v, want %s", err, c.want)
@@ -142,5 +145,6 @@ func FuzzReader(f *testing.F) {
 	for _, name := range []string{"alaw.wav", "s16.wav", "s24.wav", "f32.wav", "s16.flac", "mpeg1.mp3", "mpeg2.mp3"} {
 		f.Add(file(f, name))
 	}
+	f.Setenv("PATH", "") // A process for each input would slow the fuzzer down.
 	f.Fuzz(func(_ *testing.T, b []byte) { decode(b) })
 }
