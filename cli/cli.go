@@ -92,6 +92,7 @@ func (t commands) app() *cli.App {
 			t.withService(t.nodeCommand()), t.meshCommand(),
 			t.serving().WithAPIKeys(t.ledger().KeyCommand()),
 			t.serving().ModelsCommand(), t.serving().ServeCommand(), t.serving().RunCommand(),
+			t.serving().BatchCommand(),
 			nodeweb.DashboardCommand(t.Terminal), t.market().AlertsCommand(), t.benchCommand(), t.doctorCommand(),
 			t.completionCommand(), t.versionCommand(), t.workerCommand(), t.packagingCommand(),
 		},

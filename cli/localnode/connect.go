@@ -108,7 +108,7 @@ func needsProvider(c *cli.Context) bool {
 	switch c.Command.Name {
 	case "query", "tail": // for these ledger commands, --follow does not mean waiting for a job
 		return false
-	case "serve", "run", "publish", "dashboard", "warm", "erase":
+	case "serve", "run", "batch", "publish", "dashboard", "warm", "erase":
 		return true
 	case "result": // Saving the outputs of a job without retention erases the provider's copies.
 		return c.IsSet("output-dir")

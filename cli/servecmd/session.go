@@ -22,7 +22,8 @@ import (
 	"idlemesh/mesh/serving/replica"
 )
 
-// A session keeps one replica of a language model for the length of a command, without an HTTP server.
+// A session keeps a model's replicas for the length of a command, without an HTTP server. There is one replica, unless
+// the command has the flag --max-replicas.
 type session struct {
 	model catalogue.Entry
 	pool  *replica.Pool
@@ -70,15 +71,23 @@ func (t Commands) withSession(
 	if err != nil {
 		return err
 	}
+	if model.Pipeline == nil {
+		err = t.loadModule(c, job)
+	} else {
+		job.Module, err = new(inferModule).load(ctx, t.Terminal)
+	}
+	if err != nil {
+		return err
+	}
 	splitter, err := t.newSplitter(c)
-	if err = errors.Join(err, t.loadModule(c, job), job.Resolve(cl.Mesh().Value), job.ResolveNode(ctx, cl)); err != nil {
+	if err = errors.Join(err, job.Resolve(cl.Mesh().Value), job.ResolveNode(ctx, cl)); err != nil {
 		return err
 	}
 	job.WarnOfRegion(t.Terminal, cl.Mesh().Value)
 	log := term.NewEventLog(t.Err)
 	mesh := replica.Mesh{Client: cl, Terms: job.Request, Server: rand.Text(), Log: slog.New(log), Splitter: splitter}
 	s := session{model, replica.New(func() []catalogue.Entry { return []catalogue.Entry{model} }, mesh.Launch,
-		replica.Config{Max: 1, Log: slog.New(warningsOnly{log})})}
+		replica.Config{Max: c.Int("max-replicas"), Log: slog.New(warningsOnly{log})})}
 	ctx, stop := context.WithCancel(ctx)
 	var running sync.WaitGroup
 	defer running.Wait()

@@ -45,7 +45,8 @@ func (r *Reader) openFFmpeg(in *bufio.Reader, demuxer string) (decoder, int, err
 	}
 	cmd := exec.Command("ffmpeg", "-nostdin", "-v", "error", "-max_alloc", strconv.Itoa(256<<20),
 		"-protocol_whitelist", "cache,pipe", "-codec_whitelist", ffmpegCodecs, "-f", demuxer)
-	cmd.Args = append(append(cmd.Args, input...), "-map", "0:a:0", "-ac", "1", "-ar", strconv.Itoa(r.rate), "-f", "s16le", "-")
+	cmd.Args = append(append(cmd.Args, input...),
+		"-map", "0:a:0", "-ac", "1", "-ar", strconv.Itoa(r.rate), "-f", "s16le", "-")
 	var log ffmpegLog
 	if cmd.Stdin, cmd.Stderr = in, &log; demuxer == "mp3" {
 		cmd.Stdin = &lowRateFrames{in: in, rate: nextRate(in)}

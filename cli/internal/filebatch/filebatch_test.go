@@ -1,0 +1,124 @@
+package filebatch
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+	"testing/fstest"
+)
+
+func write(t *testing.T, name, content string) string {
+	path := filepath.Join(t.TempDir(), name)
+	if err := os.WriteFile(path, []byte(content), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return path
+}
+
+func TestReadTexts(t *testing.T) {
+	for _, tc := range []struct{ ext, column, content, want string }{
+		{"csv", "", "id,text\n1,\"a,\nb\"\n\n,\n2,5\" disk", "2=a,\nb;6=5\" disk;"},
+		{"CSV", "", "\uFEFFsep=;\r\nid; Text ;\r\n1;a, b;\r\n", "skipped 1;3=a, b;"},
+		{"tsv", "body", "a\tbody\r\tx\r", "2=x;"},
+		{"csv", "", "id,text\n1,\"open\n2,b\n3,c,d\n4\n5,\xe9\nid,text\n6,\"e\"", "2 bad;3=b;4 bad;5 bad;6 bad;7 bad;8=e;"},
+		{"csv", "", "kind;body\ntext;a\n", `no column .*\["kind" "body"\].*`},
+		{"csv", "", "prompt,text\na,b\n", "both .*"},
+		{"csv", "", "", ".*start the file with a header"},
+		{"jsonl", "", "{\"text\":\"a\"}\n\"b\"\n{\n{\"text\":1}\n{}\n\"\xe9\"", "1=a;2=b;3 bad;4 bad;5 bad;6 bad;"},
+		{"txt", "", "\xff\xfe\xe9\x00\n\x00\n\x00b\x00", "1=é;3=b;"},
+		{"txt", "", "a\x00b\x00", ".*not text.*"},
+		{"txt", "text", "a", ".*no columns.*"},
+		{"xlsx", "", "PK", ".*pass a .csv.*"},
+	} {
+		var got strings.Builder
+		items, err := ReadTexts(write(t, "in."+tc.ext, tc.content), tc.column,
+			func(lines int) { fmt.Fprintf(&got, "skipped %d;", lines) })
+		if err != nil {
+			got.WriteString(err.Error())
+		}
+		for _, item := range items {
+			if item.Err != nil {
+				fmt.Fprintf(&got, "%d bad;", item.Line)
+			} else {
+				fmt.Fprintf(&got, "%d=%s;", item.Line, item.Text)
+			}
+		}
+		if !regexp.MustCompile("^" + tc.want + "$").MatchString(got.String()) {
+			t.Errorf("%q: got %q, want %q", tc.content, &got, tc.want)
+		}
+	}
+}
+
+func TestListFilesLeavesOutHiddenFilesAndTheOutput(t *testing.T) {
+	dir := t.TempDir()
+	if err := os.CopyFS(dir, fstest.MapFS{"a": {}, "b/c": {}, ".d/e": {}, "b/._c": {}, "out": {}}); err != nil {
+		t.Fatal(err)
+	}
+	if items, err := ListFiles(dir, filepath.Join(dir, "out")); fmt.Sprint(items) != "[a b/c]" || err != nil {
+		t.Errorf("got %v, %v", items, err)
+	}
+}
+
+// capitalise runs a batch with an item for each letter, and returns the letters that it has computed. The model refuses
+// x, and is lost at the given letter.
+func capitalise(t *testing.T, output, letters, lostAt string) (computed string, failures []string, err error) {
+	var items []Item
+	for i, letter := range letters {
+		items = append(items, Item{Source: Source{Line: i + 1}, Text: string(letter)})
+	}
+	b, err := Open(output, "", items)
+	if err != nil {
+		return "", nil, err
+	}
+	defer b.Close()
+	call := func(ctx context.Context, group []Item) (results []Result, _ error) {
+		texts := ""
+		for _, item := range group {
+			if item.Text == lostAt || ctx.Err() != nil {
+				return nil, errors.New("lost")
+			} else if item.Text == "x" {
+				return nil, Refusal("no x")
+			}
+			texts, results = texts+item.Text, append(results, Result{Text: new(strings.ToUpper(item.Text))})
+		}
+		computed += texts
+		return results, nil
+	}
+	if err = b.Run(t.Context(), Model{Call: call, Group: 3, Parallel: 1}); err == nil {
+		failures, err = b.Finish()
+	}
+	return computed, failures, err
+}
+
+func TestRunResumesAfterATornLine(t *testing.T) {
+	output := write(t, "out", "")
+	if computed, _, err := capitalise(t, output, "axbacde", "d"); computed != "ab" || err == nil {
+		t.Fatalf("the first run computed %q, %v", computed, err)
+	}
+	saved, _ := os.ReadFile(output)
+	output = write(t, "out", string(saved[:len(saved)-5]))
+	computed, failures, err := capitalise(t, output, "faxbacde", "")
+	if computed != "fbcde" || fmt.Sprint(failures) != "[line 3: no x]" || err != nil {
+		t.Fatalf("the second run computed %q, %q, %v", computed, failures, err)
+	}
+	saved, _ = os.ReadFile(output)
+	got := regexp.MustCompile(`.*"line":(\d),"\w+":"(.*)"}\n`).ReplaceAllString(string(saved), "$1$2 ")
+	if got != "1F 2A 3no x 4B 5A 6C 7D 8E " {
+		t.Errorf("the output is %s", saved)
+	}
+}
+
+func TestOtherContentIsNeverOverwritten(t *testing.T) {
+	for _, content := range []string{"notes", "{\"text\":\"a\"}\n", `{"key":"1","text":"A"}`, "{\"key\":\"\n"} {
+		output := write(t, "out", content)
+		_, _, err := capitalise(t, output, "a", "")
+		if kept, _ := os.ReadFile(output); err == nil || string(kept) != content {
+			t.Errorf("%q became %q, %v", content, kept, err)
+		}
+	}
+}

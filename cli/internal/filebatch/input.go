@@ -1,0 +1,172 @@
+// Package filebatch runs a model over the items of a file or a folder, and writes a line of JSON for each.
+//
+// A bad item gets a line with an error, and does not stop the others. The output is also the journal from which an
+// interrupted run resumes. Only one run at a time may use an output file.
+package filebatch
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"unicode/utf8"
+
+	"golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
+)
+
+// A Source says where an item comes from.
+type Source struct {
+	Line  int    `json:"line,omitempty"`
+	File  string `json:"file,omitempty"`  // relative to the folder
+	Input any    `json:"input,omitempty"` // the whole row or line
+}
+
+func (s Source) String() string {
+	if s.File != "" {
+		return s.File
+	}
+	return fmt.Sprint("line ", s.Line)
+}
+
+// An Item is a text or the path of a file, unless it has an error.
+type Item struct {
+	Source
+	Text, Path string
+	Err        error
+}
+
+// ReadTexts returns the items of a CSV, TSV, JSONL or text file. The column names the field with the text, and may be
+// empty if that has a usual name. The callback is told of lines that are skipped although they are not blank.
+func ReadTexts(path, column string, skipped func(lines int)) ([]Item, error) {
+	ext := strings.ToLower(filepath.Ext(path))
+	if !slices.Contains([]string{".csv", ".tsv", ".jsonl", ".ndjson", ".txt"}, ext) {
+		return nil, errors.New("this model reads texts; pass a .csv, .tsv, .jsonl or .txt file")
+	}
+	text, err := readText(path)
+	switch {
+	case err != nil:
+		return nil, err
+	case ext == ".csv" || ext == ".tsv":
+		return tableItems(text, column, skipped)
+	case ext == ".txt" && column != "":
+		return nil, errors.New("a text file has no columns; remove --column, or name the file .csv")
+	}
+	var items []Item
+	for i, line := range strings.Split(text, "\n") {
+		if line = strings.TrimSpace(strings.TrimPrefix(line, "\uFEFF")); line == "" {
+			continue
+		}
+		item := Item{Source: Source{Line: i + 1, Input: line}, Text: line}
+		if ext != ".txt" && utf8.ValidString(line) {
+			if item.Text, item.Err = jsonText(line, column); item.Err == nil {
+				item.Input = json.RawMessage(line)
+			}
+		}
+		items = append(items, item.checked(line))
+	}
+	return items, nil
+}
+
+// readText returns a file's text with Unix line ends. A byte order mark selects UTF-16.
+func readText(path string) (string, error) {
+	b, err := os.ReadFile(path)
+	if err != nil {
+		return "", err
+	}
+	text, _, err := transform.String(unicode.BOMOverride(transform.Nop), string(b))
+	if err != nil || strings.Contains(text, "\x00") {
+		return "", errors.New("the file is not text; save it as UTF-8")
+	}
+	return strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(text), nil
+}
+
+// checked sets the error of an item that was read from the given bytes, if its text is unusable.
+func (it Item) checked(raw string) Item {
+	switch {
+	case it.Err != nil:
+	case !utf8.ValidString(raw):
+		it.Err = errors.New("it is not UTF-8; save the file in that encoding")
+	case strings.TrimSpace(it.Text) == "":
+		it.Err = errors.New("the text is empty")
+	}
+	return it
+}
+
+func jsonText(line, column string) (string, error) {
+	var value any
+	if err := json.Unmarshal([]byte(line), &value); err != nil {
+		return "", fmt.Errorf("it is not one JSON value: %w", err)
+	}
+	if fields, ok := value.(map[string]any); ok {
+		names := slices.Sorted(maps.Keys(fields))
+		i, err := findColumn(names, column)
+		if err != nil {
+			return "", err
+		}
+		value = fields[names[i]]
+	}
+	text, ok := value.(string)
+	if !ok {
+		return "", errors.New("the text is not a string")
+	}
+	return text, nil
+}
+
+var errNoColumn = errors.New("no column")
+
+// findColumn returns the index of the one name that matches, in any case.
+func findColumn(names []string, column string) (int, error) {
+	wanted, found := []string{strings.ToLower(column)}, -1
+	if column == "" {
+		wanted = []string{"text", "prompt", "sentence", "input"}
+	}
+	for i, name := range names {
+		if !slices.Contains(wanted, strings.ToLower(name)) {
+			continue
+		} else if found >= 0 {
+			return 0, fmt.Errorf("both %q and %q could hold the text; use --column, or rename one", names[found], name)
+		}
+		found = i
+	}
+	if found < 0 {
+		return 0, fmt.Errorf("%w is named %s; choose one of %.40q with --column",
+			errNoColumn, strings.Join(wanted, " or "), names[:min(len(names), 20)])
+	}
+	return found, nil
+}
+
+// ListFiles returns a single file, or the files in a folder and below it. It leaves out hidden files and the output.
+func ListFiles(root, output string) (items []Item, err error) {
+	if info, err := os.Stat(root); err != nil {
+		return nil, err
+	} else if info.Mode().IsRegular() {
+		return []Item{{Source: Source{File: filepath.Base(root)}, Path: root}}, nil
+	}
+	own, _ := os.Stat(output) // The output need not exist yet.
+	err = fs.WalkDir(os.DirFS(root), ".", func(name string, d fs.DirEntry, err error) error {
+		if name == "." {
+			return err
+		}
+		if hidden := strings.HasPrefix(d.Name(), "."); hidden && d.IsDir() {
+			return fs.SkipDir
+		} else if hidden || d.IsDir() && err == nil {
+			return nil
+		}
+		item := Item{Source: Source{File: name}, Path: filepath.Join(root, name)}
+		info, errStat := os.Stat(item.Path)
+		if item.Err = errors.Join(err, errStat); item.Err == nil && !info.Mode().IsRegular() {
+			item.Err = errors.New("it is not a regular file")
+		}
+		if !os.SameFile(info, own) {
+			items = append(items, item)
+		}
+		return nil
+	})
+	return items, err
+}

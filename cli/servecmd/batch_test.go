@@ -1,0 +1,91 @@
+//go:build models
+
+package servecmd
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+// TestInferenceFromFileToFile runs published models with `meshctl batch` in single-node mode. .ci/inference runs it.
+func TestInferenceFromFileToFile(t *testing.T) {
+	m := &mesh{TB: t, dir: t.TempDir()}
+	for name, repository := range map[string]string{
+		"embedder": "sentence-transformers/all-MiniLM-L6-v2", "reranker": "cross-encoder/ms-marco-MiniLM-L6-v2",
+		"whisper": "openai/whisper-tiny",
+	} {
+		m.run(gateway, "models", "add", "hf:"+repository, "--name", name)
+	}
+	m.batchOfTexts()
+	m.batchOfRecordings()
+}
+
+type batchLine struct {
+	File, Text, Error string
+	Input             struct{ ID string }
+	Embedding         []float32
+	Score             float32 `json:"relevance_score"`
+}
+
+// batch runs `meshctl batch`, and requires the given numbers of items to be sent and to fail.
+func (m *mesh) batch(sent, failed int, model, input string, flags ...string) (lines []batchLine) {
+	m.Helper()
+	output := filepath.Join(m.dir, model+".jsonl")
+	cmd := m.command(gateway, append([]string{"batch", model, input, output, "-o", "json"}, flags...)...)
+	cmd.Stderr = m.Output()
+	out, err := cmd.Output()
+	var v batchSummary
+	if json.Unmarshal(out, &v) != nil || v.Sent != sent || v.Failed != failed || (err != nil) != (failed > 0) {
+		m.Fatalf("batch %s: %s, %v", model, out, err)
+	}
+	text, err := os.ReadFile(output)
+	m.check(err)
+	for line := range bytes.Lines(text) {
+		lines = append(lines, batchLine{})
+		m.check(json.Unmarshal(line, &lines[len(lines)-1]))
+	}
+	return lines
+}
+
+func (m *mesh) batchOfTexts() {
+	path, table := filepath.Join(m.dir, "in.csv"), "id,text\n0,The tenant pays.\n1,"+strings.Repeat("long ", 600)
+	for id := 2; id < 100; id++ {
+		table += fmt.Sprintf("\n%d,It has rained for %[1]d days.", id)
+	}
+	m.check(os.WriteFile(path, []byte(table), 0o600))
+	m.batch(100, 1, "embedder", path)
+	vectors := m.batch(1, 0, "embedder", path, "--truncate")
+	scores := m.batch(100, 0, "reranker", path, "--truncate", "--prompt", "Who pays?")
+	for i := range 100 {
+		if v := vectors[i]; v.Input.ID != fmt.Sprint(i) || len(v.Embedding) != 384 ||
+			i > 0 && scores[i].Score >= scores[0].Score {
+			m.Errorf("item %d: %+v, %+v", i, v, scores[i])
+		}
+	}
+}
+
+// batchOfRecordings transcribes one recording in the formats of phones and browsers.
+func (m *mesh) batchOfRecordings() {
+	dir := m.TempDir()
+	clip := filepath.Join(*audioDirectory, "test/data/librivox/sense_and_sensibility_01_austen_64kb-0930.wav")
+	convert := exec.Command("sh", "-ec", `ffmpeg -i "$0" a.wav b.m4a c.webm d.ogg -ar 8000 -b:a 32k e.mp3 \
+		-t 1.5 -ar 44100 .1.mp3 -ss 1.5 .2.mp3 -af volume=0 silence.wav; cat .1.mp3 .2.mp3 > f.mp3; echo > text`, clip)
+	convert.Dir = dir
+	m.check(convert.Run())
+	lines := m.batch(8, 1, "whisper", dir)
+	m.Logf("every format should give %q", lines[0].Text)
+	for _, line := range lines[1:6] {
+		if line.Text != lines[0].Text || line.Text == "" {
+			m.Errorf("%s gives %q", line.File, line.Text)
+		}
+	}
+	if lines[6].Text != "" || !strings.Contains(lines[7].Error, "not WAV") {
+		m.Errorf("silence and a text file give %+v", lines[6:])
+	}
+}
