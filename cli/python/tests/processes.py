@@ -3,6 +3,7 @@
 import json
 import os
 import secrets
+import shutil
 import subprocess
 import time
 
@@ -54,7 +55,7 @@ class Mesh:
         until(lambda: ready in path.read_text() or node.poll() is not None)
         assert node.poll() is None, path.read_text()
 
-    def provider(self, home, device="cpu", **options):
+    def provider(self, home, device="cpu", snapshot_every="1s", **options):
         """Starts a provider with one slot, and returns its ID."""
         self.start(
             home,
@@ -62,7 +63,7 @@ class Mesh:
             f"--join={self.join}",
             f"--device={device}",
             "--slots=1",
-            "--snapshot-every=1s",
+            f"--snapshot-every={snapshot_every}",
             one_core=device == "cpu",  # PoCL may have to compile its kernels.
             **options,
         )
@@ -78,3 +79,4 @@ class Mesh:
     def close(self):
         for home in reversed(self.nodes):
             self.stop(home)
+            shutil.rmtree(self.directory / home)  # Snapshots take gigabytes.

@@ -28,9 +28,9 @@ def paid_receipts(job):
     return sorted((entry["receipt"] for entry in entries), key=lambda receipt: (receipt["shard"], receipt["attempt"]))
 
 
-def map_with_a_killed_provider(mesh, model, batches):
+def map_with_a_killed_provider(mesh, model, batches, snapshot_every="8s"):
     """Returns the results from three providers, of which one is killed, and checks the bill."""
-    homes = {mesh.provider(home): home for home in "abc"}
+    homes = {mesh.provider(home, snapshot_every=snapshot_every): home for home in "abc"}
     mesh.await_providers(3)
     results = idlemesh.map(model, batches, shards=3, audit="none")  # The gateway would compute everything again.
     quoted, first_shard = results.quote.kernel_flop, idlemesh.map(model, batches[::3]).quote.kernel_flop
@@ -52,7 +52,7 @@ def map_with_a_killed_provider(mesh, model, batches):
 def test_map_resumes_after_a_provider_is_killed(mesh):
     model = nn.Sequential(nn.Embedding(100, 512), *[nn.Linear(512, 512), nn.LayerNorm(512)] * 16, nn.Linear(512, 1))
     batches, table = torch.randint(100, (120, 384)), model(torch.arange(100))
-    got = map_with_a_killed_provider(mesh, model, list(batches))
+    got = map_with_a_killed_provider(mesh, model, list(batches), "1s")
     torch.testing.assert_close(torch.stack(got), table[batches], rtol=0, atol=1e-4)
 
 
