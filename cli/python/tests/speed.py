@@ -1,9 +1,9 @@
 """Compares the speed and the memory of training with eager PyTorch, on two threads: speed.py [ROUNDS [CASE...]]
 
 The jobs run on a separate provider, and take snapshots at the default interval. Checks are off, since they would repeat a
-job on the same cores. A step's time is the difference between a long job and a short one, which leaves out loading and
-saving the state. Each round compares one such pair with PyTorch's steps just before and after it. Weights and data are
-random, which changes no command.
+job on the same cores. A step's time comes from the progress that the tenant sees, which leaves out loading and saving the
+state. Each round compares one job with PyTorch's steps just before and after it. Weights and data are random, which
+changes no command.
 """
 
 import os
@@ -20,9 +20,9 @@ import idlemesh
 import torch
 import transformers as T
 from cases import own_loss
-from processes import Mesh
+from processes import Mesh, until
 
-THREADS, WARM_UP, STEPS = 2, 2, 12
+THREADS, WARM_UP, STEPS = 2, 2, 22
 
 
 def resnet18():
@@ -50,7 +50,7 @@ def time_eager(name):
     """Returns the median seconds of a step, and the peak memory of this process."""
     torch.set_num_threads(THREADS)
     (model, optimizer, batch), seconds = CASES[name](), []
-    for _ in range(WARM_UP + STEPS // 3):
+    for _ in range(WARM_UP + 4):
         start = time.perf_counter()
         own_loss(model, batch).backward()
         optimizer.step()
@@ -59,15 +59,25 @@ def time_eager(name):
     return statistics.median(seconds[WARM_UP:]), peak_mib("self")
 
 
-def time_job(name, steps, provider):
-    """Returns the seconds of a task, and the peak memory of the provider's largest worker."""
+def await_step(job, step):
+    """Returns the time at which a job is first seen at that step or beyond, and its step then."""
+    done = until(lambda: next((t["done"] for t in job.status().get("tasks") or [] if t["done"] >= step), None))
+    return time.perf_counter(), done
+
+
+def time_job(name, provider, eager_seconds):
+    """Returns the mean seconds of a step, and the peak memory of the provider's largest worker."""
     model, optimizer, batch = CASES[name]()
-    job, peak = idlemesh.Job(idlemesh.train(model, own_loss, optimizer, [batch] * steps, audit="none").id), 0
-    status = job.wait(progress=False)
+    run = idlemesh.train(model, own_loss, optimizer, [batch] * (WARM_UP + STEPS), audit="none")
+    job, peak = idlemesh.Job(run.id), 0
+    start, first = await_step(job, WARM_UP)
+    time.sleep(STEPS / 2 * eager_seconds)  # Each poll starts a process, which takes a core from the job.
+    end, last = await_step(job, min(await_step(job, first)[1] + 1, WARM_UP + STEPS))
+    job.wait(progress=False)
     for children in Path(f"/proc/{provider}/task").glob("*/children"):
         with suppress(FileNotFoundError):  # Threads and spare workers come and go.
             peak = max([peak, *map(peak_mib, children.read_text().split())])
-    return status["tasks"][0]["receipt"]["usage"]["wall_ms"] / 1e3, peak
+    return (end - start) / (last - first), peak
 
 
 def compare(name, rounds, directory):
@@ -78,9 +88,9 @@ def compare(name, rounds, directory):
         mesh.start("provider", "for sale", f"--join={mesh.join}", "--cpu-memory=2GiB", "--task-memory=4GiB")
         after = eager.submit(time_eager, name).result()
         for _ in range(rounds):
-            short, long = (time_job(name, WARM_UP + n, mesh.nodes["provider"].pid) for n in (0, STEPS))
+            seconds, peak = time_job(name, mesh.nodes["provider"].pid, after[0])
             before, after = after, eager.submit(time_eager, name).result()
-            yield (long[0] - short[0]) / STEPS, (before[0] + after[0]) / 2, long[1], after[1]
+            yield seconds, (before[0] + after[0]) / 2, peak, after[1]
 
 
 def main(rounds="3", *names):

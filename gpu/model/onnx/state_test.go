@@ -39,6 +39,16 @@ func TestReplayedStepUsesItsOwnLearningRate(t *testing.T) {
 	}
 }
 
+func TestReadingTheStateFreesIntermediateResults(t *testing.T) {
+	s, d := open(t, floatGraph("w = idlemesh.Variable 1.0; next = Add w x; y = idlemesh.Assign x w next"))
+	for _, want := range []float32{3, 5} {
+		run(t, s, vector(2))
+		if w := stateOf(t, s)["w"]; w[0] != want || d.used > 1<<10 {
+			t.Errorf("w = %v with %d bytes in use, want %v", w, d.used, want)
+		}
+	}
+}
+
 func TestAssignSwapsVariables(t *testing.T) {
 	s, _ := open(t, floatGraph("a = idlemesh.Variable 1.0; b = idlemesh.Variable 2.0; y = idlemesh.Assign x a b b a"))
 	for range 3 {

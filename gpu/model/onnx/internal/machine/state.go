@@ -45,8 +45,10 @@ func (m *Machine) Variable(name string, initial *Value) *Value {
 // Variables lists the variables in the order of their first use.
 func (m *Machine) Variables() []Variable { return m.variables }
 
-// Export downloads a variable's elements between two runs.
+// Export downloads a variable's elements between two runs. It first frees the memory of intermediate results, which on a
+// CPU would add to that of the copies. The next run is therefore traced again.
 func (m *Machine) Export(v Variable) *array.Array {
+	m.forgetPlans()
 	return m.reader(v.value.store.block, 0, v.value.Shape)().Cast(v.value.Type)
 }
 
