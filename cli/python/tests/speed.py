@@ -1,9 +1,9 @@
 """Compares the speed and the memory of training with eager PyTorch, on two threads: speed.py [ROUNDS [CASE...]]
 
-The jobs run on a separate provider, and take snapshots at the default interval. Checks are off, since they would repeat a
-job on the same cores. A step's time comes from the progress that the tenant sees, which leaves out loading and saving the
-state. Each round compares one job with PyTorch's steps just before and after it. Weights and data are random, which
-changes no command.
+The jobs run on a separate provider. Checks are off, since they would repeat a job on the same cores. A step's time is the
+mean over a minute of the progress that the tenant sees. That includes one snapshot, as each minute of a long run does, but
+not loading and saving the state. Each round compares one job with PyTorch's steps just before and after it. Weights and
+data are random, which changes no command.
 """
 
 import os
@@ -22,7 +22,7 @@ import transformers as T
 from cases import own_loss
 from processes import Mesh, until
 
-THREADS, WARM_UP, STEPS = 2, 2, 22
+THREADS, WARM_UP, SECONDS = 2, 2, 60
 
 
 def resnet18():
@@ -68,11 +68,12 @@ def await_step(job, step):
 def time_job(name, provider, eager_seconds):
     """Returns the mean seconds of a step, and the peak memory of the provider's largest worker."""
     model, optimizer, batch = CASES[name]()
-    run = idlemesh.train(model, own_loss, optimizer, [batch] * (WARM_UP + STEPS), audit="none")
+    steps = WARM_UP + round(1.6 * SECONDS / eager_seconds)  # A faster job ends early, which understates its speed.
+    run = idlemesh.train(model, own_loss, optimizer, [batch] * steps, audit="none")
     job, peak = idlemesh.Job(run.id), 0
     start, first = await_step(job, WARM_UP)
-    time.sleep(STEPS / 2 * eager_seconds)  # Each poll starts a process, which takes a core from the job.
-    end, last = await_step(job, min(await_step(job, first)[1] + 1, WARM_UP + STEPS))
+    time.sleep(SECONDS)  # Each poll starts a process, which takes a core from the job.
+    end, last = await_step(job, min(await_step(job, first)[1] + 1, steps))
     job.wait(progress=False)
     for children in Path(f"/proc/{provider}/task").glob("*/children"):
         with suppress(FileNotFoundError):  # Threads and spare workers come and go.
