@@ -99,7 +99,7 @@ func (x *taskOutcome) check(ctx context.Context, cl *client.Client) (err error) 
 }
 
 func (o outcome) state() string {
-	if s := term.JobState(o.info); s != "done" || o.failure() == nil {
+	if s := term.JobState(o.info); s != "done" || o.info.Reason == record.ByTenant || o.failure() == nil {
 		return s
 	}
 	return "failed"

@@ -4,16 +4,13 @@ package main
 import (
 	"context"
 	"os"
-	"os/signal"
-	"syscall"
 
 	"idlemesh/cli"
+	"idlemesh/cli/internal/interrupt"
 )
 
 func main() {
-	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
-	// Restore the default handler after the first Ctrl-C, so that a second one kills a command that is stuck.
-	context.AfterFunc(ctx, stop)
+	ctx, stop := interrupt.NotifyContext(context.Background())
 	code := cli.Run(ctx, os.Args, os.Stdin, os.Stdout, os.Stderr)
 	stop()
 	os.Exit(code)

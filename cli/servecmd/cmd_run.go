@@ -1,7 +1,6 @@
 package servecmd
 
 import (
-	"bufio"
 	"cmp"
 	"context"
 	"errors"
@@ -10,12 +9,15 @@ import (
 	"math"
 	"math/rand/v2"
 	"os"
+	"path/filepath"
 	"strings"
 	"time"
 	"unicode/utf8"
 
 	"github.com/urfave/cli/v2"
 
+	"idlemesh/cli/internal/interrupt"
+	"idlemesh/cli/internal/lineedit"
 	"idlemesh/cli/localnode"
 	"idlemesh/cli/term"
 	"idlemesh/gpu/model/chattemplate"
@@ -49,7 +51,7 @@ func (t Commands) runModel(c *cli.Context, args []string) error {
 	if _, err := readReplicaFlags(c); err != nil {
 		return err
 	}
-	prompt, err := t.readPrompt(args[1:])
+	prompt, err := t.readPrompt(c.Context, args[1:])
 	if err != nil {
 		return err
 	}
@@ -57,6 +59,11 @@ func (t Commands) runModel(c *cli.Context, args []string) error {
 	if err != nil {
 		return err
 	}
+	home, err := localnode.Home(c)
+	if err != nil {
+		return err
+	}
+	editor := lineedit.New(t.In, t.Err, filepath.Join(home, "chat-history"))
 	return localnode.Connect(c, t.Terminal, func(ctx context.Context, cl *client.Client) error {
 		if !found {
 			p, err := t.findPublished(ctx, c, cl, args[0])
@@ -69,18 +76,19 @@ func (t Commands) runModel(c *cli.Context, args []string) error {
 		if model.Pipeline != nil {
 			return term.Usage("meshctl serve", "run: %s is not a language model", model.Name)
 		}
-		return t.withSession(ctx, c, cl, model, func(s session) error {
+		return t.withLoggedSession(ctx, c, cl, model, editor, func(s session) error {
 			chat := &chat{Commands: t, c: c, session: s, template: chattemplate.Probe(model.Template, model.ToolTemplate)}
 			if prompt != "" {
 				return chat.answer(ctx, prompt)
 			}
-			return chat.converse(ctx)
+			t.Hint("chat", "/? for help · Ctrl-D quits")
+			return chat.converse(ctx, editor)
 		})
 	})
 }
 
 // readPrompt joins the arguments and whatever is piped in. It returns "" if the user is to type the prompts.
-func (t Commands) readPrompt(args []string) (string, error) {
+func (t Commands) readPrompt(ctx context.Context, args []string) (string, error) {
 	prompt := strings.Join(args, " ")
 	if term.IsTerminal(t.In) {
 		return prompt, nil
@@ -91,8 +99,10 @@ func (t Commands) readPrompt(args []string) (string, error) {
 			return prompt, nil
 		}
 	}
-	piped, err := term.ReadAll(t.In, replica.MaxRequest)
-	if err != nil {
+	piped, err := t.readPiped(ctx)
+	if ctx.Err() != nil {
+		return "", ctx.Err()
+	} else if err != nil {
 		return "", term.Usage("pipe in a shorter text", "run: standard input: %v", err)
 	}
 	switch prompt = strings.TrimSpace(prompt + "\n\n" + strings.TrimPrefix(string(piped), "\uFEFF")); {
@@ -104,6 +114,28 @@ func (t Commands) readPrompt(args []string) (string, error) {
 	return prompt, nil
 }
 
+// readPiped reads standard input to its end, and says so if that takes a while. Giving up instead would lose the text of
+// a slow command. If ctx is cancelled, the reading goroutine is left to end with the process.
+func (t Commands) readPiped(ctx context.Context) ([]byte, error) {
+	var piped []byte
+	done := make(chan error, 1)
+	go func() {
+		var err error
+		piped, err = term.ReadAll(t.In, replica.MaxRequest)
+		done <- err
+	}()
+	for slow := time.After(500 * time.Millisecond); ; {
+		select {
+		case err := <-done:
+			return piped, err
+		case <-slow:
+			t.State("waiting", "for the end of standard input, which is part of the prompt · to skip it: < "+os.DevNull)
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		}
+	}
+}
+
 // A chat is a conversation with a session's model.
 type chat struct {
 	Commands
@@ -113,59 +145,53 @@ type chat struct {
 	turns    []chattemplate.Message // the user's and the model's, in turn
 }
 
-// converse answers each line that the user types, until the end of the input.
-func (ch *chat) converse(ctx context.Context) error {
-	ch.Hint("chat", `""" starts and ends a longer message · /clear forgets the conversation · Ctrl-D quits`)
-	input := bufio.NewReader(ch.In)
+// converse answers each message that the user types, until the end of the input.
+func (ch *chat) converse(ctx context.Context, editor *lineedit.Editor) error {
 	for {
-		fmt.Fprint(ch.Err, ">>> ")
-		text, err := readMessage(ctx, input)
+		text, err := editor.ReadMessage(ctx)
 		switch {
 		case err == io.EOF:
 			fmt.Fprintln(ch.Err)
 			return nil
+		case err == lineedit.ErrDiscarded:
+			ch.Hint("chat", "Ctrl-D or /bye quits")
 		case err != nil || text == "/bye" || text == "/exit" || text == "/quit":
 			return err
+		case text == "/?" || text == "/help":
+			fmt.Fprint(ch.Err, chatHelp)
 		case text == "/clear":
 			ch.turns = nil
 		case text != "":
-			if err := ch.answer(ctx, text); term.Status(err) == 2 {
-				ch.PrintError(err)
-			} else if err != nil {
+			if err := ch.answerUntilInterrupted(ctx, text); err != nil {
 				return err
 			}
 		}
 	}
 }
 
-// readMessage returns a line, or the lines between triple quotes. A read from a terminal cannot be interrupted, so its
-// goroutine is left to end with the process if ctx is cancelled.
-func readMessage(ctx context.Context, input *bufio.Reader) (string, error) {
-	const quotes = `"""`
-	type result struct {
-		text string
-		err  error
+const chatHelp = `  /clear         Forget the conversation
+  /bye, Ctrl-D   Quit
+  Ctrl-C         Stop the reply, or discard the message
+  Up, Down       Recall earlier messages; one that starts with a space is not saved
+  """            Start and end a message of several lines
+`
+
+// answerUntilInterrupted returns only the errors that end the conversation.
+func (ch *chat) answerUntilInterrupted(ctx context.Context, prompt string) error {
+	step, done := interrupt.Step(ctx)
+	defer done()
+	switch err := ch.answer(step, prompt); {
+	case err == nil || ctx.Err() != nil:
+		return err
+	case step.Err() != nil:
+		fmt.Fprint(ch.Err, "\r") // The next line overwrites the ^C that the terminal has echoed.
+		ch.State("stopped", "the conversation is kept · Ctrl-D quits")
+	case term.Status(err) == 2:
+		ch.PrintError(err)
+	default:
+		return err
 	}
-	done := make(chan result, 1)
-	go func() {
-		text, err := input.ReadString('\n')
-		if rest, quoted := strings.CutPrefix(text, quotes); quoted {
-			for text = rest; err == nil && !strings.HasSuffix(strings.TrimSpace(text), quotes); text += rest {
-				rest, err = input.ReadString('\n')
-			}
-			text = strings.TrimSuffix(strings.TrimSpace(text), quotes)
-		}
-		if text = strings.TrimSpace(text); err == io.EOF && text != "" {
-			err = nil
-		}
-		done <- result{text, err}
-	}()
-	select {
-	case r := <-done:
-		return r.text, r.err
-	case <-ctx.Done():
-		return "", ctx.Err()
-	}
+	return nil
 }
 
 // answer streams the reply to a prompt. It forgets the oldest turns if the conversation outgrows the context.
@@ -187,7 +213,7 @@ func (ch *chat) answer(ctx context.Context, prompt string) error {
 	if errors.Is(err, errTooLong) {
 		return term.Usage("shorten it, or add the model with a larger --context",
 			"run: the prompt does not fit in the context of %d tokens", ch.model.Context)
-	} else if err != nil {
+	} else if err != nil && (ctx.Err() == nil || a.Text == "") {
 		return cmp.Or(ctx.Err(), err)
 	}
 	if len(turns) < len(ch.turns) {
@@ -198,6 +224,9 @@ func (ch *chat) answer(ctx context.Context, prompt string) error {
 	}
 	ch.turns = append(turns, chattemplate.Message{Role: "user", Content: prompt},
 		chattemplate.Message{Role: "assistant", Content: a.Text})
+	if err != nil { // The user has read the interrupted reply, so it stays in the conversation.
+		return ctx.Err()
+	}
 	ch.Hint("usage", fmt.Sprintf("%d + %d tokens · %.1f tokens/s · %.9f cr",
 		a.Usage.Prompt, a.Usage.Completion, a.PerSecond, a.Usage.Cost))
 	_, err = ch.Encode(ch.c, a)

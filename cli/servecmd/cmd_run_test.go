@@ -1,29 +1,11 @@
 package servecmd
 
 import (
-	"bufio"
-	"io"
-	"slices"
 	"strings"
 	"testing"
 
 	"idlemesh/gpu/model/chattemplate"
 )
-
-func TestTypedMessagesMaySpanLines(t *testing.T) {
-	input := bufio.NewReader(strings.NewReader("one\r\n\"\"\"two\n\nlines\"\"\"\n\"\"\"\nthree\n\"\"\"\nlast"))
-	var got []string
-	for {
-		text, err := readMessage(t.Context(), input)
-		if err == io.EOF {
-			break
-		}
-		got = append(got, text)
-	}
-	if want := []string{"one", "two\n\nlines", "three", "last"}; !slices.Equal(got, want) {
-		t.Errorf("got %q, want %q", got, want)
-	}
-}
 
 func TestPrinterJoinsCharactersAndDropsEscapes(t *testing.T) {
 	var out strings.Builder

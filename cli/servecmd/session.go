@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
+	"io"
 	"log/slog"
 	"slices"
 	"strings"
@@ -67,6 +68,14 @@ func readReplicaFlags(c *cli.Context) (*jobspec.Options, error) {
 func (t Commands) withSession(
 	ctx context.Context, c *cli.Context, cl *client.Client, model catalogue.Entry, use func(session) error,
 ) error {
+	return t.withLoggedSession(ctx, c, cl, model, t.Err, use)
+}
+
+// withLoggedSession is like withSession, but writes the replica's events, which come at any time, to the given writer.
+func (t Commands) withLoggedSession(
+	ctx context.Context, c *cli.Context, cl *client.Client, model catalogue.Entry, events io.Writer,
+	use func(session) error,
+) error {
 	job, err := readReplicaFlags(c)
 	if err != nil {
 		return err
@@ -84,7 +93,7 @@ func (t Commands) withSession(
 		return err
 	}
 	job.WarnOfRegion(t.Terminal, cl.Mesh().Value)
-	log := term.NewEventLog(t.Err)
+	log := term.NewEventLog(events)
 	mesh := replica.Mesh{Client: cl, Terms: job.Request, Server: rand.Text(), Log: slog.New(log), Splitter: splitter}
 	s := session{model, replica.New(func() []catalogue.Entry { return []catalogue.Entry{model} }, mesh.Launch,
 		replica.Config{Max: c.Int("max-replicas"), Log: slog.New(warningsOnly{log})})}
