@@ -39,6 +39,10 @@ type Engine struct {
 	counted   uint64 // work already attributed to sequences
 	share     uint64 // weights the engine's work; see protocol.MicroBatch
 
+	uploads  uploads
+	encoding *span // the span that the vision tower is working on
+	split    bool  // whether the model has further stages
+
 	claimed []int32 // the output of the sequence that Verify examines, which replaces all guesses
 }
 
@@ -104,9 +108,7 @@ func (e *Engine) receive(c protocol.Call) bool {
 	}
 	e.replyDue = len(e.events) > 0
 	e.remove(func(seq *sequence) bool { return c.Reset || slices.Contains(c.Cancel, seq.id) })
-	for _, s := range c.Start {
-		e.start(s)
-	}
+	e.uploads.receive(c, e.start)
 	return true
 }
 
@@ -145,7 +147,7 @@ func (e *Engine) step() {
 	if len(decoding) > 0 {
 		rows = min(rows, prefillChunk)
 	}
-	for i, sequences := range [][]*sequence{decoding, prefilling} {
+	for i, sequences := range [][]*sequence{decoding, e.encodeImages(prefilling)} {
 		if len(sequences) > 0 {
 			p := e.plan(sequences, rows, i == 1)
 			e.model.Forward(p.chunks, p.prefill)

@@ -22,6 +22,7 @@ func (e *Engine) plan(sequences []*sequence, rows int, prefill bool) *pass {
 	p := &pass{sequences: sequences, prefill: prefill}
 	for i, seq := range sequences {
 		from, n := seq.computed, min(seq.pending(), max(1, (rows-p.rows)/(len(sequences)-i)))
+		n = e.fitToSpans(seq, n)
 		c := llm.Chunk{
 			Tokens: slices.Clip(seq.tokens[from:][:n]), Position: from, Pages: seq.pages,
 			Last: from+n == len(seq.tokens),
@@ -30,7 +31,7 @@ func (e *Engine) plan(sequences []*sequence, rows int, prefill bool) *pass {
 			e.progress[seq].awaited = p
 		}
 		e.cache.publish(seq, from)
-		p.chunks, p.rows = append(p.chunks, c), p.rows+n
+		p.chunks, p.rows = append(p.chunks, e.withImages(seq, c)), p.rows+n
 	}
 	if prefill {
 		e.prefillDraftModel(p)

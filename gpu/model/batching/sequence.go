@@ -21,6 +21,7 @@ type sequence struct {
 	id        uint64
 	tokens    []int32 // the prompt, followed by the generated tokens
 	promptLen int
+	spans     []*span
 	computed  int // tokens whose keys and values are in the KV cache
 	cached    int // prompt tokens that came from the prefix cache
 	charged   int // tokens whose work has been charged; recomputing them is free
@@ -42,9 +43,9 @@ func (seq *sequence) pending() int {
 	return len(seq.tokens) - seq.computed
 }
 
-func (e *Engine) start(s protocol.Start) {
+func (e *Engine) start(s protocol.Start, pixels []byte) {
 	seq := &sequence{id: s.ID, counts: map[int32]int{}}
-	err := e.restore(seq, s)
+	err := e.restore(seq, s, pixels)
 	if work := e.takeWork(); len(s.Written) == 0 {
 		seq.work = work
 	}
@@ -63,6 +64,7 @@ func (e *Engine) start(s protocol.Start) {
 	case !e.finishIfDone(seq):
 		// The last prompt token never comes from the prefix cache, because its logits are needed for sampling.
 		seq.prefixes = hashPrefixes(seq.Owner, seq.tokens[:seq.promptLen-1])
+		seq.hashImages()
 		e.sequences = append(e.sequences, seq)
 	}
 }
@@ -72,7 +74,7 @@ func invalid(err error) protocol.Event {
 }
 
 // restore decodes the request into seq and replays the tokens that were already generated.
-func (e *Engine) restore(seq *sequence, s protocol.Start) (err error) {
+func (e *Engine) restore(seq *sequence, s protocol.Start, pixels []byte) (err error) {
 	defer func() { // A bug that one request triggers must not end the others.
 		if p := recover(); p != nil {
 			err = fmt.Errorf("the request cannot be processed: %v", p)
@@ -81,7 +83,7 @@ func (e *Engine) restore(seq *sequence, s protocol.Start) (err error) {
 	if seq.Request, err = protocol.Decode[protocol.Request](s.Request); err != nil {
 		return err
 	}
-	if seq.tokens, err = e.encode(seq.Request); err != nil {
+	if err := e.encodePrompt(seq, pixels); err != nil {
 		return err
 	}
 	if seq.promptLen = len(seq.tokens); seq.promptLen == 0 {
@@ -141,7 +143,7 @@ func (e *Engine) checkLength(r protocol.Request) error {
 	return nil
 }
 
-func (e *Engine) encode(r protocol.Request) (tokens []int32, err error) {
+func (e *Engine) encode(r protocol.Request, images []*image) (tokens []int32, err error) {
 	if len(r.Tokens) > 0 {
 		return r.Tokens, nil
 	}
@@ -152,6 +154,9 @@ func (e *Engine) encode(r protocol.Request) (tokens []int32, err error) {
 		}); err != nil {
 			return nil, err
 		}
+	}
+	if r.Text, err = e.markUpImages(r.Text, images); err != nil {
+		return nil, err
 	}
 	if err := e.checkLength(r); err != nil {
 		return nil, err

@@ -22,6 +22,7 @@ func NewHead(e *Engine, stages int) (*Head, error) {
 	if m := e.model; 4*m.Dim+chunkSize(llm.Pages(m.Room.Context)) > protocol.MaxBytes {
 		return nil, fmt.Errorf("a context of %d tokens is too long for a split model", m.Room.Context)
 	}
+	e.split = true
 	return &Head{Engine: e, stages: stages, inFlight: map[uint64][]*pass{}}, nil
 }
 
@@ -88,7 +89,7 @@ func (h *Head) issue(size int) (next protocol.MicroBatch) {
 		rows = min(rows, prefillChunk)
 	}
 	var passes []*pass
-	for i, sequences := range [][]*sequence{decoding, prefilling} {
+	for i, sequences := range [][]*sequence{decoding, h.encodeImages(prefilling)} {
 		n := 0
 		for ; n < len(sequences) && size-chunkSize(len(sequences[n].pages)) >= (n+1)*rowSize; n++ {
 			size -= chunkSize(len(sequences[n].pages))

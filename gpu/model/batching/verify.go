@@ -15,6 +15,7 @@ type Exchanges = iter.Seq2[[]byte, []byte]
 type Completion struct {
 	Start  protocol.Start
 	Events []protocol.Event
+	Pixels []byte // of the request's images
 }
 
 // ErrImpossibleReply is returned for a reply that no engine gives, whatever its model computes.
@@ -25,7 +26,7 @@ var ErrImpossibleReply = errors.New("a reply answers a request that was not made
 func DrawCompletions(exchanges Exchanges, draw func(n int) []int) ([]Completion, error) {
 	// The first pass finds the starts that have events of their own.
 	var answered, ambiguous []bool
-	err := walk(exchanges, func(_ protocol.Start, replaces int) {
+	err := walk(exchanges, func(_ protocol.Start, _ []byte, replaces int) {
 		if answered, ambiguous = append(answered, false), append(ambiguous, replaces >= 0); replaces >= 0 {
 			ambiguous[replaces] = true
 		}
@@ -45,9 +46,9 @@ func DrawCompletions(exchanges Exchanges, draw func(n int) []int) ([]Completion,
 		wanted[usable[index]] = &list[i]
 	}
 	starts := 0
-	return list, walk(exchanges, func(s protocol.Start, _ int) {
+	return list, walk(exchanges, func(s protocol.Start, pixels []byte, _ int) {
 		if c := wanted[starts]; c != nil {
-			c.Start = s
+			c.Start, c.Pixels = s, pixels
 		}
 		starts++
 	}, func(start int, ev protocol.Event) {
@@ -60,9 +61,11 @@ func DrawCompletions(exchanges Exchanges, draw func(n int) []int) ([]Completion,
 // walk visits the starts that an engine accepts, and their events other than protocol.Read. Starts are numbered from zero.
 // A start replaces the earlier one with its ID, or -1 if there is none since the last reset.
 func walk(
-	exchanges Exchanges, started func(s protocol.Start, replaces int), emitted func(start int, ev protocol.Event),
+	exchanges Exchanges, started func(s protocol.Start, pixels []byte, replaces int),
+	emitted func(start int, ev protocol.Event),
 ) error {
 	byID, starts, lastCall := map[uint64]int{}, 0, uint64(0)
+	var pending uploads
 	for sent, received := range exchanges {
 		call, err := protocol.Decode[protocol.Call](sent)
 		if err != nil {
@@ -77,14 +80,14 @@ func walk(
 		if lastCall = call.Number; call.Reset {
 			clear(byID)
 		}
-		for _, s := range call.Start {
+		pending.receive(call, func(s protocol.Start, pixels []byte) {
 			earlier, reused := byID[s.ID]
 			if !reused {
 				earlier = -1
 			}
-			started(s, earlier)
+			started(s, pixels, earlier)
 			byID[s.ID], starts = starts, starts+1
-		}
+		})
 		for _, ev := range reply.Events {
 			if start, known := byID[ev.ID]; !known {
 				return ErrImpossibleReply
@@ -107,7 +110,7 @@ func (e *Engine) Verify(c Completion) (bool, error) {
 		}
 		e.claimed = append(e.claimed, ev.Token)
 	}
-	e.start(c.Start)
+	e.start(c.Start, c.Pixels)
 	for rest := c.Events; ; e.step() {
 		if err := e.Err(); err != nil {
 			return false, err

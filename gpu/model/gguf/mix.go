@@ -39,7 +39,7 @@ func (m Mix) typeOf(f *File, name string) Type {
 		return F32
 	case m == "" && t.Type.NeedsConversion():
 		return Q8
-	case m == "":
+	case m == "" || strings.HasPrefix(name, "v."): // A vision tower is limited by arithmetic, and sensitive to rounding.
 		return t.Type
 	case m == MixF16 || t.Shape[0]%32 != 0:
 		return F16

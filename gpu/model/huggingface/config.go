@@ -13,6 +13,7 @@ import (
 
 	"idlemesh/gpu/model/gguf"
 	"idlemesh/gpu/model/internal/arch"
+	"idlemesh/gpu/model/internal/vision"
 )
 
 // commonKeys are read for every model type, in addition to those in its arch.Family.
@@ -39,6 +40,9 @@ type config struct {
 	identity
 	arch   string
 	family arch.Family
+
+	multimodal bool
+	tower      *vision.Config // nil unless the model takes images
 
 	Dim     int64    `json:"hidden_size"`
 	Hidden  int64    `json:"intermediate_size"`
@@ -119,7 +123,7 @@ func readConfig(read ReadFunc) (c config, err error) {
 	} else if err != nil {
 		return c, err
 	}
-	if err = c.decode(textConfig(b)); err == nil {
+	if err = c.decode(textConfig(siglipTextConfig(b))); err == nil {
 		c.KVHeads, c.Head = cmp.Or(c.KVHeads, c.Heads), cmp.Or(c.Head, c.Dim/max(c.Heads, 1))
 		c.Experts = cmp.Or(c.Experts, c.LocalExperts)
 		err = cmp.Or(c.checkRanges(), c.checkLayers())

@@ -78,7 +78,10 @@ func Inspect(read ReadFunc) (*Model, error) {
 	if m.Shards, err = ShardNames(read); err != nil {
 		return nil, err
 	}
-	return m, addTokenizer(m.values, read, c)
+	if err := addTokenizer(m.values, read, c); err != nil {
+		return nil, err
+	}
+	return m, m.addTower(read)
 }
 
 // ShardNames returns the names of the safetensors files of a repository. None of them has a directory.
@@ -124,7 +127,7 @@ func (m *Model) Open(open func(name string) (*io.SectionReader, error)) (*gguf.F
 	if err := t.finish(); err != nil {
 		return nil, fmt.Errorf("model: %w: %v", gguf.ErrFormat, err)
 	}
-	return t.file, nil
+	return t.file, t.checkTower()
 }
 
 // Files returns a ReadFunc for files in memory. A nil file does not exist.

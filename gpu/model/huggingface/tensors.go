@@ -138,7 +138,7 @@ func (t *translator) readShard(r *io.SectionReader, index int) error {
 	}
 	total := uint64(0)
 	for _, original := range header.Names() {
-		if unneeded.MatchString(original) {
+		if unneeded.MatchString(original) || t.inTower(original) {
 			continue
 		}
 		size, err := t.addSource(r, index, header, original)
@@ -150,11 +150,11 @@ func (t *translator) readShard(r *io.SectionReader, index int) error {
 			return fmt.Errorf("tensor %.80q overlaps another tensor", original)
 		}
 	}
-	return nil
+	return t.readTower(r, index, header)
 }
 
 func (t *translator) addSource(r io.ReaderAt, shard int, h *safetensors.Header, original string) (uint64, error) {
-	name, expert, err := t.ggufName(original)
+	name, expert, err := t.ggufName(languagePrefix.ReplaceAllString(original, "$1"))
 	if err != nil {
 		return 0, err
 	}

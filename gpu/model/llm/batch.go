@@ -55,6 +55,10 @@ type Chunk struct {
 	Last     bool    // true if the chunk ends with the sequence's latest token, so logits are needed
 	// Drafts is the number of final tokens that only guess how the sequence goes on. Each gets a further row of logits.
 	Drafts int
+	// Image is nil for text. Lag is subtracted from Position for RoPE, because with M-RoPE an earlier image takes fewer
+	// positions than it has tokens.
+	Image *ImageRows
+	Lag   int
 }
 
 // Outputs returns the number of rows of logits that the chunk gets.
@@ -161,7 +165,7 @@ func (b *Batch) embedChunks(chunks []Chunk) tensor.Tensor {
 	for _, c := range chunks {
 		rows += len(c.Tokens)
 	}
-	return b.embed(rows)
+	return b.embedImages(b.embed(rows), chunks)
 }
 
 // recordLogits computes the logits of the first rows of the normalized hidden states.
@@ -213,8 +217,7 @@ func (b *Batch) pagedAttention(l int, pages tensor.Pages, q tensor.Tensor, chunk
 	attended, row, tableStart := b.buf.attended.Shaped(q.Rows, q.Cols), 0, 0
 	for _, c := range chunks {
 		n, pageTable := len(c.Tokens), b.pageTables.Slice(tableStart, len(c.Pages))
-		b.ops.PagedAttention(attended.Slice(row, n), q.Slice(row, n), pages, pageTable, c.Position,
-			b.attentionOptions(l))
+		b.attendChunk(l, c, attended.Slice(row, n), q.Slice(row, n), pages, pageTable)
 		row, tableStart = row+n, tableStart+len(c.Pages)
 	}
 	return attended

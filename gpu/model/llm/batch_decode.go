@@ -31,7 +31,7 @@ func (b *Batch) decodeShape(chunks []Chunk, prefill bool) (s stepShape, ok bool)
 	last := minStepLength - 1
 	for i := range chunks {
 		c := &chunks[i]
-		if len(c.Tokens) != 1 || c.Outputs() != 1 {
+		if len(c.Tokens) != 1 || c.Outputs() != 1 || c.Image != nil {
 			return s, false
 		}
 		last = max(last, c.Position)
@@ -56,7 +56,7 @@ func (b *Batch) slots(chunks []Chunk) []tensor.Slot {
 	for i := range chunks {
 		c := &chunks[i]
 		page := uint64(c.Pages[c.Position/kernel.PageRows])
-		slots[i] = tensor.Slot{Position: c.Position, Page: page, PageTable: 4 * uint64(tableStart)}
+		slots[i] = tensor.Slot{Position: c.Position, Lag: c.Lag, Page: page, PageTable: 4 * uint64(tableStart)}
 		tableStart += len(c.Pages)
 	}
 	return slots

@@ -56,7 +56,7 @@ func newModel(dev kernel.Device, s *arch.Spec, steps, sequences int) (*Model, er
 	c := Config(s.Config)
 	m := &Model{Config: c, spec: s, dev: dev, maxTokens: c.contextFor(steps)}
 	if m.maxBatch = max(1, min(maxPrefillTokens, m.maxTokens)); sequences > 0 {
-		m.maxBatch = max(sequences, m.smallPassTokens())
+		m.maxBatch = max(sequences, m.smallPassTokens(), s.MinPass)
 	}
 
 	alloc, b, n := &tensor.Allocator{Device: dev}, &m.buf, m.maxBatch

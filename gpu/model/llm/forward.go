@@ -138,7 +138,7 @@ func (m *Model) scale(x, factors tensor.Tensor) {
 func (m *Model) applyRoPE(x tensor.Tensor, chunks []Chunk, o tensor.RoPEOptions) {
 	row := 0
 	for _, c := range chunks {
-		m.ops.RoPE(x.Slice(row, len(c.Tokens)), c.Position, o)
+		m.rotateChunk(x.Slice(row, len(c.Tokens)), c, o)
 		row += len(c.Tokens)
 	}
 }

@@ -67,11 +67,17 @@ func loadGGUF(dev InputDevice, path string, open Opener, steps, sequences int, s
 	if err = cmp.Or(err, s.ReadRoPEFactors(ld.File, Config(s.Config).contextFor(steps))); err != nil {
 		return nil, err
 	}
+	var images imageInput
+	if sequences > 0 {
+		if images, err = loadImageInput(&ld, s, Config(s.Config).contextFor(steps), stage.Head); err != nil {
+			return nil, err
+		}
+	}
 	m, err := newModel(dev, s, steps, sequences)
 	if err != nil {
 		return nil, err
 	}
-	m.Tokenizer, m.weights, m.firstLayer = tok, w, stage.First
+	m.Tokenizer, m.weights, m.firstLayer, m.images = tok, w, stage.First, images
 	if sequences == 0 && m.hasHalves() {
 		m.maxBatch = m.smallPassTokens()
 	}

@@ -79,6 +79,7 @@ type Model struct {
 
 	spec    *arch.Spec
 	weights arch.Weights
+	images  imageInput
 	dev     kernel.Device
 	buf     buffers
 	ops     tensor.Recorder

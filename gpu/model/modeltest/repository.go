@@ -47,7 +47,12 @@ func DenseRepositories() []string {
 // Converted returns a Repository as a GGUF file.
 func Converted(t testing.TB, family string) []byte {
 	t.Helper()
-	files := Repository(t, family)
+	return Convert(t, Repository(t, family))
+}
+
+// Convert returns the files of a Hugging Face model as a GGUF file.
+func Convert(t testing.TB, files map[string][]byte) []byte {
+	t.Helper()
 	m, err := huggingface.Inspect(huggingface.Files(files))
 	if err != nil {
 		t.Fatal(err)

@@ -153,7 +153,9 @@ func (c Config) Supported() bool { return slices.Contains(Families(), c.Family) 
 
 // Generates reports whether the model is a causal language model.
 func (c Config) Generates() bool {
-	return c.hasClass("ForCausalLM") || c.hasClass("LMHeadModel") || c.hasClass("Gemma4ForConditionalGeneration")
+	return c.hasClass("ForCausalLM") || c.hasClass("LMHeadModel") || slices.ContainsFunc(
+		[]string{"Idefics3", "SmolVLM", "Gemma3", "Gemma4", "Qwen3_5", "Qwen3_5Moe"},
+		func(family string) bool { return c.hasClass(family + "ForConditionalGeneration") })
 }
 
 func (c Config) hasClass(suffix string) bool {

@@ -50,6 +50,8 @@ type Request struct {
 	// Options follows the other fields as a second CBOR item, and only if it is not empty. A module that predates it
 	// therefore serves the requests that it understands, and refuses the others.
 	Options Options `cbor:"-"`
+	// Pixels holds the pixels of Options.Images, which are not encoded with the request.
+	Pixels []byte `cbor:"-"`
 }
 
 // Options holds the optional fields of a Request.
@@ -64,6 +66,8 @@ type Options struct {
 	Count bool `cbor:"5,keyasint,omitempty"`
 	// Thought limits the model's reasoning.
 	Thought *ThoughtLimit `cbor:"6,keyasint,omitempty"`
+	// Images has an entry for each part of Messages whose type is image.
+	Images []Image `cbor:"7,keyasint,omitempty"`
 }
 
 // A ThoughtLimit makes a model write End once its reasoning has the given number of Tokens. The output is reasoning if

@@ -18,6 +18,8 @@ type Spec struct {
 	Config
 	Family
 	Scales
+	// MinPass is the number of tokens of an image that attend to each other, and so must fit in one pass.
+	MinPass int
 	// Attention and Sizes have an entry for each layer.
 	Attention []Attention
 	Sizes     []Sizes

@@ -9,6 +9,7 @@ import (
 // A Slot locates the new token of one sequence in a paged KV cache.
 type Slot struct {
 	Position  int
+	Lag       int    // RoPE uses Position minus Lag
 	Page      uint64 // number of the token's page within a layer
 	PageTable uint64 // offset in bytes of the sequence's page table from the first page table
 }
@@ -89,7 +90,7 @@ func (s *DecodeStep) Move(slots []Slot) (picos uint64) {
 func (s *sequenceCommands) move(to Slot) {
 	position, page, pageTable := uint32(to.Position), to.Page-s.slot.Page, to.PageTable-s.slot.PageTable
 	for _, c := range s.rope {
-		c.Params[0] = position
+		c.Params[0] = position - uint32(to.Lag)
 	}
 	for _, c := range s.stores {
 		if c.Params[0] = position % kernel.PageRows; page != 0 {
