@@ -90,7 +90,8 @@ func (o *call) attendBundle(i int) {
 	}
 	each(0, rows, func(q, row int, e []float32) {
 		o.capScores(e)
-		s.sums[q] = o.exponentials(e)
+		sink := o.sinkWeight(row, e)
+		s.sums[q] = o.exponentials(e) + sink
 		clear(frow(o.dst, row, dim))
 	})
 	for from := 0; from < rows; from += blockK {
@@ -102,6 +103,17 @@ func (o *call) attendBundle(i int) {
 		})
 	}
 	each(0, rows, func(q, row int, _ []float32) { o.divide(frow(o.dst, row, dim), s.sums[q]) })
+}
+
+// sinkWeight returns what the sink of a row of A adds to the softmax denominator of the scores. Without sinks it is zero.
+func (o *call) sinkWeight(row int, scores []float32) float32 {
+	if o.c.Params[6] == 0 {
+		return 0
+	}
+	if sink, largest := floats(o.a)[int(o.c.Params[6])+row%int(o.c.N)], o.maxOrNaN(scores); sink != largest {
+		return exp(sink - largest)
+	}
+	return 1
 }
 
 func (o *call) capScores(e []float32) {

@@ -143,8 +143,9 @@ func (o *call) mergeChunks(b *bundle) {
 		lo, hi := first/chunkRows, ceilDiv(first+rows, chunkRows)
 		largest, sums, partials := b.resultsOf(q)
 		weights, dst := largest[lo:hi], frow(o.dst, o.rowOf(b, q), b.dim)
+		sink := o.sinkWeight(o.rowOf(b, q), weights)
 		o.exponentials(weights)
 		o.weightedSum(dst, weights, partials[lo*b.dim:], b.dim)
-		o.divide(dst, o.dot(weights, sums[lo:hi]))
+		o.divide(dst, o.dot(weights, sums[lo:hi])+sink)
 	}
 }

@@ -130,6 +130,10 @@ func (o *call) runToken(m, n int) error {
 		o.kvPack()
 	case kernel.AttentionPacked:
 		o.attentionPacked()
+	case kernel.CausalConv:
+		o.causalConv()
+	case kernel.DeltaRule:
+		o.forRows(n, 4*m*int(o.c.K*o.c.K), (*call).deltaRule)
 	case kernel.ArgMax:
 		o.forRows(m, n, (*call).argmax)
 	case kernel.TopK:

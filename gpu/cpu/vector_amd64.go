@@ -603,3 +603,18 @@ func affineVNNI4x64(k int, a *byte, b *uint32, sums *int32, ahead int)
 //
 //go:noescape
 func fma8(n int, dst *float32, a *float32, b *float32, c *float32, aStep int)
+
+// updateState16 does the work of call.updateState for 16 columns of an n × n state.
+//
+//go:noescape
+func updateState16(n int, state *float32, delta *float32, k *float32, q *float32, decay float32)
+
+// updateState32 does the work of call.updateState for 32 columns of an n × n state.
+//
+//go:noescape
+func updateState32(n int, state *float32, delta *float32, k *float32, q *float32, decay float32)
+
+// updateState128 does the work of call.updateState for 128 columns of an n × n state.
+//
+//go:noescape
+func updateState128(n int, state *float32, delta *float32, k *float32, q *float32, decay float32)

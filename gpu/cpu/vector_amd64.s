@@ -23385,3 +23385,173 @@ done:
 
 DATA nan_fma8<>+0(SB)/4, $0x7fc00000
 GLOBL nan_fma8<>(SB), RODATA|NOPTR, $4
+
+// func updateState16(n int, state *float32, delta *float32, k *float32, q *float32, decay float32)
+// Requires: AVX, AVX2, FMA3
+TEXT ·updateState16(SB), NOSPLIT, $0-44
+	MOVQ         n+0(FP), AX
+	MOVQ         n+0(FP), CX
+	SHLQ         $0x02, CX
+	MOVQ         state+8(FP), DX
+	MOVQ         delta+16(FP), BX
+	MOVQ         k+24(FP), SI
+	MOVQ         q+32(FP), DI
+	VBROADCASTSS decay+40(FP), Y0
+	VBROADCASTSS X0, Y0
+	VMOVUPS      (BX), Y4
+	VXORPS       Y5, Y5, Y5
+	VMOVUPS      32(BX), Y6
+	VXORPS       Y7, Y7, Y7
+
+loop:
+	VBROADCASTSS (SI), Y1
+	VBROADCASTSS (DI), Y2
+	VMULPS       (DX), Y0, Y3
+	VFMADD231PS  Y4, Y1, Y3
+	VMOVUPS      Y3, (DX)
+	VFMADD231PS  Y3, Y2, Y5
+	VMULPS       32(DX), Y0, Y3
+	VFMADD231PS  Y6, Y1, Y3
+	VMOVUPS      Y3, 32(DX)
+	VFMADD231PS  Y3, Y2, Y7
+	ADDQ         $0x04, SI
+	ADDQ         $0x04, DI
+	ADDQ         CX, DX
+	DECQ         AX
+	JNZ          loop
+	VMOVUPS      Y5, (BX)
+	VMOVUPS      Y7, 32(BX)
+	VZEROUPPER
+	RET
+
+// func updateState32(n int, state *float32, delta *float32, k *float32, q *float32, decay float32)
+// Requires: AVX, AVX2, FMA3
+TEXT ·updateState32(SB), NOSPLIT, $0-44
+	MOVQ         n+0(FP), AX
+	MOVQ         n+0(FP), CX
+	SHLQ         $0x02, CX
+	MOVQ         state+8(FP), DX
+	MOVQ         delta+16(FP), BX
+	MOVQ         k+24(FP), SI
+	MOVQ         q+32(FP), DI
+	VBROADCASTSS decay+40(FP), Y0
+	VBROADCASTSS X0, Y0
+	VMOVUPS      (BX), Y4
+	VXORPS       Y5, Y5, Y5
+	VMOVUPS      32(BX), Y6
+	VXORPS       Y7, Y7, Y7
+	VMOVUPS      64(BX), Y8
+	VXORPS       Y9, Y9, Y9
+	VMOVUPS      96(BX), Y10
+	VXORPS       Y11, Y11, Y11
+
+loop:
+	VBROADCASTSS (SI), Y1
+	VBROADCASTSS (DI), Y2
+	VMULPS       (DX), Y0, Y3
+	VFMADD231PS  Y4, Y1, Y3
+	VMOVUPS      Y3, (DX)
+	VFMADD231PS  Y3, Y2, Y5
+	VMULPS       32(DX), Y0, Y3
+	VFMADD231PS  Y6, Y1, Y3
+	VMOVUPS      Y3, 32(DX)
+	VFMADD231PS  Y3, Y2, Y7
+	VMULPS       64(DX), Y0, Y3
+	VFMADD231PS  Y8, Y1, Y3
+	VMOVUPS      Y3, 64(DX)
+	VFMADD231PS  Y3, Y2, Y9
+	VMULPS       96(DX), Y0, Y3
+	VFMADD231PS  Y10, Y1, Y3
+	VMOVUPS      Y3, 96(DX)
+	VFMADD231PS  Y3, Y2, Y11
+	ADDQ         $0x04, SI
+	ADDQ         $0x04, DI
+	ADDQ         CX, DX
+	DECQ         AX
+	JNZ          loop
+	VMOVUPS      Y5, (BX)
+	VMOVUPS      Y7, 32(BX)
+	VMOVUPS      Y9, 64(BX)
+	VMOVUPS      Y11, 96(BX)
+	VZEROUPPER
+	RET
+
+// func updateState128(n int, state *float32, delta *float32, k *float32, q *float32, decay float32)
+// Requires: AVX, AVX512DQ, AVX512F
+TEXT ·updateState128(SB), NOSPLIT, $0-44
+	MOVQ         n+0(FP), AX
+	MOVQ         n+0(FP), CX
+	SHLQ         $0x02, CX
+	MOVQ         state+8(FP), DX
+	MOVQ         delta+16(FP), BX
+	MOVQ         k+24(FP), SI
+	MOVQ         q+32(FP), DI
+	VBROADCASTSS decay+40(FP), Y0
+	VBROADCASTSS X0, Z0
+	VMOVUPS      (BX), Z4
+	VXORPS       Z5, Z5, Z5
+	VMOVUPS      64(BX), Z6
+	VXORPS       Z7, Z7, Z7
+	VMOVUPS      128(BX), Z8
+	VXORPS       Z9, Z9, Z9
+	VMOVUPS      192(BX), Z10
+	VXORPS       Z11, Z11, Z11
+	VMOVUPS      256(BX), Z12
+	VXORPS       Z13, Z13, Z13
+	VMOVUPS      320(BX), Z14
+	VXORPS       Z15, Z15, Z15
+	VMOVUPS      384(BX), Z16
+	VXORPS       Z17, Z17, Z17
+	VMOVUPS      448(BX), Z18
+	VXORPS       Z19, Z19, Z19
+
+loop:
+	VBROADCASTSS (SI), Z1
+	VBROADCASTSS (DI), Z2
+	VMULPS       (DX), Z0, Z3
+	VFMADD231PS  Z4, Z1, Z3
+	VMOVUPS      Z3, (DX)
+	VFMADD231PS  Z3, Z2, Z5
+	VMULPS       64(DX), Z0, Z3
+	VFMADD231PS  Z6, Z1, Z3
+	VMOVUPS      Z3, 64(DX)
+	VFMADD231PS  Z3, Z2, Z7
+	VMULPS       128(DX), Z0, Z3
+	VFMADD231PS  Z8, Z1, Z3
+	VMOVUPS      Z3, 128(DX)
+	VFMADD231PS  Z3, Z2, Z9
+	VMULPS       192(DX), Z0, Z3
+	VFMADD231PS  Z10, Z1, Z3
+	VMOVUPS      Z3, 192(DX)
+	VFMADD231PS  Z3, Z2, Z11
+	VMULPS       256(DX), Z0, Z3
+	VFMADD231PS  Z12, Z1, Z3
+	VMOVUPS      Z3, 256(DX)
+	VFMADD231PS  Z3, Z2, Z13
+	VMULPS       320(DX), Z0, Z3
+	VFMADD231PS  Z14, Z1, Z3
+	VMOVUPS      Z3, 320(DX)
+	VFMADD231PS  Z3, Z2, Z15
+	VMULPS       384(DX), Z0, Z3
+	VFMADD231PS  Z16, Z1, Z3
+	VMOVUPS      Z3, 384(DX)
+	VFMADD231PS  Z3, Z2, Z17
+	VMULPS       448(DX), Z0, Z3
+	VFMADD231PS  Z18, Z1, Z3
+	VMOVUPS      Z3, 448(DX)
+	VFMADD231PS  Z3, Z2, Z19
+	ADDQ         $0x04, SI
+	ADDQ         $0x04, DI
+	ADDQ         CX, DX
+	DECQ         AX
+	JNZ          loop
+	VMOVUPS      Z5, (BX)
+	VMOVUPS      Z7, 64(BX)
+	VMOVUPS      Z9, 128(BX)
+	VMOVUPS      Z11, 192(BX)
+	VMOVUPS      Z13, 256(BX)
+	VMOVUPS      Z15, 320(BX)
+	VMOVUPS      Z17, 384(BX)
+	VMOVUPS      Z19, 448(BX)
+	VZEROUPPER
+	RET

@@ -47,3 +47,5 @@ func (o *call) minOrNaN(v []float32) float32 { return reduceStrided(kernel.MinOf
 func (o *call) quantizeAffineSIMD([]byte, []float32, float32, int32) (int, int32) { return 0, 0 }
 
 func (o *call) affineColumnsSIMD(*affineBlock, []uint32, int, int) bool { return false }
+
+func (o *call) updateStateSIMD(_, _, _, _ []float32, _ float32) bool { return false }

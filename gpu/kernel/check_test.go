@@ -135,6 +135,11 @@ func validCommands() map[string]kernel.Command {
 		"fill":          {Op: kernel.Fill, M: 2, N: 3, Dst: d},
 		"copy":          {Op: kernel.Copy, M: 2, N: 3, Dst: d, A: a},
 		"group_by":      {Op: kernel.GroupBy, M: 2, N: 3, Dst: i32(4), A: i32(1), B: b, C: c},
+		"attention_sinks": {
+			Op: kernel.AttentionSinks, M: 1, N: 2, K: 4, L: 1, Dst: d, A: a, B: b, C: c, Params: [10]uint32{1: 3, 6: 10},
+		},
+		"causal_conv": {Op: kernel.CausalConv, M: 2, N: 5, K: 4, Dst: d, A: a, B: b, C: c},
+		"delta_rule":  {Op: kernel.DeltaRule, M: 2, N: 1, K: 16, L: 1, Dst: d, A: a, B: b, C: c, Params: [10]uint32{5}},
 		"gemm_grouped": {
 			Op: kernel.GemmGrouped, M: 2, N: 2, K: 32, L: 3, Dst: d, A: a, B: typed(2, kernel.Q40), C: i32(3),
 		},
@@ -170,9 +175,10 @@ func TestOpNumbersAreStable(t *testing.T) {
 		"batchnorm,21 rmsnorm_back,22 layernorm_back,23 softmax_back,24 xent,25 xent_back,32 add,33 mul,34 unary,35 " +
 		"binary,36 unary_back,37 expression,40 swiglu,41 swiglu_back,48 get_rows,49 rope,50 kv_append,51 attention,52 " +
 		"get_rows_back,53 attention_back,54 attention_paged,55 attention_f16,56 kv_pack," +
-		"57 attention_packed,64 argmax,65 topk,66 sample,67 " +
+		"57 attention_packed,58 attention_sinks," +
+		"64 argmax,65 topk,66 sample,67 " +
 		"reduce,68 pool2d,80 fill,81 copy,82 transpose,83 cast,84 random,85 im2col,86 col2im,96 sgd,97 adamw,98 clip_norm," +
-		"112 group_by,113 gemm_grouped"
+		"112 group_by,113 gemm_grouped,128 causal_conv,129 delta_rule"
 	if s := strings.Join(got, ","); s != want {
 		t.Errorf("numbers are %s,\nwant %s", s, want)
 	}
@@ -341,6 +347,9 @@ func TestCosts(t *testing.T) {
 		"gemm_gguf_back":     {FLOP: 2 * 192, Bytes: 4*(2*64+6) + 104},
 		"gemm_q8":            {FLOP: 2 * 384, Bytes: 4 * (6 + 36 + 54 + 3)},
 		"gemm_q4":            {FLOP: 2 * 384, Bytes: 4 * (6 + 36 + 30 + 3)},
+		"attention_sinks":    {FLOP: 3 * 2 * 36, Bytes: 4 * (8 + 8 + 12 + 12)},
+		"causal_conv":        {FLOP: 28 * 10, Bytes: 4 * (10 + 10 + 20 + 15)},
+		"delta_rule":         {FLOP: 7 * 2 * 256, Bytes: 4 * (32 + 96 + 4 + 512)},
 		"gemm_affine":        {FLOP: 2 * 256, Bytes: 4*(32+16+66) + 128},
 		"gemm_i8":            {FLOP: 2 * 48, Bytes: 4*6 + 16 + 24},
 		"quantize":           {FLOP: 4 * 128, Bytes: 4 * (128 + 36)},

@@ -267,6 +267,13 @@ A score is the sum over d, as in gemm, of (scale·query)·key, and is then cappe
 Over the chunks of which the token sees a row: w = exp(m - the largest m) as in softmax; Dst = the sum of w·p as in gemm, divided by lanes(w·s).
 Cost: as in attention_paged, with the bytes that the keys and values have in their type.`,
 		"MNKL", Causal, 6, false, attentionPacked},
+	{AttentionSinks, "attention_sinks", "6", true,
+		`Dst[M,N,K] = attention in which each head has one more score, its sink, that weights no value
+Everything is as in attention_packed if B is not F32, else as in attention_paged if Params[5] is not 0, else as in attention.
+Params: 6 the index in A of N sinks, at least M·N·K.
+With m the largest score apart from the sink, exp(sink - m) as in softmax is added to the divisor.
+Cost: as without sinks.`,
+		"MNKL", Causal, 7, false, attentionSinks},
 	{ArgMax, "argmax", "1", true, `Dst I32[M] = the lowest index of the maximum of each row of A[M,N]
 NaN is below everything; a row of NaN gives 0. Cost: M·N FLOP; each operand once.`,
 		"MN--", 0, 0, false, argmax},
@@ -329,6 +336,18 @@ Cost: (M·N)² FLOP; each operand once.`,
 A row has the bits of gemm_gguf with the flag Chain, and B has one of its types other than BF16 and F16. A matrix fills whole words. A number outside 0..L-1 means matrix L-1. Rows with the same matrix are fastest if they are adjacent.
 Cost: 2·M·N·K FLOP; Dst, A and C once, and min(M, L) matrices.`,
 		"MNKL", 0, 0, false, gemmGrouped},
+	{CausalConv, "causal_conv", "6", true,
+		`Dst[i,n] = silu(sum over j < K of B[j,n]·X[i+j,n]), where X is the state C[K-1,N] followed by A[M,N]
+K is 2 to 8. The sum is a chain of fused multiply-adds from +0. C becomes the last K-1 rows of X, so the bits do not depend on how the rows are divided among commands.
+Cost: (2·K + 20)·M·N FLOP; each operand once.`,
+		"MNK-", 0, 0, false, causalConv},
+	{DeltaRule, "delta_rule", "6", true,
+		`Dst[M,N,K] = the gated delta rule over M tokens in order, which updates the state C[N,K,K] of N heads
+A[M,2·L+N,K] holds L queries, L keys and N values for each token; head h uses query and key h mod L. B[M,N] holds the decays. K is a multiple of 16 up to 128, and M at most 4096.
+Params: 0 the index in B of the betas [M,N].
+With r(x) = 1/sqrt(lanes(x·x) + 1e-6), for each column S of a head's state and its element v of the value: u = the sum over d of key·S as in gemm; delta = (v - (decay·r(key))·u)·(beta·r(key)); S[d] = fma(key[d], delta, decay·S[d]); Dst = a chain of fused query·S from +0, times r(query)/sqrt(K). The bits do not depend on how the tokens are divided among commands.
+Cost: 7·M·N·K·K FLOP; Dst, A, the decays and the betas once, and C twice.`,
+		"MNKL", 0, 1, false, deltaRule},
 }
 
 // tableIndex maps an Op to its index in Specs plus one. Zero means that no such kernel exists.

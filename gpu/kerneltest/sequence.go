@@ -99,6 +99,7 @@ func kv(name string, m, n, capacity, at int) testCase {
 type scoring struct {
 	scale, limit float64
 	window       int
+	sinks        []float64
 }
 
 func attention(name string, flags uint16, s [6]int, how scoring) testCase {
@@ -135,9 +136,12 @@ func attentionOver(name string, flags uint16, s [6]int, how scoring, keys, value
 				score[t] = math.Inf(-1)
 			}
 		}
+		if how.sinks != nil {
+			score = append(score, how.sinks[h%heads])
+		}
 		for d := range dim {
 			sum, size := 0.0, 0.0
-			for t, p := range referenceSoftmax(score) {
+			for t, p := range referenceSoftmax(score)[:seen] {
 				sum, size = sum+p*values[t*width+at+d], size+4*p*math.Abs(values[t*width+at+d])
 			}
 			tr.want = append(tr.want, approx{sum, size})

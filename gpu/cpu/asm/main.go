@@ -60,6 +60,9 @@ func main() {
 	uniform()
 	affineKernels()
 	fusedMultiplyAdd()
+	updateState(16, YMM)
+	updateState(32, YMM)
+	updateState(128, ZMM)
 	Generate()
 }
 

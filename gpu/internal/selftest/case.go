@@ -67,7 +67,8 @@ func (c *Case) Add(cmd kernel.Command) kernel.Command {
 }
 
 func writesC(op kernel.Op) bool {
-	return op == kernel.KVAppend || op == kernel.TopK || op == kernel.SGD || op == kernel.AdamW || op == kernel.GroupBy
+	return op == kernel.KVAppend || op == kernel.TopK || op == kernel.SGD || op == kernel.AdamW || op == kernel.GroupBy ||
+		op == kernel.CausalConv || op == kernel.DeltaRule
 }
 
 func operands(c *kernel.Command) [4]*kernel.Operand {

@@ -65,7 +65,15 @@ func ExactCommands() []kernel.Command {
 	all = append(all, backwardCommands()...)
 	all = append(all, kernel.Command{Op: kernel.GroupBy, M: 9, N: 4}, Grouped(kernel.Q4K, 3, 9, 512),
 		Grouped(kernel.Q6K, 19, 10, 256))
-	return append(all, graphCommands()...)
+	all = append(all, graphCommands()...)
+	all = append(all, withSinks(Attention(kernel.Attention, 2, 4, 2, 32, 9)),
+		withSinks(PackedAttention(kernel.F16, 2, 4, 2, 32, 390)))
+	return append(all, recurrentCommands()...)
+}
+
+func withSinks(c kernel.Command) kernel.Command {
+	c.Op, c.Params[6] = kernel.AttentionSinks, c.M*c.N*c.K
+	return c
 }
 
 // PackedAttention is like Attention for a KV cache of type t. Its scale keeps the scores of generated keys moderate.

@@ -48,7 +48,7 @@ type batch struct {
 // the given bytes of scratch memory for itself, and q holds its extra arguments.
 func (p *Plan) batched(scratch uint64, q [6]uint32, stages ...stage) {
 	p.next.Args.Q = q
-	spans := p.checker.Spans(&p.c)
+	spans := p.spans()
 	b := p.openBatch()
 	if b == nil || b.stages[0].kernel != stages[0].kernel || b.scratch+scratch > scratchBudget ||
 		!p.canAddress(b) || p.hazards.conflict(&spans) {
@@ -68,6 +68,15 @@ func (p *Plan) batched(scratch uint64, q [6]uint32, stages ...stage) {
 	m.distances[4] = b.scratch
 	b.members, b.scratch = b.members+1, b.scratch+ceilDiv(scratch, 16)*16
 	p.needScratch(b.scratch)
+}
+
+// spans returns the memory that the current command uses.
+func (p *Plan) spans() [4]kernel.Span {
+	base := p.c.Op
+	p.c.Op = p.op
+	spans := p.checker.Spans(&p.c)
+	p.c.Op = base
+	return spans
 }
 
 // openBatch returns the batch whose launches end the plan, or nil.

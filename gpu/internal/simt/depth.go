@@ -35,6 +35,10 @@ func (p *Plan) depthOf(name string) depth {
 		return fixed(32)
 	case "expression":
 		return depth{fixed: 4 + p.checker.Cost(c).FLOP/(m*n*k*uint64(c.L))/4 + kernel.MaxProgram/8}
+	case "causal_conv":
+		return fixed(k * k / 2)
+	case "delta_rule":
+		return fixed((m + 1) * k / 4)
 	case "group_by":
 		return fixed(m * n / 4)
 

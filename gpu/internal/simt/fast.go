@@ -49,7 +49,7 @@ const gemvRows, batchRows = 4, 48
 
 // candidates returns the fast kernels that can run c, the most promising first. Unused places are empty.
 func candidates(c *kernel.Command, eager bool) (names [3]string) {
-	switch c.ExactOp() {
+	switch c.BaseOp() {
 	case kernel.Gemm:
 		return gemmCandidates(c, eager)
 	case kernel.GemmGGUF:
@@ -131,7 +131,7 @@ func groupedCandidate(c *kernel.Command) string {
 
 func attentionCandidates(c *kernel.Command, eager bool) (names [3]string) {
 	if c.K%16 != 0 || c.K > maxTiledHead || !aligned(&c.A) || !aligned(&c.B) ||
-		c.ExactOp() == kernel.Attention && !aligned(&c.C) {
+		c.BaseOp() == kernel.Attention && !aligned(&c.C) {
 		return names
 	}
 	// The flash kernels do not split the rows, so they need many queries. They have no soft cap.

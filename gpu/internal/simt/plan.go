@@ -71,7 +71,8 @@ type Plan struct {
 
 	scratch uint64 // largest scratch size of any launch, in bytes
 	c       kernel.Command
-	fast    string // fast kernel for c, if any
+	op      kernel.Op // of c as it was submitted, which determines its operands
+	fast    string    // fast kernel for c, if any
 	next    Launch
 	last    kernel.Command // the command before c
 
@@ -104,10 +105,10 @@ func (p *Plan) ScratchSize(current uint64) uint64 {
 // Add appends the kernel launches that execute command c. The array holds the locations of the command's four operands.
 // The launches are complete only after Finish.
 func (p *Plan) Add(c *kernel.Command, at [4]uint64) {
-	p.last, p.c = p.c, *c
+	p.last, p.c, p.op = p.c, *c, c.Op
 	c = &p.c
 	p.fast = p.choose(c)
-	c.Op = c.ExactOp()
+	c.Op = c.BaseOp()
 	p.next = Launch{Addrs: [5]uint64{at[0], at[1], at[2], at[3]}, Args: Args{
 		Op: uint32(c.Op), Flags: uint32(c.Flags), Dst: uint32(c.Dst.Type), A: uint32(c.A.Type), B: uint32(c.B.Type),
 		C: uint32(c.C.Type), M: c.M, N: c.N, K: c.K, L: c.L, Params: c.Params}}
@@ -140,8 +141,10 @@ func (p *Plan) Add(c *kernel.Command, at [4]uint64) {
 		p.threads(name, m*n*k)
 	case kernel.RoPE:
 		p.batchedThreads(name, m*n*(k-cmp.Or(l, k)/2))
-	case kernel.KVAppend:
+	case kernel.KVAppend, kernel.CausalConv:
 		p.batchedThreads(name, m*n)
+	case kernel.DeltaRule:
+		p.batchedThreads(name, n*k)
 	case kernel.WinogradInput, kernel.WinogradOutput:
 		p.threads(name, n*l)
 	case kernel.Random:

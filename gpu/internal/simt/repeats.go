@@ -44,7 +44,7 @@ func (p *Plan) copyBatch(b batch, run []kernel.Command, shift repeat.Shift) bool
 	p.Launches, p.depths = append(p.Launches, p.Launches[first:end]...), append(p.depths, p.depths[first:end]...)
 	p.batches, p.hazards.unknown = append(p.batches, b), true
 	p.c = run[len(run)-1]
-	p.c.Op = p.c.ExactOp()
+	p.c.Op = p.c.BaseOp()
 	return true
 }
 

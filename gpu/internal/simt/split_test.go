@@ -63,6 +63,8 @@ func smallest(op kernel.Op) (all []kernel.Command) {
 	case kernel.AttentionPacked:
 		variants = []kernel.Command{{B: typed(kernel.F16), Params: [10]uint32{1: 1, 5: 1}},
 			{B: typed(kernel.F16), Params: [10]uint32{1: 1, 3: 2, 5: 1}}}
+	case kernel.AttentionSinks:
+		variants[0].Params = [10]uint32{1: 1, 6: 1 << 31}
 	case kernel.KVPack:
 		variants[0].Dst = typed(kernel.F16)
 	}
@@ -87,7 +89,8 @@ func axes(c *kernel.Command) [][]*uint32 {
 	switch c.Op {
 	case kernel.Conv2D, kernel.Conv2DBackData, kernel.Conv2DBackFilter, kernel.Pool2D, kernel.Im2col, kernel.Col2im:
 		return append(all, []*uint32{&p[0], &p[2]}, []*uint32{&p[0], &p[1], &p[4]})
-	case kernel.Attention, kernel.AttentionBack, kernel.AttentionF16, kernel.AttentionPaged, kernel.AttentionPacked:
+	case kernel.Attention, kernel.AttentionBack, kernel.AttentionF16, kernel.AttentionPaged, kernel.AttentionPacked,
+		kernel.AttentionSinks:
 		return append(all, []*uint32{&p[1]})
 	}
 	return all

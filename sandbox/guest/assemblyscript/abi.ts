@@ -49,6 +49,7 @@ export const ATTENTION_PAGED: u16 = 54; // Dst[M,N,K] = attention over a KV cach
 export const ATTENTION_F16: u16 = 55; // Dst = the result of attention, for which queries, keys, values and softmax weights may be rounded to binary16
 export const KV_PACK: u16 = 56; // rows p..p+M-1 of the page Dst = the keys A[M,L,K] and the values B[M,L,K], in 16 or 8 bits
 export const ATTENTION_PACKED: u16 = 57; // Dst[M,N,K] = attention over a KV cache whose pages kv_pack has written
+export const ATTENTION_SINKS: u16 = 58; // Dst[M,N,K] = attention in which each head has one more score, its sink, that weights no value
 export const ARGMAX: u16 = 64; // Dst I32[M] = the lowest index of the maximum of each row of A[M,N]
 export const TOPK: u16 = 65; // Dst[M,K], C I32[M,K] = the K largest of each row of A[M,N] and their indices
 export const SAMPLE: u16 = 66; // Dst I32[M] = an index sampled from each row of A[M,N]
@@ -66,6 +67,8 @@ export const ADAMW: u16 = 97; // Dst[M,N] = w - lr·((m/c1)/(sqrt(v/c2) + eps)),
 export const CLIP_NORM: u16 = 98; // Dst[M,N] = A·s, s = n > max ? max/n : 1, n = sqrt(B[1])
 export const GROUP_BY: u16 = 112; // Dst I32[2,M·N], C[M·N] = the keys A I32[M,N] in ascending order, then the row of each, and its value in B[M,N]
 export const GEMM_GROUPED: u16 = 113; // Dst[i,·] = A[i,·]·B[C[i],·,·]ᵀ for i < M, A[M,K], B[L,N,K] quantized weights, C I32[M]
+export const CAUSAL_CONV: u16 = 128; // Dst[i,n] = silu(sum over j < K of B[j,n]·X[i+j,n]), where X is the state C[K-1,N] followed by A[M,N]
+export const DELTA_RULE: u16 = 129; // Dst[M,N,K] = the gated delta rule over M tokens in order, which updates the state C[N,K,K] of N heads
 
 // Flags.
 export const TRANS_A: u16 = 0x1; // Gemm: A is stored K×M

@@ -53,6 +53,7 @@
 #define MESH_ATTENTION_F16 55 // Dst = the result of attention, for which queries, keys, values and softmax weights may be rounded to binary16
 #define MESH_KV_PACK 56 // rows p..p+M-1 of the page Dst = the keys A[M,L,K] and the values B[M,L,K], in 16 or 8 bits
 #define MESH_ATTENTION_PACKED 57 // Dst[M,N,K] = attention over a KV cache whose pages kv_pack has written
+#define MESH_ATTENTION_SINKS 58 // Dst[M,N,K] = attention in which each head has one more score, its sink, that weights no value
 #define MESH_ARGMAX 64 // Dst I32[M] = the lowest index of the maximum of each row of A[M,N]
 #define MESH_TOPK 65 // Dst[M,K], C I32[M,K] = the K largest of each row of A[M,N] and their indices
 #define MESH_SAMPLE 66 // Dst I32[M] = an index sampled from each row of A[M,N]
@@ -70,6 +71,8 @@
 #define MESH_CLIP_NORM 98 // Dst[M,N] = A·s, s = n > max ? max/n : 1, n = sqrt(B[1])
 #define MESH_GROUP_BY 112 // Dst I32[2,M·N], C[M·N] = the keys A I32[M,N] in ascending order, then the row of each, and its value in B[M,N]
 #define MESH_GEMM_GROUPED 113 // Dst[i,·] = A[i,·]·B[C[i],·,·]ᵀ for i < M, A[M,K], B[L,N,K] quantized weights, C I32[M]
+#define MESH_CAUSAL_CONV 128 // Dst[i,n] = silu(sum over j < K of B[j,n]·X[i+j,n]), where X is the state C[K-1,N] followed by A[M,N]
+#define MESH_DELTA_RULE 129 // Dst[M,N,K] = the gated delta rule over M tokens in order, which updates the state C[N,K,K] of N heads
 
 // Flags.
 #define MESH_TRANS_A 0x1 // Gemm: A is stored K×M

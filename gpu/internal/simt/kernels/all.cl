@@ -16,6 +16,7 @@
 #include "expression.cl"
 #include "sequence.cl"
 #include "packed_kv.cl"
+#include "recurrent.cl"
 #include "choices.cl"
 #include "sampling.cl"
 #include "experts.cl"

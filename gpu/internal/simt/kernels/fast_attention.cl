@@ -82,7 +82,7 @@ BATCH_KERNEL(attention_tiled_softmax) {
   for (uint r = get_local_id(0); r < rows; r += SIZE) e[r] = weight(e[r], m);
   barrier(CLK_GLOBAL_MEM_FENCE);
   float all = lane_sum(&whole, VALUES, e, rows, 0, s);
-  if (get_local_id(0) == 0) u.denominators[i] = all;
+  if (get_local_id(0) == 0) u.denominators[i] = all + sink_weight(&x, a, u.head + i % x.q[3], m);
   RECONVERGE
 }
 

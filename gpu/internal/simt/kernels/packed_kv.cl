@@ -174,7 +174,7 @@ BATCH_KERNEL(attention_packed_merge) {
   barrier(CLK_GLOBAL_MEM_FENCE);
   float lanes[LANES] = {0};
   add_products(lanes, w, w + chunks, n);
-  float denominator = take_lanes(lanes);
+  float denominator = take_lanes(lanes) + sink_weight(&x, a, i, m);
   for (uint d = t; d < x.k; d += SIZE) {
     float all = 0;
     for (uint from = 0; from < n; from += DEPTH) {

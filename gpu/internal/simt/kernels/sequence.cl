@@ -96,6 +96,11 @@ INLINE float take_lanes(float *l) {
 // capped applies the soft cap to a score.
 static float capped(const call *x, float score) { return x->p[4] ? param(x, 4) * tanh_(score / param(x, 4)) : score; }
 
+// sink_weight returns what the sink of query i adds to a softmax denominator whose largest score is m.
+INLINE float sink_weight(const call *x, global const float *a, size_t i, float m) {
+  return x->p[6] ? weight(a[x->p[6] + i % x->n], m) : 0;
+}
+
 // scores sets e[r] to the capped product of scale and the dot product of v and row r. Its pass runs over the elements
 // of all of a thread's rows, each padded to whole lanes.
 INLINE void scores(cursor *u, global float *e, size_t rows, global const float *v, cache c, const call *x, float scale) {
@@ -158,6 +163,6 @@ BATCH_KERNEL(attention) {
   float m, all = softmax_sum(&u, e, rows, &m, s);
   EACH(&u, r, rows) e[r] = weight(e[r], m);
   barrier(CLK_GLOBAL_MEM_FENCE);
-  mix(&u, dst + i * x.k, x.k, e, all, rows, values, x.q[0], s);
+  mix(&u, dst + i * x.k, x.k, e, all + sink_weight(&x, a, i, m), rows, values, x.q[0], s);
   RECONVERGE
 }

@@ -50,6 +50,7 @@ pub const ATTENTION_PAGED: u16 = 54; // Dst[M,N,K] = attention over a KV cache i
 pub const ATTENTION_F16: u16 = 55; // Dst = the result of attention, for which queries, keys, values and softmax weights may be rounded to binary16
 pub const KV_PACK: u16 = 56; // rows p..p+M-1 of the page Dst = the keys A[M,L,K] and the values B[M,L,K], in 16 or 8 bits
 pub const ATTENTION_PACKED: u16 = 57; // Dst[M,N,K] = attention over a KV cache whose pages kv_pack has written
+pub const ATTENTION_SINKS: u16 = 58; // Dst[M,N,K] = attention in which each head has one more score, its sink, that weights no value
 pub const ARGMAX: u16 = 64; // Dst I32[M] = the lowest index of the maximum of each row of A[M,N]
 pub const TOPK: u16 = 65; // Dst[M,K], C I32[M,K] = the K largest of each row of A[M,N] and their indices
 pub const SAMPLE: u16 = 66; // Dst I32[M] = an index sampled from each row of A[M,N]
@@ -67,6 +68,8 @@ pub const ADAMW: u16 = 97; // Dst[M,N] = w - lr·((m/c1)/(sqrt(v/c2) + eps)), w 
 pub const CLIP_NORM: u16 = 98; // Dst[M,N] = A·s, s = n > max ? max/n : 1, n = sqrt(B[1])
 pub const GROUP_BY: u16 = 112; // Dst I32[2,M·N], C[M·N] = the keys A I32[M,N] in ascending order, then the row of each, and its value in B[M,N]
 pub const GEMM_GROUPED: u16 = 113; // Dst[i,·] = A[i,·]·B[C[i],·,·]ᵀ for i < M, A[M,K], B[L,N,K] quantized weights, C I32[M]
+pub const CAUSAL_CONV: u16 = 128; // Dst[i,n] = silu(sum over j < K of B[j,n]·X[i+j,n]), where X is the state C[K-1,N] followed by A[M,N]
+pub const DELTA_RULE: u16 = 129; // Dst[M,N,K] = the gated delta rule over M tokens in order, which updates the state C[N,K,K] of N heads
 
 // Flags.
 pub const TRANS_A: u16 = 0x1; // Gemm: A is stored K×M
