@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"flag"
 	"fmt"
@@ -115,6 +116,9 @@ func references() map[string]modeltest.Model {
 		"gemma4":         {},
 		"gemma4-shared":  {Layers: 2, SharedKV: 2},
 		"gemma4-experts": {Experts: 4},
+		"qwen35":         {Layers: 2},
+		"qwen35moe":      {Experts: 8},
+		"gpt-oss":        {Family: "gpt-oss", Experts: 4, Values: values{".attention.sliding_window": 9}},
 		"smollm3":        {Layers: 2},
 		"granite": {
 			Values: values{".embedding_scale": 3.0, ".attention.scale": 0.2, ".residual_scale": 0.4, ".logit_scale": 1.5},
@@ -132,7 +136,7 @@ func references() map[string]modeltest.Model {
 		},
 	} {
 		family, _, _ := strings.Cut(name, "-")
-		m := modeltest.Small(family, gguf.F32)
+		m := modeltest.Small(cmp.Or(more.Family, family), gguf.F32)
 		m.Layers, m.Shared, m.Values, m.Vectors = m.Layers+more.Layers, more.Shared, more.Values, more.Vectors
 		m.Experts, m.SharedKV = more.Experts, more.SharedKV
 		all[name] = m

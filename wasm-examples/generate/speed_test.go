@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"idlemesh/gpu/model/gguf"
+	"idlemesh/gpu/model/modeltest"
 	"idlemesh/gpu/model/tokenizer"
 	"idlemesh/wasm-examples/trial"
 )
@@ -26,21 +27,23 @@ var (
 // TestSpeed prints the tokens per second of this module in the sandbox, and of llama.cpp with and without flash
 // attention. It reports the best round of each.
 func TestSpeed(t *testing.T) {
-	if *llamaCpp == "" || *models == "" {
-		t.Skip("requires -llama.cpp and -models; see compare.sh")
+	if *llamaCpp == "" {
+		t.Skip("requires -llama.cpp; see compare.sh")
 	}
 	for _, path := range filepath.SplitList(*models) {
-		t.Run(filepath.Base(path), func(t *testing.T) { compareSpeed(t, path) })
+		t.Run(filepath.Base(path), func(t *testing.T) { compareSpeed(t, path, " again") })
 	}
+	t.Run("random Qwen3.5-2B", func(t *testing.T) { compareSpeed(t, fileOf(t, modeltest.Qwen35With2B()), "a") })
 }
 
-func compareSpeed(t *testing.T, path string) {
+// compareSpeed builds its prompts from a text that is one token.
+func compareSpeed(t *testing.T, path, token string) {
 	const prompt, steps = 512, 64
 	b := must(os.ReadFile(path))
 	f := must(gguf.Read(bytes.NewReader(b), int64(len(b))))
 	tok := must(tokenizer.FromGGUF(f, len(f.Values["tokenizer.ggml.tokens"].([]string))))
 	// A trained model goes on counting, so it does not stop early.
-	short, long := "1, 2, 3,", "Once"+strings.Repeat(" again", prompt-1)
+	short, long := "1, 2, 3,", strings.Repeat(token, prompt+1-len(tok.Encode(token)))
 	if n := len(tok.Encode(long)); n != prompt {
 		t.Fatalf("the prompt has %d tokens, want %d", n, prompt)
 	}
@@ -57,7 +60,7 @@ func compareSpeed(t *testing.T, path string) {
 	var theirs, a answer
 	seconds(short, 1)
 	for i := range 2 * *rounds {
-		single, prefill = append(single, seconds("Once", 1)), append(prefill, seconds(long, 1))
+		single, prefill = append(single, seconds(token, 1)), append(prefill, seconds(long, 1))
 		start, decode = append(start, seconds(short, 1)), append(decode, seconds(short, steps+1))
 		memory = append(memory, readsPerSecond(b))
 		a = runLlamaCpp(t, request{

@@ -4,6 +4,7 @@ package nullgpu_test
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"testing"
@@ -24,6 +25,9 @@ var (
 	graniteWith8B = shape{"granite", 40, 4096, 12800, 32, 8, 49152, 0}
 	olmo2With7B   = shape{"olmo2", 32, 4096, 11008, 32, 32, 100352, 0}
 	gemma4With26B = shape{"gemma4", 30, 2816, 2112, 16, 8, 262144, 128}
+	qwen35With9B  = shape{"qwen35", 32, 4096, 12288, 16, 4, 248320, 0}
+	qwen35With35B = shape{"qwen35moe", 40, 2048, 512, 16, 2, 248320, 256}
+	gptOSSWith20B = shape{"gpt-oss", 24, 2880, 2880, 64, 8, 201088, 32}
 )
 
 const headDim = 128
@@ -57,6 +61,7 @@ func (s shape) metadata() map[string]any {
 	if s.family == "gemma4" {
 		s.addGemma4Metadata(values, sizes)
 	}
+	maps.Copy(sizes, s.hybridSizes())
 	for name, n := range sizes {
 		values[s.family+"."+name] = int64(n)
 	}
@@ -67,6 +72,9 @@ func (s shape) metadata() map[string]any {
 func (s shape) tensors() (all []gguf.Part) {
 	prefix := ""
 	add := func(name string, t gguf.Type, dims ...uint64) {
+		if t != gguf.F32 && dims[0]%256 != 0 {
+			t = gguf.Q8
+		}
 		all = append(all, gguf.Part{Name: prefix + name + ".weight", Type: t, Shape: dims})
 	}
 	feedForward := func(name string, t gguf.Type, in, out uint64) {
@@ -83,6 +91,9 @@ func (s shape) tensors() (all []gguf.Part) {
 		prefix = fmt.Sprint("blk.", l, ".")
 		if s.family == "gemma4" {
 			all = append(all, s.gemma4Layer(l)...)
+			continue
+		} else if s.hybridSizes() != nil {
+			all = append(all, s.hybridLayer(l)...)
 			continue
 		}
 		fine := [2]gguf.Type{gguf.Q6K, gguf.Q4K}[l%2]
@@ -132,15 +143,20 @@ func (s shape) addGemma4Metadata(values map[string]any, sizes map[string]uint64)
 	sizes["attention.sliding_window"], sizes["expert_feed_forward_length"] = 1024, gemma4ExpertWidth
 }
 
-func (s shape) gemma4Layer(layer uint64) (all []gguf.Part) {
-	add := func(names string, t gguf.Type, dims ...uint64) {
+// adder returns a function that adds tensors of a layer to a list, for names that are separated by spaces.
+func adder(all *[]gguf.Part, layer uint64) func(names string, t gguf.Type, dims ...uint64) {
+	return func(names string, t gguf.Type, dims ...uint64) {
 		for name := range strings.FieldsSeq(names) {
-			if !strings.HasSuffix(name, ".scale") {
+			if !strings.Contains(name, ".") && name != "ssm_a" {
 				name += ".weight"
 			}
-			all = append(all, gguf.Part{Name: fmt.Sprint("blk.", layer, ".", name), Type: t, Shape: dims})
+			*all = append(*all, gguf.Part{Name: fmt.Sprint("blk.", layer, ".", name), Type: t, Shape: dims})
 		}
 	}
+}
+
+func (s shape) gemma4Layer(layer uint64) (all []gguf.Part) {
+	add := adder(&all, layer)
 	head, kvHeads := s.gemma4Heads(layer)
 	add("attn_norm post_attention_norm ffn_norm post_ffw_norm", gguf.F32, s.dim)
 	add("pre_ffw_norm_2 post_ffw_norm_1 post_ffw_norm_2 ffn_gate_inp.scale", gguf.F32, s.dim)
@@ -160,10 +176,66 @@ func (s shape) gemma4Layer(layer uint64) (all []gguf.Part) {
 	return all
 }
 
+// hybridSizes returns the metadata of Qwen 3.5 and gpt-oss, and nil for other families.
+func (s shape) hybridSizes() map[string]uint64 {
+	switch s.family {
+	case "gpt-oss":
+		return map[string]uint64{
+			"attention.key_length": 64, "attention.value_length": 64, "attention.sliding_window": 128, "expert_used_count": 4,
+		}
+	case "qwen35", "qwen35moe":
+		return map[string]uint64{
+			"attention.key_length": 256, "attention.value_length": 256, "rope.dimension_count": 64,
+			"ssm.conv_kernel": 4, "ssm.state_size": 128, "ssm.group_count": 16, "ssm.time_step_rank": 32,
+		}
+	}
+	return nil
+}
+
+func (s shape) hybridLayer(layer uint64) (all []gguf.Part) {
+	add, head := adder(&all, layer), s.hybridSizes()["attention.key_length"]
+	if add("attn_norm post_attention_norm", gguf.F32, s.dim); s.experts > 0 {
+		add("ffn_gate_inp", gguf.F32, s.dim, s.experts)
+	}
+	typ, queries := gguf.Q4K, 2*s.heads*head
+	switch s.family {
+	case "gpt-oss":
+		typ, queries = gguf.Q8, s.heads*head
+		add("ffn_gate_exps ffn_up_exps ffn_down_exps", gguf.Q50, s.dim, s.hidden, s.experts)
+		add("ffn_gate_exps.bias ffn_up_exps.bias ffn_down_exps.bias", gguf.F32, s.dim, s.experts)
+		add("attn_sinks", gguf.F32, s.heads)
+	case "qwen35moe":
+		add("ffn_gate_exps ffn_up_exps", typ, s.dim, s.hidden, s.experts)
+		add("ffn_down_exps", typ, s.hidden, s.dim, s.experts)
+		add("ffn_gate_shexp ffn_up_shexp", typ, s.dim, s.hidden)
+		add("ffn_down_shexp", typ, s.hidden, s.dim)
+		add("ffn_gate_inp_shexp", gguf.F32, s.dim)
+	default:
+		add("ffn_gate ffn_up", typ, s.dim, s.hidden)
+		add("ffn_down", typ, s.hidden, s.dim)
+	}
+	if s.family != "gpt-oss" && layer%4 != 3 {
+		add("attn_qkv", typ, s.dim, 8192)
+		add("attn_gate", typ, s.dim, 4096)
+		add("ssm_alpha ssm_beta", typ, s.dim, 32)
+		add("ssm_out", typ, 4096, s.dim)
+		add("ssm_conv1d", gguf.F32, 4, 8192)
+		add("ssm_a ssm_dt.bias", gguf.F32, 32)
+		add("ssm_norm", gguf.F32, 128)
+		return all
+	} else if s.family != "gpt-oss" {
+		add("attn_q_norm attn_k_norm", gguf.F32, head)
+	}
+	add("attn_q", typ, s.dim, queries)
+	add("attn_k attn_v", typ, s.dim, s.kvHeads*head)
+	add("attn_output", typ, s.heads*head, s.dim)
+	return all
+}
+
 // file returns a GGUF file whose weights are all zero. Unless fullSize is set, its tensors overlap, so that it is quick
 // to upload.
 func (s shape) file(t testing.TB, fullSize bool) *blob {
-	bytesPer256 := map[gguf.Type]uint64{gguf.F32: 1024, gguf.Q4K: 144, gguf.Q6K: 210, gguf.Q8: 272}
+	bytesPer256 := map[gguf.Type]uint64{gguf.F32: 1024, gguf.Q4K: 144, gguf.Q6K: 210, gguf.Q8: 272, gguf.Q50: 176}
 	parts, sizes := s.tensors(), []uint64(nil)
 	for _, p := range parts {
 		elements := uint64(1)

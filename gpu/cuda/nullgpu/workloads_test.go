@@ -49,6 +49,9 @@ func TestBudgets(t *testing.T) {
 		{"smollm3-token", decode(smolLM3With3B), budget{500, 1, 8}},
 		{"granite-token", decode(graniteWith8B), budget{750, 1, 8}},
 		{"olmo2-token", decode(olmo2With7B), budget{650, 1, 8}},
+		{"qwen35-token", decode(qwen35With9B), budget{550, 1, 8}},
+		{"qwen35moe-token", decode(qwen35With35B), budget{1500, 1, 8}},
+		{"gpt-oss-token", decode(gptOSSWith20B), budget{850, 1, 8}},
 	} {
 		t.Run(tc.name, func(t *testing.T) { tc.most.check(t, measure(t, n, tc.run)) })
 	}

@@ -57,7 +57,7 @@ type progress struct {
 // is billed in addition to the device's work.
 func New(model *llm.Batch, guestWork func() uint64) *Engine {
 	e := &Engine{
-		model: model, template: chattemplate.New(model.Tokenizer), cache: newPagedKVCache(llm.Pages(model.Room.Cache)),
+		model: model, template: chattemplate.New(model.Tokenizer), cache: newPagedKVCache(model),
 		guestWork: guestWork, progress: map[*sequence]*progress{}, share: protocol.FullShare,
 	}
 	e.takeWork()

@@ -17,6 +17,7 @@ func TestOutputIsBatchInvariant(t *testing.T) {
 	for family, typ := range map[string]gguf.Type{
 		"llama": gguf.Q4K, "qwen3": gguf.Q8, "gemma2": gguf.F16, "phi3": gguf.F32, "qwen3moe": gguf.BF16,
 		"smollm3": gguf.Q8, "granite": gguf.Q4K, "olmo2": gguf.Q8, "gemma4": gguf.Q8, "gemma4-shared": gguf.F16,
+		"qwen35": gguf.F16, "qwen35moe": gguf.Q4K, "gpt-oss": gguf.Q50,
 	} {
 		m := relative(family, typ)
 		var alone []result

@@ -3,11 +3,13 @@ package batching
 import (
 	"bytes"
 	"encoding/json"
+	"flag"
 	"io"
 	"slices"
 	"strings"
 	"testing"
 
+	"idlemesh/gpu"
 	"idlemesh/gpu/kernel"
 	"idlemesh/gpu/model/gguf"
 	"idlemesh/gpu/model/llm"
@@ -15,12 +17,23 @@ import (
 	"idlemesh/gpu/model/protocol"
 )
 
+var deviceName = flag.String("device", "cpu", "device on which the models run")
+
 func load(t testing.TB, m modeltest.Model) (modeltest.Device, llm.Opener) {
 	var file bytes.Buffer
 	if err := m.Write(&file); err != nil {
 		t.Fatal(err)
 	}
-	return modeltest.NewDevice(t, file.Bytes()), func(string) (*io.SectionReader, error) {
+	device, err := gpu.Open(*deviceName, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	session := device.Session(0, kernel.Reference{})
+	t.Cleanup(func() {
+		session.Close()
+		device.Close()
+	})
+	return modeltest.Device{Session: session, Input: file.Bytes()}, func(string) (*io.SectionReader, error) {
 		return io.NewSectionReader(bytes.NewReader(file.Bytes()), 0, int64(file.Len())), nil
 	}
 }
@@ -31,7 +44,7 @@ func relative(family string, typ gguf.Type) modeltest.Model {
 	switch m.Values = map[string]any{".attention.sliding_window": 24}; family {
 	case "gemma4-shared":
 		m.Family, m.Layers, m.SharedKV = "gemma4", 4, 2
-	case "qwen3moe", "gemma4":
+	case "qwen3moe", "gemma4", "qwen35moe", "gpt-oss":
 		m.Experts = 4
 	case "smollm3":
 		m.Values[".attention.rope_pattern"] = 2
@@ -83,8 +96,10 @@ func finish(t testing.TB, e *Engine, atOnce int, starts ...protocol.Start) []res
 			t.Fatal(e.model.Err)
 		}
 	}
-	if free := e.cache.free.Len(); free != len(e.cache.pages) {
-		t.Fatalf("%d of %d pages are free at the end", free, len(e.cache.pages))
+	for _, pool := range []*blockPool{e.cache.pages, e.cache.states} {
+		if free := pool.free.Len(); free != len(pool.blocks) {
+			t.Fatalf("%d of %d blocks are free at the end", free, len(pool.blocks))
+		}
 	}
 	return results
 }
@@ -92,6 +107,7 @@ func finish(t testing.TB, e *Engine, atOnce int, starts ...protocol.Start) []res
 func TestBatchMatchesSingleSequence(t *testing.T) {
 	for _, family := range []string{
 		"llama", "qwen2", "gemma3", "phi3", "smollm3", "granite", "olmo2", "gemma4", "gemma4-shared",
+		"qwen35", "qwen35moe", "gpt-oss",
 	} {
 		m := relative(family, gguf.F32)
 		dev, open := load(t, m)
@@ -142,8 +158,8 @@ func TestCancelFreesPages(t *testing.T) {
 	}
 	e.Answer(start)
 	e.Answer(protocol.Call{Number: 2, Cancel: []uint64{0}})
-	if e.Answer(start); len(e.sequences) > 0 || e.cache.free.Len() != 10 {
-		t.Errorf("%d answers and %d free pages are left", len(e.sequences), e.cache.free.Len())
+	if e.Answer(start); len(e.sequences) > 0 || e.cache.pages.free.Len() != 10 {
+		t.Errorf("%d answers and %d free pages are left", len(e.sequences), e.cache.pages.free.Len())
 	}
 }
 

@@ -23,8 +23,9 @@ func (e *Engine) plan(sequences []*sequence, rows int, prefill bool) *pass {
 	for i, seq := range sequences {
 		from, n := seq.computed, min(seq.pending(), max(1, (rows-p.rows)/(len(sequences)-i)))
 		n = e.fitToSpans(seq, n)
+		n, state := e.cache.advanceState(seq, n)
 		c := llm.Chunk{
-			Tokens: slices.Clip(seq.tokens[from:][:n]), Position: from, Pages: seq.pages,
+			Tokens: slices.Clip(seq.tokens[from:][:n]), Position: from, Pages: seq.pages, State: state,
 			Last: from+n == len(seq.tokens),
 		}
 		if seq.computed += n; c.Last {

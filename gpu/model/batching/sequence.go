@@ -27,6 +27,8 @@ type sequence struct {
 	charged   int // tokens whose work has been charged; recomputing them is free
 	pages     []int32
 	prefixes  []prefixHash // hashes of the prompt pages that other sequences can share
+	state     int32        // slot with the recurrent state after the computed tokens
+	branch    int          // tokens at the start of the prompt whose pages are in the prefix cache
 	grammar   *grammar.State
 	counts    map[int32]int // occurrences of each generated token, if penalties apply
 	work      uint64        // work not yet reported in an event

@@ -41,6 +41,8 @@ func (e *Engine) addDrafts(p *pass, spare int) {
 		claimed := e.claimed
 		if claimed = claimed[min(len(claimed), len(seq.tokens)-seq.promptLen):]; len(claimed) > 0 {
 			limit = min(limit, len(claimed))
+		} else if e.cache.isRecurrent() {
+			continue // A wrong guess would stay in the state. A wrong claim does no harm, because it ends Verify.
 		} else {
 			limit = min(limit, maxDraft)
 		}

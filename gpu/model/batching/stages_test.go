@@ -59,7 +59,7 @@ func plainEngine(t testing.TB, m modeltest.Model, kv llm.KVType) *Engine {
 	if err != nil {
 		t.Fatal(err)
 	}
-	b.Reference = kernel.Reference{FLOPS: 1e9}
+	b.Reference, b.Kernels = kernel.Reference{FLOPS: 1e9}, kernel.LatestVersion
 	e := New(b, noWork)
 	e.Speculation.Off = true
 	return e
@@ -115,9 +115,9 @@ func TestSpeculationLeavesTheOutputUnchanged(t *testing.T) {
 		e := plainEngine(t, m, kv)
 		e.Speculation.Off = false
 		wantSameOutput(t, kv.String(), collect(t, e.Answer, repetitive(5)), want)
-		if e.Accepted == 0 || e.Accepted == e.Drafted || e.cache.free.Len() != len(e.cache.pages) {
+		if e.Accepted == 0 || e.Accepted == e.Drafted || e.cache.pages.free.Len() != len(e.cache.pages.blocks) {
 			t.Errorf("%v: %d of %d guesses were accepted; %d pages are free", kv, e.Accepted, e.Drafted,
-				e.cache.free.Len())
+				e.cache.pages.free.Len())
 		}
 	}
 }
@@ -161,7 +161,7 @@ func TestPromptLookupFollowsAnEditAndBacksOff(t *testing.T) {
 func TestStagesGiveTheOutputOfTheWholeModel(t *testing.T) {
 	for family, kv := range map[string]llm.KVType{
 		"gemma2": llm.KVF16, "qwen3moe": llm.KVF32, "phi3": llm.KVQ8, "smollm3": llm.KVF16, "granite": llm.KVF32,
-		"olmo2": llm.KVF32, "gemma4": llm.KVF16,
+		"olmo2": llm.KVF32, "gemma4": llm.KVF16, "qwen35": llm.KVQ8, "gpt-oss": llm.KVF32,
 	} {
 		m := relative(family, gguf.Q8)
 		m.Layers, m.Shared = 3, family == "gemma2"

@@ -43,7 +43,12 @@ func drawAll(n int) (all []int) {
 }
 
 func TestVerifyAcceptsOnlyTheModelsCompletion(t *testing.T) {
-	m := modeltest.Small("llama", gguf.F32)
+	for _, family := range []string{"llama", "qwen35"} {
+		t.Run(family, func(t *testing.T) { checkVerify(t, modeltest.Small(family, gguf.F32)) })
+	}
+}
+
+func checkVerify(t *testing.T, m modeltest.Model) {
 	completions, err := DrawCompletions(served(engineOf(t, m, 1024), 6), drawAll)
 	if err != nil || len(completions) != 6 {
 		t.Fatalf("%d completions, %v", len(completions), err)

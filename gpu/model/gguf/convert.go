@@ -23,7 +23,7 @@ func (f *File) Convert(w io.Writer, mix Mix, progress func(done, total int64) er
 		if _, err := t.Type.blockSize(); err != nil {
 			return fmt.Errorf("tensor %s: %w", name, err)
 		}
-		if mix != "" && t.Type != F32 && t.Type != F16 && t.Type != BF16 {
+		if mix != "" && t.Type != F32 && t.Type != F16 && t.Type != BF16 && t.Type != MXFP4 {
 			return fmt.Errorf("%w: tensor %s is already quantised to %v; start from F32, F16 or BF16 weights",
 				ErrFormat, name, t.Type)
 		}
@@ -76,9 +76,13 @@ type converter struct {
 }
 
 // convert re-encodes whole blocks on all CPUs. The result is valid until the next call.
-func (c *converter) convert(in []byte, from, to Type) ([]byte, error) {
+func (c *converter) convert(in []byte, from, to Type) (_ []byte, err error) {
 	if from == to {
 		return in, nil
+	}
+	if from == MXFP4 && to == Q50 {
+		c.out, err = appendMXFP4AsQ50(c.out[:0], in)
+		return c.out, err
 	}
 	c.values = from.floats(c.values[:0], in)
 	block, _ := to.blockSize() // A mix yields only supported types.

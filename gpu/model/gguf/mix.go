@@ -30,13 +30,16 @@ func ParseMix(name string) (Mix, error) {
 // Has reports whether the file's metadata declares the given mix.
 func (f *File) Has(m Mix) bool { return f.Values["general.file_type"] == fileTypes[m] }
 
-// typeOf returns the type of a tensor of f in this mix. Vectors and expert routers stay in F32, because they are
-// small and sensitive to rounding.
+// typeOf returns the type of a tensor of f in this mix. Vectors, biases, convolutions and expert routers stay in F32,
+// because they are small and sensitive to rounding.
 func (m Mix) typeOf(f *File, name string) Type {
 	t := f.Tensors[name]
 	switch {
-	case len(t.Shape) == 1 || strings.HasSuffix(name, ".ffn_gate_inp.weight"):
+	case len(t.Shape) == 1 || strings.HasSuffix(name, ".ffn_gate_inp.weight") || strings.HasSuffix(name, ".bias") ||
+		strings.HasSuffix(name, ".ssm_conv1d.weight"):
 		return F32
+	case t.Type == MXFP4:
+		return Q50
 	case m == "" && t.Type.NeedsConversion():
 		return Q8
 	case m == "" || strings.HasPrefix(name, "v."): // A vision tower is limited by arithmetic, and sensitive to rounding.

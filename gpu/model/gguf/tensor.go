@@ -76,6 +76,9 @@ func (t Type) blockSize() (blockSize, error) {
 	if c, ok := codebooks[t]; ok {
 		return blockSize{codebookBlock, uint64(c.blockBytes)}, nil
 	}
+	if t == MXFP4 {
+		return blockSize{kernel.Block, mxfp4Bytes}, nil
+	}
 	as, err := t.Kernel()
 	switch f := as.Format(); {
 	case as == kernel.F32:
@@ -217,6 +220,9 @@ func encode(out []byte, values []float32, as kernel.DType) []byte {
 func (t Type) floats(out []float32, in []byte) []float32 {
 	if c, ok := codebooks[t]; ok {
 		return c.floats(out, in)
+	}
+	if t == MXFP4 {
+		return appendMXFP4Floats(out, in)
 	}
 	if t == F32 {
 		for ; len(in) > 0; in = in[4:] {

@@ -68,6 +68,8 @@ type config struct {
 	ropeSettings
 	layerSettings
 	mixedSettings
+	deltaSettings
+	clampSettings
 	scales
 	experts
 }
@@ -89,6 +91,7 @@ type experts struct {
 	LocalExperts int64   `json:"num_local_experts"`
 	Active       int64   `json:"num_experts_per_tok"`
 	ExpertHidden int64   `json:"moe_intermediate_size"`
+	SharedHidden int64   `json:"shared_expert_intermediate_size"`
 	Normalized   bool    `json:"norm_topk_prob"`
 	SparseEvery  int64   `json:"decoder_sparse_step"`
 	DenseLayers  []int64 `json:"mlp_only_layers"`
@@ -125,11 +128,11 @@ func readConfig(read ReadFunc) (c config, err error) {
 	}
 	if err = c.decode(textConfig(siglipTextConfig(b))); err == nil {
 		c.KVHeads, c.Head = cmp.Or(c.KVHeads, c.Heads), cmp.Or(c.Head, c.Dim/max(c.Heads, 1))
-		c.Experts = cmp.Or(c.Experts, c.LocalExperts)
+		c.Experts, c.Hidden = cmp.Or(c.Experts, c.LocalExperts), cmp.Or(c.SharedHidden, c.Hidden)
 		err = cmp.Or(c.checkRanges(), c.checkLayers())
 	}
 	if err == nil {
-		err = cmp.Or(c.resolveMixed(), c.checkFeatures(), c.resolveRoPE())
+		err = cmp.Or(c.resolveMixed(), c.checkDeltaNet(), c.resolveClamped(), c.checkFeatures(), c.resolveRoPE())
 	}
 	if err != nil {
 		return c, fmt.Errorf("config.json: %w: %v", gguf.ErrFormat, err)
@@ -147,7 +150,7 @@ func (c *config) decode(b []byte) error {
 		return fmt.Errorf("model_type is %.80q, want one of %s", c.ModelType, strings.Join(arch.ModelTypes(), ", "))
 	case len(c.Classes) > 0 && !strings.HasSuffix(c.Classes[0], "ForCausalLM"):
 		return fmt.Errorf("architectures names %.80q, want a causal language model", c.Classes[0])
-	case c.Quantization != nil:
+	case c.Quantization != nil && (c.Quantization.Method != "mxfp4" || !c.family.ClampedExperts):
 		return fmt.Errorf("the weights are quantised with %.80q, want F32, F16 or BF16", c.Quantization.Method)
 	}
 	keys := maps.Clone(commonKeys)
@@ -242,6 +245,9 @@ func (c *config) values() map[string]any {
 	c.addLayers(own)
 	if c.addRoPE(own); c.family.MixedLayers {
 		c.addMixed(own)
+	}
+	if c.family.LinearAttention {
+		c.addDeltaSettings(own)
 	}
 	maps.DeleteFunc(own, func(name string, v any) bool { // A zero is needed only to override a default.
 		return (v == int64(0) || v == 0.0) && c.family.Defaults[name] == nil

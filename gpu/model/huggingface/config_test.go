@@ -39,7 +39,7 @@ func TestEveryKeyIsHonouredOrRefusedByName(t *testing.T) {
 	}
 	defer recorded.Close()
 	for _, family := range families {
-		if family == "gemma4" { // Its text_config is that of gemma4_text.
+		if slices.Contains(families, family+"_text") { // That model has the same text_config.
 			continue
 		}
 		t.Run(family, func(t *testing.T) {

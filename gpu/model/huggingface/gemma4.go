@@ -28,11 +28,13 @@ type mixedSettings struct {
 // textConfig returns the config.json of the language model within a multimodal one. Any other file is left as it is.
 func textConfig(b []byte) []byte {
 	var outer, text map[string]json.RawMessage
-	if json.Unmarshal(b, &outer) != nil || string(outer["model_type"]) != `"gemma4"` ||
+	var modelType string
+	if json.Unmarshal(b, &outer) != nil || json.Unmarshal(outer["model_type"], &modelType) != nil ||
+		!slices.Contains([]string{"gemma4", "qwen3_5", "qwen3_5_moe"}, modelType) ||
 		json.Unmarshal(outer["text_config"], &text) != nil || text == nil {
 		return b
 	}
-	text["model_type"] = json.RawMessage(`"gemma4_text"`)
+	text["model_type"] = json.RawMessage(`"` + modelType + `_text"`)
 	for _, key := range []string{"quantization_config", "tie_word_embeddings", "eos_token_id"} {
 		if outer[key] != nil {
 			text[key] = outer[key]

@@ -24,16 +24,20 @@ type layerSettings struct {
 	strayWindow int64
 }
 
-const slidingLayer, fullLayer = "sliding_attention", "full_attention"
+const slidingLayer, fullLayer, linearLayer = "sliding_attention", "full_attention", "linear_attention"
 
 func (c *config) hasWindow() bool {
 	return c.Window != nil && (c.UsesWindow || !c.reads("use_sliding_window"))
 }
 
 func (c *config) checkLayers() error {
+	other := slidingLayer
+	if c.family.LinearAttention {
+		other = linearLayer
+	}
 	for _, kind := range c.LayerTypes {
-		if kind != slidingLayer && kind != fullLayer {
-			return fmt.Errorf("layer_types has %.80q, want %s or %s", kind, fullLayer, slidingLayer)
+		if kind != other && kind != fullLayer {
+			return fmt.Errorf("layer_types has %.80q, want %s or %s", kind, fullLayer, other)
 		}
 	}
 	switch {

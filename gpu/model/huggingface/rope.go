@@ -2,6 +2,7 @@ package huggingface
 
 import (
 	"cmp"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"math"
@@ -32,15 +33,16 @@ type rope struct {
 	Factor     float64  `json:"factor"`
 	AttnFactor *float64 `json:"attention_factor"`
 
-	LowFrequency  float64   `json:"low_freq_factor"` // Llama 3
-	HighFrequency float64   `json:"high_freq_factor"`
-	Long          []float32 `json:"long_factor"` // LongRoPE
-	Short         []float32 `json:"short_factor"`
-	BetaFast      float64   `json:"beta_fast"` // YaRN
-	BetaSlow      float64   `json:"beta_slow"`
-	MScale        float64   `json:"mscale"`
-	MScaleAll     float64   `json:"mscale_all_dim"`
-	Truncate      *bool     `json:"truncate"`
+	LowFrequency  float64         `json:"low_freq_factor"` // Llama 3
+	HighFrequency float64         `json:"high_freq_factor"`
+	Long          []float32       `json:"long_factor"` // LongRoPE
+	Short         []float32       `json:"short_factor"`
+	BetaFast      float64         `json:"beta_fast"` // YaRN
+	BetaSlow      float64         `json:"beta_slow"`
+	MScale        float64         `json:"mscale"`
+	MScaleAll     float64         `json:"mscale_all_dim"`
+	Truncate      json.RawMessage `json:"truncate"`
+	Sections      []int64         `json:"mrope_section"`
 
 	Global *rope `json:"full_attention"` // Gemma 3 and 4 and OLMo 3 have settings for each kind of layer
 	Window *rope `json:"sliding_attention"`
@@ -86,8 +88,8 @@ func (c *config) rotated() int64 { return int64(float64(c.Head) * *c.RoPE.Rotate
 
 func (c *config) checkRoPE() error {
 	switch r := c.RoPE; {
-	case !(*r.Rotated > 0 && *r.Rotated <= 1) || *r.Rotated < 1 && c.ModelType != "phi3" && r.Type != "proportional":
-		return errors.New("partial_rotary_factor must be 1, or between 0 and 1 for phi3 or the rope_type proportional")
+	case !(*r.Rotated > 0 && *r.Rotated <= 1) || *r.Rotated < 1 && !c.family.PartialRoPE && r.Type != "proportional":
+		return errors.New("partial_rotary_factor must be 1, or between 0 and 1 for Phi-3, Qwen 3.5 or the rope_type proportional")
 	case r.Base <= 0:
 		return errors.New("rope_theta must be positive")
 	case r.Type != "default" && (*r.OriginalContext < 2 || *r.OriginalContext > maxDimension):
@@ -104,10 +106,8 @@ func (c *config) checkRoPEScaling() error {
 	case "default":
 	case "proportional":
 		valid, needs = c.family.MixedLayers && r.Factor >= 0, "Gemma 4, and no negative factor"
-	case "linear":
+	case "linear", "yarn":
 		valid, needs = r.Factor > 0, "a positive factor"
-	case "yarn":
-		valid, needs = r.Factor > 0 && (r.Truncate == nil || *r.Truncate), "a positive factor, and truncate left on"
 	case "llama3":
 		valid = r.Factor > 0 && r.LowFrequency > 0 && r.HighFrequency > r.LowFrequency
 		needs = "a positive factor and low_freq_factor, and a greater high_freq_factor"
@@ -132,6 +132,10 @@ func (c *config) addRoPE(values map[string]any) {
 	switch r.Type {
 	case "yarn":
 		values["rope.scaling.yarn_beta_fast"], values["rope.scaling.yarn_beta_slow"] = r.BetaFast, r.BetaSlow
+		const truncate = "rope.scaling.yarn_truncate"
+		if on := r.Truncate == nil || string(r.Truncate) == "true"; !on || c.family.Defaults[truncate] != nil {
+			values[truncate] = on
+		}
 		// GGUF's factor multiplies the default one, whereas those of config.json replace it.
 		if usual := arch.YaRNFactor(r.Factor); r.AttnFactor != nil {
 			values["rope.scaling.attn_factor"] = *r.AttnFactor / usual

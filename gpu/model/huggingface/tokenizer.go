@@ -146,12 +146,18 @@ func addByteLevel(values map[string]any, t *tokenizerjson.File) error {
 		merges[i] = m[0] + " " + m[1]
 	}
 	for name, p := range subword.PreTokenizers {
-		if !p.Alias && slices.Equal(p.Patterns, patterns) && p.IgnoreMerges == t.Model.IgnoreMerges {
+		if !p.Alias && slices.Equal(p.Patterns, patterns) && (values["pre"] == nil || p.IgnoreMerges == t.Model.IgnoreMerges) {
 			values["model"], values["pre"], values["merges"] = "gpt2", name, merges
-			return nil
 		}
 	}
-	return fmt.Errorf("GGUF has no name for the pre-tokenizer %.300q", patterns)
+	name, found := values["pre"].(string)
+	if !found {
+		return fmt.Errorf("GGUF has no name for the pre-tokenizer %.300q", patterns)
+	}
+	if subword.PreTokenizers[name].IgnoreMerges != t.Model.IgnoreMerges {
+		values["ignore_merges"] = t.Model.IgnoreMerges
+	}
+	return nil
 }
 
 // settings holds what tokenizer_config.json, generation_config.json and chat_template.jinja add to a tokenizer.

@@ -102,10 +102,12 @@ func TestConfigOfRejectsUntrainableModels(t *testing.T) {
 // FuzzFamilies corrupts valid files, which must then run or be rejected without a panic.
 func FuzzFamilies(f *testing.F) {
 	var files [][]byte
-	for i, family := range []string{"llama", "gemma2", "gemma3", "phi3", "qwen2", "qwen3moe", "olmo2", "gemma4"} {
+	for i, family := range []string{
+		"llama", "gemma2", "gemma3", "phi3", "qwen2", "qwen3moe", "olmo2", "gemma4", "qwen35moe", "gpt-oss",
+	} {
 		m := narrow(family, gguf.Q50)
-		if family == "qwen3moe" {
-			m.Experts = 3
+		if family == "qwen3moe" || family == "qwen35moe" || family == "gpt-oss" {
+			m.Experts, m.Head = 3, 32
 		} else if family == "gemma4" {
 			m.Layers, m.SharedKV, m.Experts = 4, 2, 2
 		}

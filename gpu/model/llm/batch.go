@@ -59,6 +59,7 @@ type Chunk struct {
 	// positions than it has tokens.
 	Image *ImageRows
 	Lag   int
+	State StateSlots // unused unless Batch.States is positive
 }
 
 // Outputs returns the number of rows of logits that the chunk gets.
@@ -98,6 +99,7 @@ func (o BatchOptions) Open(dev InputDevice, path string, open Opener, limits Bat
 		values:     alloc.New(2, m.Vocab),
 		indices:    alloc.New(m.Vocab, 1).As(kernel.I32),
 	}
+	b.allocateStates(alloc, b.States(), len(pages))
 	b.Err = alloc.Err
 	return b, b.Err
 }
@@ -118,6 +120,7 @@ func (b *Batch) Outputs() int { return b.buf.logits.Rows }
 // first time.
 func (b *Batch) Forward(chunks []Chunk, prefill bool) {
 	b.selected = nil
+	b.prepareStates(chunks...)
 	if shape, ok := b.decodeShape(chunks, prefill); ok {
 		b.decodeBatch(chunks, shape)
 		return
@@ -190,6 +193,10 @@ func (b *Batch) recordLayers(x tensor.Tensor, chunks []Chunk, prefill bool) {
 	}
 	b.embedForLayers(x)
 	for l, pages := range b.pages {
+		if b.isRecurrent(l) {
+			b.keepError(b.finishLayer(l, x, b.linearAttention(l, x, chunks...), flush))
+			continue
+		}
 		q, k, v := b.projectQKV(l, x, chunks...)
 		if k.Exists() {
 			b.storeKV(pages, k, v, chunks)
@@ -220,7 +227,7 @@ func (b *Batch) pagedAttention(l int, pages tensor.Pages, q tensor.Tensor, chunk
 		b.attendChunk(l, c, attended.Slice(row, n), q.Slice(row, n), pages, pageTable)
 		row, tableStart = row+n, tableStart+len(c.Pages)
 	}
-	return attended
+	return b.gateAttention(attended, 0)
 }
 
 // Select renumbers the rows of logits until the next forward pass: for the methods that take a row, row i then stands

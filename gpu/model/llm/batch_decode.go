@@ -57,6 +57,7 @@ func (b *Batch) slots(chunks []Chunk) []tensor.Slot {
 		c := &chunks[i]
 		page := uint64(c.Pages[c.Position/kernel.PageRows])
 		slots[i] = tensor.Slot{Position: c.Position, Lag: c.Lag, Page: page, PageTable: 4 * uint64(tableStart)}
+		slots[i].State = b.buf.delta.states.Row(int(c.State.To)).Offset
 		tableStart += len(c.Pages)
 	}
 	return slots

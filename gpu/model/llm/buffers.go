@@ -20,6 +20,10 @@ type buffers struct {
 	gate, up tensor.Tensor
 	logits   tensor.Tensor
 
+	gatedQ tensor.Tensor // queries with the gates of their heads, if the model has those
+	sinks  tensor.Tensor // those of the current layer, behind q in its buffer
+
+	delta    deltaBuffers
 	routing  routingBuffers // allocated only for a mixture of experts
 	perLayer layerEmbeddingBuffers
 
@@ -63,7 +67,8 @@ func newModel(dev kernel.Device, s *arch.Spec, steps, sequences int) (*Model, er
 	b.hidden, b.branch = alloc.New(n, m.Dim), alloc.New(n, m.Dim)
 	shared := alloc.New(n, max(m.Dim, m.qDim())).Buffer
 	b.normed, b.attended = tensor.New(shared, n, m.Dim), tensor.New(shared, n, m.qDim())
-	b.q, b.k, b.v = alloc.New(n, m.qDim()), alloc.New(n, m.kvDim()), alloc.New(n, m.kvDim())
+	m.allocateQueries(alloc)
+	b.k, b.v = alloc.New(n, m.kvDim()), alloc.New(n, m.kvDim())
 	b.gate, b.up = alloc.New(n, m.Hidden), alloc.New(n, m.Hidden)
 	cacheRows, outputs := m.maxTokens, 1
 	if sequences > 0 {
@@ -80,6 +85,11 @@ func newModel(dev kernel.Device, s *arch.Spec, steps, sequences int) (*Model, er
 	if s.LayerEmbedding > 0 {
 		b.perLayer = m.newLayerEmbeddingBuffers(alloc)
 	}
+	if s.LinearAttention {
+		if b.delta = m.newDeltaBuffers(alloc); sequences == 0 {
+			m.allocateStates(alloc, 1, m.Layers)
+		}
+	}
 	m.uploadConstants(alloc)
 	if alloc.Err != nil {
 		return nil, fmt.Errorf("model: %w", alloc.Err)
@@ -87,11 +97,24 @@ func newModel(dev kernel.Device, s *arch.Spec, steps, sequences int) (*Model, er
 	return m, nil
 }
 
+func (m *Model) allocateQueries(alloc *tensor.Allocator) {
+	b, n := &m.buf, m.maxBatch
+	if m.spec.Sinks {
+		all := alloc.New(n+1, m.qDim())
+		b.q, b.sinks = all.Slice(0, n), all.Row(n).Shaped(1, m.Heads)
+	} else {
+		b.q = alloc.New(n, m.qDim())
+	}
+	if m.spec.GatedAttention {
+		b.gatedQ = alloc.New(n, 2*m.qDim())
+	}
+}
+
 // newCache allocates the keys, or the values, of all layers in one buffer. It returns those that each layer attends to.
 func (m *Model) newCache(alloc *tensor.Allocator, tokens int) []tensor.Tensor {
 	all, columns := make([]tensor.Tensor, m.Layers), 0
 	for l, z := range m.spec.Sizes {
-		if from := m.spec.KVSource(l); from != l {
+		if from := m.spec.KVSource(l); from != l || m.isRecurrent(l) {
 			all[l] = all[from]
 			continue
 		}

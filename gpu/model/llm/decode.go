@@ -56,6 +56,8 @@ func (m *Model) prefill(tokens []int32) (x tensor.Tensor, err error) {
 	if len(tokens) == 0 || m.pos+len(tokens) > m.maxTokens {
 		return x, ErrFull
 	}
+	chunk := Chunk{Tokens: tokens, Position: m.pos}
+	m.prepareStates(chunk) // This stays out of the commands that decodeStep reuses.
 	if err := m.submit(); err != nil {
 		return x, err
 	}
@@ -65,28 +67,40 @@ func (m *Model) prefill(tokens []int32) (x tensor.Tensor, err error) {
 	x = m.embed(len(tokens))
 	m.embedForLayers(x)
 	for l := range m.weights.Layers {
-		pos := m.pos
-		keys, values := m.buf.keys[l], m.buf.values[l]
-		q, k, v := m.projectQKV(l, x, Chunk{Tokens: tokens, Position: pos})
-		if k.Exists() {
-			m.ops.AppendKV(keys, values, k, v, pos)
+		skipped := 0
+		if l == len(m.weights.Layers)-1 { // The output of the final layer is needed only for the last token.
+			skipped = x.Rows - 1
 		}
-		// The output of the final layer is needed only for the last token.
-		if last := x.Rows - 1; l == len(m.weights.Layers)-1 && last > 0 {
-			m.ops.Copy(x.Row(0), x.Row(last))
+		attended := m.attend(l, x, chunk, skipped)
+		if skipped > 0 {
+			m.ops.Copy(x.Row(0), x.Row(skipped))
 			if inputs := m.buf.perLayer.inputs; inputs.Exists() {
-				m.ops.Copy(inputs.Row(0), inputs.Row(last))
+				m.ops.Copy(inputs.Row(0), inputs.Row(skipped))
 			}
-			x, q, pos = x.Row(0), q.Row(last), pos+last
+			x = x.Row(0)
 		}
-		attended := m.buf.attended.Shaped(q.Rows, q.Cols)
-		m.ops.Attention(attended, q, keys, values, pos, m.attentionOptions(l))
 		if err := m.finishLayer(l, x, attended, m.submit); err != nil {
 			return x, err
 		}
 	}
 	m.pos += len(tokens)
 	return x, nil
+}
+
+// attend appends a chunk to the KV cache or the state of layer l. It returns the attention output of the tokens after the
+// skipped ones.
+func (m *Model) attend(l int, x tensor.Tensor, c Chunk, skipped int) tensor.Tensor {
+	n, keys, values := x.Rows-skipped, m.buf.keys[l], m.buf.values[l]
+	if m.isRecurrent(l) {
+		return m.linearAttention(l, x, c).Slice(skipped, n)
+	}
+	q, k, v := m.projectQKV(l, x, c)
+	if k.Exists() {
+		m.ops.AppendKV(keys, values, k, v, c.Position)
+	}
+	attended := m.buf.attended.Shaped(n, q.Cols)
+	m.ops.Attention(attended, q.Slice(skipped, n), keys, values, c.Position+skipped, m.attentionOptions(l))
+	return m.gateAttention(attended, skipped)
 }
 
 // decodeStep generates one token. It reuses the previous token's command list with updated positions, because for a

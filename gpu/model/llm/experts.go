@@ -17,9 +17,10 @@ type routingBuffers struct {
 	groups       tensor.Tensor // result of tensor.Recorder.GroupBy
 	inputs       tensor.Tensor // hidden states of the tokens in rows, or of a part of them
 
-	// Only experts beside a dense network need the rest.
-	dense, mixed tensor.Tensor // outputs of that network and of the experts
-	gateUp       tensor.Tensor
+	spare tensor.Tensor // output of fused gate and up projections, or the biases of grouped experts
+
+	// Only Gemma 4 needs the rest.
+	dense, mixed tensor.Tensor // outputs of the dense network and of the experts
 	routerScale  tensor.Tensor // repeats 1/sqrt(Dim)
 }
 
@@ -30,8 +31,11 @@ func (m *Model) newRoutingBuffers(alloc *tensor.Allocator) routingBuffers {
 		rows: alloc.New(n*k, 1).As(kernel.I32), shares: alloc.New(n*k, 1), inputs: alloc.New(n, m.Dim),
 		groups: alloc.New(2*n, 1).As(kernel.I32),
 	}
+	if m.spec.HasDenseBesideExperts() || m.spec.ClampedExperts {
+		b.spare = alloc.New(n, 2*m.spec.ExpertHidden)
+	}
 	if m.spec.MixedLayers {
-		b.dense, b.mixed, b.gateUp = alloc.New(n, m.Dim), alloc.New(n, m.Dim), alloc.New(n, 2*m.spec.ExpertHidden)
+		b.dense, b.mixed = alloc.New(n, m.Dim), alloc.New(n, m.Dim)
 		b.routerScale = alloc.Repeat(1/math.Sqrt(float64(m.Dim)), m.spec.Experts)
 	}
 	return b
@@ -66,6 +70,28 @@ func (m *Model) addDenseAndExperts(x, h tensor.Tensor, w *arch.Layer, flush func
 	m.ops.Add(x, dense)
 	return err
 }
+
+// addSharedExpert adds to x the gated output of the layer's shared expert for h, if it has one.
+func (m *Model) addSharedExpert(x, h tensor.Tensor, w *arch.Layer) {
+	if !m.spec.SharedExpert {
+		return
+	}
+	b, n := &m.buf.routing, h.Rows
+	out, gate, gated := m.buf.branch.Slice(0, n), b.shares.Slice(0, n), b.inputs.Slice(0, n)
+	m.project(out, m.gatedActivation(h, &w.FeedForward), &w.Down)
+	m.project(gate, h, &w.SharedGate)
+	m.ops.Sigmoid(gate)
+	m.ops.ScaleRows(gated, out, gate)
+	m.ops.Add(x, gated)
+}
+
+// clampedSwiGLU is the activation of arch.Family.ClampedExperts, for a gate in operand A and an up projection in B.
+var clampedSwiGLU = func() kernel.Expr {
+	limit, sameGate := kernel.Constant(arch.SwiGLULimit), kernel.Expr([]byte{kernel.OpDup})
+	gate := kernel.Load(0, 0).Combine(kernel.Least, limit)
+	up := kernel.Load(1, 0).Combine(kernel.Least, limit).Combine(kernel.Most, kernel.Constant(-arch.SwiGLULimit))
+	return gate.Mul(sameGate.Mul(kernel.Constant(arch.SwiGLUAlpha)).Apply(kernel.Sigmoid)).Mul(up.Add(kernel.Constant(1)))
+}()
 
 // addExperts adds to each row of x the weighted outputs of the experts that route has picked for that row of h. Each
 // expert runs once, on all of its tokens, so only active experts are computed and billed. The outputs are added in
@@ -120,15 +146,24 @@ func (m *Model) addGroupedExperts(x, h, chosen, top tensor.Tensor, w *arch.Layer
 	gate, up := m.buf.gate.Shaped(n, m.spec.ExpertHidden), m.buf.up.Shaped(n, m.spec.ExpertHidden)
 	m.ops.GroupBy(b.groups, shares, chosen, top)
 	m.ops.Gather(in, h, rows)
-	if fused := w.Beside.GateUp.Weight; fused.Exists() {
-		m.ops.GroupedMatMul(b.gateUp.Slice(0, n), in, fused, experts)
-		m.ops.CopyColumns(gate, b.gateUp, 0)
-		m.ops.CopyColumns(up, b.gateUp, gate.Cols)
+	addBias := func(y tensor.Tensor, w *arch.Linear, scratch tensor.Tensor) {
+		if w.Bias.Exists() {
+			m.ops.Gather(scratch.Shaped(n, y.Cols), w.Bias.Reshape(y.Cols), experts)
+			m.ops.Add(y, scratch)
+		}
+	}
+	if fused := w.GateUp.Weight; fused.Exists() {
+		m.ops.GroupedMatMul(b.spare.Slice(0, n), in, fused, experts)
+		m.ops.CopyColumns(gate, b.spare, 0)
+		m.ops.CopyColumns(up, b.spare, gate.Cols)
 	} else {
 		m.ops.GroupedMatMul(gate, in, w.Experts.Gate.Weight, experts)
 		m.ops.GroupedMatMul(up, in, w.Experts.Up.Weight, experts)
+		addBias(gate, &w.Experts.Gate, b.spare)
+		addBias(up, &w.Experts.Up, b.spare)
 	}
 	m.ops.GroupedMatMul(out, m.applyGate(gate, up), w.Experts.Down.Weight, experts)
+	addBias(out, &w.Experts.Down, in)
 	m.ops.ScaleRows(in, out, shares)
 	m.ops.ScatterAdd(x, in, rows)
 }

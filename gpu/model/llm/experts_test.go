@@ -23,7 +23,7 @@ func (d *readCounter) Read(b kernel.Buffer, off uint64, p []byte) error {
 }
 
 func TestRoutingOnTheDeviceGivesTheSameLogitsWithoutReads(t *testing.T) {
-	for _, family := range []string{"qwen3moe", "gemma4"} {
+	for _, family := range []string{"qwen3moe", "gemma4", "gpt-oss"} {
 		t.Run(family, func(t *testing.T) { compareRouting(t, family) })
 	}
 }

@@ -23,8 +23,18 @@ func (m *Model) projectQKV(l int, x tensor.Tensor, chunks ...Chunk) (q, k, v ten
 	w, z := &m.weights.Layers[l], m.spec.Sizes[m.firstLayer+l]
 	h := m.matmulInput(m.rmsNorm(x, w.AttnNorm))
 	q = m.buf.q.Shaped(x.Rows, m.Heads*z.Head)
-	if m.project(q, h, &w.Q); w.K.Weight.Exists() {
+	projected := q
+	if m.spec.GatedAttention {
+		projected = m.buf.gatedQ.Slice(0, x.Rows)
+	}
+	if m.project(projected, h, &w.Q); w.K.Weight.Exists() {
 		k, v = m.projectKV(h, w, z)
+	}
+	if m.spec.GatedAttention {
+		m.ops.CopyColumns(q.Reshape(z.Head), projected.Reshape(2*z.Head), 0)
+	}
+	if w.Sinks.Exists() {
+		m.ops.Copy(m.buf.sinks, w.Sinks)
 	}
 	m.normalizeInPlace(q, w.QNorm)
 	m.normalizeInPlace(k, w.KNorm)
@@ -52,6 +62,17 @@ func (m *Model) projectKV(h tensor.Tensor, w *arch.Layer, z arch.Sizes) (k, v te
 	return k, v
 }
 
+// gateAttention applies the gates from projectQKV, if the model has them, to the attention output of the tokens from
+// firstRow on. It overwrites the queries.
+func (m *Model) gateAttention(attended tensor.Tensor, firstRow int) tensor.Tensor {
+	if m.spec.GatedAttention {
+		gates := m.buf.q.Slice(0, attended.Rows)
+		m.ops.CopyColumns(gates.Reshape(m.Head), m.buf.gatedQ.Slice(firstRow, gates.Rows).Reshape(2*m.Head), m.Head)
+		m.ops.Apply(kernel.Load(0, 0).Mul(kernel.Load(1, 0).Apply(kernel.Sigmoid)), attended, gates, tensor.Tensor{})
+	}
+	return attended
+}
+
 // finishLayer adds the projected attention output of layer l to x, and then the output of its feed-forward network.
 // A mixture of experts calls flush to run the recorded commands if it must read the router's choice.
 func (m *Model) finishLayer(l int, x, attended tensor.Tensor, flush func() error) (err error) {
@@ -63,6 +84,7 @@ func (m *Model) finishLayer(l int, x, attended tensor.Tensor, flush func() error
 	case m.spec.MixedLayers:
 		err = m.addDenseAndExperts(x, h, w, flush)
 	default:
+		m.addSharedExpert(x, h, w)
 		m.route(h, w)
 		err = m.addExperts(x, h, w, flush)
 	}
@@ -77,7 +99,7 @@ func (m *Model) finishLayer(l int, x, attended tensor.Tensor, flush func() error
 	return err
 }
 
-// gatedActivation computes the hidden layer of the feed-forward network: GeGLU for Gemma, and SwiGLU otherwise.
+// gatedActivation computes the hidden layer of the feed-forward network.
 func (m *Model) gatedActivation(h tensor.Tensor, w *arch.FeedForward) tensor.Tensor {
 	gate, up := m.buf.gate.Shaped(h.Rows, w.Up.Weight.Rows), m.buf.up.Shaped(h.Rows, w.Up.Weight.Rows)
 	h = m.matmulInput(h)
@@ -87,10 +109,13 @@ func (m *Model) gatedActivation(h tensor.Tensor, w *arch.FeedForward) tensor.Ten
 }
 
 func (m *Model) applyGate(gate, up tensor.Tensor) tensor.Tensor {
-	if m.spec.GeGLU {
+	switch {
+	case m.spec.GeGLU:
 		m.ops.GELU(gate)
 		m.ops.Mul(gate, up)
-	} else {
+	case m.spec.ClampedExperts:
+		m.ops.Apply(clampedSwiGLU, gate, up, tensor.Tensor{})
+	default:
 		m.ops.SwiGLU(gate, up)
 	}
 	return gate
@@ -147,7 +172,7 @@ func (m *Model) attentionOptions(l int) tensor.AttentionOptions {
 	s, z := m.spec, m.spec.Sizes[m.firstLayer+l]
 	return tensor.AttentionOptions{
 		HeadDim: z.Head, KVHeads: z.KVHeads, Scale: s.AttnScale, Window: s.Attention[m.firstLayer+l].Window,
-		SoftCap: s.AttnSoftCap,
+		SoftCap: s.AttnSoftCap, Sinks: m.buf.sinks,
 	}
 }
 

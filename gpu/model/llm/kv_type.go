@@ -62,7 +62,7 @@ func (t KVType) pages(c arch.Sizes, n int) (tensor.Pages, error) {
 func (m *Model) newPagedCache(alloc *tensor.Allocator, t KVType, n int) (all []tensor.Pages, err error) {
 	all, bytesPerPage := make([]tensor.Pages, len(m.weights.Layers)), 0
 	for l := range all {
-		if from := m.spec.KVSource(m.firstLayer+l) - m.firstLayer; from != l {
+		if from := m.spec.KVSource(m.firstLayer+l) - m.firstLayer; from != l || m.isRecurrent(l) {
 			all[l] = all[from]
 			continue
 		}

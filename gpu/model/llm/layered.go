@@ -122,6 +122,11 @@ func Measure(f *gguf.File, adapter *lora.Adapter, limits BatchLimits, kv KVType)
 // CheckDraft returns an error unless one model can draft tokens for another. Their tokens must have the same text,
 // except for the last few, which some families pad differently.
 func CheckDraft(target, draft *gguf.File) error {
+	for _, f := range []*gguf.File{target, draft} {
+		if s, err := arch.Read(f); err == nil && s.LinearAttention {
+			return errors.New("a model with linear attention cannot take back a wrong guess; serve it without a draft")
+		}
+	}
 	const padding = 512
 	want, _ := target.Values["tokenizer.ggml.tokens"].([]string)
 	got, _ := draft.Values["tokenizer.ggml.tokens"].([]string)

@@ -16,8 +16,8 @@ func TestUnsupportedMetadataIsRefusedByName(t *testing.T) {
 		".attention.value_length": 8, ".attention.head_count_kv": []int64{1, 2}, ".attention.scale": -1.0,
 		".attention.sliding_window": "9", ".attention.sliding_window_pattern": []bool{true},
 		".expert_gating_func": 2, ".expert_weights_norm": false, ".expert_weights_scale": 2.5, ".expert_shared_count": 1,
-		".rope.scaling.yarn_attn_factor": 0.88, ".rope.scaling.yarn_truncate": false, ".rope.scaling.yarn_ext_factor": 0.0,
-		".rope.dimension_sections": []int64{4, 2, 2}, ".pooling_type": 1, ".nextn_predict_layers": 1,
+		".rope.scaling.yarn_attn_factor": 0.88, ".rope.scaling.yarn_truncate": "no", ".rope.scaling.yarn_ext_factor": 0.0,
+		".rope.dimension_sections": []int64{4, 2, 2}, ".pooling_type": 1, ".nextn_predict_layers": 2,
 		".a_future_key": true, "prism.hadamard.version": 1,
 	} {
 		m := narrow("llama", gguf.Q4)

@@ -64,6 +64,7 @@ func (s Stage) read(path string, open Opener) (all *gguf.File, err error) {
 func (b *Batch) StartPass(chunks []Chunk, prefill bool) {
 	b.writeTokens(chunks)
 	b.writePageTables(chunks)
+	b.prepareStates(chunks...)
 	b.recordLayers(b.embedChunks(chunks), chunks, prefill)
 	b.flush()
 }
@@ -76,6 +77,7 @@ func (b *Batch) ContinuePass(chunks []Chunk, prefill bool, activations []byte) {
 	for _, c := range chunks {
 		rows += len(c.Tokens)
 		ok = ok && c.Position >= 0 && c.Drafts >= 0 && c.Outputs() <= len(c.Tokens) &&
+			min(c.State.From, c.State.To) >= 0 && int(max(c.State.From, c.State.To)) < max(1, b.States()) &&
 			c.Position <= len(c.Pages)*kernel.PageRows-len(c.Tokens) &&
 			!slices.ContainsFunc(c.Pages, func(p int32) bool { return p < 0 || int(p) >= Pages(b.Room.Cache) })
 	}
@@ -84,6 +86,7 @@ func (b *Batch) ContinuePass(chunks []Chunk, prefill bool, activations []byte) {
 		return
 	}
 	b.writePageTables(chunks)
+	b.prepareStates(chunks...)
 	b.recordLayers(x, chunks, prefill)
 	b.flush()
 }

@@ -76,6 +76,8 @@ func (m Model) values() map[string]any {
 	}
 	if m.Family == "gemma4" {
 		m.addGemma4Values(short)
+	} else if m.isQwen35() {
+		maps.Copy(short, m.qwen35Values())
 	}
 	maps.Copy(short, m.Values)
 	values := map[string]any{}
@@ -117,6 +119,10 @@ func (m Model) tensors() (parts []gguf.Part) {
 	}
 	q, kv := m.Heads*m.Head, m.KVHeads*m.Head
 	for i := range m.Layers {
+		if m.isQwen35() || m.Family == "gpt-oss" {
+			parts = append(parts, m.hybridLayer(i)...)
+			continue
+		}
 		l := fmt.Sprintf("blk.%d.", i)
 		if m.Family == "olmo2" {
 			vector(l+"attn_q_norm.weight", q)

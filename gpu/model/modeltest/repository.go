@@ -10,6 +10,7 @@ import (
 	"math"
 	"path"
 	"slices"
+	"strings"
 	"testing"
 
 	"idlemesh/gpu/model/huggingface"
@@ -28,6 +29,7 @@ func Repositories() []string {
 		"ministral", "smollm3", "granite", "olmo2", "olmo3",
 		"phi3-window", "gemma3_text-aperiodic", "qwen2-window", "smollm3-window",
 		"gemma4", "gemma4_text", "gemma4_text-shared", "gemma4_text-experts",
+		"qwen3_5_text", "qwen3_5_moe_text", "qwen3_5_moe", "gpt_oss",
 	}
 }
 
@@ -37,10 +39,11 @@ func Repository(t testing.TB, family string) map[string][]byte {
 	return unzip(t, repositories, family)
 }
 
-// DenseRepositories returns the Repositories that are not mixtures of experts.
+// DenseRepositories returns the Repositories that have neither experts nor linear attention.
 func DenseRepositories() []string {
 	return slices.DeleteFunc(Repositories(), func(name string) bool {
-		return name == "mixtral" || name == "qwen3_moe" || name == "gemma4_text-experts"
+		return name == "mixtral" || name == "qwen3_moe" || name == "gemma4_text-experts" || name == "gpt_oss" ||
+			strings.HasPrefix(name, "qwen3_5")
 	})
 }
 

@@ -50,7 +50,8 @@ type Pass struct {
 type Chunk struct {
 	_                         struct{} `cbor:",toarray"`
 	Position, Tokens, Outputs int
-	Pages                     []int32
+	// Pages is the page table. For a model with linear attention, the two llm.StateSlots follow it.
+	Pages []int32
 }
 
 // EncodeSplit returns the CBOR encoding of a message.

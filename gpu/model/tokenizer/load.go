@@ -119,13 +119,14 @@ func (t *Tokenizer) isSpecial(id int) bool {
 // stopPieces lists tokens that always end generation, even if the model file does not mark them as stop tokens.
 var stopPieces = []string{
 	"<|eot_id|>", "<|eom_id|>", "<|end_of_text|>", "<|im_end|>", "<|endoftext|>", "<|end|>", "<end_of_turn>",
-	"<turn|>", "<|tool_response>",
+	"<turn|>", "<|tool_response>", "<|return|>", "<|call|>",
 }
 
 // readBoundaryTokens finds the BOS, EOS and other stop tokens.
 func (t *Tokenizer) readBoundaryTokens(f *gguf.File, kind string) error {
+	_, harmony := t.ids["<|return|>"] // In the Harmony format, <|end|> separates the messages of one reply.
 	for _, piece := range stopPieces {
-		if id, ok := t.ids[piece]; ok {
+		if id, ok := t.ids[piece]; ok && !(harmony && piece == "<|end|>") {
 			t.stopTokens = append(t.stopTokens, id)
 		}
 	}
@@ -209,6 +210,9 @@ func (t *Tokenizer) loadByteLevelBPE(f *gguf.File, pieces []string) error {
 	if !ok {
 		return fmt.Errorf("tokenizer: %w: its pre-tokenizer is %q, want one of %v",
 			gguf.ErrFormat, name, slices.Sorted(maps.Keys(subword.PreTokenizers)))
+	}
+	if ignores, ok := f.Values["tokenizer.ggml.ignore_merges"].(bool); ok {
+		pre.IgnoreMerges = ignores
 	}
 	t.ignoreMerges, t.pieces, t.byteDecoder = pre.IgnoreMerges, pieces, subword.NewByteDecoder()
 	for _, pattern := range pre.Patterns {

@@ -75,7 +75,7 @@ def logits(directory, config, ids):
     (directory / "config.json").write_text(json.dumps(config))
     try:
         c = AutoConfig.from_pretrained(directory)
-        if max(c.hidden_size, c.vocab_size, c.intermediate_size, 8 * c.num_hidden_layers) > 100:
+        if max(c.hidden_size, c.vocab_size, getattr(c, "intermediate_size", 0), 8 * c.num_hidden_layers) > 100:
             return None  # The default of a size cannot fit the weights, and loading would take long.
         model, report = AutoModelForCausalLM.from_pretrained(
             directory, config=c, dtype=torch.float32, attn_implementation="eager", output_loading_info=True
@@ -100,6 +100,8 @@ def record(directory):
         sizes = old.pop("per_layer_config").popitem()[1]
         old |= {"global_head_dim": sizes["head_dim"], "num_global_key_value_heads": sizes.get("num_key_value_heads")}
         old["layer_types"] = new["layer_types"]
+    if "linear_attention" in new.get("layer_types", []):
+        old["full_attention_interval"] = 2
     for config, values in (old, VALUES), (new, more):
         for path, value in edits(config, values):
             changed = edited(config, path, value)
@@ -118,7 +120,8 @@ if __name__ == "__main__":
     with tempfile.TemporaryDirectory() as work, zipfile.ZipFile(sys.argv[2], "w") as out, torch.no_grad():
         zipfile.ZipFile(sys.argv[1]).extractall(work)
         for directory in sorted(Path(work).iterdir()):
-            if directory.name != "gemma4" and directory.name in (sys.argv[3:] or [directory.name]):
+            text_only = "text_config" not in (directory / "config.json").read_text()
+            if text_only and (directory / "expected.json").exists() and directory.name in (sys.argv[3:] or [directory.name]):
                 kept[directory.name + ".jsonl"] = "".join(record(directory))
         for name, lines in sorted(kept.items()):
             out.writestr(zipfile.ZipInfo(name), lines, zipfile.ZIP_DEFLATED, 9)

@@ -21,7 +21,15 @@ type Family struct {
 	PlainLocalRoPE  bool // RoPE scaling does not apply to sliding-window layers
 	// MixedLayers stands for what Gemma 4 adds: Sizes by layer, a norm of the values, layers that use their keys as values
 	// or share a KV cache, per-layer embeddings, and experts beside a dense feed-forward network.
-	MixedLayers bool
+	MixedLayers     bool
+	PartialRoPE     bool // transformers reads partial_rotary_factor
+	LinearAttention bool // most layers have a gated delta network in place of attention
+	GatedAttention  bool // each query head is followed by a sigmoid gate for its output
+	Sinks           bool // each head has a learned score that weights no value
+	SharedExpert    bool // a dense network with a sigmoid gate runs beside the experts
+	ClampedExperts  bool // the experts have biases, and the activation that SwiGLULimit and SwiGLUAlpha describe
+	// FFNNorm is the name of the feed-forward network's norm, if that is not ffn_norm.
+	FFNNorm string
 	// Layers27B is the depth by which Gemma's 27B models are recognised. They scale attention by 1/sqrt(Dim/Heads).
 	Layers27B int
 	// RoPESwitch names a GGUF key that turns RoPE off if it is false.
@@ -47,6 +55,12 @@ const (
 	PreNorm NormPlacement = iota
 	PostNorm
 	SandwichNorm
+)
+
+// ClampedExperts compute g·sigmoid(SwiGLUAlpha·g)·(u + 1), where g is at most SwiGLULimit and so is the magnitude of u.
+const (
+	SwiGLUAlpha = 1.702
+	SwiGLULimit = 7
 )
 
 const tanhGELU = "gelu_pytorch_tanh"
@@ -96,8 +110,19 @@ var families = map[string]Family{
 			"num_local_experts": 128, "num_experts": nil, "num_experts_per_tok": 8, "moe_intermediate_size": 768,
 			"norm_topk_prob": false, "decoder_sparse_step": 1, "mlp_only_layers": nil}},
 	},
+	"qwen35": qwen35("qwen3_5_text", Keys{"num_key_value_heads": 4}),
+	"qwen35moe": qwen35("qwen3_5_moe_text", Keys{"num_key_value_heads": 2, "num_experts": 256, "num_experts_per_tok": 8,
+		"moe_intermediate_size": 512, "shared_expert_intermediate_size": 512}),
+	"gpt-oss": {
+		NeoXRoPE: true, Sinks: true, ClampedExperts: true, FFNNorm: "post_attention_norm",
+		Defaults: map[string]any{"attention.sliding_window_pattern": int64(2), "rope.scaling.yarn_truncate": false},
+		ModelTypes: map[string]Keys{"gpt_oss": {"num_key_value_heads": 8, "head_dim": 64, "rms_norm_eps": 1e-5,
+			"attention_bias": true, "sliding_window": 128, "layer_types": nil, "rope_theta": 15e4,
+			"num_local_experts": 128, "num_experts": nil, "num_experts_per_tok": 4,
+			"swiglu_alpha": SwiGLUAlpha, "swiglu_limit": SwiGLULimit}},
+	},
 	"phi3": {
-		NeoXRoPE: true, FusedGateUp: true,
+		NeoXRoPE: true, FusedGateUp: true, PartialRoPE: true,
 		ModelTypes: map[string]Keys{"phi3": {
 			"rms_norm_eps": 1e-5, "sliding_window": nil, "original_max_position_embeddings": 4096}},
 	},
@@ -136,6 +161,18 @@ var families = map[string]Family{
 			"num_kv_shared_layers": 0, "use_double_wide_mlp": false, "hidden_size_per_layer_input": 256,
 			"enable_moe_block": false, "num_experts": nil, "top_k_experts": nil, "moe_intermediate_size": nil}},
 	},
+}
+
+// qwen35 describes Qwen 3.5, or its mixture of experts, given the keys in which the two differ.
+func qwen35(modelType string, keys Keys) Family {
+	maps.Copy(keys, Keys{"head_dim": 256, "attention_bias": false, "partial_rotary_factor": 0.25, "layer_types": nil,
+		"full_attention_interval": 4, "linear_conv_kernel_dim": 4, "linear_key_head_dim": 128,
+		"linear_value_head_dim": 128, "linear_num_key_heads": 16, "linear_num_value_heads": 32})
+	return Family{
+		NeoXRoPE: true, NormOffset: true, PartialRoPE: true, LinearAttention: true, GatedAttention: true,
+		SharedExpert: keys["num_experts"] != nil, FFNNorm: "post_attention_norm",
+		Defaults: map[string]any{"full_attention_interval": int64(4)}, ModelTypes: map[string]Keys{modelType: keys},
+	}
 }
 
 // ForModelType returns the architecture to which a model_type converts. The name is empty if there is none.

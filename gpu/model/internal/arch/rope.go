@@ -24,6 +24,7 @@ type RoPE struct {
 	// fully scales a pair that completes at most betaSlow, and interpolates in between.
 	yarn               bool
 	betaFast, betaSlow float64
+	truncate           bool // the ends of that range are rounded outwards to whole pairs
 }
 
 func plainRoPE(rotated int, base float64) RoPE {
@@ -52,7 +53,7 @@ func (s *Spec) readRoPE(md *metadata) {
 		r.scale = 1
 	case "yarn":
 		r.yarn, r.attnFactor = true, r.attnFactor*YaRNFactor(r.scale)
-		expect(md, "rope.scaling.yarn_truncate", true)
+		r.truncate = take(md, "rope.scaling.yarn_truncate", true)
 		expect(md, "rope.scaling.yarn_ext_factor", 1.0)
 		// Converters fill this key from either of two settings, of which one replaces the factor and one multiplies it.
 		const key = "rope.scaling.yarn_attn_factor"
@@ -97,7 +98,10 @@ func (r RoPE) frequencies() []float32 {
 	pairWith := func(rotations float64) float64 {
 		return pairs * math.Log(float64(r.originalContext)/(2*math.Pi*rotations)) / math.Log(r.base)
 	}
-	first, last := max(0, math.Floor(pairWith(r.betaFast))), min(2*pairs-1, math.Ceil(pairWith(r.betaSlow)))
+	first, last := max(0, pairWith(r.betaFast)), min(2*pairs-1, pairWith(r.betaSlow))
+	if r.truncate {
+		first, last = math.Floor(first), math.Ceil(last)
+	}
 	for i := range freqs {
 		ramp := 1.0
 		if r.yarn {

@@ -28,6 +28,11 @@ type Spec struct {
 	// A mixture of experts routes each token to ActiveExperts of its Experts. ExpertHidden is the width of one.
 	Experts, ActiveExperts, ExpertHidden int
 
+	Delta DeltaSizes
+	// RoPESections divides the rotated pairs among the time, height and width of M-RoPE. For text, all three are the
+	// token's position.
+	RoPESections []int64
+
 	SharedKV       int // see KVSource
 	LayerEmbedding int // width of the per-layer embeddings, or zero
 }
@@ -44,9 +49,10 @@ type Scales struct {
 
 // Attention describes how a layer attends.
 type Attention struct {
-	Window int  // number of recent tokens that a token sees, including itself; zero means all
-	Local  bool // the layer uses Spec.LocalRoPE
-	NoPE   bool // the layer has no position embedding
+	Window    int  // number of recent tokens that a token sees, including itself; zero means all
+	Local     bool // the layer uses Spec.LocalRoPE
+	NoPE      bool // the layer has no position embedding
+	Recurrent bool // the layer has linear attention, and a state instead of a KV cache
 }
 
 // Llama returns the Spec of a Llama 2 model.
@@ -60,7 +66,7 @@ func Llama(c Config) *Spec {
 func (s *Spec) IsLlama() bool {
 	r := s.GlobalRoPE
 	return s.Norms == PreNorm && !s.GeGLU && !s.FusedGateUp && s.Scales == Scales{} && s.Experts == 0 &&
-		r.rotated == s.Head && r.scale == 1 && r.attnFactor == 1 &&
+		!s.LinearAttention && r.rotated == s.Head && r.scale == 1 && r.attnFactor == 1 &&
 		!slices.ContainsFunc(s.Attention, func(a Attention) bool { return a != Attention{} })
 }
 
@@ -84,6 +90,10 @@ func Read(f *gguf.File) (*Spec, error) {
 	if s.MixedLayers {
 		lists = sizeLists{md.takeList("attention.head_count_kv"), md.takeList("feed_forward_length")}
 	}
+	if key := "expert_shared_feed_forward_length"; s.SharedExpert && md.unread[key] != nil {
+		md.unread["feed_forward_length"] = int64(md.int(key, 0))
+	}
+	md.dropPredictionLayers()
 	if s.Config, err = readConfig(f, md); err != nil {
 		return nil, err
 	}
@@ -93,6 +103,9 @@ func Read(f *gguf.File) (*Spec, error) {
 	s.readRoPE(md)
 	if s.readExperts(md); s.MixedLayers {
 		s.readMixedLayers(md, lists)
+	}
+	if s.LinearAttention {
+		s.readLinearAttention(md)
 	}
 	const lastToken = 3 // Embeddings are the hidden state of the last token.
 	if pooling := md.int("pooling_type", 0); pooling != 0 && pooling != lastToken {
@@ -130,6 +143,10 @@ func (s *Spec) readAttention(md *metadata) {
 	}
 }
 
+// HasDenseBesideExperts reports whether layers with experts also have a dense feed-forward network. The gate and up
+// projections of such experts may be fused.
+func (f *Family) HasDenseBesideExperts() bool { return f.MixedLayers || f.SharedExpert }
+
 func (s *Spec) readExperts(md *metadata) {
 	const softmax = int64(1)
 	expect(md, "expert_gating_func", softmax)
@@ -140,12 +157,12 @@ func (s *Spec) readExperts(md *metadata) {
 	s.Experts, s.ActiveExperts = md.int("expert_count", 0), md.int("expert_used_count", 0)
 	s.ExpertHidden = md.int("expert_feed_forward_length", s.Hidden)
 	switch {
-	case s.Experts == 0:
+	case s.Experts == 0 && !s.SharedExpert && !s.ClampedExperts:
 	case s.ExpertHidden == 0 || s.ExpertHidden > maxDimension:
 		md.refuse("expert_feed_forward_length", "is out of range")
 	case s.Experts > maxExperts || s.ActiveExperts == 0 || s.ActiveExperts > s.Experts:
 		md.refuse("expert_count", "gives an invalid mixture of %d experts with %d active", s.Experts, s.ActiveExperts)
-	case s.MixedLayers && s.ResidualScale == 0:
+	case s.HasDenseBesideExperts() && s.ResidualScale == 0:
 		s.Hidden = max(s.Hidden, s.ExpertHidden)
 	case s.Norms != PreNorm || s.ResidualScale != 0:
 		md.refuse("expert_count", "is not supported for layers that normalize or scale their output")

@@ -1,6 +1,7 @@
 package arch
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -31,13 +32,18 @@ type Layer struct {
 	AttnNorm, PostAttnNorm tensor.Tensor
 	Q, K, V, Out           Linear
 	QNorm, KNorm           tensor.Tensor // as wide as one head, or as all of them
+	Sinks                  tensor.Tensor
+	Delta                  DeltaNet // replaces Q, K and V in a recurrent layer
 
 	FFNNorm, PostFFNNorm tensor.Tensor
 	FeedForward          // absent in most mixtures of experts
 
 	Router  Linear      // scores the experts, if the model has any
 	Experts FeedForward // each weight holds the rows of all experts, one after another
-	Beside  BesideDense
+	// GateUp, if it exists, replaces Gate and Up of the experts. It has the rows of both for each expert in turn.
+	GateUp     Linear
+	SharedGate Linear // weights the output of a shared expert
+	Beside     BesideDense
 
 	InputGate, InputOut Linear // for the per-layer embedding
 	PostInputNorm       tensor.Tensor
@@ -48,8 +54,6 @@ type Layer struct {
 type BesideDense struct {
 	RouterNorm, PreNorm, PostNorm, DenseNorm tensor.Tensor
 	Scales                                   tensor.Tensor // a column with a factor for each expert
-	// GateUp replaces Gate and Up of the experts, and has the rows of both for each expert in turn.
-	GateUp Linear
 }
 
 // Projections returns the projections that a LoRA adapter can apply to.
@@ -148,13 +152,18 @@ func (ld loader) linear(name string, in, out int) Linear {
 func (ld loader) layer(i int) (l Layer) {
 	prefix := fmt.Sprintf("blk.%d.", i)
 	if ld.Norms != PostNorm {
-		l.AttnNorm, l.FFNNorm = ld.load(prefix+"attn_norm.weight", ld.Dim), ld.load(prefix+"ffn_norm.weight", ld.Dim)
+		l.AttnNorm = ld.load(prefix+"attn_norm.weight", ld.Dim)
+		l.FFNNorm = ld.load(prefix+cmp.Or(ld.FFNNorm, "ffn_norm")+".weight", ld.Dim)
 	}
-	ld.attention(&l, prefix, ld.Sizes[i], ld.KVSource(i) != i)
+	if ld.Attention[i].Recurrent {
+		ld.deltaNet(&l, prefix)
+	} else {
+		ld.attention(&l, prefix, ld.Sizes[i], ld.KVSource(i) != i)
+	}
 	if ld.Experts > 0 {
 		ld.experts(&l, prefix)
 	}
-	if ld.Experts == 0 || ld.MixedLayers {
+	if ld.Experts == 0 || ld.HasDenseBesideExperts() {
 		ld.feedForward(&l, prefix, ld.Sizes[i].Hidden)
 	}
 	if ld.Norms != PreNorm {
@@ -175,10 +184,16 @@ func (ld loader) attention(l *Layer, prefix string, z Sizes, sharesKV bool) {
 	qDim, kvDim := ld.Heads*z.Head, z.KVHeads*z.Head
 	if q, k := prefix+"attn_q_norm.weight", prefix+"attn_k_norm.weight"; ld.WideQKNorm {
 		l.QNorm, l.KNorm = ld.load(q, qDim), ld.load(k, kvDim)
-	} else if ld.MixedLayers && !sharesKV {
+	} else if ld.MixedLayers && !sharesKV || ld.GatedAttention {
 		l.QNorm, l.KNorm = ld.load(q, z.Head), ld.load(k, z.Head)
 	} else {
 		l.QNorm, l.KNorm = ld.optional(q, z.Head), ld.optional(k, z.Head)
+	}
+	if ld.Sinks {
+		l.Sinks = ld.load(prefix+"attn_sinks.weight", ld.Heads)
+	}
+	if ld.GatedAttention {
+		qDim *= 2
 	}
 	switch {
 	case sharesKV: // Some files still have the projections that such a layer does not use.
@@ -194,23 +209,37 @@ func (ld loader) attention(l *Layer, prefix string, z Sizes, sharesKV bool) {
 			l.V = ld.linear(prefix+"attn_v", ld.Dim, kvDim)
 		}
 	}
-	l.Out = ld.linear(prefix+"attn_output", qDim, ld.Dim)
+	l.Out = ld.linear(prefix+"attn_output", ld.Heads*z.Head, ld.Dim)
 }
 
 func (ld loader) feedForward(l *Layer, prefix string, hidden int) {
+	suffix := ""
+	if ld.SharedExpert {
+		// Converters store this single row as a vector or as a matrix.
+		name, shape := prefix+"ffn_gate_inp_shexp.weight", []int{ld.Dim, 1}
+		if len(ld.unused[name].Shape) < 2 {
+			shape = shape[:1]
+		}
+		suffix, l.SharedGate.Weight = "_shexp", ld.load(name, shape...)
+	}
+	linear := func(name string, in, out int) Linear { return ld.linear(prefix+name+suffix, in, out) }
 	if ld.FusedGateUp {
-		gateUp := ld.linear(prefix+"ffn_up", ld.Dim, 2*hidden)
+		gateUp := linear("ffn_up", ld.Dim, 2*hidden)
 		l.Gate, l.Up = gateUp.Slice(0, hidden), gateUp.Slice(hidden, hidden)
 	} else {
-		l.Gate, l.Up = ld.linear(prefix+"ffn_gate", ld.Dim, hidden), ld.linear(prefix+"ffn_up", ld.Dim, hidden)
+		l.Gate, l.Up = linear("ffn_gate", ld.Dim, hidden), linear("ffn_up", ld.Dim, hidden)
 	}
-	l.Down = ld.linear(prefix+"ffn_down", hidden, ld.Dim)
+	l.Down = linear("ffn_down", hidden, ld.Dim)
 }
 
 func (ld loader) experts(l *Layer, prefix string) {
 	dim, hidden := ld.Dim, ld.ExpertHidden
 	stacked := func(name string, in, out int) Linear {
-		return Linear{Weight: ld.load(prefix+name+"_exps.weight", in, out, ld.Experts)}
+		w := Linear{Weight: ld.load(prefix+name+"_exps.weight", in, out, ld.Experts)}
+		if ld.ClampedExperts {
+			w.Bias = ld.load(prefix+name+"_exps.bias", out, ld.Experts).Reshape(1)
+		}
+		return w
 	}
 	if l.Router = ld.linear(prefix+"ffn_gate_inp", dim, ld.Experts); ld.MixedLayers {
 		l.Beside = BesideDense{
@@ -219,8 +248,8 @@ func (ld loader) experts(l *Layer, prefix string) {
 			Scales: ld.load(prefix+"ffn_down_exps.scale", ld.Experts).Reshape(1),
 		}
 	}
-	if ld.MixedLayers && ld.from.Has(prefix+"ffn_gate_up_exps.weight") {
-		l.Beside.GateUp = stacked("ffn_gate_up", dim, 2*hidden)
+	if ld.HasDenseBesideExperts() && ld.from.Has(prefix+"ffn_gate_up_exps.weight") {
+		l.GateUp = stacked("ffn_gate_up", dim, 2*hidden)
 	} else {
 		l.Experts.Gate, l.Experts.Up = stacked("ffn_gate", dim, hidden), stacked("ffn_up", dim, hidden)
 	}
@@ -231,7 +260,7 @@ func (ld loader) experts(l *Layer, prefix string) {
 func (l *Layer) Expert(e int) FeedForward {
 	dim, hidden := l.Router.Weight.Cols, l.Experts.Down.Weight.Cols
 	down := l.Experts.Down.Slice(e*dim, dim)
-	if fused := l.Beside.GateUp; fused.Weight.Exists() {
+	if fused := l.GateUp; fused.Weight.Exists() {
 		return FeedForward{fused.Slice(2*e*hidden, hidden), fused.Slice((2*e+1)*hidden, hidden), down}
 	}
 	return FeedForward{l.Experts.Gate.Slice(e*hidden, hidden), l.Experts.Up.Slice(e*hidden, hidden), down}

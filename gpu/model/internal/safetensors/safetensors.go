@@ -93,13 +93,22 @@ func readEntries(d *json.Decoder) (map[string]json.RawMessage, error) {
 func (h *Header) Names() []string { return slices.Sorted(maps.Keys(h.entries)) }
 
 // Tensor returns the named tensor. Its offsets lie within the file and agree with its shape and dtype.
-func (h *Header) Tensor(name string) (t Tensor, err error) {
+func (h *Header) Tensor(name string) (Tensor, error) {
+	return h.tensor(name, elementSizes, "F32, F16 or BF16")
+}
+
+// Bytes is like Tensor for a tensor of packed data, whose dtype is U8.
+func (h *Header) Bytes(name string) (Tensor, error) {
+	return h.tensor(name, map[string]uint64{"U8": 1}, "U8")
+}
+
+func (h *Header) tensor(name string, sizes map[string]uint64, want string) (t Tensor, err error) {
 	if err := json.Unmarshal(h.entries[name], &t); err != nil {
 		return t, err
 	}
-	size, ok := elementSizes[t.DType]
+	size, ok := sizes[t.DType]
 	if !ok {
-		return t, fmt.Errorf("its dtype is %q, want F32, F16 or BF16", t.DType)
+		return t, fmt.Errorf("its dtype is %q, want %s", t.DType, want)
 	}
 	for _, d := range t.Shape {
 		if d == 0 || d > maxTensorSize/size {

@@ -14,6 +14,7 @@ const (
 	slashes      = `| ?[^\s\p{L}\p{N}]+[\r\n/]*` + spaces
 
 	qwenWords   = contractions + `|` + lead + `\p{L}+|\p{N}` + punctuation
+	qwen35Words = contractions + `|` + lead + `[\p{L}\p{M}]+|\p{N}| ?[^\s\p{L}\p{M}\p{N}]+[\r\n]*` + spaces
 	llamaWords  = contractions + `|` + lead + `\p{L}+|\p{N}{1,3}` + punctuation
 	tekkenWords = lowerWord + `|` + upperWord + `|\p{N}` + slashes
 	gpt4oWords  = lowerWord + contractions + `?|` + upperWord + contractions + `?|\p{N}{1,3}` + slashes
@@ -37,6 +38,7 @@ var PreTokenizers = map[string]PreTokenizer{
 	"refact":           {Patterns: []string{DigitPattern, GPT2Pattern}, Alias: true},
 	"qwen2":            {Patterns: []string{qwenWords}},
 	"deepseek-r1-qwen": {Patterns: []string{qwenWords}, Alias: true},
+	"qwen35":           {Patterns: []string{qwen35Words}},
 	"llama-bpe":        {Patterns: []string{llamaWords}, IgnoreMerges: true},
 	"llama3":           {Patterns: []string{llamaWords}, IgnoreMerges: true, Alias: true},
 	"llama-v3":         {Patterns: []string{llamaWords}, IgnoreMerges: true, Alias: true},

@@ -33,6 +33,7 @@ type AttentionOptions struct {
 	Scale            float64 // multiplies the scores; zero means 1/sqrt(HeadDim)
 	Window           int     // size of the sliding window in tokens; zero means unlimited
 	SoftCap          float64 // bounds the scores with tanh; zero means no cap
+	Sinks            Tensor  // optional; a further score for each head, which must lie behind the queries in their buffer
 }
 
 // Attention attends from the queries q, whose first row is at position pos, to a contiguous KV cache.
@@ -87,5 +88,8 @@ func (r *Recorder) attention(op kernel.Op, dst, q, b, c Tensor, pos int, o Atten
 	cmd.Flags, cmd.C = kernel.Causal, c.Operand
 	cmd.N, cmd.K, cmd.L = uint32(q.Cols/o.HeadDim), uint32(o.HeadDim), uint32(o.KVHeads)
 	cmd.Params = [10]uint32{uint32(pos), uint32(pos + q.Rows), bits(o.Scale), uint32(o.Window), bits(o.SoftCap)}
+	if o.Sinks.Exists() {
+		cmd.Op, cmd.Params[6] = kernel.AttentionSinks, uint32((o.Sinks.Offset-q.Offset)/4)
+	}
 	return cmd
 }

@@ -12,6 +12,7 @@ type Slot struct {
 	Lag       int    // RoPE uses Position minus Lag
 	Page      uint64 // number of the token's page within a layer
 	PageTable uint64 // offset in bytes of the sequence's page table from the first page table
+	State     uint64 // offset in bytes of the sequence's recurrent state from the first one
 }
 
 // A DecodeStep holds the commands that advance several sequences by one token each, for reuse in later steps. Recording
@@ -29,13 +30,13 @@ type DecodeStep struct {
 
 // sequenceCommands points to the commands in DecodeStep.Lists that depend on the slot of one sequence.
 type sequenceCommands struct {
-	slot                    Slot
-	rope, stores, attention []*kernel.Command
+	slot                               Slot
+	rope, stores, attention, recurrent []*kernel.Command
 }
 
-// NewDecodeStep copies the commands of a step. Each RoPE, KV store and attention in it must consist of one command for
-// each of the slots, in order. All slots must have the last position to which the step will be moved, because attention
-// costs the most there.
+// NewDecodeStep copies the commands of a step. Each RoPE, KV store, attention and update of a recurrent state must
+// consist of one command for each of the slots, in order. All slots must have the last position to which the step will be
+// moved, because attention costs the most there.
 func NewDecodeStep(cmds []kernel.Command, slots []Slot, ref kernel.Reference) *DecodeStep {
 	s := &DecodeStep{sequences: make([]sequenceCommands, len(slots)), ref: ref, attention: map[kernel.Command]uint64{}}
 	s.Lists, _, s.fixedPicos = SplitMetered(slices.Clone(cmds), ref)
@@ -63,7 +64,9 @@ func (s *sequenceCommands) add(c *kernel.Command) bool {
 		s.rope = append(s.rope, c)
 	case kernel.KVAppend, kernel.KVPack:
 		s.stores = append(s.stores, c)
-	case kernel.AttentionPaged, kernel.AttentionPacked:
+	case kernel.CausalConv, kernel.DeltaRule:
+		s.recurrent = append(s.recurrent, c)
+	case kernel.AttentionPaged, kernel.AttentionPacked, kernel.AttentionSinks:
 		s.attention = append(s.attention, c)
 	default:
 		return false
@@ -99,6 +102,9 @@ func (s *sequenceCommands) move(to Slot) {
 	}
 	for _, c := range s.attention {
 		c.Params[0], c.Params[1], c.C.Offset = position, position+1, c.C.Offset+pageTable
+	}
+	for _, c := range s.recurrent {
+		c.C.Offset += to.State - s.slot.State
 	}
 	s.slot = to
 }

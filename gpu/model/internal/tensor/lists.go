@@ -69,6 +69,9 @@ func halve(c kernel.Command) (first, second kernel.Command, ok bool) {
 		ok, aRow = true, 4*uint64(c.K/kernel.Block)*uint64(kernel.Q8.BlockWords())
 	case kernel.GemmGrouped:
 		ok, second.C.Offset = true, c.C.Offset+4*rows
+	case kernel.AttentionSinks:
+		second.Params[6] -= first.M * c.N * c.K
+		fallthrough
 	case kernel.Attention, kernel.AttentionPaged, kernel.AttentionPacked:
 		ok, dstRow, aRow = c.Flags&kernel.Causal != 0, dstRow*uint64(c.K), dstRow*uint64(c.K)
 		first.Params[1], second.Params[0] = c.Params[0]+first.M, c.Params[0]+first.M
@@ -84,7 +87,7 @@ func Reposition(cmds []kernel.Command, pos int, s Sampling) {
 		switch c := &cmds[i]; c.Op {
 		case kernel.RoPE, kernel.KVAppend:
 			c.Params[0] = uint32(pos)
-		case kernel.Attention:
+		case kernel.Attention, kernel.AttentionSinks:
 			c.Params[0], c.Params[1] = uint32(pos), uint32(pos+1)
 		case kernel.Sample:
 			c.Params = s.params()

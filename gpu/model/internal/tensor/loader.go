@@ -3,6 +3,7 @@ package tensor
 import (
 	"fmt"
 	"slices"
+	"strings"
 
 	"idlemesh/gpu/kernel"
 	"idlemesh/gpu/model/gguf"
@@ -39,7 +40,7 @@ func (ld *Loader) Has(name string) bool {
 
 // Load returns the tensor with the given GGUF shape, innermost dimension first. Its outer dimensions become rows.
 // Kernels read most tensors in place. A tensor is copied if it is reordered or misaligned in the file, and converted
-// to float32 if it is a vector or its rows are not whole blocks.
+// to float32 if it is a vector or a bias, or if its rows are not whole blocks.
 func (ld *Loader) Load(name string, shape ...int) Tensor {
 	t, ok := ld.File.Tensors[name]
 	if ld.Err != nil {
@@ -54,7 +55,7 @@ func (ld *Loader) Load(name string, shape ...int) Tensor {
 	case err != nil:
 		ld.Err = fmt.Errorf("tensor %s: %w", name, err)
 	case ld.Device == nil:
-	case dtype != kernel.F32 && (len(shape) == 1 || shape[0]%kernel.Block != 0):
+	case dtype != kernel.F32 && (len(shape) == 1 || strings.HasSuffix(name, ".bias") || shape[0]%kernel.Block != 0):
 		if x.Buffer, ld.Err = ld.Device.Alloc(4 * t.Elements()); ld.Err == nil {
 			ld.Err = ld.File.Stream(t, kernel.F32, ld.writer(x.Buffer))
 		}
@@ -69,6 +70,23 @@ func (ld *Loader) Load(name string, shape ...int) Tensor {
 		}
 		x.Operand = kernel.Operand{Buffer: part.buffer, Type: dtype, Offset: t.Offset}
 	}
+	return x
+}
+
+// LoadTransposed is like Load for a small matrix, whose innermost dimension becomes the rows of a float32 tensor.
+func (ld *Loader) LoadTransposed(name string, rows, cols int) Tensor {
+	check := Loader{File: ld.File, Err: ld.Err}
+	check.Load(name, rows, cols)
+	if ld.Err = check.Err; ld.Err != nil || ld.Device == nil {
+		return Tensor{Rows: rows, Cols: cols}
+	}
+	stored, err := ld.File.Floats(ld.File.Tensors[name])
+	values, alloc := make([]float32, rows*cols), Allocator{ld.Device, err}
+	for i, v := range stored {
+		values[i%rows*cols+i/rows] = v
+	}
+	x := alloc.Vector(values).Reshape(cols)
+	ld.Err = alloc.Err
 	return x
 }
 

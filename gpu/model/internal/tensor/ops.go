@@ -57,6 +57,18 @@ func (r *Recorder) ScaleRows(dst, x, factors Tensor) {
 	c.K, c.L, c.Params = 1, 1, [10]uint32{0: kernel.Times, 1: uint32(x.Cols), 2: 1, 5: 1}
 }
 
+// Apply computes x = e(x, y, z), element by element. An operand with one row applies to every row of x, and z may be
+// absent.
+func (r *Recorder) Apply(e kernel.Expr, x, y, z Tensor) {
+	c := r.record(kernel.Expression, x, x, y)
+	c.M, c.N, c.K, c.L, c.C, c.Params = 1, 1, c.M, c.N, z.Operand, e.Params()
+	for i, t := range [...]Tensor{y, z} {
+		if t.Rows == 1 {
+			c.Flags |= kernel.Broadcast(1+i, 2)
+		}
+	}
+}
+
 // Softmax replaces each row of x with its softmax.
 func (r *Recorder) Softmax(x Tensor) { r.record(kernel.Softmax, x, x, Tensor{}) }
 

@@ -61,7 +61,8 @@ if __name__ == "__main__":
         zipfile.ZipFile(previous).extractall(adapters)
         for base in bases.iterdir():
             config = json.loads((base / "config.json").read_text())
-            if ("gemma4" in base.name) == newer and not config.get("num_experts_per_tok", config.get("top_k_experts")):
+            dense = not config.get("num_experts_per_tok", config.get("top_k_experts")) and "qwen3_5" not in base.name
+            if ("gemma4" in base.name) == newer and dense:
                 save(base, adapters / base.name, {})
         for name, options in () if newer else VARIANTS.items():
             save(bases / "llama", adapters / name, options)

@@ -2,12 +2,13 @@
 
 Usage: repositories.py repositories.zip
 
-With transformers 5 it replaces the Gemma 4 models, and with transformers 4.57 the others, so that each has the format
-in which its family was published.
+With transformers 5 it replaces Gemma 4, Qwen 3.5 and gpt-oss, and with transformers 4.57 the others, so that each has
+the format in which its family was published.
 """
 
 import io
 import json
+import shutil
 import string
 import sys
 import tempfile
@@ -16,6 +17,7 @@ from pathlib import Path
 
 import torch
 import transformers
+from safetensors.torch import save_file
 from tokenizers import Regex, Tokenizer, decoders, models, processors
 from tokenizers import pre_tokenizers as p
 from transformers import AutoConfig, AutoModelForCausalLM, PreTrainedTokenizerFast
@@ -75,6 +77,18 @@ VISION = {
     "hidden_size": 8, "intermediate_size": 8, "num_hidden_layers": 1, "num_attention_heads": 1, "head_dim": 8,
     "num_key_value_heads": 1, "patch_size": 2, "position_embedding_size": 4,
 }
+QWEN35 = {
+    "head_dim": 16, "num_hidden_layers": 3, "full_attention_interval": 2, "linear_key_head_dim": 16,
+    "linear_value_head_dim": 16, "linear_num_key_heads": 2, "linear_num_value_heads": 6,
+}
+QWEN35_MOE = QWEN35 | {
+    "num_hidden_layers": 2, "linear_num_value_heads": 2, "num_experts": 3, "num_experts_per_tok": 2,
+    "moe_intermediate_size": 16, "shared_expert_intermediate_size": 24,
+}
+QWEN_VISION = {
+    "depth": 1, "hidden_size": 8, "intermediate_size": 8, "num_heads": 1, "patch_size": 2, "out_hidden_size": 32,
+    "num_position_embeddings": 4,
+}
 if int(transformers.__version__.split(".")[0]) >= 5:
     MODELS = {
         "gemma4": {"text_config": SIZES | SHARED | {"use_bidirectional_attention": "vision"}, "vision_config": VISION},
@@ -83,6 +97,13 @@ if int(transformers.__version__.split(".")[0]) >= 5:
         "gemma4_text-experts": GEMMA4 | {
             "enable_moe_block": True, "num_experts": 3, "top_k_experts": 2, "moe_intermediate_size": 32,
             "intermediate_size": 16,
+        },
+        "qwen3_5_text": QWEN35,
+        "qwen3_5_moe_text": QWEN35_MOE,
+        "qwen3_5_moe": {"text_config": SIZES | QWEN35_MOE, "vision_config": QWEN_VISION},
+        "gpt_oss": {
+            "head_dim": 16, "sliding_window": 5, "intermediate_size": 64, "num_local_experts": 3,
+            "num_experts_per_tok": 2,
         },
     }
 WORDS = (
@@ -109,23 +130,61 @@ def make_tokenizer(family):
     return PreTrainedTokenizerFast(tokenizer_object=t, bos_token="<s>", eos_token="</s>", chat_template=TEMPLATE)
 
 
+def replace_weights(directory, weights):
+    for path in directory.glob("model*"):
+        path.unlink()
+    save_file(weights, directory / "model.safetensors")
+
+
+def save_mxfp4(model, original):
+    """Writes a copy of a model with random experts in MXFP4, and one with what transformers unpacks those to."""
+    from transformers.integrations.mxfp4 import convert_moe_packed_tensors
+
+    packed, unpacked = model.state_dict(), model.state_dict()
+    for name in [name for name in packed if name.endswith("_proj")]:
+        experts, inputs, outputs = packed.pop(name).shape
+        scales = torch.randint(120, 124, (experts, outputs, inputs // 32), dtype=torch.uint8)
+        blocks = torch.randint(256, (331,), dtype=torch.uint8).repeat(99)[: 16 * scales.numel()].view(*scales.shape, 16)
+        packed |= {name + "_blocks": blocks.clone(), name + "_scales": scales}
+        unpacked[name] = convert_moe_packed_tensors(blocks, scales)
+    for suffix, weights in ("unpacked", unpacked), ("mxfp4", packed):
+        directory = original.with_name(f"{original.name}-{suffix}")
+        shutil.copytree(original, directory, ignore=shutil.ignore_patterns("expected.json"), dirs_exist_ok=True)
+        replace_weights(directory, weights)
+    config = json.loads((original / "config.json").read_text()) | {"quantization_config": {"quant_method": "mxfp4"}}
+    (directory / "config.json").write_text(json.dumps(config))
+
+
 def save(family, directory):
     torch.manual_seed(1)
-    config = AutoConfig.for_model(family.split("-")[0], **({} if family == "gemma4" else SIZES) | MODELS[family])
-    model = AutoModelForCausalLM.from_config(config, attn_implementation="eager")
+    multimodal = "text_config" in MODELS[family]
+    config = AutoConfig.for_model(family.split("-")[0], **({} if multimodal else SIZES) | MODELS[family])
+    auto = transformers.AutoModelForImageTextToText if multimodal else AutoModelForCausalLM
+    model = auto.from_config(config, attn_implementation="eager")
     offset = "gemma" in family and "gemma4" not in family  # These norms add one to their weights.
     for name, weight in model.named_parameters():
         # A few levels are exact in BF16, and compress well.
         weight.data = torch.randint_like(weight, -2, 3) / 8 + (weight.ndim == 1 and "bias" not in name and not offset)
+        if name.endswith(("A_log", "dt_bias")):  # A state then lasts for tens of tokens.
+            weight.data = 4 * weight.data - (5 if "A_log" in name else 2)
+        elif "qwen3_5" in family and name.endswith("norm.weight") and "linear_attn" not in name:
+            weight.data -= 1
+        elif family == "gpt_oss" and name.endswith("_proj"):  # Some activations then reach their limit.
+            weight.data *= 4 if "gate_up" in name else 1 / 16
     for name, buffer in model.named_buffers():
         if name.endswith("layer_scalar"):
             buffer.fill_(0.75)
     tokenizer = make_tokenizer(family)
-    ids = tokenizer(TEXT).input_ids
+    text = TEXT * (4 if "qwen3_5" in family else 1)  # transformers runs the delta rule in chunks of 64 tokens.
+    ids = tokenizer(text).input_ids
     logits = [round(x, 5) for x in model(torch.tensor([ids])).logits[0, -1].tolist()]
     model.to(torch.bfloat16).save_pretrained(directory, max_shard_size="30KB")
+    if family == "qwen3_5_moe":  # It was published with stacked experts.
+        replace_weights(directory, model.state_dict())
     tokenizer.save_pretrained(directory)
-    (directory / "expected.json").write_text(json.dumps({"text": TEXT, "ids": ids, "logits": logits}))
+    (directory / "expected.json").write_text(json.dumps({"text": text, "ids": ids, "logits": logits}))
+    if family == "gpt_oss":
+        save_mxfp4(model, directory)
 
 
 if __name__ == "__main__":

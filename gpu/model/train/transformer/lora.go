@@ -38,8 +38,9 @@ func Adapt(b Base, length, batch int, lora LoRAConfig) (*Network, error) {
 	if err != nil {
 		return nil, err
 	}
-	if s.Experts > 0 {
-		return nil, fmt.Errorf("model: %w: a mixture of experts supports inference only; train a dense model", gguf.ErrFormat)
+	if s.Experts > 0 || s.LinearAttention {
+		return nil, fmt.Errorf("model: %w: a mixture of experts or a model with linear attention supports inference only; "+
+			"train a dense attention model", gguf.ErrFormat)
 	}
 	c := llm.Config(s.Config)
 	if lora.Rank <= 0 || lora.Rank > min(c.Dim, c.Hidden) {
