@@ -31,7 +31,8 @@ type Message struct {
 	Calls                          []Call
 	CallID                         string // of the call that a tool's message answers
 
-	tools string // definitions for ToolsInMessage
+	tools    string // definitions for ToolsInMessage
+	thinking string // Reasoning, under the name that Harmony's template reads
 }
 
 // A Call is a call of a tool. Its Arguments are valid JSON.
@@ -153,6 +154,11 @@ func (p *Profile) input(c Conversation, a adaptation) Input {
 	}
 	if a&alternate != 0 {
 		messages = alternating(messages, a&foldSystem != 0)
+	}
+	for i := range messages {
+		if m := &messages[i]; p.Calls == HarmonyCalls && m.Content == "" { // The template refuses both beside a call.
+			m.thinking, m.Reasoning = m.Reasoning, ""
+		}
 	}
 	in.Messages = encodeMessages(messages)
 	return in
@@ -289,6 +295,7 @@ func encodeMessages(messages []Message) []byte {
 		Content   string `json:"content"`
 		Name      string `json:"name,omitempty"`
 		Reasoning string `json:"reasoning_content,omitempty"`
+		Thinking  string `json:"thinking,omitempty"`
 		Calls     []call `json:"tool_calls,omitempty"`
 		CallID    string `json:"tool_call_id,omitempty"`
 		Tools     string `json:"tools,omitempty"`
@@ -296,7 +303,7 @@ func encodeMessages(messages []Message) []byte {
 	for i, m := range messages {
 		to := &all[i]
 		to.Role, to.Content, to.Name = m.Role, m.Content, m.Name
-		to.Reasoning, to.CallID, to.Tools = m.Reasoning, m.CallID, m.tools
+		to.Reasoning, to.Thinking, to.CallID, to.Tools = m.Reasoning, m.thinking, m.CallID, m.tools
 		for _, c := range m.Calls {
 			to.Calls = append(to.Calls, call{c.ID, "function", function{c.Name, c.Arguments}})
 		}

@@ -30,10 +30,14 @@ const (
 	MistralCalls                   // [TOOL_CALLS][{"name": …, "arguments": …}]
 	TekkenCalls                    // [TOOL_CALLS]name[ARGS]{…}
 	PhiCalls                       // <|tool_call|>[{"name": …, "arguments": …}]<|/tool_call|>
+	GemmaCalls                     // <|tool_call>call:name{key:<|"|>…<|"|>}<tool_call|>
+	HarmonyCalls                   // <|channel|>commentary to=functions.name<|message|>{…}; reasoning and answers have such headers too
 )
 
 // Thoughts returns the pairs of markers that enclose a model's reasoning.
-func Thoughts() [][2]string { return [][2]string{{"<think>", "</think>"}, {"[THINK]", "[/THINK]"}} }
+func Thoughts() [][2]string {
+	return [][2]string{{"<think>", "</think>"}, {"[THINK]", "[/THINK]"}, {"<|channel>thought", "<channel|>"}}
+}
 
 // A Profile describes what a model's chat template supports.
 type Profile struct {
@@ -97,6 +101,10 @@ func (p *Profile) probeTools(question Message) {
 	call := Call{ID: "probe0001", Name: "probe_tool", Arguments: []byte(`{"probe_parameter":"a"}`)}
 	text := render(question, Message{Role: "assistant", Calls: []Call{call}}, Message{Role: "tool", CallID: call.ID})
 	switch {
+	case strings.Contains(text, "<|channel|>commentary"):
+		p.Calls, p.Thought = HarmonyCalls, [2]string{"<|channel|>analysis<|message|>", "<|end|>"}
+	case strings.Contains(text, "<|tool_call>call:"):
+		p.Calls = GemmaCalls
 	case p.Tools == ToolsInMessage:
 		p.Calls = PhiCalls
 	case strings.Contains(text, "[ARGS]"):

@@ -44,6 +44,15 @@ var scripts = map[string]scripted{
 	"coder": {template: chatTemplate, pieces: []string{
 		"<tool_call>", "\n<function=weather>\n<parameter=city>\n42\n</parameter>\n</function>\n", "</tool_call>",
 	}},
+	"harmony": {
+		template: `{{ reasoning_effort }}{% for t in tools or [] %}{{ t.function.name + t.function.description }}{% endfor %}` +
+			`{% for m in messages %}{{ m.thinking }}{{ m.content }}{% for c in m.tool_calls %}` +
+			`<|channel|>commentary{{ c.function.name }}{% endfor %}{% endfor %}`,
+		pieces: []string{
+			"<|channel|>analysis<|message|>", "Hm.", "<|end|>", "<|start|>assistant<|channel|>commentary to=functions.weather",
+			"<|message|>", `{"city":"Oslo"}`, "<|call|>", "<|return|>",
+		},
+	},
 	"recursive": {
 		template: `{% macro name(t) %}{{ t if t == 'string' else name([t]) }}{% endmacro %}{% for t in tools or [] %}` +
 			`{% for key, p in t.function.parameters.properties | items %}{{ key }}{{ name(p.type) }}{% endfor %}` +
@@ -73,6 +82,19 @@ var cases = map[string]struct {
 	"template recursion": {
 		chat, "recursive", strings.Replace(withWeather, `"string"`, `["string","null"]`, 1),
 		[]string{"error message", ".*recursion is too deep", "error code", "invalid_value"},
+	},
+	"harmony": {chat, "harmony", withWeather + `,"reasoning_effort":"minimal"`, []string{
+		"choices 0 message reasoning_content", "Hm.", "choices 0 finish_reason", "tool_calls",
+		"choices 0 message tool_calls 0 function arguments", `{"city":"Oslo"}`,
+		"usage prompt_tokens", promptOf("lowweatherweatherhi"),
+	}},
+	"harmony gets the reasoning before a call back": {
+		chat, "harmony", `"messages":[{"role":"assistant","reasoning":"Hm.","tool_calls":[` +
+			`{"function":{"name":"f","arguments":"{}"}}]}]`,
+		[]string{"usage prompt_tokens", promptOf("Hm.<|channel|>commentaryf")},
+	},
+	"harmony always reasons": {
+		chat, "harmony", hi + `,"reasoning_effort":"none"`, []string{"error message", ".*cannot switch reasoning off.*"},
 	},
 	"tools in a message": {
 		chat, "in-message", withWeather, []string{"usage prompt_tokens", promptOf("[" + weather + "][system][user]hi")},

@@ -125,6 +125,7 @@ func (p *plan) addConversation(g *generation, profile *chattemplate.Profile) (th
 		return thought, invalid("model",
 			"%v; add the model again with a valid template, or use /v1/completions", profile.Err)
 	}
+	p.syntax.Format = profile.Calls
 	if c.Tools, err = p.addTools(g, profile); err != nil {
 		return thought, err
 	}
@@ -179,17 +180,23 @@ func (p *plan) addTools(g *generation, profile *chattemplate.Profile) (definitio
 			p.syntax.Tools = append(p.syntax.Tools,
 				output.Tool{Name: t.Name, Parameters: t.Parameters, Strict: t.Strict})
 		}
+		if profile.Calls == chattemplate.HarmonyCalls { // Its template fails without a description.
+			t.Description = cmp.Or(t.Description, t.Name)
+		}
 		t.Strict = false // Models were trained on definitions without this field.
 		definitions = append(definitions, fmt.Appendf(nil, `{"type":"function","function":%s}`, encode(t)))
 	}
 	if len(p.syntax.Tools) == 0 || slices.ContainsFunc(choice.names, func(name string) bool { return !seen[name] }) {
 		return nil, invalid("tool_choice", "must name functions that are in tools")
 	}
-	p.syntax.Format, p.syntax.Single = profile.Calls, choice.single
+	p.syntax.Single = choice.single
 	return definitions, nil
 }
 
 var efforts = []string{"none", "minimal", "low", "medium", "high", "xhigh", "max"}
+
+// nearestHarmonyEffort replaces the efforts that gpt-oss was not trained on.
+var nearestHarmonyEffort = map[string]string{"none": "low", "minimal": "low", "xhigh": "high", "max": "high"}
 
 // variables adds the template's switches for the effort to the variables that the request has set itself.
 func (r reasoning) variables(
@@ -201,7 +208,11 @@ func (r reasoning) variables(
 		return own, nil
 	case !slices.Contains(efforts, r.effort):
 		return nil, invalid(r.param, "the effort must be one of %s", strings.Join(efforts, ", "))
+	case p.Calls == chattemplate.HarmonyCalls && r.effort == "none" && !r.optional:
 	case p.ThinkingSwitch:
+		if p.Calls == chattemplate.HarmonyCalls {
+			r.effort = cmp.Or(nearestHarmonyEffort[r.effort], r.effort)
+		}
 		all := map[string]json.RawMessage{"enable_thinking": encode(wanted), "reasoning_effort": encode(r.effort)}
 		maps.Copy(all, own)
 		return all, nil

@@ -33,7 +33,7 @@ func (d *Decoder) parseHeader(text string) (h header, _ outcome) {
 	result := notACall
 	for _, h.tool = range d.syntax.Tools {
 		name := h.tool.Name
-		begin, wait := d.startsWith(text, functionTag+name+">", name+"[ARGS]", name+"[CALL_ID]")
+		begin, wait := d.startsWith(text, functionTag+name+">", name+"[ARGS]", name+"[CALL_ID]", gemmaCall+name+"{")
 		if wait {
 			result = incomplete
 		} else if h.rest = text[len(begin):]; strings.HasSuffix(begin, "[CALL_ID]") {
@@ -41,6 +41,8 @@ func (d *Decoder) parseHeader(text string) (h header, _ outcome) {
 		}
 		if begin == "" {
 			continue
+		} else if begin == gemmaCall+name+"{" {
+			return parseGemmaArguments(h.tool, "{"+h.rest)
 		}
 		h.rest = strings.TrimLeft(h.rest, space)
 		first, wait := d.startsWith(h.rest, "{", parameterTag, functionEnd)

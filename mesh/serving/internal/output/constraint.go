@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"regexp"
 	"slices"
+	"strings"
 
 	"idlemesh/gpu/model/chattemplate"
 	"idlemesh/gpu/model/grammar"
@@ -28,6 +29,12 @@ var forms = map[chattemplate.CallFormat]form{
 	chattemplate.MistralCalls: {"[TOOL_CALLS]", ` ?\[`, jsonHead, "}", ", ", "]", false},
 	chattemplate.TekkenCalls:  {marker: "[TOOL_CALLS]", head: "%s[ARGS]", separator: "[TOOL_CALLS]"},
 	chattemplate.PhiCalls:     {"<|tool_call|>", `\[`, jsonHead, "}", ", ", "]<|/tool_call|>", false},
+	chattemplate.GemmaCalls: {
+		marker: "<|tool_call>", head: gemmaCall + "%s", separator: "<tool_call|><|tool_call>", end: "<tool_call|>",
+	},
+	chattemplate.HarmonyCalls: {
+		marker: harmonyChannel + "commentary", head: " to=functions.%s <|constrain|>json" + harmonyMessage,
+	},
 }
 
 // A Constraint says what the answer must be. Reasoning before it stays free.
@@ -65,7 +72,17 @@ func (s Syntax) Grammar(c Constraint) []grammar.Step {
 			answers = heads
 		}
 	}
-	switch {
+	afterThought, harmony := `[ \n]{0,2}`, s.Format == chattemplate.HarmonyCalls
+	if harmony {
+		afterThought = regexp.QuoteMeta(harmonyStart + "assistant")
+	}
+	switch answer := (grammar.Step{Schema: c.Schema, Pattern: c.Pattern}); {
+	case harmony && !c.MustCall:
+		if free {
+			answer.Pattern = without(harmonyEnd)
+		}
+		final := grammar.Step{Text: harmonyChannel + "final" + harmonyMessage}
+		answers = append(answers, all.add(final, all.add(answer, grammar.End)))
 	case free:
 		pattern := without(f.marker)
 		if f.bare {
@@ -79,10 +96,10 @@ func (s Syntax) Grammar(c Constraint) []grammar.Step {
 		}
 		answers = append(answers, all.add(grammar.Step{Pattern: pattern}, marker, grammar.End))
 	case !c.MustCall:
-		answers = append(answers, all.add(grammar.Step{Schema: c.Schema, Pattern: c.Pattern}, grammar.End))
+		answers = append(answers, all.add(answer, grammar.End))
 	}
 	think := func(end string) int {
-		after := all.add(grammar.Step{Text: end}, all.add(grammar.Step{Pattern: `[ \n]{0,2}`}, answers...))
+		after := all.add(grammar.Step{Text: end}, all.add(grammar.Step{Pattern: afterThought}, answers...))
 		return all.add(grammar.Step{Pattern: without(end)}, after)
 	}
 	switch all[0].Next = answers; {
@@ -110,7 +127,7 @@ func (s Syntax) addCalls(all *steps, onlyStrict bool) (marker int, heads []int) 
 		} else if json.Unmarshal(schema, &keywords) != nil || len(keywords) == 0 {
 			schema = []byte(`{"const":{}}`)
 		}
-		if s.Format == chattemplate.TekkenCalls {
+		if !strings.HasPrefix(f.head, "{") { // The name is not within a JSON object.
 			name = t.Name
 		}
 		arguments := all.add(grammar.Step{Schema: schema}, tail)

@@ -79,6 +79,8 @@ type Decoder struct {
 func NewDecoder(s Syntax) *Decoder {
 	d := &Decoder{syntax: s}
 	switch {
+	case s.Format == chattemplate.HarmonyCalls:
+		d.state = (*Decoder).harmonyHeader
 	case s.Thinking != "":
 		d.state, d.thoughtEnd, d.skipSpace = (*Decoder).thought, s.Thinking, true
 	case s.MayThink:

@@ -43,6 +43,9 @@ var outputs = map[string]string{
 	`a <tool_call>{"name": "f", "arg`:                                    `text(a <tool_call>{"name": "f", "arg)`,
 	"<tool_call>\n<function=f>\n<parameter=s>\n1\n2\n</parameter>\n<parameter=n>\n3\n" +
 		"<parameter=b>\nTrue\n</parameter>\n</function>\n</tool_call>": `f({"s": "1\n2", "n": 3, "b": true})`,
+	"<|channel>thought\nHm.<channel|>" + `<|tool_call>call:f{s:<|"|>a:"}\<|"|>,b:[{x y:-1.5},true]}<tool_call|>` +
+		"<|tool_call>call:f{}<tool_call|>": `think(Hm.)f({"s":"a:\"}\\","b":[{"x y":-1.5},true]})f({})`,
+	"<|tool_call>call:f{s:bare}": "text(<|tool_call>call:f{s:bare})",
 }
 
 // decode feeds a text in pieces of the given size, and describes the parts that the events add up to.
@@ -107,6 +110,7 @@ func TestGrammarAndDecoderAgreeOnEachFormat(t *testing.T) {
 		chattemplate.MistralCalls: `[TOOL_CALLS][{"name": "f", "arguments": {"n":1}}]`,
 		chattemplate.TekkenCalls:  `[TOOL_CALLS]f[ARGS]{"n":1}`,
 		chattemplate.PhiCalls:     `<|tool_call|>[{"name": "f", "arguments": {"n":1}}]<|/tool_call|>`,
+		chattemplate.GemmaCalls:   `<|tool_call>call:f{"n":1}<tool_call|>`,
 	} {
 		s := syntax
 		s.Format, s.Constrained, written = format, true, "<think><tool_call></think>\n\n"+written
@@ -129,10 +133,14 @@ func FuzzDecoder(f *testing.F) {
 	for written := range outputs {
 		f.Add(written)
 	}
+	for written := range harmonyOutputs {
+		f.Add(written)
+	}
 	f.Fuzz(func(t *testing.T, written string) {
-		if whole, bytewise := decode(t, syntax, written, len(written)+1), decode(t, syntax, written,
-			1); whole != bytewise {
-			t.Errorf("%q gives %q whole and %q byte by byte", written, whole, bytewise)
+		for _, s := range []Syntax{syntax, harmonySyntax()} {
+			if whole, bytewise := decode(t, s, written, len(written)+1), decode(t, s, written, 1); whole != bytewise {
+				t.Errorf("%q gives %q whole and %q byte by byte", written, whole, bytewise)
+			}
 		}
 	})
 }

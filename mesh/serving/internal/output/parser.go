@@ -17,6 +17,7 @@ type parser struct {
 	last       bool // whether no more text will come
 	skipSpace  bool // whether leading whitespace is dropped
 	thoughtEnd string
+	message    Kind // of the current message in the Harmony format
 
 	// These offsets in the pending text are where the header of a possible call begins, and where the search for
 	// markers resumes if it is none.
@@ -95,8 +96,8 @@ func (d *Decoder) answer() bool {
 
 const functionTag = "<function="
 
-// callMarkers are what Hermes and Qwen, Mistral, Llama 3, Phi-4 and Qwen3-Coder write before a call.
-var callMarkers = []string{"<tool_call>", "[TOOL_CALLS]", "<|python_tag|>", "<|tool_call|>", functionTag}
+// callMarkers are what Hermes and Qwen, Mistral, Llama 3, Phi-4, Gemma 4 and Qwen3-Coder write before a call.
+var callMarkers = []string{"<tool_call>", "[TOOL_CALLS]", "<|python_tag|>", "<|tool_call|>", "<|tool_call>", functionTag}
 
 func (d *Decoder) text() bool {
 	markers := callMarkers
@@ -160,7 +161,7 @@ func (d *Decoder) restOfObject() bool {
 	return done
 }
 
-var callEnds = []string{"</tool_call>", "</function>", "<|/tool_call|>", "]", ",", ";"}
+var callEnds = []string{"</tool_call>", "</function>", "<|/tool_call|>", "<tool_call|>", "]", ",", ";"}
 
 func (d *Decoder) afterCall() bool {
 	text := strings.TrimLeft(d.pending, space)
