@@ -78,6 +78,7 @@ func (t Commands) serve(c *cli.Context) (err error) {
 		Commands: t, c: c, cfg: replica.Config{
 			Min: c.Int("min-replicas"), Max: c.Int("max-replicas"), Queue: c.Int("queue"), Idle: c.Duration("idle"),
 			Metrics: metrics, Log: log,
+			ShareBases: !c.IsSet("module"), // The user's module may be older than shared adapters.
 		},
 	}
 	defer quietFLAC()()

@@ -39,7 +39,7 @@ func (m *mesh) startSmallProvider() string {
 func TestPublishedModelIsSplitAndSurvivesALostStage(t *testing.T) {
 	const publisher = 9
 	m, model := newMesh(t, 0), small(gguf.Q8)
-	model.Layers = 6
+	model.Family, model.Layers = "qwen35", 12 // Its layers have both kinds of state.
 	path := m.add("whole", model)
 	m.run(publisher, "mesh", "join", m.join)
 	m.run(gateway, "account", "deposit", m.run(publisher, "key", "show", "-o", "name"), "100", "--external",

@@ -76,7 +76,9 @@ func run(o llm.Options, pause func()) error {
 	if err != nil {
 		return err
 	}
-	m.Kernels = guest.KernelVersion()
+	if err := m.UseKernels(guest.KernelVersion()); err != nil {
+		return err
+	}
 	if err := adapt(m); err != nil {
 		return err
 	}

@@ -9,12 +9,12 @@ import (
 	"idlemesh/gpu/model/llm"
 )
 
-// A prefixHash is the prefix cache key of one full page of a prompt. It hashes the request's owner and all tokens up
-// to the end of that page.
+// A prefixHash is the prefix cache key of one full page of a prompt. It hashes the request's adapter, its owner and
+// all tokens up to the end of that page.
 type prefixHash [sha256.Size]byte
 
-func hashPrefixes(owner string, tokens []int32) (all []prefixHash) {
-	last := sha256.Sum256([]byte(owner))
+func hashPrefixes(scope string, tokens []int32) (all []prefixHash) {
+	last := sha256.Sum256([]byte(scope))
 	for ; len(tokens) >= kernel.PageRows; tokens = tokens[kernel.PageRows:] {
 		b, _ := binary.Append(last[:], binary.LittleEndian, tokens[:kernel.PageRows]) // Encoding a []int32 cannot fail.
 		last = sha256.Sum256(b)

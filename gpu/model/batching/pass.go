@@ -1,6 +1,7 @@
 package batching
 
 import (
+	"cmp"
 	"slices"
 
 	"idlemesh/gpu/model/llm"
@@ -18,7 +19,10 @@ type pass struct {
 // plan divides a budget of tokens evenly among the sequences, and gives the rest to drafts. It counts the tokens as
 // computed, because every later pass runs after this one.
 func (e *Engine) plan(sequences []*sequence, rows int, prefill bool) *pass {
-	slices.SortStableFunc(sequences, func(seq, b *sequence) int { return seq.pending() - b.pending() })
+	slices.SortStableFunc(sequences, func(seq, b *sequence) int {
+		// Adjacent chunks with one adapter share its matmuls.
+		return cmp.Or(seq.pending()-b.pending(), seq.Options.Adapter-b.Options.Adapter)
+	})
 	p := &pass{sequences: sequences, prefill: prefill}
 	for i, seq := range sequences {
 		from, n := seq.computed, min(seq.pending(), max(1, (rows-p.rows)/(len(sequences)-i)))
@@ -26,7 +30,7 @@ func (e *Engine) plan(sequences []*sequence, rows int, prefill bool) *pass {
 		n, state := e.cache.advanceState(seq, n)
 		c := llm.Chunk{
 			Tokens: slices.Clip(seq.tokens[from:][:n]), Position: from, Pages: seq.pages, State: state,
-			Last: from+n == len(seq.tokens),
+			Last: from+n == len(seq.tokens), Adapter: seq.Options.Adapter,
 		}
 		if seq.computed += n; c.Last {
 			e.progress[seq].awaited = p

@@ -65,7 +65,7 @@ func (e *Engine) start(s protocol.Start, pixels []byte) {
 				limit, seq.promptLen)})
 	case !e.finishIfDone(seq):
 		// The last prompt token never comes from the prefix cache, because its logits are needed for sampling.
-		seq.prefixes = hashPrefixes(seq.Owner, seq.tokens[:seq.promptLen-1])
+		seq.prefixes = hashPrefixes(fmt.Sprint(seq.Options.Adapter, " ", seq.Owner), seq.tokens[:seq.promptLen-1])
 		seq.hashImages()
 		e.sequences = append(e.sequences, seq)
 	}
@@ -90,6 +90,9 @@ func (e *Engine) restore(seq *sequence, s protocol.Start, pixels []byte) (err er
 	}
 	if seq.promptLen = len(seq.tokens); seq.promptLen == 0 {
 		return errors.New("the prompt is empty")
+	}
+	if !e.model.HasAdapter(seq.Options.Adapter) {
+		return fmt.Errorf("this replica has no adapter %d", seq.Options.Adapter)
 	}
 	biased, _ := seq.logitBias()
 	for _, token := range slices.Concat(seq.tokens, s.Written, biased) {

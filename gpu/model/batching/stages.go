@@ -28,7 +28,7 @@ func NewHead(e *Engine, stages int) (*Head, error) {
 }
 
 // chunkSize returns an upper bound on the encoded size of a chunk in bytes, without its activations.
-func chunkSize(pages int) int { return 32 + 5*(pages+3) }
+func chunkSize(pages int) int { return 48 + 5*(pages+1) }
 
 // AnswerHead is like Engine.Answer for a head whose other stages are separate jobs.
 func (h *Head) AnswerHead(q protocol.HeadCall, c protocol.Call) (r protocol.HeadReply) {
@@ -111,12 +111,10 @@ func (h *Head) startPass(p *pass) protocol.Pass {
 	h.model.StartPass(p.chunks, p.prefill)
 	out := protocol.Pass{Prefill: p.prefill, Activations: h.model.Activations(p.chunks)}
 	for _, c := range p.chunks {
-		pages := slices.Clone(c.Pages[:llm.Pages(c.Position+len(c.Tokens))])
-		if h.cache.isRecurrent() {
-			pages = append(pages, c.State.From, c.State.To)
-		}
 		out.Chunks = append(out.Chunks, protocol.Chunk{
-			Position: c.Position, Tokens: len(c.Tokens), Outputs: c.Outputs(), Pages: pages,
+			Position: c.Position, Tokens: len(c.Tokens), Outputs: c.Outputs(),
+			Pages: slices.Clone(c.Pages[:llm.Pages(c.Position+len(c.Tokens))]),
+			More:  protocol.ChunkOptions{FromState: c.State.From, ToState: c.State.To, Adapter: c.Adapter},
 		})
 	}
 	out.Work = h.takeWork()
@@ -158,13 +156,10 @@ func (s *Stage) submit(b protocol.MicroBatch) {
 		}
 		s.running = nil
 		for _, c := range p.Chunks[:min(len(p.Chunks), s.model.Room.Texts)] {
-			var state llm.StateSlots
-			if n := len(c.Pages) - 2; s.model.States() > 0 && n >= 0 {
-				c.Pages, state = c.Pages[:n], llm.StateSlots{From: c.Pages[n], To: c.Pages[n+1]}
-			}
 			s.running = append(s.running, llm.Chunk{
 				Tokens: make([]int32, min(max(c.Tokens, 0), s.model.Rows()+1)), Position: c.Position, Pages: c.Pages,
-				Last: c.Outputs > 0, Drafts: max(c.Outputs-1, 0), State: state,
+				Last: c.Outputs > 0, Drafts: max(c.Outputs-1, 0),
+				State: llm.StateSlots{From: c.More.FromState, To: c.More.ToState}, Adapter: c.More.Adapter,
 			})
 		}
 		s.model.ContinuePass(s.running, p.Prefill, p.Activations)

@@ -57,9 +57,10 @@ type Chunk struct {
 	Drafts int
 	// Image is nil for text. Lag is subtracted from Position for RoPE, because with M-RoPE an earlier image takes fewer
 	// positions than it has tokens.
-	Image *ImageRows
-	Lag   int
-	State StateSlots // unused unless Batch.States is positive
+	Image   *ImageRows
+	Lag     int
+	State   StateSlots // unused unless Batch.States is positive
+	Adapter int        // see Batch.AddAdapter
 }
 
 // Outputs returns the number of rows of logits that the chunk gets.
@@ -191,6 +192,7 @@ func (b *Batch) recordLayers(x tensor.Tensor, chunks []Chunk, prefill bool) {
 		b.flush()
 		return b.Err
 	}
+	b.selectAdapters(chunks...)
 	b.embedForLayers(x)
 	for l, pages := range b.pages {
 		if b.isRecurrent(l) {

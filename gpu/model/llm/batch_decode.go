@@ -9,7 +9,7 @@ import (
 
 // A stepShape holds everything that the commands of a decode step depend on, other than each sequence's tensor.Slot.
 type stepShape struct {
-	sequences int
+	adapters  string // a byte for each sequence
 	prefill   bool
 	maxLength int // upper bound on the length of the sequences
 	ref       kernel.Reference
@@ -28,15 +28,15 @@ const minStepLength = 256
 // decodeShape returns the shape of a pass, if that is a decode step: each chunk has one token and needs its logits, and
 // no command depends on the tokens.
 func (b *Batch) decodeShape(chunks []Chunk, prefill bool) (s stepShape, ok bool) {
-	last := minStepLength - 1
+	last, adapters := minStepLength-1, make([]byte, len(chunks))
 	for i := range chunks {
 		c := &chunks[i]
 		if len(c.Tokens) != 1 || c.Outputs() != 1 || c.Image != nil {
 			return s, false
 		}
-		last = max(last, c.Position)
+		last, adapters[i] = max(last, c.Position), byte(c.Adapter)
 	}
-	s = stepShape{len(chunks), prefill, min(1<<bits.Len(uint(last)), b.Room.Context), b.Reference}
+	s = stepShape{string(adapters), prefill, min(1<<bits.Len(uint(last)), b.Room.Context), b.Reference}
 	return s, len(chunks) > 0 && (b.spec.Experts == 0 || b.routesOnDevice(len(chunks)))
 }
 
@@ -64,10 +64,10 @@ func (b *Batch) slots(chunks []Chunk) []tensor.Slot {
 }
 
 func (b *Batch) recordStep(shape stepShape) *tensor.DecodeStep {
-	chunks := make([]Chunk, shape.sequences)
+	chunks := make([]Chunk, len(shape.adapters))
 	token, pages := make([]int32, 1), make([]int32, Pages(shape.maxLength))
 	for i := range chunks {
-		chunks[i] = Chunk{Tokens: token, Position: shape.maxLength - 1, Pages: pages, Last: true}
+		chunks[i] = Chunk{Tokens: token, Position: shape.maxLength - 1, Pages: pages, Last: true, Adapter: int(shape.adapters[i])}
 	}
 	b.recordPass(chunks, shape.prefill)
 	return tensor.NewDecodeStep(b.ops.Take(), b.slots(chunks), shape.ref)

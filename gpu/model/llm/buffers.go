@@ -28,7 +28,6 @@ type buffers struct {
 	perLayer layerEmbeddingBuffers
 
 	quantized kernel.Buffer // matmul input in Q8, for quantized llama2.c weights
-	lowRank   tensor.Tensor // intermediate result of a LoRA adapter
 
 	// The KV cache of a Model has maxTokens rows for each layer. A Batch has its own paged cache instead.
 	keys, values []tensor.Tensor
@@ -58,7 +57,7 @@ const minOutputs = 12
 // Model with its own KV cache.
 func newModel(dev kernel.Device, s *arch.Spec, steps, sequences int) (*Model, error) {
 	c := Config(s.Config)
-	m := &Model{Config: c, spec: s, dev: dev, maxTokens: c.contextFor(steps)}
+	m := &Model{Config: c, spec: s, dev: dev, maxTokens: c.contextFor(steps), adapters: make([]adapter, 1)}
 	if m.maxBatch = max(1, min(maxPrefillTokens, m.maxTokens)); sequences > 0 {
 		m.maxBatch = max(sequences, m.smallPassTokens(), s.MinPass)
 	}

@@ -65,6 +65,7 @@ func (m *Model) prefill(tokens []int32) (x tensor.Tensor, err error) {
 		return x, err
 	}
 	x = m.embed(len(tokens))
+	m.selectAdapters(chunk)
 	m.embedForLayers(x)
 	for l := range m.weights.Layers {
 		skipped := 0

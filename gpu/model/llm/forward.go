@@ -211,9 +211,5 @@ func (m *Model) matmul(dst, x tensor.Tensor, w *arch.Linear, accumulate bool) {
 		input = m.quantizedCopy(x)
 	}
 	m.ops.MatMul(dst, input, w.Weight, tensor.MatMulOptions{Bias: w.Bias, Accumulate: accumulate, Order: m.sumOrder})
-	if w.LoRAA.Exists() {
-		lowRank := m.buf.lowRank.Slice(0, x.Rows)
-		m.ops.MatMul(lowRank, x, w.LoRAA, tensor.MatMulOptions{})
-		m.ops.MatMul(dst, lowRank, w.LoRAB, tensor.MatMulOptions{Scale: w.LoRAScale, Accumulate: true})
-	}
+	m.applyAdapters(dst, x, w)
 }

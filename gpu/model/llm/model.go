@@ -6,6 +6,7 @@
 package llm
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"io/fs"
@@ -84,6 +85,9 @@ type Model struct {
 	buf     buffers
 	ops     tensor.Recorder
 
+	adapters []adapter     // indexed by Chunk.Adapter
+	adapted  []adaptedRows // of the pass that is being recorded
+
 	firstLayer int    // number of the first of the layers, in a pipeline stage
 	maxTokens  int    // context length of one sequence
 	maxBatch   int    // tokens in one forward pass
@@ -93,6 +97,14 @@ type Model struct {
 	decodeLists [][]kernel.Command // commands of the last single-token step, kept for reuse
 	batchStep   cachedStep         // the same for a Batch
 	sampled     int32              // last sampled token, which is still in buf.tokens
+}
+
+// UseKernels sets Kernels. It fails if the model needs a kernel that the version lacks.
+func (m *Model) UseKernels(v kernel.Version) error {
+	if m.Kernels = v; m.spec.LinearAttention && !v.Has(kernel.DeltaRule) || m.spec.Sinks && !v.Has(kernel.AttentionSinks) {
+		return errors.New("this model needs feature level 6; ask the mesh's operator to upgrade it")
+	}
+	return nil
 }
 
 // An InputDevice can load a buffer directly from a job input, without copying it through the module's memory.

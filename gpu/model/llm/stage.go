@@ -76,7 +76,7 @@ func (b *Batch) ContinuePass(chunks []Chunk, prefill bool, activations []byte) {
 	rows := 0
 	for _, c := range chunks {
 		rows += len(c.Tokens)
-		ok = ok && c.Position >= 0 && c.Drafts >= 0 && c.Outputs() <= len(c.Tokens) &&
+		ok = ok && b.HasAdapter(c.Adapter) && c.Position >= 0 && c.Drafts >= 0 && c.Outputs() <= len(c.Tokens) &&
 			min(c.State.From, c.State.To) >= 0 && int(max(c.State.From, c.State.To)) < max(1, b.States()) &&
 			c.Position <= len(c.Pages)*kernel.PageRows-len(c.Tokens) &&
 			!slices.ContainsFunc(c.Pages, func(p int32) bool { return p < 0 || int(p) >= Pages(b.Room.Cache) })

@@ -68,6 +68,8 @@ type Options struct {
 	Thought *ThoughtLimit `cbor:"6,keyasint,omitempty"`
 	// Images has an entry for each part of Messages whose type is image.
 	Images []Image `cbor:"7,keyasint,omitempty"`
+	// Adapter selects one of the adapters that share the replica, counted from 1.
+	Adapter int `cbor:"8,keyasint,omitempty"`
 }
 
 // A ThoughtLimit makes a model write End once its reasoning has the given number of Tokens. The output is reasoning if

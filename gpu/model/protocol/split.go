@@ -50,8 +50,43 @@ type Pass struct {
 type Chunk struct {
 	_                         struct{} `cbor:",toarray"`
 	Position, Tokens, Outputs int
-	// Pages is the page table. For a model with linear attention, the two llm.StateSlots follow it.
-	Pages []int32
+	Pages                     []int32
+	// More is left out of the encoding if it is zero, so a module that predates it can run the models that it knows.
+	More ChunkOptions `cbor:"-"`
+}
+
+// ChunkOptions holds the fields of llm.Chunk that only some models use.
+type ChunkOptions struct {
+	FromState int32 `cbor:"1,keyasint,omitempty"`
+	ToState   int32 `cbor:"2,keyasint,omitempty"`
+	Adapter   int   `cbor:"3,keyasint,omitempty"`
+}
+
+// shortChunk and longChunk are the two encodings of a Chunk.
+type (
+	shortChunk Chunk
+	longChunk  struct {
+		_                         struct{} `cbor:",toarray"`
+		Position, Tokens, Outputs int
+		Pages                     []int32
+		More                      ChunkOptions
+	}
+)
+
+// MarshalCBOR implements cbor.Marshaler.
+func (c Chunk) MarshalCBOR() ([]byte, error) {
+	if c.More == (ChunkOptions{}) {
+		return cbor.Marshal(shortChunk(c))
+	}
+	return cbor.Marshal(longChunk(c))
+}
+
+// UnmarshalCBOR implements cbor.Unmarshaler.
+func (c *Chunk) UnmarshalCBOR(b []byte) error {
+	if cbor.Unmarshal(b, (*shortChunk)(c)) == nil {
+		return nil
+	}
+	return cbor.Unmarshal(b, (*longChunk)(c))
 }
 
 // EncodeSplit returns the CBOR encoding of a message.

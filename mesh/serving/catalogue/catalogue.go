@@ -53,6 +53,8 @@ type Entry struct {
 	Origin *Origin `json:"origin,omitempty"`
 	// Source is the hf: name or the path by which meshctl run has added the model.
 	Source string `json:"source,omitempty"`
+
+	members []*Entry // see ShareBases
 }
 
 // A File is one file of a model, as it was when the model was added.
@@ -70,7 +72,12 @@ func (Entry) Type() record.Type { return "idlemesh/model" }
 
 // Same reports whether two entries have the same files and batch limits. If so, one replica can serve both.
 func (e *Entry) Same(o *Entry) bool {
-	return e.Hash == o.Hash && e.Batch == o.Batch && e.Context == o.Context && e.Cache == o.Cache &&
+	return e.Hash == o.Hash && e.sameSettings(o) &&
+		slices.EqualFunc(e.members, o.members, func(a, b *Entry) bool { return a.Name == b.Name && a.Hash == b.Hash })
+}
+
+func (e *Entry) sameSettings(o *Entry) bool {
+	return e.Batch == o.Batch && e.Context == o.Context && e.Cache == o.Cache &&
 		e.options() == o.options() && (e.Pipeline == nil || e.Memory == o.Memory)
 }
 
@@ -160,9 +167,9 @@ func (e *Entry) Inputs(ctx context.Context) (inputs []client.Input, err error) {
 		inputs = append(inputs, client.Input{Name: llm.PartPath("model", i), Open: f.open, Public: e.Public})
 		err = cmp.Or(err, f.checkUnchanged(ctx))
 	}
-	if e.Adapter != nil {
-		inputs = append(inputs, client.Input{Name: "adapter", Open: e.Adapter.open})
-		err = cmp.Or(err, e.Adapter.checkUnchanged(ctx))
+	for name, f := range e.eachAdapter {
+		inputs = append(inputs, client.Input{Name: name, Open: f.open})
+		err = cmp.Or(err, f.checkUnchanged(ctx))
 	}
 	if err != nil {
 		return nil, fmt.Errorf("%w; run meshctl models add FILE --name %s", err, e.Name)
@@ -172,9 +179,14 @@ func (e *Entry) Inputs(ctx context.Context) (inputs []client.Input, err error) {
 
 func (f File) open() (io.ReadCloser, error) { return os.Open(f.Path) }
 
+func (f File) looksUnchanged() bool {
+	info, err := os.Stat(f.Path)
+	return err == nil && info.Size() == f.Size && info.ModTime().UnixNano() == f.Modified
+}
+
 // checkUnchanged hashes the file again only if its size or modification time has changed.
 func (f File) checkUnchanged(ctx context.Context) error {
-	if info, err := os.Stat(f.Path); err == nil && info.Size() == f.Size && info.ModTime().UnixNano() == f.Modified {
+	if f.looksUnchanged() {
 		return nil
 	}
 	now, err := hashFile(ctx, f.Path, func(string, int64, int64) {})

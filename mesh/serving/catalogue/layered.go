@@ -48,8 +48,8 @@ func (l *Layered) Inputs(s llm.Stage) (inputs []client.Input) {
 	for _, name := range s.Paths(modelInput) {
 		inputs = append(inputs, l.inputs[name])
 	}
-	if a := l.entry.Adapter; a != nil {
-		inputs = append(inputs, client.Input{Name: "adapter", Open: a.open})
+	for name, f := range l.entry.eachAdapter {
+		inputs = append(inputs, client.Input{Name: name, Open: f.open})
 	}
 	if s.Head {
 		inputs = append(inputs, l.entry.draftInput()...)
@@ -105,6 +105,7 @@ func (e *Entry) ByLayers(ctx context.Context, cl *client.Client) (*Layered, erro
 		l.inputs[name], l.sizes[name] = e.sectionInput(name, r), uint64(r.Size())
 	}
 	l.Footprint, err = e.measure(f)
+	l.Head, l.Stage = l.Head+e.sharedAdapterMemory(), l.Stage+e.sharedAdapterMemory()
 	return l, err
 }
 

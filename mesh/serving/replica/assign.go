@@ -63,6 +63,7 @@ func (s *service) assignLocked() {
 		held[next.share()]++
 		s.pool.lastStreamID++
 		next.ID, next.replica, to.streams = s.pool.lastStreamID, to, append(to.streams, next)
+		next.selectAdapter()
 		// All requests of a group use one model version, because embeddings of different versions are not comparable.
 		if all := next.group.streams; len(all) > 1 && next.version == nil {
 			for _, st := range all {
@@ -120,5 +121,5 @@ func (r *replica) accepts(st *stream) bool {
 	} else if st.version != nil {
 		return r.healthy() && r.model.Same(st.version)
 	}
-	return r.healthy() && !r.draining && r.model.Task() == st.group.task
+	return r.healthy() && !r.draining && r.model.Task() == st.group.task && st.modelIn(r.model) != nil
 }

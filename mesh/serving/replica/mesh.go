@@ -171,6 +171,8 @@ func moduleArgs(model *catalogue.Entry, p record.Params) []string {
 	args = append(args, "-batch", fmt.Sprint(model.Batch), "-cache", fmt.Sprint(model.Cache))
 	if model.Adapter != nil {
 		args = append(args, "-adapter")
+	} else if n := len(model.SharedAdapters()); n > 0 {
+		args = append(args, "-adapters", fmt.Sprint(n))
 	}
 	if kv := model.Engine.KV; kv != llm.KVF32 {
 		args = append(args, "-kv", kv.String())

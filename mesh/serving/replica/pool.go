@@ -65,6 +65,9 @@ type Config struct {
 	Queue int
 	// Idle is how long a surplus replica is kept. Zero means 5 minutes.
 	Idle time.Duration
+	// ShareBases lets models that differ only in their adapter share replicas. The Launcher then gets the entries of
+	// catalogue.ShareBases, and its module must select adapters by request.
+	ShareBases bool
 	// Metrics receives the pool's metrics. Nil disables them.
 	Metrics prometheus.Registerer
 	// Log receives events. Nil means slog.Default().
@@ -82,6 +85,7 @@ type Pool struct {
 
 	mu           sync.Mutex
 	services     map[string]*service
+	routes       map[string]route // of the listed models
 	lastStreamID uint64
 }
 
@@ -137,22 +141,28 @@ func signal(c chan struct{}) {
 func (p *Pool) reload() {
 	p.reloadMu.Lock()
 	defer p.reloadMu.Unlock()
-	entries := p.list()
+	entries := p.versions()
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, s := range p.services {
 		s.removed = true
 	}
+	p.routes = map[string]route{}
 	for _, e := range entries {
-		s := p.services[e.Name]
+		name := p.serviceNameLocked(e)
+		s := p.services[name]
 		if s == nil {
-			s = &service{pool: p, model: &e, backoff: map[record.NodeID]time.Time{}}
-			p.services[e.Name] = s
+			s = &service{pool: p, model: e, backoff: map[record.NodeID]time.Time{}}
+			p.services[name] = s
 		}
 		if s.model.Added != e.Added {
 			s.lastStartError = startError{}
 		}
-		s.model, s.removed = &e, false
+		for _, m := range e.Members() {
+			p.routes[m.Name] = route{m, s}
+		}
+		s.removed = false
+		s.replaceModelLocked(e)
 		s.failReplacedLocked()
 	}
 }
@@ -169,14 +179,8 @@ func (p *Pool) Models() (all []Status) {
 	p.reload()
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for _, s := range p.services {
-		status := Status{Entry: s.model, Replicas: s.count((*replica).healthy)}
-		for _, r := range s.replicas {
-			status.Rate = max(status.Rate, r.job.Rate)
-		}
-		if !s.removed {
-			all = append(all, status)
-		}
+	for _, r := range p.routes {
+		all = append(all, Status{r.model, r.service.count((*replica).healthy), r.service.rate()})
 	}
 	slices.SortFunc(all, func(a, b Status) int { return strings.Compare(a.Name, b.Name) })
 	return all
@@ -194,10 +198,7 @@ func (p *Pool) Model(name string) *catalogue.Entry {
 func (p *Pool) known(name string) *catalogue.Entry {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if s := p.services[name]; s != nil && !s.removed {
-		return s.model
-	}
-	return nil
+	return p.routes[name].model
 }
 
 // Ready reports whether every model has a healthy replica. If Config.Min is zero, no replica is required.

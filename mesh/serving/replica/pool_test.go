@@ -93,7 +93,7 @@ func (w *fixture) start(_ context.Context, e *catalogue.Entry, avoid []record.No
 }
 
 func (w *fixture) module(n *node) func(context.Context, []byte) ([]byte, error) {
-	answers := map[uint64]*[2]int{}
+	answers := map[uint64]*[3]int{}
 	return func(ctx context.Context, b []byte) ([]byte, error) {
 		for silent := true; silent && ctx.Err() == nil; w.with(func() { silent = n.silent }) {
 			time.Sleep(step)
@@ -104,11 +104,11 @@ func (w *fixture) module(n *node) func(context.Context, []byte) ([]byte, error) 
 		}
 		for _, s := range c.Start {
 			r, _ := protocol.Decode[protocol.Request](s.Request)
-			answers[s.ID] = &[2]int{len(s.Written), r.MaxTokens}
+			answers[s.ID] = &[3]int{len(s.Written), r.MaxTokens, r.Options.Adapter}
 		}
 		var reply protocol.Reply
 		for id, a := range answers {
-			ev := protocol.Event{ID: id, Kind: protocol.Wrote, Token: int32(a[0]), Work: 1}
+			ev := protocol.Event{ID: id, Kind: protocol.Wrote, Token: int32(a[0]), Prompt: a[2], Work: 1}
 			if a[0]++; a[0] > a[1] || slices.Contains(c.Cancel, id) {
 				ev.Kind, ev.Work = protocol.Cut, 0
 				delete(answers, id)

@@ -257,7 +257,7 @@ func (r *replica) handleReply(reply protocol.Reply, asked map[uint64]*stream, er
 		cost := apikey.Price(record.Work(ev.Work), r.job.Rate)
 		r.spent += cost
 		if st := asked[ev.ID]; st != nil && st.ID == ev.ID {
-			st.deliverLocked(Event{Event: ev, Cost: cost, Model: r.model})
+			st.deliverLocked(Event{Event: ev, Cost: cost, Model: st.modelIn(r.model)})
 		}
 	}
 	if len(r.streams) < before {

@@ -14,6 +14,7 @@ import (
 // A RequestGroup is a set of requests from one owner that are admitted together and fail together.
 type RequestGroup struct {
 	service    *service
+	model      string
 	task       pipeline.Task // of the model when the group was admitted
 	owner      string
 	charge     func(apikey.Picocredits) error
@@ -40,6 +41,7 @@ type stream struct {
 
 	group    *RequestGroup
 	index    int
+	adapter  int // that Request selects
 	replica  *replica
 	sent     bool // whether the current replica has received the request
 	decoding bool // whether the current replica has produced a token
@@ -104,8 +106,8 @@ func (o *RequestGroup) add(request []byte) *stream {
 func (p *Pool) admit(model string, o *RequestGroup) (*RequestGroup, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	s, waiting := p.services[model], 0
-	if s == nil || s.removed {
+	s, waiting := p.routes[model].service, 0
+	if o.model = model; s == nil {
 		return nil, catalogue.ErrNotFound
 	}
 	if o.task = s.model.Task(); len(o.streams) > 0 && (o.streams[0].transfer == nil) != (s.model.Pipeline == nil) {
@@ -226,7 +228,7 @@ func (st *stream) deliverLocked(ev Event) {
 		st.sent = false
 		o.endLocked(st)
 	case ev.Kind == protocol.Wrote:
-		st.Written, st.version, st.decoding = append(st.Written, ev.Token), ev.Model, true
+		st.Written, st.version, st.decoding = append(st.Written, ev.Token), st.replica.model, true
 		// Enforce the size limit, because a stream beyond it could not be resent to another replica after a failure.
 		if st.Size() > protocol.MaxBytes || len(st.Written) > ev.Model.Context {
 			ev.Kind, ev.Cost = protocol.Cut, 0

@@ -22,7 +22,7 @@ const (
 
 var errRetired = errors.New("no longer needed")
 
-// A service holds the replicas and the queue of one model name. The pool's lock guards it.
+// A service holds the replicas and the queue of one model name, or of several that share a base. The pool's lock guards it.
 type service struct {
 	pool           *Pool
 	model          *catalogue.Entry // the newest version

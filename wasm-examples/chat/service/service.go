@@ -18,6 +18,7 @@ import (
 	"idlemesh/gpu/kernel"
 	"idlemesh/gpu/model/batching"
 	"idlemesh/gpu/model/llm"
+	"idlemesh/gpu/model/lora"
 	"idlemesh/gpu/model/protocol"
 	"idlemesh/sandbox/guest"
 )
@@ -31,7 +32,7 @@ type options struct {
 	fuel                    uint64
 	adapter, draft, guesses bool
 	stages                  []llm.Stage // nil unless the model is stored by layers
-	only                    int
+	only, adapters          int
 }
 
 func parseOptions() (o options) {
@@ -45,6 +46,7 @@ func parseOptions() (o options) {
 		"memory bandwidth of the reference GPU in bytes/s, for metering")
 	set.Uint64Var(&o.fuel, "fuel", 50, "fuel units that count as one nanosecond of work")
 	set.BoolVar(&o.adapter, "adapter", false, "apply the LoRA adapter in the job input named adapter")
+	set.IntVar(&o.adapters, "adapters", 0, "number of job inputs, from adapter.1 on, among which requests choose")
 	set.BoolVar(&o.guesses, "speculate", true, "use speculative decoding")
 	set.BoolVar(&o.draft, "draft", false, "speculate with the model in the job input named draft")
 	set.Func("layers", "number of layers in each stage, such as 8,11,11", func(list string) error {
@@ -108,8 +110,16 @@ func (o options) load(stage int) *llm.Batch {
 	if o.adapter {
 		check(model.AdaptFile("/in/adapter"))
 	}
+	for i := range o.adapters {
+		r, err := open(fmt.Sprint("/in/adapter.", i+1))
+		check(err)
+		a, err := lora.Read(r)
+		check(err)
+		check(model.AddAdapter(a))
+	}
 	o.reference.Kernels = guest.KernelVersion()
-	model.Reference, model.Kernels = o.reference, o.reference.Kernels
+	model.Reference = o.reference
+	check(model.UseKernels(o.reference.Kernels))
 	return model
 }
 

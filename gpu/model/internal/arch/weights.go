@@ -69,10 +69,6 @@ type Linear struct {
 	Weight tensor.Tensor
 	Bias   tensor.Tensor // optional; a column with one row for each output
 	Source Source
-
-	// An optional LoRA adapter adds LoRAScale · x·LoRAAᵀ·LoRABᵀ.
-	LoRAA, LoRAB tensor.Tensor
-	LoRAScale    float64
 }
 
 // A Source locates a projection in the stored tensor, which holds several if they are fused. Adapters apply to the

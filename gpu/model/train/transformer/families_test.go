@@ -103,13 +103,15 @@ func TestMaskedAttentionFitsTheDeviceLimits(t *testing.T) {
 	}
 }
 
-func TestMixtureOfExpertsIsRefused(t *testing.T) {
-	file := modeltest.Converted(t, "mixtral")
-	f, err := gguf.Read(bytes.NewReader(file), int64(len(file)))
-	if err == nil {
-		_, err = Adapt(Base{Device: &dryDevice{}, File: f}, 8, 1, LoRAConfig{Rank: 1})
-	}
-	if err == nil || !strings.Contains(err.Error(), "dense model") {
-		t.Error(err)
+func TestExpertsAndLinearAttentionAreRefused(t *testing.T) {
+	for _, name := range []string{"mixtral", "gpt_oss", "qwen3_5_text"} {
+		file := modeltest.Converted(t, name)
+		f, err := gguf.Read(bytes.NewReader(file), int64(len(file)))
+		if err == nil {
+			_, err = Adapt(Base{Device: &dryDevice{}, File: f}, 8, 1, LoRAConfig{Rank: 1})
+		}
+		if err == nil || !strings.Contains(err.Error(), "dense attention model") {
+			t.Errorf("%s: %v", name, err)
+		}
 	}
 }

@@ -1,0 +1,72 @@
+package servecmd
+
+import (
+	"bytes"
+	"encoding/json"
+	"math"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+	"testing"
+
+	"idlemesh/gpu/model/gguf"
+	"idlemesh/gpu/model/modeltest"
+)
+
+func TestRecurrentModelSurvivesLostReplicas(t *testing.T) {
+	m, model := newMesh(t, 2), small(gguf.Q4K)
+	model.Family = "qwen35"
+	m.add("m", model)
+	m.serve("2")
+	m.loseReplicas()
+}
+
+// directoryOf writes files into a new directory.
+func (m *mesh) directoryOf(files map[string][]byte) string {
+	dir := m.TempDir()
+	for name, b := range files {
+		m.check(os.WriteFile(filepath.Join(dir, name), b, 0o600))
+	}
+	return dir
+}
+
+func TestAdaptersShareAReplicaAndKeepTheirAnswers(t *testing.T) {
+	m := newMesh(t, 1)
+	base, names := m.directoryOf(modeltest.Repository(t, "llama")), []string{"base", "rslora", "patterns"}
+	m.run(gateway, "models", "add", base, "--name", "base")
+	for _, name := range names[1:] {
+		m.run(gateway, "models", "add", base, "--name", name, "--adapter", m.directoryOf(modeltest.Adapter(t, name)))
+	}
+	m.serveWith()
+	type reply struct {
+		Choices []struct {
+			Logprobs struct {
+				Tokens []float64 `json:"token_logprobs"`
+			}
+		}
+	}
+	var requests sync.WaitGroup
+	for _, name := range names {
+		files := modeltest.Repository(t, "llama")
+		if name != "base" {
+			files = modeltest.Adapter(t, name)
+		}
+		want := modeltest.Expected(t, files)
+		requests.Go(func() {
+			var got reply
+			body, _ := json.Marshal(map[string]any{"model": name, "prompt": want.IDs, "temperature": 0, "logprobs": 0})
+			m.post("/completions", "application/json", bytes.NewReader(body), &got)
+			sum := 0.0
+			for _, logit := range want.Logits {
+				sum += math.Exp(float64(logit - slices.Max(want.Logits)))
+			}
+			if len(got.Choices) != 1 || math.Abs(got.Choices[0].Logprobs.Tokens[0]+math.Log(sum)) > 1e-4 {
+				t.Errorf("%s: got %v, want the logprob %v first", name, got, -math.Log(sum))
+			}
+		})
+	}
+	if requests.Wait(); m.logged("replica ready") != 1 {
+		t.Errorf("%d replicas were started", m.logged("replica ready"))
+	}
+}
