@@ -126,11 +126,14 @@ func (o *call) binary(lo, hi int) {
 	c := o.c
 	p := &c.Params
 	k, n, l := int(c.K), int(c.N), int(c.L)
-	for i, j := lo/l, lo%l; lo < hi; i, j = i+1, 0 {
-		at := func(s int) int { return i/k/n*int(p[s]) + i/k%n*int(p[s+1]) + i%k*int(p[s+2]) + j*int(p[s+3]) }
-		dst := floats(o.dst)[lo:min(hi, lo+l-j)]
-		o.combine(p[0], dst, floats(o.a)[at(1):], floats(o.b)[at(5):], int(p[4]), int(p[8]))
-		lo += len(dst)
+	for i, j := lo/l, lo%l; lo < hi; {
+		// The divisions cost more than a short run, so they are repeated only when the third axis starts over.
+		at := func(s int) int { return i/k/n*int(p[s]) + i/k%n*int(p[s+1]) + i%k*int(p[s+2]) }
+		for a, b, end := at(1), at(5), i-i%k+k; i < end && lo < hi; a, b, i, j = a+int(p[3]), b+int(p[7]), i+1, 0 {
+			dst := floats(o.dst)[lo:min(hi, lo+l-j)]
+			o.combine(p[0], dst, floats(o.a)[a+j*int(p[4]):], floats(o.b)[b+j*int(p[8]):], int(p[4]), int(p[8]))
+			lo += len(dst)
+		}
 	}
 }
 

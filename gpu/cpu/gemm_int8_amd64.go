@@ -67,13 +67,15 @@ func (o *call) affineColumnsSIMD(b *affineBlock, weights []uint32, r0, c0 int) b
 	}
 	n, columns := int(o.c.N), len(weights)/(b.k/4)
 	for r := 0; r < b.rows; r += affineRows {
-		if o.vnni && columns == affineColumns {
+		if o.vnni && columns == affineColumns && b.rows >= affineRows {
+			r = min(r, b.rows-affineRows) // The last strip may overlap the one before it.
 			// The 16 strips of a whole task prefetch the next columns' weights between them.
-			affineVNNI4x64(b.k, &b.q[r*b.k], &weights[0], &b.sums[0], (affineColumns+r)*b.k)
-		} else {
-			for j := 0; j < columns; j += kernel.PanelColumns {
-				affine4x16(b.k, &b.q[r*b.k], &weights[j*b.k/4], &b.sums[j], affineColumns*b.k+r*b.k/4)
-			}
+			affineVNNI4x64(b.k, &b.q[r*b.k], &weights[0], (affineColumns+r)*b.k, &floats(o.dst)[(r0+r)*n+c0], &o.d[c0], n,
+				b.scale, b.zero, &b.totals[r])
+			continue
+		}
+		for j := 0; j < columns; j += kernel.PanelColumns {
+			affine4x16(b.k, &b.q[r*b.k], &weights[j*b.k/4], &b.sums[j], affineColumns*b.k+r*b.k/4)
 		}
 		for i := r; i < min(b.rows, r+affineRows); i++ {
 			dequantizeAffine8(columns, &floats(o.dst)[(r0+i)*n+c0], &b.sums[(i-r)*affineColumns], &o.d[c0], n,

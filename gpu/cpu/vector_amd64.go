@@ -587,17 +587,17 @@ func quantizeAffine8(n int, q *byte, a *float32, scale float32, zero float32, to
 //go:noescape
 func dequantizeAffine8(n int, dst *float32, sums *int32, table *uint32, stride int, scale float32, zero int32, total int32)
 
-// affine4x16 multiplies 4 rows of k unsigned bytes by panels of weights, and stores rows of sums that are
+// affine4x16 multiplies 4 rows of k unsigned bytes by a panel of weights, and stores rows of sums that are
 // 64 elements apart. It prefetches from ahead bytes after b.
 //
 //go:noescape
 func affine4x16(k int, a *byte, b *uint32, sums *int32, ahead int)
 
-// affineVNNI4x64 multiplies 4 rows of k unsigned bytes by panels of weights, and stores rows of sums that are
-// 64 elements apart. It prefetches from ahead bytes after b.
+// affineVNNI4x64 does the work of affine4x16 and dequantizeAffine8 for four panels. The rows of dst have the
+// stride of the table.
 //
 //go:noescape
-func affineVNNI4x64(k int, a *byte, b *uint32, sums *int32, ahead int)
+func affineVNNI4x64(k int, a *byte, b *uint32, ahead int, dst *float32, table *uint32, stride int, scale float32, zero int32, totals *int32)
 
 // fma8 sets n elements, a multiple of 8, to a·b + c. The step is bytes per 8 elements.
 //

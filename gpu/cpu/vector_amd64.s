@@ -23069,7 +23069,7 @@ DATA philoxScale<>+28(SB)/4, $0x33800000
 GLOBL philoxScale<>(SB), RODATA|NOPTR, $32
 
 // func quantizeAffine8(n int, q *byte, a *float32, scale float32, zero float32, totals *int32)
-// Requires: AVX, AVX2
+// Requires: AVX, AVX2, MMX+
 TEXT ·quantizeAffine8(SB), NOSPLIT, $0-40
 	MOVQ         n+0(FP), AX
 	MOVQ         q+8(FP), CX
@@ -23083,6 +23083,7 @@ loop:
 	TESTQ        AX, AX
 	JZ           done
 	VMOVUPS      (DX), Y4
+	PREFETCHT0   2048(DX)
 	VDIVPS       Y0, Y4, Y4
 	VROUNDPS     $0x00, Y4, Y4
 	VADDPS       Y1, Y4, Y4
@@ -23267,37 +23268,70 @@ loop:
 	VZEROUPPER
 	RET
 
-// func affineVNNI4x64(k int, a *byte, b *uint32, sums *int32, ahead int)
+DATA nan_affine<>+0(SB)/4, $0x7fc00000
+DATA nan_affine<>+4(SB)/4, $0x7fc00000
+DATA nan_affine<>+8(SB)/4, $0x7fc00000
+DATA nan_affine<>+12(SB)/4, $0x7fc00000
+DATA nan_affine<>+16(SB)/4, $0x7fc00000
+DATA nan_affine<>+20(SB)/4, $0x7fc00000
+DATA nan_affine<>+24(SB)/4, $0x7fc00000
+DATA nan_affine<>+28(SB)/4, $0x7fc00000
+GLOBL nan_affine<>(SB), RODATA|NOPTR, $32
+
+// func affineVNNI4x64(k int, a *byte, b *uint32, ahead int, dst *float32, table *uint32, stride int, scale float32, zero int32, totals *int32)
 // Requires: AVX, AVX512DQ, AVX512F, AVX512VNNI, MMX+
-TEXT ·affineVNNI4x64(SB), NOSPLIT, $0-40
-	MOVQ   k+0(FP), AX
-	MOVQ   k+0(FP), CX
-	MOVQ   k+0(FP), DX
-	MOVQ   ahead+32(FP), BX
-	SHLQ   $0x04, DX
-	MOVQ   a+8(FP), SI
-	LEAQ   (SI)(CX*2), DI
-	ADDQ   CX, DI
-	MOVQ   b+16(FP), R8
-	LEAQ   (R8)(DX*2), R9
-	ADDQ   DX, R9
-	ADDQ   R8, BX
-	VXORPS Z0, Z0, Z0
-	VXORPS Z1, Z1, Z1
-	VXORPS Z2, Z2, Z2
-	VXORPS Z3, Z3, Z3
-	VXORPS Z4, Z4, Z4
-	VXORPS Z5, Z5, Z5
-	VXORPS Z6, Z6, Z6
-	VXORPS Z7, Z7, Z7
-	VXORPS Z8, Z8, Z8
-	VXORPS Z9, Z9, Z9
-	VXORPS Z10, Z10, Z10
-	VXORPS Z11, Z11, Z11
-	VXORPS Z12, Z12, Z12
-	VXORPS Z13, Z13, Z13
-	VXORPS Z14, Z14, Z14
-	VXORPS Z15, Z15, Z15
+TEXT ·affineVNNI4x64(SB), NOSPLIT, $0-72
+	MOVQ       dst+32(FP), AX
+	MOVQ       stride+48(FP), CX
+	SHLQ       $0x02, CX
+	PREFETCHT0 (AX)
+	PREFETCHT0 64(AX)
+	PREFETCHT0 128(AX)
+	PREFETCHT0 192(AX)
+	ADDQ       CX, AX
+	PREFETCHT0 (AX)
+	PREFETCHT0 64(AX)
+	PREFETCHT0 128(AX)
+	PREFETCHT0 192(AX)
+	ADDQ       CX, AX
+	PREFETCHT0 (AX)
+	PREFETCHT0 64(AX)
+	PREFETCHT0 128(AX)
+	PREFETCHT0 192(AX)
+	ADDQ       CX, AX
+	PREFETCHT0 (AX)
+	PREFETCHT0 64(AX)
+	PREFETCHT0 128(AX)
+	PREFETCHT0 192(AX)
+	ADDQ       CX, AX
+	MOVQ       k+0(FP), AX
+	MOVQ       k+0(FP), CX
+	MOVQ       k+0(FP), DX
+	MOVQ       ahead+24(FP), BX
+	SHLQ       $0x04, DX
+	MOVQ       a+8(FP), SI
+	LEAQ       (SI)(CX*2), DI
+	ADDQ       CX, DI
+	MOVQ       b+16(FP), R8
+	LEAQ       (R8)(DX*2), R9
+	ADDQ       DX, R9
+	ADDQ       R8, BX
+	VXORPS     Z0, Z0, Z0
+	VXORPS     Z1, Z1, Z1
+	VXORPS     Z2, Z2, Z2
+	VXORPS     Z3, Z3, Z3
+	VXORPS     Z4, Z4, Z4
+	VXORPS     Z5, Z5, Z5
+	VXORPS     Z6, Z6, Z6
+	VXORPS     Z7, Z7, Z7
+	VXORPS     Z8, Z8, Z8
+	VXORPS     Z9, Z9, Z9
+	VXORPS     Z10, Z10, Z10
+	VXORPS     Z11, Z11, Z11
+	VXORPS     Z12, Z12, Z12
+	VXORPS     Z13, Z13, Z13
+	VXORPS     Z14, Z14, Z14
+	VXORPS     Z15, Z15, Z15
 
 loop:
 	PREFETCHT1   (BX)
@@ -23332,23 +23366,173 @@ loop:
 	ADDQ         $0x00000010, BX
 	SUBQ         $0x04, AX
 	JNZ          loop
-	MOVQ         sums+24(FP), AX
-	VMOVUPS      Z0, (AX)
-	VMOVUPS      Z1, 64(AX)
-	VMOVUPS      Z2, 128(AX)
-	VMOVUPS      Z3, 192(AX)
-	VMOVUPS      Z4, 256(AX)
-	VMOVUPS      Z5, 320(AX)
-	VMOVUPS      Z6, 384(AX)
-	VMOVUPS      Z7, 448(AX)
-	VMOVUPS      Z8, 512(AX)
-	VMOVUPS      Z9, 576(AX)
-	VMOVUPS      Z10, 640(AX)
-	VMOVUPS      Z11, 704(AX)
-	VMOVUPS      Z12, 768(AX)
-	VMOVUPS      Z13, 832(AX)
-	VMOVUPS      Z14, 896(AX)
-	VMOVUPS      Z15, 960(AX)
+	MOVQ         stride+48(FP), AX
+	SHLQ         $0x02, AX
+	MOVQ         totals+64(FP), CX
+	MOVQ         dst+32(FP), DX
+	LEAQ         (DX)(AX*2), BX
+	ADDQ         AX, BX
+	MOVQ         table+40(FP), SI
+	LEAQ         (SI)(AX*2), DI
+	ADDQ         AX, DI
+	VBROADCASTSS scale+56(FP), Z16
+	VBROADCASTSS zero+60(FP), Z17
+	VMULPS       (SI), Z16, Z18
+	VMOVDQU32    (SI)(AX*2), Z19
+	VPMULLD      (DI), Z17, Z20
+	VPMULLD.BCST (CX), Z19, Z21
+	VPADDD       Z20, Z21, Z21
+	VPSUBD       Z21, Z0, Z21
+	VCVTDQ2PS    Z21, Z21
+	VMULPS       Z18, Z21, Z21
+	VADDPS       (SI)(AX*1), Z21, Z21
+	VCMPPS       $0x03, Z21, Z21, K1
+	VBROADCASTSS nan_affine<>+0(SB), K1, Z21
+	VMOVUPS      Z21, (DX)
+	VPMULLD.BCST 4(CX), Z19, Z21
+	VPADDD       Z20, Z21, Z21
+	VPSUBD       Z21, Z4, Z21
+	VCVTDQ2PS    Z21, Z21
+	VMULPS       Z18, Z21, Z21
+	VADDPS       (SI)(AX*1), Z21, Z21
+	VCMPPS       $0x03, Z21, Z21, K1
+	VBROADCASTSS nan_affine<>+0(SB), K1, Z21
+	VMOVUPS      Z21, (DX)(AX*1)
+	VPMULLD.BCST 8(CX), Z19, Z21
+	VPADDD       Z20, Z21, Z21
+	VPSUBD       Z21, Z8, Z21
+	VCVTDQ2PS    Z21, Z21
+	VMULPS       Z18, Z21, Z21
+	VADDPS       (SI)(AX*1), Z21, Z21
+	VCMPPS       $0x03, Z21, Z21, K1
+	VBROADCASTSS nan_affine<>+0(SB), K1, Z21
+	VMOVUPS      Z21, (DX)(AX*2)
+	VPMULLD.BCST 12(CX), Z19, Z21
+	VPADDD       Z20, Z21, Z21
+	VPSUBD       Z21, Z12, Z21
+	VCVTDQ2PS    Z21, Z21
+	VMULPS       Z18, Z21, Z21
+	VADDPS       (SI)(AX*1), Z21, Z21
+	VCMPPS       $0x03, Z21, Z21, K1
+	VBROADCASTSS nan_affine<>+0(SB), K1, Z21
+	VMOVUPS      Z21, (BX)
+	VMULPS       64(SI), Z16, Z0
+	VMOVDQU32    64(SI)(AX*2), Z4
+	VPMULLD      64(DI), Z17, Z8
+	VPMULLD.BCST (CX), Z4, Z12
+	VPADDD       Z8, Z12, Z12
+	VPSUBD       Z12, Z1, Z12
+	VCVTDQ2PS    Z12, Z12
+	VMULPS       Z0, Z12, Z12
+	VADDPS       64(SI)(AX*1), Z12, Z12
+	VCMPPS       $0x03, Z12, Z12, K1
+	VBROADCASTSS nan_affine<>+0(SB), K1, Z12
+	VMOVUPS      Z12, 64(DX)
+	VPMULLD.BCST 4(CX), Z4, Z12
+	VPADDD       Z8, Z12, Z12
+	VPSUBD       Z12, Z5, Z12
+	VCVTDQ2PS    Z12, Z12
+	VMULPS       Z0, Z12, Z12
+	VADDPS       64(SI)(AX*1), Z12, Z12
+	VCMPPS       $0x03, Z12, Z12, K1
+	VBROADCASTSS nan_affine<>+0(SB), K1, Z12
+	VMOVUPS      Z12, 64(DX)(AX*1)
+	VPMULLD.BCST 8(CX), Z4, Z12
+	VPADDD       Z8, Z12, Z12
+	VPSUBD       Z12, Z9, Z12
+	VCVTDQ2PS    Z12, Z12
+	VMULPS       Z0, Z12, Z12
+	VADDPS       64(SI)(AX*1), Z12, Z12
+	VCMPPS       $0x03, Z12, Z12, K1
+	VBROADCASTSS nan_affine<>+0(SB), K1, Z12
+	VMOVUPS      Z12, 64(DX)(AX*2)
+	VPMULLD.BCST 12(CX), Z4, Z12
+	VPADDD       Z8, Z12, Z12
+	VPSUBD       Z12, Z13, Z12
+	VCVTDQ2PS    Z12, Z12
+	VMULPS       Z0, Z12, Z12
+	VADDPS       64(SI)(AX*1), Z12, Z12
+	VCMPPS       $0x03, Z12, Z12, K1
+	VBROADCASTSS nan_affine<>+0(SB), K1, Z12
+	VMOVUPS      Z12, 64(BX)
+	VMULPS       128(SI), Z16, Z0
+	VMOVDQU32    128(SI)(AX*2), Z1
+	VPMULLD      128(DI), Z17, Z4
+	VPMULLD.BCST (CX), Z1, Z5
+	VPADDD       Z4, Z5, Z5
+	VPSUBD       Z5, Z2, Z5
+	VCVTDQ2PS    Z5, Z5
+	VMULPS       Z0, Z5, Z5
+	VADDPS       128(SI)(AX*1), Z5, Z5
+	VCMPPS       $0x03, Z5, Z5, K1
+	VBROADCASTSS nan_affine<>+0(SB), K1, Z5
+	VMOVUPS      Z5, 128(DX)
+	VPMULLD.BCST 4(CX), Z1, Z5
+	VPADDD       Z4, Z5, Z5
+	VPSUBD       Z5, Z6, Z5
+	VCVTDQ2PS    Z5, Z5
+	VMULPS       Z0, Z5, Z5
+	VADDPS       128(SI)(AX*1), Z5, Z5
+	VCMPPS       $0x03, Z5, Z5, K1
+	VBROADCASTSS nan_affine<>+0(SB), K1, Z5
+	VMOVUPS      Z5, 128(DX)(AX*1)
+	VPMULLD.BCST 8(CX), Z1, Z5
+	VPADDD       Z4, Z5, Z5
+	VPSUBD       Z5, Z10, Z5
+	VCVTDQ2PS    Z5, Z5
+	VMULPS       Z0, Z5, Z5
+	VADDPS       128(SI)(AX*1), Z5, Z5
+	VCMPPS       $0x03, Z5, Z5, K1
+	VBROADCASTSS nan_affine<>+0(SB), K1, Z5
+	VMOVUPS      Z5, 128(DX)(AX*2)
+	VPMULLD.BCST 12(CX), Z1, Z5
+	VPADDD       Z4, Z5, Z5
+	VPSUBD       Z5, Z14, Z5
+	VCVTDQ2PS    Z5, Z5
+	VMULPS       Z0, Z5, Z5
+	VADDPS       128(SI)(AX*1), Z5, Z5
+	VCMPPS       $0x03, Z5, Z5, K1
+	VBROADCASTSS nan_affine<>+0(SB), K1, Z5
+	VMOVUPS      Z5, 128(BX)
+	VMULPS       192(SI), Z16, Z0
+	VMOVDQU32    192(SI)(AX*2), Z1
+	VPMULLD      192(DI), Z17, Z2
+	VPMULLD.BCST (CX), Z1, Z4
+	VPADDD       Z2, Z4, Z4
+	VPSUBD       Z4, Z3, Z4
+	VCVTDQ2PS    Z4, Z4
+	VMULPS       Z0, Z4, Z4
+	VADDPS       192(SI)(AX*1), Z4, Z4
+	VCMPPS       $0x03, Z4, Z4, K1
+	VBROADCASTSS nan_affine<>+0(SB), K1, Z4
+	VMOVUPS      Z4, 192(DX)
+	VPMULLD.BCST 4(CX), Z1, Z4
+	VPADDD       Z2, Z4, Z4
+	VPSUBD       Z4, Z7, Z4
+	VCVTDQ2PS    Z4, Z4
+	VMULPS       Z0, Z4, Z4
+	VADDPS       192(SI)(AX*1), Z4, Z4
+	VCMPPS       $0x03, Z4, Z4, K1
+	VBROADCASTSS nan_affine<>+0(SB), K1, Z4
+	VMOVUPS      Z4, 192(DX)(AX*1)
+	VPMULLD.BCST 8(CX), Z1, Z4
+	VPADDD       Z2, Z4, Z4
+	VPSUBD       Z4, Z11, Z4
+	VCVTDQ2PS    Z4, Z4
+	VMULPS       Z0, Z4, Z4
+	VADDPS       192(SI)(AX*1), Z4, Z4
+	VCMPPS       $0x03, Z4, Z4, K1
+	VBROADCASTSS nan_affine<>+0(SB), K1, Z4
+	VMOVUPS      Z4, 192(DX)(AX*2)
+	VPMULLD.BCST 12(CX), Z1, Z4
+	VPADDD       Z2, Z4, Z4
+	VPSUBD       Z4, Z15, Z4
+	VCVTDQ2PS    Z4, Z4
+	VMULPS       Z0, Z4, Z4
+	VADDPS       192(SI)(AX*1), Z4, Z4
+	VCMPPS       $0x03, Z4, Z4, K1
+	VBROADCASTSS nan_affine<>+0(SB), K1, Z4
+	VMOVUPS      Z4, 192(BX)
 	VZEROUPPER
 	RET
 

@@ -10,9 +10,17 @@ import (
 func affineKernels() {
 	quantizeAffine()
 	dequantizeAffine()
+	affineAVX2()
+	affineVNNI()
+}
+
+func affineAVX2() {
 	lowBytes := constant("lowBytes", 0x00ff00ff)
+	function("affine4x16", "func(k int, a *byte, b *uint32, sums *int32, ahead int)")
+	Doc("affine4x16 multiplies 4 rows of k unsigned bytes by a panel of weights, and stores rows of sums that are",
+		"64 elements apart. It prefetches from ahead bytes after b.")
 	// VPMADDUBSW would saturate, so the even and the odd bytes are widened and multiplied apart.
-	affineTile("affine4x16", YMM, 2, func(a, b func(i int) Mem, acc [][]reg.VecVirtual) {
+	acc := affineTile(YMM, 2, func(a, b func(i int) Mem, acc [][]reg.VecVirtual) {
 		even, odd := []reg.VecVirtual{YMM(), YMM()}, []reg.VecVirtual{YMM(), YMM()}
 		for j := range 2 {
 			VMOVDQU(b(0).Offset(32*j), odd[j])
@@ -33,7 +41,28 @@ func affineKernels() {
 			}
 		}
 	})
-	affineTile("affineVNNI4x64", ZMM, 4, func(a, b func(i int) Mem, acc [][]reg.VecVirtual) {
+	sums := word("sums")
+	for i := range 8 {
+		VMOVUPS(acc[i/2][i%2], at(sums, i/2*64+i%2*8))
+	}
+	finish()
+}
+
+func affineVNNI() {
+	nan := constant("nan_affine", 0x7fc00000)
+	function("affineVNNI4x64", "func(k int, a *byte, b *uint32, ahead int, dst *float32, table *uint32, stride int, "+
+		"scale float32, zero int32, totals *int32)")
+	Doc("affineVNNI4x64 does the work of affine4x16 and dequantizeAffine8 for four panels. The rows of dst have the",
+		"stride of the table.")
+	// The stores would otherwise wait for memory, which is idle during the multiplications.
+	next, apart := word("dst"), inBytes("stride")
+	for range 4 {
+		for line := range 4 {
+			PREFETCHT0(at(next, 16*line))
+		}
+		ADDQ(apart, next)
+	}
+	acc := affineTile(ZMM, 4, func(a, b func(i int) Mem, acc [][]reg.VecVirtual) {
 		weights, x := []reg.VecVirtual{ZMM(), ZMM(), ZMM(), ZMM()}, ZMM()
 		for j, w := range weights {
 			VMOVDQU32(b(j), w)
@@ -45,14 +74,35 @@ func affineKernels() {
 			}
 		}
 	})
+	stride, totals := inBytes("stride"), word("totals")
+	dst, table := rowPointers(word("dst"), stride), rowPointers(word("table"), stride)
+	scale, zero := broadcastParam("scale", ZMM()), broadcastParam("zero", ZMM())
+	for j := range 4 {
+		factor, zeros, correction, x, unordered := ZMM(), ZMM(), ZMM(), ZMM(), K()
+		entry := func(row int) Mem { return rowOf(table, stride, row).Offset(64 * j) }
+		VMULPS(entry(0), scale, factor)
+		VMOVDQU32(entry(2), zeros)
+		VPMULLD(entry(3), zero, correction)
+		for i, row := range acc {
+			VPMULLD_BCST(at(totals, i), zeros, x)
+			VPADDD(correction, x, x)
+			VPSUBD(x, row[j], x)
+			VCVTDQ2PS(x, x)
+			VMULPS(factor, x, x)
+			VADDPS(entry(1), x, x)
+			VCMPPS(Imm(3), x, x, unordered)
+			VBROADCASTSS(nan, unordered, x)
+			VMOVUPS(x, rowOf(dst, stride, i).Offset(64*j))
+		}
+	}
+	finish()
 }
 
-// affineTile emits a microkernel whose rows have the given number of vectors. For four steps of k, step gets the address
-// in each row of A and in each panel of B.
-func affineTile(name string, vector func() reg.VecVirtual, wide int, step func(a, b func(i int) Mem, acc [][]reg.VecVirtual)) {
-	function(name, "func(k int, a *byte, b *uint32, sums *int32, ahead int)")
-	Doc(name+" multiplies 4 rows of k unsigned bytes by panels of weights, and stores rows of sums that are",
-		"64 elements apart. It prefetches from ahead bytes after b.")
+// affineTile emits the loop of a microkernel whose 4 rows have the given number of vectors, and returns their sums. For
+// four steps of k, step gets the address in each row of A and in each panel of B.
+func affineTile(
+	vector func() reg.VecVirtual, wide int, step func(a, b func(i int) Mem, acc [][]reg.VecVirtual),
+) [][]reg.VecVirtual {
 	k, stride, panel, ahead := word("k"), word("k"), word("k"), word("ahead")
 	SHLQ(Imm(4), panel)
 	rows, panels := rowPointers(word("a"), stride), rowPointers(word("b"), panel)
@@ -74,11 +124,7 @@ func affineTile(name string, vector func() reg.VecVirtual, wide int, step func(a
 	ADDQ(U32(wide*size/16), ahead)
 	SUBQ(Imm(4), k)
 	JNZ(LabelRef("loop"))
-	sums := word("sums")
-	for i := range 4 * wide {
-		VMOVUPS(acc[i/wide][i%wide], at(sums, i/wide*64).Offset(i%wide*size))
-	}
-	finish()
+	return acc
 }
 
 func quantizeAffine() {
@@ -88,6 +134,7 @@ func quantizeAffine() {
 	least, totals, most, x, upper := zeros(1)[0], zeros(1)[0], number("largestByte", 255), YMM(), XMM()
 	each(n, func() {
 		VMOVUPS(at(a, 0), x)
+		PREFETCHT0(at(a, 512)) // The hardware prefetcher stops at each page boundary.
 		VDIVPS(scale, x, x)
 		VROUNDPS(Imm(0), x, x)
 		VADDPS(zero, x, x)

@@ -129,7 +129,11 @@ func (a *attender) tile(axis int, out, q, k, v, mask *value) {
 	for _, d := range q.Shape[:rowAxis+1] {
 		scores = min(scores*d, math.MaxInt32)
 	}
-	if scores <= a.TileLen() || axis > rowAxis {
+	most := a.TileLen()
+	if sequence := scores / q.Dim(0); !a.GPU && mask != nil && sequence >= most/4 {
+		most = min(most, sequence) // The padding mask of one sequence is a row, which a CPU adds in the pass of the softmax.
+	}
+	if scores <= most || axis > rowAxis {
 		mark := a.Mark()
 		if a.GPU && array.Count(q.Shape[:rowAxis-1]) >= minStackedSequences && q.Dim(-2) >= minStackedQueries {
 			q, k, v = a.Stack(q), a.Stack(k), a.Stack(v)
@@ -143,7 +147,7 @@ func (a *attender) tile(axis int, out, q, k, v, mask *value) {
 		return
 	}
 	n := q.Dim(axis)
-	size := ceilDiv(n, ceilDiv(n, max(1, a.TileLen()/(scores/n))))
+	size := ceilDiv(n, ceilDiv(n, max(1, most/(scores/n))))
 	for at := 0; at < n; at += size {
 		part := func(x *value, split bool) *value {
 			if !split {
