@@ -27,7 +27,7 @@ func main() {
 	debug.SetGCPercent(300)
 	debug.SetMemoryLimit(768 << 20) // A job has 1 GiB of memory by default.
 	var options pipeline.Options
-	var reference kernel.Reference
+	reference := kernel.Reference{Kernels: guest.KernelVersion()}
 	set := flag.NewFlagSet(protocol.InferSignature, flag.ExitOnError)
 	set.StringVar(&options.Graph, "graph", "", "name of the ONNX file; without it, the safetensors are run")
 	set.StringVar(&options.Pooling, "pooling", "", "pooling of an embedding model, instead of its own")

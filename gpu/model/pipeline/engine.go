@@ -42,7 +42,7 @@ func (m *Model) NewEngine(d Device, reference kernel.Reference, guestWork func()
 	if m.whisper != nil {
 		e.whisper, err = m.whisper.NewSession(e.device)
 	} else {
-		e.graph, err = m.graph.NewSession(e.device)
+		e.graph, err = m.graph.NewSessionFor(onnx.Target{Kernels: reference.Kernels}, e.device)
 	}
 	if err == nil && m.text != nil {
 		// The first run loads the weights, which no request should wait or pay for.
