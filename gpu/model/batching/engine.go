@@ -41,7 +41,7 @@ type Engine struct {
 
 	uploads  uploads
 	encoding *span // the span that the vision tower is working on
-	split    bool  // whether the model has further stages
+	split    bool  // whether passes must fit in messages to other stages
 
 	claimed []int32 // the output of the sequence that Verify examines, which replaces all guesses
 }

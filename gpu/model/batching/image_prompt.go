@@ -76,8 +76,8 @@ func (e *Engine) readImages(o protocol.Options, pixels []byte) (all []*image, er
 		return nil, errors.New("this model takes no images; send text")
 	case len(o.Images) > protocol.MaxImages:
 		return nil, fmt.Errorf("a request may have at most %d images", protocol.MaxImages)
-	case e.split && (v.Bidirectional || v.Kind == vision.Qwen35):
-		return nil, errors.New("this model takes images only on one device, and it is split over several")
+	case e.split && v.Bidirectional: // The activations of a whole image do not fit in a message.
+		return nil, errors.New("this model takes images only on one node, and it is split over several")
 	}
 	for _, in := range o.Images {
 		m := &image{}

@@ -49,7 +49,8 @@ func (c *visionCase) check(err error) {
 }
 
 func (c *visionCase) stage(s llm.Stage) *llm.Batch {
-	b, err := llm.BatchOptions{Stage: &s}.Open(layeredDevice{modeltest.NewDevice(c, nil), c.layers}, "model",
+	dev, _ := load(c, modeltest.Small("llama", gguf.F32)) // Only the device is used, which -device selects.
+	b, err := llm.BatchOptions{Stage: &s}.Open(layeredDevice{dev, c.layers}, "model",
 		func(path string) (*io.SectionReader, error) { return c.layers[path], nil },
 		llm.BatchLimits{Texts: 8, Context: 512, Cache: 1024})
 	c.check(err)
@@ -145,6 +146,33 @@ func TestImageBitsDependOnlyOnTheRequest(t *testing.T) {
 		resumed := finish(c, e, 1, startOf(r, want.tokens[:2]...))[0]
 		if same("on another replica", resumed, want.logprobs[2*r.Logprobs:]); resumed.work > want.work/20 {
 			c.Errorf("resuming is charged %d of %d", resumed.work, want.work)
+		}
+	})
+}
+
+func TestImagesInASplitModel(t *testing.T) {
+	eachTower(t, func(c *visionCase) {
+		if strings.HasSuffix(c.Name(), "causal") { // A model with per-layer embeddings cannot be split.
+			return
+		}
+		want := c.run(c.engine(), c.request())[0]
+		head, rest := c.stage(llm.Stage{Head: true, End: 1}), c.stage(llm.Stage{First: 1, End: len(c.layers) - 1})
+		p, err := NewPipeline(New(head, noWork), []*llm.Batch{rest})
+		c.check(err)
+		if got := collect(c, p.Answer, upload(p.Engine, c.request()))[0]; !reflect.DeepEqual(got.logprobs, want.logprobs) {
+			c.Errorf("on two devices: %v, want %v", got.logprobs, want.logprobs)
+		}
+		h, err := NewHead(New(head, noWork), 2)
+		c.check(err)
+		stage, q, refused := NewStage(rest, noWork), protocol.HeadCall{}, false
+		got := collect(c, func(call protocol.Call) protocol.Reply {
+			r := h.AnswerHead(q, call)
+			q.Done, refused = stage.Run(r.Next), bytes.Contains(r.Reply, []byte("only on one node"))
+			reply, _ := protocol.Decode[protocol.Reply](r.Reply)
+			return reply
+		}, upload(h.Engine, c.request()))[0]
+		if refused != head.Vision().Bidirectional || !refused && !reflect.DeepEqual(got.logprobs, want.logprobs) {
+			c.Errorf("on two nodes: %v, want %v", got.logprobs, want.logprobs)
 		}
 	})
 }

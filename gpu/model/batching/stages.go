@@ -23,16 +23,15 @@ func NewHead(e *Engine, stages int) (*Head, error) {
 	if m := e.model; 4*m.Dim+chunkSize(llm.Pages(m.Room.Context)) > protocol.MaxBytes {
 		return nil, fmt.Errorf("a context of %d tokens is too long for a split model", m.Room.Context)
 	}
-	e.split = true
 	return &Head{Engine: e, stages: stages, inFlight: map[uint64][]*pass{}}, nil
 }
 
 // chunkSize returns an upper bound on the encoded size of a chunk in bytes, without its activations.
-func chunkSize(pages int) int { return 48 + 5*(pages+1) }
+func chunkSize(pages int) int { return 66 + 5*(pages+1) }
 
 // AnswerHead is like Engine.Answer for a head whose other stages are separate jobs.
 func (h *Head) AnswerHead(q protocol.HeadCall, c protocol.Call) (r protocol.HeadReply) {
-	if h.share = q.Share; !h.receive(c) {
+	if h.share, h.split = q.Share, true; !h.receive(c) {
 		return protocol.HeadReply{Reply: protocol.Encode(protocol.Reply{})}
 	}
 	if q.Restart || c.Reset {
@@ -111,10 +110,14 @@ func (h *Head) startPass(p *pass) protocol.Pass {
 	h.model.StartPass(p.chunks, p.prefill)
 	out := protocol.Pass{Prefill: p.prefill, Activations: h.model.Activations(p.chunks)}
 	for _, c := range p.chunks {
+		image := cmp.Or(c.Image, &llm.ImageRows{})
 		out.Chunks = append(out.Chunks, protocol.Chunk{
 			Position: c.Position, Tokens: len(c.Tokens), Outputs: c.Outputs(),
 			Pages: slices.Clone(c.Pages[:llm.Pages(c.Position+len(c.Tokens))]),
-			More:  protocol.ChunkOptions{FromState: c.State.From, ToState: c.State.To, Adapter: c.Adapter},
+			More: protocol.ChunkOptions{
+				FromState: c.State.From, ToState: c.State.To, Adapter: c.Adapter,
+				Lag: c.Lag, ImageFirst: image.First, ImageWidth: image.Width,
+			},
 		})
 	}
 	out.Work = h.takeWork()
@@ -156,9 +159,13 @@ func (s *Stage) submit(b protocol.MicroBatch) {
 		}
 		s.running = nil
 		for _, c := range p.Chunks[:min(len(p.Chunks), s.model.Room.Texts)] {
+			var image *llm.ImageRows
+			if c.More.ImageFirst >= 0 && c.More.ImageWidth > 0 {
+				image = &llm.ImageRows{First: c.More.ImageFirst, Width: c.More.ImageWidth}
+			}
 			s.running = append(s.running, llm.Chunk{
 				Tokens: make([]int32, min(max(c.Tokens, 0), s.model.Rows()+1)), Position: c.Position, Pages: c.Pages,
-				Last: c.Outputs > 0, Drafts: max(c.Outputs-1, 0),
+				Last: c.Outputs > 0, Drafts: max(c.Outputs-1, 0), Image: image, Lag: c.More.Lag,
 				State: llm.StateSlots{From: c.More.FromState, To: c.More.ToState}, Adapter: c.More.Adapter,
 			})
 		}

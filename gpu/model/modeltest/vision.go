@@ -11,7 +11,9 @@ import (
 var visionRepositories []byte
 
 // VisionRepositories returns the names of the tiny models that take images.
-func VisionRepositories() []string { return []string{"idefics3", "gemma3", "gemma4", "gemma4-causal"} }
+func VisionRepositories() []string {
+	return []string{"idefics3", "gemma3", "gemma4", "gemma4-causal", "qwen3_5"}
+}
 
 // VisionRepository is like Repository for one of VisionRepositories. See testdata/vision.py for its expected.json.
 func VisionRepository(t testing.TB, name string) map[string][]byte {

@@ -60,6 +60,10 @@ type ChunkOptions struct {
 	FromState int32 `cbor:"1,keyasint,omitempty"`
 	ToState   int32 `cbor:"2,keyasint,omitempty"`
 	Adapter   int   `cbor:"3,keyasint,omitempty"`
+	Lag       int   `cbor:"4,keyasint,omitempty"`
+	// ImageWidth is zero for text.
+	ImageWidth int `cbor:"5,keyasint,omitempty"`
+	ImageFirst int `cbor:"6,keyasint,omitempty"`
 }
 
 // shortChunk and longChunk are the two encodings of a Chunk.
