@@ -33,6 +33,7 @@ type Message struct {
 
 	tools    string // definitions for ToolsInMessage
 	thinking string // Reasoning, under the name that Harmony's template reads
+	asParts  bool
 }
 
 // A Call is a call of a tool. Its Arguments are valid JSON.
@@ -46,6 +47,8 @@ type Prepared struct {
 	Input
 	// Text is the rendered prompt without the BOS and EOS tokens, whose text only the model's file has.
 	Text string
+	// Images holds the source of each Image, in the order of the prompt.
+	Images []string
 }
 
 // An adaptation is a set of changes to a conversation.
@@ -81,7 +84,7 @@ func (p *Profile) Prepare(c Conversation, now time.Time) (out Prepared, err erro
 	}
 	for _, a := range adaptations {
 		var text string
-		if text, err = p.template.Render(p.input(outline, a)); errors.Is(err, jinja.ErrLimit) {
+		if text, err = p.template.Render(p.input(outline, a).Input); errors.Is(err, jinja.ErrLimit) {
 			break
 		} else if err != nil {
 			continue
@@ -90,7 +93,7 @@ func (p *Profile) Prepare(c Conversation, now time.Time) (out Prepared, err erro
 			err = fmt.Errorf("the model's chat template leaves out message %d", markers[i].message)
 			continue
 		}
-		out.Input = p.input(c, a)
+		out = p.input(c, a)
 		if out.Now = now; c.Continue {
 			out.CutAt = continueHere
 		}
@@ -118,7 +121,7 @@ func outlineOf(c Conversation) (_ Conversation, markers []marker) {
 			return markers[len(markers)-1].text
 		}
 		if m.Calls = slices.Clone(m.Calls); m.Content != "" && len(m.Calls) == 0 {
-			m.Content = mark()
+			m.Content = m.outlineContent(mark)
 		}
 		for j := range m.Calls {
 			m.Calls[j].Name = mark()
@@ -130,7 +133,7 @@ func outlineOf(c Conversation) (_ Conversation, markers []marker) {
 const toolInstructions = "You can call these tools:\n<tools>\n%s\n</tools>\n\nTo call a tool, write:\n" +
 	"<tool_call>\n{\"name\": <name of the tool>, \"arguments\": <JSON object>}\n</tool_call>"
 
-func (p *Profile) input(c Conversation, a adaptation) Input {
+func (p *Profile) input(c Conversation, a adaptation) Prepared {
 	in, messages := Input{NoReply: c.NoReply || c.Continue}, withToolNames(c.Messages)
 	if len(c.Variables) > 0 {
 		in.Variables = encode(c.Variables)
@@ -159,9 +162,10 @@ func (p *Profile) input(c Conversation, a adaptation) Input {
 		if m := &messages[i]; p.Calls == HarmonyCalls && m.Content == "" { // The template refuses both beside a call.
 			m.thinking, m.Reasoning = m.Reasoning, ""
 		}
+		messages[i].asParts = p.needsParts
 	}
 	in.Messages = encodeMessages(messages)
-	return in
+	return Prepared{Input: in, Images: imagesOf(messages)}
 }
 
 // withToolNames returns a deep copy in which each tool's message has the name of its call, which some templates print.
@@ -292,7 +296,7 @@ func encodeMessages(messages []Message) []byte {
 	}
 	all := make([]struct {
 		Role      string `json:"role"`
-		Content   string `json:"content"`
+		Content   any    `json:"content"`
 		Name      string `json:"name,omitempty"`
 		Reasoning string `json:"reasoning_content,omitempty"`
 		Thinking  string `json:"thinking,omitempty"`
@@ -302,8 +306,8 @@ func encodeMessages(messages []Message) []byte {
 	}, len(messages))
 	for i, m := range messages {
 		to := &all[i]
-		to.Role, to.Content, to.Name = m.Role, m.Content, m.Name
 		to.Reasoning, to.Thinking, to.CallID, to.Tools = m.Reasoning, m.thinking, m.CallID, m.tools
+		to.Role, to.Content, to.Name = m.Role, m.templateContent(), m.Name
 		for _, c := range m.Calls {
 			to.Calls = append(to.Calls, call{c.ID, "function", function{c.Name, c.Arguments}})
 		}

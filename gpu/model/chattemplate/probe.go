@@ -50,7 +50,8 @@ type Profile struct {
 	// ThinkingSwitch reports whether enable_thinking or reasoning_effort changes the prompt.
 	ThinkingSwitch bool
 
-	template Template
+	template   Template
+	needsParts bool // the template reads a content only as a list of parts, as some do for models with images
 }
 
 const probeTool = `{"type":"function","function":{"name":"probe_tool","description":"A probe.","parameters":` +
@@ -64,6 +65,13 @@ func Probe(source, toolSource string) *Profile {
 	question := Message{Role: "user", Content: "probe question"}
 	in := Input{Messages: encodeMessages([]Message{question})}
 	plain, err := p.template.Render(in)
+	if !strings.Contains(plain, question.Content) {
+		p.needsParts, question.asParts = true, true
+		in.Messages = encodeMessages([]Message{question})
+		if text, _ := p.template.Render(in); strings.Contains(text, question.Content) {
+			plain, err = text, nil
+		}
+	}
 	if p.Err = err; err == nil && !strings.Contains(plain, question.Content) {
 		p.Err = errors.New("the model's chat template leaves out the user's message")
 	}
@@ -89,7 +97,7 @@ func Probe(source, toolSource string) *Profile {
 
 func (p *Profile) probeTools(question Message) {
 	render := func(messages ...Message) string {
-		in := p.input(Conversation{Messages: messages, Tools: []json.RawMessage{[]byte(probeTool)}}, 0)
+		in := p.input(Conversation{Messages: messages, Tools: []json.RawMessage{[]byte(probeTool)}}, 0).Input
 		text, _ := p.template.Render(in) // A template that fails does not support what is being probed.
 		return text
 	}

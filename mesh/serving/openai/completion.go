@@ -82,6 +82,9 @@ func (a API) prepare(w http.ResponseWriter, r *http.Request, g *generation) (p p
 	if err == nil {
 		p, err = a.templates.plan(g, model)
 	}
+	if err == nil && len(p.images) > 0 {
+		err = a.addImages(r, g, model, p)
+	}
 	reportIgnored(w, g.ignored)
 	return p, err
 }

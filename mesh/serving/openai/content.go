@@ -15,6 +15,7 @@ type part struct {
 	Text     string `json:"text"`
 	Refusal  string `json:"refusal"`
 	Thinking string `json:"thinking"`
+	imageFields
 	// These fields belong to Anthropic's tool_use and tool_result.
 	ID      string          `json:"id"`
 	Name    string          `json:"name"`
@@ -34,21 +35,28 @@ func (p *part) UnmarshalJSON(b []byte) error {
 
 type content = oneOrMany[part]
 
-// flatten joins the text and the reasoning of a message's parts, and refuses any other part by its type.
+// flatten joins the text, the images and the reasoning of a message's parts, and refuses any other part by its type.
 func flatten(param string, parts []part) (text, reasoning string, err error) {
 	var texts, thoughts []string
+	separator := "" // The chat template decides what surrounds an image.
 	for _, p := range parts {
 		switch p.Type {
 		case "", "text", "input_text", "output_text", "refusal":
-			texts = append(texts, p.Text+p.Refusal)
+			texts, separator = append(texts, separator, p.Text+p.Refusal), "\n"
+		case "image_url", "input_image", "image":
+			image, err := p.image(param)
+			if err != nil {
+				return "", "", err
+			}
+			texts, separator = append(texts, image), ""
 		case "thinking", "reasoning", "reasoning_text", "summary_text":
 			thoughts = append(thoughts, p.Thinking+p.Text)
 		case "redacted_thinking": // Only its author can read it.
 		default:
-			return "", "", invalid(param, "content of type %.40q is not supported; send text", p.Type)
+			return "", "", invalid(param, "content of type %.40q is not supported; send text or images", p.Type)
 		}
 	}
-	return strings.Join(texts, "\n"), strings.Join(thoughts, "\n"), nil
+	return strings.Join(texts, ""), strings.Join(thoughts, "\n"), nil
 }
 
 func newMessage(param, role string, parts []part) (m chattemplate.Message, err error) {

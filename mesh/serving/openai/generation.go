@@ -13,12 +13,14 @@ import (
 	"time"
 
 	lru "github.com/hashicorp/golang-lru/v2"
+	"golang.org/x/sync/semaphore"
 
 	"idlemesh/gpu/model/chattemplate"
 	"idlemesh/gpu/model/grammar"
 	"idlemesh/gpu/model/protocol"
 	"idlemesh/mesh/serving/catalogue"
 	"idlemesh/mesh/serving/internal/output"
+	"idlemesh/mesh/serving/internal/picture"
 )
 
 // A generation is a request for text, whichever route it came from.
@@ -32,7 +34,8 @@ type generation struct {
 	toolChoice toolChoice
 	format     answerFormat
 	reasoning  reasoning
-	logprobs   int // alternatives for each token, plus one; zero means none
+	logprobs   int  // alternatives for each token, plus one; zero means none
+	onlyCount  bool // the request asks for the length of its prompt
 	// The ignored field names the parts of the request that have no effect, for the response's header.
 	ignored []string
 }
@@ -70,6 +73,7 @@ type reasoning struct {
 type plan struct {
 	requests []protocol.Request // one for each prompt
 	syntax   output.Syntax
+	images   []string // sources of the conversation's images
 }
 
 // templates probes each chat template once, so that catalogue entries of any age get the current probes.
@@ -77,11 +81,13 @@ type templates struct {
 	profiles *lru.Cache[[2]string, func() *chattemplate.Profile]
 	// The slots channel limits concurrent planning, which bounds the memory of templates and grammars in this process.
 	slots chan struct{}
+	// The pixels semaphore does the same for the images that are being decoded.
+	pixels *semaphore.Weighted
 }
 
 func newTemplates() *templates {
 	profiles, _ := lru.New[[2]string, func() *chattemplate.Profile](64) // The size is valid.
-	return &templates{profiles, make(chan struct{}, runtime.GOMAXPROCS(0)+1)}
+	return &templates{profiles, make(chan struct{}, runtime.GOMAXPROCS(0)+1), semaphore.NewWeighted(picture.MaxPixels)}
 }
 
 func (t *templates) profile(model *catalogue.Entry) *chattemplate.Profile {
@@ -98,6 +104,9 @@ func (t *templates) profile(model *catalogue.Entry) *chattemplate.Profile {
 func (t *templates) plan(g *generation, model *catalogue.Entry) (p plan, err error) {
 	t.slots <- struct{}{}
 	defer func() { <-t.slots }()
+	if model.Images == nil && slices.ContainsFunc(g.conversation.Messages, chattemplate.Message.HasImages) {
+		return p, takesNoImages(model)
+	}
 	p.syntax.Stop = g.Stop
 	constraint := output.Constraint{Schema: g.format.schema, Pattern: g.format.pattern, MustCall: g.toolChoice.required}
 	for _, prompt := range g.prompts {
@@ -157,7 +166,7 @@ func (p *plan) addConversation(g *generation, profile *chattemplate.Profile) (th
 	if g.reasoning.budget > 0 && (p.syntax.Thinking != "" || thought[0] != "") {
 		r.Options.Thought = &protocol.ThoughtLimit{Begin: thought[0], End: markers[1], Tokens: g.reasoning.budget}
 	}
-	p.requests = append(p.requests, r)
+	p.requests, p.images = append(p.requests, r), in.Images
 	return thought, nil
 }
 

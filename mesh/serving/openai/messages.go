@@ -75,6 +75,7 @@ func (a API) countTokens(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return err
 	}
+	g.onlyCount = true
 	p, err := a.prepare(w, r, g)
 	if err != nil {
 		return err
@@ -172,7 +173,7 @@ func splitBlocks(role string, blocks []part) (turns []chattemplate.Message, err 
 		case "tool_result":
 			var parts content
 			if !isNull(b.Content) && json.Unmarshal(b.Content, &parts) != nil {
-				return nil, invalid("messages", "the content of a tool_result must be text")
+				return nil, invalid("messages", "the content of a tool_result must be text or images")
 			}
 			m, failed := newMessage("messages", "tool", parts)
 			if m.CallID = b.CallID; b.IsError {

@@ -32,7 +32,7 @@ var (
 	script []byte
 )
 
-// API serves the OpenAI-compatible routes from a pool of replicas. All fields but Batches are required.
+// API serves the OpenAI-compatible routes from a pool of replicas. Batches and FetchImages are optional.
 type API struct {
 	Pool  *replica.Pool
 	Meter *apikey.Meter
@@ -41,6 +41,8 @@ type API struct {
 	Log   *slog.Logger
 	// Batches enables the routes of files and batches.
 	Batches *Batches
+	// FetchImages lets requests name images by public HTTP URLs, which this process then downloads.
+	FetchImages bool
 
 	templates *templates
 	responses *responseStore
@@ -217,6 +219,9 @@ func (a API) describe(m replica.Status) object {
 		"id": m.Name, "object": "model", "created": int64(m.Added) / 1000, "owned_by": "idlemesh", "task": m.Task(),
 		"sha256": m.Hash, "family": m.Family, "quantisation": m.Quantisation, "licence": m.Licence,
 		"replicas": m.Replicas,
+	}
+	if m.Images != nil {
+		o["input_modalities"] = []string{"text", "image"}
 	}
 	if m.Pipeline == nil || m.Pipeline.MaxTokens > 0 {
 		o["context_length"], o["credits_per_million_tokens"] = m.Context, a.Price(m)

@@ -104,7 +104,6 @@ type scripted struct {
 func newServer(t testing.TB) *server { return newServerWith(t, nil) }
 
 func newServerWith(t testing.TB, scripts map[string]scripted) *server {
-	s, log := &server{keys: apikey.In(t.TempDir()), schemas: jsonschema.NewCompiler()}, slog.New(slog.DiscardHandler)
 	entries := []catalogue.Entry{
 		{Name: "m", Hash: "0123456789ab", Facts: preflight.Facts{Template: template, Batch: 4, Context: 200}},
 		{Name: "cold", Facts: preflight.Facts{Batch: 1}},
@@ -125,6 +124,11 @@ func newServerWith(t testing.TB, scripts map[string]scripted) *server {
 			Template: script.template, ToolTemplate: script.toolTemplate, Batch: 4, Context: contextOf(name),
 		}})
 	}
+	return serverOf(t, entries, files)
+}
+
+func serverOf(t testing.TB, entries []catalogue.Entry, files map[string][]byte) *server {
+	s, log := &server{keys: apikey.In(t.TempDir()), schemas: jsonschema.NewCompiler()}, slog.New(slog.DiscardHandler)
 	s.API = API{Pool: replica.New(func() []catalogue.Entry { return entries }, launcher(t, files),
 		replica.Config{Log: log}),
 		Meter: apikey.NewMeter(s.keys), Price: func(replica.Status) float64 { return 1 }, Log: log}

@@ -223,9 +223,29 @@ components:
         guided_regex: {type: string, description: A regular expression that the whole answer matches}
         guided_choice: {type: array, items: {type: string}}
     Content:
-      description: Text, or parts of text or reasoning. Anthropic's messages also have tool_use and tool_result
+      description: Text, or parts of text, images or reasoning. Anthropic's messages also have tool_use and tool_result
       type: [string, array, "null"]
-      items: {properties: {type: {type: string}, text: {type: string}}}
+      items:
+        properties:
+          type: {type: string}
+          text: {type: string}
+          image_url:
+            description: For the types image_url and input_image. A string stands for the url
+            type: [object, string]
+            properties:
+              url: {$ref: "#/components/schemas/ImageURL"}
+              detail: {$ref: "#/components/schemas/ImageDetail"}
+          detail: {$ref: "#/components/schemas/ImageDetail"}
+          source:
+            description: For Anthropic's type image
+            properties:
+              type: {enum: [base64, url]}
+              data: {type: string, contentEncoding: base64}
+              url: {$ref: "#/components/schemas/ImageURL"}
+    ImageURL:
+      description: A base64 data URL of a JPEG, PNG, WebP or GIF, or with --fetch-images a public HTTP URL
+      type: string
+    ImageDetail: {enum: [auto, low, high, original], description: "With low, an image is not split into tiles"}
     Function:
       required: [name]
       properties:
@@ -536,6 +556,7 @@ components:
         quantisation: {type: string}
         licence: {type: string}
         context_length: {type: integer}
+        input_modalities: {const: [text, image], description: Present only if the model takes images}
         replicas: {type: integer}
         credits_per_million_tokens: {type: number, description: Estimated price for a short request that is not batched with others. For an encoder it assumes full batches}
     Error:
@@ -548,6 +569,6 @@ components:
             type: {type: string}
             param: {type: [string, "null"]}
             code:
-              enum: [invalid_value, context_length_exceeded, invalid_api_key, foreign_host, foreign_origin, model_not_allowed, model_not_found,
+              enum: [invalid_value, invalid_image, context_length_exceeded, invalid_api_key, foreign_host, foreign_origin, model_not_allowed, model_not_found,
                 unknown_url, request_too_large, rate_limit_exceeded, insufficient_quota, server_error, model_unavailable,
                 replica_crashed, not_found, limit_reached, invalid_state]

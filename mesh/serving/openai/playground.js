@@ -34,6 +34,27 @@ async function* chunks(response) {
   }
 }
 
+// The draft function returns the content of the message being typed: its text, after any chosen images.
+async function draft() {
+  const text = $('#message').value;
+  const urls = await Promise.all([...$('#images').files].map(file => new Promise(resolve => {
+    const reader = new FileReader();
+    reader.onloadend = () => resolve(reader.result ?? 'data:;base64,'); // The server reports a file that was not readable.
+    reader.readAsDataURL(file);
+  })));
+  return urls.length ? [...urls.map(url => ({ type: 'image_url', image_url: { url } })), { type: 'text', text }] : text;
+}
+
+// A thumbnail is a canvas, because the content security policy allows no data URLs.
+function thumbnail(file) {
+  const canvas = Object.assign(document.createElement('canvas'), { role: 'img', ariaLabel: file.name, width: 160, height: 120 });
+  createImageBitmap(file).then(image => {
+    const scale = Math.min(canvas.width / image.width, canvas.height / image.height);
+    canvas.getContext('2d').drawImage(image, 0, 0, scale * image.width, scale * image.height);
+  }, () => canvas.replaceWith(file.name));
+  return canvas;
+}
+
 // Code snippets use a variable in place of the API key, so that they are safe to share.
 const quote = text => `'${text.replaceAll("'", `'\\''`)}'`;
 const snippets = {
@@ -45,7 +66,7 @@ client = OpenAI(base_url=${JSON.stringify(base)}, api_key=${keyed ? 'os.environ[
 answer = client.chat.completions.create(
 ${Object.entries(body).map(([name, value]) => `    ${name}=${JSON.stringify(value)},\n`).join('')})
 print(answer.choices[0].message.content)`,
-  command: ({ model, temperature, max_tokens, messages }) => [
+  command: ({ model, temperature, max_tokens, messages }) => messages.some(m => Array.isArray(m.content)) ? '# meshctl models ask takes no images. Use curl, Python or meshctl run.' : [
     `meshctl models ask ${quote(model)} --url ${quote(base)} --temperature ${temperature} --max-tokens ${max_tokens}`,
     ...messages.filter(m => m.role === 'system').map(m => `--system=${quote(m.content)}`), '--',
     ...messages.filter(m => m.role !== 'system').map(m => quote(m.content))].join(' '),
@@ -82,7 +103,8 @@ class Pane {
 
   describe() {
     const m = this.model;
-    this.show('.about', m ? [m.family, m.quantisation, `context ${m.context_length}`, m.licence, m.replicas ? 'warm' : 'loads on first request'].filter(Boolean).join(' · ') : '');
+    $('#attach').hidden = !models.some(m => m.input_modalities);
+    this.show('.about', m ? [m.family, m.quantisation, `context ${m.context_length}`, m.input_modalities && 'takes images', m.licence, m.replicas ? 'warm' : 'loads on first request'].filter(Boolean).join(' · ') : '');
   }
 
   body(messages) {
@@ -97,9 +119,10 @@ class Pane {
   }
 
   // The ask method returns a promise that resolves to true if the model replied.
-  async ask(content, signal) {
+  async ask(content, files, signal) {
     const question = { role: 'user', content };
-    this.say('user', content);
+    if (files.length) this.say('user', '').append(...files.map(thumbnail), document.createElement('br'), content.at(-1).text);
+    else this.say('user', content);
     const p = this.say('muted', this.model.replicas ? 'Waiting for the first token…' : 'Loading the model…');
     this.chat.ariaBusy = $('pre', this.root).hidden = true;
     this.show('.copied', '');
@@ -125,7 +148,7 @@ class Pane {
         this.messages = kept;
         return response;
       } catch (error) {
-        if (error.code !== 'context_length_exceeded' || !kept.length) throw error;
+        if (!['context_length_exceeded', 'request_too_large'].includes(error.code) || !kept.length) throw error;
       }
     }
   }
@@ -161,8 +184,8 @@ class Pane {
 
   // The copied snippet contains the message being typed, or else the last message sent.
   async copy(kind) {
-    const draft = $('#message').value, pre = $('pre', this.root);
-    const messages = draft || !this.messages.length ? [...this.messages, { role: 'user', content: draft || 'Hello' }] : this.messages.slice(0, -1);
+    const content = await draft(), pre = $('pre', this.root);
+    const messages = content || !this.messages.length ? [...this.messages, { role: 'user', content: content || 'Hello' }] : this.messages.slice(0, -1);
     Object.assign(pre, { hidden: false, textContent: snippets[kind](this.body(messages)) });
     try {
       await navigator.clipboard.writeText(pre.textContent);
@@ -201,12 +224,13 @@ function run(controller) {
 
 $('#ask').onsubmit = async event => {
   event.preventDefault();
-  const content = $('#message').value;
-  if (running || !content.trim() || !models.length) return;
-  $('#message').value = '';
+  const text = $('#message').value, files = [...$('#images').files];
+  if (running || !text.trim() && !files.length || !models.length) return;
   run(new AbortController());
-  const answered = await Promise.all(panes.filter(pane => !pane.root.hidden).map(pane => pane.ask(content, running.signal)));
-  if (!answered.includes(true)) $('#message').value ||= content;
+  const content = await draft();
+  $('#message').value = $('#images').value = '';
+  const answered = await Promise.all(panes.filter(pane => !pane.root.hidden).map(pane => pane.ask(content, files, running.signal)));
+  if (!answered.includes(true)) $('#message').value ||= text;
   await load();
   run(undefined);
 };

@@ -18,21 +18,22 @@ import (
 )
 
 const (
-	maxBody    = 4 << 20
-	maxChoices = 128 // over all prompts of a request
-	maxN       = 16
-	maxStops   = 256
+	maxBody       = 4 << 20 // without the data of images
+	maxWithImages = 32 << 20
+	maxChoices    = 128 // over all prompts of a request
+	maxN          = 16
+	maxStops      = 256
 )
 
 // read decodes a JSON request body into each of the values. It ignores unknown fields.
 func read(w http.ResponseWriter, r *http.Request, values ...any) error {
 	c := http.NewResponseController(w)
 	_ = c.SetReadDeadline(time.Now().Add(time.Minute)) // httptest recorders do not support deadlines.
-	b, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxBody))
-	if errors.As(err, new(*http.MaxBytesError)) {
+	b, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxWithImages))
+	if errors.As(err, new(*http.MaxBytesError)) || len(b) > maxBody && len(b)-imageBytes(b) > maxBody {
 		return &web.Error{
 			Status: 413, Code: "request_too_large",
-			Message: "the request exceeds 4 MiB; split it into smaller requests",
+			Message: "the request exceeds 4 MiB, or 32 MiB with its images; split it into smaller requests",
 		}
 	} else if err != nil {
 		return invalid("", "the body cannot be read: %v", err)
@@ -53,6 +54,30 @@ func read(w http.ResponseWriter, r *http.Request, values ...any) error {
 		return invalid("", "the body is not JSON: %v", err)
 	}
 	return nil
+}
+
+// imageBytes returns the size of the strings in a JSON text that look like base64 images. The rest has a lower limit,
+// because small values take many times their size once they are decoded.
+func imageBytes(body []byte) (n int) {
+	var previous []byte
+	for {
+		var s []byte
+		_, rest, opened := bytes.Cut(body, []byte(`"`))
+		if !opened {
+			return n
+		}
+		end := 0
+		for ; end < len(rest) && rest[end] != '"'; end++ {
+			if rest[end] == '\\' {
+				end++
+			}
+		}
+		s, body = rest[:min(end, len(rest))], rest[min(end+1, len(rest)):]
+		if len(s) > 1<<10 && (string(previous) == "data" || bytes.HasPrefix(s, []byte("data:"))) {
+			n += len(s)
+		}
+		previous = s
+	}
 }
 
 // oneOrMany decodes either a list or a single value.

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"idlemesh/gpu/model/gguf"
+	"idlemesh/gpu/model/imageproc"
 	"idlemesh/gpu/model/llm"
 	"idlemesh/mesh/client"
 )
@@ -26,6 +27,8 @@ type Facts struct {
 	Cache        int    `json:"cache"`
 	// ToolTemplate is the file's separate template for conversations with tools, if it has one.
 	ToolTemplate string `json:"tool_template,omitempty"`
+	// Images is nil unless the model takes images.
+	Images *imageproc.Processor `json:"images,omitempty"`
 }
 
 // HasTools reports whether the chat template mentions tools.
@@ -67,6 +70,9 @@ func InspectAdapted(path, adapter string, limits llm.BatchLimits) (facts Facts, 
 		Cache: b.Room.Cache,
 	}
 	facts.ToolTemplate = b.Tokenizer.ToolTemplate
+	if v := b.Vision(); v != nil {
+		facts.Images = &v.Processor
+	}
 	facts.Family, _ = f.Values["general.architecture"].(string)
 	facts.Licence, _ = f.Values["general.license"].(string)
 	weights := map[gguf.Type]uint64{}

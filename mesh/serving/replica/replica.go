@@ -66,6 +66,7 @@ type callTiming struct {
 	began                         time.Time     // start of the call in progress
 	prefilling                    bool          // whether the call in progress includes prefill
 	runsTasks                     bool          // whether calls run whole tasks, which count as prefill
+	uploading, encodesImages      bool          // whether the call in progress carries pixels, or may run a tower
 }
 
 // The overdue method reports whether the current call is taking too long. Its timeout is much shorter than the mesh's
@@ -75,7 +76,7 @@ func (p *callTiming) overdue() bool {
 	if p.prefilling {
 		timeout = 2*time.Second + 3*max(p.slowestPrefill, 16*p.slowestDecode)
 	}
-	if p.runsTasks { // Past calls say little here, because one task may be a word and the next a batch of images.
+	if p.runsTasks || p.encodesImages { // Past calls say little here, because one may be for a word and the next for images.
 		timeout += 8 * time.Second
 	}
 	return !p.began.IsZero() && time.Since(p.began) > timeout
@@ -89,7 +90,7 @@ func (p *callTiming) observe(took, roundTrip time.Duration) {
 		slowest = &p.slowestPrefill
 	}
 	*slowest = max(took, *slowest-*slowest/256)
-	if took < 5*roundTrip {
+	if took < 5*roundTrip && !p.uploading {
 		p.steps = min(p.steps+1, 32)
 	} else if took > 10*roundTrip {
 		p.steps = max(p.steps/2, 1)
@@ -208,11 +209,12 @@ func (r *replica) nextCall(c protocol.Call) (protocol.Call, map[uint64]*stream) 
 			if part, ok := st.nextPart(protocol.MaxBytes - size); ok {
 				c.Start, size = append(c.Start, part), size+part.Size()
 			}
-		} else if !st.sent && size+st.Size() <= protocol.MaxBytes {
+		} else if !st.sent && len(st.pixels) == 0 && size+st.Size() <= protocol.MaxBytes {
 			c.Start, size, st.sent, st.decoding = append(c.Start, st.Start), size+st.Size(), true, false
 		}
 		asked[st.ID], r.prefilling = st, r.prefilling || !st.decoding
 	}
+	r.addPixels(&c, size)
 	return c, asked
 }
 

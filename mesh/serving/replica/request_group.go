@@ -57,6 +57,9 @@ type stream struct {
 	heldUntil time.Time // until when the stream is suspected of a crash, and may not move
 	probation int       // tokens that the stream must generate alone on a replica
 
+	pixels   []byte // of the request's images
+	uploaded int    // bytes of them that the current replica has, until it gets the request
+
 	transfer  *transfer          // nil unless Request is a protocol.Task
 	maxResult int                // bytes that the task's result may have
 	charged   apikey.Picocredits // for that task so far
@@ -84,7 +87,9 @@ type Caller struct {
 func (p *Pool) SubmitAs(c Caller, model string, requests []protocol.Request) (*RequestGroup, error) {
 	o := newRequestGroup(c)
 	for _, r := range requests {
-		if r.Owner = c.Owner; o.add(protocol.Encode(r)).Size() > MaxRequest {
+		r.Owner = c.Owner
+		st := o.add(protocol.Encode(r))
+		if st.pixels = r.Pixels; st.Size() > MaxRequest || len(r.Pixels) > protocol.MaxPixelBytes {
 			return nil, ErrTooLarge
 		}
 	}
@@ -187,12 +192,12 @@ func (o *RequestGroup) failLocked(err error) {
 func (st *stream) leaveLocked() {
 	if r := st.replica; r != nil {
 		r.streams = slices.DeleteFunc(r.streams, func(x *stream) bool { return x == st })
-		if st.sent {
+		if st.sent || st.uploaded > 0 {
 			r.cancel = append(r.cancel, st.ID)
 			signal(r.wake)
 		}
 	}
-	st.replica, st.sent = nil, false
+	st.replica, st.sent, st.uploaded = nil, false, 0
 }
 
 // requeueLocked returns a stream to the front of the queue. Later events from its old replica are neither delivered
