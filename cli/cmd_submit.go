@@ -28,7 +28,7 @@ func (t commands) submitCommand() *cli.Command {
 			Usage: "Read options from the YAML `FILE` (- for stdin); its keys are flag names, and command-line flags override them",
 		},
 		&cli.StringFlag{Name: "output-dir", Usage: "Save outputs, stdout, proof.tlog and job.yaml to `DIR`"},
-		&cli.BoolFlag{Name: "wait", Usage: "Wait for the job to end and print its output (the default)"},
+		&cli.BoolFlag{Name: "wait", Hidden: true}, // Waiting is the default.
 		&cli.BoolFlag{Name: "detach", Usage: "Print the job ID and return without waiting"},
 		&cli.BoolFlag{
 			Name:  "service",
@@ -56,7 +56,7 @@ meshctl submit module.wasm
 meshctl submit model.onnx --input x=x.npy --output-dir out
 meshctl submit https://example.org/hello.wasm#sha256=HASH
 meshctl submit search --input corpus=./docs -- how are jobs paid
-meshctl submit train.wasm --input data=d.bin --shards 8 --min-vram 16GiB --max-price 0.40 --output-dir out
+meshctl submit train.wasm --input data=d.bin --shards 8 --min-vram 16GiB --output-dir out
 cat m.wasm | meshctl submit - --dry-run -o json
 meshctl submit --job out/job.yaml --detach`,
 		Action: func(c *cli.Context) error {

@@ -2,51 +2,121 @@ package cli
 
 import (
 	"fmt"
+	"slices"
 	"strings"
-	"text/tabwriter"
+	"unicode/utf8"
 
 	"github.com/urfave/cli/v2"
 )
 
+// helpWidth is the longest line of any help text.
+const helpWidth = 100
+
 // help returns the help text of a command. The command's Description holds its examples.
 func help(app *cli.App, l parsedLine) string {
-	var b strings.Builder
-	w := tabwriter.NewWriter(&b, 0, 8, 3, ' ', 0)
-	var flags []cli.Flag
 	if l.cmd == nil {
-		fmt.Fprintf(w, "%s\n\nUsage:\n  %s COMMAND [flags]\n", app.Usage, app.Name)
-	} else {
-		fmt.Fprintf(w, "%s\n\nUsage:\n  %s", l.cmd.Usage, l.name)
-		if flags = l.cmd.VisibleFlags(); len(flags) > 0 {
-			fmt.Fprint(w, " [flags]")
-		}
-		if len(l.cmd.Subcommands) > 0 {
-			fmt.Fprint(w, " COMMAND")
-		}
-		fmt.Fprintln(w, strings.TrimRight(" "+l.cmd.ArgsUsage, " "))
+		return overview(app)
 	}
-	section(w, "Commands:", l.commands(app), func(c *cli.Command) string {
-		if c.Hidden {
-			return ""
-		}
-		return fmt.Sprintf("  %s\t%s\n", strings.Join(c.Names(), ", "), c.Usage)
-	})
-	section(w, "Flags:", flags, flagHelp)
-	section(w, "Global flags:", app.VisibleFlags(), flagHelp)
-	if l.cmd != nil && l.cmd.Description != "" {
-		fmt.Fprintf(w, "\nExamples:\n%s\n", indent(l.cmd.Description))
+	var b strings.Builder
+	b.WriteString(wrap("", "", l.cmd.Usage))
+	if by := superseded[l.name]; by != "" {
+		fmt.Fprintf(&b, "For most uses, prefer '%s'.\n", by)
 	}
-	w.Flush()
+	synopsis, flags := l.name, l.cmd.VisibleFlags()
+	if len(flags) > 0 {
+		synopsis += " [flags]"
+	}
+	if len(l.cmd.Subcommands) > 0 {
+		synopsis += " COMMAND"
+	}
+	b.WriteString("\nUsage:\n" + wrap("  ", "      ", synopsis+" "+l.cmd.ArgsUsage))
+	var rows []string
+	for _, c := range l.commands(app) {
+		if !c.Hidden && superseded[l.name+" "+c.Name] == "" {
+			rows = append(rows, strings.Join(c.Names(), ", ")+"\t"+c.Usage)
+		}
+	}
+	b.WriteString(section("Commands", rows) + groupedFlags(l.name, flags))
+	b.WriteString(flagSection("Global flags", app.VisibleFlags()))
+	if l.cmd.Description != "" {
+		b.WriteString("\nExamples:\n")
+	}
+	for line := range strings.SplitSeq(strings.TrimSpace(l.cmd.Description), "\n") {
+		if strings.HasPrefix(line, "#") {
+			b.WriteString(wrap("  ", "  # ", line))
+		} else if line != "" {
+			b.WriteString("  " + line + "\n")
+		}
+	}
 	return b.String()
 }
 
-func section[T any](w *tabwriter.Writer, title string, rows []T, line func(T) string) {
-	for i, r := range rows {
-		if i == 0 {
-			fmt.Fprintf(w, "\n%s\n", title)
+// overview returns the help of meshctl itself, which fits a screen of 24 lines.
+func overview(app *cli.App) string {
+	text := fmt.Sprintf("%s\nUsage: %s [--home DIR] [-o FORMAT] COMMAND [flags]\n", app.Usage, app.Name)
+	for _, g := range everydayCommands {
+		var rows []string
+		for name := range strings.FieldsSeq(g.names) {
+			rows = append(rows, fmt.Sprintf("%-9s\t%s", name, app.Command(name).Usage))
 		}
-		fmt.Fprint(w, line(r))
+		text += section(g.title, rows)
 	}
+	var rows []string
+	for _, g := range otherCommands {
+		rows = append(rows, g.title+"\t"+strings.ReplaceAll(g.names, " ", ", "))
+	}
+	return text + section("More commands", rows) + "\nRun 'meshctl help COMMAND' for its flags and examples.\n"
+}
+
+// groupedFlags lists a command's common flags, which are those in no group, and then each group.
+func groupedFlags(command string, flags []cli.Flag) (groups string) {
+	common := slices.Clone(flags)
+	for _, g := range flagGroups[command] {
+		var members []cli.Flag
+		for name := range strings.FieldsSeq(g.names) {
+			if f := findFlag(common, name); f != nil {
+				members, common = append(members, f), slices.DeleteFunc(common, func(x cli.Flag) bool { return x == f })
+			}
+		}
+		groups += flagSection(g.title, members)
+	}
+	return flagSection("Flags", common) + groups
+}
+
+func flagSection(title string, flags []cli.Flag) string {
+	var rows []string
+	for _, f := range flags {
+		rows = append(rows, flagHelp(f))
+	}
+	return section(title, rows)
+}
+
+// section aligns rows that consist of a name, a tab and a description. It returns "" if there are none.
+func section(title string, rows []string) string {
+	if len(rows) == 0 {
+		return ""
+	}
+	text, width := "\n"+title+":\n", 0
+	for _, row := range rows {
+		width = max(width, strings.Index(row, "\t"))
+	}
+	for _, row := range rows {
+		name, description, _ := strings.Cut(row, "\t")
+		text += wrap(fmt.Sprintf("  %-*s   ", width, name), strings.Repeat(" ", width+5), description)
+	}
+	return text
+}
+
+// wrap breaks a text into lines of at most helpWidth. The first line and the later ones have separate prefixes.
+func wrap(first, later, text string) (lines string) {
+	line, space := first, ""
+	for word := range strings.FieldsSeq(text) {
+		if space != "" && utf8.RuneCountInString(line+space+word) > helpWidth {
+			lines, line, space = lines+line+"\n", later, ""
+		}
+		line, space = line+space+word, " "
+	}
+	return lines + line + "\n"
 }
 
 func flagHelp(f cli.Flag) string {
@@ -78,9 +148,5 @@ func flagHelp(f cli.Flag) string {
 	if env := doc.GetEnvVars(); len(env) > 0 {
 		usage += " [$" + env[0] + "]"
 	}
-	return fmt.Sprintf("  %s\t%s\n", left, usage)
-}
-
-func indent(s string) string {
-	return "  " + strings.ReplaceAll(strings.TrimSpace(s), "\n", "\n  ")
+	return left + "\t" + usage
 }

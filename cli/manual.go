@@ -55,7 +55,7 @@ func markdownReference(app *cli.App) string {
 	b.WriteString("# meshctl reference\n\nThis page is generated from `meshctl COMMAND --help`.\n")
 	var write func(l parsedLine)
 	write = func(l parsedLine) {
-		text := help(app, l)
+		text := help(app, l) + flagSection("Global flags", app.VisibleFlags())
 		if l.cmd != nil { // Only the first section lists the global flags.
 			text = help(&cli.App{}, l)
 		}
