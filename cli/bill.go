@@ -1,23 +1,35 @@
 package cli
 
 import (
+	"cmp"
+	"context"
 	"fmt"
 	"maps"
 	"math"
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
+	"idlemesh/cli/internal/exchange"
 	"idlemesh/cli/term"
 	"idlemesh/ledger/record"
+	"idlemesh/mesh/client"
 	"idlemesh/mesh/humanize"
+	"idlemesh/mesh/wire"
 )
 
-// printBill prints a job's summary to stderr. It always prints the price, the ledger proof and the command that
-// verifies the proof. It prints the other lines only on a terminal.
-func (t commands) printBill(m record.Mesh, o outcome, dir string, hasJobFile bool) {
-	id := o.info.Job.JobID()
-	t.Hint("done", o.doneText())
+// billOptions say how printBill presents a job.
+type billOptions struct {
+	exchange   record.ExchangeTerms // zero if the mesh has no currency
+	dir        string               // where the outputs were saved
+	hasJobFile bool
+	wide       bool
+}
+
+// printBill prints a job's one-line bill to stderr, with any findings of its checks. Only a terminal gets the next steps.
+func (t commands) printBill(m record.Mesh, o outcome, b billOptions) {
+	id, dir := o.info.Job.JobID(), b.dir
 	if n, bytes := o.outputs(); n > 0 && dir != "" {
 		t.Hint("outputs", fmt.Sprintf("%s · %d %s, %s · hashes match",
 			dir, n, humanize.Plural(n, "file"), humanize.Size(bytes)))
@@ -25,21 +37,87 @@ func (t commands) printBill(m record.Mesh, o outcome, dir string, hasJobFile boo
 		t.Hint("outputs", fmt.Sprintf("%d %s, %s · download with: meshctl job result %s --output-dir DIR",
 			n, humanize.Plural(n, "file"), humanize.Size(bytes), id))
 	}
-	t.State("bill", o.billText())
+	t.State("bill", o.billText(b.exchange))
 	if text := o.stepsText(); text != "" {
 		t.State("steps", text)
 	}
 	for _, x := range o.tasks {
 		t.printFindings(x.Shard, x.checks)
 	}
-	x, ok := o.lastSettled()
-	if !ok {
-		return
-	}
-	if o.info.Terms.Check == record.CheckAll {
+	if _, ran := o.lastSettled(); ran && o.info.Terms.Check == record.CheckAll {
 		t.State("trust", trustText(o)+" · the bill includes the checks")
-	} else {
-		t.Hint("trust", trustText(o))
+	} else if ran && b.wide {
+		t.State("trust", trustText(o))
+	}
+	if b.wide {
+		for _, d := range o.billDetails(m, dir) {
+			t.State(d.label, d.text)
+		}
+	}
+	if dir != "" && b.hasJobFile {
+		t.Hint("rerun", "meshctl submit --job "+filepath.Join(dir, jobFileName))
+	}
+}
+
+// billText says what ran, for how long, on which devices, and what it cost.
+func (o outcome) billText(terms record.ExchangeTerms) string {
+	var wall, waited uint64
+	var devices []string
+	for _, x := range o.tasks {
+		if x.Receipt == nil {
+			continue
+		}
+		r := x.Receipt.Value
+		if wall += r.Usage.Wall; r.Before != nil {
+			wall += r.Before.Wall
+		}
+		if r.Usage.PaysRent() {
+			waited += r.Usage.Idle
+		}
+		devices = append(devices, o.deviceText(r.Device))
+	}
+	what, took, cost := cmp.Or(o.info.Name, o.info.Job.JobID()), humanize.Span(record.Millis(wall)),
+		exchange.Describe(terms, o.spent())
+	switch n := len(devices); {
+	case n == 0 && o.spent() == 0:
+		return "nothing ran, and nothing was charged"
+	case n == 0:
+		return what + " did not finish · " + cost
+	case n > 1:
+		what, took = fmt.Sprintf("%d tasks of %s", n, what), took+" in total"
+	}
+	if devices = slices.Compact(sorted(devices)); len(devices) > 2 {
+		devices = []string{fmt.Sprintf("%d kinds of device", len(devices))}
+	}
+	if waited > 0 {
+		cost += ", with rent for waiting " + humanize.Span(record.Millis(waited))
+	}
+	return fmt.Sprintf("%s ran %s on %s · %s", what, took, strings.Join(devices, " and "), cost)
+}
+
+func (o outcome) deviceText(d record.Device) string {
+	if gpus := o.info.Terms.Needs.GPUs; gpus > 1 {
+		return fmt.Sprintf("%s (%d GPUs)", term.Device(d), gpus)
+	}
+	return term.Device(d)
+}
+
+// exchangeTerms returns the zero value if no keeper responds in time, because a bill in credits is still complete.
+func exchangeTerms(ctx context.Context, cl *client.Client) record.ExchangeTerms {
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	terms, _ := cl.ExchangeTerms(ctx)
+	return terms
+}
+
+type billDetail struct{ label, text string }
+
+// billDetails returns how the price came about and, if the last payment has been proven, how to verify it.
+func (o outcome) billDetails(m record.Mesh, dir string) []billDetail {
+	details := []billDetail{{"metered", o.meteredText()}}
+	x, ok := o.lastSettled()
+	if !ok || x.head == 0 {
+		return details
 	}
 	proof := fmt.Sprintf("ledger entry %d (tree size %d) · signed by %d of %d keepers",
 		x.Entry, x.head, m.Quorum, len(m.Keepers))
@@ -50,11 +128,28 @@ func (t commands) printBill(m record.Mesh, o outcome, dir string, hasJobFile boo
 		proof += " · " + file
 		check = "meshctl ledger verify " + file
 	}
-	t.State("proof", proof)
-	t.State("check", check)
-	if dir != "" && hasJobFile {
-		t.Hint("rerun", "meshctl submit --job "+filepath.Join(dir, jobFileName))
+	return append(details, billDetail{"proof", proof}, billDetail{"check", check})
+}
+
+// detailedBill returns the bill of an ended job for `job get`. That command works while the keepers are down, so the
+// proof is left out unless it arrives quickly.
+func detailedBill(ctx context.Context, cl *client.Client, info wire.JobInfo, tasks []liveTask) []billDetail {
+	o := outcome{info: info}
+	for _, x := range tasks {
+		o.tasks = append(o.tasks, taskOutcome{TaskInfo: x.info})
 	}
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
+	defer cancel()
+	var unproven []billDetail
+	if last, ok := o.lastSettled(); ok {
+		if err := last.prove(ctx, cl); err != nil {
+			unproven = []billDetail{{"proof", "not verified: " + err.Error()}}
+		} else {
+			o.tasks[slices.IndexFunc(o.tasks, func(x taskOutcome) bool { return x.Shard == last.Shard })] = last
+		}
+	}
+	bill := []billDetail{{"bill", o.billText(exchangeTerms(ctx, cl))}}
+	return slices.Concat(bill, o.billDetails(cl.Mesh().Value, ""), unproven)
 }
 
 // lastSettled returns the finished task whose payment was recorded last in the ledger.
@@ -67,14 +162,6 @@ func (o outcome) lastSettled() (last taskOutcome, ok bool) {
 	return last, ok
 }
 
-func (o outcome) doneText() string {
-	took := o.info.Ended - o.info.Created
-	if o.info.Terms.Shards == 1 {
-		return fmt.Sprintf("%s in %s", o.state(), humanize.Span(took))
-	}
-	return fmt.Sprintf("%s: %d of %d tasks in %s", o.state(), o.info.Done, o.info.Terms.Shards, humanize.Span(took))
-}
-
 func (o outcome) outputs() (n int, bytes uint64) {
 	for _, x := range o.tasks {
 		for _, out := range x.manifest.Outputs {
@@ -84,8 +171,8 @@ func (o outcome) outputs() (n int, bytes uint64) {
 	return n, bytes
 }
 
-// billText formats a job's bill: total price, GPU time used, hourly rate, refund and the providers that ran the job.
-func (o outcome) billText() string {
+// meteredText formats a job's total price, GPU time used, hourly rate, refund and the providers that ran the job.
+func (o outcome) meteredText() string {
 	var (
 		work      record.Work
 		meter     = map[string]bool{}
@@ -106,10 +193,7 @@ func (o outcome) billText() string {
 			work += r.Before.Work
 		}
 		meter[r.Usage.Meter.String()] = true
-		s := x.Receipt.By().Short() + " " + term.Device(r.Device)
-		if gpus := o.info.Terms.Needs.GPUs; gpus > 1 {
-			s += fmt.Sprintf(" (%d GPUs)", gpus)
-		}
+		s := x.Receipt.By().Short() + " " + o.deviceText(r.Device)
 		if !slices.Contains(providers, s) {
 			providers = append(providers, s)
 		}

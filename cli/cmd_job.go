@@ -227,12 +227,14 @@ type liveTask struct {
 	Audit   string                  `json:"audit,omitempty"`
 	Receipt *ledgerview.ReceiptView `json:"receipt"`
 	ledgerview.TaskChecks
+
+	info wire.TaskInfo
 }
 
 func viewTask(x wire.TaskInfo) liveTask {
 	v := liveTask{Shard: x.Shard, Attempt: x.Attempt, Preempted: x.Preempted, State: x.State, Device: x.Device,
 		Rate: x.Rate, Price: x.Price,
-		Done: x.Done, Total: x.Total, Text: x.Text, Entry: x.Entry, Audit: x.Audit}
+		Done: x.Done, Total: x.Total, Text: x.Text, Entry: x.Entry, Audit: x.Audit, info: x}
 	if x.Node != (record.NodeID{}) {
 		v.Node = &x.Node
 	}
@@ -299,6 +301,11 @@ func (t commands) jobGet(ctx context.Context, c *cli.Context, cl *client.Client,
 	cols = append(cols, term.Column[jobDetail]{Head: "path", Cell: func(d jobDetail) string {
 		return localnode.PathText(d.Path)
 	}})
+	if info.Ended != 0 && term.ForPeople(c) {
+		for _, x := range detailedBill(ctx, cl, info, tasks) {
+			cols = append(cols, term.Column[jobDetail]{Head: x.label, Cell: func(jobDetail) string { return x.text }})
+		}
+	}
 	if s := d.Served; s != nil {
 		cols = append(cols, term.Column[jobDetail]{Head: "calls", Cell: func(jobDetail) string {
 			return fmt.Sprintf("%d; recent latency %.1f ms at p50, %.1f ms at p99",

@@ -131,23 +131,24 @@ func TestBill(t *testing.T) {
 	r := record.Receipt{
 		Outcome: record.Outcome{
 			End: record.Exited, Device: record.Device{Model: "cpu", Simulated: true},
-			Usage: record.Usage{Work: 5e6, Meter: record.CPUTime},
+			Usage: record.Usage{Work: 5e6, Wall: 20, Meter: record.CPUTime},
 		},
 	}
 	o := outcomeOf(record.Finished, r, r)
 	want := "0.000004 cr for 10.000 GPU-ms at 0.400 cr/GPU-h (metered by cpu-time) · refunded 0.000006"
-	if got := o.billText(); !strings.HasPrefix(got, want) || strings.Count(got, "cpu (simulated)") != 1 {
+	if got := o.meteredText(); !strings.HasPrefix(got, want) || strings.Count(got, "cpu (simulated)") != 1 {
 		t.Errorf("bill %q, want %q and one node", got, want)
 	}
-	o.info.Added = 100
+	o.info.Added, o.info.Name, o.tasks[1].head = 100, "m.wasm", 2
 	if got := o.refund(); got != 106 {
 		t.Errorf("refunded %v after a top-up of 100, want 106", got)
 	}
 	var b bytes.Buffer
 	commands{term.Terminal{Err: &b}}.printBill(record.Mesh{Quorum: 1, Keepers: make([]record.Member, 3)},
-		o, "out", true)
+		o, billOptions{record.ExchangeTerms{Currency: "EUR", Price: 100_000}, "out", true, true})
 	for _, want := range []string{
-		"bill ", "proof     ledger entry 1 (tree size 0) · signed by 1 of 3 keepers",
+		"bill      2 tasks of m.wasm ran 40 ms in total on cpu (simulated) · 0.000004 cr (under 0.01 EUR)\n",
+		"proof     ledger entry 1 (tree size 2) · signed by 1 of 3 keepers",
 		"check     meshctl ledger verify out/task-1/proof.tlog",
 	} {
 		if !strings.Contains(b.String(), want) {
@@ -157,7 +158,7 @@ func TestBill(t *testing.T) {
 	if strings.Contains(b.String(), "rerun") {
 		t.Errorf("hints were printed without a terminal:\n%s", b.String())
 	}
-	if got := outcomeOf(record.Expired).billText(); !strings.Contains(got, "nothing ran") {
+	if got := outcomeOf(record.Expired).billText(record.ExchangeTerms{}); !strings.Contains(got, "nothing ran") {
 		t.Errorf("bill of a job that never ran: %q", got)
 	}
 }

@@ -80,6 +80,11 @@ func (x *taskOutcome) check(ctx context.Context, cl *client.Client) (err error) 
 	if x.manifest, err = cl.Manifest(ctx, x.Receipt.Value); err != nil {
 		return err
 	}
+	return x.prove(ctx, cl)
+}
+
+// prove verifies that the ledger includes the payment for the task's receipt.
+func (x *taskOutcome) prove(ctx context.Context, cl *client.Client) (err error) {
 	if x.proof, err = cl.Prove(ctx, x.Entry); err != nil {
 		return err
 	}
@@ -197,7 +202,9 @@ func (t commands) conclude(ctx context.Context, c *cli.Context, cl *client.Clien
 	if c.String("output") == "name" {
 		fmt.Fprintln(t.Out, v.Job)
 	}
-	t.printBill(cl.Mesh().Value, o, dir, w.settings != nil)
+	t.printBill(cl.Mesh().Value, o, billOptions{
+		exchange: exchangeTerms(ctx, cl), dir: dir, hasJobFile: w.settings != nil, wide: c.String("output") == "wide",
+	})
 	if unsaved != nil {
 		return unsaved
 	}

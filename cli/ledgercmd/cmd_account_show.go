@@ -1,6 +1,7 @@
 package ledgercmd
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 
@@ -31,26 +32,43 @@ func (t Commands) accountShow(c *cli.Context, args []string) (err error) {
 		if err != nil {
 			return err
 		}
+		escrow, err := ledgerview.Escrow(ctx, cl, w.Account, ledgerview.EscrowJobs)
+		if err != nil {
+			return err
+		}
+		sum := w.Free + escrow + w.Total.Earned + w.Total.Held + w.Total.Staked + w.Total.Pending
 		if w.Accounts == nil && len(args) == 0 && term.ForPeople(c) && w.Total.Earned+w.Total.Held == 0 {
 			defer t.Hint("next", localnode.HowToGetCredits(ctx, cl))
 		}
 		if w.Total.Held > 0 && term.ForPeople(c) {
 			defer t.Hint("held back", "a payout is held until its check, and a newcomer's half vests over the following weeks")
 		}
-		return term.Show(t.Terminal, c, w, walletColumns())
+		return term.Show(t.Terminal, c, wallet{w, escrow, sum}, walletColumns())
 	})
 }
 
-func walletColumns() []term.Column[ledgerview.Wallet] {
-	type wallet = ledgerview.Wallet
+// A wallet accounts for all of an account's credits.
+type wallet struct {
+	ledgerview.Wallet
+	Escrow record.Amount `json:"escrow_ucr"`
+	Sum    record.Amount `json:"sum_ucr"` // before any debt
+}
+
+func walletColumns() []term.Column[wallet] {
 	return []term.Column[wallet]{
 		{Head: "account", Cell: func(v wallet) string { return v.Account.String() }},
 		{Head: "name", Cell: func(v wallet) string { return v.Name }},
 		{Head: "free", Cell: func(v wallet) string { return humanize.Credits(v.Free) + " cr" }},
+		{Head: "in escrow", Cell: func(v wallet) string { return humanize.Credits(v.Escrow) + " cr for open jobs" }},
 		{Head: "earned", Cell: func(v wallet) string { return humanize.Credits(v.Total.Earned) + " cr" }},
 		{Head: "held back", Cell: func(v wallet) string { return humanize.Credits(v.Total.Held) + " cr" }},
 		{Head: "bond", Cell: func(v wallet) string { return creditsIfAny(v.Total.Staked) }},
-		{Head: "pending", Cell: func(v wallet) string { return creditsIfAny(v.Total.Pending) }},
+		{Head: "pending", Cell: func(v wallet) string {
+			return humanize.Credits(v.Total.Pending) + " cr in withdrawals and disputes"
+		}},
+		{Head: "total", Cell: func(v wallet) string {
+			return exchange.Describe(*cmp.Or(v.Exchange, &record.ExchangeTerms{}), v.Sum)
+		}},
 		{Head: "debt", Cell: func(v wallet) string { return creditsIfAny(v.Debt) }},
 		{Head: "node", Cell: func(v wallet) string {
 			if v.Node == nil {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"idlemesh/cli/internal/pricing"
 	"idlemesh/cli/localnode"
 	"idlemesh/cli/term"
 	"idlemesh/gpu/model/onnx"
@@ -84,18 +85,16 @@ func (t Commands) listModels(c *cli.Context) error {
 func listColumns(views []modelView) []term.Column[modelView] {
 	columns := append(entryColumns()[:5], taskColumn())
 	for _, f := range figureColumns()[:4] {
-		wide := f.Head == "measured"
+		wide := f.Wide || f.Head == "measured"
 		columns = append(columns, term.Column[modelView]{Head: f.Head, Wide: wide, Cell: func(v modelView) string {
-			switch {
-			case f.Head == priceHead && v.Now > 0:
-				return f.Cell(catalogue.DeviceStats{PerMillion: v.Now})
-			case len(v.Figures) == 0:
+			if len(v.Figures) == 0 {
 				return ""
 			}
 			return f.Cell(v.Figures[0])
 		}})
 	}
-	columns = append(columns, term.Column[modelView]{Head: "warm", Cell: modelView.warmBriefly})
+	columns = append(columns, term.Column[modelView]{Head: priceHead, Cell: modelView.price},
+		term.Column[modelView]{Head: "warm", Cell: modelView.warmBriefly})
 	for _, head := range []string{"memory", "family", "type", "device", "task"} {
 		if widthOf(columns, views) <= maxTableWidth {
 			break
@@ -137,7 +136,9 @@ func (t Commands) showModel(c *cli.Context, args []string) error {
 		if err != nil {
 			return err
 		}
-		return t.showView(c, publishedView(p))
+		v := publishedView(p)
+		v.quote(ctx, cl)
+		return t.showView(c, v)
 	})
 }
 
@@ -149,7 +150,8 @@ func hasJoined(cat catalogue.Catalogue) bool {
 
 func (t Commands) showView(c *cli.Context, v modelView) error {
 	err := term.Show(t.Terminal, c, v,
-		append(v.columns(), term.Column[modelView]{Head: "warm", Cell: modelView.warm}))
+		append(v.columns(), term.Column[modelView]{Head: priceHead, Cell: modelView.price},
+			term.Column[modelView]{Head: "warm", Cell: modelView.warm}))
 	if f := c.String("output"); err != nil || f != "table" && f != "wide" {
 		return err
 	}
@@ -193,8 +195,7 @@ func (t Commands) withStats(
 			}
 		}
 		for i := range views {
-			e := &views[i].Entry
-			views[i].Now = e.Estimate(cl.Mesh().Value.Params, replicaRate(ctx, cl, client.Request{}, e))
+			views[i].quote(ctx, cl)
 		}
 		return err
 	})
@@ -217,9 +218,15 @@ type modelView struct {
 	SignedBy string `json:"signed_by"`
 	// Listed is set for a published model that is not in this home's catalogue.
 	Listed bool `json:"not_in_catalogue,omitempty"`
-	// Now estimates the price of a million tokens on a new bronze replica. It is zero if no node could start one.
+	// Now estimates the price of a million tokens on the running replica, or else on a new bronze one.
 	Now float64 `json:"credits_per_million_tokens_now,omitempty"`
 }
+
+func (v *modelView) quote(ctx context.Context, cl *client.Client) {
+	v.Now = pricing.PerMillionTokens(ctx, cl, client.Request{}, &v.Entry, v.Rate)
+}
+
+func (v modelView) price() string { return pricing.FormatPerMillion(v.Now) }
 
 func publishedView(p catalogue.Published) modelView {
 	v := modelView{p.Entry, p.Stats, p.Entry.Origin.Publisher.String(), true, 0}
@@ -380,7 +387,9 @@ func figureColumns() []term.Column[catalogue.DeviceStats] {
 	return []term.Column[catalogue.DeviceStats]{
 		{Head: "device", Cell: func(f catalogue.DeviceStats) string { return device(f.Device, f.Simulated) }},
 		{Head: "tokens/s", Cell: func(f catalogue.DeviceStats) string { return fmt.Sprintf("%.1f", f.PerSecond) }},
-		{Head: priceHead, Cell: func(f catalogue.DeviceStats) string { return fmt.Sprintf("%.4f", f.PerMillion) }},
+		{Head: "paid/M with prompts", Wide: true, Cell: func(f catalogue.DeviceStats) string {
+			return pricing.FormatPerMillion(f.PerMillion)
+		}},
 		{Head: "measured", Cell: func(f catalogue.DeviceStats) string {
 			return fmt.Sprintf("%.10s", term.Stamp(f.At))
 		}},

@@ -196,18 +196,7 @@ func (s *server) models() []catalogue.Entry {
 }
 
 func (s *server) price(m replica.Status) float64 {
-	p := s.mesh.Client.Mesh().Value.Params
-	rate := m.Rate
-	if rate == 0 {
-		rate = replicaRate(s.c.Context, s.mesh.Client, s.mesh.Terms, m.Entry)
-	}
-	return m.Estimate(p, cmp.Or(rate, s.mesh.Terms.MaxPrice, p.Reserve))
-}
-
-// replicaRate returns the rate that a new replica of a model would pay now, or zero if no node could start one.
-func replicaRate(ctx context.Context, cl *client.Client, terms client.Request, model *catalogue.Entry) record.Amount {
-	terms.Needs.VRAM, terms.Needs.Class = model.Memory, model.Class()
-	return pricing.Quote(ctx, cl, terms).Clearing
+	return pricing.PerMillionTokens(s.c.Context, s.mesh.Client, s.mesh.Terms, m.Entry, m.Rate)
 }
 
 func (s *server) ready(ctx context.Context) error {

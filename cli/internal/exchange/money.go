@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"idlemesh/ledger/record"
+	"idlemesh/mesh/humanize"
 )
 
 // Money is an amount of a currency.
@@ -70,4 +71,17 @@ func Worth(t record.ExchangeTerms, credits record.Amount) Money {
 // Payable returns the fewest credits that are worth as much as the given ones, so that a withdrawal wastes none.
 func Payable(t record.ExchangeTerms, credits record.Amount) record.Amount {
 	return record.Amount(mulDiv(Worth(t, credits).Minor, perMinor(t.Currency), t.Price, true))
+}
+
+// Describe formats credits and, if the mesh has a currency, their worth, such as "20.000 cr (2.00 EUR)".
+func Describe(t record.ExchangeTerms, credits record.Amount) string {
+	text := humanize.Credits(credits) + " cr"
+	switch worth := Worth(t, credits); {
+	case t.Price == 0:
+		return text
+	case worth.Minor == 0 && credits > 0:
+		return fmt.Sprintf("%s (under %v)", text, Cost(t, credits))
+	default:
+		return fmt.Sprintf("%s (%v)", text, worth)
+	}
 }

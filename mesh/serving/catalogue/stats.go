@@ -18,6 +18,8 @@ const Label = "model"
 type Stats struct {
 	Figures []DeviceStats `json:"figures"`
 	Warm    []Placement   `json:"warm"`
+	// Rate is that of the most expensive running replica, or zero.
+	Rate record.Amount `json:"-"`
 }
 
 // DeviceStats are the measured speed and price on one device model, from settled receipts. The figures are per
@@ -58,6 +60,7 @@ func (e *Entry) Stats(ctx context.Context, cl *client.Client) (Stats, error) {
 				return s, err
 			case task.State == "running" && task.Device != nil:
 				s.Warm = append(s.Warm, Placement{Node: task.Node, Device: *task.Device, Job: job.Job.JobID()})
+				s.Rate = max(s.Rate, task.Rate)
 			case task.Receipt != nil && task.Receipt.Value.End.Paid():
 				// Ignore the error, because the manifest is deleted once the job's retention period is over.
 				m, _ := cl.Manifest(ctx, task.Receipt.Value)

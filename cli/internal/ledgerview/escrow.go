@@ -1,0 +1,47 @@
+package ledgerview
+
+import (
+	"context"
+	"strings"
+
+	"idlemesh/ledger/account"
+	"idlemesh/ledger/record"
+	"idlemesh/mesh/wire"
+)
+
+// EscrowJobs is how many of an account's newest jobs commands search for open escrows. The ledger has no index of them.
+const EscrowJobs = 5000
+
+// Escrow returns the unspent budgets of the open ones among an account's newest jobs. It needs no gateway.
+func Escrow(ctx context.Context, src Source, of record.NodeID, newest uint32) (sum record.Amount, _ error) {
+	open, oldest := map[record.Ref]bool{}, uint64(0)
+	jobs := wire.QueryRequest{Account: of, Kind: record.TypeJob, Whole: true, Reverse: true, Limit: newest}
+	for row, err := range Pages(ctx, src, jobs) {
+		if err != nil {
+			return 0, err
+		} else if row.Pays {
+			open[row.Job], oldest = true, row.Index
+		}
+	}
+	if len(open) == 0 {
+		return 0, nil
+	}
+	for row, err := range Pages(ctx, src, wire.QueryRequest{Account: of, Kind: record.TypeClose, Whole: true, From: oldest}) {
+		if err != nil {
+			return 0, err
+		}
+		delete(open, row.Job)
+	}
+	for job := range open {
+		b, err := src.BalanceAt(ctx, record.NodeID(job), 0)
+		if err != nil {
+			return 0, err
+		}
+		for _, a := range b.Accounts {
+			if strings.HasPrefix(a.Account, account.Escrow.String()+":") {
+				sum += a.Credit - a.Debit
+			}
+		}
+	}
+	return sum, nil
+}
