@@ -18,6 +18,7 @@ import (
 	"idlemesh/mesh/client"
 	"idlemesh/mesh/humanize"
 	"idlemesh/mesh/identity"
+	"idlemesh/mesh/market"
 	"idlemesh/mesh/wire"
 )
 
@@ -198,8 +199,9 @@ func (v nodeView) state(o wire.Offer) string {
 	if o.State != "free" || !term.TooExpensive(o, v.reserve) {
 		return offerState(o)
 	}
-	return fmt.Sprintf("too expensive: it asks %s cr an hour, and the mesh's reserve price allows %s",
-		humanize.Credits(o.Ask), humanize.Credits(pricing.PerDeviceHour(v.reserve, o.Device.Speed)))
+	return fmt.Sprintf("too expensive: it asks %s cr an hour, and the highest floor that sells is %s",
+		humanize.Credits(o.Ask),
+		humanize.Credits(pricing.PerDeviceHour(market.HighestFloor(v.reserve), o.Device.Speed)))
 }
 
 // ofOnlyDevice returns a cell that is empty unless the node has exactly one device. Several get a table of their own.

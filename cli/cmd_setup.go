@@ -202,7 +202,7 @@ func (q prompter) policy(path string, advice *pricing.Advice) (zone string, err 
 	if p.DefaultFloor {
 		floor = "half of the mesh's maximum"
 	}
-	err = q.ask("floor", fmt.Sprintf("Minimum price in credits per hour (0 accepts the market price) [%s]:", floor),
+	err = q.ask("floor", fmt.Sprintf("Minimum price in credits per hour (0 accepts any price) [%s]:", floor),
 		func(s string) error { return amend("floor", policy.Change{Floor: s}) })
 	if err != nil {
 		return "", err

@@ -58,7 +58,7 @@ func (q prompter) advice(home string) (a *pricing.Advice) {
 		q.t.State("price", "cannot suggest one: "+err.Error())
 		return nil
 	}
-	q.t.State("price", fmt.Sprintf("suggested minimum: %s cr an hour; no tenant can pay more than %s for this device",
+	q.t.State("price", fmt.Sprintf("suggested minimum: %s cr an hour; the highest floor that sells is %s",
 		humanize.Credits(a.Floor), humanize.Credits(a.Highest)))
 	expected := "the mesh has sold nothing in the last week"
 	if a.Sales > 0 {

@@ -146,7 +146,7 @@ func (f *follower) listen(ctx context.Context, cl *client.Client, job record.Ref
 			received, err = true, f.handle(e)
 		}
 		if err == nil && e.Kind == wire.Waiting && len(f.places) == 0 {
-			f.explainWait(ctx, cl, waitText(e))
+			f.explainWait(ctx, cl, e)
 		}
 		if err != nil {
 			return received, err

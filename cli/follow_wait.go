@@ -3,15 +3,18 @@ package cli
 import (
 	"context"
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 	"time"
 
 	"idlemesh/cli/localnode"
 	"idlemesh/cli/term"
+	"idlemesh/ledger/record"
 	"idlemesh/mesh/client"
 	"idlemesh/mesh/delay"
 	"idlemesh/mesh/humanize"
+	"idlemesh/mesh/market"
 	"idlemesh/mesh/wire"
 )
 
@@ -23,6 +26,8 @@ func providerStates(ctx context.Context, cl *client.Client) string {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
 	reserve, counts := localnode.ReservePrice(ctx, cl), map[string]int{}
+	const closed = "outside selling hours"
+	now, returns := record.At(time.Now()), record.Millis(math.MaxInt64)
 	for n, err := range cl.Nodes(ctx) {
 		if err != nil {
 			return ""
@@ -30,13 +35,16 @@ func providerStates(ctx context.Context, cl *client.Client) string {
 		for _, d := range n.PerDevice() {
 			state := term.OfferState(d.Offer, reserve)
 			if strings.HasPrefix(state, "opens") {
-				state = "outside selling hours"
+				state, returns = closed, min(returns, term.NextOpening(d.Offer, now))
 			}
 			counts[state]++
 		}
 	}
 	var parts []string
 	for state, n := range counts {
+		if state == closed {
+			state += " for another " + humanize.Age(returns-now)
+		}
 		parts = append(parts, fmt.Sprint(n, " ", humanize.Plural(n, "device"), " ", state))
 	}
 	slices.Sort(parts)
@@ -47,18 +55,26 @@ func waitText(e wire.JobEvent) string {
 	if e.Auction == nil {
 		return "all eligible nodes are busy"
 	}
+	if e.Auction.Fit == 0 {
+		return term.Fit(*e.Auction) + " fit, but more may connect"
+	}
 	return term.Fit(*e.Auction) + ", none free"
 }
 
-// explainWait says why no task of the job runs. Without a terminal, it does so only if the next event takes a while.
-func (f *follower) explainWait(ctx context.Context, cl *client.Client, fit string) {
+// explainWait says why no task of the job runs. Without a terminal, a wait for busy nodes is reported only if it
+// lasts.
+func (f *follower) explainWait(ctx context.Context, cl *client.Client, e wire.JobEvent) {
 	text := func() string {
 		return strings.Join(slices.DeleteFunc(
-			[]string{fit, providerStates(ctx, cl), "meshctl job explain " + f.job.JobID()},
+			[]string{waitText(e), providerStates(ctx, cl), "meshctl job explain " + f.job.JobID()},
 			func(s string) bool { return s == "" }), " · ")
 	}
 	if f.t.Live() {
 		f.say("waiting", text())
+		return
+	}
+	if a := e.Auction; a != nil && (a.Fit == 0 || slices.ContainsFunc(a.Others, isAbsent)) {
+		f.t.State("waiting", text())
 		return
 	}
 	ctx, cancel := context.WithCancel(ctx)
@@ -71,6 +87,8 @@ func (f *follower) explainWait(ctx context.Context, cl *client.Client, fit strin
 		}
 	}()
 }
+
+func isAbsent(c wire.Count) bool { return c.Why == "paused" || c.Why == market.Later.String() }
 
 // endWait keeps an earlier explainWait from printing anything more.
 func (f *follower) endWait() {

@@ -45,7 +45,7 @@ func EmbeddedConfig() node.Config {
 
 func (u User) config() node.Config {
 	c := EmbeddedConfig()
-	c.Provider = u.runsJobs
+	c.Provider, c.SingleNode = u.runsJobs, true
 	return c
 }
 

@@ -23,7 +23,7 @@ func (t Commands) askCommand() *cli.Command {
 		Description: "meshctl models ask llama \"What is a ledger?\"\n" +
 			"meshctl models ask llama --temperature 0 \"What is a ledger?\" -o json",
 		Flags: []cli.Flag{
-			&cli.StringFlag{Name: "url", Value: "http://" + defaultAddr + "/v1", Usage: "Base `URL` of the server"},
+			&cli.StringFlag{Name: "url", Value: "http://" + defaultAddr + "/v1", Usage: "`URL` of the server"},
 			&cli.StringFlag{Name: "system", Usage: "System prompt `TEXT`"},
 			&cli.Float64Flag{Name: "temperature", Value: 1, Usage: "Sampling temperature `T`; 0 is greedy"},
 			&cli.IntFlag{Name: "max-tokens", Usage: "Generate at most `N` tokens"},
@@ -35,7 +35,7 @@ func (t Commands) ask(c *cli.Context, args []string) error {
 		return term.Usage("", "models ask: the last argument must be a question; put each message in quotes")
 	}
 	plain := c.String("output") != "json" && c.String("output") != "yaml"
-	answer, err := openai.Client{URL: c.String("url"), Key: os.Getenv("IDLEMESH_API_KEY")}.Chat(c.Context,
+	answer, err := openai.Client{URL: baseURL(c.String("url")), Key: os.Getenv("IDLEMESH_API_KEY")}.Chat(c.Context,
 		chatRequest(c, args[0], args[1:]), func(text string) {
 			if plain {
 				fmt.Fprint(t.Out, strings.Map(dropControl, text))
@@ -58,6 +58,17 @@ func (t Commands) ask(c *cli.Context, args []string) error {
 		answer.Usage.Prompt, answer.Usage.Completion, answer.Usage.Cost))
 	_, err = t.Encode(c, answer)
 	return err
+}
+
+// baseURL returns the base URL of the API, given any of the addresses that serve prints or takes.
+func baseURL(address string) string {
+	if !strings.Contains(address, "://") {
+		address = "http://" + address
+	}
+	if address = strings.TrimRight(address, "/"); strings.Count(address, "/") == 2 {
+		return address + "/v1"
+	}
+	return address
 }
 
 func chatRequest(c *cli.Context, model string, turns []string) map[string]any {

@@ -4,11 +4,13 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
+	"fmt"
 	"io"
 	"log/slog"
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -17,6 +19,7 @@ import (
 	"idlemesh/cli/localnode"
 	"idlemesh/cli/term"
 	"idlemesh/gpu/model/protocol"
+	"idlemesh/ledger/record"
 	"idlemesh/mesh/client"
 	"idlemesh/mesh/serving/apikey"
 	"idlemesh/mesh/serving/catalogue"
@@ -95,7 +98,7 @@ func (t Commands) withLoggedSession(
 	job.WarnOfRegion(t.Terminal, cl.Mesh().Value)
 	log := term.NewEventLog(events)
 	mesh := replica.Mesh{Client: cl, Terms: job.Request, Server: rand.Text(), Log: slog.New(log), Splitter: splitter}
-	s := session{model, replica.New(func() []catalogue.Entry { return []catalogue.Entry{model} }, mesh.Launch,
+	s := session{model, replica.New(func() []catalogue.Entry { return []catalogue.Entry{model} }, explainWaits(mesh.Launch, events),
 		replica.Config{Max: c.Int("max-replicas"), Log: slog.New(warningsOnly{log})})}
 	ctx, stop := context.WithCancel(ctx)
 	var running sync.WaitGroup
@@ -109,12 +112,27 @@ func (t Commands) withLoggedSession(
 	return localnode.WithCreditHint(ctx, cl, use(s))
 }
 
+// explainWaits says why no node can start the first replica, once for each reason. It is silent for the first second,
+// in which a local node starts.
+func explainWaits(launch replica.Launcher, events io.Writer) replica.Launcher {
+	began := time.Now()
+	var last atomic.Value
+	return func(ctx context.Context, model *catalogue.Entry, avoid []record.NodeID) (replica.Job, error) {
+		job, err := launch(ctx, model, avoid)
+		if why := fmt.Sprint(err); len(avoid) == 0 && time.Since(began) > time.Second && last.Swap(why) != why &&
+			errors.Is(err, replica.ErrNoNode) {
+			term.Terminal{Err: events}.State("waiting", why)
+		}
+		return job, err
+	}
+}
+
 // warningsOnly keeps routine events from interrupting a reply.
 type warningsOnly struct{ slog.Handler }
 
 func (warningsOnly) Enabled(_ context.Context, level slog.Level) bool { return level >= slog.LevelWarn }
 
-// Handle drops the warning that no node is free, which is usual while a local node starts. A request reports it anyway.
+// Handle drops the warning that no node is free, which is usual while a local node starts. See explainWaits.
 func (h warningsOnly) Handle(ctx context.Context, r slog.Record) error {
 	for a := range r.Attrs {
 		if err, _ := a.Value.Any().(error); errors.Is(err, replica.ErrNoNode) {

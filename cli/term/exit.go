@@ -82,7 +82,7 @@ func Unverified(what string, err error) *Refusal {
 var Codes = [...]int{wire.Internal: 1, wire.Unavailable: 1, wire.Invalid: 2, wire.NoMatch: 3, wire.Denied: 4,
 	wire.NotFound: 5, wire.Funds: 6, wire.Unverified: 7}
 
-// PrintError prints an error on one line, followed by its hint if it has one.
+// PrintError prints an error, followed by its hint if it has one.
 func (t Terminal) PrintError(err error) {
 	text, next := err.Error(), ""
 	var (
@@ -98,10 +98,20 @@ func (t Terminal) PrintError(err error) {
 	if text == "" {
 		return
 	}
-	fmt.Fprintf(t.Err, "meshctl: %s\n", Clean(text))
+	fmt.Fprintf(t.Err, "meshctl: %s\n", splitReasons(Clean(text)))
 	if next != "" {
 		fmt.Fprintf(t.Err, "  try: %s\n", Clean(next))
 	}
+}
+
+// splitReasons gives each reason a line of its own, if the market has refused a job for several.
+func splitReasons(text string) string {
+	const refusal, indent = "no provider fits:", "\n  "
+	before, reasons, _ := strings.Cut(text, refusal+" ")
+	if !strings.Contains(reasons, "; ") {
+		return text
+	}
+	return before + refusal + indent + strings.ReplaceAll(reasons, "; ", indent)
 }
 
 // Clean turns untrusted text into one printable line, so that no control character reaches the terminal.

@@ -7,6 +7,7 @@ import (
 
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/humanize"
+	"idlemesh/mesh/market"
 	"idlemesh/mesh/wire"
 )
 
@@ -32,10 +33,10 @@ func Reliability(ppm uint32) string {
 	return Share(ppm)
 }
 
-// TooExpensive reports whether an offer asks more than the mesh's reserve price lets any tenant pay. A zero reserve
-// price means that it is unknown.
+// TooExpensive reports whether an offer asks more than market.HighestFloor. A zero reserve price means
+// that it is unknown.
 func TooExpensive(o wire.Offer, reserve record.Amount) bool {
-	return reserve > 0 && o.Device.Rate(o.Ask) > reserve
+	return reserve > 0 && o.Device.Rate(o.Ask) > market.HighestFloor(reserve)
 }
 
 // NextOpening returns the start of an offer's next window, or zero if it has none.

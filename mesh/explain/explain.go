@@ -116,7 +116,7 @@ func exclusionText(o auction.Exclusion) string {
 	var why []string
 	for _, r := range o.Why {
 		if r == market.Busy && o.Away {
-			why = append(why, "is not free: its owner or another gateway has it")
+			why = append(why, "is paused: its owner or another gateway has it")
 		} else {
 			why = append(why, r.Explain())
 		}

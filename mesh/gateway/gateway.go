@@ -75,6 +75,8 @@ type Config struct {
 	// Patience is the grace period after the gateway starts, during which a job that no provider matches waits
 	// instead of failing. Zero means 15 seconds.
 	Patience time.Duration
+	// SingleNode declares that this node is the only provider, so that jobs need not wait for others to connect.
+	SingleNode bool
 	// Quota limits the bytes stored per account, counting its uploads and its jobs' inputs and outputs. Zero means 5
 	// GiB.
 	Quota int64
@@ -127,6 +129,7 @@ func New(c Config) (*Gateway, error) {
 	})
 	g.fleet = fleet.New(g.env, fleet.Config{
 		Jobs: jobs, Blobs: c.Blobs, Reservations: g.reservations, RTTs: g.rtts, Patience: c.Patience,
+		SingleNode: c.SingleNode,
 	})
 	g.storage = storage.New(g.env, storage.Config{Jobs: jobs, Providers: g.fleet, Blobs: c.Blobs, Quota: c.Quota})
 	g.verifier = verifier.New(g.env, verifier.Config{

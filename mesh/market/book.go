@@ -38,6 +38,7 @@ type Book struct {
 	params      record.Params
 	reference   record.Params // the first parameters, by which providers state their speeds
 	gracePeriod record.Millis
+	singleNode  bool
 	startedAt   record.Millis // time of the first call, or of the first call after a suspension
 	lastNext    record.Millis // time of the last Next call
 	beacon      record.Ref    // random seed for shortlists; changes with each observed ledger entry
@@ -397,6 +398,8 @@ type Quote struct {
 	Low, High record.Amount  // expected rates per hour of reference-GPU work; 0 if no node fits
 	Ceiling   record.Amount  // highest rate that the job may pay
 	NoMatch   *NoMatchError  // set if no node can ever fit
+	// Paused and Closed are the nodes under Counts[Busy] that their owners have paused, or that are outside their hours.
+	Paused, Closed int
 }
 
 // Quote simulates an auction for a job with these terms, in which every node bids its advertised ask. The work
@@ -409,7 +412,7 @@ func (b *Book) Quote(now record.Millis, terms record.Job, work record.Work) Quot
 func (b *Book) QuoteFor(now record.Millis, t Task) Quote {
 	n := b.census(now, t, b.candidates(now), nil)
 	q := Quote{Nodes: n.nodes, Fits: len(bestPerNode(n.fits)), Busy: n.busy, Counts: n.counts,
-		Ceiling: Ceiling(t, b.params)}
+		Ceiling: Ceiling(t, b.params), Paused: n.absent.paused, Closed: n.absent.under[Busy] - n.absent.paused}
 	if n.neverFits() {
 		q.NoMatch = n.noMatch()
 		return q

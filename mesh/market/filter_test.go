@@ -3,6 +3,7 @@ package market
 import (
 	"errors"
 	"math"
+	"slices"
 	"strings"
 	"testing"
 
@@ -258,8 +259,9 @@ func TestNoMatch(t *testing.T) {
 		"no nodes": {text: "no provider fits: none is connected"},
 		"price": {task: func(t *Task) { t.Terms.MaxPrice, t.Terms.Needs.VRAM = 100_000, 24<<30 },
 			nodes: []Candidate{expensive(1, 400_000), expensive(2, 450_000), expensive(3, 420_000), small},
-			text:  "no provider fits: 1 has less than 24 GiB VRAM, 3 ask more than 0.10 cr/GPU-h (nearest asks 0.40)",
-			next:  "--max-price 0.41"},
+			text: "no provider fits: 1 has less than 24 GiB VRAM (try --min-vram 8GiB); " +
+				"3 ask more than 0.10 cr/GPU-h (nearest asks 0.40) (try --max-price 0.41)",
+			next: "--max-price 0.41"},
 		"price above the mesh's reserve price": {nodes: []Candidate{expensive(1, 600_000)},
 			text: "no provider fits: 1 asks more than 0.50 cr/GPU-h, the highest price of this mesh (nearest asks 0.60)"},
 		"total": {task: func(t *Task) { t.Terms.MaxTotal = 1000 }, nodes: []Candidate{expensive(1, 200_000)},
@@ -285,7 +287,8 @@ func TestNoMatch(t *testing.T) {
 		"two reasons at once": {task: func(t *Task) {
 			t.Terms.Needs.Region, t.Terms.Tier = "us", record.Gold
 		}, nodes: []Candidate{good(1)},
-			text: "no provider fits: 1 is outside region us"},
+			text: "no provider fits: 1 is outside region us (try --region eu-de); " +
+				"the closest also does not sell tier gold (try --tier bronze)", next: "--region eu-de --tier bronze"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			k := task()
@@ -312,7 +315,14 @@ func TestNoMatch(t *testing.T) {
 				t.Errorf("%d nodes: %q, next %q\nwant %q, next %q", e.Nodes, e.Error(), e.Next(), tc.text, tc.next)
 			}
 			// Changing the job as the error suggests must make as many nodes eligible as the error promised.
-			if flag, value, ok := strings.Cut(e.Next(), " "); ok {
+			if e.combined != "" {
+				for pair := range slices.Chunk(strings.Fields(e.Next()), 2) {
+					applyFlag(t, &k, pair[0], pair[1])
+				}
+				if b.Quote(now, k.Terms, 0).Fits == 0 {
+					t.Errorf("with %s no node fits", e.Next())
+				}
+			} else if flag, value, ok := strings.Cut(e.Next(), " "); ok {
 				applyFlag(t, &k, flag, value)
 				if q := b.Quote(now, k.Terms, 0); q.Fits != e.Nearest[0].Fits || q.Fits == 0 {
 					t.Errorf("with %s %d fit, promised %d", e.Next(), q.Fits, e.Nearest[0].Fits)

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
+	"math/bits"
 	"slices"
 	"strconv"
 	"strings"
@@ -16,10 +17,11 @@ import (
 // A NoMatchError explains why no provider can run a task, and suggests changes to the job. It normally means that
 // waiting will not help. The exception is Book.Explain, which also returns it for tasks that are still waiting.
 type NoMatchError struct {
-	Counts  map[Reason]int // number of excluded nodes per reason; a node counts only under its first reason
-	Nodes   int            // nodes with a valid or recently expired advert
-	Nearest []Relaxation   // single changes that would help, most effective first
-	text    string
+	Counts   map[Reason]int // number of excluded nodes per reason; a node counts only under its first reason
+	Nodes    int            // nodes with a valid or recently expired advert
+	Nearest  []Relaxation   // single changes that would help, most effective first
+	text     string
+	combined string // flags that together make one node fit, if no single change does
 }
 
 // A Relaxation is one change to a job's requirements that would make more nodes eligible.
@@ -30,13 +32,13 @@ type Relaxation struct {
 	Price  record.Amount // lowest ask among those nodes, per hour of reference-GPU work
 }
 
-// Error returns a message that gives the number of excluded nodes for each reason.
+// Error returns a message that gives the number of excluded nodes for each reason. Semicolons separate them.
 func (e *NoMatchError) Error() string { return e.text }
 
 // Next returns the flags that would make the most nodes eligible, or an empty string.
 func (e *NoMatchError) Next() string {
 	if len(e.Nearest) == 0 {
-		return ""
+		return e.combined
 	}
 	return e.Nearest[0].Flags
 }
@@ -55,6 +57,9 @@ type census struct {
 	nodes        int
 	counts       map[Reason]int
 	single       map[Reason][]Candidate // nodes excluded by exactly one permanent reason
+	absent       absentees
+	closest      *Candidate // the node with the fewest permanent reasons, among those with several
+	closestWhy   reasonSet
 }
 
 type fit struct {
@@ -85,6 +90,11 @@ func (n *census) add(devices []Candidate, declined bool) {
 	}
 	lasting := bad &^ transientReasons
 	n.counts[cmp.Or(lasting, bad).first()]++
+	n.absent.add(best.absence(n.now), cmp.Or(lasting, bad).first())
+	if lasting&(lasting-1) != 0 && lasting&(1<<Stale|1<<WrongNode|1<<NotListed) == 0 &&
+		(n.closest == nil || bits.OnesCount32(uint32(lasting)) < bits.OnesCount32(uint32(n.closestWhy))) {
+		n.closest, n.closestWhy = best, lasting
+	}
 	switch {
 	case lasting == 0 && bad != 1<<Avoided:
 		n.busy++
@@ -108,13 +118,10 @@ func (n *census) noMatch() *NoMatchError {
 		}
 	}
 	slices.SortStableFunc(e.Nearest, func(a, b Relaxation) int { return b.Fits - a.Fits })
-	var parts []string
-	for _, r := range slices.Sorted(maps.Keys(n.counts)) {
-		parts = append(parts, n.describeReason(r))
-	}
-	e.text = "no provider fits: " + strings.Join(parts, ", ")
+	reasons := strings.Join(n.explain(e), "; ")
+	e.text = "no provider fits: " + reasons
 	if !n.neverFits() {
-		e.text = "no provider is free: " + strings.Join(parts, ", ")
+		e.text = "no provider is free: " + reasons
 	}
 	if n.nodes == 0 {
 		e.text = "no provider fits: none is connected"
@@ -122,15 +129,59 @@ func (n *census) noMatch() *NoMatchError {
 	return e
 }
 
-// describeReason returns a phrase with the number of nodes excluded for reason r, such as "2 are outside region eu".
-func (n *census) describeReason(r Reason) string {
-	need, many := n.t.Terms.Needs, n.counts[r]
-	one := func(single, plural string) string {
-		if many == 1 {
-			return "1 " + single
-		}
-		return fmt.Sprintf("%d %s", many, plural)
+// explain returns a phrase for each reason. If there are several, each names the flags that would remove it. If no
+// single change helps, explain adds the other reasons of the closest node, and sets e.combined.
+func (n *census) explain(e *NoMatchError) (phrases []string) {
+	flags, extra := map[Reason]string{}, reasonSet(0)
+	for _, x := range e.Nearest {
+		flags[x.Reason] = x.Flags
 	}
+	if len(e.Nearest) == 0 && n.neverFits() {
+		var all []string
+		for s := n.closestWhy; s != 0; s &= s - 1 {
+			if x, ok := n.relax(s.first(), []Candidate{*n.closest}); ok {
+				flags[x.Reason] = x.Flags
+			}
+			all = append(all, flags[s.first()])
+			extra.add(s.first(), n.counts[s.first()] == 0)
+		}
+		if !slices.Contains(all, "") {
+			e.combined = strings.Join(all, " ")
+		}
+	}
+	add := func(r Reason, phrase string) {
+		if flags[r] != "" && (len(n.counts) > 1 || extra != 0) {
+			phrase += " (try " + flags[r] + ")"
+		}
+		phrases = append(phrases, phrase)
+	}
+	for _, r := range slices.Sorted(maps.Keys(n.counts)) {
+		present := n.counts[r]
+		if int(r) < len(n.absent.under) {
+			present -= n.absent.under[r]
+		}
+		if present > 0 {
+			add(r, n.describeReason(r, present))
+		}
+	}
+	phrases = append(phrases, n.absent.describe()...)
+	for ; extra != 0; extra &= extra - 1 {
+		add(extra.first(), "the closest also "+strings.TrimPrefix(n.describeReason(extra.first(), 1), "1 "))
+	}
+	return phrases
+}
+
+func counted(nodes int, single, plural string) string {
+	if nodes == 1 {
+		return "1 " + single
+	}
+	return fmt.Sprintf("%d %s", nodes, plural)
+}
+
+// describeReason returns a phrase about the nodes excluded for reason r, such as "2 are outside region eu".
+func (n *census) describeReason(r Reason, nodes int) string {
+	need := n.t.Terms.Needs
+	one := func(single, plural string) string { return counted(nodes, single, plural) }
 	switch r {
 	case Stale:
 		return one("no longer answers", "no longer answer")

@@ -18,6 +18,8 @@ type Offer struct {
 	// Devices holds the devices that the task would get, and Index is the one that the other fields describe.
 	Devices record.DeviceSet
 	Index   int
+
+	absence absence
 }
 
 // Offers lists every device's offer for a job with the given terms. Eligible nodes come first, in auction order. The
@@ -35,6 +37,7 @@ func (b *Book) OffersFor(now record.Millis, t Task) []Offer {
 	var all []scoredOffer
 	for _, c := range t.groups(b.candidates(now), now, b.params) {
 		o := t.offer(&c)
+		o.absence = c.absence(now)
 		bad, score := assess(&t, &c, now, b.params)
 		bad.add(Declined, b.jobs[t.Job] != nil && b.jobs[t.Job].declined[c.ID])
 		for ; bad != 0; bad &= bad - 1 {

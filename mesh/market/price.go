@@ -61,6 +61,10 @@ func HighestNewRate(tier record.Tier, ceiling record.Amount) record.Amount {
 	return tier.HighestAsk(ceiling - record.Amount(record.MulDiv(uint64(tier.Discount(ceiling)), lossWeight, ppm)))
 }
 
+// HighestFloor returns the highest ask, per hour of reference-GPU work, with which a new node can sell in any tier.
+// Commands and logs use it, so that they name the same limit.
+func HighestFloor(reserve record.Amount) record.Amount { return HighestNewRate(record.Bronze, reserve) }
+
 // advertises reports whether a bid for t agrees with c's advert. The bid may name either the advertised speed or that
 // for t's class.
 func (c *Candidate) advertises(t *Task, x *Bid) bool {

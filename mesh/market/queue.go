@@ -232,10 +232,25 @@ func (b *Book) match(now record.Millis, q *queue, all []Candidate) (*census, err
 	if n.nodes == 0 {
 		since = max(since, q.enqueuedAt)
 	}
-	if n.neverFits() && n.expired == 0 && now >= since+b.gracePeriod {
+	if n.neverFits() && n.expired == 0 && (now >= since+b.gracePeriod || b.knowsHardware(all) && n.lacksHardware()) {
 		return nil, n.noMatch()
 	}
 	return n, nil
+}
+
+// SetSingleNode declares that no second provider will connect, so that a job which needs other hardware fails without a
+// grace period.
+func (b *Book) SetSingleNode() { b.singleNode = true }
+
+// knowsHardware reports whether every device that there will be has been described. One that is still being opened has
+// no window.
+func (b *Book) knowsHardware(all []Candidate) bool {
+	return b.singleNode && !slices.ContainsFunc(all, func(c Candidate) bool { return len(c.Advert.Windows) == 0 })
+}
+
+// lacksHardware reports whether a node fails for a reason that no benchmark or self-test can change.
+func (n *census) lacksHardware() bool {
+	return n.counts[WrongRegion]+n.counts[WrongModel]+n.counts[TooSmall]+n.counts[TooFewGPUs] > 0
 }
 
 // Explain returns a *NoMatchError that says why the job's tasks are waiting, or nil if a node could start one now.

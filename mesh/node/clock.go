@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -190,4 +191,12 @@ func (n *Node) afterClockCheck(run func(context.Context) error) func(context.Con
 		}
 		return run(ctx)
 	}
+}
+
+// clockFault returns an error while the node's clock keeps it from trading.
+func (n *Node) clockFault() error {
+	if p := n.clockCheck.problem.Load(); p != nil && p.Blocking {
+		return errors.New("this machine's clock is wrong")
+	}
+	return nil
 }

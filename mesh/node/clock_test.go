@@ -110,6 +110,24 @@ func TestProviderWithAWrongClockSaysSoAndResumes(t *testing.T) {
 	})
 }
 
+func TestProviderWithAWrongClockIsNotFree(t *testing.T) {
+	for _, ahead := range []time.Duration{40 * time.Second, time.Hour, -time.Hour} {
+		synctest.Test(t, func(t *testing.T) {
+			m := meshtest.New(t, seller(10, 0))
+			withOffset(ahead, m.Sellers[0])
+			c := m.FundedClient()
+			time.Sleep(2 * time.Minute)
+			for n, err := range c.Nodes(t.Context()) {
+				t.Errorf("%v: the gateway lists %+v, %v", ahead, n.Offer, err)
+			}
+			owner := m.Client(m.Tenant, m.Sellers[0])
+			if o := orFatal(owner.Status(t.Context(), m.Sellers[0].ID()))(t).Offer; o.State != "unavailable" {
+				t.Errorf("%v: the node says %+v", ahead, o)
+			}
+		})
+	}
+}
+
 // TestLedgerTimeIsCorrected lets every node write and trade in the future, as if they shared a wrong time server. Jobs
 // must run again soon after the clocks are set right.
 func TestLedgerTimeIsCorrected(t *testing.T) {

@@ -90,6 +90,8 @@ type Config struct {
 	// Patience is how long a newly started gateway waits for providers to advertise before it fails jobs for lack of
 	// a provider. See gateway.Config.
 	Patience time.Duration
+	// SingleNode declares that this node is the only provider, so that jobs need not wait for others to connect.
+	SingleNode bool
 	// Quota limits the bytes that a gateway stores per account. See gateway.Config.
 	Quota int64
 	// SaveEvery is the interval between a task's snapshots. See provider.Config.

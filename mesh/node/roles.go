@@ -81,7 +81,8 @@ func (n *Node) openGateway() (err error) {
 	}
 	n.gateway, err = gateway.New(gateway.Config{Dir: filepath.Join(n.cfg.Dir, "saved"), Auditor: by, Key: n.key,
 		Mesh: n.mesh.Value, Open: n.picker, Author: n.author, Blobs: n.blobs, Checker: n.checker,
-		RTT: n.endpoint.RTT, Patience: n.cfg.Patience, Quota: n.cfg.Quota, Now: n.cfg.Now, Log: n.cfg.Log})
+		RTT: n.endpoint.RTT, Patience: n.cfg.Patience, SingleNode: n.cfg.SingleNode,
+		Quota: n.cfg.Quota, Now: n.cfg.Now, Log: n.cfg.Log})
 	if err != nil {
 		return err
 	}
@@ -143,7 +144,7 @@ func (n *Node) openProvider() (err error) {
 	n.provider, err = provider.New(provider.Config{Key: n.key, Mesh: n.mesh.Value, File: n.mesh, Post: post,
 		Dir: filepath.Join(n.cfg.Dir, "leases"), Open: n.picker, Blobs: n.blobs, Pool: n.pool,
 		Bench: filepath.Join(n.cfg.Dir, BenchFile), Gauge: n.cfg.Gauge, SaveEvery: n.cfg.SaveEvery,
-		Presence: n.cfg.Presence, Devices: n.cfg.Devices,
+		Presence: n.cfg.Presence, Devices: n.cfg.Devices, ClockFault: n.clockFault,
 		Policy: n.cfg.Policy, Sensor: n.cfg.Sensor, SharedNode: n.hasOtherRoles(), Now: n.cfg.Now, Log: n.cfg.Log})
 	if err != nil {
 		return err

@@ -174,8 +174,18 @@ func (p *Provider) advertiseStop(ctx context.Context, links []*gatewayLink) {
 	sent.Wait()
 }
 
+func (p *Provider) clockFault() error {
+	if p.cfg.ClockFault == nil {
+		return nil
+	}
+	return p.cfg.ClockFault()
+}
+
 // sendAdverts sends the devices' adverts with the newest RPC that the gateway serves.
 func (p *Provider) sendAdverts(ctx context.Context, g *gatewayLink, all []record.Advert) (wire.AdvertReply, error) {
+	if err := p.clockFault(); err != nil { // A gateway accepts a small error, and would list a node that cannot trade.
+		return wire.AdvertReply{}, err
+	}
 	signed := make([]record.Signed[record.Advert], len(all))
 	for i, a := range all {
 		var err error

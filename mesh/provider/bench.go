@@ -164,7 +164,7 @@ func (p *Provider) warnOfFloor(d *device) {
 	known := info.Simulated || d.bench.signed != nil || d.bench.tried || p.cfg.Gauge == 0
 	most, gold := p.cfg.Mesh.Params.Reserve, p.cfg.Mesh.Params.Reserve
 	if current := p.maxPriceLocked(); current > 0 {
-		most, gold = current, market.HighestNewRate(record.Gold, current)
+		most, gold = market.HighestFloor(current), market.HighestNewRate(record.Gold, current)
 	}
 	sellsGold := slices.Contains(d.policy.Sells(), record.Gold)
 	p.mu.Unlock()
@@ -182,7 +182,7 @@ func (p *Provider) warnOfFloor(d *device) {
 		text, most = "gold jobs may not afford this device: its floor is for bronze work, and gold costs 54 % more", gold
 	}
 	d.log.Warn(text, "floor", floor,
-		"want below", record.Amount(record.MulDiv(uint64(most), uint64(max(info.Speed, 1)), 1000)))
+		"highest floor", record.Amount(record.MulDiv(uint64(most), uint64(max(info.Speed, 1)), 1000)))
 }
 
 // errOtherHardware means that the stored benchmark was run on a different device.

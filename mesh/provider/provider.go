@@ -60,6 +60,8 @@ type Config struct {
 	Presence PresenceFunc
 	// SharedNode says that other roles use the node's connections, so the provider must not close idle ones.
 	SharedNode bool
+	// ClockFault returns an error while the clock is too wrong to trade. It must not block. Nil means never.
+	ClockFault func() error
 	// Now returns the current time. Nil means time.Now.
 	Now func() time.Time
 	// Log receives events. Nil means slog.Default().

@@ -6,6 +6,7 @@ import (
 
 	"idlemesh/ledger/record"
 	"idlemesh/ledger/sales"
+	"idlemesh/mesh/market"
 	"idlemesh/mesh/wire"
 )
 
@@ -21,7 +22,7 @@ func PerDeviceHour(rate record.Amount, speed uint32) record.Amount {
 // fee.
 type Advice struct {
 	Floor   record.Amount `json:"suggested_floor_ucr"`
-	Highest record.Amount `json:"highest_floor_ucr"` // no tenant can pay more
+	Highest record.Amount `json:"highest_floor_ucr"` // a new node sells nothing above it
 	// Expected is the device's share of the recent payments, if work were spread over all devices by their speed.
 	Expected record.Amount `json:"expected_ucr_per_day"`
 	Busy     record.Amount `json:"always_busy_ucr_per_day"`
@@ -48,7 +49,11 @@ func Advise(speed uint32, level record.Level, p record.Params, sold []sales.Sale
 	net := func(a record.Amount) record.Amount {
 		return record.Amount(record.MulDiv(uint64(a), 1e6-uint64(p.Fee), 1e6))
 	}
-	a := Advice{Floor: PerDeviceHour(min(sum.Low, p.Reserve), speed), Highest: PerDeviceHour(p.Reserve, speed),
+	highest := p.Reserve
+	if level >= record.LevelBilling {
+		highest = market.HighestFloor(p.Reserve)
+	}
+	a := Advice{Floor: PerDeviceHour(min(sum.Low, highest), speed), Highest: PerDeviceHour(highest, speed),
 		Busy: net(24 * PerDeviceHour(min(sum.Median, p.Reserve), speed)), Sales: sum.Leases}
 	a.Expected = min(a.Busy, net(record.Amount(record.MulDiv(uint64(sum.Paid), uint64(max(speed, 1)), Days*supply))))
 	return a

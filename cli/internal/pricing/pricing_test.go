@@ -1,10 +1,14 @@
 package pricing
 
 import (
+	"os"
+	"strings"
 	"testing"
 
+	"idlemesh/cli/term"
 	"idlemesh/ledger/record"
 	"idlemesh/ledger/sales"
+	"idlemesh/mesh/humanize"
 	"idlemesh/mesh/wire"
 )
 
@@ -31,5 +35,19 @@ func TestAdvise(t *testing.T) {
 func TestAdviceInANewMeshIsTheDefaultFloor(t *testing.T) {
 	if got := Advise(1000, record.LevelBilling, record.DefaultParams(), nil, nil).Floor; got != 162_500 {
 		t.Errorf("the suggested floor is %v, want 65 %% of half the maximum", got)
+	}
+}
+
+func TestSetupNodeAndDocsAgreeOnTheHighestFloor(t *testing.T) {
+	p := record.DefaultParams()
+	o := wire.Offer{Device: record.Device{Speed: 1000}, Ask: Advise(1000, record.LevelBilling, p, nil, nil).Highest}
+	if doc, err := os.ReadFile("../../../docs/provider.md"); !strings.Contains(string(doc), humanize.Credits(o.Ask)) {
+		t.Errorf("provider.md does not name %v: %v", o.Ask, err)
+	}
+	for _, want := range []bool{false, true} {
+		if term.TooExpensive(o, p.Reserve) != want {
+			t.Errorf("an ask of %v: want too expensive = %v", o.Ask, want)
+		}
+		o.Ask++
 	}
 }

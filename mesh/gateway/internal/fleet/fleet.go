@@ -45,6 +45,8 @@ type Config struct {
 	RTTs         *rtt.Service
 	// Patience is how long after the start a job that no provider matches waits instead of failing.
 	Patience time.Duration
+	// SingleNode says whether the gateway's own node is the only provider that there will be.
+	SingleNode bool
 }
 
 // A Service holds the providers of one gateway.
@@ -86,6 +88,10 @@ type Service struct {
 
 // New returns a service without providers.
 func New(e *env.Env, c Config) *Service {
+	book := market.NewBook(e.MeshFile.Params, record.Span(c.Patience))
+	if c.SingleNode {
+		book.SetSingleNode()
+	}
 	return &Service{
 		env: e, jobs: c.Jobs, blobs: c.Blobs, reservations: c.Reservations, rtts: c.RTTs,
 		changed: make(chan struct{}, 1), offered: make(chan struct{}),
@@ -93,7 +99,7 @@ func New(e *env.Env, c Config) *Service {
 		graceUntil: e.Now() + record.Span(c.Patience),
 		journal:    &auction.Journal{Dir: e.Path("auctions")},
 		feeds:      advertFeeds{all: map[record.NodeID]*advertFeed{}},
-		book:       market.NewBook(e.MeshFile.Params, record.Span(c.Patience)),
+		book:       book,
 		offers:     map[record.NodeID]offer{},
 		runHistory: map[program]market.RunHistory{},
 		badges:     badge.NewOnDisk(e.MeshFile, e.Path(leaseIndex)),

@@ -81,12 +81,9 @@ func (f *Service) listDeviceOffers(
 		if listed[fits]++; listed[fits] > maxOffers {
 			continue
 		}
-		x := wire.NodeOffer{Node: o.Node, Device: o.Device, Rate: o.Rate, Time: o.Time}
+		x := wire.NodeOffer{Node: o.Node, Device: o.Device, Rate: o.Rate, Time: o.Time, Why: o.Explain()}
 		if f.deviceCount(o.Node) > 1 {
 			x.Devices = slices.Collect(o.Devices.All())
-		}
-		for _, r := range o.Why {
-			x.Why = append(x.Why, r.Explain())
 		}
 		if err := send(x); err != nil {
 			return err
@@ -132,8 +129,16 @@ func (f *Service) heldOffers(tenant record.NodeID, t market.Task) (offers []mark
 // census summarizes how many nodes match a job and why the others do not.
 func census(q market.Quote) wire.Auction {
 	a := wire.Auction{Nodes: uint32(q.Nodes), Fit: uint32(q.Fits + q.Busy)}
+	counts := map[string]int{
+		"paused": q.Paused, market.Later.String(): q.Closed, market.Busy.String(): -q.Paused - q.Closed,
+	}
 	for why, n := range q.Counts {
-		a.Others = append(a.Others, wire.Count{N: uint32(n), Why: why.String()})
+		counts[why.String()] += n
+	}
+	for why, n := range counts {
+		if n > 0 {
+			a.Others = append(a.Others, wire.Count{N: uint32(n), Why: why})
+		}
 	}
 	slices.SortFunc(a.Others, func(x, y wire.Count) int { return int(y.N) - int(x.N) })
 	return a
