@@ -8,6 +8,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"idlemesh/cli/internal/ledgerview"
+	"idlemesh/cli/internal/members"
 	"idlemesh/cli/ledgercmd"
 	"idlemesh/cli/localnode"
 	"idlemesh/cli/term"
@@ -67,12 +68,12 @@ func (t commands) addBan(c *cli.Context, args []string) error {
 func (t commands) postBan(c *cli.Context, subject string, until record.Millis) error {
 	b := record.Ban{Reason: c.String("reason"), Until: until}
 	var err error
-	if ledgerview.CheckID(subject) == nil {
+	if ledgerview.CheckID(subject) == nil || members.IsName(subject) {
 		if b.Key, err = t.ledger().PartyID(c, subject); err != nil {
 			return err
 		}
 	} else if b.Module, err = record.ParseModuleHash(subject); err != nil {
-		return badBan(c, "%q: expected an ID, or the 64 hex digits that meshctl module show prints", subject)
+		return badBan(c, "%q: expected an ID, a name, or the 64 hex digits that meshctl module show prints", subject)
 	}
 	if b.Reason == "" {
 		return badBan(c, "--reason is required")

@@ -60,7 +60,7 @@ func (t commands) gatewayAdd(c *cli.Context, args []string) error {
 
 func (t commands) gatewayRemove(c *cli.Context, args []string) error {
 	return t.changeMembers(c, "", func(_ context.Context, cl *client.Client, next *record.Membership) error {
-		i, err := findMember(c, cl.Mesh().Value.Gateways, "gateway", args[0])
+		i, err := findMember(c, cl, cl.Mesh().Value.Gateways, "gateway", args[0])
 		if err == nil {
 			next.Gateways = slices.Delete(next.Gateways, i, i+1)
 		}

@@ -200,7 +200,7 @@ func (t commands) changeKeepers(c *cli.Context, args []string, plan func([]recor
 	}
 	var ids []record.NodeID
 	for _, s := range args {
-		id, err := t.ledger().PartyID(c, s)
+		id, err := t.ledger().NodeID(c, s)
 		if err != nil {
 			return err
 		}

@@ -33,7 +33,7 @@ func (t commands) changeKeeperKeys(c *cli.Context, old, added *string) (err erro
 	return t.changeMembers(c, role, func(ctx context.Context, cl *client.Client, next *record.Membership) error {
 		m := cl.Mesh().Value
 		if old != nil {
-			i, err := findMember(c, m.Keepers, "keeper", *old)
+			i, err := findMember(c, cl, m.Keepers, "keeper", *old)
 			if err != nil {
 				return err
 			}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"idlemesh/cli/internal/members"
 	"idlemesh/cli/ledgercmd"
 	"idlemesh/cli/localnode"
 	"idlemesh/cli/term"
@@ -19,6 +20,7 @@ import (
 	"idlemesh/mesh/client"
 	"idlemesh/mesh/delay"
 	"idlemesh/mesh/identity"
+	"idlemesh/mesh/wire"
 )
 
 // dialMembers returns a client for the mesh that the home has joined. It needs no gateway.
@@ -176,8 +178,12 @@ func parseMember(c *cli.Context, s string) (m record.Member, err error) {
 	return m, nil
 }
 
-// findMember returns the index of the member whose node ID starts with prefix.
-func findMember(c *cli.Context, list []record.Member, role, prefix string) (int, error) {
+// findMember returns the index of the member with the given name or prefix of its node ID.
+func findMember(c *cli.Context, cl *client.Client, list []record.Member, role, name string) (int, error) {
+	prefix, err := members.Expand(c.Context, cl, name, members.Node, wire.IDs(list))
+	if err != nil {
+		return 0, err
+	}
 	found, next := -1, "meshctl mesh "+role+" list"
 	for i, x := range list {
 		if prefix == "" || !strings.HasPrefix(x.Key.ID().String(), prefix) {

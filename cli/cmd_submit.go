@@ -157,7 +157,7 @@ func submitSettings(c *cli.Context) ([]jobspec.Setting, error) {
 }
 
 func (t commands) submit(ctx context.Context, c *cli.Context, cl *client.Client, s submission) error {
-	if err := s.Resolve(cl.Mesh().Value); err != nil {
+	if err := s.ResolveMembers(ctx, cl); err != nil {
 		return err
 	}
 	s.WarnOfRegion(t.Terminal, cl.Mesh().Value)

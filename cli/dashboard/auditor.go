@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"idlemesh/cli/internal/ledgerview"
+	"idlemesh/cli/internal/members"
 	"idlemesh/cli/term"
 	"idlemesh/ledger/account"
 	"idlemesh/ledger/books"
@@ -64,7 +65,8 @@ func entries(r *http.Request, cl *client.Client) (_ any, err error) {
 
 // selectedAccount returns the account that was searched for, or else the user's own.
 func selectedAccount(r *http.Request, cl *client.Client) (record.NodeID, error) {
-	return ledgerview.FindParty(r.Context(), cl, cmp.Or(searchValue(r, "account"), cl.ID().String()), cl.ID())
+	return ledgerview.FindParty(r.Context(), cl, cmp.Or(searchValue(r, "account"), cl.ID().String()),
+		members.Account, cl.ID())
 }
 
 type balancesView struct {

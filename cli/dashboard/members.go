@@ -12,6 +12,7 @@ import (
 	"idlemesh/cli/internal/exchange"
 	"idlemesh/cli/internal/invitation"
 	"idlemesh/cli/internal/ledgerview"
+	"idlemesh/cli/internal/members"
 	"idlemesh/cli/term"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/client"
@@ -70,7 +71,7 @@ func deposit(w http.ResponseWriter, r *http.Request, cl *client.Client) error {
 	if err != nil {
 		return term.Usage("", "credits: %v", err)
 	}
-	to, err := ledgerview.FindParty(ctx, cl, r.PostFormValue("account"))
+	to, err := ledgerview.FindParty(ctx, cl, r.PostFormValue("account"), members.Account)
 	if err != nil {
 		return err
 	}

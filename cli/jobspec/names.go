@@ -1,11 +1,13 @@
 package jobspec
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"iter"
 	"strings"
 
+	"idlemesh/cli/internal/members"
 	"idlemesh/cli/term"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/client"
@@ -19,6 +21,24 @@ func (d *Options) WarnOfRegion(t term.Terminal, m record.Mesh) {
 		t.State("warning", "--region binds only providers, because this mesh's gateways declare no region; "+
 			"a gateway anywhere may store and read the job's data")
 	}
+}
+
+// ResolveMembers is like Resolve, and also accepts the names of gateways and keepers.
+func (d *Options) ResolveMembers(ctx context.Context, cl *client.Client) (err error) {
+	m := cl.Mesh().Value
+	expand := func(text *string, among []record.Member) {
+		if err == nil && *text != nearMe {
+			*text, err = members.Expand(ctx, cl, *text, members.Node, wire.IDs(among))
+		}
+	}
+	expand(&d.near, m.Gateways)
+	for i := range d.delegatePrefixes {
+		expand(&d.delegatePrefixes[i], m.Gateways)
+	}
+	for i := range d.auditorPrefixes {
+		expand(&d.auditorPrefixes[i], m.Keepers)
+	}
+	return cmp.Or(err, d.Resolve(m))
 }
 
 // Resolve expands ID prefixes into full IDs. The prefixes in --near and --delegate must match gateways, and those in

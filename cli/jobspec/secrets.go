@@ -8,7 +8,9 @@ import (
 	"slices"
 	"strings"
 
+	"idlemesh/cli/internal/members"
 	"idlemesh/cli/term"
+	"idlemesh/ledger/record"
 	"idlemesh/mesh/client"
 	"idlemesh/mesh/humanize"
 	"idlemesh/mesh/wire"
@@ -53,7 +55,7 @@ func AddSecret(to *map[string][]byte, dir, text string) error {
 	return nil
 }
 
-// ResolveNode expands the ID prefixes given to --node and --provider. A job with secrets must be pinned to one node,
+// ResolveNode expands the names and prefixes given to --node and --provider. A job with secrets must be pinned to one node,
 // which is chosen automatically if the mesh has only one.
 func (d *Options) ResolveNode(ctx context.Context, cl *client.Client) error {
 	if err := d.resolveProviders(ctx, cl); err != nil || d.node == "" && len(d.Secrets) == 0 {
@@ -63,7 +65,11 @@ func (d *Options) ResolveNode(ctx context.Context, cl *client.Client) error {
 	if err != nil {
 		return err
 	}
-	nodes = slices.DeleteFunc(nodes, func(n wire.NodeInfo) bool { return !strings.HasPrefix(n.ID.String(), d.node) })
+	prefix, err := members.Expand(ctx, cl, d.node, members.Node, idsOf(nodes))
+	if err != nil {
+		return err
+	}
+	nodes = slices.DeleteFunc(nodes, func(n wire.NodeInfo) bool { return !strings.HasPrefix(n.ID.String(), prefix) })
 	switch {
 	case len(nodes) == 1:
 		d.Needs.Node, d.Holder = nodes[0].ID, nodes[0].Key
@@ -78,6 +84,13 @@ func (d *Options) ResolveNode(ctx context.Context, cl *client.Client) error {
 			len(nodes))
 	}
 	return term.Usage("meshctl node status", "submit: --node: %q is ambiguous and matches %d nodes", d.node, len(nodes))
+}
+
+func idsOf(nodes []wire.NodeInfo) (ids []record.NodeID) {
+	for _, n := range nodes {
+		ids = append(ids, n.ID)
+	}
+	return ids
 }
 
 func nodesOf(ctx context.Context, cl *client.Client) (all []wire.NodeInfo, _ error) {

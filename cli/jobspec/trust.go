@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"idlemesh/cli/internal/members"
 	"idlemesh/cli/term"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/client"
@@ -41,8 +42,9 @@ func setIsolation(d *Options, s Setting) error {
 func setProvider(d *Options, s Setting) error {
 	for _, name := range strings.Split(s.Text, ",") {
 		name = strings.ToLower(strings.TrimSpace(name))
-		if name == "" || len(name) > 52 || strings.Trim(name, "abcdefghijklmnopqrstuvwxyz234567") != "" {
-			return fmt.Errorf("%q: expected the ID of a node or of an owner's account, or a prefix of a node's ID",
+		isPrefix := name != "" && len(name) <= 52 && strings.Trim(name, "abcdefghijklmnopqrstuvwxyz234567") == ""
+		if !isPrefix && !members.IsName(name) {
+			return fmt.Errorf("%q: expected the name or ID of a node or of an owner's account, or a prefix of a node's ID",
 				s.Text)
 		}
 		if d.providerPrefixes = append(d.providerPrefixes, name); len(d.providerPrefixes) > record.MaxProviders {
@@ -64,6 +66,9 @@ func (d *Options) resolveProviders(ctx context.Context, cl *client.Client) error
 					return err
 				}
 			}
+			if prefix, err = members.Expand(ctx, cl, prefix, members.Account, idsOf(nodes)); err != nil {
+				return err
+			}
 			if id, err = providerNamed(nodes, prefix); err != nil {
 				return err
 			}
@@ -76,6 +81,9 @@ func (d *Options) resolveProviders(ctx context.Context, cl *client.Client) error
 }
 
 func providerNamed(nodes []wire.NodeInfo, prefix string) (id record.NodeID, _ error) {
+	if id, err := record.ParseNodeID(prefix); err == nil {
+		return id, nil
+	}
 	found := 0
 	for _, n := range nodes {
 		if strings.HasPrefix(n.ID.String(), prefix) {

@@ -151,9 +151,11 @@ func (t Commands) moneyCommands() []*cli.Command {
 			Flags: []cli.Flag{
 				&cli.StringFlag{Name: "external",
 					Usage: "Public reference `REF` that tells the mint whom to pay (default: your account ID)"},
-				earnedFlag, nodeFlag, onceFlag,
+				onceFlag,
+				// The command now collects the earnings without these flags, which scripts still pass.
+				&cli.BoolFlag{Name: earnedFlag.Name, Hidden: true}, &cli.BoolFlag{Name: nodeFlag.Name, Hidden: true},
 			},
-			Description: "meshctl account withdraw 10\nmeshctl account withdraw 10 --external customer-17 --earned --node",
+			Description: "meshctl account withdraw 10\nmeshctl account withdraw 10 --external customer-17",
 			Action:      term.WithOperands(1, 1, t.withdraw),
 		},
 		{

@@ -9,6 +9,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"idlemesh/cli/internal/ledgerview"
+	"idlemesh/cli/internal/members"
 	"idlemesh/cli/term"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/badge"
@@ -39,7 +40,7 @@ func (t Commands) WithBadges(market *cli.Command) *cli.Command {
 
 func (t Commands) vouch(c *cli.Context, args []string) error {
 	const help = "meshctl market vouch --help"
-	node, err := t.PartyID(c, args[0])
+	node, err := t.NodeID(c, args[0])
 	if err != nil {
 		return err
 	}
@@ -82,7 +83,11 @@ func (t Commands) badge(c *cli.Context, args []string) error {
 		entries, now := book.Head()
 		view := func(id record.NodeID) badgeView { return badgeView{book.Standing(id, now), entries, term.Stamp(now)} }
 		if len(args) == 1 {
-			id, err := providerNamed(book, args[0])
+			prefix, err := members.Expand(ctx, src, args[0], members.Node, book.Providers())
+			if err != nil {
+				return err
+			}
+			id, err := providerNamed(book, prefix)
 			if err != nil {
 				return err
 			}

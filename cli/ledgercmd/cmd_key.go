@@ -326,7 +326,7 @@ func (t Commands) nodeConsent(c *cli.Context, by record.NodeID) (s record.Signed
 }
 
 func (t Commands) disown(c *cli.Context, args []string) error {
-	node, err := t.PartyID(c, args[0])
+	node, err := t.NodeID(c, args[0])
 	if err != nil {
 		return err
 	}

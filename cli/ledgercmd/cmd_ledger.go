@@ -10,6 +10,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"idlemesh/cli/internal/ledgerview"
+	"idlemesh/cli/internal/members"
 	"idlemesh/cli/jobspec"
 	"idlemesh/cli/term"
 	"idlemesh/ledger/record"
@@ -160,8 +161,8 @@ func (t Commands) readQuery(c *cli.Context) (q wire.QueryRequest, job string, er
 			continue
 		}
 		value := c.String(f.Name)
-		if f.NamesParty() && ledgerview.CheckID(value) == nil {
-			id, err := t.PartyID(c, value)
+		if f.NamesParty() && (ledgerview.CheckID(value) == nil || members.IsName(value)) {
+			id, err := t.findParty(c, value, members.Kind(f.Name == "node"))
 			if err != nil {
 				return q, "", err
 			}

@@ -12,6 +12,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"idlemesh/cli/internal/ledgerview"
+	"idlemesh/cli/internal/members"
 	"idlemesh/cli/localnode"
 	"idlemesh/cli/term"
 	"idlemesh/ledger/record"
@@ -242,14 +243,14 @@ func (t Commands) nodeNamed(c *cli.Context, args []string) (id record.NodeID, er
 	if len(args) == 0 {
 		return ownNode(c)
 	}
-	if err := ledgerview.CheckID(args[0]); err != nil {
+	if err := ledgerview.CheckID(args[0]); err != nil && !members.IsName(args[0]) {
 		return id, term.Usage("meshctl market offers", "node %s: %v", c.Command.Name, err)
 	}
 	if id, err = record.ParseNodeID(args[0]); err == nil {
 		return id, nil
 	}
 	err = localnode.Connect(c, t.Terminal, func(ctx context.Context, cl *client.Client) (err error) {
-		id, err = ledgerview.FindParty(ctx, cl, args[0], localnode.OwnIDs(c)...)
+		id, err = ledgerview.FindParty(ctx, cl, args[0], members.Node, localnode.OwnIDs(c)...)
 		return err
 	})
 	return id, err

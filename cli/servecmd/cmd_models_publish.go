@@ -12,6 +12,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"idlemesh/cli/internal/members"
 	"idlemesh/cli/localnode"
 	"idlemesh/cli/term"
 	"idlemesh/gpu/model/protocol"
@@ -202,7 +203,18 @@ func (t Commands) findPublished(
 	if err != nil {
 		return p, err
 	}
-	switch all = catalogue.Select(all, name); len(all) {
+	query := name
+	if publisher, model, qualified := strings.Cut(name, "/"); qualified {
+		var ids []record.NodeID
+		for _, p := range all {
+			ids = append(ids, p.Entry.Origin.Publisher)
+		}
+		if publisher, err = members.Expand(ctx, cl, publisher, members.Account, ids); err != nil {
+			return p, err
+		}
+		query = publisher + "/" + model
+	}
+	switch all = catalogue.Select(all, query); len(all) {
 	case 0:
 		return p, notFoundError(c, name, catalogue.ErrNotFound)
 	case 1:

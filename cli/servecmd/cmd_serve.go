@@ -119,7 +119,7 @@ func (t Commands) serve(c *cli.Context) (err error) {
 	host, _ := os.Hostname() // Without a host name, the home's path alone identifies the server.
 	name := s.catalogue.Key.Secret("server " + host + base)
 	return localnode.Connect(c, t.Terminal, func(ctx context.Context, cl *client.Client) error {
-		if err := errors.Join(job.Resolve(cl.Mesh().Value), job.ResolveNode(ctx, cl)); err != nil {
+		if err := errors.Join(job.ResolveMembers(ctx, cl), job.ResolveNode(ctx, cl)); err != nil {
 			return err
 		}
 		job.WarnOfRegion(t.Terminal, cl.Mesh().Value)

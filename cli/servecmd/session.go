@@ -92,7 +92,7 @@ func (t Commands) withLoggedSession(
 		return err
 	}
 	splitter, err := t.newSplitter(c)
-	if err = errors.Join(err, job.Resolve(cl.Mesh().Value), job.ResolveNode(ctx, cl)); err != nil {
+	if err = errors.Join(err, job.ResolveMembers(ctx, cl), job.ResolveNode(ctx, cl)); err != nil {
 		return err
 	}
 	job.WarnOfRegion(t.Terminal, cl.Mesh().Value)

@@ -259,7 +259,7 @@ func TestNoMatch(t *testing.T) {
 		"no nodes": {text: "no provider fits: none is connected"},
 		"price": {task: func(t *Task) { t.Terms.MaxPrice, t.Terms.Needs.VRAM = 100_000, 24<<30 },
 			nodes: []Candidate{expensive(1, 400_000), expensive(2, 450_000), expensive(3, 420_000), small},
-			text: "no provider fits: 1 has less than 24 GiB VRAM (try --min-vram 8GiB); " +
+			text: "no provider fits: 1 has less than 24 GiB VRAM; " +
 				"3 ask more than 0.10 cr/GPU-h (nearest asks 0.40) (try --max-price 0.41)",
 			next: "--max-price 0.41"},
 		"price above the mesh's reserve price": {nodes: []Candidate{expensive(1, 600_000)},

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"idlemesh/cli/internal/members"
 	"idlemesh/cli/term"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/client"
@@ -15,7 +16,7 @@ import (
 // credits can generate a key that matches a shorter prefix, and is then the only match until that party's first entry.
 const minPrefix = 12
 
-// CheckID returns an error unless a text is an ID or a prefix of one that FindParty accepts.
+// CheckID returns an error unless a text is an ID or a long enough prefix of one.
 func CheckID(s string) error {
 	_, _, err := record.IDRange(cleanID(s))
 	if err == nil && len(cleanID(s)) < minPrefix {
@@ -36,12 +37,17 @@ type Directory interface {
 	Parties(ctx context.Context, prefix string) ([]record.NodeID, error)
 }
 
-// FindParty expands the short ID of an account or a node. It knows the parties in the ledger, the mesh's members, the
-// connected providers and the IDs in its last argument.
+// FindParty expands the name or the short ID of an account or a node. It knows the parties in the ledger, the mesh's
+// members, the connected providers and the IDs in its last argument.
 func FindParty(
-	ctx context.Context, src Directory, s string, known ...record.NodeID,
+	ctx context.Context, src Directory, s string, want members.Kind, known ...record.NodeID,
 ) (id record.NodeID, _ error) {
-	if err := CheckID(s); err != nil {
+	if id, found, err := members.Find(ctx, src, strings.TrimSpace(s), want); found || err != nil {
+		return id, err
+	}
+	if err := CheckID(s); err != nil && members.IsName(s) {
+		return id, term.Usage("meshctl key show", "no member is named %s, and it is an %v", s, err)
+	} else if err != nil {
 		return id, term.Usage("meshctl key show", "%v", err)
 	}
 	prefix := cleanID(s)

@@ -6,6 +6,7 @@ import (
 	"strconv"
 	"time"
 
+	"idlemesh/cli/internal/members"
 	"idlemesh/cli/jobspec"
 	"idlemesh/cli/term"
 	"idlemesh/ledger/record"
@@ -97,7 +98,7 @@ func Search(
 	for _, f := range Filters {
 		if s := value(f.Name); s != "" && f.Name != "limit" {
 			if f.NamesParty() {
-				id, err := FindParty(ctx, cl, s, cl.ID())
+				id, err := FindParty(ctx, cl, s, members.Kind(f.Name == "node"), cl.ID())
 				if err != nil {
 					return nil, err
 				}

@@ -24,7 +24,8 @@ func PerMillionTokens(
 		if tariff.tier != 0 {
 			uncontested = tariff.tier.Discount(uncontested)
 		}
-		rate = cmp.Or(tariff.Clearing, uncontested)
+		// While no node is free, assume a lone new one, whose risk penalty takes a tenth off the price.
+		rate = cmp.Or(tariff.Clearing, uncontested-uncontested/10)
 	}
 	return model.Estimate(p, rate)
 }
