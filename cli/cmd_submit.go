@@ -18,6 +18,7 @@ import (
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/client"
 	"idlemesh/mesh/humanize"
+	"idlemesh/mesh/serving/catalogue"
 	"idlemesh/mesh/wire"
 )
 
@@ -101,6 +102,9 @@ func (t commands) readSubmission(c *cli.Context) (submission, error) {
 		}
 	}
 	s := submission{settings: jobspec.Merge(file, flags)}
+	if s.settings, err = expandModels(c, s.settings); err != nil {
+		return s, err
+	}
 	if s.Options, err = jobspec.Read(s.settings); err != nil {
 		return s, err
 	}
@@ -120,6 +124,19 @@ func (t commands) readSubmission(c *cli.Context) (submission, error) {
 		return s, err
 	}
 	return s, s.CheckONNX(t.Terminal)
+}
+
+// expandModels creates no key, because a home without one has no models.
+func expandModels(c *cli.Context, settings []jobspec.Setting) ([]jobspec.Setting, error) {
+	home, err := localnode.Home(c)
+	if err != nil {
+		return nil, err
+	}
+	key, ok := localnode.ExistingKey(localnode.KeyFile(home))
+	if !ok {
+		return settings, nil
+	}
+	return jobspec.ExpandModels(c.Context, catalogue.Catalogue{Home: home, Key: key}, settings)
 }
 
 // submitSettings returns the job settings given on the command line. Arguments after `--` are passed to the Wasm

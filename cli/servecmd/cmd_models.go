@@ -32,9 +32,9 @@ func (t Commands) ModelsCommand() *cli.Command {
 				Description: "meshctl models show llama\nmeshctl models show llama -o json",
 				Action:      term.WithOperands(1, 1, t.showModel)},
 			t.addCommand(),
-			{Name: "rm", Usage: "Remove a model from the catalogue; its file is kept", ArgsUsage: "NAME",
-				Description: "meshctl models rm llama\nmeshctl models rm llama -o json", Action: term.WithOperands(1,
-					1, t.removeModel)},
+			t.removeCommand(),
+			t.stopCommand("stop", "Have 'meshctl serve' unload a model and stop offering it", true),
+			t.stopCommand("start", "Have 'meshctl serve' offer a stopped model again", false),
 			t.askCommand(),
 		}, t.publishingCommands()...)}
 }
@@ -52,20 +52,6 @@ func notFoundError(c *cli.Context, name string, err error) error {
 		}
 	}
 	return err
-}
-
-func (t Commands) removeModel(c *cli.Context, args []string) error {
-	cat, err := catalogueOf(c)
-	if err != nil {
-		return err
-	}
-	e, err := cat.Remove(args[0])
-	if err != nil {
-		return notFoundError(c, args[0], err)
-	}
-	return term.Show(t.Terminal, c, viewOf(cat, e), []term.Column[modelView]{
-		{Head: "removed", Cell: func(v modelView) string { return v.Name }},
-		{Head: "file kept", Cell: modelView.paths}})
 }
 
 func (t Commands) listModels(c *cli.Context) error {
@@ -220,6 +206,8 @@ type modelView struct {
 	Listed bool `json:"not_in_catalogue,omitempty"`
 	// Now estimates the price of a million tokens on the running replica, or else on a new bronze one.
 	Now float64 `json:"credits_per_million_tokens_now,omitempty"`
+	// Stopped is set if `meshctl serve` leaves the model out.
+	Stopped bool `json:"stopped,omitempty"`
 }
 
 func (v *modelView) quote(ctx context.Context, cl *client.Client) {
@@ -229,7 +217,7 @@ func (v *modelView) quote(ctx context.Context, cl *client.Client) {
 func (v modelView) price() string { return pricing.FormatPerMillion(v.Now) }
 
 func publishedView(p catalogue.Published) modelView {
-	v := modelView{p.Entry, p.Stats, p.Entry.Origin.Publisher.String(), true, 0}
+	v := modelView{p.Entry, p.Stats, p.Entry.Origin.Publisher.String(), true, 0, false}
 	v.Name, v.Added = p.Entry.Origin.String(), p.At
 	return v
 }
@@ -247,7 +235,7 @@ func (v *modelView) addPublished(s catalogue.Stats) {
 func viewOf(cat catalogue.Catalogue, e catalogue.Entry) modelView {
 	return modelView{
 		e, catalogue.Stats{Figures: []catalogue.DeviceStats{}, Warm: []catalogue.Placement{}}, cat.Key.ID().String(),
-		false, 0,
+		false, 0, cat.Stopped(e.Name),
 	}
 }
 
@@ -282,6 +270,9 @@ func (v modelView) warm() string {
 			text += fmt.Sprintf(" (%.0f %% cached)", 100*p.Cached)
 		}
 		all = append(all, text)
+	}
+	if v.Stopped {
+		all = append(all, "stopped")
 	}
 	return cmp.Or(strings.Join(all, ", "), "nowhere")
 }

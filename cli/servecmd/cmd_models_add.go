@@ -10,6 +10,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"idlemesh/cli/jobspec"
 	"idlemesh/cli/term"
 	"idlemesh/gpu/model/chattemplate"
 	"idlemesh/gpu/model/gguf"
@@ -21,7 +22,7 @@ import (
 func (t Commands) addCommand() *cli.Command {
 	return &cli.Command{
 		Name: "add", Usage: "Add a GGUF, ONNX or Hugging Face model, or replace one of the same name",
-		ArgsUsage: "FILE|DIRECTORY|hf:OWNER/REPOSITORY[:QUANTISATION|/FILE]",
+		ArgsUsage: "FILE|DIRECTORY|NAME|hf:OWNER/REPOSITORY[:QUANTISATION|/FILE]",
 		Description: "meshctl models add Llama-3.2-1B-Instruct-Q4_K_M.gguf --name llama\n" +
 			"meshctl models add hf:Qwen/Qwen3-0.6B-GGUF:Q8_0\n" +
 			"meshctl models add hf:HuggingFaceTB/SmolLM2-135M-Instruct --quantize q8_0\n" +
@@ -137,8 +138,15 @@ func (t Commands) describe(
 ) (e catalogue.Entry, err error) {
 	scr := term.NewScreen(t.Terminal)
 	defer scr.Close()
-	path, licence := source, ""
-	if catalogue.OnHub(source) {
+	known, isKnown, err := jobspec.CatalogueModel(c.Context, cat, "", source)
+	if err != nil {
+		return e, err
+	}
+	path, licence := cmp.Or(known.Path(), source), ""
+	if known.Adapter != nil {
+		o.adapter = cmp.Or(o.adapter, known.Adapter.Path)
+	}
+	if !isKnown && catalogue.OnHub(source) {
 		token, unreadable := hubToken()
 		if unreadable != nil {
 			t.State("warning", fmt.Sprintf("continuing without the saved login: %v", unreadable))
@@ -169,7 +177,7 @@ func (t Commands) describe(
 	default:
 		e, err = o.describeLanguageModel(c, cat, source, path, scr.Moved)
 	}
-	e.Licence = cmp.Or(e.Licence, licence)
+	e.Name, e.Licence = cmp.Or(known.Name, e.Name), cmp.Or(known.Licence, e.Licence, licence)
 	return e, err
 }
 

@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 	"time"
 
@@ -192,7 +193,7 @@ func (s *server) models() []catalogue.Entry {
 		s.lastListErr = err.Error()
 		s.cfg.Log.Warn("some models cannot be served", "why", err)
 	}
-	return entries
+	return slices.DeleteFunc(entries, func(e catalogue.Entry) bool { return s.catalogue.Stopped(e.Name) })
 }
 
 func (s *server) price(m replica.Status) float64 {

@@ -250,10 +250,10 @@ func (c Catalogue) Put(e Entry) error {
 	if err := errors.Join(err, CheckName(e.Name), os.MkdirAll(c.path(""), 0o700)); err != nil {
 		return err
 	}
-	return durable.WriteFile(c.entryPath(e.Name), signed.Raw())
+	return errors.Join(durable.WriteFile(c.entryPath(e.Name), signed.Raw()), os.RemoveAll(c.stoppedPath(e.Name)))
 }
 
-// Get returns the named entry after verifying its signature.
+// Get returns the named entry after verifying its signature. Its paths are right even if the home has moved.
 func (c Catalogue) Get(name string) (Entry, error) {
 	if CheckName(name) != nil {
 		return Entry{}, ErrNotFound
@@ -270,6 +270,7 @@ func (c Catalogue) Get(name string) (Entry, error) {
 			fmt.Errorf("model %s: %w with this home's key; add the model again, or run meshctl models rm %[1]s",
 				name, record.ErrSignature)
 	}
+	c.relocate(&signed.Value)
 	return signed.Value, nil
 }
 
@@ -299,5 +300,5 @@ func (c Catalogue) Remove(name string) (Entry, error) {
 	if e.Name = name; err == ErrNotFound {
 		return e, err
 	}
-	return e, os.Remove(c.entryPath(name))
+	return e, errors.Join(os.Remove(c.entryPath(name)), os.RemoveAll(c.stoppedPath(name)))
 }

@@ -1,0 +1,63 @@
+package jobspec
+
+import (
+	"context"
+	"os"
+	"slices"
+	"strings"
+
+	"idlemesh/cli/term"
+	"idlemesh/mesh/serving/catalogue"
+)
+
+// CatalogueModel returns the model that a text names, if its files are on this machine and unchanged. A file of that
+// name in dir takes precedence.
+func CatalogueModel(
+	ctx context.Context, cat catalogue.Catalogue, dir, text string,
+) (e catalogue.Entry, found bool, err error) {
+	if _, err := os.Lstat(resolvePath(dir, text)); err == nil || catalogue.OnHub(text) {
+		return e, false, nil
+	}
+	switch e, err = cat.Get(text); {
+	case err == catalogue.ErrNotFound:
+		return e, false, nil
+	case err != nil:
+		return e, false, err
+	case e.Path() == "":
+		return e, false, term.Usage("meshctl run, batch or serve, which need no file",
+			"%s is a published model, whose file is not on this machine", text)
+	}
+	_, err = e.Inputs(ctx)
+	return e, err == nil, err
+}
+
+// ExpandModels replaces the catalogue names in a job's module and inputs by their files. The input "model" brings its
+// adapter along, unless the job has one.
+func ExpandModels(ctx context.Context, cat catalogue.Catalogue, settings []Setting) ([]Setting, error) {
+	expanded := slices.Clone(settings)
+	for i, s := range settings {
+		input, name, _ := strings.Cut(s.Text, "=")
+		if s.Option == "module" && !s.isBundled() {
+			name = s.Text
+		} else if s.Option != "input" {
+			continue
+		}
+		e, found, err := CatalogueModel(ctx, cat, s.dir, name)
+		switch {
+		case err != nil:
+			return nil, err
+		case !found:
+			continue
+		case s.Option == "module" && !isONNX(e.Path()):
+			return nil, term.Usage("meshctl run, batch or serve", "submit: %s is not an ONNX model", name)
+		}
+		expanded[i].Text = strings.TrimSuffix(s.Text, name) + e.Path()
+		if e.Adapter != nil && input == "model" && !slices.ContainsFunc(settings, func(x Setting) bool {
+			return x.Option == "input" && strings.HasPrefix(x.Text, "adapter=")
+		}) {
+			s.Text = "adapter=" + e.Adapter.Path
+			expanded = append(expanded, s)
+		}
+	}
+	return expanded, nil
+}
