@@ -10,13 +10,16 @@ import (
 	"embed"
 	"errors"
 	"html/template"
+	"io"
 	"iter"
 	"net/http"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"idlemesh/cli/localnode"
+	"idlemesh/cli/term"
 	"idlemesh/ledger/record"
 	"idlemesh/ledger/sales"
 	"idlemesh/mesh/badge"
@@ -39,6 +42,21 @@ type Config struct {
 	Floor string
 	// Refused lists the requests that this process's node has rejected. Nil means that no node runs in this process.
 	Refused *Refusals
+	// Commands serves the forms that move credits or add models. Nil means that they fail.
+	Commands CommandRunner
+}
+
+// A CommandRunner runs subcommands of `meshctl account` and `meshctl models` in the dashboard's home, so that a form
+// follows the same rules as its command. It must be safe for concurrent use.
+type CommandRunner interface {
+	Run(ctx context.Context, t term.Terminal, args ...string) error
+}
+
+func (d *Dashboard) command(ctx context.Context, out io.Writer, args ...string) error {
+	if d.cfg.Commands == nil {
+		return term.Usage("meshctl "+strings.Join(args, " "), "this dashboard cannot run commands")
+	}
+	return d.cfg.Commands.Run(ctx, term.Terminal{Out: out, Err: io.Discard}, args...)
 }
 
 // A Dashboard serves the pages for one home directory.
@@ -50,6 +68,7 @@ type Dashboard struct {
 	work      chan func(context.Context) // background work that outlives the request that started it
 	submitted sync.Map                   // job submissions by form nonce
 	state     atomic.Value               // device state as last displayed
+	addition  atomic.Pointer[addition]   // the model that is being added, or whose addition has failed
 
 	income memo[incomeView]
 	idle   memo[explain.Node]
@@ -100,26 +119,33 @@ func (d *Dashboard) mount(s *web.Server) {
 		},
 
 		"GET /provider": d.page("provider", part{"now", 2 * tick, d.now}, part{"gpus", 2 * tick, d.gpus},
+			part{"running", 2 * tick, d.running}, part{"earnings", slowRefresh, d.online(d.earnings)},
 			part{"income", tick, d.online(d.earned)},
 			part{"idle", tick, d.online(d.whyIdle)}, part{"device", slowRefresh, d.device}, part{"calendar", once,
 				d.calendar}, part{"estimate", once, d.online(d.estimate)}),
-		"POST /provider/wish":   d.action(d.setAvailability),
-		"POST /provider/policy": d.action(d.savePolicy),
+		"POST /provider/withdraw": d.withClient(d.withdraw),
+		"POST /provider/payout":   d.action(d.payoutDetails),
+		"POST /provider/wish":     d.action(d.setAvailability),
+		"POST /provider/policy":   d.action(d.savePolicy),
 
 		"GET /tenant": d.page("tenant", part{"jobs", fastRefresh, d.online(jobs)},
+			part{"buy", once, d.online(exchangeTerms)},
 			part{"funds", slowRefresh, d.online(funds)}, part{"costs", tick, d.online(d.costsByLabel)}),
 		"GET /tenant/jobs/{job}": d.page("job", part{"tasks", tick, d.online(tasks)},
 			part{"results", slowRefresh, d.online(results)}, part{"story", fastRefresh, d.online(timeline)}),
 		"GET /tenant/jobs/{job}/log":     d.withClient(followLog),
 		"GET /tenant/jobs/{job}/file":    d.withClient(sendFile),
 		"GET /tenant/jobs.csv":           d.withClient(sendJobs),
+		"POST /tenant/buy":               d.action(d.buy),
 		"POST /tenant/jobs":              d.withClient(d.submit),
 		"POST /tenant/jobs/{job}/cancel": d.withClient(cancelJob),
 
 		"GET /market": d.page("market", part{"classes", fastRefresh, d.online(d.deviceClasses)},
 			part{"offers", fastRefresh, d.online(offers)}),
 		"GET /models": d.page("models", part{"server", fastRefresh, d.server}, part{"catalogue", fastRefresh, d.catalogue},
-			part{"published", slowRefresh, d.online(published)}),
+			part{"published", slowRefresh, d.online(published)}, part{"addition", tick, d.lastAddition}),
+		"POST /models/add":     d.action(d.addModel),
+		"POST /models/serving": d.action(d.setServing),
 
 		"GET /auditor": d.page("auditor", part{"entries", once, d.online(entries)},
 			part{"balances", once, d.online(balances)}, part{"totals", tick, d.verifyResult}),
@@ -133,7 +159,7 @@ func (d *Dashboard) mount(s *web.Server) {
 			part{"gateways", fastRefresh, d.online(gateways)},
 			part{"keepers", fastRefresh, d.online(keepers)}, part{"refused", fastRefresh, d.refused},
 			part{"forms", once, d.online(operatorForms)}, part{"invitations", fastRefresh, d.online(invitations)},
-			part{"withdrawals", slowRefresh, d.online(withdrawals)}),
+			part{"members", slowRefresh, d.online(memberList)}, part{"withdrawals", slowRefresh, d.online(withdrawals)}),
 		"POST /operator/invitations":             d.withClient(d.invite),
 		"POST /operator/invitations/{id}/revoke": d.withClient(revokeInvitation),
 		"POST /operator/deposits":                d.withClient(deposit),

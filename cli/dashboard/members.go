@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -16,6 +17,7 @@ import (
 	"idlemesh/cli/term"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/client"
+	"idlemesh/mesh/wire"
 )
 
 // The handlers in this file leave it to the ledger to refuse a user who is not the mint.
@@ -30,6 +32,44 @@ type formsView struct {
 
 func operatorForms(r *http.Request, cl *client.Client) (any, error) {
 	return formsView{isOperator(cl), r.FormValue("deposit"), r.FormValue("repeated") == "true"}, nil
+}
+
+type memberView struct {
+	Party party
+	Since record.Millis
+	Nodes []party
+	wire.BalanceReply
+}
+
+type membersView struct {
+	Newest      []memberView
+	Count, More int
+}
+
+// memberList returns the newest accounts, each with the nodes that it owns.
+func memberList(r *http.Request, cl *client.Client) (any, error) {
+	all, err := members.List(r.Context(), cl)
+	if err != nil {
+		return nil, err
+	}
+	owned := map[record.NodeID][]party{}
+	for _, m := range all {
+		owned[m.Owner] = append(owned[m.Owner], party{m.ID, m.Name})
+	}
+	all = slices.DeleteFunc(all, func(m members.Member) bool { return m.Owner != record.NodeID{} })
+	rows, _ := strconv.Atoi(r.FormValue("members"))
+	v := membersView{Count: len(all)}
+	if rows = max(rows, pageRows); rows < len(all) {
+		v.More = 5 * rows
+	}
+	for _, m := range newest(all, rows) {
+		b, err := cl.Balance(r.Context(), m.ID)
+		if err != nil {
+			return nil, err
+		}
+		v.Newest = append(v.Newest, memberView{party{m.ID, m.Name}, m.Since, owned[m.ID], b})
+	}
+	return v, nil
 }
 
 type invitationsView struct {
@@ -54,7 +94,7 @@ func (d *Dashboard) invite(w http.ResponseWriter, r *http.Request, cl *client.Cl
 	}
 	w.Header().Set("Content-Type", "text/html; charset=utf-8")
 	w.Header().Set("Cache-Control", "no-store")
-	return d.templates.ExecuteTemplate(w, "invited", pageData{Request: r, Invite: &v})
+	return d.templates.ExecuteTemplate(w, "invited", pageData{Request: r, d: d, Invite: &v})
 }
 
 func revokeInvitation(w http.ResponseWriter, r *http.Request, cl *client.Client) error {

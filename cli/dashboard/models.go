@@ -1,10 +1,15 @@
 package dashboard
 
 import (
+	"context"
+	"io"
 	"net/http"
 	"path/filepath"
+	"strings"
 
+	"idlemesh/cli/internal/pricing"
 	"idlemesh/cli/localnode"
+	"idlemesh/cli/term"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/client"
 	"idlemesh/mesh/serving/catalogue"
@@ -21,23 +26,48 @@ func (d *Dashboard) playground() string {
 
 func (d *Dashboard) server(*http.Request) (any, error) { return d.playground(), nil }
 
+type modelView struct {
+	*catalogue.Entry
+	Price    string // of a million tokens; empty if it is unknown
+	Replicas int
+	Stopped  bool
+}
+
+func price(ctx context.Context, cl *client.Client, e *catalogue.Entry, rate record.Amount) string {
+	return pricing.FormatPerMillion(pricing.PerMillionTokens(ctx, cl, client.Request{}, e, rate))
+}
+
 type catalogueView struct {
-	Models     []*catalogue.Entry
+	Models     []modelView
 	Playground string
 	Invalid    error
 }
 
-func (d *Dashboard) catalogue(*http.Request) (any, error) {
-	entries, invalid := catalogue.Catalogue{Home: d.user.Home, Key: d.user.Key}.List()
+func (d *Dashboard) models() catalogue.Catalogue {
+	return catalogue.Catalogue{Home: d.user.Home, Key: d.user.Key}
+}
+
+// The catalogue method lists the models even while the mesh is down, but then without prices and replicas.
+func (d *Dashboard) catalogue(r *http.Request) (any, error) {
+	entries, invalid := d.models().List()
 	v := catalogueView{Playground: d.playground(), Invalid: invalid}
-	for i := range entries {
-		v.Models = append(v.Models, &entries[i])
+	ctx, cancel := context.WithTimeout(r.Context(), fastRefresh)
+	defer cancel()
+	cl, offline := d.client(ctx)
+	for _, e := range entries {
+		m := modelView{Entry: &e, Stopped: d.models().Stopped(e.Name)}
+		if offline == nil {
+			if stats, err := e.Stats(ctx, cl); err == nil {
+				m.Price, m.Replicas = price(ctx, cl, &e, stats.Rate), len(stats.Warm)
+			}
+		}
+		v.Models = append(v.Models, m)
 	}
 	return v, nil
 }
 
 type publishedView struct {
-	Models  []*catalogue.Entry
+	Models  []modelView
 	Names   directory
 	Skipped int
 }
@@ -45,9 +75,54 @@ type publishedView struct {
 func published(r *http.Request, cl *client.Client) (any, error) {
 	var v publishedView
 	all, err := catalogue.ListPublished(r.Context(), cl, func(error) { v.Skipped++ })
-	for i := range all {
-		v.Models = append(v.Models, &all[i].Entry)
+	for _, p := range all {
+		v.Models = append(v.Models, modelView{Entry: &p.Entry, Price: price(r.Context(), cl, &p.Entry, 0)})
 	}
 	v.Names = lookUp(r.Context(), cl, all, func(p catalogue.Published) record.NodeID { return p.Entry.Origin.Publisher })
 	return v, err
+}
+
+func (d *Dashboard) setServing(w http.ResponseWriter, r *http.Request) error {
+	err := d.models().SetStopped(formValue(r, "name"), formValue(r, "action") == "stop")
+	if err == catalogue.ErrNotFound {
+		err = &term.Refusal{Status: 5, Text: err.Error()}
+	}
+	return redirect(w, r, "/models", err)
+}
+
+// An addition is in progress unless it has a problem.
+type addition struct{ Source, Problem string }
+
+func (d *Dashboard) lastAddition(*http.Request) (any, error) { return d.addition.Load(), nil }
+
+// addModel adds a published model at once, and downloads one from the hub in the background. Like the form for jobs, it
+// cannot refer to files on this machine.
+func (d *Dashboard) addModel(w http.ResponseWriter, r *http.Request) error {
+	if name := formValue(r, "published"); name != "" {
+		return redirect(w, r, "/models", d.command(r.Context(), io.Discard, "models", "use", "--", name))
+	}
+	source := formValue(r, "source")
+	if !catalogue.OnHub(source) {
+		source = "hf:" + strings.TrimPrefix(source, "https://huggingface.co/")
+	}
+	if !catalogue.OnHub(source) {
+		return term.Usage("meshctl models add FILE, for a file on this machine", "give the model as OWNER/REPOSITORY")
+	}
+	last := d.addition.Load()
+	if last != nil && last.Problem == "" || !d.addition.CompareAndSwap(last, &addition{Source: source}) {
+		return term.Usage("wait until it is listed", "a model is still being added")
+	}
+	add := func(ctx context.Context) {
+		var failed *addition
+		if err := d.command(ctx, io.Discard, "models", "add", "--", source); err != nil {
+			failed = &addition{source, message(err)}
+		}
+		d.addition.Store(failed)
+	}
+	select {
+	case d.work <- add:
+	case <-r.Context().Done():
+		d.addition.Store(nil)
+	}
+	return redirect(w, r, "/models", nil)
 }

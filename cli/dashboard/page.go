@@ -14,6 +14,7 @@ import (
 	"sync"
 	"time"
 
+	"idlemesh/cli/internal/exchange"
 	"idlemesh/cli/internal/invitation"
 	"idlemesh/cli/term"
 	"idlemesh/ledger/books"
@@ -79,12 +80,17 @@ type pageData struct {
 	*http.Request
 	Problem string
 	Invite  *invitation.View // set on the page that shows a new invitation
+	Payment *paymentView     // set on the page that follows a purchase or a withdrawal
+	d       *Dashboard
 	w       http.ResponseWriter
 	parts   map[string]chan template.HTML
 }
 
 // Section returns the first element of the URL path.
 func (v pageData) Section() string { return cmp.Or(strings.Split(v.URL.Path, "/")[1], "overview") }
+
+// Tabs returns the pages that the navigation offers.
+func (v pageData) Tabs() []string { return v.d.tabs(v.Section()) }
 
 // Live reports whether the page has parts. The reply to a form has none, and cannot be requested again.
 func (v pageData) Live() bool { return v.parts != nil }
@@ -113,7 +119,7 @@ func (d *Dashboard) page(name string, parts ...part) http.HandlerFunc {
 			fmt.Fprint(w, d.render(r, parts[i]))
 			return
 		}
-		v := pageData{Request: r, w: w, parts: map[string]chan template.HTML{}}
+		v := pageData{Request: r, d: d, w: w, parts: map[string]chan template.HTML{}}
 		var wg sync.WaitGroup
 		defer wg.Wait()
 		for _, p := range parts {
@@ -182,7 +188,7 @@ func (d *Dashboard) action(do func(http.ResponseWriter, *http.Request) error) ht
 			return
 		}
 		w.WriteHeader(code)
-		_ = d.templates.ExecuteTemplate(w, "failure", pageData{Request: r, Problem: message(err)})
+		_ = d.templates.ExecuteTemplate(w, "failure", pageData{Request: r, d: d, Problem: message(err)})
 	}
 }
 
@@ -224,7 +230,8 @@ func parseTemplates() *template.Template {
 		"credits": humanize.Credits, "signed": books.Credits, "span": humanize.Span, "size": humanize.Size,
 		"device": term.Device, "share": term.Reliability, "percent": percent,
 		"state": term.JobState, "nonce": rand.Text, "words": strings.Fields,
-		"base64": base64.StdEncoding.EncodeToString, "kinds": entryKinds,
+		"base64": base64.StdEncoding.EncodeToString, "kinds": entryKinds, "ownLabels": ownLabels,
+		"rate":  exchange.Rate,
 		"title": func(s string) string { return strings.ToUpper(s[:1]) + s[1:] },
 		"when":  func(t record.Millis) string { return t.Time().Local().Format("2 Jan 15:04:05") },
 	}).ParseFS(files, "templates/*.html"))

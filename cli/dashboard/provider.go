@@ -91,7 +91,10 @@ func (d *Dashboard) now(r *http.Request) (any, error) { return d.selling(r.Conte
 
 type gpuView struct {
 	wire.Device
-	UsedVRAM, Busy, Slots uint64
+	Busy, Slots uint64
+	Memory      wire.MemoryUse
+	// Reserved is the memory that new tasks cannot get. Tenants of a CPU reserve none.
+	Reserved uint64
 }
 
 type gpusView struct {
@@ -104,10 +107,12 @@ func (d *Dashboard) gpus(r *http.Request) (any, error) {
 	// The part "now" reports a node that does not respond.
 	_ = d.withLocalNode(r.Context(), func(ctx context.Context, cl *client.Client, id record.NodeID) error {
 		devices, err := cl.Devices(ctx, id)
-		for _, x := range devices {
+		activity, _ := cl.Activity(ctx, id) // An older node measures nothing.
+		memory := append(activity.Memory, make([]wire.MemoryUse, len(devices))...)
+		for i, x := range devices {
 			o := x.Offer
-			v.GPUs = append(v.GPUs, gpuView{x, o.Device.VRAM - min(x.FreeVRAM, o.Device.VRAM),
-				uint64(o.Leases), uint64(o.Slots)})
+			v.GPUs = append(v.GPUs, gpuView{x, uint64(o.Leases), uint64(o.Slots), memory[i],
+				o.Device.VRAM - min(x.FreeVRAM, o.Device.VRAM)})
 		}
 		return err
 	})
@@ -126,6 +131,26 @@ func (d *Dashboard) gpus(r *http.Request) (any, error) {
 	})
 	if err == nil {
 		v.Standing = standing.Value
+	}
+	return v, nil
+}
+
+type runningView struct {
+	Tasks    []wire.RunningTask
+	Names    directory
+	Outdated bool
+}
+
+func (d *Dashboard) running(r *http.Request) (any, error) {
+	var v runningView
+	// The part "now" reports a node that does not respond.
+	_ = d.withLocalNode(r.Context(), func(ctx context.Context, cl *client.Client, id record.NodeID) error {
+		activity, err := cl.Activity(ctx, id)
+		v.Tasks, v.Outdated = activity.Tasks, wire.IsUnknownRPC(err) && d.isProvider()
+		return err
+	})
+	if c := d.conn.Load(); c != nil && c.err == nil && len(v.Tasks) > 0 {
+		v.Names = lookUp(r.Context(), c.client, v.Tasks, func(t wire.RunningTask) record.NodeID { return t.Tenant })
 	}
 	return v, nil
 }

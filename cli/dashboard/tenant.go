@@ -16,6 +16,7 @@ import (
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/client"
 	"idlemesh/mesh/explain"
+	"idlemesh/mesh/serving/catalogue"
 	"idlemesh/mesh/wire"
 )
 
@@ -71,9 +72,19 @@ type costsView struct {
 	Labels      []bar
 }
 
-func labels(j wire.JobInfo) (list []string) {
-	for _, k := range slices.Sorted(maps.Keys(j.Labels)) {
-		list = append(list, k+"="+j.Labels[k])
+// ownLabels returns a job's labels without those that meshctl and the Python package keep for themselves.
+func ownLabels(all map[string]string) map[string]string {
+	if all["serve"] != "" && all[catalogue.Label] != "" || all["idlemesh.data"] != "" {
+		return nil // The user cannot label these jobs.
+	}
+	own := maps.Clone(all)
+	delete(own, "scheduler-steps")
+	return own
+}
+
+func labels(all map[string]string) (list []string) {
+	for _, k := range slices.Sorted(maps.Keys(all)) {
+		list = append(list, k+"="+all[k])
 	}
 	return list
 }
@@ -91,10 +102,11 @@ func (d *Dashboard) costsByLabel(r *http.Request, cl *client.Client) (any, error
 			if v.Jobs, v.Spent = v.Jobs+1, v.Spent+j.Spent; j.Ended == 0 {
 				v.Held += jobView{JobInfo: j}.Left()
 			}
-			for _, label := range labels(j) {
+			own := labels(ownLabels(j.Labels))
+			for _, label := range own {
 				spent[label] += j.Spent
 			}
-			if len(j.Labels) == 0 {
+			if len(own) == 0 {
 				spent["no label"] += j.Spent
 			}
 		}
@@ -118,7 +130,7 @@ func sendJobs(w http.ResponseWriter, r *http.Request, cl *client.Client) error {
 			return err
 		}
 		out.Write([]string{j.Job.JobID(), term.Stamp(j.Created).String(), cell(j.Name),
-			cell(strings.Join(labels(j), " ")),
+			cell(strings.Join(labels(j.Labels), " ")),
 			term.JobState(j), j.Spent.String(), jobView{JobInfo: j}.Cap().String()})
 	}
 	out.Flush()

@@ -55,8 +55,8 @@ func AddSecret(to *map[string][]byte, dir, text string) error {
 	return nil
 }
 
-// ResolveNode expands the names and prefixes given to --node and --provider. A job with secrets must be pinned to one node,
-// which is chosen automatically if the mesh has only one.
+// ResolveNode expands the names and prefixes given to --node and --provider. A job with secrets must be pinned to one
+// node, which is chosen automatically if the mesh has only one.
 func (d *Options) ResolveNode(ctx context.Context, cl *client.Client) error {
 	if err := d.resolveProviders(ctx, cl); err != nil || d.node == "" && len(d.Secrets) == 0 {
 		return err

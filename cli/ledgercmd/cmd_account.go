@@ -151,7 +151,7 @@ func (t Commands) moneyCommands() []*cli.Command {
 			Flags: []cli.Flag{
 				&cli.StringFlag{Name: "external",
 					Usage: "Public reference `REF` that tells the mint whom to pay (default: your account ID)"},
-				onceFlag,
+				new(*onceFlag), // Parsing writes to a flag, and the dashboard runs this command concurrently.
 				// The command now collects the earnings without these flags, which scripts still pass.
 				&cli.BoolFlag{Name: earnedFlag.Name, Hidden: true}, &cli.BoolFlag{Name: nodeFlag.Name, Hidden: true},
 			},

@@ -26,7 +26,7 @@ func TestChatOnATerminal(t *testing.T) {
 	model := modeltest.Small("qwen3", gguf.Q4K)
 	model.Values = map[string]any{".context_length": 4096}
 	var file bytes.Buffer
-	if err := errors.Join(model.Write(&file), writeDirectory(dir+"/m", map[string][]byte{"m.gguf": file.Bytes()})); err != nil {
+	if err := errors.Join(model.Write(&file), os.WriteFile(dir+"/m.gguf", file.Bytes(), 0o600)); err != nil {
 		t.Fatal(err)
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
@@ -36,7 +36,7 @@ func TestChatOnATerminal(t *testing.T) {
 		cmd.Env = append(os.Environ(), "TERM=xterm", "NO_COLOR=1", "IDLEMESH_HOME="+dir+"/home")
 		return cmd
 	}
-	chat := meshctl("run", dir+"/m/m.gguf", "--temperature", "0", "--max-tokens", "1500")
+	chat := meshctl("run", dir+"/m.gguf", "--temperature", "0", "--max-tokens", "1500")
 	user, err := pty.Start(chat)
 	if err != nil {
 		t.Fatal(err)

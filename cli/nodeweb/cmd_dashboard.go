@@ -57,7 +57,8 @@ func runDashboard(c *cli.Context, t term.Terminal) error {
 		return err
 	}
 	defer s.Close()
-	pages := dashboard.New(localnode.User{Home: home, Key: key}, dashboard.Config{Policy: c.String("policy")})
+	pages := dashboard.New(localnode.User{Home: home, Key: key},
+		dashboard.Config{Policy: c.String("policy"), Commands: homeCommands{home}})
 	serve := func(ctx context.Context, _ *client.Client) error {
 		t.State("dashboard",
 			"serving at the link below; keep it private, because it can spend your credits · Ctrl-C stops")

@@ -43,8 +43,9 @@ func Start(c *cli.Context, home string, cfg *node.Config) (stop func(), err erro
 	}
 	refused := new(dashboard.Refusals)
 	cfg.Network.Refused = refused.Add
-	pages := dashboard.New(localnode.User{Home: home, Key: key},
-		dashboard.Config{Policy: c.String("policy"), Floor: c.String("floor"), Refused: refused})
+	pages := dashboard.New(localnode.User{Home: home, Key: key}, dashboard.Config{
+		Policy: c.String("policy"), Floor: c.String("floor"), Refused: refused, Commands: homeCommands{home},
+	})
 	link := "meshctl dashboard --link " + s.URL()
 	// The link's token can spend credits, so it is printed to a terminal but never to a log file.
 	if term.IsTerminal(c.App.ErrWriter) {

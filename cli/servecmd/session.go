@@ -98,7 +98,8 @@ func (t Commands) withLoggedSession(
 	job.WarnOfRegion(t.Terminal, cl.Mesh().Value)
 	log := term.NewEventLog(events)
 	mesh := replica.Mesh{Client: cl, Terms: job.Request, Server: rand.Text(), Log: slog.New(log), Splitter: splitter}
-	s := session{model, replica.New(func() []catalogue.Entry { return []catalogue.Entry{model} }, explainWaits(mesh.Launch, events),
+	s := session{model, replica.New(func() []catalogue.Entry { return []catalogue.Entry{model} },
+		explainWaits(mesh.Launch, events),
 		replica.Config{Max: c.Int("max-replicas"), Log: slog.New(warningsOnly{log})})}
 	ctx, stop := context.WithCancel(ctx)
 	var running sync.WaitGroup

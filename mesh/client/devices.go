@@ -49,3 +49,8 @@ func (c *Client) checkNeeds(ctx context.Context, r Request) error {
 	}
 	return err
 }
+
+// Activity returns a provider's running tasks and memory use. The caller must be the provider's operator.
+func (c *Client) Activity(ctx context.Context, id record.NodeID) (wire.ActivityReply, error) {
+	return wire.Call(ctx, c.endpoint, id, wire.RunningTasks, wire.StatusRequest{})
+}

@@ -159,6 +159,7 @@ func everyRPC(
 		rpcCallOf(wire.Consistency, wire.ConsistencyRequest{}),
 		rpcCallOf(wire.Cosign, wire.CosignRequest{}),
 		rpcCallOf(wire.DeviceOffers, wire.QuoteRequest{}),
+		rpcCallOf(wire.RunningTasks, wire.StatusRequest{}),
 		rpcCallOf(wire.DeviceStatus, wire.StatusRequest{}),
 		rpcCallOf(wire.CheckJob, wire.CheckRequest{Order: signed(t, key, record.CheckOrder{Job: ref})}),
 		rpcCallOf(wire.Erase, wire.JobQuery{Job: ref}),

@@ -61,6 +61,7 @@ type SensorReading struct {
 	Wish      OwnerCommand
 	DiskFull  bool   // the node has no disk space for inputs and outputs
 	Held      uint64 // bytes of device memory known to be held by other processes
+	Used      uint64 // bytes of device memory in use by all processes; zero if unknown
 	// Available is the device memory, in bytes, that is free or used by this node's workers. Zero means unknown.
 	Available uint64
 	Present   Signals // signs of the owner at the machine

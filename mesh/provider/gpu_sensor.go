@@ -27,7 +27,8 @@ func (c GPUSensor) Read(ours []int) (policy.SensorReading, error) {
 		if c.UUID == "" && x.Index == c.Index || c.UUID != "" && x.UUID == c.UUID {
 			return policy.SensorReading{
 				Processes: x.Foreign - x.Settled, Held: x.Held, Load: x.ForeignLoad, Celsius: x.Celsius,
-				Watts: watts(x.Milliwatts), Available: x.Available, Device: c.deviceSensors(x),
+				Watts: watts(x.Milliwatts), Available: x.Available, Used: uint64(max(x.Used, 0)),
+				Device: c.deviceSensors(x),
 			}, nil
 		}
 	}

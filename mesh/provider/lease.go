@@ -36,6 +36,7 @@ type lease struct {
 	signed record.Signed[record.Lease]
 	job    record.Signed[record.Job]
 	cancel context.CancelCauseFunc
+	began  record.Millis
 	allotment
 	savable    atomic.Bool          // the module will save a snapshot if it gets notice
 	preemption chan time.Duration   // delivers a preemption notice: the time that the run has left
@@ -147,7 +148,7 @@ func (p *Provider) beginLocked(
 	l := &lease{
 		signed: signed, job: job, cancel: cancel, allotment: a, payment: newPayment(signed), supervisor: gateway,
 		preemption: make(chan time.Duration, 1), requests: make(chan sandbox.Request), peerJoined: make(chan struct{}, 1),
-		feed: feed{subscribers: map[chan *wire.LeaseEvent]bool{}}, finish: make(chan struct{}),
+		feed: feed{subscribers: map[chan *wire.LeaseEvent]bool{}}, finish: make(chan struct{}), began: p.now(),
 	}
 	p.leases.all[signed.Ref()] = l
 	p.slots.running++

@@ -178,6 +178,7 @@ func (p *Provider) Register(m *wire.Mux) {
 	wire.Handle(m, wire.Identify, p.identify)
 	wire.Handle(m, wire.Wish, p.handleCommand)
 	wire.HandleStream(m, wire.DeviceStatus, p.listDevices)
+	wire.Handle(m, wire.RunningTasks, p.activity)
 }
 
 // Run advertises until ctx is cancelled, then ends all leases and waits for them.

@@ -156,6 +156,9 @@ var (
 	DeviceStatus = RPC[StatusRequest, Device]{"devices", Operator}
 )
 
+// RunningTasks is the provider RPC with which the owner sees the running tasks and the memory in use.
+var RunningTasks = RPC[StatusRequest, ActivityReply]{"running-tasks", Operator}
+
 // RPCs that read the ledger's current state from a keeper. Keepers below record.LevelCommerce may lack them.
 var (
 	// Facts reads items of that state.

@@ -57,3 +57,26 @@ type MeshReply struct {
 func (s StatusReply) StartedBefore(other StatusReply) bool {
 	return s.Since < other.Since || s.Since == other.Since && s.Addr < other.Addr
 }
+
+// An ActivityReply says what a provider is doing now.
+type ActivityReply struct {
+	Tasks  []RunningTask `cbor:"1,keyasint,omitempty"`
+	Memory []MemoryUse   `cbor:"2,keyasint,omitempty"` // one for each device, in the order of DeviceStatus
+}
+
+// A RunningTask is what an owner may know about a task. It has nothing of the job's private body.
+type RunningTask struct {
+	Job     record.Ref    `cbor:"1,keyasint"`
+	Shard   uint32        `cbor:"2,keyasint"`
+	Tenant  record.NodeID `cbor:"3,keyasint"`
+	Devices []string      `cbor:"4,keyasint"`
+	Started record.Millis `cbor:"5,keyasint"`
+	Charge  record.Amount `cbor:"6,keyasint"` // for the work or rent so far, before fees
+}
+
+// A MemoryUse is a measurement in bytes. For a GPU it covers all processes, and for a CPU the node's workers. Total is
+// zero if the device cannot be measured.
+type MemoryUse struct {
+	Used  uint64 `cbor:"1,keyasint"`
+	Total uint64 `cbor:"2,keyasint"`
+}

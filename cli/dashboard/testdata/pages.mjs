@@ -2,6 +2,7 @@
 // Arguments: meshctl, draw.wasm, a GGUF file. SCREENSHOTS names a directory for screenshots.
 import assert from 'node:assert/strict';
 import { execFileSync, execSync, spawn } from 'node:child_process';
+import { createHash } from 'node:crypto';
 import { once } from 'node:events';
 import fs from 'node:fs';
 import http from 'node:http';
@@ -30,10 +31,20 @@ async function start(...args) {
   return child;
 }
 
+// This hub has one repository, lab/tiny.
+const weights = fs.readFileSync(model), hash = createHash('sha256').update(weights).digest('hex');
+const hub = http.createServer(({ url }, reply) => {
+  if (!url.includes('lab/tiny')) reply.writeHead(404).end();
+  else if (url.includes('/resolve/')) reply.end(weights);
+  else reply.end(JSON.stringify(url.includes('/tree/') ? [{ path: 'hub.gguf', size: weights.length, lfs: { oid: hash } }] : { sha: hash }));
+}).listen(0, '127.0.0.1');
+await once(hub, 'listening');
+process.env.HF_ENDPOINT = `http://127.0.0.1:${hub.address().port}`;
+
 const node = await start('--home', home, 'node', 'run', '--listen', '127.0.0.1:0', '--device', 'sim:t4', '--floor', '0.01');
 const link = meshctl('dashboard', '--link', node.url), token = link.split('=')[1];
 const browser = await chromium.launch({ executablePath: execSync('command -v chromium').toString().trim() });
-const wide = { width: 1200, height: 800 }, narrow = { width: 375, height: 740 };
+const wide = { width: 1280, height: 800 }, narrow = { width: 390, height: 740 };
 let page = await browser.newPage({ viewport: wide, baseURL: node.url });
 page.setDefaultTimeout(120_000);
 page.on('console', m => m.type() === 'error' && errors.push(m.text()));
@@ -44,6 +55,7 @@ const follow = name => page.getByRole('link', { name }).first().click();
 const sees = (where, hasText) => page.locator(where, { hasText }).first().waitFor();
 const seesAnew = (where, hasText) => until(async () => await page.locator(where, { hasText }).count() || void await page.reload());
 const saved = async click => (await Promise.all([page.waitForEvent('download'), click()]))[0].path();
+const tabs = async () => (await page.locator('nav a').allTextContents()).join(' ');
 const read = file => fs.readFileSync(file, 'utf8');
 
 async function inspect(name) {
@@ -125,6 +137,8 @@ await inspect('operator');
 await follow('Provider');
 await sees('#now', 'Working');
 await sees('#gpus', /Memory.*Load\s*1 of/s);
+await sees('#running', /j-\w{8}.*task 0/s);
+await inspect('provider-working');
 await press('Take my machine back');
 await sees('#now', 'Yours');
 assert.match(meshctl('node', 'status'), /paused/);
@@ -227,7 +241,8 @@ const buyer = await start('--home', home + '/vision', 'dashboard');
 await page.goto(buyer.url);
 await sees('#wallet', /lab\s+5\.000 cr/);
 await sees('#roles', 'It is not for sale');
-await follow('Provider');
+assert.equal(await tabs(), 'Overview Tenant Market Models');
+await page.goto(new URL('/provider', buyer.url).href);
 await sees('#now', 'Not for sale');
 await follow('Market');
 await sees('#offers', 'rack-3');
@@ -244,9 +259,31 @@ await follow('Models');
 await sees('#catalogue', 'None yet');
 await sees('#server', 'Not serving');
 for (const name of ['first', 'second']) at('vision')('models', 'add', model, '--name', name);
-await start('--home', home + '/vision', 'serve');
+for (const [source, where, text] of [['lab/absent', '#addition', 'no such model'], ['lab/tiny', '#catalogue', 'hub']]) {
+  await page.getByLabel('Repository').fill(source);
+  await press('Download and add');
+  await sees(where, text);
+}
+at('rack-3')('models', 'add', model, '--name', 'common');
+at('rack-3')('models', 'publish', 'common', '--licence', 'mit', '--no-benchmark');
+assert.match(at('vision')('models', 'show', 'rack-3/common'), /mit/);
+await page.reload();
+await press(/Add \w+.common/);
+await sees('#catalogue', 'common');
+const server = await start('--home', home + '/vision', 'serve');
+const served = async name => (await (await fetch(new URL('/v1/models', server.url))).json()).data.find(m => m.id === name);
+for (const address of [server.url, new URL(server.url).host, new URL('/v1/', server.url).href]) {
+  at('vision')('models', 'ask', 'first', 'Hi', '--max-tokens', '1', '--url', address);
+}
+const price = (await served('first')).credits_per_million_tokens.toPrecision(3);
+for (const command of [['ls'], ['show', 'first']]) assert(at('vision')('models', ...command).includes(` ${price}`), price);
+await seesAnew('#catalogue section', new RegExp(`first.*loaded.*${price} cr`, 's'));
+await press('Stop first');
+await until(async () => !await served('first') && /first +done/.test(at('vision')('job', 'list')));
 await seesAnew('#catalogue', 'Chat in the playground');
 await inspect('models');
+await press('Start first');
+await until(() => served('first'));
 await page.getByRole('link', { name: 'Chat in the playground' }).last().click();
 await page.locator('#send:enabled').waitFor();
 assert.equal(await page.getByLabel('Model', { exact: true }).first().inputValue(), 'second');
@@ -254,6 +291,7 @@ assert.equal(await page.getByLabel('Model', { exact: true }).first().inputValue(
 await visit('rack-3', rack);
 await sees('.tiles', /Earned\s*0\.0*[1-9]/);
 await inspect('overview-provider');
+assert.equal(await tabs(), 'Overview Provider Tenant Market Models');
 await follow('Provider');
 await seesAnew('#gpus', 'badge');
 await inspect('provider-member');
@@ -266,6 +304,8 @@ at('vision')('account', 'withdraw', '2');
 await visit('changed', keeper);
 await sees('.tiles', '2 pending');
 await follow('Operator');
+assert.equal(await tabs(), 'Overview Tenant Market Models Auditor Operator');
+for (const name of ['rack-3', 'workstation', 'vision']) await sees('#members', name);
 await sees('#withdrawals', markup);
 await sees('#invitations', markup);
 await page.getByLabel('Account ID').fill(JSON.parse(at('vision')('key', 'show', '-o', 'json')).short);
@@ -276,13 +316,41 @@ await inspect('operator-members');
 await page.getByLabel('Payment reference').first().fill('transfer-1');
 await page.getByRole('button', { name: 'Paid' }).first().click();
 await page.waitForURL(/#withdrawals/);
-at('changed')('exchange', 'set', '--currency', 'EUR', '--rate', '0.10', '--url', 'https://pay.example.org');
-await page.reload();
+const exchange = http.createServer((_, reply) => reply.end('{"url": "https://pay.example.org/next"}')).listen(0, '127.0.0.1');
+await once(exchange, 'listening');
+at('changed')('exchange', 'set', '--currency', 'EUR', '--rate', '0.10', '--instructions', 'Pay to account 17');
+await page.goto(buyer.url);
+await follow('Tenant');
+await sees('#jobs', 'first');
+await sees('#costs', 'no label');
+assert.doesNotMatch(await page.locator('main').textContent(), /serve=|model=/);
+await inspect('tenant-member');
+await press('Buy credits');
+await sees('main', /10\.000 cr cost 1\.00 EUR.*Pay to account 17/s);
+await inspect('buy');
+at('changed')('exchange', 'set', '--url', `http://127.0.0.1:${exchange.address().port}`);
+await follow('Back to');
+await press('Buy credits');
+await sees('[href="https://pay.example.org/next"]', 'Continue');
+await visit('changed', keeper);
+await follow('Operator');
 await press('Approve');
 await sees('#withdrawals', /vision.*0\.20 EUR.*approved/s);
 await press('Revoke');
 await sees('#invitations', 'revoked');
 assert.match(at('vision')('account', 'show'), /free +14\.9.*pending +2\.000/s);
+await visit('rack-3', rack);
+await follow('Provider');
+await page.getByLabel('Credits to withdraw').fill('0.5');
+await press('Withdraw');
+await sees('main', '0.500 cr are pending');
+await page.reload();
+await inspect('withdrawal');
+assert.match(at('rack-3')('account', 'show'), /pending +0\.500/);
+await page.getByLabel('Email').fill('rack@example.org');
+await page.getByLabel('Country').fill('de');
+await press('Set up payouts');
+await sees('[href="https://pay.example.org/next"]', 'Continue');
 await page.close();
 
 // These steps test access control.
@@ -290,6 +358,7 @@ const key = meshctl('key', 'api', 'new', 'models', '-o', 'name'), owner = { auth
 for (const [method, paths] of Object.entries({
   GET: ['/', '/market', '/models', '/provider', '/tenant', '/auditor', '/operator', job, job + '/log', picture, '/tenant/jobs.csv', '/auditor/statement', '/auditor/entries/0'],
   POST: ['/provider/wish', '/provider/policy', '/tenant/jobs', job + '/cancel', '/auditor/check',
+    '/provider/withdraw', '/provider/payout', '/tenant/buy', '/models/add', '/models/serving',
     '/operator/invitations', '/operator/invitations/x/revoke', '/operator/deposits', '/operator/withdrawals/x'],
 })) {
   for (const [want, headers] of [[401, {}], [401, { authorization: 'Bearer ' + key }], [403, { ...owner, host: 'other.example' }], [403, { ...owner, origin: 'http://other.example' }]]) {
@@ -308,6 +377,7 @@ page.setDefaultTimeout(120_000);
 await page.goto(alone.url);
 await follow('Provider');
 await seesAnew('#now', 'For sale');
+await seesAnew('#gpus', /Memory in use\s*[1-9]/);
 await press('Estimate');
 await sees('#estimate', 'With this change');
 await press('Take my machine back');

@@ -26,7 +26,8 @@ func Escrow(ctx context.Context, src Source, of record.NodeID, newest uint32) (s
 	if len(open) == 0 {
 		return 0, nil
 	}
-	for row, err := range Pages(ctx, src, wire.QueryRequest{Account: of, Kind: record.TypeClose, Whole: true, From: oldest}) {
+	closed := wire.QueryRequest{Account: of, Kind: record.TypeClose, Whole: true, From: oldest}
+	for row, err := range Pages(ctx, src, closed) {
 		if err != nil {
 			return 0, err
 		}

@@ -112,7 +112,8 @@ func Find(ctx context.Context, l Ledger, name string, want Kind) (id record.Node
 		}
 	}
 	if len(ids) > 1 {
-		return record.NodeID{}, false, &term.Refusal{Status: 5, Text: fmt.Sprintf("%d members are named %s", len(ids), name),
+		return record.NodeID{}, false, &term.Refusal{Status: 5,
+			Text: fmt.Sprintf("%d members are named %s", len(ids), name),
 			Next: "give the ID of the one that you mean: " + strings.Join(ids[:min(len(ids), 8)], ", ")}
 	}
 	return id, len(ids) == 1, err

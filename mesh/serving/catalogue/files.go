@@ -19,7 +19,8 @@ func (e *Entry) localFiles() []*File {
 	for i := range e.Files {
 		all = append(all, &e.Files[i])
 	}
-	return slices.DeleteFunc(append(all, e.Adapter, e.Engine.Draft), func(f *File) bool { return f == nil || f.Path == "" })
+	all = append(all, e.Adapter, e.Engine.Draft)
+	return slices.DeleteFunc(all, func(f *File) bool { return f == nil || f.Path == "" })
 }
 
 // Path returns the file or directory from which the model could be added again, or "" if only the mesh stores it.
@@ -83,7 +84,8 @@ func (c Catalogue) Leftovers(removed Entry) (all []Leftover) {
 		if info, err := os.Stat(path); err == nil && errLink == nil {
 			left := Leftover{Path: path, Size: info.Size(), UsedBy: cmp.Or(users[target], damaged)}
 			inside, _ := filepath.Rel(downloads, target)
-			if top, _, _ := strings.Cut(filepath.ToSlash(inside), "/"); noDownloads == nil && contentDirectory.MatchString(top) {
+			top, _, _ := strings.Cut(filepath.ToSlash(inside), "/")
+			if noDownloads == nil && contentDirectory.MatchString(top) {
 				left.Path, left.Made = target, true
 			}
 			all = append(all, left)

@@ -1,0 +1,65 @@
+package provider
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"os"
+	"runtime"
+	"slices"
+
+	"idlemesh/ledger/account"
+	"idlemesh/mesh/wire"
+)
+
+// activity handles the RunningTasks RPC.
+func (p *Provider) activity(context.Context, wire.Caller, wire.StatusRequest) (rep wire.ActivityReply, _ error) {
+	host := workerMemory(p.cfg.Pool.Processes())
+	var running []*lease
+	p.mu.Lock()
+	for _, d := range p.devices {
+		var use wire.MemoryUse
+		if d.info.Backend == "cpu" && !d.info.Simulated {
+			use = host
+		} else if d.reading.Used > 0 {
+			use = wire.MemoryUse{Used: d.reading.Used, Total: d.info.VRAM}
+		}
+		rep.Memory = append(rep.Memory, use)
+	}
+	for _, l := range p.leases.all {
+		if p.slots.active[&l.allotment] {
+			running = append(running, l)
+		}
+	}
+	p.mu.Unlock()
+	for _, l := range running {
+		terms := l.signed.Value
+		task := wire.RunningTask{Job: terms.Job, Shard: terms.Shard, Tenant: l.job.By(), Started: l.began}
+		for _, d := range p.devicesOf(l.devices) {
+			task.Devices = append(task.Devices, d.Name)
+		}
+		l.mu.Lock()
+		task.Charge = account.Charge(terms.Rate, l.payment.work)
+		l.mu.Unlock()
+		rep.Tasks = append(rep.Tasks, task)
+	}
+	slices.SortFunc(rep.Tasks, func(a, b wire.RunningTask) int {
+		return cmp.Or(cmp.Compare(a.Started, b.Started), cmp.Compare(a.Shard, b.Shard))
+	})
+	return rep, nil
+}
+
+// workerMemory returns the resident memory of the given processes. Only Linux reports it.
+func workerMemory(pids []int) (use wire.MemoryUse) {
+	if runtime.GOOS != "linux" {
+		return use
+	}
+	use.Total, _ = hostMemory()
+	for _, pid := range pids {
+		var size, resident uint64
+		statm, _ := os.ReadFile(fmt.Sprintf("/proc/%d/statm", pid)) // A worker that has just exited uses nothing.
+		_, _ = fmt.Sscan(string(statm), &size, &resident)
+		use.Used += resident * uint64(os.Getpagesize())
+	}
+	return use
+}
