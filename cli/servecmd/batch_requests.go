@@ -2,6 +2,7 @@ package servecmd
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -141,11 +142,18 @@ func (r *itemRequests) encode(ctx context.Context, items []filebatch.Item) ([]fi
 }
 
 func (r *itemRequests) generate(ctx context.Context, items []filebatch.Item) ([]filebatch.Result, error) {
-	var messages []map[string]string
+	var messages []map[string]any
 	if r.system != "" {
-		messages = append(messages, map[string]string{"role": "system", "content": r.system})
+		messages = append(messages, map[string]any{"role": "system", "content": r.system})
 	}
-	user := map[string]string{"role": "user", "content": strings.TrimSpace(r.prompt + "\n\n" + items[0].Text)}
+	user := map[string]any{"role": "user", "content": strings.TrimSpace(r.prompt + "\n\n" + items[0].Text)}
+	if path := items[0].Path; path != "" {
+		content, err := imageContent(cmp.Or(r.prompt, defaultImagePrompt), path)
+		if err != nil {
+			return nil, filebatch.Refusal(err.Error())
+		}
+		user["content"] = content
+	}
 	request := map[string]any{"messages": append(messages, user), "temperature": r.temperature}
 	if r.maxTokens > 0 {
 		request["max_tokens"] = r.maxTokens

@@ -29,17 +29,18 @@ import (
 // BatchCommand returns `meshctl batch`.
 func (t Commands) BatchCommand() *cli.Command {
 	return &cli.Command{
-		Name: "batch", Usage: "Run a model over a file of texts or a folder of recordings",
+		Name: "batch", Usage: "Run a model over a file of texts or a folder of recordings or images",
 		ArgsUsage: "NAME INPUT OUTPUT.jsonl",
 		Description: "# INPUT is a .csv, .tsv, .jsonl or .txt file, or a folder. Repeat a command to resume it.\n" +
 			"meshctl batch minilm sentences.csv vectors.jsonl\nmeshctl batch whisper recordings transcripts.jsonl\n" +
+			"meshctl batch smolvlm photos captions.jsonl --prompt \"What is in this photo?\"\n" +
 			"meshctl batch llama reviews.csv summaries.jsonl --column review --prompt \"Summarise this:\"",
 		Flags: append([]cli.Flag{
 			&cli.StringFlag{
 				Name: "column", Usage: "`NAME` of the column or field with the text",
 				DefaultText: "text, prompt, sentence or input",
 			},
-			&cli.StringFlag{Name: "prompt", Usage: "`TEXT` that precedes each item; for a reranker, the query"},
+			&cli.StringFlag{Name: "prompt", Usage: "`TEXT` that precedes each item; a reranker's query; a question about each image"},
 			&cli.StringFlag{Name: "system", Usage: "System prompt `TEXT`"},
 			&cli.Float64Flag{Name: "temperature", Usage: "Sampling temperature `T`; 0 is greedy"},
 			&cli.IntFlag{Name: "max-tokens", Usage: "Generate at most `N` tokens for each item"},
@@ -110,7 +111,11 @@ func (t Commands) readItems(
 	if !strings.EqualFold(filepath.Ext(output), ".jsonl") {
 		return nil, term.Usage("", "batch: the results are JSON lines, so the name of %s must end in .jsonl", output)
 	}
-	if model.Task() == pipeline.Transcription {
+	images := model.Images != nil && !filebatch.IsTextFile(input)
+	if images && c.IsSet("column") {
+		return nil, term.Usage("", "batch: --column does not apply to images")
+	}
+	if images || model.Task() == pipeline.Transcription {
 		items, err = filebatch.ListFiles(input, output)
 	} else {
 		items, err = filebatch.ReadTexts(input, c.String("column"), func(n int) {

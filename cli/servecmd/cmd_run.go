@@ -32,7 +32,8 @@ func (t Commands) RunCommand() *cli.Command {
 		Name: "run", Usage: "Chat with a language model in the terminal, without a server",
 		ArgsUsage: "NAME|PUBLISHER/NAME|FILE|hf:OWNER/REPOSITORY [PROMPT…]",
 		Description: "meshctl run hf:HuggingFaceTB/SmolLM2-135M-Instruct\n" +
-			"meshctl run llama \"What is a ledger?\"\nmeshctl run llama \"Summarise this:\" < notes.txt",
+			"meshctl run llama \"What is a ledger?\"\nmeshctl run llama \"Summarise this:\" < notes.txt\n" +
+			"meshctl run smolvlm \"What is this? ./photo.jpg\"",
 		Flags: append([]cli.Flag{
 			&cli.StringFlag{Name: "system", Usage: "System prompt `TEXT`"},
 			&cli.Float64Flag{Name: "temperature", Value: 0.7, Usage: "Sampling temperature `T`; 0 is greedy"},
@@ -79,7 +80,7 @@ func (t Commands) runModel(c *cli.Context, args []string) error {
 		return t.withLoggedSession(ctx, c, cl, model, editor, func(s session) error {
 			chat := &chat{Commands: t, c: c, session: s, template: chattemplate.Probe(model.Template, model.ToolTemplate)}
 			if prompt != "" {
-				return chat.answer(ctx, prompt)
+				return chat.answer(ctx, prompt, strings.Join(args[1:], " "))
 			}
 			t.Hint("chat", "/? for help · Ctrl-D quits")
 			return chat.converse(ctx, editor)
@@ -174,13 +175,14 @@ const chatHelp = `  /clear         Forget the conversation
   Ctrl-C         Stop the reply, or discard the message
   Up, Down       Recall earlier messages; one that starts with a space is not saved
   """            Start and end a message of several lines
+  ./photo.jpg    Attach an image, if the model takes images
 `
 
 // answerUntilInterrupted returns only the errors that end the conversation.
 func (ch *chat) answerUntilInterrupted(ctx context.Context, prompt string) error {
 	step, done := interrupt.Step(ctx)
 	defer done()
-	switch err := ch.answer(step, prompt); {
+	switch err := ch.answer(step, prompt, prompt); {
 	case err == nil || ctx.Err() != nil:
 		return err
 	case step.Err() != nil:
@@ -195,7 +197,12 @@ func (ch *chat) answerUntilInterrupted(ctx context.Context, prompt string) error
 }
 
 // answer streams the reply to a prompt. It forgets the oldest turns if the conversation outgrows the context.
-func (ch *chat) answer(ctx context.Context, prompt string) error {
+// Typed is the start of the prompt, without any piped text.
+func (ch *chat) answer(ctx context.Context, prompt, typed string) error {
+	prompt, err := ch.attachImages(prompt, typed)
+	if err != nil {
+		return err
+	}
 	plain := ch.c.String("output") != "json" && ch.c.String("output") != "yaml"
 	printer := textPrinter{out: io.Discard}
 	if plain {
@@ -237,11 +244,14 @@ func (ch *chat) answer(ctx context.Context, prompt string) error {
 func (ch *chat) reply(
 	ctx context.Context, turns []chattemplate.Message, prompt string, onText func([]byte),
 ) (completion, error) {
-	r, err := adaptedRequest(ch.template, ch.c.String("system"), turns, prompt)
+	in, err := adaptedRequest(ch.template, ch.c.String("system"), turns, prompt)
 	if err != nil {
 		return completion{}, term.Usage("", "run: %s", term.Clean(err.Error()))
 	}
-	r.MaxTokens = ch.c.Int("max-tokens")
+	r := protocol.Request{Messages: in.Messages, MaxTokens: ch.c.Int("max-tokens")}
+	if err := ch.addImages(ctx, &r, in.Images); err != nil {
+		return completion{}, err
+	}
 	r.Sampling = protocol.Sampling{Seed: rand.Uint64(), Temperature: float32(ch.c.Float64("temperature"))}
 	if ch.c.IsSet("seed") {
 		r.Sampling.Seed = ch.c.Uint64("seed")
@@ -252,14 +262,13 @@ func (ch *chat) reply(
 // adaptedRequest adapts a conversation to a template as serve does, because some templates drop the system message.
 func adaptedRequest(
 	template *chattemplate.Profile, system string, turns []chattemplate.Message, prompt string,
-) (protocol.Request, error) {
+) (chattemplate.Prepared, error) {
 	var c chattemplate.Conversation
 	if system != "" {
 		c.Messages = []chattemplate.Message{{Role: "system", Content: system}}
 	}
 	c.Messages = append(append(c.Messages, turns...), chattemplate.Message{Role: "user", Content: prompt})
-	in, err := template.Prepare(c, time.Now())
-	return protocol.Request{Messages: in.Messages}, err
+	return template.Prepare(c, time.Now())
 }
 
 // A textPrinter prints whole characters, without those that could control the terminal.

@@ -51,6 +51,7 @@ func (t Commands) ServeCommand() *cli.Command {
 		},
 		&cli.DurationFlag{Name: "idle", Value: 5 * time.Minute, Usage: "Stop a replica that has been idle for `TIME`"},
 		&cli.StringFlag{Name: "module", Usage: "Run the chat module in `FILE` instead of the bundled one"},
+		&cli.BoolFlag{Name: "fetch-images", Usage: "Download images that requests name by public URLs"},
 		traceFlag())
 	flags = append(flags, jobFlags("For each replica, ")...)
 	return &cli.Command{Name: "serve", Usage: "Serve your models over an OpenAI-compatible API until Ctrl-C",
@@ -146,7 +147,7 @@ func (s *server) run(ctx context.Context) error {
 	}
 	s.pool = replica.New(s.models, s.launch, s.cfg)
 	meter := apikey.NewMeter(apikey.In(s.catalogue.Home))
-	api := openai.API{Pool: s.pool, Meter: meter, Price: s.price, Log: s.cfg.Log}
+	api := openai.API{Pool: s.pool, Meter: meter, Price: s.price, Log: s.cfg.Log, FetchImages: s.c.Bool("fetch-images")}
 	batches, runBatches, err := s.openBatches(api)
 	if err != nil {
 		return fmt.Errorf("serve: read the stored batches: %w", err)

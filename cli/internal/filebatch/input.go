@@ -41,11 +41,16 @@ type Item struct {
 	Err        error
 }
 
+// IsTextFile reports whether a path has an extension that ReadTexts knows.
+func IsTextFile(path string) bool {
+	return slices.Contains([]string{".csv", ".tsv", ".jsonl", ".ndjson", ".txt"}, strings.ToLower(filepath.Ext(path)))
+}
+
 // ReadTexts returns the items of a CSV, TSV, JSONL or text file. The column names the field with the text, and may be
 // empty if that has a usual name. The callback is told of lines that are skipped although they are not blank.
 func ReadTexts(path, column string, skipped func(lines int)) ([]Item, error) {
 	ext := strings.ToLower(filepath.Ext(path))
-	if !slices.Contains([]string{".csv", ".tsv", ".jsonl", ".ndjson", ".txt"}, ext) {
+	if !IsTextFile(path) {
 		return nil, errors.New("this model reads texts; pass a .csv, .tsv, .jsonl or .txt file")
 	}
 	text, err := readText(path)
