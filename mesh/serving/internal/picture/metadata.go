@@ -12,7 +12,7 @@ const exifHeader = "Exif\x00\x00"
 // skip returns b without its first n bytes, or nothing if it has fewer.
 func skip(b []byte, n uint64) []byte { return b[min(n, uint64(len(b))):] }
 
-// readMetadata returns a file from its EXIF data on, or nil, and the number of scans of a JPEG.
+// readMetadata returns a file from its EXIF data on, or nil, and the number of scans of a JPEG that has its end.
 func readMetadata(format string, b []byte) (exif []byte, scans int) {
 	switch format {
 	case "jpeg":
@@ -37,8 +37,10 @@ func readMetadata(format string, b []byte) (exif []byte, scans int) {
 func readSegments(b []byte) (exif []byte, scans int) {
 	const firstRestart, lastRestart, endOfImage, startOfScan, app1 = 0xd0, 0xd7, 0xd9, 0xda, 0xe1
 	for b = skip(b, 2); ; {
-		if _, b, _ = bytes.Cut(b, []byte{0xff}); len(b) < 3 || b[0] == endOfImage {
+		if _, b, _ = bytes.Cut(b, []byte{0xff}); len(b) > 0 && b[0] == endOfImage {
 			return exif, scans
+		} else if len(b) < 3 {
+			return nil, 0
 		}
 		switch marker := b[0]; {
 		case marker == 0 || marker == 0xff || marker >= firstRestart && marker <= lastRestart: // These have no length.

@@ -56,7 +56,9 @@ func Open(data []byte) (*File, error) {
 			c.Width, c.Height, MaxPixels/1_000_000)
 	}
 	exif, scans := readMetadata(format, data)
-	if scans > maxScans {
+	if format == "jpeg" && scans == 0 {
+		return nil, damaged(io.ErrUnexpectedEOF)
+	} else if scans > maxScans {
 		return nil, fmt.Errorf("the JPEG has more than %d scans; save it again", maxScans)
 	}
 	size := imageproc.Size{Width: c.Width, Height: c.Height}

@@ -92,6 +92,7 @@ func TestBombsAreRefusedWithinAMegabyte(t *testing.T) {
 		{"megapixels", patched("animated.gif", "GIF89a", 0, "\xff\xff\xff\xff")},
 		{"megapixels", patched("lossless.webp", "VP8L", 5, "\xff\xff\xff\x0f")},
 		{"damaged", patched("exif.webp", "\x9d\x01\x2a", 0, "\xff\x3f\xff\x3f")}, // The frame exceeds its canvas.
+		{"truncated", patched("progressive.jpeg", "\xff\xc2", 3, "\x10\x00\x10\x00")[:len(jpeg)-9]},
 		{"scans", slices.Concat(jpeg[:len(jpeg)-2], bytes.Repeat(scan, maxScans), jpeg[len(jpeg)-2:])},
 		{"MiB", make([]byte, MaxBytes+1)},
 	} {
