@@ -43,7 +43,8 @@ func TestImagesOnAMesh(t *testing.T) {
 	if m.read(&got, "run", "m", "what is this", photo, "--temperature", "0", "--max-tokens", "8"); got.Text != want {
 		t.Errorf("run answers %q, want %q", got.Text, want)
 	}
-	out, _ := m.command(gateway, "batch", "m", photos, results, "--prompt", "what is this", "--max-tokens", "8").CombinedOutput()
+	out, _ := m.command(gateway, "batch", "m", photos, results, "--prompt", "what is this", "--max-tokens", "8").
+		CombinedOutput()
 	lines, err := os.ReadFile(results)
 	m.check(err)
 	got = completion{}

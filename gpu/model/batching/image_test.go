@@ -65,7 +65,8 @@ func (c *visionCase) engine() *Engine {
 func (c *visionCase) request() protocol.Request {
 	r := protocol.Request{Messages: c.Messages, MaxTokens: len(c.Tokens), Logprobs: 2}
 	r.Options.Images = []protocol.Image{{Width: 83, Height: 47}, {Width: 9, Height: 21}}
-	r.Pixels, r.Sampling.Bias = slices.Concat(modeltest.Pattern(83, 47).RGB, modeltest.Pattern(9, 21).RGB), map[int32]float32{}
+	r.Pixels = slices.Concat(modeltest.Pattern(83, 47).RGB, modeltest.Pattern(9, 21).RGB)
+	r.Sampling.Bias = map[int32]float32{}
 	for token := range int32(specialTokens) {
 		r.Sampling.Bias[token] = -100
 	}
@@ -129,7 +130,8 @@ func TestImageBitsDependOnlyOnTheRequest(t *testing.T) {
 		if same("from the prefix cache", again, want.logprobs); again.last.Cached == 0 || again.work > want.work/2 {
 			c.Errorf("a repeated request has %d cached tokens, and %d of %d work", again.last.Cached, again.work, want.work)
 		}
-		if same("another image", c.run(e, other)[0], wantOther.logprobs); reflect.DeepEqual(want.logprobs, wantOther.logprobs) {
+		same("another image", c.run(e, other)[0], wantOther.logprobs)
+		if reflect.DeepEqual(want.logprobs, wantOther.logprobs) {
 			c.Error("the image has no effect")
 		}
 		// A sequence that is decoding makes the chunks small, and the cache cannot hold all of the others.

@@ -114,7 +114,7 @@ func siglipTextConfig(b []byte) []byte {
 		vision.Gemma3: `{"model_type":"gemma3_text", "vocab_size":262208, "hidden_size":2304, "intermediate_size":9216,
 			"num_hidden_layers":26, "num_attention_heads":8, "max_position_embeddings":131072}`,
 	}[towerFamilies[id.ModelType].kind]
-	if overlay(&text, defaults, string(outer["text_config"])) != nil || text == nil {
+	if defaults == "" || overlay(&text, defaults, string(outer["text_config"])) != nil || text == nil {
 		return b
 	}
 	delete(text, "eos_token_id") // SmolVLM keeps one here that does not end its answers.

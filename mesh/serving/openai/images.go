@@ -130,7 +130,8 @@ func (ld *imageLoader) add(ctx context.Context, source string) error {
 		return err
 	}
 	p, r := ld.model.Images, ld.request
-	image := protocol.Image{Width: file.Width, Height: file.Height, LowDetail: detail == "low" && p.Method == imageproc.Tiles}
+	image := protocol.Image{Width: file.Width, Height: file.Height}
+	image.LowDetail = detail == "low" && p.Method == imageproc.Tiles
 	if (detail == "original" || detail == "low" && !image.LowDetail) && !slices.Contains(ld.ignored, "detail") {
 		ld.ignored = append(ld.ignored, "detail")
 	}

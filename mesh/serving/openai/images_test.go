@@ -128,7 +128,8 @@ func TestImageRequests(t *testing.T) {
 	if cached, _ := at(next[0], "usage input_tokens_details cached_tokens").(float64); cached < 160 {
 		t.Errorf("the image of the previous response is not reused: %s", w.Body)
 	}
-	if w, _ := newServer(t).send(t, chat, "", asking(chat, "m", small)); !strings.Contains(w.Body.String(), "m takes no images") {
+	w, _ = newServer(t).send(t, chat, "", asking(chat, "m", small))
+	if !strings.Contains(w.Body.String(), "m takes no images") {
 		t.Errorf("a text model answers %s", w.Body)
 	}
 }

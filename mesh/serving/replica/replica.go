@@ -76,7 +76,8 @@ func (p *callTiming) overdue() bool {
 	if p.prefilling {
 		timeout = 2*time.Second + 3*max(p.slowestPrefill, 16*p.slowestDecode)
 	}
-	if p.runsTasks || p.encodesImages { // Past calls say little here, because one may be for a word and the next for images.
+	// Past calls say little here, because one may be for a word and the next for images.
+	if p.runsTasks || p.encodesImages {
 		timeout += 8 * time.Second
 	}
 	return !p.began.IsZero() && time.Since(p.began) > timeout

@@ -46,7 +46,9 @@ func download(ctx context.Context, url string, allowed func(netip.AddrPort) bool
 		}
 		return nil
 	}}
-	transport := &http.Transport{DialContext: dialer.DialContext, DisableKeepAlives: true, MaxResponseHeaderBytes: 64 << 10}
+	transport := &http.Transport{
+		DialContext: dialer.DialContext, DisableKeepAlives: true, MaxResponseHeaderBytes: 64 << 10,
+	}
 	defer transport.CloseIdleConnections() // This also ends a handshake that outlives its request.
 	client := http.Client{Transport: transport, CheckRedirect: func(_ *http.Request, via []*http.Request) error {
 		if len(via) > maxRedirects {
