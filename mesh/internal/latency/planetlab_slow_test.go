@@ -128,7 +128,7 @@ func excess(t *testing.T, rtt matrix, gateways int, lie lie) (chosen, unpinged [
 	return chosen, unpinged
 }
 
-// The figures that this test logs are in docs/reference/latency.md.
+// The figures that this test logs are in docs/performance.md.
 //
 // Slow: It fits coordinates to the round trips among 490 hosts.
 func TestPlanetLab(t *testing.T) {
