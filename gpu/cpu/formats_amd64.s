@@ -1124,8 +1124,10 @@ TEXT ·stripQ40(SB), NOSPLIT, $0-64
 	MOVQ k+8(FP), DI
 	MOVQ a+16(FP), R8
 	MOVQ ahead+40(FP), R9
-	ADDQ BX, R9
 	JMP  constants
+
+start:
+	ADDQ BX, R9
 
 block:
 	PREFETCHT1     (R9)
@@ -1325,7 +1327,7 @@ after1:
 	RET
 
 constants:
-	JMP block
+	JMP start
 
 DATA tableb5b57328<>+0(SB)/8, $0x0000ffff0000ffff
 DATA tableb5b57328<>+8(SB)/8, $0x0000ffff0000ffff
@@ -1578,8 +1580,10 @@ TEXT ·stripWideQ40(SB), NOSPLIT, $0-64
 	MOVQ k+8(FP), R9
 	MOVQ a+16(FP), R10
 	MOVQ ahead+40(FP), R11
-	ADDQ BX, R11
 	JMP  constants
+
+start:
+	ADDQ BX, R11
 
 block:
 	PREFETCHT1      (R11)
@@ -1849,7 +1853,7 @@ constants:
 	VMOVUPS tableb5b57328<>+0(SB), Z31
 	VMOVUPS table5370da18<>+0(SB), Z30
 	VMOVUPS table21315b0f<>+0(SB), Z29
-	JMP     block
+	JMP     start
 
 // func tileWide32Short(groups int, a *uint32, b *float32, apart int, sums *float32, stride int)
 // Requires: AVX, AVX512BW, AVX512DQ, AVX512F
@@ -2241,8 +2245,123 @@ TEXT ·stripVNNIQ40(SB), NOSPLIT, $0-64
 	MOVQ k+8(FP), R9
 	MOVQ a+16(FP), R10
 	MOVQ ahead+40(FP), R11
-	ADDQ BX, R11
 	JMP  constants
+
+start:
+	MOVQ    rows+0(FP), R12
+	CMPQ    R12, $0x01
+	JNE     batch
+	MOVQ    sums+48(FP), R12
+	VMOVUPS (R12), Z0
+
+single:
+	VXORPS           Z1, Z1, Z1
+	PREFETCHT1       (BX)(R11*1)
+	VBROADCASTI32X4  2(BX), Z2
+	VINSERTI32X4     $0x01, 2(SI), Z2, Z2
+	VINSERTI32X4     $0x02, 2(DI), Z2, Z2
+	VINSERTI32X4     $0x03, 2(R8), Z2, Z2
+	VBROADCASTI32X4  2(BX)(AX*1), Z3
+	VINSERTI32X4     $0x01, 2(SI)(AX*1), Z3, Z3
+	VINSERTI32X4     $0x02, 2(DI)(AX*1), Z3, Z3
+	VINSERTI32X4     $0x03, 2(R8)(AX*1), Z3, Z3
+	VBROADCASTI32X4  2(BX)(AX*2), Z4
+	VINSERTI32X4     $0x01, 2(SI)(AX*2), Z4, Z4
+	VINSERTI32X4     $0x02, 2(DI)(AX*2), Z4, Z4
+	VINSERTI32X4     $0x03, 2(R8)(AX*2), Z4, Z4
+	VBROADCASTI32X4  2(BX)(CX*1), Z5
+	VINSERTI32X4     $0x01, 2(SI)(CX*1), Z5, Z5
+	VINSERTI32X4     $0x02, 2(DI)(CX*1), Z5, Z5
+	VINSERTI32X4     $0x03, 2(R8)(CX*1), Z5, Z5
+	VPUNPCKLDQ       Z3, Z2, Z6
+	VPUNPCKLDQ       Z5, Z4, Z7
+	VPUNPCKLQDQ      Z7, Z6, Z8
+	VMOVUPS          Z8, (DX)
+	VPUNPCKHQDQ      Z7, Z6, Z8
+	VMOVUPS          Z8, 64(DX)
+	VPUNPCKHDQ       Z3, Z2, Z2
+	VPUNPCKHDQ       Z5, Z4, Z3
+	VPUNPCKLQDQ      Z3, Z2, Z4
+	VMOVUPS          Z4, 128(DX)
+	VPUNPCKHQDQ      Z3, Z2, Z4
+	VMOVUPS          Z4, 192(DX)
+	VPANDD           (DX), Z31, Z2
+	VPDPBUSD.BCST    (R10), Z2, Z1
+	PREFETCHT1       (SI)(R11*1)
+	VPANDD           64(DX), Z31, Z2
+	VPDPBUSD.BCST    4(R10), Z2, Z1
+	PREFETCHT1       (DI)(R11*1)
+	VPANDD           128(DX), Z31, Z2
+	VPDPBUSD.BCST    8(R10), Z2, Z1
+	PREFETCHT1       (R8)(R11*1)
+	VPANDD           192(DX), Z31, Z2
+	VPDPBUSD.BCST    12(R10), Z2, Z1
+	PREFETCHT1       64(BX)(R11*1)
+	VPSRLD           $0x04, (DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPDPBUSD.BCST    16(R10), Z2, Z1
+	PREFETCHT1       64(SI)(R11*1)
+	VPSRLD           $0x04, 64(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPDPBUSD.BCST    20(R10), Z2, Z1
+	PREFETCHT1       64(DI)(R11*1)
+	VPSRLD           $0x04, 128(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPDPBUSD.BCST    24(R10), Z2, Z1
+	PREFETCHT1       64(R8)(R11*1)
+	VPSRLD           $0x04, 192(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPDPBUSD.BCST    28(R10), Z2, Z1
+	VBROADCASTI32X4  (BX), Z2
+	VINSERTI32X4     $0x01, (SI), Z2, Z2
+	VINSERTI32X4     $0x02, (DI), Z2, Z2
+	VINSERTI32X4     $0x03, (R8), Z2, Z2
+	VBROADCASTI32X4  (BX)(AX*1), Z3
+	VINSERTI32X4     $0x01, (SI)(AX*1), Z3, Z3
+	VINSERTI32X4     $0x02, (DI)(AX*1), Z3, Z3
+	VINSERTI32X4     $0x03, (R8)(AX*1), Z3, Z3
+	VBROADCASTI32X4  (BX)(AX*2), Z4
+	VINSERTI32X4     $0x01, (SI)(AX*2), Z4, Z4
+	VINSERTI32X4     $0x02, (DI)(AX*2), Z4, Z4
+	VINSERTI32X4     $0x03, (R8)(AX*2), Z4, Z4
+	VBROADCASTI32X4  (BX)(CX*1), Z5
+	VINSERTI32X4     $0x01, (SI)(CX*1), Z5, Z5
+	VINSERTI32X4     $0x02, (DI)(CX*1), Z5, Z5
+	VINSERTI32X4     $0x03, (R8)(CX*1), Z5, Z5
+	VPUNPCKLDQ       Z3, Z2, Z6
+	VPUNPCKLDQ       Z5, Z4, Z7
+	VPUNPCKLQDQ      Z7, Z6, Z8
+	VMOVUPS          Z8, 256(DX)
+	VPUNPCKHQDQ      Z7, Z6, Z8
+	VMOVUPS          Z8, 320(DX)
+	VPUNPCKHDQ       Z3, Z2, Z2
+	VPUNPCKHDQ       Z5, Z4, Z3
+	VPUNPCKLQDQ      Z3, Z2, Z4
+	VMOVUPS          Z4, 384(DX)
+	VPUNPCKHQDQ      Z3, Z2, Z4
+	VMOVUPS          Z4, 448(DX)
+	VPANDD           256(DX), Z30, Z2
+	VPMOVDW          Z2, Y2
+	VCVTPH2PS        Y2, Z2
+	VMOVUPS          Z2, 512(DX)
+	VPADDD.BCST      36(R10), Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           512(DX), Z1, Z1
+	VFMADD231PS.BCST 32(R10), Z1, Z0
+	ADDQ             $0x00000028, R10
+	ADDQ             $0x00000036, R11
+	ADDQ             $0x00000012, BX
+	ADDQ             $0x00000012, SI
+	ADDQ             $0x00000012, DI
+	ADDQ             $0x00000012, R8
+	SUBQ             $0x00000020, R9
+	JNZ              single
+	VMOVUPS          Z0, (R12)
+	VZEROUPPER
+	RET
+
+batch:
+	ADDQ BX, R11
 
 block:
 	PREFETCHT1      (R11)
@@ -2278,7 +2397,7 @@ block:
 	VMOVUPS         Z2, 128(DX)
 	VPUNPCKHQDQ     Z1, Z0, Z2
 	VMOVUPS         Z2, 192(DX)
-	VPANDD          (DX), Z31, Z0
+	VPANDD          (DX), Z30, Z0
 	VPMOVDW         Z0, Y0
 	VCVTPH2PS       Y0, Z0
 	VMOVUPS         Z0, 256(DX)
@@ -2311,18 +2430,18 @@ block:
 	VMOVUPS         Z3, 448(DX)
 	VPUNPCKHQDQ     Z2, Z1, Z3
 	VMOVUPS         Z3, 512(DX)
-	VPANDD          320(DX), Z30, Z1
-	VPANDD          384(DX), Z30, Z2
-	VPANDD          448(DX), Z30, Z3
-	VPANDD          512(DX), Z30, Z4
+	VPANDD          320(DX), Z31, Z1
+	VPANDD          384(DX), Z31, Z2
+	VPANDD          448(DX), Z31, Z3
+	VPANDD          512(DX), Z31, Z4
 	VPSRLD          $0x04, 320(DX), Z5
-	VPANDD          Z30, Z5, Z5
+	VPANDD          Z31, Z5, Z5
 	VPSRLD          $0x04, 384(DX), Z6
-	VPANDD          Z30, Z6, Z6
+	VPANDD          Z31, Z6, Z6
 	VPSRLD          $0x04, 448(DX), Z7
-	VPANDD          Z30, Z7, Z7
+	VPANDD          Z31, Z7, Z7
 	VPSRLD          $0x04, 512(DX), Z8
-	VPANDD          Z30, Z8, Z8
+	VPANDD          Z31, Z8, Z8
 	MOVL            $0x00000001, R12
 	MOVQ            sums+48(FP), R12
 	MOVQ            rows+0(FP), R13
@@ -2434,9 +2553,9 @@ after1:
 	RET
 
 constants:
-	VMOVUPS tableb5b57328<>+0(SB), Z31
-	VMOVUPS table5370da18<>+0(SB), Z30
-	JMP     block
+	VMOVUPS table5370da18<>+0(SB), Z31
+	VMOVUPS tableb5b57328<>+0(SB), Z30
+	JMP     start
 
 // func tileVNNI32(groups int, a *uint32, b *float32, apart int, sums *float32, stride int)
 // Requires: AVX, AVX512DQ, AVX512F, AVX512VNNI
@@ -2959,8 +3078,10 @@ TEXT ·stripQ41(SB), NOSPLIT, $0-64
 	MOVQ k+8(FP), DI
 	MOVQ a+16(FP), R8
 	MOVQ ahead+40(FP), R9
-	ADDQ BX, R9
 	JMP  constants
+
+start:
+	ADDQ BX, R9
 
 block:
 	PREFETCHT1     (R9)
@@ -3170,7 +3291,7 @@ after1:
 	RET
 
 constants:
-	JMP block
+	JMP start
 
 // func tile32MinShort(groups int, a *uint32, b *float32, apart int, sums *float32, stride int)
 // Requires: AVX, AVX2, FMA3
@@ -3414,8 +3535,10 @@ TEXT ·stripWideQ41(SB), NOSPLIT, $0-64
 	MOVQ k+8(FP), R9
 	MOVQ a+16(FP), R10
 	MOVQ ahead+40(FP), R11
-	ADDQ BX, R11
 	JMP  constants
+
+start:
+	ADDQ BX, R11
 
 block:
 	PREFETCHT1      (R11)
@@ -3693,7 +3816,7 @@ constants:
 	VMOVUPS tableebb31c06<>+0(SB), Z30
 	VMOVUPS table5370da18<>+0(SB), Z29
 	VMOVUPS table21315b0f<>+0(SB), Z28
-	JMP     block
+	JMP     start
 
 // func tileWide32MinShort(groups int, a *uint32, b *float32, apart int, sums *float32, stride int)
 // Requires: AVX, AVX512BW, AVX512DQ, AVX512F
@@ -4081,8 +4204,129 @@ TEXT ·stripVNNIQ41(SB), NOSPLIT, $0-64
 	MOVQ k+8(FP), R9
 	MOVQ a+16(FP), R10
 	MOVQ ahead+40(FP), R11
-	ADDQ BX, R11
 	JMP  constants
+
+start:
+	MOVQ    rows+0(FP), R12
+	CMPQ    R12, $0x01
+	JNE     batch
+	MOVQ    sums+48(FP), R12
+	VMOVUPS (R12), Z0
+
+single:
+	VXORPS           Z1, Z1, Z1
+	PREFETCHT1       (BX)(R11*1)
+	VBROADCASTI32X4  4(BX), Z2
+	VINSERTI32X4     $0x01, 4(SI), Z2, Z2
+	VINSERTI32X4     $0x02, 4(DI), Z2, Z2
+	VINSERTI32X4     $0x03, 4(R8), Z2, Z2
+	VBROADCASTI32X4  4(BX)(AX*1), Z3
+	VINSERTI32X4     $0x01, 4(SI)(AX*1), Z3, Z3
+	VINSERTI32X4     $0x02, 4(DI)(AX*1), Z3, Z3
+	VINSERTI32X4     $0x03, 4(R8)(AX*1), Z3, Z3
+	VBROADCASTI32X4  4(BX)(AX*2), Z4
+	VINSERTI32X4     $0x01, 4(SI)(AX*2), Z4, Z4
+	VINSERTI32X4     $0x02, 4(DI)(AX*2), Z4, Z4
+	VINSERTI32X4     $0x03, 4(R8)(AX*2), Z4, Z4
+	VBROADCASTI32X4  4(BX)(CX*1), Z5
+	VINSERTI32X4     $0x01, 4(SI)(CX*1), Z5, Z5
+	VINSERTI32X4     $0x02, 4(DI)(CX*1), Z5, Z5
+	VINSERTI32X4     $0x03, 4(R8)(CX*1), Z5, Z5
+	VPUNPCKLDQ       Z3, Z2, Z6
+	VPUNPCKLDQ       Z5, Z4, Z7
+	VPUNPCKLQDQ      Z7, Z6, Z8
+	VMOVUPS          Z8, (DX)
+	VPUNPCKHQDQ      Z7, Z6, Z8
+	VMOVUPS          Z8, 64(DX)
+	VPUNPCKHDQ       Z3, Z2, Z2
+	VPUNPCKHDQ       Z5, Z4, Z3
+	VPUNPCKLQDQ      Z3, Z2, Z4
+	VMOVUPS          Z4, 128(DX)
+	VPUNPCKHQDQ      Z3, Z2, Z4
+	VMOVUPS          Z4, 192(DX)
+	VPANDD           (DX), Z31, Z2
+	VPDPBUSD.BCST    (R10), Z2, Z1
+	PREFETCHT1       (SI)(R11*1)
+	VPANDD           64(DX), Z31, Z2
+	VPDPBUSD.BCST    4(R10), Z2, Z1
+	PREFETCHT1       (DI)(R11*1)
+	VPANDD           128(DX), Z31, Z2
+	VPDPBUSD.BCST    8(R10), Z2, Z1
+	PREFETCHT1       (R8)(R11*1)
+	VPANDD           192(DX), Z31, Z2
+	VPDPBUSD.BCST    12(R10), Z2, Z1
+	PREFETCHT1       64(BX)(R11*1)
+	VPSRLD           $0x04, (DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPDPBUSD.BCST    16(R10), Z2, Z1
+	PREFETCHT1       64(SI)(R11*1)
+	VPSRLD           $0x04, 64(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPDPBUSD.BCST    20(R10), Z2, Z1
+	PREFETCHT1       64(DI)(R11*1)
+	VPSRLD           $0x04, 128(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPDPBUSD.BCST    24(R10), Z2, Z1
+	PREFETCHT1       64(R8)(R11*1)
+	VPSRLD           $0x04, 192(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPDPBUSD.BCST    28(R10), Z2, Z1
+	VBROADCASTI32X4  (BX), Z2
+	VINSERTI32X4     $0x01, (SI), Z2, Z2
+	VINSERTI32X4     $0x02, (DI), Z2, Z2
+	VINSERTI32X4     $0x03, (R8), Z2, Z2
+	VBROADCASTI32X4  (BX)(AX*1), Z3
+	VINSERTI32X4     $0x01, (SI)(AX*1), Z3, Z3
+	VINSERTI32X4     $0x02, (DI)(AX*1), Z3, Z3
+	VINSERTI32X4     $0x03, (R8)(AX*1), Z3, Z3
+	VBROADCASTI32X4  (BX)(AX*2), Z4
+	VINSERTI32X4     $0x01, (SI)(AX*2), Z4, Z4
+	VINSERTI32X4     $0x02, (DI)(AX*2), Z4, Z4
+	VINSERTI32X4     $0x03, (R8)(AX*2), Z4, Z4
+	VBROADCASTI32X4  (BX)(CX*1), Z5
+	VINSERTI32X4     $0x01, (SI)(CX*1), Z5, Z5
+	VINSERTI32X4     $0x02, (DI)(CX*1), Z5, Z5
+	VINSERTI32X4     $0x03, (R8)(CX*1), Z5, Z5
+	VPUNPCKLDQ       Z3, Z2, Z6
+	VPUNPCKLDQ       Z5, Z4, Z7
+	VPUNPCKLQDQ      Z7, Z6, Z8
+	VMOVUPS          Z8, 256(DX)
+	VPUNPCKHQDQ      Z7, Z6, Z8
+	VMOVUPS          Z8, 320(DX)
+	VPUNPCKHDQ       Z3, Z2, Z2
+	VPUNPCKHDQ       Z5, Z4, Z3
+	VPUNPCKLQDQ      Z3, Z2, Z4
+	VMOVUPS          Z4, 384(DX)
+	VPUNPCKHQDQ      Z3, Z2, Z4
+	VMOVUPS          Z4, 448(DX)
+	VPSRLD           $0x10, 256(DX), Z2
+	VPANDD           Z30, Z2, Z2
+	VPMOVDW          Z2, Y2
+	VCVTPH2PS        Y2, Z2
+	VMOVUPS          Z2, 512(DX)
+	VXORPS           512(DX), Z29, Z2
+	VPANDD           256(DX), Z30, Z3
+	VPMOVDW          Z3, Y3
+	VCVTPH2PS        Y3, Z3
+	VMOVUPS          Z3, 576(DX)
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           576(DX), Z1, Z1
+	VFMADD231PS.BCST 36(R10), Z2, Z1
+	VFMADD231PS.BCST 32(R10), Z1, Z0
+	ADDQ             $0x00000028, R10
+	ADDQ             $0x0000003c, R11
+	ADDQ             $0x00000014, BX
+	ADDQ             $0x00000014, SI
+	ADDQ             $0x00000014, DI
+	ADDQ             $0x00000014, R8
+	SUBQ             $0x00000020, R9
+	JNZ              single
+	VMOVUPS          Z0, (R12)
+	VZEROUPPER
+	RET
+
+batch:
+	ADDQ BX, R11
 
 block:
 	PREFETCHT1      (R11)
@@ -4119,12 +4363,12 @@ block:
 	VPUNPCKHQDQ     Z1, Z0, Z2
 	VMOVUPS         Z2, 192(DX)
 	VPSRLD          $0x10, (DX), Z0
-	VPANDD          Z31, Z0, Z0
+	VPANDD          Z30, Z0, Z0
 	VPMOVDW         Z0, Y0
 	VCVTPH2PS       Y0, Z0
 	VMOVUPS         Z0, 256(DX)
-	VXORPS          256(DX), Z30, Z1
-	VPANDD          (DX), Z31, Z0
+	VXORPS          256(DX), Z29, Z1
+	VPANDD          (DX), Z30, Z0
 	VPMOVDW         Z0, Y0
 	VCVTPH2PS       Y0, Z0
 	VMOVUPS         Z0, 320(DX)
@@ -4158,18 +4402,18 @@ block:
 	VMOVUPS         Z4, 512(DX)
 	VPUNPCKHQDQ     Z3, Z2, Z4
 	VMOVUPS         Z4, 576(DX)
-	VPANDD          384(DX), Z29, Z2
-	VPANDD          448(DX), Z29, Z3
-	VPANDD          512(DX), Z29, Z4
-	VPANDD          576(DX), Z29, Z5
+	VPANDD          384(DX), Z31, Z2
+	VPANDD          448(DX), Z31, Z3
+	VPANDD          512(DX), Z31, Z4
+	VPANDD          576(DX), Z31, Z5
 	VPSRLD          $0x04, 384(DX), Z6
-	VPANDD          Z29, Z6, Z6
+	VPANDD          Z31, Z6, Z6
 	VPSRLD          $0x04, 448(DX), Z7
-	VPANDD          Z29, Z7, Z7
+	VPANDD          Z31, Z7, Z7
 	VPSRLD          $0x04, 512(DX), Z8
-	VPANDD          Z29, Z8, Z8
+	VPANDD          Z31, Z8, Z8
 	VPSRLD          $0x04, 576(DX), Z9
-	VPANDD          Z29, Z9, Z9
+	VPANDD          Z31, Z9, Z9
 	MOVL            $0x00000001, R12
 	MOVQ            sums+48(FP), R12
 	MOVQ            rows+0(FP), R13
@@ -4281,10 +4525,10 @@ after1:
 	RET
 
 constants:
-	VMOVUPS tableb5b57328<>+0(SB), Z31
-	VMOVUPS tableebb31c06<>+0(SB), Z30
-	VMOVUPS table5370da18<>+0(SB), Z29
-	JMP     block
+	VMOVUPS table5370da18<>+0(SB), Z31
+	VMOVUPS tableb5b57328<>+0(SB), Z30
+	VMOVUPS tableebb31c06<>+0(SB), Z29
+	JMP     start
 
 // func tileVNNI32Min(groups int, a *uint32, b *float32, apart int, sums *float32, stride int)
 // Requires: AVX, AVX512DQ, AVX512F, AVX512VNNI
@@ -4863,8 +5107,10 @@ TEXT ·stripQ50(SB), NOSPLIT, $0-64
 	MOVQ k+8(FP), DI
 	MOVQ a+16(FP), R8
 	MOVQ ahead+40(FP), R9
-	ADDQ BX, R9
 	JMP  constants
+
+start:
+	ADDQ BX, R9
 
 block:
 	PREFETCHT1     (R9)
@@ -5122,7 +5368,7 @@ after1:
 	RET
 
 constants:
-	JMP block
+	JMP start
 
 DATA tablecdb5efd9<>+0(SB)/8, $0x000000f0000000f0
 DATA tablecdb5efd9<>+8(SB)/8, $0x000000f0000000f0
@@ -5427,8 +5673,10 @@ TEXT ·stripWideQ50(SB), NOSPLIT, $0-64
 	MOVQ k+8(FP), R9
 	MOVQ a+16(FP), R10
 	MOVQ ahead+40(FP), R11
-	ADDQ BX, R11
 	JMP  constants
+
+start:
+	ADDQ BX, R11
 
 block:
 	PREFETCHT1      (R11)
@@ -5746,7 +5994,7 @@ constants:
 	VMOVUPS table01d68720<>+0(SB), Z28
 	VMOVUPS table0e0afa9d<>+0(SB), Z27
 	VMOVUPS table21315b0f<>+0(SB), Z26
-	JMP     block
+	JMP     start
 
 // func tileWide32(groups int, a *uint32, b *float32, apart int, sums *float32, stride int)
 // Requires: AVX, AVX512BW, AVX512DQ, AVX512F
@@ -6222,8 +6470,162 @@ TEXT ·stripVNNIQ50(SB), NOSPLIT, $0-64
 	MOVQ k+8(FP), R9
 	MOVQ a+16(FP), R10
 	MOVQ ahead+40(FP), R11
-	ADDQ BX, R11
 	JMP  constants
+
+start:
+	MOVQ    rows+0(FP), R12
+	CMPQ    R12, $0x01
+	JNE     batch
+	MOVQ    sums+48(FP), R12
+	VMOVUPS (R12), Z0
+
+single:
+	VXORPS           Z1, Z1, Z1
+	PREFETCHT1       (BX)(R11*1)
+	VBROADCASTI32X4  6(BX), Z2
+	VINSERTI32X4     $0x01, 6(SI), Z2, Z2
+	VINSERTI32X4     $0x02, 6(DI), Z2, Z2
+	VINSERTI32X4     $0x03, 6(R8), Z2, Z2
+	VBROADCASTI32X4  6(BX)(AX*1), Z3
+	VINSERTI32X4     $0x01, 6(SI)(AX*1), Z3, Z3
+	VINSERTI32X4     $0x02, 6(DI)(AX*1), Z3, Z3
+	VINSERTI32X4     $0x03, 6(R8)(AX*1), Z3, Z3
+	VBROADCASTI32X4  6(BX)(AX*2), Z4
+	VINSERTI32X4     $0x01, 6(SI)(AX*2), Z4, Z4
+	VINSERTI32X4     $0x02, 6(DI)(AX*2), Z4, Z4
+	VINSERTI32X4     $0x03, 6(R8)(AX*2), Z4, Z4
+	VBROADCASTI32X4  6(BX)(CX*1), Z5
+	VINSERTI32X4     $0x01, 6(SI)(CX*1), Z5, Z5
+	VINSERTI32X4     $0x02, 6(DI)(CX*1), Z5, Z5
+	VINSERTI32X4     $0x03, 6(R8)(CX*1), Z5, Z5
+	VPUNPCKLDQ       Z3, Z2, Z6
+	VPUNPCKLDQ       Z5, Z4, Z7
+	VPUNPCKLQDQ      Z7, Z6, Z8
+	VMOVUPS          Z8, (DX)
+	VPUNPCKHQDQ      Z7, Z6, Z8
+	VMOVUPS          Z8, 64(DX)
+	VPUNPCKHDQ       Z3, Z2, Z2
+	VPUNPCKHDQ       Z5, Z4, Z3
+	VPUNPCKLQDQ      Z3, Z2, Z4
+	VMOVUPS          Z4, 128(DX)
+	VPUNPCKHQDQ      Z3, Z2, Z4
+	VMOVUPS          Z4, 192(DX)
+	VPANDD           (DX), Z31, Z2
+	VBROADCASTI32X4  (BX), Z3
+	VINSERTI32X4     $0x01, (SI), Z3, Z3
+	VINSERTI32X4     $0x02, (DI), Z3, Z3
+	VINSERTI32X4     $0x03, (R8), Z3, Z3
+	VBROADCASTI32X4  (BX)(AX*1), Z4
+	VINSERTI32X4     $0x01, (SI)(AX*1), Z4, Z4
+	VINSERTI32X4     $0x02, (DI)(AX*1), Z4, Z4
+	VINSERTI32X4     $0x03, (R8)(AX*1), Z4, Z4
+	VBROADCASTI32X4  (BX)(AX*2), Z5
+	VINSERTI32X4     $0x01, (SI)(AX*2), Z5, Z5
+	VINSERTI32X4     $0x02, (DI)(AX*2), Z5, Z5
+	VINSERTI32X4     $0x03, (R8)(AX*2), Z5, Z5
+	VBROADCASTI32X4  (BX)(CX*1), Z6
+	VINSERTI32X4     $0x01, (SI)(CX*1), Z6, Z6
+	VINSERTI32X4     $0x02, (DI)(CX*1), Z6, Z6
+	VINSERTI32X4     $0x03, (R8)(CX*1), Z6, Z6
+	VPUNPCKLDQ       Z4, Z3, Z7
+	VPUNPCKLDQ       Z6, Z5, Z8
+	VPUNPCKLQDQ      Z8, Z7, Z9
+	VMOVUPS          Z9, 256(DX)
+	VPUNPCKHQDQ      Z8, Z7, Z9
+	VMOVUPS          Z9, 320(DX)
+	VPUNPCKHDQ       Z4, Z3, Z3
+	VPUNPCKHDQ       Z6, Z5, Z4
+	VPUNPCKLQDQ      Z4, Z3, Z5
+	VMOVUPS          Z5, 384(DX)
+	VPUNPCKHQDQ      Z4, Z3, Z5
+	VMOVUPS          Z5, 448(DX)
+	VPSRLD           $0x0c, 256(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPMULLD          Z29, Z3, Z3
+	VPANDD           Z3, Z28, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    (R10), Z2, Z1
+	PREFETCHT1       (SI)(R11*1)
+	VPANDD           64(DX), Z31, Z2
+	VPSRLD           $0x10, 256(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPMULLD          Z29, Z3, Z3
+	VPANDD           Z3, Z28, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    4(R10), Z2, Z1
+	PREFETCHT1       (DI)(R11*1)
+	VPANDD           128(DX), Z31, Z2
+	VPSRLD           $0x14, 256(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPMULLD          Z29, Z3, Z3
+	VPANDD           Z3, Z28, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    8(R10), Z2, Z1
+	PREFETCHT1       (R8)(R11*1)
+	VPANDD           192(DX), Z31, Z2
+	VPSRLD           $0x18, 256(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPMULLD          Z29, Z3, Z3
+	VPANDD           Z3, Z28, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    12(R10), Z2, Z1
+	PREFETCHT1       64(BX)(R11*1)
+	VPSRLD           $0x04, (DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSLLD           $0x04, 320(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPMULLD          Z29, Z3, Z3
+	VPANDD           Z3, Z28, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    16(R10), Z2, Z1
+	PREFETCHT1       64(SI)(R11*1)
+	VPSRLD           $0x04, 64(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPANDD           320(DX), Z30, Z3
+	VPMULLD          Z29, Z3, Z3
+	VPANDD           Z3, Z28, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    20(R10), Z2, Z1
+	PREFETCHT1       64(DI)(R11*1)
+	VPSRLD           $0x04, 128(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSRLD           $0x04, 320(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPMULLD          Z29, Z3, Z3
+	VPANDD           Z3, Z28, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    24(R10), Z2, Z1
+	PREFETCHT1       64(R8)(R11*1)
+	VPSRLD           $0x04, 192(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSRLD           $0x08, 320(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPMULLD          Z29, Z3, Z3
+	VPANDD           Z3, Z28, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    28(R10), Z2, Z1
+	VPANDD           256(DX), Z27, Z2
+	VPMOVDW          Z2, Y2
+	VCVTPH2PS        Y2, Z2
+	VMOVUPS          Z2, 512(DX)
+	VPADDD.BCST      36(R10), Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           512(DX), Z1, Z1
+	VFMADD231PS.BCST 32(R10), Z1, Z0
+	ADDQ             $0x00000028, R10
+	ADDQ             $0x00000042, R11
+	ADDQ             $0x00000016, BX
+	ADDQ             $0x00000016, SI
+	ADDQ             $0x00000016, DI
+	ADDQ             $0x00000016, R8
+	SUBQ             $0x00000020, R9
+	JNZ              single
+	VMOVUPS          Z0, (R12)
+	VZEROUPPER
+	RET
+
+batch:
+	ADDQ BX, R11
 
 block:
 	PREFETCHT1      (R11)
@@ -6260,7 +6662,7 @@ block:
 	VMOVUPS         Z2, 128(DX)
 	VPUNPCKHQDQ     Z1, Z0, Z2
 	VMOVUPS         Z2, 192(DX)
-	VPANDD          (DX), Z31, Z0
+	VPANDD          (DX), Z27, Z0
 	VPMOVDW         Z0, Y0
 	VCVTPH2PS       Y0, Z0
 	VMOVUPS         Z0, 256(DX)
@@ -6293,56 +6695,56 @@ block:
 	VMOVUPS         Z3, 448(DX)
 	VPUNPCKHQDQ     Z2, Z1, Z3
 	VMOVUPS         Z3, 512(DX)
-	VPANDD          320(DX), Z30, Z1
+	VPANDD          320(DX), Z31, Z1
 	VPSRLD          $0x0c, (DX), Z2
-	VPANDD          Z29, Z2, Z2
-	VPMULLD         Z28, Z2, Z2
-	VPANDD          Z2, Z27, Z2
+	VPANDD          Z30, Z2, Z2
+	VPMULLD         Z29, Z2, Z2
+	VPANDD          Z2, Z28, Z2
 	VPORD           Z2, Z1, Z1
-	VPANDD          384(DX), Z30, Z2
+	VPANDD          384(DX), Z31, Z2
 	VPSRLD          $0x10, (DX), Z3
-	VPANDD          Z29, Z3, Z3
-	VPMULLD         Z28, Z3, Z3
-	VPANDD          Z3, Z27, Z3
+	VPANDD          Z30, Z3, Z3
+	VPMULLD         Z29, Z3, Z3
+	VPANDD          Z3, Z28, Z3
 	VPORD           Z3, Z2, Z2
-	VPANDD          448(DX), Z30, Z3
+	VPANDD          448(DX), Z31, Z3
 	VPSRLD          $0x14, (DX), Z4
-	VPANDD          Z29, Z4, Z4
-	VPMULLD         Z28, Z4, Z4
-	VPANDD          Z4, Z27, Z4
+	VPANDD          Z30, Z4, Z4
+	VPMULLD         Z29, Z4, Z4
+	VPANDD          Z4, Z28, Z4
 	VPORD           Z4, Z3, Z3
-	VPANDD          512(DX), Z30, Z4
+	VPANDD          512(DX), Z31, Z4
 	VPSRLD          $0x18, (DX), Z5
-	VPANDD          Z29, Z5, Z5
-	VPMULLD         Z28, Z5, Z5
-	VPANDD          Z5, Z27, Z5
+	VPANDD          Z30, Z5, Z5
+	VPMULLD         Z29, Z5, Z5
+	VPANDD          Z5, Z28, Z5
 	VPORD           Z5, Z4, Z4
 	VPSRLD          $0x04, 320(DX), Z5
-	VPANDD          Z30, Z5, Z5
+	VPANDD          Z31, Z5, Z5
 	VPSLLD          $0x04, 64(DX), Z6
-	VPANDD          Z29, Z6, Z6
-	VPMULLD         Z28, Z6, Z6
-	VPANDD          Z6, Z27, Z6
+	VPANDD          Z30, Z6, Z6
+	VPMULLD         Z29, Z6, Z6
+	VPANDD          Z6, Z28, Z6
 	VPORD           Z6, Z5, Z5
 	VPSRLD          $0x04, 384(DX), Z6
-	VPANDD          Z30, Z6, Z6
-	VPANDD          64(DX), Z29, Z7
-	VPMULLD         Z28, Z7, Z7
-	VPANDD          Z7, Z27, Z7
+	VPANDD          Z31, Z6, Z6
+	VPANDD          64(DX), Z30, Z7
+	VPMULLD         Z29, Z7, Z7
+	VPANDD          Z7, Z28, Z7
 	VPORD           Z7, Z6, Z6
 	VPSRLD          $0x04, 448(DX), Z7
-	VPANDD          Z30, Z7, Z7
+	VPANDD          Z31, Z7, Z7
 	VPSRLD          $0x04, 64(DX), Z8
-	VPANDD          Z29, Z8, Z8
-	VPMULLD         Z28, Z8, Z8
-	VPANDD          Z8, Z27, Z8
+	VPANDD          Z30, Z8, Z8
+	VPMULLD         Z29, Z8, Z8
+	VPANDD          Z8, Z28, Z8
 	VPORD           Z8, Z7, Z7
 	VPSRLD          $0x04, 512(DX), Z8
-	VPANDD          Z30, Z8, Z8
+	VPANDD          Z31, Z8, Z8
 	VPSRLD          $0x08, 64(DX), Z9
-	VPANDD          Z29, Z9, Z9
-	VPMULLD         Z28, Z9, Z9
-	VPANDD          Z9, Z27, Z9
+	VPANDD          Z30, Z9, Z9
+	VPMULLD         Z29, Z9, Z9
+	VPANDD          Z9, Z28, Z9
 	VPORD           Z9, Z8, Z8
 	MOVL            $0x00000001, R12
 	MOVQ            sums+48(FP), R12
@@ -6455,12 +6857,12 @@ after1:
 	RET
 
 constants:
-	VMOVUPS tableb5b57328<>+0(SB), Z31
-	VMOVUPS table5370da18<>+0(SB), Z30
-	VMOVUPS tablecdb5efd9<>+0(SB), Z29
-	VMOVUPS table01d68720<>+0(SB), Z28
-	VMOVUPS table0e0afa9d<>+0(SB), Z27
-	JMP     block
+	VMOVUPS table5370da18<>+0(SB), Z31
+	VMOVUPS tablecdb5efd9<>+0(SB), Z30
+	VMOVUPS table01d68720<>+0(SB), Z29
+	VMOVUPS table0e0afa9d<>+0(SB), Z28
+	VMOVUPS tableb5b57328<>+0(SB), Z27
+	JMP     start
 
 // func unpackQ51(k int, b *byte, to *float32)
 // Requires: AVX, AVX2, F16C, MMX+
@@ -6748,8 +7150,10 @@ TEXT ·stripQ51(SB), NOSPLIT, $0-64
 	MOVQ k+8(FP), DI
 	MOVQ a+16(FP), R8
 	MOVQ ahead+40(FP), R9
-	ADDQ BX, R9
 	JMP  constants
+
+start:
+	ADDQ BX, R9
 
 block:
 	PREFETCHT1     (R9)
@@ -7017,7 +7421,7 @@ after1:
 	RET
 
 constants:
-	JMP block
+	JMP start
 
 // func tile32Min(groups int, a *uint32, b *float32, apart int, sums *float32, stride int)
 // Requires: AVX, AVX2, FMA3
@@ -7303,8 +7707,10 @@ TEXT ·stripWideQ51(SB), NOSPLIT, $0-64
 	MOVQ k+8(FP), R9
 	MOVQ a+16(FP), R10
 	MOVQ ahead+40(FP), R11
-	ADDQ BX, R11
 	JMP  constants
+
+start:
+	ADDQ BX, R11
 
 block:
 	PREFETCHT1      (R11)
@@ -7630,7 +8036,7 @@ constants:
 	VMOVUPS table01d68720<>+0(SB), Z27
 	VMOVUPS table0e0afa9d<>+0(SB), Z26
 	VMOVUPS table21315b0f<>+0(SB), Z25
-	JMP     block
+	JMP     start
 
 // func tileWide32Min(groups int, a *uint32, b *float32, apart int, sums *float32, stride int)
 // Requires: AVX, AVX512BW, AVX512DQ, AVX512F
@@ -8102,8 +8508,168 @@ TEXT ·stripVNNIQ51(SB), NOSPLIT, $0-64
 	MOVQ k+8(FP), R9
 	MOVQ a+16(FP), R10
 	MOVQ ahead+40(FP), R11
-	ADDQ BX, R11
 	JMP  constants
+
+start:
+	MOVQ    rows+0(FP), R12
+	CMPQ    R12, $0x01
+	JNE     batch
+	MOVQ    sums+48(FP), R12
+	VMOVUPS (R12), Z0
+
+single:
+	VXORPS           Z1, Z1, Z1
+	PREFETCHT1       (BX)(R11*1)
+	VBROADCASTI32X4  8(BX), Z2
+	VINSERTI32X4     $0x01, 8(SI), Z2, Z2
+	VINSERTI32X4     $0x02, 8(DI), Z2, Z2
+	VINSERTI32X4     $0x03, 8(R8), Z2, Z2
+	VBROADCASTI32X4  8(BX)(AX*1), Z3
+	VINSERTI32X4     $0x01, 8(SI)(AX*1), Z3, Z3
+	VINSERTI32X4     $0x02, 8(DI)(AX*1), Z3, Z3
+	VINSERTI32X4     $0x03, 8(R8)(AX*1), Z3, Z3
+	VBROADCASTI32X4  8(BX)(AX*2), Z4
+	VINSERTI32X4     $0x01, 8(SI)(AX*2), Z4, Z4
+	VINSERTI32X4     $0x02, 8(DI)(AX*2), Z4, Z4
+	VINSERTI32X4     $0x03, 8(R8)(AX*2), Z4, Z4
+	VBROADCASTI32X4  8(BX)(CX*1), Z5
+	VINSERTI32X4     $0x01, 8(SI)(CX*1), Z5, Z5
+	VINSERTI32X4     $0x02, 8(DI)(CX*1), Z5, Z5
+	VINSERTI32X4     $0x03, 8(R8)(CX*1), Z5, Z5
+	VPUNPCKLDQ       Z3, Z2, Z6
+	VPUNPCKLDQ       Z5, Z4, Z7
+	VPUNPCKLQDQ      Z7, Z6, Z8
+	VMOVUPS          Z8, (DX)
+	VPUNPCKHQDQ      Z7, Z6, Z8
+	VMOVUPS          Z8, 64(DX)
+	VPUNPCKHDQ       Z3, Z2, Z2
+	VPUNPCKHDQ       Z5, Z4, Z3
+	VPUNPCKLQDQ      Z3, Z2, Z4
+	VMOVUPS          Z4, 128(DX)
+	VPUNPCKHQDQ      Z3, Z2, Z4
+	VMOVUPS          Z4, 192(DX)
+	VPANDD           (DX), Z31, Z2
+	VBROADCASTI32X4  (BX), Z3
+	VINSERTI32X4     $0x01, (SI), Z3, Z3
+	VINSERTI32X4     $0x02, (DI), Z3, Z3
+	VINSERTI32X4     $0x03, (R8), Z3, Z3
+	VBROADCASTI32X4  (BX)(AX*1), Z4
+	VINSERTI32X4     $0x01, (SI)(AX*1), Z4, Z4
+	VINSERTI32X4     $0x02, (DI)(AX*1), Z4, Z4
+	VINSERTI32X4     $0x03, (R8)(AX*1), Z4, Z4
+	VBROADCASTI32X4  (BX)(AX*2), Z5
+	VINSERTI32X4     $0x01, (SI)(AX*2), Z5, Z5
+	VINSERTI32X4     $0x02, (DI)(AX*2), Z5, Z5
+	VINSERTI32X4     $0x03, (R8)(AX*2), Z5, Z5
+	VBROADCASTI32X4  (BX)(CX*1), Z6
+	VINSERTI32X4     $0x01, (SI)(CX*1), Z6, Z6
+	VINSERTI32X4     $0x02, (DI)(CX*1), Z6, Z6
+	VINSERTI32X4     $0x03, (R8)(CX*1), Z6, Z6
+	VPUNPCKLDQ       Z4, Z3, Z7
+	VPUNPCKLDQ       Z6, Z5, Z8
+	VPUNPCKLQDQ      Z8, Z7, Z9
+	VMOVUPS          Z9, 256(DX)
+	VPUNPCKHQDQ      Z8, Z7, Z9
+	VMOVUPS          Z9, 320(DX)
+	VPUNPCKHDQ       Z4, Z3, Z3
+	VPUNPCKHDQ       Z6, Z5, Z4
+	VPUNPCKLQDQ      Z4, Z3, Z5
+	VMOVUPS          Z5, 384(DX)
+	VPUNPCKHQDQ      Z4, Z3, Z5
+	VMOVUPS          Z5, 448(DX)
+	VPSLLD           $0x04, 320(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPMULLD          Z29, Z3, Z3
+	VPANDD           Z3, Z28, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    (R10), Z2, Z1
+	PREFETCHT1       (SI)(R11*1)
+	VPANDD           64(DX), Z31, Z2
+	VPANDD           320(DX), Z30, Z3
+	VPMULLD          Z29, Z3, Z3
+	VPANDD           Z3, Z28, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    4(R10), Z2, Z1
+	PREFETCHT1       (DI)(R11*1)
+	VPANDD           128(DX), Z31, Z2
+	VPSRLD           $0x04, 320(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPMULLD          Z29, Z3, Z3
+	VPANDD           Z3, Z28, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    8(R10), Z2, Z1
+	PREFETCHT1       (R8)(R11*1)
+	VPANDD           192(DX), Z31, Z2
+	VPSRLD           $0x08, 320(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPMULLD          Z29, Z3, Z3
+	VPANDD           Z3, Z28, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    12(R10), Z2, Z1
+	PREFETCHT1       64(BX)(R11*1)
+	VPSRLD           $0x04, (DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSRLD           $0x0c, 320(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPMULLD          Z29, Z3, Z3
+	VPANDD           Z3, Z28, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    16(R10), Z2, Z1
+	PREFETCHT1       64(SI)(R11*1)
+	VPSRLD           $0x04, 64(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSRLD           $0x10, 320(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPMULLD          Z29, Z3, Z3
+	VPANDD           Z3, Z28, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    20(R10), Z2, Z1
+	PREFETCHT1       64(DI)(R11*1)
+	VPSRLD           $0x04, 128(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSRLD           $0x14, 320(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPMULLD          Z29, Z3, Z3
+	VPANDD           Z3, Z28, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    24(R10), Z2, Z1
+	PREFETCHT1       64(R8)(R11*1)
+	VPSRLD           $0x04, 192(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSRLD           $0x18, 320(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPMULLD          Z29, Z3, Z3
+	VPANDD           Z3, Z28, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    28(R10), Z2, Z1
+	VPSRLD           $0x10, 256(DX), Z2
+	VPANDD           Z27, Z2, Z2
+	VPMOVDW          Z2, Y2
+	VCVTPH2PS        Y2, Z2
+	VMOVUPS          Z2, 512(DX)
+	VXORPS           512(DX), Z26, Z2
+	VPANDD           256(DX), Z27, Z3
+	VPMOVDW          Z3, Y3
+	VCVTPH2PS        Y3, Z3
+	VMOVUPS          Z3, 576(DX)
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           576(DX), Z1, Z1
+	VFMADD231PS.BCST 36(R10), Z2, Z1
+	VFMADD231PS.BCST 32(R10), Z1, Z0
+	ADDQ             $0x00000028, R10
+	ADDQ             $0x00000048, R11
+	ADDQ             $0x00000018, BX
+	ADDQ             $0x00000018, SI
+	ADDQ             $0x00000018, DI
+	ADDQ             $0x00000018, R8
+	SUBQ             $0x00000020, R9
+	JNZ              single
+	VMOVUPS          Z0, (R12)
+	VZEROUPPER
+	RET
+
+batch:
+	ADDQ BX, R11
 
 block:
 	PREFETCHT1      (R11)
@@ -8141,12 +8707,12 @@ block:
 	VPUNPCKHQDQ     Z1, Z0, Z2
 	VMOVUPS         Z2, 192(DX)
 	VPSRLD          $0x10, (DX), Z0
-	VPANDD          Z31, Z0, Z0
+	VPANDD          Z27, Z0, Z0
 	VPMOVDW         Z0, Y0
 	VCVTPH2PS       Y0, Z0
 	VMOVUPS         Z0, 256(DX)
-	VXORPS          256(DX), Z30, Z1
-	VPANDD          (DX), Z31, Z0
+	VXORPS          256(DX), Z26, Z1
+	VPANDD          (DX), Z27, Z0
 	VPMOVDW         Z0, Y0
 	VCVTPH2PS       Y0, Z0
 	VMOVUPS         Z0, 320(DX)
@@ -8180,56 +8746,56 @@ block:
 	VMOVUPS         Z4, 512(DX)
 	VPUNPCKHQDQ     Z3, Z2, Z4
 	VMOVUPS         Z4, 576(DX)
-	VPANDD          384(DX), Z29, Z2
+	VPANDD          384(DX), Z31, Z2
 	VPSLLD          $0x04, 64(DX), Z3
-	VPANDD          Z28, Z3, Z3
-	VPMULLD         Z27, Z3, Z3
-	VPANDD          Z3, Z26, Z3
+	VPANDD          Z30, Z3, Z3
+	VPMULLD         Z29, Z3, Z3
+	VPANDD          Z3, Z28, Z3
 	VPORD           Z3, Z2, Z2
-	VPANDD          448(DX), Z29, Z3
-	VPANDD          64(DX), Z28, Z4
-	VPMULLD         Z27, Z4, Z4
-	VPANDD          Z4, Z26, Z4
+	VPANDD          448(DX), Z31, Z3
+	VPANDD          64(DX), Z30, Z4
+	VPMULLD         Z29, Z4, Z4
+	VPANDD          Z4, Z28, Z4
 	VPORD           Z4, Z3, Z3
-	VPANDD          512(DX), Z29, Z4
+	VPANDD          512(DX), Z31, Z4
 	VPSRLD          $0x04, 64(DX), Z5
-	VPANDD          Z28, Z5, Z5
-	VPMULLD         Z27, Z5, Z5
-	VPANDD          Z5, Z26, Z5
+	VPANDD          Z30, Z5, Z5
+	VPMULLD         Z29, Z5, Z5
+	VPANDD          Z5, Z28, Z5
 	VPORD           Z5, Z4, Z4
-	VPANDD          576(DX), Z29, Z5
+	VPANDD          576(DX), Z31, Z5
 	VPSRLD          $0x08, 64(DX), Z6
-	VPANDD          Z28, Z6, Z6
-	VPMULLD         Z27, Z6, Z6
-	VPANDD          Z6, Z26, Z6
+	VPANDD          Z30, Z6, Z6
+	VPMULLD         Z29, Z6, Z6
+	VPANDD          Z6, Z28, Z6
 	VPORD           Z6, Z5, Z5
 	VPSRLD          $0x04, 384(DX), Z6
-	VPANDD          Z29, Z6, Z6
+	VPANDD          Z31, Z6, Z6
 	VPSRLD          $0x0c, 64(DX), Z7
-	VPANDD          Z28, Z7, Z7
-	VPMULLD         Z27, Z7, Z7
-	VPANDD          Z7, Z26, Z7
+	VPANDD          Z30, Z7, Z7
+	VPMULLD         Z29, Z7, Z7
+	VPANDD          Z7, Z28, Z7
 	VPORD           Z7, Z6, Z6
 	VPSRLD          $0x04, 448(DX), Z7
-	VPANDD          Z29, Z7, Z7
+	VPANDD          Z31, Z7, Z7
 	VPSRLD          $0x10, 64(DX), Z8
-	VPANDD          Z28, Z8, Z8
-	VPMULLD         Z27, Z8, Z8
-	VPANDD          Z8, Z26, Z8
+	VPANDD          Z30, Z8, Z8
+	VPMULLD         Z29, Z8, Z8
+	VPANDD          Z8, Z28, Z8
 	VPORD           Z8, Z7, Z7
 	VPSRLD          $0x04, 512(DX), Z8
-	VPANDD          Z29, Z8, Z8
+	VPANDD          Z31, Z8, Z8
 	VPSRLD          $0x14, 64(DX), Z9
-	VPANDD          Z28, Z9, Z9
-	VPMULLD         Z27, Z9, Z9
-	VPANDD          Z9, Z26, Z9
+	VPANDD          Z30, Z9, Z9
+	VPMULLD         Z29, Z9, Z9
+	VPANDD          Z9, Z28, Z9
 	VPORD           Z9, Z8, Z8
 	VPSRLD          $0x04, 576(DX), Z9
-	VPANDD          Z29, Z9, Z9
+	VPANDD          Z31, Z9, Z9
 	VPSRLD          $0x18, 64(DX), Z10
-	VPANDD          Z28, Z10, Z10
-	VPMULLD         Z27, Z10, Z10
-	VPANDD          Z10, Z26, Z10
+	VPANDD          Z30, Z10, Z10
+	VPMULLD         Z29, Z10, Z10
+	VPANDD          Z10, Z28, Z10
 	VPORD           Z10, Z9, Z9
 	MOVL            $0x00000001, R12
 	MOVQ            sums+48(FP), R12
@@ -8342,13 +8908,13 @@ after1:
 	RET
 
 constants:
-	VMOVUPS tableb5b57328<>+0(SB), Z31
-	VMOVUPS tableebb31c06<>+0(SB), Z30
-	VMOVUPS table5370da18<>+0(SB), Z29
-	VMOVUPS tablecdb5efd9<>+0(SB), Z28
-	VMOVUPS table01d68720<>+0(SB), Z27
-	VMOVUPS table0e0afa9d<>+0(SB), Z26
-	JMP     block
+	VMOVUPS table5370da18<>+0(SB), Z31
+	VMOVUPS tablecdb5efd9<>+0(SB), Z30
+	VMOVUPS table01d68720<>+0(SB), Z29
+	VMOVUPS table0e0afa9d<>+0(SB), Z28
+	VMOVUPS tableb5b57328<>+0(SB), Z27
+	VMOVUPS tableebb31c06<>+0(SB), Z26
+	JMP     start
 
 // func unpackQ80(k int, b *byte, to *float32)
 // Requires: AVX, AVX2, F16C, MMX+
@@ -8574,8 +9140,10 @@ TEXT ·stripQ80(SB), NOSPLIT, $0-64
 	MOVQ k+8(FP), DI
 	MOVQ a+16(FP), R8
 	MOVQ ahead+40(FP), R9
-	ADDQ BX, R9
 	JMP  constants
+
+start:
+	ADDQ BX, R9
 
 block:
 	PREFETCHT1     (R9)
@@ -8854,7 +9422,7 @@ after1:
 	RET
 
 constants:
-	JMP block
+	JMP start
 
 // func tile32Signed(groups int, a *uint32, b *float32, apart int, sums *float32, stride int)
 // Requires: AVX, AVX2, FMA3
@@ -9191,8 +9759,10 @@ TEXT ·stripWideQ80(SB), NOSPLIT, $0-64
 	MOVQ k+8(FP), R9
 	MOVQ a+16(FP), R10
 	MOVQ ahead+40(FP), R11
-	ADDQ BX, R11
 	JMP  constants
+
+start:
+	ADDQ BX, R11
 
 block:
 	PREFETCHT1      (R11)
@@ -9556,7 +10126,7 @@ after1:
 constants:
 	VMOVUPS tableb5b57328<>+0(SB), Z31
 	VMOVUPS table21315b0f<>+0(SB), Z30
-	JMP     block
+	JMP     start
 
 // func tileWide32Signed(groups int, a *uint32, b *float32, apart int, sums *float32, stride int)
 // Requires: AVX, AVX512BW, AVX512DQ, AVX512F
@@ -10212,8 +10782,143 @@ TEXT ·stripVNNIQ80(SB), NOSPLIT, $0-64
 	MOVQ k+8(FP), R9
 	MOVQ a+16(FP), R10
 	MOVQ ahead+40(FP), R11
-	ADDQ BX, R11
 	JMP  constants
+
+start:
+	MOVQ    rows+0(FP), R12
+	CMPQ    R12, $0x01
+	JNE     batch
+	MOVQ    sums+48(FP), R12
+	VMOVUPS (R12), Z0
+
+single:
+	VXORPS           Z1, Z1, Z1
+	PREFETCHT1       (BX)(R11*1)
+	VBROADCASTI64X4  2(BX), Z3
+	VINSERTI64X4     $0x01, 2(SI), Z3, Z3
+	VBROADCASTI64X4  2(DI), Z4
+	VINSERTI64X4     $0x01, 2(R8), Z4, Z4
+	VSHUFI32X4       $0x88, Z4, Z3, Z2
+	VSHUFI32X4       $0xdd, Z4, Z3, Z3
+	VBROADCASTI64X4  2(BX)(AX*1), Z5
+	VINSERTI64X4     $0x01, 2(SI)(AX*1), Z5, Z5
+	VBROADCASTI64X4  2(DI)(AX*1), Z6
+	VINSERTI64X4     $0x01, 2(R8)(AX*1), Z6, Z6
+	VSHUFI32X4       $0x88, Z6, Z5, Z4
+	VSHUFI32X4       $0xdd, Z6, Z5, Z5
+	VBROADCASTI64X4  2(BX)(AX*2), Z7
+	VINSERTI64X4     $0x01, 2(SI)(AX*2), Z7, Z7
+	VBROADCASTI64X4  2(DI)(AX*2), Z8
+	VINSERTI64X4     $0x01, 2(R8)(AX*2), Z8, Z8
+	VSHUFI32X4       $0x88, Z8, Z7, Z6
+	VSHUFI32X4       $0xdd, Z8, Z7, Z7
+	VBROADCASTI64X4  2(BX)(CX*1), Z9
+	VINSERTI64X4     $0x01, 2(SI)(CX*1), Z9, Z9
+	VBROADCASTI64X4  2(DI)(CX*1), Z10
+	VINSERTI64X4     $0x01, 2(R8)(CX*1), Z10, Z10
+	VSHUFI32X4       $0x88, Z10, Z9, Z8
+	VSHUFI32X4       $0xdd, Z10, Z9, Z9
+	VPUNPCKLDQ       Z4, Z2, Z10
+	VPUNPCKLDQ       Z8, Z6, Z11
+	VPUNPCKLQDQ      Z11, Z10, Z12
+	VMOVUPS          Z12, (DX)
+	VPUNPCKHQDQ      Z11, Z10, Z12
+	VMOVUPS          Z12, 64(DX)
+	VPUNPCKHDQ       Z4, Z2, Z2
+	VPUNPCKHDQ       Z8, Z6, Z4
+	VPUNPCKLQDQ      Z4, Z2, Z6
+	VMOVUPS          Z6, 128(DX)
+	VPUNPCKHQDQ      Z4, Z2, Z6
+	VMOVUPS          Z6, 192(DX)
+	VPUNPCKLDQ       Z5, Z3, Z2
+	VPUNPCKLDQ       Z9, Z7, Z4
+	VPUNPCKLQDQ      Z4, Z2, Z6
+	VMOVUPS          Z6, 256(DX)
+	VPUNPCKHQDQ      Z4, Z2, Z6
+	VMOVUPS          Z6, 320(DX)
+	VPUNPCKHDQ       Z5, Z3, Z2
+	VPUNPCKHDQ       Z9, Z7, Z3
+	VPUNPCKLQDQ      Z3, Z2, Z4
+	VMOVUPS          Z4, 384(DX)
+	VPUNPCKHQDQ      Z3, Z2, Z4
+	VMOVUPS          Z4, 448(DX)
+	VPXORD           (DX), Z31, Z2
+	VPDPBUSD.BCST    (R10), Z2, Z1
+	PREFETCHT1       (SI)(R11*1)
+	PREFETCHT1       (DI)(R11*1)
+	VPXORD           64(DX), Z31, Z2
+	VPDPBUSD.BCST    4(R10), Z2, Z1
+	PREFETCHT1       (R8)(R11*1)
+	VPXORD           128(DX), Z31, Z2
+	VPDPBUSD.BCST    8(R10), Z2, Z1
+	PREFETCHT1       64(BX)(R11*1)
+	PREFETCHT1       64(SI)(R11*1)
+	VPXORD           192(DX), Z31, Z2
+	VPDPBUSD.BCST    12(R10), Z2, Z1
+	PREFETCHT1       64(DI)(R11*1)
+	VPXORD           256(DX), Z31, Z2
+	VPDPBUSD.BCST    16(R10), Z2, Z1
+	PREFETCHT1       64(R8)(R11*1)
+	PREFETCHT1       128(BX)(R11*1)
+	VPXORD           320(DX), Z31, Z2
+	VPDPBUSD.BCST    20(R10), Z2, Z1
+	PREFETCHT1       128(SI)(R11*1)
+	VPXORD           384(DX), Z31, Z2
+	VPDPBUSD.BCST    24(R10), Z2, Z1
+	PREFETCHT1       128(DI)(R11*1)
+	PREFETCHT1       128(R8)(R11*1)
+	VPXORD           448(DX), Z31, Z2
+	VPDPBUSD.BCST    28(R10), Z2, Z1
+	VBROADCASTI32X4  (BX), Z2
+	VINSERTI32X4     $0x01, (SI), Z2, Z2
+	VINSERTI32X4     $0x02, (DI), Z2, Z2
+	VINSERTI32X4     $0x03, (R8), Z2, Z2
+	VBROADCASTI32X4  (BX)(AX*1), Z3
+	VINSERTI32X4     $0x01, (SI)(AX*1), Z3, Z3
+	VINSERTI32X4     $0x02, (DI)(AX*1), Z3, Z3
+	VINSERTI32X4     $0x03, (R8)(AX*1), Z3, Z3
+	VBROADCASTI32X4  (BX)(AX*2), Z4
+	VINSERTI32X4     $0x01, (SI)(AX*2), Z4, Z4
+	VINSERTI32X4     $0x02, (DI)(AX*2), Z4, Z4
+	VINSERTI32X4     $0x03, (R8)(AX*2), Z4, Z4
+	VBROADCASTI32X4  (BX)(CX*1), Z5
+	VINSERTI32X4     $0x01, (SI)(CX*1), Z5, Z5
+	VINSERTI32X4     $0x02, (DI)(CX*1), Z5, Z5
+	VINSERTI32X4     $0x03, (R8)(CX*1), Z5, Z5
+	VPUNPCKLDQ       Z3, Z2, Z6
+	VPUNPCKLDQ       Z5, Z4, Z7
+	VPUNPCKLQDQ      Z7, Z6, Z8
+	VMOVUPS          Z8, 512(DX)
+	VPUNPCKHQDQ      Z7, Z6, Z8
+	VMOVUPS          Z8, 576(DX)
+	VPUNPCKHDQ       Z3, Z2, Z2
+	VPUNPCKHDQ       Z5, Z4, Z3
+	VPUNPCKLQDQ      Z3, Z2, Z4
+	VMOVUPS          Z4, 640(DX)
+	VPUNPCKHQDQ      Z3, Z2, Z4
+	VMOVUPS          Z4, 704(DX)
+	VPANDD           512(DX), Z30, Z2
+	VPMOVDW          Z2, Y2
+	VCVTPH2PS        Y2, Z2
+	VMOVUPS          Z2, 768(DX)
+	VPADDD.BCST      36(R10), Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           768(DX), Z1, Z1
+	VFMADD231PS.BCST 32(R10), Z1, Z0
+	ADDQ             $0x00000028, R10
+	ADDQ             $0x00000066, R11
+	ADDQ             $0x00000022, BX
+	ADDQ             $0x00000022, SI
+	ADDQ             $0x00000022, DI
+	ADDQ             $0x00000022, R8
+	SUBQ             $0x00000020, R9
+	JNZ              single
+	VMOVUPS          Z0, (R12)
+	VZEROUPPER
+	RET
+
+batch:
+	ADDQ BX, R11
 
 block:
 	PREFETCHT1      (R11)
@@ -10253,7 +10958,7 @@ block:
 	VMOVUPS         Z2, 128(DX)
 	VPUNPCKHQDQ     Z1, Z0, Z2
 	VMOVUPS         Z2, 192(DX)
-	VPANDD          (DX), Z31, Z0
+	VPANDD          (DX), Z30, Z0
 	VPMOVDW         Z0, Y0
 	VCVTPH2PS       Y0, Z0
 	VMOVUPS         Z0, 256(DX)
@@ -10306,14 +11011,14 @@ block:
 	VMOVUPS         Z3, 704(DX)
 	VPUNPCKHQDQ     Z2, Z1, Z3
 	VMOVUPS         Z3, 768(DX)
-	VPXORD          320(DX), Z30, Z1
-	VPXORD          384(DX), Z30, Z2
-	VPXORD          448(DX), Z30, Z3
-	VPXORD          512(DX), Z30, Z4
-	VPXORD          576(DX), Z30, Z5
-	VPXORD          640(DX), Z30, Z6
-	VPXORD          704(DX), Z30, Z7
-	VPXORD          768(DX), Z30, Z8
+	VPXORD          320(DX), Z31, Z1
+	VPXORD          384(DX), Z31, Z2
+	VPXORD          448(DX), Z31, Z3
+	VPXORD          512(DX), Z31, Z4
+	VPXORD          576(DX), Z31, Z5
+	VPXORD          640(DX), Z31, Z6
+	VPXORD          704(DX), Z31, Z7
+	VPXORD          768(DX), Z31, Z8
 	MOVL            $0x00000001, R12
 	MOVQ            sums+48(FP), R12
 	MOVQ            rows+0(FP), R13
@@ -10425,9 +11130,9 @@ after1:
 	RET
 
 constants:
-	VMOVUPS tableb5b57328<>+0(SB), Z31
-	VMOVUPS table0d66ddc0<>+0(SB), Z30
-	JMP     block
+	VMOVUPS table0d66ddc0<>+0(SB), Z31
+	VMOVUPS tableb5b57328<>+0(SB), Z30
+	JMP     start
 
 // func unpackIQ4NL(k int, b *byte, to *float32)
 // Requires: AVX, AVX2, F16C, MMX+
@@ -10687,8 +11392,10 @@ TEXT ·stripIQ4NL(SB), NOSPLIT, $0-64
 	MOVQ k+8(FP), DI
 	MOVQ a+16(FP), R8
 	MOVQ ahead+40(FP), R9
-	ADDQ BX, R9
 	JMP  constants
+
+start:
+	ADDQ BX, R9
 
 block:
 	PREFETCHT1     (R9)
@@ -10973,7 +11680,7 @@ after1:
 	RET
 
 constants:
-	JMP block
+	JMP start
 
 // func stripWideIQ4NL(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
 // Requires: AVX, AVX512BW, AVX512F, MMX+
@@ -10988,8 +11695,10 @@ TEXT ·stripWideIQ4NL(SB), NOSPLIT, $0-64
 	MOVQ k+8(FP), R9
 	MOVQ a+16(FP), R10
 	MOVQ ahead+40(FP), R11
-	ADDQ BX, R11
 	JMP  constants
+
+start:
+	ADDQ BX, R11
 
 block:
 	PREFETCHT1      (R11)
@@ -11343,7 +12052,7 @@ constants:
 	VMOVUPS table5370da18<>+0(SB), Z30
 	VMOVUPS tablef086e319<>+0(SB), Z29
 	VMOVUPS table21315b0f<>+0(SB), Z28
-	JMP     block
+	JMP     start
 
 // func stripVNNIIQ4NL(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
 // Requires: AVX, AVX512BW, AVX512DQ, AVX512F, AVX512VNNI, MMX+
@@ -11358,8 +12067,131 @@ TEXT ·stripVNNIIQ4NL(SB), NOSPLIT, $0-64
 	MOVQ k+8(FP), R9
 	MOVQ a+16(FP), R10
 	MOVQ ahead+40(FP), R11
-	ADDQ BX, R11
 	JMP  constants
+
+start:
+	MOVQ    rows+0(FP), R12
+	CMPQ    R12, $0x01
+	JNE     batch
+	MOVQ    sums+48(FP), R12
+	VMOVUPS (R12), Z0
+
+single:
+	VXORPS           Z1, Z1, Z1
+	PREFETCHT1       (BX)(R11*1)
+	VBROADCASTI32X4  2(BX), Z2
+	VINSERTI32X4     $0x01, 2(SI), Z2, Z2
+	VINSERTI32X4     $0x02, 2(DI), Z2, Z2
+	VINSERTI32X4     $0x03, 2(R8), Z2, Z2
+	VBROADCASTI32X4  2(BX)(AX*1), Z3
+	VINSERTI32X4     $0x01, 2(SI)(AX*1), Z3, Z3
+	VINSERTI32X4     $0x02, 2(DI)(AX*1), Z3, Z3
+	VINSERTI32X4     $0x03, 2(R8)(AX*1), Z3, Z3
+	VBROADCASTI32X4  2(BX)(AX*2), Z4
+	VINSERTI32X4     $0x01, 2(SI)(AX*2), Z4, Z4
+	VINSERTI32X4     $0x02, 2(DI)(AX*2), Z4, Z4
+	VINSERTI32X4     $0x03, 2(R8)(AX*2), Z4, Z4
+	VBROADCASTI32X4  2(BX)(CX*1), Z5
+	VINSERTI32X4     $0x01, 2(SI)(CX*1), Z5, Z5
+	VINSERTI32X4     $0x02, 2(DI)(CX*1), Z5, Z5
+	VINSERTI32X4     $0x03, 2(R8)(CX*1), Z5, Z5
+	VPUNPCKLDQ       Z3, Z2, Z6
+	VPUNPCKLDQ       Z5, Z4, Z7
+	VPUNPCKLQDQ      Z7, Z6, Z8
+	VMOVUPS          Z8, (DX)
+	VPUNPCKHQDQ      Z7, Z6, Z8
+	VMOVUPS          Z8, 64(DX)
+	VPUNPCKHDQ       Z3, Z2, Z2
+	VPUNPCKHDQ       Z5, Z4, Z3
+	VPUNPCKLQDQ      Z3, Z2, Z4
+	VMOVUPS          Z4, 128(DX)
+	VPUNPCKHQDQ      Z3, Z2, Z4
+	VMOVUPS          Z4, 192(DX)
+	VPANDD           (DX), Z31, Z2
+	VPSHUFB          Z2, Z30, Z2
+	VPDPBUSD.BCST    (R10), Z2, Z1
+	PREFETCHT1       (SI)(R11*1)
+	VPANDD           64(DX), Z31, Z2
+	VPSHUFB          Z2, Z30, Z2
+	VPDPBUSD.BCST    4(R10), Z2, Z1
+	PREFETCHT1       (DI)(R11*1)
+	VPANDD           128(DX), Z31, Z2
+	VPSHUFB          Z2, Z30, Z2
+	VPDPBUSD.BCST    8(R10), Z2, Z1
+	PREFETCHT1       (R8)(R11*1)
+	VPANDD           192(DX), Z31, Z2
+	VPSHUFB          Z2, Z30, Z2
+	VPDPBUSD.BCST    12(R10), Z2, Z1
+	PREFETCHT1       64(BX)(R11*1)
+	VPSRLD           $0x04, (DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSHUFB          Z2, Z30, Z2
+	VPDPBUSD.BCST    16(R10), Z2, Z1
+	PREFETCHT1       64(SI)(R11*1)
+	VPSRLD           $0x04, 64(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSHUFB          Z2, Z30, Z2
+	VPDPBUSD.BCST    20(R10), Z2, Z1
+	PREFETCHT1       64(DI)(R11*1)
+	VPSRLD           $0x04, 128(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSHUFB          Z2, Z30, Z2
+	VPDPBUSD.BCST    24(R10), Z2, Z1
+	PREFETCHT1       64(R8)(R11*1)
+	VPSRLD           $0x04, 192(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSHUFB          Z2, Z30, Z2
+	VPDPBUSD.BCST    28(R10), Z2, Z1
+	VBROADCASTI32X4  (BX), Z2
+	VINSERTI32X4     $0x01, (SI), Z2, Z2
+	VINSERTI32X4     $0x02, (DI), Z2, Z2
+	VINSERTI32X4     $0x03, (R8), Z2, Z2
+	VBROADCASTI32X4  (BX)(AX*1), Z3
+	VINSERTI32X4     $0x01, (SI)(AX*1), Z3, Z3
+	VINSERTI32X4     $0x02, (DI)(AX*1), Z3, Z3
+	VINSERTI32X4     $0x03, (R8)(AX*1), Z3, Z3
+	VBROADCASTI32X4  (BX)(AX*2), Z4
+	VINSERTI32X4     $0x01, (SI)(AX*2), Z4, Z4
+	VINSERTI32X4     $0x02, (DI)(AX*2), Z4, Z4
+	VINSERTI32X4     $0x03, (R8)(AX*2), Z4, Z4
+	VBROADCASTI32X4  (BX)(CX*1), Z5
+	VINSERTI32X4     $0x01, (SI)(CX*1), Z5, Z5
+	VINSERTI32X4     $0x02, (DI)(CX*1), Z5, Z5
+	VINSERTI32X4     $0x03, (R8)(CX*1), Z5, Z5
+	VPUNPCKLDQ       Z3, Z2, Z6
+	VPUNPCKLDQ       Z5, Z4, Z7
+	VPUNPCKLQDQ      Z7, Z6, Z8
+	VMOVUPS          Z8, 256(DX)
+	VPUNPCKHQDQ      Z7, Z6, Z8
+	VMOVUPS          Z8, 320(DX)
+	VPUNPCKHDQ       Z3, Z2, Z2
+	VPUNPCKHDQ       Z5, Z4, Z3
+	VPUNPCKLQDQ      Z3, Z2, Z4
+	VMOVUPS          Z4, 384(DX)
+	VPUNPCKHQDQ      Z3, Z2, Z4
+	VMOVUPS          Z4, 448(DX)
+	VPANDD           256(DX), Z29, Z2
+	VPMOVDW          Z2, Y2
+	VCVTPH2PS        Y2, Z2
+	VMOVUPS          Z2, 512(DX)
+	VPADDD.BCST      36(R10), Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           512(DX), Z1, Z1
+	VFMADD231PS.BCST 32(R10), Z1, Z0
+	ADDQ             $0x00000028, R10
+	ADDQ             $0x00000036, R11
+	ADDQ             $0x00000012, BX
+	ADDQ             $0x00000012, SI
+	ADDQ             $0x00000012, DI
+	ADDQ             $0x00000012, R8
+	SUBQ             $0x00000020, R9
+	JNZ              single
+	VMOVUPS          Z0, (R12)
+	VZEROUPPER
+	RET
+
+batch:
+	ADDQ BX, R11
 
 block:
 	PREFETCHT1      (R11)
@@ -11395,7 +12227,7 @@ block:
 	VMOVUPS         Z2, 128(DX)
 	VPUNPCKHQDQ     Z1, Z0, Z2
 	VMOVUPS         Z2, 192(DX)
-	VPANDD          (DX), Z31, Z0
+	VPANDD          (DX), Z29, Z0
 	VPMOVDW         Z0, Y0
 	VCVTPH2PS       Y0, Z0
 	VMOVUPS         Z0, 256(DX)
@@ -11428,26 +12260,26 @@ block:
 	VMOVUPS         Z3, 448(DX)
 	VPUNPCKHQDQ     Z2, Z1, Z3
 	VMOVUPS         Z3, 512(DX)
-	VPANDD          320(DX), Z30, Z1
-	VPSHUFB         Z1, Z29, Z1
-	VPANDD          384(DX), Z30, Z2
-	VPSHUFB         Z2, Z29, Z2
-	VPANDD          448(DX), Z30, Z3
-	VPSHUFB         Z3, Z29, Z3
-	VPANDD          512(DX), Z30, Z4
-	VPSHUFB         Z4, Z29, Z4
+	VPANDD          320(DX), Z31, Z1
+	VPSHUFB         Z1, Z30, Z1
+	VPANDD          384(DX), Z31, Z2
+	VPSHUFB         Z2, Z30, Z2
+	VPANDD          448(DX), Z31, Z3
+	VPSHUFB         Z3, Z30, Z3
+	VPANDD          512(DX), Z31, Z4
+	VPSHUFB         Z4, Z30, Z4
 	VPSRLD          $0x04, 320(DX), Z5
-	VPANDD          Z30, Z5, Z5
-	VPSHUFB         Z5, Z29, Z5
+	VPANDD          Z31, Z5, Z5
+	VPSHUFB         Z5, Z30, Z5
 	VPSRLD          $0x04, 384(DX), Z6
-	VPANDD          Z30, Z6, Z6
-	VPSHUFB         Z6, Z29, Z6
+	VPANDD          Z31, Z6, Z6
+	VPSHUFB         Z6, Z30, Z6
 	VPSRLD          $0x04, 448(DX), Z7
-	VPANDD          Z30, Z7, Z7
-	VPSHUFB         Z7, Z29, Z7
+	VPANDD          Z31, Z7, Z7
+	VPSHUFB         Z7, Z30, Z7
 	VPSRLD          $0x04, 512(DX), Z8
-	VPANDD          Z30, Z8, Z8
-	VPSHUFB         Z8, Z29, Z8
+	VPANDD          Z31, Z8, Z8
+	VPSHUFB         Z8, Z30, Z8
 	MOVL            $0x00000001, R12
 	MOVQ            sums+48(FP), R12
 	MOVQ            rows+0(FP), R13
@@ -11559,10 +12391,10 @@ after1:
 	RET
 
 constants:
-	VMOVUPS tableb5b57328<>+0(SB), Z31
-	VMOVUPS table5370da18<>+0(SB), Z30
-	VMOVUPS table842ec567<>+0(SB), Z29
-	JMP     block
+	VMOVUPS table5370da18<>+0(SB), Z31
+	VMOVUPS table842ec567<>+0(SB), Z30
+	VMOVUPS tableb5b57328<>+0(SB), Z29
+	JMP     start
 
 // func unpackQ2K(k int, b *byte, to *float32)
 // Requires: AVX, AVX2, F16C, MMX+
@@ -12165,8 +12997,10 @@ TEXT ·stripQ2K(SB), NOSPLIT, $0-64
 	MOVQ k+8(FP), DI
 	MOVQ a+16(FP), R8
 	MOVQ ahead+40(FP), R9
-	ADDQ BX, R9
 	JMP  constants
+
+start:
+	ADDQ BX, R9
 
 block:
 	PREFETCHT1     (R9)
@@ -12881,7 +13715,7 @@ above14:
 	RET
 
 constants:
-	JMP block
+	JMP start
 
 DATA table7cd59b78<>+0(SB)/8, $0x0000000f0000000f
 DATA table7cd59b78<>+8(SB)/8, $0x0000000f0000000f
@@ -13059,8 +13893,10 @@ TEXT ·stripWideQ2K(SB), NOSPLIT, $0-64
 	MOVQ k+8(FP), R9
 	MOVQ a+16(FP), R10
 	MOVQ ahead+40(FP), R11
-	ADDQ BX, R11
 	JMP  constants
+
+start:
+	ADDQ BX, R11
 
 block:
 	PREFETCHT1      (R11)
@@ -13756,7 +14592,7 @@ constants:
 	VMOVUPS tableb5b57328<>+0(SB), Z30
 	VMOVUPS table9f568c76<>+0(SB), Z29
 	VMOVUPS table21315b0f<>+0(SB), Z28
-	JMP     block
+	JMP     start
 
 // func tileWide16MinShort(groups int, a *uint32, b *float32, apart int, sums *float32, stride int)
 // Requires: AVX, AVX512BW, AVX512DQ, AVX512F
@@ -14016,8 +14852,595 @@ TEXT ·stripVNNIQ2K(SB), NOSPLIT, $0-64
 	MOVQ k+8(FP), R9
 	MOVQ a+16(FP), R10
 	MOVQ ahead+40(FP), R11
-	ADDQ BX, R11
 	JMP  constants
+
+start:
+	MOVQ    rows+0(FP), R12
+	CMPQ    R12, $0x01
+	JNE     batch
+	MOVQ    sums+48(FP), R12
+	VMOVUPS (R12), Z0
+
+single:
+	VXORPS           Z1, Z1, Z1
+	VBROADCASTI64X4  16(BX), Z3
+	VINSERTI64X4     $0x01, 16(SI), Z3, Z3
+	VBROADCASTI64X4  16(DI), Z4
+	VINSERTI64X4     $0x01, 16(R8), Z4, Z4
+	VSHUFI32X4       $0x88, Z4, Z3, Z2
+	VSHUFI32X4       $0xdd, Z4, Z3, Z3
+	VBROADCASTI64X4  16(BX)(AX*1), Z5
+	VINSERTI64X4     $0x01, 16(SI)(AX*1), Z5, Z5
+	VBROADCASTI64X4  16(DI)(AX*1), Z6
+	VINSERTI64X4     $0x01, 16(R8)(AX*1), Z6, Z6
+	VSHUFI32X4       $0x88, Z6, Z5, Z4
+	VSHUFI32X4       $0xdd, Z6, Z5, Z5
+	VBROADCASTI64X4  16(BX)(AX*2), Z7
+	VINSERTI64X4     $0x01, 16(SI)(AX*2), Z7, Z7
+	VBROADCASTI64X4  16(DI)(AX*2), Z8
+	VINSERTI64X4     $0x01, 16(R8)(AX*2), Z8, Z8
+	VSHUFI32X4       $0x88, Z8, Z7, Z6
+	VSHUFI32X4       $0xdd, Z8, Z7, Z7
+	VBROADCASTI64X4  16(BX)(CX*1), Z9
+	VINSERTI64X4     $0x01, 16(SI)(CX*1), Z9, Z9
+	VBROADCASTI64X4  16(DI)(CX*1), Z10
+	VINSERTI64X4     $0x01, 16(R8)(CX*1), Z10, Z10
+	VSHUFI32X4       $0x88, Z10, Z9, Z8
+	VSHUFI32X4       $0xdd, Z10, Z9, Z9
+	VPUNPCKLDQ       Z4, Z2, Z10
+	VPUNPCKLDQ       Z8, Z6, Z11
+	VPUNPCKLQDQ      Z11, Z10, Z12
+	VMOVUPS          Z12, (DX)
+	VPUNPCKHQDQ      Z11, Z10, Z12
+	VMOVUPS          Z12, 64(DX)
+	VPUNPCKHDQ       Z4, Z2, Z2
+	VPUNPCKHDQ       Z8, Z6, Z4
+	VPUNPCKLQDQ      Z4, Z2, Z6
+	VMOVUPS          Z6, 128(DX)
+	VPUNPCKHQDQ      Z4, Z2, Z6
+	VMOVUPS          Z6, 192(DX)
+	VPUNPCKLDQ       Z5, Z3, Z2
+	VPUNPCKLDQ       Z9, Z7, Z4
+	VPUNPCKLQDQ      Z4, Z2, Z6
+	VMOVUPS          Z6, 256(DX)
+	VPUNPCKHQDQ      Z4, Z2, Z6
+	VMOVUPS          Z6, 320(DX)
+	VPUNPCKHDQ       Z5, Z3, Z2
+	VPUNPCKHDQ       Z9, Z7, Z3
+	VPUNPCKLQDQ      Z3, Z2, Z4
+	VMOVUPS          Z4, 384(DX)
+	VPUNPCKHQDQ      Z3, Z2, Z4
+	VMOVUPS          Z4, 448(DX)
+	VPANDD           (DX), Z31, Z2
+	VPDPBUSD.BCST    (R10), Z2, Z1
+	VPANDD           64(DX), Z31, Z2
+	VPDPBUSD.BCST    4(R10), Z2, Z1
+	PREFETCHT1       (BX)(R11*1)
+	VPANDD           128(DX), Z31, Z2
+	VPDPBUSD.BCST    8(R10), Z2, Z1
+	VPANDD           192(DX), Z31, Z2
+	VPDPBUSD.BCST    12(R10), Z2, Z1
+	VBROADCASTI32X4  (BX), Z2
+	VINSERTI32X4     $0x01, (SI), Z2, Z2
+	VINSERTI32X4     $0x02, (DI), Z2, Z2
+	VINSERTI32X4     $0x03, (R8), Z2, Z2
+	VBROADCASTI32X4  (BX)(AX*1), Z3
+	VINSERTI32X4     $0x01, (SI)(AX*1), Z3, Z3
+	VINSERTI32X4     $0x02, (DI)(AX*1), Z3, Z3
+	VINSERTI32X4     $0x03, (R8)(AX*1), Z3, Z3
+	VBROADCASTI32X4  (BX)(AX*2), Z4
+	VINSERTI32X4     $0x01, (SI)(AX*2), Z4, Z4
+	VINSERTI32X4     $0x02, (DI)(AX*2), Z4, Z4
+	VINSERTI32X4     $0x03, (R8)(AX*2), Z4, Z4
+	VBROADCASTI32X4  (BX)(CX*1), Z5
+	VINSERTI32X4     $0x01, (SI)(CX*1), Z5, Z5
+	VINSERTI32X4     $0x02, (DI)(CX*1), Z5, Z5
+	VINSERTI32X4     $0x03, (R8)(CX*1), Z5, Z5
+	VPUNPCKLDQ       Z3, Z2, Z6
+	VPUNPCKLDQ       Z5, Z4, Z7
+	VPUNPCKLQDQ      Z7, Z6, Z8
+	VMOVUPS          Z8, 512(DX)
+	VPUNPCKHQDQ      Z7, Z6, Z8
+	VMOVUPS          Z8, 576(DX)
+	VPUNPCKHDQ       Z3, Z2, Z2
+	VPUNPCKHDQ       Z5, Z4, Z3
+	VPUNPCKLQDQ      Z3, Z2, Z4
+	VMOVUPS          Z4, 640(DX)
+	VPUNPCKHQDQ      Z3, Z2, Z4
+	VMOVUPS          Z4, 704(DX)
+	VPANDD           512(DX), Z30, Z2
+	VCVTDQ2PS        Z2, Z2
+	VBROADCASTI32X4  68(BX), Z3
+	VINSERTI32X4     $0x01, 68(SI), Z3, Z3
+	VINSERTI32X4     $0x02, 68(DI), Z3, Z3
+	VINSERTI32X4     $0x03, 68(R8), Z3, Z3
+	VBROADCASTI32X4  68(BX)(AX*1), Z4
+	VINSERTI32X4     $0x01, 68(SI)(AX*1), Z4, Z4
+	VINSERTI32X4     $0x02, 68(DI)(AX*1), Z4, Z4
+	VINSERTI32X4     $0x03, 68(R8)(AX*1), Z4, Z4
+	VBROADCASTI32X4  68(BX)(AX*2), Z5
+	VINSERTI32X4     $0x01, 68(SI)(AX*2), Z5, Z5
+	VINSERTI32X4     $0x02, 68(DI)(AX*2), Z5, Z5
+	VINSERTI32X4     $0x03, 68(R8)(AX*2), Z5, Z5
+	VBROADCASTI32X4  68(BX)(CX*1), Z6
+	VINSERTI32X4     $0x01, 68(SI)(CX*1), Z6, Z6
+	VINSERTI32X4     $0x02, 68(DI)(CX*1), Z6, Z6
+	VINSERTI32X4     $0x03, 68(R8)(CX*1), Z6, Z6
+	VPUNPCKLDQ       Z4, Z3, Z7
+	VPUNPCKLDQ       Z6, Z5, Z8
+	VPUNPCKLQDQ      Z8, Z7, Z9
+	VMOVUPS          Z9, 768(DX)
+	VPUNPCKHQDQ      Z8, Z7, Z9
+	VMOVUPS          Z9, 832(DX)
+	VPUNPCKHDQ       Z4, Z3, Z3
+	VPUNPCKHDQ       Z6, Z5, Z4
+	VPUNPCKLQDQ      Z4, Z3, Z5
+	VMOVUPS          Z5, 896(DX)
+	VPUNPCKHQDQ      Z4, Z3, Z5
+	VMOVUPS          Z5, 960(DX)
+	VPANDD           960(DX), Z29, Z3
+	VPMOVDW          Z3, Y3
+	VCVTPH2PS        Y3, Z3
+	VMOVUPS          Z3, 1024(DX)
+	VMULPS           1024(DX), Z2, Z2
+	VPSRLD           $0x04, 512(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VCVTDQ2PS        Z3, Z3
+	VPSRLD           $0x10, 960(DX), Z4
+	VPANDD           Z29, Z4, Z4
+	VPMOVDW          Z4, Y4
+	VCVTPH2PS        Y4, Z4
+	VMOVUPS          Z4, 1088(DX)
+	VMULPS           1088(DX), Z3, Z3
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           Z2, Z1, Z1
+	VFMADD231PS.BCST 20(R10), Z3, Z1
+	VFMADD231PS.BCST 16(R10), Z1, Z0
+	VXORPS           Z1, Z1, Z1
+	VPANDD           256(DX), Z31, Z2
+	VPDPBUSD.BCST    24(R10), Z2, Z1
+	PREFETCHT1       (SI)(R11*1)
+	VPANDD           320(DX), Z31, Z2
+	VPDPBUSD.BCST    28(R10), Z2, Z1
+	VPANDD           384(DX), Z31, Z2
+	VPDPBUSD.BCST    32(R10), Z2, Z1
+	PREFETCHT1       (DI)(R11*1)
+	VPANDD           448(DX), Z31, Z2
+	VPDPBUSD.BCST    36(R10), Z2, Z1
+	VPSRLD           $0x08, 512(DX), Z2
+	VPANDD           Z30, Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           1024(DX), Z2, Z2
+	VPSRLD           $0x0c, 512(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VCVTDQ2PS        Z3, Z3
+	VMULPS           1088(DX), Z3, Z3
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           Z2, Z1, Z1
+	VFMADD231PS.BCST 44(R10), Z3, Z1
+	VFMADD231PS.BCST 40(R10), Z1, Z0
+	VXORPS           Z1, Z1, Z1
+	VPSRLD           $0x02, (DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPDPBUSD.BCST    48(R10), Z2, Z1
+	VPSRLD           $0x02, 64(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPDPBUSD.BCST    52(R10), Z2, Z1
+	PREFETCHT1       (R8)(R11*1)
+	VPSRLD           $0x02, 128(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPDPBUSD.BCST    56(R10), Z2, Z1
+	VPSRLD           $0x02, 192(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPDPBUSD.BCST    60(R10), Z2, Z1
+	VPSRLD           $0x10, 512(DX), Z2
+	VPANDD           Z30, Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           1024(DX), Z2, Z2
+	VPSRLD           $0x14, 512(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VCVTDQ2PS        Z3, Z3
+	VMULPS           1088(DX), Z3, Z3
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           Z2, Z1, Z1
+	VFMADD231PS.BCST 68(R10), Z3, Z1
+	VFMADD231PS.BCST 64(R10), Z1, Z0
+	VXORPS           Z1, Z1, Z1
+	VPSRLD           $0x02, 256(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPDPBUSD.BCST    72(R10), Z2, Z1
+	PREFETCHT1       64(BX)(R11*1)
+	VPSRLD           $0x02, 320(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPDPBUSD.BCST    76(R10), Z2, Z1
+	VPSRLD           $0x02, 384(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPDPBUSD.BCST    80(R10), Z2, Z1
+	PREFETCHT1       64(SI)(R11*1)
+	VPSRLD           $0x02, 448(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPDPBUSD.BCST    84(R10), Z2, Z1
+	VPSRLD           $0x18, 512(DX), Z2
+	VPANDD           Z30, Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           1024(DX), Z2, Z2
+	VPSRLD           $0x1c, 512(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VCVTDQ2PS        Z3, Z3
+	VMULPS           1088(DX), Z3, Z3
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           Z2, Z1, Z1
+	VFMADD231PS.BCST 92(R10), Z3, Z1
+	VFMADD231PS.BCST 88(R10), Z1, Z0
+	VXORPS           Z1, Z1, Z1
+	VPSRLD           $0x04, (DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPDPBUSD.BCST    96(R10), Z2, Z1
+	VPSRLD           $0x04, 64(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPDPBUSD.BCST    100(R10), Z2, Z1
+	PREFETCHT1       64(DI)(R11*1)
+	VPSRLD           $0x04, 128(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPDPBUSD.BCST    104(R10), Z2, Z1
+	VPSRLD           $0x04, 192(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPDPBUSD.BCST    108(R10), Z2, Z1
+	VPANDD           576(DX), Z30, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           1024(DX), Z2, Z2
+	VPSRLD           $0x04, 576(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VCVTDQ2PS        Z3, Z3
+	VMULPS           1088(DX), Z3, Z3
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           Z2, Z1, Z1
+	VFMADD231PS.BCST 116(R10), Z3, Z1
+	VFMADD231PS.BCST 112(R10), Z1, Z0
+	VXORPS           Z1, Z1, Z1
+	VPSRLD           $0x04, 256(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPDPBUSD.BCST    120(R10), Z2, Z1
+	PREFETCHT1       64(R8)(R11*1)
+	VPSRLD           $0x04, 320(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPDPBUSD.BCST    124(R10), Z2, Z1
+	VPSRLD           $0x04, 384(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPDPBUSD.BCST    128(R10), Z2, Z1
+	PREFETCHT1       128(BX)(R11*1)
+	VPSRLD           $0x04, 448(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPDPBUSD.BCST    132(R10), Z2, Z1
+	VPSRLD           $0x08, 576(DX), Z2
+	VPANDD           Z30, Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           1024(DX), Z2, Z2
+	VPSRLD           $0x0c, 576(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VCVTDQ2PS        Z3, Z3
+	VMULPS           1088(DX), Z3, Z3
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           Z2, Z1, Z1
+	VFMADD231PS.BCST 140(R10), Z3, Z1
+	VFMADD231PS.BCST 136(R10), Z1, Z0
+	VXORPS           Z1, Z1, Z1
+	VPSRLD           $0x06, (DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPDPBUSD.BCST    144(R10), Z2, Z1
+	VPSRLD           $0x06, 64(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPDPBUSD.BCST    148(R10), Z2, Z1
+	PREFETCHT1       128(SI)(R11*1)
+	VPSRLD           $0x06, 128(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPDPBUSD.BCST    152(R10), Z2, Z1
+	VPSRLD           $0x06, 192(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPDPBUSD.BCST    156(R10), Z2, Z1
+	VPSRLD           $0x10, 576(DX), Z2
+	VPANDD           Z30, Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           1024(DX), Z2, Z2
+	VPSRLD           $0x14, 576(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VCVTDQ2PS        Z3, Z3
+	VMULPS           1088(DX), Z3, Z3
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           Z2, Z1, Z1
+	VFMADD231PS.BCST 164(R10), Z3, Z1
+	VFMADD231PS.BCST 160(R10), Z1, Z0
+	VXORPS           Z1, Z1, Z1
+	VPSRLD           $0x06, 256(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPDPBUSD.BCST    168(R10), Z2, Z1
+	PREFETCHT1       128(DI)(R11*1)
+	VPSRLD           $0x06, 320(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPDPBUSD.BCST    172(R10), Z2, Z1
+	VPSRLD           $0x06, 384(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPDPBUSD.BCST    176(R10), Z2, Z1
+	PREFETCHT1       128(R8)(R11*1)
+	VPSRLD           $0x06, 448(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPDPBUSD.BCST    180(R10), Z2, Z1
+	VPSRLD           $0x18, 576(DX), Z2
+	VPANDD           Z30, Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           1024(DX), Z2, Z2
+	VPSRLD           $0x1c, 576(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VCVTDQ2PS        Z3, Z3
+	VMULPS           1088(DX), Z3, Z3
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           Z2, Z1, Z1
+	VFMADD231PS.BCST 188(R10), Z3, Z1
+	VFMADD231PS.BCST 184(R10), Z1, Z0
+	VXORPS           Z1, Z1, Z1
+	VBROADCASTI64X4  48(BX), Z3
+	VINSERTI64X4     $0x01, 48(SI), Z3, Z3
+	VBROADCASTI64X4  48(DI), Z4
+	VINSERTI64X4     $0x01, 48(R8), Z4, Z4
+	VSHUFI32X4       $0x88, Z4, Z3, Z2
+	VSHUFI32X4       $0xdd, Z4, Z3, Z3
+	VBROADCASTI64X4  48(BX)(AX*1), Z5
+	VINSERTI64X4     $0x01, 48(SI)(AX*1), Z5, Z5
+	VBROADCASTI64X4  48(DI)(AX*1), Z6
+	VINSERTI64X4     $0x01, 48(R8)(AX*1), Z6, Z6
+	VSHUFI32X4       $0x88, Z6, Z5, Z4
+	VSHUFI32X4       $0xdd, Z6, Z5, Z5
+	VBROADCASTI64X4  48(BX)(AX*2), Z7
+	VINSERTI64X4     $0x01, 48(SI)(AX*2), Z7, Z7
+	VBROADCASTI64X4  48(DI)(AX*2), Z8
+	VINSERTI64X4     $0x01, 48(R8)(AX*2), Z8, Z8
+	VSHUFI32X4       $0x88, Z8, Z7, Z6
+	VSHUFI32X4       $0xdd, Z8, Z7, Z7
+	VBROADCASTI64X4  48(BX)(CX*1), Z9
+	VINSERTI64X4     $0x01, 48(SI)(CX*1), Z9, Z9
+	VBROADCASTI64X4  48(DI)(CX*1), Z10
+	VINSERTI64X4     $0x01, 48(R8)(CX*1), Z10, Z10
+	VSHUFI32X4       $0x88, Z10, Z9, Z8
+	VSHUFI32X4       $0xdd, Z10, Z9, Z9
+	VPUNPCKLDQ       Z4, Z2, Z10
+	VPUNPCKLDQ       Z8, Z6, Z11
+	VPUNPCKLQDQ      Z11, Z10, Z12
+	VMOVUPS          Z12, 1152(DX)
+	VPUNPCKHQDQ      Z11, Z10, Z12
+	VMOVUPS          Z12, 1216(DX)
+	VPUNPCKHDQ       Z4, Z2, Z2
+	VPUNPCKHDQ       Z8, Z6, Z4
+	VPUNPCKLQDQ      Z4, Z2, Z6
+	VMOVUPS          Z6, 1280(DX)
+	VPUNPCKHQDQ      Z4, Z2, Z6
+	VMOVUPS          Z6, 1344(DX)
+	VPUNPCKLDQ       Z5, Z3, Z2
+	VPUNPCKLDQ       Z9, Z7, Z4
+	VPUNPCKLQDQ      Z4, Z2, Z6
+	VMOVUPS          Z6, 1408(DX)
+	VPUNPCKHQDQ      Z4, Z2, Z6
+	VMOVUPS          Z6, 1472(DX)
+	VPUNPCKHDQ       Z5, Z3, Z2
+	VPUNPCKHDQ       Z9, Z7, Z3
+	VPUNPCKLQDQ      Z3, Z2, Z4
+	VMOVUPS          Z4, 1536(DX)
+	VPUNPCKHQDQ      Z3, Z2, Z4
+	VMOVUPS          Z4, 1600(DX)
+	VPANDD           1152(DX), Z31, Z2
+	VPDPBUSD.BCST    192(R10), Z2, Z1
+	VPANDD           1216(DX), Z31, Z2
+	VPDPBUSD.BCST    196(R10), Z2, Z1
+	PREFETCHT1       192(BX)(R11*1)
+	VPANDD           1280(DX), Z31, Z2
+	VPDPBUSD.BCST    200(R10), Z2, Z1
+	VPANDD           1344(DX), Z31, Z2
+	VPDPBUSD.BCST    204(R10), Z2, Z1
+	VPANDD           640(DX), Z30, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           1024(DX), Z2, Z2
+	VPSRLD           $0x04, 640(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VCVTDQ2PS        Z3, Z3
+	VMULPS           1088(DX), Z3, Z3
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           Z2, Z1, Z1
+	VFMADD231PS.BCST 212(R10), Z3, Z1
+	VFMADD231PS.BCST 208(R10), Z1, Z0
+	VXORPS           Z1, Z1, Z1
+	VPANDD           1408(DX), Z31, Z2
+	VPDPBUSD.BCST    216(R10), Z2, Z1
+	PREFETCHT1       192(SI)(R11*1)
+	VPANDD           1472(DX), Z31, Z2
+	VPDPBUSD.BCST    220(R10), Z2, Z1
+	VPANDD           1536(DX), Z31, Z2
+	VPDPBUSD.BCST    224(R10), Z2, Z1
+	PREFETCHT1       192(DI)(R11*1)
+	VPANDD           1600(DX), Z31, Z2
+	VPDPBUSD.BCST    228(R10), Z2, Z1
+	VPSRLD           $0x08, 640(DX), Z2
+	VPANDD           Z30, Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           1024(DX), Z2, Z2
+	VPSRLD           $0x0c, 640(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VCVTDQ2PS        Z3, Z3
+	VMULPS           1088(DX), Z3, Z3
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           Z2, Z1, Z1
+	VFMADD231PS.BCST 236(R10), Z3, Z1
+	VFMADD231PS.BCST 232(R10), Z1, Z0
+	VXORPS           Z1, Z1, Z1
+	VPSRLD           $0x02, 1152(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPDPBUSD.BCST    240(R10), Z2, Z1
+	VPSRLD           $0x02, 1216(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPDPBUSD.BCST    244(R10), Z2, Z1
+	PREFETCHT1       192(R8)(R11*1)
+	VPSRLD           $0x02, 1280(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPDPBUSD.BCST    248(R10), Z2, Z1
+	VPSRLD           $0x02, 1344(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPDPBUSD.BCST    252(R10), Z2, Z1
+	VPSRLD           $0x10, 640(DX), Z2
+	VPANDD           Z30, Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           1024(DX), Z2, Z2
+	VPSRLD           $0x14, 640(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VCVTDQ2PS        Z3, Z3
+	VMULPS           1088(DX), Z3, Z3
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           Z2, Z1, Z1
+	VFMADD231PS.BCST 260(R10), Z3, Z1
+	VFMADD231PS.BCST 256(R10), Z1, Z0
+	VXORPS           Z1, Z1, Z1
+	VPSRLD           $0x02, 1408(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPDPBUSD.BCST    264(R10), Z2, Z1
+	PREFETCHT1       256(BX)(R11*1)
+	VPSRLD           $0x02, 1472(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPDPBUSD.BCST    268(R10), Z2, Z1
+	VPSRLD           $0x02, 1536(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPDPBUSD.BCST    272(R10), Z2, Z1
+	PREFETCHT1       256(SI)(R11*1)
+	VPSRLD           $0x02, 1600(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPDPBUSD.BCST    276(R10), Z2, Z1
+	VPSRLD           $0x18, 640(DX), Z2
+	VPANDD           Z30, Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           1024(DX), Z2, Z2
+	VPSRLD           $0x1c, 640(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VCVTDQ2PS        Z3, Z3
+	VMULPS           1088(DX), Z3, Z3
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           Z2, Z1, Z1
+	VFMADD231PS.BCST 284(R10), Z3, Z1
+	VFMADD231PS.BCST 280(R10), Z1, Z0
+	VXORPS           Z1, Z1, Z1
+	VPSRLD           $0x04, 1152(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPDPBUSD.BCST    288(R10), Z2, Z1
+	VPSRLD           $0x04, 1216(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPDPBUSD.BCST    292(R10), Z2, Z1
+	PREFETCHT1       256(DI)(R11*1)
+	VPSRLD           $0x04, 1280(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPDPBUSD.BCST    296(R10), Z2, Z1
+	VPSRLD           $0x04, 1344(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPDPBUSD.BCST    300(R10), Z2, Z1
+	VPANDD           704(DX), Z30, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           1024(DX), Z2, Z2
+	VPSRLD           $0x04, 704(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VCVTDQ2PS        Z3, Z3
+	VMULPS           1088(DX), Z3, Z3
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           Z2, Z1, Z1
+	VFMADD231PS.BCST 308(R10), Z3, Z1
+	VFMADD231PS.BCST 304(R10), Z1, Z0
+	VXORPS           Z1, Z1, Z1
+	VPSRLD           $0x04, 1408(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPDPBUSD.BCST    312(R10), Z2, Z1
+	PREFETCHT1       256(R8)(R11*1)
+	VPSRLD           $0x04, 1472(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPDPBUSD.BCST    316(R10), Z2, Z1
+	VPSRLD           $0x04, 1536(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPDPBUSD.BCST    320(R10), Z2, Z1
+	PREFETCHT1       320(BX)(R11*1)
+	VPSRLD           $0x04, 1600(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPDPBUSD.BCST    324(R10), Z2, Z1
+	VPSRLD           $0x08, 704(DX), Z2
+	VPANDD           Z30, Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           1024(DX), Z2, Z2
+	VPSRLD           $0x0c, 704(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VCVTDQ2PS        Z3, Z3
+	VMULPS           1088(DX), Z3, Z3
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           Z2, Z1, Z1
+	VFMADD231PS.BCST 332(R10), Z3, Z1
+	VFMADD231PS.BCST 328(R10), Z1, Z0
+	VXORPS           Z1, Z1, Z1
+	VPSRLD           $0x06, 1152(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPDPBUSD.BCST    336(R10), Z2, Z1
+	VPSRLD           $0x06, 1216(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPDPBUSD.BCST    340(R10), Z2, Z1
+	PREFETCHT1       320(SI)(R11*1)
+	VPSRLD           $0x06, 1280(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPDPBUSD.BCST    344(R10), Z2, Z1
+	VPSRLD           $0x06, 1344(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPDPBUSD.BCST    348(R10), Z2, Z1
+	VPSRLD           $0x10, 704(DX), Z2
+	VPANDD           Z30, Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           1024(DX), Z2, Z2
+	VPSRLD           $0x14, 704(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VCVTDQ2PS        Z3, Z3
+	VMULPS           1088(DX), Z3, Z3
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           Z2, Z1, Z1
+	VFMADD231PS.BCST 356(R10), Z3, Z1
+	VFMADD231PS.BCST 352(R10), Z1, Z0
+	VXORPS           Z1, Z1, Z1
+	VPSRLD           $0x06, 1408(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPDPBUSD.BCST    360(R10), Z2, Z1
+	PREFETCHT1       320(DI)(R11*1)
+	VPSRLD           $0x06, 1472(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPDPBUSD.BCST    364(R10), Z2, Z1
+	VPSRLD           $0x06, 1536(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPDPBUSD.BCST    368(R10), Z2, Z1
+	PREFETCHT1       320(R8)(R11*1)
+	VPSRLD           $0x06, 1600(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPDPBUSD.BCST    372(R10), Z2, Z1
+	VPSRLD           $0x18, 704(DX), Z2
+	VPANDD           Z30, Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           1024(DX), Z2, Z2
+	VPSRLD           $0x1c, 704(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VCVTDQ2PS        Z3, Z3
+	VMULPS           1088(DX), Z3, Z3
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           Z2, Z1, Z1
+	VFMADD231PS.BCST 380(R10), Z3, Z1
+	VFMADD231PS.BCST 376(R10), Z1, Z0
+	ADDQ             $0x00000180, R10
+	ADDQ             $0x000000fc, R11
+	ADDQ             $0x00000054, BX
+	ADDQ             $0x00000054, SI
+	ADDQ             $0x00000054, DI
+	ADDQ             $0x00000054, R8
+	SUBQ             $0x00000100, R9
+	JNZ              single
+	VMOVUPS          Z0, (R12)
+	VZEROUPPER
+	RET
+
+batch:
+	ADDQ BX, R11
 
 block:
 	PREFETCHT1      (R11)
@@ -14050,7 +15473,7 @@ block:
 	VMOVUPS         Z2, 128(DX)
 	VPUNPCKHQDQ     Z1, Z0, Z2
 	VMOVUPS         Z2, 192(DX)
-	VPANDD          (DX), Z31, Z0
+	VPANDD          (DX), Z30, Z0
 	VCVTDQ2PS       Z0, Z0
 	VBROADCASTI32X4 68(BX), Z1
 	VINSERTI32X4    $0x01, 68(SI), Z1, Z1
@@ -14080,16 +15503,16 @@ block:
 	VMOVUPS         Z3, 384(DX)
 	VPUNPCKHQDQ     Z2, Z1, Z3
 	VMOVUPS         Z3, 448(DX)
-	VPANDD          448(DX), Z30, Z1
+	VPANDD          448(DX), Z29, Z1
 	VPMOVDW         Z1, Y1
 	VCVTPH2PS       Y1, Z1
 	VMOVUPS         Z1, 512(DX)
 	VMULPS          512(DX), Z0, Z0
 	VPSRLD          $0x04, (DX), Z1
-	VPANDD          Z31, Z1, Z1
+	VPANDD          Z30, Z1, Z1
 	VCVTDQ2PS       Z1, Z1
 	VPSRLD          $0x10, 448(DX), Z2
-	VPANDD          Z30, Z2, Z2
+	VPANDD          Z29, Z2, Z2
 	VPMOVDW         Z2, Y2
 	VCVTPH2PS       Y2, Z2
 	VMOVUPS         Z2, 576(DX)
@@ -14144,52 +15567,52 @@ block:
 	VMOVUPS         Z4, 1024(DX)
 	VPUNPCKHQDQ     Z3, Z2, Z4
 	VMOVUPS         Z4, 1088(DX)
-	VPANDD          640(DX), Z29, Z2
-	VPANDD          704(DX), Z29, Z3
-	VPANDD          768(DX), Z29, Z4
-	VPANDD          832(DX), Z29, Z5
+	VPANDD          640(DX), Z31, Z2
+	VPANDD          704(DX), Z31, Z3
+	VPANDD          768(DX), Z31, Z4
+	VPANDD          832(DX), Z31, Z5
 	MOVL            $0x00000001, R12
 	JMP             rows
 
 group1:
 	PREFETCHT1 128(R11)
 	VPSRLD     $0x08, (DX), Z0
-	VPANDD     Z31, Z0, Z0
+	VPANDD     Z30, Z0, Z0
 	VCVTDQ2PS  Z0, Z0
 	VMULPS     512(DX), Z0, Z0
 	VPSRLD     $0x0c, (DX), Z1
-	VPANDD     Z31, Z1, Z1
+	VPANDD     Z30, Z1, Z1
 	VCVTDQ2PS  Z1, Z1
 	VMULPS     576(DX), Z1, Z1
 	VMOVUPS    Z0, Z0
 	VMOVUPS    Z1, Z1
-	VPANDD     896(DX), Z29, Z2
-	VPANDD     960(DX), Z29, Z3
-	VPANDD     1024(DX), Z29, Z4
-	VPANDD     1088(DX), Z29, Z5
+	VPANDD     896(DX), Z31, Z2
+	VPANDD     960(DX), Z31, Z3
+	VPANDD     1024(DX), Z31, Z4
+	VPANDD     1088(DX), Z31, Z5
 	MOVL       $0x00000002, R12
 	JMP        rows
 
 group2:
 	PREFETCHT1 192(R11)
 	VPSRLD     $0x10, (DX), Z0
-	VPANDD     Z31, Z0, Z0
+	VPANDD     Z30, Z0, Z0
 	VCVTDQ2PS  Z0, Z0
 	VMULPS     512(DX), Z0, Z0
 	VPSRLD     $0x14, (DX), Z1
-	VPANDD     Z31, Z1, Z1
+	VPANDD     Z30, Z1, Z1
 	VCVTDQ2PS  Z1, Z1
 	VMULPS     576(DX), Z1, Z1
 	VMOVUPS    Z0, Z0
 	VMOVUPS    Z1, Z1
 	VPSRLD     $0x02, 640(DX), Z2
-	VPANDD     Z29, Z2, Z2
+	VPANDD     Z31, Z2, Z2
 	VPSRLD     $0x02, 704(DX), Z3
-	VPANDD     Z29, Z3, Z3
+	VPANDD     Z31, Z3, Z3
 	VPSRLD     $0x02, 768(DX), Z4
-	VPANDD     Z29, Z4, Z4
+	VPANDD     Z31, Z4, Z4
 	VPSRLD     $0x02, 832(DX), Z5
-	VPANDD     Z29, Z5, Z5
+	VPANDD     Z31, Z5, Z5
 	MOVL       $0x00000003, R12
 	JMP        rows
 
@@ -14197,68 +15620,68 @@ group3:
 	PREFETCHT1 256(R11)
 	PREFETCHT1 320(R11)
 	VPSRLD     $0x18, (DX), Z0
-	VPANDD     Z31, Z0, Z0
+	VPANDD     Z30, Z0, Z0
 	VCVTDQ2PS  Z0, Z0
 	VMULPS     512(DX), Z0, Z0
 	VPSRLD     $0x1c, (DX), Z1
-	VPANDD     Z31, Z1, Z1
+	VPANDD     Z30, Z1, Z1
 	VCVTDQ2PS  Z1, Z1
 	VMULPS     576(DX), Z1, Z1
 	VMOVUPS    Z0, Z0
 	VMOVUPS    Z1, Z1
 	VPSRLD     $0x02, 896(DX), Z2
-	VPANDD     Z29, Z2, Z2
+	VPANDD     Z31, Z2, Z2
 	VPSRLD     $0x02, 960(DX), Z3
-	VPANDD     Z29, Z3, Z3
+	VPANDD     Z31, Z3, Z3
 	VPSRLD     $0x02, 1024(DX), Z4
-	VPANDD     Z29, Z4, Z4
+	VPANDD     Z31, Z4, Z4
 	VPSRLD     $0x02, 1088(DX), Z5
-	VPANDD     Z29, Z5, Z5
+	VPANDD     Z31, Z5, Z5
 	MOVL       $0x00000004, R12
 	JMP        rows
 
 group4:
 	PREFETCHT1 384(R11)
-	VPANDD     64(DX), Z31, Z0
+	VPANDD     64(DX), Z30, Z0
 	VCVTDQ2PS  Z0, Z0
 	VMULPS     512(DX), Z0, Z0
 	VPSRLD     $0x04, 64(DX), Z1
-	VPANDD     Z31, Z1, Z1
+	VPANDD     Z30, Z1, Z1
 	VCVTDQ2PS  Z1, Z1
 	VMULPS     576(DX), Z1, Z1
 	VMOVUPS    Z0, Z0
 	VMOVUPS    Z1, Z1
 	VPSRLD     $0x04, 640(DX), Z2
-	VPANDD     Z29, Z2, Z2
+	VPANDD     Z31, Z2, Z2
 	VPSRLD     $0x04, 704(DX), Z3
-	VPANDD     Z29, Z3, Z3
+	VPANDD     Z31, Z3, Z3
 	VPSRLD     $0x04, 768(DX), Z4
-	VPANDD     Z29, Z4, Z4
+	VPANDD     Z31, Z4, Z4
 	VPSRLD     $0x04, 832(DX), Z5
-	VPANDD     Z29, Z5, Z5
+	VPANDD     Z31, Z5, Z5
 	MOVL       $0x00000005, R12
 	JMP        rows
 
 group5:
 	PREFETCHT1 448(R11)
 	VPSRLD     $0x08, 64(DX), Z0
-	VPANDD     Z31, Z0, Z0
+	VPANDD     Z30, Z0, Z0
 	VCVTDQ2PS  Z0, Z0
 	VMULPS     512(DX), Z0, Z0
 	VPSRLD     $0x0c, 64(DX), Z1
-	VPANDD     Z31, Z1, Z1
+	VPANDD     Z30, Z1, Z1
 	VCVTDQ2PS  Z1, Z1
 	VMULPS     576(DX), Z1, Z1
 	VMOVUPS    Z0, Z0
 	VMOVUPS    Z1, Z1
 	VPSRLD     $0x04, 896(DX), Z2
-	VPANDD     Z29, Z2, Z2
+	VPANDD     Z31, Z2, Z2
 	VPSRLD     $0x04, 960(DX), Z3
-	VPANDD     Z29, Z3, Z3
+	VPANDD     Z31, Z3, Z3
 	VPSRLD     $0x04, 1024(DX), Z4
-	VPANDD     Z29, Z4, Z4
+	VPANDD     Z31, Z4, Z4
 	VPSRLD     $0x04, 1088(DX), Z5
-	VPANDD     Z29, Z5, Z5
+	VPANDD     Z31, Z5, Z5
 	MOVL       $0x00000006, R12
 	JMP        rows
 
@@ -14266,56 +15689,56 @@ group6:
 	PREFETCHT1 512(R11)
 	PREFETCHT1 576(R11)
 	VPSRLD     $0x10, 64(DX), Z0
-	VPANDD     Z31, Z0, Z0
+	VPANDD     Z30, Z0, Z0
 	VCVTDQ2PS  Z0, Z0
 	VMULPS     512(DX), Z0, Z0
 	VPSRLD     $0x14, 64(DX), Z1
-	VPANDD     Z31, Z1, Z1
+	VPANDD     Z30, Z1, Z1
 	VCVTDQ2PS  Z1, Z1
 	VMULPS     576(DX), Z1, Z1
 	VMOVUPS    Z0, Z0
 	VMOVUPS    Z1, Z1
 	VPSRLD     $0x06, 640(DX), Z2
-	VPANDD     Z29, Z2, Z2
+	VPANDD     Z31, Z2, Z2
 	VPSRLD     $0x06, 704(DX), Z3
-	VPANDD     Z29, Z3, Z3
+	VPANDD     Z31, Z3, Z3
 	VPSRLD     $0x06, 768(DX), Z4
-	VPANDD     Z29, Z4, Z4
+	VPANDD     Z31, Z4, Z4
 	VPSRLD     $0x06, 832(DX), Z5
-	VPANDD     Z29, Z5, Z5
+	VPANDD     Z31, Z5, Z5
 	MOVL       $0x00000007, R12
 	JMP        rows
 
 group7:
 	PREFETCHT1 640(R11)
 	VPSRLD     $0x18, 64(DX), Z0
-	VPANDD     Z31, Z0, Z0
+	VPANDD     Z30, Z0, Z0
 	VCVTDQ2PS  Z0, Z0
 	VMULPS     512(DX), Z0, Z0
 	VPSRLD     $0x1c, 64(DX), Z1
-	VPANDD     Z31, Z1, Z1
+	VPANDD     Z30, Z1, Z1
 	VCVTDQ2PS  Z1, Z1
 	VMULPS     576(DX), Z1, Z1
 	VMOVUPS    Z0, Z0
 	VMOVUPS    Z1, Z1
 	VPSRLD     $0x06, 896(DX), Z2
-	VPANDD     Z29, Z2, Z2
+	VPANDD     Z31, Z2, Z2
 	VPSRLD     $0x06, 960(DX), Z3
-	VPANDD     Z29, Z3, Z3
+	VPANDD     Z31, Z3, Z3
 	VPSRLD     $0x06, 1024(DX), Z4
-	VPANDD     Z29, Z4, Z4
+	VPANDD     Z31, Z4, Z4
 	VPSRLD     $0x06, 1088(DX), Z5
-	VPANDD     Z29, Z5, Z5
+	VPANDD     Z31, Z5, Z5
 	MOVL       $0x00000008, R12
 	JMP        rows
 
 group8:
 	PREFETCHT1      704(R11)
-	VPANDD          128(DX), Z31, Z0
+	VPANDD          128(DX), Z30, Z0
 	VCVTDQ2PS       Z0, Z0
 	VMULPS          512(DX), Z0, Z0
 	VPSRLD          $0x04, 128(DX), Z1
-	VPANDD          Z31, Z1, Z1
+	VPANDD          Z30, Z1, Z1
 	VCVTDQ2PS       Z1, Z1
 	VMULPS          576(DX), Z1, Z1
 	VMOVUPS         Z0, Z0
@@ -14368,10 +15791,10 @@ group8:
 	VMOVUPS         Z4, 1536(DX)
 	VPUNPCKHQDQ     Z3, Z2, Z4
 	VMOVUPS         Z4, 1600(DX)
-	VPANDD          1152(DX), Z29, Z2
-	VPANDD          1216(DX), Z29, Z3
-	VPANDD          1280(DX), Z29, Z4
-	VPANDD          1344(DX), Z29, Z5
+	VPANDD          1152(DX), Z31, Z2
+	VPANDD          1216(DX), Z31, Z3
+	VPANDD          1280(DX), Z31, Z4
+	VPANDD          1344(DX), Z31, Z5
 	MOVL            $0x00000009, R12
 	JMP             rows
 
@@ -14379,157 +15802,157 @@ group9:
 	PREFETCHT1 768(R11)
 	PREFETCHT1 832(R11)
 	VPSRLD     $0x08, 128(DX), Z0
-	VPANDD     Z31, Z0, Z0
+	VPANDD     Z30, Z0, Z0
 	VCVTDQ2PS  Z0, Z0
 	VMULPS     512(DX), Z0, Z0
 	VPSRLD     $0x0c, 128(DX), Z1
-	VPANDD     Z31, Z1, Z1
+	VPANDD     Z30, Z1, Z1
 	VCVTDQ2PS  Z1, Z1
 	VMULPS     576(DX), Z1, Z1
 	VMOVUPS    Z0, Z0
 	VMOVUPS    Z1, Z1
-	VPANDD     1408(DX), Z29, Z2
-	VPANDD     1472(DX), Z29, Z3
-	VPANDD     1536(DX), Z29, Z4
-	VPANDD     1600(DX), Z29, Z5
+	VPANDD     1408(DX), Z31, Z2
+	VPANDD     1472(DX), Z31, Z3
+	VPANDD     1536(DX), Z31, Z4
+	VPANDD     1600(DX), Z31, Z5
 	MOVL       $0x0000000a, R12
 	JMP        rows
 
 group10:
 	PREFETCHT1 896(R11)
 	VPSRLD     $0x10, 128(DX), Z0
-	VPANDD     Z31, Z0, Z0
+	VPANDD     Z30, Z0, Z0
 	VCVTDQ2PS  Z0, Z0
 	VMULPS     512(DX), Z0, Z0
 	VPSRLD     $0x14, 128(DX), Z1
-	VPANDD     Z31, Z1, Z1
+	VPANDD     Z30, Z1, Z1
 	VCVTDQ2PS  Z1, Z1
 	VMULPS     576(DX), Z1, Z1
 	VMOVUPS    Z0, Z0
 	VMOVUPS    Z1, Z1
 	VPSRLD     $0x02, 1152(DX), Z2
-	VPANDD     Z29, Z2, Z2
+	VPANDD     Z31, Z2, Z2
 	VPSRLD     $0x02, 1216(DX), Z3
-	VPANDD     Z29, Z3, Z3
+	VPANDD     Z31, Z3, Z3
 	VPSRLD     $0x02, 1280(DX), Z4
-	VPANDD     Z29, Z4, Z4
+	VPANDD     Z31, Z4, Z4
 	VPSRLD     $0x02, 1344(DX), Z5
-	VPANDD     Z29, Z5, Z5
+	VPANDD     Z31, Z5, Z5
 	MOVL       $0x0000000b, R12
 	JMP        rows
 
 group11:
 	PREFETCHT1 960(R11)
 	VPSRLD     $0x18, 128(DX), Z0
-	VPANDD     Z31, Z0, Z0
+	VPANDD     Z30, Z0, Z0
 	VCVTDQ2PS  Z0, Z0
 	VMULPS     512(DX), Z0, Z0
 	VPSRLD     $0x1c, 128(DX), Z1
-	VPANDD     Z31, Z1, Z1
+	VPANDD     Z30, Z1, Z1
 	VCVTDQ2PS  Z1, Z1
 	VMULPS     576(DX), Z1, Z1
 	VMOVUPS    Z0, Z0
 	VMOVUPS    Z1, Z1
 	VPSRLD     $0x02, 1408(DX), Z2
-	VPANDD     Z29, Z2, Z2
+	VPANDD     Z31, Z2, Z2
 	VPSRLD     $0x02, 1472(DX), Z3
-	VPANDD     Z29, Z3, Z3
+	VPANDD     Z31, Z3, Z3
 	VPSRLD     $0x02, 1536(DX), Z4
-	VPANDD     Z29, Z4, Z4
+	VPANDD     Z31, Z4, Z4
 	VPSRLD     $0x02, 1600(DX), Z5
-	VPANDD     Z29, Z5, Z5
+	VPANDD     Z31, Z5, Z5
 	MOVL       $0x0000000c, R12
 	JMP        rows
 
 group12:
 	PREFETCHT1 1024(R11)
 	PREFETCHT1 1088(R11)
-	VPANDD     192(DX), Z31, Z0
+	VPANDD     192(DX), Z30, Z0
 	VCVTDQ2PS  Z0, Z0
 	VMULPS     512(DX), Z0, Z0
 	VPSRLD     $0x04, 192(DX), Z1
-	VPANDD     Z31, Z1, Z1
+	VPANDD     Z30, Z1, Z1
 	VCVTDQ2PS  Z1, Z1
 	VMULPS     576(DX), Z1, Z1
 	VMOVUPS    Z0, Z0
 	VMOVUPS    Z1, Z1
 	VPSRLD     $0x04, 1152(DX), Z2
-	VPANDD     Z29, Z2, Z2
+	VPANDD     Z31, Z2, Z2
 	VPSRLD     $0x04, 1216(DX), Z3
-	VPANDD     Z29, Z3, Z3
+	VPANDD     Z31, Z3, Z3
 	VPSRLD     $0x04, 1280(DX), Z4
-	VPANDD     Z29, Z4, Z4
+	VPANDD     Z31, Z4, Z4
 	VPSRLD     $0x04, 1344(DX), Z5
-	VPANDD     Z29, Z5, Z5
+	VPANDD     Z31, Z5, Z5
 	MOVL       $0x0000000d, R12
 	JMP        rows
 
 group13:
 	PREFETCHT1 1152(R11)
 	VPSRLD     $0x08, 192(DX), Z0
-	VPANDD     Z31, Z0, Z0
+	VPANDD     Z30, Z0, Z0
 	VCVTDQ2PS  Z0, Z0
 	VMULPS     512(DX), Z0, Z0
 	VPSRLD     $0x0c, 192(DX), Z1
-	VPANDD     Z31, Z1, Z1
+	VPANDD     Z30, Z1, Z1
 	VCVTDQ2PS  Z1, Z1
 	VMULPS     576(DX), Z1, Z1
 	VMOVUPS    Z0, Z0
 	VMOVUPS    Z1, Z1
 	VPSRLD     $0x04, 1408(DX), Z2
-	VPANDD     Z29, Z2, Z2
+	VPANDD     Z31, Z2, Z2
 	VPSRLD     $0x04, 1472(DX), Z3
-	VPANDD     Z29, Z3, Z3
+	VPANDD     Z31, Z3, Z3
 	VPSRLD     $0x04, 1536(DX), Z4
-	VPANDD     Z29, Z4, Z4
+	VPANDD     Z31, Z4, Z4
 	VPSRLD     $0x04, 1600(DX), Z5
-	VPANDD     Z29, Z5, Z5
+	VPANDD     Z31, Z5, Z5
 	MOVL       $0x0000000e, R12
 	JMP        rows
 
 group14:
 	PREFETCHT1 1216(R11)
 	VPSRLD     $0x10, 192(DX), Z0
-	VPANDD     Z31, Z0, Z0
+	VPANDD     Z30, Z0, Z0
 	VCVTDQ2PS  Z0, Z0
 	VMULPS     512(DX), Z0, Z0
 	VPSRLD     $0x14, 192(DX), Z1
-	VPANDD     Z31, Z1, Z1
+	VPANDD     Z30, Z1, Z1
 	VCVTDQ2PS  Z1, Z1
 	VMULPS     576(DX), Z1, Z1
 	VMOVUPS    Z0, Z0
 	VMOVUPS    Z1, Z1
 	VPSRLD     $0x06, 1152(DX), Z2
-	VPANDD     Z29, Z2, Z2
+	VPANDD     Z31, Z2, Z2
 	VPSRLD     $0x06, 1216(DX), Z3
-	VPANDD     Z29, Z3, Z3
+	VPANDD     Z31, Z3, Z3
 	VPSRLD     $0x06, 1280(DX), Z4
-	VPANDD     Z29, Z4, Z4
+	VPANDD     Z31, Z4, Z4
 	VPSRLD     $0x06, 1344(DX), Z5
-	VPANDD     Z29, Z5, Z5
+	VPANDD     Z31, Z5, Z5
 	MOVL       $0x0000000f, R12
 	JMP        rows
 
 group15:
 	PREFETCHT1 1280(R11)
 	VPSRLD     $0x18, 192(DX), Z0
-	VPANDD     Z31, Z0, Z0
+	VPANDD     Z30, Z0, Z0
 	VCVTDQ2PS  Z0, Z0
 	VMULPS     512(DX), Z0, Z0
 	VPSRLD     $0x1c, 192(DX), Z1
-	VPANDD     Z31, Z1, Z1
+	VPANDD     Z30, Z1, Z1
 	VCVTDQ2PS  Z1, Z1
 	VMULPS     576(DX), Z1, Z1
 	VMOVUPS    Z0, Z0
 	VMOVUPS    Z1, Z1
 	VPSRLD     $0x06, 1408(DX), Z2
-	VPANDD     Z29, Z2, Z2
+	VPANDD     Z31, Z2, Z2
 	VPSRLD     $0x06, 1472(DX), Z3
-	VPANDD     Z29, Z3, Z3
+	VPANDD     Z31, Z3, Z3
 	VPSRLD     $0x06, 1536(DX), Z4
-	VPANDD     Z29, Z4, Z4
+	VPANDD     Z31, Z4, Z4
 	VPSRLD     $0x06, 1600(DX), Z5
-	VPANDD     Z29, Z5, Z5
+	VPANDD     Z31, Z5, Z5
 	MOVL       $0x00000010, R12
 
 rows:
@@ -14674,10 +16097,10 @@ above14:
 	RET
 
 constants:
-	VMOVUPS table7cd59b78<>+0(SB), Z31
-	VMOVUPS tableb5b57328<>+0(SB), Z30
-	VMOVUPS table9f568c76<>+0(SB), Z29
-	JMP     block
+	VMOVUPS table9f568c76<>+0(SB), Z31
+	VMOVUPS table7cd59b78<>+0(SB), Z30
+	VMOVUPS tableb5b57328<>+0(SB), Z29
+	JMP     start
 
 // func tileVNNI16Min(groups int, a *uint32, b *float32, apart int, sums *float32, stride int)
 // Requires: AVX, AVX512DQ, AVX512F, AVX512VNNI
@@ -15486,8 +16909,10 @@ TEXT ·stripQ3K(SB), NOSPLIT, $0-64
 	MOVQ k+8(FP), DI
 	MOVQ a+16(FP), R8
 	MOVQ ahead+40(FP), R9
-	ADDQ BX, R9
 	JMP  constants
+
+start:
+	ADDQ BX, R9
 
 block:
 	PREFETCHT1     (R9)
@@ -16452,7 +17877,7 @@ above14:
 	RET
 
 constants:
-	JMP block
+	JMP start
 
 DATA table8ddf3a16<>+0(SB)/8, $0x0000003000000030
 DATA table8ddf3a16<>+8(SB)/8, $0x0000003000000030
@@ -16629,8 +18054,10 @@ TEXT ·stripWideQ3K(SB), NOSPLIT, $0-64
 	MOVQ k+8(FP), R9
 	MOVQ a+16(FP), R10
 	MOVQ ahead+40(FP), R11
-	ADDQ BX, R11
 	JMP  constants
+
+start:
+	ADDQ BX, R11
 
 block:
 	PREFETCHT1      (R11)
@@ -17521,7 +18948,7 @@ constants:
 	VMOVUPS table9f568c76<>+0(SB), Z27
 	VMOVUPS table395ff3d8<>+0(SB), Z26
 	VMOVUPS table21315b0f<>+0(SB), Z25
-	JMP     block
+	JMP     start
 
 // func tileWide16Short(groups int, a *uint32, b *float32, apart int, sums *float32, stride int)
 // Requires: AVX, AVX512BW, AVX512DQ, AVX512F
@@ -17785,8 +19212,800 @@ TEXT ·stripVNNIQ3K(SB), NOSPLIT, $0-64
 	MOVQ k+8(FP), R9
 	MOVQ a+16(FP), R10
 	MOVQ ahead+40(FP), R11
-	ADDQ BX, R11
 	JMP  constants
+
+start:
+	MOVQ    rows+0(FP), R12
+	CMPQ    R12, $0x01
+	JNE     batch
+	MOVQ    sums+48(FP), R12
+	VMOVUPS (R12), Z0
+
+single:
+	VXORPS           Z1, Z1, Z1
+	VBROADCASTI64X4  32(BX), Z3
+	VINSERTI64X4     $0x01, 32(SI), Z3, Z3
+	VBROADCASTI64X4  32(DI), Z4
+	VINSERTI64X4     $0x01, 32(R8), Z4, Z4
+	VSHUFI32X4       $0x88, Z4, Z3, Z2
+	VSHUFI32X4       $0xdd, Z4, Z3, Z3
+	VBROADCASTI64X4  32(BX)(AX*1), Z5
+	VINSERTI64X4     $0x01, 32(SI)(AX*1), Z5, Z5
+	VBROADCASTI64X4  32(DI)(AX*1), Z6
+	VINSERTI64X4     $0x01, 32(R8)(AX*1), Z6, Z6
+	VSHUFI32X4       $0x88, Z6, Z5, Z4
+	VSHUFI32X4       $0xdd, Z6, Z5, Z5
+	VBROADCASTI64X4  32(BX)(AX*2), Z7
+	VINSERTI64X4     $0x01, 32(SI)(AX*2), Z7, Z7
+	VBROADCASTI64X4  32(DI)(AX*2), Z8
+	VINSERTI64X4     $0x01, 32(R8)(AX*2), Z8, Z8
+	VSHUFI32X4       $0x88, Z8, Z7, Z6
+	VSHUFI32X4       $0xdd, Z8, Z7, Z7
+	VBROADCASTI64X4  32(BX)(CX*1), Z9
+	VINSERTI64X4     $0x01, 32(SI)(CX*1), Z9, Z9
+	VBROADCASTI64X4  32(DI)(CX*1), Z10
+	VINSERTI64X4     $0x01, 32(R8)(CX*1), Z10, Z10
+	VSHUFI32X4       $0x88, Z10, Z9, Z8
+	VSHUFI32X4       $0xdd, Z10, Z9, Z9
+	VPUNPCKLDQ       Z4, Z2, Z10
+	VPUNPCKLDQ       Z8, Z6, Z11
+	VPUNPCKLQDQ      Z11, Z10, Z12
+	VMOVUPS          Z12, (DX)
+	VPUNPCKHQDQ      Z11, Z10, Z12
+	VMOVUPS          Z12, 64(DX)
+	VPUNPCKHDQ       Z4, Z2, Z2
+	VPUNPCKHDQ       Z8, Z6, Z4
+	VPUNPCKLQDQ      Z4, Z2, Z6
+	VMOVUPS          Z6, 128(DX)
+	VPUNPCKHQDQ      Z4, Z2, Z6
+	VMOVUPS          Z6, 192(DX)
+	VPUNPCKLDQ       Z5, Z3, Z2
+	VPUNPCKLDQ       Z9, Z7, Z4
+	VPUNPCKLQDQ      Z4, Z2, Z6
+	VMOVUPS          Z6, 256(DX)
+	VPUNPCKHQDQ      Z4, Z2, Z6
+	VMOVUPS          Z6, 320(DX)
+	VPUNPCKHDQ       Z5, Z3, Z2
+	VPUNPCKHDQ       Z9, Z7, Z3
+	VPUNPCKLQDQ      Z3, Z2, Z4
+	VMOVUPS          Z4, 384(DX)
+	VPUNPCKHQDQ      Z3, Z2, Z4
+	VMOVUPS          Z4, 448(DX)
+	VPANDD           (DX), Z31, Z2
+	VBROADCASTI64X4  (BX), Z4
+	VINSERTI64X4     $0x01, (SI), Z4, Z4
+	VBROADCASTI64X4  (DI), Z5
+	VINSERTI64X4     $0x01, (R8), Z5, Z5
+	VSHUFI32X4       $0x88, Z5, Z4, Z3
+	VSHUFI32X4       $0xdd, Z5, Z4, Z4
+	VBROADCASTI64X4  (BX)(AX*1), Z6
+	VINSERTI64X4     $0x01, (SI)(AX*1), Z6, Z6
+	VBROADCASTI64X4  (DI)(AX*1), Z7
+	VINSERTI64X4     $0x01, (R8)(AX*1), Z7, Z7
+	VSHUFI32X4       $0x88, Z7, Z6, Z5
+	VSHUFI32X4       $0xdd, Z7, Z6, Z6
+	VBROADCASTI64X4  (BX)(AX*2), Z8
+	VINSERTI64X4     $0x01, (SI)(AX*2), Z8, Z8
+	VBROADCASTI64X4  (DI)(AX*2), Z9
+	VINSERTI64X4     $0x01, (R8)(AX*2), Z9, Z9
+	VSHUFI32X4       $0x88, Z9, Z8, Z7
+	VSHUFI32X4       $0xdd, Z9, Z8, Z8
+	VBROADCASTI64X4  (BX)(CX*1), Z10
+	VINSERTI64X4     $0x01, (SI)(CX*1), Z10, Z10
+	VBROADCASTI64X4  (DI)(CX*1), Z11
+	VINSERTI64X4     $0x01, (R8)(CX*1), Z11, Z11
+	VSHUFI32X4       $0x88, Z11, Z10, Z9
+	VSHUFI32X4       $0xdd, Z11, Z10, Z10
+	VPUNPCKLDQ       Z5, Z3, Z11
+	VPUNPCKLDQ       Z9, Z7, Z12
+	VPUNPCKLQDQ      Z12, Z11, Z13
+	VMOVUPS          Z13, 512(DX)
+	VPUNPCKHQDQ      Z12, Z11, Z13
+	VMOVUPS          Z13, 576(DX)
+	VPUNPCKHDQ       Z5, Z3, Z3
+	VPUNPCKHDQ       Z9, Z7, Z5
+	VPUNPCKLQDQ      Z5, Z3, Z7
+	VMOVUPS          Z7, 640(DX)
+	VPUNPCKHQDQ      Z5, Z3, Z7
+	VMOVUPS          Z7, 704(DX)
+	VPUNPCKLDQ       Z6, Z4, Z3
+	VPUNPCKLDQ       Z10, Z8, Z5
+	VPUNPCKLQDQ      Z5, Z3, Z7
+	VMOVUPS          Z7, 768(DX)
+	VPUNPCKHQDQ      Z5, Z3, Z7
+	VMOVUPS          Z7, 832(DX)
+	VPUNPCKHDQ       Z6, Z4, Z3
+	VPUNPCKHDQ       Z10, Z8, Z4
+	VPUNPCKLQDQ      Z4, Z3, Z5
+	VMOVUPS          Z5, 896(DX)
+	VPUNPCKHQDQ      Z4, Z3, Z5
+	VMOVUPS          Z5, 960(DX)
+	VPSLLD           $0x02, 512(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    (R10), Z2, Z1
+	VPANDD           64(DX), Z31, Z2
+	VPSLLD           $0x02, 576(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    4(R10), Z2, Z1
+	PREFETCHT1       (BX)(R11*1)
+	VPANDD           128(DX), Z31, Z2
+	VPSLLD           $0x02, 640(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    8(R10), Z2, Z1
+	VPANDD           192(DX), Z31, Z2
+	VPSLLD           $0x02, 704(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    12(R10), Z2, Z1
+	VBROADCASTI32X4  94(BX), Z2
+	VINSERTI32X4     $0x01, 94(SI), Z2, Z2
+	VINSERTI32X4     $0x02, 94(DI), Z2, Z2
+	VINSERTI32X4     $0x03, 94(R8), Z2, Z2
+	VBROADCASTI32X4  94(BX)(AX*1), Z3
+	VINSERTI32X4     $0x01, 94(SI)(AX*1), Z3, Z3
+	VINSERTI32X4     $0x02, 94(DI)(AX*1), Z3, Z3
+	VINSERTI32X4     $0x03, 94(R8)(AX*1), Z3, Z3
+	VBROADCASTI32X4  94(BX)(AX*2), Z4
+	VINSERTI32X4     $0x01, 94(SI)(AX*2), Z4, Z4
+	VINSERTI32X4     $0x02, 94(DI)(AX*2), Z4, Z4
+	VINSERTI32X4     $0x03, 94(R8)(AX*2), Z4, Z4
+	VBROADCASTI32X4  94(BX)(CX*1), Z5
+	VINSERTI32X4     $0x01, 94(SI)(CX*1), Z5, Z5
+	VINSERTI32X4     $0x02, 94(DI)(CX*1), Z5, Z5
+	VINSERTI32X4     $0x03, 94(R8)(CX*1), Z5, Z5
+	VPUNPCKLDQ       Z3, Z2, Z6
+	VPUNPCKLDQ       Z5, Z4, Z7
+	VPUNPCKLQDQ      Z7, Z6, Z8
+	VMOVUPS          Z8, 1024(DX)
+	VPUNPCKHQDQ      Z7, Z6, Z8
+	VMOVUPS          Z8, 1088(DX)
+	VPUNPCKHDQ       Z3, Z2, Z2
+	VPUNPCKHDQ       Z5, Z4, Z3
+	VPUNPCKLQDQ      Z3, Z2, Z4
+	VMOVUPS          Z4, 1152(DX)
+	VPUNPCKHQDQ      Z3, Z2, Z4
+	VMOVUPS          Z4, 1216(DX)
+	VPSRLD           $0x10, 1024(DX), Z2
+	VPANDD           Z29, Z2, Z2
+	VPSRLD           $0x0c, 1152(DX), Z3
+	VPANDD           Z28, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPSUBD           Z27, Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VPSRLD           $0x10, 1216(DX), Z3
+	VPANDD           Z26, Z3, Z3
+	VPMOVDW          Z3, Y3
+	VCVTPH2PS        Y3, Z3
+	VMOVUPS          Z3, 1280(DX)
+	VMULPS           1280(DX), Z2, Z2
+	VPADDD.BCST      20(R10), Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           Z2, Z1, Z1
+	VFMADD231PS.BCST 16(R10), Z1, Z0
+	VXORPS           Z1, Z1, Z1
+	PREFETCHT1       (SI)(R11*1)
+	VPANDD           256(DX), Z31, Z2
+	VPSLLD           $0x02, 768(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    24(R10), Z2, Z1
+	VPANDD           320(DX), Z31, Z2
+	VPSLLD           $0x02, 832(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    28(R10), Z2, Z1
+	PREFETCHT1       (DI)(R11*1)
+	VPANDD           384(DX), Z31, Z2
+	VPSLLD           $0x02, 896(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    32(R10), Z2, Z1
+	VPANDD           448(DX), Z31, Z2
+	VPSLLD           $0x02, 960(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    36(R10), Z2, Z1
+	VPSRLD           $0x18, 1024(DX), Z2
+	VPANDD           Z29, Z2, Z2
+	VPSRLD           $0x14, 1152(DX), Z3
+	VPANDD           Z28, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPSUBD           Z27, Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           1280(DX), Z2, Z2
+	VPADDD.BCST      44(R10), Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           Z2, Z1, Z1
+	VFMADD231PS.BCST 40(R10), Z1, Z0
+	VXORPS           Z1, Z1, Z1
+	VPSRLD           $0x02, (DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSLLD           $0x01, 512(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    48(R10), Z2, Z1
+	PREFETCHT1       (R8)(R11*1)
+	VPSRLD           $0x02, 64(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSLLD           $0x01, 576(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    52(R10), Z2, Z1
+	VPSRLD           $0x02, 128(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSLLD           $0x01, 640(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    56(R10), Z2, Z1
+	PREFETCHT1       64(BX)(R11*1)
+	VPSRLD           $0x02, 192(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSLLD           $0x01, 704(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    60(R10), Z2, Z1
+	VPANDD           1088(DX), Z29, Z2
+	VPSLLD           $0x04, 1216(DX), Z3
+	VPANDD           Z28, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPSUBD           Z27, Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           1280(DX), Z2, Z2
+	VPADDD.BCST      68(R10), Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           Z2, Z1, Z1
+	VFMADD231PS.BCST 64(R10), Z1, Z0
+	VXORPS           Z1, Z1, Z1
+	VPSRLD           $0x02, 256(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSLLD           $0x01, 768(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    72(R10), Z2, Z1
+	PREFETCHT1       64(SI)(R11*1)
+	VPSRLD           $0x02, 320(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSLLD           $0x01, 832(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    76(R10), Z2, Z1
+	VPSRLD           $0x02, 384(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSLLD           $0x01, 896(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    80(R10), Z2, Z1
+	PREFETCHT1       64(DI)(R11*1)
+	VPSRLD           $0x02, 448(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSLLD           $0x01, 960(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    84(R10), Z2, Z1
+	VPSRLD           $0x08, 1088(DX), Z2
+	VPANDD           Z29, Z2, Z2
+	VPSRLD           $0x04, 1216(DX), Z3
+	VPANDD           Z28, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPSUBD           Z27, Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           1280(DX), Z2, Z2
+	VPADDD.BCST      92(R10), Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           Z2, Z1, Z1
+	VFMADD231PS.BCST 88(R10), Z1, Z0
+	VXORPS           Z1, Z1, Z1
+	VPSRLD           $0x04, (DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPANDD           512(DX), Z30, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    96(R10), Z2, Z1
+	VPSRLD           $0x04, 64(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPANDD           576(DX), Z30, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    100(R10), Z2, Z1
+	PREFETCHT1       64(R8)(R11*1)
+	VPSRLD           $0x04, 128(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPANDD           640(DX), Z30, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    104(R10), Z2, Z1
+	VPSRLD           $0x04, 192(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPANDD           704(DX), Z30, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    108(R10), Z2, Z1
+	VPSRLD           $0x10, 1088(DX), Z2
+	VPANDD           Z29, Z2, Z2
+	VPSRLD           $0x0e, 1152(DX), Z3
+	VPANDD           Z28, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPSUBD           Z27, Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           1280(DX), Z2, Z2
+	VPADDD.BCST      116(R10), Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           Z2, Z1, Z1
+	VFMADD231PS.BCST 112(R10), Z1, Z0
+	VXORPS           Z1, Z1, Z1
+	PREFETCHT1       128(BX)(R11*1)
+	VPSRLD           $0x04, 256(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPANDD           768(DX), Z30, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    120(R10), Z2, Z1
+	VPSRLD           $0x04, 320(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPANDD           832(DX), Z30, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    124(R10), Z2, Z1
+	PREFETCHT1       128(SI)(R11*1)
+	VPSRLD           $0x04, 384(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPANDD           896(DX), Z30, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    128(R10), Z2, Z1
+	VPSRLD           $0x04, 448(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPANDD           960(DX), Z30, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    132(R10), Z2, Z1
+	VPSRLD           $0x18, 1088(DX), Z2
+	VPANDD           Z29, Z2, Z2
+	VPSRLD           $0x16, 1152(DX), Z3
+	VPANDD           Z28, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPSUBD           Z27, Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           1280(DX), Z2, Z2
+	VPADDD.BCST      140(R10), Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           Z2, Z1, Z1
+	VFMADD231PS.BCST 136(R10), Z1, Z0
+	VXORPS           Z1, Z1, Z1
+	VPSRLD           $0x06, (DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSRLD           $0x01, 512(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    144(R10), Z2, Z1
+	PREFETCHT1       128(DI)(R11*1)
+	VPSRLD           $0x06, 64(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSRLD           $0x01, 576(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    148(R10), Z2, Z1
+	VPSRLD           $0x06, 128(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSRLD           $0x01, 640(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    152(R10), Z2, Z1
+	PREFETCHT1       128(R8)(R11*1)
+	VPSRLD           $0x06, 192(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSRLD           $0x01, 704(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    156(R10), Z2, Z1
+	VPANDD           1152(DX), Z29, Z2
+	VPSLLD           $0x02, 1216(DX), Z3
+	VPANDD           Z28, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPSUBD           Z27, Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           1280(DX), Z2, Z2
+	VPADDD.BCST      164(R10), Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           Z2, Z1, Z1
+	VFMADD231PS.BCST 160(R10), Z1, Z0
+	VXORPS           Z1, Z1, Z1
+	VPSRLD           $0x06, 256(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSRLD           $0x01, 768(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    168(R10), Z2, Z1
+	PREFETCHT1       192(BX)(R11*1)
+	VPSRLD           $0x06, 320(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSRLD           $0x01, 832(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    172(R10), Z2, Z1
+	VPSRLD           $0x06, 384(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSRLD           $0x01, 896(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    176(R10), Z2, Z1
+	PREFETCHT1       192(SI)(R11*1)
+	VPSRLD           $0x06, 448(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSRLD           $0x01, 960(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    180(R10), Z2, Z1
+	VPSRLD           $0x08, 1152(DX), Z2
+	VPANDD           Z29, Z2, Z2
+	VPSRLD           $0x06, 1216(DX), Z3
+	VPANDD           Z28, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPSUBD           Z27, Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           1280(DX), Z2, Z2
+	VPADDD.BCST      188(R10), Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           Z2, Z1, Z1
+	VFMADD231PS.BCST 184(R10), Z1, Z0
+	VXORPS           Z1, Z1, Z1
+	VBROADCASTI64X4  64(BX), Z3
+	VINSERTI64X4     $0x01, 64(SI), Z3, Z3
+	VBROADCASTI64X4  64(DI), Z4
+	VINSERTI64X4     $0x01, 64(R8), Z4, Z4
+	VSHUFI32X4       $0x88, Z4, Z3, Z2
+	VSHUFI32X4       $0xdd, Z4, Z3, Z3
+	VBROADCASTI64X4  64(BX)(AX*1), Z5
+	VINSERTI64X4     $0x01, 64(SI)(AX*1), Z5, Z5
+	VBROADCASTI64X4  64(DI)(AX*1), Z6
+	VINSERTI64X4     $0x01, 64(R8)(AX*1), Z6, Z6
+	VSHUFI32X4       $0x88, Z6, Z5, Z4
+	VSHUFI32X4       $0xdd, Z6, Z5, Z5
+	VBROADCASTI64X4  64(BX)(AX*2), Z7
+	VINSERTI64X4     $0x01, 64(SI)(AX*2), Z7, Z7
+	VBROADCASTI64X4  64(DI)(AX*2), Z8
+	VINSERTI64X4     $0x01, 64(R8)(AX*2), Z8, Z8
+	VSHUFI32X4       $0x88, Z8, Z7, Z6
+	VSHUFI32X4       $0xdd, Z8, Z7, Z7
+	VBROADCASTI64X4  64(BX)(CX*1), Z9
+	VINSERTI64X4     $0x01, 64(SI)(CX*1), Z9, Z9
+	VBROADCASTI64X4  64(DI)(CX*1), Z10
+	VINSERTI64X4     $0x01, 64(R8)(CX*1), Z10, Z10
+	VSHUFI32X4       $0x88, Z10, Z9, Z8
+	VSHUFI32X4       $0xdd, Z10, Z9, Z9
+	VPUNPCKLDQ       Z4, Z2, Z10
+	VPUNPCKLDQ       Z8, Z6, Z11
+	VPUNPCKLQDQ      Z11, Z10, Z12
+	VMOVUPS          Z12, 1344(DX)
+	VPUNPCKHQDQ      Z11, Z10, Z12
+	VMOVUPS          Z12, 1408(DX)
+	VPUNPCKHDQ       Z4, Z2, Z2
+	VPUNPCKHDQ       Z8, Z6, Z4
+	VPUNPCKLQDQ      Z4, Z2, Z6
+	VMOVUPS          Z6, 1472(DX)
+	VPUNPCKHQDQ      Z4, Z2, Z6
+	VMOVUPS          Z6, 1536(DX)
+	VPUNPCKLDQ       Z5, Z3, Z2
+	VPUNPCKLDQ       Z9, Z7, Z4
+	VPUNPCKLQDQ      Z4, Z2, Z6
+	VMOVUPS          Z6, 1600(DX)
+	VPUNPCKHQDQ      Z4, Z2, Z6
+	VMOVUPS          Z6, 1664(DX)
+	VPUNPCKHDQ       Z5, Z3, Z2
+	VPUNPCKHDQ       Z9, Z7, Z3
+	VPUNPCKLQDQ      Z3, Z2, Z4
+	VMOVUPS          Z4, 1728(DX)
+	VPUNPCKHQDQ      Z3, Z2, Z4
+	VMOVUPS          Z4, 1792(DX)
+	VPANDD           1344(DX), Z31, Z2
+	VPSRLD           $0x02, 512(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    192(R10), Z2, Z1
+	VPANDD           1408(DX), Z31, Z2
+	VPSRLD           $0x02, 576(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    196(R10), Z2, Z1
+	PREFETCHT1       192(DI)(R11*1)
+	VPANDD           1472(DX), Z31, Z2
+	VPSRLD           $0x02, 640(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    200(R10), Z2, Z1
+	VPANDD           1536(DX), Z31, Z2
+	VPSRLD           $0x02, 704(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    204(R10), Z2, Z1
+	VPSRLD           $0x14, 1024(DX), Z2
+	VPANDD           Z29, Z2, Z2
+	VPSRLD           $0x10, 1152(DX), Z3
+	VPANDD           Z28, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPSUBD           Z27, Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           1280(DX), Z2, Z2
+	VPADDD.BCST      212(R10), Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           Z2, Z1, Z1
+	VFMADD231PS.BCST 208(R10), Z1, Z0
+	VXORPS           Z1, Z1, Z1
+	PREFETCHT1       192(R8)(R11*1)
+	VPANDD           1600(DX), Z31, Z2
+	VPSRLD           $0x02, 768(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    216(R10), Z2, Z1
+	VPANDD           1664(DX), Z31, Z2
+	VPSRLD           $0x02, 832(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    220(R10), Z2, Z1
+	PREFETCHT1       256(BX)(R11*1)
+	VPANDD           1728(DX), Z31, Z2
+	VPSRLD           $0x02, 896(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    224(R10), Z2, Z1
+	VPANDD           1792(DX), Z31, Z2
+	VPSRLD           $0x02, 960(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    228(R10), Z2, Z1
+	VPSRLD           $0x1c, 1024(DX), Z2
+	VPANDD           Z29, Z2, Z2
+	VPSRLD           $0x18, 1152(DX), Z3
+	VPANDD           Z28, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPSUBD           Z27, Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           1280(DX), Z2, Z2
+	VPADDD.BCST      236(R10), Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           Z2, Z1, Z1
+	VFMADD231PS.BCST 232(R10), Z1, Z0
+	VXORPS           Z1, Z1, Z1
+	VPSRLD           $0x02, 1344(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSRLD           $0x03, 512(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    240(R10), Z2, Z1
+	PREFETCHT1       256(SI)(R11*1)
+	VPSRLD           $0x02, 1408(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSRLD           $0x03, 576(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    244(R10), Z2, Z1
+	VPSRLD           $0x02, 1472(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSRLD           $0x03, 640(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    248(R10), Z2, Z1
+	PREFETCHT1       256(DI)(R11*1)
+	VPSRLD           $0x02, 1536(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSRLD           $0x03, 704(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    252(R10), Z2, Z1
+	VPSRLD           $0x04, 1088(DX), Z2
+	VPANDD           Z29, Z2, Z2
+	VPANDD           1216(DX), Z28, Z3
+	VPORD            Z3, Z2, Z2
+	VPSUBD           Z27, Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           1280(DX), Z2, Z2
+	VPADDD.BCST      260(R10), Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           Z2, Z1, Z1
+	VFMADD231PS.BCST 256(R10), Z1, Z0
+	VXORPS           Z1, Z1, Z1
+	VPSRLD           $0x02, 1600(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSRLD           $0x03, 768(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    264(R10), Z2, Z1
+	PREFETCHT1       256(R8)(R11*1)
+	VPSRLD           $0x02, 1664(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSRLD           $0x03, 832(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    268(R10), Z2, Z1
+	VPSRLD           $0x02, 1728(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSRLD           $0x03, 896(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    272(R10), Z2, Z1
+	PREFETCHT1       320(BX)(R11*1)
+	VPSRLD           $0x02, 1792(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSRLD           $0x03, 960(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    276(R10), Z2, Z1
+	VPSRLD           $0x0c, 1088(DX), Z2
+	VPANDD           Z29, Z2, Z2
+	VPSRLD           $0x08, 1216(DX), Z3
+	VPANDD           Z28, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPSUBD           Z27, Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           1280(DX), Z2, Z2
+	VPADDD.BCST      284(R10), Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           Z2, Z1, Z1
+	VFMADD231PS.BCST 280(R10), Z1, Z0
+	VXORPS           Z1, Z1, Z1
+	VPSRLD           $0x04, 1344(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSRLD           $0x04, 512(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    288(R10), Z2, Z1
+	VPSRLD           $0x04, 1408(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSRLD           $0x04, 576(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    292(R10), Z2, Z1
+	PREFETCHT1       320(SI)(R11*1)
+	VPSRLD           $0x04, 1472(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSRLD           $0x04, 640(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    296(R10), Z2, Z1
+	VPSRLD           $0x04, 1536(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSRLD           $0x04, 704(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    300(R10), Z2, Z1
+	VPSRLD           $0x14, 1088(DX), Z2
+	VPANDD           Z29, Z2, Z2
+	VPSRLD           $0x12, 1152(DX), Z3
+	VPANDD           Z28, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPSUBD           Z27, Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           1280(DX), Z2, Z2
+	VPADDD.BCST      308(R10), Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           Z2, Z1, Z1
+	VFMADD231PS.BCST 304(R10), Z1, Z0
+	VXORPS           Z1, Z1, Z1
+	PREFETCHT1       320(DI)(R11*1)
+	VPSRLD           $0x04, 1600(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSRLD           $0x04, 768(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    312(R10), Z2, Z1
+	VPSRLD           $0x04, 1664(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSRLD           $0x04, 832(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    316(R10), Z2, Z1
+	PREFETCHT1       320(R8)(R11*1)
+	VPSRLD           $0x04, 1728(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSRLD           $0x04, 896(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    320(R10), Z2, Z1
+	VPSRLD           $0x04, 1792(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSRLD           $0x04, 960(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    324(R10), Z2, Z1
+	VPSRLD           $0x1c, 1088(DX), Z2
+	VPANDD           Z29, Z2, Z2
+	VPSRLD           $0x1a, 1152(DX), Z3
+	VPANDD           Z28, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPSUBD           Z27, Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           1280(DX), Z2, Z2
+	VPADDD.BCST      332(R10), Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           Z2, Z1, Z1
+	VFMADD231PS.BCST 328(R10), Z1, Z0
+	VXORPS           Z1, Z1, Z1
+	VPSRLD           $0x06, 1344(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSRLD           $0x05, 512(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    336(R10), Z2, Z1
+	PREFETCHT1       384(BX)(R11*1)
+	VPSRLD           $0x06, 1408(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSRLD           $0x05, 576(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    340(R10), Z2, Z1
+	VPSRLD           $0x06, 1472(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSRLD           $0x05, 640(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    344(R10), Z2, Z1
+	PREFETCHT1       384(SI)(R11*1)
+	VPSRLD           $0x06, 1536(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSRLD           $0x05, 704(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    348(R10), Z2, Z1
+	VPSRLD           $0x04, 1152(DX), Z2
+	VPANDD           Z29, Z2, Z2
+	VPSRLD           $0x02, 1216(DX), Z3
+	VPANDD           Z28, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPSUBD           Z27, Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           1280(DX), Z2, Z2
+	VPADDD.BCST      356(R10), Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           Z2, Z1, Z1
+	VFMADD231PS.BCST 352(R10), Z1, Z0
+	VXORPS           Z1, Z1, Z1
+	VPSRLD           $0x06, 1600(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSRLD           $0x05, 768(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    360(R10), Z2, Z1
+	PREFETCHT1       384(DI)(R11*1)
+	VPSRLD           $0x06, 1664(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSRLD           $0x05, 832(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    364(R10), Z2, Z1
+	VPSRLD           $0x06, 1728(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSRLD           $0x05, 896(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    368(R10), Z2, Z1
+	PREFETCHT1       384(R8)(R11*1)
+	VPSRLD           $0x06, 1792(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSRLD           $0x05, 960(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    372(R10), Z2, Z1
+	VPSRLD           $0x0c, 1152(DX), Z2
+	VPANDD           Z29, Z2, Z2
+	VPSRLD           $0x0a, 1216(DX), Z3
+	VPANDD           Z28, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPSUBD           Z27, Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           1280(DX), Z2, Z2
+	VPADDD.BCST      380(R10), Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           Z2, Z1, Z1
+	VFMADD231PS.BCST 376(R10), Z1, Z0
+	ADDQ             $0x00000180, R10
+	ADDQ             $0x0000014a, R11
+	ADDQ             $0x0000006e, BX
+	ADDQ             $0x0000006e, SI
+	ADDQ             $0x0000006e, DI
+	ADDQ             $0x0000006e, R8
+	SUBQ             $0x00000100, R9
+	JNZ              single
+	VMOVUPS          Z0, (R12)
+	VZEROUPPER
+	RET
+
+batch:
+	ADDQ BX, R11
 
 block:
 	PREFETCHT1      (R11)
@@ -17820,14 +20039,14 @@ block:
 	VPUNPCKHQDQ     Z1, Z0, Z2
 	VMOVUPS         Z2, 192(DX)
 	VPSRLD          $0x10, (DX), Z0
-	VPANDD          Z31, Z0, Z0
+	VPANDD          Z29, Z0, Z0
 	VPSRLD          $0x0c, 128(DX), Z1
-	VPANDD          Z30, Z1, Z1
+	VPANDD          Z28, Z1, Z1
 	VPORD           Z1, Z0, Z0
-	VPSUBD          Z29, Z0, Z0
+	VPSUBD          Z27, Z0, Z0
 	VCVTDQ2PS       Z0, Z0
 	VPSRLD          $0x10, 192(DX), Z1
-	VPANDD          Z28, Z1, Z1
+	VPANDD          Z26, Z1, Z1
 	VPMOVDW         Z1, Y1
 	VCVTPH2PS       Y1, Z1
 	VMOVUPS         Z1, 256(DX)
@@ -17881,7 +20100,7 @@ block:
 	VMOVUPS         Z3, 704(DX)
 	VPUNPCKHQDQ     Z2, Z1, Z3
 	VMOVUPS         Z3, 768(DX)
-	VPANDD          320(DX), Z27, Z1
+	VPANDD          320(DX), Z31, Z1
 	VBROADCASTI64X4 (BX), Z3
 	VINSERTI64X4    $0x01, (SI), Z3, Z3
 	VBROADCASTI64X4 (DI), Z4
@@ -17931,19 +20150,19 @@ block:
 	VPUNPCKHQDQ     Z3, Z2, Z4
 	VMOVUPS         Z4, 1280(DX)
 	VPSLLD          $0x02, 832(DX), Z2
-	VPANDD          Z26, Z2, Z2
+	VPANDD          Z30, Z2, Z2
 	VPORD           Z2, Z1, Z1
-	VPANDD          384(DX), Z27, Z2
+	VPANDD          384(DX), Z31, Z2
 	VPSLLD          $0x02, 896(DX), Z3
-	VPANDD          Z26, Z3, Z3
+	VPANDD          Z30, Z3, Z3
 	VPORD           Z3, Z2, Z2
-	VPANDD          448(DX), Z27, Z3
+	VPANDD          448(DX), Z31, Z3
 	VPSLLD          $0x02, 960(DX), Z4
-	VPANDD          Z26, Z4, Z4
+	VPANDD          Z30, Z4, Z4
 	VPORD           Z4, Z3, Z3
-	VPANDD          512(DX), Z27, Z4
+	VPANDD          512(DX), Z31, Z4
 	VPSLLD          $0x02, 1024(DX), Z5
-	VPANDD          Z26, Z5, Z5
+	VPANDD          Z30, Z5, Z5
 	VPORD           Z5, Z4, Z4
 	MOVL            $0x00000001, R12
 	JMP             rows
@@ -17952,29 +20171,29 @@ group1:
 	PREFETCHT1 128(R11)
 	PREFETCHT1 192(R11)
 	VPSRLD     $0x18, (DX), Z0
-	VPANDD     Z31, Z0, Z0
+	VPANDD     Z29, Z0, Z0
 	VPSRLD     $0x14, 128(DX), Z1
-	VPANDD     Z30, Z1, Z1
+	VPANDD     Z28, Z1, Z1
 	VPORD      Z1, Z0, Z0
-	VPSUBD     Z29, Z0, Z0
+	VPSUBD     Z27, Z0, Z0
 	VCVTDQ2PS  Z0, Z0
 	VMULPS     256(DX), Z0, Z0
 	VMOVUPS    Z0, Z0
-	VPANDD     576(DX), Z27, Z1
+	VPANDD     576(DX), Z31, Z1
 	VPSLLD     $0x02, 1088(DX), Z2
-	VPANDD     Z26, Z2, Z2
+	VPANDD     Z30, Z2, Z2
 	VPORD      Z2, Z1, Z1
-	VPANDD     640(DX), Z27, Z2
+	VPANDD     640(DX), Z31, Z2
 	VPSLLD     $0x02, 1152(DX), Z3
-	VPANDD     Z26, Z3, Z3
+	VPANDD     Z30, Z3, Z3
 	VPORD      Z3, Z2, Z2
-	VPANDD     704(DX), Z27, Z3
+	VPANDD     704(DX), Z31, Z3
 	VPSLLD     $0x02, 1216(DX), Z4
-	VPANDD     Z26, Z4, Z4
+	VPANDD     Z30, Z4, Z4
 	VPORD      Z4, Z3, Z3
-	VPANDD     768(DX), Z27, Z4
+	VPANDD     768(DX), Z31, Z4
 	VPSLLD     $0x02, 1280(DX), Z5
-	VPANDD     Z26, Z5, Z5
+	VPANDD     Z30, Z5, Z5
 	VPORD      Z5, Z4, Z4
 	MOVL       $0x00000002, R12
 	JMP        rows
@@ -17982,33 +20201,33 @@ group1:
 group2:
 	PREFETCHT1 256(R11)
 	PREFETCHT1 320(R11)
-	VPANDD     64(DX), Z31, Z0
+	VPANDD     64(DX), Z29, Z0
 	VPSLLD     $0x04, 192(DX), Z1
-	VPANDD     Z30, Z1, Z1
+	VPANDD     Z28, Z1, Z1
 	VPORD      Z1, Z0, Z0
-	VPSUBD     Z29, Z0, Z0
+	VPSUBD     Z27, Z0, Z0
 	VCVTDQ2PS  Z0, Z0
 	VMULPS     256(DX), Z0, Z0
 	VMOVUPS    Z0, Z0
 	VPSRLD     $0x02, 320(DX), Z1
-	VPANDD     Z27, Z1, Z1
+	VPANDD     Z31, Z1, Z1
 	VPSLLD     $0x01, 832(DX), Z2
-	VPANDD     Z26, Z2, Z2
+	VPANDD     Z30, Z2, Z2
 	VPORD      Z2, Z1, Z1
 	VPSRLD     $0x02, 384(DX), Z2
-	VPANDD     Z27, Z2, Z2
+	VPANDD     Z31, Z2, Z2
 	VPSLLD     $0x01, 896(DX), Z3
-	VPANDD     Z26, Z3, Z3
+	VPANDD     Z30, Z3, Z3
 	VPORD      Z3, Z2, Z2
 	VPSRLD     $0x02, 448(DX), Z3
-	VPANDD     Z27, Z3, Z3
+	VPANDD     Z31, Z3, Z3
 	VPSLLD     $0x01, 960(DX), Z4
-	VPANDD     Z26, Z4, Z4
+	VPANDD     Z30, Z4, Z4
 	VPORD      Z4, Z3, Z3
 	VPSRLD     $0x02, 512(DX), Z4
-	VPANDD     Z27, Z4, Z4
+	VPANDD     Z31, Z4, Z4
 	VPSLLD     $0x01, 1024(DX), Z5
-	VPANDD     Z26, Z5, Z5
+	VPANDD     Z30, Z5, Z5
 	VPORD      Z5, Z4, Z4
 	MOVL       $0x00000003, R12
 	JMP        rows
@@ -18016,33 +20235,33 @@ group2:
 group3:
 	PREFETCHT1 384(R11)
 	VPSRLD     $0x08, 64(DX), Z0
-	VPANDD     Z31, Z0, Z0
+	VPANDD     Z29, Z0, Z0
 	VPSRLD     $0x04, 192(DX), Z1
-	VPANDD     Z30, Z1, Z1
+	VPANDD     Z28, Z1, Z1
 	VPORD      Z1, Z0, Z0
-	VPSUBD     Z29, Z0, Z0
+	VPSUBD     Z27, Z0, Z0
 	VCVTDQ2PS  Z0, Z0
 	VMULPS     256(DX), Z0, Z0
 	VMOVUPS    Z0, Z0
 	VPSRLD     $0x02, 576(DX), Z1
-	VPANDD     Z27, Z1, Z1
+	VPANDD     Z31, Z1, Z1
 	VPSLLD     $0x01, 1088(DX), Z2
-	VPANDD     Z26, Z2, Z2
+	VPANDD     Z30, Z2, Z2
 	VPORD      Z2, Z1, Z1
 	VPSRLD     $0x02, 640(DX), Z2
-	VPANDD     Z27, Z2, Z2
+	VPANDD     Z31, Z2, Z2
 	VPSLLD     $0x01, 1152(DX), Z3
-	VPANDD     Z26, Z3, Z3
+	VPANDD     Z30, Z3, Z3
 	VPORD      Z3, Z2, Z2
 	VPSRLD     $0x02, 704(DX), Z3
-	VPANDD     Z27, Z3, Z3
+	VPANDD     Z31, Z3, Z3
 	VPSLLD     $0x01, 1216(DX), Z4
-	VPANDD     Z26, Z4, Z4
+	VPANDD     Z30, Z4, Z4
 	VPORD      Z4, Z3, Z3
 	VPSRLD     $0x02, 768(DX), Z4
-	VPANDD     Z27, Z4, Z4
+	VPANDD     Z31, Z4, Z4
 	VPSLLD     $0x01, 1280(DX), Z5
-	VPANDD     Z26, Z5, Z5
+	VPANDD     Z30, Z5, Z5
 	VPORD      Z5, Z4, Z4
 	MOVL       $0x00000004, R12
 	JMP        rows
@@ -18051,29 +20270,29 @@ group4:
 	PREFETCHT1 448(R11)
 	PREFETCHT1 512(R11)
 	VPSRLD     $0x10, 64(DX), Z0
-	VPANDD     Z31, Z0, Z0
+	VPANDD     Z29, Z0, Z0
 	VPSRLD     $0x0e, 128(DX), Z1
-	VPANDD     Z30, Z1, Z1
+	VPANDD     Z28, Z1, Z1
 	VPORD      Z1, Z0, Z0
-	VPSUBD     Z29, Z0, Z0
+	VPSUBD     Z27, Z0, Z0
 	VCVTDQ2PS  Z0, Z0
 	VMULPS     256(DX), Z0, Z0
 	VMOVUPS    Z0, Z0
 	VPSRLD     $0x04, 320(DX), Z1
-	VPANDD     Z27, Z1, Z1
-	VPANDD     832(DX), Z26, Z2
+	VPANDD     Z31, Z1, Z1
+	VPANDD     832(DX), Z30, Z2
 	VPORD      Z2, Z1, Z1
 	VPSRLD     $0x04, 384(DX), Z2
-	VPANDD     Z27, Z2, Z2
-	VPANDD     896(DX), Z26, Z3
+	VPANDD     Z31, Z2, Z2
+	VPANDD     896(DX), Z30, Z3
 	VPORD      Z3, Z2, Z2
 	VPSRLD     $0x04, 448(DX), Z3
-	VPANDD     Z27, Z3, Z3
-	VPANDD     960(DX), Z26, Z4
+	VPANDD     Z31, Z3, Z3
+	VPANDD     960(DX), Z30, Z4
 	VPORD      Z4, Z3, Z3
 	VPSRLD     $0x04, 512(DX), Z4
-	VPANDD     Z27, Z4, Z4
-	VPANDD     1024(DX), Z26, Z5
+	VPANDD     Z31, Z4, Z4
+	VPANDD     1024(DX), Z30, Z5
 	VPORD      Z5, Z4, Z4
 	MOVL       $0x00000005, R12
 	JMP        rows
@@ -18082,29 +20301,29 @@ group5:
 	PREFETCHT1 576(R11)
 	PREFETCHT1 640(R11)
 	VPSRLD     $0x18, 64(DX), Z0
-	VPANDD     Z31, Z0, Z0
+	VPANDD     Z29, Z0, Z0
 	VPSRLD     $0x16, 128(DX), Z1
-	VPANDD     Z30, Z1, Z1
+	VPANDD     Z28, Z1, Z1
 	VPORD      Z1, Z0, Z0
-	VPSUBD     Z29, Z0, Z0
+	VPSUBD     Z27, Z0, Z0
 	VCVTDQ2PS  Z0, Z0
 	VMULPS     256(DX), Z0, Z0
 	VMOVUPS    Z0, Z0
 	VPSRLD     $0x04, 576(DX), Z1
-	VPANDD     Z27, Z1, Z1
-	VPANDD     1088(DX), Z26, Z2
+	VPANDD     Z31, Z1, Z1
+	VPANDD     1088(DX), Z30, Z2
 	VPORD      Z2, Z1, Z1
 	VPSRLD     $0x04, 640(DX), Z2
-	VPANDD     Z27, Z2, Z2
-	VPANDD     1152(DX), Z26, Z3
+	VPANDD     Z31, Z2, Z2
+	VPANDD     1152(DX), Z30, Z3
 	VPORD      Z3, Z2, Z2
 	VPSRLD     $0x04, 704(DX), Z3
-	VPANDD     Z27, Z3, Z3
-	VPANDD     1216(DX), Z26, Z4
+	VPANDD     Z31, Z3, Z3
+	VPANDD     1216(DX), Z30, Z4
 	VPORD      Z4, Z3, Z3
 	VPSRLD     $0x04, 768(DX), Z4
-	VPANDD     Z27, Z4, Z4
-	VPANDD     1280(DX), Z26, Z5
+	VPANDD     Z31, Z4, Z4
+	VPANDD     1280(DX), Z30, Z5
 	VPORD      Z5, Z4, Z4
 	MOVL       $0x00000006, R12
 	JMP        rows
@@ -18112,33 +20331,33 @@ group5:
 group6:
 	PREFETCHT1 704(R11)
 	PREFETCHT1 768(R11)
-	VPANDD     128(DX), Z31, Z0
+	VPANDD     128(DX), Z29, Z0
 	VPSLLD     $0x02, 192(DX), Z1
-	VPANDD     Z30, Z1, Z1
+	VPANDD     Z28, Z1, Z1
 	VPORD      Z1, Z0, Z0
-	VPSUBD     Z29, Z0, Z0
+	VPSUBD     Z27, Z0, Z0
 	VCVTDQ2PS  Z0, Z0
 	VMULPS     256(DX), Z0, Z0
 	VMOVUPS    Z0, Z0
 	VPSRLD     $0x06, 320(DX), Z1
-	VPANDD     Z27, Z1, Z1
+	VPANDD     Z31, Z1, Z1
 	VPSRLD     $0x01, 832(DX), Z2
-	VPANDD     Z26, Z2, Z2
+	VPANDD     Z30, Z2, Z2
 	VPORD      Z2, Z1, Z1
 	VPSRLD     $0x06, 384(DX), Z2
-	VPANDD     Z27, Z2, Z2
+	VPANDD     Z31, Z2, Z2
 	VPSRLD     $0x01, 896(DX), Z3
-	VPANDD     Z26, Z3, Z3
+	VPANDD     Z30, Z3, Z3
 	VPORD      Z3, Z2, Z2
 	VPSRLD     $0x06, 448(DX), Z3
-	VPANDD     Z27, Z3, Z3
+	VPANDD     Z31, Z3, Z3
 	VPSRLD     $0x01, 960(DX), Z4
-	VPANDD     Z26, Z4, Z4
+	VPANDD     Z30, Z4, Z4
 	VPORD      Z4, Z3, Z3
 	VPSRLD     $0x06, 512(DX), Z4
-	VPANDD     Z27, Z4, Z4
+	VPANDD     Z31, Z4, Z4
 	VPSRLD     $0x01, 1024(DX), Z5
-	VPANDD     Z26, Z5, Z5
+	VPANDD     Z30, Z5, Z5
 	VPORD      Z5, Z4, Z4
 	MOVL       $0x00000007, R12
 	JMP        rows
@@ -18146,33 +20365,33 @@ group6:
 group7:
 	PREFETCHT1 832(R11)
 	VPSRLD     $0x08, 128(DX), Z0
-	VPANDD     Z31, Z0, Z0
+	VPANDD     Z29, Z0, Z0
 	VPSRLD     $0x06, 192(DX), Z1
-	VPANDD     Z30, Z1, Z1
+	VPANDD     Z28, Z1, Z1
 	VPORD      Z1, Z0, Z0
-	VPSUBD     Z29, Z0, Z0
+	VPSUBD     Z27, Z0, Z0
 	VCVTDQ2PS  Z0, Z0
 	VMULPS     256(DX), Z0, Z0
 	VMOVUPS    Z0, Z0
 	VPSRLD     $0x06, 576(DX), Z1
-	VPANDD     Z27, Z1, Z1
+	VPANDD     Z31, Z1, Z1
 	VPSRLD     $0x01, 1088(DX), Z2
-	VPANDD     Z26, Z2, Z2
+	VPANDD     Z30, Z2, Z2
 	VPORD      Z2, Z1, Z1
 	VPSRLD     $0x06, 640(DX), Z2
-	VPANDD     Z27, Z2, Z2
+	VPANDD     Z31, Z2, Z2
 	VPSRLD     $0x01, 1152(DX), Z3
-	VPANDD     Z26, Z3, Z3
+	VPANDD     Z30, Z3, Z3
 	VPORD      Z3, Z2, Z2
 	VPSRLD     $0x06, 704(DX), Z3
-	VPANDD     Z27, Z3, Z3
+	VPANDD     Z31, Z3, Z3
 	VPSRLD     $0x01, 1216(DX), Z4
-	VPANDD     Z26, Z4, Z4
+	VPANDD     Z30, Z4, Z4
 	VPORD      Z4, Z3, Z3
 	VPSRLD     $0x06, 768(DX), Z4
-	VPANDD     Z27, Z4, Z4
+	VPANDD     Z31, Z4, Z4
 	VPSRLD     $0x01, 1280(DX), Z5
-	VPANDD     Z26, Z5, Z5
+	VPANDD     Z30, Z5, Z5
 	VPORD      Z5, Z4, Z4
 	MOVL       $0x00000008, R12
 	JMP        rows
@@ -18181,11 +20400,11 @@ group8:
 	PREFETCHT1      896(R11)
 	PREFETCHT1      960(R11)
 	VPSRLD          $0x14, (DX), Z0
-	VPANDD          Z31, Z0, Z0
+	VPANDD          Z29, Z0, Z0
 	VPSRLD          $0x10, 128(DX), Z1
-	VPANDD          Z30, Z1, Z1
+	VPANDD          Z28, Z1, Z1
 	VPORD           Z1, Z0, Z0
-	VPSUBD          Z29, Z0, Z0
+	VPSUBD          Z27, Z0, Z0
 	VCVTDQ2PS       Z0, Z0
 	VMULPS          256(DX), Z0, Z0
 	VMOVUPS         Z0, Z0
@@ -18237,21 +20456,21 @@ group8:
 	VMOVUPS         Z3, 1728(DX)
 	VPUNPCKHQDQ     Z2, Z1, Z3
 	VMOVUPS         Z3, 1792(DX)
-	VPANDD          1344(DX), Z27, Z1
+	VPANDD          1344(DX), Z31, Z1
 	VPSRLD          $0x02, 832(DX), Z2
-	VPANDD          Z26, Z2, Z2
+	VPANDD          Z30, Z2, Z2
 	VPORD           Z2, Z1, Z1
-	VPANDD          1408(DX), Z27, Z2
+	VPANDD          1408(DX), Z31, Z2
 	VPSRLD          $0x02, 896(DX), Z3
-	VPANDD          Z26, Z3, Z3
+	VPANDD          Z30, Z3, Z3
 	VPORD           Z3, Z2, Z2
-	VPANDD          1472(DX), Z27, Z3
+	VPANDD          1472(DX), Z31, Z3
 	VPSRLD          $0x02, 960(DX), Z4
-	VPANDD          Z26, Z4, Z4
+	VPANDD          Z30, Z4, Z4
 	VPORD           Z4, Z3, Z3
-	VPANDD          1536(DX), Z27, Z4
+	VPANDD          1536(DX), Z31, Z4
 	VPSRLD          $0x02, 1024(DX), Z5
-	VPANDD          Z26, Z5, Z5
+	VPANDD          Z30, Z5, Z5
 	VPORD           Z5, Z4, Z4
 	MOVL            $0x00000009, R12
 	JMP             rows
@@ -18260,29 +20479,29 @@ group9:
 	PREFETCHT1 1024(R11)
 	PREFETCHT1 1088(R11)
 	VPSRLD     $0x1c, (DX), Z0
-	VPANDD     Z31, Z0, Z0
+	VPANDD     Z29, Z0, Z0
 	VPSRLD     $0x18, 128(DX), Z1
-	VPANDD     Z30, Z1, Z1
+	VPANDD     Z28, Z1, Z1
 	VPORD      Z1, Z0, Z0
-	VPSUBD     Z29, Z0, Z0
+	VPSUBD     Z27, Z0, Z0
 	VCVTDQ2PS  Z0, Z0
 	VMULPS     256(DX), Z0, Z0
 	VMOVUPS    Z0, Z0
-	VPANDD     1600(DX), Z27, Z1
+	VPANDD     1600(DX), Z31, Z1
 	VPSRLD     $0x02, 1088(DX), Z2
-	VPANDD     Z26, Z2, Z2
+	VPANDD     Z30, Z2, Z2
 	VPORD      Z2, Z1, Z1
-	VPANDD     1664(DX), Z27, Z2
+	VPANDD     1664(DX), Z31, Z2
 	VPSRLD     $0x02, 1152(DX), Z3
-	VPANDD     Z26, Z3, Z3
+	VPANDD     Z30, Z3, Z3
 	VPORD      Z3, Z2, Z2
-	VPANDD     1728(DX), Z27, Z3
+	VPANDD     1728(DX), Z31, Z3
 	VPSRLD     $0x02, 1216(DX), Z4
-	VPANDD     Z26, Z4, Z4
+	VPANDD     Z30, Z4, Z4
 	VPORD      Z4, Z3, Z3
-	VPANDD     1792(DX), Z27, Z4
+	VPANDD     1792(DX), Z31, Z4
 	VPSRLD     $0x02, 1280(DX), Z5
-	VPANDD     Z26, Z5, Z5
+	VPANDD     Z30, Z5, Z5
 	VPORD      Z5, Z4, Z4
 	MOVL       $0x0000000a, R12
 	JMP        rows
@@ -18290,32 +20509,32 @@ group9:
 group10:
 	PREFETCHT1 1152(R11)
 	VPSRLD     $0x04, 64(DX), Z0
-	VPANDD     Z31, Z0, Z0
-	VPANDD     192(DX), Z30, Z1
+	VPANDD     Z29, Z0, Z0
+	VPANDD     192(DX), Z28, Z1
 	VPORD      Z1, Z0, Z0
-	VPSUBD     Z29, Z0, Z0
+	VPSUBD     Z27, Z0, Z0
 	VCVTDQ2PS  Z0, Z0
 	VMULPS     256(DX), Z0, Z0
 	VMOVUPS    Z0, Z0
 	VPSRLD     $0x02, 1344(DX), Z1
-	VPANDD     Z27, Z1, Z1
+	VPANDD     Z31, Z1, Z1
 	VPSRLD     $0x03, 832(DX), Z2
-	VPANDD     Z26, Z2, Z2
+	VPANDD     Z30, Z2, Z2
 	VPORD      Z2, Z1, Z1
 	VPSRLD     $0x02, 1408(DX), Z2
-	VPANDD     Z27, Z2, Z2
+	VPANDD     Z31, Z2, Z2
 	VPSRLD     $0x03, 896(DX), Z3
-	VPANDD     Z26, Z3, Z3
+	VPANDD     Z30, Z3, Z3
 	VPORD      Z3, Z2, Z2
 	VPSRLD     $0x02, 1472(DX), Z3
-	VPANDD     Z27, Z3, Z3
+	VPANDD     Z31, Z3, Z3
 	VPSRLD     $0x03, 960(DX), Z4
-	VPANDD     Z26, Z4, Z4
+	VPANDD     Z30, Z4, Z4
 	VPORD      Z4, Z3, Z3
 	VPSRLD     $0x02, 1536(DX), Z4
-	VPANDD     Z27, Z4, Z4
+	VPANDD     Z31, Z4, Z4
 	VPSRLD     $0x03, 1024(DX), Z5
-	VPANDD     Z26, Z5, Z5
+	VPANDD     Z30, Z5, Z5
 	VPORD      Z5, Z4, Z4
 	MOVL       $0x0000000b, R12
 	JMP        rows
@@ -18324,33 +20543,33 @@ group11:
 	PREFETCHT1 1216(R11)
 	PREFETCHT1 1280(R11)
 	VPSRLD     $0x0c, 64(DX), Z0
-	VPANDD     Z31, Z0, Z0
+	VPANDD     Z29, Z0, Z0
 	VPSRLD     $0x08, 192(DX), Z1
-	VPANDD     Z30, Z1, Z1
+	VPANDD     Z28, Z1, Z1
 	VPORD      Z1, Z0, Z0
-	VPSUBD     Z29, Z0, Z0
+	VPSUBD     Z27, Z0, Z0
 	VCVTDQ2PS  Z0, Z0
 	VMULPS     256(DX), Z0, Z0
 	VMOVUPS    Z0, Z0
 	VPSRLD     $0x02, 1600(DX), Z1
-	VPANDD     Z27, Z1, Z1
+	VPANDD     Z31, Z1, Z1
 	VPSRLD     $0x03, 1088(DX), Z2
-	VPANDD     Z26, Z2, Z2
+	VPANDD     Z30, Z2, Z2
 	VPORD      Z2, Z1, Z1
 	VPSRLD     $0x02, 1664(DX), Z2
-	VPANDD     Z27, Z2, Z2
+	VPANDD     Z31, Z2, Z2
 	VPSRLD     $0x03, 1152(DX), Z3
-	VPANDD     Z26, Z3, Z3
+	VPANDD     Z30, Z3, Z3
 	VPORD      Z3, Z2, Z2
 	VPSRLD     $0x02, 1728(DX), Z3
-	VPANDD     Z27, Z3, Z3
+	VPANDD     Z31, Z3, Z3
 	VPSRLD     $0x03, 1216(DX), Z4
-	VPANDD     Z26, Z4, Z4
+	VPANDD     Z30, Z4, Z4
 	VPORD      Z4, Z3, Z3
 	VPSRLD     $0x02, 1792(DX), Z4
-	VPANDD     Z27, Z4, Z4
+	VPANDD     Z31, Z4, Z4
 	VPSRLD     $0x03, 1280(DX), Z5
-	VPANDD     Z26, Z5, Z5
+	VPANDD     Z30, Z5, Z5
 	VPORD      Z5, Z4, Z4
 	MOVL       $0x0000000c, R12
 	JMP        rows
@@ -18359,33 +20578,33 @@ group12:
 	PREFETCHT1 1344(R11)
 	PREFETCHT1 1408(R11)
 	VPSRLD     $0x14, 64(DX), Z0
-	VPANDD     Z31, Z0, Z0
+	VPANDD     Z29, Z0, Z0
 	VPSRLD     $0x12, 128(DX), Z1
-	VPANDD     Z30, Z1, Z1
+	VPANDD     Z28, Z1, Z1
 	VPORD      Z1, Z0, Z0
-	VPSUBD     Z29, Z0, Z0
+	VPSUBD     Z27, Z0, Z0
 	VCVTDQ2PS  Z0, Z0
 	VMULPS     256(DX), Z0, Z0
 	VMOVUPS    Z0, Z0
 	VPSRLD     $0x04, 1344(DX), Z1
-	VPANDD     Z27, Z1, Z1
+	VPANDD     Z31, Z1, Z1
 	VPSRLD     $0x04, 832(DX), Z2
-	VPANDD     Z26, Z2, Z2
+	VPANDD     Z30, Z2, Z2
 	VPORD      Z2, Z1, Z1
 	VPSRLD     $0x04, 1408(DX), Z2
-	VPANDD     Z27, Z2, Z2
+	VPANDD     Z31, Z2, Z2
 	VPSRLD     $0x04, 896(DX), Z3
-	VPANDD     Z26, Z3, Z3
+	VPANDD     Z30, Z3, Z3
 	VPORD      Z3, Z2, Z2
 	VPSRLD     $0x04, 1472(DX), Z3
-	VPANDD     Z27, Z3, Z3
+	VPANDD     Z31, Z3, Z3
 	VPSRLD     $0x04, 960(DX), Z4
-	VPANDD     Z26, Z4, Z4
+	VPANDD     Z30, Z4, Z4
 	VPORD      Z4, Z3, Z3
 	VPSRLD     $0x04, 1536(DX), Z4
-	VPANDD     Z27, Z4, Z4
+	VPANDD     Z31, Z4, Z4
 	VPSRLD     $0x04, 1024(DX), Z5
-	VPANDD     Z26, Z5, Z5
+	VPANDD     Z30, Z5, Z5
 	VPORD      Z5, Z4, Z4
 	MOVL       $0x0000000d, R12
 	JMP        rows
@@ -18394,33 +20613,33 @@ group13:
 	PREFETCHT1 1472(R11)
 	PREFETCHT1 1536(R11)
 	VPSRLD     $0x1c, 64(DX), Z0
-	VPANDD     Z31, Z0, Z0
+	VPANDD     Z29, Z0, Z0
 	VPSRLD     $0x1a, 128(DX), Z1
-	VPANDD     Z30, Z1, Z1
+	VPANDD     Z28, Z1, Z1
 	VPORD      Z1, Z0, Z0
-	VPSUBD     Z29, Z0, Z0
+	VPSUBD     Z27, Z0, Z0
 	VCVTDQ2PS  Z0, Z0
 	VMULPS     256(DX), Z0, Z0
 	VMOVUPS    Z0, Z0
 	VPSRLD     $0x04, 1600(DX), Z1
-	VPANDD     Z27, Z1, Z1
+	VPANDD     Z31, Z1, Z1
 	VPSRLD     $0x04, 1088(DX), Z2
-	VPANDD     Z26, Z2, Z2
+	VPANDD     Z30, Z2, Z2
 	VPORD      Z2, Z1, Z1
 	VPSRLD     $0x04, 1664(DX), Z2
-	VPANDD     Z27, Z2, Z2
+	VPANDD     Z31, Z2, Z2
 	VPSRLD     $0x04, 1152(DX), Z3
-	VPANDD     Z26, Z3, Z3
+	VPANDD     Z30, Z3, Z3
 	VPORD      Z3, Z2, Z2
 	VPSRLD     $0x04, 1728(DX), Z3
-	VPANDD     Z27, Z3, Z3
+	VPANDD     Z31, Z3, Z3
 	VPSRLD     $0x04, 1216(DX), Z4
-	VPANDD     Z26, Z4, Z4
+	VPANDD     Z30, Z4, Z4
 	VPORD      Z4, Z3, Z3
 	VPSRLD     $0x04, 1792(DX), Z4
-	VPANDD     Z27, Z4, Z4
+	VPANDD     Z31, Z4, Z4
 	VPSRLD     $0x04, 1280(DX), Z5
-	VPANDD     Z26, Z5, Z5
+	VPANDD     Z30, Z5, Z5
 	VPORD      Z5, Z4, Z4
 	MOVL       $0x0000000e, R12
 	JMP        rows
@@ -18428,33 +20647,33 @@ group13:
 group14:
 	PREFETCHT1 1600(R11)
 	VPSRLD     $0x04, 128(DX), Z0
-	VPANDD     Z31, Z0, Z0
+	VPANDD     Z29, Z0, Z0
 	VPSRLD     $0x02, 192(DX), Z1
-	VPANDD     Z30, Z1, Z1
+	VPANDD     Z28, Z1, Z1
 	VPORD      Z1, Z0, Z0
-	VPSUBD     Z29, Z0, Z0
+	VPSUBD     Z27, Z0, Z0
 	VCVTDQ2PS  Z0, Z0
 	VMULPS     256(DX), Z0, Z0
 	VMOVUPS    Z0, Z0
 	VPSRLD     $0x06, 1344(DX), Z1
-	VPANDD     Z27, Z1, Z1
+	VPANDD     Z31, Z1, Z1
 	VPSRLD     $0x05, 832(DX), Z2
-	VPANDD     Z26, Z2, Z2
+	VPANDD     Z30, Z2, Z2
 	VPORD      Z2, Z1, Z1
 	VPSRLD     $0x06, 1408(DX), Z2
-	VPANDD     Z27, Z2, Z2
+	VPANDD     Z31, Z2, Z2
 	VPSRLD     $0x05, 896(DX), Z3
-	VPANDD     Z26, Z3, Z3
+	VPANDD     Z30, Z3, Z3
 	VPORD      Z3, Z2, Z2
 	VPSRLD     $0x06, 1472(DX), Z3
-	VPANDD     Z27, Z3, Z3
+	VPANDD     Z31, Z3, Z3
 	VPSRLD     $0x05, 960(DX), Z4
-	VPANDD     Z26, Z4, Z4
+	VPANDD     Z30, Z4, Z4
 	VPORD      Z4, Z3, Z3
 	VPSRLD     $0x06, 1536(DX), Z4
-	VPANDD     Z27, Z4, Z4
+	VPANDD     Z31, Z4, Z4
 	VPSRLD     $0x05, 1024(DX), Z5
-	VPANDD     Z26, Z5, Z5
+	VPANDD     Z30, Z5, Z5
 	VPORD      Z5, Z4, Z4
 	MOVL       $0x0000000f, R12
 	JMP        rows
@@ -18463,33 +20682,33 @@ group15:
 	PREFETCHT1 1664(R11)
 	PREFETCHT1 1728(R11)
 	VPSRLD     $0x0c, 128(DX), Z0
-	VPANDD     Z31, Z0, Z0
+	VPANDD     Z29, Z0, Z0
 	VPSRLD     $0x0a, 192(DX), Z1
-	VPANDD     Z30, Z1, Z1
+	VPANDD     Z28, Z1, Z1
 	VPORD      Z1, Z0, Z0
-	VPSUBD     Z29, Z0, Z0
+	VPSUBD     Z27, Z0, Z0
 	VCVTDQ2PS  Z0, Z0
 	VMULPS     256(DX), Z0, Z0
 	VMOVUPS    Z0, Z0
 	VPSRLD     $0x06, 1600(DX), Z1
-	VPANDD     Z27, Z1, Z1
+	VPANDD     Z31, Z1, Z1
 	VPSRLD     $0x05, 1088(DX), Z2
-	VPANDD     Z26, Z2, Z2
+	VPANDD     Z30, Z2, Z2
 	VPORD      Z2, Z1, Z1
 	VPSRLD     $0x06, 1664(DX), Z2
-	VPANDD     Z27, Z2, Z2
+	VPANDD     Z31, Z2, Z2
 	VPSRLD     $0x05, 1152(DX), Z3
-	VPANDD     Z26, Z3, Z3
+	VPANDD     Z30, Z3, Z3
 	VPORD      Z3, Z2, Z2
 	VPSRLD     $0x06, 1728(DX), Z3
-	VPANDD     Z27, Z3, Z3
+	VPANDD     Z31, Z3, Z3
 	VPSRLD     $0x05, 1216(DX), Z4
-	VPANDD     Z26, Z4, Z4
+	VPANDD     Z30, Z4, Z4
 	VPORD      Z4, Z3, Z3
 	VPSRLD     $0x06, 1792(DX), Z4
-	VPANDD     Z27, Z4, Z4
+	VPANDD     Z31, Z4, Z4
 	VPSRLD     $0x05, 1280(DX), Z5
-	VPANDD     Z26, Z5, Z5
+	VPANDD     Z30, Z5, Z5
 	VPORD      Z5, Z4, Z4
 	MOVL       $0x00000010, R12
 
@@ -18635,13 +20854,13 @@ above14:
 	RET
 
 constants:
-	VMOVUPS table7cd59b78<>+0(SB), Z31
-	VMOVUPS table8ddf3a16<>+0(SB), Z30
-	VMOVUPS tabled7548e47<>+0(SB), Z29
-	VMOVUPS tableb5b57328<>+0(SB), Z28
-	VMOVUPS table9f568c76<>+0(SB), Z27
-	VMOVUPS table395ff3d8<>+0(SB), Z26
-	JMP     block
+	VMOVUPS table9f568c76<>+0(SB), Z31
+	VMOVUPS table395ff3d8<>+0(SB), Z30
+	VMOVUPS table7cd59b78<>+0(SB), Z29
+	VMOVUPS table8ddf3a16<>+0(SB), Z28
+	VMOVUPS tabled7548e47<>+0(SB), Z27
+	VMOVUPS tableb5b57328<>+0(SB), Z26
+	JMP     start
 
 // func tileVNNI16(groups int, a *uint32, b *float32, apart int, sums *float32, stride int)
 // Requires: AVX, AVX512DQ, AVX512F, AVX512VNNI
@@ -19341,8 +21560,10 @@ TEXT ·stripQ4K(SB), NOSPLIT, $0-64
 	MOVQ k+8(FP), DI
 	MOVQ a+16(FP), R8
 	MOVQ ahead+40(FP), R9
-	ADDQ BX, R9
 	JMP  constants
+
+start:
+	ADDQ BX, R9
 
 block:
 	PREFETCHT1     (R9)
@@ -20021,7 +22242,7 @@ above6:
 	RET
 
 constants:
-	JMP block
+	JMP start
 
 DATA table5ee46137<>+0(SB)/8, $0x0000003f0000003f
 DATA table5ee46137<>+8(SB)/8, $0x0000003f0000003f
@@ -20046,8 +22267,10 @@ TEXT ·stripWideQ4K(SB), NOSPLIT, $0-64
 	MOVQ k+8(FP), R9
 	MOVQ a+16(FP), R10
 	MOVQ ahead+40(FP), R11
-	ADDQ BX, R11
 	JMP  constants
+
+start:
+	ADDQ BX, R11
 
 block:
 	PREFETCHT1      (R11)
@@ -20757,7 +22980,7 @@ constants:
 	VMOVUPS table7cd59b78<>+0(SB), Z28
 	VMOVUPS table8ddf3a16<>+0(SB), Z27
 	VMOVUPS table21315b0f<>+0(SB), Z26
-	JMP     block
+	JMP     start
 
 // func stripVNNIQ4K(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
 // Requires: AVX, AVX512DQ, AVX512F, AVX512VNNI, MMX+
@@ -20772,8 +22995,580 @@ TEXT ·stripVNNIQ4K(SB), NOSPLIT, $0-64
 	MOVQ k+8(FP), R9
 	MOVQ a+16(FP), R10
 	MOVQ ahead+40(FP), R11
-	ADDQ BX, R11
 	JMP  constants
+
+start:
+	MOVQ    rows+0(FP), R12
+	CMPQ    R12, $0x01
+	JNE     batch
+	MOVQ    sums+48(FP), R12
+	VMOVUPS (R12), Z0
+
+single:
+	VXORPS           Z1, Z1, Z1
+	VBROADCASTI64X4  16(BX), Z3
+	VINSERTI64X4     $0x01, 16(SI), Z3, Z3
+	VBROADCASTI64X4  16(DI), Z4
+	VINSERTI64X4     $0x01, 16(R8), Z4, Z4
+	VSHUFI32X4       $0x88, Z4, Z3, Z2
+	VSHUFI32X4       $0xdd, Z4, Z3, Z3
+	VBROADCASTI64X4  16(BX)(AX*1), Z5
+	VINSERTI64X4     $0x01, 16(SI)(AX*1), Z5, Z5
+	VBROADCASTI64X4  16(DI)(AX*1), Z6
+	VINSERTI64X4     $0x01, 16(R8)(AX*1), Z6, Z6
+	VSHUFI32X4       $0x88, Z6, Z5, Z4
+	VSHUFI32X4       $0xdd, Z6, Z5, Z5
+	VBROADCASTI64X4  16(BX)(AX*2), Z7
+	VINSERTI64X4     $0x01, 16(SI)(AX*2), Z7, Z7
+	VBROADCASTI64X4  16(DI)(AX*2), Z8
+	VINSERTI64X4     $0x01, 16(R8)(AX*2), Z8, Z8
+	VSHUFI32X4       $0x88, Z8, Z7, Z6
+	VSHUFI32X4       $0xdd, Z8, Z7, Z7
+	VBROADCASTI64X4  16(BX)(CX*1), Z9
+	VINSERTI64X4     $0x01, 16(SI)(CX*1), Z9, Z9
+	VBROADCASTI64X4  16(DI)(CX*1), Z10
+	VINSERTI64X4     $0x01, 16(R8)(CX*1), Z10, Z10
+	VSHUFI32X4       $0x88, Z10, Z9, Z8
+	VSHUFI32X4       $0xdd, Z10, Z9, Z9
+	VPUNPCKLDQ       Z4, Z2, Z10
+	VPUNPCKLDQ       Z8, Z6, Z11
+	VPUNPCKLQDQ      Z11, Z10, Z12
+	VMOVUPS          Z12, (DX)
+	VPUNPCKHQDQ      Z11, Z10, Z12
+	VMOVUPS          Z12, 64(DX)
+	VPUNPCKHDQ       Z4, Z2, Z2
+	VPUNPCKHDQ       Z8, Z6, Z4
+	VPUNPCKLQDQ      Z4, Z2, Z6
+	VMOVUPS          Z6, 128(DX)
+	VPUNPCKHQDQ      Z4, Z2, Z6
+	VMOVUPS          Z6, 192(DX)
+	VPUNPCKLDQ       Z5, Z3, Z2
+	VPUNPCKLDQ       Z9, Z7, Z4
+	VPUNPCKLQDQ      Z4, Z2, Z6
+	VMOVUPS          Z6, 256(DX)
+	VPUNPCKHQDQ      Z4, Z2, Z6
+	VMOVUPS          Z6, 320(DX)
+	VPUNPCKHDQ       Z5, Z3, Z2
+	VPUNPCKHDQ       Z9, Z7, Z3
+	VPUNPCKLQDQ      Z3, Z2, Z4
+	VMOVUPS          Z4, 384(DX)
+	VPUNPCKHQDQ      Z3, Z2, Z4
+	VMOVUPS          Z4, 448(DX)
+	VPANDD           (DX), Z31, Z2
+	VPDPBUSD.BCST    (R10), Z2, Z1
+	PREFETCHT1       (BX)(R11*1)
+	VPANDD           64(DX), Z31, Z2
+	VPDPBUSD.BCST    4(R10), Z2, Z1
+	VPANDD           128(DX), Z31, Z2
+	VPDPBUSD.BCST    8(R10), Z2, Z1
+	PREFETCHT1       (SI)(R11*1)
+	VPANDD           192(DX), Z31, Z2
+	VPDPBUSD.BCST    12(R10), Z2, Z1
+	VPANDD           256(DX), Z31, Z2
+	VPDPBUSD.BCST    16(R10), Z2, Z1
+	PREFETCHT1       (DI)(R11*1)
+	VPANDD           320(DX), Z31, Z2
+	VPDPBUSD.BCST    20(R10), Z2, Z1
+	VPANDD           384(DX), Z31, Z2
+	VPDPBUSD.BCST    24(R10), Z2, Z1
+	PREFETCHT1       (R8)(R11*1)
+	VPANDD           448(DX), Z31, Z2
+	VPDPBUSD.BCST    28(R10), Z2, Z1
+	VBROADCASTI32X4  (BX), Z2
+	VINSERTI32X4     $0x01, (SI), Z2, Z2
+	VINSERTI32X4     $0x02, (DI), Z2, Z2
+	VINSERTI32X4     $0x03, (R8), Z2, Z2
+	VBROADCASTI32X4  (BX)(AX*1), Z3
+	VINSERTI32X4     $0x01, (SI)(AX*1), Z3, Z3
+	VINSERTI32X4     $0x02, (DI)(AX*1), Z3, Z3
+	VINSERTI32X4     $0x03, (R8)(AX*1), Z3, Z3
+	VBROADCASTI32X4  (BX)(AX*2), Z4
+	VINSERTI32X4     $0x01, (SI)(AX*2), Z4, Z4
+	VINSERTI32X4     $0x02, (DI)(AX*2), Z4, Z4
+	VINSERTI32X4     $0x03, (R8)(AX*2), Z4, Z4
+	VBROADCASTI32X4  (BX)(CX*1), Z5
+	VINSERTI32X4     $0x01, (SI)(CX*1), Z5, Z5
+	VINSERTI32X4     $0x02, (DI)(CX*1), Z5, Z5
+	VINSERTI32X4     $0x03, (R8)(CX*1), Z5, Z5
+	VPUNPCKLDQ       Z3, Z2, Z6
+	VPUNPCKLDQ       Z5, Z4, Z7
+	VPUNPCKLQDQ      Z7, Z6, Z8
+	VMOVUPS          Z8, 512(DX)
+	VPUNPCKHQDQ      Z7, Z6, Z8
+	VMOVUPS          Z8, 576(DX)
+	VPUNPCKHDQ       Z3, Z2, Z2
+	VPUNPCKHDQ       Z5, Z4, Z3
+	VPUNPCKLQDQ      Z3, Z2, Z4
+	VMOVUPS          Z4, 640(DX)
+	VPUNPCKHQDQ      Z3, Z2, Z4
+	VMOVUPS          Z4, 704(DX)
+	VPANDD           576(DX), Z30, Z2
+	VCVTDQ2PS        Z2, Z2
+	VPANDD           512(DX), Z29, Z3
+	VPMOVDW          Z3, Y3
+	VCVTPH2PS        Y3, Z3
+	VMOVUPS          Z3, 768(DX)
+	VMULPS           768(DX), Z2, Z2
+	VPANDD           640(DX), Z30, Z3
+	VCVTDQ2PS        Z3, Z3
+	VPSRLD           $0x10, 512(DX), Z4
+	VPANDD           Z29, Z4, Z4
+	VPMOVDW          Z4, Y4
+	VCVTPH2PS        Y4, Z4
+	VMOVUPS          Z4, 832(DX)
+	VMULPS           832(DX), Z3, Z3
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           Z2, Z1, Z1
+	VFMADD231PS.BCST 36(R10), Z3, Z1
+	VFMADD231PS.BCST 32(R10), Z1, Z0
+	VXORPS           Z1, Z1, Z1
+	PREFETCHT1       64(BX)(R11*1)
+	VPSRLD           $0x04, (DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPDPBUSD.BCST    40(R10), Z2, Z1
+	VPSRLD           $0x04, 64(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPDPBUSD.BCST    44(R10), Z2, Z1
+	PREFETCHT1       64(SI)(R11*1)
+	VPSRLD           $0x04, 128(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPDPBUSD.BCST    48(R10), Z2, Z1
+	VPSRLD           $0x04, 192(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPDPBUSD.BCST    52(R10), Z2, Z1
+	PREFETCHT1       64(DI)(R11*1)
+	VPSRLD           $0x04, 256(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPDPBUSD.BCST    56(R10), Z2, Z1
+	VPSRLD           $0x04, 320(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPDPBUSD.BCST    60(R10), Z2, Z1
+	PREFETCHT1       64(R8)(R11*1)
+	VPSRLD           $0x04, 384(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPDPBUSD.BCST    64(R10), Z2, Z1
+	PREFETCHT1       128(BX)(R11*1)
+	VPSRLD           $0x04, 448(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPDPBUSD.BCST    68(R10), Z2, Z1
+	VPSRLD           $0x08, 576(DX), Z2
+	VPANDD           Z30, Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           768(DX), Z2, Z2
+	VPSRLD           $0x08, 640(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VCVTDQ2PS        Z3, Z3
+	VMULPS           832(DX), Z3, Z3
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           Z2, Z1, Z1
+	VFMADD231PS.BCST 76(R10), Z3, Z1
+	VFMADD231PS.BCST 72(R10), Z1, Z0
+	VXORPS           Z1, Z1, Z1
+	VBROADCASTI64X4  48(BX), Z3
+	VINSERTI64X4     $0x01, 48(SI), Z3, Z3
+	VBROADCASTI64X4  48(DI), Z4
+	VINSERTI64X4     $0x01, 48(R8), Z4, Z4
+	VSHUFI32X4       $0x88, Z4, Z3, Z2
+	VSHUFI32X4       $0xdd, Z4, Z3, Z3
+	VBROADCASTI64X4  48(BX)(AX*1), Z5
+	VINSERTI64X4     $0x01, 48(SI)(AX*1), Z5, Z5
+	VBROADCASTI64X4  48(DI)(AX*1), Z6
+	VINSERTI64X4     $0x01, 48(R8)(AX*1), Z6, Z6
+	VSHUFI32X4       $0x88, Z6, Z5, Z4
+	VSHUFI32X4       $0xdd, Z6, Z5, Z5
+	VBROADCASTI64X4  48(BX)(AX*2), Z7
+	VINSERTI64X4     $0x01, 48(SI)(AX*2), Z7, Z7
+	VBROADCASTI64X4  48(DI)(AX*2), Z8
+	VINSERTI64X4     $0x01, 48(R8)(AX*2), Z8, Z8
+	VSHUFI32X4       $0x88, Z8, Z7, Z6
+	VSHUFI32X4       $0xdd, Z8, Z7, Z7
+	VBROADCASTI64X4  48(BX)(CX*1), Z9
+	VINSERTI64X4     $0x01, 48(SI)(CX*1), Z9, Z9
+	VBROADCASTI64X4  48(DI)(CX*1), Z10
+	VINSERTI64X4     $0x01, 48(R8)(CX*1), Z10, Z10
+	VSHUFI32X4       $0x88, Z10, Z9, Z8
+	VSHUFI32X4       $0xdd, Z10, Z9, Z9
+	VPUNPCKLDQ       Z4, Z2, Z10
+	VPUNPCKLDQ       Z8, Z6, Z11
+	VPUNPCKLQDQ      Z11, Z10, Z12
+	VMOVUPS          Z12, 896(DX)
+	VPUNPCKHQDQ      Z11, Z10, Z12
+	VMOVUPS          Z12, 960(DX)
+	VPUNPCKHDQ       Z4, Z2, Z2
+	VPUNPCKHDQ       Z8, Z6, Z4
+	VPUNPCKLQDQ      Z4, Z2, Z6
+	VMOVUPS          Z6, 1024(DX)
+	VPUNPCKHQDQ      Z4, Z2, Z6
+	VMOVUPS          Z6, 1088(DX)
+	VPUNPCKLDQ       Z5, Z3, Z2
+	VPUNPCKLDQ       Z9, Z7, Z4
+	VPUNPCKLQDQ      Z4, Z2, Z6
+	VMOVUPS          Z6, 1152(DX)
+	VPUNPCKHQDQ      Z4, Z2, Z6
+	VMOVUPS          Z6, 1216(DX)
+	VPUNPCKHDQ       Z5, Z3, Z2
+	VPUNPCKHDQ       Z9, Z7, Z3
+	VPUNPCKLQDQ      Z3, Z2, Z4
+	VMOVUPS          Z4, 1280(DX)
+	VPUNPCKHQDQ      Z3, Z2, Z4
+	VMOVUPS          Z4, 1344(DX)
+	VPANDD           896(DX), Z31, Z2
+	VPDPBUSD.BCST    80(R10), Z2, Z1
+	PREFETCHT1       128(SI)(R11*1)
+	VPANDD           960(DX), Z31, Z2
+	VPDPBUSD.BCST    84(R10), Z2, Z1
+	VPANDD           1024(DX), Z31, Z2
+	VPDPBUSD.BCST    88(R10), Z2, Z1
+	PREFETCHT1       128(DI)(R11*1)
+	VPANDD           1088(DX), Z31, Z2
+	VPDPBUSD.BCST    92(R10), Z2, Z1
+	VPANDD           1152(DX), Z31, Z2
+	VPDPBUSD.BCST    96(R10), Z2, Z1
+	PREFETCHT1       128(R8)(R11*1)
+	VPANDD           1216(DX), Z31, Z2
+	VPDPBUSD.BCST    100(R10), Z2, Z1
+	VPANDD           1280(DX), Z31, Z2
+	VPDPBUSD.BCST    104(R10), Z2, Z1
+	PREFETCHT1       192(BX)(R11*1)
+	VPANDD           1344(DX), Z31, Z2
+	VPDPBUSD.BCST    108(R10), Z2, Z1
+	VPSRLD           $0x10, 576(DX), Z2
+	VPANDD           Z30, Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           768(DX), Z2, Z2
+	VPSRLD           $0x10, 640(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VCVTDQ2PS        Z3, Z3
+	VMULPS           832(DX), Z3, Z3
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           Z2, Z1, Z1
+	VFMADD231PS.BCST 116(R10), Z3, Z1
+	VFMADD231PS.BCST 112(R10), Z1, Z0
+	VXORPS           Z1, Z1, Z1
+	PREFETCHT1       192(SI)(R11*1)
+	VPSRLD           $0x04, 896(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPDPBUSD.BCST    120(R10), Z2, Z1
+	VPSRLD           $0x04, 960(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPDPBUSD.BCST    124(R10), Z2, Z1
+	PREFETCHT1       192(DI)(R11*1)
+	VPSRLD           $0x04, 1024(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPDPBUSD.BCST    128(R10), Z2, Z1
+	VPSRLD           $0x04, 1088(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPDPBUSD.BCST    132(R10), Z2, Z1
+	PREFETCHT1       192(R8)(R11*1)
+	VPSRLD           $0x04, 1152(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPDPBUSD.BCST    136(R10), Z2, Z1
+	VPSRLD           $0x04, 1216(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPDPBUSD.BCST    140(R10), Z2, Z1
+	PREFETCHT1       256(BX)(R11*1)
+	VPSRLD           $0x04, 1280(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPDPBUSD.BCST    144(R10), Z2, Z1
+	PREFETCHT1       256(SI)(R11*1)
+	VPSRLD           $0x04, 1344(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPDPBUSD.BCST    148(R10), Z2, Z1
+	VPSRLD           $0x18, 576(DX), Z2
+	VPANDD           Z30, Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           768(DX), Z2, Z2
+	VPSRLD           $0x18, 640(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VCVTDQ2PS        Z3, Z3
+	VMULPS           832(DX), Z3, Z3
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           Z2, Z1, Z1
+	VFMADD231PS.BCST 156(R10), Z3, Z1
+	VFMADD231PS.BCST 152(R10), Z1, Z0
+	VXORPS           Z1, Z1, Z1
+	VBROADCASTI64X4  80(BX), Z3
+	VINSERTI64X4     $0x01, 80(SI), Z3, Z3
+	VBROADCASTI64X4  80(DI), Z4
+	VINSERTI64X4     $0x01, 80(R8), Z4, Z4
+	VSHUFI32X4       $0x88, Z4, Z3, Z2
+	VSHUFI32X4       $0xdd, Z4, Z3, Z3
+	VBROADCASTI64X4  80(BX)(AX*1), Z5
+	VINSERTI64X4     $0x01, 80(SI)(AX*1), Z5, Z5
+	VBROADCASTI64X4  80(DI)(AX*1), Z6
+	VINSERTI64X4     $0x01, 80(R8)(AX*1), Z6, Z6
+	VSHUFI32X4       $0x88, Z6, Z5, Z4
+	VSHUFI32X4       $0xdd, Z6, Z5, Z5
+	VBROADCASTI64X4  80(BX)(AX*2), Z7
+	VINSERTI64X4     $0x01, 80(SI)(AX*2), Z7, Z7
+	VBROADCASTI64X4  80(DI)(AX*2), Z8
+	VINSERTI64X4     $0x01, 80(R8)(AX*2), Z8, Z8
+	VSHUFI32X4       $0x88, Z8, Z7, Z6
+	VSHUFI32X4       $0xdd, Z8, Z7, Z7
+	VBROADCASTI64X4  80(BX)(CX*1), Z9
+	VINSERTI64X4     $0x01, 80(SI)(CX*1), Z9, Z9
+	VBROADCASTI64X4  80(DI)(CX*1), Z10
+	VINSERTI64X4     $0x01, 80(R8)(CX*1), Z10, Z10
+	VSHUFI32X4       $0x88, Z10, Z9, Z8
+	VSHUFI32X4       $0xdd, Z10, Z9, Z9
+	VPUNPCKLDQ       Z4, Z2, Z10
+	VPUNPCKLDQ       Z8, Z6, Z11
+	VPUNPCKLQDQ      Z11, Z10, Z12
+	VMOVUPS          Z12, 1408(DX)
+	VPUNPCKHQDQ      Z11, Z10, Z12
+	VMOVUPS          Z12, 1472(DX)
+	VPUNPCKHDQ       Z4, Z2, Z2
+	VPUNPCKHDQ       Z8, Z6, Z4
+	VPUNPCKLQDQ      Z4, Z2, Z6
+	VMOVUPS          Z6, 1536(DX)
+	VPUNPCKHQDQ      Z4, Z2, Z6
+	VMOVUPS          Z6, 1600(DX)
+	VPUNPCKLDQ       Z5, Z3, Z2
+	VPUNPCKLDQ       Z9, Z7, Z4
+	VPUNPCKLQDQ      Z4, Z2, Z6
+	VMOVUPS          Z6, 1664(DX)
+	VPUNPCKHQDQ      Z4, Z2, Z6
+	VMOVUPS          Z6, 1728(DX)
+	VPUNPCKHDQ       Z5, Z3, Z2
+	VPUNPCKHDQ       Z9, Z7, Z3
+	VPUNPCKLQDQ      Z3, Z2, Z4
+	VMOVUPS          Z4, 1792(DX)
+	VPUNPCKHQDQ      Z3, Z2, Z4
+	VMOVUPS          Z4, 1856(DX)
+	VPANDD           1408(DX), Z31, Z2
+	VPDPBUSD.BCST    160(R10), Z2, Z1
+	PREFETCHT1       256(DI)(R11*1)
+	VPANDD           1472(DX), Z31, Z2
+	VPDPBUSD.BCST    164(R10), Z2, Z1
+	VPANDD           1536(DX), Z31, Z2
+	VPDPBUSD.BCST    168(R10), Z2, Z1
+	PREFETCHT1       256(R8)(R11*1)
+	VPANDD           1600(DX), Z31, Z2
+	VPDPBUSD.BCST    172(R10), Z2, Z1
+	VPANDD           1664(DX), Z31, Z2
+	VPDPBUSD.BCST    176(R10), Z2, Z1
+	PREFETCHT1       320(BX)(R11*1)
+	VPANDD           1728(DX), Z31, Z2
+	VPDPBUSD.BCST    180(R10), Z2, Z1
+	VPANDD           1792(DX), Z31, Z2
+	VPDPBUSD.BCST    184(R10), Z2, Z1
+	PREFETCHT1       320(SI)(R11*1)
+	VPANDD           1856(DX), Z31, Z2
+	VPDPBUSD.BCST    188(R10), Z2, Z1
+	VPANDD           704(DX), Z28, Z2
+	VPSRLD           $0x02, 576(DX), Z3
+	VPANDD           Z27, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           768(DX), Z2, Z2
+	VPSRLD           $0x04, 704(DX), Z3
+	VPANDD           Z28, Z3, Z3
+	VPSRLD           $0x02, 640(DX), Z4
+	VPANDD           Z27, Z4, Z4
+	VPORD            Z4, Z3, Z3
+	VCVTDQ2PS        Z3, Z3
+	VMULPS           832(DX), Z3, Z3
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           Z2, Z1, Z1
+	VFMADD231PS.BCST 196(R10), Z3, Z1
+	VFMADD231PS.BCST 192(R10), Z1, Z0
+	VXORPS           Z1, Z1, Z1
+	PREFETCHT1       320(DI)(R11*1)
+	VPSRLD           $0x04, 1408(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPDPBUSD.BCST    200(R10), Z2, Z1
+	VPSRLD           $0x04, 1472(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPDPBUSD.BCST    204(R10), Z2, Z1
+	PREFETCHT1       320(R8)(R11*1)
+	VPSRLD           $0x04, 1536(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPDPBUSD.BCST    208(R10), Z2, Z1
+	VPSRLD           $0x04, 1600(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPDPBUSD.BCST    212(R10), Z2, Z1
+	PREFETCHT1       384(BX)(R11*1)
+	VPSRLD           $0x04, 1664(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPDPBUSD.BCST    216(R10), Z2, Z1
+	VPSRLD           $0x04, 1728(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPDPBUSD.BCST    220(R10), Z2, Z1
+	PREFETCHT1       384(SI)(R11*1)
+	VPSRLD           $0x04, 1792(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPDPBUSD.BCST    224(R10), Z2, Z1
+	PREFETCHT1       384(DI)(R11*1)
+	VPSRLD           $0x04, 1856(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPDPBUSD.BCST    228(R10), Z2, Z1
+	VPSRLD           $0x08, 704(DX), Z2
+	VPANDD           Z28, Z2, Z2
+	VPSRLD           $0x0a, 576(DX), Z3
+	VPANDD           Z27, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           768(DX), Z2, Z2
+	VPSRLD           $0x0c, 704(DX), Z3
+	VPANDD           Z28, Z3, Z3
+	VPSRLD           $0x0a, 640(DX), Z4
+	VPANDD           Z27, Z4, Z4
+	VPORD            Z4, Z3, Z3
+	VCVTDQ2PS        Z3, Z3
+	VMULPS           832(DX), Z3, Z3
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           Z2, Z1, Z1
+	VFMADD231PS.BCST 236(R10), Z3, Z1
+	VFMADD231PS.BCST 232(R10), Z1, Z0
+	VXORPS           Z1, Z1, Z1
+	VBROADCASTI64X4  112(BX), Z3
+	VINSERTI64X4     $0x01, 112(SI), Z3, Z3
+	VBROADCASTI64X4  112(DI), Z4
+	VINSERTI64X4     $0x01, 112(R8), Z4, Z4
+	VSHUFI32X4       $0x88, Z4, Z3, Z2
+	VSHUFI32X4       $0xdd, Z4, Z3, Z3
+	VBROADCASTI64X4  112(BX)(AX*1), Z5
+	VINSERTI64X4     $0x01, 112(SI)(AX*1), Z5, Z5
+	VBROADCASTI64X4  112(DI)(AX*1), Z6
+	VINSERTI64X4     $0x01, 112(R8)(AX*1), Z6, Z6
+	VSHUFI32X4       $0x88, Z6, Z5, Z4
+	VSHUFI32X4       $0xdd, Z6, Z5, Z5
+	VBROADCASTI64X4  112(BX)(AX*2), Z7
+	VINSERTI64X4     $0x01, 112(SI)(AX*2), Z7, Z7
+	VBROADCASTI64X4  112(DI)(AX*2), Z8
+	VINSERTI64X4     $0x01, 112(R8)(AX*2), Z8, Z8
+	VSHUFI32X4       $0x88, Z8, Z7, Z6
+	VSHUFI32X4       $0xdd, Z8, Z7, Z7
+	VBROADCASTI64X4  112(BX)(CX*1), Z9
+	VINSERTI64X4     $0x01, 112(SI)(CX*1), Z9, Z9
+	VBROADCASTI64X4  112(DI)(CX*1), Z10
+	VINSERTI64X4     $0x01, 112(R8)(CX*1), Z10, Z10
+	VSHUFI32X4       $0x88, Z10, Z9, Z8
+	VSHUFI32X4       $0xdd, Z10, Z9, Z9
+	VPUNPCKLDQ       Z4, Z2, Z10
+	VPUNPCKLDQ       Z8, Z6, Z11
+	VPUNPCKLQDQ      Z11, Z10, Z12
+	VMOVUPS          Z12, 1920(DX)
+	VPUNPCKHQDQ      Z11, Z10, Z12
+	VMOVUPS          Z12, 1984(DX)
+	VPUNPCKHDQ       Z4, Z2, Z2
+	VPUNPCKHDQ       Z8, Z6, Z4
+	VPUNPCKLQDQ      Z4, Z2, Z6
+	VMOVUPS          Z6, 2048(DX)
+	VPUNPCKHQDQ      Z4, Z2, Z6
+	VMOVUPS          Z6, 2112(DX)
+	VPUNPCKLDQ       Z5, Z3, Z2
+	VPUNPCKLDQ       Z9, Z7, Z4
+	VPUNPCKLQDQ      Z4, Z2, Z6
+	VMOVUPS          Z6, 2176(DX)
+	VPUNPCKHQDQ      Z4, Z2, Z6
+	VMOVUPS          Z6, 2240(DX)
+	VPUNPCKHDQ       Z5, Z3, Z2
+	VPUNPCKHDQ       Z9, Z7, Z3
+	VPUNPCKLQDQ      Z3, Z2, Z4
+	VMOVUPS          Z4, 2304(DX)
+	VPUNPCKHQDQ      Z3, Z2, Z4
+	VMOVUPS          Z4, 2368(DX)
+	VPANDD           1920(DX), Z31, Z2
+	VPDPBUSD.BCST    240(R10), Z2, Z1
+	PREFETCHT1       384(R8)(R11*1)
+	VPANDD           1984(DX), Z31, Z2
+	VPDPBUSD.BCST    244(R10), Z2, Z1
+	VPANDD           2048(DX), Z31, Z2
+	VPDPBUSD.BCST    248(R10), Z2, Z1
+	PREFETCHT1       448(BX)(R11*1)
+	VPANDD           2112(DX), Z31, Z2
+	VPDPBUSD.BCST    252(R10), Z2, Z1
+	VPANDD           2176(DX), Z31, Z2
+	VPDPBUSD.BCST    256(R10), Z2, Z1
+	PREFETCHT1       448(SI)(R11*1)
+	VPANDD           2240(DX), Z31, Z2
+	VPDPBUSD.BCST    260(R10), Z2, Z1
+	VPANDD           2304(DX), Z31, Z2
+	VPDPBUSD.BCST    264(R10), Z2, Z1
+	PREFETCHT1       448(DI)(R11*1)
+	VPANDD           2368(DX), Z31, Z2
+	VPDPBUSD.BCST    268(R10), Z2, Z1
+	VPSRLD           $0x10, 704(DX), Z2
+	VPANDD           Z28, Z2, Z2
+	VPSRLD           $0x12, 576(DX), Z3
+	VPANDD           Z27, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           768(DX), Z2, Z2
+	VPSRLD           $0x14, 704(DX), Z3
+	VPANDD           Z28, Z3, Z3
+	VPSRLD           $0x12, 640(DX), Z4
+	VPANDD           Z27, Z4, Z4
+	VPORD            Z4, Z3, Z3
+	VCVTDQ2PS        Z3, Z3
+	VMULPS           832(DX), Z3, Z3
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           Z2, Z1, Z1
+	VFMADD231PS.BCST 276(R10), Z3, Z1
+	VFMADD231PS.BCST 272(R10), Z1, Z0
+	VXORPS           Z1, Z1, Z1
+	PREFETCHT1       448(R8)(R11*1)
+	VPSRLD           $0x04, 1920(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPDPBUSD.BCST    280(R10), Z2, Z1
+	VPSRLD           $0x04, 1984(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPDPBUSD.BCST    284(R10), Z2, Z1
+	PREFETCHT1       512(BX)(R11*1)
+	VPSRLD           $0x04, 2048(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPDPBUSD.BCST    288(R10), Z2, Z1
+	VPSRLD           $0x04, 2112(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPDPBUSD.BCST    292(R10), Z2, Z1
+	PREFETCHT1       512(SI)(R11*1)
+	VPSRLD           $0x04, 2176(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPDPBUSD.BCST    296(R10), Z2, Z1
+	VPSRLD           $0x04, 2240(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPDPBUSD.BCST    300(R10), Z2, Z1
+	PREFETCHT1       512(DI)(R11*1)
+	VPSRLD           $0x04, 2304(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPDPBUSD.BCST    304(R10), Z2, Z1
+	PREFETCHT1       512(R8)(R11*1)
+	VPSRLD           $0x04, 2368(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPDPBUSD.BCST    308(R10), Z2, Z1
+	VPSRLD           $0x18, 704(DX), Z2
+	VPANDD           Z28, Z2, Z2
+	VPSRLD           $0x1a, 576(DX), Z3
+	VPANDD           Z27, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           768(DX), Z2, Z2
+	VPSRLD           $0x1c, 704(DX), Z3
+	VPANDD           Z28, Z3, Z3
+	VPSRLD           $0x1a, 640(DX), Z4
+	VPANDD           Z27, Z4, Z4
+	VPORD            Z4, Z3, Z3
+	VCVTDQ2PS        Z3, Z3
+	VMULPS           832(DX), Z3, Z3
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           Z2, Z1, Z1
+	VFMADD231PS.BCST 316(R10), Z3, Z1
+	VFMADD231PS.BCST 312(R10), Z1, Z0
+	ADDQ             $0x00000140, R10
+	ADDQ             $0x000001b0, R11
+	ADDQ             $0x00000090, BX
+	ADDQ             $0x00000090, SI
+	ADDQ             $0x00000090, DI
+	ADDQ             $0x00000090, R8
+	SUBQ             $0x00000100, R9
+	JNZ              single
+	VMOVUPS          Z0, (R12)
+	VZEROUPPER
+	RET
+
+batch:
+	ADDQ BX, R11
 
 block:
 	PREFETCHT1      (R11)
@@ -20809,17 +23604,17 @@ block:
 	VMOVUPS         Z2, 128(DX)
 	VPUNPCKHQDQ     Z1, Z0, Z2
 	VMOVUPS         Z2, 192(DX)
-	VPANDD          64(DX), Z31, Z0
+	VPANDD          64(DX), Z30, Z0
 	VCVTDQ2PS       Z0, Z0
-	VPANDD          (DX), Z30, Z1
+	VPANDD          (DX), Z29, Z1
 	VPMOVDW         Z1, Y1
 	VCVTPH2PS       Y1, Z1
 	VMOVUPS         Z1, 256(DX)
 	VMULPS          256(DX), Z0, Z0
-	VPANDD          128(DX), Z31, Z1
+	VPANDD          128(DX), Z30, Z1
 	VCVTDQ2PS       Z1, Z1
 	VPSRLD          $0x10, (DX), Z2
-	VPANDD          Z30, Z2, Z2
+	VPANDD          Z29, Z2, Z2
 	VPMOVDW         Z2, Y2
 	VCVTPH2PS       Y2, Z2
 	VMOVUPS         Z2, 320(DX)
@@ -20874,14 +23669,14 @@ block:
 	VMOVUPS         Z4, 768(DX)
 	VPUNPCKHQDQ     Z3, Z2, Z4
 	VMOVUPS         Z4, 832(DX)
-	VPANDD          384(DX), Z29, Z2
-	VPANDD          448(DX), Z29, Z3
-	VPANDD          512(DX), Z29, Z4
-	VPANDD          576(DX), Z29, Z5
-	VPANDD          640(DX), Z29, Z6
-	VPANDD          704(DX), Z29, Z7
-	VPANDD          768(DX), Z29, Z8
-	VPANDD          832(DX), Z29, Z9
+	VPANDD          384(DX), Z31, Z2
+	VPANDD          448(DX), Z31, Z3
+	VPANDD          512(DX), Z31, Z4
+	VPANDD          576(DX), Z31, Z5
+	VPANDD          640(DX), Z31, Z6
+	VPANDD          704(DX), Z31, Z7
+	VPANDD          768(DX), Z31, Z8
+	VPANDD          832(DX), Z31, Z9
 	MOVL            $0x00000001, R12
 	JMP             rows
 
@@ -20891,31 +23686,31 @@ group1:
 	PREFETCHT1 448(R11)
 	PREFETCHT1 512(R11)
 	VPSRLD     $0x08, 64(DX), Z0
-	VPANDD     Z31, Z0, Z0
+	VPANDD     Z30, Z0, Z0
 	VCVTDQ2PS  Z0, Z0
 	VMULPS     256(DX), Z0, Z0
 	VPSRLD     $0x08, 128(DX), Z1
-	VPANDD     Z31, Z1, Z1
+	VPANDD     Z30, Z1, Z1
 	VCVTDQ2PS  Z1, Z1
 	VMULPS     320(DX), Z1, Z1
 	VMOVUPS    Z0, Z0
 	VMOVUPS    Z1, Z1
 	VPSRLD     $0x04, 384(DX), Z2
-	VPANDD     Z29, Z2, Z2
+	VPANDD     Z31, Z2, Z2
 	VPSRLD     $0x04, 448(DX), Z3
-	VPANDD     Z29, Z3, Z3
+	VPANDD     Z31, Z3, Z3
 	VPSRLD     $0x04, 512(DX), Z4
-	VPANDD     Z29, Z4, Z4
+	VPANDD     Z31, Z4, Z4
 	VPSRLD     $0x04, 576(DX), Z5
-	VPANDD     Z29, Z5, Z5
+	VPANDD     Z31, Z5, Z5
 	VPSRLD     $0x04, 640(DX), Z6
-	VPANDD     Z29, Z6, Z6
+	VPANDD     Z31, Z6, Z6
 	VPSRLD     $0x04, 704(DX), Z7
-	VPANDD     Z29, Z7, Z7
+	VPANDD     Z31, Z7, Z7
 	VPSRLD     $0x04, 768(DX), Z8
-	VPANDD     Z29, Z8, Z8
+	VPANDD     Z31, Z8, Z8
 	VPSRLD     $0x04, 832(DX), Z9
-	VPANDD     Z29, Z9, Z9
+	VPANDD     Z31, Z9, Z9
 	MOVL       $0x00000002, R12
 	JMP        rows
 
@@ -20926,11 +23721,11 @@ group2:
 	PREFETCHT1      768(R11)
 	PREFETCHT1      832(R11)
 	VPSRLD          $0x10, 64(DX), Z0
-	VPANDD          Z31, Z0, Z0
+	VPANDD          Z30, Z0, Z0
 	VCVTDQ2PS       Z0, Z0
 	VMULPS          256(DX), Z0, Z0
 	VPSRLD          $0x10, 128(DX), Z1
-	VPANDD          Z31, Z1, Z1
+	VPANDD          Z30, Z1, Z1
 	VCVTDQ2PS       Z1, Z1
 	VMULPS          320(DX), Z1, Z1
 	VMOVUPS         Z0, Z0
@@ -20983,14 +23778,14 @@ group2:
 	VMOVUPS         Z4, 1280(DX)
 	VPUNPCKHQDQ     Z3, Z2, Z4
 	VMOVUPS         Z4, 1344(DX)
-	VPANDD          896(DX), Z29, Z2
-	VPANDD          960(DX), Z29, Z3
-	VPANDD          1024(DX), Z29, Z4
-	VPANDD          1088(DX), Z29, Z5
-	VPANDD          1152(DX), Z29, Z6
-	VPANDD          1216(DX), Z29, Z7
-	VPANDD          1280(DX), Z29, Z8
-	VPANDD          1344(DX), Z29, Z9
+	VPANDD          896(DX), Z31, Z2
+	VPANDD          960(DX), Z31, Z3
+	VPANDD          1024(DX), Z31, Z4
+	VPANDD          1088(DX), Z31, Z5
+	VPANDD          1152(DX), Z31, Z6
+	VPANDD          1216(DX), Z31, Z7
+	VPANDD          1280(DX), Z31, Z8
+	VPANDD          1344(DX), Z31, Z9
 	MOVL            $0x00000003, R12
 	JMP             rows
 
@@ -21000,31 +23795,31 @@ group3:
 	PREFETCHT1 1024(R11)
 	PREFETCHT1 1088(R11)
 	VPSRLD     $0x18, 64(DX), Z0
-	VPANDD     Z31, Z0, Z0
+	VPANDD     Z30, Z0, Z0
 	VCVTDQ2PS  Z0, Z0
 	VMULPS     256(DX), Z0, Z0
 	VPSRLD     $0x18, 128(DX), Z1
-	VPANDD     Z31, Z1, Z1
+	VPANDD     Z30, Z1, Z1
 	VCVTDQ2PS  Z1, Z1
 	VMULPS     320(DX), Z1, Z1
 	VMOVUPS    Z0, Z0
 	VMOVUPS    Z1, Z1
 	VPSRLD     $0x04, 896(DX), Z2
-	VPANDD     Z29, Z2, Z2
+	VPANDD     Z31, Z2, Z2
 	VPSRLD     $0x04, 960(DX), Z3
-	VPANDD     Z29, Z3, Z3
+	VPANDD     Z31, Z3, Z3
 	VPSRLD     $0x04, 1024(DX), Z4
-	VPANDD     Z29, Z4, Z4
+	VPANDD     Z31, Z4, Z4
 	VPSRLD     $0x04, 1088(DX), Z5
-	VPANDD     Z29, Z5, Z5
+	VPANDD     Z31, Z5, Z5
 	VPSRLD     $0x04, 1152(DX), Z6
-	VPANDD     Z29, Z6, Z6
+	VPANDD     Z31, Z6, Z6
 	VPSRLD     $0x04, 1216(DX), Z7
-	VPANDD     Z29, Z7, Z7
+	VPANDD     Z31, Z7, Z7
 	VPSRLD     $0x04, 1280(DX), Z8
-	VPANDD     Z29, Z8, Z8
+	VPANDD     Z31, Z8, Z8
 	VPSRLD     $0x04, 1344(DX), Z9
-	VPANDD     Z29, Z9, Z9
+	VPANDD     Z31, Z9, Z9
 	MOVL       $0x00000004, R12
 	JMP        rows
 
@@ -21097,14 +23892,14 @@ group4:
 	VMOVUPS         Z4, 1792(DX)
 	VPUNPCKHQDQ     Z3, Z2, Z4
 	VMOVUPS         Z4, 1856(DX)
-	VPANDD          1408(DX), Z29, Z2
-	VPANDD          1472(DX), Z29, Z3
-	VPANDD          1536(DX), Z29, Z4
-	VPANDD          1600(DX), Z29, Z5
-	VPANDD          1664(DX), Z29, Z6
-	VPANDD          1728(DX), Z29, Z7
-	VPANDD          1792(DX), Z29, Z8
-	VPANDD          1856(DX), Z29, Z9
+	VPANDD          1408(DX), Z31, Z2
+	VPANDD          1472(DX), Z31, Z3
+	VPANDD          1536(DX), Z31, Z4
+	VPANDD          1600(DX), Z31, Z5
+	VPANDD          1664(DX), Z31, Z6
+	VPANDD          1728(DX), Z31, Z7
+	VPANDD          1792(DX), Z31, Z8
+	VPANDD          1856(DX), Z31, Z9
 	MOVL            $0x00000005, R12
 	JMP             rows
 
@@ -21130,21 +23925,21 @@ group5:
 	VMOVUPS    Z0, Z0
 	VMOVUPS    Z1, Z1
 	VPSRLD     $0x04, 1408(DX), Z2
-	VPANDD     Z29, Z2, Z2
+	VPANDD     Z31, Z2, Z2
 	VPSRLD     $0x04, 1472(DX), Z3
-	VPANDD     Z29, Z3, Z3
+	VPANDD     Z31, Z3, Z3
 	VPSRLD     $0x04, 1536(DX), Z4
-	VPANDD     Z29, Z4, Z4
+	VPANDD     Z31, Z4, Z4
 	VPSRLD     $0x04, 1600(DX), Z5
-	VPANDD     Z29, Z5, Z5
+	VPANDD     Z31, Z5, Z5
 	VPSRLD     $0x04, 1664(DX), Z6
-	VPANDD     Z29, Z6, Z6
+	VPANDD     Z31, Z6, Z6
 	VPSRLD     $0x04, 1728(DX), Z7
-	VPANDD     Z29, Z7, Z7
+	VPANDD     Z31, Z7, Z7
 	VPSRLD     $0x04, 1792(DX), Z8
-	VPANDD     Z29, Z8, Z8
+	VPANDD     Z31, Z8, Z8
 	VPSRLD     $0x04, 1856(DX), Z9
-	VPANDD     Z29, Z9, Z9
+	VPANDD     Z31, Z9, Z9
 	MOVL       $0x00000006, R12
 	JMP        rows
 
@@ -21218,14 +24013,14 @@ group6:
 	VMOVUPS         Z4, 2304(DX)
 	VPUNPCKHQDQ     Z3, Z2, Z4
 	VMOVUPS         Z4, 2368(DX)
-	VPANDD          1920(DX), Z29, Z2
-	VPANDD          1984(DX), Z29, Z3
-	VPANDD          2048(DX), Z29, Z4
-	VPANDD          2112(DX), Z29, Z5
-	VPANDD          2176(DX), Z29, Z6
-	VPANDD          2240(DX), Z29, Z7
-	VPANDD          2304(DX), Z29, Z8
-	VPANDD          2368(DX), Z29, Z9
+	VPANDD          1920(DX), Z31, Z2
+	VPANDD          1984(DX), Z31, Z3
+	VPANDD          2048(DX), Z31, Z4
+	VPANDD          2112(DX), Z31, Z5
+	VPANDD          2176(DX), Z31, Z6
+	VPANDD          2240(DX), Z31, Z7
+	VPANDD          2304(DX), Z31, Z8
+	VPANDD          2368(DX), Z31, Z9
 	MOVL            $0x00000007, R12
 	JMP             rows
 
@@ -21251,21 +24046,21 @@ group7:
 	VMOVUPS    Z0, Z0
 	VMOVUPS    Z1, Z1
 	VPSRLD     $0x04, 1920(DX), Z2
-	VPANDD     Z29, Z2, Z2
+	VPANDD     Z31, Z2, Z2
 	VPSRLD     $0x04, 1984(DX), Z3
-	VPANDD     Z29, Z3, Z3
+	VPANDD     Z31, Z3, Z3
 	VPSRLD     $0x04, 2048(DX), Z4
-	VPANDD     Z29, Z4, Z4
+	VPANDD     Z31, Z4, Z4
 	VPSRLD     $0x04, 2112(DX), Z5
-	VPANDD     Z29, Z5, Z5
+	VPANDD     Z31, Z5, Z5
 	VPSRLD     $0x04, 2176(DX), Z6
-	VPANDD     Z29, Z6, Z6
+	VPANDD     Z31, Z6, Z6
 	VPSRLD     $0x04, 2240(DX), Z7
-	VPANDD     Z29, Z7, Z7
+	VPANDD     Z31, Z7, Z7
 	VPSRLD     $0x04, 2304(DX), Z8
-	VPANDD     Z29, Z8, Z8
+	VPANDD     Z31, Z8, Z8
 	VPSRLD     $0x04, 2368(DX), Z9
-	VPANDD     Z29, Z9, Z9
+	VPANDD     Z31, Z9, Z9
 	MOVL       $0x00000008, R12
 
 rows:
@@ -21402,12 +24197,12 @@ above6:
 	RET
 
 constants:
-	VMOVUPS table5ee46137<>+0(SB), Z31
-	VMOVUPS tableb5b57328<>+0(SB), Z30
-	VMOVUPS table5370da18<>+0(SB), Z29
+	VMOVUPS table5370da18<>+0(SB), Z31
+	VMOVUPS table5ee46137<>+0(SB), Z30
+	VMOVUPS tableb5b57328<>+0(SB), Z29
 	VMOVUPS table7cd59b78<>+0(SB), Z28
 	VMOVUPS table8ddf3a16<>+0(SB), Z27
-	JMP     block
+	JMP     start
 
 // func unpackQ5K(k int, b *byte, to *float32)
 // Requires: AVX, AVX2, F16C, MMX+
@@ -21950,8 +24745,10 @@ TEXT ·stripQ5K(SB), NOSPLIT, $0-64
 	MOVQ k+8(FP), DI
 	MOVQ a+16(FP), R8
 	MOVQ ahead+40(FP), R9
-	ADDQ BX, R9
 	JMP  constants
+
+start:
+	ADDQ BX, R9
 
 block:
 	PREFETCHT1     (R9)
@@ -22925,7 +25722,7 @@ above6:
 	RET
 
 constants:
-	JMP block
+	JMP start
 
 // func stripWideQ5K(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
 // Requires: AVX, AVX512BW, AVX512F, MMX+
@@ -22940,8 +25737,10 @@ TEXT ·stripWideQ5K(SB), NOSPLIT, $0-64
 	MOVQ k+8(FP), R9
 	MOVQ a+16(FP), R10
 	MOVQ ahead+40(FP), R11
-	ADDQ BX, R11
 	JMP  constants
+
+start:
+	ADDQ BX, R11
 
 block:
 	PREFETCHT1      (R11)
@@ -23897,7 +26696,7 @@ constants:
 	VMOVUPS table7cd59b78<>+0(SB), Z27
 	VMOVUPS table8ddf3a16<>+0(SB), Z26
 	VMOVUPS table21315b0f<>+0(SB), Z25
-	JMP     block
+	JMP     start
 
 // func stripVNNIQ5K(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
 // Requires: AVX, AVX512DQ, AVX512F, AVX512VNNI, MMX+
@@ -23912,8 +26711,820 @@ TEXT ·stripVNNIQ5K(SB), NOSPLIT, $0-64
 	MOVQ k+8(FP), R9
 	MOVQ a+16(FP), R10
 	MOVQ ahead+40(FP), R11
-	ADDQ BX, R11
 	JMP  constants
+
+start:
+	MOVQ    rows+0(FP), R12
+	CMPQ    R12, $0x01
+	JNE     batch
+	MOVQ    sums+48(FP), R12
+	VMOVUPS (R12), Z0
+
+single:
+	VXORPS           Z1, Z1, Z1
+	VBROADCASTI64X4  48(BX), Z3
+	VINSERTI64X4     $0x01, 48(SI), Z3, Z3
+	VBROADCASTI64X4  48(DI), Z4
+	VINSERTI64X4     $0x01, 48(R8), Z4, Z4
+	VSHUFI32X4       $0x88, Z4, Z3, Z2
+	VSHUFI32X4       $0xdd, Z4, Z3, Z3
+	VBROADCASTI64X4  48(BX)(AX*1), Z5
+	VINSERTI64X4     $0x01, 48(SI)(AX*1), Z5, Z5
+	VBROADCASTI64X4  48(DI)(AX*1), Z6
+	VINSERTI64X4     $0x01, 48(R8)(AX*1), Z6, Z6
+	VSHUFI32X4       $0x88, Z6, Z5, Z4
+	VSHUFI32X4       $0xdd, Z6, Z5, Z5
+	VBROADCASTI64X4  48(BX)(AX*2), Z7
+	VINSERTI64X4     $0x01, 48(SI)(AX*2), Z7, Z7
+	VBROADCASTI64X4  48(DI)(AX*2), Z8
+	VINSERTI64X4     $0x01, 48(R8)(AX*2), Z8, Z8
+	VSHUFI32X4       $0x88, Z8, Z7, Z6
+	VSHUFI32X4       $0xdd, Z8, Z7, Z7
+	VBROADCASTI64X4  48(BX)(CX*1), Z9
+	VINSERTI64X4     $0x01, 48(SI)(CX*1), Z9, Z9
+	VBROADCASTI64X4  48(DI)(CX*1), Z10
+	VINSERTI64X4     $0x01, 48(R8)(CX*1), Z10, Z10
+	VSHUFI32X4       $0x88, Z10, Z9, Z8
+	VSHUFI32X4       $0xdd, Z10, Z9, Z9
+	VPUNPCKLDQ       Z4, Z2, Z10
+	VPUNPCKLDQ       Z8, Z6, Z11
+	VPUNPCKLQDQ      Z11, Z10, Z12
+	VMOVUPS          Z12, (DX)
+	VPUNPCKHQDQ      Z11, Z10, Z12
+	VMOVUPS          Z12, 64(DX)
+	VPUNPCKHDQ       Z4, Z2, Z2
+	VPUNPCKHDQ       Z8, Z6, Z4
+	VPUNPCKLQDQ      Z4, Z2, Z6
+	VMOVUPS          Z6, 128(DX)
+	VPUNPCKHQDQ      Z4, Z2, Z6
+	VMOVUPS          Z6, 192(DX)
+	VPUNPCKLDQ       Z5, Z3, Z2
+	VPUNPCKLDQ       Z9, Z7, Z4
+	VPUNPCKLQDQ      Z4, Z2, Z6
+	VMOVUPS          Z6, 256(DX)
+	VPUNPCKHQDQ      Z4, Z2, Z6
+	VMOVUPS          Z6, 320(DX)
+	VPUNPCKHDQ       Z5, Z3, Z2
+	VPUNPCKHDQ       Z9, Z7, Z3
+	VPUNPCKLQDQ      Z3, Z2, Z4
+	VMOVUPS          Z4, 384(DX)
+	VPUNPCKHQDQ      Z3, Z2, Z4
+	VMOVUPS          Z4, 448(DX)
+	VPANDD           (DX), Z31, Z2
+	VBROADCASTI64X4  16(BX), Z4
+	VINSERTI64X4     $0x01, 16(SI), Z4, Z4
+	VBROADCASTI64X4  16(DI), Z5
+	VINSERTI64X4     $0x01, 16(R8), Z5, Z5
+	VSHUFI32X4       $0x88, Z5, Z4, Z3
+	VSHUFI32X4       $0xdd, Z5, Z4, Z4
+	VBROADCASTI64X4  16(BX)(AX*1), Z6
+	VINSERTI64X4     $0x01, 16(SI)(AX*1), Z6, Z6
+	VBROADCASTI64X4  16(DI)(AX*1), Z7
+	VINSERTI64X4     $0x01, 16(R8)(AX*1), Z7, Z7
+	VSHUFI32X4       $0x88, Z7, Z6, Z5
+	VSHUFI32X4       $0xdd, Z7, Z6, Z6
+	VBROADCASTI64X4  16(BX)(AX*2), Z8
+	VINSERTI64X4     $0x01, 16(SI)(AX*2), Z8, Z8
+	VBROADCASTI64X4  16(DI)(AX*2), Z9
+	VINSERTI64X4     $0x01, 16(R8)(AX*2), Z9, Z9
+	VSHUFI32X4       $0x88, Z9, Z8, Z7
+	VSHUFI32X4       $0xdd, Z9, Z8, Z8
+	VBROADCASTI64X4  16(BX)(CX*1), Z10
+	VINSERTI64X4     $0x01, 16(SI)(CX*1), Z10, Z10
+	VBROADCASTI64X4  16(DI)(CX*1), Z11
+	VINSERTI64X4     $0x01, 16(R8)(CX*1), Z11, Z11
+	VSHUFI32X4       $0x88, Z11, Z10, Z9
+	VSHUFI32X4       $0xdd, Z11, Z10, Z10
+	VPUNPCKLDQ       Z5, Z3, Z11
+	VPUNPCKLDQ       Z9, Z7, Z12
+	VPUNPCKLQDQ      Z12, Z11, Z13
+	VMOVUPS          Z13, 512(DX)
+	VPUNPCKHQDQ      Z12, Z11, Z13
+	VMOVUPS          Z13, 576(DX)
+	VPUNPCKHDQ       Z5, Z3, Z3
+	VPUNPCKHDQ       Z9, Z7, Z5
+	VPUNPCKLQDQ      Z5, Z3, Z7
+	VMOVUPS          Z7, 640(DX)
+	VPUNPCKHQDQ      Z5, Z3, Z7
+	VMOVUPS          Z7, 704(DX)
+	VPUNPCKLDQ       Z6, Z4, Z3
+	VPUNPCKLDQ       Z10, Z8, Z5
+	VPUNPCKLQDQ      Z5, Z3, Z7
+	VMOVUPS          Z7, 768(DX)
+	VPUNPCKHQDQ      Z5, Z3, Z7
+	VMOVUPS          Z7, 832(DX)
+	VPUNPCKHDQ       Z6, Z4, Z3
+	VPUNPCKHDQ       Z10, Z8, Z4
+	VPUNPCKLQDQ      Z4, Z3, Z5
+	VMOVUPS          Z5, 896(DX)
+	VPUNPCKHQDQ      Z4, Z3, Z5
+	VMOVUPS          Z5, 960(DX)
+	VPSLLD           $0x04, 512(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    (R10), Z2, Z1
+	PREFETCHT1       (BX)(R11*1)
+	VPANDD           64(DX), Z31, Z2
+	VPSLLD           $0x04, 576(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    4(R10), Z2, Z1
+	PREFETCHT1       (SI)(R11*1)
+	VPANDD           128(DX), Z31, Z2
+	VPSLLD           $0x04, 640(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    8(R10), Z2, Z1
+	VPANDD           192(DX), Z31, Z2
+	VPSLLD           $0x04, 704(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    12(R10), Z2, Z1
+	PREFETCHT1       (DI)(R11*1)
+	VPANDD           256(DX), Z31, Z2
+	VPSLLD           $0x04, 768(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    16(R10), Z2, Z1
+	PREFETCHT1       (R8)(R11*1)
+	VPANDD           320(DX), Z31, Z2
+	VPSLLD           $0x04, 832(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    20(R10), Z2, Z1
+	VPANDD           384(DX), Z31, Z2
+	VPSLLD           $0x04, 896(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    24(R10), Z2, Z1
+	PREFETCHT1       64(BX)(R11*1)
+	VPANDD           448(DX), Z31, Z2
+	VPSLLD           $0x04, 960(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    28(R10), Z2, Z1
+	VBROADCASTI32X4  (BX), Z2
+	VINSERTI32X4     $0x01, (SI), Z2, Z2
+	VINSERTI32X4     $0x02, (DI), Z2, Z2
+	VINSERTI32X4     $0x03, (R8), Z2, Z2
+	VBROADCASTI32X4  (BX)(AX*1), Z3
+	VINSERTI32X4     $0x01, (SI)(AX*1), Z3, Z3
+	VINSERTI32X4     $0x02, (DI)(AX*1), Z3, Z3
+	VINSERTI32X4     $0x03, (R8)(AX*1), Z3, Z3
+	VBROADCASTI32X4  (BX)(AX*2), Z4
+	VINSERTI32X4     $0x01, (SI)(AX*2), Z4, Z4
+	VINSERTI32X4     $0x02, (DI)(AX*2), Z4, Z4
+	VINSERTI32X4     $0x03, (R8)(AX*2), Z4, Z4
+	VBROADCASTI32X4  (BX)(CX*1), Z5
+	VINSERTI32X4     $0x01, (SI)(CX*1), Z5, Z5
+	VINSERTI32X4     $0x02, (DI)(CX*1), Z5, Z5
+	VINSERTI32X4     $0x03, (R8)(CX*1), Z5, Z5
+	VPUNPCKLDQ       Z3, Z2, Z6
+	VPUNPCKLDQ       Z5, Z4, Z7
+	VPUNPCKLQDQ      Z7, Z6, Z8
+	VMOVUPS          Z8, 1024(DX)
+	VPUNPCKHQDQ      Z7, Z6, Z8
+	VMOVUPS          Z8, 1088(DX)
+	VPUNPCKHDQ       Z3, Z2, Z2
+	VPUNPCKHDQ       Z5, Z4, Z3
+	VPUNPCKLQDQ      Z3, Z2, Z4
+	VMOVUPS          Z4, 1152(DX)
+	VPUNPCKHQDQ      Z3, Z2, Z4
+	VMOVUPS          Z4, 1216(DX)
+	VPANDD           1088(DX), Z29, Z2
+	VCVTDQ2PS        Z2, Z2
+	VPANDD           1024(DX), Z28, Z3
+	VPMOVDW          Z3, Y3
+	VCVTPH2PS        Y3, Z3
+	VMOVUPS          Z3, 1280(DX)
+	VMULPS           1280(DX), Z2, Z2
+	VPANDD           1152(DX), Z29, Z3
+	VCVTDQ2PS        Z3, Z3
+	VPSRLD           $0x10, 1024(DX), Z4
+	VPANDD           Z28, Z4, Z4
+	VPMOVDW          Z4, Y4
+	VCVTPH2PS        Y4, Z4
+	VMOVUPS          Z4, 1344(DX)
+	VMULPS           1344(DX), Z3, Z3
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           Z2, Z1, Z1
+	VFMADD231PS.BCST 36(R10), Z3, Z1
+	VFMADD231PS.BCST 32(R10), Z1, Z0
+	VXORPS           Z1, Z1, Z1
+	PREFETCHT1       64(SI)(R11*1)
+	VPSRLD           $0x04, (DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSLLD           $0x03, 512(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    40(R10), Z2, Z1
+	VPSRLD           $0x04, 64(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSLLD           $0x03, 576(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    44(R10), Z2, Z1
+	PREFETCHT1       64(DI)(R11*1)
+	VPSRLD           $0x04, 128(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSLLD           $0x03, 640(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    48(R10), Z2, Z1
+	PREFETCHT1       64(R8)(R11*1)
+	VPSRLD           $0x04, 192(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSLLD           $0x03, 704(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    52(R10), Z2, Z1
+	VPSRLD           $0x04, 256(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSLLD           $0x03, 768(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    56(R10), Z2, Z1
+	PREFETCHT1       128(BX)(R11*1)
+	VPSRLD           $0x04, 320(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSLLD           $0x03, 832(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    60(R10), Z2, Z1
+	PREFETCHT1       128(SI)(R11*1)
+	VPSRLD           $0x04, 384(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSLLD           $0x03, 896(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    64(R10), Z2, Z1
+	PREFETCHT1       128(DI)(R11*1)
+	VPSRLD           $0x04, 448(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSLLD           $0x03, 960(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    68(R10), Z2, Z1
+	VPSRLD           $0x08, 1088(DX), Z2
+	VPANDD           Z29, Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           1280(DX), Z2, Z2
+	VPSRLD           $0x08, 1152(DX), Z3
+	VPANDD           Z29, Z3, Z3
+	VCVTDQ2PS        Z3, Z3
+	VMULPS           1344(DX), Z3, Z3
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           Z2, Z1, Z1
+	VFMADD231PS.BCST 76(R10), Z3, Z1
+	VFMADD231PS.BCST 72(R10), Z1, Z0
+	VXORPS           Z1, Z1, Z1
+	VBROADCASTI64X4  80(BX), Z3
+	VINSERTI64X4     $0x01, 80(SI), Z3, Z3
+	VBROADCASTI64X4  80(DI), Z4
+	VINSERTI64X4     $0x01, 80(R8), Z4, Z4
+	VSHUFI32X4       $0x88, Z4, Z3, Z2
+	VSHUFI32X4       $0xdd, Z4, Z3, Z3
+	VBROADCASTI64X4  80(BX)(AX*1), Z5
+	VINSERTI64X4     $0x01, 80(SI)(AX*1), Z5, Z5
+	VBROADCASTI64X4  80(DI)(AX*1), Z6
+	VINSERTI64X4     $0x01, 80(R8)(AX*1), Z6, Z6
+	VSHUFI32X4       $0x88, Z6, Z5, Z4
+	VSHUFI32X4       $0xdd, Z6, Z5, Z5
+	VBROADCASTI64X4  80(BX)(AX*2), Z7
+	VINSERTI64X4     $0x01, 80(SI)(AX*2), Z7, Z7
+	VBROADCASTI64X4  80(DI)(AX*2), Z8
+	VINSERTI64X4     $0x01, 80(R8)(AX*2), Z8, Z8
+	VSHUFI32X4       $0x88, Z8, Z7, Z6
+	VSHUFI32X4       $0xdd, Z8, Z7, Z7
+	VBROADCASTI64X4  80(BX)(CX*1), Z9
+	VINSERTI64X4     $0x01, 80(SI)(CX*1), Z9, Z9
+	VBROADCASTI64X4  80(DI)(CX*1), Z10
+	VINSERTI64X4     $0x01, 80(R8)(CX*1), Z10, Z10
+	VSHUFI32X4       $0x88, Z10, Z9, Z8
+	VSHUFI32X4       $0xdd, Z10, Z9, Z9
+	VPUNPCKLDQ       Z4, Z2, Z10
+	VPUNPCKLDQ       Z8, Z6, Z11
+	VPUNPCKLQDQ      Z11, Z10, Z12
+	VMOVUPS          Z12, 1408(DX)
+	VPUNPCKHQDQ      Z11, Z10, Z12
+	VMOVUPS          Z12, 1472(DX)
+	VPUNPCKHDQ       Z4, Z2, Z2
+	VPUNPCKHDQ       Z8, Z6, Z4
+	VPUNPCKLQDQ      Z4, Z2, Z6
+	VMOVUPS          Z6, 1536(DX)
+	VPUNPCKHQDQ      Z4, Z2, Z6
+	VMOVUPS          Z6, 1600(DX)
+	VPUNPCKLDQ       Z5, Z3, Z2
+	VPUNPCKLDQ       Z9, Z7, Z4
+	VPUNPCKLQDQ      Z4, Z2, Z6
+	VMOVUPS          Z6, 1664(DX)
+	VPUNPCKHQDQ      Z4, Z2, Z6
+	VMOVUPS          Z6, 1728(DX)
+	VPUNPCKHDQ       Z5, Z3, Z2
+	VPUNPCKHDQ       Z9, Z7, Z3
+	VPUNPCKLQDQ      Z3, Z2, Z4
+	VMOVUPS          Z4, 1792(DX)
+	VPUNPCKHQDQ      Z3, Z2, Z4
+	VMOVUPS          Z4, 1856(DX)
+	VPANDD           1408(DX), Z31, Z2
+	VPSLLD           $0x02, 512(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    80(R10), Z2, Z1
+	PREFETCHT1       128(R8)(R11*1)
+	VPANDD           1472(DX), Z31, Z2
+	VPSLLD           $0x02, 576(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    84(R10), Z2, Z1
+	PREFETCHT1       192(BX)(R11*1)
+	VPANDD           1536(DX), Z31, Z2
+	VPSLLD           $0x02, 640(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    88(R10), Z2, Z1
+	VPANDD           1600(DX), Z31, Z2
+	VPSLLD           $0x02, 704(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    92(R10), Z2, Z1
+	PREFETCHT1       192(SI)(R11*1)
+	VPANDD           1664(DX), Z31, Z2
+	VPSLLD           $0x02, 768(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    96(R10), Z2, Z1
+	PREFETCHT1       192(DI)(R11*1)
+	VPANDD           1728(DX), Z31, Z2
+	VPSLLD           $0x02, 832(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    100(R10), Z2, Z1
+	VPANDD           1792(DX), Z31, Z2
+	VPSLLD           $0x02, 896(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    104(R10), Z2, Z1
+	PREFETCHT1       192(R8)(R11*1)
+	VPANDD           1856(DX), Z31, Z2
+	VPSLLD           $0x02, 960(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    108(R10), Z2, Z1
+	VPSRLD           $0x10, 1088(DX), Z2
+	VPANDD           Z29, Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           1280(DX), Z2, Z2
+	VPSRLD           $0x10, 1152(DX), Z3
+	VPANDD           Z29, Z3, Z3
+	VCVTDQ2PS        Z3, Z3
+	VMULPS           1344(DX), Z3, Z3
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           Z2, Z1, Z1
+	VFMADD231PS.BCST 116(R10), Z3, Z1
+	VFMADD231PS.BCST 112(R10), Z1, Z0
+	VXORPS           Z1, Z1, Z1
+	PREFETCHT1       256(BX)(R11*1)
+	VPSRLD           $0x04, 1408(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSLLD           $0x01, 512(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    120(R10), Z2, Z1
+	VPSRLD           $0x04, 1472(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSLLD           $0x01, 576(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    124(R10), Z2, Z1
+	PREFETCHT1       256(SI)(R11*1)
+	VPSRLD           $0x04, 1536(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSLLD           $0x01, 640(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    128(R10), Z2, Z1
+	PREFETCHT1       256(DI)(R11*1)
+	VPSRLD           $0x04, 1600(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSLLD           $0x01, 704(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    132(R10), Z2, Z1
+	VPSRLD           $0x04, 1664(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSLLD           $0x01, 768(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    136(R10), Z2, Z1
+	PREFETCHT1       256(R8)(R11*1)
+	VPSRLD           $0x04, 1728(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSLLD           $0x01, 832(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    140(R10), Z2, Z1
+	PREFETCHT1       320(BX)(R11*1)
+	VPSRLD           $0x04, 1792(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSLLD           $0x01, 896(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    144(R10), Z2, Z1
+	PREFETCHT1       320(SI)(R11*1)
+	VPSRLD           $0x04, 1856(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSLLD           $0x01, 960(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    148(R10), Z2, Z1
+	VPSRLD           $0x18, 1088(DX), Z2
+	VPANDD           Z29, Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           1280(DX), Z2, Z2
+	VPSRLD           $0x18, 1152(DX), Z3
+	VPANDD           Z29, Z3, Z3
+	VCVTDQ2PS        Z3, Z3
+	VMULPS           1344(DX), Z3, Z3
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           Z2, Z1, Z1
+	VFMADD231PS.BCST 156(R10), Z3, Z1
+	VFMADD231PS.BCST 152(R10), Z1, Z0
+	VXORPS           Z1, Z1, Z1
+	VBROADCASTI64X4  112(BX), Z3
+	VINSERTI64X4     $0x01, 112(SI), Z3, Z3
+	VBROADCASTI64X4  112(DI), Z4
+	VINSERTI64X4     $0x01, 112(R8), Z4, Z4
+	VSHUFI32X4       $0x88, Z4, Z3, Z2
+	VSHUFI32X4       $0xdd, Z4, Z3, Z3
+	VBROADCASTI64X4  112(BX)(AX*1), Z5
+	VINSERTI64X4     $0x01, 112(SI)(AX*1), Z5, Z5
+	VBROADCASTI64X4  112(DI)(AX*1), Z6
+	VINSERTI64X4     $0x01, 112(R8)(AX*1), Z6, Z6
+	VSHUFI32X4       $0x88, Z6, Z5, Z4
+	VSHUFI32X4       $0xdd, Z6, Z5, Z5
+	VBROADCASTI64X4  112(BX)(AX*2), Z7
+	VINSERTI64X4     $0x01, 112(SI)(AX*2), Z7, Z7
+	VBROADCASTI64X4  112(DI)(AX*2), Z8
+	VINSERTI64X4     $0x01, 112(R8)(AX*2), Z8, Z8
+	VSHUFI32X4       $0x88, Z8, Z7, Z6
+	VSHUFI32X4       $0xdd, Z8, Z7, Z7
+	VBROADCASTI64X4  112(BX)(CX*1), Z9
+	VINSERTI64X4     $0x01, 112(SI)(CX*1), Z9, Z9
+	VBROADCASTI64X4  112(DI)(CX*1), Z10
+	VINSERTI64X4     $0x01, 112(R8)(CX*1), Z10, Z10
+	VSHUFI32X4       $0x88, Z10, Z9, Z8
+	VSHUFI32X4       $0xdd, Z10, Z9, Z9
+	VPUNPCKLDQ       Z4, Z2, Z10
+	VPUNPCKLDQ       Z8, Z6, Z11
+	VPUNPCKLQDQ      Z11, Z10, Z12
+	VMOVUPS          Z12, 1920(DX)
+	VPUNPCKHQDQ      Z11, Z10, Z12
+	VMOVUPS          Z12, 1984(DX)
+	VPUNPCKHDQ       Z4, Z2, Z2
+	VPUNPCKHDQ       Z8, Z6, Z4
+	VPUNPCKLQDQ      Z4, Z2, Z6
+	VMOVUPS          Z6, 2048(DX)
+	VPUNPCKHQDQ      Z4, Z2, Z6
+	VMOVUPS          Z6, 2112(DX)
+	VPUNPCKLDQ       Z5, Z3, Z2
+	VPUNPCKLDQ       Z9, Z7, Z4
+	VPUNPCKLQDQ      Z4, Z2, Z6
+	VMOVUPS          Z6, 2176(DX)
+	VPUNPCKHQDQ      Z4, Z2, Z6
+	VMOVUPS          Z6, 2240(DX)
+	VPUNPCKHDQ       Z5, Z3, Z2
+	VPUNPCKHDQ       Z9, Z7, Z3
+	VPUNPCKLQDQ      Z3, Z2, Z4
+	VMOVUPS          Z4, 2304(DX)
+	VPUNPCKHQDQ      Z3, Z2, Z4
+	VMOVUPS          Z4, 2368(DX)
+	VPANDD           1920(DX), Z31, Z2
+	VPANDD           512(DX), Z30, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    160(R10), Z2, Z1
+	PREFETCHT1       320(DI)(R11*1)
+	VPANDD           1984(DX), Z31, Z2
+	VPANDD           576(DX), Z30, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    164(R10), Z2, Z1
+	PREFETCHT1       320(R8)(R11*1)
+	VPANDD           2048(DX), Z31, Z2
+	VPANDD           640(DX), Z30, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    168(R10), Z2, Z1
+	VPANDD           2112(DX), Z31, Z2
+	VPANDD           704(DX), Z30, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    172(R10), Z2, Z1
+	PREFETCHT1       384(BX)(R11*1)
+	VPANDD           2176(DX), Z31, Z2
+	VPANDD           768(DX), Z30, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    176(R10), Z2, Z1
+	PREFETCHT1       384(SI)(R11*1)
+	VPANDD           2240(DX), Z31, Z2
+	VPANDD           832(DX), Z30, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    180(R10), Z2, Z1
+	VPANDD           2304(DX), Z31, Z2
+	VPANDD           896(DX), Z30, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    184(R10), Z2, Z1
+	PREFETCHT1       384(DI)(R11*1)
+	VPANDD           2368(DX), Z31, Z2
+	VPANDD           960(DX), Z30, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    188(R10), Z2, Z1
+	VPANDD           1216(DX), Z27, Z2
+	VPSRLD           $0x02, 1088(DX), Z3
+	VPANDD           Z26, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           1280(DX), Z2, Z2
+	VPSRLD           $0x04, 1216(DX), Z3
+	VPANDD           Z27, Z3, Z3
+	VPSRLD           $0x02, 1152(DX), Z4
+	VPANDD           Z26, Z4, Z4
+	VPORD            Z4, Z3, Z3
+	VCVTDQ2PS        Z3, Z3
+	VMULPS           1344(DX), Z3, Z3
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           Z2, Z1, Z1
+	VFMADD231PS.BCST 196(R10), Z3, Z1
+	VFMADD231PS.BCST 192(R10), Z1, Z0
+	VXORPS           Z1, Z1, Z1
+	PREFETCHT1       384(R8)(R11*1)
+	VPSRLD           $0x04, 1920(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSRLD           $0x01, 512(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    200(R10), Z2, Z1
+	VPSRLD           $0x04, 1984(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSRLD           $0x01, 576(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    204(R10), Z2, Z1
+	PREFETCHT1       448(BX)(R11*1)
+	VPSRLD           $0x04, 2048(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSRLD           $0x01, 640(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    208(R10), Z2, Z1
+	PREFETCHT1       448(SI)(R11*1)
+	VPSRLD           $0x04, 2112(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSRLD           $0x01, 704(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    212(R10), Z2, Z1
+	VPSRLD           $0x04, 2176(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSRLD           $0x01, 768(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    216(R10), Z2, Z1
+	PREFETCHT1       448(DI)(R11*1)
+	VPSRLD           $0x04, 2240(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSRLD           $0x01, 832(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    220(R10), Z2, Z1
+	PREFETCHT1       448(R8)(R11*1)
+	VPSRLD           $0x04, 2304(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSRLD           $0x01, 896(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    224(R10), Z2, Z1
+	PREFETCHT1       512(BX)(R11*1)
+	VPSRLD           $0x04, 2368(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSRLD           $0x01, 960(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    228(R10), Z2, Z1
+	VPSRLD           $0x08, 1216(DX), Z2
+	VPANDD           Z27, Z2, Z2
+	VPSRLD           $0x0a, 1088(DX), Z3
+	VPANDD           Z26, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           1280(DX), Z2, Z2
+	VPSRLD           $0x0c, 1216(DX), Z3
+	VPANDD           Z27, Z3, Z3
+	VPSRLD           $0x0a, 1152(DX), Z4
+	VPANDD           Z26, Z4, Z4
+	VPORD            Z4, Z3, Z3
+	VCVTDQ2PS        Z3, Z3
+	VMULPS           1344(DX), Z3, Z3
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           Z2, Z1, Z1
+	VFMADD231PS.BCST 236(R10), Z3, Z1
+	VFMADD231PS.BCST 232(R10), Z1, Z0
+	VXORPS           Z1, Z1, Z1
+	VBROADCASTI64X4  144(BX), Z3
+	VINSERTI64X4     $0x01, 144(SI), Z3, Z3
+	VBROADCASTI64X4  144(DI), Z4
+	VINSERTI64X4     $0x01, 144(R8), Z4, Z4
+	VSHUFI32X4       $0x88, Z4, Z3, Z2
+	VSHUFI32X4       $0xdd, Z4, Z3, Z3
+	VBROADCASTI64X4  144(BX)(AX*1), Z5
+	VINSERTI64X4     $0x01, 144(SI)(AX*1), Z5, Z5
+	VBROADCASTI64X4  144(DI)(AX*1), Z6
+	VINSERTI64X4     $0x01, 144(R8)(AX*1), Z6, Z6
+	VSHUFI32X4       $0x88, Z6, Z5, Z4
+	VSHUFI32X4       $0xdd, Z6, Z5, Z5
+	VBROADCASTI64X4  144(BX)(AX*2), Z7
+	VINSERTI64X4     $0x01, 144(SI)(AX*2), Z7, Z7
+	VBROADCASTI64X4  144(DI)(AX*2), Z8
+	VINSERTI64X4     $0x01, 144(R8)(AX*2), Z8, Z8
+	VSHUFI32X4       $0x88, Z8, Z7, Z6
+	VSHUFI32X4       $0xdd, Z8, Z7, Z7
+	VBROADCASTI64X4  144(BX)(CX*1), Z9
+	VINSERTI64X4     $0x01, 144(SI)(CX*1), Z9, Z9
+	VBROADCASTI64X4  144(DI)(CX*1), Z10
+	VINSERTI64X4     $0x01, 144(R8)(CX*1), Z10, Z10
+	VSHUFI32X4       $0x88, Z10, Z9, Z8
+	VSHUFI32X4       $0xdd, Z10, Z9, Z9
+	VPUNPCKLDQ       Z4, Z2, Z10
+	VPUNPCKLDQ       Z8, Z6, Z11
+	VPUNPCKLQDQ      Z11, Z10, Z12
+	VMOVUPS          Z12, 2432(DX)
+	VPUNPCKHQDQ      Z11, Z10, Z12
+	VMOVUPS          Z12, 2496(DX)
+	VPUNPCKHDQ       Z4, Z2, Z2
+	VPUNPCKHDQ       Z8, Z6, Z4
+	VPUNPCKLQDQ      Z4, Z2, Z6
+	VMOVUPS          Z6, 2560(DX)
+	VPUNPCKHQDQ      Z4, Z2, Z6
+	VMOVUPS          Z6, 2624(DX)
+	VPUNPCKLDQ       Z5, Z3, Z2
+	VPUNPCKLDQ       Z9, Z7, Z4
+	VPUNPCKLQDQ      Z4, Z2, Z6
+	VMOVUPS          Z6, 2688(DX)
+	VPUNPCKHQDQ      Z4, Z2, Z6
+	VMOVUPS          Z6, 2752(DX)
+	VPUNPCKHDQ       Z5, Z3, Z2
+	VPUNPCKHDQ       Z9, Z7, Z3
+	VPUNPCKLQDQ      Z3, Z2, Z4
+	VMOVUPS          Z4, 2816(DX)
+	VPUNPCKHQDQ      Z3, Z2, Z4
+	VMOVUPS          Z4, 2880(DX)
+	VPANDD           2432(DX), Z31, Z2
+	VPSRLD           $0x02, 512(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    240(R10), Z2, Z1
+	PREFETCHT1       512(SI)(R11*1)
+	VPANDD           2496(DX), Z31, Z2
+	VPSRLD           $0x02, 576(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    244(R10), Z2, Z1
+	PREFETCHT1       512(DI)(R11*1)
+	VPANDD           2560(DX), Z31, Z2
+	VPSRLD           $0x02, 640(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    248(R10), Z2, Z1
+	VPANDD           2624(DX), Z31, Z2
+	VPSRLD           $0x02, 704(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    252(R10), Z2, Z1
+	PREFETCHT1       512(R8)(R11*1)
+	VPANDD           2688(DX), Z31, Z2
+	VPSRLD           $0x02, 768(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    256(R10), Z2, Z1
+	PREFETCHT1       576(BX)(R11*1)
+	VPANDD           2752(DX), Z31, Z2
+	VPSRLD           $0x02, 832(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    260(R10), Z2, Z1
+	VPANDD           2816(DX), Z31, Z2
+	VPSRLD           $0x02, 896(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    264(R10), Z2, Z1
+	PREFETCHT1       576(SI)(R11*1)
+	VPANDD           2880(DX), Z31, Z2
+	VPSRLD           $0x02, 960(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    268(R10), Z2, Z1
+	VPSRLD           $0x10, 1216(DX), Z2
+	VPANDD           Z27, Z2, Z2
+	VPSRLD           $0x12, 1088(DX), Z3
+	VPANDD           Z26, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           1280(DX), Z2, Z2
+	VPSRLD           $0x14, 1216(DX), Z3
+	VPANDD           Z27, Z3, Z3
+	VPSRLD           $0x12, 1152(DX), Z4
+	VPANDD           Z26, Z4, Z4
+	VPORD            Z4, Z3, Z3
+	VCVTDQ2PS        Z3, Z3
+	VMULPS           1344(DX), Z3, Z3
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           Z2, Z1, Z1
+	VFMADD231PS.BCST 276(R10), Z3, Z1
+	VFMADD231PS.BCST 272(R10), Z1, Z0
+	VXORPS           Z1, Z1, Z1
+	PREFETCHT1       576(DI)(R11*1)
+	VPSRLD           $0x04, 2432(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSRLD           $0x03, 512(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    280(R10), Z2, Z1
+	VPSRLD           $0x04, 2496(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSRLD           $0x03, 576(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    284(R10), Z2, Z1
+	PREFETCHT1       576(R8)(R11*1)
+	VPSRLD           $0x04, 2560(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSRLD           $0x03, 640(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    288(R10), Z2, Z1
+	PREFETCHT1       640(BX)(R11*1)
+	VPSRLD           $0x04, 2624(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSRLD           $0x03, 704(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    292(R10), Z2, Z1
+	VPSRLD           $0x04, 2688(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSRLD           $0x03, 768(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    296(R10), Z2, Z1
+	PREFETCHT1       640(SI)(R11*1)
+	VPSRLD           $0x04, 2752(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSRLD           $0x03, 832(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    300(R10), Z2, Z1
+	PREFETCHT1       640(DI)(R11*1)
+	VPSRLD           $0x04, 2816(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSRLD           $0x03, 896(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    304(R10), Z2, Z1
+	PREFETCHT1       640(R8)(R11*1)
+	VPSRLD           $0x04, 2880(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSRLD           $0x03, 960(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    308(R10), Z2, Z1
+	VPSRLD           $0x18, 1216(DX), Z2
+	VPANDD           Z27, Z2, Z2
+	VPSRLD           $0x1a, 1088(DX), Z3
+	VPANDD           Z26, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           1280(DX), Z2, Z2
+	VPSRLD           $0x1c, 1216(DX), Z3
+	VPANDD           Z27, Z3, Z3
+	VPSRLD           $0x1a, 1152(DX), Z4
+	VPANDD           Z26, Z4, Z4
+	VPORD            Z4, Z3, Z3
+	VCVTDQ2PS        Z3, Z3
+	VMULPS           1344(DX), Z3, Z3
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           Z2, Z1, Z1
+	VFMADD231PS.BCST 316(R10), Z3, Z1
+	VFMADD231PS.BCST 312(R10), Z1, Z0
+	ADDQ             $0x00000140, R10
+	ADDQ             $0x00000210, R11
+	ADDQ             $0x000000b0, BX
+	ADDQ             $0x000000b0, SI
+	ADDQ             $0x000000b0, DI
+	ADDQ             $0x000000b0, R8
+	SUBQ             $0x00000100, R9
+	JNZ              single
+	VMOVUPS          Z0, (R12)
+	VZEROUPPER
+	RET
+
+batch:
+	ADDQ BX, R11
 
 block:
 	PREFETCHT1      (R11)
@@ -23950,17 +27561,17 @@ block:
 	VMOVUPS         Z2, 128(DX)
 	VPUNPCKHQDQ     Z1, Z0, Z2
 	VMOVUPS         Z2, 192(DX)
-	VPANDD          64(DX), Z31, Z0
+	VPANDD          64(DX), Z29, Z0
 	VCVTDQ2PS       Z0, Z0
-	VPANDD          (DX), Z30, Z1
+	VPANDD          (DX), Z28, Z1
 	VPMOVDW         Z1, Y1
 	VCVTPH2PS       Y1, Z1
 	VMOVUPS         Z1, 256(DX)
 	VMULPS          256(DX), Z0, Z0
-	VPANDD          128(DX), Z31, Z1
+	VPANDD          128(DX), Z29, Z1
 	VCVTDQ2PS       Z1, Z1
 	VPSRLD          $0x10, (DX), Z2
-	VPANDD          Z30, Z2, Z2
+	VPANDD          Z28, Z2, Z2
 	VPMOVDW         Z2, Y2
 	VCVTPH2PS       Y2, Z2
 	VMOVUPS         Z2, 320(DX)
@@ -24015,7 +27626,7 @@ block:
 	VMOVUPS         Z4, 768(DX)
 	VPUNPCKHQDQ     Z3, Z2, Z4
 	VMOVUPS         Z4, 832(DX)
-	VPANDD          384(DX), Z29, Z2
+	VPANDD          384(DX), Z31, Z2
 	VBROADCASTI64X4 16(BX), Z4
 	VINSERTI64X4    $0x01, 16(SI), Z4, Z4
 	VBROADCASTI64X4 16(DI), Z5
@@ -24065,35 +27676,35 @@ block:
 	VPUNPCKHQDQ     Z4, Z3, Z5
 	VMOVUPS         Z5, 1344(DX)
 	VPSLLD          $0x04, 896(DX), Z3
-	VPANDD          Z28, Z3, Z3
+	VPANDD          Z30, Z3, Z3
 	VPORD           Z3, Z2, Z2
-	VPANDD          448(DX), Z29, Z3
+	VPANDD          448(DX), Z31, Z3
 	VPSLLD          $0x04, 960(DX), Z4
-	VPANDD          Z28, Z4, Z4
+	VPANDD          Z30, Z4, Z4
 	VPORD           Z4, Z3, Z3
-	VPANDD          512(DX), Z29, Z4
+	VPANDD          512(DX), Z31, Z4
 	VPSLLD          $0x04, 1024(DX), Z5
-	VPANDD          Z28, Z5, Z5
+	VPANDD          Z30, Z5, Z5
 	VPORD           Z5, Z4, Z4
-	VPANDD          576(DX), Z29, Z5
+	VPANDD          576(DX), Z31, Z5
 	VPSLLD          $0x04, 1088(DX), Z6
-	VPANDD          Z28, Z6, Z6
+	VPANDD          Z30, Z6, Z6
 	VPORD           Z6, Z5, Z5
-	VPANDD          640(DX), Z29, Z6
+	VPANDD          640(DX), Z31, Z6
 	VPSLLD          $0x04, 1152(DX), Z7
-	VPANDD          Z28, Z7, Z7
+	VPANDD          Z30, Z7, Z7
 	VPORD           Z7, Z6, Z6
-	VPANDD          704(DX), Z29, Z7
+	VPANDD          704(DX), Z31, Z7
 	VPSLLD          $0x04, 1216(DX), Z8
-	VPANDD          Z28, Z8, Z8
+	VPANDD          Z30, Z8, Z8
 	VPORD           Z8, Z7, Z7
-	VPANDD          768(DX), Z29, Z8
+	VPANDD          768(DX), Z31, Z8
 	VPSLLD          $0x04, 1280(DX), Z9
-	VPANDD          Z28, Z9, Z9
+	VPANDD          Z30, Z9, Z9
 	VPORD           Z9, Z8, Z8
-	VPANDD          832(DX), Z29, Z9
+	VPANDD          832(DX), Z31, Z9
 	VPSLLD          $0x04, 1344(DX), Z10
-	VPANDD          Z28, Z10, Z10
+	VPANDD          Z30, Z10, Z10
 	VPORD           Z10, Z9, Z9
 	MOVL            $0x00000001, R12
 	JMP             rows
@@ -24105,54 +27716,54 @@ group1:
 	PREFETCHT1 576(R11)
 	PREFETCHT1 640(R11)
 	VPSRLD     $0x08, 64(DX), Z0
-	VPANDD     Z31, Z0, Z0
+	VPANDD     Z29, Z0, Z0
 	VCVTDQ2PS  Z0, Z0
 	VMULPS     256(DX), Z0, Z0
 	VPSRLD     $0x08, 128(DX), Z1
-	VPANDD     Z31, Z1, Z1
+	VPANDD     Z29, Z1, Z1
 	VCVTDQ2PS  Z1, Z1
 	VMULPS     320(DX), Z1, Z1
 	VMOVUPS    Z0, Z0
 	VMOVUPS    Z1, Z1
 	VPSRLD     $0x04, 384(DX), Z2
-	VPANDD     Z29, Z2, Z2
+	VPANDD     Z31, Z2, Z2
 	VPSLLD     $0x03, 896(DX), Z3
-	VPANDD     Z28, Z3, Z3
+	VPANDD     Z30, Z3, Z3
 	VPORD      Z3, Z2, Z2
 	VPSRLD     $0x04, 448(DX), Z3
-	VPANDD     Z29, Z3, Z3
+	VPANDD     Z31, Z3, Z3
 	VPSLLD     $0x03, 960(DX), Z4
-	VPANDD     Z28, Z4, Z4
+	VPANDD     Z30, Z4, Z4
 	VPORD      Z4, Z3, Z3
 	VPSRLD     $0x04, 512(DX), Z4
-	VPANDD     Z29, Z4, Z4
+	VPANDD     Z31, Z4, Z4
 	VPSLLD     $0x03, 1024(DX), Z5
-	VPANDD     Z28, Z5, Z5
+	VPANDD     Z30, Z5, Z5
 	VPORD      Z5, Z4, Z4
 	VPSRLD     $0x04, 576(DX), Z5
-	VPANDD     Z29, Z5, Z5
+	VPANDD     Z31, Z5, Z5
 	VPSLLD     $0x03, 1088(DX), Z6
-	VPANDD     Z28, Z6, Z6
+	VPANDD     Z30, Z6, Z6
 	VPORD      Z6, Z5, Z5
 	VPSRLD     $0x04, 640(DX), Z6
-	VPANDD     Z29, Z6, Z6
+	VPANDD     Z31, Z6, Z6
 	VPSLLD     $0x03, 1152(DX), Z7
-	VPANDD     Z28, Z7, Z7
+	VPANDD     Z30, Z7, Z7
 	VPORD      Z7, Z6, Z6
 	VPSRLD     $0x04, 704(DX), Z7
-	VPANDD     Z29, Z7, Z7
+	VPANDD     Z31, Z7, Z7
 	VPSLLD     $0x03, 1216(DX), Z8
-	VPANDD     Z28, Z8, Z8
+	VPANDD     Z30, Z8, Z8
 	VPORD      Z8, Z7, Z7
 	VPSRLD     $0x04, 768(DX), Z8
-	VPANDD     Z29, Z8, Z8
+	VPANDD     Z31, Z8, Z8
 	VPSLLD     $0x03, 1280(DX), Z9
-	VPANDD     Z28, Z9, Z9
+	VPANDD     Z30, Z9, Z9
 	VPORD      Z9, Z8, Z8
 	VPSRLD     $0x04, 832(DX), Z9
-	VPANDD     Z29, Z9, Z9
+	VPANDD     Z31, Z9, Z9
 	VPSLLD     $0x03, 1344(DX), Z10
-	VPANDD     Z28, Z10, Z10
+	VPANDD     Z30, Z10, Z10
 	VPORD      Z10, Z9, Z9
 	MOVL       $0x00000002, R12
 	JMP        rows
@@ -24165,11 +27776,11 @@ group2:
 	PREFETCHT1      960(R11)
 	PREFETCHT1      1024(R11)
 	VPSRLD          $0x10, 64(DX), Z0
-	VPANDD          Z31, Z0, Z0
+	VPANDD          Z29, Z0, Z0
 	VCVTDQ2PS       Z0, Z0
 	VMULPS          256(DX), Z0, Z0
 	VPSRLD          $0x10, 128(DX), Z1
-	VPANDD          Z31, Z1, Z1
+	VPANDD          Z29, Z1, Z1
 	VCVTDQ2PS       Z1, Z1
 	VMULPS          320(DX), Z1, Z1
 	VMOVUPS         Z0, Z0
@@ -24222,37 +27833,37 @@ group2:
 	VMOVUPS         Z4, 1792(DX)
 	VPUNPCKHQDQ     Z3, Z2, Z4
 	VMOVUPS         Z4, 1856(DX)
-	VPANDD          1408(DX), Z29, Z2
+	VPANDD          1408(DX), Z31, Z2
 	VPSLLD          $0x02, 896(DX), Z3
-	VPANDD          Z28, Z3, Z3
+	VPANDD          Z30, Z3, Z3
 	VPORD           Z3, Z2, Z2
-	VPANDD          1472(DX), Z29, Z3
+	VPANDD          1472(DX), Z31, Z3
 	VPSLLD          $0x02, 960(DX), Z4
-	VPANDD          Z28, Z4, Z4
+	VPANDD          Z30, Z4, Z4
 	VPORD           Z4, Z3, Z3
-	VPANDD          1536(DX), Z29, Z4
+	VPANDD          1536(DX), Z31, Z4
 	VPSLLD          $0x02, 1024(DX), Z5
-	VPANDD          Z28, Z5, Z5
+	VPANDD          Z30, Z5, Z5
 	VPORD           Z5, Z4, Z4
-	VPANDD          1600(DX), Z29, Z5
+	VPANDD          1600(DX), Z31, Z5
 	VPSLLD          $0x02, 1088(DX), Z6
-	VPANDD          Z28, Z6, Z6
+	VPANDD          Z30, Z6, Z6
 	VPORD           Z6, Z5, Z5
-	VPANDD          1664(DX), Z29, Z6
+	VPANDD          1664(DX), Z31, Z6
 	VPSLLD          $0x02, 1152(DX), Z7
-	VPANDD          Z28, Z7, Z7
+	VPANDD          Z30, Z7, Z7
 	VPORD           Z7, Z6, Z6
-	VPANDD          1728(DX), Z29, Z7
+	VPANDD          1728(DX), Z31, Z7
 	VPSLLD          $0x02, 1216(DX), Z8
-	VPANDD          Z28, Z8, Z8
+	VPANDD          Z30, Z8, Z8
 	VPORD           Z8, Z7, Z7
-	VPANDD          1792(DX), Z29, Z8
+	VPANDD          1792(DX), Z31, Z8
 	VPSLLD          $0x02, 1280(DX), Z9
-	VPANDD          Z28, Z9, Z9
+	VPANDD          Z30, Z9, Z9
 	VPORD           Z9, Z8, Z8
-	VPANDD          1856(DX), Z29, Z9
+	VPANDD          1856(DX), Z31, Z9
 	VPSLLD          $0x02, 1344(DX), Z10
-	VPANDD          Z28, Z10, Z10
+	VPANDD          Z30, Z10, Z10
 	VPORD           Z10, Z9, Z9
 	MOVL            $0x00000003, R12
 	JMP             rows
@@ -24264,54 +27875,54 @@ group3:
 	PREFETCHT1 1280(R11)
 	PREFETCHT1 1344(R11)
 	VPSRLD     $0x18, 64(DX), Z0
-	VPANDD     Z31, Z0, Z0
+	VPANDD     Z29, Z0, Z0
 	VCVTDQ2PS  Z0, Z0
 	VMULPS     256(DX), Z0, Z0
 	VPSRLD     $0x18, 128(DX), Z1
-	VPANDD     Z31, Z1, Z1
+	VPANDD     Z29, Z1, Z1
 	VCVTDQ2PS  Z1, Z1
 	VMULPS     320(DX), Z1, Z1
 	VMOVUPS    Z0, Z0
 	VMOVUPS    Z1, Z1
 	VPSRLD     $0x04, 1408(DX), Z2
-	VPANDD     Z29, Z2, Z2
+	VPANDD     Z31, Z2, Z2
 	VPSLLD     $0x01, 896(DX), Z3
-	VPANDD     Z28, Z3, Z3
+	VPANDD     Z30, Z3, Z3
 	VPORD      Z3, Z2, Z2
 	VPSRLD     $0x04, 1472(DX), Z3
-	VPANDD     Z29, Z3, Z3
+	VPANDD     Z31, Z3, Z3
 	VPSLLD     $0x01, 960(DX), Z4
-	VPANDD     Z28, Z4, Z4
+	VPANDD     Z30, Z4, Z4
 	VPORD      Z4, Z3, Z3
 	VPSRLD     $0x04, 1536(DX), Z4
-	VPANDD     Z29, Z4, Z4
+	VPANDD     Z31, Z4, Z4
 	VPSLLD     $0x01, 1024(DX), Z5
-	VPANDD     Z28, Z5, Z5
+	VPANDD     Z30, Z5, Z5
 	VPORD      Z5, Z4, Z4
 	VPSRLD     $0x04, 1600(DX), Z5
-	VPANDD     Z29, Z5, Z5
+	VPANDD     Z31, Z5, Z5
 	VPSLLD     $0x01, 1088(DX), Z6
-	VPANDD     Z28, Z6, Z6
+	VPANDD     Z30, Z6, Z6
 	VPORD      Z6, Z5, Z5
 	VPSRLD     $0x04, 1664(DX), Z6
-	VPANDD     Z29, Z6, Z6
+	VPANDD     Z31, Z6, Z6
 	VPSLLD     $0x01, 1152(DX), Z7
-	VPANDD     Z28, Z7, Z7
+	VPANDD     Z30, Z7, Z7
 	VPORD      Z7, Z6, Z6
 	VPSRLD     $0x04, 1728(DX), Z7
-	VPANDD     Z29, Z7, Z7
+	VPANDD     Z31, Z7, Z7
 	VPSLLD     $0x01, 1216(DX), Z8
-	VPANDD     Z28, Z8, Z8
+	VPANDD     Z30, Z8, Z8
 	VPORD      Z8, Z7, Z7
 	VPSRLD     $0x04, 1792(DX), Z8
-	VPANDD     Z29, Z8, Z8
+	VPANDD     Z31, Z8, Z8
 	VPSLLD     $0x01, 1280(DX), Z9
-	VPANDD     Z28, Z9, Z9
+	VPANDD     Z30, Z9, Z9
 	VPORD      Z9, Z8, Z8
 	VPSRLD     $0x04, 1856(DX), Z9
-	VPANDD     Z29, Z9, Z9
+	VPANDD     Z31, Z9, Z9
 	VPSLLD     $0x01, 1344(DX), Z10
-	VPANDD     Z28, Z10, Z10
+	VPANDD     Z30, Z10, Z10
 	VPORD      Z10, Z9, Z9
 	MOVL       $0x00000004, R12
 	JMP        rows
@@ -24386,29 +27997,29 @@ group4:
 	VMOVUPS         Z4, 2304(DX)
 	VPUNPCKHQDQ     Z3, Z2, Z4
 	VMOVUPS         Z4, 2368(DX)
-	VPANDD          1920(DX), Z29, Z2
-	VPANDD          896(DX), Z28, Z3
+	VPANDD          1920(DX), Z31, Z2
+	VPANDD          896(DX), Z30, Z3
 	VPORD           Z3, Z2, Z2
-	VPANDD          1984(DX), Z29, Z3
-	VPANDD          960(DX), Z28, Z4
+	VPANDD          1984(DX), Z31, Z3
+	VPANDD          960(DX), Z30, Z4
 	VPORD           Z4, Z3, Z3
-	VPANDD          2048(DX), Z29, Z4
-	VPANDD          1024(DX), Z28, Z5
+	VPANDD          2048(DX), Z31, Z4
+	VPANDD          1024(DX), Z30, Z5
 	VPORD           Z5, Z4, Z4
-	VPANDD          2112(DX), Z29, Z5
-	VPANDD          1088(DX), Z28, Z6
+	VPANDD          2112(DX), Z31, Z5
+	VPANDD          1088(DX), Z30, Z6
 	VPORD           Z6, Z5, Z5
-	VPANDD          2176(DX), Z29, Z6
-	VPANDD          1152(DX), Z28, Z7
+	VPANDD          2176(DX), Z31, Z6
+	VPANDD          1152(DX), Z30, Z7
 	VPORD           Z7, Z6, Z6
-	VPANDD          2240(DX), Z29, Z7
-	VPANDD          1216(DX), Z28, Z8
+	VPANDD          2240(DX), Z31, Z7
+	VPANDD          1216(DX), Z30, Z8
 	VPORD           Z8, Z7, Z7
-	VPANDD          2304(DX), Z29, Z8
-	VPANDD          1280(DX), Z28, Z9
+	VPANDD          2304(DX), Z31, Z8
+	VPANDD          1280(DX), Z30, Z9
 	VPORD           Z9, Z8, Z8
-	VPANDD          2368(DX), Z29, Z9
-	VPANDD          1344(DX), Z28, Z10
+	VPANDD          2368(DX), Z31, Z9
+	VPANDD          1344(DX), Z30, Z10
 	VPORD           Z10, Z9, Z9
 	MOVL            $0x00000005, R12
 	JMP             rows
@@ -24436,44 +28047,44 @@ group5:
 	VMOVUPS    Z0, Z0
 	VMOVUPS    Z1, Z1
 	VPSRLD     $0x04, 1920(DX), Z2
-	VPANDD     Z29, Z2, Z2
+	VPANDD     Z31, Z2, Z2
 	VPSRLD     $0x01, 896(DX), Z3
-	VPANDD     Z28, Z3, Z3
+	VPANDD     Z30, Z3, Z3
 	VPORD      Z3, Z2, Z2
 	VPSRLD     $0x04, 1984(DX), Z3
-	VPANDD     Z29, Z3, Z3
+	VPANDD     Z31, Z3, Z3
 	VPSRLD     $0x01, 960(DX), Z4
-	VPANDD     Z28, Z4, Z4
+	VPANDD     Z30, Z4, Z4
 	VPORD      Z4, Z3, Z3
 	VPSRLD     $0x04, 2048(DX), Z4
-	VPANDD     Z29, Z4, Z4
+	VPANDD     Z31, Z4, Z4
 	VPSRLD     $0x01, 1024(DX), Z5
-	VPANDD     Z28, Z5, Z5
+	VPANDD     Z30, Z5, Z5
 	VPORD      Z5, Z4, Z4
 	VPSRLD     $0x04, 2112(DX), Z5
-	VPANDD     Z29, Z5, Z5
+	VPANDD     Z31, Z5, Z5
 	VPSRLD     $0x01, 1088(DX), Z6
-	VPANDD     Z28, Z6, Z6
+	VPANDD     Z30, Z6, Z6
 	VPORD      Z6, Z5, Z5
 	VPSRLD     $0x04, 2176(DX), Z6
-	VPANDD     Z29, Z6, Z6
+	VPANDD     Z31, Z6, Z6
 	VPSRLD     $0x01, 1152(DX), Z7
-	VPANDD     Z28, Z7, Z7
+	VPANDD     Z30, Z7, Z7
 	VPORD      Z7, Z6, Z6
 	VPSRLD     $0x04, 2240(DX), Z7
-	VPANDD     Z29, Z7, Z7
+	VPANDD     Z31, Z7, Z7
 	VPSRLD     $0x01, 1216(DX), Z8
-	VPANDD     Z28, Z8, Z8
+	VPANDD     Z30, Z8, Z8
 	VPORD      Z8, Z7, Z7
 	VPSRLD     $0x04, 2304(DX), Z8
-	VPANDD     Z29, Z8, Z8
+	VPANDD     Z31, Z8, Z8
 	VPSRLD     $0x01, 1280(DX), Z9
-	VPANDD     Z28, Z9, Z9
+	VPANDD     Z30, Z9, Z9
 	VPORD      Z9, Z8, Z8
 	VPSRLD     $0x04, 2368(DX), Z9
-	VPANDD     Z29, Z9, Z9
+	VPANDD     Z31, Z9, Z9
 	VPSRLD     $0x01, 1344(DX), Z10
-	VPANDD     Z28, Z10, Z10
+	VPANDD     Z30, Z10, Z10
 	VPORD      Z10, Z9, Z9
 	MOVL       $0x00000006, R12
 	JMP        rows
@@ -24549,37 +28160,37 @@ group6:
 	VMOVUPS         Z4, 2816(DX)
 	VPUNPCKHQDQ     Z3, Z2, Z4
 	VMOVUPS         Z4, 2880(DX)
-	VPANDD          2432(DX), Z29, Z2
+	VPANDD          2432(DX), Z31, Z2
 	VPSRLD          $0x02, 896(DX), Z3
-	VPANDD          Z28, Z3, Z3
+	VPANDD          Z30, Z3, Z3
 	VPORD           Z3, Z2, Z2
-	VPANDD          2496(DX), Z29, Z3
+	VPANDD          2496(DX), Z31, Z3
 	VPSRLD          $0x02, 960(DX), Z4
-	VPANDD          Z28, Z4, Z4
+	VPANDD          Z30, Z4, Z4
 	VPORD           Z4, Z3, Z3
-	VPANDD          2560(DX), Z29, Z4
+	VPANDD          2560(DX), Z31, Z4
 	VPSRLD          $0x02, 1024(DX), Z5
-	VPANDD          Z28, Z5, Z5
+	VPANDD          Z30, Z5, Z5
 	VPORD           Z5, Z4, Z4
-	VPANDD          2624(DX), Z29, Z5
+	VPANDD          2624(DX), Z31, Z5
 	VPSRLD          $0x02, 1088(DX), Z6
-	VPANDD          Z28, Z6, Z6
+	VPANDD          Z30, Z6, Z6
 	VPORD           Z6, Z5, Z5
-	VPANDD          2688(DX), Z29, Z6
+	VPANDD          2688(DX), Z31, Z6
 	VPSRLD          $0x02, 1152(DX), Z7
-	VPANDD          Z28, Z7, Z7
+	VPANDD          Z30, Z7, Z7
 	VPORD           Z7, Z6, Z6
-	VPANDD          2752(DX), Z29, Z7
+	VPANDD          2752(DX), Z31, Z7
 	VPSRLD          $0x02, 1216(DX), Z8
-	VPANDD          Z28, Z8, Z8
+	VPANDD          Z30, Z8, Z8
 	VPORD           Z8, Z7, Z7
-	VPANDD          2816(DX), Z29, Z8
+	VPANDD          2816(DX), Z31, Z8
 	VPSRLD          $0x02, 1280(DX), Z9
-	VPANDD          Z28, Z9, Z9
+	VPANDD          Z30, Z9, Z9
 	VPORD           Z9, Z8, Z8
-	VPANDD          2880(DX), Z29, Z9
+	VPANDD          2880(DX), Z31, Z9
 	VPSRLD          $0x02, 1344(DX), Z10
-	VPANDD          Z28, Z10, Z10
+	VPANDD          Z30, Z10, Z10
 	VPORD           Z10, Z9, Z9
 	MOVL            $0x00000007, R12
 	JMP             rows
@@ -24607,44 +28218,44 @@ group7:
 	VMOVUPS    Z0, Z0
 	VMOVUPS    Z1, Z1
 	VPSRLD     $0x04, 2432(DX), Z2
-	VPANDD     Z29, Z2, Z2
+	VPANDD     Z31, Z2, Z2
 	VPSRLD     $0x03, 896(DX), Z3
-	VPANDD     Z28, Z3, Z3
+	VPANDD     Z30, Z3, Z3
 	VPORD      Z3, Z2, Z2
 	VPSRLD     $0x04, 2496(DX), Z3
-	VPANDD     Z29, Z3, Z3
+	VPANDD     Z31, Z3, Z3
 	VPSRLD     $0x03, 960(DX), Z4
-	VPANDD     Z28, Z4, Z4
+	VPANDD     Z30, Z4, Z4
 	VPORD      Z4, Z3, Z3
 	VPSRLD     $0x04, 2560(DX), Z4
-	VPANDD     Z29, Z4, Z4
+	VPANDD     Z31, Z4, Z4
 	VPSRLD     $0x03, 1024(DX), Z5
-	VPANDD     Z28, Z5, Z5
+	VPANDD     Z30, Z5, Z5
 	VPORD      Z5, Z4, Z4
 	VPSRLD     $0x04, 2624(DX), Z5
-	VPANDD     Z29, Z5, Z5
+	VPANDD     Z31, Z5, Z5
 	VPSRLD     $0x03, 1088(DX), Z6
-	VPANDD     Z28, Z6, Z6
+	VPANDD     Z30, Z6, Z6
 	VPORD      Z6, Z5, Z5
 	VPSRLD     $0x04, 2688(DX), Z6
-	VPANDD     Z29, Z6, Z6
+	VPANDD     Z31, Z6, Z6
 	VPSRLD     $0x03, 1152(DX), Z7
-	VPANDD     Z28, Z7, Z7
+	VPANDD     Z30, Z7, Z7
 	VPORD      Z7, Z6, Z6
 	VPSRLD     $0x04, 2752(DX), Z7
-	VPANDD     Z29, Z7, Z7
+	VPANDD     Z31, Z7, Z7
 	VPSRLD     $0x03, 1216(DX), Z8
-	VPANDD     Z28, Z8, Z8
+	VPANDD     Z30, Z8, Z8
 	VPORD      Z8, Z7, Z7
 	VPSRLD     $0x04, 2816(DX), Z8
-	VPANDD     Z29, Z8, Z8
+	VPANDD     Z31, Z8, Z8
 	VPSRLD     $0x03, 1280(DX), Z9
-	VPANDD     Z28, Z9, Z9
+	VPANDD     Z30, Z9, Z9
 	VPORD      Z9, Z8, Z8
 	VPSRLD     $0x04, 2880(DX), Z9
-	VPANDD     Z29, Z9, Z9
+	VPANDD     Z31, Z9, Z9
 	VPSRLD     $0x03, 1344(DX), Z10
-	VPANDD     Z28, Z10, Z10
+	VPANDD     Z30, Z10, Z10
 	VPORD      Z10, Z9, Z9
 	MOVL       $0x00000008, R12
 
@@ -24782,13 +28393,13 @@ above6:
 	RET
 
 constants:
-	VMOVUPS table5ee46137<>+0(SB), Z31
-	VMOVUPS tableb5b57328<>+0(SB), Z30
-	VMOVUPS table5370da18<>+0(SB), Z29
-	VMOVUPS table0e0afa9d<>+0(SB), Z28
+	VMOVUPS table5370da18<>+0(SB), Z31
+	VMOVUPS table0e0afa9d<>+0(SB), Z30
+	VMOVUPS table5ee46137<>+0(SB), Z29
+	VMOVUPS tableb5b57328<>+0(SB), Z28
 	VMOVUPS table7cd59b78<>+0(SB), Z27
 	VMOVUPS table8ddf3a16<>+0(SB), Z26
-	JMP     block
+	JMP     start
 
 // func unpackQ6K(k int, b *byte, to *float32)
 // Requires: AVX, AVX2, F16C, MMX+
@@ -25244,8 +28855,10 @@ TEXT ·stripQ6K(SB), NOSPLIT, $0-64
 	MOVQ k+8(FP), DI
 	MOVQ a+16(FP), R8
 	MOVQ ahead+40(FP), R9
-	ADDQ BX, R9
 	JMP  constants
+
+start:
+	ADDQ BX, R9
 
 block:
 	PREFETCHT1     (R9)
@@ -26261,7 +29874,7 @@ above14:
 	RET
 
 constants:
-	JMP block
+	JMP start
 
 // func tile16(groups int, a *uint32, b *float32, apart int, sums *float32, stride int)
 // Requires: AVX, AVX2, FMA3
@@ -26446,8 +30059,10 @@ TEXT ·stripWideQ6K(SB), NOSPLIT, $0-64
 	MOVQ k+8(FP), R9
 	MOVQ a+16(FP), R10
 	MOVQ ahead+40(FP), R11
-	ADDQ BX, R11
 	JMP  constants
+
+start:
+	ADDQ BX, R11
 
 block:
 	PREFETCHT1      (R11)
@@ -27452,7 +31067,7 @@ constants:
 	VMOVUPS table5370da18<>+0(SB), Z30
 	VMOVUPS table188479da<>+0(SB), Z29
 	VMOVUPS table21315b0f<>+0(SB), Z28
-	JMP     block
+	JMP     start
 
 // func tileWide16(groups int, a *uint32, b *float32, apart int, sums *float32, stride int)
 // Requires: AVX, AVX512BW, AVX512DQ, AVX512F
@@ -27752,8 +31367,915 @@ TEXT ·stripVNNIQ6K(SB), NOSPLIT, $0-64
 	MOVQ k+8(FP), R9
 	MOVQ a+16(FP), R10
 	MOVQ ahead+40(FP), R11
-	ADDQ BX, R11
 	JMP  constants
+
+start:
+	MOVQ    rows+0(FP), R12
+	CMPQ    R12, $0x01
+	JNE     batch
+	MOVQ    sums+48(FP), R12
+	VMOVUPS (R12), Z0
+
+single:
+	VXORPS           Z1, Z1, Z1
+	VBROADCASTI64X4  (BX), Z3
+	VINSERTI64X4     $0x01, (SI), Z3, Z3
+	VBROADCASTI64X4  (DI), Z4
+	VINSERTI64X4     $0x01, (R8), Z4, Z4
+	VSHUFI32X4       $0x88, Z4, Z3, Z2
+	VSHUFI32X4       $0xdd, Z4, Z3, Z3
+	VBROADCASTI64X4  (BX)(AX*1), Z5
+	VINSERTI64X4     $0x01, (SI)(AX*1), Z5, Z5
+	VBROADCASTI64X4  (DI)(AX*1), Z6
+	VINSERTI64X4     $0x01, (R8)(AX*1), Z6, Z6
+	VSHUFI32X4       $0x88, Z6, Z5, Z4
+	VSHUFI32X4       $0xdd, Z6, Z5, Z5
+	VBROADCASTI64X4  (BX)(AX*2), Z7
+	VINSERTI64X4     $0x01, (SI)(AX*2), Z7, Z7
+	VBROADCASTI64X4  (DI)(AX*2), Z8
+	VINSERTI64X4     $0x01, (R8)(AX*2), Z8, Z8
+	VSHUFI32X4       $0x88, Z8, Z7, Z6
+	VSHUFI32X4       $0xdd, Z8, Z7, Z7
+	VBROADCASTI64X4  (BX)(CX*1), Z9
+	VINSERTI64X4     $0x01, (SI)(CX*1), Z9, Z9
+	VBROADCASTI64X4  (DI)(CX*1), Z10
+	VINSERTI64X4     $0x01, (R8)(CX*1), Z10, Z10
+	VSHUFI32X4       $0x88, Z10, Z9, Z8
+	VSHUFI32X4       $0xdd, Z10, Z9, Z9
+	VPUNPCKLDQ       Z4, Z2, Z10
+	VPUNPCKLDQ       Z8, Z6, Z11
+	VPUNPCKLQDQ      Z11, Z10, Z12
+	VMOVUPS          Z12, (DX)
+	VPUNPCKHQDQ      Z11, Z10, Z12
+	VMOVUPS          Z12, 64(DX)
+	VPUNPCKHDQ       Z4, Z2, Z2
+	VPUNPCKHDQ       Z8, Z6, Z4
+	VPUNPCKLQDQ      Z4, Z2, Z6
+	VMOVUPS          Z6, 128(DX)
+	VPUNPCKHQDQ      Z4, Z2, Z6
+	VMOVUPS          Z6, 192(DX)
+	VPUNPCKLDQ       Z5, Z3, Z2
+	VPUNPCKLDQ       Z9, Z7, Z4
+	VPUNPCKLQDQ      Z4, Z2, Z6
+	VMOVUPS          Z6, 256(DX)
+	VPUNPCKHQDQ      Z4, Z2, Z6
+	VMOVUPS          Z6, 320(DX)
+	VPUNPCKHDQ       Z5, Z3, Z2
+	VPUNPCKHDQ       Z9, Z7, Z3
+	VPUNPCKLQDQ      Z3, Z2, Z4
+	VMOVUPS          Z4, 384(DX)
+	VPUNPCKHQDQ      Z3, Z2, Z4
+	VMOVUPS          Z4, 448(DX)
+	VPANDD           (DX), Z31, Z2
+	VBROADCASTI64X4  128(BX), Z4
+	VINSERTI64X4     $0x01, 128(SI), Z4, Z4
+	VBROADCASTI64X4  128(DI), Z5
+	VINSERTI64X4     $0x01, 128(R8), Z5, Z5
+	VSHUFI32X4       $0x88, Z5, Z4, Z3
+	VSHUFI32X4       $0xdd, Z5, Z4, Z4
+	VBROADCASTI64X4  128(BX)(AX*1), Z6
+	VINSERTI64X4     $0x01, 128(SI)(AX*1), Z6, Z6
+	VBROADCASTI64X4  128(DI)(AX*1), Z7
+	VINSERTI64X4     $0x01, 128(R8)(AX*1), Z7, Z7
+	VSHUFI32X4       $0x88, Z7, Z6, Z5
+	VSHUFI32X4       $0xdd, Z7, Z6, Z6
+	VBROADCASTI64X4  128(BX)(AX*2), Z8
+	VINSERTI64X4     $0x01, 128(SI)(AX*2), Z8, Z8
+	VBROADCASTI64X4  128(DI)(AX*2), Z9
+	VINSERTI64X4     $0x01, 128(R8)(AX*2), Z9, Z9
+	VSHUFI32X4       $0x88, Z9, Z8, Z7
+	VSHUFI32X4       $0xdd, Z9, Z8, Z8
+	VBROADCASTI64X4  128(BX)(CX*1), Z10
+	VINSERTI64X4     $0x01, 128(SI)(CX*1), Z10, Z10
+	VBROADCASTI64X4  128(DI)(CX*1), Z11
+	VINSERTI64X4     $0x01, 128(R8)(CX*1), Z11, Z11
+	VSHUFI32X4       $0x88, Z11, Z10, Z9
+	VSHUFI32X4       $0xdd, Z11, Z10, Z10
+	VPUNPCKLDQ       Z5, Z3, Z11
+	VPUNPCKLDQ       Z9, Z7, Z12
+	VPUNPCKLQDQ      Z12, Z11, Z13
+	VMOVUPS          Z13, 512(DX)
+	VPUNPCKHQDQ      Z12, Z11, Z13
+	VMOVUPS          Z13, 576(DX)
+	VPUNPCKHDQ       Z5, Z3, Z3
+	VPUNPCKHDQ       Z9, Z7, Z5
+	VPUNPCKLQDQ      Z5, Z3, Z7
+	VMOVUPS          Z7, 640(DX)
+	VPUNPCKHQDQ      Z5, Z3, Z7
+	VMOVUPS          Z7, 704(DX)
+	VPUNPCKLDQ       Z6, Z4, Z3
+	VPUNPCKLDQ       Z10, Z8, Z5
+	VPUNPCKLQDQ      Z5, Z3, Z7
+	VMOVUPS          Z7, 768(DX)
+	VPUNPCKHQDQ      Z5, Z3, Z7
+	VMOVUPS          Z7, 832(DX)
+	VPUNPCKHDQ       Z6, Z4, Z3
+	VPUNPCKHDQ       Z10, Z8, Z4
+	VPUNPCKLQDQ      Z4, Z3, Z5
+	VMOVUPS          Z5, 896(DX)
+	VPUNPCKHQDQ      Z4, Z3, Z5
+	VMOVUPS          Z5, 960(DX)
+	VPSLLD           $0x04, 512(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    (R10), Z2, Z1
+	PREFETCHT1       (BX)(R11*1)
+	VPANDD           64(DX), Z31, Z2
+	VPSLLD           $0x04, 576(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    4(R10), Z2, Z1
+	PREFETCHT1       (SI)(R11*1)
+	VPANDD           128(DX), Z31, Z2
+	VPSLLD           $0x04, 640(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    8(R10), Z2, Z1
+	PREFETCHT1       (DI)(R11*1)
+	VPANDD           192(DX), Z31, Z2
+	VPSLLD           $0x04, 704(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    12(R10), Z2, Z1
+	VBROADCASTI32X4  192(BX), Z2
+	VINSERTI32X4     $0x01, 192(SI), Z2, Z2
+	VINSERTI32X4     $0x02, 192(DI), Z2, Z2
+	VINSERTI32X4     $0x03, 192(R8), Z2, Z2
+	VBROADCASTI32X4  192(BX)(AX*1), Z3
+	VINSERTI32X4     $0x01, 192(SI)(AX*1), Z3, Z3
+	VINSERTI32X4     $0x02, 192(DI)(AX*1), Z3, Z3
+	VINSERTI32X4     $0x03, 192(R8)(AX*1), Z3, Z3
+	VBROADCASTI32X4  192(BX)(AX*2), Z4
+	VINSERTI32X4     $0x01, 192(SI)(AX*2), Z4, Z4
+	VINSERTI32X4     $0x02, 192(DI)(AX*2), Z4, Z4
+	VINSERTI32X4     $0x03, 192(R8)(AX*2), Z4, Z4
+	VBROADCASTI32X4  192(BX)(CX*1), Z5
+	VINSERTI32X4     $0x01, 192(SI)(CX*1), Z5, Z5
+	VINSERTI32X4     $0x02, 192(DI)(CX*1), Z5, Z5
+	VINSERTI32X4     $0x03, 192(R8)(CX*1), Z5, Z5
+	VPUNPCKLDQ       Z3, Z2, Z6
+	VPUNPCKLDQ       Z5, Z4, Z7
+	VPUNPCKLQDQ      Z7, Z6, Z8
+	VMOVUPS          Z8, 1024(DX)
+	VPUNPCKHQDQ      Z7, Z6, Z8
+	VMOVUPS          Z8, 1088(DX)
+	VPUNPCKHDQ       Z3, Z2, Z2
+	VPUNPCKHDQ       Z5, Z4, Z3
+	VPUNPCKLQDQ      Z3, Z2, Z4
+	VMOVUPS          Z4, 1152(DX)
+	VPUNPCKHQDQ      Z3, Z2, Z4
+	VMOVUPS          Z4, 1216(DX)
+	VPSLLD           $0x18, 1024(DX), Z2
+	VPSRAD           $0x18, Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VBROADCASTI32X4  194(BX), Z3
+	VINSERTI32X4     $0x01, 194(SI), Z3, Z3
+	VINSERTI32X4     $0x02, 194(DI), Z3, Z3
+	VINSERTI32X4     $0x03, 194(R8), Z3, Z3
+	VBROADCASTI32X4  194(BX)(AX*1), Z4
+	VINSERTI32X4     $0x01, 194(SI)(AX*1), Z4, Z4
+	VINSERTI32X4     $0x02, 194(DI)(AX*1), Z4, Z4
+	VINSERTI32X4     $0x03, 194(R8)(AX*1), Z4, Z4
+	VBROADCASTI32X4  194(BX)(AX*2), Z5
+	VINSERTI32X4     $0x01, 194(SI)(AX*2), Z5, Z5
+	VINSERTI32X4     $0x02, 194(DI)(AX*2), Z5, Z5
+	VINSERTI32X4     $0x03, 194(R8)(AX*2), Z5, Z5
+	VBROADCASTI32X4  194(BX)(CX*1), Z6
+	VINSERTI32X4     $0x01, 194(SI)(CX*1), Z6, Z6
+	VINSERTI32X4     $0x02, 194(DI)(CX*1), Z6, Z6
+	VINSERTI32X4     $0x03, 194(R8)(CX*1), Z6, Z6
+	VPUNPCKLDQ       Z4, Z3, Z7
+	VPUNPCKLDQ       Z6, Z5, Z8
+	VPUNPCKLQDQ      Z8, Z7, Z9
+	VMOVUPS          Z9, 1280(DX)
+	VPUNPCKHQDQ      Z8, Z7, Z9
+	VMOVUPS          Z9, 1344(DX)
+	VPUNPCKHDQ       Z4, Z3, Z3
+	VPUNPCKHDQ       Z6, Z5, Z4
+	VPUNPCKLQDQ      Z4, Z3, Z5
+	VMOVUPS          Z5, 1408(DX)
+	VPUNPCKHQDQ      Z4, Z3, Z5
+	VMOVUPS          Z5, 1472(DX)
+	VPSRLD           $0x10, 1472(DX), Z3
+	VPANDD           Z29, Z3, Z3
+	VPMOVDW          Z3, Y3
+	VCVTPH2PS        Y3, Z3
+	VMOVUPS          Z3, 1536(DX)
+	VMULPS           1536(DX), Z2, Z2
+	VPADDD.BCST      20(R10), Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           Z2, Z1, Z1
+	VFMADD231PS.BCST 16(R10), Z1, Z0
+	VXORPS           Z1, Z1, Z1
+	PREFETCHT1       (R8)(R11*1)
+	VPANDD           256(DX), Z31, Z2
+	VPSLLD           $0x04, 768(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    24(R10), Z2, Z1
+	PREFETCHT1       64(BX)(R11*1)
+	VPANDD           320(DX), Z31, Z2
+	VPSLLD           $0x04, 832(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    28(R10), Z2, Z1
+	PREFETCHT1       64(SI)(R11*1)
+	VPANDD           384(DX), Z31, Z2
+	VPSLLD           $0x04, 896(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    32(R10), Z2, Z1
+	PREFETCHT1       64(DI)(R11*1)
+	VPANDD           448(DX), Z31, Z2
+	VPSLLD           $0x04, 960(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    36(R10), Z2, Z1
+	VPSLLD           $0x10, 1024(DX), Z2
+	VPSRAD           $0x18, Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           1536(DX), Z2, Z2
+	VPADDD.BCST      44(R10), Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           Z2, Z1, Z1
+	VFMADD231PS.BCST 40(R10), Z1, Z0
+	VXORPS           Z1, Z1, Z1
+	VBROADCASTI64X4  32(BX), Z3
+	VINSERTI64X4     $0x01, 32(SI), Z3, Z3
+	VBROADCASTI64X4  32(DI), Z4
+	VINSERTI64X4     $0x01, 32(R8), Z4, Z4
+	VSHUFI32X4       $0x88, Z4, Z3, Z2
+	VSHUFI32X4       $0xdd, Z4, Z3, Z3
+	VBROADCASTI64X4  32(BX)(AX*1), Z5
+	VINSERTI64X4     $0x01, 32(SI)(AX*1), Z5, Z5
+	VBROADCASTI64X4  32(DI)(AX*1), Z6
+	VINSERTI64X4     $0x01, 32(R8)(AX*1), Z6, Z6
+	VSHUFI32X4       $0x88, Z6, Z5, Z4
+	VSHUFI32X4       $0xdd, Z6, Z5, Z5
+	VBROADCASTI64X4  32(BX)(AX*2), Z7
+	VINSERTI64X4     $0x01, 32(SI)(AX*2), Z7, Z7
+	VBROADCASTI64X4  32(DI)(AX*2), Z8
+	VINSERTI64X4     $0x01, 32(R8)(AX*2), Z8, Z8
+	VSHUFI32X4       $0x88, Z8, Z7, Z6
+	VSHUFI32X4       $0xdd, Z8, Z7, Z7
+	VBROADCASTI64X4  32(BX)(CX*1), Z9
+	VINSERTI64X4     $0x01, 32(SI)(CX*1), Z9, Z9
+	VBROADCASTI64X4  32(DI)(CX*1), Z10
+	VINSERTI64X4     $0x01, 32(R8)(CX*1), Z10, Z10
+	VSHUFI32X4       $0x88, Z10, Z9, Z8
+	VSHUFI32X4       $0xdd, Z10, Z9, Z9
+	VPUNPCKLDQ       Z4, Z2, Z10
+	VPUNPCKLDQ       Z8, Z6, Z11
+	VPUNPCKLQDQ      Z11, Z10, Z12
+	VMOVUPS          Z12, 1600(DX)
+	VPUNPCKHQDQ      Z11, Z10, Z12
+	VMOVUPS          Z12, 1664(DX)
+	VPUNPCKHDQ       Z4, Z2, Z2
+	VPUNPCKHDQ       Z8, Z6, Z4
+	VPUNPCKLQDQ      Z4, Z2, Z6
+	VMOVUPS          Z6, 1728(DX)
+	VPUNPCKHQDQ      Z4, Z2, Z6
+	VMOVUPS          Z6, 1792(DX)
+	VPUNPCKLDQ       Z5, Z3, Z2
+	VPUNPCKLDQ       Z9, Z7, Z4
+	VPUNPCKLQDQ      Z4, Z2, Z6
+	VMOVUPS          Z6, 1856(DX)
+	VPUNPCKHQDQ      Z4, Z2, Z6
+	VMOVUPS          Z6, 1920(DX)
+	VPUNPCKHDQ       Z5, Z3, Z2
+	VPUNPCKHDQ       Z9, Z7, Z3
+	VPUNPCKLQDQ      Z3, Z2, Z4
+	VMOVUPS          Z4, 1984(DX)
+	VPUNPCKHQDQ      Z3, Z2, Z4
+	VMOVUPS          Z4, 2048(DX)
+	VPANDD           1600(DX), Z31, Z2
+	VPSLLD           $0x02, 512(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    48(R10), Z2, Z1
+	PREFETCHT1       64(R8)(R11*1)
+	VPANDD           1664(DX), Z31, Z2
+	VPSLLD           $0x02, 576(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    52(R10), Z2, Z1
+	PREFETCHT1       128(BX)(R11*1)
+	VPANDD           1728(DX), Z31, Z2
+	VPSLLD           $0x02, 640(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    56(R10), Z2, Z1
+	PREFETCHT1       128(SI)(R11*1)
+	VPANDD           1792(DX), Z31, Z2
+	VPSLLD           $0x02, 704(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    60(R10), Z2, Z1
+	VPSLLD           $0x08, 1024(DX), Z2
+	VPSRAD           $0x18, Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           1536(DX), Z2, Z2
+	VPADDD.BCST      68(R10), Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           Z2, Z1, Z1
+	VFMADD231PS.BCST 64(R10), Z1, Z0
+	VXORPS           Z1, Z1, Z1
+	PREFETCHT1       128(DI)(R11*1)
+	VPANDD           1856(DX), Z31, Z2
+	VPSLLD           $0x02, 768(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    72(R10), Z2, Z1
+	PREFETCHT1       128(R8)(R11*1)
+	VPANDD           1920(DX), Z31, Z2
+	VPSLLD           $0x02, 832(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    76(R10), Z2, Z1
+	PREFETCHT1       192(BX)(R11*1)
+	VPANDD           1984(DX), Z31, Z2
+	VPSLLD           $0x02, 896(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    80(R10), Z2, Z1
+	PREFETCHT1       192(SI)(R11*1)
+	VPANDD           2048(DX), Z31, Z2
+	VPSLLD           $0x02, 960(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    84(R10), Z2, Z1
+	VMOVUPS          1024(DX), Z2
+	VPSRAD           $0x18, Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           1536(DX), Z2, Z2
+	VPADDD.BCST      92(R10), Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           Z2, Z1, Z1
+	VFMADD231PS.BCST 88(R10), Z1, Z0
+	VXORPS           Z1, Z1, Z1
+	VPSRLD           $0x04, (DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPANDD           512(DX), Z30, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    96(R10), Z2, Z1
+	PREFETCHT1       192(DI)(R11*1)
+	VPSRLD           $0x04, 64(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPANDD           576(DX), Z30, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    100(R10), Z2, Z1
+	PREFETCHT1       192(R8)(R11*1)
+	VPSRLD           $0x04, 128(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPANDD           640(DX), Z30, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    104(R10), Z2, Z1
+	PREFETCHT1       256(BX)(R11*1)
+	VPSRLD           $0x04, 192(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPANDD           704(DX), Z30, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    108(R10), Z2, Z1
+	VPSLLD           $0x18, 1088(DX), Z2
+	VPSRAD           $0x18, Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           1536(DX), Z2, Z2
+	VPADDD.BCST      116(R10), Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           Z2, Z1, Z1
+	VFMADD231PS.BCST 112(R10), Z1, Z0
+	VXORPS           Z1, Z1, Z1
+	PREFETCHT1       256(SI)(R11*1)
+	VPSRLD           $0x04, 256(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPANDD           768(DX), Z30, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    120(R10), Z2, Z1
+	PREFETCHT1       256(DI)(R11*1)
+	VPSRLD           $0x04, 320(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPANDD           832(DX), Z30, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    124(R10), Z2, Z1
+	PREFETCHT1       256(R8)(R11*1)
+	VPSRLD           $0x04, 384(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPANDD           896(DX), Z30, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    128(R10), Z2, Z1
+	PREFETCHT1       320(BX)(R11*1)
+	VPSRLD           $0x04, 448(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPANDD           960(DX), Z30, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    132(R10), Z2, Z1
+	VPSLLD           $0x10, 1088(DX), Z2
+	VPSRAD           $0x18, Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           1536(DX), Z2, Z2
+	VPADDD.BCST      140(R10), Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           Z2, Z1, Z1
+	VFMADD231PS.BCST 136(R10), Z1, Z0
+	VXORPS           Z1, Z1, Z1
+	VPSRLD           $0x04, 1600(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSRLD           $0x02, 512(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    144(R10), Z2, Z1
+	PREFETCHT1       320(SI)(R11*1)
+	VPSRLD           $0x04, 1664(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSRLD           $0x02, 576(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    148(R10), Z2, Z1
+	PREFETCHT1       320(DI)(R11*1)
+	VPSRLD           $0x04, 1728(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSRLD           $0x02, 640(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    152(R10), Z2, Z1
+	PREFETCHT1       320(R8)(R11*1)
+	VPSRLD           $0x04, 1792(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSRLD           $0x02, 704(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    156(R10), Z2, Z1
+	VPSLLD           $0x08, 1088(DX), Z2
+	VPSRAD           $0x18, Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           1536(DX), Z2, Z2
+	VPADDD.BCST      164(R10), Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           Z2, Z1, Z1
+	VFMADD231PS.BCST 160(R10), Z1, Z0
+	VXORPS           Z1, Z1, Z1
+	PREFETCHT1       384(BX)(R11*1)
+	VPSRLD           $0x04, 1856(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSRLD           $0x02, 768(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    168(R10), Z2, Z1
+	PREFETCHT1       384(SI)(R11*1)
+	VPSRLD           $0x04, 1920(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSRLD           $0x02, 832(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    172(R10), Z2, Z1
+	PREFETCHT1       384(DI)(R11*1)
+	VPSRLD           $0x04, 1984(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSRLD           $0x02, 896(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    176(R10), Z2, Z1
+	PREFETCHT1       384(R8)(R11*1)
+	VPSRLD           $0x04, 2048(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSRLD           $0x02, 960(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    180(R10), Z2, Z1
+	VMOVUPS          1088(DX), Z2
+	VPSRAD           $0x18, Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           1536(DX), Z2, Z2
+	VPADDD.BCST      188(R10), Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           Z2, Z1, Z1
+	VFMADD231PS.BCST 184(R10), Z1, Z0
+	VXORPS           Z1, Z1, Z1
+	VBROADCASTI64X4  64(BX), Z3
+	VINSERTI64X4     $0x01, 64(SI), Z3, Z3
+	VBROADCASTI64X4  64(DI), Z4
+	VINSERTI64X4     $0x01, 64(R8), Z4, Z4
+	VSHUFI32X4       $0x88, Z4, Z3, Z2
+	VSHUFI32X4       $0xdd, Z4, Z3, Z3
+	VBROADCASTI64X4  64(BX)(AX*1), Z5
+	VINSERTI64X4     $0x01, 64(SI)(AX*1), Z5, Z5
+	VBROADCASTI64X4  64(DI)(AX*1), Z6
+	VINSERTI64X4     $0x01, 64(R8)(AX*1), Z6, Z6
+	VSHUFI32X4       $0x88, Z6, Z5, Z4
+	VSHUFI32X4       $0xdd, Z6, Z5, Z5
+	VBROADCASTI64X4  64(BX)(AX*2), Z7
+	VINSERTI64X4     $0x01, 64(SI)(AX*2), Z7, Z7
+	VBROADCASTI64X4  64(DI)(AX*2), Z8
+	VINSERTI64X4     $0x01, 64(R8)(AX*2), Z8, Z8
+	VSHUFI32X4       $0x88, Z8, Z7, Z6
+	VSHUFI32X4       $0xdd, Z8, Z7, Z7
+	VBROADCASTI64X4  64(BX)(CX*1), Z9
+	VINSERTI64X4     $0x01, 64(SI)(CX*1), Z9, Z9
+	VBROADCASTI64X4  64(DI)(CX*1), Z10
+	VINSERTI64X4     $0x01, 64(R8)(CX*1), Z10, Z10
+	VSHUFI32X4       $0x88, Z10, Z9, Z8
+	VSHUFI32X4       $0xdd, Z10, Z9, Z9
+	VPUNPCKLDQ       Z4, Z2, Z10
+	VPUNPCKLDQ       Z8, Z6, Z11
+	VPUNPCKLQDQ      Z11, Z10, Z12
+	VMOVUPS          Z12, 2112(DX)
+	VPUNPCKHQDQ      Z11, Z10, Z12
+	VMOVUPS          Z12, 2176(DX)
+	VPUNPCKHDQ       Z4, Z2, Z2
+	VPUNPCKHDQ       Z8, Z6, Z4
+	VPUNPCKLQDQ      Z4, Z2, Z6
+	VMOVUPS          Z6, 2240(DX)
+	VPUNPCKHQDQ      Z4, Z2, Z6
+	VMOVUPS          Z6, 2304(DX)
+	VPUNPCKLDQ       Z5, Z3, Z2
+	VPUNPCKLDQ       Z9, Z7, Z4
+	VPUNPCKLQDQ      Z4, Z2, Z6
+	VMOVUPS          Z6, 2368(DX)
+	VPUNPCKHQDQ      Z4, Z2, Z6
+	VMOVUPS          Z6, 2432(DX)
+	VPUNPCKHDQ       Z5, Z3, Z2
+	VPUNPCKHDQ       Z9, Z7, Z3
+	VPUNPCKLQDQ      Z3, Z2, Z4
+	VMOVUPS          Z4, 2496(DX)
+	VPUNPCKHQDQ      Z3, Z2, Z4
+	VMOVUPS          Z4, 2560(DX)
+	VPANDD           2112(DX), Z31, Z2
+	VBROADCASTI64X4  160(BX), Z4
+	VINSERTI64X4     $0x01, 160(SI), Z4, Z4
+	VBROADCASTI64X4  160(DI), Z5
+	VINSERTI64X4     $0x01, 160(R8), Z5, Z5
+	VSHUFI32X4       $0x88, Z5, Z4, Z3
+	VSHUFI32X4       $0xdd, Z5, Z4, Z4
+	VBROADCASTI64X4  160(BX)(AX*1), Z6
+	VINSERTI64X4     $0x01, 160(SI)(AX*1), Z6, Z6
+	VBROADCASTI64X4  160(DI)(AX*1), Z7
+	VINSERTI64X4     $0x01, 160(R8)(AX*1), Z7, Z7
+	VSHUFI32X4       $0x88, Z7, Z6, Z5
+	VSHUFI32X4       $0xdd, Z7, Z6, Z6
+	VBROADCASTI64X4  160(BX)(AX*2), Z8
+	VINSERTI64X4     $0x01, 160(SI)(AX*2), Z8, Z8
+	VBROADCASTI64X4  160(DI)(AX*2), Z9
+	VINSERTI64X4     $0x01, 160(R8)(AX*2), Z9, Z9
+	VSHUFI32X4       $0x88, Z9, Z8, Z7
+	VSHUFI32X4       $0xdd, Z9, Z8, Z8
+	VBROADCASTI64X4  160(BX)(CX*1), Z10
+	VINSERTI64X4     $0x01, 160(SI)(CX*1), Z10, Z10
+	VBROADCASTI64X4  160(DI)(CX*1), Z11
+	VINSERTI64X4     $0x01, 160(R8)(CX*1), Z11, Z11
+	VSHUFI32X4       $0x88, Z11, Z10, Z9
+	VSHUFI32X4       $0xdd, Z11, Z10, Z10
+	VPUNPCKLDQ       Z5, Z3, Z11
+	VPUNPCKLDQ       Z9, Z7, Z12
+	VPUNPCKLQDQ      Z12, Z11, Z13
+	VMOVUPS          Z13, 2624(DX)
+	VPUNPCKHQDQ      Z12, Z11, Z13
+	VMOVUPS          Z13, 2688(DX)
+	VPUNPCKHDQ       Z5, Z3, Z3
+	VPUNPCKHDQ       Z9, Z7, Z5
+	VPUNPCKLQDQ      Z5, Z3, Z7
+	VMOVUPS          Z7, 2752(DX)
+	VPUNPCKHQDQ      Z5, Z3, Z7
+	VMOVUPS          Z7, 2816(DX)
+	VPUNPCKLDQ       Z6, Z4, Z3
+	VPUNPCKLDQ       Z10, Z8, Z5
+	VPUNPCKLQDQ      Z5, Z3, Z7
+	VMOVUPS          Z7, 2880(DX)
+	VPUNPCKHQDQ      Z5, Z3, Z7
+	VMOVUPS          Z7, 2944(DX)
+	VPUNPCKHDQ       Z6, Z4, Z3
+	VPUNPCKHDQ       Z10, Z8, Z4
+	VPUNPCKLQDQ      Z4, Z3, Z5
+	VMOVUPS          Z5, 3008(DX)
+	VPUNPCKHQDQ      Z4, Z3, Z5
+	VMOVUPS          Z5, 3072(DX)
+	VPSLLD           $0x04, 2624(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    192(R10), Z2, Z1
+	PREFETCHT1       448(BX)(R11*1)
+	VPANDD           2176(DX), Z31, Z2
+	VPSLLD           $0x04, 2688(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    196(R10), Z2, Z1
+	PREFETCHT1       448(SI)(R11*1)
+	VPANDD           2240(DX), Z31, Z2
+	VPSLLD           $0x04, 2752(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    200(R10), Z2, Z1
+	PREFETCHT1       448(DI)(R11*1)
+	VPANDD           2304(DX), Z31, Z2
+	VPSLLD           $0x04, 2816(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    204(R10), Z2, Z1
+	VPSLLD           $0x18, 1152(DX), Z2
+	VPSRAD           $0x18, Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           1536(DX), Z2, Z2
+	VPADDD.BCST      212(R10), Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           Z2, Z1, Z1
+	VFMADD231PS.BCST 208(R10), Z1, Z0
+	VXORPS           Z1, Z1, Z1
+	PREFETCHT1       448(R8)(R11*1)
+	VPANDD           2368(DX), Z31, Z2
+	VPSLLD           $0x04, 2880(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    216(R10), Z2, Z1
+	PREFETCHT1       512(BX)(R11*1)
+	VPANDD           2432(DX), Z31, Z2
+	VPSLLD           $0x04, 2944(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    220(R10), Z2, Z1
+	PREFETCHT1       512(SI)(R11*1)
+	VPANDD           2496(DX), Z31, Z2
+	VPSLLD           $0x04, 3008(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    224(R10), Z2, Z1
+	PREFETCHT1       512(DI)(R11*1)
+	VPANDD           2560(DX), Z31, Z2
+	VPSLLD           $0x04, 3072(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    228(R10), Z2, Z1
+	VPSLLD           $0x10, 1152(DX), Z2
+	VPSRAD           $0x18, Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           1536(DX), Z2, Z2
+	VPADDD.BCST      236(R10), Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           Z2, Z1, Z1
+	VFMADD231PS.BCST 232(R10), Z1, Z0
+	VXORPS           Z1, Z1, Z1
+	VBROADCASTI64X4  96(BX), Z3
+	VINSERTI64X4     $0x01, 96(SI), Z3, Z3
+	VBROADCASTI64X4  96(DI), Z4
+	VINSERTI64X4     $0x01, 96(R8), Z4, Z4
+	VSHUFI32X4       $0x88, Z4, Z3, Z2
+	VSHUFI32X4       $0xdd, Z4, Z3, Z3
+	VBROADCASTI64X4  96(BX)(AX*1), Z5
+	VINSERTI64X4     $0x01, 96(SI)(AX*1), Z5, Z5
+	VBROADCASTI64X4  96(DI)(AX*1), Z6
+	VINSERTI64X4     $0x01, 96(R8)(AX*1), Z6, Z6
+	VSHUFI32X4       $0x88, Z6, Z5, Z4
+	VSHUFI32X4       $0xdd, Z6, Z5, Z5
+	VBROADCASTI64X4  96(BX)(AX*2), Z7
+	VINSERTI64X4     $0x01, 96(SI)(AX*2), Z7, Z7
+	VBROADCASTI64X4  96(DI)(AX*2), Z8
+	VINSERTI64X4     $0x01, 96(R8)(AX*2), Z8, Z8
+	VSHUFI32X4       $0x88, Z8, Z7, Z6
+	VSHUFI32X4       $0xdd, Z8, Z7, Z7
+	VBROADCASTI64X4  96(BX)(CX*1), Z9
+	VINSERTI64X4     $0x01, 96(SI)(CX*1), Z9, Z9
+	VBROADCASTI64X4  96(DI)(CX*1), Z10
+	VINSERTI64X4     $0x01, 96(R8)(CX*1), Z10, Z10
+	VSHUFI32X4       $0x88, Z10, Z9, Z8
+	VSHUFI32X4       $0xdd, Z10, Z9, Z9
+	VPUNPCKLDQ       Z4, Z2, Z10
+	VPUNPCKLDQ       Z8, Z6, Z11
+	VPUNPCKLQDQ      Z11, Z10, Z12
+	VMOVUPS          Z12, 3136(DX)
+	VPUNPCKHQDQ      Z11, Z10, Z12
+	VMOVUPS          Z12, 3200(DX)
+	VPUNPCKHDQ       Z4, Z2, Z2
+	VPUNPCKHDQ       Z8, Z6, Z4
+	VPUNPCKLQDQ      Z4, Z2, Z6
+	VMOVUPS          Z6, 3264(DX)
+	VPUNPCKHQDQ      Z4, Z2, Z6
+	VMOVUPS          Z6, 3328(DX)
+	VPUNPCKLDQ       Z5, Z3, Z2
+	VPUNPCKLDQ       Z9, Z7, Z4
+	VPUNPCKLQDQ      Z4, Z2, Z6
+	VMOVUPS          Z6, 3392(DX)
+	VPUNPCKHQDQ      Z4, Z2, Z6
+	VMOVUPS          Z6, 3456(DX)
+	VPUNPCKHDQ       Z5, Z3, Z2
+	VPUNPCKHDQ       Z9, Z7, Z3
+	VPUNPCKLQDQ      Z3, Z2, Z4
+	VMOVUPS          Z4, 3520(DX)
+	VPUNPCKHQDQ      Z3, Z2, Z4
+	VMOVUPS          Z4, 3584(DX)
+	VPANDD           3136(DX), Z31, Z2
+	VPSLLD           $0x02, 2624(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    240(R10), Z2, Z1
+	PREFETCHT1       512(R8)(R11*1)
+	VPANDD           3200(DX), Z31, Z2
+	VPSLLD           $0x02, 2688(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    244(R10), Z2, Z1
+	PREFETCHT1       576(BX)(R11*1)
+	VPANDD           3264(DX), Z31, Z2
+	VPSLLD           $0x02, 2752(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    248(R10), Z2, Z1
+	PREFETCHT1       576(SI)(R11*1)
+	VPANDD           3328(DX), Z31, Z2
+	VPSLLD           $0x02, 2816(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    252(R10), Z2, Z1
+	VPSLLD           $0x08, 1152(DX), Z2
+	VPSRAD           $0x18, Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           1536(DX), Z2, Z2
+	VPADDD.BCST      260(R10), Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           Z2, Z1, Z1
+	VFMADD231PS.BCST 256(R10), Z1, Z0
+	VXORPS           Z1, Z1, Z1
+	PREFETCHT1       576(DI)(R11*1)
+	VPANDD           3392(DX), Z31, Z2
+	VPSLLD           $0x02, 2880(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    264(R10), Z2, Z1
+	PREFETCHT1       576(R8)(R11*1)
+	VPANDD           3456(DX), Z31, Z2
+	VPSLLD           $0x02, 2944(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    268(R10), Z2, Z1
+	PREFETCHT1       640(BX)(R11*1)
+	VPANDD           3520(DX), Z31, Z2
+	VPSLLD           $0x02, 3008(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    272(R10), Z2, Z1
+	PREFETCHT1       640(SI)(R11*1)
+	VPANDD           3584(DX), Z31, Z2
+	VPSLLD           $0x02, 3072(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    276(R10), Z2, Z1
+	VMOVUPS          1152(DX), Z2
+	VPSRAD           $0x18, Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           1536(DX), Z2, Z2
+	VPADDD.BCST      284(R10), Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           Z2, Z1, Z1
+	VFMADD231PS.BCST 280(R10), Z1, Z0
+	VXORPS           Z1, Z1, Z1
+	VPSRLD           $0x04, 2112(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPANDD           2624(DX), Z30, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    288(R10), Z2, Z1
+	PREFETCHT1       640(DI)(R11*1)
+	VPSRLD           $0x04, 2176(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPANDD           2688(DX), Z30, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    292(R10), Z2, Z1
+	PREFETCHT1       640(R8)(R11*1)
+	VPSRLD           $0x04, 2240(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPANDD           2752(DX), Z30, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    296(R10), Z2, Z1
+	PREFETCHT1       704(BX)(R11*1)
+	VPSRLD           $0x04, 2304(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPANDD           2816(DX), Z30, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    300(R10), Z2, Z1
+	VPSLLD           $0x18, 1216(DX), Z2
+	VPSRAD           $0x18, Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           1536(DX), Z2, Z2
+	VPADDD.BCST      308(R10), Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           Z2, Z1, Z1
+	VFMADD231PS.BCST 304(R10), Z1, Z0
+	VXORPS           Z1, Z1, Z1
+	PREFETCHT1       704(SI)(R11*1)
+	VPSRLD           $0x04, 2368(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPANDD           2880(DX), Z30, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    312(R10), Z2, Z1
+	PREFETCHT1       704(DI)(R11*1)
+	VPSRLD           $0x04, 2432(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPANDD           2944(DX), Z30, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    316(R10), Z2, Z1
+	PREFETCHT1       704(R8)(R11*1)
+	VPSRLD           $0x04, 2496(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPANDD           3008(DX), Z30, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    320(R10), Z2, Z1
+	PREFETCHT1       768(BX)(R11*1)
+	VPSRLD           $0x04, 2560(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPANDD           3072(DX), Z30, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    324(R10), Z2, Z1
+	VPSLLD           $0x10, 1216(DX), Z2
+	VPSRAD           $0x18, Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           1536(DX), Z2, Z2
+	VPADDD.BCST      332(R10), Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           Z2, Z1, Z1
+	VFMADD231PS.BCST 328(R10), Z1, Z0
+	VXORPS           Z1, Z1, Z1
+	VPSRLD           $0x04, 3136(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSRLD           $0x02, 2624(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    336(R10), Z2, Z1
+	PREFETCHT1       768(SI)(R11*1)
+	VPSRLD           $0x04, 3200(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSRLD           $0x02, 2688(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    340(R10), Z2, Z1
+	PREFETCHT1       768(DI)(R11*1)
+	VPSRLD           $0x04, 3264(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSRLD           $0x02, 2752(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    344(R10), Z2, Z1
+	PREFETCHT1       768(R8)(R11*1)
+	VPSRLD           $0x04, 3328(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSRLD           $0x02, 2816(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    348(R10), Z2, Z1
+	VPSLLD           $0x08, 1216(DX), Z2
+	VPSRAD           $0x18, Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           1536(DX), Z2, Z2
+	VPADDD.BCST      356(R10), Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           Z2, Z1, Z1
+	VFMADD231PS.BCST 352(R10), Z1, Z0
+	VXORPS           Z1, Z1, Z1
+	PREFETCHT1       832(BX)(R11*1)
+	VPSRLD           $0x04, 3392(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSRLD           $0x02, 2880(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    360(R10), Z2, Z1
+	PREFETCHT1       832(SI)(R11*1)
+	VPSRLD           $0x04, 3456(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSRLD           $0x02, 2944(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    364(R10), Z2, Z1
+	PREFETCHT1       832(DI)(R11*1)
+	VPSRLD           $0x04, 3520(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSRLD           $0x02, 3008(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    368(R10), Z2, Z1
+	PREFETCHT1       832(R8)(R11*1)
+	VPSRLD           $0x04, 3584(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSRLD           $0x02, 3072(DX), Z3
+	VPANDD           Z30, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPDPBUSD.BCST    372(R10), Z2, Z1
+	VMOVUPS          1216(DX), Z2
+	VPSRAD           $0x18, Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           1536(DX), Z2, Z2
+	VPADDD.BCST      380(R10), Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           Z2, Z1, Z1
+	VFMADD231PS.BCST 376(R10), Z1, Z0
+	ADDQ             $0x00000180, R10
+	ADDQ             $0x00000276, R11
+	ADDQ             $0x000000d2, BX
+	ADDQ             $0x000000d2, SI
+	ADDQ             $0x000000d2, DI
+	ADDQ             $0x000000d2, R8
+	SUBQ             $0x00000100, R9
+	JNZ              single
+	VMOVUPS          Z0, (R12)
+	VZEROUPPER
+	RET
+
+batch:
+	ADDQ BX, R11
 
 block:
 	PREFETCHT1      (R11)
@@ -27820,7 +32342,7 @@ block:
 	VPUNPCKHQDQ     Z2, Z1, Z3
 	VMOVUPS         Z3, 448(DX)
 	VPSRLD          $0x10, 448(DX), Z1
-	VPANDD          Z31, Z1, Z1
+	VPANDD          Z29, Z1, Z1
 	VPMOVDW         Z1, Y1
 	VCVTPH2PS       Y1, Z1
 	VMOVUPS         Z1, 512(DX)
@@ -27874,7 +32396,7 @@ block:
 	VMOVUPS         Z3, 960(DX)
 	VPUNPCKHQDQ     Z2, Z1, Z3
 	VMOVUPS         Z3, 1024(DX)
-	VPANDD          576(DX), Z30, Z1
+	VPANDD          576(DX), Z31, Z1
 	VBROADCASTI64X4 128(BX), Z3
 	VINSERTI64X4    $0x01, 128(SI), Z3, Z3
 	VBROADCASTI64X4 128(DI), Z4
@@ -27924,19 +32446,19 @@ block:
 	VPUNPCKHQDQ     Z3, Z2, Z4
 	VMOVUPS         Z4, 1536(DX)
 	VPSLLD          $0x04, 1088(DX), Z2
-	VPANDD          Z29, Z2, Z2
+	VPANDD          Z30, Z2, Z2
 	VPORD           Z2, Z1, Z1
-	VPANDD          640(DX), Z30, Z2
+	VPANDD          640(DX), Z31, Z2
 	VPSLLD          $0x04, 1152(DX), Z3
-	VPANDD          Z29, Z3, Z3
+	VPANDD          Z30, Z3, Z3
 	VPORD           Z3, Z2, Z2
-	VPANDD          704(DX), Z30, Z3
+	VPANDD          704(DX), Z31, Z3
 	VPSLLD          $0x04, 1216(DX), Z4
-	VPANDD          Z29, Z4, Z4
+	VPANDD          Z30, Z4, Z4
 	VPORD           Z4, Z3, Z3
-	VPANDD          768(DX), Z30, Z4
+	VPANDD          768(DX), Z31, Z4
 	VPSLLD          $0x04, 1280(DX), Z5
-	VPANDD          Z29, Z5, Z5
+	VPANDD          Z30, Z5, Z5
 	VPORD           Z5, Z4, Z4
 	MOVL            $0x00000001, R12
 	JMP             rows
@@ -27950,21 +32472,21 @@ group1:
 	VCVTDQ2PS  Z0, Z0
 	VMULPS     512(DX), Z0, Z0
 	VMOVUPS    Z0, Z0
-	VPANDD     832(DX), Z30, Z1
+	VPANDD     832(DX), Z31, Z1
 	VPSLLD     $0x04, 1344(DX), Z2
-	VPANDD     Z29, Z2, Z2
+	VPANDD     Z30, Z2, Z2
 	VPORD      Z2, Z1, Z1
-	VPANDD     896(DX), Z30, Z2
+	VPANDD     896(DX), Z31, Z2
 	VPSLLD     $0x04, 1408(DX), Z3
-	VPANDD     Z29, Z3, Z3
+	VPANDD     Z30, Z3, Z3
 	VPORD      Z3, Z2, Z2
-	VPANDD     960(DX), Z30, Z3
+	VPANDD     960(DX), Z31, Z3
 	VPSLLD     $0x04, 1472(DX), Z4
-	VPANDD     Z29, Z4, Z4
+	VPANDD     Z30, Z4, Z4
 	VPORD      Z4, Z3, Z3
-	VPANDD     1024(DX), Z30, Z4
+	VPANDD     1024(DX), Z31, Z4
 	VPSLLD     $0x04, 1536(DX), Z5
-	VPANDD     Z29, Z5, Z5
+	VPANDD     Z30, Z5, Z5
 	VPORD      Z5, Z4, Z4
 	MOVL       $0x00000002, R12
 	JMP        rows
@@ -28026,21 +32548,21 @@ group2:
 	VMOVUPS         Z3, 1984(DX)
 	VPUNPCKHQDQ     Z2, Z1, Z3
 	VMOVUPS         Z3, 2048(DX)
-	VPANDD          1600(DX), Z30, Z1
+	VPANDD          1600(DX), Z31, Z1
 	VPSLLD          $0x02, 1088(DX), Z2
-	VPANDD          Z29, Z2, Z2
+	VPANDD          Z30, Z2, Z2
 	VPORD           Z2, Z1, Z1
-	VPANDD          1664(DX), Z30, Z2
+	VPANDD          1664(DX), Z31, Z2
 	VPSLLD          $0x02, 1152(DX), Z3
-	VPANDD          Z29, Z3, Z3
+	VPANDD          Z30, Z3, Z3
 	VPORD           Z3, Z2, Z2
-	VPANDD          1728(DX), Z30, Z3
+	VPANDD          1728(DX), Z31, Z3
 	VPSLLD          $0x02, 1216(DX), Z4
-	VPANDD          Z29, Z4, Z4
+	VPANDD          Z30, Z4, Z4
 	VPORD           Z4, Z3, Z3
-	VPANDD          1792(DX), Z30, Z4
+	VPANDD          1792(DX), Z31, Z4
 	VPSLLD          $0x02, 1280(DX), Z5
-	VPANDD          Z29, Z5, Z5
+	VPANDD          Z30, Z5, Z5
 	VPORD           Z5, Z4, Z4
 	MOVL            $0x00000003, R12
 	JMP             rows
@@ -28055,21 +32577,21 @@ group3:
 	VCVTDQ2PS  Z0, Z0
 	VMULPS     512(DX), Z0, Z0
 	VMOVUPS    Z0, Z0
-	VPANDD     1856(DX), Z30, Z1
+	VPANDD     1856(DX), Z31, Z1
 	VPSLLD     $0x02, 1344(DX), Z2
-	VPANDD     Z29, Z2, Z2
+	VPANDD     Z30, Z2, Z2
 	VPORD      Z2, Z1, Z1
-	VPANDD     1920(DX), Z30, Z2
+	VPANDD     1920(DX), Z31, Z2
 	VPSLLD     $0x02, 1408(DX), Z3
-	VPANDD     Z29, Z3, Z3
+	VPANDD     Z30, Z3, Z3
 	VPORD      Z3, Z2, Z2
-	VPANDD     1984(DX), Z30, Z3
+	VPANDD     1984(DX), Z31, Z3
 	VPSLLD     $0x02, 1472(DX), Z4
-	VPANDD     Z29, Z4, Z4
+	VPANDD     Z30, Z4, Z4
 	VPORD      Z4, Z3, Z3
-	VPANDD     2048(DX), Z30, Z4
+	VPANDD     2048(DX), Z31, Z4
 	VPSLLD     $0x02, 1536(DX), Z5
-	VPANDD     Z29, Z5, Z5
+	VPANDD     Z30, Z5, Z5
 	VPORD      Z5, Z4, Z4
 	MOVL       $0x00000004, R12
 	JMP        rows
@@ -28084,20 +32606,20 @@ group4:
 	VMULPS     512(DX), Z0, Z0
 	VMOVUPS    Z0, Z0
 	VPSRLD     $0x04, 576(DX), Z1
-	VPANDD     Z30, Z1, Z1
-	VPANDD     1088(DX), Z29, Z2
+	VPANDD     Z31, Z1, Z1
+	VPANDD     1088(DX), Z30, Z2
 	VPORD      Z2, Z1, Z1
 	VPSRLD     $0x04, 640(DX), Z2
-	VPANDD     Z30, Z2, Z2
-	VPANDD     1152(DX), Z29, Z3
+	VPANDD     Z31, Z2, Z2
+	VPANDD     1152(DX), Z30, Z3
 	VPORD      Z3, Z2, Z2
 	VPSRLD     $0x04, 704(DX), Z3
-	VPANDD     Z30, Z3, Z3
-	VPANDD     1216(DX), Z29, Z4
+	VPANDD     Z31, Z3, Z3
+	VPANDD     1216(DX), Z30, Z4
 	VPORD      Z4, Z3, Z3
 	VPSRLD     $0x04, 768(DX), Z4
-	VPANDD     Z30, Z4, Z4
-	VPANDD     1280(DX), Z29, Z5
+	VPANDD     Z31, Z4, Z4
+	VPANDD     1280(DX), Z30, Z5
 	VPORD      Z5, Z4, Z4
 	MOVL       $0x00000005, R12
 	JMP        rows
@@ -28112,20 +32634,20 @@ group5:
 	VMULPS     512(DX), Z0, Z0
 	VMOVUPS    Z0, Z0
 	VPSRLD     $0x04, 832(DX), Z1
-	VPANDD     Z30, Z1, Z1
-	VPANDD     1344(DX), Z29, Z2
+	VPANDD     Z31, Z1, Z1
+	VPANDD     1344(DX), Z30, Z2
 	VPORD      Z2, Z1, Z1
 	VPSRLD     $0x04, 896(DX), Z2
-	VPANDD     Z30, Z2, Z2
-	VPANDD     1408(DX), Z29, Z3
+	VPANDD     Z31, Z2, Z2
+	VPANDD     1408(DX), Z30, Z3
 	VPORD      Z3, Z2, Z2
 	VPSRLD     $0x04, 960(DX), Z3
-	VPANDD     Z30, Z3, Z3
-	VPANDD     1472(DX), Z29, Z4
+	VPANDD     Z31, Z3, Z3
+	VPANDD     1472(DX), Z30, Z4
 	VPORD      Z4, Z3, Z3
 	VPSRLD     $0x04, 1024(DX), Z4
-	VPANDD     Z30, Z4, Z4
-	VPANDD     1536(DX), Z29, Z5
+	VPANDD     Z31, Z4, Z4
+	VPANDD     1536(DX), Z30, Z5
 	VPORD      Z5, Z4, Z4
 	MOVL       $0x00000006, R12
 	JMP        rows
@@ -28140,24 +32662,24 @@ group6:
 	VMULPS     512(DX), Z0, Z0
 	VMOVUPS    Z0, Z0
 	VPSRLD     $0x04, 1600(DX), Z1
-	VPANDD     Z30, Z1, Z1
+	VPANDD     Z31, Z1, Z1
 	VPSRLD     $0x02, 1088(DX), Z2
-	VPANDD     Z29, Z2, Z2
+	VPANDD     Z30, Z2, Z2
 	VPORD      Z2, Z1, Z1
 	VPSRLD     $0x04, 1664(DX), Z2
-	VPANDD     Z30, Z2, Z2
+	VPANDD     Z31, Z2, Z2
 	VPSRLD     $0x02, 1152(DX), Z3
-	VPANDD     Z29, Z3, Z3
+	VPANDD     Z30, Z3, Z3
 	VPORD      Z3, Z2, Z2
 	VPSRLD     $0x04, 1728(DX), Z3
-	VPANDD     Z30, Z3, Z3
+	VPANDD     Z31, Z3, Z3
 	VPSRLD     $0x02, 1216(DX), Z4
-	VPANDD     Z29, Z4, Z4
+	VPANDD     Z30, Z4, Z4
 	VPORD      Z4, Z3, Z3
 	VPSRLD     $0x04, 1792(DX), Z4
-	VPANDD     Z30, Z4, Z4
+	VPANDD     Z31, Z4, Z4
 	VPSRLD     $0x02, 1280(DX), Z5
-	VPANDD     Z29, Z5, Z5
+	VPANDD     Z30, Z5, Z5
 	VPORD      Z5, Z4, Z4
 	MOVL       $0x00000007, R12
 	JMP        rows
@@ -28173,24 +32695,24 @@ group7:
 	VMULPS     512(DX), Z0, Z0
 	VMOVUPS    Z0, Z0
 	VPSRLD     $0x04, 1856(DX), Z1
-	VPANDD     Z30, Z1, Z1
+	VPANDD     Z31, Z1, Z1
 	VPSRLD     $0x02, 1344(DX), Z2
-	VPANDD     Z29, Z2, Z2
+	VPANDD     Z30, Z2, Z2
 	VPORD      Z2, Z1, Z1
 	VPSRLD     $0x04, 1920(DX), Z2
-	VPANDD     Z30, Z2, Z2
+	VPANDD     Z31, Z2, Z2
 	VPSRLD     $0x02, 1408(DX), Z3
-	VPANDD     Z29, Z3, Z3
+	VPANDD     Z30, Z3, Z3
 	VPORD      Z3, Z2, Z2
 	VPSRLD     $0x04, 1984(DX), Z3
-	VPANDD     Z30, Z3, Z3
+	VPANDD     Z31, Z3, Z3
 	VPSRLD     $0x02, 1472(DX), Z4
-	VPANDD     Z29, Z4, Z4
+	VPANDD     Z30, Z4, Z4
 	VPORD      Z4, Z3, Z3
 	VPSRLD     $0x04, 2048(DX), Z4
-	VPANDD     Z30, Z4, Z4
+	VPANDD     Z31, Z4, Z4
 	VPSRLD     $0x02, 1536(DX), Z5
-	VPANDD     Z29, Z5, Z5
+	VPANDD     Z30, Z5, Z5
 	VPORD      Z5, Z4, Z4
 	MOVL       $0x00000008, R12
 	JMP        rows
@@ -28252,7 +32774,7 @@ group8:
 	VMOVUPS         Z3, 2496(DX)
 	VPUNPCKHQDQ     Z2, Z1, Z3
 	VMOVUPS         Z3, 2560(DX)
-	VPANDD          2112(DX), Z30, Z1
+	VPANDD          2112(DX), Z31, Z1
 	VBROADCASTI64X4 160(BX), Z3
 	VINSERTI64X4    $0x01, 160(SI), Z3, Z3
 	VBROADCASTI64X4 160(DI), Z4
@@ -28302,19 +32824,19 @@ group8:
 	VPUNPCKHQDQ     Z3, Z2, Z4
 	VMOVUPS         Z4, 3072(DX)
 	VPSLLD          $0x04, 2624(DX), Z2
-	VPANDD          Z29, Z2, Z2
+	VPANDD          Z30, Z2, Z2
 	VPORD           Z2, Z1, Z1
-	VPANDD          2176(DX), Z30, Z2
+	VPANDD          2176(DX), Z31, Z2
 	VPSLLD          $0x04, 2688(DX), Z3
-	VPANDD          Z29, Z3, Z3
+	VPANDD          Z30, Z3, Z3
 	VPORD           Z3, Z2, Z2
-	VPANDD          2240(DX), Z30, Z3
+	VPANDD          2240(DX), Z31, Z3
 	VPSLLD          $0x04, 2752(DX), Z4
-	VPANDD          Z29, Z4, Z4
+	VPANDD          Z30, Z4, Z4
 	VPORD           Z4, Z3, Z3
-	VPANDD          2304(DX), Z30, Z4
+	VPANDD          2304(DX), Z31, Z4
 	VPSLLD          $0x04, 2816(DX), Z5
-	VPANDD          Z29, Z5, Z5
+	VPANDD          Z30, Z5, Z5
 	VPORD           Z5, Z4, Z4
 	MOVL            $0x00000009, R12
 	JMP             rows
@@ -28328,21 +32850,21 @@ group9:
 	VCVTDQ2PS  Z0, Z0
 	VMULPS     512(DX), Z0, Z0
 	VMOVUPS    Z0, Z0
-	VPANDD     2368(DX), Z30, Z1
+	VPANDD     2368(DX), Z31, Z1
 	VPSLLD     $0x04, 2880(DX), Z2
-	VPANDD     Z29, Z2, Z2
+	VPANDD     Z30, Z2, Z2
 	VPORD      Z2, Z1, Z1
-	VPANDD     2432(DX), Z30, Z2
+	VPANDD     2432(DX), Z31, Z2
 	VPSLLD     $0x04, 2944(DX), Z3
-	VPANDD     Z29, Z3, Z3
+	VPANDD     Z30, Z3, Z3
 	VPORD      Z3, Z2, Z2
-	VPANDD     2496(DX), Z30, Z3
+	VPANDD     2496(DX), Z31, Z3
 	VPSLLD     $0x04, 3008(DX), Z4
-	VPANDD     Z29, Z4, Z4
+	VPANDD     Z30, Z4, Z4
 	VPORD      Z4, Z3, Z3
-	VPANDD     2560(DX), Z30, Z4
+	VPANDD     2560(DX), Z31, Z4
 	VPSLLD     $0x04, 3072(DX), Z5
-	VPANDD     Z29, Z5, Z5
+	VPANDD     Z30, Z5, Z5
 	VPORD      Z5, Z4, Z4
 	MOVL       $0x0000000a, R12
 	JMP        rows
@@ -28405,21 +32927,21 @@ group10:
 	VMOVUPS         Z3, 3520(DX)
 	VPUNPCKHQDQ     Z2, Z1, Z3
 	VMOVUPS         Z3, 3584(DX)
-	VPANDD          3136(DX), Z30, Z1
+	VPANDD          3136(DX), Z31, Z1
 	VPSLLD          $0x02, 2624(DX), Z2
-	VPANDD          Z29, Z2, Z2
+	VPANDD          Z30, Z2, Z2
 	VPORD           Z2, Z1, Z1
-	VPANDD          3200(DX), Z30, Z2
+	VPANDD          3200(DX), Z31, Z2
 	VPSLLD          $0x02, 2688(DX), Z3
-	VPANDD          Z29, Z3, Z3
+	VPANDD          Z30, Z3, Z3
 	VPORD           Z3, Z2, Z2
-	VPANDD          3264(DX), Z30, Z3
+	VPANDD          3264(DX), Z31, Z3
 	VPSLLD          $0x02, 2752(DX), Z4
-	VPANDD          Z29, Z4, Z4
+	VPANDD          Z30, Z4, Z4
 	VPORD           Z4, Z3, Z3
-	VPANDD          3328(DX), Z30, Z4
+	VPANDD          3328(DX), Z31, Z4
 	VPSLLD          $0x02, 2816(DX), Z5
-	VPANDD          Z29, Z5, Z5
+	VPANDD          Z30, Z5, Z5
 	VPORD           Z5, Z4, Z4
 	MOVL            $0x0000000b, R12
 	JMP             rows
@@ -28433,21 +32955,21 @@ group11:
 	VCVTDQ2PS  Z0, Z0
 	VMULPS     512(DX), Z0, Z0
 	VMOVUPS    Z0, Z0
-	VPANDD     3392(DX), Z30, Z1
+	VPANDD     3392(DX), Z31, Z1
 	VPSLLD     $0x02, 2880(DX), Z2
-	VPANDD     Z29, Z2, Z2
+	VPANDD     Z30, Z2, Z2
 	VPORD      Z2, Z1, Z1
-	VPANDD     3456(DX), Z30, Z2
+	VPANDD     3456(DX), Z31, Z2
 	VPSLLD     $0x02, 2944(DX), Z3
-	VPANDD     Z29, Z3, Z3
+	VPANDD     Z30, Z3, Z3
 	VPORD      Z3, Z2, Z2
-	VPANDD     3520(DX), Z30, Z3
+	VPANDD     3520(DX), Z31, Z3
 	VPSLLD     $0x02, 3008(DX), Z4
-	VPANDD     Z29, Z4, Z4
+	VPANDD     Z30, Z4, Z4
 	VPORD      Z4, Z3, Z3
-	VPANDD     3584(DX), Z30, Z4
+	VPANDD     3584(DX), Z31, Z4
 	VPSLLD     $0x02, 3072(DX), Z5
-	VPANDD     Z29, Z5, Z5
+	VPANDD     Z30, Z5, Z5
 	VPORD      Z5, Z4, Z4
 	MOVL       $0x0000000c, R12
 	JMP        rows
@@ -28462,20 +32984,20 @@ group12:
 	VMULPS     512(DX), Z0, Z0
 	VMOVUPS    Z0, Z0
 	VPSRLD     $0x04, 2112(DX), Z1
-	VPANDD     Z30, Z1, Z1
-	VPANDD     2624(DX), Z29, Z2
+	VPANDD     Z31, Z1, Z1
+	VPANDD     2624(DX), Z30, Z2
 	VPORD      Z2, Z1, Z1
 	VPSRLD     $0x04, 2176(DX), Z2
-	VPANDD     Z30, Z2, Z2
-	VPANDD     2688(DX), Z29, Z3
+	VPANDD     Z31, Z2, Z2
+	VPANDD     2688(DX), Z30, Z3
 	VPORD      Z3, Z2, Z2
 	VPSRLD     $0x04, 2240(DX), Z3
-	VPANDD     Z30, Z3, Z3
-	VPANDD     2752(DX), Z29, Z4
+	VPANDD     Z31, Z3, Z3
+	VPANDD     2752(DX), Z30, Z4
 	VPORD      Z4, Z3, Z3
 	VPSRLD     $0x04, 2304(DX), Z4
-	VPANDD     Z30, Z4, Z4
-	VPANDD     2816(DX), Z29, Z5
+	VPANDD     Z31, Z4, Z4
+	VPANDD     2816(DX), Z30, Z5
 	VPORD      Z5, Z4, Z4
 	MOVL       $0x0000000d, R12
 	JMP        rows
@@ -28490,20 +33012,20 @@ group13:
 	VMULPS     512(DX), Z0, Z0
 	VMOVUPS    Z0, Z0
 	VPSRLD     $0x04, 2368(DX), Z1
-	VPANDD     Z30, Z1, Z1
-	VPANDD     2880(DX), Z29, Z2
+	VPANDD     Z31, Z1, Z1
+	VPANDD     2880(DX), Z30, Z2
 	VPORD      Z2, Z1, Z1
 	VPSRLD     $0x04, 2432(DX), Z2
-	VPANDD     Z30, Z2, Z2
-	VPANDD     2944(DX), Z29, Z3
+	VPANDD     Z31, Z2, Z2
+	VPANDD     2944(DX), Z30, Z3
 	VPORD      Z3, Z2, Z2
 	VPSRLD     $0x04, 2496(DX), Z3
-	VPANDD     Z30, Z3, Z3
-	VPANDD     3008(DX), Z29, Z4
+	VPANDD     Z31, Z3, Z3
+	VPANDD     3008(DX), Z30, Z4
 	VPORD      Z4, Z3, Z3
 	VPSRLD     $0x04, 2560(DX), Z4
-	VPANDD     Z30, Z4, Z4
-	VPANDD     3072(DX), Z29, Z5
+	VPANDD     Z31, Z4, Z4
+	VPANDD     3072(DX), Z30, Z5
 	VPORD      Z5, Z4, Z4
 	MOVL       $0x0000000e, R12
 	JMP        rows
@@ -28519,24 +33041,24 @@ group14:
 	VMULPS     512(DX), Z0, Z0
 	VMOVUPS    Z0, Z0
 	VPSRLD     $0x04, 3136(DX), Z1
-	VPANDD     Z30, Z1, Z1
+	VPANDD     Z31, Z1, Z1
 	VPSRLD     $0x02, 2624(DX), Z2
-	VPANDD     Z29, Z2, Z2
+	VPANDD     Z30, Z2, Z2
 	VPORD      Z2, Z1, Z1
 	VPSRLD     $0x04, 3200(DX), Z2
-	VPANDD     Z30, Z2, Z2
+	VPANDD     Z31, Z2, Z2
 	VPSRLD     $0x02, 2688(DX), Z3
-	VPANDD     Z29, Z3, Z3
+	VPANDD     Z30, Z3, Z3
 	VPORD      Z3, Z2, Z2
 	VPSRLD     $0x04, 3264(DX), Z3
-	VPANDD     Z30, Z3, Z3
+	VPANDD     Z31, Z3, Z3
 	VPSRLD     $0x02, 2752(DX), Z4
-	VPANDD     Z29, Z4, Z4
+	VPANDD     Z30, Z4, Z4
 	VPORD      Z4, Z3, Z3
 	VPSRLD     $0x04, 3328(DX), Z4
-	VPANDD     Z30, Z4, Z4
+	VPANDD     Z31, Z4, Z4
 	VPSRLD     $0x02, 2816(DX), Z5
-	VPANDD     Z29, Z5, Z5
+	VPANDD     Z30, Z5, Z5
 	VPORD      Z5, Z4, Z4
 	MOVL       $0x0000000f, R12
 	JMP        rows
@@ -28551,24 +33073,24 @@ group15:
 	VMULPS     512(DX), Z0, Z0
 	VMOVUPS    Z0, Z0
 	VPSRLD     $0x04, 3392(DX), Z1
-	VPANDD     Z30, Z1, Z1
+	VPANDD     Z31, Z1, Z1
 	VPSRLD     $0x02, 2880(DX), Z2
-	VPANDD     Z29, Z2, Z2
+	VPANDD     Z30, Z2, Z2
 	VPORD      Z2, Z1, Z1
 	VPSRLD     $0x04, 3456(DX), Z2
-	VPANDD     Z30, Z2, Z2
+	VPANDD     Z31, Z2, Z2
 	VPSRLD     $0x02, 2944(DX), Z3
-	VPANDD     Z29, Z3, Z3
+	VPANDD     Z30, Z3, Z3
 	VPORD      Z3, Z2, Z2
 	VPSRLD     $0x04, 3520(DX), Z3
-	VPANDD     Z30, Z3, Z3
+	VPANDD     Z31, Z3, Z3
 	VPSRLD     $0x02, 3008(DX), Z4
-	VPANDD     Z29, Z4, Z4
+	VPANDD     Z30, Z4, Z4
 	VPORD      Z4, Z3, Z3
 	VPSRLD     $0x04, 3584(DX), Z4
-	VPANDD     Z30, Z4, Z4
+	VPANDD     Z31, Z4, Z4
 	VPSRLD     $0x02, 3072(DX), Z5
-	VPANDD     Z29, Z5, Z5
+	VPANDD     Z30, Z5, Z5
 	VPORD      Z5, Z4, Z4
 	MOVL       $0x00000010, R12
 
@@ -28714,10 +33236,10 @@ above14:
 	RET
 
 constants:
-	VMOVUPS tableb5b57328<>+0(SB), Z31
-	VMOVUPS table5370da18<>+0(SB), Z30
-	VMOVUPS table188479da<>+0(SB), Z29
-	JMP     block
+	VMOVUPS table5370da18<>+0(SB), Z31
+	VMOVUPS table188479da<>+0(SB), Z30
+	VMOVUPS tableb5b57328<>+0(SB), Z29
+	JMP     start
 
 // func unpackIQ4XS(k int, b *byte, to *float32)
 // Requires: AVX, AVX2, F16C, MMX+
@@ -29151,8 +33673,10 @@ TEXT ·stripIQ4XS(SB), NOSPLIT, $0-64
 	MOVQ k+8(FP), DI
 	MOVQ a+16(FP), R8
 	MOVQ ahead+40(FP), R9
-	ADDQ BX, R9
 	JMP  constants
+
+start:
+	ADDQ BX, R9
 
 block:
 	PREFETCHT1     (R9)
@@ -29982,7 +34506,7 @@ above6:
 	RET
 
 constants:
-	JMP block
+	JMP start
 
 // func stripWideIQ4XS(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
 // Requires: AVX, AVX512BW, AVX512F, MMX+
@@ -29997,8 +34521,10 @@ TEXT ·stripWideIQ4XS(SB), NOSPLIT, $0-64
 	MOVQ k+8(FP), R9
 	MOVQ a+16(FP), R10
 	MOVQ ahead+40(FP), R11
-	ADDQ BX, R11
 	JMP  constants
+
+start:
+	ADDQ BX, R11
 
 block:
 	PREFETCHT1      (R11)
@@ -30843,7 +35369,7 @@ constants:
 	VMOVUPS table5370da18<>+0(SB), Z27
 	VMOVUPS tablef086e319<>+0(SB), Z26
 	VMOVUPS table21315b0f<>+0(SB), Z25
-	JMP     block
+	JMP     start
 
 // func stripVNNIIQ4XS(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
 // Requires: AVX, AVX512BW, AVX512DQ, AVX512F, AVX512VNNI, MMX+
@@ -30858,8 +35384,649 @@ TEXT ·stripVNNIIQ4XS(SB), NOSPLIT, $0-64
 	MOVQ k+8(FP), R9
 	MOVQ a+16(FP), R10
 	MOVQ ahead+40(FP), R11
-	ADDQ BX, R11
 	JMP  constants
+
+start:
+	MOVQ    rows+0(FP), R12
+	CMPQ    R12, $0x01
+	JNE     batch
+	MOVQ    sums+48(FP), R12
+	VMOVUPS (R12), Z0
+
+single:
+	VXORPS           Z1, Z1, Z1
+	VBROADCASTI32X4  8(BX), Z2
+	VINSERTI32X4     $0x01, 8(SI), Z2, Z2
+	VINSERTI32X4     $0x02, 8(DI), Z2, Z2
+	VINSERTI32X4     $0x03, 8(R8), Z2, Z2
+	VBROADCASTI32X4  8(BX)(AX*1), Z3
+	VINSERTI32X4     $0x01, 8(SI)(AX*1), Z3, Z3
+	VINSERTI32X4     $0x02, 8(DI)(AX*1), Z3, Z3
+	VINSERTI32X4     $0x03, 8(R8)(AX*1), Z3, Z3
+	VBROADCASTI32X4  8(BX)(AX*2), Z4
+	VINSERTI32X4     $0x01, 8(SI)(AX*2), Z4, Z4
+	VINSERTI32X4     $0x02, 8(DI)(AX*2), Z4, Z4
+	VINSERTI32X4     $0x03, 8(R8)(AX*2), Z4, Z4
+	VBROADCASTI32X4  8(BX)(CX*1), Z5
+	VINSERTI32X4     $0x01, 8(SI)(CX*1), Z5, Z5
+	VINSERTI32X4     $0x02, 8(DI)(CX*1), Z5, Z5
+	VINSERTI32X4     $0x03, 8(R8)(CX*1), Z5, Z5
+	VPUNPCKLDQ       Z3, Z2, Z6
+	VPUNPCKLDQ       Z5, Z4, Z7
+	VPUNPCKLQDQ      Z7, Z6, Z8
+	VMOVUPS          Z8, (DX)
+	VPUNPCKHQDQ      Z7, Z6, Z8
+	VMOVUPS          Z8, 64(DX)
+	VPUNPCKHDQ       Z3, Z2, Z2
+	VPUNPCKHDQ       Z5, Z4, Z3
+	VPUNPCKLQDQ      Z3, Z2, Z4
+	VMOVUPS          Z4, 128(DX)
+	VPUNPCKHQDQ      Z3, Z2, Z4
+	VMOVUPS          Z4, 192(DX)
+	VPANDD           (DX), Z31, Z2
+	VPSHUFB          Z2, Z30, Z2
+	VPDPBUSD.BCST    (R10), Z2, Z1
+	PREFETCHT1       (BX)(R11*1)
+	VPANDD           64(DX), Z31, Z2
+	VPSHUFB          Z2, Z30, Z2
+	VPDPBUSD.BCST    4(R10), Z2, Z1
+	VPANDD           128(DX), Z31, Z2
+	VPSHUFB          Z2, Z30, Z2
+	VPDPBUSD.BCST    8(R10), Z2, Z1
+	PREFETCHT1       (SI)(R11*1)
+	VPANDD           192(DX), Z31, Z2
+	VPSHUFB          Z2, Z30, Z2
+	VPDPBUSD.BCST    12(R10), Z2, Z1
+	VPSRLD           $0x04, (DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSHUFB          Z2, Z30, Z2
+	VPDPBUSD.BCST    16(R10), Z2, Z1
+	PREFETCHT1       (DI)(R11*1)
+	VPSRLD           $0x04, 64(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSHUFB          Z2, Z30, Z2
+	VPDPBUSD.BCST    20(R10), Z2, Z1
+	VPSRLD           $0x04, 128(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSHUFB          Z2, Z30, Z2
+	VPDPBUSD.BCST    24(R10), Z2, Z1
+	PREFETCHT1       (R8)(R11*1)
+	VPSRLD           $0x04, 192(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSHUFB          Z2, Z30, Z2
+	VPDPBUSD.BCST    28(R10), Z2, Z1
+	VBROADCASTI32X4  (BX), Z2
+	VINSERTI32X4     $0x01, (SI), Z2, Z2
+	VINSERTI32X4     $0x02, (DI), Z2, Z2
+	VINSERTI32X4     $0x03, (R8), Z2, Z2
+	VBROADCASTI32X4  (BX)(AX*1), Z3
+	VINSERTI32X4     $0x01, (SI)(AX*1), Z3, Z3
+	VINSERTI32X4     $0x02, (DI)(AX*1), Z3, Z3
+	VINSERTI32X4     $0x03, (R8)(AX*1), Z3, Z3
+	VBROADCASTI32X4  (BX)(AX*2), Z4
+	VINSERTI32X4     $0x01, (SI)(AX*2), Z4, Z4
+	VINSERTI32X4     $0x02, (DI)(AX*2), Z4, Z4
+	VINSERTI32X4     $0x03, (R8)(AX*2), Z4, Z4
+	VBROADCASTI32X4  (BX)(CX*1), Z5
+	VINSERTI32X4     $0x01, (SI)(CX*1), Z5, Z5
+	VINSERTI32X4     $0x02, (DI)(CX*1), Z5, Z5
+	VINSERTI32X4     $0x03, (R8)(CX*1), Z5, Z5
+	VPUNPCKLDQ       Z3, Z2, Z6
+	VPUNPCKLDQ       Z5, Z4, Z7
+	VPUNPCKLQDQ      Z7, Z6, Z8
+	VMOVUPS          Z8, 256(DX)
+	VPUNPCKHQDQ      Z7, Z6, Z8
+	VMOVUPS          Z8, 320(DX)
+	VPUNPCKHDQ       Z3, Z2, Z2
+	VPUNPCKHDQ       Z5, Z4, Z3
+	VPUNPCKLQDQ      Z3, Z2, Z4
+	VMOVUPS          Z4, 384(DX)
+	VPUNPCKHQDQ      Z3, Z2, Z4
+	VMOVUPS          Z4, 448(DX)
+	VPANDD           320(DX), Z29, Z2
+	VPSRLD           $0x0c, 256(DX), Z3
+	VPANDD           Z28, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPSUBD           Z27, Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VPANDD           256(DX), Z26, Z3
+	VPMOVDW          Z3, Y3
+	VCVTPH2PS        Y3, Z3
+	VMOVUPS          Z3, 512(DX)
+	VMULPS           512(DX), Z2, Z2
+	VPADDD.BCST      36(R10), Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           Z2, Z1, Z1
+	VFMADD231PS.BCST 32(R10), Z1, Z0
+	VXORPS           Z1, Z1, Z1
+	PREFETCHT1       64(BX)(R11*1)
+	VBROADCASTI32X4  24(BX), Z2
+	VINSERTI32X4     $0x01, 24(SI), Z2, Z2
+	VINSERTI32X4     $0x02, 24(DI), Z2, Z2
+	VINSERTI32X4     $0x03, 24(R8), Z2, Z2
+	VBROADCASTI32X4  24(BX)(AX*1), Z3
+	VINSERTI32X4     $0x01, 24(SI)(AX*1), Z3, Z3
+	VINSERTI32X4     $0x02, 24(DI)(AX*1), Z3, Z3
+	VINSERTI32X4     $0x03, 24(R8)(AX*1), Z3, Z3
+	VBROADCASTI32X4  24(BX)(AX*2), Z4
+	VINSERTI32X4     $0x01, 24(SI)(AX*2), Z4, Z4
+	VINSERTI32X4     $0x02, 24(DI)(AX*2), Z4, Z4
+	VINSERTI32X4     $0x03, 24(R8)(AX*2), Z4, Z4
+	VBROADCASTI32X4  24(BX)(CX*1), Z5
+	VINSERTI32X4     $0x01, 24(SI)(CX*1), Z5, Z5
+	VINSERTI32X4     $0x02, 24(DI)(CX*1), Z5, Z5
+	VINSERTI32X4     $0x03, 24(R8)(CX*1), Z5, Z5
+	VPUNPCKLDQ       Z3, Z2, Z6
+	VPUNPCKLDQ       Z5, Z4, Z7
+	VPUNPCKLQDQ      Z7, Z6, Z8
+	VMOVUPS          Z8, 576(DX)
+	VPUNPCKHQDQ      Z7, Z6, Z8
+	VMOVUPS          Z8, 640(DX)
+	VPUNPCKHDQ       Z3, Z2, Z2
+	VPUNPCKHDQ       Z5, Z4, Z3
+	VPUNPCKLQDQ      Z3, Z2, Z4
+	VMOVUPS          Z4, 704(DX)
+	VPUNPCKHQDQ      Z3, Z2, Z4
+	VMOVUPS          Z4, 768(DX)
+	VPANDD           576(DX), Z31, Z2
+	VPSHUFB          Z2, Z30, Z2
+	VPDPBUSD.BCST    40(R10), Z2, Z1
+	VPANDD           640(DX), Z31, Z2
+	VPSHUFB          Z2, Z30, Z2
+	VPDPBUSD.BCST    44(R10), Z2, Z1
+	PREFETCHT1       64(SI)(R11*1)
+	VPANDD           704(DX), Z31, Z2
+	VPSHUFB          Z2, Z30, Z2
+	VPDPBUSD.BCST    48(R10), Z2, Z1
+	VPANDD           768(DX), Z31, Z2
+	VPSHUFB          Z2, Z30, Z2
+	VPDPBUSD.BCST    52(R10), Z2, Z1
+	PREFETCHT1       64(DI)(R11*1)
+	VPSRLD           $0x04, 576(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSHUFB          Z2, Z30, Z2
+	VPDPBUSD.BCST    56(R10), Z2, Z1
+	VPSRLD           $0x04, 640(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSHUFB          Z2, Z30, Z2
+	VPDPBUSD.BCST    60(R10), Z2, Z1
+	PREFETCHT1       64(R8)(R11*1)
+	VPSRLD           $0x04, 704(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSHUFB          Z2, Z30, Z2
+	VPDPBUSD.BCST    64(R10), Z2, Z1
+	PREFETCHT1       128(BX)(R11*1)
+	VPSRLD           $0x04, 768(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSHUFB          Z2, Z30, Z2
+	VPDPBUSD.BCST    68(R10), Z2, Z1
+	VPSRLD           $0x04, 320(DX), Z2
+	VPANDD           Z29, Z2, Z2
+	VPSRLD           $0x0e, 256(DX), Z3
+	VPANDD           Z28, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPSUBD           Z27, Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           512(DX), Z2, Z2
+	VPADDD.BCST      76(R10), Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           Z2, Z1, Z1
+	VFMADD231PS.BCST 72(R10), Z1, Z0
+	VXORPS           Z1, Z1, Z1
+	VBROADCASTI32X4  40(BX), Z2
+	VINSERTI32X4     $0x01, 40(SI), Z2, Z2
+	VINSERTI32X4     $0x02, 40(DI), Z2, Z2
+	VINSERTI32X4     $0x03, 40(R8), Z2, Z2
+	VBROADCASTI32X4  40(BX)(AX*1), Z3
+	VINSERTI32X4     $0x01, 40(SI)(AX*1), Z3, Z3
+	VINSERTI32X4     $0x02, 40(DI)(AX*1), Z3, Z3
+	VINSERTI32X4     $0x03, 40(R8)(AX*1), Z3, Z3
+	VBROADCASTI32X4  40(BX)(AX*2), Z4
+	VINSERTI32X4     $0x01, 40(SI)(AX*2), Z4, Z4
+	VINSERTI32X4     $0x02, 40(DI)(AX*2), Z4, Z4
+	VINSERTI32X4     $0x03, 40(R8)(AX*2), Z4, Z4
+	VBROADCASTI32X4  40(BX)(CX*1), Z5
+	VINSERTI32X4     $0x01, 40(SI)(CX*1), Z5, Z5
+	VINSERTI32X4     $0x02, 40(DI)(CX*1), Z5, Z5
+	VINSERTI32X4     $0x03, 40(R8)(CX*1), Z5, Z5
+	VPUNPCKLDQ       Z3, Z2, Z6
+	VPUNPCKLDQ       Z5, Z4, Z7
+	VPUNPCKLQDQ      Z7, Z6, Z8
+	VMOVUPS          Z8, 832(DX)
+	VPUNPCKHQDQ      Z7, Z6, Z8
+	VMOVUPS          Z8, 896(DX)
+	VPUNPCKHDQ       Z3, Z2, Z2
+	VPUNPCKHDQ       Z5, Z4, Z3
+	VPUNPCKLQDQ      Z3, Z2, Z4
+	VMOVUPS          Z4, 960(DX)
+	VPUNPCKHQDQ      Z3, Z2, Z4
+	VMOVUPS          Z4, 1024(DX)
+	VPANDD           832(DX), Z31, Z2
+	VPSHUFB          Z2, Z30, Z2
+	VPDPBUSD.BCST    80(R10), Z2, Z1
+	PREFETCHT1       128(SI)(R11*1)
+	VPANDD           896(DX), Z31, Z2
+	VPSHUFB          Z2, Z30, Z2
+	VPDPBUSD.BCST    84(R10), Z2, Z1
+	VPANDD           960(DX), Z31, Z2
+	VPSHUFB          Z2, Z30, Z2
+	VPDPBUSD.BCST    88(R10), Z2, Z1
+	PREFETCHT1       128(DI)(R11*1)
+	VPANDD           1024(DX), Z31, Z2
+	VPSHUFB          Z2, Z30, Z2
+	VPDPBUSD.BCST    92(R10), Z2, Z1
+	VPSRLD           $0x04, 832(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSHUFB          Z2, Z30, Z2
+	VPDPBUSD.BCST    96(R10), Z2, Z1
+	PREFETCHT1       128(R8)(R11*1)
+	VPSRLD           $0x04, 896(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSHUFB          Z2, Z30, Z2
+	VPDPBUSD.BCST    100(R10), Z2, Z1
+	VPSRLD           $0x04, 960(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSHUFB          Z2, Z30, Z2
+	VPDPBUSD.BCST    104(R10), Z2, Z1
+	PREFETCHT1       192(BX)(R11*1)
+	VPSRLD           $0x04, 1024(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSHUFB          Z2, Z30, Z2
+	VPDPBUSD.BCST    108(R10), Z2, Z1
+	VPSRLD           $0x08, 320(DX), Z2
+	VPANDD           Z29, Z2, Z2
+	VPSRLD           $0x10, 256(DX), Z3
+	VPANDD           Z28, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPSUBD           Z27, Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           512(DX), Z2, Z2
+	VPADDD.BCST      116(R10), Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           Z2, Z1, Z1
+	VFMADD231PS.BCST 112(R10), Z1, Z0
+	VXORPS           Z1, Z1, Z1
+	PREFETCHT1       192(SI)(R11*1)
+	VBROADCASTI32X4  56(BX), Z2
+	VINSERTI32X4     $0x01, 56(SI), Z2, Z2
+	VINSERTI32X4     $0x02, 56(DI), Z2, Z2
+	VINSERTI32X4     $0x03, 56(R8), Z2, Z2
+	VBROADCASTI32X4  56(BX)(AX*1), Z3
+	VINSERTI32X4     $0x01, 56(SI)(AX*1), Z3, Z3
+	VINSERTI32X4     $0x02, 56(DI)(AX*1), Z3, Z3
+	VINSERTI32X4     $0x03, 56(R8)(AX*1), Z3, Z3
+	VBROADCASTI32X4  56(BX)(AX*2), Z4
+	VINSERTI32X4     $0x01, 56(SI)(AX*2), Z4, Z4
+	VINSERTI32X4     $0x02, 56(DI)(AX*2), Z4, Z4
+	VINSERTI32X4     $0x03, 56(R8)(AX*2), Z4, Z4
+	VBROADCASTI32X4  56(BX)(CX*1), Z5
+	VINSERTI32X4     $0x01, 56(SI)(CX*1), Z5, Z5
+	VINSERTI32X4     $0x02, 56(DI)(CX*1), Z5, Z5
+	VINSERTI32X4     $0x03, 56(R8)(CX*1), Z5, Z5
+	VPUNPCKLDQ       Z3, Z2, Z6
+	VPUNPCKLDQ       Z5, Z4, Z7
+	VPUNPCKLQDQ      Z7, Z6, Z8
+	VMOVUPS          Z8, 1088(DX)
+	VPUNPCKHQDQ      Z7, Z6, Z8
+	VMOVUPS          Z8, 1152(DX)
+	VPUNPCKHDQ       Z3, Z2, Z2
+	VPUNPCKHDQ       Z5, Z4, Z3
+	VPUNPCKLQDQ      Z3, Z2, Z4
+	VMOVUPS          Z4, 1216(DX)
+	VPUNPCKHQDQ      Z3, Z2, Z4
+	VMOVUPS          Z4, 1280(DX)
+	VPANDD           1088(DX), Z31, Z2
+	VPSHUFB          Z2, Z30, Z2
+	VPDPBUSD.BCST    120(R10), Z2, Z1
+	VPANDD           1152(DX), Z31, Z2
+	VPSHUFB          Z2, Z30, Z2
+	VPDPBUSD.BCST    124(R10), Z2, Z1
+	PREFETCHT1       192(DI)(R11*1)
+	VPANDD           1216(DX), Z31, Z2
+	VPSHUFB          Z2, Z30, Z2
+	VPDPBUSD.BCST    128(R10), Z2, Z1
+	VPANDD           1280(DX), Z31, Z2
+	VPSHUFB          Z2, Z30, Z2
+	VPDPBUSD.BCST    132(R10), Z2, Z1
+	PREFETCHT1       192(R8)(R11*1)
+	VPSRLD           $0x04, 1088(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSHUFB          Z2, Z30, Z2
+	VPDPBUSD.BCST    136(R10), Z2, Z1
+	VPSRLD           $0x04, 1152(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSHUFB          Z2, Z30, Z2
+	VPDPBUSD.BCST    140(R10), Z2, Z1
+	PREFETCHT1       256(BX)(R11*1)
+	VPSRLD           $0x04, 1216(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSHUFB          Z2, Z30, Z2
+	VPDPBUSD.BCST    144(R10), Z2, Z1
+	PREFETCHT1       256(SI)(R11*1)
+	VPSRLD           $0x04, 1280(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSHUFB          Z2, Z30, Z2
+	VPDPBUSD.BCST    148(R10), Z2, Z1
+	VPSRLD           $0x0c, 320(DX), Z2
+	VPANDD           Z29, Z2, Z2
+	VPSRLD           $0x12, 256(DX), Z3
+	VPANDD           Z28, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPSUBD           Z27, Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           512(DX), Z2, Z2
+	VPADDD.BCST      156(R10), Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           Z2, Z1, Z1
+	VFMADD231PS.BCST 152(R10), Z1, Z0
+	VXORPS           Z1, Z1, Z1
+	VBROADCASTI32X4  72(BX), Z2
+	VINSERTI32X4     $0x01, 72(SI), Z2, Z2
+	VINSERTI32X4     $0x02, 72(DI), Z2, Z2
+	VINSERTI32X4     $0x03, 72(R8), Z2, Z2
+	VBROADCASTI32X4  72(BX)(AX*1), Z3
+	VINSERTI32X4     $0x01, 72(SI)(AX*1), Z3, Z3
+	VINSERTI32X4     $0x02, 72(DI)(AX*1), Z3, Z3
+	VINSERTI32X4     $0x03, 72(R8)(AX*1), Z3, Z3
+	VBROADCASTI32X4  72(BX)(AX*2), Z4
+	VINSERTI32X4     $0x01, 72(SI)(AX*2), Z4, Z4
+	VINSERTI32X4     $0x02, 72(DI)(AX*2), Z4, Z4
+	VINSERTI32X4     $0x03, 72(R8)(AX*2), Z4, Z4
+	VBROADCASTI32X4  72(BX)(CX*1), Z5
+	VINSERTI32X4     $0x01, 72(SI)(CX*1), Z5, Z5
+	VINSERTI32X4     $0x02, 72(DI)(CX*1), Z5, Z5
+	VINSERTI32X4     $0x03, 72(R8)(CX*1), Z5, Z5
+	VPUNPCKLDQ       Z3, Z2, Z6
+	VPUNPCKLDQ       Z5, Z4, Z7
+	VPUNPCKLQDQ      Z7, Z6, Z8
+	VMOVUPS          Z8, 1344(DX)
+	VPUNPCKHQDQ      Z7, Z6, Z8
+	VMOVUPS          Z8, 1408(DX)
+	VPUNPCKHDQ       Z3, Z2, Z2
+	VPUNPCKHDQ       Z5, Z4, Z3
+	VPUNPCKLQDQ      Z3, Z2, Z4
+	VMOVUPS          Z4, 1472(DX)
+	VPUNPCKHQDQ      Z3, Z2, Z4
+	VMOVUPS          Z4, 1536(DX)
+	VPANDD           1344(DX), Z31, Z2
+	VPSHUFB          Z2, Z30, Z2
+	VPDPBUSD.BCST    160(R10), Z2, Z1
+	PREFETCHT1       256(DI)(R11*1)
+	VPANDD           1408(DX), Z31, Z2
+	VPSHUFB          Z2, Z30, Z2
+	VPDPBUSD.BCST    164(R10), Z2, Z1
+	VPANDD           1472(DX), Z31, Z2
+	VPSHUFB          Z2, Z30, Z2
+	VPDPBUSD.BCST    168(R10), Z2, Z1
+	PREFETCHT1       256(R8)(R11*1)
+	VPANDD           1536(DX), Z31, Z2
+	VPSHUFB          Z2, Z30, Z2
+	VPDPBUSD.BCST    172(R10), Z2, Z1
+	VPSRLD           $0x04, 1344(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSHUFB          Z2, Z30, Z2
+	VPDPBUSD.BCST    176(R10), Z2, Z1
+	PREFETCHT1       320(BX)(R11*1)
+	VPSRLD           $0x04, 1408(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSHUFB          Z2, Z30, Z2
+	VPDPBUSD.BCST    180(R10), Z2, Z1
+	VPSRLD           $0x04, 1472(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSHUFB          Z2, Z30, Z2
+	VPDPBUSD.BCST    184(R10), Z2, Z1
+	PREFETCHT1       320(SI)(R11*1)
+	VPSRLD           $0x04, 1536(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSHUFB          Z2, Z30, Z2
+	VPDPBUSD.BCST    188(R10), Z2, Z1
+	VPSRLD           $0x10, 320(DX), Z2
+	VPANDD           Z29, Z2, Z2
+	VPSRLD           $0x14, 256(DX), Z3
+	VPANDD           Z28, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPSUBD           Z27, Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           512(DX), Z2, Z2
+	VPADDD.BCST      196(R10), Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           Z2, Z1, Z1
+	VFMADD231PS.BCST 192(R10), Z1, Z0
+	VXORPS           Z1, Z1, Z1
+	PREFETCHT1       320(DI)(R11*1)
+	VBROADCASTI32X4  88(BX), Z2
+	VINSERTI32X4     $0x01, 88(SI), Z2, Z2
+	VINSERTI32X4     $0x02, 88(DI), Z2, Z2
+	VINSERTI32X4     $0x03, 88(R8), Z2, Z2
+	VBROADCASTI32X4  88(BX)(AX*1), Z3
+	VINSERTI32X4     $0x01, 88(SI)(AX*1), Z3, Z3
+	VINSERTI32X4     $0x02, 88(DI)(AX*1), Z3, Z3
+	VINSERTI32X4     $0x03, 88(R8)(AX*1), Z3, Z3
+	VBROADCASTI32X4  88(BX)(AX*2), Z4
+	VINSERTI32X4     $0x01, 88(SI)(AX*2), Z4, Z4
+	VINSERTI32X4     $0x02, 88(DI)(AX*2), Z4, Z4
+	VINSERTI32X4     $0x03, 88(R8)(AX*2), Z4, Z4
+	VBROADCASTI32X4  88(BX)(CX*1), Z5
+	VINSERTI32X4     $0x01, 88(SI)(CX*1), Z5, Z5
+	VINSERTI32X4     $0x02, 88(DI)(CX*1), Z5, Z5
+	VINSERTI32X4     $0x03, 88(R8)(CX*1), Z5, Z5
+	VPUNPCKLDQ       Z3, Z2, Z6
+	VPUNPCKLDQ       Z5, Z4, Z7
+	VPUNPCKLQDQ      Z7, Z6, Z8
+	VMOVUPS          Z8, 1600(DX)
+	VPUNPCKHQDQ      Z7, Z6, Z8
+	VMOVUPS          Z8, 1664(DX)
+	VPUNPCKHDQ       Z3, Z2, Z2
+	VPUNPCKHDQ       Z5, Z4, Z3
+	VPUNPCKLQDQ      Z3, Z2, Z4
+	VMOVUPS          Z4, 1728(DX)
+	VPUNPCKHQDQ      Z3, Z2, Z4
+	VMOVUPS          Z4, 1792(DX)
+	VPANDD           1600(DX), Z31, Z2
+	VPSHUFB          Z2, Z30, Z2
+	VPDPBUSD.BCST    200(R10), Z2, Z1
+	VPANDD           1664(DX), Z31, Z2
+	VPSHUFB          Z2, Z30, Z2
+	VPDPBUSD.BCST    204(R10), Z2, Z1
+	PREFETCHT1       320(R8)(R11*1)
+	VPANDD           1728(DX), Z31, Z2
+	VPSHUFB          Z2, Z30, Z2
+	VPDPBUSD.BCST    208(R10), Z2, Z1
+	VPANDD           1792(DX), Z31, Z2
+	VPSHUFB          Z2, Z30, Z2
+	VPDPBUSD.BCST    212(R10), Z2, Z1
+	PREFETCHT1       384(BX)(R11*1)
+	VPSRLD           $0x04, 1600(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSHUFB          Z2, Z30, Z2
+	VPDPBUSD.BCST    216(R10), Z2, Z1
+	VPSRLD           $0x04, 1664(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSHUFB          Z2, Z30, Z2
+	VPDPBUSD.BCST    220(R10), Z2, Z1
+	PREFETCHT1       384(SI)(R11*1)
+	VPSRLD           $0x04, 1728(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSHUFB          Z2, Z30, Z2
+	VPDPBUSD.BCST    224(R10), Z2, Z1
+	PREFETCHT1       384(DI)(R11*1)
+	VPSRLD           $0x04, 1792(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSHUFB          Z2, Z30, Z2
+	VPDPBUSD.BCST    228(R10), Z2, Z1
+	VPSRLD           $0x14, 320(DX), Z2
+	VPANDD           Z29, Z2, Z2
+	VPSRLD           $0x16, 256(DX), Z3
+	VPANDD           Z28, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPSUBD           Z27, Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           512(DX), Z2, Z2
+	VPADDD.BCST      236(R10), Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           Z2, Z1, Z1
+	VFMADD231PS.BCST 232(R10), Z1, Z0
+	VXORPS           Z1, Z1, Z1
+	VBROADCASTI32X4  104(BX), Z2
+	VINSERTI32X4     $0x01, 104(SI), Z2, Z2
+	VINSERTI32X4     $0x02, 104(DI), Z2, Z2
+	VINSERTI32X4     $0x03, 104(R8), Z2, Z2
+	VBROADCASTI32X4  104(BX)(AX*1), Z3
+	VINSERTI32X4     $0x01, 104(SI)(AX*1), Z3, Z3
+	VINSERTI32X4     $0x02, 104(DI)(AX*1), Z3, Z3
+	VINSERTI32X4     $0x03, 104(R8)(AX*1), Z3, Z3
+	VBROADCASTI32X4  104(BX)(AX*2), Z4
+	VINSERTI32X4     $0x01, 104(SI)(AX*2), Z4, Z4
+	VINSERTI32X4     $0x02, 104(DI)(AX*2), Z4, Z4
+	VINSERTI32X4     $0x03, 104(R8)(AX*2), Z4, Z4
+	VBROADCASTI32X4  104(BX)(CX*1), Z5
+	VINSERTI32X4     $0x01, 104(SI)(CX*1), Z5, Z5
+	VINSERTI32X4     $0x02, 104(DI)(CX*1), Z5, Z5
+	VINSERTI32X4     $0x03, 104(R8)(CX*1), Z5, Z5
+	VPUNPCKLDQ       Z3, Z2, Z6
+	VPUNPCKLDQ       Z5, Z4, Z7
+	VPUNPCKLQDQ      Z7, Z6, Z8
+	VMOVUPS          Z8, 1856(DX)
+	VPUNPCKHQDQ      Z7, Z6, Z8
+	VMOVUPS          Z8, 1920(DX)
+	VPUNPCKHDQ       Z3, Z2, Z2
+	VPUNPCKHDQ       Z5, Z4, Z3
+	VPUNPCKLQDQ      Z3, Z2, Z4
+	VMOVUPS          Z4, 1984(DX)
+	VPUNPCKHQDQ      Z3, Z2, Z4
+	VMOVUPS          Z4, 2048(DX)
+	VPANDD           1856(DX), Z31, Z2
+	VPSHUFB          Z2, Z30, Z2
+	VPDPBUSD.BCST    240(R10), Z2, Z1
+	PREFETCHT1       384(R8)(R11*1)
+	VPANDD           1920(DX), Z31, Z2
+	VPSHUFB          Z2, Z30, Z2
+	VPDPBUSD.BCST    244(R10), Z2, Z1
+	VPANDD           1984(DX), Z31, Z2
+	VPSHUFB          Z2, Z30, Z2
+	VPDPBUSD.BCST    248(R10), Z2, Z1
+	PREFETCHT1       448(BX)(R11*1)
+	VPANDD           2048(DX), Z31, Z2
+	VPSHUFB          Z2, Z30, Z2
+	VPDPBUSD.BCST    252(R10), Z2, Z1
+	VPSRLD           $0x04, 1856(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSHUFB          Z2, Z30, Z2
+	VPDPBUSD.BCST    256(R10), Z2, Z1
+	PREFETCHT1       448(SI)(R11*1)
+	VPSRLD           $0x04, 1920(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSHUFB          Z2, Z30, Z2
+	VPDPBUSD.BCST    260(R10), Z2, Z1
+	VPSRLD           $0x04, 1984(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSHUFB          Z2, Z30, Z2
+	VPDPBUSD.BCST    264(R10), Z2, Z1
+	PREFETCHT1       448(DI)(R11*1)
+	VPSRLD           $0x04, 2048(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSHUFB          Z2, Z30, Z2
+	VPDPBUSD.BCST    268(R10), Z2, Z1
+	VPSRLD           $0x18, 320(DX), Z2
+	VPANDD           Z29, Z2, Z2
+	VPSRLD           $0x18, 256(DX), Z3
+	VPANDD           Z28, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPSUBD           Z27, Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           512(DX), Z2, Z2
+	VPADDD.BCST      276(R10), Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           Z2, Z1, Z1
+	VFMADD231PS.BCST 272(R10), Z1, Z0
+	VXORPS           Z1, Z1, Z1
+	PREFETCHT1       448(R8)(R11*1)
+	VBROADCASTI32X4  120(BX), Z2
+	VINSERTI32X4     $0x01, 120(SI), Z2, Z2
+	VINSERTI32X4     $0x02, 120(DI), Z2, Z2
+	VINSERTI32X4     $0x03, 120(R8), Z2, Z2
+	VBROADCASTI32X4  120(BX)(AX*1), Z3
+	VINSERTI32X4     $0x01, 120(SI)(AX*1), Z3, Z3
+	VINSERTI32X4     $0x02, 120(DI)(AX*1), Z3, Z3
+	VINSERTI32X4     $0x03, 120(R8)(AX*1), Z3, Z3
+	VBROADCASTI32X4  120(BX)(AX*2), Z4
+	VINSERTI32X4     $0x01, 120(SI)(AX*2), Z4, Z4
+	VINSERTI32X4     $0x02, 120(DI)(AX*2), Z4, Z4
+	VINSERTI32X4     $0x03, 120(R8)(AX*2), Z4, Z4
+	VBROADCASTI32X4  120(BX)(CX*1), Z5
+	VINSERTI32X4     $0x01, 120(SI)(CX*1), Z5, Z5
+	VINSERTI32X4     $0x02, 120(DI)(CX*1), Z5, Z5
+	VINSERTI32X4     $0x03, 120(R8)(CX*1), Z5, Z5
+	VPUNPCKLDQ       Z3, Z2, Z6
+	VPUNPCKLDQ       Z5, Z4, Z7
+	VPUNPCKLQDQ      Z7, Z6, Z8
+	VMOVUPS          Z8, 2112(DX)
+	VPUNPCKHQDQ      Z7, Z6, Z8
+	VMOVUPS          Z8, 2176(DX)
+	VPUNPCKHDQ       Z3, Z2, Z2
+	VPUNPCKHDQ       Z5, Z4, Z3
+	VPUNPCKLQDQ      Z3, Z2, Z4
+	VMOVUPS          Z4, 2240(DX)
+	VPUNPCKHQDQ      Z3, Z2, Z4
+	VMOVUPS          Z4, 2304(DX)
+	VPANDD           2112(DX), Z31, Z2
+	VPSHUFB          Z2, Z30, Z2
+	VPDPBUSD.BCST    280(R10), Z2, Z1
+	VPANDD           2176(DX), Z31, Z2
+	VPSHUFB          Z2, Z30, Z2
+	VPDPBUSD.BCST    284(R10), Z2, Z1
+	PREFETCHT1       512(BX)(R11*1)
+	VPANDD           2240(DX), Z31, Z2
+	VPSHUFB          Z2, Z30, Z2
+	VPDPBUSD.BCST    288(R10), Z2, Z1
+	VPANDD           2304(DX), Z31, Z2
+	VPSHUFB          Z2, Z30, Z2
+	VPDPBUSD.BCST    292(R10), Z2, Z1
+	PREFETCHT1       512(SI)(R11*1)
+	VPSRLD           $0x04, 2112(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSHUFB          Z2, Z30, Z2
+	VPDPBUSD.BCST    296(R10), Z2, Z1
+	VPSRLD           $0x04, 2176(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSHUFB          Z2, Z30, Z2
+	VPDPBUSD.BCST    300(R10), Z2, Z1
+	PREFETCHT1       512(DI)(R11*1)
+	VPSRLD           $0x04, 2240(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSHUFB          Z2, Z30, Z2
+	VPDPBUSD.BCST    304(R10), Z2, Z1
+	PREFETCHT1       512(R8)(R11*1)
+	VPSRLD           $0x04, 2304(DX), Z2
+	VPANDD           Z31, Z2, Z2
+	VPSHUFB          Z2, Z30, Z2
+	VPDPBUSD.BCST    308(R10), Z2, Z1
+	VPSRLD           $0x1c, 320(DX), Z2
+	VPANDD           Z29, Z2, Z2
+	VPSRLD           $0x1a, 256(DX), Z3
+	VPANDD           Z28, Z3, Z3
+	VPORD            Z3, Z2, Z2
+	VPSUBD           Z27, Z2, Z2
+	VCVTDQ2PS        Z2, Z2
+	VMULPS           512(DX), Z2, Z2
+	VPADDD.BCST      316(R10), Z1, Z1
+	VCVTDQ2PS        Z1, Z1
+	VMULPS           Z2, Z1, Z1
+	VFMADD231PS.BCST 312(R10), Z1, Z0
+	ADDQ             $0x00000140, R10
+	ADDQ             $0x00000198, R11
+	ADDQ             $0x00000088, BX
+	ADDQ             $0x00000088, SI
+	ADDQ             $0x00000088, DI
+	ADDQ             $0x00000088, R8
+	SUBQ             $0x00000100, R9
+	JNZ              single
+	VMOVUPS          Z0, (R12)
+	VZEROUPPER
+	RET
+
+batch:
+	ADDQ BX, R11
 
 block:
 	PREFETCHT1      (R11)
@@ -30895,13 +36062,13 @@ block:
 	VMOVUPS         Z2, 128(DX)
 	VPUNPCKHQDQ     Z1, Z0, Z2
 	VMOVUPS         Z2, 192(DX)
-	VPANDD          64(DX), Z31, Z0
+	VPANDD          64(DX), Z29, Z0
 	VPSRLD          $0x0c, (DX), Z1
-	VPANDD          Z30, Z1, Z1
+	VPANDD          Z28, Z1, Z1
 	VPORD           Z1, Z0, Z0
-	VPSUBD          Z29, Z0, Z0
+	VPSUBD          Z27, Z0, Z0
 	VCVTDQ2PS       Z0, Z0
-	VPANDD          (DX), Z28, Z1
+	VPANDD          (DX), Z26, Z1
 	VPMOVDW         Z1, Y1
 	VCVTPH2PS       Y1, Z1
 	VMOVUPS         Z1, 256(DX)
@@ -30935,26 +36102,26 @@ block:
 	VMOVUPS         Z3, 448(DX)
 	VPUNPCKHQDQ     Z2, Z1, Z3
 	VMOVUPS         Z3, 512(DX)
-	VPANDD          320(DX), Z27, Z1
-	VPSHUFB         Z1, Z26, Z1
-	VPANDD          384(DX), Z27, Z2
-	VPSHUFB         Z2, Z26, Z2
-	VPANDD          448(DX), Z27, Z3
-	VPSHUFB         Z3, Z26, Z3
-	VPANDD          512(DX), Z27, Z4
-	VPSHUFB         Z4, Z26, Z4
+	VPANDD          320(DX), Z31, Z1
+	VPSHUFB         Z1, Z30, Z1
+	VPANDD          384(DX), Z31, Z2
+	VPSHUFB         Z2, Z30, Z2
+	VPANDD          448(DX), Z31, Z3
+	VPSHUFB         Z3, Z30, Z3
+	VPANDD          512(DX), Z31, Z4
+	VPSHUFB         Z4, Z30, Z4
 	VPSRLD          $0x04, 320(DX), Z5
-	VPANDD          Z27, Z5, Z5
-	VPSHUFB         Z5, Z26, Z5
+	VPANDD          Z31, Z5, Z5
+	VPSHUFB         Z5, Z30, Z5
 	VPSRLD          $0x04, 384(DX), Z6
-	VPANDD          Z27, Z6, Z6
-	VPSHUFB         Z6, Z26, Z6
+	VPANDD          Z31, Z6, Z6
+	VPSHUFB         Z6, Z30, Z6
 	VPSRLD          $0x04, 448(DX), Z7
-	VPANDD          Z27, Z7, Z7
-	VPSHUFB         Z7, Z26, Z7
+	VPANDD          Z31, Z7, Z7
+	VPSHUFB         Z7, Z30, Z7
 	VPSRLD          $0x04, 512(DX), Z8
-	VPANDD          Z27, Z8, Z8
-	VPSHUFB         Z8, Z26, Z8
+	VPANDD          Z31, Z8, Z8
+	VPSHUFB         Z8, Z30, Z8
 	MOVL            $0x00000001, R12
 	JMP             rows
 
@@ -30964,11 +36131,11 @@ group1:
 	PREFETCHT1      448(R11)
 	PREFETCHT1      512(R11)
 	VPSRLD          $0x04, 64(DX), Z0
-	VPANDD          Z31, Z0, Z0
+	VPANDD          Z29, Z0, Z0
 	VPSRLD          $0x0e, (DX), Z1
-	VPANDD          Z30, Z1, Z1
+	VPANDD          Z28, Z1, Z1
 	VPORD           Z1, Z0, Z0
-	VPSUBD          Z29, Z0, Z0
+	VPSUBD          Z27, Z0, Z0
 	VCVTDQ2PS       Z0, Z0
 	VMULPS          256(DX), Z0, Z0
 	VMOVUPS         Z0, Z0
@@ -31000,26 +36167,26 @@ group1:
 	VMOVUPS         Z3, 704(DX)
 	VPUNPCKHQDQ     Z2, Z1, Z3
 	VMOVUPS         Z3, 768(DX)
-	VPANDD          576(DX), Z27, Z1
-	VPSHUFB         Z1, Z26, Z1
-	VPANDD          640(DX), Z27, Z2
-	VPSHUFB         Z2, Z26, Z2
-	VPANDD          704(DX), Z27, Z3
-	VPSHUFB         Z3, Z26, Z3
-	VPANDD          768(DX), Z27, Z4
-	VPSHUFB         Z4, Z26, Z4
+	VPANDD          576(DX), Z31, Z1
+	VPSHUFB         Z1, Z30, Z1
+	VPANDD          640(DX), Z31, Z2
+	VPSHUFB         Z2, Z30, Z2
+	VPANDD          704(DX), Z31, Z3
+	VPSHUFB         Z3, Z30, Z3
+	VPANDD          768(DX), Z31, Z4
+	VPSHUFB         Z4, Z30, Z4
 	VPSRLD          $0x04, 576(DX), Z5
-	VPANDD          Z27, Z5, Z5
-	VPSHUFB         Z5, Z26, Z5
+	VPANDD          Z31, Z5, Z5
+	VPSHUFB         Z5, Z30, Z5
 	VPSRLD          $0x04, 640(DX), Z6
-	VPANDD          Z27, Z6, Z6
-	VPSHUFB         Z6, Z26, Z6
+	VPANDD          Z31, Z6, Z6
+	VPSHUFB         Z6, Z30, Z6
 	VPSRLD          $0x04, 704(DX), Z7
-	VPANDD          Z27, Z7, Z7
-	VPSHUFB         Z7, Z26, Z7
+	VPANDD          Z31, Z7, Z7
+	VPSHUFB         Z7, Z30, Z7
 	VPSRLD          $0x04, 768(DX), Z8
-	VPANDD          Z27, Z8, Z8
-	VPSHUFB         Z8, Z26, Z8
+	VPANDD          Z31, Z8, Z8
+	VPSHUFB         Z8, Z30, Z8
 	MOVL            $0x00000002, R12
 	JMP             rows
 
@@ -31029,11 +36196,11 @@ group2:
 	PREFETCHT1      704(R11)
 	PREFETCHT1      768(R11)
 	VPSRLD          $0x08, 64(DX), Z0
-	VPANDD          Z31, Z0, Z0
+	VPANDD          Z29, Z0, Z0
 	VPSRLD          $0x10, (DX), Z1
-	VPANDD          Z30, Z1, Z1
+	VPANDD          Z28, Z1, Z1
 	VPORD           Z1, Z0, Z0
-	VPSUBD          Z29, Z0, Z0
+	VPSUBD          Z27, Z0, Z0
 	VCVTDQ2PS       Z0, Z0
 	VMULPS          256(DX), Z0, Z0
 	VMOVUPS         Z0, Z0
@@ -31065,26 +36232,26 @@ group2:
 	VMOVUPS         Z3, 960(DX)
 	VPUNPCKHQDQ     Z2, Z1, Z3
 	VMOVUPS         Z3, 1024(DX)
-	VPANDD          832(DX), Z27, Z1
-	VPSHUFB         Z1, Z26, Z1
-	VPANDD          896(DX), Z27, Z2
-	VPSHUFB         Z2, Z26, Z2
-	VPANDD          960(DX), Z27, Z3
-	VPSHUFB         Z3, Z26, Z3
-	VPANDD          1024(DX), Z27, Z4
-	VPSHUFB         Z4, Z26, Z4
+	VPANDD          832(DX), Z31, Z1
+	VPSHUFB         Z1, Z30, Z1
+	VPANDD          896(DX), Z31, Z2
+	VPSHUFB         Z2, Z30, Z2
+	VPANDD          960(DX), Z31, Z3
+	VPSHUFB         Z3, Z30, Z3
+	VPANDD          1024(DX), Z31, Z4
+	VPSHUFB         Z4, Z30, Z4
 	VPSRLD          $0x04, 832(DX), Z5
-	VPANDD          Z27, Z5, Z5
-	VPSHUFB         Z5, Z26, Z5
+	VPANDD          Z31, Z5, Z5
+	VPSHUFB         Z5, Z30, Z5
 	VPSRLD          $0x04, 896(DX), Z6
-	VPANDD          Z27, Z6, Z6
-	VPSHUFB         Z6, Z26, Z6
+	VPANDD          Z31, Z6, Z6
+	VPSHUFB         Z6, Z30, Z6
 	VPSRLD          $0x04, 960(DX), Z7
-	VPANDD          Z27, Z7, Z7
-	VPSHUFB         Z7, Z26, Z7
+	VPANDD          Z31, Z7, Z7
+	VPSHUFB         Z7, Z30, Z7
 	VPSRLD          $0x04, 1024(DX), Z8
-	VPANDD          Z27, Z8, Z8
-	VPSHUFB         Z8, Z26, Z8
+	VPANDD          Z31, Z8, Z8
+	VPSHUFB         Z8, Z30, Z8
 	MOVL            $0x00000003, R12
 	JMP             rows
 
@@ -31094,11 +36261,11 @@ group3:
 	PREFETCHT1      960(R11)
 	PREFETCHT1      1024(R11)
 	VPSRLD          $0x0c, 64(DX), Z0
-	VPANDD          Z31, Z0, Z0
+	VPANDD          Z29, Z0, Z0
 	VPSRLD          $0x12, (DX), Z1
-	VPANDD          Z30, Z1, Z1
+	VPANDD          Z28, Z1, Z1
 	VPORD           Z1, Z0, Z0
-	VPSUBD          Z29, Z0, Z0
+	VPSUBD          Z27, Z0, Z0
 	VCVTDQ2PS       Z0, Z0
 	VMULPS          256(DX), Z0, Z0
 	VMOVUPS         Z0, Z0
@@ -31130,26 +36297,26 @@ group3:
 	VMOVUPS         Z3, 1216(DX)
 	VPUNPCKHQDQ     Z2, Z1, Z3
 	VMOVUPS         Z3, 1280(DX)
-	VPANDD          1088(DX), Z27, Z1
-	VPSHUFB         Z1, Z26, Z1
-	VPANDD          1152(DX), Z27, Z2
-	VPSHUFB         Z2, Z26, Z2
-	VPANDD          1216(DX), Z27, Z3
-	VPSHUFB         Z3, Z26, Z3
-	VPANDD          1280(DX), Z27, Z4
-	VPSHUFB         Z4, Z26, Z4
+	VPANDD          1088(DX), Z31, Z1
+	VPSHUFB         Z1, Z30, Z1
+	VPANDD          1152(DX), Z31, Z2
+	VPSHUFB         Z2, Z30, Z2
+	VPANDD          1216(DX), Z31, Z3
+	VPSHUFB         Z3, Z30, Z3
+	VPANDD          1280(DX), Z31, Z4
+	VPSHUFB         Z4, Z30, Z4
 	VPSRLD          $0x04, 1088(DX), Z5
-	VPANDD          Z27, Z5, Z5
-	VPSHUFB         Z5, Z26, Z5
+	VPANDD          Z31, Z5, Z5
+	VPSHUFB         Z5, Z30, Z5
 	VPSRLD          $0x04, 1152(DX), Z6
-	VPANDD          Z27, Z6, Z6
-	VPSHUFB         Z6, Z26, Z6
+	VPANDD          Z31, Z6, Z6
+	VPSHUFB         Z6, Z30, Z6
 	VPSRLD          $0x04, 1216(DX), Z7
-	VPANDD          Z27, Z7, Z7
-	VPSHUFB         Z7, Z26, Z7
+	VPANDD          Z31, Z7, Z7
+	VPSHUFB         Z7, Z30, Z7
 	VPSRLD          $0x04, 1280(DX), Z8
-	VPANDD          Z27, Z8, Z8
-	VPSHUFB         Z8, Z26, Z8
+	VPANDD          Z31, Z8, Z8
+	VPSHUFB         Z8, Z30, Z8
 	MOVL            $0x00000004, R12
 	JMP             rows
 
@@ -31160,11 +36327,11 @@ group4:
 	PREFETCHT1      1280(R11)
 	PREFETCHT1      1344(R11)
 	VPSRLD          $0x10, 64(DX), Z0
-	VPANDD          Z31, Z0, Z0
+	VPANDD          Z29, Z0, Z0
 	VPSRLD          $0x14, (DX), Z1
-	VPANDD          Z30, Z1, Z1
+	VPANDD          Z28, Z1, Z1
 	VPORD           Z1, Z0, Z0
-	VPSUBD          Z29, Z0, Z0
+	VPSUBD          Z27, Z0, Z0
 	VCVTDQ2PS       Z0, Z0
 	VMULPS          256(DX), Z0, Z0
 	VMOVUPS         Z0, Z0
@@ -31196,26 +36363,26 @@ group4:
 	VMOVUPS         Z3, 1472(DX)
 	VPUNPCKHQDQ     Z2, Z1, Z3
 	VMOVUPS         Z3, 1536(DX)
-	VPANDD          1344(DX), Z27, Z1
-	VPSHUFB         Z1, Z26, Z1
-	VPANDD          1408(DX), Z27, Z2
-	VPSHUFB         Z2, Z26, Z2
-	VPANDD          1472(DX), Z27, Z3
-	VPSHUFB         Z3, Z26, Z3
-	VPANDD          1536(DX), Z27, Z4
-	VPSHUFB         Z4, Z26, Z4
+	VPANDD          1344(DX), Z31, Z1
+	VPSHUFB         Z1, Z30, Z1
+	VPANDD          1408(DX), Z31, Z2
+	VPSHUFB         Z2, Z30, Z2
+	VPANDD          1472(DX), Z31, Z3
+	VPSHUFB         Z3, Z30, Z3
+	VPANDD          1536(DX), Z31, Z4
+	VPSHUFB         Z4, Z30, Z4
 	VPSRLD          $0x04, 1344(DX), Z5
-	VPANDD          Z27, Z5, Z5
-	VPSHUFB         Z5, Z26, Z5
+	VPANDD          Z31, Z5, Z5
+	VPSHUFB         Z5, Z30, Z5
 	VPSRLD          $0x04, 1408(DX), Z6
-	VPANDD          Z27, Z6, Z6
-	VPSHUFB         Z6, Z26, Z6
+	VPANDD          Z31, Z6, Z6
+	VPSHUFB         Z6, Z30, Z6
 	VPSRLD          $0x04, 1472(DX), Z7
-	VPANDD          Z27, Z7, Z7
-	VPSHUFB         Z7, Z26, Z7
+	VPANDD          Z31, Z7, Z7
+	VPSHUFB         Z7, Z30, Z7
 	VPSRLD          $0x04, 1536(DX), Z8
-	VPANDD          Z27, Z8, Z8
-	VPSHUFB         Z8, Z26, Z8
+	VPANDD          Z31, Z8, Z8
+	VPSHUFB         Z8, Z30, Z8
 	MOVL            $0x00000005, R12
 	JMP             rows
 
@@ -31225,11 +36392,11 @@ group5:
 	PREFETCHT1      1536(R11)
 	PREFETCHT1      1600(R11)
 	VPSRLD          $0x14, 64(DX), Z0
-	VPANDD          Z31, Z0, Z0
+	VPANDD          Z29, Z0, Z0
 	VPSRLD          $0x16, (DX), Z1
-	VPANDD          Z30, Z1, Z1
+	VPANDD          Z28, Z1, Z1
 	VPORD           Z1, Z0, Z0
-	VPSUBD          Z29, Z0, Z0
+	VPSUBD          Z27, Z0, Z0
 	VCVTDQ2PS       Z0, Z0
 	VMULPS          256(DX), Z0, Z0
 	VMOVUPS         Z0, Z0
@@ -31261,26 +36428,26 @@ group5:
 	VMOVUPS         Z3, 1728(DX)
 	VPUNPCKHQDQ     Z2, Z1, Z3
 	VMOVUPS         Z3, 1792(DX)
-	VPANDD          1600(DX), Z27, Z1
-	VPSHUFB         Z1, Z26, Z1
-	VPANDD          1664(DX), Z27, Z2
-	VPSHUFB         Z2, Z26, Z2
-	VPANDD          1728(DX), Z27, Z3
-	VPSHUFB         Z3, Z26, Z3
-	VPANDD          1792(DX), Z27, Z4
-	VPSHUFB         Z4, Z26, Z4
+	VPANDD          1600(DX), Z31, Z1
+	VPSHUFB         Z1, Z30, Z1
+	VPANDD          1664(DX), Z31, Z2
+	VPSHUFB         Z2, Z30, Z2
+	VPANDD          1728(DX), Z31, Z3
+	VPSHUFB         Z3, Z30, Z3
+	VPANDD          1792(DX), Z31, Z4
+	VPSHUFB         Z4, Z30, Z4
 	VPSRLD          $0x04, 1600(DX), Z5
-	VPANDD          Z27, Z5, Z5
-	VPSHUFB         Z5, Z26, Z5
+	VPANDD          Z31, Z5, Z5
+	VPSHUFB         Z5, Z30, Z5
 	VPSRLD          $0x04, 1664(DX), Z6
-	VPANDD          Z27, Z6, Z6
-	VPSHUFB         Z6, Z26, Z6
+	VPANDD          Z31, Z6, Z6
+	VPSHUFB         Z6, Z30, Z6
 	VPSRLD          $0x04, 1728(DX), Z7
-	VPANDD          Z27, Z7, Z7
-	VPSHUFB         Z7, Z26, Z7
+	VPANDD          Z31, Z7, Z7
+	VPSHUFB         Z7, Z30, Z7
 	VPSRLD          $0x04, 1792(DX), Z8
-	VPANDD          Z27, Z8, Z8
-	VPSHUFB         Z8, Z26, Z8
+	VPANDD          Z31, Z8, Z8
+	VPSHUFB         Z8, Z30, Z8
 	MOVL            $0x00000006, R12
 	JMP             rows
 
@@ -31290,11 +36457,11 @@ group6:
 	PREFETCHT1      1792(R11)
 	PREFETCHT1      1856(R11)
 	VPSRLD          $0x18, 64(DX), Z0
-	VPANDD          Z31, Z0, Z0
+	VPANDD          Z29, Z0, Z0
 	VPSRLD          $0x18, (DX), Z1
-	VPANDD          Z30, Z1, Z1
+	VPANDD          Z28, Z1, Z1
 	VPORD           Z1, Z0, Z0
-	VPSUBD          Z29, Z0, Z0
+	VPSUBD          Z27, Z0, Z0
 	VCVTDQ2PS       Z0, Z0
 	VMULPS          256(DX), Z0, Z0
 	VMOVUPS         Z0, Z0
@@ -31326,26 +36493,26 @@ group6:
 	VMOVUPS         Z3, 1984(DX)
 	VPUNPCKHQDQ     Z2, Z1, Z3
 	VMOVUPS         Z3, 2048(DX)
-	VPANDD          1856(DX), Z27, Z1
-	VPSHUFB         Z1, Z26, Z1
-	VPANDD          1920(DX), Z27, Z2
-	VPSHUFB         Z2, Z26, Z2
-	VPANDD          1984(DX), Z27, Z3
-	VPSHUFB         Z3, Z26, Z3
-	VPANDD          2048(DX), Z27, Z4
-	VPSHUFB         Z4, Z26, Z4
+	VPANDD          1856(DX), Z31, Z1
+	VPSHUFB         Z1, Z30, Z1
+	VPANDD          1920(DX), Z31, Z2
+	VPSHUFB         Z2, Z30, Z2
+	VPANDD          1984(DX), Z31, Z3
+	VPSHUFB         Z3, Z30, Z3
+	VPANDD          2048(DX), Z31, Z4
+	VPSHUFB         Z4, Z30, Z4
 	VPSRLD          $0x04, 1856(DX), Z5
-	VPANDD          Z27, Z5, Z5
-	VPSHUFB         Z5, Z26, Z5
+	VPANDD          Z31, Z5, Z5
+	VPSHUFB         Z5, Z30, Z5
 	VPSRLD          $0x04, 1920(DX), Z6
-	VPANDD          Z27, Z6, Z6
-	VPSHUFB         Z6, Z26, Z6
+	VPANDD          Z31, Z6, Z6
+	VPSHUFB         Z6, Z30, Z6
 	VPSRLD          $0x04, 1984(DX), Z7
-	VPANDD          Z27, Z7, Z7
-	VPSHUFB         Z7, Z26, Z7
+	VPANDD          Z31, Z7, Z7
+	VPSHUFB         Z7, Z30, Z7
 	VPSRLD          $0x04, 2048(DX), Z8
-	VPANDD          Z27, Z8, Z8
-	VPSHUFB         Z8, Z26, Z8
+	VPANDD          Z31, Z8, Z8
+	VPSHUFB         Z8, Z30, Z8
 	MOVL            $0x00000007, R12
 	JMP             rows
 
@@ -31355,11 +36522,11 @@ group7:
 	PREFETCHT1      2048(R11)
 	PREFETCHT1      2112(R11)
 	VPSRLD          $0x1c, 64(DX), Z0
-	VPANDD          Z31, Z0, Z0
+	VPANDD          Z29, Z0, Z0
 	VPSRLD          $0x1a, (DX), Z1
-	VPANDD          Z30, Z1, Z1
+	VPANDD          Z28, Z1, Z1
 	VPORD           Z1, Z0, Z0
-	VPSUBD          Z29, Z0, Z0
+	VPSUBD          Z27, Z0, Z0
 	VCVTDQ2PS       Z0, Z0
 	VMULPS          256(DX), Z0, Z0
 	VMOVUPS         Z0, Z0
@@ -31391,26 +36558,26 @@ group7:
 	VMOVUPS         Z3, 2240(DX)
 	VPUNPCKHQDQ     Z2, Z1, Z3
 	VMOVUPS         Z3, 2304(DX)
-	VPANDD          2112(DX), Z27, Z1
-	VPSHUFB         Z1, Z26, Z1
-	VPANDD          2176(DX), Z27, Z2
-	VPSHUFB         Z2, Z26, Z2
-	VPANDD          2240(DX), Z27, Z3
-	VPSHUFB         Z3, Z26, Z3
-	VPANDD          2304(DX), Z27, Z4
-	VPSHUFB         Z4, Z26, Z4
+	VPANDD          2112(DX), Z31, Z1
+	VPSHUFB         Z1, Z30, Z1
+	VPANDD          2176(DX), Z31, Z2
+	VPSHUFB         Z2, Z30, Z2
+	VPANDD          2240(DX), Z31, Z3
+	VPSHUFB         Z3, Z30, Z3
+	VPANDD          2304(DX), Z31, Z4
+	VPSHUFB         Z4, Z30, Z4
 	VPSRLD          $0x04, 2112(DX), Z5
-	VPANDD          Z27, Z5, Z5
-	VPSHUFB         Z5, Z26, Z5
+	VPANDD          Z31, Z5, Z5
+	VPSHUFB         Z5, Z30, Z5
 	VPSRLD          $0x04, 2176(DX), Z6
-	VPANDD          Z27, Z6, Z6
-	VPSHUFB         Z6, Z26, Z6
+	VPANDD          Z31, Z6, Z6
+	VPSHUFB         Z6, Z30, Z6
 	VPSRLD          $0x04, 2240(DX), Z7
-	VPANDD          Z27, Z7, Z7
-	VPSHUFB         Z7, Z26, Z7
+	VPANDD          Z31, Z7, Z7
+	VPSHUFB         Z7, Z30, Z7
 	VPSRLD          $0x04, 2304(DX), Z8
-	VPANDD          Z27, Z8, Z8
-	VPSHUFB         Z8, Z26, Z8
+	VPANDD          Z31, Z8, Z8
+	VPSHUFB         Z8, Z30, Z8
 	MOVL            $0x00000008, R12
 
 rows:
@@ -31547,10 +36714,10 @@ above6:
 	RET
 
 constants:
-	VMOVUPS table7cd59b78<>+0(SB), Z31
-	VMOVUPS table8ddf3a16<>+0(SB), Z30
-	VMOVUPS tabled7548e47<>+0(SB), Z29
-	VMOVUPS tableb5b57328<>+0(SB), Z28
-	VMOVUPS table5370da18<>+0(SB), Z27
-	VMOVUPS table842ec567<>+0(SB), Z26
-	JMP     block
+	VMOVUPS table5370da18<>+0(SB), Z31
+	VMOVUPS table842ec567<>+0(SB), Z30
+	VMOVUPS table7cd59b78<>+0(SB), Z29
+	VMOVUPS table8ddf3a16<>+0(SB), Z28
+	VMOVUPS tabled7548e47<>+0(SB), Z27
+	VMOVUPS tableb5b57328<>+0(SB), Z26
+	JMP     start

@@ -19,10 +19,7 @@ const stripColumns, stripScratch = 32, 1024
 func (r *decoder) strip() {
 	function(r.name("strip", r.Name),
 		"func(rows, k int, a *uint32, b *byte, stride, ahead int, sums, scratch *float32)")
-	c := columnDecoder{
-		decoder: r, stride: Load(Param("stride"), GP64()), thrice: GP64(), transposed: map[int]Mem{},
-		halves: map[int]Mem{},
-	}
+	c := columnDecoder{decoder: r, stride: Load(Param("stride"), GP64()), thrice: GP64()}
 	c.scratch, c.fours = Mem{Base: Load(Param("scratch"), GP64())}, []reg.Register{Load(Param("b"), GP64())}
 	LEAQ(Mem{Base: c.stride, Index: c.stride, Scale: 2}, c.thrice)
 	for i := 1; i < r.size()/16; i++ {
@@ -30,17 +27,65 @@ func (r *decoder) strip() {
 		LEAQ(Mem{Base: c.fours[i-1], Index: c.stride, Scale: 4}, c.fours[i])
 	}
 	k, a, ahead := Load(Param("k"), GP64()), Load(Param("a"), GP64()), Load(Param("ahead"), GP64())
-	ADDQ(c.fours[0], ahead)
 	JMP(LabelRef("constants"))
-	Label("block")
-	c.block(a, ahead)
-	for _, b := range c.fours {
-		ADDQ(U32(r.Bytes), b)
+	Label("start")
+	if r.vnni {
+		CMPQ(Load(Param("rows"), GP64()), U8(1))
+		JNE(LabelRef("batch"))
+		sums, sum := Load(Param("sums"), GP64()), r.vector()
+		VMOVUPS(at(sums, 0), sum)
+		c.forBlocks("single", k, func() { c.singleRowBlock(a, ahead, sum) })
+		VMOVUPS(sum, at(sums, 0))
+		finish()
+		Label("batch")
 	}
-	SUBQ(U32(r.Elements), k)
-	JNZ(LabelRef("block"))
+	ADDQ(c.fours[0], ahead)
+	c.forBlocks("block", k, func() { c.block(a, ahead) })
 	finish()
-	r.constants("block")
+	r.constants("start")
+}
+
+// forBlocks emits a loop over k weights of each column. The body decodes one block, and has the whole scratch buffer.
+func (c *columnDecoder) forBlocks(label string, k reg.Register, body func()) {
+	c.transposed, c.halves, c.scratch.Disp = map[int]Mem{}, map[int]Mem{}, 0
+	Label(label)
+	body()
+	for _, b := range c.fours {
+		ADDQ(U32(c.Bytes), b)
+	}
+	SUBQ(U32(c.Elements), k)
+	JNZ(LabelRef(label))
+}
+
+// singleRowBlock is like block for one row with VNNI, where memory is the limit. The code has no branches, and spreads
+// its prefetches evenly over one sequential stream for every four columns. Here ahead is an offset from those columns.
+func (c *columnDecoder) singleRowBlock(a, ahead reg.Register, sum reg.VecVirtual) {
+	groups, words, streams := c.Elements/c.Group, c.Group/4, len(c.fours)
+	line, lines := 0, (4*c.Bytes+63)/64*streams
+	for i := range groups {
+		packed, d := at(a, i*(words+2)), c.zero()
+		for w := range words {
+			for ; line < (i*words+w+1)*lines/(groups*words); line++ {
+				PREFETCHT1(Mem{Base: c.fours[line%streams], Index: ahead, Scale: 1, Disp: line / streams * 64})
+			}
+			v := c.vector()
+			c.integers(i*c.Group+4*w, v)
+			VPDPBUSD_BCST(packed.Offset(4*w), v, d)
+		}
+		scale, minimum := c.scales(i)
+		bias := packed.Offset(4*words + 4)
+		if c.Zero != 0 {
+			VPADDD_BCST(bias, d, d)
+		}
+		VCVTDQ2PS(d, d)
+		VMULPS(scale, d, d)
+		if c.Zero == 0 {
+			VFMADD231PS_BCST(bias, minimum, d)
+		}
+		VFMADD231PS_BCST(packed.Offset(4*words), d, sum)
+	}
+	ADDQ(U32(4*groups*(words+2)), a)
+	ADDQ(U32(3*c.Bytes), ahead) // A stream advances by four blocks, and its column by one.
 }
 
 // A group holds the registers for one decoded quantization group: 16 or 32 weights that share a scale. Each SIMD lane
