@@ -21,6 +21,10 @@ const InputDir = "/in/"
 // Load reads a job's inputs and puts the model on the device. It does not run the model's chat template, so it is
 // safe outside a job. The error of open must wrap fs.ErrNotExist for a missing input.
 func Load(dev llm.InputDevice, open llm.Opener, o Options) (r *Run, err error) {
+	if _, err := open(InputDir + "adapter"); err == nil {
+		return nil, errors.New("the job has the input adapter, but training always starts a new one; " +
+			"leave it out, or name a model that has no adapter")
+	}
 	r = &Run{options: o}
 	if r.train.examples, err = readExamples(open, "data"); err != nil {
 		return nil, err
