@@ -31,15 +31,27 @@ func eachTower(t *testing.T, test func(c *visionCase)) {
 	for _, name := range modeltest.VisionRepositories() {
 		t.Run(name, func(t *testing.T) {
 			c, files := &visionCase{T: t}, modeltest.VisionRepository(t, name)
-			file := modeltest.Convert(t, files)
-			f, err := gguf.Read(bytes.NewReader(file), int64(len(file)))
-			c.check(err)
-			c.layers, err = llm.ByLayers(f, "model")
-			c.check(err)
+			c.check(c.convert(files))
 			c.check(json.Unmarshal(files["expected.json"], c))
 			test(c)
 		})
 	}
+}
+
+// convert replaces the model, and refuses what meshctl models add would.
+func (c *visionCase) convert(files map[string][]byte) error {
+	file, err := modeltest.TryConvert(files)
+	if err != nil {
+		return err
+	}
+	f, err := gguf.Read(bytes.NewReader(file), int64(len(file)))
+	if err == nil {
+		_, err = llm.Measure(f, nil, llm.BatchLimits{Texts: 1, Context: 512, Cache: 512}, llm.KVF32)
+	}
+	if err == nil {
+		c.layers, err = llm.ByLayers(f, "model")
+	}
+	return err
 }
 
 func (c *visionCase) check(err error) {

@@ -74,7 +74,7 @@ func TestEveryKeyIsHonouredOrRefusedByName(t *testing.T) {
 // logitsAfter converts a repository and runs it. The context is that of the tokens, because it selects LongRoPE's
 // factors.
 func logitsAfter(t *testing.T, files map[string][]byte, ids []int32) ([]float32, error) {
-	b, err := convert(files)
+	b, err := modeltest.TryConvert(files)
 	if err != nil {
 		return nil, err
 	}

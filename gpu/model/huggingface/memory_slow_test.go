@@ -113,7 +113,7 @@ func (h hostileFile) readUnderCap(t *testing.T) {
 	}
 	files := modeltest.Repository(t, "llama")
 	files[h.file] = h.content()
-	_, err := convert(files)
+	_, err := modeltest.TryConvert(files)
 	if !errors.Is(err, gguf.ErrFormat) || !strings.Contains(err.Error(), h.want) || len(err.Error()) > 1000 {
 		t.Errorf("%.300v, want a short error with %q", err, h.want)
 	}

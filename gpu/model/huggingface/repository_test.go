@@ -6,13 +6,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"slices"
 	"strings"
 	"testing"
 
 	"idlemesh/gpu/model/gguf"
-	"idlemesh/gpu/model/huggingface"
 	"idlemesh/gpu/model/llm"
 	"idlemesh/gpu/model/modeltest"
 )
@@ -24,28 +22,9 @@ func section(b []byte) *io.SectionReader {
 }
 
 // convert returns a repository as a GGUF file.
-func convert(files map[string][]byte) ([]byte, error) {
-	m, err := huggingface.Inspect(huggingface.Files(files))
-	if err != nil {
-		return nil, err
-	}
-	f, err := m.Open(func(name string) (*io.SectionReader, error) {
-		if files[name] == nil {
-			return nil, fs.ErrNotExist
-		}
-		return section(files[name]), nil
-	})
-	if err != nil {
-		return nil, err
-	}
-	var b bytes.Buffer
-	err = f.Convert(&b, "", func(int64, int64) error { return nil })
-	return b.Bytes(), err
-}
-
 func load(t *testing.T, files map[string][]byte) *llm.Model {
 	t.Helper()
-	b, err := convert(files)
+	b, err := modeltest.TryConvert(files)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -115,7 +94,7 @@ func TestRefusesUnsupportedRepositories(t *testing.T) {
 			t.Fatalf("%s of %s has no %q", tc.file, tc.family, tc.old)
 		}
 		files[tc.file] = bytes.Replace(files[tc.file], []byte(tc.old), []byte(tc.new), 1)
-		if _, err := convert(files); !errors.Is(err, gguf.ErrFormat) || !strings.Contains(err.Error(), tc.want) {
+		if _, err := modeltest.TryConvert(files); !errors.Is(err, gguf.ErrFormat) || !strings.Contains(err.Error(), tc.want) {
 			t.Errorf("%s: %.200v, want %q", tc.old, err, tc.want)
 		}
 	}
@@ -142,7 +121,7 @@ func TestRefusesTruncatedAndOversizedShards(t *testing.T) {
 		"in 1024 bytes":          sharing(1, strings.Repeat("1,", 600)+"1"),
 	} {
 		files["model.safetensors"] = shard
-		if _, err := convert(files); !errors.Is(err, gguf.ErrFormat) || !strings.Contains(err.Error(), want) {
+		if _, err := modeltest.TryConvert(files); !errors.Is(err, gguf.ErrFormat) || !strings.Contains(err.Error(), want) {
 			t.Errorf("%.200v, want %q", err, want)
 		}
 	}
@@ -162,7 +141,7 @@ func FuzzRepository(f *testing.F) {
 	f.Fuzz(func(t *testing.T, family, name uint8, content []byte) {
 		files := modeltest.Repository(t, families[int(family)%len(families)])
 		files[names[int(name)%len(names)]] = content
-		b, err := convert(files)
+		b, err := modeltest.TryConvert(files)
 		if err != nil {
 			return
 		}

@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"maps"
 	"math"
+	"slices"
 
 	"idlemesh/gpu/model/gguf"
 	"idlemesh/gpu/model/internal/vision"
@@ -159,12 +160,28 @@ func (m *Model) addTower(read ReadFunc) error {
 		m.config.tower, err = mm.tower(family.kind)
 	}
 	if c := m.config.tower; err == nil {
-		err = cmp.Or(p.apply(c), c.Validate(), c.Store(m.values))
+		err = cmp.Or(p.apply(c), m.findImageTokens(read, c), c.Validate(), c.Store(m.values))
 	}
 	if err != nil {
 		return fmt.Errorf("config.json or the image processor: %w: %v", gguf.ErrFormat, err)
 	}
 	return m.addProcessorTemplate(read)
+}
+
+// findImageTokens prefers the tokens that the tokenizer names for the ends of an image, because transformers' processors
+// write those whatever config.json says.
+func (m *Model) findImageTokens(read ReadFunc, c *vision.Config) error {
+	var named struct {
+		Begin tokenText `json:"boi_token"`
+		End   tokenText `json:"eoi_token"`
+	}
+	_, err := read.decode("tokenizer_config.json", maxConfigSize, &named)
+	for id, text := range map[*int32]tokenText{&c.Begin: named.Begin, &c.End: named.End} {
+		if i := slices.Index(m.values[tokenizerKey+"tokens"].([]string), string(text)); text != "" && i >= 0 {
+			*id = int32(i)
+		}
+	}
+	return err
 }
 
 // addProcessorTemplate reads the file in which older processors keep the chat template that knows images.

@@ -16,23 +16,31 @@ const commonProcessor = `{"do_resize":true, "do_rescale":true, "rescale_factor":
 
 // processorConfig holds the settings of an image processor, for all families.
 type processorConfig struct {
-	Resizes    bool             `json:"do_resize"`
-	Rescales   bool             `json:"do_rescale"`
-	Normalizes bool             `json:"do_normalize"`
-	Splits     bool             `json:"do_image_splitting"`
-	PanAndScan bool             `json:"do_pan_and_scan"`
-	Filter     imageproc.Filter `json:"resample"`
-	Factor     float64          `json:"rescale_factor"`
-	Mean       perColour        `json:"image_mean"`
-	Std        perColour        `json:"image_std"`
-	Size       imageSize        `json:"size"`
-	Tile       imageSize        `json:"max_image_size"`
-	Patch      int              `json:"patch_size"`
-	Pooling    int              `json:"pooling_kernel_size"`
-	Merge      int              `json:"merge_size"`
-	MaxTokens  int              `json:"max_soft_tokens"`
-	MinPixels  int              `json:"min_pixels"`
-	MaxPixels  int              `json:"max_pixels"`
+	Resizes    toggle            `json:"do_resize"`
+	Rescales   toggle            `json:"do_rescale"`
+	Normalizes toggle            `json:"do_normalize"`
+	Splits     toggle            `json:"do_image_splitting"`
+	PanAndScan toggle            `json:"do_pan_and_scan"`
+	Filter     *imageproc.Filter `json:"resample"` // nil is bilinear
+	Factor     float64           `json:"rescale_factor"`
+	Mean       perColour         `json:"image_mean"`
+	Std        perColour         `json:"image_std"`
+	Size       imageSize         `json:"size"`
+	Tile       imageSize         `json:"max_image_size"`
+	Patch      int               `json:"patch_size"`
+	Pooling    int               `json:"pooling_kernel_size"`
+	Merge      int               `json:"merge_size"`
+	MaxTokens  int               `json:"max_soft_tokens"`
+	MinPixels  int               `json:"min_pixels"`
+	MaxPixels  int               `json:"max_pixels"`
+}
+
+// A toggle is a bool that null turns off, as None does in Python. A plain bool would keep its default.
+type toggle bool
+
+func (t *toggle) UnmarshalJSON(b []byte) error {
+	*t = false
+	return json.Unmarshal(b, (*bool)(t))
 }
 
 type imageSize struct {
@@ -77,7 +85,7 @@ func readProcessor(read ReadFunc, family towerFamily) (*processorConfig, error) 
 // apply completes a tower's config.
 func (p *processorConfig) apply(c *vision.Config) error {
 	to, fits, keys := &c.Processor, false, ""
-	switch to.Filter = p.Filter; c.Kind {
+	switch to.Filter = *cmp.Or(p.Filter, new(imageproc.Bilinear)); c.Kind {
 	case vision.Idefics3:
 		if to.Method, to.Side, to.LongestEdge = imageproc.Square, p.Tile.Longest, p.Size.Longest; p.Splits {
 			to.Method = imageproc.Tiles
@@ -98,11 +106,11 @@ func (p *processorConfig) apply(c *vision.Config) error {
 	switch p.normalization(c); {
 	case !fits:
 		return fmt.Errorf("%s does not fit vision_config", keys)
-	case !p.Resizes || p.PanAndScan:
+	case bool(!p.Resizes || p.PanAndScan):
 		return errors.New("do_resize must be on, and do_pan_and_scan off")
-	case p.Filter < imageproc.Lanczos || p.Filter > imageproc.Bicubic:
-		return fmt.Errorf("resample is %d, want 1, 2 or 3", p.Filter)
-	case p.Normalizes && min(p.Std[0], p.Std[1], p.Std[2]) <= 0:
+	case to.Filter < imageproc.Lanczos || to.Filter > imageproc.Bicubic:
+		return fmt.Errorf("resample is %d, want 1, 2 or 3", to.Filter)
+	case bool(p.Normalizes) && min(p.Std[0], p.Std[1], p.Std[2]) <= 0:
 		return errors.New("image_std must be positive")
 	}
 	return nil

@@ -56,21 +56,31 @@ func Converted(t testing.TB, family string) []byte {
 // Convert returns the files of a Hugging Face model as a GGUF file.
 func Convert(t testing.TB, files map[string][]byte) []byte {
 	t.Helper()
+	b, err := TryConvert(files)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return b
+}
+
+// TryConvert is like Convert for files that may be refused.
+func TryConvert(files map[string][]byte) ([]byte, error) {
 	m, err := huggingface.Inspect(huggingface.Files(files))
 	if err != nil {
-		t.Fatal(err)
+		return nil, err
 	}
 	f, err := m.Open(func(name string) (*io.SectionReader, error) {
+		if files[name] == nil {
+			return nil, fs.ErrNotExist
+		}
 		return io.NewSectionReader(bytes.NewReader(files[name]), 0, int64(len(files[name]))), nil
 	})
-	var b bytes.Buffer
-	if err == nil {
-		err = f.Convert(&b, "", func(int64, int64) error { return nil })
-	}
 	if err != nil {
-		t.Fatal(err)
+		return nil, err
 	}
-	return b.Bytes()
+	var b bytes.Buffer
+	err = f.Convert(&b, "", func(int64, int64) error { return nil })
+	return b.Bytes(), err
 }
 
 // Adapter returns the files that peft saved for a random adapter. See testdata/adapters.py for the names.

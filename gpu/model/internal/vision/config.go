@@ -94,7 +94,7 @@ func Read(f *gguf.File, context int) (*Config, error) {
 func (c *Config) Validate() error {
 	for _, n := range []int{c.Dim, c.Hidden, c.Layers, c.Heads, c.KVHeads, c.Head, c.Patch, c.Positions} {
 		if n < 1 || n > 1<<15 {
-			return fmt.Errorf("the vision tower has a size of %d, want 1 to %d", n, 1<<15)
+			return fmt.Errorf("vision_config has a size of %d, want 1 to %d", n, 1<<15)
 		}
 	}
 	if err := c.Processor.Validate(); err != nil {
@@ -113,7 +113,7 @@ func (c *Config) Validate() error {
 		return fmt.Errorf("a vision tower of the kind %.40q is not supported", c.Kind)
 	}
 	if !ok {
-		return errors.New("the vision tower's heads, patches and positions do not fit each other or its image size")
+		return errors.New("the heads, patches and positions of vision_config do not fit each other or its image size")
 	}
 	return nil
 }

@@ -72,7 +72,7 @@ func (c *Config) load(from *tensor.Loader, width int) (w weights, err error) {
 	w.projection = ld.linear("projection", merged, width, c.Kind == Qwen35)
 	for _, name := range slices.Sorted(maps.Keys(from.File.Tensors)) {
 		if from.Err == nil && strings.HasPrefix(name, Prefix) && !ld.used[name] {
-			return w, fmt.Errorf("%w: tensor %.80q is not part of its vision tower", gguf.ErrFormat, name)
+			return w, fmt.Errorf("%w: tensor %.80q is not used by vision_config", gguf.ErrFormat, name)
 		}
 	}
 	return w, from.Err

@@ -136,8 +136,9 @@ def save(name, directory):
     (directory / "expected.json").write_text(json.dumps(expected))
 
 
-with tempfile.TemporaryDirectory() as work, zipfile.ZipFile(sys.argv[1], "w") as archive:
-    for name in MODELS:
-        save(name, Path(work, name))
-    for path in sorted(Path(work).glob("*/*")):
-        archive.writestr(zipfile.ZipInfo(str(path.relative_to(work))), path.read_bytes(), zipfile.ZIP_DEFLATED, 9)
+if __name__ == "__main__":
+    with tempfile.TemporaryDirectory() as work, zipfile.ZipFile(sys.argv[1], "w") as archive:
+        for name in MODELS:
+            save(name, Path(work, name))
+        for path in sorted(Path(work).glob("*/*")):
+            archive.writestr(zipfile.ZipInfo(str(path.relative_to(work))), path.read_bytes(), zipfile.ZIP_DEFLATED, 9)
