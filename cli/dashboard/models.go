@@ -57,7 +57,7 @@ func (d *Dashboard) catalogue(r *http.Request) (any, error) {
 	for _, e := range entries {
 		m := modelView{Entry: &e, Stopped: d.models().Stopped(e.Name)}
 		if offline == nil {
-			if stats, err := e.Stats(ctx, cl); err == nil {
+			if stats, err := d.models().StatsOf(ctx, cl, &e); err == nil {
 				m.Price, m.Replicas = price(ctx, cl, &e, stats.Rate), len(stats.Warm)
 			}
 		}

@@ -162,7 +162,7 @@ func (t Commands) withStats(
 	}
 	err := localnode.Connect(c, t.Terminal, func(ctx context.Context, cl *client.Client) (err error) {
 		for i := 0; i < len(views) && err == nil; i++ {
-			views[i].Stats, err = entries[i].Stats(ctx, cl)
+			views[i].Stats, err = cat.StatsOf(ctx, cl, &entries[i])
 		}
 		if err != nil {
 			return err

@@ -38,7 +38,7 @@ func TestAdaptersShareAReplicaAndKeepTheirAnswers(t *testing.T) {
 	for _, name := range names[1:] {
 		m.run(gateway, "models", "add", base, "--name", name, "--adapter", m.directoryOf(modeltest.Adapter(t, name)))
 	}
-	m.serveWith()
+	m.serveWith("--tier", "gold") // Its rate differs from that of a quote.
 	type reply struct {
 		Choices []struct {
 			Logprobs struct {
@@ -68,5 +68,11 @@ func TestAdaptersShareAReplicaAndKeepTheirAnswers(t *testing.T) {
 	}
 	if requests.Wait(); m.logged("replica ready") != 1 {
 		t.Errorf("%d replicas were started", m.logged("replica ready"))
+	}
+	var listed []struct {
+		Price float64 `json:"credits_per_million_tokens_now"`
+	}
+	if m.read(&listed, "models", "ls"); len(listed) != len(names) || listed[0].Price == 0 || len(slices.Compact(listed)) > 1 {
+		t.Errorf("the models of one replica have the prices %v", listed)
 	}
 }

@@ -75,6 +75,24 @@ func (e *Entry) Stats(ctx context.Context, cl *client.Client) (Stats, error) {
 	return s, nil
 }
 
+// StatsOf is like Entry.Stats, but a model without a replica of its own gets the rate of the one that it shares with the
+// other adapters of its base model.
+func (c Catalogue) StatsOf(ctx context.Context, cl *client.Client, e *Entry) (Stats, error) {
+	s, err := e.Stats(ctx, cl)
+	if err != nil || s.Rate != 0 {
+		return s, err
+	}
+	served, _ := c.List() // A server also leaves out the entries that are invalid.
+	for _, joined := range ShareBases(slices.DeleteFunc(served, func(o Entry) bool { return c.Stopped(o.Name) })) {
+		if m, _ := joined.Member(e.Name); m != nil && joined.Hash != e.Hash {
+			shared, err := joined.Stats(ctx, cl)
+			s.Rate = shared.Rate
+			return s, err
+		}
+	}
+	return s, nil
+}
+
 func (s *Stats) add(task wire.TaskInfo, tokens float64, at record.Millis) {
 	r := task.Receipt.Value
 	i := slices.IndexFunc(s.Figures, func(f DeviceStats) bool {
