@@ -212,6 +212,29 @@ func TestMonths(t *testing.T) {
 	}
 }
 
+func TestReleasedHoldbackIsEarnedOnce(t *testing.T) {
+	node, tenant := you, record.NodeID{4}
+	held, earned := of(account.Holdback, node), of(account.Provider, me)
+	entry := func(kind string, from, to account.ID, n record.Amount) books.Entry {
+		return books.Entry{Time: start, Kind: kind, Moves: []books.Move{{Account: from, Debit: n}, {Account: to, Credit: n}}}
+	}
+	entries := []books.Entry{
+		entry("settle", of(account.Escrow, job), held, 100), entry("check", held, earned, 50),
+		entry("vest", held, earned, 20), entry("check", held, of(account.Tenant, tenant), 7),
+	}
+	for party, want := range map[record.NodeID][2]int64{me: {70, 0}, node: {23, 0}, tenant: {0, 7}} {
+		s := books.NewStatement(party, 0, start+1)
+		for _, e := range entries {
+			if err := s.Add(e); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if got := books.Months(party, nil, s.Lines)[0]; [2]int64{got.Earned, got.Other} != want {
+			t.Errorf("got %+v, want earned and other %d", got, want)
+		}
+	}
+}
+
 func TestCSV(t *testing.T) {
 	s := statement(t, start+20*3_600_000, start+1e10)
 	var b strings.Builder
