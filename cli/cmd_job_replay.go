@@ -125,11 +125,6 @@ func (t commands) replayTask(
 	}
 	inputs := &inputFiles{ctx: ctx, cl: cl}
 	if c.Bool("compute") {
-		if gpuModel := task.GPUModel(); gpuModel != "" {
-			return v, wire.Refuse(wire.Invalid,
-				fmt.Sprintf("%s: task %d ran on %s, whose results a CPU cannot reproduce bit for bit; replay it without --compute",
-					v.Job, v.Shard, gpuModel))
-		}
 		defer inputs.close()
 		task.Input = inputs.open
 	}
@@ -145,6 +140,12 @@ func (t commands) replayTask(
 	})
 	if err != nil || ctx.Err() != nil {
 		return v, errors.Join(err, context.Cause(ctx))
+	}
+	// A receipt does not say whether its GPU was exact, so a difference is no evidence against the provider.
+	if last := v.Checks[len(v.Checks)-1]; task.Input != nil && task.GPUModel() != "" && !last.OK && last.Check == "replay" {
+		return v, wire.Refuse(wire.Invalid, fmt.Sprintf(
+			"%s: task %d: %s; %s may round differently unless it and its kernels are exact, so replay it without --compute",
+			v.Job, v.Shard, last.Detail, task.GPUModel()))
 	}
 	if v.OK {
 		said, ok, err := compareOutputs(ctx, cl, x.manifest, task.OutputHashes())

@@ -34,8 +34,8 @@ type Case struct {
 	// Secrets holds the task's secrets by name. They are needed separately because a transcript omits them.
 	Secrets map[string][]byte
 	// Input opens one of the job's inputs, and is called once per input. Set it if the pool has a real device. The
-	// replay then also checks the recorded reads against the inputs, and recomputes the device results. Results from
-	// one CPU are reproducible on any other CPU. Leave Input nil if the pool uses the replay Device.
+	// replay then also checks the recorded reads against the inputs, and recomputes the device results. A CPU reproduces
+	// those of other CPUs, and of exact kernels on exact GPUs. Leave Input nil if the pool uses the replay Device.
 	Input func(record.Blob) (io.ReaderAt, error)
 
 	ending sandbox.Ending // how the run ended, according to the transcript

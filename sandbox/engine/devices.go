@@ -75,7 +75,7 @@ func (s *deviceState) selectedInfo() kernel.Info {
 	return s.more[s.selected-1]
 }
 
-// onCPU reports whether a CPU can reproduce the results of all of the run's devices.
+// onCPU reports whether all of the run's devices compute with the CPU backend.
 func (s *deviceState) onCPU() bool {
 	for _, i := range s.more {
 		if !i.OnCPU() {

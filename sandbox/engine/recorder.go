@@ -135,10 +135,7 @@ func (t *recorder) openReplay(own transcript.Header) error {
 	if err := t.r.adoptDevices(h); err != nil {
 		return fmt.Errorf("%w: device: %w", transcript.ErrFormat, err)
 	}
-	if t.recomputes = t.r.eng.cfg.Info.Backend != kernel.Absent; t.recomputes && !t.r.gpu.onCPU() {
-		return fmt.Errorf("the transcript was recorded on %s, whose results a CPU cannot reproduce bit for bit",
-			t.r.gpu.info.Model)
-	}
+	t.recomputes = t.r.eng.cfg.Info.Backend != kernel.Absent
 	own.Ran, own.Device, own.More = h.Ran, h.Device, h.More
 	t.replay = from
 	t.w, err = transcript.NewWriter(t.out, own)
