@@ -196,7 +196,8 @@ var Known = [...]option{
 	{
 		Name: "audit",
 		Usage: "Set `WHO` may read and replay the job: self (you and your gateway), any (also the keepers, " +
-			"who can reverse fraudulent payouts), a list of keeper IDs, or none", set: setAudit,
+			"who can reverse fraudulent payouts), a list of keeper IDs, or none (which also turns off checks)",
+		set: setAudit,
 	},
 	{Name: "retention", Usage: "`TIME` to keep outputs and logs after the job ends (default: 168h)", set: setRetention},
 	{

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"io/fs"
 	"os"
 	"path"
@@ -67,5 +68,52 @@ func TestManualIndexListsEveryPage(t *testing.T) {
 		if inManual && page != "README.md" && !strings.Contains(pages["docs/README.md"], "]("+page+")") {
 			t.Errorf("docs/README.md does not link to %s", page)
 		}
+	}
+}
+
+func TestManualStaysShort(t *testing.T) {
+	const maxWords = 45_000
+	generated, words := regexp.MustCompile(`^docs/reference/(abi|cli|fuel|onnx|records)\.md$`), 0
+	for name := range readManual(t) {
+		if strings.HasPrefix(name, "docs/") && !generated.MatchString(name) {
+			text, err := os.ReadFile(path.Join(repoRoot, name))
+			if err != nil {
+				t.Fatal(err)
+			}
+			words += len(bytes.Fields(text))
+		}
+	}
+	if t.Logf("the hand-written pages have %d words", words); words > maxWords {
+		t.Errorf("want at most %d; state each fact once, and move implementation details to the code", maxWords)
+	}
+}
+
+func TestManualQuotesRealErrors(t *testing.T) {
+	table, _, _ := strings.Cut(readManual(t)["docs/troubleshooting.md"], "## Other symptoms")
+	var missing []string
+	for _, cell := range regexp.MustCompile(`(?m)^\|[^|]*`).FindAllString(table, -1) {
+		for _, quoted := range regexp.MustCompile("`(.*?)`").FindAllStringSubmatch(cell, -1) {
+			missing = append(missing, strings.Split(quoted[1], " … ")...)
+		}
+	}
+	if len(missing) == 0 {
+		t.Fatal("docs/troubleshooting.md quotes no error")
+	}
+	root := os.DirFS(repoRoot)
+	for _, dir := range []string{"cli", "ledger", "mesh", "sandbox"} {
+		err := fs.WalkDir(root, dir, func(name string, _ fs.DirEntry, err error) error {
+			if err != nil || path.Ext(name) != ".go" || strings.HasSuffix(name, "_test.go") {
+				return err
+			}
+			source, err := fs.ReadFile(root, name)
+			missing = slices.DeleteFunc(missing, func(text string) bool { return bytes.Contains(source, []byte(text)) })
+			return err
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	if len(missing) > 0 {
+		t.Errorf("docs/troubleshooting.md quotes %q, which the source does not contain", missing)
 	}
 }

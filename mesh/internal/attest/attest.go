@@ -1,4 +1,4 @@
-// Package attest holds the rules by which gateways test providers' claims: the size and time limit of a challenge,
+// Package attest holds the rules by which gateways test providers' claims: the size and time limit of a device test,
 // what round trips say about a region, and which claims count in the market. The functions are pure.
 //
 // A slow or missing answer never refutes a claim, because an honest node may be busy. Refutation takes a wrong answer,

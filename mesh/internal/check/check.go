@@ -1,5 +1,5 @@
-// Package check recomputes tasks, compares the outcome with what their providers claimed, and bisects a difference down
-// to one kernel call.
+// Package check recomputes tasks, compares the outcome with what their providers reported, and bisects a difference
+// down to one kernel call.
 //
 // Judge and Locate decide, and do no I/O of their own. A Runner executes, and is safe for concurrent use.
 package check

@@ -3,7 +3,7 @@ image: ""
 imagePullSecrets: []
 
 provider:
-  # join is the mesh's ADDR#MESHID. If it is empty, no providers are deployed.
+  # join is an invitation, or the mesh's ADDR#MESHID. If it is empty, no providers are deployed.
   join: ""
   # Each device gets a DaemonSet on the machines that match nodeSelector.
   devices: ["cuda:0"]
