@@ -61,6 +61,12 @@ func withStoppedNode(c *cli.Context, command string, f func(home, base string, m
 	if err != nil {
 		return err
 	}
+	if !localnode.HasLedger(c) {
+		return &term.Refusal{
+			Status: 1, Text: fmt.Sprintf("%s: %s has no mesh.cbor", command, home),
+			Next: "copy the keeper's saved key, node.key and mesh.cbor there, or use another --home",
+		}
+	}
 	m, base, err := localnode.OwnMesh(home)
 	if err != nil {
 		return err
