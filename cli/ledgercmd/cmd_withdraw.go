@@ -80,15 +80,19 @@ func collectEarnings(
 	if err == nil {
 		invited, err = cl.InvitedCredits(ctx, own.Account)
 	}
-	own.Free -= min(own.Free, invited.Unspent)
+	restricted := min(own.Free, invited.Unspent)
+	own.Free -= restricted
 	switch earned := own.Earned + ofNode.Earned; {
 	case err != nil || earned == 0:
 		return err
 	case own.Free+earned < amount && c.IsSet("once"): // This may be a repetition, which only the ledger can tell.
 		return nil
 	case own.Free+earned < amount:
-		return &term.Refusal{Status: 6, Next: "meshctl account show",
-			Text: fmt.Sprintf("account withdraw: only %s cr can be withdrawn now", humanize.Credits(own.Free+earned))}
+		text := fmt.Sprintf("account withdraw: only %s cr can be withdrawn now", humanize.Credits(own.Free+earned))
+		if restricted > 0 {
+			text += fmt.Sprintf("; %s cr from an invitation can only pay for work", humanize.Credits(restricted))
+		}
+		return &term.Refusal{Status: 6, Text: text, Next: "meshctl account show"}
 	case unattended:
 		amount = earned
 	case c.IsSet("external"):
