@@ -20,7 +20,7 @@ import (
 func DashboardCommand(t term.Terminal) *cli.Command {
 	return &cli.Command{
 		Name: "dashboard", Usage: "Serve a web dashboard of your machine, jobs, ledger and mesh",
-		Flags: append(httpflags.Flags("the dashboard", "127.0.0.1:7118"),
+		Flags: append(httpflags.DashboardFlags("the dashboard", "127.0.0.1:7118"),
 			&cli.StringFlag{
 				Name:  "policy",
 				Usage: "Policy `FILE` that the dashboard's calendar edits (default: policy.yaml in the home)",

@@ -19,7 +19,9 @@ import (
 )
 
 // Flags returns the flags that Start reads.
-func Flags() []cli.Flag { return httpflags.Flags("the dashboard, /healthz, /readyz and /metrics", "") }
+func Flags() []cli.Flag {
+	return httpflags.DashboardFlags("the dashboard, /healthz, /readyz and /metrics", "")
+}
 
 // Start serves the dashboard, health checks and metrics until stop is called, if --http is set. It adds the metrics
 // hooks to cfg, so call it before starting the node.

@@ -21,7 +21,7 @@ import (
 // WithAPIKeys adds the api subcommand to `meshctl key`.
 func (t Commands) WithAPIKeys(key *cli.Command) *cli.Command {
 	key.Subcommands = append(key.Subcommands,
-		&cli.Command{Name: "api", Usage: "Manage API keys for 'meshctl serve' and the dashboard",
+		&cli.Command{Name: "api", Usage: "Manage API keys for 'meshctl serve' and /metrics",
 			Subcommands: []*cli.Command{
 				{Name: "new", Usage: "Create an API key and print it; it cannot be shown again", ArgsUsage: "NAME",
 					Description: "meshctl key api new ada --expires 30d --cap 5 --model llama\n" +

@@ -18,16 +18,21 @@ import (
 
 // Flags returns the HTTP flags of a command. The first argument describes the served content for the help text, and
 // the second is the default address.
-func Flags(what, addr string) []cli.Flag {
+func Flags(what, addr string) []cli.Flag { return flags(what, addr, "") }
+
+// DashboardFlags is like Flags for a server of the dashboard, whose pages take the owner's token and no API key.
+func DashboardFlags(what, addr string) []cli.Flag { return flags(what, addr, " for /metrics") }
+
+func flags(what, addr, keyScope string) []cli.Flag {
 	return []cli.Flag{
 		&cli.StringFlag{
 			Name:  "http",
 			Value: addr,
-			Usage: "Serve " + what + " on `ADDR`; a non-loopback address requires keys from 'meshctl key api'",
+			Usage: "Serve " + what + " on `ADDR`; a non-loopback address requires keys from 'meshctl key api'" + keyScope,
 		},
 		&cli.StringSliceFlag{
 			Name:  "http-host",
-			Usage: "Also accept requests for the host `NAME`; API keys are then required (repeatable)",
+			Usage: "Also accept requests for the host `NAME`; API keys are then required" + keyScope + " (repeatable)",
 		},
 		&cli.StringFlag{
 			Name:  "http-cert",
