@@ -437,7 +437,8 @@ func (t commands) ownerCommands() []*cli.Command {
 	}{
 		{
 			"pause",
-			"Reclaim the devices now; running tasks move to other nodes, and you earn nothing for their unsaved work",
+			"Reclaim the devices now; running tasks move to other nodes, and pay you up to their last snapshot, " +
+				"or for all work so far if they have none",
 			policy.Pause,
 		},
 		{"drain", "Let running tasks finish and accept no new ones", policy.Drain},
