@@ -17,9 +17,10 @@ const (
 	maxCustoms    = 1 << 10
 	maxName       = 1 << 14 // length in bytes of an import or export name
 	maxLocalNames = 1 << 20
-	maxTargets    = 65_520 // number of targets in one br_table; browsers have the same limit
-	maxNesting    = 1 << 13
-	maxBody       = 1 << 20 // size in bytes of one function body
+	// Real programs have up to 24,615 targets in one br_table, and 7,740 nested blocks.
+	maxTargets = 65_520 // number of targets in one br_table; browsers have the same limit
+	maxNesting = 1 << 13
+	maxBody    = 1 << 20 // size in bytes of one function body
 )
 
 // A cost is a measure of a function's complexity that drives compile time or memory use. Costs are limited because a
