@@ -8,7 +8,7 @@ import (
 
 // BadgeParams sets which evidence the market requires of providers, and the reward for uptime.
 type BadgeParams struct {
-	// TestClaims makes gateways challenge devices. An untested claim then cannot win a job that depends on it.
+	// TestClaims makes gateways test devices. An untested claim then cannot win a job that depends on it.
 	TestClaims bool `cbor:"1,keyasint,omitempty" json:"test_claims"`
 	// SilverNeedsBadge restricts the silver tier to nodes with the silver or gold badge.
 	SilverNeedsBadge bool `cbor:"2,keyasint,omitempty" json:"silver_needs_badge"`
