@@ -3,6 +3,7 @@ package jobspec
 import (
 	"context"
 	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 
@@ -15,7 +16,15 @@ import (
 func CatalogueModel(
 	ctx context.Context, cat catalogue.Catalogue, dir, text string,
 ) (e catalogue.Entry, found bool, err error) {
-	if _, err := os.Lstat(resolvePath(dir, text)); err == nil || catalogue.OnHub(text) {
+	if _, err := os.Lstat(resolvePath(dir, text)); err == nil {
+		return e, false, nil
+	}
+	return localModel(ctx, cat, text)
+}
+
+// localModel is like CatalogueModel, but lets no file take precedence.
+func localModel(ctx context.Context, cat catalogue.Catalogue, text string) (e catalogue.Entry, found bool, err error) {
+	if catalogue.OnHub(text) {
 		return e, false, nil
 	}
 	switch e, err = cat.Get(text); {
@@ -43,6 +52,10 @@ func ExpandModels(ctx context.Context, cat catalogue.Catalogue, settings []Setti
 			continue
 		}
 		e, found, err := CatalogueModel(ctx, cat, s.dir, name)
+		// A model is often named after the directory that it was added from, or that holds its adapter.
+		if input == "model" && needsModelFile(settings) && isDir(resolvePath(s.dir, name)) {
+			e, found, err = localModel(ctx, cat, name)
+		}
 		switch {
 		case err != nil:
 			return nil, err
@@ -60,4 +73,17 @@ func ExpandModels(ctx context.Context, cat catalogue.Catalogue, settings []Setti
 		}
 	}
 	return expanded, nil
+}
+
+// needsModelFile reports whether the job's module is one that cannot read a directory as its input "model".
+func needsModelFile(settings []Setting) bool {
+	return slices.ContainsFunc(settings, func(s Setting) bool {
+		name := strings.TrimSuffix(filepath.Base(s.Text), ".wasm")
+		return s.Option == "module" && (name == "generate" || name == "finetune")
+	})
+}
+
+func isDir(path string) bool {
+	info, err := os.Stat(path)
+	return err == nil && info.IsDir()
 }

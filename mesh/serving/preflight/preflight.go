@@ -40,6 +40,9 @@ func Prepare(r *client.Request) (uint64, error) {
 	}
 	in := inputs{Request: r}
 	defer in.close()
+	if err := in.refuseDirectories("adapter", "adapter_config", "tokenizer", "prompts"); err != nil {
+		return 0, err
+	}
 	first, err := in.open(input)
 	var magic [4]byte
 	if err == nil {
@@ -96,6 +99,9 @@ func prepareFinetune(r *client.Request, set *flag.FlagSet) (uint64, error) {
 	}
 	in := inputs{Request: r}
 	defer in.close()
+	if err := in.refuseDirectories("data", "validation", "adapter", "config", "tokenizer"); err != nil {
+		return 0, err
+	}
 	if _, err := in.open(input); err != nil {
 		return 0, nil
 	}
@@ -132,6 +138,20 @@ type inputs struct {
 
 func (in *inputs) find(name string) int {
 	return slices.IndexFunc(in.Inputs, func(x client.Input) bool { return x.Name == name })
+}
+
+// refuseDirectories fails if the model or another of the named inputs is a directory. The module would fail only
+// after the upload, and be billed.
+func (in *inputs) refuseDirectories(others ...string) error {
+	for _, x := range in.Inputs {
+		switch {
+		case x.Dir != nil && x.Name == input:
+			return errors.New("the input model is a directory; run meshctl models add DIRECTORY, and give the model's name")
+		case x.Dir != nil && slices.Contains(others, x.Name):
+			return fmt.Errorf("the input %s is a directory; give one file", x.Name)
+		}
+	}
+	return nil
 }
 
 func (in *inputs) open(name string) (*io.SectionReader, error) {
