@@ -10,7 +10,9 @@ import (
 	"go/token"
 	"go/types"
 	"os"
+	"path/filepath"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -49,14 +51,34 @@ or as a duration) and the enumerations are integers. Signed[X] is a byte string 
 a complete signed X. A list of one-byte numbers is encoded as a byte string.
 `
 
-func recordsDocument(t *testing.T) []byte {
-	b := bytes.NewBufferString(recordsIntro)
-	set := token.NewFileSet()
-	for _, name := range []string{
+// recordSources returns the files that define records, in the document's order. Files that the list lacks come last.
+func recordSources(t *testing.T) []string {
+	names := []string{
 		"entry.go", "money.go", "keys.go", "supervise.go", "evidence.go", "dispute.go", "reservation.go", "job.go",
 		"trade.go", "mesh.go", "level.go", "members.go", "check.go", "rent.go", "ban.go", "observation.go", "badge.go",
 		"record.go",
-	} {
+	}
+	all, err := filepath.Glob("*.go")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, name := range all {
+		source, err := os.ReadFile(name)
+		if err != nil {
+			t.Fatal(err)
+		}
+		isRecord := bytes.Contains(source, []byte("keyasint")) && !strings.HasSuffix(name, "_test.go")
+		if isRecord && !slices.Contains(names, name) {
+			names = append(names, name)
+		}
+	}
+	return names
+}
+
+func recordsDocument(t *testing.T) []byte {
+	b := bytes.NewBufferString(recordsIntro)
+	set := token.NewFileSet()
+	for _, name := range recordSources(t) {
 		f, err := parser.ParseFile(set, name, nil, parser.ParseComments)
 		if err != nil {
 			t.Fatal(err)
