@@ -8,6 +8,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"idlemesh/cli/internal/members"
 	"idlemesh/cli/localnode"
 	"idlemesh/cli/term"
 	"idlemesh/ledger/record"
@@ -96,8 +97,9 @@ func (t commands) meshJoin(c *cli.Context, args []string) error {
 		if err != nil {
 			return err
 		}
-		fmt.Fprintf(t.Out, "account: %s\ncredits: %s\n",
-			term.Named(cl.ID().Short(), localnode.Names(ctx, cl, cl.ID())[cl.ID()]), humanize.Credits(b.Free))
+		name := localnode.Names(ctx, cl, cl.ID())[cl.ID()]
+		fmt.Fprintf(t.Out, "account: %s\ncredits: %s\n", term.Named(cl.ID().Short(), name), humanize.Credits(b.Free))
+		members.WarnIfLikeID(t.Terminal, name)
 		if err := cl.CheckAdmitted(ctx, cl.ID()); err != nil {
 			next = "this mesh admits only invited members; ask its operator for an invitation"
 		} else if b.Free == 0 {

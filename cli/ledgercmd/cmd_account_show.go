@@ -9,6 +9,7 @@ import (
 
 	"idlemesh/cli/internal/exchange"
 	"idlemesh/cli/internal/ledgerview"
+	"idlemesh/cli/internal/members"
 	"idlemesh/cli/localnode"
 	"idlemesh/cli/term"
 	"idlemesh/ledger/record"
@@ -94,5 +95,6 @@ func (t Commands) name(c *cli.Context, args []string) error {
 	if err := n.Validate(); err != nil {
 		return term.Usage("", "account name: %v", err)
 	}
+	members.WarnIfLikeID(t.Terminal, n.Name)
 	return t.post(c, record.Entry{Kind: record.TypeName, Naming: &n})
 }

@@ -83,7 +83,7 @@ func (t Commands) badge(c *cli.Context, args []string) error {
 		entries, now := book.Head()
 		view := func(id record.NodeID) badgeView { return badgeView{book.Standing(id, now), entries, term.Stamp(now)} }
 		if len(args) == 1 {
-			prefix, err := members.Expand(ctx, src, args[0], members.Node, book.Providers())
+			prefix, err := members.Expand(ctx, src.(members.Directory), args[0], members.Node, book.Providers())
 			if err != nil {
 				return err
 			}

@@ -23,6 +23,12 @@ type Ledger interface {
 	Query(context.Context, wire.QueryRequest) iter.Seq2[wire.Row, error]
 }
 
+// A Directory is a Ledger that can complete IDs.
+type Directory interface {
+	Ledger
+	Parties(ctx context.Context, prefix string) ([]record.NodeID, error)
+}
+
 // A Member is an account or a node.
 type Member struct {
 	ID    record.NodeID
@@ -96,6 +102,13 @@ func IsName(s string) bool {
 	return s != "" && (notID != nil || len(s) < len(record.NodeID{}.Short())) && record.Naming{Name: s}.Validate() == nil
 }
 
+// WarnIfLikeID tells a member who has taken a name that commands will not accept it.
+func WarnIfLikeID(t term.Terminal, name string) {
+	if name != "" && !IsName(name) {
+		t.State("warning", "commands take the name "+name+" for an ID; add a hyphen with meshctl account name")
+	}
+}
+
 // Find returns the member with a name, ignoring case. It fails if several have it.
 func Find(ctx context.Context, l Ledger, name string, want Kind) (id record.NodeID, found bool, _ error) {
 	if !IsName(name) {
@@ -120,11 +133,19 @@ func Find(ctx context.Context, l Ledger, name string, want Kind) (id record.Node
 }
 
 // Expand replaces a name by its member's whole ID, and returns any other text unchanged. It serves arguments that also
-// take a short prefix of one of the given IDs, and fails if the text is both.
-func Expand(ctx context.Context, l Ledger, text string, want Kind, ids []record.NodeID) (string, error) {
+// take a short prefix of one of the given IDs, and fails if the text is both. The IDs in the ledger count too, or else a
+// stranger could take a prefix as a name, and receive the jobs and secrets of a node while that is offline.
+func Expand(ctx context.Context, l Directory, text string, want Kind, ids []record.NodeID) (string, error) {
 	id, found, err := Find(ctx, l, text, want)
 	if !found {
 		return text, err
+	}
+	if _, _, notID := record.IDRange(text); notID == nil {
+		inLedger, err := l.Parties(ctx, text)
+		if err != nil {
+			return text, err
+		}
+		ids = slices.Concat(ids, inLedger)
 	}
 	for _, other := range ids {
 		if other != id && strings.HasPrefix(other.String(), text) {
