@@ -26,12 +26,8 @@ func Escrow(ctx context.Context, src Source, of record.NodeID, newest uint32) (s
 	if len(open) == 0 {
 		return 0, nil
 	}
-	closed := wire.QueryRequest{Account: of, Kind: record.TypeClose, Whole: true, From: oldest}
-	for row, err := range Pages(ctx, src, closed) {
-		if err != nil {
-			return 0, err
-		}
-		delete(open, row.Job)
+	if err := removeClosed(ctx, src, open, wire.QueryRequest{Account: of, Whole: true, From: oldest}); err != nil {
+		return 0, err
 	}
 	for job := range open {
 		b, err := src.BalanceAt(ctx, record.NodeID(job), 0)
@@ -45,4 +41,26 @@ func Escrow(ctx context.Context, src Source, of record.NodeID, newest uint32) (s
 		}
 	}
 	return sum, nil
+}
+
+// removeClosed removes the jobs that one of the query's entries closes, which saves a round trip for each. A job that
+// finishes has no Close entry, because its last settlement closes it.
+func removeClosed(ctx context.Context, src Source, jobs map[record.Ref]bool, q wire.QueryRequest) error {
+	for _, q.Kind = range []record.EntryType{record.TypeClose, record.TypeSettle} {
+		for row, err := range Pages(ctx, src, q) {
+			if err != nil {
+				return err
+			} else if !jobs[row.Job] {
+				continue
+			}
+			e, err := row.Open(q.Kind)
+			if err != nil {
+				return err
+			}
+			if settle := e.Value.Settle; settle == nil || settle.Last {
+				delete(jobs, row.Job)
+			}
+		}
+	}
+	return nil
 }
