@@ -61,13 +61,19 @@ func existingFile(path string) string {
 	return ""
 }
 
-// attachImages returns a prompt that starts with the images whose paths the user has typed. Piped text is not searched,
-// because a document must not be able to send the user's files to a provider.
+// attachImages returns a prompt that starts with the images whose paths the user has typed. Piped text and messages of
+// several lines attach none, because a pasted document must not be able to send the user's files to a provider.
 func (ch *chat) attachImages(prompt, typed string) (string, error) {
 	text, paths, missing := cutImagePaths(typed)
 	if ch.model.Images == nil {
 		for _, path := range paths {
 			ch.State("warning", term.Clean(ch.model.Name+" takes no images, so it sees only the name of "+path))
+		}
+		return prompt, nil
+	}
+	if strings.Contains(typed, "\n") {
+		for _, path := range paths {
+			ch.State("warning", term.Clean(path)+" is not attached, because the message has several lines")
 		}
 		return prompt, nil
 	}

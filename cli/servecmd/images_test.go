@@ -43,6 +43,10 @@ func TestImagesOnAMesh(t *testing.T) {
 	if m.read(&got, "run", "m", "what is this", photo, "--temperature", "0", "--max-tokens", "8"); got.Text != want {
 		t.Errorf("run answers %q, want %q", got.Text, want)
 	}
+	pasted, err := m.command(gateway, "run", "m", "![]("+photo+")\n![](./none.png)", "--max-tokens", "1").CombinedOutput()
+	if err != nil || !strings.Contains(string(pasted), "photo.png is not attached") {
+		t.Errorf("run with a document that names images: %v: %s", err, pasted)
+	}
 	out, _ := m.command(gateway, "batch", "m", photos, results, "--prompt", "what is this", "--max-tokens", "8").
 		CombinedOutput()
 	lines, err := os.ReadFile(results)
