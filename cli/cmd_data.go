@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -64,7 +65,7 @@ func (t commands) dataCommand() *cli.Command {
 		}}
 }
 
-// stagingRequest returns the job that stages a path.
+// stagingRequest returns the job that stages a path, or the file of a model in the catalogue.
 func (t commands) stagingRequest(c *cli.Context, path string) (client.Request, error) {
 	where := term.CommandName(c)
 	settings := []jobspec.Setting{
@@ -80,8 +81,12 @@ func (t commands) stagingRequest(c *cli.Context, path string) (client.Request, e
 	if path == term.StdinName {
 		return client.Request{}, term.Usage("", "%s: stdin cannot be staged; write it to a file first", where)
 	}
-	settings, err := jobspec.Rooted(settings)
+	settings, err := expandModels(c, settings)
 	if err != nil {
+		return client.Request{}, err
+	}
+	path = strings.TrimPrefix(settings[0].Text, "data=")
+	if settings, err = jobspec.Rooted(settings); err != nil {
 		return client.Request{}, err
 	}
 	o, err := jobspec.Read(settings)

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 
 	"idlemesh/gpu/model/gguf"
@@ -35,10 +36,11 @@ func (e *Entry) Path() string {
 	return filepath.Join(strings.TrimSuffix(first.Path, filepath.FromSlash(first.Name)), e.Pipeline.Graph)
 }
 
-// root returns the absolute path of the outermost home, which has a further one under meshes/ for each further mesh.
+// root returns the absolute path of the outermost home, which has a further one in meshes/N for each further mesh.
 func (c Catalogue) root() string {
 	home, _ := filepath.Abs(c.Home) // Without a working directory, no entry could have been read.
-	if parent := filepath.Dir(home); filepath.Base(parent) == "meshes" {
+	_, notNumbered := strconv.Atoi(filepath.Base(home))
+	if parent := filepath.Dir(home); filepath.Base(parent) == "meshes" && notNumbered == nil {
 		return filepath.Dir(parent)
 	}
 	return home
