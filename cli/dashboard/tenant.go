@@ -130,7 +130,7 @@ func sendJobs(w http.ResponseWriter, r *http.Request, cl *client.Client) error {
 			return err
 		}
 		out.Write([]string{j.Job.JobID(), term.Stamp(j.Created).String(), cell(j.Name),
-			cell(strings.Join(labels(j.Labels), " ")),
+			cell(strings.Join(labels(ownLabels(j.Labels)), " ")),
 			term.JobState(j), j.Spent.String(), jobView{JobInfo: j}.Cap().String()})
 	}
 	out.Flush()
