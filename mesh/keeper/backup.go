@@ -14,11 +14,17 @@ import (
 	"idlemesh/mesh/wire"
 )
 
+var errNoHead = errors.New("no quorum of keepers has signed a tree head yet")
+
 func (k *Keeper) backup(ctx context.Context, _ wire.Caller, q wire.BackupRequest) (wire.HeadReply, error) {
 	if !filepath.IsAbs(q.Dir) {
 		return wire.HeadReply{}, wire.Refuse(wire.Invalid, "backup: the directory must be an absolute path")
 	}
 	h := k.cfg.Quorum.Head(ctx)
+	if h.Note == "" { // The code Unavailable would tell the operator that this node does not respond.
+		return wire.HeadReply{}, &wire.Error{Code: wire.Internal, Text: "backup: " + errNoHead.Error(),
+			Next: "start the other keepers"}
+	}
 	if err := k.ledger.Backup(q.Dir, h); err != nil {
 		return wire.HeadReply{}, operatorError(err)
 	}
@@ -74,7 +80,7 @@ func (k *Keeper) BackUpTo(ctx context.Context, dir string, now time.Time) error 
 	path := func(at time.Time) string { return filepath.Join(dir, k.backupPrefix()+at.UTC().Format(backupLayout)) }
 	head := k.cfg.Quorum.Head(ctx)
 	if head.Note == "" {
-		return errors.New("no quorum of keepers has signed a tree head yet")
+		return errNoHead
 	}
 	partial, older := filepath.Join(dir, k.backupPrefix()+"partial"), k.Backups(dir)
 	err := os.RemoveAll(partial)
