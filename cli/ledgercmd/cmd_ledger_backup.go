@@ -20,6 +20,7 @@ import (
 	"idlemesh/ledger/tree"
 	"idlemesh/mesh/client"
 	"idlemesh/mesh/identity"
+	"idlemesh/mesh/wire"
 )
 
 func (t Commands) backupCommands() []*cli.Command {
@@ -124,13 +125,13 @@ func onOwnLedger(
 }
 
 func (t Commands) ledgerRestore(c *cli.Context, args []string) error {
-	return withStoppedNode(c, "ledger restore", func(_, base string, m localnode.SignedMesh) error {
-		return t.restore(c, args[0], base, m)
+	return withStoppedNode(c, "ledger restore", func(home, base string, m localnode.SignedMesh) error {
+		return t.restore(c, args[0], home, base, m)
 	})
 }
 
-func (t Commands) restore(c *cli.Context, from, base string, m localnode.SignedMesh) error {
-	head, err := verifyBackup(c.Context, t, from, m)
+func (t Commands) restore(c *cli.Context, from, home, base string, m localnode.SignedMesh) error {
+	head, chain, err := verifyBackup(c.Context, t, from, m)
 	if err != nil {
 		return err
 	}
@@ -145,14 +146,30 @@ func (t Commands) restore(c *cli.Context, from, base string, m localnode.SignedM
 	if err := ledger.Restore(nil, from, to, time.Now(), retire); err != nil {
 		return fmt.Errorf("ledger restore: %w", err)
 	}
+	if err := storeMembers(home, m, chain); err != nil {
+		t.State("warning", fmt.Sprintf("cannot restore the members: %v; copy the latest mesh.members into this home", err))
+	}
 	return term.Show(t.Terminal, c, backupView{to, headView{head.Size, head.Root}}, backupColumns)
 }
 
-// verifyBackup fully verifies a backup and returns its tree head.
-func verifyBackup(ctx context.Context, t Commands, dir string, m localnode.SignedMesh) (tree.Head, error) {
+// storeMembers saves a backup's membership chain, unless the home has a newer one. Keepers that were added later need it
+// to start, and the restored keeper cannot prove it again without their signatures.
+func storeMembers(home string, m localnode.SignedMesh, chain []byte) error {
+	if chain == nil {
+		return nil
+	}
+	view, err := wire.NewView(m, localnode.MembersFile(localnode.MeshFile(home)), func(record.Mesh) {})
+	if err != nil {
+		return err
+	}
+	return view.Accept(chain)
+}
+
+// verifyBackup fully verifies a backup and returns its tree head and any membership chain.
+func verifyBackup(ctx context.Context, t Commands, dir string, m localnode.SignedMesh) (tree.Head, []byte, error) {
 	l, err := ledger.OpenReadOnly(dir, m, ledger.Config{Log: slog.New(slog.DiscardHandler)})
 	if err != nil {
-		return tree.Head{}, fmt.Errorf("ledger restore: %w", err)
+		return tree.Head{}, nil, fmt.Errorf("ledger restore: %w", err)
 	}
 	defer l.Close()
 	scr := term.NewScreen(t.Terminal)
@@ -160,10 +177,14 @@ func verifyBackup(ctx context.Context, t Commands, dir string, m localnode.Signe
 	rep, err := l.Verify(ctx, func(done, total uint64) {
 		scr.At("verify", done, total, fmt.Sprintf("%d of %d entries", done, total))
 	})
-	if err != nil {
-		return rep.Head, fmt.Errorf("ledger restore: %w", err)
+	var chain []byte
+	if signed := l.Signed(); err == nil && signed.Note != "" { // A stopped keeper's backup has no quorum's signatures.
+		chain, err = l.MemberChain(ctx, signed)
 	}
-	return rep.Head, nil
+	if err != nil {
+		return rep.Head, nil, fmt.Errorf("ledger restore: %w", err)
+	}
+	return rep.Head, chain, nil
 }
 
 // sizeOf describes the size of a possibly damaged ledger, for an error message.

@@ -141,6 +141,7 @@ type Node struct {
 	usage      usage
 	disk       atomic.Pointer[diskStatus]
 	duplicate  atomic.Pointer[wire.Problem] // set while another node holds the key
+	askingPeer atomic.Bool                  // limits learnMembersFrom to one peer at a time
 
 	mu         sync.Mutex
 	lastActive time.Time // last time the node was active

@@ -4,13 +4,13 @@ import (
 	"context"
 	"errors"
 	"io"
+	"net"
 	"path/filepath"
 
 	"idlemesh/ledger"
 	"idlemesh/ledger/quorum"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh"
-	"idlemesh/mesh/delay"
 	"idlemesh/mesh/keeper"
 	"idlemesh/mesh/wire"
 )
@@ -64,19 +64,19 @@ func (n *Node) setUpReplication(c ledger.Config) error {
 	return nil
 }
 
-// awaitSecondKeeper waits until the ledger has added a keeper. It returns false if ctx is cancelled first.
+// awaitSecondKeeper waits until the mesh has added a keeper. It returns false if ctx is cancelled first.
 func (n *Node) awaitSecondKeeper(ctx context.Context) bool {
-	for on := true; on; on = delay.Sleep(ctx, memberPoll) {
-		for _, err := range n.ledger.Follow(ctx, ledger.Query{Kind: record.TypeMembership}) {
-			if err != nil {
-				break
-			}
-			if n.ledger.Mesh().Value.Replicated() {
-				return true
-			}
+	for {
+		changed := wire.MembersChanged(n.picker)
+		if n.current().Replicated() {
+			return true
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return false
 		}
 	}
-	return false
 }
 
 func (n *Node) protocols() []string {
@@ -101,6 +101,28 @@ func (n *Node) serveRaft(ctx context.Context, from record.NodeID, s io.ReadWrite
 		q.Serve(ctx, from, s)
 	} else {
 		s.Close()
+		n.learnMembersFrom(ctx, from, s)
+	}
+}
+
+// learnMembersFrom asks a peer that has opened a Raft stream for the membership chain. A first keeper that has lost its
+// home takes itself for the only one and would fork the ledger, and only the others' calls reveal them. The peer needs
+// no trust, because its chain must verify.
+func (n *Node) learnMembersFrom(ctx context.Context, peer record.NodeID, s io.ReadWriteCloser) {
+	remote, ok := s.(interface{ RemoteAddr() net.Addr })
+	if !ok || !n.askingPeer.CompareAndSwap(false, true) {
+		return
+	}
+	defer n.askingPeer.Store(false)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), membersTimeout) // The context ends with the stream.
+	defer cancel()
+	// An open connection comes first, because a peer that calls over TCP does not listen at its source address.
+	if n.view.Fetch(ctx, n.endpoint, peer) == nil {
+		return
+	}
+	if link, err := n.endpoint.DialAt(ctx, peer, mesh.Host(remote.RemoteAddr().String())); err == nil {
+		defer link.Close()
+		_ = n.view.Fetch(ctx, link, peer) // The peer calls again.
 	}
 }
 
