@@ -76,7 +76,8 @@ func published(r *http.Request, cl *client.Client) (any, error) {
 	var v publishedView
 	all, err := catalogue.ListPublished(r.Context(), cl, func(error) { v.Skipped++ })
 	for _, p := range all {
-		v.Models = append(v.Models, modelView{Entry: &p.Entry, Price: price(r.Context(), cl, &p.Entry, 0)})
+		own, _ := p.Entry.Stats(r.Context(), cl) // Without a running replica's rate, the price is that of a new one.
+		v.Models = append(v.Models, modelView{Entry: &p.Entry, Price: price(r.Context(), cl, &p.Entry, own.Rate)})
 	}
 	v.Names = lookUp(r.Context(), cl, all, func(p catalogue.Published) record.NodeID { return p.Entry.Origin.Publisher })
 	return v, err

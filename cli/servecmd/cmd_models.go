@@ -211,6 +211,10 @@ type modelView struct {
 }
 
 func (v *modelView) quote(ctx context.Context, cl *client.Client) {
+	if v.Listed {
+		own, _ := v.Entry.Stats(ctx, cl) // Without a running replica's rate, the price is that of a new one.
+		v.Rate = own.Rate
+	}
 	v.Now = pricing.PerMillionTokens(ctx, cl, client.Request{}, &v.Entry, v.Rate)
 }
 

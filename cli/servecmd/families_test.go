@@ -71,8 +71,9 @@ func TestAdaptersShareAReplicaAndKeepTheirAnswers(t *testing.T) {
 	}
 	var listed []struct {
 		Price float64 `json:"credits_per_million_tokens_now"`
+		Warm  [1]struct{ Job string }
 	}
 	if m.read(&listed, "models", "ls"); len(listed) != len(names) || listed[0].Price == 0 || len(slices.Compact(listed)) > 1 {
-		t.Errorf("the models of one replica have the prices %v", listed)
+		t.Errorf("the models of one replica have the prices and jobs %v", listed)
 	}
 }

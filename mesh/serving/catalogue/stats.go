@@ -75,8 +75,8 @@ func (e *Entry) Stats(ctx context.Context, cl *client.Client) (Stats, error) {
 	return s, nil
 }
 
-// StatsOf is like Entry.Stats, but a model without a replica of its own gets the rate of the one that it shares with the
-// other adapters of its base model.
+// StatsOf is like Entry.Stats, but a model without a replica of its own gets the rate and the nodes of those that it
+// shares with the other adapters of its base model.
 func (c Catalogue) StatsOf(ctx context.Context, cl *client.Client, e *Entry) (Stats, error) {
 	s, err := e.Stats(ctx, cl)
 	if err != nil || s.Rate != 0 {
@@ -86,7 +86,7 @@ func (c Catalogue) StatsOf(ctx context.Context, cl *client.Client, e *Entry) (St
 	for _, joined := range ShareBases(slices.DeleteFunc(served, func(o Entry) bool { return c.Stopped(o.Name) })) {
 		if m, _ := joined.Member(e.Name); m != nil && joined.Hash != e.Hash {
 			shared, err := joined.Stats(ctx, cl)
-			s.Rate = shared.Rate
+			s.Rate, s.Warm = shared.Rate, shared.Warm
 			return s, err
 		}
 	}
