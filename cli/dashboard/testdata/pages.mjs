@@ -278,10 +278,8 @@ for (const address of [server.url, new URL(server.url).host, new URL('/v1/', ser
 const price = (await served('first')).credits_per_million_tokens.toPrecision(3);
 for (const command of [['ls'], ['show', 'first']]) assert(at('vision')('models', ...command).includes(` ${price}`), price);
 await seesAnew('#catalogue section', new RegExp(`first.*loaded.*${price} cr`, 's'));
-at('vision')('models', 'ask', 'common', 'Hi', '--max-tokens', '1', '--url', server.url);
-const published = (await served('common')).credits_per_million_tokens.toPrecision(3);
-assert(at('vision')('models', 'show', 'rack-3/common').includes(` ${published}`), published);
-await seesAnew('#published', `${published} cr`);
+assert(at('vision')('models', 'show', 'rack-3/common').includes(` ${price}`), price); // It has the same file.
+await seesAnew('#published', `${price} cr`);
 await press('Stop first');
 await until(async () => !await served('first') && /first +done/.test(at('vision')('job', 'list')));
 await seesAnew('#catalogue', 'Chat in the playground');
