@@ -114,7 +114,8 @@ func (n *Node) learnMembersFrom(ctx context.Context, peer record.NodeID, s io.Re
 		return
 	}
 	defer n.askingPeer.Store(false)
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), membersTimeout) // The context ends with the stream.
+	// The handler's context was cancelled when the stream was closed, so the request needs one of its own.
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), membersTimeout)
 	defer cancel()
 	// An open connection comes first, because a peer that calls over TCP does not listen at its source address.
 	if n.view.Fetch(ctx, n.endpoint, peer) == nil {
@@ -122,7 +123,7 @@ func (n *Node) learnMembersFrom(ctx context.Context, peer record.NodeID, s io.Re
 	}
 	if link, err := n.endpoint.DialAt(ctx, peer, mesh.Host(remote.RemoteAddr().String())); err == nil {
 		defer link.Close()
-		_ = n.view.Fetch(ctx, link, peer) // The peer calls again.
+		_ = n.view.Fetch(ctx, link, peer) // After a failure, the peer's next Raft stream causes a retry.
 	}
 }
 

@@ -43,7 +43,7 @@ func Escrow(ctx context.Context, src Source, of record.NodeID, newest uint32) (s
 	return sum, nil
 }
 
-// removeClosed removes the jobs that one of the query's entries closes, which saves a round trip for each. A job that
+// removeClosed deletes the closed jobs from the set, so that Escrow need not request their balances. A job that
 // finishes has no Close entry, because its last settlement closes it.
 func removeClosed(ctx context.Context, src Source, jobs map[record.Ref]bool, q wire.QueryRequest) error {
 	for _, q.Kind = range []record.EntryType{record.TypeClose, record.TypeSettle} {

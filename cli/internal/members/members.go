@@ -102,7 +102,7 @@ func IsName(s string) bool {
 	return s != "" && (notID != nil || len(s) < len(record.NodeID{}.Short())) && record.Naming{Name: s}.Validate() == nil
 }
 
-// WarnIfLikeID tells a member who has taken a name that commands will not accept it.
+// WarnIfLikeID prints a warning if a name could be an ID prefix, because commands then do not accept it as a name.
 func WarnIfLikeID(t term.Terminal, name string) {
 	if name != "" && !IsName(name) {
 		t.State("warning", "commands take the name "+name+" for an ID; add a hyphen with meshctl account name")
