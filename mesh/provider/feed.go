@@ -45,7 +45,7 @@ func (l *lease) publish(e wire.LeaseEvent) {
 		l.feed.last = &e
 		now := time.Now()
 		if now.Sub(l.feed.lastSent) < progressInterval {
-			return // rate-limited: the next heartbeat carries the latest progress
+			return // The latest progress follows with the next heartbeat, or before the receipt.
 		}
 		l.feed.lastSent = now
 	}
@@ -57,27 +57,40 @@ func (l *lease) publish(e wire.LeaseEvent) {
 	}
 }
 
+// newerProgress returns the latest progress event, or nil if the listener has already received that event.
+func (l *lease) newerProgress(sent *wire.LeaseEvent) *wire.LeaseEvent {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.feed.last == sent {
+		return nil
+	}
+	return l.feed.last
+}
+
 func (l *lease) relay(ctx context.Context, events chan *wire.LeaseEvent, send func(wire.LeaseEvent) error) error {
 	beat := time.NewTicker(heartbeatInterval)
 	defer beat.Stop()
 	var sent, saved *wire.LeaseEvent // last progress event and last snapshot event sent to this listener
+	forward := func(e *wire.LeaseEvent) error {
+		switch {
+		case e.Saved != nil:
+			saved = e
+		case e.Channel == 0:
+			sent = e
+		}
+		return send(*e)
+	}
 	for {
 		var err error
 		select {
 		case e := <-events:
-			switch {
-			case e.Saved != nil:
-				saved = e
-			case e.Channel == 0:
-				sent = e
-			}
-			err = send(*e)
+			err = forward(e)
 		case <-beat.C:
 			e := wire.LeaseEvent{Beat: true}
-			l.mu.Lock()
-			if l.feed.last != nil && l.feed.last != sent { // this progress event was held back by the rate limit
-				e, sent = *l.feed.last, l.feed.last
+			if p := l.newerProgress(sent); p != nil {
+				e, sent = *p, p
 			}
+			l.mu.Lock()
 			e.Work, e.Paid, e.Spent = l.payment.work, l.payment.claims.Paid.N, l.payment.action == account.Spent
 			if a := l.feed.activity; a != nil {
 				e.Activity = new(*a)
@@ -86,14 +99,16 @@ func (l *lease) relay(ctx context.Context, events chan *wire.LeaseEvent, send fu
 			l.mu.Unlock()
 			err = send(e)
 			if s := l.newerSnapshot(saved); s != nil && err == nil {
-				saved = s
-				err = send(*s)
+				err = forward(s)
 			}
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-l.finish:
 			for len(events) > 0 && err == nil {
-				err = send(*<-events)
+				err = forward(<-events)
+			}
+			if p := l.newerProgress(sent); p != nil && err == nil {
+				err = send(*p)
 			}
 			unfinished := l.result.err != nil || l.result.end.Receipt.Value.Interim()
 			if s := l.newerSnapshot(saved); s != nil && err == nil && unfinished {

@@ -6,6 +6,7 @@ import (
 	"math"
 	"net"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"idlemesh/ledger/record"
@@ -113,4 +114,23 @@ func TestProgressFlood(t *testing.T) {
 	if most := int(time.Since(begin)/progressInterval) + 2; len(c) > most || len(c) == 0 || l.feed.last.Done != 99_999 {
 		t.Errorf("sent %d events, want at most %d; the latest is %d", len(c), most, l.feed.last.Done)
 	}
+}
+
+func TestLastProgressPrecedesTheReceipt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) { // The fake clock stands still, so the rate limit holds back the second report.
+		events := make(chan *wire.LeaseEvent, maxQueued)
+		l := &lease{feed: feed{subscribers: map[chan *wire.LeaseEvent]bool{events: true}}, finish: make(chan struct{})}
+		l.publish(wire.LeaseEvent{Done: 21, Total: 24})
+		l.publish(wire.LeaseEvent{Done: 24, Total: 24})
+		l.result.end = &wire.LeaseEvent{Receipt: &record.Signed[record.Receipt]{}}
+		close(l.finish)
+		var got []wire.LeaseEvent
+		err := l.relay(t.Context(), events, func(e wire.LeaseEvent) error {
+			got = append(got, e)
+			return nil
+		})
+		if err != nil || len(got) != 3 || got[0].Done != 21 || got[1].Done != 24 || got[2].Receipt == nil {
+			t.Errorf("received %+v, %v; want 21 steps, 24 steps and the receipt", got, err)
+		}
+	})
 }
