@@ -408,7 +408,7 @@ func (t commands) serve(cc *cli.Context, r *localnode.Running, c node.Config, id
 			c.Log.Info("stopped")
 			return err
 		case <-r.Done:
-			return errors.Join(localnode.Explain(r.Err, c), r.Stop())
+			return localnode.Explain(r.Stop(), c)
 		case <-policyTick.C:
 			policyWatch.Look()
 		case now := <-tick.C:
