@@ -19,6 +19,7 @@ import (
 	"idlemesh/mesh/identity"
 	"idlemesh/mesh/meshtest"
 	"idlemesh/mesh/policy"
+	"idlemesh/mesh/serving/catalogue"
 	"idlemesh/mesh/wire"
 )
 
@@ -82,6 +83,22 @@ func TestCSVCellsAreEscaped(t *testing.T) {
 	} {
 		if got := cell(text); got != want {
 			t.Errorf("%q: %q, want %q", text, got, want)
+		}
+	}
+}
+
+func TestInternalLabelsAreHidden(t *testing.T) {
+	for _, c := range []struct {
+		all  map[string]string
+		want string
+	}{
+		{map[string]string{"team": "vision", "scheduler-steps": "24"}, "team=vision"},
+		{map[string]string{"serve": "tiny", catalogue.Label: "abc"}, ""},
+		{map[string]string{"idlemesh.data": "abc", "idlemesh.data.size": "9"}, ""},
+		{map[string]string{"serve": "lunch"}, "serve=lunch"},
+	} {
+		if got := strings.Join(labels(ownLabels(c.all)), " "); got != c.want {
+			t.Errorf("%v: %q, want %q", c.all, got, c.want)
 		}
 	}
 }
