@@ -223,11 +223,12 @@ type withdrawalView struct {
 	Worth    *exchange.Money `json:"worth,omitempty"`
 	External string          `json:"external"`
 	Status   string          `json:"status"`
+	Outcome  string          `json:"outcome,omitempty"` // "paid" or "cancelled", once the status is "ended"
 }
 
 func viewWithdrawal(w client.Withdrawal, terms record.ExchangeTerms) withdrawalView {
 	return withdrawalView{w.ID, record.NodeID(w.From.Owner), term.Stamp(w.Time), w.Amount, w.Amount - w.Purchased,
-		w.Invited, exchange.WorthOf(w, terms), w.External, exchange.Status(w, terms)}
+		w.Invited, exchange.WorthOf(w, terms), w.External, exchange.Status(w, terms), ""}
 }
 
 func withdrawalColumns() []term.Column[withdrawalView] {
@@ -244,7 +245,7 @@ func withdrawalColumns() []term.Column[withdrawalView] {
 			return v.Worth.String()
 		}},
 		{Head: "age", Cell: func(v withdrawalView) string { return v.Time.Age() }},
-		{Head: "status", Cell: func(v withdrawalView) string { return v.Status }},
+		{Head: "status", Cell: func(v withdrawalView) string { return cmp.Or(v.Outcome, v.Status) }},
 		{Head: "external", Cell: func(v withdrawalView) string { return v.External }, Wide: true},
 	}
 }
@@ -262,8 +263,31 @@ func (t Commands) listWithdrawals(c *cli.Context) error {
 				rows = append(rows, viewWithdrawal(w, terms))
 			}
 		}
+		if c.Bool("all") {
+			if err := addOutcomes(ctx, cl, rows); err != nil {
+				return err
+			}
+		}
 		return term.List(t.Terminal, c, rows, withdrawalColumns())
 	})
+}
+
+// addOutcomes reads the entries that ended withdrawals, because the ledger's state does not say whether one was paid.
+func addOutcomes(ctx context.Context, cl *client.Client, rows []withdrawalView) error {
+	outcomes := map[record.Ref]string{}
+	for e, err := range cl.Entries(ctx, wire.QueryRequest{Kind: record.TypeConfirm}) {
+		if err != nil {
+			return err
+		}
+		outcomes[e.Value.Confirm.Withdrawal] = "cancelled"
+		if e.Value.Confirm.Paid {
+			outcomes[e.Value.Confirm.Withdrawal] = "paid"
+		}
+	}
+	for i := range rows {
+		rows[i].Outcome = outcomes[rows[i].ID]
+	}
+	return nil
 }
 
 // findWithdrawal returns the one withdrawal whose ID starts with a prefix.
