@@ -29,7 +29,7 @@ func watchToEnd(t *testing.T, c *client.Client, job record.Ref) (all []wire.JobE
 		all = nil
 		for e, err := range c.Watch(ctx, job, false) {
 			if err != nil && !wire.Is(err, wire.Unavailable) {
-				t.Errorf("watch %s: %v, after %+v", job.JobID(), err, all)
+				t.Errorf("invariant available: watch %s: %v, after %+v", job.JobID(), err, all)
 				return all
 			}
 			if all = append(all, e); e.Kind == wire.Ended {
