@@ -58,11 +58,8 @@ func TestElectionWhileRaftLogIsUnwritable(t *testing.T) {
 			c.waitFor("a write to fail", failures[victim].hit.Load)
 			failures[victim].err.Store(nil)
 			leader.start()
-			if cause == syscall.EIO {
-				stop := victim.stop
-				if victim.stop = nil; !errors.Is(stop(), cause) {
-					t.Error("the keeper did not stop with the I/O error")
-				}
+			if cause == syscall.EIO && !errors.Is(victim.tryShutdown(), cause) {
+				t.Error("the keeper did not stop with the I/O error")
 			}
 			c.checkConverged(2)
 		})

@@ -70,7 +70,7 @@ type testKeeper struct {
 
 	ledger *ledger.Ledger
 	member *quorum.Member
-	stop   func() error // nil while the keeper is down
+	stop   func() error // nil while the keeper is down; guarded by cluster.mu
 }
 
 func newCluster(t testing.TB, n int) *cluster {
@@ -153,19 +153,23 @@ func (s *testKeeper) current() *quorum.Member {
 	return s.member
 }
 
-// shutdown stops the keeper if it is running.
+// shutdown stops the keeper if it is running, and fails the test if the keeper has failed.
 func (s *testKeeper) shutdown() {
 	s.club.t.Helper()
+	if err := s.tryShutdown(); err != nil {
+		s.club.t.Errorf("stop keeper: %v", err)
+	}
+}
+
+func (s *testKeeper) tryShutdown() error {
 	s.club.mu.Lock()
 	stop := s.stop
 	s.stop = nil
 	s.club.mu.Unlock()
 	if stop == nil {
-		return
+		return nil
 	}
-	if err := stop(); err != nil {
-		s.club.t.Errorf("stop keeper: %v", err)
-	}
+	return stop()
 }
 
 func (c *cluster) reach(from, to record.NodeID) (*testKeeper, bool) {
