@@ -270,12 +270,15 @@ assert.match(at('vision')('models', 'show', 'rack-3/common'), /mit/);
 await page.reload();
 await press(/Add \w+.common/);
 await sees('#catalogue', 'common');
-const server = await start('--home', home + '/vision', 'serve');
+const quoted = at('vision')('models', 'show', 'rack-3/common');
+// A silver replica's rate differs from the bronze quote, so the prices below must come from the running replica.
+const server = await start('--home', home + '/vision', 'serve', '--tier', 'silver');
 const served = async name => (await (await fetch(new URL('/v1/models', server.url))).json()).data.find(m => m.id === name);
 for (const address of [server.url, new URL(server.url).host, new URL('/v1/', server.url).href]) {
   at('vision')('models', 'ask', 'first', 'Hi', '--max-tokens', '1', '--url', address);
 }
 const price = (await served('first')).credits_per_million_tokens.toPrecision(3);
+assert(!quoted.includes(` ${price}`), quoted);
 for (const command of [['ls'], ['show', 'first']]) assert(at('vision')('models', ...command).includes(` ${price}`), price);
 await seesAnew('#catalogue section', new RegExp(`first.*loaded.*${price} cr`, 's'));
 assert(at('vision')('models', 'show', 'rack-3/common').includes(` ${price}`), price); // It has the same file.
