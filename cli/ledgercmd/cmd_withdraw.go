@@ -358,12 +358,26 @@ func (t Commands) confirm(c *cli.Context, args []string) error {
 		err = t.send(ctx, c, cl, key, exchange.Confirmation(record.Confirm{
 			Withdrawal: name, Paid: !c.Bool("cancel"), External: c.String("external"), Approved: c.Bool("force"),
 		}))
+		if w.Ended && term.Status(err) == term.Codes[wire.Invalid] {
+			return alreadyEnded(ctx, cl, w.ID)
+		}
 		if err == nil && errFind == nil {
 			t.State(outcome, fmt.Sprintf("%s cr of account %s", humanize.Credits(w.Amount),
 				record.NodeID(w.From.Owner).Short()))
 		}
 		return err
 	})
+}
+
+// alreadyEnded explains why an ended withdrawal cannot end in another way. The ledger's own refusal names only an
+// idempotency key.
+func alreadyEnded(ctx context.Context, cl *client.Client, id record.Ref) error {
+	rows := []withdrawalView{{ID: id}}
+	if err := addOutcomes(ctx, cl, rows); err != nil {
+		return err
+	}
+	return term.Usage("meshctl exchange withdrawals --all", "withdrawal %.12s was already %s, which cannot be changed",
+		id, cmp.Or(rows[0].Outcome, "ended"))
 }
 
 // asMint connects like localnode.Connect, but fails early unless the user's key is the mint.
