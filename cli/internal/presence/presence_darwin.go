@@ -3,6 +3,7 @@ package presence
 import (
 	"errors"
 	"fmt"
+	"runtime"
 	"sync"
 	"unsafe"
 
@@ -31,6 +32,8 @@ type frameworks struct {
 type rect struct{ x, y, width, height float64 }
 
 var loadFrameworks = sync.OnceValues(func() (*frameworks, error) {
+	runtime.LockOSThread() // The loader keeps its error text per thread, and purego reads it in a second call.
+	defer runtime.UnlockOSThread()
 	f := new(frameworks)
 	for framework, functions := range map[string]map[string]any{
 		"CoreFoundation": {

@@ -2,10 +2,16 @@
 
 package dl
 
-import "github.com/ebitengine/purego"
+import (
+	"runtime"
+
+	"github.com/ebitengine/purego"
+)
 
 // Open loads the library with the given name or path, as dlopen does.
 func Open(name string) (Library, error) {
+	runtime.LockOSThread() // The loader keeps its error text per thread, and purego reads it in a second call.
+	defer runtime.UnlockOSThread()
 	handle, err := purego.Dlopen(name, purego.RTLD_NOW|purego.RTLD_LOCAL)
 	return Library{handle}, err
 }
