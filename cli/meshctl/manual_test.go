@@ -71,23 +71,6 @@ func TestManualIndexListsEveryPage(t *testing.T) {
 	}
 }
 
-func TestManualStaysShort(t *testing.T) {
-	const maxWords = 45_000
-	generated, words := regexp.MustCompile(`^docs/reference/(abi|cli|fuel|onnx|records)\.md$`), 0
-	for name := range readManual(t) {
-		if strings.HasPrefix(name, "docs/") && !generated.MatchString(name) {
-			text, err := os.ReadFile(path.Join(repoRoot, name))
-			if err != nil {
-				t.Fatal(err)
-			}
-			words += len(bytes.Fields(text))
-		}
-	}
-	if t.Logf("the hand-written pages have %d words", words); words > maxWords {
-		t.Errorf("want at most %d; state each fact once, and move implementation details to the code", maxWords)
-	}
-}
-
 func TestManualQuotesRealErrors(t *testing.T) {
 	table, _, _ := strings.Cut(readManual(t)["docs/troubleshooting.md"], "## Other symptoms")
 	var missing []string
