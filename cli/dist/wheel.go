@@ -16,9 +16,11 @@ func (b bundle) wheel() (file, error) {
 	tag, errTag := b.wheelTag()
 	metadata, errMetadata := os.ReadFile("cli/python/METADATA")
 	files, errSource := readFiles("cli/python/idlemesh", "*.py", "idlemesh")
-	if err := errors.Join(errTag, errMetadata, errSource); err != nil {
+	subpackages, errSubpackages := readFiles("cli/python/idlemesh", "*/*.py", "idlemesh")
+	if err := errors.Join(errTag, errMetadata, errSource, errSubpackages); err != nil {
 		return file{}, err
 	}
+	files = append(files, subpackages...)
 	version := strings.ReplaceAll(b.version, "-", ".") // A hyphen would end the version in the file's name.
 	data, info := "idlemesh-"+version+".data/", "idlemesh-"+version+".dist-info/"
 	for _, f := range b.files {

@@ -25,7 +25,7 @@ class Graph(NamedTuple):
 def type_number(dtype: Any) -> int:
     """Returns ONNX's number for a type of NumPy or PyTorch."""
     name = str(dtype).removeprefix("torch.")
-    if "float" in name:
+    if name in ("float16", "bfloat16", "float64"):
         name = "float32"
     if name not in _TYPES:
         raise Unsupported(f"tensors of type {name} are not supported")

@@ -9,8 +9,8 @@ import (
 
 // An Estimate describes a session's first run.
 type Estimate struct {
-	// Fixed reports whether the whole run could be traced. That fails if the module's own code computes with a
-	// kernel's result, or if loops run very long. The other fields then cover only the part before that point.
+	// Fixed reports whether the whole run could be traced. That fails if an ONNX operator computes with a kernel's
+	// result in the module, or if loops run very long. The other fields then cover only the part before that point.
 	Fixed bool
 	// Memory is the peak of device memory in bytes.
 	Memory uint64
@@ -39,7 +39,7 @@ func (m *Model) EstimateFor(t Target, inputs ...Tensor) (Estimate, error) {
 			d.State += uint64(value.Len() * value.Type.Size())
 		}
 	}
-	if d.Fixed = err == nil; errors.Is(err, machine.ErrNotFixed) {
+	if d.Fixed = err == nil; errors.Is(err, machine.ErrNotFixed) || on.Guessed {
 		err = nil
 	}
 	return d.Estimate, err

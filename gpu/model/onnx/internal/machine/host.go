@@ -34,10 +34,12 @@ func (m *Machine) Scalar(t array.Type, v float64) *Value {
 // results have other shapes in a replay, the run is traced again.
 func (m *Machine) Compute(f func(in []*array.Array) []*array.Array, operands ...*Value) []*Value {
 	operands, variable, heavy, bytes := slices.Clone(operands), false, false, 0
+	guessed := false
 	for i, v := range operands {
 		if v != nil {
 			operands[i] = m.onHost(v)
 			variable, heavy, bytes = variable || v.store.variable, heavy || v.store.heavy, bytes+staticBytes(v)
+			guessed = guessed || operands[i].store.guessed
 		}
 	}
 	call := func() []*array.Array {
@@ -52,6 +54,7 @@ func (m *Machine) Compute(f func(in []*array.Array) []*array.Array, operands ...
 	var results []*Value
 	for _, a := range call() {
 		v := m.Static(a)
+		v.store.guessed = guessed
 		v.store.heavy = v.store.heavy || heavy && a.Type.IsFloat()
 		if results = append(results, v); variable {
 			v.store.variable = true
@@ -92,6 +95,9 @@ func (m *Machine) Map(f func(in []*array.Array) *array.Array, operands ...*Value
 // the run is traced again.
 func (m *Machine) Read(v *Value) *array.Array {
 	v = m.onHost(v)
+	if v.store.guessed {
+		abort.On(ErrNotFixed)
+	}
 	a := v.array()
 	if v.store.variable {
 		a = a.Clone() // The array may be the caller's input.
@@ -133,15 +139,19 @@ func (m *Machine) onHost(v *Value) *Value {
 	}
 	s := v.store
 	switch {
+	case s.guessed && !m.FixedShapes:
+		abort.On(ErrNotFixed)
 	case s.host != nil:
 	case s.weight != nil:
 		s.host = s.weight.Load(s.weight.File)
 	case v.Len() == 0:
 		return m.Static(array.New(v.Type, v.Shape...))
-	case m.Dry:
+	case m.Dry && !m.FixedShapes:
 		abort.On(ErrNotFixed)
 	case v.Len() < s.len/2: // Only the part that is needed crosses the bus.
 		return m.onHost(m.copyOnDevice(v))
+	case m.Dry:
+		s.host, s.guessed, m.Guessed = array.New(array.Float32, s.len), true, true
 	case s.constant:
 		m.flush()
 		s.host = m.reader(s.block, 0, []int{s.len})()
@@ -171,6 +181,8 @@ func (m *Machine) exporter(v *Value) func() *array.Array {
 		read := m.reader(v.store.block, v.offset, v.Shape)
 		return func() *array.Array { return read().Cast(v.Type) }
 	}
-	v = m.onHost(v)
+	if !v.IsTensor() || v.store.host == nil {
+		v = m.onHost(v)
+	}
 	return func() *array.Array { return v.array().Clone() }
 }

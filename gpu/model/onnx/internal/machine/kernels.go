@@ -119,6 +119,65 @@ func (m *Machine) ArgMax(x *Value) *Value {
 	return out
 }
 
+// TopK returns the k largest elements in each row of a matrix with at most 2^24 columns, and their positions. NaN is
+// below every number.
+func (m *Machine) TopK(x *Value, k int) (largest, positions *Value) {
+	rows, in := x.Shape[0], m.operand(m.Dense(x))
+	largest, positions = m.Empty(x.Type, rows, k), m.Empty(array.Int64, rows, k)
+	found := m.operand(m.Empty(array.Int32, rows, k))
+	found.Type = kernel.I32
+	m.emit(kernel.Command{Op: kernel.TopK, Dst: m.operand(largest), A: in, C: found,
+		M: uint32(rows), N: uint32(x.Shape[1]), K: uint32(k)})
+	m.emit(kernel.Command{Op: kernel.Cast, Dst: m.operand(positions), A: found, M: uint32(rows), N: uint32(k)})
+	return largest, positions
+}
+
+// Softmax runs the softmax or log_softmax kernel over the last axis, and makes a row NaN unless its maximum is finite.
+// The kernels alone would share the probability among the infinite elements.
+func (m *Machine) Softmax(op kernel.Op, x *Value) *Value {
+	if !x.isDense() {
+		x = m.Dense(x).Donate()
+	}
+	rows, n := x.Len()/x.Dim(-1), x.Dim(-1)
+	matrix, command := m.Reshape(x, rows, n), kernel.Command{Op: op, M: uint32(rows), N: uint32(n)}
+	largest := m.Launch(kernel.Command{Op: kernel.Reduce, M: command.M, N: command.N, K: 1,
+		Params: [10]uint32{kernel.MaxOf}}, []int{rows, 1}, matrix)
+	poison := Arg(0).Sub(Arg(1).Sub(Arg(1))) // The inner difference is zero or NaN.
+	if !x.isDisposable() {
+		return m.Reshape(m.Express(poison, m.InPlace(command, matrix).Donate(), largest), x.Shape...)
+	}
+	// One NaN spoils its whole row, so changing the first column saves a pass over the result.
+	first := m.Express(poison, m.copyOnDevice(matrix.Slice(1, 0, 1, 1)).Donate(), largest)
+	m.emit(kernel.Command{Op: kernel.Copy, A: m.operand(first), Dst: m.operand(x), M: command.M, N: 1,
+		Params: [10]uint32{1: command.N}})
+	return m.InPlace(command, x)
+}
+
+// Periodic applies the kernel's sine or cosine, which is NaN beyond 2^20. Only if a result is NaN does the module download
+// the tensor and compute that element with exact.
+func (m *Machine) Periodic(f kernel.Function, exact func(float64) float64, x *Value) *Value {
+	in := m.Dense(x.Compact())
+	out, n := m.Unary(f, in, 0, 0), in.Len()
+	sum := m.Launch(kernel.Command{Op: kernel.Reduce, M: 1, N: uint32(n), K: 1, Params: [10]uint32{kernel.SumOf}}, nil, out)
+	m.flush()
+	readSum := m.reader(sum.store.block, 0, nil)
+	readIn, readOut := m.reader(in.store.block, in.offset, []int{n}), m.reader(out.store.block, 0, []int{n})
+	target := out.store.block
+	m.step(0, func() {
+		if m.Dry || !math.IsNaN(readSum().At(0)) {
+			return
+		}
+		angles, results := readIn(), readOut()
+		for i, y := range results.F {
+			if y != y {
+				results.F[i] = float32(exact(float64(angles.F[i])))
+			}
+		}
+		m.upload(target, results)
+	})
+	return out.Expand(x.Shape)
+}
+
 // Conv2D runs a convolution command whose M is the batch size, in as many parts as the limit on FLOP requires.
 func (m *Machine) Conv2D(c kernel.Command, shape []int, x, filters, bias *Value) *Value {
 	m.bind(&c, []*Value{x, filters, bias})

@@ -31,6 +31,11 @@ type Machine struct {
 	Target
 	// Dry says that the device computes nothing, so that only the outputs of a run may be read from it.
 	Dry bool
+	// FixedShapes says that the current operator's commands do not depend on the elements that it computes on the host.
+	// A dry run can then continue with zeros in place of a kernel's results.
+	FixedShapes bool
+	// Guessed reports whether a dry run has done so, after which an error may be due to those zeros.
+	Guessed bool
 
 	device  Device
 	arena   arena

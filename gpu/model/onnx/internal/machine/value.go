@@ -35,6 +35,7 @@ type storage struct {
 	heavy    bool // operators on it should run on the device
 	variable bool // it depends on the elements of the inputs, and not only on their shapes
 	constant bool // it outlives the run, in a buffer of its own
+	guessed  bool // a dry run has made up its host copy, or that of a value from which it follows
 	refs     int
 
 	hostBytes int // counted in Machine.hostBytes

@@ -15,7 +15,10 @@ import (
 // their own names. The attributes "shape" and "to" give the shape and the type of the first result, so PyTorch's rules for
 // both are not repeated here. PyTorch decomposes the operators that are missing into these.
 //
-// On the device a boolean is the float32 0 or 1, so that masks never cross the bus.
+// On the device a boolean is the float32 0 or 1, so that masks never cross the bus. An integer is a float32 there too, so
+// only counts and positions are computed on the device. All other integer arithmetic runs in the module, and is exact.
+//
+// The commands of these operators depend only on shapes, so a dry run gives their exact cost.
 
 // These are the operands of an expression, in the order in which Express takes them.
 var x0, x1, x2, x3, x4, x5 = machine.Arg(0), machine.Arg(1), machine.Arg(2), machine.Arg(3), machine.Arg(4), machine.Arg(5)
@@ -24,9 +27,32 @@ func number(v float64) kernel.Expr { return kernel.Constant(float32(v)) }
 
 func atenOperators() []operator {
 	list := slices.Concat(atenShapeOperators(), atenElementwiseOperators(), atenReduceOperators(), atenIndexOperators(),
-		atenLayerOperators(), atenImageOperators())
-	for i := range list {
-		list[i].name = "aten." + list[i].name
+		atenSortOperators(), atenLayerOperators(), atenImageOperators())
+	for i, o := range list {
+		list[i] = operator{"aten." + o.name, func(c *call) []*value {
+			c.FixedShapes = true
+			defer func() { c.FixedShapes = false }()
+			return o.run(c)
+		}}
+	}
+	return list
+}
+
+// alongAxis adapts operators with the attribute dim to tensors without axes, which PyTorch treats as having one.
+func alongAxis(list ...operator) []operator {
+	for i, o := range list {
+		list[i].run = func(c *call) []*value {
+			for i, x := range c.inputs {
+				if x != nil && x.IsTensor() && x.Rank() == 0 {
+					c.inputs[i] = x.Unsqueeze(0)
+				}
+			}
+			results := o.run(c)
+			for i, y := range results {
+				results[i] = c.Reshape(y, c.resultShape()...)
+			}
+			return results
+		}
 	}
 	return list
 }
@@ -94,10 +120,31 @@ func (c *call) convert(x *value, t array.Type) *value {
 		return x
 	case x.IsHeavy() && t == array.Bool:
 		return c.compare(kernel.NotEqual, x, c.Literal(0))
-	case x.IsHeavy() && !x.Type.IsFloat():
+	case x.IsHeavy() && !x.Type.IsFloat() && t.IsFloat():
 		return x.As(t)
 	}
 	return c.cast(x, t)
+}
+
+// maxExact is the limit up to which a float32 holds every integer.
+const maxExact = 1 << 24
+
+func isInteger(t array.Type) bool { return !t.IsFloat() && t != array.Bool }
+
+// exact moves integers to the host, so that they can be joined with others that the device would round.
+func (c *call) exact(x *value) *value {
+	if !isInteger(x.Type) || !x.IsHeavy() {
+		return x
+	}
+	return c.Map(func(in []*array.Array) *array.Array { return in[0] }, x)
+}
+
+// join is Concat without rounding.
+func (c *call) join(axis int, parts ...*value) *value {
+	for i, part := range parts {
+		parts[i] = c.exact(part)
+	}
+	return c.Concat(axis, parts...)
 }
 
 // real returns x as float32.

@@ -23,7 +23,10 @@ func atenElementwiseOperators() []operator {
 			a, b := c.operands()
 			return mod(c.withAttributes([]*value{a, b}, intsAttribute("fmod", 1)))
 		}),
-		single("clamp", atenClamp),
+		single("clamp", atenClamp), single("lerp", lerp),
+		single("addcmul", addScaled(times)), single("addcdiv", addScaled(over)),
+		single("atan2", onHostInFloat64(math.Atan2)), single("copysign", onHostInFloat64(math.Copysign)),
+		single("hypot", onHostInFloat64(math.Hypot)),
 		single("where", func(c *call) *value {
 			a, b := c.operands()
 			return c.choose(c.arg("condition"), a.Donate(), b.Donate())
@@ -53,12 +56,12 @@ func atenElementwiseOperators() []operator {
 		single("randint", randomInteger), single("randint_like", randomInteger), single("bernoulli", bernoulli),
 		{"native_dropout", nativeDropout},
 	}
-	for _, f := range elementaryFunctions() {
+	for _, f := range append(elementaryFunctions(), hostFunctions()...) {
 		list = append(list, single(strings.ToLower(f.name), func(c *call) *value {
 			if c.Int("decimals", 0) != 0 {
 				abort.Errorf("rounding to decimals is not supported")
 			}
-			return c.apply(f, c.operand("self").Donate())
+			return c.elementary(f, c.operand("self"))
 		}))
 	}
 	return slices.Concat(list, atenLogicOperators())
@@ -69,12 +72,18 @@ func (c *call) operand(name string) *value { return c.convert(c.arg(name), c.res
 
 func (c *call) operands() (self, other *value) { return c.operand("self"), c.operand("other") }
 
-// calculate is like combine, but also keeps integers on the device if a kernel has computed them. They are exact up to 2^24.
+// calculate is like combine, but keeps the logic of masks on the device.
 func (c *call) calculate(f binary, a, b *value) *value {
-	if t := a.Type; !t.IsFloat() && (a.IsHeavy() || b.IsHeavy()) {
-		return c.convert(c.combine(f, c.real(a), c.real(b)).As(array.Int64), t)
+	if a.Type == array.Bool && (a.IsHeavy() || b.IsHeavy()) {
+		return c.convert(c.combine(f, c.real(a), c.real(b)), array.Bool)
 	}
 	return c.combine(f, a, b)
+}
+
+// isCount reports whether x holds integers that a kernel has computed, or is one small constant.
+func (c *call) isCount(x *value) bool {
+	const small = 1 << 16
+	return x.Type == array.Int64 && (x.IsHeavy() || x.IsStatic() && x.Len() == 1 && math.Abs(c.Number(x)) <= small)
 }
 
 func arithmetic(f binary) func(c *call) *value {
@@ -84,14 +93,101 @@ func arithmetic(f binary) func(c *call) *value {
 	}
 }
 
+// scaledSum keeps counters on the device, such as that of batch norm, since reading each would stall every step.
 func scaledSum(f binary) func(c *call) *value {
 	return func(c *call) *value {
 		a, b := c.operands()
-		if c.scalarArg("alpha", 1) != 1 {
+		switch alpha := c.scalarArg("alpha", 1); {
+		case alpha != 1 && onDevice(b):
+			return c.Express(x0.Combine(f.kernel, x1.Mul(number(alpha))), a.Donate(), b.Donate())
+		case alpha != 1:
 			b = c.calculate(times, b, c.operand("alpha"))
+		case (a.IsHeavy() || b.IsHeavy()) && a.Len() == 1 && c.isCount(a) && c.isCount(b):
+			return c.combine(f, c.real(a), c.real(b)).As(array.Int64)
 		}
 		return c.calculate(f, a.Donate(), b.Donate())
 	}
+}
+
+// lerp interpolates from the nearer end, as PyTorch does, so that a weight of 1 gives exactly the end.
+func lerp(c *call) *value {
+	isFar := number(0.5).Combine(kernel.LessOrEqual, x2.Apply(kernel.Abs))
+	return c.Express(isFar.Select(x1, x0).Add(x2.Sub(isFar).Mul(x1.Sub(x0))),
+		c.operand("self").Donate(), c.operand("end").Donate(), c.operand("weight"))
+}
+
+// addScaled makes addcmul or addcdiv, which compute self + f(value·tensor1, tensor2).
+func addScaled(f binary) func(c *call) *value {
+	return func(c *call) *value {
+		x, a, b := c.operand("self"), c.operand("tensor1"), c.operand("tensor2")
+		if !x.Type.IsFloat() {
+			return c.add(x, c.combine(f, c.mul(a, c.operand("value")), b))
+		}
+		term := x1.Mul(number(c.scalarArg("value", 1))).Combine(f.kernel, x2)
+		return c.Express(x0.Add(term), x.Donate(), a.Donate(), b.Donate())
+	}
+}
+
+// elementary applies one of elementaryFunctions, with PyTorch's results where the kernel's differ.
+func (c *call) elementary(f unary, x *value) *value {
+	switch {
+	case !x.Type.IsFloat():
+		return c.elementaryOfIntegers(f, x)
+	case f.kernel == kernel.Rectify: // The kernel's ReLU turns NaN into zero.
+		return c.clamp(x.Donate(), 0, float32(math.Inf(1)))
+	case f.kernel == kernel.Sign: // The sign of NaN is zero.
+		return c.Express(x0.Combine(kernel.Equal, x0).Select(x0.Apply(kernel.Sign), number(0)), x.Donate())
+	case (f.kernel == kernel.Sin || f.kernel == kernel.Cos) && onDevice(x):
+		return c.Periodic(f.kernel, f.host, x)
+	}
+	return c.apply(f, x.Donate())
+}
+
+// elementaryOfIntegers avoids float64, which would round large integers.
+func (c *call) elementaryOfIntegers(f unary, x *value) *value {
+	switch zero := c.like(x, 0); f.kernel {
+	case kernel.Neg:
+		return c.sub(zero, x)
+	case kernel.Abs:
+		return c.combine(maximum, x, c.sub(zero, x))
+	case kernel.Rectify:
+		return c.combine(maximum, x, zero)
+	case kernel.Floor, kernel.Ceil, kernel.Round:
+		return x
+	}
+	return c.apply(f, x)
+}
+
+// hostFunctions lists functions that no kernel computes and that ONNX lacks.
+func hostFunctions() []unary {
+	lgamma := func(x float64) float64 {
+		y, _ := math.Lgamma(x)
+		if math.IsInf(x, -1) {
+			return math.Inf(1)
+		}
+		return y
+	}
+	return []unary{{"erfc", 0, math.Erfc}, {"erfinv", 0, math.Erfinv}, {"lgamma", 0, lgamma}}
+}
+
+// onHostInFloat64 makes an operator from a function of two numbers that no kernel computes.
+func onHostInFloat64(f func(a, b float64) float64) func(c *call) *value {
+	return arithmetic(binary{float: func(a, b float32) float32 { return float32(f(float64(a), float64(b))) }})
+}
+
+// integerPower wraps around on overflow. A negative exponent gives the truncated reciprocal.
+func integerPower(base, exponent int64) int64 {
+	if exponent < 0 && base != 1 && base != -1 {
+		return 0
+	}
+	result := int64(1)
+	for bits := uint64(exponent); bits != 0; bits >>= 1 {
+		if bits&1 != 0 {
+			result *= base
+		}
+		base *= base
+	}
+	return result
 }
 
 func atenDiv(c *call) *value {
@@ -132,6 +228,9 @@ func (c *call) nearZero(x *value, p, q float64, general *value) *value {
 
 func atenPow(c *call) *value {
 	x, y := c.operand("self"), c.operand("exponent")
+	if !x.Type.IsFloat() {
+		return c.combine(binary{integer: integerPower}, x, y)
+	}
 	if onDevice(x) && y.IsStatic() && y.Len() == 1 {
 		switch p := c.Number(y); {
 		case p == 0:
@@ -142,6 +241,8 @@ func atenPow(c *call) *value {
 				return c.apply(reciprocal, square.Donate())
 			}
 			return c.mul(square, square)
+		case p == -0.5:
+			return c.apply(reciprocal, c.apply(sqrt, x).Donate())
 		case p != math.Trunc(p) && p != 0.5: // A negative base gives NaN either way.
 			return c.apply(exp, c.scale(c.apply(log, x), p).Donate())
 		}

@@ -13,12 +13,11 @@ func atenIndexOperators() []operator {
 		[]operator{
 			single("embedding", func(c *call) *value { return c.Gather(c.arg("weight"), 0, c.arg("indices")) }),
 			single("embedding_dense_backward", embeddingBackward),
-			single("index_select", func(c *call) *value {
-				return c.Reshape(c.Gather(c.self(), c.dim(), c.arg("index")), c.resultShape()...)
-			}),
+			single("nll_loss_backward", nllLossBackward),
+		}, alongAxis(
+			single("index_select", func(c *call) *value { return c.Gather(c.self(), c.dim(), c.arg("index")) }),
 			single("gather", func(c *call) *value { return c.gatherElements(c.self(), c.dim(), c.arg("index")) }),
-			single("scatter", atenScatter), single("scatter_add", scatterAdd), single("nll_loss_backward", nllLossBackward),
-		})
+			single("scatter", atenScatter), single("scatter_add", scatterAdd), single("scatter_reduce", scatterReduce)))
 }
 
 func embeddingBackward(c *call) *value {
@@ -28,7 +27,7 @@ func embeddingBackward(c *call) *value {
 	gradient, indices := c.arg("grad_output"), c.arg("indices")
 	if padding := c.Int("padding_idx", -1); padding >= 0 {
 		used := c.compare(kernel.NotEqual, indices, c.Scalar(array.Int64, float64(padding)))
-		gradient = c.mul(gradient, c.real(used).Unsqueeze(indices.Rank()))
+		gradient = c.choose(used.Unsqueeze(indices.Rank()), gradient, c.Literal(0))
 	}
 	return c.SumRows(gradient, indices, c.Int("num_weights", 0))
 }
@@ -89,7 +88,7 @@ func index(c *call) *value {
 
 func indexPut(c *call) *value {
 	s := c.indexing()
-	rest, size := s.table.Shape[1:], s.table.Dim(0)
+	rest := s.table.Shape[1:]
 	updates := c.operand("values").Expand(slices.Concat(rest[:s.position], s.rows.Shape, rest[s.position:]))
 	for range s.position {
 		updates = updates.Move(s.position-1, s.position-1+s.rows.Rank())
@@ -97,7 +96,7 @@ func indexPut(c *call) *value {
 	}
 	var table *value
 	if c.flag("accumulate") {
-		table = c.calculate(plus, s.table, c.SumRows(updates, s.rows, size))
+		table = c.addRows(s.table, s.rows, updates)
 	} else {
 		table = c.replaceRows(s.table, s.rows, updates)
 	}
@@ -118,15 +117,18 @@ func (c *call) replaceRows(table, rows, updates *value) *value {
 		}
 		return out
 	}, rows)
-	return c.Gather(c.Concat(0, table, c.Reshape(updates, with(table.Shape, 0, rows.Len())...)), 0, source)
+	return c.Gather(c.join(0, table, c.Reshape(updates, with(table.Shape, 0, rows.Len())...)), 0, source)
 }
 
 // scattered returns the flat positions that the arguments of a scatter address, and the update for each.
 func (c *call) scattered() (positions, updates *value) {
 	x, indices := c.self(), c.arg("index")
 	shape, axis := x.Shape, x.Axis(c.dim())
+	if indices.Len() == 0 { // PyTorch then accepts any shapes.
+		return c.Static(array.Ints()), c.Static(array.New(x.Type, 0))
+	}
 	if updates = c.optionalArg("src"); updates == nil {
-		updates = c.arg("value").Expand(indices.Shape)
+		updates = c.Reshape(c.arg("value")).Expand(indices.Shape)
 	}
 	for axis, n := range indices.Shape {
 		updates = updates.Slice(axis, 0, n, 1)
@@ -145,7 +147,52 @@ func atenScatter(c *call) *value {
 func scatterAdd(c *call) *value {
 	x := c.self()
 	positions, updates := c.scattered()
-	return c.calculate(plus, c.Reshape(c.SumRows(updates, positions, x.Len()), x.Shape...).Donate(), x)
+	return c.Reshape(c.addRows(c.Reshape(x, x.Len()), positions, updates), x.Shape...)
+}
+
+// addRows returns a table with the updates added to the given rows.
+func (c *call) addRows(table, rows, updates *value) *value {
+	if !table.Type.IsFloat() {
+		return c.reduceRows(plus, true, table, rows, updates)
+	}
+	return c.add(c.SumRows(updates, rows, table.Dim(0)).Donate(), table)
+}
+
+// reduceRows folds the updates into the given rows of a table on the host. Unless includeSelf is set, a row's first
+// update replaces it.
+func (c *call) reduceRows(f binary, includeSelf bool, table, rows, updates *value) *value {
+	size, width := table.Dim(0), array.Count(table.Shape[1:])
+	return c.Eval(func(in []*array.Array) *array.Array {
+		out, updates, isUpdated := in[0].Clone(), in[2], make([]bool, size)
+		for i, row := range in[1].I {
+			for k := range width {
+				switch from, to := i*width+k, int(row)*width+k; {
+				case !includeSelf && !isUpdated[row]:
+					out.Copy(to, updates, from, 1)
+				case out.Type.IsFloat():
+					out.F[to] = f.float(out.F[to], updates.F[from])
+				default:
+					out.I[to] = out.Type.Wrap(f.integer(out.I[to], updates.I[from]))
+				}
+			}
+			isUpdated[row] = true
+		}
+		return out
+	}, table, rows, updates)
+}
+
+// scatterReduce has the reductions for which no kernel exists. The client decomposes sums and means.
+func scatterReduce(c *call) *value {
+	f := times
+	switch c.choice("reduce", "prod", "amax", "amin") {
+	case "amax":
+		f = maximum
+	case "amin":
+		f = minimum
+	}
+	x := c.self()
+	positions, updates := c.scattered()
+	return c.reduceRows(f, c.flag("include_self"), c.Reshape(x, x.Len()), positions, updates)
 }
 
 // nllLossBackward scatters one element for each row, so that the host never holds a tensor with all classes.

@@ -11,7 +11,7 @@ import (
 
 func atenLayerOperators() []operator {
 	product := func(c *call) *value { return c.matmul(c.self(), c.arg("mat2")) }
-	return []operator{
+	return append(softmaxOperators(), []operator{
 		single("mm", product), single("bmm", product),
 		single("addmm", func(c *call) *value {
 			var bias *value
@@ -19,16 +19,6 @@ func atenLayerOperators() []operator {
 				bias = c.scale(c.self(), beta)
 			}
 			return c.affine(c.arg("mat1"), c.arg("mat2"), bias, float32(c.scalarArg("alpha", 1)))
-		}),
-		single("_softmax", func(c *call) *value { return c.alongDim(kernel.Softmax, c.self().Donate()) }),
-		single("_log_softmax", func(c *call) *value { return c.alongDim(kernel.LogSoftmax, c.self().Donate()) }),
-		single("_safe_softmax", func(c *call) *value {
-			largest := c.max(c.self(), 1<<c.self().Axis(c.dim()))
-			return c.Express(x0.Mul(x1.Combine(kernel.NotEqual, number(math.Inf(-1)))),
-				c.alongDim(kernel.Softmax, c.self().Donate()).Donate(), largest)
-		}),
-		single("_softmax_backward_data", func(c *call) *value {
-			return c.alongDim(kernel.SoftmaxBack, c.arg("output").Donate(), c.arg("grad_output").Move(c.dim(), -1))
 		}),
 		{"native_layer_norm", func(c *call) []*value {
 			x := c.arg("input")
@@ -44,7 +34,32 @@ func atenLayerOperators() []operator {
 				cmp.Or(c.optionalArg("bias"), c.Literal(0).Expand(mean.Shape)), mean, c.arg("running_var"),
 			}))
 		}),
+	}...)
+}
+
+func softmaxOperators() []operator {
+	softmax := func(name string, op kernel.Op) operator {
+		return single(name, func(c *call) *value {
+			x := c.operand("self")
+			if x.Axis(c.dim()) == x.Rank()-1 {
+				return c.Softmax(op, x.Donate())
+			}
+			return c.Softmax(op, x.Move(c.dim(), -1)).Move(-1, c.dim())
+		})
 	}
+	return alongAxis(softmax("_softmax", kernel.Softmax), softmax("_log_softmax", kernel.LogSoftmax),
+		single("_safe_softmax", safeSoftmax),
+		single("_softmax_backward_data", func(c *call) *value {
+			return c.alongDim(kernel.SoftmaxBack, c.arg("output").Donate(), c.arg("grad_output").Move(c.dim(), -1))
+		}))
+}
+
+// safeSoftmax gives zeros for a row that is masked out entirely, and NaN for one that has overflowed.
+func safeSoftmax(c *call) *value {
+	x := c.operand("self")
+	isMasked, oneOrNaN := x0.Combine(kernel.Equal, number(math.Inf(-1))), x0.Sub(x0).Add(number(1))
+	factor := c.Express(isMasked.Select(number(0), oneOrNaN), c.max(x, 1<<x.Axis(c.dim())).Donate())
+	return c.Express(x0.Mul(x1), c.alongDim(kernel.Softmax, x.Donate()).Donate(), factor)
 }
 
 // alongDim runs a kernel over the axis in the attribute dim. Other operands have that axis last.

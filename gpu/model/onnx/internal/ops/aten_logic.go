@@ -2,9 +2,9 @@ package ops
 
 import (
 	"math"
+	"slices"
 
 	"idlemesh/gpu/kernel"
-	"idlemesh/gpu/model/onnx/internal/abort"
 	"idlemesh/gpu/model/onnx/internal/array"
 )
 
@@ -22,27 +22,34 @@ func atenLogicOperators() []operator {
 		}),
 	}
 	for _, prefix := range []string{"logical_", "bitwise_"} {
-		truth := func(c *call, name string) *value {
-			if c.resultType() != array.Bool {
-				abort.Errorf("only booleans are supported, not %v", c.resultType())
-			}
-			return c.operand(name)
-		}
-		list = append(list,
-			single(prefix+"not", func(c *call) *value { return c.not(truth(c, "self")) }),
-			single(prefix+"and", func(c *call) *value { return c.logic(times, truth(c, "self"), truth(c, "other")) }),
-			single(prefix+"or", func(c *call) *value { return c.logic(maximum, truth(c, "self"), truth(c, "other")) }),
-			single(prefix+"xor", func(c *call) *value { return c.compare(kernel.NotEqual, truth(c, "self"), truth(c, "other")) }))
+		list = append(list, single(prefix+"not", bitwiseNot),
+			bitwise(prefix+"and", kernel.Times, func(a, b int64) int64 { return a & b }),
+			bitwise(prefix+"or", kernel.Most, func(a, b int64) int64 { return a | b }),
+			bitwise(prefix+"xor", kernel.NotEqual, func(a, b int64) int64 { return a ^ b }))
 	}
-	return list
+	left := arithmetic(binary{integer: func(a, b int64) int64 { return a << uint64(b) }})
+	right := arithmetic(binary{integer: func(a, b int64) int64 { return a >> uint64(b) }})
+	return slices.Concat(list, aliases(left, "bitwise_left_shift", "__lshift__"),
+		aliases(right, "bitwise_right_shift", "__rshift__"))
 }
 
-// logic applies a function that maps 0 and 1 to 0 or 1.
-func (c *call) logic(f binary, a, b *value) *value {
-	if a.IsHeavy() || b.IsHeavy() {
-		return c.combine(f, c.real(a), c.real(b)).As(array.Bool)
+func bitwiseNot(c *call) *value {
+	x := c.operand("self")
+	if x.Type == array.Bool {
+		return c.not(x)
 	}
-	return c.combine(f, a, b)
+	return c.sub(c.like(x, -1), x)
+}
+
+// bitwise makes an operator from a function of integers, and the expression kernel's equivalent for 0 and 1.
+func bitwise(name string, ofMasks kernel.Function, f func(a, b int64) int64) operator {
+	return single(name, func(c *call) *value {
+		a, b := c.operands()
+		if a.Type == array.Bool && (a.IsHeavy() || b.IsHeavy()) {
+			return c.Express(x0.Combine(ofMasks, x1), a, b).As(array.Bool)
+		}
+		return c.combine(binary{integer: f}, a, b)
+	})
 }
 
 func (c *call) not(x *value) *value {
@@ -65,10 +72,10 @@ func (c *call) compare(f kernel.Function, a, b *value) *value {
 	return comparison("", f != kernel.Equal, f != kernel.Less, false).run(c.withAttributes([]*value{a, b}))[0]
 }
 
-// choose is like where, but stays on the device. It also makes floats there, since kernels are their usual readers.
+// choose is like where, but keeps floats and masks on the device. It also makes long floats there, for kernels to read.
 func (c *call) choose(condition, yes, no *value) *value {
 	isLong := yes.Type.IsFloat() && condition.Len() >= longLen
-	if !isLong && !condition.IsHeavy() && !yes.IsHeavy() && !no.IsHeavy() {
+	if isInteger(yes.Type) || !isLong && !condition.IsHeavy() && !yes.IsHeavy() && !no.IsHeavy() {
 		return c.where(condition, yes, no)
 	}
 	return c.Express(x0.Select(x1, x2), condition, yes, no).As(yes.Type)

@@ -3,6 +3,7 @@ package ops
 import (
 	"math"
 
+	"idlemesh/gpu/kernel"
 	"idlemesh/gpu/model/onnx/internal/array"
 )
 
@@ -11,18 +12,54 @@ func atenReduceOperators() []operator {
 		return single(name, func(c *call) *value { return c.reduceArg(c.operand("self"), reduce) })
 	}
 	logical := func(name string, reduce func(c *call, x *value, axes uint64) *value) operator {
-		return single(name, func(c *call) *value { return c.reduceArg(c.convert(c.self(), array.Bool), reduce).As(c.resultType()) })
+		return single(name, func(c *call) *value {
+			return c.reduceArg(c.convert(c.self(), array.Bool), reduce).As(c.resultType())
+		})
 	}
-	return []operator{
-		over("sum", (*call).sum), over("mean", (*call).mean), over("amax", (*call).max), over("amin", (*call).min),
+	product := func(c *call, x *value, axes uint64) *value { return c.reduce(kernel.ProductOf, times, 1, x, axes) }
+	return append([]operator{
+		single("sum", atenSum), over("prod", product), over("mean", (*call).mean), over("amax", (*call).max), over("amin", (*call).min),
 		logical("any", (*call).max), logical("all", (*call).min),
 		{"max", extreme(maximum, true)}, {"min", extreme(minimum, false)},
 		single("argmax", func(c *call) *value { return c.positionOf(true) }),
 		single("argmin", func(c *call) *value { return c.positionOf(false) }),
 		{"var_mean", variance}, {"var", variance},
-		single("cumsum", func(c *call) *value {
-			return cumSum(c.withAttributes([]*value{c.operand("self"), c.Static(array.Ints(c.dim()))}))
-		}),
+	}, alongAxis(single("cumsum", cumulative(plus, 0)), single("cumprod", cumulative(times, 1)))...)
+}
+
+// atenSum counts the true elements of a mask on the device.
+func atenSum(c *call) *value {
+	if x := c.self(); x.Type == array.Bool && x.IsHeavy() && x.Len() <= maxExact && c.resultType() == array.Int64 {
+		return c.reduceArg(c.real(x), (*call).sum).As(array.Int64)
+	}
+	return c.reduceArg(c.operand("self"), (*call).sum)
+}
+
+// cumulative makes a prefix sum or product. As in PyTorch, the running total of floats is a float64.
+func cumulative(f binary, identity int64) func(c *call) *value {
+	return func(c *call) *value {
+		x := c.operand("self").Move(c.dim(), -1)
+		n := x.Dim(-1)
+		return c.Eval(func(in []*array.Array) *array.Array {
+			out := in[0].Clone()
+			for start := 0; start < len(out.F); start += n {
+				total := float64(identity)
+				for i := start; i < start+n; i++ {
+					if f.kernel == kernel.Times {
+						total *= float64(out.F[i])
+					} else {
+						total += float64(out.F[i])
+					}
+					out.F[i] = float32(total)
+				}
+			}
+			for i := range out.I {
+				if i%n > 0 {
+					out.I[i] = out.Type.Wrap(f.integer(out.I[i-1], out.I[i]))
+				}
+			}
+			return out
+		}, x).Move(-1, c.dim())
 	}
 }
 
@@ -36,10 +73,11 @@ func (c *call) reducedAxes(x *value) uint64 {
 
 func (c *call) reduceArg(x *value, reduce func(c *call, x *value, axes uint64) *value) *value {
 	t := x.Type
-	if x.IsHeavy() {
+	if x.IsHeavy() && t == array.Bool {
 		x = c.real(x)
 	}
-	return c.Reshape(reduce(c, x, c.reducedAxes(x)), c.resultShape()...).As(t)
+	y := c.Reshape(reduce(c, x, c.reducedAxes(x)), c.resultShape()...)
+	return c.convert(y, t)
 }
 
 // extreme makes max or min, which compare two tensors, reduce all axes, or reduce one and also return the positions.
@@ -65,11 +103,22 @@ func (c *call) positionOf(largest bool) *value {
 	if len(c.ints("dim")) == 0 || x.Rank() == 0 {
 		x = c.Reshape(x, x.Len())
 	}
-	return c.Reshape(c.positions(x.Move(c.dim(), -1), largest, false), c.resultShape()...)
+	x = x.Move(c.dim(), -1)
+	if !onDevice(x) || x.Dim(-1) > maxExact {
+		return c.Reshape(c.firstInOrder(x, largest), c.resultShape()...)
+	}
+	reduce := (*call).min
+	if largest {
+		reduce = (*call).max
+	}
+	// Both reductions propagate NaN, whose position PyTorch prefers to that of any number.
+	isExtreme := x0.Combine(kernel.Equal, x1).Add(x0.Combine(kernel.NotEqual, x0))
+	x = c.Dense(x)
+	return c.Reshape(c.ArgMax(c.matrix(c.Express(isExtreme, x, reduce(c, x, 1<<x.Axis(-1))), -1)), c.resultShape()...)
 }
 
 func variance(c *call) []*value {
-	x := c.self()
+	x := c.real(c.self())
 	mean, biased := c.moments(x, c.reducedAxes(x))
 	n := float64(x.Len() / max(mean.Len(), 1))
 	correction := c.scalarArg("correction", float64(c.Int("unbiased", 1)))

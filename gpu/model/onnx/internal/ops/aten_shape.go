@@ -16,14 +16,15 @@ func atenShapeOperators() []operator {
 	return slices.Concat(
 		aliases(func(c *call) *value { return c.Reshape(c.self(), c.resultShape()...) },
 			"view", "_unsafe_view", "_reshape_alias", "squeeze", "unsqueeze"),
-		aliases(from("self"), "alias", "detach", "clone", "lift_fresh", "lift_fresh_copy", "_to_copy", "expand"),
+		aliases(from("self"), "alias", "detach", "clone", "lift_fresh", "lift_fresh_copy", "expand"),
 		aliases(constant(0), "zeros", "zeros_like", "new_zeros", "zero", "empty", "empty_like", "new_empty",
 			"empty_strided", "new_empty_strided"),
 		aliases(constant(1), "ones", "ones_like", "new_ones"),
 		aliases(from("fill_value"), "full", "full_like", "new_full"),
 		[]operator{
 			single("fill", from("value")), single("scalar_tensor", from("s")), single("copy", from("src")),
-			single("arange", arange), single("cat", atenCat), single("repeat", atenRepeat), single("flip", flip),
+			single("_to_copy", toCopy),
+			single("arange", arange), single("cat", atenCat), single("repeat", atenRepeat),
 			single("t", func(c *call) *value { return swapAxes(c.self(), 0, -1) }),
 			single("transpose", func(c *call) *value { return swapAxes(c.self(), c.Int("dim0", 0), c.Int("dim1", 0)) }),
 			single("permute", func(c *call) *value { return c.self().Transpose(c.ints("dims")...) }),
@@ -39,12 +40,22 @@ func atenShapeOperators() []operator {
 				return c.replaceSlice(c.self(), c.arg("src"), c.sliceStart(c.self()), c.Int("step", 1))
 			}),
 			{"split_with_sizes", func(c *call) []*value { return splitAxis(c.self(), c.dim(), c.ints("split_sizes")) }},
+			alongAxis(single("flip", flip))[0],
 			single("constant_pad_nd", constantPad),
 			// The strides and the offset refer to the argument's elements in row-major order, not to its storage.
 			single("as_strided", func(c *call) *value {
 				return c.Dense(c.self()).Restride(c.resultShape(), c.ints("stride"), c.Int("storage_offset", 0))
 			}),
 		})
+}
+
+// toCopy keeps a mask or a count on the device if the new type holds all its values.
+func toCopy(c *call) *value {
+	x, t := c.self(), c.resultType()
+	if x.IsHeavy() && (x.Type == array.Bool || isInteger(x.Type) && t == array.Int64) {
+		return x.As(t)
+	}
+	return c.convert(x, t)
 }
 
 func (c *call) dim() int { return c.Int("dim", 0) }
@@ -69,12 +80,14 @@ func (c *call) replaceSlice(x, part *value, start, step int) *value {
 	axis, part := c.dim(), c.convert(part, x.Type)
 	size, n := x.Dim(axis), part.Dim(axis)
 	switch {
+	case n == 0:
+		return x
 	case n == size:
 		return part
 	case step == 1:
-		return c.Concat(axis, x.Slice(axis, 0, start, 1), part, x.Slice(axis, start+n, size-start-n, 1))
+		return c.join(axis, x.Slice(axis, 0, start, 1), part, x.Slice(axis, start+n, size-start-n, 1))
 	}
-	return c.pick(c.Concat(axis, x, part), axis, size, func(i int) int {
+	return c.pick(c.join(axis, x, part), axis, size, func(i int) int {
 		if k := (i - start) / step; i >= start && (i-start)%step == 0 && k < n {
 			return size + k
 		}
@@ -84,8 +97,11 @@ func (c *call) replaceSlice(x, part *value, start, step int) *value {
 
 func arange(c *call) *value {
 	start, step, out := c.scalarArg("start", 0), c.scalarArg("step", 1), array.New(c.resultType(), c.resultShape()...)
-	for i := range out.Len() {
-		out.Set(i, start+float64(i)*step)
+	for i := range out.F {
+		out.Set(i, start+float64(float64(i)*step))
+	}
+	for i := range out.I {
+		out.I[i] = out.Type.Wrap(int64(start) + int64(i)*int64(step))
 	}
 	return c.Static(out)
 }
@@ -100,7 +116,7 @@ func atenCat(c *call) *value {
 	if len(parts) == 0 {
 		return c.filled(c.resultType(), 0, c.resultShape())
 	}
-	return c.Concat(c.dim(), parts...)
+	return c.join(c.dim(), parts...)
 }
 
 func atenRepeat(c *call) *value {
@@ -125,7 +141,7 @@ func flip(c *call) *value {
 }
 
 func constantPad(c *call) *value {
-	x, pads := c.self(), c.ints("pad")
+	x, pads := c.exact(c.self()), c.ints("pad")
 	fill := c.filled(x.Type, c.scalarArg("value", 0), nil)
 	for i := 0; i+1 < len(pads); i += 2 {
 		x = c.padAxis(x, -1-i/2, pads[i], pads[i+1], fill)
