@@ -67,6 +67,9 @@ module names that start with ` + "`idlemesh_`" + ` are reserved. A module must e
 - ` + "`step`" + ` takes nothing and returns an i32. It is called until it returns 0, after ` + "`_initialize`" +
 	` if that is exported.
 
+A module with steps may also export ` + "`write_outputs`" + `, which takes nothing. The tenant's machine calls it on a
+snapshot, to write the outputs of an unfinished task. It can read device buffers, but cannot change them or run kernels.
+
 Pointers and lengths are i32 and count bytes of the module's memory. Sizes and offsets in device memory are i64 and
 also count bytes. A call with an out-of-bounds pointer fails, or does nothing if it has no result. Text is UTF-8
 without a terminating NUL, and invalid bytes are replaced with question marks.

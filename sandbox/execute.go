@@ -31,7 +31,8 @@ type runSession struct {
 	pendingCredit int           // flow-control credit not yet sent to the worker
 	buffer        []byte        // holds the bytes of the current read or write, because fresh pages cost more than copying
 	replay        bool
-	skipsWaits    bool // The run counts the waits of an earlier run without taking that time.
+	lastSaveBy    time.Time // kill time of a run that saves its last step; zero for other runs, and once it applies
+	skipsWaits    bool      // The run counts the waits of an earlier run without taking that time.
 
 	mu    sync.Mutex
 	kill  *time.Timer // kills the worker if the run does not end in time
@@ -119,6 +120,9 @@ func (p *Pool) serve(ctx context.Context, w *worker, s Spec, h Host, body []byte
 	r.out.events, r.out.opening = s.traceLimits()
 	r.out.maxSnapshot = s.SnapshotLimit()
 	r.skipsWaits = r.replay || s.Trace != nil && s.Trace.Recompute != nil
+	if s.SaveLast { // The step and the snapshot each get MaxStepWait.
+		r.lastSaveBy = r.began.Add(s.Timeout()).Add(p.cfg.Grace + 2*MaxStepWait)
+	}
 	w.add(r)
 	defer r.out.abandon()
 	r.killAfter(TimedOut, s.Timeout()+p.cfg.Grace)
@@ -144,9 +148,16 @@ func (p *Pool) serve(ctx context.Context, w *worker, s Spec, h Host, body []byte
 // loop serves the run until the worker sends Done or exits.
 func (r *runSession) loop() (Result, error) {
 	leave, requests := r.hostChannels()
+	var stopping <-chan struct{}
+	if h, ok := r.h.(Stoppable); ok && !r.w.compiles {
+		stopping = h.Stopping()
+	}
 	for {
 		select {
 		case <-r.wake:
+		case <-stopping:
+			stopping = nil
+			_ = r.send(frame.TypeStop, nil)
 		case q := <-requests:
 			_ = r.send(frame.TypeRequest, frame.Request{ID: r.expect(q), Bytes: q.Body})
 			continue
@@ -180,8 +191,11 @@ func (r *runSession) hostChannels() (leave <-chan time.Duration, requests <-chan
 }
 
 func (r *runSession) handleAll() (res Result, done bool, err error) {
-	if h, ok := r.h.(SnapshotListener); r.savable.Swap(false) && ok {
-		h.Savable()
+	if r.savable.Swap(false) {
+		r.extendForLastSave()
+		if h, ok := r.h.(SnapshotListener); ok {
+			h.Savable()
+		}
 	}
 	for _, f := range r.take() {
 		if f.Type == frame.TypeDone {
@@ -454,5 +468,15 @@ func (r *runSession) extendForDelivery() {
 	if r.end == 0 && r.out.files == 1 {
 		const slowest = 4 << 20 // lowest expected transfer rate, in bytes per second
 		r.kill.Reset(r.grace + time.Minute + time.Duration(min(r.limits.Output/slowest, 1<<20))*time.Second)
+	}
+}
+
+// extendForLastSave postpones killing the worker, once, so that a run can finish its step after its time limit.
+func (r *runSession) extendForLastSave() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.end == 0 && !r.lastSaveBy.IsZero() {
+		r.kill.Reset(time.Until(r.lastSaveBy))
+		r.lastSaveBy = time.Time{}
 	}
 }

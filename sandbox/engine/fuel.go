@@ -122,7 +122,7 @@ func refuel(ctx context.Context, _ api.Module, stack []uint64) {
 // waitWhilePaused blocks while the run is paused.
 func (r *run) waitWhilePaused() {
 	if r.control != nil {
-		r.control.Wait(r.life.ctx)
+		r.pauseInStep()
 	}
 	r.exitIfStopped()
 }

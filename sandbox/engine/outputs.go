@@ -32,6 +32,8 @@ func newOutputs(r *run) *outputs {
 
 func (o *outputs) close() error { return errors.Join(o.stdout.close(), o.stderr.close()) }
 
+func (o *outputs) flush() error { return errors.Join(o.stdout.flush(), o.stderr.flush()) }
+
 func (o *outputs) abandon() {
 	o.stdout.abandon()
 	o.stderr.abandon()
@@ -79,6 +81,12 @@ func (s *stream) flushOnTimer() {
 	if s.timer != nil && !s.done {
 		_ = s.flushLocked(nil) // on error, flushLocked stops the run
 	}
+}
+
+func (s *stream) flush() error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.flushLocked(nil)
 }
 
 // flushLocked sends the buffered data and then p.
@@ -175,14 +183,20 @@ type progress struct {
 	r       *run
 	sent    time.Time
 	pending *sandbox.Event
+	done    uint64 // of the last report
 }
 
 func (p *progress) report(e sandbox.Event) {
-	p.pending = &e
-	// Relaying a report interrupts the kernels' threads, so reports become rarer as the run goes on.
-	if time.Since(p.sent) >= min(max(time.Since(p.r.times.began)/8, progressInterval), maxProgressInterval) {
+	p.pending, p.done = &e, e.Done
+	if time.Since(p.sent) >= p.interval() {
 		p.flush()
 	}
+}
+
+// interval returns the least time between two reports. Relaying one interrupts the kernels' threads, so they become
+// rarer as the run goes on.
+func (p *progress) interval() time.Duration {
+	return min(max(time.Since(p.r.times.began)/8, progressInterval), maxProgressInterval)
 }
 
 func (p *progress) flush() {

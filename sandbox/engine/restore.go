@@ -28,7 +28,7 @@ func (r *run) restore(ctx context.Context, m *module, g api.Module) error {
 	switch {
 	case s.Module != m.hash:
 		return fmt.Errorf("%w of this module; it was taken from module %x", snapshot.ErrFormat, s.Module)
-	case !r.adoptVersion(s.Ran):
+	case !r.adoptVersion(s.Ran) && !r.spec.Export: // An export need not count fuel as the provider's release does.
 		return fmt.Errorf("the snapshot was taken by %s, but this node runs %s", s.Ran, r.eng.cfg.Ran)
 	case s.Guest > 0:
 		return fmt.Errorf("%w: the file is a checkpoint that the module wrote itself", snapshot.ErrFormat)
@@ -85,13 +85,16 @@ func (r *run) restoreContents(ctx context.Context, in *snapshot.Reader, g api.Mo
 			n.atime, n.mtime = s.Files[i].Accessed, s.Files[i].Changed
 		}
 	}
-	if err == nil {
+	if err == nil && !r.spec.Export {
 		err = r.sys.fs.cache.refill(r.rawHost, s.Cached)
 	}
-	if err == nil && s.Device != nil {
-		err = errors.Join(r.restoreDevice(in, *s.Device), r.selectDevice(s.Selected))
+	switch {
+	case err != nil || s.Device == nil:
+		return err
+	case r.spec.Export:
+		return r.openSavedDevice(in, *s.Device)
 	}
-	return err
+	return errors.Join(r.restoreDevice(in, *s.Device), r.selectDevice(s.Selected))
 }
 
 func (r *run) grow(g api.Module, size uint64) error {
@@ -153,6 +156,7 @@ func (r *run) restoreOutputs(in *snapshot.Reader, s snapshot.State) error {
 		case x.Name == sandbox.Events && r.tracer != nil:
 			r.tracer.resumeEvents(b)
 		case x.Name == sandbox.Transcript && r.tracer.recomputes():
+		case r.spec.Export && (x.Name == sandbox.Transcript || x.Name == sandbox.Events):
 		default:
 			err = fmt.Errorf("%w: unknown stream %.20q", snapshot.ErrFormat, x.Name)
 		}

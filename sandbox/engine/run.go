@@ -49,6 +49,7 @@ type run struct {
 	times  runTimes
 	task   taskState
 	life   lifecycle
+	last   lastStep
 }
 
 // wasiState is the operating system state that the guest sees.
@@ -62,10 +63,10 @@ type wasiState struct {
 
 // eventState holds the guest's log, progress and metrics.
 type eventState struct {
-	log          logger
-	prog         progress
-	metrics      map[string]float64
-	lastMetricAt time.Time // time of the last metric event
+	log        logger
+	prog       progress
+	metrics    map[string]float64
+	metricSent map[string]time.Time // time of each metric's last event
 }
 
 // deviceState is the state shared by the guest's device calls.
@@ -146,8 +147,10 @@ func (e *Engine) Run(ctx context.Context, s sandbox.Spec, h sandbox.Host, contro
 		}
 	}()
 	defer context.AfterFunc(ctx, func() { r.stop(sandbox.Cancelled, "cancelled") })()
+	defer r.watchForStop()()
 	wall := time.AfterFunc(s.Timeout(), func() {
-		r.stop(sandbox.TimedOut, fmt.Sprintf("the time limit of %d ms was reached", s.Timeout().Milliseconds()))
+		why := fmt.Sprintf("the time limit of %d ms was reached", s.Timeout().Milliseconds())
+		r.stopAfterStep(sandbox.TimedOut, why)
 	})
 	defer wall.Stop()
 	defer r.startReporting()()
@@ -165,6 +168,7 @@ func (e *Engine) Run(ctx context.Context, s sandbox.Spec, h sandbox.Host, contro
 func (e *Engine) newRun(ctx context.Context, s sandbox.Spec, h sandbox.Host) *run {
 	r := &run{eng: e, spec: s, host: h, rawHost: h, events: eventState{metrics: map[string]float64{}},
 		mem: memory{limit: s.Limits.Memory}, times: runTimes{began: time.Now(), thread: thisThread()}}
+	r.events.metricSent = map[string]time.Time{}
 	r.fuel.init(s.Limits.Fuel)
 	r.times.cpu.Store(int64(r.times.thread.now()))
 	r.life.ctx, r.life.cancel = context.WithCancel(context.WithoutCancel(ctx))
@@ -266,8 +270,15 @@ func (r *run) call(m *module) error {
 		if err := r.restore(ctx, m, g); err != nil {
 			return r.abort(fmt.Errorf("resume: %w", err))
 		}
+		if r.spec.Export {
+			return r.writeOutputs(ctx, g)
+		}
 		r.watchForShortage()
+		r.noteStep(0)
 		return r.steps(ctx, m, g)
+	}
+	if r.spec.Export {
+		return badModule{errors.New("only the snapshot of a module with a step function can be exported")}
 	}
 	if r.spec.Resume.Size > 0 {
 		if err := r.loadCheckpoint(); err != nil {

@@ -48,6 +48,7 @@ func (r *run) takeSnapshot(ctx context.Context, m *module, g api.Module) error {
 		s.next = max(s.next, r.busy()+workPerSave*uint64(s.took))
 	}
 	used := r.usage()
+	s.fuel = used.Fuel
 	r.rawHost.Event(sandbox.Event{Kind: sandbox.Saved, Used: &used})
 	return nil
 }

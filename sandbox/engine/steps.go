@@ -40,9 +40,16 @@ func (r *run) steps(ctx context.Context, m *module, g api.Module) error {
 		if err != nil || uint32(more[0]) == 0 {
 			return err
 		}
-		if err := r.betweenSteps(ctx, m, g, time.Since(began)); err != nil {
+		took := time.Since(began)
+		r.last.between.Store(true)
+		r.noteStep(took)
+		if err := r.betweenSteps(ctx, m, g, took); err != nil {
 			return err
 		}
+		if err := r.saveLastStep(ctx, m, g); err != nil {
+			return err
+		}
+		r.last.between.Store(false)
 	}
 }
 
@@ -52,7 +59,7 @@ func (r *run) steps(ctx context.Context, m *module, g api.Module) error {
 func (r *run) betweenSteps(ctx context.Context, m *module, g api.Module, took time.Duration) error {
 	r.fuel.take(sandbox.EachFuel)
 	short := int64(r.fuel.left.Get()) < 0
-	if short && r.control != nil {
+	if short && r.control != nil && r.last.control == nil { // saveLastStep pauses the other runs.
 		r.control.Wait(r.life.ctx)
 	}
 	if r.tracer.mark(); r.shouldStop() {
@@ -98,6 +105,7 @@ type saver struct {
 	why      string // why snapshots are disabled; empty if they are enabled
 	reported bool
 	took     time.Duration // to write the last snapshot
+	fuel     uint64        // used up to the last snapshot
 
 	remaining int // bytes of output that may still be retained
 	streams   map[string][]byte

@@ -215,12 +215,39 @@ func (w *Writer) Flush() error { return w.w.Flush() }
 
 // A Reader reads an untrusted snapshot. It is not safe for concurrent use.
 type Reader struct {
-	r *bufio.Reader
+	r      *bufio.Reader
+	source *countingReader
+}
+
+// A countingReader tracks its offset in a snapshot.
+type countingReader struct {
+	io.Reader
+	offset int64
+}
+
+// Read implements io.Reader.
+func (c *countingReader) Read(p []byte) (int, error) {
+	n, err := c.Reader.Read(p)
+	c.offset += int64(n)
+	return n, err
+}
+
+func newReader(r io.Reader, offset int64) *Reader {
+	source := &countingReader{r, offset}
+	return &Reader{r: bufio.NewReaderSize(source, buffered), source: source}
+}
+
+// Offset returns the position in the snapshot of the next block of contents.
+func (r *Reader) Offset() int64 { return r.source.offset - int64(r.r.Buffered()) }
+
+// ContentsAt returns a Reader for the contents from a position that Reader.Offset has returned.
+func ContentsAt(snapshot *io.SectionReader, offset int64) *Reader {
+	return newReader(io.NewSectionReader(snapshot, offset, snapshot.Size()-offset), offset)
 }
 
 // NewReader reads the State from r and returns a Reader for the contents.
 func NewReader(r io.Reader) (*Reader, State, error) {
-	x, s := &Reader{r: bufio.NewReaderSize(r, buffered)}, State{}
+	x, s := newReader(r, 0), State{}
 	start := make([]byte, len(magic))
 	if _, err := io.ReadFull(x.r, start); err != nil || string(start) != magic {
 		return nil, s, fmt.Errorf("%w: missing magic string %q", ErrFormat, magic[:len(magic)-1])

@@ -86,6 +86,16 @@ func step() bool {
 	return false
 }
 
+// writeOutputs saves buffer a, and whether the device took a kernel.
+//
+//go:wasmexport write_outputs
+func writeOutputs() {
+	sum := make([]byte, 64)
+	ok(dev.Read(a, 0, sum))
+	_, err := dev.Submit([]kernel.Command{{Op: kernel.Fill, Dst: kernel.Operand{Buffer: a}, M: 1, N: 16}})
+	ok(os.WriteFile("/out/sum", fmt.Appendf(nil, "%x %v", sum, err == nil), 0o600))
+}
+
 func main() {}
 
 func must[T any](v T, err error) T {
