@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"slices"
 
 	"idlemesh/ledger/record"
 )
@@ -86,6 +87,10 @@ func (s *Store) sendWanted(c *timeoutConn, offers []offer, replies []offerReply,
 	for i, o := range offers {
 		f := replies[i]
 		if err := f.Status.err(""); err != nil {
+			// The caller may want to delete the blobs that were sent, so wait until the peer has stored them.
+			if sent && !slices.ContainsFunc(replies[i:], func(r offerReply) bool { return r.Status == statusWanted }) {
+				_ = readResponse(c, &response{}) // The refusal is the more useful error.
+			}
 			return 0, fmt.Errorf("%d bytes: %w", o.Size, err)
 		}
 		if f.Status == statusWanted {

@@ -81,6 +81,11 @@ func (s *Store) servePut(ctx context.Context, from record.NodeID, l *timeoutConn
 	defer p.end()
 	a := response{Fates: make([]offerReply, len(offers))}
 	for i, o := range offers {
+		// The sender stops at a blob that exceeds its quota, so the later ones must not be charged.
+		if i > 0 && a.Fates[i-1].Status == statusOverQuota {
+			a.Fates[i].Status = statusOverQuota
+			continue
+		}
 		f, err := p.admit(ctx, from, o)
 		if err != nil {
 			_ = frames.Write(l, nil, response{Status: statusOf(err), Text: err.Error()})

@@ -63,11 +63,8 @@ func (c *Client) Read(ctx context.Context, b record.Blob, from uint64, w io.Writ
 	if b.Size == 0 || from >= b.Size {
 		return nil
 	}
-	err := resume(ctx, progress, func(progress func(int64)) error {
-		return c.fetch(ctx, b.Ref, int64(b.Size), progress)
-	})
-	if err != nil {
-		return blobError("read blob", err)
+	if err := c.Fetch(ctx, b, progress); err != nil {
+		return err
 	}
 	r, err := c.blobs.Get(b.Ref)
 	if err != nil {
@@ -84,6 +81,23 @@ func (c *Client) Read(ctx context.Context, b record.Blob, from uint64, w io.Writ
 	_, err = io.Copy(w, io.NewSectionReader(at, int64(from), int64(b.Size-from)))
 	return err
 }
+
+// Fetch downloads a blob into the cache, unless it is there already. See Read for the callback.
+func (c *Client) Fetch(ctx context.Context, b record.Blob, progress func(int64)) error {
+	if b.Size == 0 {
+		return nil
+	}
+	err := resume(ctx, progress, func(progress func(int64)) error {
+		return c.fetch(ctx, b.Ref, int64(b.Size), progress)
+	})
+	if err != nil {
+		return blobError("read blob", err)
+	}
+	return nil
+}
+
+// Cache returns the store that holds the client's downloads. It is valid until Close.
+func (c *Client) Cache() *blob.Store { return c.blobs }
 
 // fetch downloads a blob from the first gateway that has it. It reports the blob as missing only if every gateway
 // said so. It retries for a while if some are down, or if one should have the blob but lacks it, as after a full disk,

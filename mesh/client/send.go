@@ -22,6 +22,7 @@ func (c *Client) Send(ctx context.Context, s Signed) (wire.Admitted, error) {
 		return wire.Admitted{}, err
 	}
 	a, err := c.send(ctx, s)
+	c.abandonIfRefused(ctx, s.uploads, s.Job.Value.Gateways(), err)
 	return a, c.pause.observe(err)
 }
 

@@ -73,10 +73,14 @@ type Request struct {
 	// to know the secrets.
 	Secrets map[string][]byte
 	Holder  record.PublicKey
+	// Preflight refuses the job before its upload if Forecast predicts a refusal. If the quota or the balance refuses
+	// the job later, what was uploaded is deleted.
+	Preflight bool
 	// Progress, if not nil, is called with byte counts, first for the "read" phase and then for the "upload" phase.
 	Progress func(what string, done, total int64)
 
-	secret []byte // replaces the tenant's secret for a job without retention
+	secret   []byte // replaces the tenant's secret for a job without retention
+	hashOnly bool   // nothing will be uploaded, so even a file that exceeds the quota is hashed
 }
 
 // An Input is a file or directory that the module sees at /in/Name.
@@ -107,6 +111,7 @@ type Signed struct {
 	Body []byte // sealed
 
 	delegates []record.NodeID
+	uploads   []record.Blob // set only with Request.Preflight
 	// The upload function sends the job's module and inputs to another gateway.
 	upload func(ctx context.Context, to record.NodeID) error
 }
@@ -182,7 +187,14 @@ func (c *Client) Prepare(ctx context.Context, r Request) (s Signed, err error) {
 		r.secret, r.Retention = random(32), cmp.Or(r.Retention, 24*time.Hour)
 	}
 	err = c.withBlobs(ctx, r, func(up *uploader, body record.Body) (err error) {
+		if err := c.preflight(ctx, r, body); err != nil {
+			return err
+		}
 		s, err = c.prepare(r, up, body)
+		if r.Preflight {
+			s.uploads = up.blobs
+			c.abandonIfRefused(ctx, s.uploads, c.gateways(), err)
+		}
 		return err
 	})
 	s.upload = func(ctx context.Context, to record.NodeID) error {
@@ -199,6 +211,7 @@ func (c *Client) Prepare(ctx context.Context, r Request) (s Signed, err error) {
 func (c *Client) withBlobs(ctx context.Context, r Request, send func(*uploader, record.Body) error) (err error) {
 	for _, forceCopy := range []bool{false, true} {
 		up := c.uploader(ctx, r.Progress)
+		up.hashOnly = r.hashOnly
 		if up.forceCopy = forceCopy; r.secret != nil {
 			up.secret = r.secret
 		}

@@ -35,6 +35,7 @@ type uploader struct {
 	lent         []record.Ref
 	public       bool  // the current input is stored unencrypted
 	forceCopy    bool  // copy all content to the cache first, because files changed while being read
+	hashOnly     bool  // see Request.hashOnly
 	read, listed int64 // input bytes read and input bytes discovered so far
 }
 
@@ -106,7 +107,7 @@ const slowToHash = 64 << 20
 // checkQuota refuses a large file that could never fit in the account's quota. If the gateway does not state its quota,
 // the upload is refused later instead.
 func (u *uploader) checkQuota(size int64) error {
-	if size < slowToHash {
+	if size < slowToHash || u.hashOnly {
 		return nil
 	}
 	var rep wire.HelloReply

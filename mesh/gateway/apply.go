@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"context"
 	"slices"
 
 	"idlemesh/ledger/record"
@@ -35,6 +36,9 @@ func (g *Gateway) apply(e follower.Entry) {
 		g.countEnd(j.plan.Closed)
 	}
 	g.reactLocked(j, e)
+	if !j.state.supervised() {
+		g.dropStdoutLocked(j)
+	}
 	if !j.state.supervised() || j.plan.Cancelled() {
 		g.fleet.Drop(j.ref)
 	}
@@ -51,6 +55,8 @@ func (g *Gateway) reactLocked(j *job, e follower.Entry) {
 		_ = g.loadBodyLocked(j) // After a restart the body is here. Otherwise the tenant is about to send it.
 	case e.Adopt != nil:
 		g.handOverLocked(j)
+	case e.Check != nil && e.Check.Result.Rejects():
+		g.env.Work.Go(func(context.Context) { g.storage.DiscardSnapshot(j.signed, e.Check.Lease) })
 	case e.Lease != nil:
 		g.jobs.beginLease(j, e)
 		if j.state.supervised() {
@@ -121,6 +127,8 @@ func (g *Gateway) applyToJobLocked(j *job, e follower.Entry, now record.Millis) 
 	case e.Job != nil:
 		j.logged.index, j.logged.created, j.logged.supervisor = e.Index, e.Time, e.Job.Value.Delegate
 		j.feed.record(now, wire.JobEvent{Kind: wire.Opened, Price: e.Job.Value.MaxTotal, Entry: e.Index})
+	case e.Cancel != nil:
+		j.logged.stopped = e.Idem == stopKey(j.ref)
 	case e.Adopt != nil:
 		j.logged.supervisor, j.logged.adopted = e.By, e.Time
 	case e.Lease != nil:
@@ -140,7 +148,10 @@ func (g *Gateway) applyToJobLocked(j *job, e follower.Entry, now record.Millis) 
 	case e.Settle != nil:
 		r := &e.Settle.Receipt
 		t := &j.tasks[r.Value.Shard]
-		t.receipt, t.settledAt, t.snapshot = r, e.Index, nil
+		t.receipt, t.settledAt = r, e.Index
+		if r.Value.ExitCode() == 0 {
+			t.snapshot = nil
+		}
 		j.feed.record(now,
 			wire.JobEvent{Kind: wire.Settled, Shard: r.Value.Shard, Attempt: r.Value.Attempt, Node: r.By(), Receipt: r,
 				Price: e.Settle.Voucher.Value.Amount, Entry: e.Index})
@@ -165,7 +176,7 @@ func (g *Gateway) applyToJobLocked(j *job, e follower.Entry, now record.Millis) 
 	if j.onLocked(g.eventOfLocked(j, e)); j.endedLocked() {
 		j.logged.ended, j.body = e.Time, summary(j.body)
 		j.feed.record(now, wire.JobEvent{
-			Kind: wire.Ended, Reason: j.plan.Closed, Price: j.plan.Spent, Err: j.failure.cause,
+			Kind: wire.Ended, Reason: j.plan.Closed, Price: j.plan.Spent, Err: j.endErrLocked(),
 		})
 	}
 	return true

@@ -68,3 +68,16 @@ func checkFailure(shard int, t plan.Task, mode record.CheckMode) *wire.Error {
 	}
 	return nil
 }
+
+// endErrLocked returns the error with which an ended job is reported, or nil.
+func (j *job) endErrLocked() *wire.Error {
+	if !j.logged.stopped || j.plan.Closed != record.ByTenant || j.failure.cause != nil {
+		return j.failure.cause
+	}
+	for shard, t := range j.plan.Tasks {
+		if t.Checked.Rejects() {
+			return checkFailure(shard, t, j.signed.Value.Check)
+		}
+	}
+	return wire.Stopped()
+}

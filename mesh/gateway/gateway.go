@@ -20,6 +20,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"sync/atomic"
 	"time"
 
 	"idlemesh/ledger/record"
@@ -95,6 +96,7 @@ type Gateway struct {
 	vouchers pendingVouchers
 	counters counters
 	shedder  shedder
+	backlogs atomic.Int64 // bytes of stdout that all jobs keep for their watchers
 
 	storage      *storage.Service
 	fleet        *fleet.Service
@@ -142,10 +144,14 @@ func New(c Config) (*Gateway, error) {
 // Register registers the gateway's RPC handlers on m.
 func (g *Gateway) Register(m *wire.Mux) {
 	wire.Handle(m, wire.Submit, g.submit)
+	wire.Handle(m, wire.Preflight, g.preflight)
 	wire.HandleStream(m, wire.Watch, g.watch)
 	wire.HandleStream(m, wire.Jobs, g.list)
 	wire.HandleStream(m, wire.Tasks, g.tasks)
 	wire.Handle(m, wire.Cancel, g.cancel)
+	wire.Handle(m, wire.StopJob, g.stopJob)
+	wire.HandleStream(m, wire.Checkpoints, g.listCheckpoints)
+	wire.Handle(m, wire.Metrics, g.taskMetrics)
 	wire.Handle(m, wire.Erase, g.erase)
 	wire.Handle(m, wire.HandOver, g.acceptJob)
 	wire.HandleStream(m, wire.CheckJob, g.checkJob)

@@ -44,6 +44,7 @@ type ledgerInfo struct {
 	adopted        record.Millis // ledger time of the last takeover
 	supervisor     record.NodeID
 	ours           bool   // the job names this gateway, or this gateway has supervised it
+	stopped        bool   // the job's Cancel entry is a stop
 	delegation     uint64 // index of the Delegate entry that names this gateway; zero if there is none
 }
 

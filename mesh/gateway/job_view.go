@@ -35,9 +35,14 @@ func (v jobView) OutputLimits(provider record.NodeID) []uint64 {
 
 func (v jobView) RunsOn(tenant, node record.NodeID) bool { return v.g.jobs.runsOn(tenant, node) }
 
-func (v jobView) MayResume(ref record.Ref) bool {
+func (v jobView) IsOpen(ref record.Ref) bool {
 	j := v.g.jobs.get(ref)
-	return j != nil && !j.stopping()
+	if j == nil {
+		return false
+	}
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	return !j.endedLocked()
 }
 
 func (v jobView) RestoreData(ctx context.Context, ref record.Ref) error {

@@ -85,7 +85,7 @@ func (j *job) info() wire.JobInfo {
 		Reason: j.plan.Closed, Spent: j.plan.Spent, Entry: j.logged.index, Served: j.served.sum(),
 		Added: j.plan.Added}
 	if j.endedLocked() {
-		i.Err = j.failure.cause
+		i.Err = j.endErrLocked()
 	}
 	for n, t := range j.plan.Tasks {
 		i.Spent += j.runningCostLocked(n)

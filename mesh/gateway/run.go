@@ -131,10 +131,13 @@ func (g *Gateway) relay(a *attempt, e wire.LeaseEvent) {
 	if ev.Kind == wire.Said && a.Terms.Check == record.CheckAll { // The tenant wants no output before its check.
 		return
 	}
+	if ev.Stream == wire.Stdout && a.Terms.Shards == 1 {
+		g.keepStdoutLocked(j, ev)
+	}
 	j.feed.broadcast(g.env.Now(), ev)
 }
 
-// halt asks a provider to stop a run immediately. It is asynchronous and best effort.
+// halt asks a provider to stop a run, after its current step if it has steps. It is asynchronous and best effort.
 func (g *Gateway) halt(lease record.Signed[record.Lease]) {
 	g.env.Work.Go(func(ctx context.Context) { _ = g.stop(ctx, lease, 0) })
 }

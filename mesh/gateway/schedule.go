@@ -129,7 +129,9 @@ func (g *Gateway) closeLocked(j *job, why record.Reason) {
 	j.failure.cause = cause
 	j.onLocked(evFinished)
 	g.fleet.Drop(j.ref)
+	unfinished := j.snapshotsLocked()
 	g.env.Work.Go(func(ctx context.Context) {
+		g.keepSnapshots(j, unfinished)
 		err := g.env.Ledger.Write(ctx, record.Entry{
 			Kind: record.TypeClose, Stream: j.ref, Idem: follower.Idem("close", j.ref),
 			Close: &record.Close{Job: j.ref, Why: why, Detail: g.storage.StoreCause(j.signed, cause)},
@@ -146,6 +148,19 @@ func (g *Gateway) closeLocked(j *job, why record.Reason) {
 // cancel cancels a job for its tenant. Running tasks are stopped and paid for their work so far, and waiting tasks
 // are dropped. The cancellation is written to the ledger first, so that the job does not resume after a restart.
 func (g *Gateway) cancel(ctx context.Context, _ wire.Caller, q wire.CancelRequest) (wire.Ack, error) {
+	return g.cancelWithKey(ctx, q, follower.Idem("cancel", q.Cancel.Value.Job))
+}
+
+// stopJob is like cancel, but the job counts as a success.
+func (g *Gateway) stopJob(ctx context.Context, _ wire.Caller, q wire.CancelRequest) (wire.Ack, error) {
+	return g.cancelWithKey(ctx, q, stopKey(q.Cancel.Value.Job))
+}
+
+// stopKey returns the idempotency key that marks a Cancel entry as a stop. The ledger treats both alike, so gateways
+// and keepers of every release accept the entry.
+func stopKey(job record.Ref) record.Ref { return follower.Idem("stop", job) }
+
+func (g *Gateway) cancelWithKey(ctx context.Context, q wire.CancelRequest, key record.Ref) (wire.Ack, error) {
 	ref := q.Cancel.Value.Job
 	j, err := g.findCurrent(ctx, ref)
 	if err != nil {
@@ -171,7 +186,7 @@ func (g *Gateway) cancel(ctx context.Context, _ wire.Caller, q wire.CancelReques
 		return wire.Ack{}, err
 	}
 	err = g.env.Ledger.Write(ctx, record.Entry{
-		Kind: record.TypeCancel, Stream: ref, Idem: follower.Idem("cancel", ref), Cancel: &q.Cancel,
+		Kind: record.TypeCancel, Stream: ref, Idem: key, Cancel: &q.Cancel,
 	})
 	if err != nil && !j.stopping() { // the write also fails if the job has ended in the meantime
 		return wire.Ack{}, err

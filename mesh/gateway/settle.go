@@ -21,6 +21,9 @@ func (g *Gateway) settle(ctx context.Context, a *attempt, preempted, moved bool)
 	if err != nil {
 		return err
 	}
+	if r.Value.End.Paid() && r.Value.ExitCode() != 0 { // The settlement may close the job.
+		g.keepSnapshots(a.job, a.job.snapshotOf(r.Value.Shard))
+	}
 	for {
 		before, _ := a.task()
 		level := g.env.Level()

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"idlemesh/ledger/record"
+	"idlemesh/mesh/internal/backlog"
 	"idlemesh/mesh/wire"
 )
 
@@ -14,6 +15,7 @@ type feed struct {
 	events      []wire.JobEvent // history that is replayed to watchers that subscribe later
 	grown       chan struct{}   // closed and replaced whenever an event is added to the history
 	subscribers map[*subscriber]bool
+	stdout      stdoutBacklog
 
 	auctionReported, waitingReported bool
 }
@@ -98,17 +100,21 @@ func (g *Gateway) watch(ctx context.Context, c wire.Caller, q wire.WatchRequest,
 		return err
 	}
 	defer leave()
-	return g.streamFeed(ctx, j, x, func(e wire.JobEvent) error {
-		if e.Kind == wire.Said && !q.Output {
-			return nil
-		}
-		return send(e)
-	})
+	return g.streamFeed(ctx, j, x, q.Output, send)
 }
 
-func (g *Gateway) streamFeed(ctx context.Context, j *job, x *subscriber, send func(wire.JobEvent) error) error {
+func (g *Gateway) streamFeed(
+	ctx context.Context, j *job, x *subscriber, output bool, send func(wire.JobEvent) error,
+) error {
+	stdout := stdoutCursor{job: j, send: send}
 	sendQueued := func(e *wire.JobEvent) error {
 		x.bytes.Add(-int64(len(e.Data)))
+		switch {
+		case e.Kind == wire.Said && !output:
+			return nil
+		case e.Stream == wire.Stdout && j.signed.Value.Shards == 1:
+			return stdout.forward(*e)
+		}
 		return send(*e)
 	}
 	check := time.NewTicker(syncEvery)
@@ -130,6 +136,11 @@ func (g *Gateway) streamFeed(ctx context.Context, j *job, x *subscriber, send fu
 		}
 		if _, remote := g.supervisorOf(j); remote {
 			return errMoving()
+		}
+		if output && len(x.queue) == 0 {
+			if err := stdout.catchUp(backlog.Max); err != nil {
+				return err
+			}
 		}
 		select {
 		case e := <-x.queue:

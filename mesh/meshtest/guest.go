@@ -19,6 +19,9 @@ type Guest struct {
 	// If Keeps is true, the _start function checkpoints its step counter at each step and restores the counter on
 	// startup.
 	Keeps bool
+	// If Reports is true, every step prints Says, and reports its number as two metrics. Their names are the first byte
+	// and the first two bytes of Says. Reports cannot be combined with Keeps.
+	Reports bool
 }
 
 // These are the addresses in guest memory of the arguments and results of host calls.
@@ -50,12 +53,17 @@ func (g Guest) Wasm() []byte {
 	if g.Saves {
 		begin = slices.Concat(sized([]byte("step")), []byte{0, step})
 	}
+	fourth, fourthType := "checkpoint", function(i32, i32)()
+	if g.Reports {
+		const f64 = 0x7c
+		fourth, fourthType = "metric", function(i32, i32, f64)()
+	}
 	return slices.Concat([]byte("\x00asm\x01\x00\x00\x00"),
 		section(1, function()(), function(i32, i32, i32, i32)(i32), function(i64, i64, i32, i32)(), function()(i32),
-			function(i32, i32)(),
+			fourthType,
 			function(i32, i32)(i32)),
 		section(2, imported("wasi_snapshot_preview1", "poll_oneoff", 1), imported("mesh_job_v1", "progress", 2),
-			imported("wasi_snapshot_preview1", "fd_write", 1), imported("mesh_job_v1", "checkpoint", 4),
+			imported("wasi_snapshot_preview1", "fd_write", 1), imported("mesh_job_v1", fourth, 4),
 			imported("mesh_job_v1", "restore", 5)),
 		section(3, []byte{3}, []byte{0}),
 		section(5, []byte{0, 1}),
@@ -80,16 +88,25 @@ func (g Guest) step() []byte {
 	spin, steps := signed(int64(max(g.Spin, 1))), signed(int64(max(g.Steps, 1)))
 	at := append([]byte{i32}, signed(counterAddr)...)
 	done := append(at[:len(at):len(at)], load, 3, 0)
+	say := slices.Concat([]byte{i32, 1, i32}, signed(iovecAddr), []byte{i32, 1, i32}, signed(resultAddr),
+		[]byte{call, 2, drop})
+	var eachStep, lastStep []byte = nil, say
+	if g.Reports {
+		const f64FromI64 = 0xb9
+		metric := func(length byte) []byte {
+			return slices.Concat([]byte{i32}, signed(textAddr), []byte{i32, length}, done, []byte{f64FromI64, call, 3})
+		}
+		eachStep, lastStep = slices.Concat(say, metric(1), metric(2)), nil
+	}
 	return slices.Concat(
 		[]byte{i64}, spin, []byte{set, 0},
 		[]byte{loop, none, get, 0, i64, 1, i64Sub, tee, 0, i64, 0, i64Ne, brIf, 0, end},
 		[]byte{i32, subscriptionAddr, i32}, signed(eventAddr), []byte{i32, 1, i32}, signed(resultAddr),
 		[]byte{call, 0, drop},
 		at, done, []byte{i64, 1, i64Add, store, 3, 0},
-		done, []byte{i64}, steps, []byte{i32, 0, i32, 0, call, 1},
+		done, []byte{i64}, steps, []byte{i32, 0, i32, 0, call, 1}, eachStep,
 		done, []byte{i64}, steps, []byte{i64Ne, opIf, none, i32, 1, opReturn, end},
-		[]byte{i32, 1, i32}, signed(iovecAddr), []byte{i32, 1, i32}, signed(resultAddr), []byte{call,
-			2, drop, i32, 0, end})
+		lastStep, []byte{i32, 0, end})
 }
 
 // start returns the body of _start, which runs all steps.

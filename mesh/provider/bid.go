@@ -59,7 +59,7 @@ func (p *Provider) bidFor(
 func (p *Provider) admit(job record.Signed[record.Job], now record.Millis) (refusal error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if memory := min(job.Value.Limits.Memory, 4<<30); p.maxPriceLocked() > 0 && memory > p.cfg.Pool.GuestMemory() {
+	if memory := job.Value.Limits.Memory; memory > p.taskMemoryLocked() {
 		return fmt.Errorf("bid: the job may use %s of memory, and this node grants a task %s",
 			humanize.Size(memory), humanize.Size(p.cfg.Pool.GuestMemory()))
 	}
@@ -72,6 +72,21 @@ func (p *Provider) admit(job record.Signed[record.Job], now record.Millis) (refu
 		}
 	}
 	return refusal
+}
+
+// taskMemoryLocked returns the largest memory limit of a job that the node bids for. A module cannot use more than 4 GiB,
+// whatever its limit. Below record.LevelBilling, tenants expect a node to bid for every job.
+func (p *Provider) taskMemoryLocked() uint64 {
+	if memory := p.cfg.Pool.GuestMemory(); p.maxPriceLocked() > 0 && memory < 4<<30 {
+		return memory
+	}
+	return math.MaxUint64
+}
+
+func (p *Provider) taskMemory(context.Context, wire.Caller, wire.Ack) (wire.TaskMemoryReply, error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return wire.TaskMemoryReply{Bytes: p.taskMemoryLocked()}, nil
 }
 
 // An accessKind says whether a tenant uses the device as a paying customer, as its owner or under a reservation.

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"idlemesh/ledger/account"
+	"idlemesh/ledger/record"
+	"idlemesh/mesh/internal/backlog"
 	"idlemesh/mesh/wire"
 )
 
@@ -16,6 +18,8 @@ type feed struct {
 	lastSent    time.Time        // when progress was last sent to listeners
 	saved       *wire.LeaseEvent // event for the latest snapshot; nil before the first
 	activity    *wire.Activity   // nil below record.LevelBilling; replaced, and never changed
+	stdout      backlog.Log      // for listeners that are late or slow; emptied when the lease ends
+	metrics     []*series        // in the order of their first reports
 }
 
 // enter reports a new stage of a run with the next heartbeats.
@@ -41,6 +45,9 @@ func (p *Provider) reportActivity(l *lease, a wire.Activity) {
 func (l *lease) publish(e wire.LeaseEvent) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	if e.Channel == wire.Stdout {
+		l.feed.stdout.Append(e.Offset, e.Data)
+	}
 	if e.Channel == 0 {
 		l.feed.last = &e
 		now := time.Now()
@@ -71,8 +78,21 @@ func (l *lease) relay(ctx context.Context, events chan *wire.LeaseEvent, send fu
 	beat := time.NewTicker(heartbeatInterval)
 	defer beat.Stop()
 	var sent, saved *wire.LeaseEvent // last progress event and last snapshot event sent to this listener
+	var printed backlog.Cursor
+	catchUp := func(until uint64) error {
+		l.mu.Lock()
+		stdout := l.feed.stdout
+		l.mu.Unlock()
+		return printed.CatchUp(stdout, until, func(offset uint64, data []byte) error {
+			return send(wire.LeaseEvent{Channel: wire.Stdout, Offset: offset, Data: data})
+		})
+	}
 	forward := func(e *wire.LeaseEvent) error {
 		switch {
+		case e.Channel == wire.Stdout:
+			if err := catchUp(e.Offset); err != nil || !printed.Advance(e.Offset, e.Data) {
+				return err
+			}
 		case e.Saved != nil:
 			saved = e
 		case e.Channel == 0:
@@ -101,6 +121,9 @@ func (l *lease) relay(ctx context.Context, events chan *wire.LeaseEvent, send fu
 			if s := l.newerSnapshot(saved); s != nil && err == nil {
 				err = forward(s)
 			}
+			if err == nil && len(events) == 0 {
+				err = catchUp(backlog.Max)
+			}
 		case <-ctx.Done():
 			return ctx.Err()
 		case <-l.finish:
@@ -110,7 +133,7 @@ func (l *lease) relay(ctx context.Context, events chan *wire.LeaseEvent, send fu
 			if p := l.newerProgress(sent); p != nil && err == nil {
 				err = send(*p)
 			}
-			unfinished := l.result.err != nil || l.result.end.Receipt.Value.Interim()
+			unfinished := l.result.err != nil || l.result.end.Receipt.Value.End != record.Exited
 			if s := l.newerSnapshot(saved); s != nil && err == nil && unfinished {
 				err = send(*s)
 			}

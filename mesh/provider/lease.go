@@ -1,7 +1,6 @@
 package provider
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -13,6 +12,7 @@ import (
 
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/blob"
+	"idlemesh/mesh/internal/backlog"
 	"idlemesh/mesh/internal/taskspec"
 	"idlemesh/mesh/policy"
 	"idlemesh/mesh/wire"
@@ -40,6 +40,7 @@ type lease struct {
 	allotment
 	savable    atomic.Bool          // the module will save a snapshot if it gets notice
 	preemption chan time.Duration   // delivers a preemption notice: the time that the run has left
+	stopping   chan struct{}        // closed when the run must end after its current step
 	requests   chan sandbox.Request // requests for a service task
 	waiting    atomic.Int32         // number of unanswered requests
 	delivered  record.Ref           // head of the chain of deliveries; only sandbox.Request.Answered uses it
@@ -149,6 +150,7 @@ func (p *Provider) beginLocked(
 		signed: signed, job: job, cancel: cancel, allotment: a, payment: newPayment(signed), supervisor: gateway,
 		preemption: make(chan time.Duration, 1), requests: make(chan sandbox.Request), peerJoined: make(chan struct{}, 1),
 		feed: feed{subscribers: map[chan *wire.LeaseEvent]bool{}}, finish: make(chan struct{}), began: p.now(),
+		stopping: make(chan struct{}),
 	}
 	p.leases.all[signed.Ref()] = l
 	p.slots.running++
@@ -237,6 +239,7 @@ func (p *Provider) runLease(ctx context.Context, l *lease, do func(context.Conte
 	if err == nil {
 		l.result.end = &end
 	}
+	l.feed.stdout = backlog.Log{}
 	close(l.finish)
 	l.mu.Unlock()
 	p.mu.Lock()
@@ -252,6 +255,7 @@ func (p *Provider) runLease(ctx context.Context, l *lease, do func(context.Conte
 		}
 	}
 	p.leases.ended = append(p.leases.ended, l.signed.Ref())
+	p.dropOldMetricsLocked()
 	if len(p.leases.ended) > maxEnded {
 		delete(p.leases.all, p.leases.ended[0])
 		p.leases.ended = p.leases.ended[1:]
@@ -296,7 +300,7 @@ func (p *Provider) execute(ctx context.Context, l *lease, q wire.StartRequest) (
 		res.End, res.Error = sandbox.OverLimit, errSpent.Error()
 	}
 	var interrupted error
-	if res.End == sandbox.Cancelled && context.Cause(ctx) != errStopped {
+	if res.End == sandbox.Cancelled && !l.wasStopped(ctx) {
 		run.senders.Wait() // A preempted run may still be sending its last snapshot.
 		var interim bool
 		if interim, interrupted = p.interruption(ctx, l); !interim {
@@ -325,6 +329,8 @@ func (p *Provider) execute(ctx context.Context, l *lease, q wire.StartRequest) (
 	end, err := p.deliver(life, l, r, run.refs(), sealed)
 	if interrupted != nil {
 		end.Text = interrupted.Error()
+	} else if err == nil && res.End != sandbox.Exited {
+		run.uploadLast(life) // The receipt is ready by now, so a slow upload cannot cost the node its pay.
 	}
 	return end, err
 }
@@ -368,10 +374,7 @@ func (p *Provider) stop(ctx context.Context, c wire.Caller, q wire.StopRequest) 
 	if q.Notice > 0 {
 		l.preempt(min(q.Notice.Duration(), maxNotice))
 	} else {
-		l.mu.Lock()
-		l.payment.stopped = cmp.Or(l.payment.stopped, p.now())
-		l.mu.Unlock()
-		l.cancel(errStopped)
+		l.stopAfterStep(p.now())
 	}
 	return wire.Ack{}, nil
 }

@@ -69,6 +69,8 @@ func (p *Provider) stage(
 	}
 	s.Record, s.Every, s.Limits.VRAM, s.Trace = body.Record, uint64(p.cfg.SaveEvery), l.vram, p.tracing(l)
 	s.MaxSnapshot = uint64(p.cfg.Blobs.Capacity() / 2) // The previous snapshot is kept until the next is complete.
+	// A service waits for requests within its steps, and the ranks of a pool wait for each other.
+	s.SaveLast = !body.Service && body.Env["MESH_POOL"] == ""
 	if err := p.openSecrets(&s, l.job.Key.ID(), body.Secrets); err != nil {
 		return r, s, err
 	}
@@ -209,6 +211,9 @@ func (r *run) Event(e sandbox.Event) {
 		ev.Channel = wire.Log
 	case sandbox.Progress:
 		ev.Text = e.Text
+	case sandbox.Reported:
+		r.l.recordMetric(e)
+		return
 	case sandbox.Saved:
 		r.save(e)
 		return

@@ -106,7 +106,7 @@ func (r *run) send() {
 		if !due {
 			return
 		}
-		r.uploadLatest()
+		r.uploadLatest(r.ctx)
 	}
 }
 
@@ -118,22 +118,36 @@ func (r *run) resendAfterTakeover(gateway supervisor) {
 			return
 		case <-gateway.replaced.Done():
 			gateway = r.l.currentSupervisor()
-			r.uploadLatest()
+			r.uploadLatest(r.ctx)
 		}
 	}
 }
 
-func (r *run) uploadLatest() {
+func (r *run) uploadLatest(ctx context.Context) {
 	r.uploading.Lock()
 	defer r.uploading.Unlock()
 	r.mu.Lock()
 	s := *r.latest
 	r.mu.Unlock()
-	err := r.l.withGateway(r.ctx, func(ctx context.Context, gateway record.NodeID) error {
+	err := r.l.withGateway(ctx, func(ctx context.Context, gateway record.NodeID) error {
 		return r.uploadSnapshot(ctx, gateway, s)
 	})
-	if err != nil && r.ctx.Err() == nil {
+	if err != nil && ctx.Err() == nil {
 		r.p.cfg.Log.Warn("cannot upload snapshot", "job", r.l.signed.Value.Job.JobID(), "err", err)
+	}
+}
+
+// uploadLast returns when the gateway has the newest snapshot of a run that did not reach its end, or cannot take it.
+// The tenant gets the run's outputs from that snapshot.
+func (r *run) uploadLast(ctx context.Context) {
+	r.senders.Wait()
+	r.mu.Lock()
+	due := r.latest != nil && (r.announced == nil || *r.announced != r.latest.Used)
+	r.mu.Unlock()
+	if due {
+		ctx, cancel := context.WithTimeout(ctx, pushTimeout)
+		defer cancel()
+		r.uploadLatest(ctx)
 	}
 }
 
@@ -240,4 +254,35 @@ func (l *lease) preempt(notice time.Duration) {
 		time.AfterFunc(notice, func() { l.cancel(errPreempted) })
 	default: // a notice is already pending
 	}
+}
+
+// Stopping implements sandbox.Stoppable.
+func (r *run) Stopping() <-chan struct{} { return r.l.stopping }
+
+// stopAfterStep ends a run for its tenant. A run that can be saved gets until redeemAfter to finish its step and its
+// snapshot. The node cannot wait longer, because it needs a receipt before the tenant may cut the lease.
+func (l *lease) stopAfterStep(now record.Millis) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.payment.stopped != 0 {
+		return
+	}
+	l.payment.stopped = now
+	close(l.stopping)
+	if !l.savable.Load() {
+		l.cancel(errStopped)
+		return
+	}
+	cancel := l.cancel
+	time.AfterFunc(redeemAfter.Duration(), func() { cancel(errStopped) })
+}
+
+// wasStopped reports whether the tenant is the reason why a run with the given context was cancelled.
+func (l *lease) wasStopped(ctx context.Context) bool {
+	if ctx.Err() != nil {
+		return context.Cause(ctx) == errStopped
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.payment.stopped != 0
 }

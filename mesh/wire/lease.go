@@ -116,6 +116,7 @@ func (e LeaseEvent) Last() bool { return e.Receipt != nil }
 type StopRequest struct {
 	Lease record.Ref `cbor:"1,keyasint"`
 	// Notice is the grace period for a preempted run. The provider checkpoints the run within that time and sends at
-	// most an interim receipt, and the task resumes elsewhere. Zero stops the task immediately and permanently.
+	// most an interim receipt, and the task resumes elsewhere. Zero stops the task permanently, after its current
+	// step if it has steps.
 	Notice record.Millis `cbor:"2,keyasint,omitempty"`
 }

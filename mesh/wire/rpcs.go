@@ -141,6 +141,27 @@ var (
 	CheckJob = RPC[CheckRequest, CheckProgress]{"check-job", Owner}
 )
 
+// These RPCs give a tenant the results of a job that has not run to its end.
+var (
+	// Gateway RPCs. StopJob is like Cancel, but the job counts as a success; see Stopped.
+	StopJob     = RPC[CancelRequest, Ack]{"stop-job", Owner}
+	Checkpoints = RPC[JobQuery, Checkpoint]{"checkpoints", Owner}
+	Metrics     = RPC[MetricsRequest, MetricsReply]{"metrics", Owner}
+
+	// Provider RPC behind Metrics. The caller must be a party to the lease.
+	LeaseMetrics = RPC[LeaseQuery, MetricsReply]{"lease-metrics", Gateway}
+)
+
+// These RPCs keep a job that will be refused from using bandwidth and storage.
+var (
+	// Gateway RPCs. They concern only the caller's own quota and uploads.
+	Preflight = RPC[PreflightRequest, PreflightReply]{"preflight", Anyone}
+	Abandon   = RPC[AbandonRequest, Ack]{"abandon", Anyone}
+
+	// Provider RPC behind Preflight.
+	TaskMemory = RPC[Ack, TaskMemoryReply]{"task-memory", Gateway}
+)
+
 // ReportDeliveries is the gateway RPC with which a tenant says what its service has sent it.
 var ReportDeliveries = RPC[DeliveryReport, Ack]{"report-deliveries", Owner}
 

@@ -53,7 +53,7 @@ func (s *Service) unsealSnapshot(sealed []byte) (snap record.Snapshot, _ error) 
 	return snap, nil
 }
 
-// SaveSnapshot persists the record of a lease's latest snapshot, so that the task can resume after a gateway restart.
+// SaveSnapshot persists the record of a lease's latest snapshot, so that it survives a restart of the gateway.
 // It takes the blob of the snapshot that this one replaces off the provider's quota.
 func (s *Service) SaveSnapshot(
 	lease record.Signed[record.Lease], sealed []byte, leaseWork record.Work, replaced record.Blob,
@@ -113,14 +113,14 @@ func (s *Service) readSnapshot(name string) (Snapshot, error) {
 	return Snapshot{snap, f.Lease, f.LeaseWork}, err
 }
 
-// dropSnapshots removes the snapshot records of jobs that have ended.
+// dropSnapshots removes the snapshot records of jobs that have ended, unless they are kept for the tenant.
 func (s *Service) dropSnapshots() {
 	if s.env.Dir == "" {
 		return
 	}
 	dirs, _ := os.ReadDir(s.env.Dir) // The directory does not exist before the first write.
 	for _, d := range dirs {
-		if job, err := record.ParseRef(d.Name()); err == nil && !s.jobs.MayResume(job) {
+		if job, err := record.ParseRef(d.Name()); err == nil && !s.jobs.IsOpen(job) && !s.keepsSnapshots(job) {
 			if err := os.RemoveAll(s.env.Path(d.Name())); err != nil {
 				s.env.Log.Warn("cannot remove the snapshots of an ended job", "job", job.JobID(), "err", err)
 			}

@@ -33,8 +33,8 @@ type Jobs interface {
 	Budgets(tenant record.NodeID) record.Amount
 	// OutputLimits returns the output limit of each lease that a provider runs for this gateway, in bytes.
 	OutputLimits(provider record.NodeID) []uint64
-	// MayResume reports whether a task of a job may still be leased again.
-	MayResume(job record.Ref) bool
+	// IsOpen reports whether a job has yet to end.
+	IsOpen(job record.Ref) bool
 	// RestoreData repeats the calls of the Copy and Restore methods that a job's ledger entries require.
 	RestoreData(ctx context.Context, job record.Ref) error
 }
@@ -80,6 +80,7 @@ func New(e *env.Env, c Config) *Service {
 		uploads: openUploadLog(e.Path(uploadsDir))}
 	s.loadTombstones()
 	s.loadPublications()
+	s.loadKeptSnapshots()
 	return s
 }
 
@@ -113,8 +114,9 @@ func (s *Service) Close() {
 	}
 }
 
-// Register registers the RPCs of published models.
+// Register registers the RPCs of uploads and published models.
 func (s *Service) Register(m *wire.Mux) {
+	wire.Handle(m, wire.Abandon, s.abandon)
 	wire.Handle(m, wire.Publish, s.publishModel)
 	wire.Handle(m, wire.Unpublish, s.unpublishModel)
 	wire.HandleStream(m, wire.Publications, s.listPublications)

@@ -1,0 +1,71 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"idlemesh/ledger/record"
+	"idlemesh/mesh/wire"
+)
+
+// Stop is like Cancel, but the job counts as a success; see wire.JobInfo.Stopped. In both cases, a module with a step
+// function ends after its current step, and Checkpoints returns its state.
+func (c *Client) Stop(ctx context.Context, job record.Ref) error {
+	c.reportDeliveries(ctx, job, reportTimeout)
+	s, err := record.Sign(c.key, record.Cancel{Job: job})
+	if err == nil {
+		_, err = wire.CallAny(ctx, c.picker, c.gateways(), wire.StopJob, wire.CancelRequest{Cancel: s})
+	}
+	return explainOldGateway(err, "stop a job")
+}
+
+func explainOldGateway(err error, what string) error {
+	if wire.IsUnknownRPC(err) {
+		return &wire.Error{Code: wire.Invalid, Text: "the gateway's release cannot " + what,
+			Next: "have the gateway updated"}
+	}
+	return err
+}
+
+// Checkpoints returns the latest snapshot of each of a job's tasks that has one and has not succeeded, by shard. Package
+// checkpoint turns a snapshot into outputs.
+func (c *Client) Checkpoints(ctx context.Context, job wire.JobInfo) (map[uint32]record.Snapshot, error) {
+	// Each gateway has only the snapshots that it received while it supervised the job.
+	ids := job.Terms.Gateways()
+	if !job.Terms.Replicated() { // A delegate that the terms do not name may have adopted the job.
+		ids = append(ids, slices.DeleteFunc(c.gateways(), job.Terms.HasGateway)...)
+	}
+	latest := map[uint32]record.Snapshot{}
+	var failed error
+	for _, id := range ids {
+		err := c.picker.Call(ctx, id, func(ctx context.Context, id record.NodeID) error {
+			for x, err := range wire.Stream(ctx, c.endpoint, id, wire.Checkpoints, wire.JobQuery{Job: job.Job}) {
+				if err != nil {
+					return err
+				}
+				if x.Shard < job.Terms.Shards && x.Snapshot.Used.Fuel >= latest[x.Shard].Used.Fuel {
+					latest[x.Shard] = x.Snapshot
+				}
+			}
+			return nil
+		})
+		if id == job.Terms.Delegate || job.Terms.HasGateway(id) && !wire.IsUnknownRPC(err) {
+			failed = cmp.Or(failed, err)
+		}
+	}
+	if len(latest) > 0 {
+		return latest, nil
+	}
+	return latest, explainOldGateway(failed, "return checkpoints")
+}
+
+// Metrics returns a sample of the values that a task's latest attempt has reported with guest.Metric. The task's
+// provider has them while the task runs, and for some minutes after that.
+func (c *Client) Metrics(ctx context.Context, job record.Ref, shard uint32) ([]wire.Series, error) {
+	rep, err := callJobGateway(ctx, c, job, wire.Metrics, wire.MetricsRequest{Job: job, Shard: shard})
+	if wire.IsUnknownRPC(err) {
+		return nil, nil
+	}
+	return rep.Series, err
+}

@@ -1,0 +1,124 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+
+	"idlemesh/ledger/record"
+	"idlemesh/mesh/wire"
+)
+
+// A Forecast says what would happen if a request were submitted now.
+type Forecast struct {
+	// MaxTotal and Limits are the job's limits, with the defaults applied.
+	MaxTotal record.Amount
+	Limits   record.Limits
+	// Upload is the number of bytes that the gateway lacks.
+	Upload uint64
+	// Refusal is nil if the job would be accepted. It has the code Funds if the balance or the storage quota is too
+	// small, and NoMatch if no provider would ever take the job.
+	Refusal error
+}
+
+// Forecast hashes the request's inputs and asks whether the job would be accepted. Nothing is uploaded or charged.
+func (c *Client) Forecast(ctx context.Context, r Request) (f Forecast, _ error) {
+	if err := c.chooseKernels(ctx, &r); err != nil {
+		return f, err
+	}
+	r.hashOnly = true
+	if r.NoRetention {
+		r.secret = random(32)
+	}
+	err := c.withBlobs(ctx, r, func(_ *uploader, body record.Body) (err error) {
+		f, err = c.forecast(ctx, r, body, false)
+		return err
+	})
+	terms := c.terms(r, c.Gateway())
+	f.MaxTotal, f.Limits = terms.MaxTotal, terms.Limits
+	return f, err
+}
+
+// forecast returns the upload and the refusal of a job whose blobs are known. See wire.PreflightRequest.Wait.
+func (c *Client) forecast(ctx context.Context, r Request, body record.Body, wait bool) (f Forecast, _ error) {
+	ids, quote, err := c.quoteRequest(ctx, r)
+	if err != nil {
+		return f, err
+	}
+	q := wire.PreflightRequest{Quote: quote, Wait: wait}
+	for _, b := range body.Blobs() {
+		q.Blobs = append(q.Blobs, record.Blob{Ref: b.Ref, Size: b.Size})
+		f.Upload += b.Size
+	}
+	rep, err := wire.CallAny(ctx, c.picker, ids, wire.Preflight, q)
+	switch {
+	case wire.IsUnknownRPC(err): // An older gateway refuses the job only after the upload.
+	case err != nil:
+		return f, err
+	default:
+		f.Upload = rep.Upload
+	}
+	// A job that never goes to the open market waits for the tenant's own nodes, however long that takes.
+	if e := rep.Err; e != nil && (e.Code != wire.NoMatch || r.Overflow >= 0 && !c.fitsElsewhere(ctx, ids, q)) {
+		f.Refusal = e
+	}
+	f.Refusal = cmp.Or(c.checkBalance(ctx, quote.Terms.MaxTotal), f.Refusal)
+	return f, nil
+}
+
+// fitsElsewhere reports whether a gateway other than the first has a provider for the job, and so could be handed it.
+func (c *Client) fitsElsewhere(ctx context.Context, ids []record.NodeID, q wire.PreflightRequest) bool {
+	if q.Quote.Terms.Needs.MaxRTT > 0 {
+		return false
+	}
+	return slices.ContainsFunc(slices.DeleteFunc(c.picker.Order(ids)[1:], c.picker.Down), func(id record.NodeID) bool {
+		var rep wire.PreflightReply
+		err := c.picker.Call(ctx, id, func(ctx context.Context, id record.NodeID) (err error) {
+			rep, err = wire.Call(ctx, c.endpoint, id, wire.Preflight, q)
+			return err
+		})
+		return wire.IsUnknownRPC(err) || err == nil && (rep.Err == nil || rep.Err.Code != wire.NoMatch)
+	})
+}
+
+// checkBalance returns an error if the account is known to have too few credits for a job's escrow.
+func (c *Client) checkBalance(ctx context.Context, escrow record.Amount) error {
+	b, err := c.Balance(ctx, c.ID())
+	if err != nil || b.Free >= escrow {
+		return nil
+	}
+	return &wire.Error{Code: wire.Funds, Next: "meshctl account show",
+		Text: fmt.Sprintf("the account holds %v credits, %v are needed for --max-total", b.Free, escrow)}
+}
+
+// preflight implements Request.Preflight before the upload.
+func (c *Client) preflight(ctx context.Context, r Request, body record.Body) error {
+	if !r.Preflight {
+		return nil
+	}
+	f, err := c.forecast(ctx, r, body, true)
+	if err == nil && f.Refusal != nil {
+		return fmt.Errorf("nothing was uploaded: %w", f.Refusal)
+	}
+	return err
+}
+
+// abandonIfRefused asks the gateways to delete a job's uploads if err says that the account cannot afford the job. A
+// gateway that misses the request stops counting them after an hour.
+func (c *Client) abandonIfRefused(ctx context.Context, uploads []record.Blob, gateways []record.NodeID, err error) {
+	if len(uploads) == 0 || !wire.Is(err, wire.Funds) || wire.IsDiskFull(err) {
+		return
+	}
+	var q wire.AbandonRequest
+	for _, b := range uploads {
+		q.Blobs = append(q.Blobs, b.Ref)
+	}
+	c.forgetUploads()
+	for _, id := range slices.DeleteFunc(slices.Clone(gateways), c.picker.Down) {
+		_ = c.picker.Call(ctx, id, func(ctx context.Context, id record.NodeID) error {
+			_, err := wire.Call(ctx, c.endpoint, id, wire.Abandon, q)
+			return err
+		})
+	}
+}

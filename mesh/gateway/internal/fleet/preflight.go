@@ -1,0 +1,69 @@
+package fleet
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"idlemesh/ledger/record"
+	"idlemesh/mesh/delay"
+	"idlemesh/mesh/humanize"
+	"idlemesh/mesh/market"
+	"idlemesh/mesh/wire"
+)
+
+const (
+	// preflightPoll is the interval at which a gateway that has just started looks for a provider that fits.
+	preflightPoll = 250 * time.Millisecond
+	// maxMemoryQueries is the most providers that are asked for their task memory. With more, one is assumed to fit.
+	maxMemoryQueries = 32
+)
+
+// Preflight returns a NoMatch error as its first result if no provider would ever take a tenant's job. A provider that
+// is busy, or that does not respond, may still take it.
+func (f *Service) Preflight(ctx context.Context, tenant record.NodeID, q wire.PreflightRequest) (*wire.Error, error) {
+	t, err := f.quotedTask(ctx, q.Quote)
+	if err != nil {
+		return nil, err
+	}
+	for {
+		var p market.Prospect
+		var owned []record.NodeID
+		f.withBook(func(b *market.Book) { p, owned = b.ProspectFor(f.env.Now(), t), b.Owned(f.owners.Account(tenant)) })
+		// The market's prices and limits do not apply to the nodes that a tenant owns or has reserved.
+		if len(owned)+len(f.reservations.HeldBy(tenant, f.env.Now())) > 0 {
+			return nil, nil
+		}
+		refusal := f.checkTaskMemory(ctx, p.Nodes, t.Terms.Limits.Memory)
+		if p.NoMatch != nil {
+			refusal = &wire.Error{Code: wire.NoMatch, Text: p.NoMatch.Error(), Next: p.NoMatch.Next()}
+		}
+		if refusal == nil || p.Final || !q.Wait {
+			return refusal, nil
+		}
+		if !delay.Sleep(ctx, preflightPoll) {
+			return nil, ctx.Err()
+		}
+	}
+}
+
+// checkTaskMemory returns an error if each of the nodes says that it grants a task less memory. Adverts do not say.
+func (f *Service) checkTaskMemory(ctx context.Context, nodes []record.NodeID, memory uint64) *wire.Error {
+	if len(nodes) == 0 || len(nodes) > maxMemoryQueries {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, BidTimeout)
+	defer cancel()
+	var most uint64
+	for _, id := range nodes {
+		rep, err := wire.Call(ctx, f.env.Open, id, wire.TaskMemory, wire.Ack{})
+		if err != nil || rep.Bytes >= memory {
+			return nil
+		}
+		most = max(most, rep.Bytes)
+	}
+	return &wire.Error{Code: wire.NoMatch,
+		Text: fmt.Sprintf("no provider fits: the job needs %s of memory for its module and its output files, "+
+			"but no node grants a task more than %s", humanize.Size(memory), humanize.Size(most)),
+		Next: "a lower --memory or smaller outputs, or ask a provider to raise node run --task-memory"}
+}

@@ -1,0 +1,26 @@
+package gateway
+
+import (
+	"context"
+	"errors"
+
+	"idlemesh/mesh/wire"
+)
+
+// preflight tells a tenant whether its job would be refused, before the upload. It reserves nothing.
+func (g *Gateway) preflight(
+	ctx context.Context, c wire.Caller, q wire.PreflightRequest,
+) (rep wire.PreflightReply, err error) {
+	if err := g.env.AwaitReady(ctx); err != nil {
+		return rep, err
+	}
+	rep.Upload, err = g.storage.Preflight(c.ID, q.Blobs)
+	if refusal, ok := errors.AsType[*wire.Error](err); ok && refusal.Code == wire.Funds {
+		rep.Err = refusal
+		return rep, nil
+	}
+	if err == nil {
+		rep.Err, err = g.fleet.Preflight(ctx, c.ID, q)
+	}
+	return rep, err
+}

@@ -1,0 +1,113 @@
+package gateway
+
+import (
+	"context"
+	"maps"
+	"slices"
+
+	"idlemesh/ledger/record"
+	"idlemesh/mesh/gateway/internal/env"
+	"idlemesh/mesh/gateway/internal/storage"
+	"idlemesh/mesh/wire"
+)
+
+// This file gives a tenant what a task has done before its end: its latest snapshot and its metrics.
+
+// snapshotsLocked returns the snapshots of the job's tasks that have not succeeded, by shard.
+func (j *job) snapshotsLocked() map[uint32]storage.Snapshot {
+	all := map[uint32]storage.Snapshot{}
+	for shard, t := range j.tasks {
+		if t.snapshot != nil {
+			all[uint32(shard)] = t.snapshot.Snapshot
+		}
+	}
+	return all
+}
+
+// snapshotOf is like snapshotsLocked for one task.
+func (j *job) snapshotOf(shard uint32) map[uint32]storage.Snapshot {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	if s := j.tasks[shard].snapshot; s != nil {
+		return map[uint32]storage.Snapshot{shard: s.Snapshot}
+	}
+	return nil
+}
+
+// keepSnapshots retains the snapshots of tasks that will not run again. A failure does not delay the job's end.
+func (g *Gateway) keepSnapshots(j *job, snapshots map[uint32]storage.Snapshot) {
+	if len(snapshots) == 0 {
+		return
+	}
+	if err := g.storage.KeepSnapshots(j.signed, snapshots); err != nil {
+		g.env.Log.Warn("cannot keep the last snapshot", "job", j.ref.JobID(), "err", err)
+	}
+}
+
+// listCheckpoints sends the snapshots that this gateway has of a job's tasks, and lets the tenant download them.
+func (g *Gateway) listCheckpoints(
+	ctx context.Context, _ wire.Caller, q wire.JobQuery, send func(wire.Checkpoint) error,
+) error {
+	j, err := g.findCurrent(ctx, q.Job)
+	if err != nil || g.storage.IsErased(q.Job) {
+		return err
+	}
+	all := map[uint32]storage.Snapshot{}
+	maps.Copy(all, g.storage.LoadSnapshots(j.ref, j.signed.Value.Shards))
+	j.mu.Lock()
+	maps.Copy(all, j.snapshotsLocked())
+	maps.DeleteFunc(all, func(shard uint32, s storage.Snapshot) bool {
+		r := j.tasks[shard].receipt
+		return r != nil && r.Value.ExitCode() == 0 || j.isRejectedLocked(shard, s.Lease)
+	})
+	j.mu.Unlock()
+	for _, shard := range slices.Sorted(maps.Keys(all)) {
+		s := all[shard].Snapshot
+		g.storage.Grant(j.signed.By(), g.env.Now()+record.Span(env.TransferAllowance), s.Blob)
+		if err := send(wire.Checkpoint{Shard: shard, Snapshot: s}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// isRejectedLocked reports whether a check has rejected a settled lease of a task.
+func (j *job) isRejectedLocked(shard uint32, lease record.Ref) bool {
+	for _, s := range j.plan.Tasks[shard].Settlements() {
+		if s.Lease.Ref() == lease && s.Checked.Rejects() {
+			return true
+		}
+	}
+	return false
+}
+
+// taskMetrics fetches a task's metrics from its provider. The reply is empty if the provider does not have them.
+func (g *Gateway) taskMetrics(
+	ctx context.Context, _ wire.Caller, q wire.MetricsRequest,
+) (rep wire.MetricsReply, _ error) {
+	j, err := g.findCurrent(ctx, q.Job)
+	if err != nil {
+		return rep, err
+	}
+	if q.Shard >= j.signed.Value.Shards {
+		return rep, wire.Refuse(wire.NotFound, "metrics: the job has no such task")
+	}
+	if !j.signed.Value.HasGateway(g.env.ID) {
+		return rep, wire.Refuse(wire.Unavailable, wire.NotTheJobsGateway)
+	}
+	j.mu.Lock()
+	t := j.plan.Tasks[q.Shard]
+	j.mu.Unlock()
+	// With record.CheckAll, the tenant wants no output before its check.
+	if t.Attempt == 0 || j.signed.Value.Check == record.CheckAll && !t.Checked.Accepts() {
+		return rep, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, env.ProviderTimeout)
+	defer cancel()
+	rep, err = wire.Call(ctx, g.env.Open, t.Node, wire.LeaseMetrics, wire.LeaseQuery{Lease: t.Lease})
+	if err != nil {
+		g.env.Log.Debug("metrics", "job", j.ref.JobID(), "node", t.Node.Short(), "err", err)
+		return wire.MetricsReply{}, nil
+	}
+	return rep, nil
+}
