@@ -43,7 +43,12 @@ func (t commands) jobCommand() *cli.Command {
 			"meshctl job logs\nmeshctl job logs j-5wq2k7rn --follow", t.jobLogs,
 			&cli.BoolFlag{Name: "follow", Aliases: []string{"f"}, Usage: "Stream output until the job ends"}),
 		t.singleJobCommand("result", "List or download a job's outputs",
-			"meshctl job result j-5wq2k7rn\nmeshctl job result j-5wq2k7rn --output-dir out", t.jobResult, outputDir),
+			"meshctl job result j-5wq2k7rn\nmeshctl job result j-5wq2k7rn --output-dir out\n"+
+				"meshctl job result j-5wq2k7rn --latest --output-dir out", t.jobResult, outputDir,
+			&cli.BoolFlag{
+				Name:  "latest",
+				Usage: "Use the latest checkpoint of a job that is running, or that did not reach its end",
+			}),
 		t.singleJobCommand("replay", "Re-run a job from its recorded transcripts to verify its receipts and outputs",
 			"meshctl submit m.wasm --transcript --detach -o name\nmeshctl job replay j-5wq2k7rn\nmeshctl job replay "+
 				"j-5wq2k7rn --task 3 -o json", t.jobReplay,
@@ -59,6 +64,8 @@ func (t commands) jobCommand() *cli.Command {
 			}),
 		t.singleJobCommand("check", "Have an ended job's results recomputed; you pay their price again only if they are right",
 			"meshctl job check j-5wq2k7rn\nmeshctl job check j-5wq2k7rn -o json", t.jobCheck),
+		t.singleJobCommand("stop", "End a job after its current step, and keep its outputs as of that step",
+			"meshctl job stop j-5wq2k7rn\nmeshctl job result j-5wq2k7rn --output-dir out", t.jobStop),
 		t.jobCancelCommand(),
 		t.singleJobCommand("erase", "Delete an ended job's module, inputs and outputs from its gateways",
 			"meshctl job erase j-5wq2k7rn", t.jobErase),
@@ -115,6 +122,7 @@ type jobView struct {
 	Ref     record.Ref  `json:"ref"`
 	Name    string      `json:"name"`
 	State   string      `json:"state"`
+	Stopped bool        `json:"stopped,omitempty"` // `job stop` has ended the job
 	Reason  string      `json:"reason,omitempty"`
 	Error   string      `json:"error,omitempty"` // why the job failed
 	Created term.Stamp  `json:"created"`
@@ -146,7 +154,7 @@ func viewJob(ctx context.Context, cl *client.Client, i wire.JobInfo) jobView {
 		taskCounts: taskCounts{i.Waiting, i.Running, i.Done, i.Failed}, Spent: i.Spent,
 		MaxTotal: i.Terms.MaxTotal + i.Added,
 		MaxPrice: i.Terms.MaxPrice, MaxPreemptions: i.Terms.Preemptions, Tier: i.Terms.Tier, Needs: i.Terms.Needs,
-		Labels: i.Labels, Entry: i.Entry}
+		Labels: i.Labels, Entry: i.Entry, Stopped: i.Stopped()}
 	if v.Labels == nil {
 		v.Labels = map[string]string{}
 	}
@@ -324,7 +332,7 @@ func (t commands) jobGet(ctx context.Context, c *cli.Context, cl *client.Client,
 	}()
 	return term.List(t.Terminal, c, d.Tasks, []term.Column[liveTask]{
 		{Head: "task", Cell: func(v liveTask) string { return fmt.Sprint(v.Shard) }},
-		{Head: "state", Cell: stateText},
+		{Head: "state", Cell: func(v liveTask) string { return stateText(v, d.Stopped) }},
 		{Head: "attempt", Cell: func(v liveTask) string { return attemptText(v) }},
 		{Head: "node", Cell: func(v liveTask) string {
 			if v.Node == nil {
@@ -347,10 +355,12 @@ func (t commands) jobGet(ctx context.Context, c *cli.Context, cl *client.Client,
 }
 
 // stateText returns a task's state or, if the task failed, how it ended.
-func stateText(v liveTask) string {
+func stateText(v liveTask, stopped bool) string {
 	switch r := v.Receipt; {
 	case v.State != "done" || r == nil || r.End == record.Exited && r.Exit == 0:
 		return v.State
+	case r.End == record.Cancelled && stopped:
+		return stoppedReason
 	case r.End == record.Exited:
 		return fmt.Sprintf("exit code %d", r.Exit)
 	default:
@@ -370,54 +380,6 @@ func (t commands) jobWait(ctx context.Context, c *cli.Context, cl *client.Client
 	scr := term.NewScreen(t.Terminal)
 	defer scr.Close()
 	return t.follow(ctx, c, cl, scr, followOptions{job: info.Job})
-}
-
-func (t commands) jobResult(ctx context.Context, c *cli.Context, cl *client.Client, info wire.JobInfo) (err error) {
-	if info.Ended == 0 {
-		return &term.Refusal{
-			Status: 1, Text: info.Job.JobID() + " has not ended", Next: "meshctl job wait " + info.Job.JobID(),
-		}
-	}
-	o, err := gather(ctx, cl, info.Job, wire.JobEvent{})
-	if err != nil {
-		return err
-	}
-	if e := o.info.Err; e != nil && e.Code == wire.Unverified {
-		return fmt.Errorf("%s: %w", info.Job.JobID(), e)
-	}
-	dir := c.String("output-dir")
-	if dir != "" {
-		if err := t.save(ctx, cl, o, dir, nil); err != nil {
-			return err
-		}
-	}
-	v, err := resultOf(ctx, cl, o)
-	if err != nil {
-		return err
-	}
-	if dir != "" {
-		defer func() { err = errors.Join(err, t.eraseDelivered(ctx, c, cl, o, dir)) }()
-	}
-	if done, err := t.Encode(c, v); done {
-		return err
-	}
-	var rows []savedOutput
-	for _, x := range o.tasks {
-		for _, out := range x.manifest.Outputs {
-			rows = append(rows, savedOutput{x.Shard, out})
-		}
-	}
-	return term.List(t.Terminal, c, rows, []term.Column[savedOutput]{
-		{Head: "name", Cell: func(v savedOutput) string { return v.Name }},
-		{Head: "task", Cell: func(v savedOutput) string { return fmt.Sprint(v.shard) }},
-		{Head: "size", Cell: func(v savedOutput) string { return humanize.Size(v.Blob.Size) }},
-		{Head: "ref", Cell: func(v savedOutput) string { return v.Blob.Ref.String() }, Wide: true},
-	})
-}
-
-type savedOutput struct {
-	shard uint32
-	record.Output
 }
 
 // jobLogs prints the output of finished tasks. With --follow it also streams the output of running tasks.

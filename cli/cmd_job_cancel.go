@@ -17,8 +17,12 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// cancelWait is how long `job cancel` waits for the job to end before it prints the job's current state.
-const cancelWait = 15 * time.Second
+const (
+	// cancelWait is how long `job cancel` and `job stop` wait for the job to end before they print its current state.
+	cancelWait = 15 * time.Second
+	// lastSaveWait replaces cancelWait while a task is still running, because it may be uploading its last snapshot.
+	lastSaveWait = 10 * time.Minute
+)
 
 func (t commands) jobCancelCommand() *cli.Command {
 	return &cli.Command{Name: "cancel", Usage: "Cancel a job; work already done is still charged", ArgsUsage: "JOB",
@@ -41,9 +45,23 @@ func (t commands) jobCancelCommand() *cli.Command {
 		})}
 }
 
-// cancelThroughGateway cancels a job and waits until its tasks have stopped and been paid for. In single-node mode the
-// node may be running inside this process, and exiting sooner would interrupt it. It returns Unavailable if no gateway
-// supervises the job at the end of the wait.
+func (t commands) jobStop(ctx context.Context, c *cli.Context, cl *client.Client, info wire.JobInfo) (err error) {
+	if id := info.Job.JobID(); info.Ended == 0 && info.Terms.Check == record.CheckAll {
+		return term.Usage("meshctl job cancel "+id+", then meshctl job result "+id+" --latest",
+			"job stop: %s was submitted with --verify, which does not cover the outputs of a checkpoint", id)
+	}
+	if info.Ended == 0 {
+		if err := cl.Stop(ctx, info.Job); err != nil {
+			return err
+		}
+		if info, err = awaitTasks(ctx, cl, info); err != nil {
+			return err
+		}
+	}
+	return term.Show(t.Terminal, c, viewJob(ctx, cl, info), jobColumns[:])
+}
+
+// cancelThroughGateway cancels a job and waits for its tasks.
 func cancelThroughGateway(ctx context.Context, cl *client.Client, prefix string) (wire.JobInfo, error) {
 	info, err := jobspec.FindJob(ctx, cl, prefix)
 	if err != nil {
@@ -52,6 +70,23 @@ func cancelThroughGateway(ctx context.Context, cl *client.Client, prefix string)
 	if err := cl.Cancel(ctx, info.Job); err != nil {
 		return info, err
 	}
+	return awaitTasks(ctx, cl, info)
+}
+
+// awaitTasks waits until the tasks of a cancelled job have stopped and been paid for. In single-node mode the node may
+// be running inside this process, and exiting sooner would interrupt it.
+func awaitTasks(ctx context.Context, cl *client.Client, info wire.JobInfo) (_ wire.JobInfo, err error) {
+	for range lastSaveWait / cancelWait {
+		if info, err = awaitEnd(ctx, cl, info); err != nil || info.Running == 0 {
+			break
+		}
+	}
+	return info, err
+}
+
+// awaitEnd waits up to cancelWait for a job to end. It returns Unavailable if no gateway supervises the job at the end of
+// the wait.
+func awaitEnd(ctx context.Context, cl *client.Client, info wire.JobInfo) (wire.JobInfo, error) {
 	wait, cancel := context.WithTimeout(ctx, cancelWait)
 	defer cancel()
 	var orphaned error

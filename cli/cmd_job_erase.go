@@ -83,6 +83,11 @@ func (t commands) eraseDelivered(ctx context.Context, c *cli.Context, cl *client
 		t.State("erase", "not yet, because outputs are unsaved; run meshctl job result "+id+" --output-dir DIR")
 		return nil
 	}
+	if unsaved, _ := o.checkpoints(ctx, cl); len(unsaved) > 0 { // A gateway that cannot list them cannot return them.
+		t.State("erase", "not yet, because a checkpoint is unsaved; run meshctl job result "+o.info.Job.JobID()+
+			" --latest --output-dir DIR, or meshctl job erase")
+		return nil
+	}
 	e, err := t.erase(ctx, cl, o.info)
 	if err != nil {
 		return fmt.Errorf("%s: %w", o.info.Job.JobID(), err)

@@ -37,7 +37,7 @@ func (t commands) submitCommand() *cli.Command {
 		},
 		&cli.BoolFlag{
 			Name:  "dry-run",
-			Usage: "Show the nodes and prices for the job, and the work of an ONNX model, without submitting it",
+			Usage: "Show the job's nodes, prices and upload, and the work, duration and memory of an ONNX model, without submitting it",
 		},
 	}
 	for _, o := range jobspec.Known {
@@ -182,11 +182,14 @@ func (t commands) submit(ctx context.Context, c *cli.Context, cl *client.Client,
 		return err
 	}
 	if err := s.Fit(ctx, cl); err != nil {
+		if c.Bool("dry-run") && !term.ForPeople(c) && term.Status(err) == term.Codes[wire.NoMatch] {
+			_ = t.dryRun(ctx, c, cl, s, client.Survey{}, err) // Its own error would say less.
+		}
 		return err
 	}
 	survey, err := s.MeasureNear(ctx, t.Terminal, cl)
 	if c.Bool("dry-run") && (err == nil || wire.Is(err, wire.NoMatch)) {
-		return cmp.Or(err, t.dryRun(ctx, c, cl, s, survey))
+		return cmp.Or(err, t.dryRun(ctx, c, cl, s, survey, err))
 	} else if err != nil {
 		return err
 	}
@@ -199,6 +202,7 @@ func (t commands) submit(ctx context.Context, c *cli.Context, cl *client.Client,
 	defer scr.Close()
 	t.printHeader(ctx, cl, s)
 	s.Progress = scr.Moved
+	s.Preflight = len(s.Inputs) > 0 // A module alone is not worth another round trip.
 	jobspec.Links(t.Terminal, s.Inputs)
 	a, err := localnode.SubmitWaiting(ctx, cl, s.Request, func(reason error, wait time.Duration) {
 		scr.Close()
@@ -220,16 +224,22 @@ func (t commands) submit(ctx context.Context, c *cli.Context, cl *client.Client,
 	return t.follow(ctx, c, cl, scr, followOptions{job: a.Job, settings: s.settings})
 }
 
+// dryRun prints a job's quote. The refusal is the error with which submit has already failed, or nil.
 func (t commands) dryRun(
-	ctx context.Context, c *cli.Context, cl *client.Client, s submission, survey client.Survey,
-) (err error) {
-	var work *marketcmd.Work
+	ctx context.Context, c *cli.Context, cl *client.Client, s submission, survey client.Survey, refusal error,
+) error {
+	forecast, err := cl.Forecast(ctx, s.Request)
+	if err != nil {
+		return fmt.Errorf("submit: %w", err)
+	}
+	forecast.Refusal = cmp.Or(refusal, forecast.Refusal)
+	plan := marketcmd.Plan{Survey: survey, DeviceMemory: s.DeviceMemory, Forecast: &forecast}
 	if s.Fixed {
-		if work, err = measureWork(ctx, c, cl, s.Options); err != nil {
+		if plan.Work, err = measureWork(ctx, c, cl, s.Options); err != nil {
 			return err
 		}
 	}
-	return t.market().DryRunWork(ctx, c, cl, s.Request, survey, work)
+	return t.market().DryRunPlan(ctx, c, cl, s.Request, plan)
 }
 
 type admittedView struct {

@@ -35,6 +35,8 @@ type taskOutcome struct {
 	proof    tree.Proof        // verified proof that the ledger includes the payment for this task
 	head     uint64            // number of ledger entries in the Merkle tree that the proof refers to
 	renamed  map[string]string // local file name of each output that was saved under a different name, by original name
+	stopped  bool              // `job stop` ended the task, which is not a failure
+	exported bool              // the manifest is that of the task's checkpoint
 }
 
 // gather collects a job's results and verifies that the ledger includes each receipt. Receipt signatures are verified
@@ -60,6 +62,7 @@ func gatherOnce(ctx context.Context, cl *client.Client, job record.Ref, end wire
 		}
 		x := taskOutcome{TaskInfo: info}
 		if info.Receipt != nil {
+			x.stopped = o.info.Stopped() && info.Receipt.Value.End == record.Cancelled
 			if err := x.check(ctx, cl); err != nil {
 				return o, fmt.Errorf("task %d: %w", info.Shard, err)
 			}
@@ -104,8 +107,11 @@ func (x *taskOutcome) prove(ctx context.Context, cl *client.Client) (err error) 
 }
 
 func (o outcome) state() string {
-	if s := term.JobState(o.info); s != "done" || o.info.Reason == record.ByTenant || o.failure() == nil {
+	if s := term.JobState(o.info); s != "done" || o.failure() == nil {
 		return s
+	}
+	if o.info.Reason == record.ByTenant && !o.info.Stopped() { // The job is a model's replica.
+		return "done"
 	}
 	return "failed"
 }
@@ -119,6 +125,8 @@ func (o outcome) failure() error {
 		}
 	}
 	switch {
+	case o.info.Stopped():
+		return nil
 	case o.end.Err != nil:
 		return fmt.Errorf("%s: %w", id, o.end.Err)
 	case o.info.Err != nil: // This process missed the job's final event, so use the error from the job's status.
@@ -184,8 +192,13 @@ func reader(cl *client.Client) func(context.Context, record.Blob, *tail) error {
 func (t commands) conclude(ctx context.Context, c *cli.Context, cl *client.Client, o outcome, w followOptions) error {
 	dir := c.String("output-dir")
 	var unsaved error
+	if dir != "" && o.info.Stopped() {
+		var discard func()
+		discard, unsaved = t.exportCheckpoints(ctx, c, cl, o)
+		defer discard()
+	}
 	if dir != "" {
-		if unsaved = t.save(ctx, cl, o, dir, w.settings); unsaved != nil {
+		if unsaved = cmp.Or(unsaved, t.save(ctx, cl, o, dir, w.settings)); unsaved != nil {
 			dir = ""
 		}
 		if ctx.Err() != nil {
@@ -215,6 +228,8 @@ type resultView struct {
 	Job   string     `json:"job"`
 	Ref   record.Ref `json:"ref"`
 	State string     `json:"state"`
+	// Stopped is true if `job stop` has ended the job.
+	Stopped bool `json:"stopped,omitempty"`
 	taskView
 	Refunded record.Amount `json:"refunded_ucr"`
 	Tasks    []taskView    `json:"tasks,omitempty"` // result of each task; set only for jobs with several tasks
@@ -241,6 +256,8 @@ type taskView struct {
 	Receipt   *ledgerview.ReceiptView `json:"receipt"`
 	Entry     *uint64                 `json:"entry"`
 	Unsaved   string                  `json:"unsaved,omitempty"` // why no checkpoint could be saved
+	// Checkpoint is true if the outputs, metrics and stdout are those of the task's latest checkpoint.
+	Checkpoint bool `json:"checkpoint,omitempty"`
 	ledgerview.TaskChecks
 }
 
@@ -254,6 +271,7 @@ type outputView struct {
 
 func resultOf(ctx context.Context, cl *client.Client, o outcome) (resultView, error) {
 	v := resultView{Job: o.info.Job.JobID(), Ref: o.info.Job, State: o.state(), Refunded: o.refund()}
+	v.Stopped = o.info.Stopped()
 	for _, x := range o.tasks {
 		tv, err := x.view(ctx, cl)
 		if err != nil {
@@ -299,18 +317,12 @@ func summary(tasks []taskView) taskView {
 
 func (x taskOutcome) view(ctx context.Context, cl *client.Client) (taskView, error) {
 	v := taskView{Shard: &x.Shard, Price: x.Price, Rate: x.Rate, Outputs: []outputView{}, TaskChecks: x.checks}
-	if x.Receipt == nil {
+	if x.Receipt != nil {
+		x.describeReceipt(&v)
+	} else if !x.exported {
 		return v, nil
 	}
-	r, by := x.Receipt.Value, x.Receipt.By()
-	v.ExitCode, v.Provider, v.Device, v.Work, v.Simulated = new(r.ExitCode()), &by, &r.Device,
-		r.Usage.Work, r.Device.Simulated
-	v.Metrics, v.Receipt, v.Entry = x.manifest.Metrics, ledgerview.ViewReceipt(*x.Receipt), &x.Entry
-	v.Unsaved, v.Reason, v.Error = x.manifest.Unsaved, x.reason(), x.failureText()
-	v.BilledFor = ledgerview.Basis(r.Usage)
-	if r.Usage.Meter == record.Fuel {
-		v.Fuel = &r.Usage.Fuel
-	}
+	v.Metrics, v.Checkpoint = x.manifest.Metrics, x.exported
 	for _, out := range x.manifest.Outputs {
 		v.Outputs = append(v.Outputs, outputView{out.Name, out.Blob.Ref, out.Blob.Size, x.renamed[out.Name]})
 	}
@@ -323,6 +335,21 @@ func (x taskOutcome) view(ctx context.Context, cl *client.Client) (taskView, err
 		v.Stdout = &s
 	}
 	return v, nil
+}
+
+func (x taskOutcome) describeReceipt(v *taskView) {
+	r, by := x.Receipt.Value, x.Receipt.By()
+	v.ExitCode, v.Provider, v.Device, v.Work, v.Simulated = new(r.ExitCode()), &by, &r.Device,
+		r.Usage.Work, r.Device.Simulated
+	if x.stopped {
+		*v.ExitCode = 0
+	}
+	v.Receipt, v.Entry = ledgerview.ViewReceipt(*x.Receipt), &x.Entry
+	v.Unsaved, v.Reason, v.Error = x.manifest.Unsaved, x.reason(), x.failureText()
+	v.BilledFor = ledgerview.Basis(r.Usage)
+	if r.Usage.Meter == record.Fuel {
+		v.Fuel = &r.Usage.Fuel
+	}
 }
 
 func (o outcome) spent() (sum record.Amount) {
@@ -341,11 +368,19 @@ func (o outcome) refund() record.Amount {
 	return held - o.spent()
 }
 
-func (x taskOutcome) failed() bool { return x.Receipt != nil && x.Receipt.Value.ExitCode() != 0 }
+func (x taskOutcome) failed() bool {
+	return x.Receipt != nil && x.Receipt.Value.ExitCode() != 0 && !x.stopped
+}
+
+// stoppedReason is the one-word reason of a job or a task that `job stop` has ended.
+const stoppedReason = "stopped"
 
 // reason returns the one-word reason why a task with a receipt ended. A module that exits counts as finished,
 // whatever its exit code.
 func (x taskOutcome) reason() string {
+	if x.stopped {
+		return stoppedReason
+	}
 	if end := x.Receipt.Value.End; end != record.Exited {
 		return end.String()
 	}
@@ -369,6 +404,9 @@ func (x taskOutcome) failureText() string {
 // the first failure. The ledger's own reason is not enough, because it says "finished" whenever every task has a
 // receipt.
 func (o outcome) ending() (reason, text string) {
+	if o.info.Stopped() {
+		return stoppedReason, ""
+	}
 	if o.info.Reason != 0 {
 		reason = o.info.Reason.String()
 	}

@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"runtime"
+	"slices"
 	"strings"
 
 	"golang.org/x/text/unicode/norm"
@@ -38,7 +39,7 @@ func (t commands) save(
 	}
 	var errs []error
 	for i, x := range o.tasks {
-		if x.Receipt != nil {
+		if x.Receipt != nil || x.exported {
 			errs = append(errs, t.saveTask(ctx, cl, &o.tasks[i], o.taskDir(dir, x))...)
 		}
 		if ctx.Err() != nil {
@@ -92,6 +93,9 @@ func saveError(o outcome, errs []error) error {
 		r.Text += fmt.Sprintf(" (and %d more %s)", n, humanize.Plural(n, "file"))
 	}
 	r.Next = "meshctl job result " + o.info.Job.JobID() + " --output-dir DIR"
+	if slices.ContainsFunc(o.tasks, func(x taskOutcome) bool { return x.exported }) {
+		r.Next += " --latest"
+	}
 	return r
 }
 
@@ -111,13 +115,8 @@ func (t commands) saveTask(ctx context.Context, cl *client.Client, x *taskOutcom
 		return []error{err}
 	}
 	defer root.Close()
-	proof, err := x.proof.MarshalText()
-	errs = appendFileError(errs, proofName, err)
-	for name, b := range map[string][]byte{proofName: proof, receiptName: x.Receipt.Raw()} {
-		errs = appendFileError(errs, name, writeIn(root, name, func(w io.Writer) error {
-			_, err := w.Write(b)
-			return err
-		}))
+	if x.Receipt != nil {
+		errs = x.savePayment(root)
 	}
 	fetch := func(name string, b record.Blob) bool {
 		scr := term.NewScreen(t.Terminal)
@@ -140,6 +139,19 @@ func (t commands) saveTask(ctx context.Context, cl *client.Client, x *taskOutcom
 			t.State("saved", fmt.Sprintf("/out/%s as %s, because its name is taken or not allowed on this system",
 				out.Name, filepath.Join(dir, name)))
 		}
+	}
+	return errs
+}
+
+// savePayment writes a task's receipt, and the proof that the ledger has paid it.
+func (x *taskOutcome) savePayment(root *os.Root) (errs []error) {
+	proof, err := x.proof.MarshalText()
+	errs = appendFileError(errs, proofName, err)
+	for name, b := range map[string][]byte{proofName: proof, receiptName: x.Receipt.Raw()} {
+		errs = appendFileError(errs, name, writeIn(root, name, func(w io.Writer) error {
+			_, err := w.Write(b)
+			return err
+		}))
 	}
 	return errs
 }

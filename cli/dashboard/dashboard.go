@@ -132,6 +132,7 @@ func (d *Dashboard) mount(s *web.Server) {
 			part{"buy", once, d.online(exchangeTerms)},
 			part{"funds", slowRefresh, d.online(funds)}, part{"costs", tick, d.online(d.costsByLabel)}),
 		"GET /tenant/jobs/{job}": d.page("job", part{"tasks", tick, d.online(tasks)},
+			part{"metrics", tick, d.online(metrics)},
 			part{"results", slowRefresh, d.online(results)}, part{"story", fastRefresh, d.online(timeline)}),
 		"GET /tenant/jobs/{job}/log":     d.withClient(followLog),
 		"GET /tenant/jobs/{job}/file":    d.withClient(sendFile),

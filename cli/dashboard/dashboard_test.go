@@ -2,6 +2,7 @@ package dashboard
 
 import (
 	"bytes"
+	"math"
 	"net/http/httptest"
 	"net/url"
 	"os"
@@ -144,4 +145,19 @@ func TestConcurrentDownloadsAreComplete(t *testing.T) {
 		})
 	}
 	wg.Wait()
+}
+
+func TestMetricsFromAProviderAreSanitized(t *testing.T) {
+	curves := curvesOfSeries([]wire.Series{
+		{Name: "once", Points: []wire.Point{{Step: 3, Value: 1}}},
+		{Name: "empty"},
+		{Name: "loss", Points: []wire.Point{
+			{Step: 1, Value: 4}, {Step: 2, Value: math.NaN()}, {Step: 5, Value: 2}, {Step: 4, Value: 9},
+		}},
+	})
+	var html strings.Builder
+	must(0, New(localnode.User{}, Config{}).templates.ExecuteTemplate(&html, "metrics", curves))
+	if len(curves) != 1 || curves[0].Last != 2 || !strings.Contains(html.String(), "loss from step 1 to step 5") {
+		t.Errorf("%+v\n%s", curves, &html)
+	}
 }

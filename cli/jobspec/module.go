@@ -161,10 +161,19 @@ func FitModel(ctx context.Context, cl *client.Client, r *client.Request) error {
 
 // Fit is like FitModel, and also covers an ONNX job that CheckONNX has accepted.
 func (d *Options) Fit(ctx context.Context, cl *client.Client) error {
-	if d.isONNX {
-		return fit(ctx, cl, &d.Request, d.modelMemory, "the model and its activations", "smaller batches")
+	if !d.isONNX {
+		asked := d.Needs.VRAM
+		err := FitModel(ctx, cl, &d.Request)
+		if d.Needs.VRAM > asked {
+			d.DeviceMemory = d.Needs.VRAM
+		}
+		return err
 	}
-	return FitModel(ctx, cl, &d.Request)
+	r, need := &d.Request, d.modelMemory
+	if need == 0 { // The estimate can rule out nodes, but is too uncertain to become the job's quota.
+		r, need = new(d.Request), d.DeviceMemory
+	}
+	return fit(ctx, cl, r, need, "the model and its activations", "smaller batches")
 }
 
 // fit raises the job's minimum device memory to need, and fails if no node has that much.

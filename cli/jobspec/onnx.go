@@ -84,8 +84,8 @@ func externalPath(model, location string) (string, error) {
 	return target, nil
 }
 
-// CheckONNX checks the operators and the inputs of an ONNX job, and lists every problem. It then traces one sample of
-// each shape, which sets Fixed and the device memory that the job needs. It does nothing for other jobs.
+// CheckONNX checks the operators and the inputs of an ONNX job, and lists every problem. It then traces samples of
+// each shape, which sets Fixed and DeviceMemory. It does nothing for other jobs.
 func (d *Options) CheckONNX(t term.Terminal) error {
 	if !d.isONNX {
 		return nil
@@ -107,7 +107,7 @@ func (d *Options) CheckONNX(t term.Terminal) error {
 	}
 	defer j.Close()
 	var problems problemList
-	distinct := problems.checkSamples(j)
+	shapes := problems.checkSamples(j)
 	if n := len(j.Samples); int(d.Shards) > n {
 		problems.add("", fmt.Errorf("%d shards cannot share %d %s; pass directories of .npy files as inputs",
 			d.Shards, n, humanize.Plural(n, "sample")))
@@ -116,37 +116,9 @@ func (d *Options) CheckONNX(t term.Terminal) error {
 		problems.add("", errors.New("the model has state, so its samples must run in order; remove --shards"))
 	}
 	if len(problems) == 0 {
-		d.estimate(j, distinct, &problems)
+		d.estimate(j, shapes, &problems)
 	}
 	return problems.report(t, d.Name, j)
-}
-
-func (d *Options) estimate(j *job.Job, samples []string, problems *problemList) {
-	d.Fixed = true
-	var most, state uint64
-	targets := []onnx.Target{{}}
-	if len(samples) == 1 { // The memory must suffice on whichever device wins the auction.
-		targets = onnx.Targets()
-	}
-	for _, sample := range samples {
-		inputs, err := j.Read(sample)
-		for i := 0; i < len(targets) && err == nil; i++ {
-			var e onnx.Estimate
-			e, err = j.Model.EstimateFor(targets[i], inputs...)
-			d.Fixed, most, state = d.Fixed && e.Fixed, max(most, e.Memory), max(state, e.State)
-		}
-		problems.add(sample, err)
-		d.Fixed = d.Fixed && err == nil
-	}
-	if state > 0 {
-		problems.add("", d.reserveOutput(state, len(j.Samples)))
-	}
-	// On a GPU this figure becomes the job's quota, so it is set only if it is certain to be enough. Buffers that were
-	// sized for one shape can be useless for the next.
-	if d.Fixed && len(samples) == 1 {
-		const step = 16 << 20
-		d.modelMemory = (most/step + 1) * step
-	}
 }
 
 // reserveOutput raises the job's limits, so that it goes only to a node that can save a state of the given size. Any
@@ -191,18 +163,20 @@ func (l *problemList) add(sample string, err error) {
 	}
 }
 
-// checkSamples checks the headers of all samples, and returns the first sample of each combination of shapes.
-func (l *problemList) checkSamples(j *job.Job) (distinct []string) {
-	seen := map[string]bool{}
+// checkSamples checks the headers of all samples, and returns for each the first sample with the same shapes.
+func (l *problemList) checkSamples(j *job.Job) (firsts []string) {
+	seen := map[string]string{}
 	for _, sample := range j.Samples {
 		inputs, err := j.Stat(sample)
 		l.add(sample, err)
 		l.add(sample, j.Model.Check(inputs...))
-		if shapes := fmt.Sprint(inputs); !seen[shapes] {
-			seen[shapes], distinct = true, append(distinct, sample)
+		shapes := fmt.Sprint(inputs)
+		if _, known := seen[shapes]; !known {
+			seen[shapes] = sample
 		}
+		firsts = append(firsts, seen[shapes])
 	}
-	return distinct
+	return firsts
 }
 
 // report prints the problems of a job, and returns an error if there are any.

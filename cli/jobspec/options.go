@@ -49,8 +49,9 @@ type Options struct {
 	client.Request
 	Source           Setting  // where the module comes from
 	Fixed            bool     // whether the job is an ONNX graph whose work is known before it runs
+	DeviceMemory     uint64   // the job's peak of device memory in bytes; zero if it is unknown
 	isONNX           bool     // whether the module is the bundled ONNX runner
-	modelMemory      uint64   // device memory that an ONNX job needs; zero if it is unknown
+	modelMemory      uint64   // device memory that is certain to suffice for an ONNX job, or zero
 	near             string   // ID prefix of the --near gateway, or nearMe
 	node             string   // ID prefix of --node
 	delegatePrefixes []string // ID prefixes of the --delegate gateways

@@ -30,6 +30,7 @@ type quoteView struct {
 	Near   []distanceView     `json:"near,omitempty"`
 	Work   *Work              `json:"work,omitempty"`
 	Rent   *rentQuote         `json:"rent,omitempty"` // nil if the job's tier pays no rent
+	forecastView
 }
 
 // A Work is the metered usage of all tasks of a job, measured before it is submitted.
@@ -69,6 +70,11 @@ func (t Commands) DryRunNear(
 func (t Commands) DryRunWork(
 	ctx context.Context, c *cli.Context, cl *client.Client, r client.Request, s client.Survey, work *Work,
 ) error {
+	return t.DryRunPlan(ctx, c, cl, r, Plan{Survey: s, Work: work})
+}
+
+// DryRunPlan is like DryRun, and also prints what a plan knows. A refusal in the plan's forecast is not an error.
+func (t Commands) DryRunPlan(ctx context.Context, c *cli.Context, cl *client.Client, r client.Request, p Plan) error {
 	q, err := cl.Quote(ctx, r)
 	if err != nil {
 		return err
@@ -87,7 +93,10 @@ func (t Commands) DryRunWork(
 	}
 	v := quoteView{
 		q.Auction.Nodes, q.Auction.Fit, append([]wire.Count{}, q.Auction.Others...), q.Low, q.High,
-		r.MaxTotal, offers, tiers, distanceViews(s), work, rent,
+		r.MaxTotal, offers, tiers, distanceViews(p.Survey), p.Work, rent, p.view(offers, r.Shards),
+	}
+	if p.Forecast != nil {
+		v.Most = p.Forecast.MaxTotal
 	}
 	err = term.Show(t.Terminal, c, v, quoteColumns(q.Auction))
 	if err == nil && len(offers) > 0 && term.ForPeople(c) {
@@ -108,6 +117,8 @@ func (t Commands) DryRunWork(
 		return q.Err
 	case r.Pool && v.Fit < r.Shards:
 		return wire.Refuse(wire.NoMatch, market.TooFewForPool(int(r.Shards), int(v.Fit), int(v.Nodes)))
+	case v.Refusal != nil:
+		t.State("refusal", term.Clean(v.Refusal.Message))
 	case r.Overflow < 0:
 		t.State("overflow", "never: the job waits for your own or reserved nodes and uses no others")
 	}
@@ -124,6 +135,9 @@ func quoteColumns(a wire.Auction) []term.Column[quoteView] {
 			return priceRange(v.Low, v.High) + " cr per GPU-hour of work"
 		}},
 		{Head: "work", Cell: func(v quoteView) string { return v.Work.text(v.Low, v.High) }},
+		{Head: "duration", Cell: quoteView.durationText},
+		{Head: "device memory", Cell: quoteView.memoryText},
+		{Head: "upload", Cell: quoteView.uploadText},
 		{Head: "rent", Cell: func(v quoteView) string { return v.Rent.priceText() }},
 		{Head: "billed for", Cell: func(v quoteView) string { return v.Rent.basisText() }},
 		{Head: "max total", Cell: func(v quoteView) string {

@@ -20,6 +20,7 @@ import (
 	"idlemesh/cli/localnode"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/client"
+	"idlemesh/mesh/identity"
 	"idlemesh/mesh/meshtest"
 	"idlemesh/mesh/wire"
 )
@@ -44,7 +45,7 @@ type party struct {
 }
 
 // newCluster starts the keepers a, b and c. The first of them are also gateways, and a's home holds the mint's key.
-func newCluster(t *testing.T, binary string, gateways int, isolate bool) *cluster {
+func newCluster(t *testing.T, binary string, gateways int, isolate bool, changes ...func(*record.Params)) *cluster {
 	c := &cluster{T: t, dir: t.TempDir(), port: 10_000 + rand.IntN(9_000), isolate: isolate, binary: binary,
 		parties: map[string]*party{}}
 	t.Cleanup(c.stopAll)
@@ -53,6 +54,9 @@ func newCluster(t *testing.T, binary string, gateways int, isolate bool) *cluste
 		init = append(init, "--keeper", c.nodeKey(name)+"@"+c.addr(i+1))
 	}
 	c.run("a", init...)
+	for _, change := range changes {
+		c.changeParams(change)
+	}
 	var shown struct{ Join string }
 	c.decode(&shown, "a", "mesh", "show")
 	c.join = shown.Join
@@ -68,6 +72,18 @@ func newCluster(t *testing.T, binary string, gateways int, isolate bool) *cluste
 		return strings.Contains(out, "leads")
 	})
 	return c
+}
+
+// changeParams signs the mesh file again before any node has started, with parameters that `mesh init` cannot set.
+func (c *cluster) changeParams(change func(*record.Params)) {
+	home := filepath.Join(c.dir, "a")
+	m, err := localnode.ReadMesh(localnode.CurrentMesh(home))
+	c.check(err)
+	host, err := identity.Open(localnode.NodeKeyFile(home))
+	c.check(err)
+	change(&m.Value.Params)
+	c.check(os.Remove(localnode.MeshFile(home)))
+	c.check(localnode.InitMesh(home, host, m.Value, true))
 }
 
 func (c *cluster) addr(i int) string { return fmt.Sprint("127.0.0.1:", c.port+i) }

@@ -126,6 +126,8 @@ func JobState(i wire.JobInfo) string {
 		return "running"
 	case i.Reason == record.ByTenant && i.Labels["serve"] != "" && i.Labels["model"] != "" && i.Done > 0:
 		return "done" // A model's replica has no other way to end than to be cancelled.
+	case i.Stopped():
+		return "done"
 	case i.Reason == record.ByTenant:
 		return "cancelled"
 	case i.Reason == record.Expired && i.Ended < i.Terms.Expires: // The gateway found that no node could ever run it.

@@ -51,6 +51,14 @@ func step() bool {
 	return true
 }
 
+// writeOutputs is called on a snapshot of an unfinished run, and writes the adapter as of its last step.
+//
+//go:wasmexport write_outputs
+func writeOutputs() {
+	current.steps = len(current.Steps)
+	check(current.finish())
+}
+
 func check(err error) {
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "finetune:", err)
@@ -106,6 +114,7 @@ func (s *session) train() error {
 		guest.Log(guest.Info, fmt.Sprintf("step %d: loss %.3f", done, result.Loss))
 	}
 	guest.Progress(uint64(done), uint64(s.steps), "steps")
+	guest.Metric("loss", result.Loss)
 	if done%max(1, s.steps/5) == 0 || done == s.steps {
 		return s.validate()
 	}
@@ -117,6 +126,7 @@ func (s *session) validate() error {
 	err := s.Validate()
 	if loss, ok := s.Validations[len(s.Steps)]; ok {
 		fmt.Fprintf(os.Stderr, "step %d: validation loss %.3f\n", len(s.Steps), loss)
+		guest.Metric("validation_loss", loss)
 	}
 	return err
 }
@@ -131,13 +141,11 @@ func (s *session) finish() error {
 	guest.Metric("tokens", tokens)
 	if n := float64(s.steps); n > 0 {
 		last := s.Steps[s.steps-1].Loss
-		guest.Metric("loss", last)
 		fmt.Printf("the loss went from %.3f to %.3f nats per token in %d steps\n", s.Steps[0].Loss, last, s.steps)
 		fmt.Printf("an average step had %.0f tokens, and cost %.1f GFLOP and %.1f GB of memory traffic\n",
 			tokens/n, flop/n/1e9, bytes/n/1e9)
 	}
 	if loss, ok := s.Validations[s.steps]; ok {
-		guest.Metric("validation_loss", loss)
 		fmt.Printf("the validation loss went from %.3f to %.3f\n", s.Validations[0], loss)
 	}
 	outputs, err := s.Outputs()

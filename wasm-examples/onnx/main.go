@@ -197,7 +197,7 @@ func (t *task) describe(outputs []onnx.Tensor) string {
 }
 
 func (t *task) finish() error {
-	guest.Metric("samples", float64(len(t.samples)))
+	guest.Metric("samples", float64(t.done))
 	return errors.Join(t.outputs.flush(t.session),
 		t.session.State(func(v onnx.Tensor) error { return save("/out/"+job.StatePath(v.Name), v) }))
 }

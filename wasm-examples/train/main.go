@@ -44,6 +44,20 @@ func step() bool {
 	return more
 }
 
+// writeOutputs is called on a snapshot of an unfinished run, and writes the model as of its last step. It cannot
+// evaluate the model, because it has no kernels.
+//
+//go:wasmexport write_outputs
+func writeOutputs() {
+	if current.Team.Rank > 0 {
+		return
+	}
+	if err := current.saveAll(); err != nil {
+		fmt.Fprintln(os.Stderr, "train:", err)
+		os.Exit(1)
+	}
+}
+
 func advance() (more bool, err error) {
 	switch {
 	case current == nil:
@@ -103,6 +117,7 @@ func (l *session) trainStep() error {
 		guest.Log(guest.Info, fmt.Sprintf("step %d: loss %.3f", all, l.Losses[all-1]))
 	}
 	guest.Progress(uint64(l.done), uint64(l.steps), "steps")
+	guest.Metric("training_loss", l.Losses[len(l.Losses)-1])
 	return nil
 }
 
@@ -112,10 +127,14 @@ func (l *session) finish() error {
 	if err != nil {
 		return err
 	}
-	guest.Metric("steps", float64(l.steps))
-	guest.Metric("tokens", float64(l.steps*l.Batch*l.Length))
 	guest.Metric("loss", loss)
 	fmt.Printf("after %d steps the validation loss is %.3f nats per byte\n", len(l.Losses), loss)
+	return l.saveAll()
+}
+
+func (l *session) saveAll() error {
+	guest.Metric("steps", float64(l.done))
+	guest.Metric("tokens", float64(l.done*l.Batch*l.Length))
 	for name, write := range map[string]func(io.Writer) error{
 		"model.gguf": l.WriteModel, "checkpoint.gguf": l.WriteCheckpoint, "losses.svg": l.DrawLosses,
 	} {

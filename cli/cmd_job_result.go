@@ -1,0 +1,74 @@
+package cli
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/urfave/cli/v2"
+
+	"idlemesh/cli/term"
+	"idlemesh/ledger/record"
+	"idlemesh/mesh/client"
+	"idlemesh/mesh/humanize"
+	"idlemesh/mesh/wire"
+)
+
+func (t commands) jobResult(ctx context.Context, c *cli.Context, cl *client.Client, info wire.JobInfo) (err error) {
+	latest := c.Bool("latest")
+	if info.Ended == 0 && !latest {
+		return &term.Refusal{
+			Status: 1, Text: info.Job.JobID() + " has not ended", Next: "meshctl job wait " + info.Job.JobID(),
+		}
+	}
+	o, err := gather(ctx, cl, info.Job, wire.JobEvent{})
+	if err != nil {
+		return err
+	}
+	if e := o.info.Err; e != nil && e.Code == wire.Unverified {
+		return fmt.Errorf("%s: %w", info.Job.JobID(), e)
+	}
+	if latest || o.info.Stopped() {
+		discard, err := t.exportCheckpoints(ctx, c, cl, o)
+		defer discard()
+		if err == nil && latest {
+			err = t.checkLatest(o)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	dir := c.String("output-dir")
+	if dir != "" {
+		if err := t.save(ctx, cl, o, dir, nil); err != nil {
+			return err
+		}
+	}
+	v, err := resultOf(ctx, cl, o)
+	if err != nil {
+		return err
+	}
+	if dir != "" && o.info.Ended != 0 {
+		defer func() { err = errors.Join(err, t.eraseDelivered(ctx, c, cl, o, dir)) }()
+	}
+	if done, err := t.Encode(c, v); done {
+		return err
+	}
+	var rows []savedOutput
+	for _, x := range o.tasks {
+		for _, out := range x.manifest.Outputs {
+			rows = append(rows, savedOutput{x.Shard, out})
+		}
+	}
+	return term.List(t.Terminal, c, rows, []term.Column[savedOutput]{
+		{Head: "name", Cell: func(v savedOutput) string { return v.Name }},
+		{Head: "task", Cell: func(v savedOutput) string { return fmt.Sprint(v.shard) }},
+		{Head: "size", Cell: func(v savedOutput) string { return humanize.Size(v.Blob.Size) }},
+		{Head: "ref", Cell: func(v savedOutput) string { return v.Blob.Ref.String() }, Wide: true},
+	})
+}
+
+type savedOutput struct {
+	shard uint32
+	record.Output
+}

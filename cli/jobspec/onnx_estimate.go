@@ -1,0 +1,86 @@
+package jobspec
+
+import (
+	"idlemesh/gpu/model/onnx"
+	"idlemesh/gpu/model/onnx/job"
+)
+
+// These constants bound the time that an estimate takes.
+const (
+	maxEstimatedRuns = 256 // besides one for each further shape
+	maxShapesForAll  = 4   // most shapes that are traced for every kind of device
+)
+
+// runsToEstimate returns the samples whose traces, in this order, give a session the device memory that all samples
+// would. Its argument has the first sample of the same shapes for each sample. The result is exact unless the shapes
+// change so often that some changes are left out.
+func runsToEstimate(shapes []string) (runs []string, exact bool) {
+	exact = true
+	seen := map[string]bool{}
+	for i, s := range shapes {
+		switch {
+		case i >= 2 && shapes[i-1] == s && shapes[i-2] == s: // The second run shows whether a repetition needs more.
+		case !seen[s] || len(runs) < maxEstimatedRuns:
+			runs = append(runs, s)
+		default:
+			exact = false
+		}
+		seen[s] = true
+	}
+	if len(seen) == 1 {
+		return runs[:1], true
+	}
+	return runs, exact && len(seen) <= maxShapesForAll
+}
+
+// estimate traces the samples in order, because one may use the variables that an earlier one has created.
+func (d *Options) estimate(j *job.Job, shapes []string, problems *problemList) {
+	runs, exact := runsToEstimate(shapes)
+	targets := []onnx.Target{{}}
+	if exact { // The memory must suffice on whichever device wins the auction.
+		targets = onnx.Targets()
+	}
+	d.Fixed = true
+	var state uint64
+	for _, target := range targets {
+		e := traceRuns(j, target, runs, problems)
+		d.Fixed, d.DeviceMemory, state = d.Fixed && e.Fixed, max(d.DeviceMemory, e.Memory), max(state, e.State)
+		if len(*problems) > 0 {
+			d.Fixed = false
+			break
+		}
+	}
+	if state > 0 {
+		problems.add("", d.reserveOutput(state, len(j.Samples)))
+	}
+	if !d.Fixed {
+		d.DeviceMemory = 0
+	}
+	// On a GPU this figure becomes the job's quota, so it is set only if it is certain to be enough. Each shard has an
+	// order of its own.
+	if d.Fixed && exact && (len(runs) == 1 || d.Shards <= 1) {
+		const step = 16 << 20
+		d.modelMemory = (d.DeviceMemory/step + 1) * step
+	}
+}
+
+func traceRuns(j *job.Job, target onnx.Target, runs []string, problems *problemList) onnx.Estimate {
+	e, err := j.Model.NewEstimator(target)
+	if err != nil {
+		problems.add("", err)
+		return onnx.Estimate{}
+	}
+	failed := map[string]bool{}
+	for _, sample := range runs {
+		if failed[sample] {
+			continue
+		}
+		inputs, err := j.Read(sample)
+		if err == nil {
+			err = e.Run(inputs...)
+		}
+		problems.add(sample, err)
+		failed[sample] = err != nil
+	}
+	return e.Total()
+}

@@ -1,0 +1,100 @@
+package marketcmd
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"idlemesh/cli/term"
+	"idlemesh/ledger/record"
+	"idlemesh/mesh/client"
+	"idlemesh/mesh/humanize"
+	"idlemesh/mesh/market"
+	"idlemesh/mesh/wire"
+)
+
+// A Plan is what submit has found out about a job before it asks for a quote. The zero value means nothing.
+type Plan struct {
+	Survey       client.Survey
+	Work         *Work
+	DeviceMemory uint64 // the peak in bytes
+	Forecast     *client.Forecast
+}
+
+// A forecastView is the part of a quote that comes from a Plan.
+type forecastView struct {
+	Timeout      float64      `json:"timeout_s,omitempty"`
+	Duration     *[2]float64  `json:"duration_s,omitempty"` // on the fastest and the slowest node that fits
+	DeviceMemory uint64       `json:"device_memory_bytes,omitempty"`
+	Upload       *uint64      `json:"upload_bytes,omitempty"`
+	Refusal      *refusalView `json:"refusal,omitempty"`
+}
+
+type refusalView struct {
+	ExitCode int    `json:"exit_code"`
+	Message  string `json:"message"`
+}
+
+func (p Plan) view(offers []wire.NodeOffer, shards uint32) forecastView {
+	v := forecastView{DeviceMemory: p.DeviceMemory, Duration: p.Work.duration(offers, shards)}
+	f := p.Forecast
+	if f == nil {
+		return v
+	}
+	v.Timeout, v.Upload = record.Millis(f.Limits.Wall).Duration().Seconds(), &f.Upload
+	if f.Refusal != nil {
+		v.Refusal = &refusalView{term.Status(f.Refusal), f.Refusal.Error()}
+	}
+	return v
+}
+
+// duration returns the least and the most seconds for which a job's tasks compute, on the nodes that fit now or once
+// they are free. It takes a node's speed from its benchmark, and a unit of fuel for a nanosecond.
+func (w *Work) duration(offers []wire.NodeOffer, shards uint32) *[2]float64 {
+	if w == nil {
+		return nil
+	}
+	var seconds []float64
+	for _, o := range offers {
+		if len(o.Why) == 0 || slices.Equal(o.Why, []string{market.Busy.Explain()}) {
+			kernels := time.Duration(w.Kernels).Minutes() * o.Time.Duration().Seconds()
+			seconds = append(seconds, kernels+time.Duration(w.Fuel).Seconds())
+		}
+	}
+	if len(seconds) == 0 {
+		return nil
+	}
+	tasks := int(max(shards, 1))
+	rounds := (tasks + len(seconds) - 1) / len(seconds)
+	share := float64(rounds) / float64(tasks)
+	return &[2]float64{share * slices.Min(seconds), share * slices.Max(seconds)}
+}
+
+func spanOfSeconds(s float64) string { return humanize.Span(record.Millis(1000 * s)) }
+
+func (v forecastView) durationText() string {
+	if v.Duration == nil {
+		return ""
+	}
+	ends := slices.Compact([]string{spanOfSeconds(v.Duration[0]), spanOfSeconds(v.Duration[1])})
+	text := "about " + strings.Join(ends, " to ")
+	if v.Timeout > 0 && v.Duration[1] > v.Timeout {
+		text += fmt.Sprintf(", but --timeout is %s", spanOfSeconds(v.Timeout))
+	}
+	return text
+}
+
+func (v forecastView) memoryText() string {
+	if v.DeviceMemory == 0 {
+		return ""
+	}
+	return humanize.Size(v.DeviceMemory)
+}
+
+func (v forecastView) uploadText() string {
+	if v.Upload == nil {
+		return ""
+	}
+	return humanize.Size(*v.Upload)
+}

@@ -1,0 +1,45 @@
+package onnx
+
+import (
+	"errors"
+
+	"idlemesh/gpu/model/onnx/internal/machine"
+)
+
+// An Estimator is like Model.EstimateFor for the consecutive runs of one session. Their peak of device memory can
+// exceed that of each run alone, because variables stay, and buffers that were sized for one shape may not suit the next.
+type Estimator struct {
+	device  countingDevice
+	session *Session
+}
+
+// NewEstimator returns an Estimator for a session from NewSessionFor.
+func (m *Model) NewEstimator(t Target) (*Estimator, error) {
+	e := &Estimator{}
+	e.device.Fixed = true
+	on := t.newMachine(&e.device)
+	on.Dry = true
+	var err error
+	e.session, err = m.newSession(on)
+	return e, err
+}
+
+// Run traces the session's next run, and returns the error that Session.Run would.
+func (e *Estimator) Run(inputs ...Tensor) error {
+	_, err := e.session.Run(inputs...)
+	e.device.Fixed = e.device.Fixed && err == nil
+	if errors.Is(err, machine.ErrNotFixed) {
+		return nil
+	}
+	return err
+}
+
+// Total describes all runs so far.
+func (e *Estimator) Total() Estimate {
+	total := e.device.Estimate
+	for _, v := range e.session.savedVariables() {
+		value := e.session.machine.Variable(v.Name, nil)
+		total.State += uint64(value.Len() * value.Type.Size())
+	}
+	return total
+}
