@@ -2,7 +2,8 @@
 //
 // The job input "model.onnx" is the model, and each other input is named after an input of the model. The outputs go to
 // /out/OUTPUT.npy. If inputs are directories, their files are samples that the job's shards divide among themselves. A
-// model with state, such as a training step, runs on its samples in order, and its variables are saved at the end.
+// model with state, such as a training step, runs on its samples in order, and its variables are saved at the end. If
+// its outputs are metrics, they are printed as one line of JSON for each sample.
 package main
 
 import (
@@ -148,7 +149,8 @@ func (g *group) flush(session *onnx.Session) error {
 	return nil
 }
 
-// advance runs the next sample, and reports whether work remains. After an error it saves the outputs so far.
+// advance runs the next sample, and reports whether work remains. After an error it saves the outputs so far, and the
+// variables if they are those of the last sample that has succeeded.
 func (t *task) advance() (more bool, err error) {
 	switch {
 	case t.checking != nil:
@@ -156,10 +158,14 @@ func (t *task) advance() (more bool, err error) {
 	case t.done == len(t.samples):
 		return false, t.finish()
 	}
-	if err := t.runSample(); err != nil {
-		return false, errors.Join(err, t.outputs.flush(t.session))
+	err = t.runSample()
+	switch {
+	case err == nil:
+		return true, nil
+	case t.hasState && t.session.IsConsistent():
+		return false, errors.Join(err, t.finish())
 	}
-	return true, nil
+	return false, errors.Join(err, t.outputs.flush(t.session))
 }
 
 func (t *task) runSample() error {
@@ -179,8 +185,12 @@ func (t *task) runSample() error {
 		return job.InSample(sample, err)
 	}
 	t.inputs.samples, t.inputs.tensors, t.done = t.inputs.samples[1:], t.inputs.tensors[1:], t.done+1
+	if areMetrics(tensors) {
+		return t.report(tensors)
+	}
 	guest.Progress(uint64(t.done), uint64(len(t.samples)), t.describe(tensors))
-	if t.outputs.add(sample, tensors); t.outputs.isFull() {
+	t.outputs.add(sample, tensors)
+	if t.outputs.isFull() {
 		return t.outputs.flush(t.session)
 	}
 	return nil

@@ -19,11 +19,15 @@ type Device interface {
 	Free(kernel.Buffer)
 }
 
+// ErrNotFinite is wrapped by the error of a run that would have made a variable NaN or infinite.
+var ErrNotFinite = machine.ErrNotFinite
+
 // A Session is a model that is ready to run on one device.
 type Session struct {
 	model   *Model
 	machine *machine.Machine
 	program *ops.Program
+	torn    bool // a run has failed after it had begun to change variables
 }
 
 // NewSession optimises the model for a device. Weights are loaded by the first run that needs them.
@@ -66,10 +70,14 @@ func (s *Session) Run(inputs ...Tensor) ([]Tensor, error) {
 		}
 	})
 	if err != nil {
+		s.torn = s.torn || s.machine.HasChanged()
 		return nil, err
 	}
 	return outputs, nil
 }
+
+// IsConsistent reports whether the variables are as the last successful run has left them.
+func (s *Session) IsConsistent() bool { return !s.torn }
 
 // State passes the current value of each variable that a run has used to f, until f fails. It leaves out the variables
 // whose names start with a dot, which are scratch space such as accumulated gradients.

@@ -1,6 +1,7 @@
 package onnx_test
 
 import (
+	"errors"
 	"math"
 	"slices"
 	"strings"
@@ -106,5 +107,61 @@ func TestRandomNumbersFollowTheSeedAndTheStep(t *testing.T) {
 			}
 			seen = append(seen, numbers)
 		}
+	}
+}
+
+func TestStepThatWouldNotBeFiniteChangesNothing(t *testing.T) {
+	const n = 4096 + 3 // The check sums whole rows and the rest separately.
+	g := floatGraph(`w = idlemesh.Variable initial; loss = aten.sum x args=self shape=[1]
+		checked = idlemesh.RequireFinite loss x; new = idlemesh.SGDStep w x rate in_place=1
+		y = idlemesh.Assign checked w new`,
+		onnx.FromFloat32("initial", []int{n}, make([]float32, n)), onnx.FromFloat32("rate", []int{3}, []float32{1, 0, 0}))
+	s, d := open(t, g)
+	gradient := func(at int, value float32) onnx.Tensor {
+		x := make([]float32, n)
+		x[at] = value
+		return vector(x...)
+	}
+	for range 2 {
+		d.reads = 0
+		if loss := floats(t, run(t, s, gradient(0, 2))[0]); loss[0] != 2 || d.reads != 1 {
+			t.Errorf("loss %v with %d reads, want 2 with one", loss, d.reads)
+		}
+	}
+	for _, at := range []int{0, n - 1} {
+		for _, value := range []float32{float32(math.NaN()), float32(math.Inf(-1)), 1e20} {
+			_, err := s.Run(gradient(at, value))
+			if !errors.Is(err, onnx.ErrNotFinite) || !s.IsConsistent() {
+				t.Errorf("%v at %d: %v, consistent: %v", value, at, err, s.IsConsistent())
+			}
+		}
+	}
+	if w := stateOf(t, s)["w"]; w[0] != -4 || w[n-1] != 0 {
+		t.Errorf("the weights are %v and %v, want -4 and 0", w[0], w[n-1])
+	}
+}
+
+func TestOldValueSurvivesAnUpdate(t *testing.T) {
+	for _, code := range []string{
+		"old = idlemesh.Detach w; new = idlemesh.SGDStep w old x in_place=1",
+		"old = Identity w; new = idlemesh.SGDStep w w x",
+	} {
+		s, _ := open(t, floatGraph("w = idlemesh.Variable 8.0; "+code+"; step = Sub old new; y = idlemesh.Assign step w new"))
+		for _, want := range []float32{4, 2, 1} {
+			if y := floats(t, run(t, s, vector(0.5, 0, 0))[0]); y[0] != want {
+				t.Errorf("%s: the weight moved by %v, want %v", code, y, want)
+			}
+		}
+	}
+}
+
+func TestValueThatIsReadAfterAChangeDoesNotRepeatIt(t *testing.T) {
+	s, _ := open(t, floatGraph(`w = idlemesh.Variable 0.0; next = Add w 1.0; alpha = idlemesh.Assign x w next
+		y = aten.add x x alpha args=self|other|alpha`))
+	for _, x := range []float32{2, 3, 4} {
+		run(t, s, vector(x))
+	}
+	if w := stateOf(t, s)["w"]; w[0] != 3 {
+		t.Errorf("three runs have counted to %v", w)
 	}
 }

@@ -99,6 +99,9 @@ func (m *Machine) Read(v *Value) *array.Array {
 		abort.On(ErrNotFixed)
 	}
 	a := v.array()
+	if v.store.variable && m.changed {
+		m.plan = nil // A replay that diverged here would be traced again, and would change the variables twice.
+	}
 	if v.store.variable {
 		a = a.Clone() // The array may be the caller's input.
 		m.guard(8*a.Len(), func() bool {

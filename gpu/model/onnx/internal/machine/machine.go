@@ -58,6 +58,7 @@ type Machine struct {
 
 	inputs    []*Value // of the run that is being traced
 	inputHash *Value   // nil until a random operator needs it
+	changed   bool     // the current run has begun to change variables
 
 	plan  *plan   // being traced; nil outside a run, or if the trace has grown too large
 	plans []*plan // most recently used first

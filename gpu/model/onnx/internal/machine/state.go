@@ -63,20 +63,34 @@ func (m *Machine) target(v *Value) kernel.Operand {
 		abort.Errorf("only a whole variable can be changed")
 	}
 	v.store.host = nil
+	m.beginChange()
 	return m.operand(v)
+}
+
+// Detach returns v, or a copy of it if a later change of a variable would change v too.
+func (m *Machine) Detach(v *Value) *Value {
+	if m.isVariable(v) {
+		return m.copyOnDevice(v)
+	}
+	return v
 }
 
 // Assign stores values in variables of the same lengths, as if all at once.
 func (m *Machine) Assign(variables, values []*Value) {
 	values = slices.Clone(values)
 	for i, v := range values {
-		if m.isVariable(v) || !v.isDense() {
+		switch {
+		case v.Len() != variables[i].Len():
+			abort.Errorf("cannot store shape %v in a variable of shape %v", v.Shape, variables[i].Shape)
+		case v.store == variables[i].store && v.isDense():
+			values[i] = nil // The variable holds this value already.
+		case m.isVariable(v) || !v.isDense():
 			values[i] = m.copyOnDevice(v)
 		}
 	}
 	for i, v := range variables {
-		if v.Len() != values[i].Len() {
-			abort.Errorf("cannot store shape %v in a variable of shape %v", values[i].Shape, v.Shape)
+		if values[i] == nil {
+			continue
 		}
 		m.emit(kernel.Command{Op: kernel.Copy, A: m.operand(values[i]), Dst: m.target(v), M: 1, N: uint32(v.Len())})
 	}
@@ -101,17 +115,39 @@ func (m *Machine) emitPatched(c kernel.Command, p Patch) {
 	m.patches = append(m.patches, pendingPatch{p, len(m.pending) - 1})
 }
 
-// Update runs an optimiser's kernel on a variable. The optimiser's state is another variable, or nil.
-func (m *Machine) Update(op kernel.Op, variable, gradient, state *Value, rows int, p Patch) {
-	n := variable.Len()
-	if gradient.Len() != n || state != nil && state.Len() != rows*n {
-		abort.Errorf("the gradient or the optimiser's state does not match shape %v", variable.Shape)
+// An Update is one step of an optimiser on one parameter.
+type Update struct {
+	Op                  kernel.Op
+	Parameter, Gradient *Value
+	// State has Rows elements for each of the parameter's. It is nil if the optimiser has no state.
+	State *Value
+	Rows  int
+	// InPlace says that Parameter and State are variables, which the kernel overwrites. Otherwise it works on copies.
+	InPlace         bool
+	Hyperparameters Patch
+}
+
+// Update runs an optimiser's kernel, and returns the new parameter and the new state.
+func (m *Machine) Update(u Update) (parameter, state *Value) {
+	n := u.Parameter.Len()
+	if u.Gradient.Len() != n || u.State != nil && u.State.Len() != u.Rows*n {
+		abort.Errorf("the gradient or the optimiser's state does not match shape %v", u.Parameter.Shape)
 	}
-	c := kernel.Command{Op: op, A: m.operand(m.Dense(gradient)), Dst: m.target(variable), M: 1, N: uint32(n)}
-	if state != nil {
-		c.C = m.target(state)
+	writable := func(v *Value) (*Value, kernel.Operand) {
+		switch {
+		case v == nil:
+			return nil, kernel.Operand{}
+		case u.InPlace:
+			return v, m.target(v)
+		}
+		v = m.copyOnDevice(v)
+		return v, m.operand(v)
 	}
-	m.emitPatched(c, p)
+	c := kernel.Command{Op: u.Op, A: m.operand(m.Dense(u.Gradient)), M: 1, N: uint32(n)}
+	parameter, c.Dst = writable(u.Parameter)
+	state, c.C = writable(u.State)
+	m.emitPatched(c, u.Hyperparameters)
+	return parameter, state
 }
 
 // Random returns random numbers of a distribution of the random kernel. The patch sets its seed and counter.

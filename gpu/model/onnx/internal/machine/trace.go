@@ -43,6 +43,16 @@ func (m *Machine) guard(bytes int, holds func() bool) {
 	m.record(bytes, func() { p.diverged = !holds() })
 }
 
+// beginChange notes, for replays too, that the commands from here on change variables.
+func (m *Machine) beginChange() {
+	if !m.changed {
+		m.step(0, func() { m.changed = true })
+	}
+}
+
+// HasChanged reports whether the last run has changed a variable, or had begun to when it aborted.
+func (m *Machine) HasChanged() bool { return m.changed }
+
 // setVariable gives s its host copy for the current run.
 func (m *Machine) setVariable(s *storage, a *array.Array) {
 	s.host = a
@@ -56,7 +66,7 @@ func (m *Machine) setVariable(s *storage, a *array.Array) {
 // pure function, and the same one every time. The outputs share no memory with the machine or the inputs.
 func (m *Machine) Run(inputs []*array.Array, trace func(inputs []*Value) []*Value) []*array.Array {
 	p := &plan{}
-	m.plan = p
+	m.plan, m.changed = p, false
 	if i := slices.IndexFunc(m.plans, func(p *plan) bool { return p.accepts(inputs) }); i >= 0 {
 		old := m.plans[i]
 		m.plans = slices.Insert(slices.Delete(m.plans, i, i+1), 0, old)

@@ -10,9 +10,9 @@ import (
 	"idlemesh/gpu/model/onnx/internal/machine"
 )
 
-// The operators of the domain idlemesh keep state from run to run. Those that change a variable take a value as input 0 and
-// return it, which orders them and keeps them from being pruned. They must follow all readers of the variable, and all
-// host computations, because a replay that fails after a change would repeat it.
+// The operators of the domain idlemesh keep state from run to run. One that changes a variable must follow all readers
+// of the old value, or they must read a result of Detach. Assign, SGD and AdamW take a value as input 0 and return it,
+// which orders them and keeps them from being pruned.
 
 const variableOp = "idlemesh.Variable"
 
@@ -20,9 +20,10 @@ func stateOperators() []operator {
 	return []operator{
 		single(variableOp, func(c *call) *value { return c.Variable(c.Name, c.in(0)) }),
 		single("idlemesh.Assign", assign),
-		// The hyperparameters are the kernels' Params: lr, momentum and decay for SGD, and lr, β1, β2, ε, decay and both
-		// bias corrections for AdamW.
-		optimizer("idlemesh.SGD", kernel.SGD, 3, 1), optimizer("idlemesh.AdamW", kernel.AdamW, 7, 2),
+		single("idlemesh.Detach", func(c *call) *value { return c.Detach(c.in(0)) }),
+		single("idlemesh.RequireFinite", func(c *call) *value { return c.RequireFinite(c.float(0), c.inputs[1:]) }),
+		single("idlemesh.SGD", sgd().chained), single("idlemesh.AdamW", adamW().chained),
+		{"idlemesh.SGDStep", sgd().step}, {"idlemesh.AdamWStep", adamW().step},
 	}
 }
 
@@ -45,19 +46,46 @@ func assign(c *call) *value {
 	return c.in(0)
 }
 
-// optimizer makes an operator that takes a variable, its gradient, the hyperparameters and an optional state with the given
-// number of elements for each of the variable's.
-func optimizer(name string, op kernel.Op, hyperparameters, rows int) operator {
-	return single(name, func(c *call) *value {
-		if c.float(3).Len() < hyperparameters {
-			abort.Errorf("expected %d hyperparameters, not shape %v", hyperparameters, c.in(3).Shape)
+// An optimizer describes the operands of an optimiser's kernel.
+type optimizer struct {
+	op              kernel.Op
+	hyperparameters int // the number of Params
+	rows            int // elements of state for each element of the parameter
+}
+
+// sgd takes the learning rate, the momentum and the weight decay.
+func sgd() optimizer { return optimizer{kernel.SGD, 3, 1} }
+
+// adamW takes the learning rate, β1, β2, ε, the weight decay and both bias corrections.
+func adamW() optimizer { return optimizer{kernel.AdamW, 7, 2} }
+
+// chained changes a variable. Its inputs are any value, the variable, its gradient, the hyperparameters and an optional
+// state.
+func (o optimizer) chained(c *call) *value {
+	o.update(c, 1, true)
+	return c.in(0)
+}
+
+// step returns the new parameter and the new state. Its inputs are a parameter, its gradient, the hyperparameters and
+// an optional state. With the attribute in_place, the results are the variables that were passed.
+func (o optimizer) step(c *call) []*value {
+	parameter, state := o.update(c, 0, c.flag("in_place"))
+	return []*value{parameter, state}
+}
+
+// update runs the kernel on the inputs from the given one on.
+func (o optimizer) update(c *call, first int, inPlace bool) (parameter, state *value) {
+	hyperparameters := c.float(first + 2)
+	if hyperparameters.Len() < o.hyperparameters {
+		abort.Errorf("expected %d hyperparameters, not shape %v", o.hyperparameters, hyperparameters.Shape)
+	}
+	set := func(command *kernel.Command, from *array.Array) {
+		for i, x := range from.F[:o.hyperparameters] {
+			command.Params[i] = math.Float32bits(x)
 		}
-		c.Update(op, c.float(1), c.float(2), c.optional(4), rows, machine.Patch{From: c.in(3),
-			Set: func(command *kernel.Command, from *array.Array) {
-				for i, x := range from.F[:hyperparameters] {
-					command.Params[i] = math.Float32bits(x)
-				}
-			}})
-		return c.in(0)
+	}
+	return c.Update(machine.Update{
+		Op: o.op, Parameter: c.float(first), Gradient: c.float(first + 1), State: c.optional(first + 3), Rows: o.rows,
+		InPlace: inPlace, Hyperparameters: machine.Patch{From: hyperparameters, Set: set},
 	})
 }

@@ -1,0 +1,59 @@
+package main
+
+import (
+	"encoding/json"
+	"fmt"
+	"math"
+	"os"
+	"strconv"
+	"strings"
+
+	"idlemesh/gpu/model/onnx"
+	"idlemesh/sandbox/guest"
+)
+
+// A model reports metrics if it has exactly these two outputs. The first is a vector of numbers. The second is text
+// with the sample's phase, such as "train", on its first line, and the name of each number on a further line.
+const (
+	metricsOutput = "idlemesh.metrics"
+	namesOutput   = "idlemesh.metric_names"
+)
+
+func areMetrics(outputs []onnx.Tensor) bool {
+	return len(outputs) == 2 && outputs[0].Name == metricsOutput && outputs[1].Name == namesOutput
+}
+
+// report prints a sample's metrics as one line, such as {"train":{"loss":0.25}}, and passes them to the node. JSON has
+// no numbers that are not finite, so those are the strings "NaN", "+Inf" and "-Inf".
+func (t *task) report(outputs []onnx.Tensor) error {
+	values, err := outputs[0].Float32s()
+	if err != nil {
+		return err
+	}
+	lines := strings.Split(string(outputs[1].Data), "\n")
+	phase, names := lines[0], lines[1:]
+	if len(names) != len(values) {
+		return fmt.Errorf("the model has %d metrics, but %d names for them", len(values), len(names))
+	}
+	fields, progress := make([]string, len(names)), "steps"
+	for i, name := range names {
+		value := float64(values[i])
+		text := strconv.FormatFloat(value, 'g', -1, 32)
+		if math.IsNaN(value) || math.IsInf(value, 0) {
+			text = quoted(text)
+		}
+		fields[i] = quoted(name) + ":" + text
+		guest.Metric(name, value)
+	}
+	if len(names) > 0 {
+		progress = fmt.Sprintf("steps, %s %.4g", names[0], values[0])
+	}
+	guest.Progress(uint64(t.done), uint64(len(t.samples)), progress)
+	_, err = fmt.Fprintf(os.Stdout, "{%s:{%s}}\n", quoted(phase), strings.Join(fields, ","))
+	return err
+}
+
+func quoted(text string) string {
+	encoded, _ := json.Marshal(text) // A string always has an encoding.
+	return string(encoded)
+}
