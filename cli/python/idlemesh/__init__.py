@@ -10,16 +10,21 @@ from ._errors import (
     InvalidInput,
     JobFailed,
     NoProvider,
+    NotFinite,
     NotFound,
     PermissionDenied,
+    StillRunning,
     TimedOut,
     Unsupported,
     VerificationFailed,
 )
-from ._jobs import Job, Quote, balance, jobs, ledger, quote, submit
+from ._jobs import Job, JobStatus, Quote, TaskStatus, balance, jobs, ledger, quote, submit
+from ._loop import loop
 from ._map import Results, map
+from ._options import JobOptions
+from ._run import Run
 from ._sweep import sweep
-from ._train import Run, train
+from ._train import train
 
 __all__ = [
     "Error",
@@ -27,18 +32,24 @@ __all__ = [
     "InvalidInput",
     "Job",
     "JobFailed",
+    "JobOptions",
+    "JobStatus",
     "NoProvider",
+    "NotFinite",
     "NotFound",
     "PermissionDenied",
     "Quote",
     "Results",
     "Run",
+    "StillRunning",
+    "TaskStatus",
     "TimedOut",
     "Unsupported",
     "VerificationFailed",
     "balance",
     "jobs",
     "ledger",
+    "loop",
     "map",
     "quote",
     "submit",

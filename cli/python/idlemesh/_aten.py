@@ -16,7 +16,7 @@ aten = torch.ops.aten
 
 DATA_DEPENDENT = (
     "Python code or a shape depends on a tensor's value, which is not known when the model is traced; "
-    "use tensor operations such as torch.where instead of"
+    "return it as a result, or use tensor operations such as torch.where instead of"
 )
 
 

@@ -1,5 +1,10 @@
 """The package's exceptions, most of which stand for an exit code of meshctl."""
 
+import os
+import sys
+import warnings
+from types import FrameType
+
 
 class Error(Exception):
     """The base class. The message names the cause and, if there is one, the next step."""
@@ -39,6 +44,25 @@ class JobFailed(Error):
 
 class TimedOut(JobFailed):
     """A task has reached its time limit."""
+
+
+class NotFinite(JobFailed):
+    """A run has stopped, because its next step would have made the state NaN or infinite."""
+
+
+class StillRunning(Error, TimeoutError):
+    """The timeout of a wait has passed. The job goes on."""
+
+
+def warn(message: str) -> None:
+    """Issues a UserWarning at the line that has called the package."""
+    level, outermost = 1, 1
+    frame: FrameType | None = sys._getframe()
+    while frame is not None:
+        if frame.f_code.co_filename.startswith(os.path.dirname(__file__) + os.sep):
+            outermost = level
+        frame, level = frame.f_back, level + 1
+    warnings.warn(message, stacklevel=outermost + 1)
 
 
 BY_EXIT_CODE: dict[int, type[Error]] = {

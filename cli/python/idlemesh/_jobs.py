@@ -1,17 +1,23 @@
 """Jobs, quotes and the ledger."""
 
+import math
 import os
+import subprocess
 import sys
 import time
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any, TypedDict
 
 from tqdm.auto import tqdm
 
 from . import _meshctl as meshctl
-from ._errors import JobFailed
+from ._errors import BY_EXIT_CODE, Error, JobFailed, StillRunning
+from ._options import SubmitOptions
+
+if TYPE_CHECKING:
+    from typing_extensions import Unpack
 
 PathLike = str | os.PathLike[str]
 
@@ -36,7 +42,18 @@ class Quote:
     """The job's work, or None if it is not known before the run."""
     kernel_flop: int | None
     per_batch: bool = False
-    """Whether the work and the price are those of an average batch of a stream."""
+    """Whether the work, the price and the duration are those of an average batch of a stream."""
+    duration: tuple[float, float] | None = None
+    """The estimated seconds on the fastest and on the slowest of those providers, without the transfers."""
+    device_memory: int | None = None
+    """The most bytes that the job holds on its device."""
+    upload_bytes: int | None = None
+    max_total: float | None = None
+    """The job's budget, which is the default if none was given."""
+    timeout: float | None = None
+    """The job's time limit in seconds, which is the default if none was given."""
+    refusal: Error | None = field(default=None, compare=False)
+    """The exception that submitting the job would raise, if that is known."""
 
     @property
     def price(self) -> tuple[float, float] | None:
@@ -46,6 +63,17 @@ class Quote:
         return self.rates[0] * self.gpu_seconds / 3600, self.rates[1] * self.gpu_seconds / 3600
 
     def __str__(self) -> str:
+        parts = [self._describe_price()]
+        if self.duration:
+            shortest, longest = (tqdm.format_interval(math.ceil(seconds)) for seconds in self.duration)
+            parts.append(f"about {shortest}" if shortest == longest else f"about {shortest} to {longest}")
+        if self.device_memory:
+            parts.append(f"{_size(self.device_memory)} on the device")
+        if self.upload_bytes:
+            parts.append(f"{_size(self.upload_bytes)} to upload")
+        return "; ".join(parts)
+
+    def _describe_price(self) -> str:
         work = "work not known before the run" if self.gpu_seconds is None else f"{self.gpu_seconds:.3g} GPU-seconds"
         if self.per_batch and self.gpu_seconds is not None:
             work = "per batch: " + work
@@ -57,8 +85,44 @@ class Quote:
         return f"{work} for {self.price[0]:.{digits}f} to {self.price[1]:.{digits}f} credits"
 
 
+def _size(count: float) -> str:
+    for unit in ("B", "KiB", "MiB"):
+        if count < 1000:
+            return f"{count:.3g} {unit}"
+        count /= 1024
+    return f"{count:.3g} GiB"
+
+
+class TaskStatus(TypedDict, total=False):
+    """The main fields of a task in `meshctl job get -o json`."""
+
+    state: str
+    attempt: int
+    provider: str
+    done: int
+    total: int
+    text: str
+    price_ucr: int
+    receipt: dict[str, Any]
+
+
+class JobStatus(TypedDict, total=False):
+    """The main fields of `meshctl job get -o json`. The dict has the others too."""
+
+    job: str
+    state: str
+    stopped: bool
+    ended: str | None
+    spent_ucr: int
+    labels: dict[str, str] | None
+    tasks: list[TaskStatus] | None
+
+
 class Job:
-    """A job on the mesh. It keeps running when this process ends, and Job(id) finds it again."""
+    """A job on the mesh. It keeps running when this process ends, and Job(id) finds it again.
+
+    Every method raises NotFound if the mesh has no such job.
+    """
 
     def __init__(self, id: str) -> None:
         self.id = id
@@ -66,40 +130,79 @@ class Job:
     def __repr__(self) -> str:
         return f"{type(self).__name__}({self.id!r})"
 
-    def status(self) -> dict[str, Any]:
-        """Returns the fields of `meshctl job get -o json`, such as state, spent_ucr and tasks."""
-        status: dict[str, Any] = meshctl.query("job", "get", "--", self.id)
+    def _command(self, verb: str, *flags: str) -> tuple[str, ...]:
+        return "job", verb, *flags, "--", self.id
+
+    def status(self) -> JobStatus:
+        """Returns the job's state, its cost so far, and the progress of its tasks."""
+        status: JobStatus = meshctl.query(*self._command("get"))
         return status
 
-    def wait(self, *, progress: bool = True) -> dict[str, Any]:
-        """Waits until the job has ended and returns its status. It raises an exception unless every task succeeded."""
+    def wait(self, *, progress: bool = True, timeout: float | None = None) -> JobStatus:
+        """Waits until the job has ended.
+
+        Args:
+            progress: Whether to show a progress bar in a terminal or a notebook.
+            timeout: The most seconds to wait.
+
+        Returns:
+            The job's last status.
+
+        Raises:
+            StillRunning: The timeout has passed. The job goes on.
+            JobFailed: The job was cancelled, or a task has failed. TimedOut is one kind.
+        """
+        deadline = time.monotonic() + (math.inf if timeout is None else timeout)
         with progress_bar(progress, desc=self.id) as bar:
             pause = 0.05
-            while (status := self.status())["ended"] is None and not bar.disable:
+            status = self.status()
+            while status["ended"] is None and not bar.disable and time.monotonic() + pause < deadline:
                 tasks = status.get("tasks") or []
                 bar.total = sum(task["total"] for task in tasks) or None
                 bar.set_postfix_str(next((task["text"] for task in tasks if task["text"]), status["state"]), False)
                 bar.update(sum(task["done"] for task in tasks) - bar.n)
-                time.sleep(pause := min(2 * pause, 1))
-            meshctl.run("job", "wait", "--", self.id, failure=JobFailed)
+                time.sleep(pause)
+                pause, status = min(2 * pause, 1), self.status()
+            left = None if timeout is None or status["ended"] else max(deadline - time.monotonic(), 0)
+            try:
+                meshctl.run(*self._command("wait"), failure=JobFailed, timeout=left)
+            except subprocess.TimeoutExpired:
+                raise StillRunning(f"{self.id} is still running after {timeout} s; wait again, or stop it") from None
             bar.update((bar.total or 0) - bar.n)
         return self.status()
 
     def logs(self) -> str:
         """Returns the job's standard output so far, followed by its standard error and log."""
-        return "".join(meshctl.run("job", "logs", "--", self.id))
+        return "".join(meshctl.run(*self._command("logs")))
 
-    def download(self, directory: PathLike) -> Path:
-        """Saves an ended job's outputs and the proof of its bill, and returns the directory."""
-        meshctl.run("job", "result", f"--output-dir={os.fspath(directory)}", "--", self.id, failure=JobFailed)
+    def download(self, directory: PathLike, *, latest: bool = False) -> Path:
+        """Saves an ended job's outputs and the proof of its bill.
+
+        Args:
+            directory: Where to save them.
+            latest: Save the outputs of the latest checkpoint instead, whether the job runs or has failed.
+
+        Returns:
+            The directory.
+
+        Raises:
+            JobFailed: The job has not succeeded, and latest is not set.
+            NotFound: There is no checkpoint yet.
+        """
+        flags = meshctl.flags({"output_dir": os.fspath(directory), "latest": latest})
+        meshctl.run(*self._command("result", *flags), failure=Error if latest else JobFailed)
         return Path(directory)
+
+    def stop(self) -> None:
+        """Ends the job at its next step. It counts as a success, and its outputs are those of that step."""
+        meshctl.run(*self._command("stop"))
 
     def cancel(self) -> None:
         """Cancels the job. Work that is already done is still charged."""
-        meshctl.run("job", "cancel", "--", self.id)
+        meshctl.run(*self._command("cancel"))
 
 
-def _command(
+def _submit_command(
     module: PathLike, args: Sequence[str], inputs: Mapping[str, PathLike] | None, options: Mapping[str, Any]
 ) -> list[str]:
     paths = {name: os.fspath(path) for name, path in (inputs or {}).items()}
@@ -107,31 +210,61 @@ def _command(
 
 
 def submit(
-    module: PathLike, args: Sequence[str] = (), *, inputs: Mapping[str, PathLike] | None = None, **options: Any
+    module: PathLike,
+    args: Sequence[str] = (),
+    *,
+    inputs: Mapping[str, PathLike] | None = None,
+    **options: "Unpack[SubmitOptions]",
 ) -> Job:
-    """Submits a Wasm module, an ONNX file or a bundled module, and returns at once.
+    """Submits a job, and returns without waiting for it.
 
-    The options are the flags of `meshctl submit`, such as shards=8, max_total=5 or verify=True.
+    Args:
+        module: A Wasm file, an ONNX file or the name of a bundled module.
+        args: The module's arguments.
+        inputs: The files and directories that the module sees, by their names under /in.
+        **options: The flags of `meshctl submit`, such as shards=8, max_total=5 or verify=True.
+
+    Raises:
+        InvalidInput: An option or a file is wrong.
+        NoProvider: No provider could run the job.
+        InsufficientFunds: The balance does not cover max_total, or the inputs exceed the storage quota.
+
+    Example:
+        >>> idlemesh.submit("hello").wait()
     """
-    return Job(meshctl.query(*_command(module, args, inputs, {**options, "detach": True}))["job"])
+    return Job(meshctl.query(*_submit_command(module, args, inputs, {**options, "detach": True}))["job"])
 
 
 def quote(
-    module: PathLike, args: Sequence[str] = (), *, inputs: Mapping[str, PathLike] | None = None, **options: Any
+    module: PathLike,
+    args: Sequence[str] = (),
+    *,
+    inputs: Mapping[str, PathLike] | None = None,
+    **options: "Unpack[SubmitOptions]",
 ) -> Quote:
-    """Returns what submit would cost with the same arguments."""
-    reply = meshctl.query(*_command(module, args, inputs, {**options, "dry_run": True}))
-    work = reply.get("work")
+    """Returns what submit would cost with the same arguments, without uploading anything.
+
+    Raises:
+        InvalidInput: An option or a file is wrong.
+    """
+    reply = meshctl.query(*_submit_command(module, args, inputs, {**options, "dry_run": True}))
+    work, duration, refusal, budget = map(reply.get, ("work", "duration_s", "refusal", "max_total_ucr"))
     return Quote(
         providers=reply["fit"],
         rates=(reply["low_ucr_per_gpu_hour"] / MICROCREDITS, reply["high_ucr_per_gpu_hour"] / MICROCREDITS),
         gpu_seconds=work["total"] / 1e9 if work else None,
         kernel_flop=work["flop"] if work else None,
+        duration=(duration[0], duration[1]) if duration else None,
+        device_memory=reply.get("device_memory_bytes") or None,
+        upload_bytes=reply.get("upload_bytes"),
+        max_total=budget / MICROCREDITS if budget else None,
+        timeout=reply.get("timeout_s"),
+        refusal=BY_EXIT_CODE.get(refusal["exit_code"], Error)(refusal["message"]) if refusal else None,
     )
 
 
 def jobs(**filters: Any) -> list[Job]:
-    """Returns your jobs, newest first. The filters are the flags of `meshctl job list`."""
+    """Returns your jobs, newest first. The filters are the flags of `meshctl job list`, such as limit=10."""
     return [Job(job["job"]) for job in meshctl.query("job", "list", *meshctl.flags(filters))]
 
 

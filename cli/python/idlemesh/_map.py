@@ -11,15 +11,21 @@ from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Any, Protocol
+from typing import TYPE_CHECKING, Any, Protocol
 
 import numpy as np
 
-from ._errors import Error, InvalidInput
+from ._errors import Error, InvalidInput, JobFailed
 from ._jobs import Job, Quote, quote, submit
 from ._onnx import input_names
+from ._options import JobOptions
 from ._samples import Samples, outputs_of
 from ._tree import Array, is_tensor
+from ._versions import check_torch
+
+if TYPE_CHECKING:
+    import torch
+    from typing_extensions import Unpack
 
 # A stream is cut into jobs at these sizes. Two jobs fit in a gateway's default quota, and their outputs in the memory
 # that one provider has for a tenant's files.
@@ -81,7 +87,12 @@ class _Part:
         if count == length or whole.gpu_seconds is None or whole.kernel_flop is None:
             return whole
         return replace(
-            whole, gpu_seconds=whole.gpu_seconds / count, kernel_flop=whole.kernel_flop // count, per_batch=True
+            whole,
+            gpu_seconds=whole.gpu_seconds / count,
+            kernel_flop=whole.kernel_flop // count,
+            duration=whole.duration and (whole.duration[0] / count, whole.duration[1] / count),
+            upload_bytes=None,
+            per_batch=True,
         )
 
 
@@ -102,37 +113,64 @@ def _parts(model: Model, batches: Iterator[Any], directory: Path, shards: int) -
         shutil.rmtree(directory)
 
 
+def _converter(model: Any, directory: Path, compare: bool) -> Model:
+    if isinstance(model, (str, os.PathLike)):
+        return _ONNXModel(Path(model))
+    check_torch()
+    from ._infer import TracedModel
+
+    return TracedModel(model, directory, compare)
+
+
+def _results(job: Job, part: _Part, converter: Model, directory: Path, progress: bool) -> Iterator[Any]:
+    """Yields the results of a job. If it has failed, it yields those before the first that is missing, and raises."""
+    failure = None
+    try:
+        job.wait(progress=progress)
+        job.download(directory)
+    except JobFailed as e:
+        failure = e
+        with suppress(Error):
+            job.download(directory, latest=True)
+    expected = None
+    for i, hint in enumerate(part.hints):
+        outputs = outputs_of(directory, i, part.shards)
+        expected = expected or len(outputs)
+        if failure and (not outputs or len(outputs) < expected):
+            break
+        yield converter.restore(outputs, hint)
+    if failure:
+        raise failure
+    shutil.rmtree(directory)
+
+
 def _stream(
-    model: Any, batches: Iterator[Any], shards: int, progress: bool, start: Callable[[_Part], Job]
+    model: Any, batches: Iterator[Any], shards: int, progress: bool, compare: bool, start: Callable[[_Part], Job]
 ) -> Generator[Any, None, None]:
     """Yields the first part before it is submitted, so that it can be quoted, and then the results."""
     running: deque[tuple[Job, _Part]] = deque()
     with tempfile.TemporaryDirectory(prefix="idlemesh-") as temporary:
         scratch = Path(temporary)
-        converter: Model
-        if isinstance(model, (str, os.PathLike)):
-            converter = _ONNXModel(Path(model))
-        else:
-            from ._infer import TracedModel
-
-            converter = TracedModel(model, scratch)
+        converter = _converter(model, scratch, compare)
         parts = _parts(converter, batches, scratch / "in", shards)
         if (first := next(parts, None)) is None:
             return
         yield first
         running.append((start(first), first))
+        failure = None
         try:
             while True:
-                while len(running) < _JOBS_IN_FLIGHT and (part := next(parts, None)):
-                    running.append((start(part), part))
+                try:
+                    while not failure and len(running) < _JOBS_IN_FLIGHT and (part := next(parts, None)):
+                        running.append((start(part), part))
+                except Exception as e:  # noqa: BLE001  # The earlier jobs are paid for, so their results come first.
+                    failure = e
                 if not running:
-                    return
-                running[0][0].wait(progress=progress)
-                job, done = running.popleft()
-                outputs = job.download(scratch / "out")
-                for i, hint in enumerate(done.hints):
-                    yield converter.restore(outputs_of(outputs, i, done.shards), hint)
-                shutil.rmtree(outputs)
+                    break
+                yield from _results(*running[0], converter, scratch / "out", progress)
+                running.popleft()
+            if failure:
+                raise failure
         finally:  # No one would read these results.
             for abandoned, _ in running:
                 with suppress(Error):
@@ -143,7 +181,13 @@ class Results(Iterator[Any]):
     """The results of map. Nothing is submitted before the first one is requested."""
 
     def __init__(
-        self, model: Any, batches: Iterable[Any], shards: int, progress: bool, options: Mapping[str, Any]
+        self,
+        model: Any,
+        batches: Iterable[Any],
+        shards: int,
+        progress: bool,
+        options: Mapping[str, Any],
+        compare: bool = True,
     ) -> None:
         jobs: list[Job] = []
 
@@ -154,7 +198,7 @@ class Results(Iterator[Any]):
         self.jobs = jobs
         """The jobs that have been submitted so far."""
         self._length, self._options = operator.length_hint(batches), options
-        self._stream = _stream(model, iter(batches), shards, progress, start)
+        self._stream = _stream(model, iter(batches), shards, progress, compare, start)
 
     @functools.cached_property
     def _first(self) -> _Part | None:
@@ -179,15 +223,41 @@ class Results(Iterator[Any]):
         self._stream.close()
 
 
-def map(model: Any, batches: Iterable[Any], *, shards: int = 1, progress: bool = True, **options: Any) -> Results:
-    """Yields the result of a torch.nn.Module or an ONNX file for each batch, in order.
+def map(
+    model: "torch.nn.Module | str | os.PathLike[str]",
+    batches: Iterable[Any],
+    *,
+    shards: int = 1,
+    progress: bool = True,
+    compare: bool = True,
+    **options: "Unpack[JobOptions]",
+) -> Results:
+    """Runs a model on each batch, and yields the results in order.
 
-    A module is called with a batch's items if the batch is a tuple, a list or a mapping, and otherwise with the batch.
-    It runs in its current mode, so call eval() first. An ONNX file takes the same, and returns dicts of arrays.
+    A long stream becomes several jobs. Those that are still running are cancelled if the iteration stops early. If a
+    batch fails, the results before it are yielded first.
 
-    A long stream becomes several jobs, and the options of submit apply to each. The jobs that are still running are
-    cancelled if the iteration stops early.
+    Args:
+        model: A module, which runs in its current mode, so call eval() first. It may also be the path of an ONNX file,
+            whose results are dicts of arrays.
+        batches: A batch that is a tuple, a list or a mapping becomes the model's arguments. Any other is its only one.
+        shards: The number of providers that share each job.
+        progress: Whether to show a progress bar in a terminal or a notebook.
+        compare: Whether to compare the first batch's graph with eager PyTorch before the upload.
+        **options: The flags of `meshctl submit`, which apply to each job.
+
+    Returns:
+        An iterator that submits nothing before the first result is requested.
+
+    Raises:
+        InvalidInput: An option or a batch is wrong.
+        Unsupported: The model does something that the mesh cannot. The iterator raises this and the next.
+        JobFailed: A batch has failed, or a job was cancelled.
+
+    Example:
+        >>> for logits in idlemesh.map(model.eval(), loader, shards=8, max_total=1):
+        ...     print(logits.argmax(1))
     """
     if shards < 1:
         raise InvalidInput(f"shards must be at least 1, not {shards}")
-    return Results(model, batches, shards, progress, options)
+    return Results(model, batches, shards, progress, options, compare)

@@ -5,8 +5,10 @@ import json
 import os
 import shutil
 import subprocess
-from collections.abc import Mapping
+import tempfile
+from collections.abc import Generator, Mapping
 from importlib import metadata
+from pathlib import Path
 from typing import Any
 
 from ._errors import BY_EXIT_CODE, Error
@@ -19,8 +21,12 @@ def executable() -> str:
         return named
     try:
         for file in metadata.files("idlemesh") or []:
-            if file.name in ("meshctl", "meshctl.exe"):
-                return os.fspath(file.locate())
+            if file.name not in ("meshctl", "meshctl.exe"):
+                continue
+            # pip install --target moves the program to bin, but records the place from which it came.
+            for path in (Path(file.locate()), Path(__file__).parent.parent / "bin" / file.name):
+                if path.is_file():
+                    return os.fspath(path)
     except metadata.PackageNotFoundError:
         pass  # The package runs from a clone.
     if found := shutil.which("meshctl"):
@@ -54,13 +60,47 @@ def _message(stderr: str) -> str:
     return "\n".join([cause, *lines, next_step]).strip()
 
 
-def run(*args: str, failure: type[Error] = Error) -> tuple[str, str]:
-    """Returns a command's standard output and error. An exit code without an exception of its own raises failure."""
-    done = subprocess.run([executable(), *args], stdin=subprocess.DEVNULL, capture_output=True, check=False)
-    out, err = (text.decode(errors="replace") for text in (done.stdout, done.stderr))
-    if done.returncode != 0:
-        raise BY_EXIT_CODE.get(done.returncode, failure)(_message(err) or f"meshctl exited with {done.returncode}")
+def _error(exit_code: int, stderr: str, failure: type[Error]) -> Error:
+    return BY_EXIT_CODE.get(exit_code, failure)(_message(stderr) or f"meshctl exited with {exit_code}")
+
+
+def _start(args: tuple[str, ...], stderr: Any) -> "subprocess.Popen[bytes]":
+    try:
+        return subprocess.Popen([executable(), *args], stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=stderr)
+    except OSError as e:
+        raise Error(
+            f"cannot run {executable()}: {e.strerror}; reinstall the package, or set IDLEMESH_MESHCTL"
+        ) from None
+
+
+def run(*args: str, failure: type[Error] = Error, timeout: float | None = None) -> tuple[str, str]:
+    """Returns a command's standard output and error. An exit code without an exception of its own raises failure.
+
+    After the timeout, the command is killed and subprocess.TimeoutExpired is raised.
+    """
+    with _start(args, subprocess.PIPE) as process:
+        try:
+            out, err = (text.decode(errors="replace") for text in process.communicate(timeout=timeout))
+        except subprocess.TimeoutExpired:
+            process.kill()
+            raise
+    if process.returncode != 0:
+        raise _error(process.returncode, err, failure)
     return out, err
+
+
+def lines(*args: str) -> Generator[str, None, None]:
+    """Yields the lines of a command's standard output as they come. Closing the generator kills the command."""
+    with tempfile.TemporaryFile() as stderr, _start(args, stderr) as process:
+        try:
+            for line in process.stdout or ():
+                yield line.decode(errors="replace")
+        except BaseException:
+            process.kill()
+            raise
+        if process.wait() != 0:
+            stderr.seek(0)
+            raise _error(process.returncode, stderr.read().decode(errors="replace"), Error)
 
 
 def query(*args: str, failure: type[Error] = Error) -> Any:

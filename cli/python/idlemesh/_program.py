@@ -1,6 +1,7 @@
-"""Builds one ONNX model from the traces of a module for each shape of batch."""
+"""Builds one ONNX model from several recordings. An input of each sample selects the one that runs."""
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Collection, Hashable, Mapping, Sequence
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
@@ -8,157 +9,130 @@ import numpy as np
 import torch
 
 from . import _onnx as onnx
+from ._aten import live_nodes
 from ._encode import SEED, Encoded, encode
 from ._errors import Unsupported
-from ._trace import trace
-from ._tree import Array, Structure, to_numpy
+from ._recording import Input, Recording
+from ._replay import graph_inputs
+from ._scalars import Slots, digest
+from ._source import describe
+from ._state import Variable
+from ._tree import Array, to_numpy
 
-# The first axis of this input selects a trace, and the second whether the epilogue runs. The input has no elements, so
-# the choice is made once for each shape.
+# The first axis of this input selects a variant. The input has no elements, so the choice is made once for each shape.
 VARIANT = "variant"
-RESULT = "result"  # the name under which the epilogue reads the variant's only result
+HYPERPARAMETERS = "hyperparameters"  # the input with the rows of the fused optimizers
+HOST_VALUES = "host values"  # the input with the scalars and the constants that differ between steps
 MAX_VARIANTS = 500  # The runner allows 1,024 subgraphs, and each variant takes two.
 
 
-class _Caller(torch.nn.Module):
-    """Lets functional_call run any function of a module."""
-
-    def __init__(self, model: torch.nn.Module) -> None:
-        super().__init__()
-        self.model = model
-
-    def forward(self, function: Callable[..., Any], batch: Any) -> Any:
-        return function(self.model, batch)
+def value_name(variable: str) -> str:
+    """Returns the name that a variable has in the graph."""
+    return "tensor " + variable
 
 
-def value_name(tensor_name: str) -> str:
-    """Returns the name that a parameter or a buffer has in the graph."""
-    return "tensor " + tensor_name
-
-
+@dataclass
 class Program:
-    """The traces of a module. All of them take tensors of the same types, and return the same number of results."""
+    """A model file in the making. All its variants return equally many results."""
 
-    def __init__(self, model: torch.nn.Module, directory: Path) -> None:
-        self.model, self.directory = model, directory
-        self.constants = onnx.Initializers(directory)
-        self.tensors: dict[str, torch.Tensor] = {**dict(model.named_parameters()), **dict(model.named_buffers())}
-        self._slots = self._find_slots()
-        self.variants: list[Encoded] = []
-        self.variables: dict[str, str] = {}  # maps the name of each to that of its initial value
-        self.nodes: list[bytes] = []  # that precede the variants
-        self.epilogue: Encoded | None = None  # follows the variant in the samples that ask for it
-        self._keys: list[Any] = []
-        self._types: dict[str, Any] = {}
+    directory: Path
+    variables: Mapping[str, Variable]
+    variants: list[Encoded] = field(default_factory=list)
+    types: dict[str, Any] = field(default_factory=dict)
+    """The element type of each input."""
+    _read: set[str] = field(default_factory=set)
+    _nodes: list[bytes] = field(default_factory=list)  # that precede the variants
+    _declared: set[str] = field(default_factory=set)
 
-    def _find_slots(self) -> dict[str, str]:
-        """Maps each attribute of a _Caller that holds a tensor to the tensor's name.
+    def __post_init__(self) -> None:
+        self.constants = onnx.Initializers(self.directory)
 
-        A module that is used twice appears once. With both of its paths, as tie_weights gives them, functional_call
-        would leave the trace's fake tensors in the user's model.
-        """
-        names = {tensor: name for name, tensor in self.tensors.items()}
-        return {
-            slot: names[tensor]
-            for path, module in self.model.named_modules(prefix="model")
-            for members in (module.named_parameters, module.named_buffers)
-            for slot, tensor in members(path, recurse=False, remove_duplicate=False)
-        }
-
-    def find(self, key: Any) -> int | None:
-        """Returns the number of the variant with this key."""
-        return self._keys.index(key) if key in self._keys else None
-
-    def add(
-        self,
-        key: Any,
-        function: Callable[[Any, Any], Any],
-        batch: tuple[Sequence[Any], Structure],
-        finish: Callable[[Any, Mapping[str, torch.Tensor]], list[Any]],
-    ) -> Encoded:
-        """Traces function(model, batch) as the next variant. finish turns its value and the module's tensors into results."""
-        if len(self.variants) == MAX_VARIANTS:
-            raise Unsupported(
-                f"the batches have more than {MAX_VARIANTS} combinations of shapes and of values that are no tensors; "
-                "pad them to a few sizes, and leave out names and other text"
-            )
-        examples, structure = [torch.as_tensor(x).detach().clone() for x in batch[0]], batch[1]
-        names = list(self.tensors)
-
-        def flat(*tensors: torch.Tensor) -> list[Any]:
-            own = dict(zip(names, tensors))
-            prefixed = {slot: own[name] for slot, name in self._slots.items()}
-            args = (function, structure.fill(tensors[len(names) :]))
-            results = finish(torch.func.functional_call(_Caller(self.model), prefixed, args, tie_weights=False), own)
-            with torch.no_grad():  # functional_call stores what the module has assigned to its buffers.
-                replaced = {n: prefixed["model." + n].clone() for n in names if prefixed["model." + n] is not own[n]}
-                for name, value in replaced.items():
-                    own[name].copy_(value)
-            return results
-
-        graph = trace(flat, [*self.tensors.values(), *examples])
-        inputs = [*map(value_name, names), *(f"x{i}" for i in range(len(examples)))]
-        variant = encode(graph, inputs, f"{len(self.variants)} ", self.constants)
-        variant.assigned = {name: value for name, value in variant.assigned.items() if name in inputs[: len(names)]}
+    def add(self, graph: torch.fx.GraphModule, recording: Recording, slots: Slots) -> Encoded:
+        """Encodes the graph of a recording as the next variant."""
+        prefix, rows = f"{len(self.variants)} ", []
+        names, live = [], live_nodes(graph.graph)
+        for x, node in zip(graph_inputs(recording, slots), graph.graph.find_nodes(op="placeholder")):
+            names.append(self._input_name(x, recording, prefix) if node in live else "")
+            if x.source == "hyperparameters" and node in live:
+                rows.append(onnx.node("Gather", [HYPERPARAMETERS, self.constants.number(x.key)], [names[-1]]))
+        variant = encode(graph, [*names, HOST_VALUES], prefix, self.constants)
+        variant.nodes[:0] = rows
         self.variants.append(variant)
-        self._keys.append(key)
         return variant
 
-    def sample(
-        self, variant: int, tensors: Sequence[Any], seed: int, step: int, epilogue: bool = False, /, **more: Array
-    ) -> dict[str, Array]:
-        """Returns the model's inputs for a batch."""
-        inputs = {f"x{i}": to_numpy(x) for i, x in enumerate(tensors)} | more
-        inputs[VARIANT], inputs[SEED] = (
-            np.empty((variant, int(epilogue), 0), np.int64),
-            np.array([seed, step], np.int64),
-        )
-        types = {name: array.dtype for name, array in inputs.items()}
-        if self._types and types != self._types:
-            raise Unsupported(f"all batches must have the same number and types of tensors, but number {step} differs")
-        self._types = types
-        return inputs
+    def _input_name(self, x: Input, recording: Recording, prefix: str) -> str:
+        if x.source == "variable":
+            self._read.add(x.key)
+            return value_name(x.key)
+        if x.source == "constant":
+            constant = recording.constants[x.key]
+            return self.constants.add("constant " + digest(constant), to_numpy(constant))
+        return batch_input(x.key, x.layout.dtype) if x.source == "batch" else f"{prefix}row {x.key}"
 
-    def add_variable(self, name: str, initial: Array | Sequence[int]) -> None:
-        """Makes a tensor part of the state. It starts from an array, or from zeros of a shape."""
-        if name in self.variables:
-            return
-        self.variables[name] = "initial " + name
+    def declare(self, name: str, saved_as: str, initial: Array | Sequence[int]) -> None:
+        """Makes a value change from sample to sample. It starts from an array, or from zeros of a shape."""
+        self._declared.add(name)
+        start = "initial " + name
         if isinstance(initial, np.ndarray):
-            self.constants.add(self.variables[name], initial)
+            self.constants.add(start, initial)
         else:
-            self.nodes.append(onnx.node("aten.zeros", [], [self.variables[name]], shape=list(initial)))
-        self.nodes.append(onnx.node("idlemesh.Variable", [self.variables[name]], [value_name(name)], name))
+            self._nodes.append(onnx.node("aten.zeros", [], [start], shape=list(initial)))
+        self._nodes.append(onnx.node("idlemesh.Variable", [start], [value_name(name)], saved_as))
 
-    def save(self, outputs: Sequence[str]) -> Path:
-        """Writes the model, whose outputs are the results of the variant that the input selects."""
-        for name, tensor in self.tensors.items():
-            if name not in self.variables:
-                self.constants.add(value_name(name), to_numpy(tensor))
-        nodes = [*self.nodes, onnx.node("Shape", [VARIANT], ["chosen"], end=1)]
+    def note_types(self, inputs: Mapping[str, Array]) -> None:
+        self.types.update((name, array.dtype) for name, array in inputs.items())
+
+    def save(self, outputs: Sequence[str], kept: Collection[str] = ()) -> Path:
+        """Writes the model, whose outputs are the results of the selected variant.
+
+        The runner drops a variable that nothing uses, unless it is among the kept ones.
+        """
+        for name in sorted(self._read - self._declared):
+            initial = self.variables[name].initial()
+            array = np.zeros(self.variables[name].shape, np.float32) if initial is None else to_numpy(initial)
+            self.constants.add(value_name(name), array)
+        keep = [value_name(name) for name in kept]
+        nodes = [*self._nodes, onnx.node("Shape", [VARIANT], ["number"], end=1)]
+        nodes.append(onnx.node("idlemesh.Assign" if keep else "Identity", ["number", *keep, *keep], ["chosen"]))
         results = [self.constants.number(0.0)] * len(outputs)
-        final = [RESULT] if self.epilogue else list(outputs)
         for i, variant in enumerate(self.variants):
-            earlier, last = results, i == len(self.variants) - 1
-            results = final if last else [f"result {i}.{k}" for k in range(len(outputs))]
+            earlier, is_last = results, i == len(self.variants) - 1
+            results = list(outputs) if is_last else [f"result {i}.{k}" for k in range(len(outputs))]
             nodes.append(onnx.node("Equal", ["chosen", self.constants.number(i)], [f"is {i}"]))
             branches = {
                 "then_branch": onnx.graph(variant.nodes, variant.results),
                 "else_branch": onnx.graph([], earlier),
             }
             nodes.append(onnx.node("If", [f"is {i}"], results, f"trace {i}", **branches))
-        if self.epilogue:
-            run, skip = onnx.graph(self.epilogue.nodes, self.epilogue.results), onnx.graph([], final)
-            nodes += [
-                onnx.node("Shape", [VARIANT], ["epilogues"], start=1, end=2),
-                onnx.node("Equal", ["epilogues", self.constants.number(1)], ["has epilogue"]),
-                onnx.node("If", ["has epilogue"], outputs, "epilogue", then_branch=run, else_branch=skip),
-            ]
         path = self.directory / "model.onnx"
-        onnx.save(path, onnx.graph(nodes, outputs, self._types, list(self.constants.tensors.values())))
+        onnx.save(path, onnx.graph(nodes, outputs, self.types, list(self.constants.tensors.values())))
         return path
 
 
-def key_of(tensors: Sequence[Any], structure: Structure) -> Any:
-    """Returns what two batches must share to use one trace."""
-    return structure, [(tuple(x.shape), x.dtype) for x in tensors]
+def batch_input(index: int, dtype: torch.dtype) -> str:
+    """Returns the name of the input for a tensor of a batch."""
+    return f"x{index} {'float' if dtype.is_floating_point else str(dtype).removeprefix('torch.')}"
+
+
+def batch_inputs(tensors: Sequence[torch.Tensor]) -> dict[str, Array]:
+    return {batch_input(i, tensor.dtype): to_numpy(tensor) for i, tensor in enumerate(tensors)}
+
+
+def selection(variant: int, seed: int, sample: int) -> dict[str, Array]:
+    """Returns the inputs that select a sample's variant and its random numbers."""
+    return {VARIANT: np.empty((variant, 0), np.int64), SEED: np.array([seed, sample], np.int64)}
+
+
+def require_room(variants: Mapping[Hashable, Any], last: Recording, new: Recording) -> None:
+    """Refuses a recording for which the model has no room, and says how it differs from the last one."""
+    if len(variants) < MAX_VARIANTS:
+        return
+    message = f"the job needs more than {MAX_VARIANTS} different graphs"
+    shapes = [[x.layout for x in recording.inputs if x.source == "batch"] for recording in (last, new)]
+    if shapes[0] != shapes[1]:
+        raise Unsupported(f"{message}, because each combination of shapes takes one; pad the batches to a few sizes")
+    differing = (i for i, (a, b) in enumerate(zip(last.calls, new.calls)) if a != b)
+    location = new.locations[next(differing, -1)] if new.calls else ()
+    raise Unsupported(
+        f"{message}, because Python code takes a new path or passes a new size, first here:" + describe(location)
+    )

@@ -1,189 +1,235 @@
-"""Traces training and validation steps, and writes the files of their job."""
+"""Goes through the steps of a run on this machine, without computing them.
 
-import copy
-import warnings
-from collections.abc import Callable, Iterable, Iterator, Mapping
-from pathlib import Path
-from typing import Any
-from urllib.parse import unquote
+A step is a function of its batch's shapes and of the Python objects that it can reach. Once two recordings from the
+same starting point agree, later steps from there reuse them and skip the user's code. Any other step is recorded
+anew, so whatever changes from step to step is carried: its numbers become inputs, and its branches variants.
+"""
 
-import numpy as np
+from collections import Counter
+from collections.abc import Hashable
+from dataclasses import dataclass
+from typing import Any, Literal
+
 import torch
 
-from . import _onnx as onnx
-from ._errors import InvalidInput, Unsupported
-from ._gradients import GROUP_SIZE, Accumulator, clip
-from ._jobs import progress_bar
-from ._optim import HYPERPARAMETERS, Optimizer, state_name
-from ._program import Program, key_of, value_name
-from ._samples import Samples, StepKind, load
-from ._tree import flatten, to_numpy
+from ._compare import Comparison
+from ._errors import Unsupported, warn
+from ._hosts import HostCall, Hosts, HostStep
+from ._journal import Journal, changed_names, difference
+from ._objects import Path, name_of
+from ._program import require_room
+from ._recording import Recording
+from ._replay import NO_SLOTS, lower
+from ._scalars import HostValues, StepValues
+from ._snapshot import Leaf
+from ._state import State, View
+from ._tracer import Batch, Function, Tracer
+from ._tree import Array
 
-# A task can create 65,536 files, and a step writes one. The rest is for the state.
-MAX_STEPS = 60_000
+Phase = Literal["train", "validation", "epoch"]
+
+_MAX_TRANSITIONS = 2000
+_MAX_GROWTH = 3  # steps in which a list may gain a tensor
+
+
+@dataclass
+class Variant:
+    """The steps that share one graph."""
+
+    number: int
+    phase: Phase
+    recording: Recording
+    host_values: HostValues
+    graph: torch.fx.GraphModule | None = None
+    """The graph without host values, if it has been made."""
+
+
+@dataclass(frozen=True)
+class Step:
+    """What the runner needs for a step, besides its batch."""
+
+    variant: Variant
+    values: StepValues
+    rows: list[Array]
+
+
+@dataclass
+class _Transition:
+    """What a step has done from some starting point."""
+
+    variant: Variant
+    values: StepValues
+    calls: tuple[HostCall, ...]
+    fingerprint: bytes
+    """That of the objects after the step."""
+    after: View | None = None
+    """The objects after the step, once a second recording has agreed."""
+    is_erratic: bool = False
+    """Whether two recordings have disagreed, so that something unseen decides what the step does."""
+
+    def agrees(self, other: "_Transition") -> bool:
+        same = (self.values, self.calls, self.fingerprint) == (other.values, other.calls, other.fingerprint)
+        return same and self.variant is other.variant
 
 
 class Steps:
-    """The steps of one training job. Each is a sample, whose output holds its loss and its StepKind."""
+    """Turns calls of the user's functions into steps. The state must be borrowed."""
 
-    def __init__(
-        self,
-        model: torch.nn.Module,
-        loss_fn: Callable[[Any, Any], Any],
-        optimizer: torch.optim.Optimizer,
-        directory: Path,
-        clip_grad_norm: float | None,
-        seed: int | None,
-        accumulation_steps: int = 1,
-    ) -> None:
-        self.program, self.optimizer = Program(model, directory), Optimizer(optimizer, model)
-        self.samples, self.updates = Samples(directory / "in"), 0
-        self._accumulator = (
-            Accumulator(self.program, self.optimizer, clip_grad_norm) if accumulation_steps > 1 else None
-        )
-        self._accumulation_steps = accumulation_steps
-        self._loss_fn, self._max_norm = loss_fn, clip_grad_norm
-        self._seed = int(torch.randint(2**31, ())) if seed is None else seed % 2**32
+    def __init__(self, state: State, compares: bool, freezes: bool) -> None:
+        """With freezes, a Python value that changes keeps its second value and causes a warning."""
+        self.state, self.hosts = state, Hosts(state)
+        self.variants: dict[Hashable, Variant] = {}
+        self.journal = Journal(state.view.leaves | self.hosts.leaves | self.hosts.initial_leaves())
+        self.compared: bool | None = None
+        """Whether the first training step was compared with eager PyTorch, or None before it."""
+        self._compares, self._freezes = compares, freezes and self.hosts.all_fused
+        self._tracer = Tracer(state)
+        self._transitions: dict[Hashable, _Transition] = {}
+        self._differences: dict[tuple[bytes, bytes], dict[Path, Leaf]] = {}
+        self._first_draws: dict[Phase, int] = {}
+        self._growth: Counter[Path] = Counter()
+        self._frozen: set[str] = set()
+        self._watched = [(name, tensor) for name, tensor in state.view.tensors.items() if not tensor.is_inference()]
+        self._versions = self._tensor_versions()
 
-    def add(self, batch: Any, training: bool, group_size: int = 1) -> None:
-        """Adds a step. A validation step runs in evaluation mode and changes nothing.
+    def take(self, phase: Phase, function: Function, batch: Batch) -> Step | None:
+        """Takes one step. It returns None for the end of an epoch at which the mesh has nothing to do."""
+        self._note_outside_changes()
+        before, settings = self.state.view, self.hosts.leaves
+        key = self._key(phase, batch)
+        known = self._transitions.get(key)
+        if known is not None and known.after is not None and self.hosts.can_repeat(known.calls):
+            host, transition = self.hosts.repeat(known.calls), known
+            self.state.go_to(known.after)
+        else:
+            host, transition = self._record(phase, function, batch, key)
 
-        A training step updates the parameters from the last group_size batches, unless that number is zero.
-        """
-        if self.samples.count == MAX_STEPS:
-            raise Unsupported(f"a run has at most {MAX_STEPS:,} batches; call train again to continue")
-        tensors, structure = flatten(batch)
-        variant = self.program.find(key := (training, key_of(tensors, structure)))
+        self.hosts.refresh()
+        is_sample = phase != "epoch" or bool(transition.variant.recording.assigned)
+        if is_sample:
+            self.journal.start_sample()
+        self.journal.add(self._difference(before) | difference(settings, self.hosts.leaves) | host.changes)
+        return Step(transition.variant, transition.values, host.rows) if is_sample else None
+
+    def _note_outside_changes(self) -> None:
+        """Takes note of what the loader has done to the objects since the last step."""
+        before, settings = self.state.view, self.hosts.leaves
+        if self.state.refresh() and self._freezes:
+            self._transitions.clear()
+        self.hosts.refresh()
+        self.journal.add(self._difference(before) | difference(settings, self.hosts.leaves))
+        for (name, tensor), version in zip(self._watched, self._versions):
+            if tensor._version != version:
+                raise Unsupported(f"{name} is changed in place between steps; change it in the step or in after_epoch")
+
+    def _tensor_versions(self) -> list[int]:
+        return [tensor._version for _, tensor in self._watched]
+
+    def _difference(self, before: View) -> dict[Path, Leaf]:
+        after = self.state.view
+        if before is after:
+            return {}
+        key = before.fingerprint, after.fingerprint
+        if len(self._differences) >= _MAX_TRANSITIONS:
+            self._differences.clear()
+        if key not in self._differences:
+            self._differences[key] = difference(before.leaves, after.leaves)
+        return self._differences[key]
+
+    def _key(self, phase: Phase, batch: Batch) -> Hashable | None:
+        """Returns a step's starting point, or None if it cannot be told from others."""
+        shapes, view = batch.key(), self.state.view
+        if shapes is None or phase == "epoch":
+            return None
+        return phase, shapes, view.variable_names if self._freezes else view.fingerprint
+
+    def _record(self, phase: Phase, function: Function, batch: Batch, key: Hashable) -> tuple[HostStep, _Transition]:
+        state, recorder = self.state, self._tracer.new_recorder()
+        is_first = all(variant.phase != phase for variant in self.variants.values())
+        before, random, changing = state.view, state.random_state(), len(state.changing)
+        backup = state.backup() if is_first and self._compares else None
+        host = HostStep()
+        self._tracer.record(recorder, function, batch, self.hosts.watching(recorder, host))
+        recorder.recording.assigned |= {name: recorder.number(tensor) for name, tensor in host.states.items()}
+        state.changing.update(host.states)
+        recording = recorder.finish()
+        has_drawn = random.has_advanced()
+        self._check_growth(before)
+        self._check_seed(phase, recorder.first_draw, recording)
+
+        variant = self._variant(phase, recording)
+        if is_first:  # The first graph shows early whether the mesh has every operator.
+            variant.graph = lower(recording, NO_SLOTS, stacks_results=True)
+            comparison = backup and Comparison(state, backup, random, function, batch, recording, host.rows)
+            compared = bool(comparison and comparison.run(variant.graph, stacks_results=True))
+            self.compared = compared if self.compared is None else self.compared
+        self._versions = self._tensor_versions()
+
+        transition = _Transition(variant, variant.host_values.add(recording), tuple(host.calls), state.view.fingerprint)
+        if len(state.changing) > changing:  # Python may have read a tensor that has now begun to change.
+            self._transitions.clear()
+        if key is not None and host.is_repeatable and not recording.has_host_draws():
+            self._remember(key, transition, before, has_drawn)
+        return host, transition
+
+    def _remember(self, key: Hashable, transition: _Transition, before: View, has_drawn: bool) -> None:
+        earlier = self._transitions.pop(key, None)
+        if len(self._transitions) >= _MAX_TRANSITIONS:
+            del self._transitions[next(iter(self._transitions))]
+        self._transitions[key] = transition
+        if earlier is None:
+            return
+        agrees = transition.agrees(earlier) and not has_drawn
+        if self._freezes and not agrees:
+            self._warn_of_frozen(earlier, transition, before, has_drawn)
+        transition.is_erratic = not self._freezes and (earlier.is_erratic or not agrees)
+        if not transition.is_erratic:
+            transition.after = self.state.view
+
+    def _warn_of_frozen(self, earlier: _Transition, transition: _Transition, before: View, has_drawn: bool) -> None:
+        names = ["a random number"] if has_drawn else changed_names(before.leaves, self.state.view.leaves)
+        if not names and (earlier.variant is not transition.variant or earlier.values != transition.values):
+            names = ["a Python value"]
+        names = [name for name in names if name not in self._frozen]
+        self._frozen.update(names)
+        if names:
+            warn(
+                f"{', '.join(names[:3])} changes from step to step, but train freezes it after the second; "
+                "idlemesh.loop carries such values"
+            )
+
+    def _variant(self, phase: Phase, recording: Recording) -> Variant:
+        key = phase, recording.signature()
+        variant = self.variants.get(key)
         if variant is None:
-            variant = len(self.program.variants)
-            (self._trace_training if training else self._trace_validation)(key, (tensors, structure))
-        self.updates += (updates := training and group_size > 0)
-        more = {HYPERPARAMETERS: self.optimizer.hyperparameters(max(self.updates, 1))}
-        if self._accumulator:
-            more[GROUP_SIZE] = np.array(group_size, np.float32)
-        self.samples.add(self.program.sample(variant, tensors, self._seed, self.samples.count, updates, **more))
+            if self.variants:
+                require_room(self.variants, next(reversed(self.variants.values())).recording, recording)
+            variant = self.variants[key] = Variant(len(self.variants), phase, recording, HostValues(recording))
+        return variant
 
-    def _trace_training(self, key: Any, batch: Any) -> None:
-        variant = self.program.add(key, self._loss_fn, batch, self._differentiate)
-        report, *gradients = variant.results
-        captured = {tensor.untyped_storage().data_ptr() for tensor in variant.captured}
-        for name, tensor in self.program.tensors.items():
-            changes = name in self.optimizer.parameters or value_name(name) in variant.assigned
-            if changes and tensor.untyped_storage().data_ptr() in captured:
-                raise Unsupported(f"{name} is used through a saved reference; read it from the model inside loss_fn")
-        # The buffers change first, because their new values may be views of parameters.
-        for name, tensor in self.program.tensors.items():
-            if value_name(name) in variant.assigned:
-                self.program.add_variable(name, to_numpy(tensor))
-        assigned = [*variant.assigned, *variant.assigned.values()]
-        variant.nodes.append(onnx.node("idlemesh.Assign", [report, *assigned], [report + " assigned"]))
-        used = {name: gradient for name, gradient in zip(self.optimizer.parameters, gradients) if gradient}
-        if self._accumulator:
-            variant.results = [self._accumulator.add(variant, report + " assigned", used)]
-        else:
-            variant.results = [self.optimizer.add_updates(self.program, variant, report + " assigned", used)]
-
-    def _differentiate(self, loss: Any, tensors: Mapping[str, torch.Tensor]) -> list[Any]:
-        report = _report(loss, StepKind.ACCUMULATION if self._accumulator else StepKind.UPDATE)
-        if not loss.requires_grad:
-            raise InvalidInput("the loss does not depend on a parameter that requires a gradient")
-        gradients = list(
-            torch.autograd.grad(loss, [tensors[name] for name in self.optimizer.parameters], allow_unused=True)
+    def _check_growth(self, before: View) -> None:
+        """Refuses a list that collects a tensor from every step, because each step would need a graph of its own."""
+        after = self.state.view
+        new = (self.state.variables[name] for name in after.tensors.keys() - before.tensors.keys())
+        paths = (
+            v.paths[0] for v in new if not v.in_optimizer and not v.is_gradient and v.paths[0] not in before.leaves
         )
-        return [report, *(gradients if self._accumulator else clip(gradients, self._max_norm))]
+        for owner in {path[:i] for path in paths for i in range(len(path)) if _has_grown(path[:i], before, after)}:
+            self._growth[owner] += 1
+            if self._growth[owner] > _MAX_GROWTH:
+                raise Unsupported(f"{name_of(owner)} collects a tensor from every step; return it as a metric instead")
 
-    def _trace_validation(self, key: Any, batch: Any) -> None:
-        modes = {module: module.training for module in self.program.model.modules()}
-        self.program.model.eval()
-        try:
-            with torch.no_grad():
-                self.program.add(key, self._loss_fn, batch, lambda loss, _: [_report(loss, StepKind.VALIDATION)])
-        finally:
-            for module, mode in modes.items():
-                module.training = mode
-
-    def add_epochs(
-        self, loader: Iterable[Any], epochs: int, validation: Iterable[Any] | None, scheduler: Any, per_epoch: bool
-    ) -> None:
-        """Adds all steps, and advances the scheduler as a local loop would."""
-        if isinstance(scheduler, torch.optim.lr_scheduler.ReduceLROnPlateau):
-            raise Unsupported("ReduceLROnPlateau needs the losses, but the schedule is computed before the run")
-        for epoch in range(1, epochs + 1):
-            before = self.updates
-            batches = progress_bar(True, iterable=loader, desc=f"preparing epoch {epoch}", leave=False)
-            for batch, group_size in _grouped(batches, self._accumulation_steps):
-                self.add(batch, True, group_size)
-                if group_size and not per_epoch:
-                    advance(scheduler, 1)
-            if self.updates == before:
-                raise InvalidInput(f"the loader has no batches in epoch {epoch}; a generator lasts for one epoch")
-            before = self.samples.count
-            for batch in () if validation is None else validation:
-                self.add(batch, training=False)
-            if validation is not None and self.samples.count == before:
-                raise InvalidInput(f"there are no validation batches in epoch {epoch}; pass a list or a loader")
-            if per_epoch:
-                advance(scheduler, 1)
+    def _check_seed(self, phase: Phase, first_draw: int | None, recording: Recording) -> None:
+        if first_draw is None or recording.has_host_draws():
+            return
+        if self._first_draws.get(phase) == first_draw:
+            message = "the step seeds PyTorch's generator, but the mesh draws new numbers in every step"
+            if not self._freezes:
+                raise Unsupported(message + "; draw them once, outside the step")
+            warn(message)
+        self._first_draws[phase] = first_draw
 
 
-def _grouped(batches: Iterable[Any], size: int) -> Iterator[tuple[Any, int]]:
-    """Yields each batch with the size of the group that it ends, or with zero. The last group may be smaller."""
-    held, count = None, 0
-    for batch in batches:
-        if count:
-            yield held, 0
-        if count := (count + 1) % size:
-            tensors, structure = flatten(batch)  # A loader may reuse its buffers for the next batch.
-            held = structure.fill([x.copy() if isinstance(x, np.ndarray) else x.clone() for x in tensors])
-        else:
-            yield batch, size
-    if count:
-        yield held, count
-
-
-def advance(scheduler: Any, steps: int) -> None:
-    """Advances a scheduler, if there is one, whose optimizer takes its steps on the mesh."""
-    with warnings.catch_warnings():
-        warnings.filterwarnings("ignore", "Detected call of `lr_scheduler.step")
-        for _ in range(0 if scheduler is None else steps):
-            scheduler.step()
-
-
-def _report(loss: Any, kind: StepKind) -> torch.Tensor:
-    if not isinstance(loss, torch.Tensor) or loss.numel() != 1:
-        raise InvalidInput("loss_fn must return a tensor with one element")
-    return torch.stack([loss.detach().float().reshape(()), torch.full((), float(kind))])
-
-
-def saved_schedule(optimizer: torch.optim.Optimizer, scheduler: Any) -> Callable[[], None]:
-    """Returns a function that undoes the scheduler's later steps."""
-    groups = [{key: value for key, value in group.items() if key != "params"} for group in optimizer.param_groups]
-    groups, state = copy.deepcopy((groups, None if scheduler is None else scheduler.state_dict()))
-
-    def restore() -> None:
-        for group, saved in zip(optimizer.param_groups, groups):
-            group.update(saved)
-        if scheduler is not None:
-            scheduler.load_state_dict(state)
-
-    return restore
-
-
-def load_state(directory: Path, model: torch.nn.Module, optimizer: torch.optim.Optimizer | None, steps: int) -> None:
-    """Copies a run's variables into the model and the optimizer. It changes neither unless all of them fit."""
-    tensors = {**dict(model.named_parameters()), **dict(model.named_buffers())}
-    adapter = None if optimizer is None else Optimizer(optimizer, model)
-    owners = {state_name(name): name for name in tensors}
-    state = {unquote(path.stem): torch.from_numpy(load(path)) for path in directory.glob("*.npy")}
-    if not state:
-        raise InvalidInput("the job has no trained state")
-    for name, value in state.items():
-        target = tensors.get(owners.get(name, name))
-        if target is None or target.shape != value.shape[name in owners :]:
-            raise InvalidInput(f"the run has a tensor {name} of shape {list(value.shape)}, but the model does not")
-    with torch.no_grad():
-        for name, value in state.items():
-            if name not in owners:
-                tensors[name].copy_(value)
-            elif adapter is not None and owners[name] in adapter.parameters:
-                adapter.load(owners[name], value, steps)
+def _has_grown(path: Path, before: View, after: View) -> bool:
+    leaves: list[Any] = [before.leaves.get(path), after.leaves.get(path)]
+    return all(type(leaf) is tuple and leaf[0] in ("list", "dict") for leaf in leaves) and leaves[0] != leaves[1]

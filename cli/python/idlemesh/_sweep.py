@@ -6,47 +6,65 @@ from contextlib import ExitStack, suppress
 from typing import Any
 
 from ._errors import Error, InvalidInput
-from ._train import Run, prepared, train
+from ._run import Run
+from ._train import Training, train
+from ._versions import check_torch
 
 
 def sweep(
     setup: Callable[..., Mapping[str, Any]], configurations: Iterable[Mapping[str, Any]], **shared: Any
 ) -> list[Run]:
-    """Submits one run for each configuration, and returns the runs in that order. They train at the same time.
+    """Submits one run of train for each configuration. They train at the same time.
 
-    setup(**configuration) returns arguments of train, among them a model and an optimizer of the run's own. The shared
-    arguments are the defaults. Each configuration starts from the same state of PyTorch's generator, so that initial
-    weights, shuffling and dropout do not blur the comparison.
+    Each configuration starts from the same state of PyTorch's generator, so that initial weights, shuffling and dropout
+    do not blur the comparison. All runs are traced before the first is submitted. If a submission fails, the earlier
+    ones are cancelled.
 
-    All runs are traced before the first is submitted. If a submission fails, the earlier ones are cancelled.
+    Args:
+        setup: A function that takes a configuration as keywords, and returns arguments of train. Among them are a
+            model and an optimizer of the run's own.
+        configurations: The configurations, which also become the labels of their jobs.
+        **shared: The arguments of train that setup does not return.
+
+    Returns:
+        The runs, in the order of the configurations.
+
+    Raises:
+        InvalidInput: Two runs would train the same parameters. The errors of train are raised too.
     """
+    check_torch()
     import torch
+
+    from ._submission import prepared
 
     generator_state, trained, pending, runs = torch.get_rng_state(), set[torch.Tensor](), [], []
     with ExitStack() as stack:
         for configuration in configurations:
             torch.set_rng_state(generator_state)
-            arguments = _arguments(setup(**configuration), shared)
-            own = {p for group in arguments["optimizer"].param_groups for p in group["params"] if p.requires_grad}
-            if own & trained:
+            training = _training(setup(**configuration), shared)
+            loop = training.loop()
+            if not trained.isdisjoint(training.parameters()):
                 raise InvalidInput("two runs would train the same parameters; make setup create or copy the model")
-            trained |= own
-            pending.append((configuration, stack.enter_context(prepared(**arguments))))
+            trained.update(training.parameters())
+            run = Run("", training.model, training.optimizer)
+            pending.append((stack.enter_context(prepared(loop)), run, configuration))
         try:
-            for configuration, submit in pending:
-                runs.append(submit(configuration))
+            for ready, run, configuration in pending:
+                runs.append(ready.start(run, configuration))
         except BaseException:
             for run in runs:
                 with suppress(Error):
                     run.cancel()
+                if run._restore_schedule is not None:
+                    run._restore_schedule()
             raise
     return runs
 
 
-def _arguments(own: Mapping[str, Any], shared: Mapping[str, Any]) -> dict[str, Any]:
+def _training(own: Mapping[str, Any], shared: Mapping[str, Any]) -> Training:
     try:
         bound = inspect.signature(train).bind(**{**shared, **own})
     except TypeError as e:
         raise InvalidInput(f"setup must return a dict of the arguments of train that are not shared: {e}") from None
     bound.apply_defaults()
-    return bound.arguments
+    return Training(**bound.arguments)

@@ -1,83 +1,23 @@
-"""Trains a module on the mesh."""
+"""Trains a module with the usual loop."""
 
-import itertools
-import numbers
-import statistics
-import tempfile
+import inspect
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from contextlib import contextmanager
-from pathlib import Path
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Literal
 
-from ._errors import Error, InvalidInput
-from ._jobs import Job, Quote, quote, submit
-from ._samples import StepKind, load
+import numpy as np
+
+from ._errors import InvalidInput, Unsupported
+from ._options import JobOptions
+from ._run import Run, roots_of_model
+from ._tree import flatten
+from ._versions import check_torch
 
 if TYPE_CHECKING:
     import torch
+    from typing_extensions import Unpack
 
-_SCHEDULER_STEPS = "scheduler-steps"  # the label that tells another process how far to advance its scheduler
-
-
-class Run(Job):
-    """A training job.
-
-    Another process picks it up with Run(id, model, optimizer, scheduler), where all three are as they were before it.
-    """
-
-    def __init__(
-        self,
-        id: str,
-        model: "torch.nn.Module",
-        optimizer: "torch.optim.Optimizer | None" = None,
-        scheduler: "torch.optim.lr_scheduler.LRScheduler | None" = None,
-    ) -> None:
-        super().__init__(id)
-        self.model, self.optimizer = model, optimizer
-        self._scheduler, self._loaded = scheduler, False
-        self.configuration: Mapping[str, Any] = {}
-        """The run's entry in the list of a sweep."""
-        self._restore_schedule: Callable[[], None] | None = None
-        self.quote: Quote | None = None
-        """The quote from before the submission, in the process that submitted the run."""
-        self.losses: list[float] = []
-        """The loss of each training batch, after wait."""
-        self.validation_losses: list[float] = []
-        """The mean loss of the validation batches after each epoch, after wait."""
-
-    def wait(self, *, progress: bool = True) -> dict[str, Any]:
-        """Waits for the run, and copies the trained state into the model and the optimizer.
-
-        If the run has failed or was cancelled, the scheduler goes back to where the run started.
-        """
-        from ._steps import advance, load_state
-
-        try:
-            status = super().wait(progress=progress)
-        except Error:
-            if self._restore_schedule is not None and self.status()["ended"] is not None and not self._loaded:
-                self._restore_schedule()
-                self._restore_schedule = None
-            raise
-        if not self._loaded:
-            scheduler_steps = int((status["labels"] or {}).get(_SCHEDULER_STEPS, 0))
-            if self._scheduler is not None and not scheduler_steps:
-                raise InvalidInput(f"{self.id} has no record of a scheduler; pick it up without one")
-            with tempfile.TemporaryDirectory(prefix="idlemesh-") as temporary:
-                outputs = self.download(temporary)
-                updates = self._read_losses(outputs / "loss")
-                load_state(outputs / "model.onnx.state", self.model, self.optimizer, updates)
-            advance(self._scheduler, scheduler_steps)
-            self._loaded = True
-        return status
-
-    def _read_losses(self, directory: Path) -> int:
-        """Sets the losses, and returns the number of optimizer steps."""
-        reports = [load(path).tolist() for path in sorted(directory.glob("*.npy"))]
-        self.losses = [loss for loss, kind in reports if kind != StepKind.VALIDATION]
-        stretches = (group for kind, group in itertools.groupby(reports, lambda r: r[1]) if kind == StepKind.VALIDATION)
-        self.validation_losses = [statistics.fmean(loss for loss, _ in stretch) for stretch in stretches]
-        return sum(kind == StepKind.UPDATE for _, kind in reports)
+    from ._submission import Loop
 
 
 def train(
@@ -93,85 +33,188 @@ def train(
     clip_grad_norm: float | None = None,
     validation: Iterable[Any] | None = None,
     seed: int | None = None,
-    **options: Any,
+    compare: bool = True,
+    dry_run: bool = False,
+    **options: "Unpack[JobOptions]",
 ) -> Run:
-    """Submits a training loop, which takes one optimizer step on loss_fn(model, batch) for each batch of the loader.
+    """Submits a run that takes one optimizer step on loss_fn(model, batch) for each batch of the loader.
 
-    With accumulation_steps, a step uses the mean gradient of that many batches, or of the rest of the epoch.
+    It is a shorthand for loop. The loader and the scheduler run here, before the job starts.
 
-    The loader and the scheduler run here, before the job starts. The model trains in its current mode, and is validated
-    after each epoch in evaluation mode. The seed is that of dropout and other random operators, and by default comes from
-    PyTorch's generator. The options are those of submit.
+    Args:
+        model: The module, which trains in its current mode.
+        loss_fn: A function of the model and a batch that returns the loss.
+        optimizer: Any optimizer whose step needs no closure.
+        loader: The batches.
+        epochs: How often to go through the loader.
+        scheduler: A learning-rate scheduler.
+        scheduler_interval: Whether the scheduler advances after each optimizer step or after each epoch.
+        accumulation_steps: The number of batches whose mean gradient makes one step. An epoch's last step averages the
+            batches that remain.
+        clip_grad_norm: The largest L2 norm of all gradients together.
+        validation: Batches that run in evaluation mode after each epoch.
+        seed: The seed of dropout and other random operators. By default it comes from PyTorch's generator.
+        compare: Whether to compare the first step with eager PyTorch before the upload, if that takes under 10 s.
+        dry_run: Submit nothing, and return a run that has only its quote.
+        **options: The flags of `meshctl submit`, such as max_total=5, timeout="8h" or min_vram="16GiB".
+
+    Returns:
+        The run, which goes on when this process ends.
+
+    Raises:
+        Unsupported: The model does something that the mesh cannot. The message has the source line.
+        InvalidInput: An argument or an option is wrong.
+        NoProvider: No provider could run the job.
+        InsufficientFunds: The balance does not cover max_total, or the data exceeds the storage quota.
+
+    Example:
+        >>> run = idlemesh.train(model, lambda model, batch: model(**batch).loss, optimizer, loader, epochs=3)
+        >>> run.wait()
     """
-    with prepared(
-        model,
-        loss_fn,
-        optimizer,
-        loader,
-        epochs,
-        scheduler,
-        scheduler_interval,
-        accumulation_steps,
-        clip_grad_norm,
-        validation,
-        seed,
-        options,
-    ) as start:
-        return start({})
+    check_torch()
+    from ._submission import prepared
+
+    training = Training(
+        model=model,
+        loss_fn=loss_fn,
+        optimizer=optimizer,
+        loader=loader,
+        epochs=epochs,
+        scheduler=scheduler,
+        scheduler_interval=scheduler_interval,
+        accumulation_steps=accumulation_steps,
+        clip_grad_norm=clip_grad_norm,
+        validation=validation,
+        seed=seed,
+        compare=compare,
+        dry_run=dry_run,
+        options=options,
+    )
+    with prepared(training.loop()) as ready:
+        return ready.start(Run("", model, optimizer), {})
 
 
-@contextmanager
-def prepared(
-    model: "torch.nn.Module",
-    loss_fn: Callable[[Any, Any], "torch.Tensor"],
-    optimizer: "torch.optim.Optimizer",
-    loader: Iterable[Any],
-    epochs: int,
-    scheduler: "torch.optim.lr_scheduler.LRScheduler | None",
-    scheduler_interval: str,
-    accumulation_steps: int,
-    clip_grad_norm: float | None,
-    validation: Iterable[Any] | None,
-    seed: int | None,
-    options: Mapping[str, Any],
-) -> Iterator[Callable[[Mapping[str, Any]], Run]]:
-    """Traces and quotes a run, and yields a function that submits it with a configuration as its labels.
+@dataclass
+class Training:
+    """The arguments of train."""
 
-    The arguments are those of train. An exception sets the scheduler back.
-    """
-    from ._steps import Steps, saved_schedule
+    model: Any
+    loss_fn: Callable[[Any, Any], Any]
+    optimizer: Any
+    loader: Iterable[Any]
+    epochs: int
+    scheduler: Any
+    scheduler_interval: str
+    accumulation_steps: int
+    clip_grad_norm: float | None
+    validation: Iterable[Any] | None
+    seed: int | None
+    compare: bool
+    dry_run: bool
+    options: Mapping[str, Any]
 
-    for name, count in (("epochs", epochs), ("accumulation_steps", accumulation_steps)):
-        if not isinstance(count, numbers.Integral) or count < 1:
-            raise InvalidInput(f"{name} must be an integer of at least 1, not {count!r}")
-    if scheduler_interval not in ("step", "epoch"):
-        raise InvalidInput(f"scheduler_interval must be 'step' or 'epoch', not {scheduler_interval!r}")
-    if getattr(scheduler, "optimizer", optimizer) is not optimizer:
-        raise InvalidInput("the scheduler belongs to another optimizer; create it from the one that trains")
-    restore_schedule, per_epoch = saved_schedule(optimizer, scheduler), scheduler_interval == "epoch"
+    def loop(self) -> "Loop":
+        """Checks the arguments, and returns the loop for which they stand."""
+        from ._submission import Loop
 
-    def start(configuration: Mapping[str, Any]) -> Run:
-        labels = {**configuration, **_labels(options.get("label"))}
-        if scheduler is not None:
-            labels[_SCHEDULER_STEPS] = epochs if per_epoch else steps.updates
-        run = Run(submit(file, inputs=steps.samples.inputs, **{**options, "label": labels}).id, model, optimizer)
-        run.configuration, run.quote, run._restore_schedule = configuration, quoted, restore_schedule
-        return run
+        self._check()
+        steps_per_epoch = self.scheduler is not None and self.scheduler_interval == "epoch"
+        return Loop(
+            roots=roots_of_model(self.model, self.optimizer, self.scheduler) | {"loss_fn": self.loss_fn},
+            step=self._step,
+            loader=_Grouped(self.loader, self.accumulation_steps),
+            epochs=self.epochs,
+            validate=self._loss,
+            validation=self.validation,
+            after_epoch=(lambda: self.scheduler.step()) if steps_per_epoch else None,
+            seed=self.seed,
+            compare=self.compare,
+            dry_run=self.dry_run,
+            options=self.options,
+            is_train=True,
+        )
 
-    with tempfile.TemporaryDirectory(prefix="idlemesh-") as temporary:
+    def parameters(self) -> list[Any]:
+        """Returns the parameters that train."""
+        return [p for group in self.optimizer.param_groups for p in group["params"] if p.requires_grad]
+
+    def _check(self) -> None:
+        import torch
+
+        from ._submission import require_count
+
+        require_count("accumulation_steps", self.accumulation_steps)
+        if not isinstance(self.optimizer, torch.optim.Optimizer):
+            raise InvalidInput(f"train takes one optimizer, not a {type(self.optimizer).__name__}; use idlemesh.loop")
+        if not self.parameters():
+            raise InvalidInput("no parameter of the optimizer requires a gradient")
+        if self.scheduler_interval not in ("step", "epoch"):
+            raise InvalidInput(f"scheduler_interval must be 'step' or 'epoch', not {self.scheduler_interval!r}")
+        if self.scheduler is None:
+            return
+        if isinstance(self.scheduler, torch.optim.lr_scheduler.ReduceLROnPlateau):
+            raise Unsupported("ReduceLROnPlateau needs the losses, but the schedule is computed before the run")
+        if getattr(self.scheduler, "optimizer", self.optimizer).param_groups is not self.optimizer.param_groups:
+            raise InvalidInput("the scheduler belongs to another optimizer; create it from the one that trains")
         try:
-            steps = Steps(model, loss_fn, optimizer, Path(temporary), clip_grad_norm, seed, accumulation_steps)
-            steps.add_epochs(loader, epochs, validation, scheduler, per_epoch)
-            file = steps.program.save(["loss"])
-            quoted = quote(file, inputs=steps.samples.inputs, **options)
-            yield start
-        except BaseException:
-            restore_schedule()
-            raise
+            inspect.signature(self.scheduler.step).bind()
+        except TypeError:
+            raise InvalidInput("the scheduler's step takes arguments; call it in a step of idlemesh.loop") from None
+
+    def _loss(self, batch: Any) -> Any:
+        import torch
+
+        loss = self.loss_fn(self.model, batch)
+        if not isinstance(loss, torch.Tensor) or loss.numel() != 1:
+            raise InvalidInput("loss_fn must return a tensor with one element")
+        return loss
+
+    def _step(self, item: tuple[Any, int]) -> Any:
+        import torch
+
+        batch, group_size = item
+        with torch.enable_grad():
+            loss = self._loss(batch)
+        if not loss.requires_grad:
+            raise InvalidInput("the loss does not depend on a parameter that requires a gradient")
+        loss.backward()
+        parameters = self.parameters()
+        for untrained in set(self.model.parameters()).difference(parameters):
+            untrained.grad = None  # Nothing would read or clear this gradient.
+        if not group_size:
+            return loss
+        for parameter in parameters:
+            if parameter.grad is not None and group_size > 1:
+                parameter.grad = parameter.grad / group_size
+        if self.clip_grad_norm is not None:
+            torch.nn.utils.clip_grad_norm_(parameters, self.clip_grad_norm)
+        self.optimizer.step()
+        self.optimizer.zero_grad(set_to_none=True)
+        if self.scheduler is not None and self.scheduler_interval == "step":
+            self.scheduler.step()
+        return loss
 
 
-def _labels(option: Mapping[str, Any] | Iterable[str] | None) -> Mapping[str, Any]:
-    """Returns the label option as a mapping. It may also be one KEY=VALUE or several."""
-    if option is None or isinstance(option, Mapping):
-        return option or {}
-    return dict(text.partition("=")[::2] for text in ([option] if isinstance(option, str) else option))
+@dataclass
+class _Grouped:
+    """Yields each batch with the size of the group that it ends, or with zero. The last group may be smaller."""
+
+    batches: Iterable[Any]
+    size: int
+
+    def __len__(self) -> int:
+        return len(self.batches)  # type: ignore[arg-type]
+
+    def __iter__(self) -> Iterator[tuple[Any, int]]:
+        held, count = None, 0
+        for batch in self.batches:
+            if count:
+                yield held, 0
+            count = (count + 1) % self.size
+            if count:
+                tensors, structure = flatten(batch)  # A loader may reuse its buffers for the next batch.
+                held = structure.fill([x.copy() if isinstance(x, np.ndarray) else x.clone() for x in tensors])
+            else:
+                yield batch, self.size
+        if count:
+            yield held, count

@@ -29,6 +29,10 @@ def text(labels):
     return batch
 
 
+# The sizes of a small transformer, in the names that most configurations use.
+SMALL = {"hidden_size": 32, "num_hidden_layers": 2, "num_attention_heads": 2, "intermediate_size": 64}
+
+
 def mlp():
     shared = nn.Linear(32, 32)
     model = nn.Sequential(nn.Linear(20, 32), nn.ReLU(), shared, nn.Tanh(), shared, nn.Linear(32, 4))
@@ -46,25 +50,26 @@ def resnet():
 
 
 def vit():
-    config = T.ViTConfig(32, 2, 2, 64, image_size=16, patch_size=8, num_labels=4)
+    config = T.ViTConfig(**SMALL, image_size=16, patch_size=8, num_labels=4)
     return T.ViTForImageClassification(config), lambda m, b: m(b[0], labels=b[1]).loss, images(16)
 
 
 def distilbert():
-    config = T.DistilBertConfig(100, n_layers=2, n_heads=2, dim=32, hidden_dim=64)
+    config = T.DistilBertConfig(vocab_size=100, n_layers=2, n_heads=2, dim=32, hidden_dim=64)
     config.dropout = config.attention_dropout = config.seq_classif_dropout = 0
     return T.DistilBertForSequenceClassification(config), own_loss, text(lambda ids, mask: ids[:, 0] % 2)
 
 
 def gpt2_lora():
-    config = T.GPT2Config(100, 32, 32, 2, 2, resid_pdrop=0, embd_pdrop=0, attn_pdrop=0, use_cache=False)
+    sizes = {"vocab_size": 100, "n_positions": 32, "n_embd": 32, "n_layer": 2, "n_head": 2}
+    config = T.GPT2Config(**sizes, resid_pdrop=0, embd_pdrop=0, attn_pdrop=0, use_cache=False)
     lora = peft.LoraConfig(r=4, target_modules=["c_attn"], fan_in_fan_out=True, init_lora_weights=False)
     model = peft.get_peft_model(T.GPT2LMHeadModel(config), lora)
     return model, own_loss, text(lambda ids, mask: ids.masked_fill(mask == 0, -100))
 
 
 def llama():
-    config = T.LlamaConfig(100, 32, 64, 2, 2, 1, tie_word_embeddings=True, use_cache=False)
+    config = T.LlamaConfig(**SMALL, vocab_size=100, num_key_value_heads=1, tie_word_embeddings=True, use_cache=False)
     return T.LlamaForCausalLM(config), own_loss, text(lambda ids, mask: ids)
 
 

@@ -4,6 +4,7 @@ import pytest
 import torch
 import torch.nn.functional as F
 import transformers as T
+from cases import SMALL
 from eager import billed_flop
 from idlemesh import _map, _onnx
 from torch import nn
@@ -13,7 +14,7 @@ INF, NAN = float("inf"), float("nan")
 
 def test_results_keep_their_order_across_shapes_shards_and_jobs(monkeypatch):
     monkeypatch.setattr(_map, "_TASK_BATCHES", 2)
-    model = T.BertModel(T.BertConfig(100, 32, 2, 2, 64)).eval()
+    model = T.BertModel(T.BertConfig(**SMALL, vocab_size=100)).eval()
     batches = []
     for length in (5, 9, 5, 7, 9, 5, 5):
         mask = torch.ones(2, length, dtype=torch.long)

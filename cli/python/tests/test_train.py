@@ -4,9 +4,8 @@ import cases
 import idlemesh
 import pytest
 import torch
-import torch.utils.checkpoint
 from cases import classify
-from eager import assert_training_follows_pytorch, billed_flop, train_locally
+from eager import assert_training_follows_pytorch, billed_flop, train_locally, train_on_mesh
 from torch import nn
 
 
@@ -147,8 +146,10 @@ def test_limits_are_named_with_the_source_line_before_any_upload():
     ]:
         with pytest.raises(idlemesh.Unsupported, match=message):
             idlemesh.train(model, loss_fn, optimizer, [torch.ones(4, 4), torch.ones(2, 4)], scheduler=scheduler)
-    with pytest.raises(idlemesh.Unsupported, match="not RMSprop"):
-        idlemesh.train(model, branches, torch.optim.RMSprop(model.parameters()), [torch.ones(4, 4)])
+    with pytest.raises(idlemesh.InvalidInput, match="one optimizer, not a list; use idlemesh.loop"):
+        idlemesh.train(model, branches, [optimizer], [torch.ones(4, 4)])
+    with pytest.raises(idlemesh.InvalidInput, match="no validation batches in epoch 2"):
+        idlemesh.train(model, late, optimizer, [torch.ones(4, 4)], epochs=2, validation=iter([torch.ones(4, 4)]))
     assert len(idlemesh.jobs(limit=1000)) == before and optimizer.param_groups[0]["lr"] == 0.1
 
 
@@ -170,20 +171,23 @@ def test_buffer_that_is_assigned_anew_is_state():
     torch.testing.assert_close(model.state_dict(), local.state_dict())
 
 
-def test_what_a_trace_would_get_wrong_is_refused():
-    model = nn.Sequential(nn.Linear(4, 4), nn.Dropout(0.5), nn.Linear(4, 4))
-    weight, x = model[0].weight, torch.ones(4, 4)
+def test_saved_references_hooks_and_batches_that_reach_different_parameters():
+    batches = [(i, torch.randn(4, 4)) for i in (0, 1, 1, 0, 2, 2, 2, 0, 2, 2)]
 
-    def refused(message, loss_fn, batches=(x,), **options):
-        with pytest.raises(idlemesh.InvalidInput, match=message):
-            idlemesh.train(model, loss_fn, torch.optim.Adam(model.parameters()), batches, **options)
+    def outcome(train):
+        torch.manual_seed(1)
+        model = nn.Sequential(nn.Linear(4, 4), nn.Linear(4, 4))
+        weight = model[0].weight
+        weight.register_hook(lambda gradient: gradient.clamp(min=0.1))
 
-    refused("saved reference", lambda m, x: m(x).sum() + weight.abs().sum())
-    refused("checkpointing", lambda m, x: torch.utils.checkpoint.checkpoint(m, x, use_reentrant=False).sum())
-    refused("same parameters", lambda m, b: m[b[0]](b[1]).sum(), [(0, x), (2, x)])
-    refused("no validation batches in epoch 2", lambda m, x: m(x).sum(), epochs=2, validation=iter([x]))
-    weight.register_hook(lambda gradient: gradient * 0)
-    refused("gradient hooks of 0.weight", lambda m, x: m(x).sum())
+        def loss_fn(m, batch):
+            part, x = batch
+            return (m if part == 2 else m[part])(x).square().mean() + weight.abs().sum()
+
+        optimizer = torch.optim.Adam(model.parameters(), 0.1)
+        return train(model, loss_fn, optimizer, batches), model.state_dict(), optimizer.state_dict()["state"]
+
+    torch.testing.assert_close(outcome(train_on_mesh), outcome(train_locally), rtol=1e-4, atol=1e-5)
 
 
 def test_failed_run_sets_the_schedule_back():

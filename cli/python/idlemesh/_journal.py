@@ -1,0 +1,73 @@
+"""Records how each step changes the user's Python objects, so that any process can bring them to any step.
+
+The journal travels with the job as one of its variables. It is gzipped JSON, and nothing in it is ever executed.
+"""
+
+import gzip
+import json
+from collections import defaultdict
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from ._objects import Path, name_of
+from ._snapshot import Leaf
+
+JOURNAL = "(journal)"  # the variable's name
+FORMAT = 1
+_ABSENT = object()
+
+
+def difference(before: Mapping[Path, Leaf], after: Mapping[Path, Leaf]) -> dict[Path, Leaf]:
+    """Returns the leaves that are new or have changed."""
+    if before is after:
+        return {}
+    return {path: leaf for path, leaf in after.items() if not _equal(before.get(path, _ABSENT), leaf)}
+
+
+def changed_names(before: Mapping[Path, Leaf], after: Mapping[Path, Leaf]) -> list[str]:
+    """Names the Python values that have changed. Gradients and the tensors that a step creates are not among them."""
+    changes = difference(before, after).items()
+    own = (path for path, leaf in changes if ".grad" not in path and path[-1] != ".requires_grad" and _is_value(leaf))
+    return [name_of(path) for path in own]
+
+
+def _is_value(leaf: Leaf) -> bool:
+    return type(leaf) is not tuple or leaf[0] in ("list", "array", "value")
+
+
+def _equal(a: Any, b: Any) -> bool:
+    return a is b or type(a) is type(b) and a == b
+
+
+class Journal:
+    """The changes of each sample of a job."""
+
+    def __init__(self, initial: Mapping[Path, Leaf]) -> None:
+        self._initial = initial
+        # An optimizer gives all its parameters the same count, so an entry lists groups of paths with one leaf each.
+        self._groups: dict[tuple[Path, ...], int] = {}
+        self._entries: list[list[tuple[int, Leaf]]] = [[]]  # The first has the changes before the first sample.
+
+    def start_sample(self) -> None:
+        self._entries.append([])
+
+    def add(self, changes: Mapping[Path, Leaf]) -> None:
+        """Adds changes to the latest sample."""
+        grouped: dict[tuple[type, Leaf], list[Path]] = defaultdict(list)
+        for path, leaf in changes.items():
+            grouped[type(leaf), leaf].append(path)
+        for (_, leaf), paths in grouped.items():
+            self._entries[-1].append((self._groups.setdefault(tuple(paths), len(self._groups)), leaf))
+
+    def encode(self, originals: Mapping[str, Path], changed: Sequence[str]) -> bytes:
+        """Returns the journal, with the path of each original tensor and the names of those that change."""
+        paths = dict.fromkeys(path for group in self._groups for path in group)
+        content = {
+            "format": FORMAT,
+            "originals": originals,
+            "changed": changed,
+            "initial": [(path, self._initial[path]) for path in paths if path in self._initial],
+            "groups": list(self._groups),
+            "samples": self._entries,
+        }
+        return gzip.compress(json.dumps(content, separators=(",", ":"), default=repr).encode(), 6, mtime=0)

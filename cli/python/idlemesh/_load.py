@@ -1,0 +1,168 @@
+"""Brings the user's objects to the state that a run had after some sample."""
+
+import gzip
+import json
+import zlib
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from pathlib import Path as FilePath
+from typing import Any
+from urllib.parse import unquote
+
+import numpy as np
+import torch
+
+from ._errors import InvalidInput, NotFinite, warn
+from ._journal import FORMAT, JOURNAL
+from ._objects import Path, find, members, name_of, set_members
+from ._samples import load
+
+_MAX_JOURNAL_BYTES = 1 << 30
+_UNCHANGED: Any = object()
+_TYPES = {str(x): x for x in vars(torch).values() if isinstance(x, torch.dtype)}
+
+
+def read_variables(directory: FilePath) -> dict[str, torch.Tensor]:
+    return {unquote(path.stem): torch.from_numpy(load(path)) for path in directory.glob("*.npy")}
+
+
+@dataclass
+class _Node:
+    """The changes at a path and below it."""
+
+    leaf: Any = _UNCHANGED
+    children: dict[str, "_Node"] = field(default_factory=dict)
+
+    def set(self, path: list[str], leaf: Any) -> None:
+        node = self
+        for label in path:
+            node = node.children.setdefault(label, _Node())
+        node.leaf = leaf
+
+
+def load_state(roots: Mapping[str, Any], variables: Mapping[str, torch.Tensor], samples: int) -> bool:
+    """Changes the objects, unless one of the run's tensors does not fit them or is no longer finite.
+
+    It reports whether the run has no further samples.
+    """
+    journal = _read_journal(variables[JOURNAL])
+    changes = _Node()
+    latest: dict[int, Any] = {}
+    for entry in journal["samples"][: samples + 1]:
+        for group, leaf in entry:
+            latest.pop(group, None)  # Groups can overlap, so their order must be that of their last changes.
+            latest[group] = leaf
+    for path, leaf in journal["initial"]:
+        changes.set(path, leaf)
+    for group, leaf in latest.items():
+        for path in journal["groups"][group]:
+            changes.set(path, leaf)
+
+    paths = {name: tuple(path) for name, path in journal["originals"].items()}
+    loader = _Loader(roots, variables, {name: find(roots, path) for name, path in paths.items()})
+    loader.copy_originals({name: paths[name] for name in journal["changed"]})
+    for label, root in roots.items():
+        if label in changes.children:
+            loader.build((label,), changes.children[label], root)
+    if loader.lost:
+        warn(f"the run has changed {', '.join(loader.lost[:3])}, which cannot be loaded here")
+    return samples + 1 == len(journal["samples"])
+
+
+def _read_journal(variable: torch.Tensor) -> Any:
+    try:
+        text = zlib.decompressobj(wbits=31).decompress(variable.to(torch.uint8).numpy().tobytes(), _MAX_JOURNAL_BYTES)
+        journal = json.loads(text)
+    except (zlib.error, gzip.BadGzipFile, ValueError) as e:
+        raise InvalidInput(f"the run's journal is damaged: {e}") from None
+    if journal["format"] > FORMAT:
+        raise InvalidInput("a newer version of idlemesh has submitted the run; upgrade the package to load it")
+    return journal
+
+
+class _Loader:
+    def __init__(
+        self, roots: Mapping[str, Any], variables: Mapping[str, torch.Tensor], originals: Mapping[str, Any]
+    ) -> None:
+        self._roots, self._variables, self._originals = roots, variables, originals
+        self._made: dict[tuple[str, Any], torch.Tensor] = {}  # keeps tensors that are one object on the mesh so
+        tensors = (x for x in originals.values() if isinstance(x, torch.Tensor))
+        self._device = next(tensors, torch.empty(0)).device
+        self.lost: list[str] = []
+
+    def copy_originals(self, paths: Mapping[str, Path]) -> None:
+        pairs = []
+        for name, path in paths.items():
+            target, value = self._originals[name], self._variables.get(name)
+            if value is None or path[-1] == ".grad" and target is None:
+                continue
+            if path[0] not in self._roots:
+                self.lost.append(name)
+                continue
+            if not isinstance(target, torch.Tensor) or target.shape != value.shape:
+                raise InvalidInput(f"the run has a tensor {name} of shape {list(value.shape)}, but the model does not")
+            if not value.isfinite().all() and target.isfinite().all() and isinstance(target, torch.nn.Parameter):
+                raise NotFinite(f"the run has made {name} NaN or infinite, so nothing was loaded")
+            pairs.append((target, value))
+        with torch.no_grad():
+            for target, value in pairs:
+                target.copy_(value)
+
+    def build(self, path: Path, node: _Node, old: Any) -> Any:
+        """Returns the new value at a path. It changes a mutable container in place."""
+        leaf = node.leaf
+        if leaf is not _UNCHANGED and not isinstance(leaf, list):
+            return type(old)(leaf) if isinstance(old, np.generic) and leaf is not None else leaf
+        kind = None if leaf is _UNCHANGED else leaf[0]
+        if kind in (None, "list", "tuple", "dict", "object"):
+            return self._container(path, node, old)
+        if kind == "same":
+            return find(self._roots, tuple(leaf[1])) if leaf[1][0] in self._roots else old
+        if kind == "other":
+            self.lost.append(name_of(path))
+            return old
+        value = self._tensor(leaf, old)
+        if isinstance(value, torch.Tensor) and ".grad" in node.children:
+            self._container(path, _Node(children={".grad": node.children[".grad"]}), value)
+        return value
+
+    def _tensor(self, leaf: list[Any], old: Any) -> Any:
+        kind, *details = leaf
+        if kind == "original":
+            return self._originals.get(details[0], old)
+        if kind == "array":
+            return np.array(details[2], details[0]).reshape(details[1])
+        device = old.device if isinstance(old, torch.Tensor) else None
+        if kind == "value":
+            return torch.tensor(details[2], dtype=_TYPES[details[0]], device=device).reshape(details[1])
+        name, dtype, row = details
+        if name not in self._variables:  # The run has not kept a gradient that no later step reads.
+            return None
+        if (name, row) not in self._made:
+            value = self._variables[name] if row is None else self._variables[name][row]
+            self._made[name, row] = value.to(device or self._device, _TYPES[dtype], copy=True)
+        return self._made[name, row]
+
+    def _container(self, path: Path, node: _Node, old: Any) -> Any:
+        content: Any
+        kind, content = ("object", []) if node.leaf is _UNCHANGED else node.leaf
+        current = members(old)
+        if kind in ("list", "tuple"):
+            labels = [f"[{i}]" for i in range(content)]
+        elif kind == "dict":
+            labels = content
+        else:  # An attribute that the journal does not know, such as a scheduler's function, stays.
+            labels = list(dict.fromkeys([*(current or ()), *node.children]))
+        if kind in ("list", "tuple", "dict") and (current is None or isinstance(old, dict) != (kind == "dict")):
+            old, current = {"list": [], "tuple": (), "dict": {}}[kind], {}
+        if current is None or any(label.startswith("[#") and label not in current for label in labels):
+            self.lost.append(name_of(path))
+            return old
+        wanted = {label: current.get(label) for label in labels}
+        for label in wanted.keys() & node.children.keys():
+            wanted[label] = self.build((*path, label), node.children[label], wanted[label])
+        if isinstance(old, tuple):
+            named: Any = type(old)
+            return named(*wanted.values()) if hasattr(old, "_fields") else tuple(wanted.values())
+        set_members(old, wanted)
+        return old

@@ -1,0 +1,82 @@
+"""Runs the body of the user's own training loop on the mesh."""
+
+from collections.abc import Callable, Iterable, Mapping
+from typing import TYPE_CHECKING, Any, TypeAlias
+
+from ._errors import InvalidInput
+from ._options import JobOptions
+from ._run import Run, StateArgument, roots_of_state
+from ._versions import check_torch
+
+if TYPE_CHECKING:
+    import torch
+    from typing_extensions import Unpack
+
+Metrics: TypeAlias = "Mapping[str, torch.Tensor | float] | torch.Tensor | float | None"
+
+
+def loop(
+    step: Callable[[Any], Metrics],
+    loader: Iterable[Any],
+    *,
+    state: StateArgument,
+    epochs: int = 1,
+    validate: Callable[[Any], Metrics] | None = None,
+    validation: Iterable[Any] | None = None,
+    after_epoch: Callable[[], object] | None = None,
+    seed: int | None = None,
+    compare: bool = True,
+    dry_run: bool = False,
+    **options: "Unpack[JobOptions]",
+) -> Run:
+    """Submits a run that calls step for each batch of the loader.
+
+    The loader and the Python code run here, before the job starts, and the tensors are computed on the mesh. The
+    objects stay as they are until Run.wait or Run.load changes them.
+
+    Args:
+        step: The body of a training loop. It returns its metrics as a dict of numbers, or only its loss.
+        loader: The batches. They may be tensors or arrays in any nesting of tuples, lists and mappings.
+        state: The modules, optimizers, schedulers, tensors and other objects that the step changes.
+        epochs: How often to go through the loader.
+        validate: A function that returns the metrics of a validation batch. It runs in evaluation mode and without
+            gradients.
+        validation: The batches that validate gets after each epoch.
+        after_epoch: A function to call after each epoch and its validation, such as a scheduler's step.
+        seed: The seed of dropout and other random operators. By default it comes from PyTorch's generator.
+        compare: Whether to compare the first step with eager PyTorch before the upload, if that takes under 10 s.
+        dry_run: Submit nothing, and return a run that has only its quote.
+        **options: The flags of `meshctl submit`, such as max_total=5, timeout="8h" or min_vram="16GiB".
+
+    Returns:
+        The run, which goes on when this process ends.
+
+    Raises:
+        Unsupported: The step does something that the mesh cannot. The message has the source line.
+        InvalidInput: An argument or an option is wrong.
+        NoProvider: No provider could run the job.
+        InsufficientFunds: The balance does not cover max_total, or the data exceeds the storage quota.
+
+    Example:
+        >>> def step(batch):
+        ...     loss = model(**batch).loss
+        ...     loss.backward()
+        ...     optimizer.step()
+        ...     optimizer.zero_grad()
+        ...     return {"loss": loss}
+        >>> run = idlemesh.loop(step, loader, state=[model, optimizer], epochs=3)
+        >>> run.wait()
+    """
+    check_torch()
+    from ._submission import Loop, prepared
+
+    functions = {"step": step, "validate": validate, "after_epoch": after_epoch}
+    for name, function in functions.items():
+        if not callable(function) and (function is not None or name == "step"):
+            raise InvalidInput(f"{name} must be a function, not {type(function).__name__}")
+    if (validate is None) != (validation is None):
+        raise InvalidInput("validation needs both a function as validate and its batches as validation")
+    roots = roots_of_state(state) | {name: function for name, function in functions.items() if function is not None}
+    own = Loop(roots, step, loader, epochs, validate, validation, after_epoch, seed, compare, dry_run, options)
+    with prepared(own) as ready:
+        return ready.start(Run(""), {})
