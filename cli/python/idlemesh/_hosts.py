@@ -149,9 +149,9 @@ class Hosts:
         if name == "step" and path in self._schedulers:
             return self._wrapped(value, functools.partial(self._scheduler_step, path, value))
         if name == "step" and path in self._fused:
-            return functools.partial(self._fused_step, path)
+            return functools.update_wrapper(functools.partial(self._fused_step, path), value)
         if name == "step":
-            return functools.partial(self._traced_step, self._optimizers[path], value)
+            return functools.update_wrapper(functools.partial(self._traced_step, self._optimizers[path], value), value)
         if name == "state" and path in self._fused:
             refuse("the step cannot use the state of SGD, Adam or AdamW, which their kernels keep on the mesh")
         self._active[1].is_repeatable = False

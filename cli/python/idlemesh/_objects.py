@@ -136,11 +136,12 @@ def _members_of_callable(x: Any) -> dict[str, Any]:
         return {".func": x.func, ".args": x.args, ".keywords": x.keywords}
     if is_compiled(x):
         return {"._torchdynamo_orig_callable": x._torchdynamo_orig_callable}
-    found = _attributes(x, ()) | {".__defaults__": x.__defaults__}
+    found = {}
     for name, cell in zip(x.__code__.co_freevars, x.__closure__ or ()):
         with suppress(ValueError):  # The variable has no value yet.
             found[f".{name}"] = cell.cell_contents
     if is_users(x.__code__.co_filename):
+        found |= _attributes(x, ()) | {".__defaults__": x.__defaults__}
         found |= {f".{name}": x.__globals__[name] for name in _global_names(x.__code__) if name in x.__globals__}
     return found
 

@@ -43,9 +43,9 @@ def sweep(
             torch.set_rng_state(generator_state)
             training = _training(setup(**configuration), shared)
             loop = training.loop()
-            if not trained.isdisjoint(training.parameters()):
+            if not trained.isdisjoint(training.parameters):
                 raise InvalidInput("two runs would train the same parameters; make setup create or copy the model")
-            trained.update(training.parameters())
+            trained.update(training.parameters)
             run = Run("", training.model, training.optimizer)
             pending.append((stack.enter_context(prepared(loop)), run, configuration))
         try:

@@ -1,5 +1,6 @@
 """Trains a module with the usual loop."""
 
+import functools
 import inspect
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
@@ -134,8 +135,9 @@ class Training:
             is_train=True,
         )
 
+    @functools.cached_property
     def parameters(self) -> list[Any]:
-        """Returns the parameters that train."""
+        """The parameters that train. A step that read them from the optimizer could not be skipped."""
         return [p for group in self.optimizer.param_groups for p in group["params"] if p.requires_grad]
 
     def _check(self) -> None:
@@ -146,7 +148,7 @@ class Training:
         require_count("accumulation_steps", self.accumulation_steps)
         if not isinstance(self.optimizer, torch.optim.Optimizer):
             raise InvalidInput(f"train takes one optimizer, not a {type(self.optimizer).__name__}; use idlemesh.loop")
-        if not self.parameters():
+        if not self.parameters:
             raise InvalidInput("no parameter of the optimizer requires a gradient")
         if self.scheduler_interval not in ("step", "epoch"):
             raise InvalidInput(f"scheduler_interval must be 'step' or 'epoch', not {self.scheduler_interval!r}")
@@ -178,7 +180,7 @@ class Training:
         if not loss.requires_grad:
             raise InvalidInput("the loss does not depend on a parameter that requires a gradient")
         loss.backward()
-        parameters = self.parameters()
+        parameters = self.parameters
         for untrained in set(self.model.parameters()).difference(parameters):
             untrained.grad = None  # Nothing would read or clear this gradient.
         if not group_size:

@@ -1,0 +1,254 @@
+import collections
+import contextlib
+import io
+import random
+import threading
+import warnings
+
+import idlemesh
+import pytest
+import steps
+import torch
+import torch.nn.functional as F
+from eager import billed_flop
+from steps import network, plain_step, points
+from torch import nn
+from torch.utils.checkpoint import checkpoint
+
+
+def made(case, **options):
+    torch.manual_seed(1)
+    return case(**options)
+
+
+def contents(x):
+    """Returns the numbers in an item of a state."""
+    x = x.state_dict() if hasattr(x, "state_dict") else x
+    if isinstance(x, (dict, list, tuple)):
+        items = x.items() if isinstance(x, dict) else enumerate(x)
+        return {key: contents(value) for key, value in items if not isinstance(value, (str, type(None)))}
+    return x.detach().clone() if isinstance(x, torch.Tensor) else float(x)
+
+
+def run_locally(step, batches):
+    results = [step(batch) for batch in batches]
+    results = [result if isinstance(result, dict) else {"loss": result} for result in results]
+    return {name: [float(torch.as_tensor(result[name]).detach()) for result in results] for name in results[0]}
+
+
+@pytest.mark.parametrize(
+    "case",
+    ["gan", "recurrent", "nano_gpt", "timm_recipe", "moving_average", "accumulation", "logged_rate", "accelerate"]
+    + ["optimizers"],
+)
+def test_twenty_steps_follow_pytorch(case):
+    step, state, batch = made(getattr(steps, case))
+    batches, before = [batch() for _ in range(20)], contents(state)
+    run = idlemesh.loop(step, batches, state=state)
+    torch.testing.assert_close(contents(state), before, rtol=0, atol=0)
+    assert run.compared and billed_flop(run.wait()) == run.quote.kernel_flop
+
+    local_step, local_state, _ = made(getattr(steps, case), **({"mixed": False} if case == "nano_gpt" else {}))
+    torch.testing.assert_close(run.metrics, run_locally(local_step, batches), rtol=1e-4, atol=1e-5)
+    torch.testing.assert_close(contents(state), contents(local_state), rtol=1e-3, atol=1e-5)
+    if case != "nano_gpt":  # The step's own variables have come back too, so it can go on here.
+        torch.testing.assert_close(*(run_locally(f, batches[:3]) for f in (step, local_step)), rtol=1e-4, atol=1e-5)
+
+
+@pytest.mark.skipif(not hasattr(torch.optim, "Muon"), reason="this PyTorch has no Muon")
+def test_muon_follows_pytorch_in_float32(monkeypatch):
+    """Muon orthogonalises in bfloat16, and the mesh computes that in float32."""
+    step, state, batch = made(steps.muon)
+    batches = [batch() for _ in range(20)]
+    run = idlemesh.loop(step, batches, state=state)
+    run.wait()
+    monkeypatch.setattr(torch.Tensor, "bfloat16", torch.Tensor.clone)
+    monkeypatch.setattr(torch, "bfloat16", torch.float32)
+    local_step, local_state, _ = made(steps.muon)
+    torch.testing.assert_close(run.metrics, run_locally(local_step, batches), rtol=1e-4, atol=1e-5)
+    torch.testing.assert_close(contents(state), contents(local_state), rtol=1e-3, atol=1e-4)
+
+
+def test_validation_and_epochs_are_followed_and_picked_up():
+    def case():
+        model = nn.Sequential(nn.Linear(6, 8, bias=False), nn.BatchNorm1d(8), nn.Linear(8, 3))
+        optimizer = torch.optim.RMSprop(model.parameters(), 0.01, eps=1e-4)
+        return model, optimizer, torch.optim.lr_scheduler.ExponentialLR(optimizer, 0.5)
+
+    def validator(model):
+        return lambda batch: {"accuracy": (model(batch["x"]).argmax(1) == batch["y"]).float().mean()}
+
+    batches, validation = [points() for _ in range(3)], [dict(zip("yx", points()[::-1])) for _ in range(2)]
+    model, optimizer, scheduler = state = made(case)
+    options = {"validate": validator(model), "validation": validation, "after_epoch": scheduler.step, "epochs": 3}
+    submitted = idlemesh.loop(plain_step(model, optimizer), batches, state=state, **options)
+    followed, picked_up = list(submitted.follow()), made(case)
+    run = idlemesh.Run(submitted.id, state=picked_up)
+    run.wait()
+
+    want = []
+    for _ in range(3):
+        want += [{"loss": loss} for loss in run_locally(plain_step(model.train(), optimizer), batches)["loss"]]
+        want[-1]["val_accuracy"] = sum(run_locally(validator(model.eval()), validation)["accuracy"]) / 2
+        scheduler.step()
+    torch.testing.assert_close(followed, want, rtol=1e-4, atol=1e-5)
+    assert run.steps == 9 and run.metrics["val_accuracy"] == [metrics["val_accuracy"] for metrics in followed[2::3]]
+    torch.testing.assert_close(contents(picked_up), contents(state), rtol=1e-3, atol=1e-5)
+
+
+def dry_run(step, batches, state, **options):
+    return idlemesh.loop(step, batches, state=state, dry_run=True, **options)
+
+
+def test_step_that_repeats_itself_runs_no_python():
+    class Counting(nn.Linear):
+        def forward(self, x):
+            print("forward")
+            return super().forward(x)
+
+    model = Counting(6, 3)
+    optimizer = torch.optim.AdamW(model.parameters())
+    scheduler, train = torch.optim.lr_scheduler.LinearLR(optimizer), plain_step(model, optimizer)
+    with contextlib.redirect_stdout(io.StringIO()) as out:
+        dry_run(lambda batch: (train(batch), scheduler.step())[0], [points()] * 200, [model, optimizer, scheduler])
+    assert out.getvalue().count("forward") <= 5
+
+    options = {"scheduler": scheduler, "accumulation_steps": 2, "clip_grad_norm": 1, "dry_run": True}
+    with contextlib.redirect_stdout(io.StringIO()) as out:
+        idlemesh.train(model, lambda m, batch: m(batch[0]).sum(), optimizer, [points()] * 200, **options)
+    assert out.getvalue().count("forward") <= 8
+
+
+@pytest.mark.parametrize("reentrant", [False, True])
+def test_checkpointing_draws_the_same_dropout_again(reentrant):
+    def weights(wrap):
+        model = made(lambda: nn.Sequential(nn.Linear(6, 32), nn.Dropout(0.5), nn.Linear(32, 1)))
+        optimizer, x = torch.optim.SGD(model.parameters(), 0.1), torch.randn(8, 6)
+        loss_fn = lambda m, x: wrap(m, x.requires_grad_()).square().mean()
+        run = idlemesh.train(model, loss_fn, optimizer, [x] * 3, seed=1)
+        run.wait()
+        assert run.compared
+        return model.state_dict()
+
+    checkpointed = weights(lambda m, x: checkpoint(m, x, use_reentrant=reentrant))
+    torch.testing.assert_close(checkpointed, weights(lambda m, x: m(x)))
+
+
+def test_what_cannot_be_carried_is_refused_by_name():
+    model, history, hidden = network(), [], iter([torch.zeros(3)] * 100)
+    optimizer = torch.optim.AdamW(model.parameters())
+    train, alias = plain_step(model, optimizer), model[0].weight.detach()[0]
+
+    def refused(message, step, batches=(points(),) * 6, state=(model, optimizer)):
+        before = contents(state)
+        with pytest.raises(idlemesh.Unsupported, match=message):
+            dry_run(step, batches, state)
+        torch.testing.assert_close(contents(state), before, rtol=0, atol=0)
+
+    def changing_loader():
+        yield points()
+        nn.init.zeros_(model[2].bias)
+        yield points()
+
+    line = r"test_loop.py, line \d+: .*"
+    refused("history collects a tensor", lambda batch: history.append(train(batch)["loss"].item()))
+    refused(f"(?s)depends on a tensor's value.*{line}print", lambda batch: print(f"{train(batch)['loss'].item():.2f}"))
+    refused(f"(?s)depends on a tensor's value.*{line}tolist", lambda batch: model[2].bias.tolist())
+    refused(f"(?s)changed in place, but state does not lead to it.*{line}next", lambda batch: next(hidden).add_(1))
+    refused("0.weight changes in place, but shares its memory", lambda batch: (train(batch), alias.sum())[1])
+    refused("cannot use the state of SGD", lambda batch: (train(batch), len(optimizer.state))[1])
+    refused("seeds PyTorch's generator", lambda batch: (torch.manual_seed(0), torch.randn(100).sum())[1])
+    refused("2.bias is changed in place between steps", train, changing_loader(), state=())
+    assert history == [] and all(p.grad is None for p in model.parameters()) and type(optimizer) is torch.optim.AdamW
+
+    lbfgs = torch.optim.LBFGS(model.parameters())
+    refused("(?s)depends on a tensor's value.*lbfgs.py", lambda batch: lbfgs.step(lambda: train(batch)["loss"]))
+
+
+class Wrong(nn.Linear):
+    """Behaves differently while it is traced."""
+
+    def forward(self, x):
+        return super().forward(x) * (1.1 if torch.compiler.is_compiling() else 1)
+
+
+def test_graph_that_differs_from_eager_pytorch_is_refused():
+    model = Wrong(6, 3)
+    optimizer = torch.optim.SGD(model.parameters(), 0.1)
+    with pytest.raises(idlemesh.Unsupported, match=r"(?s)differs from eager PyTorch in .*weight.*compare=False"):
+        dry_run(plain_step(model, optimizer), [points()], [model, optimizer])
+    with pytest.raises(idlemesh.Unsupported, match="differs from eager"):
+        list(idlemesh.map(model, [points()[0]]))
+    assert not dry_run(plain_step(model, optimizer), [points()], [model, optimizer], compare=False).compared
+
+
+class Annealed(nn.Linear):
+    calls = 0
+
+    def forward(self, x):
+        self.calls += 1
+        return super().forward(x) / self.calls
+
+
+class Jittered(nn.Linear):
+    def forward(self, x):
+        return super().forward(x) * random.random()
+
+
+@pytest.mark.parametrize(("kind", "name"), [(Annealed, "calls"), (Jittered, "a random number")])
+def test_train_and_map_warn_of_frozen_values(kind, name):
+    model = kind(6, 3)
+    optimizer = torch.optim.SGD(model.parameters(), 0.1)
+    with pytest.warns(UserWarning, match=f"{name} changes from step to step") as caught:
+        idlemesh.train(model, lambda m, batch: m(batch[0]).sum(), optimizer, [points()] * 5, dry_run=True)
+    assert caught[0].filename == __file__
+    with pytest.warns(UserWarning, match=f"uses {name}, which changes"):
+        assert idlemesh.map(model, [points()[0]]).quote.providers
+    assert "calls" not in vars(model)
+
+
+def test_parameter_without_a_gradient_is_named():
+    model = nn.ModuleDict({"used": nn.Linear(6, 3), "spare": nn.Linear(6, 3)})
+    optimizer = torch.optim.AdamW(model.parameters())
+    with pytest.warns(UserWarning, match=r"no gradient.*: state\[0\].spare.weight, state\[0\].spare.bias$"):
+        dry_run(plain_step(model["used"], optimizer), [points()], [model, optimizer])
+
+
+class LayerDrop(nn.Linear):
+    probability = 0.0
+
+    def forward(self, x):
+        return x[:, :3] if torch.rand([]) < self.probability else super().forward(x)
+
+
+def test_layerdrop_is_free_at_zero_and_carried_otherwise():
+    model, batches = LayerDrop(6, 3), [points()] * 30
+    optimizer = torch.optim.SGD(model.parameters(), 0)
+    loss_fn = lambda m, batch: F.cross_entropy(m(batch[0]), batch[1]) + 0 * m.bias.sum()
+    with warnings.catch_warnings():
+        warnings.simplefilter("error")
+        idlemesh.train(model, loss_fn, optimizer, batches, dry_run=True)
+        model.probability = 0.5
+        run = idlemesh.train(model, loss_fn, optimizer, batches)
+    run.wait()
+    assert len(set(run.losses)) == 2 and run.compared
+
+
+def test_other_threads_see_an_unpatched_pytorch():
+    def observe():
+        layer, backends = nn.Linear(2, 2), torch.backends
+        flags = torch.compiler.is_compiling(), backends.mkldnn.enabled, backends.cuda.flash_sdp_enabled()
+        seen.append((*flags, nn.Module.__call__, torch.set_rng_state, type(layer(torch.ones(2)))))
+
+    def step(batch):
+        thread = threading.Thread(target=observe)
+        thread.start()
+        thread.join()
+        return train(batch)
+
+    model, seen, original = network(), collections.UserList(), torch.compiler.is_compiling
+    optimizer = torch.optim.SGD(model.parameters(), 0.1)
+    train = plain_step(model, optimizer)
+    observe()
+    dry_run(step, [points()], [model, optimizer], compare=False)
+    assert len(seen) == 2 and seen[0] == seen[1] and torch.compiler.is_compiling is original
