@@ -164,7 +164,7 @@ func (c *cluster) exitCode(args ...string) int {
 
 func newTrainingCluster(t *testing.T, providerFlags ...string) *cluster {
 	// A budget must last for a minute of the reference GPU, which is therefore made slow.
-	c := newCluster(t, "meshctl", 1, false, func(p *record.Params) { p.FLOPS, p.Bandwidth = 1e9, 1e8 })
+	c := newCluster(t, "meshctl", 1, false, func(p *record.Params) { p.FLOPS, p.Bandwidth = 1e9, 1e7 })
 	c.startNode("p", append([]string{"--provider", "--join", c.join, "--device", "cpu"}, providerFlags...)...)
 	c.addTenant("t", 100)
 	c.until("an offer", func() bool { return c.exitCode("submit", "hello", "--dry-run") == 0 })

@@ -37,7 +37,7 @@ func (g *Gateway) apply(e follower.Entry) {
 	}
 	g.reactLocked(j, e)
 	if !j.state.supervised() {
-		g.dropStdoutLocked(j)
+		g.backlogs.dropLocked(j)
 	}
 	if !j.state.supervised() || j.plan.Cancelled() {
 		g.fleet.Drop(j.ref)

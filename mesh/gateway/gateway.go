@@ -20,7 +20,6 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
-	"sync/atomic"
 	"time"
 
 	"idlemesh/ledger/record"
@@ -96,7 +95,7 @@ type Gateway struct {
 	vouchers pendingVouchers
 	counters counters
 	shedder  shedder
-	backlogs atomic.Int64 // bytes of stdout that all jobs keep for their watchers
+	backlogs backlogBudget
 
 	storage      *storage.Service
 	fleet        *fleet.Service

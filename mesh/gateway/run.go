@@ -132,7 +132,8 @@ func (g *Gateway) relay(a *attempt, e wire.LeaseEvent) {
 		return
 	}
 	if ev.Stream == wire.Stdout && a.Terms.Shards == 1 {
-		g.keepStdoutLocked(j, ev)
+		ev.Time = g.env.Now()
+		g.backlogs.keepLocked(j, ev)
 	}
 	j.feed.broadcast(g.env.Now(), ev)
 }

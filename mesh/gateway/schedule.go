@@ -131,7 +131,7 @@ func (g *Gateway) closeLocked(j *job, why record.Reason) {
 	g.fleet.Drop(j.ref)
 	unfinished := j.snapshotsLocked()
 	g.env.Work.Go(func(ctx context.Context) {
-		g.keepSnapshots(j, unfinished)
+		g.storage.KeepSnapshots(j.signed, unfinished)
 		err := g.env.Ledger.Write(ctx, record.Entry{
 			Kind: record.TypeClose, Stream: j.ref, Idem: follower.Idem("close", j.ref),
 			Close: &record.Close{Job: j.ref, Why: why, Detail: g.storage.StoreCause(j.signed, cause)},

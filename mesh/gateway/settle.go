@@ -22,7 +22,7 @@ func (g *Gateway) settle(ctx context.Context, a *attempt, preempted, moved bool)
 		return err
 	}
 	if r.Value.End.Paid() && r.Value.ExitCode() != 0 { // The settlement may close the job.
-		g.keepSnapshots(a.job, a.job.snapshotOf(r.Value.Shard))
+		g.storage.KeepSnapshots(a.job.signed, a.job.snapshotOf(r.Value.Shard))
 	}
 	for {
 		before, _ := a.task()

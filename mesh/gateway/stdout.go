@@ -1,6 +1,8 @@
 package gateway
 
 import (
+	"sync/atomic"
+
 	"idlemesh/mesh/internal/backlog"
 	"idlemesh/mesh/wire"
 )
@@ -15,23 +17,26 @@ type stdoutBacklog struct {
 	event wire.JobEvent // a Said event of the attempt, without its data
 }
 
-// keepStdoutLocked adds a Said event to the job's backlog.
-func (g *Gateway) keepStdoutLocked(j *job, e wire.JobEvent) {
+// A backlogBudget counts the bytes in the backlogs of all jobs.
+type backlogBudget struct{ used atomic.Int64 }
+
+// keepLocked adds a Said event to a job's backlog.
+func (all *backlogBudget) keepLocked(j *job, e wire.JobEvent) {
 	b := &j.feed.stdout
 	if e.Attempt > b.event.Attempt {
-		g.dropStdoutLocked(j)
+		all.dropLocked(j)
 		b.event = e
-		b.event.Data, b.event.Time = nil, g.env.Now()
+		b.event.Data = nil
 	}
-	if e.Attempt == b.event.Attempt && j.state.supervised() && g.backlogs.Load() < maxBacklogs {
+	if e.Attempt == b.event.Attempt && j.state.supervised() && all.used.Load() < maxBacklogs {
 		before := b.log.Len()
 		b.log.Append(e.Offset, e.Data)
-		g.backlogs.Add(int64(b.log.Len() - before))
+		all.used.Add(int64(b.log.Len() - before))
 	}
 }
 
-func (g *Gateway) dropStdoutLocked(j *job) {
-	g.backlogs.Add(-int64(j.feed.stdout.log.Len()))
+func (all *backlogBudget) dropLocked(j *job) {
+	all.used.Add(-int64(j.feed.stdout.log.Len()))
 	j.feed.stdout = stdoutBacklog{}
 }
 

@@ -34,16 +34,6 @@ func (j *job) snapshotOf(shard uint32) map[uint32]storage.Snapshot {
 	return nil
 }
 
-// keepSnapshots retains the snapshots of tasks that will not run again. A failure does not delay the job's end.
-func (g *Gateway) keepSnapshots(j *job, snapshots map[uint32]storage.Snapshot) {
-	if len(snapshots) == 0 {
-		return
-	}
-	if err := g.storage.KeepSnapshots(j.signed, snapshots); err != nil {
-		g.env.Log.Warn("cannot keep the last snapshot", "job", j.ref.JobID(), "err", err)
-	}
-}
-
 // listCheckpoints sends the snapshots that this gateway has of a job's tasks, and lets the tenant download them.
 func (g *Gateway) listCheckpoints(
 	ctx context.Context, _ wire.Caller, q wire.JobQuery, send func(wire.Checkpoint) error,

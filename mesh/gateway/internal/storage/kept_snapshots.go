@@ -21,8 +21,11 @@ type keptRecord struct {
 }
 
 // KeepSnapshots retains the last snapshots of tasks that have not succeeded, by shard, as if they were outputs: for the
-// job's retention, and at the expense of the tenant's quota.
-func (s *Service) KeepSnapshots(j Job, snapshots map[uint32]Snapshot) error {
+// job's retention, and at the expense of the tenant's quota. A failure is only logged, so that the job can end.
+func (s *Service) KeepSnapshots(j Job, snapshots map[uint32]Snapshot) {
+	if len(snapshots) == 0 {
+		return
+	}
 	k := keptRecord{j.By(), (s.env.Now() + j.Value.Retention).WholeHour(), j.Value.Shards}
 	var errs []error
 	for _, snap := range snapshots {
@@ -33,7 +36,9 @@ func (s *Service) KeepSnapshots(j Job, snapshots map[uint32]Snapshot) error {
 	if err == nil && s.env.Dir != "" {
 		err = env.WriteFile(s.keptPath(j.Ref()), b)
 	}
-	return errors.Join(append(errs, err)...)
+	if err := errors.Join(append(errs, err)...); err != nil {
+		s.env.Log.Warn("cannot keep the last snapshot", "job", j.Ref().JobID(), "err", err)
+	}
 }
 
 func (s *Service) chargeSnapshot(job record.Ref, k keptRecord, snap Snapshot) {
