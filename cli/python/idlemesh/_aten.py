@@ -109,6 +109,22 @@ def functional_variant(op: Any) -> Any:
     return None
 
 
+def _layer_norm_of(backward: Node) -> Node:
+    """Returns the forward node whose mean a node of native_layer_norm_backward takes."""
+    source = backward.args[3]
+    while isinstance(source, Node):
+        if source.target is aten.native_layer_norm.default:
+            return source
+        source = source.args[0] if source.args else None
+    raise Unsupported("the gradient of a layer norm needs its forward pass in the same step")
+
+
+def check_node(node: Node) -> None:
+    """Raises Unsupported if a call of one of the runner's operators cannot be encoded."""
+    if node.target is aten.native_layer_norm_backward.default:
+        _layer_norm_of(node)
+
+
 def arguments(node: Node) -> Iterator[tuple[str, str, Any]]:
     """Yields the name, the type and the value of each argument that the runner needs."""
     op: Any = node.target
@@ -117,11 +133,8 @@ def arguments(node: Node) -> Iterator[tuple[str, str, Any]]:
     if op is aten.max_pool2d_with_indices_backward.default:  # The runner finds the maxima again.
         omitted = ("indices",)
     elif op is aten.native_layer_norm_backward.default:  # The kernel computes the statistics again.
-        forward = values["mean"]
-        while forward.target is not aten.native_layer_norm.default:
-            forward = forward.args[0]
         omitted = ("mean", "rstd")
-        yield "eps", "float", forward.args[4]
+        yield "eps", "float", _layer_norm_of(node).args[4]
     elif op is aten.native_batch_norm_backward.default:
         omitted = ("running_mean", "running_var") if values["train"] else ("save_mean", "save_invstd")
     for arg in op._schema.arguments:

@@ -21,6 +21,7 @@ from ._aten import (
     aten,
     bind,
     check_call,
+    check_node,
     functional_variant,
     is_native,
     name_of,
@@ -32,6 +33,7 @@ from ._functional import VIEWS, Builder, Memory, Value, root, view
 
 REFUSAL = "refusal"  # the key in a node's meta for the number of the call that the runner cannot run
 _VALUE = "_idlemesh_value"  # the attribute of a fake tensor that holds its Value
+_MAX_RECURSION = 6
 
 Kwargs = Mapping[str, Any]
 
@@ -130,10 +132,13 @@ class Lowering(TorchDispatchMode):
     def _define_all(self, results: Any, node: Node) -> Any:
         if isinstance(results, torch.Tensor):
             return self._define(results, node)
-        return type(results)(
-            None if result is None else self._define(result, self.builder.add(spec, operator.getitem, node, i))
-            for i, (result, spec) in enumerate(zip(results, node.meta["val"]))
-        )
+
+        def item(i: int, result: torch.Tensor) -> Any:
+            spec = Spec.of(result)
+            own = self.builder.add(spec, operator.getitem, node, i) if result.numel() else self.builder.empty(spec)
+            return self._define(result, own)
+
+        return type(results)(None if result is None else item(i, result) for i, result in enumerate(results))
 
     def __torch_dispatch__(self, func: Any, types: Any, args: Sequence[Any] = (), kwargs: Kwargs | None = None) -> Any:
         kwargs = kwargs or {}
@@ -253,9 +258,13 @@ class Lowering(TorchDispatchMode):
             raise self._lacks()
         try:
             return self._record(op, args, kwargs, results)
-        except Unsupported:
-            if self._calls == self._refused_call:
-                raise
+        except Unsupported as e:
+            return self._refuse(results, e)
+
+    def _refuse(self, results: Any, error: Unsupported) -> Any:
+        """Defines results that the runner cannot compute."""
+        if self._calls == self._refused_call:
+            raise error
         node = self.builder.graph.create_node("call_function", _unavailable)
         node.meta.update({"val": _specs(results), REFUSAL: self._calls})
         return self._define_all(results, node)
@@ -268,25 +277,31 @@ class Lowering(TorchDispatchMode):
             if not is_native(op):
                 raise self._lacks()
             options = {name: self._nodes(x) for name, x in kwargs.items()}
-            return self._define_all(results, self.builder.add(_specs(results), op, *self._nodes(args), **options))
-
-        def adopt(result: Any, part: Any) -> Any:
-            if result is None or part is None:
-                return None
-            if is_empty:
-                return self._define(result, self.builder.empty(Spec.of(result)))
-            return self._define(result, self._conformed(part, result)) if part.numel() == result.numel() else part
-
+            node = self.builder.add(_specs(results), op, *self._nodes(args), **options)
+            check_node(node)
+            return self._define_all(results, node)
         if isinstance(results, torch.Tensor):
-            return adopt(results, parts)
-        return type(results)(adopt(result, part) for result, part in zip(results, parts, strict=True))
+            return self._adopt(results, parts)
+        return type(results)(self._adopt(result, part) for result, part in zip(results, parts, strict=True))
+
+    def _adopt(self, result: Any, part: Any) -> Any:
+        """Gives a result of the meta function the value that a decomposition has computed for it."""
+        if result is None or part is None:
+            return None
+        if result.numel() not in (0, part.numel()):  # Some decompositions are right only for the first result.
+            return self._refuse(result, self._lacks())
+        return self._define(result, self._conformed(part, result))
 
     def _decomposed(self, op: Any, args: Sequence[Any], kwargs: Kwargs) -> Any:
         """Returns the results of the first decomposition that applies, or NotImplemented.
 
-        A decomposition that calls its own operator gets the runner's.
+        One of this package that calls its own operator gets the runner's. Those of PyTorch may recur, as that of roll does
+        for each axis, but some only lead back to where they started.
         """
-        for function in () if op in self._decomposing else decompositions.find(op):
+        depth = self._decomposing.count(op)
+        for function in decompositions.find(op):
+            if depth >= (1 if function is decompositions.own(op) else _MAX_RECURSION):
+                continue
             try:
                 results = self._decompose(op, function, args, kwargs)
             except Unsupported:

@@ -147,3 +147,31 @@ def dot(a: Any, b: Any) -> Any:
 @decomposes("mv")
 def mv(matrix: Any, vector: Any) -> Any:
     return aten.mm(matrix, vector[:, None])
+
+
+@decomposes("addmm.default")
+def addmm(x: Any, a: Any, b: Any, *, beta: float = 1, alpha: float = 1) -> Any:
+    return NotImplemented if x.is_floating_point() else x * int(beta) + aten.mm(a, b) * int(alpha)
+
+
+@decomposes("addbmm")
+def addbmm(x: Any, a: Any, b: Any, *, beta: float = 1, alpha: float = 1) -> Any:
+    return torch.addmm(x, a.transpose(0, 1).flatten(1), b.flatten(0, 1), beta=beta, alpha=alpha)
+
+
+@decomposes("linalg_solve_triangular")
+def solve_triangular(a: Any, b: Any, *, upper: bool, left: bool = True, unitriangular: bool = False) -> Any:
+    """Substitutes by halves, so that most of the work is in matmuls."""
+
+    def solve_lower(a: Any, b: Any) -> Any:
+        half = a.shape[-1] // 2
+        if half == 0:
+            return b if unitriangular else b / a
+        top = solve_lower(a[..., :half, :half], b[..., :half, :])
+        return torch.cat([top, solve_lower(a[..., half:, half:], b[..., half:, :] - a[..., half:, :half] @ top)], -2)
+
+    if not left:
+        a, b, upper = a.mT, b.mT, not upper
+    b = b.expand(*torch.broadcast_shapes(a.shape[:-2], b.shape[:-2]), -1, -1)
+    x = solve_lower(a.flip(-2, -1), b.flip(-2)).flip(-2) if upper else solve_lower(a, b)
+    return x if left else x.mT

@@ -81,6 +81,11 @@ def masked_scatter_backward(gradient: Any, mask: Any, shape: Sequence[int]) -> A
     return gradient.new_zeros(count + 1).index_add(0, positions, gradient.flatten())[:count]
 
 
+@decomposes("take")
+def take(x: Any, index: Any) -> Any:
+    return x.flatten()[index]
+
+
 @decomposes("put")
 def put(x: Any, index: Any, source: Any, accumulate: bool = False) -> Any:
     return x.flatten().index_put((index.flatten(),), source.flatten(), accumulate)

@@ -51,6 +51,11 @@ def rrelu_in_place(x: Any, *args: Any, **kwargs: Any) -> Any:
     return x.copy_(rrelu(x, *args, **kwargs))
 
 
+@decomposes("native_layer_norm_backward")
+def layer_norm_backward(gradient: Any, x: Any, shape: Any, *args: Any) -> Any:
+    return NotImplemented if x.numel() else (x, x.new_zeros(shape), x.new_zeros(shape))
+
+
 @decomposes("_trilinear")
 def trilinear(a: Any, b: Any, c: Any, *options: Any) -> Any:
     """Sums a product of three tensors, each of which lacks the axes in one option. Bilinear layers use it."""
@@ -120,6 +125,12 @@ def _bags(indices: Any, offsets: Any) -> Any:
     return torch.searchsorted(offsets.long(), torch.arange(len(indices)), right=True) - 1
 
 
+def _used_bags(indices: Any, offsets: Any, count: int, padding_index: int) -> tuple[Any, Any]:
+    """Returns the bag of each index, which for padding is a spare one, and the sizes of the others."""
+    used = torch.where(indices == padding_index, count, _bags(indices, offsets))
+    return used, used.new_zeros(count + 1).index_add(0, used, torch.ones_like(used))[:count]
+
+
 @decomposes("_embedding_bag", "_embedding_bag_forward_only")
 def embedding_bag(
     table: Any,
@@ -135,8 +146,7 @@ def embedding_bag(
     """Returns the reduced bags, the bag of each index, the bags' sizes and the rows that hold the maxima."""
     count, indices = len(offsets) - include_last_offset, indices.long()
     bags = _bags(indices, offsets)
-    used = torch.where(indices == padding_index, count, bags)  # Padding goes to a spare bag.
-    sizes = used.new_zeros(count + 1).index_add(0, used, torch.ones_like(used))[:count]
+    used, sizes = _used_bags(indices, offsets, count, padding_index)
     rows, zeros = table[indices], table.new_zeros(count + 1, table.shape[1])
     if mode != _MAX:
         total = zeros.index_add(0, used, rows if weights is None else rows * weights[:, None])[:count]
@@ -164,7 +174,7 @@ def embedding_bag_backward(
 ) -> Any:
     if by_frequency and mode != _MAX:
         raise Unsupported("scale_grad_by_freq is not supported for bags of embeddings")
-    sizes = sizes[: len(gradient), None]
+    sizes = _used_bags(indices, offsets, len(gradient), padding_index)[1][:, None]
     if mode == _MAX:
         return gradient.new_zeros(count, gradient.shape[1]).scatter_add(0, maxima, torch.where(sizes > 0, gradient, 0))
     rows = _of_each_index(gradient if mode == _SUM else gradient / sizes.clamp(min=1), indices, offsets)

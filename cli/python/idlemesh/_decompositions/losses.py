@@ -4,7 +4,7 @@ from typing import Any
 
 import torch
 
-from ._registry import decomposes
+from ._registry import decomposes, rewrites
 from .layers import gradients
 
 _NONE, _MEAN = 0, 1  # PyTorch's numbers for reductions
@@ -31,16 +31,18 @@ def multi_margin_backward(gradient: Any, x: Any, *args: Any) -> Any:
     return gradients(lambda x: multi_margin(x, *args), gradient, x)[0]
 
 
-@decomposes("multilabel_margin_loss_forward")
+@rewrites("multilabel_margin_loss_forward.default")
 def multilabel_margin(x: Any, target: Any, reduction: int) -> Any:
-    """Ignores a row's targets from its first negative one on."""
+    """Ignores a row's targets from its first negative one on. The meta function gives a single row another shape."""
+    shape = x.shape
     x, target = torch.atleast_2d(x, target)
     is_valid = (target < 0).cumsum(1) == 0
     target = torch.where(is_valid, target, 0)
     is_target = torch.zeros_like(target).scatter_add(1, target, is_valid.long()) > 0
     excess = 1 - x.gather(1, target)[:, :, None] + x[:, None]
     excess = torch.where((excess > 0) & is_valid[:, :, None] & ~is_target[:, None], excess, 0)
-    return _reduce(excess.sum((1, 2)) / x.shape[1], reduction), is_target
+    losses = (excess.sum((1, 2)) / x.shape[1]).reshape(shape[:-1])
+    return _reduce(losses, reduction), is_target.reshape(shape).to(x.dtype)
 
 
 @decomposes("multilabel_margin_loss_backward")

@@ -57,6 +57,16 @@ def diagonal_scatter(x: Any, source: Any, offset: int = 0, dim1: int = 0, dim2: 
     return result
 
 
+@decomposes("view_copy.default")
+def view_copy(x: Any, shape: Sequence[int]) -> Any:
+    return x.reshape(shape)
+
+
+@rewrites("_efficientzerotensor")
+def zeros(shape: Sequence[int], **options: Any) -> Any:
+    return torch.zeros(shape, dtype=options.get("dtype"))
+
+
 @decomposes("stack")
 def stack(tensors: Sequence[Any], dim: int = 0) -> Any:
     return torch.cat([x.unsqueeze(dim) for x in tensors], dim)

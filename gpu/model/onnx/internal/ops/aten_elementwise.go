@@ -158,50 +158,16 @@ func (c *call) elementaryOfIntegers(f unary, x *value) *value {
 	return c.apply(f, x)
 }
 
-// hostFunctions lists functions that no kernel computes and that ONNX lacks.
-func hostFunctions() []unary {
-	lgamma := func(x float64) float64 {
-		y, _ := math.Lgamma(x)
-		if math.IsInf(x, -1) {
-			return math.Inf(1)
-		}
-		return y
-	}
-	return []unary{{"erfc", 0, math.Erfc}, {"erfinv", 0, math.Erfinv}, {"lgamma", 0, lgamma}}
-}
-
-// onHostInFloat64 makes an operator from a function of two numbers that no kernel computes.
-func onHostInFloat64(f func(a, b float64) float64) func(c *call) *value {
-	return arithmetic(binary{float: func(a, b float32) float32 { return float32(f(float64(a), float64(b))) }})
-}
-
-// integerPower wraps around on overflow. A negative exponent gives the truncated reciprocal.
-func integerPower(base, exponent int64) int64 {
-	if exponent < 0 && base != 1 && base != -1 {
-		return 0
-	}
-	result := int64(1)
-	for bits := uint64(exponent); bits != 0; bits >>= 1 {
-		if bits&1 != 0 {
-			result *= base
-		}
-		base *= base
-	}
-	return result
-}
-
 func atenDiv(c *call) *value {
 	a, b := c.operands()
 	mode := c.choice("rounding_mode", "", "floor", "trunc")
 	switch {
 	case mode == "" || mode == "trunc" && !a.Type.IsFloat():
 		return c.div(a, b)
+	case mode == "floor" && a.Type.IsFloat():
+		return c.combine(binary{float: floorDivide}, a, b)
 	case mode == "floor":
-		multiple := c.div(c.sub(a, c.remainder(a, b)), b)
-		if a.Type.IsFloat() {
-			return c.apply(round, multiple)
-		}
-		return multiple
+		return c.div(c.sub(a, c.remainder(a, b)), b)
 	}
 	return c.each(c.div(a, b), a.Type, math.Trunc)
 }

@@ -24,7 +24,10 @@ func atenReduceOperators() []operator {
 		single("argmax", func(c *call) *value { return c.positionOf(true) }),
 		single("argmin", func(c *call) *value { return c.positionOf(false) }),
 		{"var_mean", variance}, {"var", variance},
-	}, alongAxis(single("cumsum", cumulative(plus, 0)), single("cumprod", cumulative(times, 1)))...)
+	}, alongAxis(
+		single("cumsum", cumulative(func(a, b float64) float64 { return a + b }, plus.integer)),
+		single("cumprod", cumulative(func(a, b float64) float64 { return a * b }, times.integer)),
+		single("logcumsumexp", cumulative(logAddExp, nil)))...)
 }
 
 // atenSum counts the true elements of a mask on the device.
@@ -35,27 +38,30 @@ func atenSum(c *call) *value {
 	return c.reduceArg(c.operand("self"), (*call).sum)
 }
 
-// cumulative makes a prefix sum or product. As in PyTorch, the running total of floats is a float64.
-func cumulative(f binary, identity int64) func(c *call) *value {
+func logAddExp(a, b float64) float64 {
+	if a == b && math.IsInf(a, 0) {
+		return a
+	}
+	return max(a, b) + math.Log1p(math.Exp(-math.Abs(a-b)))
+}
+
+// cumulative makes a scan along an axis. As in PyTorch, the running total of floats is a float64.
+func cumulative(float func(a, b float64) float64, integer func(a, b int64) int64) func(c *call) *value {
 	return func(c *call) *value {
 		x := c.operand("self").Move(c.dim(), -1)
 		n := x.Dim(-1)
 		return c.Eval(func(in []*array.Array) *array.Array {
 			out := in[0].Clone()
 			for start := 0; start < len(out.F); start += n {
-				total := float64(identity)
-				for i := start; i < start+n; i++ {
-					if f.kernel == kernel.Times {
-						total *= float64(out.F[i])
-					} else {
-						total += float64(out.F[i])
-					}
+				total := float64(out.F[start])
+				for i := start + 1; i < start+n; i++ {
+					total = float(total, float64(out.F[i]))
 					out.F[i] = float32(total)
 				}
 			}
 			for i := range out.I {
 				if i%n > 0 {
-					out.I[i] = out.Type.Wrap(f.integer(out.I[i-1], out.I[i]))
+					out.I[i] = out.Type.Wrap(integer(out.I[i-1], out.I[i]))
 				}
 			}
 			return out
