@@ -19,6 +19,9 @@ DATA_DEPENDENT = (
     "return it as a result, or use tensor operations such as torch.where instead of"
 )
 
+# These operators take only the shape and the type of their first argument.
+_FACTORIES = {f"aten.{name}" for kind in ("empty", "zeros", "ones", "full") for name in (f"{kind}_like", f"new_{kind}")}
+
 
 @dataclass(frozen=True)
 class Spec:
@@ -132,6 +135,8 @@ def arguments(node: Node) -> Iterator[tuple[str, str, Any]]:
     omitted: tuple[str, ...] = ()
     if op is aten.max_pool2d_with_indices_backward.default:  # The runner finds the maxima again.
         omitted = ("indices",)
+    elif op is aten.copy.default or name_of(op) in _FACTORIES:  # The attributes have the shape and the type.
+        omitted = ("self",)
     elif op is aten.native_layer_norm_backward.default:  # The kernel computes the statistics again.
         omitted = ("mean", "rstd")
         yield "eps", "float", _layer_norm_of(node).args[4]
@@ -151,9 +156,9 @@ def inputs_of(node: Node) -> list[Node]:
 
 
 def live_nodes(graph: torch.fx.Graph) -> set[Node]:
-    """Returns the nodes on which a result or the new value of an input depends."""
+    """Returns the nodes on which a result depends."""
     live: set[Node] = set()
     for node in reversed(graph.nodes):
-        if node in live or node.op == "output" or node.target is aten.copy_.default:
+        if node in live or node.op == "output":
             live.update([node], inputs_of(node))
     return live

@@ -9,7 +9,8 @@ import torch
 from torch.fx import GraphModule, Node
 
 from . import _onnx as onnx
-from ._aten import Spec, arguments, aten, inputs_of, live_nodes, name_of
+from ._aten import Spec, arguments, inputs_of, live_nodes, name_of
+from ._fusion import Program, fuse, operands_of
 from ._tree import to_numpy
 
 SEED = "seed"  # the input with the job's seed and the step
@@ -21,8 +22,6 @@ class Encoded:
 
     nodes: list[bytes] = field(default_factory=list)
     results: list[str] = field(default_factory=list)  # empty for None
-    assigned: dict[str, str] = field(default_factory=dict)  # the new value of each input that the function changes
-    captured: list[torch.Tensor] = field(default_factory=list)  # tensors that it reads without having them as inputs
 
 
 def _first_result(node: Node) -> Spec:
@@ -40,18 +39,20 @@ class _Encoder:
 
     def encode(self, inputs: Sequence[str]) -> Encoded:
         self.names.update(zip(self.graph.graph.find_nodes(op="placeholder"), inputs, strict=True))
-        for node in self.graph.graph.nodes:
-            if node not in self.live or node in self.names:
+        nodes = [node for node in self.graph.graph.nodes if node in self.live]
+        programs, absorbed = fuse(nodes)
+        for node in nodes:
+            if node in absorbed or node in self.names:
                 continue
             if node.op == "get_attr":
-                self.out.captured.append(tensor := operator.attrgetter(node.target)(self.graph))
+                tensor = operator.attrgetter(node.target)(self.graph)
                 self.names[node] = self.constants.add(self.prefix + node.name, to_numpy(tensor))
             elif node.op == "output":
                 self.out.results = [self.names[result] for result in node.args[0]]
-            elif node.target is aten.copy_.default:
-                self.out.assigned[self.names[node.args[0]]] = self.names[node] = self.names[node.args[1]]
             elif node.target is operator.getitem:
                 self.names[node] = f"{self.names[node.args[0]]}.{node.args[1]}"
+            elif node in programs:
+                self.expression(node, programs[node])
             else:
                 self.call(node)
         return self.out
@@ -79,6 +80,13 @@ class _Encoder:
             outputs = [f"{name}.{i}" if i in used else "" for i in range(len(node.meta["val"]))]
         attributes["args"] = [arg for arg, _ in inputs]
         self.out.nodes.append(onnx.node(name_of(op), [value for _, value in inputs], outputs, node.name, **attributes))
+
+    def expression(self, node: Node, program: Program) -> None:
+        operands = operands_of(program)
+        words = [f"x{operands.index(x)}" if isinstance(x, Node) else str(x) for x in program]
+        inputs = [self.names[operand] for operand in operands]
+        self.names[node] = self.prefix + node.name
+        self.out.nodes.append(onnx.node("idlemesh.Expression", inputs, [self.names[node]], node.name, program=words))
 
     def operand(self, value: Any, real: bool) -> str:
         if value is None or isinstance(value, Node):

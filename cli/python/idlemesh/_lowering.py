@@ -38,10 +38,6 @@ _MAX_RECURSION = 6
 Kwargs = Mapping[str, Any]
 
 
-def _unavailable() -> None:
-    """Is the target of a node that stands for a refused call."""
-
-
 def _specs(results: Any) -> Any:
     if isinstance(results, torch.Tensor):
         return Spec.of(results)
@@ -70,10 +66,15 @@ class Lowering(TorchDispatchMode):
         self._stack: list[Any] = []  # the operator that it is calling, and the calls that are open within that
         self._decomposing: list[Any] = []
 
+    @classmethod
+    def _should_skip_dynamo(cls) -> bool:
+        """Keeps PyTorch from importing its compiler, and from wrapping every call."""
+        return False
+
     def placeholder(self, example: torch.Tensor) -> torch.Tensor:
         """Returns the graph's next input, which has the layout of the example."""
         node = self.builder.graph.placeholder(f"input_{len(self.builder.graph.nodes)}")
-        return self._source(example, node).requires_grad_(example.requires_grad)
+        return self._source(example, node)
 
     def value(self, tensor: torch.Tensor) -> Value:
         """Returns what a tensor holds. A real tensor becomes a constant."""
@@ -228,9 +229,9 @@ class Lowering(TorchDispatchMode):
 
     def _conformed(self, tensor: torch.Tensor, like: torch.Tensor) -> Node:
         """Returns a tensor's node, with the shape and the type of another tensor."""
-        node: Node = self._nodes(tensor)
         if like.numel() == 0:
             return self.builder.empty(Spec.of(like))
+        node: Node = self._nodes(tensor)
         if tensor.numel() != like.numel():
             raise RuntimeError(f"a result of shape {list(tensor.shape)} does not fit shape {list(like.shape)}")
         if tensor.shape != like.shape:
@@ -265,9 +266,11 @@ class Lowering(TorchDispatchMode):
         """Defines results that the runner cannot compute."""
         if self._calls == self._refused_call:
             raise error
-        node = self.builder.graph.create_node("call_function", _unavailable)
-        node.meta.update({"val": _specs(results), REFUSAL: self._calls})
-        return self._define_all(results, node)
+        if not isinstance(results, torch.Tensor):
+            return type(results)(None if result is None else self._refuse(result, error) for result in results)
+        node = self.builder.empty(Spec.of(results))
+        node.meta[REFUSAL] = self._calls
+        return self._define(results, node)
 
     def _record(self, op: Any, args: Sequence[Any], kwargs: Kwargs, results: Any) -> Any:
         check_call(op, [*args, *kwargs.values(), results])

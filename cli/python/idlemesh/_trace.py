@@ -7,7 +7,7 @@ import torch
 from torch._subclasses.fake_tensor import FakeTensorMode
 from torch.fx._lazy_graph_module import _LazyGraphModule
 
-from ._aten import aten, live_nodes
+from ._aten import live_nodes
 from ._errors import Unsupported
 from ._lowering import REFUSAL, Lowering
 
@@ -17,20 +17,15 @@ def _lower(function: Callable[..., Any], tensors: Sequence[Any], refused_call: i
     builder = lowering.builder
     with FakeTensorMode(allow_non_fake_inputs=True, allow_fallback_kernels=False):
         inputs = [lowering.placeholder(tensor) for tensor in tensors]
-        values = [lowering.value(tensor) for tensor in inputs]
-        placeholders = [builder.read(value) for value in values]
         with lowering:
             results = function(*inputs)
         outputs = [None if result is None else builder.read(lowering.value(result)) for result in results]
-    for placeholder, value in zip(placeholders, values):
-        if value.memory.writes:
-            builder.add(value.spec, aten.copy_.default, placeholder, builder.read(value))
     builder.graph.output(outputs)
     return lowering
 
 
 def trace(function: Callable[..., Any], tensors: Sequence[Any]) -> torch.fx.GraphModule:
-    """Returns a graph in which only the final copy_ nodes change a tensor.
+    """Returns a graph without side effects, whose results are those of the function.
 
     The function returns a list of tensors or None. Nothing is computed, and the given tensors stay as they are. If a
     result depends on a call that the mesh cannot run, the function runs again, and that call raises Unsupported.

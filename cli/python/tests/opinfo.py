@@ -62,7 +62,7 @@ def alone(case):
         train_together([again := copy.copy(case)])
         return again.outcome
     try:
-        (result,) = idlemesh.map(Dispatch([case.function]), [(0, *case.tensors)], progress=False)
+        (result,) = idlemesh.map(Dispatch([case.function]), [(0, *case.tensors)], progress=False, compare=False)
         return judge(case, leaves(result), in_float64(case))[0]
     except Exception as e:  # noqa: BLE001
         return classify(e)[0]

@@ -173,7 +173,7 @@ class Dispatch(torch.nn.Module):
 def map_together(cases, directory):
     """Runs cases whose inputs have the same types, and whose results are equally many, in one job."""
     functions = list(dict.fromkeys(case.function for case in cases))
-    model, ready, errors = TracedModel(Dispatch(functions), directory), [], {}
+    model, ready, errors = TracedModel(Dispatch(functions), directory, compare=False), [], {}
     for case in cases:
         try:
             if case.function not in errors:
@@ -181,7 +181,6 @@ def map_together(cases, directory):
                 continue
         except Exception as e:
             errors[case.function] = classify(e)
-            del model._results[len(model._program.variants) :]  # A trace can be refused after it has ended.
         case.outcome, case.detail = errors[case.function]
     for attempt in itertools.count():
         if not ready:

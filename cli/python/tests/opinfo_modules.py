@@ -69,7 +69,7 @@ def train_together(cases):
     """Takes one step for all cases in one run. After an error, it tries each half of them."""
     model = Together([case.function for case in cases])
     try:
-        run = idlemesh.train(model, lambda m, _: m(), torch.optim.SGD(model.parameters(), lr=1), [()])
+        run = idlemesh.train(model, lambda m, _: m(), torch.optim.SGD(model.parameters(), lr=1), [()], compare=False)
         run.wait(progress=False)
     except Exception as e:
         if len(cases) == 1:

@@ -1,10 +1,15 @@
 """Compares expressions that once gave wrong values, and common operators with their gradients, with eager PyTorch."""
 
+from pathlib import Path
+
 import idlemesh
 import pytest
 import torch
 import torch.nn.functional as F
 from eager import billed_flop
+from idlemesh._encode import encode
+from idlemesh._onnx import Initializers
+from idlemesh._trace import trace
 from opinfo_cases import leaves, weights
 from torch import nn
 
@@ -133,6 +138,17 @@ def test_grouped_matmul_with_uneven_and_empty_groups():
     rows, matrices = torch.randn(12, 8), torch.randn(4, 16, 8)
     ends = [[3, 6, 9, 12], [0, 0, 0, 12], [1, 2, 3, 12], [4, 4, 11, 12], [12, 12, 12, 12]]
     assert_follow_pytorch({str(own): (multiply, rows, matrices, T(own, dtype=torch.int32)) for own in ends})
+
+
+def test_elementwise_chains_are_fused():
+    def update(p, g, v, rate):
+        v = v.clone().mul_(0.9).addcmul_(g, g, value=0.1)
+        return p - rate * (g / v.sqrt().add_(1e-8)).clamp(-1, 1), v, (p**2).sub(g, alpha=3).abs().rsqrt()
+
+    tensors = [*torch.rand(3, 64, 64), T(0.1)]
+    assert_follow_pytorch({"update": (update, *tensors)})
+    nodes = encode(trace(update, tensors), list("pgvr"), "", Initializers(Path())).nodes
+    assert len(nodes) == 4
 
 
 def test_random_operators_have_their_distributions():

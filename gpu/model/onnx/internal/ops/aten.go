@@ -35,7 +35,7 @@ func atenOperators() []operator {
 			return o.run(c)
 		}}
 	}
-	return list
+	return append(list, single("idlemesh.Expression", expression))
 }
 
 // alongAxis adapts operators with the attribute dim to tensors without axes, which PyTorch treats as having one.
