@@ -79,6 +79,7 @@ func ownLabels(all map[string]string) map[string]string {
 	}
 	own := maps.Clone(all)
 	delete(own, "scheduler-steps")
+	delete(own, "idlemesh.journal")
 	return own
 }
 

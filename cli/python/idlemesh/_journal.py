@@ -1,9 +1,11 @@
 """Records how each step changes the user's Python objects, so that any process can bring them to any step.
 
-The journal travels with the job as one of its variables. It is gzipped JSON, and nothing in it is ever executed.
+The journal travels with the job as one of its variables. It is gzipped JSON, and nothing in it is ever executed. It
+comes back from a provider, who must not choose the values of the user's variables, so a label of the job holds its hash.
 """
 
 import gzip
+import hashlib
 import json
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
@@ -13,8 +15,13 @@ from ._objects import Path, name_of
 from ._snapshot import Leaf
 
 JOURNAL = "(journal)"  # the variable's name
+JOURNAL_LABEL = "idlemesh.journal"
 FORMAT = 1
 _ABSENT = object()
+
+
+def hash_of(journal: bytes) -> str:
+    return hashlib.sha256(journal).hexdigest()[:32]
 
 
 def difference(before: Mapping[Path, Leaf], after: Mapping[Path, Leaf]) -> dict[Path, Leaf]:

@@ -2,7 +2,6 @@
 
 import gzip
 import json
-import zlib
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path as FilePath
@@ -12,12 +11,11 @@ from urllib.parse import unquote
 import numpy as np
 import torch
 
-from ._errors import InvalidInput, NotFinite, warn
-from ._journal import FORMAT, JOURNAL
+from ._errors import InvalidInput, NotFinite, VerificationFailed, warn
+from ._journal import FORMAT, JOURNAL, hash_of
 from ._objects import Path, find, members, name_of, set_members
 from ._samples import load
 
-_MAX_JOURNAL_BYTES = 1 << 30
 _UNCHANGED: Any = object()
 _TYPES = {str(x): x for x in vars(torch).values() if isinstance(x, torch.dtype)}
 
@@ -40,12 +38,11 @@ class _Node:
         node.leaf = leaf
 
 
-def load_state(roots: Mapping[str, Any], variables: Mapping[str, torch.Tensor], samples: int) -> bool:
+def load_state(roots: Mapping[str, Any], journal: Any, variables: Mapping[str, torch.Tensor], samples: int) -> bool:
     """Changes the objects, unless one of the run's tensors does not fit them or is no longer finite.
 
     It reports whether the run has no further samples.
     """
-    journal = _read_journal(variables[JOURNAL])
     changes = _Node()
     latest: dict[int, Any] = {}
     for entry in journal["samples"][: samples + 1]:
@@ -69,12 +66,12 @@ def load_state(roots: Mapping[str, Any], variables: Mapping[str, torch.Tensor], 
     return samples + 1 == len(journal["samples"])
 
 
-def _read_journal(variable: torch.Tensor) -> Any:
-    try:
-        text = zlib.decompressobj(wbits=31).decompress(variable.to(torch.uint8).numpy().tobytes(), _MAX_JOURNAL_BYTES)
-        journal = json.loads(text)
-    except (zlib.error, gzip.BadGzipFile, ValueError) as e:
-        raise InvalidInput(f"the run's journal is damaged: {e}") from None
+def read_journal(variables: Mapping[str, torch.Tensor], expected_hash: str) -> Any:
+    """Returns the journal among a run's variables, if it is the one that was submitted."""
+    encoded = variables.get(JOURNAL, torch.empty(0)).to(torch.uint8).numpy().tobytes()
+    if hash_of(encoded) != expected_hash:
+        raise VerificationFailed("the provider has returned another journal than the run's; ask for: meshctl job check")
+    journal = json.loads(gzip.decompress(encoded))
     if journal["format"] > FORMAT:
         raise InvalidInput("a newer version of idlemesh has submitted the run; upgrade the package to load it")
     return journal
@@ -94,8 +91,10 @@ class _Loader:
         pairs = []
         for name, path in paths.items():
             target, value = self._originals[name], self._variables.get(name)
-            if value is None or path[-1] == ".grad" and target is None:
+            if path[-1] == ".grad" and (value is None or target is None):
                 continue
+            if value is None:
+                raise VerificationFailed(f"the provider has not returned {name}; ask for: meshctl job check")
             if path[0] not in self._roots:
                 self.lost.append(name)
                 continue

@@ -71,14 +71,11 @@ def members(x: Any) -> dict[str, Any] | None:
     return _attributes(x, ()) if _has_state(type(x)) and hasattr(x, "__dict__") else None
 
 
-def identities(x: Any) -> list[Any]:
-    """Returns a list whose items stay the same objects as long as the members do. It is quicker than members."""
+def tables_of(x: Any) -> list[dict[Any, Any]] | None:
+    """Returns the dicts that hold all of an object's members, if it has such."""
     if isinstance(x, torch.nn.Module):
-        own = vars(x)
-        return [*own.values(), *own["_modules"].values(), *own["_parameters"].values(), *own["_buffers"].values()]
-    if isinstance(x, dict):
-        return [*x, *x.values()]
-    return list((members(x) or {}).values())
+        return [vars(x), *(vars(x)[table] for table in _MODULE_TABLES)]
+    return [x] if isinstance(x, dict) else None
 
 
 def set_members(x: Any, wanted: Mapping[str, Any]) -> None:

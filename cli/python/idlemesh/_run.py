@@ -150,21 +150,23 @@ class Run(Job):
     def _load(self, status: JobStatus, latest: bool) -> None:
         check_torch()
         from . import _legacy
-        from ._journal import JOURNAL
-        from ._load import load_state, read_variables
+        from ._journal import JOURNAL_LABEL
+        from ._load import load_state, read_journal, read_variables
 
+        labels = status.get("labels") or {}
         with tempfile.TemporaryDirectory(prefix="idlemesh-") as temporary:
             outputs = self.download(Path(temporary), latest=latest)
             variables = read_variables(outputs / "model.onnx.state")
-            if JOURNAL in variables:
+            if JOURNAL_LABEL in labels:
+                journal = read_journal(variables, labels[JOURNAL_LABEL])
                 stdout = outputs / "stdout"
                 lines = stdout.read_text("utf-8").splitlines() if stdout.exists() else []
-                is_complete = load_state(self._roots, variables, len(lines))
+                is_complete = load_state(self._roots, journal, variables, len(lines))
                 steps = list(steps_of(lines, True, lambda: is_complete))
                 self.steps, self.metrics = len(steps), by_name(steps)
             elif not self._has_final_state:  # Loading such a run twice would count its steps twice.
                 objects = self.model, self.optimizer, self._scheduler
-                self.metrics = _legacy.load_run(outputs, variables, status.get("labels") or {}, *objects)
+                self.metrics = _legacy.load_run(outputs, variables, labels, *objects)
                 self.steps, self._has_final_state = len(self.metrics["loss"]), True
         self.losses = self.metrics.get("loss", [])
         self.validation_losses = self.metrics.get(VALIDATION_PREFIX + "loss", [])

@@ -1,15 +1,16 @@
 """Takes note of everything that some objects lead to, so that changes can be found and undone."""
 
+import itertools
 import operator
 import random
 from collections import deque
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from typing import Any, NamedTuple
 
 import numpy as np
 import torch
 
-from ._objects import Path, identities, is_optimizer, members, set_members
+from ._objects import Path, is_optimizer, members, set_members, tables_of
 from ._placeholder import Placeholder
 
 PRIMITIVES = (type(None), bool, int, float, str)
@@ -35,7 +36,8 @@ class Found(NamedTuple):
 class _Saved(NamedTuple):
     target: Any
     members: dict[str, Any]
-    identities: list[Any]
+    items: list[tuple[Any, Any]]
+    """A dict's items, whose keys may be objects that no label describes."""
 
 
 class Snapshot:
@@ -55,20 +57,34 @@ class Snapshot:
         for path, root in roots.items():
             self._visit(path, root, False)
 
+        # is_current runs before every step, so it reads dicts and tensors without a call of Python code for each.
+        targets = [saved.target for saved in self._saved]
+        self._tables = [table for x in targets for table in tables_of(x) or ()]
+        self._leaf_tensors = [x for x in targets if isinstance(x, torch.Tensor) and x.is_leaf]
+        self._others = [x for x in targets if not isinstance(x, torch.Tensor) and tables_of(x) is None]
+        self._referents = self._list_referents()
+
     def instances(self, kind: Any) -> Iterator[tuple[Path, Any]]:
         return ((path, x) for path, x in self.objects.values() if isinstance(x, kind))
 
     def is_current(self) -> bool:
         """Reports whether every object still has the same members, and every small array the same elements."""
-        return not any(map(_has_changed, self._saved)) and all(_equal(*pair) for pair in self._contents)
+        return _are_same(self._list_referents(), self._referents) and all(_equal(*pair) for pair in self._contents)
+
+    def _list_referents(self) -> list[Any]:
+        return [
+            *itertools.chain.from_iterable(map(dict.values, self._tables)),
+            *map(operator.attrgetter("grad"), self._leaf_tensors),
+            *map(operator.attrgetter("requires_grad"), self._leaf_tensors),
+            *(member for x in self._others for member in (members(x) or {}).values()),
+        ]
 
     def restore(self) -> None:
         """Gives every object the members that it had, and every small array its elements."""
         for saved in filter(_has_changed, self._saved):
-            if isinstance(saved.target, dict):  # Its keys may be objects that no label describes.
-                half = len(saved.identities) // 2
+            if isinstance(saved.target, dict):
                 saved.target.clear()
-                saved.target.update(zip(saved.identities[:half], saved.identities[half:]))
+                saved.target.update(saved.items)
             else:
                 set_members(saved.target, saved.members)
         for target, copy in self._contents:
@@ -99,7 +115,7 @@ class Snapshot:
             return
         followed = found if self._limit is None else self._limit(x, found)
         if followed is found and not isinstance(x, tuple):
-            self._saved.append(_Saved(x, found, identities(x)))
+            self._saved.append(_Saved(x, found, list(x.items()) if isinstance(x, dict) else []))
         if not is_tensor:
             self.leaves[path] = _container(x, followed)
         elif is_counter(x, in_optimizer):
@@ -138,8 +154,12 @@ def _container(x: Any, followed: Mapping[str, Any]) -> Leaf:
 
 
 def _has_changed(saved: _Saved) -> bool:
-    now = identities(saved.target)
-    return len(now) != len(saved.identities) or not all(map(operator.is_, now, saved.identities))
+    now = members(saved.target) or {}
+    return list(now) != list(saved.members) or not _are_same(now.values(), saved.members.values())
+
+
+def _are_same(a: Collection[Any], b: Collection[Any]) -> bool:
+    return len(a) == len(b) and all(map(operator.is_, a, b))
 
 
 def _equal(x: Any, copy: Any) -> bool:

@@ -53,6 +53,7 @@ class Prepared:
     loop: Loop
     file: Path
     inputs: Mapping[str, Path]
+    labels: Mapping[str, str]
     quote: Quote
     compared: bool
     schedules: tuple[Snapshot, Snapshot]
@@ -65,7 +66,7 @@ class Prepared:
         run._roots, run._validates = loop.roots, loop.validation is not None
         if loop.dry_run:
             return run
-        options: Any = {**loop.options, "label": {**configuration, **labels_of(loop.options)}}
+        options: Any = {**loop.options, "label": {**configuration, **labels_of(loop.options), **self.labels}}
         run.id = submit(self.file, inputs=self.inputs, **options).id
         if loop.is_train:  # train advances its scheduler at once, and wait sets it back if the run fails.
             self.schedules[1].restore()
@@ -96,9 +97,8 @@ def prepared(loop: Loop) -> Iterator[Prepared]:
         torch.randint(2, ())  # The next run must get another seed, even if nothing else has used the generator.
         quoted = _quote(loop, file, job.samples.inputs)
         _warn_of_limits(quoted, count)
-        yield Prepared(
-            loop, file, job.samples.inputs, quoted, bool(steps.compared), (first_schedule, steps.hosts.settings)
-        )
+        schedules = first_schedule, steps.hosts.settings
+        yield Prepared(loop, file, job.samples.inputs, job.labels, quoted, bool(steps.compared), schedules)
 
 
 def _seed(given: int | None) -> int:

@@ -8,7 +8,7 @@ import torch
 
 from . import _onnx as onnx
 from ._errors import Unsupported
-from ._journal import JOURNAL
+from ._journal import JOURNAL, JOURNAL_LABEL, hash_of
 from ._optim import ROW_LENGTH
 from ._program import HOST_VALUES, HYPERPARAMETERS, Program, batch_inputs, selection, value_name
 from ._replay import NO_SLOTS, lower
@@ -31,6 +31,8 @@ class TrainingJob:
     def __init__(self, steps: Steps, directory: Path, keeps_gradients: bool) -> None:
         """With keeps_gradients, gradients that are being accumulated are part of the state that comes back."""
         self.samples = Samples(directory / "in")
+        self.labels: dict[str, str] = {}
+        """The labels that the job must have, once it is saved."""
         self._steps, self._variables = steps, steps.state.variables
         self._program = Program(directory, self._variables)
         self._keeps_gradients = keeps_gradients
@@ -57,6 +59,7 @@ class TrainingJob:
 
         originals = {v.name: v.paths[0] for v in self._variables.values() if v.originals and not v.is_stacked}
         journal = self._steps.journal.encode(originals, [name for name in changing if name in originals])
+        self.labels[JOURNAL_LABEL] = hash_of(journal)
         self._program.declare(JOURNAL, JOURNAL, np.frombuffer(journal, np.uint8))
         return self._program.save(_OUTPUTS, kept=[JOURNAL])
 

@@ -9,11 +9,12 @@ from processes import Mesh
 
 
 @pytest.fixture
-def mesh(tmp_path, monkeypatch):
+def mesh(request, tmp_path, monkeypatch):
     """Makes the package a tenant of a new mesh, which has no provider yet."""
     monkeypatch.setenv("IDLEMESH_HOME", str(tmp_path / "tenant"))
+    marker = request.node.get_closest_marker("mesh_with") or pytest.mark.mesh_with().mark
     with closing(Mesh(tmp_path)) as mesh:
-        mesh.create()
+        mesh.create(*marker.args, **marker.kwargs)
         yield mesh
 
 

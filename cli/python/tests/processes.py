@@ -28,7 +28,7 @@ class Mesh:
     def on(self, home, *args):
         return _meshctl.run(f"--home={self.directory / home}", *args)[0].strip()
 
-    def create(self):
+    def create(self, *gateway_flags, **parameters):
         # Tests of the providers' speed would only compete with the jobs for this machine's cores.
         self.on(
             "gateway",
@@ -36,10 +36,11 @@ class Mesh:
             "init",
             f"--addr=127.0.0.1:{20000 + secrets.randbelow(10000)}",
             "--parameter=test_claims=false",
+            *_meshctl.flags({"parameter": parameters}),
             "--simulated",  # PoCL counts as a simulated GPU.
         )
         self.join = json.loads(self.on("gateway", "mesh", "show", "--output=json"))["join"]
-        self.start("gateway", "started", "--gateway", "--keeper")
+        self.start("gateway", "started", "--gateway", "--keeper", *gateway_flags)
         self.on("tenant", "mesh", "join", self.join)
         self.on(
             "gateway", "account", "deposit", self.on("tenant", "key", "show", "--output=name"), "100", "--external=x"

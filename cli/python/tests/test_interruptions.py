@@ -1,0 +1,154 @@
+"""Runs that end early on a mesh of processes with default flags, and runs that the mesh refuses."""
+
+import subprocess
+import sys
+from pathlib import Path
+
+import idlemesh
+import pytest
+import torch
+from eager import billed_flop
+from processes import until
+from torch import nn
+
+ENDLESS = 3000  # steps, which take minutes
+
+
+def objects():
+    torch.manual_seed(1)
+    model = nn.Sequential(nn.Linear(256, 256), nn.Dropout(0.1), nn.Tanh(), nn.Linear(256, 256))
+    optimizer = torch.optim.AdamW(model.parameters(), 1e-3)
+    return [model, optimizer, torch.optim.lr_scheduler.ExponentialLR(optimizer, 0.999)]
+
+
+def start(steps, **options):
+    """Submits the first steps of one and the same run."""
+    model, optimizer, scheduler = state = objects()
+
+    def step(shift):
+        x = torch.randn(2048, 256) + shift
+        loss = (model(x) - x).square().mean()
+        loss.backward()
+        optimizer.step()
+        scheduler.step()
+        optimizer.zero_grad()
+        return {"loss": loss}
+
+    batches = [torch.tensor(i % 7 / 7) for i in range(steps)]
+    return idlemesh.loop(step, batches, state=state, seed=1, **{"max_total": 50, **options}), state
+
+
+def assert_equals_undisturbed(run, state):
+    """Returns the FLOP of an undisturbed run with as many steps, which must give the same bits."""
+    assert 0 < run.steps < ENDLESS
+    undisturbed, want = start(run.steps, audit="none")
+    flop = billed_flop(undisturbed.wait())
+    assert run.metrics == undisturbed.metrics
+    torch.testing.assert_close(state[0].state_dict(), want[0].state_dict(), rtol=0, atol=0)
+    torch.testing.assert_close(state[1].state_dict()["state"], want[1].state_dict()["state"], rtol=0, atol=0)
+    assert state[1].param_groups[0]["lr"] == want[1].param_groups[0]["lr"]
+    assert state[2].state_dict() == want[2].state_dict()
+    return flop
+
+
+def paid_flop(run):
+    return sum(entry["receipt"]["usage"]["flop"] for entry in idlemesh.ledger(job=run.id, type="settle"))
+
+
+def task(run):
+    return run.status()["tasks"][0]
+
+
+@pytest.fixture
+def provided(mesh):
+    mesh.start("provider", "for sale", f"--join={mesh.join}")
+    mesh.await_providers(1)
+    return mesh
+
+
+# A budget must last for a minute of the reference GPU, so only a slow one lets a CPU use it up.
+@pytest.mark.mesh_with(reference_flops=10**9, reference_bytes_per_second=10**8)
+@pytest.mark.filterwarnings("ignore:the run needs about")
+def test_interrupted_run_gives_the_state_of_its_last_billed_step(provided):
+    run, state = start(ENDLESS)
+    with pytest.raises(idlemesh.StillRunning):
+        run.wait(timeout=0.1)
+    followed = []
+    for metrics in run.follow():
+        followed.append(metrics["loss"])
+        if len(followed) == 10:
+            run.stop()
+    assert run.wait()["stopped"] and run.metrics["loss"] == followed
+    assert assert_equals_undisturbed(run, state) == paid_flop(run)
+
+    run, state = start(ENDLESS)
+    until(lambda: task(run)["done"] >= 10)
+    run.cancel()
+    with pytest.raises(idlemesh.JobFailed, match=r"(?s)cancel.*run.load"):
+        run.wait()
+    run.load()
+    assert assert_equals_undisturbed(run, state) == paid_flop(run)
+
+    run, state = start(ENDLESS, timeout="5s")
+    with pytest.raises(idlemesh.TimedOut):
+        run.wait()
+    run.load()
+    assert assert_equals_undisturbed(run, state) == paid_flop(run)
+
+    run, state = start(ENDLESS, max_total=0.004)
+    until(lambda: task(run)["state"] == "paused")
+    run.cancel()  # The task would wait ten minutes for more credits.
+    run.load()
+    assert assert_equals_undisturbed(run, state) == paid_flop(run)
+
+
+def test_run_that_loses_its_provider_and_its_client_keeps_its_checkpoint(provided):
+    code = "from test_interruptions import *; print(start(ENDLESS, max_total=1)[0].id)"
+    client = subprocess.run([sys.executable, "-c", code], cwd=Path(__file__).parent, check=True, capture_output=True)
+    run = idlemesh.Run(client.stdout.decode().strip(), state=(state := objects()))
+
+    def checkpoint():
+        try:
+            return run.load()
+        except idlemesh.NotFound:
+            return 0
+
+    saved = until(checkpoint)
+    until(lambda: task(run)["done"] > saved)
+    provided.nodes["provider"].kill()
+    run.cancel()
+    assert run.load() == saved and run.status()["spent_ucr"] == 0
+
+    provided.start("another", "for sale", f"--join={provided.join}")
+    assert_equals_undisturbed(run, state)
+
+
+def stored_mib(mesh):
+    return sum(path.stat().st_size for path in (mesh.directory / "gateway").rglob("*") if path.is_file()) >> 20
+
+
+@pytest.mark.mesh_with("--quota=128MiB")
+def test_run_that_the_quota_or_every_node_would_refuse_uploads_nothing(mesh):
+    def train(model, batches):
+        optimizer = torch.optim.AdamW(model.parameters())
+        return idlemesh.train(model, lambda m, x: m(x).mean(), optimizer, batches, max_total=1, compare=False)
+
+    mesh.start("provider", "for sale", f"--join={mesh.join}", "--cpu-memory=4GiB", "--task-memory=1GiB")
+    mesh.await_providers(1)
+    before = stored_mib(mesh)
+    with pytest.raises(idlemesh.InsufficientFunds, match="quota"):
+        train(nn.Linear(256, 1), list(torch.randn(200, 1024, 256)))
+    with pytest.raises(idlemesh.NoProvider, match="memory"):  # Only the second shape is too large.
+        train(nn.Sequential(nn.Embedding(1, 4096), nn.Linear(4096, 1)), [torch.zeros(n, dtype=int) for n in (1, 400_000)])
+    assert stored_mib(mesh) - before < 8
+    train(nn.Linear(256, 1), list(torch.randn(40, 1024, 256))).wait()
+
+
+def test_state_that_no_worker_can_hold_is_refused_before_the_upload(mesh):
+    mesh.start("provider", "for sale", f"--join={mesh.join}", "--cpu-memory=4GiB")
+    mesh.await_providers(1)
+    model, before = nn.Sequential(*(nn.Linear(2000, 2000, bias=False) for _ in range(15))), stored_mib(mesh)
+    with pytest.raises(idlemesh.NoProvider, match="task-memory"):
+        optimizer = torch.optim.AdamW(model.parameters())
+        idlemesh.train(model, lambda m, x: m(x).sum(), optimizer, [torch.ones(1, 2000)], compare=False)
+    assert stored_mib(mesh) - before < 8
