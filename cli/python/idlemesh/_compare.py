@@ -114,8 +114,11 @@ class Comparison:
         self.before.restore()
         self.random.restore()
         variables = [self.state.variables[name] for name in self.recording.assigned]
-        # A frozen parameter cannot change unless the recording says so, and those are most of a large model.
-        changeable = [x for _, x, _ in self.before.tensors if x.requires_grad or not isinstance(x, torch.nn.Parameter)]
+        # Copying every tensor would double the memory of a large frozen model or of a dataset.
+        read = {x.key for x in self.recording.inputs if x.source == "variable"}
+        buffers = (x for _, x, _ in self.before.tensors if not isinstance(x, torch.nn.Parameter))
+        changeable = [x for x in buffers if self.state.name_of(x) in read]
+        changeable += [x for _, x, in_optimizer in self.before.tensors if in_optimizer or x.requires_grad]
         changeable += [x for variable in variables for x in variable.originals or ()]
         inputs = [x.clone() for x in self.batch.tensors]
         try:

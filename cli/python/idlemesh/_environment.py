@@ -20,7 +20,17 @@ from ._recorder import Recorder
 
 # These functions run more of the user's code, or call attention, so the mode must stay active inside them.
 _TRANSPARENT = {Tensor.backward, torch.autograd.backward, torch.autograd.grad, F.multi_head_attention_forward}
-_READERS = {Tensor.tolist, Tensor.numpy, Tensor.__array__, Tensor.__format__, Tensor.__repr__}
+# These functions can read a tensor's memory without the dispatcher, where the recorder would not see them.
+_READERS = {
+    *(Tensor.tolist, Tensor.numpy, Tensor.__array__, Tensor.__dlpack__, Tensor.__reduce_ex__),
+    *(Tensor.__format__, Tensor.__repr__, Tensor.__float__, Tensor.__int__, Tensor.__index__),
+}
+_CONSTRUCTORS = {
+    torch.tensor: 0,
+    torch.as_tensor: 0,
+    torch.asarray: 0,
+    Tensor.new_tensor: 1,
+}  # with the data's position
 
 
 @functools.cache
@@ -66,6 +76,7 @@ class WhileRecording(OnCPU):
         self._recorder = recorder
         self._replacements: dict[Any, Callable[..., Any]] = {
             Tensor.item: self._item,
+            Tensor.__deepcopy__: lambda tensor, _: tensor.detach().clone().requires_grad_(tensor.requires_grad),
             Tensor.__bool__: self._truth,
             Tensor.data.__set__: recorder.rebind,  # type: ignore[attr-defined]
             F.scaled_dot_product_attention: _attention,
@@ -80,6 +91,12 @@ class WhileRecording(OnCPU):
             value = self._recorder.read(args[0])
             with torch._C._DisableTorchDispatch():
                 return func(value.detach(), *args[1:], **kwargs)
+        if func in _CONSTRUCTORS and len(args) > _CONSTRUCTORS[func]:
+            at = _CONSTRUCTORS[func]
+            if isinstance(args[at], (list, tuple)) and _has_tensor(args[at]):
+                args = [*args[:at], _stacked(args[at]), *args[at + 1 :]]
+                dtype = kwargs.get("dtype", args[0].dtype)
+                return args[at].to(dtype).requires_grad_(kwargs.get("requires_grad", False))
         return self._replacements.get(func, func)(*args, **kwargs)
 
     def _item(self, tensor: Tensor) -> Any:
@@ -100,6 +117,17 @@ class WhileRecording(OnCPU):
     def _assertion(self, tensor: Tensor) -> Tensor:
         """Lets torch._check_tensor_all pass for an unknown condition, as PyTorch's compiler does."""
         return tensor._is_all_true() if self._recorder.is_known(tensor) else torch.tensor(True)
+
+
+def _has_tensor(data: Any) -> bool:
+    return any(map(_has_tensor, data)) if isinstance(data, (list, tuple)) else isinstance(data, Tensor)
+
+
+def _stacked(data: Any) -> Tensor:
+    """Returns what torch.tensor makes of nested lists of numbers and of tensors with one element."""
+    if isinstance(data, (list, tuple)):
+        return torch.stack([_stacked(item) for item in data])
+    return data.detach().reshape(()) if isinstance(data, Tensor) else torch.tensor(data)
 
 
 def _attention(

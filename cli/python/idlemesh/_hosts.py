@@ -1,34 +1,36 @@
-"""The part of a step that runs on this machine: schedulers, and the hyperparameters of fused optimizers.
+"""The part of a step that runs on this machine: schedulers, and the scalars of optimizers.
 
 If a step uses these objects only by calling their step, later steps need nothing of its Python code but those calls.
 """
 
 import functools
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
+import numpy as np
 import torch
 
 from ._environment import compiling
 from ._objects import Path, is_optimizer, name_of, parameters_of
 from ._optim import ROW_LENGTH, FusedOptimizer, Share, is_fused
 from ._placeholder import Layout, refuse
-from ._recorder import Recorder
+from ._recorder import Recorder, Variables
 from ._snapshot import PRIMITIVES, Leaf, Snapshot, value_leaf
 from ._state import LRScheduler, State, Variable
 from ._tree import Array
+from ._twin import KERNEL_OPTIONS, Group, Twin, TwinStep, can_have_twin
 
 _ROW = Layout((ROW_LENGTH,), (1,), 0, torch.float32)
 
 
 class HostCall(NamedTuple):
-    """A call of step on a scheduler or a fused optimizer."""
+    """A call of step on a scheduler or an optimizer."""
 
     path: Path
-    args: tuple[Any, ...]
-    """A scheduler's arguments, or an optimizer's shares."""
+    args: Any
+    """A scheduler's arguments, a fused optimizer's shares, or the indices of a traced one's parameters with gradients."""
 
 
 @dataclass
@@ -42,8 +44,20 @@ class HostStep:
     """The changes to the fused optimizers' state, for the journal."""
     states: dict[str, torch.Tensor] = field(default_factory=dict)
     """The new value of each of their variables, while a step is recorded."""
+    traced: list[tuple[HostCall, list[Group]]] = field(default_factory=list)
+    """The recorded steps of traced optimizers, with the settings that they had."""
+    traced_scalars: list[int] = field(default_factory=list)
+    """The indices into Recording.scalars of what those have computed."""
+    twins: list[TwinStep | None] = field(default_factory=list)
     is_repeatable: bool = True
     """Whether the calls are all that the step has done with these objects."""
+
+    def joined_twins(self) -> TwinStep | None:
+        """Returns the steps of all twins as one, or None if a twin could not follow."""
+        steps = [step for step in self.twins if step is not None]
+        if len(steps) < len(self.twins):
+            return None
+        return TwinStep(tuple(step.signature for step in steps), np.concatenate([[], *(x.scalars for x in steps)]))
 
 
 def _only_settings(x: Any, found: dict[str, Any]) -> dict[str, Any]:
@@ -55,9 +69,10 @@ def _only_settings(x: Any, found: dict[str, Any]) -> dict[str, Any]:
 class Hosts:
     """The optimizers and the schedulers of a state."""
 
-    def __init__(self, state: State) -> None:
+    def __init__(self, state: State, new_recorder: Callable[[Variables], Recorder]) -> None:
         snapshot = state.view.snapshot
-        self._state = state
+        self._state, self._new_recorder = state, new_recorder
+        self._twins: dict[Path, Twin] = {}
         self._optimizers = {path: x for path, x in snapshot.instances(torch.optim.Optimizer) if is_optimizer(x)}
         self._fused = {path: FusedOptimizer(x) for path, x in self._optimizers.items() if is_fused(x)}
         self._schedulers = dict(snapshot.instances(LRScheduler))
@@ -93,19 +108,50 @@ class Hosts:
         missed = (p for p in parameters if p.requires_grad and id(p) not in self._updated)
         return list(dict.fromkeys(self._state.name_of(p) or "?" for p in missed))
 
-    def can_repeat(self, calls: tuple[HostCall, ...]) -> bool:
-        return all(self._fused[path].fits(plan) for path, plan in calls if path in self._fused)
-
-    def repeat(self, calls: tuple[HostCall, ...]) -> HostStep:
-        """Makes the calls of an earlier step again."""
-        step = HostStep()
+    def repeat(self, calls: Sequence[HostCall], accept: Callable[[HostStep], bool]) -> HostStep | None:
+        """Makes the calls of an earlier step again. If they no longer fit or are not accepted, it undoes them."""
+        if not all(self._fused[path].fits(plan) for path, plan in calls if path in self._fused):
+            return None
+        step, counts = HostStep(), {path: fused.counts.copy() for path, fused in self._fused.items()}
         for path, args in calls:
-            if path in self._fused:
-                for share in args:
-                    step.rows += self._advance(path, share, step)
-            else:
+            if path in self._schedulers:
                 self._schedulers[path].step(*args)
+            elif path in self._fused:
+                step.rows += [row for share in args for row in self._advance(path, share, step)]
+            else:
+                step.twins.append(self._twin(path).step(self._optimizers[path].param_groups, args))
+        if not accept(step):
+            self.settings.restore()
+            for path, fused in self._fused.items():
+                fused.counts = counts[path]
+            return None
+        for path in self._twins.keys() & {call.path for call in calls}:
+            step.changes |= {(*path, *inner): leaf for inner, leaf in self._twins[path].commit().items()}
         return step
+
+    def prepare_recording(self, with_twins: bool) -> None:
+        """Brings the traced optimizers up to date, and makes new twins if step_twins will be called."""
+        for twin in self._twins.values():
+            twin.write_back()
+        self._twins = {}
+        for path in self._optimizers.keys() - self._fused.keys() if with_twins else ():
+            if can_have_twin(self._optimizers[path]):
+                self._twin(path)
+
+    def step_twins(self, step: HostStep) -> None:
+        """Lets the twins take a step that was recorded."""
+        for call, groups in step.traced:
+            twin = self._twins.get(call.path)
+            step.twins.append(twin and twin.step(groups, call.args))
+
+    def drop_twins(self) -> None:
+        """Forgets the twins after a recorded step, which has advanced the optimizers themselves."""
+        self._twins = {}
+
+    def _twin(self, path: Path) -> Twin:
+        if path not in self._twins:
+            self._twins[path] = Twin(self._optimizers[path], self._new_recorder)
+        return self._twins[path]
 
     @contextmanager
     def watching(self, recorder: Recorder, step: HostStep) -> Iterator[None]:
@@ -114,7 +160,7 @@ class Hosts:
         view.on_host.update(id(found.tensor) for found in self.settings.tensors)
         # A step can change a parameter group unnoticed if it has a reference of its own.
         shared = (x for key, (_, x) in self.settings.objects.items() if key in view.snapshot.objects)
-        step.is_repeatable = self.all_fused and not any(isinstance(x, (dict, list)) and x for x in shared)
+        step.is_repeatable = not any(isinstance(x, (dict, list)) and x for x in shared)
         self._active = recorder, step
         with ExitStack() as undo:
             for path, host in (self._optimizers | self._schedulers).items():
@@ -151,7 +197,7 @@ class Hosts:
         if name == "step" and path in self._fused:
             return functools.update_wrapper(functools.partial(self._fused_step, path), value)
         if name == "step":
-            return functools.update_wrapper(functools.partial(self._traced_step, self._optimizers[path], value), value)
+            return functools.update_wrapper(functools.partial(self._traced_step, path, value), value)
         if name == "state" and path in self._fused:
             refuse("the step cannot use the state of SGD, Adam or AdamW, which their kernels keep on the mesh")
         self._active[1].is_repeatable = False
@@ -180,14 +226,27 @@ class Hosts:
         step.calls.append(HostCall(path, args if step.is_repeatable else ()))
         return original(*args, **kwargs)
 
-    def _traced_step(self, optimizer: Any, original: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
-        with ExitStack() as undo, compiling(False):
-            for group in optimizer.param_groups:  # These options select kernels of CUDA, or its capture of graphs.
-                for option in filter(group.get, ("fused", "capturable")):
+    def _traced_step(self, path: Path, original: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
+        (recorder, step), optimizer = self._active, self._optimizers[path]
+        first_scalar = len(recorder.recording.scalars)
+        with self._inside():
+            parameters, groups = parameters_of(optimizer), optimizer.param_groups
+            call = HostCall(path, frozenset(i for i, p in enumerate(parameters) if p.grad is not None))
+            is_simple = all(x is None for x in (*args, *kwargs.values())) and can_have_twin(optimizer)
+        step.calls.append(call)
+        step.traced.append((call, [dict(group) for group in groups]))
+        step.is_repeatable &= is_simple
+
+        # A closure or an inner optimizer is part of the step like the user's code, and must stay watched.
+        with self._inside() if is_simple else compiling(False), ExitStack() as undo:
+            for group in groups:
+                for option in filter(group.get, KERNEL_OPTIONS):
                     undo.callback(group.__setitem__, option, True)
                     group[option] = False
             result = original(*args, **kwargs)
-        self._updated.update(id(p) for p in parameters_of(optimizer) if p.grad is not None)
+        step.traced_scalars += range(first_scalar, len(recorder.recording.scalars))
+        self._updated.update(id(parameters[index]) for index in call.args)
+        self._updated.update(id(p) for p in parameters if p.grad is not None)
         return result
 
     def _fused_step(self, path: Path, closure: Callable[[], Any] | None = None) -> Any:

@@ -16,6 +16,7 @@ from ._journal import FORMAT, JOURNAL, hash_of
 from ._objects import Path, find, members, name_of, set_members
 from ._samples import load
 
+_OPTIONAL_ROOTS = ("(optimizer)", "(scheduler)")  # A run of train can be picked up without these.
 _UNCHANGED: Any = object()
 _TYPES = {str(x): x for x in vars(torch).values() if isinstance(x, torch.dtype)}
 
@@ -58,9 +59,11 @@ def load_state(roots: Mapping[str, Any], journal: Any, variables: Mapping[str, t
     paths = {name: tuple(path) for name, path in journal["originals"].items()}
     loader = _Loader(roots, variables, {name: find(roots, path) for name, path in paths.items()})
     loader.copy_originals({name: paths[name] for name in journal["changed"]})
-    for label, root in roots.items():
-        if label in changes.children:
-            loader.build((label,), changes.children[label], root)
+    for label, node in changes.children.items():
+        if label in roots:
+            loader.build((label,), node, roots[label])
+        elif label not in _OPTIONAL_ROOTS:
+            loader.lost += [name_of((label, inner)) for inner in node.children]
     if loader.lost:
         warn(f"the run has changed {', '.join(loader.lost[:3])}, which cannot be loaded here")
     return samples + 1 == len(journal["samples"])
@@ -96,7 +99,7 @@ class _Loader:
             if value is None:
                 raise VerificationFailed(f"the provider has not returned {name}; ask for: meshctl job check")
             if path[0] not in self._roots:
-                self.lost.append(name)
+                self.lost += [] if path[0] in _OPTIONAL_ROOTS else [name]
                 continue
             if not isinstance(target, torch.Tensor) or target.shape != value.shape:
                 raise InvalidInput(f"the run has a tensor {name} of shape {list(value.shape)}, but the model does not")
@@ -151,7 +154,10 @@ class _Loader:
         elif kind == "dict":
             labels = content
         else:  # An attribute that the journal does not know, such as a scheduler's function, stays.
-            labels = list(dict.fromkeys([*(current or ()), *node.children]))
+            is_sequence = isinstance(old, (list, tuple))
+            added = [label for label, child in node.children.items() if child.leaf is not _UNCHANGED]
+            labels = list(dict.fromkeys([*(current or ()), *(() if is_sequence else added)]))
+            self.lost += [name_of((*path, label)) for label in node.children if label not in labels]
         if kind in ("list", "tuple", "dict") and (current is None or isinstance(old, dict) != (kind == "dict")):
             old, current = {"list": [], "tuple": (), "dict": {}}[kind], {}
         if current is None or any(label.startswith("[#") and label not in current for label in labels):

@@ -26,7 +26,9 @@ Path = tuple[str, ...]
 _MAX_ITEMS = 10_000  # A longer container is data, and only its length is watched.
 _MODULE_TABLES = ("_modules", "_parameters", "_buffers")
 # PyTorch's bookkeeping in a module or an optimizer says nothing about what a step computes.
-_BOOKKEEPING = {*vars(torch.nn.Module()), "_opt_called", "_zero_grad_profile_name", "step"} - {"training"}
+_MODULE_INTERNALS = set(vars(torch.nn.Module())) - {"training"}
+_OPTIMIZER_INTERNALS = {"param_groups", "state", "step", "_opt_called", "_zero_grad_profile_name"}
+_HOOK_TABLES = ("_forward_pre_hooks", "_forward_hooks", "_backward_hooks")
 
 
 def name_of(path: Path) -> str:
@@ -52,7 +54,8 @@ def members(x: Any) -> dict[str, Any] | None:
         return {".requires_grad": x.requires_grad, ".grad": x.grad} if x.is_leaf else {}
     if isinstance(x, torch.nn.Module):
         tables = {f".{name}": member for table in _MODULE_TABLES for name, member in vars(x)[table].items()}
-        return tables | _attributes(x, _BOOKKEEPING)
+        hooks = {f".{table}": vars(x)[table] for table in _HOOK_TABLES if vars(x)[table]}
+        return tables | _attributes(x, _MODULE_INTERNALS) | hooks
     if is_optimizer(x):
         return _members_of_optimizer(x)
     if isinstance(x, (dict, list, tuple, deque)):
@@ -121,7 +124,7 @@ def _members_of_optimizer(optimizer: torch.optim.Optimizer) -> dict[str, Any]:
     found: dict[str, Any] = {f".params[{i}]": parameter for i, parameter in enumerate(parameters)}
     found |= {f".param_groups[{i}]": group for i, group in enumerate(optimizer.param_groups)}
     found |= {f".state[{i}]": optimizer.state[p] for i, p in enumerate(parameters) if p in optimizer.state}
-    return found | _attributes(optimizer, _BOOKKEEPING | {"param_groups", "state"})
+    return found | _attributes(optimizer, _OPTIMIZER_INTERNALS)
 
 
 def _members_of_callable(x: Any) -> dict[str, Any]:

@@ -89,6 +89,16 @@ class Placeholder(torch.Tensor):
                 torch._C._set_meta_in_tls_dispatch_include(was_included)
 
 
+def mark_stale(tensor: torch.Tensor) -> None:
+    """Notes that only the mesh will have the current elements of a real tensor and its views."""
+    tensor.untyped_storage().is_stale = True  # type: ignore[attr-defined]
+
+
+def is_stale(tensor: torch.Tensor) -> bool:
+    """Reports whether a traced function has computed a tensor without giving it its elements."""
+    return isinstance(tensor, Placeholder) or hasattr(tensor.untyped_storage(), "is_stale")
+
+
 def storage_id(tensor: torch.Tensor) -> Hashable:
     """Returns a value that is equal for views of the same memory."""
     return tensor.storage_id if isinstance(tensor, Placeholder) else tensor.untyped_storage()._cdata

@@ -16,7 +16,7 @@ from torch.utils._python_dispatch import TorchDispatchMode
 from ._aten import DATA_DEPENDENT, aten
 from ._errors import Unsupported
 from ._foreach import call_for_each
-from ._placeholder import Layout, Placeholder, layouts_of, refuse, storage_id
+from ._placeholder import Layout, Placeholder, is_stale, layouts_of, mark_stale, refuse, storage_id
 from ._recording import BOOL, FLOAT, LIST, SCALAR, TENSOR, Call, Input, Recording, arguments, flattened, schema_of
 from ._scalars import formula_of
 from ._source import Location, describe, here
@@ -171,7 +171,7 @@ class Recorder(TorchDispatchMode):
 
     def _constant(self, tensor: torch.Tensor, is_fresh: bool = False) -> int:
         """Adds an input with the elements that a tensor has now."""
-        if isinstance(tensor, Placeholder) or getattr(tensor.untyped_storage(), "is_stale", False):
+        if is_stale(tensor):
             refuse("a tensor that an earlier step has computed is used, but state does not lead to it; add its owner")
         layout, recording = Layout.of(tensor), self.recording
         number = self._new(layout, storage_id(tensor), tensor)
@@ -359,7 +359,7 @@ class Recorder(TorchDispatchMode):
         for base in bases:
             value = self._values[base]
             if value is not None and base not in self._names:  # A later step must not take it for a constant.
-                value.untyped_storage().is_stale = True  # type: ignore[attr-defined]
+                mark_stale(value)
         self._stale.update(bases)
 
     def _result(self, layout: Any, value: Any, viewed: int | None, args: Sequence[Any], numbers: list[Any]) -> Any:

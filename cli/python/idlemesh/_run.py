@@ -1,7 +1,7 @@
 """A training job, and the way back into the user's objects."""
 
 import tempfile
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import closing
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -15,17 +15,15 @@ from ._versions import check_torch
 if TYPE_CHECKING:
     import torch
 
-StateArgument = Sequence[Any] | Mapping[str, Any]
+StateArgument = list[Any] | tuple[Any, ...] | dict[str, Any]
 
 _NOT_FINITE = "is not finite"  # ends the text of onnx.ErrNotFinite
 
 
 def roots_of_state(state: Any) -> dict[str, Any]:
     """Names the objects in the argument state."""
-    if isinstance(state, Mapping):
-        return {f"state[{name!r}]": item for name, item in state.items()}
-    if isinstance(state, (list, tuple)):
-        return {f"state[{i}]": item for i, item in enumerate(state)}
+    if isinstance(state, (dict, list, tuple)):
+        return {"state": state}
     raise InvalidInput(f"state must be a list such as [model, optimizer], or a dict, not {type(state).__name__}")
 
 

@@ -83,6 +83,9 @@ class StepValues:
     constants: tuple[tuple[int, bytes], ...]
     """The elements of the constants that differ from those of the variant's first step."""
 
+    def scalars(self) -> Array:
+        return np.frombuffer(self.distinct, np.float64)[np.frombuffer(self.positions, np.int32)]
+
 
 class Slots(NamedTuple):
     """The positions in a step's vector of host values."""
@@ -100,7 +103,8 @@ class HostValues:
     def __init__(self, first: Recording) -> None:
         self._constants = first.constants
         self._digests = [digest(constant) for constant in first.constants]
-        self._bits = _bits(first)
+        self._bits = np.array(first.scalars, np.float64).view(np.int64)
+        self._is_integer = np.array([isinstance(scalar, int) for scalar in first.scalars], bool)
         self._varies = np.zeros(len(self._bits), bool)
         self._classes = np.zeros(len(self._bits), np.int64)  # equal for scalars that were equal in every step
         self._varying_constants: set[int] = set()
@@ -108,13 +112,6 @@ class HostValues:
 
     def add(self, recording: Recording) -> StepValues:
         """Takes note of a step, and returns what vector needs to know about it."""
-        bits = _bits(recording)
-        distinct, positions = np.unique(bits, return_inverse=True)
-        differs = bits != self._bits
-        self._varies |= differs
-        self._classes = np.unique(self._classes * len(distinct) + positions, return_inverse=True)[1]
-        for index in np.flatnonzero(differs).tolist():
-            _require_exact(recording.scalars[index])
         constants = []
         for index, constant in enumerate(recording.constants):
             if digest(constant) == self._digests[index]:
@@ -123,8 +120,18 @@ class HostValues:
                 _require_exact(int(constant.long().abs().max()))
             self._varying_constants.add(index)
             constants.append((index, _as_float32(constant)))
+        return self.add_scalars(np.array(recording.scalars, np.float64), tuple(constants))
+
+    def add_scalars(self, scalars: Array, constants: tuple[tuple[int, bytes], ...]) -> StepValues:
+        """Is like add for a step that has the constants of an earlier one."""
+        bits = scalars.view(np.int64)
+        distinct, positions = np.unique(bits, return_inverse=True)
+        differs = bits != self._bits
+        self._varies |= differs
+        self._classes = np.unique(self._classes * len(distinct) + positions, return_inverse=True)[1]
+        _require_exact(int(np.abs(scalars[differs & self._is_integer]).max(initial=0)))
         encoded = positions.astype(np.int32).tobytes()
-        return StepValues(distinct.tobytes(), self._positions.setdefault(encoded, encoded), tuple(constants))
+        return StepValues(distinct.tobytes(), self._positions.setdefault(encoded, encoded), constants)
 
     def slots(self) -> Slots:
         """Places everything that has varied so far."""
@@ -141,9 +148,8 @@ class HostValues:
         vector = np.empty(slots.size, np.float32)
         if slots.scalars:
             indices, positions = np.array(slots.scalars).T
-            scalars = np.frombuffer(step.distinct, np.float64)[np.frombuffer(step.positions, np.int32)]
             with np.errstate(over="ignore"):
-                vector[positions] = scalars[indices]
+                vector[positions] = step.scalars()[indices]
         own = dict(step.constants)
         for index, start in slots.constants:
             elements = np.frombuffer(own.get(index) or _as_float32(self._constants[index]), np.float32)
@@ -151,16 +157,12 @@ class HostValues:
         return vector
 
 
-def _bits(recording: Recording) -> Array:
-    return np.array(recording.scalars, np.float64).view(np.int64)
-
-
 def _as_float32(tensor: torch.Tensor) -> bytes:
     return to_numpy(tensor).astype(np.float32).tobytes()
 
 
-def _require_exact(number: float) -> None:
-    if isinstance(number, int) and abs(number) > LARGEST_EXACT_INTEGER:
+def _require_exact(number: int) -> None:
+    if number > LARGEST_EXACT_INTEGER:
         raise Unsupported(
             f"an integer that differs between steps reaches {number}, but the mesh carries only up to "
             f"{LARGEST_EXACT_INTEGER} exactly; convert it to float, or pass it in a tensor of the batch"

@@ -43,17 +43,22 @@ class _Saved(NamedTuple):
 class Snapshot:
     """The objects that some roots lead to, at one moment. It shares their tensors and does not copy them."""
 
-    def __init__(self, roots: Mapping[Path, Any], limit: Limit | None = None) -> None:
+    def __init__(self, roots: Mapping[Path, Any], limit: Limit | None = None, keeps_counters: bool = True) -> None:
+        """An object from whose members the limit selects is not restored, and nor are counters without keeps_counters."""
         self.leaves: dict[Path, Leaf] = {}
         """Everything but the tensors."""
         self.tensors: list[Found] = []
         self.objects: dict[int, tuple[Path, Any]] = {}
         """The first path to each mutable object, by its ID."""
-        self._limit = limit
+        self._limit, self._keeps_counters = limit, keeps_counters
         self._saved: list[_Saved] = []
         self._contents: list[tuple[Any, Any]] = []  # small arrays and sets, with copies
-        for path, root in roots.items():  # An object that is a root gets that name, even if another root leads to it.
+        # A root, or an item of one, gets that name even if an earlier one leads to it.
+        for path, root in roots.items():
             self.objects.setdefault(id(root), (path, root))
+            for label, item in (members(root) or {}).items() if isinstance(root, (list, tuple, dict)) else ():
+                if isinstance(item, (torch.nn.Module, torch.optim.Optimizer)):
+                    self.objects.setdefault(id(item), ((*path, label), item))
         for path, root in roots.items():
             self._visit(path, root, False)
 
@@ -103,7 +108,7 @@ class Snapshot:
         is_tensor = isinstance(x, torch.Tensor)
         if is_tensor:
             self.tensors.append(Found(path, x, in_optimizer))
-        if not isinstance(x, tuple):
+        if not isinstance(x, tuple):  # A tuple cannot change, so it is simply described each time.
             first = self.objects.setdefault(id(x), (path, x))[0]
             if first != path:
                 if not is_tensor:
@@ -118,7 +123,7 @@ class Snapshot:
             self._saved.append(_Saved(x, found, list(x.items()) if isinstance(x, dict) else []))
         if not is_tensor:
             self.leaves[path] = _container(x, followed)
-        elif is_counter(x, in_optimizer):
+        elif is_counter(x, in_optimizer) and self._keeps_counters:
             self._contents.append((x.detach(), x.detach().clone()))
         in_optimizer = in_optimizer or is_optimizer(x) or isinstance(x, torch.optim.lr_scheduler.LRScheduler)
         for label, member in followed.items():

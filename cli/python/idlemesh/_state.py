@@ -12,7 +12,7 @@ import torch
 from torch.utils.weak import WeakIdKeyDictionary
 
 from ._errors import InvalidInput, Unsupported
-from ._objects import Path, is_compiled, name_of
+from ._objects import Path, is_compiled, is_optimizer, name_of
 from ._optim import is_fused
 from ._placeholder import Layout, Placeholder, storage_id
 from ._recorder import Recorder
@@ -56,6 +56,8 @@ class View:
     names: dict[int, str]
     """The variable for which a tensor stands, by its ID."""
     on_host: set[int]
+    counters: dict[Path, Leaf]
+    """The values in the state of traced optimizers that Python computes. They are not among the leaves."""
 
     @functools.cached_property
     def fingerprint(self) -> bytes:
@@ -83,13 +85,24 @@ class View:
         return found
 
 
-def _outside_hosts(x: Any, found: dict[str, Any]) -> dict[str, Any]:
-    """Leaves out the settings of fused optimizers and of schedulers, which the class Hosts follows."""
-    if is_fused(x):
-        return {label: member for label, member in found.items() if label.startswith(".params[")}
-    if isinstance(x, LRScheduler):
-        return {".optimizer": found.get(".optimizer")}
-    return found
+class _OutsideHosts:
+    """Limits a snapshot to what the class Hosts does not follow: no scheduler, and no optimizer's settings.
+
+    It follows the state of a traced optimizer, but keeps the snapshot from restoring it, because a twin advances it.
+    """
+
+    def __init__(self) -> None:
+        self._states: set[int] = set()
+
+    def __call__(self, x: Any, found: dict[str, Any]) -> dict[str, Any]:
+        if is_fused(x):
+            return {label: member for label, member in found.items() if label.startswith(".params[")}
+        if is_optimizer(x):
+            self._states.update(map(id, x.state.values()))
+            return {label: member for label, member in found.items() if not label.startswith(".param_groups[")}
+        if isinstance(x, LRScheduler):
+            return {".optimizer": found.get(".optimizer")}
+        return dict(found) if id(x) in self._states else found
 
 
 def _identity(tensor: torch.Tensor) -> Hashable:
@@ -128,7 +141,7 @@ class State:
                 scaler._enabled = False
             if any(is_compiled(x) for _, x in backup.objects.values()):
                 undo.enter_context(torch.compiler.set_stance("force_eager"))
-            snapshot = Snapshot(self._paths, _outside_hosts)
+            snapshot = self._look()
             self._name_originals(snapshot)
             self.view = self._view(snapshot)
             yield
@@ -140,12 +153,12 @@ class State:
     def random_state(self) -> RandomState:
         return RandomState([generator for _, generator in self.view.snapshot.instances(GENERATORS)])
 
-    def refresh(self) -> bool:
-        """Looks at the objects again if something else than a step has changed them, and reports whether it has."""
-        if self.view.snapshot.is_current():
-            return False
-        self.view = self._view(Snapshot(self._paths, _outside_hosts))
-        return True
+    def is_current(self) -> bool:
+        return self.view.snapshot.is_current()
+
+    def refresh(self) -> None:
+        """Looks at the objects again, after something else than a recorded step has changed them."""
+        self.view = self._view(self._look())
 
     def go_to(self, view: View) -> None:
         if view is not self.view:
@@ -166,7 +179,7 @@ class State:
 
     def end_step(self, recorder: Recorder) -> dict[str, int]:
         """Looks at the objects after a recorded step, and returns the number of each variable's new value."""
-        before, snapshot = self.view, Snapshot(self._paths, _outside_hosts)
+        before, snapshot = self.view, self._look()
         for path, tensor, in_optimizer in snapshot.tensors:
             is_host_value = is_counter(tensor, in_optimizer) and recorder.has_seen(tensor) and recorder.is_known(tensor)
             if recorder.has_made(tensor) and not is_host_value and self.name_of(tensor) is None:
@@ -187,6 +200,9 @@ class State:
         self.view = after
         return assigned
 
+    def _look(self) -> Snapshot:
+        return Snapshot(self._paths, _OutsideHosts(), keeps_counters=False)
+
     def _name_originals(self, snapshot: Snapshot) -> None:
         self._originals, self.changing = {}, set()
         # A parameter gives its name to the aliases of its memory.
@@ -199,7 +215,7 @@ class State:
                 )
 
     def _view(self, snapshot: Snapshot) -> View:
-        view = View(snapshot, dict(snapshot.leaves), {}, {}, set())
+        view = View(snapshot, dict(snapshot.leaves), {}, {}, set(), {})
         for path, tensor, in_optimizer in snapshot.tensors:
             is_made = isinstance(tensor, Placeholder) or tensor in self._made
             name = view.names.get(id(tensor)) or self._originals.get(_identity(tensor))
@@ -215,6 +231,10 @@ class State:
             view.names[id(tensor)] = name
             view.tensors.setdefault(name, tensor)
             view.leaves[path] = ("variable", name, str(tensor.dtype), None) if is_made else ("original", name)
+        optimizers = {path for path, _ in snapshot.instances(torch.optim.Optimizer)}
+        for path in [path for path in view.leaves if path[:-2] in optimizers and path[-2].startswith(".state[")]:
+            if type(view.leaves[path]) is not tuple or view.leaves[path][0] == "value":
+                view.counters[path] = view.leaves.pop(path)
         return view
 
 

@@ -10,6 +10,7 @@ from collections.abc import Hashable
 from dataclasses import dataclass
 from typing import Any, Literal
 
+import numpy as np
 import torch
 
 from ._compare import Comparison
@@ -25,6 +26,7 @@ from ._snapshot import Leaf
 from ._state import State, View
 from ._tracer import Batch, Function, Tracer
 from ._tree import Array
+from ._twin import Forecast
 
 Phase = Literal["train", "validation", "epoch"]
 
@@ -62,14 +64,24 @@ class _Transition:
     calls: tuple[HostCall, ...]
     fingerprint: bytes
     """That of the objects after the step."""
+    forecast: Forecast | None = None
+    """Where the scalars of its traced optimizers come from, if it has such."""
     after: View | None = None
-    """The objects after the step, once a second recording has agreed."""
+    """The objects after the step, once another recording has agreed."""
     is_erratic: bool = False
     """Whether two recordings have disagreed, so that something unseen decides what the step does."""
 
-    def agrees(self, other: "_Transition") -> bool:
-        same = (self.values, self.calls, self.fingerprint) == (other.values, other.calls, other.fingerprint)
-        return same and self.variant is other.variant
+    def predict(self, host: HostStep) -> Array | None:
+        """Returns the scalars of another step from the same starting point, or None if they are not known."""
+        if not host.twins:
+            return self.values.scalars()
+        twins = host.joined_twins()
+        return self.forecast.predict(twins, self.values.scalars()) if self.forecast and twins else None
+
+    def agrees(self, other: "_Transition", scalars: Array) -> bool:
+        """Reports whether another recording is what this one predicts, given the scalars that it predicts."""
+        mine, theirs = ((x.variant.number, x.values.constants, x.calls, x.fingerprint) for x in (self, other))
+        return mine == theirs and np.array_equal(scalars, other.values.scalars(), equal_nan=True)
 
 
 class Steps:
@@ -77,13 +89,16 @@ class Steps:
 
     def __init__(self, state: State, compares: bool, freezes: bool) -> None:
         """With freezes, a Python value that changes keeps its second value and causes a warning."""
-        self.state, self.hosts = state, Hosts(state)
+        self._tracer = Tracer(state)
+        self.state, self.hosts = state, Hosts(state, self._tracer.new_recorder)
         self.variants: dict[Hashable, Variant] = {}
-        self.journal = Journal(state.view.leaves | self.hosts.leaves | self.hosts.initial_leaves())
+        self.journal = Journal(
+            state.view.leaves | state.view.counters | self.hosts.leaves | self.hosts.initial_leaves()
+        )
         self.compared: bool | None = None
         """Whether the first training step was compared with eager PyTorch, or None before it."""
         self._compares, self._freezes = compares, freezes and self.hosts.all_fused
-        self._tracer = Tracer(state)
+        self._has_skipped = False  # since the last recording
         self._transitions: dict[Hashable, _Transition] = {}
         self._differences: dict[tuple[bytes, bytes], dict[Path, Leaf]] = {}
         self._first_draws: dict[Phase, int] = {}
@@ -97,25 +112,37 @@ class Steps:
         self._note_outside_changes()
         before, settings = self.state.view, self.hosts.leaves
         key = self._key(phase, batch)
-        known = self._transitions.get(key)
-        if known is not None and known.after is not None and self.hosts.can_repeat(known.calls):
-            host, transition = self.hosts.repeat(known.calls), known
-            self.state.go_to(known.after)
-        else:
-            host, transition = self._record(phase, function, batch, key)
+        step, changes = self._repeat(self._transitions.get(key)) or self._record(phase, function, batch, key)
 
         self.hosts.refresh()
-        is_sample = phase != "epoch" or bool(transition.variant.recording.assigned)
+        is_sample = phase != "epoch" or bool(step.variant.recording.assigned)
         if is_sample:
             self.journal.start_sample()
-        self.journal.add(self._difference(before) | difference(settings, self.hosts.leaves) | host.changes)
-        return Step(transition.variant, transition.values, host.rows) if is_sample else None
+        self.journal.add(self._difference(before) | difference(settings, self.hosts.leaves) | changes)
+        return step if is_sample else None
+
+    def _repeat(self, known: _Transition | None) -> tuple[Step, dict[Path, Leaf]] | None:
+        """Takes a step without the user's code, if that is possible. It also returns the optimizers' changes."""
+        if known is None or known.after is None:
+            return None
+        host = self.hosts.repeat(known.calls, lambda host: not host.twins or known.predict(host) is not None)
+        if host is None:
+            return None
+        self.state.go_to(known.after)
+        self._has_skipped = True
+        scalars = known.predict(host) if host.twins else None
+        values = (
+            known.values if scalars is None else known.variant.host_values.add_scalars(scalars, known.values.constants)
+        )
+        return Step(known.variant, values, host.rows), host.changes
 
     def _note_outside_changes(self) -> None:
         """Takes note of what the loader has done to the objects since the last step."""
         before, settings = self.state.view, self.hosts.leaves
-        if self.state.refresh() and self._freezes:
-            self._transitions.clear()
+        if not self.state.is_current():
+            self.state.refresh()
+            if self._freezes:  # The starting points of frozen steps do not include Python values.
+                self._transitions.clear()
         self.hosts.refresh()
         self.journal.add(self._difference(before) | difference(settings, self.hosts.leaves))
         for (name, tensor), version in zip(self._watched, self._versions):
@@ -143,8 +170,13 @@ class Steps:
             return None
         return phase, shapes, view.variable_names if self._freezes else view.fingerprint
 
-    def _record(self, phase: Phase, function: Function, batch: Batch, key: Hashable) -> tuple[HostStep, _Transition]:
+    def _record(self, phase: Phase, function: Function, batch: Batch, key: Hashable) -> tuple[Step, dict[Path, Leaf]]:
+        """Takes a step with the user's code. It also returns the optimizers' changes."""
         state, recorder = self.state, self._tracer.new_recorder()
+        self.hosts.prepare_recording(with_twins=key in self._transitions)
+        if self._has_skipped and not self.hosts.all_fused:
+            state.refresh()
+        self._has_skipped = False
         is_first = all(variant.phase != phase for variant in self.variants.values())
         before, random, changing = state.view, state.random_state(), len(state.changing)
         backup = state.backup() if is_first and self._compares else None
@@ -169,17 +201,27 @@ class Steps:
         if len(state.changing) > changing:  # Python may have read a tensor that has now begun to change.
             self._transitions.clear()
         if key is not None and host.is_repeatable and not recording.has_host_draws():
-            self._remember(key, transition, before, has_drawn)
-        return host, transition
+            self._remember(key, transition, host, before, has_drawn)
+        self.hosts.drop_twins()
+        return Step(variant, transition.values, host.rows), difference(
+            before.counters, state.view.counters
+        ) | host.changes
 
-    def _remember(self, key: Hashable, transition: _Transition, before: View, has_drawn: bool) -> None:
+    def _remember(self, key: Hashable, transition: _Transition, host: HostStep, before: View, has_drawn: bool) -> None:
         earlier = self._transitions.pop(key, None)
         if len(self._transitions) >= _MAX_TRANSITIONS:
             del self._transitions[next(iter(self._transitions))]
         self._transitions[key] = transition
         if earlier is None:
             return
-        agrees = transition.agrees(earlier) and not has_drawn
+        self.hosts.step_twins(host)
+        twins, scalars = host.joined_twins(), earlier.predict(host)
+        if host.twins and twins:
+            transition.forecast = Forecast.of(twins, transition.values.scalars().tolist(), host.traced_scalars)
+        if scalars is None:  # The twins have only begun, or an optimizer has changed its method.
+            transition.is_erratic = earlier.is_erratic
+            return
+        agrees = earlier.agrees(transition, scalars) and not has_drawn
         if self._freezes and not agrees:
             self._warn_of_frozen(earlier, transition, before, has_drawn)
         transition.is_erratic = not self._freezes and (earlier.is_erratic or not agrees)

@@ -13,7 +13,7 @@ from torch._subclasses.fake_tensor import FakeTensorMode
 from ._environment import WhileRecording, compiling
 from ._errors import Unsupported
 from ._placeholder import Layout
-from ._recorder import Recorder
+from ._recorder import Recorder, Variables
 from ._state import State
 from ._tree import Structure, flatten
 
@@ -59,8 +59,8 @@ class Tracer:
         self._fake_mode = FakeTensorMode(allow_fallback_kernels=False)
         self._inferred: dict[Hashable, Any] = {}
 
-    def new_recorder(self) -> Recorder:
-        return Recorder(self._state, self._fake_mode, self._inferred)
+    def new_recorder(self, variables: Variables | None = None) -> Recorder:
+        return Recorder(variables or self._state, self._fake_mode, self._inferred)
 
     def record(self, recorder: Recorder, function: Function, batch: Batch, around: AbstractContextManager[Any]) -> None:
         """Runs a function within a context, and takes note of its results and of what it has done to the state."""

@@ -245,3 +245,35 @@ def muon():
     model = nn.Sequential(nn.Linear(6, 16, bias=False), nn.Tanh(), nn.Linear(16, 3, bias=False))
     optimizer = torch.optim.Muon(model.parameters(), 0.01)
     return plain_step(model, optimizer), [model, optimizer], points
+
+
+def diverging_groups():
+    """Has a traced optimizer whose groups, and whose rate and weight decay, are equal only in the first steps."""
+    model = nn.Sequential(nn.Linear(6, 6), nn.Tanh(), nn.Linear(6, 6), nn.Tanh(), nn.Linear(6, 3))
+    groups = [{"params": model[:2].parameters()}, {"params": model[2:].parameters()}]
+    optimizer = torch.optim.RAdam(groups, 0.01, weight_decay=0.01)
+    scheduler = torch.optim.lr_scheduler.LambdaLR(optimizer, [lambda i: 1 + (i > 10), lambda i: 1 + 2 * (i > 15)])
+    train = plain_step(model, optimizer)
+
+    def step(batch):
+        metrics = train(batch)
+        scheduler.step()
+        return metrics
+
+    return step, [model, optimizer, scheduler], points
+
+
+def collected_numbers():
+    """Makes tensors from lists of numbers, copies a buffer, and counts in an attribute with the name step."""
+    model = nn.Sequential(nn.Linear(6, 3, bias=False), nn.BatchNorm1d(3))
+    model.step, optimizer = 0, torch.optim.SGD(model.parameters(), 0.1)
+    state, train = {"model": model, "optimizer": optimizer, "total": torch.zeros(())}, plain_step(model, optimizer)
+
+    def step(batch):
+        loss, mean = train(batch)["loss"], copy.deepcopy(model[1].running_mean)
+        norms = torch.tensor([[p.norm().item(), 1] for p in model.parameters()])
+        model.step += 1
+        state["total"] = state["total"] + loss.detach() * (model.step > 10)
+        return {"norms": norms.sum(), "mean": mean.sum()}
+
+    return step, state, points

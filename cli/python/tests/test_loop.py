@@ -8,6 +8,7 @@ import warnings
 import idlemesh
 import pytest
 import steps
+import timm.optim
 import torch
 import torch.nn.functional as F
 from eager import billed_flop
@@ -39,7 +40,7 @@ def run_locally(step, batches):
 @pytest.mark.parametrize(
     "case",
     ["gan", "recurrent", "nano_gpt", "timm_recipe", "moving_average", "accumulation", "logged_rate", "accelerate"]
-    + ["optimizers"],
+    + ["optimizers", "diverging_groups", "collected_numbers"],
 )
 def test_twenty_steps_follow_pytorch(case):
     step, state, batch = made(getattr(steps, case))
@@ -100,23 +101,24 @@ def dry_run(step, batches, state, **options):
     return idlemesh.loop(step, batches, state=state, dry_run=True, **options)
 
 
-def test_step_that_repeats_itself_runs_no_python():
+@pytest.mark.parametrize(("kind", "calls"), [(torch.optim.AdamW, 5), (torch.optim.NAdam, 8), (timm.optim.Lamb, 8)])
+def test_step_that_repeats_itself_runs_no_python(kind, calls):
     class Counting(nn.Linear):
         def forward(self, x):
             print("forward")
             return super().forward(x)
 
     model = Counting(6, 3)
-    optimizer = torch.optim.AdamW(model.parameters())
+    optimizer = kind(model.parameters())
     scheduler, train = torch.optim.lr_scheduler.LinearLR(optimizer), plain_step(model, optimizer)
     with contextlib.redirect_stdout(io.StringIO()) as out:
         dry_run(lambda batch: (train(batch), scheduler.step())[0], [points()] * 200, [model, optimizer, scheduler])
-    assert out.getvalue().count("forward") <= 5
+    assert out.getvalue().count("forward") <= calls
 
     options = {"scheduler": scheduler, "accumulation_steps": 2, "clip_grad_norm": 1, "dry_run": True}
     with contextlib.redirect_stdout(io.StringIO()) as out:
         idlemesh.train(model, lambda m, batch: m(batch[0]).sum(), optimizer, [points()] * 200, **options)
-    assert out.getvalue().count("forward") <= 8
+    assert out.getvalue().count("forward") <= 2 * calls
 
 
 @pytest.mark.parametrize("reentrant", [False, True])
@@ -156,6 +158,8 @@ def test_what_cannot_be_carried_is_refused_by_name():
     refused(f"(?s)depends on a tensor's value.*{line}tolist", lambda batch: model[2].bias.tolist())
     refused(f"(?s)changed in place, but state does not lead to it.*{line}next", lambda batch: next(hidden).add_(1))
     refused("0.weight changes in place, but shares its memory", lambda batch: (train(batch), alias.sum())[1])
+    refused(f"(?s)depends on a tensor's value.*{line}save", lambda batch: torch.save(model.state_dict(), io.BytesIO()))
+    refused(f"(?s)depends on a tensor's value.*{line}FloatT", lambda batch: torch.FloatTensor([model[2].bias.sum()]))
     refused("cannot use the state of SGD", lambda batch: (train(batch), len(optimizer.state))[1])
     refused("seeds PyTorch's generator", lambda batch: (torch.manual_seed(0), torch.randn(100).sum())[1])
     refused("2.bias is changed in place between steps", train, changing_loader(), state=())
