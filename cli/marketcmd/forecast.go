@@ -34,6 +34,7 @@ type forecastView struct {
 type refusalView struct {
 	ExitCode int    `json:"exit_code"`
 	Message  string `json:"message"`
+	Hint     string `json:"hint,omitempty"`
 }
 
 func (p Plan) view(offers []wire.NodeOffer, shards uint32) forecastView {
@@ -44,7 +45,7 @@ func (p Plan) view(offers []wire.NodeOffer, shards uint32) forecastView {
 	}
 	v.Timeout, v.Upload = record.Millis(f.Limits.Wall).Duration().Seconds(), &f.Upload
 	if f.Refusal != nil {
-		v.Refusal = &refusalView{term.Status(f.Refusal), f.Refusal.Error()}
+		v.Refusal = &refusalView{term.Status(f.Refusal), f.Refusal.Error(), term.Hint(f.Refusal)}
 	}
 	return v
 }

@@ -82,19 +82,20 @@ func Unverified(what string, err error) *Refusal {
 var Codes = [...]int{wire.Internal: 1, wire.Unavailable: 1, wire.Invalid: 2, wire.NoMatch: 3, wire.Denied: 4,
 	wire.NotFound: 5, wire.Funds: 6, wire.Unverified: 7}
 
+// Hint returns the next step that an error suggests, or an empty string.
+func Hint(err error) string {
+	if own, ok := errors.AsType[*Refusal](err); ok {
+		return own.Next
+	}
+	if remote, ok := errors.AsType[*wire.Error](err); ok {
+		return remote.Next
+	}
+	return ""
+}
+
 // PrintError prints an error, followed by its hint if it has one.
 func (t Terminal) PrintError(err error) {
-	text, next := err.Error(), ""
-	var (
-		own    *Refusal
-		remote *wire.Error
-	)
-	switch {
-	case errors.As(err, &own):
-		next = own.Next
-	case errors.As(err, &remote):
-		next = remote.Next
-	}
+	text, next := err.Error(), Hint(err)
 	if text == "" {
 		return
 	}

@@ -20,7 +20,7 @@ from ._recorder import Recorder, Variables
 from ._snapshot import PRIMITIVES, Leaf, Snapshot, value_leaf
 from ._state import LRScheduler, State, Variable
 from ._tree import Array
-from ._twin import KERNEL_OPTIONS, Group, Twin, TwinStep, can_have_twin
+from ._twin import KERNEL_OPTIONS, Group, Twin, TwinStep, can_have_twin, copy_settings
 
 _ROW = Layout((ROW_LENGTH,), (1,), 0, torch.float32)
 
@@ -142,7 +142,7 @@ class Hosts:
         """Lets the twins take a step that was recorded."""
         for call, groups in step.traced:
             twin = self._twins.get(call.path)
-            step.twins.append(twin and twin.step(groups, call.args))
+            step.twins.append(None if twin is None else twin.step(groups, call.args))
 
     def drop_twins(self) -> None:
         """Forgets the twins after a recorded step, which has advanced the optimizers themselves."""
@@ -172,7 +172,7 @@ class Hosts:
         roots: dict[Path, Any] = dict(self._schedulers)
         for path, optimizer in self._optimizers.items():
             roots |= {(*path, f".param_groups[{i}]"): group for i, group in enumerate(optimizer.param_groups)}
-        return Snapshot(roots, _only_settings)
+        return Snapshot(roots, _only_settings, in_optimizer=True)
 
     def _leaves(self) -> dict[Path, Leaf]:
         return self.settings.leaves | {path: value_leaf(tensor) for path, tensor, _ in self.settings.tensors}
@@ -234,7 +234,9 @@ class Hosts:
             call = HostCall(path, frozenset(i for i, p in enumerate(parameters) if p.grad is not None))
             is_simple = all(x is None for x in (*args, *kwargs.values())) and can_have_twin(optimizer)
         step.calls.append(call)
-        step.traced.append((call, [dict(group) for group in groups]))
+        if is_simple:
+            with torch._C._DisableTorchDispatch():
+                step.traced.append((call, [copy_settings(group) for group in groups]))
         step.is_repeatable &= is_simple
 
         # A closure or an inner optimizer is part of the step like the user's code, and must stay watched.

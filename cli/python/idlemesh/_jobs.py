@@ -259,8 +259,13 @@ def quote(
         upload_bytes=reply.get("upload_bytes"),
         max_total=budget / MICROCREDITS if budget else None,
         timeout=reply.get("timeout_s"),
-        refusal=BY_EXIT_CODE.get(refusal["exit_code"], Error)(refusal["message"]) if refusal else None,
+        refusal=_exception_of(refusal) if refusal else None,
     )
+
+
+def _exception_of(refusal: Mapping[str, Any]) -> Error:
+    hint = f"\ntry: {refusal['hint']}" if "hint" in refusal else ""
+    return BY_EXIT_CODE.get(refusal["exit_code"], Error)(refusal["message"] + hint)
 
 
 def jobs(**filters: Any) -> list[Job]:

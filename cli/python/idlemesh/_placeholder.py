@@ -69,10 +69,10 @@ class Placeholder(torch.Tensor):
         pass
 
     @classmethod
-    def __torch_dispatch__(cls, *args: Any, **kwargs: Any) -> NoReturn:  # type: ignore[override]
+    def __torch_dispatch__(cls, *args: Any, **kwargs: Any) -> NoReturn:
         refuse("a tensor that the mesh will compute is used outside the traced function")
 
-    def __repr__(self, **_: Any) -> str:
+    def __repr__(self, *, tensor_contents: Any = None) -> str:
         return f"Placeholder({list(self.shape)}, {self.dtype})"
 
     def __round__(self, digits: int | None = None) -> NoReturn:

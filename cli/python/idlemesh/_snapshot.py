@@ -43,8 +43,18 @@ class _Saved(NamedTuple):
 class Snapshot:
     """The objects that some roots lead to, at one moment. It shares their tensors and does not copy them."""
 
-    def __init__(self, roots: Mapping[Path, Any], limit: Limit | None = None, keeps_counters: bool = True) -> None:
-        """An object from whose members the limit selects is not restored, and nor are counters without keeps_counters."""
+    def __init__(
+        self,
+        roots: Mapping[Path, Any],
+        limit: Limit | None = None,
+        *,
+        keeps_counters: bool = True,
+        in_optimizer: bool = False,
+    ) -> None:
+        """An object from whose members the limit selects is not restored, and nor are counters without keeps_counters.
+
+        in_optimizer says that the roots are parts of optimizers or schedulers.
+        """
         self.leaves: dict[Path, Leaf] = {}
         """Everything but the tensors."""
         self.tensors: list[Found] = []
@@ -60,7 +70,7 @@ class Snapshot:
                 if isinstance(item, (torch.nn.Module, torch.optim.Optimizer)):
                     self.objects.setdefault(id(item), ((*path, label), item))
         for path, root in roots.items():
-            self._visit(path, root, False)
+            self._visit(path, root, in_optimizer)
 
         # is_current runs before every step, so it reads dicts and tensors without a call of Python code for each.
         targets = [saved.target for saved in self._saved]

@@ -29,7 +29,14 @@ def can_have_twin(optimizer: torch.optim.Optimizer) -> bool:
     has_own_step = "step" in own and not hasattr(own.pop("step"), "_wrapped_by_lr_sched")
     is_plain = all(type(x) in PRIMITIVES or isinstance(x, dict) and not x for x in own.values())
     values = (x for state in optimizer.state.values() for x in state.values())
-    return is_plain and not has_own_step and all(type(x) in PRIMITIVES or isinstance(x, torch.Tensor) for x in values)
+    is_flat = all(type(x) in PRIMITIVES or isinstance(x, torch.Tensor) for x in values)
+    settings = (x for group in optimizer.param_groups for x in group.values())
+    return is_plain and is_flat and not has_own_step and not any(map(_is_on_device, settings))
+
+
+def copy_settings(group: Group) -> Group:
+    """Returns a copy of a parameter group that a step can change, even if the group counts in a tensor."""
+    return {key: x.clone() if isinstance(x, torch.Tensor) else x for key, x in group.items()}
 
 
 def _is_on_device(x: Any) -> bool:
@@ -97,9 +104,9 @@ class Twin:
 
         It returns None if only some parameters of a kind have a gradient, or if the twin cannot take the step.
         """
-        own: list[Group] = [group | dict.fromkeys(filter(group.get, KERNEL_OPTIONS), False) for group in groups]
+        own = [copy_settings(group) for group in groups]
         for group in own:
-            group["params"] = []
+            group.update(dict.fromkeys(filter(group.get, KERNEL_OPTIONS), False), params=[])
         for members, number, stand_in in self._kinds:
             if not (with_gradient.issuperset(members) or with_gradient.isdisjoint(members)):
                 return None

@@ -12,9 +12,9 @@ from processes import Mesh
 def mesh(request, tmp_path, monkeypatch):
     """Makes the package a tenant of a new mesh, which has no provider yet."""
     monkeypatch.setenv("IDLEMESH_HOME", str(tmp_path / "tenant"))
-    marker = request.node.get_closest_marker("mesh_with") or pytest.mark.mesh_with().mark
+    flags = [flag for marker in request.node.iter_markers("gateway_flags") for flag in marker.args]
     with closing(Mesh(tmp_path)) as mesh:
-        mesh.create(*marker.args, **marker.kwargs)
+        mesh.create(*flags)
         yield mesh
 
 

@@ -28,7 +28,7 @@ class Mesh:
     def on(self, home, *args):
         return _meshctl.run(f"--home={self.directory / home}", *args)[0].strip()
 
-    def create(self, *gateway_flags, **parameters):
+    def create(self, *gateway_flags):
         # Tests of the providers' speed would only compete with the jobs for this machine's cores.
         self.on(
             "gateway",
@@ -36,7 +36,6 @@ class Mesh:
             "init",
             f"--addr=127.0.0.1:{20000 + secrets.randbelow(10000)}",
             "--parameter=test_claims=false",
-            *_meshctl.flags({"parameter": parameters}),
             "--simulated",  # PoCL counts as a simulated GPU.
         )
         self.join = json.loads(self.on("gateway", "mesh", "show", "--output=json"))["join"]

@@ -220,13 +220,14 @@ def accelerate():
 
 
 def optimizers():
-    """Trains one model with each optimizer of torch.optim that takes dense gradients and no closure."""
+    """Trains one model with each optimizer of torch.optim that takes dense gradients and no closure, and some of timm."""
     others = ("Optimizer", "SparseAdam", "LBFGS", "Adafactor")
     kinds = {name: kind for name, kind in vars(torch.optim).items() if isinstance(kind, type) and name not in others}
     kinds["AMSGrad"] = lambda parameters, lr: torch.optim.AdamW(parameters, lr, amsgrad=True, foreach=True)
     kinds["dampened"] = lambda parameters, lr: torch.optim.SGD(parameters, lr, 0.9, 0.1, maximize=True)
+    kinds |= {name: getattr(timm.optim, name) for name in ("Lamb", "Adan", "Adopt")}
     kinds.pop("Muon", None)
-    assert len(kinds) >= 13
+    assert len(kinds) >= 16
     models = {name: network() for name in kinds}
     own = {name: kind(models[name].parameters(), lr=0.01) for name, kind in kinds.items()}
     schedulers = [torch.optim.lr_scheduler.CosineAnnealingLR(optimizer, 30) for optimizer in own.values()]

@@ -40,4 +40,6 @@ def test_ci_runs_both_ends_of_the_supported_versions():
 
 def test_typed_options_are_flags_of_submit():
     help_text = _meshctl.run("submit", "--help")[0]
-    assert [name for name in idlemesh.JobOptions.__annotations__ if f"--{name.replace('_', '-')} " not in help_text] == []
+    assert [
+        name for name in idlemesh.JobOptions.__annotations__ if f"--{name.replace('_', '-')} " not in help_text
+    ] == []

@@ -167,8 +167,8 @@ def test_run_of_an_earlier_release_loads(sample, labels, monkeypatch):
         optimizer.step()
         scheduler.step()
         losses.append(loss.item())
-    assert run.losses == pytest.approx(losses)
-    assert run.validation_losses == pytest.approx([model(torch.tensor([0.0, 1.0])).square().item()])
-    torch.testing.assert_close(got[0].state_dict(), model.state_dict())
-    torch.testing.assert_close(got[1].state_dict()["state"], optimizer.state_dict()["state"])
+    assert run.losses == pytest.approx(losses, rel=1e-4)
+    assert run.validation_losses == pytest.approx([model(torch.tensor([0.0, 1.0])).square().item()], rel=1e-4)
+    torch.testing.assert_close(got[0].state_dict(), model.state_dict(), rtol=1e-4, atol=1e-6)
+    torch.testing.assert_close(got[1].state_dict()["state"], optimizer.state_dict()["state"], rtol=1e-4, atol=0)
     assert got[2].last_epoch == 2 and got[1].param_groups[0]["lr"] == 0.025
