@@ -123,9 +123,14 @@ func FuzzReader(f *testing.F) {
 		if err != nil {
 			return
 		}
-		p := make([]byte, min(s.Memory, 1<<20))
+		p, at := make([]byte, min(s.Memory, 1<<20)), r.Offset()
 		if _, err := r.Read(p); err != nil {
 			return
+		}
+		again := make([]byte, len(p))
+		direct := snapshot.ContentsAt(io.NewSectionReader(bytes.NewReader(b), 0, int64(len(b))), at)
+		if _, err := direct.Read(again); err != nil || !bytes.Equal(p, again) || direct.Offset() != r.Offset() {
+			t.Fatalf("memory differs when it is read at its offset: %v", err)
 		}
 		r, same, err := snapshot.NewReader(bytes.NewReader(written(t, s, p)))
 		if err != nil || same.Memory != s.Memory || len(same.Files) != len(s.Files) {
