@@ -84,8 +84,8 @@ func awaitTasks(ctx context.Context, cl *client.Client, info wire.JobInfo) (_ wi
 	return info, err
 }
 
-// awaitEnd waits up to cancelWait for a job to end. It returns Unavailable if no gateway supervises the job at the end of
-// the wait.
+// awaitEnd waits up to cancelWait for a job to end. It returns Unavailable if no gateway supervises the job at the end
+// of the wait.
 func awaitEnd(ctx context.Context, cl *client.Client, info wire.JobInfo) (wire.JobInfo, error) {
 	wait, cancel := context.WithTimeout(ctx, cancelWait)
 	defer cancel()

@@ -36,8 +36,9 @@ func (t commands) submitCommand() *cli.Command {
 			Usage: "Run the module as a service that answers 'meshctl call', until the job is cancelled or times out; implies --detach",
 		},
 		&cli.BoolFlag{
-			Name:  "dry-run",
-			Usage: "Show the job's nodes, prices and upload, and the work, duration and memory of an ONNX model, without submitting it",
+			Name: "dry-run",
+			Usage: "Show the job's nodes, prices and upload, and the work, duration and memory of an ONNX model, " +
+				"without submitting it",
 		},
 	}
 	for _, o := range jobspec.Known {

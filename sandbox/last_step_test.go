@@ -90,8 +90,9 @@ func TestLastStepIsSavedAtTimeLimitAndPause(t *testing.T) {
 			s.Limits.Wall = 600_000
 		}
 		res, err := p.Execute(t.Context(), "alice", s, h)
-		if err != nil || res.End != want || len(saving.snapshots) != 1 || saving.snapshots[0].used.Fuel != res.Usage.Fuel {
-			t.Errorf("got %+v, %v and %d snapshots, want %v at its only snapshot", res, err, len(saving.snapshots), want)
+		saved := saving.snapshots
+		if err != nil || res.End != want || len(saved) != 1 || saved[0].used.Fuel != res.Usage.Fuel {
+			t.Errorf("got %+v, %v and %d snapshots, want %v at its only snapshot", res, err, len(saved), want)
 		}
 	}
 }

@@ -33,8 +33,10 @@ func curvesOfSeries(all []wire.Series) (curves []curve) {
 			}
 		}
 		if len(xs) > 1 && xs[0] < xs[len(xs)-1] {
-			curves = append(curves, newCurve(s.Name, xs, ys, func(x float64) string { return fmt.Sprintf("step %.0f", x) }))
+			curves = append(curves, newCurve(s.Name, xs, ys, stepLabel))
 		}
 	}
 	return curves
 }
+
+func stepLabel(step float64) string { return fmt.Sprintf("step %.0f", step) }

@@ -28,7 +28,8 @@ import (
 // A trainingJob is a step module whose state can be compared with that of a shorter run.
 type trainingJob struct {
 	name string
-	// The args function writes the inputs of a run with the given number of steps to dir, and returns submit's arguments.
+	// The args function writes the inputs of a run with the given number of steps to dir, and returns submit's
+	// arguments.
 	args    func(c *cluster, dir string, steps int) []string
 	endless int    // a number of steps that no test waits for
 	counter string // the metric that counts the steps
@@ -85,7 +86,8 @@ type trainingResult struct {
 func (c *cluster) submitTraining(j trainingJob, steps int, flags ...string) string {
 	dir := c.TempDir()
 	defer os.RemoveAll(dir)
-	return c.run("t", slices.Concat([]string{"submit", "--detach", "-o", "name", "--max-total", "20"}, j.args(c, dir, steps), flags)...)
+	submit := []string{"submit", "--detach", "-o", "name", "--max-total", "20"}
+	return c.run("t", slices.Concat(submit, j.args(c, dir, steps), flags)...)
 }
 
 func (c *cluster) trainingResult(j trainingJob, id string, flags ...string) trainingResult {

@@ -24,8 +24,8 @@ import (
 // ErrOpaque is returned by Export for the checkpoint that a module without a step function wrote itself.
 var ErrOpaque = errors.New("only its module can read a checkpoint from guest.Checkpoint")
 
-// Export returns the outputs of a task as of a snapshot from Client.Checkpoints: its streams, its files under /out, and what
-// the module's write_outputs function adds to them. That function runs in the given pool, which needs no device.
+// Export returns the outputs of a task as of a snapshot from Client.Checkpoints: its streams, its files under /out, and
+// what the module's write_outputs function adds to them. That function runs in the given pool, which needs no device.
 //
 // Export downloads the snapshot and the module, but only the inputs that the function reads. The outputs exist only in
 // the client's cache, where Client.Read finds them until Discard is called.

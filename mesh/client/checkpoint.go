@@ -28,8 +28,8 @@ func explainOldGateway(err error, what string) error {
 	return err
 }
 
-// Checkpoints returns the latest snapshot of each of a job's tasks that has one and has not succeeded, by shard. Package
-// checkpoint turns a snapshot into outputs.
+// Checkpoints returns the latest snapshot of each of a job's tasks that has one and has not succeeded, by shard.
+// Package checkpoint turns a snapshot into outputs.
 func (c *Client) Checkpoints(ctx context.Context, job wire.JobInfo) (map[uint32]record.Snapshot, error) {
 	// Each gateway has only the snapshots that it received while it supervised the job.
 	ids := job.Terms.Gateways()

@@ -19,7 +19,9 @@ const reportedLine = "ab\n"
 // reportingSteps returns a job of a step module that prints a line and two metrics after each pause.
 func reportingSteps(n int, pause time.Duration) client.Request {
 	r := steps(n)
-	r.Module = meshtest.Guest{Steps: n, Pause: pause, Spin: 1_000_000, Says: reportedLine, Saves: true, Reports: true}.Wasm()
+	r.Module = meshtest.Guest{
+		Steps: n, Pause: pause, Spin: 1_000_000, Says: reportedLine, Saves: true, Reports: true,
+	}.Wasm()
 	return r
 }
 
@@ -114,7 +116,8 @@ func TestJobOutOfBudgetIsSavedWhereItPauses(t *testing.T) {
 		receipt := first(until(t, c, job, wire.Ended), wire.Settled).Receipt.Value
 		last := orFatal(c.Checkpoints(t.Context(), infoOf(t, c, job)))(t)[0]
 		if receipt.End != record.OverLimit || last.Blob.Ref != paused.Blob.Ref || last.Used.Work != receipt.Usage.Work {
-			t.Errorf("the task ended as %v after %v, and its checkpoint has %v", receipt.End, receipt.Usage.Work, last.Used.Work)
+			t.Errorf("the task ended as %v after %v, and its checkpoint has %v",
+				receipt.End, receipt.Usage.Work, last.Used.Work)
 		}
 		m.Verify()
 	})

@@ -56,7 +56,8 @@ func TestHopelessJobIsRefusedBeforeItsUpload(t *testing.T) {
 				t.Errorf("%s: Submit = %v", name, err)
 			}
 			f := orFatal(c.Forecast(t.Context(), r))(t)
-			if want := uint64(len(r.Module) + 100_000*len(tc.inputs)); !wire.Is(f.Refusal, tc.code) || f.Upload != want {
+			want := uint64(len(r.Module) + 100_000*len(tc.inputs))
+			if !wire.Is(f.Refusal, tc.code) || f.Upload != want {
 				t.Errorf("%s: Forecast = %+v, want an upload of %d bytes", name, f, want)
 			}
 		}

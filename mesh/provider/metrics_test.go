@@ -23,7 +23,8 @@ func TestMetricsAreBoundedAndCoverTheWholeRun(t *testing.T) {
 		t.Errorf("the lease has %d series", len(l.feed.metrics))
 	}
 	points := l.feed.metrics[0].sample().Points
-	if n := len(points); n > wire.MaxPoints || n < wire.MaxPoints/2 || points[0].Step != 1 || points[n-1].Value != steps {
+	n := len(points)
+	if n > wire.MaxPoints || n < wire.MaxPoints/2 || points[0].Step != 1 || points[n-1].Value != steps {
 		t.Errorf("%d points from %v to %v", n, points[0], points[n-1])
 	}
 	for i := 2; i < len(points)-1; i++ {

@@ -13,7 +13,8 @@ type PreflightRequest struct {
 // A PreflightReply says what a job's submission would upload, and why it would be refused.
 type PreflightReply struct {
 	Upload uint64 `cbor:"1,keyasint,omitempty"` // bytes that the gateway lacks
-	// Err has the code Funds if the blobs exceed the caller's quota, and NoMatch if no provider would ever take the job.
+	// Err has the code Funds if the blobs exceed the caller's quota, and NoMatch if no provider would ever take the
+	// job.
 	Err *Error `cbor:"2,keyasint,omitempty"`
 }
 

@@ -53,6 +53,7 @@ func step() bool {
 
 // writeOutputs is called on a snapshot of an unfinished run, and writes the adapter as of its last step.
 //
+//lint:ignore U1000 The sandbox calls it.
 //go:wasmexport write_outputs
 func writeOutputs() {
 	current.steps = len(current.Steps)

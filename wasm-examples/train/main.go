@@ -47,6 +47,7 @@ func step() bool {
 // writeOutputs is called on a snapshot of an unfinished run, and writes the model as of its last step. It cannot
 // evaluate the model, because it has no kernels.
 //
+//lint:ignore U1000 The sandbox calls it.
 //go:wasmexport write_outputs
 func writeOutputs() {
 	if current.Team.Rank > 0 {

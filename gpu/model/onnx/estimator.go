@@ -7,7 +7,8 @@ import (
 )
 
 // An Estimator is like Model.EstimateFor for the consecutive runs of one session. Their peak of device memory can
-// exceed that of each run alone, because variables stay, and buffers that were sized for one shape may not suit the next.
+// exceed that of each run alone, because variables stay, and buffers that were sized for one shape may not suit the
+// next.
 type Estimator struct {
 	device  countingDevice
 	session *Session

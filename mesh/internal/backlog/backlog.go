@@ -41,8 +41,8 @@ func (c *Cursor) CatchUp(l Log, until uint64, send func(offset uint64, data []by
 	return nil
 }
 
-// Advance reports whether data at the given offset has bytes that the listener lacks, in which case the caller must send
-// it.
+// Advance reports whether data at the given offset has bytes that the listener lacks, in which case the caller must
+// send it.
 func (c *Cursor) Advance(offset uint64, data []byte) bool {
 	have := uint64(*c)
 	if offset > have {

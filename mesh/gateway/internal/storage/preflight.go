@@ -21,8 +21,8 @@ func (s *Service) Preflight(tenant record.NodeID, blobs []record.Blob) (upload u
 	return upload, s.checkFundedQuota(tenant, blobs)
 }
 
-// abandon takes the caller's uploads that no job claims off its quota, and deletes them. It deletes only what the caller
-// has sent in full, so knowing a hash is not enough to delete a blob.
+// abandon takes the caller's uploads that no job claims off its quota, and deletes them. It deletes only what the
+// caller has sent in full, so knowing a hash is not enough to delete a blob.
 func (s *Service) abandon(ctx context.Context, c wire.Caller, q wire.AbandonRequest) (wire.Ack, error) {
 	store, err := s.eraser()
 	if err == nil {
