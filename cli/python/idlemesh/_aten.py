@@ -59,6 +59,15 @@ def bind(op: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> dict[str, A
     }
 
 
+def fake_results(op: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Any:
+    """Calls an operator on fake tensors."""
+    if op is aten._ctc_loss.Tensor:  # The second result's shape depends on the targets, but the runner needs none.
+        return args[0].new_empty(args[0].shape[1]), args[0].new_empty(args[0].shape[1], 1, 1)
+    if op is aten._ctc_loss_backward.Tensor:
+        return args[1].new_empty(args[1].shape)
+    return op(*args, **kwargs)
+
+
 def tensors_in(values: Any) -> Iterator[torch.Tensor]:
     """Yields the tensors of nested lists and tuples."""
     if isinstance(values, torch.Tensor):
@@ -135,6 +144,8 @@ def arguments(node: Node) -> Iterator[tuple[str, str, Any]]:
     omitted: tuple[str, ...] = ()
     if op is aten.max_pool2d_with_indices_backward.default:  # The runner finds the maxima again.
         omitted = ("indices",)
+    elif op is aten._ctc_loss_backward.Tensor:  # The runner repeats the forward pass.
+        omitted = ("neg_log_likelihood", "log_alpha")
     elif op is aten.copy.default or name_of(op) in _FACTORIES:  # The attributes have the shape and the type.
         omitted = ("self",)
     elif op is aten.native_layer_norm_backward.default:  # The kernel computes the statistics again.

@@ -16,6 +16,7 @@ import torch.nn.functional as F
 from torch import Tensor
 from torch.overrides import TorchFunctionMode
 
+from ._aten import tensors_in
 from ._recorder import Recorder
 
 # These functions run more of the user's code, or call attention, so the mode must stay active inside them.
@@ -97,6 +98,9 @@ class WhileRecording(OnCPU):
                 args = [*args[:at], _stacked(args[at]), *args[at + 1 :]]
                 dtype = kwargs.get("dtype", args[0].dtype)
                 return args[at].to(dtype).requires_grad_(kwargs.get("requires_grad", False))
+        if func in (torch.tensor_split, Tensor.tensor_split):  # These read a tensor of indices without dispatching.
+            for indices in tensors_in([*args[1:], kwargs.get("tensor_indices_or_sections")]):
+                self._recorder.read(indices)
         return self._replacements.get(func, func)(*args, **kwargs)
 
     def _item(self, tensor: Tensor) -> Any:

@@ -22,6 +22,7 @@ from ._aten import (
     bind,
     check_call,
     check_node,
+    fake_results,
     functional_variant,
     is_native,
     name_of,
@@ -247,7 +248,7 @@ class Lowering(TorchDispatchMode):
         that follow were made for those.
         """
         try:
-            results = op(*args, **kwargs)
+            results = fake_results(op, args, kwargs)
         except (UnsupportedOperatorException, NotImplementedError):
             results = self._decomposed(op, args, kwargs)
             if results is NotImplemented:

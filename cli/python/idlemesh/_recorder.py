@@ -13,7 +13,7 @@ import torch
 from torch._subclasses import fake_tensor
 from torch.utils._python_dispatch import TorchDispatchMode
 
-from ._aten import DATA_DEPENDENT, aten
+from ._aten import DATA_DEPENDENT, aten, fake_results
 from ._errors import Unsupported
 from ._foreach import call_for_each
 from ._placeholder import Layout, Placeholder, is_stale, layouts_of, mark_stale, refuse, storage_id
@@ -331,7 +331,7 @@ class Recorder(TorchDispatchMode):
         if call.op.__name__.startswith("_grouped_mm."):
             return _grouped_mm_layout(*args)
         try:
-            layouts = layouts_of(call.op(*args, **kwargs))
+            layouts = layouts_of(fake_results(call.op, args, kwargs))
         except _DATA_DEPENDENT_ERRORS:
             return _NEEDS_VALUES
         except (fake_tensor.UnsupportedOperatorException, NotImplementedError):

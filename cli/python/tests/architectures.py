@@ -68,6 +68,9 @@ def prepare(build, key):
             module.p = 0.0
         elif hasattr(module, "drop_prob"):
             module.drop_prob = 0.0
+    for parameter in model.parameters():
+        if parameter.dim() > 1 and not parameter.any():  # A router of zeros would leave the choice of experts to ties.
+            torch.nn.init.normal_(parameter, std=0.02)
     batches = [batch() for _ in range(STEPS)]
     (first_loss,), gradients = outcome(train_locally, model, batches[:1], 1)
     rate = STEP_NORM / torch.cat([g.detach().flatten() for g in gradients]).norm().item()
@@ -87,7 +90,10 @@ def judge(model, batches, rate, want, verbose):
         return classify(e)
     detail, limits = ", ".join(f"{key} {error:.0e}" for key, error in errors.items()), LIMITS
     if not all(errors[key] <= limit for key, limit in limits.items()):
-        own = differences(want, outcome(train_locally, model.double(), [to_float64(b) for b in batches], rate))
+        try:
+            own = differences(want, outcome(train_locally, model.double(), [to_float64(b) for b in batches], rate))
+        except RuntimeError:  # Some operators lack float64.
+            return "wrong", detail
         limits = {key: max(limit, 3 * own[key]) for key, limit in limits.items()}
         detail += "; float32 against float64: " + ", ".join(f"{key} {error:.0e}" for key, error in own.items())
     return "trains" if all(errors[key] <= limit for key, limit in limits.items()) else "wrong", detail
@@ -116,6 +122,7 @@ def draw(group, seed, only, verbose):
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--seed", type=int, default=0, help="selects the models")
+    parser.add_argument("--groups", nargs="+", choices=GROUPS, default=GROUPS, help="draw only their shares")
     parser.add_argument("--only", help="instead of a draw, a regular expression for GROUP/KEY, such as audio/hubert")
     parser.add_argument("--list", action="store_true", help="only build the models, and train them in eager PyTorch")
     parser.add_argument("--verbose", action="store_true", help="print tracebacks, and why a name is left out")
@@ -125,7 +132,7 @@ def main():
     warnings.simplefilter("ignore")
     logging.disable(logging.CRITICAL)
     counts, started = collections.Counter(), time.monotonic()
-    for group in GROUPS:
+    for group in args.groups:
         for key, name, *prepared in draw(group, args.seed, args.only, args.verbose):
             result, detail = ("listed", "") if args.list else judge(*prepared, args.verbose)
             counts[result] += 1

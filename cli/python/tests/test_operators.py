@@ -115,6 +115,12 @@ def test_common_operators_and_their_gradients():
         "adaptive 2-D": (lambda x: [F.adaptive_avg_pool2d(x, (3, 4)), F.adaptive_max_pool2d(x, (4, 2), True)], image),
         "adaptive 3-D": (lambda x: [F.adaptive_avg_pool3d(x, 4), F.adaptive_max_pool3d(x, (2, 4, 3))], volume),
         "order": (lambda x: [x.topk(2), x.topk(3, 0, False), x.sort(0, True), x.roll((1, 2), (0, 1))], matrix),
+        "ctc_loss": (
+            lambda x, y, n: [F.ctc_loss(x.log_softmax(2), y, *lengths) for lengths in ((n, n - 3), ([6, 4], [3, 0]))],
+            torch.randn(6, 2, 4),
+            T([[1, 1, 3], [2, 3, 1]]),
+            T([6, 5]),
+        ),
         "optimizers": (
             lambda x, y, s: [x.lerp(y, s), x.lerp(y, 0.9), x.addcmul(y, s, value=2), x.addcdiv(y, s), x.clamp(-s, s)],
             matrix,

@@ -27,7 +27,7 @@ func number(v float64) kernel.Expr { return kernel.Constant(float32(v)) }
 
 func atenOperators() []operator {
 	list := slices.Concat(atenShapeOperators(), atenElementwiseOperators(), atenReduceOperators(), atenIndexOperators(),
-		atenSortOperators(), atenLayerOperators(), atenImageOperators())
+		atenSortOperators(), atenLayerOperators(), atenImageOperators(), atenCTCOperators())
 	for i, o := range list {
 		list[i] = operator{"aten." + o.name, func(c *call) []*value {
 			c.FixedShapes = true
