@@ -24,11 +24,12 @@ import warnings
 import idlemesh
 import torch
 from architectures_sources import GROUPS
-from eager import relative_error, to_float64, train_locally
+from eager import relative_error, train_locally
 from opinfo_cases import classify, leaves
 
 STEPS = 2
 STEP_NORM = 0.01  # of the first change of the parameters, which sets the learning rate
+PERTURBATION = 1e-6
 LIMITS = {"losses": 1e-3, "changes": 1e-2}
 
 
@@ -80,8 +81,17 @@ def prepare(build, key):
     return name, model, batches, rate, want
 
 
+def perturbed(model):
+    """Returns a copy whose parameters differ by little more than their rounding."""
+    own = copy.deepcopy(model)
+    with torch.no_grad():
+        for parameter in own.parameters():
+            parameter.mul_(1 + PERTURBATION * torch.randn_like(parameter))
+    return own
+
+
 def judge(model, batches, rate, want, verbose):
-    """Returns an outcome and its detail. A limit widens where PyTorch's float32 and float64 disagree as much."""
+    """Returns an outcome and its detail. A limit widens if eager's own result moves as far for a perturbed model."""
     try:
         errors = differences(outcome(train_on_mesh, model, batches, rate), want)
     except Exception as e:
@@ -90,12 +100,10 @@ def judge(model, batches, rate, want, verbose):
         return classify(e)
     detail, limits = ", ".join(f"{key} {error:.0e}" for key, error in errors.items()), LIMITS
     if not all(errors[key] <= limit for key, limit in limits.items()):
-        try:
-            own = differences(want, outcome(train_locally, model.double(), [to_float64(b) for b in batches], rate))
-        except RuntimeError:  # Some operators lack float64.
-            return "wrong", detail
-        limits = {key: max(limit, 3 * own[key]) for key, limit in limits.items()}
-        detail += "; float32 against float64: " + ", ".join(f"{key} {error:.0e}" for key, error in own.items())
+        moved = [differences(outcome(train_locally, perturbed(model), batches, rate), want) for _ in range(3)]
+        noise = {key: max(own[key] for own in moved) for key in limits}
+        limits = {key: max(limit, 3 * noise[key]) for key, limit in limits.items()}
+        detail += "; eager when perturbed: " + ", ".join(f"{key} {error:.0e}" for key, error in noise.items())
     return "trains" if all(errors[key] <= limit for key, limit in limits.items()) else "wrong", detail
 
 
