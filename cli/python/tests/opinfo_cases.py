@@ -163,11 +163,12 @@ def blamed(error, count):
 class Dispatch(torch.nn.Module):
     def __init__(self, functions):
         super().__init__()
-        self.functions = functions
+        # A built-in method hides the functions from the tracer, which would search all of op_db for state.
+        self.function = functions.__getitem__
         self.owned = torch.nn.ModuleList(f for f in functions if isinstance(f, torch.nn.Module))
 
     def forward(self, number, *tensors):
-        return self.functions[number](*tensors)
+        return self.function(number)(*tensors)
 
 
 def map_together(cases, directory):

@@ -115,6 +115,7 @@ def test_common_operators_and_their_gradients():
         "adaptive 2-D": (lambda x: [F.adaptive_avg_pool2d(x, (3, 4)), F.adaptive_max_pool2d(x, (4, 2), True)], image),
         "adaptive 3-D": (lambda x: [F.adaptive_avg_pool3d(x, 4), F.adaptive_max_pool3d(x, (2, 4, 3))], volume),
         "order": (lambda x: [x.topk(2), x.topk(3, 0, False), x.sort(0, True), x.roll((1, 2), (0, 1))], matrix),
+        "weight_norm": (lambda v, g: torch._weight_norm(v, g, 2), torch.randn(4, 3, 5), torch.randn(1, 1, 5)),
         "ctc_loss": (
             lambda x, y, n: [F.ctc_loss(x.log_softmax(2), y, *lengths) for lengths in ((n, n - 3), ([6, 4], [3, 0]))],
             torch.randn(6, 2, 4),

@@ -194,3 +194,14 @@ def embedding_bag_weights_backward(
     return torch.where(
         indices == padding_index, 0, (_of_each_index(gradient, indices, offsets) * table[indices]).sum(1)
     )
+
+
+@decomposes("_weight_norm_interface")
+def weight_norm(direction: Any, size: Any, dim: int = 0) -> Any:
+    norms = (direction * direction).movedim(dim, 0).reshape(size.numel(), -1).sum(1).sqrt().reshape(size.shape)
+    return direction * (size / norms), norms
+
+
+@decomposes("_weight_norm_interface_backward")
+def weight_norm_backward(gradient: Any, direction: Any, size: Any, norms: Any, dim: int) -> Any:
+    return gradients(lambda direction, size: weight_norm(direction, size, dim)[0], gradient, direction, size)
