@@ -81,6 +81,7 @@ class WhileRecording(OnCPU):
             Tensor.__bool__: self._truth,
             Tensor.data.__set__: recorder.rebind,  # type: ignore[attr-defined]
             F.scaled_dot_product_attention: _attention,
+            F.ctc_loss: _ctc_loss,
             torch.lstm: _lstm,
             # Only the fused path of nn.TransformerEncoder needs a padding mask that is aligned.
             torch._nested_tensor_from_mask_left_aligned: lambda *_: False,
@@ -147,6 +148,11 @@ def _attention(
         attn_mask = torch.where(attn_mask, 0.0, -torch.inf).to(query.dtype)
     plain = torch.ops.aten._scaled_dot_product_attention_math
     return plain(query, key, value, attn_mask, dropout_p, is_causal, **options)[0]
+
+
+def _ctc_loss(log_probs: Tensor, targets: Tensor, frames: Any, lengths: Any, **options: Any) -> Tensor:
+    """Passes the lengths as tensors. PyTorch would copy a list into a tensor's memory, which no mode can see."""
+    return F.ctc_loss(log_probs, targets, torch.as_tensor(frames), torch.as_tensor(lengths), **options)
 
 
 def _lstm(*args: Any) -> Any:

@@ -4,7 +4,6 @@ from typing import Any
 
 import torch
 
-from .._aten import aten
 from ._registry import decomposes, rewrites
 from .layers import gradients
 
@@ -49,17 +48,3 @@ def multilabel_margin(x: Any, target: Any, reduction: int) -> Any:
 @decomposes("multilabel_margin_loss_backward")
 def multilabel_margin_backward(gradient: Any, x: Any, target: Any, reduction: int, is_target: Any) -> Any:
     return gradients(lambda x: multilabel_margin(x, target, reduction)[0], gradient, x)[0]
-
-
-@rewrites("_ctc_loss.default")
-def ctc_loss(log_probs: Any, targets: Any, frames: list[int], lengths: list[int], *options: Any) -> Any:
-    return aten._ctc_loss.Tensor(log_probs, targets, torch.tensor(frames), torch.tensor(lengths), *options)
-
-
-@rewrites("_ctc_loss_backward.default")
-def ctc_loss_backward(
-    gradient: Any, log_probs: Any, targets: Any, frames: list[int], lengths: list[int], *rest: Any
-) -> Any:
-    return aten._ctc_loss_backward.Tensor(
-        gradient, log_probs, targets, torch.tensor(frames), torch.tensor(lengths), *rest
-    )
