@@ -30,7 +30,7 @@ class HostCall(NamedTuple):
 
     path: Path
     args: Any
-    """A scheduler's arguments, a fused optimizer's shares, or the indices of a traced one's parameters with gradients."""
+    """A scheduler's arguments, a fused optimizer's shares, or which of a traced one's parameters have gradients."""
 
 
 @dataclass

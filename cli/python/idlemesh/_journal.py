@@ -1,7 +1,7 @@
 """Records how each step changes the user's Python objects, so that any process can bring them to any step.
 
 The journal travels with the job as one of its variables. It is gzipped JSON, and nothing in it is ever executed. It
-comes back from a provider, who must not choose the values of the user's variables, so a label of the job holds its hash.
+comes back from a provider, who must not set the user's variables, so a label of the job holds its hash.
 """
 
 import gzip

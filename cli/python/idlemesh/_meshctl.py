@@ -35,7 +35,7 @@ def executable() -> str:
 
 
 def flags(options: Mapping[str, Any]) -> list[str]:
-    """Converts keyword arguments to flags. A list repeats its flag, and a mapping gives one NAME=VALUE for each item."""
+    """Converts keyword arguments to flags. A list repeats its flag, and a mapping gives NAME=VALUE for each item."""
     words = []
     for name, value in options.items():
         flag = "--" + name.replace("_", "-")

@@ -162,7 +162,7 @@ def _is_users_class(kind: type) -> bool:
 
 
 def _has_state(kind: type) -> bool:
-    """Reports whether the attributes of a class's instances can matter to a step, unlike those of a file or a thread."""
+    """Reports whether an instance's attributes can matter to a step, unlike those of a file or a thread."""
     if issubclass(kind, (SimpleNamespace, Namespace)):
         return True
     if issubclass(kind, (Dataset, threading.Thread)) or kind.__module__.startswith(("torch._", "tqdm")):

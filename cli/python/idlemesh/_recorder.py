@@ -50,7 +50,7 @@ class Recorder(TorchDispatchMode):
         super().__init__()  # type: ignore[no-untyped-call, unused-ignore]
         self.recording = Recording()
         self.first_draw: int | None = None
-        """A number from PyTorch's generator at the first random call. It repeats if the function seeds the generator."""
+        """A number from PyTorch's generator at the first random call. It repeats if the function sets a seed."""
         self._variables, self._inferred = variables, inferred
         self._identity = object()
         self._fake_mode = fake_mode
@@ -416,7 +416,7 @@ class Recorder(TorchDispatchMode):
         self._random.update(bases)
 
     def _is_certain(self, call: Call) -> bool:
-        """Reports whether a call compares a result of rand with a bound that it never crosses, as LayerDrop at 0 does."""
+        """Reports whether a call compares rand's result with a bound that it never crosses, as LayerDrop at 0 does."""
         if call.op not in (aten.lt.Scalar, aten.ge.Scalar):
             return False
         (number, bound), _ = arguments(call, lambda n: n, self.recording.scalars.__getitem__)
@@ -431,7 +431,7 @@ def _is_composite(op: Any) -> bool:
 
 
 def _written(op: Any, given: Mapping[str, Any]) -> list[torch.Tensor]:
-    """Returns the tensors that a call changes. The schema of batch norm hides that it changes the running statistics."""
+    """Returns the tensors that a call changes. Batch norm's schema hides that it changes the running statistics."""
     names = schema_of(op).written
     if op is aten.native_batch_norm.default and given["training"]:
         names = ("running_mean", "running_var")

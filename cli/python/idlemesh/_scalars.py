@@ -75,7 +75,7 @@ def digest(tensor: torch.Tensor) -> str:
 
 @dataclass(frozen=True)
 class StepValues:
-    """The scalars and constants of one step. An optimizer repeats its scalars for each parameter, so each is kept once."""
+    """The scalars and constants of one step. Optimizers repeat a scalar for each parameter, so it is kept once."""
 
     distinct: bytes
     positions: bytes

@@ -92,11 +92,10 @@ class Steps:
         self._tracer = Tracer(state)
         self.state, self.hosts = state, Hosts(state, self._tracer.new_recorder)
         self.variants: dict[Hashable, Variant] = {}
-        self.journal = Journal(
-            state.view.leaves | state.view.counters | self.hosts.leaves | self.hosts.initial_leaves()
-        )
-        self.compared: bool | None = None
-        """Whether the first training step was compared with eager PyTorch, or None before it."""
+        optimizers = state.view.counters | self.hosts.leaves | self.hosts.initial_leaves()
+        self.journal = Journal(state.view.leaves | optimizers)
+        self.compared: set[Phase] = set()
+        """The phases whose first step was compared with eager PyTorch."""
         self._compares, self._freezes = compares, freezes and self.hosts.all_fused
         self._has_skipped = False  # since the last recording
         self._transitions: dict[Hashable, _Transition] = {}
@@ -130,10 +129,10 @@ class Steps:
             return None
         self.state.go_to(known.after)
         self._has_skipped = True
+        values = known.values
         scalars = known.predict(host) if host.twins else None
-        values = (
-            known.values if scalars is None else known.variant.host_values.add_scalars(scalars, known.values.constants)
-        )
+        if scalars is not None:
+            values = known.variant.host_values.add_scalars(scalars, values.constants)
         return Step(known.variant, values, host.rows), host.changes
 
     def _note_outside_changes(self) -> None:
@@ -192,9 +191,10 @@ class Steps:
         variant = self._variant(phase, recording)
         if is_first:  # The first graph shows early whether the mesh has every operator.
             variant.graph = lower(recording, NO_SLOTS, stacks_results=True)
-            comparison = backup and Comparison(state, backup, random, function, batch, recording, host.rows)
-            compared = bool(comparison and comparison.run(variant.graph, stacks_results=True))
-            self.compared = compared if self.compared is None else self.compared
+        if backup is not None and variant.graph is not None:
+            comparison = Comparison(state, backup, random, function, batch, recording, host.rows)
+            if comparison.run(variant.graph, stacks_results=True):
+                self.compared.add(phase)
         self._versions = self._tensor_versions()
 
         transition = _Transition(variant, variant.host_values.add(recording), tuple(host.calls), state.view.fingerprint)
@@ -203,11 +203,11 @@ class Steps:
         if key is not None and host.is_repeatable and not recording.has_host_draws():
             self._remember(key, transition, host, before, has_drawn)
         self.hosts.drop_twins()
-        return Step(variant, transition.values, host.rows), difference(
-            before.counters, state.view.counters
-        ) | host.changes
+        changes = difference(before.counters, state.view.counters) | host.changes
+        return Step(variant, transition.values, host.rows), changes
 
     def _remember(self, key: Hashable, transition: _Transition, host: HostStep, before: View, has_drawn: bool) -> None:
+        """Keeps a transition, and trusts it if the last one from the same starting point has predicted it."""
         earlier = self._transitions.pop(key, None)
         if len(self._transitions) >= _MAX_TRANSITIONS:
             del self._transitions[next(iter(self._transitions))]
@@ -253,9 +253,8 @@ class Steps:
         """Refuses a list that collects a tensor from every step, because each step would need a graph of its own."""
         after = self.state.view
         new = (self.state.variables[name] for name in after.tensors.keys() - before.tensors.keys())
-        paths = (
-            v.paths[0] for v in new if not v.in_optimizer and not v.is_gradient and v.paths[0] not in before.leaves
-        )
+        own = (variable.paths[0] for variable in new if not variable.in_optimizer and not variable.is_gradient)
+        paths = (path for path in own if path not in before.leaves)
         for owner in {path[:i] for path in paths for i in range(len(path)) if _has_grown(path[:i], before, after)}:
             self._growth[owner] += 1
             if self._growth[owner] > _MAX_GROWTH:

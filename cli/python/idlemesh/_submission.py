@@ -98,7 +98,7 @@ def prepared(loop: Loop) -> Iterator[Prepared]:
         quoted = _quote(loop, file, job.samples.inputs)
         _warn_of_limits(quoted, count)
         schedules = first_schedule, steps.hosts.settings
-        yield Prepared(loop, file, job.samples.inputs, job.labels, quoted, bool(steps.compared), schedules)
+        yield Prepared(loop, file, job.samples.inputs, job.labels, quoted, "train" in steps.compared, schedules)
 
 
 def _seed(given: int | None) -> int:
@@ -225,7 +225,8 @@ def _warn_of_limits(quoted: Quote, steps: int) -> None:
     for option, limit, extremes, unit in limits:
         needed = sum(extremes or ()) / 2
         if limit and needed > limit:
+            last = int(steps * limit / needed)
             warn(
-                f"the run needs about {needed:.4g} {unit}, but {option} is {limit:g} {unit}, so it should end near step "
-                f"{int(steps * limit / needed):,} of {steps:,}; raise {option}, or call run.load() for the state there"
+                f"the run needs about {needed:.4g} {unit}, but {option} is {limit:g} {unit}, so it should end near "
+                f"step {last:,} of {steps:,}; raise {option}, or call run.load() for the state there"
             )

@@ -8,6 +8,7 @@ import torch
 
 from . import _onnx as onnx
 from ._errors import Unsupported
+from ._jobs import progress_bar
 from ._journal import JOURNAL, JOURNAL_LABEL, hash_of
 from ._optim import ROW_LENGTH
 from ._program import HOST_VALUES, HYPERPARAMETERS, Program, batch_inputs, selection, value_name
@@ -51,8 +52,10 @@ class TrainingJob:
         variants = list({step.variant.number: step.variant for step in self._taken}.values())
         slots = [variant.host_values.slots() for variant in variants]
         changing = self._changing(variants)
-        for variant, own in zip(variants, slots):
-            self._add_variant(variant, own, changing)
+        with progress_bar(True, desc="tracing", total=len(variants), unit="graph", leave=False) as bar:
+            for variant, own in zip(variants, slots):
+                self._add_variant(variant, own, changing)
+                bar.update()
         self._write_inputs(variants, slots, seed)
         for name in changing:
             self._declare(self._variables[name])
@@ -94,15 +97,17 @@ class TrainingJob:
     def _write_inputs(self, variants: Sequence[Variant], slots: Sequence[Slots], seed: int) -> None:
         numbers = {variant.number: i for i, variant in enumerate(variants)}
         has_rows, has_values = any(step.rows for step in self._taken), any(own.size for own in slots)
-        for sample, step in enumerate(self._taken):
-            number = numbers[step.variant.number]
-            inputs = selection(number, seed, sample)
-            if has_rows:
-                inputs[HYPERPARAMETERS] = np.array(step.rows, np.float32).reshape(-1, ROW_LENGTH)
-            if has_values:
-                inputs[HOST_VALUES] = step.variant.host_values.vector(step.values, slots[number])
-            self._program.note_types(inputs)
-            self.samples.write(sample, inputs)
+        with progress_bar(True, desc="writing", total=len(self._taken), unit="step", leave=False) as bar:
+            for sample, step in enumerate(self._taken):
+                number = numbers[step.variant.number]
+                inputs = selection(number, seed, sample)
+                if has_rows:
+                    inputs[HYPERPARAMETERS] = np.array(step.rows, np.float32).reshape(-1, ROW_LENGTH)
+                if has_values:
+                    inputs[HOST_VALUES] = step.variant.host_values.vector(step.values, slots[number])
+                self._program.note_types(inputs)
+                self.samples.write(sample, inputs)
+                bar.update()
         self.samples.fill_gaps(self._program.types)
 
     def _declare(self, variable: Variable) -> None:
@@ -113,7 +118,7 @@ class TrainingJob:
             and initial.long().abs().max() > LARGEST_EXACT_INTEGER
         ):
             raise Unsupported(
-                f"{variable.name} changes and holds an integer above {LARGEST_EXACT_INTEGER}, which the mesh would round"
+                f"{variable.name} changes and holds an integer above {LARGEST_EXACT_INTEGER}, which would be rounded"
             )
         is_scratch = variable.is_gradient and not self._keeps_gradients
         saved_as = "." * is_scratch + variable.name  # The runner does not save a variable whose name starts with a dot.

@@ -1,7 +1,7 @@
 """Finds the scalars of a traced optimizer's steps without running the model.
 
 Such a step is a fixed graph plus scalars, like the learning rate and the bias corrections, which the optimizer computes
-in Python. A twin of the optimizer computes the same ones with only one parameter of each kind, at a fraction of the cost.
+in Python. A twin of the optimizer computes the same ones much faster, because it has only one parameter of each kind.
 """
 
 from collections import defaultdict

@@ -220,7 +220,7 @@ def accelerate():
 
 
 def optimizers():
-    """Trains one model with each optimizer of torch.optim that takes dense gradients and no closure, and some of timm."""
+    """Trains one model with each optimizer of torch.optim that takes dense gradients and no closure, and more."""
     others = ("Optimizer", "SparseAdam", "LBFGS", "Adafactor")
     kinds = {name: kind for name, kind in vars(torch.optim).items() if isinstance(kind, type) and name not in others}
     kinds["AMSGrad"] = lambda parameters, lr: torch.optim.AdamW(parameters, lr, amsgrad=True, foreach=True)

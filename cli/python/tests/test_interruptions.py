@@ -66,7 +66,7 @@ def provided(mesh):
     return mesh
 
 
-# No CPU can use up the smallest budget in a test, so TestInterruptedJobGivesItsLastBilledStep covers that in cli/meshctl.
+# No CPU can use up the smallest budget in a test, so the Go tests of cli/meshctl cover that.
 @pytest.mark.filterwarnings("ignore:the run needs about")
 def test_interrupted_run_gives_the_state_of_its_last_billed_step(provided):
     run, state = start(ENDLESS)

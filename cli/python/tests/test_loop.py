@@ -141,10 +141,10 @@ def test_what_cannot_be_carried_is_refused_by_name():
     optimizer = torch.optim.AdamW(model.parameters())
     train, alias = plain_step(model, optimizer), model[0].weight.detach()[0]
 
-    def refused(message, step, batches=(points(),) * 6, state=(model, optimizer)):
+    def refused(message, step, batches=None, state=(model, optimizer)):
         before = contents(state)
         with pytest.raises(idlemesh.Unsupported, match=message):
-            dry_run(step, batches, state)
+            dry_run(step, batches or [points()] * 6, state)
         torch.testing.assert_close(contents(state), before, rtol=0, atol=0)
 
     def changing_loader():
