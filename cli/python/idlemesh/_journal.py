@@ -11,7 +11,7 @@ from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from ._objects import Path, name_of
+from ._objects import WEAK_REFERENCE, Path, name_of
 from ._snapshot import Leaf
 
 JOURNAL = "(journal)"  # the variable's name
@@ -38,8 +38,13 @@ def changed_names(before: Mapping[Path, Leaf], after: Mapping[Path, Leaf]) -> li
     return [name_of(path) for path in own]
 
 
+def is_plain_value(leaf: Leaf) -> bool:
+    """Reports whether a leaf is a number, a string or a small array."""
+    return type(leaf) is not tuple or leaf[0] in ("array", "value")
+
+
 def _is_value(leaf: Leaf) -> bool:
-    return type(leaf) is not tuple or leaf[0] in ("list", "array", "value")
+    return is_plain_value(leaf) or leaf[0] == "list"
 
 
 def _equal(a: Any, b: Any) -> bool:
@@ -62,7 +67,8 @@ class Journal:
         """Adds changes to the latest sample."""
         grouped: dict[tuple[type, Leaf], list[Path]] = defaultdict(list)
         for path, leaf in changes.items():
-            grouped[type(leaf), leaf].append(path)
+            if WEAK_REFERENCE not in path:  # Its target may be gone when the journal is read.
+                grouped[type(leaf), leaf].append(path)
         for (_, leaf), paths in grouped.items():
             self._entries[-1].append((self._groups.setdefault(tuple(paths), len(self._groups)), leaf))
 

@@ -23,6 +23,7 @@ from ._source import is_users
 
 Path = tuple[str, ...]
 
+WEAK_REFERENCE = "()"  # the label of a weak reference's target
 _MAX_ITEMS = 10_000  # A longer container is data, and only its length is watched.
 _MODULE_TABLES = ("_modules", "_parameters", "_buffers")
 # PyTorch's bookkeeping in a module or an optimizer says nothing about what a step computes.
@@ -129,7 +130,7 @@ def _members_of_optimizer(optimizer: torch.optim.Optimizer) -> dict[str, Any]:
 
 def _members_of_callable(x: Any) -> dict[str, Any]:
     if isinstance(x, weakref.ref):
-        return {"()": x()}
+        return {WEAK_REFERENCE: x()}
     if isinstance(x, MethodType):
         return {".__self__": x.__self__, ".__func__": x.__func__}
     if isinstance(x, functools.partial):

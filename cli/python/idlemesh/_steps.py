@@ -16,7 +16,7 @@ import torch
 from ._compare import Comparison
 from ._errors import Unsupported, warn
 from ._hosts import HostCall, Hosts, HostStep
-from ._journal import Journal, changed_names, difference
+from ._journal import Journal, changed_names, difference, is_plain_value
 from ._objects import Path, name_of
 from ._program import require_room
 from ._recording import Recording
@@ -108,7 +108,7 @@ class Steps:
 
     def take(self, phase: Phase, function: Function, batch: Batch) -> Step | None:
         """Takes one step. It returns None for the end of an epoch at which the mesh has nothing to do."""
-        self._note_outside_changes()
+        self.note_outside_changes()
         before, settings = self.state.view, self.hosts.leaves
         key = self._key(phase, batch)
         step, changes = self._repeat(self._transitions.get(key)) or self._record(phase, function, batch, key)
@@ -135,7 +135,7 @@ class Steps:
             values = known.variant.host_values.add_scalars(scalars, values.constants)
         return Step(known.variant, values, host.rows), host.changes
 
-    def _note_outside_changes(self) -> None:
+    def note_outside_changes(self) -> None:
         """Takes note of what the loader has done to the objects since the last step."""
         before, settings = self.state.view, self.hosts.leaves
         if not self.state.is_current():
@@ -143,7 +143,10 @@ class Steps:
             if self._freezes:  # The starting points of frozen steps do not include Python values.
                 self._transitions.clear()
         self.hosts.refresh()
-        self.journal.add(self._difference(before) | difference(settings, self.hosts.leaves))
+        # The objects that a loader creates, such as its own bookkeeping, end with its epoch and must not come back.
+        changes = self._difference(before).items()
+        values = {path: leaf for path, leaf in changes if path in before.leaves and is_plain_value(leaf)}
+        self.journal.add(values | difference(settings, self.hosts.leaves))
         for (name, tensor), version in zip(self._watched, self._versions):
             if tensor._version != version:
                 raise Unsupported(f"{name} is changed in place between steps; change it in the step or in after_epoch")

@@ -156,6 +156,7 @@ def _take_epochs(loop: Loop, steps: Steps, job: TrainingJob) -> int:
                     raise InvalidInput(f"there are no validation batches in epoch {epoch}; pass a list or a loader")
             if loop.after_epoch is not None:
                 take("epoch", _without_metrics(loop.after_epoch), None)
+    steps.note_outside_changes()
     return count
 
 

@@ -11,6 +11,7 @@ import steps
 import timm.optim
 import torch
 import torch.nn.functional as F
+from accelerate import Accelerator
 from eager import billed_flop
 from steps import network, plain_step, points
 from torch import nn
@@ -95,6 +96,39 @@ def test_validation_and_epochs_are_followed_and_picked_up():
     torch.testing.assert_close(followed, want, rtol=1e-4, atol=1e-5)
     assert run.steps == 9 and run.metrics["val_accuracy"] == [metrics["val_accuracy"] for metrics in followed[2::3]]
     torch.testing.assert_close(contents(picked_up), contents(state), rtol=1e-3, atol=1e-5)
+
+
+@pytest.mark.filterwarnings("error")
+def test_what_a_loader_changes_between_steps_is_carried():
+    """Accelerate's loader ends a group of accumulated batches with each epoch, and this one also sets an attribute."""
+
+    def case():
+        accelerator, model = Accelerator(cpu=True, gradient_accumulation_steps=2), network()
+        own = torch.utils.data.DataLoader([points() for _ in range(5)], None)
+        optimizer, loader = accelerator.prepare(torch.optim.SGD(model.parameters(), 0.1), own)
+        model.scale = 1
+
+        def step(batch):
+            with accelerator.accumulate(model):
+                accelerator.backward(loss := F.cross_entropy(model(batch[0]) * model.scale, batch[1]))
+                optimizer.step()
+                optimizer.zero_grad()
+            return loss
+
+        def batches():
+            for scale in 1, 1, 1, 2:
+                model.scale = scale
+                yield from loader
+
+        return step, batches(), [model, optimizer]
+
+    step, batches, state = made(case)
+    run = idlemesh.loop(step, batches, state=state)
+    run.wait()
+    local_step, batches, local_state = made(case)
+    torch.testing.assert_close(run.metrics, run_locally(local_step, batches), rtol=1e-4, atol=1e-5)
+    torch.testing.assert_close(contents(state), contents(local_state), rtol=1e-3, atol=1e-5)
+    assert run.compared and state[0].scale == 2
 
 
 def dry_run(step, batches, state, **options):
