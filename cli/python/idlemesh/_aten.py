@@ -65,6 +65,8 @@ def fake_results(op: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Any
         return args[0].new_empty(args[0].shape[1]), args[0].new_empty(args[0].shape[1], 1, 1)
     if op is aten._ctc_loss_backward.Tensor:
         return args[1].new_empty(args[1].shape)
+    if op is aten._weight_norm_interface_backward.default:  # Older versions have no meta function.
+        return args[1].new_empty(args[1].shape), args[2].new_empty(args[2].shape)
     return op(*args, **kwargs)
 
 

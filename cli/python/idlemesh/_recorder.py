@@ -13,7 +13,7 @@ import torch
 from torch._subclasses import fake_tensor
 from torch.utils._python_dispatch import TorchDispatchMode
 
-from ._aten import DATA_DEPENDENT, aten, fake_results
+from ._aten import DATA_DEPENDENT, aten, fake_results, functional_variant
 from ._errors import Unsupported
 from ._foreach import call_for_each
 from ._placeholder import Layout, Placeholder, is_stale, layouts_of, mark_stale, refuse, storage_id
@@ -266,7 +266,7 @@ class Recorder(TorchDispatchMode):
             return tensor
         if name in ("resize", "resize_as", "set") or self._variables.name_of(tensor) is not None:
             self._refuse(f"the mesh cannot change a tensor's size or storage in place with aten.{name}_, which is used")
-        view = self._call(getattr(getattr(aten, name), op._overloadname), args, kwargs)
+        view = self._call(functional_variant(op), args, kwargs)
         number = self.number(view)
         if isinstance(tensor, Placeholder):
             tensor.restride(self.recording.layouts[number])

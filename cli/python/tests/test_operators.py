@@ -180,7 +180,7 @@ def test_random_operators_have_their_distributions():
     ("function", "message"),
     [
         (lambda x: x.det(), "lacks the operator aten._linalg_det"),
-        (lambda x: torch.fft.rfft(x).abs(), "complex64"),
+        (lambda x: x.to(torch.complex64).abs(), "complex64"),
         (lambda x: x.to(torch.float8_e4m3fn).float(), "float8"),
         (lambda x: x.view(torch.int32), "lacks the operator aten.view.dtype"),
         (lambda x: F.conv1d(x.long()[None], x.long()[..., None]), "only on floating-point tensors"),

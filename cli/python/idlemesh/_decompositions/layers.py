@@ -107,7 +107,7 @@ def grid_sample(x: Any, grid: Any, mode: int, padding: int, align_corners: bool)
     total: Any = 0
     for corner in itertools.product(*taps):
         rows = torch.arange(len(x)).reshape(-1, *[1] * len(sizes))
-        is_inside, weight = torch.ones((), dtype=torch.bool), 1
+        is_inside, weight = torch.ones((), dtype=torch.bool), torch.ones(())
         for size, (position, share) in zip(sizes, corner):
             is_inside = is_inside & (position >= 0) & (position < size)
             rows, weight = rows * size + position.long(), weight * share
