@@ -11,6 +11,7 @@ from contextlib import contextmanager
 from types import FunctionType
 from typing import Any
 
+import numpy as np
 import torch
 import torch.nn.functional as F
 from torch import Tensor
@@ -92,7 +93,10 @@ class WhileRecording(OnCPU):
         if func in _READERS:
             value = self._recorder.read(args[0])
             with torch._C._DisableTorchDispatch():
-                return func(value.detach(), *args[1:], **kwargs)
+                result = func(value.detach(), *args[1:], **kwargs)
+            if isinstance(result, np.ndarray):
+                result.flags.writeable = False  # The recorder would not see a change through NumPy.
+            return result
         if func in _CONSTRUCTORS and len(args) > _CONSTRUCTORS[func]:
             at = _CONSTRUCTORS[func]
             if isinstance(args[at], (list, tuple)) and _has_tensor(args[at]):
@@ -151,7 +155,7 @@ def _attention(
 
 
 def _ctc_loss(log_probs: Tensor, targets: Tensor, frames: Any, lengths: Any, **options: Any) -> Tensor:
-    """Passes the lengths as tensors. PyTorch would copy a list into a tensor's memory, which no mode can see."""
+    """Passes the lengths as tensors. With lists, PyTorch calls an overload whose shapes it cannot infer."""
     return F.ctc_loss(log_probs, targets, torch.as_tensor(frames), torch.as_tensor(lengths), **options)
 
 

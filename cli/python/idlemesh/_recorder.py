@@ -64,6 +64,7 @@ class Recorder(TorchDispatchMode):
         self._inputs: dict[str, int] = {}  # by the name of a variable
         self._names: dict[int, str] = {}  # the inverse
         self._foreign: set[int] = set()  # constants whose changes nobody would see
+        self._unused_empties: set[int] = set()  # known results of aten.empty
         self._stale: set[int] = set()  # bases that a call has changed without running
         self._random: set[int] = set()  # known bases that depend on a random number
         self._draws: dict[int, tuple[int, torch.Tensor]] = {}  # by call: the index into Recording.draws, and the value
@@ -121,6 +122,12 @@ class Recorder(TorchDispatchMode):
     def number(self, tensor: torch.Tensor) -> int:
         """Returns a tensor's number. At its first use, a tensor from outside becomes an input."""
         number = self._find(tensor)
+        if number in self._unused_empties:
+            self._unused_empties.remove(number)
+            with torch._C._DisableTorchDispatch():
+                if tensor.any():  # C++ code has filled it without an operator, as at::tensor does.
+                    number = self._constant(tensor, is_fresh=True)
+                    self._bind(tensor, number)
         if number is None:
             name = self._variables.name_of(tensor)
             number = self._constant(tensor) if name is None else self._variable(name, tensor)
@@ -311,6 +318,8 @@ class Recorder(TorchDispatchMode):
             self._note_randomness(
                 call, operands, [*written, *(self._bases[n] for n in numbers if n is not None)], result
             )
+        if runs and op is aten.empty.memory_format:
+            self._unused_empties.add(self.number(results[0].zero_()))
         self.recording.calls.append(call._replace(results=tuple(numbers)))
         self.recording.locations.append(self._location())
         if len(results) == 1:

@@ -1,6 +1,7 @@
 """Code of PyTorch and of other libraries that looks at values, keeps tensors or wraps its parts."""
 
 import copy
+import ctypes
 
 import idlemesh
 import peft
@@ -65,6 +66,20 @@ def test_cache_that_a_trace_fills_is_not_left_in_the_model():
     got = list(idlemesh.map(model, batches))
     assert model.ramp is None
     torch.testing.assert_close(got, [model(x) for x in batches])
+
+
+class FilledDirectly(nn.Module):
+    """Writes a tensor's memory without an operator, as PyTorch's C++ code does for a list of numbers."""
+
+    def forward(self, x):
+        factors, values = torch.empty(2), (ctypes.c_float * 2)(3, 4)
+        ctypes.memmove(factors.data_ptr(), values, ctypes.sizeof(values))
+        return x * factors
+
+
+def test_tensor_that_is_filled_without_an_operator_keeps_its_elements():
+    (got,) = idlemesh.map(FilledDirectly(), [torch.ones(2)], compare=False)
+    assert got.tolist() == [3, 4]
 
 
 def test_transformer_with_masks():
