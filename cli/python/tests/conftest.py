@@ -1,5 +1,6 @@
 import os
 import subprocess
+import sys
 from contextlib import closing
 
 import pytest
@@ -29,3 +30,11 @@ def home(tmp_path_factory):
 @pytest.fixture(autouse=True)
 def seed():
     torch.manual_seed(0)
+
+
+@pytest.fixture(autouse=True)
+def fresh_accelerate():
+    """Accelerate's objects share one state, in which a test can leave a group of batches unfinished."""
+    yield
+    if "accelerate" in sys.modules:
+        sys.modules["accelerate"].state.GradientState._reset_state()

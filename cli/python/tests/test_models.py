@@ -97,7 +97,7 @@ def test_transformer_with_masks():
     torch.testing.assert_close(got, model(**batch), rtol=1e-4, atol=1e-5)
 
 
-def test_optimizer_in_the_wrapper_of_accelerate_stays_fused():
+def test_train_takes_an_optimizer_in_the_wrapper_of_accelerate():
     from accelerate import Accelerator
 
     model, batches = nn.Linear(2, 1), [torch.randn(3, 2) for _ in range(5)]
