@@ -11,13 +11,14 @@ from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from ._objects import WEAK_REFERENCE, Path, name_of
+from ._objects import HOOK_TABLES, WEAK_REFERENCE, Path, name_of
 from ._snapshot import Leaf
 
 JOURNAL = "(journal)"  # the variable's name
 JOURNAL_LABEL = "idlemesh.journal"
 FORMAT = 1
 _ABSENT = object()
+_TRANSIENT = {WEAK_REFERENCE, *HOOK_TABLES}
 
 
 def hash_of(journal: bytes) -> str:
@@ -67,10 +68,18 @@ class Journal:
         """Adds changes to the latest sample."""
         grouped: dict[tuple[type, Leaf], list[Path]] = defaultdict(list)
         for path, leaf in changes.items():
-            if WEAK_REFERENCE not in path:  # Its target may be gone when the journal is read.
+            if self._comes_back(path, leaf):
                 grouped[type(leaf), leaf].append(path)
         for (_, leaf), paths in grouped.items():
             self._entries[-1].append((self._groups.setdefault(tuple(paths), len(self._groups)), leaf))
+
+    def _comes_back(self, path: Path, leaf: Leaf) -> bool:
+        """Leaves out what is behind a weak reference, and the hooks that a step installs, which JSON cannot hold.
+
+        Libraries note such hooks in a new private flag, which must not come back without them.
+        """
+        is_new_flag = leaf is True and path[-1].startswith("._") and path not in self._initial
+        return not is_new_flag and _TRANSIENT.isdisjoint(path)
 
     def encode(self, originals: Mapping[str, Path], changed: Sequence[str]) -> bytes:
         """Returns the journal, with the path of each original tensor and the names of those that change."""

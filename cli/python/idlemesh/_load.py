@@ -165,7 +165,10 @@ class _Loader:
             return old
         wanted = {label: current.get(label) for label in labels}
         for label in wanted.keys() & node.children.keys():
-            wanted[label] = self.build((*path, label), node.children[label], wanted[label])
+            inner = (*path, label)
+            wanted[label] = self.build(inner, node.children[label], wanted[label])
+            if label not in current and name_of(inner) in self.lost[-1:]:  # None must not stand in for it.
+                del wanted[label]
         if isinstance(old, tuple):
             named: Any = type(old)
             return named(*wanted.values()) if hasattr(old, "_fields") else tuple(wanted.values())

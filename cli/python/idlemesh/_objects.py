@@ -24,12 +24,12 @@ from ._source import is_users
 Path = tuple[str, ...]
 
 WEAK_REFERENCE = "()"  # the label of a weak reference's target
+HOOK_TABLES = ("._forward_pre_hooks", "._forward_hooks", "._backward_hooks")
 _MAX_ITEMS = 10_000  # A longer container is data, and only its length is watched.
 _MODULE_TABLES = ("_modules", "_parameters", "_buffers")
 # PyTorch's bookkeeping in a module or an optimizer says nothing about what a step computes.
-_MODULE_INTERNALS = set(vars(torch.nn.Module())) - {"training"}
+_MODULE_INTERNALS = set(vars(torch.nn.Module())) - {"training", *(label[1:] for label in HOOK_TABLES)}
 _OPTIMIZER_INTERNALS = {"param_groups", "state", "step", "_opt_called", "_zero_grad_profile_name"}
-_HOOK_TABLES = ("_forward_pre_hooks", "_forward_hooks", "_backward_hooks")
 
 
 def name_of(path: Path) -> str:
@@ -55,8 +55,7 @@ def members(x: Any) -> dict[str, Any] | None:
         return {".requires_grad": x.requires_grad, ".grad": x.grad} if x.is_leaf else {}
     if isinstance(x, torch.nn.Module):
         tables = {f".{name}": member for table in _MODULE_TABLES for name, member in vars(x)[table].items()}
-        hooks = {f".{table}": vars(x)[table] for table in _HOOK_TABLES if vars(x)[table]}
-        return tables | _attributes(x, _MODULE_INTERNALS) | hooks
+        return tables | _attributes(x, _MODULE_INTERNALS)
     if is_optimizer(x):
         return _members_of_optimizer(x)
     if isinstance(x, (dict, list, tuple, deque)):

@@ -68,6 +68,24 @@ def test_cache_that_a_trace_fills_is_not_left_in_the_model():
     torch.testing.assert_close(got, [model(x) for x in batches])
 
 
+class Hooked(nn.Linear):
+    """Installs a hook in its first call, as transformers 5 does to capture outputs."""
+
+    def __call__(self, x):
+        if not getattr(self, "_has_hook", False):
+            self.register_forward_hook(lambda module, inputs, output: 2 * output)
+            self._has_hook = True
+        return super().__call__(x)
+
+
+@pytest.mark.filterwarnings("error")
+def test_hook_that_a_step_installs_is_not_left_in_the_model():
+    model, x = Hooked(4, 4), torch.randn(3, 4)
+    local = assert_sgd_follows_pytorch(model, lambda m, x: m(x).square().mean(), [x] * 5)
+    assert not model._forward_hooks
+    torch.testing.assert_close(model(x), local(x))
+
+
 class FilledDirectly(nn.Module):
     """Writes a tensor's memory without an operator, as PyTorch's C++ code does for a list of numbers."""
 
