@@ -204,7 +204,9 @@ class _Interpreter(Interpreter):
     def call_function(self, target: Any, args: Any, kwargs: Any) -> Any:
         if isinstance(target, torch._ops.OpOverload) and schema_of(target).is_random:
             torch.default_generator.manual_seed(0)
-        return pytree.tree_map_only(torch.Tensor, torch.Tensor.contiguous, target(*args, **kwargs))
+        result = pytree.tree_map_only(torch.Tensor, torch.Tensor.contiguous, target(*args, **kwargs))
+        # The runner fills a new tensor with zeros. Here it could get the memory that eager PyTorch has just freed.
+        return result.zero_() if "empty" in target.__name__ else result
 
 
 class _SameRandomNumbers(TorchDispatchMode):

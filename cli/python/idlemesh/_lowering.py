@@ -299,8 +299,8 @@ class Lowering(TorchDispatchMode):
     def _decomposed(self, op: Any, args: Sequence[Any], kwargs: Kwargs) -> Any:
         """Returns the results of the first decomposition that applies, or NotImplemented.
 
-        One of this package that calls its own operator gets the runner's. Those of PyTorch may recur, as that of roll does
-        for each axis, but some only lead back to where they started.
+        One of this package that calls its own operator gets the runner's. Those of PyTorch may recur, as that
+        of roll does for each axis, but some only lead back to where they started.
         """
         depth = self._decomposing.count(op)
         for function in decompositions.find(op):

@@ -72,7 +72,7 @@ class Placeholder(torch.Tensor):
     def __torch_dispatch__(cls, *args: Any, **kwargs: Any) -> NoReturn:
         refuse("a tensor that the mesh will compute is used outside the traced function")
 
-    def __repr__(self, *, tensor_contents: Any = None) -> str:
+    def __repr__(self) -> str:  # type: ignore[override]
         return f"Placeholder({list(self.shape)}, {self.dtype})"
 
     def __round__(self, digits: int | None = None) -> NoReturn:

@@ -243,7 +243,8 @@ class Recorder(TorchDispatchMode):
     def __torch_dispatch__(self, op: Any, types: Any, args: Sequence[Any] = (), kwargs: Any = None) -> Any:
         kwargs = kwargs or {}
         if op is aten.detach.default:
-            number = self.number(args[0])
+            found = self._find(args[0])  # PyTorch detaches a new tensor before it has been filled.
+            number = self.number(args[0]) if found is None else found
             return self._bind(self._view_of(number, self.recording.layouts[number], args[0]), number)
         if op is aten.lift_fresh.default:  # torch.tensor has just made the argument.
             return self._bind(args[0], self._constant(args[0], is_fresh=True))

@@ -1,7 +1,7 @@
 """Trains 40 random architectures for two steps with idlemesh.train, and compares them with eager PyTorch.
 
-A name is drawn again if its small model cannot be built, or fails or is random in eager PyTorch. The exit code is 1 if a
-model neither trains correctly nor is refused with a source line. It needs timm, transformers 5, diffusers and
+A name is drawn again if its small model cannot be built, or fails or is random in eager PyTorch. The exit code is 1 if
+a model neither trains correctly nor is refused with a source line. It needs timm, transformers 5, diffusers and
 IDLEMESH_HOME.
 """
 
@@ -61,7 +61,7 @@ def differences(got, want):
 
 
 def prepare(build, key):
-    """Returns a model's name, the model, its batches, a learning rate and eager's outcome. It raises if that is unfit."""
+    """Returns a model's name, the model, its batches, a learning rate and eager's outcome. It raises if unfit."""
     torch.manual_seed(0)
     name, model, batch = build(key)
     for module in model.train().modules():

@@ -172,7 +172,7 @@ def main():
         Path(args.json).write_text(json.dumps(rows, indent=0))
     code = report(rows)
     print(
-        f"{time.time() - started:.0f} s, of which this process and its children computed for {sum(os.times()[:4]):.0f} s"
+        f"{time.time() - started:.0f} s, of which it and its children computed for {sum(os.times()[:4]):.0f} s"
     )
     return code
 

@@ -151,7 +151,7 @@ def classify(error):
 
 
 def blamed(error, count):
-    """Maps the samples that an error of meshctl names to their lines. Without a name, the node or the script is broken."""
+    """Maps the samples that an error of meshctl names to their lines. Without one, the node or the script is broken."""
     found = {
         int(m[1]): line for line in str(error).splitlines() if (m := re.search(r"[ (](\d{6})(?:\.npy)?[:) ]", line))
     }

@@ -124,7 +124,7 @@ def adaptive_max_pool(x: Any, size: Sizes) -> Any:
 def max_pool2d(
     x: Any, size: Sizes, stride: Sizes = (), padding: Sizes = (0,), dilation: Sizes = (1,), ceil_mode: bool = False
 ) -> Any:
-    """Takes the maxima from the runner's kernel. The nodes for the positions are dropped unless something reads them."""
+    """Takes the maxima from the runner's kernel. The nodes for the positions are dropped unless they are read."""
     options = size, stride, padding, dilation, ceil_mode
     largest, positions = _max_pool(x, _sliding(2, x.shape, *options))
     return aten.max_pool2d_with_indices(x, *options)[0] if x.is_floating_point() else largest, positions
