@@ -85,13 +85,10 @@ class TrainingJob:
         encoded = self._program.add(graph, recording, slots)
 
         prefix = f"{len(self._program.variants) - 1} "
-        early, late, *values = encoded.results
+        metrics, *values = encoded.results
         variables = [value_name(name) for name in recording.assigned if name in changing]
         names = np.frombuffer("\n".join([variant.phase, *recording.results]).encode(), np.uint8)
-        encoded.nodes += [
-            onnx.node("Concat", [early, late], [prefix + "metrics"], axis=0),
-            onnx.node("idlemesh.Assign", [prefix + "metrics", *variables, *values], [prefix + "assigned"]),
-        ]
+        encoded.nodes.append(onnx.node("idlemesh.Assign", [metrics, *variables, *values], [prefix + "assigned"]))
         encoded.results = [prefix + "assigned", self._program.constants.add(prefix + "metric names", names)]
 
     def _write_inputs(self, variants: Sequence[Variant], slots: Sequence[Slots], seed: int) -> None:

@@ -20,7 +20,7 @@ _PARAMETER, _GRADIENT, _STATE, _IN_PLACE = 0, 1, 3, 4  # the positions of an upd
 
 
 def order_updates(graph: Graph, kept: Sequence[bool], checked: Sequence[bool]) -> None:
-    """Rewrites a graph that lower has made with stacks_results. Its metrics are then the first two results joined.
+    """Rewrites a graph that lower has made with stacks_results. Its results are then the metrics and the new values.
 
     The lists say which variables' new values remain results, and which must be finite.
     """
@@ -33,7 +33,7 @@ def order_updates(graph: Graph, kept: Sequence[bool], checked: Sequence[bool]) -
     checked_values = [value for value, keep, check in zip(values, kept, checked) if keep and check]
     values = [value for value, keep in zip(values, kept) if keep]
     if not values:
-        output.args = ([metrics, empty],)
+        output.args = ([metrics],)
         return
 
     live = _ancestors([metrics, *values])
@@ -45,11 +45,18 @@ def order_updates(graph: Graph, kept: Sequence[bool], checked: Sequence[bool]) -
     first_late = next((node for node in graph.nodes if node in late), output)
     gradients = (update.args[_GRADIENT] for update in updates)
     checked_values = list(dict.fromkeys([*gradients, *(value for value in checked_values if value not in late)]))
-    results = [empty, metrics] if metrics in late else [metrics, empty]
     with graph.inserting_before(first_late):
-        results[0] = _like(graph, results[0], torch.ops.idlemesh.RequireFinite.default, checked_values)
-        output.args = ([*results, *values],)
-        if updates:
+        # The metrics share the check's download, unless they are computed after it.
+        carried = empty if metrics in late else metrics
+        result = _like(graph, carried, torch.ops.idlemesh.RequireFinite.default, checked_values)
+    if metrics in late:
+        with graph.inserting_before(output):
+            result = graph.call_function(aten.cat.default, ([result, metrics],))
+        result.meta["val"] = metrics.meta["val"]
+        late.add(result)
+    output.args = ([result, *values],)
+    if updates:
+        with graph.inserting_before(first_late):
             _detach_old_values(graph, updates, [*(node for node in graph.nodes if node in late), output])
 
 
