@@ -51,8 +51,11 @@ def assert_equals_undisturbed(run, state):
     return flop
 
 
-def paid_flop(run):
-    return sum(entry["receipt"]["usage"]["flop"] for entry in idlemesh.ledger(job=run.id, type="settle"))
+def assert_is_last_billed_step(run, state):
+    """The bill may exceed the undisturbed run's only by the work of loading a longer journal, a sliver of one step."""
+    flop = assert_equals_undisturbed(run, state)
+    paid = sum(entry["receipt"]["usage"]["flop"] for entry in idlemesh.ledger(job=run.id, type="settle"))
+    assert 0 <= paid - flop < 0.01 * flop / run.steps
 
 
 def task(run):
@@ -78,7 +81,7 @@ def test_interrupted_run_gives_the_state_of_its_last_billed_step(provided):
         if len(followed) == 10:
             run.stop()
     assert run.wait()["stopped"] and run.metrics["loss"] == followed
-    assert assert_equals_undisturbed(run, state) == paid_flop(run)
+    assert_is_last_billed_step(run, state)
 
     run, state = start(ENDLESS)
     until(lambda: task(run)["done"] >= 10)
@@ -86,13 +89,13 @@ def test_interrupted_run_gives_the_state_of_its_last_billed_step(provided):
     with pytest.raises(idlemesh.JobFailed, match=r"(?s)cancel.*run.load"):
         run.wait()
     run.load()
-    assert assert_equals_undisturbed(run, state) == paid_flop(run)
+    assert_is_last_billed_step(run, state)
 
     run, state = start(ENDLESS, timeout="5s")
     with pytest.raises(idlemesh.TimedOut):
         run.wait()
     run.load()
-    assert assert_equals_undisturbed(run, state) == paid_flop(run)
+    assert_is_last_billed_step(run, state)
 
 
 def test_run_that_loses_its_provider_and_its_client_keeps_its_checkpoint(provided):
