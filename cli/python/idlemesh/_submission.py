@@ -5,7 +5,7 @@ import numbers
 import tempfile
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
@@ -85,7 +85,7 @@ def prepared(loop: Loop) -> Iterator[Prepared]:
     require_count("epochs", loop.epochs)
     with tempfile.TemporaryDirectory(prefix="idlemesh-") as temporary:
         directory, state = Path(temporary), State(loop.roots)
-        _check_options(loop, directory)
+        timeout = _check_options(loop, directory).timeout
         seed = _seed(loop.seed)
         with state.borrowed(keeps_gradients=not loop.is_train):
             steps = Steps(state, loop.compare, freezes=loop.is_train)
@@ -95,7 +95,8 @@ def prepared(loop: Loop) -> Iterator[Prepared]:
             _warn_of_idle_parameters(steps.hosts.never_updated())
             file = job.save(seed)
         torch.randint(2, ())  # The next run must get another seed, even if nothing else has used the generator.
-        quoted = _quote(loop, file, job.samples.inputs)
+        # A dry run meters the job on this machine, which the job's time limit must not cut short.
+        quoted = replace(_quote(loop, file, job.samples.inputs, timeout=None), timeout=timeout)
         _warn_of_limits(quoted, count)
         schedules = first_schedule, steps.hosts.settings
         yield Prepared(loop, file, job.samples.inputs, job.labels, quoted, "train" in steps.compared, schedules)
@@ -108,14 +109,14 @@ def _seed(given: int | None) -> int:
     return int.from_bytes(hashlib.sha256(torch.get_rng_state().numpy().tobytes()).digest()[:4], "little")
 
 
-def _quote(loop: Loop, file: Path, inputs: Mapping[str, Path]) -> Quote:
-    quoted = quote(file, inputs=inputs, **loop.options)
+def _quote(loop: Loop, file: Path, inputs: Mapping[str, Path], **overrides: Any) -> Quote:
+    quoted = quote(file, inputs=inputs, **{**loop.options, **overrides})
     if quoted.refusal is not None and not loop.dry_run:
         raise quoted.refusal
     return quoted
 
 
-def _check_options(loop: Loop, directory: Path) -> None:
+def _check_options(loop: Loop, directory: Path) -> Quote:
     """Quotes a model that does nothing, so that wrong options are refused before the loader runs."""
     for name in ("shards", "service", "pool", "detach", "output_dir"):
         if loop.options.get(name) not in (None, False, 1):
@@ -123,7 +124,7 @@ def _check_options(loop: Loop, directory: Path) -> None:
     model, sample = directory / "options.onnx", directory / "options.npy"
     onnx.save(model, onnx.graph([onnx.node("Identity", ["x"], ["y"])], ["y"], {"x": np.dtype(np.float32)}))
     np.save(sample, np.zeros(1, np.float32))
-    _quote(loop, model, {"x": sample})
+    return _quote(loop, model, {"x": sample})
 
 
 def _take_epochs(loop: Loop, steps: Steps, job: TrainingJob) -> int:
