@@ -91,7 +91,7 @@ def test_interrupted_run_gives_the_state_of_its_last_billed_step(provided):
     run.load()
     assert_is_last_billed_step(run, state)
 
-    run, state = start(ENDLESS, timeout="5s")
+    run, state = start(ENDLESS, timeout="15s")
     with pytest.raises(idlemesh.TimedOut):
         run.wait()
     run.load()
