@@ -2,6 +2,7 @@
 
 import io
 import struct
+import sys
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, BinaryIO, NamedTuple
@@ -9,10 +10,13 @@ from typing import Any, BinaryIO, NamedTuple
 import numpy as np
 
 from ._errors import InvalidInput, Unsupported
-from ._tree import Array
+from ._tree import Array, to_numpy
 
 _TYPES = {"float32": 1, "uint8": 2, "int8": 3, "int16": 5, "int32": 6, "int64": 7, "bool": 9}
+_16_BIT_TYPES = {"float16": 10, "bfloat16": 16}
+_MIN_16_BIT_ELEMENTS = 1 << 12  # The runner keeps a smaller weight in the module's memory, as float32.
 _INLINE_BYTES = 256
+_OWN_FILE_BYTES = 1 << 20
 _ALIGNMENT = 64
 
 
@@ -30,6 +34,17 @@ def type_number(dtype: Any) -> int:
     if name not in _TYPES:
         raise Unsupported(f"tensors of type {name} are not supported")
     return _TYPES[name]
+
+
+def stored_form(tensor: Any) -> tuple[Array, int]:
+    """Returns the elements of a PyTorch tensor for a file, and ONNX's number for their type.
+
+    A 16-bit floating-point type is kept. NumPy lacks bfloat16, so the array then holds the bits as integers.
+    """
+    name = str(tensor.dtype).removeprefix("torch.")
+    if name in _16_BIT_TYPES:
+        return tensor.detach().cpu().view(sys.modules["torch"].int16).numpy(), _16_BIT_TYPES[name]
+    return to_numpy(tensor), type_number(tensor.dtype)
 
 
 def _varint(n: int) -> bytes:
@@ -88,27 +103,42 @@ def graph(
 
 
 class Initializers:
-    """The constants of a model. Large ones go to a file of external data as they are added."""
+    """The constants of a model, which go to files of external data as they are added.
+
+    The mesh stores equal files once. Each large constant therefore has a file of its own, which a later job with the
+    same weights does not upload again.
+    """
 
     def __init__(self, directory: Path) -> None:
-        self._file = directory / "weights.bin"
+        self._directory = directory
         self.tensors: dict[str, bytes] = {}
 
     def add(self, name: str, array: Array) -> str:
         """Adds a constant unless there is one with this name, and returns the name."""
+        return self._add(name, array, type_number(array.dtype))
+
+    def add_tensor(self, name: str, tensor: Any) -> str:
+        """Is like add for a tensor of PyTorch. A large one keeps a 16-bit floating-point type."""
         if name in self.tensors:
             return name
-        tensor = _field(1, *array.shape) + _field(2, type_number(array.dtype)) + _field(8, name)
-        if array.nbytes <= _INLINE_BYTES:
-            self.tensors[name] = tensor + _field(9, array.tobytes())
-            return name
-        with self._file.open("ab") as file:
-            file.write(bytes(-file.tell() % _ALIGNMENT))
-            entries = {"location": self._file.name, "offset": str(file.tell()), "length": str(array.nbytes)}
-            file.write(np.ascontiguousarray(array).data)
-        self.tensors[name] = tensor + _field(13, *(_field(1, k) + _field(2, v) for k, v in entries.items()))
-        self.tensors[name] += _field(14, 1)
+        if tensor.numel() < _MIN_16_BIT_ELEMENTS:
+            return self.add(name, to_numpy(tensor))
+        return self._add(name, *stored_form(tensor))
+
+    def _add(self, name: str, array: Array, kind: int) -> str:
+        if name not in self.tensors:
+            data = _field(9, array.tobytes()) if array.nbytes <= _INLINE_BYTES else self._write_external(array)
+            self.tensors[name] = _field(1, *array.shape) + _field(2, kind) + _field(8, name) + data
         return name
+
+    def _write_external(self, array: Array) -> bytes:
+        """Writes a tensor's elements to a file, and returns the fields that locate them."""
+        location = f"weights-{len(self.tensors)}.bin" if array.nbytes >= _OWN_FILE_BYTES else "weights.bin"
+        with (self._directory / location).open("ab") as file:
+            file.write(bytes(-file.tell() % _ALIGNMENT))
+            entries = {"location": location, "offset": str(file.tell()), "length": str(array.nbytes)}
+            file.write(np.ascontiguousarray(array).data)
+        return _field(13, *(_field(1, key) + _field(2, value) for key, value in entries.items())) + _field(14, 1)
 
     def number(self, x: bool | float) -> str:
         """Returns the name of a constant without axes."""

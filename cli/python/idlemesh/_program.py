@@ -89,8 +89,8 @@ class Program:
         """
         for name in sorted(self._read - self._declared):
             initial = self.variables[name].initial()
-            array = np.zeros(self.variables[name].shape, np.float32) if initial is None else to_numpy(initial)
-            self.constants.add(value_name(name), array)
+            tensor = torch.zeros(self.variables[name].shape) if initial is None else initial
+            self.constants.add_tensor(value_name(name), tensor)
         keep = [value_name(name) for name in kept]
         nodes = [*self._nodes, onnx.node("Shape", [VARIANT], ["number"], end=1)]
         nodes.append(onnx.node("idlemesh.Assign" if keep else "Identity", ["number", *keep, *keep], ["chosen"]))

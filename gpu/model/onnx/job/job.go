@@ -87,19 +87,51 @@ func (j *Job) Close() {
 }
 
 func (j *Job) load() error {
-	keep := func(path string) (onnx.File, error) {
-		f, done, err := j.open(path)
-		if err == nil {
-			j.closers = append(j.closers, done)
-		}
-		return f, err
-	}
-	f, err := keep(ModelFile)
+	f, err := j.keep(ModelFile)
 	if err != nil {
 		return err
 	}
-	j.Model, err = onnx.Load(f, func(string) (onnx.File, error) { return keep(DataFile(len(j.closers))) })
+	count := 0
+	j.Model, err = onnx.Load(f, func(string) (onnx.File, error) {
+		count++
+		return j.onDemand(DataFile(count))
+	})
 	return err
+}
+
+// keep opens a file until the job is closed.
+func (j *Job) keep(path string) (onnx.File, error) {
+	f, done, err := j.open(path)
+	if err == nil {
+		j.closers = append(j.closers, done)
+	}
+	return f, err
+}
+
+// onDemand returns a file that is open only while it is read, because a model can have more files of external data
+// than a task may have open.
+func (j *Job) onDemand(path string) (onnx.File, error) {
+	f, done, err := j.open(path)
+	if err != nil {
+		return f, err
+	}
+	done()
+	f.SectionReader = io.NewSectionReader(reopener{j.open, path}, 0, f.Size())
+	return f, nil
+}
+
+type reopener struct {
+	open Opener
+	path string
+}
+
+func (r reopener) ReadAt(p []byte, offset int64) (int, error) {
+	f, done, err := r.open(r.path)
+	if err != nil {
+		return 0, err
+	}
+	defer done()
+	return f.ReadAt(p, offset)
 }
 
 func (j *Job) list(paths []string) error {
