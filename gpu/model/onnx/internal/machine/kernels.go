@@ -157,11 +157,13 @@ func (m *Machine) Softmax(op kernel.Op, x *Value) *Value {
 // the tensor and compute that element with exact.
 func (m *Machine) Periodic(f kernel.Function, exact func(float64) float64, x *Value) *Value {
 	in := m.Dense(x.Compact())
+	source := m.operand(in)
 	out, n := m.Unary(f, in, 0, 0), in.Len()
 	sum := m.Launch(kernel.Command{Op: kernel.Reduce, M: 1, N: uint32(n), K: 1, Params: [10]uint32{kernel.SumOf}}, nil, out)
 	m.flush()
 	readSum := m.reader(sum.store.block, 0, nil)
-	readIn, readOut := m.reader(in.store.block, in.offset, []int{n}), m.reader(out.store.block, 0, []int{n})
+	readIn := m.reader(block{buffer: source.Buffer, offset: source.Offset}, 0, []int{n})
+	readOut := m.reader(out.store.block, 0, []int{n})
 	target := out.store.block
 	m.step(0, func() {
 		if m.Dry || !math.IsNaN(readSum().At(0)) {

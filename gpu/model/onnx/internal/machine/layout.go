@@ -27,6 +27,8 @@ func (m *Machine) operand(v *Value) kernel.Operand {
 	}
 	s := v.store
 	switch {
+	case s.half:
+		return m.widened(v)
 	case s.block.buffer != 0:
 	case s.weight != nil && (s.host == nil || s.heavy):
 		s.block = m.loadWeight(s.weight)
@@ -235,7 +237,7 @@ func (m *Machine) SumRows(rows, indices *Value, size int) *Value {
 func (m *Machine) getRows(table, indices *Value, shape []int) *Value {
 	size := table.Shape[0]
 	numbers := m.rowNumbers(indices, size)
-	a, out := m.operand(table), m.Empty(table.Type, shape...)
+	a, out := m.table(table, table.Len()/size), m.Empty(table.Type, shape...)
 	m.emit(kernel.Command{Op: kernel.GetRows, Dst: m.operand(out), A: a, B: numbers,
 		M: uint32(indices.Len()), N: uint32(table.Len() / size), K: uint32(size)})
 	return out

@@ -36,6 +36,8 @@ type Machine struct {
 	FixedShapes bool
 	// Guessed reports whether a dry run has done so, after which an error may be due to those zeros.
 	Guessed bool
+	// KeepsHalves makes float16 and bfloat16 weights float32 values, of which the large ones stay 16-bit on the device.
+	KeepsHalves bool
 
 	device  Device
 	arena   arena
@@ -47,6 +49,7 @@ type Machine struct {
 	hostBytes     int
 	one, invSqrt2 *Value
 	winograd      winogradState
+	halves        halves
 	numbers       []*Value // see Literal
 	packed        []packedLayer
 	variables     []Variable

@@ -81,9 +81,7 @@ func (m *Machine) MatMulInto(dst, a, b *Value, e Epilogue) {
 	a, b = expand(a), expand(b)
 	rows, columns, depth := dst.Dim(-2), dst.Dim(-1), a.Dim(-1)
 	if most := m.mostOutputs(depth) / columns; rows > max(most, 1) {
-		for _, half := range [...][2]int{{0, rows / 2}, {rows / 2, rows - rows/2}} {
-			m.MatMulInto(dst.Slice(-2, half[0], half[1], 1), a.Slice(-2, half[0], half[1], 1), b, e)
-		}
+		m.matMulInHalves(dst, a, b, e)
 		return
 	}
 	c := m.gemm(dst, a, b, e)
@@ -101,6 +99,40 @@ func (m *Machine) MatMulInto(dst, a, b *Value, e Epilogue) {
 			m.emit(c)
 		}
 	}
+}
+
+// matMulInHalves splits a product that is too large for one command. Each part reads all of one operand, so it splits the
+// longer side. A CPU can prepack only a whole row-major b of limited width, which therefore stays in one piece.
+func (m *Machine) matMulInHalves(dst, a, b *Value, e Epilogue) {
+	const maxPrepackedColumns = 1 << 13
+	m.operand(a) // All parts share one float32 copy of a 16-bit weight.
+	m.operand(b)
+	rows, columns := dst.Dim(-2), dst.Dim(-1)
+	_, transposed, _ := b.leadingDimension()
+	if columns <= rows || !m.GPU && !transposed && columns <= maxPrepackedColumns {
+		for _, half := range halve(rows) {
+			m.MatMulInto(dst.Slice(-2, half[0], half[1], 1), a.Slice(-2, half[0], half[1], 1), b, e)
+		}
+		return
+	}
+	for _, half := range halve(columns) {
+		part := e
+		if e.Bias != nil {
+			part.Bias = m.Reshape(e.Bias, columns).Slice(0, half[0], half[1], 1)
+		}
+		m.MatMulInto(dst.Slice(-1, half[0], half[1], 1), a, b.Slice(-1, half[0], half[1], 1), part)
+	}
+}
+
+// halve returns the start and the count of both halves of n items. The second starts at a multiple of 64 if n is large,
+// which keeps the rows of a matrix aligned.
+func halve(n int) [2][2]int {
+	const tile = 64
+	first := n / 2
+	if n >= 4*tile {
+		first = (first + tile/2) / tile * tile
+	}
+	return [2][2]int{{0, first}, {first, n - first}}
 }
 
 // gemm returns the command for one product, without the addresses of its matrices.

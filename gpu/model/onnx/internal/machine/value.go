@@ -23,7 +23,7 @@ type Value struct {
 }
 
 // A storage holds the elements behind one or more views. It may have a copy in the module's memory, on the device and
-// in a file. On the device every element is a float32, whatever its type.
+// in a file. On the device every element is a float32, whatever its type, unless half is set.
 type storage struct {
 	len    int
 	host   *array.Array
@@ -35,6 +35,7 @@ type storage struct {
 	heavy    bool // operators on it should run on the device
 	variable bool // it depends on the elements of the inputs, and not only on their shapes
 	constant bool // it outlives the run, in a buffer of its own
+	half     bool // its block holds a weight in 16 bits
 	guessed  bool // a dry run has made up its host copy, or that of a value from which it follows
 	refs     int
 

@@ -51,8 +51,13 @@ func (m *Machine) Literal(x float32) *Value {
 
 // Weight returns the constant that w describes.
 func (m *Machine) Weight(w Weight) *Value {
-	if w.Array != nil {
+	switch asFloat32 := m.KeepsHalves && isHalf(w.Type); {
+	case w.Array != nil && asFloat32:
+		return m.Constant(w.Array.Cast(array.Float32))
+	case w.Array != nil:
 		return m.Constant(w.Array)
+	case asFloat32:
+		return halfWeight(&w)
 	}
 	heavy := (w.Type.IsFloat() || canWiden(w.Type)) && array.Count(w.Shape) >= heavyLen
 	return newValue(w.Type, w.Shape, &storage{weight: &w, constant: true, heavy: heavy})
@@ -112,7 +117,7 @@ func (m *Machine) loadBytes(w *Weight, size int64) block {
 }
 
 func canWiden(t array.Type) bool {
-	return t == array.Float16 || t == array.BFloat16 || t == array.Int8 || t == array.Uint8
+	return isHalf(t) || t == array.Int8 || t == array.Uint8
 }
 
 // widen converts n elements of a 16-bit floating-point or 8-bit integer type to float32 on the device.

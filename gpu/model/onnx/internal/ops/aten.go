@@ -2,10 +2,12 @@ package ops
 
 import (
 	"slices"
+	"strings"
 
 	"idlemesh/gpu/kernel"
 	"idlemesh/gpu/model/onnx/internal/abort"
 	"idlemesh/gpu/model/onnx/internal/array"
+	"idlemesh/gpu/model/onnx/internal/graph"
 	"idlemesh/gpu/model/onnx/internal/machine"
 	"idlemesh/gpu/model/onnx/internal/proto"
 )
@@ -36,6 +38,14 @@ func atenOperators() []operator {
 		}}
 	}
 	return append(list, single("idlemesh.Expression", expression))
+}
+
+// isFromPyTorch reports whether g has an operator that only cli/python writes.
+func isFromPyTorch(g *graph.Graph) (found bool) {
+	g.Walk(func(n *graph.Node) {
+		found = found || strings.HasPrefix(n.Op, "aten.") || strings.HasPrefix(n.Op, "idlemesh.")
+	})
+	return found
 }
 
 // alongAxis adapts operators with the attribute dim to tensors without axes, which PyTorch treats as having one.
