@@ -142,7 +142,7 @@ func (t commands) dataPut(c *cli.Context, args []string) error {
 		if err != nil {
 			return err
 		}
-		info, err := cancelThroughGateway(ctx, cl, job.String())
+		info, err := t.cancelThroughGateway(ctx, cl, job.String(), true)
 		if err != nil {
 			return err
 		}

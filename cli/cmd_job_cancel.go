@@ -27,13 +27,15 @@ const (
 func (t commands) jobCancelCommand() *cli.Command {
 	return &cli.Command{Name: "cancel", Usage: "Cancel a job; work already done is still charged", ArgsUsage: "JOB",
 		Description: "meshctl job cancel j-5wq2k7rn",
+		Flags: []cli.Flag{&cli.BoolFlag{Name: "now",
+			Usage: "Give the tasks only 15 s to save their last steps; the work is charged even if they fail to"}},
 		Action: term.WithOperands(1, 1, func(c *cli.Context, args []string) error {
 			prefix, err := jobspec.JobPrefix(args[0])
 			if err != nil {
 				return err
 			}
 			return localnode.Connect(c, t.Terminal, func(ctx context.Context, cl *client.Client) error {
-				info, err := cancelThroughGateway(ctx, cl, prefix)
+				info, err := t.cancelThroughGateway(ctx, cl, prefix, c.Bool("now"))
 				if wire.Is(err, wire.Unavailable) && len(cl.Mesh().Value.Keepers)+len(cl.Mesh().Value.Gateways) > 2 {
 					info, err = t.reclaim(ctx, cl, prefix)
 				}
@@ -51,7 +53,7 @@ func (t commands) jobStop(ctx context.Context, c *cli.Context, cl *client.Client
 			"job stop: %s was submitted with --verify, which does not cover the outputs of a checkpoint", id)
 	}
 	if info.Ended == 0 {
-		if err := cl.Stop(ctx, info.Job); err != nil {
+		if err := t.endJob(ctx, info.Job, cl.Stop); err != nil {
 			return err
 		}
 		if info, err = awaitTasks(ctx, cl, info); err != nil {
@@ -62,15 +64,35 @@ func (t commands) jobStop(ctx context.Context, c *cli.Context, cl *client.Client
 }
 
 // cancelThroughGateway cancels a job and waits for its tasks.
-func cancelThroughGateway(ctx context.Context, cl *client.Client, prefix string) (wire.JobInfo, error) {
+func (t commands) cancelThroughGateway(
+	ctx context.Context, cl *client.Client, prefix string, now bool,
+) (wire.JobInfo, error) {
 	info, err := jobspec.FindJob(ctx, cl, prefix)
 	if err != nil {
 		return info, err
 	}
-	if err := cl.Cancel(ctx, info.Job); err != nil {
+	cancel := cl.CancelAfterStep
+	if now {
+		cancel = cl.Cancel
+	}
+	if err := t.endJob(ctx, info.Job, cancel); err != nil {
 		return info, err
 	}
 	return awaitTasks(ctx, cl, info)
+}
+
+// endJob calls end, and explains the wait if that is long.
+func (t commands) endJob(ctx context.Context, job record.Ref, end func(context.Context, record.Ref) error) error {
+	ended := make(chan error, 1)
+	go func() { ended <- end(ctx, job) }()
+	select {
+	case err := <-ended:
+		return err
+	case <-time.After(cancelWait):
+		t.State("waiting", "the tasks are saving their last steps · give them up with: meshctl job cancel --now "+
+			job.JobID())
+		return <-ended
+	}
 }
 
 // awaitTasks waits until the tasks of a cancelled job have stopped and been paid for. In single-node mode the node may

@@ -32,6 +32,7 @@ type runSession struct {
 	buffer        []byte        // holds the bytes of the current read or write, because fresh pages cost more than copying
 	replay        bool
 	lastSaveBy    time.Time // kill time of a run that saves its last step; zero for other runs, and once it applies
+	timeLimit     time.Time // of a run that saves its last step; zero for other runs, and once it has done so
 	skipsWaits    bool      // The run counts the waits of an earlier run without taking that time.
 
 	mu    sync.Mutex
@@ -120,8 +121,9 @@ func (p *Pool) serve(ctx context.Context, w *worker, s Spec, h Host, body []byte
 	r.out.events, r.out.opening = s.traceLimits()
 	r.out.maxSnapshot = s.SnapshotLimit()
 	r.skipsWaits = r.replay || s.Trace != nil && s.Trace.Recompute != nil
-	if s.SaveLast { // The step and the snapshot each get MaxStepWait.
-		r.lastSaveBy = r.began.Add(s.Timeout()).Add(p.cfg.Grace + 2*MaxStepWait)
+	if s.SaveLast { // The last step may take twice as long as all before it.
+		r.timeLimit = r.began.Add(s.Timeout())
+		r.lastSaveBy = r.timeLimit.Add(p.cfg.Grace + MaxStepWait + max(MaxStepWait, 2*s.Timeout()))
 	}
 	w.add(r)
 	defer r.out.abandon()
@@ -246,6 +248,9 @@ func (r *runSession) handle(f frame.Frame) error {
 		}
 		if err == nil && strings.HasPrefix(w.Name, "out/") {
 			r.extendForDelivery()
+		}
+		if err == nil && w.Name == Snapshot {
+			r.extendForSnapshot(w.End)
 		}
 	case frame.TypeEvent:
 		var e Event
@@ -431,52 +436,5 @@ func (r *runSession) cancel(end End, fault error) {
 		r.killAfter(end, r.grace)
 		<-r.sent
 		_ = r.send(frame.TypeCancel, nil) // a failed send kills the worker
-	}
-}
-
-// killAfter kills the worker after d unless this run ends first.
-func (r *runSession) killAfter(end End, d time.Duration) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.kill != nil {
-		r.kill.Stop()
-	}
-	if end != TimedOut {
-		r.end = end
-	}
-	r.kill = time.AfterFunc(d, func() {
-		r.mu.Lock()
-		if r.end == 0 {
-			r.end = TimedOut
-		}
-		r.mu.Unlock()
-		r.w.end(fmt.Errorf("run %d did not stop in time", r.id))
-	})
-}
-
-func (r *runSession) disarm() {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.kill.Stop()
-}
-
-// extendForDelivery postpones killing the worker when the run's first output file arrives, so that a run that has
-// finished computing has time to send the rest of its files.
-func (r *runSession) extendForDelivery() {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.end == 0 && r.out.files == 1 {
-		const slowest = 4 << 20 // lowest expected transfer rate, in bytes per second
-		r.kill.Reset(r.grace + time.Minute + time.Duration(min(r.limits.Output/slowest, 1<<20))*time.Second)
-	}
-}
-
-// extendForLastSave postpones killing the worker, once, so that a run can finish its step after its time limit.
-func (r *runSession) extendForLastSave() {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.end == 0 && !r.lastSaveBy.IsZero() {
-		r.kill.Reset(time.Until(r.lastSaveBy))
-		r.lastSaveBy = time.Time{}
 	}
 }

@@ -202,5 +202,5 @@ func cancelJob(w http.ResponseWriter, r *http.Request, cl *client.Client) error 
 	if err != nil {
 		return err
 	}
-	return redirect(w, r, "/tenant/jobs/"+j.Job.String(), cl.Cancel(r.Context(), j.Job))
+	return redirect(w, r, "/tenant/jobs/"+j.Job.String(), cl.CancelAfterStep(r.Context(), j.Job))
 }

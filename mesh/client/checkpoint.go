@@ -3,21 +3,43 @@ package client
 import (
 	"cmp"
 	"context"
+	"errors"
 	"slices"
 
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/wire"
 )
 
-// Stop is like Cancel, but the job counts as a success; see wire.JobInfo.Stopped. In both cases, a module with a step
-// function ends after its current step, and Checkpoints returns its state.
+// CancelAfterStep is like Cancel, but first waits until each task with a step function has finished its current step and
+// uploaded a snapshot, however long that takes. Checkpoints then returns all the work that is billed. If ctx ends during
+// the wait, the gateway still cancels the job. A call of Cancel cuts the wait short.
+func (c *Client) CancelAfterStep(ctx context.Context, job record.Ref) error {
+	return c.finish(ctx, job, false)
+}
+
+// Stop is like CancelAfterStep, but the job counts as a success; see wire.JobInfo.Stopped.
 func (c *Client) Stop(ctx context.Context, job record.Ref) error {
+	return explainOldGateway(c.finish(ctx, job, true), "stop a job")
+}
+
+func (c *Client) finish(ctx context.Context, job record.Ref, stop bool) error {
 	c.reportDeliveries(ctx, job, reportTimeout)
 	s, err := record.Sign(c.key, record.Cancel{Job: job})
-	if err == nil {
-		_, err = wire.CallAny(ctx, c.picker, c.gateways(), wire.StopJob, wire.CancelRequest{Cancel: s})
+	if err != nil {
+		return err
 	}
-	return explainOldGateway(err, "stop a job")
+	_, err = wire.CallAny(ctx, c.picker, c.gateways(), wire.FinishJob, wire.FinishRequest{Cancel: s, Stop: stop})
+	refusal, _ := errors.AsType[*wire.Error](err)
+	supervisorIsAway := refusal != nil && refusal.Text == wire.NotTheJobsGateway
+	if !supervisorIsAway && !wire.IsUnknownRPC(err) {
+		return err
+	}
+	rpc := wire.Cancel
+	if stop {
+		rpc = wire.StopJob
+	}
+	_, err = wire.CallAny(ctx, c.picker, c.gateways(), rpc, wire.CancelRequest{Cancel: s})
+	return err
 }
 
 func explainOldGateway(err error, what string) error {

@@ -149,6 +149,7 @@ func (g *Gateway) Register(m *wire.Mux) {
 	wire.HandleStream(m, wire.Tasks, g.tasks)
 	wire.Handle(m, wire.Cancel, g.cancel)
 	wire.Handle(m, wire.StopJob, g.stopJob)
+	wire.Handle(m, wire.FinishJob, g.finishJob)
 	wire.HandleStream(m, wire.Checkpoints, g.listCheckpoints)
 	wire.Handle(m, wire.Metrics, g.taskMetrics)
 	wire.Handle(m, wire.Erase, g.erase)

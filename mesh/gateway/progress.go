@@ -15,7 +15,7 @@ import (
 const (
 	// stagingLimit is how long the download of inputs may take, besides the time for their bytes at minTransferRate.
 	stagingLimit    = 2 * time.Minute
-	minTransferRate = 100 << 10 // bytes per second, which all of the gateway's leases share
+	minTransferRate = wire.MinTransferRate // which all of the gateway's leases share
 	// stallLimit is how long a module may show no activity. A device gives up a kernel launch sooner, unless OpenCL
 	// simulates it.
 	stallLimit          = 6 * time.Minute

@@ -17,7 +17,7 @@ import (
 // broken stream, and gives up once the provider has been silent for too long.
 func (g *Gateway) runTask(ctx context.Context, a *attempt) (end wire.LeaseEvent, err error) {
 	longest := min(record.Millis(a.Terms.Limits.Wall).Duration(), maxWall*time.Millisecond)
-	ctx, cancel := context.WithTimeoutCause(ctx, longest+env.TransferAllowance,
+	ctx, cancel := context.WithTimeoutCause(ctx, longest+env.OverrunAllowance(a.Terms),
 		wire.Refuse(wire.Invalid, "the provider sent no receipt, even well after the job's time limit"))
 	defer cancel()
 	if a.Body.Pool {

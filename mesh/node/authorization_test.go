@@ -166,6 +166,8 @@ func everyRPC(
 		rpcCallOf(wire.CheckJob, wire.CheckRequest{Order: signed(t, key, record.CheckOrder{Job: ref})}),
 		rpcCallOf(wire.Erase, wire.JobQuery{Job: ref}),
 		rpcCallOf(wire.Facts, wire.FactsRequest{}),
+		rpcCallOf(wire.FinishJob, wire.FinishRequest{Cancel: signed(t, key, record.Cancel{Job: ref})}),
+		rpcCallOf(wire.FinishStep, wire.LeaseQuery{}),
 		rpcCallOf(wire.Follow, wire.FollowRequest{}),
 		rpcCallOf(wire.Forget, wire.ForgetRequest{}),
 		rpcCallOf(wire.Forward, wire.InvokeRequest{Job: ref}),

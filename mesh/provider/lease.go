@@ -40,7 +40,6 @@ type lease struct {
 	allotment
 	savable    atomic.Bool          // the module will save a snapshot if it gets notice
 	preemption chan time.Duration   // delivers a preemption notice: the time that the run has left
-	stopping   chan struct{}        // closed when the run must end after its current step
 	requests   chan sandbox.Request // requests for a service task
 	waiting    atomic.Int32         // number of unanswered requests
 	delivered  record.Ref           // head of the chain of deliveries; only sandbox.Request.Answered uses it
@@ -55,6 +54,7 @@ type lease struct {
 	feed       feed
 	payment    payment
 	result     result
+	last       lastStep
 }
 
 // A result records how a lease ended, and whether the gateway has received the final event and the outputs.
@@ -150,7 +150,7 @@ func (p *Provider) beginLocked(
 		signed: signed, job: job, cancel: cancel, allotment: a, payment: newPayment(signed), supervisor: gateway,
 		preemption: make(chan time.Duration, 1), requests: make(chan sandbox.Request), peerJoined: make(chan struct{}, 1),
 		feed: feed{subscribers: map[chan *wire.LeaseEvent]bool{}}, finish: make(chan struct{}), began: p.now(),
-		stopping: make(chan struct{}),
+		last: newLastStep(),
 	}
 	p.leases.all[signed.Ref()] = l
 	p.slots.running++
@@ -296,6 +296,10 @@ func (p *Provider) execute(ctx context.Context, l *lease, q wire.StartRequest) (
 	}
 	p.enter(l, 0)
 	p.recordClass(l.job, res.Usage)
+	ran := p.now()
+	if res.End == sandbox.Cancelled {
+		run.awaitStop()
+	}
 	if res.End == sandbox.Cancelled && context.Cause(ctx) == errSpent {
 		res.End, res.Error = sandbox.OverLimit, errSpent.Error()
 	}
@@ -310,7 +314,6 @@ func (p *Provider) execute(ctx context.Context, l *lease, q wire.StartRequest) (
 		life, end = context.WithTimeout(context.WithoutCancel(life), interimUpload)
 		defer end()
 	}
-	ran := p.now()
 	sealed, err := p.manifest(run, l, res)
 	if err != nil {
 		return wire.LeaseEvent{}, lost(fmt.Errorf("manifest: %w", err))
@@ -362,14 +365,9 @@ func (l *lease) ended() bool {
 // The stop method ends a run. A request without a notice period is a cancellation by the tenant, who still pays for
 // the work so far. A request with a notice period is a preemption.
 func (p *Provider) stop(ctx context.Context, c wire.Caller, q wire.StopRequest) (wire.Ack, error) {
-	p.mu.Lock()
-	l := p.leases.all[q.Lease]
-	p.mu.Unlock()
-	if l == nil {
-		return wire.Ack{}, wire.Refuse(wire.NotFound, "stop: this node has no such lease")
-	}
-	if !p.mayStop(ctx, c.ID, l) {
-		return wire.Ack{}, wire.Refuse(wire.Denied, "stop: the lease belongs to another gateway")
+	l, err := p.leaseToStop(ctx, c, q.Lease)
+	if err != nil {
+		return wire.Ack{}, err
 	}
 	if q.Notice > 0 {
 		l.preempt(min(q.Notice.Duration(), maxNotice))
@@ -377,6 +375,20 @@ func (p *Provider) stop(ctx context.Context, c wire.Caller, q wire.StopRequest) 
 		l.stopAfterStep(p.now())
 	}
 	return wire.Ack{}, nil
+}
+
+// leaseToStop returns a lease whose run the caller may end.
+func (p *Provider) leaseToStop(ctx context.Context, c wire.Caller, ref record.Ref) (*lease, error) {
+	p.mu.Lock()
+	l := p.leases.all[ref]
+	p.mu.Unlock()
+	if l == nil {
+		return nil, wire.Refuse(wire.NotFound, "stop: this node has no such lease")
+	}
+	if !p.mayStop(ctx, c.ID, l) {
+		return nil, wire.Refuse(wire.Denied, "stop: the lease belongs to another gateway")
+	}
+	return l, nil
 }
 
 // pruneLeases drops ended leases and recovered journal entries that have expired.

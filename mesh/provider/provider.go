@@ -168,6 +168,7 @@ func (p *Provider) Register(m *wire.Mux) {
 	wire.Handle(m, wire.Attend, p.attend)
 	wire.HandleStream(m, wire.Start, p.start)
 	wire.Handle(m, wire.Stop, p.stop)
+	wire.Handle(m, wire.FinishStep, p.finishStep)
 	wire.Handle(m, wire.TaskMemory, p.taskMemory)
 	wire.Handle(m, wire.LeaseMetrics, p.leaseMetrics)
 	wire.Handle(m, wire.Recompute, p.recompute)

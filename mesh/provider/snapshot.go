@@ -143,9 +143,10 @@ func (r *run) uploadLast(ctx context.Context) {
 	r.senders.Wait()
 	r.mu.Lock()
 	due := r.latest != nil && (r.announced == nil || *r.announced != r.latest.Used)
+	latest := r.latest
 	r.mu.Unlock()
 	if due {
-		ctx, cancel := context.WithTimeout(ctx, pushTimeout)
+		ctx, cancel := context.WithTimeout(ctx, pushTimeout+wire.TransferTime(latest.Blob.Size))
 		defer cancel()
 		r.uploadLatest(ctx)
 	}
@@ -254,35 +255,4 @@ func (l *lease) preempt(notice time.Duration) {
 		time.AfterFunc(notice, func() { l.cancel(errPreempted) })
 	default: // a notice is already pending
 	}
-}
-
-// Stopping implements sandbox.Stoppable.
-func (r *run) Stopping() <-chan struct{} { return r.l.stopping }
-
-// stopAfterStep ends a run for its tenant. A run that can be saved gets until redeemAfter to finish its step and its
-// snapshot. The node cannot wait longer, because it needs a receipt before the tenant may cut the lease.
-func (l *lease) stopAfterStep(now record.Millis) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.payment.stopped != 0 {
-		return
-	}
-	l.payment.stopped = now
-	close(l.stopping)
-	if !l.savable.Load() {
-		l.cancel(errStopped)
-		return
-	}
-	cancel := l.cancel
-	time.AfterFunc(redeemAfter.Duration(), func() { cancel(errStopped) })
-}
-
-// wasStopped reports whether the tenant is the reason why a run with the given context was cancelled.
-func (l *lease) wasStopped(ctx context.Context) bool {
-	if ctx.Err() != nil {
-		return context.Cause(ctx) == errStopped
-	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.payment.stopped != 0
 }

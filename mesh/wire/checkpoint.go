@@ -1,6 +1,10 @@
 package wire
 
-import "idlemesh/ledger/record"
+import (
+	"time"
+
+	"idlemesh/ledger/record"
+)
 
 // A Checkpoint is the latest snapshot of a task that has not succeeded. The tenant may download its blob.
 type Checkpoint struct {
@@ -17,6 +21,29 @@ func Stopped() *Error { return Refuse(Internal, stoppedText) }
 // Stopped reports whether StopJob has ended the job. Its results are then those of its tasks' checkpoints.
 func (i JobInfo) Stopped() bool {
 	return i.Reason == record.ByTenant && i.Err != nil && i.Err.Text == stoppedText
+}
+
+// A FinishRequest carries a tenant's signed request to cancel its job after the current steps.
+type FinishRequest struct {
+	Cancel record.Signed[record.Cancel] `cbor:"1,keyasint"`
+	Stop   bool                         `cbor:"2,keyasint,omitempty"` // the job counts as a success; see Stopped
+}
+
+// Object implements Owned.
+func (q FinishRequest) Object() record.Ref { return q.Cancel.Value.Job }
+
+// A FinishReply says whether a run is still finishing its last step or uploading that step's snapshot.
+type FinishReply struct {
+	Saving bool `cbor:"1,keyasint,omitempty"`
+}
+
+// MinTransferRate is the slowest transfer of a task's data that nodes wait for, in bytes per second.
+const MinTransferRate = 100 << 10
+
+// TransferTime returns how long that many bytes take at MinTransferRate.
+func TransferTime(bytes uint64) time.Duration {
+	const most = 1 << 42 // prevents an overflow
+	return time.Duration(min(bytes, most)/MinTransferRate) * time.Second
 }
 
 // A MetricsRequest asks for the metrics that a task's latest attempt has reported so far.

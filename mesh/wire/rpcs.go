@@ -148,6 +148,11 @@ var (
 	Checkpoints = RPC[JobQuery, Checkpoint]{"checkpoints", Owner}
 	Metrics     = RPC[MetricsRequest, MetricsReply]{"metrics", Owner}
 
+	// FinishJob is like Cancel or StopJob, but first waits until the job's tasks have saved their last steps.
+	FinishJob = RPC[FinishRequest, Ack]{"finish-job", Owner}
+	// FinishStep is the provider RPC behind FinishJob. The caller must repeat it until it calls Stop.
+	FinishStep = RPC[LeaseQuery, FinishReply]{"finish-step", Gateway}
+
 	// Provider RPC behind Metrics. The caller must be a party to the lease.
 	LeaseMetrics = RPC[LeaseQuery, MetricsReply]{"lease-metrics", Gateway}
 )

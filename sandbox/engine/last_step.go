@@ -41,10 +41,9 @@ type lastStep struct {
 }
 
 const (
-	// minStepWait is the least time that a step gets to finish before its run ends.
-	minStepWait = 10 * time.Second
-	// Nobody pays for the work of a paused run. Its step may therefore go on only for minUnpaidWait, or for
-	// 1/unpaidShare of the work so far.
+	// A step counts as hung once it has taken hungFactor times as long as the longest before it.
+	hungFactor = 2
+	// Nobody pays for the work of a paused run. See unpaidWait.
 	minUnpaidWait = time.Second
 	unpaidShare   = 4
 )
@@ -85,7 +84,7 @@ func (r *run) stopAfterStep(end sandbox.End, why string) {
 		return
 	}
 	l.end, l.why = end, why
-	wait := min(max(minStepWait, 2*time.Duration(l.longest.Load())), sandbox.MaxStepWait)
+	wait := max(sandbox.MaxStepWait, hungFactor*time.Duration(l.longest.Load()))
 	l.timer = time.AfterFunc(wait, func() {
 		if !l.between.Load() {
 			r.stop(end, why)
@@ -152,11 +151,17 @@ func (r *run) pauseInStep() {
 		l.pausedAt = time.Now()
 	}
 	worked := time.Duration(r.busy() - r.task.before.Fuel)
-	if time.Since(l.pausedAt) < min(max(minUnpaidWait, worked/unpaidShare), sandbox.MaxStepWait) {
+	if time.Since(l.pausedAt) < unpaidWait(worked, time.Duration(l.longest.Load())) {
 		return
 	}
 	r.control.Wait(l.requested)
 	if l.control.Paused() {
 		r.stopIfRequested()
 	}
+}
+
+// unpaidWait returns how long the step of a paused run may go on, given the run's work so far and its longest step. A
+// step like the earlier ones can always finish, but a module cannot get more time for free than it has paid for.
+func unpaidWait(worked, longest time.Duration) time.Duration {
+	return max(minUnpaidWait, min(worked/unpaidShare, sandbox.MaxStepWait), min(hungFactor*longest, worked))
 }

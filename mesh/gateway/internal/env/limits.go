@@ -1,6 +1,11 @@
 package env
 
-import "time"
+import (
+	"time"
+
+	"idlemesh/ledger/record"
+	"idlemesh/mesh/wire"
+)
 
 // These durations are in milliseconds, like the ledger's times.
 const (
@@ -31,3 +36,10 @@ const (
 	// MaxTenants limits the entries of a table that any tenant can add to.
 	MaxTenants = 1 << 16
 )
+
+// OverrunAllowance returns how long a lease may outlast its job's time limit. TransferAllowance covers the default limit
+// on outputs, and a job that raises this limit gets the time to upload the rest.
+func OverrunAllowance(terms record.Job) time.Duration {
+	const defaultOutput = 1 << 30
+	return TransferAllowance + wire.TransferTime(max(terms.Limits.Output, defaultOutput)-defaultOutput)
+}

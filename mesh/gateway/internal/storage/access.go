@@ -194,5 +194,6 @@ func (s *Service) AllowUploads(who record.NodeID, until record.Millis) {
 
 // AllowOutputs lets a provider upload outputs for the maximum duration of one of the job's leases.
 func (s *Service) AllowOutputs(provider record.NodeID, terms record.Job) {
-	s.access.allowOutputs(provider, s.env.Now()+record.Millis(terms.Limits.Wall)+record.Span(env.TransferAllowance))
+	longest := record.Millis(terms.Limits.Wall) + record.Span(env.OverrunAllowance(terms))
+	s.access.allowOutputs(provider, s.env.Now()+longest)
 }
