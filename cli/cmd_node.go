@@ -76,8 +76,9 @@ func (t commands) nodeCommand() *cli.Command {
 				&cli.StringFlag{Name: "floor", Usage: "Minimum price for each device, in `CREDITS` per hour"},
 				&cli.StringFlag{Name: "region", Usage: "`REGION` to advertise, such as eu-de"},
 				&cli.StringFlag{
-					Name:  "quota",
-					Usage: "As a gateway, store at most `SIZE` of inputs and outputs per account (default: 5GiB)",
+					Name: "quota",
+					Usage: "As a gateway, store at most `SIZE` of inputs and outputs per account " +
+						"(default: a quarter of the available disk space, and at least 5GiB)",
 				},
 				&cli.StringFlag{
 					Name: "raft-timeout",
@@ -270,7 +271,9 @@ func (t commands) runEmbedded(c *cli.Context, u localnode.User, cfg node.Config)
 	if !c.IsSet("floor") && !c.IsSet("policy") {
 		cfg.Policy.Floor = own.Policy.Floor
 	}
-	cfg.Quota = cmp.Or(cfg.Quota, own.Quota)
+	if cfg.Quota == 0 {
+		cfg.MinQuota = own.MinQuota
+	}
 	cfg.Workers.CPUMemory = cmp.Or(cfg.Workers.CPUMemory, own.Workers.CPUMemory)
 	if !c.IsSet("task-memory") {
 		cfg.Workers.Memory = own.Workers.Memory

@@ -35,7 +35,7 @@ const (
 // a large storage quota.
 func EmbeddedConfig() node.Config {
 	c := node.Config{
-		Gateway: true, Provider: true, Keeper: true, Policy: policy.Policy{Floor: 1}, Quota: 10 << 30,
+		Gateway: true, Provider: true, Keeper: true, Policy: policy.Policy{Floor: 1}, MinQuota: 10 << 30,
 		Log: slog.New(slog.DiscardHandler),
 	}
 	c.Workers.CPUMemory, c.CheckMemory = OwnMemory(), OwnMemory()

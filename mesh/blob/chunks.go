@@ -133,8 +133,8 @@ func (s *Store) serveOrigin(ctx context.Context, from record.NodeID, l *timeoutC
 // has received as many chunks as the blob has. The blob may still be downloading, or may not have started. ServeChunks
 // does not consult Config.May, so the caller must authorise the peer. It does not close the stream.
 func (s *Store) ServeChunks(ctx context.Context, stream io.ReadWriteCloser, ref record.Ref, size int64) error {
-	if size <= 0 || size > s.cfg.MaxBlob {
-		return errTooLarge(s.cfg.MaxBlob)
+	if size <= 0 || size > s.maxBlob() {
+		return errTooLarge(s.maxBlob())
 	}
 	l := newTimeoutConn(ctx, stream, s.cfg.Stall)
 	defer l.release()

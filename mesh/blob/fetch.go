@@ -21,8 +21,8 @@ func (s *Store) Fetch(
 	if progress == nil {
 		progress = noProgress
 	}
-	if size > s.cfg.MaxBlob {
-		return fmt.Errorf("fetch blob: %w", errTooLarge(s.cfg.MaxBlob))
+	if size > s.maxBlob() {
+		return fmt.Errorf("fetch blob: %w", errTooLarge(s.maxBlob()))
 	}
 	for {
 		if s.hasIntact(ref) {
@@ -113,7 +113,7 @@ func (s *Store) fetchFrom(
 	if err := a.Status.err(a.Text); err != nil {
 		return err
 	}
-	if a.Size < 0 || size >= 0 && a.Size != size || a.Size > s.cfg.MaxBlob {
+	if a.Size < 0 || size >= 0 && a.Size != size || a.Size > s.maxBlob() {
 		return fmt.Errorf("the peer's copy of the blob has %d bytes, want %d", a.Size, size)
 	}
 	if a.Size <= maxSmallBlob {

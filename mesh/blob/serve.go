@@ -128,7 +128,7 @@ func (p *upload) admit(ctx context.Context, from record.NodeID, o offer) (offerR
 	switch {
 	case !s.cfg.May(from, o.Ref, true):
 		return offerReply{Status: statusDenied}, nil
-	case o.Size > s.cfg.MaxBlob:
+	case o.Size > s.maxBlob():
 		return offerReply{Status: statusFull}, nil
 	case p.ends[o.Ref] != nil: // duplicate offer in this request
 		return offerReply{}, nil

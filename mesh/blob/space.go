@@ -3,6 +3,8 @@ package blob
 import (
 	"fmt"
 	"time"
+
+	"idlemesh/ledger/record"
 )
 
 // evictAfter is how long an unpinned blob must be unused before it may be evicted from a full disk. A blob used more
@@ -51,7 +53,7 @@ func (s *Store) dropStale(n int64) bool {
 	defer s.mu.Unlock()
 	var list []*entry
 	for at := s.lru.Back(); n > 0; at = at.Prev() {
-		if at == nil || s.cfg.Now().Sub(at.Value.(*entry).used) < evictAfter {
+		if at == nil || !s.isStale(at.Value.(*entry)) {
 			return false
 		}
 		if e := at.Value.(*entry); e.seg == nil {
@@ -63,3 +65,42 @@ func (s *Store) dropStale(n int64) bool {
 	}
 	return len(list) > 0
 }
+
+// Capacity returns the most bytes that the store may hold now.
+func (s *Store) Capacity() int64 {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.capacityLocked()
+}
+
+func (s *Store) capacityLocked() int64 {
+	if !s.cfg.Elastic || s.dir == "" {
+		return s.cfg.Size
+	}
+	free, err := s.cfg.FreeSpace(s.dir)
+	if err != nil {
+		return s.cfg.Size
+	}
+	const most = 1 << 60 // prevents an overflow
+	return max(s.cfg.Size, (s.used+int64(min(free, most)))/2)
+}
+
+// maxBlob returns the size in bytes of the largest blob that the store accepts now.
+func (s *Store) maxBlob() int64 {
+	if s.cfg.Elastic {
+		return s.Capacity()
+	}
+	return s.cfg.MaxBlob
+}
+
+// MarkStale makes an unpinned blob the first to be evicted, as if it had not been used for a long time.
+func (s *Store) MarkStale(ref record.Ref) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if e := s.blobs[ref]; e != nil && e.elem != nil {
+		e.used = time.Time{}
+		s.lru.MoveToBack(e.elem)
+	}
+}
+
+func (s *Store) isStale(e *entry) bool { return s.cfg.Now().Sub(e.used) >= evictAfter }

@@ -36,7 +36,7 @@ const (
 func (s *Store) FetchShared(
 	ctx context.Context, ref record.Ref, size int64, origin record.NodeID, peers func() []Peer,
 ) error {
-	if s.dir == "" || size <= groupBytes || size > s.cfg.MaxBlob {
+	if s.dir == "" || size <= groupBytes || size > s.maxBlob() {
 		return s.Fetch(ctx, ref, size, nil, origin)
 	}
 	for !s.hasIntact(ref) {

@@ -74,8 +74,8 @@ func (d *blobWriter) reserve(n int64) error {
 
 // The add method hashes the next 1 MiB of the blob and writes it out. It is used by Store.Put.
 func (d *blobWriter) add(b []byte) error {
-	if d.written+int64(len(b)) > d.s.cfg.MaxBlob {
-		return errTooLarge(d.s.cfg.MaxBlob)
+	if d.written+int64(len(b)) > d.s.maxBlob() {
+		return errTooLarge(d.s.maxBlob())
 	}
 	if err := d.reserve(d.written + int64(len(b)) + recHeaderSize); err != nil {
 		return err

@@ -97,7 +97,7 @@ func Dial(ctx context.Context, key identity.Key, m record.Signed[record.Mesh], c
 	if end, err = connect(key, m.Value, c); err != nil {
 		return nil, fmt.Errorf("dial: %w", err)
 	}
-	blobs, err := blob.Open(c.Dir, end, blob.Config{})
+	blobs, err := blob.Open(c.Dir, end, blob.Config{Elastic: true})
 	if err != nil {
 		end.Close()
 		return nil, fmt.Errorf("dial: %w", err)

@@ -77,13 +77,23 @@ type Config struct {
 	Patience time.Duration
 	// SingleNode declares that this node is the only provider, so that jobs need not wait for others to connect.
 	SingleNode bool
-	// Quota limits the bytes stored per account, counting its uploads and its jobs' inputs and outputs. Zero means 5
-	// GiB.
+	// Quota limits the bytes stored per account, counting its uploads and its jobs' inputs and outputs. Zero means half
+	// of the current capacity of Blobs, which follows the free disk space, but at least MinQuota.
 	Quota int64
+	// MinQuota is the least default quota. Zero means 5 GiB.
+	MinQuota int64
 	// Now returns the current time. Nil means time.Now.
 	Now func() time.Time
 	// Log receives events. Nil means slog.Default().
 	Log *slog.Logger
+}
+
+// quota returns the bytes that an account may store now.
+func (c Config) quota() int64 {
+	if store, ok := c.Blobs.(interface{ Capacity() int64 }); ok && c.Quota == 0 {
+		return max(c.MinQuota, store.Capacity()/2)
+	}
+	return cmp.Or(c.Quota, c.MinQuota)
 }
 
 // A Gateway admits and supervises jobs. It is safe for concurrent use.
@@ -114,7 +124,7 @@ func New(c Config) (*Gateway, error) {
 		c.RTT = func(record.NodeID) (time.Duration, bool) { return 0, false }
 	}
 	c.Patience = cmp.Or(c.Patience, 15*time.Second)
-	c.Quota = cmp.Or(c.Quota, 5<<30)
+	c.MinQuota = cmp.Or(c.MinQuota, 5<<30)
 	c.Log = cmp.Or(c.Log, slog.Default())
 	g := &Gateway{cfg: c, jobs: newJobTable(), vouchers: pendingVouchers{to: map[record.NodeID][]record.Raw{}}}
 	var err error
@@ -132,7 +142,7 @@ func New(c Config) (*Gateway, error) {
 		Jobs: jobs, Blobs: c.Blobs, Reservations: g.reservations, RTTs: g.rtts, Patience: c.Patience,
 		SingleNode: c.SingleNode,
 	})
-	g.storage = storage.New(g.env, storage.Config{Jobs: jobs, Providers: g.fleet, Blobs: c.Blobs, Quota: c.Quota})
+	g.storage = storage.New(g.env, storage.Config{Jobs: jobs, Providers: g.fleet, Blobs: c.Blobs, Quota: c.quota})
 	g.verifier = verifier.New(g.env, verifier.Config{
 		Jobs: jobs, Data: g.storage, Providers: g.fleet, Runner: c.Checker, Auditor: c.Auditor,
 	})

@@ -64,5 +64,5 @@ func (g *Gateway) standBy(ctx context.Context) {
 func (g *Gateway) Hello() wire.HelloReply {
 	_, down := g.env.Peers.List()
 	down = slices.DeleteFunc(down, func(id record.NodeID) bool { return !g.env.IsMember(id) })
-	return wire.HelloReply{Level: g.env.Level(), Ready: g.env.UpToDate(), Down: down, Quota: g.cfg.Quota}
+	return wire.HelloReply{Level: g.env.Level(), Ready: g.env.UpToDate(), Down: down, Quota: g.cfg.quota()}
 }

@@ -193,6 +193,7 @@ func (m *Mesh) prepare(n *Node) {
 	m.t.Helper()
 	n.mesh, n.addr, n.Delay = m, m.net.addr(), cmp.Or(n.Delay, 5*time.Millisecond)
 	n.Config.Dir, n.Config.FreeSpace = m.t.TempDir(), n.disk.freeSpace
+	n.Config.Quota = cmp.Or(n.Config.Quota, 5<<30) // The default would depend on this machine's disk.
 	if n.Config.Workers.Start == nil {
 		n.Config.Workers.Start = worker.InProcess
 	} else {

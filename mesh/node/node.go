@@ -92,8 +92,8 @@ type Config struct {
 	Patience time.Duration
 	// SingleNode declares that this node is the only provider, so that jobs need not wait for others to connect.
 	SingleNode bool
-	// Quota limits the bytes that a gateway stores per account. See gateway.Config.
-	Quota int64
+	// Quota and MinQuota limit the bytes that a gateway stores per account. See gateway.Config.
+	Quota, MinQuota int64
 	// SaveEvery is the interval between a task's snapshots. See provider.Config.
 	SaveEvery time.Duration
 	// Bundled returns a module of this release by name. A gateway lets only those modules reject parts of a result. Nil
@@ -247,8 +247,8 @@ const diskReserve = 96 << 20
 
 func (n *Node) openBlobs() (err error) {
 	n.blobs, err = blob.Open(filepath.Join(n.cfg.Dir, "blobs"), n.endpoint, blob.Config{
-		Size: max(10<<30, n.cfg.Quota+5<<30), Reserve: diskReserve, FreeSpace: n.cfg.FreeSpace,
-		May: n.authorizeBlob, Room: n.chargeQuota,
+		Size: max(10<<30, max(n.cfg.Quota, n.cfg.MinQuota)+5<<30), Elastic: true, Reserve: diskReserve,
+		FreeSpace: n.cfg.FreeSpace, May: n.authorizeBlob, Room: n.chargeQuota,
 		// The store calls these two only for a peer that may write, which implies a gateway.
 		Knows:    func(peer record.NodeID, ref record.Ref) bool { return n.gateway.MayUse(peer, ref) },
 		Received: func(peer record.NodeID, refs ...record.Ref) { n.gateway.Uploaded(peer, refs...) },

@@ -148,7 +148,7 @@ func (s *Service) copyInputs(ctx context.Context, j Job) (body record.Body, err 
 	if body, err = s.ReadBody(j); err != nil {
 		return body, err
 	}
-	if err := s.access.checkQuota(j.By(), body.Blobs(), s.quota); err != nil {
+	if err := s.access.checkQuota(j.By(), body.Blobs(), s.quota()); err != nil {
 		return body, err
 	}
 	s.claims.add(j.Ref(), RetainUntil(terms), refsOf(body.Blobs())...)

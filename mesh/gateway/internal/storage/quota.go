@@ -159,46 +159,52 @@ func (s *Service) readFunds(key record.NodeID) (wire.BalanceReply, error) {
 
 // fundedQuota returns the part of the gateway's quota that a key's credits back. It reads the ledger only if the cached
 // credits are too few to add the blobs.
-func (s *Service) fundedQuota(key record.NodeID, adding ...record.Blob) (limit int64, err error) {
+func (s *Service) fundedQuota(quota int64, key record.NodeID, adding ...record.Blob) (limit int64, err error) {
 	p := s.env.Params().Rent
-	limit = p.Storage(s.quota, s.access.fundsOf(key))
-	if limit < s.quota && limit < s.access.bytesWith(key, adding...) {
+	limit = p.Storage(quota, s.access.fundsOf(key))
+	if limit < quota && limit < s.access.bytesWith(key, adding...) {
 		_, err = s.readFunds(key)
 	}
-	return p.Storage(s.quota, s.access.fundsOf(key)), err
+	return p.Storage(quota, s.access.fundsOf(key)), err
 }
 
 // checkFundedQuota returns an error if a job's blobs would take its tenant over the quota, or over the part of it that
 // the tenant's credits back.
 func (s *Service) checkFundedQuota(tenant record.NodeID, blobs []record.Blob) error {
-	limit, err := s.fundedQuota(tenant, blobs...)
+	quota := s.quota()
+	limit, err := s.fundedQuota(quota, tenant, blobs...)
 	if err != nil {
 		return wire.Refuse(wire.Unavailable, "submit: cannot read the account's balance: "+err.Error())
 	}
-	if n := s.access.bytesWith(tenant, blobs...); n > limit && n <= s.quota {
+	if n := s.access.bytesWith(tenant, blobs...); n > limit && n <= quota {
 		return &wire.Error{Code: wire.Funds,
 			Text: fmt.Sprintf("submit: this account would store %s on the gateway, but its credits back only %s",
 				humanize.Size(uint64(n)), humanize.Size(uint64(limit))),
 			Next: fmt.Sprintf("add credits; %s cr back the whole quota",
 				humanize.Credits(s.env.Params().Rent.MinBalance))}
 	}
-	return s.access.checkQuota(tenant, blobs, s.quota)
+	return s.access.checkQuota(tenant, blobs, quota)
 }
 
 // outputOverhead is the extra upload allowance per lease for the log and the manifest, on top of the job's output
 // limit.
 const outputOverhead = 64 << 20 // bytes
 
+// copiesPerLease counts the copies of a task's state that its provider may have to store at once: a snapshot, its
+// successor and the outputs.
+const copiesPerLease = 3
+
 // MayStore reports whether a blob fits in the peer's quota, and charges it to the quota if so. A provider gets an
-// additional allowance for the outputs of its running leases.
+// additional allowance for the outputs and snapshots of its running leases.
 func (s *Service) MayStore(peer record.NodeID, ref record.Ref, size int64) bool {
-	limit := s.quota
+	quota := s.quota()
+	limit := quota
 	for _, n := range s.jobs.OutputLimits(peer) {
-		limit += int64(min(n, 1<<40)) + outputOverhead
+		limit += copiesPerLease*int64(min(n, 1<<40)) + outputOverhead
 	}
-	if limit == s.quota && !s.access.isSeller(peer, s.env.Now()) {
+	if limit == quota && !s.access.isSeller(peer, s.env.Now()) {
 		// If the keepers do not answer, the limit is that of the last known balance.
-		limit, _ = s.fundedQuota(peer, record.Blob{Ref: ref, Size: uint64(size)})
+		limit, _ = s.fundedQuota(quota, peer, record.Blob{Ref: ref, Size: uint64(size)})
 	}
 	return s.access.countWithin(limit, peer, ref, quotaItem{size, s.env.Now() + uploadTTL})
 }

@@ -54,12 +54,17 @@ func (s *Service) unsealSnapshot(sealed []byte) (snap record.Snapshot, _ error) 
 }
 
 // SaveSnapshot persists the record of a lease's latest snapshot, so that it survives a restart of the gateway.
-// It takes the blob of the snapshot that this one replaces off the provider's quota.
+// It takes the blob of the snapshot that this one replaces off the provider's quota, and makes it the first to be
+// evicted.
 func (s *Service) SaveSnapshot(
 	lease record.Signed[record.Lease], sealed []byte, leaseWork record.Work, replaced record.Blob,
 ) error {
 	l := lease.Value
-	if s.access.uncount(l.Bid.By(), replaced); s.env.Dir == "" {
+	s.access.uncount(l.Bid.By(), replaced)
+	if store, ok := s.blobs.(interface{ MarkStale(record.Ref) }); ok {
+		store.MarkStale(replaced.Ref)
+	}
+	if s.env.Dir == "" {
 		return nil
 	}
 	b, err := record.Encode(snapshotFile{Lease: lease.Ref(), LeaseWork: leaseWork, Sealed: sealed})

@@ -53,7 +53,7 @@ type Job = record.Signed[record.Job]
 // Config configures a Service. All fields are required.
 type Config struct {
 	Blobs     Blobs
-	Quota     int64 // bytes per account
+	Quota     func() int64 // returns the bytes that each account may store now
 	Jobs      Jobs
 	Providers Providers
 }
@@ -62,7 +62,7 @@ type Config struct {
 type Service struct {
 	env       *env.Env
 	blobs     Blobs
-	quota     int64
+	quota     func() int64
 	jobs      Jobs
 	providers Providers
 

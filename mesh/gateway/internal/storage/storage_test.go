@@ -47,7 +47,7 @@ func newService(t *testing.T) (*Service, *fakeJobs) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := New(e, Config{Quota: 1000, Jobs: jobs})
+	s := New(e, Config{Quota: func() int64 { return 1000 }, Jobs: jobs})
 	e.SetReady()
 	e.Work.Open(t.Context())
 	e.Work.Go(s.Run)
