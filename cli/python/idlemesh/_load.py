@@ -2,7 +2,7 @@
 
 import gzip
 import json
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path as FilePath
 from typing import Any
@@ -14,15 +14,29 @@ import torch
 from ._errors import InvalidInput, NotFinite, VerificationFailed, warn
 from ._journal import FORMAT, JOURNAL, hash_of
 from ._objects import Path, find, members, name_of, set_members
-from ._samples import load
 
 _OPTIONAL_ROOTS = ("(optimizer)", "(scheduler)")  # A run of train can be picked up without these.
 _UNCHANGED: Any = object()
 _TYPES = {str(x): x for x in vars(torch).values() if isinstance(x, torch.dtype)}
 
 
-def read_variables(directory: FilePath) -> dict[str, torch.Tensor]:
-    return {unquote(path.stem): torch.from_numpy(load(path)) for path in directory.glob("*.npy")}
+class Variables(Mapping[str, torch.Tensor]):
+    """The variables in a directory of .npy files.
+
+    Each access maps a file into memory until its tensor is dropped, so loading never holds a second copy of the state.
+    """
+
+    def __init__(self, directory: FilePath) -> None:
+        self._files = {unquote(path.stem): path for path in directory.glob("*.npy")}
+
+    def __getitem__(self, name: str) -> torch.Tensor:
+        return torch.from_numpy(np.load(self._files[name], mmap_mode="c", allow_pickle=False))
+
+    def __iter__(self) -> Iterator[str]:
+        return iter(self._files)
+
+    def __len__(self) -> int:
+        return len(self._files)
 
 
 @dataclass
@@ -91,7 +105,7 @@ class _Loader:
         self.lost: list[str] = []
 
     def copy_originals(self, paths: Mapping[str, Path]) -> None:
-        pairs = []
+        checked = []
         for name, path in paths.items():
             target, value = self._originals[name], self._variables.get(name)
             if path[-1] == ".grad" and (value is None or target is None):
@@ -105,10 +119,10 @@ class _Loader:
                 raise InvalidInput(f"the run has a tensor {name} of shape {list(value.shape)}, but the model does not")
             if not value.isfinite().all() and target.isfinite().all() and isinstance(target, torch.nn.Parameter):
                 raise NotFinite(f"the run has made {name} NaN or infinite, so nothing was loaded")
-            pairs.append((target, value))
+            checked.append(name)
         with torch.no_grad():
-            for target, value in pairs:
-                target.copy_(value)
+            for name in checked:
+                self._originals[name].copy_(self._variables[name])
 
     def build(self, path: Path, node: _Node, old: Any) -> Any:
         """Returns the new value at a path. It changes a mutable container in place."""

@@ -149,12 +149,12 @@ class Run(Job):
         check_torch()
         from . import _legacy
         from ._journal import JOURNAL_LABEL
-        from ._load import load_state, read_journal, read_variables
+        from ._load import Variables, load_state, read_journal
 
         labels = status.get("labels") or {}
-        with tempfile.TemporaryDirectory(prefix="idlemesh-") as temporary:
+        with tempfile.TemporaryDirectory(prefix="idlemesh-", ignore_cleanup_errors=True) as temporary:
             outputs = self.download(Path(temporary), latest=latest)
-            variables = read_variables(outputs / "model.onnx.state")
+            variables = Variables(outputs / "model.onnx.state")
             if JOURNAL_LABEL in labels:
                 journal = read_journal(variables, labels[JOURNAL_LABEL])
                 stdout = outputs / "stdout"
@@ -164,7 +164,8 @@ class Run(Job):
                 self.steps, self.metrics = len(steps), by_name(steps)
             elif not self._has_final_state:  # Loading such a run twice would count its steps twice.
                 objects = self.model, self.optimizer, self._scheduler
-                self.metrics = _legacy.load_run(outputs, variables, labels, *objects)
+                copies = {name: value.clone() for name, value in variables.items()}  # The optimizer keeps them.
+                self.metrics = _legacy.load_run(outputs, copies, labels, *objects)
                 self.steps, self._has_final_state = len(self.metrics["loss"]), True
         self.losses = self.metrics.get("loss", [])
         self.validation_losses = self.metrics.get(VALIDATION_PREFIX + "loss", [])
