@@ -42,6 +42,9 @@ func measureWork(ctx context.Context, c *cli.Context, cl *client.Client, o *jobs
 		Args: o.Args, Env: map[string]string{}, Limits: o.Limits, Seed: make([]byte, 32),
 		Time: time.Now().UnixMilli(), FLOPS: p.FLOPS, Bandwidth: p.Bandwidth, Kernels: kernels,
 	}
+	if spec.DeviceRequests, err = cl.HasDeviceRequests(ctx, o.Request); err != nil {
+		return nil, fmt.Errorf("submit: %w", err)
+	}
 	spec.Limits.Memory = cmp.Or(spec.Limits.Memory, 1<<30) // A submission has the same default.
 	for _, f := range files {
 		spec.Inputs[f.Path] = sandbox.Input{Blob: f.Path, Size: f.Size()}

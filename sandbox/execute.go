@@ -27,7 +27,7 @@ type runSession struct {
 	began         time.Time
 	grace         time.Duration
 	sent          chan struct{} // closed once the Start frame has been sent
-	paused        bool          // the worker was told to pause the guest
+	hold          frame.Hold    // what the worker was told last
 	pendingCredit int           // flow-control credit not yet sent to the worker
 	buffer        []byte        // holds the bytes of the current read or write, because fresh pages cost more than copying
 	replay        bool
@@ -224,12 +224,15 @@ func (r *runSession) reportUsage() error {
 		return nil
 	}
 	r.clampUsage(&u)
-	paused := !h.Used(u)
-	if paused == r.paused {
+	hold := frame.Hold{Still: !h.Used(u)}
+	if pacer, ok := h.(SnapshotPacer); ok {
+		hold.Uploading = pacer.Uploading()
+	}
+	if hold == r.hold {
 		return nil
 	}
-	r.paused = paused
-	return r.send(frame.TypeHold, frame.Hold{Still: paused})
+	r.hold = hold
+	return r.send(frame.TypeHold, hold)
 }
 
 // handle processes one frame. After a Host error, frames are still consumed but no longer passed to the Host.

@@ -169,6 +169,13 @@ func (d *Options) Fit(ctx context.Context, cl *client.Client) error {
 		}
 		return err
 	}
+	direct, err := cl.HasDeviceRequests(ctx, d.Request)
+	if err == nil && !direct {
+		err = d.reserveFileMemory()
+	}
+	if err != nil {
+		return err
+	}
 	r, need := &d.Request, d.modelMemory
 	if need == 0 { // The estimate can rule out nodes, but is too uncertain to become the job's quota.
 		r, need = new(d.Request), d.DeviceMemory

@@ -12,6 +12,7 @@ import (
 	"idlemesh/cli/term"
 	"idlemesh/gpu/model/onnx"
 	"idlemesh/gpu/model/onnx/job"
+	"idlemesh/ledger/record"
 	"idlemesh/mesh/client"
 	"idlemesh/mesh/humanize"
 	"idlemesh/sandbox"
@@ -121,21 +122,30 @@ func (d *Options) CheckONNX(t term.Terminal) error {
 	return problems.report(t, d.Name, j)
 }
 
-// reserveOutput raises the job's limits, so that it goes only to a node that can save a state of the given size. Any
-// other node would fail after the last step, when all the work has been paid for.
-func (d *Options) reserveOutput(state uint64, samples int) error {
-	const (
-		defaultLimit, maxMemory = 1 << 30, 4 << 30
-		perSample, slack        = 1 << 10, 32 << 20 // These cover the losses, and the rounding of files to chunks.
-	)
-	files := state + perSample*uint64(samples) + slack
-	if most := uint64(maxMemory+sandbox.WorkerOverhead) / sandbox.FileShare; files > most {
-		return fmt.Errorf("the trained parameters and the optimizer's state take %s, but a task can save %s; "+
-			"freeze parameters, or use LoRA or SGD", humanize.Size(state), humanize.Size(most-min(most, files-state)))
+// reserveOutput raises the job's limit on outputs to hold a state of the given size.
+func (d *Options) reserveOutput(state uint64, samples int) {
+	const perSample, slack = 1 << 10, 32 << 20 // These cover the losses, and the rounding of files to chunks.
+	d.stateFiles = state + perSample*uint64(samples) + slack
+	if d.stateFiles > defaultLimit {
+		d.Limits.Output = max(d.Limits.Output, d.stateFiles)
 	}
-	if worker := files * sandbox.FileShare; worker > defaultLimit+sandbox.WorkerOverhead {
+}
+
+// defaultLimit is a job's default limit on both memory and outputs, in bytes.
+const defaultLimit = 1 << 30
+
+// reserveFileMemory is for a job without device requests, whose state passes through the worker's memory. It raises the
+// job's memory, so that the job goes only to a node that can save the state. Any other node would fail after the last
+// step, when all the work has been paid for.
+func (d *Options) reserveFileMemory() error {
+	const maxMemory = 4 << 30
+	if most := uint64(maxMemory+sandbox.WorkerOverhead) / sandbox.FileShare; d.stateFiles > most {
+		return term.Usage("leave out --transcript and --audit any, or ask the operator to run meshctl mesh upgrade",
+			"submit: the model's state takes %s, but with a transcript or below feature level %d a task can save %s",
+			humanize.Size(d.stateFiles), record.LevelState, humanize.Size(most))
+	}
+	if worker := d.stateFiles * sandbox.FileShare; worker > defaultLimit+sandbox.WorkerOverhead {
 		d.Limits.Memory = max(d.Limits.Memory, worker-sandbox.WorkerOverhead)
-		d.Limits.Output = max(d.Limits.Output, defaultLimit, files)
 	}
 	return nil
 }

@@ -51,7 +51,7 @@ func (d *Options) estimate(j *job.Job, shapes []string, problems *problemList) {
 		}
 	}
 	if state > 0 {
-		problems.add("", d.reserveOutput(state, len(j.Samples)))
+		d.reserveOutput(state, len(j.Samples))
 	}
 	if !d.Fixed {
 		d.DeviceMemory = 0

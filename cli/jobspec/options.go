@@ -52,6 +52,7 @@ type Options struct {
 	DeviceMemory     uint64   // the job's peak of device memory in bytes; zero if it is unknown
 	isONNX           bool     // whether the module is the bundled ONNX runner
 	modelMemory      uint64   // device memory that is certain to suffice for an ONNX job, or zero
+	stateFiles       uint64   // bytes of outputs that an ONNX job with state needs, or zero
 	near             string   // ID prefix of the --near gateway, or nearMe
 	node             string   // ID prefix of --node
 	delegatePrefixes []string // ID prefixes of the --delegate gateways

@@ -18,6 +18,7 @@ const (
 	LevelTrust                     // checked results, attestations, badges, rent and bans
 	LevelCommerce                  // invitations, names, the exchange, and a limit on the fees that checks spend
 	LevelKernels                   // gateways and keepers can recompute tasks that use version 6 of the kernel table
+	LevelState                     // gateways and keepers can recompute tasks that make device requests
 )
 
 // LevelBilling is the level from which a settlement pays exactly the price of its receipt, rounded up, providers have a
@@ -25,7 +26,7 @@ const (
 const LevelBilling = LevelKernels
 
 // LatestLevel is the highest feature level that this release supports.
-const LatestLevel = LevelKernels
+const LatestLevel = LevelState
 
 // FeatureLevel returns m's level, which is LevelBase if m names none.
 func (m Mesh) FeatureLevel() Level { return cmp.Or(m.Level, LevelBase) }
@@ -52,21 +53,22 @@ type Features uint64
 
 // Provider features. The bits are sent between nodes and must never change.
 const (
-	FeatureStandbys   Features = 1 << iota // lets a standby gateway take over a running lease
-	FeatureSnapshots                       // resumes tasks from the current snapshot format
-	FeatureSharing                         // serves the inputs of its leases to other providers
-	FeatureErasure                         // erases the data of a job without retention
-	FeatureDevices                         // gives a task several devices, and has the host functions that address them
-	FeatureExact                           // all of its devices have reproduced the golden vectors of the exact kernels
-	FeatureTraces                          // traces its runs, and recomputes tasks for a gateway
-	FeatureRent                            // accepts leases with rent, and reports how long their tasks wait
-	FeatureChallenges                      // answers challenges of its speed and memory
-	FeaturePackedKV                        // has the kernels for a KV cache in 16 and 8 bits
-	FeatureKernels6                        // has version 6 of the kernel table
-	FeatureClasses                         // bids with its speed for a job's class of kernels
-	FeatureParts                           // signs and traces responses, and lists its snapshots, so that parts can be checked
+	FeatureStandbys       Features = 1 << iota // lets a standby gateway take over a running lease
+	FeatureSnapshots                           // resumes tasks from the current snapshot format
+	FeatureSharing                             // serves the inputs of its leases to other providers
+	FeatureErasure                             // erases the data of a job without retention
+	FeatureDevices                             // gives a task several devices, and has the host functions that address them
+	FeatureExact                               // all of its devices have reproduced the golden vectors of the exact kernels
+	FeatureTraces                              // traces its runs, and recomputes tasks for a gateway
+	FeatureRent                                // accepts leases with rent, and reports how long their tasks wait
+	FeatureChallenges                          // answers challenges of its speed and memory
+	FeaturePackedKV                            // has the kernels for a KV cache in 16 and 8 bits
+	FeatureKernels6                            // has version 6 of the kernel table
+	FeatureClasses                             // bids with its speed for a job's class of kernels
+	FeatureParts                               // signs and traces responses, and lists its snapshots, so that parts can be checked
+	FeatureDeviceRequests                      // leaves scratch buffers out of snapshots, and streams outputs from the device
 )
 
 // AllFeatures holds the features that every provider of this release has.
 const AllFeatures = FeatureStandbys | FeatureSnapshots | FeatureSharing | FeatureErasure | FeatureDevices |
-	FeatureTraces | FeatureRent | FeaturePackedKV | FeatureKernels6 | FeatureClasses | FeatureParts
+	FeatureTraces | FeatureRent | FeaturePackedKV | FeatureKernels6 | FeatureClasses | FeatureParts | FeatureDeviceRequests

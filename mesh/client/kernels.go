@@ -6,6 +6,7 @@ import (
 
 	"idlemesh/gpu/kernel"
 	"idlemesh/ledger/record"
+	"idlemesh/sandbox/guest"
 )
 
 // KernelVersion returns the version of the kernel table that a job of the module would get. That is the newest if the
@@ -21,8 +22,17 @@ func (c *Client) KernelVersion(ctx context.Context, module []byte) (kernel.Versi
 	return kernel.LatestVersion, nil
 }
 
-// chooseKernels sets the request's version of the kernel table. It drops the class of kernels in a mesh that does not
-// rank devices by class.
+// HasDeviceRequests reports whether the tasks of a job could make device requests; see guest.HasDeviceRequests.
+func (c *Client) HasDeviceRequests(ctx context.Context, r Request) (bool, error) {
+	if r.Record || r.Audit == record.AuditAny || !bytes.Contains(r.Module, []byte(guest.RequestsVariable)) {
+		return false, nil
+	}
+	level, err := c.Level(ctx)
+	return err == nil && level >= record.LevelState, err
+}
+
+// chooseKernels sets the request's version of the kernel table, and whether it has device requests. It drops the class
+// of kernels in a mesh that does not rank devices by class.
 func (c *Client) chooseKernels(ctx context.Context, r *Request) error {
 	if r.Needs.Class != 0 {
 		if level, err := c.Level(ctx); err != nil {
@@ -30,6 +40,11 @@ func (c *Client) chooseKernels(ctx context.Context, r *Request) error {
 		} else if level < record.LevelBilling {
 			r.Needs.Class = 0
 		}
+	}
+	if has, err := c.HasDeviceRequests(ctx, *r); err != nil {
+		return err
+	} else if has {
+		r.Needs.Features |= record.FeatureDeviceRequests
 	}
 	version, err := c.KernelVersion(ctx, r.Module)
 	if version > kernel.BaseVersion {

@@ -21,13 +21,15 @@ type snapshotState struct {
 
 	announced *record.Usage // usage at the newest snapshot that a gateway has received
 
-	noRoom  error             // why the last snapshot was not stored; nil if it was
-	written record.Blob       // last snapshot blob that the worker wrote, possibly incomplete
-	latest  *record.Snapshot  // newest complete snapshot
-	listed  []record.Snapshot // see record.Manifest.Snapshots
-	unsent  bool              // the latest snapshot is waiting for the current upload to finish
-	sending bool
-	senders sync.WaitGroup
+	noRoom       error             // why the last snapshot was not stored; nil if it was
+	written      record.Blob       // last snapshot blob that the worker wrote, possibly incomplete
+	latest       *record.Snapshot  // newest complete snapshot
+	listed       []record.Snapshot // see record.Manifest.Snapshots
+	unsent       bool              // the latest snapshot is waiting for the current upload to finish
+	sending      bool
+	sendingSince time.Time    // when the current upload began
+	superseded   []record.Ref // older snapshots that the store may evict once a gateway has a newer one
+	senders      sync.WaitGroup
 
 	uploading sync.Mutex // keeps an older snapshot from being announced after a newer one
 	resender  sync.WaitGroup
@@ -83,16 +85,19 @@ func (r *run) save(e sandbox.Event) {
 	}
 	if r.noRoom != nil {
 		r.unsaved = "the node has no room for its snapshot"
-		r.p.cfg.Log.Warn("a snapshot is discarded; raise --quota", "job", r.l.signed.Value.Job.JobID(), "err", r.noRoom)
+		r.p.cfg.Log.Warn("a snapshot is discarded; free some disk space", "job", r.l.signed.Value.Job.JobID(), "err", r.noRoom)
 		return
 	}
 	if r.unsaved = ""; r.latest == nil && r.l.job.Value.Replicated() {
 		gateway := r.l.currentSupervisor()
 		r.resender.Go(func() { r.resendAfterTakeover(gateway) })
 	}
+	if r.latest != nil {
+		r.superseded = append(r.superseded, r.latest.Blob.Ref)
+	}
 	r.latest, r.unsent = &record.Snapshot{Blob: r.written, Used: r.p.usageWithRent(r.l, *e.Used)}, true
 	if r.listSnapshotLocked(*r.latest); !r.sending {
-		r.sending = true
+		r.sending, r.sendingSince = true, time.Now()
 		r.senders.Go(r.send)
 	}
 }
@@ -108,6 +113,17 @@ func (r *run) send() {
 		}
 		r.uploadLatest(r.ctx)
 	}
+}
+
+// briefUpload is the time below which an upload does not delay the next snapshot. The worker hears of an upload's end
+// only once a second.
+const briefUpload = 2 * time.Second
+
+// Uploading implements sandbox.SnapshotPacer. Snapshots therefore come no faster than the uplink carries them.
+func (r *run) Uploading() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.sending && time.Since(r.sendingSince) > briefUpload
 }
 
 // resendAfterTakeover uploads the latest snapshot to each standby that takes over the lease, until the run ends.
@@ -175,6 +191,10 @@ func (r *run) uploadSnapshot(ctx context.Context, gateway record.NodeID, s recor
 		r.l.publishSnapshot(&e)
 		r.mu.Lock()
 		r.announced = &s.Used
+		for len(r.superseded) > 0 && r.superseded[0] != s.Blob.Ref {
+			r.p.cfg.Blobs.MarkStale(r.superseded[0])
+			r.superseded = r.superseded[1:]
+		}
 		r.mu.Unlock()
 	}
 	return err

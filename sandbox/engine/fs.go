@@ -262,7 +262,11 @@ func (n *node) utimens(atime, mtime int64) esys.Errno {
 func (f *fileSystem) deliver(h sandbox.Host) error {
 	const batch = 4 * chunk // Each write wakes the agent.
 	var buf []byte
+	appended, stopped := f.run.appendedByInode(), f.run.life.stopping.Load()
 	return f.out.each("out", func(path string, n *node) error {
+		if stopped && appended[n.ino] != nil { // The device is closed, and half a file would mislead.
+			return nil
+		}
 		w, err := h.Create(path)
 		if err != nil {
 			return err
@@ -272,6 +276,9 @@ func (f *fileSystem) deliver(h sandbox.Host) error {
 			if _, err := w.Write(buf[:n.readAt(buf, off)]); err != nil {
 				return err
 			}
+		}
+		if err := f.run.copyAppended(w, appended[n.ino]); err != nil {
+			return err
 		}
 		return w.Close()
 	})

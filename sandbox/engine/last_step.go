@@ -38,6 +38,8 @@ type lastStep struct {
 	end   sandbox.End // zero until the request
 	why   string
 	timer *time.Timer // interrupts a step that takes too long
+	// The delivering field is set when the guest has ended, and its output files still need the device.
+	delivering bool
 }
 
 const (
@@ -74,23 +76,34 @@ func (r *run) watchForStop() (release func()) {
 // stopAfterStep is like stop, but lets a run that can be saved finish its step. Any goroutine may call it.
 func (r *run) stopAfterStep(end sandbox.End, why string) {
 	l := &r.last
-	if !l.savable.Load() {
-		r.stop(end, why)
-		return
-	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.end != 0 {
+	switch {
+	case l.delivering:
+		return
+	case !l.savable.Load():
+		r.stop(end, why)
+		return
+	case l.end != 0:
 		return
 	}
 	l.end, l.why = end, why
 	wait := max(sandbox.MaxStepWait, hungFactor*time.Duration(l.longest.Load()))
 	l.timer = time.AfterFunc(wait, func() {
-		if !l.between.Load() {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		if !l.between.Load() && !l.delivering {
 			r.stop(end, why)
 		}
 	})
 	l.request()
+}
+
+// beginDelivery keeps stopAfterStep from closing the device, if the outputs of a guest that has ended need it.
+func (l *lastStep) beginDelivery(needsDevice bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.delivering = needsDevice
 }
 
 // stopIfRequested carries out an earlier stopAfterStep.

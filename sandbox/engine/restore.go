@@ -52,6 +52,9 @@ func (r *run) restore(ctx context.Context, m *module, g api.Module) error {
 	if err := r.restoreContents(ctx, in, g, s); err != nil {
 		return err
 	}
+	if err := r.restoreRequests(s); err != nil {
+		return err
+	}
 	r.sys.moved = 0 // The bytes restored here were already charged before the snapshot.
 	r.fuel.used()   // Update the cached fuel count, which r.usage reports.
 	r.task.before = r.usage()

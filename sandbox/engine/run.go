@@ -21,6 +21,7 @@ import (
 
 	"idlemesh/gpu/kernel"
 	"idlemesh/sandbox"
+	"idlemesh/sandbox/guest"
 	"idlemesh/sandbox/transcript"
 	"idlemesh/sandbox/wasmbin"
 )
@@ -78,6 +79,7 @@ type deviceState struct {
 	more      []kernel.Info // the run's other devices
 	selected  uint32        // index of the current device
 	lastError string        // last error of a mesh_gpu_v1 call
+	requests  requestState
 }
 
 // runTimes tracks the wall and CPU time of a run.
@@ -201,6 +203,7 @@ func (r *run) do() sandbox.Result {
 	if !r.life.stopping.Load() {
 		err = r.call(m)
 	}
+	r.last.beginDelivery(len(r.gpu.requests.appended) > 0)
 	res := r.result(err)
 	if res.End != sandbox.Cancelled && res.End < sandbox.NodeLost {
 		r.finish(&res)
@@ -356,6 +359,9 @@ func (r *run) config() (wazero.ModuleConfig, error) {
 	if r.spec.Kernels > kernel.BaseVersion {
 		cfg = cfg.WithEnv(kernel.VersionVariable, fmt.Sprint(r.spec.Kernels))
 	}
+	if r.hasRequests() {
+		cfg = cfg.WithEnv(guest.RequestsVariable, "1")
+	}
 	return cfg, nil
 }
 
@@ -384,14 +390,19 @@ func (r *run) abort(err error) error {
 	return err
 }
 
-// aborted returns the reason that abort recorded, or zero if the run was not aborted.
-func (r *run) aborted() (end sandbox.End, why string) {
+// endReason returns why the run was stopped, or zero.
+func (r *run) endReason() (end sandbox.End, why string) {
 	r.life.mu.Lock()
 	defer r.life.mu.Unlock()
-	if r.life.end < sandbox.NodeLost {
+	return r.life.end, r.life.why
+}
+
+// aborted returns the reason that abort recorded, or zero if the run was not aborted.
+func (r *run) aborted() (end sandbox.End, why string) {
+	if end, why = r.endReason(); end < sandbox.NodeLost {
 		return 0, ""
 	}
-	return r.life.end, r.life.why
+	return end, why
 }
 
 // noteLimit remembers which resource limit the guest has hit. If the guest later fails, the result mentions that
@@ -464,5 +475,8 @@ func (r *run) finish(res *sandbox.Result) {
 			n, maxOutputPaths)
 	} else if err := r.sys.fs.deliver(r.host); err != nil {
 		r.abort(err)
+		if len(r.gpu.requests.appended) > 0 { // A cancellation closes the device, and so ends the delivery.
+			res.End, res.Error = r.endReason()
+		}
 	}
 }

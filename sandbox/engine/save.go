@@ -44,7 +44,7 @@ func (r *run) takeSnapshot(ctx context.Context, m *module, g api.Module) error {
 		return nil
 	}
 	s.took, s.next = time.Since(began), r.busy()+s.every
-	if r.writableBytes() > snapshot.Max {
+	if r.writableBytes() > largeState {
 		s.next = max(s.next, r.busy()+workPerSave*uint64(s.took))
 	}
 	used := r.usage()
@@ -53,8 +53,12 @@ func (r *run) takeSnapshot(ctx context.Context, m *module, g api.Module) error {
 	return nil
 }
 
-// workPerSave is how many times as long as the last snapshot took a run with much device memory works before the next.
-const workPerSave = 10
+// A run with more than largeState bytes of live device memory works workPerSave times as long as its last snapshot took
+// before it takes the next.
+const (
+	largeState  = 256 << 20
+	workPerSave = 20
+)
 
 // writableBytes returns the size of the device buffers that a snapshot has to hold.
 func (r *run) writableBytes() (sum uint64) {
@@ -62,7 +66,7 @@ func (r *run) writableBytes() (sum uint64) {
 		return 0
 	}
 	for _, b := range r.gpu.device.Save().Buffers {
-		if b.Loaded == "" {
+		if b.Loaded == "" && !r.gpu.requests.scratch[b.Handle] {
 			sum += b.Size
 		}
 	}
@@ -74,6 +78,9 @@ func (r *run) writeSnapshot(ctx context.Context, m *module, g api.Module) error 
 		if err := r.recorder.w.Flush(); err != nil {
 			return err
 		}
+	}
+	if err := r.clearForSnapshot(); err != nil {
+		return err
 	}
 	s, files, err := r.state(ctx, m, g)
 	if err != nil {
@@ -126,6 +133,7 @@ func (r *run) state(ctx context.Context, m *module, g api.Module) (s snapshot.St
 	if r.life.acc != nil {
 		held := r.gpu.device.Save()
 		s.Device, s.Selected = &held, r.gpu.selected
+		r.gpu.requests.saveTo(&s)
 	}
 	r.life.mu.Lock()
 	defer r.life.mu.Unlock()
@@ -181,8 +189,12 @@ func (r *run) writeContents(w io.Writer, g api.Module, s snapshot.State, files [
 	if s.Device == nil {
 		return nil
 	}
-	buf := make([]byte, copyChunk)
+	buf, zeros := make([]byte, copyChunk), make([]byte, copyChunk)
 	return eachChunk(*s.Device, func(b kernel.Buffer, off, n uint64) error {
+		if r.gpu.requests.scratch[b] {
+			_, err := w.Write(zeros[:n])
+			return err
+		}
 		err := r.gpu.device.Read(b, off, buf[:n])
 		if err == nil {
 			_, err = w.Write(buf[:n])

@@ -62,7 +62,11 @@ func (r *run) betweenSteps(ctx context.Context, m *module, g api.Module, took ti
 	if short && r.control != nil && r.last.control == nil { // saveLastStep pauses the other runs.
 		r.control.Wait(r.life.ctx)
 	}
-	if r.tracer.mark(); r.shouldStop() {
+	r.tracer.mark()
+	if err := r.repeatClear(); err != nil {
+		return r.abort(err)
+	}
+	if r.shouldStop() {
 		return sys.NewExitError(stoppedCode)
 	}
 	if short {
@@ -168,12 +172,16 @@ func (k teeWriter) Write(p []byte) (int, error) {
 	return k.WriteCloser.Write(p)
 }
 
-// due reports whether it is time for a snapshot.
+// due reports whether it is time for a snapshot. One that would only wait for the upload of the last is postponed.
 func (s *saver) due(r *run) bool {
 	if s == nil || s.reported {
 		return false
 	}
-	return r.busy() >= s.next || s.why != ""
+	if s.why != "" {
+		return true
+	}
+	uplink, ok := r.control.(interface{ Uploading() bool })
+	return r.busy() >= s.next && !(ok && uplink.Uploading())
 }
 
 // busy returns the run's working time in nanoseconds, counting one nanosecond per unit of fuel.

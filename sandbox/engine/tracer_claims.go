@@ -71,8 +71,13 @@ func (t *tracer) savesHere() bool {
 // recordResume separates the responses of this run from those of the run that saved its snapshot.
 func (t *tracer) recordResume() {
 	if t.hasParts() {
-		t.pending = t.committed
-		t.record(trace.Resume, nil)
-		t.committed.Size = t.pending.Size
+		t.recordLate(trace.Resume)
 	}
+}
+
+// recordLate adds an event without data to the last step, which is already committed.
+func (t *tracer) recordLate(kind trace.Kind) {
+	t.pending = t.committed
+	t.record(kind, nil)
+	t.committed.Size = t.pending.Size
 }

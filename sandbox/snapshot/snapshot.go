@@ -75,6 +75,18 @@ type State struct {
 	Selected uint32 `cbor:"21,keyasint,omitempty"`
 	// Trace is set if the run is traced. Its events so far are one of the Streams.
 	Trace *trace.State `cbor:"22,keyasint,omitempty"`
+	// Scratch lists the device buffers that the module has marked as scratch. Their contents are stored as zeros.
+	Scratch []kernel.Buffer `cbor:"23,keyasint,omitempty"`
+	// Appended lists the ranges of device buffers that will complete output files.
+	Appended []Appended `cbor:"24,keyasint,omitempty"`
+}
+
+// An Appended is a range of a device buffer that is appended to an output file when the run ends.
+type Appended struct {
+	Inode  uint64        `cbor:"1,keyasint"`
+	Buffer kernel.Buffer `cbor:"2,keyasint"`
+	Offset uint64        `cbor:"3,keyasint,omitempty"`
+	Size   uint64        `cbor:"4,keyasint"`
 }
 
 // A Stream is an output that is appended to during the run.

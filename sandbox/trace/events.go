@@ -37,6 +37,9 @@ const (
 	Response // the response of a service
 	Mark     // a hash of the chain between two calls of the module's step function
 	Resume   // no data; the following events belong to another run, which resumed from a snapshot
+
+	// Clear is an input without data: the node has zeroed the module's scratch buffers for a snapshot.
+	Clear
 )
 
 // An Event is an input of one step that does not follow from the module and its Spec, or a claim about the step.
@@ -88,7 +91,7 @@ func (r *Reader) read() (Event, error) {
 	}
 	step, errStep := binary.ReadUvarint(r.r)
 	size, errSize := binary.ReadUvarint(r.r)
-	if Kind(kind) < Request || Kind(kind) > Resume || errStep != nil || errSize != nil || size > MaxData {
+	if Kind(kind) < Request || Kind(kind) > Clear || errStep != nil || errSize != nil || size > MaxData {
 		return Event{}, fmt.Errorf("%w: invalid event of kind %d with %d bytes", ErrFormat, kind, size)
 	}
 	var data bytes.Buffer // The buffer grows as data arrives, so a forged size allocates nothing.

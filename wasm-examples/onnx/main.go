@@ -208,8 +208,7 @@ func (t *task) describe(outputs []onnx.Tensor) string {
 
 func (t *task) finish() error {
 	guest.Metric("samples", float64(t.done))
-	return errors.Join(t.outputs.flush(t.session),
-		t.session.State(func(v onnx.Tensor) error { return save("/out/"+job.StatePath(v.Name), v) }))
+	return errors.Join(t.outputs.flush(t.session), saveState(t.session))
 }
 
 func save(name string, t onnx.Tensor) error {

@@ -1,5 +1,6 @@
 """Runs that end early on a mesh of processes with default flags, and runs that the mesh refuses."""
 
+import copy
 import subprocess
 import sys
 from pathlib import Path
@@ -142,11 +143,17 @@ def test_run_that_the_quota_or_every_node_would_refuse_uploads_nothing(mesh):
     train(nn.Linear(256, 1), list(torch.randn(40, 1024, 256))).wait()
 
 
-def test_state_that_no_worker_can_hold_is_refused_before_the_upload(mesh):
+def test_state_is_limited_only_by_the_device(mesh):
+    """The state has 687 MiB, which is more than the memory that a worker has for files."""
     mesh.start("provider", "for sale", f"--join={mesh.join}", "--cpu-memory=4GiB")
     mesh.await_providers(1)
-    model, before = nn.Sequential(*(nn.Linear(2000, 2000, bias=False) for _ in range(15))), stored_mib(mesh)
-    with pytest.raises(idlemesh.NoProvider, match="task-memory"):
-        optimizer = torch.optim.AdamW(model.parameters())
-        idlemesh.train(model, lambda m, x: m(x).sum(), optimizer, [torch.ones(1, 2000)], compare=False)
-    assert stored_mib(mesh) - before < 8
+    model = nn.Sequential(*(nn.Linear(2000, 2000, bias=False) for _ in range(15)))
+    local, x = copy.deepcopy(model), torch.full((1, 2000), 1000.0)
+    optimizer, local_optimizer = torch.optim.AdamW(model.parameters()), torch.optim.AdamW(local.parameters())
+    idlemesh.train(model, lambda m, x: m(x).sum(), optimizer, [x], compare=False, max_total=1).wait()
+    local(x).sum().backward()
+    local_optimizer.step()
+    for got, want in zip(model.parameters(), local.parameters()):
+        assert (got - want).abs().mean() < 1e-5  # A step moves each weight by 1e-3.
+        moments = optimizer.state[got]["exp_avg"], local_optimizer.state[want]["exp_avg"]
+        assert torch.dist(*moments) < 1e-4 * moments[1].norm()

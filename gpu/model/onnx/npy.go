@@ -130,6 +130,15 @@ func WriteNPY(w io.Writer, t Tensor) error {
 	}); err != nil {
 		return err
 	}
+	if err := WriteNPYHeader(w, t); err != nil {
+		return err
+	}
+	_, err := w.Write(t.Data)
+	return err
+}
+
+// WriteNPYHeader writes the part of a .npy file that precedes the elements. NumPy must have the tensor's type.
+func WriteNPYHeader(w io.Writer, t Tensor) error {
 	order, shape := "<", ""
 	if t.Type.Size() == 1 {
 		order = "|"
@@ -143,9 +152,6 @@ func WriteNPY(w io.Writer, t Tensor) error {
 	text := fmt.Sprintf("{'descr': '%s%s', 'fortran_order': False, 'shape': (%s), }", order, npyTypes[t.Type], shape)
 	text += strings.Repeat(" ", npyAlignment-1-(len(text)+10)%npyAlignment) + "\n"
 	header := binary.LittleEndian.AppendUint16([]byte(npyMagic+"\x01\x00"), uint16(len(text)))
-	if _, err := w.Write(append(header, text...)); err != nil {
-		return err
-	}
-	_, err := w.Write(t.Data)
+	_, err := w.Write(append(header, text...))
 	return err
 }

@@ -28,6 +28,9 @@ type Session struct {
 	machine *machine.Machine
 	program *ops.Program
 	torn    bool // a run has failed after it had begun to change variables
+
+	scratch      map[kernel.Buffer]bool // the buffers that markScratch has seen
+	lacksScratch bool                   // the device has refused to mark one
 }
 
 // NewSession optimises the model for a device. Weights are loaded by the first run that needs them.
@@ -42,7 +45,7 @@ func (m *Model) newSession(on *machine.Machine) (*Session, error) {
 	if err := m.checkOperators(); err != nil {
 		return nil, err
 	}
-	s := &Session{model: m, machine: on}
+	s := &Session{model: m, machine: on, scratch: map[kernel.Buffer]bool{}}
 	if err := abort.Catch(func() { s.program = ops.Compile(on, m.source) }); err != nil {
 		on.Close()
 		return nil, err
@@ -73,6 +76,7 @@ func (s *Session) Run(inputs ...Tensor) ([]Tensor, error) {
 		s.torn = s.torn || s.machine.HasChanged()
 		return nil, err
 	}
+	s.markScratch()
 	return outputs, nil
 }
 
@@ -88,6 +92,35 @@ func (s *Session) State(f func(Tensor) error) error {
 			abort.On(f(Tensor{v.Name, a.Type, slices.Clone(a.Shape), a.Bytes()}))
 		}
 	})
+}
+
+// StateOnDevice is like State, but does not download the float32 variables. It passes each of them to onDevice instead,
+// without its data, and with the place and the size in bytes of its elements.
+func (s *Session) StateOnDevice(f func(Tensor) error, onDevice func(Tensor, kernel.Operand, uint64) error) error {
+	return abort.Catch(func() {
+		for _, v := range s.savedVariables() {
+			if shape, elements, ok := v.Float32s(); ok {
+				abort.On(onDevice(Tensor{v.Name, Float32, slices.Clone(shape), nil}, elements, 4*uint64(array.Count(shape))))
+				continue
+			}
+			a := s.machine.Export(v)
+			abort.On(f(Tensor{v.Name, a.Type, slices.Clone(a.Shape), a.Bytes()}))
+		}
+	})
+}
+
+// markScratch tells the device which buffers hold only intermediate results, if it has guest.Device's method for that.
+func (s *Session) markScratch() {
+	d, ok := s.machine.Device().(interface{ MarkScratch(kernel.Buffer) error })
+	if !ok || s.lacksScratch {
+		return
+	}
+	for b := range s.machine.Scratch() {
+		if !s.scratch[b] {
+			s.scratch[b] = true
+			s.lacksScratch = d.MarkScratch(b) != nil // Snapshots are then only larger.
+		}
+	}
 }
 
 func (s *Session) savedVariables() []machine.Variable {

@@ -35,6 +35,8 @@ func (f *Files) Spec(t Task, p record.Params) (sandbox.Spec, error) {
 		Module: f.Register(t.Body.Module), Inputs: map[string]sandbox.Input{}, Args: t.Body.Args, Env: map[string]string{},
 		Seed: t.Body.TaskSeed(t.Job.Ref(), t.Shard), Limits: t.Job.Value.Limits, Time: int64(t.Time),
 		FLOPS: p.FLOPS, Bandwidth: p.Bandwidth, Kernels: sandbox.KernelsOf(t.Job.Value),
+		// A recorded run has no device requests, so neither may its recomputation.
+		DeviceRequests: t.Job.Value.Needs.Features&record.FeatureDeviceRequests != 0 && !t.Body.Record,
 	}
 	maps.Copy(s.Env, t.Body.Env)
 	s.Env["MESH_JOB"] = t.Job.Ref().JobID()

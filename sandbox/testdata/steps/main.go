@@ -27,6 +27,7 @@ var (
 	dev     guest.Device
 	a, b    kernel.Buffer
 	fixed   kernel.Buffer
+	spare   kernel.Buffer // scratch; zero without device requests
 	most    = 8
 )
 
@@ -52,6 +53,41 @@ func init() {
 	fixed = must(dev.FromInput("lines", 0, 64))
 	ok(dev.Write(a, 0, make([]byte, 64)))
 	scratch = make([]byte, 1<<20)
+	if guest.HasDeviceRequests() {
+		makeRequests()
+	}
+}
+
+const spareSize = 16 << 20
+
+func makeRequests() {
+	spare = must(dev.Alloc(spareSize))
+	ok(dev.MarkScratch(spare))
+	ok(os.WriteFile("/out/state", []byte("header"), 0o600))
+	ok(dev.AppendToOutput("/out/state", a, 4, 60))
+	dev.Free(a) // The node must refuse this.
+	if os.Getenv("APPEND_SCRATCH") != "" {
+		ok(dev.AppendToOutput("/out/state", spare, 0, spareSize))
+	}
+	for i, err := range []error{
+		dev.AppendToOutput("/out/missing", a, 0, 4), dev.AppendToOutput("/out/deep", a, 0, 4),
+		dev.AppendToOutput("/in/lines", a, 0, 4), dev.AppendToOutput("/out/../in/lines", a, 0, 4),
+		dev.AppendToOutput("/out/state", a, 4, 61), dev.AppendToOutput("/out/state", a, 1<<64-1, 2),
+		dev.AppendToOutput("/out/state", a, 0, 0), dev.AppendToOutput("/out/state", 99, 0, 4),
+		dev.Write(0, guest.MarkScratchRequest, nil), dev.Write(0, 99, make([]byte, 4)),
+	} {
+		if err == nil {
+			panic(fmt.Sprint("invalid request ", i, " was accepted"))
+		}
+	}
+}
+
+func useScratch() {
+	all, sum := kernel.Operand{Buffer: spare}, kernel.Operand{Buffer: a}
+	if os.Getenv("READ_SCRATCH") != "" {
+		must(dev.Submit([]kernel.Command{{Op: kernel.Copy, Dst: sum, A: all, M: 1, N: 16}}))
+	}
+	must(dev.Submit([]kernel.Command{{Op: kernel.Fill, Dst: all, M: 1, N: spareSize / 4, Params: [10]uint32{0x7e << 24}}}))
 }
 
 //go:wasmexport step
@@ -75,6 +111,9 @@ func step() bool {
 		{Op: kernel.Add, Dst: of(b), A: of(a), B: of(fixed), M: 1, N: 16},
 		{Op: kernel.Add, Dst: of(a), A: of(a), B: of(b), M: 1, N: 16},
 	}))))
+	if spare != 0 {
+		useScratch()
+	}
 	if n < most {
 		return true
 	}

@@ -2,6 +2,7 @@ package machine
 
 import (
 	"hash/fnv"
+	"iter"
 	"slices"
 
 	"idlemesh/gpu/kernel"
@@ -50,6 +51,27 @@ func (m *Machine) Variables() []Variable { return m.variables }
 func (m *Machine) Export(v Variable) *array.Array {
 	m.forgetPlans()
 	return m.reader(v.value.store.block, 0, v.value.Shape)().Cast(v.value.Type)
+}
+
+// Float32s returns the shape of a float32 variable and the place of its elements. It returns false for a variable of
+// another type, whose elements Export has to convert.
+func (v Variable) Float32s() (shape []int, elements kernel.Operand, ok bool) {
+	b := v.value.store.block
+	return v.value.Shape, kernel.Operand{Buffer: b.buffer, Offset: b.offset}, v.value.Type == array.Float32
+}
+
+// Device returns the machine's device.
+func (m *Machine) Device() Device { return m.device }
+
+// Scratch yields the buffers whose contents no later run needs.
+func (m *Machine) Scratch() iter.Seq[kernel.Buffer] {
+	return func(yield func(kernel.Buffer) bool) {
+		for _, c := range m.arena.chunks {
+			if !yield(c.buffer) {
+				return
+			}
+		}
+	}
 }
 
 // isVariable reports whether v is a view of a variable.
