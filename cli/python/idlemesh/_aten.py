@@ -57,6 +57,11 @@ def is_native(op: Any) -> bool:
     return op.namespace == "idlemesh" or name_of(op) in _runner_operators()
 
 
+def is_transformed() -> bool:
+    """Reports whether torch.func or forward-mode autograd is active, which this package's own operators lack."""
+    return torch._C._are_functorch_transforms_active() or torch.autograd.forward_ad._current_level >= 0
+
+
 def bind(op: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> dict[str, Any]:
     """Returns all arguments of a call by their names in the operator's schema."""
     return {

@@ -18,6 +18,8 @@ from torch import Tensor
 from torch.overrides import TorchFunctionMode
 
 from ._aten import tensors_in
+from ._attention import attention
+from ._cross_entropy import cross_entropy
 from ._recorder import Recorder
 
 # These functions run more of the user's code, or call attention, so the mode must stay active inside them.
@@ -71,7 +73,7 @@ class OnCPU(TorchFunctionMode):
 
 
 class WhileRecording(OnCPU):
-    """Also passes reads of elements to a recorder, and replaces the operators that exist only on a CPU."""
+    """Also passes reads of elements to a recorder, and replaces operators that exist only on a CPU or waste memory."""
 
     def __init__(self, recorder: Recorder) -> None:
         super().__init__()
@@ -81,7 +83,8 @@ class WhileRecording(OnCPU):
             Tensor.__deepcopy__: lambda tensor, _: tensor.detach().clone().requires_grad_(tensor.requires_grad),
             Tensor.__bool__: self._truth,
             Tensor.data.__set__: recorder.rebind,  # type: ignore[attr-defined]
-            F.scaled_dot_product_attention: _attention,
+            F.scaled_dot_product_attention: attention,
+            F.cross_entropy: cross_entropy,
             F.ctc_loss: _ctc_loss,
             torch.lstm: _lstm,
             # Only the fused path of nn.TransformerEncoder needs a padding mask that is aligned.
@@ -137,21 +140,6 @@ def _stacked(data: Any) -> Tensor:
     if isinstance(data, (list, tuple)):
         return torch.stack([_stacked(item) for item in data])
     return data.detach().reshape(()) if isinstance(data, Tensor) else torch.tensor(data)
-
-
-def _attention(
-    query: Tensor,
-    key: Tensor,
-    value: Tensor,
-    attn_mask: Tensor | None = None,
-    dropout_p: float = 0.0,
-    is_causal: bool = False,
-    **options: Any,
-) -> Any:
-    if attn_mask is not None and attn_mask.dtype is torch.bool:
-        attn_mask = torch.where(attn_mask, 0.0, -torch.inf).to(query.dtype)
-    plain = torch.ops.aten._scaled_dot_product_attention_math
-    return plain(query, key, value, attn_mask, dropout_p, is_causal, **options)[0]
 
 
 def _ctc_loss(log_probs: Tensor, targets: Tensor, frames: Any, lengths: Any, **options: Any) -> Tensor:

@@ -10,6 +10,7 @@ from torch.fx._lazy_graph_module import _LazyGraphModule
 from ._aten import live_nodes
 from ._errors import Unsupported
 from ._lowering import REFUSAL, Lowering
+from ._rewrites import rewrite
 
 
 def _lower(function: Callable[..., Any], tensors: Sequence[Any], refused_call: int | None) -> Lowering:
@@ -37,6 +38,7 @@ def trace(function: Callable[..., Any], tensors: Sequence[Any]) -> torch.fx.Grap
     if refused:
         _lower(function, tensors, min(refused))
         raise Unsupported("the mesh lacks an operator that the function does not call every time")
+    live = rewrite(lowering.builder, lowering.constants, live)
     for node in reversed(graph.nodes):
         if node not in live and not node.users and node.op != "placeholder":
             graph.erase_node(node)

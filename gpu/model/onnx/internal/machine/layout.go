@@ -20,6 +20,15 @@ func (m *Machine) Empty(t array.Type, shape ...int) *Value {
 	return v
 }
 
+// Zeros is like Empty for a tensor of zeros.
+func (m *Machine) Zeros(t array.Type, shape ...int) *Value {
+	out := m.Empty(t, shape...)
+	if out.Len() > 0 {
+		m.emit(kernel.Command{Op: kernel.Fill, Dst: m.operand(out), M: 1, N: uint32(out.Len())})
+	}
+	return out
+}
+
 // operand returns the address of the first element of v, and uploads v if it is not on the device yet.
 func (m *Machine) operand(v *Value) kernel.Operand {
 	if v == nil {
@@ -222,10 +231,7 @@ func (m *Machine) rowNumbers(indices *Value, size int) kernel.Operand {
 // SumRows returns a table of the given size, whose row i is the sum of the rows that have the index i. It is the gradient of
 // Gather along the first axis.
 func (m *Machine) SumRows(rows, indices *Value, size int) *Value {
-	out := m.Empty(rows.Type, append([]int{size}, rows.Shape[indices.Rank():]...)...)
-	if out.Len() > 0 {
-		m.emit(kernel.Command{Op: kernel.Fill, Dst: m.operand(out), M: 1, N: uint32(out.Len())})
-	}
+	out := m.Zeros(rows.Type, append([]int{size}, rows.Shape[indices.Rank():]...)...)
 	if rows.Len() > 0 {
 		numbers := m.rowNumbers(indices, size)
 		m.emit(kernel.Command{Op: kernel.GetRowsBack, A: m.operand(m.Dense(rows)), B: numbers, Dst: m.operand(out),

@@ -48,6 +48,7 @@ type Machine struct {
 	spares        spares
 	hostBytes     int
 	one, invSqrt2 *Value
+	iota          *Value // see Iota
 	winograd      winogradState
 	halves        halves
 	numbers       []*Value // see Literal

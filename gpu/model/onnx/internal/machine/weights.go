@@ -3,6 +3,7 @@ package machine
 import (
 	"io"
 	"math"
+	"math/bits"
 	"slices"
 
 	"idlemesh/gpu/kernel"
@@ -47,6 +48,19 @@ func (m *Machine) Literal(x float32) *Value {
 	v.store.refs = 1 // Folding must not free it.
 	m.numbers = append(m.numbers, v)
 	return v
+}
+
+// Iota returns the float32 constant with the numbers from 0 to n-1, which is uploaded once for each power of two.
+func (m *Machine) Iota(n int) *Value {
+	if m.iota == nil || m.iota.Len() < n {
+		a := array.New(array.Float32, 1<<bits.Len(uint(n)))
+		for i := range a.F {
+			a.F[i] = float32(i)
+		}
+		m.iota = m.Constant(a)
+		m.iota.store.refs = 1 // Folding must not free it.
+	}
+	return m.iota.Slice(0, 0, n, 1)
 }
 
 // Weight returns the constant that w describes.

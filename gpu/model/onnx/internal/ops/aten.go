@@ -30,14 +30,21 @@ func number(v float64) kernel.Expr { return kernel.Constant(float32(v)) }
 func atenOperators() []operator {
 	list := slices.Concat(atenShapeOperators(), atenElementwiseOperators(), atenReduceOperators(), atenIndexOperators(),
 		atenSortOperators(), atenLayerOperators(), atenImageOperators(), atenCTCOperators())
+	fused := slices.Concat(attentionOperators(), crossEntropyOperators())
+	return slices.Concat(withFixedShapes("aten.", list), withFixedShapes("idlemesh.", fused),
+		[]operator{single("idlemesh.Expression", expression)})
+}
+
+// withFixedShapes puts operators whose commands depend only on shapes into a domain.
+func withFixedShapes(prefix string, list []operator) []operator {
 	for i, o := range list {
-		list[i] = operator{"aten." + o.name, func(c *call) []*value {
+		list[i] = operator{prefix + o.name, func(c *call) []*value {
 			c.FixedShapes = true
 			defer func() { c.FixedShapes = false }()
 			return o.run(c)
 		}}
 	}
-	return append(list, single("idlemesh.Expression", expression))
+	return list
 }
 
 // isFromPyTorch reports whether g has an operator that only cli/python writes.
@@ -192,13 +199,18 @@ func intsAttribute(name string, list ...int) proto.Attribute {
 	return proto.Attribute{Name: name, Ints: list}
 }
 
-// random returns random numbers in the result's shape. The argument "seed" holds the job's seed and the step, and the
-// attribute "stream" differs between the nodes of a graph.
-func (c *call) random(distribution kernel.Function) *value {
-	seed, stream := c.arg("seed"), c.Int("stream", 0)
+// seed returns the argument that holds the job's seed and the step.
+func (c *call) seed() *value {
+	seed := c.arg("seed")
 	if seed.Len() != 2 || seed.Type.IsFloat() {
 		abort.Errorf("the seed must be two integers")
 	}
+	return seed
+}
+
+// random returns random numbers in the result's shape. The attribute "stream" differs between the nodes of a graph.
+func (c *call) random(distribution kernel.Function) *value {
+	seed, stream := c.seed(), c.Int("stream", 0)
 	return c.Random(distribution, c.resultShape(), machine.Patch{From: seed,
 		Set: func(command *kernel.Command, from *array.Array) {
 			command.Params[0], command.Params[1], command.Params[3] = uint32(from.I[0]), uint32(stream), uint32(from.I[1])
