@@ -14,7 +14,11 @@ from ._aten import aten
 from ._optim import ADAMW_STEP, SGD_STEP
 
 torch.library.define("idlemesh::Detach", "(Tensor self) -> Tensor")
-torch.library.define("idlemesh::RequireFinite", "(Tensor self, Tensor[] checked) -> Tensor")
+torch.library.define("idlemesh::RequireFinite", "(Tensor self, Tensor[] checked, int memory) -> Tensor")
+
+# The runner recomputes activations to keep a step's tensors within these bytes. That leaves a card of 24 GB room for
+# the operators' scratch memory and for the gaps between tensors.
+_MEMORY_BUDGET = 18 << 30
 
 _PARAMETER, _GRADIENT, _STATE, _IN_PLACE = 0, 1, 3, 4  # the positions of an update's arguments
 
@@ -48,7 +52,7 @@ def order_updates(graph: Graph, kept: Sequence[bool], checked: Sequence[bool]) -
     with graph.inserting_before(first_late):
         # The metrics share the check's download, unless they are computed after it.
         carried = empty if metrics in late else metrics
-        result = _like(graph, carried, torch.ops.idlemesh.RequireFinite.default, checked_values)
+        result = _like(graph, carried, torch.ops.idlemesh.RequireFinite.default, checked_values, _MEMORY_BUDGET)
     if metrics in late:
         with graph.inserting_before(output):
             result = graph.call_function(aten.cat.default, ([result, metrics],))

@@ -54,6 +54,7 @@ func (m *Machine) Compute(f func(in []*array.Array) []*array.Array, operands ...
 	var results []*Value
 	for _, a := range call() {
 		v := m.Static(a)
+		m.work += hostByteWork * v.store.hostBytes
 		v.store.guessed = guessed
 		v.store.heavy = v.store.heavy || heavy && a.Type.IsFloat()
 		if results = append(results, v); variable {
@@ -141,6 +142,9 @@ func (m *Machine) onHost(v *Value) *Value {
 		abort.Errorf("expected a tensor, not a sequence")
 	}
 	s := v.store
+	if s.host == nil && !s.constant {
+		m.work += stallWork
+	}
 	switch {
 	case s.guessed && !m.FixedShapes:
 		abort.On(ErrNotFixed)

@@ -45,6 +45,9 @@ type Machine struct {
 	folding bool            // results are constants
 	unused  []*storage      // storages that had no references when they were added
 
+	storages int // that newStorage has made
+	work     int // see Work
+
 	spares        spares
 	hostBytes     int
 	one, invSqrt2 *Value
@@ -138,7 +141,8 @@ func (m *Machine) Collect(mark int) {
 }
 
 func (m *Machine) newStorage(s storage) *storage {
-	s.constant = m.folding
+	m.storages++
+	s.id, s.constant = m.storages, m.folding
 	m.unused = append(m.unused, &s)
 	return &s
 }
@@ -147,6 +151,7 @@ func (m *Machine) newStorage(s storage) *storage {
 func (m *Machine) emit(cmds ...kernel.Command) {
 	cost, _, err := m.checker.List(cmds, kernel.Reference{})
 	abort.On(err)
+	m.work += int(cost.FLOP)
 	total := m.cost.Add(cost)
 	if len(m.pending)+len(cmds) > kernel.MaxCommands || total.FLOP > kernel.MaxFLOP || total.Bytes > kernel.MaxBytes {
 		m.flush()

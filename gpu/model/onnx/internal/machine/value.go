@@ -25,6 +25,7 @@ type Value struct {
 // A storage holds the elements behind one or more views. It may have a copy in the module's memory, on the device and
 // in a file. On the device every element is a float32, whatever its type, unless half is set.
 type storage struct {
+	id     int // zero for a weight or a variable
 	len    int
 	host   *array.Array
 	block  block
@@ -37,6 +38,7 @@ type storage struct {
 	constant bool // it outlives the run, in a buffer of its own
 	half     bool // its block holds a weight in 16 bits
 	guessed  bool // a dry run has made up its host copy, or that of a value from which it follows
+	counted  bool // by the current call of PersistentBytes
 	refs     int
 
 	hostBytes int // counted in Machine.hostBytes

@@ -218,8 +218,12 @@ func (p *Program) call(r *routine, inputs []*value) []*value {
 	for i, v := range r.inputs {
 		p.define(v, inputs[i])
 	}
-	for i := range r.steps {
-		p.execute(&r.steps[i])
+	if rc := p.newRecomputer(r); rc != nil {
+		rc.run()
+	} else {
+		for i := range r.steps {
+			p.execute(&r.steps[i])
+		}
 	}
 	results := make([]*value, len(r.outputs))
 	for i, v := range r.outputs {

@@ -14,14 +14,14 @@ import (
 // of the old value, or they must read a result of Detach. Assign, SGD and AdamW take a value as input 0 and return it,
 // which orders them and keeps them from being pruned.
 
-const variableOp = "idlemesh.Variable"
+const variableOp, requireFiniteOp = "idlemesh.Variable", "idlemesh.RequireFinite"
 
 func stateOperators() []operator {
 	return []operator{
 		single(variableOp, func(c *call) *value { return c.Variable(c.Name, c.in(0)) }),
 		single("idlemesh.Assign", assign),
 		single("idlemesh.Detach", func(c *call) *value { return c.Detach(c.in(0)) }),
-		single("idlemesh.RequireFinite", func(c *call) *value { return c.RequireFinite(c.float(0), c.inputs[1:]) }),
+		single(requireFiniteOp, func(c *call) *value { return c.RequireFinite(c.float(0), c.inputs[1:]) }),
 		single("idlemesh.SGD", sgd().chained), single("idlemesh.AdamW", adamW().chained),
 		{"idlemesh.SGDStep", sgd().step}, {"idlemesh.AdamWStep", adamW().step},
 	}
