@@ -10,6 +10,7 @@ from idlemesh import _updates
 from idlemesh._attention import attention
 from idlemesh._trace import trace
 from torch import nn
+from torch.nn.attention import SDPBackend, sdpa_kernel
 from torch.utils.checkpoint import checkpoint
 
 CLASSES = 6500  # more than one block of the runner's
@@ -36,8 +37,7 @@ def assert_gradients_follow_pytorch(probes):
     local, sgd = copy.deepcopy(model).double(), torch.optim.SGD(model.parameters(), 0, momentum=0.5)
     run = idlemesh.train(model, total, sgd, [torch.ones(())] * 2)  # The second step is a replay.
     run.wait()
-    with torch.nn.attention.sdpa_kernel(torch.nn.attention.SDPBackend.MATH):
-        loss = total(local, 1.5)
+    loss = total(local, 1.5)
     loss.backward()
     got = {name: sgd.state[p]["momentum_buffer"] for name, p in model.named_parameters()}
     want = {name: p.grad for name, p in local.named_parameters()}
@@ -57,7 +57,12 @@ def attending(mask=None, **options):
 
 def penalised(function):
     """Returns the square of a function's gradient, whose own gradient needs second derivatives."""
-    return lambda x, *rest: torch.autograd.grad(function(x, *rest).square().sum(), x, create_graph=True)[0].square()
+
+    def penalty(x, *rest):
+        with sdpa_kernel(SDPBackend.MATH):  # PyTorch's fused attention has none.
+            return torch.autograd.grad(function(x, *rest).square().sum(), x, create_graph=True)[0].square()
+
+    return penalty
 
 
 def test_attention():

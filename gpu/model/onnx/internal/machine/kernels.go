@@ -59,15 +59,20 @@ func (m *Machine) Binary(f kernel.Function, a, b *Value) *Value {
 	a, b = a.Compact(), b.Compact()
 	distinct := array.Broadcast(a.Shape, b.Shape)
 	a, b = a.Expand(distinct), b.Expand(distinct)
+	var out *Value
 	if f == kernel.Plus || f == kernel.Times {
 		if !a.isDense() || b.isDense() && b.store.refs < a.store.refs || b.isDense() && a.store.constant {
 			a, b = b.As(a.Type), a
 		}
-		if v := m.byRow(f, a, b); v != nil {
-			return v.Expand(shape)
-		}
+		out = m.byRow(f, a, b)
 	}
-	return m.strided(f, a, b).Expand(shape)
+	if out == nil {
+		out = m.strided(f, a, b)
+	}
+	if f == kernel.Times {
+		out = boundProduct(out, a, b, 1)
+	}
+	return out.Expand(shape)
 }
 
 // byRow uses the add or mul kernel, which unlike the binary kernel can work in place. It returns nil unless a is dense
@@ -154,8 +159,10 @@ func (m *Machine) Softmax(op kernel.Op, x *Value) *Value {
 }
 
 // Periodic applies the kernel's sine or cosine, which is NaN beyond 2^20. Only if a result is NaN does the module download
-// the tensor and compute that element with exact.
+// the tensor and compute that element with exact. It does not even look if x has a bound well below that.
 func (m *Machine) Periodic(f kernel.Function, exact func(float64) float64, x *Value) *Value {
+	const safe = 1 << 19
+	largest := x.bound()
 	in := m.Dense(x.Compact())
 	source := m.operand(in)
 	out, n := m.Unary(f, in, 0, 0), in.Len()
@@ -166,7 +173,7 @@ func (m *Machine) Periodic(f kernel.Function, exact func(float64) float64, x *Va
 	readOut := m.reader(out.store.block, 0, []int{n})
 	target := out.store.block
 	m.step(0, func() {
-		if m.Dry || !math.IsNaN(readSum().At(0)) {
+		if m.Dry || largest != nil && largest() <= safe || !math.IsNaN(readSum().At(0)) {
 			return
 		}
 		angles, results := readIn(), readOut()

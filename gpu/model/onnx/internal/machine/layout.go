@@ -100,7 +100,7 @@ func (m *Machine) Reshape(v *Value, shape ...int) *Value {
 }
 
 func (m *Machine) copyOnDevice(v *Value) *Value {
-	return m.strided(kernel.Times, v, m.one.Expand(v.Shape))
+	return boundProduct(m.strided(kernel.Times, v, m.one.Expand(v.Shape)), v, m.one, 1)
 }
 
 // strided applies a binary function to two views of the same shape. The kernel takes four axes, so the others become a
@@ -166,7 +166,7 @@ func (m *Machine) Concat(axis int, parts ...*Value) *Value {
 			at += columns
 		}
 	}
-	return out
+	return boundUnion(out, parts)
 }
 
 func concat(parts []*array.Array, shape []int, rows int) *array.Array {

@@ -32,6 +32,9 @@ func (m *Machine) MatMul(a, b *Value, e Epilogue) *Value {
 	}
 	out := m.Empty(a.Type, shape...)
 	m.MatMulInto(out, a, b, e)
+	if math.Abs(float64(e.Alpha)) <= 1 && e.Bias == nil && e.Activation == 0 {
+		return boundProduct(out, a, b, a.Dim(-1))
+	}
 	return out
 }
 

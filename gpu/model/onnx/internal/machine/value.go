@@ -32,6 +32,7 @@ type storage struct {
 	weight *Weight
 	// transformed holds the Winograd transform of constant filters.
 	transformed kernel.Buffer
+	bound       bound // may be nil
 
 	heavy    bool // operators on it should run on the device
 	variable bool // it depends on the elements of the inputs, and not only on their shapes

@@ -132,11 +132,13 @@ func (a *sdpa) blockLen() int {
 	return long
 }
 
-// tiles yields the tiles in order. Values that the loop's body creates last only for their iteration.
+// tiles yields the tiles from the last queries to the first, so that causal tiles shrink and fit in the memory of those
+// before them. Values that the loop's body creates last only for their iteration.
 func (a *sdpa) tiles() iter.Seq[attentionTile] {
 	return func(yield func(attentionTile) bool) {
 		drawn := 0
-		for first, count := range a.Parts(a.queries, 1, a.blockLen()) {
+		for later, count := range a.Parts(a.queries, 1, a.blockLen()) {
+			first := a.queries - later - count
 			t := attentionTile{queries: span{first, count}, keys: a.keys}
 			if a.causal {
 				t.keys = min(a.keys, first+count)

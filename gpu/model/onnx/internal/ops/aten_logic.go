@@ -45,7 +45,7 @@ func bitwiseNot(c *call) *value {
 func bitwise(name string, ofMasks kernel.Function, f func(a, b int64) int64) operator {
 	return single(name, func(c *call) *value {
 		a, b := c.operands()
-		if a.Type == array.Bool && (a.IsHeavy() || b.IsHeavy()) {
+		if a.Type == array.Bool && (a.IsHeavy() || b.IsHeavy() || isOuterProduct(a, b)) {
 			return c.Express(x0.Combine(ofMasks, x1), a, b).As(array.Bool)
 		}
 		return c.combine(binary{integer: f}, a, b)
@@ -64,12 +64,43 @@ func (c *call) compare(f kernel.Function, a, b *value) *value {
 	switch {
 	case a.IsHeavy() || b.IsHeavy():
 		return c.Express(x0.Combine(f, x1), a, b).As(array.Bool)
+	case isInteger(a.Type) && isInteger(b.Type) && isOuterProduct(a, b):
+		ranks := c.Compute(jointRanks, a.Compact(), b.Compact())
+		return c.Express(x0.Combine(f, x1), ranks[0].Expand(a.Shape), ranks[1].Expand(b.Shape)).As(array.Bool)
 	case f == kernel.NotEqual:
 		return c.not(c.compare(kernel.Equal, a, b))
 	case a.Type.IsFloat() || b.Type.IsFloat():
 		a, b = c.real(a), c.real(b)
 	}
 	return comparison("", f != kernel.Equal, f != kernel.Less, false).run(c.withAttributes([]*value{a, b}))[0]
+}
+
+// isOuterProduct reports whether two operands broadcast to a long result of many times their size, as the positions of
+// queries and keys do in a mask. The device then computes it, so that it neither costs fuel nor crosses the bus.
+func isOuterProduct(a, b *value) bool {
+	const minLen, minRatio = 1 << 16, 32
+	a, b = a.Compact(), b.Compact()
+	n := array.Count(array.Broadcast(a.Shape, b.Shape))
+	return n >= minLen && n >= minRatio*(a.Len()+b.Len()) && a.Len()+b.Len() <= maxExact
+}
+
+// jointRanks replaces integers by their positions in the sorted union of all arrays. These compare in the same way, and
+// are exact in float32.
+func jointRanks(in []*array.Array) (ranks []*array.Array) {
+	var sorted []int64
+	for _, a := range in {
+		sorted = append(sorted, a.I...)
+	}
+	slices.Sort(sorted)
+	for _, a := range in {
+		out := array.New(array.Float32, a.Shape...)
+		for i, x := range a.I {
+			position, _ := slices.BinarySearch(sorted, x)
+			out.F[i] = float32(position)
+		}
+		ranks = append(ranks, out)
+	}
+	return ranks
 }
 
 // choose is like where, but keeps floats and masks on the device. It also makes long floats there, for kernels to read.
