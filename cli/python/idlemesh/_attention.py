@@ -13,7 +13,9 @@ from torch import Tensor
 
 from ._aten import aten, is_transformed
 
-_OPERANDS = "Tensor query, Tensor key, Tensor value, Tensor? mask, Tensor? noise, bool causal, float scale, float dropout"
+_OPERANDS = (
+    "Tensor query, Tensor key, Tensor value, Tensor? mask, Tensor? noise, bool causal, float scale, float dropout"
+)
 torch.library.define("idlemesh::Attention", f"({_OPERANDS}) -> Tensor")
 torch.library.define("idlemesh::AttentionBackward", f"(Tensor gradient, {_OPERANDS}) -> (Tensor, Tensor, Tensor)")
 torch.library.define("idlemesh::GeneratorState", "() -> Tensor", tags=[torch.Tag.nondeterministic_seeded])
@@ -108,7 +110,9 @@ def _dropout_factors(weights: Tensor, noise: Tensor | None, dropout: float) -> A
     return noise / (1 - dropout)
 
 
-def _forward(query: Any, key: Any, value: Any, mask: Any, noise: Any, causal: bool, scale: float, dropout: float) -> Any:
+def _forward(
+    query: Any, key: Any, value: Any, mask: Any, noise: Any, causal: bool, scale: float, dropout: float
+) -> Any:
     q, k, v = (_widened(x, query.shape[1]) for x in (query, key, value))
     weights = _weights(q, k, mask, causal, scale)
     return (weights * _dropout_factors(weights, noise, dropout) @ v).to(query.dtype).contiguous()

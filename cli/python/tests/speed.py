@@ -17,6 +17,7 @@ from multiprocessing import get_context
 from pathlib import Path
 
 import idlemesh
+import peft
 import torch
 import transformers as T
 from cases import own_loss
@@ -39,7 +40,20 @@ def distilbert():
     return model, torch.optim.AdamW(model.parameters(), 1e-5), batch
 
 
-CASES = {case.__name__: case for case in (resnet18, distilbert)}
+def llama_with_lora(tokens, dtype=torch.float32, **sizes):
+    model = T.AutoModelForCausalLM.from_config(T.LlamaConfig(**sizes)).to(dtype)
+    model = peft.get_peft_model(model, peft.LoraConfig(r=16, target_modules=["q_proj", "v_proj"]))
+    ids = torch.randint(sizes["vocab_size"], (1, tokens))
+    optimizer = torch.optim.AdamW([p for p in model.parameters() if p.requires_grad], 1e-4)
+    return model, optimizer, {"input_ids": ids, "attention_mask": torch.ones_like(ids), "labels": ids}
+
+
+def smollm2_lora():
+    sizes = {"vocab_size": 49152, "hidden_size": 576, "intermediate_size": 1536, "num_hidden_layers": 30}
+    return llama_with_lora(1024, **sizes, num_attention_heads=9, num_key_value_heads=3, tie_word_embeddings=True)
+
+
+CASES = {case.__name__: case for case in (resnet18, distilbert, smollm2_lora)}
 
 
 def peak_mib(pid):

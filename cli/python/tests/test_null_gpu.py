@@ -13,6 +13,15 @@ from cases import own_loss
 GPU = Path(__file__).parents[3] / "gpu"
 
 
+def small_llama():
+    """Has 16-bit weights, and rotary angles that the device computes in every step."""
+    sizes = {"vocab_size": 8192, "hidden_size": 256, "intermediate_size": 512, "num_hidden_layers": 2}
+    model, optimizer, batch = speed.llama_with_lora(
+        2048, torch.bfloat16, **sizes, num_attention_heads=2, num_key_value_heads=1
+    )
+    return model, optimizer, batch | {"position_ids": torch.arange(2048)[None]}
+
+
 def test_step_waits_only_for_its_loss(mesh, tmp_path):
     log, sensors = tmp_path / "units", tmp_path / "sensors"
     sensors.write_text("1 0 40 30000 0 -1 0 0 0\n")
@@ -23,17 +32,16 @@ def test_step_waits_only_for_its_loss(mesh, tmp_path):
     flags = [f"--join={mesh.join}", "--device=cuda:0", "--task-memory=4GiB"]
     mesh.start("provider", "for sale", *flags, LD_LIBRARY_PATH=str(tmp_path), FAKE_NVML=str(sensors))
 
-    for name, case in speed.CASES.items():
+    for case in speed.resnet18, speed.distilbert, small_llama:
         model, _, batch = case()
+        trained = [p for p in model.parameters() if p.requires_grad]
         log.write_text("")
         # The driver knows the end of a step by AdamW. Its results are wrong, so they must not be checked.
-        run = idlemesh.train(
-            model, own_loss, torch.optim.AdamW(model.parameters()), [batch] * 6, clip_grad_norm=1, audit="none"
-        )
+        run = idlemesh.train(model, own_loss, torch.optim.AdamW(trained), [batch] * 6, clip_grad_norm=1, audit="none")
         idlemesh.Job(run.id).wait()
         steps = [json.loads(line) for line in log.read_text().splitlines()][-4:]
         step = {key: statistics.median_high(step[key] for step in steps) for key in steps[0]}
-        print(name, step)
-        assert step["Optimizer"] == len(list(model.parameters()))
+        print(case.__name__, step)
+        assert step["Optimizer"] == len(trained)
         assert step["Stalls"] <= 2 and step["Allocations"] == 0
         assert (step["Downloads"], step["DownloadBytes"]) == (1, 8)

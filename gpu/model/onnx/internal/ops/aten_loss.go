@@ -54,16 +54,19 @@ func (c *call) crossEntropy(logits, target *value, wantsGradient bool) (loss, gr
 	}, target)
 	positions, labels := found[0], found[1]
 
-	logProbabilities := c.Softmax(kernel.LogSoftmax, logits)
+	// The target's probability can underflow, but the largest cannot. It is the reciprocal of the softmax's divisor.
+	const classAxis = 1 << 1
+	gap := c.sub(c.max(logits, classAxis), c.Gather(c.Reshape(logits, rows*classes), 0, positions))
+	probabilities := c.Softmax(kernel.Softmax, logits)
 	counts := number(0).Combine(kernel.LessOrEqual, x1)
-	picked := c.Gather(c.Reshape(logProbabilities, rows*classes), 0, positions)
-	losses := c.Express(counts.Select(x0.Apply(kernel.Neg), number(0)), picked.Donate(), labels)
+	losses := c.Express(counts.Select(x0.Sub(x2.Apply(kernel.Log)), number(0)),
+		gap, labels, c.max(probabilities, classAxis))
 	loss = c.Reshape(c.sum(losses, axesFrom(losses, 0)))
 	if !wantsGradient {
 		return loss, nil
 	}
-	minusOneHot := x0.Apply(kernel.Exp).Sub(x1.Combine(kernel.Equal, x2))
-	return loss, c.Express(minusOneHot.Mul(counts), logProbabilities.Donate(), labels, c.Iota(classes))
+	minusOneHot := x0.Sub(x1.Combine(kernel.Equal, x2))
+	return loss, c.Express(minusOneHot.Mul(counts), probabilities.Donate(), labels, c.Iota(classes))
 }
 
 // linearCrossEntropy takes input [rows, width], weight [classes, width] and an optional bias in place of the logits, of
