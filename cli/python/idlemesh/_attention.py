@@ -49,7 +49,7 @@ def attention(
         noise = query.new_empty(*query.shape[:-1], key.shape[-2], dtype=torch.float32).bernoulli_(1 - dropout_p)
     scale = 1 / math.sqrt(query.shape[-1]) if scale is None else scale
     settings = bool(is_causal), float(scale), float(dropout_p)
-    return _Attention.apply(query, key, value, attn_mask, noise, settings)  # type: ignore[no-untyped-call]
+    return _Attention.apply(query, key, value, attn_mask, noise, settings)
 
 
 def _fits(query: Tensor, key: Tensor, value: Tensor, mask: Tensor | None, enable_gqa: bool) -> bool:

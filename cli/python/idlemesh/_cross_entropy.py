@@ -33,7 +33,7 @@ def cross_entropy(input: Tensor, target: Tensor, **options: Any) -> Any:
     if not is_plain or not fits or is_transformed():
         return F.cross_entropy(input, target, **options)
     # The clone is free in the runner, and lets the caller change the logits before the backward pass.
-    return _CrossEntropy.apply(input.clone(), target, ignored, reduction == "mean")  # type: ignore[no-untyped-call]
+    return _CrossEntropy.apply(input.clone(), target, ignored, reduction == "mean")
 
 
 class _CrossEntropy(torch.autograd.Function):
