@@ -47,6 +47,7 @@ type fileSystem struct {
 
 func newFileSystem(r *run) (*fileSystem, error) {
 	f := &fileSystem{run: r, cache: blockCache{host: r.host, blobs: map[string]*blob{}}}
+	f.cache.cachesAtOnce = r.recorder != nil
 	tmp := uint64(maxTmp)
 	f.root = f.dir(nil, nil)
 	in := f.dir(f.root, nil)

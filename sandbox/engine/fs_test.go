@@ -101,7 +101,7 @@ func TestInputCannotBeFileAndDirectory(t *testing.T) {
 }
 
 // TestReadAhead checks the block cache. Small reads of many files that are packed into one blob must fetch each block
-// from the Host only once, and large reads must bypass the cache.
+// from the Host only once, after one exact read. Large reads and scattered ones must bypass the cache.
 func TestReadAhead(t *testing.T) {
 	pack := make([]byte, 3*blockSize+100)
 	for i := range pack {
@@ -111,6 +111,7 @@ func TestReadAhead(t *testing.T) {
 	inputs := map[string]sandbox.Input{"all": {Blob: "pack", Size: int64(len(pack))},
 		"gone":  {Blob: "nowhere", Size: 1},
 		"short": {Blob: "pack", Offset: int64(len(pack)) - 1, Size: 9}}
+	inputs["scattered"] = sandbox.Input{Blob: "pack", Offset: 2 * blockSize, Size: 1000}
 	for i := range 200 {
 		inputs[fmt.Sprint(i)] = sandbox.Input{Blob: "pack", Offset: int64(i) * 1000, Size: 1000}
 	}
@@ -133,8 +134,11 @@ func TestReadAhead(t *testing.T) {
 			t.Fatalf("file %d: %v", i, errno)
 		}
 	}
-	if h.reads != 1 {
+	if h.reads != 2 {
 		t.Errorf("%d reads of 200 small files in one block", h.reads)
+	}
+	if _, errno := readAll("in/scattered"); errno != 0 || f.cache.held != 1 {
+		t.Errorf("one read of another block leaves %d blocks cached: %v", f.cache.held, errno)
 	}
 	if b, errno := readAll("in/all"); errno != 0 || !bytes.Equal(b, pack) {
 		t.Errorf("the whole pack: %v", errno)

@@ -75,11 +75,22 @@ type blockCache struct {
 	blobs map[string]*blob
 	clock uint64
 	held  int // number of cached blocks
+
+	// A block is cached only at its second miss, so that scattered reads do not each fetch a whole block. A transcript
+	// lists every fetch, so a run that is recorded or replayed keeps the older rule, and caches at the first miss.
+	cachesAtOnce bool
+	missed       [blockCount]blockID // a ring of the latest first misses
+	misses       int
 }
 
 type blob struct {
 	io.ReaderAt
 	cached []block
+}
+
+type blockID struct {
+	blob *blob
+	at   int64
 }
 
 // A block is one cached range of a blob.
@@ -104,6 +115,14 @@ func (b *blockCache) read(name string, p []byte, off int64) error {
 			p, off = p[n:], off+int64(n)
 			continue
 		}
+		if !b.admits(blockID{r, off - off%blockSize}) {
+			n := min(int64(len(p)), blockSize-off%blockSize)
+			if err := readFull(r, p[:n], off); err != nil {
+				return err
+			}
+			p, off = p[n:], off+n
+			continue
+		}
 		data, err := b.block(r, off-off%blockSize)
 		if err != nil {
 			return err
@@ -115,6 +134,17 @@ func (b *blockCache) read(name string, p []byte, off int64) error {
 		p, off = p[n:], off+int64(n)
 	}
 	return nil
+}
+
+// admits reports whether a block is cached or should be, and otherwise notes its first miss.
+func (b *blockCache) admits(id blockID) bool {
+	isCached := slices.ContainsFunc(id.blob.cached, func(k block) bool { return k.at == id.at })
+	if b.cachesAtOnce || isCached || slices.Contains(b.missed[:], id) {
+		return true
+	}
+	b.missed[b.misses%len(b.missed)] = id
+	b.misses++
+	return false
 }
 
 func (b *blockCache) open(name string) (*blob, error) {
