@@ -92,6 +92,13 @@ func (a *Array) Cast(t Type) *Array {
 		return a
 	}
 	out := New(t, a.Shape...)
+	if t == Float32 && !a.Type.IsFloat() { // Images and masks take this path in every run.
+		elements := out.F[:len(a.I)]
+		for i, x := range a.I {
+			elements[i] = float32(float64(x))
+		}
+		return out
+	}
 	for i := range a.Len() {
 		switch {
 		case t == Float16:

@@ -18,6 +18,13 @@ func Decode(t Type, shape []int, data []byte) *Array {
 		return &Array{Type: t, Shape: shape, F: unsafe.Slice((*float32)(p), n)}
 	}
 	a := New(t, shape...)
+	if t == Uint8 { // Every step of a training run decodes its images.
+		elements := a.I[:len(data)]
+		for i, b := range data {
+			elements[i] = int64(b)
+		}
+		return a
+	}
 	for i := range n {
 		switch b := data[i*size:]; size {
 		case 1:

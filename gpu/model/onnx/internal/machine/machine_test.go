@@ -51,4 +51,12 @@ func TestPlansAreBounded(t *testing.T) {
 	}
 	expect("the oldest shape that is still kept", 0, 1)
 	expect("the evicted shape", 1, 0)
+
+	const large = maxPlanBytes / 8 * 3 / 8 // A plan counts its one result, of this length, and some overhead.
+	for n := range maxKeptBytes / (8 * large) {
+		expect("a new large shape", 1, large+n)
+	}
+	expect("a large shape that is still kept", 0, large)
+	expect("large shapes beyond the memory for plans", 2, large-1, large-2)
+	expect("the large shape that was used longest ago", 1, large+1)
 }

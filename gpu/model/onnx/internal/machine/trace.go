@@ -8,9 +8,10 @@ import (
 )
 
 const (
-	maxPlans     = 16
-	maxPlanBytes = 16 << 20 // of commands and static tensors that one plan keeps in the module's memory
-	stepBytes    = 256      // allowance for a step's closure and views
+	maxPlans     = 1024      // bounds the search for a run's plan
+	maxPlanBytes = 16 << 20  // of commands and static tensors that one plan keeps in the module's memory
+	maxKeptBytes = 128 << 20 // the same for all plans
+	stepBytes    = 256       // allowance for a step's closure and views
 )
 
 // A plan is the trace of one run.
@@ -95,10 +96,24 @@ func (m *Machine) Run(inputs []*array.Array, trace func(inputs []*Value) []*Valu
 		m.step(staticBytes(v), func() { p.results = append(p.results, read()) })
 	}
 	if m.flush(); m.plan != nil {
-		m.plans = slices.Insert(m.plans[:min(len(m.plans), maxPlans-1)], 0, p)
+		m.keep(p)
 	}
 	m.plan, m.unused = nil, nil
 	return p.finish()
+}
+
+// keep adds a plan, and evicts the least recently used ones that no longer fit. Dynamic padding gives hundreds of
+// shapes, and tracing one again can take longer than a GPU needs for the run.
+func (m *Machine) keep(p *plan) {
+	m.plans = slices.Insert(m.plans, 0, p)
+	bytes := 0
+	for i, kept := range m.plans {
+		bytes += kept.bytes
+		if i == maxPlans || bytes > maxKeptBytes {
+			m.plans = slices.Delete(m.plans, i, len(m.plans))
+			return
+		}
+	}
 }
 
 func (p *plan) accepts(inputs []*array.Array) bool {

@@ -139,6 +139,8 @@ func (c *call) convert(x *value, t array.Type) *value {
 		return c.compare(kernel.NotEqual, x, c.Literal(0))
 	case x.IsHeavy() && !x.Type.IsFloat() && t.IsFloat():
 		return x.As(t)
+	case x.Type == array.Uint8 && t.IsFloat() && x.Len() >= longLen: // Images are scaled and augmented on the device.
+		return c.Binary(kernel.Times, c.cast(x, t), c.Literal(1))
 	}
 	return c.cast(x, t)
 }

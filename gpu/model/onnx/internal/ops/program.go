@@ -257,7 +257,7 @@ func (p *Program) execute(s *step) {
 		p.drop(s.dying)
 	}
 	if err := abort.Catch(func() {
-		results := s.run(c)
+		results := s.run(c.withSizes())
 		for i, v := range s.Out {
 			if v != 0 && i >= len(results) {
 				abort.Errorf("output %d is not supported", i)
