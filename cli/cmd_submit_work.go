@@ -50,27 +50,82 @@ func measureWork(ctx context.Context, c *cli.Context, cl *client.Client, o *jobs
 		spec.Inputs[f.Path] = sandbox.Input{Blob: f.Path, Size: f.Size()}
 	}
 	maps.Copy(spec.Env, o.Env)
-	work, shards := &marketcmd.Work{}, int(max(o.Shards, 1))
+	shards := int(max(o.Shards, 1))
 	spec.Env["MESH_JOB"], spec.Env["MESH_SHARD_COUNT"] = record.Ref{}.JobID(), strconv.Itoa(shards)
 	cache, release := dryRunCache(c)
 	defer release()
-	return work, withPool(ctx, false, cache, func(ctx context.Context, pool *sandbox.Pool) error {
-		for shard := range shards {
-			spec.Env["MESH_SHARD_INDEX"] = strconv.Itoa(shard)
-			r, err := pool.Execute(ctx, "dry run", spec, host)
-			if err != nil {
-				return fmt.Errorf("submit: --dry-run: %w", err)
-			}
-			if r.End != sandbox.Exited || r.Exit != 0 {
-				return term.Usage("", "submit: task %d would fail: %s", shard,
-					term.Clean(cmp.Or(r.Error, host.stderr.String())))
-			}
-			work.Kernels += record.Work(r.Usage.Work)
-			work.Total += record.Work(r.Usage.Work) + p.GuestWork(r.Usage.Fuel)
-			work.FLOP, work.Fuel = work.FLOP+r.Usage.FLOP, work.Fuel+r.Usage.Fuel
+	var work marketcmd.Work
+	err = withPool(ctx, false, cache, func(ctx context.Context, pool *sandbox.Pool) (err error) {
+		m := workMeter{pool, spec, host, p}
+		if o.Preview != nil {
+			work, err = m.extrapolate(ctx, *o.Preview)
+		} else {
+			work, err = m.runShards(ctx, shards)
 		}
-		return nil
+		return err
 	})
+	return &work, err
+}
+
+// A workMeter runs the tasks of one job.
+type workMeter struct {
+	pool   *sandbox.Pool
+	spec   sandbox.Spec
+	host   *dryHost
+	params record.Params
+}
+
+func (m workMeter) run(ctx context.Context, shard int, args ...string) (sandbox.Usage, error) {
+	spec := m.spec
+	spec.Env["MESH_SHARD_INDEX"] = strconv.Itoa(shard)
+	spec.Args = append(args, spec.Args...)
+	r, err := m.pool.Execute(ctx, "dry run", spec, m.host)
+	if err != nil {
+		return r.Usage, fmt.Errorf("submit: --dry-run: %w", err)
+	}
+	if r.End != sandbox.Exited || r.Exit != 0 {
+		return r.Usage, term.Usage("", "submit: task %d would fail: %s", shard,
+			term.Clean(cmp.Or(r.Error, m.host.stderr.String())))
+	}
+	return r.Usage, nil
+}
+
+func (m workMeter) add(work *marketcmd.Work, u sandbox.Usage) {
+	work.Kernels += record.Work(u.Work)
+	work.Total += record.Work(u.Work) + m.params.GuestWork(u.Fuel)
+	work.FLOP += u.FLOP
+	work.Fuel += u.Fuel
+}
+
+func (m workMeter) runShards(ctx context.Context, shards int) (work marketcmd.Work, _ error) {
+	for shard := range shards {
+		u, err := m.run(ctx, shard)
+		if err != nil {
+			return work, err
+		}
+		m.add(&work, u)
+	}
+	return work, nil
+}
+
+// extrapolate runs a preview's samples once, and then twice. The difference is their cost without that of loading,
+// tracing and saving, which a long run pays only once.
+func (m workMeter) extrapolate(ctx context.Context, p jobspec.Preview) (marketcmd.Work, error) {
+	work := marketcmd.Work{Estimated: true}
+	once, err := m.run(ctx, 0, p.Argument(1))
+	if err != nil {
+		return work, err
+	}
+	twice, err := m.run(ctx, 0, p.Argument(2))
+	if err != nil {
+		return work, err
+	}
+	m.add(&work, sandbox.Usage{
+		Work: p.Scale(once.Work, twice.Work),
+		FLOP: p.Scale(once.FLOP, twice.FLOP),
+		Fuel: p.Scale(once.Fuel, twice.Fuel),
+	})
+	return work, nil
 }
 
 // dryRunCache returns a directory for the compiled runner, because compiling takes longer than most dry runs. Pools

@@ -108,8 +108,8 @@ func (d *Options) CheckONNX(t term.Terminal) error {
 	}
 	defer j.Close()
 	var problems problemList
-	shapes := problems.checkSamples(j)
-	if n := len(j.Samples); int(d.Shards) > n {
+	shapes, sizes := problems.checkSamples(j)
+	if n := j.Count(); int(d.Shards) > n {
 		problems.add("", fmt.Errorf("%d shards cannot share %d %s; pass directories of .npy files as inputs",
 			d.Shards, n, humanize.Plural(n, "sample")))
 	}
@@ -118,6 +118,7 @@ func (d *Options) CheckONNX(t term.Terminal) error {
 	}
 	if len(problems) == 0 {
 		d.estimate(j, shapes, &problems)
+		d.Preview = previewOf(j.Model.HasState(), shapes, sizes)
 	}
 	return problems.report(t, d.Name, j)
 }
@@ -173,20 +174,34 @@ func (l *problemList) add(sample string, err error) {
 	}
 }
 
-// checkSamples checks the headers of all samples, and returns for each the first sample with the same shapes.
-func (l *problemList) checkSamples(j *job.Job) (firsts []string) {
-	seen := map[string]string{}
-	for _, sample := range j.Samples {
-		inputs, err := j.Stat(sample)
-		l.add(sample, err)
-		l.add(sample, j.Model.Check(inputs...))
+// checkSamples checks the headers of all samples, and returns for each the position of the first sample with the same
+// shapes. The map has the number of elements of those first samples.
+func (l *problemList) checkSamples(j *job.Job) (firsts []int, sizes map[int]int) {
+	seen, sizes := map[string]int{}, map[int]int{}
+	for position := range j.Count() {
+		inputs, err := j.StatAt(position)
+		if err := errors.Join(err, j.Model.Check(inputs...)); err != nil {
+			l.add(j.Name(position), err)
+		}
 		shapes := fmt.Sprint(inputs)
 		if _, known := seen[shapes]; !known {
-			seen[shapes] = sample
+			seen[shapes] = position
+			sizes[position] = elementsOf(inputs)
 		}
 		firsts = append(firsts, seen[shapes])
 	}
-	return firsts
+	return firsts, sizes
+}
+
+func elementsOf(tensors []onnx.Tensor) (total int) {
+	for _, t := range tensors {
+		count := 1
+		for _, size := range t.Shape {
+			count *= size
+		}
+		total += count
+	}
+	return total
 }
 
 // report prints the problems of a job, and returns an error if there are any.
@@ -196,7 +211,7 @@ func (l problemList) report(t term.Terminal, name string, j *job.Job) error {
 	}
 	for _, p := range l[:min(len(l), maxProblems)] {
 		switch {
-		case p.sample == "" || p.others+1 == len(j.Samples):
+		case p.sample == "" || p.others+1 == j.Count():
 		case p.others > 0:
 			p.text += fmt.Sprintf(" (%s and %d more)", p.sample, p.others)
 		default:

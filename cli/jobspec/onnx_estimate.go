@@ -14,9 +14,9 @@ const (
 // runsToEstimate returns the samples whose traces, in this order, give a session the device memory that all samples
 // would. Its argument has the first sample of the same shapes for each sample. The result is exact unless the shapes
 // change so often that some changes are left out.
-func runsToEstimate(shapes []string) (runs []string, exact bool) {
+func runsToEstimate[T comparable](shapes []T) (runs []T, exact bool) {
 	exact = true
-	seen := map[string]bool{}
+	seen := map[T]bool{}
 	for i, s := range shapes {
 		switch {
 		case i >= 2 && shapes[i-1] == s && shapes[i-2] == s: // The second run shows whether a repetition needs more.
@@ -34,7 +34,7 @@ func runsToEstimate(shapes []string) (runs []string, exact bool) {
 }
 
 // estimate traces the samples in order, because one may use the variables that an earlier one has created.
-func (d *Options) estimate(j *job.Job, shapes []string, problems *problemList) {
+func (d *Options) estimate(j *job.Job, shapes []int, problems *problemList) {
 	runs, exact := runsToEstimate(shapes)
 	targets := []onnx.Target{{}}
 	if exact { // The memory must suffice on whichever device wins the auction.
@@ -51,7 +51,7 @@ func (d *Options) estimate(j *job.Job, shapes []string, problems *problemList) {
 		}
 	}
 	if state > 0 {
-		d.reserveOutput(state, len(j.Samples))
+		d.reserveOutput(state, j.Count())
 	}
 	if !d.Fixed {
 		d.DeviceMemory = 0
@@ -64,22 +64,22 @@ func (d *Options) estimate(j *job.Job, shapes []string, problems *problemList) {
 	}
 }
 
-func traceRuns(j *job.Job, target onnx.Target, runs []string, problems *problemList) onnx.Estimate {
+func traceRuns(j *job.Job, target onnx.Target, runs []int, problems *problemList) onnx.Estimate {
 	e, err := j.Model.NewEstimator(target)
 	if err != nil {
 		problems.add("", err)
 		return onnx.Estimate{}
 	}
-	failed := map[string]bool{}
+	failed := map[int]bool{}
 	for _, sample := range runs {
 		if failed[sample] {
 			continue
 		}
-		inputs, err := j.Read(sample)
+		inputs, err := j.ReadAt(sample)
 		if err == nil {
 			err = e.Run(inputs...)
 		}
-		problems.add(sample, err)
+		problems.add(j.Name(sample), err)
 		failed[sample] = err != nil
 	}
 	return e.Total()

@@ -50,6 +50,7 @@ type Options struct {
 	Source           Setting  // where the module comes from
 	Fixed            bool     // whether the job is an ONNX graph whose work is known before it runs
 	DeviceMemory     uint64   // the job's peak of device memory in bytes; zero if it is unknown
+	Preview          *Preview // the samples from which the work is extrapolated; nil if all are metered
 	isONNX           bool     // whether the module is the bundled ONNX runner
 	modelMemory      uint64   // device memory that is certain to suffice for an ONNX job, or zero
 	stateFiles       uint64   // bytes of outputs that an ONNX job with state needs, or zero

@@ -39,6 +39,8 @@ type Work struct {
 	Kernels record.Work `json:"kernels"` // time of the kernels on the reference GPU
 	FLOP    uint64      `json:"flop"`
 	Fuel    uint64      `json:"fuel"`
+	// Estimated says that only some of the job's samples were metered.
+	Estimated bool `json:"estimated,omitempty"`
 }
 
 // text formats the work and its cost at the given rates. It returns "" for nil.
@@ -47,6 +49,9 @@ func (w *Work) text(low, high record.Amount) string {
 		return ""
 	}
 	s := fmt.Sprintf("%.3f GPU-ms (%d FLOP, %d fuel)", float64(w.Total)/1e6, w.FLOP, w.Fuel)
+	if w.Estimated {
+		s = "about " + s
+	}
 	if high == 0 {
 		return s
 	}

@@ -3,7 +3,7 @@
 // The job input "model.onnx" is the model, and each other input is named after an input of the model. The outputs go to
 // /out/OUTPUT.npy. If inputs are directories, their files are samples that the job's shards divide among themselves. A
 // model with state, such as a training step, runs on its samples in order, and its variables are saved at the end. If
-// its outputs are metrics, they are printed as one line of JSON for each sample.
+// its outputs are metrics, they are printed as one line of JSON for each sample. Package job describes the files.
 package main
 
 import (
@@ -62,7 +62,7 @@ func step() (more bool) {
 type task struct {
 	job      *job.Job
 	session  *onnx.Session
-	samples  []string
+	samples  selection
 	checking *guest.PartialCheck // nil unless the task only checks an earlier one
 	hasState bool
 
@@ -74,6 +74,7 @@ func start() (*task, error) {
 	ballast = make([]byte, 8<<20)
 	var device guest.Device
 	flag.Var(&device.Math, "math", kernel.MathUsage)
+	listed := flag.String("samples", "", "Run only the samples at these `POSITIONS`, which commas separate")
 	flag.Parse()
 	checking := guest.Checking()
 	var paths []string
@@ -98,7 +99,13 @@ func start() (*task, error) {
 	}
 	shard, _ := strconv.Atoi(os.Getenv("MESH_SHARD_INDEX"))
 	shards, _ := strconv.Atoi(os.Getenv("MESH_SHARD_COUNT"))
-	t := &task{job: j, samples: j.Shard(shard, max(shards, 1)), checking: checking, hasState: j.Model.HasState()}
+	t := &task{job: j, samples: shardOf(j.Count(), shard, max(shards, 1)), checking: checking}
+	t.hasState = j.Model.HasState()
+	if *listed != "" {
+		if t.samples, err = parseSelection(*listed, j.Count()); err != nil {
+			return nil, err
+		}
+	}
 	if t.hasState && (shards > 1 || checking != nil) {
 		return nil, errors.New("the samples of a model with state depend on each other, so they cannot be divided")
 	}
@@ -121,12 +128,12 @@ const groupSamples, groupBytes = 32, 2 << 20
 
 // A group holds the inputs or the outputs of consecutive samples.
 type group struct {
-	samples []string
+	samples []int // positions in the job
 	tensors [][]onnx.Tensor
 	bytes   int
 }
 
-func (g *group) add(sample string, tensors []onnx.Tensor) {
+func (g *group) add(sample int, tensors []onnx.Tensor) {
 	g.samples, g.tensors = append(g.samples, sample), append(g.tensors, tensors)
 	for _, t := range tensors {
 		g.bytes += len(t.Data)
@@ -136,9 +143,10 @@ func (g *group) add(sample string, tensors []onnx.Tensor) {
 func (g *group) isFull() bool { return len(g.samples) >= groupSamples || g.bytes >= groupBytes }
 
 // flush saves the group's tensors as outputs, and empties it.
-func (g *group) flush(session *onnx.Session) error {
+func (g *group) flush(j *job.Job, session *onnx.Session) error {
 	defer func() { *g = group{} }()
-	for i, sample := range g.samples {
+	for i, position := range g.samples {
+		sample := j.Name(position)
 		for _, t := range g.tensors[i] {
 			if err := save("/out/"+job.OutputPath(t.Name, sample), t); err != nil {
 				return job.InSample(sample, err)
@@ -155,7 +163,7 @@ func (t *task) advance() (more bool, err error) {
 	switch {
 	case t.checking != nil:
 		return false, verify(t.checking, t.job, t.session, t.samples)
-	case t.done == len(t.samples):
+	case t.done == t.samples.count:
 		return false, t.finish()
 	}
 	err = t.runSample()
@@ -165,33 +173,34 @@ func (t *task) advance() (more bool, err error) {
 	case t.hasState && t.session.IsConsistent():
 		return false, errors.Join(err, t.finish())
 	}
-	return false, errors.Join(err, t.outputs.flush(t.session))
+	return false, errors.Join(err, t.outputs.flush(t.job, t.session))
 }
 
 func (t *task) runSample() error {
 	if len(t.inputs.samples) == 0 {
 		t.inputs = group{}
-		for i := t.done; i < len(t.samples) && !t.inputs.isFull(); i++ {
-			tensors, err := t.job.Read(t.samples[i])
+		for i := t.done; i < t.samples.count && !t.inputs.isFull(); i++ {
+			position := t.samples.at(i)
+			tensors, err := t.job.ReadAt(position)
 			if err != nil {
-				return job.InSample(t.samples[i], err)
+				return job.InSample(t.job.Name(position), err)
 			}
-			t.inputs.add(t.samples[i], tensors)
+			t.inputs.add(position, tensors)
 		}
 	}
 	sample := t.inputs.samples[0]
 	tensors, err := t.session.Run(t.inputs.tensors[0]...)
 	if err != nil {
-		return job.InSample(sample, err)
+		return job.InSample(t.job.Name(sample), err)
 	}
 	t.inputs.samples, t.inputs.tensors, t.done = t.inputs.samples[1:], t.inputs.tensors[1:], t.done+1
 	if areMetrics(tensors) {
 		return t.report(tensors)
 	}
-	guest.Progress(uint64(t.done), uint64(len(t.samples)), t.describe(tensors))
+	guest.Progress(uint64(t.done), uint64(t.samples.count), t.describe(tensors))
 	t.outputs.add(sample, tensors)
 	if t.outputs.isFull() {
-		return t.outputs.flush(t.session)
+		return t.outputs.flush(t.job, t.session)
 	}
 	return nil
 }
@@ -208,7 +217,7 @@ func (t *task) describe(outputs []onnx.Tensor) string {
 
 func (t *task) finish() error {
 	guest.Metric("samples", float64(t.done))
-	return errors.Join(t.outputs.flush(t.session), saveState(t.session))
+	return errors.Join(t.outputs.flush(t.job, t.session), saveState(t.session))
 }
 
 func save(name string, t onnx.Tensor) error {

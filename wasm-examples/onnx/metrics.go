@@ -48,7 +48,7 @@ func (t *task) report(outputs []onnx.Tensor) error {
 	if len(names) > 0 {
 		progress = fmt.Sprintf("steps, %s %.4g", names[0], values[0])
 	}
-	guest.Progress(uint64(t.done), uint64(len(t.samples)), progress)
+	guest.Progress(uint64(t.done), uint64(t.samples.count), progress)
 	_, err = fmt.Fprintf(os.Stdout, "{%s:{%s}}\n", quoted(phase), strings.Join(fields, ","))
 	return err
 }

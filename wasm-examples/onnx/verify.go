@@ -14,16 +14,17 @@ import (
 )
 
 // verify runs the model on random samples of an earlier task, until an output differs from the claimed file.
-func verify(c *guest.PartialCheck, j *job.Job, session *onnx.Session, samples []string) error {
-	for _, i := range c.Draw(len(samples)) {
-		inputs, err := j.Read(samples[i])
+func verify(c *guest.PartialCheck, j *job.Job, session *onnx.Session, samples selection) error {
+	for _, i := range c.Draw(samples.count) {
+		position := samples.at(i)
+		inputs, err := j.ReadAt(position)
 		if err != nil {
 			return err
 		}
 		outputs, err := session.Run(inputs...)
 		right := true
 		for k := 0; k < len(outputs) && right && err == nil; k++ {
-			right, err = isClaimed(job.OutputPath(outputs[k].Name, samples[i]), outputs[k])
+			right, err = isClaimed(job.OutputPath(outputs[k].Name, j.Name(position)), outputs[k])
 		}
 		if err != nil {
 			return err

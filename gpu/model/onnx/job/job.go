@@ -5,6 +5,7 @@
 //	/in/model.onnx             the model; model.onnx.1 and so on hold its external data
 //	/in/INPUT                  a .npy file that every sample shares
 //	/in/INPUT/SAMPLE.npy       or one file for each sample
+//	/in/model.onnx.samples     or a table of all samples, with their rows in model.onnx.rows
 //	/out/OUTPUT.npy            the result if no input is a directory
 //	/out/OUTPUT/SAMPLE.npy     the results otherwise
 //	/out/model.onnx.state/VARIABLE.npy   the variables after the last sample, if the model has state
@@ -19,6 +20,7 @@ import (
 	"strings"
 
 	"idlemesh/gpu/model/onnx"
+	"idlemesh/gpu/model/onnx/internal/abort"
 )
 
 // ModelFile is the name of the job input that holds the model.
@@ -50,11 +52,12 @@ type Opener func(path string) (file onnx.File, done func(), err error)
 type Job struct {
 	Model *onnx.Model
 	// Samples lists the sorted paths of the .npy files in the input directories. If no input is a directory, there is
-	// one sample with an empty name.
+	// one sample with an empty name. A job with a sample table has no such list; see Count.
 	Samples []string
 
 	open    Opener
 	inputs  []input
+	table   *table // nil unless the samples are in a table
 	closers []func()
 }
 
@@ -70,6 +73,9 @@ func Open(paths []string, open Opener) (*Job, error) {
 	err := j.load()
 	if err == nil {
 		err = j.list(slices.Sorted(slices.Values(paths)))
+	}
+	if err == nil && slices.Contains(paths, TableFile) {
+		err = j.openTable()
 	}
 	if err != nil {
 		j.Close()
@@ -161,6 +167,63 @@ func (j *Job) list(paths []string) error {
 	return nil
 }
 
+func (j *Job) openTable() error {
+	if len(j.inputs) > 0 {
+		return fmt.Errorf("input %q cannot be combined with %s, which holds all inputs", j.inputs[0].name, TableFile)
+	}
+	samples, err := j.keep(TableFile)
+	if err != nil {
+		return err
+	}
+	rows, err := j.keep(RowsFile)
+	if err != nil {
+		return err
+	}
+	j.Samples = nil
+	return inTable(func() { j.table = openTable(samples.SectionReader, rows.SectionReader, j.Model.Inputs) })
+}
+
+func inTable(read func()) error {
+	if err := abort.Catch(read); err != nil {
+		return fmt.Errorf("%s: %w", TableFile, err)
+	}
+	return nil
+}
+
+// Count returns the number of samples, whether they are files or in a table.
+func (j *Job) Count() int {
+	if j.table != nil {
+		return j.table.count
+	}
+	return len(j.Samples)
+}
+
+// Name returns the name of the sample at a position below Count.
+func (j *Job) Name(position int) string {
+	if j.table != nil {
+		return fmt.Sprintf("%06d.npy", position)
+	}
+	return j.Samples[position]
+}
+
+// ReadAt returns the inputs of the sample at a position below Count.
+func (j *Job) ReadAt(position int) (tensors []onnx.Tensor, err error) {
+	if j.table == nil {
+		return j.Read(j.Samples[position])
+	}
+	err = inTable(func() { tensors = j.table.sample(position, true) })
+	return tensors, err
+}
+
+// StatAt is like Stat for the sample at a position below Count.
+func (j *Job) StatAt(position int) (tensors []onnx.Tensor, err error) {
+	if j.table == nil {
+		return j.Stat(j.Samples[position])
+	}
+	err = inTable(func() { tensors = j.table.sample(position, false) })
+	return tensors, err
+}
+
 // Shard returns the samples of one of count tasks. Samples are dealt in turn, which balances sorted sizes.
 func (j *Job) Shard(index, count int) (samples []string) {
 	for i := index; i < len(j.Samples); i += count {
@@ -169,7 +232,7 @@ func (j *Job) Shard(index, count int) (samples []string) {
 	return samples
 }
 
-// Read returns the inputs of a sample.
+// Read returns the inputs of one of Samples.
 func (j *Job) Read(sample string) ([]onnx.Tensor, error) { return j.read(sample, onnx.ReadNPY) }
 
 // Stat is like Read, but returns the tensors without their data. If some files are invalid, it returns the other

@@ -1,0 +1,58 @@
+package jobspec
+
+import (
+	"cmp"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// These constants bound the time that the dry run of a training job takes. The first sample of a shape is traced,
+// which takes much longer than a replay.
+const (
+	previewSamples = 64
+	previewShapes  = 16
+	previewSaving  = 4 // A preview runs its samples three times, so it pays only for this many times as many.
+)
+
+// A Preview holds the samples that stand for all samples of a long training run.
+type Preview struct {
+	positions []int
+	total     int
+}
+
+// previewOf returns evenly spaced quantiles of the samples by size, or nil if all should be metered. Its arguments are
+// the results of checkSamples.
+func previewOf(hasState bool, shapes []int, sizes map[int]int) *Preview {
+	count := previewSamples
+	if len(sizes) > previewShapes {
+		count = previewShapes
+	}
+	if !hasState || len(shapes) <= previewSaving*count {
+		return nil
+	}
+	sorted := slices.SortedFunc(slices.Values(shapes), func(a, b int) int {
+		return cmp.Or(cmp.Compare(sizes[a], sizes[b]), cmp.Compare(a, b))
+	})
+	p := &Preview{total: len(shapes)}
+	for i := range count {
+		p.positions = append(p.positions, sorted[(2*i+1)*len(sorted)/(2*count)])
+	}
+	slices.Reverse(p.positions) // The first sample then allocates memory that suits all others.
+	return p
+}
+
+// Argument returns the argument that makes the runner go through the samples a number of times.
+func (p Preview) Argument(passes int) string {
+	var fields []string
+	for _, position := range slices.Repeat(p.positions, passes) {
+		fields = append(fields, strconv.Itoa(position))
+	}
+	return "-samples=" + strings.Join(fields, ",")
+}
+
+// Scale returns a cost of the whole run, given that cost for one pass and for two.
+func (p Preview) Scale(once, twice uint64) uint64 {
+	perSample := float64(twice-min(once, twice)) / float64(len(p.positions))
+	return once + uint64(perSample*float64(p.total-len(p.positions)))
+}
