@@ -11,6 +11,7 @@ from torch.fx import GraphModule, Node
 from . import _onnx as onnx
 from ._aten import Spec, arguments, inputs_of, live_nodes, name_of
 from ._fusion import Program, fuse, operands_of
+from ._scalars import digest
 from ._tree import to_numpy
 
 SEED = "seed"  # the input with the job's seed and the step
@@ -20,7 +21,7 @@ SEED = "seed"  # the input with the job's seed and the step
 class Encoded:
     """The nodes of a graph, with the names of its results."""
 
-    nodes: list[bytes] = field(default_factory=list)
+    nodes: list[onnx.Node] = field(default_factory=list)
     results: list[str] = field(default_factory=list)  # empty for None
 
 
@@ -46,7 +47,7 @@ class _Encoder:
                 continue
             if node.op == "get_attr":
                 tensor = operator.attrgetter(node.target)(self.graph)
-                self.names[node] = self.constants.add(self.prefix + node.name, to_numpy(tensor))
+                self.names[node] = self.constants.add("constant " + digest(tensor), to_numpy(tensor))
             elif node.op == "output":
                 self.out.results = [self.names[result] for result in node.args[0]]
             elif node.target is operator.getitem:

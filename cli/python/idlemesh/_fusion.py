@@ -10,10 +10,12 @@ from typing import Any
 import torch
 from torch.fx import Node
 
-from ._aten import bind, inputs_of, name_of
+from ._aten import Spec, bind, inputs_of, name_of
 
 # A program is in postfix order. A node or a number pushes its value, and a string applies that function.
 Program = list[Node | float | str]
+
+FUSES = "fuses"  # the key in a node's meta that overrides is_worth_fusing
 
 # These are the limits of gpu/kernel/expression.go.
 _MAX_OPERANDS, _MAX_BYTES, _MAX_STACK = 3, 40, 4
@@ -48,13 +50,18 @@ def _formula(name: str, args: dict[str, Any]) -> list[Any] | None:
     return {"rsqrt": [x, "sqrt", "reciprocal"], "clone": [x], "copy": [args.get("src")]}.get(name)
 
 
+def is_worth_fusing(node: Node) -> bool:
+    spec = node.meta.get("val")
+    return isinstance(spec, Spec) and spec.shape.numel() >= _MIN_ELEMENTS
+
+
 def _program_of(node: Node) -> Program | None:
     """Returns the program for one node, if it is elementwise and all its tensors are floats."""
     op = node.target
     if not isinstance(op, torch._ops.OpOverload) or op.namespace != "aten":
         return None
     formula = _formula(name_of(op).removeprefix("aten."), bind(op, node.args, node.kwargs))
-    if formula is None or node.meta["val"].shape.numel() < _MIN_ELEMENTS:
+    if formula is None or not node.meta.get(FUSES, is_worth_fusing(node)):
         return None
     operands = operands_of(formula)
     if not all(x.meta["val"].dtype.is_floating_point for x in (node, *operands)):

@@ -129,6 +129,16 @@ class Hosts:
             step.changes |= {(*path, *inner): leaf for inner, leaf in self._twins[path].commit().items()}
         return step
 
+    @contextmanager
+    def undoing_counts(self) -> Iterator[None]:
+        """Sets the fused optimizers back to their present numbers of steps."""
+        counts = [(fused, fused.counts.copy()) for fused in self._fused.values()]
+        try:
+            yield
+        finally:
+            for fused, earlier in counts:
+                fused.counts = earlier
+
     def prepare_recording(self, with_twins: bool) -> None:
         """Brings the traced optimizers up to date, and makes new twins if step_twins will be called."""
         for twin in self._twins.values():
@@ -228,7 +238,7 @@ class Hosts:
 
     def _traced_step(self, path: Path, original: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
         (recorder, step), optimizer = self._active, self._optimizers[path]
-        first_scalar = len(recorder.recording.scalars)
+        first_scalar, first_read = len(recorder.recording.scalars), len(recorder.recording.reads)
         with self._inside():
             parameters, groups = parameters_of(optimizer), optimizer.param_groups
             call = HostCall(path, frozenset(i for i, p in enumerate(parameters) if p.grad is not None))
@@ -247,6 +257,7 @@ class Hosts:
                     group[option] = False
             result = original(*args, **kwargs)
         step.traced_scalars += range(first_scalar, len(recorder.recording.scalars))
+        del recorder.recording.reads[first_read:]  # An optimizer reads its own counters, which differ in every step.
         self._updated.update(id(parameters[index]) for index in call.args)
         self._updated.update(id(p) for p in parameters if p.grad is not None)
         return result

@@ -4,9 +4,9 @@ The journal travels with the job as one of its variables. It is gzipped JSON, an
 comes back from a provider, who must not set the user's variables, so a label of the job holds its hash.
 """
 
-import gzip
 import hashlib
 import json
+import zlib
 from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from typing import Any
@@ -17,6 +17,8 @@ from ._snapshot import Leaf
 JOURNAL = "(journal)"  # the variable's name
 JOURNAL_LABEL = "idlemesh.journal"
 FORMAT = 1
+_GZIP = 16 + zlib.MAX_WBITS
+_to_json = json.JSONEncoder(separators=(",", ":"), default=repr).encode
 _ABSENT = object()
 _TRANSIENT = {WEAK_REFERENCE, *HOOK_TABLES}
 
@@ -59,10 +61,15 @@ class Journal:
         self._initial = initial
         # An optimizer gives all its parameters the same count, so an entry lists groups of paths with one leaf each.
         self._groups: dict[tuple[Path, ...], int] = {}
-        self._entries: list[list[tuple[int, Leaf]]] = [[]]  # The first has the changes before the first sample.
+        self._entry: list[tuple[int, Leaf]] = []  # of the latest sample, or of the time before the first
+        # Earlier entries are compressed at once, so that a long run needs little memory.
+        self._compressor = zlib.compressobj(wbits=_GZIP)
+        self._compressed = bytearray()
+        self._write('{"samples":[')
 
     def start_sample(self) -> None:
-        self._entries.append([])
+        self._write(_to_json(self._entry) + ",")
+        self._entry = []
 
     def add(self, changes: Mapping[Path, Leaf]) -> None:
         """Adds changes to the latest sample."""
@@ -71,7 +78,7 @@ class Journal:
             if self._comes_back(path, leaf):
                 grouped[type(leaf), leaf].append(path)
         for (_, leaf), paths in grouped.items():
-            self._entries[-1].append((self._groups.setdefault(tuple(paths), len(self._groups)), leaf))
+            self._entry.append((self._groups.setdefault(tuple(paths), len(self._groups)), leaf))
 
     def _comes_back(self, path: Path, leaf: Leaf) -> bool:
         """Leaves out what is behind a weak reference, and the hooks that a step installs, which JSON cannot hold.
@@ -82,7 +89,7 @@ class Journal:
         return not is_new_flag and _TRANSIENT.isdisjoint(path)
 
     def encode(self, originals: Mapping[str, Path], changed: Sequence[str]) -> bytes:
-        """Returns the journal, with the path of each original tensor and the names of those that change."""
+        """Ends and returns the journal, with the path of each original tensor and the names of those that change."""
         paths = dict.fromkeys(path for group in self._groups for path in group)
         content = {
             "format": FORMAT,
@@ -90,6 +97,9 @@ class Journal:
             "changed": changed,
             "initial": [(path, self._initial[path]) for path in paths if path in self._initial],
             "groups": list(self._groups),
-            "samples": self._entries,
         }
-        return gzip.compress(json.dumps(content, separators=(",", ":"), default=repr).encode(), 6, mtime=0)
+        self._write(_to_json(self._entry) + "]," + _to_json(content).removeprefix("{"))
+        return bytes(self._compressed + self._compressor.flush())
+
+    def _write(self, text: str) -> None:
+        self._compressed += self._compressor.compress(text.encode())

@@ -1,5 +1,6 @@
 """Writes ONNX files, and reads the names of their inputs. The field numbers are those of onnx.proto3."""
 
+import functools
 import io
 import struct
 import sys
@@ -26,6 +27,7 @@ class Graph(NamedTuple):
     data: bytes
 
 
+@functools.cache
 def type_number(dtype: Any) -> int:
     """Returns ONNX's number for a type of NumPy or PyTorch."""
     name = str(dtype).removeprefix("torch.")
@@ -79,17 +81,28 @@ def _attribute(name: str, value: Any) -> bytes:
     return _field(1, name) + _field(number + 5 * listed, *items) + _field(20, kind + 5 * listed)
 
 
-def node(op: str, inputs: Sequence[str], outputs: Sequence[str], name: str = "", /, **attributes: Any) -> bytes:
-    """Returns a NodeProto. An operator outside ONNX's own domain has its domain and a dot in front."""
-    domain, _, op = op.rpartition(".")
-    encoded = (_attribute(key, value) for key, value in attributes.items())
-    return (_field(1, *inputs) + _field(2, *outputs) + _field(3, name) + _field(4, op) + _field(5, *encoded)) + _field(
-        7, domain
-    )
+class Node(NamedTuple):
+    """A NodeProto. An operator outside ONNX's own domain has its domain and a dot in front."""
+
+    op: str
+    inputs: tuple[str, ...]
+    outputs: tuple[str, ...]
+    name: str
+    attributes: Mapping[str, Any]
+
+    def encode(self) -> bytes:
+        domain, _, op = self.op.rpartition(".")
+        attributes = (_attribute(key, value) for key, value in self.attributes.items())
+        values = _field(1, *self.inputs) + _field(2, *self.outputs)
+        return values + _field(3, self.name) + _field(4, op) + _field(5, *attributes) + _field(7, domain)
+
+
+def node(op: str, inputs: Sequence[str], outputs: Sequence[str], name: str = "", /, **attributes: Any) -> Node:
+    return Node(op, tuple(inputs), tuple(outputs), name, attributes)
 
 
 def graph(
-    nodes: Sequence[bytes],
+    nodes: Sequence[Node],
     outputs: Sequence[str],
     inputs: Mapping[str, Any] | None = None,
     tensors: Sequence[bytes] = (),
@@ -99,7 +112,8 @@ def graph(
         _field(1, name) + _field(2, _field(1, _field(1, type_number(dtype)))) for name, dtype in (inputs or {}).items()
     )
     results = (_field(1, name) for name in outputs)
-    return Graph(_field(1, *nodes) + _field(5, *tensors) + _field(11, *declared) + _field(12, *results))
+    encoded = _field(1, *map(Node.encode, nodes))
+    return Graph(encoded + _field(5, *tensors) + _field(11, *declared) + _field(12, *results))
 
 
 class Initializers:
@@ -112,6 +126,8 @@ class Initializers:
     def __init__(self, directory: Path) -> None:
         self._directory = directory
         self.tensors: dict[str, bytes] = {}
+        self.numbers: dict[str, bool | float] = {}
+        """The value of each name that the method number has returned."""
 
     def add(self, name: str, array: Array) -> str:
         """Adds a constant unless there is one with this name, and returns the name."""
@@ -142,9 +158,13 @@ class Initializers:
 
     def number(self, x: bool | float) -> str:
         """Returns the name of a constant without axes."""
-        dtype = np.bool_ if isinstance(x, bool) else np.int64 if isinstance(x, int) else np.float32
-        with np.errstate(over="ignore"):  # The extremes of float64 become infinite.
-            return self.add(f"number {x!r}", np.array(x, dtype))
+        name = f"number {x!r}"
+        if name not in self.numbers:
+            self.numbers[name] = x
+            dtype = {bool: np.bool_, int: np.int64}.get(type(x), np.float32)
+            with np.errstate(over="ignore"):  # The extremes of float64 become infinite.
+                self.add(name, np.array(x, dtype))
+        return name
 
 
 def save(path: Path, main: Graph) -> None:

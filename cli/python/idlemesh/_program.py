@@ -19,11 +19,14 @@ from ._source import describe
 from ._state import Variable
 from ._tree import Array, to_numpy
 
-# The first axis of this input selects a variant. The input has no elements, so the choice is made once for each shape.
+# The first axis of this input selects a variant, and the second a row of that variant's sizes. The input has no
+# elements, so the choice is made once for each shape.
 VARIANT = "variant"
+ROW = "row of sizes"  # the value with the length of the second axis
 HYPERPARAMETERS = "hyperparameters"  # the input with the rows of the fused optimizers
 HOST_VALUES = "host values"  # the input with the scalars and the constants that differ between steps
 MAX_VARIANTS = 500  # The runner allows 1,024 subgraphs, and each variant takes two.
+_TOO_MANY = f"the job needs more than {MAX_VARIANTS} different graphs"
 
 
 def value_name(variable: str) -> str:
@@ -41,15 +44,23 @@ class Program:
     types: dict[str, Any] = field(default_factory=dict)
     """The element type of each input."""
     _read: set[str] = field(default_factory=set)
-    _nodes: list[bytes] = field(default_factory=list)  # that precede the variants
+    _nodes: list[onnx.Node] = field(default_factory=list)  # that precede the variants
     _declared: set[str] = field(default_factory=set)
 
     def __post_init__(self) -> None:
         self.constants = onnx.Initializers(self.directory)
 
-    def add(self, graph: torch.fx.GraphModule, recording: Recording, slots: Slots) -> Encoded:
-        """Encodes the graph of a recording as the next variant."""
-        prefix, rows = f"{len(self.variants)} ", []
+    @property
+    def prefix(self) -> str:
+        """The start of the names of the next variant's values."""
+        return f"{len(self.variants)} "
+
+    def add(self, graph: torch.fx.GraphModule, recording: Recording, slots: Slots) -> None:
+        self.variants.append(self.encode(graph, recording, slots))
+
+    def encode(self, graph: torch.fx.GraphModule, recording: Recording, slots: Slots) -> Encoded:
+        """Encodes the graph of a recording so that it can be the next variant."""
+        prefix, rows = self.prefix, []
         names, live = [], live_nodes(graph.graph)
         for x, node in zip(graph_inputs(recording, slots), graph.graph.find_nodes(op="placeholder")):
             names.append(self._input_name(x, recording, prefix) if node in live else "")
@@ -57,7 +68,6 @@ class Program:
                 rows.append(onnx.node("Gather", [HYPERPARAMETERS, self.constants.number(x.key)], [names[-1]]))
         variant = encode(graph, [*names, HOST_VALUES], prefix, self.constants)
         variant.nodes[:0] = rows
-        self.variants.append(variant)
         return variant
 
     def _input_name(self, x: Input, recording: Recording, prefix: str) -> str:
@@ -92,7 +102,9 @@ class Program:
             tensor = torch.zeros(self.variables[name].shape) if initial is None else initial
             self.constants.add_tensor(value_name(name), tensor)
         keep = [value_name(name) for name in kept]
-        nodes = [*self._nodes, onnx.node("Shape", [VARIANT], ["number"], end=1)]
+        nodes = [*self._nodes, onnx.node("Shape", [VARIANT], ["choice"])]
+        nodes.append(onnx.node("Gather", ["choice", self.constants.number(0)], ["number"]))
+        nodes.append(onnx.node("Gather", ["choice", self.constants.number(1)], [ROW]))
         nodes.append(onnx.node("idlemesh.Assign" if keep else "Identity", ["number", *keep, *keep], ["chosen"]))
         results = [self.constants.number(0.0)] * len(outputs)
         for i, variant in enumerate(self.variants):
@@ -118,21 +130,24 @@ def batch_inputs(tensors: Sequence[torch.Tensor]) -> dict[str, Array]:
     return {batch_input(i, tensor.dtype): to_numpy(tensor) for i, tensor in enumerate(tensors)}
 
 
-def selection(variant: int, seed: int, sample: int) -> dict[str, Array]:
+def selection(variant: int, seed: int, sample: int, row: int = 0) -> dict[str, Array]:
     """Returns the inputs that select a sample's variant and its random numbers."""
-    return {VARIANT: np.empty((variant, 0), np.int64), SEED: np.array([seed, sample], np.int64)}
+    return {VARIANT: np.empty((variant, row, 0), np.int64), SEED: np.array([seed, sample], np.int64)}
 
 
 def require_room(variants: Mapping[Hashable, Any], last: Recording, new: Recording) -> None:
     """Refuses a recording for which the model has no room, and says how it differs from the last one."""
     if len(variants) < MAX_VARIANTS:
         return
-    message = f"the job needs more than {MAX_VARIANTS} different graphs"
     shapes = [[x.layout for x in recording.inputs if x.source == "batch"] for recording in (last, new)]
     if shapes[0] != shapes[1]:
-        raise Unsupported(f"{message}, because each combination of shapes takes one; pad the batches to a few sizes")
+        raise too_many_shapes()
     differing = (i for i, (a, b) in enumerate(zip(last.calls, new.calls)) if a != b)
     location = new.locations[next(differing, -1)] if new.calls else ()
     raise Unsupported(
-        f"{message}, because Python code takes a new path or passes a new size, first here:" + describe(location)
+        f"{_TOO_MANY}, because Python code takes a new path or passes a new size, first here:" + describe(location)
     )
+
+
+def too_many_shapes() -> Unsupported:
+    return Unsupported(f"{_TOO_MANY}, because its shapes cannot share one; pad the batches to a few sizes")

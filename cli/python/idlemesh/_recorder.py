@@ -18,7 +18,7 @@ from ._errors import Unsupported
 from ._foreach import call_for_each
 from ._placeholder import Layout, Placeholder, is_stale, layouts_of, mark_stale, refuse, storage_id
 from ._recording import BOOL, FLOAT, LIST, SCALAR, TENSOR, Call, Input, Recording, arguments, flattened, schema_of
-from ._scalars import formula_of
+from ._scalars import digest, formula_of
 from ._source import Location, describe, here
 
 _MAX_KNOWN_ELEMENTS = 1 << 22
@@ -87,11 +87,11 @@ class Recorder(TorchDispatchMode):
 
     def has_seen(self, tensor: torch.Tensor) -> bool:
         """Reports whether the function has used or made a tensor."""
-        return self._find(tensor) is not None
+        return self.find(tensor) is not None
 
     def has_made(self, tensor: torch.Tensor) -> bool:
         """Reports whether a tensor is the result of a call, or has been changed by one that did not run."""
-        number = self._find(tensor)
+        number = self.find(tensor)
         if number is None:
             return False
         return self._bases[number] in self._stale or self._bases[number] not in self._foreign
@@ -121,7 +121,7 @@ class Recorder(TorchDispatchMode):
 
     def number(self, tensor: torch.Tensor) -> int:
         """Returns a tensor's number. At its first use, a tensor from outside becomes an input."""
-        number = self._find(tensor)
+        number = self.find(tensor)
         if number in self._unused_empties:
             self._unused_empties.remove(number)
             with torch._C._DisableTorchDispatch():
@@ -145,7 +145,8 @@ class Recorder(TorchDispatchMode):
             self.recording.draws[position] = value
         return self.recording
 
-    def _find(self, tensor: torch.Tensor) -> int | None:
+    def find(self, tensor: torch.Tensor) -> int | None:
+        """Returns a tensor's number, or None before its first use."""
         if type(tensor) is Placeholder and tensor.origin and tensor.origin[0] is self._identity:
             return tensor.origin[1]
         found = self._numbers.get(id(tensor))
@@ -202,6 +203,8 @@ class Recorder(TorchDispatchMode):
             self._refuse(DATA_DEPENDENT)
         if self._bases[number] in self._random:
             self._note_read_of_draw()
+        with torch._C._DisableTorchDispatch(), torch._C.DisableTorchFunction():
+            self.recording.reads.append(digest(value))
         return value
 
     def _note_read_of_draw(self) -> None:
@@ -243,7 +246,7 @@ class Recorder(TorchDispatchMode):
     def __torch_dispatch__(self, op: Any, types: Any, args: Sequence[Any] = (), kwargs: Any = None) -> Any:
         kwargs = kwargs or {}
         if op is aten.detach.default:
-            found = self._find(args[0])  # PyTorch detaches a new tensor before it has been filled.
+            found = self.find(args[0])  # PyTorch detaches a new tensor before it has been filled.
             number = self.number(args[0]) if found is None else found
             return self._bind(self._view_of(number, self.recording.layouts[number], args[0]), number)
         if op is aten.lift_fresh.default:  # torch.tensor has just made the argument.

@@ -59,6 +59,8 @@ class Recording:
     constants: list[torch.Tensor] = field(default_factory=list)
     locations: list[Location] = field(default_factory=list)
     """The source of each call."""
+    reads: list[Hashable] = field(default_factory=list)
+    """Identifies the elements of each tensor that Python has read."""
     draws: list[torch.Tensor | None] = field(default_factory=list)
     """The result of each random call that has run here because Python reads it, and None for the others."""
     draw_location: Location = ()

@@ -2,7 +2,6 @@
 
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Any
 from urllib.parse import unquote
 
 import numpy as np
@@ -24,28 +23,15 @@ class Samples:
         self._directory = directory
         self.inputs: dict[str, Path] = {}
         self.count = self.bytes = 0
-        self._written: dict[str, set[int]] = {}
 
     def add(self, arrays: Mapping[str, Array]) -> None:
         """Writes the inputs of the next sample."""
-        self.write(self.count, arrays)
-        self.count += 1
-
-    def write(self, sample: int, arrays: Mapping[str, Array]) -> None:
-        """Writes inputs of any sample."""
         for name, array in arrays.items():
-            if name not in self._written:
-                self.inputs[file_name(name)] = self._directory / str(len(self.inputs))
-                self.inputs[file_name(name)].mkdir(parents=True, exist_ok=True)
-            np.save(self.inputs[file_name(name)] / f"{sample:06d}.npy", array, allow_pickle=False)
-            self._written.setdefault(name, set()).add(sample)
+            directory = self.inputs.setdefault(file_name(name), self._directory / str(len(self.inputs)))
+            directory.mkdir(parents=True, exist_ok=True)
+            np.save(directory / f"{self.count:06d}.npy", array, allow_pickle=False)
             self.bytes += array.nbytes
-
-    def fill_gaps(self, types: Mapping[str, Any]) -> None:
-        """Gives each sample an empty array for the inputs that only other samples use."""
-        for name, written in self._written.items():
-            for sample in set(range(self.count)) - written:
-                self.write(sample, {name: np.empty(0, types[name])})
+        self.count += 1
 
 
 def load(path: Path) -> Array:

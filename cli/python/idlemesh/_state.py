@@ -146,6 +146,17 @@ class State:
             self.view = self._view(snapshot)
             yield
 
+    @contextmanager
+    def undoing(self) -> Iterator[None]:
+        """Undoes a step that is recorded within the context, and sets the random generators back."""
+        view, changing, backup, random = self.view, set(self.changing), self.backup(), self.random_state()
+        try:
+            yield
+        finally:
+            backup.restore()
+            random.restore()
+            self.view, self.changing = view, changing
+
     def backup(self) -> Snapshot:
         """Returns a snapshot that includes the optimizers and the schedulers."""
         return Snapshot(self._paths)

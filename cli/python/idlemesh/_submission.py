@@ -4,7 +4,7 @@ import hashlib
 import numbers
 import tempfile
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
@@ -22,6 +22,7 @@ from ._run import Run
 from ._snapshot import Snapshot
 from ._state import State
 from ._steps import Phase, Steps
+from ._table import SampleTable
 from ._tracer import Batch, Function
 from ._training_job import TrainingJob
 
@@ -87,19 +88,19 @@ def prepared(loop: Loop) -> Iterator[Prepared]:
         directory, state = Path(temporary), State(loop.roots)
         timeout = _check_options(loop, directory).timeout
         seed = _seed(loop.seed)
-        with state.borrowed(keeps_gradients=not loop.is_train):
+        with closing(SampleTable(directory)) as samples, state.borrowed(keeps_gradients=not loop.is_train):
             steps = Steps(state, loop.compare, freezes=loop.is_train)
-            job = TrainingJob(steps, directory, keeps_gradients=not loop.is_train)
+            job = TrainingJob(steps, samples, directory, keeps_gradients=not loop.is_train)
             first_schedule = steps.hosts.settings
             count = _take_epochs(loop, steps, job)
             _warn_of_idle_parameters(steps.hosts.never_updated())
             file = job.save(seed)
         torch.randint(2, ())  # The next run must get another seed, even if nothing else has used the generator.
         # A dry run meters the job on this machine, which the job's time limit must not cut short.
-        quoted = replace(_quote(loop, file, job.samples.inputs, timeout=None), timeout=timeout)
+        quoted = replace(_quote(loop, file, samples.inputs, timeout=None), timeout=timeout)
         _warn_of_limits(quoted, count)
         schedules = first_schedule, steps.hosts.settings
-        yield Prepared(loop, file, job.samples.inputs, job.labels, quoted, "train" in steps.compared, schedules)
+        yield Prepared(loop, file, samples.inputs, job.labels, quoted, "train" in steps.compared, schedules)
 
 
 def _seed(given: int | None) -> int:
@@ -137,11 +138,11 @@ def _take_epochs(loop: Loop, steps: Steps, job: TrainingJob) -> int:
             job.add(step, batch)
 
     def take_all(phase: Phase, function: Function, batches: Iterable[Any]) -> int:
-        before = job.samples.count
+        before = len(job.samples)
         for item in batches:
             take(phase, function, item)
             bar.update(phase == "train")
-        return job.samples.count - before
+        return len(job.samples) - before
 
     modules = [module for _, module in steps.state.view.snapshot.instances(torch.nn.Module)]
     count = 0

@@ -37,9 +37,17 @@ class Batch:
 
     def key(self) -> Hashable | None:
         """Returns a value that is equal for batches that look the same to Python, or None if that cannot be told."""
+        kind = self.kind()
+        return None if kind is None else (kind, self.sizes())
+
+    def kind(self) -> Hashable | None:
+        """Is like key, but ignores the sizes of the tensors."""
         if not all(isinstance(constant, _IMMUTABLE) for constant in self.structure.constants()):
             return None
-        return self.structure, tuple((x.shape, x.dtype) for x in self.tensors)
+        return self.structure, tuple((x.dim(), x.dtype) for x in self.tensors)
+
+    def sizes(self) -> tuple[int, ...]:
+        return tuple(size for tensor in self.tensors for size in tensor.shape)
 
 
 def _as_tensor(x: Any) -> torch.Tensor:

@@ -1,62 +1,87 @@
 """Writes the files of a training job from its steps."""
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
+from typing import NamedTuple
 
 import numpy as np
 import torch
+from torch.fx import GraphModule
 
 from . import _onnx as onnx
+from ._encode import Encoded
 from ._errors import Unsupported
+from ._formulas import Point
 from ._jobs import progress_bar
 from ._journal import JOURNAL, JOURNAL_LABEL, hash_of
 from ._optim import ROW_LENGTH
-from ._program import HOST_VALUES, HYPERPARAMETERS, Program, batch_inputs, selection, value_name
+from ._program import (
+    HOST_VALUES,
+    HYPERPARAMETERS,
+    MAX_VARIANTS,
+    Program,
+    batch_input,
+    selection,
+    too_many_shapes,
+    value_name,
+)
+from ._recording import Recording
 from ._replay import NO_SLOTS, lower
-from ._samples import Samples
-from ._scalars import LARGEST_EXACT_INTEGER, Slots
+from ._resizing import Resizer
+from ._scalars import LARGEST_EXACT_INTEGER, Slots, StepValues, digest
 from ._state import Variable
 from ._steps import Step, Steps, Variant
+from ._table import SampleTable
 from ._tracer import Batch
-from ._tree import to_numpy
+from ._tree import Array, to_numpy
 from ._updates import order_updates
 
-MAX_SAMPLES = 60_000
 _OUTPUTS = ("idlemesh.metrics", "idlemesh.metric_names")  # see wasm-examples/onnx/metrics.go
 _LARGEST_CHECKED = 1e15  # A tensor that starts with larger elements, such as a mask, is not meant to be finite.
+
+
+class _Use(NamedTuple):
+    """A variant at some lengths, with the host values of a step."""
+
+    variant: Variant
+    point: Point
+    values: StepValues
 
 
 class TrainingJob:
     """The model and the samples of a run. Batches are written as they come, and everything else at the end."""
 
-    def __init__(self, steps: Steps, directory: Path, keeps_gradients: bool) -> None:
+    def __init__(self, steps: Steps, samples: SampleTable, directory: Path, keeps_gradients: bool) -> None:
         """With keeps_gradients, gradients that are being accumulated are part of the state that comes back."""
-        self.samples = Samples(directory / "in")
+        self.samples = samples
         self.labels: dict[str, str] = {}
         """The labels that the job must have, once it is saved."""
         self._steps, self._variables = steps, steps.state.variables
-        self._program = Program(directory, self._variables)
+        self._program = Program(directory, self._variables, types=samples.types)
         self._keeps_gradients = keeps_gradients
-        self._taken: list[Step] = []
+        self._uses: dict[_Use, int] = {}  # numbers the distinct ones, since most steps repeat an earlier one
+        self._taken: list[int] = []  # the use of each sample
+        self._selections: dict[tuple[Variant, Point], tuple[int, int]] = {}  # a graph, and a row of its sizes
 
     def add(self, step: Step, batch: Batch) -> None:
-        if len(self._taken) == MAX_SAMPLES:
-            raise Unsupported(f"a run has at most {MAX_SAMPLES:,} batches; start another run to continue")
-        inputs = batch_inputs(batch.tensors)
-        self._program.note_types(inputs)
-        self.samples.add(inputs)
-        self._taken.append(step)
+        tensors = {batch_input(i, tensor.dtype): tensor for i, tensor in enumerate(batch.tensors)}
+        rows = np.array(step.rows, np.float32).reshape(-1, ROW_LENGTH)
+        self.samples.add(tensors, {HYPERPARAMETERS: rows} if step.rows else {})
+        self._taken.append(self._uses.setdefault(_Use(step.variant, step.point, step.values), len(self._uses)))
 
     def save(self, seed: int) -> Path:
         """Writes the remaining inputs and the model, and returns the model's path."""
-        variants = list({step.variant.number: step.variant for step in self._taken}.values())
-        slots = [variant.host_values.slots() for variant in variants]
-        changing = self._changing(variants)
-        with progress_bar(True, desc="tracing", total=len(variants), unit="graph", leave=False) as bar:
-            for variant, own in zip(variants, slots):
-                self._add_variant(variant, own, changing)
+        uses, lowered = self._joined_uses()
+        points: dict[Variant, set[Point]] = {}
+        for use in uses:
+            points.setdefault(use.variant, set()).add(use.point)
+        slots = {variant: variant.host_values.slots() for variant in points}
+        changing = self._changing(list(points))
+        with progress_bar(True, desc="tracing", total=len(points), unit="graph", leave=False) as bar:
+            for variant, own in points.items():
+                self._add_variant(variant, sorted(own), slots[variant], changing, lowered)
                 bar.update()
-        self._write_inputs(variants, slots, seed)
+        self.samples.finish(self._remaining_inputs(uses, slots, seed))
         for name in changing:
             self._declare(self._variables[name])
 
@@ -76,36 +101,81 @@ class TrainingJob:
         kept = (v for v in dict.fromkeys(assigned) if 0 not in v.shape and (not v.is_gradient or v.name in read))
         return {variable.name: _must_be_finite(variable) for variable in kept}
 
-    def _add_variant(self, variant: Variant, slots: Slots, changing: dict[str, bool]) -> None:
-        recording = variant.recording
-        graph = variant.graph if slots == NO_SLOTS else None
-        graph = graph or lower(recording, slots, stacks_results=True)
-        kept = [name in changing for name in recording.assigned]
-        order_updates(graph.graph, kept, [changing.get(name, False) for name in recording.assigned])
-        encoded = self._program.add(graph, recording, slots)
+    def _joined_uses(self) -> tuple[list[_Use], dict[tuple[Variant, Point], GraphModule]]:
+        """Moves the steps that were recorded before their family was known into its variant, which saves their graphs.
 
-        prefix = f"{len(self._program.variants) - 1} "
+        It also returns the graphs that have been lowered already.
+        """
+        variants = dict.fromkeys(use.variant for use in self._uses)
+        with_pattern = [variant for variant in variants if variant.pattern is not None]
+        places = {variant: _place_among(variant, with_pattern) for variant in variants if variant.pattern is None}
+        uses = []
+        lowered: dict[tuple[Variant, Point], GraphModule] = {}
+        for variant, point, values in self._uses:
+            graph, place = variant.graph, None if values.constants else places.get(variant)
+            if place is not None:
+                variant, point = place
+                values = variant.host_values.add_scalars(values.scalars(), ())
+            if graph is not None and all(graph is not other for other in lowered.values()):
+                lowered[variant, point] = graph
+            uses.append(_Use(variant, point, values))
+        return uses, lowered
+
+    def _add_variant(
+        self,
+        variant: Variant,
+        points: Sequence[Point],
+        slots: Slots,
+        changing: Mapping[str, bool],
+        lowered: Mapping[tuple[Variant, Point], GraphModule],
+    ) -> None:
+        """Adds the graphs of a variant, which is one unless its lengths need several."""
+        assigned = variant.recording.assigned
+
+        def recording_at(point: Point) -> Recording:
+            return variant.pattern.resize(variant.recording, point) if variant.pattern else variant.recording
+
+        def lower_at(point: Point) -> GraphModule:
+            graph = lowered.get((variant, point)) if slots == NO_SLOTS else None
+            graph = graph or lower(recording_at(point), slots, stacks_results=True)
+            kept = [name in changing for name in assigned]
+            order_updates(graph.graph, kept, [changing.get(name, False) for name in assigned])
+            return graph
+
+        def encode(graph: GraphModule) -> Encoded:
+            return self._program.encode(graph, variant.recording, slots)
+
+        cheap = [point for point in points if (variant, point) in lowered]
+        for own, encoded in Resizer(self._program, lower_at, encode, cheap).merge(points):
+            number = len(self._program.variants)
+            if number == MAX_VARIANTS:
+                raise too_many_shapes()
+            self._selections.update(((variant, point), (number, row)) for row, point in enumerate(own))
+            self._program.variants.append(self._with_assignment(encoded, variant, changing))
+
+    def _with_assignment(self, encoded: Encoded, variant: Variant, changing: Mapping[str, bool]) -> Encoded:
+        """Returns a graph that stores its results in the variables, and returns the metrics with their names."""
+        prefix, recording = self._program.prefix, variant.recording
         metrics, *values = encoded.results
         variables = [value_name(name) for name in recording.assigned if name in changing]
         names = np.frombuffer("\n".join([variant.phase, *recording.results]).encode(), np.uint8)
-        encoded.nodes.append(onnx.node("idlemesh.Assign", [metrics, *variables, *values], [prefix + "assigned"]))
-        encoded.results = [prefix + "assigned", self._program.constants.add(prefix + "metric names", names)]
+        assignment = onnx.node("idlemesh.Assign", [metrics, *variables, *values], [prefix + "assigned"])
+        results = [prefix + "assigned", self._program.constants.add(prefix + "metric names", names)]
+        return Encoded([*encoded.nodes, assignment], results)
 
-    def _write_inputs(self, variants: Sequence[Variant], slots: Sequence[Slots], seed: int) -> None:
-        numbers = {variant.number: i for i, variant in enumerate(variants)}
-        has_rows, has_values = any(step.rows for step in self._taken), any(own.size for own in slots)
+    def _remaining_inputs(
+        self, uses: Sequence[_Use], slots: Mapping[Variant, Slots], seed: int
+    ) -> Iterator[dict[str, Array]]:
+        has_values = any(own.size for own in slots.values())
         with progress_bar(True, desc="writing", total=len(self._taken), unit="step", leave=False) as bar:
-            for sample, step in enumerate(self._taken):
-                number = numbers[step.variant.number]
-                inputs = selection(number, seed, sample)
-                if has_rows:
-                    inputs[HYPERPARAMETERS] = np.array(step.rows, np.float32).reshape(-1, ROW_LENGTH)
+            for sample, number in enumerate(self._taken):
+                variant, point, values = uses[number]
+                graph, row = self._selections[variant, point]
+                inputs = selection(graph, seed, sample, row)
                 if has_values:
-                    inputs[HOST_VALUES] = step.variant.host_values.vector(step.values, slots[number])
-                self._program.note_types(inputs)
-                self.samples.write(sample, inputs)
+                    inputs[HOST_VALUES] = variant.host_values.vector(values, slots[variant])
+                yield inputs
                 bar.update()
-        self.samples.fill_gaps(self._program.types)
 
     def _declare(self, variable: Variable) -> None:
         initial = variable.initial()
@@ -119,12 +189,31 @@ class TrainingJob:
             )
         is_scratch = variable.is_gradient and not self._keeps_gradients
         saved_as = "." * is_scratch + variable.name  # The runner does not save a variable whose name starts with a dot.
-        if initial is not None:
+        if initial is not None and not _is_zero(initial):
             self._program.declare(variable.name, saved_as, to_numpy(initial))
         elif variable.dtype.is_floating_point:
             self._program.declare(variable.name, saved_as, variable.shape)
         else:
             self._program.declare(variable.name, saved_as, to_numpy(torch.zeros(variable.shape, dtype=variable.dtype)))
+
+
+def _place_among(variant: Variant, others: Sequence[Variant]) -> tuple[Variant, Point] | None:
+    """Returns a variant with a pattern that gives another's recording, and the point at which it does."""
+    recording = variant.recording
+    sizes = tuple(size for x in recording.inputs if x.source == "batch" for size in x.layout.shape)
+    for other in others:
+        pattern = other.pattern
+        point = pattern.axes.point_of(sizes) if pattern and other.phase == variant.phase else None
+        if pattern is None or point is None or not pattern.matches(recording, point):
+            continue
+        if list(map(digest, recording.constants)) == list(map(digest, other.recording.constants)):
+            return other, point
+    return None
+
+
+def _is_zero(tensor: torch.Tensor) -> bool:
+    """Reports whether all of a tensor's bits are zero, as in half of a new LoRA adapter, which saves its upload."""
+    return not tensor.count_nonzero() and not (tensor.is_floating_point() and tensor.signbit().any())
 
 
 def _must_be_finite(variable: Variable) -> bool:
