@@ -2,7 +2,8 @@
 
 The operators take query [batch, heads, queries, width], and key and value with a divisor of those heads. The mask is
 boolean or is added to the scores. The noise is 1 for each weight that dropout keeps, or the state of the generator
-that draws those numbers. Their implementations here serve the comparison with eager PyTorch.
+that draws those numbers. The backward operator returns the gradients of query, key, value and the scores. The
+implementations here serve the comparison with eager PyTorch.
 """
 
 import math
@@ -17,7 +18,9 @@ _OPERANDS = (
     "Tensor query, Tensor key, Tensor value, Tensor? mask, Tensor? noise, bool causal, float scale, float dropout"
 )
 torch.library.define("idlemesh::Attention", f"({_OPERANDS}) -> Tensor")
-torch.library.define("idlemesh::AttentionBackward", f"(Tensor gradient, {_OPERANDS}) -> (Tensor, Tensor, Tensor)")
+torch.library.define(
+    "idlemesh::AttentionBackward", f"(Tensor gradient, {_OPERANDS}) -> (Tensor, Tensor, Tensor, Tensor)"
+)
 torch.library.define("idlemesh::GeneratorState", "() -> Tensor", tags=[torch.Tag.nondeterministic_seeded])
 ATTENTION, ATTENTION_BACKWARD = torch.ops.idlemesh.Attention.default, torch.ops.idlemesh.AttentionBackward.default
 GENERATOR_STATE = torch.ops.idlemesh.GeneratorState.default
@@ -35,7 +38,8 @@ def attention(
     enable_gqa: bool = False,
 ) -> Any:
     """Replaces scaled_dot_product_attention. Unusual calls become PyTorch's formula, which also reports any errors."""
-    is_ordinary = 0 <= dropout_p < 1 and scale != 0
+    trains_mask = attn_mask is not None and attn_mask.requires_grad
+    is_ordinary = 0 <= dropout_p < 1 and scale != 0 and not (is_causal and trains_mask)
     if not is_ordinary or is_transformed() or not _fits(query, key, value, attn_mask, enable_gqa):
         if attn_mask is not None and attn_mask.dtype is torch.bool:
             attn_mask = torch.where(attn_mask, 0.0, -torch.inf).to(query.dtype)
@@ -53,7 +57,7 @@ def attention(
 
 
 def _fits(query: Tensor, key: Tensor, value: Tensor, mask: Tensor | None, enable_gqa: bool) -> bool:
-    """Reports whether the operators take these tensors. They broadcast only the mask, and give it no gradient."""
+    """Reports whether the operators take these tensors. They broadcast only the mask."""
     if not all(x.dim() == query.dim() and x.dtype is query.dtype and x.numel() for x in (query, key, value)):
         return False
     if query.dim() not in (3, 4) or not query.is_floating_point() or key.shape[:-1] != value.shape[:-1]:
@@ -66,8 +70,7 @@ def _fits(query: Tensor, key: Tensor, value: Tensor, mask: Tensor | None, enable
         return True
     scores = *query.shape[:-1], key.shape[-2]
     broadcasts = mask.dim() <= len(scores) and all(n in (1, full) for n, full in zip(mask.shape[::-1], scores[::-1]))
-    is_trained = mask.requires_grad and torch.is_grad_enabled()
-    return broadcasts and not is_trained and mask.dtype in (torch.bool, torch.float32, query.dtype)
+    return broadcasts and mask.dtype in (torch.bool, torch.float32, query.dtype)
 
 
 class _Attention(torch.autograd.Function):
@@ -82,7 +85,8 @@ class _Attention(torch.autograd.Function):
         query, key, value, mask, noise = ctx.saved_tensors
         # With create_graph, the gradients must be differentiable themselves.
         backward: Any = _backward if torch.is_grad_enabled() else ATTENTION_BACKWARD
-        return *backward(gradient, query, key, value, mask, noise, *ctx.settings), None, None, None
+        *gradients, of_scores = backward(gradient, query, key, value, mask, noise, *ctx.settings)
+        return *gradients, of_scores.sum_to_size(mask.shape) if ctx.needs_input_grad[3] else None, None, None
 
 
 def _widened(x: Tensor, heads: int) -> Tensor:
@@ -124,18 +128,19 @@ def _backward(gradient: Any, query: Any, key: Any, value: Any, mask: Any, noise:
     weights = _weights(q, k, mask, causal, scale)
     factors = _dropout_factors(weights, noise, dropout)
     of_weights = g @ v.mT * factors
-    of_scores = weights * (of_weights - (weights * of_weights).sum(-1, keepdim=True)) * scale
-    by_head = of_scores @ k, of_scores.mT @ q, (weights * factors).mT @ g
+    of_scores = weights * (of_weights - (weights * of_weights).sum(-1, keepdim=True))
+    by_head = of_scores @ k * scale, of_scores.mT @ q * scale, (weights * factors).mT @ g
     summed = (own.unflatten(1, (x.shape[1], -1)).sum(2) for own, x in zip(by_head, (query, key, value)))
-    return tuple(x.to(query.dtype).contiguous() for x in summed)
+    return tuple(x.to(query.dtype).contiguous() for x in (*summed, of_scores))
 
 
 def _forward_shape(query: Any, key: Any, value: Any, *_: Any) -> Any:
     return query.new_empty(*query.shape[:-1], value.shape[-1])
 
 
-def _backward_shapes(gradient: Any, *operands: Any) -> Any:
-    return tuple(x.new_empty(x.shape) for x in operands[:3])
+def _backward_shapes(gradient: Any, query: Any, key: Any, value: Any, *_: Any) -> Any:
+    shapes = query.shape, key.shape, value.shape, (*query.shape[:-1], key.shape[2])
+    return tuple(query.new_empty(shape) for shape in shapes)
 
 
 torch.library.impl("idlemesh::Attention", "cpu", _forward)

@@ -79,7 +79,8 @@ def test_attention():
             "bias": Probe(attending(torch.randn(2, 1, 300, 300)), *long),
             "heads in parts": Probe(attending(torch.randn(9, 1, 1200)), (2, 9, 64, 2), *[(2, 9, 1200, 2)] * 2),
             "one element": Probe(attending(), (1, 1, 1, 1), (1, 1, 2, 1), (1, 1, 2, 1)),
-            "trained bias": Probe(lambda x, bias: attending(bias)(x, x, x), (2, 2, 5, 4), (2, 5, 5)),
+            "trained bias": Probe(lambda x, bias: attending(bias)(x, x, x), (2, 2, 300, 4), (2, 300, 300)),
+            "trained bias of groups": Probe(lambda b, *qkv: attending(b, enable_gqa=True)(*qkv), (4, 1, 7), *short),
             "second derivative": Probe(penalised(lambda x: attending(is_causal=True)(x, x, x)), (1, 2, 5, 4)),
         }
     )
@@ -145,6 +146,19 @@ def test_batch_without_targets_changes_nothing():
     sgd = torch.optim.SGD(model.parameters(), 1)
     idlemesh.train(model, lambda model, batch: F.cross_entropy(model(batch[0]), batch[1]), sgd, [batch]).wait()
     assert torch.equal(model.weight, before.weight)
+
+
+def test_frozen_bfloat16_weights_give_the_bits_of_float32():
+    def loss(model, ids):
+        table, adapter = model
+        return F.cross_entropy(F.linear(adapter(table(ids).float()), table.weight.float()), ids)
+
+    half = nn.ModuleList([nn.Embedding(CLASSES, 32).requires_grad_(False).bfloat16(), nn.Linear(32, 32)])
+    wide, ids = copy.deepcopy(half).float(), torch.randint(CLASSES, (9,))
+    runs = [idlemesh.train(x, loss, torch.optim.SGD(x[1].parameters(), 0.1), [ids] * 2) for x in (half, wide)]
+    for run in runs:
+        run.wait()
+    assert runs[0].losses == runs[1].losses and torch.equal(half[1].weight, wide[1].weight)
 
 
 def quote_of(model, loss, batch):

@@ -138,6 +138,13 @@ func (m *Machine) element(v *Value, index, strides []int) kernel.Operand {
 	return o
 }
 
+// CopyInto writes the elements of src to a matrix with dense rows, which is a slice of a tensor from Empty.
+func (m *Machine) CopyInto(dst, src *Value) {
+	ld, _, _ := dst.leadingDimension()
+	m.emit(kernel.Command{Op: kernel.Copy, A: m.operand(m.Dense(src)), Dst: m.operand(dst),
+		M: uint32(dst.Dim(0)), N: uint32(dst.Dim(1)), Params: [10]uint32{1: uint32(ld)}})
+}
+
 // Concat joins tensors along an axis.
 func (m *Machine) Concat(axis int, parts ...*Value) *Value {
 	first := parts[0]

@@ -257,7 +257,8 @@ func attentionForward(c *call) *value {
 	return a.byHead(out)
 }
 
-// attentionBackward takes the forward arguments and gradient, and returns the gradients of query, key and value.
+// attentionBackward takes the forward arguments and gradient, and returns the gradients of query, key and value. A fourth
+// result is the gradient of all scores, from which that of a mask follows. Causal attention lacks it.
 func attentionBackward(c *call) []*value {
 	a := c.newSDPA()
 	gradOut := a.matrices(c.arg("gradient"))
@@ -268,12 +269,18 @@ func attentionBackward(c *call) []*value {
 	}
 	gradQ, gradK, gradV := a.Empty(array.Float32, a.q.Shape...), newSum(array.Float32, a.k.Shape...),
 		newSum(array.Float32, a.v.Shape...)
+	var gradMask *value
+	if c.wants(3) && a.causal {
+		abort.Errorf("causal attention has no gradient for its mask")
+	} else if c.wants(3) {
+		gradMask = a.Empty(array.Float32, with(a.q.Shape, 3, a.keys)...)
+	}
 	for t := range a.tiles() {
 		weights, drop, rows := a.weights(t), a.dropper(t), a.rowsOf(t, gradOut)
 		if c.wants(2) {
 			a.MatMulInto(t.keysOf(gradV), drop(weights).Move(2, 3), rows, sum)
 		}
-		if !c.wants(0) && !c.wants(1) {
+		if !c.wants(0) && !c.wants(1) && !c.wants(3) {
 			continue
 		}
 		gradWeights := drop(a.MatMul(rows, t.keysOf(a.v).Move(2, 3), machine.Epilogue{}).Donate())
@@ -285,9 +292,15 @@ func attentionBackward(c *call) []*value {
 			scaledSum := machine.Epilogue{Alpha: a.scale, Accumulate: sum.Accumulate}
 			a.MatMulInto(t.keysOf(gradK), gradScores.Move(2, 3), a.rowsOf(t, a.q), scaledSum)
 		}
+		if c.wants(3) {
+			a.CopyInto(a.Reshape(a.rowsOf(t, gradMask), t.batch.count*t.heads.count, gradScores.Dim(2)*t.keys), gradScores)
+		}
 	}
 	if c.wants(0) {
 		gradQ = a.byHead(gradQ)
 	}
-	return []*value{gradQ, gradK, gradV}
+	if c.wants(3) {
+		gradMask = a.byHead(gradMask)
+	}
+	return []*value{gradQ, gradK, gradV, gradMask}
 }
