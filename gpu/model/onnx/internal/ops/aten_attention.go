@@ -56,7 +56,10 @@ type attentionTile struct {
 	batch, heads, queries span
 	keys                  int    // from the first on, of which its queries see any
 	bias                  *value // of its queries and keys, for all heads; may be nil
-	drawn                 int    // the number of scores in earlier tiles
+	// seesKey is 0 for each query whose keys are all masked, which gives zeros, and 1 for the others. It has the axes of
+	// bias, and is nil without a mask.
+	seesKey *value
+	drawn   int // the number of scores in earlier tiles
 }
 
 // newSDPA reads the arguments query [batch, heads, queries, width], key and value [batch, kvHeads, keys, width], and the
@@ -73,10 +76,10 @@ func (c *call) newSDPA() *sdpa {
 	}
 	a := &sdpa{
 		call: c, batch: q.Dim(0), kvHeads: k.Dim(1), group: q.Dim(1) / k.Dim(1), queries: q.Dim(2), keys: k.Dim(2),
-		k: c.Dense(k), v: c.Dense(v), noise: c.optionalArg("noise"),
+		noise:  c.optionalArg("noise"),
 		causal: c.flag("causal"), scale: c.Float("scale", 1), dropout: c.Float("dropout", 0),
 	}
-	a.q = a.matrices(q)
+	a.q, a.k, a.v = a.matrices(q), a.packed(k), a.packed(v)
 	if mask := c.optionalArg("mask"); mask != nil {
 		a.mask = a.additive(mask)
 	}
@@ -102,11 +105,20 @@ func (a *sdpa) grouped(x *value) *value {
 	return a.Reshape(x, x.Dim(0), kvHeads, group, x.Dim(2), x.Dim(3)).Move(2, 3)
 }
 
-// matrices returns a dense copy of the queries, or of the result's gradient, in the layout of a.q.
+// packed returns an operand for the matmuls. Dense heads take fewer commands and stay in the cache from tile to tile,
+// neither of which repays the copy for one tile on a CPU.
+func (a *sdpa) packed(x *value) *value {
+	if !a.GPU && a.queries <= a.blockLen() {
+		return a.Matrix(x)
+	}
+	return a.Dense(x)
+}
+
+// matrices returns the queries, or the result's gradient, in the layout of a.q.
 func (a *sdpa) matrices(x *value) *value {
 	width := x.Dim(-1)
 	x = a.grouped(x).Expand([]int{a.batch, a.kvHeads, a.queries, a.group, width})
-	return a.Reshape(a.Dense(x), a.batch, a.kvHeads, a.queries*a.group, width)
+	return a.packed(a.Reshape(x, a.batch, a.kvHeads, a.queries*a.group, width))
 }
 
 // byHead undoes matrices. If it must copy, it stores the heads of a token together, as the next layer reads them.
@@ -144,8 +156,15 @@ func (a *sdpa) tiles() iter.Seq[attentionTile] {
 				t.keys = min(a.keys, first+count)
 			}
 			t.bias = a.biasOf(t)
-			perHead := count * a.group * t.keys
-			for b, sequences := range a.Parts(a.batch, a.kvHeads*perHead, a.TileLen()) {
+			if a.mask != nil { // A row of only -Inf would be NaN, so it is unmasked here and multiplied by zero later.
+				t.seesKey = a.Express(x0.Combine(kernel.NotEqual, number(math.Inf(-1))), a.max(t.bias, 1<<4))
+				t.bias = a.Express(x1.Select(x0, number(0)), t.bias, t.seesKey)
+			}
+			perHead, most := count*a.group*t.keys, a.TileLen()
+			if sequence := a.kvHeads * perHead; !a.GPU && a.mask != nil && sequence >= most/4 {
+				most = min(most, sequence) // The padding mask of one sequence is a row, which the matmul adds.
+			}
+			for b, sequences := range a.Parts(a.batch, a.kvHeads*perHead, most) {
 				for h, heads := range a.Parts(a.kvHeads, perHead, a.TileLen()) {
 					t.batch, t.heads, t.drawn = span{b, sequences}, span{h, heads}, drawn
 					if !yield(t) {
@@ -199,39 +218,62 @@ func (a *sdpa) rowsOf(t attentionTile, x *value) *value {
 	return t.headsOf(x).Slice(2, t.queries.start*a.group, t.queries.count*a.group, 1)
 }
 
-// combineScores evaluates an expression of a tile's scores and of an operand with the axes of a.mask.
-func (a *sdpa) combineScores(t attentionTile, e kernel.Expr, scores, other *value) *value {
-	split := a.Reshape(scores, t.batch.count, t.heads.count, t.queries.count, a.group, t.keys)
-	return a.Reshape(a.Express(e, split, other), scores.Shape...)
+// combineRows evaluates an expression of a matrix for each of a tile's heads, and of an operand with the axes of a.mask.
+func (a *sdpa) combineRows(t attentionTile, e kernel.Expr, x, other *value) *value {
+	split := a.Reshape(x, t.batch.count, t.heads.count, t.queries.count, a.group, x.Dim(3))
+	return a.Reshape(a.Express(e, split, other), x.Shape...)
+}
+
+// withoutBlind zeroes the rows of the queries that see no key.
+func (a *sdpa) withoutBlind(t attentionTile, rows *value) *value {
+	if t.seesKey == nil {
+		return rows
+	}
+	return a.combineRows(t, x0.Mul(x1), rows, t.headsOf(t.seesKey))
+}
+
+// store copies a tile's rows into a tensor with the layout of a.q.
+func (a *sdpa) store(t attentionTile, dst, rows *value) {
+	a.CopyInto(a.Reshape(a.rowsOf(t, dst), t.batch.count*t.heads.count, rows.Dim(2)*rows.Dim(3)), rows)
 }
 
 // weights returns the softmax of a tile's scores.
 func (a *sdpa) weights(t attentionTile) *value {
-	scores := a.MatMul(a.rowsOf(t, a.q), t.keysOf(a.k).Move(2, 3), machine.Epilogue{Alpha: a.scale})
-	if t.bias != nil {
-		scores = a.combineScores(t, x0.Add(x1), scores.Donate(), t.headsOf(t.bias))
+	e, bias := machine.Epilogue{Alpha: a.scale}, t.bias
+	if bias != nil {
+		bias = t.headsOf(bias)
 	}
-	if a.mask == nil { // Every query then sees a key.
-		return a.Softmax(kernel.Softmax, scores.Donate())
+	if bias != nil && bias.Len() == t.keys && bias.Dim(4) == t.keys {
+		e.Bias, bias = bias, nil
 	}
-	factor := a.softmaxFactor(scores, -1)
-	return a.Express(x0.Mul(x1), a.rowwise(kernel.Command{Op: kernel.Softmax}, scores.Donate()).Donate(), factor)
+	scores := a.MatMul(a.rowsOf(t, a.q), t.keysOf(a.k).Move(2, 3), e)
+	if bias != nil {
+		scores = a.combineRows(t, x0.Add(x1), scores.Donate(), bias)
+	}
+	return a.Softmax(kernel.Softmax, scores.Donate())
 }
 
-// dropper returns the function that applies a tile's dropout to its weights, or to their gradient.
+// boost returns the factor of the weights that dropout keeps. The matmuls apply it, which saves a pass.
+func (a *sdpa) boost() float32 {
+	if a.noise == nil {
+		return 1
+	}
+	return float32(1 / (1 - float64(a.dropout)))
+}
+
+// dropper returns the function that zeroes the dropped ones of a tile's weights, or of their gradients.
 func (a *sdpa) dropper(t attentionTile) func(*value) *value {
 	if a.noise == nil {
 		return func(x *value) *value { return x }
 	}
-	keep := 1 - float64(a.dropout)
 	var noise *value
 	isKept := x1
 	if a.noise.Type.IsFloat() {
 		noise = a.Dense(t.headsOf(a.block(t, a.noise)))
 	} else {
-		noise, isKept = a.uniformOf(t), x1.Combine(kernel.Less, number(keep))
+		noise, isKept = a.uniformOf(t), x1.Combine(kernel.Less, number(1-float64(a.dropout)))
 	}
-	return func(x *value) *value { return a.combineScores(t, x0.Mul(isKept).Mul(number(1/keep)), x, noise) }
+	return func(x *value) *value { return a.combineRows(t, x0.Mul(isKept), x, noise) }
 }
 
 // uniformOf returns a random number for each score of a tile. It does not depend on how the heads are divided.
@@ -250,9 +292,14 @@ func (a *sdpa) uniformOf(t attentionTile) *value {
 func attentionForward(c *call) *value {
 	a := c.newSDPA()
 	out := a.Empty(array.Float32, with(a.q.Shape, 3, a.v.Dim(3))...)
+	boosted := machine.Epilogue{Alpha: a.boost()}
 	for t := range a.tiles() {
 		weights := a.dropper(t)(a.weights(t).Donate())
-		a.MatMulInto(a.rowsOf(t, out), weights, t.keysOf(a.v), machine.Epilogue{})
+		if t.seesKey == nil {
+			a.MatMulInto(a.rowsOf(t, out), weights, t.keysOf(a.v), boosted)
+		} else {
+			a.store(t, out, a.withoutBlind(t, a.MatMul(weights, t.keysOf(a.v), boosted).Donate()))
+		}
 	}
 	return a.byHead(out)
 }
@@ -262,13 +309,13 @@ func attentionForward(c *call) *value {
 func attentionBackward(c *call) []*value {
 	a := c.newSDPA()
 	gradOut := a.matrices(c.arg("gradient"))
-	sum := machine.Epilogue{Accumulate: a.causal || a.queries > a.blockLen()}
+	accumulates := a.causal || a.queries > a.blockLen()
 	newSum := a.Empty
-	if sum.Accumulate {
+	if accumulates {
 		newSum = a.Zeros
 	}
-	gradQ, gradK, gradV := a.Empty(array.Float32, a.q.Shape...), newSum(array.Float32, a.k.Shape...),
-		newSum(array.Float32, a.v.Shape...)
+	gradQ := a.Empty(array.Float32, a.q.Shape...)
+	gradK, gradV := newSum(array.Float32, a.k.Shape...), newSum(array.Float32, a.v.Shape...)
 	var gradMask *value
 	if c.wants(3) && a.causal {
 		abort.Errorf("causal attention has no gradient for its mask")
@@ -276,24 +323,25 @@ func attentionBackward(c *call) []*value {
 		gradMask = a.Empty(array.Float32, with(a.q.Shape, 3, a.keys)...)
 	}
 	for t := range a.tiles() {
-		weights, drop, rows := a.weights(t), a.dropper(t), a.rowsOf(t, gradOut)
+		weights, drop, rows := a.weights(t), a.dropper(t), a.withoutBlind(t, a.rowsOf(t, gradOut))
 		if c.wants(2) {
-			a.MatMulInto(t.keysOf(gradV), drop(weights).Move(2, 3), rows, sum)
+			e := machine.Epilogue{Alpha: a.boost(), Accumulate: accumulates}
+			a.MatMulInto(t.keysOf(gradV), drop(weights).Move(2, 3), rows, e)
 		}
 		if !c.wants(0) && !c.wants(1) && !c.wants(3) {
 			continue
 		}
-		gradWeights := drop(a.MatMul(rows, t.keysOf(a.v).Move(2, 3), machine.Epilogue{}).Donate())
+		gradWeights := drop(a.MatMul(rows, t.keysOf(a.v).Move(2, 3), machine.Epilogue{Alpha: a.boost()}).Donate())
 		gradScores := a.rowwise(kernel.Command{Op: kernel.SoftmaxBack}, weights.Donate(), gradWeights)
 		if c.wants(0) {
 			a.MatMulInto(a.rowsOf(t, gradQ), gradScores, t.keysOf(a.k), machine.Epilogue{Alpha: a.scale})
 		}
 		if c.wants(1) {
-			scaledSum := machine.Epilogue{Alpha: a.scale, Accumulate: sum.Accumulate}
-			a.MatMulInto(t.keysOf(gradK), gradScores.Move(2, 3), a.rowsOf(t, a.q), scaledSum)
+			e := machine.Epilogue{Alpha: a.scale, Accumulate: accumulates}
+			a.MatMulInto(t.keysOf(gradK), gradScores.Move(2, 3), a.rowsOf(t, a.q), e)
 		}
 		if c.wants(3) {
-			a.CopyInto(a.Reshape(a.rowsOf(t, gradMask), t.batch.count*t.heads.count, gradScores.Dim(2)*t.keys), gradScores)
+			a.store(t, gradMask, gradScores)
 		}
 	}
 	if c.wants(0) {

@@ -57,14 +57,9 @@ func softmaxOperators() []operator {
 // safeSoftmax gives zeros for a row that is masked out entirely, and NaN for one that has overflowed.
 func safeSoftmax(c *call) *value {
 	x := c.operand("self")
-	factor := c.softmaxFactor(x, c.dim())
-	return c.Express(x0.Mul(x1), c.alongDim(kernel.Softmax, x.Donate()).Donate(), factor)
-}
-
-// softmaxFactor returns the 0, 1 or NaN for each row of x that turns the kernel's softmax into safeSoftmax.
-func (c *call) softmaxFactor(x *value, axis int) *value {
 	isMasked, oneOrNaN := x0.Combine(kernel.Equal, number(math.Inf(-1))), x0.Sub(x0).Add(number(1))
-	return c.Express(isMasked.Select(number(0), oneOrNaN), c.max(x, 1<<x.Axis(axis)).Donate())
+	factor := c.Express(isMasked.Select(number(0), oneOrNaN), c.max(x, 1<<x.Axis(c.dim())).Donate())
+	return c.Express(x0.Mul(x1), c.alongDim(kernel.Softmax, x.Donate()).Donate(), factor)
 }
 
 // alongDim runs a kernel over the axis in the attribute dim. Other operands have that axis last.
