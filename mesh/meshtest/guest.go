@@ -22,6 +22,8 @@ type Guest struct {
 	// If Reports is true, every step prints Says, and reports its number as two metrics. Their names are the first byte
 	// and the first two bytes of Says. Reports cannot be combined with Keeps.
 	Reports bool
+	// State is the number of bytes that each step fills with ones, which makes snapshots that large.
+	State int
 }
 
 // These are the addresses in guest memory of the arguments and results of host calls.
@@ -32,7 +34,10 @@ const (
 	iovecAddr        = 112 // iovec passed to fd_write
 	resultAddr       = 120
 	textAddr         = 128
+	stateAddr        = pageSize
 )
+
+const pageSize = 64 << 10
 
 // Wasm returns the module.
 func (g Guest) Wasm() []byte {
@@ -66,7 +71,7 @@ func (g Guest) Wasm() []byte {
 			imported("wasi_snapshot_preview1", "fd_write", 1), imported("mesh_job_v1", fourth, 4),
 			imported("mesh_job_v1", "restore", 5)),
 		section(3, []byte{3}, []byte{0}),
-		section(5, []byte{0, 1}),
+		section(5, binary.AppendUvarint([]byte{0}, uint64(1+(g.State+pageSize-1)/pageSize))),
 		section(7, begin, append(sized([]byte("memory")), 2, 0)),
 		section(10, sized(slices.Concat([]byte{1, 1, i64}, g.step())),
 			sized(slices.Concat([]byte{0}, g.start()))),
@@ -98,7 +103,12 @@ func (g Guest) step() []byte {
 		}
 		eachStep, lastStep = slices.Concat(say, metric(1), metric(2)), nil
 	}
-	return slices.Concat(
+	var fill []byte
+	if g.State > 0 {
+		memoryFill := []byte{0xfc, 0x0b, 0}
+		fill = slices.Concat([]byte{i32}, signed(stateAddr), []byte{i32, 1, i32}, signed(int64(g.State)), memoryFill)
+	}
+	return slices.Concat(fill,
 		[]byte{i64}, spin, []byte{set, 0},
 		[]byte{loop, none, get, 0, i64, 1, i64Sub, tee, 0, i64, 0, i64Ne, brIf, 0, end},
 		[]byte{i32, subscriptionAddr, i32}, signed(eventAddr), []byte{i32, 1, i32}, signed(resultAddr),

@@ -84,12 +84,12 @@ func TestOutputsMoveToTenantQuota(t *testing.T) {
 	}
 	provider, tenant := record.NodeID{1}, job.By()
 	jobs.limits = map[record.NodeID][]uint64{provider: {5000}}
-	out := record.Blob{Ref: record.Ref{2}, Size: outputOverhead + 5500}
+	out := record.Blob{Ref: record.Ref{2}, Size: outputOverhead + copiesPerLease*5000 + 500}
 	if !s.MayStore(provider, out.Ref, int64(out.Size)) || s.MayStore(provider, record.Ref{3}, 501) {
 		t.Error("the provider's extra allowance does not match its lease's output limit")
 	}
 	s.grantOutputs(pendingFetch{job: job, from: provider, until: s.env.Now() + env.Day}, record.Manifest{Stdout: out})
-	if a, b := s.access.bytesWith(provider), s.access.bytesWith(tenant); a != 0 || b != outputOverhead+5500 {
+	if a, b := s.access.bytesWith(provider), s.access.bytesWith(tenant); a != 0 || b != int64(out.Size) {
 		t.Errorf("the provider has %d bytes, the tenant %d", a, b)
 	}
 	if s.MayStore(tenant, record.Ref{4}, 1) {
