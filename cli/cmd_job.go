@@ -48,7 +48,8 @@ func (t commands) jobCommand() *cli.Command {
 			&cli.BoolFlag{
 				Name:  "latest",
 				Usage: "Use the latest checkpoint of a job that is running, or that did not reach its end",
-			}),
+			},
+			&cli.StringFlag{Name: "max-size", Usage: "Leave out the output files that are larger than `SIZE`"}),
 		t.singleJobCommand("replay", "Re-run a job from its recorded transcripts to verify its receipts and outputs",
 			"meshctl submit m.wasm --transcript --detach -o name\nmeshctl job replay j-5wq2k7rn\nmeshctl job replay "+
 				"j-5wq2k7rn --task 3 -o json", t.jobReplay,

@@ -4,9 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/urfave/cli/v2"
 
+	"idlemesh/cli/jobspec"
 	"idlemesh/cli/term"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/client"
@@ -38,6 +40,13 @@ func (t commands) jobResult(ctx context.Context, c *cli.Context, cl *client.Clie
 			return err
 		}
 	}
+	if c.IsSet("max-size") {
+		most, err := jobspec.ParseSize(c.String("max-size"))
+		if err != nil {
+			return term.Usage("", "job result: --max-size: %q: expected a size such as 1MiB", c.String("max-size"))
+		}
+		o.tasks = withoutLargeOutputs(o.tasks, most)
+	}
 	dir := c.String("output-dir")
 	if dir != "" {
 		if err := t.save(ctx, cl, o, dir, nil); err != nil {
@@ -48,7 +57,7 @@ func (t commands) jobResult(ctx context.Context, c *cli.Context, cl *client.Clie
 	if err != nil {
 		return err
 	}
-	if dir != "" && o.info.Ended != 0 {
+	if dir != "" && o.info.Ended != 0 && !c.IsSet("max-size") {
 		defer func() { err = errors.Join(err, t.eraseDelivered(ctx, c, cl, o, dir)) }()
 	}
 	if done, err := t.Encode(c, v); done {
@@ -66,6 +75,16 @@ func (t commands) jobResult(ctx context.Context, c *cli.Context, cl *client.Clie
 		{Head: "size", Cell: func(v savedOutput) string { return humanize.Size(v.Blob.Size) }},
 		{Head: "ref", Cell: func(v savedOutput) string { return v.Blob.Ref.String() }, Wide: true},
 	})
+}
+
+// withoutLargeOutputs returns copies of the tasks that list only the files of up to the given size in bytes.
+func withoutLargeOutputs(tasks []taskOutcome, most uint64) []taskOutcome {
+	tasks = slices.Clone(tasks)
+	for i := range tasks {
+		m := &tasks[i].manifest
+		m.Outputs = slices.DeleteFunc(slices.Clone(m.Outputs), func(o record.Output) bool { return o.Blob.Size > most })
+	}
+	return tasks
 }
 
 type savedOutput struct {

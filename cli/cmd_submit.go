@@ -182,6 +182,9 @@ func (t commands) submit(ctx context.Context, c *cli.Context, cl *client.Client,
 	if err := s.ResolveNode(ctx, cl); err != nil {
 		return err
 	}
+	if err := s.ResolveOutputs(ctx, cl); err != nil {
+		return err
+	}
 	if err := s.Fit(ctx, cl); err != nil {
 		if c.Bool("dry-run") && !term.ForPeople(c) && term.Status(err) == term.Codes[wire.NoMatch] {
 			_ = t.dryRun(ctx, c, cl, s, client.Survey{}, err) // Its own error would say less.

@@ -36,6 +36,10 @@ func (open reopener) ReadAt(p []byte, offset int64) (int, error) {
 // Files lists the files that an upload of the inputs would contain, sorted by path.
 func Files(inputs []client.Input) (files []File, err error) {
 	for _, in := range inputs {
+		if in.Stored != nil {
+			files = append(files, File{in.Name, unreadFile(in.Stored)})
+			continue
+		}
 		if in.Dir == nil {
 			r, err := sectionOf(in.Open)
 			if err != nil {

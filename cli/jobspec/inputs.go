@@ -38,6 +38,10 @@ func setInput(d *Options, s Setting) error {
 		d.Inputs = append(d.Inputs, in) // The Pipe method reads this input's contents from stdin later.
 		return d.TakeStdin()
 	}
+	if namesOutput(s.dir, path) {
+		d.addOutput(name, path)
+		return nil
+	}
 	path = resolvePath(s.dir, path)
 	info, err := os.Stat(path)
 	switch {
@@ -89,7 +93,7 @@ func (d *Options) TakeStdin() error {
 // input.
 func (d *Options) Pipe(in io.Reader) error {
 	for i, x := range d.Inputs {
-		if x.Dir != nil || x.Open != nil {
+		if x.Dir != nil || x.Open != nil || x.Stored != nil {
 			continue
 		}
 		b, err := term.ReadAll(in, maxPiped)

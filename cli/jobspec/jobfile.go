@@ -189,7 +189,7 @@ func (s Setting) absolute() string {
 		return resolvePath(s.dir, s.Text)
 	case s.Option == "input" || s.Option == "secret":
 		k, path, _ := strings.Cut(s.Text, "=")
-		if path != term.StdinName {
+		if path != term.StdinName && !(s.Option == "input" && namesOutput(s.dir, path)) {
 			path = resolvePath(s.dir, path)
 		}
 		return k + "=" + path

@@ -46,6 +46,12 @@ func (d *Options) addModel(t term.Terminal, path string) error {
 	file, err := add(job.ModelFile, path)
 	if err == nil {
 		_, err = onnx.Load(file, func(location string) (onnx.File, error) {
+			if namesOutput(filepath.Dir(path), location) {
+				d.addOutput(job.DataFile(count), location)
+				count++
+				external = append(external, location)
+				return onnx.File{SectionReader: unreadFile(&client.Stored{})}, nil
+			}
 			target, err := externalPath(path, location)
 			if err != nil {
 				return onnx.File{}, err
@@ -90,6 +96,11 @@ func externalPath(model, location string) (string, error) {
 func (d *Options) CheckONNX(t term.Terminal) error {
 	if !d.isONNX {
 		return nil
+	}
+	for name := range d.outputPaths {
+		if !strings.HasPrefix(name, job.ModelFile) { // Only the runner can read such samples.
+			return nil
+		}
 	}
 	files, err := Files(d.Inputs)
 	if err != nil {

@@ -62,16 +62,19 @@ type Options struct {
 	hasClass         bool     // whether --class is set
 	public           bool     // whether all inputs are public
 	stdin            bool     // whether stdin is already in use
+
+	outputPaths map[string]string // the inputs that are outputs of earlier jobs, by name
 }
 
 // Known lists all options in the order of the help text. An unset option gets its default from the client package,
 // except for the retry and preemption limits.
 var Known = [...]option{
 	{
-		Name:  "input",
-		Usage: "Add the input `NAME=PATH`: the module sees the file or directory PATH as /in/NAME (repeatable)",
-		set:   setInput,
-		Many:  true, keyed: true,
+		Name: "input",
+		Usage: "Add the input `NAME=PATH`: the module sees the file or directory PATH as /in/NAME. " +
+			"JOB/PATH is an output of an earlier job, which stays on the mesh (repeatable)",
+		set:  setInput,
+		Many: true, keyed: true,
 	},
 	{
 		Name: "public", Usage: "Store all inputs unencrypted, once for all tenants; anyone may then read them",

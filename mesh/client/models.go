@@ -139,7 +139,13 @@ func (c *Client) gatewaysWithInputs(r Request) ([]record.NodeID, error) {
 			continue
 		}
 		lacks := func(id record.NodeID) bool { return !slices.Contains(in.Stored.Gateways, id) }
-		if ids = slices.DeleteFunc(slices.Clone(ids), lacks); len(ids) == 0 {
+		ids = slices.DeleteFunc(slices.Clone(ids), lacks)
+		switch {
+		case len(ids) > 0:
+		case in.Stored.Files != nil || !in.Stored.Blob.Public():
+			err = &wire.Error{Code: wire.NotFound, Text: "no gateway that could take the job holds its input " + in.Name,
+				Next: "download the earlier job's outputs, and use those files"}
+		default:
 			err = &wire.Error{Code: wire.NotFound, Text: "no gateway that could take the job holds the published model",
 				Next: "ask its publisher to run meshctl models publish again"}
 		}

@@ -95,14 +95,16 @@ type Input struct {
 	Public bool
 	// Source, if not nil, has the same content as Open, and lets it be uploaded without a copy on disk.
 	Source *blob.Source
-	// Stored, if not nil, replaces Open by a blob of a published model, which is not uploaded.
+	// Stored, if not nil, replaces Open by data that is on the mesh already, and is not uploaded.
 	Stored *Stored
 }
 
-// Stored is a public blob that some gateways hold.
+// Stored is data that some gateways hold: a blob of a published model, or outputs from Client.Outputs.
 type Stored struct {
 	Blob     record.Blob
 	Gateways []record.NodeID
+	// Files, unless it is nil, makes the data a directory, and replaces Blob.
+	Files []record.Output
 }
 
 // Signed is a prepared job. It can safely be sent more than once.

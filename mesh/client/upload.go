@@ -266,10 +266,13 @@ func (u *uploader) collect(r Request) (body record.Body, err error) {
 	}
 	for _, in := range r.Inputs {
 		put := u.directory
-		if in.Dir == nil {
+		u.public = in.Public
+		switch {
+		case in.Stored != nil && in.Stored.Files != nil:
+			put, u.public = u.storedDirectory, false
+		case in.Dir == nil:
 			put = u.single
 		}
-		u.public = in.Public
 		x, err := put(in)
 		if err != nil {
 			return body, fmt.Errorf("input %s: %w", in.Name, err)
