@@ -37,8 +37,6 @@ const (
 	stateAddr        = pageSize
 )
 
-const pageSize = 64 << 10
-
 // Wasm returns the module.
 func (g Guest) Wasm() []byte {
 	memory := make([]byte, textAddr, textAddr+len(g.Says))
