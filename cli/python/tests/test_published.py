@@ -6,6 +6,7 @@ import re
 from pathlib import Path
 
 import cases
+import idlemesh
 import peft
 import pytest
 import timm
@@ -17,6 +18,7 @@ from test_faults import map_with_a_killed_provider
 
 MINILM, RESNET = "sentence-transformers/all-MiniLM-L6-v2", "resnet18.a1_in1k"
 DISTILBERT, DISTILGPT2 = "distilbert/distilbert-base-uncased", "distilbert/distilgpt2"
+BERT, GPT2 = "google-bert/bert-base-uncased", "openai-community/gpt2"
 ROOT = Path(__file__).parents[3]
 
 
@@ -121,4 +123,33 @@ def test_distilbert_returns_its_800_mb_of_adamw_state():
     got = train_on_mesh(model, loss_fn, torch.optim.AdamW(model.parameters(), 2e-5), batches)
     want = train_locally(local, loss_fn, torch.optim.AdamW(local.parameters(), 2e-5), batches)
     assert got == pytest.approx(want, rel=1e-3)
+    assert loss_fn(model, batches[0]).item() == pytest.approx(loss_fn(local, batches[0]).item(), rel=1e-3)
+
+
+def bert():
+    model = T.AutoModelForSequenceClassification.from_pretrained(
+        BERT, hidden_dropout_prob=0, attention_probs_dropout_prob=0
+    )
+    return model, cases.own_loss, padded_text(BERT, lambda ids, mask: ids[:, 1] % 2)
+
+
+def gpt2():
+    model = T.AutoModelForCausalLM.from_pretrained(GPT2, resid_pdrop=0, embd_pdrop=0, attn_pdrop=0)
+    return model, cases.own_loss, padded_text(GPT2, lambda ids, mask: ids.masked_fill(mask == 0, -100))
+
+
+@pytest.mark.parametrize("case", [bert, gpt2])
+def test_all_weights_train_with_adamw_on_a_default_provider(mesh, case):
+    mesh.start("provider", "for sale", f"--join={mesh.join}", "--cpu-memory=4GiB")
+    mesh.await_providers(1)
+    model, loss_fn, batch = case()
+    local, batches = copy.deepcopy(model.train()), [batch() for _ in range(5)]
+    optimizers = [torch.optim.AdamW(m.parameters(), 2e-5) for m in (model, local)]
+    run = idlemesh.train(model, loss_fn, optimizers[0], batches, compare=False, audit="none")
+    run.wait()
+    want = train_locally(local, loss_fn, optimizers[1], batches)
+    moments = ([state["exp_avg"] for state in map(x.state.get, x.param_groups[0]["params"])] for x in optimizers)
+    error = max(torch.dist(a, b) for a, b in zip(*moments, strict=True))
+    print(f"{run.quote}\nlosses {run.losses}, in PyTorch {want}\nlargest distance between first moments: {error:.2g}")
+    assert run.losses == pytest.approx(want, rel=1e-3) and error < 1e-2
     assert loss_fn(model, batches[0]).item() == pytest.approx(loss_fn(local, batches[0]).item(), rel=1e-3)
