@@ -88,13 +88,19 @@ class Journal:
         is_new_flag = leaf is True and path[-1].startswith("._") and path not in self._initial
         return not is_new_flag and _TRANSIENT.isdisjoint(path)
 
-    def encode(self, originals: Mapping[str, Path], changed: Sequence[str]) -> bytes:
-        """Ends and returns the journal, with the path of each original tensor and the names of those that change."""
+    def encode(
+        self, originals: Mapping[str, Path], changed: Sequence[str], shapes: Mapping[str, Sequence[int]]
+    ) -> bytes:
+        """Ends and returns the journal, with the path of each original tensor and the names of those that change.
+
+        With the shapes of the floating-point variables, a later run can use their files without reading them.
+        """
         paths = dict.fromkeys(path for group in self._groups for path in group)
         content = {
             "format": FORMAT,
             "originals": originals,
             "changed": changed,
+            "float shapes": shapes,
             "initial": [(path, self._initial[path]) for path in paths if path in self._initial],
             "groups": list(self._groups),
         }

@@ -15,6 +15,7 @@ from ._errors import InvalidInput, NotFinite, VerificationFailed, warn
 from ._journal import FORMAT, JOURNAL, hash_of
 from ._objects import Path, find, members, name_of, set_members
 
+STATE_DIRECTORY = "model.onnx.state"  # among a job's outputs
 _OPTIONAL_ROOTS = ("(optimizer)", "(scheduler)")  # A run of train can be picked up without these.
 _UNCHANGED: Any = object()
 _TYPES = {str(x): x for x in vars(torch).values() if isinstance(x, torch.dtype)}
@@ -53,10 +54,17 @@ class _Node:
         node.leaf = leaf
 
 
-def load_state(roots: Mapping[str, Any], journal: Any, variables: Mapping[str, torch.Tensor], samples: int) -> bool:
+def load_state(
+    roots: Mapping[str, Any],
+    journal: Any,
+    variables: Mapping[str, torch.Tensor],
+    samples: int,
+    made: dict[tuple[str, Any], torch.Tensor] | None = None,
+) -> bool:
     """Changes the objects, unless one of the run's tensors does not fit them or is no longer finite.
 
-    It reports whether the run has no further samples.
+    It reports whether the run has no further samples. The tensors that it creates are added to made, by their
+    variable and their row in it.
     """
     changes = _Node()
     latest: dict[int, Any] = {}
@@ -78,6 +86,8 @@ def load_state(roots: Mapping[str, Any], journal: Any, variables: Mapping[str, t
             loader.build((label,), node, roots[label])
         elif label not in _OPTIONAL_ROOTS:
             loader.lost += [name_of((label, inner)) for inner in node.children]
+    if made is not None:
+        made.update(loader.made)
     if loader.lost:
         warn(f"the run has changed {', '.join(loader.lost[:3])}, which cannot be loaded here")
     return samples + 1 == len(journal["samples"])
@@ -99,7 +109,7 @@ class _Loader:
         self, roots: Mapping[str, Any], variables: Mapping[str, torch.Tensor], originals: Mapping[str, Any]
     ) -> None:
         self._roots, self._variables, self._originals = roots, variables, originals
-        self._made: dict[tuple[str, Any], torch.Tensor] = {}  # keeps tensors that are one object on the mesh so
+        self.made: dict[tuple[str, Any], torch.Tensor] = {}  # keeps tensors that are one object on the mesh so
         tensors = (x for x in originals.values() if isinstance(x, torch.Tensor))
         self._device = next(tensors, torch.empty(0)).device
         self.lost: list[str] = []
@@ -154,10 +164,10 @@ class _Loader:
         name, dtype, row = details
         if name not in self._variables:  # The run has not kept a gradient that no later step reads.
             return None
-        if (name, row) not in self._made:
+        if (name, row) not in self.made:
             value = self._variables[name] if row is None else self._variables[name][row]
-            self._made[name, row] = value.to(device or self._device, _TYPES[dtype], copy=True)
-        return self._made[name, row]
+            self.made[name, row] = value.to(device or self._device, _TYPES[dtype], copy=True)
+        return self.made[name, row]
 
     def _container(self, path: Path, node: _Node, old: Any) -> Any:
         content: Any

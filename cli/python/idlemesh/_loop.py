@@ -5,7 +5,7 @@ from typing import TYPE_CHECKING, Any, TypeAlias
 
 from ._errors import InvalidInput
 from ._options import JobOptions
-from ._run import Run, StateArgument, roots_of_state
+from ._run import Run, StateArgument, id_of, roots_of_state
 from ._versions import check_torch
 
 if TYPE_CHECKING:
@@ -24,6 +24,7 @@ def loop(
     validate: Callable[[Any], Metrics] | None = None,
     validation: Iterable[Any] | None = None,
     after_epoch: Callable[[], object] | None = None,
+    resume: Run | str | None = None,
     seed: int | None = None,
     compare: bool = True,
     dry_run: bool = False,
@@ -43,6 +44,8 @@ def loop(
             gradients.
         validation: The batches that validate gets after each epoch.
         after_epoch: A function to call after each epoch and its validation, such as a scheduler's step.
+        resume: An earlier run of the same objects, or its ID. The new run continues from its final state, whose large
+            tensors stay on the mesh. The call waits until that run has finished.
         seed: The seed of dropout and other random operators. By default it comes from PyTorch's generator.
         compare: Whether to compare the first step with eager PyTorch before the upload, if that takes under 10 s.
         dry_run: Submit nothing, and return a run that has only its quote.
@@ -78,5 +81,6 @@ def loop(
         raise InvalidInput("validation needs both a function as validate and its batches as validation")
     roots = roots_of_state(state) | {name: function for name, function in functions.items() if function is not None}
     own = Loop(roots, step, loader, epochs, validate, validation, after_epoch, seed, compare, dry_run, options)
+    own.resume = id_of(resume)
     with prepared(own) as ready:
         return ready.start(Run(""), {})

@@ -2,6 +2,7 @@
 
 import functools
 import io
+import math
 import struct
 import sys
 from collections.abc import Iterator, Mapping, Sequence
@@ -116,6 +117,20 @@ def graph(
     return Graph(encoded + _field(5, *tensors) + _field(11, *declared) + _field(12, *results))
 
 
+class StoredTensor(NamedTuple):
+    """Elements of type float32 in an output file of an earlier job, whose location meshctl resolves on the mesh."""
+
+    location: str
+    offset: int
+    shape: tuple[int, ...]
+
+
+def _external(location: str, offset: int, length: int) -> bytes:
+    """Returns the fields of a TensorProto that locate its elements."""
+    entries = {"location": location, "offset": str(offset), "length": str(length)}
+    return _field(13, *(_field(1, key) + _field(2, value) for key, value in entries.items())) + _field(14, 1)
+
+
 class Initializers:
     """The constants of a model, which go to files of external data as they are added.
 
@@ -141,6 +156,11 @@ class Initializers:
             return self.add(name, to_numpy(tensor))
         return self._add(name, *stored_form(tensor))
 
+    def add_stored(self, name: str, tensor: StoredTensor) -> None:
+        """Adds a constant whose elements are on the mesh already."""
+        data = _external(tensor.location, tensor.offset, 4 * math.prod(tensor.shape))
+        self.tensors[name] = _field(1, *tensor.shape) + _field(2, _TYPES["float32"]) + _field(8, name) + data
+
     def _add(self, name: str, array: Array, kind: int) -> str:
         if name not in self.tensors:
             data = _field(9, array.tobytes()) if array.nbytes <= _INLINE_BYTES else self._write_external(array)
@@ -152,9 +172,9 @@ class Initializers:
         location = f"weights-{len(self.tensors)}.bin" if array.nbytes >= _OWN_FILE_BYTES else "weights.bin"
         with (self._directory / location).open("ab") as file:
             file.write(bytes(-file.tell() % _ALIGNMENT))
-            entries = {"location": location, "offset": str(file.tell()), "length": str(array.nbytes)}
+            offset = file.tell()
             file.write(np.ascontiguousarray(array).data)
-        return _field(13, *(_field(1, key) + _field(2, value) for key, value in entries.items())) + _field(14, 1)
+        return _external(location, offset, array.nbytes)
 
     def number(self, x: bool | float) -> str:
         """Returns the name of a constant without axes."""

@@ -79,12 +79,14 @@ class Program:
             return self.constants.add("constant " + digest(constant), to_numpy(constant))
         return batch_input(x.key, x.layout.dtype) if x.source == "batch" else f"{prefix}row {x.key}"
 
-    def declare(self, name: str, saved_as: str, initial: Array | Sequence[int]) -> None:
-        """Makes a value change from sample to sample. It starts from an array, or from zeros of a shape."""
+    def declare(self, name: str, saved_as: str, initial: Array | onnx.StoredTensor | Sequence[int]) -> None:
+        """Makes a value change from sample to sample. It starts from an array, a file or zeros of a shape."""
         self._declared.add(name)
         start = "initial " + name
         if isinstance(initial, np.ndarray):
             self.constants.add(start, initial)
+        elif isinstance(initial, onnx.StoredTensor):
+            self.constants.add_stored(start, initial)
         else:
             self._nodes.append(onnx.node("aten.zeros", [], [start], shape=list(initial)))
         self._nodes.append(onnx.node("idlemesh.Variable", [start], [value_name(name)], saved_as))

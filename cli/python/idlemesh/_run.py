@@ -33,6 +33,16 @@ def roots_of_model(model: Any, optimizer: Any, scheduler: Any) -> dict[str, Any]
     return {label: root for label, root in roots.items() if root is not None}
 
 
+def id_of(resume: Any) -> str | None:
+    """Returns the ID of the run in the argument resume."""
+    if resume is None:
+        return None
+    found = resume.id if isinstance(resume, Job) else resume
+    if not isinstance(found, str) or not found:
+        raise InvalidInput(f"resume must be a submitted run or its ID, not {resume!r}")
+    return found
+
+
 class Run(Job):
     """A training job. It goes on when this process ends.
 
@@ -149,17 +159,19 @@ class Run(Job):
         check_torch()
         from . import _legacy
         from ._journal import JOURNAL_LABEL
-        from ._load import Variables, load_state, read_journal
+        from ._load import STATE_DIRECTORY, Variables, load_state, read_journal
+        from ._resume import RESUMES_LABEL, resumed
 
         labels = status.get("labels") or {}
         with tempfile.TemporaryDirectory(prefix="idlemesh-", ignore_cleanup_errors=True) as temporary:
             outputs = self.download(Path(temporary), latest=latest)
-            variables = Variables(outputs / "model.onnx.state")
+            variables = Variables(outputs / STATE_DIRECTORY)
             if JOURNAL_LABEL in labels:
                 journal = read_journal(variables, labels[JOURNAL_LABEL])
                 stdout = outputs / "stdout"
                 lines = stdout.read_text("utf-8").splitlines() if stdout.exists() else []
-                is_complete = load_state(self._roots, journal, variables, len(lines))
+                with resumed(labels.get(RESUMES_LABEL), self._roots, keep=True):
+                    is_complete = load_state(self._roots, journal, variables, len(lines))
                 steps = list(steps_of(lines, True, lambda: is_complete))
                 self.steps, self.metrics = len(steps), by_name(steps)
             elif not self._has_final_state:  # Loading such a run twice would count its steps twice.

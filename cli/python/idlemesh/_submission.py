@@ -18,6 +18,7 @@ from ._jobs import Quote, progress_bar, quote, submit
 from ._metrics import VALIDATION_PREFIX
 from ._options import labels_of
 from ._placeholder import refuse
+from ._resume import RESUMES_LABEL, resumed
 from ._run import Run
 from ._snapshot import Snapshot
 from ._state import State
@@ -45,6 +46,8 @@ class Loop:
     options: Mapping[str, Any]
     is_train: bool = False
     """Whether train has made the loop, which then ignores existing gradients and freezes Python values."""
+    resume: str | None = None
+    """The ID of the run from whose final state this one continues."""
 
 
 @dataclass
@@ -69,7 +72,8 @@ class Prepared:
             return run
         options: Any = {**loop.options, "label": {**configuration, **labels_of(loop.options), **self.labels}}
         run.id = submit(self.file, inputs=self.inputs, **options).id
-        if loop.is_train:  # train advances its scheduler at once, and wait sets it back if the run fails.
+        # train advances its scheduler at once, and wait sets it back if the run fails.
+        if loop.is_train and loop.resume is None:
             self.schedules[1].restore()
             run._restore_schedule = self.schedules[0].restore
         return run
@@ -88,13 +92,20 @@ def prepared(loop: Loop) -> Iterator[Prepared]:
         directory, state = Path(temporary), State(loop.roots)
         timeout = _check_options(loop, directory).timeout
         seed = _seed(loop.seed)
-        with closing(SampleTable(directory)) as samples, state.borrowed(keeps_gradients=not loop.is_train):
+        with (
+            resumed(loop.resume, loop.roots) as remote,
+            closing(SampleTable(directory)) as samples,
+            state.borrowed(keeps_gradients=not loop.is_train),
+        ):
+            state.changing.update(filter(None, map(state.name_of, remote.stand_ins)))  # Python must not read these.
             steps = Steps(state, loop.compare, freezes=loop.is_train)
             job = TrainingJob(steps, samples, directory, keeps_gradients=not loop.is_train)
             first_schedule = steps.hosts.settings
             count = _take_epochs(loop, steps, job)
             _warn_of_idle_parameters(steps.hosts.never_updated())
-            file = job.save(seed)
+            file = job.save(seed, remote)
+        if loop.resume is not None:
+            job.labels[RESUMES_LABEL] = loop.resume
         torch.randint(2, ())  # The next run must get another seed, even if nothing else has used the generator.
         # A dry run meters the job on this machine, which the job's time limit must not cut short.
         quoted = replace(_quote(loop, file, samples.inputs, timeout=None), timeout=timeout)

@@ -10,7 +10,7 @@ import numpy as np
 
 from ._errors import InvalidInput, Unsupported
 from ._options import JobOptions
-from ._run import Run, roots_of_model
+from ._run import Run, id_of, roots_of_model
 from ._tree import flatten
 from ._versions import check_torch
 
@@ -33,6 +33,7 @@ def train(
     accumulation_steps: int = 1,
     clip_grad_norm: float | None = None,
     validation: Iterable[Any] | None = None,
+    resume: Run | str | None = None,
     seed: int | None = None,
     compare: bool = True,
     dry_run: bool = False,
@@ -54,6 +55,8 @@ def train(
             batches that remain.
         clip_grad_norm: The largest L2 norm of all gradients together.
         validation: Batches that run in evaluation mode after each epoch.
+        resume: An earlier run of the same objects, or its ID. The new run continues from its final state, whose large
+            tensors stay on the mesh. The call waits until that run has finished.
         seed: The seed of dropout and other random operators. By default it comes from PyTorch's generator.
         compare: Whether to compare the first step with eager PyTorch before the upload, if that takes under 10 s.
         dry_run: Submit nothing, and return a run that has only its quote.
@@ -86,6 +89,7 @@ def train(
         accumulation_steps=accumulation_steps,
         clip_grad_norm=clip_grad_norm,
         validation=validation,
+        resume=resume,
         seed=seed,
         compare=compare,
         dry_run=dry_run,
@@ -109,6 +113,7 @@ class Training:
     accumulation_steps: int
     clip_grad_norm: float | None
     validation: Iterable[Any] | None
+    resume: Run | str | None
     seed: int | None
     compare: bool
     dry_run: bool
@@ -133,6 +138,7 @@ class Training:
             dry_run=self.dry_run,
             options=self.options,
             is_train=True,
+            resume=id_of(self.resume),
         )
 
     @functools.cached_property

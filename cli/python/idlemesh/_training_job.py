@@ -28,6 +28,7 @@ from ._program import (
 from ._recording import Recording
 from ._replay import NO_SLOTS, lower
 from ._resizing import Resizer
+from ._resume import Remote
 from ._scalars import LARGEST_EXACT_INTEGER, Slots, StepValues, digest
 from ._state import Variable
 from ._steps import Step, Steps, Variant
@@ -69,7 +70,7 @@ class TrainingJob:
         self.samples.add(tensors, {HYPERPARAMETERS: rows} if step.rows else {})
         self._taken.append(self._uses.setdefault(_Use(step.variant, step.point, step.values), len(self._uses)))
 
-    def save(self, seed: int) -> Path:
+    def save(self, seed: int, remote: Remote) -> Path:
         """Writes the remaining inputs and the model, and returns the model's path."""
         uses, lowered = self._joined_uses()
         points: dict[Variant, set[Point]] = {}
@@ -83,10 +84,12 @@ class TrainingJob:
                 bar.update()
         self.samples.finish(self._remaining_inputs(uses, slots, seed))
         for name in changing:
-            self._declare(self._variables[name])
+            self._declare(self._variables[name], remote)
+        remote.require_all_taken()
 
         originals = {v.name: v.paths[0] for v in self._variables.values() if v.originals and not v.is_stacked}
-        journal = self._steps.journal.encode(originals, [name for name in changing if name in originals])
+        shapes = {v.name: v.shape for v in map(self._variables.__getitem__, changing) if v.dtype.is_floating_point}
+        journal = self._steps.journal.encode(originals, [name for name in changing if name in originals], shapes)
         self.labels[JOURNAL_LABEL] = hash_of(journal)
         self._program.declare(JOURNAL, JOURNAL, np.frombuffer(journal, np.uint8))
         return self._program.save(_OUTPUTS, kept=[JOURNAL])
@@ -177,8 +180,9 @@ class TrainingJob:
                 yield inputs
                 bar.update()
 
-    def _declare(self, variable: Variable) -> None:
-        initial = variable.initial()
+    def _declare(self, variable: Variable, remote: Remote) -> None:
+        stored = remote.take(variable.originals)
+        initial = None if stored else variable.initial()
         if (
             initial is not None
             and not initial.is_floating_point()
@@ -189,7 +193,9 @@ class TrainingJob:
             )
         is_scratch = variable.is_gradient and not self._keeps_gradients
         saved_as = "." * is_scratch + variable.name  # The runner does not save a variable whose name starts with a dot.
-        if initial is not None and not _is_zero(initial):
+        if stored:
+            self._program.declare(variable.name, saved_as, stored)
+        elif initial is not None and not _is_zero(initial):
             self._program.declare(variable.name, saved_as, to_numpy(initial))
         elif variable.dtype.is_floating_point:
             self._program.declare(variable.name, saved_as, variable.shape)
