@@ -2,6 +2,7 @@ package onnx_test
 
 import (
 	"math"
+	"slices"
 	"testing"
 
 	"idlemesh/gpu/model/onnx"
@@ -21,6 +22,20 @@ func TestSineOfSmallProductsNeedsNoDownload(t *testing.T) {
 		if want := math.Sin(float64(step.position)); !(math.Abs(float64(y[2])-want) < 1e-6) || d.reads != step.reads {
 			t.Errorf("sin %v = %v with %d reads, want %v with %d", step.position, y[2], d.reads, want, step.reads)
 		}
+	}
+}
+
+func TestRotaryAnglesAreComputedOnTheDevice(t *testing.T) {
+	const n, pairs = 128, 32
+	frequencies := random("frequencies", pairs)
+	s, d := open(t, onnxtest.Graph{Inputs: onnxtest.Values(onnx.Int64, "x"), Outputs: onnxtest.Values(onnx.Float32, "y"),
+		Code: `column = aten.view x args=self shape=[128,1]; angles = aten.mul column frequencies args=self|other
+			both = aten.cat angles angles args=tensors|tensors dim=1; y = aten.cos both args=self`,
+		Weights: []onnx.Tensor{frequencies}})
+	y := floats(t, run(t, s, onnx.FromInt64("x", []int{n}, slices.Repeat([]int64{3}, n)))[0])
+	want := math.Cos(float64(3 * floats(t, frequencies)[0]))
+	if !(math.Abs(float64(y[0])-want) < 1e-6) || d.reads != 1 || len(d.commands) == 0 {
+		t.Errorf("%v with %d reads and %d commands, want %v with one read", y[0], d.reads, len(d.commands), want)
 	}
 }
 

@@ -72,10 +72,13 @@ func (c *call) operand(name string) *value { return c.convert(c.arg(name), c.res
 
 func (c *call) operands() (self, other *value) { return c.operand("self"), c.operand("other") }
 
-// calculate is like combine, but keeps the logic of masks on the device.
+// calculate is like combine, but keeps the logic of masks on the device, and computes outer products there.
 func (c *call) calculate(f binary, a, b *value) *value {
 	if a.Type == array.Bool && (a.IsHeavy() || b.IsHeavy()) {
 		return c.convert(c.combine(f, c.real(a), c.real(b)), array.Bool)
+	}
+	if a.Type.IsFloat() && f.kernel == kernel.Times && isOuterProduct(a, b, longLen) {
+		return c.Binary(f.kernel, a, b)
 	}
 	return c.combine(f, a, b)
 }

@@ -45,7 +45,7 @@ func bitwiseNot(c *call) *value {
 func bitwise(name string, ofMasks kernel.Function, f func(a, b int64) int64) operator {
 	return single(name, func(c *call) *value {
 		a, b := c.operands()
-		if a.Type == array.Bool && (a.IsHeavy() || b.IsHeavy() || isOuterProduct(a, b)) {
+		if a.Type == array.Bool && (a.IsHeavy() || b.IsHeavy() || isOuterProduct(a, b, longMaskLen)) {
 			return c.Express(x0.Combine(ofMasks, x1), a, b).As(array.Bool)
 		}
 		return c.combine(binary{integer: f}, a, b)
@@ -64,7 +64,7 @@ func (c *call) compare(f kernel.Function, a, b *value) *value {
 	switch {
 	case a.IsHeavy() || b.IsHeavy():
 		return c.Express(x0.Combine(f, x1), a, b).As(array.Bool)
-	case isInteger(a.Type) && isInteger(b.Type) && isOuterProduct(a, b):
+	case isInteger(a.Type) && isInteger(b.Type) && isOuterProduct(a, b, longMaskLen):
 		ranks := c.Compute(jointRanks, a.Compact(), b.Compact())
 		return c.Express(x0.Combine(f, x1), ranks[0].Expand(a.Shape), ranks[1].Expand(b.Shape)).As(array.Bool)
 	case f == kernel.NotEqual:
@@ -75,10 +75,13 @@ func (c *call) compare(f kernel.Function, a, b *value) *value {
 	return comparison("", f != kernel.Equal, f != kernel.Less, false).run(c.withAttributes([]*value{a, b}))[0]
 }
 
-// isOuterProduct reports whether two operands broadcast to a long result of many times their size, as the positions of
-// queries and keys do in a mask. The device then computes it, so that it neither costs fuel nor crosses the bus.
-func isOuterProduct(a, b *value) bool {
-	const minLen, minRatio = 1 << 16, 32
+// longMaskLen is higher than longLen, because integer operators would have to download a mask again.
+const longMaskLen = 1 << 16
+
+// isOuterProduct reports whether two operands broadcast to at least minLen elements and to many times their size, as in a
+// mask or in rotary angles. The device then computes the result, so that it neither costs fuel nor crosses the bus.
+func isOuterProduct(a, b *value, minLen int) bool {
+	const minRatio = 8
 	a, b = a.Compact(), b.Compact()
 	n := array.Count(array.Broadcast(a.Shape, b.Shape))
 	return n >= minLen && n >= minRatio*(a.Len()+b.Len()) && a.Len()+b.Len() <= maxExact
