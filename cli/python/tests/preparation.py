@@ -55,6 +55,7 @@ def lengths():
         optimizer = torch.optim.AdamW(model.parameters())
         return timed(idlemesh.train, model, own_loss, optimizer, batches, compare=False, dry_run=True)[1]
 
+    prepare([32])  # The first run also imports and caches.
     one, three = prepare([64]), prepare([64, 65, 66])
     many = prepare((torch.randperm(200) + 16).tolist())
     trace = (three - one) / 2
