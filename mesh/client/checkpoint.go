@@ -10,9 +10,9 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// CancelAfterStep is like Cancel, but first waits until each task with a step function has finished its current step and
-// uploaded a snapshot, however long that takes. Checkpoints then returns all the work that is billed. If ctx ends during
-// the wait, the gateway still cancels the job. A call of Cancel cuts the wait short.
+// CancelAfterStep is like Cancel, but first waits until each task with a step function has finished its current step
+// and uploaded a snapshot, however long that takes. Checkpoints then returns all the work that is billed. If ctx ends
+// during the wait, the gateway still cancels the job. A call of Cancel cuts the wait short.
 func (c *Client) CancelAfterStep(ctx context.Context, job record.Ref) error {
 	return c.finish(ctx, job, false)
 }

@@ -75,7 +75,8 @@ func (j *job) awaitLastSteps(ctx context.Context, open wire.Opener) {
 			round.Go(func() {
 				ctx, cancel := context.WithTimeout(ctx, env.ProbeTimeout)
 				defer cancel()
-				rep, err := wire.Call(ctx, open, lease.Value.Bid.By(), wire.FinishStep, wire.LeaseQuery{Lease: lease.Ref()})
+				q := wire.LeaseQuery{Lease: lease.Ref()}
+				rep, err := wire.Call(ctx, open, lease.Value.Bid.By(), wire.FinishStep, q)
 				mu.Lock()
 				defer mu.Unlock()
 				if rep.Saving {

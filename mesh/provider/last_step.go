@@ -68,8 +68,8 @@ func (l *lease) untilStopIsLate() time.Duration {
 	return stopWait - time.Since(l.last.askedAt)
 }
 
-// awaitStop uploads the snapshot of a run that FinishStep has ended, and then waits for the Stop RPC. It returns at once
-// for any other run.
+// awaitStop uploads the snapshot of a run that FinishStep has ended, and then waits for the Stop RPC. It returns at
+// once for any other run.
 func (r *run) awaitStop() {
 	l := r.l
 	if l.untilStopIsLate() <= 0 {
@@ -88,8 +88,8 @@ func (r *run) awaitStop() {
 	}
 }
 
-// stopAfterStep ends a run whose job is cancelled. A run that can be saved gets until redeemAfter to finish its step and
-// its snapshot. The node cannot wait longer, because it needs a receipt before the tenant may cut the lease.
+// stopAfterStep ends a run whose job is cancelled. A run that can be saved gets until redeemAfter to finish its step
+// and its snapshot. The node cannot wait longer, because it needs a receipt before the tenant may cut the lease.
 func (l *lease) stopAfterStep(now record.Millis) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

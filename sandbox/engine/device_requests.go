@@ -16,8 +16,8 @@ import (
 	"idlemesh/sandbox/trace"
 )
 
-// This file implements sandbox.Spec.DeviceRequests. A request is a write to buffer 0, like an ioctl, and not an import of
-// its own, so that a module that makes requests still loads on a node that lacks them.
+// This file implements sandbox.Spec.DeviceRequests. A request is a write to buffer 0, like an ioctl, and not an import
+// of its own, so that a module that makes requests still loads on a node that lacks them.
 
 // maxRequests limits the scratch buffers of a run, and also its ranges for output files.
 const maxRequests = 1 << 16
@@ -187,8 +187,8 @@ func (r *run) clearScratch() error {
 	return eachChunk(held, func(b kernel.Buffer, off, n uint64) error { return r.gpu.device.Write(b, off, zeros[:n]) })
 }
 
-// repeatClear is the step of a trace between two calls of the module's step function, in a run that has scratch buffers.
-// A recomputation clears them wherever the earlier run has taken a snapshot.
+// repeatClear is the step of a trace between two calls of the module's step function, in a run that has scratch
+// buffers. A recomputation clears them wherever the earlier run has taken a snapshot.
 func (r *run) repeatClear() error {
 	t := r.tracer
 	if t == nil || len(r.gpu.requests.scratch) == 0 {

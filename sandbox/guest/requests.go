@@ -7,20 +7,20 @@ import (
 	"idlemesh/gpu/kernel"
 )
 
-// RequestsVariable names the environment variable that is set if the task may make device requests. A job gets them only
-// if its module contains this name.
+// RequestsVariable names the environment variable that is set if the task may make device requests. A job gets them
+// only if its module contains this name.
 const RequestsVariable = "MESH_DEVICE_REQUESTS"
 
-// These are the numbers of the device requests. A module makes one by writing its arguments to buffer 0, with the number
-// as the offset.
+// These are the numbers of the device requests. A module makes one by writing its arguments to buffer 0, with the
+// number as the offset.
 const (
 	MarkScratchRequest    = 1
 	AppendToOutputRequest = 2
 )
 
 // HasDeviceRequests reports whether Device.MarkScratch and Device.AppendToOutput work in this task. The answer is the
-// same on every node that runs or checks the task. A module that calls it gets them if the mesh is at feature level 7 and
-// the job has no transcript, and then runs only on nodes that have them.
+// same on every node that runs or checks the task. A module that calls it gets them if the mesh is at feature level 7
+// and the job has no transcript, and then runs only on nodes that have them.
 //
 // It is not a method of Device, because the linker may keep unused methods.
 func HasDeviceRequests() bool { return os.Getenv(RequestsVariable) != "" }

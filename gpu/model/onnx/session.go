@@ -29,8 +29,13 @@ type Session struct {
 	program *ops.Program
 	torn    bool // a run has failed after it had begun to change variables
 
-	scratch      map[kernel.Buffer]bool // the buffers that markScratch has seen
-	lacksScratch bool                   // the device has refused to mark one
+	scratch *scratchMarks
+}
+
+// scratchMarks holds what markScratch has told the device.
+type scratchMarks struct {
+	marked  map[kernel.Buffer]bool
+	refused bool // the device does not support marks, so snapshots are larger
 }
 
 // NewSession optimises the model for a device. Weights are loaded by the first run that needs them.
@@ -45,7 +50,7 @@ func (m *Model) newSession(on *machine.Machine) (*Session, error) {
 	if err := m.checkOperators(); err != nil {
 		return nil, err
 	}
-	s := &Session{model: m, machine: on, scratch: map[kernel.Buffer]bool{}}
+	s := &Session{model: m, machine: on, scratch: &scratchMarks{marked: map[kernel.Buffer]bool{}}}
 	if err := abort.Catch(func() { s.program = ops.Compile(on, m.source) }); err != nil {
 		on.Close()
 		return nil, err
@@ -100,7 +105,8 @@ func (s *Session) StateOnDevice(f func(Tensor) error, onDevice func(Tensor, kern
 	return abort.Catch(func() {
 		for _, v := range s.savedVariables() {
 			if shape, elements, ok := v.Float32s(); ok {
-				abort.On(onDevice(Tensor{v.Name, Float32, slices.Clone(shape), nil}, elements, 4*uint64(array.Count(shape))))
+				header := Tensor{v.Name, Float32, slices.Clone(shape), nil}
+				abort.On(onDevice(header, elements, 4*uint64(array.Count(shape))))
 				continue
 			}
 			a := s.machine.Export(v)
@@ -112,13 +118,13 @@ func (s *Session) StateOnDevice(f func(Tensor) error, onDevice func(Tensor, kern
 // markScratch tells the device which buffers hold only intermediate results, if it has guest.Device's method for that.
 func (s *Session) markScratch() {
 	d, ok := s.machine.Device().(interface{ MarkScratch(kernel.Buffer) error })
-	if !ok || s.lacksScratch {
+	if !ok || s.scratch.refused {
 		return
 	}
 	for b := range s.machine.Scratch() {
-		if !s.scratch[b] {
-			s.scratch[b] = true
-			s.lacksScratch = d.MarkScratch(b) != nil // Snapshots are then only larger.
+		if !s.scratch.marked[b] {
+			s.scratch.marked[b] = true
+			s.scratch.refused = d.MarkScratch(b) != nil
 		}
 	}
 }

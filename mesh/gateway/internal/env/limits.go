@@ -37,8 +37,8 @@ const (
 	MaxTenants = 1 << 16
 )
 
-// OverrunAllowance returns how long a lease may outlast its job's time limit. TransferAllowance covers the default limit
-// on outputs, and a job that raises this limit gets the time to upload the rest.
+// OverrunAllowance returns how long a lease may outlast its job's time limit. TransferAllowance covers the default
+// limit on outputs, and a job that raises this limit gets the time to upload the rest.
 func OverrunAllowance(terms record.Job) time.Duration {
 	const defaultOutput = 1 << 30
 	return TransferAllowance + wire.TransferTime(max(terms.Limits.Output, defaultOutput)-defaultOutput)
