@@ -38,9 +38,15 @@ func (t commands) doctorCommand() *cli.Command {
 		Flags: []cli.Flag{
 			&cli.StringFlag{Name: "join",
 				Usage: "Test the connection to a mesh without joining it, given an `INVITE` or ADDR#MESHID"},
+			&cli.BoolFlag{Name: "full",
+				Usage: "Test one device with every kind of work, and print a Markdown report to publish"},
+			&cli.StringFlag{Name: "device", Value: "auto",
+				Usage: "`DEVICE` that --full tests: auto, cpu, cuda:N, opencl:N or sim:MODEL"},
+			&cli.BoolFlag{Name: "short", Usage: "Make --full run a sample of each test, and no benchmarks"},
 		},
-		Description: "meshctl doctor\nmeshctl doctor --join 192.0.2.7:7117#MESHID\nmeshctl doctor -o json",
-		Action:      term.NoOperands(t.doctor),
+		Description: "meshctl doctor\nmeshctl doctor --full > report.md\n" +
+			"meshctl doctor --join 192.0.2.7:7117#MESHID\nmeshctl doctor -o json",
+		Action: term.NoOperands(t.doctor),
 	}
 }
 
@@ -65,6 +71,12 @@ func fail(remedy, format string, a ...any) finding {
 }
 
 func (t commands) doctor(c *cli.Context) error {
+	if c.Bool("full") {
+		return t.doctorFull(c)
+	}
+	if c.IsSet("device") || c.IsSet("short") {
+		return term.Usage("meshctl doctor --full", "doctor: --device and --short apply only to --full")
+	}
 	dir, err := localnode.Home(c)
 	if err != nil {
 		return err

@@ -120,7 +120,7 @@ func (t commands) nodeCommand() *cli.Command {
 			Name: "stop", Usage: "Stop this home's node; running tasks move to other nodes",
 			Description: "meshctl node drain\nmeshctl node stop", Action: term.NoOperands(t.nodeStop),
 		},
-		t.peersCommand(), t.market().EarningsCommand(), t.market().ExplainNodeCommand(),
+		t.cleanCommand(), t.peersCommand(), t.market().EarningsCommand(), t.market().ExplainNodeCommand(),
 	}, t.ownerCommands()...)}
 }
 
@@ -135,6 +135,7 @@ func (t commands) nodeRun(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+	t.noteMissingLayers()
 	dir, key, err := localnode.HomeAndKey(c)
 	if err != nil {
 		return err

@@ -41,6 +41,10 @@ type nodeView struct {
 	Devices []wire.Device `json:"devices,omitempty"`
 	// Problems lists what is wrong with the local node now.
 	Problems []wire.Problem `json:"problems,omitempty"`
+	// Resources is the local provider's use of the disk, the network and the CPU.
+	Resources *wire.ResourcesReply `json:"resources,omitempty"`
+	// Tasks lists the tasks that run on the local provider.
+	Tasks []wire.RunningTask `json:"tasks,omitempty"`
 	// Names holds the names of the listed nodes that have one.
 	Names map[record.NodeID]string `json:"names,omitempty"`
 	// Hours says in which time zone the policy's windows are, and when the next one opens.
@@ -109,6 +113,9 @@ func statusOf(
 			v.Paths = []wire.Path{cl.Path()}
 		}
 		ids := []record.NodeID{h.Node}
+		for _, task := range v.Tasks {
+			ids = append(ids, task.Tenant)
+		}
 		for n, err := range cl.Nodes(ctx) {
 			if err != nil {
 				return err
@@ -138,6 +145,13 @@ func (v *nodeView) queryNode(ctx context.Context, cl *client.Client, id record.N
 		health, _ := cl.Health(ctx, id)    // Nor do they report problems.
 		v.Problems = health.Problems
 	}
+	if err == nil && s.Offer != nil {
+		activity, _ := cl.Activity(ctx, id) // Older providers report neither their tasks nor their resources.
+		v.Tasks = activity.Tasks
+		if r, err := cl.Resources(ctx, id); err == nil {
+			v.Resources = &r
+		}
+	}
 	return err
 }
 
@@ -165,6 +179,10 @@ func (t commands) printStatus(c *cli.Context, v nodeView) error {
 		fmt.Fprintln(t.Out)
 		err = term.List(t.Terminal, c, v.Devices, deviceColumns(v))
 	}
+	if err == nil && len(v.Tasks) > 0 {
+		fmt.Fprintln(t.Out)
+		err = term.List(t.Terminal, c, v.Tasks, runningTaskColumns(v))
+	}
 	if err != nil || len(v.Nodes) == 0 {
 		return err
 	}
@@ -174,6 +192,34 @@ func (t commands) printStatus(c *cli.Context, v nodeView) error {
 	}
 	fmt.Fprintln(t.Out)
 	return term.List(t.Terminal, c, rows, term.NodeColumnsAt(v.reserve))
+}
+
+func runningTaskColumns(v nodeView) []term.Column[wire.RunningTask] {
+	return []term.Column[wire.RunningTask]{
+		{Head: "running job", Cell: func(t wire.RunningTask) string { return t.Job.JobID() }},
+		{Head: "task", Cell: func(t wire.RunningTask) string { return fmt.Sprint(t.Shard) }},
+		{Head: "tenant", Cell: func(t wire.RunningTask) string {
+			return term.Named(t.Tenant.Short(), v.Names[t.Tenant])
+		}},
+		{Head: "device", Cell: func(t wire.RunningTask) string { return strings.Join(t.Devices, ",") }},
+		{Head: "age", Cell: func(t wire.RunningTask) string { return term.Stamp(t.Started).Age() }},
+		{Head: "so far", Cell: func(t wire.RunningTask) string { return humanize.Credits(t.Charge) + " cr" }},
+	}
+}
+
+// resourceColumn returns the line of one of term.Resources.
+func resourceColumn(name string) term.Column[nodeView] {
+	return term.Column[nodeView]{Head: name, Cell: func(v nodeView) string {
+		if v.Resources == nil {
+			return ""
+		}
+		for _, r := range term.Resources(*v.Resources) {
+			if r.Name == name {
+				return r.Text
+			}
+		}
+		return ""
+	}}
 }
 
 func deviceColumns(v nodeView) []term.Column[wire.Device] {
@@ -252,6 +298,7 @@ func localNodeColumns() []term.Column[nodeView] {
 			}
 			return term.Reliability(v.Nodes[i].Q)
 		}},
+		resourceColumn("disk"), resourceColumn("upload"), resourceColumn("download"), resourceColumn("threads"),
 		{Head: "up", Cell: of(func(s wire.StatusReply) string { return term.Stamp(s.Since).Age() })},
 		{Head: "since", Cell: of(func(s wire.StatusReply) string { return term.Stamp(s.Since).String() }), Wide: true},
 		{Head: "jobs", Cell: of(func(s wire.StatusReply) string { return fmt.Sprintf("%d active", s.Jobs) })},

@@ -179,6 +179,9 @@ func (t commands) submit(ctx context.Context, c *cli.Context, cl *client.Client,
 		return err
 	}
 	s.WarnOfRegion(t.Terminal, cl.Mesh().Value)
+	if localnode.IsSingleNode(c) {
+		t.noteMissingLayers()
+	}
 	if err := s.ResolveNode(ctx, cl); err != nil {
 		return err
 	}

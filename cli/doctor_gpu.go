@@ -36,6 +36,9 @@ func (h *health) gpu() finding {
 
 // isDedicated reports whether the home's policy says of every NVIDIA GPU that nothing else uses it.
 func (h *health) isDedicated(paths []frame.Path) bool {
+	if h.home == "" {
+		return false
+	}
 	text, err := term.ReadFileLimit(localnode.PolicyFile(h.home), localnode.MaxSmall)
 	p, errParse := policy.Parse(text)
 	return err == nil && errParse == nil && !slices.ContainsFunc(paths, func(gpu frame.Path) bool {

@@ -54,10 +54,22 @@ func (t commands) benchReport(c *cli.Context, device string, limit time.Duration
 
 func (r kernelReport) markdown() string {
 	var b strings.Builder
-	cell := func(s string) string { return strings.ReplaceAll(term.Clean(s), "|", `\|`) }
-	fmt.Fprintf(&b, "- meshctl: %s %.12s, %s\n- Device: %s\n- Self-test: %s\n\n", r.Build.Version, r.Build.Commit,
-		r.Build.Platform, cell(r.Hardware), cell(r.exactness()))
-	fmt.Fprintln(&b, "| Kernel | Speed | Baseline | Ratio |\n|---|--:|---|--:|")
+	fmt.Fprintf(&b, "- meshctl: %s %.12s, %s\n- Device: %s\n- Self-test: %s\n", r.Build.Version, r.Build.Commit,
+		r.Build.Platform, markdownCell(r.Hardware), markdownCell(r.exactness()))
+	writeKernelTables(&b, r.Report)
+	return b.String()
+}
+
+// oneLine joins the lines of a text, such as those of several errors.
+func oneLine(s string) string { return strings.ReplaceAll(s, "\n", "; ") }
+
+func markdownCell(s string) string { return strings.ReplaceAll(term.Clean(oneLine(s)), "|", `\|`) }
+
+// writeKernelTables writes a report's ratios and choices as Markdown tables.
+func writeKernelTables(w io.Writer, r kernel.Report) {
+	if len(r.Ratios) > 0 {
+		fmt.Fprintln(w, "\n| Kernel | Speed | Baseline | Ratio |\n|---|--:|---|--:|")
+	}
 	for _, x := range r.Ratios {
 		rate := func(n uint64) string { return fmt.Sprintf("%.1f G%s/s", float64(n)/1e9, x.Unit) }
 		baseline, ratio := x.BaselineName+": not available", ""
@@ -65,10 +77,10 @@ func (r kernelReport) markdown() string {
 			baseline = x.BaselineName + ": " + rate(x.Baseline)
 			ratio = fmt.Sprintf("%.2f", float64(x.Speed)/float64(x.Baseline))
 		}
-		fmt.Fprintf(&b, "| %s | %s | %s | %s |\n", x.Name, rate(x.Speed), baseline, ratio)
+		fmt.Fprintf(w, "| %s | %s | %s | %s |\n", x.Name, rate(x.Speed), baseline, ratio)
 	}
 	if len(r.Choices) > 0 {
-		fmt.Fprintln(&b, "\n| Fast kernel | Speedup | Used |\n|---|--:|---|")
+		fmt.Fprintln(w, "\n| Fast kernel | Speedup | Used |\n|---|--:|---|")
 	}
 	for _, c := range r.Choices {
 		speedup, used := "", "yes"
@@ -76,11 +88,10 @@ func (r kernelReport) markdown() string {
 			speedup = fmt.Sprintf("%.2f", c.Speedup)
 		}
 		if !c.Used {
-			used = "no: " + cell(c.Reason)
+			used = "no: " + markdownCell(c.Reason)
 		}
-		fmt.Fprintf(&b, "| `%s` | %s | %s |\n", c.Name, speedup, used)
+		fmt.Fprintf(w, "| `%s` | %s | %s |\n", c.Name, speedup, used)
 	}
-	return b.String()
 }
 
 func (r kernelReport) exactness() string {
@@ -116,7 +127,7 @@ func (r kernelReport) fastKernels() string {
 
 // kernels is the doctor's check of the device that a node would sell first.
 func (h *health) kernels() finding {
-	const remedy = "report this as a bug, with the output of meshctl bench --report"
+	const remedy = "report this as a bug, with the output of meshctl doctor --full"
 	r, err := reportKernels(h.ctx, "auto", 0, nil)
 	if err != nil {
 		return warn("", "unknown: %v", err)

@@ -9,6 +9,7 @@ import (
 var (
 	_ Backend      = (*cuda.Backend)(nil)
 	_ asyncBackend = (*cuda.Backend)(nil)
+	_ tunable      = (*cuda.Backend)(nil)
 )
 
 // uuidPrefix starts the UUID of an NVIDIA GPU.

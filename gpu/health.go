@@ -16,6 +16,24 @@ func (d *Device) Prepare() error {
 	return nil
 }
 
+// maxCompileSteps limits the reports of Compile, because a node accepts only so many from a worker.
+const maxCompileSteps = 64
+
+// Compile is like Prepare, and calls report before every few kernels if the backend tells its progress.
+func (d *Device) Compile(report func(Step)) error {
+	b, ok := d.b.(interface {
+		Compile(report func(done, total int, name string)) error
+	})
+	if !ok {
+		return d.Prepare()
+	}
+	return b.Compile(func(done, total int, name string) {
+		if stride := (total + maxCompileSteps - 1) / maxCompileSteps; done%stride == 0 {
+			report(Step{Done: done, Total: total, Name: name})
+		}
+	})
+}
+
 // Check tests that the device works: it runs a kernel and reads its result. It returns the bytes of device memory that
 // no process uses, or zero if the driver does not say.
 func (d *Device) Check() (free uint64, err error) {

@@ -14,7 +14,9 @@ import (
 // A Step tells the progress callback of Device.Measure how many benchmarks are done and which one is next.
 type Step struct {
 	Done, Total int
-	Name        string // benchmark that is about to run
+	Name        string // benchmark or kernel that is about to run
+	Fast        bool   // Name is a fast path
+	Case        string // conformance case that is about to run
 }
 
 // A benchmark times one device operation. Its runOnce function performs 1/part of the full workload, so that slow

@@ -14,26 +14,49 @@ import (
 )
 
 // SelfTest checks that the device reproduces the golden vectors of the exact kernels. With tuneAll, it first tries all
-// of the device's fast kernels, and not just those that the test needs. It calls report before each step.
+// of the device's fast kernels, and not just those that the test needs. It calls report before each step. If the test
+// fails because of fast kernels, they are turned off and it runs again.
 //
 // A device that passes also stores its choice of fast kernels for later processes, if it has a place for that.
 func (d *Device) SelfTest(tuneAll bool, report func(Step)) (r kernel.Report, err error) {
-	type tuner interface {
-		Choices(report func(done, total int, name string)) ([]kernel.Choice, error)
+	held, err := d.b.Alloc(1) // The buffer keeps the driver's context alive.
+	if err != nil {
+		return r, err
 	}
-	if b, ok := d.b.(tuner); ok && tuneAll {
-		r.Choices, err = b.Choices(func(done, total int, name string) { report(Step{done, total, name}) })
-		if err != nil {
-			return r, err
-		}
+	defer d.b.Free(held)
+	if tuneAll {
+		withTuner(d.b, (*simt.Tuner).RetryRejected)
+		r.Choices = d.chooseAll(report)
 	}
 	report(Step{Total: 1, Name: "golden vectors"})
-	if err = selftest.Verify(d.b); errors.Is(err, selftest.ErrInexact) {
+	err = selftest.Verify(d.b)
+	foundWrong := false
+	if errors.Is(err, selftest.ErrInexact) {
+		withTuner(d.b, func(t *simt.Tuner) { foundWrong = t.Recheck() })
+	}
+	if foundWrong {
+		r.Choices = d.chooseAll(report)
+		report(Step{Total: 1, Name: "golden vectors"})
+		err = selftest.Verify(d.b)
+	}
+	if errors.Is(err, selftest.ErrInexact) {
 		r.Inexact, err = err.Error(), nil
 	} else if b, ok := d.b.(interface{ StoreChoices() error }); ok && err == nil {
 		_ = b.StoreChoices() // A failure costs later processes only the time to tune again.
 	}
 	return r, err
+}
+
+// chooseAll returns the decision about every fast path of the device, and makes those that are open.
+func (d *Device) chooseAll(report func(Step)) (all []kernel.Choice) {
+	withTuner(d.b, func(t *simt.Tuner) {
+		names := simt.FastNames()
+		for i, name := range names {
+			report(Step{Done: i, Total: len(names), Name: name, Fast: true})
+			all = append(all, t.Choose(name))
+		}
+	})
+	return all
 }
 
 // Compare measures the kernels that limit inference for about the given duration, and adds their ratios to a report

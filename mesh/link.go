@@ -43,7 +43,7 @@ func (l *Link) Open(ctx context.Context, _ record.NodeID, _ string) (io.ReadWrit
 		return nil, err
 	}
 	l.e.opened.Inc()
-	return stream{s}, nil
+	return l.e.newStream(s, l.p, l.conn), nil
 }
 
 // Done returns a channel that is closed when the link has ended.

@@ -12,7 +12,35 @@ import (
 	"idlemesh/ledger/record"
 )
 
-type stream struct{ *quic.Stream }
+// A stream is a QUIC stream that counts towards its endpoint's rates, unless its throttles are nil.
+type stream struct {
+	*quic.Stream
+	conn               *quic.Conn
+	sending, receiving *throttle
+}
+
+// Read slows a sender down through flow control, by taking its data no faster than the limit.
+func (s stream) Read(p []byte) (int, error) {
+	if s.receiving == nil {
+		return s.Stream.Read(p)
+	}
+	n, err := s.Stream.Read(p[:s.receiving.portion(len(p))])
+	s.receiving.pass(s.conn.Context(), n)
+	return n, err
+}
+
+func (s stream) Write(p []byte) (n int, err error) {
+	if s.sending == nil {
+		return s.Stream.Write(p)
+	}
+	for n < len(p) && err == nil {
+		size := s.sending.portion(len(p) - n)
+		s.sending.pass(s.Context(), size)
+		size, err = s.Stream.Write(p[n : n+size])
+		n += size
+	}
+	return n, err
+}
 
 // Close closes both directions of the stream. quic.Stream.Close closes only the sending side.
 func (s stream) Close() error {
@@ -100,7 +128,7 @@ func (e *Endpoint) OpenLane(ctx context.Context, to record.NodeID) (io.ReadWrite
 		return nil, fmt.Errorf("open lane to %s: %w", to.Short(), err)
 	}
 	s, err := conn.OpenStream()
-	l := lane{outgoing{stream{s}, e, p, conn}}
+	l := lane{outgoing{e.newStream(s, p, conn), e, p, conn}}
 	if err != nil {
 		l.Close()
 		return nil, fmt.Errorf("open lane to %s: %w", to.Short(), err)

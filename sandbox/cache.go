@@ -139,7 +139,7 @@ func (p *Pool) compile(ctx context.Context, entry string, s Spec, h Host) (Resul
 		return end, err
 	}
 	if err := errors.Join(os.MkdirAll(filepath.Dir(entry), 0o700), os.Rename(dir, entry),
-		prune(p.cfg.Dir, p.cfg.Cache)); err != nil {
+		prune(p.cfg.Dir, p.cacheSize())); err != nil {
 		p.cfg.Log.Warn("cannot cache compiled module", "err", err)
 	}
 	return end, nil

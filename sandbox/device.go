@@ -30,6 +30,8 @@ type Device struct {
 	// These say who has an exclusive device: the last tenant's worker to use it, or a dedicated worker.
 	holder    *tenantWorker
 	dedicated bool
+	// The fast kernels in off are not run, for the given reasons. See TurnOff.
+	off map[string]string
 }
 
 func (p *Pool) newDevice(index int, name string) *Device {
@@ -170,7 +172,7 @@ func (d *Device) startSpare(ctx context.Context) (*worker, error) {
 	}
 	d.p.mu.Lock()
 	defer d.p.mu.Unlock()
-	if d.withdrawn || len(d.spares) >= d.p.cfg.Spares && !d.spares[0].isGone() {
+	if d.withdrawn || d.p.cfg.Spares < 0 || len(d.spares) >= d.p.cfg.Spares && !d.spares[0].isGone() {
 		w.end(errIdle)
 	} else {
 		d.spares = append(d.spares, w)
@@ -206,7 +208,8 @@ func (d *Device) takeSpare() *worker {
 	return nil
 }
 
-// checkTimeout bounds a check, which compiles every kernel if the JIT cache is empty.
+// checkTimeout is how long a check may make no progress. Its total time has no limit, because it compiles every kernel
+// if the JIT cache is empty.
 const checkTimeout = 3 * time.Minute
 
 // Check tests the device in a new worker, which is confined like a tenant's. A new process is needed because a driver
@@ -222,15 +225,21 @@ func (d *Device) Check(ctx context.Context) (free uint64, err error) {
 // check is like Check. If inspect is not nil, the result names the denied system calls, and inspect is called with the
 // worker's process ID after a check that has passed, while the worker still has its context.
 func (d *Device) check(ctx context.Context, inspect func(pid int)) (end frame.Measured, err error) {
-	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
-	defer cancel()
+	ctx, stall := newStallTimer(ctx, d.timeToFirstStep())
+	defer stall.stop()
 	d.addChecking(1)
 	defer d.addChecking(-1)
 	if err := d.rebalance(ctx); err != nil { // This makes room for the worker's context.
 		return end, err
 	}
 	_, end, err = d.converse(ctx, true, frame.Setup{Diagnoses: inspect != nil}, func(w *worker) (frame.Measured, error) {
-		end, err := w.measure(frame.Measure{Check: true, Prepare: d.p.cfg.Dir != ""}, nil)
+		stall.reset(checkTimeout)
+		progress := logCompiling(d.p.cfg.Log, d.name)
+		end, err := w.measure(frame.Measure{Check: true, Prepare: d.p.cfg.Dir != ""}, func(m frame.Measured) {
+			stall.reset(checkTimeout)
+			progress.set(m.Done, m.Total)
+		})
+		progress.stop()
 		if err == nil && end.Err == "" && inspect != nil {
 			inspect(w.proc.ID)
 		}
@@ -238,7 +247,7 @@ func (d *Device) check(ctx context.Context, inspect func(pid int)) (end frame.Me
 	})
 	if errors.Is(err, ErrInUse) {
 		err = nil
-	} else if errors.Is(err, context.DeadlineExceeded) {
+	} else if err != nil && errors.Is(context.Cause(ctx), context.DeadlineExceeded) {
 		err = fmt.Errorf("the device did not respond within %v", checkTimeout)
 	}
 	return end, err

@@ -42,24 +42,6 @@ func (d *Device) Measure(
 	return hello, end.Result, nil
 }
 
-// SelfTest has a dedicated worker test whether the device reproduces the golden vectors. It returns the worker's
-// description of the device, and a CBOR-encoded kernel.Report. With tuneAll, the report says which fast kernels the
-// device uses. With a limit above zero, it has ratios that take about that long to measure.
-func (d *Device) SelfTest(
-	ctx context.Context, tuneAll bool, limit time.Duration, report func(frame.Measured),
-) (frame.Hello, []byte, error) {
-	ctx, cancel := context.WithTimeout(ctx, measureGrace+measureSlowdown*limit)
-	defer cancel()
-	d.addChecking(1)
-	defer d.addChecking(-1)
-	if err := d.rebalance(ctx); err != nil { // This makes room for the worker's context.
-		return frame.Hello{}, nil, err
-	}
-	q := frame.Measure{SelfTest: true, TuneAll: tuneAll, Limit: uint32(limit.Milliseconds())}
-	hello, end, err := d.query(ctx, q, report)
-	return hello, end.Result, err
-}
-
 // Paths lists the backends that could run kernels on this machine, best first. Each NVIDIA GPU must pass a Check.
 func (p *Pool) Paths(ctx context.Context) ([]frame.Path, error) { return p.Inspect(ctx, nil) }
 
@@ -102,12 +84,12 @@ func (p *Pool) List(ctx context.Context) ([]frame.Path, error) {
 	return end.Paths, err
 }
 
-// query runs a benchmark or a self-test in a dedicated worker.
+// query runs a benchmark in a dedicated worker.
 func (d *Device) query(
 	ctx context.Context, q frame.Measure, report func(frame.Measured),
 ) (frame.Hello, frame.Measured, error) {
 	talk := func(w *worker) (frame.Measured, error) { return w.measure(q, report) }
-	return d.converse(ctx, q.SelfTest, frame.Setup{}, talk)
+	return d.converse(ctx, false, frame.Setup{}, talk)
 }
 
 // converse calls talk with a dedicated worker. With publish, later workers get the kernels that this one compiled
@@ -170,10 +152,15 @@ func (p *Pool) queryWorker(
 // measure sends a benchmark request to the worker. It passes each progress frame to the report callback and returns
 // the final frame.
 func (w *worker) measure(q frame.Measure, report func(frame.Measured)) (frame.Measured, error) {
+	const most = 100
+	return w.measureSteps(q, most, report)
+}
+
+// measureSteps is like measure, and accepts at most the given number of frames.
+func (w *worker) measureSteps(q frame.Measure, most int, report func(frame.Measured)) (frame.Measured, error) {
 	if err := w.conn.Send(frame.TypeMeasure, 0, q); err != nil {
 		return frame.Measured{}, errors.Join(ErrWorkerLost, err)
 	}
-	const most = 100 // maximum number of progress frames
 	for range most {
 		f, err := w.conn.Receive()
 		if err != nil {

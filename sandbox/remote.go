@@ -84,6 +84,7 @@ func (p *Pool) launch(ctx context.Context, devices []*Device, s frame.Setup) (*w
 	limit := startTimeout
 	if slices.ContainsFunc(devices, func(d *Device) bool { return strings.HasPrefix(d.name, "opencl:") }) {
 		limit = compileTimeout
+		defer logCompiling(p.cfg.Log, devices[0].name).stop()
 	}
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
@@ -99,6 +100,8 @@ func (p *Pool) launch(ctx context.Context, devices []*Device, s frame.Setup) (*w
 	p.counts.started.Inc()
 	stop := context.AfterFunc(ctx, func() { w.end(ctx.Err()) })
 	s.Device, s.VRAM, s.Memory, s.CPUMemory = "cpu", p.cfg.VRAM, p.cfg.Memory, p.cfg.CPUMemory
+	s.Off, s.Lockstep = turnedOffOn(devices), p.cfg.Lockstep
+	s.Threads = p.threads.Load()
 	for i, d := range devices {
 		if i == 0 {
 			s.Device = d.name

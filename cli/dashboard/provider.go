@@ -135,6 +135,26 @@ func (d *Dashboard) gpus(r *http.Request) (any, error) {
 	return v, nil
 }
 
+type resourcesView struct {
+	Resources []term.Resource
+	Problems  []wire.Problem
+}
+
+func (d *Dashboard) resources(r *http.Request) (any, error) {
+	var v resourcesView
+	// The part "now" reports a node that does not respond, and an older node reports no resources.
+	_ = d.withLocalNode(r.Context(), func(ctx context.Context, cl *client.Client, id record.NodeID) error {
+		use, err := cl.Resources(ctx, id)
+		if err != nil {
+			return err
+		}
+		health, err := cl.Health(ctx, id)
+		v = resourcesView{term.Resources(use), health.Problems}
+		return err
+	})
+	return v, nil
+}
+
 type runningView struct {
 	Tasks    []wire.RunningTask
 	Names    directory

@@ -26,6 +26,44 @@ func openCache(home string) (string, io.Closer, error) {
 	return dir, tempDir(dir), err
 }
 
+// FreeCommandCaches deletes the blob caches in a home directory that no running command uses, and returns their size in
+// bytes.
+func FreeCommandCaches(home string) (freed uint64, _ error) {
+	entries, err := os.ReadDir(filepath.Join(home, "cache"))
+	if errors.Is(err, fs.ErrNotExist) {
+		return 0, nil
+	}
+	for _, e := range entries {
+		if e.IsDir() && err == nil {
+			var n uint64
+			n, err = removeUnlocked(filepath.Join(home, "cache", e.Name()))
+			freed += n
+		}
+	}
+	return freed, err
+}
+
+// removeUnlocked deletes a cache unless a command holds its lock, and returns the size of its files in bytes.
+func removeUnlocked(cache string) (size uint64, _ error) {
+	lock, err := os.OpenFile(cache+".lock", os.O_RDWR|os.O_CREATE, 0o600)
+	if err != nil {
+		return 0, err
+	}
+	defer lock.Close()
+	if err := tryLock(lock); errors.Is(err, ErrTaken) {
+		return 0, nil
+	} else if err != nil {
+		return 0, err
+	}
+	err = filepath.Walk(cache, func(_ string, info fs.FileInfo, err error) error {
+		if err == nil && info.Mode().IsRegular() {
+			size += uint64(info.Size())
+		}
+		return err
+	})
+	return size, errors.Join(err, os.RemoveAll(cache))
+}
+
 // A tempDir is a directory that Close removes.
 type tempDir string
 

@@ -37,7 +37,7 @@ func ReadPolicy(c *cli.Context) (policy.Policy, []byte, error) {
 		}
 		p.Floor = floor
 	}
-	noDefault := c.IsSet("floor") || isSingleNode(c) // A single node has no market whose price it could follow.
+	noDefault := c.IsSet("floor") || IsSingleNode(c) // A single node has no market whose price it could follow.
 	p.DefaultFloor = p.DefaultFloor && !noDefault
 	if c.IsSet("region") {
 		if p.Region = c.String("region"); len(p.Region) > 64 { // The policy file has the same limit.
@@ -160,8 +160,8 @@ func AdoptPolicy(c *cli.Context, log *slog.Logger) bool {
 	return true
 }
 
-// isSingleNode reports whether the command's home has joined no mesh and is not about to.
-func isSingleNode(c *cli.Context) bool {
+// IsSingleNode reports whether the command's home has joined no mesh and is not about to.
+func IsSingleNode(c *cli.Context) bool {
 	home, errHome := Home(c)
 	_, joined, err := JoinedMesh(home)
 	return errHome == nil && err == nil && !joined && !c.IsSet("join")

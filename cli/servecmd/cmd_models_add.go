@@ -12,6 +12,7 @@ import (
 
 	"idlemesh/cli/jobspec"
 	"idlemesh/cli/term"
+	"idlemesh/gpu/kernel"
 	"idlemesh/gpu/model/chattemplate"
 	"idlemesh/gpu/model/gguf"
 	"idlemesh/gpu/model/llm"
@@ -175,19 +176,20 @@ func (t Commands) describe(
 	case isPipeline:
 		e, err = o.describePipeline(c, source, root, graph, scr.Moved)
 	default:
-		e, err = o.describeLanguageModel(c, cat, source, path, scr.Moved)
+		e, err = t.describeLanguageModel(c, cat, source, path, o, scr.Moved)
 	}
 	e.Name, e.Licence = cmp.Or(known.Name, e.Name), cmp.Or(known.Licence, e.Licence, licence)
 	return e, err
 }
 
-func (o addOptions) describeLanguageModel(
-	c *cli.Context, cat catalogue.Catalogue, source, path string, progress catalogue.Progress,
+func (t Commands) describeLanguageModel(
+	c *cli.Context, cat catalogue.Catalogue, source, path string, o addOptions, progress catalogue.Progress,
 ) (e catalogue.Entry, err error) {
 	if o.pooling != "" || o.memory != 0 {
 		return e, term.Usage("", "models add: --pooling and --memory do not apply to a language model")
 	}
-	path, err = cat.Convert(c.Context, path, o.mix, progress)
+	version := func() kernel.Version { return t.kernelVersion(c, cat.Home) }
+	path, err = cat.ConvertFor(c.Context, path, o.mix, version, progress)
 	if err != nil && !errors.Is(err, gguf.ErrFormat) && !errors.Is(err, fs.ErrNotExist) {
 		return e, fmt.Errorf("models add: %s: %w", source, err)
 	}

@@ -320,3 +320,21 @@ func stripWideIQ4XS(rows int, k int, a *uint32, b *byte, stride int, ahead int, 
 
 //go:noescape
 func stripVNNIIQ4XS(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
+
+//go:noescape
+func unpackMXFP4(k int, b *byte, to *float32)
+
+//go:noescape
+func dotMXFP4(n int, k int, a *uint32, b *byte, sums *float32)
+
+//go:noescape
+func dotVNNIMXFP4(n int, k int, a *uint32, b *byte, sums *float32)
+
+//go:noescape
+func stripMXFP4(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
+
+//go:noescape
+func stripWideMXFP4(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
+
+//go:noescape
+func stripVNNIMXFP4(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)

@@ -37,6 +37,7 @@ var kernelsByType = [...]weightKernels{
 	kernel.Q5K:   {dotQ5K, dotVNNIQ5K, unpackQ5K, tile32Min, tileWide32Min, tileVNNI32Min},
 	kernel.Q6K:   {dotQ6K, dotVNNIQ6K, unpackQ6K, tile16, tileWide16, tileVNNI16},
 	kernel.IQ4XS: {dotIQ4XS, dotVNNIIQ4XS, unpackIQ4XS, tile32Signed, tileWide32Signed, tileVNNI32},
+	kernel.MXFP4: {dotMXFP4, dotVNNIMXFP4, unpackMXFP4, tile32Signed, tileWide32Signed, tileVNNI32},
 }
 
 // gemmWeightsSIMD computes o.p with SIMD kernels. It returns false if the CPU has none.

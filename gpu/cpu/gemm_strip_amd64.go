@@ -31,6 +31,7 @@ var stripKernels = [...]struct{ narrow, wide, vnni stripKernel }{
 	kernel.Q5K:   {stripQ5K, stripWideQ5K, stripVNNIQ5K},
 	kernel.Q6K:   {stripQ6K, stripWideQ6K, stripVNNIQ6K},
 	kernel.IQ4XS: {stripIQ4XS, stripWideIQ4XS, stripVNNIIQ4XS},
+	kernel.MXFP4: {stripMXFP4, stripWideMXFP4, stripVNNIMXFP4},
 }
 
 // usesSignMagnitude reports whether A must be packed with packSignMagnitude.

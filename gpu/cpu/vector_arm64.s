@@ -1121,17 +1121,219 @@ TEXT ·dotColumns(SB), NOSPLIT|NOFRAME, $0-48
 	MOVD b+32(FP), R24
 	MOVD sums+40(FP), R25
 	WORD $0xf1005a9f // cmp x20, #22
-	WORD $0x5400142c // b.gt 0x288
-	WORD $0xf1004e9f // cmp x20, #19
-	WORD $0x5400274c // b.gt 0x4f4
-	WORD $0xf100469f // cmp x20, #17
-	WORD $0x54004440 // b.eq 0x89c
-	WORD $0xf1004a9f // cmp x20, #18
-	WORD $0x540089e0 // b.eq 0x1158
-	WORD $0xf1004e9f // cmp x20, #19
-	WORD $0x5400ce81 // b.ne 0x19f4
+	WORD $0x5400196d // b.le 0x330
+	WORD $0xf100669f // cmp x20, #25
+	WORD $0x54002d2d // b.le 0x5b0
+	WORD $0xf1006e9f // cmp x20, #27
+	WORD $0x54004b8c // b.gt 0x984
+	WORD $0xf1006a9f // cmp x20, #26
+	WORD $0x54005720 // b.eq 0xb00
+	WORD $0xf1006e9f // cmp x20, #27
+	WORD $0x5400da61 // b.ne 0x1b70
 	WORD $0xf10006df // cmp x22, #1
-	WORD $0x5400ce0b // b.lt 0x19ec
+	WORD $0x5400d9eb // b.lt 0x1b68
+	WORD $0xd343fec8 // lsr x8, x22, #3
+	WORD $0x52801a49 // mov w9, #210
+	WORD $0xd10006ac // sub x12, x21, #1
+	WORD $0xf1000d9f // cmp x12, #3
+	WORD $0x6f00e400 // movi v0.2d, #0000000000000000
+	WORD $0x4f00e5e1 // movi v1.16b, #15
+	WORD $0x9b097d0b // mul x11, x8, x9
+	WORD $0x52800068 // mov w8, #3
+	WORD $0x52800049 // mov w9, #2
+	WORD $0x9a88b188 // csel x8, x12, x8, lt
+	WORD $0xf100099f // cmp x12, #2
+	WORD $0x4f01e602 // movi v2.16b, #48
+	WORD $0x9a89b189 // csel x9, x12, x9, lt
+	WORD $0xf100059f // cmp x12, #1
+	WORD $0x4f07e403 // movi v3.16b, #224
+	WORD $0x9a9fb58a // csinc x10, x12, xzr, lt
+	WORD $0x8a8cfd8c // and x12, x12, x12, asr #63
+	WORD $0x9b086168 // madd x8, x11, x8, x24
+	WORD $0x9b096169 // madd x9, x11, x9, x24
+	WORD $0x9b0a616a // madd x10, x11, x10, x24
+	WORD $0x9b0c616b // madd x11, x11, x12, x24
+	WORD $0x7d41a164 // ldr h4, [x11, #208]
+	WORD $0x9103414c // add x12, x10, #208
+	WORD $0x9103412d // add x13, x9, #208
+	WORD $0x9103410e // add x14, x8, #208
+	WORD $0x0d404984 // ld1 { v4.h }[1], [x12]
+	WORD $0x5280182c // mov w12, #193
+	WORD $0x0d4051a4 // ld1 { v4.h }[2], [x13]
+	WORD $0x2a1f03ed // mov w13, wzr
+	WORD $0x0d4059c4 // ld1 { v4.h }[3], [x14]
+	WORD $0xaa1f03ee // mov x14, xzr
+	WORD $0x0e217884 // fcvtl v4.4s, v4.4h
+	WORD $0x53027db3 // lsr w19, w13, #2
+	WORD $0x1100fd94 // add w20, w12, #63
+	WORD $0x121e0295 // and w21, w20, #0x4
+	WORD $0x121f0694 // and w20, w20, #0x6
+	WORD $0x927b01d1 // and x17, x14, #0x20
+	WORD $0xd37a7e70 // ubfiz x16, x19, #6, #32
+	WORD $0xd37b7e73 // ubfiz x19, x19, #5, #32
+	WORD $0x4b1503f5 // neg w21, w21
+	WORD $0x4e010ea9 // dup v9.16b, w21
+	WORD $0x4b1403f4 // neg w20, w20
+	WORD $0x8b130175 // add x21, x11, x19
+	WORD $0x4e010e8a // dup v10.16b, w20
+	WORD $0x8b110174 // add x20, x11, x17
+	WORD $0xad441ea6 // ldp q6, q7, [x21, #128]
+	WORD $0x8b100294 // add x20, x20, x16
+	WORD $0x3dc00285 // ldr q5, [x20]
+	WORD $0x8b130155 // add x21, x10, x19
+	WORD $0xad442ea8 // ldp q8, q11, [x21, #128]
+	WORD $0x8b130135 // add x21, x9, x19
+	WORD $0x6e2a44c6 // ushl v6.16b, v6.16b, v10.16b
+	WORD $0x6e2944a5 // ushl v5.16b, v5.16b, v9.16b
+	WORD $0x6e2a44e7 // ushl v7.16b, v7.16b, v10.16b
+	WORD $0xad4436ac // ldp q12, q13, [x21, #128]
+	WORD $0x6e2a4508 // ushl v8.16b, v8.16b, v10.16b
+	WORD $0x6e2a456b // ushl v11.16b, v11.16b, v10.16b
+	WORD $0xaa1703ef // mov x15, x23
+	WORD $0x4f0c54c6 // shl v6.16b, v6.16b, #4
+	WORD $0x4e211ca5 // and v5.16b, v5.16b, v1.16b
+	WORD $0x4f0c54e7 // shl v7.16b, v7.16b, #4
+	WORD $0x6e2a458c // ushl v12.16b, v12.16b, v10.16b
+	WORD $0x6e2a45ad // ushl v13.16b, v13.16b, v10.16b
+	WORD $0x6f00e411 // movi v17.2d, #0000000000000000
+	WORD $0x4f0c5508 // shl v8.16b, v8.16b, #4
+	WORD $0x4f0c556b // shl v11.16b, v11.16b, #4
+	WORD $0x8b0c0135 // add x21, x9, x12
+	WORD $0x4e221cc6 // and v6.16b, v6.16b, v2.16b
+	WORD $0x4e221ce7 // and v7.16b, v7.16b, v2.16b
+	WORD $0xd10006b7 // sub x23, x21, #1
+	WORD $0x4f0c558c // shl v12.16b, v12.16b, #4
+	WORD $0x4f0c55ad // shl v13.16b, v13.16b, #4
+	WORD $0x8b0c0118 // add x24, x8, x12
+	WORD $0x4e221d08 // and v8.16b, v8.16b, v2.16b
+	WORD $0x4e221d6b // and v11.16b, v11.16b, v2.16b
+	WORD $0xd100071a // sub x26, x24, #1
+	WORD $0x4ea51cc5 // orr v5.16b, v6.16b, v5.16b
+	WORD $0x3dc00686 // ldr q6, [x20, #16]
+	WORD $0x8b110154 // add x20, x10, x17
+	WORD $0x8b100294 // add x20, x20, x16
+	WORD $0x4e221d8c // and v12.16b, v12.16b, v2.16b
+	WORD $0x4e221dad // and v13.16b, v13.16b, v2.16b
+	WORD $0x6e2944c6 // ushl v6.16b, v6.16b, v9.16b
+	WORD $0xad40c1ef // ldp q15, q16, [x15, #16]
+	WORD $0x4e2384a5 // add v5.16b, v5.16b, v3.16b
+	WORD $0x910081ce // add x14, x14, #32
+	WORD $0x110005ad // add w13, w13, #1
+	WORD $0x4e211cc6 // and v6.16b, v6.16b, v1.16b
+	WORD $0x4e8f94b1 // sdot v17.4s, v5.16b, v15.16b
+	WORD $0x6f00e405 // movi v5.2d, #0000000000000000
+	WORD $0x4ea61ce6 // orr v6.16b, v7.16b, v6.16b
+	WORD $0x3dc00287 // ldr q7, [x20]
+	WORD $0x6e2944e7 // ushl v7.16b, v7.16b, v9.16b
+	WORD $0x4e2384c6 // add v6.16b, v6.16b, v3.16b
+	WORD $0x4e211ce7 // and v7.16b, v7.16b, v1.16b
+	WORD $0x4e9094c5 // sdot v5.4s, v6.16b, v16.16b
+	WORD $0x6f00e406 // movi v6.2d, #0000000000000000
+	WORD $0x4ea71d07 // orr v7.16b, v8.16b, v7.16b
+	WORD $0x3dc00688 // ldr q8, [x20, #16]
+	WORD $0x8b110134 // add x20, x9, x17
+	WORD $0x8b100294 // add x20, x20, x16
+	WORD $0x8b110111 // add x17, x8, x17
+	WORD $0x6e294508 // ushl v8.16b, v8.16b, v9.16b
+	WORD $0x8b100230 // add x16, x17, x16
+	WORD $0x8b130111 // add x17, x8, x19
+	WORD $0x3dc0222e // ldr q14, [x17, #128]
+	WORD $0x4e2384e7 // add v7.16b, v7.16b, v3.16b
+	WORD $0x8b0c0153 // add x19, x10, x12
+	WORD $0x4e211d08 // and v8.16b, v8.16b, v1.16b
+	WORD $0x6e2a45ce // ushl v14.16b, v14.16b, v10.16b
+	WORD $0x4e8f94e6 // sdot v6.4s, v7.16b, v15.16b
+	WORD $0x6f00e407 // movi v7.2d, #0000000000000000
+	WORD $0x4ea81d68 // orr v8.16b, v11.16b, v8.16b
+	WORD $0x3dc0028b // ldr q11, [x20]
+	WORD $0x4f0c55ce // shl v14.16b, v14.16b, #4
+	WORD $0x6e29456b // ushl v11.16b, v11.16b, v9.16b
+	WORD $0x4ea6be26 // addp v6.4s, v17.4s, v6.4s
+	WORD $0x4e221dce // and v14.16b, v14.16b, v2.16b
+	WORD $0x4e238508 // add v8.16b, v8.16b, v3.16b
+	WORD $0x4e211d6b // and v11.16b, v11.16b, v1.16b
+	WORD $0x4e909507 // sdot v7.4s, v8.16b, v16.16b
+	WORD $0x6f00e408 // movi v8.2d, #0000000000000000
+	WORD $0x4eab1d8b // orr v11.16b, v12.16b, v11.16b
+	WORD $0x3dc0068c // ldr q12, [x20, #16]
+	WORD $0xd1000674 // sub x20, x19, #1
+	WORD $0x6e29458c // ushl v12.16b, v12.16b, v9.16b
+	WORD $0x4ea7bca5 // addp v5.4s, v5.4s, v7.4s
+	WORD $0x4e23856b // add v11.16b, v11.16b, v3.16b
+	WORD $0x4e211d8c // and v12.16b, v12.16b, v1.16b
+	WORD $0x4e8f9568 // sdot v8.4s, v11.16b, v15.16b
+	WORD $0x6f00e40b // movi v11.2d, #0000000000000000
+	WORD $0x4eac1dac // orr v12.16b, v13.16b, v12.16b
+	WORD $0x3dc0020d // ldr q13, [x16]
+	WORD $0x6e2945ad // ushl v13.16b, v13.16b, v9.16b
+	WORD $0x4e23858c // add v12.16b, v12.16b, v3.16b
+	WORD $0x4e211dad // and v13.16b, v13.16b, v1.16b
+	WORD $0x4e90958b // sdot v11.4s, v12.16b, v16.16b
+	WORD $0x6f00e40c // movi v12.2d, #0000000000000000
+	WORD $0x4ead1dcd // orr v13.16b, v14.16b, v13.16b
+	WORD $0x3dc0060e // ldr q14, [x16, #16]
+	WORD $0x8b0c0170 // add x16, x11, x12
+	WORD $0x9100098c // add x12, x12, #2
+	WORD $0x6e2945c9 // ushl v9.16b, v14.16b, v9.16b
+	WORD $0x3dc0262e // ldr q14, [x17, #144]
+	WORD $0x385ff211 // ldurb w17, [x16, #-1]
+	WORD $0x4e2385ad // add v13.16b, v13.16b, v3.16b
+	WORD $0xf103459f // cmp x12, #209
+	WORD $0x6e2a45ca // ushl v10.16b, v14.16b, v10.16b
+	WORD $0x3d40020e // ldr b14, [x16]
+	WORD $0x4e211d29 // and v9.16b, v9.16b, v1.16b
+	WORD $0x4e8f95ac // sdot v12.4s, v13.16b, v15.16b
+	WORD $0x0d40126e // ld1 { v14.b }[4], [x19]
+	WORD $0x6f00e40d // movi v13.2d, #0000000000000000
+	WORD $0x4f0c554a // shl v10.16b, v10.16b, #4
+	WORD $0x4d4002ae // ld1 { v14.b }[8], [x21]
+	WORD $0x4e221d4a // and v10.16b, v10.16b, v2.16b
+	WORD $0x4eacbd08 // addp v8.4s, v8.4s, v12.4s
+	WORD $0x4d40130e // ld1 { v14.b }[12], [x24]
+	WORD $0x4ea91d49 // orr v9.16b, v10.16b, v9.16b
+	WORD $0x1e27022a // fmov s10, w17
+	WORD $0x4ea8bcc6 // addp v6.4s, v6.4s, v8.4s
+	WORD $0xbd4001e8 // ldr s8, [x15]
+	WORD $0x4f3855ce // shl v14.4s, v14.4s, #24
+	WORD $0x0d40128a // ld1 { v10.b }[4], [x20]
+	WORD $0x4e21d8c6 // scvtf v6.4s, v6.4s
+	WORD $0x4e238529 // add v9.16b, v9.16b, v3.16b
+	WORD $0x4f2805ce // sshr v14.4s, v14.4s, #24
+	WORD $0x4d4002ea // ld1 { v10.b }[8], [x23]
+	WORD $0x4e90952d // sdot v13.4s, v9.16b, v16.16b
+	WORD $0x9100c1f7 // add x23, x15, #48
+	WORD $0x4e21d9ce // scvtf v14.4s, v14.4s
+	WORD $0x4d40134a // ld1 { v10.b }[12], [x26]
+	WORD $0x4f38554a // shl v10.4s, v10.4s, #24
+	WORD $0x6e2edc8e // fmul v14.4s, v4.4s, v14.4s
+	WORD $0x4f28054a // sshr v10.4s, v10.4s, #24
+	WORD $0x4e21d94a // scvtf v10.4s, v10.4s
+	WORD $0x6e2adc8a // fmul v10.4s, v4.4s, v10.4s
+	WORD $0x6e26dd46 // fmul v6.4s, v10.4s, v6.4s
+	WORD $0x4f8810c0 // fmla v0.4s, v6.4s, v8.s[0]
+	WORD $0x4eadbd66 // addp v6.4s, v11.4s, v13.4s
+	WORD $0x4ea6bca5 // addp v5.4s, v5.4s, v6.4s
+	WORD $0x4e21d8a5 // scvtf v5.4s, v5.4s
+	WORD $0x6e25ddc5 // fmul v5.4s, v14.4s, v5.4s
+	WORD $0x4f8810a0 // fmla v0.4s, v5.4s, v8.s[0]
+	WORD $0x54ffed01 // b.ne 0xb0
+	WORD $0x9103496b // add x11, x11, #210
+	WORD $0x9103494a // add x10, x10, #210
+	WORD $0x91034929 // add x9, x9, #210
+	WORD $0x91034908 // add x8, x8, #210
+	WORD $0xf10022d6 // subs x22, x22, #8
+	WORD $0x54ffeaec // b.gt 0x84
+	WORD $0x14000610 // b 0x1b6c
+	WORD $0xf1004e9f // cmp x20, #19
+	WORD $0x5400270c // b.gt 0x814
+	WORD $0xf100469f // cmp x20, #17
+	WORD $0x54009320 // b.eq 0x15a0
+	WORD $0xf1004a9f // cmp x20, #18
+	WORD $0x5400afa0 // b.eq 0x1938
+	WORD $0xf1004e9f // cmp x20, #19
+	WORD $0x5400c121 // b.ne 0x1b70
+	WORD $0xf10006df // cmp x22, #1
+	WORD $0x5400c0ab // b.lt 0x1b68
 	WORD $0xd280402e // mov x14, #513
 	WORD $0x528002c8 // mov w8, #22
 	WORD $0xd10006ac // sub x12, x21, #1
@@ -1280,18 +1482,16 @@ TEXT ·dotColumns(SB), NOSPLIT|NOFRAME, $0-48
 	WORD $0x4e21d8a5 // scvtf v5.4s, v5.4s
 	WORD $0x6e25dc84 // fmul v4.4s, v4.4s, v5.4s
 	WORD $0x4f861080 // fmla v0.4s, v4.4s, v6.s[0]
-	WORD $0x54fff108 // b.hi 0xa0
-	WORD $0x140005db // b 0x19f0
-	WORD $0xf100669f // cmp x20, #25
-	WORD $0x54001ecc // b.gt 0x664
+	WORD $0x54fff108 // b.hi 0x3c8
+	WORD $0x14000570 // b 0x1b6c
 	WORD $0xf1005e9f // cmp x20, #23
-	WORD $0x540039e0 // b.eq 0x9d0
+	WORD $0x540052a0 // b.eq 0x1008
 	WORD $0xf100629f // cmp x20, #24
-	WORD $0x54007f80 // b.eq 0x128c
+	WORD $0x54006440 // b.eq 0x1244
 	WORD $0xf100669f // cmp x20, #25
-	WORD $0x5400ba81 // b.ne 0x19f4
+	WORD $0x5400ad61 // b.ne 0x1b70
 	WORD $0xf10006df // cmp x22, #1
-	WORD $0x5400ba0b // b.lt 0x19ec
+	WORD $0x5400aceb // b.lt 0x1b68
 	WORD $0xd343fec9 // lsr x9, x22, #3
 	WORD $0xd10006ad // sub x13, x21, #1
 	WORD $0x5280004a // mov w10, #2
@@ -1312,13 +1512,13 @@ TEXT ·dotColumns(SB), NOSPLIT|NOFRAME, $0-48
 	WORD $0x9b0a618a // madd x10, x12, x10, x24
 	WORD $0x9b0b618b // madd x11, x12, x11, x24
 	WORD $0x9b0d618c // madd x12, x12, x13, x24
-	WORD $0x14000007 // b 0x31c
+	WORD $0x14000007 // b 0x63c
 	WORD $0x9102418c // add x12, x12, #144
 	WORD $0x9102416b // add x11, x11, #144
 	WORD $0x9102414a // add x10, x10, #144
 	WORD $0x91024129 // add x9, x9, #144
 	WORD $0xf10022d6 // subs x22, x22, #8
-	WORD $0x5400b6cd // b.le 0x19f0
+	WORD $0x5400a9ad // b.le 0x1b6c
 	WORD $0x7d400182 // ldr h2, [x12]
 	WORD $0xaa0b03ed // mov x13, x11
 	WORD $0xaa0a03ee // mov x14, x10
@@ -1335,7 +1535,7 @@ TEXT ·dotColumns(SB), NOSPLIT|NOFRAME, $0-48
 	WORD $0x0d4059e3 // ld1 { v3.h }[3], [x15]
 	WORD $0xaa1703ef // mov x15, x23
 	WORD $0x0e217863 // fcvtl v3.4s, v3.4h
-	WORD $0x14000046 // b 0x474
+	WORD $0x14000046 // b 0x794
 	WORD $0x8b0e0190 // add x16, x12, x14
 	WORD $0x8b0e0171 // add x17, x11, x14
 	WORD $0x8b0e0153 // add x19, x10, x14
@@ -1404,7 +1604,7 @@ TEXT ·dotColumns(SB), NOSPLIT|NOFRAME, $0-48
 	WORD $0x6e24dd84 // fmul v4.4s, v12.4s, v4.4s
 	WORD $0x4f8611a4 // fmla v4.4s, v13.4s, v6.s[0]
 	WORD $0x4f851080 // fmla v0.4s, v4.4s, v5.s[0]
-	WORD $0x54fff4a0 // b.eq 0x304
+	WORD $0x54fff4a0 // b.eq 0x624
 	WORD $0x927b05b0 // and x16, x13, #0x60
 	WORD $0x8b100191 // add x17, x12, x16
 	WORD $0xad40a62b // ldp q11, q9, [x17, #16]
@@ -1433,18 +1633,18 @@ TEXT ·dotColumns(SB), NOSPLIT|NOFRAME, $0-48
 	WORD $0x8b110134 // add x20, x9, x17
 	WORD $0x4d4012ac // ld1 { v12.b }[12], [x21]
 	WORD $0x4d40128d // ld1 { v13.b }[12], [x20]
-	WORD $0x54fff3e8 // b.hi 0x360
+	WORD $0x54fff3e8 // b.hi 0x680
 	WORD $0x6f06140c // bic v12.4s, #192
 	WORD $0x6f06140d // bic v13.4s, #192
-	WORD $0x17ffffaf // b 0x3ac
+	WORD $0x17ffffaf // b 0x6cc
 	WORD $0xf100529f // cmp x20, #20
-	WORD $0x540038a0 // b.eq 0xc0c
+	WORD $0x540075e0 // b.eq 0x16d4
 	WORD $0xf100569f // cmp x20, #21
-	WORD $0x54008740 // b.eq 0x15e8
+	WORD $0x54009260 // b.eq 0x1a6c
 	WORD $0xf1005a9f // cmp x20, #22
-	WORD $0x5400a761 // b.ne 0x19f4
+	WORD $0x54009a41 // b.ne 0x1b70
 	WORD $0xf10006df // cmp x22, #1
-	WORD $0x5400a6eb // b.lt 0x19ec
+	WORD $0x540099cb // b.lt 0x1b68
 	WORD $0xd2931028 // mov x8, #39041
 	WORD $0xd281a029 // mov x9, #3329
 	WORD $0xd10006ac // sub x12, x21, #1
@@ -1527,16 +1727,291 @@ TEXT ·dotColumns(SB), NOSPLIT|NOFRAME, $0-48
 	WORD $0x4e21d884 // scvtf v4.4s, v4.4s
 	WORD $0x6e24dc63 // fmul v3.4s, v3.4s, v4.4s
 	WORD $0x4f851060 // fmla v0.4s, v3.4s, v5.s[0]
-	WORD $0x54fff988 // b.hi 0x58c
-	WORD $0x140004e4 // b 0x19f0
-	WORD $0xf1006a9f // cmp x20, #26
-	WORD $0x54004040 // b.eq 0xe70
-	WORD $0xf1006e9f // cmp x20, #27
-	WORD $0x540083a0 // b.eq 0x16e4
+	WORD $0x54fff988 // b.hi 0x8ac
+	WORD $0x1400047b // b 0x1b6c
 	WORD $0xf100729f // cmp x20, #28
-	WORD $0x54009be1 // b.ne 0x19f4
+	WORD $0x54002300 // b.eq 0xde8
+	WORD $0xf100769f // cmp x20, #29
+	WORD $0x54008f01 // b.ne 0x1b70
 	WORD $0xf10006df // cmp x22, #1
-	WORD $0x54009b6b // b.lt 0x19ec
+	WORD $0x54008e8b // b.lt 0x1b68
+	WORD $0xd2802008 // mov x8, #256
+	WORD $0xd29fe009 // mov x9, #65280
+	WORD $0xd10006ac // sub x12, x21, #1
+	WORD $0xf2a06048 // movk x8, #770, lsl #16
+	WORD $0xf2bfbfc9 // movk x9, #65022, lsl #16
+	WORD $0xf1000d9f // cmp x12, #3
+	WORD $0xf2c0c088 // movk x8, #1540, lsl #32
+	WORD $0xf2df5f89 // movk x9, #64252, lsl #32
+	WORD $0x8b1612cb // add x11, x22, x22, lsl #4
+	WORD $0xf2e18108 // movk x8, #3080, lsl #48
+	WORD $0xf2fe9f09 // movk x9, #62712, lsl #48
+	WORD $0x6f00e400 // movi v0.2d, #0000000000000000
+	WORD $0x9e670101 // fmov d1, x8
+	WORD $0x4f014402 // movi v2.4s, #32, lsl #16
+	WORD $0x52800068 // mov w8, #3
+	WORD $0x4f00e5e4 // movi v4.16b, #15
+	WORD $0x6f03d7e3 // mvni v3.4s, #127, msl #16
+	WORD $0x9a88b188 // csel x8, x12, x8, lt
+	WORD $0xf100099f // cmp x12, #2
+	WORD $0x910082ed // add x13, x23, #32
+	WORD $0x4e181d21 // mov v1.d[1], x9
+	WORD $0x52800049 // mov w9, #2
+	WORD $0x9b086168 // madd x8, x11, x8, x24
+	WORD $0x9a89b189 // csel x9, x12, x9, lt
+	WORD $0xf100059f // cmp x12, #1
+	WORD $0x9a9fb58a // csinc x10, x12, xzr, lt
+	WORD $0x8a8cfd8c // and x12, x12, x12, asr #63
+	WORD $0x9b096169 // madd x9, x11, x9, x24
+	WORD $0x9b0a616a // madd x10, x11, x10, x24
+	WORD $0x9b0c616b // madd x11, x11, x12, x24
+	WORD $0x910006cc // add x12, x22, #1
+	WORD $0x3d400165 // ldr b5, [x11]
+	WORD $0x3cc01167 // ldur q7, [x11, #1]
+	WORD $0x6f00e410 // movi v16.2d, #0000000000000000
+	WORD $0xd100058c // sub x12, x12, #1
+	WORD $0x9100456b // add x11, x11, #17
+	WORD $0x0d401145 // ld1 { v5.b }[4], [x10]
+	WORD $0x4e241ce8 // and v8.16b, v7.16b, v4.16b
+	WORD $0x6f0c04e7 // ushr v7.16b, v7.16b, #4
+	WORD $0x3cc01149 // ldur q9, [x10, #1]
+	WORD $0xf100059f // cmp x12, #1
+	WORD $0x9100454a // add x10, x10, #17
+	WORD $0x4d400125 // ld1 { v5.b }[8], [x9]
+	WORD $0x4e080028 // tbl v8.16b, { v1.16b }, v8.16b
+	WORD $0x4e070027 // tbl v7.16b, { v1.16b }, v7.16b
+	WORD $0x4e241d2a // and v10.16b, v9.16b, v4.16b
+	WORD $0x6f0c0529 // ushr v9.16b, v9.16b, #4
+	WORD $0x3cc0112b // ldur q11, [x9, #1]
+	WORD $0x91004529 // add x9, x9, #17
+	WORD $0x4d401105 // ld1 { v5.b }[12], [x8]
+	WORD $0x3cc0110d // ldur q13, [x8, #1]
+	WORD $0x4e0a002a // tbl v10.16b, { v1.16b }, v10.16b
+	WORD $0x4e090029 // tbl v9.16b, { v1.16b }, v9.16b
+	WORD $0x4e241d6c // and v12.16b, v11.16b, v4.16b
+	WORD $0x4e241dae // and v14.16b, v13.16b, v4.16b
+	WORD $0x6f0c056b // ushr v11.16b, v11.16b, #4
+	WORD $0x6f0c05ad // ushr v13.16b, v13.16b, #4
+	WORD $0x4f3754a6 // shl v6.4s, v5.4s, #23
+	WORD $0x4f3554a5 // shl v5.4s, v5.4s, #21
+	WORD $0x91004508 // add x8, x8, #17
+	WORD $0x4e0c002c // tbl v12.16b, { v1.16b }, v12.16b
+	WORD $0x4e0e002e // tbl v14.16b, { v1.16b }, v14.16b
+	WORD $0x4e0b002b // tbl v11.16b, { v1.16b }, v11.16b
+	WORD $0x4e0d002d // tbl v13.16b, { v1.16b }, v13.16b
+	WORD $0x4ea284a5 // add v5.4s, v5.4s, v2.4s
+	WORD $0x4ea384c6 // add v6.4s, v6.4s, v3.4s
+	WORD $0x4ea564c5 // smax v5.4s, v6.4s, v5.4s
+	WORD $0xad7fbda6 // ldp q6, q15, [x13, #-16]
+	WORD $0x4e869510 // sdot v16.4s, v8.16b, v6.16b
+	WORD $0x6f00e408 // movi v8.2d, #0000000000000000
+	WORD $0x4e8f94f0 // sdot v16.4s, v7.16b, v15.16b
+	WORD $0x6f00e407 // movi v7.2d, #0000000000000000
+	WORD $0x4e869588 // sdot v8.4s, v12.16b, v6.16b
+	WORD $0x4e869547 // sdot v7.4s, v10.16b, v6.16b
+	WORD $0x4e8f9568 // sdot v8.4s, v11.16b, v15.16b
+	WORD $0x4e8f9527 // sdot v7.4s, v9.16b, v15.16b
+	WORD $0x6f00e409 // movi v9.2d, #0000000000000000
+	WORD $0x4e8695c9 // sdot v9.4s, v14.16b, v6.16b
+	WORD $0x4ea7be06 // addp v6.4s, v16.4s, v7.4s
+	WORD $0x4e8f95a9 // sdot v9.4s, v13.16b, v15.16b
+	WORD $0x4ea9bd07 // addp v7.4s, v8.4s, v9.4s
+	WORD $0x4ea7bcc6 // addp v6.4s, v6.4s, v7.4s
+	WORD $0xbc5e01a7 // ldur s7, [x13, #-32]
+	WORD $0x9100c1ad // add x13, x13, #48
+	WORD $0x4e21d8c6 // scvtf v6.4s, v6.4s
+	WORD $0x6e26dca5 // fmul v5.4s, v5.4s, v6.4s
+	WORD $0x4f8710a0 // fmla v0.4s, v5.4s, v7.s[0]
+	WORD $0x54fff908 // b.hi 0xa18
+	WORD $0x1400041c // b 0x1b6c
+	WORD $0xf10006df // cmp x22, #1
+	WORD $0x5400832b // b.lt 0x1b68
+	WORD $0xd343fec9 // lsr x9, x22, #3
+	WORD $0x5280160a // mov w10, #176
+	WORD $0xd10006ad // sub x13, x21, #1
+	WORD $0xf1000dbf // cmp x13, #3
+	WORD $0x6f00e400 // movi v0.2d, #0000000000000000
+	WORD $0x4f00e5e1 // movi v1.16b, #15
+	WORD $0x9b0a7d2c // mul x12, x9, x10
+	WORD $0x52800069 // mov w9, #3
+	WORD $0x5280004a // mov w10, #2
+	WORD $0x9a89b1a9 // csel x9, x13, x9, lt
+	WORD $0xf10009bf // cmp x13, #2
+	WORD $0x4f00e602 // movi v2.16b, #16
+	WORD $0x9a8ab1aa // csel x10, x13, x10, lt
+	WORD $0xf10005bf // cmp x13, #1
+	WORD $0x12800088 // mov w8, #-5
+	WORD $0x9a9fb5ab // csinc x11, x13, xzr, lt
+	WORD $0x8a8dfdad // and x13, x13, x13, asr #63
+	WORD $0x9b096189 // madd x9, x12, x9, x24
+	WORD $0x9b0a618a // madd x10, x12, x10, x24
+	WORD $0x9b0b618b // madd x11, x12, x11, x24
+	WORD $0x9b0d618c // madd x12, x12, x13, x24
+	WORD $0x14000007 // b 0xb78
+	WORD $0x9102c18c // add x12, x12, #176
+	WORD $0x9102c16b // add x11, x11, #176
+	WORD $0x9102c14a // add x10, x10, #176
+	WORD $0x9102c129 // add x9, x9, #176
+	WORD $0xf10022d6 // subs x22, x22, #8
+	WORD $0x54007fcd // b.le 0x1b6c
+	WORD $0x7d400183 // ldr h3, [x12]
+	WORD $0xaa0b03ed // mov x13, x11
+	WORD $0xaa0a03ee // mov x14, x10
+	WORD $0xaa0903ef // mov x15, x9
+	WORD $0x0ddf49a3 // ld1 { v3.h }[1], [x13], #2
+	WORD $0x0ddf51c3 // ld1 { v3.h }[2], [x14], #2
+	WORD $0x0ddf59e3 // ld1 { v3.h }[3], [x15], #2
+	WORD $0x7d400584 // ldr h4, [x12, #2]
+	WORD $0x0d4049a4 // ld1 { v4.h }[1], [x13]
+	WORD $0xaa1f03ed // mov x13, xzr
+	WORD $0x0e217863 // fcvtl v3.4s, v3.4h
+	WORD $0x0d4051c4 // ld1 { v4.h }[2], [x14]
+	WORD $0xaa1f03ee // mov x14, xzr
+	WORD $0x0d4059e4 // ld1 { v4.h }[3], [x15]
+	WORD $0xaa1703ef // mov x15, x23
+	WORD $0x0e217884 // fcvtl v4.4s, v4.4h
+	WORD $0x14000068 // b 0xd58
+	WORD $0x8b0e0190 // add x16, x12, x14
+	WORD $0x8b0e0171 // add x17, x11, x14
+	WORD $0x8b0e0153 // add x19, x10, x14
+	WORD $0x3d402217 // ldr b23, [x16, #8]
+	WORD $0x91002231 // add x17, x17, #8
+	WORD $0x91002273 // add x19, x19, #8
+	WORD $0x8b0e0134 // add x20, x9, x14
+	WORD $0x6f3e056b // ushr v11.4s, v11.4s, #2
+	WORD $0x6f3e0610 // ushr v16.4s, v16.4s, #2
+	WORD $0x0d401237 // ld1 { v23.b }[4], [x17]
+	WORD $0x91002294 // add x20, x20, #8
+	WORD $0x6f0015eb // bic v11.4s, #15
+	WORD $0x6f0015f0 // bic v16.4s, #15
+	WORD $0x4d400277 // ld1 { v23.b }[8], [x19]
+	WORD $0x4d401297 // ld1 { v23.b }[12], [x20]
+	WORD $0x6f3c06f8 // ushr v24.4s, v23.4s, #4
+	WORD $0x6f071617 // bic v23.4s, #240
+	WORD $0x4eab1eeb // orr v11.16b, v23.16b, v11.16b
+	WORD $0x4eb01f10 // orr v16.16b, v24.16b, v16.16b
+	WORD $0x531e01d0 // ubfiz w16, w14, #2, #1
+	WORD $0x9100c1f7 // add x23, x15, #48
+	WORD $0x910041ad // add x13, x13, #16
+	WORD $0x4b1003f0 // neg w16, w16
+	WORD $0x4e010e17 // dup v23.16b, w16
+	WORD $0x4b0e03f0 // neg w16, w14
+	WORD $0x910005ce // add x14, x14, #1
+	WORD $0x4e010e18 // dup v24.16b, w16
+	WORD $0xf10021df // cmp x14, #8
+	WORD $0x6e3745ef // ushl v15.16b, v15.16b, v23.16b
+	WORD $0x6e374652 // ushl v18.16b, v18.16b, v23.16b
+	WORD $0x6e37454a // ushl v10.16b, v10.16b, v23.16b
+	WORD $0x6e3845ce // ushl v14.16b, v14.16b, v24.16b
+	WORD $0x6e384631 // ushl v17.16b, v17.16b, v24.16b
+	WORD $0x6e384529 // ushl v9.16b, v9.16b, v24.16b
+	WORD $0x6e3844a5 // ushl v5.16b, v5.16b, v24.16b
+	WORD $0x6e3744c6 // ushl v6.16b, v6.16b, v23.16b
+	WORD $0x6e38458c // ushl v12.16b, v12.16b, v24.16b
+	WORD $0x4e211def // and v15.16b, v15.16b, v1.16b
+	WORD $0x4e211e52 // and v18.16b, v18.16b, v1.16b
+	WORD $0x4e211d4a // and v10.16b, v10.16b, v1.16b
+	WORD $0x4f0c55ce // shl v14.16b, v14.16b, #4
+	WORD $0x4f0c5631 // shl v17.16b, v17.16b, #4
+	WORD $0x4f0c5529 // shl v9.16b, v9.16b, #4
+	WORD $0x4f0c54a5 // shl v5.16b, v5.16b, #4
+	WORD $0x4e211cc6 // and v6.16b, v6.16b, v1.16b
+	WORD $0x6e3745ad // ushl v13.16b, v13.16b, v23.16b
+	WORD $0x4f0c558c // shl v12.16b, v12.16b, #4
+	WORD $0x6e3846b5 // ushl v21.16b, v21.16b, v24.16b
+	WORD $0x6e3844e7 // ushl v7.16b, v7.16b, v24.16b
+	WORD $0x4e221dce // and v14.16b, v14.16b, v2.16b
+	WORD $0x4e221e31 // and v17.16b, v17.16b, v2.16b
+	WORD $0x4e221d29 // and v9.16b, v9.16b, v2.16b
+	WORD $0x4e221ca5 // and v5.16b, v5.16b, v2.16b
+	WORD $0x4e211dad // and v13.16b, v13.16b, v1.16b
+	WORD $0x6e3746d6 // ushl v22.16b, v22.16b, v23.16b
+	WORD $0x4e221d8c // and v12.16b, v12.16b, v2.16b
+	WORD $0x4f0c56b5 // shl v21.16b, v21.16b, #4
+	WORD $0x6e374508 // ushl v8.16b, v8.16b, v23.16b
+	WORD $0x4eaf1dce // orr v14.16b, v14.16b, v15.16b
+	WORD $0x6f00e40f // movi v15.2d, #0000000000000000
+	WORD $0x4eb21e31 // orr v17.16b, v17.16b, v18.16b
+	WORD $0x4eaa1d29 // orr v9.16b, v9.16b, v10.16b
+	WORD $0x4ea61ca5 // orr v5.16b, v5.16b, v6.16b
+	WORD $0x6e21d966 // ucvtf v6.4s, v11.4s
+	WORD $0xad40adea // ldp q10, q11, [x15, #16]
+	WORD $0x4ead1d8c // orr v12.16b, v12.16b, v13.16b
+	WORD $0x4f0c54e7 // shl v7.16b, v7.16b, #4
+	WORD $0x6e384673 // ushl v19.16b, v19.16b, v24.16b
+	WORD $0x4e211ed6 // and v22.16b, v22.16b, v1.16b
+	WORD $0x4e221eb5 // and v21.16b, v21.16b, v2.16b
+	WORD $0x4e211d08 // and v8.16b, v8.16b, v1.16b
+	WORD $0x6e374694 // ushl v20.16b, v20.16b, v23.16b
+	WORD $0x4e8a962f // sdot v15.4s, v17.16b, v10.16b
+	WORD $0x6f00e40d // movi v13.2d, #0000000000000000
+	WORD $0x6e26dc66 // fmul v6.4s, v3.4s, v6.4s
+	WORD $0x4e221ce7 // and v7.16b, v7.16b, v2.16b
+	WORD $0x4f0c5673 // shl v19.16b, v19.16b, #4
+	WORD $0x4eb61eb5 // orr v21.16b, v21.16b, v22.16b
+	WORD $0x4e211e94 // and v20.16b, v20.16b, v1.16b
+	WORD $0x4e8b95cf // sdot v15.4s, v14.16b, v11.16b
+	WORD $0x6f00e40e // movi v14.2d, #0000000000000000
+	WORD $0x4ea81ce7 // orr v7.16b, v7.16b, v8.16b
+	WORD $0x4e221e73 // and v19.16b, v19.16b, v2.16b
+	WORD $0x4e8a96ad // sdot v13.4s, v21.16b, v10.16b
+	WORD $0x6e21da08 // ucvtf v8.4s, v16.4s
+	WORD $0x4e8a958e // sdot v14.4s, v12.16b, v10.16b
+	WORD $0x4eb41e73 // orr v19.16b, v19.16b, v20.16b
+	WORD $0x6e28dc88 // fmul v8.4s, v4.4s, v8.4s
+	WORD $0x4e8b966d // sdot v13.4s, v19.16b, v11.16b
+	WORD $0x4e8b952e // sdot v14.4s, v9.16b, v11.16b
+	WORD $0x6f00e409 // movi v9.2d, #0000000000000000
+	WORD $0x4e8a94e9 // sdot v9.4s, v7.16b, v10.16b
+	WORD $0x4e8b94a9 // sdot v9.4s, v5.16b, v11.16b
+	WORD $0x4eafbda5 // addp v5.4s, v13.4s, v15.4s
+	WORD $0x4ea9bdc7 // addp v7.4s, v14.4s, v9.4s
+	WORD $0x4ea7bca5 // addp v5.4s, v5.4s, v7.4s
+	WORD $0x2d4025e7 // ldp s7, s9, [x15]
+	WORD $0xaa1703ef // mov x15, x23
+	WORD $0x4e21d8a5 // scvtf v5.4s, v5.4s
+	WORD $0x6e25dcc5 // fmul v5.4s, v6.4s, v5.4s
+	WORD $0x4f891105 // fmla v5.4s, v8.4s, v9.s[0]
+	WORD $0x4f8710a0 // fmla v0.4s, v5.4s, v7.s[0]
+	WORD $0x54fff060 // b.eq 0xb60
+	WORD $0x927b05b0 // and x16, x13, #0x60
+	WORD $0x8b100191 // add x17, x12, x16
+	WORD $0xad41d236 // ldp q22, q20, [x17, #48]
+	WORD $0x8b100171 // add x17, x11, x16
+	WORD $0xad41be32 // ldp q18, q15, [x17, #48]
+	WORD $0x8b100151 // add x17, x10, x16
+	WORD $0xad41aa2d // ldp q13, q10, [x17, #48]
+	WORD $0x8b100130 // add x16, x9, x16
+	WORD $0x52800111 // mov w17, #8
+	WORD $0xad419a08 // ldp q8, q6, [x16, #48]
+	WORD $0x8a0801d0 // and x16, x14, x8
+	WORD $0xb34005d1 // bfxil x17, x14, #0, #2
+	WORD $0xf1000ddf // cmp x14, #3
+	WORD $0xb27e0210 // orr x16, x16, #0x4
+	WORD $0xad40cd95 // ldp q21, q19, [x12, #16]
+	WORD $0x3c70698b // ldr b11, [x12, x16]
+	WORD $0x3c716990 // ldr b16, [x12, x17]
+	WORD $0x8b100173 // add x19, x11, x16
+	WORD $0x8b100154 // add x20, x10, x16
+	WORD $0x8b100135 // add x21, x9, x16
+	WORD $0x8b110170 // add x16, x11, x17
+	WORD $0x0d40126b // ld1 { v11.b }[4], [x19]
+	WORD $0x0d401210 // ld1 { v16.b }[4], [x16]
+	WORD $0x8b110153 // add x19, x10, x17
+	WORD $0xad40b971 // ldp q17, q14, [x11, #16]
+	WORD $0xad40a54c // ldp q12, q9, [x10, #16]
+	WORD $0x4d40028b // ld1 { v11.b }[8], [x20]
+	WORD $0x4d400270 // ld1 { v16.b }[8], [x19]
+	WORD $0x8b110134 // add x20, x9, x17
+	WORD $0xad409527 // ldp q7, q5, [x9, #16]
+	WORD $0x4d4012ab // ld1 { v11.b }[12], [x21]
+	WORD $0x4d401290 // ld1 { v16.b }[12], [x20]
+	WORD $0x54ffef28 // b.hi 0xbbc
+	WORD $0x6f06140b // bic v11.4s, #192
+	WORD $0x6f061410 // bic v16.4s, #192
+	WORD $0x17ffff89 // b 0xc08
+	WORD $0xf10006df // cmp x22, #1
+	WORD $0x54006beb // b.lt 0x1b68
 	WORD $0xd2931028 // mov x8, #39041
 	WORD $0xd281a029 // mov x9, #3329
 	WORD $0xd10006ac // sub x12, x21, #1
@@ -1663,93 +2138,16 @@ TEXT ·dotColumns(SB), NOSPLIT|NOFRAME, $0-48
 	WORD $0x4e21d8e7 // scvtf v7.4s, v7.4s
 	WORD $0x6e27dde7 // fmul v7.4s, v15.4s, v7.4s
 	WORD $0x4f8810e0 // fmla v0.4s, v7.4s, v8.s[0]
-	WORD $0x54fff541 // b.ne 0x724
+	WORD $0x54fff541 // b.ne 0xe90
 	WORD $0x9102216b // add x11, x11, #136
 	WORD $0x9102214a // add x10, x10, #136
 	WORD $0x91022129 // add x9, x9, #136
 	WORD $0x91022108 // add x8, x8, #136
 	WORD $0xf10022d6 // subs x22, x22, #8
-	WORD $0x54fff38c // b.gt 0x704
-	WORD $0x14000456 // b 0x19f0
+	WORD $0x54fff38c // b.gt 0xe70
+	WORD $0x140002da // b 0x1b6c
 	WORD $0xf10006df // cmp x22, #1
-	WORD $0x54008a6b // b.lt 0x19ec
-	WORD $0x8b160ec8 // add x8, x22, x22, lsl #3
-	WORD $0xd10006ac // sub x12, x21, #1
-	WORD $0x52800049 // mov w9, #2
-	WORD $0xf1000d9f // cmp x12, #3
-	WORD $0x6f00e400 // movi v0.2d, #0000000000000000
-	WORD $0x4f00e5e1 // movi v1.16b, #15
-	WORD $0xd37ff90b // lsl x11, x8, #1
-	WORD $0x52800068 // mov w8, #3
-	WORD $0x4f07e702 // movi v2.16b, #248
-	WORD $0x9a88b188 // csel x8, x12, x8, lt
-	WORD $0xf100099f // cmp x12, #2
-	WORD $0x910082ed // add x13, x23, #32
-	WORD $0x9a89b189 // csel x9, x12, x9, lt
-	WORD $0xf100059f // cmp x12, #1
-	WORD $0x9b086168 // madd x8, x11, x8, x24
-	WORD $0x9a9fb58a // csinc x10, x12, xzr, lt
-	WORD $0x8a8cfd8c // and x12, x12, x12, asr #63
-	WORD $0x9b096169 // madd x9, x11, x9, x24
-	WORD $0x9b0a616a // madd x10, x11, x10, x24
-	WORD $0x9b0c616b // madd x11, x11, x12, x24
-	WORD $0x910006cc // add x12, x22, #1
-	WORD $0x7d400163 // ldr h3, [x11]
-	WORD $0x4f07e706 // movi v6.16b, #248
-	WORD $0x3cc02164 // ldur q4, [x11, #2]
-	WORD $0x4f07e708 // movi v8.16b, #248
-	WORD $0x4f07e70a // movi v10.16b, #248
-	WORD $0x0d404943 // ld1 { v3.h }[1], [x10]
-	WORD $0x4f07e70c // movi v12.16b, #248
-	WORD $0x4e211c85 // and v5.16b, v4.16b, v1.16b
-	WORD $0x6f00e40e // movi v14.2d, #0000000000000000
-	WORD $0xd100058c // sub x12, x12, #1
-	WORD $0x6f0c1486 // usra v6.16b, v4.16b, #4
-	WORD $0x3cc02144 // ldur q4, [x10, #2]
-	WORD $0x9100496b // add x11, x11, #18
-	WORD $0x0d405123 // ld1 { v3.h }[2], [x9]
-	WORD $0x9100494a // add x10, x10, #18
-	WORD $0x4e211c87 // and v7.16b, v4.16b, v1.16b
-	WORD $0x6f0c1488 // usra v8.16b, v4.16b, #4
-	WORD $0x3cc02124 // ldur q4, [x9, #2]
-	WORD $0x4e2284a5 // add v5.16b, v5.16b, v2.16b
-	WORD $0x91004929 // add x9, x9, #18
-	WORD $0xf100059f // cmp x12, #1
-	WORD $0x0d405903 // ld1 { v3.h }[3], [x8]
-	WORD $0x4e211c89 // and v9.16b, v4.16b, v1.16b
-	WORD $0x6f0c148a // usra v10.16b, v4.16b, #4
-	WORD $0x3cc02104 // ldur q4, [x8, #2]
-	WORD $0x4e2284e7 // add v7.16b, v7.16b, v2.16b
-	WORD $0x91004908 // add x8, x8, #18
-	WORD $0x4e211c8b // and v11.16b, v4.16b, v1.16b
-	WORD $0x6f0c148c // usra v12.16b, v4.16b, #4
-	WORD $0x4e228529 // add v9.16b, v9.16b, v2.16b
-	WORD $0xad7fb5a4 // ldp q4, q13, [x13, #-16]
-	WORD $0x0e217863 // fcvtl v3.4s, v3.4h
-	WORD $0x4e22856b // add v11.16b, v11.16b, v2.16b
-	WORD $0x4e8494ae // sdot v14.4s, v5.16b, v4.16b
-	WORD $0x6f00e405 // movi v5.2d, #0000000000000000
-	WORD $0x4e8d94ce // sdot v14.4s, v6.16b, v13.16b
-	WORD $0x4e8494e5 // sdot v5.4s, v7.16b, v4.16b
-	WORD $0x6f00e406 // movi v6.2d, #0000000000000000
-	WORD $0x6f00e407 // movi v7.2d, #0000000000000000
-	WORD $0x4e849526 // sdot v6.4s, v9.16b, v4.16b
-	WORD $0x4e8d9505 // sdot v5.4s, v8.16b, v13.16b
-	WORD $0x4e849567 // sdot v7.4s, v11.16b, v4.16b
-	WORD $0x4e8d9546 // sdot v6.4s, v10.16b, v13.16b
-	WORD $0x4ea5bdc4 // addp v4.4s, v14.4s, v5.4s
-	WORD $0x4e8d9587 // sdot v7.4s, v12.16b, v13.16b
-	WORD $0x4ea7bcc5 // addp v5.4s, v6.4s, v7.4s
-	WORD $0x4ea5bc84 // addp v4.4s, v4.4s, v5.4s
-	WORD $0xbc5e01a5 // ldur s5, [x13, #-32]
-	WORD $0x9100c1ad // add x13, x13, #48
-	WORD $0x4e21d884 // scvtf v4.4s, v4.4s
-	WORD $0x6e24dc63 // fmul v3.4s, v3.4s, v4.4s
-	WORD $0x4f851060 // fmla v0.4s, v3.4s, v5.s[0]
-	WORD $0x54fff988 // b.hi 0x8f8
-	WORD $0x14000409 // b 0x19f0
-	WORD $0xf10006df // cmp x22, #1
-	WORD $0x540080cb // b.lt 0x19ec
+	WORD $0x54005aeb // b.lt 0x1b68
 	WORD $0xd343fec8 // lsr x8, x22, #3
 	WORD $0x52800a89 // mov w9, #84
 	WORD $0xd10006ac // sub x12, x21, #1
@@ -1883,432 +2281,16 @@ TEXT ·dotColumns(SB), NOSPLIT|NOFRAME, $0-48
 	WORD $0x6e24ddc4 // fmul v4.4s, v14.4s, v4.4s
 	WORD $0x4f8511e4 // fmla v4.4s, v15.4s, v5.s[0]
 	WORD $0x4f861080 // fmla v0.4s, v4.4s, v6.s[0]
-	WORD $0x54fff421 // b.ne 0xa70
+	WORD $0x54fff421 // b.ne 0x10a8
 	WORD $0x9101516b // add x11, x11, #84
 	WORD $0x9101514a // add x10, x10, #84
 	WORD $0x91015129 // add x9, x9, #84
 	WORD $0x91015108 // add x8, x8, #84
 	WORD $0xf10022d6 // subs x22, x22, #8
-	WORD $0x54fff10c // b.gt 0xa24
-	WORD $0x1400037a // b 0x19f0
+	WORD $0x54fff10c // b.gt 0x105c
+	WORD $0x1400024b // b 0x1b6c
 	WORD $0xf10006df // cmp x22, #1
-	WORD $0x54006eeb // b.lt 0x19ec
-	WORD $0x8b1606c8 // add x8, x22, x22, lsl #1
-	WORD $0xd280402e // mov x14, #513
-	WORD $0xd10006ac // sub x12, x21, #1
-	WORD $0xf2a1008e // movk x14, #2052, lsl #16
-	WORD $0xf1000d9f // cmp x12, #3
-	WORD $0x52800049 // mov w9, #2
-	WORD $0xd37df10b // lsl x11, x8, #3
-	WORD $0x52800068 // mov w8, #3
-	WORD $0xf2c4020e // movk x14, #8208, lsl #32
-	WORD $0x9a88b188 // csel x8, x12, x8, lt
-	WORD $0xf100099f // cmp x12, #2
-	WORD $0xf2f0080e // movk x14, #32832, lsl #48
-	WORD $0x9a89b189 // csel x9, x12, x9, lt
-	WORD $0xf100059f // cmp x12, #1
-	WORD $0xaa0e03ef // mov x15, x14
-	WORD $0x9a9fb58a // csinc x10, x12, xzr, lt
-	WORD $0x8a8cfd8c // and x12, x12, x12, asr #63
-	WORD $0x9e6701c1 // fmov d1, x14
-	WORD $0x9b086168 // madd x8, x11, x8, x24
-	WORD $0x6f00e400 // movi v0.2d, #0000000000000000
-	WORD $0x4f00e5e2 // movi v2.16b, #15
-	WORD $0x4f00e603 // movi v3.16b, #16
-	WORD $0x910042ed // add x13, x23, #16
-	WORD $0x9b096169 // madd x9, x11, x9, x24
-	WORD $0x4e181de1 // mov v1.d[1], x15
-	WORD $0x9b0a616a // madd x10, x11, x10, x24
-	WORD $0x9b0c616b // madd x11, x11, x12, x24
-	WORD $0x910006cc // add x12, x22, #1
-	WORD $0x7d400164 // ldr h4, [x11]
-	WORD $0xaa0a03ee // mov x14, x10
-	WORD $0xaa0903ef // mov x15, x9
-	WORD $0xaa0803f0 // mov x16, x8
-	WORD $0x0ddf49c4 // ld1 { v4.h }[1], [x14], #2
-	WORD $0x6f00e410 // movi v16.2d, #0000000000000000
-	WORD $0xd100058c // sub x12, x12, #1
-	WORD $0xf100059f // cmp x12, #1
-	WORD $0x0ddf51e4 // ld1 { v4.h }[2], [x15], #2
-	WORD $0x0ddf5a04 // ld1 { v4.h }[3], [x16], #2
-	WORD $0x7d400565 // ldr h5, [x11, #2]
-	WORD $0x3cc08168 // ldur q8, [x11, #8]
-	WORD $0x3cc0814a // ldur q10, [x10, #8]
-	WORD $0x0d4049c5 // ld1 { v5.h }[1], [x14]
-	WORD $0x9100116e // add x14, x11, #4
-	WORD $0x0d40c1c9 // ld1r { v9.8b }, [x14]
-	WORD $0x4e221d06 // and v6.16b, v8.16b, v2.16b
-	WORD $0x9100196e // add x14, x11, #6
-	WORD $0x0e217884 // fcvtl v4.4s, v4.4h
-	WORD $0x0d4051e5 // ld1 { v5.h }[2], [x15]
-	WORD $0x9100156f // add x15, x11, #5
-	WORD $0x0d40c1e7 // ld1r { v7.8b }, [x15]
-	WORD $0x91001d6f // add x15, x11, #7
-	WORD $0x9100616b // add x11, x11, #24
-	WORD $0x0d405a05 // ld1 { v5.h }[3], [x16]
-	WORD $0x6e1804e9 // mov v9.d[1], v7.d[0]
-	WORD $0x0e2178a5 // fcvtl v5.4s, v5.4h
-	WORD $0x4e211d27 // and v7.16b, v9.16b, v1.16b
-	WORD $0x0d40c1c9 // ld1r { v9.8b }, [x14]
-	WORD $0x9100114e // add x14, x10, #4
-	WORD $0x0d40c1cb // ld1r { v11.8b }, [x14]
-	WORD $0x9100194e // add x14, x10, #6
-	WORD $0x4e2098e7 // cmeq v7.16b, v7.16b, #0
-	WORD $0x4e671c67 // bic v7.16b, v3.16b, v7.16b
-	WORD $0x4ea61ce6 // orr v6.16b, v7.16b, v6.16b
-	WORD $0x0d40c1e7 // ld1r { v7.8b }, [x15]
-	WORD $0x9100154f // add x15, x10, #5
-	WORD $0x6e1804e9 // mov v9.d[1], v7.d[0]
-	WORD $0x4e211d27 // and v7.16b, v9.16b, v1.16b
-	WORD $0x0d40c1e9 // ld1r { v9.8b }, [x15]
-	WORD $0x91001d4f // add x15, x10, #7
-	WORD $0x9100614a // add x10, x10, #24
-	WORD $0x6e18052b // mov v11.d[1], v9.d[0]
-	WORD $0x4e2098e7 // cmeq v7.16b, v7.16b, #0
-	WORD $0x4e671c67 // bic v7.16b, v3.16b, v7.16b
-	WORD $0x4e211d69 // and v9.16b, v11.16b, v1.16b
-	WORD $0x0d40c1cb // ld1r { v11.8b }, [x14]
-	WORD $0x9100112e // add x14, x9, #4
-	WORD $0x0d40c1cd // ld1r { v13.8b }, [x14]
-	WORD $0x9100192e // add x14, x9, #6
-	WORD $0x6f0c1507 // usra v7.16b, v8.16b, #4
-	WORD $0x4e221d48 // and v8.16b, v10.16b, v2.16b
-	WORD $0x4e209929 // cmeq v9.16b, v9.16b, #0
-	WORD $0x4e691c69 // bic v9.16b, v3.16b, v9.16b
-	WORD $0x4ea81d28 // orr v8.16b, v9.16b, v8.16b
-	WORD $0x0d40c1e9 // ld1r { v9.8b }, [x15]
-	WORD $0x9100152f // add x15, x9, #5
-	WORD $0x0d40c1ec // ld1r { v12.8b }, [x15]
-	WORD $0x91001d2f // add x15, x9, #7
-	WORD $0x6e18052b // mov v11.d[1], v9.d[0]
-	WORD $0x6e18058d // mov v13.d[1], v12.d[0]
-	WORD $0x4e211d69 // and v9.16b, v11.16b, v1.16b
-	WORD $0x4e211dac // and v12.16b, v13.16b, v1.16b
-	WORD $0x0d40c1cd // ld1r { v13.8b }, [x14]
-	WORD $0x9100110e // add x14, x8, #4
-	WORD $0x0d40c1cf // ld1r { v15.8b }, [x14]
-	WORD $0x9100190e // add x14, x8, #6
-	WORD $0x4e209929 // cmeq v9.16b, v9.16b, #0
-	WORD $0x4e20998c // cmeq v12.16b, v12.16b, #0
-	WORD $0x4e691c69 // bic v9.16b, v3.16b, v9.16b
-	WORD $0x4e6c1c6c // bic v12.16b, v3.16b, v12.16b
-	WORD $0x6f0c1549 // usra v9.16b, v10.16b, #4
-	WORD $0x3cc0812a // ldur q10, [x9, #8]
-	WORD $0x91006129 // add x9, x9, #24
-	WORD $0x4e221d4b // and v11.16b, v10.16b, v2.16b
-	WORD $0x4eab1d8b // orr v11.16b, v12.16b, v11.16b
-	WORD $0x0d40c1ec // ld1r { v12.8b }, [x15]
-	WORD $0x9100150f // add x15, x8, #5
-	WORD $0x0d40c1ee // ld1r { v14.8b }, [x15]
-	WORD $0x91001d0f // add x15, x8, #7
-	WORD $0x6e18058d // mov v13.d[1], v12.d[0]
-	WORD $0x6e1805cf // mov v15.d[1], v14.d[0]
-	WORD $0x4e211dac // and v12.16b, v13.16b, v1.16b
-	WORD $0x4e211dee // and v14.16b, v15.16b, v1.16b
-	WORD $0x0d40c1cf // ld1r { v15.8b }, [x14]
-	WORD $0x4e20998c // cmeq v12.16b, v12.16b, #0
-	WORD $0x4e2099ce // cmeq v14.16b, v14.16b, #0
-	WORD $0x4e6c1c6c // bic v12.16b, v3.16b, v12.16b
-	WORD $0x4e6e1c6e // bic v14.16b, v3.16b, v14.16b
-	WORD $0x6f0c154c // usra v12.16b, v10.16b, #4
-	WORD $0x3cc0810a // ldur q10, [x8, #8]
-	WORD $0x91006108 // add x8, x8, #24
-	WORD $0x4e221d4d // and v13.16b, v10.16b, v2.16b
-	WORD $0x4ead1dcd // orr v13.16b, v14.16b, v13.16b
-	WORD $0x0d40c1ee // ld1r { v14.8b }, [x15]
-	WORD $0x6e1805cf // mov v15.d[1], v14.d[0]
-	WORD $0x4e211dee // and v14.16b, v15.16b, v1.16b
-	WORD $0x4e2099ce // cmeq v14.16b, v14.16b, #0
-	WORD $0x4e6e1c6e // bic v14.16b, v3.16b, v14.16b
-	WORD $0x6f0c154e // usra v14.16b, v10.16b, #4
-	WORD $0xad403daa // ldp q10, q15, [x13]
-	WORD $0x4e8a94d0 // sdot v16.4s, v6.16b, v10.16b
-	WORD $0x6f00e406 // movi v6.2d, #0000000000000000
-	WORD $0x4e8f94f0 // sdot v16.4s, v7.16b, v15.16b
-	WORD $0x4e8a9506 // sdot v6.4s, v8.16b, v10.16b
-	WORD $0x6f00e407 // movi v7.2d, #0000000000000000
-	WORD $0x6f00e408 // movi v8.2d, #0000000000000000
-	WORD $0x4e8a9567 // sdot v7.4s, v11.16b, v10.16b
-	WORD $0x4e8f9526 // sdot v6.4s, v9.16b, v15.16b
-	WORD $0x4e8a95a8 // sdot v8.4s, v13.16b, v10.16b
-	WORD $0x4e8f9587 // sdot v7.4s, v12.16b, v15.16b
-	WORD $0x4ea6be06 // addp v6.4s, v16.4s, v6.4s
-	WORD $0x4e8f95c8 // sdot v8.4s, v14.16b, v15.16b
-	WORD $0x4ea8bce7 // addp v7.4s, v7.4s, v8.4s
-	WORD $0x4ea7bcc6 // addp v6.4s, v6.4s, v7.4s
-	WORD $0x2d7e21a7 // ldp s7, s8, [x13, #-16]
-	WORD $0x9100c1ad // add x13, x13, #48
-	WORD $0x4e21d8c6 // scvtf v6.4s, v6.4s
-	WORD $0x6e26dc84 // fmul v4.4s, v4.4s, v6.4s
-	WORD $0x4f8850a4 // fmls v4.4s, v5.4s, v8.s[0]
-	WORD $0x4f871080 // fmla v0.4s, v4.4s, v7.s[0]
-	WORD $0x54fff0e8 // b.hi 0xc84
-	WORD $0x140002e1 // b 0x19f0
-	WORD $0xf10006df // cmp x22, #1
-	WORD $0x54005bcb // b.lt 0x19ec
-	WORD $0xd343fec9 // lsr x9, x22, #3
-	WORD $0x5280160a // mov w10, #176
-	WORD $0xd10006ad // sub x13, x21, #1
-	WORD $0xf1000dbf // cmp x13, #3
-	WORD $0x6f00e400 // movi v0.2d, #0000000000000000
-	WORD $0x4f00e5e1 // movi v1.16b, #15
-	WORD $0x9b0a7d2c // mul x12, x9, x10
-	WORD $0x52800069 // mov w9, #3
-	WORD $0x5280004a // mov w10, #2
-	WORD $0x9a89b1a9 // csel x9, x13, x9, lt
-	WORD $0xf10009bf // cmp x13, #2
-	WORD $0x4f00e602 // movi v2.16b, #16
-	WORD $0x9a8ab1aa // csel x10, x13, x10, lt
-	WORD $0xf10005bf // cmp x13, #1
-	WORD $0x12800088 // mov w8, #-5
-	WORD $0x9a9fb5ab // csinc x11, x13, xzr, lt
-	WORD $0x8a8dfdad // and x13, x13, x13, asr #63
-	WORD $0x9b096189 // madd x9, x12, x9, x24
-	WORD $0x9b0a618a // madd x10, x12, x10, x24
-	WORD $0x9b0b618b // madd x11, x12, x11, x24
-	WORD $0x9b0d618c // madd x12, x12, x13, x24
-	WORD $0x14000007 // b 0xee8
-	WORD $0x9102c18c // add x12, x12, #176
-	WORD $0x9102c16b // add x11, x11, #176
-	WORD $0x9102c14a // add x10, x10, #176
-	WORD $0x9102c129 // add x9, x9, #176
-	WORD $0xf10022d6 // subs x22, x22, #8
-	WORD $0x5400586d // b.le 0x19f0
-	WORD $0x7d400183 // ldr h3, [x12]
-	WORD $0xaa0b03ed // mov x13, x11
-	WORD $0xaa0a03ee // mov x14, x10
-	WORD $0xaa0903ef // mov x15, x9
-	WORD $0x0ddf49a3 // ld1 { v3.h }[1], [x13], #2
-	WORD $0x0ddf51c3 // ld1 { v3.h }[2], [x14], #2
-	WORD $0x0ddf59e3 // ld1 { v3.h }[3], [x15], #2
-	WORD $0x7d400584 // ldr h4, [x12, #2]
-	WORD $0x0d4049a4 // ld1 { v4.h }[1], [x13]
-	WORD $0xaa1f03ed // mov x13, xzr
-	WORD $0x0e217863 // fcvtl v3.4s, v3.4h
-	WORD $0x0d4051c4 // ld1 { v4.h }[2], [x14]
-	WORD $0xaa1f03ee // mov x14, xzr
-	WORD $0x0d4059e4 // ld1 { v4.h }[3], [x15]
-	WORD $0xaa1703ef // mov x15, x23
-	WORD $0x0e217884 // fcvtl v4.4s, v4.4h
-	WORD $0x14000068 // b 0x10c8
-	WORD $0x8b0e0190 // add x16, x12, x14
-	WORD $0x8b0e0171 // add x17, x11, x14
-	WORD $0x8b0e0153 // add x19, x10, x14
-	WORD $0x3d402217 // ldr b23, [x16, #8]
-	WORD $0x91002231 // add x17, x17, #8
-	WORD $0x91002273 // add x19, x19, #8
-	WORD $0x8b0e0134 // add x20, x9, x14
-	WORD $0x6f3e056b // ushr v11.4s, v11.4s, #2
-	WORD $0x6f3e0610 // ushr v16.4s, v16.4s, #2
-	WORD $0x0d401237 // ld1 { v23.b }[4], [x17]
-	WORD $0x91002294 // add x20, x20, #8
-	WORD $0x6f0015eb // bic v11.4s, #15
-	WORD $0x6f0015f0 // bic v16.4s, #15
-	WORD $0x4d400277 // ld1 { v23.b }[8], [x19]
-	WORD $0x4d401297 // ld1 { v23.b }[12], [x20]
-	WORD $0x6f3c06f8 // ushr v24.4s, v23.4s, #4
-	WORD $0x6f071617 // bic v23.4s, #240
-	WORD $0x4eab1eeb // orr v11.16b, v23.16b, v11.16b
-	WORD $0x4eb01f10 // orr v16.16b, v24.16b, v16.16b
-	WORD $0x531e01d0 // ubfiz w16, w14, #2, #1
-	WORD $0x9100c1f7 // add x23, x15, #48
-	WORD $0x910041ad // add x13, x13, #16
-	WORD $0x4b1003f0 // neg w16, w16
-	WORD $0x4e010e17 // dup v23.16b, w16
-	WORD $0x4b0e03f0 // neg w16, w14
-	WORD $0x910005ce // add x14, x14, #1
-	WORD $0x4e010e18 // dup v24.16b, w16
-	WORD $0xf10021df // cmp x14, #8
-	WORD $0x6e3745ef // ushl v15.16b, v15.16b, v23.16b
-	WORD $0x6e374652 // ushl v18.16b, v18.16b, v23.16b
-	WORD $0x6e37454a // ushl v10.16b, v10.16b, v23.16b
-	WORD $0x6e3845ce // ushl v14.16b, v14.16b, v24.16b
-	WORD $0x6e384631 // ushl v17.16b, v17.16b, v24.16b
-	WORD $0x6e384529 // ushl v9.16b, v9.16b, v24.16b
-	WORD $0x6e3844a5 // ushl v5.16b, v5.16b, v24.16b
-	WORD $0x6e3744c6 // ushl v6.16b, v6.16b, v23.16b
-	WORD $0x6e38458c // ushl v12.16b, v12.16b, v24.16b
-	WORD $0x4e211def // and v15.16b, v15.16b, v1.16b
-	WORD $0x4e211e52 // and v18.16b, v18.16b, v1.16b
-	WORD $0x4e211d4a // and v10.16b, v10.16b, v1.16b
-	WORD $0x4f0c55ce // shl v14.16b, v14.16b, #4
-	WORD $0x4f0c5631 // shl v17.16b, v17.16b, #4
-	WORD $0x4f0c5529 // shl v9.16b, v9.16b, #4
-	WORD $0x4f0c54a5 // shl v5.16b, v5.16b, #4
-	WORD $0x4e211cc6 // and v6.16b, v6.16b, v1.16b
-	WORD $0x6e3745ad // ushl v13.16b, v13.16b, v23.16b
-	WORD $0x4f0c558c // shl v12.16b, v12.16b, #4
-	WORD $0x6e3846b5 // ushl v21.16b, v21.16b, v24.16b
-	WORD $0x6e3844e7 // ushl v7.16b, v7.16b, v24.16b
-	WORD $0x4e221dce // and v14.16b, v14.16b, v2.16b
-	WORD $0x4e221e31 // and v17.16b, v17.16b, v2.16b
-	WORD $0x4e221d29 // and v9.16b, v9.16b, v2.16b
-	WORD $0x4e221ca5 // and v5.16b, v5.16b, v2.16b
-	WORD $0x4e211dad // and v13.16b, v13.16b, v1.16b
-	WORD $0x6e3746d6 // ushl v22.16b, v22.16b, v23.16b
-	WORD $0x4e221d8c // and v12.16b, v12.16b, v2.16b
-	WORD $0x4f0c56b5 // shl v21.16b, v21.16b, #4
-	WORD $0x6e374508 // ushl v8.16b, v8.16b, v23.16b
-	WORD $0x4eaf1dce // orr v14.16b, v14.16b, v15.16b
-	WORD $0x6f00e40f // movi v15.2d, #0000000000000000
-	WORD $0x4eb21e31 // orr v17.16b, v17.16b, v18.16b
-	WORD $0x4eaa1d29 // orr v9.16b, v9.16b, v10.16b
-	WORD $0x4ea61ca5 // orr v5.16b, v5.16b, v6.16b
-	WORD $0x6e21d966 // ucvtf v6.4s, v11.4s
-	WORD $0xad40adea // ldp q10, q11, [x15, #16]
-	WORD $0x4ead1d8c // orr v12.16b, v12.16b, v13.16b
-	WORD $0x4f0c54e7 // shl v7.16b, v7.16b, #4
-	WORD $0x6e384673 // ushl v19.16b, v19.16b, v24.16b
-	WORD $0x4e211ed6 // and v22.16b, v22.16b, v1.16b
-	WORD $0x4e221eb5 // and v21.16b, v21.16b, v2.16b
-	WORD $0x4e211d08 // and v8.16b, v8.16b, v1.16b
-	WORD $0x6e374694 // ushl v20.16b, v20.16b, v23.16b
-	WORD $0x4e8a962f // sdot v15.4s, v17.16b, v10.16b
-	WORD $0x6f00e40d // movi v13.2d, #0000000000000000
-	WORD $0x6e26dc66 // fmul v6.4s, v3.4s, v6.4s
-	WORD $0x4e221ce7 // and v7.16b, v7.16b, v2.16b
-	WORD $0x4f0c5673 // shl v19.16b, v19.16b, #4
-	WORD $0x4eb61eb5 // orr v21.16b, v21.16b, v22.16b
-	WORD $0x4e211e94 // and v20.16b, v20.16b, v1.16b
-	WORD $0x4e8b95cf // sdot v15.4s, v14.16b, v11.16b
-	WORD $0x6f00e40e // movi v14.2d, #0000000000000000
-	WORD $0x4ea81ce7 // orr v7.16b, v7.16b, v8.16b
-	WORD $0x4e221e73 // and v19.16b, v19.16b, v2.16b
-	WORD $0x4e8a96ad // sdot v13.4s, v21.16b, v10.16b
-	WORD $0x6e21da08 // ucvtf v8.4s, v16.4s
-	WORD $0x4e8a958e // sdot v14.4s, v12.16b, v10.16b
-	WORD $0x4eb41e73 // orr v19.16b, v19.16b, v20.16b
-	WORD $0x6e28dc88 // fmul v8.4s, v4.4s, v8.4s
-	WORD $0x4e8b966d // sdot v13.4s, v19.16b, v11.16b
-	WORD $0x4e8b952e // sdot v14.4s, v9.16b, v11.16b
-	WORD $0x6f00e409 // movi v9.2d, #0000000000000000
-	WORD $0x4e8a94e9 // sdot v9.4s, v7.16b, v10.16b
-	WORD $0x4e8b94a9 // sdot v9.4s, v5.16b, v11.16b
-	WORD $0x4eafbda5 // addp v5.4s, v13.4s, v15.4s
-	WORD $0x4ea9bdc7 // addp v7.4s, v14.4s, v9.4s
-	WORD $0x4ea7bca5 // addp v5.4s, v5.4s, v7.4s
-	WORD $0x2d4025e7 // ldp s7, s9, [x15]
-	WORD $0xaa1703ef // mov x15, x23
-	WORD $0x4e21d8a5 // scvtf v5.4s, v5.4s
-	WORD $0x6e25dcc5 // fmul v5.4s, v6.4s, v5.4s
-	WORD $0x4f891105 // fmla v5.4s, v8.4s, v9.s[0]
-	WORD $0x4f8710a0 // fmla v0.4s, v5.4s, v7.s[0]
-	WORD $0x54fff060 // b.eq 0xed0
-	WORD $0x927b05b0 // and x16, x13, #0x60
-	WORD $0x8b100191 // add x17, x12, x16
-	WORD $0xad41d236 // ldp q22, q20, [x17, #48]
-	WORD $0x8b100171 // add x17, x11, x16
-	WORD $0xad41be32 // ldp q18, q15, [x17, #48]
-	WORD $0x8b100151 // add x17, x10, x16
-	WORD $0xad41aa2d // ldp q13, q10, [x17, #48]
-	WORD $0x8b100130 // add x16, x9, x16
-	WORD $0x52800111 // mov w17, #8
-	WORD $0xad419a08 // ldp q8, q6, [x16, #48]
-	WORD $0x8a0801d0 // and x16, x14, x8
-	WORD $0xb34005d1 // bfxil x17, x14, #0, #2
-	WORD $0xf1000ddf // cmp x14, #3
-	WORD $0xb27e0210 // orr x16, x16, #0x4
-	WORD $0xad40cd95 // ldp q21, q19, [x12, #16]
-	WORD $0x3c70698b // ldr b11, [x12, x16]
-	WORD $0x3c716990 // ldr b16, [x12, x17]
-	WORD $0x8b100173 // add x19, x11, x16
-	WORD $0x8b100154 // add x20, x10, x16
-	WORD $0x8b100135 // add x21, x9, x16
-	WORD $0x8b110170 // add x16, x11, x17
-	WORD $0x0d40126b // ld1 { v11.b }[4], [x19]
-	WORD $0x0d401210 // ld1 { v16.b }[4], [x16]
-	WORD $0x8b110153 // add x19, x10, x17
-	WORD $0xad40b971 // ldp q17, q14, [x11, #16]
-	WORD $0xad40a54c // ldp q12, q9, [x10, #16]
-	WORD $0x4d40028b // ld1 { v11.b }[8], [x20]
-	WORD $0x4d400270 // ld1 { v16.b }[8], [x19]
-	WORD $0x8b110134 // add x20, x9, x17
-	WORD $0xad409527 // ldp q7, q5, [x9, #16]
-	WORD $0x4d4012ab // ld1 { v11.b }[12], [x21]
-	WORD $0x4d401290 // ld1 { v16.b }[12], [x20]
-	WORD $0x54ffef28 // b.hi 0xf2c
-	WORD $0x6f06140b // bic v11.4s, #192
-	WORD $0x6f061410 // bic v16.4s, #192
-	WORD $0x17ffff89 // b 0xf78
-	WORD $0xf10006df // cmp x22, #1
-	WORD $0x5400448b // b.lt 0x19ec
-	WORD $0x8b160ac8 // add x8, x22, x22, lsl #2
-	WORD $0xd10006ac // sub x12, x21, #1
-	WORD $0x52800049 // mov w9, #2
-	WORD $0xf1000d9f // cmp x12, #3
-	WORD $0x6f00e400 // movi v0.2d, #0000000000000000
-	WORD $0x4f00e5e1 // movi v1.16b, #15
-	WORD $0xd37ef50b // lsl x11, x8, #2
-	WORD $0x52800068 // mov w8, #3
-	WORD $0x910042ed // add x13, x23, #16
-	WORD $0x9a88b188 // csel x8, x12, x8, lt
-	WORD $0xf100099f // cmp x12, #2
-	WORD $0x9a89b189 // csel x9, x12, x9, lt
-	WORD $0xf100059f // cmp x12, #1
-	WORD $0x9b086168 // madd x8, x11, x8, x24
-	WORD $0x9a9fb58a // csinc x10, x12, xzr, lt
-	WORD $0x8a8cfd8c // and x12, x12, x12, asr #63
-	WORD $0x9b096169 // madd x9, x11, x9, x24
-	WORD $0x9b0a616a // madd x10, x11, x10, x24
-	WORD $0x9b0c616b // madd x11, x11, x12, x24
-	WORD $0x910006cc // add x12, x22, #1
-	WORD $0x7d400162 // ldr h2, [x11]
-	WORD $0xaa0a03ee // mov x14, x10
-	WORD $0xaa0903ef // mov x15, x9
-	WORD $0xaa0803f0 // mov x16, x8
-	WORD $0x6f00e40e // movi v14.2d, #0000000000000000
-	WORD $0x0ddf49c2 // ld1 { v2.h }[1], [x14], #2
-	WORD $0xd100058c // sub x12, x12, #1
-	WORD $0xf100059f // cmp x12, #1
-	WORD $0x0ddf51e2 // ld1 { v2.h }[2], [x15], #2
-	WORD $0x0ddf5a02 // ld1 { v2.h }[3], [x16], #2
-	WORD $0x7d400563 // ldr h3, [x11, #2]
-	WORD $0x3cc04164 // ldur q4, [x11, #4]
-	WORD $0x3cc04146 // ldur q6, [x10, #4]
-	WORD $0xad4035ac // ldp q12, q13, [x13]
-	WORD $0x3cc04128 // ldur q8, [x9, #4]
-	WORD $0x4e211c85 // and v5.16b, v4.16b, v1.16b
-	WORD $0x6f0c0484 // ushr v4.16b, v4.16b, #4
-	WORD $0x4e211cc7 // and v7.16b, v6.16b, v1.16b
-	WORD $0x6f0c04c6 // ushr v6.16b, v6.16b, #4
-	WORD $0x3cc0410a // ldur q10, [x8, #4]
-	WORD $0x4e211d09 // and v9.16b, v8.16b, v1.16b
-	WORD $0x6f0c0508 // ushr v8.16b, v8.16b, #4
-	WORD $0x0d4049c3 // ld1 { v3.h }[1], [x14]
-	WORD $0x0e217842 // fcvtl v2.4s, v2.4h
-	WORD $0x4e8c94ae // sdot v14.4s, v5.16b, v12.16b
-	WORD $0x6f00e405 // movi v5.2d, #0000000000000000
-	WORD $0x4e211d4b // and v11.16b, v10.16b, v1.16b
-	WORD $0x6f0c054a // ushr v10.16b, v10.16b, #4
-	WORD $0x9100516b // add x11, x11, #20
-	WORD $0x9100514a // add x10, x10, #20
-	WORD $0x0d4051e3 // ld1 { v3.h }[2], [x15]
-	WORD $0x91005129 // add x9, x9, #20
-	WORD $0x91005108 // add x8, x8, #20
-	WORD $0x4e8d948e // sdot v14.4s, v4.16b, v13.16b
-	WORD $0x6f00e404 // movi v4.2d, #0000000000000000
-	WORD $0x4e8c9525 // sdot v5.4s, v9.16b, v12.16b
-	WORD $0x0d405a03 // ld1 { v3.h }[3], [x16]
-	WORD $0x4e8c94e4 // sdot v4.4s, v7.16b, v12.16b
-	WORD $0x4e8d9505 // sdot v5.4s, v8.16b, v13.16b
-	WORD $0x0e217863 // fcvtl v3.4s, v3.4h
-	WORD $0x4e8d94c4 // sdot v4.4s, v6.16b, v13.16b
-	WORD $0x6f00e406 // movi v6.2d, #0000000000000000
-	WORD $0x4e8c9566 // sdot v6.4s, v11.16b, v12.16b
-	WORD $0x4ea4bdc4 // addp v4.4s, v14.4s, v4.4s
-	WORD $0x4e8d9546 // sdot v6.4s, v10.16b, v13.16b
-	WORD $0x4ea6bca5 // addp v5.4s, v5.4s, v6.4s
-	WORD $0x4ea5bc84 // addp v4.4s, v4.4s, v5.4s
-	WORD $0x2d7e19a5 // ldp s5, s6, [x13, #-16]
-	WORD $0x9100c1ad // add x13, x13, #48
-	WORD $0x4e21d884 // scvtf v4.4s, v4.4s
-	WORD $0x6e24dc42 // fmul v2.4s, v2.4s, v4.4s
-	WORD $0x4f865062 // fmls v2.4s, v3.4s, v6.s[0]
-	WORD $0x4f851040 // fmla v0.4s, v2.4s, v5.s[0]
-	WORD $0x54fff968 // b.hi 0x11b0
-	WORD $0x140001da // b 0x19f0
-	WORD $0xf10006df // cmp x22, #1
-	WORD $0x54003aeb // b.lt 0x19ec
+	WORD $0x5400490b // b.lt 0x1b68
 	WORD $0xd343fec8 // lsr x8, x22, #3
 	WORD $0x52800dc9 // mov w9, #110
 	WORD $0xd10006ac // sub x12, x21, #1
@@ -2513,17 +2495,324 @@ TEXT ·dotColumns(SB), NOSPLIT|NOFRAME, $0-48
 	WORD $0x4e21d8e7 // scvtf v7.4s, v7.4s
 	WORD $0x6e27dde7 // fmul v7.4s, v15.4s, v7.4s
 	WORD $0x4f8a10e0 // fmla v0.4s, v7.4s, v10.s[0]
-	WORD $0x54ffeb01 // b.ne 0x1324
+	WORD $0x54ffeb01 // b.ne 0x12dc
 	WORD $0x9101b96b // add x11, x11, #110
 	WORD $0x9101b94a // add x10, x10, #110
 	WORD $0x9101b929 // add x9, x9, #110
 	WORD $0x9101b908 // add x8, x8, #110
 	WORD $0xf10022d6 // subs x22, x22, #8
 	WORD $0x8b0d02f7 // add x23, x23, x13
-	WORD $0x54ffe8ac // b.gt 0x12f4
-	WORD $0x14000103 // b 0x19f0
+	WORD $0x54ffe8ac // b.gt 0x12ac
+	WORD $0x14000174 // b 0x1b6c
 	WORD $0xf10006df // cmp x22, #1
-	WORD $0x5400200b // b.lt 0x19ec
+	WORD $0x54002e2b // b.lt 0x1b68
+	WORD $0x8b160ec8 // add x8, x22, x22, lsl #3
+	WORD $0xd10006ac // sub x12, x21, #1
+	WORD $0x52800049 // mov w9, #2
+	WORD $0xf1000d9f // cmp x12, #3
+	WORD $0x6f00e400 // movi v0.2d, #0000000000000000
+	WORD $0x4f00e5e1 // movi v1.16b, #15
+	WORD $0xd37ff90b // lsl x11, x8, #1
+	WORD $0x52800068 // mov w8, #3
+	WORD $0x4f07e702 // movi v2.16b, #248
+	WORD $0x9a88b188 // csel x8, x12, x8, lt
+	WORD $0xf100099f // cmp x12, #2
+	WORD $0x910082ed // add x13, x23, #32
+	WORD $0x9a89b189 // csel x9, x12, x9, lt
+	WORD $0xf100059f // cmp x12, #1
+	WORD $0x9b086168 // madd x8, x11, x8, x24
+	WORD $0x9a9fb58a // csinc x10, x12, xzr, lt
+	WORD $0x8a8cfd8c // and x12, x12, x12, asr #63
+	WORD $0x9b096169 // madd x9, x11, x9, x24
+	WORD $0x9b0a616a // madd x10, x11, x10, x24
+	WORD $0x9b0c616b // madd x11, x11, x12, x24
+	WORD $0x910006cc // add x12, x22, #1
+	WORD $0x7d400163 // ldr h3, [x11]
+	WORD $0x4f07e706 // movi v6.16b, #248
+	WORD $0x3cc02164 // ldur q4, [x11, #2]
+	WORD $0x4f07e708 // movi v8.16b, #248
+	WORD $0x4f07e70a // movi v10.16b, #248
+	WORD $0x0d404943 // ld1 { v3.h }[1], [x10]
+	WORD $0x4f07e70c // movi v12.16b, #248
+	WORD $0x4e211c85 // and v5.16b, v4.16b, v1.16b
+	WORD $0x6f00e40e // movi v14.2d, #0000000000000000
+	WORD $0xd100058c // sub x12, x12, #1
+	WORD $0x6f0c1486 // usra v6.16b, v4.16b, #4
+	WORD $0x3cc02144 // ldur q4, [x10, #2]
+	WORD $0x9100496b // add x11, x11, #18
+	WORD $0x0d405123 // ld1 { v3.h }[2], [x9]
+	WORD $0x9100494a // add x10, x10, #18
+	WORD $0x4e211c87 // and v7.16b, v4.16b, v1.16b
+	WORD $0x6f0c1488 // usra v8.16b, v4.16b, #4
+	WORD $0x3cc02124 // ldur q4, [x9, #2]
+	WORD $0x4e2284a5 // add v5.16b, v5.16b, v2.16b
+	WORD $0x91004929 // add x9, x9, #18
+	WORD $0xf100059f // cmp x12, #1
+	WORD $0x0d405903 // ld1 { v3.h }[3], [x8]
+	WORD $0x4e211c89 // and v9.16b, v4.16b, v1.16b
+	WORD $0x6f0c148a // usra v10.16b, v4.16b, #4
+	WORD $0x3cc02104 // ldur q4, [x8, #2]
+	WORD $0x4e2284e7 // add v7.16b, v7.16b, v2.16b
+	WORD $0x91004908 // add x8, x8, #18
+	WORD $0x4e211c8b // and v11.16b, v4.16b, v1.16b
+	WORD $0x6f0c148c // usra v12.16b, v4.16b, #4
+	WORD $0x4e228529 // add v9.16b, v9.16b, v2.16b
+	WORD $0xad7fb5a4 // ldp q4, q13, [x13, #-16]
+	WORD $0x0e217863 // fcvtl v3.4s, v3.4h
+	WORD $0x4e22856b // add v11.16b, v11.16b, v2.16b
+	WORD $0x4e8494ae // sdot v14.4s, v5.16b, v4.16b
+	WORD $0x6f00e405 // movi v5.2d, #0000000000000000
+	WORD $0x4e8d94ce // sdot v14.4s, v6.16b, v13.16b
+	WORD $0x4e8494e5 // sdot v5.4s, v7.16b, v4.16b
+	WORD $0x6f00e406 // movi v6.2d, #0000000000000000
+	WORD $0x6f00e407 // movi v7.2d, #0000000000000000
+	WORD $0x4e849526 // sdot v6.4s, v9.16b, v4.16b
+	WORD $0x4e8d9505 // sdot v5.4s, v8.16b, v13.16b
+	WORD $0x4e849567 // sdot v7.4s, v11.16b, v4.16b
+	WORD $0x4e8d9546 // sdot v6.4s, v10.16b, v13.16b
+	WORD $0x4ea5bdc4 // addp v4.4s, v14.4s, v5.4s
+	WORD $0x4e8d9587 // sdot v7.4s, v12.16b, v13.16b
+	WORD $0x4ea7bcc5 // addp v5.4s, v6.4s, v7.4s
+	WORD $0x4ea5bc84 // addp v4.4s, v4.4s, v5.4s
+	WORD $0xbc5e01a5 // ldur s5, [x13, #-32]
+	WORD $0x9100c1ad // add x13, x13, #48
+	WORD $0x4e21d884 // scvtf v4.4s, v4.4s
+	WORD $0x6e24dc63 // fmul v3.4s, v3.4s, v4.4s
+	WORD $0x4f851060 // fmla v0.4s, v3.4s, v5.s[0]
+	WORD $0x54fff988 // b.hi 0x15fc
+	WORD $0x14000127 // b 0x1b6c
+	WORD $0xf10006df // cmp x22, #1
+	WORD $0x5400248b // b.lt 0x1b68
+	WORD $0x8b1606c8 // add x8, x22, x22, lsl #1
+	WORD $0xd280402e // mov x14, #513
+	WORD $0xd10006ac // sub x12, x21, #1
+	WORD $0xf2a1008e // movk x14, #2052, lsl #16
+	WORD $0xf1000d9f // cmp x12, #3
+	WORD $0x52800049 // mov w9, #2
+	WORD $0xd37df10b // lsl x11, x8, #3
+	WORD $0x52800068 // mov w8, #3
+	WORD $0xf2c4020e // movk x14, #8208, lsl #32
+	WORD $0x9a88b188 // csel x8, x12, x8, lt
+	WORD $0xf100099f // cmp x12, #2
+	WORD $0xf2f0080e // movk x14, #32832, lsl #48
+	WORD $0x9a89b189 // csel x9, x12, x9, lt
+	WORD $0xf100059f // cmp x12, #1
+	WORD $0xaa0e03ef // mov x15, x14
+	WORD $0x9a9fb58a // csinc x10, x12, xzr, lt
+	WORD $0x8a8cfd8c // and x12, x12, x12, asr #63
+	WORD $0x9e6701c1 // fmov d1, x14
+	WORD $0x9b086168 // madd x8, x11, x8, x24
+	WORD $0x6f00e400 // movi v0.2d, #0000000000000000
+	WORD $0x4f00e5e2 // movi v2.16b, #15
+	WORD $0x4f00e603 // movi v3.16b, #16
+	WORD $0x910042ed // add x13, x23, #16
+	WORD $0x9b096169 // madd x9, x11, x9, x24
+	WORD $0x4e181de1 // mov v1.d[1], x15
+	WORD $0x9b0a616a // madd x10, x11, x10, x24
+	WORD $0x9b0c616b // madd x11, x11, x12, x24
+	WORD $0x910006cc // add x12, x22, #1
+	WORD $0x7d400164 // ldr h4, [x11]
+	WORD $0xaa0a03ee // mov x14, x10
+	WORD $0xaa0903ef // mov x15, x9
+	WORD $0xaa0803f0 // mov x16, x8
+	WORD $0x0ddf49c4 // ld1 { v4.h }[1], [x14], #2
+	WORD $0x6f00e410 // movi v16.2d, #0000000000000000
+	WORD $0xd100058c // sub x12, x12, #1
+	WORD $0xf100059f // cmp x12, #1
+	WORD $0x0ddf51e4 // ld1 { v4.h }[2], [x15], #2
+	WORD $0x0ddf5a04 // ld1 { v4.h }[3], [x16], #2
+	WORD $0x7d400565 // ldr h5, [x11, #2]
+	WORD $0x3cc08168 // ldur q8, [x11, #8]
+	WORD $0x3cc0814a // ldur q10, [x10, #8]
+	WORD $0x0d4049c5 // ld1 { v5.h }[1], [x14]
+	WORD $0x9100116e // add x14, x11, #4
+	WORD $0x0d40c1c9 // ld1r { v9.8b }, [x14]
+	WORD $0x4e221d06 // and v6.16b, v8.16b, v2.16b
+	WORD $0x9100196e // add x14, x11, #6
+	WORD $0x0e217884 // fcvtl v4.4s, v4.4h
+	WORD $0x0d4051e5 // ld1 { v5.h }[2], [x15]
+	WORD $0x9100156f // add x15, x11, #5
+	WORD $0x0d40c1e7 // ld1r { v7.8b }, [x15]
+	WORD $0x91001d6f // add x15, x11, #7
+	WORD $0x9100616b // add x11, x11, #24
+	WORD $0x0d405a05 // ld1 { v5.h }[3], [x16]
+	WORD $0x6e1804e9 // mov v9.d[1], v7.d[0]
+	WORD $0x0e2178a5 // fcvtl v5.4s, v5.4h
+	WORD $0x4e211d27 // and v7.16b, v9.16b, v1.16b
+	WORD $0x0d40c1c9 // ld1r { v9.8b }, [x14]
+	WORD $0x9100114e // add x14, x10, #4
+	WORD $0x0d40c1cb // ld1r { v11.8b }, [x14]
+	WORD $0x9100194e // add x14, x10, #6
+	WORD $0x4e2098e7 // cmeq v7.16b, v7.16b, #0
+	WORD $0x4e671c67 // bic v7.16b, v3.16b, v7.16b
+	WORD $0x4ea61ce6 // orr v6.16b, v7.16b, v6.16b
+	WORD $0x0d40c1e7 // ld1r { v7.8b }, [x15]
+	WORD $0x9100154f // add x15, x10, #5
+	WORD $0x6e1804e9 // mov v9.d[1], v7.d[0]
+	WORD $0x4e211d27 // and v7.16b, v9.16b, v1.16b
+	WORD $0x0d40c1e9 // ld1r { v9.8b }, [x15]
+	WORD $0x91001d4f // add x15, x10, #7
+	WORD $0x9100614a // add x10, x10, #24
+	WORD $0x6e18052b // mov v11.d[1], v9.d[0]
+	WORD $0x4e2098e7 // cmeq v7.16b, v7.16b, #0
+	WORD $0x4e671c67 // bic v7.16b, v3.16b, v7.16b
+	WORD $0x4e211d69 // and v9.16b, v11.16b, v1.16b
+	WORD $0x0d40c1cb // ld1r { v11.8b }, [x14]
+	WORD $0x9100112e // add x14, x9, #4
+	WORD $0x0d40c1cd // ld1r { v13.8b }, [x14]
+	WORD $0x9100192e // add x14, x9, #6
+	WORD $0x6f0c1507 // usra v7.16b, v8.16b, #4
+	WORD $0x4e221d48 // and v8.16b, v10.16b, v2.16b
+	WORD $0x4e209929 // cmeq v9.16b, v9.16b, #0
+	WORD $0x4e691c69 // bic v9.16b, v3.16b, v9.16b
+	WORD $0x4ea81d28 // orr v8.16b, v9.16b, v8.16b
+	WORD $0x0d40c1e9 // ld1r { v9.8b }, [x15]
+	WORD $0x9100152f // add x15, x9, #5
+	WORD $0x0d40c1ec // ld1r { v12.8b }, [x15]
+	WORD $0x91001d2f // add x15, x9, #7
+	WORD $0x6e18052b // mov v11.d[1], v9.d[0]
+	WORD $0x6e18058d // mov v13.d[1], v12.d[0]
+	WORD $0x4e211d69 // and v9.16b, v11.16b, v1.16b
+	WORD $0x4e211dac // and v12.16b, v13.16b, v1.16b
+	WORD $0x0d40c1cd // ld1r { v13.8b }, [x14]
+	WORD $0x9100110e // add x14, x8, #4
+	WORD $0x0d40c1cf // ld1r { v15.8b }, [x14]
+	WORD $0x9100190e // add x14, x8, #6
+	WORD $0x4e209929 // cmeq v9.16b, v9.16b, #0
+	WORD $0x4e20998c // cmeq v12.16b, v12.16b, #0
+	WORD $0x4e691c69 // bic v9.16b, v3.16b, v9.16b
+	WORD $0x4e6c1c6c // bic v12.16b, v3.16b, v12.16b
+	WORD $0x6f0c1549 // usra v9.16b, v10.16b, #4
+	WORD $0x3cc0812a // ldur q10, [x9, #8]
+	WORD $0x91006129 // add x9, x9, #24
+	WORD $0x4e221d4b // and v11.16b, v10.16b, v2.16b
+	WORD $0x4eab1d8b // orr v11.16b, v12.16b, v11.16b
+	WORD $0x0d40c1ec // ld1r { v12.8b }, [x15]
+	WORD $0x9100150f // add x15, x8, #5
+	WORD $0x0d40c1ee // ld1r { v14.8b }, [x15]
+	WORD $0x91001d0f // add x15, x8, #7
+	WORD $0x6e18058d // mov v13.d[1], v12.d[0]
+	WORD $0x6e1805cf // mov v15.d[1], v14.d[0]
+	WORD $0x4e211dac // and v12.16b, v13.16b, v1.16b
+	WORD $0x4e211dee // and v14.16b, v15.16b, v1.16b
+	WORD $0x0d40c1cf // ld1r { v15.8b }, [x14]
+	WORD $0x4e20998c // cmeq v12.16b, v12.16b, #0
+	WORD $0x4e2099ce // cmeq v14.16b, v14.16b, #0
+	WORD $0x4e6c1c6c // bic v12.16b, v3.16b, v12.16b
+	WORD $0x4e6e1c6e // bic v14.16b, v3.16b, v14.16b
+	WORD $0x6f0c154c // usra v12.16b, v10.16b, #4
+	WORD $0x3cc0810a // ldur q10, [x8, #8]
+	WORD $0x91006108 // add x8, x8, #24
+	WORD $0x4e221d4d // and v13.16b, v10.16b, v2.16b
+	WORD $0x4ead1dcd // orr v13.16b, v14.16b, v13.16b
+	WORD $0x0d40c1ee // ld1r { v14.8b }, [x15]
+	WORD $0x6e1805cf // mov v15.d[1], v14.d[0]
+	WORD $0x4e211dee // and v14.16b, v15.16b, v1.16b
+	WORD $0x4e2099ce // cmeq v14.16b, v14.16b, #0
+	WORD $0x4e6e1c6e // bic v14.16b, v3.16b, v14.16b
+	WORD $0x6f0c154e // usra v14.16b, v10.16b, #4
+	WORD $0xad403daa // ldp q10, q15, [x13]
+	WORD $0x4e8a94d0 // sdot v16.4s, v6.16b, v10.16b
+	WORD $0x6f00e406 // movi v6.2d, #0000000000000000
+	WORD $0x4e8f94f0 // sdot v16.4s, v7.16b, v15.16b
+	WORD $0x4e8a9506 // sdot v6.4s, v8.16b, v10.16b
+	WORD $0x6f00e407 // movi v7.2d, #0000000000000000
+	WORD $0x6f00e408 // movi v8.2d, #0000000000000000
+	WORD $0x4e8a9567 // sdot v7.4s, v11.16b, v10.16b
+	WORD $0x4e8f9526 // sdot v6.4s, v9.16b, v15.16b
+	WORD $0x4e8a95a8 // sdot v8.4s, v13.16b, v10.16b
+	WORD $0x4e8f9587 // sdot v7.4s, v12.16b, v15.16b
+	WORD $0x4ea6be06 // addp v6.4s, v16.4s, v6.4s
+	WORD $0x4e8f95c8 // sdot v8.4s, v14.16b, v15.16b
+	WORD $0x4ea8bce7 // addp v7.4s, v7.4s, v8.4s
+	WORD $0x4ea7bcc6 // addp v6.4s, v6.4s, v7.4s
+	WORD $0x2d7e21a7 // ldp s7, s8, [x13, #-16]
+	WORD $0x9100c1ad // add x13, x13, #48
+	WORD $0x4e21d8c6 // scvtf v6.4s, v6.4s
+	WORD $0x6e26dc84 // fmul v4.4s, v4.4s, v6.4s
+	WORD $0x4f8850a4 // fmls v4.4s, v5.4s, v8.s[0]
+	WORD $0x4f871080 // fmla v0.4s, v4.4s, v7.s[0]
+	WORD $0x54fff0e8 // b.hi 0x174c
+	WORD $0x1400008e // b 0x1b6c
+	WORD $0xf10006df // cmp x22, #1
+	WORD $0x5400116b // b.lt 0x1b68
+	WORD $0x8b160ac8 // add x8, x22, x22, lsl #2
+	WORD $0xd10006ac // sub x12, x21, #1
+	WORD $0x52800049 // mov w9, #2
+	WORD $0xf1000d9f // cmp x12, #3
+	WORD $0x6f00e400 // movi v0.2d, #0000000000000000
+	WORD $0x4f00e5e1 // movi v1.16b, #15
+	WORD $0xd37ef50b // lsl x11, x8, #2
+	WORD $0x52800068 // mov w8, #3
+	WORD $0x910042ed // add x13, x23, #16
+	WORD $0x9a88b188 // csel x8, x12, x8, lt
+	WORD $0xf100099f // cmp x12, #2
+	WORD $0x9a89b189 // csel x9, x12, x9, lt
+	WORD $0xf100059f // cmp x12, #1
+	WORD $0x9b086168 // madd x8, x11, x8, x24
+	WORD $0x9a9fb58a // csinc x10, x12, xzr, lt
+	WORD $0x8a8cfd8c // and x12, x12, x12, asr #63
+	WORD $0x9b096169 // madd x9, x11, x9, x24
+	WORD $0x9b0a616a // madd x10, x11, x10, x24
+	WORD $0x9b0c616b // madd x11, x11, x12, x24
+	WORD $0x910006cc // add x12, x22, #1
+	WORD $0x7d400162 // ldr h2, [x11]
+	WORD $0xaa0a03ee // mov x14, x10
+	WORD $0xaa0903ef // mov x15, x9
+	WORD $0xaa0803f0 // mov x16, x8
+	WORD $0x6f00e40e // movi v14.2d, #0000000000000000
+	WORD $0x0ddf49c2 // ld1 { v2.h }[1], [x14], #2
+	WORD $0xd100058c // sub x12, x12, #1
+	WORD $0xf100059f // cmp x12, #1
+	WORD $0x0ddf51e2 // ld1 { v2.h }[2], [x15], #2
+	WORD $0x0ddf5a02 // ld1 { v2.h }[3], [x16], #2
+	WORD $0x7d400563 // ldr h3, [x11, #2]
+	WORD $0x3cc04164 // ldur q4, [x11, #4]
+	WORD $0x3cc04146 // ldur q6, [x10, #4]
+	WORD $0xad4035ac // ldp q12, q13, [x13]
+	WORD $0x3cc04128 // ldur q8, [x9, #4]
+	WORD $0x4e211c85 // and v5.16b, v4.16b, v1.16b
+	WORD $0x6f0c0484 // ushr v4.16b, v4.16b, #4
+	WORD $0x4e211cc7 // and v7.16b, v6.16b, v1.16b
+	WORD $0x6f0c04c6 // ushr v6.16b, v6.16b, #4
+	WORD $0x3cc0410a // ldur q10, [x8, #4]
+	WORD $0x4e211d09 // and v9.16b, v8.16b, v1.16b
+	WORD $0x6f0c0508 // ushr v8.16b, v8.16b, #4
+	WORD $0x0d4049c3 // ld1 { v3.h }[1], [x14]
+	WORD $0x0e217842 // fcvtl v2.4s, v2.4h
+	WORD $0x4e8c94ae // sdot v14.4s, v5.16b, v12.16b
+	WORD $0x6f00e405 // movi v5.2d, #0000000000000000
+	WORD $0x4e211d4b // and v11.16b, v10.16b, v1.16b
+	WORD $0x6f0c054a // ushr v10.16b, v10.16b, #4
+	WORD $0x9100516b // add x11, x11, #20
+	WORD $0x9100514a // add x10, x10, #20
+	WORD $0x0d4051e3 // ld1 { v3.h }[2], [x15]
+	WORD $0x91005129 // add x9, x9, #20
+	WORD $0x91005108 // add x8, x8, #20
+	WORD $0x4e8d948e // sdot v14.4s, v4.16b, v13.16b
+	WORD $0x6f00e404 // movi v4.2d, #0000000000000000
+	WORD $0x4e8c9525 // sdot v5.4s, v9.16b, v12.16b
+	WORD $0x0d405a03 // ld1 { v3.h }[3], [x16]
+	WORD $0x4e8c94e4 // sdot v4.4s, v7.16b, v12.16b
+	WORD $0x4e8d9505 // sdot v5.4s, v8.16b, v13.16b
+	WORD $0x0e217863 // fcvtl v3.4s, v3.4h
+	WORD $0x4e8d94c4 // sdot v4.4s, v6.16b, v13.16b
+	WORD $0x6f00e406 // movi v6.2d, #0000000000000000
+	WORD $0x4e8c9566 // sdot v6.4s, v11.16b, v12.16b
+	WORD $0x4ea4bdc4 // addp v4.4s, v14.4s, v4.4s
+	WORD $0x4e8d9546 // sdot v6.4s, v10.16b, v13.16b
+	WORD $0x4ea6bca5 // addp v5.4s, v5.4s, v6.4s
+	WORD $0x4ea5bc84 // addp v4.4s, v4.4s, v5.4s
+	WORD $0x2d7e19a5 // ldp s5, s6, [x13, #-16]
+	WORD $0x9100c1ad // add x13, x13, #48
+	WORD $0x4e21d884 // scvtf v4.4s, v4.4s
+	WORD $0x6e24dc42 // fmul v2.4s, v2.4s, v4.4s
+	WORD $0x4f865062 // fmls v2.4s, v3.4s, v6.s[0]
+	WORD $0x4f851040 // fmla v0.4s, v2.4s, v5.s[0]
+	WORD $0x54fff968 // b.hi 0x1990
+	WORD $0x14000041 // b 0x1b6c
+	WORD $0xf10006df // cmp x22, #1
+	WORD $0x540007cb // b.lt 0x1b68
 	WORD $0x8b1612c8 // add x8, x22, x22, lsl #4
 	WORD $0xd10006ac // sub x12, x21, #1
 	WORD $0x52800049 // mov w9, #2
@@ -2583,202 +2872,8 @@ TEXT ·dotColumns(SB), NOSPLIT|NOFRAME, $0-48
 	WORD $0x4e21d842 // scvtf v2.4s, v2.4s
 	WORD $0x6e22dc21 // fmul v1.4s, v1.4s, v2.4s
 	WORD $0x4f831020 // fmla v0.4s, v1.4s, v3.s[0]
-	WORD $0x54fffb08 // b.hi 0x163c
-	WORD $0x140000c4 // b 0x19f0
-	WORD $0xf10006df // cmp x22, #1
-	WORD $0x5400182b // b.lt 0x19ec
-	WORD $0xd343fec8 // lsr x8, x22, #3
-	WORD $0x52801a49 // mov w9, #210
-	WORD $0xd10006ac // sub x12, x21, #1
-	WORD $0xf1000d9f // cmp x12, #3
-	WORD $0x6f00e400 // movi v0.2d, #0000000000000000
-	WORD $0x4f00e5e1 // movi v1.16b, #15
-	WORD $0x9b097d0b // mul x11, x8, x9
-	WORD $0x52800068 // mov w8, #3
-	WORD $0x52800049 // mov w9, #2
-	WORD $0x9a88b188 // csel x8, x12, x8, lt
-	WORD $0xf100099f // cmp x12, #2
-	WORD $0x4f01e602 // movi v2.16b, #48
-	WORD $0x9a89b189 // csel x9, x12, x9, lt
-	WORD $0xf100059f // cmp x12, #1
-	WORD $0x4f07e403 // movi v3.16b, #224
-	WORD $0x9a9fb58a // csinc x10, x12, xzr, lt
-	WORD $0x8a8cfd8c // and x12, x12, x12, asr #63
-	WORD $0x9b086168 // madd x8, x11, x8, x24
-	WORD $0x9b096169 // madd x9, x11, x9, x24
-	WORD $0x9b0a616a // madd x10, x11, x10, x24
-	WORD $0x9b0c616b // madd x11, x11, x12, x24
-	WORD $0x7d41a164 // ldr h4, [x11, #208]
-	WORD $0x9103414c // add x12, x10, #208
-	WORD $0x9103412d // add x13, x9, #208
-	WORD $0x9103410e // add x14, x8, #208
-	WORD $0x0d404984 // ld1 { v4.h }[1], [x12]
-	WORD $0x5280182c // mov w12, #193
-	WORD $0x0d4051a4 // ld1 { v4.h }[2], [x13]
-	WORD $0x2a1f03ed // mov w13, wzr
-	WORD $0x0d4059c4 // ld1 { v4.h }[3], [x14]
-	WORD $0xaa1f03ee // mov x14, xzr
-	WORD $0x0e217884 // fcvtl v4.4s, v4.4h
-	WORD $0x53027db3 // lsr w19, w13, #2
-	WORD $0x1100fd94 // add w20, w12, #63
-	WORD $0x121e0295 // and w21, w20, #0x4
-	WORD $0x121f0694 // and w20, w20, #0x6
-	WORD $0x927b01d1 // and x17, x14, #0x20
-	WORD $0xd37a7e70 // ubfiz x16, x19, #6, #32
-	WORD $0xd37b7e73 // ubfiz x19, x19, #5, #32
-	WORD $0x4b1503f5 // neg w21, w21
-	WORD $0x4e010ea9 // dup v9.16b, w21
-	WORD $0x4b1403f4 // neg w20, w20
-	WORD $0x8b130175 // add x21, x11, x19
-	WORD $0x4e010e8a // dup v10.16b, w20
-	WORD $0x8b110174 // add x20, x11, x17
-	WORD $0xad441ea6 // ldp q6, q7, [x21, #128]
-	WORD $0x8b100294 // add x20, x20, x16
-	WORD $0x3dc00285 // ldr q5, [x20]
-	WORD $0x8b130155 // add x21, x10, x19
-	WORD $0xad442ea8 // ldp q8, q11, [x21, #128]
-	WORD $0x8b130135 // add x21, x9, x19
-	WORD $0x6e2a44c6 // ushl v6.16b, v6.16b, v10.16b
-	WORD $0x6e2944a5 // ushl v5.16b, v5.16b, v9.16b
-	WORD $0x6e2a44e7 // ushl v7.16b, v7.16b, v10.16b
-	WORD $0xad4436ac // ldp q12, q13, [x21, #128]
-	WORD $0x6e2a4508 // ushl v8.16b, v8.16b, v10.16b
-	WORD $0x6e2a456b // ushl v11.16b, v11.16b, v10.16b
-	WORD $0xaa1703ef // mov x15, x23
-	WORD $0x4f0c54c6 // shl v6.16b, v6.16b, #4
-	WORD $0x4e211ca5 // and v5.16b, v5.16b, v1.16b
-	WORD $0x4f0c54e7 // shl v7.16b, v7.16b, #4
-	WORD $0x6e2a458c // ushl v12.16b, v12.16b, v10.16b
-	WORD $0x6e2a45ad // ushl v13.16b, v13.16b, v10.16b
-	WORD $0x6f00e411 // movi v17.2d, #0000000000000000
-	WORD $0x4f0c5508 // shl v8.16b, v8.16b, #4
-	WORD $0x4f0c556b // shl v11.16b, v11.16b, #4
-	WORD $0x8b0c0135 // add x21, x9, x12
-	WORD $0x4e221cc6 // and v6.16b, v6.16b, v2.16b
-	WORD $0x4e221ce7 // and v7.16b, v7.16b, v2.16b
-	WORD $0xd10006b7 // sub x23, x21, #1
-	WORD $0x4f0c558c // shl v12.16b, v12.16b, #4
-	WORD $0x4f0c55ad // shl v13.16b, v13.16b, #4
-	WORD $0x8b0c0118 // add x24, x8, x12
-	WORD $0x4e221d08 // and v8.16b, v8.16b, v2.16b
-	WORD $0x4e221d6b // and v11.16b, v11.16b, v2.16b
-	WORD $0xd100071a // sub x26, x24, #1
-	WORD $0x4ea51cc5 // orr v5.16b, v6.16b, v5.16b
-	WORD $0x3dc00686 // ldr q6, [x20, #16]
-	WORD $0x8b110154 // add x20, x10, x17
-	WORD $0x8b100294 // add x20, x20, x16
-	WORD $0x4e221d8c // and v12.16b, v12.16b, v2.16b
-	WORD $0x4e221dad // and v13.16b, v13.16b, v2.16b
-	WORD $0x6e2944c6 // ushl v6.16b, v6.16b, v9.16b
-	WORD $0xad40c1ef // ldp q15, q16, [x15, #16]
-	WORD $0x4e2384a5 // add v5.16b, v5.16b, v3.16b
-	WORD $0x910081ce // add x14, x14, #32
-	WORD $0x110005ad // add w13, w13, #1
-	WORD $0x4e211cc6 // and v6.16b, v6.16b, v1.16b
-	WORD $0x4e8f94b1 // sdot v17.4s, v5.16b, v15.16b
-	WORD $0x6f00e405 // movi v5.2d, #0000000000000000
-	WORD $0x4ea61ce6 // orr v6.16b, v7.16b, v6.16b
-	WORD $0x3dc00287 // ldr q7, [x20]
-	WORD $0x6e2944e7 // ushl v7.16b, v7.16b, v9.16b
-	WORD $0x4e2384c6 // add v6.16b, v6.16b, v3.16b
-	WORD $0x4e211ce7 // and v7.16b, v7.16b, v1.16b
-	WORD $0x4e9094c5 // sdot v5.4s, v6.16b, v16.16b
-	WORD $0x6f00e406 // movi v6.2d, #0000000000000000
-	WORD $0x4ea71d07 // orr v7.16b, v8.16b, v7.16b
-	WORD $0x3dc00688 // ldr q8, [x20, #16]
-	WORD $0x8b110134 // add x20, x9, x17
-	WORD $0x8b100294 // add x20, x20, x16
-	WORD $0x8b110111 // add x17, x8, x17
-	WORD $0x6e294508 // ushl v8.16b, v8.16b, v9.16b
-	WORD $0x8b100230 // add x16, x17, x16
-	WORD $0x8b130111 // add x17, x8, x19
-	WORD $0x3dc0222e // ldr q14, [x17, #128]
-	WORD $0x4e2384e7 // add v7.16b, v7.16b, v3.16b
-	WORD $0x8b0c0153 // add x19, x10, x12
-	WORD $0x4e211d08 // and v8.16b, v8.16b, v1.16b
-	WORD $0x6e2a45ce // ushl v14.16b, v14.16b, v10.16b
-	WORD $0x4e8f94e6 // sdot v6.4s, v7.16b, v15.16b
-	WORD $0x6f00e407 // movi v7.2d, #0000000000000000
-	WORD $0x4ea81d68 // orr v8.16b, v11.16b, v8.16b
-	WORD $0x3dc0028b // ldr q11, [x20]
-	WORD $0x4f0c55ce // shl v14.16b, v14.16b, #4
-	WORD $0x6e29456b // ushl v11.16b, v11.16b, v9.16b
-	WORD $0x4ea6be26 // addp v6.4s, v17.4s, v6.4s
-	WORD $0x4e221dce // and v14.16b, v14.16b, v2.16b
-	WORD $0x4e238508 // add v8.16b, v8.16b, v3.16b
-	WORD $0x4e211d6b // and v11.16b, v11.16b, v1.16b
-	WORD $0x4e909507 // sdot v7.4s, v8.16b, v16.16b
-	WORD $0x6f00e408 // movi v8.2d, #0000000000000000
-	WORD $0x4eab1d8b // orr v11.16b, v12.16b, v11.16b
-	WORD $0x3dc0068c // ldr q12, [x20, #16]
-	WORD $0xd1000674 // sub x20, x19, #1
-	WORD $0x6e29458c // ushl v12.16b, v12.16b, v9.16b
-	WORD $0x4ea7bca5 // addp v5.4s, v5.4s, v7.4s
-	WORD $0x4e23856b // add v11.16b, v11.16b, v3.16b
-	WORD $0x4e211d8c // and v12.16b, v12.16b, v1.16b
-	WORD $0x4e8f9568 // sdot v8.4s, v11.16b, v15.16b
-	WORD $0x6f00e40b // movi v11.2d, #0000000000000000
-	WORD $0x4eac1dac // orr v12.16b, v13.16b, v12.16b
-	WORD $0x3dc0020d // ldr q13, [x16]
-	WORD $0x6e2945ad // ushl v13.16b, v13.16b, v9.16b
-	WORD $0x4e23858c // add v12.16b, v12.16b, v3.16b
-	WORD $0x4e211dad // and v13.16b, v13.16b, v1.16b
-	WORD $0x4e90958b // sdot v11.4s, v12.16b, v16.16b
-	WORD $0x6f00e40c // movi v12.2d, #0000000000000000
-	WORD $0x4ead1dcd // orr v13.16b, v14.16b, v13.16b
-	WORD $0x3dc0060e // ldr q14, [x16, #16]
-	WORD $0x8b0c0170 // add x16, x11, x12
-	WORD $0x9100098c // add x12, x12, #2
-	WORD $0x6e2945c9 // ushl v9.16b, v14.16b, v9.16b
-	WORD $0x3dc0262e // ldr q14, [x17, #144]
-	WORD $0x385ff211 // ldurb w17, [x16, #-1]
-	WORD $0x4e2385ad // add v13.16b, v13.16b, v3.16b
-	WORD $0xf103459f // cmp x12, #209
-	WORD $0x6e2a45ca // ushl v10.16b, v14.16b, v10.16b
-	WORD $0x3d40020e // ldr b14, [x16]
-	WORD $0x4e211d29 // and v9.16b, v9.16b, v1.16b
-	WORD $0x4e8f95ac // sdot v12.4s, v13.16b, v15.16b
-	WORD $0x0d40126e // ld1 { v14.b }[4], [x19]
-	WORD $0x6f00e40d // movi v13.2d, #0000000000000000
-	WORD $0x4f0c554a // shl v10.16b, v10.16b, #4
-	WORD $0x4d4002ae // ld1 { v14.b }[8], [x21]
-	WORD $0x4e221d4a // and v10.16b, v10.16b, v2.16b
-	WORD $0x4eacbd08 // addp v8.4s, v8.4s, v12.4s
-	WORD $0x4d40130e // ld1 { v14.b }[12], [x24]
-	WORD $0x4ea91d49 // orr v9.16b, v10.16b, v9.16b
-	WORD $0x1e27022a // fmov s10, w17
-	WORD $0x4ea8bcc6 // addp v6.4s, v6.4s, v8.4s
-	WORD $0xbd4001e8 // ldr s8, [x15]
-	WORD $0x4f3855ce // shl v14.4s, v14.4s, #24
-	WORD $0x0d40128a // ld1 { v10.b }[4], [x20]
-	WORD $0x4e21d8c6 // scvtf v6.4s, v6.4s
-	WORD $0x4e238529 // add v9.16b, v9.16b, v3.16b
-	WORD $0x4f2805ce // sshr v14.4s, v14.4s, #24
-	WORD $0x4d4002ea // ld1 { v10.b }[8], [x23]
-	WORD $0x4e90952d // sdot v13.4s, v9.16b, v16.16b
-	WORD $0x9100c1f7 // add x23, x15, #48
-	WORD $0x4e21d9ce // scvtf v14.4s, v14.4s
-	WORD $0x4d40134a // ld1 { v10.b }[12], [x26]
-	WORD $0x4f38554a // shl v10.4s, v10.4s, #24
-	WORD $0x6e2edc8e // fmul v14.4s, v4.4s, v14.4s
-	WORD $0x4f28054a // sshr v10.4s, v10.4s, #24
-	WORD $0x4e21d94a // scvtf v10.4s, v10.4s
-	WORD $0x6e2adc8a // fmul v10.4s, v4.4s, v10.4s
-	WORD $0x6e26dd46 // fmul v6.4s, v10.4s, v6.4s
-	WORD $0x4f8810c0 // fmla v0.4s, v6.4s, v8.s[0]
-	WORD $0x4eadbd66 // addp v6.4s, v11.4s, v13.4s
-	WORD $0x4ea6bca5 // addp v5.4s, v5.4s, v6.4s
-	WORD $0x4e21d8a5 // scvtf v5.4s, v5.4s
-	WORD $0x6e25ddc5 // fmul v5.4s, v14.4s, v5.4s
-	WORD $0x4f8810a0 // fmla v0.4s, v5.4s, v8.s[0]
-	WORD $0x54ffed01 // b.ne 0x176c
-	WORD $0x9103496b // add x11, x11, #210
-	WORD $0x9103494a // add x10, x10, #210
-	WORD $0x91034929 // add x9, x9, #210
-	WORD $0x91034908 // add x8, x8, #210
-	WORD $0xf10022d6 // subs x22, x22, #8
-	WORD $0x54ffeaec // b.gt 0x1740
-	WORD $0x14000002 // b 0x19f0
+	WORD $0x54fffb08 // b.hi 0x1ac0
+	WORD $0x14000002 // b 0x1b6c
 	WORD $0x6f00e400 // movi v0.2d, #0000000000000000
 	WORD $0x3d800320 // str q0, [x25]
 	WORD $0xd65f03c0 // ret
@@ -2791,17 +2886,214 @@ TEXT ·unpackColumns(SB), NOSPLIT|NOFRAME, $0-40
 	MOVD b+24(FP), R23
 	MOVD panel+32(FP), R24
 	WORD $0xf1005a9f // cmp x20, #22
-	WORD $0x540014cc // b.gt 0x29c
-	WORD $0xf1004e9f // cmp x20, #19
-	WORD $0x5400286c // b.gt 0x518
-	WORD $0xf100469f // cmp x20, #17
-	WORD $0x540046c0 // b.eq 0x8ec
-	WORD $0xf1004a9f // cmp x20, #18
-	WORD $0x54008ce0 // b.eq 0x11b8
-	WORD $0xf1004e9f // cmp x20, #19
-	WORD $0x5400d141 // b.ne 0x1a4c
+	WORD $0x540018cd // b.le 0x31c
+	WORD $0xf100669f // cmp x20, #25
+	WORD $0x54002d2d // b.le 0x5b0
+	WORD $0xf1006e9f // cmp x20, #27
+	WORD $0x54004cac // b.gt 0x9a8
+	WORD $0xf1006a9f // cmp x20, #26
+	WORD $0x540058e0 // b.eq 0xb38
+	WORD $0xf1006e9f // cmp x20, #27
+	WORD $0x5400ddc1 // b.ne 0x1bdc
 	WORD $0xf10006df // cmp x22, #1
-	WORD $0x5400d10b // b.lt 0x1a4c
+	WORD $0x5400dd8b // b.lt 0x1bdc
+	WORD $0xd343fec8 // lsr x8, x22, #3
+	WORD $0x52801a49 // mov w9, #210
+	WORD $0xd10006ac // sub x12, x21, #1
+	WORD $0xf1000d9f // cmp x12, #3
+	WORD $0x4f00e5e0 // movi v0.16b, #15
+	WORD $0x4f01e601 // movi v1.16b, #48
+	WORD $0x9b097d0b // mul x11, x8, x9
+	WORD $0x52800068 // mov w8, #3
+	WORD $0x52800049 // mov w9, #2
+	WORD $0x9a88b188 // csel x8, x12, x8, lt
+	WORD $0xf100099f // cmp x12, #2
+	WORD $0x4f07e402 // movi v2.16b, #224
+	WORD $0x9a89b189 // csel x9, x12, x9, lt
+	WORD $0xf100059f // cmp x12, #1
+	WORD $0x6f00e403 // movi v3.2d, #0000000000000000
+	WORD $0x9a9fb58a // csinc x10, x12, xzr, lt
+	WORD $0x8a8cfd8c // and x12, x12, x12, asr #63
+	WORD $0x9b085d68 // madd x8, x11, x8, x23
+	WORD $0x9b095d69 // madd x9, x11, x9, x23
+	WORD $0x9b0a5d6a // madd x10, x11, x10, x23
+	WORD $0x9b0c5d6b // madd x11, x11, x12, x23
+	WORD $0x7d41a164 // ldr h4, [x11, #208]
+	WORD $0x9103414c // add x12, x10, #208
+	WORD $0x9103412d // add x13, x9, #208
+	WORD $0x9103410e // add x14, x8, #208
+	WORD $0x0d404984 // ld1 { v4.h }[1], [x12]
+	WORD $0x5280182c // mov w12, #193
+	WORD $0x0d4051a4 // ld1 { v4.h }[2], [x13]
+	WORD $0x2a1f03ed // mov w13, wzr
+	WORD $0x0d4059c4 // ld1 { v4.h }[3], [x14]
+	WORD $0xaa1f03ee // mov x14, xzr
+	WORD $0x0e217884 // fcvtl v4.4s, v4.4h
+	WORD $0x53027db1 // lsr w17, w13, #2
+	WORD $0x1100fd93 // add w19, w12, #63
+	WORD $0x121e0274 // and w20, w19, #0x4
+	WORD $0x121f0673 // and w19, w19, #0x6
+	WORD $0x927b01d0 // and x16, x14, #0x20
+	WORD $0xd37a7e2f // ubfiz x15, x17, #6, #32
+	WORD $0xd37b7e31 // ubfiz x17, x17, #5, #32
+	WORD $0x4b1403f4 // neg w20, w20
+	WORD $0x4e010e89 // dup v9.16b, w20
+	WORD $0x4b1303f3 // neg w19, w19
+	WORD $0x8b110174 // add x20, x11, x17
+	WORD $0x4e010e6a // dup v10.16b, w19
+	WORD $0x8b100173 // add x19, x11, x16
+	WORD $0xad441e86 // ldp q6, q7, [x20, #128]
+	WORD $0x8b0f0273 // add x19, x19, x15
+	WORD $0x3dc00265 // ldr q5, [x19]
+	WORD $0x8b110154 // add x20, x10, x17
+	WORD $0xad442e88 // ldp q8, q11, [x20, #128]
+	WORD $0x8b110134 // add x20, x9, x17
+	WORD $0x6e2a44c6 // ushl v6.16b, v6.16b, v10.16b
+	WORD $0x6e2944a5 // ushl v5.16b, v5.16b, v9.16b
+	WORD $0x6e2a44e7 // ushl v7.16b, v7.16b, v10.16b
+	WORD $0xad44368c // ldp q12, q13, [x20, #128]
+	WORD $0x6e2a4508 // ushl v8.16b, v8.16b, v10.16b
+	WORD $0x6e2a456b // ushl v11.16b, v11.16b, v10.16b
+	WORD $0x8b0c0134 // add x20, x9, x12
+	WORD $0x4f0c54c6 // shl v6.16b, v6.16b, #4
+	WORD $0x4e201ca5 // and v5.16b, v5.16b, v0.16b
+	WORD $0x4f0c54e7 // shl v7.16b, v7.16b, #4
+	WORD $0x6e2a458c // ushl v12.16b, v12.16b, v10.16b
+	WORD $0x6e2a45ad // ushl v13.16b, v13.16b, v10.16b
+	WORD $0xd1000695 // sub x21, x20, #1
+	WORD $0x4f0c5508 // shl v8.16b, v8.16b, #4
+	WORD $0x4f0c556b // shl v11.16b, v11.16b, #4
+	WORD $0x8b0c0117 // add x23, x8, x12
+	WORD $0x4e211cc6 // and v6.16b, v6.16b, v1.16b
+	WORD $0x4e211ce7 // and v7.16b, v7.16b, v1.16b
+	WORD $0xd10006f9 // sub x25, x23, #1
+	WORD $0x4f0c558c // shl v12.16b, v12.16b, #4
+	WORD $0x4f0c55ad // shl v13.16b, v13.16b, #4
+	WORD $0x910081ce // add x14, x14, #32
+	WORD $0x4e211d08 // and v8.16b, v8.16b, v1.16b
+	WORD $0x4e211d6b // and v11.16b, v11.16b, v1.16b
+	WORD $0x110005ad // add w13, w13, #1
+	WORD $0x4ea51cc5 // orr v5.16b, v6.16b, v5.16b
+	WORD $0x4e211d8c // and v12.16b, v12.16b, v1.16b
+	WORD $0x4e211dad // and v13.16b, v13.16b, v1.16b
+	WORD $0x4e2284a6 // add v6.16b, v5.16b, v2.16b
+	WORD $0x3dc00665 // ldr q5, [x19, #16]
+	WORD $0x8b100153 // add x19, x10, x16
+	WORD $0x8b0f0273 // add x19, x19, x15
+	WORD $0x6e2944a5 // ushl v5.16b, v5.16b, v9.16b
+	WORD $0x4e201ca5 // and v5.16b, v5.16b, v0.16b
+	WORD $0x4ea51ce5 // orr v5.16b, v7.16b, v5.16b
+	WORD $0x3dc00267 // ldr q7, [x19]
+	WORD $0x6e2944e7 // ushl v7.16b, v7.16b, v9.16b
+	WORD $0x4e2284a5 // add v5.16b, v5.16b, v2.16b
+	WORD $0x4e201ce7 // and v7.16b, v7.16b, v0.16b
+	WORD $0x4ea71d07 // orr v7.16b, v8.16b, v7.16b
+	WORD $0x4e2284e8 // add v8.16b, v7.16b, v2.16b
+	WORD $0x3dc00667 // ldr q7, [x19, #16]
+	WORD $0x8b100133 // add x19, x9, x16
+	WORD $0x8b0f0273 // add x19, x19, x15
+	WORD $0x8b100110 // add x16, x8, x16
+	WORD $0x6e2944e7 // ushl v7.16b, v7.16b, v9.16b
+	WORD $0x8b0f020f // add x15, x16, x15
+	WORD $0x8b110110 // add x16, x8, x17
+	WORD $0x3dc0220e // ldr q14, [x16, #128]
+	WORD $0x8b0c0151 // add x17, x10, x12
+	WORD $0x4e8828cf // trn1 v15.4s, v6.4s, v8.4s
+	WORD $0x4e8868c6 // trn2 v6.4s, v6.4s, v8.4s
+	WORD $0x4e201ce7 // and v7.16b, v7.16b, v0.16b
+	WORD $0x6e2a45ce // ushl v14.16b, v14.16b, v10.16b
+	WORD $0x4ea71d67 // orr v7.16b, v11.16b, v7.16b
+	WORD $0x3dc0026b // ldr q11, [x19]
+	WORD $0x4f0c55ce // shl v14.16b, v14.16b, #4
+	WORD $0x4ea61cd0 // mov v16.16b, v6.16b
+	WORD $0x6e29456b // ushl v11.16b, v11.16b, v9.16b
+	WORD $0x4e211dce // and v14.16b, v14.16b, v1.16b
+	WORD $0x4e2284e7 // add v7.16b, v7.16b, v2.16b
+	WORD $0x4e201d6b // and v11.16b, v11.16b, v0.16b
+	WORD $0x4eab1d8b // orr v11.16b, v12.16b, v11.16b
+	WORD $0x4e22856c // add v12.16b, v11.16b, v2.16b
+	WORD $0x3dc0066b // ldr q11, [x19, #16]
+	WORD $0xd1000633 // sub x19, x17, #1
+	WORD $0x6e29456b // ushl v11.16b, v11.16b, v9.16b
+	WORD $0x4e201d6b // and v11.16b, v11.16b, v0.16b
+	WORD $0x4eab1dab // orr v11.16b, v13.16b, v11.16b
+	WORD $0x3dc001ed // ldr q13, [x15]
+	WORD $0x6e2945ad // ushl v13.16b, v13.16b, v9.16b
+	WORD $0x4e22856b // add v11.16b, v11.16b, v2.16b
+	WORD $0x4e201dad // and v13.16b, v13.16b, v0.16b
+	WORD $0x4ead1dcd // orr v13.16b, v14.16b, v13.16b
+	WORD $0x3dc005ee // ldr q14, [x15, #16]
+	WORD $0x8b0c016f // add x15, x11, x12
+	WORD $0x9100098c // add x12, x12, #2
+	WORD $0x6e2945c9 // ushl v9.16b, v14.16b, v9.16b
+	WORD $0x3dc0260e // ldr q14, [x16, #144]
+	WORD $0x385ff1f0 // ldurb w16, [x15, #-1]
+	WORD $0x4e2285ad // add v13.16b, v13.16b, v2.16b
+	WORD $0xf103459f // cmp x12, #209
+	WORD $0x6e2a45ca // ushl v10.16b, v14.16b, v10.16b
+	WORD $0x3d4001ee // ldr b14, [x15]
+	WORD $0x4e201d29 // and v9.16b, v9.16b, v0.16b
+	WORD $0x0d40122e // ld1 { v14.b }[4], [x17]
+	WORD $0x4e8d2988 // trn1 v8.4s, v12.4s, v13.4s
+	WORD $0x4e8d698c // trn2 v12.4s, v12.4s, v13.4s
+	WORD $0x4f0c554a // shl v10.16b, v10.16b, #4
+	WORD $0x4eaf1ded // mov v13.16b, v15.16b
+	WORD $0x4d40028e // ld1 { v14.b }[8], [x20]
+	WORD $0x4e211d4a // and v10.16b, v10.16b, v1.16b
+	WORD $0x6e180590 // mov v16.d[1], v12.d[0]
+	WORD $0x4ecc78c6 // zip2 v6.2d, v6.2d, v12.2d
+	WORD $0x4e8728ac // trn1 v12.4s, v5.4s, v7.4s
+	WORD $0x4e8768a5 // trn2 v5.4s, v5.4s, v7.4s
+	WORD $0x6e18050d // mov v13.d[1], v8.d[0]
+	WORD $0x4d4012ee // ld1 { v14.b }[12], [x23]
+	WORD $0x4ec879e8 // zip2 v8.2d, v15.2d, v8.2d
+	WORD $0x4ea91d49 // orr v9.16b, v10.16b, v9.16b
+	WORD $0x1e27020a // fmov s10, w16
+	WORD $0x4f3855ce // shl v14.4s, v14.4s, #24
+	WORD $0x4ea51caf // mov v15.16b, v5.16b
+	WORD $0x0d40126a // ld1 { v10.b }[4], [x19]
+	WORD $0x4e228529 // add v9.16b, v9.16b, v2.16b
+	WORD $0x4f2805ce // sshr v14.4s, v14.4s, #24
+	WORD $0x4d4002aa // ld1 { v10.b }[8], [x21]
+	WORD $0x4e892967 // trn1 v7.4s, v11.4s, v9.4s
+	WORD $0x4e896969 // trn2 v9.4s, v11.4s, v9.4s
+	WORD $0x4eac1d8b // mov v11.16b, v12.16b
+	WORD $0x4e21d9ce // scvtf v14.4s, v14.4s
+	WORD $0x4d40132a // ld1 { v10.b }[12], [x25]
+	WORD $0xad00430d // stp q13, q16, [x24]
+	WORD $0x6e1804eb // mov v11.d[1], v7.d[0]
+	WORD $0x6e18052f // mov v15.d[1], v9.d[0]
+	WORD $0x4ec77987 // zip2 v7.2d, v12.2d, v7.2d
+	WORD $0x4ec978a5 // zip2 v5.2d, v5.2d, v9.2d
+	WORD $0xad011b08 // stp q8, q6, [x24, #32]
+	WORD $0x4f38554a // shl v10.4s, v10.4s, #24
+	WORD $0x6e2edc8e // fmul v14.4s, v4.4s, v14.4s
+	WORD $0xad050f03 // stp q3, q3, [x24, #160]
+	WORD $0xad023f0b // stp q11, q15, [x24, #64]
+	WORD $0x4f28054a // sshr v10.4s, v10.4s, #24
+	WORD $0xad031707 // stp q7, q5, [x24, #96]
+	WORD $0x4e21d94a // scvtf v10.4s, v10.4s
+	WORD $0x6e2adc8a // fmul v10.4s, v4.4s, v10.4s
+	WORD $0xad043b0a // stp q10, q14, [x24, #128]
+	WORD $0x91030318 // add x24, x24, #192
+	WORD $0x54ffeda1 // b.ne 0xb0
+	WORD $0x9103496b // add x11, x11, #210
+	WORD $0x9103494a // add x10, x10, #210
+	WORD $0x91034929 // add x9, x9, #210
+	WORD $0x91034908 // add x8, x8, #210
+	WORD $0xf10022d6 // subs x22, x22, #8
+	WORD $0x54ffeb8c // b.gt 0x84
+	WORD $0x14000631 // b 0x1bdc
+	WORD $0xf1004e9f // cmp x20, #19
+	WORD $0x5400282c // b.gt 0x824
+	WORD $0xf100469f // cmp x20, #17
+	WORD $0x540094c0 // b.eq 0x15c0
+	WORD $0xf1004a9f // cmp x20, #18
+	WORD $0x5400b260 // b.eq 0x197c
+	WORD $0xf1004e9f // cmp x20, #19
+	WORD $0x5400c521 // b.ne 0x1bdc
+	WORD $0xf10006df // cmp x22, #1
+	WORD $0x5400c4eb // b.lt 0x1bdc
 	WORD $0xd280402d // mov x13, #513
 	WORD $0x528002c8 // mov w8, #22
 	WORD $0xd10006ac // sub x12, x21, #1
@@ -2955,18 +3247,16 @@ TEXT ·unpackColumns(SB), NOSPLIT|NOFRAME, $0-40
 	WORD $0xad02370b // stp q11, q13, [x24, #64]
 	WORD $0xad031707 // stp q7, q5, [x24, #96]
 	WORD $0x91030318 // add x24, x24, #192
-	WORD $0x54fff048 // b.hi 0x9c
-	WORD $0x140005ed // b 0x1a4c
-	WORD $0xf100669f // cmp x20, #25
-	WORD $0x54001fec // b.gt 0x69c
+	WORD $0x54fff048 // b.hi 0x3b0
+	WORD $0x1400058c // b 0x1bdc
 	WORD $0xf1005e9f // cmp x20, #23
-	WORD $0x54003c60 // b.eq 0xa34
+	WORD $0x540055a0 // b.eq 0x1068
 	WORD $0xf100629f // cmp x20, #24
-	WORD $0x540082e0 // b.eq 0x130c
+	WORD $0x54006620 // b.eq 0x1280
 	WORD $0xf100669f // cmp x20, #25
-	WORD $0x5400bca1 // b.ne 0x1a4c
+	WORD $0x5400b0c1 // b.ne 0x1bdc
 	WORD $0xf10006df // cmp x22, #1
-	WORD $0x5400bc6b // b.lt 0x1a4c
+	WORD $0x5400b08b // b.lt 0x1bdc
 	WORD $0xd343fec9 // lsr x9, x22, #3
 	WORD $0xd10006ad // sub x13, x21, #1
 	WORD $0x5280004a // mov w10, #2
@@ -2986,14 +3276,14 @@ TEXT ·unpackColumns(SB), NOSPLIT|NOFRAME, $0-40
 	WORD $0x9b0a5d8a // madd x10, x12, x10, x23
 	WORD $0x9b0b5d8b // madd x11, x12, x11, x23
 	WORD $0x9b0d5d8c // madd x12, x12, x13, x23
-	WORD $0x14000008 // b 0x330
+	WORD $0x14000008 // b 0x63c
 	WORD $0x9102418c // add x12, x12, #144
 	WORD $0x9102416b // add x11, x11, #144
 	WORD $0x9102414a // add x10, x10, #144
 	WORD $0x91024129 // add x9, x9, #144
 	WORD $0xf10022d6 // subs x22, x22, #8
 	WORD $0xaa0f03f8 // mov x24, x15
-	WORD $0x5400b90d // b.le 0x1a4c
+	WORD $0x5400ad2d // b.le 0x1bdc
 	WORD $0x7d400181 // ldr h1, [x12]
 	WORD $0xaa0b03ed // mov x13, x11
 	WORD $0xaa0a03ee // mov x14, x10
@@ -3009,9 +3299,26 @@ TEXT ·unpackColumns(SB), NOSPLIT|NOFRAME, $0-40
 	WORD $0xaa1f03ee // mov x14, xzr
 	WORD $0x0d4059e2 // ld1 { v2.h }[3], [x15]
 	WORD $0x0e217842 // fcvtl v2.4s, v2.4h
-	WORD $0x1400003a // b 0x454
-	WORD $0x6f06140b // bic v11.4s, #192
-	WORD $0x6f06140c // bic v12.4s, #192
+	WORD $0x1400004b // b 0x7a4
+	WORD $0x8b0e018f // add x15, x12, x14
+	WORD $0x8b0e0170 // add x16, x11, x14
+	WORD $0x8b0e0151 // add x17, x10, x14
+	WORD $0x3d4021ed // ldr b13, [x15, #8]
+	WORD $0x91002210 // add x16, x16, #8
+	WORD $0x91002231 // add x17, x17, #8
+	WORD $0x8b0e0133 // add x19, x9, x14
+	WORD $0x6f3e056b // ushr v11.4s, v11.4s, #2
+	WORD $0x6f3e058c // ushr v12.4s, v12.4s, #2
+	WORD $0x0d40120d // ld1 { v13.b }[4], [x16]
+	WORD $0x91002273 // add x19, x19, #8
+	WORD $0x6f0015eb // bic v11.4s, #15
+	WORD $0x6f0015ec // bic v12.4s, #15
+	WORD $0x4d40022d // ld1 { v13.b }[8], [x17]
+	WORD $0x4d40126d // ld1 { v13.b }[12], [x19]
+	WORD $0x6f3c05ae // ushr v14.4s, v13.4s, #4
+	WORD $0x6f07160d // bic v13.4s, #240
+	WORD $0x4eab1dab // orr v11.16b, v13.16b, v11.16b
+	WORD $0x4eac1dcc // orr v12.16b, v14.16b, v12.16b
 	WORD $0x531e01cf // ubfiz w15, w14, #2, #1
 	WORD $0x6e21d96b // ucvtf v11.4s, v11.4s
 	WORD $0x6e21d98c // ucvtf v12.4s, v12.4s
@@ -3066,7 +3373,7 @@ TEXT ·unpackColumns(SB), NOSPLIT|NOFRAME, $0-40
 	WORD $0xad023708 // stp q8, q13, [x24, #64]
 	WORD $0xad031306 // stp q6, q4, [x24, #96]
 	WORD $0xaa0f03f8 // mov x24, x15
-	WORD $0x54fff620 // b.eq 0x314
+	WORD $0x54fff400 // b.eq 0x620
 	WORD $0x927b05af // and x15, x13, #0x60
 	WORD $0x8b0f0190 // add x16, x12, x15
 	WORD $0xad409203 // ldp q3, q4, [x16, #16]
@@ -3095,35 +3402,18 @@ TEXT ·unpackColumns(SB), NOSPLIT|NOFRAME, $0-40
 	WORD $0x8b100133 // add x19, x9, x16
 	WORD $0x4d40128b // ld1 { v11.b }[12], [x20]
 	WORD $0x4d40126c // ld1 { v12.b }[12], [x19]
-	WORD $0x54fff569 // b.ls 0x370
-	WORD $0x8b0e018f // add x15, x12, x14
-	WORD $0x8b0e0170 // add x16, x11, x14
-	WORD $0x8b0e0151 // add x17, x10, x14
-	WORD $0x3d4021ed // ldr b13, [x15, #8]
-	WORD $0x91002210 // add x16, x16, #8
-	WORD $0x91002231 // add x17, x17, #8
-	WORD $0x8b0e0133 // add x19, x9, x14
-	WORD $0x6f3e056b // ushr v11.4s, v11.4s, #2
-	WORD $0x6f3e058c // ushr v12.4s, v12.4s, #2
-	WORD $0x0d40120d // ld1 { v13.b }[4], [x16]
-	WORD $0x91002273 // add x19, x19, #8
-	WORD $0x6f0015eb // bic v11.4s, #15
-	WORD $0x6f0015ec // bic v12.4s, #15
-	WORD $0x4d40022d // ld1 { v13.b }[8], [x17]
-	WORD $0x4d40126d // ld1 { v13.b }[12], [x19]
-	WORD $0x6f3c05ae // ushr v14.4s, v13.4s, #4
-	WORD $0x6f07160d // bic v13.4s, #240
-	WORD $0x4eab1dab // orr v11.16b, v13.16b, v11.16b
-	WORD $0x4eac1dcc // orr v12.16b, v14.16b, v12.16b
-	WORD $0x17ffff99 // b 0x378
+	WORD $0x54fff348 // b.hi 0x67c
+	WORD $0x6f06140b // bic v11.4s, #192
+	WORD $0x6f06140c // bic v12.4s, #192
+	WORD $0x17ffffaa // b 0x6c8
 	WORD $0xf100529f // cmp x20, #20
-	WORD $0x54003980 // b.eq 0xc4c
+	WORD $0x54007700 // b.eq 0x1708
 	WORD $0xf100569f // cmp x20, #21
-	WORD $0x54008940 // b.eq 0x164c
+	WORD $0x54009500 // b.eq 0x1ad0
 	WORD $0xf1005a9f // cmp x20, #22
-	WORD $0x5400a901 // b.ne 0x1a4c
+	WORD $0x54009d21 // b.ne 0x1bdc
 	WORD $0xf10006df // cmp x22, #1
-	WORD $0x5400a8cb // b.lt 0x1a4c
+	WORD $0x54009ceb // b.lt 0x1bdc
 	WORD $0xd2931028 // mov x8, #39041
 	WORD $0xd281a029 // mov x9, #3329
 	WORD $0xd10006ac // sub x12, x21, #1
@@ -3211,16 +3501,300 @@ TEXT ·unpackColumns(SB), NOSPLIT|NOFRAME, $0-40
 	WORD $0xad031306 // stp q6, q4, [x24, #96]
 	WORD $0xad02330a // stp q10, q12, [x24, #64]
 	WORD $0x91030318 // add x24, x24, #192
-	WORD $0x54fff8c8 // b.hi 0x5ac
-	WORD $0x140004ed // b 0x1a4c
-	WORD $0xf1006a9f // cmp x20, #26
-	WORD $0x54004100 // b.eq 0xec0
-	WORD $0xf1006e9f // cmp x20, #27
-	WORD $0x540085a0 // b.eq 0x175c
+	WORD $0x54fff8c8 // b.hi 0x8b8
+	WORD $0x1400048e // b 0x1bdc
 	WORD $0xf100729f // cmp x20, #28
-	WORD $0x54009ce1 // b.ne 0x1a4c
+	WORD $0x54002420 // b.eq 0xe30
+	WORD $0xf100769f // cmp x20, #29
+	WORD $0x54009141 // b.ne 0x1bdc
 	WORD $0xf10006df // cmp x22, #1
-	WORD $0x54009cab // b.lt 0x1a4c
+	WORD $0x5400910b // b.lt 0x1bdc
+	WORD $0xd2802008 // mov x8, #256
+	WORD $0xd29fe009 // mov x9, #65280
+	WORD $0xd10006ac // sub x12, x21, #1
+	WORD $0xf2a06048 // movk x8, #770, lsl #16
+	WORD $0xf2bfbfc9 // movk x9, #65022, lsl #16
+	WORD $0xf1000d9f // cmp x12, #3
+	WORD $0xf2c0c088 // movk x8, #1540, lsl #32
+	WORD $0xf2df5f89 // movk x9, #64252, lsl #32
+	WORD $0x8b1612cb // add x11, x22, x22, lsl #4
+	WORD $0xf2e18108 // movk x8, #3080, lsl #48
+	WORD $0xf2fe9f09 // movk x9, #62712, lsl #48
+	WORD $0x4f014401 // movi v1.4s, #32, lsl #16
+	WORD $0x9e670100 // fmov d0, x8
+	WORD $0x4f00e5e3 // movi v3.16b, #15
+	WORD $0x52800068 // mov w8, #3
+	WORD $0x4f046404 // movi v4.4s, #128, lsl #24
+	WORD $0x6f03d7e2 // mvni v2.4s, #127, msl #16
+	WORD $0x9a88b188 // csel x8, x12, x8, lt
+	WORD $0xf100099f // cmp x12, #2
+	WORD $0x4e181d20 // mov v0.d[1], x9
+	WORD $0x52800049 // mov w9, #2
+	WORD $0x9b085d68 // madd x8, x11, x8, x23
+	WORD $0x9a89b189 // csel x9, x12, x9, lt
+	WORD $0xf100059f // cmp x12, #1
+	WORD $0x9a9fb58a // csinc x10, x12, xzr, lt
+	WORD $0x8a8cfd8c // and x12, x12, x12, asr #63
+	WORD $0x9b095d69 // madd x9, x11, x9, x23
+	WORD $0x9b0a5d6a // madd x10, x11, x10, x23
+	WORD $0x9b0c5d6b // madd x11, x11, x12, x23
+	WORD $0x910006cc // add x12, x22, #1
+	WORD $0x3d400165 // ldr b5, [x11]
+	WORD $0x3cc01167 // ldur q7, [x11, #1]
+	WORD $0xd100058c // sub x12, x12, #1
+	WORD $0x9100456b // add x11, x11, #17
+	WORD $0x0d401145 // ld1 { v5.b }[4], [x10]
+	WORD $0x3cc01149 // ldur q9, [x10, #1]
+	WORD $0x4e231ce8 // and v8.16b, v7.16b, v3.16b
+	WORD $0x6f0c04e7 // ushr v7.16b, v7.16b, #4
+	WORD $0x9100454a // add x10, x10, #17
+	WORD $0x4e231d2a // and v10.16b, v9.16b, v3.16b
+	WORD $0x6f0c0529 // ushr v9.16b, v9.16b, #4
+	WORD $0xf100059f // cmp x12, #1
+	WORD $0x4d400125 // ld1 { v5.b }[8], [x9]
+	WORD $0x3cc0112b // ldur q11, [x9, #1]
+	WORD $0x4e080008 // tbl v8.16b, { v0.16b }, v8.16b
+	WORD $0x4e070007 // tbl v7.16b, { v0.16b }, v7.16b
+	WORD $0x91004529 // add x9, x9, #17
+	WORD $0x4e0a000a // tbl v10.16b, { v0.16b }, v10.16b
+	WORD $0x4e231d6c // and v12.16b, v11.16b, v3.16b
+	WORD $0x4e090009 // tbl v9.16b, { v0.16b }, v9.16b
+	WORD $0x4d401105 // ld1 { v5.b }[12], [x8]
+	WORD $0x3cc0110d // ldur q13, [x8, #1]
+	WORD $0x6f0c056b // ushr v11.16b, v11.16b, #4
+	WORD $0x3d802b04 // str q4, [x24, #160]
+	WORD $0x91004508 // add x8, x8, #17
+	WORD $0x4e231dae // and v14.16b, v13.16b, v3.16b
+	WORD $0x4e0c000c // tbl v12.16b, { v0.16b }, v12.16b
+	WORD $0x6f0c05ad // ushr v13.16b, v13.16b, #4
+	WORD $0x4f3754a6 // shl v6.4s, v5.4s, #23
+	WORD $0x4f3554a5 // shl v5.4s, v5.4s, #21
+	WORD $0x4e0b000b // tbl v11.16b, { v0.16b }, v11.16b
+	WORD $0x4e0e000e // tbl v14.16b, { v0.16b }, v14.16b
+	WORD $0x4e0d000d // tbl v13.16b, { v0.16b }, v13.16b
+	WORD $0x4ea184a5 // add v5.4s, v5.4s, v1.4s
+	WORD $0x4ea284c6 // add v6.4s, v6.4s, v2.4s
+	WORD $0x4ea564c5 // smax v5.4s, v6.4s, v5.4s
+	WORD $0x4e8a2906 // trn1 v6.4s, v8.4s, v10.4s
+	WORD $0x4e8a6908 // trn2 v8.4s, v8.4s, v10.4s
+	WORD $0x4e8e298a // trn1 v10.4s, v12.4s, v14.4s
+	WORD $0x4e8e698c // trn2 v12.4s, v12.4s, v14.4s
+	WORD $0x4ea61cce // mov v14.16b, v6.16b
+	WORD $0x4ea81d0f // mov v15.16b, v8.16b
+	WORD $0x3d802305 // str q5, [x24, #128]
+	WORD $0x4eca78c6 // zip2 v6.2d, v6.2d, v10.2d
+	WORD $0x4ecc7908 // zip2 v8.2d, v8.2d, v12.2d
+	WORD $0x6e18054e // mov v14.d[1], v10.d[0]
+	WORD $0x4e8928ea // trn1 v10.4s, v7.4s, v9.4s
+	WORD $0x4e8968e7 // trn2 v7.4s, v7.4s, v9.4s
+	WORD $0x4e8d2969 // trn1 v9.4s, v11.4s, v13.4s
+	WORD $0x4e8d696b // trn2 v11.4s, v11.4s, v13.4s
+	WORD $0x6e18058f // mov v15.d[1], v12.d[0]
+	WORD $0xad012306 // stp q6, q8, [x24, #32]
+	WORD $0x4eaa1d4c // mov v12.16b, v10.16b
+	WORD $0x4ea71ced // mov v13.16b, v7.16b
+	WORD $0x4ecb78e7 // zip2 v7.2d, v7.2d, v11.2d
+	WORD $0xad003f0e // stp q14, q15, [x24]
+	WORD $0x6e18052c // mov v12.d[1], v9.d[0]
+	WORD $0x6e18056d // mov v13.d[1], v11.d[0]
+	WORD $0x4ec97949 // zip2 v9.2d, v10.2d, v9.2d
+	WORD $0xad02370c // stp q12, q13, [x24, #64]
+	WORD $0xad031f09 // stp q9, q7, [x24, #96]
+	WORD $0x91030318 // add x24, x24, #192
+	WORD $0x54fff848 // b.hi 0xa38
+	WORD $0x1400042a // b 0x1bdc
+	WORD $0xf10006df // cmp x22, #1
+	WORD $0x5400850b // b.lt 0x1bdc
+	WORD $0xd343fec9 // lsr x9, x22, #3
+	WORD $0x5280160a // mov w10, #176
+	WORD $0xd10006ad // sub x13, x21, #1
+	WORD $0xf1000dbf // cmp x13, #3
+	WORD $0x4f00e5e0 // movi v0.16b, #15
+	WORD $0x4f00e601 // movi v1.16b, #16
+	WORD $0x9b0a7d2c // mul x12, x9, x10
+	WORD $0x52800069 // mov w9, #3
+	WORD $0x5280004a // mov w10, #2
+	WORD $0x9a89b1a9 // csel x9, x13, x9, lt
+	WORD $0xf10009bf // cmp x13, #2
+	WORD $0x12800088 // mov w8, #-5
+	WORD $0x9a8ab1aa // csel x10, x13, x10, lt
+	WORD $0xf10005bf // cmp x13, #1
+	WORD $0x9a9fb5ab // csinc x11, x13, xzr, lt
+	WORD $0x8a8dfdad // and x13, x13, x13, asr #63
+	WORD $0x9b095d89 // madd x9, x12, x9, x23
+	WORD $0x9b0a5d8a // madd x10, x12, x10, x23
+	WORD $0x9b0b5d8b // madd x11, x12, x11, x23
+	WORD $0x9b0d5d8c // madd x12, x12, x13, x23
+	WORD $0x14000008 // b 0xbb0
+	WORD $0x9102c18c // add x12, x12, #176
+	WORD $0x9102c16b // add x11, x11, #176
+	WORD $0x9102c14a // add x10, x10, #176
+	WORD $0x9102c129 // add x9, x9, #176
+	WORD $0xf10022d6 // subs x22, x22, #8
+	WORD $0xaa0f03f8 // mov x24, x15
+	WORD $0x5400818d // b.le 0x1bdc
+	WORD $0x7d400182 // ldr h2, [x12]
+	WORD $0xaa0b03ed // mov x13, x11
+	WORD $0xaa0a03ee // mov x14, x10
+	WORD $0xaa0903ef // mov x15, x9
+	WORD $0x0ddf49a2 // ld1 { v2.h }[1], [x13], #2
+	WORD $0x0ddf51c2 // ld1 { v2.h }[2], [x14], #2
+	WORD $0x0ddf59e2 // ld1 { v2.h }[3], [x15], #2
+	WORD $0x7d400583 // ldr h3, [x12, #2]
+	WORD $0x0d4049a3 // ld1 { v3.h }[1], [x13]
+	WORD $0xaa1f03ed // mov x13, xzr
+	WORD $0x0e217842 // fcvtl v2.4s, v2.4h
+	WORD $0x0d4051c3 // ld1 { v3.h }[2], [x14]
+	WORD $0xaa1f03ee // mov x14, xzr
+	WORD $0x0d4059e3 // ld1 { v3.h }[3], [x15]
+	WORD $0x0e217863 // fcvtl v3.4s, v3.4h
+	WORD $0x1400006d // b 0xda0
+	WORD $0x8b0e018f // add x15, x12, x14
+	WORD $0x8b0e0170 // add x16, x11, x14
+	WORD $0x8b0e0151 // add x17, x10, x14
+	WORD $0x3d4021f6 // ldr b22, [x15, #8]
+	WORD $0x91002210 // add x16, x16, #8
+	WORD $0x91002231 // add x17, x17, #8
+	WORD $0x8b0e0133 // add x19, x9, x14
+	WORD $0x6f3e054a // ushr v10.4s, v10.4s, #2
+	WORD $0x6f3e05ef // ushr v15.4s, v15.4s, #2
+	WORD $0x0d401216 // ld1 { v22.b }[4], [x16]
+	WORD $0x91002273 // add x19, x19, #8
+	WORD $0x6f0015ea // bic v10.4s, #15
+	WORD $0x6f0015ef // bic v15.4s, #15
+	WORD $0x4d400236 // ld1 { v22.b }[8], [x17]
+	WORD $0x4d401276 // ld1 { v22.b }[12], [x19]
+	WORD $0x6f3c06d7 // ushr v23.4s, v22.4s, #4
+	WORD $0x6f071616 // bic v22.4s, #240
+	WORD $0x4eaa1eca // orr v10.16b, v22.16b, v10.16b
+	WORD $0x4eaf1eef // orr v15.16b, v23.16b, v15.16b
+	WORD $0x531e01cf // ubfiz w15, w14, #2, #1
+	WORD $0x910041ad // add x13, x13, #16
+	WORD $0x4b0f03ef // neg w15, w15
+	WORD $0x4e010df6 // dup v22.16b, w15
+	WORD $0x4b0e03ef // neg w15, w14
+	WORD $0x910005ce // add x14, x14, #1
+	WORD $0x4e010df7 // dup v23.16b, w15
+	WORD $0x9103030f // add x15, x24, #192
+	WORD $0xf10021df // cmp x14, #8
+	WORD $0x6e3646b5 // ushl v21.16b, v21.16b, v22.16b
+	WORD $0x6e364631 // ushl v17.16b, v17.16b, v22.16b
+	WORD $0x6e36458c // ushl v12.16b, v12.16b, v22.16b
+	WORD $0x6e374694 // ushl v20.16b, v20.16b, v23.16b
+	WORD $0x6e374610 // ushl v16.16b, v16.16b, v23.16b
+	WORD $0x6e37456b // ushl v11.16b, v11.16b, v23.16b
+	WORD $0x6e374508 // ushl v8.16b, v8.16b, v23.16b
+	WORD $0x6e3744c6 // ushl v6.16b, v6.16b, v23.16b
+	WORD $0x6e374484 // ushl v4.16b, v4.16b, v23.16b
+	WORD $0x4e201eb5 // and v21.16b, v21.16b, v0.16b
+	WORD $0x4e201e31 // and v17.16b, v17.16b, v0.16b
+	WORD $0x6e364529 // ushl v9.16b, v9.16b, v22.16b
+	WORD $0x4f0c5694 // shl v20.16b, v20.16b, #4
+	WORD $0x4f0c5610 // shl v16.16b, v16.16b, #4
+	WORD $0x4f0c556b // shl v11.16b, v11.16b, #4
+	WORD $0x4f0c5508 // shl v8.16b, v8.16b, #4
+	WORD $0x6e3644e7 // ushl v7.16b, v7.16b, v22.16b
+	WORD $0x4f0c54c6 // shl v6.16b, v6.16b, #4
+	WORD $0x6e3644a5 // ushl v5.16b, v5.16b, v22.16b
+	WORD $0x4f0c5484 // shl v4.16b, v4.16b, #4
+	WORD $0x6e374652 // ushl v18.16b, v18.16b, v23.16b
+	WORD $0x4e211e94 // and v20.16b, v20.16b, v1.16b
+	WORD $0x4e211e10 // and v16.16b, v16.16b, v1.16b
+	WORD $0x6e3745ad // ushl v13.16b, v13.16b, v23.16b
+	WORD $0x4e201d8c // and v12.16b, v12.16b, v0.16b
+	WORD $0x4e211d6b // and v11.16b, v11.16b, v1.16b
+	WORD $0x4e201d29 // and v9.16b, v9.16b, v0.16b
+	WORD $0x4e211d08 // and v8.16b, v8.16b, v1.16b
+	WORD $0x4e201ce7 // and v7.16b, v7.16b, v0.16b
+	WORD $0x4e211cc6 // and v6.16b, v6.16b, v1.16b
+	WORD $0x4eb51e94 // orr v20.16b, v20.16b, v21.16b
+	WORD $0x4eb11e10 // orr v16.16b, v16.16b, v17.16b
+	WORD $0x4e201ca5 // and v5.16b, v5.16b, v0.16b
+	WORD $0x4e211c84 // and v4.16b, v4.16b, v1.16b
+	WORD $0x6e364673 // ushl v19.16b, v19.16b, v22.16b
+	WORD $0x4f0c5652 // shl v18.16b, v18.16b, #4
+	WORD $0x6e3645ce // ushl v14.16b, v14.16b, v22.16b
+	WORD $0x4f0c55ad // shl v13.16b, v13.16b, #4
+	WORD $0x4eac1d6b // orr v11.16b, v11.16b, v12.16b
+	WORD $0x4ea91d08 // orr v8.16b, v8.16b, v9.16b
+	WORD $0x4ea71cc6 // orr v6.16b, v6.16b, v7.16b
+	WORD $0x4e902a89 // trn1 v9.4s, v20.4s, v16.4s
+	WORD $0x4ea51c84 // orr v4.16b, v4.16b, v5.16b
+	WORD $0x6e21d945 // ucvtf v5.4s, v10.4s
+	WORD $0x4e906a8a // trn2 v10.4s, v20.4s, v16.4s
+	WORD $0x4e201e73 // and v19.16b, v19.16b, v0.16b
+	WORD $0x4e211e52 // and v18.16b, v18.16b, v1.16b
+	WORD $0x4e201dce // and v14.16b, v14.16b, v0.16b
+	WORD $0x4e211dad // and v13.16b, v13.16b, v1.16b
+	WORD $0x4e86296c // trn1 v12.4s, v11.4s, v6.4s
+	WORD $0x4e866966 // trn2 v6.4s, v11.4s, v6.4s
+	WORD $0x4ea91d2b // mov v11.16b, v9.16b
+	WORD $0x6e21d9e7 // ucvtf v7.4s, v15.4s
+	WORD $0x4eb31e52 // orr v18.16b, v18.16b, v19.16b
+	WORD $0x6e25dc45 // fmul v5.4s, v2.4s, v5.4s
+	WORD $0x4eae1dad // orr v13.16b, v13.16b, v14.16b
+	WORD $0x4eaa1d4e // mov v14.16b, v10.16b
+	WORD $0x6e18058b // mov v11.d[1], v12.d[0]
+	WORD $0x4ecc7929 // zip2 v9.2d, v9.2d, v12.2d
+	WORD $0x6e27dc67 // fmul v7.4s, v3.4s, v7.4s
+	WORD $0x3d802305 // str q5, [x24, #128]
+	WORD $0x6e1804ce // mov v14.d[1], v6.d[0]
+	WORD $0x4ec67946 // zip2 v6.2d, v10.2d, v6.2d
+	WORD $0x4e8d2a4a // trn1 v10.4s, v18.4s, v13.4s
+	WORD $0x4e8d6a4c // trn2 v12.4s, v18.4s, v13.4s
+	WORD $0x4e84290d // trn1 v13.4s, v8.4s, v4.4s
+	WORD $0x4e846904 // trn2 v4.4s, v8.4s, v4.4s
+	WORD $0x3d802b07 // str q7, [x24, #160]
+	WORD $0xad003b0b // stp q11, q14, [x24]
+	WORD $0xad011b09 // stp q9, q6, [x24, #32]
+	WORD $0x4eaa1d48 // mov v8.16b, v10.16b
+	WORD $0x4eac1d8f // mov v15.16b, v12.16b
+	WORD $0x4ecd794a // zip2 v10.2d, v10.2d, v13.2d
+	WORD $0x6e1805a8 // mov v8.d[1], v13.d[0]
+	WORD $0x6e18048f // mov v15.d[1], v4.d[0]
+	WORD $0x4ec47984 // zip2 v4.2d, v12.2d, v4.2d
+	WORD $0xad023f08 // stp q8, q15, [x24, #64]
+	WORD $0xad03130a // stp q10, q4, [x24, #96]
+	WORD $0xaa0f03f8 // mov x24, x15
+	WORD $0x54ffefc0 // b.eq 0xb94
+	WORD $0x927b05af // and x15, x13, #0x60
+	WORD $0x8b0f0190 // add x16, x12, x15
+	WORD $0xad41ce15 // ldp q21, q19, [x16, #48]
+	WORD $0x8b0f0170 // add x16, x11, x15
+	WORD $0xad41ba11 // ldp q17, q14, [x16, #48]
+	WORD $0x8b0f0150 // add x16, x10, x15
+	WORD $0xad41a60c // ldp q12, q9, [x16, #48]
+	WORD $0x8b0f012f // add x15, x9, x15
+	WORD $0x52800110 // mov w16, #8
+	WORD $0xad4195e7 // ldp q7, q5, [x15, #48]
+	WORD $0x8a0801cf // and x15, x14, x8
+	WORD $0xb34005d0 // bfxil x16, x14, #0, #2
+	WORD $0xf1000ddf // cmp x14, #3
+	WORD $0xb27e01ef // orr x15, x15, #0x4
+	WORD $0xad40c994 // ldp q20, q18, [x12, #16]
+	WORD $0x3c6f698a // ldr b10, [x12, x15]
+	WORD $0x3c70698f // ldr b15, [x12, x16]
+	WORD $0x8b0f0171 // add x17, x11, x15
+	WORD $0x8b0f0153 // add x19, x10, x15
+	WORD $0x8b0f0134 // add x20, x9, x15
+	WORD $0x8b10016f // add x15, x11, x16
+	WORD $0x0d40122a // ld1 { v10.b }[4], [x17]
+	WORD $0x0d4011ef // ld1 { v15.b }[4], [x15]
+	WORD $0x8b100151 // add x17, x10, x16
+	WORD $0xad40b570 // ldp q16, q13, [x11, #16]
+	WORD $0xad40a14b // ldp q11, q8, [x10, #16]
+	WORD $0x4d40026a // ld1 { v10.b }[8], [x19]
+	WORD $0x4d40022f // ld1 { v15.b }[8], [x17]
+	WORD $0x8b100133 // add x19, x9, x16
+	WORD $0xad409126 // ldp q6, q4, [x9, #16]
+	WORD $0x4d40128a // ld1 { v10.b }[12], [x20]
+	WORD $0x4d40126f // ld1 { v15.b }[12], [x19]
+	WORD $0x54ffee88 // b.hi 0xbf0
+	WORD $0x6f06140a // bic v10.4s, #192
+	WORD $0x6f06140f // bic v15.4s, #192
+	WORD $0x17ffff84 // b 0xc3c
+	WORD $0xf10006df // cmp x22, #1
+	WORD $0x54006d4b // b.lt 0x1bdc
 	WORD $0xd2931028 // mov x8, #39041
 	WORD $0xd281a029 // mov x9, #3329
 	WORD $0xd10006ac // sub x12, x21, #1
@@ -3352,99 +3926,17 @@ TEXT ·unpackColumns(SB), NOSPLIT|NOFRAME, $0-40
 	WORD $0xad023f0a // stp q10, q15, [x24, #64]
 	WORD $0xad031b07 // stp q7, q6, [x24, #96]
 	WORD $0xaa0f03f8 // mov x24, x15
-	WORD $0x54fff481 // b.ne 0x758
+	WORD $0x54fff481 // b.ne 0xed4
 	WORD $0x9102216b // add x11, x11, #136
 	WORD $0x9102214a // add x10, x10, #136
 	WORD $0x91022129 // add x9, x9, #136
 	WORD $0x91022108 // add x8, x8, #136
 	WORD $0xf10022d6 // subs x22, x22, #8
 	WORD $0xaa0f03f8 // mov x24, x15
-	WORD $0x54fff2ac // b.gt 0x738
-	WORD $0x14000459 // b 0x1a4c
+	WORD $0x54fff2ac // b.gt 0xeb4
+	WORD $0x140002de // b 0x1bdc
 	WORD $0xf10006df // cmp x22, #1
-	WORD $0x54008aeb // b.lt 0x1a4c
-	WORD $0x8b160ec8 // add x8, x22, x22, lsl #3
-	WORD $0xd10006ac // sub x12, x21, #1
-	WORD $0x52800049 // mov w9, #2
-	WORD $0xf1000d9f // cmp x12, #3
-	WORD $0x4f00e5e0 // movi v0.16b, #15
-	WORD $0x4f07e701 // movi v1.16b, #248
-	WORD $0xd37ff90b // lsl x11, x8, #1
-	WORD $0x52800068 // mov w8, #3
-	WORD $0x4f046402 // movi v2.4s, #128, lsl #24
-	WORD $0x9a88b188 // csel x8, x12, x8, lt
-	WORD $0xf100099f // cmp x12, #2
-	WORD $0x9a89b189 // csel x9, x12, x9, lt
-	WORD $0xf100059f // cmp x12, #1
-	WORD $0x9b085d68 // madd x8, x11, x8, x23
-	WORD $0x9a9fb58a // csinc x10, x12, xzr, lt
-	WORD $0x8a8cfd8c // and x12, x12, x12, asr #63
-	WORD $0x9b095d69 // madd x9, x11, x9, x23
-	WORD $0x9b0a5d6a // madd x10, x11, x10, x23
-	WORD $0x9b0c5d6b // madd x11, x11, x12, x23
-	WORD $0x910006cc // add x12, x22, #1
-	WORD $0x7d400163 // ldr h3, [x11]
-	WORD $0x4f07e706 // movi v6.16b, #248
-	WORD $0x3cc02164 // ldur q4, [x11, #2]
-	WORD $0x4f07e708 // movi v8.16b, #248
-	WORD $0x4f07e70a // movi v10.16b, #248
-	WORD $0x0d404943 // ld1 { v3.h }[1], [x10]
-	WORD $0x4f07e70c // movi v12.16b, #248
-	WORD $0x4e201c85 // and v5.16b, v4.16b, v0.16b
-	WORD $0xd100058c // sub x12, x12, #1
-	WORD $0x9100496b // add x11, x11, #18
-	WORD $0x6f0c1486 // usra v6.16b, v4.16b, #4
-	WORD $0x3cc02144 // ldur q4, [x10, #2]
-	WORD $0x9100494a // add x10, x10, #18
-	WORD $0x0d405123 // ld1 { v3.h }[2], [x9]
-	WORD $0xf100059f // cmp x12, #1
-	WORD $0x4e201c87 // and v7.16b, v4.16b, v0.16b
-	WORD $0x6f0c1488 // usra v8.16b, v4.16b, #4
-	WORD $0x3cc02124 // ldur q4, [x9, #2]
-	WORD $0x4e2184a5 // add v5.16b, v5.16b, v1.16b
-	WORD $0x91004929 // add x9, x9, #18
-	WORD $0x0d405903 // ld1 { v3.h }[3], [x8]
-	WORD $0x4e201c89 // and v9.16b, v4.16b, v0.16b
-	WORD $0x6f0c148a // usra v10.16b, v4.16b, #4
-	WORD $0x3cc02104 // ldur q4, [x8, #2]
-	WORD $0x4e2184e7 // add v7.16b, v7.16b, v1.16b
-	WORD $0x3d802b02 // str q2, [x24, #160]
-	WORD $0x91004908 // add x8, x8, #18
-	WORD $0x4e201c8b // and v11.16b, v4.16b, v0.16b
-	WORD $0x4e218529 // add v9.16b, v9.16b, v1.16b
-	WORD $0x6f0c148c // usra v12.16b, v4.16b, #4
-	WORD $0x4e8728a4 // trn1 v4.4s, v5.4s, v7.4s
-	WORD $0x4e8768a5 // trn2 v5.4s, v5.4s, v7.4s
-	WORD $0x0e217863 // fcvtl v3.4s, v3.4h
-	WORD $0x4e21856b // add v11.16b, v11.16b, v1.16b
-	WORD $0x4ea51cad // mov v13.16b, v5.16b
-	WORD $0x3d802303 // str q3, [x24, #128]
-	WORD $0x4e8b2927 // trn1 v7.4s, v9.4s, v11.4s
-	WORD $0x4e8b6929 // trn2 v9.4s, v9.4s, v11.4s
-	WORD $0x4ea41c8b // mov v11.16b, v4.16b
-	WORD $0x6e1804eb // mov v11.d[1], v7.d[0]
-	WORD $0x4ec77884 // zip2 v4.2d, v4.2d, v7.2d
-	WORD $0x4e8828c7 // trn1 v7.4s, v6.4s, v8.4s
-	WORD $0x4e8868c6 // trn2 v6.4s, v6.4s, v8.4s
-	WORD $0x6e18052d // mov v13.d[1], v9.d[0]
-	WORD $0x4ec978a5 // zip2 v5.2d, v5.2d, v9.2d
-	WORD $0x4e8c2948 // trn1 v8.4s, v10.4s, v12.4s
-	WORD $0x4e8c6949 // trn2 v9.4s, v10.4s, v12.4s
-	WORD $0x4ea71cea // mov v10.16b, v7.16b
-	WORD $0x4ea61ccc // mov v12.16b, v6.16b
-	WORD $0xad00370b // stp q11, q13, [x24]
-	WORD $0x4ec878e7 // zip2 v7.2d, v7.2d, v8.2d
-	WORD $0x4ec978c6 // zip2 v6.2d, v6.2d, v9.2d
-	WORD $0xad011704 // stp q4, q5, [x24, #32]
-	WORD $0x6e18050a // mov v10.d[1], v8.d[0]
-	WORD $0x6e18052c // mov v12.d[1], v9.d[0]
-	WORD $0xad031b07 // stp q7, q6, [x24, #96]
-	WORD $0xad02330a // stp q10, q12, [x24, #64]
-	WORD $0x91030318 // add x24, x24, #192
-	WORD $0x54fff8c8 // b.hi 0x944
-	WORD $0x14000407 // b 0x1a4c
-	WORD $0xf10006df // cmp x22, #1
-	WORD $0x540080ab // b.lt 0x1a4c
+	WORD $0x54005b8b // b.lt 0x1bdc
 	WORD $0xd343fec8 // lsr x8, x22, #3
 	WORD $0x52800a89 // mov w9, #84
 	WORD $0xd10006ac // sub x12, x21, #1
@@ -3569,448 +4061,16 @@ TEXT ·unpackColumns(SB), NOSPLIT|NOFRAME, $0-40
 	WORD $0xad030f08 // stp q8, q3, [x24, #96]
 	WORD $0xad053b07 // stp q7, q14, [x24, #160]
 	WORD $0x91030318 // add x24, x24, #192
-	WORD $0x54fff521 // b.ne 0xad0
+	WORD $0x54fff521 // b.ne 0x1104
 	WORD $0x9101516b // add x11, x11, #84
 	WORD $0x9101514a // add x10, x10, #84
 	WORD $0x91015129 // add x9, x9, #84
 	WORD $0x91015108 // add x8, x8, #84
 	WORD $0xf10022d6 // subs x22, x22, #8
-	WORD $0x54fff20c // b.gt 0xa84
-	WORD $0x14000381 // b 0x1a4c
+	WORD $0x54fff20c // b.gt 0x10b8
+	WORD $0x14000258 // b 0x1bdc
 	WORD $0xf10006df // cmp x22, #1
-	WORD $0x54006feb // b.lt 0x1a4c
-	WORD $0x8b1606c8 // add x8, x22, x22, lsl #1
-	WORD $0xd280402d // mov x13, #513
-	WORD $0xd10006ac // sub x12, x21, #1
-	WORD $0xf2a1008d // movk x13, #2052, lsl #16
-	WORD $0xf1000d9f // cmp x12, #3
-	WORD $0x52800049 // mov w9, #2
-	WORD $0xd37df10b // lsl x11, x8, #3
-	WORD $0x52800068 // mov w8, #3
-	WORD $0xf2c4020d // movk x13, #8208, lsl #32
-	WORD $0x9a88b188 // csel x8, x12, x8, lt
-	WORD $0xf100099f // cmp x12, #2
-	WORD $0xf2f0080d // movk x13, #32832, lsl #48
-	WORD $0x9a89b189 // csel x9, x12, x9, lt
-	WORD $0xf100059f // cmp x12, #1
-	WORD $0xaa0d03ee // mov x14, x13
-	WORD $0x9a9fb58a // csinc x10, x12, xzr, lt
-	WORD $0x8a8cfd8c // and x12, x12, x12, asr #63
-	WORD $0x9e6701a0 // fmov d0, x13
-	WORD $0x9b085d68 // madd x8, x11, x8, x23
-	WORD $0x4f00e5e1 // movi v1.16b, #15
-	WORD $0x4f00e602 // movi v2.16b, #16
-	WORD $0x9b095d69 // madd x9, x11, x9, x23
-	WORD $0x4e181dc0 // mov v0.d[1], x14
-	WORD $0x9b0a5d6a // madd x10, x11, x10, x23
-	WORD $0x9b0c5d6b // madd x11, x11, x12, x23
-	WORD $0x910006cc // add x12, x22, #1
-	WORD $0x7d400163 // ldr h3, [x11]
-	WORD $0xaa0a03ed // mov x13, x10
-	WORD $0xaa0903ee // mov x14, x9
-	WORD $0xaa0803ef // mov x15, x8
-	WORD $0x0ddf49a3 // ld1 { v3.h }[1], [x13], #2
-	WORD $0xd100058c // sub x12, x12, #1
-	WORD $0xf100059f // cmp x12, #1
-	WORD $0x0ddf51c3 // ld1 { v3.h }[2], [x14], #2
-	WORD $0x0ddf59e3 // ld1 { v3.h }[3], [x15], #2
-	WORD $0x7d400564 // ldr h4, [x11, #2]
-	WORD $0x3cc08167 // ldur q7, [x11, #8]
-	WORD $0x3cc08149 // ldur q9, [x10, #8]
-	WORD $0x0d4049a4 // ld1 { v4.h }[1], [x13]
-	WORD $0x9100116d // add x13, x11, #4
-	WORD $0x0d40c1a8 // ld1r { v8.8b }, [x13]
-	WORD $0x4e211ce5 // and v5.16b, v7.16b, v1.16b
-	WORD $0x9100196d // add x13, x11, #6
-	WORD $0x0e217863 // fcvtl v3.4s, v3.4h
-	WORD $0x0d4051c4 // ld1 { v4.h }[2], [x14]
-	WORD $0x9100156e // add x14, x11, #5
-	WORD $0x0d40c1c6 // ld1r { v6.8b }, [x14]
-	WORD $0x91001d6e // add x14, x11, #7
-	WORD $0x9100616b // add x11, x11, #24
-	WORD $0x0d4059e4 // ld1 { v4.h }[3], [x15]
-	WORD $0x6e1804c8 // mov v8.d[1], v6.d[0]
-	WORD $0x0e217884 // fcvtl v4.4s, v4.4h
-	WORD $0x4e201d06 // and v6.16b, v8.16b, v0.16b
-	WORD $0x0d40c1a8 // ld1r { v8.8b }, [x13]
-	WORD $0x9100114d // add x13, x10, #4
-	WORD $0x0d40c1aa // ld1r { v10.8b }, [x13]
-	WORD $0x9100194d // add x13, x10, #6
-	WORD $0x6ea0f884 // fneg v4.4s, v4.4s
-	WORD $0x4e2098c6 // cmeq v6.16b, v6.16b, #0
-	WORD $0x4e661c46 // bic v6.16b, v2.16b, v6.16b
-	WORD $0x4ea51cc6 // orr v6.16b, v6.16b, v5.16b
-	WORD $0x0d40c1c5 // ld1r { v5.8b }, [x14]
-	WORD $0x9100154e // add x14, x10, #5
-	WORD $0x6e1804a8 // mov v8.d[1], v5.d[0]
-	WORD $0x4e201d05 // and v5.16b, v8.16b, v0.16b
-	WORD $0x0d40c1c8 // ld1r { v8.8b }, [x14]
-	WORD $0x91001d4e // add x14, x10, #7
-	WORD $0x9100614a // add x10, x10, #24
-	WORD $0x6e18050a // mov v10.d[1], v8.d[0]
-	WORD $0x4e2098a5 // cmeq v5.16b, v5.16b, #0
-	WORD $0x4e651c45 // bic v5.16b, v2.16b, v5.16b
-	WORD $0x4e201d48 // and v8.16b, v10.16b, v0.16b
-	WORD $0x0d40c1aa // ld1r { v10.8b }, [x13]
-	WORD $0x9100112d // add x13, x9, #4
-	WORD $0x0d40c1ac // ld1r { v12.8b }, [x13]
-	WORD $0x9100192d // add x13, x9, #6
-	WORD $0x6f0c14e5 // usra v5.16b, v7.16b, #4
-	WORD $0x4e211d27 // and v7.16b, v9.16b, v1.16b
-	WORD $0x4e209908 // cmeq v8.16b, v8.16b, #0
-	WORD $0x4e681c48 // bic v8.16b, v2.16b, v8.16b
-	WORD $0x4ea71d08 // orr v8.16b, v8.16b, v7.16b
-	WORD $0x0d40c1c7 // ld1r { v7.8b }, [x14]
-	WORD $0x9100152e // add x14, x9, #5
-	WORD $0x0d40c1cb // ld1r { v11.8b }, [x14]
-	WORD $0x91001d2e // add x14, x9, #7
-	WORD $0x6e1804ea // mov v10.d[1], v7.d[0]
-	WORD $0x6e18056c // mov v12.d[1], v11.d[0]
-	WORD $0x4e201d47 // and v7.16b, v10.16b, v0.16b
-	WORD $0x4e201d8b // and v11.16b, v12.16b, v0.16b
-	WORD $0x0d40c1ac // ld1r { v12.8b }, [x13]
-	WORD $0x9100110d // add x13, x8, #4
-	WORD $0x0d40c1ae // ld1r { v14.8b }, [x13]
-	WORD $0x9100190d // add x13, x8, #6
-	WORD $0x4e2098e7 // cmeq v7.16b, v7.16b, #0
-	WORD $0x4e20996b // cmeq v11.16b, v11.16b, #0
-	WORD $0x4e671c47 // bic v7.16b, v2.16b, v7.16b
-	WORD $0x4e6b1c4b // bic v11.16b, v2.16b, v11.16b
-	WORD $0x6f0c1527 // usra v7.16b, v9.16b, #4
-	WORD $0x3cc08129 // ldur q9, [x9, #8]
-	WORD $0x91006129 // add x9, x9, #24
-	WORD $0x4e211d2a // and v10.16b, v9.16b, v1.16b
-	WORD $0x4eaa1d6a // orr v10.16b, v11.16b, v10.16b
-	WORD $0x0d40c1cb // ld1r { v11.8b }, [x14]
-	WORD $0x9100150e // add x14, x8, #5
-	WORD $0x0d40c1cd // ld1r { v13.8b }, [x14]
-	WORD $0x91001d0e // add x14, x8, #7
-	WORD $0x6e18056c // mov v12.d[1], v11.d[0]
-	WORD $0x6e1805ae // mov v14.d[1], v13.d[0]
-	WORD $0x4e201d8b // and v11.16b, v12.16b, v0.16b
-	WORD $0x4e201dcd // and v13.16b, v14.16b, v0.16b
-	WORD $0x0d40c1ae // ld1r { v14.8b }, [x13]
-	WORD $0x4e20996b // cmeq v11.16b, v11.16b, #0
-	WORD $0x4e2099ad // cmeq v13.16b, v13.16b, #0
-	WORD $0x4e6b1c4b // bic v11.16b, v2.16b, v11.16b
-	WORD $0x4e6d1c4d // bic v13.16b, v2.16b, v13.16b
-	WORD $0x6f0c152b // usra v11.16b, v9.16b, #4
-	WORD $0x3cc08109 // ldur q9, [x8, #8]
-	WORD $0x91006108 // add x8, x8, #24
-	WORD $0x4e211d2c // and v12.16b, v9.16b, v1.16b
-	WORD $0x4eac1dac // orr v12.16b, v13.16b, v12.16b
-	WORD $0x0d40c1cd // ld1r { v13.8b }, [x14]
-	WORD $0x3d802303 // str q3, [x24, #128]
-	WORD $0x3d802b04 // str q4, [x24, #160]
-	WORD $0x6e1805ae // mov v14.d[1], v13.d[0]
-	WORD $0x4e201dcd // and v13.16b, v14.16b, v0.16b
-	WORD $0x4e2099ad // cmeq v13.16b, v13.16b, #0
-	WORD $0x4e6d1c4d // bic v13.16b, v2.16b, v13.16b
-	WORD $0x6f0c152d // usra v13.16b, v9.16b, #4
-	WORD $0x4e8828c9 // trn1 v9.4s, v6.4s, v8.4s
-	WORD $0x4e8868c6 // trn2 v6.4s, v6.4s, v8.4s
-	WORD $0x4e8c2948 // trn1 v8.4s, v10.4s, v12.4s
-	WORD $0x4e8c694a // trn2 v10.4s, v10.4s, v12.4s
-	WORD $0x4ea91d2c // mov v12.16b, v9.16b
-	WORD $0x4ea61cce // mov v14.16b, v6.16b
-	WORD $0x4eca78c6 // zip2 v6.2d, v6.2d, v10.2d
-	WORD $0x6e18050c // mov v12.d[1], v8.d[0]
-	WORD $0x4ec87928 // zip2 v8.2d, v9.2d, v8.2d
-	WORD $0x4e8728a9 // trn1 v9.4s, v5.4s, v7.4s
-	WORD $0x4e8768a5 // trn2 v5.4s, v5.4s, v7.4s
-	WORD $0x6e18054e // mov v14.d[1], v10.d[0]
-	WORD $0x4e8d2967 // trn1 v7.4s, v11.4s, v13.4s
-	WORD $0x4e8d696a // trn2 v10.4s, v11.4s, v13.4s
-	WORD $0x4ea91d2b // mov v11.16b, v9.16b
-	WORD $0xad011b08 // stp q8, q6, [x24, #32]
-	WORD $0x4ea51cad // mov v13.16b, v5.16b
-	WORD $0xad003b0c // stp q12, q14, [x24]
-	WORD $0x4eca78a5 // zip2 v5.2d, v5.2d, v10.2d
-	WORD $0x6e1804eb // mov v11.d[1], v7.d[0]
-	WORD $0x4ec77927 // zip2 v7.2d, v9.2d, v7.2d
-	WORD $0x6e18054d // mov v13.d[1], v10.d[0]
-	WORD $0xad031707 // stp q7, q5, [x24, #96]
-	WORD $0xad02370b // stp q11, q13, [x24, #64]
-	WORD $0x91030318 // add x24, x24, #192
-	WORD $0x54fff028 // b.hi 0xcbc
-	WORD $0x140002e4 // b 0x1a4c
-	WORD $0xf10006df // cmp x22, #1
-	WORD $0x54005c4b // b.lt 0x1a4c
-	WORD $0xd343fec9 // lsr x9, x22, #3
-	WORD $0x5280160a // mov w10, #176
-	WORD $0xd10006ad // sub x13, x21, #1
-	WORD $0xf1000dbf // cmp x13, #3
-	WORD $0x4f00e5e0 // movi v0.16b, #15
-	WORD $0x4f00e601 // movi v1.16b, #16
-	WORD $0x9b0a7d2c // mul x12, x9, x10
-	WORD $0x52800069 // mov w9, #3
-	WORD $0x5280004a // mov w10, #2
-	WORD $0x9a89b1a9 // csel x9, x13, x9, lt
-	WORD $0xf10009bf // cmp x13, #2
-	WORD $0x12800088 // mov w8, #-5
-	WORD $0x9a8ab1aa // csel x10, x13, x10, lt
-	WORD $0xf10005bf // cmp x13, #1
-	WORD $0x9a9fb5ab // csinc x11, x13, xzr, lt
-	WORD $0x8a8dfdad // and x13, x13, x13, asr #63
-	WORD $0x9b095d89 // madd x9, x12, x9, x23
-	WORD $0x9b0a5d8a // madd x10, x12, x10, x23
-	WORD $0x9b0b5d8b // madd x11, x12, x11, x23
-	WORD $0x9b0d5d8c // madd x12, x12, x13, x23
-	WORD $0x14000008 // b 0xf38
-	WORD $0x9102c18c // add x12, x12, #176
-	WORD $0x9102c16b // add x11, x11, #176
-	WORD $0x9102c14a // add x10, x10, #176
-	WORD $0x9102c129 // add x9, x9, #176
-	WORD $0xf10022d6 // subs x22, x22, #8
-	WORD $0xaa0f03f8 // mov x24, x15
-	WORD $0x540058cd // b.le 0x1a4c
-	WORD $0x7d400182 // ldr h2, [x12]
-	WORD $0xaa0b03ed // mov x13, x11
-	WORD $0xaa0a03ee // mov x14, x10
-	WORD $0xaa0903ef // mov x15, x9
-	WORD $0x0ddf49a2 // ld1 { v2.h }[1], [x13], #2
-	WORD $0x0ddf51c2 // ld1 { v2.h }[2], [x14], #2
-	WORD $0x0ddf59e2 // ld1 { v2.h }[3], [x15], #2
-	WORD $0x7d400583 // ldr h3, [x12, #2]
-	WORD $0x0d4049a3 // ld1 { v3.h }[1], [x13]
-	WORD $0xaa1f03ed // mov x13, xzr
-	WORD $0x0e217842 // fcvtl v2.4s, v2.4h
-	WORD $0x0d4051c3 // ld1 { v3.h }[2], [x14]
-	WORD $0xaa1f03ee // mov x14, xzr
-	WORD $0x0d4059e3 // ld1 { v3.h }[3], [x15]
-	WORD $0x0e217863 // fcvtl v3.4s, v3.4h
-	WORD $0x1400006d // b 0x1128
-	WORD $0x8b0e018f // add x15, x12, x14
-	WORD $0x8b0e0170 // add x16, x11, x14
-	WORD $0x8b0e0151 // add x17, x10, x14
-	WORD $0x3d4021f6 // ldr b22, [x15, #8]
-	WORD $0x91002210 // add x16, x16, #8
-	WORD $0x91002231 // add x17, x17, #8
-	WORD $0x8b0e0133 // add x19, x9, x14
-	WORD $0x6f3e054a // ushr v10.4s, v10.4s, #2
-	WORD $0x6f3e05ef // ushr v15.4s, v15.4s, #2
-	WORD $0x0d401216 // ld1 { v22.b }[4], [x16]
-	WORD $0x91002273 // add x19, x19, #8
-	WORD $0x6f0015ea // bic v10.4s, #15
-	WORD $0x6f0015ef // bic v15.4s, #15
-	WORD $0x4d400236 // ld1 { v22.b }[8], [x17]
-	WORD $0x4d401276 // ld1 { v22.b }[12], [x19]
-	WORD $0x6f3c06d7 // ushr v23.4s, v22.4s, #4
-	WORD $0x6f071616 // bic v22.4s, #240
-	WORD $0x4eaa1eca // orr v10.16b, v22.16b, v10.16b
-	WORD $0x4eaf1eef // orr v15.16b, v23.16b, v15.16b
-	WORD $0x531e01cf // ubfiz w15, w14, #2, #1
-	WORD $0x910041ad // add x13, x13, #16
-	WORD $0x4b0f03ef // neg w15, w15
-	WORD $0x4e010df6 // dup v22.16b, w15
-	WORD $0x4b0e03ef // neg w15, w14
-	WORD $0x910005ce // add x14, x14, #1
-	WORD $0x4e010df7 // dup v23.16b, w15
-	WORD $0x9103030f // add x15, x24, #192
-	WORD $0xf10021df // cmp x14, #8
-	WORD $0x6e3646b5 // ushl v21.16b, v21.16b, v22.16b
-	WORD $0x6e364631 // ushl v17.16b, v17.16b, v22.16b
-	WORD $0x6e36458c // ushl v12.16b, v12.16b, v22.16b
-	WORD $0x6e374694 // ushl v20.16b, v20.16b, v23.16b
-	WORD $0x6e374610 // ushl v16.16b, v16.16b, v23.16b
-	WORD $0x6e37456b // ushl v11.16b, v11.16b, v23.16b
-	WORD $0x6e374508 // ushl v8.16b, v8.16b, v23.16b
-	WORD $0x6e3744c6 // ushl v6.16b, v6.16b, v23.16b
-	WORD $0x6e374484 // ushl v4.16b, v4.16b, v23.16b
-	WORD $0x4e201eb5 // and v21.16b, v21.16b, v0.16b
-	WORD $0x4e201e31 // and v17.16b, v17.16b, v0.16b
-	WORD $0x6e364529 // ushl v9.16b, v9.16b, v22.16b
-	WORD $0x4f0c5694 // shl v20.16b, v20.16b, #4
-	WORD $0x4f0c5610 // shl v16.16b, v16.16b, #4
-	WORD $0x4f0c556b // shl v11.16b, v11.16b, #4
-	WORD $0x4f0c5508 // shl v8.16b, v8.16b, #4
-	WORD $0x6e3644e7 // ushl v7.16b, v7.16b, v22.16b
-	WORD $0x4f0c54c6 // shl v6.16b, v6.16b, #4
-	WORD $0x6e3644a5 // ushl v5.16b, v5.16b, v22.16b
-	WORD $0x4f0c5484 // shl v4.16b, v4.16b, #4
-	WORD $0x6e374652 // ushl v18.16b, v18.16b, v23.16b
-	WORD $0x4e211e94 // and v20.16b, v20.16b, v1.16b
-	WORD $0x4e211e10 // and v16.16b, v16.16b, v1.16b
-	WORD $0x6e3745ad // ushl v13.16b, v13.16b, v23.16b
-	WORD $0x4e201d8c // and v12.16b, v12.16b, v0.16b
-	WORD $0x4e211d6b // and v11.16b, v11.16b, v1.16b
-	WORD $0x4e201d29 // and v9.16b, v9.16b, v0.16b
-	WORD $0x4e211d08 // and v8.16b, v8.16b, v1.16b
-	WORD $0x4e201ce7 // and v7.16b, v7.16b, v0.16b
-	WORD $0x4e211cc6 // and v6.16b, v6.16b, v1.16b
-	WORD $0x4eb51e94 // orr v20.16b, v20.16b, v21.16b
-	WORD $0x4eb11e10 // orr v16.16b, v16.16b, v17.16b
-	WORD $0x4e201ca5 // and v5.16b, v5.16b, v0.16b
-	WORD $0x4e211c84 // and v4.16b, v4.16b, v1.16b
-	WORD $0x6e364673 // ushl v19.16b, v19.16b, v22.16b
-	WORD $0x4f0c5652 // shl v18.16b, v18.16b, #4
-	WORD $0x6e3645ce // ushl v14.16b, v14.16b, v22.16b
-	WORD $0x4f0c55ad // shl v13.16b, v13.16b, #4
-	WORD $0x4eac1d6b // orr v11.16b, v11.16b, v12.16b
-	WORD $0x4ea91d08 // orr v8.16b, v8.16b, v9.16b
-	WORD $0x4ea71cc6 // orr v6.16b, v6.16b, v7.16b
-	WORD $0x4e902a89 // trn1 v9.4s, v20.4s, v16.4s
-	WORD $0x4ea51c84 // orr v4.16b, v4.16b, v5.16b
-	WORD $0x6e21d945 // ucvtf v5.4s, v10.4s
-	WORD $0x4e906a8a // trn2 v10.4s, v20.4s, v16.4s
-	WORD $0x4e201e73 // and v19.16b, v19.16b, v0.16b
-	WORD $0x4e211e52 // and v18.16b, v18.16b, v1.16b
-	WORD $0x4e201dce // and v14.16b, v14.16b, v0.16b
-	WORD $0x4e211dad // and v13.16b, v13.16b, v1.16b
-	WORD $0x4e86296c // trn1 v12.4s, v11.4s, v6.4s
-	WORD $0x4e866966 // trn2 v6.4s, v11.4s, v6.4s
-	WORD $0x4ea91d2b // mov v11.16b, v9.16b
-	WORD $0x6e21d9e7 // ucvtf v7.4s, v15.4s
-	WORD $0x4eb31e52 // orr v18.16b, v18.16b, v19.16b
-	WORD $0x6e25dc45 // fmul v5.4s, v2.4s, v5.4s
-	WORD $0x4eae1dad // orr v13.16b, v13.16b, v14.16b
-	WORD $0x4eaa1d4e // mov v14.16b, v10.16b
-	WORD $0x6e18058b // mov v11.d[1], v12.d[0]
-	WORD $0x4ecc7929 // zip2 v9.2d, v9.2d, v12.2d
-	WORD $0x6e27dc67 // fmul v7.4s, v3.4s, v7.4s
-	WORD $0x3d802305 // str q5, [x24, #128]
-	WORD $0x6e1804ce // mov v14.d[1], v6.d[0]
-	WORD $0x4ec67946 // zip2 v6.2d, v10.2d, v6.2d
-	WORD $0x4e8d2a4a // trn1 v10.4s, v18.4s, v13.4s
-	WORD $0x4e8d6a4c // trn2 v12.4s, v18.4s, v13.4s
-	WORD $0x4e84290d // trn1 v13.4s, v8.4s, v4.4s
-	WORD $0x4e846904 // trn2 v4.4s, v8.4s, v4.4s
-	WORD $0x3d802b07 // str q7, [x24, #160]
-	WORD $0xad003b0b // stp q11, q14, [x24]
-	WORD $0xad011b09 // stp q9, q6, [x24, #32]
-	WORD $0x4eaa1d48 // mov v8.16b, v10.16b
-	WORD $0x4eac1d8f // mov v15.16b, v12.16b
-	WORD $0x4ecd794a // zip2 v10.2d, v10.2d, v13.2d
-	WORD $0x6e1805a8 // mov v8.d[1], v13.d[0]
-	WORD $0x6e18048f // mov v15.d[1], v4.d[0]
-	WORD $0x4ec47984 // zip2 v4.2d, v12.2d, v4.2d
-	WORD $0xad023f08 // stp q8, q15, [x24, #64]
-	WORD $0xad03130a // stp q10, q4, [x24, #96]
-	WORD $0xaa0f03f8 // mov x24, x15
-	WORD $0x54ffefc0 // b.eq 0xf1c
-	WORD $0x927b05af // and x15, x13, #0x60
-	WORD $0x8b0f0190 // add x16, x12, x15
-	WORD $0xad41ce15 // ldp q21, q19, [x16, #48]
-	WORD $0x8b0f0170 // add x16, x11, x15
-	WORD $0xad41ba11 // ldp q17, q14, [x16, #48]
-	WORD $0x8b0f0150 // add x16, x10, x15
-	WORD $0xad41a60c // ldp q12, q9, [x16, #48]
-	WORD $0x8b0f012f // add x15, x9, x15
-	WORD $0x52800110 // mov w16, #8
-	WORD $0xad4195e7 // ldp q7, q5, [x15, #48]
-	WORD $0x8a0801cf // and x15, x14, x8
-	WORD $0xb34005d0 // bfxil x16, x14, #0, #2
-	WORD $0xf1000ddf // cmp x14, #3
-	WORD $0xb27e01ef // orr x15, x15, #0x4
-	WORD $0xad40c994 // ldp q20, q18, [x12, #16]
-	WORD $0x3c6f698a // ldr b10, [x12, x15]
-	WORD $0x3c70698f // ldr b15, [x12, x16]
-	WORD $0x8b0f0171 // add x17, x11, x15
-	WORD $0x8b0f0153 // add x19, x10, x15
-	WORD $0x8b0f0134 // add x20, x9, x15
-	WORD $0x8b10016f // add x15, x11, x16
-	WORD $0x0d40122a // ld1 { v10.b }[4], [x17]
-	WORD $0x0d4011ef // ld1 { v15.b }[4], [x15]
-	WORD $0x8b100151 // add x17, x10, x16
-	WORD $0xad40b570 // ldp q16, q13, [x11, #16]
-	WORD $0xad40a14b // ldp q11, q8, [x10, #16]
-	WORD $0x4d40026a // ld1 { v10.b }[8], [x19]
-	WORD $0x4d40022f // ld1 { v15.b }[8], [x17]
-	WORD $0x8b100133 // add x19, x9, x16
-	WORD $0xad409126 // ldp q6, q4, [x9, #16]
-	WORD $0x4d40128a // ld1 { v10.b }[12], [x20]
-	WORD $0x4d40126f // ld1 { v15.b }[12], [x19]
-	WORD $0x54ffee88 // b.hi 0xf78
-	WORD $0x6f06140a // bic v10.4s, #192
-	WORD $0x6f06140f // bic v15.4s, #192
-	WORD $0x17ffff84 // b 0xfc4
-	WORD $0xf10006df // cmp x22, #1
-	WORD $0x5400448b // b.lt 0x1a4c
-	WORD $0x8b160ac8 // add x8, x22, x22, lsl #2
-	WORD $0xd10006ac // sub x12, x21, #1
-	WORD $0x52800049 // mov w9, #2
-	WORD $0xf1000d9f // cmp x12, #3
-	WORD $0x4f00e5e0 // movi v0.16b, #15
-	WORD $0xd37ef50b // lsl x11, x8, #2
-	WORD $0x52800068 // mov w8, #3
-	WORD $0x9a88b188 // csel x8, x12, x8, lt
-	WORD $0xf100099f // cmp x12, #2
-	WORD $0x9a89b189 // csel x9, x12, x9, lt
-	WORD $0xf100059f // cmp x12, #1
-	WORD $0x9b085d68 // madd x8, x11, x8, x23
-	WORD $0x9a9fb58a // csinc x10, x12, xzr, lt
-	WORD $0x8a8cfd8c // and x12, x12, x12, asr #63
-	WORD $0x9b095d69 // madd x9, x11, x9, x23
-	WORD $0x9b0a5d6a // madd x10, x11, x10, x23
-	WORD $0x9b0c5d6b // madd x11, x11, x12, x23
-	WORD $0x910006cc // add x12, x22, #1
-	WORD $0x7d400161 // ldr h1, [x11]
-	WORD $0xaa0a03ed // mov x13, x10
-	WORD $0xaa0903ee // mov x14, x9
-	WORD $0xaa0803ef // mov x15, x8
-	WORD $0x0ddf49a1 // ld1 { v1.h }[1], [x13], #2
-	WORD $0xd100058c // sub x12, x12, #1
-	WORD $0xf100059f // cmp x12, #1
-	WORD $0x0ddf51c1 // ld1 { v1.h }[2], [x14], #2
-	WORD $0x0ddf59e1 // ld1 { v1.h }[3], [x15], #2
-	WORD $0x7d400562 // ldr h2, [x11, #2]
-	WORD $0x3cc04163 // ldur q3, [x11, #4]
-	WORD $0x3cc04145 // ldur q5, [x10, #4]
-	WORD $0x3cc04127 // ldur q7, [x9, #4]
-	WORD $0x3cc04109 // ldur q9, [x8, #4]
-	WORD $0x0d4049a2 // ld1 { v2.h }[1], [x13]
-	WORD $0x6f0c0464 // ushr v4.16b, v3.16b, #4
-	WORD $0x6f0c04a6 // ushr v6.16b, v5.16b, #4
-	WORD $0x4e201c63 // and v3.16b, v3.16b, v0.16b
-	WORD $0x4e201ca5 // and v5.16b, v5.16b, v0.16b
-	WORD $0x6f0c04e8 // ushr v8.16b, v7.16b, #4
-	WORD $0x6f0c052a // ushr v10.16b, v9.16b, #4
-	WORD $0x0d4051c2 // ld1 { v2.h }[2], [x14]
-	WORD $0x0e217821 // fcvtl v1.4s, v1.4h
-	WORD $0x9100516b // add x11, x11, #20
-	WORD $0x4e201c84 // and v4.16b, v4.16b, v0.16b
-	WORD $0x9100514a // add x10, x10, #20
-	WORD $0x91005129 // add x9, x9, #20
-	WORD $0x4e85286b // trn1 v11.4s, v3.4s, v5.4s
-	WORD $0x4e856863 // trn2 v3.4s, v3.4s, v5.4s
-	WORD $0x4e201ce5 // and v5.16b, v7.16b, v0.16b
-	WORD $0x4e201d27 // and v7.16b, v9.16b, v0.16b
-	WORD $0x0d4059e2 // ld1 { v2.h }[3], [x15]
-	WORD $0x91005108 // add x8, x8, #20
-	WORD $0x3d802301 // str q1, [x24, #128]
-	WORD $0x4e8728a9 // trn1 v9.4s, v5.4s, v7.4s
-	WORD $0x4e8768a5 // trn2 v5.4s, v5.4s, v7.4s
-	WORD $0x4ea31c6c // mov v12.16b, v3.16b
-	WORD $0x4eab1d67 // mov v7.16b, v11.16b
-	WORD $0x0e217842 // fcvtl v2.4s, v2.4h
-	WORD $0x6e1804ac // mov v12.d[1], v5.d[0]
-	WORD $0x4ec57863 // zip2 v3.2d, v3.2d, v5.2d
-	WORD $0x4e201cc5 // and v5.16b, v6.16b, v0.16b
-	WORD $0x6e180527 // mov v7.d[1], v9.d[0]
-	WORD $0x4ec97969 // zip2 v9.2d, v11.2d, v9.2d
-	WORD $0x6ea0f842 // fneg v2.4s, v2.4s
-	WORD $0x4e852886 // trn1 v6.4s, v4.4s, v5.4s
-	WORD $0x4e856884 // trn2 v4.4s, v4.4s, v5.4s
-	WORD $0x4e201d05 // and v5.16b, v8.16b, v0.16b
-	WORD $0x4e201d48 // and v8.16b, v10.16b, v0.16b
-	WORD $0xad003307 // stp q7, q12, [x24]
-	WORD $0xad010f09 // stp q9, q3, [x24, #32]
-	WORD $0x4e8828aa // trn1 v10.4s, v5.4s, v8.4s
-	WORD $0x4e8868a5 // trn2 v5.4s, v5.4s, v8.4s
-	WORD $0x4ea61cc8 // mov v8.16b, v6.16b
-	WORD $0x4ea41c8b // mov v11.16b, v4.16b
-	WORD $0x3d802b02 // str q2, [x24, #160]
-	WORD $0x6e180548 // mov v8.d[1], v10.d[0]
-	WORD $0x6e1804ab // mov v11.d[1], v5.d[0]
-	WORD $0x4eca78c6 // zip2 v6.2d, v6.2d, v10.2d
-	WORD $0x4ec57884 // zip2 v4.2d, v4.2d, v5.2d
-	WORD $0xad022f08 // stp q8, q11, [x24, #64]
-	WORD $0xad031306 // stp q6, q4, [x24, #96]
-	WORD $0x91030318 // add x24, x24, #192
-	WORD $0x54fff828 // b.hi 0x1208
-	WORD $0x140001d1 // b 0x1a4c
-	WORD $0xf10006df // cmp x22, #1
-	WORD $0x540039eb // b.lt 0x1a4c
+	WORD $0x54004acb // b.lt 0x1bdc
 	WORD $0xd343fec8 // lsr x8, x22, #3
 	WORD $0x52800dc9 // mov w9, #110
 	WORD $0xd10006ac // sub x12, x21, #1
@@ -4209,16 +4269,340 @@ TEXT ·unpackColumns(SB), NOSPLIT|NOFRAME, $0-40
 	WORD $0xad02470d // stp q13, q17, [x24, #64]
 	WORD $0xad031f09 // stp q9, q7, [x24, #96]
 	WORD $0x91030318 // add x24, x24, #192
-	WORD $0x54ffeba1 // b.ne 0x13a0
+	WORD $0x54ffeba1 // b.ne 0x1314
 	WORD $0x9101b96b // add x11, x11, #110
 	WORD $0x9101b94a // add x10, x10, #110
 	WORD $0x9101b929 // add x9, x9, #110
 	WORD $0x9101b908 // add x8, x8, #110
 	WORD $0xf10022d6 // subs x22, x22, #8
-	WORD $0x54ffe98c // b.gt 0x1374
-	WORD $0x14000101 // b 0x1a4c
+	WORD $0x54ffe98c // b.gt 0x12e8
+	WORD $0x14000188 // b 0x1bdc
 	WORD $0xf10006df // cmp x22, #1
-	WORD $0x54001feb // b.lt 0x1a4c
+	WORD $0x540030cb // b.lt 0x1bdc
+	WORD $0x8b160ec8 // add x8, x22, x22, lsl #3
+	WORD $0xd10006ac // sub x12, x21, #1
+	WORD $0x52800049 // mov w9, #2
+	WORD $0xf1000d9f // cmp x12, #3
+	WORD $0x4f00e5e0 // movi v0.16b, #15
+	WORD $0x4f07e701 // movi v1.16b, #248
+	WORD $0xd37ff90b // lsl x11, x8, #1
+	WORD $0x52800068 // mov w8, #3
+	WORD $0x4f046402 // movi v2.4s, #128, lsl #24
+	WORD $0x9a88b188 // csel x8, x12, x8, lt
+	WORD $0xf100099f // cmp x12, #2
+	WORD $0x9a89b189 // csel x9, x12, x9, lt
+	WORD $0xf100059f // cmp x12, #1
+	WORD $0x9b085d68 // madd x8, x11, x8, x23
+	WORD $0x9a9fb58a // csinc x10, x12, xzr, lt
+	WORD $0x8a8cfd8c // and x12, x12, x12, asr #63
+	WORD $0x9b095d69 // madd x9, x11, x9, x23
+	WORD $0x9b0a5d6a // madd x10, x11, x10, x23
+	WORD $0x9b0c5d6b // madd x11, x11, x12, x23
+	WORD $0x910006cc // add x12, x22, #1
+	WORD $0x7d400163 // ldr h3, [x11]
+	WORD $0x4f07e706 // movi v6.16b, #248
+	WORD $0x3cc02164 // ldur q4, [x11, #2]
+	WORD $0x4f07e708 // movi v8.16b, #248
+	WORD $0x4f07e70a // movi v10.16b, #248
+	WORD $0x0d404943 // ld1 { v3.h }[1], [x10]
+	WORD $0x4f07e70c // movi v12.16b, #248
+	WORD $0x4e201c85 // and v5.16b, v4.16b, v0.16b
+	WORD $0xd100058c // sub x12, x12, #1
+	WORD $0x9100496b // add x11, x11, #18
+	WORD $0x6f0c1486 // usra v6.16b, v4.16b, #4
+	WORD $0x3cc02144 // ldur q4, [x10, #2]
+	WORD $0x9100494a // add x10, x10, #18
+	WORD $0x0d405123 // ld1 { v3.h }[2], [x9]
+	WORD $0xf100059f // cmp x12, #1
+	WORD $0x4e201c87 // and v7.16b, v4.16b, v0.16b
+	WORD $0x6f0c1488 // usra v8.16b, v4.16b, #4
+	WORD $0x3cc02124 // ldur q4, [x9, #2]
+	WORD $0x4e2184a5 // add v5.16b, v5.16b, v1.16b
+	WORD $0x91004929 // add x9, x9, #18
+	WORD $0x0d405903 // ld1 { v3.h }[3], [x8]
+	WORD $0x4e201c89 // and v9.16b, v4.16b, v0.16b
+	WORD $0x6f0c148a // usra v10.16b, v4.16b, #4
+	WORD $0x3cc02104 // ldur q4, [x8, #2]
+	WORD $0x4e2184e7 // add v7.16b, v7.16b, v1.16b
+	WORD $0x3d802b02 // str q2, [x24, #160]
+	WORD $0x91004908 // add x8, x8, #18
+	WORD $0x4e201c8b // and v11.16b, v4.16b, v0.16b
+	WORD $0x4e218529 // add v9.16b, v9.16b, v1.16b
+	WORD $0x6f0c148c // usra v12.16b, v4.16b, #4
+	WORD $0x4e8728a4 // trn1 v4.4s, v5.4s, v7.4s
+	WORD $0x4e8768a5 // trn2 v5.4s, v5.4s, v7.4s
+	WORD $0x0e217863 // fcvtl v3.4s, v3.4h
+	WORD $0x4e21856b // add v11.16b, v11.16b, v1.16b
+	WORD $0x4ea51cad // mov v13.16b, v5.16b
+	WORD $0x3d802303 // str q3, [x24, #128]
+	WORD $0x4e8b2927 // trn1 v7.4s, v9.4s, v11.4s
+	WORD $0x4e8b6929 // trn2 v9.4s, v9.4s, v11.4s
+	WORD $0x4ea41c8b // mov v11.16b, v4.16b
+	WORD $0x6e1804eb // mov v11.d[1], v7.d[0]
+	WORD $0x4ec77884 // zip2 v4.2d, v4.2d, v7.2d
+	WORD $0x4e8828c7 // trn1 v7.4s, v6.4s, v8.4s
+	WORD $0x4e8868c6 // trn2 v6.4s, v6.4s, v8.4s
+	WORD $0x6e18052d // mov v13.d[1], v9.d[0]
+	WORD $0x4ec978a5 // zip2 v5.2d, v5.2d, v9.2d
+	WORD $0x4e8c2948 // trn1 v8.4s, v10.4s, v12.4s
+	WORD $0x4e8c6949 // trn2 v9.4s, v10.4s, v12.4s
+	WORD $0x4ea71cea // mov v10.16b, v7.16b
+	WORD $0x4ea61ccc // mov v12.16b, v6.16b
+	WORD $0xad00370b // stp q11, q13, [x24]
+	WORD $0x4ec878e7 // zip2 v7.2d, v7.2d, v8.2d
+	WORD $0x4ec978c6 // zip2 v6.2d, v6.2d, v9.2d
+	WORD $0xad011704 // stp q4, q5, [x24, #32]
+	WORD $0x6e18050a // mov v10.d[1], v8.d[0]
+	WORD $0x6e18052c // mov v12.d[1], v9.d[0]
+	WORD $0xad031b07 // stp q7, q6, [x24, #96]
+	WORD $0xad02330a // stp q10, q12, [x24, #64]
+	WORD $0x91030318 // add x24, x24, #192
+	WORD $0x54fff8c8 // b.hi 0x1618
+	WORD $0x14000136 // b 0x1bdc
+	WORD $0xf10006df // cmp x22, #1
+	WORD $0x5400268b // b.lt 0x1bdc
+	WORD $0x8b1606c8 // add x8, x22, x22, lsl #1
+	WORD $0xd280402d // mov x13, #513
+	WORD $0xd10006ac // sub x12, x21, #1
+	WORD $0xf2a1008d // movk x13, #2052, lsl #16
+	WORD $0xf1000d9f // cmp x12, #3
+	WORD $0x52800049 // mov w9, #2
+	WORD $0xd37df10b // lsl x11, x8, #3
+	WORD $0x52800068 // mov w8, #3
+	WORD $0xf2c4020d // movk x13, #8208, lsl #32
+	WORD $0x9a88b188 // csel x8, x12, x8, lt
+	WORD $0xf100099f // cmp x12, #2
+	WORD $0xf2f0080d // movk x13, #32832, lsl #48
+	WORD $0x9a89b189 // csel x9, x12, x9, lt
+	WORD $0xf100059f // cmp x12, #1
+	WORD $0xaa0d03ee // mov x14, x13
+	WORD $0x9a9fb58a // csinc x10, x12, xzr, lt
+	WORD $0x8a8cfd8c // and x12, x12, x12, asr #63
+	WORD $0x9e6701a0 // fmov d0, x13
+	WORD $0x9b085d68 // madd x8, x11, x8, x23
+	WORD $0x4f00e5e1 // movi v1.16b, #15
+	WORD $0x4f00e602 // movi v2.16b, #16
+	WORD $0x9b095d69 // madd x9, x11, x9, x23
+	WORD $0x4e181dc0 // mov v0.d[1], x14
+	WORD $0x9b0a5d6a // madd x10, x11, x10, x23
+	WORD $0x9b0c5d6b // madd x11, x11, x12, x23
+	WORD $0x910006cc // add x12, x22, #1
+	WORD $0x7d400163 // ldr h3, [x11]
+	WORD $0xaa0a03ed // mov x13, x10
+	WORD $0xaa0903ee // mov x14, x9
+	WORD $0xaa0803ef // mov x15, x8
+	WORD $0x0ddf49a3 // ld1 { v3.h }[1], [x13], #2
+	WORD $0xd100058c // sub x12, x12, #1
+	WORD $0xf100059f // cmp x12, #1
+	WORD $0x0ddf51c3 // ld1 { v3.h }[2], [x14], #2
+	WORD $0x0ddf59e3 // ld1 { v3.h }[3], [x15], #2
+	WORD $0x7d400564 // ldr h4, [x11, #2]
+	WORD $0x3cc08167 // ldur q7, [x11, #8]
+	WORD $0x3cc08149 // ldur q9, [x10, #8]
+	WORD $0x0d4049a4 // ld1 { v4.h }[1], [x13]
+	WORD $0x9100116d // add x13, x11, #4
+	WORD $0x0d40c1a8 // ld1r { v8.8b }, [x13]
+	WORD $0x4e211ce5 // and v5.16b, v7.16b, v1.16b
+	WORD $0x9100196d // add x13, x11, #6
+	WORD $0x0e217863 // fcvtl v3.4s, v3.4h
+	WORD $0x0d4051c4 // ld1 { v4.h }[2], [x14]
+	WORD $0x9100156e // add x14, x11, #5
+	WORD $0x0d40c1c6 // ld1r { v6.8b }, [x14]
+	WORD $0x91001d6e // add x14, x11, #7
+	WORD $0x9100616b // add x11, x11, #24
+	WORD $0x0d4059e4 // ld1 { v4.h }[3], [x15]
+	WORD $0x6e1804c8 // mov v8.d[1], v6.d[0]
+	WORD $0x0e217884 // fcvtl v4.4s, v4.4h
+	WORD $0x4e201d06 // and v6.16b, v8.16b, v0.16b
+	WORD $0x0d40c1a8 // ld1r { v8.8b }, [x13]
+	WORD $0x9100114d // add x13, x10, #4
+	WORD $0x0d40c1aa // ld1r { v10.8b }, [x13]
+	WORD $0x9100194d // add x13, x10, #6
+	WORD $0x6ea0f884 // fneg v4.4s, v4.4s
+	WORD $0x4e2098c6 // cmeq v6.16b, v6.16b, #0
+	WORD $0x4e661c46 // bic v6.16b, v2.16b, v6.16b
+	WORD $0x4ea51cc6 // orr v6.16b, v6.16b, v5.16b
+	WORD $0x0d40c1c5 // ld1r { v5.8b }, [x14]
+	WORD $0x9100154e // add x14, x10, #5
+	WORD $0x6e1804a8 // mov v8.d[1], v5.d[0]
+	WORD $0x4e201d05 // and v5.16b, v8.16b, v0.16b
+	WORD $0x0d40c1c8 // ld1r { v8.8b }, [x14]
+	WORD $0x91001d4e // add x14, x10, #7
+	WORD $0x9100614a // add x10, x10, #24
+	WORD $0x6e18050a // mov v10.d[1], v8.d[0]
+	WORD $0x4e2098a5 // cmeq v5.16b, v5.16b, #0
+	WORD $0x4e651c45 // bic v5.16b, v2.16b, v5.16b
+	WORD $0x4e201d48 // and v8.16b, v10.16b, v0.16b
+	WORD $0x0d40c1aa // ld1r { v10.8b }, [x13]
+	WORD $0x9100112d // add x13, x9, #4
+	WORD $0x0d40c1ac // ld1r { v12.8b }, [x13]
+	WORD $0x9100192d // add x13, x9, #6
+	WORD $0x6f0c14e5 // usra v5.16b, v7.16b, #4
+	WORD $0x4e211d27 // and v7.16b, v9.16b, v1.16b
+	WORD $0x4e209908 // cmeq v8.16b, v8.16b, #0
+	WORD $0x4e681c48 // bic v8.16b, v2.16b, v8.16b
+	WORD $0x4ea71d08 // orr v8.16b, v8.16b, v7.16b
+	WORD $0x0d40c1c7 // ld1r { v7.8b }, [x14]
+	WORD $0x9100152e // add x14, x9, #5
+	WORD $0x0d40c1cb // ld1r { v11.8b }, [x14]
+	WORD $0x91001d2e // add x14, x9, #7
+	WORD $0x6e1804ea // mov v10.d[1], v7.d[0]
+	WORD $0x6e18056c // mov v12.d[1], v11.d[0]
+	WORD $0x4e201d47 // and v7.16b, v10.16b, v0.16b
+	WORD $0x4e201d8b // and v11.16b, v12.16b, v0.16b
+	WORD $0x0d40c1ac // ld1r { v12.8b }, [x13]
+	WORD $0x9100110d // add x13, x8, #4
+	WORD $0x0d40c1ae // ld1r { v14.8b }, [x13]
+	WORD $0x9100190d // add x13, x8, #6
+	WORD $0x4e2098e7 // cmeq v7.16b, v7.16b, #0
+	WORD $0x4e20996b // cmeq v11.16b, v11.16b, #0
+	WORD $0x4e671c47 // bic v7.16b, v2.16b, v7.16b
+	WORD $0x4e6b1c4b // bic v11.16b, v2.16b, v11.16b
+	WORD $0x6f0c1527 // usra v7.16b, v9.16b, #4
+	WORD $0x3cc08129 // ldur q9, [x9, #8]
+	WORD $0x91006129 // add x9, x9, #24
+	WORD $0x4e211d2a // and v10.16b, v9.16b, v1.16b
+	WORD $0x4eaa1d6a // orr v10.16b, v11.16b, v10.16b
+	WORD $0x0d40c1cb // ld1r { v11.8b }, [x14]
+	WORD $0x9100150e // add x14, x8, #5
+	WORD $0x0d40c1cd // ld1r { v13.8b }, [x14]
+	WORD $0x91001d0e // add x14, x8, #7
+	WORD $0x6e18056c // mov v12.d[1], v11.d[0]
+	WORD $0x6e1805ae // mov v14.d[1], v13.d[0]
+	WORD $0x4e201d8b // and v11.16b, v12.16b, v0.16b
+	WORD $0x4e201dcd // and v13.16b, v14.16b, v0.16b
+	WORD $0x0d40c1ae // ld1r { v14.8b }, [x13]
+	WORD $0x4e20996b // cmeq v11.16b, v11.16b, #0
+	WORD $0x4e2099ad // cmeq v13.16b, v13.16b, #0
+	WORD $0x4e6b1c4b // bic v11.16b, v2.16b, v11.16b
+	WORD $0x4e6d1c4d // bic v13.16b, v2.16b, v13.16b
+	WORD $0x6f0c152b // usra v11.16b, v9.16b, #4
+	WORD $0x3cc08109 // ldur q9, [x8, #8]
+	WORD $0x91006108 // add x8, x8, #24
+	WORD $0x4e211d2c // and v12.16b, v9.16b, v1.16b
+	WORD $0x4eac1dac // orr v12.16b, v13.16b, v12.16b
+	WORD $0x0d40c1cd // ld1r { v13.8b }, [x14]
+	WORD $0x3d802303 // str q3, [x24, #128]
+	WORD $0x3d802b04 // str q4, [x24, #160]
+	WORD $0x6e1805ae // mov v14.d[1], v13.d[0]
+	WORD $0x4e201dcd // and v13.16b, v14.16b, v0.16b
+	WORD $0x4e2099ad // cmeq v13.16b, v13.16b, #0
+	WORD $0x4e6d1c4d // bic v13.16b, v2.16b, v13.16b
+	WORD $0x6f0c152d // usra v13.16b, v9.16b, #4
+	WORD $0x4e8828c9 // trn1 v9.4s, v6.4s, v8.4s
+	WORD $0x4e8868c6 // trn2 v6.4s, v6.4s, v8.4s
+	WORD $0x4e8c2948 // trn1 v8.4s, v10.4s, v12.4s
+	WORD $0x4e8c694a // trn2 v10.4s, v10.4s, v12.4s
+	WORD $0x4ea91d2c // mov v12.16b, v9.16b
+	WORD $0x4ea61cce // mov v14.16b, v6.16b
+	WORD $0x4eca78c6 // zip2 v6.2d, v6.2d, v10.2d
+	WORD $0x6e18050c // mov v12.d[1], v8.d[0]
+	WORD $0x4ec87928 // zip2 v8.2d, v9.2d, v8.2d
+	WORD $0x4e8728a9 // trn1 v9.4s, v5.4s, v7.4s
+	WORD $0x4e8768a5 // trn2 v5.4s, v5.4s, v7.4s
+	WORD $0x6e18054e // mov v14.d[1], v10.d[0]
+	WORD $0x4e8d2967 // trn1 v7.4s, v11.4s, v13.4s
+	WORD $0x4e8d696a // trn2 v10.4s, v11.4s, v13.4s
+	WORD $0x4ea91d2b // mov v11.16b, v9.16b
+	WORD $0xad011b08 // stp q8, q6, [x24, #32]
+	WORD $0x4ea51cad // mov v13.16b, v5.16b
+	WORD $0xad003b0c // stp q12, q14, [x24]
+	WORD $0x4eca78a5 // zip2 v5.2d, v5.2d, v10.2d
+	WORD $0x6e1804eb // mov v11.d[1], v7.d[0]
+	WORD $0x4ec77927 // zip2 v7.2d, v9.2d, v7.2d
+	WORD $0x6e18054d // mov v13.d[1], v10.d[0]
+	WORD $0xad031707 // stp q7, q5, [x24, #96]
+	WORD $0xad02370b // stp q11, q13, [x24, #64]
+	WORD $0x91030318 // add x24, x24, #192
+	WORD $0x54fff028 // b.hi 0x1778
+	WORD $0x14000099 // b 0x1bdc
+	WORD $0xf10006df // cmp x22, #1
+	WORD $0x540012eb // b.lt 0x1bdc
+	WORD $0x8b160ac8 // add x8, x22, x22, lsl #2
+	WORD $0xd10006ac // sub x12, x21, #1
+	WORD $0x52800049 // mov w9, #2
+	WORD $0xf1000d9f // cmp x12, #3
+	WORD $0x4f00e5e0 // movi v0.16b, #15
+	WORD $0xd37ef50b // lsl x11, x8, #2
+	WORD $0x52800068 // mov w8, #3
+	WORD $0x9a88b188 // csel x8, x12, x8, lt
+	WORD $0xf100099f // cmp x12, #2
+	WORD $0x9a89b189 // csel x9, x12, x9, lt
+	WORD $0xf100059f // cmp x12, #1
+	WORD $0x9b085d68 // madd x8, x11, x8, x23
+	WORD $0x9a9fb58a // csinc x10, x12, xzr, lt
+	WORD $0x8a8cfd8c // and x12, x12, x12, asr #63
+	WORD $0x9b095d69 // madd x9, x11, x9, x23
+	WORD $0x9b0a5d6a // madd x10, x11, x10, x23
+	WORD $0x9b0c5d6b // madd x11, x11, x12, x23
+	WORD $0x910006cc // add x12, x22, #1
+	WORD $0x7d400161 // ldr h1, [x11]
+	WORD $0xaa0a03ed // mov x13, x10
+	WORD $0xaa0903ee // mov x14, x9
+	WORD $0xaa0803ef // mov x15, x8
+	WORD $0x0ddf49a1 // ld1 { v1.h }[1], [x13], #2
+	WORD $0xd100058c // sub x12, x12, #1
+	WORD $0xf100059f // cmp x12, #1
+	WORD $0x0ddf51c1 // ld1 { v1.h }[2], [x14], #2
+	WORD $0x0ddf59e1 // ld1 { v1.h }[3], [x15], #2
+	WORD $0x7d400562 // ldr h2, [x11, #2]
+	WORD $0x3cc04163 // ldur q3, [x11, #4]
+	WORD $0x3cc04145 // ldur q5, [x10, #4]
+	WORD $0x3cc04127 // ldur q7, [x9, #4]
+	WORD $0x3cc04109 // ldur q9, [x8, #4]
+	WORD $0x0d4049a2 // ld1 { v2.h }[1], [x13]
+	WORD $0x6f0c0464 // ushr v4.16b, v3.16b, #4
+	WORD $0x6f0c04a6 // ushr v6.16b, v5.16b, #4
+	WORD $0x4e201c63 // and v3.16b, v3.16b, v0.16b
+	WORD $0x4e201ca5 // and v5.16b, v5.16b, v0.16b
+	WORD $0x6f0c04e8 // ushr v8.16b, v7.16b, #4
+	WORD $0x6f0c052a // ushr v10.16b, v9.16b, #4
+	WORD $0x0d4051c2 // ld1 { v2.h }[2], [x14]
+	WORD $0x0e217821 // fcvtl v1.4s, v1.4h
+	WORD $0x9100516b // add x11, x11, #20
+	WORD $0x4e201c84 // and v4.16b, v4.16b, v0.16b
+	WORD $0x9100514a // add x10, x10, #20
+	WORD $0x91005129 // add x9, x9, #20
+	WORD $0x4e85286b // trn1 v11.4s, v3.4s, v5.4s
+	WORD $0x4e856863 // trn2 v3.4s, v3.4s, v5.4s
+	WORD $0x4e201ce5 // and v5.16b, v7.16b, v0.16b
+	WORD $0x4e201d27 // and v7.16b, v9.16b, v0.16b
+	WORD $0x0d4059e2 // ld1 { v2.h }[3], [x15]
+	WORD $0x91005108 // add x8, x8, #20
+	WORD $0x3d802301 // str q1, [x24, #128]
+	WORD $0x4e8728a9 // trn1 v9.4s, v5.4s, v7.4s
+	WORD $0x4e8768a5 // trn2 v5.4s, v5.4s, v7.4s
+	WORD $0x4ea31c6c // mov v12.16b, v3.16b
+	WORD $0x4eab1d67 // mov v7.16b, v11.16b
+	WORD $0x0e217842 // fcvtl v2.4s, v2.4h
+	WORD $0x6e1804ac // mov v12.d[1], v5.d[0]
+	WORD $0x4ec57863 // zip2 v3.2d, v3.2d, v5.2d
+	WORD $0x4e201cc5 // and v5.16b, v6.16b, v0.16b
+	WORD $0x6e180527 // mov v7.d[1], v9.d[0]
+	WORD $0x4ec97969 // zip2 v9.2d, v11.2d, v9.2d
+	WORD $0x6ea0f842 // fneg v2.4s, v2.4s
+	WORD $0x4e852886 // trn1 v6.4s, v4.4s, v5.4s
+	WORD $0x4e856884 // trn2 v4.4s, v4.4s, v5.4s
+	WORD $0x4e201d05 // and v5.16b, v8.16b, v0.16b
+	WORD $0x4e201d48 // and v8.16b, v10.16b, v0.16b
+	WORD $0xad003307 // stp q7, q12, [x24]
+	WORD $0xad010f09 // stp q9, q3, [x24, #32]
+	WORD $0x4e8828aa // trn1 v10.4s, v5.4s, v8.4s
+	WORD $0x4e8868a5 // trn2 v5.4s, v5.4s, v8.4s
+	WORD $0x4ea61cc8 // mov v8.16b, v6.16b
+	WORD $0x4ea41c8b // mov v11.16b, v4.16b
+	WORD $0x3d802b02 // str q2, [x24, #160]
+	WORD $0x6e180548 // mov v8.d[1], v10.d[0]
+	WORD $0x6e1804ab // mov v11.d[1], v5.d[0]
+	WORD $0x4eca78c6 // zip2 v6.2d, v6.2d, v10.2d
+	WORD $0x4ec57884 // zip2 v4.2d, v4.2d, v5.2d
+	WORD $0xad022f08 // stp q8, q11, [x24, #64]
+	WORD $0xad031306 // stp q6, q4, [x24, #96]
+	WORD $0x91030318 // add x24, x24, #192
+	WORD $0x54fff828 // b.hi 0x19cc
+	WORD $0x14000044 // b 0x1bdc
+	WORD $0xf10006df // cmp x22, #1
+	WORD $0x5400084b // b.lt 0x1bdc
 	WORD $0x8b1612c8 // add x8, x22, x22, lsl #4
 	WORD $0xd10006ac // sub x12, x21, #1
 	WORD $0x52800049 // mov w9, #2
@@ -4283,196 +4667,7 @@ TEXT ·unpackColumns(SB), NOSPLIT|NOFRAME, $0-40
 	WORD $0xad030f05 // stp q5, q3, [x24, #96]
 	WORD $0xad022b09 // stp q9, q10, [x24, #64]
 	WORD $0x91030318 // add x24, x24, #192
-	WORD $0x54fffa48 // b.hi 0x169c
-	WORD $0x140000bd // b 0x1a4c
-	WORD $0xf10006df // cmp x22, #1
-	WORD $0x5400176b // b.lt 0x1a4c
-	WORD $0xd343fec8 // lsr x8, x22, #3
-	WORD $0x52801a49 // mov w9, #210
-	WORD $0xd10006ac // sub x12, x21, #1
-	WORD $0xf1000d9f // cmp x12, #3
-	WORD $0x4f00e5e0 // movi v0.16b, #15
-	WORD $0x4f01e601 // movi v1.16b, #48
-	WORD $0x9b097d0b // mul x11, x8, x9
-	WORD $0x52800068 // mov w8, #3
-	WORD $0x52800049 // mov w9, #2
-	WORD $0x9a88b188 // csel x8, x12, x8, lt
-	WORD $0xf100099f // cmp x12, #2
-	WORD $0x4f07e402 // movi v2.16b, #224
-	WORD $0x9a89b189 // csel x9, x12, x9, lt
-	WORD $0xf100059f // cmp x12, #1
-	WORD $0x6f00e403 // movi v3.2d, #0000000000000000
-	WORD $0x9a9fb58a // csinc x10, x12, xzr, lt
-	WORD $0x8a8cfd8c // and x12, x12, x12, asr #63
-	WORD $0x9b085d68 // madd x8, x11, x8, x23
-	WORD $0x9b095d69 // madd x9, x11, x9, x23
-	WORD $0x9b0a5d6a // madd x10, x11, x10, x23
-	WORD $0x9b0c5d6b // madd x11, x11, x12, x23
-	WORD $0x7d41a164 // ldr h4, [x11, #208]
-	WORD $0x9103414c // add x12, x10, #208
-	WORD $0x9103412d // add x13, x9, #208
-	WORD $0x9103410e // add x14, x8, #208
-	WORD $0x0d404984 // ld1 { v4.h }[1], [x12]
-	WORD $0x5280182c // mov w12, #193
-	WORD $0x0d4051a4 // ld1 { v4.h }[2], [x13]
-	WORD $0x2a1f03ed // mov w13, wzr
-	WORD $0x0d4059c4 // ld1 { v4.h }[3], [x14]
-	WORD $0xaa1f03ee // mov x14, xzr
-	WORD $0x0e217884 // fcvtl v4.4s, v4.4h
-	WORD $0x53027db1 // lsr w17, w13, #2
-	WORD $0x1100fd93 // add w19, w12, #63
-	WORD $0x121e0274 // and w20, w19, #0x4
-	WORD $0x121f0673 // and w19, w19, #0x6
-	WORD $0x927b01d0 // and x16, x14, #0x20
-	WORD $0xd37a7e2f // ubfiz x15, x17, #6, #32
-	WORD $0xd37b7e31 // ubfiz x17, x17, #5, #32
-	WORD $0x4b1403f4 // neg w20, w20
-	WORD $0x4e010e89 // dup v9.16b, w20
-	WORD $0x4b1303f3 // neg w19, w19
-	WORD $0x8b110174 // add x20, x11, x17
-	WORD $0x4e010e6a // dup v10.16b, w19
-	WORD $0x8b100173 // add x19, x11, x16
-	WORD $0xad441e86 // ldp q6, q7, [x20, #128]
-	WORD $0x8b0f0273 // add x19, x19, x15
-	WORD $0x3dc00265 // ldr q5, [x19]
-	WORD $0x8b110154 // add x20, x10, x17
-	WORD $0xad442e88 // ldp q8, q11, [x20, #128]
-	WORD $0x8b110134 // add x20, x9, x17
-	WORD $0x6e2a44c6 // ushl v6.16b, v6.16b, v10.16b
-	WORD $0x6e2944a5 // ushl v5.16b, v5.16b, v9.16b
-	WORD $0x6e2a44e7 // ushl v7.16b, v7.16b, v10.16b
-	WORD $0xad44368c // ldp q12, q13, [x20, #128]
-	WORD $0x6e2a4508 // ushl v8.16b, v8.16b, v10.16b
-	WORD $0x6e2a456b // ushl v11.16b, v11.16b, v10.16b
-	WORD $0x8b0c0134 // add x20, x9, x12
-	WORD $0x4f0c54c6 // shl v6.16b, v6.16b, #4
-	WORD $0x4e201ca5 // and v5.16b, v5.16b, v0.16b
-	WORD $0x4f0c54e7 // shl v7.16b, v7.16b, #4
-	WORD $0x6e2a458c // ushl v12.16b, v12.16b, v10.16b
-	WORD $0x6e2a45ad // ushl v13.16b, v13.16b, v10.16b
-	WORD $0xd1000695 // sub x21, x20, #1
-	WORD $0x4f0c5508 // shl v8.16b, v8.16b, #4
-	WORD $0x4f0c556b // shl v11.16b, v11.16b, #4
-	WORD $0x8b0c0117 // add x23, x8, x12
-	WORD $0x4e211cc6 // and v6.16b, v6.16b, v1.16b
-	WORD $0x4e211ce7 // and v7.16b, v7.16b, v1.16b
-	WORD $0xd10006f9 // sub x25, x23, #1
-	WORD $0x4f0c558c // shl v12.16b, v12.16b, #4
-	WORD $0x4f0c55ad // shl v13.16b, v13.16b, #4
-	WORD $0x910081ce // add x14, x14, #32
-	WORD $0x4e211d08 // and v8.16b, v8.16b, v1.16b
-	WORD $0x4e211d6b // and v11.16b, v11.16b, v1.16b
-	WORD $0x110005ad // add w13, w13, #1
-	WORD $0x4ea51cc5 // orr v5.16b, v6.16b, v5.16b
-	WORD $0x4e211d8c // and v12.16b, v12.16b, v1.16b
-	WORD $0x4e211dad // and v13.16b, v13.16b, v1.16b
-	WORD $0x4e2284a6 // add v6.16b, v5.16b, v2.16b
-	WORD $0x3dc00665 // ldr q5, [x19, #16]
-	WORD $0x8b100153 // add x19, x10, x16
-	WORD $0x8b0f0273 // add x19, x19, x15
-	WORD $0x6e2944a5 // ushl v5.16b, v5.16b, v9.16b
-	WORD $0x4e201ca5 // and v5.16b, v5.16b, v0.16b
-	WORD $0x4ea51ce5 // orr v5.16b, v7.16b, v5.16b
-	WORD $0x3dc00267 // ldr q7, [x19]
-	WORD $0x6e2944e7 // ushl v7.16b, v7.16b, v9.16b
-	WORD $0x4e2284a5 // add v5.16b, v5.16b, v2.16b
-	WORD $0x4e201ce7 // and v7.16b, v7.16b, v0.16b
-	WORD $0x4ea71d07 // orr v7.16b, v8.16b, v7.16b
-	WORD $0x4e2284e8 // add v8.16b, v7.16b, v2.16b
-	WORD $0x3dc00667 // ldr q7, [x19, #16]
-	WORD $0x8b100133 // add x19, x9, x16
-	WORD $0x8b0f0273 // add x19, x19, x15
-	WORD $0x8b100110 // add x16, x8, x16
-	WORD $0x6e2944e7 // ushl v7.16b, v7.16b, v9.16b
-	WORD $0x8b0f020f // add x15, x16, x15
-	WORD $0x8b110110 // add x16, x8, x17
-	WORD $0x3dc0220e // ldr q14, [x16, #128]
-	WORD $0x8b0c0151 // add x17, x10, x12
-	WORD $0x4e8828cf // trn1 v15.4s, v6.4s, v8.4s
-	WORD $0x4e8868c6 // trn2 v6.4s, v6.4s, v8.4s
-	WORD $0x4e201ce7 // and v7.16b, v7.16b, v0.16b
-	WORD $0x6e2a45ce // ushl v14.16b, v14.16b, v10.16b
-	WORD $0x4ea71d67 // orr v7.16b, v11.16b, v7.16b
-	WORD $0x3dc0026b // ldr q11, [x19]
-	WORD $0x4f0c55ce // shl v14.16b, v14.16b, #4
-	WORD $0x4ea61cd0 // mov v16.16b, v6.16b
-	WORD $0x6e29456b // ushl v11.16b, v11.16b, v9.16b
-	WORD $0x4e211dce // and v14.16b, v14.16b, v1.16b
-	WORD $0x4e2284e7 // add v7.16b, v7.16b, v2.16b
-	WORD $0x4e201d6b // and v11.16b, v11.16b, v0.16b
-	WORD $0x4eab1d8b // orr v11.16b, v12.16b, v11.16b
-	WORD $0x4e22856c // add v12.16b, v11.16b, v2.16b
-	WORD $0x3dc0066b // ldr q11, [x19, #16]
-	WORD $0xd1000633 // sub x19, x17, #1
-	WORD $0x6e29456b // ushl v11.16b, v11.16b, v9.16b
-	WORD $0x4e201d6b // and v11.16b, v11.16b, v0.16b
-	WORD $0x4eab1dab // orr v11.16b, v13.16b, v11.16b
-	WORD $0x3dc001ed // ldr q13, [x15]
-	WORD $0x6e2945ad // ushl v13.16b, v13.16b, v9.16b
-	WORD $0x4e22856b // add v11.16b, v11.16b, v2.16b
-	WORD $0x4e201dad // and v13.16b, v13.16b, v0.16b
-	WORD $0x4ead1dcd // orr v13.16b, v14.16b, v13.16b
-	WORD $0x3dc005ee // ldr q14, [x15, #16]
-	WORD $0x8b0c016f // add x15, x11, x12
-	WORD $0x9100098c // add x12, x12, #2
-	WORD $0x6e2945c9 // ushl v9.16b, v14.16b, v9.16b
-	WORD $0x3dc0260e // ldr q14, [x16, #144]
-	WORD $0x385ff1f0 // ldurb w16, [x15, #-1]
-	WORD $0x4e2285ad // add v13.16b, v13.16b, v2.16b
-	WORD $0xf103459f // cmp x12, #209
-	WORD $0x6e2a45ca // ushl v10.16b, v14.16b, v10.16b
-	WORD $0x3d4001ee // ldr b14, [x15]
-	WORD $0x4e201d29 // and v9.16b, v9.16b, v0.16b
-	WORD $0x0d40122e // ld1 { v14.b }[4], [x17]
-	WORD $0x4e8d2988 // trn1 v8.4s, v12.4s, v13.4s
-	WORD $0x4e8d698c // trn2 v12.4s, v12.4s, v13.4s
-	WORD $0x4f0c554a // shl v10.16b, v10.16b, #4
-	WORD $0x4eaf1ded // mov v13.16b, v15.16b
-	WORD $0x4d40028e // ld1 { v14.b }[8], [x20]
-	WORD $0x4e211d4a // and v10.16b, v10.16b, v1.16b
-	WORD $0x6e180590 // mov v16.d[1], v12.d[0]
-	WORD $0x4ecc78c6 // zip2 v6.2d, v6.2d, v12.2d
-	WORD $0x4e8728ac // trn1 v12.4s, v5.4s, v7.4s
-	WORD $0x4e8768a5 // trn2 v5.4s, v5.4s, v7.4s
-	WORD $0x6e18050d // mov v13.d[1], v8.d[0]
-	WORD $0x4d4012ee // ld1 { v14.b }[12], [x23]
-	WORD $0x4ec879e8 // zip2 v8.2d, v15.2d, v8.2d
-	WORD $0x4ea91d49 // orr v9.16b, v10.16b, v9.16b
-	WORD $0x1e27020a // fmov s10, w16
-	WORD $0x4f3855ce // shl v14.4s, v14.4s, #24
-	WORD $0x4ea51caf // mov v15.16b, v5.16b
-	WORD $0x0d40126a // ld1 { v10.b }[4], [x19]
-	WORD $0x4e228529 // add v9.16b, v9.16b, v2.16b
-	WORD $0x4f2805ce // sshr v14.4s, v14.4s, #24
-	WORD $0x4d4002aa // ld1 { v10.b }[8], [x21]
-	WORD $0x4e892967 // trn1 v7.4s, v11.4s, v9.4s
-	WORD $0x4e896969 // trn2 v9.4s, v11.4s, v9.4s
-	WORD $0x4eac1d8b // mov v11.16b, v12.16b
-	WORD $0x4e21d9ce // scvtf v14.4s, v14.4s
-	WORD $0x4d40132a // ld1 { v10.b }[12], [x25]
-	WORD $0xad00430d // stp q13, q16, [x24]
-	WORD $0x6e1804eb // mov v11.d[1], v7.d[0]
-	WORD $0x6e18052f // mov v15.d[1], v9.d[0]
-	WORD $0x4ec77987 // zip2 v7.2d, v12.2d, v7.2d
-	WORD $0x4ec978a5 // zip2 v5.2d, v5.2d, v9.2d
-	WORD $0xad011b08 // stp q8, q6, [x24, #32]
-	WORD $0x4f38554a // shl v10.4s, v10.4s, #24
-	WORD $0x6e2edc8e // fmul v14.4s, v4.4s, v14.4s
-	WORD $0xad050f03 // stp q3, q3, [x24, #160]
-	WORD $0xad023f0b // stp q11, q15, [x24, #64]
-	WORD $0x4f28054a // sshr v10.4s, v10.4s, #24
-	WORD $0xad031707 // stp q7, q5, [x24, #96]
-	WORD $0x4e21d94a // scvtf v10.4s, v10.4s
-	WORD $0x6e2adc8a // fmul v10.4s, v4.4s, v10.4s
-	WORD $0xad043b0a // stp q10, q14, [x24, #128]
-	WORD $0x91030318 // add x24, x24, #192
-	WORD $0x54ffeda1 // b.ne 0x17e4
-	WORD $0x9103496b // add x11, x11, #210
-	WORD $0x9103494a // add x10, x10, #210
-	WORD $0x91034929 // add x9, x9, #210
-	WORD $0x91034908 // add x8, x8, #210
-	WORD $0xf10022d6 // subs x22, x22, #8
-	WORD $0x54ffeb8c // b.gt 0x17b8
+	WORD $0x54fffa48 // b.hi 0x1b20
 	WORD $0xd65f03c0 // ret
 	RET
 

@@ -32,11 +32,12 @@ type Backend struct {
 
 	kernels map[string]string // PTX module of each kernel, keyed by name
 
-	running sync.Mutex // held for the duration of a launch
+	// The running mutex is held for the duration of a launch. It is taken before mu.
+	running sync.Mutex
 	plan    simt.Plan
 	tuner   simt.Tuner
 
-	mu          sync.Mutex // guards all other use of the GPU
+	mu          sync.Mutex // guards every use of the stream, the staging buffer and the graphs
 	hasContext  bool
 	functions   map[string]uint64 // handles of the kernels compiled so far
 	idle        *time.Timer
@@ -70,7 +71,8 @@ func open(library string, number int, cuBLAS ...string) (*Backend, error) {
 	if r != success {
 		return nil, fmt.Errorf("%w: device %d: %s", ErrNoGPU, number, d.errorString(r))
 	}
-	b.gpu = device{driver: d, handle: p.handle}
+	b.gpu = device{driver: d, handle: p.handle, oversubscribes: usesWDDM(p)}
+	d.graphs.maxBuilt = maxBuiltNodes(p.driverVersion)
 	b.model, b.vram = p.name, simt.UsableMemory(p.memory)
 	b.uuid, b.total, b.exclusive = p.uuid, p.memory, p.computeMode == computeModeExclusiveProcess
 	b.description = fmt.Sprintf("%s, compute capability %d.%d, driver for CUDA %d.%d",
@@ -136,6 +138,8 @@ func (b *Backend) createContextLocked() error {
 
 // Close releases all of this process's resources on the GPU.
 func (b *Backend) Close() error {
+	b.running.Lock()
+	defer b.running.Unlock()
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for h := range b.bufs {
@@ -145,7 +149,8 @@ func (b *Backend) Close() error {
 	return nil
 }
 
-// destroyContextLocked frees pooled and scratch memory and destroys the CUDA context, if there is one.
+// destroyContextLocked frees pooled and scratch memory and destroys the CUDA context, if there is one. The caller
+// also holds b.running.
 func (b *Backend) destroyContextLocked() {
 	if b.idle != nil {
 		b.idle.Stop()
@@ -163,6 +168,8 @@ func (b *Backend) destroyContextLocked() {
 
 // closeIfIdle destroys the CUDA context if no buffers are allocated and all launches have been waited for.
 func (b *Backend) closeIfIdle() {
+	b.running.Lock() // The tuner must forget cuBLAS.
+	defer b.running.Unlock()
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.gpu.spans.Lock()

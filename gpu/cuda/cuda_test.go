@@ -22,6 +22,13 @@ const (
 	crashingGPU
 	compileErrorGPU
 	takenGPU // Another process uses it in exclusive-process mode.
+	spillingGPU
+)
+
+const (
+	fakeMemory = 512 << 20
+	// oldDriver is the compiler flag for CUDA 12.2, which Debian 12 ships.
+	oldDriver = "-DVERSION=12020"
 )
 
 // driver compiles the fake CUDA driver in testdata, which runs kernels on the CPU through OpenCL.

@@ -25,6 +25,7 @@ const (
 
 const (
 	attributeComputeMode     = 20
+	attributeTCCDriver       = 35
 	attributeCapabilityMajor = 75
 	attributeCapabilityMinor = 76
 
@@ -52,7 +53,7 @@ type driver struct {
 
 	graphs graphCache
 
-	deviceGetUUID, memGetInfo, eventElapsedTime dl.Func // optional
+	deviceGetUUID, memGetInfo, eventElapsedTime, streamQuery dl.Func // optional
 }
 
 // required lists the functions that every supported driver has. One that a driver may lack is bound with
@@ -128,7 +129,7 @@ func loadDriver(name string) (*driver, error) {
 	// Under MIG, the first version returns the UUID of the whole GPU, which is the one that NVML has sensors for.
 	library.Optional([]dl.Symbol{
 		{Name: "cuDeviceGetUuid", Func: &d.deviceGetUUID}, {Name: "cuMemGetInfo_v2", Func: &d.memGetInfo},
-		{Name: "cuEventElapsedTime", Func: &d.eventElapsedTime},
+		{Name: "cuEventElapsedTime", Func: &d.eventElapsedTime}, {Name: "cuStreamQuery", Func: &d.streamQuery},
 	})
 	return d, nil
 }
@@ -170,6 +171,7 @@ type properties struct {
 	memory        uint64 // total bytes
 	major, minor  int32  // compute capability
 	computeMode   int32
+	tcc           int32 // 1 if Windows drives the GPU without WDDM
 	driverVersion int32 // 1000 × major + 10 × minor
 }
 
@@ -185,6 +187,7 @@ func (d *driver) describe(ordinal int) (p properties, r result) {
 	r.then(d.deviceGetAttribute, uintptr(unsafe.Pointer(&p.major)), attributeCapabilityMajor, handle)
 	r.then(d.deviceGetAttribute, uintptr(unsafe.Pointer(&p.minor)), attributeCapabilityMinor, handle)
 	call(d.deviceGetAttribute, uintptr(unsafe.Pointer(&p.computeMode)), attributeComputeMode, handle)
+	call(d.deviceGetAttribute, uintptr(unsafe.Pointer(&p.tcc)), attributeTCCDriver, handle)
 	p.name = dl.BufferString(name[:])
 	var id [16]byte
 	if r == success && call(d.deviceGetUUID, uintptr(unsafe.Pointer(&id)), handle) == success {
@@ -200,6 +203,7 @@ type device struct {
 	context, stream uintptr
 	stage           staging
 	cuBLAS          cuBLAS
+	oversubscribes  bool // see usesWDDM
 
 	spans struct {
 		sync.Mutex
@@ -298,6 +302,9 @@ func (d *device) wait(event uintptr) (r result) {
 func (d *device) alloc(size uint64) (addr uint64, r result) {
 	r = d.enter()
 	defer d.leave()
+	if r == success && d.wouldSpill(size) {
+		return 0, outOfMemory
+	}
 	r.then(d.memAlloc, uintptr(unsafe.Pointer(&addr)), uintptr(size))
 	r.then(d.memsetD8Async, uintptr(addr), 0, uintptr(size), d.stream)
 	return addr, r

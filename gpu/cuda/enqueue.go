@@ -22,8 +22,16 @@ func (b *Backend) Enqueue(cmds []kernel.Command) (wait func() (time.Duration, er
 }
 
 // enqueue queues cmds a number of times, with the kernels that the tuner has chosen so far. The caller holds b.running.
+//
+// It holds b.mu throughout, because the batch table passes through the staging buffer that all transfers share, and
+// because an allocation may destroy the graphs.
 func (b *Backend) enqueue(cmds []kernel.Command, times int) (wait func() (time.Duration, error), err error) {
-	table, address, err := b.prepare(cmds)
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if !b.hasContext {
+		return nil, b.check("launch", invalidContext)
+	}
+	table, address, err := b.prepareLocked(cmds)
 	if table != nil {
 		err = b.check("write", b.gpu.copyIn(address, table))
 	}
@@ -38,10 +46,12 @@ func (b *Backend) enqueue(cmds []kernel.Command, times int) (wait func() (time.D
 	for i := 0; i < times && r == success; i++ {
 		r = d.run(b.plan.Launches, b.plan.Fast[simt.Graphs])
 	}
-	if r.then(d.eventRecord, s.end, d.stream); r != success {
+	r.then(d.eventRecord, s.end, d.stream)
+	if r != success {
 		b.returnSpan(s)
 		return nil, b.check("launch", r)
 	}
+	d.flush()
 	return func() (time.Duration, error) {
 		defer b.returnSpan(s)
 		took, r := d.await(s)

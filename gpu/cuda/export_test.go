@@ -46,7 +46,9 @@ func (b *Backend) Graphs() (n int) {
 
 // Launches plans cmds, reusing b's plan, and returns the number of kernel launches.
 func (b *Backend) Launches(cmds []kernel.Command) int {
-	_, _, _ = b.prepare(cmds)
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	_, _, _ = b.prepareLocked(cmds)
 	return len(b.plan.Launches)
 }
 
@@ -55,3 +57,6 @@ var Modules = modules
 
 // SetModules replaces the PTX that b gives its driver. It must be called before the first Alloc.
 func (b *Backend) SetModules(ptx map[string]string) { b.kernels = ptx }
+
+// AssumeWDDM makes b behave as it does on Windows and in WSL 2.
+func (b *Backend) AssumeWDDM() { b.gpu.oversubscribes = true }

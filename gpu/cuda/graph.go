@@ -12,9 +12,26 @@ import (
 // hundreds of lists because the cost of each is limited. Otherwise every step would build its graphs again.
 const maxNodes = 1 << 15
 
+// Drivers before CUDA 12.4 (version 550) take 64 KB of device memory for each node of an executable graph, according to
+// PyTorch's notes on CUDA graph trees. They get enough nodes for a decode step, which gains the most from a graph.
+const (
+	firstLeanDriver = 12040
+	oldNodeBytes    = 64 << 10
+	oldDriverNodes  = 2048
+)
+
+// maxBuiltNodes returns how many nodes all executable graphs may have with a version of the driver.
+func maxBuiltNodes(driverVersion int32) int {
+	if driverVersion < firstLeanDriver {
+		return oldDriverNodes
+	}
+	return maxNodes
+}
+
 // A graphCache turns launches that repeat the same kernels on the same weights into a CUDA graph, which the driver
 // starts with one call. Positions and seeds are not among their arguments, so a decode step replays its graphs
-// unchanged. If a size changes, only the nodes that have it are updated. Its methods need a current context.
+// unchanged. If a size changes, only the nodes that have it are updated. Its methods need a current context, and
+// Backend.mu.
 type graphCache struct {
 	supported                               bool
 	create, addKernelNode, instantiate      dl.Func
@@ -22,6 +39,17 @@ type graphCache struct {
 
 	graphs map[uint64]*graph // keyed by a hash of the sequence; nil for one that has run only once
 	nodes  int               // launches of all those sequences
+
+	built, maxBuilt int    // nodes of the executable graphs, and their limit
+	clock           uint64 // counts the launches that find has seen
+}
+
+// memory returns the most device memory that the graphs are known to take. NVIDIA gives no figure for newer drivers.
+func (c *graphCache) memory() uint64 {
+	if c.maxBuilt == oldDriverNodes {
+		return oldDriverNodes * oldNodeBytes
+	}
+	return 0
 }
 
 // A graph is a chain of kernel nodes.
@@ -29,6 +57,7 @@ type graph struct {
 	handle, exec uintptr // exec is zero if the driver has refused the graph
 	nodes        []uintptr
 	launches     []simt.Launch // what the nodes currently hold
+	lastUsed     uint64        // value of graphCache.clock
 }
 
 // A nodeParams is a CUDA_KERNEL_NODE_PARAMS_v1, which the symbols without a version suffix take.
@@ -65,6 +94,7 @@ func (c *graphCache) find(launches []simt.Launch) *graph {
 		// The layers of a model have the same kernels, and differ in their weights, which are operand B.
 		key = bits.RotateLeft64((key^launches[i].Function)*prime^launches[i].Addrs[2], 29) * prime
 	}
+	c.clock += uint64(len(launches))
 	g, seen := c.graphs[key]
 	switch {
 	case !seen:
@@ -73,6 +103,8 @@ func (c *graphCache) find(launches []simt.Launch) *graph {
 		}
 		c.graphs[key], c.nodes = nil, c.nodes+len(launches)
 		return nil
+	case g == nil && !c.evictFor(len(launches)):
+		return nil
 	case g == nil:
 		g = c.build(launches)
 		c.graphs[key] = g
@@ -80,7 +112,24 @@ func (c *graphCache) find(launches []simt.Launch) *graph {
 	if g.exec == 0 || !c.update(g, launches) {
 		return nil
 	}
+	g.lastUsed = c.clock
 	return g
+}
+
+// evictFor destroys unused graphs if that many more nodes would exceed the limit, and reports whether they fit then. It
+// spares those of the current step: with plain LRU, a step that exceeds the limit would rebuild all its graphs each
+// time.
+func (c *graphCache) evictFor(nodes int) bool {
+	for key, g := range c.graphs {
+		if c.built+nodes <= c.maxBuilt {
+			break
+		}
+		if g != nil && c.clock-g.lastUsed > maxNodes {
+			c.release(g)
+			c.graphs[key] = nil
+		}
+	}
+	return c.built+nodes <= c.maxBuilt
 }
 
 func paramsOf(l *simt.Launch) *nodeParams {
@@ -98,7 +147,10 @@ func (c *graphCache) build(launches []simt.Launch) *graph {
 			uintptr(min(i, 1)), uintptr(unsafe.Pointer(paramsOf(&launches[i]))))
 		previous = &g.nodes[i]
 	}
-	if r.then(c.instantiate, uintptr(unsafe.Pointer(&g.exec)), g.handle, 0); r != success {
+	r.then(c.instantiate, uintptr(unsafe.Pointer(&g.exec)), g.handle, 0)
+	if r == success {
+		c.built += len(launches)
+	} else {
 		g.exec = 0
 	}
 	return g
@@ -123,14 +175,22 @@ func (c *graphCache) update(g *graph, launches []simt.Launch) bool {
 	return true
 }
 
+// release destroys a graph. The driver lets launches of it that are in flight finish.
+func (c *graphCache) release(g *graph) {
+	if g.exec != 0 {
+		call(c.destroyExec, g.exec)
+		c.built -= len(g.launches)
+	}
+	if g.handle != 0 {
+		call(c.destroy, g.handle)
+	}
+}
+
 // clear destroys all graphs.
 func (c *graphCache) clear() {
 	for _, g := range c.graphs {
-		if g != nil && g.exec != 0 {
-			call(c.destroyExec, g.exec)
-		}
-		if g != nil && g.handle != 0 {
-			call(c.destroy, g.handle)
+		if g != nil {
+			c.release(g)
 		}
 	}
 	c.graphs, c.nodes = map[uint64]*graph{}, 0

@@ -30,19 +30,25 @@ func (b *Backend) UUID() string { return b.uuid }
 
 // ContextMemory returns the bytes of device memory that each process on the GPU needs for itself. Info.VRAM already
 // leaves room for one process.
-func (b *Backend) ContextMemory() uint64 { return min(contextMemory, b.total-b.vram) }
+func (b *Backend) ContextMemory() uint64 {
+	return min(contextMemory+b.gpu.graphs.memory(), b.total-b.vram)
+}
 
 // Exclusive reports whether the GPU is in exclusive-process mode, in which only one process at a time can have a context.
 func (b *Backend) Exclusive() bool { return b.exclusive }
 
 // Prepare creates the context and has the driver compile every kernel, which also fills the driver's JIT cache.
-func (b *Backend) Prepare() error {
+func (b *Backend) Prepare() error { return b.Compile(func(int, int, string) {}) }
+
+// Compile is like Prepare, and calls report before each kernel. The callback must not use b.
+func (b *Backend) Compile(report func(done, total int, name string)) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if err := b.createContextLocked(); err != nil {
 		return err
 	}
-	for _, name := range slices.Sorted(maps.Keys(b.kernels)) {
+	for i, name := range slices.Sorted(maps.Keys(b.kernels)) {
+		report(i, len(b.kernels), name)
 		_, _ = b.compile(name) // Some fast kernels need a newer GPU. A launch reports the error of any other.
 	}
 	return nil
@@ -53,9 +59,15 @@ func (b *Backend) Prepare() error {
 func (b *Backend) FreeMemory() (free uint64, ok bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	var total uint64
 	r := b.gpu.enter()
 	defer b.gpu.leave()
-	r.then(b.gpu.memGetInfo, uintptr(unsafe.Pointer(&free)), uintptr(unsafe.Pointer(&total)))
+	free, ok = b.gpu.freeMemory()
+	return free, ok && r == success
+}
+
+// freeMemory is FreeMemory for a context that is current.
+func (d *device) freeMemory() (free uint64, ok bool) {
+	var total uint64
+	r := call(d.memGetInfo, uintptr(unsafe.Pointer(&free)), uintptr(unsafe.Pointer(&total)))
 	return free, r == success
 }

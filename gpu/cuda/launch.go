@@ -59,11 +59,9 @@ func (d *device) run(launches []simt.Launch, useGraphs bool) (r result) {
 	return r
 }
 
-// prepare plans the kernel launches for cmds and allocates the scratch memory that they need. The caller must
+// prepareLocked plans the kernel launches for cmds and allocates the scratch memory that they need. The caller must
 // copy the returned table to its address before the first launch.
-func (b *Backend) prepare(cmds []kernel.Command) (table []byte, address uint64, err error) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
+func (b *Backend) prepareLocked(cmds []kernel.Command) (table []byte, address uint64, err error) {
 	p := &b.plan
 	p.Reset()
 	p.AddList(cmds, b.addressesLocked)

@@ -48,8 +48,8 @@ func (b *Backend) Alloc(size uint64) (kernel.Buffer, error) {
 	return kernel.Buffer(len(b.bufs) - 1), nil
 }
 
-// allocLocked returns zeroed device memory, from the pool if possible. If the GPU is out of memory, it empties the
-// pool and retries.
+// allocLocked returns zeroed device memory, from the pool if possible. If the GPU is out of memory, it calls
+// reclaimLocked and retries.
 func (b *Backend) allocLocked(size uint64) (buffer, error) {
 	if s := b.pool[size]; len(s) > 0 {
 		m := buffer{s[len(s)-1], size}
@@ -58,8 +58,7 @@ func (b *Backend) allocLocked(size uint64) (buffer, error) {
 		return m, b.check("zero", b.gpu.zero(m))
 	}
 	addr, r := b.gpu.alloc(size)
-	if r == outOfMemory && b.pooledBytes > 0 {
-		b.trimLocked()
+	if r == outOfMemory && b.reclaimLocked() {
 		addr, r = b.gpu.alloc(size)
 	}
 	return buffer{addr, size}, b.check("alloc", r)
@@ -89,6 +88,21 @@ func (b *Backend) freeLocked(h kernel.Buffer) {
 		b.pool[m.size] = append(b.pool[m.size], m.addr)
 		b.pooledBytes += m.size
 	}
+}
+
+// reclaimLocked frees the memory that only saves time, which is that of the pool and of the graphs. It reports whether
+// there was any.
+func (b *Backend) reclaimLocked() bool {
+	d := &b.gpu
+	if b.pooledBytes == 0 && d.graphs.built == 0 {
+		return false
+	}
+	b.trimLocked()
+	d.enter()
+	defer d.leave()
+	d.sync() // A graph keeps its memory while it is in flight. The retry reports an error.
+	d.graphs.clear()
+	return true
 }
 
 // trimLocked returns all pooled memory to the driver.

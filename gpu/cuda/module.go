@@ -76,12 +76,15 @@ func forTuring(module string) string {
 	return strings.Replace(module, ".target sm_70", ".target sm_75", 1)
 }
 
-// compile has the driver JIT-compile the named kernel and caches the result.
+// compile has the driver JIT-compile the named kernel and caches the result. The caller holds b.mu.
 func (b *Backend) compile(name string) (uint64, error) {
 	if f, ok := b.functions[name]; ok {
 		return f, nil
 	}
 	f, err := b.load(name, b.kernels[name])
+	if errors.Is(err, ErrMemory) && b.reclaimLocked() {
+		f, err = b.load(name, b.kernels[name])
+	}
 	// Future drivers may drop support for the sm_70 target, so retry with sm_75.
 	if err != nil && !errors.Is(err, ErrMemory) {
 		f, err = b.load(name, forTuring(b.kernels[name]))

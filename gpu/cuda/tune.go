@@ -22,6 +22,9 @@ func (d trialDevice) Launch(_ <-chan struct{}, cmds []kernel.Command) error { re
 
 // TimeLaunches implements selftest.Timer.
 func (d trialDevice) TimeLaunches(cmds []kernel.Command, times int) (time.Duration, error) {
+	if size := d.gpu.cacheSize(); size > 0 && isDecodeMatmul(cmds) {
+		return d.timeCold(cmds, times, size)
+	}
 	wait, err := d.enqueue(cmds, times)
 	if err != nil {
 		return 0, err
@@ -102,6 +105,13 @@ func (b *Backend) Choices(report func(done, total int, name string)) (all []kern
 		all = append(all, b.tuner.Choose(name))
 	}
 	return all, nil
+}
+
+// WithTuner calls f while nothing is launched. The backend must have a buffer if f prepares or runs a kernel.
+func (b *Backend) WithTuner(f func(*simt.Tuner)) {
+	b.running.Lock()
+	defer b.running.Unlock()
+	f(&b.tuner)
 }
 
 // PeakBandwidth returns the memory's theoretical bandwidth in bytes per second, or zero if the driver does not say.

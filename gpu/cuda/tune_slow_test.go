@@ -44,6 +44,37 @@ func TestTunerPrefersTheFastKernelUnlessItIsClearlySlower(t *testing.T) {
 	}
 }
 
+// Slow: it compiles a driver for each case.
+func TestDecodeKernelsAreTimedWithAColdCache(t *testing.T) {
+	for _, tc := range []struct {
+		warm, cold string
+		used       bool
+	}{{"5000", "500", true}, {"500", "5000", false}} {
+		b := nullGPU(t, "-DL2_BYTES=75497472", "-DKERNEL_US="+tc.warm, "-DCOLD_US="+tc.cold)
+		if c := b.Choose("gemv__Q4_K"); c.Used != tc.used || c.Speedup == 0 {
+			t.Errorf("with %s µs from the cache and %s µs from memory, against 2000 µs: %+v", tc.warm, tc.cold, c)
+		}
+	}
+}
+
+// Slow: it compiles a driver.
+func TestCompileReportsEveryKernel(t *testing.T) {
+	modules, err := cuda.Modules()
+	if err != nil {
+		t.Fatal(err)
+	}
+	reports := 0
+	err = nullGPU(t).Compile(func(done, total int, name string) {
+		if done != reports || total != len(modules) || modules[name] == "" {
+			t.Errorf("report %d is for %s, with %d of %d done", reports, name, done, total)
+		}
+		reports++
+	})
+	if err != nil || reports != len(modules) {
+		t.Errorf("%d reports for %d kernels: %v", reports, len(modules), err)
+	}
+}
+
 // Slow: it runs every trial.
 func TestLaterProcessesReuseTheChoices(t *testing.T) {
 	t.Setenv("CUDA_CACHE_PATH", filepath.Join(t.TempDir(), "jit"))

@@ -21,6 +21,7 @@ const (
 	Q5K
 	Q6K
 	IQ4XS
+	MXFP4 // since version 7 of the kernel table
 )
 
 // FewRows is the largest row count M for which GemmGGUF, by default, accumulates each dot product in 32 interleaved
@@ -46,6 +47,7 @@ var formats = [256]Format{
 	Q2K: {"Q2_K", 256, 84, 16, 0}, Q3K: {"Q3_K", 256, 110, 16, 4},
 	Q4K: {"Q4_K", 256, 144, 32, 0}, Q5K: {"Q5_K", 256, 176, 32, 0},
 	Q6K: {"Q6_K", 256, 210, 16, 32}, IQ4XS: {"IQ4_XS", 256, 136, 32, 128},
+	MXFP4: {"MXFP4", 32, 17, 32, 128},
 }
 
 // Format returns the block layout of a weight type, or the zero Format for other types.
@@ -75,6 +77,20 @@ func Levels() [16]int8 {
 	return [16]int8{-127, -104, -83, -65, -49, -35, -22, -10, 1, 13, 25, 38, 53, 69, 89, 113}
 }
 
+// Levels returns the lookup table that maps the 4-bit codes of t to integers, and reports whether t has one. Those of
+// MXFP4 are twice the E2M1 numbers, and its scales are halved in return.
+func (t DType) Levels() (levels [16]int8, ok bool) {
+	if t == MXFP4 {
+		return [16]int8{0, 1, 2, 3, 4, 6, 8, 12, 0, -1, -2, -3, -4, -6, -8, -12}, true
+	}
+	return Levels(), t == IQ4NL || t == IQ4XS
+}
+
+// mxfp4Scale returns 2^(e-128). The second term is the larger only where that is subnormal.
+func mxfp4Scale(e byte) float32 {
+	return math.Float32frombits(uint32(max((int32(e)-1)<<23, (int32(e)+1)<<21)))
+}
+
 // Unpack decodes the block of quantized type t at the start of b. It leaves Mins unchanged if t has no minimums.
 func (u *Unpacked) Unpack(t DType, b []byte) {
 	f := &formats[t]
@@ -85,9 +101,9 @@ func (u *Unpacked) Unpack(t DType, b []byte) {
 		u.unpack256(t, b)
 		u.scales(t, b)
 	}
+	levels, hasLevels := t.Levels()
 	switch ints := u.Ints[:f.Elements]; {
-	case t == IQ4NL || t == IQ4XS:
-		levels := Levels()
+	case hasLevels:
 		for e, q := range ints {
 			ints[e] = levels[q]
 		}
@@ -114,7 +130,11 @@ func (u *Unpacked) nibbles(at int, b []byte) {
 
 // unpack32 decodes a block of 32 elements.
 func (u *Unpacked) unpack32(t DType, b []byte) {
-	u.Scales[0] = Half(b)
+	if t == MXFP4 {
+		u.Scales[0] = mxfp4Scale(b[0])
+	} else {
+		u.Scales[0] = Half(b)
+	}
 	if t == Q80 {
 		u.field(0, b[2:], 0, 8, 0)
 		return

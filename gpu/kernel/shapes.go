@@ -97,7 +97,7 @@ func weights(t DType, n, k uint64) (extent, bool) {
 	if f.Elements == 0 || k%uint64(f.Elements) != 0 {
 		return extent{}, false
 	}
-	return reads(elements(prod(n, k/uint64(f.Elements), uint64(f.Bytes/2)), BF16)).as(t), true
+	return reads(elements(prod(n, k/uint64(f.Elements), uint64(f.Bytes)), I8)).as(t), true
 }
 
 func gemmWeights(c *Command, f *footprint) string {

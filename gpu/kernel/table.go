@@ -88,6 +88,7 @@ Types of B, in blocks of 32: 1 BF16, 16 F16, 17 Q4_0, 18 Q4_1, 19 Q5_0, 20 Q5_1,
 Terms are added in ascending order from +0. For M above 4 there is a single sum. Otherwise term i goes to lane i mod 32, and then lane j adds lane j+16, j+8, j+4, j+2 and j+1. The rest is as in gemm.
 For BF16 and F16, a term is one fused product. Other weights are scale·integer - minimum in groups of 32 (Q2_K, Q3_K, Q6_K: 16), and A is converted to Q8 as in quantize. A term covers one group for M above 4, and otherwise 4 elements: with d the integer sum of their products and s that of A's integers, v = scale·d; v = fma(minimum, -s, v) if the type has a minimum; sum = fma(scale of A, v, sum).
 Since version 3 the flag Lanes sums as for M up to 4, and Chain as for M above 4. With either flag, a row of Dst does not depend on M.
+Since version 7, B may be 29 MXFP4, in blocks of 32. A block is a byte e and 16 bytes of codes in the order of Q4_0. The scale is 2^(e-128), codes 0 to 7 are the integers 0, 1, 2, 3, 4, 6, 8 and 12, and codes 8 to 15 are their negatives.
 Cost: as in gemm_q8.`,
 		"MNK-", activation | Lanes | Chain, 1, false, gemmWeights},
 	{GemmFast, "gemm_fast", "4", false, `Dst = the result of gemm, with the sum in any order

@@ -7,7 +7,7 @@ type Version uint8
 // The zero Version stands for BaseVersion.
 const (
 	BaseVersion   Version = 5 // the version of a job that asks for no other
-	LatestVersion Version = 6
+	LatestVersion Version = 7
 )
 
 // VersionVariable names the environment variable that tells a module its version, if that is above BaseVersion. A
@@ -19,6 +19,9 @@ func (v Version) Has(op Op) bool {
 	s := Find(op)
 	return s != nil && Version(s.Since[0]-'0') <= max(v, BaseVersion)
 }
+
+// HasType reports whether the kernels of version v know the element type t, if any version does.
+func (v Version) HasType(t DType) bool { return t != MXFP4 || v >= 7 }
 
 // IsExact reports whether op is exact on every node that has version v. Before version 6, GPUs ran some backward
 // kernels with another order of summation.

@@ -3,6 +3,7 @@ package opencl
 import (
 	"cmp"
 	"fmt"
+	"runtime"
 	"time"
 	"unsafe"
 
@@ -87,9 +88,18 @@ func (b *Backend) await(events *[2]uintptr) (time.Duration, error) {
 	}
 	start := number(query(b.cl.getEventProfilingInfo, events[0], profilingStart))
 	if end := number(query(b.cl.getEventProfilingInfo, last, profilingEnd)); start > 0 && end > start {
-		return time.Duration(end - start), nil
+		return profiledTime(end-start, runtime.GOOS, runtime.GOARCH), nil
 	}
 	return 0, nil
+}
+
+// profiledTime converts the difference of two profiling counters. They should count nanoseconds, but on Apple silicon
+// they count the ticks of a 24 MHz clock, as tinygrad's OSX_TIMING_RATIO records.
+func profiledTime(ticks uint64, goos, goarch string) time.Duration {
+	if goos == "darwin" && goarch == "arm64" {
+		return time.Duration(ticks * 125 / 3)
+	}
+	return time.Duration(ticks)
 }
 
 func (b *Backend) releaseEvents(events *[2]uintptr) {

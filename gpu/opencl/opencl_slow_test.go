@@ -8,6 +8,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"idlemesh/gpu/cpu"
+	"idlemesh/gpu/internal/selftest"
 	"idlemesh/gpu/kerneltest"
 	"math"
 	"math/rand/v2"
@@ -23,6 +24,13 @@ func TestSameBitsAsTheCPU(t *testing.T) {
 	reference := cpu.New(0)
 	defer reference.Close()
 	kerneltest.RunExact(t, openDevice(t), reference)
+}
+
+// Slow: PoCL compiles every exact kernel.
+func TestGoldenVectors(t *testing.T) {
+	if err := selftest.Verify(openDevice(t)); err != nil {
+		t.Error(err)
+	}
 }
 
 // Slow: PoCL compiles every kernel.

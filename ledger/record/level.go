@@ -18,7 +18,7 @@ const (
 	LevelTrust                     // checked results, attestations, badges, rent and bans
 	LevelCommerce                  // invitations, names, the exchange, and a limit on the fees that checks spend
 	LevelKernels                   // gateways and keepers can recompute tasks that use version 6 of the kernel table
-	LevelState                     // gateways and keepers can recompute tasks that make device requests
+	LevelState                     // gateways and keepers can recompute tasks with device requests or kernel table 7
 )
 
 // LevelBilling is the level from which a settlement pays exactly the price of its receipt, rounded up, providers have a
@@ -67,8 +67,10 @@ const (
 	FeatureClasses                             // bids with its speed for a job's class of kernels
 	FeatureParts                               // signs and traces responses, and lists its snapshots, so that parts can be checked
 	FeatureDeviceRequests                      // leaves scratch buffers out of snapshots, and streams outputs from the device
+	FeatureKernels7                            // has version 7 of the kernel table
 )
 
 // AllFeatures holds the features that every provider of this release has.
 const AllFeatures = FeatureStandbys | FeatureSnapshots | FeatureSharing | FeatureErasure | FeatureDevices |
-	FeatureTraces | FeatureRent | FeaturePackedKV | FeatureKernels6 | FeatureClasses | FeatureParts | FeatureDeviceRequests
+	FeatureTraces | FeatureRent | FeaturePackedKV | FeatureKernels6 | FeatureClasses | FeatureParts |
+	FeatureDeviceRequests | FeatureKernels7

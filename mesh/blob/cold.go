@@ -15,9 +15,10 @@ const maxHot = 1024
 // A coldIndex holds the entries of small blobs that have not been used since the last Sweep. Every job leaves a few
 // such blobs for days, so their entries would otherwise fill the memory. Store.mu guards it.
 type coldIndex struct {
-	entries  *diskmap.Map[record.Ref, coldEntry]
-	unpinned int       // entries that may be evicted
-	newest   time.Time // the last use of any of those
+	entries       *diskmap.Map[record.Ref, coldEntry]
+	unpinned      int       // entries that may be evicted
+	unpinnedBytes int64     // their cost
+	newest        time.Time // the last use of any of those
 }
 
 type coldEntry struct {
@@ -42,6 +43,7 @@ func (s *Store) entryLocked(ref record.Ref) *entry {
 	e := &entry{ref: ref, size: int64(c.size), seg: s.log.segment(c.seg), off: c.off, checked: c.checked}
 	if s.blobs[ref] = e; !c.pinned {
 		s.cold.unpinned--
+		s.cold.unpinnedBytes -= e.cost()
 		e.used, e.elem = s.cold.newest, s.lru.PushBack(e)
 	}
 	return e
@@ -82,6 +84,7 @@ func (s *Store) demoteLocked(e *entry) {
 		return
 	}
 	s.lru.Remove(e.elem)
+	s.cold.unpinnedBytes += e.cost()
 	if s.cold.unpinned++; e.used.After(s.cold.newest) {
 		s.cold.newest = e.used
 	}
@@ -90,13 +93,13 @@ func (s *Store) demoteLocked(e *entry) {
 // evictColdLocked deletes unpinned cold blobs, unless a blob in memory was used less recently, and reports whether it
 // did. Finding them takes a scan, so it frees a hundredth of the store if that is more than n bytes.
 func (s *Store) evictColdLocked(n int64) bool {
-	last := s.lru.Back()
+	last := s.oldestLocked()
 	if s.cold.unpinned == 0 || last != nil && last.Value.(*entry).used.Before(s.cold.newest) {
 		return false
 	}
 	before := s.used
 	for ref, c := range s.cold.entries.All() {
-		if c.pinned {
+		if c.pinned || s.held[ref] > 0 {
 			continue
 		}
 		if e := s.entryLocked(ref); e != nil {

@@ -42,26 +42,22 @@ func (e *entry) cost() int64 { return e.size + recHeaderSize }
 func (s *Store) reserve(n int64) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	capacity := s.cfg.Size
+	capacity := s.limitedLocked(s.cfg.Size)
 	if s.cfg.Elastic && s.used+n > capacity {
 		capacity = s.capacityLocked()
-		for at := s.lru.Back(); s.used+n > s.cfg.Size && at != nil && s.isStale(at.Value.(*entry)); at = s.lru.Back() {
-			s.dropLocked(at.Value.(*entry))
+		for s.used+n > s.cfg.Size {
+			oldest := s.oldestLocked()
+			if oldest == nil || !s.isStale(oldest.Value.(*entry)) {
+				break
+			}
+			s.dropLocked(oldest.Value.(*entry))
 		}
 	}
 	for s.used+n > capacity {
-		if s.dropPartLocked() {
-			continue
-		}
-		last := s.lru.Back()
-		if n <= capacity && s.evictColdLocked(s.used+n-capacity) {
-			continue
-		}
-		if last == nil || n > capacity {
+		if n > capacity || !s.evictLocked(s.used+n-capacity) {
 			return fmt.Errorf("%w: %d bytes are needed, but pinned blobs use %d of %d; raise the store's size or wait for retention to end",
 				ErrFull, n, s.used, capacity)
 		}
-		s.dropLocked(last.Value.(*entry))
 	}
 	s.used += n
 	return nil

@@ -73,7 +73,9 @@ func (s *Store) Capacity() int64 {
 	return s.capacityLocked()
 }
 
-func (s *Store) capacityLocked() int64 {
+func (s *Store) capacityLocked() int64 { return s.limitedLocked(s.configuredCapacityLocked()) }
+
+func (s *Store) configuredCapacityLocked() int64 {
 	if !s.cfg.Elastic || s.dir == "" {
 		return s.cfg.Size
 	}

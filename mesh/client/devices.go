@@ -54,3 +54,15 @@ func (c *Client) checkNeeds(ctx context.Context, r Request) error {
 func (c *Client) Activity(ctx context.Context, id record.NodeID) (wire.ActivityReply, error) {
 	return wire.Call(ctx, c.endpoint, id, wire.RunningTasks, wire.StatusRequest{})
 }
+
+// Resources returns a provider's use of its disk, network and CPU. The caller must be the provider's operator.
+func (c *Client) Resources(ctx context.Context, id record.NodeID) (wire.ResourcesReply, error) {
+	return wire.Call(ctx, c.endpoint, id, wire.Resources, wire.StatusRequest{})
+}
+
+// FreeCaches has a node delete the cached data that no running task needs, and returns its size in bytes. The caller
+// must be the node's operator.
+func (c *Client) FreeCaches(ctx context.Context, id record.NodeID) (uint64, error) {
+	rep, err := wire.Call(ctx, c.endpoint, id, wire.FreeCaches, wire.Ack{})
+	return rep.Bytes, err
+}

@@ -16,8 +16,11 @@ func (c *Client) KernelVersion(ctx context.Context, module []byte) (kernel.Versi
 	if !bytes.Contains(module, []byte(kernel.VersionVariable)) {
 		return kernel.BaseVersion, nil
 	}
-	if level, err := c.Level(ctx); err != nil || level < record.LevelKernels {
+	switch level, err := c.Level(ctx); {
+	case err != nil || level < record.LevelKernels:
 		return kernel.BaseVersion, err
+	case level < record.LevelState:
+		return 6, nil
 	}
 	return kernel.LatestVersion, nil
 }
@@ -49,6 +52,9 @@ func (c *Client) chooseKernels(ctx context.Context, r *Request) error {
 	version, err := c.KernelVersion(ctx, r.Module)
 	if version > kernel.BaseVersion {
 		r.Needs.Features |= record.FeatureKernels6
+	}
+	if version >= 7 {
+		r.Needs.Features |= record.FeatureKernels7
 	}
 	return err
 }

@@ -16,7 +16,7 @@ func TestKernelVersionFollowsTheModuleAndTheLevel(t *testing.T) {
 	const name, plain = kernel.VersionVariable, "\x00asm\x01\x00\x00\x00"
 	declaring := append([]byte(plain+"\x00"), 1+byte(len(name)), byte(len(name))) // a custom section
 	declaring = append(declaring, name...)
-	for _, level := range []record.Level{record.LevelCommerce, record.LevelKernels} {
+	for _, level := range []record.Level{record.LevelCommerce, record.LevelKernels, record.LevelState} {
 		synctest.Test(t, func(t *testing.T) {
 			cl := meshtest.NewLayout(t, meshtest.Layout{Keepers: 1, Gateways: 1, Level: level}, &meshtest.Node{}).
 				FundedClient()
@@ -28,6 +28,10 @@ func TestKernelVersionFollowsTheModuleAndTheLevel(t *testing.T) {
 				got := s.Job.Value.Requires()&record.FeatureKernels6 != 0
 				if want := declares && level >= record.LevelKernels; got != want {
 					t.Errorf("level %d, declared %v: the job requires version 6: %v", level, declares, got)
+				}
+				got = s.Job.Value.Requires()&record.FeatureKernels7 != 0
+				if want := declares && level >= record.LevelState; got != want {
+					t.Errorf("level %d, declared %v: the job requires version 7: %v", level, declares, got)
 				}
 			}
 		})

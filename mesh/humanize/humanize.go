@@ -65,3 +65,8 @@ func Plural(n int, what string) string {
 	}
 	return what + "s"
 }
+
+// BitRate formats bytes per second in Mbit/s, the unit in which network links are sold.
+func BitRate(bytesPerSecond uint64) string {
+	return fmt.Sprintf("%.1f Mbit/s", float64(bytesPerSecond)*8/1e6)
+}

@@ -24,6 +24,9 @@ func (n *Node) Problems() (all []wire.Problem) {
 	if p := n.clockCheck.problem.Load(); p != nil {
 		all = append(all, *p)
 	}
+	if p := n.outdated.Load(); p != nil {
+		all = append(all, *p)
+	}
 	if err := n.blobs.Err(); err != nil {
 		all = append(all, wire.Problem{Kind: wire.ProblemIO, Blocking: true, Detail: err.Error() + "; restart the node"})
 	}

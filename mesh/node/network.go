@@ -48,7 +48,7 @@ func (n *Node) connect() (err error) {
 	n.picker = wire.PickerOf(n.endpoint)
 	n.picker.View = n.view
 	n.learnAddresses(n.current())
-	n.runs = append(n.runs, n.pollMembers)
+	n.runs = append(n.runs, n.pollMembers, n.watchRelease)
 	n.mux.Roles = func(id record.NodeID) wire.Role {
 		m := n.current()
 		if id == n.ID() || id == n.cfg.Operator {

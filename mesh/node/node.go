@@ -141,6 +141,7 @@ type Node struct {
 	usage      usage
 	disk       atomic.Pointer[diskStatus]
 	duplicate  atomic.Pointer[wire.Problem] // set while another node holds the key
+	outdated   atomic.Pointer[wire.Problem] // set while the mesh has a release that this node lacks
 	askingPeer atomic.Bool                  // limits learnMembersFrom to one peer at a time
 
 	mu         sync.Mutex
@@ -172,6 +173,7 @@ func Open(key identity.Key, m record.Signed[record.Mesh], c Config) (*Node, erro
 	wire.Handle(&n.mux, wire.Status, n.status)
 	wire.Handle(&n.mux, wire.Health, n.health)
 	wire.Handle(&n.mux, wire.Hello, n.hello)
+	wire.Handle(&n.mux, wire.FreeCaches, n.freeCaches)
 	wire.Handle(&n.mux, wire.MeshFile, n.baseMeshFile)
 	wire.Handle(&n.mux, wire.MeshFile2, n.meshFile)
 	wire.Handle(&n.mux, wire.Members, n.memberChain)

@@ -150,6 +150,7 @@ func (n *Node) openProvider() (err error) {
 		return err
 	}
 	n.closers = append(n.closers, n.provider.Close)
+	n.endpoint.LimitRates(n.cfg.Policy.Limits.Upload, n.cfg.Policy.Limits.Download)
 	n.provider.Register(&n.mux)
 	n.runs = append(n.runs, n.runProvider)
 	return nil
@@ -187,6 +188,7 @@ func (n *Node) openWitness() error {
 // Sell replaces the provider's policy. It does nothing on a node that is not a provider.
 func (n *Node) Sell(p policy.Policy) {
 	if n.provider != nil {
+		n.endpoint.LimitRates(p.Limits.Upload, p.Limits.Download)
 		n.provider.Sell(p)
 	}
 }

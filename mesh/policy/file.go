@@ -86,6 +86,12 @@ workloads: {}
 # slots: the number of concurrent tasks on each device. 0 lets the node decide.
 slots: 0
 
+# limits: how much of this machine the node may use. disk covers inputs, outputs, snapshots and
+# compiled modules. threads is the number of CPU threads for all tasks. The node does not bid
+# for a job that the limits cannot serve. A key that is absent or 0 has no limit. Example:
+#   limits: {disk: 50GiB, upload: 10Mbit/s, download: 100Mbit/s, threads: 4}
+limits: {}
+
 # hand-back: when you reclaim the device, its tasks stop within this time.
 hand-back: 5s
 
@@ -114,7 +120,7 @@ max-celsius: 0
 max-watts: 0
 
 # devices: settings for single GPUs, by the name or UUID that "meshctl node status" shows.
-# Each may hold any key above except region and workloads, and replaces it for the GPU. Example:
+# Each may hold any key above except region, workloads and limits, and replaces it. Example:
 #   devices:
 #     cuda:0: {floor: "0.30", windows: [{from: "22:00", until: "07:00"}]}
 devices: {}
@@ -140,6 +146,7 @@ type policyFile struct {
 
 	Reservations reservations `yaml:"reservations"`
 	Workloads    workloads    `yaml:"workloads"`
+	Limits       limitsFile   `yaml:"limits"`
 
 	Devices map[string]deviceFile `yaml:"devices"`
 }
@@ -201,7 +208,7 @@ func read(b []byte) (Policy, error) {
 
 func (f policyFile) policy() (Policy, error) {
 	p := Policy{Floor: f.Floor.or(0), DefaultFloor: f.Floor == nil, Region: f.Region, Zone: f.Zone.or(nil),
-		Slots: f.Slots.or(0), HandBack: f.HandBack.or(0), MinWindow: f.MinWindow.or(0),
+		Slots: f.Slots.or(0), HandBack: f.HandBack.or(0), MinWindow: f.MinWindow.or(0), Limits: f.Limits.limits(),
 		Price: Price{f.Price.Ceiling.or(0), f.Price.Fill.or(0), f.Price.Electricity.or(0), f.Price.Watts.or(0)},
 		Presence: ReclaimPolicy{
 			Load: int(f.Load.or(0)), Quiet: f.Quiet.or(0), MaxCelsius: int(f.Celsius.or(0)),
@@ -305,6 +312,10 @@ func (t *yamlValue[T]) UnmarshalYAML(n *yaml.Node) (err error) {
 		*v, err = parseCount(n.Value)
 	case *record.Millis:
 		*v, err = parseDuration(n.Value)
+	case *byteSize:
+		*v, err = parseSize(n.Value)
+	case *byteRate:
+		*v, err = parseRate(n.Value)
 	case *Signals:
 		*v, err = parseSignal(n.Value)
 	case *record.Tier:

@@ -140,6 +140,9 @@ func (p *Provider) reserve(now record.Millis, q wire.Solicitation, u accessKind)
 	defer p.mu.Unlock()
 	offers, refusal := p.offersLocked(now, q, u)
 	use := p.usageLocked(now)
+	if err := p.checkLimitsLocked(q); err != nil {
+		return nil, err
+	}
 	for len(drafts) < int(max(q.N, 1)) {
 		offers = slices.DeleteFunc(offers, func(o draft) bool {
 			err := p.checkRoomLocked(use, o.allotment, u)
@@ -153,6 +156,7 @@ func (p *Provider) reserve(now record.Millis, q wire.Solicitation, u accessKind)
 			return cmp.Compare(use.tasks(x.devices), use.tasks(y.devices))
 		})
 		o.allotment = new(*o.allotment)
+		o.inputsOf, o.inputBytes = q.Job.Ref(), q.Size.Inputs
 		p.slots.nonce = max(p.slots.nonce+1, uint64(now))
 		o.Nonce = record.BidNonce(o.DeviceIndex(), o.devices, p.slots.nonce)
 		p.slots.active[o.allotment] = true

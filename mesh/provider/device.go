@@ -124,8 +124,13 @@ func (d *device) setPolicy(node policy.Policy) {
 }
 
 // fillSlots decides the number of slots. An exclusive device has one, because a second tenant's task would only wait.
+// Every task needs a thread, so the limit on threads also bounds the slots.
 func (d *device) fillSlots() {
-	if d.policy.Slots = cmp.Or(d.slotsSet, defaultSlots(d.info)); d.exclusive {
+	d.policy.Slots = cmp.Or(d.slotsSet, defaultSlots(d.info))
+	if threads := d.policy.Limits.Threads; threads > 0 {
+		d.policy.Slots = min(d.policy.Slots, threads)
+	}
+	if d.exclusive {
 		d.policy.Slots = 1
 	}
 }
@@ -163,6 +168,7 @@ func (p *Provider) openDevices(ctx context.Context) error {
 
 // openDevice has a worker describe the device.
 func (p *Provider) openDevice(ctx context.Context, d *device) error {
+	threads := p.limits().Threads
 	hello, err := d.workers.Probe(ctx)
 	if err != nil {
 		return err
@@ -179,6 +185,7 @@ func (p *Provider) openDevice(ctx context.Context, d *device) error {
 	}
 	d.context, d.health.canFail, d.exclusive = hello.Context, hello.Driver, hello.Exclusive
 	d.bench.missing, d.bench.versions, d.bench.hardware = hello.Layers, hello.Version, hello.Hardware
+	d.bench.threads = threads
 	d.fillSlots()
 	return nil
 }

@@ -179,6 +179,7 @@ func (p *Provider) watchDevices(ctx context.Context, wg *sync.WaitGroup) {
 func (p *Provider) maintain(ctx context.Context, d *device, ready func()) {
 	for {
 		p.checkIfDue(ctx, d)
+		p.reopenIfResized(ctx, d)
 		p.updateBench(ctx, d)
 		p.warnOfFloor(d)
 		ready()

@@ -7,7 +7,11 @@ import (
 )
 
 // Problems returns what is wrong with the provider now. It does not block.
-func (p *Provider) Problems() (all []wire.Problem) {
+func (p *Provider) Problems() []wire.Problem {
+	return append(p.gatewayProblems(), p.wrongKernelProblems()...)
+}
+
+func (p *Provider) gatewayProblems() (all []wire.Problem) {
 	gateways := wire.IDs(p.mesh().Gateways)
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -145,10 +145,15 @@ func (p *Provider) Close() error { return p.journal.close() }
 // Sell replaces the policy. Bids and adverts change immediately. Running tasks continue unless the new policy
 // reclaims the device.
 func (p *Provider) Sell(s policy.Policy) {
+	p.applyLimits(s.Limits)
 	p.mu.Lock()
+	resized := p.cfg.Policy.Limits.Threads != s.Limits.Threads
 	p.cfg.Policy = s
 	for _, d := range p.devices {
 		d.setPolicy(s)
+		if resized {
+			d.poke()
+		}
 	}
 	begun := p.runCtx != nil
 	p.mu.Unlock()
@@ -182,6 +187,8 @@ func (p *Provider) Register(m *wire.Mux) {
 	wire.Handle(m, wire.Wish, p.handleCommand)
 	wire.HandleStream(m, wire.DeviceStatus, p.listDevices)
 	wire.Handle(m, wire.RunningTasks, p.activity)
+	wire.Handle(m, wire.Resources, p.resources)
+	wire.Handle(m, wire.Fits, p.fits)
 }
 
 // Run advertises until ctx is cancelled, then ends all leases and waits for them.

@@ -35,6 +35,7 @@ type run struct {
 	outputs map[string]record.Blob
 	offsets [wire.Log + 1]uint64
 	root    record.Ref // hash of the transcript
+	holds   []func()   // release the blobs that the run holds in the store
 	snapshotState
 	events []byte // the external events of a traced run, if they fit in the manifest
 }
@@ -60,6 +61,7 @@ func (p *Provider) stage(
 		sensors: p.sensorsOf(l),
 	}
 	p.yieldChallenges(l.devices)
+	r.hold(body.Blobs()...)
 	if err := r.fetchInputs(body.Blobs()); err != nil {
 		return r, sandbox.Spec{}, err
 	}
@@ -68,7 +70,7 @@ func (p *Provider) stage(
 		return r, s, err
 	}
 	s.Record, s.Every, s.Limits.VRAM, s.Trace = body.Record, uint64(p.cfg.SaveEvery), l.vram, p.tracing(l)
-	s.MaxSnapshot = uint64(p.cfg.Blobs.Capacity() / 2) // The previous snapshot is kept until the next is complete.
+	s.MaxSnapshot = p.snapshotRoom(l)
 	// A service waits for requests within its steps, and the ranks of a pool wait for each other. The gateway lets
 	// rank 0 of an elastic pool finish its step before it stops the others.
 	leadsElasticPool := l.job.Value.Retries > 0 && l.signed.Value.Shard == 0
@@ -121,6 +123,9 @@ func (r *run) close() {
 	r.resender.Wait()
 	r.senders.Wait()
 	r.Files.Close()
+	for _, release := range r.holds {
+		release()
+	}
 }
 
 // Create implements sandbox.Host. Outputs are encrypted before they reach the disk.
@@ -184,6 +189,9 @@ func (o *output) Close() error {
 	s := <-o.done
 	if s.err == nil && s.size > 0 {
 		s.err = o.p.trackOutput(o.l, s.ref)
+	}
+	if s.err == nil && o.name != sandbox.Snapshot {
+		o.hold(record.Blob{Ref: s.ref})
 	}
 	if s.err == nil {
 		o.mu.Lock()
@@ -273,7 +281,7 @@ func (p *Provider) push(ctx context.Context, refs []record.Ref, gateway record.N
 	if gateway == p.cfg.Key.ID() { // A gateway on this node shares the blob store.
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, pushTimeout)
+	ctx, cancel := context.WithTimeout(ctx, pushTimeout+p.uploadAllowance(refs))
 	defer cancel()
 	for wait := 100 * time.Millisecond; ; wait = min(2*wait, 4*time.Second) {
 		err := p.cfg.Blobs.PushAll(ctx, refs, gateway, nil)

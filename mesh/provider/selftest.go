@@ -1,26 +1,38 @@
 package provider
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
+	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/fxamacker/cbor/v2"
 
 	"idlemesh/gpu/kernel"
 	"idlemesh/ledger/record"
+	"idlemesh/mesh/wire"
 	"idlemesh/sandbox"
 	"idlemesh/sandbox/frame"
 )
 
-// SelfTest calls sandbox.Device.SelfTest and decodes its result. It also returns a description of the hardware.
+// SelfTest calls sandbox.Device.SelfTest and decodes its result. It also returns a description of the hardware. A
+// fast kernel that is turned off counts as wrong.
 func SelfTest(
 	ctx context.Context, d *sandbox.Device, tuneAll bool, limit time.Duration, report func(frame.Measured),
 ) (r kernel.Report, hardware string, err error) {
 	hello, result, err := d.SelfTest(ctx, tuneAll, limit, report)
 	if err == nil {
 		err = cbor.Unmarshal(result, &r)
+	}
+	off := d.TurnedOff()
+	for i, c := range r.Choices {
+		if why, ok := off[c.Name]; ok {
+			r.Choices[i] = kernel.Choice{Name: c.Name, Reason: why, Wrong: true}
+		}
 	}
 	return r, hello.Hardware, err
 }
@@ -39,10 +51,12 @@ func (p *Provider) selfTestIfDue(ctx context.Context, d *device) {
 	if !due {
 		return
 	}
-	r, _, err := SelfTest(ctx, d.workers, false, 0, nil)
+	known := d.workers.TurnedOff()
+	r, _, err := SelfTest(ctx, d.workers, true, 0, nil)
 	if err != nil {
 		r.Inexact = err.Error()
 	}
+	d.turnOffWrongKernels(r.Choices, known)
 	p.mu.Lock()
 	d.interrupt = nil
 	valid := ctx.Err() == nil && d.health.faults == faults && !errors.Is(err, sandbox.ErrInUse)
@@ -51,6 +65,38 @@ func (p *Provider) selfTestIfDue(ctx context.Context, d *device) {
 	if valid && r.Inexact != "" {
 		d.log.Warn("the device is not advertised as exact", "why", r.Inexact)
 	}
+}
+
+// turnOffWrongKernels keeps every later worker from running the fast kernels that a self-test has found wrong, and logs
+// those that are not among the known ones.
+func (d *device) turnOffWrongKernels(choices []kernel.Choice, known map[string]string) {
+	for _, c := range choices {
+		if c.Wrong {
+			d.workers.TurnOff(c.Name, c.Reason)
+		}
+	}
+	off := d.workers.TurnedOff()
+	for _, name := range slices.Sorted(maps.Keys(off)) {
+		if _, ok := known[name]; !ok {
+			d.log.Warn("a fast kernel is turned off, and a slower one runs in its place",
+				"kernel", name, "why", off[name])
+		}
+	}
+}
+
+// wrongKernelProblems returns a problem for each device that runs without some of its fast kernels.
+func (p *Provider) wrongKernelProblems() (all []wire.Problem) {
+	for _, d := range p.devices {
+		if d.workers == nil {
+			continue
+		}
+		if names := slices.Sorted(maps.Keys(d.workers.TurnedOff())); len(names) > 0 {
+			all = append(all, wire.Problem{Kind: wire.ProblemWrongKernel, Detail: fmt.Sprintf(
+				"%s sells without these fast kernels, which have failed their tests: %s; please report the output of "+
+					"meshctl doctor --full", cmp.Or(d.Name, "the device"), strings.Join(names, ", "))})
+		}
+	}
+	return all
 }
 
 // features returns the features that the provider advertises.

@@ -26,6 +26,9 @@ func defaultSlots(d record.Device) uint32 {
 type allotment struct {
 	workerKey
 	vram uint64 // bytes; on a CPU, zero means unlimited
+	// The tasks of a job share its inputs, whose size is zero if the gateway has not told it.
+	inputsOf   record.Ref
+	inputBytes uint64
 	// The rules field holds the workload rules that were sent with the bid, or nil.
 	rules *workload.Rules
 }

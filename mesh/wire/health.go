@@ -15,14 +15,16 @@ const (
 	ProblemUnreachable  ProblemKind = "unreachable"   // the node cannot reach a gateway or the keepers
 	ProblemNoLeader     ProblemKind = "no_leader"
 	ProblemOverloaded   ProblemKind = "overloaded"
-	ProblemBackup       ProblemKind = "backup" // the last scheduled backup has failed
+	ProblemBackup       ProblemKind = "backup"       // the last scheduled backup has failed
+	ProblemWrongKernel  ProblemKind = "wrong_kernel" // a device runs without a fast kernel that has failed a test
+	ProblemOutdated     ProblemKind = "outdated"     // the mesh has a release or a feature level that this node lacks
 )
 
 // ProblemKinds lists the kinds that this release reports.
 func ProblemKinds() []ProblemKind {
 	return []ProblemKind{
 		ProblemDiskFull, ProblemIO, ProblemStateFile, ProblemClock, ProblemDuplicateKey, ProblemUnreachable,
-		ProblemNoLeader, ProblemOverloaded, ProblemBackup,
+		ProblemNoLeader, ProblemOverloaded, ProblemBackup, ProblemWrongKernel, ProblemOutdated,
 	}
 }
 

@@ -20,6 +20,8 @@ type Solicitation struct {
 	// Screens says that the gateway discards the bids if the reply's Rules reject the job. It is sent only to a provider
 	// with record.FeatureRent, which came with the same release.
 	Screens bool `cbor:"4,keyasint,omitempty"`
+	// Size is sent only to a provider that supports record.LevelState.
+	Size TaskSize `cbor:"5,keyasint,omitzero"`
 }
 
 // A BidReply holds between one and N bids in response to a Solicitation.

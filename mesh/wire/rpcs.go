@@ -185,6 +185,17 @@ var (
 // RunningTasks is the provider RPC with which the owner sees the running tasks and the memory in use.
 var RunningTasks = RPC[StatusRequest, ActivityReply]{"running-tasks", Operator}
 
+// Providers serve these RPCs about their owners' limits on disk, network and CPU.
+var (
+	// Fits fails with Denied if the limits would never allow a task. It is behind Preflight.
+	Fits = RPC[FitRequest, Ack]{"fits", Gateway}
+	// Resources reports the use of each limited resource.
+	Resources = RPC[StatusRequest, ResourcesReply]{"resources", Operator}
+)
+
+// FreeCaches has a node delete the cached data that no running task needs.
+var FreeCaches = RPC[Ack, FreedReply]{"free-caches", Operator}
+
 // RPCs that read the ledger's current state from a keeper. Keepers below record.LevelCommerce may lack them.
 var (
 	// Facts reads items of that state.

@@ -66,12 +66,12 @@ type ActivityReply struct {
 
 // A RunningTask is what an owner may know about a task. It has nothing of the job's private body.
 type RunningTask struct {
-	Job     record.Ref    `cbor:"1,keyasint"`
-	Shard   uint32        `cbor:"2,keyasint"`
-	Tenant  record.NodeID `cbor:"3,keyasint"`
-	Devices []string      `cbor:"4,keyasint"`
-	Started record.Millis `cbor:"5,keyasint"`
-	Charge  record.Amount `cbor:"6,keyasint"` // for the work or rent so far, before fees
+	Job     record.Ref    `cbor:"1,keyasint" json:"job"`
+	Shard   uint32        `cbor:"2,keyasint" json:"shard"`
+	Tenant  record.NodeID `cbor:"3,keyasint" json:"tenant"`
+	Devices []string      `cbor:"4,keyasint" json:"devices"`
+	Started record.Millis `cbor:"5,keyasint" json:"started_unix_ms"`
+	Charge  record.Amount `cbor:"6,keyasint" json:"charge_ucr"` // for the work or rent so far, before fees
 }
 
 // A MemoryUse is a measurement in bytes. For a GPU it covers all processes, and for a CPU the node's workers. Total is

@@ -3,15 +3,21 @@ package engine
 import (
 	"errors"
 	"fmt"
+	"math"
+	"slices"
 	"strings"
 
 	"idlemesh/gpu/kernel"
 )
 
-// submitInVersion submits cmds to the run's device. A kernel that is newer than the run's version of the table is
-// refused exactly as by a node that lacks it, so that a module cannot behave differently on nodes of two releases.
+// submitInVersion submits cmds to the run's device. A kernel or a type that is newer than the run's version of the
+// table is refused exactly as by a node that lacks it, so that a module cannot behave differently on nodes of two
+// releases.
 func (r *run) submitInVersion(cmds []kernel.Command) (kernel.Event, error) {
 	i := indexOfOp(cmds, func(op kernel.Op) bool { return !r.spec.Kernels.Has(op) })
+	if j := indexOfNewerType(cmds, r.spec.Kernels); j >= 0 && (i < 0 || j < i) {
+		return refuseNewerType(r.life.acc.Submit, r.spec.Kernels, cmds, j)
+	}
 	if i < 0 || kernel.Find(cmds[i].Op) == nil {
 		return r.life.acc.Submit(cmds)
 	}
@@ -22,6 +28,38 @@ func (r *run) submitInVersion(cmds []kernel.Command) (kernel.Event, error) {
 	const unknown = "no kernel has number "
 	if err != nil && strings.HasSuffix(err.Error(), unknown+"0") {
 		err = errors.New(fmt.Sprint(strings.TrimSuffix(err.Error(), "0"), uint16(op)))
+	}
+	return ev, err
+}
+
+// indexOfNewerType returns the index of the first command whose weights have a type that v lacks, or -1.
+func indexOfNewerType(cmds []kernel.Command, v kernel.Version) int {
+	for i := 0; i < len(cmds) && v < kernel.LatestVersion; i++ {
+		if !v.HasType(cmds[i].A.Type) || !v.HasType(cmds[i].B.Type) {
+			return i
+		}
+	}
+	return -1
+}
+
+// refuseNewerType has the device refuse command i, in which it first replaces the newer type with one that no
+// version has. The error names the original type.
+func refuseNewerType(
+	submit func([]kernel.Command) (kernel.Event, error), v kernel.Version, cmds []kernel.Command, i int,
+) (kernel.Event, error) {
+	c, unknown := &cmds[i], kernel.DType(math.MaxUint8)
+	for slices.Contains([]kernel.DType{c.Dst.Type, c.A.Type, c.B.Type, c.C.Type}, unknown) {
+		unknown--
+	}
+	var newer kernel.DType
+	for _, t := range []*kernel.DType{&c.A.Type, &c.B.Type} {
+		if !v.HasType(*t) {
+			newer, *t = *t, unknown
+		}
+	}
+	ev, err := submit(cmds)
+	if err != nil && strings.Contains(err.Error(), fmt.Sprintf("command %d:", i)) {
+		err = errors.New(strings.Replace(err.Error(), fmt.Sprint("type ", unknown), fmt.Sprint("type ", newer), 1))
 	}
 	return ev, err
 }

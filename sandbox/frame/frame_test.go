@@ -116,7 +116,7 @@ func TestIntoRefuses(t *testing.T) {
 }
 
 func TestSendRefusesTooLarge(t *testing.T) {
-	err := conn(nil, io.Discard).Send(frame.TypeSetup, 0, frame.Setup{Dir: strings.Repeat("x", 9<<10)})
+	err := conn(nil, io.Discard).Send(frame.TypeSetup, 0, frame.Setup{Dir: strings.Repeat("x", 17<<10)})
 	if err == nil {
 		t.Error("Send accepted an oversized frame")
 	}

@@ -18,12 +18,12 @@ import (
 type osConfinement struct{}
 
 func (osConfinement) apply(n permissions) (missing []string, err error) {
-	if v, err := abi.LandlockGetABIVersion(); err != nil || v < 1 || n.driver {
+	if !hasLandlock() || n.driver {
 		missing = append(missing, landlocked)
 	} else if err := applyLandlock(n); err != nil {
 		return nil, fmt.Errorf("landlock: %w", err)
 	}
-	if !filter.Supported() {
+	if !hasSeccompFilters() {
 		return append(missing, seccomp), nil
 	}
 	if err := applySeccomp(n); err != nil {
@@ -33,6 +33,30 @@ func (osConfinement) apply(n permissions) (missing []string, err error) {
 		missing = append(missing, narrow)
 	}
 	return missing, nil
+}
+
+// MissingInKernel returns the sandbox layers that this system gives to no worker. Workers run without them.
+func MissingInKernel() (missing []string) {
+	if !hasLandlock() {
+		missing = append(missing, landlocked)
+	}
+	if !hasSeccompFilters() {
+		missing = append(missing, seccomp)
+	}
+	return missing
+}
+
+func hasLandlock() bool {
+	version, err := abi.LandlockGetABIVersion()
+	return err == nil && version >= 1
+}
+
+// hasSeccompFilters reports whether this process may install a filter on all of its threads. Some sandboxes and
+// emulators have the system call, but no filters. As in libseccomp, the probe is a null filter, which only a kernel
+// that accepts the mode and the flag goes on to read.
+func hasSeccompFilters() bool {
+	_, _, errno := unix.Syscall(unix.SYS_SECCOMP, unix.SECCOMP_SET_MODE_FILTER, unix.SECCOMP_FILTER_FLAG_TSYNC, 0)
+	return errno == unix.EFAULT
 }
 
 // applySeccomp installs the seccomp filters on every thread.

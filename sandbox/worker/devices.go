@@ -26,6 +26,9 @@ func (w *process) openDevices(s frame.Setup) (memory uint64, err error) {
 	if memory, err = w.openDevice(s); err != nil {
 		return 0, err
 	}
+	if s.Lockstep {
+		w.dev = w.dev.Lockstep()
+	}
 	w.devices = []*gpu.Device{w.dev}
 	for name := range strings.Lines(s.More) {
 		d, err := w.open(strings.TrimSuffix(name, "\n"), s.VRAM)
@@ -40,6 +43,9 @@ func (w *process) openDevices(s frame.Setup) (memory uint64, err error) {
 		}
 	}
 	for i, d := range w.devices {
+		for name := range strings.FieldsSeq(s.Off) {
+			d.TurnOff(name)
+		}
 		fail := func(why error) { w.fail(i, why) }
 		// The memory of any other device is the host's, whose limit is the tenant's to respect.
 		if d.OnLost(fail); hasDriver(d.Info().Backend) && !s.Measures {

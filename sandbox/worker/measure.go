@@ -25,7 +25,7 @@ func (w *process) measure(ctx context.Context, f frame.Frame) error {
 	if q.Check {
 		var err error
 		if q.Prepare {
-			err = w.dev.Prepare()
+			err = w.dev.Compile(w.sendStep)
 		}
 		if err == nil {
 			end.Free, err = w.dev.Check()
@@ -39,7 +39,7 @@ func (w *process) measure(ctx context.Context, f frame.Frame) error {
 		}
 		return err
 	}
-	if q.Limit == 0 && !q.SelfTest {
+	if q.Limit == 0 && !q.SelfTest && !q.Conform && !q.Load {
 		for _, p := range gpu.Paths() {
 			end.Paths = append(end.Paths, frame.Path{
 				Device: p.Device, Opens: p.Opens, Why: clipText(p.Why), UUID: p.UUID,
@@ -57,13 +57,17 @@ func (w *process) measure(ctx context.Context, f frame.Frame) error {
 		_, _ = w.conn.Receive()
 		stop()
 	}()
-	m, err := w.benchmark(ctx, q, func(s gpu.Step) {
-		_ = w.conn.Send(frame.TypeMeasured, 0, frame.Measured{
-			Done: uint32(s.Done), Total: uint32(s.Total), Name: s.Name,
-		})
-	})
-	if err == nil {
-		end.Result, err = cbor.Marshal(m)
+	var err error
+	switch {
+	case q.Conform:
+		err = w.dev.Conform(int(q.From), q.Short, w.sendStep, w.sendVerdict)
+	case q.Load:
+		end.Load, err = w.loadTest(ctx, q)
+	default:
+		var m any
+		if m, err = w.benchmark(ctx, q, w.sendStep); err == nil {
+			end.Result, err = cbor.Marshal(m)
+		}
 	}
 	if err != nil {
 		end.Err = clipText(err.Error())
@@ -71,6 +75,30 @@ func (w *process) measure(ctx context.Context, f frame.Frame) error {
 	err = w.conn.Send(frame.TypeMeasured, 0, end)
 	<-watched
 	return err
+}
+
+// sendStep reports progress. Like sendVerdict, it fails only when the agent is gone.
+func (w *process) sendStep(s gpu.Step) {
+	_ = w.conn.Send(frame.TypeMeasured, 0, frame.Measured{
+		Done: uint32(s.Done), Total: uint32(s.Total), Name: s.Name, Fast: s.Fast, Case: s.Case,
+	})
+}
+
+func (w *process) sendVerdict(v gpu.Verdict) {
+	v.Why, v.Unavailable = clipText(v.Why), clipText(v.Unavailable)
+	_ = w.conn.Send(frame.TypeMeasured, 0, frame.Measured{Verdict: new(frame.Verdict(v))})
+}
+
+// shortLoad is the most bytes that the short form of the load test fills.
+const shortLoad = 128 << 20
+
+func (w *process) loadTest(ctx context.Context, q frame.Measure) (frame.Load, error) {
+	var most uint64
+	if q.Short {
+		most = shortLoad
+	}
+	load, err := w.dev.LoadTest(ctx, time.Duration(q.Limit)*time.Millisecond, most, w.sendStep)
+	return frame.Load(load), err
 }
 
 // benchmark returns the kernel.Measured or the kernel.Report that q asks for.

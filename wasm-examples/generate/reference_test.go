@@ -86,7 +86,9 @@ func tokens(n int) (ids []int32) {
 func references() map[string]modeltest.Model {
 	all := map[string]modeltest.Model{}
 	for _, typ := range gguf.Types() {
-		all[typ.String()] = modeltest.Small("llama", typ)
+		if typ != gguf.MXFP4 { // A test in package llm compares it with the same weights in Q5_0 instead.
+			all[typ.String()] = modeltest.Small("llama", typ)
+		}
 	}
 	type values = map[string]any
 	factors := map[string]int{"rope_factors_long.weight": 24, "rope_factors_short.weight": 24}

@@ -186,6 +186,8 @@ func (c *columnDecoder) scales(g int) (scale, minimum Op) {
 		return c.times(v, 0, 208), nil
 	case kernel.IQ4XS:
 		return c.times(c.or(c.bits(4+g/2, 4, g%2*4, 0), c.bits(2+g/4, 2, g%4*2, 4)), 32, 0), nil
+	case kernel.MXFP4:
+		return c.spill(c.powerOfTwo(c.bits(0, 8, 0, 0))), nil
 	case kernel.Q41, kernel.Q51:
 		minimum = c.vector()
 		VXORPS(c.half(2), c.loaded(all(1<<31)), minimum)
@@ -213,7 +215,7 @@ func (c *columnDecoder) integers(e int, v reg.VecVirtual) {
 		VMOVUPS(c.word(2, 32, e), v)
 	}
 	switch c.t {
-	case kernel.IQ4NL, kernel.IQ4XS:
+	case kernel.IQ4NL, kernel.IQ4XS, kernel.MXFP4:
 		c.levels(v)
 	case kernel.Q50, kernel.Q51:
 		fifth := c.bits(c.Bytes-20+e/8, 4, e%8, 4)

@@ -201,12 +201,13 @@ func (r *decoder) fifth(offset int, v reg.VecVirtual) {
 	VPOR(t, v, v)
 }
 
-// levels emits a table lookup for the non-linear IQ4 formats. It replaces the 4-bit index in each byte of v with the
+// levels emits a table lookup for the IQ4 formats and MXFP4. It replaces the 4-bit index in each byte of v with the
 // 8-bit weight value that the index stands for.
 func (r *decoder) levels(v reg.VecVirtual) reg.VecVirtual {
+	levels, _ := r.t.Levels()
 	VPSHUFB(v, r.loaded(func(lane int) (word int) {
 		for i := range 4 {
-			word |= int(uint8(kernel.Levels()[lane%4*4+i])) << (8 * i)
+			word |= int(uint8(levels[lane%4*4+i])) << (8 * i)
 		}
 		if r.vnni {
 			word ^= 0x80808080
@@ -229,8 +230,8 @@ func (r *decoder) integers(run int) (v reg.VecVirtual) {
 	switch r.t {
 	case kernel.IQ4XS:
 		return r.levels(r.nibbles(8+16*run, 16))
-	case kernel.IQ4NL:
-		return r.levels(r.nibbles(2, r.Bytes))
+	case kernel.IQ4NL, kernel.MXFP4:
+		return r.levels(r.nibbles(r.Bytes-16, r.Bytes))
 	case kernel.Q80:
 		v := r.vector()
 		VMOVUPS(r.at(2), v.AsY())
@@ -300,6 +301,17 @@ func (r *decoder) times(v reg.VecVirtual, less, offset int) reg.VecVirtual {
 	return v
 }
 
+// powerOfTwo emits code that replaces the exponent e of an MXFP4 block in each SIMD lane with the float32 2^(e-128).
+func (r *decoder) powerOfTwo(e reg.VecVirtual) reg.VecVirtual {
+	subnormal := r.vector()
+	VPADDD(r.constant(all(1)), e, subnormal)
+	VPSLLD(U8(21), subnormal, subnormal)
+	VPSUBD(r.constant(all(1)), e, e)
+	VPSLLD(U8(23), e, e)
+	VPMAXSD(subnormal, e, e)
+	return e
+}
+
 // scales emits code that loads the dequantization parameters of the current weight block. A weight equals
 // scale*integer - minimum; minimum is nil for formats that use a fixed zero point instead.
 //
@@ -332,6 +344,14 @@ func (r *decoder) scales(g int) (scale, minimum reg.VecVirtual) {
 		v := spread(4, 0, 4, 15)
 		VPOR(spread(0, 12, 2, 48).AsY(), v.AsY(), v.AsY())
 		return r.times(v, 32, 0), nil
+	case kernel.MXFP4:
+		v := r.vector()
+		VPBROADCASTD(r.at(0), v)
+		if r.wide {
+			VPBROADCASTD(r.at(r.Bytes), reg.K1, v)
+		}
+		r.op(VPAND, VPANDD, r.constant(all(255)), v, v)
+		return r.powerOfTwo(v), nil
 	case kernel.Q41, kernel.Q51:
 		minimum = r.half(2)
 		VXORPS(r.constant(all(1<<31)), minimum, minimum)

@@ -45,14 +45,15 @@ type node struct {
 	modules map[string]*blob
 }
 
-func newNode(t testing.TB) *node {
+// newNode passes the flags to the compiler of the driver.
+func newNode(t testing.TB, flags ...string) *node {
 	if _, err := exec.LookPath("gcc"); err != nil {
 		t.Skip("gcc is required to build the null GPU's driver")
 	}
 	dir := t.TempDir()
 	n := &node{log: filepath.Join(dir, "units"), modules: map[string]*blob{}}
-	execute(t, exec.Command("gcc", "-shared", "-fPIC", "-O1", "-w", `-DLOG="`+n.log+`"`,
-		"-o", filepath.Join(dir, "libcuda.so.1"), "../testdata/nullgpu.c"))
+	execute(t, exec.Command("gcc", append(flags, "-shared", "-fPIC", "-O1", "-w", `-DLOG="`+n.log+`"`,
+		"-o", filepath.Join(dir, "libcuda.so.1"), "../testdata/nullgpu.c")...))
 	if err := os.WriteFile(n.log, nil, 0o600); err != nil {
 		t.Fatal(err)
 	}

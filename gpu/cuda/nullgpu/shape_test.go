@@ -25,6 +25,7 @@ var (
 	graniteWith8B = shape{"granite", 40, 4096, 12800, 32, 8, 49152, 0}
 	olmo2With7B   = shape{"olmo2", 32, 4096, 11008, 32, 32, 100352, 0}
 	gemma4With26B = shape{"gemma4", 30, 2816, 2112, 16, 8, 262144, 128}
+	gemma4With31B = shape{"gemma4", 60, 5376, 21504, 32, 16, 262144, 0}
 	qwen35With9B  = shape{"qwen35", 32, 4096, 12288, 16, 4, 248320, 0}
 	qwen35With35B = shape{"qwen35moe", 40, 2048, 512, 16, 2, 248320, 256}
 	gptOSSWith20B = shape{"gpt-oss", 24, 2880, 2880, 64, 8, 201088, 32}
@@ -84,9 +85,13 @@ func (s shape) tensors() (all []gguf.Part) {
 			add(name, t, in, out)
 		}
 	}
-	add("token_embd", gguf.Q4K, s.dim, s.vocab)
 	add("output_norm", gguf.F32, s.dim)
-	add("output", gguf.Q6K, s.dim, s.vocab)
+	if s.family == "gemma4" { // The embedding is also the head.
+		add("token_embd", gguf.Q6K, s.dim, s.vocab)
+	} else {
+		add("token_embd", gguf.Q4K, s.dim, s.vocab)
+		add("output", gguf.Q6K, s.dim, s.vocab)
+	}
 	for l := range s.layers {
 		prefix = fmt.Sprint("blk.", l, ".")
 		if s.family == "gemma4" {
@@ -126,7 +131,7 @@ const gemma4ExpertWidth = 704
 // gemma4Heads returns the size of a layer's heads and the number of its KV heads. Every sixth layer is global.
 func (s shape) gemma4Heads(layer uint64) (size, kvHeads uint64) {
 	if layer%6 == 5 {
-		return 512, 2
+		return 512, s.kvHeads / 4
 	}
 	return 256, s.kvHeads
 }
@@ -140,7 +145,10 @@ func (s shape) addGemma4Metadata(values map[string]any, sizes map[string]uint64)
 	delete(sizes, "attention.head_count_kv")
 	values["gemma4.attention.head_count_kv"], values["gemma4.final_logit_softcapping"] = kvHeads, 30.0
 	sizes["attention.key_length"], sizes["attention.value_length"], sizes["attention.key_length_swa"] = 512, 512, 256
-	sizes["attention.sliding_window"], sizes["expert_feed_forward_length"] = 1024, gemma4ExpertWidth
+	sizes["attention.sliding_window"] = 1024
+	if s.experts > 0 {
+		sizes["expert_feed_forward_length"] = gemma4ExpertWidth
+	}
 }
 
 // adder returns a function that adds tensors of a layer to a list, for names that are separated by spaces.
@@ -159,20 +167,27 @@ func (s shape) gemma4Layer(layer uint64) (all []gguf.Part) {
 	add := adder(&all, layer)
 	head, kvHeads := s.gemma4Heads(layer)
 	add("attn_norm post_attention_norm ffn_norm post_ffw_norm", gguf.F32, s.dim)
-	add("pre_ffw_norm_2 post_ffw_norm_1 post_ffw_norm_2 ffn_gate_inp.scale", gguf.F32, s.dim)
+	fine := [2]gguf.Type{gguf.Q6K, gguf.Q4K}[layer%2] // Q4_K_M gives half of the layers more bits.
 	add("attn_q_norm attn_k_norm", gguf.F32, head)
 	add("attn_q", gguf.Q4K, s.dim, s.heads*head)
-	if add("attn_k", gguf.Q4K, s.dim, kvHeads*head); kvHeads == s.kvHeads {
-		add("attn_v", gguf.Q6K, s.dim, kvHeads*head)
+	add("attn_k", gguf.Q4K, s.dim, kvHeads*head)
+	if kvHeads == s.kvHeads {
+		add("attn_v", fine, s.dim, kvHeads*head)
 	}
 	add("attn_output", gguf.Q4K, s.heads*head, s.dim)
 	add("ffn_gate ffn_up", gguf.Q4K, s.dim, s.hidden)
-	add("ffn_down", gguf.Q8, s.hidden, s.dim)
+	add("layer_output_scale", gguf.F32, 1)
+	if s.experts == 0 {
+		add("ffn_down", fine, s.hidden, s.dim)
+		return all
+	}
+	fine = [2]gguf.Type{gguf.Q8, gguf.Q50}[layer%2] // These rows are not whole blocks of a K-quant.
+	add("ffn_down", fine, s.hidden, s.dim)
+	add("pre_ffw_norm_2 post_ffw_norm_1 post_ffw_norm_2 ffn_gate_inp.scale", gguf.F32, s.dim)
 	add("ffn_gate_inp", gguf.F32, s.dim, s.experts)
 	add("ffn_gate_up_exps", gguf.Q4K, s.dim, 2*gemma4ExpertWidth, s.experts)
-	add("ffn_down_exps", gguf.Q8, gemma4ExpertWidth, s.dim, s.experts)
+	add("ffn_down_exps", fine, gemma4ExpertWidth, s.dim, s.experts)
 	add("ffn_down_exps.scale", gguf.F32, s.experts)
-	add("layer_output_scale", gguf.F32, 1)
 	return all
 }
 
@@ -201,7 +216,7 @@ func (s shape) hybridLayer(layer uint64) (all []gguf.Part) {
 	switch s.family {
 	case "gpt-oss":
 		typ, queries = gguf.Q8, s.heads*head
-		add("ffn_gate_exps ffn_up_exps ffn_down_exps", gguf.Q50, s.dim, s.hidden, s.experts)
+		add("ffn_gate_exps ffn_up_exps ffn_down_exps", gguf.MXFP4, s.dim, s.hidden, s.experts)
 		add("ffn_gate_exps.bias ffn_up_exps.bias ffn_down_exps.bias", gguf.F32, s.dim, s.experts)
 		add("attn_sinks", gguf.F32, s.heads)
 	case "qwen35moe":
@@ -235,8 +250,14 @@ func (s shape) hybridLayer(layer uint64) (all []gguf.Part) {
 // file returns a GGUF file whose weights are all zero. Unless fullSize is set, its tensors overlap, so that it is quick
 // to upload.
 func (s shape) file(t testing.TB, fullSize bool) *blob {
-	bytesPer256 := map[gguf.Type]uint64{gguf.F32: 1024, gguf.Q4K: 144, gguf.Q6K: 210, gguf.Q8: 272, gguf.Q50: 176}
-	parts, sizes := s.tensors(), []uint64(nil)
+	return s.fileWith(t, s.tensors(), fullSize)
+}
+
+func (s shape) fileWith(t testing.TB, parts []gguf.Part, fullSize bool) *blob {
+	bytesPer256 := map[gguf.Type]uint64{
+		gguf.F32: 1024, gguf.BF16: 512, gguf.Q4K: 144, gguf.Q6K: 210, gguf.Q8: 272, gguf.Q50: 176, gguf.MXFP4: 136,
+	}
+	var sizes []uint64
 	for _, p := range parts {
 		elements := uint64(1)
 		for _, n := range p.Shape {

@@ -168,21 +168,26 @@ func serve(sequences, letters, steps int, args ...any) workload {
 	return func(t testing.TB, n *node) []unit {
 		k := n.newTask(t, "chat", llama3With8B,
 			append([]any{"-batch", sequences, "-flops", uint64(20e12), "-bandwidth", uint64(500e9)}, args...)...)
-		ctx, cancel := context.WithCancel(t.Context())
-		defer cancel()
-		done := make(chan error)
-		go func() {
-			err := k.complete(ctx, sequences, letters, steps+4)
-			cancel()
-			done <- err
-		}()
-		units, err := n.run(ctx, k)
-		cancel()
-		if failed := <-done; err == nil {
-			err = failed
-		}
-		return last(t, steps, units, err)
+		return n.serve(t, k, sequences, letters, steps)
 	}
+}
+
+// serve is the workload of that name for a task of the chat module.
+func (n *node) serve(t testing.TB, k *task, sequences, letters, steps int) []unit {
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	done := make(chan error)
+	go func() {
+		err := k.complete(ctx, sequences, letters, steps+4)
+		cancel()
+		done <- err
+	}()
+	units, err := n.run(ctx, k)
+	cancel()
+	if failed := <-done; err == nil {
+		err = failed
+	}
+	return last(t, steps, units, err)
 }
 
 // complete calls the chat module as meshctl serve does, until the last sequence to start has so many tokens.

@@ -1,6 +1,10 @@
 // This file has the graphs of the fake CUDA driver. It accepts only a chain of kernel nodes. Like a real driver, it
 // copies a node's arguments, and an executable graph is independent of the graph that it was made from.
 
+#ifndef COUNTS_GRAPH_MEMORY
+static result count_graph_memory(long nodes) { return OK; }
+#endif
+
 typedef struct {
   void *function;
   unsigned grid[3], block[3], shared;
@@ -26,7 +30,7 @@ static void set_node(node *n, const node_params *p) {
 
 result cuGraphCreate(graph **g, unsigned flags) { return *g = calloc(1, sizeof **g), OK; }
 result cuGraphDestroy(graph *g) { return free(g->nodes), free(g), OK; }
-result cuGraphExecDestroy(graph *g) { return cuGraphDestroy(g); }
+result cuGraphExecDestroy(graph *g) { return count_graph_memory(-(long)g->count), cuGraphDestroy(g); }
 
 // A node's handle is its index plus one.
 result cuGraphAddKernelNode(size_t *handle, graph *g, const size_t *after, size_t count, const node_params *p) {
@@ -39,6 +43,7 @@ result cuGraphAddKernelNode(size_t *handle, graph *g, const size_t *after, size_
 
 result cuGraphInstantiateWithFlags(graph **exec, const graph *g, unsigned long long flags) {
   NEED;
+  if (count_graph_memory(g->count)) return OUT_OF_MEMORY;
   cuGraphCreate(exec, 0);
   **exec = (graph){g->count, memcpy(malloc(g->count * sizeof(node)), g->nodes, g->count * sizeof(node))};
   return OK;

@@ -1,9 +1,9 @@
-// This is a fake cuBLAS for the fake driver in libcuda.c, where device memory is host memory and a stream is an
-// OpenCL queue. With -DWRONG it ignores the batch stride of A and the last term.
-#ifdef INTERPRETER // The PTX interpreter has no queue to wait for.
-#define clFinish(queue) 0
+// This is a fake cuBLAS for the fake driver in libcuda.c, where device memory is host memory and a stream starts with
+// the function that finishes its work. With -DWRONG it ignores the batch stride of A and the last term.
+#ifdef INTERPRETER // The PTX interpreter has no work to wait for.
+#define FINISH(stream) 0
 #else
-#include <CL/cl.h>
+#define FINISH(stream) (*(int (**)(void *))(stream))(stream)
 #endif
 #include <stdlib.h>
 
@@ -16,7 +16,7 @@ int cublasSetStream_v2(void **handle, void *stream) { return *handle = stream, O
 int cublasSgemmStridedBatched(void **handle, int ta, int tb, int m, int n, int k, const float *alpha, const float *a, int lda,
                               long long batch_a, const float *b, int ldb, long long batch_b, const float *beta, float *c, int ldc,
                               long long batch_c, int batches) {
-  if (!*handle || clFinish(*handle)) return NOT_INITIALIZED;
+  if (!*handle || FINISH(*handle)) return NOT_INITIALIZED;
 #ifdef WRONG
   batch_a = 0, k--;
 #endif

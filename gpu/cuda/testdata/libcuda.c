@@ -1,34 +1,48 @@
 // This is a fake CUDA driver for tests. It ignores the PTX that it is given and runs the kernel sources in the
-// directory KERNELS on the CPU, through OpenCL. Like a real driver, it rejects calls without a context and does
-// not zero the memory that it allocates.
+// directory KERNELS on the CPU, through OpenCL.
+//
+// It is as strict as CUDA's specification allows: see streams.h and memory.h. When its caller breaks a rule, it prints
+// the reason, and every later call in that context fails with error 700, even after the context has been released.
 #define CL_TARGET_OPENCL_VERSION 200
 #define CL_USE_DEPRECATED_OPENCL_1_2_APIS
 #include <CL/cl.h>
 #include <pthread.h>
+#include <sched.h>
 #include <stdint.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <time.h>
 #include <unistd.h>
+
+#include "call.h"
+
+#ifndef VERSION
+#define VERSION 13000 // of CUDA, as cuDriverGetVersion gives it
+#endif
 
 typedef int result;
 typedef uint64_t address;
 
-enum { OK, INVALID, OUT_OF_MEMORY, UNAVAILABLE = 46, NO_DEVICE = 100, BAD_DEVICE, INVALID_PTX = 218, NO_CONTEXT = 201, NOT_FOUND = 500, ILLEGAL_ADDRESS = 700, UNKNOWN = 999 };
+enum { OK, INVALID, OUT_OF_MEMORY, UNAVAILABLE = 46, NO_DEVICE = 100, BAD_DEVICE, NO_CONTEXT = 201, INVALID_PTX = 218 };
+enum { INVALID_HANDLE = 400, NOT_FOUND = 500, NOT_READY = 600, ILLEGAL_ADDRESS = 700, UNKNOWN = 999 };
 
 #ifdef MACHINE // The file machine.h describes the devices instead.
-enum { OLD = -5, NO_SM70, CRASHING, COMPILE_ERROR, TAKEN, DEVICES = 16 };
+enum { OLD = -6, NO_SM70, CRASHING, COMPILE_ERROR, TAKEN, SPILLING, DEVICES = 16 };
 #else
 // Each device index simulates a different condition.
-enum { HEALTHY, OLD, NO_SM70, CRASHING, COMPILE_ERROR, TAKEN, DEVICES };
-static const char *names[] = {"Test GPU", "Old GPU", "New GPU", "Crashing GPU", "Compile Error GPU", "Taken GPU"};
-static const int versions[] = {70, 61, 120, 80, 70, 70};
+enum { HEALTHY, OLD, NO_SM70, CRASHING, COMPILE_ERROR, TAKEN, SPILLING, DEVICES };
+static const char *names[] = {"Test GPU", "Old GPU", "New GPU", "Crashing GPU", "Compile Error GPU", "Taken GPU",
+                              "Spilling GPU"};
+static const int versions[] = {70, 61, 120, 80, 70, 70, 70};
 #endif
 
-enum { MEMORY = 1 << 29, KEPT = 1 << 16 };
+enum { MEMORY = 1 << 29 };
 
 typedef struct {
   int device_index;
+  result error; // sticky
+  void *default_stream;
 } context;
 
 static context contexts[DEVICES];
@@ -41,14 +55,16 @@ static cl_device_id device;
 static cl_command_queue queue;
 static cl_program program;
 static size_t used;
-static int lost;
 
-static struct {
-  void *at;
-  size_t size;
-  int free;
-} memory[KEPT];
-static int kept;
+// LOCKED holds the lock until the end of the enclosing block.
+static void unlock(int *unused) { pthread_mutex_unlock(&lock); }
+#define LOCKED __attribute__((cleanup(unlock))) int locked = pthread_mutex_lock(&lock)
+
+// fail breaks a context for good. The caller holds the lock.
+static result fail(context *c, const char *why) {
+  if (!c->error) fprintf(stderr, "fake CUDA driver: %s\n", why);
+  return c->error = ILLEGAL_ADDRESS;
+}
 
 // append_source copies a file of KERNELS and the files that it includes.
 static void append_source(FILE *to, const char *name) {
@@ -88,14 +104,17 @@ result cuDeviceGetAttribute(int *v, int which, int d) {
   return OK;
 }
 result cuDeviceGetUuid(unsigned char id[16], int d) { return memset(id, 0x10 + d, 16), OK; }
-result cuMemGetInfo_v2(size_t *free, size_t *total) { return *free = MEMORY - used, *total = MEMORY, OK; }
+result cuMemGetInfo_v2(size_t *free, size_t *total) {
+  LOCKED;
+  return *free = used < MEMORY ? MEMORY - used : 0, *total = MEMORY, OK;
+}
 #endif
 
 #define NEED                                            \
   if (!current || !retained[current->device_index]) return NO_CONTEXT; \
   if (machine_call(__func__, 0)) return ILLEGAL_ADDRESS; \
   if (machine_skips(__func__)) return OK; \
-  if (lost && current->device_index == CRASHING) return ILLEGAL_ADDRESS
+  if (current->error) return current->error
 
 result cuInit(unsigned flags) {
   setenv("PATH", "/usr/bin:/bin", 0); // PoCL needs PATH to find a linker, and workers have no environment
@@ -112,7 +131,7 @@ result cuInit(unsigned flags) {
   return e ? NO_DEVICE : machine_init();
 }
 
-result cuDriverGetVersion(int *v) { return *v = 13000, OK; }
+result cuDriverGetVersion(int *v) { return *v = VERSION, OK; }
 result cuGetErrorString(result r, const char **s) {
   return *s = r == ILLEGAL_ADDRESS ? "an illegal memory access was encountered" : r == BAD_DEVICE ? "invalid device ordinal" : "an error", OK;
 }
@@ -154,91 +173,6 @@ result cuModuleGetFunction(void **f, void *module, const char *name) {
   return e ? NOT_FOUND : OK;
 }
 
-// Freed memory is reused without being zeroed.
-result cuMemAlloc_v2(address *at, size_t n) {
-  NEED;
-  if (machine_call(__func__, n)) return OUT_OF_MEMORY;
-  result r = OK;
-  pthread_mutex_lock(&lock);
-  int i = 0;
-  while (i < kept && !(memory[i].free && memory[i].size == n)) i++;
-  if (used + n > MEMORY || i == KEPT) r = OUT_OF_MEMORY;
-  else if (i == kept) {
-    memory[i].at = clSVMAlloc(cl, CL_MEM_READ_WRITE, n, 0);
-    if (!memory[i].at) r = OUT_OF_MEMORY;
-    else memset(memory[i].at, 0xa5, n), kept++;
-  }
-  if (!r) {
-    memory[i].size = n, memory[i].free = 0, used += n;
-    *at = (address)memory[i].at;
-  }
-  pthread_mutex_unlock(&lock);
-  return r;
-}
-
-result cuMemFree_v2(address at) {
-  NEED;
-  clFinish(queue);
-  result r = INVALID;
-  pthread_mutex_lock(&lock);
-  for (int i = 0; i < kept; i++)
-    if ((address)memory[i].at == at && !memory[i].free) memory[i].free = 1, used -= memory[i].size, r = OK;
-  pthread_mutex_unlock(&lock);
-  return r;
-}
-
-result cuMemHostAlloc(void **p, size_t n, unsigned flags) { return *p = malloc(n), *p ? OK : OUT_OF_MEMORY; }
-result cuMemFreeHost(void *p) { return free(p), OK; }
-
-result cuMemsetD8Async(address at, unsigned char v, size_t n, void *stream) {
-  NEED;
-  return clEnqueueSVMMemFill(queue, (void *)at, &v, 1, n, 0, 0, 0) ? UNKNOWN : OK;
-}
-result cuMemcpyHtoDAsync_v2(address to, const void *from, size_t n, void *stream) {
-  NEED;
-  return clEnqueueSVMMemcpy(queue, 0, (void *)to, from, n, 0, 0, 0) ? UNKNOWN : OK;
-}
-result cuMemcpyDtoHAsync_v2(void *to, address from, size_t n, void *stream) {
-  NEED;
-  return clEnqueueSVMMemcpy(queue, 0, to, (void *)from, n, 0, 0, 0) ? UNKNOWN : OK;
-}
-
-// All streams share one OpenCL queue, and waiting for an event drains the whole queue.
-result cuStreamCreate(void **s, unsigned flags) { return *s = queue, OK; }
-result cuStreamDestroy_v2(void *s) { return OK; }
-result cuEventCreate(void **e, unsigned flags) { return *e = queue, OK; }
-result cuEventDestroy_v2(void *e) { return OK; }
-result cuEventRecord(void *e, void *s) {
-  NEED;
-  return OK;
-}
-result cuEventSynchronize(void *e) {
-  NEED;
-  return clFinish(queue) ? UNKNOWN : OK;
-}
-
-// cuLaunchKernel makes the CRASHING device fail permanently at its first launch.
-result cuLaunchKernel(void *f, unsigned gx, unsigned gy, unsigned gz, unsigned bx, unsigned by, unsigned bz, unsigned shared,
-                      void *stream, void **args, void **extra) {
-  if (current && current->device_index == CRASHING) lost = 1;
-  NEED;
-  if (!gx || gx > 0x7fffffff) return INVALID;
-  char name[64] = " ";
-  if (clGetKernelInfo(f, CL_KERNEL_FUNCTION_NAME, sizeof name - 2, name + 1, 0)) return INVALID;
-#ifdef SKIPPED_KERNEL
-  if (!strcmp(name + 1, SKIPPED_KERNEL)) return OK;
-#endif
-#ifdef PREFER_FAST // The plain kernels that have fast ones are delayed, so that the portable twins win their trials.
-  if (strstr(" gemm_gguf_chain gemm_gguf_tiled gemm_gguf_lanes attention ", strcat(name, " "))) usleep(200000);
-#endif
-  pthread_mutex_lock(&lock);
-  cl_int e = 0;
-  for (int i = 0; i < 5; i++) e |= clSetKernelArgSVMPointer(f, i, *(void **)args[i]);
-  e |= clSetKernelArg(f, 5, 30 * 4, args[5]);
-  size_t local = bx, global = (size_t)gx * bx;
-  e |= clEnqueueNDRangeKernel(queue, f, 1, 0, &global, &local, 0, 0, 0);
-  pthread_mutex_unlock(&lock);
-  return e ? INVALID : OK;
-}
-
+#include "memory.h"
+#include "streams.h"
 #include "graphs.h"

@@ -19,6 +19,16 @@
 #define KERNEL_US 10 // the simulated time of a kernel
 #endif
 
+#ifndef L2_BYTES
+#define L2_BYTES 0
+#endif
+#ifndef COLD_US
+#define COLD_US KERNEL_US // the time of a kernel between a fill that flushes the L2 cache and the next wait
+#endif
+#ifndef GIB
+#define GIB 24
+#endif
+
 #include "call.h"
 
 typedef int result;
@@ -26,7 +36,7 @@ typedef uint64_t address;
 
 enum { OK, INVALID, OUT_OF_MEMORY, BAD_DEVICE = 101, NOT_READY = 600 };
 enum { PAGE = 4096, LARGEST_STORED = 4 << 20, FIRST_WORD = 300 };
-static const size_t memory = (size_t)24 << 30;
+static const size_t memory = (size_t)GIB << 30;
 
 #define COUNTERS(X)                                                                                                \
   X(Kernels) X(SlowKernels) X(Launches) X(GraphLaunches) X(NodeUpdates) X(NodesBuilt) X(Waits) X(Stalls)           \
@@ -43,6 +53,7 @@ static int result_on_its_way; // A download has followed the unit's last kernel.
 static uint64_t enqueued, last_kernel, finished;
 // The clock is the simulated time at the end of the stream, in microseconds.
 static uint64_t clock_us;
+static int cache_is_cold;
 
 static uint64_t cpu_ns(void) {
   struct timespec t;
@@ -65,7 +76,7 @@ static void end_unit(void) {
 
 static void wait_for(uint64_t position) {
   if (position <= finished) return;
-  finished = position, ADD(Waits, 1);
+  finished = position, cache_is_cold = 0, ADD(Waits, 1);
   if (position < last_kernel) return;
   ADD(Stalls, 1);
   if (result_on_its_way) end_unit();
@@ -78,7 +89,10 @@ result cuDeviceGetCount(int *n) { return *n = 1, OK; }
 result cuDeviceGet(int *d, int n) { return *d = n, n ? BAD_DEVICE : OK; }
 result cuDeviceGetName(char *name, int n, int d) { return snprintf(name, n, "Null GPU"), OK; }
 result cuDeviceTotalMem_v2(size_t *n, int d) { return *n = memory, OK; }
-result cuDeviceGetAttribute(int *v, int which, int d) { return *v = which == 75 ? 8 : which == 76 ? 9 : 0, OK; }
+result cuDeviceGetAttribute(int *v, int which, int d) {
+  enum { L2_CACHE_SIZE = 38, MAJOR = 75, MINOR };
+  return *v = which == MAJOR ? 8 : which == MINOR ? 9 : which == L2_CACHE_SIZE ? L2_BYTES : 0, OK;
+}
 result cuDeviceGetUuid(unsigned char id[16], int d) { return memset(id, 0, 16), OK; }
 result cuMemGetInfo_v2(size_t *free, size_t *total) { return *free = memory - used, *total = memory, OK; }
 result cuDevicePrimaryCtxRetain(void **c, int d) { return *c = &unit, OK; }
@@ -120,7 +134,9 @@ result cuMemFree_v2(address at) {
   return ADD(Frees, 1), munmap(p, PAGE + *p) ? INVALID : OK;
 }
 
-result cuMemsetD8Async(address at, unsigned char v, size_t n, void *stream) { return enqueued++, OK; }
+result cuMemsetD8Async(address at, unsigned char v, size_t n, void *stream) {
+  return cache_is_cold |= L2_BYTES && n >= L2_BYTES, enqueued++, OK;
+}
 
 // Weights arrive in chunks of one MiB, which would fill the host's memory.
 static int is_stored(size_t n) { return n < LARGEST_STORED && n != 1 << 20; }
@@ -201,7 +217,7 @@ static void write_tokens(uint32_t *dst, uint32_t rows, uint32_t vocabulary, unsi
 static void execute(const launch *l) {
   static unsigned seed = 1;
   unit.Kernels++;
-  clock_us += loses_trial(l) ? 2000 : l->kind == HALF ? KERNEL_US / 2 : KERNEL_US;
+  clock_us += loses_trial(l) ? 2000 : l->kind == HALF ? KERNEL_US / 2 : cache_is_cold ? COLD_US : KERNEL_US;
   if (l->x.first_wave || l->x.slice) return; // The first part of a split launch has done the work of all.
   switch (l->kind) {
   case SLOW: unit.SlowKernels++; break;

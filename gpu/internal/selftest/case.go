@@ -66,6 +66,9 @@ func (c *Case) Add(cmd kernel.Command) kernel.Command {
 	return cmd
 }
 
+// Commands returns the commands that have been added. The caller must not change them.
+func (c *Case) Commands() []kernel.Command { return c.cmds }
+
 func writesC(op kernel.Op) bool {
 	return op == kernel.KVAppend || op == kernel.TopK || op == kernel.SGD || op == kernel.AdamW || op == kernel.GroupBy ||
 		op == kernel.CausalConv || op == kernel.DeltaRule

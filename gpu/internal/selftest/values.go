@@ -51,7 +51,21 @@ func generate(n uint64, v Values, t kernel.DType, padding, size int) []byte {
 		}
 		binary.LittleEndian.PutUint32(data[padding+4*i:], word)
 	}
+	if t == kernel.MXFP4 && v != Special {
+		limitExponents(data[padding:], v)
+	}
 	return data
+}
+
+// limitExponents keeps the scales of MXFP4 blocks near one, or for Tiny values near the subnormal ones. Random
+// exponents would make nearly every sum overflow.
+func limitExponents(blocks []byte, v Values) {
+	for i := 0; i < len(blocks); i += kernel.MXFP4.Format().Bytes {
+		blocks[i] %= 8
+		if v != Tiny {
+			blocks[i] += 124
+		}
+	}
 }
 
 // finiteHalves changes each half of a word that is not finite as a binary16, because it may be a block's scale.

@@ -97,8 +97,9 @@ func (p *Plan) depthOf(name string) depth {
 
 	case "attention":
 		rows, columns := visibleRows(c), uint64(q[0])
-		mix := ceilDiv(k, columns) * ceilDiv(rows, size/columns*chainLength) * (min(rows, chainLength) + size/columns/8 + 4)
-		return passes(5, p.scoreSteps(rows)+3*p.rowSteps(rows)+mix)
+		rounds := ceilDiv(k, columns) * ceilDiv(rows, size/columns*chainLength)
+		sum := rounds * (min(rows, chainLength) + size/columns/8 + 4)
+		return passes(5, p.scoreSteps(rows)+3*p.rowSteps(rows)+sum)
 	case "attention_back":
 		rows := visibleRows(c)
 		return depth{32, 2*p.scoreSteps(rows) + 4*p.rowSteps(rows) + rows/16 + ceilDiv(k, size)*(rows+1), 8}

@@ -20,7 +20,7 @@ const (
 )
 
 // A family holds the names of a fast kernel's variants, indexed by the type of operand B.
-type family [kernel.IQ4XS + 1]string
+type family [kernel.MXFP4 + 1]string
 
 var (
 	gemv       = newFamily("gemv")

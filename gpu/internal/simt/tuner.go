@@ -6,13 +6,14 @@ import (
 	"slices"
 	"time"
 
+	"idlemesh/gpu/internal/conformance"
 	"idlemesh/gpu/internal/selftest"
 	"idlemesh/gpu/kernel"
 )
 
-// A Tuner decides which fast kernels a device runs. It enables one only if it agrees with the kernel that would run
-// otherwise, and is not clearly slower. Each is tried when a command first needs it, because compiling them all takes
-// long, unless an earlier process has decided.
+// A Tuner decides which fast kernels a device runs. It enables one only if it is not clearly slower than the kernel
+// that would run otherwise, and agrees with it in the trial and in every conformance case. Each is tried when a command
+// first needs it, because compiling them all takes long, unless an earlier process has decided.
 type Tuner struct {
 	// Plan is the plan that the device launches. The Tuner sets its fields Fast and Eager.
 	Plan *Plan
@@ -25,6 +26,8 @@ type Tuner struct {
 	Earlier []kernel.Choice
 
 	choices map[string]kernel.Choice
+	off     []string           // see TurnOff
+	cases   []conformance.Case // nil until a fast path is vetted
 }
 
 // Tune tries the fast kernels that cmds could use and that have not been tried yet.
@@ -58,9 +61,12 @@ func (t *Tuner) Choose(name string) kernel.Choice {
 		return choice
 	}
 	i := slices.IndexFunc(t.Earlier, func(c kernel.Choice) bool { return c.Name == name })
-	if i < 0 || t.Earlier[i].Used && t.Prepare(name) != nil {
+	switch {
+	case slices.Contains(t.off, name):
+		choice = kernel.Choice{Name: name, Reason: "it is turned off"}
+	case i < 0 || t.Earlier[i].Used && t.Prepare(name) != nil:
 		choice = t.judge(name)
-	} else {
+	default:
 		choice = t.Earlier[i]
 	}
 	t.Set(choice)
@@ -72,13 +78,17 @@ func (t *Tuner) Choose(name string) kernel.Choice {
 const MinSpeedup = 0.8
 
 func (t *Tuner) judge(name string) kernel.Choice {
-	all := trials()
-	tr := all[slices.IndexFunc(all, func(t trial) bool { return t.name == name })]
+	tr := trialOf(name)
 	speedup, err := t.try(tr)
 	if err == nil && (speedup <= MinSpeedup || speedup <= 1 && tr.tolerance > 0) {
 		err = errors.New("it is slower")
 	}
-	choice := kernel.Choice{Name: name, Used: err == nil, Speedup: speedup, Wrong: errors.Is(err, errWrong)}
+	if err == nil {
+		if err = t.vet(name); err != nil {
+			speedup = 0
+		}
+	}
+	choice := kernel.Choice{Name: name, Used: err == nil, Speedup: speedup, Wrong: errors.Is(err, conformance.ErrWrong)}
 	if err != nil {
 		choice.Reason = err.Error()
 	}
@@ -94,13 +104,15 @@ func (t *Tuner) Set(c kernel.Choice) {
 	t.enable(c.Name, c.Used)
 }
 
-// RetryRejected discards the rejections in Earlier, which may be due to other work on the device at the time.
+// RetryRejected discards the rejections in Earlier, which may be due to other work on the device at the time. A
+// kernel that was wrong stays off, because an error that is due to a race need not show again.
 func (t *Tuner) RetryRejected() {
 	t.Earlier = slices.DeleteFunc(t.Earlier, func(c kernel.Choice) bool {
-		if !c.Used {
+		retry := !c.Used && !c.Wrong
+		if retry {
 			t.Forget(c.Name)
 		}
-		return !c.Used
+		return retry
 	})
 }
 
@@ -116,8 +128,6 @@ func (t *Tuner) enable(name string, on bool) {
 	}
 	t.Plan.Fast[name] = on
 }
-
-var errWrong = errors.New("its result is wrong")
 
 // slowCheck is a time for the small commands of a trial that no GPU needs. The large command would take too long then.
 const slowCheck = time.Millisecond
@@ -150,7 +160,7 @@ func (t *Tuner) compare(tr trial, cmds []kernel.Command) (times [2]time.Duration
 		}
 	}
 	if err := selftest.Compare(results[1], results[0], tr.tolerance); err != nil {
-		return times, fmt.Errorf("%w: %w", errWrong, err)
+		return times, fmt.Errorf("%w: %w", conformance.ErrWrong, err)
 	}
 	return times, nil
 }

@@ -96,7 +96,7 @@ func finish(t testing.TB, e *Engine, atOnce int, starts ...protocol.Start) []res
 			t.Fatal(e.model.Err)
 		}
 	}
-	for _, pool := range []*blockPool{e.cache.pages, e.cache.states} {
+	for _, pool := range []*blockPool{e.cache.pages, e.cache.states, e.cache.window.pool} {
 		if free := pool.free.Len(); free != len(pool.blocks) {
 			t.Fatalf("%d of %d blocks are free at the end", free, len(pool.blocks))
 		}

@@ -31,10 +31,16 @@ func (seq *sequence) sharesNextPage(other *sequence) bool {
 }
 
 // A pagedKVCache assigns KV cache pages and slots for recurrent state to sequences, which share those of a common prefix.
-type pagedKVCache struct{ pages, states *blockPool }
+type pagedKVCache struct {
+	pages, states *blockPool
+	window        windowCache
+}
 
 func newPagedKVCache(m *llm.Batch) *pagedKVCache {
-	return &pagedKVCache{newBlockPool(llm.Pages(m.Room.Cache)), newBlockPool(m.States())}
+	return &pagedKVCache{
+		pages: newBlockPool(llm.Pages(m.Room.Cache)), states: newBlockPool(m.States()),
+		window: windowCache{WindowPool: m.Window, pool: newBlockPool(m.Window.Pages), rows: m.Rows()},
+	}
 }
 
 // reusePrefix advances seq past the prompt pages that are in the prefix cache.
@@ -45,6 +51,8 @@ func (c *pagedKVCache) reusePrefix(seq *sequence) {
 	}
 	if c.isRecurrent() {
 		cached = c.restoreCheckpoint(seq, cached)
+	} else {
+		cached = c.window.reusePrefix(seq, cached)
 	}
 	for i := seq.computed / kernel.PageRows; i < cached; i++ {
 		n := c.pages.byPrefix[seq.prefixes[i]]
@@ -63,13 +71,14 @@ func (c *pagedKVCache) reusePrefix(seq *sequence) {
 // number of spare pages.
 func (c *pagedKVCache) reserve(seq *sequence, spare int) bool {
 	c.reusePrefix(seq)
+	c.window.slide(seq)
 	return c.extend(seq, len(seq.tokens), spare)
 }
 
 // extend allocates pages until a sequence has room for n tokens, unless that would leave too few spare ones.
 func (c *pagedKVCache) extend(seq *sequence, n, spare int) bool {
 	more := llm.Pages(n) - len(seq.pages)
-	if more > 0 && more+spare > c.pages.free.Len() {
+	if more > 0 && more+spare > c.pages.free.Len() || !c.window.grant(seq, n, spare) {
 		return false
 	}
 	for range more {
@@ -82,6 +91,7 @@ func (c *pagedKVCache) extend(seq *sequence, n, spare int) bool {
 func (c *pagedKVCache) publish(seq *sequence, from int) {
 	for i := from / kernel.PageRows; i < min(seq.computed/kernel.PageRows, len(seq.prefixes)); i++ {
 		c.pages.publish(seq.pages[i], seq.prefixes[i])
+		c.window.publish(seq, i)
 	}
 }
 
@@ -91,6 +101,7 @@ func (c *pagedKVCache) release(seq *sequence) {
 		c.pages.unref(n)
 	}
 	c.releaseState(seq)
+	c.window.release(seq)
 	seq.pages, seq.computed = nil, 0
 }
 
@@ -98,4 +109,5 @@ func (c *pagedKVCache) release(seq *sequence) {
 func (c *pagedKVCache) forgetPrefixes() {
 	c.pages.forgetPrefixes()
 	c.states.forgetPrefixes()
+	c.window.pool.forgetPrefixes()
 }

@@ -32,6 +32,7 @@ func (e *Engine) plan(sequences []*sequence, rows int, prefill bool) *pass {
 			Tokens: slices.Clip(seq.tokens[from:][:n]), Position: from, Pages: seq.pages, State: state,
 			Last: from+n == len(seq.tokens), Adapter: seq.Options.Adapter,
 		}
+		c.WindowPages = e.cache.window.pagesFor(seq, &c)
 		if seq.computed += n; c.Last {
 			e.progress[seq].awaited = p
 		}

@@ -26,6 +26,7 @@ type sequence struct {
 	cached    int // prompt tokens that came from the prefix cache
 	charged   int // tokens whose work has been charged; recomputing them is free
 	pages     []int32
+	window    windowTable
 	prefixes  []prefixHash // hashes of the prompt pages that other sequences can share
 	state     int32        // slot with the recurrent state after the computed tokens
 	branch    int          // tokens at the start of the prompt whose pages are in the prefix cache

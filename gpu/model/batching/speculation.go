@@ -11,7 +11,8 @@ import (
 // zero value guesses by prompt lookup.
 type Speculation struct {
 	Off bool
-	// Draft is a smaller model with the same vocabulary and limits, or nil. It guesses where prompt lookup cannot.
+	// Draft is a smaller model with the same vocabulary and limits, or nil. It guesses where prompt lookup cannot. It
+	// must be opened without BatchOptions.SlidingWindow.
 	Draft *llm.Batch
 	// DraftCost is the time of a pass of Draft, as a fraction of the main model's. Zero means an estimate from their
 	// sizes.
@@ -60,6 +61,7 @@ func (e *Engine) addDrafts(p *pass, spare int) {
 			draft = e.runDraftModel(seq, limit, plainRate)
 		}
 		c.Tokens, c.Drafts, c.Pages = append(c.Tokens, draft...), len(draft), seq.pages
+		c.WindowPages = e.cache.window.pagesFor(seq, c)
 		p.rows, spare, e.Drafted = p.rows+len(draft), spare-len(draft), e.Drafted+uint64(len(draft))
 	}
 }

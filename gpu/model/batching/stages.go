@@ -20,14 +20,20 @@ type Head struct {
 
 // NewHead returns the head of a pipeline with the given number of stages, including itself.
 func NewHead(e *Engine, stages int) (*Head, error) {
-	if m := e.model; 4*m.Dim+chunkSize(llm.Pages(m.Room.Context)) > protocol.MaxBytes {
+	if m := e.model; 4*m.Dim+e.chunkSize(llm.Pages(m.Room.Context)) > protocol.MaxBytes {
 		return nil, fmt.Errorf("a context of %d tokens is too long for a split model", m.Room.Context)
 	}
 	return &Head{Engine: e, stages: stages, inFlight: map[uint64][]*pass{}}, nil
 }
 
 // chunkSize returns an upper bound on the encoded size of a chunk in bytes, without its activations.
-func chunkSize(pages int) int { return 66 + 5*(pages+1) }
+func (e *Engine) chunkSize(pages int) int {
+	if e.model.Window.Pages > 0 {
+		const forTheirNumber = 2
+		pages += e.cache.window.mostPages(pages+1) + forTheirNumber
+	}
+	return 66 + 5*(pages+1)
+}
 
 // AnswerHead is like Engine.Answer for a head whose other stages are separate jobs.
 func (h *Head) AnswerHead(q protocol.HeadCall, c protocol.Call) (r protocol.HeadReply) {
@@ -91,8 +97,8 @@ func (h *Head) issue(size int) (next protocol.MicroBatch) {
 	var passes []*pass
 	for i, sequences := range [][]*sequence{decoding, h.encodeImages(prefilling)} {
 		n := 0
-		for ; n < len(sequences) && size-chunkSize(len(sequences[n].pages)) >= (n+1)*rowSize; n++ {
-			size -= chunkSize(len(sequences[n].pages))
+		for ; n < len(sequences) && size-h.chunkSize(len(sequences[n].pages)) >= (n+1)*rowSize; n++ {
+			size -= h.chunkSize(len(sequences[n].pages))
 		}
 		if n > 0 {
 			p := h.plan(sequences[:n], min(rows, size/rowSize), i == 1)
@@ -113,10 +119,10 @@ func (h *Head) startPass(p *pass) protocol.Pass {
 		image := cmp.Or(c.Image, &llm.ImageRows{})
 		out.Chunks = append(out.Chunks, protocol.Chunk{
 			Position: c.Position, Tokens: len(c.Tokens), Outputs: c.Outputs(),
-			Pages: slices.Clone(c.Pages[:llm.Pages(c.Position+len(c.Tokens))]),
+			Pages: slices.Concat(c.Pages[:llm.Pages(c.Position+len(c.Tokens))], c.WindowPages),
 			More: protocol.ChunkOptions{
 				FromState: c.State.From, ToState: c.State.To, Adapter: c.Adapter,
-				Lag: c.Lag, ImageFirst: image.First, ImageWidth: image.Width,
+				Lag: c.Lag, ImageFirst: image.First, ImageWidth: image.Width, WindowPages: len(c.WindowPages),
 			},
 		})
 	}
@@ -163,8 +169,10 @@ func (s *Stage) submit(b protocol.MicroBatch) {
 			if c.More.ImageFirst >= 0 && c.More.ImageWidth > 0 {
 				image = &llm.ImageRows{First: c.More.ImageFirst, Width: c.More.ImageWidth}
 			}
+			own := len(c.Pages) - min(max(c.More.WindowPages, 0), len(c.Pages))
 			s.running = append(s.running, llm.Chunk{
-				Tokens: make([]int32, min(max(c.Tokens, 0), s.model.Rows()+1)), Position: c.Position, Pages: c.Pages,
+				Tokens: make([]int32, min(max(c.Tokens, 0), s.model.Rows()+1)), Position: c.Position,
+				Pages: c.Pages[:own], WindowPages: c.Pages[own:],
 				Last: c.Outputs > 0, Drafts: max(c.Outputs-1, 0), Image: image, Lag: c.More.Lag,
 				State: llm.StateSlots{From: c.More.FromState, To: c.More.ToState}, Adapter: c.More.Adapter,
 			})

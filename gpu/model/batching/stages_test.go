@@ -32,6 +32,10 @@ func (d layeredDevice) FromInput(path string, off, size uint64) (kernel.Buffer, 
 }
 
 func stageOf(t testing.TB, m modeltest.Model, kv llm.KVType, s llm.Stage) *llm.Batch {
+	return openStage(t, m, llm.BatchOptions{KV: kv, Stage: &s}, testLimits)
+}
+
+func openStage(t testing.TB, m modeltest.Model, o llm.BatchOptions, limits llm.BatchLimits) *llm.Batch {
 	dev, _ := load(t, m)
 	f, err := gguf.Read(bytes.NewReader(dev.Input), int64(len(dev.Input)))
 	if err != nil {
@@ -41,8 +45,8 @@ func stageOf(t testing.TB, m modeltest.Model, kv llm.KVType, s llm.Stage) *llm.B
 	if err != nil {
 		t.Fatal(err)
 	}
-	b, err := llm.BatchOptions{KV: kv, Stage: &s}.Open(layeredDevice{dev, files}, "model",
-		func(path string) (*io.SectionReader, error) { return files[path], nil }, testLimits)
+	b, err := o.Open(layeredDevice{dev, files}, "model",
+		func(path string) (*io.SectionReader, error) { return files[path], nil }, limits)
 	if err != nil {
 		t.Fatal(err)
 	}

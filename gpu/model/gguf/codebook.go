@@ -86,12 +86,12 @@ func (c codebook) floats(out []float32, in []byte) []float32 {
 }
 
 // NeedsConversion reports whether kernels can read a tensor of this type only after Convert.
-func (t Type) NeedsConversion() bool { return t == MXFP4 || codebooks[t].run != nil }
+func (t Type) NeedsConversion() bool { return codebooks[t].run != nil }
 
 // NeedsConversion reports whether that is true of any tensor of the file.
 func (f *File) NeedsConversion() bool {
 	for _, t := range f.Tensors {
-		if t.Type.NeedsConversion() {
+		if t.Type.NeedsConversion() || t.Type == MXFP4 && f.ExpandMXFP4 {
 			return true
 		}
 	}

@@ -32,6 +32,9 @@ type File struct {
 	// slices.
 	Values  map[string]any
 	Tensors map[string]Tensor
+	// ExpandMXFP4 makes Convert rewrite MXFP4 tensors as Q5_0, which holds the same weights at 1.29 times the size, and
+	// which every version of the kernel table reads.
+	ExpandMXFP4 bool
 
 	r []io.ReaderAt // indexed by Tensor.Split
 }

@@ -38,8 +38,10 @@ func (m Mix) typeOf(f *File, name string) Type {
 	case len(t.Shape) == 1 || strings.HasSuffix(name, ".ffn_gate_inp.weight") || strings.HasSuffix(name, ".bias") ||
 		strings.HasSuffix(name, ".ssm_conv1d.weight"):
 		return F32
-	case t.Type == MXFP4:
+	case t.Type == MXFP4 && f.ExpandMXFP4:
 		return Q50
+	case t.Type == MXFP4:
+		return MXFP4
 	case m == "" && t.Type.NeedsConversion():
 		return Q8
 	case m == "" || strings.HasPrefix(name, "v."): // A vision tower is limited by arithmetic, and sensitive to rounding.

@@ -10,28 +10,28 @@ import (
 )
 
 // MXFP4 is the type of gpt-oss's experts. A block has the exponent of its scale in one byte, and then 32 E2M1 numbers in the
-// order of Q4_0. No kernel reads it. Convert rewrites it as Q5_0, which holds the same weights.
+// order of Q4_0. Kernels read it from version 7 of their table on; see File.ExpandMXFP4 for earlier ones.
 const MXFP4 Type = 39
 
 const mxfp4Bytes = 17
 
+// HasMXFP4 reports whether any tensor of the file has that type.
+func (f *File) HasMXFP4() bool {
+	for _, t := range f.Tensors {
+		if t.Type == MXFP4 {
+			return true
+		}
+	}
+	return false
+}
+
 // decodeMXFP4 returns the weights of a block as integers, and the power of two that multiplies them.
 func decodeMXFP4(block []byte) (ints [kernel.Block]int8, exponent int) {
-	doubled := [16]int8{0, 1, 2, 3, 4, 6, 8, 12, 0, -1, -2, -3, -4, -6, -8, -12}
+	doubled, _ := kernel.MXFP4.Levels()
 	for i, b := range block[1:mxfp4Bytes] {
 		ints[i], ints[i+16] = doubled[b&15], doubled[b>>4]
 	}
 	return ints, int(block[0]) - 128
-}
-
-func appendMXFP4Floats(out []float32, in []byte) []float32 {
-	for block := range slices.Chunk(in, mxfp4Bytes) {
-		ints, exponent := decodeMXFP4(block)
-		for _, v := range ints {
-			out = append(out, float32(math.Ldexp(float64(v), exponent)))
-		}
-	}
-	return out
 }
 
 // appendMXFP4AsQ50 converts whole blocks. Only weights below 2^-21 can change, which it truncates to multiples of the

@@ -38,14 +38,14 @@ var kernelTypes = map[Type]kernel.DType{
 	F32: kernel.F32, F16: kernel.F16, BF16: kernel.BF16, Q4: kernel.Q40, Q41: kernel.Q41, Q50: kernel.Q50,
 	Q51: kernel.Q51, Q8: kernel.Q80,
 	Q2K: kernel.Q2K, Q3K: kernel.Q3K, Q4K: kernel.Q4K, Q5K: kernel.Q5K, Q6K: kernel.Q6K, IQ4NL: kernel.IQ4NL,
-	IQ4XS: kernel.IQ4XS,
+	IQ4XS: kernel.IQ4XS, MXFP4: kernel.MXFP4,
 }
 
 // otherNames holds the names of the types that have no kernel.Format.
 var otherNames = map[Type]string{
 	F32: "F32", 9: "Q8_1", 15: "Q8_K", 16: "IQ2_XXS", 17: "IQ2_XS", 18: "IQ3_XXS", 19: "IQ1_S",
 	21: "IQ3_S", 22: "IQ2_S",
-	24: "I8", 25: "I16", 26: "I32", 27: "I64", 28: "F64", 29: "IQ1_M", 34: "TQ1_0", 35: "TQ2_0", 39: "MXFP4",
+	24: "I8", 25: "I16", 26: "I32", 27: "I64", 28: "F64", 29: "IQ1_M", 34: "TQ1_0", 35: "TQ2_0",
 	40: "NVFP4", 41: "Q1_0", 42: "Q2_0", 43: "F8_E4M3",
 }
 
@@ -75,9 +75,6 @@ type blockSize struct{ elements, bytes uint64 }
 func (t Type) blockSize() (blockSize, error) {
 	if c, ok := codebooks[t]; ok {
 		return blockSize{codebookBlock, uint64(c.blockBytes)}, nil
-	}
-	if t == MXFP4 {
-		return blockSize{kernel.Block, mxfp4Bytes}, nil
 	}
 	as, err := t.Kernel()
 	switch f := as.Format(); {
@@ -220,9 +217,6 @@ func encode(out []byte, values []float32, as kernel.DType) []byte {
 func (t Type) floats(out []float32, in []byte) []float32 {
 	if c, ok := codebooks[t]; ok {
 		return c.floats(out, in)
-	}
-	if t == MXFP4 {
-		return appendMXFP4Floats(out, in)
 	}
 	if t == F32 {
 		for ; len(in) > 0; in = in[4:] {

@@ -24,7 +24,7 @@ func TestMXFP4ConvertsToTheWeightsThatTransformersUnpacks(t *testing.T) {
 	for name, x := range unpacked.Tensors {
 		got, errGot := packed.Floats(packed.Tensors[name])
 		want, errWant := unpacked.Floats(x)
-		isPacked := packed.Tensors[name].Type == gguf.Q50
+		isPacked := packed.Tensors[name].Type == gguf.MXFP4
 		if err := errors.Join(errGot, errWant); err != nil || !slices.Equal(got, want) ||
 			isPacked != strings.HasSuffix(name, "_exps.weight") {
 			t.Errorf("%s, of type %v, differs: %v", name, packed.Tensors[name].Type, err)

@@ -20,6 +20,9 @@ type BatchOptions struct {
 	KV KVType
 	// Stage, if not nil, loads part or all of a model that is stored by layers.
 	Stage *Stage
+	// SlidingWindow lets the layers with a sliding window keep only that window, if that saves memory. The caller must
+	// then assign the pages of Batch.Window too, as package batching does.
+	SlidingWindow bool
 }
 
 // Pages returns the number of KV cache pages that hold the given number of tokens.
@@ -34,6 +37,8 @@ type Batch struct {
 	*Model
 	// Room holds the batch's actual capacity limits.
 	Room BatchLimits
+	// Window is zero unless BatchOptions.SlidingWindow is set.
+	Window WindowPool
 	// Reference is the reference GPU by which work is metered.
 	Reference kernel.Reference
 	// Picos is the billable work so far, in picoseconds of the reference GPU.
@@ -45,6 +50,9 @@ type Batch struct {
 	values     tensor.Tensor  // scratch space for two rows of logits
 	indices    tensor.Tensor  // scratch space for one row of token IDs
 	selected   []int          // see Select
+
+	windowBuffer kernel.Buffer // holds the pages of Window
+	windowTables tensor.Tensor // like pageTables, for those pages
 }
 
 // A Chunk is a run of consecutive tokens of one sequence.
@@ -61,6 +69,9 @@ type Chunk struct {
 	Lag     int
 	State   StateSlots // unused unless Batch.States is positive
 	Adapter int        // see Batch.AddAdapter
+	// WindowPages is unused unless Batch.Window has pages. It is the page table of the sliding layers from
+	// Window.FirstPage(Position) on, and must cover these tokens.
+	WindowPages []int32
 }
 
 // Outputs returns the number of rows of logits that the chunk gets.
@@ -88,19 +99,20 @@ func (o BatchOptions) Open(dev InputDevice, path string, open Opener, limits Bat
 	}
 	limits.Context = m.maxTokens
 	alloc := &tensor.Allocator{Device: dev}
-	pages, err := m.newPagedCache(alloc, o.KV, Pages(limits.Cache))
-	if err != nil {
+	b := &Batch{Model: m, Room: limits}
+	if o.SlidingWindow {
+		b.Window = m.windowPool(limits)
+	}
+	if err := b.allocatePages(alloc, o.KV); err != nil {
 		return nil, err
 	}
-	b := &Batch{
-		Model:      m,
-		Room:       limits,
-		pages:      pages,
-		pageTables: alloc.New(limits.Texts*Pages(limits.Context), 1).As(kernel.I32),
-		values:     alloc.New(2, m.Vocab),
-		indices:    alloc.New(m.Vocab, 1).As(kernel.I32),
+	b.pageTables = alloc.New(limits.Texts*Pages(limits.Context), 1).As(kernel.I32)
+	if b.windowBuffer != 0 {
+		b.windowTables = alloc.New(b.pageTables.Rows, 1).As(kernel.I32)
 	}
-	b.allocateStates(alloc, b.States(), len(pages))
+	b.values = alloc.New(2, m.Vocab)
+	b.indices = alloc.New(m.Vocab, 1).As(kernel.I32)
+	b.allocateStates(alloc, b.States(), len(b.pages))
 	b.Err = alloc.Err
 	return b, b.Err
 }
@@ -162,6 +174,9 @@ func (b *Batch) writePageTables(chunks []Chunk) {
 		pageTables = append(pageTables, chunks[i].Pages...)
 	}
 	b.keepError(tensor.Write(b.dev, b.pageTables, pageTables))
+	if b.windowTables.Exists() {
+		b.writeWindowTables(chunks)
+	}
 }
 
 func (b *Batch) embedChunks(chunks []Chunk) tensor.Tensor {
@@ -201,7 +216,7 @@ func (b *Batch) recordLayers(x tensor.Tensor, chunks []Chunk, prefill bool) {
 		}
 		q, k, v := b.projectQKV(l, x, chunks...)
 		if k.Exists() {
-			b.storeKV(pages, k, v, chunks)
+			b.storeKV(l, pages, k, v, chunks)
 		}
 		// The output of the model's final layer is needed only for logits.
 		if outputs > 0 || b.firstLayer+l < b.Layers-1 {
@@ -210,22 +225,27 @@ func (b *Batch) recordLayers(x tensor.Tensor, chunks []Chunk, prefill bool) {
 	}
 }
 
-func (b *Batch) storeKV(pages tensor.Pages, k, v tensor.Tensor, chunks []Chunk) {
+func (b *Batch) storeKV(l int, pages tensor.Pages, k, v tensor.Tensor, chunks []Chunk) {
 	const pageSize = kernel.PageRows
 	row := 0
 	for _, c := range chunks {
 		for i, n := 0, 0; i < len(c.Tokens); i, row = i+n, row+n {
 			pos := c.Position + i
 			n = min(len(c.Tokens)-i, pageSize-pos%pageSize)
-			b.ops.StoreKV(pages.Slice(int(c.Pages[pos/pageSize]), 1), k.Slice(row, n), v.Slice(row, n), pos%pageSize)
+			page := b.pageOf(&c, pos, b.usesWindowPool(l))
+			b.ops.StoreKV(pages.Slice(int(page), 1), k.Slice(row, n), v.Slice(row, n), pos%pageSize)
 		}
 	}
 }
 
 func (b *Batch) pagedAttention(l int, pages tensor.Pages, q tensor.Tensor, chunks []Chunk) tensor.Tensor {
 	attended, row, tableStart := b.buf.attended.Shaped(q.Rows, q.Cols), 0, 0
+	tables := b.pageTables
+	if b.usesWindowPool(l) {
+		tables = b.windowTables
+	}
 	for _, c := range chunks {
-		n, pageTable := len(c.Tokens), b.pageTables.Slice(tableStart, len(c.Pages))
+		n, pageTable := len(c.Tokens), tables.Slice(tableStart, len(c.Pages))
 		b.attendChunk(l, c, attended.Slice(row, n), q.Slice(row, n), pages, pageTable)
 		row, tableStart = row+n, tableStart+len(c.Pages)
 	}

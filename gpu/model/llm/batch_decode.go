@@ -57,6 +57,9 @@ func (b *Batch) slots(chunks []Chunk) []tensor.Slot {
 		c := &chunks[i]
 		page := uint64(c.Pages[c.Position/kernel.PageRows])
 		slots[i] = tensor.Slot{Position: c.Position, Lag: c.Lag, Page: page, PageTable: 4 * uint64(tableStart)}
+		if b.Window.Pages > 0 {
+			slots[i].WindowPage = uint64(b.pageOf(c, c.Position, true))
+		}
 		slots[i].State = b.buf.delta.states.Row(int(c.State.To)).Offset
 		tableStart += len(c.Pages)
 	}
@@ -67,8 +70,11 @@ func (b *Batch) recordStep(shape stepShape) *tensor.DecodeStep {
 	chunks := make([]Chunk, len(shape.adapters))
 	token, pages := make([]int32, 1), make([]int32, Pages(shape.maxLength))
 	for i := range chunks {
-		chunks[i] = Chunk{Tokens: token, Position: shape.maxLength - 1, Pages: pages, Last: true, Adapter: int(shape.adapters[i])}
+		chunks[i] = Chunk{
+			Tokens: token, Position: shape.maxLength - 1, Pages: pages, WindowPages: pages, Last: true,
+			Adapter: int(shape.adapters[i]),
+		}
 	}
 	b.recordPass(chunks, shape.prefill)
-	return tensor.NewDecodeStep(b.ops.Take(), b.slots(chunks), shape.ref)
+	return tensor.NewDecodeStep(b.ops.Take(), b.slots(chunks), b.windowBuffer, shape.ref)
 }

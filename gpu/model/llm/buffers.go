@@ -29,8 +29,10 @@ type buffers struct {
 
 	quantized kernel.Buffer // matmul input in Q8, for quantized llama2.c weights
 
-	// The KV cache of a Model has maxTokens rows for each layer. A Batch has its own paged cache instead.
+	// The KV cache of a Model has maxTokens rows for each layer, or windowRows for a sliding layer if that is not zero.
+	// A Batch has its own paged cache instead.
 	keys, values []tensor.Tensor
+	windowRows   int
 
 	rotations []arch.Rotation // for each layer of the whole model
 	// These optional rows repeat a factor of arch.Scales.
@@ -111,16 +113,20 @@ func (m *Model) allocateQueries(alloc *tensor.Allocator) {
 
 // newCache allocates the keys, or the values, of all layers in one buffer. It returns those that each layer attends to.
 func (m *Model) newCache(alloc *tensor.Allocator, tokens int) []tensor.Tensor {
-	all, columns := make([]tensor.Tensor, m.Layers), 0
+	all, elements := make([]tensor.Tensor, m.Layers), 0
 	for l, z := range m.spec.Sizes {
 		if from := m.spec.KVSource(l); from != l || m.isRecurrent(l) {
 			all[l] = all[from]
 			continue
 		}
-		all[l] = tensor.Tensor{Rows: tokens, Cols: z.KVHeads * z.Head}
-		all[l].Offset, columns = 4*uint64(tokens)*uint64(columns), columns+all[l].Cols
+		all[l] = tensor.Tensor{Rows: m.cacheRows(l, tokens), Cols: z.KVHeads * z.Head}
+		all[l].Offset = 4 * uint64(elements)
+		elements += all[l].Rows * all[l].Cols
+		if all[l].Rows < tokens {
+			m.buf.windowRows = all[l].Rows
+		}
 	}
-	buffer := alloc.New(tokens, columns).Buffer
+	buffer := alloc.New(1, elements).Buffer
 	for l := range all {
 		all[l].Buffer = buffer
 	}

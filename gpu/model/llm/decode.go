@@ -57,7 +57,9 @@ func (m *Model) prefill(tokens []int32) (x tensor.Tensor, err error) {
 		return x, ErrFull
 	}
 	chunk := Chunk{Tokens: tokens, Position: m.pos}
-	m.prepareStates(chunk) // This stays out of the commands that decodeStep reuses.
+	// These two stay out of the commands that decodeStep reuses.
+	m.prepareStates(chunk)
+	m.slideWindow(len(tokens))
 	if err := m.submit(); err != nil {
 		return x, err
 	}
@@ -96,11 +98,12 @@ func (m *Model) attend(l int, x tensor.Tensor, c Chunk, skipped int) tensor.Tens
 		return m.linearAttention(l, x, c).Slice(skipped, n)
 	}
 	q, k, v := m.projectQKV(l, x, c)
+	row := m.cacheRow(l, c.Position)
 	if k.Exists() {
-		m.ops.AppendKV(keys, values, k, v, c.Position)
+		m.ops.AppendKV(keys, values, k, v, row)
 	}
 	attended := m.buf.attended.Shaped(n, q.Cols)
-	m.ops.Attention(attended, q.Slice(skipped, n), keys, values, c.Position+skipped, m.attentionOptions(l))
+	m.ops.Attention(attended, q.Slice(skipped, n), keys, values, row+skipped, m.attentionOptions(l))
 	return m.gateAttention(attended, skipped)
 }
 
@@ -115,9 +118,14 @@ func (m *Model) decodeStep(token int32, params SamplingParams) (int32, error) {
 			return 0, err
 		}
 	}
+	m.slideWindow(1)
+	if err := m.submit(); err != nil {
+		return 0, err
+	}
+	at := tensor.Position{Token: m.pos, WindowRows: m.buf.windowRows, WindowRow: m.pos - m.slidBy}
 	m.pos++
 	for _, list := range m.decodeLists {
-		tensor.Reposition(list, m.pos-1, params.at(m.pos))
+		tensor.Reposition(list, at, params.at(m.pos))
 		if _, err := m.dev.Submit(list); err != nil {
 			return 0, err
 		}
@@ -130,7 +138,8 @@ func (m *Model) decodeStep(token int32, params SamplingParams) (int32, error) {
 // so it is valid for every position.
 func (m *Model) saveDecodeCommands() {
 	cmds := slices.Clone(m.ops.Commands)
-	tensor.Reposition(cmds, m.maxTokens-1, tensor.Sampling{})
+	last := tensor.Position{Token: m.maxTokens - 1, WindowRows: m.buf.windowRows, WindowRow: m.buf.windowRows - 1}
+	tensor.Reposition(cmds, last, tensor.Sampling{})
 	m.decodeLists = tensor.Split(cmds)
 }
 
@@ -155,6 +164,6 @@ func (m *Model) Logits() ([]float32, error) { return tensor.Read[float32](m.dev,
 
 // Reset empties the KV cache to start a new sequence. The weights stay on the device.
 func (m *Model) Reset() {
-	m.pos, m.decodeLists = 0, nil
+	m.pos, m.slidBy, m.decodeLists = 0, 0, nil
 	m.ops.Take()
 }

@@ -3,6 +3,7 @@ package llm
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"idlemesh/gpu/kernel"
@@ -57,23 +58,46 @@ func (t KVType) pages(c arch.Sizes, n int) (tensor.Pages, error) {
 	return p, nil
 }
 
-// newPagedCache allocates n pages for each layer that has its own keys and values, in one buffer. It returns the pages
-// that each layer attends to.
-func (m *Model) newPagedCache(alloc *tensor.Allocator, t KVType, n int) (all []tensor.Pages, err error) {
-	all, bytesPerPage := make([]tensor.Pages, len(m.weights.Layers)), 0
-	for l := range all {
-		if from := m.spec.KVSource(m.firstLayer+l) - m.firstLayer; from != l || m.isRecurrent(l) {
-			all[l] = all[from]
+// allocatePages allocates pages for each layer that has its own keys and values, in one buffer for each pool. It sets
+// the pages that each layer attends to.
+func (b *Batch) allocatePages(alloc *tensor.Allocator, t KVType) (err error) {
+	b.pages = make([]tensor.Pages, len(b.weights.Layers))
+	var mainBytes, windowBytes int
+	for l := range b.pages {
+		if from := b.spec.KVSource(b.firstLayer+l) - b.firstLayer; from != l || b.isRecurrent(l) {
+			b.pages[l] = b.pages[from]
 			continue
 		}
-		if all[l], err = t.pages(m.spec.Sizes[m.firstLayer+l], n); err != nil {
-			return nil, err
+		n, bytes := Pages(b.Room.Cache), &mainBytes
+		if b.usesWindowPool(l) {
+			n, bytes = b.Window.Pages, &windowBytes
 		}
-		all[l].Offset, bytesPerPage = uint64(n)*uint64(bytesPerPage), bytesPerPage+all[l].PageSize()
+		z := b.spec.Sizes[b.firstLayer+l]
+		if b.pages[l], err = b.typeFor(z, t).pages(z, n); err != nil {
+			return err
+		}
+		b.pages[l].Offset = uint64(*bytes)
+		*bytes += n * b.pages[l].PageSize()
 	}
-	buffer := alloc.New(n, bytesPerPage/4).Buffer
-	for l := range all {
-		all[l].Buffer = buffer
+	mainBuffer := alloc.New(1, mainBytes/4).Buffer
+	if windowBytes > 0 {
+		b.windowBuffer = alloc.New(1, windowBytes/4).Buffer
 	}
-	return all, nil
+	for l := range b.pages {
+		b.pages[l].Buffer = mainBuffer
+		if b.usesWindowPool(l) {
+			b.pages[l].Buffer = b.windowBuffer
+		}
+	}
+	return nil
+}
+
+// typeFor returns the type of the KV cache of a layer with the given sizes. Heads that are too large for the packed
+// types stay in f32 if other layers gain from t, as in Gemma 4, whose global layers are few.
+func (m *Model) typeFor(z arch.Sizes, t KVType) KVType {
+	packable := func(z arch.Sizes) bool { return z.Head <= kernel.ChunkRows }
+	if !packable(z) && slices.ContainsFunc(m.spec.Sizes, packable) {
+		return KVF32
+	}
+	return t
 }

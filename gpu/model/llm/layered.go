@@ -78,6 +78,11 @@ func (f Footprint) Whole() Stage { return Stage{Head: true, End: len(f.Layers)} 
 // Measure returns the footprint of a model with an optional adapter. It runs the real loader on a device that only
 // counts.
 func Measure(f *gguf.File, adapter *lora.Adapter, limits BatchLimits, kv KVType) (p Footprint, err error) {
+	return BatchOptions{KV: kv}.Measure(f, adapter, limits)
+}
+
+// Measure is like the function Measure for a Batch with these options. It ignores Stage.
+func (o BatchOptions) Measure(f *gguf.File, adapter *lora.Adapter, limits BatchLimits) (p Footprint, err error) {
 	const path = "model"
 	files, err := ByLayers(f, path)
 	if err != nil {
@@ -85,7 +90,8 @@ func Measure(f *gguf.File, adapter *lora.Adapter, limits BatchLimits, kv KVType)
 	}
 	measure := func(s Stage) (*Batch, uint64, error) {
 		var dev memoryCounter
-		b, err := BatchOptions{KV: kv, Stage: &s}.Open(&dev, path, func(path string) (*io.SectionReader, error) {
+		o.Stage = &s
+		b, err := o.Open(&dev, path, func(path string) (*io.SectionReader, error) {
 			if files[path] == nil {
 				return nil, fs.ErrNotExist
 			}

@@ -88,10 +88,12 @@ type Model struct {
 	adapters []adapter     // indexed by Chunk.Adapter
 	adapted  []adaptedRows // of the pass that is being recorded
 
+	hasMXFP4   bool
 	firstLayer int    // number of the first of the layers, in a pipeline stage
 	maxTokens  int    // context length of one sequence
 	maxBatch   int    // tokens in one forward pass
 	pos        int    // tokens in the KV cache
+	slidBy     int    // tokens that have left the KV caches of the sliding layers
 	sumOrder   uint16 // summation order of matmuls with 16-bit weights
 
 	decodeLists [][]kernel.Command // commands of the last single-token step, kept for reuse
@@ -103,6 +105,10 @@ type Model struct {
 func (m *Model) UseKernels(v kernel.Version) error {
 	if m.Kernels = v; m.spec.LinearAttention && !v.Has(kernel.DeltaRule) || m.spec.Sinks && !v.Has(kernel.AttentionSinks) {
 		return errors.New("this model needs feature level 6; ask the mesh's operator to upgrade it")
+	}
+	if m.hasMXFP4 && !v.HasType(kernel.MXFP4) {
+		return errors.New("MXFP4 weights need feature level 7; ask the mesh's operator to upgrade it, " +
+			"or use the file that `meshctl models add` converts the model to for this mesh")
 	}
 	return nil
 }

@@ -79,7 +79,7 @@ func (b *Batch) ContinuePass(chunks []Chunk, prefill bool, activations []byte) {
 		ok = ok && b.HasAdapter(c.Adapter) && c.Position >= 0 && c.Drafts >= 0 && c.Outputs() <= len(c.Tokens) &&
 			min(c.State.From, c.State.To) >= 0 && int(max(c.State.From, c.State.To)) < max(1, b.States()) &&
 			c.Position <= len(c.Pages)*kernel.PageRows-len(c.Tokens) &&
-			!slices.ContainsFunc(c.Pages, func(p int32) bool { return p < 0 || int(p) >= Pages(b.Room.Cache) })
+			allBelow(c.Pages, Pages(b.Room.Cache)) && b.hasWindowPages(&c)
 	}
 	if !ok || rows != x.Rows || rows == 0 {
 		b.keepError(errActivations)
@@ -89,6 +89,10 @@ func (b *Batch) ContinuePass(chunks []Chunk, prefill bool, activations []byte) {
 	b.prepareStates(chunks...)
 	b.recordLayers(x, chunks, prefill)
 	b.flush()
+}
+
+func allBelow(pages []int32, n int) bool {
+	return !slices.ContainsFunc(pages, func(p int32) bool { return p < 0 || int(p) >= n })
 }
 
 var errActivations = errors.New("model: the activations from another stage do not match their pass")

@@ -208,6 +208,9 @@ var blockScales = map[gguf.Type]struct {
 // random returns a random matrix that preserves the variance of its input.
 func random(r *rand.ChaCha8, typ gguf.Type, in, out int) []byte {
 	size := float32(1 / math.Sqrt(float64(in)))
+	if typ == gguf.MXFP4 {
+		return randomMXFP4(r, in*out, size)
+	}
 	s, ok := blockScales[typ]
 	if !ok {
 		v := make([]float32, in*out)
@@ -230,6 +233,19 @@ func random(r *rand.ChaCha8, typ gguf.Type, in, out int) []byte {
 		if s.minimum != 0 {
 			binary.LittleEndian.PutUint16(b[s.at+2:], least^sign)
 		}
+	}
+	return data
+}
+
+// randomMXFP4 returns n weights whose standard deviation is within a factor of two of the given one.
+func randomMXFP4(r *rand.ChaCha8, n int, stddev float32) []byte {
+	const stddevOfCodes, bias = 5.9, 128
+	f := kernel.MXFP4.Format()
+	data := make([]byte, f.Size(n))
+	r.Read(data)
+	_, exponent := math.Frexp(float64(stddev / stddevOfCodes))
+	for b := data; len(b) > 0; b = b[f.Bytes:] {
+		b[0] = byte(bias+exponent) - b[0]%2
 	}
 	return data
 }

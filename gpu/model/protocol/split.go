@@ -64,6 +64,8 @@ type ChunkOptions struct {
 	// ImageWidth is zero for text.
 	ImageWidth int `cbor:"5,keyasint,omitempty"`
 	ImageFirst int `cbor:"6,keyasint,omitempty"`
+	// WindowPages is the number of entries at the end of Chunk.Pages that are pages of the sliding layers.
+	WindowPages int `cbor:"7,keyasint,omitempty"`
 }
 
 // shortChunk and longChunk are the two encodings of a Chunk.

@@ -121,7 +121,8 @@ func (e *Entry) measure(f *gguf.File) (p llm.Footprint, err error) {
 		}
 	}
 	limits := llm.BatchLimits{Texts: e.Batch, Context: e.Context, Cache: e.Cache}
-	if p, err = llm.Measure(f, adapter, limits, e.Engine.KV); err != nil || e.Engine.Draft == nil {
+	options := llm.BatchOptions{KV: e.Engine.KV, SlidingWindow: true} // A draft model keeps every token.
+	if p, err = options.Measure(f, adapter, limits); err != nil || e.Engine.Draft == nil {
 		return p, err
 	}
 	if f, err = readGGUF(*e.Engine.Draft); err != nil {

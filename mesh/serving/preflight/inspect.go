@@ -51,7 +51,7 @@ func InspectAdapted(path, adapter string, limits llm.BatchLimits) (facts Facts, 
 		return facts, nil, err
 	}
 	var dev countingDevice
-	b, err := llm.OpenBatch(&dev, input, in.part, limits)
+	b, err := llm.BatchOptions{SlidingWindow: true}.Open(&dev, input, in.part, limits)
 	if err == nil && adapter != "" {
 		err = b.AdaptFile(adapter)
 	}

@@ -104,6 +104,7 @@ export const TYPE_Q4_K: u8 = 25;
 export const TYPE_Q5_K: u8 = 26;
 export const TYPE_Q6_K: u8 = 27;
 export const TYPE_IQ4_XS: u8 = 28;
+export const TYPE_MXFP4: u8 = 29;
 
 // mesh_job_v1
 // Reports the job's progress, in units of its choice, with a status text that is truncated to 1024 bytes; total 0 means unknown. At most about 50 reports per second are forwarded, and the last one always is. Since 1.

@@ -108,6 +108,7 @@
 #define MESH_TYPE_Q5_K 26
 #define MESH_TYPE_Q6_K 27
 #define MESH_TYPE_IQ4_XS 28
+#define MESH_TYPE_MXFP4 29
 
 // mesh_job_v1
 // Reports the job's progress, in units of its choice, with a status text that is truncated to 1024 bytes; total 0 means unknown. At most about 50 reports per second are forwarded, and the last one always is. Since 1.

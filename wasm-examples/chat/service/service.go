@@ -101,7 +101,7 @@ func Run(setDevice func(int) error) {
 
 // load loads a stage, or the whole model if it has none.
 func (o options) load(stage int) *llm.Batch {
-	with := llm.BatchOptions{KV: o.kv}
+	with := llm.BatchOptions{KV: o.kv, SlidingWindow: true}
 	if o.stages != nil {
 		with.Stage = &o.stages[stage]
 	}

@@ -38,7 +38,7 @@ enum { SIZE = GROUP_SIZE };
 
 // These constants must match package kernel.
 enum { F32, BF16, I8, Q8, Q4, I32 };
-enum { F16 = 16, Q4_0, Q4_1, Q5_0, Q5_1, Q8_0, IQ4_NL, Q2_K, Q3_K, Q4_K, Q5_K, Q6_K, IQ4_XS };
+enum { F16 = 16, Q4_0, Q4_1, Q5_0, Q5_1, Q8_0, IQ4_NL, Q2_K, Q3_K, Q4_K, Q5_K, Q6_K, IQ4_XS, MXFP4 };
 enum { TRANS_A = 1, TRANS_B = 2, BY_ROW = 1, HALVES = 1, BACK = 2, CAUSAL = 1 };
 enum { GEMM_Q4 = 3, SOFTMAX = 18, LAYERNORM_BACK = 22, MUL = 33, GEMM_GROUPED = 113 };
 

@@ -6,7 +6,7 @@
   FORMAT(name, Q4_0, 18) FORMAT(name, Q4_1, 20) FORMAT(name, Q5_0, 22) FORMAT(name, Q5_1, 24)        \
   FORMAT(name, Q8_0, 34) FORMAT(name, IQ4_NL, 18) FORMAT(name, Q2_K, 84) FORMAT(name, Q3_K, 110)     \
   FORMAT(name, Q4_K, 144) FORMAT(name, Q5_K, 176) FORMAT(name, Q6_K, 210) FORMAT(name, IQ4_XS, 136) \
-  ANY_VARIANT_OF(BATCH_KERNEL, name, x.b, x.q[2])
+  FORMAT(name, MXFP4, 17) ANY_VARIANT_OF(BATCH_KERNEL, name, x.b, x.q[2])
 
 INLINE piece aligned_piece(bytes w, uint type, uint size, uint i) {
   return piece_of(w, type, size, size % 16 == 0 ? 16 : size % 4 == 0 ? 4 : 2, i);
@@ -16,7 +16,7 @@ enum { AHEAD = 4 };
 
 // prefetch_blocks has eight lanes prefetch the 8·AHEAD blocks of 32 weights that start at block first of a row.
 INLINE void prefetch_blocks(bytes w, uint type, uint size, uint first, uint blocks) {
-  uint per_eight = type < Q2_K ? 8 * size : size, last = blocks * per_eight / 8 - 1;
+  uint per_eight = has_small_blocks(type) ? 8 * size : size, last = blocks * per_eight / 8 - 1;
   UNROLL for (uint at = 0; at < AHEAD * per_eight; at += 8 * 64)
     prefetch_line(w + min(first / 8 * per_eight + at + get_local_id(0) % 8 * 64, (size_t)last));
 }
@@ -82,7 +82,7 @@ INLINE void stage_weights(stage s, global const float *b, const call *x, uint ty
     uint i = n * SIZE + get_local_id(0), row = i / s.blocks, block = min(from + i % s.blocks, x->k / 32 - 1);
     bytes w = weight_row(b, type, size, x->k, base + min(first + row, (size_t)x->n - 1));
     uint ahead = min(block + 4 * s.blocks, x->k / 32 - 1);
-    prefetch_line(w + ahead * size / (type < Q2_K ? 1 : 8));
+    prefetch_line(w + ahead * size / (has_small_blocks(type) ? 1 : 8));
     piece p = aligned_piece(w, type, size, 2 * block), q = aligned_piece(w, type, size, 2 * block + 1);
     stage_block(s, row, i % s.blocks, p.ints, q.ints, (float4)(p.scale, p.minimum, q.scale, q.minimum));
   }

@@ -11,15 +11,15 @@ typedef struct {
 
 INLINE float half_at(bytes b) { return vload_half(0, (global const half *)b); }
 
-// load16 reads 16 bytes from an address that is a multiple of align, which is 2, 4 or 16. It reads whole words, because
+// load16 reads 16 bytes from an address that is a multiple of align, which is 1, 2, 4 or 16. It reads whole words, because
 // narrower loads cost as much, and operands are padded to whole words.
 INLINE uint4 load16(bytes b, uint align) {
   if (align == 16) return *(global const uint4 *)b;
-  uint odd = align == 4 ? 0 : (size_t)b & 2;
+  uint odd = align == 4 ? 0 : (size_t)b & (4 - align);
   global const uint *words = (global const uint *)(b - odd);
   uint4 v = vload4(0, words);
   if (align == 4) return v;
-  ulong4 pairs = upsample((uint4)(v.yzw, words[3 + odd / 2]), v);
+  ulong4 pairs = upsample((uint4)(v.yzw, words[3 + (align == 1 ? odd != 0 : odd / 2)]), v);
   return convert_uint4(pairs >> 8 * odd);
 }
 
@@ -46,20 +46,35 @@ INLINE uint permute(uint low, uint high, uint selector) {
   return v;
 }
 
-// level replaces the 4-bit code in each byte of v by the integer that IQ4_NL and IQ4_XS assign to it.
-INLINE uint level(uint v) {
+// level replaces the 4-bit code in each byte of v by that byte of the table.
+INLINE uint level(uint v, uint4 table) {
   uint codes = permute(v | v >> 4, 0, 0x4420);
-  uint low = permute(0xbfad9881, 0xf6eaddcf, codes & 0x7777), high = permute(0x26190d01, 0x71594535, codes & 0x7777);
+  uint low = permute(table.x, table.y, codes & 0x7777), high = permute(table.z, table.w, codes & 0x7777);
   return permute(low, high, 0x3210 | (codes & 0x8888) >> 1);
 }
 
-INLINE uint4 levels(uint4 v) { return (uint4)(level(v.x), level(v.y), level(v.z), level(v.w)); }
+INLINE uint4 look_up(uint4 v, uint4 table) {
+  return (uint4)(level(v.x, table), level(v.y, table), level(v.z, table), level(v.w, table));
+}
 
-// piece_of decodes the i-th piece of the weights at b, whose blocks have size bytes. The integers of every block start
-// at a multiple of align.
+// levels returns the integers that IQ4_NL and IQ4_XS assign to codes.
+INLINE uint4 levels(uint4 v) { return look_up(v, (uint4)(0xbfad9881, 0xf6eaddcf, 0x26190d01, 0x71594535)); }
+
+// mxfp4_piece decodes half h of a block, which can start at any byte. The scale is mxfp4Scale of package kernel.
+INLINE piece mxfp4_piece(bytes b, uint h) {
+  uint4 codes = load16(b + 1, 1) >> 4 * h & 0x0f0f0f0fu, table = (uint4)(0x03020100, 0x0c080604, 0xfdfeff00, 0xf4f8fafc);
+  int e = b[0];
+  return (piece){look_up(codes, table), as_float(max((e - 1) * (1 << 23), (e + 1) << 21)), 0};
+}
+
+// has_small_blocks reports whether a block of a type has 32 weights instead of 256.
+INLINE bool has_small_blocks(uint type) { return type < Q2_K || type == MXFP4; }
+
+// piece_of decodes the i-th piece of the weights at b, whose blocks have size bytes. Except in MXFP4, the integers of
+// every block start at a multiple of align.
 INLINE piece piece_of(bytes b, uint type, uint size, uint align, uint i) {
   uint h = i % 2, g = i % 16, r = g / 2;
-  b += (type < Q2_K ? i / 2 : i / 16) * size;
+  b += (has_small_blocks(type) ? i / 2 : i / 16) * size;
   bytes v = b + 16 * h;
   switch (type) {
   case Q4_0: return (piece){less(FIELD(b + 2, 4 * h, 15), 8), half_at(b), 0};
@@ -68,6 +83,7 @@ INLINE piece piece_of(bytes b, uint type, uint size, uint align, uint i) {
   case Q5_1: return (piece){FIELD(b + 8, 4 * h, 15) | fifth(b + 4 + 2 * h), half_at(b), -half_at(b + 2)};
   case Q8_0: return (piece){FIELD(v + 2, 0, 255), half_at(b), 0};
   case IQ4_NL: return (piece){levels(FIELD(b + 2, 4 * h, 15)), half_at(b), 0};
+  case MXFP4: return mxfp4_piece(b, h);
   case Q2_K:
     return (piece){FIELD(v + 16 + r / 4 * 32, r % 4 * 2, 3), half_at(b + 80) * (b[g] & 15),
                    half_at(b + 82) * (b[g] >> 4)};
@@ -95,7 +111,7 @@ INLINE uint word_of(uint4 v, uint i) {
 
 INLINE float weight_of(bytes b, uint type, uint size, size_t i) {
   if (type <= F16) return element((global const float *)b, type, i);
-  uint elements = type < Q2_K ? 32 : 256;
+  uint elements = has_small_blocks(type) ? 32 : 256;
   piece p = piece_of(b + i / elements * size, type, size, 2, i % elements / 16);
   return p.scale * (char)(word_of(p.ints, i / 4) >> i % 4 * 8) - p.minimum;
 }
@@ -109,5 +125,5 @@ INLINE bool has_minimum(uint type) {
 
 // weight_row returns the start of a row of k weights.
 INLINE bytes weight_row(global const float *b, uint type, uint size, uint k, size_t row) {
-  return (bytes)b + row * (k / (type < Q2_K ? 32 : 256) * size);
+  return (bytes)b + row * (k / (has_small_blocks(type) ? 32 : 256) * size);
 }

@@ -118,10 +118,10 @@ INLINE void scores(cursor *u, global float *e, size_t rows, global const float *
   barrier(CLK_GLOBAL_MEM_FENCE);
 }
 
-// mix sets each of n elements of dst to the sum over rows r of e[r] times that element of row r, over the denominator.
-// Threads are assigned to columns as in add_chains. In an iteration of the pass, each thread adds one chain.
-INLINE void mix(cursor *u, global float *dst, uint n, global const float *e, float denominator, uint rows, cache c,
-                uint columns, local float *s) {
+// weighted_sum sets each of n elements of dst to the sum over rows r of e[r] times that element of row r, over the
+// denominator. Threads are assigned to columns as in add_chains. In an iteration of the pass, each thread adds one chain.
+INLINE void weighted_sum(cursor *u, global float *dst, uint n, global const float *e, float denominator, uint rows,
+                         cache c, uint columns, local float *s) {
   uint t = get_local_id(0), span = SIZE / columns * DEPTH, spans = (rows - 1) / span + 1;
   begin_pass(u, (size_t)((n - 1) / columns + 1) * spans, 1);
   float all = resume(u, 0, 0);
@@ -150,7 +150,7 @@ static cache values_of(cache keys, global const float *c, const call *x, uint he
 }
 
 // attention implements both attention and attention_paged. It has one work-group for each (token, head) pair from q[1]
-// on, with q[2] scores in scratch memory. q[0] is the columns argument of mix.
+// on, with q[2] scores in scratch memory. q[0] is the columns argument of weighted_sum.
 BATCH_KERNEL(attention) {
   local float s[STAGE];
   cursor u = cursor_of(scratch, &launch);
@@ -163,6 +163,6 @@ BATCH_KERNEL(attention) {
   float m, all = softmax_sum(&u, e, rows, &m, s);
   EACH(&u, r, rows) e[r] = weight(e[r], m);
   barrier(CLK_GLOBAL_MEM_FENCE);
-  mix(&u, dst + i * x.k, x.k, e, all + sink_weight(&x, a, i, m), rows, values, x.q[0], s);
+  weighted_sum(&u, dst + i * x.k, x.k, e, all + sink_weight(&x, a, i, m), rows, values, x.q[0], s);
   RECONVERGE
 }

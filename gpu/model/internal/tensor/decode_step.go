@@ -8,11 +8,12 @@ import (
 
 // A Slot locates the new token of one sequence in a paged KV cache.
 type Slot struct {
-	Position  int
-	Lag       int    // RoPE uses Position minus Lag
-	Page      uint64 // number of the token's page within a layer
-	PageTable uint64 // offset in bytes of the sequence's page table from the first page table
-	State     uint64 // offset in bytes of the sequence's recurrent state from the first one
+	Position   int
+	Lag        int    // RoPE uses Position minus Lag
+	Page       uint64 // number of the token's page within a layer
+	WindowPage uint64 // the same for a layer whose pages are in the window buffer
+	PageTable  uint64 // offset in bytes of the sequence's page table from the first page table
+	State      uint64 // offset in bytes of the sequence's recurrent state from the first one
 }
 
 // A DecodeStep holds the commands that advance several sequences by one token each, for reuse in later steps. Recording
@@ -22,6 +23,7 @@ type DecodeStep struct {
 	Lists [][]kernel.Command
 
 	sequences  []sequenceCommands
+	window     kernel.Buffer // holds the pages of the sliding layers, or is zero if those are numbered like the others
 	ref        kernel.Reference
 	fixedPicos uint64                    // time of the commands whose cost does not depend on a position
 	attention  map[kernel.Command]uint64 // number of layers with each kind of attention
@@ -36,9 +38,12 @@ type sequenceCommands struct {
 
 // NewDecodeStep copies the commands of a step. Each RoPE, KV store, attention and update of a recurrent state must
 // consist of one command for each of the slots, in order. All slots must have the last position to which the step will be
-// moved, because attention costs the most there.
-func NewDecodeStep(cmds []kernel.Command, slots []Slot, ref kernel.Reference) *DecodeStep {
-	s := &DecodeStep{sequences: make([]sequenceCommands, len(slots)), ref: ref, attention: map[kernel.Command]uint64{}}
+// moved, because attention costs the most there. KV stores into the window buffer follow Slot.WindowPage.
+func NewDecodeStep(cmds []kernel.Command, slots []Slot, window kernel.Buffer, ref kernel.Reference) *DecodeStep {
+	s := &DecodeStep{
+		sequences: make([]sequenceCommands, len(slots)), window: window, ref: ref,
+		attention: map[kernel.Command]uint64{},
+	}
 	s.Lists, _, s.fixedPicos = SplitMetered(slices.Clone(cmds), ref)
 	row := 0
 	for _, list := range s.Lists {
@@ -78,7 +83,7 @@ func (s *sequenceCommands) add(c *kernel.Command) bool {
 // would need for them.
 func (s *DecodeStep) Move(slots []Slot) (picos uint64) {
 	for i, slot := range slots {
-		s.sequences[i].move(slot)
+		s.sequences[i].move(slot, s.window)
 	}
 	picos = s.fixedPicos
 	for c, layers := range s.attention {
@@ -90,14 +95,19 @@ func (s *DecodeStep) Move(slots []Slot) (picos uint64) {
 	return picos
 }
 
-func (s *sequenceCommands) move(to Slot) {
-	position, page, pageTable := uint32(to.Position), to.Page-s.slot.Page, to.PageTable-s.slot.PageTable
+func (s *sequenceCommands) move(to Slot, window kernel.Buffer) {
+	position, pageTable := uint32(to.Position), to.PageTable-s.slot.PageTable
 	for _, c := range s.rope {
 		c.Params[0] = position - uint32(to.Lag)
 	}
 	for _, c := range s.stores {
-		if c.Params[0] = position % kernel.PageRows; page != 0 {
-			movePage(c, page)
+		c.Params[0] = position % kernel.PageRows
+		pages := to.Page - s.slot.Page
+		if c.Dst.Buffer == window {
+			pages = to.WindowPage - s.slot.WindowPage
+		}
+		if pages != 0 {
+			movePage(c, pages)
 		}
 	}
 	for _, c := range s.attention {

@@ -80,15 +80,33 @@ func halve(c kernel.Command) (first, second kernel.Command, ok bool) {
 	return first, second, ok
 }
 
+// A Position locates a token in a contiguous KV cache.
+type Position struct {
+	Token int
+	// If WindowRows is not zero, the caches of sliding layers have only that many rows, and the token is in WindowRow.
+	WindowRows, WindowRow int
+}
+
+// row returns the token's row in the cache of a sliding layer, or in that of another.
+func (p Position) row(sliding bool) uint32 {
+	if sliding && p.WindowRows > 0 {
+		return uint32(p.WindowRow)
+	}
+	return uint32(p.Token)
+}
+
 // Reposition lets the commands recorded for one token be reused for another. It updates their token position and
 // sampling parameters.
-func Reposition(cmds []kernel.Command, pos int, s Sampling) {
+func Reposition(cmds []kernel.Command, p Position, s Sampling) {
 	for i := range cmds {
 		switch c := &cmds[i]; c.Op {
-		case kernel.RoPE, kernel.KVAppend:
-			c.Params[0] = uint32(pos)
+		case kernel.RoPE:
+			c.Params[0] = uint32(p.Token)
+		case kernel.KVAppend:
+			c.Params[0] = p.row(c.K == uint32(p.WindowRows))
 		case kernel.Attention, kernel.AttentionSinks:
-			c.Params[0], c.Params[1] = uint32(pos), uint32(pos+1)
+			row := p.row(c.Params[3] != 0)
+			c.Params[0], c.Params[1] = row, row+1
 		case kernel.Sample:
 			c.Params = s.params()
 		}

@@ -93,12 +93,14 @@ func (f *Service) Solicit(
 		}
 		return f.screenedBids(ctx, body, id, q)
 	}
+	sizeFor := f.taskSizes(body.Blobs())
 	var wg sync.WaitGroup
 	var mu sync.Mutex
 	for _, id := range r.Ask {
 		wg.Go(func() {
 			perNode := r.bidsFrom(id)
-			rep, err := ask(id, wire.Solicitation{Job: job, N: uint32(perNode), Devices: r.Devices[id]})
+			q := wire.Solicitation{Job: job, N: uint32(perNode), Devices: r.Devices[id], Size: sizeFor(id)}
+			rep, err := ask(id, q)
 			mu.Lock()
 			defer mu.Unlock()
 			// An older node that lacks the Claim RPC replies with wire.Invalid.

@@ -15,7 +15,7 @@ import (
 const (
 	// preflightPoll is the interval at which a gateway that has just started looks for a provider that fits.
 	preflightPoll = 250 * time.Millisecond
-	// maxMemoryQueries is the most providers that are asked for their task memory. With more, one is assumed to fit.
+	// maxMemoryQueries is the most providers that are asked whether a task fits. With more, one is assumed to.
 	maxMemoryQueries = 32
 )
 
@@ -35,6 +35,9 @@ func (f *Service) Preflight(ctx context.Context, tenant record.NodeID, q wire.Pr
 			return nil, nil
 		}
 		refusal := f.checkTaskMemory(ctx, p.Nodes, t.Terms.Limits.Memory)
+		if refusal == nil {
+			refusal = f.checkLimits(ctx, p.Nodes, t.Terms.Limits, q.Blobs)
+		}
 		if p.NoMatch != nil {
 			refusal = &wire.Error{Code: wire.NoMatch, Text: p.NoMatch.Error(), Next: p.NoMatch.Next()}
 		}

@@ -105,6 +105,7 @@ pub const TYPE_Q4_K: u8 = 25;
 pub const TYPE_Q5_K: u8 = 26;
 pub const TYPE_Q6_K: u8 = 27;
 pub const TYPE_IQ4_XS: u8 = 28;
+pub const TYPE_MXFP4: u8 = 29;
 
 // mesh_job_v1
 pub mod mesh_job_v1 {

@@ -11,7 +11,8 @@ typedef float32x4_t floats;
 typedef int8x16_t ints;
 
 // These constants must match package kernel.
-enum { F32, BF16, Q8 = 3, Q4, F16 = 16, Q4_0, Q4_1, Q5_0, Q5_1, Q8_0, IQ4_NL, Q2_K, Q3_K, Q4_K, Q5_K, Q6_K, IQ4_XS };
+enum { F32, BF16, Q8 = 3, Q4 };
+enum { F16 = 16, Q4_0, Q4_1, Q5_0, Q5_1, Q8_0, IQ4_NL, Q2_K, Q3_K, Q4_K, Q5_K, Q6_K, IQ4_XS, MXFP4 };
 
 INLINE long least(long x, long y) { return x < y ? x : y; }
 

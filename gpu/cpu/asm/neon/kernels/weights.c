@@ -57,6 +57,7 @@ INLINE ints integers(long type, const uint8_t *b, unsigned r, unsigned h, ints l
   case Q5_1: return field(b + 8, 4 * h, 15) | fifth(b + 4 + 2 * h);
   case Q8_0: return (ints)vld1q_u8(v + 2);
   case IQ4_NL: return vqtbl1q_s8(levels, (uint8x16_t)field(b + 2, 4 * h, 15));
+  case MXFP4: return vqtbl1q_s8(levels, (uint8x16_t)field(b + 1, 4 * h, 15));
   case Q2_K: return field(v + 16 + r / 4 * 32, r % 4 * 2, 3);
   case Q3_K: return (field(v + 32 + r / 4 * 32, r % 4 * 2, 3) | field(v, r, 1) << 2) - 4;
   case Q4_K: return field(v + 16 + r / 2 * 32, r % 2 * 4, 15);
@@ -67,10 +68,14 @@ INLINE ints integers(long type, const uint8_t *b, unsigned r, unsigned h, ints l
   return vqtbl1q_s8(levels, (uint8x16_t)field(b + 8 + 16 * r, 4 * h, 15));
 }
 
-// factors loads the binary16 scale and minimum of stored blocks.
+// powers_of_two returns the scales of MXFP4 blocks, as mxfp4Scale of package kernel does.
+INLINE floats powers_of_two(int32x4_t e) { return (floats)vmaxq_s32((e - 1) << 23, (e + 1) << 21); }
+
+// factors loads the scale and minimum of stored blocks.
 INLINE void factors(long type, quad q, floats f[2]) {
   long at = type == Q2_K ? 80 : type == Q3_K ? 108 : type == Q6_K ? 208 : 0;
-  f[0] = halves_at(q, at), f[1] = has_minimum(type) ? halves_at(q, at + 2) : all(0);
+  f[0] = type == MXFP4 ? powers_of_two(bytes_at(q, 0)) : halves_at(q, at);
+  f[1] = has_minimum(type) ? halves_at(q, at + 2) : all(0);
 }
 
 // scales decodes the scale and minimum of half h of the r-th 32 weights.
@@ -123,8 +128,9 @@ INLINE void store_group(long type, group *to, group *g) {
 
 // decode decodes up to four of n columns. It stores either their groups or their products with a.
 INLINE void decode(long type, long size, long n, long blocks, const block *a, const uint8_t *b, void *out, int store) {
-  unsigned each = type < Q2_K ? 1 : 8;
-  ints levels = (ints)pair(0xf6eaddcfbfad9881, 0x7159453526190d01);
+  unsigned each = type < Q2_K || type == MXFP4 ? 1 : 8;
+  ints levels = type == MXFP4 ? (ints)pair(0x0c08060403020100, 0xf4f8fafcfdfeff00)
+                              : (ints)pair(0xf6eaddcfbfad9881, 0x7159453526190d01);
   floats sums = all(0), f[2];
   group *to = out;
   quad q;
@@ -148,7 +154,7 @@ INLINE void decode(long type, long size, long n, long blocks, const block *a, co
 
 #define EACH_FORMAT(F) \
   F(Q4_0, 18) F(Q4_1, 20) F(Q5_0, 22) F(Q5_1, 24) F(Q8_0, 34) F(IQ4_NL, 18) \
-  F(Q2_K, 84) F(Q3_K, 110) F(Q4_K, 144) F(Q5_K, 176) F(Q6_K, 210) F(IQ4_XS, 136)
+  F(Q2_K, 84) F(Q3_K, 110) F(Q4_K, 144) F(Q5_K, 176) F(Q6_K, 210) F(IQ4_XS, 136) F(MXFP4, 17)
 
 // dotColumns sets four sums to the products of a row of A with the first of n columns of b, or as many as there are.
 KERNEL dotColumns(long format, long n, long blocks, const float *a, const uint8_t *b, float *sums) {

@@ -1,0 +1,101 @@
+package conformance
+
+import (
+	"fmt"
+	"math"
+	"slices"
+
+	"idlemesh/gpu/internal/selftest"
+	"idlemesh/gpu/kernel"
+)
+
+// Exact returns cases that require the reference device's bits of the exact kernels, and results close to them of the
+// relaxed kernels. The sizes cross the edges of every tile.
+func Exact() (all []Case) {
+	for _, c := range slices.Concat(selftest.ExactCommands(), tiledCommands(kernel.Gemm, kernel.Attention),
+		packedCommands(), backwardCommands()) {
+		all = append(all, withAllValues(c)...)
+	}
+	for _, c := range append(weightCommands(), largeBackwardCommands()...) {
+		all = append(all, Compared(selftest.Describe(c), selftest.Ordinary, 0, c))
+	}
+	for _, c := range tiledCommands(kernel.GemmF16, kernel.AttentionF16) {
+		all = append(all, Compared(selftest.Describe(c), selftest.Ordinary, 0x1p-8, c))
+	}
+	return append(all, lists(append([]*selftest.Case{layer(1), layer(7)}, batchCases()...))...)
+}
+
+// weightCommands returns matmuls for the kernels of decode, batched decode and prefill.
+func weightCommands() (all []kernel.Command) {
+	for _, t := range kernel.WeightTypes() {
+		k := uint32(max(t.Format().Elements, 96))
+		unaligned := selftest.Linear(t, kernel.Chain, 2, 5, k)
+		unaligned.A.Offset, unaligned.B.Offset = 4, 4
+		all = append(all, unaligned, selftest.Linear(t, kernel.Lanes, 6, 67, 3*k),
+			selftest.Linear(t, kernel.Chain, 3, 35, 13*k), selftest.Linear(t, kernel.Chain, 19, 35, 3*k),
+			selftest.Linear(t, kernel.Chain|kernel.GELU, 67, 131, 2*k))
+		if t.Format().Group > 0 {
+			all = append(all, selftest.Grouped(t, 19, 36, 3*k)) // Blocks of an odd size must fill whole words.
+		}
+	}
+	return all
+}
+
+func tiledCommands(gemm, attention kernel.Op) (all []kernel.Command) {
+	for flags := range uint16(4) {
+		all = append(all, kernel.Command{Op: gemm, Flags: flags, M: 131, N: 130, K: 35 + 360*uint32(flags&1)})
+	}
+	all = append(all, kernel.Command{Op: gemm, M: 1, N: 33, K: 3500}, kernel.Command{Op: gemm, M: 9, N: 5, K: 7, L: 3})
+	// Each shape has the tokens, heads, KV heads, head size, rows, window and pages.
+	for _, s := range [][7]uint32{
+		{1, 9, 3, 64, 800}, {35, 4, 1, 128, 70}, {3, 12, 1, 16, 390}, {9, 1, 1, 256, 9},
+		{20, 2, 1, 64, 450, 400, 4}, {6, 2, 2, 128, 100, 0, 3},
+	} {
+		c := selftest.Attention(attention, s[0], s[1], s[2], s[3], s[4])
+		if c.Params[3], c.Params[5] = s[5], s[6]; s[6] != 0 && attention == kernel.Attention {
+			c.Op = kernel.AttentionPaged
+		}
+		all = append(all, c)
+	}
+	return append(all, kernel.Command{Op: attention, M: 11, N: 2, K: 64, L: 2, Params: [10]uint32{1: 45}},
+		kernel.Command{Op: attention, Flags: kernel.Causal, M: 3, N: 2, K: 64, L: 1, Params: [10]uint32{62, 400}})
+}
+
+// layer returns a list in which a backend can fuse commands or reuse quantized rows, and places where it must not.
+func layer(rows uint32) *selftest.Case {
+	const width = 256
+	c := selftest.NewCase(fmt.Sprint("layer,", rows), selftest.Ordinary)
+	norm := c.Add(kernel.Command{Op: kernel.RMSNorm, M: rows, N: width, Params: [10]uint32{math.Float32bits(1e-5)}})
+	linear := func(t kernel.DType, in kernel.Operand) kernel.Command {
+		cmd := selftest.Linear(t, kernel.Chain, rows, width, width)
+		cmd.A = in
+		return c.Add(cmd)
+	}
+	linear(kernel.Q4K, norm.Dst)
+	last := linear(kernel.Q6K, norm.Dst)
+	linear(kernel.Q80, last.Dst)
+	linear(kernel.F16, norm.Dst)
+	linear(kernel.Q40, norm.Dst)
+	c.Add(kernel.Command{Op: kernel.Add, M: rows, N: width, Dst: norm.Dst, A: norm.Dst})
+	linear(kernel.Q40, norm.Dst)
+	return c
+}
+
+// backwardCommands returns commands whose sums cross the edges of a work-group.
+func backwardCommands() []kernel.Command {
+	return []kernel.Command{
+		{Op: kernel.RMSNormBack, M: 19, N: 7}, {Op: kernel.LayerNormBack, M: 19, N: 7},
+		selftest.Attention(kernel.AttentionBack, 2, 2, 1, 300, 3),
+		{Op: kernel.AttentionBack, M: 7, N: 4, K: 5, L: 2, Params: [10]uint32{1: 3}},
+		{Op: kernel.AttentionBack, Flags: kernel.Causal, M: 3, N: 4, K: 5, L: 2, Params: [10]uint32{2, 70}},
+	}
+}
+
+// largeBackwardCommands returns a matmul with several tiles in each direction, and a sum that needs several launches.
+func largeBackwardCommands() []kernel.Command {
+	const one = 1 | 1<<16
+	return []kernel.Command{
+		selftest.LinearBack(kernel.Q40, 0, 131, 160, 35),
+		{Op: kernel.Conv2DBackFilter, M: 3, N: 1, K: 1, Params: [10]uint32{300, 301, 300, 301, one, one}},
+	}
+}

@@ -1,0 +1,119 @@
+package policy
+
+import (
+	"fmt"
+	"regexp"
+	"strconv"
+	"time"
+
+	"idlemesh/ledger/record"
+	"idlemesh/mesh/humanize"
+)
+
+// Limits bound how much of its machine a node uses. A zero field means no limit.
+type Limits struct {
+	Disk             uint64 // bytes of inputs, outputs, snapshots and compiled modules
+	Upload, Download uint64 // bytes per second
+	Threads          uint32 // CPU threads of all workers together
+}
+
+const (
+	// minDisk leaves room for a small job with the default limit on outputs.
+	minDisk = 2e9
+	// minRate is 1 Mbit/s in bytes per second. Peers give up on a transfer that is much slower.
+	minRate = 125_000
+	// maxTransfer is the longest that a task's download or upload may take. A gateway waits an hour for both.
+	maxTransfer = 30 * time.Minute
+	// defaultOutput is the limit on a task's outputs, in bytes, if its job sets none.
+	defaultOutput = 1 << 30
+)
+
+// CodeCache returns the bytes of Disk that are for compiled modules, or zero without a limit.
+func (l Limits) CodeCache() uint64 { return min(l.Disk/8, 1<<30) }
+
+// Data returns the bytes of Disk that are for inputs, outputs and snapshots, or zero without a limit.
+func (l Limits) Data() uint64 { return l.Disk - l.CodeCache() }
+
+// OutputLimit returns the most bytes that a task may write.
+func OutputLimit(task record.Limits) uint64 {
+	if task.Output == 0 {
+		return defaultOutput
+	}
+	return task.Output
+}
+
+// Admit returns nil if the limits allow a task that has the node to itself. Its inputs have the given number of bytes,
+// of which the node must download those that are missing.
+//
+// Most tasks write a small part of the default limit on outputs. The upload rate therefore counts only against a job
+// that has raised that limit.
+func (l Limits) Admit(task record.Limits, inputs, missing uint64) error {
+	output := OutputLimit(task)
+	seconds := uint64(maxTransfer / time.Second)
+	switch {
+	case l.Disk > 0 && (inputs > l.Data() || output > l.Data()-inputs):
+		return fmt.Errorf("%w: the task needs disk for %s of inputs and up to %s of outputs, and the node allows %s",
+			ErrRefused, humanize.Size(inputs), humanize.Size(output), humanize.Size(l.Data()))
+	case l.Download > 0 && missing/l.Download > seconds:
+		return fmt.Errorf("%w: %s of inputs would take more than %v to download at %s",
+			ErrRefused, humanize.Size(missing), maxTransfer, humanize.BitRate(l.Download))
+	case l.Upload > 0 && output > defaultOutput && output/l.Upload > seconds:
+		return fmt.Errorf("%w: %s of outputs would take more than %v to upload at %s",
+			ErrRefused, humanize.Size(output), maxTransfer, humanize.BitRate(l.Upload))
+	}
+	return nil
+}
+
+// limitsFile is the value of the key limits.
+type limitsFile struct {
+	Disk     *yamlValue[byteSize] `yaml:"disk"`
+	Upload   *yamlValue[byteRate] `yaml:"upload"`
+	Download *yamlValue[byteRate] `yaml:"download"`
+	Threads  *yamlValue[uint32]   `yaml:"threads"`
+}
+
+type (
+	byteSize uint64
+	byteRate uint64 // bytes per second
+)
+
+func (f limitsFile) limits() Limits {
+	return Limits{
+		Disk: uint64(f.Disk.or(0)), Upload: uint64(f.Upload.or(0)), Download: uint64(f.Download.or(0)),
+		Threads: f.Threads.or(0),
+	}
+}
+
+var quantity = regexp.MustCompile(`^(\d{1,6}(?:\.\d{1,6})?) ?(\S+)$`)
+
+// parseQuantity parses a number with one of the given units. It accepts 0 without a unit.
+func parseQuantity(s string, units map[string]float64) (n uint64, ok bool) {
+	if s == "0" {
+		return 0, true
+	}
+	parts := quantity.FindStringSubmatch(s)
+	if parts == nil {
+		return 0, false
+	}
+	number, err := strconv.ParseFloat(parts[1], 64)
+	n = uint64(number * units[parts[2]])
+	return n, err == nil && n > 0
+}
+
+func parseSize(s string) (byteSize, error) {
+	n, ok := parseQuantity(s, map[string]float64{
+		"MiB": 1 << 20, "GiB": 1 << 30, "TiB": 1 << 40, "MB": 1e6, "GB": 1e9, "TB": 1e12,
+	})
+	if !ok || n > 0 && n < minDisk {
+		return 0, fmt.Errorf("invalid size %q: use at least 2GB, such as 20GiB, or 0 for no limit", s)
+	}
+	return byteSize(n), nil
+}
+
+func parseRate(s string) (byteRate, error) {
+	n, ok := parseQuantity(s, map[string]float64{"Mbit/s": 1e6 / 8, "Gbit/s": 1e9 / 8, "MB/s": 1e6, "MiB/s": 1 << 20})
+	if !ok || n > 0 && n < minRate {
+		return 0, fmt.Errorf("invalid rate %q: use at least 1Mbit/s, such as 10Mbit/s or 2MB/s, or 0 for no limit", s)
+	}
+	return byteRate(n), nil
+}

@@ -1,0 +1,196 @@
+package provider
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"runtime"
+	"strings"
+	"time"
+
+	"idlemesh/ledger/record"
+	"idlemesh/mesh/delay"
+	"idlemesh/mesh/humanize"
+	"idlemesh/mesh/policy"
+	"idlemesh/mesh/wire"
+)
+
+// applyLimits enforces the owner's limits on disk and threads. The node's endpoint enforces those on the network.
+func (p *Provider) applyLimits(l policy.Limits) {
+	if p.cfg.Blobs != nil {
+		p.cfg.Blobs.SetLimit(int64(l.Data()))
+	}
+	if p.cfg.Pool == nil {
+		return
+	}
+	p.cfg.Pool.SetThreads(l.Threads)
+	if err := p.cfg.Pool.SetCache(int64(l.CodeCache())); err != nil {
+		p.cfg.Log.Warn("cannot shrink the cache of compiled modules", "err", err)
+	}
+}
+
+func (p *Provider) limits() policy.Limits {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.cfg.Policy.Limits
+}
+
+// fits handles the Fits RPC.
+func (p *Provider) fits(_ context.Context, _ wire.Caller, q wire.FitRequest) (wire.Ack, error) {
+	if err := p.limits().Admit(q.Limits, q.Size.Inputs, q.Size.Missing); err != nil {
+		return wire.Ack{}, wire.Refuse(wire.Denied, err.Error())
+	}
+	return wire.Ack{}, nil
+}
+
+// checkLimitsLocked returns an error unless the owner's limits allow a task now. The disk must have room for the task
+// beside the retained outputs, and beside the inputs of the jobs that hold a bid or a lease.
+func (p *Provider) checkLimitsLocked(q wire.Solicitation) error {
+	limits := p.cfg.Policy.Limits
+	if err := limits.Admit(q.Job.Value.Limits, q.Size.Inputs, q.Size.Missing); err != nil {
+		return wire.Refuse(wire.Denied, err.Error())
+	}
+	if limits.Disk == 0 {
+		return nil
+	}
+	others := p.inputsInUseLocked(q.Job.Ref())
+	_, kept := p.cfg.Blobs.Usage()
+	if taken := others + uint64(kept); taken > limits.Data()-q.Size.Inputs-policy.OutputLimit(q.Job.Value.Limits) {
+		return wire.Refuse(wire.Unavailable, fmt.Sprintf(
+			"bid: other tasks and retained outputs take %s of the %s of disk",
+			humanize.Size(taken), humanize.Size(limits.Data())))
+	}
+	return nil
+}
+
+// inputsInUseLocked returns the bytes of the inputs of the jobs that hold a bid or a lease, except for one job.
+func (p *Provider) inputsInUseLocked(except record.Ref) (bytes uint64) {
+	inputs := map[record.Ref]uint64{}
+	for a := range p.slots.active {
+		inputs[a.inputsOf] = a.inputBytes
+	}
+	for _, h := range p.slots.reserved {
+		inputs[h.inputsOf] = h.inputBytes
+	}
+	delete(inputs, except)
+	for _, n := range inputs {
+		bytes += n
+	}
+	return bytes
+}
+
+// hold keeps blobs in a store with a limit until the run ends. Otherwise snapshots could evict the run's own inputs,
+// whose open files would go on taking space that nothing counts.
+func (r *run) hold(blobs ...record.Blob) {
+	if r.p.limits().Disk == 0 {
+		return
+	}
+	refs := make([]record.Ref, len(blobs))
+	for i, b := range blobs {
+		refs[i] = b.Ref
+	}
+	release := r.p.cfg.Blobs.Hold(refs...)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.holds = append(r.holds, release)
+}
+
+// snapshotRoom returns the size in bytes of a lease's largest snapshot. The previous snapshot is kept until the next is
+// complete, and under a limit the inputs take their share first.
+func (p *Provider) snapshotRoom(l *lease) uint64 {
+	room := uint64(p.cfg.Blobs.Capacity())
+	if p.limits().Disk > 0 {
+		room -= min(room, l.inputBytes)
+	}
+	return room / 2
+}
+
+// uploadAllowance returns how much longer the upload of some blobs may take because of the owner's limit. Other tasks
+// may take a part of the rate.
+func (p *Provider) uploadAllowance(refs []record.Ref) time.Duration {
+	if p.limits().Upload == 0 {
+		return 0
+	}
+	var bytes int64
+	for _, ref := range refs {
+		size, _ := p.cfg.Blobs.Size(ref)
+		bytes += size
+	}
+	return wire.TransferTime(uint64(bytes))
+}
+
+// reopenIfResized has a CPU described and benchmarked again when its number of threads has changed.
+func (p *Provider) reopenIfResized(ctx context.Context, d *device) {
+	threads := p.limits().Threads
+	if d.info.Backend != "cpu" || d.info.Simulated || d.bench.threads == threads {
+		return
+	}
+	was := d.bench.hardware
+	if err := p.openDevice(ctx, d); err != nil {
+		return // The next round tries again.
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if d.bench.hardware != was {
+		d.bench.signed, d.bench.tried = nil, false
+	}
+	p.updateSpeedLocked(d)
+}
+
+// OldestLease returns when the oldest running lease began, and whether there is one. No running task needs a blob that
+// was last used before then.
+func (p *Provider) OldestLease() (began time.Time, found bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, l := range p.leases.all {
+		if at := l.began.Time(); !l.ended() && (!found || at.Before(began)) {
+			began, found = at, true
+		}
+	}
+	return began, found
+}
+
+// cpuSample is the time over which the CPU use of the workers is measured.
+const cpuSample = 250 * time.Millisecond
+
+// resources handles the Resources RPC.
+func (p *Provider) resources(ctx context.Context, _ wire.Caller, _ wire.StatusRequest) (wire.ResourcesReply, error) {
+	limits := p.limits()
+	stored, _ := p.cfg.Blobs.Usage()
+	rep := wire.ResourcesReply{
+		Disk:   wire.Use{Used: uint64(stored + p.cfg.Pool.DiskUsed()), Limit: limits.Disk},
+		Upload: wire.Use{Limit: limits.Upload}, Download: wire.Use{Limit: limits.Download},
+		Threads: wire.Use{Limit: 1000 * uint64(limits.Threads)}, ThreadsMeasured: runtime.GOOS == "linux",
+	}
+	if p.endpoint != nil {
+		rep.Upload.Used, rep.Download.Used = p.endpoint.Rates()
+	}
+	p.mu.Lock()
+	idle := p.slots.running+uint32(len(p.slots.recomputing)) == 0
+	p.mu.Unlock()
+	if idle || !rep.ThreadsMeasured {
+		return rep, nil
+	}
+	workers, began := p.cfg.Pool.Processes(), time.Now()
+	before := cpuTime(workers)
+	if !delay.Sleep(ctx, cpuSample) {
+		return rep, ctx.Err()
+	}
+	rep.Threads.Used = uint64(1000 * max(cpuTime(workers)-before, 0) / time.Since(began))
+	return rep, nil
+}
+
+// cpuTime returns the CPU time of the given processes on Linux.
+func cpuTime(pids []int) (total time.Duration) {
+	const tick, userField = 10 * time.Millisecond, 11 // The fields are counted from the end of the process's name.
+	for _, pid := range pids {
+		stat, _ := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid)) // A worker that has just exited counts as idle.
+		fields := strings.Fields(string(stat[strings.LastIndexByte(string(stat), ')')+1:]))
+		if len(fields) > userField+1 {
+			var user, system time.Duration
+			_, _ = fmt.Sscan(fields[userField]+" "+fields[userField+1], &user, &system)
+			total += (user + system) * tick
+		}
+	}
+	return total
+}

@@ -1,0 +1,35 @@
+package engine
+
+import (
+	"strings"
+	"testing"
+
+	"idlemesh/gpu/kernel"
+)
+
+// The expected texts are those of a release that knows no type 29.
+func TestANewerTypeIsRefusedAsByAnOlderNode(t *testing.T) {
+	checker := kernel.Checker{Size: func(kernel.Buffer) uint64 { return 1 << 10 }}
+	submit := func(cmds []kernel.Command) (kernel.Event, error) {
+		_, _, err := checker.List(cmds, kernel.Reference{})
+		return 0, err
+	}
+	dst, a := kernel.Operand{Buffer: 1}, kernel.Operand{Buffer: 2}
+	weights := kernel.Operand{Buffer: 3, Type: kernel.MXFP4}
+	matmul := kernel.Command{Op: kernel.GemmGGUF, M: 1, N: 4, K: 32, Dst: dst, A: a, B: weights}
+	if _, err := submit([]kernel.Command{matmul}); err != nil || indexOfNewerType([]kernel.Command{matmul}, 7) >= 0 {
+		t.Fatalf("version 7 refuses MXFP4: %v", err)
+	}
+	for want, cmds := range map[string][]kernel.Command{
+		"gemm_gguf: B is not of a type of GGUF": {matmul},
+		"add: B has type 29 and must have 0":    {{Op: kernel.Add, M: 1, N: 1, Dst: dst, A: a, B: weights}},
+		"add: A has type 255 and must have 0": {
+			{Op: kernel.Add, M: 1, N: 1, Dst: dst, A: kernel.Operand{Buffer: 2, Type: 255}, B: a}, matmul,
+		},
+	} {
+		_, err := refuseNewerType(submit, 6, cmds, indexOfNewerType(cmds, 6))
+		if err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want %q", err, want)
+		}
+	}
+}
