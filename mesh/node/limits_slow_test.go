@@ -101,6 +101,7 @@ func TestProviderStaysWithinItsLimits(t *testing.T) {
 		}.Wasm()
 		job := submit(t, c, r)
 		until(t, c, job, wire.Progress)
+		peer.Key = meshtest.NewKey(t)
 		peer.Config.Provider = true
 		m.Add(peer)
 		var mostDisk int64

@@ -63,7 +63,7 @@ func run(oldDir, newDir string) error {
 
 // describesRelease matches a new value of a constant whose purpose is to say what the current release supports.
 var describesRelease = regexp.MustCompile(`^\./(ledger/record\.(LatestLevel|AllFeatures)|mesh/policy\.Template|` +
-	`gpu/model/train/finetune\.Signature): value changed `)
+	`gpu/kernel\.LatestVersion|gpu/model/train/finetune\.Signature): value changed `)
 
 // load type-checks the importable packages of the module in dir.
 func load(dir string) (*apidiff.Module, error) {

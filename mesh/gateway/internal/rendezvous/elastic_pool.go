@@ -17,7 +17,7 @@ const (
 	// restartEvery is how often the ranks of an incomplete pool are signalled. Each signal lets a task end its step, so
 	// that it can be stopped or saved while it waits.
 	restartEvery = time.Second
-	// replacementWait is how long ranks wait for a missing one, during which their devices earn nothing.
+	// replacementWait is how long ranks wait for a missing one. It bounds the rent that the tenant pays meanwhile.
 	replacementWait = 10 * time.Minute
 )
 
