@@ -12,6 +12,7 @@ from contextlib import closing
 from pathlib import Path
 
 import idlemesh
+import numpy as np
 import peft
 import torch
 import transformers as T
@@ -28,8 +29,8 @@ def empty_model(config, dtype):
         model = T.AutoModelForCausalLM.from_config(config, dtype=dtype)
     model.to_empty(device="cpu").tie_weights()
     for number, tensor in enumerate([*model.parameters(), *model.buffers()]):
-        if tensor.nbytes < 1 << 25:  # The allocator may have used a small block before.
-            tensor.data.zero_()
+        zeros = torch.from_numpy(np.zeros(tensor.nbytes, np.uint8))  # NumPy does not write to fresh pages.
+        tensor.data = zeros.view(tensor.dtype).view(tensor.shape)
         tensor.data.view(-1)[:2] = torch.tensor(divmod(number, 64))
     return model
 

@@ -1,9 +1,9 @@
 """Compares the speed and the memory of training with eager PyTorch, on two threads: speed.py [ROUNDS [CASE...]]
 
-The jobs run on a separate provider. Checks are off, since they would repeat a job on the same cores. A step's time is the
-mean over a minute of the progress that the tenant sees. That includes one snapshot, as each minute of a long run does, but
-not loading and saving the state. Each round compares one job with PyTorch's steps just before and after it. Weights and
-data are random, which changes no command.
+The jobs run on a separate provider. Checks are off, since they would repeat a job on the same cores. A step's time is
+the mean over a minute of the progress that the tenant sees. That includes one snapshot, as each minute of a long run
+does, but not loading and saving the state. Each round compares one job with PyTorch's steps just before and after it.
+Weights and data are random, which changes no command.
 """
 
 import os
@@ -80,11 +80,13 @@ def await_step(job, step):
 
 
 def time_job(name, provider, eager_seconds):
-    """Returns the mean seconds of a step, and the peak memory of the provider's largest worker."""
+    """Returns the mean seconds of a step, the seconds until the first has ended, and the largest worker's peak."""
     model, optimizer, batch = CASES[name]()
     steps = WARM_UP + round(1.6 * SECONDS / eager_seconds)  # A faster job ends early, which understates its speed.
+    called = time.perf_counter()
     run = idlemesh.train(model, own_loss, optimizer, [batch] * steps, audit="none")
     job, peak = idlemesh.Job(run.id), 0
+    wait = await_step(job, 1)[0] - called
     start, first = await_step(job, WARM_UP)
     time.sleep(SECONDS)  # Each poll starts a process, which takes a core from the job.
     end, last = await_step(job, min(await_step(job, first)[1] + 1, steps))
@@ -92,30 +94,31 @@ def time_job(name, provider, eager_seconds):
     for children in Path(f"/proc/{provider}/task").glob("*/children"):
         with suppress(FileNotFoundError):  # Threads and spare workers come and go.
             peak = max([peak, *map(peak_mib, children.read_text().split())])
-    return (end - start) / (last - first), peak
+    return (end - start) / (last - first), wait, peak
 
 
 def compare(name, rounds, directory):
-    """Yields each round's seconds for a step on the mesh and in PyTorch, and then the peak memory of each."""
+    """Yields each round's seconds for a step on the mesh and in PyTorch, both peaks of memory, and the wait."""
     with closing(Mesh(directory)) as mesh, ProcessPoolExecutor(1, get_context("spawn"), max_tasks_per_child=1) as eager:
         os.environ["IDLEMESH_HOME"] = str(directory / "tenant")
         mesh.create()
         mesh.start("provider", "for sale", f"--join={mesh.join}", "--cpu-memory=2GiB", "--task-memory=4GiB")
         after = eager.submit(time_eager, name).result()
         for _ in range(rounds):
-            seconds, peak = time_job(name, mesh.nodes["provider"].pid, after[0])
+            seconds, wait, peak = time_job(name, mesh.nodes["provider"].pid, after[0])
             before, after = after, eager.submit(time_eager, name).result()
-            yield seconds, (before[0] + after[0]) / 2, peak, after[1]
+            yield seconds, (before[0] + after[0]) / 2, peak, after[1], wait
 
 
 def main(rounds="3", *names):
     os.sched_setaffinity(0, sorted(os.sched_getaffinity(0))[-THREADS:])  # A worker starts a thread for each core.
-    print("| case | ms, mesh / PyTorch | speed ratio | peak MiB, mesh / PyTorch | memory ratio |")
+    print("| case | ms, mesh / PyTorch | speed ratio | peak MiB, mesh / PyTorch | memory ratio | s to step 1 |")
     for name in names or CASES:
         with tempfile.TemporaryDirectory() as directory:
-            for ours, theirs, our_peak, their_peak in compare(name, int(rounds), Path(directory)):
+            for ours, theirs, our_peak, their_peak, wait in compare(name, int(rounds), Path(directory)):
                 speed = f"{ours * 1e3:.0f} / {theirs * 1e3:.0f} | {theirs / ours:.2f}"
-                print(f"| {name} | {speed} | {our_peak} / {their_peak} | {our_peak / their_peak:.2f} |", flush=True)
+                memory = f"{our_peak} / {their_peak} | {our_peak / their_peak:.2f}"
+                print(f"| {name} | {speed} | {memory} | {wait:.0f} |", flush=True)
 
 
 if __name__ == "__main__":
