@@ -55,16 +55,17 @@ func testSlowUplink(t *testing.T, state int) {
 	const rate = 20e6 / 8
 	upload := time.Duration(float64(state) / rate * float64(time.Second))
 	observed := max(50*time.Second, upload*4/3)
-	home := seller(10, 0)
+	home, other := seller(10, 0), seller(20, 0)
+	home.Config.Workers.Memory, other.Config.Workers.Memory = 4<<30, 4<<30 // The state is in the module's memory.
 	home.Config.SaveEvery = 10 * time.Millisecond
-	m := meshtest.New(t, home, seller(20, 0))
+	m := meshtest.New(t, home, other)
 	limitUplink(m, home, rate)
 	c, r := m.FundedClient(), steps(0)
 	r.Audit, r.MaxTotal = record.AuditNone, meshtest.Price
 	r.Limits.Memory, r.Limits.Wall = 2*uint64(state), uint64(time.Hour.Milliseconds())
 	r.Module = meshtest.Guest{
 		Steps: int(observed/time.Second) + 10, Pause: time.Second, Spin: 1_000_000, Says: "done\n", Saves: true,
-		State: state,
+		State: state - 64<<10, // The module has one more page.
 	}.Wasm()
 	job := submit(t, c, r)
 	speed := relativeSpeed(t, c, job, observed)
@@ -90,8 +91,8 @@ func relativeSpeed(t *testing.T, c *client.Client, job record.Ref, observed time
 	for e, err := range c.Watch(t.Context(), job, false) {
 		must(t, err)
 		switch {
-		case e.Kind == wire.Ended:
-			t.Fatalf("the job has ended early: %v", e.Err)
+		case e.Kind == wire.Settled:
+			t.Fatalf("the task has ended early: %+v", e.Receipt.Value.Outcome)
 		case e.Kind != wire.Progress:
 			continue
 		case began.IsZero():
@@ -104,6 +105,6 @@ func relativeSpeed(t *testing.T, c *client.Client, job record.Ref, observed time
 		}
 		last = time.Now()
 	}
-	t.Fatal("the events have ended early")
+	t.Fatal("the job has ended early")
 	return 0
 }

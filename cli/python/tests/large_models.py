@@ -1,7 +1,7 @@
 """Trains the shapes of large models on a null GPU of 24 GB, with default flags: python large_models.py CASE...
 
-The weights are zeros, apart from one element that keeps the mesh from storing them as one. The case llama_8b needs
-35 GB of disk space.
+The weights are zeros, apart from one element that keeps the mesh from storing them as one. For the case llama_8b,
+the default quota needs 85 GB of free disk space. With 50 GB, set GATEWAY_FLAGS=--quota=20GiB.
 """
 
 import os
@@ -70,7 +70,8 @@ def measure(case, directory):
     environment, log = build_null_gpu(directory)
     os.environ.update(environment, IDLEMESH_HOME=str(directory / "tenant"))
     with closing(Mesh(directory)) as mesh:
-        mesh.create("--provider", "--device=cuda:0")  # A provider on the gateway's node shares its store.
+        # A provider on the gateway's node shares its store.
+        mesh.create("--provider", "--device=cuda:0", *os.environ.get("GATEWAY_FLAGS", "").split())
         mesh.await_providers(1)
         began = time.monotonic()
         run = train(case())
