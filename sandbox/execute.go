@@ -161,7 +161,7 @@ func (r *runSession) loop() (Result, error) {
 			stopping = nil
 			_ = r.send(frame.TypeStop, nil)
 		case q := <-requests:
-			_ = r.send(frame.TypeRequest, frame.Request{ID: r.expect(q), Bytes: q.Body})
+			_ = r.send(frame.TypeRequest, frame.Request{ID: r.expect(q), Bytes: q.Body, Signature: q.Signature})
 			continue
 		case left := <-leave:
 			_ = r.send(frame.TypeLeave, frame.Leave{Left: uint64(max(left, 0).Milliseconds())})
@@ -384,6 +384,9 @@ func (r *runSession) workerExited() (Result, error) {
 	r.mailbox.mu.Lock()
 	res := Result{Usage: r.usage}
 	r.mailbox.mu.Unlock()
+	if e := r.out.traced; e.Trace != nil { // The work after the trace cannot be checked.
+		res.Trace, res.Usage = e.Trace, *e.Used
+	}
 	r.clampUsage(&res.Usage)
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -14,6 +14,7 @@ import (
 // outputs forwards a run's outputs to the Host. It enforces the limits again because the agent does not trust the
 // worker.
 type outputs struct {
+	traced          Event // the last Traced event
 	h               Host
 	left            uint64 // remaining output quota in bytes
 	transcript      uint64 // remaining transcript quota in bytes
@@ -171,6 +172,12 @@ func (o *outputs) event(e Event) error {
 			return fmt.Errorf("%w: Saved event without a complete snapshot", errProtocol)
 		}
 		o.snapshotDone = false
+	case Traced:
+		if e.Trace == nil || e.Used == nil {
+			return fmt.Errorf("%w: Traced event without a trace", errProtocol)
+		}
+		o.traced = e
+		return nil
 	case Log:
 		if err := o.logLine(e); err != nil {
 			return err

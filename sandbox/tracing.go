@@ -20,6 +20,8 @@ type Tracing struct {
 	Recompute *Recompute `cbor:"3,keyasint,omitempty"`
 	// Parts adds responses and marks to the events, so that a checker can refute the run without reaching its end.
 	Parts bool `cbor:"4,keyasint,omitempty"`
+	// Commit adds a trace.Commitment between some of the calls of the module's step function. It needs Parts.
+	Commit bool `cbor:"5,keyasint,omitempty"`
 }
 
 // A Recompute describes the earlier run that a run repeats. It leaves out that run's hash chain, so the only way to
@@ -40,6 +42,11 @@ type Recompute struct {
 	Exact bool `cbor:"7,keyasint,omitempty"`
 	// Save writes a snapshot if the cut lies between two calls of the module's step function. It needs Spec.Every.
 	Save bool `cbor:"8,keyasint,omitempty"`
+	// FromCommitment says that Spec.Resume has passed snapshot.Opens. If it is malformed nonetheless, the run ends as
+	// BadModule.
+	FromCommitment bool `cbor:"9,keyasint,omitempty"`
+	// EndAtCommitment ends the run at the cut instead of in the following step, if a commitment can lie there.
+	EndAtCommitment bool `cbor:"10,keyasint,omitempty"`
 }
 
 // traceLimits returns the most bytes that the run may write to the outputs Events and Opening.

@@ -208,7 +208,7 @@ func (r *run) repeatClear() error {
 // clearForSnapshot clears the scratch buffers, and adds that event to the step of the last repeatClear.
 func (r *run) clearForSnapshot() error {
 	if t := r.tracer; t != nil && !t.recomputes() && len(r.gpu.requests.scratch) > 0 {
-		t.recordLate(trace.Clear)
+		t.recordLate(trace.Clear, nil)
 	}
 	return r.clearScratch()
 }

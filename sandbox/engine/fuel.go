@@ -114,6 +114,7 @@ func refuel(ctx context.Context, _ api.Module, stack []uint64) {
 			wasmbin.MaxDepth))
 	}
 	r.exitIfStopped()
+	r.tracer.reportIfDue()
 	runtime.Gosched()
 	r.waitWhilePaused()
 	r.fuel.refill()

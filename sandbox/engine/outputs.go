@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"idlemesh/sandbox"
+	"idlemesh/sandbox/snapshot"
 )
 
 const (
@@ -63,6 +64,9 @@ func (s *stream) Write(p []byte) (int, error) {
 	s.o.left -= uint64(len(p))
 	s.o.r.sys.moved += uint64(len(p))
 	s.o.r.task.save.retain(s.name, p)
+	if t := s.o.r.tracer; t.commits() {
+		t.printed.Add(s.name, p)
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if len(s.buf)+len(p) >= streamBuffer || time.Since(s.sent) >= streamDelay {
@@ -175,6 +179,9 @@ func (l *logger) log(level sandbox.Level, text string) {
 
 func (l *logger) emit(level sandbox.Level, text string) {
 	l.r.task.save.line(level, text)
+	if t := l.r.tracer; t.commits() {
+		t.printed.AddLine(snapshot.Line{Level: uint8(level), Text: text})
+	}
 	l.r.host.Event(sandbox.Event{Kind: sandbox.Log, Level: level, Text: text})
 }
 

@@ -160,7 +160,7 @@ func (t *recorder) record(e transcript.Event, data []byte, nums ...uint64) (tran
 	t.last++
 	if err := t.w.Write(e); err != nil {
 		if errors.Is(err, transcript.ErrFull) {
-			t.r.constrained = true
+			t.r.shortage.ended = true // A recomputation has no transcript, and would go on.
 			t.r.stop(sandbox.OverLimit, err.Error()+": run the job without a transcript")
 			return e, errStopped
 		}

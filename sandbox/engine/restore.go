@@ -28,7 +28,8 @@ func (r *run) restore(ctx context.Context, m *module, g api.Module) error {
 	switch {
 	case s.Module != m.hash:
 		return fmt.Errorf("%w of this module; it was taken from module %x", snapshot.ErrFormat, s.Module)
-	case !r.adoptVersion(s.Ran) && !r.spec.Export: // An export need not count fuel as the provider's release does.
+	// Every release that commits to its states counts fuel alike, and an export need not count it as the provider did.
+	case !r.tracer.commits() && !r.adoptVersion(s.Ran) && !r.spec.Export:
 		return fmt.Errorf("the snapshot was taken by %s, but this node runs %s", s.Ran, r.eng.cfg.Ran)
 	case s.Guest > 0:
 		return fmt.Errorf("%w: the file is a checkpoint that the module wrote itself", snapshot.ErrFormat)
@@ -54,6 +55,11 @@ func (r *run) restore(ctx context.Context, m *module, g api.Module) error {
 	}
 	if err := r.restoreRequests(s); err != nil {
 		return err
+	}
+	if r.tracer.startsAtCommitment() {
+		if err := r.resumeAtCommitment(); err != nil {
+			return err
+		}
 	}
 	r.sys.moved = 0 // The bytes restored here were already charged before the snapshot.
 	r.fuel.used()   // Update the cached fuel count, which r.usage reports.
@@ -88,7 +94,7 @@ func (r *run) restoreContents(ctx context.Context, in *snapshot.Reader, g api.Mo
 			n.atime, n.mtime = s.Files[i].Accessed, s.Files[i].Changed
 		}
 	}
-	if err == nil && !r.spec.Export {
+	if err == nil && !r.spec.Export && !r.tracer.recomputes() {
 		err = r.sys.fs.cache.refill(r.rawHost, s.Cached)
 	}
 	switch {

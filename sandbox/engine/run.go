@@ -22,6 +22,7 @@ import (
 	"idlemesh/gpu/kernel"
 	"idlemesh/sandbox"
 	"idlemesh/sandbox/guest"
+	"idlemesh/sandbox/snapshot"
 	"idlemesh/sandbox/transcript"
 	"idlemesh/sandbox/wasmbin"
 )
@@ -270,7 +271,11 @@ func (r *run) call(m *module) error {
 	}
 	defer r.fuel.used() // caches the final fuel count for r.usage
 	if m.steps && r.spec.Resume.Size > 0 {
-		if err := r.restore(ctx, m, g); err != nil {
+		err := r.restore(ctx, m, g)
+		if errors.Is(err, snapshot.ErrFormat) && r.tracer.startsAtCommitment() {
+			return badModule{err}
+		}
+		if err != nil {
 			return r.abort(fmt.Errorf("resume: %w", err))
 		}
 		if r.spec.Export {

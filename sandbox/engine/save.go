@@ -102,9 +102,19 @@ func (r *run) writeSnapshot(ctx context.Context, m *module, g api.Module) error 
 
 // state returns the run's snapshot State. It also returns the file system nodes that hold the file contents, in the
 // same order as State.Files.
-func (r *run) state(ctx context.Context, m *module, g api.Module) (s snapshot.State, files []*node, err error) {
+func (r *run) state(ctx context.Context, m *module, g api.Module) (snapshot.State, []*node, error) {
+	s, files, err := r.guestState(ctx, m, g)
+	s.Log = r.task.save.log
+	for _, name := range slices.Sorted(maps.Keys(r.task.save.streams)) {
+		s.Streams = append(s.Streams, snapshot.Stream{Name: name, Size: uint64(len(r.task.save.streams[name]))})
+	}
+	return s, files, err
+}
+
+// guestState is like state, but leaves out the streams and the log.
+func (r *run) guestState(ctx context.Context, m *module, g api.Module) (s snapshot.State, files []*node, err error) {
 	s = snapshot.State{Ran: r.ran(), Module: m.hash, Fuel: r.fuel.used(), Slept: r.sys.slept, Globals: globals(g),
-		Log: r.task.save.log, Full: r.events.log.full,
+		Full:    r.events.log.full,
 		Metrics: r.events.metrics, Refusal: r.gpu.lastError, Asked: r.mem.failedSize, Inode: r.sys.fs.next,
 		Trace: r.tracer.save()}
 	// Save the list of cached input blocks. Without it, the resumed run would reread them and its transcript would
@@ -119,9 +129,6 @@ func (r *run) state(ctx context.Context, m *module, g api.Module) (s snapshot.St
 		if s.Memory = r.mem.held(); s.Memory > math.MaxUint32 {
 			return s, nil, snapshot.ErrFull
 		}
-	}
-	for _, name := range slices.Sorted(maps.Keys(r.task.save.streams)) {
-		s.Streams = append(s.Streams, snapshot.Stream{Name: name, Size: uint64(len(r.task.save.streams[name]))})
 	}
 	var unlinked []*node
 	if r.sys.fs.legacy == nil {
@@ -167,33 +174,55 @@ func eachGlobal(g api.Module) func(func(api.MutableGlobal) bool) {
 const copyChunk = 1 << 20
 
 func (r *run) writeContents(w io.Writer, g api.Module, s snapshot.State, files []*node) error {
-	if s.Memory > 0 {
-		b, ok := g.Memory().Read(0, uint32(s.Memory))
-		if !ok {
-			return errors.New("the guest's memory is smaller than its reported size")
-		}
-		if _, err := w.Write(b); err != nil {
-			return err
-		}
+	if err := writeMemory(w, g, s.Memory); err != nil {
+		return err
 	}
 	for _, x := range s.Streams {
 		if _, err := w.Write(r.task.save.streams[x.Name]); err != nil {
 			return err
 		}
 	}
+	if err := writeFiles(w, files); err != nil {
+		return err
+	}
+	zeros := make([]byte, copyChunk)
+	return r.writeBuffers(w, s.Device, func(n uint64) error {
+		_, err := w.Write(zeros[:n])
+		return err
+	})
+}
+
+func writeMemory(w io.Writer, g api.Module, size uint64) error {
+	if size == 0 {
+		return nil
+	}
+	b, ok := g.Memory().Read(0, uint32(size))
+	if !ok {
+		return errors.New("the guest's memory is smaller than its reported size")
+	}
+	_, err := w.Write(b)
+	return err
+}
+
+func writeFiles(w io.Writer, files []*node) error {
 	for _, f := range files {
 		if err := f.copyTo(w); err != nil {
 			return err
 		}
 	}
-	if s.Device == nil {
+	return nil
+}
+
+// writeBuffers writes the writable buffers of a device, which may be nil. For each chunk of a scratch buffer, it passes
+// the size to the callback instead.
+func (r *run) writeBuffers(w io.Writer, held *kernel.Held, scratch func(n uint64) error) error {
+	if held == nil {
 		return nil
 	}
-	buf, zeros := make([]byte, copyChunk), make([]byte, copyChunk)
-	return eachChunk(*s.Device, func(b kernel.Buffer, off, n uint64) error {
+	buf := make([]byte, copyChunk)
+	return eachChunk(*held, func(b kernel.Buffer, off, n uint64) error {
 		if r.gpu.requests.scratch[b] {
-			_, err := w.Write(zeros[:n])
-			return err
+			return scratch(n)
 		}
 		err := r.gpu.device.Read(b, off, buf[:n])
 		if err == nil {

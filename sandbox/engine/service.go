@@ -44,7 +44,11 @@ func (r *run) receive() bool {
 		}
 		b = e.Data
 	}
-	b = r.tracer.request(b)
+	var signature []byte
+	if c, ok := r.control.(interface{ Signature() []byte }); ok {
+		signature = c.Signature()
+	}
+	b = r.tracer.request(b, signature)
 	r.task.request = append([]byte{}, b...) // non-nil even for an empty request
 	return true
 }

@@ -66,6 +66,9 @@ func (r *run) betweenSteps(ctx context.Context, m *module, g api.Module, took ti
 	if err := r.repeatClear(); err != nil {
 		return r.abort(err)
 	}
+	if err := r.commitIfDue(ctx, m, g); err != nil {
+		return r.abort(err)
+	}
 	if r.shouldStop() {
 		return sys.NewExitError(stoppedCode)
 	}
@@ -75,8 +78,11 @@ func (r *run) betweenSteps(ctx context.Context, m *module, g api.Module, took ti
 	if err := resetDepth(g); err != nil {
 		return err
 	}
-	if r.tracer.savesHere() && r.task.save != nil {
-		err := r.takeSnapshot(ctx, m, g)
+	if saves := r.tracer.savesHere() && r.task.save != nil; saves || r.tracer.endsAtCommitment() {
+		var err error
+		if saves {
+			err = r.takeSnapshot(ctx, m, g)
+		}
 		r.stop(sandbox.Cancelled, "the trace ends here")
 		return cmp.Or(err, error(sys.NewExitError(stoppedCode)))
 	}
@@ -117,7 +123,7 @@ type saver struct {
 }
 
 // maxKept bounds the stream output retained for snapshots, and the size of a guest checkpoint, in bytes.
-const maxKept = 64 << 20
+const maxKept = snapshot.MaxStreams
 
 func (r *run) saver(m *module) *saver {
 	if !m.steps || r.spec.Every == 0 || r.spec.Replay.Size > 0 {

@@ -5,9 +5,11 @@ import (
 	"encoding/binary"
 	"errors"
 	"io"
+	"time"
 
 	"idlemesh/gpu/kernel"
 	"idlemesh/sandbox"
+	"idlemesh/sandbox/snapshot"
 	"idlemesh/sandbox/trace"
 )
 
@@ -34,7 +36,9 @@ type tracer struct {
 	comparison  trace.Comparison
 	inexactOps  bool // the recomputation has run a kernel that is not exact
 
-	nextMark uint64 // the run's busy time from which a mark is due
+	nextMark uint64            // the run's busy time from which a mark is due
+	printed  *snapshot.Printed // nil unless the run commits to its states
+	reported time.Time         // when the Host last got the trace
 }
 
 // eventBuffer is the number of bytes of events that are sent together.
@@ -48,7 +52,10 @@ func newTracer(r *run) (*tracer, error) {
 	if r.spec.Trace == nil {
 		return nil, nil
 	}
-	t := &tracer{r: r, again: r.spec.Trace.Recompute}
+	t := &tracer{r: r, again: r.spec.Trace.Recompute, reported: time.Now()}
+	if r.spec.Trace.Commit {
+		t.printed = snapshot.NewPrinted()
+	}
 	if t.again == nil {
 		return t, nil
 	}
@@ -87,6 +94,7 @@ func (t *tracer) end() {
 		t.r.stop(sandbox.Cancelled, "the trace ends here")
 	case !t.committed.Cut:
 		t.committed, t.deferredKept = t.pending, len(t.deferred)
+		t.reportIfDue()
 	}
 }
 
@@ -120,6 +128,7 @@ func (t *tracer) record(kind trace.Kind, data []byte) {
 	start := len(t.buf)
 	t.buf = trace.Append(t.buf, trace.Event{Kind: kind, Step: t.pending.Steps, Data: data})
 	t.pending.Size += uint64(len(t.buf) - start)
+	t.countUsed(kind, data)
 	t.r.task.save.retain(sandbox.Events, t.buf[start:])
 	if len(t.buf) >= eventBuffer {
 		t.flush()
@@ -154,8 +163,16 @@ func (t *tracer) recorded(kind trace.Kind) ([]byte, bool) {
 	}
 	if ok {
 		t.pending.Size += eventHeader + usedSize(kind, data)
+		t.countUsed(kind, data)
 	}
 	return data, ok
+}
+
+// countUsed adds an event to trace.State.Used, unless it is of a kind that a recomputation may pass over.
+func (t *tracer) countUsed(kind trace.Kind, data []byte) {
+	if t.commits() && kind != trace.Resume && kind != trace.Clear && kind != trace.Commit {
+		t.pending.Used += eventHeader + usedSize(kind, data)
+	}
 }
 
 // usedSize returns the size of an event's data without any padding that would make the trace look full.
@@ -192,16 +209,21 @@ func (t *tracer) optional(kind trace.Kind, data []byte) []byte {
 }
 
 // request is the step in which a service receives a request.
-func (t *tracer) request(data []byte) []byte {
+func (t *tracer) request(data, signature []byte) []byte {
 	if t == nil {
 		return data
 	}
 	t.begin()
 	defer t.end()
 	if t.again != nil {
-		return t.required(trace.Request)
+		data = t.required(trace.Request)
+		t.recorded(trace.Signature) // It counts towards the size of the trace.
+		return data
 	}
 	t.record(trace.Request, data)
+	if len(signature) > 0 {
+		t.record(trace.Signature, signature)
+	}
 	return data
 }
 

@@ -28,6 +28,9 @@ func (t *tracer) respond(data []byte) (send bool) {
 		}
 	}
 	t.end()
+	if t.hasParts() && t.again == nil {
+		t.report()
+	}
 	return !t.hasParts() || !t.r.life.stopping.Load()
 }
 
@@ -71,13 +74,13 @@ func (t *tracer) savesHere() bool {
 // recordResume separates the responses of this run from those of the run that saved its snapshot.
 func (t *tracer) recordResume() {
 	if t.hasParts() {
-		t.recordLate(trace.Resume)
+		t.recordLate(trace.Resume, nil)
 	}
 }
 
-// recordLate adds an event without data to the last step, which is already committed.
-func (t *tracer) recordLate(kind trace.Kind) {
+// recordLate adds an event to the last step, which is already committed.
+func (t *tracer) recordLate(kind trace.Kind, data []byte) {
 	t.pending = t.committed
-	t.record(kind, nil)
+	t.record(kind, data)
 	t.committed.Size = t.pending.Size
 }

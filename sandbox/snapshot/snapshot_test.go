@@ -10,6 +10,7 @@ import (
 
 	"idlemesh/gpu/kernel"
 	"idlemesh/sandbox/snapshot"
+	"idlemesh/sandbox/trace"
 )
 
 var state = snapshot.State{Ran: "test 1", Module: [32]byte{1}, Fuel: 7, Slept: -1, Random: []byte("chacha"),
@@ -171,6 +172,58 @@ func TestEqualComparesOnlyTheGuestsState(t *testing.T) {
 			t.Errorf("%s: Equal = %v, %v", name, got, err)
 		}
 	}
+}
+
+// committed returns a snapshot of a traced run, and its commitment.
+func committed(t testing.TB) ([]byte, trace.Commitment) {
+	s := state
+	s.Trace, s.Streams = &trace.State{Steps: 7}, []snapshot.Stream{{Name: "stdout", Size: 3}}
+	s.Files, s.Device, s.Log = nil, nil, nil
+	printed := snapshot.NewPrinted()
+	printed.Add("stdout", []byte("out"))
+	c, err := snapshot.Commit(s, printed, func(w io.Writer) error {
+		_, err := w.Write(memory())
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	s.Trace.Committed = c
+	return written(t, s, memory(), []byte("out")), c
+}
+
+// BenchmarkCommit hashes a device's buffers in the chunks in which a run reads them.
+func BenchmarkCommit(b *testing.B) {
+	const chunks = 256
+	chunk := bytes.Repeat([]byte{1}, 1<<20)
+	b.SetBytes(int64(chunks * len(chunk)))
+	s := snapshot.State{Trace: new(trace.State)}
+	for b.Loop() {
+		_, err := snapshot.Commit(s, snapshot.NewPrinted(), func(w io.Writer) (err error) {
+			for i := 0; i < chunks && err == nil; i++ {
+				_, err = w.Write(chunk)
+			}
+			return err
+		})
+		if err != nil {
+			b.Fatal(err)
+		}
+	}
+}
+
+func FuzzOpens(f *testing.F) {
+	right, c := committed(f)
+	f.Add(right)
+	f.Fuzz(func(t *testing.T, b []byte) {
+		opens, err := snapshot.Opens(t.Context(), bytes.NewReader(b), c)
+		if err != nil || !opens && bytes.Equal(b, right) {
+			t.Fatalf("opens: %v, %v", opens, err)
+		}
+		_, s, _ := snapshot.NewReader(bytes.NewReader(b))
+		if opens && (s.Fuel != state.Fuel || s.Memory != state.Memory) {
+			t.Fatalf("the state %+v opens the commitment", s)
+		}
+	})
 }
 
 func FuzzEqual(f *testing.F) {

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"iter"
 )
 
 // Max bounds the events of one task, and MaxData one event's data, in bytes.
@@ -40,6 +41,11 @@ const (
 
 	// Clear is an input without data: the node has zeroed the module's scratch buffers for a snapshot.
 	Clear
+
+	Commit    // a claim: a Commitment, after the other events of its step
+	Signature // the sender's signature of the Request before it, which the run does not interpret
+
+	lastKind = Signature
 )
 
 // An Event is an input of one step that does not follow from the module and its Spec, or a claim about the step.
@@ -84,6 +90,19 @@ func (r *Reader) Take(step uint64, kind Kind) (data []byte, ok bool, err error) 
 	return data, true, nil
 }
 
+// All yields the events in r, and then any error.
+func All(events io.Reader) iter.Seq2[Event, error] {
+	return func(yield func(Event, error) bool) {
+		r := NewReader(events)
+		for {
+			e, err := r.read()
+			if err == io.EOF || !yield(e, err) || err != nil {
+				return
+			}
+		}
+	}
+}
+
 func (r *Reader) read() (Event, error) {
 	kind, err := r.r.ReadByte()
 	if err != nil {
@@ -91,7 +110,7 @@ func (r *Reader) read() (Event, error) {
 	}
 	step, errStep := binary.ReadUvarint(r.r)
 	size, errSize := binary.ReadUvarint(r.r)
-	if Kind(kind) < Request || Kind(kind) > Clear || errStep != nil || errSize != nil || size > MaxData {
+	if Kind(kind) < Request || Kind(kind) > lastKind || errStep != nil || errSize != nil || size > MaxData {
 		return Event{}, fmt.Errorf("%w: invalid event of kind %d with %d bytes", ErrFormat, kind, size)
 	}
 	var data bytes.Buffer // The buffer grows as data arrives, so a forged size allocates nothing.

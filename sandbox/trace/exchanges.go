@@ -16,11 +16,9 @@ type Exchange struct {
 // request, and further responses to that request are dropped.
 func Exchanges(events io.Reader) iter.Seq2[Exchange, error] {
 	return func(yield func(Exchange, error) bool) {
-		r, x, unanswered := NewReader(events), Exchange{First: true}, false
-		for {
-			switch e, err := r.read(); {
-			case err == io.EOF:
-				return
+		x, unanswered := Exchange{First: true}, false
+		for e, err := range All(events) {
+			switch {
 			case err != nil:
 				yield(Exchange{}, err)
 				return

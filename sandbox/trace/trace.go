@@ -33,6 +33,13 @@ type State struct {
 	Restored bool `cbor:"12,keyasint,omitempty"`
 	// Stepped is set if the module has a step function, so that it resumes from snapshots and not from checkpoints.
 	Stepped bool `cbor:"13,keyasint,omitempty"`
+
+	// The remaining fields are set only in a run that commits to its states.
+
+	Committed  Commitment `cbor:"14,keyasint,omitzero"`  // the last one
+	NextCommit uint64     `cbor:"15,keyasint,omitempty"` // effort below which the state is too large for the next one
+	// Used is like the Size of a recomputation, but is the same in the original run.
+	Used uint64 `cbor:"16,keyasint,omitempty"`
 }
 
 // A Probe asks a recomputation about single kernel calls. The run stops once it has answered.
