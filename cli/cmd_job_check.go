@@ -78,6 +78,9 @@ func checkOutcome(ctx context.Context, cl *client.Client, info wire.JobInfo, ver
 		switch result := results[x.Lease]; {
 		case err != nil:
 			return err
+		case result == record.CheckUnproven:
+			return &term.Refusal{Status: 7, Next: "discard its outputs, and submit the job again",
+				Text: fmt.Sprintf("%s: task %d: the provider has not proven the result", id, x.Shard)}
 		case result.Rejects():
 			return &term.Refusal{Status: 7, Text: fmt.Sprintf("%s: task %d: the result is wrong", id, x.Shard),
 				Next: "discard its outputs, and submit the job again"}

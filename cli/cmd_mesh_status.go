@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"strings"
 	"time"
 
@@ -54,9 +56,20 @@ func (t commands) printHealth(c *cli.Context, r meshhealth.Report) error {
 			}
 			fmt.Fprintf(t.Out, "  %s%s\n", who, term.Clean(f.Detail))
 		}
+		if len(r.Unchecked) > 0 {
+			fmt.Fprintf(t.Out, "unchecked results: %s\n", term.Clean(countsText(r.Unchecked)))
+		}
 		fmt.Fprintln(t.Out)
 	}
 	return term.List(t.Terminal, c, r.Members, memberColumns())
+}
+
+func countsText(byName map[string]uint64) string {
+	var parts []string
+	for _, name := range slices.Sorted(maps.Keys(byName)) {
+		parts = append(parts, fmt.Sprintf("%d %s", byName[name], name))
+	}
+	return strings.Join(parts, ", ")
 }
 
 func memberColumns() []term.Column[meshhealth.Member] {

@@ -128,7 +128,7 @@ func validateCheck(t entryContext, c record.Check, l Lease, job Job) error {
 		return rejectf(ErrEntry, "only an ended lease of a job that allows checks can be checked")
 	case l.Checked != 0 && (l.Checked != record.CheckSkipped || c.Order == nil):
 		return rejectf(ErrDuplicate, "the lease was already checked: %v", l.Checked)
-	case c.Result < record.CheckPassed || c.Result > record.CheckSkipped:
+	case c.Result < record.CheckPassed || c.Result > record.CheckUnproven:
 		return rejectf(ErrEntry, "unknown result %d", c.Result)
 	case c.Checker == l.Provider:
 		return rejectf(ErrEntry, "a provider cannot check its own lease")
@@ -138,6 +138,8 @@ func validateCheck(t entryContext, c record.Check, l Lease, job Job) error {
 		return rejectf(ErrEntry, "the kernel call must be the provider's statement about this lease and fault")
 	case c.Parts > 0 && job.Terms.Check == record.CheckAll:
 		return rejectf(ErrEntry, "a job that pays for its checks is checked whole")
+	case c.Result == record.CheckUnproven:
+		return requireLevel(t, record.LevelEvidence, "a refund for missing evidence")
 	case c.Parts > 0:
 		return requireLevel(t, record.LevelBilling, "a check of parts")
 	}
@@ -207,7 +209,7 @@ func checkerAccount(t entryContext, c record.Check) (ID, error) {
 // result is right. It returns what others owe the checker. They owe nothing to a provider that a tenant who wants every
 // result checked could have picked.
 func (f *Effects) chargeTenant(t entryContext, c record.Check, l Lease, job Job) (record.Amount, error) {
-	if c.Result == record.CheckSkipped {
+	if c.Result == record.CheckSkipped || c.Result == record.CheckUnproven {
 		return 0, nil
 	}
 	hired, all := c.Checker != record.NodeID{}, job.Terms.Check == record.CheckAll

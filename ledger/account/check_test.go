@@ -152,6 +152,14 @@ func TestCheckOfPartsNeedsItsLevelAndASampledJob(t *testing.T) {
 	}
 }
 
+func TestRefundForMissingEvidenceNeedsItsLevel(t *testing.T) {
+	for level, want := range map[record.Level]error{record.LevelBilling: account.ErrEntry, record.LevelEvidence: nil} {
+		c := newCheckedJob(t, record.CheckSample)
+		c.mesh.Level = level
+		runSteps(t, c.memState, step{"an unproven result", now, gateway, c.check(record.CheckUnproven), want})
+	}
+}
+
 // The mesh never makes up for earnings that a provider has taken away.
 func TestRefundCannotDrainTheMesh(t *testing.T) {
 	c := newCheckedJob(t, record.CheckSample)

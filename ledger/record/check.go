@@ -67,7 +67,8 @@ type Check struct {
 	Rounds uint32 `cbor:"8,keyasint,omitempty"` // rounds of bisection
 	// Call is the provider's own statement about that call. It is set if the statement has the right operands.
 	Call *Signed[KernelCall] `cbor:"9,keyasint,omitempty"`
-	// Recheck is set if the lease was not drawn, and is checked because of another result. It needs LevelCommerce.
+	// Recheck is set if the lease was not drawn, and is checked because of another result or of its responses. It needs
+	// LevelCommerce.
 	Recheck bool `cbor:"10,keyasint,omitempty"`
 	// Parts is the number of requests, samples or segments that were examined, or zero if the whole task was. It needs
 	// LevelBilling.
@@ -89,18 +90,20 @@ func (CheckOrder) Type() Type { return "idlemesh/check-order" }
 // A CheckResult is the outcome of a check.
 type CheckResult uint8
 
-// Results of a check. CheckSuspect and CheckFailed refund the tenant, and only CheckFailed leads to a fine.
+// Results of a check. CheckSuspect, CheckFailed and CheckUnproven refund the tenant, and only CheckFailed leads to a
+// fine.
 const (
-	CheckPassed  CheckResult = iota + 1 // the recomputed run has the same bits
-	CheckClose                          // the device is not exact, and its results are within the tolerance
-	CheckSuspect                        // the results differ, but an inexact device or another release may be the cause
-	CheckFailed                         // a finding: the result or the bill is wrong
-	CheckTainted                        // the result is wrong because of the snapshot from which the lease resumed
-	CheckSkipped                        // the task could not be recomputed
+	CheckPassed   CheckResult = iota + 1 // the recomputed run has the same bits
+	CheckClose                           // the device is not exact, and its results are within the tolerance
+	CheckSuspect                         // the results differ, but an inexact device may be the cause
+	CheckFailed                          // a finding: the result or the bill is wrong
+	CheckTainted                         // the result is wrong because of the snapshot from which the lease resumed
+	CheckSkipped                         // the task could not be recomputed, through no fault of its provider
+	CheckUnproven                        // the provider has not supplied the evidence; it needs LevelEvidence
 )
 
 var checkResults = [...]string{CheckPassed: "passed", CheckClose: "within-tolerance", CheckSuspect: "suspect",
-	CheckFailed: "failed", CheckTainted: "tainted", CheckSkipped: "skipped"}
+	CheckFailed: "failed", CheckTainted: "tainted", CheckSkipped: "skipped", CheckUnproven: "unproven"}
 
 // String returns the result's name.
 func (r CheckResult) String() string {
@@ -120,7 +123,9 @@ func (r CheckResult) Accepts() bool { return r == CheckPassed || r == CheckClose
 func (r CheckResult) Rejects() bool { return r.Refunds() || r == CheckTainted }
 
 // Refunds reports whether the provider must return the lease's payment.
-func (r CheckResult) Refunds() bool { return r == CheckFailed || r == CheckSuspect }
+func (r CheckResult) Refunds() bool {
+	return r == CheckFailed || r == CheckSuspect || r == CheckUnproven
+}
 
 // A KernelCall is a provider's statement about one kernel call of a run. Anyone who has the call's command and
 // operands can test it. The hashes are salted, so they reveal nothing about the job.

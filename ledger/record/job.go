@@ -57,6 +57,9 @@ func (j Job) Replicated() bool { return len(j.Standbys) > 0 }
 // HasParts reports whether the job's providers commit to each response and snapshot. See FeatureParts.
 func (j Job) HasParts() bool { return j.Check != Unchecked && j.Needs.Features&FeatureParts != 0 }
 
+// HasEvidence reports whether the job's providers also commit to their states. See FeatureEvidence.
+func (j Job) HasEvidence() bool { return j.HasParts() && j.Needs.Features&FeatureEvidence != 0 }
+
 // Requires returns the features that a provider needs to run the job.
 func (j Job) Requires() (f Features) {
 	if j.Replicated() {
@@ -217,7 +220,8 @@ type Manifest struct {
 	// Trace is set if the job's tasks can be checked.
 	Trace *Trace `cbor:"9,keyasint,omitempty"`
 	// Snapshots lists the run's snapshots in order, if the job has FeatureParts. They divide the run into segments, of
-	// which a check may draw any.
+	// which a check may draw any. With FeatureEvidence, they are only the places from which the provider reproduces a
+	// state.
 	Snapshots []Snapshot `cbor:"10,keyasint,omitempty"`
 }
 

@@ -25,6 +25,10 @@ const (
 // default floor, and credits from an invitation cannot be withdrawn.
 const LevelBilling = LevelKernels
 
+// LevelEvidence is the level from which a result is refunded if its provider does not supply the evidence for its
+// check.
+const LevelEvidence = LevelState
+
 // LatestLevel is the highest feature level that this release supports.
 const LatestLevel = LevelState
 
@@ -68,9 +72,10 @@ const (
 	FeatureParts                               // signs and traces responses, and lists its snapshots, so that parts can be checked
 	FeatureDeviceRequests                      // leaves scratch buffers out of snapshots, and streams outputs from the device
 	FeatureKernels7                            // has version 7 of the kernel table
+	FeatureEvidence                            // commits to its states, and traces the signatures of requests
 )
 
 // AllFeatures holds the features that every provider of this release has.
 const AllFeatures = FeatureStandbys | FeatureSnapshots | FeatureSharing | FeatureErasure | FeatureDevices |
 	FeatureTraces | FeatureRent | FeaturePackedKV | FeatureKernels6 | FeatureClasses | FeatureParts |
-	FeatureDeviceRequests | FeatureKernels7
+	FeatureDeviceRequests | FeatureKernels7 | FeatureEvidence

@@ -28,18 +28,21 @@ func (c *Client) checkMode(r Request) record.CheckMode {
 // stepExport is how the export section of a Wasm module names a function "step".
 const stepExport = "\x04step\x00"
 
-// partsFeature returns record.FeatureParts for a checked job that has responses or snapshots to commit to. Other jobs
-// do without it, and so still run on providers of older releases.
+// partsFeature returns the features for a checked job that has responses or states to commit to. Other jobs do
+// without them, and so still run on providers of older releases.
 func (c *Client) partsFeature(r Request) record.Features {
 	if r.Pool || c.checkMode(r) == record.Unchecked || !r.Service && !bytes.Contains(r.Module, []byte(stepExport)) {
 		return 0
 	}
 	c.choice.mu.Lock()
 	defer c.choice.mu.Unlock()
-	if c.choice.level < record.LevelBilling {
+	switch {
+	case c.choice.level < record.LevelBilling:
 		return 0
+	case c.choice.level < record.LevelEvidence:
+		return record.FeatureParts
 	}
-	return record.FeatureParts
+	return record.FeatureParts | record.FeatureEvidence
 }
 
 // checkVerify returns an error if a request asks for checks that it cannot have.
@@ -57,6 +60,12 @@ func (c *Client) checkVerify(ctx context.Context, r Request) error {
 			Next: "have its operator run meshctl mesh upgrade"}
 	}
 	return err
+}
+
+// UncheckedResults returns the number of results that a gateway could not check since it started, by cause.
+func (c *Client) UncheckedResults(ctx context.Context, gateway record.NodeID) (map[string]uint64, error) {
+	rep, err := wire.Call(ctx, c.endpoint, gateway, wire.UncheckedResults, wire.Ack{})
+	return rep.ByCause, err
 }
 
 // A CheckReport is the ledger's record of one check.

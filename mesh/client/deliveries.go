@@ -23,6 +23,7 @@ type inboxTable struct {
 // An inbox holds the deliveries of one job until its gateways know them.
 type inbox struct {
 	signed             bool // the job's providers must sign their responses
+	signsRequests      bool // the client must sign the requests that it sends them directly
 	gateways           []record.NodeID
 	tips               delivery.Tips
 	received, reported uint64 // numbers of deliveries
@@ -43,7 +44,7 @@ func (t *inboxTable) open(job record.Ref, terms record.Job) *inbox {
 		}
 	}
 	if t.byJob[job] == nil {
-		t.byJob[job] = &inbox{signed: terms.HasParts(), gateways: terms.Gateways()}
+		t.byJob[job] = &inbox{signed: terms.HasParts(), signsRequests: terms.HasEvidence(), gateways: terms.Gateways()}
 	}
 	return t.byJob[job]
 }

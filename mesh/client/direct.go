@@ -11,6 +11,7 @@ import (
 	"idlemesh/ledger/record"
 	"idlemesh/mesh"
 	"idlemesh/mesh/delay"
+	"idlemesh/mesh/internal/delivery"
 	"idlemesh/mesh/wire"
 )
 
@@ -81,6 +82,12 @@ func (c *Client) callDirect(
 	begin := time.Now()
 	q := wire.InvokeRequest{
 		Job: job, Lease: call.route.Lease, Slot: call.slot.id, Seq: call.slot.seq, Data: data, Signed: in.signed,
+	}
+	if in.signsRequests {
+		if q.Signature, err = delivery.SignRequest(c.key, q.Lease, data); err != nil {
+			c.services.endCall(call, false, 0)
+			return nil, true, err
+		}
 	}
 	rep, err := wire.Call(ctx, call.link, call.route.Node, wire.Invoke, q)
 	if wire.Is(err, wire.Unavailable) && ctx.Err() == nil {

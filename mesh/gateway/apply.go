@@ -6,6 +6,7 @@ import (
 
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/gateway/internal/follower"
+	"idlemesh/mesh/gateway/internal/verifier"
 	"idlemesh/mesh/plan"
 	"idlemesh/mesh/wire"
 )
@@ -66,7 +67,11 @@ func (g *Gateway) reactLocked(j *job, e follower.Entry) {
 	case e.Settle != nil:
 		g.fleet.LeaseEnded(j.signed.By(), g.jobs.endLease(e.Settle.Receipt.Value.Lease), e)
 	case e.Cut != nil:
-		g.fleet.LeaseEnded(j.signed.By(), g.jobs.endLease(e.Cut.Lease), e)
+		began := g.jobs.endLease(e.Cut.Lease)
+		g.fleet.LeaseEnded(j.signed.By(), began, e)
+		if began.Lease != nil && e.By == g.env.ID && g.env.IsReady() {
+			g.verifier.Unbilled(verifier.Task{Job: j.signed, Lease: *began.Lease})
+		}
 	// Skip a job that this process has not started yet. Its tasks are stopped later, when the gateway reconnects to
 	// their providers.
 	case e.Cancel != nil && j.startedLocked():

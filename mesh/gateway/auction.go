@@ -65,6 +65,7 @@ func (g *Gateway) award(j *job, r *fleet.Round, refused []record.NodeID) error {
 		}
 		a := j.newAttemptLocked(lease, g.env.Now())
 		a.From, a.origin = j.resumePointLocked(w.Task.Shard)
+		a.Fresh = a.From == nil
 		won = append(won, a)
 	}
 	if r.Kind == fleet.PoolRound && len(awards) > 0 && !j.placement.assembled {

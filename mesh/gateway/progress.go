@@ -63,10 +63,12 @@ func isSlow(did wire.Activity, d record.Device) bool {
 }
 
 // provenBy reports whether another run of the same task shows that the device was slow, and not the module. Only devices
-// with the same backend are compared, because a kernel can suit one backend and not another.
+// that look the same to a module are compared, because it could otherwise give one of them less efficient kernels.
 func (s slowRun) provenBy(did wire.Activity, d record.Device) bool {
 	did.Sharing = 1
-	return d.Backend == s.device.Backend && did.Work >= s.did.Work &&
+	alike := d.Model == s.device.Model && d.Backend == s.device.Backend && d.VRAM == s.device.VRAM &&
+		d.Simulated == s.device.Simulated
+	return alike && did.Work >= s.did.Work &&
 		blameFactor*referenceTime(did, d) <= referenceTime(s.did, s.device)
 }
 

@@ -29,8 +29,10 @@ func TestOnlyLargeKernelsFarBelowTheAdvertAreSlow(t *testing.T) {
 	}
 }
 
-func TestSlowRunIsProvenOnlyByTheSameWorkOnTheSameBackend(t *testing.T) {
+func TestSlowRunIsProvenOnlyByTheSameWorkOnALikeDevice(t *testing.T) {
 	gpu := record.Device{Backend: "cuda", Speed: 500}
+	larger := gpu
+	larger.VRAM++
 	first := slowRun{device: gpu, did: wire.Activity{Work: 1e9, Busy: 100e9}}
 	for name, tc := range map[string]struct {
 		did    wire.Activity
@@ -42,6 +44,7 @@ func TestSlowRunIsProvenOnlyByTheSameWorkOnTheSameBackend(t *testing.T) {
 		"less work":       {wire.Activity{Work: 1e8, Busy: 2e8}, gpu, false},
 		"a faster advert": {wire.Activity{Work: 1e9, Busy: 10e9}, record.Device{Backend: "cuda", Speed: 5000}, false},
 		"another backend": {wire.Activity{Work: 1e9, Busy: 2e9}, record.Device{Backend: "cpu", Speed: 500}, false},
+		"more memory":     {wire.Activity{Work: 1e9, Busy: 2e9}, larger, false},
 	} {
 		if got := first.provenBy(tc.did, tc.device); got != tc.want {
 			t.Errorf("%s: proven is %v", name, got)

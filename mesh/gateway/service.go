@@ -64,8 +64,13 @@ func (g *Gateway) request(ctx context.Context, _ wire.Caller, q wire.ServiceRequ
 	l := leases[turn%uint64(len(leases))]
 	begin := time.Now()
 	route := wire.Route{Lease: l.Ref(), Node: l.Value.Bid.By()}
-	rep, err := wire.Call(ctx, g.env.Open, route.Node, wire.Serve,
-		wire.TaskRequest{Lease: route.Lease, Data: q.Data, Signed: q.Signed})
+	task := wire.TaskRequest{Lease: route.Lease, Data: q.Data, Signed: q.Signed}
+	if j.signed.Value.HasEvidence() {
+		if task.Signature, err = delivery.SignRequest(g.env.Key, route.Lease, q.Data); err != nil {
+			return wire.ServiceReply{}, err
+		}
+	}
+	rep, err := wire.Call(ctx, g.env.Open, route.Node, wire.Serve, task)
 	if err == nil && q.Signed { // The tenant does not know which provider must have signed.
 		err = delivery.Verify(rep.Delivery, &route, q.Data, rep.Data)
 	}

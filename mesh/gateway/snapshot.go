@@ -31,7 +31,8 @@ func (g *Gateway) saveSnapshot(a *attempt, sealed []byte, before record.Work) {
 		return
 	}
 	g.fleet.MarkSavable(j.signed.By(), a.Body.Module.Ref)
-	if err := g.storage.SaveSnapshot(a.Lease, sealed, own, replaced); err != nil {
+	isOrigin := a.From != nil && a.From.Blob.Ref == replaced.Ref
+	if err := g.storage.SaveSnapshot(a.Lease, sealed, own, replaced, isOrigin); err != nil {
 		g.env.Log.Warn("cannot persist snapshot record", "job", j.ref.JobID(), "err", err)
 	}
 }

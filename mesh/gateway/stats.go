@@ -15,6 +15,8 @@ type Stats struct {
 	// Ended counts the supervised jobs by why they ended, and Checks the gateway's checks by their result.
 	Ended  [record.Unaffordable + 1]uint64
 	Checks [record.CheckSkipped + 1]uint64
+	// Unproven counts the checks with the result record.CheckUnproven, for which Checks has no element.
+	Unproven uint64
 }
 
 // counters holds the cumulative part of Stats.
@@ -34,9 +36,15 @@ func (g *Gateway) countEnd(why record.Reason) {
 
 // countCheck counts an entry if it is a new check by this gateway.
 func (g *Gateway) countCheck(e follower.Entry) {
-	if c := &g.counters; e.Check != nil && e.By == g.env.ID && g.env.IsReady() && int(e.Check.Result) < len(c.Checks) {
-		c.mu.Lock()
-		defer c.mu.Unlock()
+	if e.Check == nil || e.By != g.env.ID || !g.env.IsReady() {
+		return
+	}
+	c := &g.counters
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if e.Check.Result == record.CheckUnproven {
+		c.Unproven++
+	} else {
 		c.Checks[e.Check.Result]++
 	}
 }

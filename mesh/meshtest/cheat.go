@@ -2,7 +2,9 @@ package meshtest
 
 import (
 	"context"
+	"encoding/binary"
 	"errors"
+	"math"
 	"slices"
 	"sync"
 
@@ -56,6 +58,28 @@ func FlipBit(index int) Cheat {
 		return c.Edit(false, func(b []byte) { b[2] ^= 0x10 })
 	}
 }
+
+// IsAddition reports whether a command is one of an Adder's.
+func IsAddition(c kernel.Command) bool { return c.Op == kernel.Add && c.M == 1 && c.N == adderLength }
+
+// WrongWhere returns a cheat for an Adder that changes the second element of each sum for which the condition holds.
+// Unlike FlipBit, it makes the same errors in a run that has resumed from a snapshot.
+func WrongWhere(condition func(sum int) bool) Cheat {
+	return Cheat(func(c Call) error {
+		if err := c.Honest(); err != nil {
+			return err
+		}
+		return c.Edit(false, func(b []byte) {
+			element := func(i int) float32 { return math.Float32frombits(binary.LittleEndian.Uint32(b[4*i:])) }
+			if condition(int(element(0))) {
+				binary.LittleEndian.PutUint32(b[4:], math.Float32bits(element(1)+1))
+			}
+		})
+	}).When(func(c Call) bool { return IsAddition(c.Command) })
+}
+
+// WrongAt is like WrongWhere for one sum.
+func WrongAt(sum int) Cheat { return WrongWhere(func(x int) bool { return x == sum }) }
 
 // FlipGradientBit returns a cheat that flips one bit of one gradient, just before the given optimiser call reads it.
 func FlipGradientBit(update int) Cheat {

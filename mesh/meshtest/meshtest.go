@@ -299,7 +299,9 @@ func (m *Mesh) verify(c node.Config) {
 		if err = cmp.Or(err, errOpen); err != nil {
 			m.t.Fatal(err)
 		}
-		if c := e.Value.Check; c.Result.Rejects() && !m.tampered {
+		c := e.Value.Check
+		crashed := c.Result == record.CheckUnproven && c.Recheck
+		if c.Result.Rejects() && !crashed && !m.tampered {
 			m.t.Errorf("every node is honest, but entry %d has the result %v", row.Index, c.Result)
 		}
 	}

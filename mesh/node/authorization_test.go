@@ -223,6 +223,7 @@ func everyRPC(
 		rpcCallOf(wire.Release, wire.ReleaseRequest{}),
 		rpcCallOf(wire.Releases, wire.ReleasesRequest{}),
 		rpcCallOf(wire.ReportDeliveries, wire.DeliveryReport{Job: ref}),
+		rpcCallOf(wire.UncheckedResults, wire.Ack{}),
 		rpcCallOf(wire.Request, wire.ServiceRequest{Job: ref}),
 		rpcCallOf(wire.Review, wire.JudgeRequest{}),
 		rpcCallOf(wire.Routes, wire.RoutesRequest{Job: ref}),

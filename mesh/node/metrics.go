@@ -71,9 +71,10 @@ func collectGateway(to chan<- prometheus.Metric, s gateway.Stats) {
 		to <- metric(prometheus.CounterValue, "gateway_jobs_ended_total", "Supervised jobs that have ended.",
 			float64(s.Ended[why]), prometheus.Labels{"reason": why.String()})
 	}
-	for result := record.CheckPassed; result <= record.CheckSkipped; result++ {
+	checks := append(s.Checks[:], s.Unproven)
+	for result := record.CheckPassed; result <= record.CheckUnproven; result++ {
 		to <- metric(prometheus.CounterValue, "gateway_checks_total", "Checks of results that this gateway has recorded.",
-			float64(s.Checks[result]), prometheus.Labels{"result": result.String()})
+			float64(checks[result]), prometheus.Labels{"result": result.String()})
 	}
 }
 

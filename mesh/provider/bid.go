@@ -24,6 +24,7 @@ type slots struct {
 	advert, nonce  uint64                            // sequence numbers of the last advert and the last bid
 	advertInterval record.Millis                     // time between the last renewal of the adverts and the next
 	advertisedFull bool                              // the last advert or a refused bid reported no free slots
+	evidenceUntil  record.Millis                     // see evidencePriority
 }
 
 // A slotReservation keeps a slot for a bid until the bid expires.
@@ -103,6 +104,9 @@ func (p *Provider) signBids(
 ) (wire.BidReply, error) {
 	var rep wire.BidReply
 	if u == forSale {
+		if p.awaitsEvidenceSlot() {
+			return wire.BidReply{}, errEvidenceFirst()
+		}
 		if rep.Rules = p.workloadRules(); rep.Rules != nil && !q.Screens {
 			return wire.BidReply{}, refuseUnscreened()
 		}

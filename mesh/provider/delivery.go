@@ -1,7 +1,10 @@
 package provider
 
 import (
+	"sync"
+
 	"idlemesh/ledger/record"
+	"idlemesh/mesh/internal/delivery"
 	"idlemesh/sandbox"
 )
 
@@ -13,9 +16,12 @@ type response struct {
 
 // newRequest returns a request to the lease's task, and its response. If the job has record.FeatureParts, every response
 // extends the lease's chain of deliveries, whether or not its caller asks for the signature.
-func (l *lease) newRequest(data []byte) (sandbox.Request, *response) {
+func (l *lease) newRequest(data, signature []byte) (sandbox.Request, *response) {
 	r := &response{data: make(chan []byte, 1)}
 	q := sandbox.Request{Body: data, Answer: r.data}
+	if l.job.Value.HasEvidence() {
+		q.Signature = signature
+	}
 	if l.job.Value.HasParts() {
 		q.Answered = func(b []byte) {
 			r.delivery = record.NewDelivery(l.signed.Ref(), l.delivered, data, b)
@@ -23,6 +29,25 @@ func (l *lease) newRequest(data []byte) (sandbox.Request, *response) {
 		}
 	}
 	return q, r
+}
+
+// acceptRequest returns an error if a check would not take a request as the tenant's. The node would then work unpaid.
+func (l *lease) acceptRequest(data, signature []byte) error {
+	if !l.job.Value.HasEvidence() {
+		return nil
+	}
+	l.senders.Lock()
+	defer l.senders.Unlock()
+	if l.senders.verified == nil {
+		l.senders.verified = delivery.NewRequests(l.job, l.signed)
+	}
+	return l.senders.verified.Accept(data, signature)
+}
+
+// requestSenders holds the signatures that a lease has accepted.
+type requestSenders struct {
+	sync.Mutex
+	verified *delivery.Requests // nil before the first request, and once the lease has ended
 }
 
 // signDelivery signs a response that has arrived. It returns nil unless the caller and the job both ask for that.

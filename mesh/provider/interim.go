@@ -54,9 +54,8 @@ func (r *run) billedUsage(res sandbox.Result, body record.Body, interrupted erro
 	saved := r.announced
 	r.mu.Unlock()
 	switch {
-	// A worker that had to be killed leaves no trace, and a gateway rejects a bill that it cannot check.
-	case res.End == sandbox.Cancelled && res.Trace == nil && r.l.job.Value.Check != record.Unchecked &&
-		r.p.paysOnlyReceipts():
+	// A worker that is killed in its first second leaves no trace, and a bill that cannot be checked is not paid.
+	case res.Trace == nil && r.l.job.Value.Check != record.Unchecked && r.p.paysOnlyReceipts():
 		u.Work = 0
 		return u.WithRent(rent, 0)
 	// A service has delivered its responses, and a gateway that is away cannot have had the recent snapshots.

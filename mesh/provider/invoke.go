@@ -93,7 +93,7 @@ func (t *pathTable) invoke(ctx context.Context, c wire.Caller, q wire.InvokeRequ
 		return wire.InvokeReply{}, ctx.Err()
 	}
 	if call.reply == nil {
-		reply, err := call.run(ctx, paths.lease, q.Data)
+		reply, err := call.run(ctx, paths.lease, q)
 		if err == nil && reply.Outcome == wire.CallAnswered {
 			reply.Delivery, err = t.p.signDelivery(call.answer, q.Signed)
 		}
@@ -107,13 +107,17 @@ func (t *pathTable) invoke(ctx context.Context, c wire.Caller, q wire.InvokeRequ
 
 // run hands the request to the task, unless an earlier handler has done so, and waits for the response. If ctx is
 // cancelled first, a later handler continues from the same point.
-func (c *serviceCall) run(ctx context.Context, l *lease, data []byte) (wire.InvokeReply, error) {
+func (c *serviceCall) run(ctx context.Context, l *lease, q wire.InvokeRequest) (wire.InvokeReply, error) {
 	defer l.waiting.Add(-1)
 	if waiting := l.waiting.Add(1); c.answer == nil {
 		if waiting > maxWaiting {
 			return wire.InvokeReply{Outcome: wire.CallBusy}, nil
 		}
-		request, answer := l.newRequest(data)
+		// The caller then goes through the gateway, which signs the request anew. That also serves older clients.
+		if l.acceptRequest(q.Data, q.Signature) != nil {
+			return wire.InvokeReply{Outcome: wire.CallNotRun}, nil
+		}
+		request, answer := l.newRequest(q.Data, q.Signature)
 		select {
 		case l.requests <- request:
 			c.answer = answer

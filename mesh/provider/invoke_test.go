@@ -31,20 +31,20 @@ func TestCallOutcomes(t *testing.T) {
 	cancelled, cancel := context.WithCancel(t.Context())
 	cancel()
 	var call serviceCall
-	if _, err := call.run(cancelled, l, nil); err == nil || call.answer != nil {
+	if _, err := call.run(cancelled, l, wire.InvokeRequest{}); err == nil || call.answer != nil {
 		t.Errorf("a cancelled call was not withdrawn: %v", err)
 	}
 	l.waiting.Store(maxWaiting)
-	if rep, _ := call.run(t.Context(), l, nil); rep.Outcome != wire.CallBusy {
+	if rep, _ := call.run(t.Context(), l, wire.InvokeRequest{}); rep.Outcome != wire.CallBusy {
 		t.Errorf("outcome with a full queue = %v", rep.Outcome)
 	}
 	l.waiting.Store(0)
 	close(l.finish)
-	if rep, _ := call.run(t.Context(), l, nil); rep.Outcome != wire.CallNotRun {
+	if rep, _ := call.run(t.Context(), l, wire.InvokeRequest{}); rep.Outcome != wire.CallNotRun {
 		t.Errorf("outcome after the lease = %v", rep.Outcome)
 	}
-	_, call.answer = l.newRequest(nil)
-	if _, err := call.run(t.Context(), l, nil); !wire.Is(err, wire.NotFound) {
+	_, call.answer = l.newRequest(nil, nil)
+	if _, err := call.run(t.Context(), l, wire.InvokeRequest{}); !wire.Is(err, wire.NotFound) {
 		t.Errorf("a call that the task took and never answered: %v", err)
 	}
 }

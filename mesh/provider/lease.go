@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -28,6 +29,7 @@ type leaseTable struct {
 	// asks to resume it.
 	recovered map[record.Ref]journalEntry
 	evidence  map[record.Ref]record.Millis // blobs that keepers may download as dispute evidence, with expiry times
+	states    map[record.Ref]stateGrant    // states that the node has reproduced for checks
 }
 
 // A lease is one run of a task. It streams events to its listeners and keeps its result for listeners that attach
@@ -43,9 +45,10 @@ type lease struct {
 	requests   chan sandbox.Request // requests for a service task
 	waiting    atomic.Int32         // number of unanswered requests
 	delivered  record.Ref           // head of the chain of deliveries; only sandbox.Request.Answered uses it
-	finish     chan struct{}        // closed when the lease ends
-	written    atomic.Uint64        // bytes of outputs and snapshots so far
-	peerJoined chan struct{}        // signals that another provider wants the same inputs
+	senders    requestSenders
+	finish     chan struct{} // closed when the lease ends
+	written    atomic.Uint64 // bytes of outputs and snapshots so far
+	peerJoined chan struct{} // signals that another provider wants the same inputs
 	// The inputs field holds the sizes of the blobs that peers may be granted. It is nil until the body is open.
 	inputs atomic.Pointer[map[record.Ref]int64]
 
@@ -242,6 +245,9 @@ func (p *Provider) runLease(ctx context.Context, l *lease, do func(context.Conte
 	l.feed.stdout = backlog.Log{}
 	close(l.finish)
 	l.mu.Unlock()
+	l.senders.Lock()
+	l.senders.verified = nil
+	l.senders.Unlock()
 	p.mu.Lock()
 	p.leases.done++
 	p.slots.running--
@@ -406,6 +412,7 @@ func (p *Provider) pruneLeases() {
 			delete(p.leases.recovered, ref)
 		}
 	}
+	maps.DeleteFunc(p.leases.states, func(_ record.Ref, g stateGrant) bool { return g.until < now })
 }
 
 // expiry returns the time until which an ended lease is kept.
@@ -423,7 +430,7 @@ func (l *lease) expiry() record.Millis {
 func (p *Provider) MayRead(peer record.NodeID, ref record.Ref) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.isEvidenceForLocked(peer, ref) {
+	if g, ok := p.leases.states[ref]; ok && g.gateway == peer || p.isEvidenceForLocked(peer, ref) {
 		return true
 	}
 	for _, n := range p.leases.recovered {

@@ -128,7 +128,10 @@ func New(c Config) (*Provider, error) {
 		devices: devices, uplinks: newUplinkState(), accused: make(chan record.Ref, maxAccused),
 		slots: slots{reserved: map[record.Ref]slotReservation{}, active: map[*allotment]bool{},
 			recomputing: map[*allotment]context.CancelFunc{}},
-		leases: leaseTable{all: map[record.Ref]*lease{}, recovered: notes, evidence: map[record.Ref]record.Millis{}}}
+		leases: leaseTable{
+			all: map[record.Ref]*lease{}, recovered: notes, evidence: map[record.Ref]record.Millis{},
+			states: map[record.Ref]stateGrant{},
+		}}
 	if err := p.loadErasures(); err != nil {
 		return nil, errors.Join(fmt.Errorf("provider: %w", err), j.close())
 	}

@@ -31,10 +31,13 @@ func (p *Provider) recompute(ctx context.Context, c wire.Caller, q wire.Recomput
 		return got, wire.Refuse(wire.Invalid, "recompute: the lease or the probe is invalid")
 	case !p.mayHire(ctx, c.ID, q.Job):
 		return got, wire.Refuse(wire.Denied, "recompute: the job's tenant chose another gateway")
-	case !own && q.Job.Value.NoRetention:
+	case !own && (q.Job.Value.NoRetention || run.Reproduce != nil):
 		return got, wire.Refuse(wire.Denied, "recompute: only the lease's provider may be given this task")
 	}
 	ctx, a, release, err := p.holdForRecompute(ctx, q, own)
+	if run.Reproduce != nil {
+		p.noteEvidenceSlot(err)
+	}
 	if err != nil {
 		return got, err
 	}
@@ -51,10 +54,17 @@ func (p *Provider) recompute(ctx context.Context, c wire.Caller, q wire.Recomput
 	if !own && q.Probe.Open > 0 {
 		run.Opening = &opening
 	}
-	if run.Worker, run.Devices, run.VRAM = a.name, a.devices, a.vram; err == nil {
-		got, err = (&check.Runner{Pool: p.cfg.Pool, Blobs: p.cfg.Blobs, Params: p.cfg.Mesh.Params}).Recompute(ctx, run)
+	if err != nil {
+		return got, lost(err)
 	}
-	if got.Opening = opening; err == nil && opening.Size > 0 {
+	run.Worker, run.Devices, run.VRAM = a.name, a.devices, a.vram
+	runner := &check.Runner{Pool: p.cfg.Pool, Blobs: p.cfg.Blobs, Params: p.cfg.Mesh.Params}
+	if run.Reproduce != nil {
+		return p.reproduce(ctx, c.ID, runner, run)
+	}
+	got, err = runner.Recompute(ctx, run)
+	got.Opening = opening
+	if err == nil && opening.Size > 0 {
 		err = p.push(ctx, []record.Ref{opening.Ref}, c.ID)
 	}
 	if err != nil {

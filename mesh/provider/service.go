@@ -35,7 +35,10 @@ func (p *Provider) serve(ctx context.Context, c wire.Caller, q wire.TaskRequest)
 			Next: "try again",
 		}
 	}
-	request, answer := l.newRequest(q.Data)
+	if err := l.acceptRequest(q.Data, q.Signature); err != nil {
+		return wire.ServiceReply{}, wire.Refuse(wire.Denied, "call: "+err.Error())
+	}
+	request, answer := l.newRequest(q.Data, q.Signature)
 	select {
 	case l.requests <- request:
 	case <-l.finish:

@@ -13,8 +13,10 @@ func (p *Provider) tracing(l *lease) *sandbox.Tracing {
 	if l.job.Value.Check == record.Unchecked {
 		return nil
 	}
+	job := l.job.Value
 	return &sandbox.Tracing{
-		Inexact: !p.isExact(l.devices), NoCheckpoints: l.job.Value.Check == record.CheckAll, Parts: l.job.Value.HasParts(),
+		Inexact: !p.isExact(l.devices), NoCheckpoints: job.Check == record.CheckAll,
+		Parts: job.HasParts(), Commit: job.HasEvidence(),
 	}
 }
 

@@ -59,8 +59,8 @@ const (
 	unfinedChecks = 5 * record.ProbationChecks
 )
 
-// UnfinedRate returns the least share of tasks that are recomputed if they come from an inexact device or another
-// release, in ppm. A wrong result then costs only the refund and the checks that follow, which must outweigh the savings
+// UnfinedRate returns the least share of tasks that are recomputed if they come from an inexact device, in
+// ppm. A wrong result then costs only the refund and the checks that follow, which must outweigh the savings
 // of a cheat that picks the most expensive tasks. The argument is as in CheckRate.
 func UnfinedRate(passed uint32) uint32 {
 	if passed < unfinedChecks {
@@ -70,7 +70,8 @@ func UnfinedRate(passed uint32) uint32 {
 }
 
 // ExcuseRate returns the least share of tasks that are recomputed if a wrong result could not be fined, in ppm, whatever
-// the provider's history. An honest node is rarely short of memory, so all such tasks are checked.
+// the provider's history. An honest node is rarely short of memory, so all such tasks are checked. Gateways no longer
+// take another release as an excuse.
 func ExcuseRate(constrained, otherRelease bool) uint32 {
 	switch {
 	case constrained:
@@ -80,3 +81,10 @@ func ExcuseRate(constrained, otherRelease bool) uint32 {
 	}
 	return 0
 }
+
+// A provider that withholds the state for a check is refunded but not fined. It gets no tasks for WithholdingSuspension
+// if it does so again within LapseMemory, which outweighs what it has saved on results that are no longer retained.
+const (
+	LapseMemory           record.Millis = 60 * 86_400_000
+	WithholdingSuspension record.Millis = 14 * 86_400_000
+)

@@ -1,6 +1,8 @@
 package wire
 
 import (
+	"time"
+
 	"idlemesh/ledger/record"
 	"idlemesh/sandbox/trace"
 )
@@ -27,7 +29,23 @@ type Recomputation struct {
 	Fuel  uint64       `cbor:"4,keyasint"` // fuel after which the run is given up
 	// Resume is a snapshot to start from. If it is zero, the task runs from its beginning.
 	Resume record.Blob `cbor:"5,keyasint,omitzero"`
+	// Reproduce asks the lease's own provider for a state instead of the outcome. It needs record.FeatureEvidence.
+	Reproduce *Reproduction `cbor:"6,keyasint,omitempty"`
 }
+
+// A Reproduction names a state to which a run has committed.
+type Reproduction struct {
+	Step uint64 `cbor:"1,keyasint"` // of the trace.Commitment
+	// Snapshots lists earlier states of the run, oldest first. The provider may still have some of them.
+	Snapshots []record.Blob `cbor:"2,keyasint,omitempty"`
+}
+
+const (
+	// EvidencePeriod is how long a provider has to supply a state.
+	EvidencePeriod = 24 * time.Hour
+	// EvidenceRetry is the longest pause before a gateway asks for a state again.
+	EvidenceRetry = time.Minute
+)
 
 // Blobs lists the blobs that the run needs.
 func (r Recomputation) Blobs() []record.Blob { return append(r.Body.Blobs(), r.Trace.Events, r.Resume) }
@@ -46,6 +64,14 @@ type Recomputed struct {
 	Call *record.Signed[record.KernelCall] `cbor:"8,keyasint,omitempty"`
 	// Opening is the opened call of another provider's lease, which the checker has uploaded to the caller.
 	Opening record.Blob `cbor:"10,keyasint,omitzero"`
+	// State is the snapshot for a Reproduction, which the caller may now fetch. It is zero if the provider's run has
+	// not arrived at its own commitment.
+	State record.Blob `cbor:"11,keyasint,omitzero"`
+}
+
+// An UncheckedReply counts the results that a gateway could not check since it started.
+type UncheckedReply struct {
+	ByCause map[string]uint64 `cbor:"1,keyasint,omitempty"`
 }
 
 // An OpeningReply names the blob of an opening, which the keeper may now fetch from the gateway.

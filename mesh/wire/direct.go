@@ -87,6 +87,8 @@ type InvokeRequest struct {
 	// Repeat says that the call was sent before, and may have run.
 	Repeat bool `cbor:"6,keyasint,omitempty"`
 	Signed bool `cbor:"7,keyasint,omitempty"` // see ServiceRequest
+	// Signature is that of TaskRequest. A call that needs one and lacks it does not run.
+	Signature []byte `cbor:"8,keyasint,omitempty"`
 }
 
 // Object implements Owned.

@@ -139,6 +139,8 @@ var (
 	Review = RPC[JudgeRequest, JudgeReply]{"review", Keeper}
 	// CheckJob has a gateway check a job's retained results at the tenant's expense. It needs record.LevelBilling.
 	CheckJob = RPC[CheckRequest, CheckProgress]{"check-job", Owner}
+	// UncheckedResults has a gateway count the results that it could not check.
+	UncheckedResults = RPC[Ack, UncheckedReply]{"unchecked-results", Anyone}
 )
 
 // These RPCs give a tenant the results of a job that has not run to its end.

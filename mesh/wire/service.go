@@ -18,6 +18,8 @@ type TaskRequest struct {
 	Lease  record.Ref `cbor:"1,keyasint"`
 	Data   []byte     `cbor:"2,keyasint"`
 	Signed bool       `cbor:"3,keyasint,omitempty"` // see ServiceRequest
+	// Signature proves who has sent the request. It must be set exactly for a job with record.FeatureEvidence.
+	Signature []byte `cbor:"4,keyasint,omitempty"`
 }
 
 // A ServiceReply holds the service's response.

@@ -98,7 +98,7 @@ func (v CheckView) Text() string {
 	} else if v.Parts > 1 {
 		s += fmt.Sprintf(" on %d parts", v.Parts)
 	}
-	if v.Checker != nil && v.Result != record.CheckSkipped.String() {
+	if v.Checker != nil && v.Result != record.CheckSkipped.String() && v.Result != record.CheckUnproven.String() {
 		s += ", recomputed by " + v.Checker.Short()
 	}
 	if v.Refund > 0 {

@@ -32,6 +32,8 @@ type Report struct {
 	// Findings says why the mesh is not healthy, the most serious reason first.
 	Findings []Finding `json:"findings"`
 	Members  []Member  `json:"members"`
+	// Unchecked counts the results that the gateways could not check since they started, by cause.
+	Unchecked map[string]uint64 `json:"unchecked"`
 }
 
 // A Finding is one reason why a mesh is not healthy.
@@ -57,8 +59,9 @@ type Member struct {
 	// Health is nil for a release that does not report it.
 	Health *wire.HealthReply `json:"health,omitempty"`
 
-	notRun   []string // roles for which the mesh lists the node, but which it does not run
-	nonVoter bool
+	notRun    []string // roles for which the mesh lists the node, but which it does not run
+	nonVoter  bool
+	unchecked map[string]uint64
 }
 
 const (
@@ -100,7 +103,12 @@ func Check(ctx context.Context, cl *client.Client) Report {
 			members[i].Leads, members[i].nonVoter = k.Leads, !k.Votes
 		}
 	}
-	r := Report{Mesh: m.Name, Members: members}
+	r := Report{Mesh: m.Name, Members: members, Unchecked: map[string]uint64{}}
+	for _, x := range members {
+		for cause, n := range x.unchecked {
+			r.Unchecked[cause] += n
+		}
+	}
 	r.State, r.Findings = judge(members, errFresh == nil)
 	return r
 }
@@ -123,6 +131,9 @@ func (m *Member) ask(ctx context.Context, cl *client.Client) {
 	m.Up, m.Version, m.Entries, m.Jobs = true, s.Version, s.Entries, s.Jobs
 	if h, err := cl.Health(ctx, m.ID); err == nil {
 		m.Health, m.ClockAhead = &h, h.SystemTime-record.At(time.Now())
+	}
+	if m.Gateway {
+		m.unchecked, _ = cl.UncheckedResults(ctx, m.ID) // An older release does not count them.
 	}
 	for role, listed := range map[string]bool{"gateway": m.Gateway, "keeper": m.Keeper} {
 		if listed && !slices.Contains(s.Roles, role) {

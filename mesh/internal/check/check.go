@@ -61,8 +61,6 @@ func (c Claim) Recomputation(body record.Body, time record.Millis) wire.Recomput
 	t := record.Trace{Inline: c.Trace.Inline, Events: c.Trace.Events, Cut: c.interrupted() || c.mayBeFull()}
 	if t.Cut {
 		t.Steps = c.Trace.Steps
-	} else {
-		fuel *= 2 // Another release may count fuel differently.
 	}
 	body.Nearby = nil // The tenant's round trips would tell a checker where the tenant is.
 	return wire.Recomputation{Body: body, Time: time, Trace: t, Fuel: fuel + fuelSlack}
@@ -72,12 +70,34 @@ func (c Claim) Recomputation(body record.Body, time record.Millis) wire.Recomput
 type Verdict struct {
 	Result record.CheckResult
 	Why    string
+	Cause  Cause // set if the result is record.CheckSkipped
 }
+
+// A Cause says why a result went unchecked.
+type Cause string
+
+// These causes are shown by meshctl mesh status.
+const (
+	OptedOut   Cause = "opted-out"   // the job allows no checks
+	TooLarge   Cause = "too-large"   // no checker has the time or the memory
+	TraceFull  Cause = "trace-full"  // the task's external events have exceeded trace.Max
+	NoData     Cause = "no-data"     // the job's data was erased, has expired or cannot be read
+	Overloaded Cause = "overloaded"  // other checks have occupied the gateway
+	Undecided  Cause = "undecided"   // one checker contradicts the provider, without a proof
+	NoEvidence Cause = "no-evidence" // the provider has not supplied it
+)
+
+func rejected(result record.CheckResult, why string) Verdict {
+	return Verdict{Result: result, Why: why}
+}
+
+func skipped(cause Cause, why string) Verdict { return Verdict{record.CheckSkipped, why, cause} }
 
 // Judge compares a claim with a recomputation. The flag says that the recomputation began at the lease's snapshot.
 //
-// Only a difference that no honest node can produce is a failure. One that an inexact device, another release or a
-// shortage of memory could explain is at most suspect.
+// Only a difference that no honest node can produce is a failure. One that an inexact device or a shortage of memory
+// could explain is refunded without a fine. The provider's release explains nothing, since all of them compute and
+// count alike.
 func Judge(c Claim, got wire.Recomputed, fromSnapshot bool) Verdict {
 	return c.verdict(got, difference(c, got, fromSnapshot))
 }
@@ -88,28 +108,28 @@ func (c Claim) verdict(got wire.Recomputed, why string) Verdict {
 	onCPU := kernel.Info{Backend: r.Device.Backend, Simulated: r.Device.Simulated}.OnCPU()
 	switch {
 	case got.Trace.Tolerant && onCPU && r.Before == nil:
-		return Verdict{record.CheckFailed, "a CPU claims that its results are not exact"}
+		return rejected(record.CheckFailed, "a CPU claims that its results are not exact")
 	case got.Trace.Tolerant && !c.Trace.Tolerant && !c.Trace.Constrained && r.Before == nil && r.End == record.Exited:
 		// The gateway would have sampled the task more often.
-		return Verdict{record.CheckFailed, "the manifest hides that the trace is not exact"}
+		return rejected(record.CheckFailed, "the manifest hides that the trace is not exact")
 	case got.Trace.Restored && (r.Before == nil || c.Mode == record.CheckAll):
-		return Verdict{record.CheckFailed, "the run used a checkpoint that it was not given"}
+		return rejected(record.CheckFailed, "the run used a checkpoint that it was not given")
 	}
 	switch {
 	case why == "" && c.full(got):
-		return Verdict{record.CheckSkipped, "the trace is full; the part that it covers is right"}
+		return skipped(TraceFull, "the trace is full; the part that it covers is right")
 	case why == "" && got.Trace.Tolerant:
 		return Verdict{Result: record.CheckClose}
 	case why == "":
 		return Verdict{Result: record.CheckPassed}
 	case got.Trace.Constrained && !c.Trace.Constrained:
-		return Verdict{record.CheckSkipped, "the checker ran out of memory"}
-	case (c.Trace.Constrained || got.Trace.Constrained) && r.ExitCode() != 0:
-		return Verdict{record.CheckSkipped, "the task failed on a node that was short of memory"}
-	case got.Trace.Tolerant || c.Trace.Constrained || r.Ran != got.Ran:
-		return Verdict{record.CheckSuspect, why}
+		return skipped(TooLarge, "the checker ran out of memory")
+	case c.Trace.Constrained && r.ExitCode() != 0:
+		return rejected(record.CheckUnproven, "the trace does not end where the node ran short of memory")
+	case got.Trace.Tolerant || c.Trace.Constrained:
+		return rejected(record.CheckSuspect, why)
 	}
-	return Verdict{record.CheckFailed, why}
+	return rejected(record.CheckFailed, why)
 }
 
 // difference describes the first way in which a recomputation contradicts a claim, or returns "".
@@ -135,10 +155,7 @@ func difference(c Claim, got wire.Recomputed, fromSnapshot bool) string {
 
 // overbilled describes a bill for more work than the run has, or returns "".
 func overbilled(c Claim, got wire.Recomputed, fromSnapshot bool) string {
-	has := got.Work + 2           // Each lease rounds its share of the work.
-	if c.Receipt.Ran != got.Ran { // Another release may count fuel differently.
-		has += got.Work / 4
-	}
+	has := got.Work + 2  // Each lease rounds its share of the work.
 	if c.interrupted() { // The run was stopped inside a host call, whose fuel the recomputation may not have charged.
 		has += got.Work/100 + record.Work(fuelSlack)/64
 	}

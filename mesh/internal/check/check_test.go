@@ -68,11 +68,16 @@ func TestJudge(t *testing.T) {
 			got.Trace.Constrained = true
 		}}, record.CheckSkipped},
 		"another release":           {[]change{otherRelease}, record.CheckPassed},
-		"another release and wrong": {[]change{otherRelease, wrong}, record.CheckSuspect},
+		"another release and wrong": {[]change{otherRelease, wrong}, record.CheckFailed},
 		"another release hides no output": {[]change{otherRelease, func(c *Claim, _ *wire.Recomputed) {
 			c.Outputs[0]++
-		}}, record.CheckSuspect},
-		"another release hides no bill": {[]change{otherRelease, overbills}, record.CheckSuspect},
+		}}, record.CheckFailed},
+		"another release raises no bill": {[]change{otherRelease, func(c *Claim, _ *wire.Recomputed) {
+			c.Receipt.Usage.Work += 3
+		}}, record.CheckFailed},
+		"out of memory, says the provider": {[]change{short, func(c *Claim, _ *wire.Recomputed) {
+			c.Receipt.End = record.OverLimit
+		}}, record.CheckUnproven},
 	} {
 		c := Claim{Trace: record.Trace{Steps: 3, Calls: 5, Chain: record.Ref{1}}, Outputs: record.Ref{2}}
 		c.Receipt.End, c.Receipt.Device.Backend, c.Receipt.Usage.Work = record.Exited, "cpu", 1e9

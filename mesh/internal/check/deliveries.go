@@ -2,8 +2,11 @@ package check
 
 import (
 	"errors"
+	"fmt"
+	"io"
 
 	"idlemesh/ledger/record"
+	"idlemesh/mesh/internal/delivery"
 	"idlemesh/sandbox/trace"
 )
 
@@ -33,26 +36,64 @@ func (r *Runner) Traces(lease record.Ref, t record.Trace, heads []record.Ref) (b
 
 // eachExchange calls yield with the exchanges of a trace that a recomputation would reach, until it returns false.
 func (r *Runner) eachExchange(t record.Trace, yield func(trace.Exchange) bool) error {
+	return r.readEvents(t, func(events io.Reader) error {
+		for x, err := range trace.Exchanges(events) {
+			if err != nil || x.Step > t.Steps || !yield(x) {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
+// readEvents passes a trace's events to a callback. Malformed events are no error, since a recomputation fails there.
+func (r *Runner) readEvents(t record.Trace, read func(io.Reader) error) error {
 	h := newHost(r.Blobs, t.Inline)
 	defer h.Close()
 	events, err := h.reader(h.events(t))
-	if err != nil {
-		return err
+	if err == nil {
+		err = read(events)
 	}
-	for x, err := range trace.Exchanges(events) {
-		if err != nil && !errors.Is(err, trace.ErrFormat) {
-			return err
-		} else if err != nil || x.Step > t.Steps || !yield(x) {
-			break
+	if errors.Is(err, trace.ErrFormat) {
+		return nil
+	}
+	return err
+}
+
+// UnsentRequest describes a request in a lease's trace that its tenant has not sent, or returns "". The origin is that
+// of Intervals.
+func (r *Runner) UnsentRequest(c Claim, origin record.Blob, senders *delivery.Requests) (why string, _ error) {
+	began, err := r.totalsAt(origin)
+	lostOrigin := c.Receipt.Before != nil && (origin.Size == 0 || err != nil)
+	var request trace.Event // awaits its signature, unless it is zero
+	verify := func(signature []byte) {
+		if request.Step > began.Step && why == "" {
+			if err := senders.Accept(request.Data, signature); err != nil {
+				why = fmt.Sprintf("the bill includes step %d, but %v", request.Step, err)
+			}
 		}
+		request = trace.Event{}
 	}
-	return nil
+	err = r.eachEvent(c.Trace, func(e trace.Event) {
+		if e.Kind == trace.Signature {
+			verify(e.Data)
+			return
+		}
+		verify(nil)
+		if e.Kind == trace.Request {
+			request = e
+		} else if e.Kind == trace.Resume && lostOrigin { // The requests so far were sent to other leases.
+			why = ""
+		}
+	})
+	verify(nil)
+	return why, err
 }
 
 // Refuted returns the verdict on a claim that its own deliveries contradict. It reports false if they do not, or if only
 // a recomputation can tell whether the trace had room for them.
 func (c Claim) Refuted() (Verdict, bool) {
-	v := Verdict{record.CheckFailed, whyUntraced}
+	v := rejected(record.CheckFailed, whyUntraced)
 	if c.Trace.Constrained {
 		v.Result = record.CheckSuspect
 	}

@@ -34,7 +34,7 @@ func newHost(store *blob.Store, inline []byte) *host {
 // events returns the input that holds the events of a trace.
 func (h *host) events(t record.Trace) sandbox.Input {
 	if t.Events.Size > 0 {
-		return h.Register(t.Events)
+		return h.RegisterForeign(t.Events)
 	}
 	return h.inlineInput()
 }
@@ -77,23 +77,23 @@ type nopCloser struct{ io.Writer }
 // Close implements io.Closer.
 func (nopCloser) Close() error { return nil }
 
-// storeOpening encrypts the run's opening into a blob. The returned function waits until that is stored, and leaves the
-// blob zero if it is not.
-func (h *host) storeOpening(ctx context.Context, store *blob.Store, into *record.Blob) (wait func()) {
+// storeEncrypted returns a writer that encrypts into a blob. The returned function ends the blob and waits until it is
+// stored. It leaves the blob zero if that fails or nothing was written.
+func storeEncrypted(ctx context.Context, store *blob.Store, into *record.Blob) (_ io.Writer, wait func() error) {
 	var key [32]byte
 	rand.Read(key[:])
 	in, out := io.Pipe()
-	h.opening = blob.Encrypt(key, out)
-	done := make(chan struct{})
+	done := make(chan error, 1)
 	go func() {
-		defer close(done)
 		ref, size, err := store.Put(ctx, in)
-		if in.CloseWithError(err); err == nil && size > 0 {
+		in.CloseWithError(err)
+		if err == nil && size > 0 {
 			*into = record.Blob{Ref: ref, Size: uint64(size), Key: key[:]}
 		}
+		done <- err
 	}()
-	return func() {
+	return blob.Encrypt(key, out), func() error {
 		out.Close()
-		<-done
+		return <-done
 	}
 }

@@ -86,9 +86,9 @@ func (r *Runner) CheckParts(ctx context.Context, run Run, c Claim, d Draw) (_ Ve
 	case wrong > 0 && !r.isBundled(ctx, run.Body):
 		return Verdict{}, 0, errors.New("the module objects to the results, but it is not one of this release")
 	case wrong > 0:
-		return Verdict{record.CheckSuspect, fmt.Sprintf("%d of %d parts are wrong", wrong, checked)}, checked, nil
+		return rejected(record.CheckSuspect, fmt.Sprintf("%d of %d parts are wrong", wrong, checked)), checked, nil
 	case c.mayBeFull():
-		return Verdict{record.CheckSkipped, "the trace is full; the parts that were drawn from it are right"}, checked, nil
+		return skipped(TraceFull, "the trace is full; the parts that were drawn from it are right"), checked, nil
 	}
 	return Verdict{Result: record.CheckPassed}, checked, nil
 }
@@ -106,10 +106,9 @@ func (r *Runner) runPartialCheck(ctx context.Context, run Run, c Claim, d Draw) 
 	}
 	h := newHost(r.Blobs, exchanges)
 	defer h.Close()
-	// The provider's blobs are registered first, so that they cannot replace the key of one of the tenant's.
 	claimed := map[string]sandbox.Input{strings.TrimPrefix(guest.ClaimedExchanges, inputDir): h.inlineInput()}
 	for _, o := range d.Outputs {
-		claimed[path.Join(strings.TrimPrefix(guest.ClaimedOutputs, inputDir), o.Name)] = h.Register(o.Blob)
+		claimed[path.Join(strings.TrimPrefix(guest.ClaimedOutputs, inputDir), o.Name)] = h.RegisterForeign(o.Blob)
 	}
 	s, err := h.Spec(taskspec.Task{Job: run.Job, Body: run.Body, Shard: run.Shard, Time: run.Time}, r.Params)
 	if err != nil {

@@ -42,8 +42,15 @@ type Run struct {
 	VRAM    uint64           // zero means all of the device's memory
 	// Opening, if it is not nil, receives the blob that holds the opening of Probe.Open.
 	Opening *record.Blob
+	Limit   time.Duration // zero means Timeout
 
-	snapshot io.Writer // receives a snapshot of the state at the trace's cut, unless it is nil
+	fromCommitment, toCommitment bool      // see sandbox.Recompute
+	snapshot                     io.Writer // receives a snapshot of the state at the trace's cut, unless it is nil
+}
+
+// endAt makes the run end at the commitment of a step.
+func (r *Run) endAt(step uint64) {
+	r.Trace.Cut, r.Trace.Steps, r.toCommitment = true, step, true
 }
 
 // Timeout returns how long a recomputation of a job's task may take.
@@ -53,6 +60,8 @@ func Timeout(j record.Job) time.Duration {
 	}
 	return time.Hour
 }
+
+var errMalformedState = errors.New("malformed state")
 
 // Recompute runs a task again. An error means that this node could not do so, and says nothing about the claim.
 func (r *Runner) Recompute(ctx context.Context, run Run) (wire.Recomputed, error) {
@@ -90,12 +99,16 @@ func (r *Runner) execute(ctx context.Context, run Run, control bool) (got wire.R
 		s.Trace.Recompute.Save, s.Every, s.MaxSnapshot, h.snapshot = true, never, never, run.snapshot
 	}
 	if run.Opening != nil {
-		defer h.storeOpening(ctx, r.Blobs, run.Opening)()
+		var wait func() error
+		h.opening, wait = storeEncrypted(ctx, r.Blobs, run.Opening)
+		defer func() { _ = wait() }() // A finding can do without its opening.
 	}
 	res, err := r.Pool.ExecuteOn(ctx, run.Worker, cmp.Or(run.Devices, record.FirstDevice), s, h)
 	switch {
 	case err != nil || ctx.Err() != nil:
 		return got, nil, cmp.Or(err, context.Cause(ctx))
+	case res.End == sandbox.BadModule && run.fromCommitment:
+		return got, nil, fmt.Errorf("%w: %s", errMalformedState, res.Error)
 	case res.Trace == nil || res.End == sandbox.TimedOut:
 		return got, nil, fmt.Errorf("recompute: %v: %s", res.End, res.Error)
 	}
@@ -121,17 +134,19 @@ func (r *Runner) spec(h *host, run Run) (sandbox.Spec, error) {
 	again := &sandbox.Recompute{
 		Events: h.events(run.Trace), Cut: run.Trace.Cut, Steps: run.Trace.Steps,
 		Probe: run.Probe, Export: run.Opening != nil,
+		FromCommitment: run.fromCommitment, EndAtCommitment: run.toCommitment,
 		// A snapshot does not say whether an inexact kernel came before it.
 		Exact: run.Job.Value.Check == record.CheckAll && run.Resume.Size == 0,
 	}
 	if run.Resume.Size > 0 {
-		s.Resume = h.Register(run.Resume)
+		s.Resume = h.RegisterForeign(run.Resume)
 	}
 	if n := run.Job.Value.Needs.DeviceCount(); n > 1 {
 		s.Devices = uint8(n)
 	}
-	s.Trace, s.Limits.VRAM = &sandbox.Tracing{Recompute: again, Parts: run.Job.Value.HasParts()}, run.VRAM
-	s.Limits.Wall = uint64(Timeout(run.Job.Value).Milliseconds())
+	s.Trace = &sandbox.Tracing{Recompute: again, Parts: run.Job.Value.HasParts(), Commit: run.Job.Value.HasEvidence()}
+	s.Limits.VRAM = run.VRAM
+	s.Limits.Wall = uint64(cmp.Or(run.Limit, Timeout(run.Job.Value)).Milliseconds())
 	s.Limits.Fuel = min(cmp.Or(s.Limits.Fuel, run.Fuel), run.Fuel)
 	return s, err
 }
@@ -144,7 +159,7 @@ func (r *Runner) RunOpening(ctx context.Context, opening record.Blob) (trace.Ans
 	h := newHost(r.Blobs, nil)
 	defer h.Files.Close()
 	const worker = "appeal"
-	res, err := r.Pool.Execute(ctx, worker, sandbox.Spec{Opening: h.Register(opening)}, h)
+	res, err := r.Pool.Execute(ctx, worker, sandbox.Spec{Opening: h.RegisterForeign(opening)}, h)
 	switch err = errors.Join(err, r.Pool.Erase(worker)); {
 	case err != nil:
 		return trace.Answer{}, err

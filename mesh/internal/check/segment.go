@@ -13,7 +13,8 @@ import (
 	"idlemesh/sandbox/trace"
 )
 
-// A Segment is the part of a run between two snapshots.
+// A Segment is the part of a run between two snapshots. It takes the place of an Interval in a job without
+// record.FeatureEvidence.
 type Segment struct {
 	From record.Blob // zero for the beginning of the task
 	To   record.Blob // zero for the end of the run
@@ -99,30 +100,35 @@ func (r *Runner) CheckSegment(ctx context.Context, run Run, c Claim, s Segment) 
 		return v, errCompare
 	}
 	if !same { // No kernel call can prove this difference.
-		return Verdict{record.CheckSuspect, "the state after the segment differs from the provider's snapshot"}, nil
+		return rejected(record.CheckSuspect, "the state after the segment differs from the provider's snapshot"), nil
 	}
 	return v, nil
 }
 
 // traceAt returns the state of the trace in a snapshot, or zero for a zero blob.
 func (r *Runner) traceAt(b record.Blob) (t trace.State, _ error) {
-	if b.Size == 0 {
-		return t, nil
-	}
-	h := newHost(r.Blobs, nil)
-	defer h.Close()
-	in, err := h.reader(h.Register(b))
-	if err != nil {
-		return t, err
-	}
-	_, s, err := snapshot.NewReader(in)
+	s, err := r.stateIn(b)
 	switch {
-	case err != nil:
+	case err != nil || b.Size == 0:
 		return t, err
 	case s.Trace == nil || s.Trace.Cut || s.Guest > 0:
 		return t, errors.New("the trace does not reach the snapshot")
 	}
 	return *s.Trace, nil
+}
+
+// stateIn returns the State of a stored snapshot, or zero for a zero blob.
+func (r *Runner) stateIn(b record.Blob) (s snapshot.State, _ error) {
+	if b.Size == 0 {
+		return s, nil
+	}
+	h := newHost(r.Blobs, nil)
+	defer h.Close()
+	in, err := h.reader(h.RegisterForeign(b))
+	if err == nil {
+		_, s, err = snapshot.NewReader(in)
+	}
+	return s, err
 }
 
 // compareSnapshot has a run compare the state at its cut with a stored snapshot. The caller must call the returned function
@@ -135,7 +141,7 @@ func (r *Runner) compareSnapshot(run *Run, claimed record.Blob) (wait func() (bo
 	go func() {
 		h := newHost(r.Blobs, nil)
 		defer h.Close()
-		theirs, err := h.reader(h.Register(claimed))
+		theirs, err := h.reader(h.RegisterForeign(claimed))
 		if err == nil {
 			same, err = snapshot.Equal(ours, theirs, sandbox.Events, sandbox.Transcript)
 		}

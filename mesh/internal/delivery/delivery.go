@@ -1,4 +1,5 @@
-// Package delivery verifies the signed responses of a service, and keeps the few that vouch for all of them.
+// Package delivery verifies the signed requests and responses of a service, and keeps the few responses that vouch for
+// all of them.
 //
 // No type is safe for concurrent use.
 package delivery

@@ -2,6 +2,7 @@ package taskspec
 
 import (
 	"bytes"
+	"crypto/sha256"
 	"fmt"
 	"io"
 	"slices"
@@ -25,6 +26,14 @@ func NewFiles(store *blob.Store) *Files { return &Files{store: store, named: map
 // hash, which is long enough to be unique among one tenant's blobs.
 func (f *Files) Register(b record.Blob) sandbox.Input {
 	name := b.Ref.String()[:26]
+	f.named[name] = b
+	return sandbox.Input{Blob: name, Size: int64(b.Size)}
+}
+
+// RegisterForeign is like Register for a blob that a provider has named. The name also depends on the key, so the blob
+// cannot take the place of another with the same hash.
+func (f *Files) RegisterForeign(b record.Blob) sandbox.Input {
+	name := fmt.Sprintf("foreign-%.16x", sha256.Sum256(slices.Concat(b.Ref[:], b.Key)))
 	f.named[name] = b
 	return sandbox.Input{Blob: name, Size: int64(b.Size)}
 }

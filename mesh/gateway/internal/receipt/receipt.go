@@ -18,6 +18,7 @@ type Run struct {
 	Terms   record.Job
 	Body    record.Body
 	From    *record.Snapshot // snapshot that the run resumed from; nil for a fresh start
+	Fresh   bool             // the run was given no snapshot; after a takeover, that is unknown even if From is nil
 	Took    record.Millis    // time from lease to receipt, by the gateway's clock
 	Stopped bool             // the run was stopped on the tenant's behalf
 	Level   record.Level     // the mesh's feature level
@@ -68,8 +69,8 @@ func (c Run) Check(r record.Receipt) error {
 		return Invalid(fmt.Sprintf("unknown meter %d", r.Usage.Meter))
 	case c.From != nil && (r.Before == nil || r.Before.Work < c.From.Used.Work):
 		return Invalid("claims payment for work already saved in a snapshot")
-	case r.Before != nil && l.Attempt == 1: // A check would blame a wrong result on the snapshot.
-		return Invalid("claims that the task's first attempt resumed from a snapshot")
+	case r.Before != nil && (l.Attempt == 1 || c.Fresh): // A check would blame a wrong result on the snapshot.
+		return Invalid("claims to have resumed from a snapshot, but was given none")
 	case !r.Usage.RentAgrees(l.Rent) || r.Usage.Idle > uint64(max(c.Took, 0))+clockTolerance:
 		return Invalid(fmt.Sprintf("rent of %v ms of work for waiting %d of %d ms",
 			r.Usage.Rent, r.Usage.Idle, c.Took))
@@ -143,8 +144,8 @@ func (c Run) CheckManifest(m record.Manifest, size func(record.Ref) (int64, bool
 	return nil
 }
 
-// CheckEvidence rejects a bill that no check could examine. Only a worker that a limit has killed leaves no trace of
-// its work, and a check fails a task that claims to have exited without one.
+// CheckEvidence rejects a bill that no check could examine. A task that has exited or reached a limit without a
+// trace is left to its check, which is certain.
 func (c Run) CheckEvidence(r record.Receipt, m record.Manifest) error {
 	excused := r.End == record.TimedOut || r.End == record.OverLimit || r.End == record.Exited
 	if c.Level >= record.LevelBilling && c.Terms.Check != record.Unchecked && m.Trace == nil &&

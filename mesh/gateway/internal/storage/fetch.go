@@ -39,6 +39,21 @@ func (s *Service) copyBlob(ctx context.Context, holders []record.NodeID, b recor
 	return err
 }
 
+// FetchEvidence downloads a blob that a provider offers for a check, and makes it part of the job's data.
+func (s *Service) FetchEvidence(ctx context.Context, j Job, provider record.NodeID, b record.Blob) error {
+	if s.isForeign(j, provider, b.Ref) {
+		return errors.New("the blob belongs to another job")
+	}
+	s.claims.add(j.Ref(), s.env.Now()+record.Span(wire.EvidencePeriod), b.Ref)
+	if err := s.fetch(ctx, provider, b); err != nil {
+		return err
+	}
+	if size, _ := s.blobs.Size(b.Ref); uint64(size) != b.Size {
+		return errors.New("the blob has another size")
+	}
+	return nil
+}
+
 // Has reports whether all of the blobs are stored locally.
 func (s *Service) Has(list []record.Blob) bool {
 	for _, ref := range refsOf(list) {

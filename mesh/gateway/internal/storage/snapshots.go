@@ -55,13 +55,13 @@ func (s *Service) unsealSnapshot(sealed []byte) (snap record.Snapshot, _ error) 
 
 // SaveSnapshot persists the record of a lease's latest snapshot, so that it survives a restart of the gateway.
 // It takes the blob of the snapshot that this one replaces off the provider's quota, and makes it the first to be
-// evicted.
+// evicted, unless the lease has resumed from it. A check of the lease may need that one.
 func (s *Service) SaveSnapshot(
-	lease record.Signed[record.Lease], sealed []byte, leaseWork record.Work, replaced record.Blob,
+	lease record.Signed[record.Lease], sealed []byte, leaseWork record.Work, replaced record.Blob, isOrigin bool,
 ) error {
 	l := lease.Value
 	s.access.uncount(l.Bid.By(), replaced)
-	if store, ok := s.blobs.(interface{ MarkStale(record.Ref) }); ok {
+	if store, ok := s.blobs.(interface{ MarkStale(record.Ref) }); ok && !isOrigin {
 		store.MarkStale(replaced.Ref)
 	}
 	if s.env.Dir == "" {

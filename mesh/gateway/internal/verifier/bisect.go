@@ -27,7 +27,7 @@ func (v *Service) prober(c *checkCase, to record.PublicKey, on record.DeviceSet,
 		begin := time.Now()
 		busy := func(err error) bool { return wire.Is(err, wire.Unavailable) && time.Since(begin) < busyAllowance }
 		err = work.Retry(ctx, busy, func() error {
-			got, err = v.recomputeOn(ctx, c, to, on, p)
+			got, err = v.recomputeOn(ctx, c, c.run.Recomputation, to, on, p)
 			return err
 		})
 		return got, err
@@ -42,7 +42,7 @@ func (v *Service) findFault(
 	took = max(took, c.Receipt.Value.Phases.Run.Duration())
 	f, err := check.Locate(ctx, calls, v.prober(c, bid.Key, bid.Value.Devices(), min(took, time.Hour)), reference)
 	if err != nil {
-		c.why += "; bisection: " + err.Error()
+		c.verdict.Why += "; bisection: " + err.Error()
 	}
 	if f.Call != nil && (f.Call.By() != c.Receipt.By() || f.Call.Value.Lease != c.entry.Lease) {
 		f.Call = nil

@@ -10,6 +10,7 @@ import (
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/gateway/internal/storage"
 	"idlemesh/mesh/internal/check"
+	"idlemesh/mesh/internal/delivery"
 	"idlemesh/mesh/verify"
 	"idlemesh/mesh/wire"
 )
@@ -18,16 +19,16 @@ import (
 type checkCase struct {
 	*pendingCase
 	facts
-	claim check.Claim
-	run   check.Run
-	entry record.Check
-	why   string // reason for the entry's result
+	claim   check.Claim
+	run     check.Run
+	entry   record.Check
+	verdict check.Verdict
 
 	division division
 
 	calls  uint64           // kernel calls in the gateway's last run of the task
 	took   time.Duration    // duration of the gateway's run of the whole task
-	origin storage.Snapshot // snapshot from which the lease resumed, once stepRecomputeFromSnapshot has found it
+	origin storage.Snapshot // snapshot from which the lease resumed; zero if there is none or it is unknown
 }
 
 // runCheck decides a check and writes the verdict to the ledger.
@@ -35,19 +36,42 @@ func (v *Service) runCheck(ctx context.Context, p *pendingCase) {
 	r := p.Receipt.Value
 	c := &checkCase{pendingCase: p, entry: record.Check{Job: r.Job, Lease: r.Lease, Provider: p.Receipt.By(),
 		Recheck: p.recheck && v.env.Level() >= record.LevelCommerce, Order: p.order}}
-	defer v.Cancel(r.Lease)
 	defer v.jobs.SetDisputed(r.Job, r.Lease, false)
-	if err := v.examine(ctx, c); ctx.Err() != nil {
+	err := v.examine(ctx, c)
+	if errors.Is(err, errWithdrawn) {
 		return
-	} else if err != nil {
-		c.entry.Result, c.why = v.unexamined(ctx, c.Task), err.Error()
 	}
-	c.entry.Rerun = c.entry.Result.Rejects() && !c.run.Body.Pool && !c.run.Trace.Cut
-	if !c.entry.Result.Accepts() {
-		v.env.Log.Warn("check "+c.entry.Result.String(), "job", r.Job.JobID(), "shard", r.Shard,
-			"node", c.entry.Provider.Short(), "why", c.why)
+	defer v.Cancel(r.Lease)
+	if ctx.Err() != nil {
+		return
 	}
-	v.writeCheck(ctx, c.entry)
+	if err != nil {
+		c.verdict = v.unexamined(ctx, c.Task, err)
+	}
+	c.entry.Rerun = !c.run.Body.Pool && !c.run.Trace.Cut
+	v.conclude(ctx, c.Task, c.entry, c.verdict)
+}
+
+// conclude writes an entry with the given verdict. Its Rerun field only says whether the task could run again.
+func (v *Service) conclude(ctx context.Context, t Task, entry record.Check, verdict check.Verdict) {
+	entry.Result = verdict.Result
+	if verdict.Result == record.CheckUnproven {
+		verdict.Cause = check.NoEvidence
+		if v.env.Level() < record.LevelEvidence {
+			entry.Result = record.CheckSkipped
+		} else {
+			v.noteLapse(t)
+		}
+	}
+	if verdict.Cause != "" {
+		v.countUnchecked(verdict.Cause)
+	}
+	entry.Rerun = entry.Rerun && entry.Result.Rejects()
+	if !entry.Result.Accepts() {
+		v.env.Log.Warn("check "+entry.Result.String(), "job", entry.Job.JobID(), "shard", t.Lease.Value.Shard,
+			"node", entry.Provider.Short(), "why", verdict.Why)
+	}
+	v.writeCheck(ctx, entry)
 }
 
 func (v *Service) writeCheck(ctx context.Context, c record.Check) {
@@ -65,15 +89,14 @@ func (v *Service) examine(ctx context.Context, c *checkCase) error {
 	if v.runner == nil {
 		return errors.New("the gateway has no checker")
 	}
-	release, ok := v.data.Hold(c.entry.Job)
-	if !ok {
-		return errors.New("the job's data has been erased")
+	if err := v.holdData(c); err != nil {
+		return err
 	}
-	defer release()
+	defer func() { c.release() }() // A wait replaces the function.
 	if c.Job.Value.NoRetention {
 		defer func() { _ = v.runner.Pool.Erase(c.run.Worker) }() // The pool has no other use for the worker.
 	}
-	if err := v.load(ctx, c); err != nil || c.entry.Result != 0 {
+	if err := v.load(ctx, c); err != nil || c.verdict.Result != 0 {
 		return err
 	}
 	for ctx.Err() == nil {
@@ -86,6 +109,9 @@ func (v *Service) examine(ctx context.Context, c *checkCase) error {
 			c.opinions = append(c.opinions, v.askChecker(ctx, c))
 		case stepRecompute:
 			c.own = v.recomputeOrDraw(ctx, c)
+			if errors.Is(c.own.err, errWithdrawn) {
+				return errWithdrawn
+			}
 		case stepReferee:
 			c.referee = v.seekProof(ctx, c)
 		case stepRecomputeFromSnapshot:
@@ -98,8 +124,7 @@ func (v *Service) examine(ctx context.Context, c *checkCase) error {
 	return ctx.Err()
 }
 
-// load reads the task's inputs and the provider's claim. It decides a case whose claim has no trace, or
-// whose trace lacks a response that the tenant received.
+// load reads the task's inputs and the provider's claim. It decides a case that needs no recomputation.
 func (v *Service) load(ctx context.Context, c *checkCase) error {
 	terms, r := c.Job.Value, c.Receipt.Value
 	body, m, err := v.data.LoadResult(ctx, c.Job, c.Receipt)
@@ -109,11 +134,18 @@ func (v *Service) load(ctx context.Context, c *checkCase) error {
 	case body.Secrets != nil:
 		return errors.New("the task has secrets")
 	case m.Trace == nil && r.End == record.Exited:
-		c.entry.Result, c.why = record.CheckFailed, "the provider sent no trace"
+		c.verdict = check.Verdict{Result: record.CheckFailed, Why: "the provider sent no trace"}
 		return nil
+	case m.Trace == nil && r.Usage.Billable() == 0 && len(v.deliveredHeads(r.Job, r.Lease, c.entry.Provider)) == 0:
+		return fmt.Errorf("the task ended as %v before it did any work", r.End)
 	case m.Trace == nil:
-		return fmt.Errorf("the task ended as %v without a trace", r.End)
+		why := fmt.Sprintf("the task ended as %v without a trace", r.End)
+		c.verdict = check.Verdict{Result: record.CheckUnproven, Why: why}
+		return nil
 	}
+	v.mu.Lock()
+	c.origin = v.origins[r.Lease]
+	v.mu.Unlock()
 	c.facts = facts{large: r.Usage.Work > maxOwnWork, tolerant: m.Trace.Tolerant, resumed: r.Before != nil,
 		retried: r.Attempt > 1, spotCheck: rand.N(verify.SpotEvery) == 0}
 	c.claim = check.Claim{Receipt: r, Trace: *m.Trace, Mode: terms.Check}
@@ -123,34 +155,45 @@ func (v *Service) load(ctx context.Context, c *checkCase) error {
 	if terms.NoRetention {
 		c.run.Worker = r.Lease.String()
 	}
-	if c.claim.Untraced, err = v.isUntraced(c.Task, m); err != nil {
+	if err := v.checkExchanges(c, m); err != nil || c.verdict.Result != 0 {
 		return err
 	}
-	if verdict, refuted := c.claim.Refuted(); refuted {
-		c.entry.Result, c.why = verdict.Result, verdict.Why
-		return nil
+	if c.division, err = v.divide(c, m); err != nil {
+		return err
 	}
-	c.division = v.divide(c, m)
+	c.committed = len(c.division.intervals) > 0
 	c.claim.Outputs, err = v.runner.HashOutputs(m)
 	return err
 }
 
-// recompute runs a case's whole task on the gateway's CPU. Unless their tenants pay, only one large task at a time gets
-// the full time limit, so that small tasks are still checked.
-func (v *Service) recompute(ctx context.Context, c *checkCase) *recomputation {
+// checkExchanges decides a case whose trace lacks a response that the tenant received, or has a request that the tenant
+// did not send.
+func (v *Service) checkExchanges(c *checkCase, m record.Manifest) (err error) {
+	if c.claim.Untraced, err = v.isUntraced(c.Task, m); err != nil {
+		return err
+	}
+	if verdict, refuted := c.claim.Refuted(); refuted {
+		c.verdict = verdict
+		return nil
+	}
+	if !c.Job.Value.HasEvidence() {
+		return nil
+	}
+	why, err := v.runner.UnsentRequest(c.claim, c.origin.Blob, delivery.NewRequests(c.Job, c.Lease))
+	if err == nil && why != "" {
+		c.verdict = check.Verdict{Result: record.CheckFailed, Why: why}
+	}
+	return err
+}
+
+// recompute runs a case's whole task on the gateway's CPU, for up to the given time.
+func (v *Service) recompute(ctx context.Context, c *checkCase, limit time.Duration) *recomputation {
 	begin := time.Now()
 	defer func() { c.took = time.Since(begin) }()
-	if !c.large || c.claim.Mode == record.CheckAll {
-		return v.runHere(ctx, c, false)
-	}
-	limit := briefCheck
-	if c.Receipt.Value.Usage.Work <= hopelessWork && v.long.CompareAndSwap(false, true) {
-		defer v.long.Store(false)
-		limit = check.Timeout(c.Job.Value)
-	}
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	own := v.runHere(ctx, c, false)
+	own.timedOut = own.err != nil && ctx.Err() != nil
 	if own.err != nil {
 		own.err = fmt.Errorf("no provider could check the task, nor the gateway's CPU within %v: %w", limit, own.err)
 	}
@@ -159,13 +202,10 @@ func (v *Service) recompute(ctx context.Context, c *checkCase) *recomputation {
 
 // recomputeFromSnapshot runs only the part of a task that the case's lease did.
 func (v *Service) recomputeFromSnapshot(ctx context.Context, c *checkCase) *recomputation {
-	v.mu.Lock()
-	origin, known := v.origins[c.entry.Lease]
-	v.mu.Unlock()
-	if !known {
+	if c.origin.Blob.Size == 0 {
 		return &recomputation{err: errors.New("the snapshot is unknown")}
 	}
-	c.origin, c.run.Resume, c.wholeSnapshot = origin, origin.Blob, origin.LeaseWork == origin.Used.Work
+	c.run.Resume, c.wholeSnapshot = c.origin.Blob, c.origin.LeaseWork == c.origin.Used.Work
 	return v.runHere(ctx, c, true)
 }
 
@@ -180,7 +220,7 @@ func (v *Service) runHere(ctx context.Context, c *checkCase, fromSnapshot bool) 
 
 // enforce copies a verdict into the case's entry, and acts on the providers that it concerns.
 func (v *Service) enforce(ctx context.Context, c *checkCase, d decision) {
-	c.entry.Result, c.entry.Checker, c.entry.Parts, c.why = d.Result, d.pay, d.parts, d.Why
+	c.verdict, c.entry.Checker, c.entry.Parts = d.Verdict, d.pay, d.parts
 	if d.distrust != (record.NodeID{}) {
 		v.env.Log.Warn("a checker gave a wrong answer", "node", d.distrust.Short(), "job", c.entry.Job.JobID())
 		v.mu.Lock()
@@ -190,10 +230,11 @@ func (v *Service) enforce(ctx context.Context, c *checkCase, d decision) {
 	if d.snapshotResult != 0 {
 		v.blameSnapshot(ctx, c, d.snapshotResult)
 	}
-	if d.locate {
-		if v.suspend(c.entry.Provider, v.env.Now(), d.Result); d.Result == record.CheckFailed {
-			v.bisect(ctx, c)
-		}
+	if d.locate && d.Result != record.CheckUnproven { // See noteLapse.
+		v.suspend(c.entry.Provider, v.env.Now(), d.Result)
+	}
+	if d.locate && d.Result == record.CheckFailed {
+		v.bisect(ctx, c)
 	}
 }
 

@@ -21,9 +21,7 @@ const (
 	delegatedWork record.Work = 50e6
 	// maxOwnWork is the work above which a task is large. The gateway recomputes such a task only as a last resort.
 	maxOwnWork = 200 * delegatedWork
-	// hopelessWork is more than a CPU can be expected to finish within check.Timeout.
-	hopelessWork = 10 * maxOwnWork
-	// briefCheck is enough to expose a small task whose bill was inflated to make it look large.
+	// briefCheck is how long any task may run on the gateway's CPU before it has to wait for the long slot.
 	briefCheck = time.Minute
 )
 
@@ -43,7 +41,7 @@ func (v *Service) askChecker(ctx context.Context, c *checkCase) opinion {
 	ctx, cancel := context.WithTimeout(ctx, check.Timeout(terms))
 	defer cancel()
 	begin := time.Now()
-	got, err := v.recomputeOn(ctx, c, checker.Key, checker.Devices, trace.Probe{})
+	got, err := v.recomputeOn(ctx, c, c.run.Recomputation, checker.Key, checker.Devices, trace.Probe{})
 	if err == nil && !c.claim.Answers(got) {
 		err = errors.New("the checker's release cannot judge this trace")
 	}
@@ -106,13 +104,13 @@ func (v *Service) feesCover(ctx context.Context, price record.Amount) bool {
 
 // recomputeOn has a provider run a case's task again.
 func (v *Service) recomputeOn(
-	ctx context.Context, c *checkCase, to record.PublicKey, on record.DeviceSet, p trace.Probe,
+	ctx context.Context, c *checkCase, task wire.Recomputation, to record.PublicKey, on record.DeviceSet, p trace.Probe,
 ) (wire.Recomputed, error) {
-	sealed, err := v.env.Seal(c.run.Recomputation, wire.SealRecomputation, to)
+	sealed, err := v.env.Seal(task, wire.SealRecomputation, to)
 	if err != nil {
 		return wire.Recomputed{}, err
 	}
-	v.data.Grant(to.ID(), v.env.Now()+record.Span(env.TransferAllowance), c.run.Blobs()...)
+	v.data.Grant(to.ID(), v.env.Now()+record.Span(env.TransferAllowance), task.Blobs()...)
 	if p.Open > 0 { // A checker uploads the opening.
 		v.data.AllowUploads(to.ID(), v.env.Now()+record.Span(check.Timeout(c.Job.Value)))
 	}

@@ -57,14 +57,18 @@ func (v *Service) isUntraced(t Task, m record.Manifest) (bool, error) {
 	if !t.Job.Value.HasParts() || m.Trace == nil || v.runner == nil {
 		return false, nil
 	}
-	var heads []record.Ref
+	traced, err := v.runner.Traces(r.Lease, *m.Trace, v.deliveredHeads(r.Job, r.Lease, t.Receipt.By()))
+	return !traced && err == nil, err
+}
+
+// deliveredHeads returns what a job's tenant has reported about the responses of a lease.
+func (v *Service) deliveredHeads(job, lease record.Ref, provider record.NodeID) (heads []record.Ref) {
 	v.mu.Lock()
-	for _, d := range v.reports[r.Job].list {
-		if d.provider == t.Receipt.By() && d.lease == r.Lease {
+	defer v.mu.Unlock()
+	for _, d := range v.reports[job].list {
+		if d.provider == provider && d.lease == lease {
 			heads = append(heads, d.head)
 		}
 	}
-	v.mu.Unlock()
-	traced, err := v.runner.Traces(r.Lease, *m.Trace, heads)
-	return !traced && err == nil, err
+	return heads
 }

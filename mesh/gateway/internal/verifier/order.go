@@ -8,6 +8,7 @@ import (
 	"idlemesh/mesh/delay"
 	"idlemesh/mesh/gateway/internal/follower"
 	"idlemesh/mesh/gateway/internal/receipt"
+	"idlemesh/mesh/internal/check"
 	"idlemesh/mesh/wire"
 )
 
@@ -45,15 +46,16 @@ func checkKey(c record.Check) record.Ref {
 	return follower.Idem("check", c.Lease)
 }
 
-// unexamined returns the result of a check that could not load its task. A provider that has settled the lease by itself
-// must show the evidence, which no gateway has seen, or else refund the tenant.
-func (v *Service) unexamined(ctx context.Context, t Task) record.CheckResult {
+// unexamined returns the verdict of a check that could not load its task. A provider that has settled the lease by
+// itself must show the evidence, which no gateway has seen, or else refund the tenant.
+func (v *Service) unexamined(ctx context.Context, t Task, why error) check.Verdict {
+	skipped := check.Verdict{Result: record.CheckSkipped, Why: why.Error(), Cause: check.NoData}
 	if !t.Redeemed || v.data.IsErased(t.Job.Ref()) {
-		return record.CheckSkipped
+		return skipped
 	}
 	if body, m, _ := v.data.LoadResult(ctx, t.Job, t.Receipt); body.Module.Ref != (record.Ref{}) &&
 		(m.Trace == nil || !v.data.Has(receipt.Outputs(m))) {
-		return record.CheckSuspect
+		return check.Verdict{Result: record.CheckSuspect, Why: why.Error()}
 	}
-	return record.CheckSkipped
+	return skipped
 }

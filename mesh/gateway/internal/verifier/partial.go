@@ -9,64 +9,82 @@ import (
 	"idlemesh/mesh/internal/check"
 )
 
-// These constants limit the time of a check of parts. As with whole tasks, only one at a time may be long. That one can
-// repeat the minute between two snapshots of a device that is 100 times as fast as the gateway's CPU.
+// These constants limit the time of a check of segments, requests or samples. As with whole tasks, only one at a time
+// may be long. That one can repeat the minute between two snapshots of a device that is 100 times as fast as the
+// gateway's CPU.
 const (
 	longPartialCheck  = 2 * time.Hour
 	briefPartialCheck = 5 * time.Minute
 )
 
-// A division says into which parts a task can be divided.
+// A division says into which parts a task can be divided. It has at most one kind of them.
 type division struct {
+	intervals []check.Interval
+	snapshots []record.Snapshot // from which the provider may reproduce the state of an interval
+	origin    record.Blob       // from which the first interval runs
+
 	segments []check.Segment
 	byModule bool            // the module verifies requests or samples
 	outputs  []record.Output // which it compares with its own
 }
 
-func (d division) exists() bool { return len(d.segments) > 0 || d.byModule }
-
 // divide finds the parts of a case's task. A job with record.CheckAll has paid for whole checks.
-func (v *Service) divide(c *checkCase, m record.Manifest) division {
-	if c.claim.Mode == record.CheckAll || v.env.Level() < record.LevelBilling {
-		return division{}
+func (v *Service) divide(c *checkCase, m record.Manifest) (d division, err error) {
+	switch {
+	case c.claim.Mode == record.CheckAll || v.env.Level() < record.LevelBilling:
+		return d, nil
+	case c.Job.Value.HasEvidence() && v.env.Level() >= record.LevelEvidence:
+		d.snapshots, d.origin = m.Snapshots, c.origin.Blob
+		d.intervals, err = v.runner.Intervals(c.claim, d.origin)
+	default:
+		d.segments = check.Segments(c.claim.Receipt, v.runner.Stored(m.Snapshots), c.origin.Blob)
 	}
-	v.mu.Lock()
-	origin := v.origins[c.entry.Lease].Blob
-	v.mu.Unlock()
-	if list := check.Segments(c.claim.Receipt, v.runner.Stored(m.Snapshots), origin); len(list) > 0 {
-		return division{segments: list}
+	if len(d.intervals)+len(d.segments) == 0 {
+		d.byModule, d.outputs = v.runner.VerifiesParts(c.run, c.claim), m.Outputs
 	}
-	return division{byModule: v.runner.VerifiesParts(c.run, c.claim), outputs: m.Outputs}
+	return d, err
 }
 
-// recomputeOrDraw runs a case's whole task if the gateway's CPU can do that within briefCheck, which also exposes a small
-// task with an inflated bill. Otherwise it examines parts, which it draws only now that the provider has committed to all
-// of them. The whole task gets more time only if that fails.
+// recomputeOrDraw runs a case's whole task if the gateway's CPU can do that within briefCheck. Otherwise it examines
+// parts, which it draws only now that the provider has committed to all of them. A task without parts gets its full
+// time limit. None of that depends on the bill, which is the provider's word.
 func (v *Service) recomputeOrDraw(ctx context.Context, c *checkCase) *recomputation {
-	if !c.division.exists() || c.opinions[0].answered() { // A part could neither confirm nor overrule a checker.
-		return v.recompute(ctx, c)
+	limit := check.Timeout(c.Job.Value)
+	if c.claim.Mode == record.CheckAll {
+		return v.recompute(ctx, c, limit)
 	}
-	brief, cancel := context.WithTimeout(ctx, briefCheck)
-	defer cancel()
-	begin := time.Now()
-	own := v.runHere(brief, c, false)
-	if c.took = time.Since(begin); own.err == nil {
+	own := v.recompute(ctx, c, briefCheck)
+	switch d := c.division; {
+	case own.err == nil:
+		return own
+	case c.committed:
+		return v.checkIntervals(ctx, c)
+	// Another kind of part could neither confirm nor overrule a checker.
+	case (len(d.segments) > 0 || d.byModule) && !c.opinions[0].answered():
+		parts := v.checkParts(ctx, c)
+		if parts.err == nil {
+			return parts
+		}
+		v.env.Log.Info("cannot check parts", "job", c.entry.Job.JobID(), "err", parts.err)
+	}
+	if !own.timedOut {
 		return own
 	}
-	if own = v.checkParts(ctx, c); own.err == nil {
-		return own
+	release, err := v.awaitLongSlot(ctx, c)
+	if err != nil {
+		return &recomputation{err: err}
 	}
-	v.env.Log.Info("cannot check parts", "job", c.entry.Job.JobID(), "err", own.err)
-	return v.recompute(ctx, c)
+	defer release()
+	return v.recompute(ctx, c, limit)
 }
 
 func (v *Service) checkParts(ctx context.Context, c *checkCase) *recomputation {
 	limit := briefPartialCheck
-	if v.long.CompareAndSwap(false, true) {
-		defer v.long.Store(false)
+	if v.tryLongSlot() {
+		defer v.releaseLongSlot()
 		limit = longPartialCheck
 	}
-	own := new(recomputation)
+	own := &recomputation{partial: true}
 	if d := c.division; d.byModule {
 		own.verdict, own.parts, own.err = v.runner.CheckParts(ctx, c.run, c.claim,
 			check.Draw{Outputs: d.outputs, Seed: rand.Uint64(), Limit: limit})

@@ -3,6 +3,7 @@ package verifier
 import (
 	"context"
 	"slices"
+	"sync"
 	"time"
 
 	"idlemesh/ledger/record"
@@ -31,7 +32,8 @@ type pendingCase struct {
 	recheck  bool                              // the task was not drawn, and is checked because its provider has failed another check
 	order    *record.Signed[record.CheckOrder] // set if the tenant has asked for the check
 	deadline time.Time                         // when an audit is given up
-	release  func()                            // ends the hold that an audit has on the job's data
+	release  func()                            // ends the hold that the case has on the job's data
+	aside    bool                              // the case is in progress, but no longer counts towards the limit
 }
 
 type caseKey struct {
@@ -91,14 +93,25 @@ func (q *queue) take() *pendingCase {
 }
 
 func (q *queue) finish(c *pendingCase) {
-	if q.running[c.kind]--; q.pending[c.key()] == c {
+	q.standAside(c)
+	if q.pending[c.key()] == c {
 		delete(q.pending, c.key())
+	}
+}
+
+// standAside makes room for another case while c goes on.
+func (q *queue) standAside(c *pendingCase) {
+	if !c.aside {
+		c.aside = true
+		q.running[c.kind]--
 	}
 	q.signal()
 }
 
-// runCases works off the queue until ctx is cancelled.
+// runCases works off the queue until ctx is cancelled, and then waits for the cases in progress.
 func (v *Service) runCases(ctx context.Context) {
+	var running sync.WaitGroup
+	defer running.Wait()
 	for {
 		select {
 		case <-ctx.Done():
@@ -108,18 +121,21 @@ func (v *Service) runCases(ctx context.Context) {
 		v.mu.Lock()
 		c := v.queue.take()
 		v.mu.Unlock()
-		switch {
-		case c == nil:
-			continue
-		case c.kind == kindCheck:
-			v.runCheck(ctx, c)
-		default:
-			v.runAudit(ctx, c)
+		if c != nil {
+			running.Go(func() { v.runCase(ctx, c) })
 		}
-		v.mu.Lock()
-		v.queue.finish(c)
-		v.mu.Unlock()
 	}
+}
+
+func (v *Service) runCase(ctx context.Context, c *pendingCase) {
+	if c.kind == kindCheck {
+		v.runCheck(ctx, c)
+	} else {
+		v.runAudit(ctx, c)
+	}
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	v.queue.finish(c)
 }
 
 // Check queues the check of a task whose settlement says that it was drawn. A pending check is not queued twice.

@@ -61,7 +61,6 @@ func TestSamplingRate(t *testing.T) {
 		"no collateral":       {stake{passed: trusted, price: record.Credit}, 1e6},
 		"an inexact device":   {stake{passed: trusted, tolerant: true}, 200_000},
 		"a new inexact one":   {stake{passed: record.ProbationChecks, tolerant: true}, 400_000},
-		"another release":     {stake{passed: trusted, otherRelease: true}, 200_000},
 		"a memory limitation": {stake{passed: trusted, constrained: true}, 1e6},
 	} {
 		if got := tc.stake.rate(); got != tc.want {

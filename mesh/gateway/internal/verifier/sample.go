@@ -9,9 +9,9 @@ import (
 	"idlemesh/mesh/gateway/internal/env"
 	"idlemesh/mesh/gateway/internal/follower"
 	"idlemesh/mesh/gateway/internal/storage"
+	"idlemesh/mesh/internal/check"
 	"idlemesh/mesh/verify"
 	"idlemesh/mesh/wire"
-	"idlemesh/sandbox"
 )
 
 // A stake holds the facts that set a task's sampling rate.
@@ -19,13 +19,13 @@ type stake struct {
 	passed            uint32 // the provider's earlier cases of this kind
 	price, collateral record.Amount
 	// These fields name the reasons why a wrong result could not be fined.
-	tolerant, otherRelease, constrained bool
+	tolerant, constrained bool
 }
 
 // rate returns the share of such tasks that are tested, in ppm.
 func (s stake) rate() uint32 {
-	rate := max(verify.CheckRate(s.passed, s.price, s.collateral), verify.ExcuseRate(s.constrained, s.otherRelease))
-	if s.tolerant || s.otherRelease {
+	rate := max(verify.CheckRate(s.passed, s.price, s.collateral), verify.ExcuseRate(s.constrained, false))
+	if s.tolerant {
 		return max(rate, verify.UnfinedRate(s.passed))
 	}
 	return rate
@@ -50,8 +50,9 @@ func (v *Service) Draw(ctx context.Context, t Task, m record.Manifest, origin *s
 	case provider == v.env.ID || v.runner == nil || r.End != record.Exited && r.Usage.Billable() == 0:
 		return false, nil
 	default:
-		s := stake{price: t.Paid, otherRelease: r.Ran != v.versions && r.Ran != sandbox.WithLegacyWASI(v.versions)}
-		if s.passed, s.collateral = v.standing(ctx, provider); m.Trace != nil {
+		s := stake{price: t.Paid, constrained: m.Trace == nil}
+		s.passed, s.collateral = v.standing(ctx, provider)
+		if m.Trace != nil {
 			s.tolerant, s.constrained = m.Trace.Tolerant, m.Trace.Constrained
 		}
 		untraced, _ := v.isUntraced(t, m) // A trace that cannot be read yet is left to the draw.
@@ -92,6 +93,12 @@ func (v *Service) standing(ctx context.Context, provider record.NodeID) (passed 
 // only if it has a transcript and no secrets, which an auditor must not see.
 func (v *Service) Settled(t Task, body record.Body) {
 	r, provider := t.Receipt.Value, t.Receipt.By()
+	if t.Job.Value.Check == record.Unchecked && t.Paid > 0 {
+		v.countUnchecked(check.OptedOut)
+	}
+	if r.Usage.Billable() == 0 && r.End != record.Exited {
+		v.Unbilled(t)
+	}
 	if v.auditor == (record.PublicKey{}) || t.Job.Value.Audit == record.AuditNone ||
 		!body.Record || body.Secrets != nil || r.Root == (record.Ref{}) || !r.End.Paid() {
 		return

@@ -15,6 +15,7 @@ type facts struct {
 	tolerant  bool // the provider's results are not exact, so no kernel call can prove them wrong
 	resumed   bool // the receipt says that the run began from a snapshot
 	retried   bool // the lease is not the task's first
+	committed bool // the run can be checked between its commitments, whatever its size
 	spotCheck bool // the gateway repeats the check even if a checker confirms the result
 
 	opinions []opinion      // one for each time that a checker was sought
@@ -42,10 +43,12 @@ func (o opinion) agreesWith(other opinion) bool {
 
 // A recomputation is the outcome of a run on the gateway's CPU.
 type recomputation struct {
-	err     error
-	verdict check.Verdict
-	stepped bool   // the module can be snapshotted
-	parts   uint32 // see record.Check.Parts
+	err      error
+	verdict  check.Verdict
+	stepped  bool   // the module can be snapshotted
+	partial  bool   // only parts of the task were recomputed
+	parts    uint32 // see record.Check.Parts
+	timedOut bool   // the error is that the run had too little time
 }
 
 // A proof is the outcome of a bisection between a provider and a checker.
@@ -118,16 +121,39 @@ func decide(f facts) decision {
 	switch {
 	case f.own == nil:
 		return decision{next: stepRecompute}
-	case f.own.err == nil && f.own.parts > 0: // A bisection would have to repeat the work before the part.
-		return decision{Verdict: f.own.verdict, parts: f.own.parts, disputed: f.own.verdict.Result.Refunds()}
 	case f.own.err == nil:
-		return f.byRecomputation()
+		return f.byOwnRun()
 	case first.confirms: // The gateway may lack the memory, and then the checker's word stands.
 		return verdict(record.CheckPassed, "").assess(first, true)
 	case provable:
 		return f.byProof()
 	}
-	return verdict(record.CheckSkipped, f.own.err.Error())
+	return skip(causeOf(f.own.err), f.own.err.Error())
+}
+
+func skip(cause check.Cause, why string) decision {
+	return decision{Verdict: check.Verdict{Result: record.CheckSkipped, Why: why, Cause: cause}}
+}
+
+func (f facts) byOwnRun() decision {
+	if f.own.partial {
+		return f.byParts()
+	}
+	return f.byRecomputation()
+}
+
+// byParts decides a task of which the gateway has recomputed parts. A bisection would have to repeat the work before
+// them.
+func (f facts) byParts() decision {
+	d := decision{Verdict: f.own.verdict, parts: f.own.parts, disputed: f.own.verdict.Result.Refunds()}
+	first := f.opinions[0]
+	switch {
+	case first.confirms && !d.Result.Rejects(): // The checker has covered the parts that the gateway could not.
+		return f.confirmed().assess(first, true)
+	case first.answered() && d.Result == record.CheckFailed:
+		return d.assess(first, !first.confirms)
+	}
+	return d
 }
 
 // confirmed returns the verdict on a claim that checkers have confirmed.
@@ -163,9 +189,12 @@ func (f facts) byProof() decision {
 		return verdict(record.CheckPassed, "").assess(first, false).assess(second, true)
 	case second.answered() && second.agreesWith(first):
 		return f.outvoted().assess(second, true)
+	case f.committed && f.own == nil:
+		return decision{next: stepRecompute, disputed: true}
+	case f.committed && f.own.err == nil:
+		return f.byOwnRun()
 	}
-	return verdict(record.CheckSkipped,
-		"a checker contradicts the provider, but has no proof, and no other checker agrees")
+	return skip(check.Undecided, "a checker contradicts the provider, but has no proof, and no other checker agrees")
 }
 
 // byVote decides a tolerant task that the first checker contradicts. Two of three checkers must agree. It reports false

@@ -11,9 +11,7 @@ package verifier
 import (
 	"context"
 	"maps"
-	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"idlemesh/ledger/account"
@@ -24,8 +22,8 @@ import (
 	"idlemesh/mesh/gateway/internal/storage"
 	"idlemesh/mesh/gateway/internal/work"
 	"idlemesh/mesh/internal/check"
+	"idlemesh/mesh/verify"
 	"idlemesh/mesh/wire"
-	"idlemesh/sandbox"
 )
 
 // A Task is a copy of the facts about one settled lease.
@@ -57,6 +55,7 @@ type Data interface {
 	IsErased(job record.Ref) bool
 	Has([]record.Blob) bool
 	LoadResult(context.Context, storage.Job, record.Signed[record.Receipt]) (record.Body, record.Manifest, error)
+	FetchEvidence(context.Context, storage.Job, record.NodeID, record.Blob) error
 	Retain(job record.Ref, until record.Millis, ref record.Ref) error
 	Grant(who record.NodeID, until record.Millis, blobs ...record.Blob)
 	AllowUploads(who record.NodeID, until record.Millis)
@@ -91,8 +90,7 @@ type Service struct {
 	providers Providers
 	runner    *check.Runner
 	auditor   record.PublicKey
-	versions  string      // the software with which the runner recomputes tasks
-	long      atomic.Bool // a large task is on the gateway's CPU, and has its full time limit
+	long      chan struct{} // holds a token while a long recomputation is on the gateway's CPU
 
 	mu         sync.Mutex
 	queue      queue
@@ -104,13 +102,16 @@ type Service struct {
 	findings   map[record.Ref]*finding         // findings without a ruling, by lease
 	rechecked  map[record.NodeID]uint64        // ledger index up to which a provider's results have been rechecked
 	distrusted map[record.NodeID]record.Millis // when a checker that gave a wrong answer may check again
+	lapses     map[record.NodeID]lapse         // the last one of each provider
+	unchecked  map[string]uint64               // results since the gateway started, by check.Cause
 }
 
 // New returns a service without cases.
 func New(e *env.Env, c Config) *Service {
 	return &Service{
 		env: e, jobs: c.Jobs, data: c.Data, providers: c.Providers, runner: c.Runner, auditor: c.Auditor,
-		versions: sandbox.Versions(), queue: newQueue(),
+		long: make(chan struct{}, 1), queue: newQueue(),
+		lapses: map[record.NodeID]lapse{}, unchecked: map[string]uint64{},
 		passed: map[record.NodeID]uint32{}, audited: map[record.NodeID]uint32{},
 		collateral: map[record.NodeID]cachedAmount{}, origins: map[record.Ref]storage.Snapshot{},
 		findings: map[record.Ref]*finding{}, rechecked: map[record.NodeID]uint64{},
@@ -118,16 +119,16 @@ func New(e *env.Env, c Config) *Service {
 	}
 }
 
-// Register registers the RPCs with which keepers judge an appeal, and tenants report their deliveries.
+// Register registers the RPCs about appeals, deliveries and unchecked results.
 func (v *Service) Register(m *wire.Mux) {
 	wire.Handle(m, wire.Opening, v.showOpening)
 	wire.Handle(m, wire.ReportDeliveries, v.reportDeliveries)
+	wire.Handle(m, wire.UncheckedResults, v.listUnchecked)
 }
 
 // Run works off the queue and ends overdue findings until ctx is cancelled.
 func (v *Service) Run(ctx context.Context) {
-	workers := slices.Repeat([]func(context.Context){v.runCases}, maxChecks+maxAudits)
-	work.All(ctx, append(workers, work.Every(time.Minute, v.endFindings))...)
+	work.All(ctx, v.runCases, work.Every(time.Minute, v.endFindings))
 }
 
 // Apply updates the service with a check, an appeal, a ruling, or an entry that may have released collateral.
@@ -154,7 +155,7 @@ func (v *Service) Apply(e follower.Entry) {
 
 func (v *Service) applyCheck(e follower.Entry) {
 	c := e.Check
-	if c.Result.Refunds() {
+	if c.Result.Refunds() && c.Result != record.CheckUnproven { // See noteLapse.
 		v.suspend(c.Provider, e.Time, c.Result)
 	}
 	v.mu.Lock()
@@ -163,6 +164,7 @@ func (v *Service) applyCheck(e follower.Entry) {
 	switch {
 	case c.Result.Accepts() && !c.Recheck:
 		v.passed[c.Provider]++
+	case c.Result == record.CheckUnproven && c.Recheck: // A crash says nothing about the provider's other results.
 	case c.Result.Refunds():
 		delete(v.passed, c.Provider)
 		delete(v.collateral, c.Provider)
@@ -175,19 +177,20 @@ func (v *Service) applyCheck(e follower.Entry) {
 	}
 }
 
-// Expire removes the cached balances, the reports and the distrust whose time is over.
+// Expire removes the cached balances, the reports, the lapses and the distrust whose time is over.
 func (v *Service) Expire(now record.Millis) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	maps.DeleteFunc(v.collateral, func(_ record.NodeID, c cachedAmount) bool { return c.until < now })
 	maps.DeleteFunc(v.reports, func(_ record.Ref, r report) bool { return r.until < now })
 	maps.DeleteFunc(v.distrusted, func(_ record.NodeID, until record.Millis) bool { return until < now })
+	maps.DeleteFunc(v.lapses, func(_ record.NodeID, l lapse) bool { return l.at+verify.LapseMemory < now })
 }
 
 // These constants say how long a provider gets no tasks from this gateway, in ms.
 const (
 	failedPeriod  = env.Day   // after a result or a bill that is proven wrong
-	suspectPeriod = 3_600_000 // after a result that is only suspect
+	suspectPeriod = 3_600_000 // after a result that is only suspect, or a repeated lapse
 )
 
 func (v *Service) suspend(provider record.NodeID, from record.Millis, result record.CheckResult) {

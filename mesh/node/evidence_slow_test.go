@@ -1,0 +1,71 @@
+//go:build slow
+
+package node_test
+
+import (
+	"math/rand/v2"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"idlemesh/ledger/record"
+	"idlemesh/mesh/meshtest"
+	"idlemesh/mesh/wire"
+)
+
+// Slow: It starts a mesh for each of 55 pairs.
+func TestNoPairOfLiesIsPaid(t *testing.T) { testForgeries(t, func(_, _ string) bool { return true }) }
+
+// This is an hour of training with 1 GiB of state, with all sizes and times divided by 170: 21 s and 6 MiB. Both have
+// about 210 intervals. The uplink's 20 Mbit/s and the gateway's slowness stay as they are.
+//
+// Slow: It hashes 1.3 GB for each task, and sends snapshots through the simulated network.
+func TestHourOfTrainingGetsAVerdict(t *testing.T) {
+	const scale, steps = 170, 2100
+	for name, tc := range map[string]struct {
+		cheat meshtest.Cheat
+		want  record.CheckResult
+	}{
+		"honest":            {meshtest.Call.Honest, record.CheckPassed},
+		"every tenth step":  {everyTenthStep(), record.CheckFailed},
+		"the final weights": {meshtest.WrongAt(steps), record.CheckFailed},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				m := newEvidenceMesh(t, tc.cheat)
+				limitUplink(m.Mesh, m.seller, 20e6/8)
+				p, _ := meshtest.Adder(steps, 1)
+				for len(p.Data) < 1<<30/scale/2/4 { // The module's memory and the device each hold half of the state.
+					p.Data = append(p.Data, rand.Float32())
+				}
+				job, price := m.settle(p)
+				settled := time.Now()
+				v := firstVerdict(t, m.c, job, 10*time.Minute)
+				t.Logf("%v on %d parts within %v; the gateway has repeated %d steps",
+					v.Result, v.Parts, time.Since(settled), m.gateway.Calls.Load())
+				if v.Result != tc.want || v.Parts == 0 || tc.want.Refunds() != (v.Refund == price) {
+					t.Errorf("the check of a task of %v: %+v", price, v)
+				}
+				m.Verify()
+			})
+		})
+	}
+}
+
+// Slow: It simulates a day.
+func TestEvidenceThatNeverArrivesIsRefundedAfterADay(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := newEvidenceMesh(t, meshtest.Call.Honest)
+		p, _ := meshtest.Adder(100, 1)
+		job, price := m.settle(p)
+		m.seller.Stop()
+		time.Sleep(wire.EvidencePeriod)
+		if early := orFatal(m.c.Checks(t.Context(), job))(t).Verdicts; len(early) > 0 {
+			t.Fatalf("before the day is over: %+v", early)
+		}
+		if v := firstVerdict(t, m.c, job, 10*time.Minute); v.Result != record.CheckUnproven || v.Refund != price {
+			t.Errorf("the check of a task of %v: %+v", price, v)
+		}
+		m.Verify()
+	})
+}
