@@ -119,6 +119,7 @@ type economy struct {
 	findings  []sale // findings without a ruling
 
 	suspended, distrusted, deviated record.Millis
+	lapsed                          record.Millis // when the seller last withheld evidence
 	sold, checked                   record.Amount
 }
 
@@ -155,7 +156,7 @@ func (e *economy) post(by ed25519.PrivateKey, x record.Entry) {
 func (e *economy) seller() ed25519.PrivateKey { return e.keys[len(e.keys)-1] }
 
 func (e *economy) excuses() bool {
-	return e.constrained || e.otherRelease || e.inexact
+	return e.constrained || e.withholds || e.inexact
 }
 
 func (e *economy) deviate() {
@@ -236,9 +237,9 @@ func (e *economy) sell(o offer, by ed25519.PrivateKey) {
 	settle := s.settle
 	rate := verify.CheckRate(e.passed, s.price(), e.state.free(account.Holdback, id(key))+e.bond)
 	if s.wrong {
-		rate = max(rate, verify.ExcuseRate(e.constrained, e.otherRelease))
+		rate = max(rate, verify.ExcuseRate(e.constrained, false))
 	}
-	if e.inexact || s.wrong && e.otherRelease {
+	if e.inexact {
 		rate = max(rate, verify.UnfinedRate(e.passed))
 	}
 	settle.Drawn = verify.Drawn(beacon, settle.Receipt.Ref(), rate) || s.wrong && e.untraced
@@ -326,7 +327,14 @@ func (e *economy) check(s sale) bool {
 	if err := e.state.Fact(account.Name{Kind: account.FactCheckFunds, Of: c.Provider}, &funds); err != nil {
 		e.t.Error(err)
 	}
-	if c.Recheck = !s.drawn; !funds.CanHire(e.state.mesh.Params, s.price(), s.drawn) {
+	c.Recheck = !s.drawn
+	canHire := funds.CanHire(e.state.mesh.Params, s.price(), s.drawn)
+	if !canHire && s.wrong && e.withholds { // The gateway needs no checker to ask for a state.
+		c.Result = record.CheckUnproven
+		e.post(gateway, record.Entry{Kind: record.TypeCheck, Check: &c})
+		return false
+	}
+	if !canHire {
 		return true // The task is too large for the gateway to check it alone.
 	}
 	if s.wrong && e.misses > 0 && e.rng.Float64() < e.misses {
@@ -355,7 +363,9 @@ func (e *economy) check(s sale) bool {
 	if s.drawn {
 		e.passed++
 	}
-	if fails && e.excuses() {
+	if fails && e.withholds {
+		c.Result = record.CheckUnproven
+	} else if fails && e.excuses() {
 		c.Result = record.CheckSuspect
 	} else if fails || e.accuses {
 		c.Result, c.Fault, c.Call = record.CheckFailed, 1, &s.call
@@ -382,7 +392,15 @@ func (e *economy) afterFinding() {
 	if e.excuses() {
 		e.suspended = e.now + day/24
 	}
+	if e.withholds {
+		e.suspended = 0
+		if e.lapsed > 0 && e.now < e.lapsed+verify.LapseMemory {
+			e.suspended = e.now + verify.WithholdingSuspension
+		}
+		e.lapsed = e.now
+	}
 	if e.newKeys {
+		e.lapsed = 0
 		e.keys, e.suspended = append(e.keys, newKey(byte(30+len(e.keys)))), 0
 	}
 }

@@ -54,9 +54,10 @@ type strategy struct {
 
 	bond record.Amount
 	// A provider that gives an excuse with a wrong result is refunded but not fined.
-	constrained, otherRelease bool
-	inexact                   bool // This excuse covers right results too, so the honest provider also has it.
-	ownChecker                bool // The provider also sells to itself under new keys, and its own checker confirms those tasks.
+	constrained, withholds bool
+	inexact                bool // This excuse covers right results too, so the honest provider also has it.
+	// The provider also sells to itself under new keys, and its own checker confirms those tasks.
+	ownChecker bool
 
 	newKeys, washes, lazyChecker, accuses bool
 	colluders                             float64 // share of the checkers that confirm any result
@@ -88,8 +89,10 @@ func strategies() []strategy {
 		{name: "false region", lie: func(a *record.Advert) { a.Region = "us" },
 			refute: func(e *market.Evidence) { e.Region = market.Disproved }},
 		{name: "one in 20, short of memory", cheats: rarely, saves: 1, constrained: true},
-		{name: "one in 20, another release", cheats: rarely, saves: 1, otherRelease: true},
-		{name: "large jobs, another release", cheats: large, saves: 1, otherRelease: true},
+		// No check of a wrong result finishes, because the provider supplies no evidence for it.
+		{name: "one in 20, no evidence", cheats: rarely, saves: 1, withholds: true},
+		{name: "large jobs, no evidence", cheats: large, saves: 1, withholds: true},
+		{name: "no evidence, new keys", cheats: large, saves: 1, withholds: true, newKeys: true},
 		{name: "inexact, one in 20", cheats: rarely, saves: 1, inexact: true},
 		{name: "inexact, large jobs, colluders", cheats: large, saves: 1, inexact: true, colluders: 0.3},
 		{name: "the same with new keys", cheats: large, saves: 1, inexact: true, colluders: 0.3, newKeys: true},
@@ -102,9 +105,9 @@ func strategies() []strategy {
 		// A check of requests or samples examines between 8 and 64 of them.
 		{name: "one answer or sample in 10, 8 examined", cheats: large, saves: 0.1, misses: math.Pow(0.9, 8)},
 		{name: "one answer or sample in 10, 64 examined", cheats: large, saves: 0.1, misses: math.Pow(0.9, 64)},
-		// A check of a fine-tune repeats the steps between two snapshots, here ten or more.
+		// A check of a fine-tune repeats the steps between two commitments, here ten or more.
 		{name: "one step in 10 skipped", cheats: large, saves: 0.1},
-		{name: "one snapshot interval in 10 skipped", cheats: large, saves: 0.1, misses: 0.9},
+		{name: "one interval in 10 skipped", cheats: large, saves: 0.1, misses: 0.9},
 		{name: "wash trading", washes: true},
 		{name: "wash trading with its own checker", ownChecker: true},
 		{name: "lazy checker", role: asChecker, lazyChecker: true},
