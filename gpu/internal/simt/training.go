@@ -1,5 +1,7 @@
 package simt
 
+import "idlemesh/gpu/kernel"
+
 // maxChain limits the terms that one thread adds to a chain in one launch, so that the launch stays short. The next
 // launch continues the chain.
 const maxChain = 1 << 16
@@ -28,7 +30,7 @@ func (p *Plan) attentionBack() {
 	if rows < uint64(c.Params[1]) { // The keys and values that no token sees have a gradient of zero.
 		next := p.next
 		p.next.Addrs[0] += 4 * pairs * uint64(c.K)
-		p.next.Args = Args{M: 2 * c.Params[1], N: c.L * c.K}
+		p.next.Args = Args{Op: uint32(kernel.Fill), M: 2 * c.Params[1], N: c.L * c.K}
 		p.threads("fill", 2*uint64(c.Params[1])*uint64(c.L*c.K))
 		p.next = next
 	}
