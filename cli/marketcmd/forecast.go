@@ -30,12 +30,20 @@ type forecastView struct {
 	Upload       *uint64      `json:"upload_bytes,omitempty"`
 	Room         uint64       `json:"free_storage_bytes,omitempty"` // in the account's quota, before the upload
 	Refusal      *refusalView `json:"refusal,omitempty"`
+	Checks       string       `json:"checks,omitempty"` // noChecks, wholeChecks or partChecks
 
 	// These fields are set for data-parallel training.
 	Exchange    *[2]float64 `json:"exchange_s,omitempty"`   // the part of Duration that is spent on the network
 	OneDevice   *[2]float64 `json:"one_device_s,omitempty"` // the duration of the same training on one device
 	OneIsFaster bool        `json:"one_device_is_faster,omitempty"`
 }
+
+// These values say how a job's tasks can be checked.
+const (
+	noChecks    = "none"
+	wholeChecks = "whole"
+	partChecks  = "parts"
+)
 
 type refusalView struct {
 	ExitCode int    `json:"exit_code"`
@@ -51,6 +59,14 @@ func (p Plan) view(offers []wire.NodeOffer, shards uint32) forecastView {
 	}
 	v.Timeout, v.Upload = record.Millis(f.Limits.Wall).Duration().Seconds(), &f.Upload
 	v.Room = f.Room
+	switch {
+	case f.Check == record.Unchecked:
+		v.Checks = noChecks
+	case f.HasParts && f.Check != record.CheckAll:
+		v.Checks = partChecks
+	default:
+		v.Checks = wholeChecks
+	}
 	v.refuse(f.Refusal)
 	return v
 }
@@ -118,4 +134,16 @@ func (v forecastView) uploadText() string {
 		return ""
 	}
 	return humanize.Size(*v.Upload)
+}
+
+// checksText warns of a job whose results may be paid without a check, even if they are drawn.
+func (v forecastView) checksText() string {
+	const gatewayLimit = 60 // seconds on a provider, beyond which a gateway's CPU may need over an hour
+	switch {
+	case v.Checks == noChecks:
+		return "none; the results are paid unchecked"
+	case v.Checks == wholeChecks && v.Duration != nil && v.Duration[0] > gatewayLimit:
+		return "only of whole tasks; one that no node can repeat is paid unchecked"
+	}
+	return ""
 }

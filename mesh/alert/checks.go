@@ -18,6 +18,10 @@ func (w *Watcher) checkFindings(ctx context.Context, m Mesh) error {
 			refund, _ := moved(row, account.Tenant)
 			switch w.State.NextChecks[i] = row.Index + 1; {
 			case c == nil || !c.Result.Rejects():
+			case i == 1 && c.Provider == w.Node && c.Result == record.CheckUnproven:
+				w.raise(CheckFailed, w.Node, row.Time,
+					"node %s did not supply the evidence for a result, in ledger entry %d · meshctl node status",
+					w.Node.Short(), row.Index)
 			case i == 0 && row.Pays:
 				w.raise(CheckFailed, c.Job, row.Time,
 					"a result of job %s was rejected; %s cr refunded · meshctl job get %[1]s",

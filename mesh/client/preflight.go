@@ -22,6 +22,9 @@ type Forecast struct {
 	// Refusal is nil if the job would be accepted. It has the code Funds if the balance or the storage quota is too
 	// small, and NoMatch if no provider would ever take the job.
 	Refusal error
+	// Check says which tasks can be checked, and HasParts whether a task can be checked without repeating all of it.
+	Check    record.CheckMode
+	HasParts bool
 }
 
 // Forecast hashes the request's inputs and asks whether the job would be accepted. Nothing is uploaded or charged.
@@ -39,6 +42,7 @@ func (c *Client) Forecast(ctx context.Context, r Request) (f Forecast, _ error) 
 	})
 	terms := c.terms(r, c.Gateway())
 	f.MaxTotal, f.Limits = terms.MaxTotal, terms.Limits
+	f.Check, f.HasParts = terms.Check, terms.HasParts()
 	return f, err
 }
 
