@@ -17,9 +17,9 @@ import (
 func TestNoPairOfLiesIsPaid(t *testing.T) { testForgeries(t, func(_, _ string) bool { return true }) }
 
 // This is an hour of training with 1 GiB of state, with all sizes and times divided by 170: 21 s and 6 MiB. Both have
-// about 210 intervals. The uplink's 20 Mbit/s and the gateway's slowness stay as they are.
+// about 105 intervals. The uplink's 20 Mbit/s and the gateway's slowness stay as they are.
 //
-// Slow: It hashes 1.3 GB for each task, and sends snapshots through the simulated network.
+// Slow: It hashes 0.7 GB for each task, and sends snapshots through the simulated network.
 func TestHourOfTrainingGetsAVerdict(t *testing.T) {
 	const scale, steps = 170, 2100
 	for name, tc := range map[string]struct {

@@ -23,10 +23,10 @@ type Commitment struct {
 }
 
 // These constants space a run's commitments, in nanoseconds of effort. They are part of the trace's format. The two
-// rates keep commitments within 3 % of a run's time if a byte is hashed in 0.48 ns and zeroed in 0.09 ns.
+// rates keep commitments within 3 % of a run's time if a byte is read and hashed in 0.96 ns and zeroed in 0.09 ns.
 const (
 	minCommitInterval    = 100e6
-	effortPerHashedByte  = 16
+	effortPerHashedByte  = 32
 	effortPerScratchByte = 3
 	// An interval is at least this fraction of the effort so far, which keeps the events of a long run small.
 	commitDensity = 10_000

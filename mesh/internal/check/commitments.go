@@ -130,8 +130,8 @@ func ExamineIntervals(
 	return v, examined, nil
 }
 
-// IntervalLimit is how long the recomputation of an interval may take. A state of 1 GiB gives intervals of 17 s, which
-// take an hour on a device that is 200 times as slow.
+// IntervalLimit is how long the recomputation of an interval may take. A state of 1 GiB gives intervals of 34 s, which
+// take two hours on a device that is 200 times as slow.
 const IntervalLimit = 6 * time.Hour
 
 // MaxStateBlob returns the size in bytes of the largest snapshot that can hold a committed state.
