@@ -156,7 +156,7 @@ func TestRefundForMissingEvidenceNeedsItsLevel(t *testing.T) {
 	for level, want := range map[record.Level]error{record.LevelBilling: account.ErrEntry, record.LevelEvidence: nil} {
 		c := newCheckedJob(t, record.CheckSample)
 		c.mesh.Level = level
-		runSteps(t, c.memState, step{"an unproven result", now, gateway, c.check(record.CheckUnproven), want})
+		runSteps(t, c.memState, step{"an unproven result", now, gateway, c.check(record.CheckUnproven, func(*record.Check) {}), want})
 	}
 }
 
