@@ -33,7 +33,8 @@ func TestJobThatNeedsMoreDiskGoesToAnotherProvider(t *testing.T) {
 		small, large := smallDisk(), seller(20, 0)
 		m := meshtest.New(t, small, large)
 		c := m.FundedClient()
-		for excess, want := range map[int]*meshtest.Node{0: small, 1: large} {
+		// The small one goes first, because a finished task gives its provider the better reputation.
+		for excess, want := range []*meshtest.Node{small, large} {
 			settled := first(watchToEnd(t, c, submit(t, c, needingDisk(excess))), wire.Settled)
 			if settled.Receipt.By() != want.ID() || settled.Attempt != 1 {
 				t.Errorf("%d bytes too many: attempt %d ran on the small disk: %v",
