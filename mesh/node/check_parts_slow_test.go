@@ -79,6 +79,8 @@ type partsCase struct {
 	request client.Request
 	cheat   meshtest.Cheat
 	use     func(*testing.T, *client.Client, record.Ref) // calls and ends a service; nil for other jobs
+	// scale divides the speed of the reference GPU, so that a tiny model has the work for many commitments.
+	scale uint64
 }
 
 func tinyModel(t *testing.T) client.Input {
@@ -167,6 +169,7 @@ func fineTuneCase(t *testing.T) partsCase {
 		request: client.Request{Module: meshtest.BuildExample(t, "finetune", "c-shared"),
 			Inputs: []client.Input{tinyModel(t), bytesInput("data", []byte(data))},
 			Args:   []string{"-steps", "400", "-batch", "1", "-length", "32", "-rank", "2", "-holdout", "0"}},
+		scale: 50_000 * uint64(max(*partsTaskTime/(30*time.Second), 1)), // This gives at least 30 intervals.
 		cheat: meshtest.Cheat(func(meshtest.Call) error { return nil }).When(func(c meshtest.Call) bool {
 			if updating && c.IsMatmul() {
 				steps, updating = steps+1, false
@@ -196,7 +199,15 @@ func (tc partsCase) run(t *testing.T) {
 	p := cpuSeller(1, nil)
 	p.Config.Workers.Start = provider.workers(tc.cheat.When(func(meshtest.Call) bool { return cheating.Load() }))
 	p.Config.SaveEvery = *partsTaskTime / 30
-	m := checkedMesh(t, 1, 1, p)
+	p.Config.Workers.Device = "cpu"
+	if tc.scale > 0 { // Without a benchmark, a device may not bill more than the reference GPU's work.
+		p.Config.Gauge = 100 * time.Millisecond
+	}
+	m := meshtest.NewLayout(t, meshtest.Layout{Keepers: 1, Gateways: 1, Params: func(p *record.Params) {
+		d, scale := record.ParamsAt(record.LevelTrust), max(tc.scale, 1)
+		p.Fee, p.Newcomers = d.Fee, d.Newcomers
+		p.FLOPS, p.Bandwidth = d.FLOPS/scale, d.Bandwidth/scale
+	}}, p)
 	m.Gate.Config.Bundled = func(context.Context, string) ([]byte, error) { return tc.request.Module, nil }
 	m.Gate.Tamper(gateway.workers(meshtest.Call.Honest))
 	c := m.FundedClient()
@@ -236,7 +247,7 @@ func (tc partsCase) run(t *testing.T) {
 // check runs the case's job. It returns the first verdict, and the time from the settlement to that verdict.
 func (tc partsCase) check(t *testing.T, c *client.Client) (client.CheckReport, time.Duration) {
 	r := tc.request
-	r.MaxPrice, r.MaxTotal, r.Limits.Wall = meshtest.Price, meshtest.Price/100, 3_600_000
+	r.MaxPrice, r.MaxTotal, r.Limits.Wall = meshtest.Price, meshtest.Price/10, 3_600_000
 	job := submit(t, c, r)
 	if tc.use != nil {
 		tc.use(t, c, job)
