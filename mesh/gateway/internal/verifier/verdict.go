@@ -148,7 +148,8 @@ func (f facts) byParts() decision {
 	d := decision{Verdict: f.own.verdict, parts: f.own.parts, disputed: f.own.verdict.Result.Refunds()}
 	first := f.opinions[0]
 	switch {
-	case first.confirms && !d.Result.Rejects(): // The checker has covered the parts that the gateway could not.
+	// The checker has covered the parts that the gateway could not.
+	case first.confirms && (!d.Result.Rejects() || d.Result == record.CheckUnproven):
 		return f.confirmed().assess(first, true)
 	case first.answered() && d.Result == record.CheckFailed:
 		return d.assess(first, !first.confirms)

@@ -24,6 +24,10 @@ func ran(result record.CheckResult) *recomputation {
 	return &recomputation{verdict: check.Verdict{Result: result}, stepped: true}
 }
 
+func ranParts(result record.CheckResult) *recomputation {
+	return &recomputation{verdict: check.Verdict{Result: result}, partial: true}
+}
+
 func TestDecide(t *testing.T) {
 	type want struct {
 		next           step
@@ -66,6 +70,15 @@ func TestDecide(t *testing.T) {
 			want{result: suspect, pay: first, disputed: true, locate: true}},
 		"a skipped run assesses no checker": {facts{opinions: no, own: ran(skipped)},
 			want{result: skipped}},
+
+		"a spot check lacks a state": {facts{opinions: yes, spotCheck: true, own: ranParts(record.CheckUnproven)},
+			want{result: passed, pay: first}},
+		"parts follow a missing proof": {
+			facts{opinions: then(opinion{}), large: true, committed: true, referee: proofFailed},
+			want{next: stepRecompute, disputed: true}},
+		"a part bears a checker out": {
+			facts{opinions: then(opinion{}), large: true, committed: true, referee: proofFailed, own: ranParts(failed)},
+			want{result: failed, pay: first, disputed: true}},
 
 		"a large task is refereed": {facts{opinions: no, large: true},
 			want{next: stepReferee, disputed: true}},
