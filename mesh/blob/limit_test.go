@@ -25,7 +25,8 @@ func TestLimitEvictsAllButPinnedAndHeldBlobs(t *testing.T) {
 		t.Errorf("a blob beyond the limit: %v", err)
 	}
 	release()
-	if put(t, s, content(size, 4)); s.Has(held) {
+	put(t, s, content(size, 4))
+	if s.Has(held) {
 		t.Error("a released blob was not evicted")
 	}
 	s.SetLimit(0)
