@@ -75,13 +75,20 @@ func traceRuns(j *job.Job, target onnx.Target, runs []int, problems *problemList
 		return onnx.Estimate{}, 0
 	}
 	failed := map[int]bool{}
+	recent := map[int][]onnx.Tensor{} // Runs alternate between a few shapes, and a sample can take long to read.
 	for _, sample := range runs {
 		if failed[sample] {
 			continue
 		}
-		inputs, err := j.ReadAt(sample)
+		if len(recent) > maxShapesForAll {
+			clear(recent)
+		}
+		var err error
+		if recent[sample] == nil {
+			recent[sample], err = j.ReadAt(sample)
+		}
 		if err == nil {
-			err = e.Run(inputs...)
+			err = e.Run(recent[sample]...)
 		}
 		problems.add(j.Name(sample), err)
 		failed[sample] = err != nil

@@ -10,6 +10,7 @@ import torch
 
 from ._errors import InvalidInput, warn
 from ._jobs import progress_bar
+from ._loaders import accelerated
 from ._metrics import VALIDATION_PREFIX
 from ._placeholder import refuse
 from ._state import State
@@ -115,7 +116,7 @@ class Schedule:
             if loop.validate is not None and loop.validation is not None:
                 before = self.samples
                 evaluate = _evaluating(loop.validate, modules)
-                for rank, batch in zip(itertools.cycle(range(loop.devices)), loop.validation):
+                for rank, batch in zip(itertools.cycle(range(loop.devices)), accelerated(loop.validation)):
                     yield _Item("validation", evaluate, batch, rank, may_start_job=rank == 0)
                 if self.samples == before:
                     raise InvalidInput(f"there are no validation batches in epoch {epoch}; pass a list or a loader")
@@ -140,10 +141,10 @@ class Schedule:
             return _metrics(loop.step(batch), "")
 
         if loop.update is None:
-            yield from (_Item("train", step, batch, may_start_job=True) for batch in loop.loader)
+            yield from (_Item("train", step, batch, may_start_job=True) for batch in accelerated(loop.loader))
             return
         taken = 0
-        for batch in loop.loader:
+        for batch in accelerated(loop.loader):
             yield _Item("train", step, batch, taken // loop.batches_per_device, may_start_job=taken == 0)
             taken += 1
             if taken == loop.devices * loop.batches_per_device:

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any
 
 import numpy as np
+from numpy.lib.stride_tricks import sliding_window_view
 
 from . import _onnx as onnx
 from ._tree import Array
@@ -18,7 +19,11 @@ _MAGIC = b"IMSAMPL1"
 _EXTENT = np.dtype([("offset", "<u8"), ("length", "<u4")])
 _MIN_ROW_BYTES = 4 * _EXTENT.itemsize  # A shorter row is stored with its sample, since sharing it would save little.
 _MAX_INDEXED_ROWS = 1 << 23  # Each takes about 100 bytes of memory.
-_PROBED_BYTES = 64
+_PROBES = 64  # elements of a row from which its key is made
+# These fractions of a row's length are multiples of the golden ratio, so they follow no period of an image.
+_PROBED_AT = np.arange(_PROBES) * (math.sqrt(5) - 1) / 2 % 1
+_KEY_FACTORS = np.random.default_rng(0).integers(1 << 63, size=_PROBES, dtype=np.uint64) * np.uint64(2) + np.uint64(1)
+_UNKNOWN = -1
 
 
 class SampleTable:
@@ -87,7 +92,7 @@ class SampleTable:
 class _Rows:
     """A file that holds each distinct row once.
 
-    A few of a row's bytes find the stored row that it may equal, which is faster than hashing all of them.
+    A few of a row's elements find the stored row that it may equal, which is faster than hashing all of them.
     """
 
     def __init__(self, path: Path) -> None:
@@ -99,21 +104,34 @@ class _Rows:
     def add(self, array: Array) -> bytes:
         """Returns the extents of an array's rows along its first axis."""
         rows = np.ascontiguousarray(array).reshape(len(array), -1).view(f"u{array.itemsize}")
+        lengths = _unpadded_lengths(rows)
+        keys = _keys(rows, lengths)
+        data, sizes = rows.view(np.uint8), lengths * array.itemsize
+        offsets = np.array([self._offsets.get(key, _UNKNOWN) for key in keys], np.int64)
+        for i in np.flatnonzero(~self._are_stored(data, sizes, offsets)).tolist():
+            offsets[i] = self._offset_of(data[i, : sizes[i]].tobytes(), keys[i])
         extents = np.empty(len(rows), _EXTENT)
-        extents["length"] = _unpadded_lengths(rows) * array.itemsize
-        data = rows.tobytes()
-        starts = range(0, len(data), len(data) // len(rows))
-        spans = zip(starts, extents["length"].tolist())
-        extents["offset"] = [self._offset_of(data[start : start + length]) for start, length in spans]
+        extents["offset"], extents["length"] = offsets, sizes
         return extents.tobytes()
 
     def close(self) -> None:
         self._unmap()
         self._file.close()
 
-    def _offset_of(self, row: bytes) -> int:
-        stride = len(row) // _PROBED_BYTES | 1  # An odd stride visits every byte of the elements.
-        key: int | bytes = hash(row[::stride])
+    def _are_stored(self, rows: Array, sizes: Array, offsets: Array) -> Array:
+        """Reports for each row of bytes whether its start is at its offset. It may overlook those near the file's end."""
+        width = rows.shape[1]
+        found: Array = (offsets != _UNKNOWN) & (offsets + width <= self.size)
+        if not found.any():
+            return found
+        offsets = np.where(found, offsets, 0)
+        self._map(int(offsets.max()) + width)
+        differs = sliding_window_view(np.frombuffer(self._mapped, np.uint8), width)[offsets] != rows
+        first = differs.argmax(1)
+        found &= (first >= sizes) | ~differs[np.arange(len(rows)), first]
+        return found
+
+    def _offset_of(self, row: bytes, key: int | bytes) -> int:
         offset = self._offsets.get(key)
         if offset is not None and self._read(offset, len(row)) != row:
             key = hashlib.sha256(row).digest()
@@ -126,15 +144,26 @@ class _Rows:
         return offset
 
     def _read(self, offset: int, length: int) -> bytes:
-        if offset + length > len(self._mapped):
+        self._map(offset + length)
+        return self._mapped[offset : offset + length]
+
+    def _map(self, end: int) -> None:
+        if end > len(self._mapped):
             self._unmap()
             self._file.flush()
             self._mapped = mmap.mmap(self._file.fileno(), 0, access=mmap.ACCESS_READ)
-        return self._mapped[offset : offset + length]
 
     def _unmap(self) -> None:
         if isinstance(self._mapped, mmap.mmap):
             self._mapped.close()
+
+
+def _keys(rows: Array, lengths: Array) -> list[int]:
+    """Returns a hash of some elements of each row, which does not depend on the row's padding."""
+    columns = (lengths[:, None] * _PROBED_AT).astype(np.intp)
+    probed = np.take_along_axis(rows, columns, 1).astype(np.uint64)
+    keys: list[int] = (probed @ _KEY_FACTORS + lengths.astype(np.uint64)).tolist()
+    return keys
 
 
 def _unpadded_lengths(rows: Array) -> Array:

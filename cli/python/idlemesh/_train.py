@@ -132,6 +132,7 @@ class Training:
 
     def loop(self) -> "Loop":
         """Checks the arguments, and returns the loop for which they stand."""
+        from ._loaders import accelerated
         from ._schedule import Loop
 
         self._check()
@@ -140,7 +141,7 @@ class Training:
         return Loop(
             roots=roots_of_model(self.model, self.optimizer, self.scheduler) | {"loss_fn": self.loss_fn},
             step=self._backward if is_parallel else self._step,
-            loader=self.loader if is_parallel else _Grouped(self.loader, self.accumulation_steps),
+            loader=self.loader if is_parallel else _Grouped(accelerated(self.loader), self.accumulation_steps),
             epochs=self.epochs,
             validate=self._loss,
             validation=self.validation,

@@ -8,9 +8,9 @@ import pytest
 import torch
 import transformers
 from eager import train_locally
-from idlemesh import _formulas, _program
+from idlemesh import _formulas, _loaders, _program
 from torch import nn
-from torch.utils.data import DataLoader
+from torch.utils.data import DataLoader, TensorDataset
 
 
 def squares(model, x):
@@ -81,6 +81,17 @@ def test_shuffled_epochs_are_stored_once_in_their_own_type(dtype):
     quote = idlemesh.train(model, loss, torch.optim.SGD(model.parameters()), order, dry_run=True).quote
     assert quote.upload_bytes < 1.3 * rows.nbytes
     assert_follows_pytorch(model, loss, order)
+
+
+@pytest.mark.parametrize("options", [{"shuffle": True}, {"shuffle": True, "drop_last": True}, {"sampler": [3, -1, 3]}])
+def test_loader_of_tensors_gives_the_same_batches_faster(options):
+    loader = DataLoader(TensorDataset(torch.randn(10, 2, 3), torch.arange(10)), 4, **options)
+    assert _loaders.accelerated(loader) is not loader
+    outcomes = []
+    for batches in (loader, _loaders.accelerated(loader)):
+        torch.manual_seed(1)
+        outcomes.append([list(batches), list(batches), torch.rand(1)])
+    torch.testing.assert_close(*outcomes, rtol=0, atol=0)
 
 
 def test_padding_does_not_store_a_sample_again():
