@@ -76,6 +76,7 @@ type follower struct {
 	reported      map[eventKey]bool // events already handled, which the gateway sends again after a reconnection
 	end           wire.JobEvent
 	printedWrong  error // set if the output that was printed is not that of the result
+	relaxed       bool  // a result has been reported as inexact
 	stopWaiting   func()
 }
 
@@ -196,6 +197,7 @@ func (f *follower) handle(e wire.JobEvent) error {
 	case wire.Settled:
 		f.ended++
 		f.scr.Done(name)
+		f.noteRelaxed(e)
 		if f.shards > term.MaxBars {
 			f.scr.At("tasks", uint64(f.ended), uint64(f.shards), fmt.Sprintf("%d of %d", f.ended, f.shards))
 		}
@@ -208,6 +210,16 @@ func (f *follower) handle(e wire.JobEvent) error {
 		f.end = e
 	}
 	return nil
+}
+
+// noteRelaxed reports, once per job, that a result is not exact.
+func (f *follower) noteRelaxed(e wire.JobEvent) {
+	if f.relaxed || e.Receipt == nil || !e.Receipt.Value.Relaxed {
+		return
+	}
+	f.relaxed = true
+	f.say("inexact", fmt.Sprintf("node %s has used an inexact device or inexact kernels, so another may give other bits",
+		e.Node.Short()))
 }
 
 // paused reports, once per attempt, that a task is paused because its credits ran out.

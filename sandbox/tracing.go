@@ -22,6 +22,8 @@ type Tracing struct {
 	Parts bool `cbor:"4,keyasint,omitempty"`
 	// Commit adds a trace.Commitment between some of the calls of the module's step function. It needs Parts.
 	Commit bool `cbor:"5,keyasint,omitempty"`
+	// Reads adds the small device reads to the events, so that the run can be metered again without its kernels.
+	Reads bool `cbor:"6,keyasint,omitempty"`
 }
 
 // A Recompute describes the earlier run that a run repeats. It leaves out that run's hash chain, so the only way to
@@ -47,6 +49,14 @@ type Recompute struct {
 	FromCommitment bool `cbor:"9,keyasint,omitempty"`
 	// EndAtCommitment ends the run at the cut instead of in the following step, if a commitment can lie there.
 	EndAtCommitment bool `cbor:"10,keyasint,omitempty"`
+
+	// ExactDevice ends the run where the trace becomes tolerant without an inexact kernel.
+	ExactDevice bool `cbor:"11,keyasint,omitempty"`
+	// OnlyMeter says that the device computes nothing, so the guest gets the reads in the trace. A read that is too large
+	// for the trace makes the run trace.State.Constrained. The hash chain is meaningless.
+	OnlyMeter bool `cbor:"12,keyasint,omitempty"`
+	// ControlSeed selects the perturbations of Control.
+	ControlSeed uint32 `cbor:"13,keyasint,omitempty"`
 }
 
 // traceLimits returns the most bytes that the run may write to the outputs Events and Opening.

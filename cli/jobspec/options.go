@@ -201,6 +201,10 @@ var Known = [...]option{
 			"checked); a provider that appeals a failed check shows the keepers one kernel call's data",
 	},
 	{
+		Name: "exact", Alone: true, set: boolSetter(func(d *Options) *bool { return &d.Exact }),
+		Usage: "Run only on devices that compute the same bits as a CPU (default: others too, if no such device matches)",
+	},
+	{
 		Name: "audit",
 		Usage: "Set `WHO` may read and replay the job: self (you and your gateway), any (also the keepers, " +
 			"who can reverse fraudulent payouts), a list of keeper IDs, or none (which also turns off checks)",

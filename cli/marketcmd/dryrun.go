@@ -156,6 +156,7 @@ func quoteColumns(a wire.Auction) []term.Column[quoteView] {
 		{Head: "exchange", Cell: quoteView.exchangeText},
 		{Head: "device memory", Cell: quoteView.memoryText},
 		{Head: "upload", Cell: quoteView.uploadText},
+		{Head: "results", Cell: quoteView.resultsText},
 		{Head: "checks", Cell: quoteView.checksText},
 		{Head: "rent", Cell: func(v quoteView) string { return v.Rent.priceText() }},
 		{Head: "billed for", Cell: func(v quoteView) string { return v.Rent.basisText() }},

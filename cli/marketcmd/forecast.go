@@ -30,7 +30,8 @@ type forecastView struct {
 	Upload       *uint64      `json:"upload_bytes,omitempty"`
 	Room         uint64       `json:"free_storage_bytes,omitempty"` // in the account's quota, before the upload
 	Refusal      *refusalView `json:"refusal,omitempty"`
-	Checks       string       `json:"checks,omitempty"` // noChecks, wholeChecks or partChecks
+	Checks       string       `json:"checks,omitempty"`  // noChecks, wholeChecks or partChecks
+	Inexact      bool         `json:"inexact,omitempty"` // see client.Forecast
 
 	// These fields are set for data-parallel training.
 	Exchange    *[2]float64 `json:"exchange_s,omitempty"`   // the part of Duration that is spent on the network
@@ -58,7 +59,7 @@ func (p Plan) view(offers []wire.NodeOffer, shards uint32) forecastView {
 		return v
 	}
 	v.Timeout, v.Upload = record.Millis(f.Limits.Wall).Duration().Seconds(), &f.Upload
-	v.Room = f.Room
+	v.Room, v.Inexact = f.Room, f.Inexact
 	switch {
 	case f.Check == record.Unchecked:
 		v.Checks = noChecks
@@ -134,6 +135,13 @@ func (v forecastView) uploadText() string {
 		return ""
 	}
 	return humanize.Size(*v.Upload)
+}
+
+func (v forecastView) resultsText() string {
+	if !v.Inexact {
+		return ""
+	}
+	return "may differ between devices, because of -math or because no exact device matches; see --exact"
 }
 
 // checksText warns of a job whose results may be paid without a check, even if they are drawn.

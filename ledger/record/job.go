@@ -60,6 +60,13 @@ func (j Job) HasParts() bool { return j.Check != Unchecked && j.Needs.Features&F
 // HasEvidence reports whether the job's providers also commit to their states. See FeatureEvidence.
 func (j Job) HasEvidence() bool { return j.HasParts() && j.Needs.Features&FeatureEvidence != 0 }
 
+// ExactFeatures are the features of a job that only exact devices may run.
+const ExactFeatures = FeatureExact | FeatureEvidence
+
+// IsExact reports whether the job has ExactFeatures. Its checks allow no tolerance before an inexact kernel, whatever
+// the provider says about its device.
+func (j Job) IsExact() bool { return j.Needs.Features&ExactFeatures == ExactFeatures }
+
 // Requires returns the features that a provider needs to run the job.
 func (j Job) Requires() (f Features) {
 	if j.Replicated() {

@@ -160,7 +160,8 @@ type Outcome struct {
 	// Before is set if this lease resumed the task from a snapshot. It holds the task's usage up to that snapshot.
 	// That usage belongs to earlier leases, so it is excluded from the Usage field and from this lease's payment.
 	Before *Usage `cbor:"16,keyasint,omitempty"`
-	// Relaxed is set if the task used kernels whose results can differ between devices. It needs LevelDevices.
+	// Relaxed is set if the task used a device or kernels whose results can differ from a CPU's. It needs
+	// LevelDevices.
 	Relaxed bool `cbor:"17,keyasint,omitempty"`
 	// Telemetry summarises the device's sensors during the lease. It needs LevelTrust.
 	Telemetry *Telemetry `cbor:"18,keyasint,omitempty"`

@@ -1,13 +1,13 @@
 package client
 
 import (
-	"bytes"
 	"context"
 	"slices"
 	"strings"
 
 	"idlemesh/ledger/account"
 	"idlemesh/ledger/record"
+	"idlemesh/mesh/internal/taskspec"
 	"idlemesh/mesh/wire"
 )
 
@@ -25,13 +25,10 @@ func (c *Client) checkMode(r Request) record.CheckMode {
 	return record.CheckSample
 }
 
-// stepExport is how the export section of a Wasm module names a function "step".
-const stepExport = "\x04step\x00"
-
 // partsFeature returns the features for a checked job that has responses or states to commit to. Other jobs do
 // without them, and so still run on providers of older releases.
 func (c *Client) partsFeature(r Request) record.Features {
-	if r.Pool || c.checkMode(r) == record.Unchecked || !r.Service && !bytes.Contains(r.Module, []byte(stepExport)) {
+	if r.Pool || c.checkMode(r) == record.Unchecked || !r.Service && !taskspec.ExportsStep(r.Module) {
 		return 0
 	}
 	c.choice.mu.Lock()

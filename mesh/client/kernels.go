@@ -34,8 +34,8 @@ func (c *Client) HasDeviceRequests(ctx context.Context, r Request) (bool, error)
 	return err == nil && level >= record.LevelState, err
 }
 
-// chooseKernels sets the request's version of the kernel table, and whether it has device requests. It drops the class
-// of kernels in a mesh that does not rank devices by class.
+// chooseKernels sets the request's version of the kernel table, whether it has device requests, and whether it needs
+// an exact device. It drops the class of kernels in a mesh that does not rank devices by class.
 func (c *Client) chooseKernels(ctx context.Context, r *Request) error {
 	if r.Needs.Class != 0 {
 		if level, err := c.Level(ctx); err != nil {
@@ -50,11 +50,14 @@ func (c *Client) chooseKernels(ctx context.Context, r *Request) error {
 		r.Needs.Features |= record.FeatureDeviceRequests
 	}
 	version, err := c.KernelVersion(ctx, r.Module)
+	if err != nil {
+		return err
+	}
 	if version > kernel.BaseVersion {
 		r.Needs.Features |= record.FeatureKernels6
 	}
 	if version >= 7 {
 		r.Needs.Features |= record.FeatureKernels7
 	}
-	return err
+	return c.chooseExactness(ctx, r)
 }

@@ -25,6 +25,8 @@ type Forecast struct {
 	// Check says which tasks can be checked, and HasParts whether a task can be checked without repeating all of it.
 	Check    record.CheckMode
 	HasParts bool
+	// Inexact is set if the job may use a device or kernels whose results differ from a CPU's. It then has no parts.
+	Inexact bool
 }
 
 // Forecast hashes the request's inputs and asks whether the job would be accepted. Nothing is uploaded or charged.
@@ -42,7 +44,8 @@ func (c *Client) Forecast(ctx context.Context, r Request) (f Forecast, _ error) 
 	})
 	terms := c.terms(r, c.Gateway())
 	f.MaxTotal, f.Limits = terms.MaxTotal, terms.Limits
-	f.Check, f.HasParts = terms.Check, terms.HasParts()
+	f.Inexact = asksForInexactMath(r.Args) || terms.HasEvidence() && usesDevice(r.Module) && !terms.IsExact()
+	f.Check, f.HasParts = terms.Check, terms.HasParts() && !f.Inexact
 	return f, err
 }
 

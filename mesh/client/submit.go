@@ -67,6 +67,9 @@ type Request struct {
 	// Verify has every task recomputed before the job ends, which doubles its price. Otherwise a sample of the tasks is
 	// checked at no charge, unless the job has Secrets, NoRetention or the audit mode none.
 	Verify bool
+	// Exact runs the job only on devices that compute the same bits as a CPU. Otherwise another device may get the job
+	// if no exact one matches, or if the job asks for inexact math.
+	Exact bool
 	// Delegates lists the standby gateways, which store a copy of the job's data and take over if its gateway fails.
 	// Nil means up to two other gateways, or none in a mesh below record.LevelFailover.
 	Delegates []record.NodeID
@@ -168,6 +171,11 @@ func (c *Client) quoteRequest(ctx context.Context, r Request) (ids []record.Node
 	if err := cmp.Or(c.checkNeeds(ctx, r), c.checkVerify(ctx, r)); err != nil {
 		return nil, q, err
 	}
+	return c.quoteOfTerms(r)
+}
+
+// quoteOfTerms is like quoteRequest for a request whose features have been chosen.
+func (c *Client) quoteOfTerms(r Request) (ids []record.NodeID, q wire.QuoteRequest, err error) {
 	if ids, err = c.gatewaysFor(r.Needs); err != nil {
 		return nil, q, err
 	}

@@ -41,6 +41,7 @@ const (
 	LacksBadge                      // The node lacks the badge that the job or its tier requires.
 	WeakIsolation                   // The node's isolation grade is below the job's.
 	NotListed                       // Neither the node nor its owner is among the job's providers.
+	Inexact                         // The job needs an exact device, and the node has one that has not proved to be.
 )
 
 var reasons = [...]string{Stale: "stale-advert", WrongNode: "node", WrongRegion: "region", WrongTier: "tier",
@@ -49,7 +50,7 @@ var reasons = [...]string{Stale: "stale-advert", WrongNode: "node", WrongRegion:
 	Declined:   "declined",
 	OtherOffer: "other-offer", Avoided: "avoided", Busy: "busy", Later: "later", Outdated: "outdated",
 	TooFewGPUs: "gpus", Untested: "untested", Untestable: "untestable", Refuted: "refuted", LacksBadge: "badge",
-	WeakIsolation: "isolation", NotListed: "provider"}
+	WeakIsolation: "isolation", NotListed: "provider", Inexact: "inexact"}
 
 // String returns the reason's name.
 func (r Reason) String() string {
@@ -108,7 +109,9 @@ func assess(t *Task, c *Candidate, now record.Millis, p record.Params) (s reason
 	s.add(Untested, c.LosesRent(p.Rent) && NeedsFullRent(&t.Terms))
 	s.add(TooFar, !t.Nearby.Allows(c.ID))
 	s.add(Unreliable, need.Reliability > 0 && c.Standing.Reliability() < need.Reliability)
-	s.add(Outdated, t.requires()&c.lacks() != 0)
+	lacking := t.requires() & c.lacks()
+	s.add(Outdated, lacking&^record.FeatureExact != 0)
+	s.add(Inexact, lacking&record.FeatureExact != 0)
 	s.add(Stale, a.Expires <= now)
 	only := need.Node != record.NodeID{}
 	s.add(WrongNode, only && c.ID != need.Node)

@@ -219,6 +219,8 @@ func (n *census) describeReason(r Reason, nodes int) string {
 		return one("has", "have") + " a window long enough later"
 	case Outdated:
 		return "must upgrade meshctl to run this job"
+	case Inexact:
+		return one("has", "have") + " not passed the self-test for exact results"
 	case Untested, Untestable, Refuted, LacksBadge, WeakIsolation, NotListed:
 		return one(n.describeTrust(r))
 	case Declined:

@@ -158,6 +158,20 @@ func (cheat Cheat) Start(ctx context.Context) (*sandbox.Process, error) {
 	return worker.InProcessWith(ctx, cheat.Open)
 }
 
+// StartAsGPU is like Start for a device that says that it is not a CPU.
+func (cheat Cheat) StartAsGPU(ctx context.Context) (*sandbox.Process, error) {
+	return worker.InProcessWith(ctx, func(_ string, quota uint64) (*gpu.Device, error) {
+		return gpu.New(renamedBackend{cheat.Backend(quota)}, quota), nil
+	})
+}
+
+type renamedBackend struct{ gpu.Backend }
+
+// Info implements gpu.Backend.
+func (renamedBackend) Info() kernel.Info {
+	return kernel.Info{Model: "test", Backend: "test", VRAM: 1 << 30}
+}
+
 // A cheatingBackend passes each call to a Cheat. It assumes one run at a time, which frees its buffers when it ends.
 type cheatingBackend struct {
 	gpu.Backend

@@ -10,6 +10,8 @@ import (
 
 // A Forger is a provider that lies about what its worker has done.
 type Forger struct {
+	// Trace changes what each run traces, unless it is nil.
+	Trace func(*sandbox.Tracing)
 	// Result changes the result of each run, unless it is nil.
 	Result func(*sandbox.Result)
 	// Request returns a request that the provider adds to a service after each of the tenant's, unless it is nil. The
@@ -62,6 +64,11 @@ func relay(from, to *frame.Conn, send sendFunc) {
 }
 
 func (f Forger) toWorker(c *frame.Conn, x frame.Frame) error {
+	var spec sandbox.Spec
+	if x.Type == frame.TypeStart && f.Trace != nil && x.Into(&spec) == nil && spec.Trace != nil {
+		f.Trace(spec.Trace)
+		return c.Send(x.Type, x.Run, spec)
+	}
 	var q frame.Request
 	if x.Type != frame.TypeRequest || f.Request == nil || x.Into(&q) != nil {
 		return sendUnchanged(c, x)

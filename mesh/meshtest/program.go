@@ -19,6 +19,9 @@ type Program struct {
 	List  []kernel.Command
 	Steps int
 	Pause time.Duration
+	// Serves makes the module a service without snapshots. It submits List for each request, and responds with the
+	// buffer's bytes.
+	Serves bool
 }
 
 // adderLength is the number of values in each of an Adder's two vectors.
@@ -58,34 +61,56 @@ func (a Program) Wasm() []byte {
 		return slices.Concat(sized([]byte(module)), sized([]byte(name)), []byte{0, t})
 	}
 	const wasi, device = "wasi_snapshot_preview1", "mesh_gpu_v1"
+	types := [][]byte{function(i32), function(i32, i32, i32, i32, i32), function(i32, i64),
+		function(i32, i32, i64, i32, i32), function(i64, i32, i32)}
+	imports := [][]byte{imported(wasi, "poll_oneoff", 1), imported(wasi, "fd_write", 1), imported(device, "alloc", 2),
+		imported(device, "write", 3), imported(device, "read", 3), imported(device, "submit", 4)}
+	name, code := "step", a.step()
+	if a.Serves {
+		types[0] = []byte{0x60, 0, 0}
+		types = append(types, function(i32, i32, i32), []byte{0x60, 2, i32, i32, 0})
+		imports[0], imports[1] = imported("mesh_job_v1", "next_request", 5), imported("mesh_job_v1", "respond", 6)
+		name, code = "_start", a.serve()
+	}
 	return slices.Concat([]byte("\x00asm\x01\x00\x00\x00"),
-		section(1, function(i32), function(i32, i32, i32, i32, i32), function(i32, i64), function(i32, i32, i64, i32, i32),
-			function(i64, i32, i32)),
-		section(2, imported(wasi, "poll_oneoff", 1), imported(wasi, "fd_write", 1), imported(device, "alloc", 2),
-			imported(device, "write", 3), imported(device, "read", 3), imported(device, "submit", 4)),
+		section(1, types...), section(2, imports...),
 		section(3, []byte{0}),
 		section(5, []byte{0, byte(len(memory)>>16 + 1)}),
-		section(7, append(sized([]byte("step")), 0, 6), append(sized([]byte("memory")), 2, 0)),
-		section(10, sized(append([]byte{0}, a.step()...))),
+		section(7, append(sized([]byte(name)), 0, 6), append(sized([]byte("memory")), 2, 0)),
+		section(10, sized(append([]byte{0}, code...))),
 		section(11, slices.Concat([]byte{0, 0x41, 0, 0x0b}, sized(memory))))
+}
+
+func longNumber(n int) []byte { return append([]byte{i64}, signed(int64(n))...) }
+
+// invoke returns the instructions that call a function and drop its result.
+func invoke(f byte, args ...[]byte) []byte { return append(slices.Concat(args...), call, f, drop) }
+
+// serve returns the body of a service's function _start.
+func (a Program) serve() []byte {
+	const receive, answer, alloc, write, read, submit = 0, 1, 2, 3, 4, 5
+	size := 4 * len(a.Data)
+	return slices.Concat(
+		invoke(alloc, longNumber(size)), invoke(write, number(1), longNumber(0), number(textAddr), number(size)), []byte{loop, none},
+		invoke(receive, number(0), number(textAddr)),
+		invoke(submit, number(textAddr+size), number(len(a.List))),
+		invoke(read, number(1), longNumber(0), number(textAddr), number(size)),
+		number(textAddr), number(size), []byte{call, answer, i32, 1, brIf, 0, end, end})
 }
 
 // step returns the body of the step function.
 func (a Program) step() []byte {
 	const poll, print, alloc, write, read, submit, i64Eqz = 0, 1, 2, 3, 4, 5, 0x50
-	c32 := func(n int) []byte { return append([]byte{i32}, signed(int64(n))...) }
-	c64 := func(n int) []byte { return append([]byte{i64}, signed(int64(n))...) }
-	invoke := func(f byte, args ...[]byte) []byte { return append(slices.Concat(args...), call, f, drop) }
-	done, size := append(c32(counterAddr), load, 3, 0), 4*len(a.Data)
+	done, size := append(number(counterAddr), load, 3, 0), 4*len(a.Data)
 	return slices.Concat(
-		done, []byte{i64Eqz, opIf, none}, invoke(alloc, c64(size)),
-		invoke(write, c32(1), c64(0), c32(textAddr), c32(size)), []byte{end},
-		invoke(submit, c32(textAddr+size), c32(len(a.List))),
-		invoke(poll, c32(subscriptionAddr), c32(eventAddr), c32(1), c32(resultAddr)),
-		c32(counterAddr), done, []byte{i64, 1, i64Add, store, 3, 0},
-		done, c64(a.Steps), []byte{i64Ne, opIf, none, i32, 1, opReturn, end},
-		invoke(read, c32(1), c64(0), c32(textAddr), c32(size)),
-		invoke(print, c32(1), c32(iovecAddr), c32(1), c32(resultAddr)), []byte{i32, 0, end})
+		done, []byte{i64Eqz, opIf, none}, invoke(alloc, longNumber(size)),
+		invoke(write, number(1), longNumber(0), number(textAddr), number(size)), []byte{end},
+		invoke(submit, number(textAddr+size), number(len(a.List))),
+		invoke(poll, number(subscriptionAddr), number(eventAddr), number(1), number(resultAddr)),
+		number(counterAddr), done, []byte{i64, 1, i64Add, store, 3, 0},
+		done, longNumber(a.Steps), []byte{i64Ne, opIf, none, i32, 1, opReturn, end},
+		invoke(read, number(1), longNumber(0), number(textAddr), number(size)),
+		invoke(print, number(1), number(iovecAddr), number(1), number(resultAddr)), []byte{i32, 0, end})
 }
 
 // BuildExample compiles a module of wasm-examples with the given -buildmode.

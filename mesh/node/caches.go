@@ -33,6 +33,9 @@ func (n *Node) freeCaches(context.Context, wire.Caller, wire.Ack) (wire.FreedRep
 	if n.checker != nil {
 		pools = append(pools, n.checker.Pool)
 	}
+	if n.checker != nil && n.checker.Meter != nil {
+		pools = append(pools, n.checker.Meter)
+	}
 	freed, err := freeCaches(n.blobs, since, pools)
 	return wire.FreedReply{Bytes: freed}, err
 }
@@ -49,7 +52,7 @@ func FreeCaches(dir string) (freed uint64, err error) {
 		return 0, err
 	}
 	var pools []*sandbox.Pool
-	for _, name := range []string{"workers", "checks", "audits"} {
+	for _, name := range []string{"workers", "checks", "bills", "audits"} {
 		pools = append(pools, sandbox.NewPool(sandbox.Config{Dir: filepath.Join(dir, name)}))
 	}
 	freed, err = freeCaches(blobs, time.Now().Add(time.Second), pools)

@@ -113,6 +113,53 @@ func TestSlowGatewayChecksIntervals(t *testing.T) {
 	}
 }
 
+// The gateway does not reach the place of the first commitment in the minute for which it tries the whole task.
+func TestRunWithoutCommitmentsIsOneInterval(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := newEvidenceMesh(t, meshtest.Call.Honest)
+		m.gateway.Each *= 10
+		omit := func(t *sandbox.Tracing) { t.Commit = false }
+		m.seller.Tamper(meshtest.Forger{Trace: omit}.Around(worker.InProcess))
+		p, _ := meshtest.Adder(300, 1)
+		job, price := m.settle(p)
+		if v := firstVerdict(t, m.c, job, 10*time.Minute); v.Result != record.CheckFailed || v.Refund != price {
+			t.Errorf("the check of a task of %v: %+v", price, v)
+		}
+	})
+}
+
+// The gateway computes 31 of the service's 50 requests in its minute, and then meters them all.
+func TestWholeBillOfAServiceIsChecked(t *testing.T) {
+	for name, tc := range map[string]struct {
+		lie  func(*sandbox.Result)
+		want record.CheckResult
+	}{
+		"honest":      {func(*sandbox.Result) {}, record.CheckPassed},
+		"more work":   {func(r *sandbox.Result) { r.Usage.Work += 5 * uint64(additionTime) }, record.CheckFailed},
+		"a tolerance": {func(r *sandbox.Result) { r.Trace.Tolerant = true }, record.CheckFailed},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				m := newEvidenceMesh(t, meshtest.Call.Honest)
+				m.seller.Tamper(meshtest.Forger{Result: tc.lie}.Around(worker.InProcess))
+				p, _ := meshtest.Adder(0, 1)
+				p.Serves = true
+				job := submit(t, m.c, client.Request{Module: p.Wasm(), Service: true, MaxPrice: meshtest.Price})
+				until(t, m.c, job, wire.Leased)
+				time.Sleep(time.Second)
+				for range 50 {
+					orFatal(m.c.Call(t.Context(), job, nil))(t)
+				}
+				must(t, m.c.Cancel(t.Context(), job))
+				v, calls := firstVerdict(t, m.c, job, 10*time.Minute), m.gateway.Calls.Load()
+				if v.Result != tc.want || tc.want.Refunds() && (calls >= 50 || v.Refund == 0) {
+					t.Errorf("after %d kernel calls, the verdict is %+v", calls, v)
+				}
+			})
+		})
+	}
+}
+
 // The provider is away when the gateway asks for its states, and has restarted when it returns.
 func TestPayIsHeldUntilTheEvidenceArrives(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

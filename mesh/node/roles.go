@@ -51,12 +51,19 @@ func (n *Node) openChecker() error {
 	if !n.cfg.Gateway && !n.cfg.Keeper {
 		return nil
 	}
-	pool := sandbox.NewPool(sandbox.Config{
-		Start: n.cfg.Workers.Start, Device: "cpu", CPUMemory: n.cfg.CheckMemory, Dir: filepath.Join(n.cfg.Dir, "checks"),
-		Memory: max(n.cfg.Workers.Memory, 2<<30), Spares: -1, Slots: 2, Log: n.cfg.Log,
-	})
+	newPool := func(device, dir string) *sandbox.Pool {
+		pool := sandbox.NewPool(sandbox.Config{
+			Start: n.cfg.Workers.Start, Device: device, CPUMemory: n.cfg.CheckMemory, Dir: filepath.Join(n.cfg.Dir, dir),
+			Memory: max(n.cfg.Workers.Memory, 2<<30), Spares: -1, Slots: 2, Log: n.cfg.Log,
+		})
+		n.runs = append(n.runs, pool.Run)
+		return pool
+	}
+	pool := newPool("cpu", "checks")
 	n.checker = &check.Runner{Pool: pool, Blobs: n.blobs, Params: n.mesh.Value.Params, Bundled: n.cfg.Bundled}
-	n.runs = append(n.runs, pool.Run)
+	if n.cfg.Gateway {
+		n.checker.Meter = newPool(auditor.Device, "bills")
+	}
 	if !n.cfg.Keeper {
 		return nil
 	}

@@ -103,6 +103,9 @@ func (p *Provider) signBids(
 	gateway record.NodeID, q wire.Solicitation, u accessKind, ttl record.Millis,
 ) (wire.BidReply, error) {
 	var rep wire.BidReply
+	if q.Job.Value.IsExact() && p.hasInexactGPU(q) { // The gateway's advert may be from before a device failed.
+		return wire.BidReply{}, wire.Refuse(wire.Unavailable, "bid: a device has yet to pass its self-test")
+	}
 	if u == forSale {
 		if p.awaitsEvidenceSlot() {
 			return wire.BidReply{}, errEvidenceFirst()

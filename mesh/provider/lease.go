@@ -328,7 +328,8 @@ func (p *Provider) execute(ctx context.Context, l *lease, q wire.StartRequest) (
 		return wire.LeaseEvent{}, lost(err)
 	}
 	r := p.receipt(l, run, body, res)
-	r.Outputs, r.Relaxed = blob.Sum(sealed), res.Usage.Relaxed && p.meshLevel(life, l) >= record.LevelDevices
+	r.Outputs = blob.Sum(sealed)
+	r.Relaxed = isRelaxed(res) && (l.job.Value.HasEvidence() || p.meshLevel(life, l) >= record.LevelDevices)
 	if r.Usage = run.billedUsage(res, body, interrupted); interrupted != nil {
 		r.End = record.NodeLost
 	}

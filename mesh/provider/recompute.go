@@ -112,9 +112,8 @@ func (p *Provider) holdForRecompute(
 func (p *Provider) signCall(q wire.RecomputeRequest, got *wire.Recomputed) error {
 	a, device := got.Answer, q.Lease.Value.Bid.Value.Device
 	op := kernel.Op(a.Kernel)
-	onCPU := kernel.Info{Backend: device.Backend, Simulated: device.Simulated}.OnCPU()
 	if q.Probe.Open == 0 || kernel.Find(op) == nil || q.Devices != q.Lease.Value.Bid.Value.Devices() ||
-		!onCPU && !(sandbox.KernelsOf(q.Job.Value).IsExact(op) && p.isExact(q.Devices)) {
+		!isCPU(device) && !(sandbox.KernelsOf(q.Job.Value).IsExact(op) && p.isExact(q.Devices)) {
 		return nil
 	}
 	call, err := record.Sign(p.cfg.Key, record.KernelCall{

@@ -69,7 +69,7 @@ func (p *Provider) stage(
 	if err != nil {
 		return r, s, err
 	}
-	s.Record, s.Every, s.Limits.VRAM, s.Trace = body.Record, uint64(p.cfg.SaveEvery), l.vram, p.tracing(l)
+	s.Record, s.Every, s.Limits.VRAM, s.Trace = body.Record, uint64(p.cfg.SaveEvery), l.vram, p.tracing(l, body)
 	s.MaxSnapshot = p.snapshotRoom(l)
 	// A service waits for requests within its steps, and the ranks of a pool wait for each other. The gateway lets
 	// rank 0 of an elastic pool finish its step before it stops the others.

@@ -99,6 +99,27 @@ func (p *Provider) wrongKernelProblems() (all []wire.Problem) {
 	return all
 }
 
+// hasInexactGPU reports whether a solicitation names a device other than a CPU that has not passed its self-test.
+func (p *Provider) hasInexactGPU(q wire.Solicitation) bool {
+	var named record.DeviceSet
+	for _, set := range q.Devices {
+		named |= set
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for i := range cmp.Or(named, record.FirstDevice).All() {
+		if i < len(p.devices) && !p.devices[i].health.exact && !isCPU(p.devices[i].info) {
+			return true
+		}
+	}
+	return false
+}
+
+// isCPU reports whether a device runs the CPU's kernels, which define what is exact.
+func isCPU(d record.Device) bool {
+	return kernel.Info{Backend: d.Backend, Simulated: d.Simulated}.OnCPU()
+}
+
 // features returns the features that the provider advertises.
 func (p *Provider) features() record.Features {
 	p.mu.Lock()

@@ -4,20 +4,26 @@ import (
 	"slices"
 
 	"idlemesh/ledger/record"
+	"idlemesh/mesh/internal/taskspec"
 	"idlemesh/sandbox"
 	"idlemesh/sandbox/trace"
 )
 
 // tracing returns how a lease's run commits to its results, or nil if the job is never checked.
-func (p *Provider) tracing(l *lease) *sandbox.Tracing {
-	if l.job.Value.Check == record.Unchecked {
+func (p *Provider) tracing(l *lease, body record.Body) *sandbox.Tracing {
+	job := l.job.Value
+	if job.Check == record.Unchecked {
 		return nil
 	}
-	job := l.job.Value
-	return &sandbox.Tracing{
-		Inexact: !p.isExact(l.devices), NoCheckpoints: job.Check == record.CheckAll,
-		Parts: job.HasParts(), Commit: job.HasEvidence(),
-	}
+	t := taskspec.Tracing(job, body)
+	t.Inexact = !job.IsExact() && !p.isExact(l.devices)
+	t.NoCheckpoints = job.Check == record.CheckAll
+	return t
+}
+
+// isRelaxed reports whether a lease's results may differ from those of a CPU.
+func isRelaxed(res sandbox.Result) bool {
+	return res.Usage.Relaxed || res.Trace != nil && res.Trace.Tolerant
 }
 
 // isExact reports whether all of the devices have passed their self-test.

@@ -17,6 +17,13 @@ func roundingError(op kernel.Op) float32 {
 	return 0x1p-16
 }
 
+func largestRoundingError(cmds []kernel.Command) (largest float32) {
+	for i := range cmds {
+		largest = max(largest, roundingError(cmds[i].Op))
+	}
+	return largest
+}
+
 // submitPerturbed runs a command list of a control run, and perturbs the result of each command. As in submitProbed, the
 // guest cannot tell that the list was split.
 func (t *tracer) submitPerturbed(cmds []kernel.Command) (ev kernel.Event, err error) {
@@ -44,10 +51,11 @@ func (t *tracer) perturb(c *kernel.Command, call uint64, buf []byte) (err error)
 	if size == 0 || types[0] != kernel.F32 {
 		return nil
 	}
+	seed := call<<32 + uint64(t.again.ControlSeed) // Offsets are multiples of the buffer's size.
 	for off := uint64(0); off < sizes[0] && err == nil; off += uint64(len(buf)) {
 		p := buf[:min(uint64(len(buf)), sizes[0]-off)]
 		if err = device.Read(c.Dst.Buffer, c.Dst.Offset+off, p); err == nil {
-			trace.Perturb(p, call<<32+off, size)
+			trace.Perturb(p, seed+off, size)
 			err = device.Write(c.Dst.Buffer, c.Dst.Offset+off, p)
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"idlemesh/gpu/kernel"
+	"idlemesh/sandbox"
 	"idlemesh/sandbox/trace"
 )
 
@@ -67,7 +68,7 @@ func (d tracedDevice) Read(b kernel.Buffer, off uint64, p []byte) error {
 	switch {
 	case err != nil:
 	case !t.pending.Tolerant:
-		t.fold(p[:min(len(p), sampleSize)])
+		t.traceExactRead(p)
 	case t.again == nil:
 		t.record(trace.Read, p)
 	case t.pastCut():
@@ -84,6 +85,27 @@ func (d tracedDevice) Read(b kernel.Buffer, off uint64, p []byte) error {
 		_ = d.Accelerator.Write(b, off, p)
 	}
 	return err
+}
+
+// traceExactRead adds a device read to a trace that is not tolerant. See sandbox.Tracing.Reads.
+func (t *tracer) traceExactRead(p []byte) {
+	t.fold(p[:min(len(p), sampleSize)])
+	onlyMeters := t.recomputes() && t.again.OnlyMeter
+	switch {
+	case !t.r.spec.Trace.Reads || t.pastCut():
+	case len(p) > sampleSize:
+		t.r.constrained = t.r.constrained || onlyMeters
+	case t.again == nil:
+		t.record(trace.Read, p)
+	default:
+		recorded := t.required(trace.Read)
+		if onlyMeters {
+			copy(p, recorded)
+		}
+		if !bytes.Equal(recorded, p) {
+			t.r.stop(sandbox.Cancelled, "a device read differs from the one in the trace")
+		}
+	}
 }
 
 // Submit implements Accelerator.
@@ -118,16 +140,27 @@ func (d tracedDevice) Submit(cmds []kernel.Command) (ev kernel.Event, err error)
 func (t *tracer) relaxIfInexact(cmds []kernel.Command) {
 	version := t.r.spec.Kernels
 	inexact := func(op kernel.Op) bool { return version.Has(op) && !version.IsExact(op) }
-	if t.again != nil && t.again.Exact && !t.inexactOps {
-		t.inexactOps = indexOfOp(cmds, inexact) >= 0
-	}
 	switch {
-	case t.pending.Tolerant:
 	case t.again != nil:
-		_, t.pending.Tolerant = t.recorded(trace.Relax)
+		t.followRelaxation(cmds, indexOfOp(cmds, inexact) >= 0)
+	case t.pending.Tolerant:
 	case !t.r.gpu.onCPU() && (t.r.spec.Trace.Inexact || indexOfOp(cmds, inexact) >= 0):
 		t.pending.Tolerant = true
 		t.record(trace.Relax, nil)
+	}
+}
+
+// followRelaxation makes a recomputation tolerant where the earlier run has become so, if it had the right to.
+func (t *tracer) followRelaxation(cmds []kernel.Command, hasInexactOp bool) {
+	t.inexactOps = t.inexactOps || hasInexactOp
+	if !t.pending.Tolerant {
+		_, t.pending.Tolerant = t.recorded(trace.Relax)
+		if t.pending.Tolerant && t.again.ExactDevice && !hasInexactOp {
+			t.r.stop(sandbox.Cancelled, "the trace claims a tolerance for exact kernels on an exact device")
+		}
+	}
+	if t.pending.Tolerant {
+		t.comparison.NoteRounding(largestRoundingError(cmds))
 	}
 }
 

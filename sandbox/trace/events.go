@@ -30,7 +30,7 @@ const (
 	Info                    // the description of the device, if it has changed
 	Refusal                 // the error of an allocation
 	Relax                   // no data; it sets State.Tolerant
-	Read                    // the bytes of a device read, in a tolerant trace
+	Read                    // the bytes of a device read, in a tolerant trace or in that of a service
 	Sample                  // float32 results of a kernel, in a tolerant trace
 
 	// The following events are not inputs. They are claims, which a recomputation compares with its own results.

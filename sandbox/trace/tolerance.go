@@ -33,6 +33,16 @@ type Deviation struct {
 	// Sketch is a count sketch of the recomputed values. It gives the distance between two recomputations without either
 	// having to store its values.
 	Sketch [1 << sketchBits]float64 `cbor:"3,keyasint"`
+	// Rounding is set in one group, by NoteRounding.
+	Rounding float32 `cbor:"4,keyasint,omitempty"`
+}
+
+// NoteRounding records that the run has a kernel whose results a control run perturbs by the given relative error.
+func (c Comparison) NoteRounding(size float32) {
+	if d := c[exactValues]; size > d.Rounding {
+		d.Rounding = size
+		c[exactValues] = d
+	}
 }
 
 // AddMismatch records a difference that no rounding explains.
@@ -117,9 +127,9 @@ func mix(x uint64) uint64 {
 	return x ^ x>>31
 }
 
-// A group's distance may be the sum of a share of its norm, a multiple of the control run's drift, and a floor.
+// A group's distance may be the sum of a few roundings of its norm, a multiple of the control run's drift, and a floor.
 const (
-	tolerance = 0.05
+	roundings = 4
 
 	floatDrift = 3
 	floatFloor = 1e-6 // A device may flush tiny values to zero.
@@ -133,6 +143,7 @@ const (
 // if the result is at most 1. The control is the Comparison of a recomputation with perturbed rounding, and shows how
 // much the task itself amplifies rounding errors. It may be nil, and can only lower the result.
 func (c Comparison) Excess(control Comparison) (worst float64) {
+	tolerance := roundings * float64(c[exactValues].Rounding)
 	for g, d := range c {
 		var drift float64
 		if other, ok := control[g]; ok {

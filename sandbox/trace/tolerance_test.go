@@ -16,12 +16,13 @@ func TestFloatsAreComparedByReadSize(t *testing.T) {
 		weights []byte
 		within  bool
 	}{
-		"close":     {encode[float32](1.01, 2), true},
-		"far":       {encode[float32](1.2, 2), false},
+		"close":     {encode[float32](1.0001, 2), true},
+		"far":       {encode[float32](1.001, 2), false},
 		"NaN":       {encode(float32(math.NaN()), 2), false},
 		"truncated": {encode[float32](1), false},
 	} {
 		c := Comparison{}
+		c.NoteRounding(0x1p-16)
 		for step := range uint64(1000) {
 			c.AddRead(step, encode[float32](5), encode[float32](5))
 		}
@@ -36,7 +37,7 @@ func TestTokensMayDifferAsInTheControlRun(t *testing.T) {
 	for _, tc := range []struct {
 		wrong, wrongInControl int32
 		within                bool
-	}{{50, 0, true}, {100, 0, false}, {1000, 1000, true}, {3500, 1000, false}} {
+	}{{5, 0, true}, {10, 0, false}, {1000, 1000, true}, {3500, 1000, false}} {
 		c, control := Comparison{}, Comparison{}
 		for i := range int32(tokens) {
 			token := func(wrong int32) []byte {

@@ -37,6 +37,7 @@ class JobOptions(TypedDict, total=False):
     max_preemptions: int
 
     verify: bool
+    exact: bool
     min_reliability: float
     badge: Literal["verified", "silver", "gold"]
     isolation: Literal["standard", "strict"]

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"idlemesh/ledger/record"
+	"idlemesh/mesh/internal/taskspec"
 	"idlemesh/sandbox/snapshot"
 	"idlemesh/sandbox/trace"
 )
@@ -54,6 +55,16 @@ func (r *Runner) Intervals(c Claim, origin record.Blob) ([]Interval, error) {
 		return list[1:], nil
 	}
 	return list, nil
+}
+
+// MustCommit reports whether a task's run commits to its states if it lasts long enough.
+func (r *Runner) MustCommit(run Run, c Claim) bool {
+	job := run.Job.Value
+	if !job.HasEvidence() || c.Trace.Tolerant && !job.IsExact() {
+		return false
+	}
+	module, err := r.module(run.Body)
+	return err == nil && taskspec.ExportsStep(module)
 }
 
 func (r *Runner) workAt(c trace.Commitment) record.Work {
@@ -210,7 +221,7 @@ func (r *Runner) Reproduce(ctx context.Context, run Run, step uint64) (state rec
 	var wait func() error
 	run.snapshot, wait = storeEncrypted(ctx, r.Blobs, &state)
 	run.endAt(step)
-	got, _, err := r.execute(ctx, run, false)
+	got, _, err := r.execute(ctx, run)
 	if err == nil && got.Trace.Constrained && got.Trace.Committed.Step != step {
 		err = errors.New("reproduce: the node is short of memory")
 	}

@@ -21,6 +21,16 @@ func TestHonestRunsPass(t *testing.T) {
 	}
 }
 
+// Slow: This campaign recomputes many random runs, and some of them several times.
+func TestHonestInexactRunsPass(t *testing.T) {
+	b, rng := inexactBench(t, rounding(1)), rand.New(rand.NewPCG(1, 1))
+	for i := range *honestRuns {
+		if v := b.judge(t.Context(), b.body(randomProgram(rng, exactOps...)), nil); v.Result != record.CheckClose {
+			t.Errorf("run %d: %+v", i, v)
+		}
+	}
+}
+
 // Slow: This campaign recomputes a segment of many random runs.
 func TestHonestSegmentsPass(t *testing.T) {
 	b, rng := newPartsBench(t, worker.InProcess), rand.New(rand.NewPCG(1, 1))

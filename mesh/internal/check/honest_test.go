@@ -9,7 +9,6 @@ import (
 	"strings"
 	"testing"
 
-	"idlemesh/gpu"
 	"idlemesh/gpu/kernel"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/blob"
@@ -231,21 +230,6 @@ func TestInterruptedRunsPass(t *testing.T) {
 	}
 }
 
-// asGPU returns workers whose device has the given fault, and says that it is not a CPU.
-func asGPU(cheat meshtest.Cheat) sandbox.StartFunc {
-	return func(ctx context.Context) (*sandbox.Process, error) {
-		return worker.InProcessWith(ctx, func(_ string, quota uint64) (*gpu.Device, error) {
-			return gpu.New(renamed{cheat.Backend(quota)}, quota), nil
-		})
-	}
-}
-
-type renamed struct{ gpu.Backend }
-
-func (r renamed) Info() kernel.Info {
-	return kernel.Info{Model: "test", Backend: "test", VRAM: 1 << 30}
-}
-
 func TestInexactDeviceIsComparedWithinATolerance(t *testing.T) {
 	rounds := meshtest.ModelCheats()["noise"]
 	skips := meshtest.Cheat(func(meshtest.Call) error { return nil })
@@ -260,7 +244,7 @@ func TestInexactDeviceIsComparedWithinATolerance(t *testing.T) {
 		"an exact device rounds differently":   {rounds, false, kernel.Gemm, record.CheckFailed},
 		"a relaxed kernel":                     {meshtest.Call.Honest, false, kernel.GemmFast, record.CheckClose},
 	} {
-		b := newBench(t, asGPU(tc.cheat))
+		b := newBench(t, tc.cheat.StartAsGPU)
 		b.tracing.Inexact = tc.inexact
 		if v := b.judge(t.Context(), b.body(randomProgram(rand.New(rand.NewPCG(3, 3)), tc.op)), nil); v.Result != tc.want {
 			t.Errorf("%s: %+v, want %v", name, v, tc.want)

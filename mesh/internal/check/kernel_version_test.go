@@ -20,7 +20,7 @@ func TestBackwardKernelsHaveAToleranceOnlyBeforeVersion6(t *testing.T) {
 		"another rounding in version 6": {rounding(1), record.FeatureKernels6, record.CheckFailed},
 		"the same bits in version 6":    {meshtest.Call.Honest, record.FeatureKernels6, record.CheckPassed},
 	} {
-		b := newBench(t, asGPU(tc.device))
+		b := newBench(t, tc.device.StartAsGPU)
 		b.mode, b.features = record.CheckAll, tc.features
 		p := randomProgram(rand.New(rand.NewPCG(3, 3)), kernel.SoftmaxBack)
 		if v := b.judge(t.Context(), b.body(p), nil); v.Result != tc.want {
@@ -39,7 +39,7 @@ func TestNewKernelRunsOnlyInItsVersion(t *testing.T) {
 	}}}
 	for features, want := range map[record.Features]int{0: 0, record.FeatureKernels6: 1} {
 		calls := 0
-		b := newBench(t, asGPU(func(c meshtest.Call) error { calls++; return c.Honest() }))
+		b := newBench(t, meshtest.Cheat(func(c meshtest.Call) error { calls++; return c.Honest() }).StartAsGPU)
 		b.features = features
 		if v := b.judge(t.Context(), b.body(p), nil); v.Result != record.CheckPassed || calls != want {
 			t.Errorf("features %#x: %d kernel calls, want %d: %+v", features, calls, want, v)

@@ -21,11 +21,13 @@ import (
 	"idlemesh/sandbox/trace"
 )
 
-// A Runner recomputes tasks in a pool's workers. All fields but Bundled are required.
+// A Runner recomputes tasks in a pool's workers. Pool, Blobs and Params are required.
 type Runner struct {
 	Pool   *sandbox.Pool
 	Blobs  *blob.Store
 	Params record.Params
+	// Meter has workers whose device computes nothing. See Runner.CheckBill.
+	Meter *sandbox.Pool
 	// Bundled returns a module that comes with this release, by name. See Runner.CheckParts.
 	Bundled func(ctx context.Context, name string) ([]byte, error)
 }
@@ -45,6 +47,8 @@ type Run struct {
 	Limit   time.Duration // zero means Timeout
 
 	fromCommitment, toCommitment bool      // see sandbox.Recompute
+	onlyMeter                    bool      // see sandbox.Recompute
+	control                      uint32    // the number of a control run, from 1
 	snapshot                     io.Writer // receives a snapshot of the state at the trace's cut, unless it is nil
 }
 
@@ -72,29 +76,39 @@ func (r *Runner) Recompute(ctx context.Context, run Run) (wire.Recomputed, error
 	return got, err
 }
 
-// measure recomputes a task, and returns the trace.Comparison.Excess of a tolerant one. Only a task that is outside the
-// fixed tolerance costs a control run.
+// maxControls is the most control runs of a task. One may by chance move a single value less than an honest device has.
+const maxControls = 3
+
+// measure recomputes a task, and returns the trace.Comparison.Excess of a tolerant one. Only a task that differs by more
+// than a few roundings costs control runs.
 func (r *Runner) measure(ctx context.Context, run Run) (_ wire.Recomputed, excess float64, _ error) {
-	got, compared, err := r.execute(ctx, run, false)
-	var control trace.Comparison
-	if err == nil && run.Probe.Last() == 0 && compared.Excess(nil) > 1 {
-		var again wire.Recomputed
-		if again, control, err = r.execute(ctx, run, true); err == nil && again.Trace.Steps != got.Trace.Steps {
-			err = fmt.Errorf("recompute: the control run has %d steps, want %d", again.Trace.Steps, got.Trace.Steps)
-		}
+	got, compared, err := r.execute(ctx, run)
+	excess = compared.Excess(nil)
+	if err != nil || run.Probe.Last() > 0 {
+		return got, excess, err
 	}
-	return got, compared.Excess(control), err
+	for run.control = 1; run.control <= maxControls && excess > 1; run.control++ {
+		again, control, err := r.execute(ctx, run)
+		if err != nil {
+			return got, excess, err
+		}
+		if again.Trace.Steps != got.Trace.Steps {
+			return got, excess, fmt.Errorf("recompute: the control run has %d steps, want %d",
+				again.Trace.Steps, got.Trace.Steps)
+		}
+		excess = min(excess, compared.Excess(control))
+	}
+	return got, excess, nil
 }
 
-func (r *Runner) execute(ctx context.Context, run Run, control bool) (got wire.Recomputed, _ trace.Comparison, _ error) {
+func (r *Runner) execute(ctx context.Context, run Run) (got wire.Recomputed, _ trace.Comparison, _ error) {
 	h := newHost(r.Blobs, run.Trace.Inline)
 	defer h.Files.Close()
 	s, err := r.spec(h, run)
 	if err != nil {
 		return got, nil, err
 	}
-	s.Trace.Recompute.Control = control
-	if run.snapshot != nil && !control {
+	if run.snapshot != nil && run.control == 0 {
 		const never = 1 << 62
 		s.Trace.Recompute.Save, s.Every, s.MaxSnapshot, h.snapshot = true, never, never, run.snapshot
 	}
@@ -103,7 +117,11 @@ func (r *Runner) execute(ctx context.Context, run Run, control bool) (got wire.R
 		h.opening, wait = storeEncrypted(ctx, r.Blobs, run.Opening)
 		defer func() { _ = wait() }() // A finding can do without its opening.
 	}
-	res, err := r.Pool.ExecuteOn(ctx, run.Worker, cmp.Or(run.Devices, record.FirstDevice), s, h)
+	pool := r.Pool
+	if run.onlyMeter {
+		pool = r.Meter
+	}
+	res, err := pool.ExecuteOn(ctx, run.Worker, cmp.Or(run.Devices, record.FirstDevice), s, h)
 	switch {
 	case err != nil || ctx.Err() != nil:
 		return got, nil, cmp.Or(err, context.Cause(ctx))
@@ -135,6 +153,8 @@ func (r *Runner) spec(h *host, run Run) (sandbox.Spec, error) {
 		Events: h.events(run.Trace), Cut: run.Trace.Cut, Steps: run.Trace.Steps,
 		Probe: run.Probe, Export: run.Opening != nil,
 		FromCommitment: run.fromCommitment, EndAtCommitment: run.toCommitment,
+		Control: run.control > 0, ControlSeed: run.control,
+		ExactDevice: run.Job.Value.IsExact(), OnlyMeter: run.onlyMeter,
 		// A snapshot does not say whether an inexact kernel came before it.
 		Exact: run.Job.Value.Check == record.CheckAll && run.Resume.Size == 0,
 	}
@@ -144,7 +164,8 @@ func (r *Runner) spec(h *host, run Run) (sandbox.Spec, error) {
 	if n := run.Job.Value.Needs.DeviceCount(); n > 1 {
 		s.Devices = uint8(n)
 	}
-	s.Trace = &sandbox.Tracing{Recompute: again, Parts: run.Job.Value.HasParts(), Commit: run.Job.Value.HasEvidence()}
+	s.Trace = taskspec.Tracing(run.Job.Value, run.Body)
+	s.Trace.Recompute = again
 	s.Limits.VRAM = run.VRAM
 	s.Limits.Wall = uint64(cmp.Or(run.Limit, Timeout(run.Job.Value)).Milliseconds())
 	s.Limits.Fuel = min(cmp.Or(s.Limits.Fuel, run.Fuel), run.Fuel)

@@ -32,7 +32,9 @@ func rounding(seed int) meshtest.Cheat {
 			at := func(i int) float64 { return float64(math.Float32frombits(binary.LittleEndian.Uint32(b[i:]))) }
 			var squares float64
 			for i := 0; i < len(b); i += 4 {
-				squares += at(i) * at(i)
+				if !math.IsNaN(at(i)) && !math.IsInf(at(i), 0) {
+					squares += at(i) * at(i)
+				}
 			}
 			rms := math.Sqrt(4 * squares / float64(len(b)))
 			for i := 0; i < len(b); i += 4 {
@@ -48,8 +50,20 @@ func skipAfter(calls int) meshtest.Cheat {
 	return skip.When(func(c meshtest.Call) bool { return c.Index > calls })
 }
 
+// offBy returns a device that gives the results of its last call of an Adder(10, 10) a relative error.
+func offBy(relative float32) meshtest.Cheat {
+	return meshtest.Cheat(func(c meshtest.Call) error {
+		return errors.Join(c.Honest(), c.Edit(false, func(b []byte) {
+			for element := range slices.Chunk(b, 4) {
+				value := math.Float32frombits(binary.LittleEndian.Uint32(element))
+				binary.LittleEndian.PutUint32(element, math.Float32bits(value*(1+relative)))
+			}
+		}))
+	}).When(func(c meshtest.Call) bool { return c.Index == 100 })
+}
+
 func inexactBench(t *testing.T, device meshtest.Cheat) *bench {
-	b := newBench(t, asGPU(device))
+	b := newBench(t, device.StartAsGPU)
 	b.tracing.Inexact = true
 	return b
 }
@@ -66,8 +80,9 @@ func TestTolerantTraceHidesNoCheat(t *testing.T) {
 		"no work after the last sample": {device: skipAfter(50), want: record.CheckSuspect},
 		"the trace is cut but not full": {device: skipAfter(0), forge: cutAtStart, want: record.CheckFailed},
 		"the manifest says exact":       {device: meshtest.Call.Honest, forge: hide, want: record.CheckFailed},
-		"a small error":                 {device: meshtest.FlipBit(5), want: record.CheckClose},
-		"a small error under verify":    {device: meshtest.FlipBit(5), mode: record.CheckAll, want: record.CheckSuspect},
+		"a rounding error":              {device: offBy(0x1p-20), want: record.CheckClose},
+		"an error of one percent":       {device: offBy(0.01), want: record.CheckSuspect},
+		"a small error under verify":    {device: offBy(0x1p-20), mode: record.CheckAll, want: record.CheckSuspect},
 		"no error under verify":         {device: meshtest.Call.Honest, mode: record.CheckAll, want: record.CheckClose},
 	} {
 		b := inexactBench(t, tc.device)
@@ -75,6 +90,19 @@ func TestTolerantTraceHidesNoCheat(t *testing.T) {
 		p, _ := meshtest.Adder(10, 10)
 		if v := b.judge(t.Context(), b.body(p), nil); v.Result != tc.want {
 			t.Errorf("%s: %+v, want %v", name, v, tc.want)
+		}
+	}
+}
+
+func TestExactJobHasToleranceOnlyForInexactKernels(t *testing.T) {
+	for op, want := range map[kernel.Op]record.CheckResult{
+		kernel.Gemm: record.CheckFailed, kernel.GemmFast: record.CheckClose,
+	} {
+		b := inexactBench(t, rounding(1))
+		b.features = record.ExactFeatures
+		p := randomProgram(rand.New(rand.NewPCG(3, 3)), op)
+		if v := b.judge(t.Context(), b.body(p), nil); v.Result != want {
+			t.Errorf("%s: %+v, want %v", kernel.Find(op).Name, v, want)
 		}
 	}
 }
@@ -103,7 +131,7 @@ func TestChaoticTaskIsNotSuspect(t *testing.T) {
 	sin.Params[0] = kernel.Sin
 	matmul := kernel.Command{Op: kernel.GemmFast, Dst: at(2), A: at(0), B: at(1), M: 16, N: 16, K: 16}
 	p.List = slices.Repeat([]kernel.Command{matmul, sin}, 50)
-	b := newBench(t, asGPU(rounding(1)))
+	b := newBench(t, rounding(1).StartAsGPU)
 	for _, b.mode = range []record.CheckMode{record.CheckSample, record.CheckAll} {
 		if v := b.judge(t.Context(), b.body(p), nil); v.Result != record.CheckClose {
 			t.Errorf("%v: %+v", b.mode, v)

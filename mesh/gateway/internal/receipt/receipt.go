@@ -152,6 +152,9 @@ func (c Run) CheckEvidence(r record.Receipt, m record.Manifest) error {
 		r.Usage.Billable() > 0 && !excused {
 		return Invalid(fmt.Sprintf("bills a task that ended as %v without a trace", r.End))
 	}
+	if c.Terms.HasEvidence() && m.Trace != nil && m.Trace.Tolerant && !r.Relaxed {
+		return Invalid("hides from the tenant that the result is not exact")
+	}
 	return nil
 }
 

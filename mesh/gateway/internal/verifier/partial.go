@@ -2,6 +2,7 @@ package verifier
 
 import (
 	"context"
+	"errors"
 	"math/rand/v2"
 	"time"
 
@@ -17,15 +18,18 @@ const (
 	briefPartialCheck = 5 * time.Minute
 )
 
-// A division says into which parts a task can be divided. It has at most one kind of them.
+// A division says into which parts a task can be divided.
 type division struct {
 	intervals []check.Interval
 	snapshots []record.Snapshot // from which the provider may reproduce the state of an interval
 	origin    record.Blob       // from which the first interval runs
+	// The mustCommit field is true if only a short run can lack commitments. Such a run is a single interval.
+	mustCommit bool
 
 	segments []check.Segment
 	byModule bool            // the module verifies requests or samples
 	outputs  []record.Output // which it compares with its own
+	metered  bool            // the bill can be verified without computing
 }
 
 // divide finds the parts of a case's task. A job with record.CheckAll has paid for whole checks.
@@ -35,11 +39,13 @@ func (v *Service) divide(c *checkCase, m record.Manifest) (d division, err error
 		return d, nil
 	case c.Job.Value.HasEvidence() && v.env.Level() >= record.LevelEvidence:
 		d.snapshots, d.origin = m.Snapshots, c.origin.Blob
+		d.mustCommit = v.runner.MustCommit(c.run, c.claim)
+		d.metered = !d.mustCommit && v.runner.CanMeter(c.run)
 		d.intervals, err = v.runner.Intervals(c.claim, d.origin)
 	default:
 		d.segments = check.Segments(c.claim.Receipt, v.runner.Stored(m.Snapshots), c.origin.Blob)
 	}
-	if len(d.intervals)+len(d.segments) == 0 {
+	if len(d.segments) == 0 {
 		d.byModule, d.outputs = v.runner.VerifiesParts(c.run, c.claim), m.Outputs
 	}
 	return d, err
@@ -54,18 +60,28 @@ func (v *Service) recomputeOrDraw(ctx context.Context, c *checkCase) *recomputat
 		return v.recompute(ctx, c, limit)
 	}
 	own := v.recompute(ctx, c, briefCheck)
-	switch d := c.division; {
-	case own.err == nil:
+	if own.err == nil {
 		return own
-	case c.committed:
-		return v.checkIntervals(ctx, c)
+	}
+	isOneInterval := c.division.mustCommit && !c.committed && own.timedOut && (!c.resumed || c.origin.Blob.Size > 0)
+	if isOneInterval {
+		c.division.intervals = []check.Interval{{Work: c.claim.Receipt.Usage.Work}}
+	}
+	if len(c.division.intervals) > 0 {
+		own = v.checkIntervals(ctx, c)
+		if own.verdict.Cause != check.TooLarge {
+			return own
+		}
+	}
 	// Another kind of part could neither confirm nor overrule a checker.
-	case (len(d.segments) > 0 || d.byModule) && !c.opinions[0].answered():
+	if !c.opinions[0].answered() {
 		parts := v.checkParts(ctx, c)
 		if parts.err == nil {
 			return parts
 		}
-		v.env.Log.Info("cannot check parts", "job", c.entry.Job.JobID(), "err", parts.err)
+		if !errors.Is(parts.err, errNoParts) {
+			v.env.Log.Info("cannot check parts", "job", c.entry.Job.JobID(), "err", parts.err)
+		}
 	}
 	if !own.timedOut {
 		return own
@@ -78,6 +94,9 @@ func (v *Service) recomputeOrDraw(ctx context.Context, c *checkCase) *recomputat
 	return v.recompute(ctx, c, limit)
 }
 
+var errNoParts = errors.New("the task has no parts")
+
+// checkParts examines a case's bill and its segments, requests or samples, as far as it has such.
 func (v *Service) checkParts(ctx context.Context, c *checkCase) *recomputation {
 	limit := briefPartialCheck
 	if v.tryLongSlot() {
@@ -85,14 +104,28 @@ func (v *Service) checkParts(ctx context.Context, c *checkCase) *recomputation {
 		limit = longPartialCheck
 	}
 	own := &recomputation{partial: true}
-	if d := c.division; d.byModule {
+	d := c.division
+	if d.metered {
+		verdict, err := v.runner.CheckBill(ctx, c.run, c.claim, limit)
+		if err != nil {
+			v.env.Log.Info("cannot check the bill", "job", c.entry.Job.JobID(), "err", err)
+		} else if verdict.Result.Rejects() {
+			own.verdict = verdict
+			return own
+		}
+	}
+	if !d.byModule && len(d.segments) == 0 {
+		own.err = errNoParts
+		return own
+	}
+	if d.byModule {
 		own.verdict, own.parts, own.err = v.runner.CheckParts(ctx, c.run, c.claim,
 			check.Draw{Outputs: d.outputs, Seed: rand.Uint64(), Limit: limit})
 		return own
 	}
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
-	segment, n := check.DrawSegment(c.division.segments, rand.Uint64N)
+	segment, n := check.DrawSegment(d.segments, rand.Uint64N)
 	own.parts = uint32(n)
 	own.verdict, own.err = v.runner.CheckSegment(ctx, c.run, c.claim, segment)
 	return own

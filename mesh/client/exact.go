@@ -1,0 +1,73 @@
+package client
+
+import (
+	"bytes"
+	"context"
+	"slices"
+	"strings"
+
+	"idlemesh/gpu/kernel"
+	"idlemesh/ledger/record"
+	"idlemesh/mesh/market"
+	"idlemesh/mesh/wire"
+)
+
+// usesDevice reports whether a Wasm module may import the functions of a device.
+func usesDevice(module []byte) bool { return bytes.Contains(module, []byte("mesh_gpu_v1")) }
+
+// chooseExactness restricts a job that computes on a device to exact ones, unless it asks for inexact math or too few
+// exact devices match. The tenant signs that choice, so no provider can claim a tolerance for itself.
+func (c *Client) chooseExactness(ctx context.Context, r *Request) error {
+	isForced := r.Exact || r.Verify
+	// A job that never goes to the open market runs on the tenant's own nodes, whatever they are.
+	allowsInexact := asksForInexactMath(r.Args) || r.Overflow < 0
+	if !r.Exact && (!usesDevice(r.Module) || allowsInexact && !isForced) {
+		return nil
+	}
+	switch level, err := c.Level(ctx); {
+	case err != nil:
+		return err
+	case level < record.LevelEvidence && r.Exact:
+		return &wire.Error{Code: wire.Invalid, Text: "--exact needs a mesh at feature level 7",
+			Next: "use --verify, or have the operator run meshctl mesh upgrade"}
+	case level < record.LevelEvidence:
+		return nil
+	}
+	exact := *r
+	exact.Needs.Features |= record.ExactFeatures
+	if isForced || !c.needsInexactDevices(ctx, exact) {
+		*r = exact
+	}
+	return nil
+}
+
+// asksForInexactMath reports whether a module's arguments set the flag -math of the bundled modules to an inexact value.
+func asksForInexactMath(args []string) bool {
+	math := kernel.ExactMath
+	for i, arg := range args {
+		name, value, hasValue := strings.Cut(arg, "=")
+		if !hasValue && i+1 < len(args) {
+			value = args[i+1]
+		}
+		if name == "-math" || name == "--math" {
+			_ = math.Set(value) // The module reports a wrong value.
+		}
+	}
+	return math != kernel.ExactMath
+}
+
+// needsInexactDevices reports whether a request for exact devices matches too few, while an inexact one would match.
+// Any error is left to the submission.
+func (c *Client) needsInexactDevices(ctx context.Context, r Request) bool {
+	ids, q, err := c.quoteOfTerms(r)
+	if err != nil {
+		return false
+	}
+	rep, err := wire.CallAny(ctx, c.picker, ids, wire.Quote, q)
+	needed := uint32(1)
+	if r.Pool {
+		needed = r.Shards
+	}
+	isInexact := func(x wire.Count) bool { return x.Why == market.Inexact.String() }
+	return err == nil && rep.Auction.Fit < needed && slices.ContainsFunc(rep.Auction.Others, isInexact)
+}

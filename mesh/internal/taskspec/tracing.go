@@ -1,0 +1,16 @@
+package taskspec
+
+import (
+	"bytes"
+
+	"idlemesh/ledger/record"
+	"idlemesh/sandbox"
+)
+
+// Tracing returns what a task's trace holds, on which its provider and its checkers must agree.
+func Tracing(job record.Job, body record.Body) *sandbox.Tracing {
+	return &sandbox.Tracing{Parts: job.HasParts(), Commit: job.HasEvidence(), Reads: job.HasEvidence() && body.Service}
+}
+
+// ExportsStep reports whether a Wasm module may export a function "step".
+func ExportsStep(module []byte) bool { return bytes.Contains(module, []byte("\x04step\x00")) }
