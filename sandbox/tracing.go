@@ -24,6 +24,9 @@ type Tracing struct {
 	Commit bool `cbor:"5,keyasint,omitempty"`
 	// Reads adds the small device reads to the events, so that the run can be metered again without its kernels.
 	Reads bool `cbor:"6,keyasint,omitempty"`
+	// Digests replaces the data of each request and response by its trace.Digest. A recomputation opens each request on
+	// its Host, by the name of that digest.
+	Digests bool `cbor:"7,keyasint,omitempty"`
 }
 
 // A Recompute describes the earlier run that a run repeats. It leaves out that run's hash chain, so the only way to
@@ -52,8 +55,8 @@ type Recompute struct {
 
 	// ExactDevice ends the run where the trace becomes tolerant without an inexact kernel.
 	ExactDevice bool `cbor:"11,keyasint,omitempty"`
-	// OnlyMeter says that the device computes nothing, so the guest gets the reads in the trace. A read that is too large
-	// for the trace makes the run trace.State.Constrained. The hash chain is meaningless.
+	// OnlyMeter says that the device computes nothing, so the guest gets the reads in the trace. A read that is too
+	// large for the trace makes the run trace.State.Constrained. The hash chain is meaningless.
 	OnlyMeter bool `cbor:"12,keyasint,omitempty"`
 	// ControlSeed selects the perturbations of Control.
 	ControlSeed uint32 `cbor:"13,keyasint,omitempty"`

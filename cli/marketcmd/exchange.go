@@ -61,6 +61,9 @@ func (s poolSupply) refusal(ranks uint32) error {
 
 // addExchange makes a quote's duration that of ranks that all run at once, and wait for each other's gradients.
 func (v *forecastView) addExchange(w *Work, offers []wire.NodeOffer, s poolSupply, ranks uint32) {
+	if v.Checks == partChecks && v.Room > 0 && uint64(w.Exchange.Steps)*w.Exchange.Bytes > v.Room {
+		v.Checks = noChecks // The gateway could not keep the gradients.
+	}
 	together := w.duration(offers, 1)
 	if together == nil || len(s.roundTrips) == 0 {
 		return

@@ -60,6 +60,10 @@ func (j Job) HasParts() bool { return j.Check != Unchecked && j.Needs.Features&F
 // HasEvidence reports whether the job's providers also commit to their states. See FeatureEvidence.
 func (j Job) HasEvidence() bool { return j.HasParts() && j.Needs.Features&FeatureEvidence != 0 }
 
+// HasDigests reports whether the job's traces hold only digests of its messages, which its gateway keeps. See
+// FeatureDigests.
+func (j Job) HasDigests() bool { return j.HasEvidence() && j.Needs.Features&FeatureDigests != 0 }
+
 // ExactFeatures are the features of a job that only exact devices may run.
 const ExactFeatures = FeatureExact | FeatureEvidence
 

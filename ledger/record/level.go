@@ -73,9 +73,10 @@ const (
 	FeatureDeviceRequests                      // leaves scratch buffers out of snapshots, and streams outputs from the device
 	FeatureKernels7                            // has version 7 of the kernel table
 	FeatureEvidence                            // commits to its states, and traces the signatures of requests
+	FeatureDigests                             // traces only the digests of a pool's messages, and asks the gateway for them in a recomputation
 )
 
 // AllFeatures holds the features that every provider of this release has.
 const AllFeatures = FeatureStandbys | FeatureSnapshots | FeatureSharing | FeatureErasure | FeatureDevices |
 	FeatureTraces | FeatureRent | FeaturePackedKV | FeatureKernels6 | FeatureClasses | FeatureParts |
-	FeatureDeviceRequests | FeatureKernels7 | FeatureEvidence
+	FeatureDeviceRequests | FeatureKernels7 | FeatureEvidence | FeatureDigests

@@ -28,7 +28,7 @@ func (c *Client) checkMode(r Request) record.CheckMode {
 // partsFeature returns the features for a checked job that has responses or states to commit to. Other jobs do
 // without them, and so still run on providers of older releases.
 func (c *Client) partsFeature(r Request) record.Features {
-	if r.Pool || c.checkMode(r) == record.Unchecked || !r.Service && !taskspec.ExportsStep(r.Module) {
+	if r.Pool && !r.isElastic() || c.checkMode(r) == record.Unchecked || !r.Service && !taskspec.ExportsStep(r.Module) {
 		return 0
 	}
 	c.choice.mu.Lock()
@@ -38,6 +38,8 @@ func (c *Client) partsFeature(r Request) record.Features {
 		return 0
 	case c.choice.level < record.LevelEvidence:
 		return record.FeatureParts
+	case r.Pool: // The gateway relays the messages of an elastic pool, and so can keep them.
+		return record.FeatureParts | record.FeatureEvidence | record.FeatureDigests
 	}
 	return record.FeatureParts | record.FeatureEvidence
 }

@@ -41,7 +41,8 @@ func (c *Client) chooseExactness(ctx context.Context, r *Request) error {
 	return nil
 }
 
-// asksForInexactMath reports whether a module's arguments set the flag -math of the bundled modules to an inexact value.
+// asksForInexactMath reports whether a module's arguments set the flag -math of the bundled modules to an inexact
+// value.
 func asksForInexactMath(args []string) bool {
 	math := kernel.ExactMath
 	for i, arg := range args {

@@ -320,7 +320,7 @@ func (c *Client) terms(r Request, delegate record.NodeID) record.Job {
 	if r.Pool { // The gateway relays messages between a pool's tasks, so their nodes should be near the gateway.
 		r.Needs.Near = delegate
 	}
-	if r.Pool && (!r.Elastic || r.Retries == 0) {
+	if r.Pool && !r.isElastic() {
 		r.Retries, r.Preemptions = 0, 0
 	}
 	if r.Nearby != nil { // Needs.Near selects the auction's weight for distance, which an audit must know.
@@ -340,6 +340,8 @@ func (c *Client) terms(r Request, delegate record.NodeID) record.Job {
 		Audit: r.Audit, Auditors: r.Auditors, NoRetention: r.NoRetention, Check: c.checkMode(r),
 	}
 }
+
+func (r Request) isElastic() bool { return r.Pool && r.Elastic && r.Retries > 0 }
 
 // wall returns a task's time limit in milliseconds.
 func (r Request) wall() uint64 { return cmp.Or(r.Limits.Wall, 3_600_000) }

@@ -144,7 +144,7 @@ func New(c Config) (*Gateway, error) {
 	})
 	g.storage = storage.New(g.env, storage.Config{Jobs: jobs, Providers: g.fleet, Blobs: c.Blobs, Quota: c.quota})
 	g.verifier = verifier.New(g.env, verifier.Config{
-		Jobs: jobs, Data: g.storage, Providers: g.fleet, Runner: c.Checker, Auditor: c.Auditor,
+		Jobs: jobs, Data: g.storage, Providers: g.fleet, Quota: c.quota, Runner: c.Checker, Auditor: c.Auditor,
 	})
 	g.rendezvous = rendezvous.New(g.env, jobs, g.fleet, g.reservations)
 	return g, nil

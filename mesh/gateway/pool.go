@@ -7,6 +7,7 @@ import (
 
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/gateway/internal/rendezvous"
+	"idlemesh/mesh/gateway/internal/verifier"
 	"idlemesh/mesh/plan"
 	"idlemesh/mesh/wire"
 )
@@ -30,7 +31,7 @@ func joinPool(job record.Ref, size int, ranks []*attempt) {
 }
 
 // linkToPool connects an attempt's task to the other ranks until ctx is cancelled.
-func (a *attempt) linkToPool(ctx context.Context, pools *rendezvous.Service) {
+func (a *attempt) linkToPool(ctx context.Context, pools *rendezvous.Service, checks *verifier.Service) {
 	rank := int(a.Lease.Value.Shard)
 	if !isElastic(a.Terms, a.Body) {
 		pools.Link(ctx, a.pool, rank, a.route())
@@ -39,7 +40,14 @@ func (a *attempt) linkToPool(ctx context.Context, pools *rendezvous.Service) {
 	a.job.mu.Lock()
 	p := a.job.elasticPoolLocked()
 	a.job.mu.Unlock()
-	pools.LinkElastic(ctx, p, rank, a.route())
+	link := rendezvous.Link{Route: a.route()}
+	if a.Fresh || a.From != nil { // After a takeover, the lease has had messages that no log here holds.
+		if log, done := checks.RecordPool(a.job.signed, link.Lease); log != nil {
+			defer done()
+			link.Log = log
+		}
+	}
+	pools.LinkElastic(ctx, p, rank, link)
 }
 
 func (j *job) elasticPoolLocked() *rendezvous.ElasticPool {

@@ -21,7 +21,7 @@ func (g *Gateway) runTask(ctx context.Context, a *attempt) (end wire.LeaseEvent,
 		wire.Refuse(wire.Invalid, "the provider sent no receipt, even well after the job's time limit"))
 	defer cancel()
 	if a.Body.Pool {
-		g.env.Work.Go(func(context.Context) { a.linkToPool(ctx, g.rendezvous) })
+		g.env.Work.Go(func(context.Context) { a.linkToPool(ctx, g.rendezvous, g.verifier) })
 	}
 	req, err := g.startRequest(a)
 	if err != nil {

@@ -17,6 +17,10 @@ type Forger struct {
 	// Request returns a request that the provider adds to a service after each of the tenant's, unless it is nil. The
 	// task's responses to these go nowhere.
 	Request func(frame.Request) frame.Request
+	// Receive and Respond change each request on its way to the task, and each response, unless they are nil.
+	Receive, Respond func([]byte) []byte
+	// Stalls selects runs that never begin, unless it is nil.
+	Stalls func(sandbox.Spec) bool
 	// Hangs drops the result of each run, so that the worker has to be killed.
 	Hangs bool
 }
@@ -65,20 +69,36 @@ func relay(from, to *frame.Conn, send sendFunc) {
 
 func (f Forger) toWorker(c *frame.Conn, x frame.Frame) error {
 	var spec sandbox.Spec
-	if x.Type == frame.TypeStart && f.Trace != nil && x.Into(&spec) == nil && spec.Trace != nil {
-		f.Trace(spec.Trace)
-		return c.Send(x.Type, x.Run, spec)
-	}
 	var q frame.Request
-	if x.Type != frame.TypeRequest || f.Request == nil || x.Into(&q) != nil {
-		return sendUnchanged(c, x)
+	switch {
+	case x.Type == frame.TypeStart && x.Into(&spec) == nil && spec.Trace != nil:
+		return f.start(c, x.Run, spec)
+	case x.Type == frame.TypeRequest && x.Into(&q) == nil:
+		return f.request(c, x.Run, q)
 	}
-	if err := c.Send(x.Type, x.Run, q); err != nil {
+	return sendUnchanged(c, x)
+}
+
+func (f Forger) start(c *frame.Conn, run uint32, spec sandbox.Spec) error {
+	if f.Stalls != nil && f.Stalls(spec) {
+		return nil
+	}
+	if f.Trace != nil {
+		f.Trace(spec.Trace)
+	}
+	return c.Send(frame.TypeStart, run, spec)
+}
+
+func (f Forger) request(c *frame.Conn, run uint32, q frame.Request) error {
+	if f.Receive != nil {
+		q.Bytes = f.Receive(q.Bytes)
+	}
+	if err := c.Send(frame.TypeRequest, run, q); err != nil || f.Request == nil {
 		return err
 	}
 	q = f.Request(q)
 	q.ID |= forgedID
-	return c.Send(x.Type, x.Run, q)
+	return c.Send(frame.TypeRequest, run, q)
 }
 
 func (f Forger) toAgent(c *frame.Conn, x frame.Frame) error {
@@ -87,6 +107,9 @@ func (f Forger) toAgent(c *frame.Conn, x frame.Frame) error {
 	switch {
 	case x.Type == frame.TypeAnswer && x.Into(&answer) == nil && answer.ID&forgedID != 0:
 		return nil
+	case x.Type == frame.TypeAnswer && f.Respond != nil:
+		answer.Bytes = f.Respond(answer.Bytes)
+		return c.Send(x.Type, x.Run, answer)
 	case x.Type == frame.TypeDone && f.Hangs:
 		return nil
 	case x.Type == frame.TypeDone && f.Result != nil && x.Into(&res) == nil && res.Trace != nil:

@@ -19,6 +19,7 @@ const (
 const (
 	load8, i32Ne, i32Add, i32Mul              = 0x2d, 0x47, 0x6a, 0x6c
 	f32Store, f32FromI32, i32FromF32, f32Load = 0x38, 0xb2, 0xa8, 0x2a
+	load32, store32                           = 0x28, 0x36
 )
 
 // CountingService returns a service module that waits for the given time after each request. It then responds with
@@ -51,6 +52,20 @@ func AllReduces(ranks, rounds int, pause time.Duration) []byte {
 		[]byte{get, 0}, number(rounds), []byte{i32Ne, brIf, 0, end}))
 }
 
+// SteppedAllReduces returns a module with a step function for an elastic pool. Each step receives a message and spins
+// for a number of iterations. It then contributes 256 KiB that start with the step's number to an all-reduce.
+func SteppedAllReduces(steps, spin int) []byte {
+	const size, replyAddr = 256<<10 - 8, 5 << 16
+	counter := slices.Concat(number(counterAddr), []byte{load32, 2, 0})
+	return moduleWithRequests("step", 0, []byte{4, 0}, slices.Concat(
+		number(replyAddr), number(256<<10), []byte{call, nextRequest, drop},
+		number(spin), []byte{set, 0, loop, none, get, 0, i32, 1, i32Sub, tee, 0, brIf, 0, end},
+		number(counterAddr), counter, []byte{i32, 1, i32Add, store32, 2, 0},
+		number(textAddr+2), counter, []byte{f32FromI32, f32Store, 0, 0},
+		number(textAddr), number(2+size), []byte{call, respond},
+		counter, number(steps), []byte{i32Ne}))
+}
+
 // ElasticBarriers returns a module for an elastic pool. It waits for the given time before each barrier, and exits when
 // it has passed the given number of them since the pool last changed.
 func ElasticBarriers(rounds int, pause time.Duration) []byte {
@@ -75,6 +90,15 @@ func sleep() []byte {
 
 // requestModule returns a module that runs code with one i32 local, and has the given data at textAddr.
 func requestModule(pause time.Duration, data, code []byte) []byte {
+	return moduleWithRequests("_start", pause, data, code)
+}
+
+// moduleWithRequests is like requestModule, and exports the code as _start or as step.
+func moduleWithRequests(name string, pause time.Duration, data, code []byte) []byte {
+	results, pages := 0, byte(5)
+	if name == "step" {
+		results, pages = 1, 9
+	}
 	memory := make([]byte, textAddr)
 	memory[subscriptionAddr+16] = 1 // the monotonic clock
 	binary.LittleEndian.PutUint64(memory[subscriptionAddr+24:], uint64(pause))
@@ -88,12 +112,12 @@ func requestModule(pause time.Duration, data, code []byte) []byte {
 	}
 	const wasi, job = "wasi_snapshot_preview1", "mesh_job_v1"
 	return slices.Concat([]byte("\x00asm\x01\x00\x00\x00"),
-		section(1, function(4, 1), function(2, 1), function(2, 0), function(1, 0), function(0, 0)),
+		section(1, function(4, 1), function(2, 1), function(2, 0), function(1, 0), function(0, results)),
 		section(2, imported(wasi, "poll_oneoff", pollOneoff), imported(job, "next_request", nextRequest),
 			imported(job, "respond", respond), imported(wasi, "proc_exit", procExit)),
 		section(3, []byte{entry}),
-		section(5, []byte{0, 5}),
-		section(7, append(sized([]byte("_start")), 0, entry), append(sized([]byte("memory")), 2, 0)),
+		section(5, []byte{0, pages}),
+		section(7, append(sized([]byte(name)), 0, entry), append(sized([]byte("memory")), 2, 0)),
 		section(10, sized(slices.Concat([]byte{1, 1, typeI32}, code, []byte{end}))),
 		section(11, slices.Concat([]byte{0, i32, 0, end}, sized(append(memory, data...)))))
 }

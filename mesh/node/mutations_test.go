@@ -191,7 +191,8 @@ func resultsToMutate(t *testing.T, m *meshtest.Mesh, c *client.Client, r client.
 	return map[string]statement{"right": right, "wrong": result(meshtest.WrongAt(5)), "no": none}
 }
 
-// testMutations requires that no mutation earns anything for wrong work or no work, or more than the price of right work.
+// testMutations requires that no mutation earns anything for wrong work or no work, or more than the price of right
+// work.
 func testMutations(t *testing.T, list []mutation) {
 	synctest.Test(t, func(t *testing.T) {
 		m := meshtest.NewLayout(t, meshtest.Layout{Keepers: 1, Gateways: 1, Params: func(p *record.Params) {

@@ -19,6 +19,9 @@ type response struct {
 func (l *lease) newRequest(data, signature []byte) (sandbox.Request, *response) {
 	r := &response{data: make(chan []byte, 1)}
 	q := sandbox.Request{Body: data, Answer: r.data}
+	if l.job.Value.HasDigests() { // The gateway has its own record of the exchange.
+		return q, r
+	}
 	if l.job.Value.HasEvidence() {
 		q.Signature = signature
 	}
@@ -33,7 +36,7 @@ func (l *lease) newRequest(data, signature []byte) (sandbox.Request, *response) 
 
 // acceptRequest returns an error if a check would not take a request as the tenant's. The node would then work unpaid.
 func (l *lease) acceptRequest(data, signature []byte) error {
-	if !l.job.Value.HasEvidence() {
+	if !l.job.Value.HasEvidence() || l.job.Value.HasDigests() {
 		return nil
 	}
 	l.senders.Lock()

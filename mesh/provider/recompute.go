@@ -58,6 +58,12 @@ func (p *Provider) recompute(ctx context.Context, c wire.Caller, q wire.Recomput
 		return got, lost(err)
 	}
 	run.Worker, run.Devices, run.VRAM = a.name, a.devices, a.vram
+	if q.Job.Value.HasDigests() {
+		run.Message = func(ctx context.Context, d trace.Digest) ([]byte, error) {
+			rep, err := wire.Call(ctx, p.cfg.Open, c.ID, wire.PoolMessage, wire.MessageRequest{Lease: q.Lease.Ref(), Digest: d})
+			return rep.Data, err
+		}
+	}
 	runner := &check.Runner{Pool: p.cfg.Pool, Blobs: p.cfg.Blobs, Params: p.cfg.Mesh.Params}
 	if run.Reproduce != nil {
 		return p.reproduce(ctx, c.ID, runner, run)

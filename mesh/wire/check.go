@@ -69,6 +69,17 @@ type Recomputed struct {
 	State record.Blob `cbor:"11,keyasint,omitzero"`
 }
 
+// A MessageRequest names a message in the trace of a lease that the caller is recomputing.
+type MessageRequest struct {
+	Lease  record.Ref   `cbor:"1,keyasint"`
+	Digest trace.Digest `cbor:"2,keyasint"`
+}
+
+// A MessageReply holds the message for a MessageRequest.
+type MessageReply struct {
+	Data []byte `cbor:"1,keyasint,omitempty"`
+}
+
 // An UncheckedReply counts the results that a gateway could not check since it started.
 type UncheckedReply struct {
 	ByCause map[string]uint64 `cbor:"1,keyasint,omitempty"`

@@ -133,6 +133,8 @@ var (
 var (
 	// Recompute has a provider run a settled task again, as a checker or to answer a probe about its own lease.
 	Recompute = RPC[RecomputeRequest, Recomputed]{"recompute", Gateway}
+	// PoolMessage gives a provider a message that the task of a Recompute call has received. See record.FeatureDigests.
+	PoolMessage = RPC[MessageRequest, MessageReply]{"pool-message", Anyone}
 	// Opening gives a keeper the kernel call of a finding that was appealed.
 	Opening = RPC[JudgeRequest, OpeningReply]{"opening", Keeper}
 	// Review asks another keeper for its verdict on an appeal.

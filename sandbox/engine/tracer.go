@@ -208,25 +208,6 @@ func (t *tracer) optional(kind trace.Kind, data []byte) []byte {
 	return data
 }
 
-// request is the step in which a service receives a request.
-func (t *tracer) request(data, signature []byte) []byte {
-	if t == nil {
-		return data
-	}
-	t.begin()
-	defer t.end()
-	if t.again != nil {
-		data = t.required(trace.Request)
-		t.recorded(trace.Signature) // It counts towards the size of the trace.
-		return data
-	}
-	t.record(trace.Request, data)
-	if len(signature) > 0 {
-		t.record(trace.Signature, signature)
-	}
-	return data
-}
-
 // deviceInfo is the step in which the guest reads the description of its device.
 func (t *tracer) deviceInfo(data []byte) []byte {
 	if t == nil {

@@ -16,6 +16,7 @@ func (t *tracer) respond(data []byte) (send bool) {
 	if t == nil {
 		return true
 	}
+	data = t.traced(data)
 	t.begin()
 	t.fold(data)
 	switch {

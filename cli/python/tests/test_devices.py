@@ -75,6 +75,20 @@ def test_four_providers_give_the_bits_of_one_although_two_are_killed(mesh):
     assert quoted.rent > 0 and 0 < bill < quoted.price[1] + quoted.rent * delay / 3600 + 6e-6
 
 
+def test_ranks_are_checked_after_more_than_a_trace_could_hold(mesh):
+    for i in range(2):
+        mesh.provider(f"provider {i}")
+    mesh.await_providers(2)
+    torch.manual_seed(1)
+    model = nn.Linear(2048, 1024)
+    steps = (300 << 20) // model.weight.nbytes
+    data = list(torch.randn(2 * steps, 2, 2048))
+    run = idlemesh.train(model, lambda m, x: m(x).square().mean(), torch.optim.SGD(model.parameters()), data, devices=2)
+    run.wait()
+    until(lambda: all(task["check"] != "pending" for task in tasks(run)))
+    assert [task["check"] for task in tasks(run)] == ["passed", "passed"]
+
+
 def test_devices_of_one_node_stop_at_a_step_and_resume(mesh):
     mesh.start("provider", "for sale", f"--join={mesh.join}", "--device=sim:t4,sim:t4")
     mesh.await_providers(2)

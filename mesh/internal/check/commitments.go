@@ -198,7 +198,7 @@ func (c Claim) lastInterval(x Interval, body record.Body) Claim {
 	u := &c.Receipt.Usage
 	u.Work = x.Work
 	u.Idle -= min(u.Idle, x.From.Slept/uint64(time.Millisecond)+1)
-	if body.Service { // It also waits for requests, which no commitment counts.
+	if body.Service || body.Pool { // It also waits for requests, which no commitment counts.
 		u.Idle = 0
 	}
 	return c

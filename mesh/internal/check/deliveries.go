@@ -4,13 +4,14 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/internal/delivery"
 	"idlemesh/sandbox/trace"
 )
 
-const whyUntraced = "the tenant received a response that the trace lacks"
+const whyUntraced = "the trace lacks a response that was delivered"
 
 // Traces reports whether a lease's trace holds all the responses that lead to the given heads of its chain of
 // deliveries. That takes no recomputation.
@@ -88,6 +89,43 @@ func (r *Runner) UnsentRequest(c Claim, origin record.Blob, senders *delivery.Re
 	})
 	verify(nil)
 	return why, err
+}
+
+// A Relayed is a message that a gateway has sent to a pool's task, with the task's response.
+type Relayed struct {
+	Request  trace.Digest
+	Response trace.Digest // zero if none has arrived, in which case the task may not have received the request
+}
+
+// CompareRelayed compares a lease's trace with all that its gateway has relayed. It describes a request that the
+// gateway has not sent at that point, or returns "". It also reports whether the trace lacks a response that the
+// gateway has received. The origin is the snapshot from which the lease resumed.
+func (r *Runner) CompareRelayed(c Claim, origin record.Blob, all []Relayed) (why string, untraced bool, _ error) {
+	began, err := r.totalsAt(origin)
+	if err != nil {
+		return "", false, err
+	}
+	unsent := all
+	unanswered := slices.DeleteFunc(slices.Clone(all), func(x Relayed) bool { return x.Response == trace.Digest{} })
+	var request trace.Digest
+	err = r.eachEvent(c.Trace, func(e trace.Event) {
+		switch {
+		case e.Step <= began.Step || why != "":
+		case e.Kind == trace.Request:
+			request = trace.AsDigest(e.Data)
+			i := slices.IndexFunc(unsent, func(x Relayed) bool { return x.Request == request })
+			if i < 0 {
+				why = fmt.Sprintf("the gateway has not sent the message of step %d", e.Step)
+			}
+			unsent = unsent[i+1:]
+		case e.Kind == trace.Response:
+			if len(unanswered) > 0 && unanswered[0] == (Relayed{request, trace.AsDigest(e.Data)}) {
+				unanswered = unanswered[1:]
+			}
+			request = trace.Digest{} // Only the first response to a request is delivered.
+		}
+	})
+	return why, len(unanswered) > 0, err
 }
 
 // Refuted returns the verdict on a claim that its own deliveries contradict. It reports false if they do not, or if only

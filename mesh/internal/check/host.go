@@ -14,6 +14,7 @@ import (
 	"idlemesh/mesh/blob"
 	"idlemesh/mesh/internal/taskspec"
 	"idlemesh/sandbox"
+	"idlemesh/sandbox/trace"
 )
 
 // A host is the sandbox.Host of a recomputation. It keeps only the hashes of the outputs.
@@ -23,6 +24,7 @@ type host struct {
 	inlineName        string
 	outputs           map[string]*blake3.Hasher
 	opening, snapshot io.Writer
+	message           func(trace.Digest) ([]byte, error) // nil unless the trace has digests
 }
 
 func newHost(store *blob.Store, inline []byte) *host {
@@ -47,6 +49,10 @@ func (h *host) inlineInput() sandbox.Input {
 func (h *host) Open(name string) (io.ReaderAt, error) {
 	if name == h.inlineName {
 		return bytes.NewReader(h.inline), nil
+	}
+	if d, ok := trace.DigestNamed(name); ok && h.message != nil {
+		data, err := h.message(d)
+		return bytes.NewReader(data), err
 	}
 	return h.Files.Open(name)
 }

@@ -45,6 +45,8 @@ type Run struct {
 	// Opening, if it is not nil, receives the blob that holds the opening of Probe.Open.
 	Opening *record.Blob
 	Limit   time.Duration // zero means Timeout
+	// Message returns a request of the task. It is required for a job with record.FeatureDigests.
+	Message func(context.Context, trace.Digest) ([]byte, error)
 
 	fromCommitment, toCommitment bool      // see sandbox.Recompute
 	onlyMeter                    bool      // see sandbox.Recompute
@@ -79,8 +81,8 @@ func (r *Runner) Recompute(ctx context.Context, run Run) (wire.Recomputed, error
 // maxControls is the most control runs of a task. One may by chance move a single value less than an honest device has.
 const maxControls = 3
 
-// measure recomputes a task, and returns the trace.Comparison.Excess of a tolerant one. Only a task that differs by more
-// than a few roundings costs control runs.
+// measure recomputes a task, and returns the trace.Comparison.Excess of a tolerant one. Only a task that differs by
+// more than a few roundings costs control runs.
 func (r *Runner) measure(ctx context.Context, run Run) (_ wire.Recomputed, excess float64, _ error) {
 	got, compared, err := r.execute(ctx, run)
 	excess = compared.Excess(nil)
@@ -108,6 +110,9 @@ func (r *Runner) execute(ctx context.Context, run Run) (got wire.Recomputed, _ t
 	if err != nil {
 		return got, nil, err
 	}
+	if run.Message != nil {
+		h.message = func(d trace.Digest) ([]byte, error) { return run.Message(ctx, d) }
+	}
 	if run.snapshot != nil && run.control == 0 {
 		const never = 1 << 62
 		s.Trace.Recompute.Save, s.Every, s.MaxSnapshot, h.snapshot = true, never, never, run.snapshot
@@ -127,7 +132,7 @@ func (r *Runner) execute(ctx context.Context, run Run) (got wire.Recomputed, _ t
 		return got, nil, cmp.Or(err, context.Cause(ctx))
 	case res.End == sandbox.BadModule && run.fromCommitment:
 		return got, nil, fmt.Errorf("%w: %s", errMalformedState, res.Error)
-	case res.Trace == nil || res.End == sandbox.TimedOut:
+	case res.Trace == nil || res.End == sandbox.TimedOut || res.End == sandbox.NodeLost && run.Message != nil:
 		return got, nil, fmt.Errorf("recompute: %v: %s", res.End, res.Error)
 	}
 	got = wire.Recomputed{

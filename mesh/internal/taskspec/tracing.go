@@ -9,7 +9,10 @@ import (
 
 // Tracing returns what a task's trace holds, on which its provider and its checkers must agree.
 func Tracing(job record.Job, body record.Body) *sandbox.Tracing {
-	return &sandbox.Tracing{Parts: job.HasParts(), Commit: job.HasEvidence(), Reads: job.HasEvidence() && body.Service}
+	return &sandbox.Tracing{
+		Parts: job.HasParts(), Commit: job.HasEvidence(), Reads: job.HasEvidence() && body.Service,
+		Digests: job.HasDigests(),
+	}
 }
 
 // ExportsStep reports whether a Wasm module may export a function "step".

@@ -9,6 +9,7 @@ import (
 
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/delay"
+	"idlemesh/mesh/gateway/internal/relaylog"
 	"idlemesh/mesh/pool"
 	"idlemesh/mesh/wire"
 )
@@ -117,15 +118,34 @@ func (p *ElasticPool) dissolve(g *generation) {
 	}
 }
 
+// A Link leads to a task of an elastic pool.
+type Link struct {
+	wire.Route
+	Log *relaylog.Log // records what is exchanged with the task, unless it is nil
+}
+
+// relayOnce is like roundTrip, and records the messages.
+func (r *Service) relayOnce(ctx context.Context, task Link, reply []byte) ([]byte, error) {
+	if task.Log == nil {
+		return r.roundTrip(ctx, task.Route, reply)
+	}
+	answered := task.Log.Sending(task.Lease, reply)
+	call, err := r.roundTrip(ctx, task.Route, reply)
+	if err == nil {
+		answered(call)
+	}
+	return call, err
+}
+
 // LinkElastic relays calls and replies between a task and its pool's hub until ctx is cancelled.
-func (r *Service) LinkElastic(ctx context.Context, p *ElasticPool, rank int, task wire.Route) {
+func (r *Service) LinkElastic(ctx context.Context, p *ElasticPool, rank int, task Link) {
 	defer p.join(rank, task.Lease)()
 	for ctx.Err() == nil {
 		g, changed := p.generation()
 		if g == nil {
 			select {
 			case <-time.After(restartEvery):
-				_, _ = r.roundTrip(ctx, task, pool.Restart(0)) // The signal is repeated anyway.
+				_, _ = r.relayOnce(ctx, task, pool.Restart(0)) // The signal is repeated anyway.
 			case <-changed:
 			case <-ctx.Done():
 			}
@@ -140,13 +160,13 @@ func (r *Service) LinkElastic(ctx context.Context, p *ElasticPool, rank int, tas
 
 // serveRank relays the calls of a rank until the generation changes or an RPC fails.
 func (r *Service) serveRank(
-	ctx context.Context, g *generation, changed <-chan struct{}, rank int, task wire.Route,
+	ctx context.Context, g *generation, changed <-chan struct{}, rank int, task Link,
 ) error {
-	call, err := r.roundTrip(ctx, task, pool.Restart(g.number))
+	call, err := r.relayOnce(ctx, task, pool.Restart(g.number))
 	for err == nil {
 		select {
 		case reply := <-g.hub.Call(rank, call):
-			call, err = r.roundTrip(ctx, task, pool.InGeneration(g.number, reply))
+			call, err = r.relayOnce(ctx, task, pool.InGeneration(g.number, reply))
 		case <-changed:
 			return nil
 		case <-ctx.Done():

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"idlemesh/ledger/record"
+	"idlemesh/mesh/gateway/internal/relaylog"
 	"idlemesh/mesh/gateway/internal/storage"
 	"idlemesh/mesh/internal/check"
 	"idlemesh/mesh/internal/delivery"
@@ -25,6 +26,7 @@ type checkCase struct {
 	verdict check.Verdict
 
 	division division
+	messages *relaylog.Log // nil unless the trace has digests
 
 	calls  uint64           // kernel calls in the gateway's last run of the task
 	took   time.Duration    // duration of the gateway's run of the whole task
@@ -169,6 +171,9 @@ func (v *Service) load(ctx context.Context, c *checkCase) error {
 // checkExchanges decides a case whose trace lacks a response that the tenant received, or has a request that the tenant
 // did not send.
 func (v *Service) checkExchanges(c *checkCase, m record.Manifest) (err error) {
+	if c.Job.Value.HasDigests() {
+		return v.checkRelayed(c)
+	}
 	if c.claim.Untraced, err = v.isUntraced(c.Task, m); err != nil {
 		return err
 	}

@@ -111,6 +111,7 @@ func (v *Service) recomputeOn(
 		return wire.Recomputed{}, err
 	}
 	v.data.Grant(to.ID(), v.env.Now()+record.Span(env.TransferAllowance), task.Blobs()...)
+	defer v.shareMessages(c, to.ID())()
 	if p.Open > 0 { // A checker uploads the opening.
 		v.data.AllowUploads(to.ID(), v.env.Now()+record.Span(check.Timeout(c.Job.Value)))
 	}

@@ -11,6 +11,7 @@ import (
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/blob"
 	"idlemesh/mesh/delay"
+	"idlemesh/mesh/gateway/internal/relaylog"
 	"idlemesh/mesh/internal/check"
 	"idlemesh/mesh/wire"
 	"idlemesh/sandbox/trace"
@@ -81,6 +82,9 @@ func (v *Service) awaitState(ctx context.Context, c *checkCase, x check.Interval
 	deadline := time.Now().Add(wire.EvidencePeriod)
 	for pause := time.Second; ; pause = min(2*pause, wire.EvidenceRetry) {
 		state, err := v.fetchState(ctx, c, x)
+		if err != nil && c.messages != nil && !c.messages.IsComplete() { // The provider cannot do without them.
+			return state, fmt.Errorf("%w: %w", check.ErrTooLarge, relaylog.ErrIncomplete)
+		}
 		if err == nil || errors.Is(err, errNoEvidence) || errors.Is(err, check.ErrTooLarge) {
 			return state, err
 		}

@@ -19,6 +19,7 @@ import (
 	"idlemesh/mesh/gateway/internal/env"
 	"idlemesh/mesh/gateway/internal/fleet"
 	"idlemesh/mesh/gateway/internal/follower"
+	"idlemesh/mesh/gateway/internal/relaylog"
 	"idlemesh/mesh/gateway/internal/storage"
 	"idlemesh/mesh/gateway/internal/work"
 	"idlemesh/mesh/internal/check"
@@ -74,6 +75,7 @@ type Config struct {
 	Jobs      Jobs
 	Data      Data
 	Providers Providers
+	Quota     func() int64 // returns the bytes that may be kept of one pool's messages
 
 	// Runner recomputes tasks on this node's CPU. Nil disables checks.
 	Runner *check.Runner
@@ -88,6 +90,7 @@ type Service struct {
 	jobs      Jobs
 	data      Data
 	providers Providers
+	quota     func() int64
 	runner    *check.Runner
 	auditor   record.PublicKey
 	long      chan struct{} // holds a token while a long recomputation is on the gateway's CPU
@@ -104,13 +107,16 @@ type Service struct {
 	distrusted map[record.NodeID]record.Millis // when a checker that gave a wrong answer may check again
 	lapses     map[record.NodeID]lapse         // the last one of each provider
 	unchecked  map[string]uint64               // results since the gateway started, by check.Cause
+	pools      map[record.Ref]*relayedPool     // by job
+	readers    map[messageReader]*relaylog.Log
 }
 
 // New returns a service without cases.
 func New(e *env.Env, c Config) *Service {
 	return &Service{
 		env: e, jobs: c.Jobs, data: c.Data, providers: c.Providers, runner: c.Runner, auditor: c.Auditor,
-		long: make(chan struct{}, 1), queue: newQueue(),
+		quota: c.Quota, long: make(chan struct{}, 1), queue: newQueue(),
+		pools: map[record.Ref]*relayedPool{}, readers: map[messageReader]*relaylog.Log{},
 		lapses: map[record.NodeID]lapse{}, unchecked: map[string]uint64{},
 		passed: map[record.NodeID]uint32{}, audited: map[record.NodeID]uint32{},
 		collateral: map[record.NodeID]cachedAmount{}, origins: map[record.Ref]storage.Snapshot{},
@@ -119,11 +125,12 @@ func New(e *env.Env, c Config) *Service {
 	}
 }
 
-// Register registers the RPCs about appeals, deliveries and unchecked results.
+// Register registers the RPCs about appeals, deliveries, messages and unchecked results.
 func (v *Service) Register(m *wire.Mux) {
 	wire.Handle(m, wire.Opening, v.showOpening)
 	wire.Handle(m, wire.ReportDeliveries, v.reportDeliveries)
 	wire.Handle(m, wire.UncheckedResults, v.listUnchecked)
+	wire.Handle(m, wire.PoolMessage, v.sendMessage)
 }
 
 // Run works off the queue and ends overdue findings until ctx is cancelled.
@@ -177,8 +184,9 @@ func (v *Service) applyCheck(e follower.Entry) {
 	}
 }
 
-// Expire removes the cached balances, the reports, the lapses and the distrust whose time is over.
+// Expire removes the cached balances, the reports, the messages, the lapses and the distrust whose time is over.
 func (v *Service) Expire(now record.Millis) {
+	v.expirePools(now)
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	maps.DeleteFunc(v.collateral, func(_ record.NodeID, c cachedAmount) bool { return c.until < now })

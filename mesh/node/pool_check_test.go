@@ -1,0 +1,86 @@
+package node_test
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"idlemesh/ledger/record"
+	"idlemesh/mesh/client"
+	"idlemesh/mesh/internal/check"
+	"idlemesh/mesh/meshtest"
+	"idlemesh/sandbox"
+	"idlemesh/sandbox/worker"
+)
+
+// checkPool runs an elastic pool of two ranks, the first of whose providers has a forger. It returns the verdicts on
+// that provider and on the other.
+func checkPool(t *testing.T, forger meshtest.Forger, prepare func(*meshtest.Mesh)) (verdicts [2]client.CheckReport) {
+	const steps, spin = 12, 10_000_000 // Each rank commits to its state a few times.
+	sellers := singleSlotSellers(2)
+	sellers[0].Config.Workers.Start = forger.Around(worker.InProcess)
+	m := meshtest.New(t, sellers...)
+	prepare(m)
+	c := m.FundedClient()
+	job := submit(t, c, client.Request{
+		Module: meshtest.SteppedAllReduces(steps, spin), MaxPrice: meshtest.Price, MaxTotal: meshtest.Price,
+		Pool: true, Elastic: true, Shards: 2, Retries: 1,
+	})
+	watchToEnd(t, c, job)
+	time.Sleep(10 * time.Minute)
+	for _, v := range orFatal(c.Checks(t.Context(), job))(t).Verdicts {
+		for i, s := range sellers {
+			if v.Provider == s.Key.ID() {
+				verdicts[i] = v
+			}
+		}
+	}
+	m.Verify()
+	return verdicts
+}
+
+// stallWholeRuns gives a mesh a gateway that is too slow to recompute a whole task within its first minute.
+func stallWholeRuns(m *meshtest.Mesh) {
+	m.Gate.Tamper(meshtest.Forger{Stalls: func(s sandbox.Spec) bool {
+		return s.Limits.Wall < uint64(check.IntervalLimit.Milliseconds())
+	}}.Around(worker.InProcess))
+}
+
+func TestRanksOfAPoolAreChecked(t *testing.T) {
+	lastByte := func(b []byte) []byte {
+		if len(b) > 1<<10 {
+			b[len(b)-1] ^= 1
+		}
+		return b
+	}
+	for name, tc := range map[string]struct {
+		forger meshtest.Forger
+		want   record.CheckResult
+	}{
+		"honest":           {meshtest.Forger{}, record.CheckPassed},
+		"another sum":      {meshtest.Forger{Receive: lastByte}, record.CheckFailed},
+		"another gradient": {meshtest.Forger{Respond: lastByte}, record.CheckFailed},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				v := checkPool(t, tc.forger, stallWholeRuns)
+				if v[0].Result != tc.want || v[1].Result != record.CheckPassed || v[1].Parts < 2 {
+					t.Errorf("the verdicts are %+v", v)
+				}
+			})
+		})
+	}
+}
+
+func TestPoolThatOutgrowsTheQuotaIsPaidUnchecked(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		v := checkPool(t, meshtest.Forger{}, func(m *meshtest.Mesh) {
+			m.Gate.Stop()
+			m.Gate.Config.Quota = 2 << 20
+			m.Gate.Start()
+		})
+		if v[0].Result != record.CheckSkipped || v[1].Result != record.CheckSkipped {
+			t.Errorf("the verdicts are %+v", v)
+		}
+	})
+}
