@@ -18,7 +18,7 @@ import torch
 
 from . import _meshctl as meshctl
 from ._errors import Error, InvalidInput, JobFailed, TimedOut
-from ._jobs import MICROCREDITS, JobStatus, Quote
+from ._jobs import MICROCREDITS, Job, JobStatus, Quote
 from ._journal import JOURNAL
 from ._parts import PART_LABEL, RUN_LABEL, Part, part_of, status_of_run
 from ._resume import RESUMES_LABEL, Remote, lines_before, lines_of, resumed, state_files
@@ -35,6 +35,7 @@ _FIRST_BYTES, _MAX_BYTES = 64 << 20, 4 << 30
 _FIRST_SECONDS, _MAX_SECONDS = 30, 600
 _MIN_BYTES = 1 << 20
 _QUOTA_SHARE = 8  # The gateway holds the data of three parts, their states and the frozen weights.
+_MAX_AWAITING_CHECKS = 2  # further parts that the gateway holds, because erasing a part ends its check
 _DISK_SHARE = 4
 
 
@@ -234,11 +235,14 @@ class Stream:
         return submitted
 
     def _erase(self, parts: list[str]) -> None:
-        """Erases parts. One that is being checked cannot be erased yet, so it is tried again with the next."""
+        """Erases parts. One that is being checked is tried again with the next, unless too many are waiting."""
         pending, self._obsolete = dict.fromkeys(self._obsolete + parts), []
         for part in pending:
             try:
-                meshctl.run("job", "erase", "--", part)
+                if len(self._obsolete) < _MAX_AWAITING_CHECKS and _awaits_check(part):
+                    self._obsolete.append(part)
+                else:
+                    meshctl.run("job", "erase", "--", part)
             except Error:
                 self._obsolete.append(part)
 
@@ -252,6 +256,10 @@ class Stream:
         factor = length / self._schedule.trained
         data = sum(path.stat().st_size for path in self._job.inputs.values())
         return replace(first.scaled(factor), upload_bytes=(first.upload_bytes or 0) + int(data * (factor - 1)))
+
+
+def _awaits_check(part: str) -> bool:
+    return any(task.get("check") == "pending" for task in Job(part).status().get("tasks") or ())
 
 
 def _seconds_of(status: JobStatus) -> float:

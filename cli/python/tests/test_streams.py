@@ -143,3 +143,18 @@ def test_endless_stream_ends_when_it_is_stopped(provided):
             run.stop()
     assert run.wait()["stopped"] and run.losses == followed
     assert model[1].num_batches_tracked == len(followed)
+
+
+def test_parts_are_checked_after_more_than_a_trace_could_hold(provided):
+    run, _ = start(300, epochs=1, stream=True)
+    run.wait()
+
+    def checks():
+        return [job.status()["tasks"][0]["check"] for job in idlemesh.jobs()]
+
+    until(lambda: "pending" not in checks())
+    print(checks())
+    assert "passed" in checks() and set(checks()) <= {"passed", "not-sampled"}
+    latest = idlemesh.jobs()[0]
+    idlemesh._meshctl.run("job", "check", latest.id)
+    assert latest.status()["tasks"][0]["check"] == "passed"
