@@ -7,7 +7,7 @@ import (
 
 	"idlemesh/ledger/account"
 	"idlemesh/ledger/record"
-	"idlemesh/mesh/internal/taskspec"
+	"idlemesh/mesh/internal/sniff"
 	"idlemesh/mesh/wire"
 )
 
@@ -28,7 +28,7 @@ func (c *Client) checkMode(r Request) record.CheckMode {
 // partsFeature returns the features for a checked job that has responses or states to commit to. Other jobs do
 // without them, and so still run on providers of older releases.
 func (c *Client) partsFeature(r Request) record.Features {
-	if r.Pool && !r.isElastic() || c.checkMode(r) == record.Unchecked || !r.Service && !taskspec.ExportsStep(r.Module) {
+	if r.Pool && !r.isElastic() || c.checkMode(r) == record.Unchecked || !r.Service && !sniff.ExportsStep(r.Module) {
 		return 0
 	}
 	c.choice.mu.Lock()

@@ -1,19 +1,14 @@
 package client
 
 import (
-	"bytes"
 	"context"
-	"slices"
 	"strings"
 
 	"idlemesh/gpu/kernel"
 	"idlemesh/ledger/record"
-	"idlemesh/mesh/market"
+	"idlemesh/mesh/internal/sniff"
 	"idlemesh/mesh/wire"
 )
-
-// usesDevice reports whether a Wasm module may import the functions of a device.
-func usesDevice(module []byte) bool { return bytes.Contains(module, []byte("mesh_gpu_v1")) }
 
 // chooseExactness restricts a job that computes on a device to exact ones, unless it asks for inexact math or too few
 // exact devices match. The tenant signs that choice, so no provider can claim a tolerance for itself.
@@ -21,7 +16,7 @@ func (c *Client) chooseExactness(ctx context.Context, r *Request) error {
 	isForced := r.Exact || r.Verify
 	// A job that never goes to the open market runs on the tenant's own nodes, whatever they are.
 	allowsInexact := asksForInexactMath(r.Args) || r.Overflow < 0
-	if !r.Exact && (!usesDevice(r.Module) || allowsInexact && !isForced) {
+	if !r.Exact && (!sniff.UsesDevice(r.Module) || allowsInexact && !isForced) {
 		return nil
 	}
 	switch level, err := c.Level(ctx); {
@@ -35,7 +30,7 @@ func (c *Client) chooseExactness(ctx context.Context, r *Request) error {
 	}
 	exact := *r
 	exact.Needs.Features |= record.ExactFeatures
-	if isForced || !c.needsInexactDevices(ctx, exact) {
+	if isForced || c.matches(ctx, exact) {
 		*r = exact
 	}
 	return nil
@@ -57,18 +52,17 @@ func asksForInexactMath(args []string) bool {
 	return math != kernel.ExactMath
 }
 
-// needsInexactDevices reports whether a request for exact devices matches too few, while an inexact one would match.
-// Any error is left to the submission.
-func (c *Client) needsInexactDevices(ctx context.Context, r Request) bool {
+// matches reports whether enough nodes could run a request now or once they are free. An error counts as a match, and
+// is left to the submission.
+func (c *Client) matches(ctx context.Context, r Request) bool {
 	ids, q, err := c.quoteOfTerms(r)
 	if err != nil {
-		return false
+		return true
 	}
 	rep, err := wire.CallAny(ctx, c.picker, ids, wire.Quote, q)
 	needed := uint32(1)
 	if r.Pool {
 		needed = r.Shards
 	}
-	isInexact := func(x wire.Count) bool { return x.Why == market.Inexact.String() }
-	return err == nil && rep.Auction.Fit < needed && slices.ContainsFunc(rep.Auction.Others, isInexact)
+	return err != nil || rep.Auction.Fit >= needed
 }

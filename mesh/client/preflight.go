@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"idlemesh/ledger/record"
+	"idlemesh/mesh/internal/sniff"
 	"idlemesh/mesh/wire"
 )
 
@@ -44,7 +45,7 @@ func (c *Client) Forecast(ctx context.Context, r Request) (f Forecast, _ error) 
 	})
 	terms := c.terms(r, c.Gateway())
 	f.MaxTotal, f.Limits = terms.MaxTotal, terms.Limits
-	f.Inexact = asksForInexactMath(r.Args) || terms.HasEvidence() && usesDevice(r.Module) && !terms.IsExact()
+	f.Inexact = asksForInexactMath(r.Args) || terms.HasEvidence() && sniff.UsesDevice(r.Module) && !terms.IsExact()
 	f.Check, f.HasParts = terms.Check, terms.HasParts() && !f.Inexact
 	return f, err
 }

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"idlemesh/ledger/record"
-	"idlemesh/mesh/internal/taskspec"
+	"idlemesh/mesh/internal/sniff"
 	"idlemesh/sandbox/snapshot"
 	"idlemesh/sandbox/trace"
 )
@@ -64,7 +64,7 @@ func (r *Runner) MustCommit(run Run, c Claim) bool {
 		return false
 	}
 	module, err := r.module(run.Body)
-	return err == nil && taskspec.ExportsStep(module)
+	return err == nil && sniff.ExportsStep(module)
 }
 
 func (r *Runner) workAt(c trace.Commitment) record.Work {

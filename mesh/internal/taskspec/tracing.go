@@ -1,8 +1,6 @@
 package taskspec
 
 import (
-	"bytes"
-
 	"idlemesh/ledger/record"
 	"idlemesh/sandbox"
 )
@@ -14,6 +12,3 @@ func Tracing(job record.Job, body record.Body) *sandbox.Tracing {
 		Digests: job.HasDigests(),
 	}
 }
-
-// ExportsStep reports whether a Wasm module may export a function "step".
-func ExportsStep(module []byte) bool { return bytes.Contains(module, []byte("\x04step\x00")) }
