@@ -137,6 +137,7 @@ class TaskStatus(TypedDict, total=False):
     text: str
     price_ucr: int
     receipt: dict[str, Any]
+    check: dict[str, Any]
 
 
 class JobStatus(TypedDict, total=False):

@@ -259,7 +259,7 @@ class Stream:
 
 
 def _awaits_check(part: str) -> bool:
-    return any(task.get("check") == "pending" for task in Job(part).status().get("tasks") or ())
+    return any(task.get("check", {}).get("result") == "pending" for task in Job(part).status().get("tasks") or ())
 
 
 def _seconds_of(status: JobStatus) -> float:

@@ -85,8 +85,8 @@ def test_ranks_are_checked_after_more_than_a_trace_could_hold(mesh):
     data = list(torch.randn(2 * steps, 2, 2048))
     run = idlemesh.train(model, lambda m, x: m(x).square().mean(), torch.optim.SGD(model.parameters()), data, devices=2)
     run.wait()
-    until(lambda: all(task["check"] != "pending" for task in tasks(run)))
-    assert [task["check"] for task in tasks(run)] == ["passed", "passed"]
+    until(lambda: all(task["check"]["result"] != "pending" for task in tasks(run)))
+    assert [task["check"]["result"] for task in tasks(run)] == ["passed", "passed"]
 
 
 def test_devices_of_one_node_stop_at_a_step_and_resume(mesh):

@@ -150,11 +150,11 @@ def test_parts_are_checked_after_more_than_a_trace_could_hold(provided):
     run.wait()
 
     def checks():
-        return [job.status()["tasks"][0]["check"] for job in idlemesh.jobs()]
+        return [job.status()["tasks"][0]["check"]["result"] for job in idlemesh.jobs()]
 
     until(lambda: "pending" not in checks())
     print(checks())
     assert "passed" in checks() and set(checks()) <= {"passed", "not-sampled"}
     latest = idlemesh.jobs()[0]
     idlemesh._meshctl.run("job", "check", latest.id)
-    assert latest.status()["tasks"][0]["check"] == "passed"
+    assert latest.status()["tasks"][0]["check"]["result"] == "passed"
