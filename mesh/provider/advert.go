@@ -82,7 +82,7 @@ func (g *gatewayLink) renew() {
 // connectGateways starts a goroutine for each uplink, which advertises on request and retries until it succeeds.
 // It keeps the given links whose gateways are still uplinks, and stops the others.
 func (p *Provider) connectGateways(ctx context.Context, wg *sync.WaitGroup, links []*gatewayLink) []*gatewayLink {
-	ids := p.chooseUplinks(ctx)
+	ids := p.uplinks.Choose(ctx, p.mesh())
 	links = slices.DeleteFunc(links, func(g *gatewayLink) bool {
 		removed := !slices.Contains(ids, g.gateway)
 		if removed {
@@ -133,10 +133,10 @@ func (p *Provider) advertise(ctx context.Context, g *gatewayLink) bool {
 	for i, d := range p.devices {
 		d.price.confirm(g.gateway, all[i].Ask)
 	}
-	if ctx.Err() == nil {
-		p.reportAdvertLocked(g.gateway, err)
-	}
 	p.mu.Unlock()
+	if ctx.Err() == nil && p.uplinks.Report(g.gateway, err) {
+		p.advertiseSoon()
+	}
 	status := fmt.Sprint(err, open)
 	switch {
 	case g.status == status, err != nil && ctx.Err() != nil:

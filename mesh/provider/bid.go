@@ -46,7 +46,7 @@ func (p *Provider) bidFor(
 	ctx context.Context, gateway record.NodeID, q wire.Solicitation, ttl record.Millis,
 ) (wire.BidReply, error) {
 	now := p.now()
-	if !p.mayHire(ctx, gateway, q.Job) {
+	if !p.ledger.MayHire(ctx, gateway, q.Job) {
 		return wire.BidReply{}, wire.Refuse(wire.Denied, "bid: the job's tenant chose another gateway")
 	}
 	if err := p.admit(q.Job, now); err != nil {
@@ -114,7 +114,7 @@ func (p *Provider) signBids(
 			return wire.BidReply{}, refuseUnscreened()
 		}
 	}
-	p.markUsed(gateway)
+	p.uplinks.MarkUsed(gateway)
 	drafts, err := p.reserve(p.now(), q, u)
 	if err != nil {
 		return wire.BidReply{}, err

@@ -31,20 +31,16 @@ func (p *Provider) answerChallenges(ctx context.Context) {
 		if wait = challengesEvery; p.Uplinks() != nil {
 			wait = largeMeshChallengesEvery
 		}
-		var open []record.Ref
-		err := p.tryKeepers(ctx, func(ctx context.Context, keeper record.NodeID) error {
-			open = open[:0]
-			q := wire.QueryRequest{Node: p.cfg.Key.ID(), Kind: record.TypeChallenge, Since: p.now() - maxDisputeAge}
-			return p.queryProven(ctx, keeper, q, func(e record.Signed[record.Entry]) {
-				if c := e.Value.Challenge; c != nil && !answered[c.Lease] {
-					open = append(open, c.Lease)
-				}
-			})
-		})
+		q := wire.QueryRequest{Node: p.cfg.Key.ID(), Kind: record.TypeChallenge, Since: p.now() - maxDisputeAge}
+		entries, err := p.ledger.Entries(ctx, q)
 		if err != nil {
 			p.cfg.Log.Debug("cannot poll for challenges", "err", err)
 		}
-		for _, lease := range open {
+		for _, e := range entries {
+			if e.Value.Challenge == nil || answered[e.Value.Challenge.Lease] {
+				continue
+			}
+			lease := e.Value.Challenge.Lease
 			err := p.answer(ctx, lease)
 			// If the ledger rejects the answer, the dispute is already over, so do not retry.
 			answered[lease] = err == nil || wire.Is(err, wire.Invalid) || wire.Is(err, wire.Denied)
@@ -58,14 +54,12 @@ func (p *Provider) answerChallenges(ctx context.Context) {
 // answer lets the keepers download a lease's transcript, and writes an Answer entry to the ledger.
 func (p *Provider) answer(ctx context.Context, lease record.Ref) error {
 	var r record.Receipt
-	err := p.tryKeepers(ctx, func(ctx context.Context, keeper record.NodeID) error {
-		return p.queryProven(ctx, keeper, wire.QueryRequest{Lease: lease, Kind: record.TypeSettle, Limit: 1},
-			func(e record.Signed[record.Entry]) {
-				if s := e.Value.Settle; s != nil && s.Receipt.By() == p.cfg.Key.ID() && s.Receipt.Value.Lease == lease {
-					r = s.Receipt.Value
-				}
-			})
-	})
+	entries, err := p.ledger.Entries(ctx, wire.QueryRequest{Lease: lease, Kind: record.TypeSettle, Limit: 1})
+	for _, e := range entries {
+		if s := e.Value.Settle; s != nil && s.Receipt.By() == p.cfg.Key.ID() && s.Receipt.Value.Lease == lease {
+			r = s.Receipt.Value
+		}
+	}
 	if err != nil {
 		return err
 	}

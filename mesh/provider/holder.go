@@ -96,7 +96,7 @@ func (p *Provider) nextStateLocked(d *device, was policy.DeviceState, s policy.S
 // The claim method handles a bid request for a tenant that owns or has reserved the node. It works like the bid
 // method, but bids a price of zero.
 func (p *Provider) claim(ctx context.Context, c wire.Caller, q wire.Solicitation) (wire.BidReply, error) {
-	if !p.mayHire(ctx, c.ID, q.Job) {
+	if !p.ledger.MayHire(ctx, c.ID, q.Job) {
 		return wire.BidReply{}, wire.Refuse(wire.Denied, "claim: the job's tenant chose another gateway")
 	}
 	p.mu.Lock()

@@ -3,6 +3,7 @@ package provider
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"idlemesh/ledger/account"
@@ -78,13 +79,12 @@ const redeemAfter = account.CancelGrace / 2
 // redeemIfCancelled stops a run whose job is cancelled in the ledger, and settles its receipt with the last voucher. It
 // reports whether the ledger has accepted or refused that settlement.
 func (p *Provider) redeemIfCancelled(ctx context.Context, l *lease) (done bool) {
-	cancelled, job := false, l.job.Ref()
-	p.logPaymentError(l, p.tryKeepers(ctx, func(ctx context.Context, keeper record.NodeID) error {
-		return p.queryProven(ctx, keeper, wire.QueryRequest{Job: job, Kind: record.TypeCancel, Limit: 1},
-			func(e record.Signed[record.Entry]) {
-				cancelled = e.Value.Cancel != nil && e.Value.Cancel.Value.Job == job
-			})
-	}))
+	job := l.job.Ref()
+	entries, err := p.ledger.Entries(ctx, wire.QueryRequest{Job: job, Kind: record.TypeCancel, Limit: 1})
+	p.logPaymentError(l, err)
+	cancelled := slices.ContainsFunc(entries, func(e record.Signed[record.Entry]) bool {
+		return e.Value.Cancel != nil && e.Value.Cancel.Value.Job == job
+	})
 	if !cancelled {
 		return false
 	}
@@ -116,10 +116,9 @@ func (p *Provider) awaitSettlement(ctx context.Context, l *lease) {
 	t := l.payment
 	l.mu.Unlock()
 	for t.voucher.Value.Amount > 0 && l.expiry() > p.now() && delay.Sleep(ctx, paymentEvery) {
-		ended := false
-		err := p.tryKeepers(ctx, func(ctx context.Context, keeper record.NodeID) error {
-			return p.queryProven(ctx, keeper, wire.QueryRequest{Lease: l.signed.Ref()},
-				func(e record.Signed[record.Entry]) { ended = ended || e.Value.Settle != nil || e.Value.Cut != nil })
+		entries, err := p.ledger.Entries(ctx, wire.QueryRequest{Lease: l.signed.Ref()})
+		ended := slices.ContainsFunc(entries, func(e record.Signed[record.Entry]) bool {
+			return e.Value.Settle != nil || e.Value.Cut != nil
 		})
 		if ended || err == nil && p.mayRedeem(t) && p.redeemIfCancelled(ctx, l) {
 			return

@@ -16,6 +16,7 @@ import (
 	"idlemesh/mesh/internal/backlog"
 	"idlemesh/mesh/internal/taskspec"
 	"idlemesh/mesh/policy"
+	"idlemesh/mesh/provider/internal/journal"
 	"idlemesh/mesh/wire"
 	"idlemesh/sandbox"
 )
@@ -27,7 +28,7 @@ type leaseTable struct {
 	done  uint64       // number of leases ended since the provider started
 	// This map holds the leases that were loaded from the journal after a restart. Each stays here until a gateway
 	// asks to resume it.
-	recovered map[record.Ref]journalEntry
+	recovered map[record.Ref]journal.Entry
 	evidence  map[record.Ref]record.Millis // blobs that keepers may download as dispute evidence, with expiry times
 	states    map[record.Ref]stateGrant    // states that the node has reproduced for checks
 }
@@ -324,7 +325,7 @@ func (p *Provider) execute(ctx context.Context, l *lease, q wire.StartRequest) (
 	if err != nil {
 		return wire.LeaseEvent{}, lost(fmt.Errorf("manifest: %w", err))
 	}
-	if err := p.trackOutput(l, blob.Sum(sealed)); err != nil {
+	if err := p.erasures.AddOutput(l.job, blob.Sum(sealed)); err != nil {
 		return wire.LeaseEvent{}, lost(err)
 	}
 	r := p.receipt(l, run, body, res)

@@ -216,21 +216,19 @@ func (p *Provider) post(ctx context.Context, l *lease, v record.Signed[record.Vo
 // refreshReserve recomputes a lease's reserve from the top-ups that are proven to be in the ledger.
 func (p *Provider) refreshReserve(ctx context.Context, l *lease) error {
 	lease := l.signed.Ref()
-	return p.tryKeepers(ctx, func(ctx context.Context, keeper record.NodeID) error {
-		sum := l.signed.Value.Reserve
-		err := p.queryProven(ctx, keeper, wire.QueryRequest{Lease: lease, Kind: record.TypeTopUp},
-			func(e record.Signed[record.Entry]) {
-				if up := e.Value.TopUp; up != nil && up.Lease == lease {
-					sum += up.Amount // cannot overflow: the ledger rejects top-ups beyond the escrow
-				}
-			})
-		if err != nil {
-			return err
+	entries, err := p.ledger.Entries(ctx, wire.QueryRequest{Lease: lease, Kind: record.TypeTopUp})
+	if err != nil {
+		return err
+	}
+	sum := l.signed.Value.Reserve
+	for _, e := range entries {
+		if up := e.Value.TopUp; up != nil && up.Lease == lease {
+			sum += up.Amount // cannot overflow: the ledger rejects top-ups beyond the escrow
 		}
-		l.mu.Lock()
-		defer l.mu.Unlock()
-		l.payment.short = l.payment.short && sum <= l.payment.reserve
-		l.payment.reserve = max(l.payment.reserve, sum)
-		return nil
-	})
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.payment.short = l.payment.short && sum <= l.payment.reserve
+	l.payment.reserve = max(l.payment.reserve, sum)
+	return nil
 }

@@ -20,6 +20,10 @@ import (
 	"idlemesh/mesh/blob"
 	"idlemesh/mesh/identity"
 	"idlemesh/mesh/policy"
+	"idlemesh/mesh/provider/internal/erasure"
+	"idlemesh/mesh/provider/internal/journal"
+	"idlemesh/mesh/provider/internal/proven"
+	"idlemesh/mesh/provider/internal/uplink"
 	"idlemesh/mesh/wire"
 	"idlemesh/sandbox"
 )
@@ -75,20 +79,21 @@ type Provider struct {
 	opener      *identity.Opener
 	keepers     *wire.Keepers
 	runs        sync.WaitGroup
-	journal     *journal
-	erasures    erasures
+	journal     *journal.Journal
+	ledger      *proven.Reader
+	erasures    *erasure.Table
+	uplinks     *uplink.Set
 	devices     []*device       // The list is fixed, and mu guards the devices' state.
 	endpoint    *mesh.Endpoint  // set by RegisterPaths; nil means that all inputs come from the gateway
 	readvertise chan struct{}   // requests an early advert after a state change or a gateway disconnect
 	accused     chan record.Ref // leases for which the node has signed a kernel call
 
-	mu      sync.Mutex      // guards all fields below, because a bid depends on all of them at once
-	runCtx  context.Context // parent context of all runs; nil until Run starts
-	closed  bool            // shutting down, so no new leases start
-	owner   ownerState
-	slots   slots
-	leases  leaseTable
-	uplinks uplinkState
+	mu     sync.Mutex      // guards all fields below, because a bid depends on all of them at once
+	runCtx context.Context // parent context of all runs; nil until Run starts
+	closed bool            // shutting down, so no new leases start
+	owner  ownerState
+	slots  slots
+	leases leaseTable
 	// The maxPrice field is the last wire.AdvertReply.MaxPrice, or zero.
 	maxPrice record.Amount
 	classes  classRecords
@@ -116,24 +121,25 @@ func New(c Config) (*Provider, error) {
 	if err != nil {
 		return nil, fmt.Errorf("provider: %w", err)
 	}
-	j, notes, err := openJournal(c.Dir)
+	j, notes, err := journal.Open(c.Dir)
 	if err != nil {
 		return nil, fmt.Errorf("provider: open the lease journal: %w", err)
 	}
-	for _, path := range j.torn {
+	for _, path := range j.Torn {
 		c.Log.Warn("the lease journal was cut short by a crash or damaged; the last tasks may run again", "file", path)
 	}
 	p := &Provider{cfg: c, journal: j, sealer: identity.NewSealer(), opener: opener,
 		readvertise: make(chan struct{}, 1), keepers: wire.KeepersOf(c.Mesh, c.Open, c.Key.ID()),
-		devices: devices, uplinks: newUplinkState(), accused: make(chan record.Ref, maxAccused),
+		devices: devices, uplinks: uplink.New(c.Key.ID(), c.Open), accused: make(chan record.Ref, maxAccused),
 		slots: slots{reserved: map[record.Ref]slotReservation{}, active: map[*allotment]bool{},
 			recomputing: map[*allotment]context.CancelFunc{}},
 		leases: leaseTable{
 			all: map[record.Ref]*lease{}, recovered: notes, evidence: map[record.Ref]record.Millis{},
 			states: map[record.Ref]stateGrant{},
 		}}
-	if err := p.loadErasures(); err != nil {
-		return nil, errors.Join(fmt.Errorf("provider: %w", err), j.close())
+	p.ledger = proven.NewReader(c.File, c.Open, p.keepers)
+	if p.erasures, err = p.openErasures(); err != nil {
+		return nil, errors.Join(fmt.Errorf("provider: %w", err), j.Close())
 	}
 	for _, d := range p.devices {
 		p.loadDemand(d)
@@ -143,7 +149,7 @@ func New(c Config) (*Provider, error) {
 }
 
 // Close closes the provider's files. No other method may be running.
-func (p *Provider) Close() error { return p.journal.close() }
+func (p *Provider) Close() error { return p.journal.Close() }
 
 // Sell replaces the policy. Bids and adverts change immediately. Running tasks continue unless the new policy
 // reclaims the device.
@@ -180,7 +186,7 @@ func (p *Provider) Register(m *wire.Mux) {
 	wire.Handle(m, wire.TaskMemory, p.taskMemory)
 	wire.Handle(m, wire.LeaseMetrics, p.leaseMetrics)
 	wire.Handle(m, wire.Recompute, p.recompute)
-	wire.Handle(m, wire.Forget, p.forget)
+	wire.Handle(m, wire.Forget, p.erasures.Forget)
 	wire.Handle(m, wire.Serve, p.serve)
 	wire.Handle(m, wire.Pay, p.handleVouchers)
 	wire.Handle(m, wire.BeginChallenge, p.beginChallenge)
@@ -223,7 +229,7 @@ func (p *Provider) Run(ctx context.Context) error {
 			advertsDue = time.Now().Add(p.renewAdverts(links).Duration())
 		}
 		p.pruneLeases()
-		p.eraseExpired()
+		p.erasures.Expire(p.now())
 		p.closeIdleConnections()
 		p.saveDemands(saveDemandEvery)
 		select {

@@ -8,6 +8,7 @@ import (
 
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/blob"
+	"idlemesh/mesh/provider/internal/journal"
 	"idlemesh/mesh/wire"
 )
 
@@ -38,7 +39,7 @@ func (p *Provider) deliver(
 	)
 	if useJournal {
 		wg.Go(func() {
-			errJournal = p.journal.write(journalEntry{
+			errJournal = p.journal.Write(journal.Entry{
 				Lease: l.signed, Job: l.job, Receipt: &r, Outputs: outputs, At: ran,
 			})
 		})
@@ -112,14 +113,14 @@ func (p *Provider) journalShutdown(ctx context.Context, l *lease) {
 	if journaled || ctx.Err() == nil || context.Cause(ctx) == errStopped || cancelReason(ctx) != errShuttingDown {
 		return
 	}
-	if err := p.journal.write(journalEntry{Lease: l.signed, Job: l.job, Left: true, At: p.now()}); err != nil {
+	if err := p.journal.Write(journal.Entry{Lease: l.signed, Job: l.job, Left: true, At: p.now()}); err != nil {
 		p.cfg.Log.Warn("cannot journal an interrupted run; it will not resume after a restart",
 			"lease", l.signed.Ref(), "err", err)
 	}
 }
 
 // resumeLocked continues a lease recovered from the journal. It resends the receipt, or restarts an interrupted run.
-func (p *Provider) resumeLocked(c wire.Caller, q wire.StartRequest, n journalEntry) (*lease, error) {
+func (p *Provider) resumeLocked(c wire.Caller, q wire.StartRequest, n journal.Entry) (*lease, error) {
 	switch {
 	case !isParty(c.ID, n.Job, n.Lease):
 		return nil, wire.Refuse(wire.Denied, "start: the lease belongs to another gateway")
@@ -142,7 +143,7 @@ func (p *Provider) resumeLocked(c wire.Caller, q wire.StartRequest, n journalEnt
 			func(ctx context.Context, l *lease) (wire.LeaseEvent, error) {
 				// Mark the journal entry as not restartable before restarting the run. If the run crashes the node,
 				// this prevents a crash loop.
-				if err := p.journal.write(journalEntry{Lease: n.Lease, Job: n.Job, At: p.now()}); err != nil {
+				if err := p.journal.Write(journal.Entry{Lease: n.Lease, Job: n.Job, At: p.now()}); err != nil {
 					return wire.LeaseEvent{}, lost(err)
 				}
 				return p.execute(ctx, l, q)

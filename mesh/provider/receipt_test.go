@@ -49,17 +49,18 @@ func TestFullGateway(t *testing.T) {
 				t.Fatal(err)
 			}
 			me := newKey(t).ID()
-			n := entryFor(t, 1)
-			n.Job = signed(t, record.Job{Delegate: me})
-			l := &lease{signed: n.Lease, job: n.Job, supervisor: newSupervisor(me, 0)}
+			l := &lease{
+				signed: signed(t, record.Lease{Bid: signed(t, record.Bid{})}), job: signed(t, record.Job{Delegate: me}),
+				supervisor: newSupervisor(me, 0),
+			}
 			sealed := []byte("sealed")
-			r := *n.Receipt
+			r := record.Receipt{Lease: l.signed.Ref()}
 			r.Outputs = blob.Sum(sealed)
 			e, err := p.deliver(t.Context(), l, r, []record.Ref{out}, sealed)
 			if err != nil || e.Receipt == nil || e.Receipt.Value.Outputs != r.Outputs || gateway.Has(out) {
 				t.Fatalf("deliver returned %+v, %v", e, err)
 			}
-			p.leases.all[n.Lease.Ref()] = l
+			p.leases.all[l.signed.Ref()] = l
 			l.result.delivered = true
 			if !p.MayRead(me, out) || !p.MayRead(me, r.Outputs) || p.MayRead(record.NodeID{9}, out) {
 				t.Error("want the gateway, and no other peer, to be able to read the outputs")

@@ -29,7 +29,7 @@ func (p *Provider) recompute(ctx context.Context, c wire.Caller, q wire.Recomput
 		return got, wire.Refuse(wire.Invalid, "recompute: "+err.Error())
 	case q.Lease.Value.Job != q.Job.Ref() || len(q.Probe.Calls) > trace.MaxProbes || !slices.IsSorted(q.Probe.Calls):
 		return got, wire.Refuse(wire.Invalid, "recompute: the lease or the probe is invalid")
-	case !p.mayHire(ctx, c.ID, q.Job):
+	case !p.ledger.MayHire(ctx, c.ID, q.Job):
 		return got, wire.Refuse(wire.Denied, "recompute: the job's tenant chose another gateway")
 	case !own && (q.Job.Value.NoRetention || run.Reproduce != nil):
 		return got, wire.Refuse(wire.Denied, "recompute: only the lease's provider may be given this task")

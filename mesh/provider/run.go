@@ -188,7 +188,7 @@ func (o *output) Close() error {
 	o.pipe.Close()
 	s := <-o.done
 	if s.err == nil && s.size > 0 {
-		s.err = o.p.trackOutput(o.l, s.ref)
+		s.err = o.p.erasures.AddOutput(o.l.job, s.ref)
 	}
 	if s.err == nil && o.name != sandbox.Snapshot {
 		o.hold(record.Blob{Ref: s.ref})

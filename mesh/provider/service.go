@@ -4,12 +4,10 @@ import (
 	"context"
 	"fmt"
 
+	"idlemesh/mesh/provider/internal/direct"
 	"idlemesh/mesh/wire"
 	"idlemesh/sandbox"
 )
-
-// maxWaiting limits a service's unanswered requests.
-const maxWaiting = 64
 
 // Requests implements sandbox.Server.
 func (r *run) Requests() <-chan sandbox.Request { return r.l.requests }
@@ -29,9 +27,9 @@ func (p *Provider) serve(ctx context.Context, c wire.Caller, q wire.TaskRequest)
 			fmt.Sprintf("call: the request has %d bytes, the limit is %d", len(q.Data), sandbox.MaxRequest))
 	}
 	defer l.waiting.Add(-1)
-	if l.waiting.Add(1) > maxWaiting {
+	if l.waiting.Add(1) > direct.MaxWaiting {
 		return wire.ServiceReply{}, &wire.Error{
-			Code: wire.Unavailable, Text: fmt.Sprintf("call: the service is busy with %d pending requests", maxWaiting),
+			Code: wire.Unavailable, Text: fmt.Sprintf("call: the service is busy with %d pending requests", direct.MaxWaiting),
 			Next: "try again",
 		}
 	}

@@ -65,7 +65,7 @@ func (r *run) resume(sealed []byte, into *sandbox.Spec) error {
 		err = record.Decode(plain, &s)
 	}
 	if err == nil {
-		err = r.p.trackDownloads(r.l, []record.Blob{s.Blob})
+		err = r.p.erasures.AddDownloads(r.l.job, []record.Blob{s.Blob})
 	}
 	if err == nil {
 		err = r.fetch(s.Blob)

@@ -87,41 +87,13 @@ func isRefusal(err error) bool {
 // mayStop reports whether a gateway may stop a lease. Of a replicated job's gateways, only the supervisor may.
 func (p *Provider) mayStop(ctx context.Context, id record.NodeID, l *lease) bool {
 	if !l.job.Value.Replicated() {
-		return id == l.signed.By() || p.mayHire(ctx, id, l.job)
+		return id == l.signed.By() || p.ledger.MayHire(ctx, id, l.job)
 	}
 	if id == l.currentSupervisor().id {
 		return true
 	}
-	a, err := p.lastAdoption(ctx, l.job.Ref())
-	return err == nil && a.by == id
-}
-
-// mayHire reports whether a gateway may lease this node for a job. The job must name the gateway, or the ledger must
-// show that the gateway has adopted the job.
-func (p *Provider) mayHire(ctx context.Context, id record.NodeID, job record.Signed[record.Job]) bool {
-	if job.Value.HasGateway(id) {
-		return true
-	}
-	a, err := p.lastAdoption(ctx, job.Ref())
-	return err == nil && a.by == id
-}
-
-// An adoption is the takeover of a job by a gateway. The zero value means that the job has not been adopted.
-type adoption struct {
-	by    record.NodeID
-	epoch uint32
-}
-
-func (p *Provider) lastAdoption(ctx context.Context, job record.Ref) (last adoption, err error) {
-	err = p.tryKeepers(ctx, func(ctx context.Context, keeper record.NodeID) error {
-		return p.queryProven(ctx, keeper, wire.QueryRequest{Job: job, Kind: record.TypeAdopt},
-			func(e record.Signed[record.Entry]) {
-				if a := e.Value.Adopt; a != nil && a.Job == job {
-					last = adoption{e.By(), a.Epoch}
-				}
-			})
-	})
-	return last, err
+	a, err := p.ledger.LastAdoption(ctx, l.job.Ref())
+	return err == nil && a.By == id
 }
 
 // isParty reports whether peer is a party to a lease: the job's tenant, one of its gateways or the lease's signer.

@@ -35,7 +35,7 @@ type peerSet struct {
 
 // fetchInputs downloads a job's module and inputs. Large ones come from other providers where possible.
 func (r *run) fetchInputs(blobs []record.Blob) error {
-	if err := r.p.trackDownloads(r.l, blobs); err != nil {
+	if err := r.p.erasures.AddDownloads(r.l.job, blobs); err != nil {
 		return err
 	}
 	r.l.setInputs(blobs)
@@ -48,6 +48,25 @@ func (r *run) fetchInputs(blobs []record.Blob) error {
 		}
 	}
 	return r.fetch(blobs...)
+}
+
+// setInputs records which blobs the lease may share, with their sizes.
+func (l *lease) setInputs(blobs []record.Blob) {
+	sizes := map[record.Ref]int64{}
+	for _, b := range slices.DeleteFunc(slices.Clone(blobs), isSmall) {
+		sizes[b.Ref] = int64(b.Size)
+	}
+	l.inputs.Store(&sizes)
+}
+
+func isSmall(b record.Blob) bool { return b.Size < wire.MinSharedSize }
+
+// inputSizes returns the blobs that the lease may share, or nil until its body is open.
+func (l *lease) inputSizes() map[record.Ref]int64 {
+	if sizes := l.inputs.Load(); sizes != nil {
+		return *sizes
+	}
+	return nil
 }
 
 func (r *run) fetchShared(blobs []record.Blob) error {

@@ -1,4 +1,7 @@
-package provider
+// Package journal keeps the state of a provider's leases that must survive a restart.
+//
+// A Journal is safe for concurrent use.
+package journal
 
 import (
 	"bufio"
@@ -16,9 +19,9 @@ import (
 	"idlemesh/mesh/durable"
 )
 
-// A journalEntry holds the state of a lease that must survive a provider restart. With this state, the provider can
+// An Entry holds the state of a lease that must survive a provider restart. With this state, the provider can
 // still be paid after the restart, and the job does not have to use up a retry.
-type journalEntry struct {
+type Entry struct {
 	Lease record.Signed[record.Lease] `cbor:"1,keyasint"`
 	Job   record.Signed[record.Job]   `cbor:"2,keyasint"`
 	// Receipt is the run's unsigned receipt, or nil if the run did not finish.
@@ -29,10 +32,9 @@ type journalEntry struct {
 	At   record.Millis `cbor:"6,keyasint"`
 }
 
-// A journal is a write-ahead log in two files. When the newer file is full, it replaces the older one. Each record is
-// a length, a truncated SHA-256 checksum and the payload. A torn record at the end is truncated on open. A journal is
-// safe for concurrent use.
-type journal struct {
+// A Journal is a write-ahead log in two files. When the newer file is full, it replaces the older one. Each record is
+// a length, a truncated SHA-256 checksum and the payload. A torn record at the end is truncated on open.
+type Journal struct {
 	dir string // empty disables the journal
 
 	mu   sync.Mutex
@@ -42,7 +44,8 @@ type journal struct {
 	f    *os.File
 	size int64
 
-	torn []string // files that ended in an incomplete entry when the journal was opened
+	// Torn lists the files that ended in an incomplete entry when the journal was opened.
+	Torn []string
 }
 
 // A batch is a group of entries committed by one write and one fsync.
@@ -53,27 +56,28 @@ type batch struct {
 }
 
 const (
-	maxJournal      = 8 << 20  // file size in bytes at which the journal rotates
+	maxFileSize     = 8 << 20  // file size in bytes at which the journal rotates
 	maxEntrySize    = 16 << 20 // bytes
 	entryHeaderSize = 12
 )
 
-// openJournal opens the journal in dir and returns the latest entry for each lease.
-func openJournal(dir string) (*journal, map[record.Ref]journalEntry, error) {
-	j, notes := &journal{dir: dir}, map[record.Ref]journalEntry{}
+// Open opens the journal in dir and returns the latest entry for each lease. An empty dir gives a journal that keeps
+// nothing.
+func Open(dir string) (*Journal, map[record.Ref]Entry, error) {
+	j, entries := &Journal{dir: dir}, map[record.Ref]Entry{}
 	if dir == "" {
-		return j, notes, nil
+		return j, entries, nil
 	}
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, nil, err
 	}
 	for _, path := range []string{j.older(), j.newer()} {
-		end, err := readEntries(path, notes)
+		end, err := readEntries(path, entries)
 		if err != nil {
 			return nil, nil, err
 		}
 		if info, err := os.Stat(path); err == nil && info.Size() > end {
-			j.torn = append(j.torn, path)
+			j.Torn = append(j.Torn, path)
 		}
 		j.size = end
 	}
@@ -82,14 +86,14 @@ func openJournal(dir string) (*journal, map[record.Ref]journalEntry, error) {
 		err = errors.Join(f.Truncate(j.size), durable.SyncDir(dir))
 	}
 	j.f = f
-	return j, notes, err
+	return j, entries, err
 }
 
-func (j *journal) newer() string { return filepath.Join(j.dir, "leases.new") }
-func (j *journal) older() string { return filepath.Join(j.dir, "leases.old") }
+func (j *Journal) newer() string { return filepath.Join(j.dir, "leases.new") }
+func (j *Journal) older() string { return filepath.Join(j.dir, "leases.old") }
 
 // readEntries adds a file's entries to the given map, and returns the offset after the last complete entry.
-func readEntries(path string, into map[record.Ref]journalEntry) (end int64, err error) {
+func readEntries(path string, into map[record.Ref]Entry) (end int64, err error) {
 	f, err := os.Open(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return 0, nil
@@ -98,10 +102,10 @@ func readEntries(path string, into map[record.Ref]journalEntry) (end int64, err 
 		return 0, err
 	}
 	defer f.Close()
-	return scanEntries(bufio.NewReader(f), func(n journalEntry) { into[n.Lease.Ref()] = n })
+	return scanEntries(bufio.NewReader(f), func(n Entry) { into[n.Lease.Ref()] = n })
 }
 
-func scanEntries(r io.Reader, each func(journalEntry)) (end int64, err error) {
+func scanEntries(r io.Reader, each func(Entry)) (end int64, err error) {
 	for {
 		var head [entryHeaderSize]byte
 		if _, err := io.ReadFull(r, head[:]); err != nil {
@@ -116,7 +120,7 @@ func scanEntries(r io.Reader, each func(journalEntry)) (end int64, err error) {
 			return end, err
 		}
 		sum := sha256.Sum256(b)
-		var x journalEntry
+		var x Entry
 		if len(b) != int(n) || string(sum[:8]) != string(head[4:]) || record.Decode(b, &x) != nil {
 			return end, nil
 		}
@@ -133,9 +137,9 @@ func ignoreEOF(err error) error {
 	return err
 }
 
-// The write method appends an entry and returns once it is on disk. It uses group commit: entries that arrive during
+// Write appends an entry and returns once it is on disk. It uses group commit: entries that arrive during
 // a write form the next batch, and the first caller in that batch writes all of them.
-func (j *journal) write(n journalEntry) error {
+func (j *Journal) Write(n Entry) error {
 	if j.dir == "" {
 		return nil
 	}
@@ -171,8 +175,8 @@ func (j *journal) write(n journalEntry) error {
 	return p.err
 }
 
-func (j *journal) commitLocked(b []byte) error {
-	if j.size >= maxJournal {
+func (j *Journal) commitLocked(b []byte) error {
+	if j.size >= maxFileSize {
 		if err := j.rotateLocked(); err != nil {
 			return err
 		}
@@ -188,7 +192,7 @@ func (j *journal) commitLocked(b []byte) error {
 }
 
 // rotateLocked replaces the older file with the current one and starts a new file.
-func (j *journal) rotateLocked() error {
+func (j *Journal) rotateLocked() error {
 	_ = j.f.Close() // the data is already synced; close first because some systems cannot rename an open file
 	if err := os.Rename(j.newer(), j.older()); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -201,7 +205,8 @@ func (j *journal) rotateLocked() error {
 	return durable.SyncDir(j.dir)
 }
 
-func (j *journal) close() error {
+// Close closes the journal's file.
+func (j *Journal) Close() error {
 	if j.f == nil {
 		return nil
 	}

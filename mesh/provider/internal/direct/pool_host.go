@@ -1,4 +1,4 @@
-package provider
+package direct
 
 import (
 	"context"
@@ -21,6 +21,7 @@ const (
 	redialPause   = 30 * time.Second // time between attempts to restore a broken link to a rank
 	redialTimeout = 5 * time.Second
 	failurePause  = 100 * time.Millisecond // time between the errors sent to a rank that has lost a message
+	hubHeartbeat  = 2 * time.Second        // time between the bytes that tell the gateway that the hub is alive
 )
 
 // A rankLink carries the messages between a pool's hub on this node and one rank. One goroutine uses it at a time.
@@ -93,7 +94,7 @@ func runHub(ctx context.Context, gateway io.ReadWriter, links []*rankLink) {
 		})
 	}
 	running.Go(func() {
-		for delay.Sleep(ctx, heartbeatInterval) {
+		for delay.Sleep(ctx, hubHeartbeat) {
 			_, _ = gateway.Write([]byte{0}) // The read below notices a broken stream.
 		}
 	})
@@ -153,14 +154,14 @@ func (l *rankLink) roundTrip(ctx context.Context, local bool) (wire.InvokeReply,
 		l.close()
 		l.broke, q.Repeat = time.Now(), true
 	}
-	return wire.Call(ctx, l.t.p.cfg.Open, l.gateway, wire.ForwardToRank, q)
+	return wire.Call(ctx, l.t.cfg.Open, l.gateway, wire.ForwardToRank, q)
 }
 
 // dial connects to the rank's provider, and fails if the round trip exceeds maxRTT.
 func (l *rankLink) dial(ctx context.Context, maxRTT time.Duration) (err error) {
-	l.link, err = l.t.endpoint.DialDirect(ctx, l.route.Node,
+	l.link, err = l.t.cfg.Endpoint.DialDirect(ctx, l.route.Node,
 		func(ctx context.Context, token mesh.PunchToken, own []string) ([]string, error) {
-			rep, err := wire.Call(ctx, l.t.p.cfg.Open, l.gateway, wire.IntroduceRank,
+			rep, err := wire.Call(ctx, l.t.cfg.Open, l.gateway, wire.IntroduceRank,
 				wire.IntroduceRequest{Job: l.call.Job, Lease: l.route.Lease, Token: token, Addrs: own})
 			return rep.Addrs, err
 		})

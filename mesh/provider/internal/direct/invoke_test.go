@@ -1,4 +1,4 @@
-package provider
+package direct
 
 import (
 	"context"
@@ -26,24 +26,47 @@ func TestReplyCacheNeverTreatsAnOldCallAsNew(t *testing.T) {
 	}
 }
 
+// A stalledLease takes no request, and answers none.
+type stalledLease struct {
+	Lease
+	waiting int32
+	done    chan struct{}
+}
+
+type noResponse struct{ Response }
+
+func (noResponse) Data() <-chan []byte { return nil }
+
+func (l *stalledLease) Done() <-chan struct{}          { return l.done }
+func (*stalledLease) Requests() chan<- sandbox.Request { return nil }
+
+func (l *stalledLease) CountWaiting(change int32) int32 {
+	l.waiting += change
+	return l.waiting
+}
+
+func (*stalledLease) NewRequest(_, _ []byte) (sandbox.Request, Response, error) {
+	return sandbox.Request{}, noResponse{}, nil
+}
+
 func TestCallOutcomes(t *testing.T) {
-	l := &lease{requests: make(chan sandbox.Request), finish: make(chan struct{})}
+	l := &stalledLease{done: make(chan struct{})}
 	cancelled, cancel := context.WithCancel(t.Context())
 	cancel()
 	var call serviceCall
 	if _, err := call.run(cancelled, l, wire.InvokeRequest{}); err == nil || call.answer != nil {
 		t.Errorf("a cancelled call was not withdrawn: %v", err)
 	}
-	l.waiting.Store(maxWaiting)
+	l.waiting = MaxWaiting
 	if rep, _ := call.run(t.Context(), l, wire.InvokeRequest{}); rep.Outcome != wire.CallBusy {
 		t.Errorf("outcome with a full queue = %v", rep.Outcome)
 	}
-	l.waiting.Store(0)
-	close(l.finish)
+	l.waiting = 0
+	close(l.done)
 	if rep, _ := call.run(t.Context(), l, wire.InvokeRequest{}); rep.Outcome != wire.CallNotRun {
 		t.Errorf("outcome after the lease = %v", rep.Outcome)
 	}
-	_, call.answer = l.newRequest(nil, nil)
+	call.answer = noResponse{}
 	if _, err := call.run(t.Context(), l, wire.InvokeRequest{}); !wire.Is(err, wire.NotFound) {
 		t.Errorf("a call that the task took and never answered: %v", err)
 	}

@@ -1,4 +1,4 @@
-package provider
+package direct
 
 import (
 	"context"
@@ -9,8 +9,11 @@ import (
 	"idlemesh/sandbox"
 )
 
+// MaxWaiting limits a service's unanswered requests.
+const MaxWaiting = 64
+
 // maxSlots is the number of replies that are cached per lease.
-const maxSlots = 2 * maxWaiting
+const maxSlots = 2 * MaxWaiting
 
 // A replyCache holds the latest call of each slot, so that a repeated call does not run twice. The zero value is
 // empty.
@@ -27,7 +30,7 @@ type serviceCall struct {
 	used uint64 // the cache's clock at the last lookup
 
 	lock   chan struct{} // a mutex that can be abandoned; it guards the following fields
-	answer *response     // nil until the task has taken the request
+	answer Response      // nil until the task has taken the request
 	reply  *wire.InvokeReply
 }
 
@@ -95,7 +98,7 @@ func (t *pathTable) invoke(ctx context.Context, c wire.Caller, q wire.InvokeRequ
 	if call.reply == nil {
 		reply, err := call.run(ctx, paths.lease, q)
 		if err == nil && reply.Outcome == wire.CallAnswered {
-			reply.Delivery, err = t.p.signDelivery(call.answer, q.Signed)
+			reply.Delivery, err = call.answer.Sign(q.Signed)
 		}
 		if err != nil {
 			return reply, err
@@ -107,32 +110,33 @@ func (t *pathTable) invoke(ctx context.Context, c wire.Caller, q wire.InvokeRequ
 
 // run hands the request to the task, unless an earlier handler has done so, and waits for the response. If ctx is
 // cancelled first, a later handler continues from the same point.
-func (c *serviceCall) run(ctx context.Context, l *lease, q wire.InvokeRequest) (wire.InvokeReply, error) {
-	defer l.waiting.Add(-1)
-	if waiting := l.waiting.Add(1); c.answer == nil {
-		if waiting > maxWaiting {
+func (c *serviceCall) run(ctx context.Context, l Lease, q wire.InvokeRequest) (wire.InvokeReply, error) {
+	waiting := l.CountWaiting(1)
+	defer l.CountWaiting(-1)
+	if c.answer == nil {
+		if waiting > MaxWaiting {
 			return wire.InvokeReply{Outcome: wire.CallBusy}, nil
 		}
-		// The caller then goes through the gateway, which signs the request anew. That also serves older clients.
-		if l.acceptRequest(q.Data, q.Signature) != nil {
+		request, answer, err := l.NewRequest(q.Data, q.Signature)
+		if err != nil {
+			// The caller then goes through the gateway, which signs the request anew. That also serves older clients.
 			return wire.InvokeReply{Outcome: wire.CallNotRun}, nil
 		}
-		request, answer := l.newRequest(q.Data, q.Signature)
 		select {
-		case l.requests <- request:
+		case l.Requests() <- request:
 			c.answer = answer
-		case <-l.finish:
+		case <-l.Done():
 			return wire.InvokeReply{Outcome: wire.CallNotRun}, nil
 		case <-ctx.Done():
 			return wire.InvokeReply{}, ctx.Err()
 		}
 	}
 	select {
-	case b := <-c.answer.data:
+	case b := <-c.answer.Data():
 		return wire.InvokeReply{Data: b}, nil
-	case <-l.finish:
-		if len(c.answer.data) > 0 { // The task responded just before it ended.
-			return wire.InvokeReply{Data: <-c.answer.data}, nil
+	case <-l.Done():
+		if len(c.answer.Data()) > 0 { // The task responded just before it ended.
+			return wire.InvokeReply{Data: <-c.answer.Data()}, nil
 		}
 		return wire.InvokeReply{}, wire.Refuse(wire.NotFound, "call: the service has ended")
 	case <-ctx.Done():

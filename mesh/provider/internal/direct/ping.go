@@ -1,16 +1,14 @@
-package provider
+package direct
 
 import (
 	"context"
 	"maps"
-	"slices"
 	"sync"
 	"time"
 
 	"golang.org/x/time/rate"
 
 	"idlemesh/ledger/record"
-	"idlemesh/mesh"
 	"idlemesh/mesh/internal/candidate"
 	"idlemesh/mesh/wire"
 )
@@ -24,8 +22,8 @@ const (
 
 // A pingTable holds the tenants that may measure their round trip to this node. No other RPC consults it.
 type pingTable struct {
-	p             *Provider
-	endpoint      *mesh.Endpoint
+	node          Node
+	cfg           Config
 	introductions *rate.Limiter
 
 	mu      sync.Mutex
@@ -37,11 +35,10 @@ type pingGrant struct {
 	until time.Time
 }
 
-// RegisterPings registers the RPCs with which tenants ping the provider before they have a lease. The endpoint must be
-// the one that serves m.
-func (p *Provider) RegisterPings(m *wire.Mux, e *mesh.Endpoint) {
+// RegisterPings registers the RPCs with which tenants ping the provider before they have a lease.
+func RegisterPings(m *wire.Mux, node Node, c Config) {
 	t := &pingTable{
-		p: p, endpoint: e, introductions: rate.NewLimiter(pingRate, pingBurst), tenants: map[record.NodeID]pingGrant{},
+		node: node, cfg: c, introductions: rate.NewLimiter(pingRate, pingBurst), tenants: map[record.NodeID]pingGrant{},
 	}
 	wire.Handle(m, wire.AllowPing, t.allow)
 	wire.Handle(m, wire.Ping, t.ping)
@@ -50,7 +47,7 @@ func (p *Provider) RegisterPings(m *wire.Mux, e *mesh.Endpoint) {
 // allow grants a tenant some pings, and returns this node's addresses. It punches only the address that the gateway
 // observed, so a tenant without a lease cannot aim packets at a third party.
 func (t *pingTable) allow(_ context.Context, c wire.Caller, q wire.AllowPingRequest) (wire.Candidates, error) {
-	if !t.p.serves(q.Tenant) {
+	if !t.node.Serves(q.Tenant) {
 		return wire.Candidates{}, wire.Refuse(wire.Denied, "the provider does not serve this account")
 	}
 	if !t.introductions.Allow() {
@@ -58,15 +55,8 @@ func (t *pingTable) allow(_ context.Context, c wire.Caller, q wire.AllowPingRequ
 	}
 	t.grant(q.Tenant, time.Now())
 	targets := observedTarget(q.Observed, candidate.PeerAt(c.Addr).Seen.Addr().IsLoopback())
-	t.p.background(func(ctx context.Context) { t.endpoint.Punch(ctx, q.Token, targets) })
-	return wire.Candidates{Addrs: t.endpoint.Candidates()}, nil
-}
-
-// serves reports whether the owner's policy admits a tenant.
-func (p *Provider) serves(tenant record.NodeID) bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return len(p.cfg.Policy.Tenants) == 0 || slices.Contains(p.cfg.Policy.Tenants, tenant)
+	t.node.Go(func(ctx context.Context) { t.cfg.Endpoint.Punch(ctx, q.Token, targets) })
+	return wire.Candidates{Addrs: t.cfg.Endpoint.Candidates()}, nil
 }
 
 // grant adds to the tenant's pings, because several of its commands may measure at once.

@@ -1,8 +1,7 @@
-package provider
+package direct
 
 import (
 	"context"
-	"slices"
 	"sync"
 	"time"
 
@@ -44,18 +43,16 @@ type shareGrant struct {
 
 // share lets a peer read inputs of a running lease, and opens this node's NAT for it.
 func (t *pathTable) share(ctx context.Context, c wire.Caller, q wire.ShareRequest) (wire.Candidates, error) {
-	t.p.mu.Lock()
-	l := t.p.leases.all[q.Punch.Lease]
-	t.p.mu.Unlock()
-	if l == nil || l.inputs.Load() == nil {
+	l := t.node.Lease(q.Punch.Lease)
+	if l == nil || l.Inputs() == nil {
 		return wire.Candidates{}, wire.Refuse(wire.NotFound, "this node has no such running lease")
 	}
-	if l.ended() || len(q.Blobs) > wire.MaxSharedBlobs || q.Punch.Hub != nil {
+	if hasEnded(l) || len(q.Blobs) > wire.MaxSharedBlobs || q.Punch.Hub != nil {
 		return wire.Candidates{}, wire.Refuse(wire.Invalid, "share: the lease has ended, or the request is malformed")
 	}
 	grants := map[shareKey]*shareGrant{}
 	for _, ref := range q.Blobs {
-		size, ok := (*l.inputs.Load())[ref]
+		size, ok := l.Inputs()[ref]
 		if !ok {
 			return wire.Candidates{}, wire.Refuse(wire.Denied, "share: the blob is not an input of the lease")
 		}
@@ -66,15 +63,12 @@ func (t *pathTable) share(ctx context.Context, c wire.Caller, q wire.ShareReques
 		return own, err
 	}
 	t.shares.add(grants)
-	t.p.background(func(ctx context.Context) {
-		<-l.finish
+	t.node.Go(func(ctx context.Context) {
+		<-l.Done()
 		delay.Sleep(ctx, grantLinger)
 		t.shares.revoke(grants)
 	})
-	select {
-	case l.peerJoined <- struct{}{}:
-	default:
-	}
+	l.PeerJoined()
 	return own, nil
 }
 
@@ -139,16 +133,5 @@ func (t *pathTable) chunks(
 	if err != nil {
 		return err
 	}
-	return t.p.cfg.Blobs.ServeChunks(ctx, s, q.Blob, size)
+	return t.cfg.Blobs.ServeChunks(ctx, s, q.Blob, size)
 }
-
-// setInputs records which blobs the lease may share, with their sizes.
-func (l *lease) setInputs(blobs []record.Blob) {
-	sizes := map[record.Ref]int64{}
-	for _, b := range slices.DeleteFunc(slices.Clone(blobs), isSmall) {
-		sizes[b.Ref] = int64(b.Size)
-	}
-	l.inputs.Store(&sizes)
-}
-
-func isSmall(b record.Blob) bool { return b.Size < wire.MinSharedSize }
