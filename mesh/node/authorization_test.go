@@ -201,6 +201,7 @@ func everyRPC(
 		rpcCallOf(wire.Nodes, wire.NodesRequest{}),
 		rpcCallOf(wire.Offers, wire.QuoteRequest{}),
 		rpcCallOf(wire.Opening, wire.JudgeRequest{}),
+		rpcCallOf(wire.PoolMessage, wire.MessageRequest{}),
 		rpcCallOf(wire.Outlook, wire.QuoteRequest{}),
 		rpcCallOf(wire.Parties, wire.PartiesRequest{}),
 		rpcCallOf(wire.Paths, wire.PathsRequest{}),

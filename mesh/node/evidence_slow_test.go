@@ -16,8 +16,9 @@ import (
 // Slow: It starts a mesh for each of 55 pairs.
 func TestNoPairOfLiesIsPaid(t *testing.T) { testForgeries(t, func(_, _ string) bool { return true }) }
 
-// This is an hour of training with 1 GiB of state, with all sizes and times divided by 170: 21 s and 6 MiB. Both have
-// about 105 intervals. The uplink's 20 Mbit/s and the gateway's slowness stay as they are.
+// This is an hour of training with 1 GiB of state, with all sizes and times divided by 170: 21 s and 6 MiB, in a
+// store of 60 MiB for 10 GiB. Both have about 105 intervals. The uplink's 20 Mbit/s and the gateway's slowness stay as
+// they are.
 //
 // Slow: It hashes 0.7 GB for each task, and sends snapshots through the simulated network.
 func TestHourOfTrainingGetsAVerdict(t *testing.T) {
@@ -33,6 +34,7 @@ func TestHourOfTrainingGetsAVerdict(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				m := newEvidenceMesh(t, tc.cheat)
+				m.Gate.LimitStore(10 << 30 / scale)
 				limitUplink(m.Mesh, m.seller, 20e6/8)
 				p, _ := meshtest.Adder(steps, 1)
 				for len(p.Data) < 1<<30/scale/2/4 { // The module's memory and the device each hold half of the state.
