@@ -23,6 +23,7 @@ _PROBES = 64  # elements of a row from which its key is made
 # These fractions of a row's length are multiples of the golden ratio, so they follow no period of an image.
 _PROBED_AT = np.arange(_PROBES) * (math.sqrt(5) - 1) / 2 % 1
 _KEY_FACTORS = np.random.default_rng(0).integers(1 << 63, size=_PROBES, dtype=np.uint64) * np.uint64(2) + np.uint64(1)
+_LENGTH_STEP = 32  # elements
 _UNKNOWN = -1
 
 
@@ -160,6 +161,8 @@ class _Rows:
 
 def _keys(rows: Array, lengths: Array) -> list[int]:
     """Returns a hash of some elements of each row, which does not depend on the row's padding."""
+    # The same sample is one element longer when it is padded, and can then serve for both forms.
+    lengths = np.where(lengths < _PROBES, lengths, lengths - lengths % _LENGTH_STEP)
     columns = (lengths[:, None] * _PROBED_AT).astype(np.intp)
     probed = np.take_along_axis(rows, columns, 1).astype(np.uint64)
     keys: list[int] = (probed @ _KEY_FACTORS + lengths.astype(np.uint64)).tolist()

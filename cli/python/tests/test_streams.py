@@ -150,11 +150,15 @@ def test_parts_are_checked_after_more_than_a_trace_could_hold(provided):
     run.wait()
 
     def checks():
-        return [job.status()["tasks"][0]["check"]["result"] for job in idlemesh.jobs()]
+        """Returns the result of each part's check, newest first. Staged data is a job without one."""
+        tasks = ((job.id, task) for job in idlemesh.jobs(limit=100) for task in job.status().get("tasks") or ())
+        return {job: task["check"]["result"] for job, task in tasks if "check" in task}
 
-    until(lambda: "pending" not in checks())
-    print(checks())
-    assert "passed" in checks() and set(checks()) <= {"passed", "not-sampled"}
-    latest = idlemesh.jobs()[0]
-    idlemesh._meshctl.run("job", "check", latest.id)
-    assert latest.status()["tasks"][0]["check"]["result"] == "passed"
+    until(lambda: "pending" not in checks().values())
+    results = checks()
+    print(list(results.values()))
+    assert "passed" in results.values() and set(results.values()) <= {"passed", "not-sampled"}
+    last = next(iter(results))
+    if results[last] == "not-sampled":
+        idlemesh._meshctl.run("job", "check", last)
+    assert checks()[last] == "passed"
