@@ -262,7 +262,7 @@ func floor(samples [][]float64, resource int) float64 {
 
 // BenchmarkSoak runs jobs at a steady rate, and fails if a resource of a node grows over the second half. It compares
 // the floors of the sixth of the run that follows its middle, and of the last sixth. If the machine cannot keep the
-// pace, the run takes longer.
+// pace, the run takes longer. That is reported as the metric pace and is no failure, because it depends on the machine.
 func BenchmarkSoak(b *testing.B) {
 	const samples = 180
 	m := newLoadMesh(b, 3)
@@ -299,6 +299,7 @@ func BenchmarkSoak(b *testing.B) {
 	}
 	load.Wait()
 	fmt.Printf("%d jobs finished, %d failed\n", done.Load(), failed.Load())
+	b.ReportMetric(soakTime.Seconds()/time.Since(begin).Seconds(), "pace")
 	if failed.Load() > 0 {
 		b.Error("jobs failed")
 	}

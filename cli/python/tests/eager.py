@@ -61,8 +61,14 @@ def to_float64(batch):
     return structure.fill([t.double() if t.is_floating_point() else t for t in tensors])
 
 
+WIDEST_LIMIT = 0.05
+
+
 def assert_training_follows_pytorch(model, loss_fn, batch, rate=0.02, **wider):
-    """Compares 20 steps. A limit widens to the difference between PyTorch's own float32 and float64 runs."""
+    """Compares 20 steps. A limit widens to the difference between PyTorch's own float32 and float64 runs.
+
+    It stops at WIDEST_LIMIT, because a wrong operator could hide in a task that amplifies rounding more than that.
+    """
     batches, limits = [batch() for _ in range(20)], {"gradients": 1e-4, "losses": 1e-3, "state": 1e-3}
     got = outcome(train_on_mesh, copy.deepcopy(model.train()), loss_fn, batches, rate)
     want = outcome(train_locally, copy.deepcopy(model), loss_fn, batches, rate)
@@ -71,5 +77,5 @@ def assert_training_follows_pytorch(model, loss_fn, batch, rate=0.02, **wider):
         precise = outcome(train_locally, model.double(), loss_fn, [to_float64(b) for b in batches], rate)
         print("mesh against float64:", differences(got, precise))
         print("float32 against float64:", own := differences(want, precise))
-        limits = {name: max(limit, own[name], wider.get(name, 0)) for name, limit in limits.items()}
+        limits = {name: max(limit, min(own[name], WIDEST_LIMIT), wider.get(name, 0)) for name, limit in limits.items()}
     assert all(errors[name] <= limit for name, limit in limits.items()), (errors, limits)
