@@ -64,6 +64,9 @@ func TestLargeTasksAreChecked(t *testing.T) {
 					n.Stop() // A checker must not win the task.
 				}
 				r, _ := adding(10, 10, 20*time.Second)
+				if len(tc.checkers) > 0 { // The job would otherwise wait for one of these exact nodes.
+					r.Args = []string{"-math", "fast"}
+				}
 				job := submit(t, c, r)
 				time.Sleep(time.Minute)
 				for _, n := range sellers[1:] {

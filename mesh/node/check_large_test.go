@@ -1,33 +1,16 @@
 package node_test
 
 import (
-	"context"
 	"testing"
 	"testing/synctest"
 
-	"idlemesh/gpu"
-	"idlemesh/gpu/kernel"
 	"idlemesh/mesh/meshtest"
-	"idlemesh/sandbox"
-	"idlemesh/sandbox/worker"
 )
 
-// An untestedGPU has not passed the self-test, so its traces are tolerant.
-type untestedGPU struct{ gpu.Backend }
-
-func (g untestedGPU) Info() kernel.Info {
-	info := g.Backend.Info()
-	info.Backend = "opencl"
-	return info
-}
-
+// inexactSeller returns a provider whose GPU has not passed the self-test, so its traces are tolerant.
 func inexactSeller(cheat meshtest.Cheat) *meshtest.Node {
 	n := cpuSeller(1, nil)
-	n.Config.Workers.Start = func(ctx context.Context) (*sandbox.Process, error) {
-		return worker.InProcessWith(ctx, func(_ string, quota uint64) (*gpu.Device, error) {
-			return gpu.New(untestedGPU{cheat.Backend(quota)}, quota), nil
-		})
-	}
+	n.Config.Workers.Start = cheat.StartAsGPU
 	return n
 }
 

@@ -275,6 +275,7 @@ func testLies(t *testing.T, lies ...func(*sandbox.Result)) {
 		}
 	}}
 	m.seller.Tamper(forger.Around(meshtest.WrongAt(1).Start))
+	time.Sleep(time.Second) // The client has yet to learn that the gateway has restarted.
 	before := balanceOf(t, m.c, m.c.ID()).Free
 	p, _ := meshtest.Adder(20, 1)
 	p.Pause = additionTime

@@ -10,11 +10,10 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// A test's GPU takes no self-test, and so is inexact. It is cheaper than the CPU.
+// The inexact GPU is cheaper than the CPU.
 func TestInexactDeviceGetsOnlyWhatNoExactOneMatches(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		gpu, cpu := cpuSeller(1, nil), cpuSeller(2, nil)
-		gpu.Config.Workers.Start = meshtest.Cheat(meshtest.Call.Honest).StartAsGPU
+		gpu, cpu := inexactSeller(meshtest.Call.Honest), cpuSeller(2, nil)
 		m := checkedMesh(t, 1, 1, gpu, cpu)
 		c := m.FundedClient()
 		for name, tc := range map[string]struct {
