@@ -57,9 +57,10 @@ func (l *Ledger) Query(ctx context.Context, q Query) iter.Seq2[Row, error] {
 			return
 		}
 		defer release()
+		// The head is read first, so that the snapshot has all its entries even if a commit ends in between.
+		size := l.UnsignedHead().Size
 		snap := l.db.NewSnapshot()
 		defer snap.Close()
-		size := l.UnsignedHead().Size
 		if q.Size > 0 {
 			size = min(size, q.Size)
 		}

@@ -3,7 +3,9 @@ package ledger_test
 import (
 	"context"
 	"fmt"
+	"runtime"
 	"slices"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -295,4 +297,30 @@ func TestFollow(t *testing.T) {
 			t.Errorf("followed %v", all)
 		}
 	})
+}
+
+// A query whose head is newer than its snapshot would miss an entry, and the ledger would then count as damaged.
+func TestQueriesBesideAppendsFindTheLatestEntry(t *testing.T) {
+	w := newFixture()
+	l := w.open(t, vfs.NewMem())
+	ctx, stop := context.WithCancel(t.Context())
+	var readers sync.WaitGroup
+	defer readers.Wait()
+	defer stop()
+	for range 8 {
+		readers.Go(func() {
+			for ctx.Err() == nil {
+				for _, err := range l.Query(t.Context(), ledger.Query{Reverse: true, Limit: 1}) {
+					if err != nil {
+						t.Error(err)
+						stop()
+					}
+				}
+				runtime.Gosched()
+			}
+		})
+	}
+	for range 1000 {
+		apply(t, l, w.deposit(1))
+	}
 }
