@@ -11,8 +11,9 @@ type weightTile struct {
 	row, column, width int
 }
 
-// gemmWeightsBack dequantizes each tile of B once, and adds its product with all rows of A to Dst.
-func (o *call) gemmWeightsBack() {
+// gemmWeightsBack dequantizes each tile of B once, and adds its product with all rows of A to Dst. The matrix
+// starts at the given row of B, which need not be aligned to a word.
+func (o *call) gemmWeightsBack(firstRow int) {
 	c := o.c
 	m, n, k := int(c.M), int(c.N), int(c.K)
 	a, dst := o.matrix(o.a, kernel.F32, k, c.Params[0], false), o.matrix(o.dst, kernel.F32, n, 0, false)
@@ -22,7 +23,7 @@ func (o *call) gemmWeightsBack() {
 	for column := 0; column < n; column += maxTileColumns {
 		for row := 0; row < k && !stopped(o.stop); row += blockK {
 			rows, width := min(blockK, k-row), min(maxTileColumns, n-column)
-			o.tile = weightTile{s.image, row, column, width}
+			o.tile = weightTile{s.image, firstRow + row, column, width}
 			o.forRows(rows, 4*width, (*call).dequantizeRow)
 			p := matmul{m: m, n: width, k: rows, alpha: 1, a: a.from(row), dst: dst.from(column),
 				b: matrix{v: s.image, rowStride: width, colStride: 1}}

@@ -26,7 +26,7 @@ type call struct {
 	fused     []kernel.Command // the commands after a convolution that run in its epilogue; see fusable
 	residual  []uint32         // what the first of them adds
 
-	part kernel.Command // the matmul that gemmGrouped is running
+	part kernel.Command // the matmul that forEachRun is running
 
 	split
 	grid         grid
@@ -61,9 +61,11 @@ func (o *call) run() error {
 	case kernel.GemmGGUF:
 		o.gemmWeights()
 	case kernel.GemmGGUFBack:
-		o.gemmWeightsBack()
+		o.gemmWeightsBack(0)
 	case kernel.GemmGrouped:
 		o.gemmGrouped()
+	case kernel.GemmExperts:
+		o.gemmExperts()
 	case kernel.GroupBy:
 		o.groupBy()
 	case kernel.Quantize:

@@ -63,6 +63,7 @@ func TestSlicesAreShort(t *testing.T) {
 		{Op: kernel.Gemm, Flags: kernel.TransB, M: 1, N: 32, K: 100_000},
 		{Op: kernel.GemmQ8, M: 1, N: 1, K: 32 * 8000},
 		selftest.LinearBack(kernel.Q40, 0, 1, 32, 3000),
+		selftest.Experts(kernel.Q40, 0, 1, 32, 3000),
 		{Op: kernel.Conv2D, M: 1, N: 1, K: 8000, Params: [10]uint32{1, 1, 1, 1, one, one}},
 		{Op: kernel.Conv2DBackData, M: 1, N: 8000, K: 1, Params: [10]uint32{1, 1, 1, 1, one, one}},
 		{Op: kernel.Pool2D, M: 1, Params: [10]uint32{100, 100, 1, 1, 100 * one, one, 8: kernel.MeanOf}},

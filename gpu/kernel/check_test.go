@@ -143,6 +143,9 @@ func validCommands() map[string]kernel.Command {
 		"gemm_grouped": {
 			Op: kernel.GemmGrouped, M: 2, N: 2, K: 32, L: 3, Dst: d, A: a, B: typed(2, kernel.Q40), C: i32(3),
 		},
+		"gemm_experts": {
+			Op: kernel.GemmExperts, M: 2, N: 32, K: 3, L: 5, Dst: d, A: a, B: typed(2, kernel.Q40), C: i32(3),
+		},
 	}
 }
 
@@ -178,7 +181,7 @@ func TestOpNumbersAreStable(t *testing.T) {
 		"57 attention_packed,58 attention_sinks," +
 		"64 argmax,65 topk,66 sample,67 " +
 		"reduce,68 pool2d,80 fill,81 copy,82 transpose,83 cast,84 random,85 im2col,86 col2im,96 sgd,97 adamw,98 clip_norm," +
-		"112 group_by,113 gemm_grouped,128 causal_conv,129 delta_rule"
+		"112 group_by,113 gemm_grouped,114 gemm_experts,128 causal_conv,129 delta_rule"
 	if s := strings.Join(got, ","); s != want {
 		t.Errorf("numbers are %s,\nwant %s", s, want)
 	}
@@ -197,13 +200,22 @@ func TestInvalidCommandsAreRejected(t *testing.T) {
 		"weights out of bounds":   {"gemm_gguf", func(c *kernel.Command) { c.N = 21 }, "B needs 4412 bytes"},
 		"partial block in a row":  {"gemm_gguf_back", func(c *kernel.Command) { c.N = 16 }, "not whole blocks"},
 		"gradient rows overlap":   {"gemm_gguf_back", func(c *kernel.Command) { c.Params[0] = 2 }, "shorter than a row"},
-		"no kernel":               {"add", func(c *kernel.Command) { c.Op = 0 }, "no kernel"},
-		"stream":                  {"add", func(c *kernel.Command) { c.Stream = 1 }, "stream 1"},
-		"flag":                    {"add", func(c *kernel.Command) { c.Flags = 2 }, "unknown flags 0x2"},
-		"zero size":               {"add", func(c *kernel.Command) { c.N = 0 }, "N must not be 0"},
-		"unused size":             {"add", func(c *kernel.Command) { c.K = 1 }, "K is not used"},
-		"unused parameter":        {"add", func(c *kernel.Command) { c.Params[9] = 1 }, "Params[9] is not used"},
-		"unused operand":          {"add", func(c *kernel.Command) { c.C = at(3, 0) }, "C is not used"},
+		"partial expert block":    {"gemm_experts", func(c *kernel.Command) { c.N = 16 }, "not whole blocks"},
+		"experts out of bounds":   {"gemm_experts", func(c *kernel.Command) { c.L = 100 }, "B needs 5400 bytes"},
+		"quantized with TransB": {
+			"gemm_experts", func(c *kernel.Command) { c.Flags = kernel.TransB }, "use gemm_grouped",
+		},
+		"K too large for experts": {
+			"gemm_experts", func(c *kernel.Command) { c.Flags, c.B.Type, c.K = kernel.TransB, kernel.F16, 1<<17+32 },
+			"above 2^17",
+		},
+		"no kernel":        {"add", func(c *kernel.Command) { c.Op = 0 }, "no kernel"},
+		"stream":           {"add", func(c *kernel.Command) { c.Stream = 1 }, "stream 1"},
+		"flag":             {"add", func(c *kernel.Command) { c.Flags = 2 }, "unknown flags 0x2"},
+		"zero size":        {"add", func(c *kernel.Command) { c.N = 0 }, "N must not be 0"},
+		"unused size":      {"add", func(c *kernel.Command) { c.K = 1 }, "K is not used"},
+		"unused parameter": {"add", func(c *kernel.Command) { c.Params[9] = 1 }, "Params[9] is not used"},
+		"unused operand":   {"add", func(c *kernel.Command) { c.C = at(3, 0) }, "C is not used"},
 		"missing operand": {"add", func(c *kernel.Command) {
 			c.B = kernel.Operand{}
 		}, "B needs 24 bytes at 0, buffer 0 has 0"},
@@ -345,6 +357,7 @@ func TestCosts(t *testing.T) {
 	for name, want := range map[string]kernel.Cost{
 		"gemm":               {FLOP: 2 * 24, Bytes: 4 * (6 + 8 + 12 + 3)},
 		"gemm_gguf_back":     {FLOP: 2 * 192, Bytes: 4*(2*64+6) + 104},
+		"gemm_experts":       {FLOP: 2 * 192, Bytes: 4*(64+6+2) + 2*3*18},
 		"gemm_q8":            {FLOP: 2 * 384, Bytes: 4 * (6 + 36 + 54 + 3)},
 		"gemm_q4":            {FLOP: 2 * 384, Bytes: 4 * (6 + 36 + 30 + 3)},
 		"attention_sinks":    {FLOP: 3 * 2 * 36, Bytes: 4 * (8 + 8 + 12 + 12)},

@@ -21,3 +21,34 @@ func gemmGrouped(c *Command, f *footprint) string {
 	f.flop, f.moved = prod(2, m, n, k), prod(4, sum(prod(m, n), prod(m, k), used.words, m))
 	return ""
 }
+
+func gemmExperts(c *Command, f *footprint) string {
+	m, n, k := u(c.M), u(c.N), u(c.K)
+	rows, columns := k, n
+	if c.Flags&TransB != 0 {
+		if c.B.Type.Format().Group > 0 {
+			return "B is quantized, which the flag TransB does not allow: use gemm_grouped"
+		}
+		if c.B.Type != F32 && k > 1<<17 {
+			return "K is above 2^17, which the flag TransB allows only for F32"
+		}
+		rows, columns = n, k
+	}
+	all, ok := expertWeights(c.B.Type, prod(u(c.L), rows), columns)
+	if !ok {
+		return "B is neither F32 nor of a type of GGUF, or its rows are not whole blocks"
+	}
+	used, _ := expertWeights(c.B.Type, prod(min(m, u(c.L)), rows), columns)
+	f.ops = [4]extent{writes(prod(m, n)), reads(prod(m, k)), all, reads(m).as(I32)}
+	f.flop = prod(2, m, n, k)
+	f.moved = prod(4, sum(prod(m, n), prod(m, k), used.words, m))
+	return ""
+}
+
+// expertWeights is like weights, but also accepts F32 in rows of any length.
+func expertWeights(t DType, rows, columns uint64) (extent, bool) {
+	if t == F32 {
+		return reads(prod(rows, columns)), true
+	}
+	return weights(t, rows, columns)
+}

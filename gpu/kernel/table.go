@@ -337,6 +337,12 @@ Cost: (M·N)² FLOP; each operand once.`,
 A row has the bits of gemm_gguf with the flag Chain, and B has one of its types other than BF16 and F16. A matrix fills whole words. A number outside 0..L-1 means matrix L-1. Rows with the same matrix are fastest if they are adjacent.
 Cost: 2·M·N·K FLOP; Dst, A and C once, and min(M, L) matrices.`,
 		"MNKL", 0, 0, false, gemmGrouped},
+	{GemmExperts, "gemm_experts", "7", true,
+		`Dst[i,·] = A[i,·]·B[C[i],·,·] for i < M, A[M,K], B[L,K,N] weights, C I32[M]
+B is F32 or has a type of gemm_gguf, and N is then a multiple of its block size. A row has the bits of gemm for F32, and otherwise those of gemm_gguf_back. A number outside 0..L-1 means matrix L-1. Rows with the same matrix are fastest if they are adjacent.
+With the flag TransB, B is [L,N,K] and each matrix is transposed. B is then F32, BF16 or F16; use gemm_grouped for quantized weights. With 16 bits, K is a multiple of 32 and at most 2^17, and a row has the bits of gemm_gguf with the flag Chain.
+Cost: 2·M·N·K FLOP; Dst, A and C once, and min(M, L) matrices.`,
+		"MNKL", TransB, 0, false, gemmExperts},
 	{CausalConv, "causal_conv", "6", true,
 		`Dst[i,n] = silu(sum over j < K of B[j,n]·X[i+j,n]), where X is the state C[K-1,N] followed by A[M,N]
 K is 2 to 8. The sum is a chain of fused multiply-adds from +0. C becomes the last K-1 rows of X, so the bits do not depend on how the rows are divided among commands.

@@ -8,6 +8,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"idlemesh/gpu/cpu"
+	"idlemesh/gpu/internal/conformance"
 	"idlemesh/gpu/internal/selftest"
 	"idlemesh/gpu/kerneltest"
 	"math"
@@ -116,5 +117,15 @@ func TestEmulatedDoublesMatchTheCPU(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+// Slow: the device sorts more rows than fit in one launch.
+func TestExpertsWithManyRowsMatchTheCPU(t *testing.T) {
+	reference := cpu.New(0)
+	defer reference.Close()
+	c := conformance.Compared("experts", selftest.Ordinary, 0, selftest.Experts(kernel.F32, 0, 1<<14+70, 3, 2))
+	if err := c.Run(openDevice(t), reference); err != nil {
+		t.Error(err)
 	}
 }

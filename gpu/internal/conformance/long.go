@@ -30,6 +30,7 @@ func longCommands() []kernel.Command {
 		{Op: kernel.Gemm, M: 9, N: 1, K: 300, L: 18},
 		{Op: kernel.GemmQ4, M: 2, N: 3, K: 32 * 301, C: present, Params: [10]uint32{half}},
 		selftest.LinearBack(kernel.Q40, kernel.Accumulate, 3, 32, 800),
+		selftest.Experts(kernel.Q40, 0, 3, 32, 800),
 		{Op: kernel.Conv2D, M: 1, N: 2, K: 101, C: present, Params: [10]uint32{4, 5, 4, 4, 3 | 4<<16, one, one}},
 		{Op: kernel.Conv2D, M: 1, N: 16, K: 101, Params: [10]uint32{4, 4, 2, 2, 3 * one, one}},
 		{Op: kernel.Conv2DBackData, M: 1, N: 31, K: 2, Params: [10]uint32{7, 7, 3, 5, 5 * one, 2 | 1<<16, one}},

@@ -68,7 +68,8 @@ func ExactCommands() []kernel.Command {
 	all = append(all, graphCommands()...)
 	all = append(all, withSinks(Attention(kernel.Attention, 2, 4, 2, 32, 9)),
 		withSinks(PackedAttention(kernel.F16, 2, 4, 2, 32, 390)))
-	return append(all, recurrentCommands()...)
+	all = append(all, recurrentCommands()...)
+	return append(all, expertCommands()...)
 }
 
 func withSinks(c kernel.Command) kernel.Command {

@@ -54,6 +54,14 @@ func (p *Plan) depthOf(name string) depth {
 		return fixed(k)
 	case "gemm_gguf_back":
 		return passes(1, k)
+	case "gemm_experts_sort":
+		return fixed(uint64(q[2]) / 4)
+	case "gemm_experts":
+		const search = 16 // steps in which a work-group finds its rows
+		if hasSingleSum(c) {
+			return fixed(search + k)
+		}
+		return depth{fixed: 16 + search, sliced: k, passes: 1}
 	case "gemm_blocks":
 		return passes(1, k/kernel.Block)
 	case "gemm_i8":

@@ -131,6 +131,8 @@ func (p *Plan) Add(c *kernel.Command, at [4]uint64) {
 		p.gemmWeights()
 	case kernel.GemmGGUFBack:
 		p.gemmWeightsBack()
+	case kernel.GemmExperts:
+		p.gemmExperts()
 	case kernel.GetRows:
 		p.threads(name, m*n, uint32(c.A.Type.Format().Bytes))
 	case kernel.Quantize:

@@ -36,6 +36,8 @@ func smallest(op kernel.Op) (all []kernel.Command) {
 			{B: typed(kernel.F16), Flags: kernel.Lanes}, {B: typed(kernel.F16), Flags: kernel.Chain}}
 	case kernel.GemmGGUFBack, kernel.GemmGrouped:
 		variants[0].B = typed(kernel.Q80)
+	case kernel.GemmExperts:
+		variants = []kernel.Command{{B: typed(kernel.Q80)}, {B: typed(kernel.F16), Flags: kernel.TransB}}
 	case kernel.Conv2D, kernel.Conv2DBackData, kernel.Conv2DBackFilter, kernel.Im2col, kernel.Col2im:
 		variants[0].Params = [10]uint32{1, 1, 1, 1, one, one}
 	case kernel.Pool2D:
@@ -194,6 +196,9 @@ func TestOnlyLongLaunchesAreSplit(t *testing.T) {
 			[]string{"gemm_gguf_quantize", "mma_prefill__Q4_K"}},
 		"a large matmul": {kernel.Command{Op: kernel.GemmFast, M: 2048, N: 4096, K: 4096},
 			[]string{CuBLAS, "gemm_end"}},
+		"the gradient of 128 experts": {
+			kernel.Command{Op: kernel.GemmExperts, M: 16384, N: 2048, K: 768, L: 128, B: kernel.Operand{Type: kernel.Q4K}},
+			[]string{"gemm_experts_sort", "gemm_experts", "gemm_experts"}},
 		"a softmax over 2^20": {kernel.Command{Op: kernel.Softmax, M: 1, N: 1 << 20}, []string{"softmax"}},
 		"a softmax over 2^24": {kernel.Command{Op: kernel.Softmax, M: 1, N: 1 << 24},
 			slices.Repeat([]string{"softmax"}, 6)},

@@ -12,6 +12,32 @@ func (p *Plan) gemmWeightsBack() {
 	p.run("gemm_gguf_back", p.tiles(ceilDiv(uint64(c.M), 2), ceilDiv(uint64(c.N), 2)), uint32(c.B.Type.Format().Bytes))
 }
 
+// maxSortedRows limits the rows that gemm_experts_sort sorts at a time, because its work is quadratic in their number.
+const maxSortedRows = 1 << 14
+
+// gemmExperts sorts the rows into tiles with one matrix each, and launches a work-group for each part of a tile.
+func (p *Plan) gemmExperts() {
+	c := &p.c
+	m, side := uint64(c.M), p.tileSide()
+	blockBytes, singleSum := uint32(c.B.Type.Format().Bytes), uint32(0)
+	if hasSingleSum(c) {
+		singleSum = 1
+	}
+	p.needScratch(8 * min(m, maxSortedRows)) // See sorted_row in experts.cl.
+	for from := uint64(0); from < m; from += maxSortedRows {
+		rows := min(maxSortedRows, m-from)
+		tiles := min(rows, ceilDiv(rows, side)+uint64(c.L)-1)
+		q := [...]uint32{blockBytes, uint32(from), uint32(rows), singleSum}
+		p.threads("gemm_experts_sort", rows, q[:]...)
+		p.run("gemm_experts", tiles*ceilDiv(uint64(c.N), 2*side), q[:]...)
+	}
+}
+
+// hasSingleSum reports whether a GemmExperts sums like GemmGGUF, in one chain of unlimited length.
+func hasSingleSum(c *kernel.Command) bool {
+	return c.Flags&kernel.TransB != 0 && c.B.Type != kernel.F32
+}
+
 func (p *Plan) normBack() {
 	m := uint64(p.c.M)
 	batch := min(m, maxChain)

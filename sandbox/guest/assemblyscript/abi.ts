@@ -67,12 +67,13 @@ export const ADAMW: u16 = 97; // Dst[M,N] = w - lr·((m/c1)/(sqrt(v/c2) + eps)),
 export const CLIP_NORM: u16 = 98; // Dst[M,N] = A·s, s = n > max ? max/n : 1, n = sqrt(B[1])
 export const GROUP_BY: u16 = 112; // Dst I32[2,M·N], C[M·N] = the keys A I32[M,N] in ascending order, then the row of each, and its value in B[M,N]
 export const GEMM_GROUPED: u16 = 113; // Dst[i,·] = A[i,·]·B[C[i],·,·]ᵀ for i < M, A[M,K], B[L,N,K] quantized weights, C I32[M]
+export const GEMM_EXPERTS: u16 = 114; // Dst[i,·] = A[i,·]·B[C[i],·,·] for i < M, A[M,K], B[L,K,N] weights, C I32[M]
 export const CAUSAL_CONV: u16 = 128; // Dst[i,n] = silu(sum over j < K of B[j,n]·X[i+j,n]), where X is the state C[K-1,N] followed by A[M,N]
 export const DELTA_RULE: u16 = 129; // Dst[M,N,K] = the gated delta rule over M tokens in order, which updates the state C[N,K,K] of N heads
 
 // Flags.
 export const TRANS_A: u16 = 0x1; // Gemm: A is stored K×M
-export const TRANS_B: u16 = 0x2; // Gemm: B is stored N×K
+export const TRANS_B: u16 = 0x2; // Gemm, GemmExperts: B is stored N×K
 export const RELU: u16 = 0x10; // Gemm, GemmQ8, GemmQ4, GemmGGUF, Conv2D: max(v, 0); at most one activation
 export const GELU: u16 = 0x20; // Gemm: v·sigmoid(1.5957691·(v + 0.044715·v³))
 export const SILU: u16 = 0x30; // Gemm: v·sigmoid(v)

@@ -71,12 +71,13 @@
 #define MESH_CLIP_NORM 98 // Dst[M,N] = A·s, s = n > max ? max/n : 1, n = sqrt(B[1])
 #define MESH_GROUP_BY 112 // Dst I32[2,M·N], C[M·N] = the keys A I32[M,N] in ascending order, then the row of each, and its value in B[M,N]
 #define MESH_GEMM_GROUPED 113 // Dst[i,·] = A[i,·]·B[C[i],·,·]ᵀ for i < M, A[M,K], B[L,N,K] quantized weights, C I32[M]
+#define MESH_GEMM_EXPERTS 114 // Dst[i,·] = A[i,·]·B[C[i],·,·] for i < M, A[M,K], B[L,K,N] weights, C I32[M]
 #define MESH_CAUSAL_CONV 128 // Dst[i,n] = silu(sum over j < K of B[j,n]·X[i+j,n]), where X is the state C[K-1,N] followed by A[M,N]
 #define MESH_DELTA_RULE 129 // Dst[M,N,K] = the gated delta rule over M tokens in order, which updates the state C[N,K,K] of N heads
 
 // Flags.
 #define MESH_TRANS_A 0x1 // Gemm: A is stored K×M
-#define MESH_TRANS_B 0x2 // Gemm: B is stored N×K
+#define MESH_TRANS_B 0x2 // Gemm, GemmExperts: B is stored N×K
 #define MESH_RELU 0x10 // Gemm, GemmQ8, GemmQ4, GemmGGUF, Conv2D: max(v, 0); at most one activation
 #define MESH_GELU 0x20 // Gemm: v·sigmoid(1.5957691·(v + 0.044715·v³))
 #define MESH_SILU 0x30 // Gemm: v·sigmoid(v)

@@ -19,7 +19,7 @@
 #include "recurrent.cl"
 #include "choices.cl"
 #include "sampling.cl"
-#include "experts.cl"
 #include "training.cl"
 #include "attention_back.cl"
 #include "weights_back.cl"
+#include "experts.cl"

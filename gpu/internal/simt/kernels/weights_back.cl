@@ -3,13 +3,13 @@
 enum { ACCUMULATE = 1, BACK_TILE = 2 * TILE };
 
 // load_weights decodes BACK_TILE columns of DEEP rows of B into local memory, padded with zeros. A thread decodes one
-// piece of 16 weights.
-INLINE void load_weights(local float *to, global const float *b, const call *x, size_t k0, size_t column) {
+// piece of 16 weights. The matrix starts at the row top of B.
+INLINE void load_weights(local float *to, global const float *b, const call *x, size_t top, size_t k0, size_t column) {
   uint t = get_local_id(0), k = t % DEEP, first = t / DEEP * 16;
   if (first >= BACK_TILE) return;
   piece p = {0};
   if (k0 + k < x->k && column + first < x->n)
-    p = piece_of(weight_row(b, x->b, x->q[0], x->n, k0 + k), x->b, x->q[0], 2, (column + first) / 16);
+    p = piece_of(weight_row(b, x->b, x->q[0], x->n, top + k0 + k), x->b, x->q[0], 2, (column + first) / 16);
   to += k * (BACK_TILE + 4) + first;
 #pragma unroll
   for (uint i = 0; i < 16; i++) to[i] = p.scale * (char)(word_of(p.ints, i / 4) >> i % 4 * 8) - p.minimum;
@@ -33,7 +33,7 @@ KERNEL(gemm_gguf_back) {
     for (size_t k0 = from; k0 < min(from + DEPTH, (size_t)x.k); k0 += DEEP) {
       load_tile(ta[0], BACK_TILE, &va, o.row, x.m, k0, x.k);
       if (x.b <= F16) load_tile(tb[0], BACK_TILE, &vb, o.column, x.n, k0, x.k);
-      else load_weights(tb[0], b, &x, k0, o.column);
+      else load_weights(tb[0], b, &x, 0, k0, o.column);
       barrier(CLK_LOCAL_MEM_FENCE);
 #pragma unroll 2
       for (uint k = 0; k < DEEP; k++)
