@@ -170,7 +170,7 @@ func (t *loadTest) round(size uint32) ([]byte, error) {
 		cmds[i] = kernel.Command{Op: kernel.Gemm, M: size, N: size, K: 4 * size, Dst: kernel.Operand{Buffer: t.out},
 			A: kernel.Operand{Buffer: in}, B: kernel.Operand{Buffer: in, Offset: loadBuffer / 2}}
 		if i > 0 {
-			cmds[i].Params[7] = math.Float32bits(1) // This is beta.
+			cmds[i].Params[kernel.GemmBeta] = math.Float32bits(1)
 		}
 	}
 	if err := t.b.Launch(nil, cmds); err != nil {

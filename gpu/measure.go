@@ -188,7 +188,8 @@ func (x *bench) setupGEMV() error {
 		return err
 	}
 	ones := kernel.Command{
-		Op: kernel.Fill, M: x.rows(), N: columns, Dst: operand(x.a, 0), Params: [10]uint32{math.Float32bits(1)},
+		Op: kernel.Fill, M: x.rows(), N: columns, Dst: operand(x.a, 0),
+		Params: [10]uint32{kernel.FillBits: math.Float32bits(1)},
 	}
 	return x.submit(ones, randomFill(x.b, columns))
 }
@@ -227,6 +228,7 @@ func operand(b kernel.Buffer, off uint64) kernel.Operand {
 // randomFill returns a command that fills buffer b with n normally distributed float32 values.
 func randomFill(b kernel.Buffer, n uint32) kernel.Command {
 	return kernel.Command{
-		Op: kernel.Random, M: 1, N: n, Dst: operand(b, 0), Params: [10]uint32{1, 2, 0, 0, kernel.Normal},
+		Op: kernel.Random, M: 1, N: n, Dst: operand(b, 0),
+		Params: [10]uint32{kernel.RNGSeed: 1, kernel.RNGSeedHigh: 2, kernel.RandomDistribution: kernel.Normal},
 	}
 }

@@ -123,16 +123,18 @@ func (t *decodeStep) attend(s [7]matrix) {
 	}{{t.q, heads}, {t.k, kvHeads}} {
 		t.add(kernel.Command{
 			Op: kernel.RoPE, M: 1, N: r.n, K: dim / heads, Dst: t.at(r.off), A: t.at(r.off), B: t.at(t.ropeFreqs),
-			Params: [10]uint32{position},
+			Params: [10]uint32{kernel.RoPEPosition: position},
 		})
 	}
 	t.add(kernel.Command{
 		Op: kernel.KVAppend, M: 1, N: kvDim, K: cacheRows, Dst: t.at(t.keys), A: t.at(t.k), B: t.at(t.v),
-		C: t.at(t.values), Params: [10]uint32{position},
+		C: t.at(t.values), Params: [10]uint32{kernel.KVRow: position},
 	})
-	t.add(kernel.Command{Op: kernel.Attention, Flags: kernel.Causal, M: 1, N: heads, K: dim / heads, L: kvHeads,
-		Dst: t.at(t.xb), A: t.at(t.q),
-		B: t.at(t.keys), C: t.at(t.values), Params: [10]uint32{position, position + 1}})
+	t.add(kernel.Command{
+		Op: kernel.Attention, Flags: kernel.Causal, M: 1, N: heads, K: dim / heads, L: kvHeads, Dst: t.at(t.xb), A: t.at(t.q),
+		B: t.at(t.keys), C: t.at(t.values),
+		Params: [10]uint32{kernel.AttentionPosition: position, kernel.AttentionRows: position + 1},
+	})
 	t.quantize(t.xb, dim)
 	t.linear(t.x0, s[3], true)
 }
@@ -141,7 +143,7 @@ func (t *decodeStep) attend(s [7]matrix) {
 func (t *decodeStep) norm() {
 	t.add(kernel.Command{
 		Op: kernel.RMSNorm, M: 1, N: dim, Dst: t.at(t.xb), A: t.at(t.x0), B: t.at(t.scale),
-		Params: [10]uint32{math.Float32bits(1e-5)},
+		Params: [10]uint32{kernel.NormEpsilon: math.Float32bits(1e-5)},
 	})
 	t.quantize(t.xb, dim)
 }
@@ -158,7 +160,7 @@ func (t *decodeStep) linear(dst uint64, m matrix, accumulate bool) {
 		B: q8Operand(t.x.a, m.off),
 	}
 	if accumulate {
-		c.Params[0] = math.Float32bits(1)
+		c.Params[kernel.QuantizedGemmBeta] = math.Float32bits(1)
 	}
 	t.add(c)
 }

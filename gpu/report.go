@@ -116,7 +116,7 @@ func (x *bench) setupStream() error {
 	}
 	// As weights, these words have finite scales that are not subnormal.
 	weights := kernel.Command{Op: kernel.Fill, M: x.rows(), N: columns, Dst: operand(x.a, 0),
-		Params: [10]uint32{0x2a532b71}}
+		Params: [10]uint32{kernel.FillBits: 0x2a532b71}}
 	return x.submit(weights, randomFill(x.b, prefillRows*columns))
 }
 

@@ -97,8 +97,13 @@ func (p *Prover) eachSlab(setup []kernel.Command, commands func(first uint32) []
 // generate returns the commands that fill an m×n matrix with random integers from -128 to 127.
 func (p *Prover) generate(dst kernel.Buffer, seed, counter uint64, m, n uint32) []kernel.Command {
 	return []kernel.Command{
-		{Op: kernel.Random, M: m, N: n / 4, Dst: kernel.Operand{Buffer: p.bits, Type: kernel.I32},
-			Params: [10]uint32{uint32(seed), uint32(seed >> 32), uint32(counter), uint32(counter >> 32), kernel.Bits}},
+		{
+			Op: kernel.Random, M: m, N: n / 4, Dst: kernel.Operand{Buffer: p.bits, Type: kernel.I32},
+			Params: [10]uint32{
+				kernel.RNGSeed: uint32(seed), kernel.RNGSeedHigh: uint32(seed >> 32), kernel.RNGCounter: uint32(counter),
+				kernel.RNGCounterHigh: uint32(counter >> 32), kernel.RandomDistribution: kernel.Bits,
+			},
+		},
 		{Op: kernel.Cast, M: m, N: n, Dst: whole(dst), A: kernel.Operand{Buffer: p.bits, Type: kernel.I8}},
 	}
 }
@@ -112,7 +117,7 @@ func (p *Prover) computeSlab(seed uint64, first uint32) []kernel.Command {
 		return append(list, gemm)
 	}
 	return append(list, gemm, kernel.Command{Op: kernel.Reduce, M: m, N: width, K: 1, Dst: p.digestsFrom(first),
-		A: slab, Params: [10]uint32{kernel.MaxOf}})
+		A: slab, Params: [10]uint32{kernel.ReduceFunction: kernel.MaxOf}})
 }
 
 func (p *Prover) scanSlab(first uint32) []kernel.Command {

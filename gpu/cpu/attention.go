@@ -8,7 +8,7 @@ import "idlemesh/gpu/kernel"
 func (o *call) attention() {
 	const mostQueries, mostScores, fewRows, longestHead = 64, 1 << 20, 64, 512
 	c := o.c
-	m, n, rows, window := int(c.M), int(c.N), int(c.Params[1]), int(c.Params[3])
+	m, n, rows, window := int(c.M), int(c.N), int(c.Params[kernel.AttentionRows]), int(c.Params[kernel.AttentionWindow])
 	group, most := n/int(c.L), max(1, min(mostQueries, mostScores/rows, m*n/o.threads))
 	if rows < fewRows || c.K > longestHead {
 		most = 1
@@ -28,11 +28,11 @@ func (o *call) attention() {
 
 // visible returns the first KV cache row that a token attends to, and the number of rows.
 func (o *call) visible(token int) (first, rows int) {
-	rows = int(o.c.Params[1])
+	rows = int(o.c.Params[kernel.AttentionRows])
 	if o.c.Flags&kernel.Causal != 0 {
-		rows = int(o.c.Params[0]) + token + 1
+		rows = int(o.c.Params[kernel.AttentionPosition]) + token + 1
 	}
-	if window := int(o.c.Params[3]); window > 0 && rows > window {
+	if window := int(o.c.Params[kernel.AttentionWindow]); window > 0 && rows > window {
 		return rows - window, window
 	}
 	return 0, rows
@@ -43,7 +43,7 @@ func (o *call) visible(token int) (first, rows int) {
 func (o *call) cached(values bool, row int) []float32 {
 	from := o.b
 	if o.c.Op == kernel.AttentionPaged {
-		page := int(min(o.d[row/kernel.PageRows], o.c.Params[5]-1))
+		page := int(min(o.d[row/kernel.PageRows], o.c.Params[kernel.AttentionPages]-1))
 		row = (2*page+pick(values, 1, 0))*kernel.PageRows + row%kernel.PageRows
 	} else if values {
 		from = o.d
@@ -107,17 +107,17 @@ func (o *call) attendBundle(i int) {
 
 // sinkWeight returns what the sink of a row of A adds to the softmax denominator of the scores. Without sinks it is zero.
 func (o *call) sinkWeight(row int, scores []float32) float32 {
-	if o.c.Params[6] == 0 {
+	if o.c.Params[kernel.AttentionSinkIndex] == 0 {
 		return 0
 	}
-	if sink, largest := floats(o.a)[int(o.c.Params[6])+row%int(o.c.N)], o.maxOrNaN(scores); sink != largest {
+	if sink, largest := floats(o.a)[int(o.c.Params[kernel.AttentionSinkIndex])+row%int(o.c.N)], o.maxOrNaN(scores); sink != largest {
 		return exp(sink - largest)
 	}
 	return 1
 }
 
 func (o *call) capScores(e []float32) {
-	if limit := o.param(4); o.c.Params[4] != 0 {
+	if limit := o.param(kernel.AttentionSoftCap); o.c.Params[kernel.AttentionSoftCap] != 0 {
 		for t, v := range e {
 			e[t] = limit * tanh(v/limit)
 		}

@@ -34,7 +34,7 @@ func (o *call) rowOf(b *bundle, q int) int {
 // their chunks in parallel instead (flash decoding).
 func (o *call) attentionPacked() {
 	const mostQueries, mostResults = 48, 1 << 22
-	m, n, dim, chunks := int(o.c.M), int(o.c.N), int(o.c.K), ceilDiv(int(o.c.Params[1]), chunkRows)
+	m, n, dim, chunks := int(o.c.M), int(o.c.N), int(o.c.K), ceilDiv(int(o.c.Params[kernel.AttentionRows]), chunkRows)
 	group, most := n/int(o.c.L), max(1, min(mostQueries, mostResults/(chunks*(dim+2))))
 	g := grid{width: min(group, most)}
 	for group%g.width != 0 {
@@ -44,7 +44,7 @@ func (o *call) attentionPacked() {
 	g.rowBlocks, g.colBlocks = ceilDiv(m, g.height), n/g.width
 	o.grid = g
 	bundles, queries := g.rowBlocks*g.colBlocks, g.height*g.width
-	cost := queries * min(int(o.c.Params[1]), chunkRows) * (2*dim + 10)
+	cost := queries * min(int(o.c.Params[kernel.AttentionRows]), chunkRows) * (2*dim + 10)
 	if bundles >= 4*o.threads {
 		o.chunkResults = nil
 		o.forRows(bundles, chunks*cost, (*call).attendWholeBundle)
@@ -52,7 +52,7 @@ func (o *call) attentionPacked() {
 	}
 	o.chunkResults = o.group.buffer(bundles * queries * chunks * (dim + 2))
 	o.forRows(bundles*chunks, cost, func(o *call, i int) {
-		chunks, s := ceilDiv(int(o.c.Params[1]), chunkRows), o.getScratch()
+		chunks, s := ceilDiv(int(o.c.Params[kernel.AttentionRows]), chunkRows), o.getScratch()
 		defer o.scratch.Put(s)
 		b := o.bundleAt(i/chunks, s)
 		o.attendChunk(&b, i%chunks, s)
@@ -78,7 +78,7 @@ func (o *call) bundleAt(i int, s *scratch) bundle {
 	g := o.grid
 	b := bundle{token: i % g.rowBlocks * g.height, head: i / g.rowBlocks * g.width, heads: g.width, dim: int(o.c.K)}
 	b.tokens, b.kvHead = min(g.height, int(o.c.M)-b.token), b.head/int(o.c.N/o.c.L)
-	b.chunks = ceilDiv(int(o.c.Params[1]), chunkRows)
+	b.chunks = ceilDiv(int(o.c.Params[kernel.AttentionRows]), chunkRows)
 	if size := g.height * g.width * b.chunks * (b.dim + 2); o.chunkResults != nil {
 		b.results = o.chunkResults[i*size:][:size]
 	} else {

@@ -62,7 +62,7 @@ func (o *call) attendChunkSIMD(b *bundle, chunk int, s *scratch) bool {
 	}
 	first, end := o.seenByAny(b, chunk)
 	from, to := first/pageRows, ceilDiv(end, pageRows)
-	offsets, last := s.offsets[:], int(o.c.Params[1]-1)/pageRows
+	offsets, last := s.offsets[:], int(o.c.Params[kernel.AttentionRows]-1)/pageRows
 	for i := from; i < to+pagesAhead; i++ {
 		offsets[i] = o.blockOffset(false, b.kvHead, min(chunk*chunkPages+i, last))
 	}

@@ -6,7 +6,7 @@ import "idlemesh/gpu/kernel"
 func (o *call) attentionBack(kv int) {
 	c := o.c
 	heads, dim := int(c.N), int(c.K)
-	group, width, rows := heads/int(c.L), int(c.L)*dim, int(c.Params[1])
+	group, width, rows := heads/int(c.L), int(c.L)*dim, int(c.Params[kernel.AttentionRows])
 	queries := int(c.M) * heads * dim
 	keys, values := floats(o.a)[queries+kv*dim:], floats(o.a)[queries+rows*width+kv*dim:]
 	dKeys, dValues := floats(o.dst)[queries+kv*dim:], floats(o.dst)[queries+rows*width+kv*dim:]
@@ -59,17 +59,17 @@ func canonAll(v []float32) {
 
 // attentionScale returns the factor applied to attention scores, which defaults to 1/sqrt(head dimension).
 func (o *call) attentionScale() float32 {
-	if o.c.Params[2] == 0 {
+	if o.c.Params[kernel.AttentionScale] == 0 {
 		return 1 / sqrt(float32(o.c.K))
 	}
-	return o.param(2)
+	return o.param(kernel.AttentionScale)
 }
 
 // attentionWeights returns token i's softmax weights over the rows that it attends to. The result aliases s.a.
 func (o *call) attentionWeights(s *scratch, q, keys []float32, width, i int) []float32 {
-	seen := int(o.c.Params[1])
+	seen := int(o.c.Params[kernel.AttentionRows])
 	if o.c.Flags&kernel.Causal != 0 {
-		seen = int(o.c.Params[0]) + i + 1
+		seen = int(o.c.Params[kernel.AttentionPosition]) + i + 1
 	}
 	p := s.a[:seen]
 	o.scores(p, q, keys, width, o.attentionScale())

@@ -7,7 +7,7 @@ import (
 )
 
 func (o *call) unary(lo, hi int) {
-	o.apply(o.c.Params[0], floats(o.dst)[lo:hi], floats(o.a)[lo:hi], o.param(1), o.param(2))
+	o.apply(o.c.Params[kernel.UnaryFunction], floats(o.dst)[lo:hi], floats(o.a)[lo:hi], o.param(kernel.UnaryP), o.param(kernel.UnaryQ))
 }
 
 func (o *call) apply(f kernel.Function, dst, a []float32, p, q float32) {
@@ -124,15 +124,20 @@ func smaller(x, y float32) float32 {
 // binary computes the output elements from lo to hi, one run along the last axis at a time.
 func (o *call) binary(lo, hi int) {
 	c := o.c
-	p := &c.Params
+	stridesA, stridesB := (*[4]uint32)(c.Params[kernel.BinaryStridesA:]), (*[4]uint32)(c.Params[kernel.BinaryStridesB:])
+	const alongM, alongN, alongK, alongL = 0, 1, 2, 3
+	f, stepA, stepB := c.Params[kernel.BinaryFunction], int(stridesA[alongL]), int(stridesB[alongL])
 	k, n, l := int(c.K), int(c.N), int(c.L)
 	for i, j := lo/l, lo%l; lo < hi; {
 		// The divisions cost more than a short run, so they are repeated only when the third axis starts over.
-		at := func(s int) int { return i/k/n*int(p[s]) + i/k%n*int(p[s+1]) + i%k*int(p[s+2]) }
-		for a, b, end := at(1), at(5), i-i%k+k; i < end && lo < hi; a, b, i, j = a+int(p[3]), b+int(p[7]), i+1, 0 {
+		at := func(s *[4]uint32) int { return i/k/n*int(s[alongM]) + i/k%n*int(s[alongN]) + i%k*int(s[alongK]) }
+		a, b := at(stridesA), at(stridesB)
+		for end := i - i%k + k; i < end && lo < hi; i, j = i+1, 0 {
 			dst := floats(o.dst)[lo:min(hi, lo+l-j)]
-			o.combine(p[0], dst, floats(o.a)[a+j*int(p[4]):], floats(o.b)[b+j*int(p[8]):], int(p[4]), int(p[8]))
+			o.combine(f, dst, floats(o.a)[a+j*stepA:], floats(o.b)[b+j*stepB:], stepA, stepB)
 			lo += len(dst)
+			a += int(stridesA[alongK])
+			b += int(stridesB[alongK])
 		}
 	}
 }
@@ -193,7 +198,7 @@ func (o *call) transpose() {
 	from := [4]int{int(c.M), int(c.N), int(c.K), int(c.L)}
 	strides := [4]int{from[1] * from[2] * from[3], from[2] * from[3], from[3], 1}
 	for i := range 4 {
-		axis := c.Params[0] >> (4 * i) & 15
+		axis := c.Params[kernel.TransposePermutation] >> (4 * i) & 15
 		o.axes.n[i], o.axes.stride[i] = from[axis], strides[axis]
 	}
 	n := &o.axes.n
@@ -263,15 +268,15 @@ func integer(v, lo, hi float64) int64 {
 // random fills the words of Dst from index 4·lo up to 4·hi with random values.
 func (o *call) random(lo, hi int) {
 	p := o.c.Params
-	counter := uint64(p[2]) | uint64(p[3])<<32
+	counter := uint64(p[kernel.RNGCounter]) | uint64(p[kernel.RNGCounterHigh])<<32
 	n := int(o.c.M) * int(o.c.N)
-	if p[4] == kernel.Uniform {
-		lo += o.uniformSIMD(floats(o.dst)[4*lo:min(n, 4*hi)], counter+uint64(lo), [2]uint32{p[0], p[1]}) / 4
+	if p[kernel.RandomDistribution] == kernel.Uniform {
+		lo += o.uniformSIMD(floats(o.dst)[4*lo:min(n, 4*hi)], counter+uint64(lo), [2]uint32{p[kernel.RNGSeed], p[kernel.RNGSeedHigh]}) / 4
 	}
 	for i := lo; i < hi; i++ {
 		c := counter + uint64(i)
-		w := philox([4]uint32{uint32(c), uint32(c >> 32)}, [2]uint32{p[0], p[1]})
-		switch p[4] {
+		w := philox([4]uint32{uint32(c), uint32(c >> 32)}, [2]uint32{p[kernel.RNGSeed], p[kernel.RNGSeedHigh]})
+		switch p[kernel.RandomDistribution] {
 		case kernel.Uniform:
 			for j, x := range w {
 				w[j] = math.Float32bits(float32(x>>8) * 0x1p-24)

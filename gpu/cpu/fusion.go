@@ -29,7 +29,7 @@ func fusable(cmds []kernel.Command) (n int, residual kernel.Operand) {
 	if conv.Op != kernel.Conv2D || conv.Flags != 0 || len(cmds) < 2 {
 		return 0, residual
 	}
-	size := uint64(conv.M) * uint64(conv.N) * uint64(conv.Params[2]) * uint64(conv.Params[3])
+	size := uint64(conv.M) * uint64(conv.N) * uint64(conv.Params[kernel.WindowOutHeight]) * uint64(conv.Params[kernel.WindowOutWidth])
 	inPlace := func(c *kernel.Command, op kernel.Op) bool {
 		return c.Op == op && c.Flags == 0 && c.Dst == conv.Dst && uint64(c.M)*uint64(c.N) == size
 	}
@@ -41,7 +41,7 @@ func fusable(cmds []kernel.Command) (n int, residual kernel.Operand) {
 		residual = add.B
 	}
 	if len(cmds) > 2 && inPlace(&cmds[2], kernel.Unary) && cmds[2].A == conv.Dst &&
-		cmds[2].Params[0] == kernel.Rectify {
+		cmds[2].Params[kernel.UnaryFunction] == kernel.Rectify {
 		return 2, residual
 	}
 	return 1, residual
@@ -64,7 +64,7 @@ func (b *Backend) findUpcoming(cmds []kernel.Command) upcoming {
 		if c := &cmds[i]; c.Op == kernel.Gemm && c.L <= 1 && c.Flags&kernel.TransB == 0 && c.B.Type == kernel.F32 {
 			b.mu.RLock()
 			defer b.mu.RUnlock()
-			weights := matrix{v: floats(b.wordsLocked(&c.B)), rowStride: int(max(c.Params[1], c.N)), colStride: 1}
+			weights := matrix{v: floats(b.wordsLocked(&c.B)), rowStride: int(max(c.Params[kernel.GemmLeadB], c.N)), colStride: 1}
 			return upcoming{weights, int(c.K), int(c.N), b.layouts[c.B.Buffer].packed}
 		}
 	}

@@ -78,11 +78,11 @@ func (o *call) gemm() {
 	m, n, k := int(c.M), int(c.N), int(c.K)
 	ta, tb := c.Flags&kernel.TransA != 0, c.Flags&kernel.TransB != 0
 	p := matmul{m: m, n: n, k: k, bias: floats(o.d), act: c.Flags & (kernel.ReLU | kernel.GELU), prepacked: o.prepacked}
-	p.a = o.matrix(o.a, c.A.Type, pick(ta, m, k), c.Params[0], ta)
-	p.b = o.matrix(o.b, c.B.Type, pick(tb, k, n), c.Params[1], tb)
-	p.dst = o.matrix(o.dst, kernel.F32, n, c.Params[2], false)
-	p.alpha, p.beta = math.Float32frombits(c.Params[6]), math.Float32frombits(c.Params[7])
-	if c.Params[6] == 0 {
+	p.a = o.matrix(o.a, c.A.Type, pick(ta, m, k), c.Params[kernel.GemmLeadA], ta)
+	p.b = o.matrix(o.b, c.B.Type, pick(tb, k, n), c.Params[kernel.GemmLeadB], tb)
+	p.dst = o.matrix(o.dst, kernel.F32, n, c.Params[kernel.GemmLeadDst], false)
+	p.alpha, p.beta = math.Float32frombits(c.Params[kernel.GemmAlpha]), math.Float32frombits(c.Params[kernel.GemmBeta])
+	if c.Params[kernel.GemmAlpha] == 0 {
 		p.alpha = 1
 	}
 	o.multiply(p, int(max(c.L, 1)))
@@ -231,8 +231,8 @@ func (p matmul) batch(c *kernel.Command, i int) matmul {
 		}
 		return p
 	}
-	p.a = p.a.from(i * int(c.Params[3]))
-	p.b = p.b.from(i * int(c.Params[4]))
+	p.a = p.a.from(i * int(c.Params[kernel.GemmBatchA]))
+	p.b = p.b.from(i * int(c.Params[kernel.GemmBatchB]))
 	p.dst = p.dst.from(i * int(c.BatchStride()))
 	return p
 }

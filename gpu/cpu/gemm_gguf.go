@@ -16,7 +16,7 @@ func (o *call) gemmWeights() {
 	m, n, k := int(c.M), int(c.N), int(c.K)
 	a := o.a
 	for r := 0; r < m && (r == 0 || !stopped(o.stop)); r += rowsPerPass {
-		o.p = matmul{m: min(rowsPerPass, m-r), n: n, k: k, alpha: 1, beta: o.param(0),
+		o.p = matmul{m: min(rowsPerPass, m-r), n: n, k: k, alpha: 1, beta: o.param(kernel.QuantizedGemmBeta),
 			act: c.Flags &^ (kernel.Lanes | kernel.Chain), bias: floats(o.d),
 			dst: matrix{v: floats(o.dst)[r*n:], rowStride: n, colStride: 1}}
 		o.a = a[r*k:]

@@ -16,7 +16,7 @@ type weightTile struct {
 func (o *call) gemmWeightsBack(firstRow int) {
 	c := o.c
 	m, n, k := int(c.M), int(c.N), int(c.K)
-	a, dst := o.matrix(o.a, kernel.F32, k, c.Params[0], false), o.matrix(o.dst, kernel.F32, n, 0, false)
+	a, dst := o.matrix(o.a, kernel.F32, k, c.Params[kernel.GemmLeadA], false), o.matrix(o.dst, kernel.F32, n, 0, false)
 	s := o.getScratch()
 	defer o.scratch.Put(s)
 	s.image = grow(s.image, min(k, blockK)*min(n, maxTileColumns))

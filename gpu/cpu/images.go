@@ -117,7 +117,7 @@ func shift(row, plane []float32, width, pixel, dy, dx int) {
 
 // convEpilogue applies the bias and the activation to one output channel of one image.
 func (o *call) convEpilogue(i int) {
-	n := int(o.c.Params[2]) * int(o.c.Params[3])
+	n := int(o.c.Params[kernel.WindowOutHeight]) * int(o.c.Params[kernel.WindowOutWidth])
 	act := o.c.Flags & (kernel.ReLU | kernel.GELU)
 	bias := float32(0)
 	if o.d != nil {
@@ -135,7 +135,7 @@ func (o *call) convEpilogue(i int) {
 // pool2d computes output row i, counting rows across all images.
 func (o *call) pool2d(i int) {
 	w := o.c.Window()
-	if o.c.Params[8] == kernel.MaxOf && o.maxPoolSIMD(&w, i) {
+	if o.c.Params[kernel.PoolFunction] == kernel.MaxOf && o.maxPoolSIMD(&w, i) {
 		return
 	}
 	o.poolColumns(&w, i, 0, w.OutWide)
@@ -143,7 +143,7 @@ func (o *call) pool2d(i int) {
 
 // poolColumns computes the columns x0 to x1 of output row i.
 func (o *call) poolColumns(w *kernel.Window, i, x0, x1 int) {
-	f, image := o.c.Params[8], frow(o.a, i/w.OutHigh, w.High*w.Wide)
+	f, image := o.c.Params[kernel.PoolFunction], frow(o.a, i/w.OutHigh, w.High*w.Wide)
 	dst := frow(o.dst, i, w.OutWide)
 	top := i%w.OutHigh*w.Stride[0] - w.Pad[0]
 	y0, y1 := taps(top, w.Dilation[0], w.Kernel[0], w.High)
@@ -182,7 +182,7 @@ func (o *call) batchnorm(i int) {
 	n, k := int(o.c.N), int(o.c.K)
 	p := floats(o.b)
 	at := i % n
-	factor := p[at] / sqrt(p[3*n+at]+o.param(0))
+	factor := p[at] / sqrt(p[3*n+at]+o.param(kernel.NormEpsilon))
 	mean, bias := p[2*n+at], p[n+at]
 	dst := frow(o.dst, i, k)
 	for j, v := range frow(o.a, i, k) {

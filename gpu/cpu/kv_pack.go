@@ -30,7 +30,7 @@ func (o *call) kvPack() {
 			rows = o.b
 		}
 		for token := range int(o.c.M) {
-			r, src := int(o.c.Params[0])+token, frow(rows, token*heads+i%heads, dim)
+			r, src := int(o.c.Params[kernel.KVRow])+token, frow(rows, token*heads+i%heads, dim)
 			if o.c.Dst.Type == kernel.Q80 {
 				packRowQ8(block, values, r, src)
 				continue
@@ -63,7 +63,7 @@ func packRowQ8(block []byte, values bool, r int, src []float32) {
 
 // blockOffset returns the byte offset in B of a head's keys or values in the i-th page of the sequence.
 func (o *call) blockOffset(values bool, head, i int) int {
-	heads, page := int(o.c.L), int(min(o.d[i], o.c.Params[5]-1))
+	heads, page := int(o.c.L), int(min(o.d[i], o.c.Params[kernel.AttentionPages]-1))
 	return ((2*page+pick(values, 1, 0))*heads + head) * kernel.PackedBlock(o.c.B.Type, int(o.c.K))
 }
 

@@ -29,8 +29,8 @@ func stageOf(c *kernel.Command) stage {
 		return stage{n: n, row: 1}
 	case c.Op == kernel.Add || c.Op == kernel.Mul:
 		return stage{n: n, row: 1, shared: [3]uint64{1: row}}
-	case c.Op == kernel.Binary && n == 1 && c.K == 1 && max(p[4], p[8]) <= 1:
-		return stage{n: uint64(c.L), row: 1, shared: [3]uint64{uint64(1 - p[4]), uint64(1 - p[8])}}
+	case c.Op == kernel.Binary && n == 1 && c.K == 1 && max(p[kernel.BinaryLastStrideA], p[kernel.BinaryLastStrideB]) <= 1:
+		return stage{n: uint64(c.L), row: 1, shared: [3]uint64{uint64(1 - p[kernel.BinaryLastStrideA]), uint64(1 - p[kernel.BinaryLastStrideB])}}
 	case c.Op == kernel.Softmax || c.Op == kernel.LayerNorm || c.Op == kernel.RMSNorm:
 		return stage{n: n, row: row, shared: [3]uint64{1: row, 2: row}}
 	}

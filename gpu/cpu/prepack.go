@@ -20,7 +20,7 @@ const minPrepacked, maxPrepackedColumns = 1 << 15, 1 << 13
 func isPrepackable(c *kernel.Command, words int) bool {
 	return c.Op == kernel.Gemm && c.Flags&(kernel.TransA|kernel.TransB) == 0 && c.M > 1 && c.L <= 1 &&
 		c.A.Type == kernel.F32 && c.B.Type == kernel.F32 && c.N%nr == 0 && c.N <= maxPrepackedColumns &&
-		uint64(c.K)*uint64(c.N) == uint64(words) && words >= minPrepacked && (c.Params[1] == 0 || c.Params[1] == c.N)
+		uint64(c.K)*uint64(c.N) == uint64(words) && words >= minPrepacked && (c.Params[kernel.GemmLeadB] == 0 || c.Params[kernel.GemmLeadB] == c.N)
 }
 
 // prepack gives each buffer the layout that it keeps while cmds run.

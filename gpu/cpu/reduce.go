@@ -7,7 +7,7 @@ const reducedColumns = 256
 
 func (o *call) reduce() {
 	m, n, k := int(o.c.M), int(o.c.N), int(o.c.K)
-	if k >= 8 && o.c.Params[0] != kernel.SquaresOf {
+	if k >= 8 && o.c.Params[kernel.ReduceFunction] != kernel.SquaresOf {
 		o.forRows(m*ceilDiv(k, reducedColumns), n*min(k, reducedColumns), (*call).reduceColumns)
 		return
 	}
@@ -16,13 +16,13 @@ func (o *call) reduce() {
 		if a := floats(o.a)[i/k*n*k+i%k:]; k == 1 {
 			floats(o.dst)[i] = canon(o.reduceRow(a[:n]))
 		} else {
-			floats(o.dst)[i] = canon(reduceStrided(o.c.Params[0], a, n, k))
+			floats(o.dst)[i] = canon(reduceStrided(o.c.Params[kernel.ReduceFunction], a, n, k))
 		}
 	})
 }
 
 func (o *call) reduceRow(a []float32) float32 {
-	switch o.c.Params[0] {
+	switch o.c.Params[kernel.ReduceFunction] {
 	case kernel.SumOf:
 		return o.laneSum(a)
 	case kernel.MeanOf:
@@ -38,7 +38,7 @@ func (o *call) reduceRow(a []float32) float32 {
 			return m
 		}
 	}
-	return reduceStrided(o.c.Params[0], a, len(a), 1)
+	return reduceStrided(o.c.Params[kernel.ReduceFunction], a, len(a), 1)
 }
 
 // reduceColumns computes block i of adjacent outputs, with one vector operation for each row.
@@ -47,7 +47,7 @@ func (o *call) reduceColumns(i int) {
 	blocks := ceilDiv(k, reducedColumns)
 	outer, first := i/blocks, i%blocks*reducedColumns
 	dst, a := floats(o.dst)[outer*k+first:][:min(reducedColumns, k-first)], floats(o.a)[outer*n*k+first:]
-	f := o.c.Params[0]
+	f := o.c.Params[kernel.ReduceFunction]
 	if f == kernel.SumOf || f == kernel.MeanOf {
 		o.sumColumns(dst, a, n, k, float32(pick(f == kernel.MeanOf, n, 1)))
 		return

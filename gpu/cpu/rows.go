@@ -12,7 +12,7 @@ func (o *call) param(i int) float32 { return math.Float32frombits(o.c.Params[i])
 func (o *call) rmsnorm(i int) {
 	n := int(o.c.N)
 	dst, a := frow(o.dst, i, n), frow(o.a, i, n)
-	inv := 1 / sqrt(o.dot(a, a)/float32(n)+o.param(0))
+	inv := 1 / sqrt(o.dot(a, a)/float32(n)+o.param(kernel.NormEpsilon))
 	var b []float32
 	if o.b != nil {
 		b = floats(o.b)[:n]
@@ -37,7 +37,7 @@ func (o *call) layernorm(i int) {
 	dst, a := frow(o.dst, i, n), frow(o.a, i, n)
 	mean := [1]float32{o.laneSum(a) / float32(n)}
 	o.combine(kernel.Minus, dst, a, mean[:], 1, 0)
-	inv := 1 / sqrt(o.dot(dst, dst)/float32(n)+o.param(0))
+	inv := 1 / sqrt(o.dot(dst, dst)/float32(n)+o.param(kernel.NormEpsilon))
 	b, c := floats(o.b), floats(o.d)
 	for j := o.affineSIMD(dst, b, c, inv); j < n; j++ {
 		v := float32(inv * dst[j])
@@ -160,18 +160,18 @@ func swish(dst, a, b []float32) {
 
 func (o *call) fill(lo, hi int) {
 	for i := lo; i < hi; i++ {
-		o.dst[i] = o.c.Params[0]
+		o.dst[i] = o.c.Params[kernel.FillBits]
 	}
 }
 
 func (o *call) copy(i int) {
 	n := int(o.c.N)
 	src, dst := n, n
-	if o.c.Params[0] != 0 {
-		src = int(o.c.Params[0])
+	if o.c.Params[kernel.CopyLeadA] != 0 {
+		src = int(o.c.Params[kernel.CopyLeadA])
 	}
-	if o.c.Params[1] != 0 {
-		dst = int(o.c.Params[1])
+	if o.c.Params[kernel.CopyLeadDst] != 0 {
+		dst = int(o.c.Params[kernel.CopyLeadDst])
 	}
 	copy(o.dst[i*dst:][:n], o.a[i*src:][:n])
 }

@@ -282,8 +282,8 @@ func (o *call) adamwSIMD(w, g, m, v []float32, shrink float32) int {
 	if !o.simd || n == 0 {
 		return 0
 	}
-	b1, b2 := o.param(1), o.param(2)
-	adamw8(n, &w[0], &g[0], &m[0], &v[0], -o.param(0), b1, 1-b1, b2, 1-b2, o.param(3), o.param(5), o.param(6), shrink)
+	b1, b2 := o.param(kernel.AdamWBeta1), o.param(kernel.AdamWBeta2)
+	adamw8(n, &w[0], &g[0], &m[0], &v[0], -o.param(kernel.AdamWRate), b1, 1-b1, b2, 1-b2, o.param(kernel.AdamWEpsilon), o.param(kernel.AdamWCorrection1), o.param(kernel.AdamWCorrection2), shrink)
 	return n
 }
 

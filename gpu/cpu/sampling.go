@@ -73,15 +73,15 @@ func siftDown(v []float32, heap []int32, i int) {
 
 func (o *call) sample(i int) {
 	n := int(o.c.N)
-	a, temperature := frow(o.a, i, n), o.param(4)
+	a, temperature := frow(o.a, i, n), o.param(kernel.SampleTemperature)
 	best := o.largest(a)
 	if !(temperature > 0) {
 		ints(o.dst)[i] = int32(best)
 		return
 	}
 	p := o.c.Params
-	seed := [2]uint32{p[0], p[1]}
-	counter := (uint64(p[2]) | uint64(p[3])<<32) + uint64(i)
+	seed := [2]uint32{p[kernel.RNGSeed], p[kernel.RNGSeedHigh]}
+	counter := (uint64(p[kernel.RNGCounter]) | uint64(p[kernel.RNGCounterHigh])<<32) + uint64(i)
 	word := philox([4]uint32{uint32(counter), uint32(counter >> 32)}, seed)[0]
 	s := o.getScratch()
 	defer o.scratch.Put(s)
@@ -146,7 +146,7 @@ func radixArgsort(a []float32, spare []uint32) []int32 {
 // sampleIndex applies top-k and top-p filtering to the logits, and then samples one of the remaining indices by
 // weight. The slice "a" holds the logits, w holds their weights, and u is a uniform random number in [0, 1).
 func (o *call) sampleIndex(a, w []float32, spare []uint32, u float64) int {
-	k, topp, order := int(o.c.K), o.param(5), ints(spare[:len(w)])
+	k, topp, order := int(o.c.K), o.param(kernel.SampleTopP), ints(spare[:len(w)])
 	for i := range order {
 		order[i] = int32(i)
 	}

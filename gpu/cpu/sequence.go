@@ -30,7 +30,7 @@ func (o *call) getRows(i int) {
 }
 
 func (o *call) kvAppend() {
-	at := int(o.c.Params[0]) * int(o.c.N)
+	at := int(o.c.Params[kernel.KVRow]) * int(o.c.N)
 	n := int(o.c.M) * int(o.c.N)
 	copy(o.dst[at:], o.a[:n])
 	copy(o.d[at:], o.b[:n])
@@ -55,7 +55,7 @@ func (o *call) rope(i int) {
 	for first := 0; first < len(freq); first += len(x) {
 		n := min(len(x), len(freq)-first)
 		for p, f := range freq[first:][:n] {
-			sin[p], cos[p] = sincos(float64(float64(uint64(c.Params[0])+uint64(i)) * float64(f)))
+			sin[p], cos[p] = sincos(float64(float64(uint64(c.Params[kernel.RoPEPosition])+uint64(i)) * float64(f)))
 			if c.Flags&kernel.Back != 0 {
 				sin[p] = -sin[p]
 			}

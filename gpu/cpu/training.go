@@ -61,7 +61,7 @@ func (o *call) normRowBack(i int) {
 		mean = o.laneSum(a) / float32(n)
 	}
 	o.combineWith(kernel.Minus, h, a, mean)
-	inv := 1 / sqrt(o.dot(h, h)/float32(n)+o.param(0))
+	inv := 1 / sqrt(o.dot(h, h)/float32(n)+o.param(kernel.NormEpsilon))
 	o.stats[2*i], o.stats[2*i+1] = inv, mean
 	o.combineWith(kernel.Times, h, h, inv)
 	if o.b != nil {
@@ -139,8 +139,8 @@ func (o *call) xentBack(i int) {
 		clear(dst)
 		return
 	}
-	scale := o.param(0)
-	if o.c.Params[0] == 0 {
+	scale := o.param(kernel.CrossEntropyScale)
+	if o.c.Params[kernel.CrossEntropyScale] == 0 {
 		scale = 1
 	}
 	copy(dst, frow(o.a, i, n))
@@ -153,7 +153,7 @@ func (o *call) xentBack(i int) {
 
 func (o *call) unaryBack(lo, hi int) {
 	dst, a, dy := floats(o.dst), floats(o.a), floats(o.b)
-	f, p := o.c.Params[0], o.param(1)
+	f, p := o.c.Params[kernel.UnaryFunction], o.param(kernel.UnaryP)
 	for i := lo; i < hi; i++ {
 		dst[i] = canon(float32(dy[i] * derivative(f, a[i], p)))
 	}
@@ -248,7 +248,7 @@ func (o *call) getRowsBack(lo, hi int) {
 
 func (o *call) sgd(lo, hi int) {
 	w, g := floats(o.dst)[lo:hi], floats(o.a)[lo:hi]
-	rate, mu, decay := o.param(0), o.param(1), o.param(2)
+	rate, mu, decay := o.param(kernel.SGDRate), o.param(kernel.SGDMomentum), o.param(kernel.SGDDecay)
 	if decay != 0 {
 		s := o.getScratch()
 		defer o.scratch.Put(s)
@@ -267,8 +267,8 @@ func (o *call) sgd(lo, hi int) {
 func (o *call) adamw(lo, hi int) {
 	n := int(o.c.M) * int(o.c.N)
 	w, grad, m, v := floats(o.dst), floats(o.a), floats(o.d), floats(o.d)[n:]
-	rate, b1, b2, eps, decay := o.param(0), o.param(1), o.param(2), o.param(3), o.param(4)
-	c1, c2 := o.param(5), o.param(6)
+	rate, b1, b2, eps, decay := o.param(kernel.AdamWRate), o.param(kernel.AdamWBeta1), o.param(kernel.AdamWBeta2), o.param(kernel.AdamWEpsilon), o.param(kernel.AdamWDecay)
+	c1, c2 := o.param(kernel.AdamWCorrection1), o.param(kernel.AdamWCorrection2)
 	shrink := -float32(rate * decay)
 	lo += o.adamwSIMD(w[lo:hi], grad[lo:], m[lo:], v[lo:], shrink)
 	for i := lo; i < hi; i++ {
@@ -281,7 +281,7 @@ func (o *call) adamw(lo, hi int) {
 }
 
 func (o *call) clipNorm(lo, hi int) {
-	n, most, scale := sqrt(floats(o.b)[0]), o.param(0), float32(1)
+	n, most, scale := sqrt(floats(o.b)[0]), o.param(kernel.ClipNormLimit), float32(1)
 	if n > most || n != n {
 		scale = most / n
 	}

@@ -18,7 +18,7 @@ type tileCursor struct {
 func tileAt(c *kernel.Command, t int) tileCursor {
 	w := c.Window()
 	rows, columns := w.Tiles()
-	t += int(c.Params[8])
+	t += int(c.Params[kernel.WinogradFirstTile])
 	return tileCursor{w, t / columns / rows, t / columns % rows * tileSide, t % columns * tileSide}
 }
 
@@ -72,7 +72,7 @@ func (o *call) transformPatch(dst, plane []float32, t *tileCursor) {
 	}
 	for j := range columns {
 		for i, v := range inputTransform(&columns[j]) {
-			dst[(i*patchSide+j)*int(o.c.Params[9])] = canon(v)
+			dst[(i*patchSide+j)*int(o.c.Params[kernel.WinogradMatrixStride])] = canon(v)
 		}
 	}
 }
@@ -88,7 +88,7 @@ func (o *call) transformTile(plane, products []float32, t *tileCursor, channel i
 	for j := range patchSide {
 		var m [patchSide]float32
 		for i := range m {
-			m[i] = products[(i*patchSide+j)*int(o.c.Params[9])]
+			m[i] = products[(i*patchSide+j)*int(o.c.Params[kernel.WinogradMatrixStride])]
 		}
 		for i, v := range outputTransform(&m) {
 			rows[i][j] = v

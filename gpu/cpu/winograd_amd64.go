@@ -47,7 +47,7 @@ func (o *call) winogradSIMD(c0, c1, t0, t1 int) bool {
 		floor = 0
 	}
 	var g tileGroup
-	n, l, stride, tile := int(o.c.N), int(o.c.L), int(o.c.Params[9]), tileAt(o.c, t0)
+	n, l, stride, tile := int(o.c.N), int(o.c.L), int(o.c.Params[kernel.WinogradMatrixStride]), tileAt(o.c, t0)
 	for t := t0; t < t1; t += tileLanes {
 		if t+tileLanes > t1 { // The last group overlaps the one before it.
 			t, tile = t1-tileLanes, tileAt(o.c, t1-tileLanes)

@@ -64,14 +64,14 @@ func (c *cuBLAS) gemm(l *simt.Launch) result {
 		transB, ldb = 1, x.K
 	}
 	p := &x.Params
-	alpha, beta := cmp.Or(p[6], math.Float32bits(1)), p[7]
+	alpha, beta := cmp.Or(p[kernel.GemmAlpha], math.Float32bits(1)), p[kernel.GemmBeta]
 	dstStride := uint64(x.Q[1])<<32 | uint64(x.Q[0])
 	switch call(c.sgemmStridedBatched, c.handle, transB, transA, uintptr(x.N), uintptr(x.M), uintptr(x.K),
 		uintptr(unsafe.Pointer(&alpha)),
-		uintptr(l.Addrs[2]), uintptr(cmp.Or(p[1], ldb)), uintptr(p[4]),
-		uintptr(l.Addrs[1]), uintptr(cmp.Or(p[0], lda)), uintptr(p[3]),
+		uintptr(l.Addrs[2]), uintptr(cmp.Or(p[kernel.GemmLeadB], ldb)), uintptr(p[kernel.GemmBatchB]),
+		uintptr(l.Addrs[1]), uintptr(cmp.Or(p[kernel.GemmLeadA], lda)), uintptr(p[kernel.GemmBatchA]),
 		uintptr(unsafe.Pointer(&beta)),
-		uintptr(l.Addrs[0]), uintptr(cmp.Or(p[2], x.N)), uintptr(dstStride), uintptr(max(x.L, 1))) {
+		uintptr(l.Addrs[0]), uintptr(cmp.Or(p[kernel.GemmLeadDst], x.N)), uintptr(dstStride), uintptr(max(x.L, 1))) {
 	case success:
 		return success
 	case cuBLASAllocFailed:

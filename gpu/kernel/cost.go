@@ -49,7 +49,7 @@ func (r Reference) For(c *Command) Reference {
 			r.FLOPS = mul(r.FLOPS, HalfSpeedup)
 		}
 	case AttentionF16:
-		if (c.K == 64 || c.K == 128) && c.Params[4] == 0 && u(c.M)*u(c.N) >= FlashQueries/2*u(c.L) {
+		if (c.K == 64 || c.K == 128) && c.Params[AttentionSoftCap] == 0 && u(c.M)*u(c.N) >= FlashQueries/2*u(c.L) {
 			r.FLOPS = mul(r.FLOPS, HalfSpeedup)
 		}
 	}

@@ -1,7 +1,7 @@
 package kernel
 
 func unary(c *Command, f *footprint) string {
-	if c.Params[0] == 0 || c.Params[0] >= unaryEnd {
+	if c.Params[UnaryFunction] == 0 || c.Params[UnaryFunction] >= unaryEnd {
 		return "Params[0] names no function"
 	}
 	n := prod(u(c.M), u(c.N))
@@ -11,7 +11,7 @@ func unary(c *Command, f *footprint) string {
 }
 
 func binaryShape(c *Command, f *footprint) string {
-	if c.Params[0] == 0 || c.Params[0] >= binaryEnd {
+	if c.Params[BinaryFunction] == 0 || c.Params[BinaryFunction] >= binaryEnd {
 		return "Params[0] names no function"
 	}
 	dims := [4]uint32{c.M, c.N, c.K, c.L}
@@ -23,13 +23,15 @@ func binaryShape(c *Command, f *footprint) string {
 		return n
 	}
 	n := prod(u(c.M), u(c.N), u(c.K), u(c.L))
-	f.ops = [4]extent{writes(n), reads(span(c.Params[1:5])), reads(span(c.Params[5:9]))}
+	stridesA := c.Params[BinaryStridesA : BinaryLastStrideA+1]
+	stridesB := c.Params[BinaryStridesB : BinaryLastStrideB+1]
+	f.ops = [4]extent{writes(n), reads(span(stridesA)), reads(span(stridesB))}
 	f.flop = n
 	return ""
 }
 
 func reduce(c *Command, f *footprint) string {
-	if c.Params[0] == 0 || c.Params[0] > SquaresOf {
+	if c.Params[ReduceFunction] == 0 || c.Params[ReduceFunction] > SquaresOf {
 		return "Params[0] names no function"
 	}
 	n := prod(u(c.M), u(c.N), u(c.K))
@@ -39,7 +41,7 @@ func reduce(c *Command, f *footprint) string {
 }
 
 func transpose(c *Command, f *footprint) string {
-	seen, axes := 0, c.Params[0]
+	seen, axes := 0, c.Params[TransposePermutation]
 	for i := range 4 {
 		seen |= 1 << (axes >> (4 * i) & 15)
 	}
@@ -63,7 +65,7 @@ func cast(c *Command, f *footprint) string {
 
 func random(c *Command, f *footprint) string {
 	t := F32
-	switch c.Params[4] {
+	switch c.Params[RandomDistribution] {
 	case Bits:
 		t = I32
 	case Uniform, Normal:

@@ -12,8 +12,8 @@ type Window struct {
 func (c *Command) Window() Window {
 	two := func(p uint32) [2]int { return [2]int{int(p & 0xffff), int(p >> 16)} }
 	p := &c.Params
-	w := Window{High: int(p[0]), Wide: int(p[1]), OutHigh: int(p[2]), OutWide: int(p[3]),
-		Kernel: two(p[4]), Stride: two(p[5]), Pad: two(p[6]), Dilation: two(p[7])}
+	w := Window{High: int(p[WindowHeight]), Wide: int(p[WindowWidth]), OutHigh: int(p[WindowOutHeight]), OutWide: int(p[WindowOutWidth]),
+		Kernel: two(p[WindowKernel]), Stride: two(p[WindowStride]), Pad: two(p[WindowPadding]), Dilation: two(p[WindowDilation])}
 	for i := range w.Dilation {
 		w.Dilation[i] = max(1, w.Dilation[i])
 	}
@@ -72,7 +72,7 @@ func pool2d(c *Command, f *footprint) string {
 	if err := w.validate(); err != "" {
 		return err
 	}
-	if fn := c.Params[8]; fn != MaxOf && fn != MeanOf && fn != MeanPadded {
+	if fn := c.Params[PoolFunction]; fn != MaxOf && fn != MeanOf && fn != MeanPadded {
 		return "Params[8] is not 2, 3 or 7"
 	}
 	out := prod(u(c.M), uint64(w.OutHigh), uint64(w.OutWide))

@@ -46,7 +46,7 @@ func kvPack(c *Command, f *footprint) string {
 	switch {
 	case page == 0:
 		return invalidPage
-	case u(c.Params[0])+u(c.M) > PageRows:
+	case u(c.Params[KVRow])+u(c.M) > PageRows:
 		return "rows Params[0] to Params[0]+M leave the page of 16 rows"
 	}
 	f.ops = [4]extent{writes(page).as(c.Dst.Type), reads(n), reads(n)}
@@ -62,7 +62,7 @@ func attentionPacked(c *Command, f *footprint) string {
 	if page == 0 {
 		return invalidPage
 	}
-	f.ops[2] = reads(prod(u(c.Params[5]), page)).as(c.B.Type)
-	f.moved = prod(4, sum(f.ops[0].words, f.ops[1].words, prod(u(c.Params[1]), page)/PageRows, f.ops[3].words))
+	f.ops[2] = reads(prod(u(c.Params[AttentionPages]), page)).as(c.B.Type)
+	f.moved = prod(4, sum(f.ops[0].words, f.ops[1].words, prod(u(c.Params[AttentionRows]), page)/PageRows, f.ops[3].words))
 	return ""
 }

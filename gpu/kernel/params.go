@@ -52,6 +52,9 @@ const (
 	BinaryFunction = 0
 	BinaryStridesA = 1
 	BinaryStridesB = 5
+
+	BinaryLastStrideA = BinaryStridesA + 3 // along L
+	BinaryLastStrideB = BinaryStridesB + 3
 )
 
 // These are the parameters of the attention kernels. Each kernel has only the first few.
@@ -68,7 +71,9 @@ const (
 // These are the parameters of Sample and Random. The seed and the counter have two words each, the low one first.
 const (
 	RNGSeed            = 0
+	RNGSeedHigh        = 1
 	RNGCounter         = 2
+	RNGCounterHigh     = 3
 	SampleTemperature  = 4
 	SampleTopP         = 5
 	RandomDistribution = 4

@@ -31,7 +31,7 @@ func deltaRule(c *Command, f *footprint) string {
 		return "the number of value heads N is not a multiple of the key heads L"
 	}
 	out, in, state := m*heads*dim, m*(2*u(c.L)+heads)*dim, heads*dim*dim
-	f.ops = [4]extent{writes(out), reads(in), reads(u(c.Params[0]) + m*heads), writes(state)}
+	f.ops = [4]extent{writes(out), reads(in), reads(u(c.Params[DeltaRuleBetaIndex]) + m*heads), writes(state)}
 	f.flop, f.moved = prod(7, m, state), 4*(out+in+2*m*heads+2*state)
 	return ""
 }

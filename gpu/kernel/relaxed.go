@@ -59,7 +59,7 @@ func (c *Command) ExactOp() Op {
 	switch {
 	case c.Op == GemmFast, c.Op == GemmF16:
 		return Gemm
-	case c.Op == AttentionF16 && c.Params[5] != 0:
+	case c.Op == AttentionF16 && c.Params[AttentionPages] != 0:
 		return AttentionPaged
 	case c.Op == AttentionF16:
 		return Attention

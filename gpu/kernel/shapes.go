@@ -14,17 +14,17 @@ const maxRowLength = 1 << 20
 
 func gemm(c *Command, f *footprint) string {
 	m, n, k, l := u(c.M), u(c.N), u(c.K), max(u(c.L), 1)
-	if l == 1 && c.Params[3]|c.Params[4]|c.Params[5] != 0 {
+	if l == 1 && c.Params[GemmBatchA]|c.Params[GemmBatchB]|c.Params[GemmBatchDst] != 0 {
 		return "batch strides without a batch: set L"
 	}
-	a, oka := matrix(m, k, c.Flags&TransA != 0, u(c.Params[0]), l, u(c.Params[3]))
-	b, okb := matrix(k, n, c.Flags&TransB != 0, u(c.Params[1]), l, u(c.Params[4]))
-	d, okd := matrix(m, n, false, u(c.Params[2]), l, c.BatchStride())
+	a, oka := matrix(m, k, c.Flags&TransA != 0, u(c.Params[GemmLeadA]), l, u(c.Params[GemmBatchA]))
+	b, okb := matrix(k, n, c.Flags&TransB != 0, u(c.Params[GemmLeadB]), l, u(c.Params[GemmBatchB]))
+	d, okd := matrix(m, n, false, u(c.Params[GemmLeadDst]), l, c.BatchStride())
 	if !oka || !okb || !okd {
 		return "a leading dimension (Params[0..2]) is shorter than its row"
 	}
 	if l > 1 {
-		if one, _ := matrix(m, n, false, u(c.Params[2]), 1, 0); c.BatchStride() < one {
+		if one, _ := matrix(m, n, false, u(c.Params[GemmLeadDst]), 1, 0); c.BatchStride() < one {
 			return "the batch stride of Dst (Params[5]) lets its matrices overlap"
 		}
 	}
@@ -36,7 +36,7 @@ func gemm(c *Command, f *footprint) string {
 	if act := c.Flags & activation; act == GELU || act == SiLU {
 		f.flop = sum(f.flop, prod(ExpFLOP, out))
 	}
-	if c.Params[7] != 0 {
+	if c.Params[GemmBeta] != 0 {
 		f.moved = prod(4, sum(d, d, a, b, f.ops[3].words))
 	}
 	return ""
@@ -65,11 +65,11 @@ func matrix(rows, cols uint64, trans bool, ld, l, stride uint64) (n uint64, ok b
 // BatchStride returns the distance in words between consecutive matrices of a Gemm's Dst. The distance is Params[5],
 // or the size of M rows if Params[5] is zero. Backends call this method too.
 func (c *Command) BatchStride() uint64 {
-	if c.Params[5] != 0 {
-		return u(c.Params[5])
+	if c.Params[GemmBatchDst] != 0 {
+		return u(c.Params[GemmBatchDst])
 	}
-	if c.Params[2] != 0 {
-		return u(c.M) * u(c.Params[2])
+	if c.Params[GemmLeadDst] != 0 {
+		return u(c.M) * u(c.Params[GemmLeadDst])
 	}
 	return u(c.M) * u(c.N)
 }
@@ -121,7 +121,7 @@ func (f *footprint) linear(c *Command, a, b extent) {
 	if act := c.Flags & activation; act == GELU || act == SiLU {
 		f.flop = sum(f.flop, prod(ExpFLOP, out))
 	}
-	if c.Params[0] != 0 {
+	if c.Params[QuantizedGemmBeta] != 0 {
 		f.moved = prod(4, sum(out, out, f.ops[1].words, f.ops[2].words, f.ops[3].words))
 	}
 }
@@ -214,7 +214,7 @@ func rope(c *Command, f *footprint) string {
 }
 
 func kvAppend(c *Command, f *footprint) string {
-	if u(c.Params[0])+u(c.M) > u(c.K) {
+	if u(c.Params[KVRow])+u(c.M) > u(c.K) {
 		return "rows Params[0] to Params[0]+M leave the cache of K rows"
 	}
 	rows, cache := prod(u(c.M), u(c.N)), prod(u(c.K), u(c.N))
@@ -225,7 +225,7 @@ func kvAppend(c *Command, f *footprint) string {
 
 func attention(c *Command, f *footprint) string {
 	m, heads, dim, kv := u(c.M), u(c.N), u(c.K), u(c.L)
-	pos, rows := u(c.Params[0]), u(c.Params[1])
+	pos, rows := u(c.Params[AttentionPosition]), u(c.Params[AttentionRows])
 	if heads%kv != 0 {
 		return "the number of heads N is not a multiple of the cache's heads L"
 	}
@@ -245,13 +245,13 @@ func attention(c *Command, f *footprint) string {
 		}
 		seen = sum(prod(m, pos), prod(m, m+1)/2)
 	}
-	if window := u(c.Params[3]); window != 0 {
+	if window := u(c.Params[AttentionWindow]); window != 0 {
 		seen = min(seen, prod(m, window))
 	}
 	q, cache := prod(m, heads, dim), prod(rows, kv, dim)
 	f.ops = [4]extent{writes(q), reads(q), reads(cache), reads(cache)}
 	f.flop = prod(seen, heads, sum(prod(4, dim), ExpFLOP))
-	if c.Params[4] != 0 {
+	if c.Params[AttentionSoftCap] != 0 {
 		f.flop = sum(f.flop, prod(seen, heads, ExpFLOP))
 	}
 	return ""
@@ -261,12 +261,12 @@ func attentionPaged(c *Command, f *footprint) string {
 	if why := attention(c, f); why != "" {
 		return why
 	}
-	if c.Params[5] == 0 {
+	if c.Params[AttentionPages] == 0 {
 		return "the number of pages Params[5] must not be 0"
 	}
-	table := (u(c.Params[1]) + PageRows - 1) / PageRows
+	table := (u(c.Params[AttentionRows]) + PageRows - 1) / PageRows
 	f.moved = sum(f.cost().Bytes, 4*table)
-	f.ops[2], f.ops[3] = reads(prod(u(c.Params[5]), 2*PageRows, u(c.L), u(c.K))), reads(table).as(I32)
+	f.ops[2], f.ops[3] = reads(prod(u(c.Params[AttentionPages]), 2*PageRows, u(c.L), u(c.K))), reads(table).as(I32)
 	return ""
 }
 
@@ -307,8 +307,8 @@ func fill(c *Command, f *footprint) string {
 
 func copyShape(c *Command, f *footprint) string {
 	m, n := u(c.M), u(c.N)
-	src, oks := matrix(m, n, false, u(c.Params[0]), 1, 0)
-	dst, okd := matrix(m, n, false, u(c.Params[1]), 1, 0)
+	src, oks := matrix(m, n, false, u(c.Params[CopyLeadA]), 1, 0)
+	dst, okd := matrix(m, n, false, u(c.Params[CopyLeadDst]), 1, 0)
 	if !oks || !okd {
 		return "a leading dimension (Params[0..1]) is shorter than its row"
 	}

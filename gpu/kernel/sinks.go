@@ -8,7 +8,7 @@ func (c *Command) BaseOp() Op {
 		return c.ExactOp()
 	case c.B.Type != F32:
 		return AttentionPacked
-	case c.Params[5] != 0:
+	case c.Params[AttentionPages] != 0:
 		return AttentionPaged
 	}
 	return Attention
@@ -25,10 +25,10 @@ func attentionSinks(c *Command, f *footprint) string {
 	if why := shape(c, f); why != "" {
 		return why
 	}
-	if u(c.Params[6]) < f.ops[1].words {
+	if u(c.Params[AttentionSinkIndex]) < f.ops[1].words {
 		return "the sinks at Params[6] do not lie behind the queries"
 	}
 	f.moved = f.cost().Bytes
-	f.ops[1].words = u(c.Params[6]) + u(c.N)
+	f.ops[1].words = u(c.Params[AttentionSinkIndex]) + u(c.N)
 	return ""
 }

@@ -6,7 +6,7 @@ func gemmWeightsBack(c *Command, f *footprint) string {
 	if !ok {
 		return "B is not of a type of GGUF, or N is not whole blocks of it"
 	}
-	a, ok := matrix(m, k, false, u(c.Params[0]), 1, 0)
+	a, ok := matrix(m, k, false, u(c.Params[GemmLeadA]), 1, 0)
 	if !ok {
 		return "the leading dimension Params[0] is shorter than a row of A"
 	}
@@ -76,7 +76,7 @@ func xentBack(c *Command, f *footprint) string {
 }
 
 func unaryBack(c *Command, f *footprint) string {
-	if c.Params[0] == 0 || c.Params[0] > GELUOf {
+	if c.Params[UnaryFunction] == 0 || c.Params[UnaryFunction] > GELUOf {
 		return "Params[0] names no function with a derivative here"
 	}
 	n := prod(u(c.M), u(c.N))

@@ -22,19 +22,19 @@ func winograd(c *Command) (words uint64, err string) {
 		return 0, "the kernel must be 3×3, with a stride and a dilation of 1"
 	}
 	rows, columns := w.Tiles()
-	if u(c.Params[8])+u(c.L) > prod(u(c.M), uint64(rows), uint64(columns)) {
+	if u(c.Params[WinogradFirstTile])+u(c.L) > prod(u(c.M), uint64(rows), uint64(columns)) {
 		return 0, "the images have fewer tiles than Params[8] + L"
 	}
 	matrix := prod(u(c.N), u(c.L))
-	if u(c.Params[9]) < matrix {
+	if u(c.Params[WinogradMatrixStride]) < matrix {
 		return 0, "the matrices overlap: Params[9] is below N·L"
 	}
-	return sum(prod(WinogradPoints-1, u(c.Params[9])), matrix), ""
+	return sum(prod(WinogradPoints-1, u(c.Params[WinogradMatrixStride])), matrix), ""
 }
 
 func winogradInput(c *Command, f *footprint) string {
 	words, err := winograd(c)
-	f.ops = [4]extent{writes(words), reads(prod(u(c.M), u(c.N), u(c.Params[0]), u(c.Params[1])))}
+	f.ops = [4]extent{writes(words), reads(prod(u(c.M), u(c.N), u(c.Params[WindowHeight]), u(c.Params[WindowWidth])))}
 	f.flop, f.moved = prod(216, u(c.N), u(c.L)), prod(4*2*WinogradPoints, u(c.N), u(c.L))
 	return err
 }
@@ -42,7 +42,7 @@ func winogradInput(c *Command, f *footprint) string {
 func winogradOutput(c *Command, f *footprint) string {
 	words, err := winograd(c)
 	f.ops = [4]extent{
-		writes(prod(u(c.M), u(c.N), u(c.Params[2]), u(c.Params[3]))), reads(words), {},
+		writes(prod(u(c.M), u(c.N), u(c.Params[WindowOutHeight]), u(c.Params[WindowOutWidth]))), reads(words), {},
 		reads(u(c.N)).when(c.C != Operand{}),
 	}
 	f.flop, f.moved = prod(146, u(c.N), u(c.L)), prod(4*(WinogradPoints+WinogradTile*WinogradTile+1), u(c.N), u(c.L))

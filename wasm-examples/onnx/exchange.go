@@ -91,7 +91,7 @@ func (e *exchange) clear(variables []onnx.Variable) error {
 		var commands []kernel.Command
 		for _, v := range part {
 			commands = append(commands, kernel.Command{
-				Op: kernel.Fill, Dst: v.Elements, M: 1, N: uint32(v.Size / 4), Params: [10]uint32{negativeZero},
+				Op: kernel.Fill, Dst: v.Elements, M: 1, N: uint32(v.Size / 4), Params: [10]uint32{kernel.FillBits: negativeZero},
 			})
 		}
 		if _, err := e.device.Submit(commands); err != nil {

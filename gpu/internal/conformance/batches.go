@@ -54,9 +54,9 @@ func decodeStep(t kernel.DType) *selftest.Case {
 	if t != kernel.F32 {
 		attention = selftest.PackedAttention(t, 1, heads, kvHeads, dim, 400)
 	}
-	attention.Params[5] = 2 * pages
+	attention.Params[kernel.AttentionPages] = 2 * pages
 	attention = c.Add(attention)
-	attention.Params[5] = pages
+	attention.Params[kernel.AttentionPages] = pages
 	pageWords := 2 * kvHeads * uint32(kernel.PackedBlock(t, dim)) / 4
 	if t == kernel.F32 {
 		pageWords = 2 * kernel.PageRows * kvWidth
@@ -71,12 +71,12 @@ func decodeStep(t kernel.DType) *selftest.Case {
 			each(func(i, row uint32) {
 				at := past(o.Operand, row*o.heads*dim)
 				frequencies = c.Add(kernel.Command{Op: kernel.RoPE, M: tokens[i], N: o.heads, K: dim, Dst: at, A: at,
-					B: frequencies, Params: [10]uint32{positions[i]}}).B
+					B: frequencies, Params: [10]uint32{kernel.RoPEPosition: positions[i]}}).B
 			})
 		}
 		each(func(i, row uint32) {
 			store := kernel.Command{Op: kernel.KVPack, M: tokens[i], K: dim, L: kvHeads, A: past(k, row*kvWidth),
-				B: past(v, row*kvWidth), Params: [10]uint32{positions[i] % kernel.PageRows}}
+				B: past(v, row*kvWidth), Params: [10]uint32{kernel.KVRow: positions[i] % kernel.PageRows}}
 			store.Dst = past(attention.B, (4-i)*pageWords)
 			if t == kernel.F32 {
 				store.Op, store.N, store.K, store.L = kernel.KVAppend, kvWidth, kernel.PageRows, 0
@@ -86,7 +86,7 @@ func decodeStep(t kernel.DType) *selftest.Case {
 		})
 		each(func(i, row uint32) {
 			attention.M, attention.Dst, attention.A = tokens[i], past(attended, row*width), past(q, row*width)
-			attention.Params[0], attention.Params[1] = positions[i], positions[i]+tokens[i]
+			attention.Params[kernel.AttentionPosition], attention.Params[kernel.AttentionRows] = positions[i], positions[i]+tokens[i]
 			c.Add(attention)
 		})
 		linear(attended, 35)
@@ -103,7 +103,7 @@ func dependentCommands() *selftest.Case {
 	x := matrix(c, 8, 512)
 	for i, rows := range [][2]uint32{{0, 0}, {0, 0}, {2, 1}, {4, 6}, {6, 0}, {3, 6}} {
 		c.Add(kernel.Command{Op: kernel.RoPE, M: 1 + uint32(i%2), N: 8, K: 64, Dst: past(x, 512*rows[0]),
-			A: past(x, 512*rows[1]), Params: [10]uint32{uint32(i + 1)}})
+			A: past(x, 512*rows[1]), Params: [10]uint32{kernel.RoPEPosition: uint32(i + 1)}})
 	}
 	first := c.Add(selftest.Linear(kernel.Q80, kernel.Chain, 1, 70, 64))
 	second := selftest.Linear(kernel.Q80, kernel.Chain, 1, 70, 64)
@@ -118,8 +118,13 @@ func sampleEach(c *selftest.Case, logits kernel.Operand, rows, n uint32, setting
 		Op: kernel.Fill, M: uint32(len(settings)), N: rows, Dst: kernel.Operand{Type: kernel.I32},
 	}).Dst
 	for i, s := range settings {
-		c.Add(kernel.Command{Op: kernel.Sample, M: rows, N: n, K: uint32(s[2]), Dst: past(tokens, uint32(i)*rows),
-			A: logits, Params: [10]uint32{uint32(i), 7, 11, 0, math.Float32bits(s[0]), math.Float32bits(s[1])}})
+		c.Add(kernel.Command{
+			Op: kernel.Sample, M: rows, N: n, K: uint32(s[2]), Dst: past(tokens, uint32(i)*rows), A: logits,
+			Params: [10]uint32{
+				kernel.RNGSeed: uint32(i), kernel.RNGSeedHigh: 7, kernel.RNGCounter: 11,
+				kernel.SampleTemperature: math.Float32bits(s[0]), kernel.SampleTopP: math.Float32bits(s[1]),
+			},
+		})
 	}
 }
 
@@ -136,7 +141,10 @@ func mixedSampling() *selftest.Case {
 // samplingAtBoundaries has equal logits, so that cumulative weights equal the top-p threshold exactly.
 func samplingAtBoundaries() *selftest.Case {
 	c := selftest.NewCase("sampling at boundaries", selftest.Ordinary)
-	logits := c.Add(kernel.Command{Op: kernel.Fill, M: 6, N: 1000, Params: [10]uint32{math.Float32bits(3)}}).Dst
+	logits := c.Add(kernel.Command{
+		Op: kernel.Fill, M: 6, N: 1000,
+		Params: [10]uint32{kernel.FillBits: math.Float32bits(3)},
+	}).Dst
 	sampleEach(c, logits, 6, 1000, [][3]float32{{1, 0.5}, {1, 0.25, 8}, {1, 0.3}, {1, 0, 700}})
 	return c
 }

@@ -66,7 +66,8 @@ func functions() []testCase {
 			}
 			for name, a := range map[string][]float64{"": numbers(101, n), " wide": wide, " special": special(103, n)} {
 				c := kernel.Command{
-					Op: kernel.Unary, M: uint32(s[0]), N: uint32(s[1]), Params: [10]uint32{f, f32(p), f32(q)},
+					Op: kernel.Unary, M: uint32(s[0]), N: uint32(s[1]),
+					Params: [10]uint32{kernel.UnaryFunction: f, kernel.UnaryP: f32(p), kernel.UnaryQ: f32(q)},
 				}
 				tr := testCase{name: fmt.Sprint(f, s, name), c: c, in: [4][]uint32{make([]uint32, n), words(a)}}
 				for _, v := range a {
@@ -143,9 +144,9 @@ func broadcasts() []testCase {
 				Op: kernel.Binary, M: uint32(s.dims[0]), N: uint32(s.dims[1]), K: uint32(s.dims[2]),
 				L: uint32(s.dims[3]),
 			}
-			c.Params[0] = f
+			c.Params[kernel.BinaryFunction] = f
 			for i := range 4 {
-				c.Params[1+i], c.Params[5+i] = uint32(s.a[i]), uint32(s.b[i])
+				c.Params[kernel.BinaryStridesA+i], c.Params[kernel.BinaryStridesB+i] = uint32(s.a[i]), uint32(s.b[i])
 			}
 			n := s.dims[0] * s.dims[1] * s.dims[2] * s.dims[3]
 			tr := testCase{name: fmt.Sprint(f, " ", name), c: c, in: [4][]uint32{make([]uint32, n), words(a), words(b)}}
@@ -171,7 +172,7 @@ func reductions() []testCase {
 				"": numbers(121, s[0]*s[1]*s[2]), " special": special(122, s[0]*s[1]*s[2]),
 			} {
 				c := kernel.Command{
-					Op: kernel.Reduce, M: uint32(s[0]), N: uint32(s[1]), K: uint32(s[2]), Params: [10]uint32{f},
+					Op: kernel.Reduce, M: uint32(s[0]), N: uint32(s[1]), K: uint32(s[2]), Params: [10]uint32{kernel.ReduceFunction: f},
 				}
 				tr := testCase{name: fmt.Sprint(f, s, name), c: c, in: [4][]uint32{make([]uint32, s[0]*s[2]), words(a)}}
 				for i := range s[0] * s[2] {
@@ -217,7 +218,7 @@ func layouts() []testCase {
 			a := words(special(131, s[0]*s[1]*s[2]*s[3]))
 			c := kernel.Command{
 				Op: kernel.Transpose, M: uint32(s[0]), N: uint32(s[1]), K: uint32(s[2]), L: uint32(s[3]),
-				Params: [10]uint32{axes},
+				Params: [10]uint32{kernel.TransposePermutation: axes},
 			}
 			tr := testCase{name: fmt.Sprint(order, s), c: c, in: [4][]uint32{make([]uint32, len(a)), a}}
 			for i := range a {
@@ -317,15 +318,23 @@ func randoms() []testCase {
 	first := []uint32{0x6627e8d5, 0xe169c58d, 0xbc57ac4c, 0x9b00dbd8}
 	bits := testCase{
 		name: "bits", c: kernel.Command{
-			Op: kernel.Random, M: 1, N: 3, Params: [10]uint32{4: kernel.Bits}, Dst: kernel.Operand{Type: kernel.I32},
+			Op: kernel.Random, M: 1, N: 3,
+			Params: [10]uint32{kernel.RandomDistribution: kernel.Bits},
+			Dst:    kernel.Operand{Type: kernel.I32},
 		},
 	}
 	bits.in[0], bits.bits[0] = make([]uint32, 3), first[:3]
 	uniform := testCase{
-		name: "uniform", c: kernel.Command{Op: kernel.Random, M: 2, N: 2, Params: [10]uint32{4: kernel.Uniform}},
+		name: "uniform", c: kernel.Command{
+			Op: kernel.Random, M: 2, N: 2,
+			Params: [10]uint32{kernel.RandomDistribution: kernel.Uniform},
+		},
 	}
 	normal := testCase{
-		name: "normal", c: kernel.Command{Op: kernel.Random, M: 1, N: 4, Params: [10]uint32{4: kernel.Normal}},
+		name: "normal", c: kernel.Command{
+			Op: kernel.Random, M: 1, N: 4,
+			Params: [10]uint32{kernel.RandomDistribution: kernel.Normal},
+		},
 	}
 	for i, w := range first {
 		uniform.want = append(uniform.want, approx{float64(w>>8) / (1 << 24), 0})

@@ -52,20 +52,29 @@ func tiledCommands(gemm, attention kernel.Op) (all []kernel.Command) {
 		{20, 2, 1, 64, 450, 400, 4}, {6, 2, 2, 128, 100, 0, 3},
 	} {
 		c := selftest.Attention(attention, s[0], s[1], s[2], s[3], s[4])
-		if c.Params[3], c.Params[5] = s[5], s[6]; s[6] != 0 && attention == kernel.Attention {
+		if c.Params[kernel.AttentionWindow], c.Params[kernel.AttentionPages] = s[5], s[6]; s[6] != 0 && attention == kernel.Attention {
 			c.Op = kernel.AttentionPaged
 		}
 		all = append(all, c)
 	}
-	return append(all, kernel.Command{Op: attention, M: 11, N: 2, K: 64, L: 2, Params: [10]uint32{1: 45}},
-		kernel.Command{Op: attention, Flags: kernel.Causal, M: 3, N: 2, K: 64, L: 1, Params: [10]uint32{62, 400}})
+	return append(all, kernel.Command{
+		Op: attention, M: 11, N: 2, K: 64, L: 2,
+		Params: [10]uint32{kernel.AttentionRows: 45},
+	},
+		kernel.Command{
+			Op: attention, Flags: kernel.Causal, M: 3, N: 2, K: 64, L: 1,
+			Params: [10]uint32{kernel.AttentionPosition: 62, kernel.AttentionRows: 400},
+		})
 }
 
 // layer returns a list in which a backend can fuse commands or reuse quantized rows, and places where it must not.
 func layer(rows uint32) *selftest.Case {
 	const width = 256
 	c := selftest.NewCase(fmt.Sprint("layer,", rows), selftest.Ordinary)
-	norm := c.Add(kernel.Command{Op: kernel.RMSNorm, M: rows, N: width, Params: [10]uint32{math.Float32bits(1e-5)}})
+	norm := c.Add(kernel.Command{
+		Op: kernel.RMSNorm, M: rows, N: width,
+		Params: [10]uint32{kernel.NormEpsilon: math.Float32bits(1e-5)},
+	})
 	linear := func(t kernel.DType, in kernel.Operand) kernel.Command {
 		cmd := selftest.Linear(t, kernel.Chain, rows, width, width)
 		cmd.A = in
@@ -86,8 +95,11 @@ func backwardCommands() []kernel.Command {
 	return []kernel.Command{
 		{Op: kernel.RMSNormBack, M: 19, N: 7}, {Op: kernel.LayerNormBack, M: 19, N: 7},
 		selftest.Attention(kernel.AttentionBack, 2, 2, 1, 300, 3),
-		{Op: kernel.AttentionBack, M: 7, N: 4, K: 5, L: 2, Params: [10]uint32{1: 3}},
-		{Op: kernel.AttentionBack, Flags: kernel.Causal, M: 3, N: 4, K: 5, L: 2, Params: [10]uint32{2, 70}},
+		{Op: kernel.AttentionBack, M: 7, N: 4, K: 5, L: 2, Params: [10]uint32{kernel.AttentionRows: 3}},
+		{
+			Op: kernel.AttentionBack, Flags: kernel.Causal, M: 3, N: 4, K: 5, L: 2,
+			Params: [10]uint32{kernel.AttentionPosition: 2, kernel.AttentionRows: 70},
+		},
 	}
 }
 
@@ -96,6 +108,12 @@ func largeBackwardCommands() []kernel.Command {
 	const one = 1 | 1<<16
 	return []kernel.Command{
 		selftest.LinearBack(kernel.Q40, 0, 131, 160, 35),
-		{Op: kernel.Conv2DBackFilter, M: 3, N: 1, K: 1, Params: [10]uint32{300, 301, 300, 301, one, one}},
+		{
+			Op: kernel.Conv2DBackFilter, M: 3, N: 1, K: 1,
+			Params: [10]uint32{
+				kernel.WindowHeight: 300, kernel.WindowWidth: 301, kernel.WindowOutHeight: 300, kernel.WindowOutWidth: 301,
+				kernel.WindowKernel: one, kernel.WindowStride: one,
+			},
+		},
 	}
 }

@@ -28,7 +28,10 @@ func gemmCases() []testCase {
 				}
 				c.A.Type, c.B.Type = kernel.DType(types&1), kernel.DType(types>>1)
 				if s[3] > 1 {
-					c.Params = [10]uint32{0, 0, 0, 23, 39, 17, f32(2), f32(0.5)}
+					c.Params = [10]uint32{
+						kernel.GemmBatchA: 23, kernel.GemmBatchB: 39, kernel.GemmBatchDst: 17,
+						kernel.GemmAlpha: f32(2), kernel.GemmBeta: f32(0.5),
+					}
 				}
 				all = append(all, gemmCase(fmt.Sprintf("%v,flags=%d,types=%d", s, flags, types), c, 95))
 			}
@@ -36,17 +39,25 @@ func gemmCases() []testCase {
 	}
 	base := kernel.Command{Op: kernel.Gemm, M: 5, N: 6, K: 7}
 	for name, change := range map[string]func(c *kernel.Command){
-		"relu":     func(c *kernel.Command) { c.Flags = kernel.ReLU },
-		"gelu":     func(c *kernel.Command) { c.Flags = kernel.GELU },
-		"silu":     func(c *kernel.Command) { c.Flags = kernel.SiLU | kernel.TransB },
-		"alpha":    func(c *kernel.Command) { c.Params[6] = f32(-0.5) },
-		"beta":     func(c *kernel.Command) { c.Params[7] = f32(2) },
-		"leading":  func(c *kernel.Command) { c.Params[0], c.Params[1], c.Params[2] = 9, 8, 11 },
-		"batch":    func(c *kernel.Command) { c.L, c.Params[3], c.Params[4], c.Params[5] = 3, 40, 50, 60 },
-		"shared B": func(c *kernel.Command) { c.L, c.Params[3] = 2, 35 },
+		"relu":  func(c *kernel.Command) { c.Flags = kernel.ReLU },
+		"gelu":  func(c *kernel.Command) { c.Flags = kernel.GELU },
+		"silu":  func(c *kernel.Command) { c.Flags = kernel.SiLU | kernel.TransB },
+		"alpha": func(c *kernel.Command) { c.Params[kernel.GemmAlpha] = f32(-0.5) },
+		"beta":  func(c *kernel.Command) { c.Params[kernel.GemmBeta] = f32(2) },
+		"leading": func(c *kernel.Command) {
+			c.Params[kernel.GemmLeadA], c.Params[kernel.GemmLeadB], c.Params[kernel.GemmLeadDst] = 9, 8, 11
+		},
+		"batch": func(c *kernel.Command) {
+			c.L, c.Params[kernel.GemmBatchA], c.Params[kernel.GemmBatchB], c.Params[kernel.GemmBatchDst] = 3, 40, 50, 60
+		},
+		"shared B": func(c *kernel.Command) { c.L, c.Params[kernel.GemmBatchA] = 2, 35 },
 		"all": func(c *kernel.Command) {
 			c.Flags, c.L = kernel.TransA|kernel.TransB|kernel.SiLU, 2
-			c.Params = [10]uint32{6, 9, 7, 64, 54, 41, f32(1.5), f32(-1)}
+			c.Params = [10]uint32{
+				kernel.GemmLeadA: 6, kernel.GemmLeadB: 9, kernel.GemmLeadDst: 7, kernel.GemmBatchA: 64, kernel.GemmBatchB: 54,
+				kernel.GemmBatchDst: 41,
+				kernel.GemmAlpha:    f32(1.5), kernel.GemmBeta: f32(-1),
+			}
 		},
 	} {
 		c := base
@@ -66,9 +77,9 @@ func gemmCase(name string, c kernel.Command, seed uint64) testCase {
 	for _, v := range dst {
 		tr.want = append(tr.want, approx{v, 0})
 	}
-	alpha, beta := 1.0, float64(math.Float32frombits(c.Params[7]))
-	if c.Params[6] != 0 {
-		alpha = float64(math.Float32frombits(c.Params[6]))
+	alpha, beta := 1.0, float64(math.Float32frombits(c.Params[kernel.GemmBeta]))
+	if c.Params[kernel.GemmAlpha] != 0 {
+		alpha = float64(math.Float32frombits(c.Params[kernel.GemmAlpha]))
 	}
 	for l := range d.l {
 		for i := range d.m {
@@ -110,11 +121,11 @@ func gemmDims(c *kernel.Command) dims {
 	d := dims{m: int(c.M), n: int(c.N), k: int(c.K), l: max(1, int(c.L))}
 	d.rows, d.cols = [3]int{d.m, d.k, d.m}, [3]int{d.k, d.n, d.n}
 	for i, trans := range []bool{c.Flags&kernel.TransA != 0, c.Flags&kernel.TransB != 0, false} {
-		d.colStride[i], d.batchStride[i] = 1, int(c.Params[3+i])
+		d.colStride[i], d.batchStride[i] = 1, int(c.Params[kernel.GemmBatchA+i])
 		if trans {
-			d.rowStride[i], d.colStride[i] = 1, max(int(c.Params[i]), d.rows[i])
+			d.rowStride[i], d.colStride[i] = 1, max(int(c.Params[kernel.GemmLeadA+i]), d.rows[i])
 		} else {
-			d.rowStride[i] = max(int(c.Params[i]), d.cols[i])
+			d.rowStride[i] = max(int(c.Params[kernel.GemmLeadA+i]), d.cols[i])
 		}
 	}
 	if d.batchStride[2] == 0 {

@@ -17,8 +17,12 @@ type shape struct {
 }
 
 func (s shape) params() [10]uint32 {
-	return [10]uint32{uint32(s.high), uint32(s.wide), uint32(s.outHigh), uint32(s.outWide), two(s.kernelH, s.kernelW),
-		two(s.strideH, s.strideW), two(s.padH, s.padW), two(s.dilation, s.dilation)}
+	return [10]uint32{
+		kernel.WindowHeight: uint32(s.high), kernel.WindowWidth: uint32(s.wide),
+		kernel.WindowOutHeight: uint32(s.outHigh), kernel.WindowOutWidth: uint32(s.outWide),
+		kernel.WindowKernel: two(s.kernelH, s.kernelW), kernel.WindowStride: two(s.strideH, s.strideW),
+		kernel.WindowPadding: two(s.padH, s.padW), kernel.WindowDilation: two(s.dilation, s.dilation),
+	}
 }
 
 // eachTap invokes the callback for each input pixel in the window of output position (y, x).
@@ -92,7 +96,7 @@ func pool(name string, s shape, f kernel.Function) testCase {
 		a[7], a[90] = math.NaN(), math.Inf(1)
 	}
 	c := kernel.Command{Op: kernel.Pool2D, M: uint32(s.m), Params: s.params()}
-	c.Params[8] = f
+	c.Params[kernel.PoolFunction] = f
 	tr := testCase{name: name, c: c, in: [4][]uint32{make([]uint32, s.m*s.outHigh*s.outWide), words(a)}}
 	for i := range s.m * s.outHigh * s.outWide {
 		plane := a[i/(s.outHigh*s.outWide)*s.high*s.wide:]
@@ -129,7 +133,7 @@ func norms() []testCase {
 	for i := 3 * n; i < 4*n; i++ {
 		p[i] = math.Abs(p[i])
 	}
-	c := kernel.Command{Op: kernel.BatchNorm, M: m, N: n, K: k, Params: [10]uint32{f32(1e-5)}}
+	c := kernel.Command{Op: kernel.BatchNorm, M: m, N: n, K: k, Params: [10]uint32{kernel.NormEpsilon: f32(1e-5)}}
 	tr := testCase{name: "channels", c: c, in: [4][]uint32{make([]uint32, m*n*k), words(a), words(p)}}
 	for i, v := range a {
 		ch := i / k % n
@@ -140,7 +144,10 @@ func norms() []testCase {
 }
 
 func layernorm(name string, m, n int, a, b, bias []float64) testCase {
-	c := kernel.Command{Op: kernel.LayerNorm, M: uint32(m), N: uint32(n), Params: [10]uint32{f32(1e-5)}}
+	c := kernel.Command{
+		Op: kernel.LayerNorm, M: uint32(m), N: uint32(n),
+		Params: [10]uint32{kernel.NormEpsilon: f32(1e-5)},
+	}
 	tr := testCase{name: name, c: c, in: [4][]uint32{make([]uint32, m*n), words(a)}}
 	if len(b) > 0 {
 		tr.in[2] = words(b)

@@ -16,7 +16,7 @@ func quantizedCases() []testCase {
 		for _, t := range []kernel.DType{kernel.Q8, kernel.Q4} {
 			for name, change := range map[string]func(c *kernel.Command){
 				"":      func(*kernel.Command) {},
-				" beta": func(c *kernel.Command) { c.Params[0] = f32(0.5) },
+				" beta": func(c *kernel.Command) { c.Params[kernel.QuantizedGemmBeta] = f32(0.5) },
 				" silu": func(c *kernel.Command) { c.Flags = kernel.SiLU },
 			} {
 				c := kernel.Command{M: uint32(s[0]), N: uint32(s[1]), K: uint32(s[2])}
@@ -103,7 +103,7 @@ func blockProduct(name string, c kernel.Command, t kernel.DType, seed uint64) te
 	aw, a := packed(seed+1, m*k, kernel.Q8)
 	bw, b := packed(seed+2, n*k, t)
 	dst, bias := numbers(seed+3, m*n), numbers(seed+4, n)
-	beta := float64(math.Float32frombits(c.Params[0]))
+	beta := float64(math.Float32frombits(c.Params[kernel.QuantizedGemmBeta]))
 	tr := testCase{name: name, c: c, in: [4][]uint32{words(dst), aw, bw, words(bias)}}
 	for i := range m {
 		for j := range n {

@@ -19,15 +19,20 @@ func optimizers() []testCase {
 		for _, decay := range []float64{0, 0.0625} {
 			name := fmt.Sprint(s, decay)
 			c := kernel.Command{
-				Op: kernel.SGD, M: uint32(s[0]), N: uint32(s[1]), Params: [10]uint32{f32(0.125), 0, f32(decay)},
+				Op: kernel.SGD, M: uint32(s[0]), N: uint32(s[1]),
+				Params: [10]uint32{kernel.SGDRate: f32(0.125), kernel.SGDDecay: f32(decay)},
 			}
 			plain := testCase{name: name, c: c, in: [4][]uint32{words(w), words(g)}}
-			c.Params[1] = f32(0.5)
+			c.Params[kernel.SGDMomentum] = f32(0.5)
 			moving := testCase{
 				name: name + " momentum", c: c, in: [4][]uint32{words(w), words(g), nil, words(state[:n])},
 			}
 			c = kernel.Command{Op: kernel.AdamW, M: uint32(s[0]), N: uint32(s[1])}
-			c.Params = [10]uint32{f32(0.125), f32(0.5), f32(0.75), f32(0.25), f32(decay), f32(0.75), f32(0.5)}
+			c.Params = [10]uint32{
+				kernel.AdamWRate: f32(0.125), kernel.AdamWBeta1: f32(0.5), kernel.AdamWBeta2: f32(0.75),
+				kernel.AdamWEpsilon: f32(0.25), kernel.AdamWDecay: f32(decay), kernel.AdamWCorrection1: f32(0.75),
+				kernel.AdamWCorrection2: f32(0.5),
+			}
 			adam := testCase{name: name, c: c, in: [4][]uint32{words(w), words(g), nil, words(state)}}
 			adam.bits[3] = make([]uint32, 2*n)
 			for i, x := range w {
@@ -47,7 +52,10 @@ func optimizers() []testCase {
 			all = append(all, plain, moving, adam)
 		}
 		for _, most := range []float64{0.5, 1000} {
-			c := kernel.Command{Op: kernel.ClipNorm, M: uint32(s[0]), N: uint32(s[1]), Params: [10]uint32{f32(most)}}
+			c := kernel.Command{
+				Op: kernel.ClipNorm, M: uint32(s[0]), N: uint32(s[1]),
+				Params: [10]uint32{kernel.ClipNormLimit: f32(most)},
+			}
 			tr := testCase{
 				name: fmt.Sprint(s, most), c: c, in: [4][]uint32{make([]uint32, n), words(g), words([]float64{9})},
 			}

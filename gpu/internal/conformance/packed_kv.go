@@ -30,13 +30,13 @@ func packedCases() (all []testCase) {
 func packedCommands() (all []kernel.Command) {
 	for _, t := range []kernel.DType{kernel.F16, kernel.Q80} {
 		windowed := selftest.PackedAttention(t, 9, 2, 1, 32, 390)
-		windowed.Params[3], windowed.Params[4] = 5, f32(2)
+		windowed.Params[kernel.AttentionWindow], windowed.Params[kernel.AttentionSoftCap] = 5, f32(2)
 		all = append(all, windowed, selftest.PackedAttention(t, 1, 5, 1, 96, 401),
 			selftest.PackedAttention(t, 2, 12, 12, 32, 35))
 	}
 	// The tokens' windows start on both sides of a chunk's edge, and the last rows are not used.
 	late := selftest.PackedAttention(kernel.F16, 4, 1, 1, 16, 1155)
-	late.Params[1], late.Params[3] = 1600, 386
+	late.Params[kernel.AttentionRows], late.Params[kernel.AttentionWindow] = 1600, 386
 	return append(all, late, selftest.PackedAttention(kernel.F16, 1, 1, 1, 16, 3500))
 }
 
@@ -82,7 +82,7 @@ func wordsOfBytes(b []byte) []uint32 {
 func kvPack(t kernel.DType, m, heads, dim, at int) testCase {
 	c := kernel.Command{
 		Op: kernel.KVPack, M: uint32(m), K: uint32(dim), L: uint32(heads), Dst: kernel.Operand{Type: t},
-		Params: [10]uint32{uint32(at)},
+		Params: [10]uint32{kernel.KVRow: uint32(at)},
 	}
 	width, page := heads*dim, bytes.Repeat([]byte{0xa5}, 2*heads*kernel.PackedBlock(t, dim))
 	k, v := special(71, m*width), numbers(72, m*width)
@@ -119,7 +119,7 @@ func packedAttention(t kernel.DType, flags uint16, s [6]int, how scoring) testCa
 	}
 	table[0] = -1 // An out-of-range page number selects the last page.
 	tr := attentionOver(fmt.Sprint(t.Format().Name, " ", s, how), flags, s, how, keys, values)
-	tr.c.Op, tr.c.B.Type, tr.c.C.Type, tr.c.Params[5] = kernel.AttentionPacked, t, kernel.I32, uint32(n)
+	tr.c.Op, tr.c.B.Type, tr.c.C.Type, tr.c.Params[kernel.AttentionPages] = kernel.AttentionPacked, t, kernel.I32, uint32(n)
 	tr.in[2], tr.in[3] = wordsOfBytes(pages), indices(table)
 	return tr
 }

@@ -45,7 +45,7 @@ func deltaRule(m, heads, dim, keyHeads int) testCase {
 	tr := testCase{
 		name: fmt.Sprint([]int{m, heads, dim, keyHeads}),
 		c: kernel.Command{Op: kernel.DeltaRule, M: uint32(m), N: uint32(heads), K: uint32(dim), L: uint32(keyHeads),
-			Params: [10]uint32{uint32(betas)}},
+			Params: [10]uint32{kernel.DeltaRuleBetaIndex: uint32(betas)}},
 		in: [4][]uint32{words(special(108, m*heads*dim)), words(a), words(gates), words(state)},
 	}
 	for i := range m * heads {

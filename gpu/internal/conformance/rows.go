@@ -23,7 +23,7 @@ func rows() []testCase {
 }
 
 func norm(name string, m, n int, a, weight []float64) testCase {
-	c := kernel.Command{Op: kernel.RMSNorm, M: uint32(m), N: uint32(n), Params: [10]uint32{f32(1e-5)}}
+	c := kernel.Command{Op: kernel.RMSNorm, M: uint32(m), N: uint32(n), Params: [10]uint32{kernel.NormEpsilon: f32(1e-5)}}
 	tr := testCase{name: name, c: c, in: [4][]uint32{make([]uint32, m*n), words(a)}}
 	if weight != nil {
 		tr.in[2] = words(weight)

@@ -71,7 +71,10 @@ func sample(name string, m, n int, a []float64, temperature float64, k int, topp
 	c := kernel.Command{
 		Op: kernel.Sample, M: uint32(m), N: uint32(n), K: uint32(k), Dst: kernel.Operand{Type: kernel.I32},
 	}
-	c.Params = [10]uint32{42, 43, 0xfffffffe, 5, f32(temperature), f32(topp)}
+	c.Params = [10]uint32{
+		kernel.RNGSeed: 42, kernel.RNGSeedHigh: 43, kernel.RNGCounter: 0xfffffffe, kernel.RNGCounterHigh: 5,
+		kernel.SampleTemperature: f32(temperature), kernel.SampleTopP: f32(topp),
+	}
 	tr := testCase{name: name, c: c, in: [4][]uint32{make([]uint32, m), words(a)}}
 	for i := range m {
 		row := a[i*n : (i+1)*n]
@@ -143,7 +146,7 @@ func memory() []testCase {
 		for _, typ := range []kernel.DType{kernel.F32, kernel.I32} {
 			c := kernel.Command{
 				Op: kernel.Fill, M: uint32(m), N: uint32(n), Dst: kernel.Operand{Type: typ},
-				Params: [10]uint32{0xffc12345},
+				Params: [10]uint32{kernel.FillBits: 0xffc12345},
 			}
 			all = append(all, testCase{
 				name: fmt.Sprint(s, typ), c: c, in: [4][]uint32{make([]uint32, m*n)},
@@ -160,7 +163,7 @@ func copied(name string, m, n, from, to int, typ kernel.DType) testCase {
 	c := kernel.Command{
 		Op: kernel.Copy, M: uint32(m), N: uint32(n), Dst: kernel.Operand{Type: typ}, A: kernel.Operand{Type: typ},
 	}
-	c.Params = [10]uint32{uint32(from), uint32(to)}
+	c.Params = [10]uint32{kernel.CopyLeadA: uint32(from), kernel.CopyLeadDst: uint32(to)}
 	a, dst := words(numbers(81, (m-1)*from+n)), words(numbers(82, (m-1)*to+n))
 	copy(a, []uint32{0x7fa00001, 0xffffffff}) // NaN payloads, which arithmetic would change
 	tr := testCase{name: name, c: c, in: [4][]uint32{dst, a}}

@@ -36,7 +36,7 @@ func sequences() []testCase {
 func rope(name string, flags uint16, m, heads, dim, rotated, pos int) testCase {
 	c := kernel.Command{
 		Op: kernel.RoPE, Flags: flags, M: uint32(m), N: uint32(heads), K: uint32(dim), L: uint32(rotated),
-		Params: [10]uint32{uint32(pos)},
+		Params: [10]uint32{kernel.RoPEPosition: uint32(pos)},
 	}
 	if rotated == 0 {
 		rotated = dim
@@ -84,7 +84,7 @@ func lookup(name string, table, n, m int, ids []int) testCase {
 
 func kv(name string, m, n, capacity, at int) testCase {
 	c := kernel.Command{
-		Op: kernel.KVAppend, M: uint32(m), N: uint32(n), K: uint32(capacity), Params: [10]uint32{uint32(at)},
+		Op: kernel.KVAppend, M: uint32(m), N: uint32(n), K: uint32(capacity), Params: [10]uint32{kernel.KVRow: uint32(at)},
 	}
 	keys, values := words(numbers(51, capacity*n)), words(numbers(52, capacity*n))
 	k, v := words(special(53, m*n)), words(numbers(54, m*n))
@@ -113,7 +113,10 @@ func attentionOver(name string, flags uint16, s [6]int, how scoring, keys, value
 	c := kernel.Command{
 		Op: kernel.Attention, Flags: flags, M: uint32(m), N: uint32(heads), K: uint32(dim), L: uint32(kvHeads),
 	}
-	c.Params = [10]uint32{uint32(pos), uint32(rows), f32(scale), uint32(how.window), f32(how.limit)}
+	c.Params = [10]uint32{
+		kernel.AttentionPosition: uint32(pos), kernel.AttentionRows: uint32(rows), kernel.AttentionScale: f32(scale),
+		kernel.AttentionWindow: uint32(how.window), kernel.AttentionSoftCap: f32(how.limit),
+	}
 	if scale == 0 {
 		scale = 1 / math.Sqrt(float64(dim))
 	}
@@ -152,7 +155,7 @@ func attentionOver(name string, flags uint16, s [6]int, how scoring, keys, value
 
 // paged converts an attention test case to a paged KV cache, with the pages in reverse order.
 func paged(tr testCase) testCase {
-	size, n := kernel.PageRows*int(tr.c.L*tr.c.K), int(tr.c.Params[1]+kernel.PageRows-1)/kernel.PageRows
+	size, n := kernel.PageRows*int(tr.c.L*tr.c.K), int(tr.c.Params[kernel.AttentionRows]+kernel.PageRows-1)/kernel.PageRows
 	pool, table := make([]uint32, 2*n*size), make([]int, n)
 	for i := range table {
 		table[i] = n - 1 - i
@@ -160,7 +163,7 @@ func paged(tr testCase) testCase {
 		copy(pool[(2*table[i]+1)*size:][:size], tr.in[3][i*size:])
 	}
 	table[0] = -1 // an out-of-range page number selects the last page
-	tr.c.Op, tr.c.C.Type, tr.c.Params[5], tr.in[2], tr.in[3] = kernel.AttentionPaged, kernel.I32,
+	tr.c.Op, tr.c.C.Type, tr.c.Params[kernel.AttentionPages], tr.in[2], tr.in[3] = kernel.AttentionPaged, kernel.I32,
 		uint32(n), pool, indices(table)
 	return tr
 }

@@ -19,7 +19,7 @@ func sinkCases() (all []testCase) {
 	}
 	for i := range all {
 		tr := &all[i]
-		tr.c.Op, tr.c.Params[6] = kernel.AttentionSinks, uint32(len(tr.in[1])+1)
+		tr.c.Op, tr.c.Params[kernel.AttentionSinkIndex] = kernel.AttentionSinks, uint32(len(tr.in[1])+1)
 		tr.in[1] = slices.Concat(tr.in[1], []uint32{guardWord}, words(sinks))
 	}
 	return all

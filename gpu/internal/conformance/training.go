@@ -59,7 +59,7 @@ func inverseRoPE(tr testCase) testCase {
 func floatsOf(w []uint32) []float64 { return decode(w, len(w), kernel.F32) }
 
 func normBack(name string, op kernel.Op, m, n int, a, w, dy []float64) testCase {
-	c := kernel.Command{Op: op, M: uint32(m), N: uint32(n), Params: [10]uint32{f32(1e-2)}}
+	c := kernel.Command{Op: op, M: uint32(m), N: uint32(n), Params: [10]uint32{kernel.NormEpsilon: f32(1e-2)}}
 	tr := testCase{name: name, c: c, in: [4][]uint32{nil, words(a), nil, words(dy)}}
 	if w != nil {
 		tr.in[2] = words(w)
@@ -142,7 +142,7 @@ func entropy(name string, m, n int, a []float64) []testCase {
 	}
 	c := kernel.Command{Op: kernel.CrossEntropy, M: uint32(m), N: uint32(n), B: kernel.Operand{Type: kernel.I32}}
 	loss := testCase{name: name, c: c, in: [4][]uint32{make([]uint32, m), words(a), indices(classes)}}
-	c.Op, c.Params[0] = kernel.CrossEntropyBack, f32(0.5)
+	c.Op, c.Params[kernel.CrossEntropyScale] = kernel.CrossEntropyBack, f32(0.5)
 	back := testCase{name: name, c: c, in: [4][]uint32{make([]uint32, m*n), words(a), indices(classes)}}
 	for i, t := range classes {
 		row := a[i*n : (i+1)*n]
@@ -183,7 +183,10 @@ func unaryBack(name string, f kernel.Function, m, n int, a, dy []float64) testCa
 			a[i] = float64(float32(math.Abs(v) + 0.5))
 		}
 	}
-	c := kernel.Command{Op: kernel.UnaryBack, M: uint32(m), N: uint32(n), Params: [10]uint32{f, f32(p)}}
+	c := kernel.Command{
+		Op: kernel.UnaryBack, M: uint32(m), N: uint32(n),
+		Params: [10]uint32{kernel.UnaryFunction: f, kernel.UnaryP: f32(p)},
+	}
 	tr := testCase{name: name, c: c, in: [4][]uint32{make([]uint32, m*n), words(a), words(dy)}}
 	for i, v := range a {
 		d := (unaryReference[f](v+h, p, 0) - unaryReference[f](v-h, p, 0)) / (2 * h)
@@ -230,7 +233,9 @@ func attentionBack(name string, flags uint16, s [6]int, scale float64) testCase 
 	c := kernel.Command{
 		Op: kernel.AttentionBack, Flags: flags, M: uint32(m), N: uint32(heads), K: uint32(dim), L: uint32(kvHeads),
 	}
-	c.Params = [10]uint32{uint32(pos), uint32(rows), f32(scale)}
+	c.Params = [10]uint32{
+		kernel.AttentionPosition: uint32(pos), kernel.AttentionRows: uint32(rows), kernel.AttentionScale: f32(scale),
+	}
 	if scale == 0 {
 		scale = 1 / math.Sqrt(float64(dim))
 	}

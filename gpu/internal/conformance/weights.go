@@ -61,7 +61,7 @@ func randomWeights(t kernel.DType, n int) (w []uint32, values []float64) {
 func weightProduct(t kernel.DType, m, n, k int) testCase {
 	c := kernel.Command{
 		Op: kernel.GemmGGUF, M: uint32(m), N: uint32(n), K: uint32(k), B: kernel.Operand{Type: t},
-		Params: [10]uint32{f32(0.5)},
+		Params: [10]uint32{kernel.QuantizedGemmBeta: f32(0.5)},
 	}
 	if n > 30 {
 		c.Flags = kernel.ReLU
@@ -97,7 +97,7 @@ func weightGradient(t kernel.DType, flags uint16, m, n, k int) testCase {
 	tr := testCase{
 		name: fmt.Sprint(t.Format().Name, []int{m, n, k}), in: [4][]uint32{words(before), words(a), blocks},
 		c: kernel.Command{Op: kernel.GemmGGUFBack, Flags: flags, M: uint32(m), N: uint32(n), K: uint32(k),
-			B: kernel.Operand{Type: t}, Params: [10]uint32{uint32(ld)}},
+			B: kernel.Operand{Type: t}, Params: [10]uint32{kernel.GemmLeadA: uint32(ld)}},
 	}
 	for i, old := range before {
 		var sum approx

@@ -27,10 +27,15 @@ func winograds() (all []testCase) {
 }
 
 func (s winogradShape) command(op kernel.Op) kernel.Command {
-	return kernel.Command{Op: op, M: uint32(s.m), N: uint32(s.n), L: uint32(s.tiles), Params: [10]uint32{
-		uint32(s.high), uint32(s.wide), uint32(s.high + 2*s.padH - 2), uint32(s.wide + 2*s.padW - 2),
-		two(3, 3), two(1, 1), two(s.padH, s.padW), 0, uint32(s.first), uint32(s.stride()),
-	}}
+	return kernel.Command{
+		Op: op, M: uint32(s.m), N: uint32(s.n), L: uint32(s.tiles),
+		Params: [10]uint32{
+			kernel.WindowHeight: uint32(s.high), kernel.WindowWidth: uint32(s.wide),
+			kernel.WindowOutHeight: uint32(s.high + 2*s.padH - 2), kernel.WindowOutWidth: uint32(s.wide + 2*s.padW - 2),
+			kernel.WindowKernel: two(3, 3), kernel.WindowStride: two(1, 1), kernel.WindowPadding: two(s.padH, s.padW),
+			kernel.WinogradFirstTile: uint32(s.first), kernel.WinogradMatrixStride: uint32(s.stride()),
+		},
+	}
 }
 
 func (s winogradShape) stride() int { return s.n*s.tiles + s.gap }

@@ -16,15 +16,15 @@ const sharedHeads = 4
 // usedRows returns the number of KV cache rows up to the last one that a token of an attention command sees.
 func usedRows(c *kernel.Command) uint64 {
 	if c.Flags&kernel.Causal != 0 {
-		return uint64(c.Params[0] + c.M)
+		return uint64(c.Params[kernel.AttentionPosition] + c.M)
 	}
-	return uint64(c.Params[1])
+	return uint64(c.Params[kernel.AttentionRows])
 }
 
 // visibleRows returns the largest number of KV cache rows that one token sees. A command's cost counts no other rows, so
 // they must not add to its scratch memory or its launches.
 func visibleRows(c *kernel.Command) uint64 {
-	if window := c.Params[3]; window != 0 {
+	if window := c.Params[kernel.AttentionWindow]; window != 0 {
 		return min(usedRows(c), uint64(window))
 	}
 	return usedRows(c)
@@ -54,7 +54,7 @@ func bundleShape(c *kernel.Command) (tokens, heads uint32) {
 		heads--
 	}
 	// With a sliding window, each token starts its chains at a different row.
-	if window := c.Params[3]; window != 0 && window < c.Params[1] {
+	if window := c.Params[kernel.AttentionWindow]; window != 0 && window < c.Params[kernel.AttentionRows] {
 		return 1, heads
 	}
 	return bundleQueries / heads, heads

@@ -88,7 +88,7 @@ func gemmCandidates(c *kernel.Command, eager bool) (names [3]string) {
 		if c.Op == kernel.GemmF16 {
 			names[0] = gemmHalves
 		}
-		if max(c.M, c.N, c.K, c.L, c.Params[0], c.Params[1], c.Params[2]) <= math.MaxInt32 {
+		if max(c.M, c.N, c.K, c.L, c.Params[kernel.GemmLeadA], c.Params[kernel.GemmLeadB], c.Params[kernel.GemmLeadDst]) <= math.MaxInt32 {
 			names[1] = CuBLAS
 		}
 	}
@@ -136,7 +136,7 @@ func attentionCandidates(c *kernel.Command, eager bool) (names [3]string) {
 	}
 	// The flash kernels do not split the rows, so they need many queries. They have no soft cap.
 	queries := uint64(c.M) * uint64(c.N/c.L)
-	if c.Relaxed() && c.Params[4] == 0 && (eager || queries >= flashQueries/2) && queries <= math.MaxInt32 {
+	if c.Relaxed() && c.Params[kernel.AttentionSoftCap] == 0 && (eager || queries >= flashQueries/2) && queries <= math.MaxInt32 {
 		switch c.K {
 		case 64:
 			names[0] = flash64

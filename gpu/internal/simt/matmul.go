@@ -72,7 +72,7 @@ func (p *Plan) gemmWeights() {
 func (p *Plan) gemmAsSingleSum() {
 	args := &p.next.Args
 	args.Flags = args.Flags&^kernel.Chain | kernel.TransB
-	args.Params = [10]uint32{7: p.c.Params[0]}
+	args.Params = [10]uint32{kernel.GemmBeta: p.c.Params[kernel.QuantizedGemmBeta]}
 	if p.fast != "" {
 		p.run(p.fast, wideTiles(&p.c))
 		return

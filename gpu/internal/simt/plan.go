@@ -229,7 +229,7 @@ func batchSize(n, bytes uint64) uint64 { return max(1, min(n, scratchBudget/byte
 func (p *Plan) reduce() {
 	const lanes = 16
 	m, n, k := uint64(p.c.M), uint64(p.c.N), uint64(p.c.K)
-	switch f := p.c.Params[0]; {
+	switch f := p.c.Params[kernel.ReduceFunction]; {
 	case f == kernel.ProductOf: // The order is specified, so each thread has a column to itself.
 		p.run("reduce", m*ceilDiv(k, uint64(p.GroupSize)), p.GroupSize, 1, p.GroupSize, p.c.N)
 	case f == kernel.MaxOf || f == kernel.MinOf:

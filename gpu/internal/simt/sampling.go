@@ -3,12 +3,14 @@ package simt
 import (
 	"math"
 	"math/bits"
+
+	"idlemesh/gpu/kernel"
 )
 
 // sample gives each row room for its padded sort keys, or only for the flag of sample_select if it is greedy.
 func (p *Plan) sample() {
 	var logLen uint32
-	if math.Float32frombits(p.c.Params[4]) > 0 {
+	if math.Float32frombits(p.c.Params[kernel.SampleTemperature]) > 0 {
 		logLen = uint32(bits.Len32(p.c.N - 1))
 	}
 	m := uint64(p.c.M)

@@ -53,11 +53,11 @@ func (p *Plan) normBack() {
 func (p *Plan) attentionBack() {
 	c := &p.c
 	rows, pairs := visibleRows(c), uint64(c.M)*uint64(c.N)
-	if rows < uint64(c.Params[1]) { // The keys and values that no token sees have a gradient of zero.
+	if rows < uint64(c.Params[kernel.AttentionRows]) { // The keys and values that no token sees have a gradient of zero.
 		next := p.next
 		p.next.Addrs[0] += 4 * pairs * uint64(c.K)
-		p.next.Args = Args{Op: uint32(kernel.Fill), M: 2 * c.Params[1], N: c.L * c.K}
-		p.threads("fill", 2*uint64(c.Params[1])*uint64(c.L*c.K))
+		p.next.Args = Args{Op: uint32(kernel.Fill), M: 2 * c.Params[kernel.AttentionRows], N: c.L * c.K}
+		p.threads("fill", 2*uint64(c.Params[kernel.AttentionRows])*uint64(c.L*c.K))
 		p.next = next
 	}
 	perKVHead := pairs / uint64(c.L)

@@ -57,8 +57,14 @@ func gemmTrial(name string, op kernel.Op, tolerance float64) trial {
 	const ld, stride = 420, 420 * 420
 	t := trial{name: name, tolerance: tolerance, timed: kernel.Command{Op: op, M: 1536, N: 1536, K: 1536}}
 	for _, flags := range []uint16{kernel.TransA, kernel.TransB | kernel.ReLU} {
-		t.check = append(t.check, kernel.Command{Op: op, Flags: flags, M: 33, N: 17, K: 401, L: 2, C: selftest.Present,
-			Params: [10]uint32{ld, ld, ld, stride, stride, 0, math.Float32bits(0.5), math.Float32bits(2)}})
+		t.check = append(t.check, kernel.Command{
+			Op: op, Flags: flags, M: 33, N: 17, K: 401, L: 2, C: selftest.Present,
+			Params: [10]uint32{
+				kernel.GemmLeadA: ld, kernel.GemmLeadB: ld, kernel.GemmLeadDst: ld, kernel.GemmBatchA: stride,
+				kernel.GemmBatchB: stride,
+				kernel.GemmAlpha:  math.Float32bits(0.5), kernel.GemmBeta: math.Float32bits(2),
+			},
+		})
 	}
 	return t
 }

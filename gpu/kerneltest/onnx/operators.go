@@ -57,7 +57,10 @@ func u(n int) uint32 { return uint32(n) }
 
 func (x *machine) apply(f kernel.Function, t *tensor, p, q float32) *tensor {
 	n := t.size()
-	out, _ := x.run(kernel.Command{Op: kernel.Unary, M: 1, N: u(n), Params: [10]uint32{f, f32(p), f32(q)}},
+	out, _ := x.run(kernel.Command{
+		Op: kernel.Unary, M: 1, N: u(n),
+		Params: [10]uint32{kernel.UnaryFunction: f, kernel.UnaryP: f32(p), kernel.UnaryQ: f32(q)},
+	},
 		make([]uint32, n), t.words, nil, nil)
 	return numbers(t.dims, out)
 }
@@ -97,7 +100,7 @@ func (x *machine) pair(f kernel.Function, a, b *tensor) (*tensor, error) {
 		return nil, skip("more than four axes")
 	}
 	dims := make([]int, rank)
-	c := kernel.Command{Op: kernel.Binary, Params: [10]uint32{f}}
+	c := kernel.Command{Op: kernel.Binary, Params: [10]uint32{kernel.BinaryFunction: f}}
 	size := []*uint32{&c.M, &c.N, &c.K, &c.L}
 	for i := range size {
 		*size[i] = 1
@@ -111,7 +114,7 @@ func (x *machine) pair(f kernel.Function, a, b *tensor) (*tensor, error) {
 				return nil, skip("legacy broadcasting")
 			}
 			if d > 1 {
-				c.Params[1+4*side+axis] = u(stride)
+				c.Params[kernel.BinaryStridesA+4*side+axis] = u(stride)
 			}
 			dims[rank-1-i] = max(dims[rank-1-i], d)
 			*size[axis] = u(max(int(*size[axis]), d))
@@ -129,7 +132,10 @@ func around(dims []int, axis int) (m, n, k int) {
 
 // swap transposes the last two axes of an m×n×k tensor.
 func (x *machine) swap(words []uint32, m, n, k int) []uint32 {
-	out, _ := x.run(kernel.Command{Op: kernel.Transpose, M: 1, N: u(m), K: u(n), L: u(k), Params: [10]uint32{0x2310}},
+	out, _ := x.run(kernel.Command{
+		Op: kernel.Transpose, M: 1, N: u(m), K: u(n), L: u(k),
+		Params: [10]uint32{kernel.TransposePermutation: 0x2310},
+	},
 		make([]uint32, len(words)), words, nil, nil)
 	return out
 }
@@ -182,7 +188,10 @@ func reduce(before, f, after kernel.Function) operator {
 		for i, g := range gone {
 			if g {
 				m, size, k := around(dims, i)
-				words, _ = x.run(kernel.Command{Op: kernel.Reduce, M: u(m), N: u(size), K: u(k), Params: [10]uint32{f}},
+				words, _ = x.run(kernel.Command{
+					Op: kernel.Reduce, M: u(m), N: u(size), K: u(k),
+					Params: [10]uint32{kernel.ReduceFunction: f},
+				},
 					make([]uint32, m*k), words, nil, nil)
 				dims[i] = 1
 			}
@@ -202,7 +211,10 @@ func global(f kernel.Function) operator {
 	return func(x *machine, _ node, in []*tensor) ([]*tensor, error) {
 		d := in[0].dims
 		m, n := d[0]*d[1], count(d[2:])
-		out, _ := x.run(kernel.Command{Op: kernel.Reduce, M: u(m), N: u(n), K: 1, Params: [10]uint32{f}},
+		out, _ := x.run(kernel.Command{
+			Op: kernel.Reduce, M: u(m), N: u(n), K: 1,
+			Params: [10]uint32{kernel.ReduceFunction: f},
+		},
 			make([]uint32, m), in[0].words, nil, nil)
 		dims := []int{d[0], d[1]}
 		for range d[2:] {
@@ -234,7 +246,10 @@ func transpose(x *machine, n node, in []*tensor) ([]*tensor, error) {
 		}
 		axes |= u(axis) << (4 * i)
 	}
-	c := kernel.Command{Op: kernel.Transpose, M: from[0], N: from[1], K: from[2], L: from[3], Params: [10]uint32{axes}}
+	c := kernel.Command{
+		Op: kernel.Transpose, M: from[0], N: from[1], K: from[2], L: from[3],
+		Params: [10]uint32{kernel.TransposePermutation: axes},
+	}
 	out, _ := x.run(c, make([]uint32, t.size()), t.words, nil, nil)
 	return one(numbers(dims, out)), nil
 }
@@ -252,7 +267,10 @@ func concat(x *machine, n node, in []*tensor) ([]*tensor, error) {
 	for _, t := range in {
 		size := count(t.dims[axis:])
 		rest := out[at:]
-		got, _ := x.run(kernel.Command{Op: kernel.Copy, M: u(m), N: u(size), Params: [10]uint32{0, u(width)}},
+		got, _ := x.run(kernel.Command{
+			Op: kernel.Copy, M: u(m), N: u(size),
+			Params: [10]uint32{kernel.CopyLeadDst: u(width)},
+		},
 			slices.Clone(rest), t.words, nil, nil)
 		copy(rest, got)
 		at += size

@@ -19,9 +19,9 @@ func matmul(x *machine, _ node, in []*tensor) ([]*tensor, error) {
 	}
 	c := kernel.Command{Op: kernel.Gemm, M: u(m), N: u(n), K: u(k), L: u(l)}
 	if l > 1 {
-		c.Params[3] = u(m * k)
+		c.Params[kernel.GemmBatchA] = u(m * k)
 		if rb > 2 {
-			c.Params[4] = u(k * n)
+			c.Params[kernel.GemmBatchB] = u(k * n)
 		}
 	}
 	out, _ := x.run(c, make([]uint32, l*m*n), a.words, b.words, nil)
@@ -35,7 +35,7 @@ func gemm(x *machine, n node, in []*tensor) ([]*tensor, error) {
 	c := kernel.Command{
 		Op: kernel.Gemm, Flags: uint16(ta*kernel.TransA | tb*kernel.TransB), M: u(m), N: u(cols), K: u(k),
 	}
-	c.Params[6] = f32(n.floatOr("alpha", 1))
+	c.Params[kernel.GemmAlpha] = f32(n.floatOr("alpha", 1))
 	dst := make([]uint32, m*cols)
 	if len(in) > 2 && in[2] != nil {
 		// Broadcast the C input into Dst, so that the kernel's beta term adds it.
@@ -43,7 +43,7 @@ func gemm(x *machine, n node, in []*tensor) ([]*tensor, error) {
 		if err != nil {
 			return nil, err
 		}
-		dst, c.Params[7] = sum.words, f32(n.floatOr("beta", 1))
+		dst, c.Params[kernel.GemmBeta] = sum.words, f32(n.floatOr("beta", 1))
 	}
 	out, _ := x.run(c, dst, a.words, b.words, nil)
 	return one(numbers([]int{m, cols}, out)), nil
@@ -101,7 +101,10 @@ func window(n node, dims, size []int) (w kernel.Window, p [10]uint32, err error)
 	w = kernel.Window{High: image[0], Wide: image[1], OutHigh: out[0], OutWide: out[1]}
 	two := func(v [2]int) uint32 { return u(v[0] | v[1]<<16) }
 	return w, [10]uint32{
-		u(image[0]), u(image[1]), u(out[0]), u(out[1]), two([2]int(kern)), two(stride), two(front), two(dilation),
+		kernel.WindowHeight: u(image[0]), kernel.WindowWidth: u(image[1]),
+		kernel.WindowOutHeight: u(out[0]), kernel.WindowOutWidth: u(out[1]),
+		kernel.WindowKernel: two([2]int(kern)), kernel.WindowStride: two(stride), kernel.WindowPadding: two(front),
+		kernel.WindowDilation: two(dilation),
 	}, nil
 }
 
@@ -159,7 +162,7 @@ func batchnorm(x *machine, n node, in []*tensor) ([]*tensor, error) {
 		params = append(params, t.words...)
 	}
 	c := kernel.Command{Op: kernel.BatchNorm, M: u(a.dims[0]), N: u(a.dims[1]), K: u(count(a.dims[2:]))}
-	c.Params[0] = f32(n.floatOr("epsilon", 1e-5))
+	c.Params[kernel.NormEpsilon] = f32(n.floatOr("epsilon", 1e-5))
 	out, _ := x.run(c, make([]uint32, a.size()), a.words, params, nil)
 	return one(numbers(a.dims, out)), nil
 }
@@ -168,7 +171,7 @@ func layernorm(x *machine, n node, in []*tensor) ([]*tensor, error) {
 	a := in[0]
 	axis := axisOf(n, -1, len(a.dims))
 	c := kernel.Command{Op: kernel.LayerNorm, M: u(count(a.dims[:axis])), N: u(count(a.dims[axis:]))}
-	c.Params[0] = f32(n.floatOr("epsilon", 1e-5))
+	c.Params[kernel.NormEpsilon] = f32(n.floatOr("epsilon", 1e-5))
 	var scale, bias []uint32
 	if len(in) > 1 && in[1] != nil {
 		scale = in[1].words

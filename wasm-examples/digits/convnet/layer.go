@@ -65,13 +65,16 @@ func (l *layer) backward(m uint32) []kernel.Command {
 	return []kernel.Command{
 		{
 			Op: kernel.UnaryBack, M: rows, N: l.out, Dst: l.grad, A: l.output, B: l.grad,
-			Params: [10]uint32{kernel.Rectify},
+			Params: [10]uint32{kernel.UnaryFunction: kernel.Rectify},
 		},
 		{
 			Op: kernel.Gemm, Flags: kernel.TransA, M: l.out, N: l.taps * l.channels, K: rows, Dst: l.weight.Slope,
 			A: l.grad, B: l.columns,
 		},
-		{Op: kernel.Reduce, M: 1, N: rows, K: l.out, Dst: l.bias.Slope, A: l.grad, Params: [10]uint32{kernel.SumOf}},
+		{
+			Op: kernel.Reduce, M: 1, N: rows, K: l.out, Dst: l.bias.Slope, A: l.grad,
+			Params: [10]uint32{kernel.ReduceFunction: kernel.SumOf},
+		},
 	}
 }
 

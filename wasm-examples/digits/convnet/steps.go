@@ -18,17 +18,21 @@ func (n *network) trainStep(indices []int, t int) (float64, error) {
 	total.Offset = 4 * batch
 	cmds = append(cmds,
 		kernel.Command{Op: kernel.CrossEntropy, M: m, N: classes, Dst: n.losses, A: n.logits, B: n.labels},
-		kernel.Command{Op: kernel.Reduce, M: 1, N: m, K: 1, Dst: total, A: n.losses, Params: [10]uint32{kernel.MeanOf}},
+		kernel.Command{
+			Op: kernel.Reduce, M: 1, N: m, K: 1, Dst: total, A: n.losses,
+			Params: [10]uint32{kernel.ReduceFunction: kernel.MeanOf},
+		},
 		kernel.Command{
 			Op: kernel.CrossEntropyBack, M: m, N: classes, Dst: n.logits, A: n.logits, B: n.labels,
-			Params: [10]uint32{bits(1 / float64(m))},
+			Params: [10]uint32{kernel.CrossEntropyScale: bits(1 / float64(m))},
 		},
 		kernel.Command{
 			Op: kernel.Gemm, Flags: kernel.TransA, M: classes, N: end, K: m, Dst: n.head.Slope,
 			A: n.logits, B: n.second.output,
 		},
 		kernel.Command{
-			Op: kernel.Reduce, M: 1, N: m, K: classes, Dst: n.bias.Slope, A: n.logits, Params: [10]uint32{kernel.SumOf},
+			Op: kernel.Reduce, M: 1, N: m, K: classes, Dst: n.bias.Slope, A: n.logits,
+			Params: [10]uint32{kernel.ReduceFunction: kernel.SumOf},
 		},
 		kernel.Command{Op: kernel.Gemm, M: m, N: end, K: classes, Dst: n.second.grad, A: n.logits, B: n.head.Value})
 	cmds = append(cmds, n.second.backward(m)...)

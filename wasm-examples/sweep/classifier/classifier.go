@@ -123,7 +123,7 @@ func (t *trainer) descend(n int) error {
 	add := kernel.Command{Op: kernel.Add, M: points, N: classes, Dst: at(t.probs), A: at(t.probs), B: at(t.negLabels)}
 	learn := kernel.Command{Op: kernel.Gemm, Flags: kernel.TransA, M: features, N: classes, K: points,
 		Dst: at(t.weights), A: at(t.trainX), B: at(t.probs)}
-	learn.Params[6], learn.Params[7] = math.Float32bits(-t.rate/points), math.Float32bits(1)
+	learn.Params[kernel.GemmAlpha], learn.Params[kernel.GemmBeta] = math.Float32bits(-t.rate/points), math.Float32bits(1)
 	var cmds []kernel.Command
 	for range n {
 		cmds = append(append(cmds, t.predict(t.trainX)...), add, learn)

@@ -25,7 +25,7 @@ func flashRows(k *Value) int {
 func (m *Machine) Flash(q, k, v *Value, scale float32) *Value {
 	heads, queries, head := array.Count(q.Shape[:q.Rank()-2]), q.Dim(-2), q.Dim(-1)
 	c := kernel.Command{Op: kernel.Attention, N: uint32(heads), K: uint32(head), L: uint32(heads),
-		Params: [10]uint32{1: uint32(k.Dim(-2)), 2: math.Float32bits(scale)}}
+		Params: [10]uint32{kernel.AttentionRows: uint32(k.Dim(-2)), kernel.AttentionScale: math.Float32bits(scale)}}
 	q = q.Move(-2, 0)
 	m.bind(&c, []*Value{q, k.Move(-2, 0), v.Move(-2, 0)})
 	out, rows := m.Empty(q.Type, q.Shape...), flashRows(k)

@@ -64,7 +64,8 @@ func (m *Machine) sumOfSquares(values []*Value) *Value {
 
 func (m *Machine) reduceRows(f kernel.Function, dst, src kernel.Operand, rows, width int) {
 	m.emit(kernel.Command{
-		Op: kernel.Reduce, Dst: dst, A: src, M: uint32(rows), N: uint32(width), K: 1, Params: [10]uint32{f},
+		Op: kernel.Reduce, Dst: dst, A: src, M: uint32(rows), N: uint32(width), K: 1,
+		Params: [10]uint32{kernel.ReduceFunction: f},
 	})
 }
 

@@ -104,6 +104,6 @@ func (m *Machine) padZeros(x *Value, axis, before, after int) *Value {
 	out, rows := m.Empty(x.Type, shape...), array.Count(shape[:axis])
 	m.emit(kernel.Command{Op: kernel.Fill, Dst: m.operand(out), M: 1, N: uint32(out.Len())},
 		kernel.Command{Op: kernel.Copy, Dst: m.operand(out.Slice(axis, before, x.Shape[axis], 1)), A: from,
-			M: uint32(rows), N: uint32(x.Len() / rows), Params: [10]uint32{1: uint32(out.Len() / rows)}})
+			M: uint32(rows), N: uint32(x.Len() / rows), Params: [10]uint32{kernel.CopyLeadDst: uint32(out.Len() / rows)}})
 	return out
 }

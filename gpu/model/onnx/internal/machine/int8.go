@@ -71,11 +71,14 @@ func (m *Machine) pack(l QuantizedLayer) packedLayer {
 	m.submit(
 		kernel.Command{Op: kernel.Expression, Dst: weights, A: weights, M: 1, N: 1, K: 1, L: k * n,
 			Params: Arg(0).Sub(kernel.Constant(shift)).Params()},
-		kernel.Command{Op: kernel.Reduce, Dst: spare, A: weights, M: 1, N: k, K: n, Params: [10]uint32{kernel.SumOf}},
+		kernel.Command{
+			Op: kernel.Reduce, Dst: spare, A: weights, M: 1, N: k, K: n,
+			Params: [10]uint32{kernel.ReduceFunction: kernel.SumOf},
+		},
 		kernel.Command{Op: kernel.Cast, Dst: kernel.Operand{Buffer: p.table, Type: kernel.I32, Offset: 4 * 3 * uint64(n)},
 			A: spare, M: 1, N: n},
 		kernel.Command{Op: kernel.Transpose, Dst: spare, A: weights, M: k / depth, N: depth, K: n / width, L: width,
-			Params: [10]uint32{0x1302}},
+			Params: [10]uint32{kernel.TransposePermutation: 0x1302}},
 		kernel.Command{Op: kernel.Cast, Dst: kernel.Operand{Buffer: p.panels, Type: kernel.I8}, A: spare, M: k, N: n})
 	m.freeBuffer(weights.Buffer)
 	m.freeBuffer(spare.Buffer)

@@ -9,7 +9,7 @@ import (
 )
 
 func params(f kernel.Function, p, q float32) [10]uint32 {
-	return [10]uint32{f, math.Float32bits(p), math.Float32bits(q)}
+	return [10]uint32{kernel.UnaryFunction: f, kernel.UnaryP: math.Float32bits(p), kernel.UnaryQ: math.Float32bits(q)}
 }
 
 // Launch runs a kernel with dense copies of up to three operands, and returns its result.
@@ -104,7 +104,7 @@ func (m *Machine) GELU(x *Value) *Value {
 	for at, dst := 0, m.operand(out); at < n; at += tile {
 		size := uint32(min(tile, n-at))
 		m.emit(kernel.Command{Op: kernel.Binary, Dst: phi, A: in, B: scale, M: 1, N: 1, K: 1, L: size,
-			Params: [10]uint32{0: kernel.Times, 4: 1}})
+			Params: [10]uint32{kernel.BinaryFunction: kernel.Times, kernel.BinaryLastStrideA: 1}})
 		m.emit(kernel.Command{Op: kernel.Unary, Dst: phi, A: phi, M: 1, N: size, Params: params(kernel.Erf, 0, 0)})
 		m.emit(kernel.Command{Op: kernel.Unary, Dst: phi, A: phi, M: 1, N: size,
 			Params: params(kernel.HardSigmoid, 0.5, 0.5)})
@@ -146,7 +146,7 @@ func (m *Machine) Softmax(op kernel.Op, x *Value) *Value {
 	rows, n := x.Len()/x.Dim(-1), x.Dim(-1)
 	matrix, command := m.Reshape(x, rows, n), kernel.Command{Op: op, M: uint32(rows), N: uint32(n)}
 	largest := m.Launch(kernel.Command{Op: kernel.Reduce, M: command.M, N: command.N, K: 1,
-		Params: [10]uint32{kernel.MaxOf}}, []int{rows, 1}, matrix)
+		Params: [10]uint32{kernel.ReduceFunction: kernel.MaxOf}}, []int{rows, 1}, matrix)
 	poison := Arg(0).Sub(Arg(1).Sub(Arg(1))) // The inner difference is zero or NaN.
 	if !x.isDisposable() {
 		return m.Reshape(m.Express(poison, m.InPlace(command, matrix).Donate(), largest), x.Shape...)
@@ -154,7 +154,7 @@ func (m *Machine) Softmax(op kernel.Op, x *Value) *Value {
 	// One NaN spoils its whole row, so changing the first column saves a pass over the result.
 	first := m.Express(poison, m.copyOnDevice(matrix.Slice(1, 0, 1, 1)).Donate(), largest)
 	m.emit(kernel.Command{Op: kernel.Copy, A: m.operand(first), Dst: m.operand(x), M: command.M, N: 1,
-		Params: [10]uint32{1: command.N}})
+		Params: [10]uint32{kernel.CopyLeadDst: command.N}})
 	return m.InPlace(command, x)
 }
 
@@ -166,7 +166,10 @@ func (m *Machine) Periodic(f kernel.Function, exact func(float64) float64, x *Va
 	in := m.Dense(x.Compact())
 	source := m.operand(in)
 	out, n := m.Unary(f, in, 0, 0), in.Len()
-	sum := m.Launch(kernel.Command{Op: kernel.Reduce, M: 1, N: uint32(n), K: 1, Params: [10]uint32{kernel.SumOf}}, nil, out)
+	sum := m.Launch(kernel.Command{
+		Op: kernel.Reduce, M: 1, N: uint32(n), K: 1,
+		Params: [10]uint32{kernel.ReduceFunction: kernel.SumOf},
+	}, nil, out)
 	m.flush()
 	readSum := m.reader(sum.store.block, 0, nil)
 	readIn := m.reader(block{buffer: source.Buffer, offset: source.Offset}, 0, []int{n})

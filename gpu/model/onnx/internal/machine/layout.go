@@ -118,10 +118,10 @@ func (m *Machine) strided(f kernel.Function, a, b *Value) *Value {
 		}
 	}
 	outer := len(shape) - 4
-	c := kernel.Command{Op: kernel.Binary, Params: [10]uint32{f}}
+	c := kernel.Command{Op: kernel.Binary, Params: [10]uint32{kernel.BinaryFunction: f}}
 	for i, size := range [...]*uint32{&c.M, &c.N, &c.K, &c.L} {
 		*size = uint32(shape[outer+i])
-		c.Params[1+i], c.Params[5+i] = uint32(strides[0][outer+i]), uint32(strides[1][outer+i])
+		c.Params[kernel.BinaryStridesA+i], c.Params[kernel.BinaryStridesB+i] = uint32(strides[0][outer+i]), uint32(strides[1][outer+i])
 	}
 	for _, index := range array.Indices(shape[:outer]) {
 		c.A, c.B = m.element(a, index, strides[0]), m.element(b, index, strides[1])
@@ -142,7 +142,7 @@ func (m *Machine) element(v *Value, index, strides []int) kernel.Operand {
 func (m *Machine) CopyInto(dst, src *Value) {
 	ld, _, _ := dst.leadingDimension()
 	m.emit(kernel.Command{Op: kernel.Copy, A: m.operand(m.Dense(src)), Dst: m.operand(dst),
-		M: uint32(dst.Dim(0)), N: uint32(dst.Dim(1)), Params: [10]uint32{1: uint32(ld)}})
+		M: uint32(dst.Dim(0)), N: uint32(dst.Dim(1)), Params: [10]uint32{kernel.CopyLeadDst: uint32(ld)}})
 }
 
 // Concat joins tensors along an axis.
@@ -169,7 +169,7 @@ func (m *Machine) Concat(axis int, parts ...*Value) *Value {
 	for _, p := range parts {
 		if columns := p.Len() / rows; columns > 0 {
 			m.emit(kernel.Command{Op: kernel.Copy, A: m.operand(m.Dense(p)), Dst: m.element(out, []int{at}, []int{1}),
-				M: uint32(rows), N: uint32(columns), Params: [10]uint32{1: uint32(width)}})
+				M: uint32(rows), N: uint32(columns), Params: [10]uint32{kernel.CopyLeadDst: uint32(width)}})
 			at += columns
 		}
 	}

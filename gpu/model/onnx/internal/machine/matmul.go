@@ -97,7 +97,7 @@ func (m *Machine) MatMulInto(dst, a, b *Value, e Epilogue) {
 			c.L = uint32(min(most, batch[last]-at))
 			for i, v := range [...]*Value{a, b, dst} {
 				*[...]*kernel.Operand{&c.A, &c.B, &c.Dst}[i] = m.element(v, index, strides[i])
-				c.Params[3+i] = uint32(strides[i][last]) * min(c.L-1, 1)
+				c.Params[kernel.GemmBatchA+i] = uint32(strides[i][last]) * min(c.L-1, 1)
 			}
 			m.emit(c)
 		}
@@ -144,14 +144,14 @@ func (m *Machine) gemm(dst, a, b *Value, e Epilogue) kernel.Command {
 		M: uint32(dst.Dim(-2)), N: uint32(dst.Dim(-1)), K: uint32(a.Dim(-1))}
 	for i, v := range [...]*Value{a, b, dst} {
 		ld, transposed, _ := v.leadingDimension()
-		if c.Params[i] = uint32(ld); transposed {
+		if c.Params[kernel.GemmLeadA+i] = uint32(ld); transposed {
 			c.Flags |= [...]uint16{kernel.TransA, kernel.TransB}[i]
 		}
 	}
 	if e.Accumulate {
-		c.Params[7] = math.Float32bits(1)
+		c.Params[kernel.GemmBeta] = math.Float32bits(1)
 	}
-	if c.Params[6] = math.Float32bits(e.Alpha); e.Bias != nil {
+	if c.Params[kernel.GemmAlpha] = math.Float32bits(e.Alpha); e.Bias != nil {
 		c.C = m.operand(m.Dense(e.Bias))
 	}
 	return c

@@ -29,7 +29,7 @@ func (m *Machine) Variable(name string, initial *Value) *Value {
 		abort.Errorf("variable %q needs a constant with elements as its initial value", name)
 	case from.len == 1:
 		m.submit(kernel.Command{Op: kernel.Binary, Dst: m.operand(v), A: m.operand(initial), B: m.operand(m.one),
-			M: 1, N: 1, K: 1, L: uint32(n), Params: [10]uint32{kernel.Times}})
+			M: 1, N: 1, K: 1, L: uint32(n), Params: [10]uint32{kernel.BinaryFunction: kernel.Times}})
 	case !initial.isDense() || from.len != n:
 		abort.Errorf("variable %q needs a whole tensor as its initial value", name)
 	case from.weight != nil:
@@ -177,7 +177,7 @@ func (m *Machine) Random(distribution kernel.Function, shape []int, p Patch) *Va
 	out := m.Empty(array.Float32, shape...)
 	if out.Len() > 0 {
 		m.emitPatched(kernel.Command{Op: kernel.Random, Dst: m.operand(out), M: 1, N: uint32(out.Len()),
-			Params: [10]uint32{4: distribution}}, p)
+			Params: [10]uint32{kernel.RandomDistribution: distribution}}, p)
 	}
 	return out
 }
@@ -194,6 +194,6 @@ func (m *Machine) RandomFromInputs(distribution kernel.Function, shape []int, se
 		}, m.inputs...)
 	}
 	return m.Random(distribution, shape, Patch{From: m.inputHash, Set: func(c *kernel.Command, hash *array.Array) {
-		c.Params[0], c.Params[1], c.Params[3] = seed, uint32(hash.I[0]), stream
+		c.Params[kernel.RNGSeed], c.Params[kernel.RNGSeedHigh], c.Params[kernel.RNGCounterHigh] = seed, uint32(hash.I[0]), stream
 	}})
 }

@@ -50,9 +50,13 @@ func hasWinogradShape(c kernel.Command, tiles int) bool {
 func (m *Machine) hasWinograd() bool {
 	if !m.winograd.probed {
 		b := m.newBuffer(4 * (1 + points)).buffer
-		_, err := m.device.Submit([]kernel.Command{{Op: kernel.WinogradInput, M: 1, N: 1, L: 1,
-			Dst: kernel.Operand{Buffer: b, Offset: 4}, A: kernel.Operand{Buffer: b},
-			Params: [10]uint32{1, 1, 1, 1, 3 * square, square, 9: 1}}})
+		_, err := m.device.Submit([]kernel.Command{{
+			Op: kernel.WinogradInput, M: 1, N: 1, L: 1, Dst: kernel.Operand{Buffer: b, Offset: 4}, A: kernel.Operand{Buffer: b},
+			Params: [10]uint32{
+				kernel.WindowHeight: 1, kernel.WindowWidth: 1, kernel.WindowOutHeight: 1, kernel.WindowOutWidth: 1,
+				kernel.WindowKernel: 3 * square, kernel.WindowStride: square, kernel.WinogradMatrixStride: 1,
+			},
+		}})
 		m.freeBuffer(b)
 		if err != nil && !strings.Contains(err.Error(), "no kernel has number") {
 			abort.On(err)
@@ -86,10 +90,12 @@ func (m *Machine) convolveTiles(c kernel.Command, out *Value, transformed kernel
 		input := kernel.Command{Op: kernel.WinogradInput, Dst: patches, A: c.A, M: c.M, N: c.K, L: n, Params: c.Params}
 		output := kernel.Command{Op: kernel.WinogradOutput, Flags: c.Flags, Dst: m.operand(out), A: products, C: c.C,
 			M: c.M, N: c.N, L: n, Params: c.Params}
-		input.Params[8], input.Params[9] = uint32(at), inStride
-		output.Params[8], output.Params[9] = uint32(at), outStride
-		m.emit(input, kernel.Command{Op: kernel.Gemm, Flags: flags, Dst: products, A: transformed, B: patches,
-			M: c.N, N: n, K: c.K, L: points, Params: [10]uint32{3: uint32(stride), 4: inStride, 5: outStride}}, output)
+		input.Params[kernel.WinogradFirstTile], input.Params[kernel.WinogradMatrixStride] = uint32(at), inStride
+		output.Params[kernel.WinogradFirstTile], output.Params[kernel.WinogradMatrixStride] = uint32(at), outStride
+		m.emit(input, kernel.Command{
+			Op: kernel.Gemm, Flags: flags, Dst: products, A: transformed, B: patches, M: c.N, N: n, K: c.K, L: points,
+			Params: [10]uint32{kernel.GemmBatchA: uint32(stride), kernel.GemmBatchB: inStride, kernel.GemmBatchDst: outStride},
+		}, output)
 	}
 }
 

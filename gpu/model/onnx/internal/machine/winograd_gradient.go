@@ -45,7 +45,9 @@ func (m *Machine) winogradInputGradient(c kernel.Command, shape []int, gradient,
 	transformed := m.Empty(gradient.Type, points, weights.Dim(0)+matrixGap).Slice(1, 0, weights.Dim(0), 1)
 	m.MatMulInto(transformed, m.bases().rotated, weights.Move(0, 1), Epilogue{})
 	c.A, c.N, c.K = m.operand(gradient), c.K, c.N
-	p[0], p[1], p[2], p[3], p[6] = p[2], p[3], p[0], p[1], 2*square-p[6]
+	p[kernel.WindowHeight], p[kernel.WindowOutHeight] = p[kernel.WindowOutHeight], p[kernel.WindowHeight]
+	p[kernel.WindowWidth], p[kernel.WindowOutWidth] = p[kernel.WindowOutWidth], p[kernel.WindowWidth]
+	p[kernel.WindowPadding] = 2*square - p[kernel.WindowPadding]
 	m.convolveTiles(c, out, m.operand(transformed), transformed.strides[0], kernel.TransA)
 	return out
 }
@@ -59,14 +61,18 @@ func (m *Machine) winogradFilterGradient(c kernel.Command, x, gradient *Value) *
 	}
 	total := matrices(n, k)
 	const side = kernel.WinogradTile * square
-	tiling := [10]uint32{c.Params[2], c.Params[3], uint32(rows), uint32(columns), side, side}
+	tiling := [10]uint32{
+		kernel.WindowHeight: c.Params[kernel.WindowOutHeight], kernel.WindowWidth: c.Params[kernel.WindowOutWidth],
+		kernel.WindowOutHeight: uint32(rows), kernel.WindowOutWidth: uint32(columns),
+		kernel.WindowKernel: side, kernel.WindowStride: side,
+	}
 	// Each part reads and writes the total, so a part should not be smaller than it.
 	for at, count := range m.Parts(int(c.M), points*(n+k)*rows*columns, max(summedLen, 2*total.Len())) {
 		tiles := count * rows * columns
 		patches := matrices(k, tiles)
 		input := kernel.Command{Op: kernel.WinogradInput, A: m.operand(x.Slice(0, at, count, 1)), Dst: m.operand(patches),
 			M: uint32(count), N: c.K, L: uint32(tiles), Params: c.Params}
-		input.Params[9] = uint32(patches.strides[0])
+		input.Params[kernel.WinogradMatrixStride] = uint32(patches.strides[0])
 		m.emit(input)
 		products := m.MatMul(m.bases().tile, m.Unfold(gradient.Slice(0, at, count, 1), tiling), Epilogue{})
 		m.MatMulInto(total, products.Move(0, 1), patches.Move(1, 2), Epilogue{Accumulate: at > 0})

@@ -215,6 +215,6 @@ func (c *call) random(distribution kernel.Function) *value {
 	seed, stream := c.seed(), c.Int("stream", 0)
 	return c.Random(distribution, c.resultShape(), machine.Patch{From: seed,
 		Set: func(command *kernel.Command, from *array.Array) {
-			command.Params[0], command.Params[1], command.Params[3] = uint32(from.I[0]), uint32(stream), uint32(from.I[1])
+			command.Params[kernel.RNGSeed], command.Params[kernel.RNGSeedHigh], command.Params[kernel.RNGCounterHigh] = uint32(from.I[0]), uint32(stream), uint32(from.I[1])
 		}})
 }

@@ -283,8 +283,8 @@ func (a *sdpa) uniformOf(t attentionTile) *value {
 	n, skipped := array.Count(shape), t.drawn%perCounter
 	numbers := a.Random(kernel.Uniform, []int{skipped + n}, machine.Patch{From: a.noise,
 		Set: func(c *kernel.Command, key *array.Array) {
-			c.Params[0], c.Params[1] = uint32(key.I[0]), uint32(key.I[1])
-			c.Params[2], c.Params[3] = uint32(t.drawn/perCounter), uint32(key.I[2])
+			c.Params[kernel.RNGSeed], c.Params[kernel.RNGSeedHigh] = uint32(key.I[0]), uint32(key.I[1])
+			c.Params[kernel.RNGCounter], c.Params[kernel.RNGCounterHigh] = uint32(t.drawn/perCounter), uint32(key.I[2])
 		}})
 	return a.Reshape(numbers.Slice(0, skipped, n, 1), shape...)
 }

@@ -17,7 +17,7 @@ func (c *call) planes(x *value) *value {
 func (c *call) channelSum(f kernel.Function, planes *value) *value {
 	images, channels := planes.Dim(0), planes.Dim(1)
 	command := kernel.Command{Op: kernel.Reduce, M: uint32(images * channels), N: uint32(planes.Dim(2)), K: 1,
-		Params: [10]uint32{f}}
+		Params: [10]uint32{kernel.ReduceFunction: f}}
 	return c.sum(c.Launch(command, []int{images, channels, 1}, planes), 1).At(0, 0)
 }
 

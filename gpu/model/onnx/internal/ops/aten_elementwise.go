@@ -249,7 +249,10 @@ func atenGELU(c *call) *value {
 
 func geluBackward(c *call) *value {
 	if x := c.self(); c.choice("approximate", "none", "tanh") == "tanh" {
-		command := kernel.Command{Op: kernel.UnaryBack, M: 1, N: uint32(x.Len()), Params: [10]uint32{kernel.GELUOf}}
+		command := kernel.Command{
+			Op: kernel.UnaryBack, M: 1, N: uint32(x.Len()),
+			Params: [10]uint32{kernel.UnaryFunction: kernel.GELUOf},
+		}
 		return c.InPlace(command, x.Donate(), c.arg("grad_output").Expand(x.Shape))
 	}
 	// The derivative is Φ(x) + x·φ(x). One half is an operand, because the program has no room for a fifth constant.

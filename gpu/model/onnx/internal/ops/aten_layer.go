@@ -80,7 +80,7 @@ func layerNormBackward(c *call) []*value {
 	n := array.Count(shape)
 	rows := x.Len() / n
 	all := c.Launch(kernel.Command{Op: kernel.LayerNormBack, M: uint32(rows), N: uint32(n),
-		Params: [10]uint32{math.Float32bits(c.Float("eps", 1e-5))}}, []int{rows + 2, n},
+		Params: [10]uint32{kernel.NormEpsilon: math.Float32bits(c.Float("eps", 1e-5))}}, []int{rows + 2, n},
 		x, c.optionalArg("weight"), c.arg("grad_out"))
 	// The parameters' gradients are copied, since they would keep the whole block alive until the update.
 	return []*value{

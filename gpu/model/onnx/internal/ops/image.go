@@ -83,8 +83,12 @@ func windowParams(windows []window) [10]uint32 {
 		h = windows[len(windows)-2]
 	}
 	pair := func(height, width int) uint32 { return uint32(height | width<<16) }
-	return [10]uint32{uint32(h.in), uint32(w.in), uint32(h.out), uint32(w.out), pair(h.size, w.size),
-		pair(h.stride, w.stride), pair(h.before, w.before), pair(h.dilation, w.dilation)}
+	return [10]uint32{
+		kernel.WindowHeight: uint32(h.in), kernel.WindowWidth: uint32(w.in),
+		kernel.WindowOutHeight: uint32(h.out), kernel.WindowOutWidth: uint32(w.out),
+		kernel.WindowKernel: pair(h.size, w.size), kernel.WindowStride: pair(h.stride, w.stride),
+		kernel.WindowPadding: pair(h.before, w.before), kernel.WindowDilation: pair(h.dilation, w.dilation),
+	}
 }
 
 func outputShape(leading []int, windows []window) []int {
@@ -211,7 +215,7 @@ func (c *call) pool(f kernel.Function) *value {
 	last := func(x *value, windows []window) *value {
 		leading := x.Shape[:x.Rank()-len(windows)]
 		command := kernel.Command{Op: kernel.Pool2D, M: uint32(array.Count(leading)), Params: windowParams(windows)}
-		command.Params[8] = f
+		command.Params[kernel.PoolFunction] = f
 		return c.Launch(command, outputShape(leading, windows), x)
 	}
 	further := max(len(windows)-2, 0)

@@ -67,7 +67,7 @@ func hardmax(c *call) *value {
 func (c *call) epsilon() float32 { return c.Float("epsilon", 1e-5) }
 
 func (c *call) normCommand(op kernel.Op) kernel.Command {
-	return kernel.Command{Op: op, Params: [10]uint32{math.Float32bits(c.epsilon())}}
+	return kernel.Command{Op: op, Params: [10]uint32{kernel.NormEpsilon: math.Float32bits(c.epsilon())}}
 }
 
 // normalize applies a norm to the axes from the attribute axis on, and then the optional weight and bias.

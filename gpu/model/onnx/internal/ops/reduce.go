@@ -88,7 +88,7 @@ func (c *call) reduce(function kernel.Function, f binary, identity float64, x *v
 		return c.like(x, identity).Expand(shape)
 	case onDevice(x):
 		return c.Launch(kernel.Command{Op: kernel.Reduce, M: uint32(outer), N: uint32(n), K: uint32(inner),
-			Params: [10]uint32{function}}, shape, x)
+			Params: [10]uint32{kernel.ReduceFunction: function}}, shape, x)
 	}
 	return c.Eval(func(in []*array.Array) *array.Array {
 		out := array.New(in[0].Type, shape...)
