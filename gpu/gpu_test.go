@@ -183,7 +183,8 @@ func TestInvalidListRunsNoCommands(t *testing.T) {
 		t.Fatalf("Submit = %v, want ErrCommand for command 1", err)
 	}
 	p := make([]byte, 16)
-	if s.Read(b, 0, p); !bytes.Equal(p, make([]byte, 16)) {
+	s.Read(b, 0, p)
+	if !bytes.Equal(p, make([]byte, 16)) {
 		t.Error("the first command of a refused list ran")
 	}
 	if got := s.Spent(); got != (kernel.Spent{}) {
@@ -320,7 +321,8 @@ func TestARepeatedListIsRefusedOnceItsBufferIsFreed(t *testing.T) {
 	cache, other := alloc(t, s, 128), alloc(t, s, 4)
 	twoLayers := func(b kernel.Buffer) (cmds []kernel.Command) {
 		for row := range uint64(8) {
-			if cmds = append(cmds, kernel.Command{Op: kernel.Fill, M: 1, N: 4, Dst: at(b, 16*row)}); row == 3 {
+			cmds = append(cmds, kernel.Command{Op: kernel.Fill, M: 1, N: 4, Dst: at(b, 16*row)})
+			if row == 3 {
 				cmds = append(cmds, kernel.Command{Op: kernel.Copy, M: 1, N: 1, Dst: at(other, 0), A: at(b, 0)})
 			}
 		}

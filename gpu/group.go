@@ -144,7 +144,8 @@ func (g *Group) Submit(cmds []kernel.Command) (kernel.Event, error) {
 	g.count(picos, kernel.Spent{FLOP: cost.FLOP, Bytes: cost.Bytes, Relaxed: m.spent.Relaxed})
 	go func() { // Close waits for this goroutine by taking the session's mutex.
 		defer m.mu.Unlock()
-		if _, err := m.launchLocked(m.list, cost); m.err == nil {
+		_, err := m.launchLocked(m.list, cost)
+		if m.err == nil {
 			m.err = err
 		}
 	}()

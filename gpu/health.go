@@ -73,8 +73,9 @@ func (d *Device) Exclusive() bool {
 // first Session, and only if the quota is backed by real device memory.
 func (d *Device) OnFault(f func(error)) { d.onFault = f }
 
-// fault reports a backend's error, if there is one, to the OnFault callback and returns it. A tensor beyond the driver's
-// limit is the run's own error. Otherwise any run could take a healthy device out of service, and avoid its bill.
+// fault reports a backend's error, if there is one, to the OnFault callback and returns it. A tensor beyond the
+// driver's limit is the run's own error. Otherwise any run could take a healthy device out of service, and avoid its
+// bill.
 func (d *Device) fault(err error) error {
 	if err != nil && d.onFault != nil && !errors.Is(err, opencl.ErrTooLarge) {
 		d.onFault(err)

@@ -93,17 +93,20 @@ func (d *Device) enqueue(b batch, stop <-chan struct{}, cmds []kernel.Command) (
 		return false, ErrClosed
 	}
 	defer d.scheduler.release(b.owner, 0)
-	if d.retire(q.isFullLocked); isClosed(stop) {
+	d.retire(q.isFullLocked)
+	if isClosed(stop) {
 		return false, ErrClosed
 	}
 	done := d.watch()
 	b.wait, err = q.backend.Enqueue(cmds)
-	if done(); err != nil {
+	done()
+	if err != nil {
 		return true, d.fault(err)
 	}
 	b.enqueued = time.Now()
 	q.mu.Lock()
-	if q.batches = append(q.batches, b); q.reaper == nil {
+	q.batches = append(q.batches, b)
+	if q.reaper == nil {
 		q.reaper = time.AfterFunc(reapAfter, d.reap)
 	}
 	failed := b.owner.failed
@@ -173,7 +176,8 @@ func (d *Device) reap() {
 	d.retire(func() bool { return time.Since(q.batches[0].enqueued) >= reapAfter })
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if q.reaper = nil; len(q.batches) > 0 {
+	q.reaper = nil
+	if len(q.batches) > 0 {
 		q.reaper = time.AfterFunc(reapAfter-time.Since(q.batches[0].enqueued), d.reap)
 	}
 }

@@ -33,7 +33,8 @@ func (b *streamBackend) Enqueue(cmds []kernel.Command) (func() (time.Duration, e
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if gap := time.Since(b.end); gap > 0 {
-		if b.end = time.Now(); b.batches > 0 {
+		b.end = time.Now()
+		if b.batches > 0 {
 			b.idle += gap
 		}
 	}
@@ -133,7 +134,8 @@ func TestCloseHandsTheDeviceBackWithWorkInFlight(t *testing.T) {
 					s.work(tc.first)
 				}
 				for range 100 {
-					if s.work(tc.then); b.queued() > tc.most {
+					s.work(tc.then)
+					if b.queued() > tc.most {
 						t.Fatalf("%v of work is in flight, want at most %v", b.queued(), tc.most)
 					}
 				}
@@ -186,7 +188,8 @@ func TestWaitLeavesLaterListsInFlight(t *testing.T) {
 		if err := s.Wait(t.Context(), first); err != nil || b.queued() != 7*time.Millisecond {
 			t.Errorf("Wait = %v with %v in flight, want 7ms", err, b.queued())
 		}
-		if s.Save(); b.queued() > 0 {
+		s.Save()
+		if b.queued() > 0 {
 			t.Errorf("Save left %v in flight", b.queued())
 		}
 	})

@@ -80,7 +80,8 @@ func (d *Device) Compare(ctx context.Context, r *kernel.Report, limit time.Durat
 	var cuBLAS, peak uint64
 	if i := slices.IndexFunc(r.Choices, func(c kernel.Choice) bool { return c.Name == simt.CuBLAS }); i >= 0 {
 		// gemm_fast does not run cuBLAS if that lost its trial, so its speed then follows from the trial.
-		if cuBLAS = fast; !r.Choices[i].Used {
+		cuBLAS = fast
+		if !r.Choices[i].Used {
 			cuBLAS = uint64(r.Choices[i].Speedup * float64(exact))
 		}
 	}

@@ -202,9 +202,12 @@ func TestLostDevice(t *testing.T) {
 	var notify func(error)
 	var got error
 	gpu.New(lostBackend{cpu.New(1 << 20), &notify}, 0).OnLost(func(err error) { got = err })
-	if gone := errors.New("gone"); notify == nil {
-		t.Error("OnLost was not forwarded to the backend")
-	} else if notify(gone); got != gone {
+	gone := errors.New("gone")
+	if notify == nil {
+		t.Fatal("OnLost was not forwarded to the backend")
+	}
+	notify(gone)
+	if got != gone {
 		t.Errorf("the callback got %v, want the backend's error", got)
 	}
 }

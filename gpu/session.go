@@ -342,7 +342,8 @@ func (s *Session) Spent() kernel.Spent {
 	return spent
 }
 
-// Close interrupts any running command list or waits for those in flight, then zeroes and frees all of the session's buffers.
+// Close interrupts any running command list or waits for those in flight, then zeroes and frees all of the session's
+// buffers.
 func (s *Session) Close() error {
 	s.once.Do(func() { close(s.stop) })
 	s.mu.Lock()

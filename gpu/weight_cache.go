@@ -97,7 +97,9 @@ func (d *Device) uploadWeights(stop <-chan struct{}, w *weights, fill func(uint6
 		}
 	}
 	d.mu.Lock()
-	if w.b, w.err = b, err; err != nil {
+	w.b = b
+	w.err = err
+	if err != nil {
 		delete(d.weights, w.name)
 	}
 	d.mu.Unlock()

@@ -145,17 +145,20 @@ func TestUnusedWeightsAreEvictedLRU(t *testing.T) {
 	}
 	alloc(t, s, 1<<10) // evicts the weights named "b"
 	src.chunks = 0
-	if src.load(t, s, "a", 1<<10); src.chunks != 0 || frees != 1 {
+	src.load(t, s, "a", 1<<10)
+	if src.chunks != 0 || frees != 1 {
 		t.Errorf("want a still cached and 1 eviction, got %d evictions", frees)
 	}
-	if src.load(t, s, "b", 1<<10); src.chunks != 1 || frees != 2 { // This evicts the weights named "d".
+	src.load(t, s, "b", 1<<10)
+	if src.chunks != 1 || frees != 2 { // This evicts the weights named "d".
 		t.Errorf("reloading b read %d chunks with %d evictions in total, want 1 and 2", src.chunks, frees)
 	}
 	if _, err := s.Alloc(2 << 10); !errors.Is(err, gpu.ErrQuota) || frees != 2 {
 		t.Errorf("more than the device has: %v, %d freed", err, frees)
 	}
 	s.Close()
-	if d.KeepWarm(0); frees != 6 {
+	d.KeepWarm(0)
+	if frees != 6 {
 		t.Errorf("%d freed in the end, want all 6", frees)
 	}
 	if _, err := d.Session(0, ref).Alloc(4 << 10); err != nil {
@@ -202,7 +205,8 @@ func TestResize(t *testing.T) {
 			t.Errorf("%s, after the device shrank: %v, %d pieces read", name, err, src.chunks)
 		}
 	}
-	if d.Resize(1 << 40); d.Quota() != 8<<10 {
+	d.Resize(1 << 40)
+	if d.Quota() != 8<<10 {
 		t.Errorf("the device grew to %d", d.Quota())
 	}
 	alloc(t, s, 2<<10)

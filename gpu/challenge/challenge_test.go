@@ -61,7 +61,8 @@ func TestOnlyTheCommittedAnswerVerifies(t *testing.T) {
 		} {
 			x := honest
 			x.Openings = slices.Clone(x.Openings)
-			if change(&x); !errors.Is(x.Verify(), challenge.ErrWrong) {
+			change(&x)
+			if !errors.Is(x.Verify(), challenge.ErrWrong) {
 				t.Errorf("%+v with %s verifies", spec, name)
 			}
 		}
@@ -87,7 +88,9 @@ func TestOverwrittenRowsAreFound(t *testing.T) {
 	if err := x.Verify(); !errors.Is(err, challenge.ErrWrong) {
 		t.Errorf("the overwritten first row: %v", err)
 	}
-	if x.Opened, x.Openings = x.Opened[1:], x.Openings[1:]; x.Verify() != nil {
+	x.Opened = x.Opened[1:]
+	x.Openings = x.Openings[1:]
+	if x.Verify() != nil {
 		t.Errorf("the intact last row: %v", x.Verify())
 	}
 }

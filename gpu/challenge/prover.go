@@ -58,7 +58,8 @@ func (p *Prover) Answer(s Step) (Answer, error) {
 	if s.Phase != p.next {
 		return Answer{}, fmt.Errorf("challenge phase %d is out of order", s.Phase)
 	}
-	switch p.next++; s.Phase {
+	p.next++
+	switch s.Phase {
 	case Compute:
 		err := p.eachSlab(p.generate(p.matrix, s.Seed, 0, depth, width),
 			func(first uint32) []kernel.Command { return p.computeSlab(s.Seed, first) })

@@ -105,19 +105,22 @@ func (o *call) attendBundle(i int) {
 	each(0, rows, func(q, row int, _ []float32) { o.divide(frow(o.dst, row, dim), s.sums[q]) })
 }
 
-// sinkWeight returns what the sink of a row of A adds to the softmax denominator of the scores. Without sinks it is zero.
+// sinkWeight returns what the sink of a row of A adds to the softmax denominator of the scores. Without sinks it is
+// zero.
 func (o *call) sinkWeight(row int, scores []float32) float32 {
 	if o.c.Params[kernel.AttentionSinkIndex] == 0 {
 		return 0
 	}
-	if sink, largest := floats(o.a)[int(o.c.Params[kernel.AttentionSinkIndex])+row%int(o.c.N)], o.maxOrNaN(scores); sink != largest {
+	sink := floats(o.a)[int(o.c.Params[kernel.AttentionSinkIndex])+row%int(o.c.N)]
+	if largest := o.maxOrNaN(scores); sink != largest {
 		return exp(sink - largest)
 	}
 	return 1
 }
 
 func (o *call) capScores(e []float32) {
-	if limit := o.param(kernel.AttentionSoftCap); o.c.Params[kernel.AttentionSoftCap] != 0 {
+	limit := o.param(kernel.AttentionSoftCap)
+	if o.c.Params[kernel.AttentionSoftCap] != 0 {
 		for t, v := range e {
 			e[t] = limit * tanh(v/limit)
 		}

@@ -79,7 +79,8 @@ func (o *call) bundleAt(i int, s *scratch) bundle {
 	b := bundle{token: i % g.rowBlocks * g.height, head: i / g.rowBlocks * g.width, heads: g.width, dim: int(o.c.K)}
 	b.tokens, b.kvHead = min(g.height, int(o.c.M)-b.token), b.head/int(o.c.N/o.c.L)
 	b.chunks = ceilDiv(int(o.c.Params[kernel.AttentionRows]), chunkRows)
-	if size := g.height * g.width * b.chunks * (b.dim + 2); o.chunkResults != nil {
+	size := g.height * g.width * b.chunks * (b.dim + 2)
+	if o.chunkResults != nil {
 		b.results = o.chunkResults[i*size:][:size]
 	} else {
 		s.results = grow(s.results, size)

@@ -44,7 +44,8 @@ func BenchmarkLongAttention(b *testing.B) {
 			b.Run(name+"/"+phase, func(b *testing.B) {
 				d, c := New(0), selftest.PackedAttention(t, tokens, heads, kvHeads, dim, rows)
 				defer d.Close()
-				if c.Params[5] = rows / kernel.PageRows; t == kernel.F32 {
+				c.Params[5] = rows / kernel.PageRows
+				if t == kernel.F32 {
 					c.Op = kernel.AttentionPaged
 				}
 				sizes, _ := c.Layout()

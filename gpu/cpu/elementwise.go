@@ -7,7 +7,8 @@ import (
 )
 
 func (o *call) unary(lo, hi int) {
-	o.apply(o.c.Params[kernel.UnaryFunction], floats(o.dst)[lo:hi], floats(o.a)[lo:hi], o.param(kernel.UnaryP), o.param(kernel.UnaryQ))
+	p, q := o.param(kernel.UnaryP), o.param(kernel.UnaryQ)
+	o.apply(o.c.Params[kernel.UnaryFunction], floats(o.dst)[lo:hi], floats(o.a)[lo:hi], p, q)
 }
 
 func (o *call) apply(f kernel.Function, dst, a []float32, p, q float32) {
@@ -268,14 +269,15 @@ func integer(v, lo, hi float64) int64 {
 // random fills the words of Dst from index 4·lo up to 4·hi with random values.
 func (o *call) random(lo, hi int) {
 	p := o.c.Params
+	seed := [2]uint32{p[kernel.RNGSeed], p[kernel.RNGSeedHigh]}
 	counter := uint64(p[kernel.RNGCounter]) | uint64(p[kernel.RNGCounterHigh])<<32
 	n := int(o.c.M) * int(o.c.N)
 	if p[kernel.RandomDistribution] == kernel.Uniform {
-		lo += o.uniformSIMD(floats(o.dst)[4*lo:min(n, 4*hi)], counter+uint64(lo), [2]uint32{p[kernel.RNGSeed], p[kernel.RNGSeedHigh]}) / 4
+		lo += o.uniformSIMD(floats(o.dst)[4*lo:min(n, 4*hi)], counter+uint64(lo), seed) / 4
 	}
 	for i := lo; i < hi; i++ {
 		c := counter + uint64(i)
-		w := philox([4]uint32{uint32(c), uint32(c >> 32)}, [2]uint32{p[kernel.RNGSeed], p[kernel.RNGSeedHigh]})
+		w := philox([4]uint32{uint32(c), uint32(c >> 32)}, seed)
 		switch p[kernel.RandomDistribution] {
 		case kernel.Uniform:
 			for j, x := range w {

@@ -150,7 +150,8 @@ func TestAttentionBundlingIsExact(t *testing.T) {
 			scores(e, in[1][q*dim:][:dim], in[2][at:], kv*dim, 0.3)
 			sum := exponentials(e)
 			weightedSum(want, e, in[3][at:], kv*dim)
-			if divide(want, sum); !slices.Equal(frow(got, q, dim), want) {
+			divide(want, sum)
+			if !slices.Equal(frow(got, q, dim), want) {
 				t.Fatalf("window %d: query %d differs from the reference", window, q)
 			}
 		}

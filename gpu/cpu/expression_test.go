@@ -26,7 +26,8 @@ func FuzzExpression(f *testing.F) {
 		for i, size := range sizes {
 			in[i] = numbers(rand.New(rand.NewPCG(1, uint64(i))), int(size/4), true)
 		}
-		if c.C.Buffer = 1; !slices.Equal(compute(t, c, in, avx2), compute(t, c, in, plainGo)) {
+		c.C.Buffer = 1
+		if !slices.Equal(compute(t, c, in, avx2), compute(t, c, in, plainGo)) {
 			t.Errorf("program %x has other bits with SIMD", program)
 		}
 	})

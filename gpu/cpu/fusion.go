@@ -29,7 +29,8 @@ func fusable(cmds []kernel.Command) (n int, residual kernel.Operand) {
 	if conv.Op != kernel.Conv2D || conv.Flags != 0 || len(cmds) < 2 {
 		return 0, residual
 	}
-	size := uint64(conv.M) * uint64(conv.N) * uint64(conv.Params[kernel.WindowOutHeight]) * uint64(conv.Params[kernel.WindowOutWidth])
+	pixels := uint64(conv.Params[kernel.WindowOutHeight]) * uint64(conv.Params[kernel.WindowOutWidth])
+	size := uint64(conv.M) * uint64(conv.N) * pixels
 	inPlace := func(c *kernel.Command, op kernel.Op) bool {
 		return c.Op == op && c.Flags == 0 && c.Dst == conv.Dst && uint64(c.M)*uint64(c.N) == size
 	}

@@ -128,7 +128,8 @@ func (o *call) gridBlock(i int) (p matmul, r0, r1, c0, c1 int) {
 	}
 	r0, c0 = i/g.colBlocks%g.rowBlocks*g.height, i%g.colBlocks*g.width
 	r1, c1 = min(p.m, r0+g.height), min(p.n, c0+g.width)
-	if j := i % g.colBlocks; g.panels > 0 {
+	if g.panels > 0 {
+		j := i % g.colBlocks
 		c0, c1 = j*g.panels/g.colBlocks*nr, min(p.n, (j+1)*g.panels/g.colBlocks*nr)
 	}
 	if p.a.half == nil && p.b.half == nil {
@@ -223,7 +224,8 @@ func (p matmul) batch(c *kernel.Command, i int) matmul {
 	if c.Op == kernel.Conv2D { // The batch runs over the groups of each image.
 		groups := int(max(c.L, 1))
 		p.a, p.dst = p.a.from(i%groups*p.m*p.k), p.dst.from(i*p.m*p.n)
-		if p.b = p.b.from(i * int(c.K) / groups * p.b.rowStride); len(p.rowBias) > 0 {
+		p.b = p.b.from(i * int(c.K) / groups * p.b.rowStride)
+		if len(p.rowBias) > 0 {
 			p.rowBias = p.rowBias[i%groups*p.m:]
 		}
 		if len(p.residual) > 0 {

@@ -6,8 +6,8 @@ import (
 	"idlemesh/gpu/kernel"
 )
 
-// The microkernels of GemmAffine compute affineRows rows at a time. A task quantizes up to affineTaskRows rows, and takes
-// affineColumns columns of the weights at a time, which stay in the cache for all of them.
+// The microkernels of GemmAffine compute affineRows rows at a time. A task quantizes up to affineTaskRows rows, and
+// takes affineColumns columns of the weights at a time, which stay in the cache for all of them.
 const affineRows, affineTaskRows, affineColumns = 4, 64, 4 * kernel.PanelColumns
 
 // An affineBlock holds the quantized rows of one task.

@@ -20,7 +20,9 @@ var directKernels = [mr + 1]struct{ panels, edge directKernel }{
 
 // wideKernels holds the AVX-512 microkernels by their numbers of rows and panels. Each computes a single tile.
 var wideKernels = [mr + 1][maxWidePanels + 1]directKernel{
-	4: {2: direct4x32, direct4x48, direct4x64}, {2: direct5x32, direct5x48, direct5x64}, {2: direct6x32, direct6x48, direct6x64},
+	4: {2: direct4x32, direct4x48, direct4x64},
+	5: {2: direct5x32, direct5x48, direct5x64},
+	6: {2: direct6x32, direct6x48, direct6x64},
 }
 
 const maxWidePanels = 4
@@ -162,7 +164,8 @@ func (u *upcoming) block(k0, c0, width int) (matrix, int) {
 func (b *directBlock) run(avx512 bool) {
 	for r, high := b.r0, 0; r < b.r1; r += high {
 		// Fewer than four rows cannot hide the latency of an FMA, so the last two strips share their rows.
-		if high = min(mr, b.r1-r); b.r1-r > mr && b.r1-r < mr+4 {
+		high = min(mr, b.r1-r)
+		if b.r1-r > mr && b.r1-r < mr+4 {
 			high = (b.r1 - r + 1) / 2
 		}
 		n := b.c1 - b.c0

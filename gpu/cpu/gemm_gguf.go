@@ -52,7 +52,8 @@ func (o *call) weightColumns(i int) {
 	for j := i * o.grid.width; j < min(p.n, (i+1)*o.grid.width) && !stopped(o.stop); j++ {
 		clear(s.sums)
 		for at := 0; at < p.k; at += f.Elements {
-			if b := asBytes(o.b)[f.Size(j*p.k+at):]; f.Group == 0 {
+			b := asBytes(o.b)[f.Size(j*p.k+at):]
+			if f.Group == 0 {
 				t.Expand(numbers[:], b)
 			} else {
 				u.Unpack(t, b)

@@ -17,7 +17,8 @@ func (o *call) gemmWeightsSIMD() bool {
 		return false
 	}
 	do := (*call).halfColumns
-	if p.a = (matrix{v: floats(o.a), rowStride: p.k}); quantized {
+	p.a = matrix{v: floats(o.a), rowStride: p.k}
+	if quantized {
 		blocks := p.m * p.k / kernel.Block
 		both := o.group.buffer(blocks * (blockWords + kernel.Q8.BlockWords()))
 		o.toQ8(both[blocks*blockWords:], o.a[:p.m*p.k])

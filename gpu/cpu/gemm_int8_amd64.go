@@ -3,7 +3,8 @@ package cpu
 import "idlemesh/gpu/kernel"
 
 func (o *call) blockRow(sums []float32, a, b []uint32, t kernel.DType) {
-	switch blocks := len(a) / kernel.Q8.BlockWords(); {
+	blocks := len(a) / kernel.Q8.BlockWords()
+	switch {
 	case !o.simd:
 		blockRow(sums, a, b, t)
 	case t == kernel.Q4 && o.vnni:
@@ -59,8 +60,8 @@ func (o *call) quantizeAffineSIMD(q []byte, a []float32, scale float32, zero int
 	return n, total
 }
 
-// affineColumnsSIMD stores the product of a block's rows and some panels at row r0 and column c0 of Dst. It returns false
-// if there are no SIMD kernels.
+// affineColumnsSIMD stores the product of a block's rows and some panels at row r0 and column c0 of Dst. It returns
+// false if there are no SIMD kernels.
 func (o *call) affineColumnsSIMD(b *affineBlock, weights []uint32, r0, c0 int) bool {
 	if !o.simd {
 		return false

@@ -57,7 +57,8 @@ func (o *call) packStripRows(i int) {
 	s.a = grow(s.a, (hi-lo)/kernel.Block*kernel.Q8.BlockWords())
 	for r := range p.m {
 		o.toQ8(s.a, row(o.a, r, p.k)[lo:hi])
-		if to := bitsOf(p.a.v)[lo/f.Group*p.a.colStride+r*p.a.rowStride:]; o.usesSignMagnitude() {
+		to := bitsOf(p.a.v)[lo/f.Group*p.a.colStride+r*p.a.rowStride:]
+		if o.usesSignMagnitude() {
 			packSignMagnitude(to, p.a.colStride, bitsOf(s.a))
 		} else {
 			packGroups(to, p.a.colStride, bitsOf(s.a), f)

@@ -84,7 +84,9 @@ func (u *unfolder) pack(panels, image []float32, w *kernel.Window, k0, steps, c0
 				top, offset = w.High, i*w.Stride[1]
 			}
 			u.windows[0][i], u.windows[1][i], u.windows[2][i] = int32(top), int32(left), int32(offset)
-			if regular, x = regular && offset == i*w.Stride[1], x+1; x == w.OutWide {
+			regular = regular && offset == i*w.Stride[1]
+			x += 1
+			if x == w.OutWide {
 				y, x = y+1, 0
 			}
 		}
@@ -180,8 +182,8 @@ func (o *call) subsample(dst, src []float32, step int) {
 	}
 }
 
-// addSpacedSIMD adds a prefix of src to elements of dst that are step apart, and returns the length of that prefix. It may
-// add +0 to those between them, which changes no sum that started from +0.
+// addSpacedSIMD adds a prefix of src to elements of dst that are step apart, and returns the length of that prefix. It
+// may add +0 to those between them, which changes no sum that started from +0.
 func (o *call) addSpacedSIMD(dst, src []float32, step int) int {
 	if !o.simd || step > 2 {
 		return 0

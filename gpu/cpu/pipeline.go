@@ -30,7 +30,8 @@ func stageOf(c *kernel.Command) stage {
 	case c.Op == kernel.Add || c.Op == kernel.Mul:
 		return stage{n: n, row: 1, shared: [3]uint64{1: row}}
 	case c.Op == kernel.Binary && n == 1 && c.K == 1 && max(p[kernel.BinaryLastStrideA], p[kernel.BinaryLastStrideB]) <= 1:
-		return stage{n: uint64(c.L), row: 1, shared: [3]uint64{uint64(1 - p[kernel.BinaryLastStrideA]), uint64(1 - p[kernel.BinaryLastStrideB])}}
+		sharedA, sharedB := 1-p[kernel.BinaryLastStrideA], 1-p[kernel.BinaryLastStrideB]
+		return stage{n: uint64(c.L), row: 1, shared: [3]uint64{uint64(sharedA), uint64(sharedB)}}
 	case c.Op == kernel.Softmax || c.Op == kernel.LayerNorm || c.Op == kernel.RMSNorm:
 		return stage{n: n, row: row, shared: [3]uint64{1: row, 2: row}}
 	}
@@ -63,7 +64,8 @@ func writesAcrossBlocks(a, b *kernel.Command) bool {
 	for i, o := range [...]*kernel.Operand{&b.Dst, &b.A, &b.B, &b.C} {
 		n := shared[i]
 		if n == 0 {
-			if n = s.n; o.Offset == a.Dst.Offset {
+			n = s.n
+			if o.Offset == a.Dst.Offset {
 				continue
 			}
 		}

@@ -20,7 +20,8 @@ const minPrepacked, maxPrepackedColumns = 1 << 15, 1 << 13
 func isPrepackable(c *kernel.Command, words int) bool {
 	return c.Op == kernel.Gemm && c.Flags&(kernel.TransA|kernel.TransB) == 0 && c.M > 1 && c.L <= 1 &&
 		c.A.Type == kernel.F32 && c.B.Type == kernel.F32 && c.N%nr == 0 && c.N <= maxPrepackedColumns &&
-		uint64(c.K)*uint64(c.N) == uint64(words) && words >= minPrepacked && (c.Params[kernel.GemmLeadB] == 0 || c.Params[kernel.GemmLeadB] == c.N)
+		uint64(c.K)*uint64(c.N) == uint64(words) && words >= minPrepacked &&
+		(c.Params[kernel.GemmLeadB] == 0 || c.Params[kernel.GemmLeadB] == c.N)
 }
 
 // prepack gives each buffer the layout that it keeps while cmds run.
@@ -50,7 +51,8 @@ func (b *Backend) prepack(stop <-chan struct{}, cmds []kernel.Command) {
 // unpackLocked makes a buffer row-major for good.
 func (b *Backend) unpackLocked(h kernel.Buffer) {
 	l := &b.layouts[h]
-	if l.rowMajor = true; l.packed {
+	l.rowMajor = true
+	if l.packed {
 		l.packed = false
 		l.rearrange(floats(b.bufs[h]), nil)
 	}

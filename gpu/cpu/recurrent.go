@@ -44,7 +44,9 @@ func (o *call) deltaRule(head int) {
 	for i := range int(o.c.M) {
 		in := row(o.a, i, (2*keyHeads+heads)*dim)
 		q, k, v := frow(in, head%keyHeads, dim), frow(in, keyHeads+head%keyHeads, dim), frow(in, 2*keyHeads+head, dim)
-		decay, beta, norm := gates[i*heads+head], gates[int(o.c.Params[kernel.DeltaRuleBetaIndex])+i*heads+head], inverseLength(k)
+		decay := gates[i*heads+head]
+		beta := gates[int(o.c.Params[kernel.DeltaRuleBetaIndex])+i*heads+head]
+		norm := inverseLength(k)
 		out = frow(o.dst, i*heads+head, dim)
 		o.weightedSum(out, k, state, dim)
 		o.scale(out, out, nil, -float32(decay*norm))

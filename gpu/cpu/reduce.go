@@ -13,7 +13,8 @@ func (o *call) reduce() {
 	}
 	o.forRows(m*k, n, func(o *call, i int) {
 		n, k := int(o.c.N), int(o.c.K)
-		if a := floats(o.a)[i/k*n*k+i%k:]; k == 1 {
+		a := floats(o.a)[i/k*n*k+i%k:]
+		if k == 1 {
 			floats(o.dst)[i] = canon(o.reduceRow(a[:n]))
 		} else {
 			floats(o.dst)[i] = canon(reduceStrided(o.c.Params[kernel.ReduceFunction], a, n, k))
@@ -80,7 +81,8 @@ func reduceStrided(f kernel.Function, a []float32, n, stride int) float32 {
 	var s [lanes]float32
 	extreme, product := a[0], float32(1)
 	for j := range n {
-		switch v := a[j*stride]; f {
+		v := a[j*stride]
+		switch f {
 		case kernel.SumOf, kernel.MeanOf:
 			s[j%lanes] += v
 		case kernel.SquaresOf:

@@ -283,7 +283,9 @@ func (o *call) adamwSIMD(w, g, m, v []float32, shrink float32) int {
 		return 0
 	}
 	b1, b2 := o.param(kernel.AdamWBeta1), o.param(kernel.AdamWBeta2)
-	adamw8(n, &w[0], &g[0], &m[0], &v[0], -o.param(kernel.AdamWRate), b1, 1-b1, b2, 1-b2, o.param(kernel.AdamWEpsilon), o.param(kernel.AdamWCorrection1), o.param(kernel.AdamWCorrection2), shrink)
+	rate, eps := o.param(kernel.AdamWRate), o.param(kernel.AdamWEpsilon)
+	c1, c2 := o.param(kernel.AdamWCorrection1), o.param(kernel.AdamWCorrection2)
+	adamw8(n, &w[0], &g[0], &m[0], &v[0], -rate, b1, 1-b1, b2, 1-b2, eps, c1, c2, shrink)
 	return n
 }
 

@@ -120,7 +120,8 @@ func radixArgsort(a []float32, spare []uint32) []int32 {
 		if x == 0 {
 			key = 0
 		}
-		if key ^= ^uint32(int32(key)>>31) >> 1; x != x {
+		key ^= ^uint32(int32(key)>>31) >> 1
+		if x != x {
 			key = math.MaxUint32
 		}
 		order[i], keys[i] = uint32(i), key

@@ -267,7 +267,8 @@ func (o *call) sgd(lo, hi int) {
 func (o *call) adamw(lo, hi int) {
 	n := int(o.c.M) * int(o.c.N)
 	w, grad, m, v := floats(o.dst), floats(o.a), floats(o.d), floats(o.d)[n:]
-	rate, b1, b2, eps, decay := o.param(kernel.AdamWRate), o.param(kernel.AdamWBeta1), o.param(kernel.AdamWBeta2), o.param(kernel.AdamWEpsilon), o.param(kernel.AdamWDecay)
+	rate, eps, decay := o.param(kernel.AdamWRate), o.param(kernel.AdamWEpsilon), o.param(kernel.AdamWDecay)
+	b1, b2 := o.param(kernel.AdamWBeta1), o.param(kernel.AdamWBeta2)
 	c1, c2 := o.param(kernel.AdamWCorrection1), o.param(kernel.AdamWCorrection2)
 	shrink := -float32(rate * decay)
 	lo += o.adamwSIMD(w[lo:hi], grad[lo:], m[lo:], v[lo:], shrink)

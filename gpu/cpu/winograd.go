@@ -26,7 +26,9 @@ func (t *tileCursor) next() {
 	if t.x += tileSide; t.x < t.OutWide {
 		return
 	}
-	if t.x, t.y = 0, t.y+tileSide; t.y >= t.OutHigh {
+	t.x = 0
+	t.y += tileSide
+	if t.y >= t.OutHigh {
 		t.y, t.image = 0, t.image+1
 	}
 }
@@ -46,7 +48,8 @@ func (o *call) winogradBlock(b int) {
 	}
 	for channel := c0; channel < c1; channel++ {
 		for t, tile := t0, tileAt(o.c, t0); t < t1; t++ {
-			if plane := tile.image*n + channel; o.c.Op == kernel.WinogradInput {
+			plane := tile.image*n + channel
+			if o.c.Op == kernel.WinogradInput {
 				o.transformPatch(floats(o.dst)[channel*l+t:], frow(o.a, plane, tile.High*tile.Wide), &tile)
 			} else {
 				o.transformTile(frow(o.dst, plane, tile.OutHigh*tile.OutWide), floats(o.a)[channel*l+t:], &tile, channel)

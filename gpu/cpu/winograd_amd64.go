@@ -38,7 +38,8 @@ func (o *call) winogradSIMD(c0, c1, t0, t1 int) bool {
 	// Adding -0 changes nothing, and neither does the maximum with -Inf.
 	var bias [winogradChannels]float32
 	for i := range c1 - c0 {
-		if bias[i] = float32(math.Copysign(0, -1)); o.d != nil {
+		bias[i] = float32(math.Copysign(0, -1))
+		if o.d != nil {
 			bias[i] = floats(o.d)[c0+i]
 		}
 	}

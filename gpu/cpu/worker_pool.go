@@ -62,7 +62,8 @@ func (t *workerPool) start() {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.active.Store(true); t.cond.L == nil {
+	t.active.Store(true)
+	if t.cond.L == nil {
 		t.cond.L = &t.mu
 	}
 	for threads := runtime.GOMAXPROCS(0); t.workers < threads-1; t.workers++ {

@@ -35,7 +35,8 @@ func (d *device) openCuBLAS(name string) bool {
 	r := d.enter()
 	defer d.leave()
 	r.then(c.create, uintptr(unsafe.Pointer(&c.handle)))
-	if r.then(c.setStream, c.handle, d.stream); r != success {
+	r.then(c.setStream, c.handle, d.stream)
+	if r != success {
 		c.close()
 	}
 	return r == success

@@ -98,8 +98,8 @@ func libraryNames() (driver string, cuBLAS []string) {
 	return "libcuda.so.1", []string{"libcublas.so.13", "libcublas.so.12"}
 }
 
-// windowsCuBLAS returns where cuBLAS may be, given the directory that the CUDA Toolkit's installer records. The DLLs are
-// in bin\x64 since CUDA 13. A name without a directory is looked up in System32.
+// windowsCuBLAS returns where cuBLAS may be, given the directory that the CUDA Toolkit's installer records. The DLLs
+// are in bin\x64 since CUDA 13. A name without a directory is looked up in System32.
 func windowsCuBLAS(toolkit string) []string {
 	const v13, v12 = "cublas64_13.dll", "cublas64_12.dll"
 	if !filepath.IsAbs(toolkit) {

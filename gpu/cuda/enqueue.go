@@ -79,7 +79,8 @@ func (b *Backend) returnSpan(s span) {
 	spans := &b.gpu.spans
 	spans.Lock()
 	defer spans.Unlock()
-	if spans.taken--; s.end != 0 {
+	spans.taken--
+	if s.end != 0 {
 		spans.unused = append(spans.unused, s)
 	}
 }
@@ -89,7 +90,8 @@ func (d *device) await(s span) (time.Duration, result) {
 	r := d.enter()
 	defer d.leave()
 	var ms float32
-	if r.then(d.eventSynchronize, s.end); r == success {
+	r.then(d.eventSynchronize, s.end)
+	if r == success {
 		call(d.eventElapsedTime, uintptr(unsafe.Pointer(&ms)), s.start, s.end) // A failure leaves ms at zero.
 	}
 	return time.Duration(float64(ms) * float64(time.Millisecond)), r

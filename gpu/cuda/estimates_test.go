@@ -75,7 +75,8 @@ func estimates() (all []estimate) {
 func cycles(counts map[string]float64) (all, least float64) {
 	var logic, memory float64
 	for opcode, n := range counts {
-		switch all += n; opcode {
+		all += n
+		switch opcode {
 		case "LOP3", "SHF", "SEL", "FSEL", "PRMT", "IADD3", "ISETP", "IMNMX", "LEA", "SGXT", "I2FP", "F2FP":
 			logic += n
 		case "LDG", "LDS", "STS", "STG", "SHFL", "CCTL":
@@ -142,7 +143,8 @@ func TestEstimates(t *testing.T) {
 			ptx = specialize(t, e.kernel, e.fixed)
 		}
 		row, memoryBound := e.row(disassemble(t, ptx))
-		if table += row; e.rows == 1 && !memoryBound {
+		table += row
+		if e.rows == 1 && !memoryBound {
 			t.Errorf("decode is not bound by memory: %s", row)
 		}
 	}

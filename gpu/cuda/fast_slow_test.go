@@ -48,7 +48,8 @@ func TestAWrongFastKernelIsNotUsed(t *testing.T) {
 	if c := b.Choose("gemv__Q4_K"); c.Used || !strings.Contains(c.Reason, "wrong") {
 		t.Errorf("%+v", c)
 	}
-	if b.Force("gemv__Q4_K"); selftest.Verify(b) == nil {
+	b.Force("gemv__Q4_K")
+	if selftest.Verify(b) == nil {
 		t.Error("the self-test passes with the wrong kernel")
 	}
 }

@@ -34,7 +34,8 @@ func (b *Backend) ContextMemory() uint64 {
 	return min(contextMemory+b.gpu.graphs.memory(), b.total-b.vram)
 }
 
-// Exclusive reports whether the GPU is in exclusive-process mode, in which only one process at a time can have a context.
+// Exclusive reports whether the GPU is in exclusive-process mode, in which only one process at a time can have a
+// context.
 func (b *Backend) Exclusive() bool { return b.exclusive }
 
 // Prepare creates the context and has the driver compile every kernel, which also fills the driver's JIT cache.

@@ -68,7 +68,8 @@ func (b *Backend) allocLocked(size uint64) (buffer, error) {
 func (b *Backend) Free(h kernel.Buffer) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.freeLocked(h); b.liveBuffers == 0 && b.hasContext {
+	b.freeLocked(h)
+	if b.liveBuffers == 0 && b.hasContext {
 		b.idle = time.AfterFunc(idleTimeout, b.closeIfIdle)
 	}
 }

@@ -52,7 +52,8 @@ func TestONNXOnShippedPTX(t *testing.T) {
 	}.Model()
 	infer := func(b gpu.Backend, target onnx.Target) []byte {
 		check := func(err error) {
-			if t.Helper(); err != nil {
+			t.Helper()
+			if err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -77,7 +77,8 @@ func TestSlicesAreShort(t *testing.T) {
 	} {
 		c := selftest.NewCase(selftest.Describe(cmd), selftest.Ordinary, cmd)
 		whole, sliced := longest(c, 0), longest(c, limit)
-		if t.Logf("%s: %d instructions, and %d in slices", c.Name, whole, sliced); sliced == 0 || sliced > limit*perStep {
+		t.Logf("%s: %d instructions, and %d in slices", c.Name, whole, sliced)
+		if sliced == 0 || sliced > limit*perStep {
 			t.Errorf("%s: want at most %d", c.Name, limit*perStep)
 		}
 	}

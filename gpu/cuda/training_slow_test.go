@@ -20,7 +20,8 @@ import (
 // and a prompt.
 func trainedAdapter(t *testing.T, b gpu.Backend, file []byte) []byte {
 	check := func(err error) {
-		if t.Helper(); err != nil {
+		t.Helper()
+		if err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -39,7 +40,8 @@ func trainedAdapter(t *testing.T, b gpu.Backend, file []byte) []byte {
 	}
 	for range 2 {
 		loss, err := n.Learn(batch, weights.AdamW{Rate: 0.01, Decay: 0.01, Clip: 1})
-		if check(err); !(loss > 0) {
+		check(err)
+		if !(loss > 0) {
 			t.Fatalf("the loss is %v", loss)
 		}
 	}
@@ -77,7 +79,8 @@ func TestTrainingOnShippedPTXForOtherFamilies(t *testing.T) {
 	in := newInterpreter(t)
 	for _, family := range []string{"gemma2", "gemma4", "olmo3", "phi3"} {
 		file, b := modeltest.Converted(t, family), in.open(t)
-		if b.UseFastKernels(true); !bytes.Equal(trainedAdapter(t, b, file), trainedAdapter(t, cpu.New(0), file)) {
+		b.UseFastKernels(true)
+		if !bytes.Equal(trainedAdapter(t, b, file), trainedAdapter(t, cpu.New(0), file)) {
 			t.Errorf("%s: the adapter differs from the CPU's", family)
 		}
 	}

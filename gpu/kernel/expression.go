@@ -101,8 +101,8 @@ type Instruction struct {
 	Arg uint32 // the addend, or the bits of a constant
 }
 
-// Instruction decodes the instruction at a byte offset of an Expression command's program, and returns the offset of the
-// next. Its Op is zero at the end.
+// Instruction decodes the instruction at a byte offset of an Expression command's program, and returns the offset of
+// the next. Its Op is zero at the end.
 func (c *Command) Instruction(at int) (in Instruction, next int) {
 	code := func(i int) byte {
 		if i >= MaxProgram {
@@ -112,7 +112,8 @@ func (c *Command) Instruction(at int) (in Instruction, next int) {
 	}
 	switch op := code(at); {
 	case op == OpConstant:
-		return Instruction{op, binary.LittleEndian.Uint32([]byte{code(at + 1), code(at + 2), code(at + 3), code(at + 4)})}, at + 5
+		constant := binary.LittleEndian.Uint32([]byte{code(at + 1), code(at + 2), code(at + 3), code(at + 4)})
+		return Instruction{op, constant}, at + 5
 	case op < OpLoad:
 		return Instruction{Op: op}, at + 1
 	default:
@@ -122,7 +123,8 @@ func (c *Command) Instruction(at int) (in Instruction, next int) {
 
 // effect returns how many values an instruction needs on the stack, by how many it changes their number, and its cost.
 func (in Instruction) effect() (needs, adds int, flop uint64, ok bool) {
-	switch f := in.Arg; in.Op {
+	f := in.Arg
+	switch in.Op {
 	case OpLoad:
 		return 0, 1, 0, f < 3*MaxPlanes
 	case OpConstant:
@@ -185,7 +187,8 @@ func expression(c *Command, f *footprint) string {
 			}
 		}
 		// Planes of a broadcast operand can add up to the size of Dst, which checkOverlap would take for work in place.
-		if f.ops[1+i] = reads(words); planes[i] > 1 && o.Buffer != 0 && *o == c.Dst {
+		f.ops[1+i] = reads(words)
+		if planes[i] > 1 && o.Buffer != 0 && *o == c.Dst {
 			err = "Dst may not be an operand with several planes"
 		}
 	}

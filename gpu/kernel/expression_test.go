@@ -33,7 +33,9 @@ func TestInvalidProgramsAreRejected(t *testing.T) {
 		x.Combine(0, x): "unknown instruction", kernel.Load(0, 8): "unknown instruction", "\x38": "unknown instruction",
 		x.Add(kernel.Load(1, 0)): "B needs", kernel.Constant(1): "A is not used", kernel.Load(0, 4): "A needs 5120 bytes",
 	} {
-		c := kernel.Command{Op: kernel.Expression, M: 1, N: 1, K: 1, L: 256, Dst: at(4, 0), A: at(1, 0), Params: program.Params()}
+		c := kernel.Command{
+			Op: kernel.Expression, M: 1, N: 1, K: 1, L: 256, Dst: at(4, 0), A: at(1, 0), Params: program.Params(),
+		}
 		if _, err := kernel.Check(&c, size); (err == nil) != (want == "") || !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("%x: got %v, want %q", program, err, want)
 		}

@@ -102,7 +102,8 @@ func (u *Unpacked) Unpack(t DType, b []byte) {
 		u.scales(t, b)
 	}
 	levels, hasLevels := t.Levels()
-	switch ints := u.Ints[:f.Elements]; {
+	ints := u.Ints[:f.Elements]
+	switch {
 	case hasLevels:
 		for e, q := range ints {
 			ints[e] = levels[q]

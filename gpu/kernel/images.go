@@ -12,8 +12,12 @@ type Window struct {
 func (c *Command) Window() Window {
 	two := func(p uint32) [2]int { return [2]int{int(p & 0xffff), int(p >> 16)} }
 	p := &c.Params
-	w := Window{High: int(p[WindowHeight]), Wide: int(p[WindowWidth]), OutHigh: int(p[WindowOutHeight]), OutWide: int(p[WindowOutWidth]),
-		Kernel: two(p[WindowKernel]), Stride: two(p[WindowStride]), Pad: two(p[WindowPadding]), Dilation: two(p[WindowDilation])}
+	w := Window{
+		High: int(p[WindowHeight]), Wide: int(p[WindowWidth]),
+		OutHigh: int(p[WindowOutHeight]), OutWide: int(p[WindowOutWidth]),
+		Kernel: two(p[WindowKernel]), Stride: two(p[WindowStride]),
+		Pad: two(p[WindowPadding]), Dilation: two(p[WindowDilation]),
+	}
 	for i := range w.Dilation {
 		w.Dilation[i] = max(1, w.Dilation[i])
 	}

@@ -29,7 +29,8 @@ func (s *Sensor) processes(x *Sample, d device, ours []int) {
 		}
 		now[pid] = is
 		if slices.Contains(ours, pid) {
-			if x.Available += is.memory; p.memory == notAvailable {
+			x.Available += is.memory
+			if p.memory == notAvailable {
 				accounted = false
 			}
 			continue
@@ -44,7 +45,8 @@ func (s *Sensor) processes(x *Sample, d device, ours []int) {
 			settled++
 		}
 	}
-	if s.procs[x.key()] = now; !accounted {
+	s.procs[x.key()] = now
+	if !accounted {
 		x.Available = 0
 	}
 	x.Held += s.graphicsMemory(d, now)

@@ -59,7 +59,8 @@ func (b *Backend) run(events *[2]uintptr) error {
 			args.mems[j] = b.lookup(h).mem
 		}
 		args.mems[4], args.call, args.offsets = b.scratch.mem, l.Args, [4]uint64(l.Addrs[:4])
-		if args.event = nil; events[0] == 0 {
+		args.event = nil
+		if events[0] == 0 {
 			args.event = &events[0]
 		} else if i == len(b.plan.Launches)-1 {
 			b.releaseEvents(&[2]uintptr{events[1]})

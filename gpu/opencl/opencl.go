@@ -144,7 +144,8 @@ func (b *Backend) check(what string, s status) error {
 
 // finish waits for all commands. It returns the status with which the last was enqueued if that is an error.
 func (b *Backend) finish(enqueued status) status {
-	if s := call(b.cl.finish, b.queue); enqueued == success {
+	s := call(b.cl.finish, b.queue)
+	if enqueued == success {
 		return s
 	}
 	return enqueued

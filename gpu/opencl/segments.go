@@ -65,7 +65,9 @@ func (b *Backend) freeSegments(all []segment) {
 }
 
 // eachObject calls transfer for each part of p that lies in one memory object, if p is placed at off in a buffer.
-func (b *Backend) eachObject(h kernel.Buffer, off uint64, p []byte, transfer func(uintptr, uint64, []byte) status) status {
+func (b *Backend) eachObject(
+	h kernel.Buffer, off uint64, p []byte, transfer func(uintptr, uint64, []byte) status,
+) status {
 	if m := b.lookup(h); m.segments == nil {
 		return transfer(m.mem, off, p)
 	}

@@ -54,14 +54,16 @@ func TestABufferMayExceedTheLimitForOneObject(t *testing.T) {
 	}
 	var held uint64
 	for _, m := range b.buffers {
-		if held += m.size; m.size > limit {
+		held += m.size
+		if m.size > limit {
 			t.Errorf("a memory object has %d bytes", m.size)
 		}
 	}
 	if held != size+3 {
 		t.Errorf("the memory objects have %d bytes, want %d", held, size+3)
 	}
-	if b.Free(h); len(b.free) != len(b.buffers)-1 {
+	b.Free(h)
+	if len(b.free) != len(b.buffers)-1 {
 		t.Errorf("%d of %d handles are free", len(b.free), len(b.buffers)-1)
 	}
 }

@@ -32,7 +32,8 @@ var (
 // start creates the matrix. Buffers are created on the device that SetDevice has chosen.
 func start() {
 	size, n := argument(1, 512), guest.DeviceCount()
-	if left = argument(2, 20); size < n {
+	left = argument(2, 20)
+	if size < n {
 		check(fmt.Errorf("a matrix of %d rows cannot be divided among %d GPUs", size, n))
 	}
 	vector = make([]float32, size)

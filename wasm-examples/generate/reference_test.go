@@ -236,7 +236,8 @@ func compareWithLlamaCpp(t *testing.T, path, line string, live [][]float32) {
 			margin = max(margin, (first-second)/1000)
 		}
 		logits := must(m.Logits())
-		if apart = max(apart, math.Abs(float64(logits[token])-first/1000)); live != nil {
+		apart = max(apart, math.Abs(float64(logits[token])-first/1000))
+		if live != nil {
 			must(exact.Next(next, llm.SamplingParams{}))
 			right := must(exact.Logits())
 			apart, ours, theirs = max(apart, distance(logits, live[step])), max(ours, distance(logits, right)),

@@ -29,7 +29,8 @@ func verify(c *guest.PartialCheck, j *job.Job, session *onnx.Session, samples se
 		if err != nil {
 			return err
 		}
-		if c.Report(right); !right {
+		c.Report(right)
+		if !right {
 			break
 		}
 		session.Recycle(outputs...)

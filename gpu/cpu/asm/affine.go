@@ -153,11 +153,14 @@ func quantizeAffine() {
 }
 
 func dequantizeAffine() {
-	function("dequantizeAffine8", "func(n int, dst *float32, sums *int32, table *uint32, stride int, scale float32, zero, total int32)")
+	function("dequantizeAffine8",
+		"func(n int, dst *float32, sums *int32, table *uint32, stride int, scale float32, zero, total int32)")
 	Doc("dequantizeAffine8 turns n sums, a multiple of 8, into results. The table's rows are stride elements apart.")
 	n, dst, sums, stride := word("n"), word("dst"), word("sums"), inBytes("stride")
 	table, scale := rowPointers(word("table"), stride), scalar("scale")
-	factors, nan, x, y := []reg.VecVirtual{scalar("total"), scalar("zero")}, broadcast("nan_dequantize", 0x7fc00000), YMM(), YMM()
+	factors := []reg.VecVirtual{scalar("total"), scalar("zero")}
+	nan := broadcast("nan_dequantize", 0x7fc00000)
+	x, y := YMM(), YMM()
 	each(n, func() {
 		VMOVDQU(at(sums, 0), x)
 		for i, factor := range factors {

@@ -204,7 +204,8 @@ func (c *columnDecoder) integers(e int, v reg.VecVirtual) {
 	}
 	switch fields := fieldsOf[c.t]; {
 	case fields != nil:
-		if take(fields[0], v); len(fields) > 1 {
+		take(fields[0], v)
+		if len(fields) > 1 {
 			c.or(v, take(fields[1], c.vector()))
 		}
 	case c.t != kernel.Q80:

@@ -159,7 +159,8 @@ func (d *direct) multiply(b, stride reg.Register) {
 	})
 }
 
-// multiplyPanels is multiply for AVX-512. It prefetches all rows of the next strip, and a line of the next B for each panel.
+// multiplyPanels is multiply for AVX-512. It prefetches all rows of the next strip, and a line of the next B for each
+// panel.
 func (d *direct) multiplyPanels(b, stride reg.Register) {
 	k, panel, aheadB, aheadStride := word("k"), word("k"), word("nextB"), inBytes("nextBStride")
 	SHLQ(Imm(6), panel)

@@ -75,7 +75,8 @@ func (p pageProduct) step(steps int, a, tile, next reg.Register, acc []reg.VecVi
 		}
 		bs := []reg.VecVirtual{YMM(), YMM()}
 		for j, r := range bs {
-			if from := (Mem{Base: tile, Disp: (2*u + j) * 8 * p.size}); p.size == 2 {
+			from := Mem{Base: tile, Disp: (2*u + j) * 8 * p.size}
+			if p.size == 2 {
 				VCVTPH2PS(from, r)
 			} else {
 				VMOVUPS(from, r)

@@ -112,7 +112,8 @@ func (c *columnDecoder) block(a, ahead reg.Register) {
 			PREFETCHT1(Mem{Base: ahead, Disp: line})
 		}
 		scale, minimum := c.scales(i)
-		if VMOVUPS(scale, g.scale); minimum != nil {
+		VMOVUPS(scale, g.scale)
+		if minimum != nil {
 			VMOVUPS(minimum, g.minimum)
 		}
 		for w, v := range g.ints {

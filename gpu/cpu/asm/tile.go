@@ -156,14 +156,16 @@ func (t tile) sums() (d []reg.VecVirtual) {
 			return
 		}
 		v := t.vector()
-		if VPMADDUBSW(a, b, v); t.short() {
+		VPMADDUBSW(a, b, v)
+		if t.short() {
 			d[i] = join(VPADDW, d[i], v)
 		} else {
 			d[i] = join(VPADDD, d[i], t.widened(v))
 		}
 	})
 	for i := 0; t.short() && i < len(d); i++ {
-		if t.widened(d[i]); biased {
+		t.widened(d[i])
+		if biased {
 			VPADDD(bias(i), d[i], d[i])
 		}
 	}

@@ -209,7 +209,8 @@ func (s shape) hybridSizes() map[string]uint64 {
 
 func (s shape) hybridLayer(layer uint64) (all []gguf.Part) {
 	add, head := adder(&all, layer), s.hybridSizes()["attention.key_length"]
-	if add("attn_norm post_attention_norm", gguf.F32, s.dim); s.experts > 0 {
+	add("attn_norm post_attention_norm", gguf.F32, s.dim)
+	if s.experts > 0 {
 		add("ffn_gate_inp", gguf.F32, s.dim, s.experts)
 	}
 	typ, queries := gguf.Q4K, 2*s.heads*head
@@ -267,7 +268,8 @@ func (s shape) fileWith(t testing.TB, parts []gguf.Part, fullSize bool) *blob {
 	}
 	zeros := make([]byte, slices.Max(sizes))
 	for i := range parts {
-		if parts[i].Data = zeros[:32]; fullSize {
+		parts[i].Data = zeros[:32]
+		if fullSize {
 			parts[i].Data = zeros[:sizes[i]]
 		}
 	}

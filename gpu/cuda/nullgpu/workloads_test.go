@@ -23,7 +23,8 @@ type unit map[string]uint64
 type budget struct{ kernels, stalls, nodeUpdates uint64 }
 
 func (b budget) check(t *testing.T, u unit) {
-	if t.Helper(); u["Kernels"] > b.kernels || u["Stalls"] > b.stalls || u["NodeUpdates"] > b.nodeUpdates {
+	t.Helper()
+	if u["Kernels"] > b.kernels || u["Stalls"] > b.stalls || u["NodeUpdates"] > b.nodeUpdates {
 		t.Errorf("%d kernels, %d stalls and %d node updates, want at most %+v",
 			u["Kernels"], u["Stalls"], u["NodeUpdates"], b)
 	}
@@ -184,7 +185,8 @@ func (n *node) serve(t testing.TB, k *task, sequences, letters, steps int) []uni
 	}()
 	units, err := n.run(ctx, k)
 	cancel()
-	if failed := <-done; err == nil {
+	failed := <-done
+	if err == nil {
 		err = failed
 	}
 	return last(t, steps, units, err)

@@ -86,7 +86,8 @@ func decodeStep(t kernel.DType) *selftest.Case {
 		})
 		each(func(i, row uint32) {
 			attention.M, attention.Dst, attention.A = tokens[i], past(attended, row*width), past(q, row*width)
-			attention.Params[kernel.AttentionPosition], attention.Params[kernel.AttentionRows] = positions[i], positions[i]+tokens[i]
+			attention.Params[kernel.AttentionPosition] = positions[i]
+			attention.Params[kernel.AttentionRows] = positions[i] + tokens[i]
 			c.Add(attention)
 		})
 		linear(attended, 35)

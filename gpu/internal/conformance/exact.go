@@ -52,7 +52,9 @@ func tiledCommands(gemm, attention kernel.Op) (all []kernel.Command) {
 		{20, 2, 1, 64, 450, 400, 4}, {6, 2, 2, 128, 100, 0, 3},
 	} {
 		c := selftest.Attention(attention, s[0], s[1], s[2], s[3], s[4])
-		if c.Params[kernel.AttentionWindow], c.Params[kernel.AttentionPages] = s[5], s[6]; s[6] != 0 && attention == kernel.Attention {
+		c.Params[kernel.AttentionWindow] = s[5]
+		c.Params[kernel.AttentionPages] = s[6]
+		if s[6] != 0 && attention == kernel.Attention {
 			c.Op = kernel.AttentionPaged
 		}
 		all = append(all, c)

@@ -28,7 +28,8 @@ func randomFormula(r *rand.Rand, height int) formula {
 	switch r.IntN(6) {
 	case 0:
 		f := []kernel.Function{kernel.Neg, kernel.Abs, kernel.Square, kernel.Sqrt, kernel.Floor}[r.IntN(5)]
-		return formula{x.Apply(f), func(load loader) float64 { return float64(float32(unaryReference[f](x.value(load), 0, 0))) }}
+		value := func(load loader) float64 { return float64(float32(unaryReference[f](x.value(load), 0, 0))) }
+		return formula{x.Apply(f), value}
 	case 1:
 		z := randomFormula(r, r.IntN(height))
 		return formula{x.Select(y.Expr, z.Expr), func(load loader) float64 {
@@ -41,7 +42,8 @@ func randomFormula(r *rand.Rand, height int) formula {
 		y = x
 	}
 	f := []kernel.Function{kernel.Plus, kernel.Minus, kernel.Times, kernel.Over, kernel.Equal + r.Uint32N(4)}[r.IntN(5)]
-	return formula{x.Combine(f, y.Expr), func(load loader) float64 { return roundedResult(f, x.value(load), y.value(load)) }}
+	value := func(load loader) float64 { return roundedResult(f, x.value(load), y.value(load)) }
+	return formula{x.Combine(f, y.Expr), value}
 }
 
 func roundedResult(f kernel.Function, x, y float64) float64 {

@@ -191,7 +191,8 @@ func affineCases() (all []testCase) {
 		}
 		tr := testCase{name: fmt.Sprint(s), c: kernel.Command{Op: kernel.GemmAffine, M: uint32(m), N: uint32(n), K: uint32(k),
 			B: kernel.Operand{Type: kernel.I8}}}
-		tr.in = [4][]uint32{make([]uint32, m*n), words(a), weights, append(append(words(factors), indices(table)...), f32(scale), f32(zero))}
+		quantization := append(append(words(factors), indices(table)...), f32(scale), f32(zero))
+		tr.in = [4][]uint32{make([]uint32, m*n), words(a), weights, quantization}
 		for i := range m * n {
 			j, sum := i%n, 0.0
 			for e, v := range a[i/n*k:][:k] {

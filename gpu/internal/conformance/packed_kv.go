@@ -119,7 +119,8 @@ func packedAttention(t kernel.DType, flags uint16, s [6]int, how scoring) testCa
 	}
 	table[0] = -1 // An out-of-range page number selects the last page.
 	tr := attentionOver(fmt.Sprint(t.Format().Name, " ", s, how), flags, s, how, keys, values)
-	tr.c.Op, tr.c.B.Type, tr.c.C.Type, tr.c.Params[kernel.AttentionPages] = kernel.AttentionPacked, t, kernel.I32, uint32(n)
+	tr.c.Op, tr.c.B.Type, tr.c.C.Type = kernel.AttentionPacked, t, kernel.I32
+	tr.c.Params[kernel.AttentionPages] = uint32(n)
 	tr.in[2], tr.in[3] = wordsOfBytes(pages), indices(table)
 	return tr
 }

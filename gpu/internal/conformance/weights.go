@@ -46,7 +46,8 @@ func randomWeights(t kernel.DType, n int) (w []uint32, values []float64) {
 	for len(values) < n {
 		block := b[f.Size(len(values)):][:f.Bytes]
 		r.Read(block)
-		if t.Expand(v, block); slices.ContainsFunc(v, func(x float32) bool { return !(x > -100 && x < 100) }) {
+		t.Expand(v, block)
+		if slices.ContainsFunc(v, func(x float32) bool { return !(x > -100 && x < 100) }) {
 			continue
 		}
 		for _, x := range v {

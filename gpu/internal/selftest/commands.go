@@ -175,7 +175,8 @@ func rowCommands() []kernel.Command {
 // Describe names a command by its kernel, the type of its weights and its sizes.
 func Describe(c kernel.Command) string {
 	name := kernel.Find(c.Op).Name
-	if format := c.A.Type.Format().Name + c.B.Type.Format().Name; c.Op == kernel.KVPack {
+	format := c.A.Type.Format().Name + c.B.Type.Format().Name
+	if c.Op == kernel.KVPack {
 		name += "," + c.Dst.Type.Format().Name
 	} else if format != "" {
 		name += "," + format

@@ -15,7 +15,8 @@ import (
 //go:embed golden.txt
 var golden string
 
-// ErrInexact is wrapped by the error of Verify if the device works, but computes other bits than kernel.Specs specifies.
+// ErrInexact is wrapped by the error of Verify if the device works, but computes other bits than kernel.Specs
+// specifies.
 var ErrInexact = errors.New("results differ from the golden vectors")
 
 // Verify checks that d reproduces the golden vectors.

@@ -9,7 +9,10 @@ func graphCommands() []kernel.Command {
 		kernel.WindowHeight: 11, kernel.WindowWidth: 37, kernel.WindowOutHeight: 6, kernel.WindowOutWidth: 19,
 		kernel.WindowKernel: 3 | 3<<16, kernel.WindowStride: 2 | 2<<16, kernel.WindowPadding: 1 | 1<<16,
 	}
-	all := []kernel.Command{{Op: kernel.Im2col, M: 2, K: 3, Params: window}, {Op: kernel.Col2im, M: 2, K: 3, Params: window}}
+	all := []kernel.Command{
+		{Op: kernel.Im2col, M: 2, K: 3, Params: window},
+		{Op: kernel.Col2im, M: 2, K: 3, Params: window},
+	}
 	for _, e := range []kernel.Expr{
 		a.Mul(b).Add(c).Div(kernel.Constant(3)), // A compiler must not fuse the product and the sum.
 		a.Combine(kernel.Less, b).Select(a.Apply(kernel.Tanh), c.Mul(c)),

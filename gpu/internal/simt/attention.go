@@ -21,8 +21,8 @@ func usedRows(c *kernel.Command) uint64 {
 	return uint64(c.Params[kernel.AttentionRows])
 }
 
-// visibleRows returns the largest number of KV cache rows that one token sees. A command's cost counts no other rows, so
-// they must not add to its scratch memory or its launches.
+// visibleRows returns the largest number of KV cache rows that one token sees. A command's cost counts no other rows,
+// so they must not add to its scratch memory or its launches.
 func visibleRows(c *kernel.Command) uint64 {
 	if window := c.Params[kernel.AttentionWindow]; window != 0 {
 		return min(usedRows(c), uint64(window))

@@ -142,7 +142,8 @@ func (p *Plan) Finish(scratchSize uint64) (table []byte, offset uint64) {
 func (p *Plan) finishBatch(b *batch, table uint64) {
 	for i := range b.end - b.launch {
 		l, s := &p.Launches[b.launch+i], &b.stages[i]
-		if l.Groups = s.groups; s.grows {
+		l.Groups = s.groups
+		if s.grows {
 			l.Groups = 1 << bits.Len64(s.groups-1)
 		}
 		copy(l.Addrs[:], b.bases[:])

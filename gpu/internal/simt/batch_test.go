@@ -28,7 +28,9 @@ func locate(c *kernel.Command) (at [4]uint64) {
 }
 
 // planWith is like plan, but the callback adds the commands.
-func planWith(t *testing.T, flat bool, cmds []kernel.Command, add func(*Plan)) (names []string, _ []Launch, table []byte) {
+func planWith(
+	t *testing.T, flat bool, cmds []kernel.Command, add func(*Plan),
+) (names []string, _ []Launch, table []byte) {
 	t.Helper()
 	all := []string{CuBLAS}
 	p := Plan{GroupSize: LargeGroup, FlatMemory: flat, Fast: map[string]bool{}}

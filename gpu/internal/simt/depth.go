@@ -93,7 +93,8 @@ func (p *Plan) depthOf(name string) depth {
 		return passes(1, 2*m)
 	case "reduce":
 		steps := uint64(q[3]) / uint64(q[2]/q[0])
-		if f := c.Params[kernel.ReduceFunction]; f == kernel.MaxOf || f == kernel.MinOf { // One thread may search for the first zero.
+		if f := c.Params[kernel.ReduceFunction]; f == kernel.MaxOf || f == kernel.MinOf {
+			// One thread may search for the first zero.
 			return fixed(steps + uint64(q[3]))
 		}
 		return passes(1, steps)

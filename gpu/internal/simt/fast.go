@@ -88,7 +88,8 @@ func gemmCandidates(c *kernel.Command, eager bool) (names [3]string) {
 		if c.Op == kernel.GemmF16 {
 			names[0] = gemmHalves
 		}
-		if max(c.M, c.N, c.K, c.L, c.Params[kernel.GemmLeadA], c.Params[kernel.GemmLeadB], c.Params[kernel.GemmLeadDst]) <= math.MaxInt32 {
+		leadA, leadB, leadDst := c.Params[kernel.GemmLeadA], c.Params[kernel.GemmLeadB], c.Params[kernel.GemmLeadDst]
+		if max(c.M, c.N, c.K, c.L, leadA, leadB, leadDst) <= math.MaxInt32 {
 			names[1] = CuBLAS
 		}
 	}
@@ -136,7 +137,8 @@ func attentionCandidates(c *kernel.Command, eager bool) (names [3]string) {
 	}
 	// The flash kernels do not split the rows, so they need many queries. They have no soft cap.
 	queries := uint64(c.M) * uint64(c.N/c.L)
-	if c.Relaxed() && c.Params[kernel.AttentionSoftCap] == 0 && (eager || queries >= flashQueries/2) && queries <= math.MaxInt32 {
+	capped := c.Params[kernel.AttentionSoftCap] != 0
+	if c.Relaxed() && !capped && (eager || queries >= flashQueries/2) && queries <= math.MaxInt32 {
 		switch c.K {
 		case 64:
 			names[0] = flash64

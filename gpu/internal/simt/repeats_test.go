@@ -37,7 +37,8 @@ func resolve(launches []Launch, table []byte) (all []Launch) {
 		}
 		first := &table[len(table)-(keptScratch-16*int(l.Args.Q[0]))]
 		header := Launch{Function: l.Function, Groups: l.Groups, Args: l.Args}
-		if header.Args.Q[0] = 0; l.Args.K != 0 { // The batch quantizes its results.
+		header.Args.Q[0] = 0
+		if l.Args.K != 0 { // The batch quantizes its results.
 			header.Addrs[0] = l.Addrs[0]
 		}
 		all = append(all, header)

@@ -165,7 +165,8 @@ func TestNoLaunchIsLong(t *testing.T) {
 	commands := 0
 	for _, spec := range kernel.Specs {
 		all := extremes(spec.Op)
-		if commands += len(all); len(all) == 0 {
+		commands += len(all)
+		if len(all) == 0 {
 			t.Errorf("smallest has no valid command for %s", spec.Name)
 		}
 		for c := range all {

@@ -201,7 +201,8 @@ func readTensor(p []byte) (name string, t *tensor, err error) {
 		case 2:
 			kind = int(v)
 		case 4:
-			if packed = b; b == nil {
+			packed = b
+			if b == nil {
 				raw = binary.LittleEndian.AppendUint32(raw, uint32(v))
 			}
 		case 5, 7:
@@ -222,7 +223,8 @@ func readTensor(p []byte) (name string, t *tensor, err error) {
 	}
 	t.floats = kind == 1
 	for i := 0; i+width <= len(raw); i += width {
-		switch b := raw[i:]; kind {
+		b := raw[i:]
+		switch kind {
 		case 1:
 			t.words = append(t.words, binary.LittleEndian.Uint32(b))
 		case 6:

@@ -87,7 +87,8 @@ func window(n node, dims, size []int) (w kernel.Window, p [10]uint32, err error)
 		case "SAME_UPPER", "SAME_LOWER":
 			out[i] = (image[i] + stride[i] - 1) / stride[i]
 			total = max(0, (out[i]-1)*stride[i]+reach-image[i])
-			if front[i] = total / 2; auto == "SAME_LOWER" {
+			front[i] = total / 2
+			if auto == "SAME_LOWER" {
 				front[i] = (total + 1) / 2
 			}
 		default:

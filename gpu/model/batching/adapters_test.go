@@ -19,7 +19,8 @@ var adapterNames = []string{"rslora", "partial", "patterns"}
 // withAdapters loads a stage of the tiny Llama with all of adapterNames.
 func withAdapters(t *testing.T, s llm.Stage) *llm.Batch {
 	check := func(err error) {
-		if t.Helper(); err != nil {
+		t.Helper()
+		if err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -2,8 +2,9 @@ package batching
 
 import "container/list"
 
-// A blockPool allocates reference-counted blocks of device memory, such as KV cache pages. It also acts as a prefix cache:
-// a published block keeps its contents until it is reallocated, so a later request with the same prefix can use it.
+// A blockPool allocates reference-counted blocks of device memory, such as KV cache pages. It also acts as a prefix
+// cache: a published block keeps its contents until it is reallocated, so a later request with the same prefix can use
+// it.
 type blockPool struct {
 	blocks   []block
 	free     list.List // free block numbers, in eviction order

@@ -103,7 +103,8 @@ func (e *Engine) receive(c protocol.Call) bool {
 	if c.Number <= e.lastCall {
 		return false
 	}
-	if e.lastCall = c.Number; c.Reset {
+	e.lastCall = c.Number
+	if c.Reset {
 		e.events = nil
 	}
 	e.replyDue = len(e.events) > 0
@@ -186,7 +187,8 @@ func (e *Engine) schedule() []*sequence {
 			spare = n
 		}
 		for last := len(e.sequences) - 1; !e.cache.reserve(seq, spare); last-- {
-			if e.release(e.sequences[last]); last == n {
+			e.release(e.sequences[last])
+			if last == n {
 				return e.sequences[:n]
 			}
 		}

@@ -41,7 +41,8 @@ func load(t testing.TB, m modeltest.Model) (modeltest.Device, llm.Opener) {
 // relative returns a small model with a sliding window, and with the features of its family.
 func relative(family string, typ gguf.Type) modeltest.Model {
 	m := modeltest.Small(family, typ)
-	switch m.Values = map[string]any{".attention.sliding_window": 24}; family {
+	m.Values = map[string]any{".attention.sliding_window": 24}
+	switch family {
 	case "gemma4-shared":
 		m.Family, m.Layers, m.SharedKV = "gemma4", 4, 2
 	case "qwen3moe", "gemma4", "qwen35moe", "gpt-oss":
@@ -87,12 +88,15 @@ func finish(t testing.TB, e *Engine, atOnce int, starts ...protocol.Start) []res
 		n := min(atOnce, len(starts))
 		for _, ev := range e.Answer(protocol.Call{Number: e.lastCall + 1, Start: starts[:n], Steps: 1}).Events {
 			r := &results[ev.ID]
-			if r.last, r.work = ev, r.work+ev.Work; ev.Kind == protocol.Wrote {
+			r.last = ev
+			r.work += ev.Work
+			if ev.Kind == protocol.Wrote {
 				r.tokens, r.logprobs, r.text = append(r.tokens, ev.Token), append(r.logprobs, ev.Odds...),
 					r.text+string(ev.Text)
 			}
 		}
-		if starts = starts[n:]; e.model.Err != nil {
+		starts = starts[n:]
+		if e.model.Err != nil {
 			t.Fatal(e.model.Err)
 		}
 	}
@@ -121,7 +125,8 @@ func TestBatchMatchesSingleSequence(t *testing.T) {
 		}))[0]
 		for i := range 12 {
 			want, err := single.Next(feed, llm.SamplingParams{Seed: 5, Temperature: 1})
-			if feed = []int32{want}; err != nil || got.tokens[i] != want {
+			feed = []int32{want}
+			if err != nil || got.tokens[i] != want {
 				t.Fatalf("%s: token %d is %d, want %d, %v", family, i, got.tokens[i], want, err)
 			}
 		}
@@ -158,7 +163,8 @@ func TestCancelFreesPages(t *testing.T) {
 	}
 	e.Answer(start)
 	e.Answer(protocol.Call{Number: 2, Cancel: []uint64{0}})
-	if e.Answer(start); len(e.sequences) > 0 || e.cache.pages.free.Len() != 10 {
+	e.Answer(start)
+	if len(e.sequences) > 0 || e.cache.pages.free.Len() != 10 {
 		t.Errorf("%d answers and %d free pages are left", len(e.sequences), e.cache.pages.free.Len())
 	}
 }
@@ -166,7 +172,8 @@ func TestCancelFreesPages(t *testing.T) {
 func TestOutputMatchesSchema(t *testing.T) {
 	e := engineOf(t, modeltest.Small("llama", gguf.Q8), 160)
 	for seed := range uint64(5) {
-		r := protocol.Request{Schema: []byte(`{"properties":{"n":{"type":"integer"},"s":{"type":"string","maxLength":5}},"required":["n","s"]}`),
+		const schema = `{"properties":{"n":{"type":"integer"},"s":{"type":"string","maxLength":5}},"required":["n","s"]}`
+		r := protocol.Request{Schema: []byte(schema),
 			Sampling: protocol.Sampling{Seed: seed, Temperature: 1}}
 		got := finish(t, e, 1, startOf(r))[0]
 		var v struct{ N *int }

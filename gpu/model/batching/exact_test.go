@@ -44,7 +44,8 @@ func compareWaysToRun(t *testing.T, m modeltest.Model) []protocol.Logprob {
 		}
 	}
 	again := finish(t, e, 1, startOf(r))[0]
-	if check("from the prefix cache", again, 0); again.last.Cached != 64 {
+	check("from the prefix cache", again, 0)
+	if again.last.Cached != 64 {
 		t.Errorf("%d tokens came from the prefix cache", again.last.Cached)
 	}
 	r.Owner = "another"

@@ -64,7 +64,8 @@ func TestEveryImageKeyIsHonouredOrRefusedByName(t *testing.T) {
 				c.Errorf("%s: %v: logits %.4f for %s", e.Path, err, got, line)
 			}
 		}
-		if c.Logf("%d honoured, %d refused", honoured, refused); honoured <= 2*refused {
+		c.Logf("%d honoured, %d refused", honoured, refused)
+		if honoured <= 2*refused {
 			c.Error("too many edits are refused")
 		}
 	})

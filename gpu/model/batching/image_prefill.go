@@ -48,17 +48,20 @@ func (e *Engine) encodeImages(prefilling []*sequence) []*sequence {
 
 func (e *Engine) stepTower(seq *sequence) {
 	s := seq.currentSpan()
-	if m := s.image; e.encoding != s {
+	m := s.image
+	if e.encoding != s {
 		if m.views == nil {
 			m.views = m.plan.Views(m.Image)
 		}
 		e.model.StartView(m.views[s.view])
-		if e.encoding = s; s.view == len(m.views)-1 {
+		e.encoding = s
+		if s.view == len(m.views)-1 {
 			m.views = nil
 		}
 	}
 	s.embeddings = e.model.ContinueView()
-	if work := e.takeWork(); !s.charged && seq.charged < s.end {
+	work := e.takeWork()
+	if !s.charged && seq.charged < s.end {
 		seq.work += work
 	}
 	if s.embeddings != nil {
@@ -85,7 +88,8 @@ func (e *Engine) fitToSpans(seq *sequence, n int) int {
 // withImages completes a chunk whose length fitToSpans has chosen.
 func (e *Engine) withImages(seq *sequence, c llm.Chunk) llm.Chunk {
 	for _, s := range seq.spans {
-		if first, row := c.Position-s.start, 4*e.model.Dim; c.Position >= s.end {
+		first, row := c.Position-s.start, 4*e.model.Dim
+		if c.Position >= s.end {
 			c.Lag, s.embeddings = c.Lag+s.lag, nil
 		} else if first >= 0 {
 			c.Image = &llm.ImageRows{First: first, Width: s.width, Embeddings: s.embeddings[first*row:][:len(c.Tokens)*row]}

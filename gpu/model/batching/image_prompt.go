@@ -52,14 +52,16 @@ func (e *Engine) encodePrompt(seq *sequence, pixels []byte) error {
 				return errors.New("the prompt has no token for an image")
 			}
 			s := &span{start: len(seq.tokens) + at, image: m, view: view, width: grid.Width}
-			if s.end = s.start + grid.Area(); v.Kind == vision.Qwen35 {
+			s.end = s.start + grid.Area()
+			if v.Kind == vision.Qwen35 {
 				s.lag = grid.Area() - max(grid.Width, grid.Height)
 			}
 			seq.tokens = append(append(seq.tokens, rest[:at]...), slices.Repeat([]int32{v.Pad}, grid.Area())...)
 			seq.spans, rest = append(seq.spans, s), rest[at+1:]
 		}
 	}
-	if seq.tokens = append(seq.tokens, rest...); slices.Contains(rest, v.Token) {
+	seq.tokens = append(seq.tokens, rest...)
+	if slices.Contains(rest, v.Token) {
 		return fmt.Errorf("the text contains %s, which stands for an image; remove it", e.tokenText(v.Token))
 	}
 	return nil
@@ -85,7 +87,8 @@ func (e *Engine) readImages(o protocol.Options, pixels []byte) (all []*image, er
 		if m.plan, err = v.Processor.Plan(m.Size, in.LowDetail); err != nil {
 			return nil, err
 		}
-		if all = append(all, m); in.Resized {
+		all = append(all, m)
+		if in.Resized {
 			m.Size = m.plan.First
 		}
 		if o.Count {

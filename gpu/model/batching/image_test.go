@@ -55,7 +55,8 @@ func (c *visionCase) convert(files map[string][]byte) error {
 }
 
 func (c *visionCase) check(err error) {
-	if c.Helper(); err != nil {
+	c.Helper()
+	if err != nil {
 		c.Fatal(err)
 	}
 }
@@ -121,7 +122,8 @@ func TestImagesMatchTransformers(t *testing.T) {
 			}
 			logits, err := e.model.Logits()
 			d := modeltest.MaxDifference(logits[specialTokens:], want[specialTokens:])
-			if c.Logf("the logits of token %d differ by %.1e", i, d); err != nil || !(d < 1e-4) {
+			c.Logf("the logits of token %d differ by %.1e", i, d)
+			if err != nil || !(d < 1e-4) {
 				c.Errorf("want less than 1e-4; the error is %v", err)
 			}
 		}
@@ -139,7 +141,8 @@ func TestImageBitsDependOnlyOnTheRequest(t *testing.T) {
 			}
 		}
 		again := c.run(e, r)[0]
-		if same("from the prefix cache", again, want.logprobs); again.last.Cached == 0 || again.work > want.work/2 {
+		same("from the prefix cache", again, want.logprobs)
+		if again.last.Cached == 0 || again.work > want.work/2 {
 			c.Errorf("a repeated request has %d cached tokens, and %d of %d work", again.last.Cached, again.work, want.work)
 		}
 		same("another image", c.run(e, other)[0], wantOther.logprobs)
@@ -158,7 +161,8 @@ func TestImageBitsDependOnlyOnTheRequest(t *testing.T) {
 		e = c.engine()
 		upload(e, r)
 		resumed := finish(c, e, 1, startOf(r, want.tokens[:2]...))[0]
-		if same("on another replica", resumed, want.logprobs[2*r.Logprobs:]); resumed.work > want.work/20 {
+		same("on another replica", resumed, want.logprobs[2*r.Logprobs:])
+		if resumed.work > want.work/20 {
 			c.Errorf("resuming is charged %d of %d", resumed.work, want.work)
 		}
 	})
@@ -250,11 +254,13 @@ func TestInvalidImagesAreRefused(t *testing.T) {
 func TestUploadsAreBoundedAndCancelled(t *testing.T) {
 	var u uploads
 	parts := slices.Repeat([]protocol.Start{protocol.PixelPart(1, make([]byte, 1<<20))}, protocol.MaxHeldPixelBytes>>20+1)
-	if u.receive(protocol.Call{Start: parts}, nil); u.size != protocol.MaxHeldPixelBytes {
+	u.receive(protocol.Call{Start: parts}, nil)
+	if u.size != protocol.MaxHeldPixelBytes {
 		t.Errorf("%d bytes are held", u.size)
 	}
 	u.receive(protocol.Call{Reset: true, Start: parts[:2]}, nil)
-	if u.receive(protocol.Call{Cancel: []uint64{1}}, nil); u.size+len(u.parts) != 0 {
+	u.receive(protocol.Call{Cancel: []uint64{1}}, nil)
+	if u.size+len(u.parts) != 0 {
 		t.Errorf("%d bytes are left", u.size)
 	}
 }

@@ -30,7 +30,8 @@ func (seq *sequence) sharesNextPage(other *sequence) bool {
 	return i < min(len(seq.prefixes), len(other.prefixes)) && seq.prefixes[i] == other.prefixes[i]
 }
 
-// A pagedKVCache assigns KV cache pages and slots for recurrent state to sequences, which share those of a common prefix.
+// A pagedKVCache assigns KV cache pages and slots for recurrent state to sequences, which share those of a common
+// prefix.
 type pagedKVCache struct {
 	pages, states *blockPool
 	window        windowCache
@@ -56,7 +57,8 @@ func (c *pagedKVCache) reusePrefix(seq *sequence) {
 	}
 	for i := seq.computed / kernel.PageRows; i < cached; i++ {
 		n := c.pages.byPrefix[seq.prefixes[i]]
-		if c.pages.ref(n); i == len(seq.pages) {
+		c.pages.ref(n)
+		if i == len(seq.pages) {
 			seq.pages = append(seq.pages, n)
 		} else {
 			c.pages.unref(seq.pages[i])

@@ -33,7 +33,8 @@ func (e *Engine) plan(sequences []*sequence, rows int, prefill bool) *pass {
 			Last: from+n == len(seq.tokens), Adapter: seq.Options.Adapter,
 		}
 		c.WindowPages = e.cache.window.pagesFor(seq, &c)
-		if seq.computed += n; c.Last {
+		seq.computed += n
+		if c.Last {
 			e.progress[seq].awaited = p
 		}
 		e.cache.publish(seq, from)
@@ -53,7 +54,8 @@ func (e *Engine) complete(p *pass, work uint64) {
 	var ready []verification
 	for i, seq := range p.sequences {
 		c, state := p.chunks[i], e.progress[seq]
-		if row += c.Outputs(); state == nil || c.Last && state.awaited != p { // It was cancelled or preempted.
+		row += c.Outputs()
+		if state == nil || c.Last && state.awaited != p { // It was cancelled or preempted.
 			continue
 		}
 		end := c.Position + len(c.Tokens) - c.Drafts

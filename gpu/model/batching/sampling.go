@@ -28,7 +28,8 @@ func (e *Engine) sample(sequences []*sequence) {
 	for row, seq := range sequences {
 		ev := e.accept(seq, requests[row], tokens[row])
 		seq.work += each + e.takeWork()
-		if e.emit(seq, ev); !seq.ended {
+		e.emit(seq, ev)
+		if !seq.ended {
 			e.finishIfDone(seq)
 		}
 	}

@@ -49,7 +49,8 @@ func (seq *sequence) pending() int {
 func (e *Engine) start(s protocol.Start, pixels []byte) {
 	seq := &sequence{id: s.ID, counts: map[int32]int{}}
 	err := e.restore(seq, s, pixels)
-	if work := e.takeWork(); len(s.Written) == 0 {
+	work := e.takeWork()
+	if len(s.Written) == 0 {
 		seq.work = work
 	}
 	switch limit := e.model.Room.Context; {
@@ -107,7 +108,8 @@ func (e *Engine) restore(seq *sequence, s protocol.Start, pixels []byte) (err er
 	for _, token := range s.Written {
 		seq.charged = len(seq.tokens)
 		before := seq.grammar
-		if e.appendToken(seq, token); before != nil && seq.grammar == nil {
+		e.appendToken(seq, token)
+		if before != nil && seq.grammar == nil {
 			return cmp.Or(before.Err(), errors.New("the output so far does not match the grammar"))
 		}
 	}
@@ -171,7 +173,8 @@ func (e *Engine) encode(r protocol.Request, images []*image) (tokens []int32, er
 	if t.Begin != tokenizer.None {
 		tokens = append(tokens, t.Begin)
 	}
-	if tokens = append(tokens, t.Encode(r.Text)...); r.Embed && t.AddsEnd {
+	tokens = append(tokens, t.Encode(r.Text)...)
+	if r.Embed && t.AddsEnd {
 		tokens = append(tokens, t.End)
 	}
 	return tokens, nil

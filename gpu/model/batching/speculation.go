@@ -71,7 +71,9 @@ type hitRate struct{ hits, tries float64 }
 
 func (h *hitRate) observe(hit bool) {
 	const decay = 0.96
-	if h.hits, h.tries = decay*h.hits, decay*h.tries+1; hit {
+	h.hits = decay * h.hits
+	h.tries = decay*h.tries + 1
+	if hit {
 		h.hits++
 	}
 }
@@ -112,7 +114,8 @@ func (e *Engine) feedDraftModel(c llm.Chunk, prefill bool) {
 func (d *draftState) settle(tokens []int32) {
 	first := d.computed
 	for i, guess := range d.guesses[:min(len(d.guesses), len(tokens)-first)] {
-		if d.rate.observe(guess == tokens[first+i]); guess != tokens[first+i] {
+		d.rate.observe(guess == tokens[first+i])
+		if guess != tokens[first+i] {
 			break
 		}
 		if i < len(d.guesses)-1 { // The last guess was never fed to the model.

@@ -37,7 +37,9 @@ func (e *Engine) chunkSize(pages int) int {
 
 // AnswerHead is like Engine.Answer for a head whose other stages are separate jobs.
 func (h *Head) AnswerHead(q protocol.HeadCall, c protocol.Call) (r protocol.HeadReply) {
-	if h.share, h.split = q.Share, true; !h.receive(c) {
+	h.share = q.Share
+	h.split = true
+	if !h.receive(c) {
 		return protocol.HeadReply{Reply: protocol.Encode(protocol.Reply{})}
 	}
 	if q.Restart || c.Reset {
@@ -70,7 +72,8 @@ func (h *Head) finish(done protocol.MicroBatch) {
 		return
 	}
 	for i, p := range passes {
-		if h.model.FinishPass(p.chunks, done.Passes[i].Activations); h.model.Err == nil {
+		h.model.FinishPass(p.chunks, done.Passes[i].Activations)
+		if h.model.Err == nil {
 			h.complete(p, done.Passes[i].Work)
 		}
 	}

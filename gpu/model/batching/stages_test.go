@@ -92,7 +92,8 @@ func collect(t testing.TB, answer func(protocol.Call) protocol.Reply, starts []p
 		}
 		for _, ev := range answer(call).Events {
 			r := &results[ev.ID]
-			if r.work += ev.Work; ev.Kind == protocol.Wrote {
+			r.work += ev.Work
+			if ev.Kind == protocol.Wrote {
 				r.tokens, r.logprobs = append(r.tokens, ev.Token), append(r.logprobs, ev.Odds...)
 			} else if ev.Kind >= protocol.Stopped {
 				left--
@@ -227,7 +228,8 @@ func TestHeadRecomputesForFreeAfterAStageIsReplaced(t *testing.T) {
 			stage = newStage()
 		}
 		r := h.AnswerHead(q, c)
-		if r.Next.Share, q.Done = protocol.FullShare, r.Next; r.Next.Number != 0 {
+		r.Next.Share, q.Done = protocol.FullShare, r.Next
+		if r.Next.Number != 0 {
 			q.Done = stage.Run(r.Next)
 		}
 		reply, _ := protocol.Decode[protocol.Reply](r.Reply)

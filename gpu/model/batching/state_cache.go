@@ -5,16 +5,16 @@ import (
 	"idlemesh/gpu/model/llm"
 )
 
-// A recurrent state cannot be cut back to an earlier token, and is too large to keep for every page. The prefix cache of a
-// model with linear attention therefore has a checkpoint of the state only where another prompt is likely to continue:
-// near the end of a prompt, for the next turn of its conversation, and where a prompt leaves the cached pages, as it does
-// after a common system message.
+// A recurrent state cannot be cut back to an earlier token, and is too large to keep for every page. The prefix cache
+// of a model with linear attention therefore has a checkpoint of the state only where another prompt is likely to
+// continue: near the end of a prompt, for the next turn of its conversation, and where a prompt leaves the cached
+// pages, as it does after a common system message.
 //
 // A sequence refers to one slot whenever it has computed a token. A checkpoint is never written, so a sequence that
 // continues from one moves to a new slot.
 
-// replyHeader is the number of tokens at the end of a prompt that the next turn may lack. Chat templates begin a reply with
-// markers for its reasoning, and leave them out of the history.
+// replyHeader is the number of tokens at the end of a prompt that the next turn may lack. Chat templates begin a reply
+// with markers for its reasoning, and leave them out of the history.
 const replyHeader = 8
 
 func (c *pagedKVCache) isRecurrent() bool { return len(c.states.blocks) > 0 }
@@ -34,8 +34,8 @@ func (c *pagedKVCache) restoreCheckpoint(seq *sequence, pages int) int {
 	return pages
 }
 
-// advanceState assigns the slots for the next chunk of seq, which has at most n tokens. It returns their number, which is
-// smaller if the chunk must end at a checkpoint.
+// advanceState assigns the slots for the next chunk of seq, which has at most n tokens. It returns their number, which
+// is smaller if the chunk must end at a checkpoint.
 func (c *pagedKVCache) advanceState(seq *sequence, n int) (int, llm.StateSlots) {
 	if !c.isRecurrent() {
 		return n, llm.StateSlots{}

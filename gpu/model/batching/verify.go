@@ -21,13 +21,15 @@ type Completion struct {
 // ErrImpossibleReply is returned for a reply that no engine gives, whatever its model computes.
 var ErrImpossibleReply = errors.New("a reply answers a request that was not made")
 
-// DrawCompletions returns some of the completions in a replica's exchanges, which it reads twice. The callback gets their
-// number, and returns the indexes of those that are wanted.
+// DrawCompletions returns some of the completions in a replica's exchanges, which it reads twice. The callback gets
+// their number, and returns the indexes of those that are wanted.
 func DrawCompletions(exchanges Exchanges, draw func(n int) []int) ([]Completion, error) {
 	// The first pass finds the starts that have events of their own.
 	var answered, ambiguous []bool
 	err := walk(exchanges, func(_ protocol.Start, _ []byte, replaces int) {
-		if answered, ambiguous = append(answered, false), append(ambiguous, replaces >= 0); replaces >= 0 {
+		answered = append(answered, false)
+		ambiguous = append(ambiguous, replaces >= 0)
+		if replaces >= 0 {
 			ambiguous[replaces] = true
 		}
 	}, func(start int, _ protocol.Event) { answered[start] = true })
@@ -58,8 +60,8 @@ func DrawCompletions(exchanges Exchanges, draw func(n int) []int) ([]Completion,
 	})
 }
 
-// walk visits the starts that an engine accepts, and their events other than protocol.Read. Starts are numbered from zero.
-// A start replaces the earlier one with its ID, or -1 if there is none since the last reset.
+// walk visits the starts that an engine accepts, and their events other than protocol.Read. Starts are numbered from
+// zero. A start replaces the earlier one with its ID, or -1 if there is none since the last reset.
 func walk(
 	exchanges Exchanges, started func(s protocol.Start, pixels []byte, replaces int),
 	emitted func(start int, ev protocol.Event),
@@ -77,7 +79,8 @@ func walk(
 		} else if call.Number <= lastCall {
 			continue
 		}
-		if lastCall = call.Number; call.Reset {
+		lastCall = call.Number
+		if call.Reset {
 			clear(byID)
 		}
 		pending.receive(call, func(s protocol.Start, pixels []byte) {
@@ -99,8 +102,8 @@ func walk(
 	return nil
 }
 
-// Verify reports whether the engine gives a completion's events for its request. The claimed tokens are the draft, so each
-// pass verifies many of them. The engine must have no other sequences.
+// Verify reports whether the engine gives a completion's events for its request. The claimed tokens are the draft, so
+// each pass verifies many of them. The engine must have no other sequences.
 func (e *Engine) Verify(c Completion) (bool, error) {
 	defer e.remove(func(*sequence) bool { return true })
 	e.events, e.Speculation, e.claimed = nil, Speculation{}, slices.Clone(c.Start.Written)
@@ -124,7 +127,8 @@ func (e *Engine) Verify(c Completion) (bool, error) {
 				return true, nil
 			}
 		}
-		if e.events = nil; len(e.sequences) == 0 {
+		e.events = nil
+		if len(e.sequences) == 0 {
 			return false, nil // The replica claims events after the end.
 		} else if len(e.schedule()) == 0 {
 			return false, errors.New("the request does not fit in the KV cache")
@@ -135,7 +139,8 @@ func (e *Engine) Verify(c Completion) (bool, error) {
 // sameResult compares two events without the counts that depend on other sequences, and without the words of an error.
 func sameResult(a, b protocol.Event) bool {
 	encode := func(ev protocol.Event) []byte {
-		if ev.ID, ev.Seen, ev.Cached, ev.Work = 0, 0, 0, 0; ev.Kind >= protocol.Invalid {
+		ev.ID, ev.Seen, ev.Cached, ev.Work = 0, 0, 0, 0
+		if ev.Kind >= protocol.Invalid {
 			ev.Text = nil
 		}
 		ev.Text = append([]byte{}, ev.Text...) // Nil and empty are encoded differently.

@@ -10,8 +10,8 @@ import (
 	"idlemesh/gpu/model/protocol"
 )
 
-// served returns the exchanges in which an engine completes n requests that join its batch at different times. The second
-// is cancelled early.
+// served returns the exchanges in which an engine completes n requests that join its batch at different times. The
+// second is cancelled early.
 func served(e *Engine, n uint64) Exchanges {
 	var list [][2][]byte
 	for id := uint64(0); id < n || len(e.sequences) > 0; id++ {

@@ -110,7 +110,8 @@ func TestStagesKeepOnlyTheWindow(t *testing.T) {
 	for _, pages := range [][]int32{nil, {-1}, {int32(stages[2].Window.Pages)}} {
 		stages[2].Err = nil
 		chunk := llm.Chunk{Tokens: []int32{0}, Pages: []int32{0}, WindowPages: pages}
-		if stages[2].ContinuePass([]llm.Chunk{chunk}, false, make([]byte, 4*m.Dim)); stages[2].Err == nil {
+		stages[2].ContinuePass([]llm.Chunk{chunk}, false, make([]byte, 4*m.Dim))
+		if stages[2].Err == nil {
 			t.Errorf("a stage has accepted the window pages %v", pages)
 		}
 	}

@@ -94,7 +94,8 @@ func (p *Profile) Prepare(c Conversation, now time.Time) (out Prepared, err erro
 			continue
 		}
 		out = p.input(c, a)
-		if out.Now = now; c.Continue {
+		out.Now = now
+		if c.Continue {
 			out.CutAt = continueHere
 		}
 		out.Text, err = p.template.Render(out.Input)
@@ -227,7 +228,8 @@ func shortenIDs(messages []Message) {
 func splitCalls(messages []Message) (all []Message) {
 	for i := 0; i < len(messages); {
 		m, results := messages[i], map[string][]Message{}
-		if i++; len(m.Calls) < 2 {
+		i++
+		if len(m.Calls) < 2 {
 			all = append(all, m)
 			continue
 		}
@@ -257,7 +259,8 @@ func (p *Profile) writeCalls(messages []Message) []Message {
 			text := fmt.Sprintf(`{"name": %s, "arguments": %s}`, encode(call.Name), call.Arguments)
 			m.Content = paragraphs(m.Content, fmt.Sprintf(format, text))
 		}
-		if m.Calls = nil; m.Role == "tool" {
+		m.Calls = nil
+		if m.Role == "tool" {
 			*m = Message{Role: "user", Content: "<tool_response>\n" + m.Content + "\n</tool_response>"}
 		}
 	}

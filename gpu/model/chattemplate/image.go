@@ -5,8 +5,8 @@ import "strings"
 // imageMark surrounds an image within the content of a message. It is not valid UTF-8, so no JSON string has it.
 const imageMark = "\xff\x00"
 
-// Image returns what stands for an image within the Content of a Message. Because it is a part of the text, it keeps its
-// place when messages are joined or reordered. The source is any UTF-8 text, and comes back in Prepared.Images.
+// Image returns what stands for an image within the Content of a Message. Because it is a part of the text, it keeps
+// its place when messages are joined or reordered. The source is any UTF-8 text, and comes back in Prepared.Images.
 func Image(source string) string { return imageMark + source + imageMark }
 
 // HasImages reports whether the content includes an Image.
@@ -27,7 +27,8 @@ func imagesOf(messages []Message) (sources []string) {
 func (m Message) outlineContent(mark func() string) string {
 	pieces := strings.Split(m.Content, imageMark)
 	for i, piece := range pieces {
-		if pieces[i] = ""; i%2 == 0 && piece != "" {
+		pieces[i] = ""
+		if i%2 == 0 && piece != "" {
 			pieces[i] = mark()
 		}
 	}

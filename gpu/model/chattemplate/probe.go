@@ -31,7 +31,7 @@ const (
 	TekkenCalls                    // [TOOL_CALLS]name[ARGS]{…}
 	PhiCalls                       // <|tool_call|>[{"name": …, "arguments": …}]<|/tool_call|>
 	GemmaCalls                     // <|tool_call>call:name{key:<|"|>…<|"|>}<tool_call|>
-	HarmonyCalls                   // <|channel|>commentary to=functions.name<|message|>{…}; reasoning and answers have such headers too
+	HarmonyCalls                   // <|channel|>commentary to=functions.name<|message|>{…}; all messages have headers
 )
 
 // Thoughts returns the pairs of markers that enclose a model's reasoning.
@@ -72,7 +72,8 @@ func Probe(source, toolSource string) *Profile {
 			plain, err = text, nil
 		}
 	}
-	if p.Err = err; err == nil && !strings.Contains(plain, question.Content) {
+	p.Err = err
+	if err == nil && !strings.Contains(plain, question.Content) {
 		p.Err = errors.New("the model's chat template leaves out the user's message")
 	}
 	if p.Err != nil || source == "" {

@@ -53,7 +53,8 @@ func New(t *tokenizer.Tokenizer) Template {
 		return sync.OnceValues(func() (*jinja.Template, error) { return jinja.Compile(source) })
 	}
 	s := &sources{chat: lazily(cmp.Or(t.Template, fallbackTemplate))}
-	if s.withTools = s.chat; t.ToolTemplate != "" {
+	s.withTools = s.chat
+	if t.ToolTemplate != "" {
 		s.withTools = lazily(t.ToolTemplate)
 	}
 	return Template{t, s}
@@ -99,7 +100,8 @@ func (t Template) Render(in Input) (text string, err error) {
 	if err != nil {
 		return "", fmt.Errorf("the model's chat template: %w", err)
 	}
-	if begin, _ := t.tokenizer.SpecialText(); t.tokenizer.Begin != tokenizer.None {
+	begin, _ := t.tokenizer.SpecialText()
+	if t.tokenizer.Begin != tokenizer.None {
 		text = strings.TrimPrefix(text, begin)
 	}
 	end := strings.LastIndex(text, in.CutAt)

@@ -10,7 +10,8 @@ import (
 )
 
 func TestPrompt(t *testing.T) {
-	const turns = "{{ bos_token }}{% for m in messages %}[{{ m['role'] }}]{{ m.content | trim }}{{ eos_token }}{% endfor %}{% if add_generation_prompt %}[model]{% endif %}"
+	const turns = "{{ bos_token }}{% for m in messages %}[{{ m['role'] }}]{{ m.content | trim }}{{ eos_token }}" +
+		"{% endfor %}{% if add_generation_prompt %}[model]{% endif %}"
 	for name, tc := range map[string]struct {
 		template, system string
 		begins           bool

@@ -8,8 +8,8 @@ import (
 	"idlemesh/gpu/kernel"
 )
 
-// These tensor types store vectors of weights as indices into a codebook. No kernel reads them, so Convert rewrites them
-// as Q8_0.
+// These tensor types store vectors of weights as indices into a codebook. No kernel reads them, so Convert rewrites
+// them as Q8_0.
 const (
 	IQ2XXS Type = 16
 	IQ2XS  Type = 17

@@ -9,8 +9,8 @@ import (
 	"idlemesh/gpu/kernel"
 )
 
-// MXFP4 is the type of gpt-oss's experts. A block has the exponent of its scale in one byte, and then 32 E2M1 numbers in the
-// order of Q4_0. Kernels read it from version 7 of their table on; see File.ExpandMXFP4 for earlier ones.
+// MXFP4 is the type of gpt-oss's experts. A block has the exponent of its scale in one byte, and then 32 E2M1 numbers
+// in the order of Q4_0. Kernels read it from version 7 of their table on; see File.ExpandMXFP4 for earlier ones.
 const MXFP4 Type = 39
 
 const mxfp4Bytes = 17

@@ -54,7 +54,9 @@ func (c *concatenation) ReadAt(p []byte, off int64) (done int, err error) {
 		i := sort.Search(len(c.ends), func(i int) bool { return c.ends[i] > off })
 		part := p[done:][:min(int64(len(p)-done), c.ends[i]-off)]
 		n, err := c.sections[i].ReadAt(part, off-c.ends[i]+c.sections[i].Size())
-		if done, off = done+n, off+int64(n); n < len(part) {
+		done += n
+		off += int64(n)
+		if n < len(part) {
 			return done, err
 		}
 	}

@@ -33,7 +33,8 @@ func (t *transition) punctuation(f frame, b byte) {
 	spaces, isSpace := nextSpaces(f.spaces, b)
 	switch {
 	case f.kind == afterKey:
-		if f.kind = afterColon; b == ':' {
+		f.kind = afterColon
+		if b == ':' {
 			t.keep(f)
 		}
 	case f.kind == afterColon && !(isSpace && spaces == afterSpace):
@@ -41,7 +42,8 @@ func (t *transition) punctuation(f frame, b byte) {
 		f.kind, f.spaces, f.value = afterElement, noSpace, nil
 		t.beginValue(value, t.push(f), b)
 	case isSpace:
-		if f.spaces = spaces; f.kind != afterElement || t.mayClose(f) {
+		f.spaces = spaces
+		if f.kind != afterElement || t.mayClose(f) {
 			t.keep(f)
 		}
 	case b == closing:
@@ -74,7 +76,8 @@ func (t *transition) comma(f frame) {
 		d.UseNumber()
 		f.value, f.text = t.and(f.value, t.not(t.constantNode(t.decode(d, 0)), "uniqueItems")), ""
 	}
-	if f.kind = afterComma; f.shape.typ == arrayType && t.satisfiable(t.nextItem(f)) ||
+	f.kind = afterComma
+	if f.shape.typ == arrayType && t.satisfiable(t.nextItem(f)) ||
 		f.shape.typ == objectType && len(t.nextKeys(f)) > 0 {
 		t.keep(f)
 	}
@@ -91,7 +94,9 @@ func (t *transition) endValue(below *stack) {
 		text = t.recorded[f.start:]
 		t.spend(len(text))
 	}
-	switch f.records, f.start = false, 0; {
+	f.records = false
+	f.start = 0
+	switch {
 	case f.kind == afterStep:
 		t.beginSteps(t.steps[f.count].next, map[int]bool{})
 		return
@@ -108,7 +113,8 @@ func (t *transition) endValue(below *stack) {
 		var item any
 		_ = json.Unmarshal([]byte(text), &item)
 		canonical, _ := json.Marshal(item)
-		if t.spend(len(f.seen) / 32); strings.Contains("\n"+f.seen, "\n"+string(canonical)+"\n") {
+		t.spend(len(f.seen) / 32)
+		if strings.Contains("\n"+f.seen, "\n"+string(canonical)+"\n") {
 			return
 		}
 		f.seen += string(canonical) + "\n"
@@ -193,7 +199,8 @@ func (m *machine) undeclaredKeys(s *shape, seen map[string]bool) (keys []keySet)
 	for _, rule := range s.rules {
 		var patterns []*term
 		for _, p := range rule.patterns {
-			if patterns = append(patterns, p.names); !m.satisfiable(p.value) {
+			patterns = append(patterns, p.names)
+			if !m.satisfiable(p.value) {
 				excluded = append(excluded, p.names)
 			}
 		}

@@ -20,7 +20,8 @@ type object struct {
 }
 
 func (m *machine) decode(d *json.Decoder, depth int) any {
-	if m.retain(48); depth > maxNesting {
+	m.retain(48)
+	if depth > maxNesting {
 		fail("the schema is nested too deeply")
 	}
 	token, _ := d.Token() // The caller has validated the text.
@@ -112,7 +113,8 @@ type document struct {
 
 // compileSchema normalises every subschema now, so that errors are found before any text is generated.
 func (m *machine) compileSchema(text []byte) *node {
-	if m.spend(len(text) / 8); !json.Valid(text) {
+	m.spend(len(text) / 8)
+	if !json.Valid(text) {
 		fail("the schema is not valid JSON")
 	}
 	decoder := json.NewDecoder(bytes.NewReader(text))
@@ -149,7 +151,8 @@ func (m *machine) index(d *document, v any, base *url.URL) {
 	d.schemas = append(d.schemas, o.node)
 	if id, ok := o.values["$id"].(string); ok {
 		uri, fragment := m.resolveURI(base, id)
-		if o.base = uri; fragment != "" {
+		o.base = uri
+		if fragment != "" {
 			d.resources[uri.String()+"#"+fragment] = o
 		} else {
 			d.resources[uri.String()] = o

@@ -122,7 +122,8 @@ func CompileSteps(steps []Step) (s *State, err error) {
 		m.steps = append(m.steps, m.compileStep(step))
 	}
 	var t transition
-	if t.machine = m; len(steps) > 0 {
+	t.machine = m
+	if len(steps) > 0 {
 		t.beginSteps([]int{0}, map[int]bool{})
 	}
 	if s = m.state(t.threads); s == nil {
@@ -218,7 +219,8 @@ func (s *State) compute(b byte) *State {
 	if s.next == nil {
 		s.next, m.cached = new([256]*State), m.cached+2048
 	}
-	if s.next[b] = next; next == nil {
+	s.next[b] = next
+	if next == nil {
 		s.next[b] = &m.rejected
 	}
 	return next

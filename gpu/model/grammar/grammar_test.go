@@ -171,7 +171,9 @@ func walk(t *testing.T, s *State, seed uint64) (text string, complete bool) {
 			return text, s.Accepting()
 		}
 		piece, before := next[r.IntN(len(next))], s
-		if s, text = s.After(piece), text+piece; s == nil {
+		s = s.After(piece)
+		text += piece
+		if s == nil {
 			if before.Err() == nil {
 				t.Errorf("the end of %q was allowed, and then rejected", text)
 			}

@@ -161,7 +161,8 @@ func (m *machine) number(set numbers, text string) (viable, complete bool) {
 		return false, false
 	}
 	has := func(lo, hi *big.Int) bool {
-		if m.spend(4); n.negative { // Zero has no sign.
+		m.spend(4)
+		if n.negative { // Zero has no sign.
 			lo, hi = new(big.Int).Neg(hi), new(big.Int).Neg(larger(lo, big.NewInt(1)))
 		}
 		return m.hasNumber(set, lo, hi)

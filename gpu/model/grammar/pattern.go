@@ -45,7 +45,9 @@ func translate(source string) string {
 		n, text := 1, source[:1]
 		switch has := func(prefix string) bool { return strings.HasPrefix(source, prefix) }; {
 		case has(`\s`), has(`\S`):
-			if n, text = 2, spaces; has(`\S`) {
+			n = 2
+			text = spaces
+			if has(`\S`) {
 				text = notSpaces
 			}
 			if !inClass {
@@ -150,7 +152,8 @@ func (m *machine) compilePattern(re *syntax.Regexp, next *instruction) *instruct
 		return either(m.compilePattern(re.Sub[0], next), next)
 	case syntax.OpStar, syntax.OpPlus:
 		loop := either(nil, next)
-		if loop.next = m.compilePattern(re.Sub[0], loop); re.Op == syntax.OpPlus {
+		loop.next = m.compilePattern(re.Sub[0], loop)
+		if re.Op == syntax.OpPlus {
 			return loop.next
 		}
 		return loop
@@ -190,7 +193,8 @@ func (m *machine) expand(i *instruction, atBegin bool) (t *term) {
 	defer m.leave()
 	cycles := m.cycles
 	i.expanding = true
-	switch t = m.expand(i.next, atBegin); i.op {
+	t = m.expand(i.next, atBegin)
+	switch i.op {
 	case matchEither:
 		t = m.anyOf(t, m.expand(i.alt, atBegin))
 	case matchBoth:
@@ -204,7 +208,8 @@ func (m *machine) expand(i *instruction, atBegin bool) (t *term) {
 			t = m.nothing
 		}
 	}
-	if i.expanding = false; !atBegin && m.cycles == cycles {
+	i.expanding = false
+	if !atBegin && m.cycles == cycles {
 		i.expanded = t
 	}
 	return t

@@ -35,7 +35,8 @@ func (m *machine) normalise(d *document, o *object) []*shape {
 	if o.has("not") {
 		restrict(m.shapes(m.not(m.subschema(o, "not"), "not")))
 	}
-	if condition := m.subschema(o, "if"); o.has("if") && (o.has("then") || o.has("else")) {
+	condition := m.subschema(o, "if")
+	if o.has("if") && (o.has("then") || o.has("else")) {
 		otherwise := m.and(m.not(condition, "if"), m.subschema(o, "else"))
 		restrict(m.union(m.and(condition, m.subschema(o, "then")), otherwise))
 	}
@@ -88,7 +89,8 @@ func (m *machine) ownShapes(o *object) (shapes []*shape) {
 		}
 		for _, typ := range typesByName[name] {
 			s := m.newShape(typ)
-			switch s.implied = typ != objectType && o.has("properties") && !o.has("type"); typ {
+			s.implied = typ != objectType && o.has("properties") && !o.has("type")
+			switch typ {
 			case numberType:
 				s.numbers = numbersOf(o, name == "integer")
 			case stringType:
@@ -239,7 +241,8 @@ func (m *machine) constant(v any) (s *shape) {
 		return m.newShape(falseType)
 	case json.Number:
 		s = m.newShape(numberType)
-		if s.lo, s.hi = bound(v, 1, false), bound(v, -1, false); divides(pow10(fractionDigits), s.lo) {
+		s.lo, s.hi = bound(v, 1, false), bound(v, -1, false)
+		if divides(pow10(fractionDigits), s.lo) {
 			s.step = pow10(fractionDigits)
 		}
 	case []any:
@@ -286,7 +289,8 @@ func (m *machine) disjoint(a, b *node, depth int) bool {
 	for _, x := range left {
 		for _, y := range right {
 			differs := func(name string) bool { return m.disjoint(m.member(x, name), m.member(y, name), depth-1) }
-			if m.spend(1); x.typ != y.typ ||
+			m.spend(1)
+			if x.typ != y.typ ||
 				depth > 0 && (slices.ContainsFunc(x.required, differs) || slices.ContainsFunc(y.required, differs)) {
 				continue
 			}

@@ -111,7 +111,8 @@ func (m *machine) shapes(n *node) []*shape {
 	cycles := m.cycles
 	n.computing = true
 	shapes := n.compute()
-	if n.computing = false; len(shapes) > maxAlternatives {
+	n.computing = false
+	if len(shapes) > maxAlternatives {
 		panic(failure{errTooComplex})
 	}
 	if m.cycles == cycles {
@@ -142,7 +143,8 @@ func (m *machine) and(a, b *node) *node {
 	for _, id := range atoms {
 		name = binary.AppendUvarint(name, uint64(id))
 	}
-	if m.spend(len(atoms)); m.intersections[string(name)] == nil {
+	m.spend(len(atoms))
+	if m.intersections[string(name)] == nil {
 		n := m.newNode(func() []*shape { return m.intersect(m.shapes(a), m.shapes(b)) })
 		m.retain(12 * len(atoms))
 		n.atoms, m.intersections[string(name)] = atoms, n

@@ -53,7 +53,8 @@ func TestSuite(t *testing.T) {
 			}
 		}
 	}
-	if t.Logf("keywords: %+v; formats: %+v", keywords, formatted); keywords.valid < 400 || formatted.invalid < 100 {
+	t.Logf("keywords: %+v; formats: %+v", keywords, formatted)
+	if keywords.valid < 400 || formatted.invalid < 100 {
 		t.Error("too few instances were tested")
 	}
 }
@@ -68,7 +69,8 @@ func (c *suiteCounts) run(t *testing.T, g suiteGroup, exact bool) {
 	if err != nil && strings.Contains(err.Error(), "does not resolve") || err == nil && len(open.Unsupported()) > 0 ||
 		err != nil &&
 			slices.ContainsFunc(unsupportedKeywords, func(k string) bool { return strings.Contains(schema, k) }) {
-		if c.refused += len(g.Tests); testing.Verbose() && err == nil {
+		c.refused += len(g.Tests)
+		if testing.Verbose() && err == nil {
 			t.Logf("refused: %q", open.Unsupported())
 		}
 		return

@@ -65,7 +65,8 @@ func (m *machine) newTerm(t term) *term {
 }
 
 func (m *machine) literal(text string) *term {
-	if m.spend(1 + len(text)/64); m.literals[text] == nil {
+	m.spend(1 + len(text)/64)
+	if m.literals[text] == nil {
 		m.literals[text] = m.newTerm(term{kind: literalTerm, text: text, nullable: text == ""})
 	}
 	return m.literals[text]

@@ -97,7 +97,8 @@ func (t *transition) keep(f frame) {
 }
 
 func (t *transition) advance(from thread, b byte) {
-	if t.spend(2 + len(from.recorded)/64); from.top == nil {
+	t.spend(2 + len(from.recorded)/64)
+	if from.top == nil {
 		return
 	}
 	if t.recorded = from.recorded; t.recorded != notRecorded {
@@ -228,7 +229,9 @@ func (t *transition) character(f frame, b byte) {
 		f.text, f.term = "", edges[i].to
 		t.continueText(f, map[int]bool{})
 	default:
-		if f.text, f.term = "", edges[i].to; f.count < f.shape.min || f.shape.max < unbounded {
+		f.text = ""
+		f.term = edges[i].to
+		if f.count < f.shape.min || f.shape.max < unbounded {
 			f.count++
 		}
 		t.keep(f)
@@ -273,7 +276,8 @@ func escaped(prefix string) (ranges [][2]rune, complete bool) {
 	var units [4]rune
 	for i, digits := range []string{least[2:6], most[2:6], least[8:], most[8:]} {
 		n, err := strconv.ParseUint(digits, 16, 16)
-		if units[i] = rune(n); err != nil || least[6:8] != `\u` {
+		units[i] = rune(n)
+		if err != nil || least[6:8] != `\u` {
 			return nil, false
 		}
 	}

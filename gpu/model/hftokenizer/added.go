@@ -59,7 +59,8 @@ func (s *addedTokens) split(text string) iter.Seq[span] {
 			if before != "" && !yield(span{text: before, first: done == 0}) || !yield(span{added: true, id: a.ID}) {
 				return
 			}
-			if done = from; a.RStrip {
+			done = from
+			if a.RStrip {
 				done = len(text) - len(strings.TrimLeftFunc(text[from:], unicode.IsSpace))
 			}
 		}

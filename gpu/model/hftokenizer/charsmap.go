@@ -50,7 +50,8 @@ func (m charsMap) replace(b *strings.Builder, key string) bool {
 		if c == 0 || unit&(isValue|0xff) != uint32(c) {
 			return false
 		}
-		if node ^= offset(unit); unit&hasLeaf != 0 {
+		node ^= offset(unit)
+		if unit&hasLeaf != 0 {
 			rest := m.replacements[min(int(m.unit(node)&^isValue), len(m.replacements)):]
 			replacement, _, _ := bytes.Cut(rest[:min(len(rest), maxReplacement)], []byte{0})
 			b.Write(replacement)

@@ -65,7 +65,8 @@ func newSplitter(source, behavior string, invert bool) (preTokenizer, error) {
 		start, end, afterDelimiter := 0, 0, false
 		for segment, matched := range pattern.Segments(text) {
 			delimiter := matched != invert
-			switch end += len(segment); {
+			end += len(segment)
+			switch {
 			case delimiter && behavior == "Removed":
 			case len(words) > 0 && joins(afterDelimiter, delimiter):
 				words[len(words)-1] = text[start:end]

@@ -73,7 +73,8 @@ func (m *unigram) appendTokens(ids []int32, word string) ([]int32, error) {
 		if id == m.unknown {
 			spelled = byteTokens(&m.Model, word[start:end])
 		}
-		switch slices.Reverse(spelled); {
+		slices.Reverse(spelled)
+		switch {
 		case spelled != nil:
 			ids = append(ids, spelled...)
 		case id < 0:

@@ -243,7 +243,8 @@ func (c *config) values() map[string]any {
 		"attn_logit_softcapping": valueOr(c.AttnSoftCap, 0), "final_logit_softcapping": valueOr(c.LogitSoftCap, 0),
 	}
 	c.addLayers(own)
-	if c.addRoPE(own); c.family.MixedLayers {
+	c.addRoPE(own)
+	if c.family.MixedLayers {
 		c.addMixed(own)
 	}
 	if c.family.LinearAttention {

@@ -64,7 +64,8 @@ func TestEveryKeyIsHonouredOrRefusedByName(t *testing.T) {
 					t.Errorf("%s: %v: logits %.4f for %s", e.Path, err, got[:min(len(got), len(e.Logits))], line)
 				}
 			}
-			if t.Logf("%d honoured, %d refused", honoured, refused); honoured <= 3*refused {
+			t.Logf("%d honoured, %d refused", honoured, refused)
+			if honoured <= 3*refused {
 				t.Error("too many edits are refused")
 			}
 		})

@@ -53,7 +53,8 @@ func (c *config) resolveMixed() error {
 	if c.GlobalKVHeads == 0 || !c.KeysAreValues {
 		c.GlobalKVHeads = c.KVHeads
 	}
-	if c.Active = c.TopK; !c.HasExperts {
+	c.Active = c.TopK
+	if !c.HasExperts {
 		c.experts = experts{}
 	}
 	err := c.readPerLayer(slides)

@@ -24,7 +24,8 @@ func (c *config) resolveClamped() error {
 	if !c.family.ClampedExperts {
 		return nil
 	}
-	switch c.ExpertHidden = c.Hidden; {
+	c.ExpertHidden = c.Hidden
+	switch {
 	case c.Alpha != arch.SwiGLUAlpha || c.Limit != arch.SwiGLULimit:
 		return fmt.Errorf("swiglu_alpha and swiglu_limit must be %v and %v", arch.SwiGLUAlpha, arch.SwiGLULimit)
 	case c.RoPE.empty() && c.Scaling.empty(): // Versions of transformers differ in what they then assume.
@@ -39,7 +40,8 @@ const maxExpertBytes = 1 << 27
 // An expertRows reads rows first, first+step and so on of one expert into dst, in GGUF's layout.
 type expertRows func(dst []byte, expert, first, step int64) error
 
-// addClampedExperts converts a tensor that holds all experts of a layer. Their gate and up projections alternate by row.
+// addClampedExperts converts a tensor that holds all experts of a layer. Their gate and up projections alternate by
+// row.
 func (t *translator) addClampedExperts(name string, s source) error {
 	stem, parts := strings.TrimSuffix(name, path.Ext(name)), []string{"down"}
 	in, out, experts := uint64(t.Hidden), uint64(t.Dim), uint64(t.Experts)
@@ -96,8 +98,8 @@ func (s source) transposed(dst []byte, expert, first, step int64) error {
 	return err
 }
 
-// mxfp4Rows joins blocks with their scales. A byte of a stored block has two adjacent elements, whereas in GGUF they are
-// half a block apart.
+// mxfp4Rows joins blocks with their scales. A byte of a stored block has two adjacent elements, whereas in GGUF they
+// are half a block apart.
 func mxfp4Rows(blocks, scales source) expertRows {
 	const half = kernel.Block / 2
 	return func(dst []byte, expert, first, step int64) error {

@@ -87,7 +87,8 @@ func (c *config) slidingLayers() []bool {
 
 // addLayers adds GGUF metadata, without the architecture in the keys.
 func (c *config) addLayers(values map[string]any) {
-	if values["attention.sliding_window"] = int64(0); c.hasWindow() {
+	values["attention.sliding_window"] = int64(0)
+	if c.hasWindow() {
 		values["attention.sliding_window"] = min(*c.Window, math.MaxInt32)
 		values["attention.sliding_window_pattern"] = periodOrList(c.slidingLayers())
 	}

@@ -75,7 +75,8 @@ func (h hostileFile) content() []byte {
 			b = append(b, chunk...)
 		}
 	}
-	if b = append(b, h.tail...); h.file != "model.safetensors" {
+	b = append(b, h.tail...)
+	if h.file != "model.safetensors" {
 		return b[8:]
 	}
 	binary.LittleEndian.PutUint64(b, uint64(len(b)-8))

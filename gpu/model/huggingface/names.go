@@ -91,7 +91,8 @@ var (
 	layerName = regexp.MustCompile(`^model\.layers\.(\d{1,5})\.(.+)$`)
 	// RoPE's frequencies are computed from the config, and text needs neither multi-token prediction nor an encoder of
 	// images or audio.
-	unneeded = regexp.MustCompile(`\.rotary_emb\.inv_freq$|^mtp\.|^model\.(mtp|visual|(vision|audio)_tower|embed_(vision|audio))\.`)
+	unneeded = regexp.MustCompile(
+		`\.rotary_emb\.inv_freq$|^mtp\.|^model\.(mtp|visual|(vision|audio)_tower|embed_(vision|audio))\.`)
 )
 
 var tensorName = regexp.MustCompile(
@@ -107,7 +108,8 @@ func (c *config) ggufName(original string) (name string, expert int, err error) 
 	if m == nil || ggufNames[m[2]+m[4]] == "" || m[3] != "" && (c.family.MixedLayers || c.family.ClampedExperts) {
 		return "", 0, fmt.Errorf("it is not part of a %s model", c.ModelType)
 	}
-	if name = ggufNames[m[2]+m[4]]; c.family.Norms != arch.PreNorm && m[4] == "post_attention_layernorm" {
+	name = ggufNames[m[2]+m[4]]
+	if c.family.Norms != arch.PreNorm && m[4] == "post_attention_layernorm" {
 		name = "post_attention_norm"
 	} else if name == "ffn_norm" {
 		name = cmp.Or(c.family.FFNNorm, name)

@@ -95,7 +95,8 @@ func (t *translator) addDeltaNet(name string, s source) error {
 		return fmt.Errorf("shape %d does not match linear_num_key_heads and linear_num_value_heads", s.Shape)
 	}
 	size := int64(s.Size) / (runs * run)
-	if t.file.Tensors[name] = s.Tensor; t.ValueHeads > t.KeyHeads {
+	t.file.Tensors[name] = s.Tensor
+	if t.ValueHeads > t.KeyHeads {
 		t.file.AddApart(name, s.Type, s.Shape, blockReader{size, runs * run, func(block int64) (io.ReaderAt, int64) {
 			if h := block%run - staying; h >= 0 {
 				block += h%t.KeyHeads*(t.ValueHeads/t.KeyHeads) + h/t.KeyHeads - h

@@ -22,15 +22,16 @@ func (b blockReader) ReadAt(p []byte, off int64) (n int, err error) {
 		r, start := b.locate(block)
 		want := int(min(int64(len(p)-n), b.size-within))
 		got, err := r.ReadAt(p[n:n+want], start+within)
-		if n += got; got < want {
+		n += got
+		if got < want {
 			return n, err
 		}
 	}
 	return n, nil
 }
 
-// A computedReader concatenates blocks of equal size that it computes on demand. Reading them in order computes each once,
-// and leaves none in memory.
+// A computedReader concatenates blocks of equal size that it computes on demand. Reading them in order computes each
+// once, and leaves none in memory.
 type computedReader struct {
 	size, count int64
 	compute     func(dst []byte, block int64) error

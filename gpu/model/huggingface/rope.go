@@ -56,7 +56,8 @@ func (r *rope) empty() bool { return reflect.ValueOf(*r).IsZero() }
 func (c *config) resolveRoPE() error {
 	r, whole := c.RoPE, 1.0
 	if !c.Scaling.empty() {
-		if r = c.Scaling; c.RoPE.Global != nil || c.RoPE.Window != nil {
+		r = c.Scaling
+		if c.RoPE.Global != nil || c.RoPE.Window != nil {
 			return errors.New("rope_scaling conflicts with rope_parameters for each kind of layer; keep one of them")
 		}
 	}
@@ -89,7 +90,8 @@ func (c *config) rotated() int64 { return int64(float64(c.Head) * *c.RoPE.Rotate
 func (c *config) checkRoPE() error {
 	switch r := c.RoPE; {
 	case !(*r.Rotated > 0 && *r.Rotated <= 1) || *r.Rotated < 1 && !c.family.PartialRoPE && r.Type != "proportional":
-		return errors.New("partial_rotary_factor must be 1, or between 0 and 1 for Phi-3, Qwen 3.5 or the rope_type proportional")
+		return errors.New(
+			"partial_rotary_factor must be 1, or between 0 and 1 for Phi-3, Qwen 3.5 or the rope_type proportional")
 	case r.Base <= 0:
 		return errors.New("rope_theta must be positive")
 	case r.Type != "default" && (*r.OriginalContext < 2 || *r.OriginalContext > maxDimension):
@@ -102,7 +104,8 @@ func (c *config) checkRoPE() error {
 
 func (c *config) checkRoPEScaling() error {
 	r, valid, needs := c.RoPE, true, ""
-	switch pairs := int(c.rotated() / 2); r.Type {
+	pairs := int(c.rotated() / 2)
+	switch r.Type {
 	case "default":
 	case "proportional":
 		valid, needs = c.family.MixedLayers && r.Factor >= 0, "Gemma 4, and no negative factor"
@@ -126,7 +129,8 @@ func (c *config) checkRoPEScaling() error {
 // addRoPE adds GGUF metadata, without the architecture in the keys.
 func (c *config) addRoPE(values map[string]any) {
 	r := c.RoPE
-	if values["rope.freq_base"], values["rope.dimension_count"] = r.Base, c.rotated(); c.WindowBase != nil {
+	values["rope.freq_base"], values["rope.dimension_count"] = r.Base, c.rotated()
+	if c.WindowBase != nil {
 		values["rope.freq_base_swa"] = *c.WindowBase
 	}
 	switch r.Type {
@@ -137,7 +141,8 @@ func (c *config) addRoPE(values map[string]any) {
 			values[truncate] = on
 		}
 		// GGUF's factor multiplies the default one, whereas those of config.json replace it.
-		if usual := arch.YaRNFactor(r.Factor); r.AttnFactor != nil {
+		usual := arch.YaRNFactor(r.Factor)
+		if r.AttnFactor != nil {
 			values["rope.scaling.attn_factor"] = *r.AttnFactor / usual
 		} else if r.MScale != 0 && r.MScaleAll != 0 {
 			values["rope.scaling.attn_factor"] = (1 + (usual-1)*r.MScale) / (1 + (usual-1)*r.MScaleAll) / usual

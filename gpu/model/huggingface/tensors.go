@@ -81,7 +81,8 @@ func (t *translator) addSource(r io.ReaderAt, shard int, h *safetensors.Header, 
 	if _, twice := t.sources[name][expert]; twice || t.count == maxTensors {
 		return 0, fmt.Errorf("it is a duplicate, or exceeds the limit of %d tensors", maxTensors)
 	}
-	if t.count++; t.sources[name] == nil {
+	t.count++
+	if t.sources[name] == nil {
 		t.sources[name] = map[int]source{}
 	}
 	slices.Reverse(x.Shape)

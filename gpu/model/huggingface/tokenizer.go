@@ -75,7 +75,9 @@ func addVocabulary(values map[string]any, t *tokenizerjson.File, n int64) error 
 		if int64(id) >= n {
 			return fmt.Errorf("token %.80q has ID %d, outside the vocabulary of %d", piece, id, n)
 		}
-		if pieces[id], kinds[id] = piece, normal; byteToken.MatchString(piece) && t.Model.ByteFallback {
+		pieces[id] = piece
+		kinds[id] = normal
+		if byteToken.MatchString(piece) && t.Model.ByteFallback {
 			kinds[id] = singleByte
 		}
 	}
@@ -83,7 +85,9 @@ func addVocabulary(values map[string]any, t *tokenizerjson.File, n int64) error 
 		if int64(a.ID) >= n { // Text-only Gemma 3 lists an image token for which it has no embedding.
 			continue
 		}
-		if pieces[a.ID], kinds[a.ID] = a.Content, userDefined; a.Content == t.Model.UnkToken {
+		pieces[a.ID] = a.Content
+		kinds[a.ID] = userDefined
+		if a.Content == t.Model.UnkToken {
 			kinds[a.ID], values["unknown_token_id"] = unknown, int64(a.ID)
 		} else if a.Special {
 			kinds[a.ID] = control
@@ -131,7 +135,8 @@ func addByteLevel(values map[string]any, t *tokenizerjson.File) error {
 		case s.Type == "Split":
 			patterns = append(patterns, s.Regex())
 		case s.Type == "ByteLevel" && !tokenizerjson.On(s.AddPrefixSpace):
-			if byteLevel = true; tokenizerjson.On(s.UseRegex) {
+			byteLevel = true
+			if tokenizerjson.On(s.UseRegex) {
 				patterns = append(patterns, subword.GPT2Pattern)
 			}
 		default:
@@ -146,7 +151,8 @@ func addByteLevel(values map[string]any, t *tokenizerjson.File) error {
 		merges[i] = m[0] + " " + m[1]
 	}
 	for name, p := range subword.PreTokenizers {
-		if !p.Alias && slices.Equal(p.Patterns, patterns) && (values["pre"] == nil || p.IgnoreMerges == t.Model.IgnoreMerges) {
+		isBetter := values["pre"] == nil || p.IgnoreMerges == t.Model.IgnoreMerges
+		if !p.Alias && slices.Equal(p.Patterns, patterns) && isBetter {
 			values["model"], values["pre"], values["merges"] = "gpt2", name, merges
 		}
 	}

@@ -148,7 +148,8 @@ func (m *Model) addTower(read ReadFunc) error {
 	}
 	err = cmp.Or(err, json.Unmarshal(b, &outer))
 	family, known := towerFamilies[outer.ModelType]
-	if m.config.multimodal = known; err != nil || !known || outer.Vision == nil {
+	m.config.multimodal = known
+	if err != nil || !known || outer.Vision == nil {
 		return err
 	}
 	p, err := readProcessor(read, family)
@@ -159,7 +160,8 @@ func (m *Model) addTower(read ReadFunc) error {
 	if err = overlay(&mm, commonTower, family.config, string(b)); err == nil {
 		m.config.tower, err = mm.tower(family.kind)
 	}
-	if c := m.config.tower; err == nil {
+	c := m.config.tower
+	if err == nil {
 		err = cmp.Or(p.apply(c), m.findImageTokens(read, c), c.Validate(), c.Store(m.values))
 	}
 	if err != nil {
@@ -168,8 +170,8 @@ func (m *Model) addTower(read ReadFunc) error {
 	return m.addProcessorTemplate(read)
 }
 
-// findImageTokens prefers the tokens that the tokenizer names for the ends of an image, because transformers' processors
-// write those whatever config.json says.
+// findImageTokens prefers the tokens that the tokenizer names for the ends of an image, because transformers'
+// processors write those whatever config.json says.
 func (m *Model) findImageTokens(read ReadFunc, c *vision.Config) error {
 	var named struct {
 		Begin tokenText `json:"boi_token"`
@@ -216,7 +218,8 @@ func (mm *multimodalConfig) tower(kind vision.Kind) (*vision.Config, error) {
 		merge, c.Positions, c.Epsilon, c.RoPEBase = v.Merge, root(v.Positions), 1e-6, base
 		c.Sections = cmp.Or(mm.Text.Scaling.Sections, mm.Text.RoPE.Sections, [3]int{11, 11, 10})
 	}
-	switch c.Processor.Cell = merge * v.Patch; {
+	c.Processor.Cell = merge * v.Patch
+	switch {
 	case v.Activation != "gelu_pytorch_tanh" && v.Activation != "gelu_new":
 		return nil, fmt.Errorf("hidden_act or hidden_activation of vision_config is %.40q, want gelu_pytorch_tanh",
 			v.Activation)

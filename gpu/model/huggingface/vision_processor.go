@@ -85,9 +85,13 @@ func readProcessor(read ReadFunc, family towerFamily) (*processorConfig, error) 
 // apply completes a tower's config.
 func (p *processorConfig) apply(c *vision.Config) error {
 	to, fits, keys := &c.Processor, false, ""
-	switch to.Filter = *cmp.Or(p.Filter, new(imageproc.Bilinear)); c.Kind {
+	to.Filter = *cmp.Or(p.Filter, new(imageproc.Bilinear))
+	switch c.Kind {
 	case vision.Idefics3:
-		if to.Method, to.Side, to.LongestEdge = imageproc.Square, p.Tile.Longest, p.Size.Longest; p.Splits {
+		to.Method = imageproc.Square
+		to.Side = p.Tile.Longest
+		to.LongestEdge = p.Size.Longest
+		if p.Splits {
 			to.Method = imageproc.Tiles
 		}
 		fits, keys = to.Side == c.Positions*c.Patch && p.Size.Area() == 0, "size or max_image_size"
@@ -103,7 +107,8 @@ func (p *processorConfig) apply(c *vision.Config) error {
 		to.MinPixels, to.MaxPixels = cmp.Or(p.MinPixels, p.Size.Shortest), cmp.Or(p.MaxPixels, p.Size.Longest)
 		fits, keys = p.Patch == c.Patch && p.Patch*p.Merge == to.Cell, "patch_size or merge_size"
 	}
-	switch p.normalization(c); {
+	p.normalization(c)
+	switch {
 	case !fits:
 		return fmt.Errorf("%s does not fit vision_config", keys)
 	case bool(!p.Resizes || p.PanAndScan):

@@ -62,7 +62,8 @@ func (t *translator) readTower(r *io.SectionReader, shard int, h *safetensors.He
 		if total += size; err == nil && (twice || total > uint64(r.Size()) || len(t.file.Tensors) >= maxTensors) {
 			err = fmt.Errorf("it repeats or overlaps another tensor, or exceeds the limit of %d", maxTensors)
 		}
-		if slices.Reverse(x.Shape); err == nil {
+		slices.Reverse(x.Shape)
+		if err == nil {
 			err = t.addTowerTensor(vision.Prefix+name, source{
 				Tensor: gguf.Tensor{Type: ggufTypes[x.DType], Shape: x.Shape, Offset: offset, Size: size, Split: shard},
 				data:   io.NewSectionReader(r, int64(offset), int64(size)),

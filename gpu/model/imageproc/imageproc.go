@@ -109,13 +109,15 @@ func (p Processor) Plan(s Size, lowDetail bool) (Plan, error) {
 		return plan, fmt.Errorf("the image has %d by %d pixels; crop it so that no side exceeds %d, or %d times the other",
 			s.Width, s.Height, maxSide, maxAspectRatio)
 	}
-	switch plan.View = (Size{p.Side, p.Side}); p.Method {
+	plan.View = Size{p.Side, p.Side}
+	switch p.Method {
 	case Fill:
 		plan.View = p.fill(s)
 	case Nearest:
 		plan.View = p.nearest(s)
 	}
-	if plan.First = plan.View; p.Side > 0 && p.LongestEdge > 0 {
+	plan.First = plan.View
+	if p.Side > 0 && p.LongestEdge > 0 {
 		plan.First = withLongestEdge(s, p.LongestEdge, 2)
 	}
 	if edge := max(plan.First.Width, plan.First.Height); p.Method == Tiles && !lowDetail && edge > p.Side {
@@ -177,7 +179,8 @@ func (p Plan) Count() int { return p.Grid.Area() + 1 }
 // Views returns the tiles row by row, and then the whole image. The argument may already have the size First.
 func (p Plan) Views(m Image) (views []Image) {
 	side := p.View.Width
-	if m = m.Resize(p.First, p.filter); p.Grid.Area() > 0 {
+	m = m.Resize(p.First, p.filter)
+	if p.Grid.Area() > 0 {
 		m = m.Resize(Size{p.Grid.Width * side, p.Grid.Height * side}, p.filter)
 	}
 	for i := range p.Grid.Area() {

@@ -17,7 +17,10 @@ func TestQuantizedLayersComputeInInt8WithTheSameBits(t *testing.T) {
 			{Name: "w", Type: typ, Shape: []int{k, n}, Data: random("w", k*n/4).Data},
 			{Name: "zeros", Type: typ, Shape: []int{n}, Data: random("z", n/4).Data}}
 		unfused, _ := open(t, floatGraph(prefix+"g = Mul f 1.0; p = Mul g both; y = Add p bias", weights...))
-		for _, code := range []string{prefix + "p = Mul f both; y = Add bias p", "y = com.microsoft.DynamicQuantizeMatMul x w scales zeros bias"} {
+		for _, code := range []string{
+			prefix + "p = Mul f both; y = Add bias p",
+			"y = com.microsoft.DynamicQuantizeMatMul x w scales zeros bias",
+		} {
 			for _, version := range []kernel.Version{kernel.BaseVersion, kernel.LatestVersion} {
 				d := newDevice(t)
 				s, err := load(t, floatGraph(code, weights...)).NewSessionFor(onnx.Target{Kernels: version}, d)
@@ -25,7 +28,8 @@ func TestQuantizedLayersComputeInInt8WithTheSameBits(t *testing.T) {
 					t.Fatal(err)
 				}
 				for _, x := range []onnx.Tensor{random("a", 2, 5, k), random("b", 2, 5, k), random("c", k)} {
-					if x.Name = "x"; !bytes.Equal(run(t, s, x)[0].Data, run(t, unfused, x)[0].Data) {
+					x.Name = "x"
+					if !bytes.Equal(run(t, s, x)[0].Data, run(t, unfused, x)[0].Data) {
 						t.Errorf("%v, version %d, shape %v: %s has other bits", typ, version, x.Shape, code)
 					}
 				}

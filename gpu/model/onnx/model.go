@@ -93,7 +93,8 @@ func Load(file File, external func(location string) (File, error)) (*Model, erro
 func infos(values []proto.ValueInfo) []Info {
 	list := make([]Info, len(values))
 	for i, v := range values {
-		if list[i] = (Info{Name: v.Name, Type: v.Type}); v.Shape != nil {
+		list[i] = Info{Name: v.Name, Type: v.Type}
+		if v.Shape != nil {
 			list[i].Shape = []int{}
 		}
 		for _, d := range v.Shape {
@@ -146,8 +147,8 @@ func (m *Model) checkOperators() error {
 	return nil
 }
 
-// Operators returns the sorted names of the runner's operators. Outside ONNX's own domain, a name has its domain and a dot in
-// front.
+// Operators returns the sorted names of the runner's operators. Outside ONNX's own domain, a name has its domain and a
+// dot in front.
 func Operators() []string { return ops.Names() }
 
 // HasState reports whether the model has variables, so that each run depends on the earlier ones, as in training.

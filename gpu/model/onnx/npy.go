@@ -146,7 +146,8 @@ func WriteNPYHeader(w io.Writer, t Tensor) error {
 	for _, d := range t.Shape {
 		shape += strconv.Itoa(d) + ", "
 	}
-	if shape = strings.TrimSuffix(shape, ", "); len(t.Shape) == 1 {
+	shape = strings.TrimSuffix(shape, ", ")
+	if len(t.Shape) == 1 {
 		shape += ","
 	}
 	text := fmt.Sprintf("{'descr': '%s%s', 'fortran_order': False, 'shape': (%s), }", order, npyTypes[t.Type], shape)

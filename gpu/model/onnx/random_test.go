@@ -22,7 +22,8 @@ func TestRandomOperatorsHaveTheirDistributions(t *testing.T) {
 		for _, v := range floats(t, run(t, s, vector(0, float32(math.Log(4))))[0]) {
 			mean, square = mean+float64(v)/40000, square+float64(v*v)/40000
 		}
-		if deviation := math.Sqrt(square - mean*mean); !(max(math.Abs(mean-want[0]), math.Abs(deviation-want[1])) < want[1]/40) {
+		deviation := math.Sqrt(square - mean*mean)
+		if !(max(math.Abs(mean-want[0]), math.Abs(deviation-want[1])) < want[1]/40) {
 			t.Errorf("%s: mean %.3f and deviation %.3f, want %.3f", code, mean, deviation, want)
 		}
 	}

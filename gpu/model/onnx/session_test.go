@@ -132,7 +132,8 @@ func TestWeightTypesAndExternalData(t *testing.T) {
 			g := floatGraph("f = Cast w to=1; y = Add f x", odd,
 				onnx.Tensor{Name: "w", Type: typ, Shape: w.Shape, Data: w.Bytes()})
 			direct := &inputDevice{device: newDevice(t), file: g.Model()}
-			if g.External = external; external != "" {
+			g.External = external
+			if external != "" {
 				direct.file = g.ExternalData()
 			}
 			for _, d := range []onnx.Device{newDevice(t), direct} {

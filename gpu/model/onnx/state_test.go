@@ -89,20 +89,23 @@ func TestMasksStayOnTheDevice(t *testing.T) {
 	s, d := open(t, floatGraph(`positive = aten.gt x 0.0 args=self|other; log = aten.log x args=self
 		y = aten.where positive log -7.0 args=condition|self|other`))
 	inf, nan := float32(math.Inf(1)), float32(math.NaN())
-	if y := floats(t, run(t, s, vector(1, 0, -1, inf, -inf, nan))[0]); !slices.Equal(y, []float32{0, -7, -7, inf, -7, -7}) ||
-		d.reads != 1 {
+	y := floats(t, run(t, s, vector(1, 0, -1, inf, -inf, nan))[0])
+	if !slices.Equal(y, []float32{0, -7, -7, inf, -7, -7}) || d.reads != 1 {
 		t.Errorf("y = %v with %d reads", y, d.reads)
 	}
 }
 
 func TestRandomNumbersFollowTheSeedAndTheStep(t *testing.T) {
-	s, _ := open(t, onnxtest.Graph{Inputs: onnxtest.Values(onnx.Int64, "seed"), Outputs: onnxtest.Values(onnx.Float32, "a", "b"),
-		Code: "a = aten.rand seed args=seed shape=[4] stream=1; b = aten.rand seed args=seed shape=[4] stream=2"})
+	s, _ := open(t, onnxtest.Graph{
+		Inputs: onnxtest.Values(onnx.Int64, "seed"), Outputs: onnxtest.Values(onnx.Float32, "a", "b"),
+		Code: "a = aten.rand seed args=seed shape=[4] stream=1; b = aten.rand seed args=seed shape=[4] stream=2",
+	})
 	var seen [][]float32
 	for i, seed := range [][]int64{{1, 1}, {1, 2}, {2, 1}, {1, 1}} {
 		for _, y := range run(t, s, onnx.FromInt64("seed", []int{2}, seed)) {
 			numbers := floats(t, y)
-			if repeats := slices.ContainsFunc(seen, func(x []float32) bool { return slices.Equal(x, numbers) }); repeats != (i == 3) {
+			repeats := slices.ContainsFunc(seen, func(x []float32) bool { return slices.Equal(x, numbers) })
+			if repeats != (i == 3) {
 				t.Errorf("run %d: %s = %v after %v", i, y.Name, numbers, seen)
 			}
 			seen = append(seen, numbers)

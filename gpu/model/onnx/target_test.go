@@ -92,7 +92,8 @@ func TestHalfMathUsesTheKernelsOfTheTensorCores(t *testing.T) {
 			if err := compare(have, want, 1e-5, 1e-5); err != nil {
 				t.Error(err)
 			}
-			if d.commands = kernel.HalfMath.Relax(d.commands); d.kernels() != tc.kernels {
+			d.commands = kernel.HalfMath.Relax(d.commands)
+			if d.kernels() != tc.kernels {
 				t.Errorf("kernels = %q, want %q", d.kernels(), tc.kernels)
 			}
 		})

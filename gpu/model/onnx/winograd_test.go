@@ -59,7 +59,8 @@ func TestWinogradAgreesWithDirectConvolution(t *testing.T) {
 			if used := slices.ContainsFunc(d.commands, isWinograd); used != tc.winograd || old.refusals > 1 {
 				t.Errorf("Winograd used: %v, want %v; the old node refused %d lists", used, tc.winograd, old.refusals)
 			}
-			if s.Close(); d.live != 0 {
+			s.Close()
+			if d.live != 0 {
 				t.Errorf("%d buffers remain after Close", d.live)
 			}
 		})

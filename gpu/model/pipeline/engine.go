@@ -120,7 +120,9 @@ func (e *Engine) run(r *request) {
 	var result protocol.Result
 	ev := &protocol.Event{ID: r.id, Kind: protocol.Stopped}
 	task, err := protocol.DecodeTask(r.task)
-	if r.task, r.final = nil, ev; err == nil {
+	r.task = nil
+	r.final = ev
+	if err == nil {
 		result, ev.Prompt, err = e.compute(task)
 	}
 	if ev.Text = protocol.EncodeResult(result); err == nil && len(ev.Text) > protocol.MaxTask {

@@ -209,7 +209,8 @@ func infos(values []onnx.Info) (list []TensorInfo) {
 
 func (m *Model) openSafetensors(open Opener) error {
 	c, err := ReadConfig(open)
-	switch m.Family = c.Family; {
+	m.Family = c.Family
+	switch {
 	case err != nil:
 		return err
 	case c.Family == "whisper":
@@ -304,7 +305,8 @@ func (m *Model) openONNX(open Opener) error {
 
 func (m *Model) openExportedText(open Opener) error {
 	c, err := ReadConfig(open)
-	if m.Family = cmp.Or(c.Family, m.Family); err != nil || c.Generates() {
+	m.Family = cmp.Or(c.Family, m.Family)
+	if err != nil || c.Generates() {
 		return err
 	}
 	s, err := readSentenceConfig(open, c)

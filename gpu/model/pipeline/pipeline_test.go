@@ -78,8 +78,10 @@ func with(files modeltest.Files, changes map[string]string) modeltest.Files {
 	for name, text := range changes {
 		if old, edited, ok := strings.Cut(text, " => "); ok {
 			files[name] = bytes.Replace(files[name], []byte(old), []byte(edited), 1)
-		} else if files[name] = []byte(text); text == "" {
+		} else if text == "" {
 			delete(files, name)
+		} else {
+			files[name] = []byte(text)
 		}
 	}
 	return files
@@ -104,7 +106,8 @@ func TestSettingsComeFromTheRepository(t *testing.T) {
 	if _, err := vectors(e, long); err == nil || !strings.Contains(err.Error(), "input 1 has 8 tokens") {
 		t.Errorf("got %v for a text above the limit", err)
 	}
-	if long.Texts.Truncate = true; !near(must(vectors(e, long))[1], want) {
+	long.Texts.Truncate = true
+	if !near(must(vectors(e, long))[1], want) {
 		t.Error("a truncated text differs from its beginning")
 	}
 }

@@ -29,7 +29,8 @@ func pool(mode string, states []float32, width int) []float32 {
 		for i, x := range row {
 			v[i] += weight * x
 		}
-		if total += weight; mode == "weightedmean" {
+		total += weight
+		if mode == "weightedmean" {
 			weight++
 		}
 	}

@@ -39,7 +39,9 @@ func (m *Model) openText(open Opener, s sentenceConfig, positions int) error {
 		return fmt.Errorf("the limit of %d tokens is out of range", m.MaxTokens)
 	}
 	if m.Task == Embedding {
-		if m.Pooling, m.Normalize = cmp.Or(m.Pooling, s.pooling), s.normalize; !slices.Contains(Poolings(), m.Pooling) {
+		m.Pooling = cmp.Or(m.Pooling, s.pooling)
+		m.Normalize = s.normalize
+		if !slices.Contains(Poolings(), m.Pooling) {
 			return fmt.Errorf("the pooling is %.40q, want one of %s", m.Pooling, strings.Join(Poolings(), ", "))
 		}
 	}

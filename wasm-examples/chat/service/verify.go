@@ -18,7 +18,8 @@ func verify(c *guest.PartialCheck, e *batching.Engine) {
 	for _, completion := range completions {
 		right, err := e.Verify(completion)
 		check(err)
-		if c.Report(right); !right {
+		c.Report(right)
+		if !right {
 			return
 		}
 	}

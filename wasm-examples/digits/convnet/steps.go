@@ -94,7 +94,8 @@ func (n *network) evaluate(from, to int) (r Result, err error) {
 		}
 		for i, p := range indices {
 			label, predicted := n.digits[p], predictions[4*i]
-			if r.Asked++; label == predicted {
+			r.Asked++
+			if label == predicted {
 				r.Right++
 			} else {
 				r.Mistaken[label][predicted]++

@@ -79,8 +79,8 @@ func (x *Index) question(text string) question {
 }
 
 const stopWords = "how what why when where which who whose whom does do did is are was were be been being can could " +
-	"should would will may might must has have had an the in of on at to and or not for from by with as it its this that these " +
-	"those there then than if so but about into between me my we you your they them their"
+	"should would will may might must has have had an the in of on at to and or not for from by with as it its " +
+	"this that these those there then than if so but about into between me my we you your they them their"
 
 // rank rescores the candidates using their exact terms, which removes the effect of hash collisions. It returns the
 // best k candidates that match at least one term. Each score is scaled by the fraction of the question's words that

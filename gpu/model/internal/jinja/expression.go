@@ -32,7 +32,8 @@ func evaluate(s *scope, all []expression) []any {
 // list calls item for each comma-separated element, and consumes the closing symbol.
 func (p *parser) list(end string, item func()) {
 	for !p.accept(end) {
-		if item(); !p.accept(",") {
+		item()
+		if !p.accept(",") {
 			p.expect(end)
 			return
 		}
@@ -176,7 +177,8 @@ func (p *parser) filter(operand expression) expression {
 
 func (p *parser) test(operand expression) expression {
 	name, arguments := p.name(), noArguments
-	if kind := p.tokens[0].kind; p.accept("(") {
+	kind := p.tokens[0].kind
+	if p.accept("(") {
 		arguments = p.arguments()
 	} else if kind != symbolToken && !p.at("else", "or", "and") || p.at("[", "{") {
 		one := p.postfix(p.primary())
@@ -193,7 +195,8 @@ func (p *parser) arguments() func(*scope) call {
 	var values []expression
 	p.list(")", func() {
 		name := ""
-		if t := p.tokens[0]; p.at("*", "**") {
+		t := p.tokens[0]
+		if p.at("*", "**") {
 			name = p.next().text
 		} else if t.kind == nameToken && p.accept(t.text, "=") {
 			name = t.text
@@ -254,7 +257,8 @@ func (p *parser) subscript(operand expression) expression {
 		}
 		colons++
 	}
-	if p.expect("]"); colons == 0 {
+	p.expect("]")
+	if colons == 0 {
 		return func(s *scope) any { return s.item(operand(s), parts[0](s)) }
 	}
 	return func(s *scope) any { return s.slice(operand(s), parts[0](s), parts[1](s), parts[2](s)) }

@@ -126,7 +126,8 @@ func (c call) indent(s string) string {
 	first, blank := truth(c.optional(1, "first", false)), truth(c.optional(2, "blank", false))
 	var b strings.Builder
 	for i, line := range splitLines(s+"\n", false) {
-		if c.step(1); i > 0 {
+		c.step(1)
+		if i > 0 {
 			c.write(&b, "\n")
 		}
 		if i == 0 && first || i > 0 && (blank || line != "") {
@@ -163,7 +164,8 @@ func (r *renderer) follow(v, path any) any {
 		return r.item(v, path)
 	}
 	for part := range strings.SplitSeq(text, ".") {
-		if r.step(1); part != "" && strings.TrimFunc(part, unicode.IsDigit) == "" {
+		r.step(1)
+		if part != "" && strings.TrimFunc(part, unicode.IsDigit) == "" {
 			v = r.item(v, parseNumber(part))
 		} else {
 			v = r.item(v, part)

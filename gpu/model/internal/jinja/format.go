@@ -182,7 +182,8 @@ func (p *printer) quote(s string) {
 	p.scan(s)
 	quote, short, letters := '"', "\n\r\t\b\f", "nrtbf"
 	if !p.json {
-		if short = short[:3]; !strings.Contains(s, "'") || strings.Contains(s, `"`) {
+		short = short[:3]
+		if !strings.Contains(s, "'") || strings.Contains(s, `"`) {
 			quote = '\''
 		}
 	}

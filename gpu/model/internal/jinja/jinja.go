@@ -115,7 +115,8 @@ func (r *renderer) created(v any) any {
 }
 
 func (r *renderer) write(b *strings.Builder, text string) {
-	if r.allocate(len(text)); b.Len()+len(text) > maxString {
+	r.allocate(len(text))
+	if b.Len()+len(text) > maxString {
 		fail("%w: the output is longer than %d MiB", ErrLimit, maxString>>20)
 	}
 	b.WriteString(text)

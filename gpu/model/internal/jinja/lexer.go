@@ -51,7 +51,9 @@ func lex(source string) []token {
 }
 
 func (l *lexer) take(n int) (taken string) {
-	if taken, l.rest = l.rest[:n], l.rest[n:]; n > 0 {
+	taken = l.rest[:n]
+	l.rest = l.rest[n:]
+	if n > 0 {
 		l.line, l.atLineStart = l.line+strings.Count(taken, "\n"), taken[n-1] == '\n'
 	}
 	return taken
@@ -129,7 +131,8 @@ func (l *lexer) trimAfterTag(content string, isBlock bool) {
 func (l *lexer) tag(open, end string) {
 	l.emit(symbolToken, open)
 	for braces := 0; ; {
-		if l.skipSpace(); l.rest == "" {
+		l.skipSpace()
+		if l.rest == "" {
 			fail("line %d: %s is not closed", l.line, open)
 		}
 		for _, sign := range []string{"", "-", "+"} {

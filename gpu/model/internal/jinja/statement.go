@@ -165,7 +165,8 @@ func (p *parser) ifTag() statement {
 	}
 	return func(s *scope) flow {
 		for i, condition := range conditions {
-			if s.step(1); truth(condition(s)) {
+			s.step(1)
+			if truth(condition(s)) {
 				return bodies[i](s)
 			}
 		}
@@ -275,7 +276,8 @@ func (p *parser) forTag() statement {
 	p.loops++
 	body, end := p.block("else", "endfor")
 	p.loops--
-	if f.body = body; end == "else" {
+	f.body = body
+	if end == "else" {
 		f.otherwise, _ = p.block("endfor")
 	}
 	return func(s *scope) flow { return f.run(s, items(s), 0) }
@@ -283,7 +285,8 @@ func (p *parser) forTag() statement {
 
 func (f *forLoop) run(s *scope, iterable any, depth int) flow {
 	l := &loop{depth: depth, rest: s.iterate(iterable), passes: func(item any) bool {
-		if s.step(1); f.condition == nil {
+		s.step(1)
+		if f.condition == nil {
 			return true
 		}
 		inner := s.child()
@@ -299,7 +302,8 @@ func (f *forLoop) run(s *scope, iterable any, depth int) flow {
 	for ; l.has(l.index); l.index++ {
 		inner := s.child()
 		inner.set("loop", l)
-		if f.assign(inner, l.items[l.index]); f.body(inner) == breakLoop {
+		f.assign(inner, l.items[l.index])
+		if f.body(inner) == breakLoop {
 			break
 		}
 	}
@@ -322,7 +326,8 @@ type loop struct {
 func (l *loop) has(index int) bool {
 	for len(l.items) <= index && len(l.rest) > 0 {
 		item := l.rest[0]
-		if l.rest = l.rest[1:]; l.passes(item) {
+		l.rest = l.rest[1:]
+		if l.passes(item) {
 			l.items = append(l.items, item)
 		}
 	}

@@ -68,7 +68,8 @@ func (r *renderer) update(d *dict, from any) {
 	}
 	for _, item := range r.iterate(from) {
 		pair := r.iterate(item)
-		if r.allocate(2 * elementSize); len(pair) != 2 {
+		r.allocate(2 * elementSize)
+		if len(pair) != 2 {
 			fail("a dictionary needs pairs of a key and a value")
 		}
 		r.scan(pair[0])

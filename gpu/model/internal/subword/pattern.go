@@ -37,7 +37,8 @@ func Compile(source string) (*Pattern, error) {
 		return nil, fmt.Errorf("a pattern of %d bytes exceeds the limit of %d", len(source), maxPatternBytes)
 	}
 	body, spaceRuns := strings.CutSuffix(source, SpaceRuns)
-	if body = translate(body); spaceRuns {
+	body = translate(body)
+	if spaceRuns {
 		body = `^(?:` + body + `)`
 	}
 	re, err := regexp.Compile(body)

@@ -73,7 +73,8 @@ func (s *Stage) UnmarshalJSON(b []byte) error {
 	if err := json.Unmarshal(b, &step); err != nil || step == nil {
 		return err
 	}
-	if s.add(step); len(*s) > maxSteps {
+	s.add(step)
+	if len(*s) > maxSteps {
 		return fmt.Errorf("a stage of %d steps exceeds the limit of %d", len(*s), maxSteps)
 	}
 	return nil

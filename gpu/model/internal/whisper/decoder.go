@@ -88,7 +88,8 @@ func (m *Model) newDecoder(dev tensor.InputDevice) (*decoder, error) {
 		positions: l.load(prefix+"embed_positions.weight", c.Targets, c.Width),
 		norm:      l.affine(prefix+"layer_norm", c.Width),
 	}
-	if d.output = d.tokens; m.checkpoint.Has("proj_out.weight") {
+	d.output = d.tokens
+	if m.checkpoint.Has("proj_out.weight") {
 		d.output = l.load("proj_out.weight", c.Vocab, c.Width)
 	}
 	for i := range c.DecoderLayers {

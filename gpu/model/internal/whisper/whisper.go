@@ -105,7 +105,8 @@ func (s *Session) Transcribe(q protocol.Speech) (protocol.Transcript, error) {
 			break
 		}
 	}
-	if t.Samples = len(q.PCM) / 2; isSilent(t) {
+	t.Samples = len(q.PCM) / 2
+	if isSilent(t) {
 		return t, nil
 	}
 	return t, s.split(&t, tokens)
@@ -164,7 +165,8 @@ func (s *Session) detect(q protocol.Speech, context []int32) (t protocol.Transcr
 		}
 		token = names[argmax(scores)]
 	}
-	if t.Language = strings.Trim(token, "<|>"); q.Translate {
+	t.Language = strings.Trim(token, "<|>")
+	if q.Translate {
 		task = "translate"
 	}
 	return t, append(prompt, s.Languages[token], s.Tasks[task]), nil
@@ -182,7 +184,8 @@ func (s *Session) decode(t *protocol.Transcript, prompt []int32) (tokens []int32
 		s.constrain(logits, tokens)
 		token := sample(logits, t.Temperature, rng)
 		logprob += float64(logits[token]) - logSumExp(logits)
-		if t.Generated++; token == s.End {
+		t.Generated++
+		if token == s.End {
 			break
 		}
 		tokens, position, next = append(tokens, token), position+len(next), []int32{token}

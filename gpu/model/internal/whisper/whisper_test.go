@@ -110,7 +110,8 @@ func TestTimestampRules(t *testing.T) {
 	}
 	logits := make([]float32, timestamp+positions+1)
 	logits[letterA] = 5 // The timestamps are less probable one by one, but not together.
-	if v.constrain(logits, []int32{timestamp, letterA}); argmax(logits) != timestamp+1 {
+	v.constrain(logits, []int32{timestamp, letterA})
+	if argmax(logits) != timestamp+1 {
 		t.Errorf("got token %d, want the first timestamp that is allowed", argmax(logits))
 	}
 }

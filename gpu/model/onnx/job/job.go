@@ -155,7 +155,8 @@ func (j *Job) list(paths []string) error {
 		if len(j.inputs) == 0 || j.inputs[len(j.inputs)-1].name != name {
 			j.inputs = append(j.inputs, input{name: name})
 		}
-		if in := &j.inputs[len(j.inputs)-1]; inDirectory && strings.HasSuffix(sample, ".npy") {
+		in := &j.inputs[len(j.inputs)-1]
+		if inDirectory && strings.HasSuffix(sample, ".npy") {
 			in.samples, j.Samples = append(in.samples, sample), append(j.Samples, sample)
 		} else if inDirectory && in.samples == nil {
 			in.samples = []string{}

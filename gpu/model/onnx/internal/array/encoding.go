@@ -26,7 +26,8 @@ func Decode(t Type, shape []int, data []byte) *Array {
 		return a
 	}
 	for i := range n {
-		switch b := data[i*size:]; size {
+		b := data[i*size:]
+		switch size {
 		case 1:
 			a.SetBits(i, uint64(b[0]))
 		case 2:

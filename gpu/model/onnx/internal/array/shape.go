@@ -21,7 +21,8 @@ func Count(shape []int) int {
 		if d < 0 {
 			abort.Errorf("shape %v has a negative dimension", shape)
 		}
-		if n, nonzero = n*d, nonzero*max(d, 1); d > math.MaxInt32 || nonzero > math.MaxInt32 {
+		n, nonzero = n*d, nonzero*max(d, 1)
+		if d > math.MaxInt32 || nonzero > math.MaxInt32 {
 			abort.Errorf("shape %v has more than 2^31-1 elements", shape)
 		}
 	}

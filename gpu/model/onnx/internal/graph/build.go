@@ -156,7 +156,8 @@ func (s *scope) sort(nodes []*Node) (sorted []*Node) {
 	}
 	for len(stack) > 0 {
 		top := stack[len(stack)-1]
-		if top.open = true; len(top.unvisited) == 0 {
+		top.open = true
+		if len(top.unvisited) == 0 {
 			if !top.done {
 				sorted = append(sorted, top.node)
 			}
@@ -164,7 +165,8 @@ func (s *scope) sort(nodes []*Node) (sorted []*Node) {
 			continue
 		}
 		v := top.unvisited[0]
-		if top.unvisited = top.unvisited[1:]; v < s.base || producer[v-s.base] == nil {
+		top.unvisited = top.unvisited[1:]
+		if v < s.base || producer[v-s.base] == nil {
 			continue
 		}
 		next := producer[v-s.base]

@@ -42,7 +42,8 @@ func (g *Graph) Fuse(vars int, c Constants, residuals bool) *Graph {
 	m := &matcher{Constants: c, producer: make([]*Node, vars)}
 	g = g.bypassIdentities(vars, c)
 	// Epilogues come second, because they need the exact number of readers after the other fusions.
-	for _, rules := range [][]rule{slices.Concat(m.activations(), m.norms(), m.attention(), m.quantized()), m.epilogues(residuals)} {
+	patterns := slices.Concat(m.activations(), m.norms(), m.attention(), m.quantized())
+	for _, rules := range [][]rule{patterns, m.epilogues(residuals)} {
 		g, m.uses = g.Prune(vars)
 		for i, n := range g.Nodes {
 			if n.Out[0] == 0 {
@@ -147,11 +148,13 @@ func (m *matcher) quantized() []rule {
 	output := func(i int) pattern {
 		return func(v Var) bool { return v != 0 && len(quantize.Out) == 3 && quantize.Out[i] == v }
 	}
-	integers := m.node(&product, m.op("MatMulInteger", m.node(&quantize, m.op("DynamicQuantizeLinear")), bind(new(Var)), output(2)))
+	input := m.node(&quantize, m.op("DynamicQuantizeLinear"))
+	integers := m.node(&product, m.op("MatMulInteger", input, bind(new(Var)), output(2)))
 	toFloat := func(v Var) bool { return array.Type(m.producer[v].Int("to", 0)) == array.Float32 }
+	floats := both(m.once(m.op("Cast", m.once(integers))), toFloat)
 	lacksBias := func(Var) bool { return layer.Op == QuantizedLinear && layer.Input(6) == 0 }
 	return []rule{
-		{m.op("Mul", both(m.once(m.op("Cast", m.once(integers))), toFloat), m.op("Mul", output(1), bind(&scale))), func() Node {
+		{m.op("Mul", floats, m.op("Mul", output(1), bind(&scale))), func() Node {
 			return Node{Op: QuantizedLinear,
 				In: []Var{quantize.Input(0), quantize.Out[1], quantize.Out[2], product.In[1], scale, product.Input(3)}}
 		}},

@@ -50,7 +50,9 @@ func (a *arena) alloc(size uint64) block {
 	}
 	h := &a.holes[best]
 	b := block{h.buffer, h.offset, size}
-	if h.offset, h.size = h.offset+size, h.size-size; h.size == 0 {
+	h.offset += size
+	h.size -= size
+	if h.size == 0 {
 		a.holes = slices.Delete(a.holes, best, best+1)
 	}
 	a.used += size

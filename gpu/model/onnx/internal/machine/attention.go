@@ -29,7 +29,8 @@ func (m *Machine) Flash(q, k, v *Value, scale float32) *Value {
 	q = q.Move(-2, 0)
 	m.bind(&c, []*Value{q, k.Move(-2, 0), v.Move(-2, 0)})
 	out, rows := m.Empty(q.Type, q.Shape...), flashRows(k)
-	if c.Dst = m.operand(out); rows < queries {
+	c.Dst = m.operand(out)
+	if rows < queries {
 		rows -= rows % kernel.FlashQueries
 	}
 	for at := 0; at < queries; at += rows {

@@ -6,22 +6,23 @@ import (
 	"idlemesh/gpu/kernel"
 )
 
-// The functions in this file turn convolutions and their gradients into matmuls, with the im2col and col2im kernels. Each
-// takes the Conv2D command of the forward pass, and dense tensors whose first two axes are images and channels.
+// The functions in this file turn convolutions and their gradients into matmuls, with the im2col and col2im kernels.
+// Each takes the Conv2D command of the forward pass, and dense tensors whose first two axes are images and channels.
 
-// summedLen bounds the elements of the matrices of one part of a filter gradient. The parts decide the order of its sum,
-// so unlike TileLen this is the same for every target.
+// summedLen bounds the elements of the matrices of one part of a filter gradient. The parts decide the order of its
+// sum, so unlike TileLen this is the same for every target.
 const summedLen = 1 << 21
 
-// Parts divides n items of the given length evenly into ranges of about limit elements, and yields the start and the count
-// of each. Values that the loop's body creates last only for their iteration.
+// Parts divides n items of the given length evenly into ranges of about limit elements, and yields the start and the
+// count of each. Values that the loop's body creates last only for their iteration.
 func (m *Machine) Parts(n, length, limit int) iter.Seq2[int, int] {
 	return func(yield func(int, int) bool) {
 		most := max(1, limit/max(length, 1))
 		for i, parts := 0, (n+most-1)/most; i < parts; i++ {
 			mark := m.Mark()
 			more := yield(i*n/parts, (i+1)*n/parts-i*n/parts)
-			if m.Collect(mark); !more {
+			m.Collect(mark)
+			if !more {
 				return
 			}
 		}
@@ -57,7 +58,8 @@ func (m *Machine) byChannel(c *kernel.Command, images *Value) *Value {
 	return m.inGroups(c, images.Move(0, 1), images.Len()/images.Dim(1))
 }
 
-// ConvOfBatch has the bits of Conv2D without a bias. Its matmuls span several images, which is faster if they are small.
+// ConvOfBatch has the bits of Conv2D without a bias. Its matmuls span several images, which is faster if they are
+// small.
 func (m *Machine) ConvOfBatch(c kernel.Command, shape []int, x, filters *Value) *Value {
 	taps, windows := windowSizes(c.Params)
 	images, n := int(c.M), int(c.N)

@@ -9,8 +9,9 @@ import (
 	"idlemesh/gpu/model/onnx/internal/array"
 )
 
-// With Machine.KeepsHalves, a large float16 or bfloat16 weight stays in its 16 bits on the device. An operator that needs
-// it as float32 gets a copy in the arena, which lasts until the operator ends. Widening is exact, so no result changes.
+// With Machine.KeepsHalves, a large float16 or bfloat16 weight stays in its 16 bits on the device. An operator that
+// needs it as float32 gets a copy in the arena, which lasts until the operator ends. Widening is exact, so no result
+// changes.
 
 const (
 	minHalfLen = 1 << 16 // A smaller weight saves too little memory for a command at each use.

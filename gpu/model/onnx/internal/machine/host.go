@@ -57,7 +57,8 @@ func (m *Machine) Compute(f func(in []*array.Array) []*array.Array, operands ...
 		m.work += hostByteWork * v.store.hostBytes
 		v.store.guessed = guessed
 		v.store.heavy = v.store.heavy || heavy && a.Type.IsFloat()
-		if results = append(results, v); variable {
+		results = append(results, v)
+		if variable {
 			v.store.variable = true
 			m.setVariable(v.store, a)
 		}

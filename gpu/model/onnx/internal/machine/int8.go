@@ -8,8 +8,8 @@ import (
 	"idlemesh/gpu/model/onnx/internal/array"
 )
 
-// A QuantizedLayer is a linear layer with a matrix of 8-bit weights. The other tensors have one element, or one for each
-// column, and Zero and Bias may be nil.
+// A QuantizedLayer is a linear layer with a matrix of 8-bit weights. The other tensors have one element, or one for
+// each column, and Zero and Bias may be nil.
 type QuantizedLayer struct{ Weights, Scale, Zero, Bias *Value }
 
 // A packedLayer holds the operands B and C of the gemm_affine kernel for a layer.
@@ -29,7 +29,8 @@ func (m *Machine) SuitsInt8(x *Value, l QuantizedLayer) bool {
 		return v == nil || v.IsTensor() && v.store.constant && (v.store.host != nil || v.store.weight != nil) &&
 			v.Rank() <= 1 && (v.Len() == 1 || v.Len() == n)
 	}
-	return w.store.weight != nil && w.isDense() && w.Len() == w.store.len && (w.Type == array.Int8 || w.Type == array.Uint8) &&
+	return w.store.weight != nil && w.isDense() && w.Len() == w.store.len &&
+		(w.Type == array.Int8 || w.Type == array.Uint8) &&
 		x.Dim(-1) == k && k%kernel.PanelDepth == 0 && k <= kernel.MaxAffineDepth && n > 0 && n%kernel.PanelColumns == 0 &&
 		fits(l.Scale) && fits(l.Zero) && fits(l.Bias)
 }
@@ -86,7 +87,8 @@ func (m *Machine) pack(l QuantizedLayer) packedLayer {
 	return p
 }
 
-// layerTable returns the scale, the bias and the shifted zero point of each column. The last travel as the bits of floats.
+// layerTable returns the scale, the bias and the shifted zero point of each column. The last travel as the bits of
+// floats.
 func (m *Machine) layerTable(l QuantizedLayer, shift float32) *array.Array {
 	n := l.Weights.Dim(1)
 	row := func(v *Value) []float32 {

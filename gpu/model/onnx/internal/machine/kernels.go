@@ -16,7 +16,8 @@ func params(f kernel.Function, p, q float32) [10]uint32 {
 func (m *Machine) Launch(c kernel.Command, shape []int, operands ...*Value) *Value {
 	m.bind(&c, operands)
 	out := m.Empty(operands[0].Type, shape...)
-	if c.Dst = m.operand(out); out.Len() > 0 {
+	c.Dst = m.operand(out)
+	if out.Len() > 0 {
 		m.emit(c)
 	}
 	return out
@@ -40,7 +41,8 @@ func (m *Machine) InPlace(c kernel.Command, x *Value, others ...*Value) *Value {
 		x = x.Keep()
 	}
 	out := m.overwrite(x)
-	if c.Dst = m.operand(out); out.Len() > 0 {
+	c.Dst = m.operand(out)
+	if out.Len() > 0 {
 		m.emit(c)
 	}
 	return out
@@ -158,8 +160,8 @@ func (m *Machine) Softmax(op kernel.Op, x *Value) *Value {
 	return m.InPlace(command, x)
 }
 
-// Periodic applies the kernel's sine or cosine, which is NaN beyond 2^20. Only if a result is NaN does the module download
-// the tensor and compute that element with exact. It does not even look if x has a bound well below that.
+// Periodic applies the kernel's sine or cosine, which is NaN beyond 2^20. Only if a result is NaN does the module
+// download the tensor and compute that element with exact. It does not even look if x has a bound well below that.
 func (m *Machine) Periodic(f kernel.Function, exact func(float64) float64, x *Value) *Value {
 	const safe = 1 << 19
 	largest := x.bound()

@@ -12,7 +12,8 @@ import (
 // Empty returns a dense tensor on the device whose elements are undefined.
 func (m *Machine) Empty(t array.Type, shape ...int) *Value {
 	v := newValue(t, shape, m.newStorage(storage{heavy: true, variable: !m.folding}))
-	if size := 4 * uint64(v.store.len); m.folding {
+	size := 4 * uint64(v.store.len)
+	if m.folding {
 		v.store.block = m.newBuffer(size)
 	} else {
 		v.store.block = m.arena.alloc(size)
@@ -121,7 +122,8 @@ func (m *Machine) strided(f kernel.Function, a, b *Value) *Value {
 	c := kernel.Command{Op: kernel.Binary, Params: [10]uint32{kernel.BinaryFunction: f}}
 	for i, size := range [...]*uint32{&c.M, &c.N, &c.K, &c.L} {
 		*size = uint32(shape[outer+i])
-		c.Params[kernel.BinaryStridesA+i], c.Params[kernel.BinaryStridesB+i] = uint32(strides[0][outer+i]), uint32(strides[1][outer+i])
+		c.Params[kernel.BinaryStridesA+i] = uint32(strides[0][outer+i])
+		c.Params[kernel.BinaryStridesB+i] = uint32(strides[1][outer+i])
 	}
 	for _, index := range array.Indices(shape[:outer]) {
 		c.A, c.B = m.element(a, index, strides[0]), m.element(b, index, strides[1])
@@ -235,8 +237,8 @@ func (m *Machine) rowNumbers(indices *Value, size int) kernel.Operand {
 	return numbers
 }
 
-// SumRows returns a table of the given size, whose row i is the sum of the rows that have the index i. It is the gradient of
-// Gather along the first axis.
+// SumRows returns a table of the given size, whose row i is the sum of the rows that have the index i. It is the
+// gradient of Gather along the first axis.
 func (m *Machine) SumRows(rows, indices *Value, size int) *Value {
 	out := m.Zeros(rows.Type, append([]int{size}, rows.Shape[indices.Rank():]...)...)
 	if rows.Len() > 0 {

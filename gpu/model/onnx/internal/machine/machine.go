@@ -126,7 +126,9 @@ func (m *Machine) Collect(mark int) {
 		if s.refs > 0 {
 			continue
 		}
-		if m.hostBytes, s.hostBytes = m.hostBytes-s.hostBytes, 0; s.block.buffer == 0 {
+		m.hostBytes -= s.hostBytes
+		s.hostBytes = 0
+		if s.block.buffer == 0 {
 			continue
 		}
 		if s.constant {

@@ -14,7 +14,8 @@ func TestOnlyLiveHostTensorsCountTowardsTheLimit(t *testing.T) {
 		return abort.Catch(func() {
 			for range maxHostBytes/(8*a.Len()) + 1 {
 				mark := m.Mark()
-				if m.Static(a); collect {
+				m.Static(a)
+				if collect {
 					m.Collect(mark)
 				}
 			}

@@ -2,8 +2,9 @@ package machine
 
 import "math"
 
-// Periodic must wait for the device unless it knows that its angles are small. Those of rotary and sinusoidal embeddings
-// are products of positions and frequencies, both of which the host has. Such products therefore carry a bound.
+// Periodic must wait for the device unless it knows that its angles are small. Those of rotary and sinusoidal
+// embeddings are products of positions and frequencies, both of which the host has. Such products therefore carry a
+// bound.
 
 // maxBoundedLen is the most elements that the host scans for a bound.
 const maxBoundedLen = 1 << 16

@@ -46,7 +46,8 @@ func (m *Machine) Matrix(v *Value) *Value {
 	return m.Dense(v)
 }
 
-// Stack returns the matrices of v, or a copy of them, with one stride between them, so that one command covers them all.
+// Stack returns the matrices of v, or a copy of them, with one stride between them, so that one command covers them
+// all.
 func (m *Machine) Stack(v *Value) *Value {
 	if batch, _ := array.Coalesce(v.Shape[:v.Rank()-2], v.strides); len(batch) == 1 {
 		return v
@@ -104,8 +105,8 @@ func (m *Machine) MatMulInto(dst, a, b *Value, e Epilogue) {
 	}
 }
 
-// matMulInHalves splits a product that is too large for one command. Each part reads all of one operand, so it splits the
-// longer side. A CPU can prepack only a whole row-major b of limited width, which therefore stays in one piece.
+// matMulInHalves splits a product that is too large for one command. Each part reads all of one operand, so it splits
+// the longer side. A CPU can prepack only a whole row-major b of limited width, which therefore stays in one piece.
 func (m *Machine) matMulInHalves(dst, a, b *Value, e Epilogue) {
 	const maxPrepackedColumns = 1 << 13
 	m.operand(a) // All parts share one float32 copy of a 16-bit weight.
@@ -144,14 +145,16 @@ func (m *Machine) gemm(dst, a, b *Value, e Epilogue) kernel.Command {
 		M: uint32(dst.Dim(-2)), N: uint32(dst.Dim(-1)), K: uint32(a.Dim(-1))}
 	for i, v := range [...]*Value{a, b, dst} {
 		ld, transposed, _ := v.leadingDimension()
-		if c.Params[kernel.GemmLeadA+i] = uint32(ld); transposed {
+		c.Params[kernel.GemmLeadA+i] = uint32(ld)
+		if transposed {
 			c.Flags |= [...]uint16{kernel.TransA, kernel.TransB}[i]
 		}
 	}
 	if e.Accumulate {
 		c.Params[kernel.GemmBeta] = math.Float32bits(1)
 	}
-	if c.Params[kernel.GemmAlpha] = math.Float32bits(e.Alpha); e.Bias != nil {
+	c.Params[kernel.GemmAlpha] = math.Float32bits(e.Alpha)
+	if e.Bias != nil {
 		c.C = m.operand(m.Dense(e.Bias))
 	}
 	return c

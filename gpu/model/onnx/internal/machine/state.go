@@ -23,7 +23,8 @@ func (m *Machine) Variable(name string, initial *Value) *Value {
 		return m.variables[i].value
 	}
 	n, from := initial.Len(), initial.store
-	v := newValue(initial.Type, initial.Shape, &storage{heavy: true, variable: true, refs: 1, block: m.newBuffer(4 * uint64(n))})
+	store := &storage{heavy: true, variable: true, refs: 1, block: m.newBuffer(4 * uint64(n))}
+	v := newValue(initial.Type, initial.Shape, store)
 	switch {
 	case !from.constant || n == 0:
 		abort.Errorf("variable %q needs a constant with elements as its initial value", name)
@@ -34,7 +35,8 @@ func (m *Machine) Variable(name string, initial *Value) *Value {
 		abort.Errorf("variable %q needs a whole tensor as its initial value", name)
 	case from.weight != nil:
 		loaded := m.loadWeight(from.weight) // Its buffer may be read-only.
-		m.submit(kernel.Command{Op: kernel.Copy, Dst: m.operand(v), A: kernel.Operand{Buffer: loaded.buffer}, M: 1, N: uint32(n)})
+		from := kernel.Operand{Buffer: loaded.buffer}
+		m.submit(kernel.Command{Op: kernel.Copy, Dst: m.operand(v), A: from, M: 1, N: uint32(n)})
 		m.freeBuffer(loaded.buffer)
 	default:
 		m.upload(v.store.block, m.Read(initial))
@@ -46,8 +48,8 @@ func (m *Machine) Variable(name string, initial *Value) *Value {
 // Variables lists the variables in the order of their first use.
 func (m *Machine) Variables() []Variable { return m.variables }
 
-// Export downloads a variable's elements between two runs. It first frees the memory of intermediate results, which on a
-// CPU would add to that of the copies. The next run is therefore traced again.
+// Export downloads a variable's elements between two runs. It first frees the memory of intermediate results, which on
+// a CPU would add to that of the copies. The next run is therefore traced again.
 func (m *Machine) Export(v Variable) *array.Array {
 	m.forgetPlans()
 	return m.reader(v.value.store.block, 0, v.value.Shape)().Cast(v.value.Type)
@@ -194,6 +196,8 @@ func (m *Machine) RandomFromInputs(distribution kernel.Function, shape []int, se
 		}, m.inputs...)
 	}
 	return m.Random(distribution, shape, Patch{From: m.inputHash, Set: func(c *kernel.Command, hash *array.Array) {
-		c.Params[kernel.RNGSeed], c.Params[kernel.RNGSeedHigh], c.Params[kernel.RNGCounterHigh] = seed, uint32(hash.I[0]), stream
+		c.Params[kernel.RNGSeed] = seed
+		c.Params[kernel.RNGSeedHigh] = uint32(hash.I[0])
+		c.Params[kernel.RNGCounterHigh] = stream
 	}})
 }

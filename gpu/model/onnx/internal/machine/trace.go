@@ -32,7 +32,9 @@ func (m *Machine) step(bytes int, do func()) {
 
 func (m *Machine) record(bytes int, do func()) {
 	if p := m.plan; p != nil {
-		if p.steps, p.bytes = append(p.steps, do), p.bytes+bytes+stepBytes; p.bytes > maxPlanBytes {
+		p.steps = append(p.steps, do)
+		p.bytes = p.bytes + bytes + stepBytes
+		if p.bytes > maxPlanBytes {
 			m.plan = nil
 		}
 	}
@@ -95,7 +97,8 @@ func (m *Machine) Run(inputs []*array.Array, trace func(inputs []*Value) []*Valu
 		read := m.exporter(v)
 		m.step(staticBytes(v), func() { p.results = append(p.results, read()) })
 	}
-	if m.flush(); m.plan != nil {
+	m.flush()
+	if m.plan != nil {
 		m.keep(p)
 	}
 	m.plan, m.unused = nil, nil
@@ -129,7 +132,8 @@ func (p *plan) replay(inputs []*array.Array) (results []*array.Array, ok bool) {
 		p.inputs[i].store.host = a
 	}
 	for _, step := range p.steps {
-		if step(); p.diverged {
+		step()
+		if p.diverged {
 			p.steps = nil
 			break
 		}

@@ -210,7 +210,8 @@ func (v *Value) reshaped(shape []int) *Value {
 			return nil
 		}
 		dims[group] /= d
-		if strides[i] = dims[group] * merged[0][group]; dims[group] == 1 {
+		strides[i] = dims[group] * merged[0][group]
+		if dims[group] == 1 {
 			group++
 		}
 	}

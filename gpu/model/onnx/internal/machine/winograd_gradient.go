@@ -7,8 +7,8 @@ import (
 	"idlemesh/gpu/model/onnx/internal/array"
 )
 
-// Training uses Winograd's algorithm only for gradients, which are linear in its rounding errors. In the forward pass these
-// errors would flip ReLUs near zero, and each flip changes a gradient by far more.
+// Training uses Winograd's algorithm only for gradients, which are linear in its rounding errors. In the forward pass
+// these errors would flip ReLUs near zero, and each flip changes a gradient by far more.
 
 // minGradientTiles is the number of tiles that pays for transforming the filters in every step.
 const minGradientTiles = 48
@@ -31,7 +31,9 @@ func (m *Machine) bases() *winogradBases {
 		for row := range slices.Chunk(rotated.F, 9) {
 			slices.Reverse(row)
 		}
-		tile := kroneckerSquare([][]int{{1, 0, 0, 0}, {1, 1, 1, 1}, {1, -1, 1, -1}, {1, 2, 4, 8}, {1, -2, 4, -8}, {0, 0, 0, 1}}, 1)
+		tile := kroneckerSquare([][]int{
+			{1, 0, 0, 0}, {1, 1, 1, 1}, {1, -1, 1, -1}, {1, 2, 4, 8}, {1, -2, 4, -8}, {0, 0, 0, 1},
+		}, 1)
 		m.winograd.bases = &winogradBases{m.Constant(filterBasis()), m.Constant(rotated), m.Constant(tile)}
 	}
 	return m.winograd.bases

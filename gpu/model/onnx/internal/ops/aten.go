@@ -12,18 +12,22 @@ import (
 	"idlemesh/gpu/model/onnx/internal/proto"
 )
 
-// A node of the domain aten is a call of the PyTorch operator of that name, as cli/python traces it. Tensors and scalars are
-// its inputs, and the attribute "args" has the name from the operator's schema for each. Other arguments are attributes of
-// their own names. The attributes "shape" and "to" give the shape and the type of the first result, so PyTorch's rules for
-// both are not repeated here. PyTorch decomposes the operators that are missing into these.
+// A node of the domain aten is a call of the PyTorch operator of that name, as cli/python traces it. Tensors and
+// scalars are its inputs, and the attribute "args" has the name from the operator's schema for each. Other arguments
+// are attributes of their own names. The attributes "shape" and "to" give the shape and the type of the first result,
+// so PyTorch's rules for both are not repeated here. PyTorch decomposes the operators that are missing into these.
 //
-// On the device a boolean is the float32 0 or 1, so that masks never cross the bus. An integer is a float32 there too, so
-// only counts and positions are computed on the device. All other integer arithmetic runs in the module, and is exact.
+// On the device a boolean is the float32 0 or 1, so that masks never cross the bus. An integer is a float32 there too,
+// so only counts and positions are computed on the device. All other integer arithmetic runs in the module, and is
+// exact.
 //
 // The commands of these operators depend only on shapes, so a dry run gives their exact cost.
 
 // These are the operands of an expression, in the order in which Express takes them.
-var x0, x1, x2, x3, x4, x5 = machine.Arg(0), machine.Arg(1), machine.Arg(2), machine.Arg(3), machine.Arg(4), machine.Arg(5)
+var (
+	x0, x1, x2 = machine.Arg(0), machine.Arg(1), machine.Arg(2)
+	x3, x4, x5 = machine.Arg(3), machine.Arg(4), machine.Arg(5)
+)
 
 func number(v float64) kernel.Expr { return kernel.Constant(float32(v)) }
 
@@ -215,6 +219,8 @@ func (c *call) random(distribution kernel.Function) *value {
 	seed, stream := c.seed(), c.Int("stream", 0)
 	return c.Random(distribution, c.resultShape(), machine.Patch{From: seed,
 		Set: func(command *kernel.Command, from *array.Array) {
-			command.Params[kernel.RNGSeed], command.Params[kernel.RNGSeedHigh], command.Params[kernel.RNGCounterHigh] = uint32(from.I[0]), uint32(stream), uint32(from.I[1])
+			command.Params[kernel.RNGSeed] = uint32(from.I[0])
+			command.Params[kernel.RNGSeedHigh] = uint32(stream)
+			command.Params[kernel.RNGCounterHigh] = uint32(from.I[1])
 		}})
 }

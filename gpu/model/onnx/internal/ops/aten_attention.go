@@ -10,9 +10,9 @@ import (
 	"idlemesh/gpu/model/onnx/internal/machine"
 )
 
-// The operators in this file are PyTorch's scaled_dot_product_attention and its gradient. Both compute the weights of one
-// tile of heads and queries at a time, so the scores never exist in full. The kernels attention and attention_back take
-// no mask and no dropout, and on a CPU they are slower than matmuls.
+// The operators in this file are PyTorch's scaled_dot_product_attention and its gradient. Both compute the weights of
+// one tile of heads and queries at a time, so the scores never exist in full. The kernels attention and attention_back
+// take no mask and no dropout, and on a CPU they are slower than matmuls.
 
 func attentionOperators() []operator {
 	return []operator{
@@ -62,8 +62,8 @@ type attentionTile struct {
 	drawn   int // the number of scores in earlier tiles
 }
 
-// newSDPA reads the arguments query [batch, heads, queries, width], key and value [batch, kvHeads, keys, width], and the
-// optional mask and noise.
+// newSDPA reads the arguments query [batch, heads, queries, width], key and value [batch, kvHeads, keys, width], and
+// the optional mask and noise.
 func (c *call) newSDPA() *sdpa {
 	q, k, v := c.real(c.arg("query")), c.real(c.arg("key")), c.real(c.arg("value"))
 	for _, x := range []*value{q, k, v} {
@@ -92,7 +92,8 @@ func (c *call) newSDPA() *sdpa {
 	return a
 }
 
-// grouped views [batch, heads, queries, n] as [batch, kvHeads, queries, group, n]. The first three axes may have length 1.
+// grouped views [batch, heads, queries, n] as [batch, kvHeads, queries, group, n]. The first three axes may have length
+// 1.
 func (a *sdpa) grouped(x *value) *value {
 	for x.Rank() < 4 {
 		x = x.Unsqueeze(0)
@@ -135,7 +136,8 @@ func (a *sdpa) additive(mask *value) *value {
 }
 
 // blockLen returns the number of queries in a tile. It decides the order of the gradients' sums and the dropout, so it
-// is the same for every target. A causal block computes half a square of scores in vain, so short ones are better there.
+// is the same for every target. A causal block computes half a square of scores in vain, so short ones are better
+// there.
 func (a *sdpa) blockLen() int {
 	const short, long, longSequence = 128, 256, 1024
 	if a.causal && a.queries <= longSequence {
@@ -218,7 +220,8 @@ func (a *sdpa) rowsOf(t attentionTile, x *value) *value {
 	return t.headsOf(x).Slice(2, t.queries.start*a.group, t.queries.count*a.group, 1)
 }
 
-// combineRows evaluates an expression of a matrix for each of a tile's heads, and of an operand with the axes of a.mask.
+// combineRows evaluates an expression of a matrix for each of a tile's heads, and of an operand with the axes of
+// a.mask.
 func (a *sdpa) combineRows(t attentionTile, e kernel.Expr, x, other *value) *value {
 	split := a.Reshape(x, t.batch.count, t.heads.count, t.queries.count, a.group, x.Dim(3))
 	return a.Reshape(a.Express(e, split, other), x.Shape...)
@@ -304,8 +307,8 @@ func attentionForward(c *call) *value {
 	return a.byHead(out)
 }
 
-// attentionBackward takes the forward arguments and gradient, and returns the gradients of query, key and value. A fourth
-// result is the gradient of all scores, from which that of a mask follows. Causal attention lacks it.
+// attentionBackward takes the forward arguments and gradient, and returns the gradients of query, key and value. A
+// fourth result is the gradient of all scores, from which that of a mask follows. Causal attention lacks it.
 func attentionBackward(c *call) []*value {
 	a := c.newSDPA()
 	gradOut := a.matrices(c.arg("gradient"))

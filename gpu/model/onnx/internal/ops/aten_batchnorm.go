@@ -40,7 +40,8 @@ func batchNormTraining(c *call) []*value {
 	centred := c.Express(x0.Sub(x1), x, mean)
 	squares := c.channelSum(kernel.SquaresOf, centred)
 	inverse := c.Express(c.inverseDeviation(x0.Div(number(n))), squares)
-	y := c.Express(x0.Mul(x1).Add(x2), centred.Donate(), c.mul(inverse, c.perChannel("weight", 1)), c.perChannel("bias", 0))
+	y := c.Express(x0.Mul(x1).Add(x2),
+		centred.Donate(), c.mul(inverse, c.perChannel("weight", 1)), c.perChannel("bias", 0))
 	running := func(name string, batch *value, divisor float64) *value {
 		average := x0.Mul(number(1 - momentum)).Add(x1.Mul(number(momentum / divisor)))
 		return c.Express(average, c.arg(name), batch.At(1, 0))

@@ -8,7 +8,8 @@ import (
 	"idlemesh/gpu/model/onnx/internal/array"
 )
 
-// The loss of connectionist temporal classification (Graves et al., 2006) is a recurrence over time, so it runs on the host.
+// The loss of connectionist temporal classification (Graves et al., 2006) is a recurrence over time, so it runs on the
+// host.
 
 func atenCTCOperators() []operator {
 	return []operator{single("_ctc_loss", ctcLoss), single("_ctc_loss_backward", ctcLossBackward)}

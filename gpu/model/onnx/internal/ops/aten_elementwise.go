@@ -32,7 +32,9 @@ func atenElementwiseOperators() []operator {
 			return c.choose(c.arg("condition"), a.Donate(), b.Donate())
 		}),
 		single("masked_fill", func(c *call) *value { return c.choose(c.arg("mask"), c.operand("value"), c.self().Donate()) }),
-		single("rsqrt", func(c *call) *value { return c.apply(reciprocal, c.apply(sqrt, c.real(c.self()).Donate()).Donate()) }),
+		single("rsqrt", func(c *call) *value {
+			return c.apply(reciprocal, c.apply(sqrt, c.real(c.self()).Donate()).Donate())
+		}),
 		single("log1p", func(c *call) *value {
 			x := c.real(c.self())
 			return c.nearZero(x, -1.0/2, 1.0/3, c.apply(log, c.add(x, c.Literal(1)).Donate()))
@@ -148,7 +150,8 @@ func (c *call) elementary(f unary, x *value) *value {
 
 // elementaryOfIntegers avoids float64, which would round large integers.
 func (c *call) elementaryOfIntegers(f unary, x *value) *value {
-	switch zero := c.like(x, 0); f.kernel {
+	zero := c.like(x, 0)
+	switch f.kernel {
 	case kernel.Neg:
 		return c.sub(zero, x)
 	case kernel.Abs:
@@ -248,7 +251,8 @@ func atenGELU(c *call) *value {
 }
 
 func geluBackward(c *call) *value {
-	if x := c.self(); c.choice("approximate", "none", "tanh") == "tanh" {
+	x := c.self()
+	if c.choice("approximate", "none", "tanh") == "tanh" {
 		command := kernel.Command{
 			Op: kernel.UnaryBack, M: 1, N: uint32(x.Len()),
 			Params: [10]uint32{kernel.UnaryFunction: kernel.GELUOf},

@@ -9,8 +9,8 @@ import (
 	"idlemesh/gpu/model/onnx/internal/machine"
 )
 
-// expression evaluates a chain of elementwise operators that the client has fused. The attribute "program" lists words in
-// postfix order: x0 to x2 for the inputs, numbers, and the names of functions.
+// expression evaluates a chain of elementwise operators that the client has fused. The attribute "program" lists words
+// in postfix order: x0 to x2 for the inputs, numbers, and the names of functions.
 func expression(c *call) *value {
 	var stack []kernel.Expr
 	pop := func() kernel.Expr {

@@ -98,7 +98,8 @@ func (c *call) forwardCommand(shape []int, out, filters *value) (command kernel.
 	margins = make([]int, len(shape))
 	for i := range windows {
 		w := &windows[i]
-		if w.out = out.Dim(2 + i); w.before >= w.span() {
+		w.out = out.Dim(2 + i)
+		if w.before >= w.span() {
 			margins[2+i], w.in, w.before = w.before, w.in+2*w.before, 0
 		}
 	}
@@ -182,7 +183,8 @@ func (c *call) poolGradient(x *value, windows []window, spread func(planes, grad
 	return out
 }
 
-// maxPoolBackward gives the gradient to the first maximum of each window, which it finds again instead of taking indices.
+// maxPoolBackward gives the gradient to the first maximum of each window, which it finds again instead of taking
+// indices.
 func maxPoolBackward(c, pool *call) *value {
 	x := pool.in(0)
 	windows := pool.windows(x, pool.ints("kernel_shape"))
@@ -193,7 +195,8 @@ func maxPoolBackward(c, pool *call) *value {
 	ranks := c.Express(x0.Mul(x1), inside.Donate(), descending)
 	return c.poolGradient(x, windows, func(planes, gradient *value) *value {
 		largest := c.Reshape(pool.withAttributes([]*value{planes}, pool.Attributes...).pool(kernel.MaxOf), gradient.Shape...)
-		candidates := c.Express(x0.Combine(kernel.Less, x1).Select(number(0), x2), c.Unfold(planes, params).Donate(), largest, ranks)
+		rankIfLargest := x0.Combine(kernel.Less, x1).Select(number(0), x2)
+		candidates := c.Express(rankIfLargest, c.Unfold(planes, params).Donate(), largest, ranks)
 		first := c.max(candidates, 1<<1)
 		return c.Express(x0.Combine(kernel.Equal, x1).Select(x2, number(0)), candidates.Donate(), first, gradient)
 	})

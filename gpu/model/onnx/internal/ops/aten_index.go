@@ -166,7 +166,8 @@ func (c *call) reduceRows(f binary, includeSelf bool, table, rows, updates *valu
 		out, updates, isUpdated := in[0].Clone(), in[2], make([]bool, size)
 		for i, row := range in[1].I {
 			for k := range width {
-				switch from, to := i*width+k, int(row)*width+k; {
+				from, to := i*width+k, int(row)*width+k
+				switch {
 				case !includeSelf && !isUpdated[row]:
 					out.Copy(to, updates, from, 1)
 				case out.Type.IsFloat():

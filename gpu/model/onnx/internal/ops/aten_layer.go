@@ -71,7 +71,8 @@ func (c *call) alongDim(op kernel.Op, x *value, others ...*value) *value {
 }
 
 func (c *call) withEpsilon(inputs []*value, attributes ...proto.Attribute) *call {
-	return c.withAttributes(inputs, append(attributes, proto.Attribute{Name: "epsilon", Floats: c.Attribute("eps").Floats})...)
+	epsilon := proto.Attribute{Name: "epsilon", Floats: c.Attribute("eps").Floats}
+	return c.withAttributes(inputs, append(attributes, epsilon)...)
 }
 
 // layerNormBackward takes the forward node's eps in place of its statistics, because the kernel computes them again.

@@ -78,8 +78,8 @@ func (c *call) compare(f kernel.Function, a, b *value) *value {
 // longMaskLen is higher than longLen, because integer operators would have to download a mask again.
 const longMaskLen = 1 << 16
 
-// isOuterProduct reports whether two operands broadcast to at least minLen elements and to many times their size, as in a
-// mask or in rotary angles. The device then computes the result, so that it neither costs fuel nor crosses the bus.
+// isOuterProduct reports whether two operands broadcast to at least minLen elements and to many times their size, as in
+// a mask or in rotary angles. The device then computes the result, so that it neither costs fuel nor crosses the bus.
 func isOuterProduct(a, b *value, minLen int) bool {
 	const minRatio = 8
 	a, b = a.Compact(), b.Compact()

@@ -9,9 +9,9 @@ import (
 	"idlemesh/gpu/model/onnx/internal/machine"
 )
 
-// The operators in this file return the sum of the cross-entropies of a matrix's rows, followed by the gradients of that
-// sum. The backward pass only scales those, so it needs no logits. The argument target has each row's class, or the
-// attribute ignore_index for a row that does not count.
+// The operators in this file return the sum of the cross-entropies of a matrix's rows, followed by the gradients of
+// that sum. The backward pass only scales those, so it needs no logits. The argument target has each row's class, or
+// the attribute ignore_index for a row that does not count.
 
 // These sizes decide the order of the sums, so they are the same for every target.
 const (
@@ -128,7 +128,8 @@ func (c *call) classBlocks(classes int) iter.Seq[span] {
 	}
 }
 
-// accumulate adds a term to a total, which may be nil. It moves the caller's reference from the old total to the new one.
+// accumulate adds a term to a total, which may be nil. It moves the caller's reference from the old total to the new
+// one.
 func (c *call) accumulate(total, term *value) *value {
 	if total != nil {
 		term = c.add(total, term)

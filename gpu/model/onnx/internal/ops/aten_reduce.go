@@ -18,7 +18,8 @@ func atenReduceOperators() []operator {
 	}
 	product := func(c *call, x *value, axes uint64) *value { return c.reduce(kernel.ProductOf, times, 1, x, axes) }
 	return append([]operator{
-		single("sum", atenSum), over("prod", product), over("mean", (*call).mean), over("amax", (*call).max), over("amin", (*call).min),
+		single("sum", atenSum), over("prod", product), over("mean", (*call).mean),
+		over("amax", (*call).max), over("amin", (*call).min),
 		logical("any", (*call).max), logical("all", (*call).min),
 		{"max", extreme(maximum, true)}, {"min", extreme(minimum, false)},
 		single("argmax", func(c *call) *value { return c.positionOf(true) }),

@@ -15,10 +15,14 @@ import (
 func contribOperators() []operator {
 	const conv = "auto_pad dilations group kernel_shape pads strides"
 	return []operator{
-		single("SimplifiedLayerNormalization", func(c *call) *value { return c.normalize(kernel.RMSNorm, c.float(0).Donate()) }),
+		single("SimplifiedLayerNormalization", func(c *call) *value {
+			return c.normalize(kernel.RMSNorm, c.float(0).Donate())
+		}),
 		contrib(single("Gelu", gelu), 1, ""),
 		contrib(single("BiasGelu", func(c *call) *value { return c.GELU(c.plusInput(c.float(0), 1).Donate()) }), 2, ""),
-		contrib(single("FastGelu", func(c *call) *value { return c.activate(c.plusInput(c.float(0), 1).Donate(), kernel.GELU) }), 2, ""),
+		contrib(single("FastGelu", func(c *call) *value {
+			return c.activate(c.plusInput(c.float(0), 1).Donate(), kernel.GELU)
+		}), 2, ""),
 		contrib(single("QuickGelu", quickGELU), 1, "alpha"),
 		contrib(operator{"SkipLayerNormalization", skipNorm(kernel.LayerNorm, 4)}, 5, "epsilon"),
 		contrib(operator{"SkipSimplifiedLayerNormalization", skipNorm(kernel.RMSNorm, 3)}, 4, "epsilon"),
@@ -36,14 +40,15 @@ func contribOperators() []operator {
 			scale, zero := c.quantization(c.float(0))
 			return quantizedLinear(c.withAttributes(slices.Insert(slices.Clone(c.inputs), 1, scale, zero)))
 		}), 5, ""),
-		contrib(operator{"Attention", projectedAttention}, 6, "num_heads scale mask_filter_value unidirectional qkv_hidden_sizes"),
+		contrib(operator{"Attention", projectedAttention}, 6,
+			"num_heads scale mask_filter_value unidirectional qkv_hidden_sizes"),
 		contrib(operator{"MultiHeadAttention", multiHeadAttention}, 8, "num_heads scale mask_filter_value unidirectional"),
 		contrib(single("RotaryEmbedding", contribRotaryEmbedding), 4, "num_heads rotary_embedding_dim interleaved"),
 	}
 }
 
-// contrib moves an operator to the domain com.microsoft. Operators there gain inputs and attributes without a new version,
-// so any but the listed ones are refused unless they are zero.
+// contrib moves an operator to the domain com.microsoft. Operators there gain inputs and attributes without a new
+// version, so any but the listed ones are refused unless they are zero.
 func contrib(o operator, inputs int, attributes string) operator {
 	return operator{"com.microsoft." + o.name, func(c *call) []*value {
 		for i := inputs; i < len(c.inputs); i++ {
@@ -75,7 +80,9 @@ func quickGELU(c *call) *value {
 
 func (c *call) fusedActivation(x *value, p, q float32) *value {
 	names := []string{"Relu", "Tanh", "Sigmoid", "LeakyRelu", "Clip", "HardSigmoid"}
-	functions := []kernel.Function{kernel.Rectify, kernel.Tanh, kernel.Sigmoid, kernel.LeakyReLU, kernel.Clip, kernel.HardSigmoid}
+	functions := []kernel.Function{
+		kernel.Rectify, kernel.Tanh, kernel.Sigmoid, kernel.LeakyReLU, kernel.Clip, kernel.HardSigmoid,
+	}
 	if c.Text("activation", "") == "" {
 		return x
 	}
@@ -131,7 +138,9 @@ func fusedMatMul(c *call) *value {
 func projectedAttention(c *call) []*value {
 	all, heads := c.affine(c.float(0), c.float(1), c.optional(2), 1), c.Int("num_heads", 0)
 	parts := splitAxis(all, 2, c.perAxis("qkv_hidden_sizes", 3, all.Dim(2)/3))
-	a := multiHead{call: c, q: c.splitHeads(parts[0], heads), k: c.splitHeads(parts[1], heads), v: c.splitHeads(parts[2], heads)}
+	a := multiHead{
+		call: c, q: c.splitHeads(parts[0], heads), k: c.splitHeads(parts[1], heads), v: c.splitHeads(parts[2], heads),
+	}
 	if past := c.optional(4); past != nil {
 		a.prepend(past.At(0, 0), past.At(0, 1))
 	}
@@ -158,7 +167,8 @@ func multiHeadAttention(c *call) []*value {
 // attendWithPadding takes an optional mask, which has a length for each sequence or a flag for each key, and a bias.
 func (a *multiHead) attendWithPadding(mask, bias *value) *value {
 	penalty := float64(a.Float("mask_filter_value", -10000))
-	switch a.addBias(bias); {
+	a.addBias(bias)
+	switch {
 	case mask == nil:
 	case mask.Rank() == 1 && mask.Len() == a.q.Dim(0):
 		a.maskBy(mask, 1, penalty, func(length, _, key int) bool { return key < length })

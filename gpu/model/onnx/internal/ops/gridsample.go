@@ -43,7 +43,10 @@ func (s gridSampler) locate(grid *array.Array) []*array.Array {
 		pixel, weight := point/(points/grid.Shape[0]), 1.0
 		for axis, size := range s.sizes { // A point lists its coordinates from the last axis to the first.
 			at, w := s.tap(grid.F[(point+1)*axes-1-axis], size, corner%s.taps)
-			if pixel, weight, corner = pixel*size+at, weight*w, corner/s.taps; at < 0 {
+			pixel = pixel*size + at
+			weight *= w
+			corner /= s.taps
+			if at < 0 {
 				pixel, weight = -1, 0
 				break
 			}
@@ -63,7 +66,8 @@ func (s gridSampler) tap(coordinate float32, size, i int) (int, float64) {
 	at, weight := math.RoundToEven(x), 1.0
 	if s.taps > 1 {
 		at = math.Floor(x) + float64(i+1-s.taps/2)
-		if weight = 1 - math.Abs(x-at); s.taps > 2 {
+		weight = 1 - math.Abs(x-at)
+		if s.taps > 2 {
 			weight = cubicWeight(math.Abs(x-at), -0.75)
 		}
 	}

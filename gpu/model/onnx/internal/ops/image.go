@@ -33,7 +33,8 @@ func (w window) span() int { return (w.size-1)*w.dilation + 1 }
 
 // splitPadding divides automatic padding between the two ends.
 func (w *window) splitPadding(total int, mode string) {
-	if w.before = total - total/2; mode == "SAME_UPPER" {
+	w.before = total - total/2
+	if mode == "SAME_UPPER" {
 		w.before = total / 2
 	}
 	w.after = total - w.before

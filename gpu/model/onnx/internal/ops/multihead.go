@@ -83,8 +83,8 @@ func (a *multiHead) maskBy(lengths *value, queries int, penalty float64, sees fu
 	}, lengths))
 }
 
-// maskWindow lets a query see so many keys before and after its own, where -1 means all. With lengths, the last query is
-// that of a sequence's last key, and later keys are padding.
+// maskWindow lets a query see so many keys before and after its own, where -1 means all. With lengths, the last query
+// is that of a sequence's last key, and later keys are padding.
 func (a *multiHead) maskWindow(lengths *value, before, after int) {
 	queries, isPadded := a.q.Dim(2), lengths != nil
 	if !isPadded && before < 0 && after < 0 {
@@ -133,7 +133,8 @@ func (a *multiHead) attend(wantStages bool) (y *value, stages []*value) {
 		biased = a.add(capped, bias)
 	}
 	weights := a.mul(a.rowwise(kernel.Command{Op: kernel.Softmax}, biased).Donate(), a.visible(biased))
-	return ungrouped(a.matmul(weights, v)), []*value{ungrouped(scaled), ungrouped(capped), ungrouped(biased), ungrouped(weights)}
+	result := ungrouped(a.matmul(weights, v))
+	return result, []*value{ungrouped(scaled), ungrouped(capped), ungrouped(biased), ungrouped(weights)}
 }
 
 func standardAttention(c *call) []*value {
@@ -175,7 +176,8 @@ func (c *call) rotaryEmbedding(heads int, cos, sin, positions *value) *value {
 	return c.joinHeads(c.applyRoPE(x, cos, sin, rotated/2, c.flag("interleaved")), c.in(0).Rank())
 }
 
-// applyRoPE rotates the first pairs of each head. A pair's elements are adjacent if interleaved, and else that many apart.
+// applyRoPE rotates the first pairs of each head. A pair's elements are adjacent if interleaved, and else that many
+// apart.
 func (c *call) applyRoPE(x, cos, sin *value, pairs int, interleaved bool) *value {
 	cos, sin = cos.Slice(2, 0, pairs, 1).Unsqueeze(1), sin.Slice(2, 0, pairs, 1).Unsqueeze(1)
 	first, second, axis := x.Slice(3, 0, pairs, 1), x.Slice(3, pairs, pairs, 1), 3
@@ -184,7 +186,8 @@ func (c *call) applyRoPE(x, cos, sin *value, pairs int, interleaved bool) *value
 	}
 	y := c.Concat(axis, c.sub(c.mul(first, cos), c.mul(second, sin)).Unsqueeze(axis),
 		c.add(c.mul(first, sin), c.mul(second, cos)).Unsqueeze(axis))
-	if y = c.Reshape(y, with(x.Shape, 3, 2*pairs)...); 2*pairs == x.Dim(3) {
+	y = c.Reshape(y, with(x.Shape, 3, 2*pairs)...)
+	if 2*pairs == x.Dim(3) {
 		return y
 	}
 	return c.Concat(3, y, x.Slice(3, 2*pairs, x.Dim(3)-2*pairs, 1))

@@ -109,7 +109,8 @@ func quantizedLinear(c *call) *value {
 	if c.SuitsInt8(x, l) {
 		return c.Int8Linear(x, scale, zero, l)
 	}
-	return scaledIntegerMatMul(c.withAttributes([]*value{c.toUint8(x, scale, zero), l.Weights, scale, l.Scale, zero, l.Zero, l.Bias}))
+	inputs := []*value{c.toUint8(x, scale, zero), l.Weights, scale, l.Scale, zero, l.Zero, l.Bias}
+	return scaledIntegerMatMul(c.withAttributes(inputs))
 }
 
 func qlinearConv(c *call) *value {

@@ -8,8 +8,9 @@ import (
 	"idlemesh/gpu/model/onnx/internal/array"
 )
 
-// The numbers of ONNX's random operators follow from the node, its attribute seed and the run's inputs. A result therefore
-// depends neither on how samples are divided among tasks nor on their order, and a checker can repeat a single sample.
+// The numbers of ONNX's random operators follow from the node, its attribute seed and the run's inputs. A result
+// therefore depends neither on how samples are divided among tasks nor on their order, and a checker can repeat a
+// single sample.
 
 func randomOperators() []operator {
 	normal := func(c *call, shape []int) *value {

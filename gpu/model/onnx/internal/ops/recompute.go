@@ -344,7 +344,8 @@ func (rc *recomputer) planInput(e *eviction, v graph.Var, residents []resident) 
 	if !onDevice || extent.ID == e.ID {
 		return rc.require(e, state)
 	}
-	i, found := slices.BinarySearchFunc(residents, extent.ID, func(r resident, id int) int { return cmp.Compare(r.ID, id) })
+	byID := func(r resident, id int) int { return cmp.Compare(r.ID, id) }
+	i, found := slices.BinarySearchFunc(residents, extent.ID, byID)
 	if !found || residents[i].search == rc.search {
 		return true
 	}

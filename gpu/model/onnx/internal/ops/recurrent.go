@@ -164,7 +164,8 @@ func recurrent(name string, states int, activations []unary, step cell) operator
 		}
 		outputs := make([]*value, len(results))
 		for i, directions := range results {
-			if outputs[i] = c.Concat(-3, directions...); layout == 1 {
+			outputs[i] = c.Concat(-3, directions...)
+			if layout == 1 {
 				outputs[i] = outputs[i].Move(-2, 0)
 			}
 		}

@@ -156,7 +156,8 @@ func accumulate[T float32 | int64](rows []T, n int, exclusive, reverse bool) {
 				i = n - 1 - i
 			}
 			before := total
-			if total += rows[i]; exclusive {
+			total += rows[i]
+			if exclusive {
 				rows[i] = before
 			} else {
 				rows[i] = total

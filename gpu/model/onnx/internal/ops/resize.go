@@ -30,14 +30,16 @@ func (c *call) numbers(i int) []float32 {
 func (c *call) resamplers(x *value) (list []resampler) {
 	roi, scales, sizes, axes := c.numbers(1), c.numbers(2), c.list("sizes", 3), c.Attribute("axes").Ints
 	if c.opset < 11 {
-		if roi, scales = nil, roi; scales == nil {
+		roi, scales = nil, roi
+		if scales == nil {
 			scales = c.Attribute("scales").Floats
 		}
 	}
 	if axes == nil {
 		axes = sequence(x.Rank())
 	}
-	if c.choice("keep_aspect_ratio_policy", "stretch"); c.flag("antialias") {
+	c.choice("keep_aspect_ratio_policy", "stretch")
+	if c.flag("antialias") {
 		abort.Errorf("antialias is not supported")
 	}
 	if len(scales)+len(sizes) != len(axes) {
@@ -132,7 +134,8 @@ func cubicWeight(d, a float64) float64 {
 // interpolate adds up the two or four neighbours of every output position, each gathered and weighted as a whole.
 func (c *call) interpolate(x *value, r resampler, at func(i int) float64, cubic bool) *value {
 	offsets, weigh := []int{0, 1}, func(d float64) float64 { return 1 - d }
-	if a := float64(c.Float("cubic_coeff_a", -0.75)); cubic {
+	a := float64(c.Float("cubic_coeff_a", -0.75))
+	if cubic {
 		offsets, weigh = []int{-1, 0, 1, 2}, func(d float64) float64 { return cubicWeight(d, a) }
 	}
 	weights, excludeOutside := array.New(array.Float32, r.out, len(offsets)), c.flag("exclude_outside")

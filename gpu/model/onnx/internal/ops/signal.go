@@ -48,7 +48,8 @@ func shortTimeFourier(c *call) *value {
 	if c.Int("onesided", 1) != 0 {
 		bins = n/2 + 1
 	}
-	frames := c.Dense(x).Restride([]int{x.Dim(0), count, n, parts}, []int{samples * parts, min(step, samples) * parts, parts, 1}, 0)
+	strides := []int{samples * parts, min(step, samples) * parts, parts, 1}
+	frames := c.Dense(x).Restride([]int{x.Dim(0), count, n, parts}, strides, 0)
 	if window != nil {
 		frames = c.mul(frames, c.Reshape(window, n, 1))
 	}
