@@ -78,8 +78,10 @@ func (p *Plan) attentionTiled() {
 	}
 }
 
-// quantizeAttention has the open batch quantize its results, if those are exactly the input of the current matmul. It
-// reports whether it could.
+// quantizeAttention fuses the quantization of the current matmul's input into the attention launches before it, which
+// saves a launch. That is possible if the open batch runs attention_tiled, and the outputs of its members, one after
+// the other, are exactly the operand A. The quantized rows take size bytes of scratch memory. If quantizeAttention
+// returns false, the plan is unchanged and the caller must quantize A.
 func (p *Plan) quantizeAttention(size uint64) bool {
 	c, b := &p.c, p.openBatch()
 	if b == nil || b.stages[0].kernel != attentionTiled || b.buffers[0] != c.A.Buffer || b.scratch+size > scratchBudget {

@@ -17,127 +17,228 @@ type depth struct {
 // maxSelected must match MAX_SELECTED in kernels/sampling.cl.
 const maxSelected = 2048
 
+// setupSteps covers the work before and after a loop, such as finding a thread's elements and storing its results.
+const setupSteps = 16
+
+// unsliced returns the depth of a kernel whose loops have the given number of steps, and cannot be cut.
+func unsliced(steps uint64) depth { return depth{fixed: setupSteps + steps} }
+
+// inPasses returns the depth of a kernel with some passes that can be cut. The steps are their total.
+func inPasses(passes, steps uint64) depth {
+	return depth{fixed: setupSteps * passes, sliced: steps, passes: passes}
+}
+
 // depthOf returns the depth of the named kernel for the current command and the extra arguments of the next launch.
+// Each category of kernels has a function, which reports false for the kernels of the others.
 func (p *Plan) depthOf(name string) depth {
-	c, q, size := &p.c, &p.next.Args.Q, uint64(p.GroupSize)
-	m, n, k := uint64(c.M), uint64(c.N), uint64(c.K)
-	fixed := func(steps uint64) depth { return depth{fixed: 16 + steps} }
-	passes := func(count, steps uint64) depth { return depth{16 * count, steps, count} }
-	switch name {
-	case "pairwise", "fill", "copy", "cast", "swiglu", "swiglu_back", "batchnorm", "clip_norm", "sgd", "adamw", "get_rows",
-		"kv_append", "gemm_end", "ranks", "sort_far", "topk":
-		return depth{fixed: 4}
-	case "unary", "unary_back", "binary", "transpose", "im2col":
-		return depth{fixed: 8}
-	case "rope", "kv_pack", "random", "winograd_input", "winograd_output", "gemm_gguf_quantize":
-		return fixed(0)
-	case "quantize", "sort_near":
-		return fixed(32)
-	case "expression":
-		return depth{fixed: 4 + p.checker.Cost(c).FLOP/(m*n*k*uint64(c.L))/4 + kernel.MaxProgram/8}
-	case "causal_conv":
-		return fixed(k * k / 2)
-	case "delta_rule":
-		return fixed((m + 1) * k / 4)
-	case "group_by":
-		return fixed(m * n / 4)
-
-	case "gemm":
-		if q[0] == 0 {
-			return fixed(k / 2)
+	categories := [...]func(*Plan, string) (depth, bool){
+		(*Plan).elementDepth, (*Plan).matmulDepth, (*Plan).rowDepth, (*Plan).attentionDepth, (*Plan).imageDepth,
+		(*Plan).samplingDepth,
+	}
+	for _, estimate := range categories {
+		if d, ok := estimate(p, name); ok {
+			return d
 		}
-		return passes(1, k/2)
-	case "gemm_few":
-		chains := size / uint64(q[0])
-		return passes(1, ceilDiv(k, chains*chainLength)*(min(k, chainLength)+chains/8))
-	case "gemm_tiled", gemmHalves, CuBLAS:
-		return fixed(k)
-	case "gemm_gguf_back":
-		return passes(1, k)
-	case "gemm_experts_sort":
-		return fixed(uint64(q[2]) / 4)
-	case "gemm_experts":
-		const search = 16 // steps in which a work-group finds its rows
-		if hasSingleSum(c) {
-			return fixed(search + k)
-		}
-		return depth{fixed: 16 + search, sliced: k, passes: 1}
-	case "gemm_blocks":
-		return passes(1, k/kernel.Block)
-	case "gemm_i8":
-		return fixed(2 * k / size)
-	case "gemm_gguf_lanes", "gemv_lanes":
-		return fixed(k / 16)
-	case "gemm_gguf_chain":
-		return fixed(ceilDiv(k, 1024) * 8 * p.runs(4))
-	case "gemm_gguf_tiled", "mma_prefill", "gemm_affine":
-		return fixed(k / 3)
-	case "gemv":
-		return fixed(k / 128)
-	case "mma_batch":
-		return fixed(ceilDiv(k, 256) * 4 * p.runs(16))
-
-	case "reduce_row", "argmax":
-		return passes(1, p.rowSteps(n))
-	case "rmsnorm", "xent":
-		return passes(2, 2*p.rowSteps(n))
-	case "layernorm", "softmax", "xent_back":
-		return passes(3, 3*p.rowSteps(n))
-	case "norm_back":
-		return passes(4, 4*p.rowSteps(n))
-	case "softmax_back":
-		return passes(2, n/16+p.rowSteps(n))
-	case "norm_back_weights":
-		return fixed(uint64(q[1]))
-	case "get_rows_back":
-		return passes(1, 2*m)
-	case "reduce":
-		steps := uint64(q[3]) / uint64(q[2]/q[0])
-		if f := c.Params[kernel.ReduceFunction]; f == kernel.MaxOf || f == kernel.MinOf {
-			// One thread may search for the first zero.
-			return fixed(steps + uint64(q[3]))
-		}
-		return passes(1, steps)
-	case "reduce_pieces":
-		return fixed(2 * uint64(q[1]))
-
-	case "conv2d", "conv2d_wide", "conv2d_back_data", "conv2d_back_filter", "pool2d", "col2im":
-		return p.imageDepth(name)
-
-	case "attention":
-		rows, columns := visibleRows(c), uint64(q[0])
-		rounds := ceilDiv(k, columns) * ceilDiv(rows, size/columns*chainLength)
-		sum := rounds * (min(rows, chainLength) + size/columns/8 + 4)
-		return passes(5, p.scoreSteps(rows)+3*p.rowSteps(rows)+sum)
-	case "attention_back":
-		rows := visibleRows(c)
-		return depth{32, 2*p.scoreSteps(rows) + 4*p.rowSteps(rows) + rows/16 + ceilDiv(k, size)*(rows+1), 8}
-	case "attention_back_cache":
-		pairs := min(uint64(q[2]), m*n/uint64(c.L))
-		return fixed(pairs + pairs/m)
-	case attentionTiled:
-		return fixed(k / 16)
-	case "attention_tiled_softmax":
-		return fixed(3 * p.rowSteps(visibleRows(c)))
-	case "attention_tiled_values":
-		return fixed(min(visibleRows(c), chainLength) / 4)
-	case "attention_tiled_result":
-		return fixed(uint64(q[5]))
-	case "attention_flash":
-		return fixed(visibleRows(c)/2 + flashQueries)
-	case "attention_packed":
-		return fixed((k/2 + 48) * LargeGroup / size)
-	case "attention_packed_merge":
-		return fixed(uint64(q[1]) * (1 + ceilDiv(k, size)))
-
-	case "sample_select", "sample":
-		return p.samplingDepth(name)
 	}
 	if family := PortableName(name); family != name { // This comes last because most names have no variant to cut off.
 		return p.depthOf(family)
 	}
 	p.Err = cmp.Or(p.Err, fmt.Errorf("kernel %s has no estimate of its length", name))
 	return depth{}
+}
+
+// elementDepth covers the kernels in which a thread computes a few elements without the help of its work-group.
+func (p *Plan) elementDepth(name string) (depth, bool) {
+	c := &p.c
+	m, n, k := uint64(c.M), uint64(c.N), uint64(c.K)
+	switch name {
+	case "pairwise", "fill", "copy", "cast", "swiglu", "swiglu_back", "batchnorm", "clip_norm", "sgd", "adamw", "get_rows",
+		"kv_append", "gemm_end":
+		return depth{fixed: 4}, true
+	case "unary", "unary_back", "binary", "transpose", "im2col":
+		return depth{fixed: 8}, true
+	case "rope", "kv_pack", "random", "winograd_input", "winograd_output", "gemm_gguf_quantize":
+		return unsliced(0), true
+	case "quantize":
+		return unsliced(kernel.Block), true
+	case "expression":
+		flopPerElement := p.checker.Cost(c).FLOP / (m * n * k * uint64(c.L))
+		return depth{fixed: 4 + flopPerElement/4 + kernel.MaxProgram/8}, true
+	case "causal_conv":
+		return unsliced(k * k / 2), true
+	case "delta_rule":
+		return unsliced((m + 1) * k / 4), true
+	case "group_by":
+		return unsliced(m * n / 4), true
+	case "get_rows_back":
+		return inPasses(1, 2*m), true
+	}
+	return depth{}, false
+}
+
+// matmulDepth covers the matmuls, whose length is mostly that of the sum over k.
+func (p *Plan) matmulDepth(name string) (depth, bool) {
+	q, size, k := &p.next.Args.Q, uint64(p.GroupSize), uint64(p.c.K)
+	switch name {
+	case "gemm":
+		if isSingleSum := q[0] == 0; isSingleSum {
+			return unsliced(k / 2), true
+		}
+		return inPasses(1, k/2), true
+	case "gemm_few":
+		columns := uint64(q[0])
+		chains := size / columns
+		rounds := ceilDiv(k, chains*chainLength)
+		return inPasses(1, rounds*(min(k, chainLength)+chains/8)), true
+	case "gemm_tiled", gemmHalves, CuBLAS:
+		return unsliced(k), true
+	case "gemm_gguf_back":
+		return inPasses(1, k), true
+	case "gemm_experts_sort":
+		rows := uint64(q[2])
+		return unsliced(rows / 4), true
+	case "gemm_experts":
+		const search = 16 // steps in which a work-group finds its rows
+		if hasSingleSum(&p.c) {
+			return unsliced(search + k), true
+		}
+		return depth{fixed: setupSteps + search, sliced: k, passes: 1}, true
+	case "gemm_blocks":
+		return inPasses(1, k/kernel.Block), true
+	case "gemm_i8":
+		return unsliced(2 * k / size), true
+	case "gemm_gguf_lanes", "gemv_lanes":
+		return unsliced(k / 16), true
+	case "gemm_gguf_chain":
+		return unsliced(ceilDiv(k, 1024) * 8 * p.runs(4)), true
+	case "gemm_gguf_tiled", "mma_prefill", "gemm_affine":
+		return unsliced(k / 3), true
+	case "gemv":
+		return unsliced(k / 128), true
+	case "mma_batch":
+		return unsliced(ceilDiv(k, 256) * 4 * p.runs(16)), true
+	}
+	return depth{}, false
+}
+
+// rowDepth covers the norms and the reductions, in which a work-group makes a few passes over a row.
+func (p *Plan) rowDepth(name string) (depth, bool) {
+	q, n := &p.next.Args.Q, uint64(p.c.N)
+	switch name {
+	case "reduce_row", "argmax":
+		return inPasses(1, p.rowSteps(n)), true
+	case "rmsnorm", "xent":
+		return inPasses(2, 2*p.rowSteps(n)), true
+	case "layernorm", "softmax", "xent_back":
+		return inPasses(3, 3*p.rowSteps(n)), true
+	case "norm_back":
+		return inPasses(4, 4*p.rowSteps(n)), true
+	case "softmax_back":
+		return inPasses(2, n/16+p.rowSteps(n)), true
+	case "norm_back_weights":
+		rows := uint64(q[1])
+		return unsliced(rows), true
+	case "reduce":
+		columns, threads, elements := uint64(q[0]), uint64(q[2]), uint64(q[3])
+		steps := elements / (threads / columns)
+		if f := p.c.Params[kernel.ReduceFunction]; f == kernel.MaxOf || f == kernel.MinOf {
+			return unsliced(steps + elements), true // One thread may search for the first zero.
+		}
+		return inPasses(1, steps), true
+	case "reduce_pieces":
+		pieces := uint64(q[1])
+		return unsliced(2 * pieces), true
+	}
+	return depth{}, false
+}
+
+// attentionDepth covers attention and its gradient, whose length depends on the rows that a token sees.
+func (p *Plan) attentionDepth(name string) (depth, bool) {
+	c, q, size := &p.c, &p.next.Args.Q, uint64(p.GroupSize)
+	m, n, k := uint64(c.M), uint64(c.N), uint64(c.K)
+	switch name {
+	case "attention":
+		rows, columns := visibleRows(c), uint64(q[0])
+		chains := size / columns
+		rounds := ceilDiv(k, columns) * ceilDiv(rows, chains*chainLength)
+		values := rounds * (min(rows, chainLength) + chains/8 + 4)
+		return inPasses(5, p.scoreSteps(rows)+3*p.rowSteps(rows)+values), true
+	case "attention_back":
+		rows := visibleRows(c)
+		steps := 2*p.scoreSteps(rows) + 4*p.rowSteps(rows) + rows/16 + ceilDiv(k, size)*(rows+1)
+		return depth{fixed: 32, sliced: steps, passes: 8}, true
+	case "attention_back_cache":
+		pairs := min(uint64(q[2]), m*n/uint64(c.L))
+		return unsliced(pairs + pairs/m), true
+	case attentionTiled:
+		return unsliced(k / 16), true
+	case "attention_tiled_softmax":
+		return unsliced(3 * p.rowSteps(visibleRows(c))), true
+	case "attention_tiled_values":
+		return unsliced(min(visibleRows(c), chainLength) / 4), true
+	case "attention_tiled_result":
+		chains := uint64(q[5])
+		return unsliced(chains), true
+	case "attention_flash":
+		return unsliced(visibleRows(c)/2 + flashQueries), true
+	case "attention_packed":
+		return unsliced((k/2 + 48) * LargeGroup / size), true
+	case "attention_packed_merge":
+		chunks := uint64(q[1])
+		return unsliced(chunks * (1 + ceilDiv(k, size))), true
+	}
+	return depth{}, false
+}
+
+// imageDepth covers the kernels that slide a window over images.
+func (p *Plan) imageDepth(name string) (depth, bool) {
+	c := &p.c
+	groups := uint64(max(c.L, 1))
+	switch name {
+	case "conv2d", "conv2d_wide":
+		w := c.Window()
+		taps := uint64(w.Kernel[0]) * uint64(w.Kernel[1])
+		return inPasses(1, uint64(c.K)/groups*taps), true
+	case "pool2d":
+		w := c.Window()
+		taps := uint64(min(w.Kernel[0], w.High)) * uint64(min(w.Kernel[1], w.Wide))
+		return depth{fixed: 8, sliced: taps, passes: 1}, true
+	case "conv2d_back_data", "col2im":
+		w := c.Window()
+		taps := uint64(min(w.Kernel[0], w.OutHigh)) * uint64(min(w.Kernel[1], w.OutWide)) // Only these touch one input.
+		return inPasses(1, 2*uint64(max(c.N, 1))/groups*taps), true
+	case "conv2d_back_filter":
+		w := c.Window()
+		termsPerLaunch, terms := uint64(p.next.Args.Q[1]), uint64(c.M)*uint64(w.OutHigh)*uint64(w.OutWide)
+		return unsliced(min(termsPerLaunch, terms)), true
+	}
+	return depth{}, false
+}
+
+// samplingDepth covers the kernels that sort a row or sample from it.
+func (p *Plan) samplingDepth(name string) (depth, bool) {
+	c, logLen := &p.c, uint64(p.next.Args.Q[1])
+	switch name {
+	case "ranks", "sort_far", "topk":
+		return depth{fixed: 4}, true
+	case "sort_near":
+		return unsliced(32), true
+	case "sample_select":
+		row := p.rowSteps(uint64(c.N))
+		if logLen == 0 || c.N > maxSelected*p.GroupSize {
+			return unsliced(row), true
+		}
+		const selections, digits = 3, 8
+		return unsliced(2*row + selections*digits*(row+64)), true
+	case "sample":
+		if logLen == 0 {
+			return depth{fixed: 4}, true
+		}
+		// If rounding could decide, one thread adds the weights twice for each of two searches, about four in a step.
+		sort := logLen * (logLen + 1) / 2 * (1 + 1<<logLen/2/uint64(p.GroupSize))
+		return depth{fixed: 256 + 4*p.rowSteps(uint64(c.N)), sliced: sort + uint64(cmp.Or(c.K, c.N)), passes: 5}, true
+	}
+	return depth{}, false
 }
 
 // rowSteps returns the steps of one pass of a work-group over n elements.
@@ -154,36 +255,4 @@ func (p *Plan) runs(rows uint32) uint64 {
 		return 1
 	}
 	return uint64(min(rows, p.c.M))
-}
-
-func (p *Plan) imageDepth(name string) depth {
-	c, w := &p.c, p.c.Window()
-	groups, taps := uint64(max(c.L, 1)), uint64(w.Kernel[0])*uint64(w.Kernel[1])
-	switch name {
-	case "pool2d":
-		return depth{8, uint64(min(w.Kernel[0], w.High)) * uint64(min(w.Kernel[1], w.Wide)), 1}
-	case "conv2d_back_data", "col2im":
-		taps = uint64(min(w.Kernel[0], w.OutHigh)) * uint64(min(w.Kernel[1], w.OutWide)) // Only these touch one input.
-		return depth{16, 2 * uint64(max(c.N, 1)) / groups * taps, 1}
-	case "conv2d_back_filter":
-		return depth{fixed: 16 + min(uint64(p.next.Args.Q[1]), uint64(c.M)*uint64(w.OutHigh)*uint64(w.OutWide))}
-	}
-	return depth{16, uint64(c.K) / groups * taps, 1}
-}
-
-func (p *Plan) samplingDepth(name string) depth {
-	c, logLen, row := &p.c, uint64(p.next.Args.Q[1]), p.rowSteps(uint64(p.c.N))
-	if name == "sample_select" {
-		if logLen == 0 || c.N > maxSelected*p.GroupSize {
-			return depth{fixed: 16 + row}
-		}
-		const selections, digits = 3, 8
-		return depth{fixed: 16 + 2*row + selections*digits*(row+64)}
-	}
-	if logLen == 0 {
-		return depth{fixed: 4}
-	}
-	// If rounding could decide, one thread adds the weights twice for each of two searches, about four in a step.
-	sort := logLen * (logLen + 1) / 2 * (1 + 1<<logLen/2/uint64(p.GroupSize))
-	return depth{256 + 4*row, sort + uint64(cmp.Or(c.K, c.N)), 5}
 }

@@ -20,6 +20,7 @@ type clampSettings struct {
 	Limit float64 `json:"swiglu_limit"`
 }
 
+// resolveClamped completes and checks the settings of gpt-oss, whose intermediate_size is the width of an expert.
 func (c *config) resolveClamped() error {
 	if !c.family.ClampedExperts {
 		return nil
@@ -37,43 +38,61 @@ func (c *config) resolveClamped() error {
 // maxExpertBytes bounds the one expert that is in memory during a conversion. Those of gpt-oss have 33 MB in BF16.
 const maxExpertBytes = 1 << 27
 
-// An expertRows reads rows first, first+step and so on of one expert into dst, in GGUF's layout.
+// An expertRows writes some rows of one expert to dst, in GGUF's layout. A row belongs to one output of the projection.
+// The rows are those with the indexes first, first+step and so on.
 type expertRows func(dst []byte, expert, first, step int64) error
 
-// addClampedExperts converts a tensor that holds all experts of a layer. Their gate and up projections alternate by
-// row.
+// addClampedExperts converts a tensor of gpt-oss that holds all experts of a layer. The suffix of the name says whether
+// it has floating-point weights, MXFP4 blocks, their scales or biases. The gate and up projections are stored as one
+// tensor with alternating rows, and become two tensors.
 func (t *translator) addClampedExperts(name string, s source) error {
-	stem, parts := strings.TrimSuffix(name, path.Ext(name)), []string{"down"}
-	in, out, experts := uint64(t.Hidden), uint64(t.Dim), uint64(t.Experts)
-	if strings.HasSuffix(stem, "gate_up_exps") {
-		in, out, parts = out, in, []string{"gate", "up"}
-	}
-	rows := out * uint64(len(parts))
-	read, size, suffix := expertRows(s.transposed), s.Size, "_exps.weight"
-	want, shape := []uint64{rows, in, experts}, []uint64{in, out, experts}
-	switch path.Ext(name) {
-	case ".scales": // They are read with their blocks.
+	kind := path.Ext(name)
+	if kind == ".scales" { // The scales are read together with their blocks.
 		return nil
+	}
+	stem := strings.TrimSuffix(name, kind)
+	projections, inputs, outputs := []string{"down"}, uint64(t.Hidden), uint64(t.Dim)
+	if strings.HasSuffix(stem, "gate_up_exps") {
+		projections, inputs, outputs = []string{"gate", "up"}, uint64(t.Dim), uint64(t.Hidden)
+	}
+	experts, storedRows := uint64(t.Experts), outputs*uint64(len(projections))
+
+	// Shapes list the innermost dimension first. These defaults are for floating-point weights.
+	storedShape := []uint64{storedRows, inputs, experts}
+	shape := []uint64{inputs, outputs, experts}
+	suffix := "_exps.weight"
+	readRows := expertRows(s.transposed)
+	size := s.Size
+	switch kind {
 	case ".bias":
-		want, shape, suffix = []uint64{rows, experts}, shape[1:], "_exps.bias"
+		storedShape = []uint64{storedRows, experts}
+		shape = []uint64{outputs, experts}
+		suffix = "_exps.bias"
 	case ".blocks":
 		scales := t.sources[stem+".scales"][0]
-		want = []uint64{kernel.Block / 2, in / kernel.Block, rows, experts}
-		if in%kernel.Block != 0 || !slices.Equal(scales.Shape, want[1:]) {
-			return fmt.Errorf("its scales have shape %d, want %d", scales.Shape, want[1:])
+		scalesShape := []uint64{inputs / kernel.Block, storedRows, experts}
+		if inputs%kernel.Block != 0 || !slices.Equal(scales.Shape, scalesShape) {
+			return fmt.Errorf("its scales have shape %d, want %d", scales.Shape, scalesShape)
 		}
-		s.Type, read, size = gguf.MXFP4, mxfp4Rows(s, scales), size+scales.Size
+		storedShape = append([]uint64{mxfp4CodeBytes}, scalesShape...)
+		readRows = mxfp4Rows(s, scales)
+		size += scales.Size
+		s.Type = gguf.MXFP4
 	}
-	if !slices.Equal(s.Shape, want) {
-		return fmt.Errorf("it has shape %d, want %d", s.Shape, want)
-	} else if size/experts > maxExpertBytes {
+	if !slices.Equal(s.Shape, storedShape) {
+		return fmt.Errorf("it has shape %d, want %d", s.Shape, storedShape)
+	}
+	expertBytes := size / experts
+	if expertBytes > maxExpertBytes {
 		return fmt.Errorf("an expert exceeds the limit of %d MiB", maxExpertBytes>>20)
 	}
-	step := int64(len(parts))
-	for i, part := range parts {
-		t.file.AddApart(strings.TrimSuffix(stem, path.Ext(stem))+".ffn_"+part+suffix, s.Type, shape, &computedReader{
-			size: int64(size/experts) / step, count: t.Experts,
-			compute: func(dst []byte, expert int64) error { return read(dst, expert, int64(i), step) },
+
+	layer, step := strings.TrimSuffix(stem, path.Ext(stem)), int64(len(projections))
+	for first, projection := range projections {
+		t.file.AddApart(layer+".ffn_"+projection+suffix, s.Type, shape, &computedReader{
+			size:    int64(expertBytes) / step,
+			count:   t.Experts,
+			compute: func(dst []byte, expert int64) error { return readRows(dst, expert, int64(first), step) },
 		})
 	}
 	return nil
@@ -86,35 +105,48 @@ func (s source) expert(i int64) ([]byte, error) {
 	return b, err
 }
 
-// transposed is the expertRows of a tensor that has a column for each output.
+// transposed is the expertRows of a tensor that stores each output as a column, where GGUF has a row.
 func (s source) transposed(dst []byte, expert, first, step int64) error {
-	b, err := s.expert(expert)
-	element, outputs := int64(s.Size/s.Elements()), int64(s.Shape[0])
+	matrix, err := s.expert(expert)
+	elementBytes, outputs := int64(s.Size/s.Elements()), int64(s.Shape[0])
 	for output := first; output < outputs; output += step {
-		for at := output * element; at < int64(len(b)); at += outputs * element {
-			dst = dst[copy(dst, b[at:at+element]):]
+		for at := output * elementBytes; at < int64(len(matrix)); at += outputs * elementBytes {
+			n := copy(dst, matrix[at:at+elementBytes])
+			dst = dst[n:]
 		}
 	}
 	return err
 }
 
-// mxfp4Rows joins blocks with their scales. A byte of a stored block has two adjacent elements, whereas in GGUF they
-// are half a block apart.
+// mxfp4CodeBytes is the size of the 4-bit codes of one MXFP4 block.
+const mxfp4CodeBytes = kernel.Block / 2
+
+// mxfp4Rows returns the expertRows of MXFP4 weights. A checkpoint stores the codes and the exponents of the blocks in
+// two tensors, whereas a block of GGUF is its exponent followed by its codes.
 func mxfp4Rows(blocks, scales source) expertRows {
-	const half = kernel.Block / 2
 	return func(dst []byte, expert, first, step int64) error {
 		codes, errCodes := blocks.expert(expert)
 		exponents, errExponents := scales.expert(expert)
-		for i, exponent := range exponents {
-			if row := int64(i) / int64(scales.Shape[0]); row%step != first {
+		blocksPerRow := int64(scales.Shape[0])
+		for block, exponent := range exponents {
+			if row := int64(block) / blocksPerRow; row%step != first {
 				continue
 			}
-			for j := range half / 2 {
-				low, high := codes[half*i+j], codes[half*i+half/2+j]
-				dst[1+2*j], dst[2+2*j] = low&15|high<<4, low>>4|high&0xf0
-			}
-			dst[0], dst = exponent, dst[1+half:]
+			dst[0] = exponent
+			reorderCodes(dst[1:], codes[block*mxfp4CodeBytes:])
+			dst = dst[1+mxfp4CodeBytes:]
 		}
 		return cmp.Or(errCodes, errExponents)
+	}
+}
+
+// reorderCodes converts the codes of one block. Byte j of a checkpoint holds the elements 2j and 2j+1, and byte j of
+// GGUF the elements j and j+16. In both, the first of the two is the low nibble.
+func reorderCodes(dst, codes []byte) {
+	const half = mxfp4CodeBytes / 2
+	for j := range half {
+		low, high := codes[j], codes[half+j]
+		dst[2*j] = low&0x0f | high<<4
+		dst[2*j+1] = low>>4 | high&0xf0
 	}
 }
