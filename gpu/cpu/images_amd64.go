@@ -85,7 +85,7 @@ func (u *unfolder) pack(panels, image []float32, w *kernel.Window, k0, steps, c0
 			}
 			u.windows[0][i], u.windows[1][i], u.windows[2][i] = int32(top), int32(left), int32(offset)
 			regular = regular && offset == i*w.Stride[1]
-			x += 1
+			x++
 			if x == w.OutWide {
 				y, x = y+1, 0
 			}

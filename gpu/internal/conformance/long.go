@@ -77,8 +77,9 @@ func longCommands() []kernel.Command {
 	}
 	for f := kernel.SumOf; f <= kernel.SquaresOf; f++ {
 		n := map[bool]uint32{true: 301, false: longRow}[f == kernel.ProductOf] // A longer product would underflow.
-		all = append(all, kernel.Command{Op: kernel.Reduce, M: 2, N: n, K: 1, Params: [10]uint32{kernel.ReduceFunction: f}},
-			kernel.Command{Op: kernel.Reduce, M: 1, N: n / 4, K: 3, Params: [10]uint32{kernel.ReduceFunction: f}})
+		params := [10]uint32{kernel.ReduceFunction: f}
+		all = append(all, kernel.Command{Op: kernel.Reduce, M: 2, N: n, K: 1, Params: params},
+			kernel.Command{Op: kernel.Reduce, M: 1, N: n / 4, K: 3, Params: params})
 	}
 	for _, f := range []kernel.Function{kernel.MeanOf, kernel.MaxOf} {
 		all = append(all, kernel.Command{

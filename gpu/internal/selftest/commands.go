@@ -40,11 +40,9 @@ func ExactCommands() []kernel.Command {
 			Params: [10]uint32{kernel.BinaryFunction: f, kernel.BinaryLastStrideA: 1, kernel.BinaryLastStrideB: 1}})
 	}
 	for f := kernel.SumOf; f <= kernel.SquaresOf; f++ {
-		all = append(all, kernel.Command{
-			Op: kernel.Reduce, M: 2, N: 4200, K: 1,
-			Params: [10]uint32{kernel.ReduceFunction: f},
-		},
-			kernel.Command{Op: kernel.Reduce, M: 2, N: 70, K: 19, Params: [10]uint32{kernel.ReduceFunction: f}})
+		params := [10]uint32{kernel.ReduceFunction: f}
+		all = append(all, kernel.Command{Op: kernel.Reduce, M: 2, N: 4200, K: 1, Params: params},
+			kernel.Command{Op: kernel.Reduce, M: 2, N: 70, K: 19, Params: params})
 	}
 	const square = 1 | 1<<16
 	window := [10]uint32{

@@ -129,7 +129,8 @@ func (c *config) checkRoPEScaling() error {
 // addRoPE adds GGUF metadata, without the architecture in the keys.
 func (c *config) addRoPE(values map[string]any) {
 	r := c.RoPE
-	values["rope.freq_base"], values["rope.dimension_count"] = r.Base, c.rotated()
+	values["rope.freq_base"] = r.Base
+	values["rope.dimension_count"] = c.rotated()
 	if c.WindowBase != nil {
 		values["rope.freq_base_swa"] = *c.WindowBase
 	}

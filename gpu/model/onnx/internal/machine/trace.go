@@ -33,7 +33,7 @@ func (m *Machine) step(bytes int, do func()) {
 func (m *Machine) record(bytes int, do func()) {
 	if p := m.plan; p != nil {
 		p.steps = append(p.steps, do)
-		p.bytes = p.bytes + bytes + stepBytes
+		p.bytes += bytes + stepBytes
 		if p.bytes > maxPlanBytes {
 			m.plan = nil
 		}
