@@ -26,7 +26,7 @@ func (p *Provider) activity(context.Context, wire.Caller, wire.StatusRequest) (r
 		}
 		rep.Memory = append(rep.Memory, use)
 	}
-	for _, l := range p.leases.all {
+	for _, l := range p.leases.list() {
 		if p.slots.active[&l.allotment] {
 			running = append(running, l)
 		}
@@ -35,7 +35,7 @@ func (p *Provider) activity(context.Context, wire.Caller, wire.StatusRequest) (r
 	for _, l := range running {
 		terms := l.signed.Value
 		task := wire.RunningTask{Job: terms.Job, Shard: terms.Shard, Tenant: l.job.By(), Started: l.began}
-		for _, d := range p.devicesOf(l.devices) {
+		for _, d := range p.devices.in(l.devices) {
 			task.Devices = append(task.Devices, d.Name)
 		}
 		l.mu.Lock()

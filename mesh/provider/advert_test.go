@@ -35,11 +35,12 @@ func TestAdvertsAreRenewedAtTheShortestInterval(t *testing.T) {
 		links := []*gatewayLink{{gateway: record.NodeID{1}}, {gateway: record.NodeID{2}}}
 		p.cfg.Open = fakeGateways{links[0].gateway: c.first, links[1].gateway: c.second}
 		for _, link := range links {
-			if !p.advertise(t.Context(), link) {
+			if !p.advertiser.advertise(t.Context(), link) {
 				t.Fatal("the gateway rejected the advert")
 			}
 		}
-		interval, now := p.renewAdverts(links), p.now()
+		p.advertiser.links = links
+		interval, now := p.advertiser.renewAdverts(), p.now()
 		if a, _ := p.adverts(links[0].gateway); interval != c.want || a[0].Expires < now+c.want+wire.AdvertGrace {
 			t.Errorf("%+v: the interval is %d ms, and the advert lasts %d ms", c, interval, a[0].Expires-now)
 		}

@@ -21,10 +21,18 @@ type slots struct {
 	active         map[*allotment]bool               // of running leases, and of bids that are being signed
 	recomputing    map[*allotment]context.CancelFunc // the active allotments of recomputations
 	running        uint32                            // number of leases
+	done           uint64                            // number of leases ended since the provider started
 	advert, nonce  uint64                            // sequence numbers of the last advert and the last bid
 	advertInterval record.Millis                     // time between the last renewal of the adverts and the next
 	advertisedFull bool                              // the last advert or a refused bid reported no free slots
 	evidenceUntil  record.Millis                     // see evidencePriority
+}
+
+// occupiedSlots returns the number of running leases and recomputations.
+func (p *Provider) occupiedSlots() uint32 {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.slots.running + uint32(len(p.slots.recomputing))
 }
 
 // A slotReservation keeps a slot for a bid until the bid expires.
@@ -197,15 +205,19 @@ func (p *Provider) offersLocked(now record.Millis, q wire.Solicitation, u access
 func (p *Provider) draftLocked(
 	now record.Millis, job record.Signed[record.Job], set record.DeviceSet, u accessKind,
 ) (draft, error) {
-	devices := p.devicesOf(set)
+	devices := p.devices.in(set)
 	if len(devices) != job.Value.Needs.DeviceCount() {
 		return draft{}, fmt.Errorf("the job needs %d devices, and %q are not that many of this node's",
 			job.Value.Needs.DeviceCount(), set)
 	}
 	b := record.Bid{Job: job.Ref(), Window: record.Window{Until: math.MaxInt64}, HandBack: math.MaxInt64}
+	trusted := p.classes.trusts(job.By())
 	for i, d := range devices {
 		window, ask, open := p.termsLocked(d, now, u)
-		info := p.biddingLocked(d, job)
+		info := d.info
+		if trusted {
+			info.Speed = d.speedFor(job.Value.Needs.Class, p.cfg.Mesh.Params)
+		}
 		switch {
 		case p.runCtx == nil || !open:
 			return draft{}, errors.New("not for sale now: " + cmp.Or(d.state.Why, "outside its owner's windows"))
@@ -226,7 +238,7 @@ func (p *Provider) draftLocked(
 
 // checkRoomLocked returns an error unless each of the allotment's devices has a slot and the memory for it.
 func (p *Provider) checkRoomLocked(use usages, a *allotment, u accessKind) error {
-	for _, d := range p.devicesOf(a.devices) {
+	for _, d := range p.devices.in(a.devices) {
 		switch used := use[d.index]; {
 		case used.tasks >= d.policy.Slots:
 			p.slots.advertisedFull = true // The gateway waits for the next advert before it asks again.

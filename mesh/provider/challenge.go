@@ -160,7 +160,7 @@ func (p *Provider) runChallenge(ctx context.Context, d *device, r *challengeRun)
 	defer p.mu.Unlock()
 	d.interrupt, d.challenges.running = nil, nil
 	if delete(p.slots.active, &r.memory); p.slots.advertisedFull {
-		p.advertiseSoon()
+		p.advertiser.advertiseSoon()
 	}
 }
 
@@ -232,7 +232,7 @@ func (p *Provider) serveSteps(
 func (p *Provider) yieldChallenges(on record.DeviceSet) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for _, d := range p.devicesOf(on) {
+	for _, d := range p.devices.in(on) {
 		if r := d.challenges.running; r != nil && !r.Urgent {
 			r.cancel(errTaskArrived)
 		}
@@ -266,12 +266,12 @@ func (p *Provider) updateSpeedLocked(d *device) {
 	}
 	if speed != d.info.Speed {
 		d.info.Speed = speed
-		p.advertiseSoon()
+		p.advertiser.advertiseSoon()
 	}
 }
 
-func (p *Provider) identify(context.Context, wire.Caller, wire.Ack) (rep wire.IdentifyReply, _ error) {
-	for _, d := range p.devices {
+func (ds deviceList) identify(context.Context, wire.Caller, wire.Ack) (rep wire.IdentifyReply, _ error) {
+	for _, d := range ds {
 		rep.UUIDs = append(rep.UUIDs, d.UUID)
 	}
 	return rep, nil

@@ -1,6 +1,8 @@
 package provider
 
 import (
+	"sync"
+
 	"idlemesh/gpu/kernel"
 	"idlemesh/ledger/record"
 	"idlemesh/sandbox"
@@ -34,25 +36,34 @@ func (all classRecords) add(tenant record.NodeID, class record.Class, u sandbox.
 	all[tenant] = record.Work(outside - within)
 }
 
-// recordClass compares a run's kernels with the class that its job named.
-func (p *Provider) recordClass(job record.Signed[record.Job], u sandbox.Usage) {
+// A classTable holds a provider's classRecords. It is safe for concurrent use, and makes no call under its lock.
+type classTable struct {
+	mu      sync.Mutex
+	records classRecords
+}
+
+// addRun compares a run's kernels with the class that its job named.
+func (t *classTable) addRun(job record.Signed[record.Job], u sandbox.Usage, p record.Params) {
 	if job.Value.Needs.Class == 0 {
 		return
 	}
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if p.classes == nil {
-		p.classes = classRecords{}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.records == nil {
+		t.records = classRecords{}
 	}
-	p.classes.add(job.By(), job.Value.Needs.Class, u, p.cfg.Mesh.Params)
+	t.records.add(job.By(), job.Value.Needs.Class, u, p)
 }
 
-// biddingLocked returns a device with the speed that it bids for a job.
-func (p *Provider) biddingLocked(d *device, job record.Signed[record.Job]) record.Device {
-	info := d.info
-	if p.classes[job.By()] == 0 {
-		advert := record.Advert{Device: d.info, Bench: d.bench.signed}
-		info.Speed = advert.SpeedFor(job.Value.Needs.Class, p.cfg.Mesh.Params)
-	}
-	return info
+// trusts reports whether a tenant gets the rate of the class that its jobs name.
+func (t *classTable) trusts(tenant record.NodeID) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.records[tenant] == 0
+}
+
+// speedFor returns the speed that the device bids for a class of kernels.
+func (d *device) speedFor(class record.Class, p record.Params) uint32 {
+	advert := record.Advert{Device: d.info, Bench: d.bench.signed}
+	return advert.SpeedFor(class, p)
 }

@@ -39,8 +39,8 @@ func (l *lease) acceptRequest(data, signature []byte) error {
 	if !l.job.Value.HasEvidence() || l.job.Value.HasDigests() {
 		return nil
 	}
-	l.senders.Lock()
-	defer l.senders.Unlock()
+	l.senders.mu.Lock()
+	defer l.senders.mu.Unlock()
 	if l.senders.verified == nil {
 		l.senders.verified = delivery.NewRequests(l.job, l.signed)
 	}
@@ -49,15 +49,15 @@ func (l *lease) acceptRequest(data, signature []byte) error {
 
 // requestSenders holds the signatures that a lease has accepted.
 type requestSenders struct {
-	sync.Mutex
+	mu       sync.Mutex
 	verified *delivery.Requests // nil before the first request, and once the lease has ended
 }
 
 // signDelivery signs a response that has arrived. It returns nil unless the caller and the job both ask for that.
-func (p *Provider) signDelivery(r *response, wanted bool) (*record.Signed[record.Delivery], error) {
+func (e *env) signDelivery(r *response, wanted bool) (*record.Signed[record.Delivery], error) {
 	if !wanted || r.delivery == (record.Delivery{}) {
 		return nil, nil
 	}
-	d, err := record.Sign(p.cfg.Key, r.delivery)
+	d, err := record.Sign(e.cfg.Key, r.delivery)
 	return &d, err
 }

@@ -57,7 +57,7 @@ type device struct {
 	interrupt  context.CancelFunc // cancels the running benchmark, check or challenge; nil if there is none
 }
 
-func newDevices(c Config) (all []*device, _ error) {
+func newDevices(c Config) (all deviceList, _ error) {
 	workers := []*sandbox.Device{nil}
 	if c.Pool != nil {
 		workers = c.Pool.Devices()
@@ -98,20 +98,23 @@ func (d *device) file(path string) string {
 	return strings.TrimSuffix(path, ext) + d.suffix + ext
 }
 
-// devicesOf returns the devices of a set, or nil if the provider lacks one of them.
-func (p *Provider) devicesOf(set record.DeviceSet) (all []*device) {
-	if set>>len(p.devices) != 0 {
+// A deviceList holds the devices of a provider. The list is fixed, so its methods need no lock.
+type deviceList []*device
+
+// The in method returns the devices of a set, or nil if the provider lacks one of them.
+func (ds deviceList) in(set record.DeviceSet) (all []*device) {
+	if set>>len(ds) != 0 {
 		return nil
 	}
 	for i := range set.All() {
-		all = append(all, p.devices[i])
+		all = append(all, ds[i])
 	}
 	return all
 }
 
-func (p *Provider) names(set record.DeviceSet) string {
+func (ds deviceList) names(set record.DeviceSet) string {
 	var list []string
-	for _, d := range p.devicesOf(set) {
+	for _, d := range ds.in(set) {
 		list = append(list, d.Name)
 	}
 	return strings.Join(list, ",")
@@ -135,12 +138,12 @@ func (d *device) fillSlots() {
 	}
 }
 
-// warnOfUnknownDevices logs the entries of a policy that match no device. The device that such an entry was meant for
+// warnOfUnknown logs the entries of a policy that match no device. The device that such an entry was meant for
 // is sold on the common terms.
-func (p *Provider) warnOfUnknownDevices(s policy.Policy) {
+func (ds deviceList) warnOfUnknown(log *slog.Logger, s policy.Policy) {
 	for name := range s.Devices {
-		if !slices.ContainsFunc(p.devices, func(d *device) bool { return d.Name == name || d.UUID == name }) {
-			p.cfg.Log.Warn("the policy names a device that this node does not sell", "device", name)
+		if !slices.ContainsFunc(ds, func(d *device) bool { return d.Name == name || d.UUID == name }) {
+			log.Warn("the policy names a device that this node does not sell", "device", name)
 		}
 	}
 }
@@ -217,7 +220,7 @@ func (p *Provider) Offer() *wire.Offer {
 func (p *Provider) offerLocked(d *device, now record.Millis) wire.Offer {
 	o := wire.Offer{Device: d.info, Ask: p.askLocked(d, now), Region: d.policy.Region, Tiers: d.policy.Sells(),
 		Slots: d.policy.Slots, Leases: d.running, Open: p.openLocked(d, now), Windows: p.windowsLocked(d, now),
-		Done: p.leases.done, Grade: d.bench.missing, State: d.stateName(), Why: d.state.Why}
+		Done: p.slots.done, Grade: d.bench.missing, State: d.stateName(), Why: d.state.Why}
 	if err := p.clockFault(); err != nil && d.state.State == policy.Free {
 		o.State, o.Why = "unavailable", err.Error()
 	}

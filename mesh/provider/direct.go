@@ -31,10 +31,8 @@ type directNode struct{ p *Provider }
 
 // Lease implements direct.Node.
 func (n directNode) Lease(ref record.Ref) direct.Lease {
-	n.p.mu.Lock()
-	defer n.p.mu.Unlock()
-	if l := n.p.leases.all[ref]; l != nil {
-		return directLease{n.p, l}
+	if l := n.p.leases.find(ref); l != nil {
+		return directLease{n.p.env, l}
 	}
 	return nil
 }
@@ -55,14 +53,14 @@ func (n directNode) Go(f func(context.Context)) bool {
 func (n directNode) Serves(tenant record.NodeID) bool {
 	n.p.mu.Lock()
 	defer n.p.mu.Unlock()
-	tenants := n.p.cfg.Policy.Tenants
+	tenants := n.p.policy.Tenants
 	return len(tenants) == 0 || slices.Contains(tenants, tenant)
 }
 
 // A directLease is a lease as a direct.Lease.
 type directLease struct {
-	p *Provider
-	l *lease
+	env *env
+	l   *lease
 }
 
 // Ref implements direct.Lease.
@@ -97,13 +95,13 @@ func (d directLease) NewRequest(data, signature []byte) (sandbox.Request, direct
 		return sandbox.Request{}, nil, err
 	}
 	request, answer := d.l.newRequest(data, signature)
-	return request, directResponse{d.p, answer}, nil
+	return request, directResponse{d.env, answer}, nil
 }
 
 // A directResponse is a response as a direct.Response.
 type directResponse struct {
-	p *Provider
-	r *response
+	env *env
+	r   *response
 }
 
 // Data implements direct.Response.
@@ -111,5 +109,5 @@ func (d directResponse) Data() <-chan []byte { return d.r.data }
 
 // Sign implements direct.Response.
 func (d directResponse) Sign(wanted bool) (*record.Signed[record.Delivery], error) {
-	return d.p.signDelivery(d.r, wanted)
+	return d.env.signDelivery(d.r, wanted)
 }

@@ -2,7 +2,6 @@ package provider
 
 import (
 	"path/filepath"
-	"slices"
 
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/provider/internal/erasure"
@@ -11,7 +10,7 @@ import (
 // openErasures loads the lists of the data that the node must erase.
 func (p *Provider) openErasures() (*erasure.Table, error) {
 	c := erasure.Config{
-		Blobs: p.cfg.Blobs, InUse: p.usesData, Log: p.cfg.Log,
+		Blobs: p.cfg.Blobs, InUse: p.leases.usesData, Log: p.cfg.Log,
 		EraseWorker: func(job record.Signed[record.Job]) error { return p.cfg.Pool.Erase(workerName(job)) },
 	}
 	if p.cfg.Dir != "" {
@@ -27,18 +26,4 @@ func workerName(job record.Signed[record.Job]) string {
 		return job.By().String() + "/" + job.Ref().String()
 	}
 	return job.By().String()
-}
-
-// usesData reports whether a running task belongs to a job or reads one of some blobs.
-func (p *Provider) usesData(job record.Ref, blobs []record.Ref) bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	for _, l := range p.leases.all {
-		inputs := l.inputSizes()
-		isInput := func(ref record.Ref) bool { return inputs[ref] > 0 }
-		if !l.ended() && (l.signed.Value.Job == job || slices.ContainsFunc(blobs, isInput)) {
-			return true
-		}
-	}
-	return false
 }

@@ -13,12 +13,6 @@ import (
 // This file supplies the states that a gateway needs to check parts of the node's own runs. Their pay is held until
 // then.
 
-// A stateGrant lets a gateway download a state that it has asked for.
-type stateGrant struct {
-	gateway record.NodeID
-	until   record.Millis
-}
-
 // evidencePriority is how long the node bids for nothing after it had no room to reproduce a state, in ms. The gateway
 // asks again within that time, so a node that always finds work still gets to supply its evidence.
 const evidencePriority = record.Millis(2 * wire.EvidenceRetry / time.Millisecond)
@@ -29,11 +23,11 @@ func errEvidenceFirst() error {
 }
 
 // reproduce runs a task up to a commitment, from the latest earlier snapshot that is still stored here.
-func (p *Provider) reproduce(
+func (r *recomputer) reproduce(
 	ctx context.Context, gateway record.NodeID, runner *check.Runner, run check.Run,
 ) (wire.Recomputed, error) {
 	for _, b := range slices.Backward(run.Reproduce.Snapshots) {
-		if p.cfg.Blobs.Has(b.Ref) {
+		if r.cfg.Blobs.Has(b.Ref) {
 			run.Resume = b
 			break
 		}
@@ -43,9 +37,7 @@ func (p *Provider) reproduce(
 	if err != nil {
 		return wire.Recomputed{}, lost(err)
 	}
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.leases.states[state.Ref] = stateGrant{gateway, p.now() + record.Span(wire.EvidencePeriod)}
+	r.disputes.GrantState(gateway, state.Ref)
 	return wire.Recomputed{State: state}, nil
 }
 

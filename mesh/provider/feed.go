@@ -23,15 +23,13 @@ type feed struct {
 }
 
 // enter reports a new stage of a run with the next heartbeats.
-func (p *Provider) enter(l *lease, s wire.Stage) { p.reportActivity(l, wire.Activity{Stage: s}) }
+func (ex *executor) enter(l *lease, s wire.Stage) { ex.reportActivity(l, wire.Activity{Stage: s}) }
 
-func (p *Provider) reportActivity(l *lease, a wire.Activity) {
-	if !p.paysOnlyReceipts() { // An older gateway would reject the field.
+func (ex *executor) reportActivity(l *lease, a wire.Activity) {
+	if !ex.host.paysOnlyReceipts() { // An older gateway would reject the field.
 		return
 	}
-	p.mu.Lock()
-	a.Sharing = p.slots.running + uint32(len(p.slots.recomputing))
-	p.mu.Unlock()
+	a.Sharing = ex.host.occupiedSlots()
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if was := l.feed.activity; was != nil {
@@ -162,29 +160,4 @@ func (l *lease) sendLost(ctx context.Context, send func(wire.LeaseEvent) error) 
 		<-ctx.Done()
 	}
 	return err
-}
-
-// awaitListeners waits up to a second for all listeners to disconnect.
-func (p *Provider) awaitListeners() {
-	for range 50 {
-		if !p.hasListeners() {
-			return
-		}
-		time.Sleep(20 * time.Millisecond)
-	}
-}
-
-// hasListeners reports whether any lease has a listener.
-func (p *Provider) hasListeners() bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	for _, l := range p.leases.all {
-		l.mu.Lock()
-		n := len(l.feed.subscribers)
-		l.mu.Unlock()
-		if n > 0 {
-			return true
-		}
-	}
-	return false
 }

@@ -114,42 +114,11 @@ func (p *Provider) runFailed(l *lease, err error) error {
 	if errors.Is(err, sandbox.ErrWorkerLost) || errors.Is(err, sandbox.ErrWorkerStart) {
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		for _, d := range p.devicesOf(l.devices) {
+		for _, d := range p.devices.in(l.devices) {
 			p.suspectLocked(d)
 		}
 	}
 	return fmt.Errorf("run: %w", err)
-}
-
-// shouldWaive reports whether the tenant could be billed for a run whose device has failed, unless the provider waives
-// its vouchers. A run with a snapshot is billed only for the saved work, which the next attempt builds on.
-func (p *Provider) shouldWaive(ctx context.Context, r *run) bool {
-	r.mu.Lock()
-	saved := r.latest != nil
-	r.mu.Unlock()
-	r.l.mu.Lock()
-	vouched := r.l.payment.claims.Paid.Amount > 0
-	r.l.mu.Unlock()
-	return !saved && vouched && record.NodeLost.Waives(p.meshLevel(ctx, r.l))
-}
-
-// meshLevel asks a lease's gateway for the mesh's feature level. It returns LevelBase if there is no answer.
-func (p *Provider) meshLevel(ctx context.Context, l *lease) record.Level {
-	ctx, cancel := context.WithTimeout(ctx, advertTimeout)
-	defer cancel()
-	hello, err := wire.Greet(ctx, p.cfg.Open, l.currentSupervisor().id)
-	if err != nil {
-		return record.LevelBase
-	}
-	return hello.Level
-}
-
-// waive returns the final event of a run that is lost, with a receipt that gives up all payment for it.
-func (p *Provider) waive(r *run, body record.Body, why error) (wire.LeaseEvent, error) {
-	receipt := p.receipt(r.l, r, body, sandbox.Result{End: sandbox.NodeLost})
-	receipt.Root, receipt.Issued = record.Ref{}, uint64(p.now()/1000)
-	signed, err := record.Sign(p.cfg.Key, receipt)
-	return wire.LeaseEvent{Receipt: &signed, Text: why.Error()}, err
 }
 
 // startupGrace is how long, beyond the benchmark, the first advert waits for a device that is slow to check.
@@ -207,7 +176,7 @@ func (p *Provider) checkIfDue(ctx context.Context, d *device) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	p.mu.Lock()
-	was, idle, done := d.health, d.running == 0, p.leases.done
+	was, idle, done := d.health, d.running == 0, p.slots.done
 	due := (was.canFail || was.failure != "") && p.now() >= was.due && (was.suspect || idle) &&
 		d.state.State != policy.Reclaimed
 	if due {
@@ -228,7 +197,7 @@ func (p *Provider) checkIfDue(ctx context.Context, d *device) {
 	default:
 		d.health.pass(p.now())
 		d.bench.tried = d.bench.tried && was.failure == "" // The failure may have spoilt the benchmark.
-		if measuresFree && d.running == 0 && (p.leases.done == done || was.failure != "") {
+		if measuresFree && d.running == 0 && (p.slots.done == done || was.failure != "") {
 			d.available = free
 		}
 	}

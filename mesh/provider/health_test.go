@@ -210,7 +210,7 @@ func TestOlderGatewayGetsOnlyTheFirstDevice(t *testing.T) {
 	gateway := make(olderGateway, 1)
 	p, err := New(Config{Key: newKey(t), Open: gateway,
 		Pool: sandbox.NewPool(sandbox.Config{Devices: []string{"0", "1"}})})
-	if err != nil || !p.advertise(t.Context(), &gatewayLink{}) {
+	if err != nil || !p.advertiser.advertise(t.Context(), &gatewayLink{}) {
 		t.Fatalf("the advert was not accepted: %v", err)
 	}
 	if q := <-gateway; q.More != nil {

@@ -13,21 +13,17 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// The holders type caches which tenants may use the device free of charge: the device's owner and tenants with
-// reservations. The data comes from the ledger.
+// The holders type caches the reservations under which tenants may use the device free of charge. The data comes from
+// the ledger.
 type holders struct {
-	bookings  []wire.Booked // open reservations
-	loaded    bool          // bookings have been loaded at least once
-	tendered  record.Millis // expiry time of the last reservation offer
-	booker    record.NodeID // tenant whose reservation is active now
-	ownerKey  record.NodeID // last key verified to belong to the owner
-	ownerSeen record.Millis
+	bookings []wire.Booked // open reservations
+	loaded   bool          // bookings have been loaded at least once
+	tendered record.Millis // expiry time of the last reservation offer
+	booker   record.NodeID // tenant whose reservation is active now
 }
 
-const (
-	tenderTTL     = 60_000 // tenderTTL is how long offered reservation terms stay valid, in ms.
-	ownerCacheTTL = 10_000 // ownerCacheTTL is how long the result of an ownership check is cached, in ms.
-)
+// tenderTTL is how long offered reservation terms stay valid, in ms.
+const tenderTTL = 60_000
 
 var errReserved = errors.New("a reservation is starting or ending")
 
@@ -41,11 +37,11 @@ func (h *holders) at(now record.Millis) *wire.Booked {
 }
 
 // bookable returns the device that a reservation books. The ledger allows one reservation of a node at a time.
-func (p *Provider) bookable() *device { return p.devices[0] }
+func (ds deviceList) bookable() *device { return ds[0] }
 
 // bookingLocked returns the device's active reservation, or nil.
 func (p *Provider) bookingLocked(d *device, now record.Millis) *wire.Booked {
-	if d != p.bookable() {
+	if d != p.devices.bookable() {
 		return nil
 	}
 	return p.owner.held.at(now)
@@ -58,7 +54,7 @@ func (p *Provider) windowsLocked(d *device, now record.Millis) []record.Window {
 	}
 	open := d.policy.Open(now, now+advertHorizon)
 	for _, b := range p.owner.held.bookings {
-		if d == p.bookable() {
+		if d == p.devices.bookable() {
 			open = policy.Without(open, b.Value.Window)
 		}
 	}
@@ -68,7 +64,7 @@ func (p *Provider) windowsLocked(d *device, now record.Millis) []record.Window {
 // nextStateLocked computes the device's next state from the policy and the reservations. When a reservation starts or
 // ends, it cancels the tasks of tenants that may no longer use the device.
 func (p *Provider) nextStateLocked(d *device, was policy.DeviceState, s policy.SensorReading) policy.DeviceState {
-	if d != p.bookable() {
+	if d != p.devices.bookable() {
 		return d.policy.Next(was, s)
 	}
 	var booker record.NodeID
@@ -79,13 +75,13 @@ func (p *Provider) nextStateLocked(d *device, was policy.DeviceState, s policy.S
 	if last := p.owner.held.booker; booker != last {
 		p.owner.held.booker, was = booker, policy.DeviceState{}
 		p.dropBidsLocked(d)
-		for _, l := range p.leases.all {
+		for _, l := range p.leases.list() {
 			if l.devices.Has(d.index) &&
 				(b != nil && l.job.By() != booker || l.job.By() == last && l.signed.Value.Rate == 0) {
 				l.cancel(errReserved)
 			}
 		}
-		p.advertiseSoon()
+		p.advertiser.advertiseSoon()
 	}
 	if b != nil {
 		return d.policy.NextReserved(was, s)
@@ -100,57 +96,17 @@ func (p *Provider) claim(ctx context.Context, c wire.Caller, q wire.Solicitation
 		return wire.BidReply{}, wire.Refuse(wire.Denied, "claim: the job's tenant chose another gateway")
 	}
 	p.mu.Lock()
-	h := p.owner.held
+	booker := p.owner.held.booker
 	p.mu.Unlock()
-	if h.booker == q.Job.By() {
+	if booker == q.Job.By() {
 		return p.signBids(c.ID, q, forBooker, bidTTL)
 	}
-	if h.ownerKey != q.Job.By() || p.now() > h.ownerSeen+ownerCacheTTL {
-		// A failed ownership check is reported as Unavailable (retryable), because the gateway's view of the ledger
-		// may be slightly newer than this node's.
-		if err := p.checkOwner(ctx, q.Job.By()); err != nil {
-			return wire.BidReply{}, wire.Refuse(wire.Unavailable, "claim: "+err.Error())
-		}
+	// A failed ownership check is reported as Unavailable (retryable), because the gateway's view of the ledger may be
+	// slightly newer than this node's.
+	if err := p.ownership.verify(ctx, q.Job.By()); err != nil {
+		return wire.BidReply{}, wire.Refuse(wire.Unavailable, "claim: "+err.Error())
 	}
 	return p.signBids(c.ID, q, forOwner, bidTTL)
-}
-
-// checkOwner asks the keepers whether key belongs to the account that owns this node.
-func (p *Provider) checkOwner(ctx context.Context, key record.NodeID) error {
-	self, err := wire.Ask(ctx, p.keepers, wire.Balance, wire.BalanceRequest{Of: p.cfg.Key.ID()})
-	if err != nil {
-		return err
-	}
-	// The ledger may list this node under its account ID or, if ownership was recorded before the account existed,
-	// under its key. Try both.
-	for _, name := range []record.NodeID{self.Account, p.cfg.Key.ID()} {
-		for row, err := range wire.AskStream(ctx, p.keepers, wire.Query,
-			wire.QueryRequest{Node: name, Kind: record.TypeOwn, Reverse: true, Limit: 1}) {
-			if err != nil {
-				return err
-			}
-			e, err := row.Open(record.TypeOwn)
-			if err != nil || e.Value.Own.Node == nil {
-				return errors.Join(err, errNotOwner)
-			}
-			return p.checkAccount(ctx, key, e.Value.Own.Node.Value.Owner)
-		}
-	}
-	return errNotOwner
-}
-
-var errNotOwner = errors.New("the tenant does not own this node and has no current reservation for it")
-
-func (p *Provider) checkAccount(ctx context.Context, key, owner record.NodeID) error {
-	of, errKey := wire.Ask(ctx, p.keepers, wire.Balance, wire.BalanceRequest{Of: key})
-	want, errOwner := wire.Ask(ctx, p.keepers, wire.Balance, wire.BalanceRequest{Of: owner})
-	if err := errors.Join(errKey, errOwner); err != nil || of.Account != want.Account {
-		return errors.Join(err, errNotOwner)
-	}
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.owner.held.ownerKey, p.owner.held.ownerSeen = key, p.now()
-	return nil
 }
 
 // tender returns signed terms for a reservation, or the reason why the node offers none.
@@ -171,7 +127,7 @@ func (p *Provider) tender(ctx context.Context, c wire.Caller, q wire.TenderReque
 func (p *Provider) terms(q wire.TenderRequest) (record.Reservation, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	now, d := p.now(), p.bookable()
+	now, d := p.now(), p.devices.bookable()
 	if q.Window.From < now-tenderTTL || q.Window.Until > now+account.BookAhead || p.runCtx == nil {
 		return record.Reservation{}, errors.New("can only be booked from now to 30 days ahead")
 	}
@@ -187,8 +143,8 @@ func (p *Provider) terms(q wire.TenderRequest) (record.Reservation, error) {
 		q.Window.From < now+3_600_000:
 		return r, errors.New("is in use by its owner")
 	}
-	for _, l := range p.leases.all {
-		if !l.ended() && l.devices.Has(d.index) && l.job.By() != q.Tenant &&
+	for _, l := range p.leases.running() {
+		if l.devices.Has(d.index) && l.job.By() != q.Tenant &&
 			min(now+record.Millis(l.job.Value.Limits.Wall), l.signed.Value.Bid.Value.Window.Until) > q.Window.From {
 			return r, errors.New("may still be running another tenant's task at that time")
 		}
@@ -201,7 +157,7 @@ func (p *Provider) terms(q wire.TenderRequest) (record.Reservation, error) {
 // vacantLocked reports whether the bookable device is free. Other programs, such as a desktop, may use up to a
 // quarter of the memory of a free device.
 func (p *Provider) vacantLocked() bool {
-	d := p.bookable()
+	d := p.devices.bookable()
 	return d.state.State == policy.Free && d.reading.Held <= d.info.VRAM/4
 }
 
@@ -219,7 +175,7 @@ func (p *Provider) attend(ctx context.Context, _ wire.Caller, q wire.AttendReque
 	defer p.mu.Unlock()
 	if p.owner.held.at(p.now()) != nil && !p.vacantLocked() {
 		return wire.Ack{}, wire.Refuse(wire.Unavailable,
-			"attend: "+cmp.Or(p.bookable().state.Why, "other programs hold the device's memory"))
+			"attend: "+cmp.Or(p.devices.bookable().state.Why, "other programs hold the device's memory"))
 	}
 	return wire.Ack{}, nil
 }
@@ -228,7 +184,7 @@ func (p *Provider) attend(ctx context.Context, _ wire.Caller, q wire.AttendReque
 func (p *Provider) refreshBookings(ctx context.Context) {
 	p.mu.Lock()
 	h := p.owner.held
-	due := len(h.bookings) > 0 || p.now() < h.tendered || !h.loaded && p.bookable().policy.Reservations.Price > 0
+	due := len(h.bookings) > 0 || p.now() < h.tendered || !h.loaded && p.devices.bookable().policy.Reservations.Price > 0
 	p.mu.Unlock()
 	if !due {
 		return
@@ -252,7 +208,7 @@ func (p *Provider) readBookings(ctx context.Context) error {
 	defer p.mu.Unlock()
 	if len(list) != len(p.owner.held.bookings) {
 		p.cfg.Log.Info("reservations", "open", len(list))
-		p.advertiseSoon()
+		p.advertiser.advertiseSoon()
 	}
 	p.owner.held.bookings, p.owner.held.loaded = list, true
 	return nil

@@ -28,15 +28,13 @@ func (p *Provider) paysOnlyReceipts() bool {
 }
 
 // interruption returns why a run was cancelled, other than by its tenant, and whether it gets an interim receipt.
-func (p *Provider) interruption(ctx context.Context, l *lease) (interim bool, why error) {
-	p.mu.Lock()
-	closed := p.closed
-	p.mu.Unlock()
+func (ex *executor) interruption(ctx context.Context, l *lease) (interim bool, why error) {
+	_, closed := ex.host.lifetime()
 	if why = cancelReason(ctx); ctx.Err() == nil && !closed { // The run has saved a snapshot and stopped by itself.
 		why = errPreempted
 	}
 	l.mu.Lock()
-	attended := len(l.feed.subscribers) > 0 && l.supervisor.id != p.cfg.Key.ID()
+	attended := len(l.feed.subscribers) > 0 && l.supervisor.id != ex.cfg.Key.ID()
 	l.mu.Unlock()
 	switch {
 	case errors.Is(why, errLeaseCut) || errors.Is(why, errLeaseNotLogged):
@@ -44,19 +42,19 @@ func (p *Provider) interruption(ctx context.Context, l *lease) (interim bool, wh
 	case errors.Is(why, errShuttingDown) && !attended: // The task runs again under the same lease after the restart.
 		return false, why
 	}
-	return p.paysOnlyReceipts(), why
+	return ex.host.paysOnlyReceipts(), why
 }
 
 // billedUsage returns the usage for which a receipt asks to be paid. The error is why the run was interrupted, or nil.
 func (r *run) billedUsage(res sandbox.Result, body record.Body, interrupted error) record.Usage {
 	rent := r.l.signed.Value.Rent
-	u := r.p.usageWithRent(r.l, res.Usage)
+	u := r.ex.usageWithRent(r.l, res.Usage)
 	r.mu.Lock()
 	saved := r.announced
 	r.mu.Unlock()
 	switch {
 	// A worker that is killed in its first second leaves no trace, and a bill that cannot be checked is not paid.
-	case res.Trace == nil && r.l.job.Value.Check != record.Unchecked && r.p.paysOnlyReceipts():
+	case res.Trace == nil && r.l.job.Value.Check != record.Unchecked && r.ex.host.paysOnlyReceipts():
 		u.Work = 0
 		return u.WithRent(rent, 0)
 	// A service has delivered its responses, and a gateway that is away cannot have had the recent snapshots.
@@ -78,10 +76,10 @@ const redeemAfter = account.CancelGrace / 2
 
 // redeemIfCancelled stops a run whose job is cancelled in the ledger, and settles its receipt with the last voucher. It
 // reports whether the ledger has accepted or refused that settlement.
-func (p *Provider) redeemIfCancelled(ctx context.Context, l *lease) (done bool) {
+func (c *collector) redeemIfCancelled(ctx context.Context, l *lease) (done bool) {
 	job := l.job.Ref()
-	entries, err := p.ledger.Entries(ctx, wire.QueryRequest{Job: job, Kind: record.TypeCancel, Limit: 1})
-	p.logPaymentError(l, err)
+	entries, err := c.ledger.Entries(ctx, wire.QueryRequest{Job: job, Kind: record.TypeCancel, Limit: 1})
+	c.logPaymentError(l, err)
 	cancelled := slices.ContainsFunc(entries, func(e record.Signed[record.Entry]) bool {
 		return e.Value.Cancel != nil && e.Value.Cancel.Value.Job == job
 	})
@@ -92,35 +90,35 @@ func (p *Provider) redeemIfCancelled(ctx context.Context, l *lease) (done bool) 
 	l.mu.Lock()
 	receipt, voucher := l.payment.receipt, l.payment.voucher
 	l.mu.Unlock()
-	if receipt == nil || voucher.Value.Amount == 0 || p.cfg.Post == nil {
+	if receipt == nil || voucher.Value.Amount == 0 || c.cfg.Post == nil {
 		return false
 	}
-	signed, err := record.Sign(p.cfg.Key, *receipt)
+	signed, err := record.Sign(c.cfg.Key, *receipt)
 	if err == nil {
-		err = p.cfg.Post(ctx, record.Entry{Kind: record.TypeSettle, Stream: job, Idem: voucher.Ref(),
+		err = c.cfg.Post(ctx, record.Entry{Kind: record.TypeSettle, Stream: job, Idem: voucher.Ref(),
 			Settle: &record.Settle{Receipt: signed, Voucher: voucher, Drawn: l.job.Value.Check != record.Unchecked}})
 	}
-	p.logPaymentError(l, err)
+	c.logPaymentError(l, err)
 	return ctx.Err() == nil && !wire.Is(err, wire.Unavailable) && !wire.Is(err, wire.Internal)
 }
 
 // mayRedeem reports whether a gateway that has stopped the run has had its time to settle it.
-func (p *Provider) mayRedeem(t payment) bool {
-	return t.stopped == 0 || p.now() > t.stopped+redeemAfter
+func (c *collector) mayRedeem(t payment) bool {
+	return t.stopped == 0 || c.now() > t.stopped+redeemAfter
 }
 
 // awaitSettlement watches for a cancellation until the ledger has ended a lease whose run is over. A receipt that was
 // sent may not have arrived.
-func (p *Provider) awaitSettlement(ctx context.Context, l *lease) {
+func (c *collector) awaitSettlement(ctx context.Context, l *lease) {
 	l.mu.Lock()
 	t := l.payment
 	l.mu.Unlock()
-	for t.voucher.Value.Amount > 0 && l.expiry() > p.now() && delay.Sleep(ctx, paymentEvery) {
-		entries, err := p.ledger.Entries(ctx, wire.QueryRequest{Lease: l.signed.Ref()})
+	for t.voucher.Value.Amount > 0 && l.expiry() > c.now() && delay.Sleep(ctx, paymentEvery) {
+		entries, err := c.ledger.Entries(ctx, wire.QueryRequest{Lease: l.signed.Ref()})
 		ended := slices.ContainsFunc(entries, func(e record.Signed[record.Entry]) bool {
 			return e.Value.Settle != nil || e.Value.Cut != nil
 		})
-		if ended || err == nil && p.mayRedeem(t) && p.redeemIfCancelled(ctx, l) {
+		if ended || err == nil && c.mayRedeem(t) && c.redeemIfCancelled(ctx, l) {
 			return
 		}
 	}

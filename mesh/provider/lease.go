@@ -5,33 +5,16 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"maps"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"idlemesh/ledger/record"
-	"idlemesh/mesh/blob"
 	"idlemesh/mesh/internal/backlog"
-	"idlemesh/mesh/internal/taskspec"
 	"idlemesh/mesh/policy"
-	"idlemesh/mesh/provider/internal/journal"
 	"idlemesh/mesh/wire"
 	"idlemesh/sandbox"
 )
-
-// A leaseTable holds the running leases and the recently ended ones.
-type leaseTable struct {
-	all   map[record.Ref]*lease
-	ended []record.Ref // ended leases, oldest first
-	done  uint64       // number of leases ended since the provider started
-	// This map holds the leases that were loaded from the journal after a restart. Each stays here until a gateway
-	// asks to resume it.
-	recovered map[record.Ref]journal.Entry
-	evidence  map[record.Ref]record.Millis // blobs that keepers may download as dispute evidence, with expiry times
-	states    map[record.Ref]stateGrant    // states that the node has reproduced for checks
-}
 
 // A lease is one run of a task. It streams events to its listeners and keeps its result for listeners that attach
 // later. A second Start RPC for the same lease only adds a listener.
@@ -117,7 +100,7 @@ func (p *Provider) start(
 	}()
 	err = l.relay(ctx, events, send)
 	if err != nil && !l.ended() {
-		p.advertiseSoon()
+		p.advertiser.advertiseSoon()
 	}
 	return err
 }
@@ -128,10 +111,10 @@ func (p *Provider) lease(c wire.Caller, q wire.StartRequest) (*lease, error) {
 	ref, v := q.Lease.Ref(), q.Lease.Value
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if l := p.leases.all[ref]; l != nil {
+	if l := p.leases.find(ref); l != nil {
 		return l, l.attach(c.ID, q.Epoch)
 	}
-	if n, known := p.leases.recovered[ref]; known {
+	if n, known := p.leases.findRecovered(ref); known {
 		return p.resumeLocked(c, q, n)
 	}
 	bid := v.Bid.Ref()
@@ -141,7 +124,7 @@ func (p *Provider) lease(c wire.Caller, q wire.StartRequest) (*lease, error) {
 	}
 	delete(p.slots.reserved, bid)
 	return p.beginLocked(q.Lease, h.job, newSupervisor(c.ID, q.Epoch), h.allotment,
-		func(ctx context.Context, l *lease) (wire.LeaseEvent, error) { return p.execute(ctx, l, q) }), nil
+		func(ctx context.Context, l *lease) (wire.LeaseEvent, error) { return p.executor.execute(ctx, l, q) }), nil
 }
 
 // beginLocked registers a lease and its allotment. It then runs the callback in a new goroutine.
@@ -156,17 +139,17 @@ func (p *Provider) beginLocked(
 		feed: feed{subscribers: map[chan *wire.LeaseEvent]bool{}}, finish: make(chan struct{}), began: p.now(),
 		last: newLastStep(),
 	}
-	p.leases.all[signed.Ref()] = l
+	p.leases.add(l)
 	p.slots.running++
 	p.slots.active[&l.allotment] = true
-	for _, d := range p.devicesOf(a.devices) {
+	for _, d := range p.devices.in(a.devices) {
 		d.running++
 	}
 	life := p.runCtx
 	p.runs.Go(func() {
 		p.runLease(ctx, l, do)
 		if cancel(nil); l.result.end != nil && p.paysOnlyReceipts() {
-			p.awaitSettlement(life, l)
+			p.payments.awaitSettlement(life, l)
 		}
 	})
 	return l
@@ -197,7 +180,7 @@ func (p *Provider) validateLocked(l record.Signed[record.Lease], h slotReservati
 
 // checkUsableLocked returns an error if a run must not start on the given devices.
 func (p *Provider) checkUsableLocked(set record.DeviceSet) error {
-	devices := p.devicesOf(set)
+	devices := p.devices.in(set)
 	if devices == nil {
 		return lost(errors.New("the node no longer sells the device"))
 	}
@@ -229,13 +212,13 @@ func cancelReason(ctx context.Context) error {
 func (p *Provider) runLease(ctx context.Context, l *lease, do func(context.Context, *lease) (wire.LeaseEvent, error)) {
 	log := p.cfg.Log.With("job", l.signed.Value.Job.JobID(), "shard", l.signed.Value.Shard)
 	if len(p.devices) > 1 {
-		log = log.With("gpu", p.names(l.devices))
+		log = log.With("gpu", p.devices.names(l.devices))
 	}
 	log.Debug("lease begun", "rate", l.signed.Value.Rate)
-	end, err := p.runChecked(ctx, l, do)
+	end, err := p.payments.runChecked(ctx, l, do)
 	l.logEnd(log, end, err)
 	if err != nil {
-		p.journalShutdown(ctx, l)
+		p.executor.journalShutdown(ctx, l)
 	}
 	l.mu.Lock()
 	l.result.err, l.result.endedAt = err, p.now()
@@ -246,104 +229,23 @@ func (p *Provider) runLease(ctx context.Context, l *lease, do func(context.Conte
 	l.feed.stdout = backlog.Log{}
 	close(l.finish)
 	l.mu.Unlock()
-	l.senders.Lock()
+	l.senders.mu.Lock()
 	l.senders.verified = nil
-	l.senders.Unlock()
+	l.senders.mu.Unlock()
 	p.mu.Lock()
-	p.leases.done++
+	p.slots.done++
 	p.slots.running--
 	if p.slots.advertisedFull { // A gateway believes that this node is full, so advertise the freed slot immediately
-		p.advertiseSoon()
+		p.advertiser.advertiseSoon()
 	}
 	delete(p.slots.active, &l.allotment)
-	for _, d := range p.devicesOf(l.devices) {
+	for _, d := range p.devices.in(l.devices) {
 		if d.running--; err == nil && !d.health.suspect && d.health.checked > 0 { // The task was as good as a check.
 			d.health.due = p.now() + checkEvery
 		}
 	}
-	p.leases.ended = append(p.leases.ended, l.signed.Ref())
-	p.dropOldMetricsLocked()
-	if len(p.leases.ended) > maxEnded {
-		delete(p.leases.all, p.leases.ended[0])
-		p.leases.ended = p.leases.ended[1:]
-	}
 	p.mu.Unlock()
-}
-
-func (p *Provider) execute(ctx context.Context, l *lease, q wire.StartRequest) (wire.LeaseEvent, error) {
-	begin := p.now()
-	p.mu.Lock()
-	life := p.runCtx
-	p.mu.Unlock()
-	body, err := p.openBody(q.Body, l.job)
-	if err != nil {
-		return wire.LeaseEvent{}, err
-	}
-	p.enter(l, wire.Staging)
-	run, spec, err := p.stage(ctx, l, body, q)
-	defer run.close()
-	if err == nil {
-		err = run.checkWorkload(body)
-	}
-	if err != nil && !errors.Is(err, taskspec.ErrBody) {
-		return wire.LeaseEvent{}, lost(fmt.Errorf("stage: %w", err))
-	}
-	staged := p.now()
-	p.enter(l, 0)
-	res := sandbox.Result{End: sandbox.BadModule}
-	if err != nil {
-		res.Error = err.Error()
-	} else if res, err = p.cfg.Pool.ExecuteOn(ctx, workerName(l.job), l.devices, spec, run); err != nil {
-		failed, why := errors.As(err, new(*sandbox.DeviceError)), p.runFailed(l, err)
-		run.senders.Wait() // wait for snapshot uploads, because a preempted run may still be sending its last one
-		if failed && p.shouldWaive(life, run) {
-			return p.waive(run, body, why)
-		}
-		return wire.LeaseEvent{}, lost(why)
-	}
-	p.enter(l, 0)
-	p.recordClass(l.job, res.Usage)
-	ran := p.now()
-	if res.End == sandbox.Cancelled {
-		run.awaitStop()
-	}
-	if res.End == sandbox.Cancelled && context.Cause(ctx) == errSpent {
-		res.End, res.Error = sandbox.OverLimit, errSpent.Error()
-	}
-	var interrupted error
-	if res.End == sandbox.Cancelled && !l.wasStopped(ctx) {
-		run.senders.Wait() // A preempted run may still be sending its last snapshot.
-		var interim bool
-		if interim, interrupted = p.interruption(ctx, l); !interim {
-			return wire.LeaseEvent{}, lost(interrupted)
-		}
-		var end context.CancelFunc
-		life, end = context.WithTimeout(context.WithoutCancel(life), interimUpload)
-		defer end()
-	}
-	sealed, err := p.manifest(run, l, res)
-	if err != nil {
-		return wire.LeaseEvent{}, lost(fmt.Errorf("manifest: %w", err))
-	}
-	if err := p.erasures.AddOutput(l.job, blob.Sum(sealed)); err != nil {
-		return wire.LeaseEvent{}, lost(err)
-	}
-	r := p.receipt(l, run, body, res)
-	r.Outputs = blob.Sum(sealed)
-	r.Relaxed = isRelaxed(res) && (l.job.Value.HasEvidence() || p.meshLevel(life, l) >= record.LevelDevices)
-	if r.Usage = run.billedUsage(res, body, interrupted); interrupted != nil {
-		r.End = record.NodeLost
-	}
-	r.Started, r.Phases = begin, record.Phases{Stage: staged - begin, Run: ran - staged}
-	// Deliver under the provider's context, not the run's, so that results are uploaded even if the tenant stopped
-	// the run.
-	end, err := p.deliver(life, l, r, run.refs(), sealed)
-	if interrupted != nil {
-		end.Text = interrupted.Error()
-	} else if err == nil && res.End != sandbox.Exited {
-		run.uploadLast(life) // The receipt is ready by now, so a slow upload cannot cost the node its pay.
-	}
-	return end, err
+	p.leases.retire(l)
 }
 
 // logEnd logs that a lease has ended, with the amount paid through vouchers so far. It does not log the amount on the
@@ -370,53 +272,6 @@ func (l *lease) ended() bool {
 	}
 }
 
-// The stop method ends a run. A request without a notice period is a cancellation by the tenant, who still pays for
-// the work so far. A request with a notice period is a preemption.
-func (p *Provider) stop(ctx context.Context, c wire.Caller, q wire.StopRequest) (wire.Ack, error) {
-	l, err := p.leaseToStop(ctx, c, q.Lease)
-	if err != nil {
-		return wire.Ack{}, err
-	}
-	if q.Notice > 0 {
-		l.preempt(min(q.Notice.Duration(), maxNotice))
-	} else {
-		l.stopAfterStep(p.now())
-	}
-	return wire.Ack{}, nil
-}
-
-// leaseToStop returns a lease whose run the caller may end.
-func (p *Provider) leaseToStop(ctx context.Context, c wire.Caller, ref record.Ref) (*lease, error) {
-	p.mu.Lock()
-	l := p.leases.all[ref]
-	p.mu.Unlock()
-	if l == nil {
-		return nil, wire.Refuse(wire.NotFound, "stop: this node has no such lease")
-	}
-	if !p.mayStop(ctx, c.ID, l) {
-		return nil, wire.Refuse(wire.Denied, "stop: the lease belongs to another gateway")
-	}
-	return l, nil
-}
-
-// pruneLeases drops ended leases and recovered journal entries that have expired.
-func (p *Provider) pruneLeases() {
-	now := p.now()
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	for ref, l := range p.leases.all {
-		if l.ended() && l.expiry() < now {
-			delete(p.leases.all, ref)
-		}
-	}
-	for ref, n := range p.leases.recovered {
-		if n.At+undeliveredTTL < now {
-			delete(p.leases.recovered, ref)
-		}
-	}
-	maps.DeleteFunc(p.leases.states, func(_ record.Ref, g stateGrant) bool { return g.until < now })
-}
-
 // expiry returns the time until which an ended lease is kept.
 func (l *lease) expiry() record.Millis {
 	l.mu.Lock()
@@ -430,27 +285,5 @@ func (l *lease) expiry() record.Millis {
 // MayRead reports whether a peer may download a blob. Tenants and gateways may download the outputs of their own
 // leases, and keepers may download dispute evidence.
 func (p *Provider) MayRead(peer record.NodeID, ref record.Ref) bool {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	if g, ok := p.leases.states[ref]; ok && g.gateway == peer || p.isEvidenceForLocked(peer, ref) {
-		return true
-	}
-	for _, n := range p.leases.recovered {
-		if isParty(peer, n.Job, n.Lease) && n.Receipt != nil &&
-			(n.Receipt.Outputs == ref || slices.Contains(n.Outputs, ref)) {
-			return true
-		}
-	}
-	for _, l := range p.leases.all {
-		if !isParty(peer, l.job, l.signed) {
-			continue
-		}
-		l.mu.Lock()
-		mine := slices.Contains(l.result.outputs, ref)
-		l.mu.Unlock()
-		if mine {
-			return true
-		}
-	}
-	return false
+	return p.disputes.MayRead(peer, ref) || p.leases.isOutputFor(peer, ref)
 }

@@ -23,7 +23,7 @@ var errLeaseNotLogged = errors.New("the task's lease is not in the ledger, so th
 
 // runChecked runs the callback. In the background it verifies that the lease is in the ledger, and then monitors the
 // lease's payment.
-func (p *Provider) runChecked(
+func (c *collector) runChecked(
 	ctx context.Context, l *lease, do func(context.Context, *lease) (wire.LeaseEvent, error),
 ) (wire.LeaseEvent, error) {
 	// The checks outlast a cancellation, because a cancelled run is still owed its payment while it uploads outputs.
@@ -32,8 +32,8 @@ func (p *Provider) runChecked(
 	defer wg.Wait()
 	defer end()
 	wg.Go(func() {
-		if p.awaitLease(look, l) {
-			p.watchPayment(look, l)
+		if c.awaitLease(look, l) {
+			c.watchPayment(look, l)
 		}
 	})
 	return do(ctx, l)
@@ -41,8 +41,8 @@ func (p *Provider) runChecked(
 
 // awaitLease returns true once the lease is in the ledger. It cancels the run if the keepers keep reporting the lease
 // as missing. If no keeper is reachable, it retries the query.
-func (p *Provider) awaitLease(ctx context.Context, l *lease) bool {
-	if len(p.cfg.File.Raw()) == 0 {
+func (c *collector) awaitLease(ctx context.Context, l *lease) bool {
+	if len(c.cfg.File.Raw()) == 0 {
 		return false
 	}
 	var since time.Time // when the keepers first reported the lease as missing
@@ -52,14 +52,14 @@ func (p *Provider) awaitLease(ctx context.Context, l *lease) bool {
 			return false
 		case <-time.After(wait):
 		}
-		err := p.ledger.VerifyLogged(ctx, l.signed)
+		err := c.ledger.VerifyLogged(ctx, l.signed)
 		switch {
 		case err == nil || ctx.Err() != nil:
 			return err == nil
 		case !wire.Is(err, wire.NotFound) && !wire.Is(err, wire.Unverified):
-			p.cfg.Log.Debug("cannot look up lease", "err", err)
-		case !since.IsZero() && time.Since(since) >= leaseTimeout, p.ledger.IsFenced(ctx, l.signed):
-			p.cfg.Log.Warn("abandoning run", "job", l.signed.Value.Job.JobID(), "why", errLeaseNotLogged, "err", err)
+			c.cfg.Log.Debug("cannot look up lease", "err", err)
+		case !since.IsZero() && time.Since(since) >= leaseTimeout, c.ledger.IsFenced(ctx, l.signed):
+			c.cfg.Log.Warn("abandoning run", "job", l.signed.Value.Job.JobID(), "why", errLeaseNotLogged, "err", err)
 			l.cancel(errLeaseNotLogged)
 			return false
 		case since.IsZero():
@@ -72,11 +72,11 @@ func (p *Provider) awaitLease(ctx context.Context, l *lease) bool {
 var errLeaseCut = errors.New("the task's lease has ended in the ledger, so further work would not be paid")
 
 // dropIfCut cancels a run and frees its slot if the ledger shows that its lease was cut.
-func (p *Provider) dropIfCut(ctx context.Context, l *lease) error {
+func (c *collector) dropIfCut(ctx context.Context, l *lease) error {
 	lease := l.signed.Ref()
-	entries, err := p.ledger.Entries(ctx, wire.QueryRequest{Lease: lease, Kind: record.TypeCut, Limit: 1})
+	entries, err := c.ledger.Entries(ctx, wire.QueryRequest{Lease: lease, Kind: record.TypeCut, Limit: 1})
 	for _, e := range entries {
-		if c := e.Value.Cut; c != nil && c.Lease == lease {
+		if cut := e.Value.Cut; cut != nil && cut.Lease == lease {
 			l.cancel(errLeaseCut)
 		}
 	}

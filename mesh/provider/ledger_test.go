@@ -63,7 +63,7 @@ func TestRunWithUnloggedLeaseIsAbandoned(t *testing.T) {
 				defer cancel(nil)
 				l := &lease{signed: signed(t, record.Lease{Bid: signed(t, record.Bid{})}), cancel: cancel}
 				begin := time.Now()
-				_, err := p.runChecked(ctx, l, func(ctx context.Context, _ *lease) (wire.LeaseEvent, error) {
+				_, err := p.payments.runChecked(ctx, l, func(ctx context.Context, _ *lease) (wire.LeaseEvent, error) {
 					select {
 					case <-ctx.Done():
 						return wire.LeaseEvent{}, context.Cause(ctx)

@@ -32,7 +32,7 @@ func (p *Provider) applyLimits(l policy.Limits) {
 func (p *Provider) limits() policy.Limits {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return p.cfg.Policy.Limits
+	return p.policy.Limits
 }
 
 // fits handles the Fits RPC.
@@ -46,7 +46,7 @@ func (p *Provider) fits(_ context.Context, _ wire.Caller, q wire.FitRequest) (wi
 // checkLimitsLocked returns an error unless the owner's limits allow a task now. The disk must have room for the task
 // beside the retained outputs, and beside the inputs of the jobs that hold a bid or a lease.
 func (p *Provider) checkLimitsLocked(q wire.Solicitation) error {
-	limits := p.cfg.Policy.Limits
+	limits := p.policy.Limits
 	if err := limits.Admit(q.Job.Value.Limits, q.Size.Inputs, q.Size.Missing); err != nil {
 		return wire.Refuse(wire.Denied, err.Error())
 	}
@@ -82,14 +82,14 @@ func (p *Provider) inputsInUseLocked(except record.Ref) (bytes uint64) {
 // hold keeps blobs in a store with a limit until the run ends. Otherwise snapshots could evict the run's own inputs,
 // whose open files would go on taking space that nothing counts.
 func (r *run) hold(blobs ...record.Blob) {
-	if r.p.limits().Disk == 0 {
+	if r.ex.host.limits().Disk == 0 {
 		return
 	}
 	refs := make([]record.Ref, len(blobs))
 	for i, b := range blobs {
 		refs[i] = b.Ref
 	}
-	release := r.p.cfg.Blobs.Hold(refs...)
+	release := r.ex.cfg.Blobs.Hold(refs...)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.holds = append(r.holds, release)
@@ -97,9 +97,9 @@ func (r *run) hold(blobs ...record.Blob) {
 
 // snapshotRoom returns the size in bytes of a lease's largest snapshot. The previous snapshot is kept until the next is
 // complete, and under a limit the inputs take their share first.
-func (p *Provider) snapshotRoom(l *lease) uint64 {
-	room := uint64(p.cfg.Blobs.Capacity())
-	if p.limits().Disk > 0 {
+func (ex *executor) snapshotRoom(l *lease) uint64 {
+	room := uint64(ex.cfg.Blobs.Capacity())
+	if ex.host.limits().Disk > 0 {
 		room -= min(room, l.inputBytes)
 	}
 	return room / 2
@@ -107,13 +107,13 @@ func (p *Provider) snapshotRoom(l *lease) uint64 {
 
 // uploadAllowance returns how much longer the upload of some blobs may take because of the owner's limit. Other tasks
 // may take a part of the rate.
-func (p *Provider) uploadAllowance(refs []record.Ref) time.Duration {
-	if p.limits().Upload == 0 {
+func (ex *executor) uploadAllowance(refs []record.Ref) time.Duration {
+	if ex.host.limits().Upload == 0 {
 		return 0
 	}
 	var bytes int64
 	for _, ref := range refs {
-		size, _ := p.cfg.Blobs.Size(ref)
+		size, _ := ex.cfg.Blobs.Size(ref)
 		bytes += size
 	}
 	return wire.TransferTime(uint64(bytes))
@@ -140,10 +140,8 @@ func (p *Provider) reopenIfResized(ctx context.Context, d *device) {
 // OldestLease returns when the oldest running lease began, and whether there is one. No running task needs a blob that
 // was last used before then.
 func (p *Provider) OldestLease() (began time.Time, found bool) {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	for _, l := range p.leases.all {
-		if at := l.began.Time(); !l.ended() && (!found || at.Before(began)) {
+	for _, l := range p.leases.running() {
+		if at := l.began.Time(); !found || at.Before(began) {
 			began, found = at, true
 		}
 	}
@@ -165,10 +163,7 @@ func (p *Provider) resources(ctx context.Context, _ wire.Caller, _ wire.StatusRe
 	if p.endpoint != nil {
 		rep.Upload.Used, rep.Download.Used = p.endpoint.Rates()
 	}
-	p.mu.Lock()
-	idle := p.slots.running+uint32(len(p.slots.recomputing)) == 0
-	p.mu.Unlock()
-	if idle || !rep.ThreadsMeasured {
+	if p.occupiedSlots() == 0 || !rep.ThreadsMeasured {
 		return rep, nil
 	}
 	workers, began := p.cfg.Pool.Processes(), time.Now()

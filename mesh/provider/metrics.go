@@ -68,22 +68,20 @@ func (l *lease) recordMetric(e sandbox.Event) {
 }
 
 // dropOldMetricsLocked is called for each lease that ends, and frees the metrics of one that ended earlier.
-func (p *Provider) dropOldMetricsLocked() {
-	i := len(p.leases.ended) - 1 - endedWithMetrics
+func (t *leaseTable) dropOldMetricsLocked() {
+	i := len(t.ended) - 1 - endedWithMetrics
 	if i < 0 {
 		return
 	}
-	if l := p.leases.all[p.leases.ended[i]]; l != nil {
+	if l := t.all[t.ended[i]]; l != nil {
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		l.feed.metrics = nil
 	}
 }
 
-func (p *Provider) leaseMetrics(_ context.Context, c wire.Caller, q wire.LeaseQuery) (rep wire.MetricsReply, _ error) {
-	p.mu.Lock()
-	l := p.leases.all[q.Lease]
-	p.mu.Unlock()
+func (s *leaseServer) leaseMetrics(_ context.Context, c wire.Caller, q wire.LeaseQuery) (rep wire.MetricsReply, _ error) {
+	l := s.leases.find(q.Lease)
 	if l == nil {
 		return rep, wire.Refuse(wire.NotFound, "metrics: this node has no such lease")
 	}
@@ -92,8 +90,8 @@ func (p *Provider) leaseMetrics(_ context.Context, c wire.Caller, q wire.LeaseQu
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for _, s := range l.feed.metrics {
-		rep.Series = append(rep.Series, s.sample())
+	for _, metric := range l.feed.metrics {
+		rep.Series = append(rep.Series, metric.sample())
 	}
 	return rep, nil
 }

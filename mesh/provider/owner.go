@@ -21,7 +21,7 @@ type Sensor interface {
 	Read(ours []int) (policy.SensorReading, error)
 }
 
-// ownerState holds the owner's command, and the tenants who may use the node free of charge.
+// ownerState holds the owner's command, and the tenants who have reserved the node.
 type ownerState struct {
 	held    holders
 	command policy.OwnerCommand
@@ -125,7 +125,7 @@ func (p *Provider) reclaimLocked(d *device) {
 			cancel()
 		}
 	}
-	for _, l := range p.leases.all {
+	for _, l := range p.leases.list() {
 		if l.devices.Has(d.index) {
 			l.cancel(fmt.Errorf("%w: %s", errReclaimed, d.state.Why))
 		}
@@ -148,7 +148,7 @@ func (p *Provider) announceLocked(d *device, was policy.DeviceState) {
 		d.health.due = p.now()
 	}
 	d.poke()
-	p.advertiseSoon()
+	p.advertiser.advertiseSoon()
 }
 
 // unknownReading is the reading used when there is no sensor.
@@ -168,14 +168,6 @@ func (p *Provider) readSensor(d *device) (policy.SensorReading, error) {
 	reading := unknownReading
 	reading.Taken, reading.Cordoned = s.Taken, s.Cordoned
 	return reading, err
-}
-
-// advertiseSoon asks Run to send the next advert early.
-func (p *Provider) advertiseSoon() {
-	select {
-	case p.readvertise <- struct{}{}:
-	default:
-	}
 }
 
 // handleCommand applies the owner's sell, drain or pause command. For a pause, it waits until no worker is left.

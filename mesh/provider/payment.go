@@ -12,6 +12,15 @@ import (
 	"idlemesh/sandbox"
 )
 
+// A collector gets a provider its pay. It accepts vouchers, pauses unpaid runs, and turns to the ledger when a gateway
+// is away or a job is cancelled. Its state is the payment of each lease. It is safe for concurrent use.
+type collector struct {
+	*env
+	leases *leaseTable
+	// The paysOnlyReceipts function reports whether the mesh is known to be at record.LevelBilling.
+	paysOnlyReceipts func() bool
+}
+
 // A payment tracks the incremental payment of a run. The lease's mutex guards it.
 type payment struct {
 	claims  account.PaymentState
@@ -70,32 +79,32 @@ func (l *lease) termsLocked() account.PaymentTerms {
 
 // Used implements sandbox.UsageListener.
 func (r *run) Used(u sandbox.Usage) bool {
-	used := r.p.usageWithRent(r.l, u)
+	used := r.ex.usageWithRent(r.l, u)
 	r.l.mu.Lock()
 	r.l.payment.renting = used.PaysRent()
 	r.l.mu.Unlock()
-	paid := r.p.meter(r.l, used.Billable())
+	paid := r.ex.payments.meter(r.l, used.Billable())
 	a := wire.Activity{Ticks: u.Fuel + u.Work + u.Kernel + u.Idle, Work: record.Work(u.Work), Busy: u.Kernel, Fuel: u.Fuel}
 	if paid {
 		a.Stage = wire.Running
 	}
-	r.p.reportActivity(r.l, a)
+	r.ex.reportActivity(r.l, a)
 	return paid
 }
 
 // usageWithRent returns a run's usage with the rent that is due under its lease.
-func (p *Provider) usageWithRent(l *lease, u sandbox.Usage) record.Usage {
-	return p.usage(u).WithRent(l.signed.Value.Rent, u.Idle)
+func (ex *executor) usageWithRent(l *lease, u sandbox.Usage) record.Usage {
+	return ex.usage(u).WithRent(l.signed.Value.Rent, u.Idle)
 }
 
 // billableWork converts a run's resource usage to metered work.
-func (p *Provider) billableWork(u sandbox.Usage) record.Work {
-	return record.Work(u.Work) + p.cfg.Mesh.Params.GuestWork(u.Fuel)
+func (ex *executor) billableWork(u sandbox.Usage) record.Work {
+	return record.Work(u.Work) + ex.cfg.Mesh.Params.GuestWork(u.Fuel)
 }
 
 // meter records a run's work so far, and reports whether the run may continue.
-func (p *Provider) meter(l *lease, work record.Work) bool {
-	now := p.now()
+func (c *collector) meter(l *lease, work record.Work) bool {
+	now := c.now()
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	t := &l.payment
@@ -119,7 +128,7 @@ func (p *Provider) meter(l *lease, work record.Work) bool {
 }
 
 // handleVouchers accepts a batch of vouchers for running leases.
-func (p *Provider) handleVouchers(_ context.Context, _ wire.Caller, q wire.PayRequest) (wire.Ack, error) {
+func (c *collector) handleVouchers(_ context.Context, _ wire.Caller, q wire.PayRequest) (wire.Ack, error) {
 	if len(q.Vouchers) > maxVouchers {
 		return wire.Ack{}, wire.Refuse(wire.Invalid,
 			fmt.Sprintf("pay: the request has %d vouchers, the limit is %d", len(q.Vouchers), maxVouchers))
@@ -129,7 +138,7 @@ func (p *Provider) handleVouchers(_ context.Context, _ wire.Caller, q wire.PayRe
 	for i, v := range vouchers {
 		err := errs[i]
 		if err == nil {
-			err = p.accept(v)
+			err = c.accept(v)
 		}
 		if err != nil && refused == nil {
 			refused = wire.Refuse(wire.Invalid, "pay: "+err.Error())
@@ -138,10 +147,8 @@ func (p *Provider) handleVouchers(_ context.Context, _ wire.Caller, q wire.PayRe
 	return wire.Ack{}, refused
 }
 
-func (p *Provider) accept(v record.Signed[record.Voucher]) error {
-	p.mu.Lock()
-	l := p.leases.all[v.Value.Lease]
-	p.mu.Unlock()
+func (c *collector) accept(v record.Signed[record.Voucher]) error {
+	l := c.leases.find(v.Value.Lease)
 	if l == nil {
 		return errors.New("voucher for an unknown lease")
 	}
@@ -163,7 +170,7 @@ func (p *Provider) accept(v record.Signed[record.Voucher]) error {
 // watchPayment monitors a run's payment until ctx is cancelled. When the lease's credits run out, it checks the
 // ledger for top-ups. When the gateway disconnects or stops paying, it secures the pay against a cut by the tenant,
 // and checks that the lease has not been cut.
-func (p *Provider) watchPayment(ctx context.Context, l *lease) {
+func (c *collector) watchPayment(ctx context.Context, l *lease) {
 	tick := time.NewTicker(paymentEvery)
 	defer tick.Stop()
 	for {
@@ -176,35 +183,35 @@ func (p *Provider) watchPayment(ctx context.Context, l *lease) {
 		t, away := l.payment, len(l.feed.subscribers) == 0
 		l.mu.Unlock()
 		if t.action == account.Spent || t.short {
-			p.logPaymentError(l, p.refreshReserve(ctx, l))
+			c.logPaymentError(l, c.refreshReserve(ctx, l))
 		}
 		unattended := away || t.action == account.Unpaid
-		if p.paysOnlyReceipts() {
-			if (unattended || t.stopped != 0) && p.mayRedeem(t) && p.redeemIfCancelled(ctx, l) {
+		if c.paysOnlyReceipts() {
+			if (unattended || t.stopped != 0) && c.mayRedeem(t) && c.redeemIfCancelled(ctx, l) {
 				return
 			}
 		} else if (unattended || t.stopped != 0) && t.claims.Paid.N > t.posted {
-			p.logPaymentError(l, p.post(ctx, l, t.voucher))
+			c.logPaymentError(l, c.post(ctx, l, t.voucher))
 		}
 		if unattended {
-			p.logPaymentError(l, p.dropIfCut(ctx, l))
+			c.logPaymentError(l, c.dropIfCut(ctx, l))
 		}
 	}
 }
 
-func (p *Provider) logPaymentError(l *lease, err error) {
+func (c *collector) logPaymentError(l *lease, err error) {
 	if err != nil {
-		p.cfg.Log.Debug("cannot update a run's payment", "job", l.signed.Value.Job.JobID(), "err", err)
+		c.cfg.Log.Debug("cannot update a run's payment", "job", l.signed.Value.Job.JobID(), "err", err)
 	}
 }
 
 // The post method writes a voucher to the ledger, so that the voucher is paid even if the lease is cut. A
 // rejected voucher is not retried, because the lease has ended or the ledger already has a higher voucher.
-func (p *Provider) post(ctx context.Context, l *lease, v record.Signed[record.Voucher]) error {
-	if p.cfg.Post == nil {
+func (c *collector) post(ctx context.Context, l *lease, v record.Signed[record.Voucher]) error {
+	if c.cfg.Post == nil {
 		return nil
 	}
-	err := p.cfg.Post(ctx, record.Entry{Kind: record.TypeVoucher, Idem: v.Ref(), Voucher: &v})
+	err := c.cfg.Post(ctx, record.Entry{Kind: record.TypeVoucher, Idem: v.Ref(), Voucher: &v})
 	if ctx.Err() == nil && !wire.Is(err, wire.Unavailable) && !wire.Is(err, wire.Internal) {
 		l.mu.Lock()
 		l.payment.posted = v.Value.N
@@ -214,9 +221,9 @@ func (p *Provider) post(ctx context.Context, l *lease, v record.Signed[record.Vo
 }
 
 // refreshReserve recomputes a lease's reserve from the top-ups that are proven to be in the ledger.
-func (p *Provider) refreshReserve(ctx context.Context, l *lease) error {
+func (c *collector) refreshReserve(ctx context.Context, l *lease) error {
 	lease := l.signed.Ref()
-	entries, err := p.ledger.Entries(ctx, wire.QueryRequest{Lease: lease, Kind: record.TypeTopUp})
+	entries, err := c.ledger.Entries(ctx, wire.QueryRequest{Lease: lease, Kind: record.TypeTopUp})
 	if err != nil {
 		return err
 	}

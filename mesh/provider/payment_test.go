@@ -46,7 +46,7 @@ func (c *paymentFixture) run(seconds int) (worked int) {
 			c.l.payment.work += 1e9
 			worked++
 		}
-		c.p.meter(c.l, c.l.payment.work)
+		c.p.payments.meter(c.l, c.l.payment.work)
 	}
 	return worked
 }
@@ -58,7 +58,7 @@ func (c *paymentFixture) pay(by identity.Key, v record.Voucher) error {
 	if err != nil {
 		c.Fatal(err)
 	}
-	_, err = c.p.handleVouchers(context.Background(), wire.Caller{}, wire.PayRequest{Vouchers: []record.Raw{s.Raw()}})
+	_, err = c.p.payments.handleVouchers(context.Background(), wire.Caller{}, wire.PayRequest{Vouchers: []record.Raw{s.Raw()}})
 	return err
 }
 

@@ -11,18 +11,16 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"slices"
 	"sync"
 	"time"
 
 	"idlemesh/ledger/record"
-	"idlemesh/mesh"
 	"idlemesh/mesh/blob"
 	"idlemesh/mesh/identity"
 	"idlemesh/mesh/policy"
+	"idlemesh/mesh/provider/internal/dispute"
 	"idlemesh/mesh/provider/internal/erasure"
 	"idlemesh/mesh/provider/internal/journal"
-	"idlemesh/mesh/provider/internal/proven"
 	"idlemesh/mesh/provider/internal/uplink"
 	"idlemesh/mesh/wire"
 	"idlemesh/sandbox"
@@ -73,30 +71,32 @@ type Config struct {
 }
 
 // A Provider sells the devices of one machine. It is safe for concurrent use.
+//
+// The Provider itself decides what is for sale and who gets a slot. Its parts do the other jobs, and reach its state
+// only through the interfaces that they declare. Locks are taken in the order Provider, leaseTable, lease.
 type Provider struct {
-	cfg         Config
-	sealer      *identity.Sealer
-	opener      *identity.Opener
-	keepers     *wire.Keepers
-	runs        sync.WaitGroup
-	journal     *journal.Journal
-	ledger      *proven.Reader
-	erasures    *erasure.Table
-	uplinks     *uplink.Set
-	devices     []*device       // The list is fixed, and mu guards the devices' state.
-	endpoint    *mesh.Endpoint  // set by RegisterPaths; nil means that all inputs come from the gateway
-	readvertise chan struct{}   // requests an early advert after a state change or a gateway disconnect
-	accused     chan record.Ref // leases for which the node has signed a kernel call
+	*env
+	runs       sync.WaitGroup
+	journal    *journal.Journal
+	erasures   *erasure.Table
+	uplinks    *uplink.Set
+	disputes   *dispute.Service
+	advertiser *advertiser
+	executor   *executor
+	payments   *collector
+	leases     leaseTable
+	classes    classTable
+	ownership  ownership
+	devices    deviceList // The list is fixed, and mu guards the devices' state.
 
 	mu     sync.Mutex      // guards all fields below, because a bid depends on all of them at once
 	runCtx context.Context // parent context of all runs; nil until Run starts
 	closed bool            // shutting down, so no new leases start
+	policy policy.Policy
 	owner  ownerState
 	slots  slots
-	leases leaseTable
 	// The maxPrice field is the last wire.AdvertReply.MaxPrice, or zero.
 	maxPrice record.Amount
-	classes  classRecords
 }
 
 const (
@@ -117,7 +117,7 @@ func New(c Config) (*Provider, error) {
 	if err != nil {
 		return nil, fmt.Errorf("provider: %w", err)
 	}
-	opener, err := identity.NewOpener(c.Key)
+	e, err := newEnv(c)
 	if err != nil {
 		return nil, fmt.Errorf("provider: %w", err)
 	}
@@ -128,19 +128,23 @@ func New(c Config) (*Provider, error) {
 	for _, path := range j.Torn {
 		c.Log.Warn("the lease journal was cut short by a crash or damaged; the last tasks may run again", "file", path)
 	}
-	p := &Provider{cfg: c, journal: j, sealer: identity.NewSealer(), opener: opener,
-		readvertise: make(chan struct{}, 1), keepers: wire.KeepersOf(c.Mesh, c.Open, c.Key.ID()),
-		devices: devices, uplinks: uplink.New(c.Key.ID(), c.Open), accused: make(chan record.Ref, maxAccused),
+	p := &Provider{
+		env: e, journal: j, devices: devices, policy: c.Policy, uplinks: uplink.New(c.Key.ID(), c.Open),
+		leases:    leaseTable{all: map[record.Ref]*lease{}, recovered: notes},
+		ownership: ownership{env: e},
 		slots: slots{reserved: map[record.Ref]slotReservation{}, active: map[*allotment]bool{},
 			recomputing: map[*allotment]context.CancelFunc{}},
-		leases: leaseTable{
-			all: map[record.Ref]*lease{}, recovered: notes, evidence: map[record.Ref]record.Millis{},
-			states: map[record.Ref]stateGrant{},
-		}}
-	p.ledger = proven.NewReader(c.File, c.Open, p.keepers)
+	}
 	if p.erasures, err = p.openErasures(); err != nil {
 		return nil, errors.Join(fmt.Errorf("provider: %w", err), j.Close())
 	}
+	p.disputes = dispute.New(dispute.Config{
+		Node: c.Key.ID(), Blobs: c.Blobs, Opener: e.opener, Ledger: e.ledger, Post: c.Post,
+		Mesh: e.mesh, HasUplinks: func() bool { return p.Uplinks() != nil }, Now: e.now, Log: c.Log,
+	})
+	p.advertiser = &advertiser{env: e, source: p, uplinks: p.uplinks, early: make(chan struct{}, 1)}
+	p.payments = &collector{env: e, leases: &p.leases, paysOnlyReceipts: p.paysOnlyReceipts}
+	p.executor = &executor{env: e, host: p, journal: j, erasures: p.erasures, payments: p.payments, classes: &p.classes}
 	for _, d := range p.devices {
 		p.loadDemand(d)
 	}
@@ -156,8 +160,8 @@ func (p *Provider) Close() error { return p.journal.Close() }
 func (p *Provider) Sell(s policy.Policy) {
 	p.applyLimits(s.Limits)
 	p.mu.Lock()
-	resized := p.cfg.Policy.Limits.Threads != s.Limits.Threads
-	p.cfg.Policy = s
+	resized := p.policy.Limits.Threads != s.Limits.Threads
+	p.policy = s
 	for _, d := range p.devices {
 		d.setPolicy(s)
 		if resized {
@@ -166,33 +170,35 @@ func (p *Provider) Sell(s policy.Policy) {
 	}
 	begun := p.runCtx != nil
 	p.mu.Unlock()
-	p.warnOfUnknownDevices(s)
+	p.devices.warnOfUnknown(p.cfg.Log, s)
 	if begun {
 		p.reconcile()
-		p.advertiseSoon()
+		p.advertiser.advertiseSoon()
 	}
 }
 
 // Register registers the provider's RPC handlers on m.
 func (p *Provider) Register(m *wire.Mux) {
+	leases := &leaseServer{env: p.env, leases: &p.leases}
+	checks := &recomputer{env: p.env, host: p, disputes: p.disputes, push: p.executor.push}
 	wire.Handle(m, wire.Solicit, p.bid)
 	wire.Handle(m, wire.Release, p.releaseBids)
 	wire.Handle(m, wire.Claim, p.claim)
 	wire.Handle(m, wire.Tender, p.tender)
 	wire.Handle(m, wire.Attend, p.attend)
 	wire.HandleStream(m, wire.Start, p.start)
-	wire.Handle(m, wire.Stop, p.stop)
-	wire.Handle(m, wire.FinishStep, p.finishStep)
+	wire.Handle(m, wire.Stop, leases.stop)
+	wire.Handle(m, wire.FinishStep, leases.finishStep)
 	wire.Handle(m, wire.TaskMemory, p.taskMemory)
-	wire.Handle(m, wire.LeaseMetrics, p.leaseMetrics)
-	wire.Handle(m, wire.Recompute, p.recompute)
+	wire.Handle(m, wire.LeaseMetrics, leases.leaseMetrics)
+	wire.Handle(m, wire.Recompute, checks.recompute)
 	wire.Handle(m, wire.Forget, p.erasures.Forget)
-	wire.Handle(m, wire.Serve, p.serve)
-	wire.Handle(m, wire.Pay, p.handleVouchers)
+	wire.Handle(m, wire.Serve, leases.serve)
+	wire.Handle(m, wire.Pay, p.payments.handleVouchers)
 	wire.Handle(m, wire.BeginChallenge, p.beginChallenge)
 	wire.Handle(m, wire.StepChallenge, p.stepChallenge)
 	wire.Handle(m, wire.LimitSpeed, p.limitSpeed)
-	wire.Handle(m, wire.Identify, p.identify)
+	wire.Handle(m, wire.Identify, p.devices.identify)
 	wire.Handle(m, wire.Wish, p.handleCommand)
 	wire.HandleStream(m, wire.DeviceStatus, p.listDevices)
 	wire.Handle(m, wire.RunningTasks, p.activity)
@@ -210,25 +216,27 @@ func (p *Provider) Run(ctx context.Context) error {
 	p.runCtx = life
 	p.mu.Unlock()
 	defer p.saveDemands(0)
-	var links []*gatewayLink
-	defer func() { p.advertiseStop(context.WithoutCancel(ctx), links) }()
+	defer p.advertiser.advertiseStop(context.WithoutCancel(ctx))
 	defer p.shutdown(end)
 	p.reconcile()
 	var watch sync.WaitGroup
-	watch.Go(func() { p.answerChallenges(ctx) })
-	watch.Go(func() { p.appealFindings(ctx) })
+	if len(p.cfg.File.Raw()) > 0 { // Without the keepers' keys, no challenge can be proven.
+		watch.Go(func() { p.disputes.AnswerChallenges(ctx) })
+	}
+	watch.Go(func() { p.disputes.AppealFindings(ctx) })
 	defer watch.Wait()
 	p.watchDevices(ctx, &watch)
 	var advertsDue time.Time
 	for {
 		membersChanged := wire.MembersChanged(p.cfg.Open)
-		links = p.connectGateways(ctx, &watch, links)
+		p.advertiser.connectGateways(ctx, &watch)
 		p.refreshBookings(ctx)
 		next := time.After(advertEvery)
-		if time.Until(advertsDue) < advertEvery/2 || slices.ContainsFunc(links, (*gatewayLink).needsAdvert) {
-			advertsDue = time.Now().Add(p.renewAdverts(links).Duration())
+		if time.Until(advertsDue) < advertEvery/2 || p.advertiser.hasUnansweredLink() {
+			advertsDue = time.Now().Add(p.advertiser.renewAdverts().Duration())
 		}
-		p.pruneLeases()
+		p.leases.expire(p.now())
+		p.disputes.Expire(p.now())
 		p.erasures.Expire(p.now())
 		p.closeIdleConnections()
 		p.saveDemands(saveDemandEvery)
@@ -238,7 +246,7 @@ func (p *Provider) Run(ctx context.Context) error {
 		case <-next:
 		case <-membersChanged:
 			advertsDue = time.Time{}
-		case <-p.readvertise:
+		case <-p.advertiser.early:
 			advertsDue = time.Time{}
 			select { // give a restarting gateway time to come back
 			case <-ctx.Done():
@@ -255,13 +263,15 @@ func (p *Provider) shutdown(end context.CancelFunc) {
 	p.mu.Lock()
 	p.closed = true
 	p.mu.Unlock()
-	p.snapshotAll()
+	p.leases.snapshotAll(p.cfg.Key.ID())
 	end()
 	p.runs.Wait()
-	p.awaitListeners()
+	p.leases.awaitListeners()
 }
 
-// mesh returns the mesh with the members now in force.
-func (p *Provider) mesh() record.Mesh { return wire.Current(p.cfg.Open, p.cfg.Mesh) }
-
-func (p *Provider) now() record.Millis { return record.At(p.cfg.Now()) }
+// lifetime returns the parent context of all runs, and whether the provider is shutting down.
+func (p *Provider) lifetime() (_ context.Context, closed bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.runCtx, p.closed
+}

@@ -43,7 +43,7 @@ func newTestProvider(t *testing.T, slots uint32) *Provider {
 func TestOutputOfStoppedRun(t *testing.T) {
 	p := newTestProvider(t, 1)
 	ctx, cancel := context.WithCancel(t.Context())
-	r := &run{l: &lease{}, p: p, ctx: ctx, outputs: map[string]record.Blob{}}
+	r := &run{l: &lease{}, ex: p.executor, ctx: ctx, outputs: map[string]record.Blob{}}
 	w, err := r.Create("stdout")
 	if err != nil {
 		t.Fatal(err)
@@ -120,7 +120,7 @@ func TestEndedLeasesExpire(t *testing.T) {
 		left  int
 	}{{9 * time.Minute, 2}, {2 * time.Minute, 1}, {23 * time.Hour, 1}, {time.Hour, 0}} {
 		now = now.Add(step.after)
-		if p.pruneLeases(); len(p.leases.all) != step.left {
+		if p.leases.expire(p.now()); len(p.leases.all) != step.left {
 			t.Errorf("%v later, %d leases are kept, want %d", step.after, len(p.leases.all), step.left)
 		}
 	}

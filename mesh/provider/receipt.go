@@ -28,10 +28,10 @@ const shortRun = 50 // ms
 // deliver persists a run's results, uploads them and returns the signed receipt. The journal entry and the outputs
 // are synced in parallel before the receipt is sent, so a crash cannot lose a reported receipt. Runs shorter than
 // shortRun are the exception.
-func (p *Provider) deliver(
+func (ex *executor) deliver(
 	ctx context.Context, l *lease, r record.Receipt, outputs []record.Ref, sealed []byte,
 ) (wire.LeaseEvent, error) {
-	ran, until := p.now(), (p.now() + l.job.Value.Retention).WholeHour()
+	ran, until := ex.now(), (ex.now() + l.job.Value.Retention).WholeHour()
 	useJournal := r.Phases.Stage+r.Phases.Run >= shortRun
 	var (
 		wg                 sync.WaitGroup
@@ -39,18 +39,18 @@ func (p *Provider) deliver(
 	)
 	if useJournal {
 		wg.Go(func() {
-			errJournal = p.journal.Write(journal.Entry{
+			errJournal = ex.journal.Write(journal.Entry{
 				Lease: l.signed, Job: l.job, Receipt: &r, Outputs: outputs, At: ran,
 			})
 		})
 	}
 	if len(outputs) > 0 {
-		wg.Go(func() { errPin = p.cfg.Blobs.PinAll(until, outputs...) })
+		wg.Go(func() { errPin = ex.cfg.Blobs.PinAll(until, outputs...) })
 	}
-	_, errPut := p.cfg.Blobs.PutAll(until, sealed)
+	_, errPut := ex.cfg.Blobs.PutAll(until, sealed)
 	wg.Wait()
 	if errJournal != nil {
-		p.cfg.Log.Warn("cannot journal the receipt", "lease", l.signed.Ref(), "err", errJournal)
+		ex.cfg.Log.Warn("cannot journal the receipt", "lease", l.signed.Ref(), "err", errJournal)
 	}
 	l.mu.Lock()
 	l.result.journaled = useJournal
@@ -58,14 +58,14 @@ func (p *Provider) deliver(
 	if err := errors.Join(errPut, errPin); err != nil {
 		return wire.LeaseEvent{}, lost(fmt.Errorf("store the outputs: %w", err))
 	}
-	return p.uploadAndSign(ctx, l, r, outputs, sealed)
+	return ex.uploadAndSign(ctx, l, r, outputs, sealed)
 }
 
 // uploadAndSign uploads the outputs to the gateway before it signs the receipt, so that they exist on two nodes.
-func (p *Provider) uploadAndSign(
+func (ex *executor) uploadAndSign(
 	ctx context.Context, l *lease, r record.Receipt, outputs []record.Ref, sealed []byte,
 ) (wire.LeaseEvent, error) {
-	begin := p.now()
+	begin := ex.now()
 	l.mu.Lock()
 	l.result.outputs = append(outputs[:len(outputs):len(outputs)], r.Outputs)
 	send := l.result.outputs
@@ -77,24 +77,24 @@ func (p *Provider) uploadAndSign(
 		sealed = nil
 	}
 	err := l.withGateway(ctx, func(ctx context.Context, gateway record.NodeID) error {
-		return p.push(ctx, send, gateway)
+		return ex.push(ctx, send, gateway)
 	})
 	// The gateway still pays, and fetches the outputs once it has space or is back.
-	if isOutOfSpace(err) || err != nil && !isRefusal(err) && p.paysOnlyReceipts() {
+	if isOutOfSpace(err) || err != nil && !isRefusal(err) && ex.host.paysOnlyReceipts() {
 		why := "gateway is out of space"
 		if !isOutOfSpace(err) {
 			why = "the upload is incomplete"
 		}
-		p.cfg.Log.Warn(why+"; keeping the outputs on this node", "gateway", l.currentSupervisor().id.Short(), "err", err)
+		ex.cfg.Log.Warn(why+"; keeping the outputs on this node", "gateway", l.currentSupervisor().id.Short(), "err", err)
 		l.mu.Lock()
 		l.result.unsent = true
 		l.mu.Unlock()
 	} else if err != nil {
 		return wire.LeaseEvent{}, lost(err)
 	}
-	r.Phases.Return = p.now() - begin
-	r.Issued = uint64(p.now() / 1000)
-	s, err := record.Sign(p.cfg.Key, r)
+	r.Phases.Return = ex.now() - begin
+	r.Issued = uint64(ex.now() / 1000)
+	s, err := record.Sign(ex.cfg.Key, r)
 	return wire.LeaseEvent{Receipt: &s, Manifest: sealed}, err
 }
 
@@ -106,15 +106,15 @@ func isOutOfSpace(err error) bool {
 // journalShutdown records in the journal that a graceful shutdown interrupted a run. The gateway may later request
 // the same lease again, for example after both nodes restarted. The task then reruns under that lease, and the job
 // does not use up a retry.
-func (p *Provider) journalShutdown(ctx context.Context, l *lease) {
+func (ex *executor) journalShutdown(ctx context.Context, l *lease) {
 	l.mu.Lock()
 	journaled := l.result.journaled
 	l.mu.Unlock()
 	if journaled || ctx.Err() == nil || context.Cause(ctx) == errStopped || cancelReason(ctx) != errShuttingDown {
 		return
 	}
-	if err := p.journal.Write(journal.Entry{Lease: l.signed, Job: l.job, Left: true, At: p.now()}); err != nil {
-		p.cfg.Log.Warn("cannot journal an interrupted run; it will not resume after a restart",
+	if err := ex.journal.Write(journal.Entry{Lease: l.signed, Job: l.job, Left: true, At: ex.now()}); err != nil {
+		ex.cfg.Log.Warn("cannot journal an interrupted run; it will not resume after a restart",
 			"lease", l.signed.Ref(), "err", err)
 	}
 }
@@ -136,25 +136,30 @@ func (p *Provider) resumeLocked(c wire.Caller, q wire.StartRequest, n journal.En
 	if err := p.checkUsableLocked(on); err != nil && n.Receipt == nil {
 		return nil, err
 	}
-	delete(p.leases.recovered, n.Lease.Ref())
 	gateway := newSupervisor(c.ID, q.Epoch)
 	if n.Receipt == nil {
-		return p.beginLocked(n.Lease, n.Job, gateway, p.allotLocked(n.Job, on),
-			func(ctx context.Context, l *lease) (wire.LeaseEvent, error) {
-				// Mark the journal entry as not restartable before restarting the run. If the run crashes the node,
-				// this prevents a crash loop.
-				if err := p.journal.Write(journal.Entry{Lease: n.Lease, Job: n.Job, At: p.now()}); err != nil {
-					return wire.LeaseEvent{}, lost(err)
-				}
-				return p.execute(ctx, l, q)
-			}), nil
+		restart := func(ctx context.Context, l *lease) (wire.LeaseEvent, error) { return p.executor.restart(ctx, l, q) }
+		return p.beginLocked(n.Lease, n.Job, gateway, p.allotLocked(n.Job, on), restart), nil
 	}
+	resend := func(ctx context.Context, l *lease) (wire.LeaseEvent, error) { return p.executor.resend(ctx, l, n) }
 	var none allotment // Resending a receipt needs no device.
-	return p.beginLocked(n.Lease, n.Job, gateway, none, func(ctx context.Context, l *lease) (wire.LeaseEvent, error) {
-		sealed, err := p.cfg.Blobs.Bytes(n.Receipt.Outputs, record.MaxManifest)
-		if err != nil {
-			return wire.LeaseEvent{}, lost(fmt.Errorf("the run was lost with the node: %w", err))
-		}
-		return p.uploadAndSign(ctx, l, *n.Receipt, n.Outputs, sealed)
-	}), nil
+	return p.beginLocked(n.Lease, n.Job, gateway, none, resend), nil
+}
+
+// restart runs a lease again that a shutdown has interrupted.
+func (ex *executor) restart(ctx context.Context, l *lease, q wire.StartRequest) (wire.LeaseEvent, error) {
+	// The journal entry is first marked as not restartable. If the run crashes the node, this prevents a crash loop.
+	if err := ex.journal.Write(journal.Entry{Lease: l.signed, Job: l.job, At: ex.now()}); err != nil {
+		return wire.LeaseEvent{}, lost(err)
+	}
+	return ex.execute(ctx, l, q)
+}
+
+// resend delivers the receipt and the outputs of a run that ended before the node restarted.
+func (ex *executor) resend(ctx context.Context, l *lease, n journal.Entry) (wire.LeaseEvent, error) {
+	sealed, err := ex.cfg.Blobs.Bytes(n.Receipt.Outputs, record.MaxManifest)
+	if err != nil {
+		return wire.LeaseEvent{}, lost(fmt.Errorf("the run was lost with the node: %w", err))
+	}
+	return ex.uploadAndSign(ctx, l, *n.Receipt, n.Outputs, sealed)
 }

@@ -56,7 +56,7 @@ func TestFullGateway(t *testing.T) {
 			sealed := []byte("sealed")
 			r := record.Receipt{Lease: l.signed.Ref()}
 			r.Outputs = blob.Sum(sealed)
-			e, err := p.deliver(t.Context(), l, r, []record.Ref{out}, sealed)
+			e, err := p.executor.deliver(t.Context(), l, r, []record.Ref{out}, sealed)
 			if err != nil || e.Receipt == nil || e.Receipt.Value.Outputs != r.Outputs || gateway.Has(out) {
 				t.Fatalf("deliver returned %+v, %v", e, err)
 			}
@@ -85,7 +85,7 @@ func TestNonFiniteMetricsAreOmitted(t *testing.T) {
 			{Name: "a", Value: math.NaN()}, {Name: "b", Value: 2}, {Name: "c", Value: math.Inf(1)},
 		},
 	}
-	sealed, err := p.manifest(&run{}, &lease{job: job}, res)
+	sealed, err := p.executor.manifest(&run{}, &lease{job: job}, res)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -24,7 +24,7 @@ import (
 // A run is the sandbox.Host of one lease. It reads inputs from blobs, writes outputs to blobs, and publishes events
 // to the lease's listeners.
 type run struct {
-	p    *Provider
+	ex   *executor
 	l    *lease
 	ctx  context.Context // cancelled when the run ends
 	stop context.CancelFunc
@@ -40,8 +40,8 @@ type run struct {
 	events []byte // the external events of a traced run, if they fit in the manifest
 }
 
-func (p *Provider) openBody(sealed []byte, job record.Signed[record.Job]) (body record.Body, err error) {
-	plain, err := p.opener.Open(sealed, wire.SealBody)
+func (ex *executor) openBody(sealed []byte, job record.Signed[record.Job]) (body record.Body, err error) {
+	plain, err := ex.opener.Open(sealed, wire.SealBody)
 	if err == nil {
 		err = record.Decode(plain, &body)
 	}
@@ -52,30 +52,30 @@ func (p *Provider) openBody(sealed []byte, job record.Signed[record.Job]) (body 
 }
 
 // stage downloads the job's module, inputs and snapshot, and builds its sandbox.Spec.
-func (p *Provider) stage(
+func (ex *executor) stage(
 	ctx context.Context, l *lease, body record.Body, q wire.StartRequest,
 ) (*run, sandbox.Spec, error) {
 	ctx, stop := context.WithCancel(ctx)
 	r := &run{
-		p: p, l: l, ctx: ctx, stop: stop, Files: taskspec.NewFiles(p.cfg.Blobs), outputs: map[string]record.Blob{},
-		sensors: p.sensorsOf(l),
+		ex: ex, l: l, ctx: ctx, stop: stop, Files: taskspec.NewFiles(ex.cfg.Blobs), outputs: map[string]record.Blob{},
+		sensors: ex.host.sensorsOf(l),
 	}
-	p.yieldChallenges(l.devices)
+	ex.host.yieldChallenges(l.devices)
 	r.hold(body.Blobs()...)
 	if err := r.fetchInputs(body.Blobs()); err != nil {
 		return r, sandbox.Spec{}, err
 	}
-	s, err := r.Spec(taskspec.Task{Job: l.job, Body: body, Shard: l.signed.Value.Shard, Time: q.Time}, p.cfg.Mesh.Params)
+	s, err := r.Spec(taskspec.Task{Job: l.job, Body: body, Shard: l.signed.Value.Shard, Time: q.Time}, ex.cfg.Mesh.Params)
 	if err != nil {
 		return r, s, err
 	}
-	s.Record, s.Every, s.Limits.VRAM, s.Trace = body.Record, uint64(p.cfg.SaveEvery), l.vram, p.tracing(l, body)
-	s.MaxSnapshot = p.snapshotRoom(l)
+	s.Record, s.Every, s.Limits.VRAM, s.Trace = body.Record, uint64(ex.cfg.SaveEvery), l.vram, ex.tracing(l, body)
+	s.MaxSnapshot = ex.snapshotRoom(l)
 	// A service waits for requests within its steps, and the ranks of a pool wait for each other. The gateway lets
 	// rank 0 of an elastic pool finish its step before it stops the others.
 	leadsElasticPool := l.job.Value.Retries > 0 && l.signed.Value.Shard == 0
 	s.SaveLast = !body.Service && (body.Env["MESH_POOL"] == "" || leadsElasticPool)
-	if err := p.openSecrets(&s, l.job.Key.ID(), body.Secrets); err != nil {
+	if err := ex.openSecrets(&s, l.job.Key.ID(), body.Secrets); err != nil {
 		return r, s, err
 	}
 	if len(q.Resume) > 0 {
@@ -87,11 +87,11 @@ func (p *Provider) stage(
 }
 
 // openSecrets decrypts the secrets that the tenant sealed for this node. They go only to the worker's memory.
-func (p *Provider) openSecrets(s *sandbox.Spec, tenant record.NodeID, sealed []byte) error {
+func (ex *executor) openSecrets(s *sandbox.Spec, tenant record.NodeID, sealed []byte) error {
 	if len(sealed) == 0 {
 		return nil
 	}
-	plain, err := p.opener.Open(sealed, wire.SealSecrets+tenant.String())
+	plain, err := ex.opener.Open(sealed, wire.SealSecrets+tenant.String())
 	if err == nil {
 		err = record.Decode(plain, &s.Secrets)
 	}
@@ -108,7 +108,7 @@ func (r *run) fetch(blobs ...record.Blob) error {
 			continue
 		}
 		err := r.l.withGateway(r.ctx, func(ctx context.Context, gateway record.NodeID) error {
-			return r.p.cfg.Blobs.Fetch(ctx, b.Ref, int64(b.Size), nil, gateway)
+			return r.ex.cfg.Blobs.Fetch(ctx, b.Ref, int64(b.Size), nil, gateway)
 		})
 		if err != nil {
 			return err
@@ -152,7 +152,7 @@ func (r *run) createBlob(name string) *output {
 	// write cannot hang, because the sandbox always closes the output.
 	ctx := context.WithoutCancel(r.ctx)
 	go func() {
-		ref, n, err := r.p.cfg.Blobs.Put(ctx, in)
+		ref, n, err := r.ex.cfg.Blobs.Put(ctx, in)
 		in.CloseWithError(err)
 		o.done <- stored{ref, n, err}
 	}()
@@ -188,7 +188,7 @@ func (o *output) Close() error {
 	o.pipe.Close()
 	s := <-o.done
 	if s.err == nil && s.size > 0 {
-		s.err = o.p.erasures.AddOutput(o.l.job, s.ref)
+		s.err = o.ex.erasures.AddOutput(o.l.job, s.ref)
 	}
 	if s.err == nil && o.name != sandbox.Snapshot {
 		o.hold(record.Blob{Ref: s.ref})
@@ -239,7 +239,7 @@ func (r *run) Event(e sandbox.Event) {
 
 // The manifest method builds the list of the task's outputs. It encrypts the list for the tenant, the job's gateways
 // and any keepers that audit the job.
-func (p *Provider) manifest(r *run, l *lease, res sandbox.Result) ([]byte, error) {
+func (ex *executor) manifest(r *run, l *lease, res sandbox.Result) ([]byte, error) {
 	m := record.Manifest{Stdout: r.outputs["stdout"], Stderr: r.outputs["stderr"],
 		Log: r.outputs["log"], Error: res.Error,
 		Transcript: r.outputs[sandbox.Transcript], Unsaved: r.unsaved, Trace: r.commitment(res.Trace)}
@@ -267,24 +267,24 @@ func (p *Provider) manifest(r *run, l *lease, res sandbox.Result) ([]byte, error
 	if l.job.Value.Replicated() {
 		gateways = l.job.Value.Gateways()
 	}
-	to := append([]record.PublicKey{l.job.Key}, p.mesh().GatewayKeys(gateways)...)
+	to := append([]record.PublicKey{l.job.Key}, ex.mesh().GatewayKeys(gateways)...)
 	// In a dispute, both this node and the judging keepers must be able to read the manifest.
-	if judges := p.mesh().Judges(l.job.Value); len(judges) > 0 {
-		to = append(append(to, p.cfg.Key.PublicKey()), judges...)
+	if judges := ex.mesh().Judges(l.job.Value); len(judges) > 0 {
+		to = append(append(to, ex.cfg.Key.PublicKey()), judges...)
 	}
-	return p.sealer.Seal(plain, wire.SealManifest, to...)
+	return ex.sealer.Seal(plain, wire.SealManifest, to...)
 }
 
 // push uploads blobs to the gateway. It retries through a gateway restart, because the finished work would otherwise
 // go unpaid.
-func (p *Provider) push(ctx context.Context, refs []record.Ref, gateway record.NodeID) error {
-	if gateway == p.cfg.Key.ID() { // A gateway on this node shares the blob store.
+func (ex *executor) push(ctx context.Context, refs []record.Ref, gateway record.NodeID) error {
+	if gateway == ex.cfg.Key.ID() { // A gateway on this node shares the blob store.
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, pushTimeout+p.uploadAllowance(refs))
+	ctx, cancel := context.WithTimeout(ctx, pushTimeout+ex.uploadAllowance(refs))
 	defer cancel()
 	for wait := 100 * time.Millisecond; ; wait = min(2*wait, 4*time.Second) {
-		err := p.cfg.Blobs.PushAll(ctx, refs, gateway, nil)
+		err := ex.cfg.Blobs.PushAll(ctx, refs, gateway, nil)
 		if err == nil {
 			return nil
 		}
@@ -302,12 +302,12 @@ func (p *Provider) push(ctx context.Context, refs []record.Ref, gateway record.N
 // pushTimeout is how long push keeps retrying.
 const pushTimeout = 10 * time.Minute
 
-func (p *Provider) receipt(l *lease, r *run, body record.Body, res sandbox.Result) record.Receipt {
+func (ex *executor) receipt(l *lease, r *run, body record.Body, res sandbox.Result) record.Receipt {
 	v := l.signed.Value
-	x := record.Receipt{Lease: l.signed.Ref(), Ran: p.versions(l), Outcome: record.Outcome{
+	x := record.Receipt{Lease: l.signed.Ref(), Ran: ex.host.versions(l), Outcome: record.Outcome{
 		Job: v.Job, Shard: v.Shard, Attempt: v.Attempt, Module: body.Module.Ref, Inputs: body.InputsRef(),
-		Device: v.Bid.Value.Device, Telemetry: p.telemetry(r),
-		Exit: res.Exit, End: record.End(res.End), Usage: p.usage(res.Usage), Root: r.root, Before: r.before}}
+		Device: v.Bid.Value.Device, Telemetry: ex.telemetry(r),
+		Exit: res.Exit, End: record.End(res.End), Usage: ex.usage(res.Usage), Root: r.root, Before: r.before}}
 	// If the run used the legacy WASI implementation, copy the version and exit code from the transcript. An audit
 	// would fail if the receipt and the transcript disagreed.
 	if res.LegacyWASI {
@@ -326,8 +326,8 @@ func (p *Provider) versions(l *lease) string {
 }
 
 // usage converts the sandbox's usage to the ledger's record.Usage.
-func (p *Provider) usage(u sandbox.Usage) record.Usage {
+func (ex *executor) usage(u sandbox.Usage) record.Usage {
 	return record.Usage{Meter: record.Fuel, Fuel: u.Fuel, Wall: u.Wall, CPU: u.CPU, Kernel: u.Kernel, FLOP: u.FLOP,
 		Bytes: u.Bytes, Memory: u.Memory,
-		Work: p.billableWork(u)}
+		Work: ex.billableWork(u)}
 }

@@ -30,12 +30,12 @@ func TestSecretsAreBoundToTenant(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	p := &Provider{opener: opener}
+	ex := &executor{env: &env{opener: opener}}
 	var s sandbox.Spec
-	if err := p.openSecrets(&s, mallory, box); !errors.Is(err, taskspec.ErrBody) || len(s.Secrets) > 0 {
+	if err := ex.openSecrets(&s, mallory, box); !errors.Is(err, taskspec.ErrBody) || len(s.Secrets) > 0 {
 		t.Errorf("for another tenant: %v, %q", err, s.Secrets)
 	}
-	if err := p.openSecrets(&s, alice, box); err != nil || string(s.Secrets["token"]) != "hunter2" {
+	if err := ex.openSecrets(&s, alice, box); err != nil || string(s.Secrets["token"]) != "hunter2" {
 		t.Errorf("for its tenant: %v, %q", err, s.Secrets)
 	}
 }

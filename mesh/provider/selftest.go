@@ -85,8 +85,8 @@ func (d *device) turnOffWrongKernels(choices []kernel.Choice, known map[string]s
 }
 
 // wrongKernelProblems returns a problem for each device that runs without some of its fast kernels.
-func (p *Provider) wrongKernelProblems() (all []wire.Problem) {
-	for _, d := range p.devices {
+func (ds deviceList) wrongKernelProblems() (all []wire.Problem) {
+	for _, d := range ds {
 		if d.workers == nil {
 			continue
 		}

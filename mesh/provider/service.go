@@ -13,10 +13,8 @@ import (
 func (r *run) Requests() <-chan sandbox.Request { return r.l.requests }
 
 // serve forwards a request to a lease's task and waits for the response.
-func (p *Provider) serve(ctx context.Context, c wire.Caller, q wire.TaskRequest) (wire.ServiceReply, error) {
-	p.mu.Lock()
-	l := p.leases.all[q.Lease]
-	p.mu.Unlock()
+func (s *leaseServer) serve(ctx context.Context, c wire.Caller, q wire.TaskRequest) (wire.ServiceReply, error) {
+	l := s.leases.find(q.Lease)
 	switch {
 	case l == nil:
 		return wire.ServiceReply{}, wire.Refuse(wire.NotFound, "call: this node has no such lease")
@@ -47,7 +45,7 @@ func (p *Provider) serve(ctx context.Context, c wire.Caller, q wire.TaskRequest)
 	case b := <-answer.data:
 		rep := wire.ServiceReply{Data: b}
 		var err error
-		rep.Delivery, err = p.signDelivery(answer, q.Signed)
+		rep.Delivery, err = s.signDelivery(answer, q.Signed)
 		return rep, err
 	case <-l.finish:
 		return wire.ServiceReply{}, wire.Refuse(wire.NotFound, "call: the service has ended")

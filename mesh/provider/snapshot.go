@@ -60,12 +60,12 @@ func (o *snapshotOutput) Close() error {
 // resume downloads a snapshot from the gateway and configures the run to resume from it.
 func (r *run) resume(sealed []byte, into *sandbox.Spec) error {
 	var s record.Snapshot
-	plain, err := r.p.opener.Open(sealed, wire.SealSnapshot)
+	plain, err := r.ex.opener.Open(sealed, wire.SealSnapshot)
 	if err == nil {
 		err = record.Decode(plain, &s)
 	}
 	if err == nil {
-		err = r.p.erasures.AddDownloads(r.l.job, []record.Blob{s.Blob})
+		err = r.ex.erasures.AddDownloads(r.l.job, []record.Blob{s.Blob})
 	}
 	if err == nil {
 		err = r.fetch(s.Blob)
@@ -85,7 +85,7 @@ func (r *run) save(e sandbox.Event) {
 	}
 	if r.noRoom != nil {
 		r.unsaved = "the node has no room for its snapshot"
-		r.p.cfg.Log.Warn("a snapshot is discarded; free some disk space", "job", r.l.signed.Value.Job.JobID(), "err", r.noRoom)
+		r.ex.cfg.Log.Warn("a snapshot is discarded; free some disk space", "job", r.l.signed.Value.Job.JobID(), "err", r.noRoom)
 		return
 	}
 	if r.unsaved = ""; r.latest == nil && r.l.job.Value.Replicated() {
@@ -95,7 +95,7 @@ func (r *run) save(e sandbox.Event) {
 	if r.latest != nil {
 		r.superseded = append(r.superseded, r.latest.Blob.Ref)
 	}
-	r.latest, r.unsent = &record.Snapshot{Blob: r.written, Used: r.p.usageWithRent(r.l, *e.Used)}, true
+	r.latest, r.unsent = &record.Snapshot{Blob: r.written, Used: r.ex.usageWithRent(r.l, *e.Used)}, true
 	if r.listSnapshotLocked(*r.latest); !r.sending {
 		r.sending, r.sendingSince = true, time.Now()
 		r.senders.Go(r.send)
@@ -149,7 +149,7 @@ func (r *run) uploadLatest(ctx context.Context) {
 		return r.uploadSnapshot(ctx, gateway, s)
 	})
 	if err != nil && ctx.Err() == nil {
-		r.p.cfg.Log.Warn("cannot upload snapshot", "job", r.l.signed.Value.Job.JobID(), "err", err)
+		r.ex.cfg.Log.Warn("cannot upload snapshot", "job", r.l.signed.Value.Job.JobID(), "err", err)
 	}
 }
 
@@ -170,12 +170,12 @@ func (r *run) uploadLast(ctx context.Context) {
 
 // uploadSnapshot uploads a snapshot to a gateway and then announces it.
 func (r *run) uploadSnapshot(ctx context.Context, gateway record.NodeID, s record.Snapshot) error {
-	g, ok := r.p.mesh().Gateway(gateway)
+	g, ok := r.ex.mesh().Gateway(gateway)
 	if !ok {
 		return errors.New("the gateway is not in the mesh file")
 	}
-	if gateway != r.p.cfg.Key.ID() { // a gateway on this node shares the blob store
-		if err := r.p.cfg.Blobs.PushAll(ctx, []record.Ref{s.Blob.Ref}, gateway, nil); err != nil {
+	if gateway != r.ex.cfg.Key.ID() { // a gateway on this node shares the blob store
+		if err := r.ex.cfg.Blobs.PushAll(ctx, []record.Ref{s.Blob.Ref}, gateway, nil); err != nil {
 			return fmt.Errorf("upload to gateway: %w", err)
 		}
 	}
@@ -187,12 +187,12 @@ func (r *run) uploadSnapshot(ctx context.Context, gateway record.NodeID, s recor
 	if r.before != nil && r.l.job.Value.Replicated() {
 		e.Before = r.before.Work
 	}
-	if e.Saved, err = r.p.sealer.Seal(plain, wire.SealSnapshot, g.Key); err == nil {
+	if e.Saved, err = r.ex.sealer.Seal(plain, wire.SealSnapshot, g.Key); err == nil {
 		r.l.publishSnapshot(&e)
 		r.mu.Lock()
 		r.announced = &s.Used
 		for len(r.superseded) > 0 && r.superseded[0] != s.Blob.Ref {
-			r.p.cfg.Blobs.MarkStale(r.superseded[0])
+			r.ex.cfg.Blobs.MarkStale(r.superseded[0])
 			r.superseded = r.superseded[1:]
 		}
 		r.mu.Unlock()
@@ -235,17 +235,17 @@ func (r *run) Savable() { r.l.savable.Store(true) }
 // snapshotAll gives notice to step modules and to modules that have written a checkpoint, and waits up to
 // shutdownNotice for them to save their state and exit. It skips tasks whose gateway runs on this node, because that
 // gateway is stopping too.
-func (p *Provider) snapshotAll() {
-	p.mu.Lock()
+func (t *leaseTable) snapshotAll(self record.NodeID) {
+	t.mu.Lock()
 	var saving []*lease
-	for _, l := range p.leases.all {
+	for _, l := range t.all {
 		l.mu.Lock()
-		if (l.savable.Load() || l.feed.saved != nil) && !l.ended() && l.supervisor.id != p.cfg.Key.ID() {
+		if (l.savable.Load() || l.feed.saved != nil) && !l.ended() && l.supervisor.id != self {
 			saving = append(saving, l)
 		}
 		l.mu.Unlock()
 	}
-	p.mu.Unlock()
+	t.mu.Unlock()
 	for _, l := range saving {
 		select {
 		case l.preemption <- shutdownNotice:

@@ -14,7 +14,8 @@ func TestSnapshotWithoutRoomDoesNotFailTheRun(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer store.Close()
-	r := &run{l: &lease{}, p: &Provider{cfg: Config{Blobs: store, Log: slog.New(slog.DiscardHandler)}}, ctx: t.Context()}
+	e := &env{cfg: Config{Blobs: store, Log: slog.New(slog.DiscardHandler)}}
+	r := &run{l: &lease{}, ex: &executor{env: e}, ctx: t.Context()}
 	w, err := r.Create(sandbox.Snapshot)
 	for i := 0; i < 16 && err == nil; i++ {
 		_, err = w.Write(make([]byte, 1<<20))

@@ -84,18 +84,6 @@ func isRefusal(err error) bool {
 	return isOutOfSpace(err) || errors.Is(err, blob.ErrDenied) || errors.Is(err, blob.ErrMissing)
 }
 
-// mayStop reports whether a gateway may stop a lease. Of a replicated job's gateways, only the supervisor may.
-func (p *Provider) mayStop(ctx context.Context, id record.NodeID, l *lease) bool {
-	if !l.job.Value.Replicated() {
-		return id == l.signed.By() || p.ledger.MayHire(ctx, id, l.job)
-	}
-	if id == l.currentSupervisor().id {
-		return true
-	}
-	a, err := p.ledger.LastAdoption(ctx, l.job.Ref())
-	return err == nil && a.By == id
-}
-
 // isParty reports whether peer is a party to a lease: the job's tenant, one of its gateways or the lease's signer.
 func isParty(peer record.NodeID, job record.Signed[record.Job], lease record.Signed[record.Lease]) bool {
 	return peer == job.By() || job.Value.HasGateway(peer) || peer == lease.By()

@@ -23,7 +23,7 @@ const (
 
 // A peerSet holds the links from one lease to the other providers that hold a lease on its inputs.
 type peerSet struct {
-	p         *Provider
+	env       *env
 	l         *lease
 	connected chan struct{} // closed when the first link is up
 	searched  chan struct{} // closed when the first round has ended
@@ -35,14 +35,14 @@ type peerSet struct {
 
 // fetchInputs downloads a job's module and inputs. Large ones come from other providers where possible.
 func (r *run) fetchInputs(blobs []record.Blob) error {
-	if err := r.p.erasures.AddDownloads(r.l.job, blobs); err != nil {
+	if err := r.ex.erasures.AddDownloads(r.l.job, blobs); err != nil {
 		return err
 	}
 	r.l.setInputs(blobs)
 	large := slices.DeleteFunc(slices.Clone(blobs), func(b record.Blob) bool {
-		return isSmall(b) || r.p.cfg.Blobs.Has(b.Ref)
+		return isSmall(b) || r.ex.cfg.Blobs.Has(b.Ref)
 	})
-	if len(large) > 0 && r.p.endpoint != nil {
+	if len(large) > 0 && r.ex.endpoint != nil {
 		if err := r.fetchShared(large); err != nil {
 			return err
 		}
@@ -70,7 +70,7 @@ func (l *lease) inputSizes() map[record.Ref]int64 {
 }
 
 func (r *run) fetchShared(blobs []record.Blob) error {
-	s := &peerSet{p: r.p, l: r.l, connected: make(chan struct{}), searched: make(chan struct{})}
+	s := &peerSet{env: r.ex.env, l: r.l, connected: make(chan struct{}), searched: make(chan struct{})}
 	ctx, cancel := context.WithCancel(r.ctx)
 	defer s.close()
 	var search sync.WaitGroup
@@ -95,7 +95,7 @@ func (r *run) fetchShared(blobs []record.Blob) error {
 // fetch downloads one blob. Until a peer is connected, it uses a single transfer from the gateway, which needs no round
 // trip per chunk.
 func (s *peerSet) fetch(ctx context.Context, b record.Blob, gateway record.NodeID) error {
-	store := s.p.cfg.Blobs
+	store := s.env.cfg.Blobs
 	if len(s.list()) == 0 {
 		alone, cancel := context.WithCancel(ctx)
 		var watch sync.WaitGroup
@@ -135,7 +135,7 @@ func (s *peerSet) dialHolders(ctx context.Context, dialled map[record.NodeID]boo
 	ctx, cancel := context.WithTimeout(ctx, holdersTimeout)
 	defer cancel()
 	gateway := s.l.currentSupervisor().id
-	rep, _ := wire.Call(ctx, s.p.cfg.Open, gateway, wire.Holders,
+	rep, _ := wire.Call(ctx, s.env.cfg.Open, gateway, wire.Holders,
 		wire.HoldersRequest{Job: s.l.job.Ref(), Lease: s.l.signed.Ref()})
 	var dials sync.WaitGroup
 	defer dials.Wait()
@@ -149,16 +149,16 @@ func (s *peerSet) dialHolders(ctx context.Context, dialled map[record.NodeID]boo
 }
 
 func (s *peerSet) dial(ctx context.Context, gateway, holder record.NodeID) {
-	link, err := s.p.endpoint.DialDirect(ctx, holder,
+	link, err := s.env.endpoint.DialDirect(ctx, holder,
 		func(ctx context.Context, token mesh.PunchToken, own []string) ([]string, error) {
-			rep, err := wire.Call(ctx, s.p.cfg.Open, gateway, wire.IntroduceHolder, wire.IntroduceHolderRequest{
+			rep, err := wire.Call(ctx, s.env.cfg.Open, gateway, wire.IntroduceHolder, wire.IntroduceHolderRequest{
 				Holder: holder,
 				Caller: wire.IntroduceRequest{Job: s.l.job.Ref(), Lease: s.l.signed.Ref(), Token: token, Addrs: own},
 			})
 			return rep.Addrs, err
 		})
 	if err != nil {
-		s.p.cfg.Log.Debug("cannot download inputs from a peer", "node", holder.Short(), "err", err)
+		s.env.cfg.Log.Debug("cannot download inputs from a peer", "node", holder.Short(), "err", err)
 		return
 	}
 	s.mu.Lock()

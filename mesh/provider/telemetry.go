@@ -79,9 +79,9 @@ func (p *Provider) sensorsOf(l *lease) sensorTotals {
 
 // telemetry returns the summary for a run's receipt. An unchecked job gets none, because its tenant may run a release
 // that cannot decode the field.
-func (p *Provider) telemetry(r *run) *record.Telemetry {
+func (ex *executor) telemetry(r *run) *record.Telemetry {
 	if r.l.job.Value.Check == record.Unchecked {
 		return nil
 	}
-	return p.sensorsOf(r.l).since(r.sensors)
+	return ex.host.sensorsOf(r.l).since(r.sensors)
 }

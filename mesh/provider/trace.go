@@ -10,13 +10,13 @@ import (
 )
 
 // tracing returns how a lease's run commits to its results, or nil if the job is never checked.
-func (p *Provider) tracing(l *lease, body record.Body) *sandbox.Tracing {
+func (ex *executor) tracing(l *lease, body record.Body) *sandbox.Tracing {
 	job := l.job.Value
 	if job.Check == record.Unchecked {
 		return nil
 	}
 	t := taskspec.Tracing(job, body)
-	t.Inexact = !job.IsExact() && !p.isExact(l.devices)
+	t.Inexact = !job.IsExact() && !ex.host.isExact(l.devices)
 	t.NoCheckpoints = job.Check == record.CheckAll
 	return t
 }
@@ -30,7 +30,7 @@ func isRelaxed(res sandbox.Result) bool {
 func (p *Provider) isExact(on record.DeviceSet) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return !slices.ContainsFunc(p.devicesOf(on), func(d *device) bool { return !d.health.exact })
+	return !slices.ContainsFunc(p.devices.in(on), func(d *device) bool { return !d.health.exact })
 }
 
 // commitment returns the manifest's form of a run's trace.

@@ -44,11 +44,9 @@ func (p *Provider) closeIdleConnections() {
 	p.mu.Lock()
 	busy := len(p.owner.held.bookings) > 0 // Leases and reservations are checked with the keepers.
 	var gateways []record.NodeID
-	for _, l := range p.leases.all {
-		if !l.ended() {
-			busy = true
-			gateways = append(gateways, l.job.Value.Gateways()...)
-		}
+	for _, l := range p.leases.running() {
+		busy = true
+		gateways = append(gateways, l.job.Value.Gateways()...)
 	}
 	p.mu.Unlock()
 	p.uplinks.MarkUsed(gateways...)

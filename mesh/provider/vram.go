@@ -41,7 +41,7 @@ type workerKey struct {
 
 func (p *Provider) allotLocked(job record.Signed[record.Job], set record.DeviceSet) allotment {
 	a := allotment{workerKey: workerKey{workerName(job), set}, vram: math.MaxUint64}
-	for _, d := range p.devicesOf(set) {
+	for _, d := range p.devices.in(set) {
 		a.vram = min(a.vram, d.vramShare(job.Value))
 	}
 	return a

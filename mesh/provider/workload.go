@@ -4,6 +4,7 @@ import (
 	"io"
 
 	"idlemesh/ledger/record"
+	"idlemesh/mesh/blob"
 	"idlemesh/mesh/internal/taskspec"
 	"idlemesh/mesh/wire"
 	"idlemesh/mesh/workload"
@@ -13,22 +14,24 @@ import (
 func (p *Provider) workloadRules() *workload.Rules {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.cfg.Policy.Workloads.Len() == 0 {
+	if p.policy.Workloads.Len() == 0 {
 		return nil
 	}
-	return new(p.cfg.Policy.Workloads)
+	return new(p.policy.Workloads)
 }
 
 // checkWorkload applies the rules under which the lease's bid was made. The gateway has applied the same rules, so this
 // check fails only if the gateway is dishonest.
-func (r *run) checkWorkload(body record.Body) error { return r.p.admitWorkload(r.l.rules, body) }
+func (r *run) checkWorkload(body record.Body) error {
+	return admitWorkload(r.ex.cfg.Blobs, r.l.rules, body)
+}
 
 // admitWorkload applies rules, which may be nil, to a job whose module is in the blob store.
-func (p *Provider) admitWorkload(rules *workload.Rules, body record.Body) error {
+func admitWorkload(store *blob.Store, rules *workload.Rules, body record.Body) error {
 	if rules == nil {
 		return nil
 	}
-	files := taskspec.NewFiles(p.cfg.Blobs)
+	files := taskspec.NewFiles(store)
 	defer files.Close()
 	at, err := files.Read(body.Module)
 	if err != nil {

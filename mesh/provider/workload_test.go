@@ -12,7 +12,7 @@ import (
 // A provider's workload rules hold even if the gateway is too old to apply them, or ignores them.
 func TestWorkloadRulesDoNotDependOnTheGateway(t *testing.T) {
 	p, gateway := newTestProvider(t, 1), wire.Caller{ID: record.NodeID{1}}
-	p.cfg.Policy.Workloads.Allow.Modules = []record.ModuleHash{workload.Identify([]byte("good")).Hash}
+	p.policy.Workloads.Allow.Modules = []record.ModuleHash{workload.Identify([]byte("good")).Hash}
 	job, err := record.Sign(newKey(t), record.Job{Tier: record.Bronze, Delegate: gateway.ID, Shards: 1})
 	if err != nil {
 		t.Fatal(err)
@@ -24,7 +24,7 @@ func TestWorkloadRulesDoNotDependOnTheGateway(t *testing.T) {
 	if err != nil || rep.Rules == nil {
 		t.Fatalf("bids %+v: %v", rep, err)
 	}
-	r := &run{p: p, l: &lease{allotment: p.slots.reserved[rep.Bids[0].Ref()].allotment}}
+	r := &run{ex: p.executor, l: &lease{allotment: p.slots.reserved[rep.Bids[0].Ref()].allotment}}
 	for module, want := range map[string]error{"good": nil, "evil": workload.ErrRefused} {
 		ref, err := p.cfg.Blobs.PutBytes([]byte(module))
 		if err != nil {
