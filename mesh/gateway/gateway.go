@@ -180,7 +180,6 @@ func (g *Gateway) Register(m *wire.Mux) {
 // RegisterPaths registers the RPCs that give tenants direct and relayed paths to providers. The endpoint must be the
 // one that serves m.
 func (g *Gateway) RegisterPaths(m *wire.Mux, e *mesh.Endpoint) {
-	e.SetSummoner(g.fleet.Summon)
 	g.fleet.UseEndpoint(e)
 	g.rendezvous.RegisterPaths(m, e)
 }

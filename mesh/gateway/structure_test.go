@@ -11,15 +11,22 @@ import (
 	"testing"
 )
 
-// maxMethods keeps each type small enough to review as a whole.
-const maxMethods = 130
+// These limits keep each type small enough to review as a whole.
+const (
+	maxMethods      = 130
+	maxFleetMethods = 80
+)
 
+// The test covers the provider too, which is built in the same way.
 // The compiler already keeps the services from importing this package, because that would be a cycle.
 func TestTypesStaySmallAndKeepTheirLocks(t *testing.T) {
-	own, _ := filepath.Glob("*.go")
-	internal, _ := filepath.Glob("internal/*/*.go")
+	var paths []string
+	for _, pattern := range []string{"*.go", "internal/*/*.go", "../provider/*.go", "../provider/internal/*/*.go"} {
+		found, _ := filepath.Glob(pattern)
+		paths = append(paths, found...)
+	}
 	methods := map[string]int{}
-	for _, path := range append(own, internal...) {
+	for _, path := range paths {
 		if strings.HasSuffix(path, "_test.go") {
 			continue
 		}
@@ -46,12 +53,16 @@ func TestTypesStaySmallAndKeepTheirLocks(t *testing.T) {
 			}
 		}
 	}
-	if methods["gateway.Gateway"] == 0 || methods["fleet.Service"] == 0 {
+	if methods["gateway.Gateway"] == 0 || methods["fleet.Service"] == 0 || methods["provider.Provider"] == 0 {
 		t.Fatalf("the sources were not found: %v", methods)
 	}
 	for name, n := range methods {
-		if n > maxMethods {
-			t.Errorf("%s has %d methods, want at most %d; move a job of its own into a service", name, n, maxMethods)
+		limit := maxMethods
+		if name == "fleet.Service" {
+			limit = maxFleetMethods
+		}
+		if n > limit {
+			t.Errorf("%s has %d methods, want at most %d; move a job of its own into a service", name, n, limit)
 		}
 	}
 }

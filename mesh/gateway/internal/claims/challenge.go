@@ -1,14 +1,14 @@
-package fleet
+package claims
 
 import (
 	"context"
-	crand "crypto/rand"
 	"errors"
 	"math/rand/v2"
 	"time"
 
 	"idlemesh/gpu/challenge"
 	"idlemesh/ledger/record"
+	"idlemesh/mesh/badge"
 	"idlemesh/mesh/gateway/internal/env"
 	"idlemesh/mesh/internal/attest"
 	"idlemesh/mesh/market"
@@ -75,29 +75,31 @@ func (t *trial) rested(now, limit record.Millis) bool {
 }
 
 // challengeForJobLocked tests the claim of a device for which a job waits.
-func (f *Service) challengeForJobLocked(c market.Candidate, need record.Needs, now record.Millis) {
-	s := f.subjects[c.ID]
-	if s == nil || !isOpen(c.Advert, now) {
+func (v *Tester) challengeForJobLocked(w Wanted, now record.Millis) {
+	c, need := w.Candidate, w.Needs
+	s := v.subjects[c.ID]
+	if s == nil || !w.Open {
 		return
 	}
 	switch t := s.trial(c.Index); {
-	case !t.rested(now, 60_000) || f.correctSpeedLocked(c, t):
+	case !t.rested(now, 60_000) || v.correctSpeedLocked(c, t):
 	case c.Evidence.Memory == market.Pending && need.VRAM > c.Evidence.ProvenMemory:
-		f.startChallengeLocked(c, t, attest.MemoryTest(need.VRAM), true)
-	case c.Evidence.Speed == market.Pending && need.Model != "", c.LosesRent(f.book.Params().Rent):
-		f.startChallengeLocked(c, t, attest.SpeedTest(c.Advert.Device.Speed, f.book.Params()), true)
+		v.startChallengeLocked(c, t, attest.MemoryTest(need.VRAM), true)
+	case c.Evidence.Speed == market.Pending && need.Model != "", c.LosesRent(v.params.Rent):
+		v.startChallengeLocked(c, t, attest.SpeedTest(c.Advert.Device.Speed, v.params), true)
 	}
 }
 
 // challengeIfDueLocked tests an idle device after it has joined, and then at random. It tests a busy device only if
 // that loses rent for lack of a test, because a device that hosts replicas may never be idle.
-func (f *Service) challengeIfDueLocked(c market.Candidate, s *subject, now record.Millis) {
+func (v *Tester) challengeIfDueLocked(d Device, s *subject, now record.Millis) {
+	c := d.Candidate
 	t, a := s.trial(c.Index), &c.Advert
-	if !t.rested(now, 3_600_000) || f.correctSpeedLocked(c, t) || !isOpen(*a, now) || c.Evidence.Duplicate {
+	if !t.rested(now, 3_600_000) || v.correctSpeedLocked(c, t) || !d.Open || c.Evidence.Duplicate {
 		return
 	}
-	due := func(claim record.Claim, unsupported bool) bool {
-		last, when := f.badges.Test(c.ID, c.Index, claim), schedules[claim]
+	due := func(claim record.Claim, last badge.Test, unsupported bool) bool {
+		when := schedules[claim]
 		switch {
 		case now < s.joined+when.first+record.Millis(float64(when.first)*min(t.luck, 2)/4):
 			return false
@@ -108,21 +110,22 @@ func (f *Service) challengeIfDueLocked(c market.Candidate, s *subject, now recor
 	}
 	switch {
 	case c.Busy > 0 || a.Free < a.Slots:
-		p := f.book.Params()
-		if c.LosesRent(p.Rent) && now > t.ended+retestBusy && f.challenges < maxChallenges/2 &&
-			due(record.ClaimSpeed, true) {
-			f.startChallengeLocked(c, t, attest.SpeedTest(a.Device.Speed, p), true)
+		p := v.params
+		if c.LosesRent(p.Rent) && now > t.ended+retestBusy && v.challenges < maxChallenges/2 &&
+			due(record.ClaimSpeed, d.LastSpeed, true) {
+			v.startChallengeLocked(c, t, attest.SpeedTest(a.Device.Speed, p), true)
 		}
-	case a.Bench != nil && due(record.ClaimSpeed, c.Evidence.Speed == market.Pending):
-		f.startChallengeLocked(c, t, attest.SpeedTest(a.Device.Speed, f.book.Params()), false)
-	case a.Device.VRAM > attest.BaseMemory && now > t.memoryAt+retestMemory && due(record.ClaimMemory, false):
-		f.startChallengeLocked(c, t, attest.MemoryTest(a.Device.VRAM), false)
+	case a.Bench != nil && due(record.ClaimSpeed, d.LastSpeed, c.Evidence.Speed == market.Pending):
+		v.startChallengeLocked(c, t, attest.SpeedTest(a.Device.Speed, v.params), false)
+	case a.Device.VRAM > attest.BaseMemory && now > t.memoryAt+retestMemory &&
+		due(record.ClaimMemory, d.LastMemory, false):
+		v.startChallengeLocked(c, t, attest.MemoryTest(a.Device.VRAM), false)
 	}
 }
 
 // correctSpeedLocked reports whether a device has answered late too often for its advertised speed. If so, it asks the
 // provider to lower the speed after each new advert, and finally refutes the claim.
-func (f *Service) correctSpeedLocked(c market.Candidate, t *trial) bool {
+func (v *Tester) correctSpeedLocked(c market.Candidate, t *trial) bool {
 	if c.Advert.Device.Speed <= t.shown {
 		t.late, t.shown, t.notices = 0, 0, 0
 	}
@@ -131,24 +134,25 @@ func (f *Service) correctSpeedLocked(c market.Candidate, t *trial) bool {
 	}
 	shown := t.shown
 	if t.notices == noticeLimit {
-		*t = trial{luck: t.luck, ended: f.env.Now()}
-		f.env.Work.Go(func(ctx context.Context) {
-			f.report(ctx, claimTest(c, record.ClaimSpeed, record.Refuted, uint64(shown)))
+		*t = trial{luck: t.luck, ended: v.env.Now()}
+		v.env.Work.Go(func(ctx context.Context) {
+			v.report(ctx, claimTest(c, record.ClaimSpeed, record.Refuted, uint64(shown)))
 		})
 		return true
 	}
 	t.running = true
-	f.env.Work.Go(func(ctx context.Context) {
+	v.env.Work.Go(func(ctx context.Context) {
 		ctx, cancel := context.WithTimeout(ctx, env.ProbeTimeout)
 		defer cancel()
-		_, err := wire.Call(ctx, f.env.Open, c.ID, wire.LimitSpeed,
+		_, err := wire.Call(ctx, v.env.Open, c.ID, wire.LimitSpeed,
 			wire.SpeedLimit{Device: uint8(c.Index), Speed: shown})
-		f.mu.Lock()
-		defer f.mu.Unlock()
-		if t.running, t.ended = false, f.env.Now(); err != nil {
+		seq := v.providers.AdvertSeq(c.ID)
+		v.mu.Lock()
+		defer v.mu.Unlock()
+		if t.running, t.ended = false, v.env.Now(); err != nil {
 			t.failures++
 		} else {
-			t.failures, t.notices, t.noticeSeq = 0, t.notices+1, f.offers[c.ID].Seq
+			t.failures, t.notices, t.noticeSeq = 0, t.notices+1, seq
 		}
 	})
 	return true
@@ -163,26 +167,26 @@ func claimTest(c market.Candidate, claim record.Claim, status record.ClaimStatus
 	return t
 }
 
-func (f *Service) startChallengeLocked(c market.Candidate, t *trial, spec challenge.Spec, urgent bool) {
-	if f.challenges >= maxChallenges || !urgent && f.challenges >= maxChallenges/2 {
+func (v *Tester) startChallengeLocked(c market.Candidate, t *trial, spec challenge.Spec, urgent bool) {
+	if v.challenges >= maxChallenges || !urgent && v.challenges >= maxChallenges/2 {
 		return
 	}
-	f.challenges, t.running = f.challenges+1, true
+	v.challenges, t.running = v.challenges+1, true
 	// The credit for the round trip is limited, because a provider could gain time by delaying its packets.
 	rtt := min(max(c.RTT, 0).Duration(), 400*time.Millisecond)
-	e := &examination{open: f.env.Open, device: c, params: f.book.Params(), rtt: rtt,
+	e := &examination{open: v.env.Open, device: c, params: v.params, rtt: rtt,
 		request: wire.ChallengeRequest{ID: rand.Uint64(), Device: uint8(c.Index), Spec: spec, Urgent: urgent}}
-	f.env.Work.Go(func(ctx context.Context) {
+	v.env.Work.Go(func(ctx context.Context) {
 		result, err := e.run(ctx)
 		if err == nil {
-			f.report(ctx, result)
+			v.report(ctx, result)
 		} else {
-			f.env.Log.Debug("challenge without a result", "node", c.ID.Short(), "device", c.Index, "why", err)
+			v.env.Log.Debug("challenge without a result", "node", c.ID.Short(), "device", c.Index, "why", err)
 		}
-		f.mu.Lock()
-		defer f.mu.Unlock()
-		f.challenges--
-		t.finish(f.env.Now(), e, err)
+		v.mu.Lock()
+		defer v.mu.Unlock()
+		v.challenges--
+		t.finish(v.env.Now(), e, err)
 	})
 }
 
@@ -201,90 +205,4 @@ func (t *trial) finish(now record.Millis, e *examination, err error) {
 		t.late++
 		t.shown = max(t.shown, min(attest.ShownSpeed(e.request.Spec, e.took, e.params), e.device.Advert.Device.Speed-1))
 	}
-}
-
-var errLate = errors.New("the answer was late")
-
-// An examination is the verifier's side of one challenge.
-type examination struct {
-	open    wire.Opener
-	device  market.Candidate
-	params  record.Params
-	rtt     time.Duration
-	request wire.ChallengeRequest
-
-	reply wire.ChallengeReply
-	took  time.Duration // duration of the timed step, without the round trip
-}
-
-// run challenges the device. An error means that the challenge neither supports nor refutes the claim.
-func (e *examination) run(ctx context.Context) (result record.ClaimTest, err error) {
-	short, cancel := context.WithTimeout(ctx, prepareTimeout)
-	defer cancel()
-	if e.reply, err = wire.Call(short, e.open, e.device.ID, wire.BeginChallenge, e.request); err != nil {
-		return result, err
-	}
-	x, claim, d := challenge.Transcript{Spec: e.request.Spec}, record.ClaimSpeed, e.device.Advert.Device
-	if x.Keep {
-		if e.reply.Capacity > 0 && e.reply.Capacity < d.VRAM {
-			return claimTest(e.device, record.ClaimMemory, record.Refuted, e.reply.Capacity), nil
-		}
-		claim, x.Rows = record.ClaimMemory, min(x.Rows, e.reply.Rows)
-	}
-	if err := x.Validate(); err != nil {
-		return result, err
-	}
-	limit, err := e.exchange(ctx, &x)
-	switch {
-	case err != nil:
-		return result, err
-	case x.Verify() != nil:
-		return claimTest(e.device, claim, record.Refuted, 0), nil
-	case e.took > limit:
-		return result, errLate
-	case x.Keep:
-		return claimTest(e.device, claim, record.Consistent, min(attest.ShownMemory(x.Spec), d.VRAM)), nil
-	}
-	return claimTest(e.device, claim, record.Consistent, uint64(attest.ShownSpeed(x.Spec, e.took, e.params))), nil
-}
-
-// exchange performs the steps and completes the transcript. It returns the time limit of the timed step.
-func (e *examination) exchange(ctx context.Context, x *challenge.Transcript) (limit time.Duration, _ error) {
-	var seed [32]byte
-	crand.Read(seed[:])
-	rng, speed := rand.New(rand.NewChaCha8(seed)), e.device.Advert.Device.Speed
-	x.ComputeSeed, x.ScanSeed = rng.Uint64(), rng.Uint64()
-	timed := challenge.Step{Phase: challenge.Compute, Seed: x.ComputeSeed}
-	if limit = attest.ComputeLimit(x.Spec, speed, e.params); x.Keep {
-		if _, err := e.step(ctx, timed, attest.FillTimeout(x.Spec, speed, e.params)); err != nil {
-			return 0, err
-		}
-		timed, limit = challenge.Step{Phase: challenge.Scan, Seed: x.ScanSeed},
-			attest.ScanLimit(x.Spec, speed, e.params)
-	}
-	begin := time.Now()
-	commitment, err := e.step(ctx, timed, 4*limit)
-	if e.took = time.Since(begin) - e.rtt; err != nil {
-		return 0, err
-	}
-	for range challenge.Samples {
-		x.Opened = append(x.Opened, rng.Uint32N(x.Rows))
-	}
-	opened, err := e.step(ctx, challenge.Step{Phase: challenge.Open, Rows: x.Opened}, openTimeout)
-	if errors.Is(err, errLate) {
-		err = errors.New("the provider did not open its commitment")
-	}
-	x.Root, x.Openings = commitment.Root, opened.Openings
-	return limit, err
-}
-
-func (e *examination) step(ctx context.Context, s challenge.Step, timeout time.Duration) (challenge.Answer, error) {
-	ctx, cancel := context.WithTimeoutCause(ctx, timeout+e.rtt, errLate)
-	defer cancel()
-	a, err := wire.Call(ctx, e.open, e.device.ID, wire.StepChallenge,
-		wire.ChallengeStep{ID: e.request.ID, Device: e.request.Device, Step: s})
-	if err != nil && ctx.Err() != nil {
-		err = context.Cause(ctx)
-	}
-	return a, err
 }

@@ -1,4 +1,4 @@
-package fleet
+package claims
 
 import (
 	"context"
@@ -18,35 +18,34 @@ const (
 	identifyRetry = 15_000 // applies after an error, and while another key sells one of the devices
 )
 
-func (f *Service) identifyIfDueLocked(id record.NodeID, s *subject, now record.Millis) {
+func (v *Tester) identifyIfDueLocked(p Provider, now record.Millis) {
+	id, s := p.ID, v.subjects[p.ID]
 	wait := record.Millis(identifyEvery)
-	for i := range 1 + len(f.offers[id].more) {
-		if f.book.DeviceCandidate(now, id, i).Evidence.Duplicate {
-			wait = identifyRetry
-		}
+	if slices.ContainsFunc(p.Devices, func(d Device) bool { return d.Evidence.Duplicate }) {
+		wait = identifyRetry
 	}
 	if now < s.identified+wait {
 		return
 	}
 	s.identified = now
-	f.env.Work.Go(func(ctx context.Context) {
-		uuids, err := f.identify(ctx, id)
+	v.env.Work.Go(func(ctx context.Context) {
+		uuids, err := v.identify(ctx, id)
 		if err != nil {
-			f.mu.Lock()
-			defer f.mu.Unlock()
+			v.mu.Lock()
 			s.identified = now - identifyEvery + identifyRetry
+			v.mu.Unlock()
 		}
 		for i, uuid := range uuids {
-			f.checkUnique(ctx, id, i, uuid)
+			v.checkUnique(ctx, id, i, uuid)
 		}
 	})
 }
 
 // identify returns the hashes of the UUIDs of a provider's devices. A device without a UUID has the zero hash.
-func (f *Service) identify(ctx context.Context, id record.NodeID) (hashes []record.Ref, _ error) {
+func (v *Tester) identify(ctx context.Context, id record.NodeID) (hashes []record.Ref, _ error) {
 	ctx, cancel := context.WithTimeout(ctx, env.ProbeTimeout)
 	defer cancel()
-	rep, err := wire.Call(ctx, f.env.Open, id, wire.Identify, wire.Ack{})
+	rep, err := wire.Call(ctx, v.env.Open, id, wire.Identify, wire.Ack{})
 	if err != nil {
 		return nil, err
 	}
@@ -60,11 +59,9 @@ func (f *Service) identify(ctx context.Context, id record.NodeID) (hashes []reco
 }
 
 // checkUnique makes a provider the seller of a device, unless the current seller still has the device.
-func (f *Service) checkUnique(ctx context.Context, id record.NodeID, device int, uuid record.Ref) {
-	f.mu.Lock()
-	last, seller := f.badges.Test(id, device, record.ClaimUnique), f.badges.Seller(uuid)
-	contested := seller != id && f.offers[seller].Expires > f.env.Now()
-	f.mu.Unlock()
+func (v *Tester) checkUnique(ctx context.Context, id record.NodeID, device int, uuid record.Ref) {
+	known := v.providers.Uniqueness(id, device, uuid)
+	last, seller := known.Last, known.Seller
 	t := record.ClaimTest{Node: id, Device: uint8(device), Claim: record.ClaimUnique, Status: record.Consistent,
 		UUID: uuid}
 	switch {
@@ -72,8 +69,8 @@ func (f *Service) checkUnique(ctx context.Context, id record.NodeID, device int,
 		if t.Status = record.Claimed; last.UUID == uuid {
 			return
 		}
-	case contested:
-		others, err := f.identify(ctx, seller)
+	case known.Contested:
+		others, err := v.identify(ctx, seller)
 		if err != nil && last.UUID == uuid {
 			return // The seller may only be slow. If it has left, its advert will expire.
 		}
@@ -82,7 +79,7 @@ func (f *Service) checkUnique(ctx context.Context, id record.NodeID, device int,
 		}
 	}
 	takesOver := t.Status == record.Consistent && seller != id
-	if t != last.ClaimTest || takesOver || !last.Valid(f.env.Now()+env.Day) {
-		f.report(ctx, t)
+	if t != last.ClaimTest || takesOver || !last.Valid(v.env.Now()+env.Day) {
+		v.report(ctx, t)
 	}
 }

@@ -10,6 +10,7 @@ import (
 
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/delay"
+	"idlemesh/mesh/gateway/internal/env"
 	"idlemesh/mesh/wire"
 )
 
@@ -24,8 +25,17 @@ const (
 	maxBatch      = 64 // adverts per message
 )
 
-// advertFeeds holds the adverts that each subscribed gateway has yet to receive.
+// A feedBook is what the feeds need from the order book.
+type feedBook interface {
+	forwardedTo(gateway record.NodeID, now record.Millis) []wire.FeatureAdvert
+	acceptForwarded(wire.FeatureAdvert) error
+}
+
+// advertFeeds exchanges adverts with the other gateways, and holds those that each subscriber has yet to receive.
 type advertFeeds struct {
+	env  *env.Env
+	book feedBook
+
 	mu  sync.Mutex
 	all map[record.NodeID]*advertFeed
 }
@@ -86,12 +96,12 @@ func (t *advertFeeds) take(feed *advertFeed) []wire.FeatureAdvert {
 }
 
 // serveAdverts sends another gateway the adverts that this gateway forwards: first the current ones, then new ones.
-func (f *Service) serveAdverts(
+func (t *advertFeeds) serveAdverts(
 	ctx context.Context, c wire.Caller, _ wire.AdvertsRequest, send func(wire.AdvertBatch) error,
 ) error {
-	feed, cancel := f.feeds.subscribe(c.ID)
+	feed, cancel := t.subscribe(c.ID)
 	defer cancel()
-	for list := f.forwardedTo(c.ID, f.env.Now()); f.env.IsMember(c.ID); list = f.feeds.take(feed) {
+	for list := t.book.forwardedTo(c.ID, t.env.Now()); t.env.IsMember(c.ID); list = t.take(feed) {
 		for first := true; first || len(list) > 0; first = false {
 			n := min(len(list), maxBatch)
 			if err := send(wire.AdvertBatch{Adverts: list[:n]}); err != nil {
@@ -111,38 +121,26 @@ func (f *Service) serveAdverts(
 	return ctx.Err()
 }
 
-// forwardedTo returns the unexpired adverts that this gateway forwards to another.
-func (f *Service) forwardedTo(gateway record.NodeID, now record.Millis) (list []wire.FeatureAdvert) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	for _, o := range f.offers {
-		if o.forwarded != nil && o.Expires > now && !slices.Contains(o.uplinks, gateway) {
-			list = append(list, *o.forwarded)
-		}
-	}
-	return list
-}
-
 // FollowAdverts adds the adverts that another gateway forwards to the order book, until ctx is cancelled.
 func (f *Service) FollowAdverts(ctx context.Context, from record.NodeID) {
 	for on := true; on; on = delay.Sleep(ctx, feedRetry) {
 		if len(f.env.Mesh().Gateways) > wire.MaxUplinks && f.env.IsMember(from) {
-			f.env.Log.Debug("advert feed ended", "gateway", from.Short(), "err", f.readAdverts(ctx, from))
+			f.env.Log.Debug("advert feed ended", "gateway", from.Short(), "err", f.feeds.readAdverts(ctx, from))
 		}
 	}
 }
 
-func (f *Service) readAdverts(ctx context.Context, from record.NodeID) error {
+func (t *advertFeeds) readAdverts(ctx context.Context, from record.NodeID) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	watchdog := time.AfterFunc(feedTimeout, func() { cancel(errors.New("the gateway is silent")) })
 	defer watchdog.Stop()
-	for batch, err := range wire.Stream(ctx, f.env.Open, from, wire.Adverts, wire.AdvertsRequest{}) {
+	for batch, err := range wire.Stream(ctx, t.env.Open, from, wire.Adverts, wire.AdvertsRequest{}) {
 		if err != nil {
 			return err
 		}
 		for _, a := range batch.Adverts {
-			_ = f.acceptAdvert(a, nil, false) // The order book may already hold a newer one.
+			_ = t.book.acceptForwarded(a) // The order book may already hold a newer one.
 		}
 		watchdog.Reset(feedTimeout)
 	}

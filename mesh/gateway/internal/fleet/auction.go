@@ -69,7 +69,7 @@ type bidKey struct {
 func (f *Service) releaseBids(ctx context.Context, id record.NodeID, bids []record.Ref, on record.DeviceSet) {
 	ctx, cancel := context.WithTimeout(ctx, BidTimeout)
 	defer cancel()
-	if f.requestRelease(ctx, id, wire.ReleaseRequest{Bids: bids}) == nil {
+	if f.routes.requestRelease(ctx, id, wire.ReleaseRequest{Bids: bids}) == nil {
 		f.withBook(func(b *market.Book) { b.FreedOn(id, on) })
 		f.Wake()
 	}

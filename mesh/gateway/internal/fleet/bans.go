@@ -22,7 +22,7 @@ func (f *Service) CheckJob(tenant record.NodeID, module record.Blob) error {
 	if ban != nil || !modules {
 		return refuseBanned(ban)
 	}
-	m, err := f.identifyModule(module)
+	m, err := f.modules.identify(module)
 	if err != nil {
 		return nil // A standby may still be copying the module, and checks again whenever it schedules the job.
 	}

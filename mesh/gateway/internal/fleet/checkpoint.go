@@ -1,11 +1,12 @@
 package fleet
 
 import (
+	"iter"
+
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/badge"
 	"idlemesh/mesh/gateway/internal/packed"
 	"idlemesh/mesh/market"
-	"iter"
 )
 
 // Tables are the service's part of a checkpoint.

@@ -6,7 +6,6 @@ import (
 	"sync"
 	"time"
 
-	"idlemesh/mesh"
 	"idlemesh/mesh/wire"
 )
 
@@ -16,15 +15,10 @@ import (
 // duplicateProbeTimeout is how long a provider's previous address has to answer.
 const duplicateProbeTimeout = time.Second
 
-// UseEndpoint lets the service tell apart providers that share a key. It must be called before requests are served.
-func (f *Service) UseEndpoint(e *mesh.Endpoint) { f.endpoint = e }
-
 // checkSoleHolder refuses a provider if an older one with the same key is connected from another address.
-func (f *Service) checkSoleHolder(ctx context.Context, c wire.Caller) error {
-	f.mu.Lock()
-	known := f.offers[c.ID].from
-	f.mu.Unlock()
-	if f.endpoint == nil || known == nil || c.Addr == nil || known.String() == c.Addr.String() {
+func (r *router) checkSoleHolder(ctx context.Context, c wire.Caller) error {
+	known := r.book.addressOf(c.ID)
+	if r.endpoint == nil || known == nil || c.Addr == nil || known.String() == c.Addr.String() {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, duplicateProbeTimeout)
@@ -32,7 +26,7 @@ func (f *Service) checkSoleHolder(ctx context.Context, c wire.Caller) error {
 	var holder, caller wire.StatusReply
 	var probes sync.WaitGroup
 	probe := func(at net.Addr, status *wire.StatusReply) {
-		if conn := f.endpoint.ConnectionFrom(c.ID, at); conn != nil {
+		if conn := r.endpoint.ConnectionFrom(c.ID, at); conn != nil {
 			*status, _ = wire.Call(ctx, conn, c.ID, wire.Status, wire.StatusRequest{}) // A silent node has no status.
 		}
 	}
@@ -40,9 +34,9 @@ func (f *Service) checkSoleHolder(ctx context.Context, c wire.Caller) error {
 	probes.Go(func() { probe(c.Addr, &caller) })
 	probes.Wait()
 	if holder.ID != c.ID || caller.ID == c.ID && !holder.StartedBefore(caller) {
-		f.endpoint.Prefer(c.ID, c.Addr)
+		r.endpoint.Prefer(c.ID, c.Addr)
 		return nil
 	}
-	f.endpoint.Prefer(c.ID, known)
+	r.endpoint.Prefer(c.ID, known)
 	return wire.RefuseDuplicateKey(known.String())
 }

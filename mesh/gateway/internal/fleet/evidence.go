@@ -2,40 +2,27 @@ package fleet
 
 import (
 	"context"
-	"crypto/rand"
 	"slices"
-	"time"
-
-	"golang.org/x/time/rate"
 
 	"idlemesh/ledger/record"
+	"idlemesh/mesh/gateway/internal/claims"
 	"idlemesh/mesh/gateway/internal/follower"
 	"idlemesh/mesh/internal/attest"
 	"idlemesh/mesh/market"
 	"idlemesh/mesh/wire"
 )
 
-// A gateway tests providers' claims (see challenge.go, identity.go and region.go) and writes the results to the ledger.
-// Every gateway's order book takes them from there, through package badge.
+// Packages claims and region test providers' claims and write the results to the ledger. Every gateway's order book
+// takes them from there, through package badge.
 
-const (
-	regradeEvery = 60_000 // ms for which a provider's badge is cached between entries that concern it
-	// A gateway writes reportBurst entries with test results at once, and then stays within the ledger's limit.
-	reportBurst = 128
-	reportEvery = 25 * time.Second
-)
+// regradeEvery is how long a provider's badge is cached between entries that concern it, in ms.
+const regradeEvery = 60_000
 
-// A subject is what this gateway remembers about testing one provider. The service's lock guards it.
+// A subject is a provider whose claims count only with evidence. The service's lock guards it.
 type subject struct {
-	joined  record.Millis
-	badge   record.Badge
-	graded  record.Millis // when badge was computed
-	devices [record.MaxDevices]*trial
-
-	identified record.Millis // when the provider was last asked for its UUIDs
-	locateAt   record.Millis // earliest time of the next attempt to locate it
-	region     string        // the region that is being located
-	locates    int           // attempts to locate it
+	joined record.Millis
+	badge  record.Badge
+	graded record.Millis // when badge was computed
 }
 
 func (o offer) adverts() []record.Advert { return append([]record.Advert{o.Advert}, o.more...) }
@@ -51,13 +38,10 @@ func (f *Service) weighLocked(id record.NodeID, now record.Millis) {
 		s = &subject{joined: now}
 		f.subjects[id] = s
 	}
-	if s.region != o.Region {
-		s.region, s.locates, s.locateAt = o.Region, 0, 0
-	}
 	if now-s.graded >= regradeEvery {
 		s.badge, s.graded = f.badges.Badge(id, now), now
 	}
-	locating := s.locates < locateTries && hasLandmark(f.env.Mesh(), o.Region)
+	locating := f.regions.Track(id, o.Region)
 	for i, a := range o.adverts() {
 		e := attest.Weigh(f.badges, attest.Subject{Node: id, Index: i, Advert: a, Locating: locating,
 			Answers: o.features&record.FeatureChallenges != 0}, now, f.book.Params().Badges)
@@ -105,31 +89,45 @@ func (f *Service) testClaims(context.Context) {
 	if f.env.Level() < record.LevelTrust || !f.env.IsMember(f.env.ID) {
 		return
 	}
-	waiting, now := f.jobs.Waiting(needsTest, maxTestedJobs), f.env.Now()
+	s := f.claimsSnapshot(f.jobs.Waiting(needsTest, maxTestedJobs))
+	f.devices.StartDue(s)
+	f.regions.StartDue(s.Now)
+}
+
+// claimsSnapshot copies what decides which devices are tested, given the terms of the waiting jobs.
+func (f *Service) claimsSnapshot(waiting []record.Job) claims.Snapshot {
+	now := f.env.Now()
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	challenges := f.book.Params().Badges.TestClaims
+	describe := func(c market.Candidate) claims.Device {
+		return claims.Device{
+			Candidate: c, Open: isOpen(c.Advert, now),
+			LastSpeed:  f.badges.Test(c.ID, c.Index, record.ClaimSpeed),
+			LastMemory: f.badges.Test(c.ID, c.Index, record.ClaimMemory),
+		}
+	}
+	snapshot := claims.Snapshot{Now: now, Params: f.book.Params()}
 	for _, terms := range waiting {
 		for _, c := range f.book.Untested(now, terms) {
-			f.challengeForJobLocked(c, terms.Needs, now)
+			snapshot.Wanted = append(snapshot.Wanted, claims.Wanted{Device: describe(c), Needs: terms.Needs})
 		}
 	}
 	for id, s := range f.subjects {
-		o := f.offers[id]
-		if o.Expires <= now || o.Device.Simulated || o.features&record.FeatureChallenges == 0 || !f.isUplink(o) {
-			continue
+		o, p := f.offers[id], claims.Provider{ID: id, Joined: s.joined}
+		answers := !o.Device.Simulated && o.features&record.FeatureChallenges != 0
+		if o.Expires > now && answers && o.hasUplink(f.env.ID) {
+			for i := range 1 + len(o.more) {
+				p.Devices = append(p.Devices, describe(f.book.DeviceCandidate(now, id, i)))
+			}
 		}
-		f.identifyIfDueLocked(id, s, now)
-		for i := 0; challenges && i <= len(o.more); i++ {
-			f.challengeIfDueLocked(f.book.DeviceCandidate(now, id, i), s, now)
-		}
+		snapshot.Providers = append(snapshot.Providers, p)
 	}
-	f.locateIfDueLocked(now)
+	return snapshot
 }
 
-// isUplink reports whether a provider stays connected to this gateway.
-func (f *Service) isUplink(o offer) bool {
-	return len(o.uplinks) == 0 || slices.Contains(o.uplinks, f.env.ID)
+// hasUplink reports whether the provider stays connected to a gateway.
+func (o offer) hasUplink(gateway record.NodeID) bool {
+	return len(o.uplinks) == 0 || slices.Contains(o.uplinks, gateway)
 }
 
 // maxTestedJobs limits the waiting jobs for which one pass starts challenges.
@@ -138,41 +136,4 @@ const maxTestedJobs = 16
 // needsTest reports whether a job may have to wait for a challenge.
 func needsTest(t record.Job) bool {
 	return t.Needs.VRAM > attest.BaseMemory || t.Needs.Model != "" || market.NeedsFullRent(&t)
-}
-
-// report queues a test result for the ledger.
-func (f *Service) report(ctx context.Context, t record.ClaimTest) {
-	if t.Status == record.Refuted {
-		f.env.Log.Warn("claim refuted", "node", t.Node.Short(), "device", t.Device, "claim", t.Claim)
-	}
-	select {
-	case f.results <- t:
-	case <-ctx.Done():
-	}
-}
-
-// writeResults appends queued test results to the ledger until ctx is cancelled. A lost result is only tested again.
-func (f *Service) writeResults(ctx context.Context) {
-	const most = 64 // This many results fit an entry even if each has the longest region.
-	limit := rate.NewLimiter(rate.Every(reportEvery), reportBurst)
-	for {
-		var tests []record.ClaimTest
-		select {
-		case t := <-f.results:
-			tests = append(tests, t)
-		case <-ctx.Done():
-			return
-		}
-		if limit.Wait(ctx) != nil {
-			return
-		}
-		for len(tests) < most && len(f.results) > 0 {
-			tests = append(tests, <-f.results)
-		}
-		e := record.Entry{Kind: record.TypeObservation, Observation: &record.Observation{Tests: tests}}
-		rand.Read(e.Idem[:])
-		if err := f.env.Ledger.Write(ctx, e); err != nil && ctx.Err() == nil {
-			f.env.Log.Warn("cannot record test results", "err", err)
-		}
-	}
 }

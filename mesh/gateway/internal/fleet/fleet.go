@@ -1,5 +1,5 @@
 // Package fleet is a gateway's view of the providers. It keeps the order book, collects bids and picks the winners,
-// answers quotes, tests what providers claim about their devices, and measures their uptime.
+// and answers quotes. It runs the packages claims, region and uptime on copies of the order book's facts.
 //
 // A Service is safe for concurrent use. It calls Jobs without holding a lock, so a caller may hold a job's lock.
 package fleet
@@ -15,10 +15,13 @@ import (
 	"idlemesh/mesh"
 	"idlemesh/mesh/auction"
 	"idlemesh/mesh/badge"
+	"idlemesh/mesh/gateway/internal/claims"
 	"idlemesh/mesh/gateway/internal/env"
 	"idlemesh/mesh/gateway/internal/follower"
+	"idlemesh/mesh/gateway/internal/region"
 	"idlemesh/mesh/gateway/internal/reservation"
 	"idlemesh/mesh/gateway/internal/rtt"
+	"idlemesh/mesh/gateway/internal/uptime"
 	"idlemesh/mesh/gateway/internal/work"
 	"idlemesh/mesh/market"
 	"idlemesh/mesh/wire"
@@ -53,23 +56,22 @@ type Config struct {
 type Service struct {
 	env          *env.Env
 	jobs         Jobs
-	blobs        Blobs
 	reservations *reservation.Service
 	rtts         *rtt.Service
-	endpoint     *mesh.Endpoint // set by UseEndpoint
+	changed      chan struct{} // signals that the book may have new rounds
 
-	changed    chan struct{}         // signals that the book may have new rounds
-	offered    chan struct{}         // closed at the first advert
-	results    chan record.ClaimTest // test results on their way to the ledger
-	firstOffer sync.Once
-	graceUntil record.Millis // until this time, quotes wait for the first advert
-
-	// Each of these tables has its own lock, which may be taken under mu.
+	// These parts reach the order book only through a bookView. Their own locks may be taken under mu.
+	quotes   *quoter
+	routes   *router
+	feeds    *advertFeeds
+	devices  *claims.Tester
+	regions  *region.Locator
+	reporter *claims.Reporter
+	uptime   *uptime.Tracker
 	journal  *auction.Journal
-	feeds    advertFeeds
 	warm     warmTable
 	modules  moduleTable
-	admitted sync.Map // until when the keepers' word holds that a provider is a member
+	admitted admissions
 
 	mu         sync.Mutex
 	book       *market.Book
@@ -81,9 +83,6 @@ type Service struct {
 	leaseTime  record.Millis // moving average of lease durations
 	badges     *badge.Book
 	subjects   map[record.NodeID]*subject // the providers in offers, from LevelTrust on
-	challenges int                        // number of running challenges
-	locating   bool                       // regions are being judged
-	locateAt   record.Millis              // earliest time at which they are judged again
 }
 
 // New returns a service without providers.
@@ -92,19 +91,35 @@ func New(e *env.Env, c Config) *Service {
 	if c.SingleNode {
 		book.SetSingleNode()
 	}
-	return &Service{
-		env: e, jobs: c.Jobs, blobs: c.Blobs, reservations: c.Reservations, rtts: c.RTTs,
-		changed: make(chan struct{}, 1), offered: make(chan struct{}),
-		results:    make(chan record.ClaimTest, record.MaxClaimTests),
-		graceUntil: e.Now() + record.Span(c.Patience),
+	f := &Service{
+		env: e, jobs: c.Jobs, reservations: c.Reservations, rtts: c.RTTs, changed: make(chan struct{}, 1),
+		reporter:   claims.NewReporter(e.Ledger, e.Log),
 		journal:    &auction.Journal{Dir: e.Path("auctions")},
-		feeds:      advertFeeds{all: map[record.NodeID]*advertFeed{}},
+		modules:    moduleTable{blobs: c.Blobs},
+		admitted:   admissions{env: e},
 		book:       book,
 		offers:     map[record.NodeID]offer{},
 		runHistory: map[program]market.RunHistory{},
 		badges:     badge.NewOnDisk(e.MeshFile, e.Path(leaseIndex)),
 		subjects:   map[record.NodeID]*subject{},
 	}
+	view := bookView{f}
+	f.quotes = &quoter{
+		env: e, book: view, rtts: c.RTTs, graceUntil: e.Now() + record.Span(c.Patience), offered: make(chan struct{}),
+	}
+	f.routes = &router{env: e, book: view}
+	f.feeds = &advertFeeds{env: e, book: view, all: map[record.NodeID]*advertFeed{}}
+	f.devices = claims.NewTester(e, view, f.reporter.Report)
+	f.regions = region.New(e, region.Config{Providers: view, Samples: c.RTTs, Report: f.reporter.Report})
+	f.uptime = uptime.New(e, e.Ledger, view)
+	return f
+}
+
+// UseEndpoint lets the endpoint summon providers, and the service tell apart providers that share a key. It must be
+// called before requests are served.
+func (f *Service) UseEndpoint(e *mesh.Endpoint) {
+	f.routes.endpoint = e
+	e.SetSummoner(f.routes.summon)
 }
 
 // Register registers the RPCs of adverts, quotes, auction records and vacancies.
@@ -112,19 +127,19 @@ func (f *Service) Register(m *wire.Mux) {
 	wire.Handle(m, wire.Advertise, f.advertise)
 	wire.Handle(m, wire.AdvertiseFeatures, f.advertiseFeatures)
 	wire.Handle(m, wire.AdvertiseDevices, f.advertiseFeatures)
-	wire.HandleStream(m, wire.Adverts, f.serveAdverts)
-	wire.Handle(m, wire.Proxy, f.proxy)
+	wire.HandleStream(m, wire.Adverts, f.feeds.serveAdverts)
+	wire.Handle(m, wire.Proxy, f.routes.proxy)
 	wire.HandleStream(m, wire.Nodes, f.nodes)
 	wire.HandleStream(m, wire.NodeDevices, f.nodeDevices)
 	wire.HandleStream(m, wire.Releases, f.releases)
 	wire.Handle(m, wire.Benchmarks, f.benchmarks)
-	wire.Handle(m, wire.Quote, f.quote)
-	wire.HandleStream(m, wire.Offers, f.listOffers)
-	wire.HandleStream(m, wire.DeviceOffers, f.listDeviceOffers)
-	wire.HandleStream(m, wire.Outlook, f.outlook)
-	wire.Handle(m, wire.Nearest, f.nearest)
+	wire.Handle(m, wire.Quote, f.quotes.quote)
+	wire.HandleStream(m, wire.Offers, f.quotes.listOffers)
+	wire.HandleStream(m, wire.DeviceOffers, f.quotes.listDeviceOffers)
+	wire.HandleStream(m, wire.Outlook, f.quotes.outlook)
+	wire.Handle(m, wire.Nearest, f.quotes.nearest)
 	wire.HandleStream(m, wire.Auctions, f.listAuctions)
-	wire.HandleStream(m, wire.Vacancies, f.vacancies)
+	wire.HandleStream(m, wire.Vacancies, f.quotes.vacancies)
 }
 
 // Apply updates the service with the next ledger entry. The supervisor reports leases with LeaseBegan and LeaseEnded.
@@ -132,7 +147,7 @@ func (f *Service) Apply(e follower.Entry) {
 	f.applyToBook(e)
 	f.applyEvidence(e)
 	if e.Own != nil && e.Own.Node == nil {
-		f.admitted.Clear()
+		f.admitted.reset()
 	}
 }
 
@@ -153,7 +168,7 @@ func (f *Service) applyToBook(e follower.Entry) {
 
 // Run tests providers' claims and measures their uptime until ctx is cancelled.
 func (f *Service) Run(ctx context.Context) {
-	work.All(ctx, f.writeResults, f.trackUptime, work.Every(time.Second, f.testClaims))
+	work.All(ctx, f.reporter.Run, f.uptime.Run, work.Every(time.Second, f.testClaims))
 }
 
 // Close closes the auction records. No auction may run afterwards.

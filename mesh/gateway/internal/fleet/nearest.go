@@ -18,23 +18,16 @@ const (
 )
 
 // nearest ranks the providers that match a job by their estimated round trip to the caller.
-func (f *Service) nearest(ctx context.Context, c wire.Caller, q wire.NearestRequest) (rep wire.NearestReply, _ error) {
+func (u *quoter) nearest(ctx context.Context, c wire.Caller, q wire.NearestRequest) (rep wire.NearestReply, _ error) {
 	if len(q.Gateways) > wire.MaxLandmarks || len(q.Avoid) > maxAvoid {
 		return rep, wire.Refuse(wire.Invalid, fmt.Sprintf(
 			"nearest: a request may list %d gateways and leave out %d providers", wire.MaxLandmarks, maxAvoid))
 	}
-	if err := f.awaitOffers(ctx); err != nil {
+	if err := u.awaitOffers(ctx); err != nil {
 		return rep, err
 	}
-	var matches []market.Match
-	var none *market.NoMatchError
-	reserved := f.reservations.HeldBy(c.ID, f.env.Now())
-	t := market.Task{Terms: q.Terms, Tiered: f.Tiered()}
-	f.withBook(func(b *market.Book) {
-		held := market.Holding{Reserved: reserved, Owned: b.Owned(f.owners.Account(c.ID))}
-		matches, none = b.MatchesFor(f.env.Now(), held, t)
-		rep.Ceiling = market.Ceiling(t, b.Params())
-	})
+	matches, ceiling, none := u.book.matchesFor(c.ID, market.Task{Terms: q.Terms, Tiered: u.book.tiered()})
+	rep.Ceiling = ceiling
 	if none != nil {
 		rep.Err = &wire.Error{Code: wire.NoMatch, Text: none.Error(), Next: none.Next()}
 	}
@@ -49,7 +42,7 @@ func (f *Service) nearest(ctx context.Context, c wire.Caller, q wire.NearestRequ
 		user[s.Node] = s.RTT
 	}
 	var free, busy []wire.NearNode
-	for _, e := range f.rtts.Coordinates(ctx, ids).Rank(user, ids) {
+	for _, e := range u.rtts.Coordinates(ctx, ids).Rank(user, ids) {
 		m := byID[e.Node]
 		if n := (wire.NearNode{Node: m.Node, Estimate: e.RTT, Rate: m.Rate, Score: m.Score, Busy: m.Busy}); m.Busy {
 			busy = append(busy, n)

@@ -38,12 +38,6 @@ func (f *Service) Features(id record.NodeID) record.Features {
 	return f.offers[id].features
 }
 
-func (f *Service) deviceCount(id record.NodeID) int {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	return 1 + len(f.offers[id].more)
-}
-
 // advertise stores the advert of a provider whose release has no features to advertise.
 func (f *Service) advertise(ctx context.Context, c wire.Caller, q wire.AdvertRequest) (wire.Ack, error) {
 	_, err := f.advertiseFeatures(ctx, c, wire.FeatureAdvert{Advert: q.Advert, Supports: record.LevelBase})
@@ -57,10 +51,10 @@ func (f *Service) advertiseFeatures(
 	if q.Advert.By() != c.ID {
 		return wire.AdvertReply{}, wire.Refuse(wire.Denied, "advertise: the advert is signed by another node")
 	}
-	if err := f.checkAdmitted(ctx, q.Advert.By()); err != nil {
+	if err := f.admitted.check(ctx, q.Advert.By()); err != nil {
 		return wire.AdvertReply{}, err
 	}
-	if err := f.checkSoleHolder(ctx, c); err != nil {
+	if err := f.routes.checkSoleHolder(ctx, c); err != nil {
 		return wire.AdvertReply{}, err
 	}
 	err := f.acceptAdvert(q, c.Addr, len(q.Uplinks) > 0 && q.Uplinks[0] == f.env.ID)
@@ -112,7 +106,7 @@ func (f *Service) acceptAdvert(q wire.FeatureAdvert, from net.Addr, forward bool
 	if err == nil {
 		f.offers[id] = o
 		f.book.SetFeatures(id, q.Features)
-		f.firstOffer.Do(func() { close(f.offered) })
+		f.quotes.noteOffer()
 		f.book.SetOwner(id, f.owners.Of(id))
 		f.book.SetRTT(id, f.rtts.To(id))
 		f.weighLocked(id, f.env.Now())
@@ -162,7 +156,12 @@ func (f *Service) expireOffers(now record.Millis) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	maps.DeleteFunc(f.offers, func(_ record.NodeID, o offer) bool { return max(o.Expires, o.ignoredUntil) < now })
-	maps.DeleteFunc(f.subjects, func(id record.NodeID, _ *subject) bool { return f.offers[id].Expires < now })
+	for id := range f.subjects {
+		if f.offers[id].Expires < now {
+			delete(f.subjects, id)
+			f.regions.Forget(id)
+		}
+	}
 }
 
 // Providers lists the providers that have an advert.

@@ -8,7 +8,6 @@ import (
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/delay"
 	"idlemesh/mesh/humanize"
-	"idlemesh/mesh/market"
 	"idlemesh/mesh/wire"
 )
 
@@ -22,21 +21,23 @@ const (
 // Preflight returns a NoMatch error as its first result if no provider would ever take a tenant's job. A provider that
 // is busy, or that does not respond, may still take it.
 func (f *Service) Preflight(ctx context.Context, tenant record.NodeID, q wire.PreflightRequest) (*wire.Error, error) {
-	t, err := f.quotedTask(ctx, q.Quote)
+	return f.quotes.preflight(ctx, tenant, q)
+}
+
+func (u *quoter) preflight(ctx context.Context, tenant record.NodeID, q wire.PreflightRequest) (*wire.Error, error) {
+	t, err := u.quotedTask(ctx, q.Quote)
 	if err != nil {
 		return nil, err
 	}
 	for {
-		var p market.Prospect
-		var owned []record.NodeID
-		f.withBook(func(b *market.Book) { p, owned = b.ProspectFor(f.env.Now(), t), b.Owned(f.owners.Account(tenant)) })
+		p, holdsNodes := u.book.prospectFor(tenant, t)
 		// The market's prices and limits do not apply to the nodes that a tenant owns or has reserved.
-		if len(owned)+len(f.reservations.HeldBy(tenant, f.env.Now())) > 0 {
+		if holdsNodes {
 			return nil, nil
 		}
-		refusal := f.checkTaskMemory(ctx, p.Nodes, t.Terms.Limits.Memory)
+		refusal := u.checkTaskMemory(ctx, p.Nodes, t.Terms.Limits.Memory)
 		if refusal == nil {
-			refusal = f.checkLimits(ctx, p.Nodes, t.Terms.Limits, q.Blobs)
+			refusal = u.checkLimits(ctx, p.Nodes, t.Terms.Limits, q.Blobs)
 		}
 		if p.NoMatch != nil {
 			refusal = &wire.Error{Code: wire.NoMatch, Text: p.NoMatch.Error(), Next: p.NoMatch.Next()}
@@ -51,7 +52,7 @@ func (f *Service) Preflight(ctx context.Context, tenant record.NodeID, q wire.Pr
 }
 
 // checkTaskMemory returns an error if each of the nodes says that it grants a task less memory. Adverts do not say.
-func (f *Service) checkTaskMemory(ctx context.Context, nodes []record.NodeID, memory uint64) *wire.Error {
+func (u *quoter) checkTaskMemory(ctx context.Context, nodes []record.NodeID, memory uint64) *wire.Error {
 	if len(nodes) == 0 || len(nodes) > maxMemoryQueries {
 		return nil
 	}
@@ -59,7 +60,7 @@ func (f *Service) checkTaskMemory(ctx context.Context, nodes []record.NodeID, me
 	defer cancel()
 	var most uint64
 	for _, id := range nodes {
-		rep, err := wire.Call(ctx, f.env.Open, id, wire.TaskMemory, wire.Ack{})
+		rep, err := wire.Call(ctx, u.env.Open, id, wire.TaskMemory, wire.Ack{})
 		if err != nil || rep.Bytes >= memory {
 			return nil
 		}
@@ -69,4 +70,25 @@ func (f *Service) checkTaskMemory(ctx context.Context, nodes []record.NodeID, me
 		Text: fmt.Sprintf("no provider fits: the job needs %s of memory for its module and its output files, "+
 			"but no node grants a task more than %s", humanize.Size(memory), humanize.Size(most)),
 		Next: "a lower --memory or smaller outputs, or ask a provider to raise node run --task-memory"}
+}
+
+// checkLimits returns an error if each of the nodes says that its owner's limits would never allow a task.
+func (u *quoter) checkLimits(
+	ctx context.Context, nodes []record.NodeID, limits record.Limits, blobs []record.Blob,
+) *wire.Error {
+	if len(nodes) == 0 || len(nodes) > maxMemoryQueries {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, BidTimeout)
+	defer cancel()
+	sizeFor := u.book.taskSizes(blobs)
+	var refusal error
+	for _, id := range nodes {
+		_, refusal = wire.Call(ctx, u.env.Open, id, wire.Fits, wire.FitRequest{Limits: limits, Size: sizeFor(id)})
+		if !wire.Is(refusal, wire.Denied) {
+			return nil
+		}
+	}
+	return &wire.Error{Code: wire.NoMatch, Text: "no provider fits: " + refusal.Error(),
+		Next: "smaller inputs or outputs, or ask a provider to raise the limits in its policy"}
 }

@@ -4,39 +4,71 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"sync"
 	"time"
 
 	"idlemesh/ledger/record"
+	"idlemesh/mesh/gateway/internal/env"
+	"idlemesh/mesh/gateway/internal/rtt"
 	"idlemesh/mesh/market"
 	"idlemesh/mesh/wire"
 )
 
+// A quoteBook is what a quoter needs from the order book.
+type quoteBook interface {
+	checkNeeds(record.Job, *record.Nearby) error
+	tiered() bool
+	quoteFor(market.Task) market.Quote
+	offersFor(market.Task) []market.Offer
+	estimateFor(market.Task) market.Estimate
+	heldOffers(tenant record.NodeID, t market.Task) []market.Offer
+	matchesFor(tenant record.NodeID, t market.Task) ([]market.Match, record.Amount, *market.NoMatchError)
+	prospectFor(tenant record.NodeID, t market.Task) (_ market.Prospect, holdsNodes bool)
+	bookable(record.Needs) []market.Candidate
+	deviceCount(record.NodeID) int
+	taskSizes([]record.Blob) func(provider record.NodeID) wire.TaskSize
+}
+
+// A quoter answers what tenants ask before they submit a job: quotes, offers, the nearest providers, vacancies and
+// whether any provider fits. It never changes the order book, and is safe for concurrent use.
+type quoter struct {
+	env        *env.Env
+	book       quoteBook
+	rtts       *rtt.Service
+	graceUntil record.Millis // until this time, quotes wait for the first advert
+	offered    chan struct{} // closed at the first advert
+	firstOffer sync.Once
+}
+
+// noteOffer ends the wait for the first advert.
+func (u *quoter) noteOffer() { u.firstOffer.Do(func() { close(u.offered) }) }
+
 // awaitOffers blocks until the gateway has read the ledger, and then until the first advert arrives or the startup
 // grace period ends. While the ledger is being read, leases that ended long ago occupy slots in the order book.
-func (f *Service) awaitOffers(ctx context.Context) error {
-	if err := f.env.AwaitReady(ctx); err != nil {
+func (u *quoter) awaitOffers(ctx context.Context) error {
+	if err := u.env.AwaitReady(ctx); err != nil {
 		return err
 	}
 	select {
-	case <-f.offered:
-	case <-time.After((f.graceUntil - f.env.Now()).Duration()):
+	case <-u.offered:
+	case <-time.After((u.graceUntil - u.env.Now()).Duration()):
 	case <-ctx.Done():
 	}
 	return nil
 }
 
 // quote reports how many nodes match a job and at what price, without opening an escrow.
-func (f *Service) quote(ctx context.Context, c wire.Caller, q wire.QuoteRequest) (wire.QuoteReply, error) {
-	t, err := f.quotedTask(ctx, q)
+func (u *quoter) quote(ctx context.Context, c wire.Caller, q wire.QuoteRequest) (wire.QuoteReply, error) {
+	t, err := u.quotedTask(ctx, q)
 	if err != nil {
 		return wire.QuoteReply{}, err
 	}
-	if err := f.awaitOffers(ctx); err != nil {
+	if err := u.awaitOffers(ctx); err != nil {
 		return wire.QuoteReply{}, err
 	}
-	got := f.quoteFor(t)
+	got := u.book.quoteFor(t)
 	rep := wire.QuoteReply{Auction: census(got), Low: got.Low, High: got.High}
-	if held := f.heldOffers(c.ID, t); len(held) > 0 {
+	if held := u.book.heldOffers(c.ID, t); len(held) > 0 {
 		rep.Low, rep.Auction.Fit = 0, max(rep.Auction.Fit, uint32(len(held)))
 	} else if got.NoMatch != nil {
 		rep.Err = &wire.Error{Code: wire.NoMatch, Text: got.NoMatch.Error(), Next: got.NoMatch.Next()}
@@ -49,27 +81,25 @@ func (f *Service) quote(ctx context.Context, c wire.Caller, q wire.QuoteRequest)
 const maxOffers = 20
 
 // listOffers answers a release that does not know the indexes of devices.
-func (f *Service) listOffers(
+func (u *quoter) listOffers(
 	ctx context.Context, c wire.Caller, q wire.QuoteRequest, send func(wire.NodeOffer) error,
 ) error {
-	return f.listDeviceOffers(ctx, c, q, func(o wire.NodeOffer) error {
+	return u.listDeviceOffers(ctx, c, q, func(o wire.NodeOffer) error {
 		o.Devices = nil
 		return send(o)
 	})
 }
 
 // listDeviceOffers lists the devices that a quote is based on.
-func (f *Service) listDeviceOffers(
+func (u *quoter) listDeviceOffers(
 	ctx context.Context, c wire.Caller, q wire.QuoteRequest, send func(wire.NodeOffer) error,
 ) error {
-	t, err := f.quotedTask(ctx, q)
+	t, err := u.quotedTask(ctx, q)
 	if err != nil {
 		return err
 	}
-	f.mu.Lock()
-	offers := f.book.OffersFor(f.env.Now(), t)
-	f.mu.Unlock()
-	held := f.heldOffers(c.ID, t)
+	offers := u.book.offersFor(t)
+	held := u.book.heldOffers(c.ID, t)
 	offers = slices.Concat(held, slices.DeleteFunc(offers, func(o market.Offer) bool {
 		return slices.ContainsFunc(held, func(h market.Offer) bool {
 			return h.Node == o.Node && h.Devices&o.Devices != 0
@@ -82,7 +112,7 @@ func (f *Service) listDeviceOffers(
 			continue
 		}
 		x := wire.NodeOffer{Node: o.Node, Device: o.Device, Rate: o.Rate, Time: o.Time, Why: o.Explain()}
-		if f.deviceCount(o.Node) > 1 {
+		if u.book.deviceCount(o.Node) > 1 {
 			x.Devices = slices.Collect(o.Devices.All())
 		}
 		if err := send(x); err != nil {
@@ -93,17 +123,16 @@ func (f *Service) listDeviceOffers(
 }
 
 // outlook estimates a job's price, waiting time and probability of success in each tier.
-func (f *Service) outlook(
+func (u *quoter) outlook(
 	ctx context.Context, c wire.Caller, q wire.QuoteRequest, send func(wire.TierOutlook) error,
 ) error {
-	t, err := f.quotedTask(ctx, q)
+	t, err := u.quotedTask(ctx, q)
 	if err != nil {
 		return err
 	}
 	for t.Terms.Tier = record.Bronze; t.Terms.Tier <= record.Gold; t.Terms.Tier++ {
-		var o market.Estimate
-		f.withBook(func(b *market.Book) { o = b.EstimateFor(f.env.Now(), t, f.leaseTime) })
-		if held := f.heldOffers(c.ID, t); len(held) > 0 {
+		o := u.book.estimateFor(t)
+		if held := u.book.heldOffers(c.ID, t); len(held) > 0 {
 			o = o.WithHeld(len(held))
 		}
 		if err := send(wire.TierOutlook{
@@ -113,17 +142,6 @@ func (f *Service) outlook(
 		}
 	}
 	return nil
-}
-
-// heldOffers returns the tenant's owned or reserved nodes that could start the job now, free of charge.
-func (f *Service) heldOffers(tenant record.NodeID, t market.Task) (offers []market.Offer) {
-	reserved := f.reservations.HeldBy(tenant, f.env.Now())
-	f.withBook(func(b *market.Book) {
-		offers = b.HeldOffersFor(f.env.Now(), market.Holding{
-			Reserved: reserved, Owned: b.Owned(f.owners.Account(tenant)),
-		}, t)
-	})
-	return offers
 }
 
 // census summarizes how many nodes match a job and why the others do not.
@@ -179,9 +197,9 @@ func (f *Service) Census(t record.Job, nearby *record.Nearby) wire.Auction {
 
 // quotedTask returns a task of the job that a quote is for. It waits until the gateway has read the ledger, which holds
 // the feature level and the state of the order book.
-func (f *Service) quotedTask(ctx context.Context, q wire.QuoteRequest) (market.Task, error) {
-	if err := f.env.AwaitReady(ctx); err != nil {
+func (u *quoter) quotedTask(ctx context.Context, q wire.QuoteRequest) (market.Task, error) {
+	if err := u.env.AwaitReady(ctx); err != nil {
 		return market.Task{}, err
 	}
-	return market.Task{Terms: q.Terms, Nearby: q.Nearby, Tiered: f.Tiered()}, f.CheckNeeds(q.Terms, q.Nearby)
+	return market.Task{Terms: q.Terms, Nearby: q.Nearby, Tiered: u.book.tiered()}, u.book.checkNeeds(q.Terms, q.Nearby)
 }

@@ -17,22 +17,13 @@ import (
 const maxTenders = 64
 
 // vacancies asks the cheapest matching gold-tier nodes for their reservation terms.
-func (f *Service) vacancies(
+func (u *quoter) vacancies(
 	ctx context.Context, c wire.Caller, q wire.VacancyRequest, send func(wire.Vacancy) error,
 ) error {
-	if err := f.awaitOffers(ctx); err != nil {
+	if err := u.awaitOffers(ctx); err != nil {
 		return err
 	}
-	var nodes []market.Candidate
-	f.withBook(func(b *market.Book) {
-		for id, o := range f.offers {
-			if n := b.Candidate(f.env.Now(), id); cmp.Or(q.Needs.Node, id) == id &&
-				market.Meets(q.Needs, record.Gold, o.Advert, n.RTT, n.Standing.Reliability()) &&
-				n.Trusted(q.Needs, record.Gold, b.Params()) {
-				nodes = append(nodes, n)
-			}
-		}
-	})
+	nodes := u.book.bookable(q.Needs)
 	slices.SortFunc(nodes, func(x, y market.Candidate) int { return cmp.Compare(x.Advert.Ask, y.Advert.Ask) })
 	short, cancel := context.WithTimeout(ctx, env.ProbeTimeout)
 	defer cancel()
@@ -40,7 +31,7 @@ func (f *Service) vacancies(
 	var wg sync.WaitGroup
 	for i := range list {
 		wg.Go(func() {
-			v, err := wire.Call(short, f.env.Open, nodes[i].ID, wire.Tender,
+			v, err := wire.Call(short, u.env.Open, nodes[i].ID, wire.Tender,
 				wire.TenderRequest{Tenant: c.ID, Window: q.Window})
 			if err != nil || v.Terms != nil && v.Terms.Value.Device != nodes[i].Advert.Device {
 				v = wire.Vacancy{Why: "offered no terms"}
@@ -62,5 +53,5 @@ func (f *Service) vacancies(
 func (f *Service) Advertises(node record.NodeID, d record.Device) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return f.book.Advertises(f.env.Now(), node, d) || f.env.Now() < f.graceUntil
+	return f.book.Advertises(f.env.Now(), node, d) || f.env.Now() < f.quotes.graceUntil
 }

@@ -1,6 +1,7 @@
 package fleet
 
 import (
+	"bytes"
 	"cmp"
 	"maps"
 	"slices"
@@ -135,3 +136,5 @@ func missingBytes(held map[record.NodeID]uint64, bids map[bidKey]record.Signed[r
 	}
 	return missing
 }
+
+func compareIDs(a, b record.NodeID) int { return bytes.Compare(a[:], b[:]) }

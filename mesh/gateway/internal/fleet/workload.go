@@ -18,6 +18,8 @@ const maxModules = 1 << 16
 
 // A moduleTable caches the identities of module blobs, because computing one decrypts and hashes the whole module.
 type moduleTable struct {
+	blobs Blobs
+
 	mu  sync.Mutex
 	all map[moduleBlob]workload.Module
 }
@@ -44,16 +46,16 @@ func (t *moduleTable) put(b moduleBlob, m workload.Module) {
 	t.all[b] = m
 }
 
-// identifyModule returns the identity of a module that is stored here.
-func (f *Service) identifyModule(b record.Blob) (workload.Module, error) {
+// identify returns the identity of a module that is stored here.
+func (t *moduleTable) identify(b record.Blob) (workload.Module, error) {
 	name := moduleBlob{b.Ref, string(b.Key)}
 	if b.Size == 0 || !b.Public() && len(b.Key) != 32 {
 		return workload.Identify(nil), nil // No provider can run such a module.
 	}
-	if m, ok := f.modules.get(name); ok {
+	if m, ok := t.get(name); ok {
 		return m, nil
 	}
-	wasm, err := f.blobs.Bytes(b.Ref, workload.MaxModule)
+	wasm, err := t.blobs.Bytes(b.Ref, workload.MaxModule)
 	if err == nil && !b.Public() {
 		plain := blob.Decrypt(bytes.NewReader(wasm), [32]byte(b.Key))
 		wasm, err = io.ReadAll(io.NewSectionReader(plain, 0, int64(len(wasm))))
@@ -62,7 +64,7 @@ func (f *Service) identifyModule(b record.Blob) (workload.Module, error) {
 		return workload.Module{}, fmt.Errorf("read the module: %w", err)
 	}
 	m := workload.Identify(wasm)
-	f.modules.put(name, m)
+	t.put(name, m)
 	return m, nil
 }
 
@@ -74,12 +76,12 @@ func (f *Service) screenedBids(
 ) (wire.BidReply, error) {
 	// Below LevelTrust, a gateway that passes the request on may be too old to decode the field.
 	q.Screens = f.Features(id)&record.FeatureRent != 0 &&
-		(f.env.Level() >= record.LevelTrust || len(f.proxiesFor(id)) == 0)
-	rep, err := f.requestBids(ctx, id, q)
+		(f.env.Level() >= record.LevelTrust || len(f.routes.proxiesFor(id)) == 0)
+	rep, err := f.routes.requestBids(ctx, id, q)
 	if err != nil || rep.Rules == nil {
 		return rep, err
 	}
-	m, err := f.identifyModule(body.Module)
+	m, err := f.modules.identify(body.Module)
 	if err == nil {
 		if err = rep.Rules.Admit(m, workload.KindOf(body)); err == nil {
 			return rep, nil

@@ -1,4 +1,8 @@
-package fleet
+// Package uptime measures for how long providers' devices are for sale, writes each period's minutes to the ledger, and
+// pays the rewards that they have earned.
+//
+// All state belongs to the goroutine that calls Tracker.Run.
+package uptime
 
 import (
 	"bytes"
@@ -10,10 +14,10 @@ import (
 	"time"
 
 	"idlemesh/ledger/record"
+	"idlemesh/mesh/author"
 	"idlemesh/mesh/delay"
 	"idlemesh/mesh/gateway/internal/env"
 	"idlemesh/mesh/gateway/internal/follower"
-	"idlemesh/mesh/market"
 )
 
 const (
@@ -26,15 +30,41 @@ const (
 	saveUptimeEvery = 10
 )
 
-// An uptimeTable counts the minutes of one period for which each device was for sale.
-type uptimeTable struct {
+// Providers is what the tracker needs from the fleet.
+type Providers interface {
+	// ForSale returns the devices that are for sale, of the providers that stay connected to this gateway.
+	ForSale(now record.Millis) map[record.NodeID]record.DeviceSet
+	// Earners returns those of the nodes that may be due a reward.
+	Earners(nodes []record.NodeID) []record.NodeID
+}
+
+// Ledger writes the gateway's entries. Write retries while the keepers are unavailable, and Append does not.
+type Ledger interface {
+	Write(context.Context, ...record.Entry) error
+	Append(context.Context, ...record.Entry) (author.Position, error)
+}
+
+// A Tracker measures uptime for one gateway.
+type Tracker struct {
+	env       *env.Env
+	ledger    Ledger
+	providers Providers
+}
+
+// New returns a tracker that continues the period saved in the gateway's directory.
+func New(e *env.Env, ledger Ledger, providers Providers) *Tracker {
+	return &Tracker{env: e, ledger: ledger, providers: providers}
+}
+
+// A table counts the minutes of one period for which each device was for sale.
+type table struct {
 	Period  uint32          `cbor:"1,keyasint"`
 	Nodes   []record.Uptime `cbor:"2,keyasint"` // set only while the table is saved or loaded
 	minutes map[record.NodeID][]uint16
 }
 
 // sorted returns the nodes that were for sale for at least the given number of minutes.
-func (t *uptimeTable) sorted(least uint16) (list []record.Uptime) {
+func (t *table) sorted(least uint16) (list []record.Uptime) {
 	for _, id := range slices.SortedFunc(maps.Keys(t.minutes), compareIDs) {
 		if u := (record.Uptime{Node: id, Minutes: t.minutes[id]}); u.Longest() >= least {
 			list = append(list, u)
@@ -45,37 +75,30 @@ func (t *uptimeTable) sorted(least uint16) (list []record.Uptime) {
 
 func compareIDs(a, b record.NodeID) int { return bytes.Compare(a[:], b[:]) }
 
-// trackUptime samples the adverts once a minute and reports each finished period, until ctx is cancelled.
-func (f *Service) trackUptime(ctx context.Context) {
-	t := f.loadUptime()
-	defer func() { f.saveUptime(t) }()
+// Run samples the adverts once a minute and reports each finished period, until ctx is cancelled.
+func (k *Tracker) Run(ctx context.Context) {
+	t := k.load()
+	defer func() { k.save(t) }()
 	for n := 1; delay.Sleep(ctx, time.Minute); n++ {
-		if period := record.PeriodOf(f.env.Now()); period > t.Period {
-			if f.reportUptime(ctx, t); ctx.Err() != nil {
+		if period := record.PeriodOf(k.env.Now()); period > t.Period {
+			if k.report(ctx, t); ctx.Err() != nil {
 				return
 			}
-			t = uptimeTable{Period: period, minutes: map[record.NodeID][]uint16{}}
+			t = table{Period: period, minutes: map[record.NodeID][]uint16{}}
 		}
-		if f.sampleUptime(t); n%saveUptimeEvery == 0 {
-			f.saveUptime(t)
+		if k.sample(t); n%saveUptimeEvery == 0 {
+			k.save(t)
 		}
 	}
 }
 
-// sampleUptime counts a minute for each device that is for sale, of the providers that are connected to this gateway.
-func (f *Service) sampleUptime(t uptimeTable) {
-	now := f.env.Now()
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	for id := range f.subjects {
-		o := f.offers[id]
-		if o.Expires <= now || !f.isUplink(o) || t.minutes[id] == nil && len(t.minutes) >= maxUptimeNodes {
+// sample counts a minute for each device that is for sale.
+func (k *Tracker) sample(t table) {
+	for id, devices := range k.providers.ForSale(k.env.Now()) {
+		if t.minutes[id] == nil && len(t.minutes) >= maxUptimeNodes {
 			continue
 		}
-		for i, a := range o.adverts() {
-			if !isOpen(a, now) || f.book.DeviceCandidate(now, id, i).Evidence.Excluded() {
-				continue
-			}
+		for i := range devices.All() {
 			minutes := append(t.minutes[id], make([]uint16, max(i+1-len(t.minutes[id]), 0))...)
 			minutes[i] = min(minutes[i]+1, record.PeriodMinutes)
 			t.minutes[id] = minutes
@@ -83,39 +106,35 @@ func (f *Service) sampleUptime(t uptimeTable) {
 	}
 }
 
-// reportUptime writes a finished period to the ledger, and then pays the rewards that it has earned.
-func (f *Service) reportUptime(ctx context.Context, t uptimeTable) {
+// report writes a finished period to the ledger, and then pays the rewards that it has earned.
+func (k *Tracker) report(ctx context.Context, t table) {
 	list, page := t.sorted(minUptime), uint32(0)
 	for nodes := range slices.Chunk(list, record.MaxUptimes) {
-		err := f.env.Ledger.Write(ctx, record.Entry{
+		err := k.ledger.Write(ctx, record.Entry{
 			Kind: record.TypeObservation, Idem: follower.Idem(fmt.Sprint("uptime ", t.Period, " ", page), record.Ref{}),
 			Observation: &record.Observation{Period: t.Period, Page: page, Uptime: nodes},
 		})
 		if page++; err != nil && ctx.Err() == nil {
-			f.env.Log.Warn("cannot record uptime", "period", t.Period, "err", err)
+			k.env.Log.Warn("cannot record uptime", "period", t.Period, "err", err)
 		}
 	}
-	var earners []record.NodeID
-	f.withBook(func(b *market.Book) {
-		for _, u := range list {
-			if b.Params().Badges.UptimeShare > 0 && b.Candidate(f.env.Now(), u.Node).Standing.Filled > 0 {
-				earners = append(earners, u.Node)
-			}
-		}
-	})
-	for nodes := range slices.Chunk(earners, record.MaxRewarded) {
+	reported := make([]record.NodeID, len(list))
+	for i, u := range list {
+		reported[i] = u.Node
+	}
+	for nodes := range slices.Chunk(k.providers.Earners(reported), record.MaxRewarded) {
 		// The ledger rejects the entry if nothing is due, and a later one pays whatever this one did not.
-		_, _ = f.env.Ledger.Append(ctx, record.Entry{Kind: record.TypeUptimeReward,
+		_, _ = k.ledger.Append(ctx, record.Entry{Kind: record.TypeUptimeReward,
 			Idem:         follower.Idem(fmt.Sprint("uptime reward ", t.Period), record.Ref(nodes[0])),
 			UptimeReward: &record.UptimeReward{Nodes: nodes}})
 	}
 }
 
-// loadUptime returns the saved table, or an empty one if there is no usable file.
-func (f *Service) loadUptime() uptimeTable {
-	var t uptimeTable
-	if b, err := os.ReadFile(f.env.Path(uptimeFile)); err != nil || record.Decode(b, &t) != nil {
-		t = uptimeTable{Period: record.PeriodOf(f.env.Now())}
+// load returns the saved table, or an empty one if there is no usable file.
+func (k *Tracker) load() table {
+	var t table
+	if b, err := os.ReadFile(k.env.Path(uptimeFile)); err != nil || record.Decode(b, &t) != nil {
+		t = table{Period: record.PeriodOf(k.env.Now())}
 	}
 	t.minutes = map[record.NodeID][]uint16{}
 	for _, u := range t.Nodes {
@@ -125,15 +144,15 @@ func (f *Service) loadUptime() uptimeTable {
 	return t
 }
 
-func (f *Service) saveUptime(t uptimeTable) {
-	if t.Nodes = t.sorted(1); f.env.Dir == "" || len(t.Nodes) == 0 {
+func (k *Tracker) save(t table) {
+	if t.Nodes = t.sorted(1); k.env.Dir == "" || len(t.Nodes) == 0 {
 		return
 	}
 	b, err := record.Encode(t)
 	if err == nil {
-		err = env.WriteFile(f.env.Path(uptimeFile), b)
+		err = env.WriteFile(k.env.Path(uptimeFile), b)
 	}
 	if err != nil {
-		f.env.Log.Warn("cannot save providers' uptime; a restart would lose this period's", "err", err)
+		k.env.Log.Warn("cannot save providers' uptime; a restart would lose this period's", "err", err)
 	}
 }
