@@ -27,7 +27,8 @@ type billOptions struct {
 	wide       bool
 }
 
-// printBill prints a job's one-line bill to stderr, with any findings of its checks. Only a terminal gets the next steps.
+// printBill prints a job's one-line bill to stderr, with any findings of its checks. Only a terminal gets the next
+// steps.
 func (t commands) printBill(m record.Mesh, o outcome, b billOptions) {
 	id, dir := o.info.Job.JobID(), b.dir
 	if n, bytes := o.outputs(); n > 0 && dir != "" {
@@ -68,7 +69,8 @@ func (o outcome) billText(terms record.ExchangeTerms) string {
 			continue
 		}
 		r := x.Receipt.Value
-		if wall += r.Usage.Wall; r.Before != nil {
+		wall += r.Usage.Wall
+		if r.Before != nil {
 			wall += r.Before.Wall
 		}
 		if r.Usage.PaysRent() {
@@ -223,7 +225,8 @@ func (o outcome) rentText() string {
 		if x.Receipt == nil {
 			continue
 		}
-		if settled++; x.Receipt.Value.Usage.PaysRent() {
+		settled++
+		if x.Receipt.Value.Usage.PaysRent() {
 			renters, idle = renters+1, idle+x.Receipt.Value.Usage.Idle
 		}
 	}

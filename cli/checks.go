@@ -43,8 +43,8 @@ func (o outcome) checksText() string {
 	return fmt.Sprintf("%d of %d results checked", passed, len(o.tasks))
 }
 
-// withholds reports whether the job's outputs must not be printed or saved, because the tenant asked for checked results
-// and these are not.
+// withholds reports whether the job's outputs must not be printed or saved, because the tenant asked for checked
+// results and these are not.
 func (o outcome) withholds() bool {
 	return o.info.Terms.Check == record.CheckAll && o.info.Err != nil && o.info.Err.Code == wire.Unverified
 }

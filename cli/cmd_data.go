@@ -183,7 +183,8 @@ func (t commands) dataWarm(c *cli.Context, args []string) error {
 		scr := term.NewScreen(t.Terminal)
 		f := newFollower(t, scr, r.Shards)
 		err = f.watch(ctx, cl, job)
-		if scr.Close(); err != nil {
+		scr.Close()
+		if err != nil {
 			return err
 		}
 		o, err := gather(ctx, cl, job, f.end)

@@ -105,7 +105,8 @@ func runChecks(h health) (rows []finding) {
 	} {
 		f := check.run()
 		f.Check = check.name
-		if rows = append(rows, f); f.Check == "gpu" {
+		rows = append(rows, f)
+		if f.Check == "gpu" {
 			rows = append(rows, h.gpus...)
 		}
 	}
@@ -188,7 +189,8 @@ func (h *health) speed() finding {
 	b, params, err := h.bench()
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		return ok("not benchmarked yet, so the node ranks as the slowest; node run benchmarks it when it first joins a mesh, or run %s",
+		return ok("not benchmarked yet, so the node ranks as the slowest; "+
+			"node run benchmarks it when it first joins a mesh, or run %s",
 			next)
 	case err != nil:
 		return warn(next, "the saved benchmark is unusable: %v", err)

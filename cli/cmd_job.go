@@ -63,7 +63,8 @@ func (t commands) jobCommand() *cli.Command {
 				Name:  "secret",
 				Usage: "Supply a secret that the job used, as `NAME=PATH` (repeatable)",
 			}),
-		t.singleJobCommand("check", "Have an ended job's results recomputed; you pay their price again only if they are right",
+		t.singleJobCommand("check",
+			"Have an ended job's results recomputed; you pay their price again only if they are right",
 			"meshctl job check j-5wq2k7rn\nmeshctl job check j-5wq2k7rn -o json", t.jobCheck),
 		t.singleJobCommand("stop", "End a job after its current step, and keep its outputs as of that step",
 			"meshctl job stop j-5wq2k7rn\nmeshctl job result j-5wq2k7rn --output-dir out", t.jobStop),
@@ -283,7 +284,8 @@ func liveTasks(ctx context.Context, cl *client.Client, info wire.JobInfo) ([]liv
 
 // costText returns a task's cost so far, and says if it pays rent.
 func costText(v liveTask) string {
-	switch s := humanize.Credits(v.Price); {
+	s := humanize.Credits(v.Price)
+	switch {
 	case v.BilledFor == ledgerview.ForRent:
 		return s + " (rent)"
 	case v.Rent > 0:

@@ -48,7 +48,8 @@ func (t commands) jobCancelCommand() *cli.Command {
 }
 
 func (t commands) jobStop(ctx context.Context, c *cli.Context, cl *client.Client, info wire.JobInfo) (err error) {
-	if id := info.Job.JobID(); info.Ended == 0 && info.Terms.Check == record.CheckAll {
+	id := info.Job.JobID()
+	if info.Ended == 0 && info.Terms.Check == record.CheckAll {
 		return term.Usage("meshctl job cancel "+id+", then meshctl job result "+id+" --latest",
 			"job stop: %s was submitted with --verify, which does not cover the outputs of a checkpoint", id)
 	}
@@ -117,7 +118,8 @@ func awaitEnd(ctx context.Context, cl *client.Client, info wire.JobInfo) (wire.J
 			if wait.Err() != nil {
 				break
 			}
-			if orphaned = nil; wire.Is(err, wire.Unavailable) {
+			orphaned = nil
+			if wire.Is(err, wire.Unavailable) {
 				orphaned = err
 			}
 		}

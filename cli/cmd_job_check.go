@@ -32,7 +32,8 @@ func (t commands) jobCheck(ctx context.Context, c *cli.Context, cl *client.Clien
 	err := cl.CheckJob(ctx, info, func(p wire.CheckProgress) {
 		scr.At("check", uint64(p.Done), uint64(p.Total), fmt.Sprintf("%d of %d results checked", p.Done, p.Total))
 	})
-	if scr.Close(); err != nil {
+	scr.Close()
+	if err != nil {
 		return err
 	}
 	found, err := cl.Checks(ctx, info.Job)
@@ -67,7 +68,8 @@ func finalVerdicts(all []client.CheckReport) []client.CheckReport {
 	return slices.CompactFunc(last, func(a, b client.CheckReport) bool { return a.Lease == b.Lease })
 }
 
-// checkOutcome returns an error unless every result of a job has been accepted. An attempt that was replaced has no say.
+// checkOutcome returns an error unless every result of a job has been accepted. An attempt that was replaced has no
+// say.
 func checkOutcome(ctx context.Context, cl *client.Client, info wire.JobInfo, verdicts []client.CheckReport) error {
 	results, id := map[record.Ref]record.CheckResult{}, info.Job.JobID()
 	for _, r := range verdicts {

@@ -79,7 +79,8 @@ func (t commands) eraseDelivered(ctx context.Context, c *cli.Context, cl *client
 	if !o.info.Terms.NoRetention {
 		return nil
 	}
-	if id := o.info.Job.JobID(); dir == "" && !o.printedInFull(c) {
+	id := o.info.Job.JobID()
+	if dir == "" && !o.printedInFull(c) {
 		t.State("erase", "not yet, because outputs are unsaved; run meshctl job result "+id+" --output-dir DIR")
 		return nil
 	}

@@ -142,7 +142,8 @@ func (t commands) replayTask(
 		return v, errors.Join(err, context.Cause(ctx))
 	}
 	// A receipt does not say whether its GPU was exact, so a difference is no evidence against the provider.
-	if last := v.Checks[len(v.Checks)-1]; task.Input != nil && task.GPUModel() != "" && !last.OK && last.Check == "replay" {
+	last := v.Checks[len(v.Checks)-1]
+	if task.Input != nil && task.GPUModel() != "" && !last.OK && last.Check == "replay" {
 		return v, wire.Refuse(wire.Invalid, fmt.Sprintf(
 			"%s: task %d: %s; %s may round differently unless it and its kernels are exact, so replay it without --compute",
 			v.Job, v.Shard, last.Detail, task.GPUModel()))

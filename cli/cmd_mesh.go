@@ -39,8 +39,9 @@ func (t commands) meshCommand() *cli.Command {
 					Usage: "Also run a gateway on the first `N` keepers; this node is the first",
 				},
 				&cli.StringSliceFlag{
-					Name:  "witness",
-					Usage: "Add a witness by its public `KEY`; get KEY by running 'meshctl key new --node' on the witness (repeatable)",
+					Name: "witness",
+					Usage: "Add a witness by its public `KEY`; " +
+						"get KEY by running 'meshctl key new --node' on the witness (repeatable)",
 				},
 				&cli.BoolFlag{Name: "simulated", Usage: "Let simulated devices earn credits (for demos)"},
 				&cli.BoolFlag{Name: "invited-only", Usage: "Admit only members who join with an invitation"},
@@ -132,7 +133,8 @@ func (t commands) meshInit(c *cli.Context) error {
 		return err
 	}
 	if c.Bool("invited-only") {
-		if m.Params.Access.InvitedOnly = true; m.Level < record.LevelCommerce {
+		m.Params.Access.InvitedOnly = true
+		if m.Level < record.LevelCommerce {
 			return term.Usage("", "mesh init: --invited-only needs --level %d or higher", record.LevelCommerce)
 		}
 	}

@@ -51,7 +51,8 @@ func (t commands) gatewayAdd(c *cli.Context, args []string) error {
 		if i < 0 {
 			i, next.Gateways = len(next.Gateways), append(next.Gateways, record.Gateway{Key: x.Key})
 		}
-		if next.Gateways[i].Addr = x.Addr; c.IsSet("region") {
+		next.Gateways[i].Addr = x.Addr
+		if c.IsSet("region") {
 			next.Gateways[i].Region = c.String("region")
 		}
 		return checkAddressFree(c, *next, x)

@@ -56,7 +56,9 @@ func (t commands) asOperator(c *cli.Context, use func(context.Context, *client.C
 		return &term.Refusal{Status: 4, Next: "ask the operator",
 			Text: term.Prefix(term.CommandName(c)) + "only the operator of mesh " + m.Value.Name + " can do this"}
 	}
-	return localnode.Connect(c, t.Terminal, func(ctx context.Context, cl *client.Client) error { return use(ctx, cl, dir) })
+	return localnode.Connect(c, t.Terminal, func(ctx context.Context, cl *client.Client) error {
+		return use(ctx, cl, dir)
+	})
 }
 
 func (t commands) meshInvite(c *cli.Context) error {
@@ -108,7 +110,8 @@ func (t commands) invitationRevoke(c *cli.Context, args []string) error {
 	prefix := args[0]
 	if client.IsInvite(prefix) {
 		v, err := client.ParseInvite(prefix)
-		if prefix = v.ID().String(); err != nil {
+		prefix = v.ID().String()
+		if err != nil {
 			return usageOf(c, "", "%v", err)
 		}
 	}

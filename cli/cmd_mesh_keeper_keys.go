@@ -45,7 +45,8 @@ func (t commands) changeKeeperKeys(c *cli.Context, old, added *string) (err erro
 				return err
 			}
 		}
-		if next.Quorum = nextQuorum(m, len(next.Keepers)); c.IsSet("quorum") {
+		next.Quorum = nextQuorum(m, len(next.Keepers))
+		if c.IsSet("quorum") {
 			next.Quorum = uint8(min(c.Uint("quorum"), 255))
 		}
 		if err := next.Check(m); err != nil {

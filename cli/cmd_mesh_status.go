@@ -38,7 +38,9 @@ func (t commands) meshStatus(c *cli.Context) error {
 		return err
 	}
 	if r.State != meshhealth.Healthy {
-		return &term.Refusal{Status: 1, Text: "mesh status: the mesh is " + string(r.State), Next: "the runbooks in docs/runbooks.md"}
+		return &term.Refusal{
+			Status: 1, Text: "mesh status: the mesh is " + string(r.State), Next: "the runbooks in docs/runbooks.md",
+		}
 	}
 	return nil
 }

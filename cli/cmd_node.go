@@ -58,8 +58,9 @@ func (t commands) nodeCommand() *cli.Command {
 					Usage: "Listen for UDP on `HOST:PORT`; a gateway or keeper also listens there for TCP",
 				},
 				&cli.StringSliceFlag{
-					Name:  "listen-tcp",
-					Usage: "Also accept TCP on `HOST:PORT`; use port 443 for peers whose firewall allows only web traffic (repeatable)",
+					Name: "listen-tcp",
+					Usage: "Also accept TCP on `HOST:PORT`; " +
+						"use port 443 for peers whose firewall allows only web traffic (repeatable)",
 				},
 				&cli.StringFlag{Name: "policy", Usage: "Read the provider policy from `FILE`"},
 				&cli.StringFlag{
@@ -85,7 +86,9 @@ func (t commands) nodeCommand() *cli.Command {
 					Usage: "As a keeper, elect a new leader after `DURATION` without contact; " +
 						"use 2s for keepers on different continents (default: 300ms)",
 				},
-				&cli.StringFlag{Name: "backup", Usage: "As a keeper, back up the ledger to `DIR` on schedule, and keep eight backups"},
+				&cli.StringFlag{
+					Name: "backup", Usage: "As a keeper, back up the ledger to `DIR` on schedule, and keep eight backups",
+				},
 				&cli.StringFlag{Name: "backup-every", Usage: "Take a backup after each `DURATION` (default: 6h)"},
 				&cli.StringFlag{
 					Name:  "cpu-memory",
@@ -193,7 +196,8 @@ func (t commands) nodeConfig(c *cli.Context) (node.Config, error) {
 	if err := readBackupFlags(c, &cfg); err != nil {
 		return cfg, err
 	}
-	if cfg.CheckMemory = localnode.OwnMemory(); c.IsSet("cpu-memory") {
+	cfg.CheckMemory = localnode.OwnMemory()
+	if c.IsSet("cpu-memory") {
 		n, err := jobspec.ParseSize(c.String("cpu-memory"))
 		if err != nil || n < 1<<20 || n > 1<<50 {
 			return cfg, term.Usage("", "node run: --cpu-memory: %q: expected a size such as 8GiB",

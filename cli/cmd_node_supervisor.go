@@ -154,7 +154,8 @@ func (s supervisor) switchToGPU(ctx context.Context, gpuErr error) string {
 	for ctx.Err() == nil && !s.forSale(ctx) {
 		delay.Sleep(ctx, time.Second)
 	}
-	if s.drain(ctx); ctx.Err() != nil {
+	s.drain(ctx)
+	if ctx.Err() != nil {
 		return ""
 	}
 	s.log.Info("the GPU works now; restarting the node to sell it", "device", gpu)

@@ -25,15 +25,17 @@ import (
 func (t commands) submitCommand() *cli.Command {
 	flags := []cli.Flag{
 		&cli.StringFlag{
-			Name:  "job",
-			Usage: "Read options from the YAML `FILE` (- for stdin); its keys are flag names, and command-line flags override them",
+			Name: "job",
+			Usage: "Read options from the YAML `FILE` (- for stdin); " +
+				"its keys are flag names, and command-line flags override them",
 		},
 		&cli.StringFlag{Name: "output-dir", Usage: "Save outputs, stdout, proof.tlog and job.yaml to `DIR`"},
 		&cli.BoolFlag{Name: "wait", Hidden: true}, // Waiting is the default.
 		&cli.BoolFlag{Name: "detach", Usage: "Print the job ID and return without waiting"},
 		&cli.BoolFlag{
-			Name:  "service",
-			Usage: "Run the module as a service that answers 'meshctl call', until the job is cancelled or times out; implies --detach",
+			Name: "service",
+			Usage: "Run the module as a service that answers 'meshctl call', " +
+				"until the job is cancelled or times out; implies --detach",
 		},
 		&cli.BoolFlag{
 			Name: "dry-run",

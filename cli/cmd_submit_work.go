@@ -186,7 +186,8 @@ func dryRunCache(c *cli.Context) (dir string, release func()) {
 	return "", func() {}
 }
 
-// modulePrefix cannot start the path of an input, because those are relative. The hash after it is the key of the cache.
+// modulePrefix cannot start the path of an input, because those are relative. The hash after it is the key of the
+// cache.
 const modulePrefix = "/module/"
 
 // A dryHost serves a job's files from the tenant's disk, and discards the outputs.

@@ -145,7 +145,8 @@ func (f *follower) watch(ctx context.Context, cl *client.Client, job record.Ref)
 func (f *follower) listen(ctx context.Context, cl *client.Client, job record.Ref) (received bool, err error) {
 	defer f.endWait()
 	for e, err := range cl.Watch(ctx, job, true) {
-		if f.endWait(); err == nil {
+		f.endWait()
+		if err == nil {
 			received, err = true, f.handle(e)
 		}
 		if err == nil && e.Kind == wire.Waiting && len(f.places) == 0 {

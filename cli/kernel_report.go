@@ -107,7 +107,8 @@ func (r kernelReport) fastKernels() string {
 	used, all := map[string]int{}, map[string]int{}
 	for _, c := range r.Choices {
 		name, _, _ := strings.Cut(c.Name, "__")
-		if all[name]++; c.Used {
+		all[name]++
+		if c.Used {
 			used[name]++
 			names = append(names, name)
 		}

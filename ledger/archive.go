@@ -37,8 +37,8 @@ type cachedBundle struct {
 
 const bundleSize = 1 << tileHeight
 
-// ErrArchive is returned when an entry is needed whose file in the archive is missing, unreadable or damaged. Everything
-// that needs no archived entry keeps working.
+// ErrArchive is returned when an entry is needed whose file in the archive is missing, unreadable or damaged.
+// Everything that needs no archived entry keeps working.
 var ErrArchive = errors.New("cannot read the ledger's archive")
 
 // An archiveState is the value of metaArchive.
@@ -95,7 +95,8 @@ func (v view) readBundle(dir string, number uint64) ([][]byte, error) {
 	name := v.archive.fs.PathJoin(dir, bundlePath(number))
 	b, err := readFile(v.archive.fs, name)
 	if err != nil { // The cause is not wrapped, because callers would take a missing file for a missing ledger.
-		return nil, fmt.Errorf("%w: %s; mount its disk, or name its new place with meshctl ledger archive", ErrArchive, err.Error())
+		return nil, fmt.Errorf("%w: %s; mount its disk, or name its new place with meshctl ledger archive",
+			ErrArchive, err.Error())
 	}
 	var (
 		leaves [][]byte
@@ -113,8 +114,8 @@ func (v view) readBundle(dir string, number uint64) ([][]byte, error) {
 }
 
 // Archive moves the entries from before the given time to the directory dir, in whole bundles of 256, and returns how
-// many entries the archive then has. The ledger still serves them, and its copies include them. If an earlier archive is
-// elsewhere, dir replaces it. Archive can be repeated after an interruption, and the progress callback may be nil.
+// many entries the archive then has. The ledger still serves them, and its copies include them. If an earlier archive
+// is elsewhere, dir replaces it. Archive can be repeated after an interruption, and the progress callback may be nil.
 func (l *Ledger) Archive(
 	ctx context.Context, dir string, before record.Millis, progress func(done, total uint64),
 ) (size uint64, err error) {
@@ -152,8 +153,8 @@ func (l *Ledger) Archive(
 	})
 }
 
-// archivable returns how many entries the archive should have. The last whole bundle stays in the store, so that opening
-// the ledger never needs the archive.
+// archivable returns how many entries the archive should have. The last whole bundle stays in the store, so that
+// opening the ledger never needs the archive.
 func (l *Ledger) archivable(before record.Millis) (uint64, error) {
 	s, err := l.view().archived()
 	if err != nil {
@@ -237,8 +238,9 @@ func (l *Ledger) unarchive(dir string) (err error) {
 	})
 }
 
-// Screen marks the entries that cannot be compared with a possible duplicate, because that is in an unavailable archive. A
-// leader leaves them out, since the keepers would have to wait for their archives before they apply any later entry.
+// Screen marks the entries that cannot be compared with a possible duplicate, because that is in an unavailable
+// archive. A leader leaves them out, since the keepers would have to wait for their archives before they apply any
+// later entry.
 func (l *Ledger) Screen(c Checked) {
 	release, err := l.acquire()
 	if err != nil {

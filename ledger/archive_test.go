@@ -92,10 +92,14 @@ func TestLedgerWorksWithoutItsArchive(t *testing.T) {
 	_, errVerify := l.Verify(t.Context(), nil)
 	screened := ledger.Check([]record.Raw{first, w.deposit(1)})
 	w.seq[public(w.mint).ID()]--
-	if l.Screen(screened); screened.Err(1) != nil {
+	l.Screen(screened)
+	if screened.Err(1) != nil {
 		t.Errorf("a new entry was screened out: %v", screened.Err(1))
 	}
-	for i, err := range []error{screened.Err(0), errDamaged, errMissing, errDuplicate, errVerify, l.CheckArchive(), l.Backup("b", l.Head())} {
+	errs := []error{
+		screened.Err(0), errDamaged, errMissing, errDuplicate, errVerify, l.CheckArchive(), l.Backup("b", l.Head()),
+	}
+	for i, err := range errs {
 		if !errors.Is(err, ledger.ErrArchive) || errors.Is(err, ledger.ErrCorrupt) {
 			t.Errorf("operation %d: got %v, want ErrArchive", i, err)
 		}
@@ -151,8 +155,8 @@ func TestArchiveSurvivesACrashAtAnyStep(t *testing.T) {
 	}
 }
 
-// TestRestoreSurvivesACrashAtAnyStep checks that an interrupted restore never leaves an empty or partial ledger, and that
-// repeating it gives the backup's.
+// TestRestoreSurvivesACrashAtAnyStep checks that an interrupted restore never leaves an empty or partial ledger, and
+// that repeating it gives the backup's.
 func TestRestoreSurvivesACrashAtAnyStep(t *testing.T) {
 	w := newFixture()
 	files, recording, states := crashPoints(vfs.NewCrashableMem())
@@ -169,7 +173,8 @@ func TestRestoreSurvivesACrashAtAnyStep(t *testing.T) {
 	refusals := 0
 	for i, crashed := range states() {
 		if l, err := ledger.Open("mesh", w.mesh, w.keeper, w.config(crashed)); err != nil {
-			if refusals++; !strings.Contains(err.Error(), "restore was interrupted") {
+			refusals++
+			if !strings.Contains(err.Error(), "restore was interrupted") {
 				t.Errorf("step %d: %v", i, err)
 			}
 		} else if size := l.Head().Size; l.Close() != nil || size < 2 {

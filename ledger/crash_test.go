@@ -118,7 +118,8 @@ func TestDiskError(t *testing.T) {
 			if err != nil && !strings.Contains(err.Error(), cause.Error()) && !errors.Is(err, ledger.ErrFull) {
 				t.Errorf("operation %d: error %v does not mention %v", at, err, cause)
 			}
-			if left := mem.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 0}); h.acked > 0 {
+			left := mem.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 0})
+			if h.acked > 0 {
 				w.checkRecovery(t, left, &h, "after an error of the disk")
 			}
 		}

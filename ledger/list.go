@@ -114,7 +114,8 @@ func (w *indexIter) read() error {
 
 func (w *indexIter) close() error {
 	err := w.it.Error()
-	if closing := w.it.Close(); err == nil {
+	closing := w.it.Close()
+	if err == nil {
 		err = closing
 	}
 	return err
@@ -136,7 +137,8 @@ func balanceIn(r pebble.Reader, id account.ID, size uint64) (b account.Balance, 
 			}
 		}
 	}
-	if closing := w.close(); err == nil {
+	closing := w.close()
+	if err == nil {
 		err = closing
 	}
 	return b, err

@@ -201,7 +201,8 @@ func (s *search) run(ctx context.Context, yield func(Row, error) bool) error {
 	left := cmp.Or(s.q.Limit, math.MaxInt)
 	for i := 0; i < len(ranges) && left > 0 && err == nil; i++ {
 		err = s.scan(ctx, ranges[i], func(row Row) bool {
-			if left--; !yield(row, nil) {
+			left--
+			if !yield(row, nil) {
 				left = 0
 			}
 			return left > 0

@@ -14,9 +14,10 @@ import (
 // restoreSuffix is appended to a ledger's directory to name the copy of a backup that is about to replace it.
 const restoreSuffix = ".new"
 
-// Restore makes a copy of a verified backup the ledger in dir, and moves any earlier one aside under a name with the given
-// time. The ledger must be closed. Restore calls beforeSwap once the copy is durable. If it is interrupted, dir has the old
-// ledger, the new one, or none that Open accepts, and it can be repeated. A nil file system means the operating system's.
+// Restore makes a copy of a verified backup the ledger in dir, and moves any earlier one aside under a name with the
+// given time. The ledger must be closed. Restore calls beforeSwap once the copy is durable. If it is interrupted, dir
+// has the old ledger, the new one, or none that Open accepts, and it can be repeated. A nil file system means the
+// operating system's.
 func Restore(files vfs.FS, backup, dir string, now time.Time, beforeSwap func() error) error {
 	files = cmp.Or(files, vfs.Default)
 	fresh := dir + restoreSuffix

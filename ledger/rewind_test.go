@@ -71,7 +71,8 @@ func TestTimeQueriesAcrossRewinds(t *testing.T) {
 		if rng.IntN(2) == 0 {
 			batch = append(batch, w.deposit(1))
 		}
-		if apply(t, l, batch...); l.Time() != record.At(w.now) {
+		apply(t, l, batch...)
+		if l.Time() != record.At(w.now) {
 			t.Fatalf("ledger time is %v, want %v", l.Time().Time(), w.now)
 		}
 		if rng.IntN(8) == 0 {

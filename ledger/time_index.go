@@ -48,8 +48,8 @@ func deriveTimeIndex(to writer, p positionedEntry) error {
 // An indexRange is the entries from index lo up to, but not including, hi.
 type indexRange struct{ lo, hi uint64 }
 
-// timeRanges returns, in order, the parts of a range that can hold entries from since until the given time. Zero means no
-// limit. The limits are rounded outwards to whole minutes.
+// timeRanges returns, in order, the parts of a range that can hold entries from since until the given time. Zero means
+// no limit. The limits are rounded outwards to whole minutes.
 func timeRanges(r pebble.Reader, within indexRange, since, until record.Millis) (out []indexRange, err error) {
 	if since <= 0 && until <= 0 {
 		return []indexRange{within}, nil

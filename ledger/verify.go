@@ -107,7 +107,8 @@ func (a *audit) run(ctx context.Context, progress func(done, total uint64)) (Rep
 	if err != nil {
 		cancel()
 	}
-	if counting := <-counted; err == nil {
+	counting := <-counted
+	if err == nil {
 		err = counting
 	}
 	if err == nil {
@@ -338,7 +339,8 @@ func (t *tally) count(ctx context.Context, r pebble.Reader, part *pebble.IterOpt
 }
 
 func (t *tally) add(k, v []byte) {
-	if t.keys++; t.sum != nil {
+	t.keys++
+	if t.sum != nil {
 		t.sum.add(k, v)
 	}
 }

@@ -115,8 +115,8 @@ func (v view) rawLeaf(index uint64) ([]byte, error) {
 	return v.archivedLeaf(index)
 }
 
-// eachLeaf calls f for the encoded leaves of a range in order, which is faster than rawLeaf for each. The view must read
-// from r. A leaf is valid only during the call. It is an error if an unexpected key lies among the entries.
+// eachLeaf calls f for the encoded leaves of a range in order, which is faster than rawLeaf for each. The view must
+// read from r. A leaf is valid only during the call. It is an error if an unexpected key lies among the entries.
 func (v view) eachLeaf(r pebble.Reader, of indexRange, f func(index uint64, raw []byte) error) (err error) {
 	it, err := r.NewIter(&pebble.IterOptions{LowerBound: key(keyEntry, u64(of.lo)), UpperBound: key(keyEntry, u64(of.hi))})
 	if err != nil {

@@ -96,7 +96,8 @@ func (e *Endpoint) recordDial(id record.NodeID, f dialResult, err error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	r := e.routes[id]
-	if r.err = err; err == nil {
+	r.err = err
+	if err == nil {
 		r.addrs, r.udpFailedAt = moveToFront(f.addr, r.addrs), time.Time{}
 		if tunnelOf(f.conn) != nil {
 			r.udpFailedAt = time.Now()

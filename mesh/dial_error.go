@@ -128,5 +128,6 @@ func describeDialError(ctx context.Context, p peer, err error) error {
 	return noPathError{trimNetError(err)} // any other error comes from the socket
 }
 
-// On Windows, sockets fail with WSAENETUNREACH and WSAECONNREFUSED, which do not match the constants of package syscall.
+// On Windows, sockets fail with WSAENETUNREACH and WSAECONNREFUSED, which do not match the constants of package
+// syscall.
 const winsockUnreachable, winsockRefused syscall.Errno = 10051, 10061

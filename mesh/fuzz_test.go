@@ -18,7 +18,8 @@ func FuzzRelayedPackets(f *testing.F) {
 		})
 		close(queue)
 		var out bytes.Buffer
-		if writePackets(&out, queue); !bytes.HasPrefix(b, out.Bytes()) {
+		writePackets(&out, queue)
+		if !bytes.HasPrefix(b, out.Bytes()) {
 			t.Errorf("forwarded %x", out.Bytes())
 		}
 	})

@@ -98,7 +98,8 @@ func (p *Pool) Erase(tenant string) error {
 			p.mu.Unlock()
 			return errors.New("erase the worker: a run is still active")
 		}
-		if p.dropLocked(tw); tw.w != nil {
+		p.dropLocked(tw)
+		if tw.w != nil {
 			stopped = append(stopped, tw.w)
 		}
 	}

@@ -34,7 +34,8 @@ func samples() map[string]sample {
 	return map[string]sample{
 		"hello": {build: buildsGo("../wasm-examples/hello")},
 		"correlate, C": {
-			build:  builds("clang-14 --target=wasm32-wasi -O2 -Isandbox/guest/c -o OUT/m.wasm wasm-examples/correlate/c/main.c -lm"),
+			build: builds("clang-14 --target=wasm32-wasi -O2 -Isandbox/guest/c -o OUT/m.wasm " +
+				"wasm-examples/correlate/c/main.c -lm"),
 			inputs: table,
 		},
 	}

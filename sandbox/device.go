@@ -83,7 +83,8 @@ func (d *Device) SetWithdrawn(withdrawn bool) {
 	if d.withdrawn == withdrawn {
 		return
 	}
-	if d.withdrawn = withdrawn; withdrawn {
+	d.withdrawn = withdrawn
+	if withdrawn {
 		for d.dropSparesLocked(); d.p.dropOldestLocked(d.set()); {
 		}
 	}
@@ -201,7 +202,8 @@ func (d *Device) takeSpare() *worker {
 	for len(d.spares) > 0 {
 		w := d.spares[0]
 		d.spares = d.spares[1:]
-		if d.wake(); !w.isGone() {
+		d.wake()
+		if !w.isGone() {
 			return w
 		}
 	}

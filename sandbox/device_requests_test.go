@@ -45,7 +45,8 @@ func TestDeviceRequests(t *testing.T) {
 	t.Run("a resumed run appends the same bytes", func(t *testing.T) {
 		h, s := requesting(t)
 		h.blobs["shot"], s.Resume = last, from
-		if res := execute(t, p, s, h); h.out("out/state") != whole.out("out/state") {
+		res := execute(t, p, s, h)
+		if h.out("out/state") != whole.out("out/state") {
 			t.Errorf("%+v with the state %q", res, h.out("out/state"))
 		}
 	})
@@ -129,7 +130,8 @@ func TestUploadPostponesAllButTheLastSnapshot(t *testing.T) {
 	h := &uploadingHost{savingHost: &savingHost{testHost: newHost(wasm)}, stopping: make(chan struct{})}
 	s := spec(wasm)
 	s.Every, s.SaveLast, s.Limits.Wall = 10_000_000, true, 600_000
-	if res := execute(t, openPool(t, sandbox.Config{}), s, h); len(h.snapshots) != h.before+1 {
+	res := execute(t, openPool(t, sandbox.Config{}), s, h)
+	if len(h.snapshots) != h.before+1 {
 		t.Errorf("%+v with %d snapshots, of which %d came before the upload", res, len(h.snapshots), h.before)
 	}
 }

@@ -11,8 +11,8 @@ import (
 // ErrInUse is returned for a benchmark, a self-test or a challenge while another worker uses an exclusive device.
 var ErrInUse = errors.New("the GPU is in exclusive-process mode, and a task or a test is using it")
 
-// vacateLocked reports whether an exclusive device is free for a tenant's worker, or for a dedicated one if tw is nil. It
-// stops the worker that had the device if that is idle. The caller must wait for it to exit.
+// vacateLocked reports whether an exclusive device is free for a tenant's worker, or for a dedicated one if tw is nil.
+// It stops the worker that had the device if that is idle. The caller must wait for it to exit.
 func (d *Device) vacateLocked(tw *tenantWorker) bool {
 	switch h := d.holder; {
 	case d.dedicated:

@@ -232,7 +232,8 @@ func (c fuelCase) run(t *testing.T, p *sandbox.Pool) uint64 {
 	h.blobs["a"] = make([]byte, 4096)
 	s.Inputs = map[string]sandbox.Input{"a": {Blob: "a", Size: 4096}}
 	s.Args, s.Env = []string{strings.Repeat("a", 100)}, map[string]string{"KEY": strings.Repeat("v", 100)}
-	if s.Limits.Fuel = c.limit; c.limit > 0 {
+	s.Limits.Fuel = c.limit
+	if c.limit > 0 {
 		want = sandbox.OverLimit
 	}
 	res, err := p.Execute(t.Context(), "alice", s, h)

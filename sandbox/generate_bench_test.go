@@ -20,9 +20,9 @@ import (
 // BenchmarkGenerate measures end-to-end token generation by a Go guest in a worker process. It excludes startup and
 // upload by subtracting the time of a one-token run. The 15M models have random weights.
 //
-// Each token reads all weights once, and two metrics compare that read rate with a baseline. For "of-dram-bandwidth", the
-// baseline is the memory bandwidth of two threads, measured right after generating. For "of-cached-bandwidth", the baseline is
-// the rate of rereading a model-sized buffer, which benefits from CPU caches.
+// Each token reads all weights once, and two metrics compare that read rate with a baseline. For "of-dram-bandwidth",
+// the baseline is the memory bandwidth of two threads, measured right after generating. For "of-cached-bandwidth", the
+// baseline is the rate of rereading a model-sized buffer, which benefits from CPU caches.
 func BenchmarkGenerate(b *testing.B) {
 	wasm := buildGenerate(b)
 	b.Run("stories260K", func(b *testing.B) {

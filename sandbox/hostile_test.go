@@ -92,7 +92,8 @@ func TestTenantsNeverShare(t *testing.T) {
 		})
 	}
 	all.Wait()
-	if mu.Lock(); starts != tenants {
+	mu.Lock()
+	if starts != tenants {
 		t.Errorf("%d workers for %d tenants", starts, tenants)
 	}
 	mu.Unlock()

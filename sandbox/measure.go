@@ -45,8 +45,8 @@ func (d *Device) Measure(
 // Paths lists the backends that could run kernels on this machine, best first. Each NVIDIA GPU must pass a Check.
 func (p *Pool) Paths(ctx context.Context) ([]frame.Path, error) { return p.Inspect(ctx, nil) }
 
-// Inspect is like Paths. If holding is not nil, it also fills in Path.Denied, and calls holding for each GPU that works,
-// while the worker with the given process ID has a context on it. The calls are concurrent.
+// Inspect is like Paths. If holding is not nil, it also fills in Path.Denied, and calls holding for each GPU that
+// works, while the worker with the given process ID has a context on it. The calls are concurrent.
 func (p *Pool) Inspect(ctx context.Context, holding func(device string, pid int)) ([]frame.Path, error) {
 	paths, err := p.List(ctx)
 	var wg sync.WaitGroup
@@ -58,7 +58,8 @@ func (p *Pool) Inspect(ctx context.Context, holding func(device string, pid int)
 					inspect = func(pid int) { holding(path.Device, pid) }
 				}
 				end, err := p.newDevice(record.MaxDevices, path.Device).check(ctx, inspect)
-				if path.Denied = end.Denied; err != nil {
+				path.Denied = end.Denied
+				if err != nil {
 					path.Opens, path.Why = false, path.Why+": "+err.Error()
 				}
 			})

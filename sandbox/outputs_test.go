@@ -45,7 +45,8 @@ func TestHalfClosedFilesAreBoundedAndAllClosed(t *testing.T) {
 				t.Errorf("%s: %v, want %v", ending, err, d.err)
 			}
 		}
-		if o.abandon(); d.closed != files || d.most != maxClosing+1 {
+		o.abandon()
+		if d.closed != files || d.most != maxClosing+1 {
 			t.Errorf("%s: closed %d files, of which %d waited at once", ending, d.closed, d.most)
 		}
 	}

@@ -51,7 +51,8 @@ func (h *savingHost) Event(e sandbox.Event) {
 		h.testHost.Event(e)
 		return
 	}
-	if h.why = e.Text; e.Text == "" {
+	h.why = e.Text
+	if e.Text == "" {
 		h.snapshots = append(h.snapshots, savedState{[]byte(h.out(sandbox.Snapshot)), *e.Used})
 	}
 }
@@ -231,7 +232,8 @@ func TestPreemption(t *testing.T) {
 			g := printing(1, "here")
 			g.imports, g.step = append(g.imports, notice), step
 			// A module without a step function polls until it sees the preemption notice.
-			if g.code = do(g.code, i32(1)); !step {
+			g.code = do(g.code, i32(1))
+			if !step {
 				g.code = do(printing(1, "here").code, []byte{0x03, 0x40}, call(1), i64(0), []byte{0x53, 0x0d, 0, 0x0b})
 			}
 			wasm := g.wasm()

@@ -37,7 +37,8 @@ func (d *Dashboard) readDraft(form url.Values) (v draft, err error) {
 	if err != nil {
 		return v, term.Usage("fix the file in an editor", "%s: %v", d.cfg.Policy, err)
 	}
-	if v.changed = v.saved; !form.Has("floor") {
+	v.changed = v.saved
+	if !form.Has("floor") {
 		return v, nil
 	}
 	var week policy.Week

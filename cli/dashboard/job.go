@@ -150,7 +150,8 @@ func results(r *http.Request, cl *client.Client) (any, error) {
 			return nil, err
 		case !strings.HasPrefix(f.Name, "out/"):
 			err = cl.Read(r.Context(), o.Blob, f.Size-min(f.Size, maxText), &content, nil)
-			if f.Text = strings.ToValidUTF8(content.String(), "\ufffd"); f.Size > maxText {
+			f.Text = strings.ToValidUTF8(content.String(), "\ufffd")
+			if f.Size > maxText {
 				f.Text = "…" + f.Text
 			}
 		case f.Size > maxPreviewSize:

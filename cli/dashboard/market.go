@@ -82,10 +82,12 @@ func classesOf(sold []sales.Sale, offers []wire.NodeInfo, reserve record.Amount)
 	}
 	for _, n := range offers {
 		c := classes[term.Device(n.Offer.Device)]
-		if c.Name = term.Device(n.Offer.Device); c.Offered == 0 || n.Offer.Ask < c.Lowest {
+		c.Name = term.Device(n.Offer.Device)
+		if c.Offered == 0 || n.Offer.Ask < c.Lowest {
 			c.Lowest = n.Offer.Ask
 		}
-		if c.Offered++; term.OfferState(n.Offer, reserve) == "free" {
+		c.Offered++
+		if term.OfferState(n.Offer, reserve) == "free" {
 			c.Free++
 		}
 		classes[c.Name] = c

@@ -120,7 +120,8 @@ func deposit(w http.ResponseWriter, r *http.Request, cl *client.Client) error {
 		return err
 	}
 	// Without a reference, the form's nonce keeps a repeated submission from paying twice.
-	at, err := cl.Deposit(ctx, to, amount, cmp.Or(strings.TrimSpace(r.PostFormValue("external")), r.PostFormValue("nonce")))
+	external := cmp.Or(strings.TrimSpace(r.PostFormValue("external")), r.PostFormValue("nonce"))
+	at, err := cl.Deposit(ctx, to, amount, external)
 	return redirect(w, r, fmt.Sprintf("/operator?deposit=%d&repeated=%v#forms", at.Index, at.Index < before.Size), err)
 }
 

@@ -78,7 +78,8 @@ func steps(p tree.Proof) (list []step) {
 			First: first, Last: min(first+width, p.Head.Size) - 1, Left: first < p.Index,
 			Sibling: tlog.Hash(p.Path[len(list)]),
 		}
-		if s.Hash = tlog.NodeHash(hash, s.Sibling); s.Left {
+		s.Hash = tlog.NodeHash(hash, s.Sibling)
+		if s.Left {
 			s.Hash = tlog.NodeHash(s.Sibling, hash)
 		}
 		hash, list = s.Hash, append(list, s)

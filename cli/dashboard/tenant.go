@@ -100,7 +100,8 @@ func (d *Dashboard) costsByLabel(r *http.Request, cl *client.Client) (any, error
 			if j.Created < since {
 				break
 			}
-			if v.Jobs, v.Spent = v.Jobs+1, v.Spent+j.Spent; j.Ended == 0 {
+			v.Jobs, v.Spent = v.Jobs+1, v.Spent+j.Spent
+			if j.Ended == 0 {
 				v.Held += jobView{JobInfo: j}.Left()
 			}
 			own := labels(ownLabels(j.Labels))

@@ -54,7 +54,8 @@ func compilers(chosen []target, hostOnly bool) (string, error) {
 		return "", nil
 	}
 	if _, err := exec.LookPath("micromamba"); err != nil {
-		return "", errors.New("portable Linux builds need C compilers from conda-forge; install micromamba, or build only the target host")
+		return "", errors.New("portable Linux builds need C compilers from conda-forge; " +
+			"install micromamba, or build only the target host")
 	}
 	log.Printf("installing C compilers into %s (first use only; 240 MB to download, 1.8 GB on disk)", dir)
 	if _, err := output(nil, "micromamba",

@@ -11,7 +11,8 @@ import (
 	"strings"
 )
 
-// wheel returns the Python package with the bundle's meshctl and modules, which pip installs as the archives lay them out.
+// wheel returns the Python package with the bundle's meshctl and modules, which pip installs as the archives lay them
+// out.
 func (b bundle) wheel() (file, error) {
 	tag, errTag := b.wheelTag()
 	metadata, errMetadata := os.ReadFile("cli/python/METADATA")
@@ -35,7 +36,8 @@ func (b bundle) wheel() (file, error) {
 	}
 	files = append(files, file{"idlemesh/py.typed", 0o644, nil},
 		file{info + "METADATA", 0o644, fmt.Appendf(metadata, "Version: %s\n", version)},
-		file{info + "WHEEL", 0o644, []byte("Wheel-Version: 1.0\nGenerator: idlemesh\nRoot-Is-Purelib: false\nTag: " + tag + "\n")})
+		file{info + "WHEEL", 0o644, []byte("Wheel-Version: 1.0\nGenerator: idlemesh\n" +
+			"Root-Is-Purelib: false\nTag: " + tag + "\n")})
 	var record []byte
 	for _, f := range files {
 		sum := sha256.Sum256(f.data)

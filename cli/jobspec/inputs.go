@@ -74,7 +74,8 @@ func Links(t term.Terminal, inputs []client.Input) {
 		})
 		if n := len(found); n > 0 {
 			t.State("input",
-				fmt.Sprintf("%s: skipped %d %s, such as %s; pass the targets with their own --input, or copy the directory with cp -rL",
+				fmt.Sprintf("%s: skipped %d %s, such as %s; "+
+					"pass the targets with their own --input, or copy the directory with cp -rL",
 					in.Name, n, humanize.Plural(n, "link"), found[0]))
 		}
 	}

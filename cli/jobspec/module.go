@@ -216,7 +216,8 @@ func setGPUs(d *Options, s Setting) error {
 	if err == nil && (n == 0 || n > record.MaxDevices) {
 		err = fmt.Errorf("%q: must be between 1 and %d", s.Text, record.MaxDevices)
 	}
-	if d.Needs.GPUs = n; n == 1 { // Zero means the same, and every mesh accepts it.
+	d.Needs.GPUs = n
+	if n == 1 { // Zero means the same, and every mesh accepts it.
 		d.Needs.GPUs = 0
 	}
 	return err

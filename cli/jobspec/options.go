@@ -109,7 +109,9 @@ var Known = [...]option{
 		set:   setShards,
 	},
 	{
-		Name: "pool", Usage: "Start `N` tasks that can exchange messages; they run together, on separate nodes within --max-rtt of each other",
+		Name: "pool",
+		Usage: "Start `N` tasks that can exchange messages; " +
+			"they run together, on separate nodes within --max-rtt of each other",
 		set: setPool,
 	},
 	{
@@ -147,7 +149,8 @@ var Known = [...]option{
 		}),
 	},
 	{
-		Name: "region", Usage: "Require a node in `REGION`, and keep the job's data on gateways there", set: stringSetter(func(d *Options) *string {
+		Name: "region", Usage: "Require a node in `REGION`, and keep the job's data on gateways there",
+		set: stringSetter(func(d *Options) *string {
 			return &d.Needs.Region
 		}),
 	},

@@ -147,7 +147,8 @@ func TestAmbiguousMember(t *testing.T) {
 		k := record.Member{Key: record.PublicKey{i}}
 		prefix := k.Key.ID().String()[:1]
 		other, found := byPrefix[prefix]
-		if byPrefix[prefix] = k; !found {
+		byPrefix[prefix] = k
+		if !found {
 			continue
 		}
 		d := Options{auditorPrefixes: []string{prefix}}

@@ -27,7 +27,7 @@ import (
 
 // ExchangeCommand returns `meshctl exchange`.
 func (t Commands) ExchangeCommand() *cli.Command {
-	return &cli.Command{Name: "exchange", Usage: "Sell credits for money, and pay withdrawals", Subcommands: []*cli.Command{
+	commands := []*cli.Command{
 		{
 			Name: "show", Usage: "Show the price of credits and how to pay",
 			Description: "meshctl exchange show", Action: term.NoOperands(t.exchangeShow),
@@ -67,7 +67,8 @@ func (t Commands) ExchangeCommand() *cli.Command {
 			ArgsUsage: "WITHDRAWAL", Description: "meshctl exchange approve WITHDRAWAL",
 			Action: term.WithOperands(1, 1, t.approveWithdrawal),
 		},
-	}}
+	}
+	return &cli.Command{Name: "exchange", Usage: "Sell credits for money, and pay withdrawals", Subcommands: commands}
 }
 
 // termsOf returns the price of credits, or an error if the mesh has none.

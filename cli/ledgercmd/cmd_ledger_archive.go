@@ -48,7 +48,8 @@ func (t Commands) ledgerArchive(c *cli.Context, args []string) error {
 			if err != nil {
 				return err
 			}
-			if v.Entries = rep.Done; rep.Total > 0 {
+			v.Entries = rep.Done
+			if rep.Total > 0 {
 				progress(rep.Done, rep.Total)
 			}
 		}
@@ -57,7 +58,8 @@ func (t Commands) ledgerArchive(c *cli.Context, args []string) error {
 		v.Entries, err = l.Archive(c.Context, v.Dir, until, progress)
 		return err
 	})
-	if scr.Close(); err != nil {
+	scr.Close()
+	if err != nil {
 		return err
 	}
 	if v.Entries == 0 {

@@ -98,7 +98,8 @@ func onOwnLedger(
 		return err
 	}
 	if _, err := os.Stat(filepath.Join(base, "ledger")); err != nil {
-		return term.Usage("meshctl ledger mirror DIR", "%sthis node is not a keeper; use ledger mirror to copy the mesh's ledger",
+		return term.Usage("meshctl ledger mirror DIR",
+			"%sthis node is not a keeper; use ledger mirror to copy the mesh's ledger",
 			term.Prefix(term.CommandName(c)))
 	}
 	lock, err := localnode.TakeNodeLock(base)
@@ -152,8 +153,8 @@ func (t Commands) restore(c *cli.Context, from, home, base string, m localnode.S
 	return term.Show(t.Terminal, c, backupView{to, headView{head.Size, head.Root}}, backupColumns)
 }
 
-// storeMembers saves a backup's membership chain, unless the home has a newer one. Keepers that were added later need it
-// to start, and the restored keeper cannot prove it again without their signatures.
+// storeMembers saves a backup's membership chain, unless the home has a newer one. Keepers that were added later need
+// it to start, and the restored keeper cannot prove it again without their signatures.
 func storeMembers(home string, m localnode.SignedMesh, chain []byte) error {
 	if chain == nil {
 		return nil

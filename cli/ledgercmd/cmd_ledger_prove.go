@@ -246,7 +246,8 @@ func tileAt(path string) (wire.TileRequest, error) {
 	tile, err := tlog.ParseTilePath("tile/8/" + level + "/" + rest)
 	if !ok || err != nil || !strings.HasPrefix(path, "tile/") || path == "tile/data/"+rest || tile.L > 7 {
 		return wire.TileRequest{},
-			fmt.Errorf("invalid tile path %q: use checkpoint, tile/LEVEL/INDEX or tile/entries/INDEX, such as tile/0/x001/234.p/5",
+			fmt.Errorf("invalid tile path %q: use checkpoint, tile/LEVEL/INDEX or tile/entries/INDEX, "+
+				"such as tile/0/x001/234.p/5",
 				path)
 	}
 	return wire.TileRequest{

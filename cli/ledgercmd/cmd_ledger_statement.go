@@ -258,7 +258,8 @@ func allAccounts(ctx context.Context, src ledgerview.Source) (all []record.NodeI
 			if err != nil {
 				return nil, err
 			}
-			if seen[*id] = true; len(b.Accounts) > 0 && !slices.Contains(all, b.Account) {
+			seen[*id] = true
+			if len(b.Accounts) > 0 && !slices.Contains(all, b.Account) {
 				all = append(all, b.Account)
 			}
 		}

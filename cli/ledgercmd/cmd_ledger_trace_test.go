@@ -80,7 +80,8 @@ func (f *fakeLog) Query(_ context.Context, q wire.QueryRequest) iter.Seq2[wire.R
 			if f.alterRow != nil {
 				f.alterRow(&r)
 			}
-			if n++; !yield(r, nil) {
+			n++
+			if !yield(r, nil) {
 				return
 			}
 		}

@@ -100,7 +100,8 @@ func collectEarnings(
 	}
 	move := func(from identity.Key, earned record.Amount) error {
 		part := min(amount, earned)
-		if amount -= part; part == 0 {
+		amount -= part
+		if part == 0 {
 			return nil
 		}
 		e := record.Entry{Kind: record.TypeTransfer, Transfer: &record.Transfer{To: user.ID(), Amount: part, Earned: true}}
@@ -323,7 +324,8 @@ func (t Commands) approveWithdrawal(c *cli.Context, args []string) error {
 		}
 		if w.Payout == nil {
 			p, err := exchange.Approve(ctx, cl, w)
-			if w.Payout = &p; err != nil {
+			w.Payout = &p
+			if err != nil {
 				return err
 			}
 		}
@@ -347,7 +349,8 @@ func (t Commands) confirm(c *cli.Context, args []string) error {
 		w, errFind := findWithdrawal(ctx, cl, args[0])
 		name, err := record.ParseRef(args[0]) // A full ID also works if the keepers are too old to list withdrawals.
 		if err != nil {
-			if name = w.ID; errFind != nil {
+			name = w.ID
+			if errFind != nil {
 				return errFind
 			}
 		}

@@ -80,9 +80,12 @@ func homeCache(home string) (string, io.Closer, error) {
 		if err != nil {
 			return "", nil, err
 		}
-		if err := tryLock(f); err == nil {
+		err = tryLock(f)
+		if err == nil {
 			return path, f, nil
-		} else if f.Close(); !errors.Is(err, ErrTaken) {
+		}
+		f.Close()
+		if !errors.Is(err, ErrTaken) {
 			return "", nil, err
 		}
 	}

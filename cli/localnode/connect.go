@@ -58,7 +58,8 @@ func Connect(c *cli.Context, t term.Terminal, use func(context.Context, *client.
 	}
 	u := User{Home: dir, Key: key, runsJobs: needsProvider(c), ledgerOnly: needsOnlyLedger(c)}
 	m, ok, err := JoinedMesh(dir)
-	switch use = withNames(c, use); {
+	use = withNames(c, use)
+	switch {
 	case err != nil:
 		return err
 	case ok:

@@ -50,7 +50,8 @@ func ReadPolicy(c *cli.Context) (policy.Policy, []byte, error) {
 		p.Slots = uint32(n)
 	}
 	for name, own := range p.Devices { // Flags also override the settings of single devices.
-		if own.DefaultFloor = own.DefaultFloor && !noDefault; c.IsSet("floor") {
+		own.DefaultFloor = own.DefaultFloor && !noDefault
+		if c.IsSet("floor") {
 			own.Floor = p.Floor
 		}
 		if c.IsSet("slots") {
@@ -76,7 +77,8 @@ func WatchPolicy(c *cli.Context, log *slog.Logger, sell func(policy.Policy)) *po
 	if path := c.String("policy"); path != "" {
 		var p policy.Policy
 		p, w.last, _ = ReadPolicy(c) // Later changes are detected by the next call to Look.
-		if w.warnOfZone(p); isBlank(w.last) {
+		w.warnOfZone(p)
+		if isBlank(w.last) {
 			log.Warn("the policy file is empty, so the device is for sale at all hours", "file", path)
 		}
 	}

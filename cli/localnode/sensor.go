@@ -62,7 +62,8 @@ func openNVML(log *slog.Logger) *nvml.Sensor {
 // gpuSensor returns the sensor of a CUDA device. CUDA and NVML need not number GPUs alike, so the index in the name is
 // used only if the driver reports no UUID.
 func gpuSensor(s *nvml.Sensor, name, uuid string) provider.Sensor {
-	switch n, _ := GPUIndex(name); {
+	n, _ := GPUIndex(name)
+	switch {
 	case s == nil:
 		return nil
 	case uuid == "":

@@ -35,7 +35,8 @@ func SubmitWaiting(
 			if !overloaded || notify == nil || time.Until(job.Job.Value.Expires.Time()) <= wait {
 				return err
 			}
-			if notify(err, wait); !delay.Sleep(ctx, wait) {
+			notify(err, wait)
+			if !delay.Sleep(ctx, wait) {
 				return context.Cause(ctx)
 			}
 		}

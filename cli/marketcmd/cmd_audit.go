@@ -40,7 +40,8 @@ func (t Commands) audit(c *cli.Context, args []string) error {
 		}
 		scr := term.NewScreen(t.Terminal)
 		found, head, err := explain.Audit(ctx, cl, job, func(done, total uint64) { scr.At("ledger", done, total, "") })
-		if scr.Close(); err != nil {
+		scr.Close()
+		if err != nil {
 			return err
 		}
 		if err := term.List(t.Terminal, c, found, findingColumns()); err != nil {

@@ -87,7 +87,8 @@ func (t Commands) readEarnings(c *cli.Context, node record.NodeID) (v earningsVi
 	since, seller, whose := earnings.Since(now, days), earnings.Seller{Node: node}, node
 	if c.IsSet("policy") {
 		text, err := term.ReadFileLimit(c.String("policy"), localnode.MaxSmall)
-		if whose = (record.NodeID{}); err == nil {
+		whose = (record.NodeID{})
+		if err == nil {
 			seller.Policy, err = policy.Parse(text)
 		}
 		if err != nil {
@@ -107,7 +108,8 @@ func (t Commands) readEarnings(c *cli.Context, node record.NodeID) (v earningsVi
 			return c.IsSet("policy") && s.Node != node
 		})
 		lines, err := ownHistory(c, node, since)
-		if v.Node, v.Report = node, earnings.Summarize(own, lines, now, days); err != nil || !c.IsSet("policy") {
+		v.Node, v.Report = node, earnings.Summarize(own, lines, now, days)
+		if err != nil || !c.IsSet("policy") {
 			return err
 		}
 		level, err := cl.Level(ctx)
@@ -194,7 +196,8 @@ func (v earningsView) summary() string {
 		say("sold", "%s of %s offered · fill %.0f %%", humanize.Span(u.Sold), humanize.Span(u.Offered), 100*u.Fill())
 		say("electricity", "%s", electricityText(u, v.Total.Paid))
 	}
-	if median, longest, late := v.HandBackTimes(); len(v.HandBacks) > 0 {
+	median, longest, late := v.HandBackTimes()
+	if len(v.HandBacks) > 0 {
 		say("hand-backs", "%d · median %s, longest %s · %d late",
 			len(v.HandBacks), humanize.Span(median), humanize.Span(longest), late)
 	}

@@ -124,7 +124,8 @@ func (v *simulation) readTrace(jobs, windows string) (marketsim.Trace, error) {
 		trace.Machines = append(trace.Machines, a)
 	}
 	n := len(trace.Machines)
-	if v.Windows = fmt.Sprintf("of %d %s", n, humanize.Plural(n, "machine")); n == 0 {
+	v.Windows = fmt.Sprintf("of %d %s", n, humanize.Plural(n, "machine"))
+	if n == 0 {
 		return trace, badSimulation("--windows: %s has no .json file", windows)
 	}
 	return trace, nil

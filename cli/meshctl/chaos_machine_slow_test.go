@@ -40,7 +40,8 @@ func (c *cluster) clockFile(name string) string { return filepath.Join(c.dir, na
 // the fault in its log.
 func (c *chaos) breakMachine(victim, role, kind string) (heal func()) {
 	var problem wire.ProblemKind
-	switch p := c.party(victim); kind {
+	p := c.party(victim)
+	switch kind {
 	case "full":
 		problem, heal = wire.ProblemDiskFull, c.fillDisk(filepath.Join(c.dir, victim))
 	case "clock-ahead", "clock-back":
@@ -51,7 +52,8 @@ func (c *chaos) breakMachine(victim, role, kind string) (heal func()) {
 		c.check(p.node.Process.Signal(syscall.SIGSTOP))
 		return func() { c.check(p.node.Process.Signal(syscall.SIGCONT)) }
 	case "sever":
-		if heal = c.sever(victim, role); role != "provider" {
+		heal = c.sever(victim, role)
+		if role != "provider" {
 			return heal
 		}
 		problem = wire.ProblemUnreachable

@@ -65,7 +65,8 @@ func (l *load) submit(tenant, module string) {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.done++; err != nil {
+	l.done++
+	if err != nil {
 		l.failed = append(l.failed, fmt.Errorf("%s: %w", time.Now().Format(time.TimeOnly), err))
 	}
 }
@@ -279,7 +280,8 @@ func (c *chaos) chooseVictim(role string, from uint64, startLong func()) string 
 		return c.nameOf(replica)
 	}
 	for k, err := range c.ledger.Keepers(c.Context()) {
-		if c.check(err); k.Leads {
+		c.check(err)
+		if k.Leads {
 			return c.nameOf(k.ID)
 		}
 	}

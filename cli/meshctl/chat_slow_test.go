@@ -74,8 +74,9 @@ func TestChatOnATerminal(t *testing.T) {
 	}
 	awaitOutput(t, stderr, "waiting +for the end of standard input")
 	piped.Process.Signal(os.Interrupt)
-	if err := piped.Wait(); piped.ProcessState.ExitCode() != 130 {
-		t.Errorf("after Ctrl-C: %v", err)
+	exit := piped.Wait()
+	if piped.ProcessState.ExitCode() != 130 {
+		t.Errorf("after Ctrl-C: %v", exit)
 	}
 }
 

@@ -96,12 +96,14 @@ func (m *processMesh) start(program, home string, flags ...string) (stop func(os
 	m.Helper()
 	var log bytes.Buffer
 	cmd := exec.Command(program, append([]string{"--home", filepath.Join(m.dir, home), "node", "run"}, flags...)...)
-	if cmd.Stderr = &log; cmd.Start() != nil {
+	cmd.Stderr = &log
+	if cmd.Start() != nil {
 		m.Fatal("cannot start " + program)
 	}
 	stop = func(s os.Signal) { _, _ = cmd.Process.Signal(s), cmd.Wait() }
 	m.Cleanup(func() {
-		if stop(syscall.SIGTERM); m.Failed() {
+		stop(syscall.SIGTERM)
+		if m.Failed() {
 			m.Logf("%s:\n%s", home, log.Bytes()[max(log.Len()-3000, 0):])
 		}
 	})

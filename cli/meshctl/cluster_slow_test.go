@@ -89,7 +89,8 @@ func (c *cluster) changeParams(change func(*record.Params)) {
 func (c *cluster) addr(i int) string { return fmt.Sprint("127.0.0.1:", c.port+i) }
 
 func (c *cluster) check(err error) {
-	if c.Helper(); err != nil {
+	c.Helper()
+	if err != nil {
 		c.Fatal(err)
 	}
 }
@@ -271,7 +272,8 @@ func (c *cluster) checkLedger(cl *client.Client, verifier string) (billed int) {
 			if paid[task] {
 				c.Errorf("task %s was paid twice", task)
 			}
-			if paid[task] = true; s.Last && s.Voucher.Value.Amount > 0 {
+			paid[task] = true
+			if s.Last && s.Voucher.Value.Amount > 0 {
 				billed++
 			}
 		}

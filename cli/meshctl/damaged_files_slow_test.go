@@ -47,7 +47,8 @@ func TestDamagedFiles(t *testing.T) {
 		if err := submit("solo"); err != nil {
 			return err
 		}
-		if c.decode(&jobs, "solo", "job", "list"); len(jobs) != 3 {
+		c.decode(&jobs, "solo", "job", "list")
+		if len(jobs) != 3 {
 			t.Errorf("the ledger has %d jobs, want 3", len(jobs))
 		}
 		// An output may be lost with the only disk that held it, but must not change.
@@ -97,17 +98,22 @@ func (c *cluster) damageEachFile(name string, use func() error) {
 			c.check(os.Truncate(file, size))
 			if err := use(); err == nil {
 				worked++
-			} else if refused++; !explains(err.Error(), file) {
-				c.Errorf("%s cut to %d bytes: %v", file, size, err)
+			} else {
+				refused++
+				if !explains(err.Error(), file) {
+					c.Errorf("%s cut to %d bytes: %v", file, size, err)
+				}
 			}
 			c.check(os.RemoveAll(home))
 		}
 		return nil
 	}))
-	if c.Logf("%s: %d damaged homes worked, %d were refused", name, worked, refused); worked == 0 || refused == 0 {
+	c.Logf("%s: %d damaged homes worked, %d were refused", name, worked, refused)
+	if worked == 0 || refused == 0 {
 		c.Errorf("%s: want both caches and keys among the files", name)
 	}
-	if c.check(os.Rename(intact, home)); c.party(name).args != nil {
+	c.check(os.Rename(intact, home))
+	if c.party(name).args != nil {
 		c.startNode(name)
 	}
 }

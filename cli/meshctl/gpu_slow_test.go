@@ -23,7 +23,8 @@ func TestGPUScripts(t *testing.T) {
 	if _, err := os.Stat("/dev/nvidia-uvm"); err == nil {
 		t.Skip("this machine has a working NVIDIA driver")
 	}
-	const helper = "#!/bin/sh\ntest -n \"$WORK\" && test ! -e \"$WORK/broken\" || exit 1\ntest \"$*\" != '-u -c 0' || touch \"$WORK/uvm\"\n"
+	const helper = "#!/bin/sh\ntest -n \"$WORK\" && test ! -e \"$WORK/broken\" || exit 1\n" +
+		"test \"$*\" != '-u -c 0' || touch \"$WORK/uvm\"\n"
 	bin := t.TempDir()
 	if err := os.WriteFile(filepath.Join(bin, "nvidia-modprobe"), []byte(helper), 0o700); err != nil {
 		t.Fatal(err)

@@ -179,7 +179,8 @@ func TestPackageMap(t *testing.T) {
 			}
 		}
 		fmt.Fprintf(&text, "\n### %s\n\n", layer)
-		if slices.Sort(below); len(below) > 0 {
+		slices.Sort(below)
+		if len(below) > 0 {
 			fmt.Fprintf(&text, "Imports from `%s`.\n\n", strings.Join(below, "`, `"))
 		}
 		text.WriteString(rows)

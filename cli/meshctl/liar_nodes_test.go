@@ -37,7 +37,8 @@ func runModifiedNode(name, home string) error {
 		return err
 	}
 	cfg := node.Config{Dir: localnode.NodeBase(home), Provider: name == inflatedSpeed, Gateway: name == farGateway}
-	if cfg.Workers.Device = "cpu"; cfg.Gateway {
+	cfg.Workers.Device = "cpu"
+	if cfg.Gateway {
 		conn, err := net.ListenPacket("udp", file.Value.Gateways[1].Addr)
 		if err != nil {
 			return err

@@ -54,7 +54,8 @@ func TestCheatsOnClaims(t *testing.T) {
 }
 
 func (m *processMesh) check(err error) {
-	if m.Helper(); err != nil {
+	m.Helper()
+	if err != nil {
 		m.Fatal(err)
 	}
 }
@@ -124,7 +125,8 @@ func (m *processMesh) refute(l lie) {
 	if err != nil && !strings.Contains(refusal, "no provider fits") {
 		m.Fatalf("the job that depends on the lie: %v: %s", err, refusal)
 	}
-	if m.await("the refutation", refuted); early {
+	m.await("the refutation", refuted)
+	if early {
 		m.Log("refuted before any job depended on the lie")
 	} else {
 		m.Logf("refuted %.1f s after the first job that depends on the lie", time.Since(begin).Seconds())

@@ -83,7 +83,8 @@ func newLoadMesh(b *testing.B, keepers int, providerFlags ...string) *loadMesh {
 }
 
 func (m *loadMesh) check(err error) {
-	if m.Helper(); err != nil {
+	m.Helper()
+	if err != nil {
 		m.Fatal(err)
 	}
 }
@@ -117,7 +118,8 @@ func (m *loadMesh) start(name, web string, flags ...string) {
 	m.check(cmd.Start())
 	m.Cleanup(func() {
 		_, _ = cmd.Process.Signal(syscall.SIGTERM), cmd.Wait()
-		if text, _ := os.ReadFile(log.Name()); m.Failed() {
+		text, _ := os.ReadFile(log.Name())
+		if m.Failed() {
 			fmt.Printf("%s:\n%s\n", name, text[max(len(text)-1000, 0):])
 		}
 	})
@@ -292,7 +294,8 @@ func BenchmarkSoak(b *testing.B) {
 			time.Sleep(100 * time.Millisecond)
 		}
 		for k, n := range m.nodes {
-			if series[k] = append(series[k], m.sample(n)); i%6 == 0 {
+			series[k] = append(series[k], m.sample(n))
+			if i%6 == 0 {
 				fmt.Printf("%6v %6d jobs  %-9s %.1f\n", time.Since(begin).Round(time.Second), done.Load(), n.name, series[k][i-1])
 			}
 		}

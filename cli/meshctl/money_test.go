@@ -36,7 +36,8 @@ func stripe(ts *testscript.TestScript, _ bool, args []string) {
 		return
 	}
 	stored, _ := stripeMocks.Load(ts)
-	mock, link := stored.(*stripetest.Server), regexp.MustCompile(`https://\w+\.invalid/\w+`).FindString(ts.ReadFile(args[1]))
+	mock := stored.(*stripetest.Server)
+	link := regexp.MustCompile(`https://\w+\.invalid/\w+`).FindString(ts.ReadFile(args[1]))
 	var w stripetest.Webhook
 	switch args[0] {
 	case "onboard":
@@ -53,7 +54,8 @@ func stripe(ts *testscript.TestScript, _ bool, args []string) {
 		r.Header.Set("Stripe-Signature", w.Signature(stripetest.WebhookSecret, time.Now()))
 		res, err := http.DefaultClient.Do(r)
 		ts.Check(err)
-		if res.Body.Close(); res.StatusCode != http.StatusOK {
+		res.Body.Close()
+		if res.StatusCode != http.StatusOK {
 			ts.Fatalf("the webhook got %s", res.Status)
 		}
 	}

@@ -68,7 +68,8 @@ func until(ts *testscript.TestScript, neg bool, args []string) {
 		cmd := exec.Command(args[1], args[2:]...)
 		cmd.Env = append(os.Environ(), "IDLEMESH_HOME="+ts.Getenv("IDLEMESH_HOME"))
 		cmd.Dir, cmd.Stdout, cmd.Stderr = ts.Getenv("WORK"), &out, &stderr
-		if err = cmd.Run(); want.Match(out.Bytes()) {
+		err = cmd.Run()
+		if want.Match(out.Bytes()) {
 			return
 		}
 	}

@@ -116,7 +116,8 @@ func (m *mesh) useSDKs() {
 		cmd.Dir, cmd.Env = "testdata/clients", append(os.Environ(), "OPENAI_BASE_URL="+m.URL, "OPENAI_API_KEY="+m.Key,
 			"ANTHROPIC_BASE_URL="+strings.TrimSuffix(m.URL, "/v1"), "ANTHROPIC_API_KEY="+m.Key)
 		out, err := cmd.CombinedOutput()
-		if m.Logf("%s:\n%s", args[1], out); err != nil {
+		m.Logf("%s:\n%s", args[1], out)
+		if err != nil {
 			m.Error(err)
 		}
 	}
@@ -199,7 +200,8 @@ func (m *mesh) runBatch() {
 		}
 	}
 	for round := range 6 {
-		if m.until("progress", progress(b.Counts.Completed+60)); b.Status != "in_progress" {
+		m.until("progress", progress(b.Counts.Completed+60))
+		if b.Status != "in_progress" {
 			m.Fatalf("the batch ended before disruption %d: %+v", round, b)
 		}
 		if jobs := m.run(gateway, "job", "list", "-o", "json"); strings.Contains(jobs, `"gold"`) {
@@ -246,12 +248,14 @@ func (m *mesh) checkBatch(b batchView, onDemandKey string) {
 				}
 			}
 		}
-		if m.check(json.Unmarshal([]byte(line), &r)); r.CustomID != fmt.Sprint(n) {
+		m.check(json.Unmarshal([]byte(line), &r))
+		if r.CustomID != fmt.Sprint(n) {
 			m.Fatalf("result %d is %s", n, line)
 		}
 		if n%20 == 0 {
 			a := m.ask(n, batchTokens, func(string) {})
-			if onDemand += 20 * a.Usage.Cost; a.Text != r.Response.Body.Choices[0].Message.Content {
+			onDemand += 20 * a.Usage.Cost
+			if a.Text != r.Response.Body.Choices[0].Message.Content {
 				m.Errorf("result %d is %s, want the text %q", n, line, a.Text)
 			}
 		}

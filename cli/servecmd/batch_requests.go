@@ -190,7 +190,8 @@ func (r *itemRequests) transcribe(ctx context.Context, items []filebatch.Item) (
 	}
 	head := io.LimitReader(&frame, int64(frame.Len()))
 	_ = form.Close()
-	body, err := r.api.Post(ctx, "/v1/audio/transcriptions", form.FormDataContentType(), io.MultiReader(head, file, &frame))
+	upload := io.MultiReader(head, file, &frame)
+	body, err := r.api.Post(ctx, "/v1/audio/transcriptions", form.FormDataContentType(), upload)
 	if err != nil {
 		return nil, err
 	}

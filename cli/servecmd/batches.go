@@ -24,7 +24,8 @@ func (s *server) openBatches(api openai.API) (_ *openai.Batches, run func(contex
 		bronze := &server{Commands: s.Commands, catalogue: s.catalogue, cfg: s.cfg, mesh: s.mesh, splitter: s.splitter}
 		bronze.mesh.Terms.Tier = record.Bronze
 		api.Pool = replica.New(bronze.models, bronze.launch, replica.Config{
-			Max: s.cfg.Max, Idle: min(s.cfg.Idle, batchIdle), ShareBases: s.cfg.ShareBases, Log: s.cfg.Log.With("for", "batches"),
+			Max: s.cfg.Max, Idle: min(s.cfg.Idle, batchIdle), ShareBases: s.cfg.ShareBases,
+			Log: s.cfg.Log.With("for", "batches"),
 		})
 	}
 	batches, err := openai.OpenBatches(openai.BatchConfig{

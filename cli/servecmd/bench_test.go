@@ -57,7 +57,8 @@ func BenchmarkFirstToken(b *testing.B) {
 	module := trial.Serve(b, "../../wasm-examples/chat", map[string]string{"model": string(file)})
 	module(nil)
 	call := protocol.Call{Steps: 1,
-		Start: []protocol.Start{{Request: protocol.Encode(protocol.Request{Messages: []byte(`[{"role":"user","content":"Hi"}]`),
+		Start: []protocol.Start{{Request: protocol.Encode(protocol.Request{
+			Messages:  []byte(`[{"role":"user","content":"Hi"}]`),
 			MaxTokens: 1, Sampling: protocol.Sampling{Temperature: 1, Bias: map[int32]float32{1: -100, 2: -100}}})}}}
 	var served, direct []float64
 	for b.Loop() {

@@ -40,7 +40,9 @@ func (t Commands) BatchCommand() *cli.Command {
 				Name: "column", Usage: "`NAME` of the column or field with the text",
 				DefaultText: "text, prompt, sentence or input",
 			},
-			&cli.StringFlag{Name: "prompt", Usage: "`TEXT` that precedes each item; a reranker's query; a question about each image"},
+			&cli.StringFlag{
+				Name: "prompt", Usage: "`TEXT` that precedes each item; a reranker's query; a question about each image",
+			},
 			&cli.StringFlag{Name: "system", Usage: "System prompt `TEXT`"},
 			&cli.Float64Flag{Name: "temperature", Usage: "Sampling temperature `T`; 0 is greedy"},
 			&cli.IntFlag{Name: "max-tokens", Usage: "Generate at most `N` tokens for each item"},

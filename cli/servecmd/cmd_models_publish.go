@@ -130,7 +130,8 @@ func (t Commands) benchmark(
 			if err != nil {
 				return err
 			}
-			if f.Tokens, credits = f.Tokens+float64(a.Usage.Completion), credits+a.Usage.Cost; a.PerSecond > 0 {
+			f.Tokens, credits = f.Tokens+float64(a.Usage.Completion), credits+a.Usage.Cost
+			if a.PerSecond > 0 {
 				timed, seconds = timed+float64(a.Usage.Completion-1), seconds+float64(a.Usage.Completion-1)/a.PerSecond
 			}
 		}

@@ -115,8 +115,8 @@ func (t Commands) readPrompt(ctx context.Context, args []string) (string, error)
 	return prompt, nil
 }
 
-// readPiped reads standard input to its end, and says so if that takes a while. Giving up instead would lose the text of
-// a slow command. If ctx is cancelled, the reading goroutine is left to end with the process.
+// readPiped reads standard input to its end, and says so if that takes a while. Giving up instead would lose the text
+// of a slow command. If ctx is cancelled, the reading goroutine is left to end with the process.
 func (t Commands) readPiped(ctx context.Context) ([]byte, error) {
 	var piped []byte
 	done := make(chan error, 1)

@@ -40,7 +40,8 @@ func TestServeRecoversFromKills(t *testing.T) {
 		})
 	}
 	for range 2 {
-		if await(b.Counts.Completed + 100); b.Status != "in_progress" {
+		await(b.Counts.Completed + 100)
+		if b.Status != "in_progress" {
 			t.Fatalf("the batch is already %s", b.Status)
 		}
 		stop(m.server, os.Kill)

@@ -35,7 +35,8 @@ func (t Commands) describeWithEngine(
 	} else if e.Pipeline != nil {
 		return e, term.Usage("", "models add: --kv-type, --draft and --no-speculation apply only to language models")
 	}
-	if e.Engine = options; c.IsSet("draft") {
+	e.Engine = options
+	if c.IsSet("draft") {
 		err = t.addDraft(c, cat, &e, o)
 	}
 	if err == nil {

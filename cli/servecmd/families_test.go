@@ -66,14 +66,16 @@ func TestAdaptersShareAReplicaAndKeepTheirAnswers(t *testing.T) {
 			}
 		})
 	}
-	if requests.Wait(); m.logged("replica ready") != 1 {
+	requests.Wait()
+	if m.logged("replica ready") != 1 {
 		t.Errorf("%d replicas were started", m.logged("replica ready"))
 	}
 	var listed []struct {
 		Price float64 `json:"credits_per_million_tokens_now"`
 		Warm  [1]struct{ Job string }
 	}
-	if m.read(&listed, "models", "ls"); len(listed) != len(names) || listed[0].Price == 0 || len(slices.Compact(listed)) > 1 {
+	m.read(&listed, "models", "ls")
+	if len(listed) != len(names) || listed[0].Price == 0 || len(slices.Compact(listed)) > 1 {
 		t.Errorf("the models of one replica have the prices and jobs %v", listed)
 	}
 }

@@ -40,7 +40,8 @@ func TestImagesOnAMesh(t *testing.T) {
 	want := ask(8, nil, func(string) {})
 
 	var got completion
-	if m.read(&got, "run", "m", "what is this", photo, "--temperature", "0", "--max-tokens", "8"); got.Text != want {
+	m.read(&got, "run", "m", "what is this", photo, "--temperature", "0", "--max-tokens", "8")
+	if got.Text != want {
 		t.Errorf("run answers %q, want %q", got.Text, want)
 	}
 	pasted, err := m.command(gateway, "run", "m", "![]("+photo+")\n![](./none.png)", "--max-tokens", "1").CombinedOutput()

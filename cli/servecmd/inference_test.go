@@ -90,11 +90,13 @@ func (m *mesh) reclaimDuringTranscription(path string) {
 	}
 	m.check(stop(m.server, os.Interrupt))
 	var s catalogue.Stats
-	if m.read(&s, "models", "show", "m"); len(s.Figures) != 1 {
+	m.read(&s, "models", "show", "m")
+	if len(s.Figures) != 1 {
 		m.Fatalf("got model statistics %+v, want one figure", s)
 	}
 	share := got.Usage.Cost / (s.Figures[0].PerMillion * s.Figures[0].Tokens / 1e6)
-	if m.Logf("keys were charged %.3f of the receipt", share); share < 0.5 || share > 1 {
+	m.Logf("keys were charged %.3f of the receipt", share)
+	if share < 0.5 || share > 1 {
 		m.Error("want keys to be charged for everything except loading the model")
 	}
 }

@@ -39,7 +39,8 @@ func newMesh(t testing.TB, providers int) *mesh {
 	}
 	m := &mesh{TB: t, dir: t.TempDir(), providers: make([]*exec.Cmd, providers)}
 	t.Cleanup(func() {
-		if log, _ := os.ReadFile(filepath.Join(m.dir, "log")); t.Failed() {
+		log, _ := os.ReadFile(filepath.Join(m.dir, "log"))
+		if t.Failed() {
 			t.Logf("%s", log[max(0, len(log)-8000):])
 		}
 	})
@@ -70,7 +71,8 @@ func freeAddr() string {
 }
 
 func (m *mesh) check(err error) {
-	if m.Helper(); err != nil {
+	m.Helper()
+	if err != nil {
 		m.Fatal(err)
 	}
 }
@@ -120,7 +122,8 @@ func (m *mesh) startProvider(i int) {
 func small(typ gguf.Type) modeltest.Model {
 	m := modeltest.Small("llama", typ)
 	m.Values = map[string]any{
-		"tokenizer.chat_template": "{% if tools %}{{ tools | tojson }}{% endif %}{% for m in messages %}{{ m.content }};{% endfor %}",
+		"tokenizer.chat_template": "{% if tools %}{{ tools | tojson }}{% endif %}" +
+			"{% for m in messages %}{{ m.content }};{% endfor %}",
 	}
 	return m
 }

@@ -40,7 +40,8 @@ func (m *mesh) useClients() {
 		cmd.Dir, cmd.Env = "testdata/clients", append(os.Environ(), "OPENAI_BASE_URL="+m.URL,
 			"OPENAI_API_KEY="+m.Key, "POOR_KEY="+poor)
 		out, err := cmd.CombinedOutput()
-		if m.Logf("%s: %s", args[1], out); err != nil {
+		m.Logf("%s: %s", args[1], out)
+		if err != nil {
 			m.Error(err)
 		}
 	}
@@ -90,7 +91,8 @@ func (m *mesh) loseReplicas() {
 			}
 		})
 		for i, a := range got {
-			if reported += a.Usage.Cost; a.Text != want[i].Text {
+			reported += a.Usage.Cost
+			if a.Text != want[i].Text {
 				m.Errorf("loss %d: answer %d is %q, want %q", n, i, a.Text, want[i].Text)
 			}
 		}
@@ -99,7 +101,8 @@ func (m *mesh) loseReplicas() {
 		} else if tries > 3**losses+10 {
 			m.Error("no request was migrated to another replica")
 		}
-		if m.await(m.URL+"/models/m", `"replicas":1`); kill {
+		m.await(m.URL+"/models/m", `"replicas":1`)
+		if kill {
 			m.startProvider(victim)
 		} else {
 			m.run(victim, "node", "resume")
@@ -110,7 +113,8 @@ func (m *mesh) loseReplicas() {
 		m.Errorf("%g credits were charged for answers that cost %g", more, reported)
 	}
 	for i, all := range pauses {
-		if slices.Sort(all); len(all) > 0 {
+		slices.Sort(all)
+		if len(all) > 0 {
 			m.Logf("%d %s under 20 streams: pause p95 %v",
 				len(all)/20, []string{"reclaims", "kills"}[i], all[len(all)*95/100].Round(time.Millisecond))
 		}
@@ -144,12 +148,14 @@ func (m *mesh) restart() {
 		}
 	}
 	var s catalogue.Stats
-	if m.read(&s, "models", "show", "m"); len(s.Figures) != 1 || s.Figures[0].Tokens != 4000 {
+	m.read(&s, "models", "show", "m")
+	if len(s.Figures) != 1 || s.Figures[0].Tokens != 4000 {
 		m.Fatalf("got model statistics %+v, want one figure of 4000 tokens", s)
 	}
 	share := charged / (s.Figures[0].PerMillion * 4000 / 1e6)
 	// The work that belongs to no request is 5 to 10 % of so short a lease, and varies between runs.
-	if m.Logf("keys were charged %.3f of the receipt", share); share < 0.85 || share > 1 {
+	m.Logf("keys were charged %.3f of the receipt", share)
+	if share < 0.85 || share > 1 {
 		m.Error("want keys to be charged for everything except loading the model")
 	}
 	m.run(gateway, "ledger", "verify")

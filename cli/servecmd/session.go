@@ -39,7 +39,8 @@ func replicaFlags() []cli.Flag { return jobFlags("For the replica, ") }
 // jobFlags returns the flags of jobOptions, whose usage starts with the given words.
 func jobFlags(lead string) (flags []cli.Flag) {
 	for _, o := range jobspec.Known {
-		switch usage := lead + strings.ToLower(o.Usage[:1]) + o.Usage[1:]; {
+		usage := lead + strings.ToLower(o.Usage[:1]) + o.Usage[1:]
+		switch {
 		case !slices.Contains(jobOptions, o.Name):
 		case o.Many:
 			flags = append(flags, &cli.StringSliceFlag{Name: o.Name, Usage: usage})
@@ -183,7 +184,8 @@ func (s session) complete(ctx context.Context, r protocol.Request, onText func([
 			switch ev.Kind {
 			case protocol.Read:
 			case protocol.Wrote:
-				if a.Usage.Completion++; first.IsZero() {
+				a.Usage.Completion++
+				if first.IsZero() {
 					first = time.Now()
 				} else {
 					a.PerSecond = float64(a.Usage.Completion-1) / max(time.Since(first), time.Microsecond).Seconds()

@@ -215,7 +215,8 @@ func BenchmarkSpeculation(b *testing.B) {
 	m.run(gateway, append(add, "m", "--no-speculation")...)
 	m.serve("1")
 	for _, kind := range slices.Sorted(maps.Keys(prompts)) {
-		if args := append(slices.Clone(add), kind); *draft == "" {
+		args := append(slices.Clone(add), kind)
+		if *draft == "" {
 			m.run(gateway, args...)
 		} else {
 			m.run(gateway, append(args, "--draft", *draft)...)
@@ -229,7 +230,8 @@ func BenchmarkSpeculation(b *testing.B) {
 					"model": []string{"m", kind}[i%2], "max_tokens": 128,
 					"messages": []map[string]string{{"role": "user", "content": prompt}},
 				})
-				if best[i%2].text = t.text; i == 0 && loops(t.text) {
+				best[i%2].text = t.text
+				if i == 0 && loops(t.text) {
 					break
 				}
 				best[i%2].decode = max(best[i%2].decode, t.decode)

@@ -110,7 +110,8 @@ func TestModelIsSplitOverTheGPUsOfOneNode(t *testing.T) {
 		t.Errorf("two GPUs wrote %q, and one %q", split, whole)
 	}
 	var jobs []struct{ Needs record.Needs }
-	if m.read(&jobs, "job", "list"); len(jobs) != 2 || jobs[0].Needs.GPUs+jobs[1].Needs.GPUs != 2 {
+	m.read(&jobs, "job", "list")
+	if len(jobs) != 2 || jobs[0].Needs.GPUs+jobs[1].Needs.GPUs != 2 {
 		t.Errorf("the jobs needed %+v", jobs)
 	}
 }

@@ -44,7 +44,8 @@ func (t Commands) newStageTrace(path string) (func(replica.StageCall), error) {
 			_, err = f.WriteAt([]byte(event+closing), end)
 			err = errors.Join(err, f.Close())
 		}
-		if end += int64(len(event)); err != nil {
+		end += int64(len(event))
+		if err != nil {
 			failed = true
 			t.State("warning", "the trace ends here: "+err.Error())
 		}

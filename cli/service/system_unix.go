@@ -121,7 +121,8 @@ func (s Service) removeLeftovers() {
 
 func command(name string, args ...string) (string, error) {
 	out, err := exec.Command(name, args...).CombinedOutput()
-	if out = bytes.TrimSpace(out); err != nil {
+	out = bytes.TrimSpace(out)
+	if err != nil {
 		return "", fmt.Errorf("%s %s: %s (%w)", name, strings.Join(args, " "), out, err)
 	}
 	return string(out), nil

@@ -7,7 +7,8 @@ import (
 
 func TestTableWrapsTextButNotWords(t *testing.T) {
 	cols := []Column[[2]string]{
-		{Head: "id", Cell: func(r [2]string) string { return r[0] }}, {Head: "text", Cell: func(r [2]string) string { return r[1] }},
+		{Head: "id", Cell: func(r [2]string) string { return r[0] }},
+		{Head: "text", Cell: func(r [2]string) string { return r[1] }},
 	}
 	var b strings.Builder
 	if err := table(&b, cols, [][2]string{{"abc", "größer als die Breite der Tabelle"}, {"d", ""}}, 23); err != nil {
@@ -17,7 +18,8 @@ func TestTableWrapsTextButNotWords(t *testing.T) {
 		t.Errorf("got\n%swant\n%s", &b, want)
 	}
 	b.Reset()
-	if word := strings.Repeat("x", 200); Table(&b, cols, [][2]string{{"a", word}}) != nil || !strings.Contains(b.String(), word) {
+	word := strings.Repeat("x", 200)
+	if Table(&b, cols, [][2]string{{"a", word}}) != nil || !strings.Contains(b.String(), word) {
 		t.Errorf("a long word was split:\n%s", &b)
 	}
 }

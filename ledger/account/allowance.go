@@ -23,7 +23,8 @@ type dailyWrites struct {
 }
 
 func writesToday(t entryContext, of record.NodeID) (w dailyWrites, err error) {
-	if err = t.Fact(Name{FactWrites, of}, &w); w.Day != Day(t.now) {
+	err = t.Fact(Name{FactWrites, of}, &w)
+	if w.Day != Day(t.now) {
 		w = dailyWrites{Day: Day(t.now)}
 	}
 	return w, err

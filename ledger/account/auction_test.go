@@ -46,7 +46,8 @@ func TestRandomMarketsConserveCredits(t *testing.T) {
 	for i := range markets {
 		m, j := newMemState(), jobTerms()
 		ok := func(err error) {
-			if t.Helper(); err != nil {
+			t.Helper()
+			if err != nil {
 				t.Fatalf("market %d: %v", i, err)
 			}
 		}

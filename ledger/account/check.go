@@ -112,7 +112,8 @@ func (f *Effects) endCheckAtLevelTrust(t entryContext, c record.Check, l Lease, 
 		return err
 	}
 	pay := min(price, fees.Free()-refund.byMesh)
-	if f.move(Post, ID{Kind: Fees}, to, pay); c.Result == record.CheckFailed {
+	f.move(Post, ID{Kind: Fees}, to, pay)
+	if c.Result == record.CheckFailed {
 		err = f.openFinding(t, c, l, refund.byProvider, l.Paid+pay)
 	}
 	return cmp.Or(err, f.endAwaitedCheck(t, l))

@@ -58,7 +58,8 @@ func (f *Effects) payFromFunds(t entryContext, c record.Check, l Lease, price, r
 	if err := cmp.Or(errProvider, errPayee, errFine, t.Fact(Name{FactCheckFunds, l.account()}, &funds)); err != nil {
 		return err
 	}
-	if p := t.Mesh().Params; l.DrawnOn != 0 {
+	p := t.Mesh().Params
+	if l.DrawnOn != 0 {
 		fee := checkShare(p, share(l.Paid, p.Fee))
 		funds.Fees += fee - min(fee, returned)
 	}
@@ -92,7 +93,9 @@ func (f *Effects) payFromPayout(s State, l Lease, provider record.NodeID, want r
 
 // payFromCollateral takes an amount from the collateral of a provider with an open finding. The accuser owes it to the
 // provider if the finding is dismissed.
-func (f *Effects) payFromCollateral(s State, funds *CheckFunds, provider record.NodeID, want record.Amount, to ID) error {
+func (f *Effects) payFromCollateral(
+	s State, funds *CheckFunds, provider record.NodeID, want record.Amount, to ID,
+) error {
 	var x Finding
 	parts, errTake := f.take(s, min(want, funds.Forfeit), to, ID{Holdback, provider}, ID{Stake, provider})
 	errFinding := s.Fact(Name{FactFinding, funds.Finding}, &x)

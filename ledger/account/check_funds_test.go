@@ -37,7 +37,8 @@ func TestFeesPayNoMoreThanTheProviderHasPaid(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			c := newFundedJob(t, tc.drawn)
 			runSteps(t, c.memState, step{"check", now, gateway, c.check(tc.result, tc.change), nil})
-			if c.want(t, tc.want); c.free(account.Provider, id(stranger)) != tc.checker {
+			c.want(t, tc.want)
+			if c.free(account.Provider, id(stranger)) != tc.checker {
 				t.Errorf("the checker has %d, want %d", c.free(account.Provider, id(stranger)), tc.checker)
 			}
 		})

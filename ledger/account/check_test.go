@@ -109,7 +109,8 @@ func TestCheckMovesCredits(t *testing.T) {
 			c := newCheckedJob(t, tc.mode)
 			runSteps(t, c.memState, step{"check", now, gateway, c.check(tc.result, nil), nil},
 				step{"again", now, gateway, c.check(record.CheckFailed, nil), account.ErrDuplicate})
-			if c.want(t, tc.want); tc.result != record.CheckFailed {
+			c.want(t, tc.want)
+			if tc.result != record.CheckFailed {
 				runSteps(t, c.memState, step{"no fine", now + 9*day, gateway, c.ruling(record.Upheld), account.ErrUnknown})
 			}
 		})
@@ -156,7 +157,8 @@ func TestRefundForMissingEvidenceNeedsItsLevel(t *testing.T) {
 	for level, want := range map[record.Level]error{record.LevelBilling: account.ErrEntry, record.LevelEvidence: nil} {
 		c := newCheckedJob(t, record.CheckSample)
 		c.mesh.Level = level
-		runSteps(t, c.memState, step{"an unproven result", now, gateway, c.check(record.CheckUnproven, func(*record.Check) {}), want})
+		unproven := c.check(record.CheckUnproven, func(*record.Check) {})
+		runSteps(t, c.memState, step{"an unproven result", now, gateway, unproven, want})
 	}
 }
 

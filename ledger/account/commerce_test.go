@@ -32,9 +32,14 @@ func naming(name string) record.Entry {
 }
 
 func TestInvitations(t *testing.T) {
-	revoke := record.Entry{Kind: record.TypeInvitationEnd, InvitationEnd: &record.InvitationEnd{Invitation: id(invitationKey)}}
+	revoke := record.Entry{
+		Kind: record.TypeInvitationEnd, InvitationEnd: &record.InvitationEnd{Invitation: id(invitationKey)},
+	}
 	for name, steps := range map[string][]step{
-		"used up": {{"second", now, provider, joining(provider), nil}, {"third", now, stranger, joining(stranger), account.ErrAuthor}},
+		"used up": {
+			{"second", now, provider, joining(provider), nil},
+			{"third", now, stranger, joining(stranger), account.ErrAuthor},
+		},
 		"expired": {{"late", now + day, stranger, joining(stranger), account.ErrAuthor}},
 		"revoked": {
 			{"by a member", now, tenant, revoke, account.ErrAuthor}, {"revoke", now, mint, revoke, nil},
@@ -71,7 +76,8 @@ func TestInvitedOnly(t *testing.T) {
 	m.mesh.Params.Access.InvitedOnly = true
 	job := jobEntry(jobTerms(), tenant)
 	l := lease(leaseAndBid(job.Job.Ref()))
-	own := record.Entry{Kind: record.TypeOwn, Own: &record.Own{Node: new(sign(provider, record.Owned{Owner: id(stranger)}))}}
+	owned := sign(provider, record.Owned{Owner: id(stranger)})
+	own := record.Entry{Kind: record.TypeOwn, Own: &record.Own{Node: new(owned)}}
 	runSteps(t, m, step{"deposit", now, mint, deposit(1000, "x"), nil}, step{"job", now, tenant, job, nil},
 		step{"a stranger's lease", now, gateway, l, account.ErrAuthor},
 		step{"a transfer to a stranger", now, tenant, transfer(stranger, 1, false), account.ErrAuthor},
@@ -86,7 +92,8 @@ func TestNamings(t *testing.T) {
 	for _, name := range []string{"rack-3", "Zoë_B@lab.1", "視覚", "данные", ""} {
 		runSteps(t, m, step{name, now, tenant, naming(name), nil})
 	}
-	for _, name := range []string{"a b", "a)", "<b>", "a\u202e", "a\u200b", "a\n", "=1+1", "abcdefghijklmnopqrstuvwxyz0123456"} {
+	invalid := []string{"a b", "a)", "<b>", "a\u202e", "a\u200b", "a\n", "=1+1", "abcdefghijklmnopqrstuvwxyz0123456"}
+	for _, name := range invalid {
 		runSteps(t, m, step{name, now, tenant, naming(name), account.ErrEntry})
 	}
 	m.mesh.Level = record.LevelTrust
@@ -152,7 +159,9 @@ func TestCancelledWithdrawalKeepsItsPurchasedCredits(t *testing.T) {
 func TestDebtorCannotSpend(t *testing.T) {
 	m := newExchangeState(t)
 	job := jobEntry(jobTerms(), tenant)
-	back := record.Entry{Kind: record.TypeChargeback, Chargeback: &record.Chargeback{From: id(tenant), Amount: 150, External: "r"}}
+	back := record.Entry{
+		Kind: record.TypeChargeback, Chargeback: &record.Chargeback{From: id(tenant), Amount: 150, External: "r"},
+	}
 	runSteps(t, m, step{"buy", now, mint, purchase(150, "a"), nil}, step{"job", now, tenant, job, nil},
 		step{"by the tenant", now, tenant, back, account.ErrAuthor}, step{"chargeback", now, mint, back, nil},
 		step{"twice", now, mint, back, account.ErrDuplicate},
@@ -162,7 +171,8 @@ func TestDebtorCannotSpend(t *testing.T) {
 			Close: &record.Close{Job: job.Job.Ref(), Why: record.ByTenant}}, nil},
 		step{"transfer", now, tenant, transfer(stranger, 1, false), account.ErrAllowance},
 		step{"withdraw", now, tenant, withdraw(1, "x", false), account.ErrAllowance},
-		step{"repay", now, mint, purchase(7, "b"), nil}, step{"transfer again", now, tenant, transfer(stranger, 7, false), nil})
+		step{"repay", now, mint, purchase(7, "b"), nil},
+		step{"transfer again", now, tenant, transfer(stranger, 7, false), nil})
 	if left := m.free(account.Tenant, id(tenant)); left != 0 {
 		t.Errorf("the debtor has kept %d", left)
 	}
@@ -178,7 +188,8 @@ func TestPurchasedCreditsAreConserved(t *testing.T) {
 		for step := range 300 {
 			by, amount, ref := keys[rng.IntN(3)], record.Amount(1+rng.IntN(100)), fmt.Sprint(step)
 			e, w := purchase(amount, ref), account.Withdrawal{}
-			switch name := withdraw(1, "x", false); rng.IntN(6) {
+			name := withdraw(1, "x", false)
+			switch rng.IntN(6) {
 			case 0:
 				e.Deposit.To, e.Deposit.Purchased, by = id(by), rng.IntN(2) == 0, mint
 			case 1:
@@ -198,7 +209,8 @@ func TestPurchasedCreditsAreConserved(t *testing.T) {
 					t.Fatal(err)
 				}
 				e = record.Entry{Kind: record.TypeConfirm, Confirm: &record.Confirm{Withdrawal: name.Name(id(by))}}
-				if by = mint; rng.IntN(2) == 0 {
+				by = mint
+				if rng.IntN(2) == 0 {
 					e.Confirm.Paid, e.Confirm.External, outstanding = true, ref, outstanding-w.Purchased
 				}
 			}
@@ -208,7 +220,8 @@ func TestPurchasedCreditsAreConserved(t *testing.T) {
 			var held record.Amount
 			for account, b := range m.balance {
 				part := m.purchased(t, account.Kind, account.Owner)
-				if held += part; part > 0 && part > b.Free() {
+				held += part
+				if part > 0 && part > b.Free() {
 					t.Fatalf("seed %d, step %d: %v has %d purchased credits of %d", seed, step, account, part, b.Free())
 				}
 			}

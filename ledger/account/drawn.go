@@ -6,11 +6,11 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// A settlement reveals that its task will be checked. The rules in this file keep the provider from taking the payout or
-// its collateral away before the verdict arrives.
+// A settlement reveals that its task will be checked. The rules in this file keep the provider from taking the payout
+// or its collateral away before the verdict arrives.
 
-// awaitedChecks counts an account's drawn leases that have no check yet. Only today's and yesterday's count, so a gateway
-// that never writes a check locks the collateral for at most two days.
+// awaitedChecks counts an account's drawn leases that have no check yet. Only today's and yesterday's count, so a
+// gateway that never writes a check locks the collateral for at most two days.
 type awaitedChecks struct {
 	Day    uint32    `cbor:"1,keyasint"`
 	Counts [2]uint32 `cbor:"2,keyasint"` // leases drawn on Day, and on the day before
@@ -28,11 +28,12 @@ func awaitedChecksOf(t entryContext, of record.NodeID) (w awaitedChecks, err err
 	return w, err
 }
 
-// awaitCheck marks the lease that an entry settles as drawn. It returns how much of the given earnings is held back until
-// the check.
+// awaitCheck marks the lease that an entry settles as drawn. It returns how much of the given earnings is held back
+// until the check.
 func (f *Effects) awaitCheck(t entryContext, earned record.Amount) (record.Amount, error) {
 	l := f.LeaseAfter
-	if l.DrawnOn = Day(t.now); t.Mesh().Params.Newcomers.Held > 0 {
+	l.DrawnOn = Day(t.now)
+	if t.Mesh().Params.Newcomers.Held > 0 {
 		l.Withheld = earned
 	}
 	w, err := awaitedChecksOf(t, l.account())
@@ -41,8 +42,8 @@ func (f *Effects) awaitCheck(t entryContext, earned record.Amount) (record.Amoun
 	return l.Withheld, err
 }
 
-// endAwaitedCheck unlocks the collateral of a checked lease, and pays out what was withheld unless the result is refunded.
-// After a late check, that amount vests like other holdback.
+// endAwaitedCheck unlocks the collateral of a checked lease, and pays out what was withheld unless the result is
+// refunded. After a late check, that amount vests like other holdback.
 func (f *Effects) endAwaitedCheck(t entryContext, l Lease) error {
 	age := Day(t.now) - l.DrawnOn
 	if l.DrawnOn == 0 || age > 1 {
@@ -50,7 +51,8 @@ func (f *Effects) endAwaitedCheck(t entryContext, l Lease) error {
 	}
 	w, err := awaitedChecksOf(t, l.account())
 	w.Counts[age] -= min(w.Counts[age], 1) // The count is gone if ledger time has left the day and was rewound.
-	if f.setFact(FactAwaitedChecks, l.account(), w); err != nil || l.Checked.Refunds() || l.Withheld == 0 {
+	f.setFact(FactAwaitedChecks, l.account(), w)
+	if err != nil || l.Checked.Refunds() || l.Withheld == 0 {
 		return err
 	}
 	provider, errProvider := AccountOf(t, l.account())
@@ -71,9 +73,9 @@ func (v Vesting) release(amount record.Amount) Vesting {
 	return out
 }
 
-// returnFee gives a tenant up to the wanted amount out of the fee on a refunded lease, and returns what it gave. A tenant
-// that deals with itself must gain nothing, so the fee's uptime reward is cancelled or else kept back. The fee of a lease
-// that was not drawn stays with the mesh, because it has paid for the checks of the others.
+// returnFee gives a tenant up to the wanted amount out of the fee on a refunded lease, and returns what it gave. A
+// tenant that deals with itself must gain nothing, so the fee's uptime reward is cancelled or else kept back. The fee
+// of a lease that was not drawn stays with the mesh, because it has paid for the checks of the others.
 func (f *Effects) returnFee(s State, l Lease, to ID, want record.Amount) (record.Amount, error) {
 	if l.DrawnOn == 0 || want == 0 {
 		return 0, nil
@@ -86,7 +88,8 @@ func (f *Effects) returnFee(s State, l Lease, to ID, want record.Amount) (record
 		return 0, err
 	}
 	cancelled := min(reward, r.Accrued)
-	if r.Accrued -= cancelled; cancelled > 0 {
+	r.Accrued -= cancelled
+	if cancelled > 0 {
 		f.setFact(FactUptime, l.Provider, r)
 	}
 	paid, err := f.take(s, min(want, fee-reward+cancelled), to, ID{Kind: Fees})

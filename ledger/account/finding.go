@@ -164,7 +164,8 @@ func (f *Effects) refundAfterDispute(t entryContext, ref record.Ref, d Dispute, 
 	if err := t.Fact(Name{FactFinding, ref}, &x); err != nil || x.Verdict == record.Dismissed {
 		return err
 	}
-	if x.Repaid = d.Held + d.Earned + d.Bond; x.Deadline != 0 {
+	x.Repaid = d.Held + d.Earned + d.Bond
+	if x.Deadline != 0 {
 		f.setFact(FactFinding, ref, x)
 	}
 	d.Fine = 0

@@ -173,7 +173,8 @@ func (e *economy) spend(r role, price record.Amount, share float64) {
 
 func (e *economy) run() outcome {
 	for o := range offer(economyDays * offersPerDay) {
-		if e.now = o.at(); o%(offersPerDay/2) == 0 {
+		e.now = o.at()
+		if o%(offersPerDay/2) == 0 {
 			e.keepBooks()
 		}
 		if e.now >= e.suspended && e.fits(o) {
@@ -186,7 +187,8 @@ func (e *economy) run() outcome {
 	}
 	e.now += record.AppealPeriod + day
 	e.keepBooks()
-	e.addBalances(asProvider, -1, slices.Concat(e.keys, e.puppets, []ed25519.PrivateKey{coldKey, washKey, accompliceKey})...)
+	others := []ed25519.PrivateKey{coldKey, washKey, accompliceKey}
+	e.addBalances(asProvider, -1, slices.Concat(e.keys, e.puppets, others)...)
 	e.addBalances(asChecker, 0, checkerKey)
 	e.addBalances(asGateway, -2, gateway, tenant) // A false accuser gains through the tenant's refunds.
 	e.checkedShare = float64(e.checked) / float64(e.sold)
@@ -253,7 +255,8 @@ func (e *economy) sell(o offer, by ed25519.PrivateKey) {
 	}
 	e.post(gateway, record.Entry{Kind: record.TypeSettle, Settle: &settle})
 	if e.now >= economyStart+establishedDay*day {
-		if e.sold += s.price(); settle.Drawn {
+		e.sold += s.price()
+		if settle.Drawn {
 			e.checked += s.price()
 		}
 	}

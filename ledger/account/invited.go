@@ -7,7 +7,8 @@ import (
 )
 
 // Invited is the part of a balance that comes from invitations. From LevelBilling on, the ledger follows such credits
-// from account to account, so that an invitation buys work and cannot be cashed. A payment spends them before any others.
+// from account to account, so that an invitation buys work and cannot be cashed. A payment spends them before any
+// others.
 type Invited struct {
 	Unspent record.Amount `cbor:"1,keyasint,omitempty"` // cannot be withdrawn
 	Earned  record.Amount `cbor:"2,keyasint,omitempty"` // has paid for work
@@ -32,7 +33,8 @@ func (f *Effects) addInvited(s State, key [32]byte, more Invited) error {
 func (f *Effects) takeInvited(s State, from ID, want record.Amount) (part Invited, _ error) {
 	x, err := invitedIn(pendingState{s, *f}, from.FactKey())
 	part.Unspent = min(want, x.Unspent)
-	if part.Earned = min(want-part.Unspent, x.Earned); part != (Invited{}) {
+	part.Earned = min(want-part.Unspent, x.Earned)
+	if part != (Invited{}) {
 		f.setFact(FactInvitedCredits, from.FactKey(), Invited{x.Unspent - part.Unspent, x.Earned - part.Earned})
 	}
 	return part, err

@@ -40,7 +40,8 @@ func TestUnspentInvitationCannotBeWithdrawn(t *testing.T) {
 				step{"one more", later, tenant, withdraw(1, "y", false), account.ErrAllowance})...)
 		})
 	}
-	runSteps(t, invitedTenant(t, record.LevelCommerce), step{"below the level", now, tenant, withdraw(107, "x", false), nil})
+	runSteps(t, invitedTenant(t, record.LevelCommerce),
+		step{"below the level", now, tenant, withdraw(107, "x", false), nil})
 }
 
 // A lease pays 20, of which 13 go to the provider's earnings.

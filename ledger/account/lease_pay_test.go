@@ -78,7 +78,8 @@ func TestLeaseKeepsOnlyCheckedWorkAndRent(t *testing.T) {
 			if l.post(by, at, e) != nil || e.Settle == nil && e.Cut == nil {
 				return
 			}
-			if ending = name; e.Settle != nil {
+			ending = name
+			if e.Settle != nil {
 				claimed = e.Settle.Receipt.Value.Usage
 			}
 		}
@@ -184,7 +185,8 @@ func TestExcusedInterimReceiptUsesNoRetry(t *testing.T) {
 			if l.kept() != 20 {
 				t.Errorf("the interim receipt was paid %v, want 20", l.kept())
 			}
-			if l.signed = *second.Lease; tc.next == nil {
+			l.signed = *second.Lease
+			if tc.next == nil {
 				runSteps(t, l.memState, step{"excused twice", now, gateway, l.interim(tc.change), account.ErrEntry})
 			}
 		})
@@ -212,9 +214,11 @@ func TestOrderedCheckChargesOnlyForARightResult(t *testing.T) {
 	c := newSettledJobAt(t, record.LevelBilling, record.CheckSample, true)
 	parts := c.check(record.CheckPassed, order(c, tenant, now))
 	parts.Check.Parts = 8
-	if runSteps(t, c.memState, step{"parts", now, gateway, parts, nil}); c.free(account.Tenant, id(tenant)) != 749 {
+	runSteps(t, c.memState, step{"parts", now, gateway, parts, nil})
+	if c.free(account.Tenant, id(tenant)) != 749 {
 		t.Errorf("after a check of parts, the tenant has %v", c.free(account.Tenant, id(tenant)))
 	}
 	c = newSettledJobAt(t, record.LevelCommerce, record.CheckSample, false)
-	runSteps(t, c.memState, step{"level 5", now, gateway, c.check(record.CheckPassed, order(c, tenant, now)), account.ErrEntry})
+	runSteps(t, c.memState,
+		step{"level 5", now, gateway, c.check(record.CheckPassed, order(c, tenant, now)), account.ErrEntry})
 }

@@ -261,8 +261,10 @@ func (p *refModel) pay(l *modelLease, amount int64, done, drawn bool) {
 	}
 	fee = min(fee, amount-held)
 	p.rebates[l.provider].accrued += fee * p.params.uptime / 1e6
-	if l.paid = amount; drawn {
-		if l.drawnOn, p.drawn = p.now/int64(day), append(p.drawn, l); p.params.newcomer > 0 {
+	l.paid = amount
+	if drawn {
+		l.drawnOn, p.drawn = p.now/int64(day), append(p.drawn, l)
+		if p.params.newcomer > 0 {
 			l.withheld, held = amount-held-fee, amount-fee
 		}
 	}

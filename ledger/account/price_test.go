@@ -45,18 +45,21 @@ func TestSettlementPaysOnlyTheReceipt(t *testing.T) {
 			v.Work = record.Work(v.Amount) * microcredit
 			runSteps(t, m, step{"voucher", now, provider, voucherEntry(gateway, v), nil})
 		}
-		if m.mesh.Level = record.LevelBilling; rng.IntN(2) == 0 {
+		m.mesh.Level = record.LevelBilling
+		if rng.IntN(2) == 0 {
 			cancel := record.Entry{Kind: record.TypeCancel, Cancel: new(sign(tenant, record.Cancel{Job: l.Value.Job}))}
 			runSteps(t, m, step{"cancel", now, tenant, cancel, nil})
 		}
 		r, final := result(l)
 		r.End, r.Usage.Work = record.End(1+rng.IntN(int(record.NodeLost))), record.Work(rng.IntN(50*microcredit))
 		var want record.Amount
-		if final.Work = r.Usage.Work; r.End.Paid() {
+		final.Work = r.Usage.Work
+		if r.End.Paid() {
 			want = min(record.Amount((r.Usage.Work+microcredit-1)/microcredit), reserve)
 		}
 		for _, wrong := range []record.Amount{v.Amount, want - 1, want + 1} {
-			if final.Amount = wrong; wrong != want {
+			final.Amount = wrong
+			if wrong != want {
 				runSteps(t, m, step{"another amount", now, gateway, settle(r, final, false), account.ErrEntry})
 			}
 		}

@@ -61,7 +61,8 @@ func (s *simulation) endBooking() (bool, error) {
 	want := s.acts(gatewayA) && s.now >= b.until && s.removed != gatewayA
 	if want {
 		s.hold(b, -1)
-		if s.booked = s.booked[1:]; tenths < 9 {
+		s.booked = s.booked[1:]
+		if tenths < 9 {
 			tenths--
 			s.balances(b.earned)[b.node] -= b.guarantee
 			s.free[b.tenant] += b.guarantee

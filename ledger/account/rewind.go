@@ -20,7 +20,8 @@ func Rewinds(s State) (n uint32, err error) {
 func rewind(t entryContext, e record.Entry) (Effects, error) {
 	r := *e.Rewind
 	n, err := Rewinds(t)
-	err = cmp.Or(err, requireLevel(t, record.LevelBilling, "setting ledger time back"), checkApprovals(t.originalMesh(), e))
+	err = cmp.Or(err, requireLevel(t, record.LevelBilling, "setting ledger time back"),
+		checkApprovals(t.originalMesh(), e))
 	switch {
 	case err != nil:
 		return Effects{}, err

@@ -162,7 +162,8 @@ func TestLastSettlementClosesEscrow(t *testing.T) {
 		t.Errorf("finished with a task to do: %v", err)
 	}
 	l, b := leaseAndBid(job)
-	if l.Attempt = 2; !errors.Is(m.post(gateway, now, lease(l, b)), account.ErrDuplicate) {
+	l.Attempt = 2
+	if !errors.Is(m.post(gateway, now, lease(l, b)), account.ErrDuplicate) {
 		t.Error("leasing a completed task did not fail as a duplicate")
 	}
 	l.Shard, l.Attempt = 1, 1

@@ -80,7 +80,8 @@ func (s *simulation) checkLease() (bool, error) {
 func (p *refModel) recordCheck(l *modelLease, c record.Check, by, checker int) {
 	j, provider := l.job, p.resolve(l.of)
 	var repaid, pay int64
-	switch l.checked = c.Result; {
+	l.checked = c.Result
+	switch {
 	case l.refunded() && (l.dispute == nil || l.dispute.ended && !l.dispute.upheld):
 		repaid = p.repay(l)
 	case !l.refunded() && p.recentlyDrawn(l):
@@ -182,7 +183,8 @@ func (s *simulation) rule() (bool, error) {
 func (p *refModel) endFinding(l *modelLease, v record.Verdict) {
 	x := l.finding
 	accuser, to := p.acct(x.accuser), p.payee(x.provider)
-	switch x.verdict = v; {
+	x.verdict = v
+	switch {
 	case v == record.Upheld:
 		fine := min(p.collateral(x.provider)*slashShare/1e6, 100*l.paid)
 		held := min(fine, p.freeHeld(x.provider))

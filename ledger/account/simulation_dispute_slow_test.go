@@ -125,7 +125,8 @@ func (s *simulation) endDispute(l *modelLease, v record.Verdict) {
 		if x := l.finding; l.refunded() && (x == nil || x.verdict != record.Dismissed) {
 			s.earned[d.payee] -= d.earned
 			s.lose(d.provider, d.bond, d.held)
-			if s.give(s.free, s.acct(l.job.tenant), d.held+d.earned+d.bond); x != nil {
+			s.give(s.free, s.acct(l.job.tenant), d.held+d.earned+d.bond)
+			if x != nil {
 				x.repaid = d.held + d.earned + d.bond
 			}
 		}

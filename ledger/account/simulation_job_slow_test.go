@@ -93,7 +93,8 @@ func (s *simulation) revoke() (bool, error) {
 		(to < 0 || s.validSuccessor(h, to))
 	if want {
 		s.clearPending(h, to)
-		if h.key = to; to >= 0 {
+		h.key = to
+		if to >= 0 {
 			s.of[to] = a
 		}
 	}
@@ -269,7 +270,8 @@ func (s *simulation) settle() (bool, error) {
 	end, work, last := record.Exited, int64(s.n(30)), s.n(2) == 0
 	due := max(min(work, l.reserve), l.vouched)
 	if s.n(4) == 0 {
-		if end, due = record.NodeLost, l.vouched; s.level >= record.LevelDevices {
+		end, due = record.NodeLost, l.vouched
+		if s.level >= record.LevelDevices {
 			due = 0 // The provider waives its vouchers.
 		}
 	}
@@ -357,7 +359,8 @@ func (s *simulation) cancel() (bool, error) {
 	c := sign(simKeys[signer], record.Cancel{Job: j.signed.Ref()})
 	want := s.acts(by) && s.acts(signer) && s.acct(signer) == s.acct(j.tenant) && !j.closed && !j.cancelled
 	if want {
-		if j.cancelled = true; s.upgraded {
+		j.cancelled = true
+		if s.upgraded {
 			j.cancelledAt = s.now
 		}
 	}

@@ -71,7 +71,8 @@ func TestRulesMatchReferenceModel(t *testing.T) {
 				s.check()
 			}
 		}
-		if done += opsPerRun; seed > 0 {
+		done += opsPerRun
+		if seed > 0 {
 			break
 		}
 	}

@@ -117,7 +117,8 @@ func (s *simulation) rewardUptime() (bool, error) {
 	by, paid := s.key(), int64(0)
 	var e record.UptimeReward
 	for _, k := range s.nodes() {
-		if e.Nodes = append(e.Nodes, id(simKeys[k])); s.acts(by) {
+		e.Nodes = append(e.Nodes, id(simKeys[k]))
+		if s.acts(by) {
 			part := takeUpTo(&s.rebates[k].due, s.fees)
 			s.fees, paid = s.fees-part, paid+part
 			s.give(s.earned, s.payee(s.acct(k)), part)

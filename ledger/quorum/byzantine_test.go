@@ -135,8 +135,8 @@ func TestWrongClock(t *testing.T) {
 	}
 }
 
-// TestLedgerTimeInTheFuture checks that the keepers still commit after all their clocks were a day ahead. Otherwise they
-// could not append the entry that corrects ledger time. A keeper that was down meanwhile must catch up.
+// TestLedgerTimeInTheFuture checks that the keepers still commit after all their clocks were a day ahead. Otherwise
+// they could not append the entry that corrects ledger time. A keeper that was down meanwhile must catch up.
 func TestLedgerTimeInTheFuture(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 3).start()

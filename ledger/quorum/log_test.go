@@ -124,11 +124,13 @@ func TestRepeatedRaftMessagesBackOff(t *testing.T) {
 		time.Sleep(time.Minute / 2)
 		fail(1)
 		log.take()
-		if fail(2); len(log.take()) != 1 {
+		fail(2)
+		if len(log.take()) != 1 {
 			t.Error("one keeper's failure hid another's")
 		}
 		time.Sleep(2 * time.Minute)
-		if fail(1); len(log.take()) != 1 {
+		fail(1)
+		if len(log.take()) != 1 {
 			t.Error("a new outage was not logged at once")
 		}
 	})

@@ -221,7 +221,8 @@ func (m *Member) promoteLoop(ctx context.Context) {
 				if id, removed := m.isRemoved(s); removed {
 					m.evict(ctx, id)
 				} else if s.Suffrage != raft.Voter {
-					if learners = append(learners, s); slices.Contains(known, s) {
+					learners = append(learners, s)
+					if slices.Contains(known, s) {
 						m.promote(ctx, r, s, target)
 					}
 				}
@@ -288,7 +289,8 @@ func (m *Member) Remove(ctx context.Context, id record.NodeID) error {
 	}
 	quorum := m.cfg.current().Value.Quorum
 	if left := len(voters(members(r))) - 1; s.Suffrage == raft.Voter && left < max(1, int(quorum)) {
-		return fmt.Errorf("%w: removing %s would leave %d voters, but a tree head needs %d signatures; add another keeper first",
+		return fmt.Errorf("%w: removing %s would leave %d voters, but a tree head needs %d signatures; "+
+			"add another keeper first",
 			ErrMember, id.Short(), left, quorum)
 	}
 	if s.Suffrage == raft.Voter {

@@ -16,7 +16,8 @@ import (
 // because raft's majority can depend on it until then. The raft instance is nil if it is not running.
 func (m *Member) isPeer(r *raft.Raft, id record.NodeID) bool {
 	mesh := m.cfg.current().Value
-	if _, ok := mesh.Keeper(id); r == nil {
+	_, ok := mesh.Keeper(id)
+	if r == nil {
 		return ok && m.forming.Load()
 	} else if ok {
 		return true

@@ -21,9 +21,9 @@ import (
 // recoveryMarker names the file with which Recover lets a keeper found a cluster with a quorum instead of all keepers.
 const recoveryMarker = "recover"
 
-// Recover prepares a stopped keeper for a new cluster, after a majority of the old one has lost its raft logs. It applies
-// every batch of the keeper's own raft log, since any of them may have been acknowledged, and then calls Retire. Batches
-// that reached only other keepers are lost. Recover can be repeated after a crash.
+// Recover prepares a stopped keeper for a new cluster, after a majority of the old one has lost its raft logs. It
+// applies every batch of the keeper's own raft log, since any of them may have been acknowledged, and then calls
+// Retire. Batches that reached only other keepers are lost. Recover can be repeated after a crash.
 func Recover(dir string, c Config) error {
 	m, err := Open(dir, c)
 	if err != nil {
@@ -75,8 +75,8 @@ func (m *Member) applyRemainingLog() error {
 	return nil
 }
 
-// awaitCluster reports true once raft may start, and false if ctx is cancelled first. A keeper that has only a ledger waits
-// until it has found a cluster or founded one, because raft reads its snapshot only when it starts.
+// awaitCluster reports true once raft may start, and false if ctx is cancelled first. A keeper that has only a ledger
+// waits until it has found a cluster or founded one, because raft reads its snapshot only when it starts.
 func (m *Member) awaitCluster(ctx context.Context) (start bool, _ error) {
 	last, err := m.logs.LastIndex()
 	if err != nil {
@@ -116,8 +116,8 @@ type blankKeeper struct {
 	size uint64
 }
 
-// planCluster returns the cluster that this keeper should found, or no servers if another keeper already has one. An error
-// says what to wait for.
+// planCluster returns the cluster that this keeper should found, or no servers if another keeper already has one. An
+// error says what to wait for.
 func (m *Member) planCluster(ctx context.Context, recovering bool) (cluster raft.Configuration, _ error) {
 	mesh := m.cfg.current().Value
 	var up []blankKeeper
@@ -188,8 +188,8 @@ func (m *Member) compareLedger(ctx context.Context, k record.Member, size uint64
 	return nil
 }
 
-// found makes the ledger the first snapshot of a new cluster. Raft's indexes continue from the ledger's. It does nothing
-// for a cluster without servers.
+// found makes the ledger the first snapshot of a new cluster. Raft's indexes continue from the ledger's. It does
+// nothing for a cluster without servers.
 func (m *Member) found(cluster raft.Configuration) error {
 	if len(cluster.Servers) == 0 {
 		return nil

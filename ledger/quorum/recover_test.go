@@ -66,7 +66,8 @@ func (c *cluster) checkContinues(a *author, earlier tree.Proof) {
 
 func (c *cluster) checkNoLeader(why string) {
 	c.t.Helper()
-	if time.Sleep(20 * time.Second); c.leader() != nil {
+	time.Sleep(20 * time.Second)
+	if c.leader() != nil {
 		c.t.Fatal("a cluster has formed " + why)
 	}
 }
@@ -83,7 +84,8 @@ func TestKeepersFormAClusterFromTheLongestLedger(t *testing.T) {
 					c.checkConverged(43)
 				}
 				for _, s := range c.all {
-					if s.retire(); s != last && s != c.all[0] {
+					s.retire()
+					if s != last && s != c.all[0] {
 						s.loseDisk()
 					}
 				}
@@ -163,7 +165,8 @@ func TestKeeperWithEntriesThatTheNewClusterLacksStaysOut(t *testing.T) {
 		lost.start()
 		c.checkContinues(&author{c: c, key: c.mint, seq: 40, to: 2}, proof)
 		absent.start()
-		if time.Sleep(time.Minute); c.leader().member.Members(t.Context())[2].Votes || absent.ledger.Head().Size != 43 {
+		time.Sleep(time.Minute)
+		if c.leader().member.Members(t.Context())[2].Votes || absent.ledger.Head().Size != 43 {
 			t.Error("the keeper has joined, or has lost its entries")
 		}
 	})

@@ -91,8 +91,9 @@ func openSnapshots(c Config, dir string, head signedHeadFunc) (*snapshotStore, e
 		s.current, s.adopted = l.Line, l.Mark
 		return s, nil
 	}
+	s.current = l.Line
 	// An installation was interrupted, so the ledger is either the new copy or possibly an earlier one.
-	if s.current = l.Line; s.ledger.RaftIndex() >= l.Mark {
+	if s.ledger.RaftIndex() >= l.Mark {
 		s.current = l.Next
 	}
 	return s, s.adoptLedger()

@@ -198,7 +198,8 @@ func (s *store) Set(k, v []byte) error {
 	if err := b.Set(stableKey(k), v, nil); err != nil {
 		return err
 	}
-	if err := s.commit(b); s.failed == nil {
+	err := s.commit(b)
+	if s.failed == nil {
 		return err
 	}
 	return nil

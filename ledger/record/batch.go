@@ -14,7 +14,8 @@ func OpenEntries(raws []Raw, skipCache bool) ([]Signed[Entry], []error) {
 	q := verifyQueue{sigs: make([]signature, 0, 3*len(raws))} // Most entries carry at most three signatures.
 	for i, raw := range raws {
 		l, err := decodeUnverified[unverifiedEntry](raw)
-		if errs[i] = err; err == nil {
+		errs[i] = err
+		if err == nil {
 			q.recordIndex = i
 			out[i] = enqueueEntry(&q, &l)
 		}
@@ -30,7 +31,8 @@ func OpenVouchers(raws []Raw) ([]Signed[Voucher], []error) {
 	sigs := make([]signature, 0, len(raws))
 	for i, raw := range raws {
 		l, err := decodeUnverified[Voucher](bytes.Clone(raw))
-		if errs[i] = err; err == nil {
+		errs[i] = err
+		if err == nil {
 			l.recordIndex = i
 			sigs, out[i] = append(sigs, l.signature), signed(&l, l.value)
 		}

@@ -61,19 +61,19 @@ const (
 	FeatureSnapshots                           // resumes tasks from the current snapshot format
 	FeatureSharing                             // serves the inputs of its leases to other providers
 	FeatureErasure                             // erases the data of a job without retention
-	FeatureDevices                             // gives a task several devices, and has the host functions that address them
-	FeatureExact                               // all of its devices have reproduced the golden vectors of the exact kernels
+	FeatureDevices                             // gives a task several devices, and host functions to address them
+	FeatureExact                               // all its devices have reproduced the exact kernels' golden vectors
 	FeatureTraces                              // traces its runs, and recomputes tasks for a gateway
 	FeatureRent                                // accepts leases with rent, and reports how long their tasks wait
 	FeatureChallenges                          // answers challenges of its speed and memory
 	FeaturePackedKV                            // has the kernels for a KV cache in 16 and 8 bits
 	FeatureKernels6                            // has version 6 of the kernel table
 	FeatureClasses                             // bids with its speed for a job's class of kernels
-	FeatureParts                               // signs and traces responses, and lists its snapshots, so that parts can be checked
-	FeatureDeviceRequests                      // leaves scratch buffers out of snapshots, and streams outputs from the device
+	FeatureParts                               // signs and traces responses, and lists snapshots, for checks of parts
+	FeatureDeviceRequests                      // omits scratch buffers from snapshots; streams outputs from the device
 	FeatureKernels7                            // has version 7 of the kernel table
 	FeatureEvidence                            // commits to its states, and traces the signatures of requests
-	FeatureDigests                             // traces only the digests of a pool's messages, and asks the gateway for them in a recomputation
+	FeatureDigests                             // traces a pool's messages as digests; a recomputation asks the gateway
 )
 
 // AllFeatures holds the features that every provider of this release has.

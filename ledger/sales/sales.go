@@ -77,7 +77,8 @@ func (r *Reader) Add(at record.Millis, e record.Entry) {
 // cancelled reservation becomes a sale of zero duration whose amount is the cancellation fee.
 func (r *Reader) endBooking(e record.BookingEnd, at record.Millis) {
 	b, ok := r.booked[e.Reservation]
-	if delete(r.booked, e.Reservation); !ok {
+	delete(r.booked, e.Reservation)
+	if !ok {
 		return
 	}
 	bill, w := account.BillReservation(b, e.Measured, at), b.Window
@@ -126,7 +127,8 @@ func Total(list []Sale) Sum {
 	for _, s := range list {
 		sum.Paid += s.Paid
 		sum.Busy += max(s.Until-max(s.From, busyTo[s.Node]), 0)
-		if busyTo[s.Node] = max(busyTo[s.Node], s.Until); s.Lost {
+		busyTo[s.Node] = max(busyTo[s.Node], s.Until)
+		if s.Lost {
 			sum.Lost++
 		}
 	}

@@ -21,7 +21,8 @@ func Forks(a, b string, mesh record.Signed[record.Mesh]) ([]record.Evidence, err
 		return nil, err
 	}
 	if first.Size != second.Size || first.Root == second.Root {
-		return nil, fmt.Errorf("%w: a fork needs two tree heads of equal size with different roots; got sizes %d and %d, roots %v and %v",
+		return nil, fmt.Errorf("%w: a fork needs two tree heads of equal size with different roots; "+
+			"got sizes %d and %d, roots %v and %v",
 			ErrHead, first.Size, second.Size, first.Root, second.Root)
 	}
 	if bytes.Compare(first.Root[:], second.Root[:]) > 0 {

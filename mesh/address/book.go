@@ -98,7 +98,8 @@ func normalize(addrs []string, limit int) (list []string) {
 func (b Book) update(id record.NodeID, edit func(*nodeAddrs)) error {
 	pages := b.read()
 	p := pages[id]
-	if edit(&p); b == "" || reflect.DeepEqual(p, pages[id]) {
+	edit(&p)
+	if b == "" || reflect.DeepEqual(p, pages[id]) {
 		return nil
 	}
 	pages[id] = p

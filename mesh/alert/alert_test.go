@@ -189,7 +189,8 @@ func mailServer(t *testing.T, mails chan<- string) string {
 			for reply := "220 hello"; err == nil && c.PrintfLine("%s", reply) == nil; {
 				var line string
 				line, err = c.ReadLine()
-				if reply = "250 ok"; line == "AUTH PLAIN AG1lAHB3" {
+				reply = "250 ok"
+				if line == "AUTH PLAIN AG1lAHB3" {
 					reply = "235 ok"
 				} else if line == "DATA" && c.PrintfLine("354 go on") == nil {
 					mails <- string(must(c.ReadDotBytes()))
@@ -227,7 +228,8 @@ func TestEachChannelReceivesAlertOnce(t *testing.T) {
 	}
 	for i, after := range []time.Duration{0, 0, time.Minute, time.Hour} {
 		err := h.Deliver(t.Context(), start.Time().Add(after), func() error { return nil })
-		if h.expect(0); (err != nil) != (i == 0) || int(calls.Load()) != 1+i/2 || len(mails) != 1 {
+		h.expect(0)
+		if (err != nil) != (i == 0) || int(calls.Load()) != 1+i/2 || len(mails) != 1 {
 			t.Fatalf("round %d: %v, %d calls, %d mails", i, err, calls.Load(), len(mails))
 		}
 	}

@@ -118,7 +118,8 @@ func (w *Webhook) key() ([]byte, error) {
 	}
 	key, err := base64.StdEncoding.DecodeString(strings.TrimPrefix(w.Secret, "whsec_"))
 	if err != nil || len(key) < 24 {
-		return nil, errors.New("webhook: secret: expected at least 24 bytes in base64; generate one with openssl rand -base64 32")
+		return nil, errors.New("webhook: secret: expected at least 24 bytes in base64; " +
+			"generate one with openssl rand -base64 32")
 	}
 	return key, nil
 }
@@ -152,7 +153,8 @@ func (w *Webhook) send(ctx context.Context, a Alert) error {
 	if err != nil {
 		return errors.Unwrap(err) // Unwrapping drops the URL, whose path is often a secret.
 	}
-	if res.Body.Close(); res.StatusCode/100 != 2 {
+	res.Body.Close()
+	if res.StatusCode/100 != 2 {
 		return fmt.Errorf("%s responded with %d %s", req.URL.Host, res.StatusCode, http.StatusText(res.StatusCode))
 	}
 	return nil

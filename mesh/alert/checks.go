@@ -16,7 +16,8 @@ func (w *Watcher) checkFindings(ctx context.Context, m Mesh) error {
 		err := forEachEntry(ctx, m, q, func(row wire.Row, e record.Entry) {
 			c := e.Check
 			refund, _ := moved(row, account.Tenant)
-			switch w.State.NextChecks[i] = row.Index + 1; {
+			w.State.NextChecks[i] = row.Index + 1
+			switch {
 			case c == nil || !c.Result.Rejects():
 			case i == 1 && c.Provider == w.Node && c.Result == record.CheckUnproven:
 				w.raise(CheckFailed, w.Node, row.Time,

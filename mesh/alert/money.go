@@ -64,8 +64,10 @@ func (w *Watcher) checkPayouts(ctx context.Context, m Mesh, node record.NodeID, 
 	w.State.Payouts[node] = p
 	err := forEachEntry(ctx, m, wire.QueryRequest{Node: node, Kind: record.TypeSettle, Since: w.State.Began,
 		From: p.Next}, func(row wire.Row, e record.Entry) {
-		if p.Next = row.Index + 1; e.Settle != nil {
-			if p.Paid += e.Settle.Voucher.Value.Amount; e.Settle.Receipt.Value.End.Paid() {
+		p.Next = row.Index + 1
+		if e.Settle != nil {
+			p.Paid += e.Settle.Voucher.Value.Amount
+			if e.Settle.Receipt.Value.End.Paid() {
 				p.Leases++
 			}
 		}
@@ -87,7 +89,8 @@ func (w *Watcher) checkJobs(ctx context.Context, m Mesh) error {
 	s := &w.State
 	err := forEachEntry(ctx, m, wire.QueryRequest{Account: w.Account, Whole: true, Since: s.Began - lookBack,
 		From: s.Next}, func(row wire.Row, e record.Entry) {
-		switch s.Next = row.Index + 1; {
+		s.Next = row.Index + 1
+		switch {
 		case !row.Pays:
 		case e.Booking != nil:
 			s.Reservations[e.Booking.Node.Ref()] = e.Booking.Node.Value
@@ -179,7 +182,8 @@ func (w *Watcher) spend(at record.Millis, amount record.Amount) {
 	if month := at.Time().Local().Format("2006-01"); month > w.State.Month {
 		w.State.Month, *s = month, spending{}
 	}
-	if s.Budget, s.Spent = w.Config.Budget, s.Spent+amount; at < w.State.Began {
+	s.Budget, s.Spent = w.Config.Budget, s.Spent+amount
+	if at < w.State.Began {
 		return // do not alert on old entries; a crossed threshold is reported at the next payment
 	}
 	if threshold := s.crossedThreshold(); threshold > 0 {

@@ -92,7 +92,8 @@ func (a *Audit) replayRound(signed record.Signed[Record]) {
 	var bids []market.Bid
 	nodes, refs := map[record.NodeID]market.Candidate{}, map[market.Bid]record.Ref{}
 	for _, b := range r.Bids {
-		if f.Bids++; b.Result.Void {
+		f.Bids++
+		if b.Result.Void {
 			f.Void++
 			continue
 		}

@@ -98,7 +98,8 @@ func (j *Journal) Find(ctx context.Context, name string, in record.Window) iter.
 			more := scan(ctx, f, []byte(name), func(r Record, err error) bool {
 				return err == nil && !in.Has(r.Time) || yield(r, err)
 			})
-			if f.Close(); !more {
+			f.Close()
+			if !more {
 				return
 			}
 		}

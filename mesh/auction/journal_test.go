@@ -13,7 +13,8 @@ const noon record.Millis = 1_800_000_000_000
 
 func count(t *testing.T, j *Journal, name string, from record.Millis) (n int) {
 	for _, err := range j.Find(t.Context(), name, record.Window{From: from, Until: 2 * noon}) {
-		if n++; err != nil {
+		n++
+		if err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -74,7 +74,8 @@ func (r *Reviewer) openAppeals(ctx context.Context) (map[record.Ref]record.Milli
 	err := r.judge.entries(ctx, q, func(at record.Millis, e record.Signed[record.Entry]) {
 		open[e.Value.Appeal.Lease] = at
 	})
-	if q.Kind = record.TypeRuling; err == nil && len(open) > 0 {
+	q.Kind = record.TypeRuling
+	if err == nil && len(open) > 0 {
 		err = r.judge.entries(ctx, q, func(_ record.Millis, e record.Signed[record.Entry]) {
 			delete(open, e.Value.Ruling.Lease)
 		})
@@ -111,8 +112,8 @@ func rulingEntry(lease record.Ref, v record.Verdict) record.Entry {
 	}
 }
 
-// evaluate tests the kernel call of a finding. The verdict is zero if this keeper abstains. An accuser that has not shown
-// the call's operands within evidenceTimeout loses.
+// evaluate tests the kernel call of a finding. The verdict is zero if this keeper abstains. An accuser that has not
+// shown the call's operands within evidenceTimeout loses.
 func (r *Reviewer) evaluate(ctx context.Context, lease record.Ref, appealed record.Millis) (record.Verdict, error) {
 	var finding record.Signed[record.Entry]
 	err := r.judge.entries(ctx, wire.QueryRequest{Lease: lease, Kind: record.TypeCheck},

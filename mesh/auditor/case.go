@@ -219,7 +219,8 @@ func (c *Case) countEvents() (n map[transcript.Op]int, err error) {
 		if e, err = from.Next(); errors.Is(err, io.EOF) {
 			return n, nil
 		}
-		if n[e.Op]++; err == nil && e.Op == transcript.End {
+		n[e.Op]++
+		if err == nil && e.Op == transcript.End {
 			err = cbor.Unmarshal(e.Data, &c.ending)
 		}
 	}

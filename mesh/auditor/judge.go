@@ -266,8 +266,8 @@ func (j *Judge) resolve(
 	return j.record(ctx, verdictEntry(lease, v), by, "lease", lease, "verdict", v)
 }
 
-// The record method writes a verdict to the ledger, and logs it with the given attributes. It is not an error if another
-// keeper has already done so.
+// The record method writes a verdict to the ledger, and logs it with the given attributes. It is not an error if
+// another keeper has already done so.
 func (j *Judge) record(ctx context.Context, e record.Entry, by []record.Signed[record.Approval], attrs ...any) error {
 	log := j.cfg.Log.With(attrs...)
 	e.Approvals = by

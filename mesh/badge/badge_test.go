@@ -154,7 +154,8 @@ func TestBadgesAreEarnedAndLost(t *testing.T) {
 func TestOneTenantIsCapped(t *testing.T) {
 	h := newHistory()
 	h.checked(tenant(1), 1000, record.CheckPassed)
-	if h.online(31); h.want(t, record.VerifiedBadge).Tasks != 20 {
+	h.online(31)
+	if h.want(t, record.VerifiedBadge).Tasks != 20 {
 		t.Error("more than 20 tasks count")
 	}
 	for i := range 10 {
@@ -220,7 +221,8 @@ func TestRestoredBookAgrees(t *testing.T) {
 	for seed := range uint64(30) {
 		rng, h := rand.New(rand.NewPCG(seed, 0)), newHistory()
 		for range 40 {
-			switch who := tenant(rng.IntN(5)); rng.IntN(8) {
+			who := tenant(rng.IntN(5))
+			switch rng.IntN(8) {
 			case 0:
 				h.online(rng.IntN(9))
 			case 1:

@@ -206,7 +206,8 @@ func (b *Book) endLease(at record.Millis, s record.Summary) {
 		return
 	}
 	t := b.tally(l, at)
-	if t.Paid += uint64(min(s.Paid, paidCap)); s.End.Paid() {
+	t.Paid += uint64(min(s.Paid, paidCap))
+	if s.End.Paid() {
 		t.Finished += ppm
 	} else {
 		t.Lost += ppm

@@ -86,7 +86,8 @@ func (u *uptime) add(period uint32, minutes uint16) {
 		u.Last++
 		u.Minutes[u.Last%uptimePeriods] = 0
 	}
-	if at := &u.Minutes[period%uptimePeriods]; period+uptimePeriods > u.Last {
+	at := &u.Minutes[period%uptimePeriods]
+	if period+uptimePeriods > u.Last {
 		*at = max(*at, minutes)
 	}
 }

@@ -41,7 +41,8 @@ func (s *Store) entryLocked(ref record.Ref) *entry {
 		return nil
 	}
 	e := &entry{ref: ref, size: int64(c.size), seg: s.log.segment(c.seg), off: c.off, checked: c.checked}
-	if s.blobs[ref] = e; !c.pinned {
+	s.blobs[ref] = e
+	if !c.pinned {
 		s.cold.unpinned--
 		s.cold.unpinnedBytes -= e.cost()
 		e.used, e.elem = s.cold.newest, s.lru.PushBack(e)
@@ -80,12 +81,14 @@ func (s *Store) demoteLocked(e *entry) {
 		return
 	}
 	s.cold.entries.Set(e.ref, coldEntry{e.seg.id, uint32(e.size), e.off, e.elem == nil, e.checked})
-	if delete(s.blobs, e.ref); e.elem == nil {
+	delete(s.blobs, e.ref)
+	if e.elem == nil {
 		return
 	}
 	s.lru.Remove(e.elem)
 	s.cold.unpinnedBytes += e.cost()
-	if s.cold.unpinned++; e.used.After(s.cold.newest) {
+	s.cold.unpinned++
+	if e.used.After(s.cold.newest) {
 		s.cold.newest = e.used
 	}
 }

@@ -44,7 +44,8 @@ func (e *encrypter) Write(p []byte) (n int, err error) {
 		e.buf = slices.Grow(e.buf[:0], len(part))[:len(part)]
 		e.stream.XORKeyStream(e.buf, part)
 		m, err := e.w.Write(e.buf)
-		if n += m; err != nil {
+		n += m
+		if err != nil {
 			return n, err
 		}
 	}

@@ -53,7 +53,8 @@ func (s *Store) closeDownload(d *download) (err error) {
 	w := d.w
 	defer s.downloads.Delete(w.ref)
 	defer w.discard()
-	if d.w, w.written = nil, d.extent; d.missing == 0 {
+	d.w, w.written = nil, d.extent
+	if d.missing == 0 {
 		err = w.publish(w.ref, d.leaves)
 	}
 	return s.diskError(err)

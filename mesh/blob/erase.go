@@ -26,10 +26,12 @@ func (s *Store) Erase(refs ...record.Ref) (bytes int64, err error) {
 	dirs := map[string]bool{}
 	for _, ref := range refs {
 		e, errRemove := s.unindex(ref)
-		if err = errors.Join(err, errRemove); e == nil {
+		err = errors.Join(err, errRemove)
+		if e == nil {
 			continue
 		}
-		if bytes += e.size; e.seg == nil && s.dir != "" {
+		bytes += e.size
+		if e.seg == nil && s.dir != "" {
 			dirs[filepath.Dir(s.largePath(ref))] = true
 		}
 		erased = append(erased, e)

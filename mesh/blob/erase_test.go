@@ -50,7 +50,8 @@ func TestEraseLeavesNoBytesOnDisk(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer s.Close()
-	if wantBlob(t, s, keptRef, kept); s.Has(blob.Sum(small)) || s.Has(largeRef) {
+	wantBlob(t, s, keptRef, kept)
+	if s.Has(blob.Sum(small)) || s.Has(largeRef) {
 		t.Error("an erased blob is back after a restart")
 	}
 }

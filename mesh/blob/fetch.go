@@ -65,7 +65,8 @@ func (s *Store) fetchAny(
 			return err
 		}
 		failed = append(failed, fmt.Errorf("holder %s: %w", holders[i].Short(), err))
-		if i++; errors.Is(err, errHashMismatch) {
+		i++
+		if errors.Is(err, errHashMismatch) {
 			i--
 			holders = slices.Delete(holders, i, i+1) // do not retry a holder that sent corrupt data
 		}

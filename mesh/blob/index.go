@@ -55,7 +55,8 @@ func (s *Store) reserve(n int64) error {
 	}
 	for s.used+n > capacity {
 		if n > capacity || !s.evictLocked(s.used+n-capacity) {
-			return fmt.Errorf("%w: %d bytes are needed, but pinned blobs use %d of %d; raise the store's size or wait for retention to end",
+			return fmt.Errorf("%w: %d bytes are needed, but pinned blobs use %d of %d; "+
+				"raise the store's size or wait for retention to end",
 				ErrFull, n, s.used, capacity)
 		}
 	}
@@ -130,7 +131,8 @@ func (s *Store) pinLocked(ref record.Ref, until record.Millis, seg *segment) {
 		return
 	}
 	e, p := s.entryLocked(ref), pin{until: until}
-	if s.unpinLocked(ref); seg != nil {
+	s.unpinLocked(ref)
+	if seg != nil {
 		seg.live += recHeaderSize
 		p.seg = seg.id
 	}

@@ -67,7 +67,8 @@ func (s *Store) lend(ctx context.Context, secret []byte, src Source, progress fu
 		}
 		s.saveHashes(l, m)
 	}
-	if l.leaves = m.Leaves; secret != nil {
+	l.leaves = m.Leaves
+	if secret != nil {
 		key := ContentKey(secret, m.Plain)
 		l.key = key[:]
 	}
@@ -104,7 +105,8 @@ func (s *Store) hashSource(
 	if err := hash(c, 0); err != nil {
 		return m, err
 	}
-	if m.Plain = root(m.Leaves); secret == nil {
+	m.Plain = root(m.Leaves)
+	if secret == nil {
 		m.Ref = m.Plain
 		progress(src.Size)
 		return m, nil

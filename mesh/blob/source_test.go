@@ -34,7 +34,8 @@ func TestLend(t *testing.T) {
 				t.Fatalf("%d bytes: opened %d times, copied %v: %v", n, opened, here.Has(b.Ref), err)
 			}
 			wantBlob(t, there, b.Ref, want.Bytes())
-			if here.Return(b.Ref); !errors.Is(here.Push(t.Context(), b.Ref, to, nil), blob.ErrMissing) {
+			here.Return(b.Ref)
+			if !errors.Is(here.Push(t.Context(), b.Ref, to, nil), blob.ErrMissing) {
 				t.Error("Push still finds the blob after Return")
 			}
 		}
@@ -70,7 +71,8 @@ func TestReserve(t *testing.T) {
 			t.Errorf("Push = %v", err)
 		}
 	}
-	if l.wg.Wait(); strings.Count(log.String(), "the disk is full") != 1 {
+	l.wg.Wait()
+	if strings.Count(log.String(), "the disk is full") != 1 {
 		t.Errorf("the log says %q", &log)
 	}
 }

@@ -184,7 +184,8 @@ func (w *swarm) runOrigin(ctx context.Context, c *timeoutConn) {
 			err = ctx.Err()
 		} else if err == nil {
 			w.mu.Lock()
-			if w.originTook = time.Since(begin); q.Fresh {
+			w.originTook = time.Since(begin)
+			if q.Fresh {
 				// The peers' rate matters only once the origin has run out of fresh chunks.
 				w.windowFrom, w.delivered = time.Now(), 0
 			}
@@ -193,7 +194,8 @@ func (w *swarm) runOrigin(ctx context.Context, c *timeoutConn) {
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.origins--; !errors.Is(w.originErr, ErrFull) {
+	w.origins--
+	if !errors.Is(w.originErr, ErrFull) {
 		w.originErr = err
 	}
 }
@@ -236,7 +238,8 @@ func (w *swarm) runPeer(ctx context.Context, open Peer, theirs *bitmap) error {
 		}
 		a, err := w.exchange(c, q)
 		w.mu.Lock()
-		if *theirs = a.Have; i != noChunk {
+		*theirs = a.Have
+		if i != noChunk {
 			w.inTransit[i]--
 		}
 		if err == nil && a.Index != noChunk {

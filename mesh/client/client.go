@@ -149,7 +149,8 @@ func (c *Client) Close() error {
 	c.services.close()
 	c.reportAllDeliveries()
 	err := c.endpoint.Close()
-	if e := c.blobs.Close(); err == nil {
+	e := c.blobs.Close()
+	if err == nil {
 		err = e
 	}
 	return err

@@ -84,8 +84,8 @@ func (c *Client) accept(in *inbox, route *wire.Route, request []byte, rep wire.S
 	return rep.Data, nil
 }
 
-// reportDeliveries sends a job's gateways the deliveries that vouch for all its responses so far, if there are new ones.
-// Any of the gateways may settle the job. A report that reaches none is repeated by the next call.
+// reportDeliveries sends a job's gateways the deliveries that vouch for all its responses so far, if there are new
+// ones. Any of the gateways may settle the job. A report that reaches none is repeated by the next call.
 func (c *Client) reportDeliveries(ctx context.Context, job record.Ref, timeout time.Duration) {
 	t := &c.inboxes
 	t.mu.Lock()

@@ -132,7 +132,8 @@ func (c *Client) beginCall(job record.Ref) (call directCall, ok bool) {
 		t.addLocked(job)
 		return call, false
 	}
-	if s.used = time.Now(); s.stop == nil && !t.closed {
+	s.used = time.Now()
+	if s.stop == nil && !t.closed {
 		ctx, stop := context.WithCancel(context.Background())
 		s.stop = stop
 		t.running.Go(func() { c.followRoutes(ctx, job, s) })
@@ -193,7 +194,8 @@ func (t *serviceTable) endCall(call directCall, answered bool, took time.Duratio
 		return
 	}
 	r, us := &s.report, uint32(min(took, time.Hour).Microseconds())
-	if r.Calls++; len(r.Samples) < wire.MaxSamples {
+	r.Calls++
+	if len(r.Samples) < wire.MaxSamples {
 		r.Samples = append(r.Samples, us)
 	} else if i := mathrand.N(r.Calls); i < wire.MaxSamples {
 		r.Samples[i] = us

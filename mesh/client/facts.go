@@ -107,7 +107,8 @@ func (c *Client) Withdrawals(ctx context.Context, from uint64) (all []Withdrawal
 	}
 	states, err := factsOf[account.Withdrawal](ctx, c, wire.FactsRequest{Kind: account.FactWithdrawal}, ids...)
 	for i, s := range states {
-		if all[i].Withdrawal = s; s.Amount == 0 {
+		all[i].Withdrawal = s
+		if s.Amount == 0 {
 			return nil, wire.Refuse(wire.Invalid, "the keepers are too old to report withdrawals; upgrade them")
 		}
 	}

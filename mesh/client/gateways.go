@@ -164,7 +164,8 @@ func (c *Client) chooseGateway(ctx context.Context) error {
 		select {
 		case g := <-results:
 			got[g.index] = &g
-			if c.picker.Report(ids[g.index], g.err == nil); g.err != nil || haveReady {
+			c.picker.Report(ids[g.index], g.err == nil)
+			if g.err != nil || haveReady {
 				continue
 			}
 			wait := preferredWait

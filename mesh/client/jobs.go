@@ -101,7 +101,8 @@ func (c *Client) Cancel(ctx context.Context, job record.Ref) error {
 // have run. If a gateway failed, the next call uses another.
 //
 // From record.LevelBilling, the provider of a checked job signs each response, and Call returns an Unverified error in
-// place of one that differs. The client reports the signatures to the job's gateways, which compare them with the trace.
+// place of one that differs. The client reports the signatures to the job's gateways, which compare them with the
+// trace.
 func (c *Client) Call(ctx context.Context, job record.Ref, data []byte) ([]byte, error) {
 	in, err := c.inboxOf(ctx, job)
 	if err != nil {

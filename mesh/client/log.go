@@ -90,7 +90,9 @@ func (c *Client) Backup(ctx context.Context, id record.NodeID, dir string) (wire
 
 // Archive tells a keeper to move the entries from before a time to a directory on the keeper's machine, and yields its
 // progress. The caller must be the keeper's operator.
-func (c *Client) Archive(ctx context.Context, id record.NodeID, q wire.ArchiveRequest) iter.Seq2[wire.ArchiveReply, error] {
+func (c *Client) Archive(
+	ctx context.Context, id record.NodeID, q wire.ArchiveRequest,
+) iter.Seq2[wire.ArchiveReply, error] {
 	return wire.Stream(ctx, c.endpoint, id, wire.Archive, q)
 }
 

@@ -94,7 +94,8 @@ func (c *Client) connectHedged(ctx context.Context) error {
 		}
 	})
 	err := c.connectGateway(attempt)
-	if cancel(); !hedge.Stop() {
+	cancel()
+	if !hedge.Stop() {
 		<-done
 	} else if err != nil {
 		_ = c.RefreshMembers(ctx) // The gateways failed quickly, and their error is the one to report.

@@ -40,7 +40,8 @@ func (c *Client) Publish(
 			if _, err = up.finish([]record.NodeID{id}); err == nil {
 				_, err = wire.Call(ctx, c.endpoint, id, wire.Publish, wire.PublishRequest{Model: model})
 			}
-			if failed = errors.Join(failed, gatewayError(id, err)); err == nil {
+			failed = errors.Join(failed, gatewayError(id, err))
+			if err == nil {
 				signed = model
 			}
 		}
@@ -93,7 +94,8 @@ func (c *Client) Publications(ctx context.Context) ([]Published, error) {
 	for i, id := range ids {
 		asking.Go(func() { lists[i], errs[i] = collect(wire.Stream(ctx, c.picker, id, wire.Publications, wire.Ack{})) })
 	}
-	if asking.Wait(); len(ids) > 0 && !slices.Contains(errs, nil) {
+	asking.Wait()
+	if len(ids) > 0 && !slices.Contains(errs, nil) {
 		return nil, errs[0]
 	}
 	var all []Published

@@ -81,7 +81,8 @@ func (c *Client) replay(ctx context.Context, job record.Ref) (j replayedJob, _ e
 		if err != nil {
 			return j, err
 		}
-		if j.entries++; j.state.Apply(e.Time, e.Value) != nil {
+		j.entries++
+		if j.state.Apply(e.Time, e.Value) != nil {
 			continue // The entry does not change the job's state. An example is a delegation.
 		}
 		switch {

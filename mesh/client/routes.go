@@ -50,7 +50,8 @@ func (c *Client) followRoutes(ctx context.Context, job record.Ref, s *service) {
 			c.setRoutesLocked(ctx, job, s, wire.RoutesReply{})
 		}
 		t.mu.Unlock()
-		if c.reportDeliveries(ctx, job, reportTimeout); over {
+		c.reportDeliveries(ctx, job, reportTimeout)
+		if over {
 			break
 		}
 		delay.Sleep(ctx, pause)
@@ -171,7 +172,8 @@ func (c *Client) setLink(ctx context.Context, r *route, link *mesh.Link, why str
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	old := r.link
-	if r.link, r.why = nil, why; link != nil {
+	r.link, r.why = nil, why
+	if link != nil {
 		r.link = &activeLink{Link: link}
 	}
 	if old == nil {

@@ -23,7 +23,8 @@ func (c *Client) Sales(
 			if err != nil {
 				return err
 			}
-			if r.Add(e.Time, e.Value); e.Value.Job != nil {
+			r.Add(e.Time, e.Value)
+			if e.Value.Job != nil {
 				jobs[e.Value.Job.Ref()] = e.Value.Job
 			}
 			progress(max(e.Time, since))

@@ -139,7 +139,8 @@ func readPack(dir fs.FS, files []file) (_ []byte, sizes []uint64, _ error) {
 		}
 		pack.Grow(int(x.info.Size()) + bytes.MinRead)
 		n, err := pack.ReadFrom(io.LimitReader(f, packSize+1))
-		if f.Close(); n > packSize {
+		f.Close()
+		if n > packSize {
 			err = fmt.Errorf("%s grew while it was read", x.path)
 		}
 		if err != nil {

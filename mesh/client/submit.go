@@ -225,14 +225,16 @@ func (c *Client) withBlobs(ctx context.Context, r Request, send func(*uploader, 
 	for _, forceCopy := range []bool{false, true} {
 		up := c.uploader(ctx, r.Progress)
 		up.hashOnly = r.hashOnly
-		if up.forceCopy = forceCopy; r.secret != nil {
+		up.forceCopy = forceCopy
+		if r.secret != nil {
 			up.secret = r.secret
 		}
 		var body record.Body
 		if body, err = up.collect(r); err == nil {
 			err = send(up, body)
 		}
-		if c.blobs.Return(up.lent...); !errors.Is(err, blob.ErrChanged) {
+		c.blobs.Return(up.lent...)
+		if !errors.Is(err, blob.ErrChanged) {
 			break
 		}
 	}

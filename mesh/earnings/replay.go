@@ -70,7 +70,8 @@ func (s Seller) Replay(mesh []sales.Sale, p record.Params) (won []sales.Sale) {
 // busyTo and as idle afterwards.
 func (s Seller) adjustPrice(d *policy.Demand, busyTo, now record.Millis) {
 	const step = 10_000 // ms; the longest interval that one Learn call accounts for
-	if d.At = cmp.Or(d.At, now); s.Policy.Price.Ceiling == 0 && !s.Policy.DefaultFloor {
+	d.At = cmp.Or(d.At, now)
+	if s.Policy.Price.Ceiling == 0 && !s.Policy.DefaultFloor {
 		return
 	}
 	for _, w := range s.Policy.Open(d.At, now) {
@@ -97,7 +98,8 @@ func (s Seller) bid(sale sales.Sale, ask record.Amount, p record.Params) (sales.
 	}
 	if sale.Node == s.Node { // in a second-price auction the winner's ask does not affect its price
 		rate := sale.Device.Rate(ask)
-		if sale.Ask = ask; s.Tiered {
+		sale.Ask = ask
+		if s.Tiered {
 			rate = t.Terms.Tier.Markup(rate)
 		}
 		return sale, rate <= sale.Rate

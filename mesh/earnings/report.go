@@ -58,7 +58,8 @@ func Summarize(list []sales.Sale, lines []history.Line, now time.Time, days int)
 		began = min(began, l.At)
 		if d := byDay[local(l.At).Format(time.DateOnly)]; d != nil {
 			d.Use.Add(l.Use)
-			if r.Use.Add(l.Use); l.HandBack != nil {
+			r.Use.Add(l.Use)
+			if l.HandBack != nil {
 				d.HandBacks, r.HandBacks = d.HandBacks+1, append(r.HandBacks, *l.HandBack)
 			}
 		}
@@ -98,11 +99,13 @@ func class(s sales.Sale) string {
 func (r Report) HandBackTimes() (median, longest record.Millis, late int) {
 	var took []record.Millis
 	for _, h := range r.HandBacks {
-		if took = append(took, h.Took); h.Late {
+		took = append(took, h.Took)
+		if h.Late {
 			late++
 		}
 	}
-	if slices.Sort(took); len(took) == 0 {
+	slices.Sort(took)
+	if len(took) == 0 {
 		return 0, 0, 0
 	}
 	return took[len(took)/2], took[len(took)-1], late

@@ -178,7 +178,8 @@ func (g *Gateway) applyToJobLocked(j *job, e follower.Entry, now record.Millis) 
 		j.failure.cause = g.storage.ReadCause(e.Close.Detail)
 	}
 	j.logged.ours = j.logged.ours || j.usesLocked(g.env.ID)
-	if j.onLocked(g.eventOfLocked(j, e)); j.endedLocked() {
+	j.onLocked(g.eventOfLocked(j, e))
+	if j.endedLocked() {
 		j.logged.ended, j.body = e.Time, summary(j.body)
 		j.feed.record(now, wire.JobEvent{
 			Kind: wire.Ended, Reason: j.plan.Closed, Price: j.plan.Spent, Err: j.endErrLocked(),

@@ -157,7 +157,8 @@ func (g *Gateway) acceptEnd(ctx context.Context, a *attempt) attemptState {
 	if a.err = g.settle(ctx, a, preempted, moved); a.err != nil {
 		return failing
 	}
-	switch u := r.Usage; {
+	u := r.Usage
+	switch {
 	case r.End.Paid():
 		kernels := u.Work - min(u.Work, g.env.Params().GuestWork(u.Fuel))
 		g.blameSlowRun(a, wire.Activity{Work: kernels, Busy: u.Kernel})
@@ -203,7 +204,8 @@ func (g *Gateway) endAttempt(ctx context.Context, a *attempt) {
 	g.fleet.Release(market.Task{Job: j.ref, Shard: shard})
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	if delete(j.attempts, shard); ctx.Err() != nil {
+	delete(j.attempts, shard)
+	if ctx.Err() != nil {
 		return
 	}
 	if err != nil && a.abandoned.Err() == nil {

@@ -59,7 +59,8 @@ func (g *Gateway) award(j *job, r *fleet.Round, refused []record.NodeID) error {
 		j.placement.recordedWait = false
 		w.Lease.Epoch, w.Lease.Reserve = j.plan.Epoch, j.plan.Reserve()
 		lease, errSign := record.Sign(g.env.Key, w.Lease)
-		if err = errors.Join(err, errSign); errSign != nil || !j.needsProviderLocked(w.Task) {
+		err = errors.Join(err, errSign)
+		if errSign != nil || !j.needsProviderLocked(w.Task) {
 			g.fleet.Release(w.Task)
 			continue
 		}

@@ -57,7 +57,8 @@ func (j *job) unchecked(now record.Millis) (tasks []verifier.Task, price record.
 			case (s.At + j.signed.Value.Retention).WholeHour() < now:
 				expired = true
 			default:
-				if tasks = append(tasks, j.settledLocked(s)); !s.Drawn {
+				tasks = append(tasks, j.settledLocked(s))
+				if !s.Drawn {
 					price += s.Paid
 				}
 			}

@@ -227,7 +227,8 @@ func BenchmarkCheckpoint(b *testing.B) {
 		}
 		tables.Quotas.PutID(blob)
 		tables.Quotas.PutUint(1)
-		if tables.Quotas.PutUint(1); i%3 == 0 {
+		tables.Quotas.PutUint(1)
+		if i%3 == 0 {
 			tables.Bodies.PutID(blob)
 		}
 	}

@@ -63,7 +63,8 @@ func TestFollowerSeesOtherAuthors(t *testing.T) {
 		c.append(record.Entry{
 			Kind: record.TypeClose, Idem: record.Ref{9}, Close: &record.Close{Job: q.Job.Ref(), Why: record.ByTenant},
 		})
-		if synctest.Wait(); c.gateway.Busy() != 0 {
+		synctest.Wait()
+		if c.gateway.Busy() != 0 {
 			t.Error("the job is still open")
 		}
 	})
@@ -80,7 +81,8 @@ func TestEscrowWithoutBody(t *testing.T) {
 			if _, err := c.gateway.cfg.Author.Append(t.Context(), jobEntry(q.Job)); err != nil {
 				t.Fatal(err)
 			}
-			if time.Sleep(5 * time.Second); again {
+			time.Sleep(5 * time.Second)
+			if again {
 				c.submit(q)
 			}
 			_, last := c.end(q)

@@ -206,8 +206,8 @@ func (g *Gateway) Owner(ctx context.Context, ref record.Ref) (record.NodeID, err
 	return record.NodeID{}, errNoJob()
 }
 
-// ErrLedgerDiverged is returned by Run if the ledger has lost entries, as it does in a restore from a backup. The gateway's
-// state is derived from them, so the caller should start a new gateway.
+// ErrLedgerDiverged is returned by Run if the ledger has lost entries, as it does in a restore from a backup. The
+// gateway's state is derived from them, so the caller should start a new gateway.
 var ErrLedgerDiverged = follower.ErrDiverged
 
 // Run follows the ledger and places tasks until ctx is cancelled, then waits for its goroutines to stop.

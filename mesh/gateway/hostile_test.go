@@ -307,7 +307,8 @@ func (c *testMesh) end(q wire.JobRequest) (kinds []wire.Kind, last wire.JobEvent
 		if err != nil {
 			c.t.Fatalf("after %v: %v", kinds, err)
 		}
-		if kinds, last = append(kinds, e.Kind), e; e.Kind == wire.Settled {
+		kinds, last = append(kinds, e.Kind), e
+		if e.Kind == wire.Settled {
 			last = e
 		}
 	}

@@ -110,7 +110,8 @@ func (v jobView) Unchecked(ctx context.Context, r record.Signed[record.Receipt])
 
 func (v jobView) SetDisputed(ref, lease record.Ref, disputed bool) {
 	v.withJob(ref, func(j *job) {
-		if delete(j.disputed, lease); disputed {
+		delete(j.disputed, lease)
+		if disputed {
 			j.disputed[lease] = true
 		}
 		v.g.scheduleLocked(j)

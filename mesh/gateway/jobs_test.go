@@ -153,7 +153,8 @@ func TestEndedJobCacheIsBounded(t *testing.T) {
 	if n := g.jobsInMemory(); n > maxEnded {
 		t.Errorf("%d jobs in memory after the queries, want at most maxEnded", n)
 	}
-	if g.sweep(g.env.Now() + endedJobTTL + 1000); g.jobsInMemory() != 0 || len(g.jobs.ended) != 0 ||
+	g.sweep(g.env.Now() + endedJobTTL + 1000)
+	if g.jobsInMemory() != 0 || len(g.jobs.ended) != 0 ||
 		g.jobs.endedTasks != 0 {
 		t.Errorf("%d jobs in memory ten minutes later", g.jobsInMemory())
 	}

@@ -36,7 +36,8 @@ func (g *Gateway) pay(a *attempt, e wire.LeaseEvent) {
 	mine := p.last.N
 	p.last.N = max(mine, e.Paid) // the provider may hold vouchers issued before a gateway restart
 	v, more := account.PaymentTerms{Rate: a.Lease.Value.Rate, Reserve: task.Reserve}.Pay(e.Work, a.MaxWork(), p.last)
-	if p.last = v; !more && e.Paid >= mine {
+	p.last = v
+	if !more && e.Paid >= mine {
 		return
 	}
 	signed, err := record.Sign(g.env.Key, v)
@@ -51,7 +52,8 @@ func (g *Gateway) pay(a *attempt, e wire.LeaseEvent) {
 	// if this run is lost, only the work up to its last snapshot should be paid (see paySaved). The later work is
 	// redone by another provider, and would otherwise be paid twice.
 	if more && now-p.posted >= postEvery && a.snapshotLocked() == nil {
-		if p.posted = now; g.env.Level() >= record.LevelBilling {
+		p.posted = now
+		if g.env.Level() >= record.LevelBilling {
 			a.job.tasks[a.Lease.Value.Shard].vouched = v.Amount
 			return
 		}
@@ -80,7 +82,8 @@ func (p *pendingVouchers) take(to record.NodeID) []record.Raw {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	due := p.to[to]
-	if p.to[to] = nil; due == nil {
+	p.to[to] = nil
+	if due == nil {
 		delete(p.to, to)
 	}
 	return due
@@ -117,7 +120,8 @@ func (g *Gateway) updatePaused(a *attempt, paused bool) {
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	task, leased := a.taskLocked()
-	if j.tasks[l.Shard].paused = paused; !paused || !leased {
+	j.tasks[l.Shard].paused = paused
+	if !paused || !leased {
 		return
 	}
 	j.feed.broadcast(g.env.Now(), wire.JobEvent{

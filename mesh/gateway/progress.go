@@ -62,8 +62,9 @@ func isSlow(did wire.Activity, d record.Device) bool {
 	return did.Busy >= uint64(minBusy) && float64(did.Busy) > slowFactor*float64(max(did.Sharing, 1))*expected
 }
 
-// provenBy reports whether another run of the same task shows that the device was slow, and not the module. Only devices
-// that look the same to a module are compared, because it could otherwise give one of them less efficient kernels.
+// provenBy reports whether another run of the same task shows that the device was slow, and not the module. Only
+// devices that look the same to a module are compared, because it could otherwise give one of them less efficient
+// kernels.
 func (s slowRun) provenBy(did wire.Activity, d record.Device) bool {
 	did.Sharing = 1
 	alike := d.Model == s.device.Model && d.Backend == s.device.Backend && d.VRAM == s.device.VRAM &&

@@ -74,7 +74,8 @@ func (g *Gateway) setBody(j *job, body record.Body) {
 
 // setBodyLocked sets a job's body and lets the tenant download the blobs that it references.
 func (g *Gateway) setBodyLocked(j *job, body record.Body) {
-	if j.body = body; j.endedLocked() {
+	j.body = body
+	if j.endedLocked() {
 		j.body = summary(body)
 	}
 	g.storage.GrantInputs(j.signed, body)

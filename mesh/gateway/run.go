@@ -122,7 +122,8 @@ func (g *Gateway) relay(a *attempt, e wire.LeaseEvent) {
 	ev := wire.JobEvent{Shard: l.Shard, Attempt: l.Attempt, Node: a.provider()}
 	j.mu.Lock()
 	defer j.mu.Unlock()
-	if t := &j.tasks[l.Shard]; e.Channel == 0 {
+	t := &j.tasks[l.Shard]
+	if e.Channel == 0 {
 		ev.Kind, ev.Done, ev.Total, ev.Text = wire.Progress, e.Done, e.Total, e.Text
 		t.done, t.total, t.text = e.Done, e.Total, e.Text
 	} else {

@@ -131,7 +131,8 @@ func (r *Recorder) timeHandBackLocked(deadline record.Millis, c policy.DeviceSta
 }
 
 func (r *Recorder) endLineLocked() {
-	if r.line.At = r.seen; r.line != (Line{At: r.seen}) {
+	r.line.At = r.seen
+	if r.line != (Line{At: r.seen}) {
 		r.done = append(r.done, r.line)
 	}
 	r.line = Line{}

@@ -32,7 +32,8 @@ func TestRecorder(t *testing.T) {
 	var sum Line
 	for _, l := range r.Take(true) {
 		sum.Add(l.Use)
-		if sum.Hot, sum.Overdue = sum.Hot+l.Hot, sum.Overdue+l.Overdue; l.HandBack != nil {
+		sum.Hot, sum.Overdue = sum.Hot+l.Hot, sum.Overdue+l.Overdue
+		if l.HandBack != nil {
 			sum.HandBack = l.HandBack
 		}
 	}

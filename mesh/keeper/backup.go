@@ -31,7 +31,9 @@ func (k *Keeper) backup(ctx context.Context, _ wire.Caller, q wire.BackupRequest
 	return wire.HeadReply{Size: h.Size, Root: h.Root, Note: h.Note}, nil
 }
 
-func (k *Keeper) archive(ctx context.Context, _ wire.Caller, q wire.ArchiveRequest, send func(wire.ArchiveReply) error) error {
+func (k *Keeper) archive(
+	ctx context.Context, _ wire.Caller, q wire.ArchiveRequest, send func(wire.ArchiveReply) error,
+) error {
 	if !filepath.IsAbs(q.Dir) {
 		return wire.Refuse(wire.Invalid, "archive: the directory must be an absolute path")
 	}

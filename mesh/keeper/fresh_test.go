@@ -48,7 +48,8 @@ func TestReadsWaitForALeader(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			begin := time.Now()
 			k := &Keeper{ledger: l, cfg: Config{Quorum: election{over: begin.Add(takes)}}}
-			if k.catchUp(t.Context()); time.Since(begin) != want {
+			k.catchUp(t.Context())
+			if time.Since(begin) != want {
 				t.Errorf("an election of %v: read after %v, want %v", takes, time.Since(begin), want)
 			}
 		})

@@ -17,8 +17,8 @@ import (
 // maxBlindRewind is the largest error that a keeper corrects on the word of its own clock. It covers a wrong time zone.
 const maxBlindRewind = 26 * time.Hour
 
-// LedgerAhead returns how far ledger time is in the future, or zero if that is within the tolerance for clocks. The ledger
-// then refuses new jobs and bids as expired.
+// LedgerAhead returns how far ledger time is in the future, or zero if that is within the tolerance for clocks. The
+// ledger then refuses new jobs and bids as expired.
 func (k *Keeper) LedgerAhead(now record.Millis) time.Duration {
 	if ahead := (k.ledger.Time() - now).Duration(); ahead > clock.MaxSkew {
 		return ahead
@@ -94,9 +94,11 @@ func (k *Keeper) ApproveRewind(
 }
 
 // checkJump returns an error unless the log shows that ledger time has jumped into the future. Such a jump leaves a gap
-// around the present that is at least as long as the error. Without one, it is this keeper's clock that has fallen behind.
+// around the present that is at least as long as the error. Without one, it is this keeper's clock that has fallen
+// behind.
 func (k *Keeper) checkJump(ctx context.Context, now record.Millis) error {
-	errBehind := errors.New("the ledger shows no such jump, so this machine's clock is probably wrong; set it and enable NTP")
+	errBehind := errors.New("the ledger shows no such jump, so this machine's clock is probably wrong; " +
+		"set it and enable NTP")
 	if first, err := k.ledger.Entry(0); err != nil || first.Time > now { // This saves reading the whole log.
 		return cmp.Or(err, errBehind)
 	}

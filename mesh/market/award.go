@@ -261,7 +261,8 @@ func (a *auction) winsAt(b rankedBid, n int) record.Amount {
 	}
 	last := a.ranked[n-1]
 	level, below := a.t.highestAsk(b.Device, last.score, b.penalty), a.t.highestAsk(b.Device, last.score, b.penalty+1)
-	if b.score = last.score; level == below || a.order(&b, last) > 0 {
+	b.score = last.score
+	if level == below || a.order(&b, last) > 0 {
 		return below
 	}
 	return level

@@ -140,9 +140,10 @@ func TestDecide(t *testing.T) {
 			for _, n := range tc.want {
 				want = append(want, id(n))
 			}
-			if slices.SortFunc(got, func(a, b record.NodeID) int {
+			slices.SortFunc(got, func(a, b record.NodeID) int {
 				return int(a[0]) - int(b[0])
-			}); !slices.Equal(got, want) || !slices.Equal(rates, tc.rates) {
+			})
+			if !slices.Equal(got, want) || !slices.Equal(rates, tc.rates) {
 				t.Errorf("winners %v at %v, want %v at %v", got, rates, want, tc.rates)
 			}
 			if err == nil && len(res.Awards)+len(res.Unplaced) != tc.k {

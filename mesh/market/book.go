@@ -256,7 +256,8 @@ func (b *Book) Leased(at record.Millis, ref record.Ref, id record.NodeID, t Task
 // Ended ends a lease that was started with Leased, as either lost or completed.
 func (b *Book) Ended(at record.Millis, ref record.Ref, lost bool) {
 	var s record.Settle
-	if s.Receipt.Value.End = record.Exited; lost {
+	s.Receipt.Value.End = record.Exited
+	if lost {
 		s.Receipt.Value.End = record.NodeLost
 	}
 	b.end(at, ref, record.Entry{Kind: record.TypeSettle, Settle: &s})

@@ -8,8 +8,8 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// A node that loses coolDownLosses leases in a row is avoided for firstCoolDown. Each further loss after that time doubles
-// it, up to maxCoolDown, until the node completes a lease. The times are in ms.
+// A node that loses coolDownLosses leases in a row is avoided for firstCoolDown. Each further loss after that time
+// doubles it, up to maxCoolDown, until the node completes a lease. The times are in ms.
 const (
 	coolDownLosses               = 3
 	firstCoolDown  record.Millis = 60_000

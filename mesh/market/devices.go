@@ -120,7 +120,8 @@ func bestPerNode(fits []fit) []fit {
 
 // distance orders sets of reasons by how far they keep a device from starting a task. Zero means that it can start.
 func (s reasonSet) distance() int {
-	switch lasting := s &^ transientReasons; {
+	lasting := s &^ transientReasons
+	switch {
 	case s == 0:
 		return 0
 	case s == 1<<Avoided:

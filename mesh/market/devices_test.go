@@ -133,7 +133,8 @@ func TestOwnTasksSpreadOverDevices(t *testing.T) {
 	}, 0, 0, 0)
 	var got []int
 	for i, s := range w.Claim(now, Holding{Owned: []record.NodeID{id}}, tasks(4)...).Steps {
-		if got = append(got, len(s.Tasks)); !slices.Equal(s.Devices[id], []record.DeviceSet{record.DevicesOf(i)}) {
+		got = append(got, len(s.Tasks))
+		if !slices.Equal(s.Devices[id], []record.DeviceSet{record.DevicesOf(i)}) {
 			t.Errorf("step %d asks devices %v", i, s.Devices[id])
 		}
 	}

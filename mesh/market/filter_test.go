@@ -349,7 +349,8 @@ func applyFlag(t *testing.T, k *Task, flag, value string) {
 	case "--tier":
 		k.Terms.Tier = record.Bronze
 	case "--region":
-		if k.Terms.Needs.Region = value; value[0] == '"' {
+		k.Terms.Needs.Region = value
+		if value[0] == '"' {
 			k.Terms.Needs.Region = "\x1b[2J; rm"
 		}
 	case "--gpu":

@@ -104,7 +104,8 @@ func (x *index) update(now record.Millis, d *device) {
 // has no valid advert or no free slot.
 func (x *index) assign(now record.Millis, d *device) (indexEntry, bool) {
 	n, a := d.node, &d.advert
-	if d.bucket = nil; a.Expires <= now || (&Candidate{Advert: *a, Busy: d.busy}).free() == 0 {
+	d.bucket = nil
+	if a.Expires <= now || (&Candidate{Advert: *a, Busy: d.busy}).free() == 0 {
 		return indexEntry{}, false
 	}
 	c := deviceClass{a.Region, a.Device.Model, a.Device.VRAM}
@@ -201,7 +202,8 @@ func (b *Book) cheapest(now record.Millis, q *queue, most int) []Candidate {
 					!slices.ContainsFunc(fits, func(f Candidate) bool { return f.ID == c.ID }) {
 					seats.add(c.Owner)
 				}
-				if fits = append(fits, c); seats.taken == most {
+				fits = append(fits, c)
+				if seats.taken == most {
 					return fits
 				}
 			}

@@ -83,7 +83,8 @@ func runAuctions(t testing.TB, b *Book) (awards []Award) {
 	for _, s := range b.Next(now) {
 		bids := make([]Bid, 0, len(s.Ask))
 		for _, id := range s.Ask {
-			if c := b.Candidate(now, id); !slices.ContainsFunc(awards, func(a Award) bool { return a.Bid.By == id }) {
+			c := b.Candidate(now, id)
+			if !slices.ContainsFunc(awards, func(a Award) bool { return a.Bid.By == id }) {
 				bids = append(bids, bid(c, c.Advert.Ask))
 				bids[len(bids)-1].Job = s.Tasks[0].Job
 			}
@@ -134,7 +135,8 @@ func TestShortTasksOvertakeUntilLongOnesHaveWaited(t *testing.T) {
 	for waited, first := range map[record.Millis]byte{120_000: 8, day: 7} {
 		b, long, short := NewBook(record.DefaultParams(), 0), task(), task()
 		long.Work, long.Since, short.Job, short.Since = hour, now-waited, record.Ref{8}, now-60_000
-		if b.Enqueue(now, long, short); b.order(now)[0].job[0] != first {
+		b.Enqueue(now, long, short)
+		if b.order(now)[0].job[0] != first {
 			t.Errorf("after %d ms job %d is not first", waited, first)
 		}
 	}
@@ -145,7 +147,8 @@ func TestStartedJobKeepsQueuePosition(t *testing.T) {
 	old, newer := tasks(2), task()
 	old[0].Since, old[1].Since, newer.Job, newer.Since = now-60_000, now-60_000, record.Ref{8}, now-1000
 	w.Enqueue(now, append(old, newer)...)
-	if w.wantOneStep(); w.order(now)[0].job != old[0].Job {
+	w.wantOneStep()
+	if w.order(now)[0].job != old[0].Job {
 		t.Error("the job's second task is queued behind a newer job")
 	}
 }
@@ -160,7 +163,8 @@ func BenchmarkMillionAdverts(b *testing.B) {
 			t := task()
 			t.Terms.Needs = need
 			for b.Loop() {
-				if book.Enqueue(now, t); len(runAuctions(b, book)) != 1 {
+				book.Enqueue(now, t)
+				if len(runAuctions(b, book)) != 1 {
 					b.Fatal("no award")
 				}
 				book.Release(t)

@@ -39,8 +39,8 @@ type Task struct {
 	Attempt uint32
 	Since   record.Millis // when the task began to wait
 	Work    record.Work   // estimated work; zero means DefaultWork
-	// Avoid lists the nodes on which earlier attempts of this task were lost, and those of Book.CoolingDown. Such a node is
-	// chosen only if no other node is eligible.
+	// Avoid lists the nodes on which earlier attempts of this task were lost, and those of Book.CoolingDown. Such a node
+	// is chosen only if no other node is eligible.
 	Avoid []record.NodeID
 	Past  RunHistory // earlier runs of the same module
 	// Requires holds the provider features that this attempt needs in addition to those of Terms.
@@ -186,7 +186,8 @@ func survival(age, span record.Millis) uint64 {
 	lives := survivalByAge[0].lives
 	for i := 1; i < len(survivalByAge) && age > 0; i++ {
 		lo, hi := survivalByAge[i-1], survivalByAge[i]
-		if lives = hi.lives; age < hi.age {
+		lives = hi.lives
+		if age < hi.age {
 			lives = lo.lives + (hi.lives-lo.lives)*uint64(age-lo.age)/uint64(hi.age-lo.age)
 			break
 		}

@@ -17,7 +17,8 @@ func TestTenantsRoundTripsDecide(t *testing.T) {
 		b := NewBook(record.DefaultParams(), 0)
 		for i := range 2 * indexThreshold {
 			a := good(0).Advert
-			if a.Seq = 1; wideID(i) == near {
+			a.Seq = 1
+			if wideID(i) == near {
 				a.Ask += 10_000
 			}
 			if err := b.Advert(now, wideID(i), a); err != nil {

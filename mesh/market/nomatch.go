@@ -74,7 +74,8 @@ func (n *census) add(devices []Candidate, declined bool) {
 	for i := range devices {
 		c := &devices[i]
 		why, score := assess(&n.t, c, n.now, n.p)
-		switch why.add(Declined, declined); why {
+		why.add(Declined, declined)
+		switch why {
 		case 0:
 			n.fits = append(n.fits, fit{c, score})
 		case 1 << Avoided:

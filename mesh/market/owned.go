@@ -24,7 +24,8 @@ func (b *Book) SetOwner(id, owner record.NodeID) {
 		return
 	}
 	b.owned[n.owner] = slices.DeleteFunc(b.owned[n.owner], func(x record.NodeID) bool { return x == id })
-	if n.owner = owner; owner != (record.NodeID{}) && !slices.Contains(b.owned[owner], id) {
+	n.owner = owner
+	if owner != (record.NodeID{}) && !slices.Contains(b.owned[owner], id) {
 		b.owned[owner] = append(b.owned[owner], id)
 	}
 }
@@ -79,7 +80,8 @@ func (b *Book) Claim(now record.Millis, h Holding, tasks ...Task) (c Claim) {
 		for _, t := range s.Tasks {
 			b.holdSlot(&t, x.ID, x.devices(), now+slotHoldTimeout)
 		}
-		if tasks = tasks[len(s.Tasks):]; len(s.Tasks) > 0 {
+		tasks = tasks[len(s.Tasks):]
+		if len(s.Tasks) > 0 {
 			c.Steps = append(c.Steps, s)
 		}
 		if len(tasks) > 0 && shares[i] == int(x.free()) {
@@ -162,7 +164,8 @@ func (b *Book) held(now record.Millis, h Holding, t Task) (list []Candidate, cos
 			continue
 		}
 		for _, c := range t.groups(all, now, b.params) {
-			if list, cost = append(list, c), min(cost, t.device(&c).Rate(c.Advert.Ask)); reserved {
+			list, cost = append(list, c), min(cost, t.device(&c).Rate(c.Advert.Ask))
+			if reserved {
 				cost = 0
 			}
 		}

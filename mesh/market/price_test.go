@@ -78,7 +78,8 @@ func TestHighFloorStillWinsBronzeAtItsAsk(t *testing.T) {
 	}
 	for ask, want := range map[record.Amount]bool{highest: true, highest + 1: false} {
 		c := b.Candidate(now, c.ID)
-		if c.Advert.Ask = ask; CanStart(gold, c, now, b.params) != want {
+		c.Advert.Ask = ask
+		if CanStart(gold, c, now, b.params) != want {
 			t.Errorf("an ask of %v fits gold: %v", ask, !want)
 		}
 	}

@@ -213,7 +213,8 @@ func (b *Book) mustWait(now record.Millis, q *queue, all []Candidate, full bool)
 		case bad == 0 && !full:
 			return false
 		case bad&^(1<<Busy|1<<Stale) == 0:
-			if later = true; full {
+			later = true
+			if full {
 				return true
 			}
 		}
@@ -387,7 +388,8 @@ func (b *Book) Decide(now record.Millis, s Step, bids []Bid, beacon record.Ref) 
 	live, bid := bids, make(map[record.NodeID]bool, len(bids))
 	var late []Loss
 	for _, x := range bids {
-		if bid[x.By] = true; s.void(&x, now) {
+		bid[x.By] = true
+		if s.void(&x, now) {
 			late = append(late, Loss{ID: x.By, Why: OtherOffer})
 		}
 	}

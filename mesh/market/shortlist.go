@@ -43,7 +43,8 @@ func (n *census) shortlist(k int, beacon record.Ref) []record.NodeID {
 func (n *census) withWarm(ask []record.NodeID, k int) []record.NodeID {
 	for i := 0; i < len(n.fits) && k >= 0 && len(n.t.Warm) > 0; i++ {
 		if id := n.fits[i].ID; n.t.Warm[id] > 0 {
-			if k--; !slices.Contains(ask, id) {
+			k--
+			if !slices.Contains(ask, id) {
 				ask = append(ask, id)
 			}
 		}

@@ -23,7 +23,8 @@ type Meter struct {
 // also downtime if a task has been waiting to start for longer than startWithin, even if the node claims to be
 // available.
 func (m *Meter) Pass(span record.Millis, available, waiting bool, startWithin record.Millis) {
-	if m.waited += span; !waiting {
+	m.waited += span
+	if !waiting {
 		m.waited = 0
 	}
 	if !available || startWithin > 0 && m.waited > startWithin {

@@ -139,7 +139,8 @@ func eachSeed[T any](ctx context.Context, e Experiment, load float64, run func(S
 			if err != nil {
 				return err
 			}
-			if results[i], err = run(s); e.Progress != nil {
+			results[i], err = run(s)
+			if e.Progress != nil {
 				mu.Lock()
 				defer mu.Unlock()
 				e.Progress()

@@ -63,7 +63,8 @@ func TestWorkIsConservedAndRunsAreDeterministic(t *testing.T) {
 	s := must(trace.Draw(1000, 12, .9))
 	o, work := must(s.Run(t.Context(), Market)), record.Work(0)
 	for _, x := range o.Sales {
-		if work += x.Work; x.Rate < x.Device.Rate(x.Ask) || x.Rate > record.DefaultParams().Reserve {
+		work += x.Work
+		if x.Rate < x.Device.Rate(x.Ask) || x.Rate > record.DefaultParams().Reserve {
 			t.Fatalf("paid outside ask and ceiling: %+v", x)
 		}
 	}
@@ -111,7 +112,8 @@ const header = "creation_time,scheduled_time,deletion_time,num_gpu\n"
 
 func TestReadJobs(t *testing.T) {
 	jobs, skipped, err := ReadJobs([]byte(bom +
-		"Num_GPU, deletion_time,name,scheduled_time,creation_time\r\n2,170,\"a,b\",110,100\r\n\r\n1,9,c,,5\r\n1, 80.5,d,40,40"))
+		"Num_GPU, deletion_time,name,scheduled_time,creation_time\r\n" +
+		"2,170,\"a,b\",110,100\r\n\r\n1,9,c,,5\r\n1, 80.5,d,40,40"))
 	if want := []Job{{0, 40_500, 1}, {minute, minute, 2}}; err != nil || skipped != 1 ||
 		!reflect.DeepEqual(jobs, want) {
 		t.Errorf("%v, %d skipped, %v", jobs, skipped, err)

@@ -112,7 +112,8 @@ func (w *simulation) run(ctx context.Context, s Scenario, by Scheduler) error {
 				return err
 			}
 		}
-		if w.now = min(w.next(), s.Until+drainTime); len(jobs) > 0 {
+		w.now = min(w.next(), s.Until+drainTime)
+		if len(jobs) > 0 {
 			w.now = min(w.now, jobs[0].At)
 		}
 	}
@@ -185,7 +186,8 @@ func (w *simulation) start(t *task, n *node, rate record.Amount) {
 	binary.BigEndian.PutUint64(n.lease[:], w.leases)
 	takes := staging + market.Span(market.Task{Work: t.remaining},
 		market.Candidate{Advert: record.Advert{Device: n.device}})
-	if w.mix.checkLater(w.now); t.style == service {
+	w.mix.checkLater(w.now)
+	if t.style == service {
 		takes = staging + record.Millis(t.remaining/1e6)
 	}
 	n.sale = sales.Sale{
@@ -218,7 +220,8 @@ func (w *simulation) advance(n *node) {
 	if t.style != service {
 		t.Work = record.Work(max(record.MulDiv(uint64(t.Work), uint64(t.remaining-done), uint64(t.remaining)), 1))
 	}
-	if t.remaining -= done; !cut {
+	t.remaining -= done
+	if !cut {
 		return
 	}
 	if preempted {

@@ -72,7 +72,8 @@ func (t Trace) Draw(seed uint64, nodes int, load float64) (Scenario, error) {
 	length := last
 	if load > 0 {
 		if length = s.timeToOffer(work / load); length >= maxArrivalSpan {
-			return s, fmt.Errorf("%d nodes would need over %d simulated days for these jobs at load %g; use more nodes or fewer jobs",
+			return s, fmt.Errorf("%d nodes would need over %d simulated days for these jobs at load %g; "+
+				"use more nodes or fewer jobs",
 				nodes, maxArrivalSpan/day, load)
 		}
 	}

@@ -83,7 +83,8 @@ func (s Scenario) runTiers(ctx context.Context, gated bool, rotation int) ([]*ta
 		return cmp.Compare(uptime(y), uptime(x))
 	})
 	for i, n := range ranked {
-		if n.tiers = []record.Tier{record.Bronze, record.Silver, record.Gold}; gated {
+		n.tiers = []record.Tier{record.Bronze, record.Silver, record.Gold}
+		if gated {
 			n.tiers = n.tiers[:3-3*i/len(ranked)]
 		}
 	}
@@ -120,7 +121,8 @@ func (s Scenario) compareTiers(ctx context.Context, gated bool) (o tierOutcomes,
 		}
 		for _, t := range same {
 			sum, paid := &o.of[t.Terms.Tier], float64(t.paid)/float64(record.Credit)
-			if sum.preempted += float64(t.preempted); t.style == service {
+			sum.preempted += float64(t.preempted)
+			if t.style == service {
 				sum.services += paid
 			} else {
 				sum.batch += paid
@@ -129,7 +131,8 @@ func (s Scenario) compareTiers(ctx context.Context, gated bool) (o tierOutcomes,
 		}
 	}
 	for tier, all := range waits {
-		if slices.Sort(all); len(all) > 0 {
+		slices.Sort(all)
+		if len(all) > 0 {
 			o.of[tier].p95 = all[len(all)*95/100]
 			o.of[tier].preempted /= float64(len(all))
 		}

@@ -80,7 +80,8 @@ func ReadJobs(text []byte) (jobs []Job, skipped int, err error) {
 			line, _ := r.FieldPos(0)
 			return nil, 0, fmt.Errorf("line %d: %w", line, err)
 		}
-		if rows++; j.Tasks > 0 && j.Takes >= minute/2 && j.Takes <= maxJobDuration {
+		rows++
+		if j.Tasks > 0 && j.Takes >= minute/2 && j.Takes <= maxJobDuration {
 			jobs, tasks = append(jobs, j), tasks+j.Tasks
 		}
 	}

@@ -199,7 +199,8 @@ func (b *cheatingBackend) Launch(_ <-chan struct{}, cmds []kernel.Command) error
 		b.last, b.freed = Call{Run: b.last.Run + 1, b: b}, false
 	}
 	for _, b.last.Command = range cmds {
-		if b.last.Index++; b.last.IsMatmul() {
+		b.last.Index++
+		if b.last.IsMatmul() {
 			b.last.Matmuls++
 		} else if b.last.Op == kernel.Attention || b.last.Op == kernel.AttentionPaged {
 			b.last.Attentions++

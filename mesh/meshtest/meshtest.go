@@ -278,7 +278,8 @@ func (m *Mesh) FundedClient() *client.Client {
 func (m *Mesh) Verify() {
 	m.t.Helper()
 	for _, k := range m.Members() {
-		if k.Stop(); k.Config.Keeper {
+		k.Stop()
+		if k.Config.Keeper {
 			m.verify(k.Config)
 		}
 	}

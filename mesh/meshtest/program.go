@@ -12,8 +12,8 @@ import (
 	"idlemesh/gpu/kernel"
 )
 
-// A Program describes a tiny Wasm module that uses its device. The module copies Data to buffer 1. Each step then submits
-// List and sleeps, and the last step prints the buffer's bytes. The host can snapshot the module between steps.
+// A Program describes a tiny Wasm module that uses its device. The module copies Data to buffer 1. Each step then
+// submits List and sleeps, and the last step prints the buffer's bytes. The host can snapshot the module between steps.
 type Program struct {
 	Data  []float32
 	List  []kernel.Command
@@ -91,7 +91,8 @@ func (a Program) serve() []byte {
 	const receive, answer, alloc, write, read, submit = 0, 1, 2, 3, 4, 5
 	size := 4 * len(a.Data)
 	return slices.Concat(
-		invoke(alloc, longNumber(size)), invoke(write, number(1), longNumber(0), number(textAddr), number(size)), []byte{loop, none},
+		invoke(alloc, longNumber(size)), invoke(write, number(1), longNumber(0), number(textAddr), number(size)),
+		[]byte{loop, none},
 		invoke(receive, number(0), number(textAddr)),
 		invoke(submit, number(textAddr+size), number(len(a.List))),
 		invoke(read, number(1), longNumber(0), number(textAddr), number(size)),

@@ -45,7 +45,8 @@ func TestAuthorizationTable(t *testing.T) {
 					if wire.IsUnknownRPC(err) {
 						break
 					}
-					if served = true; wire.Is(err, wire.Invalid) && strings.HasPrefix(err.Error(), name+": decode") {
+					served = true
+					if wire.Is(err, wire.Invalid) && strings.HasPrefix(err.Error(), name+": decode") {
 						t.Fatalf("the request in everyRPC is malformed: %v", err)
 					}
 					allowed := slices.Contains(table[name], "Anyone") || slices.Contains(table[name], c.role)

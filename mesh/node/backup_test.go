@@ -33,17 +33,20 @@ func TestScheduledBackupsKeepTheNewestEight(t *testing.T) {
 
 		m.Gate.Stop() // A restart does not take an early backup.
 		m.Gate.Start()
-		if time.Sleep(10 * time.Second); names()[7] != before[7] {
+		time.Sleep(10 * time.Second)
+		if names()[7] != before[7] {
 			t.Errorf("backups after a restart: %v", names())
 		}
 
 		must(t, os.Rename(dir, dir+".away"))
 		must(t, os.WriteFile(dir, nil, 0o600))
-		if time.Sleep(2 * time.Minute); len(m.Gate.Problems()) != 1 || m.Gate.Problems()[0].Kind != wire.ProblemBackup {
+		time.Sleep(2 * time.Minute)
+		if len(m.Gate.Problems()) != 1 || m.Gate.Problems()[0].Kind != wire.ProblemBackup {
 			t.Errorf("problems: %v, want a failed backup", m.Gate.Problems())
 		}
 		must(t, os.Remove(dir))
-		if time.Sleep(2 * time.Minute); len(m.Gate.Problems()) > 0 || len(names()) == 0 {
+		time.Sleep(2 * time.Minute)
+		if len(m.Gate.Problems()) > 0 || len(names()) == 0 {
 			t.Errorf("problems %v with the backups %v", m.Gate.Problems(), names())
 		}
 	})
@@ -61,14 +64,17 @@ func TestRunningKeeperArchivesEntriesAndStillProvesThem(t *testing.T) {
 		}
 		time.Sleep(time.Minute)
 		var last wire.ArchiveReply
-		for rep, err := range c.Archive(t.Context(), m.Gate.Key.ID(), wire.ArchiveRequest{Dir: dir, Before: record.At(time.Now())}) {
+		q := wire.ArchiveRequest{Dir: dir, Before: record.At(time.Now())}
+		for rep, err := range c.Archive(t.Context(), m.Gate.Key.ID(), q) {
 			last = orFatal(rep, err)(t)
 		}
-		if orFatal(c.Prove(t.Context(), 3))(t); last.Done != 256 {
+		orFatal(c.Prove(t.Context(), 3))(t)
+		if last.Done != 256 {
 			t.Errorf("archived %d entries, want one bundle", last.Done)
 		}
 		must(t, os.Rename(dir, dir+".away"))
-		if time.Sleep(time.Minute); len(m.Gate.Problems()) != 1 || m.Gate.Health() != nil {
+		time.Sleep(time.Minute)
+		if len(m.Gate.Problems()) != 1 || m.Gate.Health() != nil {
 			t.Errorf("problems without the archive: %v", m.Gate.Problems())
 		}
 		must(t, os.Rename(dir+".away", dir))

@@ -17,7 +17,8 @@ import (
 )
 
 // noop is a module whose _start returns at once.
-var noop = []byte("\x00asm\x01\x00\x00\x00\x01\x04\x01\x60\x00\x00\x03\x02\x01\x00\x07\x0a\x01\x06_start\x00\x00\x0a\x04\x01\x02\x00\x0b")
+var noop = []byte("\x00asm\x01\x00\x00\x00\x01\x04\x01\x60\x00\x00\x03\x02\x01\x00" +
+	"\x07\x0a\x01\x06_start\x00\x00\x0a\x04\x01\x02\x00\x0b")
 
 // BenchmarkSubmit runs one tenant's no-op jobs through the whole path: upload, escrow, auction, lease, worker
 // process, receipt and settlement, with the ledger on disk. It also reports the CPU time per job, excluding the

@@ -160,7 +160,8 @@ func (m *modelMesh) serveBatch() {
 			}
 		}
 	}
-	if must(m.T, m.tenant.Cancel(m.Context(), job)); tokens < 12 {
+	must(m.T, m.tenant.Cancel(m.Context(), job))
+	if tokens < 12 {
 		m.Errorf("the replica wrote %d tokens", tokens)
 	}
 	m.count(job, 1)
@@ -180,12 +181,14 @@ func (m *modelMesh) count(job record.Ref, tasks int) {
 		m.Errorf("%s has %d tasks, and the checks %+v", job.JobID(), tasks, verdicts)
 	}
 	for _, v := range verdicts {
-		if m.checks++; v.Result != record.CheckPassed {
+		m.checks++
+		if v.Result != record.CheckPassed {
 			m.Errorf("%s: %+v", job.JobID(), v)
 		}
 	}
 	for x, err := range m.tenant.Tasks(m.Context(), job) {
-		if must(m.T, err); x.Receipt != nil && x.Receipt.Value.Before != nil {
+		must(m.T, err)
+		if x.Receipt != nil && x.Receipt.Value.Before != nil {
 			m.resumed++
 		}
 	}

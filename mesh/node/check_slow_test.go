@@ -49,8 +49,8 @@ func TestVerifyLocatesOneFlippedBitInAMillionCalls(t *testing.T) {
 	})
 }
 
-// A provider that has passed its probation is only sampled. Once it is caught, its earlier wrong results are refunded too,
-// and it loses its holdback.
+// A provider that has passed its probation is only sampled. Once it is caught, its earlier wrong results are refunded
+// too, and it loses its holdback.
 //
 // Slow: It needs 60 jobs before the provider's results are merely sampled.
 func TestFindingRechecksRetainedResults(t *testing.T) {
@@ -63,7 +63,8 @@ func TestFindingRechecksRetainedResults(t *testing.T) {
 		checked := 0
 		for i := range 60 {
 			_, _, checks := outcomeOf(t, c, submit(t, c, r))
-			if checked += len(checks); i < record.ProbationChecks && len(checks) != 1 {
+			checked += len(checks)
+			if i < record.ProbationChecks && len(checks) != 1 {
 				t.Fatalf("job %d of a newcomer had %d checks", i, len(checks))
 			}
 			time.Sleep(3 * time.Second)

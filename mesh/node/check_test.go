@@ -29,7 +29,8 @@ func checkedMesh(t *testing.T, keepers, gateways int, sellers ...*meshtest.Node)
 // cpuSeller returns a provider that cheats, or an honest one if the cheat is nil. Its floor is low enough for a CPU.
 func cpuSeller(floor record.Amount, cheat meshtest.Cheat) *meshtest.Node {
 	n := seller(0, 0)
-	if n.Config.Policy.Floor = floor * record.Credit / 100; cheat != nil {
+	n.Config.Policy.Floor = floor * record.Credit / 100
+	if cheat != nil {
 		n.Config.Workers.Start = cheat.Start
 	}
 	return n
@@ -47,7 +48,8 @@ func outcomeOf(t *testing.T, c *client.Client, job record.Ref) ([]wire.JobEvent,
 	t.Helper()
 	all, printed := watchToEnd(t, c, job), ""
 	for x, err := range c.Tasks(t.Context(), job) {
-		if must(t, err); x.Receipt != nil {
+		must(t, err)
+		if x.Receipt != nil {
 			printed = stdoutOf(t, c, x.Receipt)
 		}
 	}

@@ -70,8 +70,8 @@ func (n *Node) watchClock(ctx context.Context) error {
 	}
 }
 
-// askTime returns the peers' times as of now, and how many peers run a release that cannot tell theirs. It does not wait
-// for the others once a majority agrees.
+// askTime returns the peers' times as of now, and how many peers run a release that cannot tell theirs. It does not
+// wait for the others once a majority agrees.
 func (n *Node) askTime(ctx context.Context, peers clockPeers) (times []time.Time, outdated int) {
 	var asked sync.WaitGroup
 	defer asked.Wait()
@@ -151,8 +151,9 @@ func (n *Node) checkClock(ctx context.Context) (settled bool) {
 	return ok && problem == nil
 }
 
-// adoptTime chooses between the system clock, the time in use and the time on which the peers agree. It returns a problem
-// if they contradict the system clock. A single untrusted peer counts only if it confirms the time from before a jump.
+// adoptTime chooses between the system clock, the time in use and the time on which the peers agree. It returns a
+// problem if they contradict the system clock. A single untrusted peer counts only if it confirms the time from before
+// a jump.
 func (n *Node) adoptTime(agreed time.Time, peers clockPeers, single bool) *wire.Problem {
 	system, inUse := n.clock.System(), n.clock.Now()
 	ahead := system.Sub(agreed)
@@ -171,7 +172,8 @@ func (n *Node) adoptTime(agreed time.Time, peers clockPeers, single bool) *wire.
 	case inUse.Sub(agreed).Abs() <= clock.MaxSkew:
 	default:
 		// A provider's hours follow its own clock, and the only keeper must not let strangers set ledger time.
-		if n.clock.Set(system); single {
+		n.clock.Set(system)
+		if single {
 			return nil
 		}
 		effect, blocking = "the node cannot trade with them", !n.cfg.Keeper

@@ -50,7 +50,8 @@ func checkFinishes(t *testing.T, c *client.Client, job record.Ref) {
 	}
 }
 
-// TestClockJumpDisturbsNoJob makes one node's clock jump while a job runs. The node must name the fault until it is undone.
+// TestClockJumpDisturbsNoJob makes one node's clock jump while a job runs. The node must name the fault until it is
+// undone.
 func TestClockJumpDisturbsNoJob(t *testing.T) {
 	for _, keepers := range []int{1, 3} {
 		for _, role := range []string{"gateway", "provider"} {
@@ -71,7 +72,8 @@ func TestClockJumpDisturbsNoJob(t *testing.T) {
 							t.Errorf("the node's problem is %q", p)
 						}
 						offset.Store(0)
-						if time.Sleep(5 * time.Second); len(victim.Problems()) > 0 {
+						time.Sleep(5 * time.Second)
+						if len(victim.Problems()) > 0 {
 							t.Errorf("problems remain: %v", victim.Problems())
 						}
 						m.Verify()
@@ -89,7 +91,8 @@ func TestMemberThatStartsWithAWrongClockUsesTheKeepersTime(t *testing.T) {
 		running := submit(t, c, steps(20))
 		time.Sleep(2 * time.Second)
 		withOffset(365*24*time.Hour, m.Gate)
-		if checkFinishes(t, c, running); clockProblem(m.Gate) == "" || m.Gate.Health() != nil {
+		checkFinishes(t, c, running)
+		if clockProblem(m.Gate) == "" || m.Gate.Health() != nil {
 			t.Errorf("problems: %v", m.Gate.Problems())
 		}
 	})
@@ -99,12 +102,14 @@ func TestProviderWithAWrongClockSaysSoAndResumes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := meshtest.New(t, seller(10, 0))
 		offset, c := withOffset(time.Hour, m.Sellers[0]), m.FundedClient()
-		if time.Sleep(5 * time.Second); m.Sellers[0].Health() == nil || !strings.Contains(clockProblem(m.Sellers[0]), "ahead") {
+		time.Sleep(5 * time.Second)
+		if m.Sellers[0].Health() == nil || !strings.Contains(clockProblem(m.Sellers[0]), "ahead") {
 			t.Errorf("problems: %v", m.Sellers[0].Problems())
 		}
 		offset.Store(0)
 		time.Sleep(15 * time.Second)
-		if checkFinishes(t, c, submit(t, c, steps(1))); m.Sellers[0].Health() != nil {
+		checkFinishes(t, c, submit(t, c, steps(1)))
+		if m.Sellers[0].Health() != nil {
 			t.Error(m.Sellers[0].Health())
 		}
 	})
@@ -142,7 +147,8 @@ func TestLedgerTimeIsCorrected(t *testing.T) {
 					orFatal(c.Deposit(t.Context(), c.ID(), 1, "in the future"))(t)
 					offset.Store(0)
 					time.Sleep(30 * time.Second)
-					if checkFinishes(t, c, submit(t, c, steps(1))); len(m.Gate.Problems()) > 0 {
+					checkFinishes(t, c, submit(t, c, steps(1)))
+					if len(m.Gate.Problems()) > 0 {
 						t.Errorf("problems remain: %v", m.Gate.Problems())
 					}
 					m.Verify()
@@ -171,7 +177,8 @@ func TestOnlyKeeperDoesNotRewindAgainstItsProviders(t *testing.T) {
 		c := m.FundedClient()
 		size := orFatal(c.Head(t.Context()))(t).Size
 		withOffset(-5*time.Hour, m.Gate)
-		if time.Sleep(time.Minute); orFatal(c.Head(t.Context()))(t).Size != size || m.Gate.Health() == nil {
+		time.Sleep(time.Minute)
+		if orFatal(c.Head(t.Context()))(t).Size != size || m.Gate.Health() == nil {
 			t.Errorf("the ledger has grown, with the problems %v", m.Gate.Problems())
 		}
 	})
@@ -186,12 +193,14 @@ func TestNodeAcceptsTheTimeAfterASuspend(t *testing.T) {
 		laptop.Cut(true)
 		offset, c := withOffset(-8*time.Hour, laptop), m.FundedClient()
 		offset.Store(0)
-		if time.Sleep(40 * time.Second); !strings.Contains(clockProblem(laptop), "has jumped") {
+		time.Sleep(40 * time.Second)
+		if !strings.Contains(clockProblem(laptop), "has jumped") {
 			t.Errorf("problems: %v", laptop.Problems())
 		}
 		laptop.Cut(false)
 		time.Sleep(15 * time.Second)
-		if checkFinishes(t, c, submit(t, c, steps(1))); len(laptop.Problems()) > 0 {
+		checkFinishes(t, c, submit(t, c, steps(1)))
+		if len(laptop.Problems()) > 0 {
 			t.Errorf("problems remain: %v", laptop.Problems())
 		}
 	})

@@ -177,7 +177,8 @@ func TestDeviceFailureIsNotBilled(t *testing.T) {
 		time.Sleep(80 * time.Second)
 		posted := 0
 		for _, err := range c.Query(t.Context(), wire.QueryRequest{Kind: record.TypeVoucher}) {
-			if posted++; err != nil {
+			posted++
+			if err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -36,7 +36,8 @@ func newPool(t *testing.T, ranks int, delay time.Duration) *runningPool {
 	p.c = p.m.FundedClient()
 	p.m.Filter(func(packet meshtest.Packet) bool {
 		viaGateway := touches(packet, p.m.Gate)
-		if p.all.Add(int64(len(packet.Data))); viaGateway {
+		p.all.Add(int64(len(packet.Data)))
+		if viaGateway {
 			p.gateway.Add(int64(len(packet.Data)))
 		}
 		return viaGateway || !p.partitioned.Load()
@@ -61,7 +62,8 @@ func TestPoolLearnsOfALostNode(t *testing.T) {
 			p.submit(1_000_000)
 			time.Sleep(5 * time.Second)
 			for task, err := range p.c.Tasks(t.Context(), p.job) {
-				if must(t, err); task.Shard == rank {
+				must(t, err)
+				if task.Shard == rank {
 					p.m.Seller(task.Node).Cut(true)
 				}
 			}

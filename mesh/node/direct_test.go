@@ -103,7 +103,8 @@ func TestServiceCallsBypassTheGateway(t *testing.T) {
 		}
 		var all, gateway atomic.Int64
 		s.m.Filter(func(p meshtest.Packet) bool {
-			if all.Add(int64(len(p.Data))); touches(p, s.m.Gate) {
+			all.Add(int64(len(p.Data)))
+			if touches(p, s.m.Gate) {
 				gateway.Add(int64(len(p.Data)))
 			}
 			return true
@@ -117,7 +118,8 @@ func TestServiceCallsBypassTheGateway(t *testing.T) {
 		}
 		// The last report is sent when the client closes.
 		must(t, s.c.Close())
-		if s.c = s.m.Client(s.m.Tenant); s.served() != calls {
+		s.c = s.m.Client(s.m.Tenant)
+		if s.served() != calls {
 			t.Errorf("the job's statistics count %d calls, and the task got %d", s.served(), calls)
 		}
 	})
@@ -152,7 +154,8 @@ func TestRelayYieldsToDirectPath(t *testing.T) {
 			must(t, err)
 			paths = append(paths, fmt.Sprint(p.Node == s.c.ID(), " ", p.Path))
 		}
-		if slices.Sort(paths); !slices.Equal(paths, []string{"false direct", "true relay"}) {
+		slices.Sort(paths)
+		if !slices.Equal(paths, []string{"false direct", "true relay"}) {
 			t.Errorf("the provider's peers are %q", paths)
 		}
 		s.awaitPath("direct")
@@ -334,7 +337,8 @@ func TestPathsNeedARunningLeaseOfTheService(t *testing.T) {
 		for _, q := range []wire.RoutesRequest{
 			{Calls: 1}, {Samples: []uint32{1}}, {Calls: 100, Samples: make([]uint32, wire.MaxSamples+1)},
 		} {
-			if q.Job = s.job; !wire.Is(callError(ctx, e, gate, wire.Routes, q), wire.Invalid) {
+			q.Job = s.job
+			if !wire.Is(callError(ctx, e, gate, wire.Routes, q), wire.Invalid) {
 				t.Errorf("the report %+v was accepted", q)
 			}
 		}

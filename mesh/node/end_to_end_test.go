@@ -146,7 +146,8 @@ func TestOneJob(t *testing.T) {
 		t.Errorf("events %v, want %v", kinds, want)
 	}
 	r := settled.Receipt.Value
-	if r.End != record.Exited || r.Exit != 0 || settled.Price != account.Price(record.LatestLevel, record.Credit/2, r.Usage.Work) {
+	price := account.Price(record.LatestLevel, record.Credit/2, r.Usage.Work)
+	if r.End != record.Exited || r.Exit != 0 || settled.Price != price {
 		t.Errorf("receipt %+v, price %v", r, settled.Price)
 	}
 	m, err := s.Manifest(ctx, r)

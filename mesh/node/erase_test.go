@@ -73,7 +73,8 @@ func TestNoRetentionErasesEveryCopy(t *testing.T) {
 		kept, erased := runToEnd(t, c, false), runToEnd(t, c, true)
 		var before []int
 		for _, n := range holders {
-			if before = append(before, kept.copiesOn(t, n)); erased.copiesOn(t, n) < 4 {
+			before = append(before, kept.copiesOn(t, n))
+			if erased.copiesOn(t, n) < 4 {
 				t.Fatalf("node %s has %d blobs before the erasure", n.Key.ID().Short(), erased.copiesOn(t, n))
 			}
 		}

@@ -32,7 +32,8 @@ func watchToEnd(t *testing.T, c *client.Client, job record.Ref) (all []wire.JobE
 				t.Errorf("invariant available: watch %s: %v, after %+v", job.JobID(), err, all)
 				return all
 			}
-			if all = append(all, e); e.Kind == wire.Ended {
+			all = append(all, e)
+			if e.Kind == wire.Ended {
 				return all
 			}
 		}
@@ -155,7 +156,8 @@ func TestEveryGatewayServesAFinishedJob(t *testing.T) {
 				t.Errorf("the jobs with the label are %q", names)
 			}
 			for task, err := range c.Tasks(t.Context(), job) {
-				if must(t, err); stdoutOf(t, c, task.Receipt) != "done\n" {
+				must(t, err)
+				if stdoutOf(t, c, task.Receipt) != "done\n" {
 					t.Error("wrong output")
 				}
 			}
@@ -221,7 +223,8 @@ func TestGatewayOutlivesTheKeeperThatItFollows(t *testing.T) {
 		for i, keeper := range keepers {
 			time.Sleep(10 * time.Second)
 			orFatal(c.Deposit(t.Context(), c.ID(), record.Credit, fmt.Sprint("deposit ", i)))(t)
-			if keeper.Crash(); i == 0 {
+			keeper.Crash()
+			if i == 0 {
 				m.Gate.Crash()
 			}
 			begin := time.Now()
@@ -250,7 +253,8 @@ func TestConnectChoosesTheNearestLiveGateway(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		for _, g := range slices.Backward(m.Members()[:3]) {
 			c := m.Client(m.Tenant)
-			if must(t, c.Connect(t.Context())); c.Gateway() != g.Key.ID() {
+			must(t, c.Connect(t.Context()))
+			if c.Gateway() != g.Key.ID() {
 				t.Errorf("connected to %s, want %s", c.Gateway().Short(), g.Key.ID().Short())
 			}
 			g.Crash()

@@ -36,7 +36,8 @@ func TestGenerate(t *testing.T) {
 	checkGeneration(t, prompts, wants, file("model", models, "stories260K.bin"), file("tokenizer", models, "tok512.bin"))
 }
 
-// TestGenerateWithRandomWeights needs no data. It compares the job's output with that of the engine outside the sandbox.
+// TestGenerateWithRandomWeights needs no data. It compares the job's output with that of the engine outside the
+// sandbox.
 //
 // Slow: It builds the module generate, and compiles it to machine code.
 func TestGenerateWithRandomWeights(t *testing.T) {
@@ -50,7 +51,8 @@ func TestGenerateWithRandomWeights(t *testing.T) {
 			wants[i] += piece
 			return nil
 		}))(t)
-		if wants[i] += "\n"; tokens < 20 {
+		wants[i] += "\n"
+		if tokens < 20 {
 			t.Fatalf("the model stops after %d tokens, which is too few to compare", tokens)
 		}
 	}

@@ -84,7 +84,8 @@ func runHonestTasks(t *testing.T, rng *rand.Rand, counts map[string]int) {
 		requireHonestPay(t, c, job, tasks, counts)
 	}
 	for n, err := range c.Nodes(t.Context()) {
-		if must(t, err); n.Offer.State == "suspended" {
+		must(t, err)
+		if n.Offer.State == "suspended" {
 			t.Errorf("an honest provider is suspended: %+v", n)
 		}
 	}

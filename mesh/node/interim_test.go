@@ -20,7 +20,8 @@ func interimOf(t *testing.T, c *client.Client, job record.Ref) record.Settle {
 	t.Helper()
 	var all []record.Settle
 	for e, err := range c.Entries(t.Context(), wire.QueryRequest{Job: job, Kind: record.TypeSettle}) {
-		if must(t, err); e.Value.Settle.Receipt.Value.Interim() {
+		must(t, err)
+		if e.Value.Settle.Receipt.Value.Interim() {
 			all = append(all, *e.Value.Settle)
 		}
 	}

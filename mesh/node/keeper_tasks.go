@@ -48,8 +48,8 @@ func (n *Node) startKeeperTasks() {
 	}
 }
 
-// quorumConfirmsClock reports whether the approvals of several keepers are evidence for their time. Clocks that were all
-// reset agree too, but on a time before the mesh existed.
+// quorumConfirmsClock reports whether the approvals of several keepers are evidence for their time. Clocks that were
+// all reset agree too, but on a time before the mesh existed.
 func (n *Node) quorumConfirmsClock() bool {
 	m := n.current()
 	return m.Quorum > 1 && record.At(n.cfg.Now()) >= m.Created
@@ -64,7 +64,8 @@ func (n *Node) correctLedgerTime(ctx context.Context) error {
 			n.tasks.rewind.Store(nil)
 		} else if time.Since(right) >= rewindAfter {
 			err := n.rewind(ctx)
-			if n.tasks.rewind.Store(&err); err == nil {
+			n.tasks.rewind.Store(&err)
+			if err == nil {
 				n.cfg.Log.Warn("ledger time was in the future, and has been set back", "by", humanize.Span(record.Span(ahead)))
 			}
 		}
@@ -105,14 +106,15 @@ func (n *Node) watchArchive(ctx context.Context) error {
 		} else {
 			err = nil // Ledger.Err reports the store's own failures.
 		}
-		if n.tasks.archive.Store(&err); !delay.Sleep(ctx, every) {
+		n.tasks.archive.Store(&err)
+		if !delay.Sleep(ctx, every) {
 			return nil
 		}
 	}
 }
 
-// takeBackups backs the ledger up on schedule until ctx is cancelled. The schedule survives restarts, because it follows
-// from the newest backup.
+// takeBackups backs the ledger up on schedule until ctx is cancelled. The schedule survives restarts, because it
+// follows from the newest backup.
 func (n *Node) takeBackups(ctx context.Context) error {
 	every := cmp.Or(n.cfg.BackupEvery, defaultBackupEvery)
 	for wait := rewindEvery; delay.Sleep(ctx, wait); {
@@ -125,12 +127,14 @@ func (n *Node) takeBackups(ctx context.Context) error {
 		}
 		if wait = last.Add(every).Sub(now); wait <= 0 {
 			err := n.keeper.BackUpTo(ctx, n.cfg.Backups, now)
-			if n.tasks.backup.Store(&err); err == nil {
+			n.tasks.backup.Store(&err)
+			if err == nil {
 				last = now
 			}
 			wait = every
 		}
-		if wait = min(wait, backupRetry); !last.IsZero() {
+		wait = min(wait, backupRetry)
+		if !last.IsZero() {
 			n.tasks.backedUp.Store(last.Unix())
 		}
 	}

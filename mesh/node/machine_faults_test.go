@@ -81,7 +81,8 @@ func TestJobsContinueWhileAMembersDiskIsFull(t *testing.T) {
 				t.Errorf("the node counts as ready: %+v", p)
 			}
 			fresh := m.Client(m.Tenant)
-			if must(t, fresh.Connect(t.Context())); fresh.Gateway() == n.ID() {
+			must(t, fresh.Connect(t.Context()))
+			if fresh.Gateway() == n.ID() {
 				t.Error("a new client chose the full gateway")
 			}
 			n.FillDisk(false)
@@ -101,7 +102,8 @@ func TestJobMovesWhenItsGatewayCannotStoreIt(t *testing.T) {
 		signed := orFatal(c.Prepare(t.Context(), r))(t)
 		repair := breakBlobStore(t, m.Gate)
 		job := orFatal(c.Send(t.Context(), signed))(t).Job
-		if wantDone(t, c, job); !slices.Contains(entriesOf(t, c, job), record.TypeAdopt) {
+		wantDone(t, c, job)
+		if !slices.Contains(entriesOf(t, c, job), record.TypeAdopt) {
 			t.Error("the job stayed on the gateway that could not store it")
 		}
 		wantProblem(t, m.Gate, wire.ProblemIO, m.Gate.Config.Dir)
@@ -238,7 +240,8 @@ func TestSecondMemberWithAKeyRunsNoRole(t *testing.T) {
 		c, keeper := m.FundedClient(), m.Members()[2]
 		running := submit(t, c, steps(15))
 		gatewayTwin, keeperTwin := m.AddTwin(m.Gate), m.AddTwin(keeper)
-		if wantDone(t, c, running); slices.Contains(entriesOf(t, c, running), record.TypeAdopt) {
+		wantDone(t, c, running)
+		if slices.Contains(entriesOf(t, c, running), record.TypeAdopt) {
 			t.Error("the second node disturbed the job")
 		}
 		wantProblem(t, gatewayTwin, wire.ProblemDuplicateKey, m.Gate.Addr().String())

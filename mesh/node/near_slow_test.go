@@ -105,7 +105,8 @@ func TestNearMeReachesProvidersOfOtherGateways(t *testing.T) {
 		time.Sleep(time.Minute) // The second provider disconnects from the first gateway, which is not an uplink.
 		nearest := m.Sellers[1].Key.ID()
 		for n, err := range m.c.Nodes(t.Context()) {
-			if must(t, err); n.ID == nearest && n.RTT != 97 {
+			must(t, err)
+			if n.ID == nearest && n.RTT != 97 {
 				t.Errorf("the gateway's round trip is %d ms, want that of the provider's greeting", n.RTT)
 			}
 		}

@@ -168,7 +168,8 @@ func TestPingsNeedAnIntroduction(t *testing.T) {
 			t.Errorf("the stranger got %d answers, and the tenant %d and %d punch packets", s, n, punches.Load())
 		}
 		orFatal(m.introducePing(t, tenant))(t)
-		if time.Sleep(11 * time.Second); answered(tenant) > 0 {
+		time.Sleep(11 * time.Second)
+		if answered(tenant) > 0 {
 			t.Error("an introduction does not expire")
 		}
 		_, allowed := wire.Call(t.Context(), tenant, provider, wire.AllowPing, wire.AllowPingRequest{Tenant: m.c.ID()})
@@ -200,7 +201,8 @@ func TestPingsAreRateLimited(t *testing.T) {
 				}
 			})
 		}
-		if wg.Wait(); byGateway.Load() < 40 || byProvider.Load() < 20 {
+		wg.Wait()
+		if byGateway.Load() < 40 || byProvider.Load() < 20 {
 			t.Errorf("the gateway refused %d and the provider %d", byGateway.Load(), byProvider.Load())
 		}
 	})
@@ -223,7 +225,8 @@ func TestServePlacesNearItself(t *testing.T) {
 				ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 				defer cancel()
 				job := orFatal(server.Launch(ctx, &catalogue.Entry{Name: "model"}, nil))(t)
-				if job.Stop(); job.Node != m.Sellers[tc.want].Key.ID() {
+				job.Stop()
+				if job.Node != m.Sellers[tc.want].Key.ID() {
 					t.Errorf("the replica is not on provider %d", tc.want)
 				}
 			})

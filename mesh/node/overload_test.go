@@ -73,7 +73,8 @@ func TestGatewayShedsLoadAtTenTimesItsCapacity(t *testing.T) {
 		}
 		time.Sleep(wait / 2)
 		submit(t, l.Heavy, l.Request)
-		if time.Sleep(time.Minute); overloaded() {
+		time.Sleep(time.Minute)
+		if overloaded() {
 			t.Error("the gateway still reports an overload")
 		}
 	})

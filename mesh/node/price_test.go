@@ -31,11 +31,13 @@ func TestAskFollowsDemand(t *testing.T) {
 		follow(t, c, submit(t, c, steps(60)))
 		s.Stop()
 		s.Start()
-		if time.Sleep(3 * time.Second); ask() <= floor {
+		time.Sleep(3 * time.Second)
+		if ask() <= floor {
 			t.Errorf("after a busy minute it asks %v, and its floor is %v", ask(), floor)
 		}
 		follow(t, c, submit(t, c, steps(1)))
-		if time.Sleep(2 * time.Minute); ask() != floor {
+		time.Sleep(2 * time.Minute)
+		if ask() != floor {
 			t.Errorf("after two idle minutes it asks %v", ask())
 		}
 		var r sales.Reader

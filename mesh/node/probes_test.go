@@ -32,7 +32,8 @@ func TestProbesOfLimitsLeaveTheProviderPaidAndUnpunished(t *testing.T) {
 					}
 					for n, err := range c.Nodes(t.Context()) {
 						// A reputation fades with time, which explains a very small loss.
-						if must(t, err); n.Offer.State == "suspended" || n.Q+100 < reliability {
+						must(t, err)
+						if n.Offer.State == "suspended" || n.Q+100 < reliability {
 							t.Fatalf("seed %d: the provider had a reliability of %d, and is now %+v", seed, reliability, n)
 						}
 						reliability = n.Q
@@ -58,7 +59,8 @@ func runProbe(t *testing.T, c *client.Client, seed uint64) (outcomes []string) {
 	})
 	if p.CancelAfter > 0 {
 		for e, err := range c.Watch(t.Context(), job, false) {
-			if must(t, err); e.Kind == wire.Progress {
+			must(t, err)
+			if e.Kind == wire.Progress {
 				break
 			}
 		}
@@ -76,7 +78,8 @@ func runProbe(t *testing.T, c *client.Client, seed uint64) (outcomes []string) {
 		t.Errorf("%s ended as %v: %+v", name, end, all)
 	}
 	for _, v := range orFatal(c.Checks(t.Context(), job))(t).Verdicts {
-		if outcomes = append(outcomes, "check "+v.Result.String()); v.Result.Rejects() || v.Refund > 0 {
+		outcomes = append(outcomes, "check "+v.Result.String())
+		if v.Result.Rejects() || v.Refund > 0 {
 			t.Errorf("%s ended as %v, and its check gave %+v", name, end, v)
 		}
 	}

@@ -93,7 +93,8 @@ func TestTaskPaysTheGreaterOfWorkAndRent(t *testing.T) {
 			if x.rent > 0 {
 				want = slotRent(leased, x.rent)
 			}
-			if total += want; settled.Price != want || want == 0 || used.PaysRent() != (x.rent > 0) {
+			total += want
+			if settled.Price != want || want == 0 || used.PaysRent() != (x.rent > 0) {
 				t.Errorf("%s: paid %v, want %v; usage %+v", x.name, settled.Price, want, used)
 			}
 		}

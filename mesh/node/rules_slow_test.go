@@ -40,7 +40,8 @@ func TestBansStopRunningWork(t *testing.T) {
 		postBan(t, m, c, record.Ban{N: 1, Key: m.Sellers[0].Key.ID()})
 		time.Sleep(10 * time.Second)
 		for x, err := range c.Tasks(t.Context(), job) {
-			if must(t, err); x.Node != m.Sellers[1].Key.ID() || x.State != "running" {
+			must(t, err)
+			if x.Node != m.Sellers[1].Key.ID() || x.State != "running" {
 				t.Errorf("after its provider was banned, the task is %+v", x)
 			}
 		}

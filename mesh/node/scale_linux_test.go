@@ -123,7 +123,8 @@ func fewestListed(b *testing.B, clients []*client.Client) int {
 	for _, c := range clients {
 		n := 0
 		for _, err := range c.Nodes(b.Context()) {
-			if n++; err != nil {
+			n++
+			if err != nil {
 				b.Fatal(err)
 			}
 		}

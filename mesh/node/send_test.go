@@ -85,7 +85,8 @@ func TestInputsThatChange(t *testing.T) {
 			read, during := false, sync.OnceFunc(change)
 			got := sendAndReadBack(t, c,
 				client.Request{Module: noop, Inputs: []client.Input{in}, Progress: func(what string, _, _ int64) {
-					if read = read || what == "read"; what == when {
+					read = read || what == "read"
+					if what == when {
 						during()
 					}
 				}})

@@ -49,7 +49,8 @@ func until(t *testing.T, c *client.Client, job record.Ref, kind wire.Kind) (all 
 		if err != nil {
 			t.Fatalf("after %v: %v", all, err)
 		}
-		if all = append(all, e); e.Kind == kind {
+		all = append(all, e)
+		if e.Kind == kind {
 			return all
 		}
 	}

@@ -230,7 +230,8 @@ func (s *simulation) submit(r client.Request) (job record.Ref, ok bool) {
 func (s *simulation) runJob(r client.Request) {
 	if job, ok := s.submit(r); ok {
 		all := watchToEnd(s.T, s.tenant, job)
-		if s.ended.Store(job, all); first(all, wire.Ended).Reason != record.Finished {
+		s.ended.Store(job, all)
+		if first(all, wire.Ended).Reason != record.Finished {
 			end := first(all, wire.Ended)
 			s.Errorf("invariant finishes: %s ended as %v: %v", job.JobID(), end.Reason, end.Err)
 			s.logEntries(s.tenant, job)
@@ -243,7 +244,8 @@ func (s *simulation) runIdleService() {
 	job, ok := s.submit(client.Request{
 		Module: meshtest.CountingService(0), Service: true, MaxPrice: meshtest.Price, Retries: 100,
 	})
-	if time.Sleep(30 * time.Second); ok && s.retry("cancel", func() error { return s.tenant.Cancel(s.Context(), job) }) {
+	time.Sleep(30 * time.Second)
+	if ok && s.retry("cancel", func() error { return s.tenant.Cancel(s.Context(), job) }) {
 		s.ended.Store(job, watchToEnd(s.T, s.tenant, job))
 	}
 }
@@ -282,7 +284,8 @@ func (s *simulation) checkPayments() {
 	c := s.m.Client(s.m.Tenant)
 	leases, owed, receipts := map[record.Ref]record.Lease{}, map[record.Ref]record.Amount{}, map[account.Task]int{}
 	for e, err := range c.Entries(s.Context(), wire.QueryRequest{}) {
-		switch must(s.T, err); {
+		must(s.T, err)
+		switch {
 		case e.Value.Lease != nil:
 			leases[e.Value.Lease.Ref()] = e.Value.Lease.Value
 		case e.Value.Settle != nil && e.Value.Settle.Receipt.Value.Billed(record.LatestLevel):

@@ -32,7 +32,8 @@ func (s *State) check(at record.Millis, c record.Check) error {
 			s.drawn--
 		}
 		t.Drawn, t.Checked = false, c.Result
-		if s.chargeCheck(t, t.Paid, c.Result); c.Rerun && s.Closed == 0 {
+		s.chargeCheck(t, t.Paid, c.Result)
+		if c.Rerun && s.Closed == 0 {
 			t.Receipt, t.Rejected, t.NotTill, t.Lost = nil, t.Rejected+1, at, append(t.Lost, t.Node)
 			s.setPhase(t, Waiting, at)
 		}
@@ -69,7 +70,8 @@ func (s *State) spendable() record.Amount {
 	var owed record.Amount
 	for i := range s.Tasks {
 		t := &s.Tasks[i]
-		if owed += t.Reserve; t.Drawn {
+		owed += t.Reserve
+		if t.Drawn {
 			owed += t.Paid
 		}
 		for _, x := range t.Interim {

@@ -359,7 +359,8 @@ func runRandomJob(t *testing.T, r *rand.Rand) {
 			l := live[i]
 			live = slices.Delete(live, i, i+1)
 			reserve := l.Lease.Value.Reserve
-			if e = cut(l); r.IntN(3) > 0 {
+			e = cut(l)
+			if r.IntN(3) > 0 {
 				end := record.Exited + record.End(r.IntN(int(record.NodeLost)))
 				e = settle(t, l, end, record.Amount(r.Uint64N(uint64(reserve)+1)), false)
 				e.Settle.Last = s.Last(e.Settle.Receipt)

@@ -380,11 +380,13 @@ func parseDays(words []string) (set [7]bool, err error) {
 			to = from
 		}
 		if from < 0 || to < 0 {
-			return set, fmt.Errorf("invalid days %q: use a day such as mon, a range such as mon-fri, or a list of days and ranges",
+			return set, fmt.Errorf("invalid days %q: use a day such as mon, a range such as mon-fri, "+
+				"or a list of days and ranges",
 				w)
 		}
 		for i := from; ; i = (i + 1) % 7 {
-			if set[i] = true; i == to {
+			set[i] = true
+			if i == to {
 				break
 			}
 		}

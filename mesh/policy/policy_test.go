@@ -159,11 +159,13 @@ func TestOpen(t *testing.T) {
 				"2026-07-02T12:00 2026-07-02T17:00", "2026-07-03T09:00 2026-07-03T17:00",
 				"2026-07-06T09:00 2026-07-06T10:00",
 			}},
-		"over midnight, begun yesterday": {file: `{zone: Europe/Berlin, windows: [{days: mon-thu, from: "18:00", until: "08:00"}]}`,
+		"over midnight, begun yesterday": {
+			file: `{zone: Europe/Berlin, windows: [{days: mon-thu, from: "18:00", until: "08:00"}]}`,
 			from: "2026-07-03T04:00", until: "2026-07-04T04:00", want: []string{"2026-07-03T04:00 2026-07-03T06:00"}},
 		"days that touch are one window": {file: `{windows: [{days: [sat, sun], from: "00:00", until: "24:00"}]}`,
 			from: "2026-07-03T00:00", until: "2026-07-08T00:00", want: []string{"2026-07-04T00:00 2026-07-06T00:00"}},
-		"overlapping windows": {file: `{windows: [{days: sat, from: "08:00", until: "12:00"}, {days: sat, from: "10:00", until: "14:00"}]}`,
+		"overlapping windows": {
+			file: `{windows: [{days: sat, from: "08:00", until: "12:00"}, {days: sat, from: "10:00", until: "14:00"}]}`,
 			from: "2026-07-03T00:00", until: "2026-07-08T00:00", want: []string{"2026-07-04T08:00 2026-07-04T14:00"}},
 		"remainder shorter than min-window": {file: `{min-window: 30m, windows: [{from: "08:00", until: "09:00"}]}`,
 			from: "2026-07-03T08:31", until: "2026-07-04T08:30", want: []string{"2026-07-04T08:00 2026-07-04T08:30"}},
@@ -175,19 +177,24 @@ func TestOpen(t *testing.T) {
 			from: "2026-07-03T07:00", until: "2026-07-03T08:00"},
 
 		// Europe/Berlin: 2026-03-29 02:00 → 03:00 at 01:00 UTC; 2026-10-25 03:00 → 02:00 at 01:00 UTC.
-		"Berlin, the night that is an hour short": {file: `{zone: Europe/Berlin, windows: [{days: sat, from: "22:00", until: "06:00"}]}`,
+		"Berlin, the night that is an hour short": {
+			file: `{zone: Europe/Berlin, windows: [{days: sat, from: "22:00", until: "06:00"}]}`,
 			from: "2026-03-28T12:00", until: "2026-03-30T00:00", want: []string{"2026-03-28T21:00 2026-03-29T04:00"}},
-		"Berlin, the night that is an hour long": {file: `{zone: Europe/Berlin, windows: [{days: sat, from: "22:00", until: "06:00"}]}`,
+		"Berlin, the night that is an hour long": {
+			file: `{zone: Europe/Berlin, windows: [{days: sat, from: "22:00", until: "06:00"}]}`,
 			from: "2026-10-24T12:00", until: "2026-10-26T00:00", want: []string{"2026-10-24T20:00 2026-10-25T05:00"}},
 		"Berlin, from a skipped time": {file: `{zone: Europe/Berlin, windows: [{days: sun, from: "02:30", until: "05:00"}]}`,
 			from: "2026-03-28T12:00", until: "2026-03-30T00:00", want: []string{"2026-03-29T01:00 2026-03-29T03:00"}},
 		"Berlin, until a skipped time": {file: `{zone: Europe/Berlin, windows: [{days: sun, from: "01:00", until: "02:30"}]}`,
 			from: "2026-03-28T12:00", until: "2026-03-30T00:00", want: []string{"2026-03-29T00:00 2026-03-29T01:00"}},
-		"Berlin, a window inside the skipped hour": {file: `{zone: Europe/Berlin, windows: [{days: sun, from: "02:10", until: "02:50"}]}`,
+		"Berlin, a window inside the skipped hour": {
+			file: `{zone: Europe/Berlin, windows: [{days: sun, from: "02:10", until: "02:50"}]}`,
 			from: "2026-03-28T12:00", until: "2026-03-30T00:00"},
-		"Berlin, from the first of two equal times": {file: `{zone: Europe/Berlin, windows: [{days: sun, from: "02:30", until: "05:00"}]}`,
+		"Berlin, from the first of two equal times": {
+			file: `{zone: Europe/Berlin, windows: [{days: sun, from: "02:30", until: "05:00"}]}`,
 			from: "2026-10-24T12:00", until: "2026-10-26T00:00", want: []string{"2026-10-25T00:30 2026-10-25T04:00"}},
-		"Berlin, until the first of two equal times": {file: `{zone: Europe/Berlin, windows: [{days: sun, from: "01:00", until: "02:30"}]}`,
+		"Berlin, until the first of two equal times": {
+			file: `{zone: Europe/Berlin, windows: [{days: sun, from: "01:00", until: "02:30"}]}`,
 			from: "2026-10-24T12:00", until: "2026-10-26T00:00", want: []string{"2026-10-24T23:00 2026-10-25T00:30"}},
 		"Berlin, next spring": {file: `{zone: Europe/Berlin, windows: [{days: sun, from: "02:30", until: "03:30"}]}`,
 			from: "2027-03-27T12:00", until: "2027-03-29T00:00", want: []string{"2027-03-28T01:00 2027-03-28T01:30"}},
@@ -197,9 +204,11 @@ func TestOpen(t *testing.T) {
 			from: "2026-03-07T12:00", until: "2026-03-09T12:00", want: []string{"2026-03-08T01:00 2026-03-08T12:00"}},
 		"New York, autumn": {file: `{zone: America/New_York, windows: [{days: sun, from: "01:30", until: "03:00"}]}`,
 			from: "2026-10-31T12:00", until: "2026-11-02T12:00", want: []string{"2026-11-01T05:30 2026-11-01T08:00"}},
-		"New York, next autumn, until": {file: `{zone: America/New_York, windows: [{days: sun, from: "00:00", until: "01:30"}]}`,
+		"New York, next autumn, until": {
+			file: `{zone: America/New_York, windows: [{days: sun, from: "00:00", until: "01:30"}]}`,
 			from: "2027-11-06T12:00", until: "2027-11-08T12:00", want: []string{"2027-11-07T04:00 2027-11-07T05:30"}},
-		"New York, next spring, left out": {file: `{zone: America/New_York, windows: [{days: sun, from: "02:00", until: "03:00"}]}`,
+		"New York, next spring, left out": {
+			file: `{zone: America/New_York, windows: [{days: sun, from: "02:00", until: "03:00"}]}`,
 			from: "2027-03-13T12:00", until: "2027-03-15T12:00"},
 		"a zone far ahead": {file: `{zone: Pacific/Kiritimati, windows: [{days: mon, from: "00:00", until: "02:00"}]}`,
 			from: "2026-07-04T00:00", until: "2026-07-07T00:00", want: []string{"2026-07-05T10:00 2026-07-05T12:00"}},
@@ -307,7 +316,8 @@ func TestAdmit(t *testing.T) {
 
 func FuzzParse(f *testing.F) {
 	f.Add([]byte(Template))
-	f.Add([]byte("windows: [{days: [mon, fri-sun], from: \"18:00\", until: \"08:00\"}]\nzone: Europe/Berlin\nfloor: 0.1\n"))
+	f.Add([]byte("windows: [{days: [mon, fri-sun], from: \"18:00\", until: \"08:00\"}]\n" +
+		"zone: Europe/Berlin\nfloor: 0.1\n"))
 	f.Add([]byte("a: &a [*a]"))
 	f.Add([]byte("windows: [{days: {}, from: [], until: ~}]"))
 	f.Fuzz(func(t *testing.T, b []byte) {
@@ -330,7 +340,8 @@ func FuzzParse(f *testing.F) {
 }
 
 func ExampleParse() {
-	p, err := Parse([]byte(`{floor: 0.20, zone: Europe/Berlin, windows: [{days: mon-fri, from: "18:00", until: "08:00"}]}`))
+	file := `{floor: 0.20, zone: Europe/Berlin, windows: [{days: mon-fri, from: "18:00", until: "08:00"}]}`
+	p, err := Parse([]byte(file))
 	if err != nil {
 		fmt.Println(err)
 		return

@@ -85,7 +85,8 @@ func (p Policy) Learn(d *Demand, s SensorReading, busy uint32) {
 	} else {
 		d.Idle = min(d.Idle+record.Millis(step), maxIdle)
 	}
-	if now := int64(s.Watts) * 1000; busy > 0 && s.Watts > 0 {
+	now := int64(s.Watts) * 1000
+	if busy > 0 && s.Watts > 0 {
 		d.Milliwatts = (cmp.Or(d.Milliwatts, now)*(120_000-step) + now*step) / 120_000
 	}
 }

@@ -185,7 +185,8 @@ func (a *advertiser) sendAdverts(ctx context.Context, g *gatewayLink, all []reco
 		if !wire.IsUnknownRPC(err) {
 			return reply, err
 		}
-		if q.More = nil; !g.outdated {
+		q.More = nil
+		if !g.outdated {
 			g.outdated = true
 			a.cfg.Log.Warn("the gateway runs an older release, and hires only the first device",
 				"gateway", g.gateway.Short())

@@ -131,7 +131,8 @@ func (p *Provider) signBids(
 		b.Expires = p.now() + ttl
 		s, e := record.Sign(p.cfg.Key, b.Bid)
 		p.mu.Lock()
-		if delete(p.slots.active, b.allotment); e == nil {
+		delete(p.slots.active, b.allotment)
+		if e == nil {
 			b.rules = rep.Rules
 			p.slots.reserved[s.Ref()] = slotReservation{*b.allotment, q.Job, gateway, b.Expires}
 			rep.Bids = append(rep.Bids, s)

@@ -159,7 +159,8 @@ func (p *Provider) runChallenge(ctx context.Context, d *device, r *challengeRun)
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	d.interrupt, d.challenges.running = nil, nil
-	if delete(p.slots.active, &r.memory); p.slots.advertisedFull {
+	delete(p.slots.active, &r.memory)
+	if p.slots.advertisedFull {
 		p.advertiser.advertiseSoon()
 	}
 }

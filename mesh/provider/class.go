@@ -24,7 +24,8 @@ func (all classRecords) add(tenant record.NodeID, class record.Class, u sandbox.
 	}
 	within := min(kernel.Reference{FLOPS: p.FLOPS, Bandwidth: p.Bandwidth}.Picoseconds(cost)/1000, u.Work)
 	outside := uint64(all[tenant]) + u.Work - within
-	if delete(all, tenant); outside <= within {
+	delete(all, tenant)
+	if outside <= within {
 		return
 	}
 	for id := range all {

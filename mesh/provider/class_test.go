@@ -20,7 +20,8 @@ func TestTenantLosesTheRateOfAClassThatItsKernelsAreNotIn(t *testing.T) {
 		{record.MemoryBound, training, false}, {record.MemoryBound, sandbox.Usage{}, false},
 		{record.MemoryBound, decoding, true}, {record.ComputeBound, decoding, false},
 	} {
-		if all.add(tenant, step.class, step.used, record.DefaultParams()); (all[tenant] == 0) != step.trusted {
+		all.add(tenant, step.class, step.used, record.DefaultParams())
+		if (all[tenant] == 0) != step.trusted {
 			t.Errorf("after run %d the record is %v", i, all[tenant])
 		}
 	}

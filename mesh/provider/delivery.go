@@ -14,8 +14,8 @@ type response struct {
 	delivery record.Delivery // valid once data has received the response
 }
 
-// newRequest returns a request to the lease's task, and its response. If the job has record.FeatureParts, every response
-// extends the lease's chain of deliveries, whether or not its caller asks for the signature.
+// newRequest returns a request to the lease's task, and its response. If the job has record.FeatureParts, every
+// response extends the lease's chain of deliveries, whether or not its caller asks for the signature.
 func (l *lease) newRequest(data, signature []byte) (sandbox.Request, *response) {
 	r := &response{data: make(chan []byte, 1)}
 	q := sandbox.Request{Body: data, Answer: r.data}

@@ -155,7 +155,8 @@ func (p *Provider) openDevices(ctx context.Context) error {
 	for i, d := range p.devices {
 		wg.Go(func() { errs[i] = p.openDevice(ctx, d) })
 	}
-	if wg.Wait(); ctx.Err() != nil {
+	wg.Wait()
+	if ctx.Err() != nil {
 		return nil // cancelled during start-up
 	}
 	if !slices.Contains(errs, nil) {
@@ -238,7 +239,8 @@ func (p *Provider) listDevices(
 	p.mu.Lock()
 	now := p.now()
 	for i, use := range p.usageLocked(now) {
-		if d := p.devices[i]; p.runCtx != nil {
+		d := p.devices[i]
+		if p.runCtx != nil {
 			all = append(all, wire.Device{Name: d.Name, UUID: d.UUID, Offer: p.offerLocked(d, now),
 				FreeVRAM: d.freeVRAM(use, workerKey{}), Checked: d.health.checked, Faults: d.health.faults,
 				Exact: d.health.exact})

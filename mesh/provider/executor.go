@@ -100,7 +100,8 @@ func (ex *executor) execute(ctx context.Context, l *lease, q wire.StartRequest) 
 	r := ex.receipt(l, run, body, res)
 	r.Outputs = blob.Sum(sealed)
 	r.Relaxed = isRelaxed(res) && (l.job.Value.HasEvidence() || ex.meshLevel(life, l) >= record.LevelDevices)
-	if r.Usage = run.billedUsage(res, body, interrupted); interrupted != nil {
+	r.Usage = run.billedUsage(res, body, interrupted)
+	if interrupted != nil {
 		r.End = record.NodeLost
 	}
 	r.Started, r.Phases = begin, record.Phases{Stage: staged - begin, Run: ran - staged}

@@ -36,7 +36,8 @@ func (g *fakeGPU) serve(c *frame.Conn) {
 	c.Send(frame.TypeHello, 0, frame.Hello{Device: info, VRAM: 8 << 30, Driver: true})
 	for _, err := c.Receive(); err == nil; _, err = c.Receive() {
 		end := frame.Measured{End: true, Free: g.free.Load()}
-		if g.checks.Add(1); g.broken.Load() {
+		g.checks.Add(1)
+		if g.broken.Load() {
 			end.Err = "error 999"
 		}
 		c.Send(frame.TypeMeasured, 0, end)

@@ -30,7 +30,8 @@ func (p *Provider) paysOnlyReceipts() bool {
 // interruption returns why a run was cancelled, other than by its tenant, and whether it gets an interim receipt.
 func (ex *executor) interruption(ctx context.Context, l *lease) (interim bool, why error) {
 	_, closed := ex.host.lifetime()
-	if why = cancelReason(ctx); ctx.Err() == nil && !closed { // The run has saved a snapshot and stopped by itself.
+	why = cancelReason(ctx)
+	if ctx.Err() == nil && !closed { // The run has saved a snapshot and stopped by itself.
 		why = errPreempted
 	}
 	l.mu.Lock()

@@ -40,7 +40,9 @@ const (
 func (r *run) Stopping() <-chan struct{} { return r.l.last.requested }
 
 // finishStep handles the FinishStep RPC.
-func (s *leaseServer) finishStep(ctx context.Context, c wire.Caller, q wire.LeaseQuery) (rep wire.FinishReply, _ error) {
+func (s *leaseServer) finishStep(
+	ctx context.Context, c wire.Caller, q wire.LeaseQuery,
+) (rep wire.FinishReply, _ error) {
 	l, err := s.leaseToStop(ctx, c, q.Lease)
 	if err != nil || !l.savable.Load() {
 		return rep, err

@@ -148,7 +148,8 @@ func (p *Provider) beginLocked(
 	life := p.runCtx
 	p.runs.Go(func() {
 		p.runLease(ctx, l, do)
-		if cancel(nil); l.result.end != nil && p.paysOnlyReceipts() {
+		cancel(nil)
+		if l.result.end != nil && p.paysOnlyReceipts() {
 			p.payments.awaitSettlement(life, l)
 		}
 	})
@@ -240,7 +241,8 @@ func (p *Provider) runLease(ctx context.Context, l *lease, do func(context.Conte
 	}
 	delete(p.slots.active, &l.allotment)
 	for _, d := range p.devices.in(l.devices) {
-		if d.running--; err == nil && !d.health.suspect && d.health.checked > 0 { // The task was as good as a check.
+		d.running--
+		if err == nil && !d.health.suspect && d.health.checked > 0 { // The task was as good as a check.
 			d.health.due = p.now() + checkEvery
 		}
 	}

@@ -80,7 +80,9 @@ func (t *leaseTable) dropOldMetricsLocked() {
 	}
 }
 
-func (s *leaseServer) leaseMetrics(_ context.Context, c wire.Caller, q wire.LeaseQuery) (rep wire.MetricsReply, _ error) {
+func (s *leaseServer) leaseMetrics(
+	_ context.Context, c wire.Caller, q wire.LeaseQuery,
+) (rep wire.MetricsReply, _ error) {
 	l := s.leases.find(q.Lease)
 	if l == nil {
 		return rep, wire.Refuse(wire.NotFound, "metrics: this node has no such lease")

@@ -49,7 +49,8 @@ func (p *Provider) monitor(ctx context.Context, d *device) {
 		p.mu.Lock()
 		s = d.policy.Attribute(s)
 		d.sensors.add(s.Device)
-		if d.reading = s; s.Available > 0 {
+		d.reading = s
+		if s.Available > 0 {
 			d.available = max(s.Available-min(s.Available, d.context), 1)
 		}
 		if err == nil {

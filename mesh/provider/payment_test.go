@@ -58,7 +58,8 @@ func (c *paymentFixture) pay(by identity.Key, v record.Voucher) error {
 	if err != nil {
 		c.Fatal(err)
 	}
-	_, err = c.p.payments.handleVouchers(context.Background(), wire.Caller{}, wire.PayRequest{Vouchers: []record.Raw{s.Raw()}})
+	q := wire.PayRequest{Vouchers: []record.Raw{s.Raw()}}
+	_, err = c.p.payments.handleVouchers(context.Background(), wire.Caller{}, q)
 	return err
 }
 
@@ -96,7 +97,8 @@ func TestUnpaidRunPauses(t *testing.T) {
 	if c.ended != nil {
 		t.Errorf("ended: %v", c.ended)
 	}
-	if c.run(maxStall/1000 + 1); c.ended != errUnpaidWork {
+	c.run(maxStall/1000 + 1)
+	if c.ended != errUnpaidWork {
 		t.Errorf("ended: %v", c.ended)
 	}
 }

@@ -120,7 +120,8 @@ func TestEndedLeasesExpire(t *testing.T) {
 		left  int
 	}{{9 * time.Minute, 2}, {2 * time.Minute, 1}, {23 * time.Hour, 1}, {time.Hour, 0}} {
 		now = now.Add(step.after)
-		if p.leases.expire(p.now()); len(p.leases.all) != step.left {
+		p.leases.expire(p.now())
+		if len(p.leases.all) != step.left {
 			t.Errorf("%v later, %d leases are kept, want %d", step.after, len(p.leases.all), step.left)
 		}
 	}

@@ -33,7 +33,9 @@ type recomputer struct {
 }
 
 // recompute handles the Recompute RPC. The run takes a slot like a task, and ends when the owner reclaims the device.
-func (r *recomputer) recompute(ctx context.Context, c wire.Caller, q wire.RecomputeRequest) (got wire.Recomputed, _ error) {
+func (r *recomputer) recompute(
+	ctx context.Context, c wire.Caller, q wire.RecomputeRequest,
+) (got wire.Recomputed, _ error) {
 	run := check.Run{Job: q.Job, Shard: q.Lease.Value.Shard, Probe: q.Probe}
 	plain, err := r.opener.Open(q.Task, wire.SealRecomputation)
 	if err == nil {
@@ -63,7 +65,8 @@ func (r *recomputer) recompute(ctx context.Context, c wire.Caller, q wire.Recomp
 			err = r.cfg.Blobs.Fetch(ctx, b.Ref, int64(b.Size), nil, c.ID)
 		}
 	}
-	if r.host.yieldChallenges(a.devices); err == nil {
+	r.host.yieldChallenges(a.devices)
+	if err == nil {
 		err = admitWorkload(r.cfg.Blobs, r.host.workloadRules(), run.Body)
 	}
 	var opening record.Blob
@@ -118,7 +121,8 @@ func (p *Provider) holdForRecompute(
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		delete(p.slots.recomputing, d.allotment)
-		if delete(p.slots.active, d.allotment); p.slots.advertisedFull {
+		delete(p.slots.active, d.allotment)
+		if p.slots.advertisedFull {
 			p.advertiser.advertiseSoon()
 		}
 	}

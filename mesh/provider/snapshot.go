@@ -51,7 +51,8 @@ func (o *snapshotOutput) Close() error {
 	err := o.output.Close()
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if o.noRoom = nil; errors.Is(err, blob.ErrFull) {
+	o.noRoom = nil
+	if errors.Is(err, blob.ErrFull) {
 		o.noRoom, err = err, nil
 	}
 	return err
@@ -85,10 +86,12 @@ func (r *run) save(e sandbox.Event) {
 	}
 	if r.noRoom != nil {
 		r.unsaved = "the node has no room for its snapshot"
-		r.ex.cfg.Log.Warn("a snapshot is discarded; free some disk space", "job", r.l.signed.Value.Job.JobID(), "err", r.noRoom)
+		r.ex.cfg.Log.Warn("a snapshot is discarded; free some disk space",
+			"job", r.l.signed.Value.Job.JobID(), "err", r.noRoom)
 		return
 	}
-	if r.unsaved = ""; r.latest == nil && r.l.job.Value.Replicated() {
+	r.unsaved = ""
+	if r.latest == nil && r.l.job.Value.Replicated() {
 		gateway := r.l.currentSupervisor()
 		r.resender.Go(func() { r.resendAfterTakeover(gateway) })
 	}
@@ -96,7 +99,8 @@ func (r *run) save(e sandbox.Event) {
 		r.superseded = append(r.superseded, r.latest.Blob.Ref)
 	}
 	r.latest, r.unsent = &record.Snapshot{Blob: r.written, Used: r.ex.usageWithRent(r.l, *e.Used)}, true
-	if r.listSnapshotLocked(*r.latest); !r.sending {
+	r.listSnapshotLocked(*r.latest)
+	if !r.sending {
 		r.sending, r.sendingSince = true, time.Now()
 		r.senders.Go(r.send)
 	}

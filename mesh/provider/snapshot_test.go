@@ -23,7 +23,8 @@ func TestSnapshotWithoutRoomDoesNotFailTheRun(t *testing.T) {
 	if err != nil || w.Close() != nil {
 		t.Fatalf("writing the snapshot has failed: %v", err)
 	}
-	if r.save(sandbox.Event{Kind: sandbox.Saved, Used: &sandbox.Usage{}}); r.latest != nil || r.unsaved == "" {
+	r.save(sandbox.Event{Kind: sandbox.Saved, Used: &sandbox.Usage{}})
+	if r.latest != nil || r.unsaved == "" {
 		t.Errorf("the run has the snapshot %v and the reason %q, want only a reason", r.latest, r.unsaved)
 	}
 }

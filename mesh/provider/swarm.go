@@ -108,7 +108,8 @@ func (s *peerSet) fetch(ctx context.Context, b record.Blob, gateway record.NodeI
 		})
 		err := store.Fetch(alone, b.Ref, int64(b.Size), nil, gateway)
 		cancel()
-		if watch.Wait(); err == nil || len(s.list()) == 0 {
+		watch.Wait()
+		if err == nil || len(s.list()) == 0 {
 			return err
 		}
 	}

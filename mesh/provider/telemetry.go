@@ -22,7 +22,8 @@ func (t *sensorTotals) add(s *policy.DeviceSensors) {
 	if s == nil {
 		return
 	}
-	if t.samples++; s.Throttled {
+	t.samples++
+	if s.Throttled {
 		t.throttled++
 	}
 	if s.Utilization != policy.Unknown {

@@ -181,7 +181,8 @@ func (s *Stream) deliver(n uint32, chunk []byte) error {
 	if n < s.nextChunk || s.chunks[n] != nil {
 		return errFrame
 	}
-	if s.chunks[n] = chunk; n == s.nextChunk {
+	s.chunks[n] = chunk
+	if n == s.nextChunk {
 		s.changed.Broadcast()
 	}
 	for s.err == nil && n >= s.nextChunk && (!s.dialled || n-s.nextChunk >= readAhead) {

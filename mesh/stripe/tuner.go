@@ -43,7 +43,8 @@ func (t *tuner) next(rate float64) int {
 			t.endTrials(false)
 		}
 	default:
-		if t.trial, t.baseline = 1, rate; t.down {
+		t.trial, t.baseline = 1, rate
+		if t.down {
 			t.trial = -1
 		}
 		t.step += t.trial
@@ -115,7 +116,8 @@ func (s *Stream) runExtraLane(wanted context.Context, open func(context.Context)
 	if c, err := open(s.readable); err == nil {
 		l = s.add(c)
 	}
-	if s.endReading(nil); l != nil {
+	s.endReading(nil)
+	if l != nil {
 		defer context.AfterFunc(wanted, l.retire)()
 		s.run(l)
 	}

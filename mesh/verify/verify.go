@@ -35,7 +35,8 @@ func Drawn(beacon, receipt record.Ref, rate uint32) bool {
 // SpotEvery is how many confirmations by providers there are for each one that the gateway repeats.
 const SpotEvery = 10
 
-// negligible is added to a provider's collateral in CheckRate, so that tasks that cost next to nothing are only sampled.
+// negligible is added to a provider's collateral in CheckRate, so that tasks that cost next to nothing are only
+// sampled.
 const negligible = record.Credit / 1000
 
 // CheckRate returns the share of a provider's tasks that are recomputed, in ppm. The arguments are the number of checks
@@ -69,9 +70,9 @@ func UnfinedRate(passed uint32) uint32 {
 	return unfinedRate
 }
 
-// ExcuseRate returns the least share of tasks that are recomputed if a wrong result could not be fined, in ppm, whatever
-// the provider's history. An honest node is rarely short of memory, so all such tasks are checked. Gateways no longer
-// take another release as an excuse.
+// ExcuseRate returns the least share of tasks that are recomputed if a wrong result could not be fined, in ppm,
+// whatever the provider's history. An honest node is rarely short of memory, so all such tasks are checked. Gateways no
+// longer take another release as an excuse.
 func ExcuseRate(constrained, otherRelease bool) uint32 {
 	switch {
 	case constrained:

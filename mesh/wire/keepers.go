@@ -80,7 +80,8 @@ func AskStream[Q, R any](ctx context.Context, k *Keepers, v RPC[Q, R], q Q) iter
 				streamGuarded(ctx, k.picker, stalled[0], v, q)(yield)
 				return
 			}
-			if begun = true; !yield(r, err) {
+			begun = true
+			if !yield(r, err) {
 				return
 			}
 		}
@@ -102,7 +103,8 @@ func askOne[Q, R any](
 			timer.Stop()
 		}
 		for r, err := range Stream(ctx, k.picker.Opener, id, v, q) {
-			if timer.Stop(); err == nil {
+			timer.Stop()
+			if err == nil {
 				k.last.Store(&id)
 			} else if errors.Is(context.Cause(ctx), stall) {
 				err = stall

@@ -59,7 +59,8 @@ func PickerOf(o Opener) *Picker {
 func (p *Picker) Report(id record.NodeID, up bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if h := p.healthLocked(id); up {
+	h := p.healthLocked(id)
+	if up {
 		h.replied, h.failed = time.Now(), time.Time{}
 	} else {
 		h.failed = time.Now()
@@ -130,7 +131,8 @@ func (p *Picker) probe(ctx context.Context, id record.NodeID, timeout time.Durat
 		return true // The guarded call has ended, so the probe says nothing about the node.
 	}
 	up := !IsUnreachable(err) && short.Err() == nil
-	if p.Report(id, up); up {
+	p.Report(id, up)
+	if up {
 		p.ReportRTT(id, time.Since(begin))
 	}
 	return up
@@ -180,7 +182,8 @@ func (p *Picker) guard(
 		cancel(unreachable(fmt.Sprintf("node %s does not respond", id.Short())))
 	})
 	return ctx, func() {
-		if cancel(nil); !timer.Stop() {
+		cancel(nil)
+		if !timer.Stop() {
 			<-done
 		}
 	}
@@ -282,7 +285,8 @@ func streamAny[R any](
 				if err != nil {
 					return err
 				}
-				if begun = true; !yield(r, nil) {
+				begun = true
+				if !yield(r, nil) {
 					break
 				}
 			}

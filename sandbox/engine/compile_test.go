@@ -15,7 +15,8 @@ type smallModuleHost struct{ sandbox.Host }
 func (smallModuleHost) Open(string) (io.ReaderAt, error) { return bytes.NewReader(small), nil }
 
 // small is a module with three empty functions, enough to use several compiler threads.
-var small = []byte("\x00asm\x01\x00\x00\x00\x01\x04\x01\x60\x00\x00\x03\x04\x03\x00\x00\x00\x07\x0a\x01\x06_start\x00\x00\x0a\x0a\x03\x02\x00\x0b\x02\x00\x0b\x02\x00\x0b")
+var small = []byte("\x00asm\x01\x00\x00\x00\x01\x04\x01\x60\x00\x00\x03\x04\x03\x00\x00\x00" +
+	"\x07\x0a\x01\x06_start\x00\x00\x0a\x0a\x03\x02\x00\x0b\x02\x00\x0b\x02\x00\x0b")
 
 // TestCompileStopped checks that a cancelled compilation is reported as Cancelled, not as BadModule.
 func TestCompileStopped(t *testing.T) {

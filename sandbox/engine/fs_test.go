@@ -236,7 +236,8 @@ func empty(t *testing.T, f *fileSystem, path string) {
 		t.Fatal(errno)
 	}
 	for _, name := range n.names() {
-		if p := path + "/" + name; n.children[name].isDir() {
+		p := path + "/" + name
+		if n.children[name].isDir() {
 			empty(t, f, p)
 			errno = f.Rmdir(p)
 		} else {

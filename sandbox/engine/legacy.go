@@ -82,7 +82,8 @@ func (l *legacy) descriptors(ctx context.Context, g api.Module) (all []snapshot.
 		case *openDir:
 			// A directory cannot be snapshotted while the guest is listing it, because wazero holds some of its
 			// entries in a private buffer.
-			if n = o.node; o.begun {
+			n = o.node
+			if o.begun {
 				return nil, nil, errLater
 			}
 			all = append(all, snapshot.Open{FD: fd, Inode: n.ino, Path: o.path})

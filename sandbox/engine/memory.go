@@ -49,7 +49,8 @@ func (m *memory) Reallocate(size uint64) []byte {
 	case b == nil && !m.begun:
 		panic(initialError{size, m.limit})
 	case b == nil:
-		if m.failedSize = size; size <= m.limit && m.refused != nil {
+		m.failedSize = size
+		if size <= m.limit && m.refused != nil {
 			m.refused()
 		}
 	default:

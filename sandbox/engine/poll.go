@@ -130,7 +130,8 @@ func (r *run) until(clock uint32, timeout uint64, flags uint16) (uint64, errno) 
 // stdout and stderr only for writing.
 func (f *fileSystem) readiness(fd uint32, ev *event) {
 	d, e := f.descriptor(fd, rightPoll)
-	if ev.errno = e; e != 0 {
+	ev.errno = e
+	if e != 0 {
 		return
 	}
 	switch o, isFile := d.open.(*openFile); {

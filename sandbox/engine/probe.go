@@ -37,8 +37,11 @@ func (t *tracer) submitProbed(cmds []kernel.Command) (ev kernel.Event, err error
 		submit(i)
 		if call := first + uint64(i); call == p.Open {
 			err = errors.Join(err, t.open(&cmds[i], func() error { submit(i + 1); return err }))
-		} else if submit(i + 1); err == nil {
-			err = t.digest(call)
+		} else {
+			submit(i + 1)
+			if err == nil {
+				err = t.digest(call)
+			}
 		}
 		if err != nil {
 			t.r.abort(err)
@@ -47,7 +50,8 @@ func (t *tracer) submitProbed(cmds []kernel.Command) (ev kernel.Event, err error
 			return 0, errStopped
 		}
 	}
-	if submit(len(cmds)); len(cmds) == 0 {
+	submit(len(cmds))
+	if len(cmds) == 0 {
 		return device.Submit(cmds)
 	}
 	if err == nil {
@@ -201,8 +205,11 @@ func (r *run) loadOpening() (salt [32]byte, c kernel.Command, err error) {
 	for i, o := range operandsOf(&c) {
 		if j := firstAlias(&cmds[0], i); j < i {
 			o.Buffer, o.Offset = operandsOf(&c)[j].Buffer, 0
-		} else if o.Offset = 0; sizes[i] > 0 && err == nil {
-			o.Buffer, err = r.gpu.device.Alloc(sizes[i])
+		} else {
+			o.Offset = 0
+			if sizes[i] > 0 && err == nil {
+				o.Buffer, err = r.gpu.device.Alloc(sizes[i])
+			}
 		}
 		for off := uint64(0); off < sizes[i] && err == nil; off += copyChunk {
 			p := buf[:min(copyChunk, sizes[i]-off)]

@@ -240,7 +240,8 @@ func (r *run) prepare() (m *module, err error) {
 	if m, err = r.eng.mods.get(r.life.ctx, r.spec.Module, r.rawHost); err != nil {
 		return nil, err
 	}
-	if r.task.save = r.saver(m); r.tracer != nil {
+	r.task.save = r.saver(m)
+	if r.tracer != nil {
 		r.tracer.committed.Stepped = m.steps
 	}
 	if r.recorder == nil {

@@ -147,7 +147,8 @@ func (t *tracer) flush() {
 	if err == nil {
 		_, err = t.out.Write(t.buf)
 	}
-	if t.buf = t.buf[:0]; err != nil {
+	t.buf = t.buf[:0]
+	if err != nil {
 		t.r.constrained = true
 		t.r.abort(err)
 	}
@@ -261,7 +262,8 @@ func (t *tracer) finish(res *sandbox.Result) {
 	s.Cut = s.Cut || res.End == sandbox.Cancelled || res.End == sandbox.TimedOut || t.r.shortage.ended
 	s.Constrained = s.Constrained || t.r.isConstrained()
 	res.Comparison = t.comparison
-	if res.Trace, res.Ran = &s, t.r.ran(); t.again != nil && t.again.Probe.Last() > 0 {
+	res.Trace, res.Ran = &s, t.r.ran()
+	if t.again != nil && t.again.Probe.Last() > 0 {
 		res.Answer = &t.answer
 	}
 }

@@ -43,7 +43,8 @@ const (
 	markDensity     = 10_000
 )
 
-// mark is the step between two calls of the module's step function. A recomputation ends at the first mark that differs.
+// mark is the step between two calls of the module's step function. A recomputation ends at the first mark that
+// differs.
 func (t *tracer) mark() {
 	if !t.hasParts() {
 		return

@@ -24,8 +24,8 @@ func largestRoundingError(cmds []kernel.Command) (largest float32) {
 	return largest
 }
 
-// submitPerturbed runs a command list of a control run, and perturbs the result of each command. As in submitProbed, the
-// guest cannot tell that the list was split.
+// submitPerturbed runs a command list of a control run, and perturbs the result of each command. As in submitProbed,
+// the guest cannot tell that the list was split.
 func (t *tracer) submitPerturbed(cmds []kernel.Command) (ev kernel.Event, err error) {
 	device := t.r.gpu.device
 	if len(cmds) == 0 || !isValid(device, cmds) {

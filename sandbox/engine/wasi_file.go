@@ -52,7 +52,8 @@ func (c call) transfer(result int, move func([]byte) (int, esys.Errno)) errno {
 		if e != 0 && total == 0 {
 			return e
 		}
-		if total += uint32(n); uint32(n) < size {
+		total += uint32(n)
+		if uint32(n) < size {
 			break
 		}
 	}

@@ -67,7 +67,8 @@ func (c *PartialCheck) random() uint64 {
 	return z ^ z>>31
 }
 
-// Exchanges calls yield with each request that the task received and the response that it sent, until yield returns false.
+// Exchanges calls yield with each request that the task received and the response that it sent, until yield returns
+// false.
 func (*PartialCheck) Exchanges(yield func(request, response []byte) bool) error {
 	f, err := os.Open(ClaimedExchanges)
 	if err != nil {
@@ -99,7 +100,8 @@ func readMessage(r io.Reader) ([]byte, error) {
 
 // Report counts an examined part. The counts so far decide the check if the run reaches its time limit.
 func (c *PartialCheck) Report(right bool) {
-	if c.checked++; !right {
+	c.checked++
+	if !right {
 		c.wrong++
 	}
 	Metric(CheckedMetric, float64(c.checked))

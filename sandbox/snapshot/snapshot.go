@@ -3,8 +3,8 @@
 // device buffers.
 //
 // A snapshot consists of a magic string, a length-prefixed CBOR State and the bulk contents that the State lists, in
-// that order. All-zero pages take no space. Snapshots are untrusted: a Reader bounds what it allocates, and the code that
-// restores a run validates the rest. Readers and Writers are not safe for concurrent use.
+// that order. All-zero pages take no space. Snapshots are untrusted: a Reader bounds what it allocates, and the code
+// that restores a run validates the rest. Readers and Writers are not safe for concurrent use.
 package snapshot
 
 import (

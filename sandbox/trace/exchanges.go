@@ -27,7 +27,8 @@ func Exchanges(events io.Reader) iter.Seq2[Exchange, error] {
 			case e.Kind == Request:
 				x.Request, unanswered = e.Data, true
 			case e.Kind == Response && unanswered:
-				if x.Response, x.Step = e.Data, e.Step; !yield(x, nil) {
+				x.Response, x.Step = e.Data, e.Step
+				if !yield(x, nil) {
 					return
 				}
 				x.First, unanswered = false, false

@@ -26,7 +26,8 @@ func TestFloatsAreComparedByReadSize(t *testing.T) {
 		for step := range uint64(1000) {
 			c.AddRead(step, encode[float32](5), encode[float32](5))
 		}
-		if c.AddRead(1000, tc.weights, encode[float32](1, 2)); c.Excess(nil) <= 1 != tc.within {
+		c.AddRead(1000, tc.weights, encode[float32](1, 2))
+		if c.Excess(nil) <= 1 != tc.within {
 			t.Errorf("%s: the excess is %v", name, c.Excess(nil))
 		}
 	}

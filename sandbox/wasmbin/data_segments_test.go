@@ -87,7 +87,8 @@ func memoryOf(t *testing.T, wasm []byte) ([]byte, error) {
 	ctx := t.Context()
 	rt := wazero.NewRuntimeWithConfig(ctx, wazero.NewRuntimeConfigInterpreter())
 	defer rt.Close(ctx)
-	if _, err := rt.NewHostModuleBuilder(HostModule).NewFunctionBuilder().WithFunc(func(uint32) {}).Export(HostRefuel).Instantiate(ctx); err != nil {
+	host := rt.NewHostModuleBuilder(HostModule).NewFunctionBuilder().WithFunc(func(uint32) {}).Export(HostRefuel)
+	if _, err := host.Instantiate(ctx); err != nil {
 		t.Fatal(err)
 	}
 	m, err := rt.Instantiate(ctx, wasm)

@@ -26,7 +26,8 @@ func TestFuelDocument(t *testing.T) {
 		t.Fatal(err)
 	}
 	if !bytes.Equal(have, want) {
-		t.Errorf("%s is out of date: run go test ./sandbox/wasmbin -run TestFuelDocument -update; a change of cost needs a new Version",
+		t.Errorf("%s is out of date: run go test ./sandbox/wasmbin -run TestFuelDocument -update; "+
+			"a change of cost needs a new Version",
 			fuelFile)
 	}
 }
@@ -120,7 +121,8 @@ func fuelDocument() []byte {
 			fmt.Fprintf(&b, "| %d | %s |\n", fuel, strings.Join(runs(l), ", "))
 		}
 	}
-	b.WriteString("\nThe numbers are hexadecimal opcodes. `fc:` is the prefix of bulk operations and `fd:` that of vector instructions.\n")
+	b.WriteString("\nThe numbers are hexadecimal opcodes. " +
+		"`fc:` is the prefix of bulk operations and `fd:` that of vector instructions.\n")
 	fmt.Fprintf(&b, fuelSizes, 1<<bytesShift, bulkChunk, 1<<entriesShift, growWeight, pageWeight,
 		MaxPages, frameSlots, MaxDepth,
 		GlobalPrefix, Start, Fuel, Depth, HostModule, HostRefuel)

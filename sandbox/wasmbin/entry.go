@@ -24,14 +24,16 @@ func (e *entry) note(export string, t *signature) {
 func (e entry) check(b []byte) error {
 	switch {
 	case e.start != nil && e.start.params+e.start.results > 0:
-		return fmt.Errorf("%w: the module's _start function takes or returns values, which WASI preview 1 does not allow", ErrEntry)
+		return fmt.Errorf("%w: the module's _start function takes or returns values, "+
+			"which WASI preview 1 does not allow", ErrEntry)
 	case e.start != nil:
 		return nil
 	case e.step == nil:
 		return fmt.Errorf("%w: the module exports neither _start nor step: build it as a command, or export a step function",
 			ErrEntry)
 	case e.step.params != 0 || e.step.results != 1 || b[e.step.resultsAt] != 0x7f:
-		return fmt.Errorf("%w: the module's step function must take no parameters and return an i32 that is non-zero while work remains",
+		return fmt.Errorf("%w: the module's step function must take no parameters "+
+			"and return an i32 that is non-zero while work remains",
 			ErrEntry)
 	}
 	return nil

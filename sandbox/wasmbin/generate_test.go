@@ -69,7 +69,8 @@ func (g *generator) module() []byte {
 // statement appends a statement to function f. It has no net effect on the stack.
 func (g *generator) statement(f int) {
 	g.size--
-	switch t := g.typ(); g.IntN(13) {
+	t := g.typ()
+	switch g.IntN(13) {
 	case 0, 1, 2:
 		g.value(t, f, 4)
 		g.op(0x21, g.local(t))

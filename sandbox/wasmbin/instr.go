@@ -113,7 +113,8 @@ func (s *scan) constant(in *instr, lanes uint8) {
 	case skip8:
 		s.bytes(8, "constant")
 	case skip16:
-		if lanes := s.bytes(16, "constant"); in.code != opVectorConst {
+		lanes := s.bytes(16, "constant")
+		if in.code != opVectorConst {
 			s.shuffle(lanes)
 		}
 	case lane:

@@ -123,7 +123,8 @@ func (r *regions) leave(to junction) {
 		return
 	}
 	c := r.current()
-	if c.to = to; c.calls {
+	c.to = to
+	if c.calls {
 		r.unite(to, settled)
 	}
 }
@@ -178,14 +179,16 @@ func (r *regions) closeBlock() {
 		r.unite(b.label, b.other)
 		b.reached, b.unchecked = true, max(b.unchecked, b.before)
 	}
-	if r.blocks = r.blocks[:last]; last == 0 {
+	r.blocks = r.blocks[:last]
+	if last == 0 {
 		r.leave(settled)
 		return
 	}
 	if !b.reached {
 		return
 	}
-	if r.leave(b.label); !r.dead {
+	r.leave(b.label)
+	if !r.dead {
 		b.unchecked = max(b.unchecked, r.unchecked)
 	}
 	r.dead, r.unchecked = false, b.unchecked

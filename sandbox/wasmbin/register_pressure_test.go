@@ -133,7 +133,8 @@ func operandValues(r *rand.Rand, mild bool) []byte {
 	out := make([]byte, 0, 16*liveValues)
 	for range liveValues {
 		for range 2 {
-			switch x := r.NormFloat64() * 1e4; {
+			x := r.NormFloat64() * 1e4
+			switch {
 			case mild:
 				out = binary.LittleEndian.AppendUint32(out, math.Float32bits(float32(x)))
 				out = binary.LittleEndian.AppendUint32(out, uint32(math.Float64bits(x)>>32))

@@ -329,7 +329,8 @@ func (s *scan) exportSection() {
 func (s *scan) export(start int, e Export) {
 	switch e.Kind {
 	case Function:
-		if x := s.index("function", len(s.funcs)); s.err == nil {
+		x := s.index("function", len(s.funcs))
+		if s.err == nil {
 			s.entry.note(e.Name, &s.types[s.funcs[x]])
 		}
 		s.mod.Command = s.mod.Command || e.Name == "_start"

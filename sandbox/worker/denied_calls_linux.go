@@ -77,8 +77,8 @@ type (
 	}
 )
 
-// refuseCalls answers every notification with EPERM. If the listener fails, it closes it, so that calls fail with ENOSYS
-// instead of blocking.
+// refuseCalls answers every notification with EPERM. If the listener fails, it closes it, so that calls fail with
+// ENOSYS instead of blocking.
 func refuseCalls(listener uintptr, note func(number int)) {
 	defer unix.Close(int(listener))
 	for {

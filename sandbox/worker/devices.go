@@ -35,7 +35,8 @@ func (w *process) openDevices(s frame.Setup) (memory uint64, err error) {
 		if err != nil {
 			return 0, err
 		}
-		if w.devices = append(w.devices, d); !hasDriver(d.Info().Backend) && s.Memory > 0 {
+		w.devices = append(w.devices, d)
+		if !hasDriver(d.Info().Backend) && s.Memory > 0 {
 			d.KeepWarm(s.Memory / 8)
 		}
 		if memory > 0 {
@@ -47,8 +48,9 @@ func (w *process) openDevices(s frame.Setup) (memory uint64, err error) {
 			d.TurnOff(name)
 		}
 		fail := func(why error) { w.fail(i, why) }
+		d.OnLost(fail)
 		// The memory of any other device is the host's, whose limit is the tenant's to respect.
-		if d.OnLost(fail); hasDriver(d.Info().Backend) && !s.Measures {
+		if hasDriver(d.Info().Backend) && !s.Measures {
 			d.OnFault(fail)
 		}
 	}

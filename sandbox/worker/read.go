@@ -20,7 +20,8 @@ func (b blob) ReadAt(p []byte, off int64) (n int, err error) {
 		c := b.ahead.read(b.name, off+int64(n), len(part), b.fetch)
 		m := copy(part, c.data)
 		b.recycle(c.data)
-		if n += m; c.err != nil {
+		n += m
+		if c.err != nil {
 			return n, c.err
 		} else if m < len(part) {
 			return n, io.EOF

@@ -31,8 +31,10 @@ func (a *readAhead) read(blob string, offset int64, n int, fetch func(offset int
 		}
 	}
 	c, sequential := fetch(offset, n), at == a.previous
-	if a.previous = (position{}); len(c.data) == frame.Chunk {
-		if a.previous = end; sequential {
+	a.previous = (position{})
+	if len(c.data) == frame.Chunk {
+		a.previous = end
+		if sequential {
 			a.start(end, fetch)
 		}
 	}
@@ -52,7 +54,8 @@ func (a *readAhead) start(at position, fetch func(offset int64, n int) chunk) {
 			default:
 			}
 			c := fetch(offset, frame.Chunk)
-			if chunks <- c; len(c.data) < frame.Chunk {
+			chunks <- c
+			if len(c.data) < frame.Chunk {
 				return
 			}
 		}

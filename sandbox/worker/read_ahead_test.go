@@ -12,7 +12,8 @@ import (
 
 func TestReadAheadReturnsTheBytesThatWereAskedFor(t *testing.T) {
 	source := rand.NewChaCha8([32]byte{})
-	rng, blobs := rand.New(source), map[string][]byte{"a": make([]byte, 30*frame.Chunk), "b": make([]byte, 5*frame.Chunk+7)}
+	rng := rand.New(source)
+	blobs := map[string][]byte{"a": make([]byte, 30*frame.Chunk), "b": make([]byte, 5*frame.Chunk+7)}
 	for _, b := range blobs {
 		source.Read(b)
 	}
@@ -50,7 +51,8 @@ func TestReadAheadIsBoundedAndStops(t *testing.T) {
 		fetch := func(_ int64, n int) chunk { fetched.Add(1); return chunk{data: make([]byte, n)} }
 		for i, want := range []int32{1, 3 + readAheadChunks, 4 + readAheadChunks} {
 			a.read("endless", int64(i)*frame.Chunk, frame.Chunk, fetch)
-			if synctest.Wait(); fetched.Load() != want {
+			synctest.Wait()
+			if fetched.Load() != want {
 				t.Errorf("after read %d, %d chunks were fetched, want %d", i+1, fetched.Load(), want)
 			}
 		}

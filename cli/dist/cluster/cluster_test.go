@@ -75,8 +75,8 @@ func render(t *testing.T, values string) map[string]any {
 }
 
 func TestChart(t *testing.T) {
-	if got := render(t,
-		"provider.join=a:1#b,provider.devices={cuda:0,cuda:1},gateway.secret=s,gateway.storageClassName=fast"); len(got) != 8 {
+	const values = "provider.join=a:1#b,provider.devices={cuda:0,cuda:1},gateway.secret=s,gateway.storageClassName=fast"
+	if got := render(t, values); len(got) != 8 {
 		t.Errorf("%d kinds, want 8", len(got))
 	}
 }
@@ -169,7 +169,8 @@ func start(t *testing.T, pod core.PodSpec, home string, replace ...string) strin
 
 func await(t *testing.T, url, pattern string) (body []byte) {
 	t.Helper()
-	for end := time.Now().Add(2 * time.Minute); !regexp.MustCompile(pattern).Match(body); time.Sleep(50 * time.Millisecond) {
+	wanted := regexp.MustCompile(pattern)
+	for end := time.Now().Add(2 * time.Minute); !wanted.Match(body); time.Sleep(50 * time.Millisecond) {
 		if time.Now().After(end) {
 			t.Fatalf("no %s in %s", pattern, body)
 		}

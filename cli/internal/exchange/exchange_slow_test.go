@@ -33,7 +33,8 @@ func TestShuffledAndRepeatedWebhooksConserveMoney(t *testing.T) {
 			send(s.stripe.Pay(link))
 			for range rng.IntN(3) {
 				w, undo := s.stripe.Reverse(link, 1+rng.Int64N(50), rng.IntN(2) == 0)
-				if send(w); rng.IntN(2) == 0 {
+				send(w)
+				if rng.IntN(2) == 0 {
 					send(undo())
 				}
 			}

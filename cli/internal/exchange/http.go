@@ -149,8 +149,8 @@ func CheckURL(s string) error {
 	return nil
 }
 
-// Ask returns a link from the exchange that the terms name, or "" if the member has nothing to do. It sets the request's
-// mesh and time.
+// Ask returns a link from the exchange that the terms name, or "" if the member has nothing to do. It sets the
+// request's mesh and time.
 func Ask(ctx context.Context, cl *client.Client, key crypto.Signer, t record.ExchangeTerms, r Request) (string, error) {
 	r.Mesh, r.At = cl.Mesh().Ref(), record.At(time.Now())
 	q, errSign := record.Sign(key, r)
@@ -159,7 +159,8 @@ func Ask(ctx context.Context, cl *client.Client, key crypto.Signer, t record.Exc
 	}
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	req, err := http.NewRequestWithContext(ctx, "POST", strings.TrimRight(t.URL, "/")+requestPath, bytes.NewReader(q.Raw()))
+	endpoint := strings.TrimRight(t.URL, "/") + requestPath
+	req, err := http.NewRequestWithContext(ctx, "POST", endpoint, bytes.NewReader(q.Raw()))
 	if err != nil {
 		return "", fmt.Errorf("exchange: %w", err)
 	}

@@ -95,7 +95,8 @@ func (l *memLedger) post(t *testing.T, by identity.Key, e record.Entry) record.R
 }
 
 func (l *memLedger) Append(ctx context.Context, e record.Entry) (uint64, error) {
-	if l.step(); ctx.Err() != nil {
+	l.step()
+	if ctx.Err() != nil {
 		return 0, ctx.Err()
 	}
 	err := l.apply(mint, e)
@@ -115,7 +116,8 @@ func (l *memLedger) Debt(_ context.Context, of record.NodeID) (debt record.Amoun
 
 func (l *memLedger) Withdrawals(_ context.Context, from uint64) (all []client.Withdrawal, err error) {
 	for _, r := range l.rows[from:] {
-		if w := (client.Withdrawal{ID: r.Value.Name(r.By()), Index: r.Index}); r.Value.Withdraw != nil {
+		w := (client.Withdrawal{ID: r.Value.Name(r.By()), Index: r.Index})
+		if r.Value.Withdraw != nil {
 			err = errors.Join(err, l.Fact(account.Name{Kind: account.FactWithdrawal, Of: w.ID}, &w.Withdrawal))
 			all = append(all, w)
 		}

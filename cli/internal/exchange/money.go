@@ -52,7 +52,8 @@ func mulDiv(a, b, c uint64, up bool) uint64 {
 	if up {
 		x.Add(x, new(big.Int).SetUint64(c-1))
 	}
-	if x.Div(x, new(big.Int).SetUint64(c)); !x.IsInt64() {
+	x.Div(x, new(big.Int).SetUint64(c))
+	if !x.IsInt64() {
 		return 1<<63 - 1
 	}
 	return x.Uint64()

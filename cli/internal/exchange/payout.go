@@ -64,7 +64,8 @@ func (x *Exchange) pay(ctx context.Context, w client.Withdrawal) (paid bool, _ e
 			return false, err
 		}
 		p, err := Approve(ctx, x.Ledger, w)
-		if w.Payout = &p; err != nil {
+		w.Payout = &p
+		if err != nil {
 			return false, err
 		}
 	}

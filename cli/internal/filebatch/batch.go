@@ -52,7 +52,8 @@ func Open(output, settings string, items []Item) (*Batch, error) {
 		if item.Err == nil {
 			key, item.Err = keyOf(settings, item)
 		}
-		if b.items = append(b.items, keyedItem{item, key}); item.Err == nil {
+		b.items = append(b.items, keyedItem{item, key})
+		if item.Err == nil {
 			if b.copies[key]++; b.copies[key] == 1 {
 				b.pending = append(b.pending, keyedItem{item, key})
 			}
@@ -83,7 +84,8 @@ func Open(output, settings string, items []Item) (*Batch, error) {
 
 func keyOf(settings string, item Item) (string, error) {
 	h := sha256.New()
-	if fmt.Fprintf(h, "%q%s", settings, item.Text); item.Path != "" {
+	fmt.Fprintf(h, "%q%s", settings, item.Text)
+	if item.Path != "" {
 		f, err := os.Open(item.Path)
 		if err != nil {
 			return "", err

@@ -44,7 +44,8 @@ func (s *scanner) next() (row, bool) {
 			}
 		}
 		r.raw, s.rest = s.rest[:size], s.rest[size:]
-		if s.lines += strings.Count(r.raw, "\n"); r.err != nil || len(r.cells) > 0 {
+		s.lines += strings.Count(r.raw, "\n")
+		if r.err != nil || len(r.cells) > 0 {
 			return r, true
 		}
 	}

@@ -49,8 +49,8 @@ type journal struct {
 
 type span struct{ start, size int64 }
 
-// load indexes the results of earlier runs, and cuts off a line that a crash has torn. It fails if the file has anything
-// that rewrite would lose.
+// load indexes the results of earlier runs, and cuts off a line that a crash has torn. It fails if the file has
+// anything that rewrite would lose.
 func (j *journal) load(wanted map[string]int) error {
 	for in, number := bufio.NewReader(j), 1; ; number++ {
 		b, err := in.ReadBytes('\n')
@@ -88,7 +88,8 @@ func (j *journal) rewrite(items []keyedItem) (failures []string, err error) {
 	err = durable.Write(j.Name(), func(w io.Writer) error {
 		for _, item := range items {
 			var result Result
-			if at := j.results[item.key]; item.Err != nil {
+			at := j.results[item.key]
+			if item.Err != nil {
 				result.Error = item.Err.Error()
 			} else if err := json.NewDecoder(io.NewSectionReader(j, at.start, at.size)).Decode(&result); err != nil {
 				return err

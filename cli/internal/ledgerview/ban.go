@@ -12,7 +12,8 @@ func (v *EntryView) fillBan(e record.Entry) bool {
 	if b == nil {
 		return false
 	}
-	if v.Reason = b.String(); b.Until == 0 {
+	v.Reason = b.String()
+	if b.Until == 0 {
 		v.Reason = fmt.Sprintf("%s is no longer banned: %s", b.Subject(), b.Reason)
 	}
 	return true

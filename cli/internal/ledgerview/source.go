@@ -70,7 +70,8 @@ func Pages(ctx context.Context, src Source, q wire.QueryRequest) iter.Seq2[wire.
 					q.From = row.Index + 1
 				}
 			}
-			if left -= n; n < q.Limit || q.Size == 0 {
+			left -= n
+			if n < q.Limit || q.Size == 0 {
 				return
 			}
 		}

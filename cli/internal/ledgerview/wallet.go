@@ -47,7 +47,8 @@ func WalletOf(ctx context.Context, cl *client.Client, of record.NodeID, node ...
 		return w, err
 	}
 	w = Wallet{Party: Party{balance, names[of]}, Debt: debt}
-	if w.Total.add(balance); terms.Price > 0 {
+	w.Total.add(balance)
+	if terms.Price > 0 {
 		w.Exchange = &terms
 	}
 	for _, id := range node {

@@ -31,7 +31,8 @@ func TestHistoryKeepsTheNewestMessagesExceptPrivateOnes(t *testing.T) {
 	}
 	h.save(" private")
 	h = history{path: h.path}
-	if h.load(); h.Len() != maxHistory || h.At(0) != fmt.Sprint("a␤", maxHistory) {
+	h.load()
+	if h.Len() != maxHistory || h.At(0) != fmt.Sprint("a␤", maxHistory) {
 		t.Errorf("%d messages, the newest being %q", h.Len(), h.At(0))
 	}
 }

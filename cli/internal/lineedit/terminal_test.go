@@ -26,7 +26,8 @@ func TestEditingOnATerminal(t *testing.T) {
 	await := func(text string) {
 		for seen := ""; !strings.HasSuffix(seen, text); {
 			more, err := screen.ReadString(text[len(text)-1])
-			if seen += more; err != nil {
+			seen += more
+			if err != nil {
 				t.Fatalf("no %q in %q: %v", text, seen, err)
 			}
 		}

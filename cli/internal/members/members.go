@@ -133,8 +133,8 @@ func Find(ctx context.Context, l Ledger, name string, want Kind) (id record.Node
 }
 
 // Expand replaces a name by its member's whole ID, and returns any other text unchanged. It serves arguments that also
-// take a short prefix of one of the given IDs, and fails if the text is both. The IDs in the ledger count too, or else a
-// stranger could take a prefix as a name, and receive the jobs and secrets of a node while that is offline.
+// take a short prefix of one of the given IDs, and fails if the text is both. The IDs in the ledger count too, or else
+// a stranger could take a prefix as a name, and receive the jobs and secrets of a node while that is offline.
 func Expand(ctx context.Context, l Directory, text string, want Kind, ids []record.NodeID) (string, error) {
 	id, found, err := Find(ctx, l, text, want)
 	if !found {

@@ -157,12 +157,14 @@ func judge(members []Member, readable bool) (State, []Finding) {
 	for _, m := range members {
 		longest = max(longest, m.Entries)
 		if m.Keeper {
-			if keepers++; m.stores() {
+			keepers++
+			if m.stores() {
 				storing++
 			}
 		}
 		if m.Gateway && m.Up && !slices.Contains(m.notRun, "gateway") && !m.blocked() {
-			if gateways++; m.Health == nil || m.Health.Providers > 0 {
+			gateways++
+			if m.Health == nil || m.Health.Providers > 0 {
 				providers++
 			}
 		}

@@ -35,7 +35,8 @@ type Advice struct {
 func Advise(speed uint32, level record.Level, p record.Params, sold []sales.Sale, offers []wire.Offer) Advice {
 	sum := sales.Total(slices.Clone(sold))
 	if sum.Leases == 0 {
-		if sum.Low = p.Reserve / 2; level >= record.LevelBilling {
+		sum.Low = p.Reserve / 2
+		if level >= record.LevelBilling {
 			sum.Low = record.Bronze.Discount(sum.Low)
 		}
 		sum.Median = sum.Low

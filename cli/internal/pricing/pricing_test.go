@@ -22,8 +22,10 @@ func TestAdvise(t *testing.T) {
 		offers []wire.Offer
 		want   Advice
 	}{
-		"a new mesh":               {nil, nil, Advice{125_000, 250_000, 0, 2_700_000, 0}},
-		"a quarter of the supply":  {sold, []wire.Offer{rival, paused, expensive}, Advice{50_000, 250_000, 900_000, 3_240_000, 2}},
+		"a new mesh": {nil, nil, Advice{125_000, 250_000, 0, 2_700_000, 0}},
+		"a quarter of the supply": {
+			sold, []wire.Offer{rival, paused, expensive}, Advice{50_000, 250_000, 900_000, 3_240_000, 2},
+		},
 		"more work than it can do": {sold, nil, Advice{50_000, 250_000, 3_240_000, 3_240_000, 2}},
 	} {
 		if got := Advise(500, record.LevelCommerce, p, tc.sold, tc.offers); got != tc.want {

@@ -115,7 +115,8 @@ func Weigh(b *badge.Book, s Subject, now record.Millis, p record.BadgeParams) ma
 	if d.VRAM > e.ProvenMemory {
 		e.Memory = doubt(memory, d.VRAM > memory.Shown, false, s.Answers)
 	}
-	if region := b.Test(s.Node, 0, record.ClaimRegion); s.Advert.Region != "" {
+	region := b.Test(s.Node, 0, record.ClaimRegion)
+	if s.Advert.Region != "" {
 		same := region.Region == s.Advert.Region
 		e.Region = doubt(region, same, same, s.Locating)
 	}

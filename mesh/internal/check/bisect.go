@@ -24,14 +24,15 @@ type Fault struct {
 }
 
 // Locate finds a kernel call before which the accused provider agrees with the reference, and after which it does not.
-// Each round divides the range by trace.MaxProbes, and a last round opens the call. Locate finds nothing if the provider
-// computes the task correctly this time. It also returns what it has found when a round fails.
+// Each round divides the range by trace.MaxProbes, and a last round opens the call. Locate finds nothing if the
+// provider computes the task correctly this time. It also returns what it has found when a round fails.
 func Locate(ctx context.Context, calls uint64, accused, reference Prober) (f Fault, _ error) {
 	agreed, differs := uint64(0), calls
 	for differs > agreed+1 || f.Rounds == 0 && calls > 0 {
 		p := trace.Probe{Calls: spread(agreed, differs)}
 		theirs, ours, err := ask(ctx, p, accused, reference)
-		if f.Rounds++; err != nil {
+		f.Rounds++
+		if err != nil {
 			return f, err
 		}
 		if len(theirs.Answer.Digests) != len(p.Calls) || len(ours.Answer.Digests) != len(p.Calls) {

@@ -42,11 +42,12 @@ func (c Claim) mayBeFull() bool {
 	return c.Trace.Cut && (c.Trace.Tolerant || c.Trace.Events.Size > fullSize)
 }
 
-// full reports whether a recomputation confirms that. Otherwise a provider could cut its trace wherever it stops working.
+// full reports whether a recomputation confirms that. Otherwise a provider could cut its trace wherever it stops
+// working.
 func (c Claim) full(got wire.Recomputed) bool { return c.mayBeFull() && got.Trace.Size > fullSize }
 
-// Answers reports whether a checker's recomputation can decide the claim. A checker of an older release neither compares
-// reads nor measures the trace.
+// Answers reports whether a checker's recomputation can decide the claim. A checker of an older release neither
+// compares reads nor measures the trace.
 func (c Claim) Answers(got wire.Recomputed) bool {
 	return got.Trace.Size > 0 || !got.Trace.Tolerant && !c.Trace.Tolerant && !c.mayBeFull()
 }

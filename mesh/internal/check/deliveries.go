@@ -128,8 +128,8 @@ func (r *Runner) CompareRelayed(c Claim, origin record.Blob, all []Relayed) (why
 	return why, len(unanswered) > 0, err
 }
 
-// Refuted returns the verdict on a claim that its own deliveries contradict. It reports false if they do not, or if only
-// a recomputation can tell whether the trace had room for them.
+// Refuted returns the verdict on a claim that its own deliveries contradict. It reports false if they do not, or if
+// only a recomputation can tell whether the trace had room for them.
 func (c Claim) Refuted() (Verdict, bool) {
 	v := rejected(record.CheckFailed, whyUntraced)
 	if c.Trace.Constrained {

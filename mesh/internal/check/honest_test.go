@@ -160,7 +160,8 @@ func (b *bench) provide(ctx context.Context, body record.Body, requests chan san
 	if c.Outputs, err = b.checker.HashOutputs(m); err != nil {
 		b.Fatal(err)
 	}
-	if m.Snapshots = snapshots; b.forge != nil {
+	m.Snapshots = snapshots
+	if b.forge != nil {
 		b.forge(&c)
 	}
 	return &finishedTask{check.Run{Job: job, Recomputation: c.Recomputation(body, 0)}, c, m}

@@ -69,11 +69,11 @@ type Draw struct {
 	Limit   time.Duration   // after which the parts that were examined so far decide
 }
 
-// CheckParts has a task's module examine random parts of the claimed results, and returns the verdict with the number of
-// those parts. An error says nothing about the claim.
+// CheckParts has a task's module examine random parts of the claimed results, and returns the verdict with the number
+// of those parts. An error says nothing about the claim.
 //
-// A tenant's own module may accept results at the tenant's risk. Only a bundled module can reject them, since another might
-// object to honest work in order to get it for free.
+// A tenant's own module may accept results at the tenant's risk. Only a bundled module can reject them, since another
+// might object to honest work in order to get it for free.
 func (r *Runner) CheckParts(ctx context.Context, run Run, c Claim, d Draw) (_ Verdict, parts uint32, _ error) {
 	res, err := r.runPartialCheck(ctx, run, c, d)
 	if err != nil {

@@ -72,7 +72,8 @@ var errMalformedState = errors.New("malformed state")
 // Recompute runs a task again. An error means that this node could not do so, and says nothing about the claim.
 func (r *Runner) Recompute(ctx context.Context, run Run) (wire.Recomputed, error) {
 	got, excess, err := r.measure(ctx, run)
-	if got.Trace.Outliers = 0; excess > 1 {
+	got.Trace.Outliers = 0
+	if excess > 1 {
 		got.Trace.Outliers = 1
 	}
 	return got, err
@@ -146,7 +147,8 @@ func (r *Runner) execute(ctx context.Context, run Run) (got wire.Recomputed, _ t
 	for i, m := range res.Metrics {
 		metrics[i] = record.Metric(m)
 	}
-	if got.Outputs = hashOutputs(h.outputs, metrics); res.Answer != nil {
+	got.Outputs = hashOutputs(h.outputs, metrics)
+	if res.Answer != nil {
 		got.Answer = *res.Answer
 	}
 	return got, res.Comparison, nil
@@ -209,7 +211,8 @@ func (r *Runner) HashOutputs(m record.Manifest) (record.Ref, error) {
 	sums := map[string]*blake3.Hasher{}
 	for _, o := range all {
 		at, err := files.Read(o.Blob)
-		if sums[o.Name] = blake3.New(32, nil); err == nil {
+		sums[o.Name] = blake3.New(32, nil)
+		if err == nil {
 			_, err = io.Copy(sums[o.Name], io.NewSectionReader(at, 0, int64(o.Blob.Size)))
 		}
 		if err != nil && !errors.Is(err, taskspec.ErrBody) { // An output with an invalid key simply differs.

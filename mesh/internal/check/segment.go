@@ -21,8 +21,8 @@ type Segment struct {
 	Work record.Work // that the provider bills for it
 }
 
-// Segments divides a lease's run at the given snapshots. The origin is the snapshot from which the run resumed. If that is
-// unknown, the first segment is left out.
+// Segments divides a lease's run at the given snapshots. The origin is the snapshot from which the run resumed. If that
+// is unknown, the first segment is left out.
 func Segments(r record.Receipt, snapshots []record.Snapshot, origin record.Blob) (list []Segment) {
 	var done record.Work
 	if r.Before != nil {
@@ -38,7 +38,8 @@ func Segments(r record.Receipt, snapshots []record.Snapshot, origin record.Blob)
 	if len(list) == 0 {
 		return nil
 	}
-	if list = append(list, Segment{From: from, Work: left}); r.Before != nil && origin.Size == 0 {
+	list = append(list, Segment{From: from, Work: left})
+	if r.Before != nil && origin.Size == 0 {
 		return list[1:]
 	}
 	return list
@@ -131,8 +132,8 @@ func (r *Runner) stateIn(b record.Blob) (s snapshot.State, _ error) {
 	return s, err
 }
 
-// compareSnapshot has a run compare the state at its cut with a stored snapshot. The caller must call the returned function
-// when the run has ended.
+// compareSnapshot has a run compare the state at its cut with a stored snapshot. The caller must call the returned
+// function when the run has ended.
 func (r *Runner) compareSnapshot(run *Run, claimed record.Blob) (wait func() (bool, error)) {
 	ours, out := io.Pipe()
 	run.snapshot = out

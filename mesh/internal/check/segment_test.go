@@ -78,7 +78,8 @@ func TestSegmentsCoverTheBillAndTheSnapshots(t *testing.T) {
 	} {
 		f := *honest
 		f.manifest.Snapshots = slices.Clone(f.manifest.Snapshots)
-		if tc.forge(&f); !slices.Equal(b.refunded(&f), tc.want) {
+		tc.forge(&f)
+		if !slices.Equal(b.refunded(&f), tc.want) {
 			t.Errorf("%s: the refunded segments are %v, want %v", name, b.refunded(&f), tc.want)
 		}
 	}
@@ -88,7 +89,8 @@ func TestSegmentIsDrawnInProportionToItsBill(t *testing.T) {
 	var list []check.Segment
 	var total record.Work
 	for i, work := range []record.Work{1, 1, 2, 90, 3, 3, 0} {
-		list = append(list, check.Segment{From: record.Blob{Size: uint64(i)}, To: record.Blob{Size: uint64(i + 1)}, Work: work})
+		from, to := record.Blob{Size: uint64(i)}, record.Blob{Size: uint64(i + 1)}
+		list = append(list, check.Segment{From: from, To: to, Work: work})
 		total += work
 	}
 	draws, covered := map[[2]uint64]record.Work{}, 0

@@ -1,8 +1,9 @@
 // Package clock gives a node a wall clock that does not jump until other nodes confirm the jump.
 //
-// Deadlines in a mesh are wall-clock times, so a clock that jumps ahead would expire jobs and delete their data. A Clock
-// follows the system clock while that agrees with the monotonic clock. After a jump or a suspend it keeps counting on the
-// monotonic clock, until its owner has compared both with other nodes. A Clock is safe for concurrent use.
+// Deadlines in a mesh are wall-clock times, so a clock that jumps ahead would expire jobs and delete their data. A
+// Clock follows the system clock while that agrees with the monotonic clock. After a jump or a suspend it keeps
+// counting on the monotonic clock, until its owner has compared both with other nodes. A Clock is safe for concurrent
+// use.
 package clock
 
 import (

@@ -15,7 +15,8 @@ func TestJumpIsHeldBackUntilItIsAccepted(t *testing.T) {
 			c := clock.New(func() time.Time { return time.Now().Add(offset) })
 			expect := func(when string, want time.Duration, detached bool) {
 				t.Helper()
-				if time.Sleep(time.Minute); time.Until(c.Now()) != want || c.Detached() != detached {
+				time.Sleep(time.Minute)
+				if time.Until(c.Now()) != want || c.Detached() != detached {
 					t.Errorf("%s: off by %v and detached %v, want %v and %v", when, time.Until(c.Now()), c.Detached(), want, detached)
 				}
 			}

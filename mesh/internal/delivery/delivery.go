@@ -16,8 +16,8 @@ import (
 // Signed is a delivery with its provider's signature, which is verified when it is decoded.
 type Signed = record.Signed[record.Delivery]
 
-// Verify returns an error unless d is about this request and response. If the caller knows the route of the call, d must
-// also be that provider's statement about that lease.
+// Verify returns an error unless d is about this request and response. If the caller knows the route of the call, d
+// must also be that provider's statement about that lease.
 func Verify(d *Signed, route *wire.Route, request, response []byte) error {
 	var err error
 	switch {
@@ -41,8 +41,8 @@ type Tips struct {
 	dropped int
 }
 
-// Add adds a verified delivery. Beyond wire.MaxDeliveries, it keeps a uniform sample, so that a provider cannot displace
-// a particular one.
+// Add adds a verified delivery. Beyond wire.MaxDeliveries, it keeps a uniform sample, so that a provider cannot
+// displace a particular one.
 func (t *Tips) Add(d Signed) {
 	head := d.Value.Head()
 	covered := slices.ContainsFunc(t.list, func(x Signed) bool {

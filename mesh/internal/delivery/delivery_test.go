@@ -53,7 +53,8 @@ func TestTipsKeepTheEndOfEveryBranch(t *testing.T) {
 	var head, fork record.Ref
 	for i := range 1000 {
 		d := sign(t, key, head, "right")
-		if head = d.Value.Head(); i == 500 {
+		head = d.Value.Head()
+		if i == 500 {
 			d := sign(t, key, d.Value.Previous, "wrong")
 			fork = d.Value.Head()
 			tips.Add(d)

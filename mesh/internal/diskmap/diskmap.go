@@ -276,7 +276,8 @@ func (m *Map[K, V]) evictLocked() {
 			return
 		}
 		delete(m.cache, n)
-		if p.dirty, m.spare = false, p; len(m.cache) == cachedPages {
+		p.dirty, m.spare = false, p
+		if len(m.cache) == cachedPages {
 			break
 		}
 	}

@@ -56,7 +56,8 @@ func TestScanYieldsEachKeyOnceWhilePagesSplit(t *testing.T) {
 	m, seen, next := newMap(t, filepath.Join(t.TempDir(), "map")), map[uint64]int{}, uint64(2000)
 	fill(m, 0, next)
 	for k := range m.All() {
-		if seen[k]++; k < 2000 {
+		seen[k]++
+		if k < 2000 {
 			fill(m, next, next+3)
 			next += 3
 		}
@@ -74,7 +75,8 @@ func TestRowsStayInMemoryWhileWritesFail(t *testing.T) {
 		t.Fatal(err)
 	}
 	m := newMap(t, filepath.Join(dir, "map"))
-	if fill(m, 0, 5000); len(m.cache) <= cachedPages {
+	fill(m, 0, 5000)
+	if len(m.cache) <= cachedPages {
 		t.Fatal("pages were evicted without a file")
 	}
 	if err := os.Remove(dir); err != nil {

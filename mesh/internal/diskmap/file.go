@@ -38,7 +38,8 @@ func (s *scratchFile) read(b []byte, off int64) error {
 }
 
 func (s *scratchFile) close() {
-	if s.closed = true; s.f != nil {
+	s.closed = true
+	if s.f != nil {
 		s.f.Close()
 	}
 	if s.linked {

@@ -183,7 +183,8 @@ func (m *Map) Rank(user Samples, nodes []record.NodeID) []Estimate {
 	from := m.locate(m.vector(func(g record.NodeID) time.Duration { return user[g] }))
 	list := make([]Estimate, len(nodes))
 	for i, id := range nodes {
-		if list[i].Node = id; from != nil && m.Knows(id) {
+		list[i].Node = id
+		if from != nil && m.Knows(id) {
 			list[i].RTT = from.DistanceTo(m.nodes[id].Coordinate)
 		}
 	}

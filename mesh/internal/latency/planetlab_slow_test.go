@@ -67,7 +67,8 @@ func (x trial) samples(user int, lie lie) map[record.NodeID]latency.Samples {
 	for _, g := range x.gateways {
 		s := latency.Samples{}
 		for i, host := range slices.Concat(x.providers, x.gateways) {
-			if s[idOf(host)] = x.rtt[g][host]; i < liars && lie != nil {
+			s[idOf(host)] = x.rtt[g][host]
+			if i < liars && lie != nil {
 				s[idOf(host)] = lie(x.rtt[user][g])
 			}
 		}

@@ -53,7 +53,8 @@ func TestOpenBlobsAreBounded(t *testing.T) {
 			}
 		}
 	}
-	if r.Close(); len(r.opened) != 0 {
+	r.Close()
+	if len(r.opened) != 0 {
 		t.Error("Close left readers open")
 	}
 }

@@ -87,7 +87,8 @@ func (m *Meter) Charge(k Key, cost Picocredits) error {
 			return err
 		}
 	}
-	if *t = next; left == 0 || cost > left {
+	*t = next
+	if left == 0 || cost > left {
 		return ErrCap
 	}
 	return nil
@@ -95,7 +96,8 @@ func (m *Meter) Charge(k Key, cost Picocredits) error {
 
 // usageLocked returns the spending of a key and its limit.
 func (m *Meter) usageLocked(k Key) (t *usage, limit Picocredits, err error) {
-	if limit = math.MaxInt64; k.Cap > 0 {
+	limit = math.MaxInt64
+	if k.Cap > 0 {
 		limit = min(Picocredits(k.Cap), limit/perAmount) * perAmount
 	}
 	if m.usages[k.ID] == nil {

@@ -29,7 +29,8 @@ func TestCapHoldsAcrossRestarts(t *testing.T) {
 					}
 				})
 			}
-			if all.Wait(); tc.closed {
+			all.Wait()
+			if tc.closed {
 				m.Close()
 			}
 		}

@@ -152,7 +152,8 @@ func copyWithProgress(ctx context.Context, w io.Writer, r io.Reader, report func
 	for done := int64(0); ctx.Err() == nil; {
 		n, err := io.CopyN(w, r, 256<<10)
 		done += n
-		if report(done); err == io.EOF {
+		report(done)
+		if err == io.EOF {
 			return nil
 		} else if err != nil {
 			return err
@@ -297,7 +298,8 @@ func (c Catalogue) List() (entries []Entry, invalid error) {
 // the model's files.
 func (c Catalogue) Remove(name string) (Entry, error) {
 	e, err := c.Get(name)
-	if e.Name = name; err == ErrNotFound {
+	e.Name = name
+	if err == ErrNotFound {
 		return e, err
 	}
 	return e, errors.Join(os.Remove(c.entryPath(name)), os.RemoveAll(c.stoppedPath(name)))

@@ -132,7 +132,8 @@ type watchedBody struct {
 
 func (b watchedBody) Read(p []byte) (int, error) {
 	n, err := b.ReadCloser.Read(p)
-	if b.stalled.Reset(stallTimeout); err != nil && err != io.EOF {
+	b.stalled.Reset(stallTimeout)
+	if err != nil && err != io.EOF {
 		err = transientError{error: err}
 	}
 	return n, err

@@ -143,7 +143,8 @@ func (h Hub) getJSON(ctx context.Context, path string, v any) (header http.Heade
 	err = h.retry(ctx, func() error {
 		return h.get(ctx, path, "", func(r *http.Response) error {
 			b, err := io.ReadAll(io.LimitReader(r.Body, 4<<20))
-			if header = r.Header; err == nil && json.Unmarshal(b, v) != nil {
+			header = r.Header
+			if err == nil && json.Unmarshal(b, v) != nil {
 				return errors.New("the hub returned an invalid file list")
 			}
 			return err
@@ -262,8 +263,10 @@ func selectModel(files []hubFile, want string) ([]hubFile, error) {
 		if stem+".gguf" == f.Name { // Some repositories have a model both split and as one file. The single file wins.
 			models[stem] = nil
 		}
-		if models[stem] = append(models[stem], f); !slices.Contains(all, stem) {
-			if all = append(all, stem); ending.MatchString(stem) {
+		models[stem] = append(models[stem], f)
+		if !slices.Contains(all, stem) {
+			all = append(all, stem)
+			if ending.MatchString(stem) {
 				fit = append(fit, stem)
 			}
 		}

@@ -50,7 +50,8 @@ func (h *fakeHub) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	name, isFile := strings.CutPrefix(r.URL.Path, "/o/r/resolve/"+commit+"/")
 	h.mu.Lock()
 	faults := h.faults[base]
-	if h.faults[base] = faults[min(1, len(faults)):]; isFile {
+	h.faults[base] = faults[min(1, len(faults)):]
+	if isFile {
 		h.requests = append(h.requests, base+" "+r.Header.Get("Range"))
 	}
 	h.mu.Unlock()

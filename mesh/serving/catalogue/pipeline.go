@@ -210,7 +210,8 @@ func DescribePipeline(ctx context.Context, root string, o pipeline.Options, prog
 	}
 	e.Family, e.Quantisation, e.Context, e.Weights, e.Memory = m.Family, m.Format, m.MaxTokens, m.Weights, needs.Memory
 	if stem := strings.TrimSuffix(path.Base(o.Graph), path.Ext(o.Graph)); o.Graph != "" && stem != "model" {
-		if e.Name += strings.TrimPrefix(stem, "model"); !strings.HasPrefix(stem, "model") {
+		e.Name += strings.TrimPrefix(stem, "model")
+		if !strings.HasPrefix(stem, "model") {
 			e.Name = stem
 		}
 		e.Name = NameOf(e.Name)

@@ -9,8 +9,8 @@ import (
 // MaxShared limits the models that share one replica.
 const MaxShared = 16
 
-// ShareBases joins the entries that differ only in their adapter, so that a replica loads their base model once. A joined
-// entry has the name of its oldest member, and is never stored. The other entries are returned as they are.
+// ShareBases joins the entries that differ only in their adapter, so that a replica loads their base model once. A
+// joined entry has the name of its oldest member, and is never stored. The other entries are returned as they are.
 func ShareBases(entries []Entry) (all []*Entry) {
 	entries = slices.Clone(entries)
 	slices.SortStableFunc(entries, func(a, b Entry) int { return cmp.Compare(a.Added, b.Added) })
@@ -83,7 +83,8 @@ func (e *Entry) SharedAdapters() (all []*File) {
 	return all
 }
 
-// sharedAdapterMemory returns an upper bound on their device memory. A file has the float32 weights that a device holds.
+// sharedAdapterMemory returns an upper bound on their device memory. A file has the float32 weights that a device
+// holds.
 func (e *Entry) sharedAdapterMemory() (n uint64) {
 	const activations = 2 << 20
 	for _, f := range e.SharedAdapters() {

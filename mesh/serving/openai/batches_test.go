@@ -69,7 +69,8 @@ func TestBatchAnswersAndBillsEachEndpoint(t *testing.T) {
 		)
 		first, _ := at(results, "0 response body usage cost").(float64)
 		second, _ := at(results, "1 response body usage cost").(float64)
-		if total += first + second; fmt.Sprint(at(batch, "request_counts")) != "map[completed:2 failed:1 total:3]" ||
+		total += first + second
+		if fmt.Sprint(at(batch, "request_counts")) != "map[completed:2 failed:1 total:3]" ||
 			at(results, "1 custom_id") != "r2" || at(errors, "0 response status_code") != 404.0 || first == 0 ||
 			math.Abs(at(batch, "usage cost").(float64)-first-second) > 1e-13 ||
 			at(batch, "usage estimated_on_demand_cost") != at(batch, "usage output_tokens") {

@@ -45,7 +45,8 @@ var scripts = map[string]scripted{
 		"<tool_call>", "\n<function=weather>\n<parameter=city>\n42\n</parameter>\n</function>\n", "</tool_call>",
 	}},
 	"harmony": {
-		template: `{{ reasoning_effort }}{% for t in tools or [] %}{{ t.function.name + t.function.description }}{% endfor %}` +
+		template: `{{ reasoning_effort }}` +
+			`{% for t in tools or [] %}{{ t.function.name + t.function.description }}{% endfor %}` +
 			`{% for m in messages %}{{ m.thinking }}{{ m.content }}{% for c in m.tool_calls %}` +
 			`<|channel|>commentary{{ c.function.name }}{% endfor %}{% endfor %}`,
 		pieces: []string{
@@ -405,7 +406,8 @@ func TestStoredResponsesBelongToTheirKey(t *testing.T) {
 	}{{"GET", other, 404}, {"DELETE", other, 404}, {"GET", own, 200}, {"DELETE", own, 200}, {"GET", own, 404}} {
 		w, r := httptest.NewRecorder(), httptest.NewRequest(step.method, "http://localhost/v1/responses/"+id, nil)
 		r.Header.Set("X-Api-Key", step.key)
-		if s.http.ServeHTTP(w, r); w.Code != step.want || !json.Valid(w.Body.Bytes()) {
+		s.http.ServeHTTP(w, r)
+		if w.Code != step.want || !json.Valid(w.Body.Bytes()) {
 			t.Errorf("%+v: %d %s", step, w.Code, w.Body)
 		}
 	}

@@ -88,7 +88,8 @@ func (a API) chat(w http.ResponseWriter, r *http.Request) error {
 }
 
 func (q *chatRequest) addOptions(g *generation) (err error) {
-	if g.MaxTokens = cmp.Or(q.MaxCompletionTokens, q.MaxTokens); q.Logprobs {
+	g.MaxTokens = cmp.Or(q.MaxCompletionTokens, q.MaxTokens)
+	if q.Logprobs {
 		g.logprobs = 1 + q.TopLogprobs
 	} else if q.TopLogprobs > 0 {
 		g.ignored = append(g.ignored, "top_logprobs")
@@ -110,7 +111,8 @@ func (q *chatRequest) addTools(g *generation) (err error) {
 		}
 		g.tools = append(g.tools, t.Function)
 	}
-	if g.tools = append(g.tools, q.Functions...); isNull(q.FunctionCall) {
+	g.tools = append(g.tools, q.Functions...)
+	if isNull(q.FunctionCall) {
 		g.toolChoice, err = parseToolChoice("tool_choice", q.ToolChoice, q.Parallel && !q.legacy())
 	} else {
 		g.toolChoice, err = parseToolChoice("function_call", q.FunctionCall, false)

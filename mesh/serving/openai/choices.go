@@ -42,7 +42,8 @@ func (e choicesEncoder) body(c *completion, withUsage bool, deltas ...delta) obj
 		"id": e.id, "object": e.kind, "created": c.created, "model": c.Model, "system_fingerprint": c.fingerprint,
 		"choices": choices,
 	}
-	if u := c.usage(); withUsage {
+	u := c.usage()
+	if withUsage {
 		body["usage"] = object{
 			"prompt_tokens": u.prompt, "completion_tokens": u.generated, "total_tokens": u.prompt + u.generated,
 			"prompt_tokens_details":     object{"cached_tokens": u.cached},

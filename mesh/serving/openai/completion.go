@@ -134,7 +134,8 @@ func (c *completion) consume(ctx context.Context, group *replica.RequestGroup, t
 		}
 		for _, ev := range events {
 			ch := c.choices[ev.Index]
-			if c.cost += ev.Cost; ch.finish != "" || ev.Kind == protocol.Read {
+			c.cost += ev.Cost
+			if ch.finish != "" || ev.Kind == protocol.Read {
 				continue
 			}
 			if err := eventError(ev); err != nil {
@@ -162,13 +163,16 @@ func (c *choice) add(ev protocol.Event) delta {
 		c.tokens = append(c.tokens, token{c.bytes, c.characters, ev.Odds})
 	}
 	for _, b := range ev.Text {
-		if c.bytes++; utf8.RuneStart(b) {
+		c.bytes++
+		if utf8.RuneStart(b) {
 			c.characters++
 		}
 	}
 	wasThinking := c.Thinking()
-	if d.events = c.Write(string(ev.Text), !wrote); wrote {
-		if c.generated++; wasThinking || c.Thinking() {
+	d.events = c.Write(string(ev.Text), !wrote)
+	if wrote {
+		c.generated++
+		if wasThinking || c.Thinking() {
 			c.reasoning++
 		}
 	}
@@ -211,7 +215,8 @@ func (d delta) text(kind output.Kind) (text string) {
 // usage counts each prompt once, however many choices it has.
 func (c *completion) usage() (u usage) {
 	for i, ch := range c.choices {
-		if u.generated, u.reasoning = u.generated+ch.generated, u.reasoning+ch.reasoning; i%c.N == 0 {
+		u.generated, u.reasoning = u.generated+ch.generated, u.reasoning+ch.reasoning
+		if i%c.N == 0 {
 			u.prompt, u.cached = u.prompt+ch.prompt, u.cached+ch.cached
 		}
 	}

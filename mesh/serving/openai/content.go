@@ -60,7 +60,8 @@ func flatten(param string, parts []part) (text, reasoning string, err error) {
 }
 
 func newMessage(param, role string, parts []part) (m chattemplate.Message, err error) {
-	switch m.Role = role; role {
+	m.Role = role
+	switch role {
 	case "developer":
 		m.Role = "system"
 	case "system", "user", "assistant", "tool":
@@ -97,7 +98,8 @@ func parseToolChoice(param string, raw json.RawMessage, parallel bool) (c toolCh
 		allowed
 		Nested *allowed `json:"allowed_tools"`
 	}
-	if c.single = !parallel; isNull(raw) {
+	c.single = !parallel
+	if isNull(raw) {
 		return c, nil
 	} else if json.Unmarshal(raw, &choice.Mode) != nil && json.Unmarshal(raw, &choice) != nil {
 		choice.Mode = ""

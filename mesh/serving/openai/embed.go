@@ -93,7 +93,8 @@ func (a API) lastHiddenStates(
 			if err := eventError(ev); err != nil {
 				return nil, used, err
 			}
-			if used.cost += ev.Cost; ev.Kind != protocol.Read {
+			used.cost += ev.Cost
+			if ev.Kind != protocol.Read {
 				vectors[ev.Index], used.tokens, left = ev.Vector, used.tokens+ev.Prompt, left-1
 			}
 		}

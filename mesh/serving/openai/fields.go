@@ -134,7 +134,8 @@ func (f schemaFormat) format(param string) (answerFormat, error) {
 
 func (q guided) format() (answerFormat, error) {
 	f := q.Format.JSONSchema
-	if f.Type = q.Format.Type; isNull(f.Schema) {
+	f.Type = q.Format.Type
+	if isNull(f.Schema) {
 		f.Schema = q.Format.Schema
 	}
 	chosen, err := f.format("response_format")

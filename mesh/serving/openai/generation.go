@@ -155,7 +155,8 @@ func (p *plan) addConversation(g *generation, profile *chattemplate.Profile) (th
 	}
 	// A prompt that ends with a marker has begun the reasoning, or has closed it to switch it off.
 	end, markers := strings.TrimSpace(in.Text), profile.Thought
-	switch p.syntax.MayThink = begun == ""; {
+	p.syntax.MayThink = begun == ""
+	switch {
 	case markers[0] == "":
 	case strings.HasSuffix(end, markers[0]),
 		strings.HasPrefix(begun, markers[0]) && !strings.Contains(begun, markers[1]):
@@ -182,7 +183,8 @@ func (p *plan) addTools(g *generation, profile *chattemplate.Profile) (definitio
 		if t.Name == "" || seen[t.Name] {
 			return nil, invalid("tools", "tool %d must be a function with a name of its own", i)
 		}
-		if seen[t.Name] = true; isNull(t.Parameters) {
+		seen[t.Name] = true
+		if isNull(t.Parameters) {
 			t.Parameters = nil
 		}
 		if choice.names == nil || slices.Contains(choice.names, t.Name) {

@@ -46,7 +46,8 @@ func (s *imageSource) UnmarshalJSON(b []byte) error {
 // image returns the content for an image part. Its source is the detail and the URL, with a space between them.
 func (p part) image(param string) (string, error) {
 	s := cmp.Or(p.URL, p.Source)
-	if s.Detail = cmp.Or(s.Detail, p.Detail, "auto"); s.Data != "" {
+	s.Detail = cmp.Or(s.Detail, p.Detail, "auto")
+	if s.Data != "" {
 		s.URL = "data:;base64," + s.Data
 	}
 	if s.URL == "" {
@@ -117,7 +118,8 @@ func (ld *imageLoader) open(ctx context.Context, url string) (*picture.File, err
 	defer cancel()
 	began := time.Now()
 	data, err := picture.Load(ctx, url, ld.FetchImages)
-	if ld.fetching += time.Since(began); err != nil {
+	ld.fetching += time.Since(began)
+	if err != nil {
 		return nil, err
 	}
 	return picture.Open(data)

@@ -157,7 +157,8 @@ func writeInference(w http.ResponseWriter, header []byte, binary [][]byte) {
 		size += len(b)
 	}
 	w.Header().Set("Content-Length", strconv.Itoa(size))
-	if w.Header().Set("Content-Type", "application/json"); len(binary) > 0 {
+	w.Header().Set("Content-Type", "application/json")
+	if len(binary) > 0 {
 		w.Header().Set("Content-Type", "application/octet-stream")
 		w.Header().Set(oip.LengthHeader, strconv.Itoa(len(header)))
 	}

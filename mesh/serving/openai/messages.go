@@ -120,12 +120,14 @@ func (q *messagesRequest) addTools(g *generation) error {
 		if t.Type != "" && t.Type != "custom" {
 			return notAFunction(i, t.Type)
 		}
-		if t.Parameters = t.Schema; !isNull(t.Examples) {
+		t.Parameters = t.Schema
+		if !isNull(t.Examples) {
 			t.Description += "\nExamples of input: " + string(encode(t.Examples))
 		}
 		g.tools = append(g.tools, t.tool)
 	}
-	switch g.toolChoice.single = q.ToolChoice.Single; q.ToolChoice.Type {
+	g.toolChoice.single = q.ToolChoice.Single
+	switch q.ToolChoice.Type {
 	case "", "auto":
 	case "none":
 		g.toolChoice.none = true
@@ -176,7 +178,8 @@ func splitBlocks(role string, blocks []part) (turns []chattemplate.Message, err 
 				return nil, invalid("messages", "the content of a tool_result must be text or images")
 			}
 			m, failed := newMessage("messages", "tool", parts)
-			if m.CallID = b.CallID; b.IsError {
+			m.CallID = b.CallID
+			if b.IsError {
 				m.Content = "Error: " + m.Content
 			}
 			turns, err = append(turns, m), cmp.Or(err, failed)
@@ -185,7 +188,8 @@ func splitBlocks(role string, blocks []part) (turns []chattemplate.Message, err 
 		}
 	}
 	m, failed := newMessage("messages", role, others)
-	if m.Calls = calls; len(turns) == 0 || len(others)+len(calls) > 0 {
+	m.Calls = calls
+	if len(turns) == 0 || len(others)+len(calls) > 0 {
 		turns = append(turns, m)
 	}
 	return turns, cmp.Or(err, failed)

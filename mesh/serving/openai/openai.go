@@ -234,7 +234,8 @@ func (a API) models(w http.ResponseWriter, r *http.Request) error {
 	for _, m := range a.Pool.Models() {
 		if web.KeyOf(r).Allows(m.Name) && (name == "" || name == m.Name) {
 			o := a.describe(m)
-			if list = append(list, o); web.FromAnthropicClient(r) {
+			list = append(list, o)
+			if web.FromAnthropicClient(r) {
 				o["type"], o["display_name"], o["created_at"] = "model", m.Name, time.UnixMilli(int64(m.Added)).UTC()
 			}
 		}

@@ -319,7 +319,8 @@ func TestOpenAPINamesRoutesAndFields(t *testing.T) {
 			name = strings.TrimPrefix(name, "#/components/schemas/")
 		}
 		slices.Sort(read)
-		if slices.Sort(described); !slices.Equal(read, described) {
+		slices.Sort(described)
+		if !slices.Equal(read, described) {
 			t.Errorf("%s has %q, the handler reads %q", name, described, read)
 		}
 	}

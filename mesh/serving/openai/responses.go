@@ -72,7 +72,8 @@ func (a API) respond(w http.ResponseWriter, r *http.Request) error {
 	if err := cmp.Or(err, q.addOptions(g)); err != nil {
 		return err
 	}
-	if g.conversation.Variables, g.conversation.Messages = q.Variables, history; q.Instructions != "" {
+	g.conversation.Variables, g.conversation.Messages = q.Variables, history
+	if q.Instructions != "" {
 		g.conversation.Messages = append([]chattemplate.Message{{Role: "system", Content: q.Instructions}}, history...)
 	}
 	to := &responsesEncoder{request: &q, id: rand.Text(), keep: func([]byte) {}}
@@ -179,7 +180,8 @@ func (r *referenceResolver) resolve(id string) (item, error) {
 }
 
 func (in item) message() (m chattemplate.Message, err error) {
-	switch m.Role = "assistant"; in.Type {
+	m.Role = "assistant"
+	switch in.Type {
 	case "", "message":
 		m, err = newMessage("input", in.Role, in.Content)
 	case "reasoning":

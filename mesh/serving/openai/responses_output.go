@@ -80,7 +80,8 @@ func (e *responsesEncoder) whole(c *completion) any {
 	for i := range ch.Parts {
 		items = append(items, e.item(ch, i, true))
 	}
-	if o["status"], o["output"] = "completed", items; ch.finish == finishLength {
+	o["status"], o["output"] = "completed", items
+	if ch.finish == finishLength {
 		o["status"], o["incomplete_details"] = "incomplete", object{"reason": "max_output_tokens"}
 	}
 	o["usage"] = object{
@@ -125,7 +126,8 @@ func (e *responsesEncoder) closeItem(c *completion) {
 	}
 	ch := c.choices[0]
 	p := ch.Parts[e.items-1]
-	if names, text := itemEvents[p.Kind], string(p.Text); p.Kind == output.Call {
+	names, text := itemEvents[p.Kind], string(p.Text)
+	if p.Kind == output.Call {
 		e.sendPart(c, names.text+".done", object{"name": p.Name, "arguments": text})
 	} else {
 		e.sendPart(c, names.text+".done", object{"text": text, "logprobs": []object{}})
@@ -150,7 +152,8 @@ func (e *responsesEncoder) delta(c *completion, d delta) {
 			e.closeItem(c)
 			e.send(c, "response.output_item.added",
 				object{"output_index": ev.Part, "item": e.item(d.choice, ev.Part, false)})
-			if e.items++; kind != output.Call {
+			e.items++
+			if kind != output.Call {
 				e.sendPart(c, itemEvents[kind].element+".added", object{"part": textPart(kind, "", nil)})
 			}
 		}

@@ -110,7 +110,8 @@ func (a API) transcribeWindows(r *http.Request, model string, t *transcript, sam
 	}
 }
 
-// isSilent reports whether no sample exceeds -66 dBFS, which leaves room for dither. Whisper invents words for such audio.
+// isSilent reports whether no sample exceeds -66 dBFS, which leaves room for dither. Whisper invents words for such
+// audio.
 func isSilent(pcm []byte) bool {
 	const limit = 16
 	for sample := range slices.Chunk(pcm, sampleSize) {
@@ -126,7 +127,8 @@ func isValid(t protocol.Transcript, samples int) bool {
 	const step, maxSize = pipeline.SampleRate / 50, 64 << 10 // Timestamps are 20 ms apart.
 	size := len(t.Language)
 	for _, s := range t.Segments {
-		if size += 64 + len(s.Text) + 4*len(s.Tokens); s.Start < 0 || s.End < s.Start || s.End > samples {
+		size += 64 + len(s.Text) + 4*len(s.Tokens)
+		if s.Start < 0 || s.End < s.Start || s.End > samples {
 			return false
 		}
 	}

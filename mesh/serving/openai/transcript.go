@@ -89,7 +89,8 @@ func (t *transcript) write(w http.ResponseWriter) {
 		}
 	case "verbose_json":
 		body["language"], body["duration"], body["segments"] = t.language, duration, append([]segment{}, t.segments...)
-		if body["task"] = "transcribe"; t.request.Translate {
+		body["task"] = "transcribe"
+		if t.request.Translate {
 			body["task"] = "translate"
 		}
 		fallthrough

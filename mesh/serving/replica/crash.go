@@ -78,7 +78,8 @@ func (r *replica) blameLocked(why error) {
 		st.losses-- // The crash does not count against the other streams.
 	}
 	for _, st := range r.suspects {
-		if st.probation = probation; len(r.suspects) == 1 {
+		st.probation = probation
+		if len(r.suspects) == 1 {
 			st.group.failLocked(why)
 		}
 	}

@@ -67,7 +67,8 @@ func TestCrashFailsOnlyItsRequest(t *testing.T) {
 			for err == nil {
 				_, err = o.Next(t.Context(), nil)
 			}
-			if w.answers.Wait(); !errors.Is(err, ErrCrashed) || crashes.Load() != wantCrashes {
+			w.answers.Wait()
+			if !errors.Is(err, ErrCrashed) || crashes.Load() != wantCrashes {
 				t.Errorf("token %d: %v after %d crashes, want %d", token, err, crashes.Load(), wantCrashes)
 			}
 		})

@@ -141,7 +141,8 @@ func (m Mesh) request(model *catalogue.Entry) client.Request {
 	// Compute the budget now, because Mesh.place may lower MaxPrice later.
 	r.MaxTotal = cmp.Or(r.MaxTotal, min(r.MaxPrice, p.Reserve))
 	r.Retries, r.Preemptions, r.Needs.VRAM, r.Limits.Wall = 0, 1, model.Memory, uint64(lifetime.Milliseconds())
-	if r.Args = moduleArgs(model, p); model.Engine.KV != llm.KVF32 {
+	r.Args = moduleArgs(model, p)
+	if model.Engine.KV != llm.KVF32 {
 		r.Needs.Features |= record.FeaturePackedKV
 	}
 	var mu sync.Mutex

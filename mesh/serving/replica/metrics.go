@@ -48,7 +48,8 @@ func (m metrics) count(st *stream, ev Event) {
 		m.prompts.WithLabelValues(name).Add(float64(ev.Seen - st.seen))
 	}
 	if ev.Kind == protocol.Wrote {
-		if m.written.WithLabelValues(name).Inc(); len(st.Written) == 0 {
+		m.written.WithLabelValues(name).Inc()
+		if len(st.Written) == 0 {
 			m.first.WithLabelValues(name).Observe(time.Since(st.group.began).Seconds())
 		}
 	}

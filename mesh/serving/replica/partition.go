@@ -70,7 +70,8 @@ func onOneNode(l layout, devices []device) (best []llm.Stage, chosen []device) {
 	byNode := map[[32]byte][]device{}
 	for _, d := range bySize(devices) {
 		group := append(byNode[d.Node], d)
-		if byNode[d.Node] = group; len(group) < 2 || len(group) > maxStages || best != nil && len(group) >= len(best) {
+		byNode[d.Node] = group
+		if len(group) < 2 || len(group) > maxStages || best != nil && len(group) >= len(best) {
 			continue
 		}
 		if stages := partition(l, slices.Repeat([]device{d}, len(group))); len(stages) > 1 {

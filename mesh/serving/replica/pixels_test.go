@@ -12,7 +12,8 @@ import (
 func replicaWith(pixels ...[]byte) *replica {
 	r := &replica{service: &service{pool: new(Pool)}}
 	for i, p := range pixels {
-		r.streams = append(r.streams, &stream{Start: protocol.Start{ID: uint64(i), Request: []byte{1}}, pixels: p, replica: r})
+		start := protocol.Start{ID: uint64(i), Request: []byte{1}}
+		r.streams = append(r.streams, &stream{Start: start, pixels: p, replica: r})
 	}
 	return r
 }
@@ -31,7 +32,8 @@ func drain(t *testing.T, r *replica, reset bool) (started []uint64) {
 			if rest := asked[s.ID].pixels[received[s.ID]:]; !bytes.HasPrefix(rest, part) || !isPart && len(rest) > 0 {
 				t.Fatalf("stream %d has the wrong pixels", s.ID)
 			}
-			if received[s.ID] += len(part); !isPart {
+			received[s.ID] += len(part)
+			if !isPart {
 				started = append(started, s.ID)
 			}
 		}

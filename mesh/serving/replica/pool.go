@@ -115,7 +115,8 @@ func (p *Pool) Run(ctx context.Context) {
 				r.end = end
 				replicas.Go(func() { r.run(life) })
 			}
-			if p.metrics.gaugeLocked(s); s.removed && len(s.replicas)+len(s.waiting) == 0 {
+			p.metrics.gaugeLocked(s)
+			if s.removed && len(s.replicas)+len(s.waiting) == 0 {
 				delete(p.services, name)
 			}
 		}

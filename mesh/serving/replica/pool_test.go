@@ -117,7 +117,8 @@ func (w *fixture) module(n *node) func(context.Context, []byte) ([]byte, error) 
 		}
 		err := ctx.Err()
 		w.with(func() {
-			if n.wrote += len(answers); n.dropReply {
+			n.wrote += len(answers)
+			if n.dropReply {
 				n.dropReply, err = false, wire.Refuse(wire.Unavailable, "the reply was lost")
 			}
 		})
@@ -144,7 +145,8 @@ func (w *fixture) ask(model, owner string, tokens int) <-chan time.Duration {
 		for err == nil && len(all) <= tokens {
 			began := time.Now()
 			events, failed := o.Next(context.Background(), time.After(time.Minute))
-			if all, err, pause = append(all, events...), failed, max(pause, time.Since(began)); events == nil {
+			all, err, pause = append(all, events...), failed, max(pause, time.Since(began))
+			if events == nil {
 				err = fmt.Errorf("nothing follows token %d: %v", len(all), failed)
 			}
 		}
@@ -154,7 +156,8 @@ func (w *fixture) ask(model, owner string, tokens int) <-chan time.Duration {
 					i, all[i].Token, all[i].Model.Hash, paid, tokens)
 			}
 		}
-		if done <- pause; err != nil {
+		done <- pause
+		if err != nil {
 			w.t.Error(err)
 		}
 	})
@@ -230,7 +233,8 @@ func TestNewVersionTakesOver(t *testing.T) {
 			for i := range 40 {
 				w.ask("m", "", 50)
 				time.Sleep(time.Second)
-				if w.with(func() { w.entries[0].Hash = tc.next }); i == 5 && tc.kill {
+				w.with(func() { w.entries[0].Hash = tc.next })
+				if i == 5 && tc.kill {
 					w.with(func() { w.nodes[0].kill() })
 				}
 			}
@@ -245,7 +249,8 @@ func TestRenewedAheadOfItsTimeLimit(t *testing.T) {
 	withFixture(t, 2, Config{Min: 1}, func(t *testing.T, w *fixture) {
 		time.Sleep(time.Hour + time.Second)
 		<-w.ask("m", "", 5)
-		if w.want("v1"); w.nodes[1].wrote != 5 {
+		w.want("v1")
+		if w.nodes[1].wrote != 5 {
 			t.Error("the first replica still answers")
 		}
 	})
@@ -272,7 +277,8 @@ func TestCancelFreesItsSlot(t *testing.T) {
 		o, _ := w.Submit("m", "", slices.Repeat([]protocol.Request{{MaxTokens: 9999}}, 4), free)
 		time.Sleep(time.Second)
 		next := w.ask("m", "", 5)
-		if o.Close(); <-next > 2*step {
+		o.Close()
+		if <-next > 2*step {
 			t.Error("the next had to wait")
 		}
 	})
@@ -285,7 +291,8 @@ func TestNearestReplicaIsPreferred(t *testing.T) {
 		for range 5 {
 			w.ask("m", "", 10)
 		}
-		if w.answers.Wait(); w.nodes[1].wrote != 40 {
+		w.answers.Wait()
+		if w.nodes[1].wrote != 40 {
 			t.Errorf("the near node wrote %d tokens, want all that it has room for", w.nodes[1].wrote)
 		}
 	})
@@ -329,7 +336,8 @@ func TestGroupUsesOneModelVersion(t *testing.T) {
 		w.with(func() { w.entries[0].Hash = "v2" })
 		time.Sleep(10 * time.Second)
 		events, err := o.Next(t.Context(), nil)
-		if w.want("v2"); len(events) != 40*51 || slices.ContainsFunc(events, func(e Event) bool {
+		w.want("v2")
+		if len(events) != 40*51 || slices.ContainsFunc(events, func(e Event) bool {
 			return e.Model.Hash != "v1"
 		}) {
 			t.Errorf("%d events, or some of the new version: %v", len(events), err)

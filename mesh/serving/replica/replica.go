@@ -115,7 +115,8 @@ func (r *replica) run(ctx context.Context) {
 	defer r.end(nil)
 	job, err := p.launch(ctx, r.model, s.avoid(r.model))
 	p.mu.Lock()
-	if r.job = job; err == nil {
+	r.job = job
+	if err == nil {
 		r.state, s.lastStartError = serving, startError{}
 	} else if ctx.Err() == nil {
 		s.failedLocked(r, err)
@@ -181,7 +182,8 @@ func (r *replica) drive(ctx context.Context) error {
 			continue
 		}
 		reply, err := r.call(ctx, call)
-		switch r.handleReply(reply, asked, err); {
+		r.handleReply(reply, asked, err)
+		switch {
 		case err == nil:
 			failing = time.Time{}
 		case !wire.Is(err, wire.Unavailable) || call.Reset && time.Since(failing) > maxFailing:
@@ -206,7 +208,8 @@ func (r *replica) nextCall(c protocol.Call) (protocol.Call, map[uint64]*stream) 
 	asked, size := map[uint64]*stream{}, 0
 	for _, st := range r.streams {
 		st.fresh = !st.sent
-		if st.sent = st.sent && !c.Reset; st.transfer != nil {
+		st.sent = st.sent && !c.Reset
+		if st.transfer != nil {
 			if part, ok := st.nextPart(protocol.MaxBytes - size); ok {
 				c.Start, size = append(c.Start, part), size+part.Size()
 			}
@@ -224,7 +227,8 @@ func (r *replica) call(ctx context.Context, c protocol.Call) (protocol.Reply, er
 	defer cancel()
 	request := protocol.Encode(c)
 	b, err := r.job.Call(ctx, request)
-	if r.traced.Add(int64(len(request) + len(b))); err != nil {
+	r.traced.Add(int64(len(request) + len(b)))
+	if err != nil {
 		return protocol.Reply{}, err
 	}
 	reply, err := protocol.Decode[protocol.Reply](b)
@@ -244,7 +248,8 @@ func (r *replica) handleReply(reply protocol.Reply, asked map[uint64]*stream, er
 	s.pool.mu.Lock()
 	defer s.pool.mu.Unlock()
 	took, before := time.Since(r.began), len(r.streams)
-	if r.began = (time.Time{}); r.state != stopping {
+	r.began = (time.Time{})
+	if r.state != stopping {
 		r.state = serving
 	}
 	if err != nil {

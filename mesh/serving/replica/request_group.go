@@ -89,7 +89,8 @@ func (p *Pool) SubmitAs(c Caller, model string, requests []protocol.Request) (*R
 	for _, r := range requests {
 		r.Owner = c.Owner
 		st := o.add(protocol.Encode(r))
-		if st.pixels = r.Pixels; st.Size() > MaxRequest || len(r.Pixels) > protocol.MaxPixelBytes {
+		st.pixels = r.Pixels
+		if st.Size() > MaxRequest || len(r.Pixels) > protocol.MaxPixelBytes {
 			return nil, ErrTooLarge
 		}
 	}
@@ -112,10 +113,12 @@ func (p *Pool) admit(model string, o *RequestGroup) (*RequestGroup, error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	s, waiting := p.routes[model].service, 0
-	if o.model = model; s == nil {
+	o.model = model
+	if s == nil {
 		return nil, catalogue.ErrNotFound
 	}
-	if o.task = s.model.Task(); len(o.streams) > 0 && (o.streams[0].transfer == nil) != (s.model.Pipeline == nil) {
+	o.task = s.model.Task()
+	if len(o.streams) > 0 && (o.streams[0].transfer == nil) != (s.model.Pipeline == nil) {
 		return nil, errReplaced
 	}
 	for _, st := range s.waiting {
@@ -127,7 +130,8 @@ func (p *Pool) admit(model string, o *RequestGroup) (*RequestGroup, error) {
 		return nil, ErrFull
 	}
 	o.service, s.waiting, s.used = s, append(s.waiting, o.streams...), o.began
-	if s.assignLocked(); len(s.waiting) > 0 {
+	s.assignLocked()
+	if len(s.waiting) > 0 {
 		signal(p.wake)
 	}
 	return o, nil
@@ -222,7 +226,8 @@ func (st *stream) deliverLocked(ev Event) {
 	if err := o.charge(ev.Cost); err != nil {
 		o.failLocked(err)
 	}
-	if o.service.pool.metrics.count(st, ev); st.ended {
+	o.service.pool.metrics.count(st, ev)
+	if st.ended {
 		return
 	}
 	st.seen, st.losses, ev.Index = max(st.seen, ev.Seen), 0, st.index

@@ -22,7 +22,8 @@ const (
 
 var errRetired = errors.New("no longer needed")
 
-// A service holds the replicas and the queue of one model name, or of several that share a base. The pool's lock guards it.
+// A service holds the replicas and the queue of one model name, or of several that share a base. The pool's lock guards
+// it.
 type service struct {
 	pool           *Pool
 	model          *catalogue.Entry // the newest version
@@ -218,7 +219,8 @@ func (s *service) freeMemoryLocked(model *catalogue.Entry) bool {
 		for _, r := range other.replicas {
 			spare := other != s && starved && len(r.streams) == 0 && other.count((*replica).current) > s.pool.cfg.Min
 			if r.healthy() && r.job.Memory >= model.Memory && (spare || other == s && r.outdated()) {
-				if r.draining = true; spare {
+				r.draining = true
+				if spare {
 					other.used = time.Time{}
 				}
 				return true

@@ -7,7 +7,8 @@ import (
 	"idlemesh/mesh/serving/catalogue"
 )
 
-// A route leads from a model's name to the service that runs it. Models that differ only in their adapter share a service.
+// A route leads from a model's name to the service that runs it. Models that differ only in their adapter share a
+// service.
 type route struct {
 	model   *catalogue.Entry
 	service *service
@@ -35,7 +36,8 @@ func (p *Pool) serviceNameLocked(e *catalogue.Entry) string {
 	return e.Name
 }
 
-// replaceModelLocked makes e the newest version. Requests for a model that e does not include stay with the version before.
+// replaceModelLocked makes e the newest version. Requests for a model that e does not include stay with the version
+// before.
 func (s *service) replaceModelLocked(e *catalogue.Entry) {
 	streams := slices.Clone(s.waiting)
 	for _, r := range s.replicas {

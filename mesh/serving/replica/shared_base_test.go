@@ -17,7 +17,8 @@ func adapted(t *testing.T, name string) catalogue.Entry {
 		t.Fatal(err)
 	}
 	e, f := entry(name, name), catalogue.File{Path: info.Name(), Size: info.Size(), Modified: info.ModTime().UnixNano()}
-	if e.Files = []catalogue.File{f}; name != "m" {
+	e.Files = []catalogue.File{f}
+	if name != "m" {
 		e.Adapter = &f
 	}
 	return e
@@ -55,7 +56,8 @@ func TestAdaptersShareOneReplica(t *testing.T) {
 			w.wantAdapter(name, i)
 		}
 		w.answers.Wait()
-		if w.want("m"); len(w.Models()) != 3 || w.Models()[1].Replicas != 1 || w.Rate("b") == 0 {
+		w.want("m")
+		if len(w.Models()) != 3 || w.Models()[1].Replicas != 1 || w.Rate("b") == 0 {
 			t.Errorf("the models are %+v", w.Models())
 		}
 	})

@@ -236,7 +236,8 @@ func (s *split) launchAcrossNodes(ctx context.Context, devices []device) (Job, e
 	for i, d := range devices {
 		starting.Go(func() (err error) {
 			jobs[i], err = s.startStage(gang, i, d)
-			if started[i] = err == nil; err != nil {
+			started[i] = err == nil
+			if err != nil {
 				blame.Do(func() { failed.Node = jobs[i].Node })
 			}
 			return err

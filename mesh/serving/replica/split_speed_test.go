@@ -83,7 +83,8 @@ func TestSplitSpeed(t *testing.T) {
 	time.Sleep(2 * time.Second)
 	defer r.serve(e, mesh)()
 	whole, speed, _ := r.generate(1, nil)
-	if t.Logf("one node at 20 ms: %.1f tokens/s: %q", speed, whole); want != whole || got != whole {
+	t.Logf("one node at 20 ms: %.1f tokens/s: %q", speed, whole)
+	if want != whole || got != whole {
 		t.Errorf("the split model wrote %q, and %q after the crash", want, got)
 	}
 	nodeOfJob(t, cl, "m")
@@ -150,7 +151,8 @@ func (r *speedRig) generate(streams int, midway func()) (text string, rate float
 			if n++; n == 1 {
 				first, last = time.Now(), time.Now()
 			}
-			if pause, last = max(pause, time.Since(last)), time.Now(); ev.Index == 0 {
+			pause, last = max(pause, time.Since(last)), time.Now()
+			if ev.Index == 0 {
 				text += string(ev.Text)
 			}
 			if n == 10 && midway != nil {

@@ -73,7 +73,8 @@ func (p *stageRouter) job() Job {
 		Call: p.call, Wait: p.run, Stop: p.stop,
 	}
 	for _, job := range p.jobs {
-		if whole.RoundTrip += job.RoundTrip; job.Renew.Before(whole.Renew) {
+		whole.RoundTrip += job.RoundTrip
+		if job.Renew.Before(whole.Renew) {
 			whole.Renew = job.Renew
 		}
 	}
@@ -239,7 +240,8 @@ func (p *stageRouter) keepStage(ctx context.Context, i int, job Job) error {
 func (p *stageRouter) setJob(i int, job Job) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.jobs[i] = job; job.Call != nil {
+	p.jobs[i] = job
+	if job.Call != nil {
 		p.dropLocked()
 	}
 }

@@ -79,7 +79,8 @@ func withStages(t *testing.T, test func(*stageRig)) {
 		running.Go(func() { r.pool.Run(ctx) })
 		test(r)
 		stop()
-		if running.Wait(); r.running != 0 {
+		running.Wait()
+		if r.running != 0 {
 			t.Errorf("%d jobs were not stopped", r.running)
 		}
 	})
@@ -134,7 +135,8 @@ func (r *stageRig) start(i int) Job {
 	r.kill[i], r.starts[i], r.running = kill, r.starts[i]+1, r.running+1
 	job := Job{Rate: record.Credit * record.Amount(i/2), Escrow: record.Credit, Renew: time.Now().Add(time.Hour)}
 	job.Call = func(ctx context.Context, b []byte) ([]byte, error) {
-		if delay.Sleep(ctx, stageRoundTrip); life.Err() != nil || ctx.Err() != nil {
+		delay.Sleep(ctx, stageRoundTrip)
+		if life.Err() != nil || ctx.Err() != nil {
 			return nil, wire.Refuse(wire.Unavailable, "gone")
 		}
 		b = answer(b)

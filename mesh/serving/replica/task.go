@@ -31,7 +31,8 @@ func (p *Pool) SubmitTasksAs(c Caller, model string, tasks []protocol.Task) (*Re
 	o := newRequestGroup(c)
 	for _, t := range tasks {
 		st := o.add(protocol.EncodeTask(t))
-		if st.transfer, st.maxResult = new(transfer), maxResult(t); len(st.Request) > protocol.MaxTask {
+		st.transfer, st.maxResult = new(transfer), maxResult(t)
+		if len(st.Request) > protocol.MaxTask {
 			return nil, ErrTooLarge
 		}
 	}
@@ -71,10 +72,12 @@ func (st *stream) receiveLocked(ev Event) {
 	if err := o.charge(ev.Cost); err != nil {
 		o.failLocked(err)
 	}
-	if ev.Seen = 0; ev.Kind == protocol.Stopped {
+	ev.Seen = 0
+	if ev.Kind == protocol.Stopped {
 		ev.Seen = min(ev.Prompt, protocol.MaxTask)
 	}
-	if o.service.pool.metrics.count(st, ev); st.ended {
+	o.service.pool.metrics.count(st, ev)
+	if st.ended {
 		return
 	}
 	st.transfer.result = append(st.transfer.result, ev.Text...)

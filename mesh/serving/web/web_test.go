@@ -52,14 +52,16 @@ func TestAccess(t *testing.T) {
 		r.Host = cmp.Or(tc.host, "localhost")
 		r.Header.Set("Origin", tc.origin)
 		r.Header.Set("Authorization", "Bearer "+tc.key)
-		if s.ServeHTTP(w, r); w.Code != tc.want || w.Header().Get("Content-Security-Policy") == "" {
+		s.ServeHTTP(w, r)
+		if w.Code != tc.want || w.Header().Get("Content-Security-Policy") == "" {
 			t.Errorf("%s: %d %s, want %d", name, w.Code, w.Body, tc.want)
 		}
 		for _, cookie := range w.Result().Cookies() {
 			w, r = httptest.NewRecorder(), httptest.NewRequest("GET",
 				"http://localhost"+w.Header().Get("Location"), nil)
 			r.AddCookie(cookie)
-			if s.ServeHTTP(w, r); w.Code != 200 {
+			s.ServeHTTP(w, r)
+			if w.Code != 200 {
 				t.Errorf("%s: with its cookie: %d", name, w.Code)
 			}
 		}

@@ -40,7 +40,8 @@ func (c *rng) next() uint64 {
 }
 
 func text(n int) string {
-	words := strings.Fields("a node sells its idle time and a tenant pays for the work that is done while the owner sleeps")
+	words := strings.Fields("a node sells its idle time and a tenant pays for the work that is done " +
+		"while the owner sleeps")
 	var b strings.Builder
 	for c := rng(7); b.Len() < n; {
 		b.WriteString(words[c.next()%uint64(len(words))])

@@ -151,7 +151,8 @@ func paymentOf(object []byte) string {
 // Changed implements exchange.Provider. Stripe keeps events for 30 days.
 func (p *Provider) Changed(ctx context.Context, since time.Time) iter.Seq2[string, error] {
 	q := &stripe.EventListParams{Types: stripe.StringSlice(Events())}
-	if q.Limit = new(int64(100)); !since.IsZero() {
+	q.Limit = new(int64(100))
+	if !since.IsZero() {
 		q.CreatedRange = &stripe.RangeQueryParams{GreaterThanOrEqual: since.Unix()}
 	}
 	return func(yield func(string, error) bool) {

@@ -59,13 +59,15 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	defer s.mu.Unlock()
 	key := r.Header.Get("Idempotency-Key")
 	reply := s.replies[key]
-	switch _ = r.ParseForm(); {
+	_ = r.ParseForm()
+	switch {
 	case r.Header.Get("Authorization") != "Bearer "+Key:
 		reply = nil
 	case r.Method == "GET":
 		reply = s.get(r)
 	case reply == nil:
-		if reply = s.create(r); s.replies == nil {
+		reply = s.create(r)
+		if s.replies == nil {
 			s.replies = map[string]object{}
 		}
 		// API v1 repeats an error too, whereas v2 tries the request again.
@@ -201,7 +203,8 @@ func (s *Server) Reverse(link string, amount int64, dispute bool) (Webhook, func
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		s.balance += amount
-		if o["status"] = status; dispute {
+		o["status"] = status
+		if dispute {
 			o["balance_transactions"] = []object{{"amount": -amount}, {"amount": amount}}
 		}
 		return s.event(undone, o)

@@ -16,7 +16,8 @@ func main() {
 		call, _ := protocol.Decode[protocol.Call](b)
 		for _, s := range call.Start {
 			r, _ := protocol.Decode[protocol.Request](s.Request)
-			if left[s.ID] = r.MaxTokens - len(s.Written); r.Text == "poison" {
+			left[s.ID] = r.MaxTokens - len(s.Written)
+			if r.Text == "poison" {
 				os.Exit(2)
 			}
 		}

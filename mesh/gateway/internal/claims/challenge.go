@@ -149,7 +149,8 @@ func (v *Tester) correctSpeedLocked(c market.Candidate, t *trial) bool {
 		seq := v.providers.AdvertSeq(c.ID)
 		v.mu.Lock()
 		defer v.mu.Unlock()
-		if t.running, t.ended = false, v.env.Now(); err != nil {
+		t.running, t.ended = false, v.env.Now()
+		if err != nil {
 			t.failures++
 		} else {
 			t.failures, t.notices, t.noticeSeq = 0, t.notices+1, seq

@@ -66,7 +66,8 @@ func (e *examination) exchange(ctx context.Context, x *challenge.Transcript) (li
 	rng, speed := rand.New(rand.NewChaCha8(seed)), e.device.Advert.Device.Speed
 	x.ComputeSeed, x.ScanSeed = rng.Uint64(), rng.Uint64()
 	timed := challenge.Step{Phase: challenge.Compute, Seed: x.ComputeSeed}
-	if limit = attest.ComputeLimit(x.Spec, speed, e.params); x.Keep {
+	limit = attest.ComputeLimit(x.Spec, speed, e.params)
+	if x.Keep {
 		if _, err := e.step(ctx, timed, attest.FillTimeout(x.Spec, speed, e.params)); err != nil {
 			return 0, err
 		}
@@ -75,7 +76,8 @@ func (e *examination) exchange(ctx context.Context, x *challenge.Transcript) (li
 	}
 	begin := time.Now()
 	commitment, err := e.step(ctx, timed, 4*limit)
-	if e.took = time.Since(begin) - e.rtt; err != nil {
+	e.took = time.Since(begin) - e.rtt
+	if err != nil {
 		return 0, err
 	}
 	for range challenge.Samples {

@@ -66,7 +66,8 @@ func (v *Tester) checkUnique(ctx context.Context, id record.NodeID, device int, 
 		UUID: uuid}
 	switch {
 	case uuid == record.Ref{}:
-		if t.Status = record.Claimed; last.UUID == uuid {
+		t.Status = record.Claimed
+		if last.UUID == uuid {
 			return
 		}
 	case known.Contested:

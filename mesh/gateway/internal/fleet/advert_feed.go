@@ -70,7 +70,8 @@ func (t *advertFeeds) publish(a wire.FeatureAdvert, urgent bool) {
 		if slices.Contains(a.Uplinks, gateway) {
 			continue
 		}
-		if feed.pending[a.Advert.By()] = a; urgent {
+		feed.pending[a.Advert.By()] = a
+		if urgent {
 			select {
 			case feed.added <- struct{}{}:
 			default:

@@ -39,7 +39,8 @@ func (f *Service) LeaseEnded(tenant record.NodeID, begin, end follower.Entry) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.observeLocked(begin)
-	if f.observeLocked(end); end.Settle == nil {
+	f.observeLocked(end)
+	if end.Settle == nil {
 		return
 	}
 	r, took := end.Settle.Receipt.Value, end.Time-begin.Time

@@ -29,7 +29,8 @@ func TestOnlyUnchangedOffersWaitForTheHeartbeat(t *testing.T) {
 		"uplinks":    func(o *offer) { o.uplinks = []record.NodeID{{1}} },
 	} {
 		o := previous
-		if change(&o); o.renews(previous, now) {
+		change(&o)
+		if o.renews(previous, now) {
 			t.Errorf("a change of the %s counts as a renewal", name)
 		}
 	}

@@ -69,7 +69,8 @@ func (w *warmTable) expire(now record.Millis) {
 	w.n = 0
 	for ref, nodes := range w.copies {
 		maps.DeleteFunc(nodes, func(_ record.NodeID, until record.Millis) bool { return until < now })
-		if w.n += len(nodes); len(nodes) == 0 {
+		w.n += len(nodes)
+		if len(nodes) == 0 {
 			delete(w.copies, ref)
 		}
 	}

@@ -47,7 +47,8 @@ type Follower struct {
 	diverge  func() // closes diverged once
 }
 
-// ErrDiverged means that the ledger lacks entries that the follower has applied, as it does after a restore from a backup.
+// ErrDiverged means that the ledger lacks entries that the follower has applied, as it does after a restore from a
+// backup.
 var ErrDiverged = errors.New("the ledger has lost entries that this gateway has seen")
 
 const (
@@ -135,7 +136,8 @@ func (f *Follower) Follow(ctx context.Context) {
 		from, _ := f.position()
 		echo = 0
 		for e, err := range f.Query(ctx, wire.QueryRequest{From: from, Follow: true}) {
-			if echo++; e.By != f.self {
+			echo++
+			if e.By != f.self {
 				echo = 0
 			}
 			if err != nil || echo > maxEcho {
@@ -213,7 +215,8 @@ func (f *Follower) Append(ctx context.Context, list ...record.Entry) (last autho
 			f.diverge()
 			return at, wire.Refuse(wire.Unavailable, ErrDiverged.Error())
 		}
-		if last = at; !at.Known {
+		last = at
+		if !at.Known {
 			f.receive(Entry{list[i], at.Index, at.Time, f.self, true})
 		}
 	}

@@ -1,7 +1,7 @@
 // Package region tests providers' claims to be in a region, with the round trips that the gateways have measured.
 //
-// A Locator is safe for concurrent use. It calls neither Providers nor Samples under its lock, so the fleet may hold its
-// own lock while it calls the Locator.
+// A Locator is safe for concurrent use. It calls neither Providers nor Samples under its lock, so the fleet may hold
+// its own lock while it calls the Locator.
 package region
 
 import (

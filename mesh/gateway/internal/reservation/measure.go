@@ -72,7 +72,8 @@ func (s *Service) measure(ctx context.Context, b *booking) record.Objectives {
 			idle && b.lastDemand >= last && b.lastLease < last, b.Promised.StartWithin)
 		state, err := record.Encode(b.meter)
 		s.mu.Unlock()
-		if last = now; s.env.Dir != "" && !slices.Equal(state, kept) {
+		last = now
+		if s.env.Dir != "" && !slices.Equal(state, kept) {
 			if kept, err = state, errors.Join(err, env.WriteFile(s.meterFile(b), state)); err != nil {
 				s.env.Log.Warn("cannot persist reservation measurements",
 					"reservation", b.ref.ReservationID(), "err", err)

@@ -162,7 +162,8 @@ func (s *Service) Gather(
 	fetched := make([]latency.Samples, len(ids))
 	var wg sync.WaitGroup
 	for i, id := range ids {
-		if fetched[i] = previous[id]; id != s.env.ID && !s.env.Peers.IsDown(id) {
+		fetched[i] = previous[id]
+		if id != s.env.ID && !s.env.Peers.IsDown(id) {
 			wg.Go(func() {
 				if samples, err := s.fetchSamples(ctx, id); err == nil {
 					fetched[i] = samples

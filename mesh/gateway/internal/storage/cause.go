@@ -52,7 +52,8 @@ func (s *Service) RestoreCause(j Job, e follower.Entry, copied func(*wire.Error)
 	if cause.Ref == (record.Ref{}) || !j.Value.Replicated() || until < s.env.Now() {
 		return
 	}
-	if s.grantToGateways(j, until, cause); copied == nil {
+	s.grantToGateways(j, until, cause)
+	if copied == nil {
 		return
 	}
 	s.copyLater(j.Ref(), cause.Ref, until, func(ctx context.Context) error {

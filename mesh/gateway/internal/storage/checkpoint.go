@@ -28,14 +28,16 @@ func (s *Service) Pack() iter.Seq[Tables] {
 			return !more
 		}
 		for body, tenant := range s.access.bodies.All() {
-			if t.Bodies = append(append(t.Bodies, body[:]...), tenant[:]...); stopped() {
+			t.Bodies = append(append(t.Bodies, body[:]...), tenant[:]...)
+			if stopped() {
 				return
 			}
 		}
 		for g, until := range s.access.readers.All() {
 			t.Grants.PutID(g.who)
 			t.Grants.PutID(g.blob)
-			if t.Grants.PutUint(uint64(until)); stopped() {
+			t.Grants.PutUint(uint64(until))
+			if stopped() {
 				return
 			}
 		}
@@ -44,12 +46,14 @@ func (s *Service) Pack() iter.Seq[Tables] {
 			t.Quotas.PutUint(1) // The format allows several charges after one account.
 			t.Quotas.PutID(g.blob)
 			t.Quotas.PutUint(uint64(item.size))
-			if t.Quotas.PutUint(uint64(item.until)); stopped() {
+			t.Quotas.PutUint(uint64(item.until))
+			if stopped() {
 				return
 			}
 		}
 		for job := range s.claims.jobs.All() {
-			if s.claims.pack(job, &t.Claims); stopped() {
+			s.claims.pack(job, &t.Claims)
+			if stopped() {
 				return
 			}
 		}

@@ -123,7 +123,8 @@ func (t *accessTable) fundsOf(key record.NodeID) record.Amount {
 func (t *accessTable) cacheFunds(key, account record.NodeID, funds knownFunds) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.funds[key] = funds; account != key {
+	t.funds[key] = funds
+	if account != key {
 		t.accounts[key] = account
 	}
 }

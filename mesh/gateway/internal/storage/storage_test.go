@@ -141,7 +141,8 @@ func TestUploadLogSurvivesRestartAndExpires(t *testing.T) {
 	if !l.has(who, record.Ref{3}) || l.has(who, record.Ref{4}) || l.has(record.NodeID{2}, record.Ref{3}) {
 		t.Error("the log does not hold exactly the peer's uploads")
 	}
-	if l.expire(2 * env.Day); l.has(who, record.Ref{3}) || openUploadLog(dir).has(who, record.Ref{3}) {
+	l.expire(2 * env.Day)
+	if l.has(who, record.Ref{3}) || openUploadLog(dir).has(who, record.Ref{3}) {
 		t.Error("an upload did not expire")
 	}
 }

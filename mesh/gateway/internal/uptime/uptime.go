@@ -81,12 +81,14 @@ func (k *Tracker) Run(ctx context.Context) {
 	defer func() { k.save(t) }()
 	for n := 1; delay.Sleep(ctx, time.Minute); n++ {
 		if period := record.PeriodOf(k.env.Now()); period > t.Period {
-			if k.report(ctx, t); ctx.Err() != nil {
+			k.report(ctx, t)
+			if ctx.Err() != nil {
 				return
 			}
 			t = table{Period: period, minutes: map[record.NodeID][]uint16{}}
 		}
-		if k.sample(t); n%saveUptimeEvery == 0 {
+		k.sample(t)
+		if n%saveUptimeEvery == 0 {
 			k.save(t)
 		}
 	}
@@ -114,7 +116,8 @@ func (k *Tracker) report(ctx context.Context, t table) {
 			Kind: record.TypeObservation, Idem: follower.Idem(fmt.Sprint("uptime ", t.Period, " ", page), record.Ref{}),
 			Observation: &record.Observation{Period: t.Period, Page: page, Uptime: nodes},
 		})
-		if page++; err != nil && ctx.Err() == nil {
+		page++
+		if err != nil && ctx.Err() == nil {
 			k.env.Log.Warn("cannot record uptime", "period", t.Period, "err", err)
 		}
 	}

@@ -64,7 +64,8 @@ func (v *Service) bisect(ctx context.Context, c *checkCase) {
 	var opening record.Blob
 	f := v.findFault(ctx, c, c.calls, c.took, func(ctx context.Context, p trace.Probe) (wire.Recomputed, error) {
 		run := c.run
-		if run.Probe = p; p.Open > 0 {
+		run.Probe = p
+		if p.Open > 0 {
 			run.Opening = &opening
 		}
 		return v.runner.Recompute(ctx, run)

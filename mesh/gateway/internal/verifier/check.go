@@ -130,7 +130,8 @@ func (v *Service) examine(ctx context.Context, c *checkCase) error {
 func (v *Service) load(ctx context.Context, c *checkCase) error {
 	terms, r := c.Job.Value, c.Receipt.Value
 	body, m, err := v.data.LoadResult(ctx, c.Job, c.Receipt)
-	switch c.run.Body = body; {
+	c.run.Body = body
+	switch {
 	case err != nil:
 		return err
 	case body.Secrets != nil:

@@ -24,7 +24,8 @@ func (v *Service) endFinding(r record.Ruling) (provider record.NodeID, cleared b
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	x := v.findings[r.Lease]
-	if delete(v.findings, r.Lease); x == nil || r.Verdict != record.Dismissed {
+	delete(v.findings, r.Lease)
+	if x == nil || r.Verdict != record.Dismissed {
 		return provider, false
 	}
 	for _, other := range v.findings {

@@ -28,8 +28,9 @@ const (
 // A pendingCase is a settled task that the gateway has decided to test.
 type pendingCase struct {
 	Task
-	kind     kind
-	recheck  bool                              // the task was not drawn, and is checked because its provider has failed another check
+	kind kind
+	// The recheck flag says that the task was not drawn, and is checked because its provider has failed another check.
+	recheck  bool
 	order    *record.Signed[record.CheckOrder] // set if the tenant has asked for the check
 	deadline time.Time                         // when an audit is given up
 	release  func()                            // ends the hold that the case has on the job's data
@@ -82,7 +83,8 @@ func (q *queue) take() *pendingCase {
 				i = len(q.waiting[k]) - 1
 			}
 			c := q.waiting[k][i]
-			if q.waiting[k] = slices.Delete(q.waiting[k], i, i+1); q.pending[c.key()] == c {
+			q.waiting[k] = slices.Delete(q.waiting[k], i, i+1)
+			if q.pending[c.key()] == c {
 				q.running[k]++
 				q.signal()
 				return c

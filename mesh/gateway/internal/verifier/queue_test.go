@@ -44,7 +44,8 @@ func TestCancelledCheckDoesNotRun(t *testing.T) {
 	if len(v.Checking()) != 1 {
 		t.Error("a checkpoint would not list the job")
 	}
-	if v.Cancel(c.key().lease); v.queue.take() != nil || len(v.Checking()) != 0 {
+	v.Cancel(c.key().lease)
+	if v.queue.take() != nil || len(v.Checking()) != 0 {
 		t.Error("the check is still pending")
 	}
 }

@@ -145,7 +145,8 @@ func TestEveryCheckEndsWithASoundVerdict(t *testing.T) {
 	run := func() *recomputation {
 		r := ran([]record.CheckResult{
 			record.CheckPassed, record.CheckFailed, record.CheckSuspect, record.CheckSkipped}[rng.IntN(4)])
-		if r.stepped = flip(); rng.IntN(4) == 0 {
+		r.stepped = flip()
+		if rng.IntN(4) == 0 {
 			return &recomputation{err: errors.New("out of memory")}
 		}
 		return r
@@ -157,7 +158,8 @@ func TestEveryCheckEndsWithASoundVerdict(t *testing.T) {
 			if taken[d.next]++; taken[d.next] > 1 && d.next != stepAskChecker || taken[d.next] > 3 {
 				t.Fatalf("step %d is repeated: %+v", d.next, f)
 			}
-			switch node := (record.NodeID{byte(len(f.opinions) + 1)}); d.next {
+			node := (record.NodeID{byte(len(f.opinions) + 1)})
+			switch d.next {
 			case stepAskChecker:
 				answers := []opinion{{}, confirming(node), contradicting(node, 1), contradicting(node, 2)}
 				f.opinions = append(f.opinions, answers[rng.IntN(len(answers))])

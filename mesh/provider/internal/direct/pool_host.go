@@ -55,7 +55,8 @@ func (t *pathTable) hostPool(
 		l := &rankLink{t: t, gateway: c.ID, route: route, call: wire.InvokeRequest{Job: q.Job, Lease: route.Lease}}
 		rand.Read(l.call.Slot[:])
 		defer l.close()
-		if links[rank] = l; rank > 0 {
+		links[rank] = l
+		if rank > 0 {
 			dials.Go(func() error { return l.dial(ctx, q.MaxRTT.Duration()) })
 		}
 	}

@@ -137,7 +137,8 @@ func TestOnlyProvenEntriesAreReturned(t *testing.T) {
 func TestLeaseIsFencedOnlyIfAnAdoptionPrecededIt(t *testing.T) {
 	l, r := newLedger(honest)
 	gateway, job := must(identity.New()), record.Ref{1}
-	logged, missing, current := newLease(gateway, job, 0), newLease(must(identity.New()), job, 0), newLease(gateway, job, 1)
+	logged, missing := newLease(gateway, job, 0), newLease(must(identity.New()), job, 0)
+	current := newLease(gateway, job, 1)
 	l.add(gateway, record.Entry{Kind: record.TypeLease, Lease: &logged})
 	if err := r.VerifyLogged(t.Context(), logged); err != nil {
 		t.Errorf("the logged lease: %v", err)

@@ -155,7 +155,8 @@ func (r *Reader) fill() {
 		out = binary.LittleEndian.AppendUint16(out, uint16(int16(min(max(math.Round(float64(v)*(1<<15)),
 			math.MinInt16), math.MaxInt16))))
 	})
-	if r.pending.Write(out); err == errNewRate {
+	r.pending.Write(out)
+	if err == errNewRate {
 		r.err = r.start()
 	}
 }

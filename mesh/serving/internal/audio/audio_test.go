@@ -83,7 +83,8 @@ func TestResamplerRemovesAliasesAndIgnoresBlockSizes(t *testing.T) {
 	resample := func(block int) (out []float32) {
 		r, emit := newResampler(44_100, rate), func(v float32) { out = append(out, v) }
 		for part := range slices.Chunk(input, block) {
-			if r.write(part, false, emit); len(r.input) > block+2*int(r.radius) {
+			r.write(part, false, emit)
+			if len(r.input) > block+2*int(r.radius) {
 				t.Fatalf("the resampler holds %d samples", len(r.input))
 			}
 		}

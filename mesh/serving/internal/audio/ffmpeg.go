@@ -48,7 +48,8 @@ func (r *Reader) openFFmpeg(in *bufio.Reader, demuxer string) (decoder, int, err
 	cmd.Args = append(append(cmd.Args, input...),
 		"-map", "0:a:0", "-ac", "1", "-ar", strconv.Itoa(r.rate), "-f", "s16le", "-")
 	var log ffmpegLog
-	if cmd.Stdin, cmd.Stderr = in, &log; demuxer == "mp3" {
+	cmd.Stdin, cmd.Stderr = in, &log
+	if demuxer == "mp3" {
 		cmd.Stdin = &lowRateFrames{in: in, rate: nextRate(in)}
 	}
 	out, err := cmd.StdoutPipe()

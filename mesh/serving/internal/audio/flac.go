@@ -19,7 +19,8 @@ func readStreamInfo(in *bufio.Reader) (info *meta.StreamInfo, err error) {
 		if block, err = meta.New(in); err != nil {
 			break
 		}
-		if last = block.IsLast; block.Type == meta.TypeStreamInfo {
+		last = block.IsLast
+		if block.Type == meta.TypeStreamInfo {
 			err = block.Parse()
 			info, _ = block.Body.(*meta.StreamInfo)
 		}

@@ -66,7 +66,8 @@ func openWAV(in *bufio.Reader) (_ decoder, rate int, err error) {
 			return nil, 0, err
 		}
 		size := int64(chunk.Size)
-		switch skip = size + size%2; string(chunk.ID[:]) {
+		skip = size + size%2
+		switch string(chunk.ID[:]) {
 		case "fmt ":
 			b, _ := in.Peek(int(min(size, 40))) // parseWAVFormat checks the length.
 			if format, rate, err = parseWAVFormat(b); err != nil {

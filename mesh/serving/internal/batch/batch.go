@@ -150,7 +150,8 @@ func (b *Batch) validate(input io.Reader) error {
 		ids[r.CustomID], b.Model = true, cmp.Or(b.Model, fmt.Sprintf("%.100s", body.Model))
 		return len(b.Problems) < maxProblems
 	})
-	if last++; errors.Is(err, bufio.ErrTooLong) {
+	last++
+	if errors.Is(err, bufio.ErrTooLong) {
 		report("line_too_long", "a line may have at most %d MiB", maxLineBytes>>20)
 		return nil
 	} else if b.Total == 0 {
@@ -192,7 +193,8 @@ func (s *Store) checkBatchQuotaLocked(owner string) error {
 		if b.Owner != owner {
 			continue
 		}
-		if all++; !b.finished() {
+		all++
+		if !b.finished() {
 			unfinished++
 		}
 	}

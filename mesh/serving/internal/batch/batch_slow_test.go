@@ -20,7 +20,8 @@ func TestBatchesOfOneKeyShareALimitOnMemory(t *testing.T) {
 		for range 3 {
 			must(f.Create(Batch{Owner: f.key.ID, Endpoint: "/u", Input: input.ID, Keep: Retention}))
 		}
-		if synctest.Wait(); started.Load() > maxRunningBytes {
+		synctest.Wait()
+		if started.Load() > maxRunningBytes {
 			t.Errorf("%d MiB of requests run at once", started.Load()>>20)
 		}
 		time.Sleep(time.Minute)

@@ -99,7 +99,8 @@ func TestEachRequestIsAnsweredAndBilledOnceAcrossKills(t *testing.T) {
 			earlier := must(os.ReadFile(spent))
 			time.Sleep(time.Second)
 			f.stop()
-			if path := f.path(b.ID, journalFile); kill == 0 { // The kill came while an entry was written.
+			path := f.path(b.ID, journalFile)
+			if kill == 0 { // The kill came while an entry was written.
 				os.WriteFile(path, append(must(os.ReadFile(path)), `{"line":39,"ok":tr`...), 0o600)
 			} else if kill == 1 { // The kill came between writing entries and billing them.
 				os.WriteFile(spent, earlier, 0o600)

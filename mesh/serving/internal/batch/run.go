@@ -59,7 +59,8 @@ func (s *Store) Run(ctx context.Context) {
 				continue
 			}
 			life, cancel := context.WithCancelCause(ctx)
-			if s.cancel[id] = cancel; b.Status == Cancelling {
+			s.cancel[id] = cancel
+			if b.Status == Cancelling {
 				cancel(errCancelled)
 			}
 			if budgets[b.Owner] == nil {
@@ -304,7 +305,8 @@ func (r *run) writeResults(w io.Writer, succeeded bool, end ending) (err error) 
 	buffered := bufio.NewWriter(w)
 	readErr := r.eachRequest(func(line int, q Request) bool {
 		e, found, failed := r.journal.read(line)
-		if err = failed; !found {
+		err = failed
+		if !found {
 			e = r.entry(line, q, Answer{}, &Problem{Code: end.code, Message: end.message})
 		}
 		if e.OK == succeeded {

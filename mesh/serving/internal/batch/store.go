@@ -197,7 +197,8 @@ func (s *Store) Upload(
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.uploading[owner] -= MaxFileBytes; err != nil {
+	s.uploading[owner] -= MaxFileBytes
+	if err != nil {
 		return f, err
 	}
 	return f, s.addFileLocked(f)

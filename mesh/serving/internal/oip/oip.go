@@ -99,7 +99,8 @@ func ParseRequest(body []byte, length string, model pipeline.Spec) (q Request, e
 func find(declared []pipeline.TensorInfo, name string) (pipeline.TensorInfo, error) {
 	var names []string
 	for _, t := range declared {
-		if names = append(names, t.Name); t.Name == name {
+		names = append(names, t.Name)
+		if t.Name == name {
 			return t, nil
 		}
 	}

@@ -74,7 +74,8 @@ func parseElement(t onnx.DataType, word string) (bits uint64, err error) {
 		return strconv.ParseUint(word, 10, 8*t.Size())
 	}
 	v, err := strconv.ParseFloat(word, max(32, 8*t.Size()))
-	switch single := math.Float32bits(float32(v)); t {
+	single := math.Float32bits(float32(v))
+	switch t {
 	case onnx.Float16:
 		return uint64(float16.Fromfloat32(float32(v)).Bits()), err
 	case onnx.BFloat16: // Round to the nearest, and to even on a tie.
@@ -94,7 +95,8 @@ func formatElements(t onnx.DataType, data []byte) ([]byte, error) {
 		if len(array) > 1 {
 			array = append(array, ',')
 		}
-		switch bits, unused := binary.LittleEndian.Uint64(word[:]), 64-8*t.Size(); {
+		bits, unused := binary.LittleEndian.Uint64(word[:]), 64-8*t.Size()
+		switch {
 		case t == onnx.Bool:
 			array = strconv.AppendBool(array, bits != 0)
 		case isSigned(t):

@@ -36,8 +36,11 @@ func (d *Decoder) parseHeader(text string) (h header, _ outcome) {
 		begin, wait := d.startsWith(text, functionTag+name+">", name+"[ARGS]", name+"[CALL_ID]", gemmaCall+name+"{")
 		if wait {
 			result = incomplete
-		} else if h.rest = text[len(begin):]; strings.HasSuffix(begin, "[CALL_ID]") {
-			_, h.rest, _ = strings.Cut(h.rest, "[ARGS]")
+		} else {
+			h.rest = text[len(begin):]
+			if strings.HasSuffix(begin, "[CALL_ID]") {
+				_, h.rest, _ = strings.Cut(h.rest, "[ARGS]")
+			}
 		}
 		if begin == "" {
 			continue
@@ -46,7 +49,8 @@ func (d *Decoder) parseHeader(text string) (h header, _ outcome) {
 		}
 		h.rest = strings.TrimLeft(h.rest, space)
 		first, wait := d.startsWith(h.rest, "{", parameterTag, functionEnd)
-		if h.xml = first != "{"; wait {
+		h.xml = first != "{"
+		if wait {
 			return h, incomplete
 		} else if first != "" {
 			return h, complete

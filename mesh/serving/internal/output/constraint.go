@@ -68,7 +68,8 @@ func (s Syntax) Grammar(c Constraint) []grammar.Step {
 	if len(s.Tools) > 0 {
 		var heads []int
 		marker, heads = s.addCalls(&all, free)
-		if answers = []int{marker}; f.bare {
+		answers = []int{marker}
+		if f.bare {
 			answers = heads
 		}
 	}
@@ -76,7 +77,8 @@ func (s Syntax) Grammar(c Constraint) []grammar.Step {
 	if harmony {
 		afterThought = regexp.QuoteMeta(harmonyStart + "assistant")
 	}
-	switch answer := (grammar.Step{Schema: c.Schema, Pattern: c.Pattern}); {
+	answer := (grammar.Step{Schema: c.Schema, Pattern: c.Pattern})
+	switch {
 	case harmony && !c.MustCall:
 		if free {
 			answer.Pattern = without(harmonyEnd)
@@ -102,7 +104,8 @@ func (s Syntax) Grammar(c Constraint) []grammar.Step {
 		after := all.add(grammar.Step{Text: end}, all.add(grammar.Step{Pattern: afterThought}, answers...))
 		return all.add(grammar.Step{Pattern: without(end)}, after)
 	}
-	switch all[0].Next = answers; {
+	all[0].Next = answers
+	switch {
 	case s.Thinking != "":
 		all[0].Next = []int{think(s.Thinking)}
 	case c.Thought[0] != "":

@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// Gemma 4 writes a call as <|tool_call>call:NAME{…}<tool_call|>. Its arguments are like JSON, except that keys are bare and
-// strings lie between two gemmaQuote without any escapes. A grammar makes it write JSON instead.
+// Gemma 4 writes a call as <|tool_call>call:NAME{…}<tool_call|>. Its arguments are like JSON, except that keys are bare
+// and strings lie between two gemmaQuote without any escapes. A grammar makes it write JSON instead.
 const gemmaCall, gemmaQuote = "call:", `<|"|>`
 
 // gemmaToken matches a string of either kind, a bare key, a literal, or punctuation.
@@ -22,7 +22,8 @@ func parseGemmaArguments(t Tool, text string) (h header, _ outcome) {
 		if token == nil {
 			return h, incomplete
 		}
-		switch text = text[len(token[0]):]; {
+		text = text[len(token[0]):]
+		switch {
 		case strings.HasPrefix(token[0], gemmaQuote):
 			token[0] = quote(token[1])
 		case token[3] != "":

@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// In the Harmony format of gpt-oss, a reply is a series of messages. The header of each has a channel, and for a call also a
-// recipient. The prompt ends within the first header.
+// In the Harmony format of gpt-oss, a reply is a series of messages. The header of each has a channel, and for a call
+// also a recipient. The prompt ends within the first header.
 const (
 	harmonyStart   = "<|start|>"
 	harmonyChannel = "<|channel|>"
@@ -26,7 +26,8 @@ func (d *Decoder) harmonyHeader() bool {
 	if wait || begin != "" && !whole && len(text) < maxHarmonyHeader {
 		return false
 	}
-	if d.state, d.message = (*Decoder).harmonyBody, Text; begin == "" || !whole {
+	d.state, d.message = (*Decoder).harmonyBody, Text
+	if begin == "" || !whole {
 		return true
 	}
 	d.pending = text[len(header)+len(harmonyMessage):]
@@ -45,7 +46,8 @@ func (d *Decoder) harmonyHeader() bool {
 }
 
 func (d *Decoder) harmonyBody() bool {
-	if d.syntax.Constrained && d.message != Reasoning { // The grammar ends with this message, whose strings may hold anything.
+	// A constrained grammar ends with this message, whose strings may hold anything.
+	if d.syntax.Constrained && d.message != Reasoning {
 		d.until(d.message)
 		return false
 	}

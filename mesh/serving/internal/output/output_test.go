@@ -60,13 +60,15 @@ func decode(t *testing.T, s Syntax, written string, size int) (description strin
 			if ev.Begins {
 				texts = append(texts, "")
 			}
-			if texts[ev.Part] += ev.Text; utf8.ValidString(written) && !utf8.ValidString(ev.Text) {
+			texts[ev.Part] += ev.Text
+			if utf8.ValidString(written) && !utf8.ValidString(ev.Text) {
 				t.Fatalf("%q: a character is cut: %q", written, ev.Text)
 			}
 		}
 	}
 	for i, p := range d.Parts {
-		if description += fmt.Sprintf("%s(%s)", []string{"text", "think", p.Name}[p.Kind], p.Text); string(
+		description += fmt.Sprintf("%s(%s)", []string{"text", "think", p.Name}[p.Kind], p.Text)
+		if string(
 			p.Text,
 		) != texts[i] {
 			t.Fatalf("%q: the events give %q for the part %q", written, texts[i], p.Text)

@@ -88,7 +88,8 @@ func (d *Decoder) answer() bool {
 	if bare && text == "" && !d.last {
 		return false
 	}
-	if d.state = (*Decoder).text; bare && strings.HasPrefix(text, "{") {
+	d.state = (*Decoder).text
+	if bare && strings.HasPrefix(text, "{") {
 		d.state, d.headerAt, d.resumeAt = (*Decoder).header, 0, 0
 	}
 	return true
@@ -97,7 +98,9 @@ func (d *Decoder) answer() bool {
 const functionTag = "<function="
 
 // callMarkers are what Hermes and Qwen, Mistral, Llama 3, Phi-4, Gemma 4 and Qwen3-Coder write before a call.
-var callMarkers = []string{"<tool_call>", "[TOOL_CALLS]", "<|python_tag|>", "<|tool_call|>", "<|tool_call>", functionTag}
+var callMarkers = []string{
+	"<tool_call>", "[TOOL_CALLS]", "<|python_tag|>", "<|tool_call|>", "<|tool_call>", functionTag,
+}
 
 func (d *Decoder) text() bool {
 	markers := callMarkers
@@ -144,7 +147,8 @@ func (d *Decoder) header() bool {
 func (d *Decoder) arguments() bool {
 	n, done := d.scanner.scan(d.pending)
 	d.emit(Call, d.pending[:n])
-	if d.pending = d.pending[n:]; done && d.wrapped {
+	d.pending = d.pending[n:]
+	if done && d.wrapped {
 		d.state, d.scanner = (*Decoder).restOfObject, jsonScanner{depth: 1}
 	} else if done {
 		d.state = (*Decoder).afterCall
@@ -155,7 +159,8 @@ func (d *Decoder) arguments() bool {
 // restOfObject skips the members that follow the arguments, such as Mistral's ID.
 func (d *Decoder) restOfObject() bool {
 	n, done := d.scanner.scan(d.pending)
-	if d.pending = d.pending[n:]; done {
+	d.pending = d.pending[n:]
+	if done {
 		d.state = (*Decoder).afterCall
 	}
 	return done

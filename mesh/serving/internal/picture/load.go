@@ -32,7 +32,8 @@ func Load(ctx context.Context, url string, fetch bool) ([]byte, error) {
 	case scheme != "http" && scheme != "https":
 		return nil, errors.New("the URL must have the form data:image/jpeg;base64,DATA")
 	case !fetch:
-		return nil, errors.New("this server fetches no URLs; send the image as base64, or ask the operator for --fetch-images")
+		return nil, errors.New("this server fetches no URLs; " +
+			"send the image as base64, or ask the operator for --fetch-images")
 	}
 	return download(ctx, url, func(to netip.AddrPort) bool { return isPublic(to.Addr()) })
 }

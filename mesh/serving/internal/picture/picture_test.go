@@ -100,7 +100,8 @@ func TestBombsAreRefusedWithinAMegabyte(t *testing.T) {
 		runtime.ReadMemStats(&before)
 		_, err := decode(c.data)
 		runtime.ReadMemStats(&after)
-		if used := after.TotalAlloc - before.TotalAlloc; err == nil || !strings.Contains(err.Error(), c.want) || used > 1<<20 {
+		used := after.TotalAlloc - before.TotalAlloc
+		if err == nil || !strings.Contains(err.Error(), c.want) || used > 1<<20 {
 			t.Errorf("bomb %d: %v after %d bytes, want %q", i, err, used, c.want)
 		}
 	}
@@ -142,8 +143,10 @@ func TestDownloadsAreLimited(t *testing.T) {
 		if path == "/slow" {
 			time.AfterFunc(50*time.Millisecond, cancel)
 		}
-		got, err := download(ctx, public.URL+path, func(to netip.AddrPort) bool { return "http://"+to.String() == public.URL })
-		if cancel(); string(got) != want && (err == nil || !strings.Contains(err.Error(), want)) {
+		isPublic := func(to netip.AddrPort) bool { return "http://"+to.String() == public.URL }
+		got, err := download(ctx, public.URL+path, isPublic)
+		cancel()
+		if string(got) != want && (err == nil || !strings.Contains(err.Error(), want)) {
 			t.Errorf("%s: %.20q, %v, want %q", path, got, err, want)
 		}
 	}
