@@ -48,11 +48,13 @@ const (
 	lastKind = Signature
 )
 
-// An Event is an input of one step that does not follow from the module and its Spec, or a claim about the step.
+// An Event is one entry of a run's trace. Most events are inputs: data that came from outside the module and its Spec,
+// such as a request to a service, and that a recomputation must be given again. The others are claims: results that the
+// provider reports, such as a response, and that a recomputation compares with its own.
 type Event struct {
 	Kind Kind
-	Step uint64
-	Data []byte
+	Step uint64 // the step of the trace at which the event happened
+	Data []byte // its meaning depends on Kind
 }
 
 // Append appends the encoding of e to b.
