@@ -20,6 +20,98 @@ _MIN_16_BIT_ELEMENTS = 1 << 12  # The runner keeps a smaller weight in the modul
 _INLINE_BYTES = 256
 _OWN_FILE_BYTES = 1 << 20
 _ALIGNMENT = 64
+_IR_VERSION = 8
+_OPSET_VERSIONS = {"": 17, "aten": 1, "idlemesh": 1}
+_EXTERNAL = 1  # This value of TensorProto's field data_location says that the elements are in another file.
+
+
+class _Wire:
+    """Protobuf's wire types. A field's tag holds its number, followed by TYPE_BITS bits of its wire type."""
+
+    TYPE_BITS = 3
+    VARINT = 0
+    FIXED64 = 1
+    BYTES = 2
+    FIXED32 = 5
+
+
+# Each of the following classes names the field numbers of the message with its name.
+
+
+class _ModelProto:
+    IR_VERSION = 1
+    PRODUCER_NAME = 2
+    GRAPH = 7
+    OPSET_IMPORT = 8
+
+
+class _OperatorSetIdProto:
+    DOMAIN = 1
+    VERSION = 2
+
+
+class _GraphProto:
+    NODE = 1
+    INITIALIZER = 5
+    INPUT = 11
+    OUTPUT = 12
+
+
+class _NodeProto:
+    INPUT = 1
+    OUTPUT = 2
+    NAME = 3
+    OP_TYPE = 4
+    ATTRIBUTE = 5
+    DOMAIN = 7
+
+
+class _AttributeProto:
+    NAME = 1
+    FLOAT = 2  # The schema abbreviates this name and the next three to one letter.
+    INT = 3
+    STRING = 4
+    GRAPH = 6
+    FLOATS = 7
+    INTS = 8
+    STRINGS = 9
+    TYPE = 20
+
+
+class _ValueInfoProto:
+    NAME = 1
+    TYPE = 2
+
+
+class _TypeProto:
+    TENSOR_TYPE = 1
+    TENSOR_ELEM_TYPE = 1  # This is a field of the nested message Tensor.
+
+
+class _TensorProto:
+    DIMS = 1
+    DATA_TYPE = 2
+    NAME = 8
+    RAW_DATA = 9
+    EXTERNAL_DATA = 13
+    DATA_LOCATION = 14
+
+
+class _StringStringEntryProto:
+    KEY = 1
+    VALUE = 2
+
+
+class _AttributeType:
+    """The values of AttributeProto's field type."""
+
+    FLOAT = 1
+    INT = 2
+    STRING = 3
+    GRAPH = 5
+    FLOATS = 6
+    INTS = 7
+    STRINGS = 8
 
 
 class Graph(NamedTuple):
@@ -59,27 +151,43 @@ def _varint(n: int) -> bytes:
     return bytes(out) + bytes([n])
 
 
+def _tag(number: int, wire_type: int) -> bytes:
+    return _varint(number << _Wire.TYPE_BITS | wire_type)
+
+
 def _field(number: int, *values: float | str | bytes) -> bytes:
     parts = []
     for value in values:
         if isinstance(value, int):
-            parts.append(_varint(number << 3) + _varint(value))
+            parts.append(_tag(number, _Wire.VARINT) + _varint(value))
         elif isinstance(value, float):
-            parts.append(_varint(number << 3 | 5) + struct.pack("<f", value))
+            parts.append(_tag(number, _Wire.FIXED32) + struct.pack("<f", value))
         else:
             data = value.encode() if isinstance(value, str) else value
-            parts.append(_varint(number << 3 | 2) + _varint(len(data)) + data)
+            parts.append(_tag(number, _Wire.BYTES) + _varint(len(data)) + data)
     return b"".join(parts)
 
 
-def _attribute(name: str, value: Any) -> bytes:
+def _attribute_form(value: Any) -> tuple[int, int, Sequence[Any]]:
+    """Returns the field that holds an attribute's value, the attribute's type, and the items to write to the field."""
     if isinstance(value, Graph):
-        return _field(1, name) + _field(6, value.data) + _field(20, 5)
-    listed = isinstance(value, (list, tuple))
-    items = list(value) if listed else [value]
-    first = items[0] if items else 0
-    number, kind = (2, 1) if isinstance(first, float) else (4, 3) if isinstance(first, str) else (3, 2)
-    return _field(1, name) + _field(number + 5 * listed, *items) + _field(20, kind + 5 * listed)
+        return _AttributeProto.GRAPH, _AttributeType.GRAPH, [value.data]
+    if isinstance(value, float):
+        return _AttributeProto.FLOAT, _AttributeType.FLOAT, [value]
+    if isinstance(value, str):
+        return _AttributeProto.STRING, _AttributeType.STRING, [value]
+    if not isinstance(value, (list, tuple)):
+        return _AttributeProto.INT, _AttributeType.INT, [value]
+    if value and isinstance(value[0], float):
+        return _AttributeProto.FLOATS, _AttributeType.FLOATS, value
+    if value and isinstance(value[0], str):
+        return _AttributeProto.STRINGS, _AttributeType.STRINGS, value
+    return _AttributeProto.INTS, _AttributeType.INTS, value
+
+
+def _attribute(name: str, value: Any) -> bytes:
+    number, kind, items = _attribute_form(value)
+    return _field(_AttributeProto.NAME, name) + _field(number, *items) + _field(_AttributeProto.TYPE, kind)
 
 
 class Node(NamedTuple):
@@ -94,12 +202,24 @@ class Node(NamedTuple):
     def encode(self) -> bytes:
         domain, _, op = self.op.rpartition(".")
         attributes = (_attribute(key, value) for key, value in self.attributes.items())
-        values = _field(1, *self.inputs) + _field(2, *self.outputs)
-        return values + _field(3, self.name) + _field(4, op) + _field(5, *attributes) + _field(7, domain)
+        return (
+            _field(_NodeProto.INPUT, *self.inputs)
+            + _field(_NodeProto.OUTPUT, *self.outputs)
+            + _field(_NodeProto.NAME, self.name)
+            + _field(_NodeProto.OP_TYPE, op)
+            + _field(_NodeProto.ATTRIBUTE, *attributes)
+            + _field(_NodeProto.DOMAIN, domain)
+        )
 
 
 def node(op: str, inputs: Sequence[str], outputs: Sequence[str], name: str = "", /, **attributes: Any) -> Node:
     return Node(op, tuple(inputs), tuple(outputs), name, attributes)
+
+
+def _value_info(name: str, dtype: Any) -> bytes:
+    """Returns a ValueInfoProto for a tensor of any shape."""
+    tensor = _field(_TypeProto.TENSOR_ELEM_TYPE, type_number(dtype))
+    return _field(_ValueInfoProto.NAME, name) + _field(_ValueInfoProto.TYPE, _field(_TypeProto.TENSOR_TYPE, tensor))
 
 
 def graph(
@@ -109,12 +229,14 @@ def graph(
     tensors: Sequence[bytes] = (),
 ) -> Graph:
     """Returns a graph. Its inputs have the given element types, and any shape."""
-    declared = (
-        _field(1, name) + _field(2, _field(1, _field(1, type_number(dtype)))) for name, dtype in (inputs or {}).items()
+    declared = (_value_info(name, dtype) for name, dtype in (inputs or {}).items())
+    results = (_field(_ValueInfoProto.NAME, name) for name in outputs)
+    return Graph(
+        _field(_GraphProto.NODE, *map(Node.encode, nodes))
+        + _field(_GraphProto.INITIALIZER, *tensors)
+        + _field(_GraphProto.INPUT, *declared)
+        + _field(_GraphProto.OUTPUT, *results)
     )
-    results = (_field(1, name) for name in outputs)
-    encoded = _field(1, *map(Node.encode, nodes))
-    return Graph(encoded + _field(5, *tensors) + _field(11, *declared) + _field(12, *results))
 
 
 class StoredTensor(NamedTuple):
@@ -129,7 +251,16 @@ class StoredTensor(NamedTuple):
 def _external(location: str, offset: int, length: int) -> bytes:
     """Returns the fields of a TensorProto that locate its elements."""
     entries = {"location": location, "offset": str(offset), "length": str(length)}
-    return _field(13, *(_field(1, key) + _field(2, value) for key, value in entries.items())) + _field(14, 1)
+    encoded = (
+        _field(_StringStringEntryProto.KEY, key) + _field(_StringStringEntryProto.VALUE, value)
+        for key, value in entries.items()
+    )
+    return _field(_TensorProto.EXTERNAL_DATA, *encoded) + _field(_TensorProto.DATA_LOCATION, _EXTERNAL)
+
+
+def _tensor_header(name: str, shape: Sequence[int], kind: int) -> bytes:
+    """Returns the fields of a TensorProto that precede its elements."""
+    return _field(_TensorProto.DIMS, *shape) + _field(_TensorProto.DATA_TYPE, kind) + _field(_TensorProto.NAME, name)
 
 
 class Initializers:
@@ -160,12 +291,15 @@ class Initializers:
     def add_stored(self, name: str, tensor: StoredTensor) -> None:
         """Adds a constant whose elements are on the mesh already."""
         data = _external(tensor.location, tensor.offset, tensor.dtype.itemsize * math.prod(tensor.shape))
-        self.tensors[name] = _field(1, *tensor.shape) + _field(2, type_number(tensor.dtype)) + _field(8, name) + data
+        self.tensors[name] = _tensor_header(name, tensor.shape, type_number(tensor.dtype)) + data
 
     def _add(self, name: str, array: Array, kind: int) -> str:
         if name not in self.tensors:
-            data = _field(9, array.tobytes()) if array.nbytes <= _INLINE_BYTES else self._write_external(array)
-            self.tensors[name] = _field(1, *array.shape) + _field(2, kind) + _field(8, name) + data
+            if array.nbytes <= _INLINE_BYTES:
+                data = _field(_TensorProto.RAW_DATA, array.tobytes())
+            else:
+                data = self._write_external(array)
+            self.tensors[name] = _tensor_header(name, array.shape, kind) + data
         return name
 
     def _write_external(self, array: Array) -> bytes:
@@ -190,8 +324,16 @@ class Initializers:
 
 def save(path: Path, main: Graph) -> None:
     """Writes a model file."""
-    opsets = (_field(1, domain) + _field(2, version) for domain, version in (("", 17), ("aten", 1), ("idlemesh", 1)))
-    path.write_bytes(_field(1, 8) + _field(2, "idlemesh") + _field(7, main.data) + _field(8, *opsets))
+    opsets = (
+        _field(_OperatorSetIdProto.DOMAIN, domain) + _field(_OperatorSetIdProto.VERSION, version)
+        for domain, version in _OPSET_VERSIONS.items()
+    )
+    path.write_bytes(
+        _field(_ModelProto.IR_VERSION, _IR_VERSION)
+        + _field(_ModelProto.PRODUCER_NAME, "idlemesh")
+        + _field(_ModelProto.GRAPH, main.data)
+        + _field(_ModelProto.OPSET_IMPORT, *opsets)
+    )
 
 
 def _read_varint(file: BinaryIO) -> int:
@@ -204,15 +346,31 @@ def _read_varint(file: BinaryIO) -> int:
     raise ValueError("a number is too long")
 
 
+def _read_size(file: BinaryIO, wire_type: int) -> int:
+    """Reads what follows a field's tag up to its payload, and returns the payload's size. A varint has no payload."""
+    if wire_type == _Wire.VARINT:
+        _read_varint(file)
+        return 0
+    if wire_type == _Wire.BYTES:
+        return _read_varint(file)
+    return {_Wire.FIXED64: 8, _Wire.FIXED32: 4}[wire_type]
+
+
 def _find(file: BinaryIO, start: int, end: int, number: int, *nested: int) -> Iterator[bytes]:
     """Yields the fields at a path of field numbers. It seeks over the others, which may hold gigabytes of weights."""
     while file.seek(start) < end:
-        found, wire_type = divmod(_read_varint(file), 8)
-        size = _read_varint(file) if wire_type in (0, 2) else {1: 8, 5: 4}[wire_type]
-        if (start := file.tell() + (size if wire_type else 0)) > end:
+        found, wire_type = divmod(_read_varint(file), 1 << _Wire.TYPE_BITS)
+        size = _read_size(file, wire_type)
+        payload = file.tell()
+        start = payload + size
+        if start > end:
             raise ValueError("a field is truncated")
-        if (found, wire_type) == (number, 2):
-            yield from _find(file, file.tell(), start, *nested) if nested else [file.read(size)]
+        if found != number or wire_type != _Wire.BYTES:
+            continue
+        if nested:
+            yield from _find(file, payload, start, *nested)
+        else:
+            yield file.read(size)
 
 
 def input_names(path: Path) -> list[str]:
@@ -220,8 +378,9 @@ def input_names(path: Path) -> list[str]:
     try:
         with path.open("rb") as file:
             size = file.seek(0, io.SEEK_END)
-            weights = set(_find(file, 0, size, 7, 5, 8))
-            return [name.decode() for name in _find(file, 0, size, 7, 11, 1) if name not in weights]
+            weights = set(_find(file, 0, size, _ModelProto.GRAPH, _GraphProto.INITIALIZER, _TensorProto.NAME))
+            inputs = _find(file, 0, size, _ModelProto.GRAPH, _GraphProto.INPUT, _ValueInfoProto.NAME)
+            return [name.decode() for name in inputs if name not in weights]
     except OSError as e:
         raise InvalidInput(f"cannot read {path}: {e.strerror}") from None
     except (KeyError, ValueError):
