@@ -87,7 +87,7 @@ func (t Commands) readEarnings(c *cli.Context, node record.NodeID) (v earningsVi
 	since, seller, whose := earnings.Since(now, days), earnings.Seller{Node: node}, node
 	if c.IsSet("policy") {
 		text, err := term.ReadFileLimit(c.String("policy"), localnode.MaxSmall)
-		whose = (record.NodeID{})
+		whose = record.NodeID{}
 		if err == nil {
 			seller.Policy, err = policy.Parse(text)
 		}

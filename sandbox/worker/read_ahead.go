@@ -31,7 +31,7 @@ func (a *readAhead) read(blob string, offset int64, n int, fetch func(offset int
 		}
 	}
 	c, sequential := fetch(offset, n), at == a.previous
-	a.previous = (position{})
+	a.previous = position{}
 	if len(c.data) == frame.Chunk {
 		a.previous = end
 		if sequential {

@@ -116,7 +116,7 @@ func (l *memLedger) Debt(_ context.Context, of record.NodeID) (debt record.Amoun
 
 func (l *memLedger) Withdrawals(_ context.Context, from uint64) (all []client.Withdrawal, err error) {
 	for _, r := range l.rows[from:] {
-		w := (client.Withdrawal{ID: r.Value.Name(r.By()), Index: r.Index})
+		w := client.Withdrawal{ID: r.Value.Name(r.By()), Index: r.Index}
 		if r.Value.Withdraw != nil {
 			err = errors.Join(err, l.Fact(account.Name{Kind: account.FactWithdrawal, Of: w.ID}, &w.Withdrawal))
 			all = append(all, w)

@@ -248,7 +248,7 @@ func (r *replica) handleReply(reply protocol.Reply, asked map[uint64]*stream, er
 	s.pool.mu.Lock()
 	defer s.pool.mu.Unlock()
 	took, before := time.Since(r.began), len(r.streams)
-	r.began = (time.Time{})
+	r.began = time.Time{}
 	if r.state != stopping {
 		r.state = serving
 	}

@@ -44,7 +44,7 @@ func (u *quoter) nearest(ctx context.Context, c wire.Caller, q wire.NearestReque
 	var free, busy []wire.NearNode
 	for _, e := range u.rtts.Coordinates(ctx, ids).Rank(user, ids) {
 		m := byID[e.Node]
-		n := (wire.NearNode{Node: m.Node, Estimate: e.RTT, Rate: m.Rate, Score: m.Score, Busy: m.Busy})
+		n := wire.NearNode{Node: m.Node, Estimate: e.RTT, Rate: m.Rate, Score: m.Score, Busy: m.Busy}
 		if m.Busy {
 			busy = append(busy, n)
 		} else {

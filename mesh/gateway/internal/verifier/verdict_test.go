@@ -158,7 +158,7 @@ func TestEveryCheckEndsWithASoundVerdict(t *testing.T) {
 			if taken[d.next]++; taken[d.next] > 1 && d.next != stepAskChecker || taken[d.next] > 3 {
 				t.Fatalf("step %d is repeated: %+v", d.next, f)
 			}
-			node := (record.NodeID{byte(len(f.opinions) + 1)})
+			node := record.NodeID{byte(len(f.opinions) + 1)}
 			switch d.next {
 			case stepAskChecker:
 				answers := []opinion{{}, confirming(node), contradicting(node, 1), contradicting(node, 2)}

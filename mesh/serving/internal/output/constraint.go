@@ -77,7 +77,7 @@ func (s Syntax) Grammar(c Constraint) []grammar.Step {
 	if harmony {
 		afterThought = regexp.QuoteMeta(harmonyStart + "assistant")
 	}
-	answer := (grammar.Step{Schema: c.Schema, Pattern: c.Pattern})
+	answer := grammar.Step{Schema: c.Schema, Pattern: c.Pattern}
 	switch {
 	case harmony && !c.MustCall:
 		if free {
