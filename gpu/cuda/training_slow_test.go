@@ -9,47 +9,19 @@ import (
 
 	"idlemesh/gpu"
 	"idlemesh/gpu/cpu"
-	"idlemesh/gpu/kernel"
+	"idlemesh/gpu/internal/tasktest"
 	"idlemesh/gpu/model/gguf"
 	"idlemesh/gpu/model/modeltest"
-	"idlemesh/gpu/model/train/transformer"
-	"idlemesh/gpu/model/train/weights"
 )
 
-// trainedAdapter returns the adapter file that two steps of LoRA give. The batch has a padded bucket, another bucket
-// and a prompt.
+// trainedAdapter returns the adapter file that two steps of LoRA give.
 func trainedAdapter(t *testing.T, b gpu.Backend, file []byte) []byte {
-	check := func(err error) {
-		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
+	t.Helper()
+	adapter, err := tasktest.Finetune(gpu.New(b, 0), file, 9, 2)
+	if err != nil {
+		t.Fatal(err)
 	}
-	session := gpu.New(b, 0).Session(0, kernel.Reference{})
-	defer session.Close()
-	f, err := gguf.Read(bytes.NewReader(file), int64(len(file)))
-	check(err)
-	base := transformer.Base{
-		Device: modeltest.Device{Session: session, Input: file}, File: f, Kernels: kernel.LatestVersion,
-	}
-	n, err := transformer.Adapt(base, 9, 3, transformer.LoRAConfig{Rank: 2, Alpha: 4, Seed: 1})
-	check(err)
-	tokens, next := []int32{1, 2, 3, 4, 5, 6, 7, 8, 9}, []int32{-1, 3, 4, 5, 6, 7, 8, 9, 10}
-	batch := []transformer.Sequence{
-		{Tokens: tokens, Next: next}, {Tokens: tokens[1:], Next: next[1:]}, {Tokens: tokens[7:], Next: next[7:]},
-	}
-	for range 2 {
-		loss, err := n.Learn(batch, weights.AdamW{Rate: 0.01, Decay: 0.01, Clip: 1})
-		check(err)
-		if !(loss > 0) {
-			t.Fatalf("the loss is %v", loss)
-		}
-	}
-	adapter, err := n.Adapter()
-	check(err)
-	var out bytes.Buffer
-	check(adapter.Write(&out))
-	return out.Bytes()
+	return adapter
 }
 
 // Slow: it interprets every instruction of four training steps.
@@ -74,10 +46,10 @@ func TestTrainingOnShippedPTX(t *testing.T) {
 	}
 }
 
-// Slow: it interprets every instruction of two training steps of four models.
+// Slow: it interprets every instruction of two training steps of six models.
 func TestTrainingOnShippedPTXForOtherFamilies(t *testing.T) {
 	in := newInterpreter(t)
-	for _, family := range []string{"gemma2", "gemma4", "olmo3", "phi3"} {
+	for _, family := range []string{"gemma2", "gemma4", "olmo3", "phi3", "gpt_oss", "qwen3_5_moe_text"} {
 		file, b := modeltest.Converted(t, family), in.open(t)
 		b.UseFastKernels(true)
 		if !bytes.Equal(trainedAdapter(t, b, file), trainedAdapter(t, cpu.New(0), file)) {

@@ -55,3 +55,21 @@ func TestPublishedModelsFitWith8192Tokens(t *testing.T) {
 		})
 	}
 }
+
+// Slow: it uploads files of 6 and 19 GB.
+func TestExpertsAndLinearAttentionFinetuneWith2048Tokens(t *testing.T) {
+	const mostStalls = 2
+	for name, model := range map[string]shape{"qwen35-9b": qwen35With9B, "qwen3-30b-a3b": qwen3With30B} {
+		t.Run(name, func(t *testing.T) {
+			n, file := newNode(t, "-DGIB=24"), model.fileWith(t, model.tensors(), true)
+			k := n.newBareTask(t, "finetune")
+			k.spec.Inputs["model"] = k.add(file)
+			step := n.finetune(t, k, 1, 2048, 3)[0]
+			t.Logf("%d kernels, %d stalls, %.0f ms of CPU; %d MiB of device memory, of which %d are weights",
+				step["Kernels"], step["Stalls"], float64(step["CPU"])/1e6, step["PeakBytes"]>>20, file.size>>20)
+			if step["Stalls"] > mostStalls || step["PeakBytes"] < uint64(file.size) {
+				t.Errorf("want at most %d stalls, and the whole file on the device", mostStalls)
+			}
+		})
+	}
+}

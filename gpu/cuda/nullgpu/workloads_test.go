@@ -155,13 +155,18 @@ func prefill(model shape, tokens int) workload {
 
 func finetune(batch, length, steps int) workload {
 	return func(t testing.TB, n *node) []unit {
-		k := n.newTask(t, "finetune", llama3With8B, "-steps", steps, "-batch", batch, "-length", length, "-holdout", 0)
-		example := fmt.Sprintf(`{"prompt": "a", "completion": %q}`+"\n", strings.Repeat("b", length-3))
-		k.spec.Inputs["data"] = k.add(blobOf([]byte(strings.Repeat(example, 16))))
-		units, err := n.run(t.Context(), k)
-		// The first unit includes loading the model, and the last may end while the adapter is read.
-		return last(t, steps-1, units, err)[:steps-2]
+		return n.finetune(t, n.newTask(t, "finetune", llama3With8B), batch, length, steps)
 	}
+}
+
+// finetune is the workload of that name for a task of the finetune module.
+func (n *node) finetune(t testing.TB, k *task, batch, length, steps int) []unit {
+	k.spec.Args = strings.Fields(fmt.Sprintf("-steps %d -batch %d -length %d -holdout 0", steps, batch, length))
+	example := fmt.Sprintf(`{"prompt": "a", "completion": %q}`+"\n", strings.Repeat("b", length-3))
+	k.spec.Inputs["data"] = k.add(blobOf([]byte(strings.Repeat(example, 16))))
+	units, err := n.run(t.Context(), k)
+	// The first unit includes loading the model, and the last may end while the adapter is read.
+	return last(t, steps-1, units, err)[:steps-2]
 }
 
 // serve decodes sequences together for a number of steps, once their prompts of so many letters have been read.

@@ -3,6 +3,7 @@ package tasktest
 import (
 	"bytes"
 	"encoding/binary"
+	"fmt"
 	"io"
 
 	"idlemesh/gpu"
@@ -99,6 +100,29 @@ func (m model) decodeBatch(d *gpu.Device) (result []byte, err error) {
 
 // train returns the adapter that some steps of LoRA give.
 func (m model) train(d *gpu.Device) ([]byte, error) {
+	return m.learn(d, []transformer.Sequence{counting(5)}, 3)
+}
+
+// Finetune returns the adapter file that some steps of LoRA give for a GGUF model. The batch has a padded bucket of the
+// given length, another bucket, and a prompt.
+func Finetune(d *gpu.Device, file []byte, length, steps int) ([]byte, error) {
+	batch := []transformer.Sequence{counting(length), counting(length - 1), counting(2)}
+	batch[0].Next[0] = -1
+	return model(file).learn(d, batch, steps)
+}
+
+// counting returns a sequence whose tokens count up, within the vocabulary of any tiny model.
+func counting(length int) (s transformer.Sequence) {
+	const distinct = 30
+	for i := range int32(length) {
+		s.Tokens = append(s.Tokens, 1+i%distinct)
+		s.Next = append(s.Next, 1+(i+1)%distinct)
+	}
+	return s
+}
+
+// learn trains on a batch whose first sequence is the longest.
+func (m model) learn(d *gpu.Device, batch []transformer.Sequence, steps int) ([]byte, error) {
 	s := d.Session(0, kernel.Reference{})
 	defer s.Close()
 	f, err := gguf.Read(bytes.NewReader(m), int64(len(m)))
@@ -106,14 +130,18 @@ func (m model) train(d *gpu.Device) ([]byte, error) {
 		return nil, err
 	}
 	base := transformer.Base{Device: modeltest.Device{Session: s, Input: m}, File: f, Kernels: kernel.LatestVersion}
-	n, err := transformer.Adapt(base, 5, 1, transformer.LoRAConfig{Rank: 2, Alpha: 4, Seed: 1})
+	config := transformer.LoRAConfig{Rank: 2, Alpha: 4, Seed: 1}
+	n, err := transformer.Adapt(base, len(batch[0].Tokens), len(batch), config)
 	if err != nil {
 		return nil, err
 	}
-	batch := []transformer.Sequence{{Tokens: []int32{1, 2, 3, 4, 5}, Next: []int32{2, 3, 4, 5, 6}}}
-	for range 3 {
-		if _, err := n.Learn(batch, weights.AdamW{Rate: 0.01, Clip: 1}); err != nil {
+	for range steps {
+		loss, err := n.Learn(batch, weights.AdamW{Rate: 0.01, Decay: 0.01, Clip: 1})
+		if err != nil {
 			return nil, err
+		}
+		if !(loss > 0) {
+			return nil, fmt.Errorf("the loss is %v", loss)
 		}
 	}
 	adapter, err := n.Adapter()

@@ -244,7 +244,7 @@ func (c *config) values() map[string]any {
 	}
 	c.addLayers(own)
 	c.addRoPE(own)
-	if c.family.MixedLayers {
+	if c.family.SizesByLayer {
 		c.addMixed(own)
 	}
 	if c.family.LinearAttention {

@@ -11,7 +11,7 @@ import (
 	"strconv"
 )
 
-// mixedSettings holds the keys of config.json for a family with arch.Family.MixedLayers, which is Gemma 4.
+// mixedSettings holds the keys of config.json for a family with arch.Family.SizesByLayer, which is Gemma 4.
 type mixedSettings struct {
 	GlobalHead     int64 `json:"global_head_dim"`
 	GlobalKVHeads  int64 `json:"num_global_key_value_heads"`
@@ -46,7 +46,7 @@ func textConfig(b []byte) []byte {
 
 // resolveMixed determines the sizes of the global layers, and gives the experts' settings their usual names.
 func (c *config) resolveMixed() error {
-	if !c.family.MixedLayers {
+	if !c.family.SizesByLayer {
 		return nil
 	}
 	slides := c.slidingLayers()

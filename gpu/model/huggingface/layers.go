@@ -79,7 +79,7 @@ func (c *config) slidingLayers() []bool {
 			flags[i] = !rotates
 		}
 	}
-	if c.family.MixedLayers { // transformers overrides the kind of the last layer.
+	if c.family.SizesByLayer { // transformers overrides the kind of the last layer.
 		flags[len(flags)-1] = false
 	}
 	return flags

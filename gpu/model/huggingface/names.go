@@ -105,7 +105,7 @@ func (c *config) ggufName(original string) (name string, expert int, err error) 
 		return "blk." + m[1] + "." + bareNames[m[2]], 0, nil
 	}
 	m := tensorName.FindStringSubmatch(original)
-	if m == nil || ggufNames[m[2]+m[4]] == "" || m[3] != "" && (c.family.MixedLayers || c.family.ClampedExperts) {
+	if m == nil || ggufNames[m[2]+m[4]] == "" || m[3] != "" && (c.family.ParallelExperts || c.family.ClampedExperts) {
 		return "", 0, fmt.Errorf("it is not part of a %s model", c.ModelType)
 	}
 	name = ggufNames[m[2]+m[4]]

@@ -108,7 +108,7 @@ func (c *config) checkRoPEScaling() error {
 	switch r.Type {
 	case "default":
 	case "proportional":
-		valid, needs = c.family.MixedLayers && r.Factor >= 0, "Gemma 4, and no negative factor"
+		valid, needs = c.family.ProportionalRoPE && r.Factor >= 0, "Gemma 4, and no negative factor"
 	case "linear", "yarn":
 		valid, needs = r.Factor > 0, "a positive factor"
 	case "llama3":

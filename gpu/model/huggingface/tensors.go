@@ -97,7 +97,7 @@ func (t *translator) addSource(r io.ReaderAt, shard int, h *safetensors.Header, 
 // finish adds every tensor in GGUF's layout.
 func (t *translator) finish() error {
 	err := t.tieEmbeddings()
-	if err == nil && t.family.MixedLayers {
+	if err == nil && t.family.SizesByLayer {
 		err = t.checkMixedTensors()
 	} else if err == nil && t.family.LinearAttention {
 		err = t.checkLinearLayers()

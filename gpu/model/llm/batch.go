@@ -3,8 +3,10 @@ package llm
 import (
 	"cmp"
 	"fmt"
+	"slices"
 
 	"idlemesh/gpu/kernel"
+	"idlemesh/gpu/model/internal/decoder"
 	"idlemesh/gpu/model/internal/tensor"
 )
 
@@ -124,7 +126,7 @@ func (b *Batch) Rows() int { return b.maxBatch }
 
 // Outputs returns the maximum number of rows of logits from one call of Forward. It is at least the number of
 // sequences.
-func (b *Batch) Outputs() int { return b.buf.logits.Rows }
+func (b *Batch) Outputs() int { return b.decoder.Buffers.Logits.Rows }
 
 // Forward appends the chunks to the KV cache, and computes the rows of logits that they ask for, in order.
 //
@@ -153,7 +155,7 @@ func (b *Batch) recordPass(chunks []Chunk, prefill bool) {
 		end, pending = end+len(c.Tokens), pending+c.Outputs()
 		// In a decode step, the rows of all chunks are adjacent, and one command normalizes them.
 		if adjacent := i+1 < len(chunks) && chunks[i+1].Outputs() == len(chunks[i+1].Tokens); pending > 0 && !adjacent {
-			b.ops.RMSNorm(b.buf.normed.Slice(outputs, pending), x.Slice(end-pending, pending), b.weights.OutputNorm, b.Epsilon)
+			b.decoder.FinalNorm(x.Slice(end-pending, pending), outputs)
 			outputs, pending = outputs+pending, 0
 		}
 	}
@@ -184,72 +186,34 @@ func (b *Batch) embedChunks(chunks []Chunk) tensor.Tensor {
 	for _, c := range chunks {
 		rows += len(c.Tokens)
 	}
-	return b.embedImages(b.embed(rows), chunks)
+	return b.embedImages(b.decoder.Embed(b.buf.tokens.Slice(0, rows)), chunks)
 }
 
 // recordLogits computes the logits of the first rows of the normalized hidden states.
 func (b *Batch) recordLogits(rows int) {
-	if b.sumOrder = kernel.Lanes; rows > 0 {
-		b.computeLogits(b.buf.normed.Slice(0, rows))
+	if rows > 0 {
+		b.decoder.SumOrder = kernel.Lanes
+		b.decoder.Logits(b.decoder.Buffers.Normed.Slice(0, rows))
 	}
 }
 
-// recordLayers records the layers that the Batch holds, which update the residual stream x.
+// recordLayers records the layers that the Batch holds, which update the residual stream x in place.
 func (b *Batch) recordLayers(x tensor.Tensor, chunks []Chunk, prefill bool) {
-	outputs := 0
-	for _, c := range chunks {
-		outputs += c.Outputs()
-	}
-	if b.sumOrder = kernel.Lanes; prefill {
-		b.sumOrder = kernel.Chain
-	}
-	flush := func() error {
-		b.flush()
-		return b.Err
+	b.decoder.SumOrder = kernel.Lanes
+	if prefill {
+		b.decoder.SumOrder = kernel.Chain
 	}
 	b.selectAdapters(chunks...)
-	b.embedForLayers(x)
-	for l, pages := range b.pages {
-		if b.isRecurrent(l) {
-			b.keepError(b.finishLayer(l, x, b.linearAttention(l, x, chunks...), flush))
-			continue
-		}
-		q, k, v := b.projectQKV(l, x, chunks...)
-		if k.Exists() {
-			b.storeKV(l, pages, k, v, chunks)
-		}
-		// The output of the model's final layer is needed only for logits.
-		if outputs > 0 || b.firstLayer+l < b.Layers-1 {
-			b.keepError(b.finishLayer(l, x, b.pagedAttention(l, pages, q, chunks), flush))
-		}
+	router := &hostRouter{model: b.Model, flush: func() error {
+		b.flush()
+		return b.Err
+	}}
+	pass := decoder.Pass{Sequences: paged{chunked{b.Model, chunks}, b}, Tokens: b.buf.tokens, Router: router}
+	if slices.ContainsFunc(chunks, func(c Chunk) bool { return c.Last }) {
+		pass.Outputs = x.Rows
 	}
-}
-
-func (b *Batch) storeKV(l int, pages tensor.Pages, k, v tensor.Tensor, chunks []Chunk) {
-	const pageSize = kernel.PageRows
-	row := 0
-	for _, c := range chunks {
-		for i, n := 0, 0; i < len(c.Tokens); i, row = i+n, row+n {
-			pos := c.Position + i
-			n = min(len(c.Tokens)-i, pageSize-pos%pageSize)
-			page := b.pageOf(&c, pos, b.usesWindowPool(l))
-			b.ops.StoreKV(pages.Slice(int(page), 1), k.Slice(row, n), v.Slice(row, n), pos%pageSize)
-		}
-	}
-}
-
-func (b *Batch) pagedAttention(l int, pages tensor.Pages, q tensor.Tensor, chunks []Chunk) tensor.Tensor {
-	attended, row, tableStart := b.buf.attended.Shaped(q.Rows, q.Cols), 0, 0
-	tables := b.pageTables
-	if b.usesWindowPool(l) {
-		tables = b.windowTables
-	}
-	for _, c := range chunks {
-		n, pageTable := len(c.Tokens), tables.Slice(tableStart, len(c.Pages))
-		b.attendChunk(l, c, attended.Slice(row, n), q.Slice(row, n), pages, pageTable)
-		row, tableStart = row+n, tableStart+len(c.Pages)
-	}
-	return b.gateAttention(attended, 0)
+	b.decoder.Forward(x, pass)
+	b.keepError(router.err)
 }
 
 // Select renumbers the rows of logits until the next forward pass: for the methods that take a row, row i then stands
@@ -263,7 +227,9 @@ func (b *Batch) outputRow(row int) int {
 	return b.selected[row]
 }
 
-func (b *Batch) logitsRow(row int) tensor.Tensor { return b.buf.logits.Row(b.outputRow(row)) }
+func (b *Batch) logitsRow(row int) tensor.Tensor {
+	return b.decoder.Buffers.Logits.Row(b.outputRow(row))
+}
 
 // flush submits the recorded commands and adds their cost to Picos.
 func (b *Batch) flush() {
@@ -291,7 +257,7 @@ func read[T int32 | float32](b *Batch, t tensor.Tensor) []T {
 
 // Hidden returns the final hidden state from which a row of logits was computed.
 func (b *Batch) Hidden(row int) []float32 {
-	return read[float32](b, b.buf.normed.Row(b.outputRow(row)))
+	return read[float32](b, b.decoder.Buffers.Normed.Row(b.outputRow(row)))
 }
 
 // Bias adds bias[i] to the logit of tokens[i] in a row. The tokens must be distinct. If tokens is nil, bias covers

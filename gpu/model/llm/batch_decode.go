@@ -60,7 +60,7 @@ func (b *Batch) slots(chunks []Chunk) []tensor.Slot {
 		if b.Window.Pages > 0 {
 			slots[i].WindowPage = uint64(b.pageOf(c, c.Position, true))
 		}
-		slots[i].State = b.buf.delta.states.Row(int(c.State.To)).Offset
+		slots[i].State = b.buf.states.Row(int(c.State.To)).Offset
 		tableStart += len(c.Pages)
 	}
 	return slots

@@ -61,13 +61,15 @@ func TestReusedDecodeStepEqualsARecordedOne(t *testing.T) {
 				}
 				previous := b.batchStep
 				dev.cmds, b.Picos = nil, 0
-				if b.Forward(chunks, false); b.batchStep != previous {
+				b.Forward(chunks, false)
+				if b.batchStep != previous {
 					recordings++
 				}
 				got, gotPicos := dev.cmds, b.Picos
 				dev.cmds, b.Picos = nil, 0
 				b.recordPass(chunks, false)
-				if b.flush(); b.Err != nil || len(got) == 0 || !slices.Equal(got, dev.cmds) || gotPicos != b.Picos {
+				b.flush()
+				if b.Err != nil || len(got) == 0 || !slices.Equal(got, dev.cmds) || gotPicos != b.Picos {
 					t.Fatalf("at %v, %d commands of %d ps differ from the %d recorded ones of %d ps (%v)",
 						positions, len(got), gotPicos, len(dev.cmds), b.Picos, b.Err)
 				}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 
+	"idlemesh/gpu/model/internal/decoder"
 	"idlemesh/gpu/model/internal/tensor"
 )
 
@@ -39,7 +40,7 @@ func (m *Model) Next(tokens []int32, params SamplingParams) (int32, error) {
 	if err != nil {
 		return 0, err
 	}
-	logits := m.computeLogits(m.rmsNorm(x, m.weights.OutputNorm))
+	logits := m.decoder.Logits(m.decoder.FinalNorm(x, 0))
 	m.ops.Sample(m.buf.tokens.Row(0), logits, params.at(m.pos))
 	if len(tokens) == 1 && (m.spec.Experts == 0 || m.routesOnDevice(1)) { // Otherwise the commands depend on the token.
 		m.saveDecodeCommands()
@@ -66,45 +67,15 @@ func (m *Model) prefill(tokens []int32) (x tensor.Tensor, err error) {
 	if err := tensor.Write(m.dev, m.buf.tokens, tokens); err != nil {
 		return x, err
 	}
-	x = m.embed(len(tokens))
 	m.selectAdapters(chunk)
-	m.embedForLayers(x)
-	for l := range m.weights.Layers {
-		skipped := 0
-		if l == len(m.weights.Layers)-1 { // The output of the final layer is needed only for the last token.
-			skipped = x.Rows - 1
-		}
-		attended := m.attend(l, x, chunk, skipped)
-		if skipped > 0 {
-			m.ops.Copy(x.Row(0), x.Row(skipped))
-			if inputs := m.buf.perLayer.inputs; inputs.Exists() {
-				m.ops.Copy(inputs.Row(0), inputs.Row(skipped))
-			}
-			x = x.Row(0)
-		}
-		if err := m.finishLayer(l, x, attended, m.submit); err != nil {
-			return x, err
-		}
+	ids, router := m.buf.tokens.Slice(0, len(tokens)), &hostRouter{model: m, flush: m.submit}
+	x = m.decoder.Forward(m.decoder.Embed(ids), decoder.Pass{
+		Sequences: contiguous{chunked{m, []Chunk{chunk}}}, Tokens: ids, Outputs: 1, Router: router,
+	})
+	if router.err == nil {
+		m.pos += len(tokens)
 	}
-	m.pos += len(tokens)
-	return x, nil
-}
-
-// attend appends a chunk to the KV cache or the state of layer l. It returns the attention output of the tokens after the
-// skipped ones.
-func (m *Model) attend(l int, x tensor.Tensor, c Chunk, skipped int) tensor.Tensor {
-	n, keys, values := x.Rows-skipped, m.buf.keys[l], m.buf.values[l]
-	if m.isRecurrent(l) {
-		return m.linearAttention(l, x, c).Slice(skipped, n)
-	}
-	q, k, v := m.projectQKV(l, x, c)
-	row := m.cacheRow(l, c.Position)
-	if k.Exists() {
-		m.ops.AppendKV(keys, values, k, v, row)
-	}
-	attended := m.buf.attended.Shaped(n, q.Cols)
-	m.ops.Attention(attended, q.Slice(skipped, n), keys, values, row+skipped, m.attentionOptions(l))
-	return m.gateAttention(attended, skipped)
+	return x, router.err
 }
 
 // decodeStep generates one token. It reuses the previous token's command list with updated positions, because for a
@@ -160,7 +131,9 @@ func (m *Model) readSampled() (int32, error) {
 }
 
 // Logits returns the logits from which the last token was sampled.
-func (m *Model) Logits() ([]float32, error) { return tensor.Read[float32](m.dev, m.buf.logits.Row(0)) }
+func (m *Model) Logits() ([]float32, error) {
+	return tensor.Read[float32](m.dev, m.decoder.Buffers.Logits.Row(0))
+}
 
 // Reset empties the KV cache to start a new sequence. The weights stay on the device.
 func (m *Model) Reset() {

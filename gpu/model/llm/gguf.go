@@ -78,6 +78,7 @@ func loadGGUF(dev InputDevice, path string, open Opener, steps, sequences int, s
 		return nil, err
 	}
 	m.Tokenizer, m.weights, m.firstLayer, m.images = tok, w, stage.First, images
+	m.decoder.FirstLayer = stage.First
 	m.hasMXFP4 = ld.File.HasMXFP4()
 	if sequences == 0 && m.hasHalves() {
 		m.maxBatch = m.smallPassTokens()

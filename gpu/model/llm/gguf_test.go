@@ -163,7 +163,8 @@ func randomGGUF(t testing.TB, family string, change map[string]any) []byte {
 	add("blk.0.ffn_up.weight", dim, hidden)
 	add("blk.0.ffn_down.weight", hidden, dim)
 	for name, v := range change {
-		if values[name] = v; v == nil {
+		values[name] = v
+		if v == nil {
 			delete(values, name)
 		}
 	}
@@ -250,7 +251,9 @@ func TestAdapt(t *testing.T) {
 			map[string]lora.Tensor{name + "a": tensor(3, 96), name + "b": tensor(32, 3)}, "does not fit this model",
 		},
 		"half of a pair": {map[string]lora.Tensor{name + "a": tensor(2, 96)}, "does not fit this model"},
-		"more layers":    {map[string]lora.Tensor{"blk.1.ffn_down.weight.lora_a": tensor(2, 96)}, "1 of the adapter's tensors"},
+		"more layers": {
+			map[string]lora.Tensor{"blk.1.ffn_down.weight.lora_a": tensor(2, 96)}, "1 of the adapter's tensors",
+		},
 	} {
 		got, err := write(&lora.Adapter{Rank: 2, Alpha: 4, Tensors: tc.tensors})
 		if tc.want == "" && (err != nil || slices.Equal(got, plain)) {

@@ -77,19 +77,22 @@ func (b *Batch) ContinueView() (embeddings []byte) {
 func (b *Batch) embedImages(x tensor.Tensor, chunks []Chunk) tensor.Tensor {
 	row := 0
 	for _, c := range chunks {
-		if n := len(c.Tokens); c.Image != nil {
-			staged := b.buf.branch.Slice(row, n) // The lookup of the tokens has yet to run, and would overwrite x.
+		n := len(c.Tokens)
+		if c.Image != nil {
+			// The lookup of the tokens has yet to run, and would overwrite x.
+			staged := b.decoder.Buffers.Branch.Slice(row, n)
 			b.keepError(b.dev.Write(staged.Buffer, staged.Offset, c.Image.Embeddings))
 			b.ops.Copy(x.Slice(row, n), staged)
 		}
-		row += len(c.Tokens)
+		row += n
 	}
 	return x
 }
 
 // rotateChunk applies RoPE to the rows of one chunk.
-func (m *Model) rotateChunk(x tensor.Tensor, c Chunk, o tensor.RoPEOptions) {
-	if pos := c.Position - c.Lag; c.Image != nil && m.images.mrope.Time.Exists() {
+func (m *Model) rotateChunk(x tensor.Tensor, c *Chunk, o tensor.RoPEOptions) {
+	pos := c.Position - c.Lag
+	if c.Image != nil && m.images.mrope.Time.Exists() {
 		m.ops.GridRoPE(x, o.HeadDim, m.images.mrope, pos-c.Image.First, c.Image.First, c.Image.Width)
 	} else {
 		m.ops.RoPE(x, pos, o)
@@ -97,8 +100,8 @@ func (m *Model) rotateChunk(x tensor.Tensor, c Chunk, o tensor.RoPEOptions) {
 }
 
 // attendChunk records the attention of one chunk in layer l.
-func (b *Batch) attendChunk(l int, c Chunk, dst, q tensor.Tensor, pages tensor.Pages, pageTable tensor.Tensor) {
-	o, in := b.attentionOptions(l), b.images.Config
+func (b *Batch) attendChunk(l int, c *Chunk, dst, q, pageTable tensor.Tensor, o tensor.AttentionOptions) {
+	pages, in := b.pages[l], b.images.Config
 	if c.Image == nil || in == nil || !in.Bidirectional ||
 		in.Kind == vision.Gemma4 && !b.spec.Attention[b.firstLayer+l].Local {
 		b.ops.PagedAttention(dst, q, pages, pageTable, c.Position, o)

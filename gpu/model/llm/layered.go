@@ -107,7 +107,8 @@ func (o BatchOptions) Measure(f *gguf.File, adapter *lora.Adapter, limits BatchL
 		return Footprint{Head: size, Stage: size, Layers: make([]uint64, s.Layers)}, err
 	}
 	head, size, err := measure(Stage{Head: true})
-	if p.Head = size; err != nil {
+	p.Head = size
+	if err != nil {
 		return p, err
 	}
 	c, scratch := *head.spec, new(memoryCounter)

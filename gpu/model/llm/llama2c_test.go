@@ -99,7 +99,7 @@ func logits(t *testing.T, b []byte, tokens []int32) []float32 {
 		t.Fatal(err)
 	}
 	p, v := make([]byte, 4*m.Vocab), make([]float32, m.Vocab)
-	if err := s.Read(m.buf.logits.Buffer, 0, p); err != nil {
+	if err := s.Read(m.decoder.Buffers.Logits.Buffer, 0, p); err != nil {
 		t.Fatal(err)
 	}
 	binary.Decode(p, binary.LittleEndian, v)

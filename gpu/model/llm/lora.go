@@ -8,22 +8,10 @@ import (
 
 	"idlemesh/gpu/model/gguf"
 	"idlemesh/gpu/model/internal/arch"
+	"idlemesh/gpu/model/internal/decoder"
 	"idlemesh/gpu/model/internal/tensor"
 	"idlemesh/gpu/model/lora"
 )
-
-// An adapter is a LoRA adapter on a device. The zero value changes nothing.
-type adapter struct {
-	factors map[*arch.Linear]factors
-	scale   float64
-	lowRank tensor.Tensor // intermediate result
-}
-
-// The factors of a projection add scale · x·aᵀ·bᵀ to its output.
-type factors struct{ a, b tensor.Tensor }
-
-// adaptedRows are consecutive tokens of a pass that have the same adapter.
-type adaptedRows struct{ adapter, first, n int }
 
 // Adapt applies a LoRA adapter to a model that has none. The base weights are not modified, so they can stay shared
 // between runs.
@@ -48,48 +36,35 @@ func (b *Batch) AddAdapter(a *lora.Adapter) error {
 // HasAdapter reports whether n is a valid Chunk.Adapter.
 func (b *Batch) HasAdapter(n int) bool { return n >= 0 && n < len(b.adapters) }
 
-func (m *Model) loadAdapter(a *lora.Adapter) (adapter, error) {
+func (m *Model) loadAdapter(a *lora.Adapter) (decoder.Adapter, error) {
 	alloc, loaded := &tensor.Allocator{Device: m.dev}, map[string]tensor.Tensor{}
-	to := adapter{factors: map[*arch.Linear]factors{}, scale: a.Alpha / float64(a.Rank)}
+	to := decoder.Adapter{Factors: map[*arch.Linear]decoder.Factors{}, Scale: a.Alpha / float64(a.Rank)}
 	for i := range m.weights.Layers {
 		for _, w := range m.weights.Layers[i].Projections() {
-			if err := to.attach(w, a, alloc, loaded); err != nil {
-				return adapter{}, fmt.Errorf("adapter: %w", err)
+			if err := attach(to, w, a, alloc, loaded); err != nil {
+				return decoder.Adapter{}, fmt.Errorf("adapter: %w", err)
 			}
 		}
 	}
 	if len(loaded) != len(a.Tensors) && len(m.weights.Layers) == m.Layers {
-		return adapter{}, fmt.Errorf("adapter: %w: %d of the adapter's tensors match no weight of the model",
+		return decoder.Adapter{}, fmt.Errorf("adapter: %w: %d of the adapter's tensors match no weight of the model",
 			lora.ErrFormat, len(a.Tensors)-len(loaded))
 	}
-	to.lowRank = alloc.New(m.maxBatch, a.Rank)
+	to.LowRank = alloc.New(m.maxBatch, a.Rank)
 	return to, alloc.Err
 }
 
-// selectAdapters prepares applyAdapters for a pass.
+// selectAdapters tells the decoder the adapters of a pass.
 func (m *Model) selectAdapters(chunks ...Chunk) {
-	m.adapted = m.adapted[:0]
-	row := 0
+	adapted, row := m.decoder.Adapted[:0], 0
 	for i, c := range chunks {
 		if i == 0 || c.Adapter != chunks[i-1].Adapter {
-			m.adapted = append(m.adapted, adaptedRows{adapter: c.Adapter, first: row})
+			adapted = append(adapted, decoder.AdaptedRows{Adapter: &m.adapters[c.Adapter], First: row})
 		}
-		m.adapted[len(m.adapted)-1].n += len(c.Tokens)
+		adapted[len(adapted)-1].Rows += len(c.Tokens)
 		row += len(c.Tokens)
 	}
-}
-
-// applyAdapters adds to each row of dst = w(x) what the adapter of its token changes.
-func (m *Model) applyAdapters(dst, x tensor.Tensor, w *arch.Linear) {
-	for _, rows := range m.adapted {
-		a := &m.adapters[rows.adapter]
-		if f, ok := a.factors[w]; ok {
-			n := min(rows.n, x.Rows) // A Model finishes its last layer for only one token.
-			lowRank := a.lowRank.Slice(0, n)
-			m.ops.MatMul(lowRank, x.Slice(rows.first, n), f.a, tensor.MatMulOptions{})
-			m.ops.MatMul(dst.Slice(rows.first, n), lowRank, f.b, tensor.MatMulOptions{Scale: a.scale, Accumulate: true})
-		}
-	}
+	m.decoder.Adapted = adapted
 }
 
 // AdaptFile is like Adapt for the adapter in a file.
@@ -108,7 +83,7 @@ func (m *Model) AdaptFile(path string) error {
 
 // AdaptPEFT is like Adapt for the two files of an adapter that peft has saved.
 func (m *Model) AdaptPEFT(weights, config io.Reader) error {
-	a, err := lora.ReadPEFT(weights, config, m.InterleavedHead())
+	a, err := m.spec.AdapterLayout().ReadPEFT(weights, config)
 	if err != nil {
 		return err
 	}
@@ -121,17 +96,17 @@ func ReadPEFT(base *gguf.File, weights, config io.Reader) (*lora.Adapter, error)
 	if err != nil {
 		return nil, err
 	}
-	return lora.ReadPEFT(weights, config, Config(s.Config).InterleavedHead())
+	return s.AdapterLayout().ReadPEFT(weights, config)
 }
 
 // attach gives a projection its part of the adapter, if there is one. Fused projections share loaded tensors.
-func (to adapter) attach(
-	w *arch.Linear, adapter *lora.Adapter, alloc *tensor.Allocator, loaded map[string]tensor.Tensor,
+func attach(
+	to decoder.Adapter, w *arch.Linear, adapter *lora.Adapter, alloc *tensor.Allocator, loaded map[string]tensor.Tensor,
 ) error {
 	nameA, nameB := w.Source.Name+".lora_a", w.Source.Name+".lora_b"
 	a, hasA := adapter.Tensors[nameA]
 	b, hasB := adapter.Tensors[nameB]
-	if !hasA && !hasB || !w.Weight.Exists() {
+	if !hasA && !hasB {
 		return nil
 	}
 	if a.Rows != adapter.Rank || b.Columns != adapter.Rank || a.Columns != w.Weight.Cols || b.Rows != w.Source.Rows {
@@ -142,6 +117,6 @@ func (to adapter) attach(
 		loaded[nameA] = alloc.FromBytes(a.Rows, a.Columns, a.Data)
 		loaded[nameB] = alloc.FromBytes(b.Rows, b.Columns, b.Data)
 	}
-	to.factors[w] = factors{loaded[nameA], loaded[nameB].Slice(w.Source.FirstRow, w.Weight.Rows)}
+	to.Factors[w] = decoder.Factors{A: loaded[nameA], B: loaded[nameB].Slice(w.Source.FirstRow, w.Weight.Rows)}
 	return alloc.Err
 }

@@ -14,6 +14,7 @@ import (
 	"idlemesh/gpu/kernel"
 	"idlemesh/gpu/model/gguf"
 	"idlemesh/gpu/model/internal/arch"
+	"idlemesh/gpu/model/internal/decoder"
 	"idlemesh/gpu/model/internal/tensor"
 	"idlemesh/gpu/model/tokenizer"
 )
@@ -45,13 +46,10 @@ func RoPEFactors(f *gguf.File, c Config) ([]float32, error) {
 	return s.GlobalRoPE.Factors, err
 }
 
-// InterleavedHead returns the size of a head if RoPE pairs adjacent elements, and zero otherwise. Package lora needs it
-// to convert adapters from and to peft, whose models always pair the halves of a head.
+// InterleavedHead returns the size of a head if RoPE pairs adjacent elements, and zero otherwise. See lora.Layout.
 func (c Config) InterleavedHead() int {
-	if c.Halves {
-		return 0
-	}
-	return c.Head
+	s := arch.Spec{Config: arch.Config(c)}
+	return s.AdapterLayout().InterleavedHead
 }
 
 // qDim returns the width of the queries of one token.
@@ -84,17 +82,16 @@ type Model struct {
 	dev     kernel.Device
 	buf     buffers
 	ops     tensor.Recorder
+	decoder *decoder.Decoder
 
-	adapters []adapter     // indexed by Chunk.Adapter
-	adapted  []adaptedRows // of the pass that is being recorded
+	adapters []decoder.Adapter // indexed by Chunk.Adapter
 
 	hasMXFP4   bool
-	firstLayer int    // number of the first of the layers, in a pipeline stage
-	maxTokens  int    // context length of one sequence
-	maxBatch   int    // tokens in one forward pass
-	pos        int    // tokens in the KV cache
-	slidBy     int    // tokens that have left the KV caches of the sliding layers
-	sumOrder   uint16 // summation order of matmuls with 16-bit weights
+	firstLayer int // number of the first of the layers, in a pipeline stage
+	maxTokens  int // context length of one sequence
+	maxBatch   int // tokens in one forward pass
+	pos        int // tokens in the KV cache
+	slidBy     int // tokens that have left the KV caches of the sliding layers
 
 	decodeLists [][]kernel.Command // commands of the last single-token step, kept for reuse
 	batchStep   cachedStep         // the same for a Batch
@@ -103,8 +100,9 @@ type Model struct {
 
 // UseKernels sets Kernels. It fails if the model needs a kernel that the version lacks.
 func (m *Model) UseKernels(v kernel.Version) error {
-	if m.Kernels = v; m.spec.LinearAttention && !v.Has(kernel.DeltaRule) || m.spec.Sinks && !v.Has(kernel.AttentionSinks) {
-		return errors.New("this model needs feature level 6; ask the mesh's operator to upgrade it")
+	m.Kernels = v
+	if err := m.spec.CheckKernels(v); err != nil {
+		return err
 	}
 	if m.hasMXFP4 && !v.HasType(kernel.MXFP4) {
 		return errors.New("MXFP4 weights need feature level 7; ask the mesh's operator to upgrade it, " +

@@ -1,9 +1,6 @@
 package llm
 
-import (
-	"idlemesh/gpu/kernel"
-	"idlemesh/gpu/model/internal/tensor"
-)
+import "idlemesh/gpu/model/internal/tensor"
 
 // StateSlots locate the recurrent state of a Chunk. A slot holds the state of all linear-attention layers after some
 // tokens, and the caller assigns slots as it does pages.
@@ -22,44 +19,33 @@ func (b *Batch) States() int {
 	return b.Room.Texts + b.Room.Texts/4 + 2
 }
 
-// deltaBuffers holds the activations and the states of gated delta networks.
-type deltaBuffers struct {
-	projected, convolved tensor.Tensor // queries, keys and values
-	gate, out            tensor.Tensor
-	decay, beta          tensor.Tensor
-
-	states  tensor.Tensor // a row for each slot
-	columns []int         // where in such a row each layer has its convolution's state, followed by its heads' states
-}
-
-func (m *Model) newDeltaBuffers(alloc *tensor.Allocator) deltaBuffers {
-	n, z := m.maxBatch, m.spec.Delta
-	gates := alloc.New(2*n, z.ValueHeads)
-	return deltaBuffers{
-		projected: alloc.New(n, z.ConvDim()), convolved: alloc.New(n, z.ConvDim()),
-		gate: alloc.New(n, z.ValueDim()), out: alloc.New(n, z.ValueDim()),
-		decay: gates.Slice(0, n), beta: gates.Slice(n, n),
-	}
-}
-
 // allocateStates allocates slots for the recurrent layers among the given number of layers from firstLayer on.
 func (m *Model) allocateStates(alloc *tensor.Allocator, slots, layers int) {
-	b, z, width := &m.buf.delta, m.spec.Delta, 0
+	z, width := m.spec.Delta, 0
 	for l := range layers {
-		if b.columns = append(b.columns, width); m.isRecurrent(l) {
-			width += (z.Taps-1)*z.ConvDim() + z.ValueDim()*z.Head
+		m.buf.stateColumns = append(m.buf.stateColumns, width)
+		if m.isRecurrent(l) {
+			width += m.convStateSize() + z.ValueDim()*z.Head
 		}
 	}
 	if width > 0 {
-		b.states = alloc.New(slots, width)
+		m.buf.states = alloc.New(slots, width)
 	}
+}
+
+func (m *Model) convStateSize() int { return (m.spec.Delta.Taps - 1) * m.spec.Delta.ConvDim() }
+
+// statesOf returns the first elements of the states that a chunk updates in layer l.
+func (m *Model) statesOf(l int, c *Chunk) (convolution, heads tensor.Tensor) {
+	convolution = m.buf.states.Row(int(c.State.To)).Reshape(1).Row(m.buf.stateColumns[l])
+	return convolution, convolution.Row(m.convStateSize())
 }
 
 func (m *Model) isRecurrent(l int) bool { return m.spec.Attention[m.firstLayer+l].Recurrent }
 
 // prepareStates puts the state before each chunk into the slot that the chunk will update.
 func (m *Model) prepareStates(chunks ...Chunk) {
-	states := m.buf.delta.states
+	states := m.buf.states
 	for i := 0; i < len(chunks) && states.Exists(); i++ {
 		slot := func(n int32) tensor.Tensor { return states.Row(int(n)).Reshape(m.spec.Delta.Head) }
 		if c := &chunks[i]; c.Position == 0 {
@@ -68,36 +54,4 @@ func (m *Model) prepareStates(chunks ...Chunk) {
 			m.ops.Copy(slot(c.State.To), slot(c.State.From))
 		}
 	}
-}
-
-// linearAttention runs the gated delta network of layer l up to its output projection, and advances the chunks' states.
-func (m *Model) linearAttention(l int, x tensor.Tensor, chunks ...Chunk) tensor.Tensor {
-	w, b, z, n := &m.weights.Layers[l].Delta, &m.buf.delta, m.spec.Delta, x.Rows
-	gate, out, decay, beta := b.gate.Slice(0, n), b.out.Slice(0, n), b.decay.Slice(0, n), b.beta.Slice(0, n)
-	h := m.rmsNorm(x, m.weights.Layers[l].AttnNorm)
-	m.project(b.projected.Slice(0, n), h, &w.QKV)
-	m.project(gate, h, &w.Gate)
-	m.project(decay, h, &w.Alpha)
-	m.project(beta, h, &w.Beta)
-	alpha, bias, rate := kernel.Load(0, 0), kernel.Load(1, 0), kernel.Load(2, 0)
-	m.ops.Apply(alpha.Add(bias).Apply(kernel.Softplus).Mul(rate).Apply(kernel.Exp), decay, w.AlphaBias, w.Rate)
-	m.ops.Sigmoid(beta)
-
-	// A GPU runs consecutive commands of one kernel in one launch, so each kernel has its own loop.
-	eachChunk := func(column int, record func(row, n int, state tensor.Tensor)) {
-		row := 0
-		for _, c := range chunks {
-			record(row, len(c.Tokens), b.states.Row(int(c.State.To)).Reshape(1).Row(column))
-			row += len(c.Tokens)
-		}
-	}
-	eachChunk(b.columns[l], func(row, n int, state tensor.Tensor) {
-		m.ops.CausalConv(b.convolved.Slice(row, n), b.projected.Slice(row, n), w.Conv, state)
-	})
-	eachChunk(b.columns[l]+(z.Taps-1)*z.ConvDim(), func(row, n int, state tensor.Tensor) {
-		m.ops.DeltaRule(out.Slice(row, n), b.convolved.Slice(row, n), decay.Slice(row, n), beta.Slice(row, n), state)
-	})
-	m.normalizeInPlace(out, w.Norm)
-	m.ops.SwiGLU(gate, out)
-	return gate
 }

@@ -55,11 +55,11 @@ func (m *Model) slideWindow(n int) {
 	m.slidBy += first
 }
 
-// moveToStart moves n rows of a cache to its start. They pass through buf.k, because the operands of a copy must not
+// moveToStart moves n rows of a cache to its start. They pass through a buffer, because the operands of a copy must not
 // overlap.
 func (m *Model) moveToStart(cache tensor.Tensor, first, n int) {
 	for done := 0; done < n; done += m.maxBatch {
-		staged := m.buf.k.Shaped(min(m.maxBatch, n-done), cache.Cols)
+		staged := m.decoder.Buffers.K.Shaped(min(m.maxBatch, n-done), cache.Cols)
 		m.ops.Copy(staged, cache.Slice(first+done, staged.Rows))
 		m.ops.Copy(cache.Slice(done, staged.Rows), staged)
 	}
@@ -87,7 +87,8 @@ const windowBudget = 1 << 16
 func (m *Model) windowPool(limits BatchLimits) WindowPool {
 	w, elements := WindowPool{Tokens: m.window()}, 0
 	for l, a := range m.spec.Attention {
-		if z := m.spec.Sizes[l]; a.Window > 0 && m.spec.KVSource(l) == l {
+		z := m.spec.Sizes[l]
+		if a.Window > 0 && m.spec.KVSource(l) == l {
 			elements += 2 * z.KVHeads * z.Head
 		}
 	}

@@ -98,7 +98,7 @@ func allBelow(pages []int32, n int) bool {
 var errActivations = errors.New("model: the activations from another stage do not match their pass")
 
 func (b *Batch) writeActivations(activations []byte, mostRows int) (x tensor.Tensor, ok bool) {
-	x = b.buf.hidden.Slice(0, len(activations)/(4*b.Dim))
+	x = b.decoder.Buffers.Hidden.Slice(0, len(activations)/(4*b.Dim))
 	if ok = x.Rows <= mostRows && len(activations) == 4*b.Dim*x.Rows; ok && x.Rows > 0 {
 		b.keepError(b.dev.Write(x.Buffer, 0, activations))
 	}
@@ -111,11 +111,12 @@ func (b *Batch) Activations(chunks []Chunk) (all []byte) {
 	final, end := b.firstLayer+len(b.weights.Layers) == b.Layers, 0
 	for _, c := range chunks {
 		n := len(c.Tokens)
-		if end += n; final {
+		end += n
+		if final {
 			n = c.Outputs()
 		}
 		if n > 0 && b.Err == nil {
-			x := b.buf.hidden.Slice(end-n, n)
+			x := b.decoder.Buffers.Hidden.Slice(end-n, n)
 			all = append(all, make([]byte, 4*n*b.Dim)...)
 			b.Err = b.dev.Read(x.Buffer, x.Offset, all[len(all)-4*n*b.Dim:])
 		}
@@ -133,7 +134,7 @@ func (b *Batch) FinishPass(chunks []Chunk, activations []byte) {
 	if !ok || x.Rows != outputs {
 		b.keepError(errActivations)
 	} else if outputs > 0 {
-		b.rmsNorm(x, b.weights.OutputNorm)
+		b.decoder.FinalNorm(x, 0)
 		b.recordLogits(outputs)
 		b.selected = nil
 		b.flush()

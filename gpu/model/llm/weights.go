@@ -1,12 +1,17 @@
 package llm
 
-import "idlemesh/gpu/kernel"
+import (
+	"idlemesh/gpu/kernel"
+	"idlemesh/gpu/model/internal/arch"
+)
 
 // hasHalves reports whether a projection of some layer has 16-bit weights.
 func (m *Model) hasHalves() bool {
 	for i := range m.weights.Layers {
 		l := &m.weights.Layers[i]
-		for _, p := range append(l.Projections(), &l.Router, &l.Experts.Gate, &l.Experts.Up, &l.Experts.Down) {
+		for _, p := range []*arch.Linear{
+			&l.Q, &l.K, &l.V, &l.Out, &l.Gate, &l.Up, &l.Down, &l.Router, &l.Experts.Gate, &l.Experts.Up, &l.Experts.Down,
+		} {
 			if t := p.Weight.Type; t == kernel.F16 || t == kernel.BF16 {
 				return true
 			}

@@ -1,6 +1,7 @@
 package lora
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -15,16 +16,32 @@ var peftModules = map[string]string{
 	"attn_q": "self_attn.q_proj", "attn_k": "self_attn.k_proj", "attn_v": "self_attn.v_proj",
 	"attn_output": "self_attn.o_proj", "attn_qkv": "self_attn.qkv_proj",
 	"ffn_gate": "mlp.gate_proj", "ffn_up": "mlp.up_proj", "ffn_down": "mlp.down_proj",
+	"ffn_gate_shexp": "mlp.shared_expert.gate_proj", "ffn_up_shexp": "mlp.shared_expert.up_proj",
+	"ffn_down_shexp": "mlp.shared_expert.down_proj",
+}
+
+// linearAttentionModules is like peftModules for a layer with linear attention.
+var linearAttentionModules = map[string]string{
+	"attn_qkv": "linear_attn.in_proj_qkv", "attn_gate": "linear_attn.in_proj_z", "ssm_out": "linear_attn.out_proj",
+	"ssm_alpha": "linear_attn.in_proj_a", "ssm_beta": "linear_attn.in_proj_b",
 }
 
 var tensorName = regexp.MustCompile(`^blk\.(\d+)\.(\w+)\.weight\.lora_([ab])$`)
 
-// fusedGateUp is the module that GGUF calls ffn_up in Phi-3, the only family with attn_qkv in transformers.
+// fusedGateUp is the module that GGUF calls ffn_up in Phi-3, the only family with a qkv_proj in transformers.
 const fusedGateUp = "mlp.gate_up_proj"
 
-// moduleOf returns the module of a projection in a layer, or the empty string.
+// moduleOf returns the module of a projection in a layer, or the empty string. The layer's other tensors tell which
+// kind it is.
 func (a *Adapter) moduleOf(layer, projection string) string {
-	if _, fused := a.Tensors["blk."+layer+".attn_qkv.weight.lora_a"]; fused && projection == "ffn_up" {
+	has := func(projection string) bool {
+		_, ok := a.Tensors["blk."+layer+"."+projection+".weight.lora_a"]
+		return ok
+	}
+	switch {
+	case has("ssm_out"):
+		return cmp.Or(linearAttentionModules[projection], peftModules[projection])
+	case has("attn_qkv") && projection == "ffn_up":
 		return fusedGateUp
 	}
 	return peftModules[projection]
@@ -32,49 +49,43 @@ func (a *Adapter) moduleOf(layer, projection string) string {
 
 // projectionOf is the inverse of moduleOf.
 func projectionOf(module string) string {
-	for projection, name := range peftModules {
-		if name == module || module == fusedGateUp && projection == "ffn_up" {
-			return projection
+	if module == fusedGateUp {
+		return "ffn_up"
+	}
+	for _, modules := range []map[string]string{peftModules, linearAttentionModules} {
+		for projection, name := range modules {
+			if name == module {
+				return projection
+			}
 		}
 	}
 	return ""
 }
 
-// feedsRoPE reports whether the rows of a tensor are the elements of query or key heads.
-func feedsRoPE(name string) bool {
-	return strings.HasSuffix(name, ".attn_q.weight.lora_b") || strings.HasSuffix(name, ".attn_k.weight.lora_b")
+// WritePEFT is like Layout.WritePEFT for a model without linear attention.
+func (a *Adapter) WritePEFT(w io.Writer, interleavedHead int) error {
+	return Layout{InterleavedHead: interleavedHead}.WritePEFT(w, a)
 }
 
-// WritePEFT writes the adapter_model.safetensors that Hugging Face's peft library loads. If the base model's RoPE
-// pairs adjacent elements, as GGUF's llama architecture does, interleavedHead must be the size of an attention head.
-// Otherwise it must be zero.
-func (a *Adapter) WritePEFT(w io.Writer, interleavedHead int) error {
+// WritePEFT writes the adapter_model.safetensors that Hugging Face's peft library loads, for a model with this layout.
+func (l Layout) WritePEFT(w io.Writer, a *Adapter) error {
 	tensors := map[string]Tensor{}
 	for name, t := range a.Tensors {
 		m := tensorName.FindStringSubmatch(name)
-		if m == nil || peftModules[m[2]] == "" {
+		if m == nil || a.moduleOf(m[1], m[2]) == "" {
 			return fmt.Errorf("adapter: %w: tensor %.80q adapts no known projection", ErrFormat, name)
 		}
-		if interleavedHead > 0 && feedsRoPE(name) {
-			t.Data = deinterleave(t, interleavedHead)
+		reordered := Tensor{Rows: t.Rows, Columns: t.Columns, Data: make([]byte, len(t.Data))}
+		err := l.eachElement(name, t.Rows, t.Columns, func(own, peft int) {
+			copy(reordered.Data[4*peft:], t.Data[4*own:][:4])
+		})
+		if err != nil {
+			return fmt.Errorf("adapter: %w: tensor %.80q: %v", ErrFormat, name, err)
 		}
 		module := "base_model.model.model.layers." + m[1] + "." + a.moduleOf(m[1], m[2])
-		tensors[module+".lora_"+strings.ToUpper(m[3])+".weight"] = t
+		tensors[module+".lora_"+strings.ToUpper(m[3])+".weight"] = reordered
 	}
 	return writeTensors(w, map[string]string{"format": "pt"}, tensors)
-}
-
-// deinterleave returns the data of t with the even rows of each head before its odd rows.
-func deinterleave(t Tensor, head int) (data []byte) {
-	rows := slices.Collect(slices.Chunk(t.Data, 4*t.Columns))
-	for one := range slices.Chunk(rows, head) {
-		for parity := range 2 {
-			for i := parity; i < len(one); i += 2 {
-				data = append(data, one[i]...)
-			}
-		}
-	}
-	return data
 }
 
 // WritePEFTConfig writes the adapter_config.json of an adapter that covers the same projections in every layer.

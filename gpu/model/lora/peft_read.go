@@ -24,15 +24,20 @@ const mergeAdvice = "merge the adapter into its model with peft's merge_and_unlo
 var peftName = regexp.MustCompile(
 	`^base_model\.model\.(model\.(?:language_model\.)?layers\.(\d+)\.(.+))\.lora_([AB])\.weight$`)
 
-// ReadPEFT decodes the two files of an adapter that peft has saved. See WritePEFT for interleavedHead. If the modules
-// differ in rank or scale, their tensors are padded to the highest rank, and the scales are folded into B.
+// ReadPEFT is like Layout.ReadPEFT for a model without linear attention.
 func ReadPEFT(weights, config io.Reader, interleavedHead int) (*Adapter, error) {
+	return Layout{InterleavedHead: interleavedHead}.ReadPEFT(weights, config)
+}
+
+// ReadPEFT decodes the two files of an adapter that peft has saved, for a model with this layout. If the modules differ
+// in rank or scale, their tensors are padded to the highest rank, and the scales are folded into B.
+func (l Layout) ReadPEFT(weights, config io.Reader) (*Adapter, error) {
 	c, err := readPEFTConfig(config)
 	if err != nil {
 		return nil, fmt.Errorf("adapter: %w: %s: %v", ErrFormat, PEFTConfig, err)
 	}
 	return read(weights, func(b []byte) (*Adapter, error) {
-		factors, err := decodeFactors(b, c, interleavedHead)
+		factors, err := decodeFactors(b, c, l)
 		if err != nil {
 			return nil, err
 		}
@@ -50,7 +55,7 @@ type factor struct {
 	values        []float32
 }
 
-func decodeFactors(b []byte, c peftConfig, interleavedHead int) (all []factor, err error) {
+func decodeFactors(b []byte, c peftConfig, l Layout) (all []factor, err error) {
 	header, err := safetensors.ReadHeader(bytes.NewReader(b), uint64(len(b)))
 	if err != nil {
 		return nil, err
@@ -59,14 +64,15 @@ func decodeFactors(b []byte, c peftConfig, interleavedHead int) (all []factor, e
 	for _, name := range header.Names() {
 		var f factor
 		t, err := header.Tensor(name)
-		if total += t.Offsets[1] - t.Offsets[0]; err == nil && total > uint64(len(data)) {
+		total += t.Offsets[1] - t.Offsets[0]
+		if err == nil && total > uint64(len(data)) {
 			err = errors.New("it overlaps another tensor")
 		}
 		if err == nil {
 			f, err = describeFactor(name, t.Shape, c)
 		}
 		if err == nil {
-			err = f.decode(t.DType, data[t.Offsets[0]:t.Offsets[1]], interleavedHead)
+			err = f.decode(t.DType, data[t.Offsets[0]:t.Offsets[1]], l)
 		}
 		if err != nil {
 			return nil, fmt.Errorf("tensor %.100q: %v", name, err)
@@ -97,28 +103,21 @@ func describeFactor(name string, shape []uint64, c peftConfig) (f factor, err er
 	return f, err
 }
 
-// decode reads the values, and puts their rows in the order of the GGUF model.
-func (f *factor) decode(dtype string, data []byte, head int) (err error) {
-	switch f.values = make([]float32, f.rows*f.columns); dtype {
+// decode reads the values, and puts them in the order of the GGUF model.
+func (f *factor) decode(dtype string, data []byte, l Layout) error {
+	stored := make([]float32, f.rows*f.columns)
+	switch dtype {
 	case "F16":
-		kernel.F16.Expand(f.values, data)
+		kernel.F16.Expand(stored, data)
 	case "BF16":
-		kernel.BF16.Expand(f.values, data)
+		kernel.BF16.Expand(stored, data)
 	default:
-		_, err = binary.Decode(data, binary.LittleEndian, f.values)
+		if _, err := binary.Decode(data, binary.LittleEndian, stored); err != nil {
+			return err
+		}
 	}
-	if head == 0 || !feedsRoPE(f.name) {
-		return err
-	}
-	if f.rows%head != 0 {
-		return fmt.Errorf("its %d rows do not fit this model's heads of size %d", f.rows, head)
-	}
-	stored := slices.Clone(f.values)
-	for row := range f.rows {
-		i := row % head
-		copy(f.values[row*f.columns:][:f.columns], stored[(row-i+i%2*(head/2)+i/2)*f.columns:])
-	}
-	return err
+	f.values = make([]float32, len(stored))
+	return l.eachElement(f.name, f.rows, f.columns, func(own, peft int) { f.values[own] = stored[peft] })
 }
 
 // combine gives all factors the same rank and scale.

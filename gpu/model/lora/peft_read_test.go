@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"io"
+	"maps"
 	"reflect"
 	"slices"
 	"strings"
@@ -22,7 +23,7 @@ func readPEFT(files map[string][]byte, head int) (*lora.Adapter, error) {
 
 func TestPEFTAdaptersGivePEFTsLogits(t *testing.T) {
 	bases := map[string]string{"rslora": "llama", "partial": "llama", "patterns": "llama"}
-	for _, family := range modeltest.DenseRepositories() {
+	for _, family := range modeltest.Repositories() {
 		bases[family] = family
 	}
 	for name, base := range bases {
@@ -51,9 +52,12 @@ func TestWritePEFTGivesBackWhatPEFTSaved(t *testing.T) {
 		}
 		return h.Names()
 	}
-	for family, head := range map[string]int{"llama": 16, "phi3": 0} {
+	for family, layout := range map[string]lora.Layout{
+		"llama": {InterleavedHead: 16}, "phi3": {}, "qwen3_5_text": {KeyHeads: 2, ValueHeads: 6, LinearHead: 16},
+		"qwen3_5_moe_text": {KeyHeads: 2, ValueHeads: 2, LinearHead: 16},
+	} {
 		files := modeltest.Adapter(t, family)
-		want, err := readPEFT(files, head)
+		want, err := layout.ReadPEFT(bytes.NewReader(files[lora.PEFTWeights]), bytes.NewReader(files[lora.PEFTConfig]))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -61,13 +65,17 @@ func TestWritePEFTGivesBackWhatPEFTSaved(t *testing.T) {
 		var c struct {
 			Targets []string `json:"target_modules"`
 		}
-		err = errors.Join(want.WritePEFT(&weights, head), want.WritePEFTConfig(&config), json.Unmarshal(config.Bytes(), &c))
-		const layers = 2
-		if got := names(weights.Bytes()); err != nil || !slices.Equal(got, names(files[lora.PEFTWeights])) ||
-			2*layers*len(c.Targets) != len(got) {
+		err = errors.Join(layout.WritePEFT(&weights, want), want.WritePEFTConfig(&config), json.Unmarshal(config.Bytes(), &c))
+		got, modules := names(weights.Bytes()), map[string]bool{}
+		for _, name := range got {
+			parts := strings.Split(name, ".") // The module follows base_model.model.model.layers.N.
+			modules[strings.Join(parts[5:len(parts)-2], ".")] = true
+		}
+		if err != nil || !slices.Equal(got, names(files[lora.PEFTWeights])) ||
+			!slices.Equal(c.Targets, slices.Sorted(maps.Keys(modules))) {
 			t.Errorf("%s: tensors %v, targets %v, %v", family, got, c.Targets, err)
 		}
-		if got, err := lora.ReadPEFT(&weights, &config, head); !reflect.DeepEqual(got, want) {
+		if got, err := layout.ReadPEFT(&weights, &config); !reflect.DeepEqual(got, want) {
 			t.Errorf("%s: the adapter has changed: %v", family, err)
 		}
 	}

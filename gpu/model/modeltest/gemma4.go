@@ -8,8 +8,8 @@ import (
 	"idlemesh/gpu/model/gguf"
 )
 
-// In a random Gemma 4, every second layer is global. Such a layer has one KV head of twice the size, whose keys are also
-// its values.
+// In a random Gemma 4, every second layer is global. Such a layer has one KV head of twice the size, whose keys are
+// also its values.
 
 func (m Model) layerEmbedding() int { return min(m.SharedKV, 1) * m.Dim }
 
@@ -39,14 +39,16 @@ func (m Model) gemma4Tensors() (parts []gguf.Part) {
 		}
 	}
 	matrix := func(name string, in, out int) { parts = append(parts, Model{}.matrix(prefix+name, m.Type, in, out)) }
-	if vectors(m.Head, 1, "rope_freqs.weight"); width > 0 {
+	vectors(m.Head, 1, "rope_freqs.weight")
+	if width > 0 {
 		matrix("per_layer_token_embd", m.Layers*width, m.Vocab)
 		matrix("per_layer_model_proj", m.Dim, m.Layers*width)
 		vectors(width, 1, "per_layer_proj_norm.weight")
 	}
 	for i := range m.Layers {
 		head, kvHeads := m.Head, m.KVHeads
-		if prefix = fmt.Sprintf("blk.%d.", i); i%2 == 1 {
+		prefix = fmt.Sprintf("blk.%d.", i)
+		if i%2 == 1 {
 			head, kvHeads = 2*m.Head, 1
 		} else {
 			matrix("attn_v", m.Dim, kvHeads*head)

@@ -12,7 +12,8 @@ import (
 func Qwen35With2B() Model {
 	return Model{
 		Family: "qwen35", Dim: 2048, Hidden: 6144, Layers: 24, Heads: 8, KVHeads: 2, Head: 256, Vocab: 248320,
-		Type: gguf.Q4K, Mixed: true, Shared: true, Values: map[string]any{".full_attention_interval": 4, ".ssm.group_count": 16},
+		Type: gguf.Q4K, Mixed: true, Shared: true,
+		Values: map[string]any{".full_attention_interval": 4, ".ssm.group_count": 16},
 	}
 }
 
@@ -74,7 +75,8 @@ func (m Model) hybridLayer(layer int) []gguf.Part {
 	b, q := &layerBuilder{Model: m, layer: layer}, m.Heads*m.Head
 	b.vectors(m.Dim, 1, "attn_norm.weight", "post_attention_norm.weight")
 	b.linear(m.Dim, m.Hidden, "ffn_gate", "ffn_up")
-	if b.linear(m.Hidden, m.Dim, "ffn_down"); m.Experts > 0 {
+	b.linear(m.Hidden, m.Dim, "ffn_down")
+	if m.Experts > 0 {
 		b.floats("ffn_gate_inp.weight", m.Dim, m.Experts)
 	}
 	if m.Family == "qwen35moe" {

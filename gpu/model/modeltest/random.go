@@ -177,7 +177,8 @@ func (m Model) matrix(name string, typ gguf.Type, in, out int) gguf.Part {
 func randomVector(name string, n int) []float32 {
 	r, v := rand.New(sourceOf(name)), make([]float32, n)
 	for i := range v {
-		switch v[i] = float32(32+r.IntN(64)) / 64; {
+		v[i] = float32(32+r.IntN(64)) / 64
+		switch {
 		case name == "output_norm.weight":
 			v[i] *= float32(2*r.IntN(2) - 1)
 		case strings.HasSuffix(name, "v.bias"):

@@ -94,7 +94,9 @@ type Expectation struct {
 	Text   string
 	IDs    []int32
 	Logits []float32
-	Loss   float64 // only for an Adapter
+	// Only an Adapter has the loss of a batch, and that of each of ten training steps on it.
+	Loss   float64
+	Losses []float64
 }
 
 // Expected returns what was recorded with the files of a Repository or an Adapter.

@@ -1,6 +1,6 @@
 // Package arch describes the architectures of decoder-only language models.
 //
-// Conversion, inference and training all work from the table in this file, so a relative of Llama needs only an entry
+// Conversion and package decoder work from the table in this file, so a relative of Llama needs only an entry
 // there. Metadata and tensors that the description does not cover are refused by name. All files may be untrusted.
 package arch
 
@@ -19,15 +19,18 @@ type Family struct {
 	GeGLU           bool // the gate's activation is GELU instead of SiLU
 	ScaledEmbedding bool // embeddings are multiplied by sqrt(Dim)
 	PlainLocalRoPE  bool // RoPE scaling does not apply to sliding-window layers
-	// MixedLayers stands for what Gemma 4 adds: Sizes by layer, a norm of the values, layers that use their keys as values
-	// or share a KV cache, per-layer embeddings, and experts beside a dense feed-forward network.
-	MixedLayers     bool
-	PartialRoPE     bool // transformers reads partial_rotary_factor
-	LinearAttention bool // most layers have a gated delta network in place of attention
-	GatedAttention  bool // each query head is followed by a sigmoid gate for its output
-	Sinks           bool // each head has a learned score that weights no value
-	SharedExpert    bool // a dense network with a sigmoid gate runs beside the experts
-	ClampedExperts  bool // the experts have biases, and the activation that SwiGLULimit and SwiGLUAlpha describe
+	// With SizesByLayer, each layer has its own Sizes, and may share the KV cache of another or have an embedding.
+	SizesByLayer     bool
+	ValueNorm        bool // values are normalized like queries and keys, and a layer may use its keys as values
+	OutputScale      bool // a learned factor may multiply each layer's result
+	ParallelExperts  bool // the experts run beside a dense network, and each side has its own norms
+	ProportionalRoPE bool // transformers reads the RoPE type in which only the fastest pairs rotate
+	PartialRoPE      bool // transformers reads partial_rotary_factor
+	LinearAttention  bool // most layers have a gated delta network in place of attention
+	GatedAttention   bool // each query head is followed by a sigmoid gate for its output
+	Sinks            bool // each head has a learned score that weights no value
+	SharedExpert     bool // a dense network with a sigmoid gate runs beside the experts
+	ClampedExperts   bool // the experts have biases, and the activation that SwiGLULimit and SwiGLUAlpha describe
 	// FFNNorm is the name of the feed-forward network's norm, if that is not ffn_norm.
 	FFNNorm string
 	// Layers27B is the depth by which Gemma's 27B models are recognised. They scale attention by 1/sqrt(Dim/Heads).
@@ -151,7 +154,8 @@ var families = map[string]Family{
 			"rope_theta": 1e6, "rope_local_base_freq": 1e4, "final_logit_softcapping": nil}},
 	},
 	"gemma4": {
-		NeoXRoPE: true, Norms: SandwichNorm, GeGLU: true, ScaledEmbedding: true, PlainLocalRoPE: true, MixedLayers: true,
+		NeoXRoPE: true, Norms: SandwichNorm, GeGLU: true, ScaledEmbedding: true, PlainLocalRoPE: true,
+		SizesByLayer: true, ValueNorm: true, OutputScale: true, ParallelExperts: true, ProportionalRoPE: true,
 		Defaults: map[string]any{"attention.sliding_window_pattern": int64(6), "rope.freq_base_swa": 1e4,
 			"attention.scale": 1.0, "embedding_length_per_layer_input": int64(0)},
 		ModelTypes: map[string]Keys{"gemma4_text": {"num_key_value_heads": 4, "head_dim": 256, "tie_word_embeddings": true,

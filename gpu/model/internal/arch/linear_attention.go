@@ -53,7 +53,9 @@ func (s *Spec) readLinearAttention(md *metadata) {
 		Head: md.int("ssm.state_size", 0), KeyHeads: md.int("ssm.group_count", 0),
 		ValueHeads: md.int("ssm.time_step_rank", 0), Taps: md.int("ssm.conv_kernel", 0),
 	}
-	switch s.Delta, s.RoPESections = z, take(md, "rope.dimension_sections", []int64(nil)); {
+	s.Delta = z
+	s.RoPESections = take(md, "rope.dimension_sections", []int64(nil))
+	switch {
 	case z.Head == 0 || z.Head%16 != 0 || z.Head > kernel.MaxDeltaHead:
 		md.refuse("ssm.state_size", "is %d, want a multiple of 16 up to %d", z.Head, kernel.MaxDeltaHead)
 	case z.KeyHeads == 0 || z.ValueHeads == 0 || z.ValueHeads%z.KeyHeads != 0 || z.ConvDim() > maxDimension:
@@ -70,8 +72,12 @@ func (ld loader) deltaNet(l *Layer, prefix string) {
 		if !ld.from.Has(prefix + fused + ".weight") {
 			return ld.linear(prefix+first, ld.Dim, a), ld.linear(prefix+second, ld.Dim, b)
 		}
+		// transformers never fuses these, so an adapter treats the two as tensors of their own.
 		both := ld.linear(prefix+fused, ld.Dim, a+b)
-		return both.Slice(0, a), both.Slice(a, b)
+		x, y := both.Slice(0, a), both.Slice(a, b)
+		x.Source = Source{Name: prefix + first + ".weight", Rows: a}
+		y.Source = Source{Name: prefix + second + ".weight", Rows: b}
+		return x, y
 	}
 	w.QKV, w.Gate = pair("attn_qkv_gate", "attn_qkv", "attn_gate", z.ConvDim(), z.ValueDim())
 	w.Beta, w.Alpha = pair("ssm_beta_alpha", "ssm_beta", "ssm_alpha", z.ValueHeads, z.ValueHeads)

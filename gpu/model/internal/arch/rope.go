@@ -63,7 +63,8 @@ func (s *Spec) readRoPE(md *metadata) {
 	default:
 		md.refuse("rope.scaling.type", "is %q, want linear, yarn or longrope", kind)
 	}
-	if s.GlobalRoPE = r; s.PlainLocalRoPE {
+	s.GlobalRoPE = r
+	if s.PlainLocalRoPE {
 		r = plainRoPE(r.rotated, r.base)
 	}
 	r.base = cmp.Or(md.float("rope.freq_base_swa", 0), r.base)
@@ -85,7 +86,8 @@ func (s *Spec) ReadRoPEFactors(f *gguf.File, context int) (err error) {
 	if pairs := r.rotated / 2; t.Type != gguf.F32 || len(t.Shape) != 1 || t.Shape[0] != uint64(pairs) {
 		return fmt.Errorf("model: %w: its RoPE frequencies have shape %d, want %d", gguf.ErrFormat, t.Shape, pairs)
 	}
-	if r.Factors, err = f.Floats(t); !s.PlainLocalRoPE {
+	r.Factors, err = f.Floats(t)
+	if !s.PlainLocalRoPE {
 		s.LocalRoPE.Factors = r.Factors
 	}
 	return err
@@ -115,17 +117,9 @@ func (r RoPE) frequencies() []float32 {
 	return freqs
 }
 
-// A Rotation is a layer's RoPE on a device. It is zero for a layer without a position embedding.
-type Rotation struct {
-	Frequencies tensor.Tensor
-	// QueryScale, if it exists, multiplies each query head. RoPE scaling multiplies both queries and keys by an attention
-	// factor, and multiplying only the queries by its square gives the same scores.
-	QueryScale tensor.Tensor
-}
-
 // Rotations uploads the position embeddings, and returns that of each layer.
-func (s *Spec) Rotations(alloc *tensor.Allocator) []Rotation {
-	all, global := make([]Rotation, s.Layers), s.GlobalRoPE.upload(alloc, s.Head)
+func (s *Spec) Rotations(alloc *tensor.Allocator) []tensor.Rotation {
+	all, global := make([]tensor.Rotation, s.Layers), s.GlobalRoPE.upload(alloc, s.Head)
 	local := global
 	if (s.PlainLocalRoPE || s.LocalRoPE.base != s.Base) &&
 		slices.ContainsFunc(s.Attention, func(a Attention) bool { return a.Local }) {
@@ -139,12 +133,13 @@ func (s *Spec) Rotations(alloc *tensor.Allocator) []Rotation {
 		default:
 			all[i] = global
 		}
+		all[i].HeadDim, all[i].Halves = s.Sizes[i].Head, s.Halves
 	}
 	return all
 }
 
-func (r RoPE) upload(alloc *tensor.Allocator, headDim int) Rotation {
-	rotation := Rotation{Frequencies: alloc.Vector(r.frequencies())}
+func (r RoPE) upload(alloc *tensor.Allocator, headDim int) (rotation tensor.Rotation) {
+	rotation.Frequencies = alloc.Vector(r.frequencies())
 	if f := float32(r.attnFactor * r.attnFactor); f != 0 && f != 1 {
 		rotated, rest := slices.Repeat([]float32{f}, r.rotated), slices.Repeat([]float32{1}, headDim-r.rotated)
 		rotation.QueryScale = alloc.Vector(append(rotated, rest...))

@@ -2,13 +2,16 @@ package arch
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"maps"
 	"math"
 	"slices"
 	"strings"
 
+	"idlemesh/gpu/kernel"
 	"idlemesh/gpu/model/gguf"
+	"idlemesh/gpu/model/lora"
 )
 
 const maxExperts = 1 << 10
@@ -70,6 +73,23 @@ func (s *Spec) IsLlama() bool {
 		!slices.ContainsFunc(s.Attention, func(a Attention) bool { return a != Attention{} })
 }
 
+// AdapterLayout returns what package lora needs to convert the model's adapters from and to peft.
+func (s *Spec) AdapterLayout() lora.Layout {
+	l := lora.Layout{KeyHeads: s.Delta.KeyHeads, ValueHeads: s.Delta.ValueHeads, LinearHead: s.Delta.Head}
+	if !s.Halves {
+		l.InterleavedHead = s.Head
+	}
+	return l
+}
+
+// CheckKernels returns an error if the model's forward pass needs a kernel that the version lacks.
+func (s *Spec) CheckKernels(v kernel.Version) error {
+	if s.LinearAttention && !v.Has(kernel.DeltaRule) || s.Sinks && !v.Has(kernel.AttentionSinks) {
+		return errors.New("this model needs feature level 6; ask the mesh's operator to upgrade it")
+	}
+	return nil
+}
+
 // Read returns the Spec of a GGUF model. It needs only the header of the first file.
 func Read(f *gguf.File) (*Spec, error) {
 	name, err := gguf.Get[string](f, "general.architecture")
@@ -87,7 +107,7 @@ func Read(f *gguf.File) (*Spec, error) {
 	}
 	md, s := newMetadata(f, name, family), &Spec{Family: family}
 	var lists sizeLists
-	if s.MixedLayers {
+	if s.SizesByLayer {
 		lists = sizeLists{md.takeList("attention.head_count_kv"), md.takeList("feed_forward_length")}
 	}
 	if key := "expert_shared_feed_forward_length"; s.SharedExpert && md.unread[key] != nil {
@@ -101,8 +121,9 @@ func Read(f *gguf.File) (*Spec, error) {
 	s.readScales(md)
 	s.readAttention(md)
 	s.readRoPE(md)
-	if s.readExperts(md); s.MixedLayers {
-		s.readMixedLayers(md, lists)
+	s.readExperts(md)
+	if s.SizesByLayer {
+		s.readSizesByLayer(md, lists)
 	}
 	if s.LinearAttention {
 		s.readLinearAttention(md)
@@ -111,7 +132,8 @@ func Read(f *gguf.File) (*Spec, error) {
 	if pooling := md.int("pooling_type", 0); pooling != 0 && pooling != lastToken {
 		md.refuse("pooling_type", "is %d, but only the last token's embedding (%d) is supported", pooling, lastToken)
 	}
-	if md.refuseUnread(); md.err != nil {
+	md.refuseUnread()
+	if md.err != nil {
 		return nil, md.err
 	}
 	return s, nil
@@ -145,7 +167,7 @@ func (s *Spec) readAttention(md *metadata) {
 
 // HasDenseBesideExperts reports whether layers with experts also have a dense feed-forward network. The gate and up
 // projections of such experts may be fused.
-func (f *Family) HasDenseBesideExperts() bool { return f.MixedLayers || f.SharedExpert }
+func (f *Family) HasDenseBesideExperts() bool { return f.ParallelExperts || f.SharedExpert }
 
 func (s *Spec) readExperts(md *metadata) {
 	const softmax = int64(1)

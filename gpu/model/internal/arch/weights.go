@@ -56,9 +56,13 @@ type BesideDense struct {
 	Scales                                   tensor.Tensor // a column with a factor for each expert
 }
 
-// Projections returns the projections that a LoRA adapter can apply to.
+// Projections returns the projections that a LoRA adapter can apply to: those of attention, and those of the dense or
+// shared feed-forward network. Their order determines the initial values of a new adapter.
 func (l *Layer) Projections() []*Linear {
-	return []*Linear{&l.Q, &l.K, &l.V, &l.Out, &l.Gate, &l.Up, &l.Down}
+	all := []*Linear{
+		&l.K, &l.Out, &l.Q, &l.V, &l.Down, &l.Gate, &l.Up, &l.Delta.QKV, &l.Delta.Gate, &l.Delta.Alpha, &l.Delta.Beta,
+	}
+	return slices.DeleteFunc(all, func(w *Linear) bool { return !w.Weight.Exists() })
 }
 
 // A FeedForward is a gated feed-forward network.
@@ -94,7 +98,8 @@ func (s *Spec) Load(from *tensor.Loader, head bool, first, end int) (w Weights, 
 	ld := loader{s, from, maps.Clone(from.File.Tensors)}
 	if head {
 		w.LMHead, w.OutputNorm = ld.linear("token_embd", s.Dim, s.Vocab), ld.load("output_norm.weight", s.Dim)
-		if w.Embedding = w.LMHead.Weight; !s.Shared {
+		w.Embedding = w.LMHead.Weight
+		if !s.Shared {
 			w.LMHead = ld.linear("output", s.Dim, s.Vocab)
 		}
 	}
@@ -170,7 +175,7 @@ func (ld loader) layer(i int) (l Layer) {
 		l.InputGate, l.InputOut = ld.linear(prefix+"inp_gate", ld.Dim, width), ld.linear(prefix+"proj", width, ld.Dim)
 		l.PostInputNorm = ld.load(prefix+"post_norm.weight", ld.Dim)
 	}
-	if ld.MixedLayers {
+	if ld.OutputScale {
 		l.OutputScale = ld.optional(prefix+"layer_output_scale.weight", 1)
 	}
 	return l
@@ -178,9 +183,10 @@ func (ld loader) layer(i int) (l Layer) {
 
 func (ld loader) attention(l *Layer, prefix string, z Sizes, sharesKV bool) {
 	qDim, kvDim := ld.Heads*z.Head, z.KVHeads*z.Head
-	if q, k := prefix+"attn_q_norm.weight", prefix+"attn_k_norm.weight"; ld.WideQKNorm {
+	q, k := prefix+"attn_q_norm.weight", prefix+"attn_k_norm.weight"
+	if ld.WideQKNorm {
 		l.QNorm, l.KNorm = ld.load(q, qDim), ld.load(k, kvDim)
-	} else if ld.MixedLayers && !sharesKV || ld.GatedAttention {
+	} else if ld.ValueNorm && !sharesKV || ld.GatedAttention {
 		l.QNorm, l.KNorm = ld.load(q, z.Head), ld.load(k, z.Head)
 	} else {
 		l.QNorm, l.KNorm = ld.optional(q, z.Head), ld.optional(k, z.Head)
@@ -201,7 +207,7 @@ func (ld loader) attention(l *Layer, prefix string, z Sizes, sharesKV bool) {
 		l.Q, l.K, l.V = qkv.Slice(0, qDim), qkv.Slice(qDim, kvDim), qkv.Slice(qDim+kvDim, kvDim)
 	default:
 		l.Q, l.K = ld.linear(prefix+"attn_q", ld.Dim, qDim), ld.linear(prefix+"attn_k", ld.Dim, kvDim)
-		if !ld.MixedLayers || ld.from.Has(prefix+"attn_v.weight") {
+		if !ld.ValueNorm || ld.from.Has(prefix+"attn_v.weight") {
 			l.V = ld.linear(prefix+"attn_v", ld.Dim, kvDim)
 		}
 	}
@@ -237,7 +243,8 @@ func (ld loader) experts(l *Layer, prefix string) {
 		}
 		return w
 	}
-	if l.Router = ld.linear(prefix+"ffn_gate_inp", dim, ld.Experts); ld.MixedLayers {
+	l.Router = ld.linear(prefix+"ffn_gate_inp", dim, ld.Experts)
+	if ld.ParallelExperts {
 		l.Beside = BesideDense{
 			RouterNorm: ld.load(prefix+"ffn_gate_inp.scale", dim), PreNorm: ld.load(prefix+"pre_ffw_norm_2.weight", dim),
 			PostNorm: ld.load(prefix+"post_ffw_norm_2.weight", dim), DenseNorm: ld.load(prefix+"post_ffw_norm_1.weight", dim),

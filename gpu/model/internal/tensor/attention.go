@@ -11,11 +11,19 @@ type RoPEOptions struct {
 	Halves bool
 }
 
+// A Rotation is the position embedding of a layer. It has no Frequencies if the layer has none.
+type Rotation struct {
+	RoPEOptions
+	// QueryScale, if it exists, multiplies each query head. RoPE scaling multiplies both queries and keys by an attention
+	// factor, and multiplying only the queries by its square gives the same scores.
+	QueryScale Tensor
+}
+
 // RoPE rotates the heads of x in place. Row i is at position pos+i.
 func (r *Recorder) RoPE(x Tensor, pos int, o RoPEOptions) {
 	c := r.record(kernel.RoPE, x, x, o.Frequencies)
 	c.N, c.K, c.L = uint32(x.Cols/o.HeadDim), uint32(o.HeadDim), uint32(2*o.Frequencies.Cols)
-	c.Params[0] = uint32(pos)
+	c.Params[kernel.RoPEPosition] = uint32(pos)
 	if o.Halves {
 		c.Flags = kernel.Halves
 	}
@@ -24,7 +32,8 @@ func (r *Recorder) RoPE(x Tensor, pos int, o RoPEOptions) {
 // AppendKV copies k and v into the KV cache keys and values, starting at row pos.
 func (r *Recorder) AppendKV(keys, values, k, v Tensor, pos int) {
 	c := r.record(kernel.KVAppend, keys, k, v)
-	c.M, c.K, c.C, c.Params[0] = uint32(k.Rows), uint32(keys.Rows), values.Operand, uint32(pos)
+	c.M, c.K, c.C = uint32(k.Rows), uint32(keys.Rows), values.Operand
+	c.Params[kernel.KVRow] = uint32(pos)
 }
 
 // AttentionOptions describe causal grouped-query attention.
@@ -33,7 +42,9 @@ type AttentionOptions struct {
 	Scale            float64 // multiplies the scores; zero means 1/sqrt(HeadDim)
 	Window           int     // size of the sliding window in tokens; zero means unlimited
 	SoftCap          float64 // bounds the scores with tanh; zero means no cap
-	Sinks            Tensor  // optional; a further score for each head, which must lie behind the queries in their buffer
+	// Sinks, if it exists, has a further score for each head. For a Recorder, it must lie behind the queries in their
+	// buffer.
+	Sinks Tensor
 }
 
 // Attention attends from the queries q, whose first row is at position pos, to a contiguous KV cache.
@@ -70,7 +81,8 @@ func (r *Recorder) StoreKV(p Pages, k, v Tensor, row int) {
 		return
 	}
 	c := r.record(kernel.KVPack, page, k, v)
-	c.M, c.N, c.K, c.L, c.Params[0] = uint32(k.Rows), 0, uint32(p.HeadDim), uint32(p.KVHeads), uint32(row)
+	c.M, c.N, c.K, c.L = uint32(k.Rows), 0, uint32(p.HeadDim), uint32(p.KVHeads)
+	c.Params[kernel.KVRow] = uint32(row)
 }
 
 // PagedAttention is like Attention, but over a paged KV cache. The pageTable tensor lists the pages of the sequence in
@@ -80,16 +92,24 @@ func (r *Recorder) PagedAttention(dst, q Tensor, p Pages, pageTable Tensor, pos 
 	if p.Type == kernel.F32 {
 		op = kernel.AttentionPaged
 	}
-	r.attention(op, dst, q, Tensor{Operand: p.Operand}, pageTable, pos, o).Params[5] = uint32(p.Count)
+	c := r.attention(op, dst, q, Tensor{Operand: p.Operand}, pageTable, pos, o)
+	c.Params[kernel.AttentionPages] = uint32(p.Count)
 }
 
 func (r *Recorder) attention(op kernel.Op, dst, q, b, c Tensor, pos int, o AttentionOptions) *kernel.Command {
 	cmd := r.record(op, dst, q, b)
 	cmd.Flags, cmd.C = kernel.Causal, c.Operand
 	cmd.N, cmd.K, cmd.L = uint32(q.Cols/o.HeadDim), uint32(o.HeadDim), uint32(o.KVHeads)
-	cmd.Params = [10]uint32{uint32(pos), uint32(pos + q.Rows), bits(o.Scale), uint32(o.Window), bits(o.SoftCap)}
+	cmd.Params = [10]uint32{
+		kernel.AttentionPosition: uint32(pos),
+		kernel.AttentionRows:     uint32(pos + q.Rows),
+		kernel.AttentionScale:    bits(o.Scale),
+		kernel.AttentionWindow:   uint32(o.Window),
+		kernel.AttentionSoftCap:  bits(o.SoftCap),
+	}
 	if o.Sinks.Exists() {
-		cmd.Op, cmd.Params[6] = kernel.AttentionSinks, uint32((o.Sinks.Offset-q.Offset)/4)
+		cmd.Op = kernel.AttentionSinks
+		cmd.Params[kernel.AttentionSinkIndex] = uint32((o.Sinks.Offset - q.Offset) / 4)
 	}
 	return cmd
 }

@@ -37,8 +37,8 @@ type sequenceCommands struct {
 }
 
 // NewDecodeStep copies the commands of a step. Each RoPE, KV store, attention and update of a recurrent state must
-// consist of one command for each of the slots, in order. All slots must have the last position to which the step will be
-// moved, because attention costs the most there. KV stores into the window buffer follow Slot.WindowPage.
+// consist of one command for each of the slots, in order. All slots must have the last position to which the step will
+// be moved, because attention costs the most there. KV stores into the window buffer follow Slot.WindowPage.
 func NewDecodeStep(cmds []kernel.Command, slots []Slot, window kernel.Buffer, ref kernel.Reference) *DecodeStep {
 	s := &DecodeStep{
 		sequences: make([]sequenceCommands, len(slots)), window: window, ref: ref,
@@ -88,7 +88,7 @@ func (s *DecodeStep) Move(slots []Slot) (picos uint64) {
 	picos = s.fixedPicos
 	for c, layers := range s.attention {
 		for _, slot := range slots {
-			c.Params[0], c.Params[1] = uint32(slot.Position), uint32(slot.Position+1)
+			attendFrom(&c, uint32(slot.Position))
 			picos += layers * s.ref.Picoseconds(s.checker.Cost(&c))
 		}
 	}
@@ -98,10 +98,10 @@ func (s *DecodeStep) Move(slots []Slot) (picos uint64) {
 func (s *sequenceCommands) move(to Slot, window kernel.Buffer) {
 	position, pageTable := uint32(to.Position), to.PageTable-s.slot.PageTable
 	for _, c := range s.rope {
-		c.Params[0] = position - uint32(to.Lag)
+		c.Params[kernel.RoPEPosition] = position - uint32(to.Lag)
 	}
 	for _, c := range s.stores {
-		c.Params[0] = position % kernel.PageRows
+		c.Params[kernel.KVRow] = position % kernel.PageRows
 		pages := to.Page - s.slot.Page
 		if c.Dst.Buffer == window {
 			pages = to.WindowPage - s.slot.WindowPage
@@ -111,7 +111,8 @@ func (s *sequenceCommands) move(to Slot, window kernel.Buffer) {
 		}
 	}
 	for _, c := range s.attention {
-		c.Params[0], c.Params[1], c.C.Offset = position, position+1, c.C.Offset+pageTable
+		attendFrom(c, position)
+		c.C.Offset += pageTable
 	}
 	for _, c := range s.recurrent {
 		c.C.Offset += to.State - s.slot.State
@@ -127,4 +128,42 @@ func movePage(c *kernel.Command, by uint64) {
 	}
 	by *= uint64(Pages{KVHeads: 1, HeadDim: int(c.N)}.PageSize())
 	c.Dst.Offset, c.C.Offset = c.Dst.Offset+by, c.C.Offset+by
+}
+
+// A Position locates a token in a contiguous KV cache.
+type Position struct {
+	Token int
+	// If WindowRows is not zero, the caches of sliding layers have only that many rows, and the token is in WindowRow.
+	WindowRows, WindowRow int
+}
+
+// row returns the token's row in the cache of a sliding layer, or in that of another.
+func (p Position) row(sliding bool) uint32 {
+	if sliding && p.WindowRows > 0 {
+		return uint32(p.WindowRow)
+	}
+	return uint32(p.Token)
+}
+
+// Reposition lets the commands recorded for one token be reused for another. It updates their token position and
+// sampling parameters.
+func Reposition(cmds []kernel.Command, p Position, s Sampling) {
+	for i := range cmds {
+		switch c := &cmds[i]; c.Op {
+		case kernel.RoPE:
+			c.Params[kernel.RoPEPosition] = uint32(p.Token)
+		case kernel.KVAppend:
+			c.Params[kernel.KVRow] = p.row(c.K == uint32(p.WindowRows))
+		case kernel.Attention, kernel.AttentionSinks:
+			attendFrom(c, p.row(c.Params[kernel.AttentionWindow] != 0))
+		case kernel.Sample:
+			c.Params = s.params()
+		}
+	}
+}
+
+// attendFrom moves the attention command of one token to a row of the KV cache.
+func attendFrom(c *kernel.Command, row uint32) {
+	c.Params[kernel.AttentionPosition] = row
+	c.Params[kernel.AttentionRows] = row + 1
 }

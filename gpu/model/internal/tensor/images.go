@@ -7,20 +7,19 @@ func (r *Recorder) Convert(dst, x Tensor) { r.record(kernel.Cast, dst, x, Tensor
 
 // ClampInto writes x to dst, limited to the range from bounds[0] to bounds[1].
 func (r *Recorder) ClampInto(dst, x Tensor, bounds [2]float64) {
-	r.record(kernel.Unary, dst, x, Tensor{}).Params = [10]uint32{kernel.Clip, bits(bounds[0]), bits(bounds[1])}
+	r.unaryWith(kernel.Clip, dst, x, bounds[0], bounds[1])
 }
 
 // SwapAxes reads x with the shape [-1, a, b, inner], and writes it to dst with the shape [-1, b, a, inner].
 func (r *Recorder) SwapAxes(dst, x Tensor, a, b, inner int) {
+	const middleAxesSwapped = 0x3120
 	c := r.record(kernel.Transpose, dst, x, Tensor{})
-	c.M, c.N, c.K, c.L, c.Params[0] = uint32(x.Rows*x.Cols/(a*b*inner)), uint32(a), uint32(b), uint32(inner), 0x3120
+	c.M, c.N, c.K, c.L = uint32(x.elements()/(a*b*inner)), uint32(a), uint32(b), uint32(inner)
+	c.Params[kernel.TransposePermutation] = middleAxesSwapped
 }
 
 // MeanOfRows writes to each row of dst the mean of the next n rows of x.
-func (r *Recorder) MeanOfRows(dst, x Tensor, n int) {
-	c := r.record(kernel.Reduce, dst, x, Tensor{})
-	c.N, c.K, c.Params[0] = uint32(n), uint32(dst.Cols), kernel.MeanOf
-}
+func (r *Recorder) MeanOfRows(dst, x Tensor, n int) { r.reduce(kernel.MeanOf, dst, x, n) }
 
 // GridRoPE holds the frequencies of a RoPE over the cells of a grid, which pairs the halves of a head. A pair rotates
 // with one axis, and has the frequency zero in the others. Time is optional, and is the same for all cells.

@@ -37,11 +37,15 @@ func TestSplitDividesCommandsThatExceedTheLimits(t *testing.T) {
 	}
 }
 
-func TestHalvesGiveTheBitsOfTheWhole(t *testing.T) {
+func TestPartsGiveTheBitsOfTheWhole(t *testing.T) {
 	device := cpu.New(0)
 	defer device.Close()
 	for _, c := range []kernel.Command{
 		{Op: kernel.Gemm, Flags: kernel.TransB, M: 5, N: 7, K: 33, C: selftest.Present},
+		{Op: kernel.Gemm, Flags: kernel.TransA, M: 5, N: 7, K: 33},
+		{Op: kernel.Gemm, M: 2, N: 7, K: 3, L: 3, Params: [10]uint32{kernel.GemmBatchA: 6, kernel.GemmBatchB: 21}},
+		selftest.LinearBack(kernel.Q80, 0, 3, 32, 1000),
+		{Op: kernel.Attention, M: 5, N: 2, K: 16, L: 1, Params: [10]uint32{kernel.AttentionRows: 9}},
 		{Op: kernel.GemmQ8, M: 3, N: 7, K: 64},
 		selftest.Linear(kernel.F16, 0, 7, 9, 64), selftest.Linear(kernel.F16, 0, 3, 9, 64),
 		selftest.Linear(kernel.Q4K, kernel.Chain, 3, 9, 256), selftest.Grouped(kernel.Q80, 9, 4, 64),
@@ -53,20 +57,21 @@ func TestHalvesGiveTheBitsOfTheWhole(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		got, err := whole.Run(halving{device})
+		got, err := whole.Run(dividing{device})
 		if err != nil || selftest.Compare(got, want, 0) != nil {
-			t.Errorf("%s: the halves differ from the whole: %v", selftest.Describe(c), err)
+			t.Errorf("%s: the parts differ from the whole: %v", selftest.Describe(c), err)
 		}
 	}
 }
 
-// A halving device runs a command as its two halves, and nothing if it has none.
-type halving struct{ *cpu.Backend }
+// A dividing device runs a command as its parts for a lower limit, and nothing if it has none.
+type dividing struct{ *cpu.Backend }
 
-func (h halving) Launch(stop <-chan struct{}, cmds []kernel.Command) error {
-	first, second, ok := halve(cmds[0])
-	if !ok {
+func (d dividing) Launch(stop <-chan struct{}, cmds []kernel.Command) error {
+	c := cmds[0]
+	parts := divide(c, uint64(c.M)*uint64(c.N)*uint64(c.K))
+	if len(parts) < 2 {
 		return nil
 	}
-	return h.Backend.Launch(stop, []kernel.Command{first, second})
+	return d.Backend.Launch(stop, parts)
 }

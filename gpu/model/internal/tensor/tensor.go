@@ -1,8 +1,12 @@
-// Package tensor records tensor operations as kernel commands.
+// Package tensor records tensor operations as kernel commands, and derives their gradients.
 //
 // A Tensor is a view of device memory with a shape, so a model can be written as a sequence of operations without
-// spelling out command fields. Operations only append to a Recorder; nothing runs until the caller submits its
-// commands, and the device checks shapes then. A Recorder is not safe for concurrent use.
+// spelling out command fields. Nothing runs until the caller submits the commands, and the device checks shapes then.
+//
+// A model that is written against Ops can be recorded in two ways. A Recorder writes each result where the model says,
+// which suits inference on fixed buffers. A Tape keeps every result apart, records the backward pass from one gradient
+// rule for each operation, and then places the tensors in an Arena by their lifetimes. No type here is safe for
+// concurrent use.
 package tensor
 
 import (
@@ -48,6 +52,14 @@ func (t Tensor) Row(i int) Tensor { return t.Slice(i, 1) }
 // Reshape returns a view of the same elements with cols columns.
 func (t Tensor) Reshape(cols int) Tensor {
 	t.Rows, t.Cols = t.Rows*t.Cols/cols, cols
+	return t
+}
+
+func (t Tensor) elements() int { return t.Rows * t.Cols }
+
+// from returns a view of the elements of t from the given one on, with the shape of t.
+func (t Tensor) from(element int) Tensor {
+	t.Offset += 4 * uint64(element)
 	return t
 }
 

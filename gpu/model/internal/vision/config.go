@@ -102,7 +102,8 @@ func (c *Config) Validate() error {
 	}
 	p := c.Processor.Within(1 << 30)
 	ok := p.Cell%c.Patch == 0 && c.Heads%c.KVHeads == 0 && c.Epsilon >= 0 && p.MaxTokens()*c.merged() <= maxPatches
-	switch rotates := c.RoPEBase > 0 && c.Head%4 == 0; c.Kind {
+	rotates := c.RoPEBase > 0 && c.Head%4 == 0
+	switch c.Kind {
 	case Idefics3, Gemma3:
 		ok = ok && p.Side == c.Positions*c.Patch && c.RoPEBase == 0
 	case Gemma4:
@@ -139,7 +140,8 @@ func (c *Config) Markup(p imageproc.Plan, textOf func(int32) string) (placeholde
 		for column := range p.Grid.Width {
 			replacement += fmt.Sprintf("%s<row_%d_col_%d>%s", around, row+1, column+1, view)
 		}
-		if replacement += "\n"; row == p.Grid.Height-1 {
+		replacement += "\n"
+		if row == p.Grid.Height-1 {
 			replacement += "\n"
 		}
 	}

@@ -111,12 +111,8 @@ func (t *Tower) attend(h tensor.Tensor, l *layer, grid imageproc.Size) tensor.Te
 		t.ops.GridRoPE(q, t.Head, t.buf.rope, 0, 0, grid.Width)
 		t.ops.GridRoPE(k, t.Head, t.buf.rope, 0, 0, grid.Width)
 	}
-	// Attention over a large view would exceed the cost limit of one command.
-	attended, step := like(t.buf.normed, q), max(1, kernel.MaxFLOP/2/(k.Rows*t.Heads*(4*t.Head+20)))
-	for i := 0; i < q.Rows; i += step {
-		n := min(step, q.Rows-i)
-		t.ops.CrossAttention(attended.Slice(i, n), q.Slice(i, n), k, v, o)
-	}
+	attended := like(t.buf.normed, q)
+	t.ops.CrossAttention(attended, q, k, v, o)
 	return attended
 }
 
@@ -145,7 +141,8 @@ func (t *Tower) mergePatches(x tensor.Tensor, grid imageproc.Size) tensor.Tensor
 		return h
 	}
 	pooled := t.buf.k.Shaped(squares.Rows, t.Dim)
-	if t.ops.MeanOfRows(pooled, squares, t.merged()); t.Kind == Gemma4 {
+	t.ops.MeanOfRows(pooled, squares, t.merged())
+	if t.Kind == Gemma4 {
 		t.ops.MulRow(pooled, t.buf.poolScale)
 	}
 	if t.w.stdBias.Exists() {
@@ -183,7 +180,8 @@ func (t *Tower) project(buffer, x tensor.Tensor, w linear) tensor.Tensor {
 		x = like(t.buf.clamped, x)
 	}
 	dst := buffer.Shaped(x.Rows, w.weight.Rows)
-	if t.ops.MatMul(dst, x, w.weight, tensor.MatMulOptions{Bias: w.bias, Order: kernel.Chain}); w.output != nil {
+	t.ops.MatMul(dst, x, w.weight, tensor.MatMulOptions{Bias: w.bias, Order: kernel.Chain})
+	if w.output != nil {
 		t.ops.ClampInto(dst, dst, *w.output)
 	}
 	return dst

@@ -63,7 +63,8 @@ func (c *Config) load(from *tensor.Loader, width int) (w weights, err error) {
 	case Gemma3:
 		merged, w.pooledNorm = c.Dim, ld.tensor("pooled_norm.weight", c.Dim)
 	case Gemma4:
-		if merged = c.Dim; c.Standardized {
+		merged = c.Dim
+		if c.Standardized {
 			w.stdBias, w.stdScale = ld.tensor("std_bias", c.Dim), ld.tensor("std_scale", c.Dim)
 		}
 	case Qwen35:
@@ -105,14 +106,16 @@ func (ld loader) tensor(name string, shape ...int) tensor.Tensor {
 }
 
 func (ld loader) norm(name string, size int) (n norm) {
-	if n.weight = ld.tensor(name+".weight", size); ld.Kind != Gemma4 {
+	n.weight = ld.tensor(name+".weight", size)
+	if ld.Kind != Gemma4 {
 		n.bias = ld.tensor(name+".bias", size)
 	}
 	return n
 }
 
 func (ld loader) linear(name string, in, out int, biased bool) (w linear) {
-	if w.weight = ld.tensor(name+".weight", in, out); biased {
+	w.weight = ld.tensor(name+".weight", in, out)
+	if biased {
 		w.bias = ld.tensor(name+".bias", out)
 	}
 	return w
@@ -121,7 +124,8 @@ func (ld loader) linear(name string, in, out int, biased bool) (w linear) {
 func (ld loader) bounds(prefix string) *[2]float64 {
 	var bounds [2]float64
 	for i, name := range []string{prefix + "_min", prefix + "_max"} {
-		if ld.tensor(name, 1); ld.from.Err == nil {
+		ld.tensor(name, 1)
+		if ld.from.Err == nil {
 			values, err := ld.from.File.Floats(ld.from.File.Tensors[Prefix+name])
 			bounds[i], ld.from.Err = float64(cmp.Or(values...)), err
 		}

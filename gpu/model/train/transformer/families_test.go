@@ -9,18 +9,17 @@ import (
 	"testing"
 
 	"idlemesh/gpu/kernel"
-	"idlemesh/gpu/model/gguf"
 	"idlemesh/gpu/model/lora"
 	"idlemesh/gpu/model/modeltest"
+	"idlemesh/gpu/model/train/weights"
 )
 
-// fromPEFT returns a network with the adapter that peft has saved for a tiny model, and the gradient that peft computes.
+// fromPEFT returns a network with the adapter that peft has saved for a tiny model, and peft's gradient.
 func fromPEFT(t *testing.T, family string, length int) (n *Network, gradient []float32) {
 	n = adapt(t, modeltest.Converted(t, family), kernel.LatestVersion, length, 2)
 	files := modeltest.Adapter(t, family)
 	read := func(name string) map[string]lora.Tensor {
-		a, err := lora.ReadPEFT(bytes.NewReader(files[name]), bytes.NewReader(files["adapter_config.json"]),
-			n.InterleavedHead())
+		a, err := n.AdapterLayout().ReadPEFT(bytes.NewReader(files[name]), bytes.NewReader(files[lora.PEFTConfig]))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -36,7 +35,8 @@ func fromPEFT(t *testing.T, family string, length int) (n *Network, gradient []f
 		if err == nil {
 			err = n.params.Write(x, 0, values[x.Name].Data)
 		}
-		if gradient = append(gradient, g...); err != nil {
+		gradient = append(gradient, g...)
+		if err != nil {
 			t.Fatal(x.Name, err)
 		}
 	}
@@ -44,28 +44,40 @@ func fromPEFT(t *testing.T, family string, length int) (n *Network, gradient []f
 }
 
 // The batch is one padded bucket whose first tokens are a prompt, as in modeltest/testdata/adapters.py.
-func TestLossAndGradientMatchPEFT(t *testing.T) {
-	for _, family := range modeltest.DenseRepositories() {
+func TestGradientAndTenStepsMatchPEFT(t *testing.T) {
+	for _, family := range modeltest.Repositories() {
 		t.Run(family, func(t *testing.T) {
 			want := modeltest.Expected(t, modeltest.Adapter(t, family))
 			var seqs []Sequence
 			for _, ids := range [][]int32{want.IDs, want.IDs[1:]} {
 				seqs = append(seqs, Sequence{ids[:len(ids)-1], append([]int32{-1, -1}, ids[3:]...)})
 			}
-			for how, limit := range map[string]func(*Network){
-				"whole":      func(*Network) {},
-				"recomputed": func(n *Network) { n.scratch.budget = 1 },
-				"in tiles":   func(n *Network) { n.maxFLOP = 1 << 15 },
-			} {
-				n, gradient := fromPEFT(t, family, 30)
-				n.Release(func(kernel.Buffer) {})
-				limit(n)
-				loss, err := n.Loss(seqs)
-				d := distance(gradientOf(t, n, seqs), gradient)
-				if t.Logf("%s: the loss is off by %.1g, and the gradient by %.1g", how, loss-want.Loss, d); err != nil ||
-					!(math.Abs(loss-want.Loss) < 1e-5 && d < 1e-4) {
-					t.Errorf("want at most 1e-5 and 1e-4: %v", err)
+			n, wantGradient := fromPEFT(t, family, len(want.IDs))
+			loss, err := n.Loss(seqs)
+			gradient := gradientOf(t, n, seqs)
+			d := distance(gradient, wantGradient)
+			if err != nil || !(math.Abs(loss-want.Loss) < 1e-5 && d < 1e-4) {
+				t.Errorf("the loss is off by %.1g and the gradient by %.1g, want 1e-5 and 1e-4: %v", loss-want.Loss, d, err)
+			}
+
+			n, _ = fromPEFT(t, family, len(want.IDs))
+			n.recomputed = n.Layers
+			if !slices.Equal(gradientOf(t, n, seqs), gradient) {
+				t.Error("recomputation changes the gradient")
+			}
+
+			n, _ = fromPEFT(t, family, len(want.IDs))
+			worst := 0.0
+			for _, wantLoss := range want.Losses {
+				loss, err := n.Learn(seqs, weights.AdamW{Rate: 0.001, Decay: 0.01, Clip: 1})
+				if err != nil {
+					t.Fatal(err)
 				}
+				worst = max(worst, math.Abs(loss-wantLoss))
+			}
+			t.Logf("the gradient is off by %.1g, and the losses by up to %.1g", d, worst)
+			if n.Steps != 10 || !(worst < 1e-4) {
+				t.Errorf("want ten losses within 1e-4, and have %d", n.Steps)
 			}
 		})
 	}
@@ -103,15 +115,11 @@ func TestMaskedAttentionFitsTheDeviceLimits(t *testing.T) {
 	}
 }
 
-func TestExpertsAndLinearAttentionAreRefused(t *testing.T) {
-	for _, name := range []string{"mixtral", "gpt_oss", "qwen3_5_text"} {
-		file := modeltest.Converted(t, name)
-		f, err := gguf.Read(bytes.NewReader(file), int64(len(file)))
-		if err == nil {
-			_, err = Adapt(Base{Device: &dryDevice{}, File: f}, 8, 1, LoRAConfig{Rank: 1})
-		}
-		if err == nil || !strings.Contains(err.Error(), "dense attention model") {
-			t.Errorf("%s: %v", name, err)
+func TestOlderKernelsAreRefusedWithTheLevelNeeded(t *testing.T) {
+	for family, want := range map[string]string{"mixtral": "level 7", "gpt_oss": "level 7", "qwen3_5_text": "level 6"} {
+		_, err := adapt(t, modeltest.Converted(t, family), kernel.BaseVersion, 8, 1).Loss(ofLengths(8))
+		if err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: %v, want %s", family, err, want)
 		}
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"math"
+	"math/rand/v2"
 	"slices"
 	"strings"
 	"testing"
@@ -14,34 +15,6 @@ import (
 	"idlemesh/gpu/model/modeltest"
 	"idlemesh/gpu/model/train/weights"
 )
-
-func TestSplitCommandsGiveTheSameGradient(t *testing.T) {
-	quantized := written(t, modeltest.Small("llama", gguf.Q4K))
-	for name, tc := range map[string]struct {
-		open  func() *Network
-		seqs  []Sequence
-		limit uint64
-	}{
-		"quantised weights": {func() *Network { return adapt(t, quantized, kernel.LatestVersion, 9, 2) },
-			ofLengths(9, 8), 1 << 20},
-		"attention of a bucket": {func() *Network { return adapt(t, base(t, "llama"), 0, 40, 2) },
-			ofLengths(40, 37), 1 << 15},
-		"trainable weights": {func() *Network {
-			n, err := New(modeltest.NewDevice(t, nil), small, 400, 1, 1)
-			if err != nil {
-				t.Fatal(err)
-			}
-			return n
-		}, ofLengths(400), 1 << 18},
-	} {
-		n := tc.open()
-		n.Release(func(kernel.Buffer) {})
-		n.maxFLOP = tc.limit
-		if d := distance(gradientOf(t, n, tc.seqs), gradientOf(t, tc.open(), tc.seqs)); !(d < 1e-5) {
-			t.Errorf("%s: the gradients differ by %.2g of their norm", name, d)
-		}
-	}
-}
 
 // A dryDevice checks commands against the limits of a device and counts calls, but computes nothing.
 type dryDevice struct {
@@ -117,10 +90,49 @@ func TestLlama3FitsTheDeviceLimits(t *testing.T) {
 		if _, err = n.Learn(slices.Repeat([]Sequence{s}, tc.batch), weights.AdamW{}); err == nil {
 			err = n.Clear()
 		}
-		t.Logf("%+v: %d MiB, %d layers recomputed, %d TFLOP", tc, dev.bytes>>20, n.scratch.shared-1, n.Work.FLOP/1e12)
+		t.Logf("%+v: %d MiB, %d layers recomputed, %d TFLOP", tc, dev.bytes>>20, n.recomputed, n.Work.FLOP/1e12)
 		if err != nil || dev.bytes>>20 > tc.mebibytes || len(dev.sizes) != buffers || dev.reads != 1 {
 			t.Errorf("%+v: %d MiB, %d new buffers and %d reads, %v",
 				tc, dev.bytes>>20, len(dev.sizes)-buffers, dev.reads, err)
 		}
 	}
+}
+
+// A job's device memory is that of its network before the first step, so no batch may need more.
+func TestNoBatchNeedsMoreMemoryThanWasReserved(t *testing.T) {
+	for _, tc := range []struct{ layers, batch, length int }{{4, 4, 256}, {4, 16, 100}, {4, 3, 700}, {8, 2, 8192}} {
+		for _, beta := range []float64{0, 0.1} {
+			var dev dryDevice
+			base := Base{Device: &dev, File: llama3(t, tc.layers), Kernels: kernel.LatestVersion}
+			n := &Network{length: tc.length, batch: 2 * tc.batch, lora: LoRAConfig{Rank: 1, Alpha: 1}, beta: beta}
+			if _, err := base.adapt(n); err != nil {
+				t.Fatal(err)
+			}
+			reserved, r := dev.bytes, rand.New(rand.NewPCG(1, 2))
+			for range 400 / tc.layers {
+				passes, _, err := n.load(randomBatch(r, n))
+				for i := 0; i < len(passes) && err == nil; i++ {
+					n.record(&passes[i], float64(min(1, r.IntN(5))))
+					err = n.arena.Reserve(n.tape)
+				}
+				if err != nil || dev.bytes != reserved {
+					t.Fatalf("%+v, beta %v: %d bytes have grown to %d: %v", tc, beta, reserved, dev.bytes, err)
+				}
+			}
+		}
+	}
+}
+
+// randomBatch returns sequences whose lengths are often close to the limit, with prompts of any length.
+func randomBatch(r *rand.Rand, n *Network) (all []Sequence) {
+	spread := 1 + n.length>>r.IntN(8)/2
+	for range n.batch {
+		length := max(1, (n.length-r.IntN(spread))>>max(0, r.IntN(6)-3))
+		s := Sequence{make([]int32, length), make([]int32, length)}
+		for i := range r.IntN(length) >> r.IntN(10) {
+			s.Next[i] = -1
+		}
+		all = append(all, s)
+	}
+	return all
 }

@@ -1,12 +1,13 @@
 package transformer
 
 import (
-	"cmp"
+	"errors"
 	"fmt"
 
 	"idlemesh/gpu/kernel"
 	"idlemesh/gpu/model/gguf"
 	"idlemesh/gpu/model/internal/arch"
+	"idlemesh/gpu/model/internal/decoder"
 	"idlemesh/gpu/model/internal/tensor"
 	"idlemesh/gpu/model/llm"
 	"idlemesh/gpu/model/lora"
@@ -31,31 +32,54 @@ type Base struct {
 	Kernels kernel.Version
 }
 
-// Adapt returns a network that trains a LoRA adapter on every projection of a frozen base model. The base weights stay
-// in their stored types on the device.
+// Adapt returns a network that trains a LoRA adapter for a frozen base model, whose weights stay in their stored types
+// on the device. The adapter covers attention, and the dense or shared feed-forward networks. Gradients pass through
+// experts and their routers, which stay as they are.
 func Adapt(b Base, length, batch int, lora LoRAConfig) (*Network, error) {
-	s, err := arch.Read(b.File)
-	if err != nil {
+	return b.adapt(&Network{length: length, batch: batch, lora: lora})
+}
+
+// AdaptToPreferences is like Adapt for direct preference optimization (DPO), with the base model as the reference. A
+// batch has up to so many pairs, each as the sequence with the chosen reply followed by that with the rejected one. Its
+// loss is the mean over the pairs. A larger beta keeps the model closer to the reference.
+func AdaptToPreferences(b Base, length, pairs int, lora LoRAConfig, beta float64) (*Network, error) {
+	if !(beta > 0) {
+		return nil, fmt.Errorf("DPO's beta is %v, want a positive number", beta)
+	}
+	return b.adapt(&Network{length: length, batch: 2 * pairs, lora: lora, beta: beta})
+}
+
+// adapt completes a network that has its options.
+func (b Base) adapt(n *Network) (_ *Network, err error) {
+	if n.spec, err = arch.Read(b.File); err != nil {
 		return nil, err
 	}
-	if s.Experts > 0 || s.LinearAttention {
-		return nil, fmt.Errorf("model: %w: a mixture of experts or a model with linear attention supports inference only; "+
-			"train a dense attention model", gguf.ErrFormat)
+	n.Config, n.dev, n.kernels = llm.Config(n.spec.Config), b.Device, b.Kernels
+	if n.lora.Rank <= 0 || n.lora.Rank > min(n.Dim, n.Hidden) {
+		return nil, fmt.Errorf("invalid LoRA rank %d for a model of width %d", n.lora.Rank, n.Dim)
 	}
-	c := llm.Config(s.Config)
-	if lora.Rank <= 0 || lora.Rank > min(c.Dim, c.Hidden) {
-		return nil, fmt.Errorf("invalid LoRA rank %d for a model of width %d", lora.Rank, c.Dim)
-	}
-	w, err := s.Load(b.loader(), true, 0, s.Layers)
-	if err = cmp.Or(err, s.ReadRoPEFactors(b.File, length)); err != nil {
+	if n.weights, err = n.spec.Load(b.loader(), true, 0, n.Layers); err != nil {
 		return nil, err
 	}
-	n := &Network{Config: c, spec: s, dev: b.Device, kernels: b.Kernels, length: length, batch: batch, lora: lora}
-	n.bindFrozen(w)
+	if err := n.spec.ReadRoPEFactors(b.File, n.length); err != nil {
+		return nil, err
+	}
 	if err := n.attachLoRA(); err != nil {
 		return nil, err
 	}
-	return n, n.allocate()
+	weightBytes := uint64(0)
+	for _, t := range b.File.Tensors {
+		weightBytes += t.Size
+	}
+	return n, n.allocate(keptBytesBeside(weightBytes))
+}
+
+// checkKernels returns an error if training the model needs a kernel that the device lacks.
+func (n *Network) checkKernels() error {
+	if n.spec.Experts > 0 && !n.kernels.Has(kernel.GemmExperts) {
+		return errors.New("fine-tuning a mixture of experts needs feature level 7; ask the mesh's operator to upgrade it")
+	}
+	return n.spec.CheckKernels(n.kernels)
 }
 
 // loader returns a loader that maps each part of the model up to the end of its last tensor.
@@ -73,79 +97,34 @@ func (b Base) loader() *tensor.Loader {
 	return ld
 }
 
-// bindFrozen gives the network the weights of its base model.
-func (n *Network) bindFrozen(w arch.Weights) {
-	frozen := func(t tensor.Tensor) weights.Weight { return weights.Weight{Value: t.Operand} }
-	take := func(l arch.Linear) matrix {
-		return matrix{
-			Weight: frozen(l.Weight), out: uint32(l.Weight.Rows), in: uint32(l.Weight.Cols), bias: l.Bias.Operand,
-			source: l.Source,
-		}
-	}
-	n.embedding, n.norm, n.lmHead = frozen(w.Embedding), frozen(w.OutputNorm), take(w.LMHead)
-	n.perLayer = layerEmbeddings{table: w.PerLayer.Table, norm: w.PerLayer.Norm, projection: take(w.PerLayer.Projection)}
-	for i, l := range w.Layers {
-		n.layers = append(n.layers, layer{
-			normAtt: frozen(l.AttnNorm), normFFN: frozen(l.FFNNorm),
-			normQ: l.QNorm, normK: l.KNorm, postAtt: l.PostAttnNorm, postFFN: l.PostFFNNorm,
-			q: take(l.Q), k: take(l.K), v: take(l.V), o: take(l.Out), gate: take(l.Gate), up: take(l.Up), down: take(l.Down),
-			inputGate: take(l.InputGate), inputOut: take(l.InputOut), postInput: l.PostInputNorm, outputScale: l.OutputScale,
-		})
-		if own, source := &n.layers[i], &n.layers[n.spec.KVSource(i)]; source != own {
-			source.shared = cmp.Or(source.shared, new(sharedKV))
-			own.shared = source.shared
-		} else if n.spec.MixedLayers {
-			own.normV.Cols = n.spec.Sizes[i].Head
-		}
-	}
-}
-
 // attachLoRA creates the trainable adapter weights. As in peft, fused projections have one adapter: they share A, and
 // each has its rows of B.
-func (n *Network) attachLoRA() error {
+func (n *Network) attachLoRA() (err error) {
+	var projections []*arch.Linear
+	for i := range n.weights.Layers {
+		projections = append(projections, n.weights.Layers[i].Projections()...)
+	}
+	factorsOf := func(w *arch.Linear) (a, b weights.Tensor) {
+		// B starts at zero, so the adapted model initially equals the base.
+		return weights.Tensor{Name: w.Source.Name + ".lora_a", In: w.Weight.Cols, Out: n.lora.Rank},
+			weights.Tensor{Name: w.Source.Name + ".lora_b", In: n.lora.Rank, Out: w.Source.Rows, Plain: true}
+	}
 	var all []weights.Tensor
-	n.eachMatrix(func(_ int, w *matrix) {
-		if s := w.source; s.FirstRow == 0 {
-			all = append(all, weights.Tensor{Name: s.Name + ".lora_a", In: int(w.in), Out: n.lora.Rank},
-				// B starts at zero, so the adapted model initially equals the base.
-				weights.Tensor{Name: s.Name + ".lora_b", In: n.lora.Rank, Out: s.Rows, Plain: true})
-		}
-	})
-	set, err := weights.New(n.dev, all)
-	if err != nil {
-		return err
-	}
-	if err := set.Init(n.lora.Seed, 1, 0); err != nil {
-		return err
-	}
-	n.params = set
-	n.eachMatrix(func(index int, w *matrix) {
-		b, first := set.Find(w.source.Name+".lora_b"), w.source.FirstRow
-		w.index, w.loraA = index, set.Find(w.source.Name+".lora_a")
-		w.loraB = weights.Weight{Value: row(b.Value, first, n.lora.Rank), Slope: row(b.Slope, first, n.lora.Rank)}
-	})
-	numbers := make([]int32, kernel.ChainLength)
-	for i := range numbers {
-		numbers[i] = int32(i)
-	}
-	alloc := tensor.Allocator{Device: n.dev}
-	rows := alloc.New(kernel.ChainLength, 1).As(kernel.I32)
-	if n.rowNumbers = rows.Operand; alloc.Err != nil {
-		return alloc.Err
-	}
-	return tensor.Write(n.dev, rows, numbers)
-}
-
-// eachMatrix visits the projections of all layers. Their order determines the adapter's initial values.
-func (n *Network) eachMatrix(do func(index int, w *matrix)) {
-	for i := range n.layers {
-		l := &n.layers[i]
-		for index, w := range [projections]*matrix{&l.k, &l.o, &l.q, &l.v, &l.down, &l.gate, &l.up} {
-			if w.exists() {
-				do(index, w)
-			}
+	for _, w := range projections {
+		if w.Source.FirstRow == 0 {
+			a, b := factorsOf(w)
+			all = append(all, a, b)
 		}
 	}
+	if n.params, err = weights.New(n.dev, all); err != nil {
+		return err
+	}
+	n.adapter = decoder.Adapter{Factors: map[*arch.Linear]decoder.Factors{}, Scale: n.lora.scale()}
+	for _, w := range projections {
+		a, b := factorsOf(w)
+		n.adapter.Factors[w] = decoder.Factors{A: n.parameter(a), B: n.parameter(b).Slice(w.Source.FirstRow, w.Weight.Rows)}
+	}
+	return n.params.Init(n.lora.Seed, 1, 0)
 }
 
 // Adapter returns the trained adapter of a network created by Adapt.
@@ -160,3 +139,6 @@ func (n *Network) Adapter() (*lora.Adapter, error) {
 	}
 	return a, nil
 }
+
+// AdapterLayout returns what converts the adapter to that of peft.
+func (n *Network) AdapterLayout() lora.Layout { return n.spec.AdapterLayout() }

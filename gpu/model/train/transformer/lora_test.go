@@ -2,6 +2,7 @@ package transformer
 
 import (
 	"bytes"
+	"errors"
 	"math"
 	"math/rand/v2"
 	"slices"
@@ -14,11 +15,7 @@ import (
 
 func adapt(t *testing.T, file []byte, v kernel.Version, length, batch int) *Network {
 	t.Helper()
-	f, err := gguf.Read(bytes.NewReader(file), int64(len(file)))
-	if err != nil {
-		t.Fatal(err)
-	}
-	n, err := Adapt(Base{Device: modeltest.NewDevice(t, file), File: f, Kernels: v}, length, batch,
+	n, err := Adapt(Base{Device: modeltest.NewDevice(t, file), File: header(t, file), Kernels: v}, length, batch,
 		LoRAConfig{Rank: 2, Alpha: 4, Seed: 1})
 	if err == nil {
 		err = n.params.Init(3, 0.5, 0.01) // While B is zero, A has no gradient.
@@ -38,10 +35,7 @@ func written(t *testing.T, m modeltest.Model) []byte {
 }
 
 func dequantized(t *testing.T, file []byte) []byte {
-	f, err := gguf.Read(bytes.NewReader(file), int64(len(file)))
-	if err != nil {
-		t.Fatal(err)
-	}
+	f := header(t, file)
 	var parts []gguf.Part
 	for name, x := range f.Tensors {
 		values, err := f.Floats(x)
@@ -66,11 +60,14 @@ func TestQuantizedBaseGivesTheSameGradient(t *testing.T) {
 		return gradientOf(t, adapt(t, file, kernel.LatestVersion, 12, 2), seqs)
 	}
 	for typ, tolerance := range map[gguf.Type]float64{gguf.F16: 1e-4, gguf.BF16: 1e-4, gguf.Q8: 0.05, gguf.Q4K: 0.05} {
-		m := modeltest.Small("qwen3", typ)
-		m.Vocab = 2500
-		file := written(t, m)
-		if d := distance(gradient(file), gradient(dequantized(t, file))); !(d < tolerance) {
-			t.Errorf("%v: the gradients differ by %.2g of their norm", typ, d)
+		dense, mixture := modeltest.Small("qwen3", typ), modeltest.Small("qwen3moe", typ)
+		// Every expert is active, so that rounding cannot change a token's experts.
+		dense.Vocab, mixture.Vocab, mixture.Experts = 2500, 2500, 2
+		for _, m := range []modeltest.Model{dense, mixture} {
+			file := written(t, m)
+			if d := distance(gradient(file), gradient(dequantized(t, file))); !(d < tolerance) {
+				t.Errorf("%s in %v: the gradients differ by %.2g of their norm", m.Family, typ, d)
+			}
 		}
 	}
 }
@@ -103,10 +100,11 @@ func TestKernelVersionAndRecomputationChangeNoBit(t *testing.T) {
 			t.Errorf("%v: the older kernels give other gradients", typ)
 		}
 		n := adapt(t, file, kernel.LatestVersion, 9, 3)
-		n.Release(func(kernel.Buffer) {})
-		n.scratch.budget = 1
-		if !slices.Equal(gradientOf(t, n, seqs), want) || n.scratch.shared != 3 {
-			t.Errorf("%v: recomputing %d layers gives other gradients", typ, n.scratch.shared-1)
+		if err := n.reserve(1); err != nil {
+			t.Fatal(err)
+		}
+		if !slices.Equal(gradientOf(t, n, seqs), want) || n.recomputed != 2 {
+			t.Errorf("%v: recomputing %d layers gives other gradients", typ, n.recomputed)
 		}
 	}
 }
@@ -117,7 +115,7 @@ func TestBatchGivesTheSumOfItsSequences(t *testing.T) {
 	seqs[6].Next[0] = -1
 	together, apart := adapt(t, file, 0, 300, len(seqs)), adapt(t, file, 0, 300, 1)
 	passes, count, err := together.load(seqs)
-	if err != nil || len(passes) != 2 || passes[0].buckets[0].sequences != 3 || len(passes[1].buckets) != 4 {
+	if err != nil || len(passes) != 2 || passes[0].buckets[0].Sequences != 3 || len(passes[1].buckets) != 4 {
 		t.Fatalf("the passes are %+v, %v", passes, err)
 	}
 	for i := range seqs {
@@ -135,16 +133,88 @@ func TestBatchGivesTheSumOfItsSequences(t *testing.T) {
 	}
 }
 
+// An allocations device remembers the buffers that it has handed out.
+type allocations struct {
+	modeltest.Device
+	sizes map[kernel.Buffer]uint64
+}
+
+func (d allocations) Alloc(size uint64) (kernel.Buffer, error) {
+	b, err := d.Device.Alloc(size)
+	d.sizes[b] = size
+	return b, err
+}
+
 func TestClearLeavesOnlyZeros(t *testing.T) {
-	n := adapt(t, base(t, "qwen3"), 0, 12, 2)
+	file := base(t, "qwen3")
+	dev := allocations{modeltest.NewDevice(t, file), map[kernel.Buffer]uint64{}}
+	n, err := Adapt(Base{Device: dev, File: header(t, file)}, 12, 2, LoRAConfig{Rank: 2, Alpha: 4})
+	if err != nil {
+		t.Fatal(err)
+	}
 	gradientOf(t, n, ofLengths(12, 11))
 	gradientOf(t, n, ofLengths(3))
 	if err := n.Clear(); err != nil {
 		t.Fatal(err)
 	}
-	for i, r := range n.scratch.regions {
-		if slices.ContainsFunc(numbers(t, n, at(r.buffer, 0), r.words), func(v float32) bool { return v != 0 }) {
-			t.Errorf("region %d is not zero", i)
+	n.Release(func(b kernel.Buffer) {
+		all := numbers(t, n, kernel.Operand{Buffer: b}, dev.sizes[b]/4)
+		if len(all) == 0 || slices.ContainsFunc(all, func(v float32) bool { return v != 0 }) {
+			t.Errorf("buffer %d is not zero", b)
 		}
+	})
+}
+
+func header(t *testing.T, file []byte) *gguf.File {
+	f, err := gguf.Read(bytes.NewReader(file), int64(len(file)))
+	if err != nil {
+		t.Fatal(err)
+	}
+	return f
+}
+
+// The batch has two passes. The loss of a pair follows from the losses of its replies with and without the adapter.
+func TestPreferenceLossAndItsGradient(t *testing.T) {
+	const beta, length = 0.25, 300
+	file, seqs := base(t, "qwen3"), ofLengths(300, 290, 5, 9, 280, 299)
+	b := Base{Device: modeltest.NewDevice(t, file), File: header(t, file)}
+	n, err := AdaptToPreferences(b, length, 3, LoRAConfig{Rank: 2, Alpha: 4}, beta)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if loss, err := n.Loss(seqs); err != nil || math.Abs(loss-math.Ln2) > 1e-6 {
+		t.Errorf("a new adapter has the loss %v, want log 2: %v", loss, err)
+	}
+	policy, reference := adapt(t, file, 0, length, 1), adapt(t, file, 0, length, 1)
+	if err := errors.Join(n.params.Init(3, 0.5, 0.01), reference.params.Init(3, 0.5, 0)); err != nil {
+		t.Fatal(err)
+	}
+	logRatio := func(s Sequence) float64 {
+		with, err1 := policy.Loss([]Sequence{s})
+		without, err2 := reference.Loss([]Sequence{s})
+		if err := errors.Join(err1, err2); err != nil {
+			t.Fatal(err)
+		}
+		return (without - with) * float64(s.Targets())
+	}
+	want := 0.0
+	for pair := range slices.Chunk(seqs, 2) {
+		odds := math.Exp(beta * (logRatio(pair[0]) - logRatio(pair[1])))
+		want += math.Log1p(1/odds) / 3
+		for i, sign := range []float64{1, -1} {
+			passes, _, err := policy.load(pair[i : i+1])
+			if err := errors.Join(err, policy.runAll(passes, sign*beta/(1+odds)/3)); err != nil {
+				t.Fatal(err)
+			}
+		}
+	}
+	grads, size := policy.params.Gradients()
+	loss, err := n.Loss(seqs)
+	d := distance(gradientOf(t, n, seqs), numbers(t, policy, grads, uint64(size)))
+	if err != nil || !(math.Abs(loss-want) < 1e-4 && d < 1e-4) {
+		t.Errorf("the loss is %v, want %v, and the gradient is off by %.2g: %v", loss, want, d, err)
+	}
+	if _, err := n.Loss(seqs[:3]); err == nil {
+		t.Error("a batch with half a pair was accepted")
 	}
 }

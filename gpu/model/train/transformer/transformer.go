@@ -1,17 +1,17 @@
-// Package transformer trains Llama-style language models on a device.
+// Package transformer trains decoder-only language models on a device.
 //
-// The forward pass, backward pass and AdamW all run as kernels. A batch runs in passes with gradient accumulation, and
-// layers are recomputed if their activations exceed a fixed budget. The commands depend only on the model and the
-// batch, so results and costs are the same on every device. A Network is not safe for concurrent use.
+// The forward pass is the one of inference, and the backward pass is derived from it. Both run as kernels, and so does
+// AdamW. A batch runs in passes with gradient accumulation, and layers are recomputed if their activations exceed a
+// budget. The commands depend only on the model and the batch, so results and costs are the same on every device. A
+// Network is not safe for concurrent use.
 package transformer
 
 import (
-	"encoding/binary"
 	"fmt"
-	"math"
 
 	"idlemesh/gpu/kernel"
 	"idlemesh/gpu/model/internal/arch"
+	"idlemesh/gpu/model/internal/decoder"
 	"idlemesh/gpu/model/internal/tensor"
 	"idlemesh/gpu/model/llm"
 	"idlemesh/gpu/model/train/weights"
@@ -25,92 +25,26 @@ type Network struct {
 	// Work is the total cost of the commands submitted so far.
 	Work kernel.Cost
 
-	spec            *arch.Spec
-	dev             kernel.Device
-	kernels         kernel.Version
-	length, batch   int
-	params          *weights.Set
-	embedding, norm weights.Weight
-	lmHead          matrix
-	layers          []layer
-	perLayer        layerEmbeddings
-	indices, losses kernel.Buffer
-	lora            LoRAConfig // zero unless an adapter is being trained
-	hasMasks        bool       // see uploadMasks
-	rowNumbers      kernel.Operand
-	temporaries
-	grad    gradients
-	scratch scratch
-	maxFLOP uint64 // limit of one command; tests lower it
-	cmds    []kernel.Command
+	spec          *arch.Spec
+	dev           kernel.Device
+	kernels       kernel.Version
+	length, batch int
+	weights       arch.Weights
+	params        *weights.Set
+	lora          LoRAConfig // zero unless an adapter is being trained
+	adapter       decoder.Adapter
+	beta          float64 // zero unless the network learns from preferences
 
-	indexData []byte // the latest contents of indices, whose memory the next step reuses
+	decoder    *decoder.Decoder
+	tape       *tensor.Tape
+	arena      tensor.Arena
+	recomputed int             // number of layers, from the first on, that the backward pass computes again
+	ops        tensor.Recorder // holds what has yet to be submitted
+
+	indices   kernel.Buffer // see pass
+	indexData []byte        // the latest contents of indices, whose memory the next step reuses
+	losses    tensor.Tensor // a row for each pass of a step
 }
-
-// A layer holds the weights of a transformer block and its activations for the current pass.
-type layer struct {
-	number int
-	arch.Sizes
-	// A model may lack any of the norms. Only the first two can be trainable.
-	normAtt, normFFN               weights.Weight
-	normQ, normK, postAtt, postFFN tensor.Tensor
-	rotation                       arch.Rotation
-	window                         int           // see arch.Attention
-	mask                           tensor.Tensor // see uploadMasks
-	q, k, v, o, gate, up, down     matrix
-	in                             kernel.Operand
-	activations
-
-	// The rest is for arch.Family.MixedLayers, with which k and v may also be absent.
-	normV                  tensor.Tensor // has a width but no weight
-	shared                 *sharedKV     // nil unless several layers attend to the same keys and values
-	inputGate, inputOut    matrix
-	postInput, outputScale tensor.Tensor
-}
-
-// projections is the number of matrices in a layer.
-const projections = 7
-
-// activations holds the results of the forward pass that the backward pass needs, and that are expensive to recompute.
-type activations struct {
-	qkv, attended, afterAttn, g, u kernel.Operand
-	rawQ, rawK                     kernel.Operand // queries and keys before the QK norm
-	rawAtt, rawFFN                 kernel.Operand // outputs of the sublayers before their post-norms
-	rawV, rawGate, rawInput        kernel.Operand // inputs of normV, of the embedding's GELU and of postInput
-	lowRank                        [projections]kernel.Operand
-}
-
-// temporaries holds the tensors that belong to no layer.
-type temporaries struct {
-	normed, product                 kernel.Operand // results of the most recent RMSNorm and gated activation
-	last, scored, logits, rowLosses kernel.Operand // the final hidden state, and what the head makes of it
-	reordered, reorderedHeads       kernel.Operand // attention's operands on their way to or from a bucket's order
-	chunk                           kernel.Operand // the operand of one part of attention's backward pass
-	dequantized                     kernel.Operand // one tile of a frozen weight in float32
-	uncapped                        kernel.Operand // the logits divided by their soft cap
-	factors                         kernel.Operand // one row that repeats a constant
-	masked                          maskedScratch
-}
-
-// gradients holds the gradients of activations during the backward pass.
-type gradients struct {
-	x, normed, norm, branch, qkv, attended, product, gates, rawQ, rawK, rawV, lowRank, chunk kernel.Operand
-}
-
-// A matrix is a linear projection whose weight has the shape out × in.
-type matrix struct {
-	weights.Weight
-	out, in uint32
-	bias    kernel.Operand // frozen
-	source  arch.Source
-	// An optional LoRA adapter projects the input through loraA to the layer's lowRank[index], and back through loraB.
-	loraA, loraB weights.Weight
-	index        int
-}
-
-func (w *matrix) exists() bool { return w.out > 0 }
-
-func (w *matrix) adapted() bool { return w.loraA.Value != kernel.Operand{} }
 
 // New returns a network with random weights and tied embeddings. The batch parameter is the maximum number of
 // sequences in a batch, and length is the maximum number of tokens in a sequence.
@@ -130,23 +64,27 @@ func New(dev kernel.Device, c llm.Config, length, batch int, seed uint64) (*Netw
 // buildTrainable builds a network whose weights are all in n.params.
 func (n *Network) buildTrainable() error {
 	n.spec = arch.Llama(arch.Config(n.Config))
-	find, dim, heads, kvDim := n.params.Find, n.Dim, n.Heads*n.Head, n.KVHeads*n.Head
-	take := func(name string, in, out int) matrix {
-		return matrix{Weight: find(name + ".weight"), out: uint32(out), in: uint32(in)}
+	all := map[string]tensor.Tensor{}
+	for _, t := range n.params.Tensors {
+		all[t.Name] = n.parameter(t)
 	}
+	n.weights = arch.Weights{Embedding: all["token_embd.weight"], OutputNorm: all["output_norm.weight"]}
+	n.weights.LMHead.Weight = n.weights.Embedding
 	for l := range n.Layers {
-		p := fmt.Sprintf("blk.%d.", l)
-		n.layers = append(n.layers, layer{
-			normAtt: find(p + "attn_norm.weight"), normFFN: find(p + "ffn_norm.weight"),
-			q: take(p+"attn_q", dim, heads), k: take(p+"attn_k", dim, kvDim), v: take(p+"attn_v", dim, kvDim),
-			o:    take(p+"attn_output", heads, dim),
-			gate: take(p+"ffn_gate", dim, n.Hidden), up: take(p+"ffn_up", dim, n.Hidden),
-			down: take(p+"ffn_down", n.Hidden, dim),
+		find := func(name string) tensor.Tensor { return all[fmt.Sprintf("blk.%d.%s.weight", l, name)] }
+		linear := func(name string) arch.Linear { return arch.Linear{Weight: find(name)} }
+		n.weights.Layers = append(n.weights.Layers, arch.Layer{
+			AttnNorm: find("attn_norm"), FFNNorm: find("ffn_norm"),
+			Q: linear("attn_q"), K: linear("attn_k"), V: linear("attn_v"), Out: linear("attn_output"),
+			FeedForward: arch.FeedForward{Gate: linear("ffn_gate"), Up: linear("ffn_up"), Down: linear("ffn_down")},
 		})
 	}
-	n.lmHead, n.norm = take("token_embd", dim, n.Vocab), find("output_norm.weight")
-	n.embedding = n.lmHead.Weight
-	return n.allocate()
+	return n.allocate(maxKeptBytes)
+}
+
+// parameter returns the values of one of n.params.
+func (n *Network) parameter(t weights.Tensor) tensor.Tensor {
+	return tensor.Tensor{Operand: n.params.Find(t.Name).Value, Rows: t.Out, Cols: t.In}
 }
 
 // tensorsOf lists the trainable tensors of a model under their GGUF names.
@@ -171,20 +109,23 @@ func tensorsOf(c llm.Config) []weights.Tensor {
 	return all
 }
 
-// allocate creates everything on the device except the weights.
-func (n *Network) allocate() error {
-	n.maxFLOP = kernel.MaxFLOP
+// allocate creates everything on the device except the weights. The layers may keep so many bytes of activations.
+func (n *Network) allocate(keptBytes uint64) error {
+	first := n.params.Find(n.params.Tensors[0].Name)
+	n.tape = tensor.NewTape(tensor.TapeConfig{
+		Device: n.dev, Kernels: n.kernels, MaxLength: n.length,
+		Parameters: first.Value.Buffer, Gradients: first.Slope.Buffer,
+	})
+	n.arena.Device = n.dev
 	alloc := &tensor.Allocator{Device: n.dev}
-	for i, rotation := range n.spec.Rotations(alloc) {
-		l := &n.layers[i]
-		l.number, l.Sizes, l.rotation, l.window = i, n.spec.Sizes[i], rotation, n.spec.Attention[i].Window
-	}
-	n.uploadMasks(alloc)
-	n.indices, n.losses = alloc.New(indicesPerToken*n.length, n.batch).Buffer, alloc.New(n.batch, 1).Buffer
+	n.decoder = decoder.New(n.spec, &n.weights, n.tape, alloc)
+	n.decoder.SumOrder = kernel.Chain
+	n.indices = alloc.New(n.indicesPerToken()*n.length, n.batch).Buffer
+	n.losses = alloc.New(n.batch, 1)
 	if alloc.Err != nil {
 		return alloc.Err
 	}
-	return n.allocateScratch(n.capacity())
+	return n.reserve(keptBytes)
 }
 
 // A Sequence holds input tokens and the target of each. A target of -1 is excluded from the loss.
@@ -200,7 +141,8 @@ func (s Sequence) Targets() (count int) {
 	return count
 }
 
-// Learn takes one optimizer step on a batch. It returns the mean loss before the step, in nats per token.
+// Learn takes one optimizer step on a batch. It returns the mean loss before the step, in nats per token. For a network
+// from AdaptToPreferences, the batch and the loss are as that function describes.
 func (n *Network) Learn(batch []Sequence, r weights.AdamW) (float64, error) {
 	passes, count, err := n.load(batch)
 	if err == nil {
@@ -215,25 +157,36 @@ func (n *Network) Learn(batch []Sequence, r weights.AdamW) (float64, error) {
 // runAll submits passes, which accumulate gradients unless lossScale is zero.
 func (n *Network) runAll(passes []pass, lossScale float64) error {
 	for i := range passes {
-		n.run(&passes[i], lossScale)
-		if err := n.submit(); err != nil {
+		if err := n.run(&passes[i], lossScale); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
+// run submits one such pass, after the commands that n.ops holds.
+func (n *Network) run(p *pass, lossScale float64) error {
+	if err := n.submit(n.ops.Take()); err != nil {
+		return err
+	}
+	n.record(p, lossScale)
+	cmds, err := n.arena.Place(n.tape)
+	if err != nil {
+		return err
+	}
+	return n.submit(cmds)
+}
+
 // optimizerStep applies the accumulated gradients and returns the mean loss.
 func (n *Network) optimizerStep(passes, count int, r weights.AdamW) (float64, error) {
 	n.Steps++
-	n.cmds = append(n.cmds, n.params.Step(n.Steps, r)...)
-	if err := n.submit(); err != nil {
+	if err := n.submit(append(n.ops.Take(), n.params.Step(n.Steps, r)...)); err != nil {
 		return 0, err
 	}
 	return n.loss(passes, count)
 }
 
-// Loss returns the mean loss of a batch, in nats per token.
+// Loss is like Learn without the step.
 func (n *Network) Loss(batch []Sequence) (float64, error) {
 	passes, count, err := n.load(batch)
 	if err == nil {
@@ -245,27 +198,21 @@ func (n *Network) Loss(batch []Sequence) (float64, error) {
 	return n.loss(len(passes), count)
 }
 
-// loss reads the loss of each pass and returns their mean per token. It is the only wait of a step.
+// loss reads the loss of each pass, and divides their sum by count. It is the only wait of a step.
 func (n *Network) loss(passes, count int) (float64, error) {
-	p := make([]byte, 4*passes)
-	if err := n.dev.Read(n.losses, 0, p); err != nil {
+	losses, err := tensor.Read[float32](n.dev, n.losses.Slice(0, passes))
+	if err != nil {
 		return 0, err
 	}
 	sum := 0.0
-	for ; len(p) > 0; p = p[4:] {
-		sum += float64(math.Float32frombits(binary.LittleEndian.Uint32(p)))
+	for _, loss := range losses {
+		sum += float64(loss)
 	}
 	return sum / float64(count), nil
 }
 
-func at(b kernel.Buffer, off uint64) kernel.Operand { return kernel.Operand{Buffer: b, Offset: off} }
-
-func bits(v float64) uint32 { return math.Float32bits(float32(v)) }
-
-// submit runs the recorded commands, in as many lists as the device's limits require.
-func (n *Network) submit() error {
-	cmds := n.cmds
-	n.cmds = n.cmds[:0]
+// submit runs commands, in as many lists as the device's limits require.
+func (n *Network) submit(cmds []kernel.Command) error {
 	lists, cost := tensor.SplitWithCost(cmds)
 	n.Work = n.Work.Add(cost)
 	for _, list := range lists {

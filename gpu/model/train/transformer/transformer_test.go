@@ -94,7 +94,8 @@ func base(t *testing.T, family string) []byte {
 		parts = append(parts, gguf.Part{Name: name, Shape: []uint64{uint64(size)}, Data: p})
 	}
 	for l := range small.Layers {
-		switch at := fmt.Sprintf("blk.%d.attn_", l); family {
+		at := fmt.Sprintf("blk.%d.attn_", l)
+		switch family {
 		case "qwen2":
 			more(at+"q.bias", 24)
 			more(at+"k.bias", 12)

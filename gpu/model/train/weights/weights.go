@@ -10,6 +10,7 @@ import (
 	"math/rand/v2"
 
 	"idlemesh/gpu/kernel"
+	"idlemesh/gpu/model/internal/tensor"
 )
 
 // A Tensor is a parameter matrix with the shape Out × In.
@@ -89,7 +90,7 @@ func (s *Set) Init(seed uint64, gain, plain float64) error {
 			if !t.Plain {
 				v = r.NormFloat64() * gain / math.Sqrt(float64(t.In))
 			}
-			p = binary.LittleEndian.AppendUint32(p, bits(v))
+			p = binary.LittleEndian.AppendUint32(p, math.Float32bits(float32(v)))
 		}
 		if err := s.Write(t, 0, p); err != nil {
 			return err
@@ -136,30 +137,23 @@ const (
 // Step returns the commands for optimizer step t, where the first step is 1. The commands clip the gradients, update
 // the parameters and then zero the gradients.
 func (s *Set) Step(t int, r AdamW) []kernel.Command {
-	grads, total := kernel.Operand{Buffer: s.grads}, kernel.Operand{Buffer: s.squaredNorm}
-	n := uint32(s.size)
-	cmds := []kernel.Command{
-		{Op: kernel.Reduce, M: 1, N: n, K: 1, Dst: total, A: grads, Params: [10]uint32{kernel.SquaresOf}},
-		{Op: kernel.ClipNorm, M: 1, N: n, Dst: grads, A: grads, B: total, Params: [10]uint32{bits(r.Clip)}},
+	var ops tensor.Recorder
+	elements := func(b kernel.Buffer, from, to uint64) tensor.Tensor {
+		return tensor.Tensor{Operand: kernel.Operand{Buffer: b, Offset: 4 * from}, Rows: 1, Cols: int(to - from)}
 	}
-	for _, part := range []struct {
-		from, to uint64
-		decay    float64
-	}{{0, s.decay, r.Decay}, {s.decay, s.size, 0}} {
-		if part.from == part.to {
-			continue
+	update := func(from, to uint64, decay float64) {
+		if from < to {
+			ops.AdamW(elements(s.values, from, to), elements(s.grads, from, to), elements(s.moments, 2*from, 2*to),
+				tensor.AdamWOptions{Step: t, Rate: r.Rate, Beta1: beta1, Beta2: beta2, Epsilon: epsilon, Decay: decay})
 		}
-		cmds = append(cmds, kernel.Command{Op: kernel.AdamW, M: 1, N: uint32(part.to - part.from),
-			Dst: kernel.Operand{Buffer: s.values, Offset: 4 * part.from},
-			A:   kernel.Operand{Buffer: s.grads, Offset: 4 * part.from},
-			C:   kernel.Operand{Buffer: s.moments, Offset: 8 * part.from},
-			Params: [10]uint32{bits(r.Rate), bits(beta1), bits(beta2), bits(epsilon), bits(part.decay),
-				bits(1 - math.Pow(beta1, float64(t))), bits(1 - math.Pow(beta2, float64(t)))}})
 	}
-	return append(cmds, kernel.Command{Op: kernel.Fill, M: 1, N: n, Dst: grads})
+	grads := elements(s.grads, 0, s.size)
+	ops.ClipNorm(grads, elements(s.squaredNorm, 0, 1), r.Clip)
+	update(0, s.decay, r.Decay)
+	update(s.decay, s.size, 0)
+	ops.Zero(grads)
+	return ops.Commands
 }
-
-func bits(v float64) uint32 { return math.Float32bits(float32(v)) }
 
 // Gradients returns the location and number of all gradient elements.
 func (s *Set) Gradients() (kernel.Operand, uint32) {

@@ -1,0 +1,43 @@
+//go:build slow && linux
+
+package opencl_test
+
+import (
+	"bytes"
+	"errors"
+	"testing"
+
+	"idlemesh/gpu"
+	"idlemesh/gpu/cpu"
+	"idlemesh/gpu/internal/tasktest"
+	"idlemesh/gpu/model/gguf"
+	"idlemesh/gpu/model/modeltest"
+	"idlemesh/gpu/opencl"
+)
+
+// The sequences span several chunks of linear attention.
+//
+// Slow: PoCL compiles the kernels.
+func TestExpertsAndLinearAttentionTrainToTheCPUsBits(t *testing.T) {
+	quantized := modeltest.Model{
+		Family: "qwen3moe", Dim: 64, Hidden: 32, Layers: 2, Heads: 2, KVHeads: 1, Head: 16, Vocab: 300, Experts: 5,
+		Type: gguf.Q4,
+	}
+	var file bytes.Buffer
+	if err := quantized.Write(&file); err != nil {
+		t.Fatal(err)
+	}
+	files := map[string][]byte{"quantized experts": file.Bytes()}
+	for _, family := range []string{"qwen3_5_text", "qwen3_moe", "gpt_oss"} {
+		files[family] = modeltest.Converted(t, family)
+	}
+	const length, steps = 40, 10
+	device := gpu.New(opencl.OpenThrough(t), 0)
+	for name, file := range files {
+		want, errCPU := tasktest.Finetune(gpu.New(cpu.New(0), 0), file, length, steps)
+		got, err := tasktest.Finetune(device, file, length, steps)
+		if err := errors.Join(errCPU, err); err != nil || !bytes.Equal(got, want) {
+			t.Errorf("%s: the adapter differs from the CPU's: %v", name, err)
+		}
+	}
+}
