@@ -1,9 +1,9 @@
 // Finetune trains a LoRA adapter for a language model, which the generate module and meshctl serve can apply.
 //
 // The job input "model" is a GGUF file, or a safetensors file that is accompanied by the inputs "config" and
-// "tokenizer". The input "data", and the optional input "validation", have one {"messages": […]} or one
-// {"prompt": "…", "completion": "…"} on each line. The outputs are adapter.safetensors, the same adapter in the two
-// files that peft loads, and losses.csv.
+// "tokenizer". The input "data", and the optional input "validation", have one {"messages": […]}, one
+// {"prompt": "…", "completion": "…"} or one {"prompt": …, "chosen": …, "rejected": …} on each line. The outputs are
+// adapter.safetensors, the same adapter in the two files that peft loads, and losses.csv.
 package main
 
 import (
@@ -142,7 +142,7 @@ func (s *session) finish() error {
 	guest.Metric("tokens", tokens)
 	if n := float64(s.steps); n > 0 {
 		last := s.Steps[s.steps-1].Loss
-		fmt.Printf("the loss went from %.3f to %.3f nats per token in %d steps\n", s.Steps[0].Loss, last, s.steps)
+		fmt.Printf("the loss went from %.3f to %.3f %s in %d steps\n", s.Steps[0].Loss, last, s.LossUnit(), s.steps)
 		fmt.Printf("an average step had %.0f tokens, and cost %.1f GFLOP and %.1f GB of memory traffic\n",
 			tokens/n, flop/n/1e9, bytes/n/1e9)
 	}

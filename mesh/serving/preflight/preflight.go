@@ -73,11 +73,18 @@ func Prepare(r *client.Request) (uint64, error) {
 	return dev.rounded(), err
 }
 
-// reader1 is the finetune.Signature of older modules. They accept the same inputs, but allocate other buffers.
-const reader1 = "finetune, reader 1 of models and datasets"
+// These are the finetune.Signature of older modules, which accept fewer inputs and allocate other buffers.
+const (
+	reader1 = "finetune, reader 1 of models and datasets"
+	reader2 = "finetune, reader 2 of models and datasets"
+)
+
+func hasSignature(r *client.Request, signature string) bool {
+	return bytes.Contains(r.Module, []byte(signature))
+}
 
 func isFinetune(r *client.Request) bool {
-	return bytes.Contains(r.Module, []byte(finetune.Signature)) || bytes.Contains(r.Module, []byte(reader1))
+	return hasSignature(r, finetune.Signature) || hasSignature(r, reader2) || hasSignature(r, reader1)
 }
 
 // Explain says what needs the memory that Prepare has returned, and which arguments would lower it.
@@ -122,8 +129,11 @@ func prepareFinetune(r *client.Request, set *flag.FlagSet) (uint64, error) {
 	if unreadable {
 		return 0, nil
 	}
-	if err == nil && bytes.Contains(r.Module, []byte(reader1)) {
+	if err == nil && !hasSignature(r, finetune.Signature) {
 		now, older := run.ScratchBytes()
+		if hasSignature(r, reader2) {
+			older = run.Reader2ScratchBytes()
+		}
 		dev.bytes += older - now
 	}
 	return dev.rounded(), err

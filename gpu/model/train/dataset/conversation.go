@@ -20,6 +20,9 @@ type conversation struct {
 	replies  []int // indexes of the messages to train on
 }
 
+// HasMessages reports whether the example needs the model's chat template.
+func (l Example) HasMessages() bool { return l.chat != nil || l.pair != nil && l.pair[0].chat != nil }
+
 // A message keeps all of its fields, because a chat template may use any of them.
 type message map[string]json.RawMessage
 
@@ -92,13 +95,11 @@ func NewEncoder(t *tokenizer.Tokenizer, length int) *Encoder {
 }
 
 // Sequences returns the training sequences of an example, or none if truncation leaves it without a target. In a
-// conversation, the loss covers each reply of the assistant and the token that ends it.
+// conversation, the loss covers each reply of the assistant and the token that ends it. A preference has the sequence
+// of its chosen reply, and then that of its rejected one.
 func (e *Encoder) Sequences(example Example) (all []transformer.Sequence, err error) {
-	var samples []sample
-	if example.chat == nil {
-		samples = []sample{newSample(e.tokenizer, example.Prompt, example.Prompt+example.Completion)}
-		samples[0].appendEOS(e.tokenizer)
-	} else if samples, err = e.conversation(example.chat); err != nil {
+	samples, err := e.samples(example)
+	if err != nil {
 		return nil, err
 	}
 	if slices.ContainsFunc(samples, func(s sample) bool { return len(s.tokens)-1 > e.length }) {
@@ -109,7 +110,22 @@ func (e *Encoder) Sequences(example Example) (all []transformer.Sequence, err er
 			all = append(all, q)
 		}
 	}
+	if example.IsPreference() && len(all) < len(samples) {
+		return nil, nil
+	}
 	return all, nil
+}
+
+func (e *Encoder) samples(example Example) ([]sample, error) {
+	switch {
+	case example.pair != nil:
+		return e.pairSamples(example.pair)
+	case example.chat != nil:
+		return e.conversation(example.chat)
+	}
+	s := newSample(e.tokenizer, example.Prompt, example.Prompt+example.Completion)
+	s.appendEOS(e.tokenizer)
+	return []sample{s}, nil
 }
 
 // conversation returns a sample for each reply, in the context that the model would have when generating it. Usually
@@ -125,7 +141,8 @@ func (e *Encoder) conversation(c *conversation) (all []sample, err error) {
 			copy(s.scored, all[n].scored)
 			all = all[:n]
 		}
-		if all = append(all, s); len(s.tokens)-1 > e.length { // Later replies would be cut off entirely.
+		all = append(all, s)
+		if len(s.tokens)-1 > e.length { // Later replies would be cut off entirely.
 			break
 		}
 	}

@@ -28,6 +28,12 @@ func TestReadNamesWhatIsWrong(t *testing.T) {
 		{reply(`, "content": [{"type": "image_url"}]`), `message 2: "content"`},
 		{reply(`, "content": "b", "weight": 0.5`), "want 0 or 1"},
 		{reply(`, "content": "b", "weight": 0`), "no reply"},
+		{`{"prompt": "a", "chosen": "b"}`, `"rejected" is missing`},
+		{`{"prompt": "a", "chosen": "b", "rejected": 1}`, "must be strings or lists"},
+		{`{"prompt": null, "chosen": "b", "rejected": "c"}`, `"prompt" must be`},
+		{`{"question": "a", "chosen": "b", "rejected": "c"}`, `unknown key "question"`},
+		{`{"chosen": [` + user + `], "rejected": [` + user + `]}`, `"chosen": the conversation has no reply`},
+		{`{"prompt": "a", "chosen": "b", "rejected": "c"}`, "mixes preferences"},
 	} {
 		_, err := dataset.Read(strings.NewReader(`{"prompt": "", "completion": "b", "id": "x"}` + "\n" + tc[0]))
 		if !errors.Is(err, dataset.ErrFormat) || !strings.HasPrefix(err.Error(), "line 2") ||
@@ -84,7 +90,13 @@ func TestLossCoversOnlyReplies(t *testing.T) {
 			`{"role": "user", "content": "d"}, {"role": "assistant", "content": [{"type": "text", "text": "E"}]}]}`
 		call = `{"tools": [{"name": "f"}], "prompt": null, "messages": [{"role": "user", "content": "a"},` +
 			`{"role": "assistant", "content": null, "tool_calls": [{"name": "F"}]}]}`
+		user, first     = `{"role": "user", "content": "a"}`, `{"role": "assistant", "content": "x"}`
+		chosen, refused = `{"role": "assistant", "content": "B"}`, `{"role": "assistant", "content": "CD"}`
 	)
+	pair := func(prompt, before string) string {
+		return `{` + prompt + `"chosen": [` + before + chosen + `], "rejected": [` + before + refused + `]}`
+	}
+	replies := []string{".....B$", ".....CD$"}
 	for _, tc := range []struct {
 		template, line    string
 		length, truncated int
@@ -99,6 +111,15 @@ func TestLossCoversOnlyReplies(t *testing.T) {
 		{"", chat, 99, 0, []string{".BC$", ".....E$"}},
 		{calling, call, 99, 0, []string{"..F$"}},
 		{plain, `{"prompt": "ab", "completion": "C"}`, 99, 0, []string{"..C$"}},
+		{plain, `{"prompt": "ab", "chosen": "C", "rejected": "DE"}`, 99, 0, []string{"..C$", "..DE$"}},
+		{plain, `{"chosen": "aC", "rejected": "aD"}`, 99, 0, []string{".C$", ".D$"}},
+		{plain, pair(`"prompt": [`+user+`], `, ""), 99, 0, replies},
+		{plain, pair(`"prompt": "a", `, ""), 99, 0, replies},
+		{plain, pair(`"prompt": "a", `, user+","), 99, 0, replies},
+		{plain, pair("", user+","), 99, 0, replies},
+		{plain, `{"prompt": [` + user + `], "chosen": "B", "rejected": "CD"}`, 99, 0, replies},
+		{plain, pair("", user+","+first+","+user+","), 99, 0, []string{".............B$", ".............CD$"}},
+		{plain, pair("", user+","), 4, 1, nil},
 	} {
 		got, truncated := encode(t, tc.template, tc.line, tc.length)
 		if !slices.Equal(got, tc.want) || truncated != tc.truncated {

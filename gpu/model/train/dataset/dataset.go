@@ -1,8 +1,10 @@
-// Package dataset reads fine-tuning data in JSON Lines format: conversations, or prompts with completions.
+// Package dataset reads fine-tuning data in JSON Lines format: conversations, prompts with completions, or
+// preferences.
 package dataset
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -20,13 +22,15 @@ import (
 // ErrFormat is wrapped by errors about invalid lines.
 var ErrFormat = errors.New("no valid example")
 
-// An Example is one line of a dataset. It is either a conversation, or the Completion that should follow Prompt.
-// Prompt may be empty.
+// An Example is one line of a dataset. It is a conversation, a preference, or the Completion that should follow
+// Prompt. Prompt may be empty.
 type Example struct {
 	Prompt     string `json:"prompt"`
 	Completion string `json:"completion"`
 
-	chat *conversation
+	chat             *conversation
+	pair             *preference
+	unusedPreference bool
 }
 
 const (
@@ -34,7 +38,7 @@ const (
 	maxLineBytes = 1 << 20
 )
 
-// Read reads up to 1,048,576 examples of up to 1 MiB each, and skips blank lines.
+// Read reads up to 1,048,576 examples of up to 1 MiB each, and skips blank lines. Either all or none are preferences.
 func Read(r io.Reader) ([]Example, error) {
 	var all []Example
 	err := lines.Each(r, maxLineBytes, func(line string) error {
@@ -44,6 +48,10 @@ func Read(r io.Reader) ([]Example, error) {
 		e, err := parse([]byte(line))
 		if err != nil {
 			return fmt.Errorf("%w: %v", ErrFormat, err)
+		}
+		if len(all) > 0 && e.IsPreference() != all[0].IsPreference() {
+			return fmt.Errorf("%w: the file mixes preferences with other examples; train on each kind in a job of its own",
+				ErrFormat)
 		}
 		all = append(all, e)
 		return nil
@@ -57,7 +65,8 @@ func Read(r io.Reader) ([]Example, error) {
 	return all, nil
 }
 
-const formats = `want {"messages": […]} or {"prompt": "…", "completion": "…"}`
+const formats = `want {"messages": […]}, {"prompt": "…", "completion": "…"} or ` +
+	`{"prompt": …, "chosen": …, "rejected": …}`
 
 func parse(line []byte) (e Example, err error) {
 	var fields map[string]json.RawMessage
@@ -70,9 +79,14 @@ func parse(line []byte) (e Example, err error) {
 	// Tools that export tables write null for the columns of other rows, and for missing values.
 	nullPrompt := string(fields["prompt"]) == "null"
 	maps.DeleteFunc(fields, func(_ string, v json.RawMessage) bool { return string(v) == "null" })
+	e.unusedPreference = fields["chosen"] != nil && fields["rejected"] != nil
 	if fields["messages"] != nil {
 		e.chat, err = parseConversation(fields["messages"], fields["tools"])
 		return e, err
+	}
+	if !hasCompletion(fields) && (fields["chosen"] != nil || fields["rejected"] != nil) {
+		pair, err := parsePreference(fields)
+		return Example{pair: pair}, cmp.Or(err, checkPrompt(fields, nullPrompt))
 	}
 	if json.Unmarshal(line, &e) != nil || nullPrompt {
 		return e, errors.New(`"prompt" and "completion" must be strings`)
@@ -81,14 +95,34 @@ func parse(line []byte) (e Example, err error) {
 	if e.Completion == "" {
 		return e, fmt.Errorf("no completion among the keys %.40q; %s", keys[:min(len(keys), 8)], formats)
 	}
-	for _, key := range keys {
-		// Text under another key is probably the prompt, and training without it would succeed silently.
-		if v := fields[key]; e.Prompt == "" && fields["prompt"] == nil && v[0] == '"' &&
-			!strings.EqualFold(key, "completion") {
-			return e, fmt.Errorf(`unknown key %.40q; rename it to "prompt", or add "prompt": ""`, key)
+	if e.Prompt != "" {
+		return e, nil
+	}
+	return e, checkPrompt(fields, false)
+}
+
+// hasCompletion ignores case, as encoding/json does.
+func hasCompletion(fields map[string]json.RawMessage) bool {
+	return slices.ContainsFunc(slices.Collect(maps.Keys(fields)), isCompletion)
+}
+
+func isCompletion(key string) bool { return strings.EqualFold(key, "completion") }
+
+// checkPrompt refuses a line without a prompt that has text under an unknown key. That text is probably the prompt, and
+// training without it would succeed silently.
+func checkPrompt(fields map[string]json.RawMessage, nullPrompt bool) error {
+	if fields["prompt"] != nil || bytes.HasPrefix(fields["chosen"], []byte("[")) {
+		return nil
+	}
+	if nullPrompt {
+		return errors.New(`"prompt" must be a string or a list of messages`)
+	}
+	for _, key := range slices.Sorted(maps.Keys(fields)) {
+		if fields[key][0] == '"' && !isCompletion(key) && !slices.Contains(preferenceKeys[:], key) {
+			return fmt.Errorf(`unknown key %.40q; rename it to "prompt", or add "prompt": ""`, key)
 		}
 	}
-	return e, nil
+	return nil
 }
 
 // Sequence tokenizes a prompt and its completion, and truncates them to the given length in tokens. The loss covers
@@ -129,7 +163,8 @@ func (s sample) sequence(length int) transformer.Sequence {
 	n := max(0, min(length, len(s.tokens)-1))
 	q := transformer.Sequence{Tokens: slices.Clone(s.tokens[:n]), Next: make([]int32, n)}
 	for i := range q.Next {
-		if q.Next[i] = s.tokens[i+1]; !s.scored[i+1] {
+		q.Next[i] = s.tokens[i+1]
+		if !s.scored[i+1] {
 			q.Next[i] = -1
 		}
 	}
@@ -137,13 +172,17 @@ func (s sample) sequence(length int) transformer.Sequence {
 }
 
 // Batch returns the minibatch for a step. Each epoch uses a new permutation of the sequences, derived from seed.
-func Batch(all []transformer.Sequence, size, step int, seed uint64) []transformer.Sequence {
-	size = min(size, len(all))
-	stepsPerEpoch := len(all) / size
-	order := rand.New(rand.NewPCG(seed, uint64(step/stepsPerEpoch))).Perm(len(all))
-	batch := make([]transformer.Sequence, size)
-	for i := range batch {
-		batch[i] = all[order[step%stepsPerEpoch*size+i]]
+func Batch(all []transformer.Sequence, size, step int, seed uint64) (batch []transformer.Sequence) {
+	for _, i := range batchIndexes(len(all), size, step, seed) {
+		batch = append(batch, all[i])
 	}
 	return batch
+}
+
+// batchIndexes returns which of n items a step trains on.
+func batchIndexes(n, size, step int, seed uint64) []int {
+	size = min(size, n)
+	stepsPerEpoch := n / size
+	order := rand.New(rand.NewPCG(seed, uint64(step/stepsPerEpoch))).Perm(n)
+	return order[step%stepsPerEpoch*size:][:size]
 }

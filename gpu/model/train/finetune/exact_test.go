@@ -34,7 +34,8 @@ func TestExactAdapterOfSmolLM(t *testing.T) {
 		t.Skip("requires the flag -smollm; see .ci/exact")
 	}
 	check := func(err error) {
-		if t.Helper(); err != nil {
+		t.Helper()
+		if err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -69,7 +70,8 @@ func TestExactAdapterOfSmolLM(t *testing.T) {
 	check(outputs[0].Write(sum))
 	const want = "9682d963a143cf2c"
 	digest := fmt.Sprintf("%.8x", sum.Sum(nil))
-	if t.Logf("%s: %s", device.Hardware(), digest); digest != want {
+	t.Logf("%s: %s", device.Hardware(), digest)
+	if digest != want {
 		t.Errorf("%s has the digest %s, want %s", outputs[0].Name, digest, want)
 	}
 }

@@ -1,4 +1,5 @@
-// Package finetune trains a LoRA adapter for a pretrained language model on a dataset.
+// Package finetune trains a LoRA adapter for a pretrained language model on a dataset. It learns the replies of
+// examples, or learns from preferences with direct preference optimization (DPO).
 //
 // A run depends only on its inputs and options, so it produces the same adapter on every exact device. A Run is not
 // safe for concurrent use.
@@ -29,6 +30,7 @@ type Run struct {
 	net               *transformer.Network
 	tokenizer         *tokenizer.Tokenizer
 	train, validation split
+	preferences       bool // the sequences form pairs
 }
 
 // A split is the training or the validation data, before and after Tokenize.
@@ -39,7 +41,7 @@ type split struct {
 
 // A Step describes one optimizer step.
 type Step struct {
-	Loss   float64 // before the update, in nats per token
+	Loss   float64 // before the update, in the unit of Run.LossUnit
 	Tokens int
 	// Cost holds the FLOP and the bytes of memory traffic, which determine the metered work.
 	kernel.Cost
@@ -49,7 +51,8 @@ const warmupSteps = 10
 
 // Tokenize encodes the examples, and must be called once before training. It returns warnings about them.
 func (r *Run) Tokenize() (warnings []string, err error) {
-	encoder, total, skipped := dataset.NewEncoder(r.tokenizer, r.options.Length), 0, 0
+	encoder := dataset.NewEncoder(r.tokenizer, r.options.Length)
+	var total, skipped, unusedPreferences int
 	conversations := false
 	for _, s := range []*split{&r.train, &r.validation} {
 		for _, e := range s.examples {
@@ -57,10 +60,15 @@ func (r *Run) Tokenize() (warnings []string, err error) {
 			if err != nil {
 				return nil, err
 			}
-			if total++; sequences == nil {
+			s.sequences = append(s.sequences, sequences...)
+			conversations = conversations || e.HasMessages()
+			total++
+			if sequences == nil {
 				skipped++
 			}
-			s.sequences, conversations = append(s.sequences, sequences...), conversations || e.Completion == ""
+			if e.HasUnusedPreference() {
+				unusedPreferences++
+			}
 		}
 		s.examples = nil
 	}
@@ -71,6 +79,10 @@ func (r *Run) Tokenize() (warnings []string, err error) {
 		warnings = append(warnings, fmt.Sprintf("%d of %d examples exceed -length %d: %d truncated and %d skipped",
 			encoder.Truncated, total, r.options.Length, encoder.Truncated-skipped, skipped))
 	}
+	if unusedPreferences > 0 {
+		warnings = append(warnings, fmt.Sprintf(`"chosen" and "rejected" are not used in %d of %d examples; `+
+			`remove "messages" or "completion" to train on the preferences`, unusedPreferences, total))
+	}
 	if conversations && r.tokenizer.Template == "" {
 		warnings = append(warnings, "the model has no chat template, so messages are joined as plain text")
 	}
@@ -78,10 +90,22 @@ func (r *Run) Tokenize() (warnings []string, err error) {
 	return warnings, nil
 }
 
+// LossUnit returns the unit of the run's losses.
+func (r *Run) LossUnit() string {
+	if r.preferences {
+		return "nats per pair"
+	}
+	return "nats per token"
+}
+
 // Step trains on the next batch.
 func (r *Run) Step() (s Step, err error) {
 	o, number, before := r.options, len(r.Steps)+1, r.net.Work
-	batch := dataset.Batch(r.train.sequences, o.Batch, number-1, o.LoRA.Seed)
+	selectBatch := dataset.Batch
+	if r.preferences {
+		selectBatch = dataset.PairBatch
+	}
+	batch := selectBatch(r.train.sequences, o.Batch, number-1, o.LoRA.Seed)
 	s.Loss, err = r.net.Learn(batch, weights.AdamW{
 		Rate: o.Rate * min(1, float64(number)/warmupSteps), Decay: 0.01, Clip: 1,
 	})
@@ -99,15 +123,23 @@ func (r *Run) Step() (s Step, err error) {
 	return s, nil
 }
 
-// Validate adds the mean loss per token of the validation data to Validations, if there is such data.
+// Validate adds the mean loss of the validation data to Validations, if there is such data.
 func (r *Run) Validate() error {
-	sum, count := 0.0, 0
-	for q := range slices.Chunk(r.validation.sequences, 1) {
+	sum, count, size := 0.0, 0, 1
+	if r.preferences {
+		size = 2
+	}
+	for q := range slices.Chunk(r.validation.sequences, size) {
 		loss, err := r.net.Loss(q)
 		if err != nil {
 			return fmt.Errorf("validation: %w", err)
 		}
-		sum, count = sum+loss*float64(q[0].Targets()), count+q[0].Targets()
+		weight := q[0].Targets()
+		if r.preferences {
+			weight = 1
+		}
+		sum += loss * float64(weight)
+		count += weight
 	}
 	if count > 0 {
 		r.Validations[len(r.Steps)] = sum / float64(count)
@@ -125,6 +157,9 @@ func (r *Run) Clear() error { return r.net.Clear() }
 // Signature.
 func (r *Run) ScratchBytes() (now, reader1 uint64) { return r.net.ScratchBytes() }
 
+// Reader2ScratchBytes returns such a bound for a module that says "reader 2".
+func (r *Run) Reader2ScratchBytes() uint64 { return r.net.FixedLayoutBytes() }
+
 // An Output is a file that a run produces.
 type Output struct {
 	Name  string
@@ -139,7 +174,7 @@ func (r *Run) Outputs() ([]Output, error) {
 	}
 	return []Output{
 		{"adapter.safetensors", a.Write},
-		{"adapter_model.safetensors", func(w io.Writer) error { return a.WritePEFT(w, r.net.InterleavedHead()) }},
+		{"adapter_model.safetensors", func(w io.Writer) error { return r.net.AdapterLayout().WritePEFT(w, a) }},
 		{"adapter_config.json", a.WritePEFTConfig},
 		{"losses.csv", r.writeLosses},
 	}, nil

@@ -7,6 +7,7 @@ import (
 	"io"
 	"io/fs"
 	"maps"
+	"math"
 	"strings"
 	"testing"
 
@@ -48,7 +49,8 @@ func start(t *testing.T, more map[string]string, args ...string) (*finetune.Run,
 // train runs 20 steps with validation before and after, and returns the outputs.
 func train(t *testing.T, inputs map[string]string, release bool) (*finetune.Run, map[string]string) {
 	check := func(err error) {
-		if t.Helper(); err != nil {
+		t.Helper()
+		if err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -99,6 +101,15 @@ func TestValidationDataIsNotTrainedOn(t *testing.T) {
 	}
 }
 
+const preference = `{"prompt": "who pays", "chosen": " the tenant", "rejected": " the provider"}` + "\n"
+
+func TestPreferencesAreLearned(t *testing.T) {
+	r, _ := train(t, map[string]string{"data": strings.Repeat(preference, 20)}, true)
+	if before, after := r.Validations[0], r.Validations[20]; math.Abs(before-math.Ln2) > 1e-6 || !(after < before/2) {
+		t.Errorf("the validation loss went from %v to %v %s", before, after, r.LossUnit())
+	}
+}
+
 func TestWarningsAndErrors(t *testing.T) {
 	short := `{"prompt": "a", "completion": "b"}`
 	for _, tc := range []struct {
@@ -111,6 +122,11 @@ func TestWarningsAndErrors(t *testing.T) {
 		{map[string]string{"data": chat, "chat_template": ""}, "", "no chat template"},
 		{map[string]string{"data": chat, "config": ""}, "", "--input config=config.json"},
 		{map[string]string{"data": chat, "validation": "x"}, "", "validation: line 1"},
+		{map[string]string{"data": preference, "validation": chat}, "", "give both the same kind"},
+		{map[string]string{"data": preference + chat}, "", "line 2: no valid example: the file mixes preferences"},
+		{map[string]string{"data": `{"chosen": "a", "rejected": "b", ` + chat[1:]}, "", "not used in 1 of 1 examples"},
+		{map[string]string{"data": preference}, "-length 3", "raise -length"},
+		{nil, "-beta 0", "-beta"},
 		{nil, "-holdout 1", "-holdout"},
 		{nil, "-length 65537", "-length"},
 		{nil, "-rate NaN", "-rate"},

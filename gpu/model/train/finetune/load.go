@@ -1,6 +1,7 @@
 package finetune
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -34,12 +35,21 @@ func Load(dev llm.InputDevice, open llm.Opener, o Options) (r *Run, err error) {
 	} else if err != nil {
 		return nil, err
 	}
+	r.preferences = r.train.examples[0].IsPreference()
+	if v := r.validation.examples; len(v) > 0 && v[0].IsPreference() != r.preferences {
+		return nil, errors.New("only one of the inputs data and validation has preferences; give both the same kind")
+	}
 	file, err := readModel(open)
 	if err != nil {
 		return nil, err
 	}
 	base := transformer.Base{Device: dev, Path: InputDir + "model", File: file, Kernels: o.Kernels}
-	if r.net, err = transformer.Adapt(base, o.Length, o.Batch, o.LoRA); errors.Is(err, transformer.ErrMemory) {
+	if r.preferences {
+		r.net, err = transformer.AdaptToPreferences(base, o.Length, o.Batch, o.LoRA, cmp.Or(o.Beta, defaultBeta))
+	} else {
+		r.net, err = transformer.Adapt(base, o.Length, o.Batch, o.LoRA)
+	}
+	if errors.Is(err, transformer.ErrMemory) {
 		return nil, fmt.Errorf("%w; use %s", err, o.Remedy())
 	} else if err != nil {
 		return nil, err

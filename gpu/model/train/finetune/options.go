@@ -12,7 +12,10 @@ import (
 // Signature is a marker string that meshctl looks for in a module's binary. It identifies a module that parses
 // Options and passes its inputs to Load, so meshctl can validate both before uploading the model. The string must
 // change whenever Options or Load changes what it accepts or allocates.
-const Signature = "finetune, reader 2 of models and datasets"
+const Signature = "finetune, reader 3 of models and datasets"
+
+// defaultBeta is that of TRL's DPOTrainer.
+const defaultBeta = 0.1
 
 // Options are the command-line arguments of the finetune module.
 type Options struct {
@@ -20,6 +23,7 @@ type Options struct {
 	Steps, Batch, Length int
 	Rate                 float64
 	Holdout              float64 // fraction of the examples for validation
+	Beta                 float64 // of DPO, for preferences; zero means 0.1
 	LoRA                 transformer.LoRAConfig
 	// Kernels is the version of the kernel table that the device accepts. No flag sets it.
 	Kernels kernel.Version
@@ -33,6 +37,8 @@ func ParseOptions(set *flag.FlagSet, args []string) (o Options, err error) {
 	set.Float64Var(&o.Rate, "rate", 0.001, "learning rate")
 	set.Float64Var(&o.Holdout, "holdout", 0.05,
 		"fraction of the examples, at most 64, to validate on if there is no validation input")
+	set.Float64Var(&o.Beta, "beta", defaultBeta,
+		"for preferences, how closely the model must stay to its base (DPO's beta)")
 	set.IntVar(&o.LoRA.Rank, "rank", 8, "LoRA rank")
 	set.Float64Var(&o.LoRA.Alpha, "alpha", 16, "LoRA alpha; the adapter is scaled by alpha/rank")
 	set.Uint64Var(&o.LoRA.Seed, "seed", 1, "random seed")
@@ -47,6 +53,8 @@ func ParseOptions(set *flag.FlagSet, args []string) (o Options, err error) {
 		err = errors.New("-holdout must be at least 0 and below 1")
 	case !(o.Rate >= 0 && o.LoRA.Alpha > 0) || math.IsInf(o.Rate+o.LoRA.Alpha, 0):
 		err = errors.New("-rate must be at least 0, and -alpha above 0")
+	case !(o.Beta > 0) || math.IsInf(o.Beta, 0):
+		err = errors.New("-beta must be above 0")
 	}
 	return o, err
 }
