@@ -42,7 +42,7 @@ def images():
     seconds = time.perf_counter() - start
     run.cancel()
     stored = run.quote.upload_bytes / pixels.nbytes
-    return f"stored {stored:.2f} times; step 1 after {seconds:.1f} s, of which the loader takes {30 * epoch:.1f} s"
+    return f"stored {stored:.2f} times; step 1 after {seconds:.1f} s; the loader alone takes {30 * epoch:.1f} s"
 
 
 def lengths():
