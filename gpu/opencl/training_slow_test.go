@@ -32,10 +32,11 @@ func TestExpertsAndLinearAttentionTrainToTheCPUsBits(t *testing.T) {
 		files[family] = modeltest.Converted(t, family)
 	}
 	const length, steps = 40, 10
-	device := gpu.New(opencl.OpenThrough(t), 0)
+	backend := opencl.OpenThrough(t)
 	for name, file := range files {
 		want, errCPU := tasktest.Finetune(gpu.New(cpu.New(0), 0), file, length, steps)
-		got, err := tasktest.Finetune(device, file, length, steps)
+		// Each model gets its own device, because the test's inputs are cached by their offsets alone.
+		got, err := tasktest.Finetune(gpu.New(backend, 0), file, length, steps)
 		if err := errors.Join(errCPU, err); err != nil || !bytes.Equal(got, want) {
 			t.Errorf("%s: the adapter differs from the CPU's: %v", name, err)
 		}
