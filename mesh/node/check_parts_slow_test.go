@@ -212,14 +212,15 @@ func (tc partsCase) run(t *testing.T) {
 	m.Gate.Tamper(gateway.workers(meshtest.Call.Honest))
 	c := m.FundedClient()
 
-	// The first task takes no time, and shows how much work there is.
+	// The first task takes no time, and the gateway's repetition shows how much work there is. The provider's count
+	// also includes its benchmark and its self-test.
 	if v, _ := tc.check(t, c); v.Result != record.CheckPassed || v.Parts != 0 {
 		t.Fatalf("a task that the gateway can repeat whole: %+v", v)
 	}
-	picoseconds := int64(*partsTaskTime) * 1000 / provider.work.Swap(0)
+	picoseconds := int64(*partsTaskTime) * 1000 / gateway.work.Swap(0)
 	provider.picoseconds.Store(picoseconds)
 	gateway.picoseconds.Store(picoseconds * partsSlowdown)
-	gateway.work.Store(0)
+	provider.work.Store(0)
 
 	v, _ := tc.check(t, c)
 	share := 100 * float64(gateway.work.Load()) / float64(provider.work.Load())
