@@ -111,7 +111,8 @@ func (r *Recorder) MulRow(x, row Tensor) Tensor {
 
 // ScaleRows computes dst[i] = x[i] * factors[i] for each row of x. The tensors must not overlap.
 func (r *Recorder) ScaleRows(dst, x, factors Tensor) Tensor {
-	r.binary(kernel.Times, dst, x, factors, [4]int{dst.Rows, dst.Cols, 1, 1}, [4]int{dst.Cols, 1}, [4]int{1})
+	// The columns are the last axis, because the CPU vectorises only along that one.
+	r.binary(kernel.Times, dst, x, factors, [4]int{1, 1, dst.Rows, dst.Cols}, [4]int{2: dst.Cols, 3: 1}, [4]int{2: 1})
 	return dst
 }
 
