@@ -146,9 +146,7 @@ func (o *call) xentBack(i int) {
 	copy(dst, frow(o.a, i, n))
 	o.divide(dst, o.exponentials(dst))
 	dst[t]--
-	for j, v := range dst {
-		dst[j] = canon(float32(scale * v))
-	}
+	o.combineWith(kernel.Times, dst, dst, scale)
 }
 
 func (o *call) unaryBack(lo, hi int) {
@@ -221,13 +219,32 @@ func activationDerivative(f kernel.Function, v, p float32) float32 {
 	return 0
 }
 
+// swigluBack applies vector operations to blocks that stay in the L1 cache.
 func (o *call) swigluBack(lo, hi int) {
+	const block = 512
 	n := int(o.c.M) * int(o.c.N)
-	dst, a, b, dy := floats(o.dst), floats(o.a), floats(o.b), floats(o.d)
-	for i := lo; i < hi; i++ {
-		s := sigmoid(a[i])
-		dst[i] = canon(float32(float32(dy[i]*b[i]) * float32(s*fma(a[i], 1-s, 1))))
-		dst[n+i] = canon(float32(dy[i] * float32(a[i]*s)))
+	s := o.getScratch()
+	defer o.scratch.Put(s)
+	s.a, s.b = grow(s.a, block), grow(s.b, block)
+	ones := s.b
+	for i := range ones {
+		ones[i] = 1
+	}
+	for ; lo < hi; lo += block {
+		end := min(hi, lo+block)
+		gate, up, dy := floats(o.a)[lo:end], floats(o.b)[lo:end], floats(o.d)[lo:end]
+		dGate, dUp := floats(o.dst)[lo:end], floats(o.dst)[n+lo:n+end]
+
+		sigmoids, derivatives := dUp, s.a[:end-lo]
+		o.apply(kernel.Sigmoid, sigmoids, gate, 0, 0)
+		o.combine(kernel.Minus, derivatives, ones, sigmoids, 1, 1)
+		o.fma(derivatives, gate, derivatives, ones)
+		o.mul(derivatives, sigmoids, derivatives)
+		o.mul(dGate, dy, up)
+		o.mul(dGate, dGate, derivatives)
+
+		o.mul(dUp, gate, sigmoids)
+		o.mul(dUp, dy, dUp)
 	}
 }
 
