@@ -38,8 +38,9 @@ func (t *jobGenerator) nextJob() []record.Raw {
 	receipt := must(record.Sign(t.provider,
 		record.Receipt{Lease: lease.Ref(), Outcome: record.Outcome{Job: job.Ref(), Attempt: 1, End: record.Exited,
 			Usage: record.Usage{Work: work, Meter: record.CPUTime}}}))
+	price := account.Price(t.c.mesh.Value.FeatureLevel(), lease.Value.Rate, work)
 	voucher := must(record.Sign(t.gateway, record.Voucher{Lease: lease.Ref(), N: 1, Work: work, Receipt: receipt.Ref(),
-		Amount: min(account.Charge(lease.Value.Rate, work), lease.Value.Reserve)}))
+		Amount: min(price, lease.Value.Reserve)}))
 	var raws []record.Raw
 	for _, e := range []record.Entry{
 		{Kind: record.TypeJob, Job: &job}, {Kind: record.TypeLease, Lease: &lease},
