@@ -62,7 +62,7 @@ simulate seeds="2000":
 mutants:
     .ci/mutants
 
-# Run the comparisons below, and compare logits, tokens and speed with llama.cpp; needs Node.js
+# Run the comparisons below, and compare logits, tokens and speed with llama.cpp; needs Node.js and CMake
 compare: compare-onnx compare-training compare-models
     wasm-examples/generate/compare.sh
 

@@ -31,16 +31,9 @@ var (
 const recorded = "testdata/greedy.txt"
 
 type request struct {
-	Model          string
-	Prompt         []int32
-	Steps, Threads int
-	Flash, Timed   bool
-}
-
-type answer struct {
-	Release, System string
-	Logits          [][]float32
-	Prefill, Decode float64 // tokens per second
+	Model  string
+	Prompt []int32
+	Steps  int
 }
 
 func must[T any](v T, err error) T {
@@ -50,7 +43,8 @@ func must[T any](v T, err error) T {
 	return v
 }
 
-func runLlamaCpp(t *testing.T, q request) (a answer) {
+// llamaCppLogits returns the logits of each greedy step.
+func llamaCppLogits(t *testing.T, q request) (logits [][]float32) {
 	t.Helper()
 	if err := os.WriteFile(filepath.Join(*llamaCpp, "ask.mjs"), must(os.ReadFile("testdata/llamacpp.mjs")),
 		0o644); err != nil {
@@ -59,10 +53,10 @@ func runLlamaCpp(t *testing.T, q request) (a answer) {
 	cmd := exec.Command("node", "ask.mjs", string(must(json.Marshal(q))))
 	cmd.Dir, cmd.Stderr = *llamaCpp, t.Output()
 	out, err := cmd.Output()
-	if err != nil || json.Unmarshal(out, &a) != nil {
+	if err != nil || json.Unmarshal(out, &logits) != nil {
 		t.Fatalf("llama.cpp: %v: %.300s", err, out)
 	}
-	return a
+	return logits
 }
 
 func fileOf(t *testing.T, m modeltest.Model) string {
@@ -175,7 +169,7 @@ func TestReference(t *testing.T) {
 
 // greedy runs llama.cpp, and returns the line to record and all logits.
 func greedy(t *testing.T, path string) (line string, logits [][]float32) {
-	logits = runLlamaCpp(t, request{Model: path, Prompt: tokens(20), Steps: 64, Threads: 1}).Logits
+	logits = llamaCppLogits(t, request{Model: path, Prompt: tokens(20), Steps: 64})
 	for _, v := range logits {
 		best := slices.Sorted(slices.Values(v))[len(v)-2:]
 		line += fmt.Sprintf(" %d %.0f %.0f", slices.Index(v, best[1]), 1000*best[1], 1000*best[0])

@@ -2,9 +2,11 @@ package main
 
 import (
 	"bytes"
+	"encoding/json"
 	"flag"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"runtime"
 	"slices"
@@ -20,15 +22,15 @@ import (
 )
 
 var (
-	rounds = flag.Int("rounds", 3, "number of rounds in which TestSpeed alternates between both programs")
-	models = flag.String("models", "", "`paths` of the GGUF files for TestSpeed, separated as in PATH")
+	llamaBench = flag.String("llama-bench", "", "`directory` that holds llama-bench; see .ci/llama-cpp")
+	pairs      = flag.Int("pairs", 5, "number of times that TestSpeed runs each program")
+	models     = flag.String("models", "", "`paths` of the GGUF files for TestSpeed, separated as in PATH")
 )
 
-// TestSpeed prints the tokens per second of this module in the sandbox, and of llama.cpp with and without flash
-// attention. It reports the best round of each.
+// TestSpeed alternates between this module in the sandbox and llama-bench, and prints their tokens per second.
 func TestSpeed(t *testing.T) {
-	if *llamaCpp == "" {
-		t.Skip("requires -llama.cpp; see compare.sh")
+	if *llamaBench == "" {
+		t.Skip("requires -llama-bench; see compare.sh")
 	}
 	for _, path := range filepath.SplitList(*models) {
 		t.Run(filepath.Base(path), func(t *testing.T) { compareSpeed(t, path, " again") })
@@ -56,29 +58,70 @@ func compareSpeed(t *testing.T, path, token string) {
 		}
 		return time.Since(began).Seconds()
 	}
-	var single, start, prefill, decode, memory []float64
-	var theirs, a answer
 	seconds(short, 1)
-	for i := range 2 * *rounds {
-		single, prefill = append(single, seconds(token, 1)), append(prefill, seconds(long, 1))
-		start, decode = append(start, seconds(short, 1)), append(decode, seconds(short, steps+1))
-		memory = append(memory, readsPerSecond(b))
-		a = runLlamaCpp(t, request{
-			Model: path, Prompt: tok.Encode(long), Steps: steps, Threads: runtime.GOMAXPROCS(0), Flash: i%2 == 1,
-			Timed: true,
-		})
-		theirs.Prefill, theirs.Decode = max(theirs.Prefill, a.Prefill), max(theirs.Decode, a.Decode)
+	var ours, theirs, ratios rateSeries
+	var reads float64
+	for range *pairs {
+		// Each figure is the difference between two jobs, which leaves out starting the module and loading the model.
+		// The job with a single token has also made one pass over the weights, which is added back.
+		var our rates
+		our.decode = steps / (seconds(short, steps+1) - seconds(short, 1))
+		our.prefill = prompt / (seconds(long, 1) - seconds(token, 1) + 1/our.decode)
+		their := runLlamaBench(t, path, prompt, steps)
+		t.Logf("ours %.1f, llama.cpp %.1f", our, their)
+		ours.add(our)
+		theirs.add(their)
+		ratios.add(rates{our.prefill / their.prefill, our.decode / their.decode})
+		reads = max(reads, readsPerSecond(b))
 	}
-	// Each figure is the difference between two jobs, which leaves out starting the module and loading the model.
-	// The job with a single token has also made one pass over the weights, which is added back.
-	ours := answer{Decode: steps / (slices.Min(decode) - slices.Min(start))}
-	ours.Prefill = prompt / (slices.Min(prefill) - slices.Min(single) + 1/ours.Decode)
 	gb := float64(len(b)) / 1e9
-	t.Logf("%d MB, %d threads; llama.cpp %s, %s", len(b)/1e6, runtime.GOMAXPROCS(0), a.Release, a.System)
-	t.Logf("prefill: ours %.1f, llama.cpp %.1f, ratio %.2f", ours.Prefill, theirs.Prefill, ours.Prefill/theirs.Prefill)
-	t.Logf("decode: ours %.1f, llama.cpp %.1f, ratio %.2f", ours.Decode, theirs.Decode, ours.Decode/theirs.Decode)
-	t.Logf("GB/s: ours %.1f, llama.cpp %.1f, a plain read %.1f; a job of one token %.2f s",
-		ours.Decode*gb, theirs.Decode*gb, slices.Max(memory)*gb, slices.Min(start))
+	t.Logf("%d MB, %d threads, medians of %d pairs", len(b)/1e6, runtime.GOMAXPROCS(0), *pairs)
+	t.Logf("prefill: ours %.1f, llama.cpp %.1f, ratio %.2f",
+		median(ours.prefill), median(theirs.prefill), median(ratios.prefill))
+	t.Logf("decode: ours %.1f, llama.cpp %.1f, ratio %.2f",
+		median(ours.decode), median(theirs.decode), median(ratios.decode))
+	t.Logf("GB/s: ours %.1f, llama.cpp %.1f, a plain read %.1f",
+		median(ours.decode)*gb, median(theirs.decode)*gb, reads*gb)
+}
+
+// rates are in tokens per second.
+type rates struct{ prefill, decode float64 }
+
+type rateSeries struct{ prefill, decode []float64 }
+
+func (s *rateSeries) add(r rates) {
+	s.prefill = append(s.prefill, r.prefill)
+	s.decode = append(s.decode, r.decode)
+}
+
+func median(v []float64) float64 { return slices.Sorted(slices.Values(v))[len(v)/2] }
+
+// runLlamaBench runs llama-bench with and without flash attention, and returns the better of each rate. The program
+// warms up before every measurement, and leaves out sampling.
+func runLlamaBench(t *testing.T, path string, prompt, steps int) (best rates) {
+	cmd := exec.Command(filepath.Join(*llamaBench, "llama-bench"), "--model", path,
+		"--n-prompt", fmt.Sprint(prompt), "--n-gen", fmt.Sprint(steps), "--threads", fmt.Sprint(runtime.GOMAXPROCS(0)),
+		"--flash-attn", "on,off", "--repetitions", "1", "--output", "json")
+	cmd.Stderr = t.Output()
+	var results []struct {
+		Prompt int     `json:"n_prompt"`
+		Rate   float64 `json:"avg_ts"`
+	}
+	out, err := cmd.Output()
+	if err == nil {
+		err = json.Unmarshal(out, &results)
+	}
+	if err != nil {
+		t.Fatalf("llama-bench: %v: %.300s", err, out)
+	}
+	for _, r := range results {
+		if r.Prompt > 0 {
+			best.prefill = max(best.prefill, r.Rate)
+		} else {
+			best.decode = max(best.decode, r.Rate)
+		}
+	}
+	return best
 }
 
 // readsPerSecond measures memory bandwidth, as the number of times per second that all threads together can read b.
