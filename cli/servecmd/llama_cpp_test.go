@@ -131,7 +131,7 @@ func BenchmarkBatchedDecoding(b *testing.B) {
 	w := workload{sequences: 16, prompt: 32, generated: 128, kvType: "f16"}
 	total := float64(w.sequences * w.generated)
 	m := newMesh(b, 1)
-	m.run(gateway, "models", "add", *ggufFile, "--name", "m", "--no-speculation")
+	m.run(gateway, "models", "add", *ggufFile, "--name", "m", "--kv-type", w.kvType, "--no-speculation")
 	m.serve("1")
 	m.await(m.URL+"/models/m", `"replicas":1`)
 	m.complete(workload{prompt: 16, generated: 4}, 0) // This is the counterpart of llama.cpp's warm-up.
