@@ -37,5 +37,5 @@ func (o *call) gemmWeightsBack(firstRow int) {
 
 func (o *call) dequantizeRow(i int) {
 	t, dtype := &o.tile, o.c.B.Type
-	dtype.Expand(t.v[i*t.width:][:t.width], asBytes(o.b)[dtype.Format().Size((t.row+i)*int(o.c.N)+t.column):])
+	o.expand(dtype, t.v[i*t.width:][:t.width], asBytes(o.b)[dtype.Format().Size((t.row+i)*int(o.c.N)+t.column):])
 }

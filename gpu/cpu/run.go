@@ -32,6 +32,7 @@ type call struct {
 	grid         grid
 	queue        rangeQueue
 	p            matmul
+	rotated      rotatedProduct
 	conv         convolution
 	tile         weightTile
 	stats        []float32 // inverse standard deviation and mean of each row, for normBack
@@ -58,6 +59,8 @@ func (o *call) run() error {
 		o.gemmQuantized()
 	case kernel.GemmAffine:
 		o.gemmAffine()
+	case kernel.GemmRotated:
+		o.gemmRotated()
 	case kernel.GemmGGUF:
 		o.gemmWeights()
 	case kernel.GemmGGUFBack:

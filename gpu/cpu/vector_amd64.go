@@ -599,6 +599,53 @@ func affine4x16(k int, a *byte, b *uint32, sums *int32, ahead int)
 //go:noescape
 func affineVNNI4x64(k int, a *byte, b *uint32, ahead int, dst *float32, table *uint32, stride int, scale float32, zero int32, totals *int32)
 
+// rotate8Lines quantizes one block of 8 adjacent lines, whose elements are stride apart.
+// It needs a vector of work for each of the block's elements.
+//
+//go:noescape
+func rotate8Lines(from *float32, stride int, work *float32, block *uint32, isB int)
+
+// rotate16Lines quantizes one block of 16 adjacent lines, whose elements are stride apart.
+// It needs a vector of work for each of the block's elements.
+//
+//go:noescape
+func rotate16Lines(from *float32, stride int, work *float32, block *uint32, isB int)
+
+// transposeBlock16 turns 16 rows of 64 elements into 64 rows of 16. It prefetches the rows' next elements.
+//
+//go:noescape
+func transposeBlock16(from *float32, stride int, to *float32)
+
+// rotated4x16 is a rotatedKernel.
+//
+//go:noescape
+func rotated4x16(blocks int, a *uint32, b *uint32, dst *float32, stride int, bias *float32, addTo int)
+
+// rotated8x32 is a rotatedKernel.
+//
+//go:noescape
+func rotated8x32(blocks int, a *uint32, b *uint32, dst *float32, stride int, bias *float32, addTo int)
+
+// rotatedVNNI8x32 is a rotatedKernel.
+//
+//go:noescape
+func rotatedVNNI8x32(blocks int, a *uint32, b *uint32, dst *float32, stride int, bias *float32, addTo int)
+
+// expandQ80 converts n weights, a multiple of 32, to float32.
+//
+//go:noescape
+func expandQ80(n int, dst *float32, b *byte)
+
+// expandBF16 converts n weights, a multiple of 32, to float32.
+//
+//go:noescape
+func expandBF16(n int, dst *float32, b *byte)
+
+// expandF16 converts n weights, a multiple of 32, to float32.
+//
+//go:noescape
+func expandF16(n int, dst *float32, b *byte)
+
 // fma8 sets n elements, a multiple of 8, to a·b + c. The step is bytes per 8 elements.
 //
 //go:noescape

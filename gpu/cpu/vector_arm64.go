@@ -29,6 +29,16 @@ func dotRows(n int, dim int, q *float32, rows *float32, width int, scale *float3
 //go:noescape
 func addChains(n int, k int, x *float32, b *float32, stride int, sums *float32)
 
+// rotate4Lines quantizes one block of 4 adjacent lines, whose elements are stride apart. It needs 256 floats of work.
+//
+//go:noescape
+func rotate4Lines(from *float32, stride int, work *float32, block *uint32, isB int)
+
+// rotated4x16 is a rotatedKernel.
+//
+//go:noescape
+func rotated4x16(blocks int, a *uint32, b *uint32, dst *float32, stride int, bias *float32, addTo int)
+
 // add4 sets dst to a + b.
 //
 //go:noescape

@@ -49,3 +49,5 @@ func (o *call) quantizeAffineSIMD([]byte, []float32, float32, int32) (int, int32
 func (o *call) affineColumnsSIMD(*affineBlock, []uint32, int, int) bool { return false }
 
 func (o *call) updateStateSIMD(_, _, _, _ []float32, _ float32) bool { return false }
+
+func (o *call) expandSIMD(kernel.DType, []float32, []byte) bool { return false }

@@ -145,6 +145,7 @@ func validCommands() map[string]kernel.Command {
 		"gemm_grouped": {
 			Op: kernel.GemmGrouped, M: 2, N: 2, K: 32, L: 3, Dst: d, A: a, B: typed(2, kernel.Q40), C: i32(3),
 		},
+		"gemm_rotated": {Op: kernel.GemmRotated, M: 2, N: 32, K: 3, Dst: d, A: a, B: typed(2, kernel.Q80)},
 		"gemm_experts": {
 			Op: kernel.GemmExperts, M: 2, N: 32, K: 3, L: 5, Dst: d, A: a, B: typed(2, kernel.Q40), C: i32(3),
 		},

@@ -34,19 +34,19 @@ func gemmExperts(c *Command, f *footprint) string {
 		}
 		rows, columns = n, k
 	}
-	all, ok := expertWeights(c.B.Type, prod(u(c.L), rows), columns)
+	all, ok := floatsOrWeights(c.B.Type, prod(u(c.L), rows), columns)
 	if !ok {
 		return "B is neither F32 nor of a type of GGUF, or its rows are not whole blocks"
 	}
-	used, _ := expertWeights(c.B.Type, prod(min(m, u(c.L)), rows), columns)
+	used, _ := floatsOrWeights(c.B.Type, prod(min(m, u(c.L)), rows), columns)
 	f.ops = [4]extent{writes(prod(m, n)), reads(prod(m, k)), all, reads(m).as(I32)}
 	f.flop = prod(2, m, n, k)
 	f.moved = prod(4, sum(prod(m, n), prod(m, k), used.words, m))
 	return ""
 }
 
-// expertWeights is like weights, but also accepts F32 in rows of any length.
-func expertWeights(t DType, rows, columns uint64) (extent, bool) {
+// floatsOrWeights is like weights, but also accepts F32 in rows of any length.
+func floatsOrWeights(t DType, rows, columns uint64) (extent, bool) {
 	if t == F32 {
 		return reads(prod(rows, columns)), true
 	}

@@ -355,6 +355,14 @@ Params: 0 the index in B of the betas [M,N].
 With r(x) = 1/sqrt(lanes(x·x) + 1e-6), for each column S of a head's state and its element v of the value: u = the sum over d of key·S as in gemm; delta = (v - (decay·r(key))·u)·(beta·r(key)); S[d] = fma(key[d], delta, decay·S[d]); Dst = a chain of fused query·S from +0, times r(query)/sqrt(K). The bits do not depend on how the tokens are divided among commands.
 Cost: 7·M·N·K·K FLOP; Dst, A, the decays and the betas once, and C twice.`,
 		"MNKL", 0, 1, false, deltaRule},
+	{GemmRotated, "gemm_rotated", "7", true,
+		`Dst[M,N] = op(A)[M,K]·op(B)[K,N] + C[N], with both operands rotated and quantized to 8 bits in blocks of 64 along K
+C (bias) is optional. Flags: TransA, TransB, AddTo. Params: 0..2 as in gemm. K is at most 2^17. B is F32 or has a type of gemm_gguf. Its stored rows and their distance are then whole blocks, and an element has the value that get_rows gives.
+Each row of op(A) and each column of op(B) is padded with zeros to whole blocks. In a block, v[i] is negated if (i/8) AND (i mod 8) has an odd number of bits set. Then for h = 1, 2, 4, 8, 16 and 32, each pair (v[i], v[i+h]) with i AND h = 0 becomes (v[i] + v[i+h], v[i] - v[i+h]).
+m is the largest |v[i]| of a block of A, and the largest |v[2i]| + |v[2i+1]| of a block of B. An integer is v[i]·(127/max(m, 2^-100)), rounded to binary32 and then to an integer, ties to even. The scale is m·0x1.020408p-10 with its last two bits cleared. It is NaN if some v[i] is, or if m is at least 2^100.
+The sum starts from +0, or from Dst with the flag AddTo. For each block in ascending order, with d the sum of its integers' products: sum = fma(d·scale of A, scale of B, sum). Then C is added. A product therefore keeps its bits if it is divided along M or N, or along K between blocks.
+Cost: 2·M·N·K FLOP; the elements of each operand once, Dst twice with AddTo, and 2·(M + N)·K bytes.`,
+		"MNK-", TransA | TransB | AddTo, 3, false, gemmRotated},
 }
 
 // tableIndex maps an Op to its index in Specs plus one. Zero means that no such kernel exists.

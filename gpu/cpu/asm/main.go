@@ -59,6 +59,7 @@ func main() {
 	addEvens()
 	uniform()
 	affineKernels()
+	rotatedKernels()
 	fusedMultiplyAdd()
 	updateState(16, YMM)
 	updateState(32, YMM)

@@ -16,7 +16,7 @@ func Exact() (all []Case) {
 		packedCommands(), backwardCommands()) {
 		all = append(all, withAllValues(c)...)
 	}
-	for _, c := range slices.Concat(weightCommands(), largeBackwardCommands(), expertCommands()) {
+	for _, c := range slices.Concat(weightCommands(), largeBackwardCommands(), expertCommands(), rotatedCommands()) {
 		all = append(all, Compared(selftest.Describe(c), selftest.Ordinary, 0, c))
 	}
 	for _, c := range tiledCommands(kernel.GemmF16, kernel.AttentionF16) {

@@ -77,7 +77,8 @@ func ExactCommands() []kernel.Command {
 	all = append(all, withSinks(Attention(kernel.Attention, 2, 4, 2, 32, 9)),
 		withSinks(PackedAttention(kernel.F16, 2, 4, 2, 32, 390)))
 	all = append(all, recurrentCommands()...)
-	return append(all, expertCommands()...)
+	all = append(all, expertCommands()...)
+	return append(all, rotatedCommands()...)
 }
 
 func withSinks(c kernel.Command) kernel.Command {

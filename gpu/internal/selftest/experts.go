@@ -7,8 +7,8 @@ func Experts(t kernel.DType, flags uint16, m, n, k uint32) kernel.Command {
 	return kernel.Command{Op: kernel.GemmExperts, Flags: flags, M: m, N: n, K: k, L: 4, B: kernel.Operand{Type: t}}
 }
 
-// expertCommands returns the part of ExactCommands for the kernel that version 7 of the table adds. A matrix of the
-// MXFP4 command does not fill whole words.
+// expertCommands returns the part of ExactCommands for GemmExperts. A matrix of the MXFP4 command does not fill whole
+// words.
 func expertCommands() []kernel.Command {
 	return []kernel.Command{
 		Experts(kernel.F32, 0, 3, 9, 401),

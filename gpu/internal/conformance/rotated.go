@@ -1,0 +1,126 @@
+package conformance
+
+import (
+	"fmt"
+	"math"
+	"math/bits"
+
+	"idlemesh/gpu/internal/selftest"
+	"idlemesh/gpu/kernel"
+)
+
+// rotatedCases returns cases of gemm_rotated for every layout and type of its operands.
+func rotatedCases() (all []testCase) {
+	for flags := range uint16(8) {
+		all = append(all, rotatedProduct(kernel.F32, flags, 5+13*int(flags&1), 19, 70))
+	}
+	all = append(all, rotatedProduct(kernel.F32, 0, 1, 1, 1))
+	for _, t := range kernel.WeightTypes() {
+		size := t.Format().Elements
+		all = append(all, rotatedProduct(t, kernel.TransB, 2, 3, size), rotatedProduct(t, kernel.AddTo, 2, size, 3))
+	}
+	return all
+}
+
+// rotatedCommands returns commands whose sizes cross the edges of every tile.
+func rotatedCommands() []kernel.Command {
+	strided := selftest.Rotated(kernel.Q80, kernel.AddTo, 35, 288, 67)
+	strided.Params = [10]uint32{kernel.GemmLeadA: 69, kernel.GemmLeadB: 320, kernel.GemmLeadDst: 291}
+	strided.A.Offset, strided.B.Offset, strided.Dst.Offset = 4, 4, 4
+	return []kernel.Command{
+		strided, selftest.Rotated(kernel.F32, kernel.TransB, 131, 130, 323),
+		selftest.Rotated(kernel.F32, kernel.TransA, 261, 33, 128), selftest.Rotated(kernel.Q4K, 0, 19, 512, 65),
+	}
+}
+
+// A layout locates the elements of a matrix whose rows may be padded.
+type layout struct {
+	lead       int
+	transposed bool
+	len        int
+}
+
+func newLayout(rows, columns, padding int, transposed bool) layout {
+	if transposed {
+		rows, columns = columns, rows
+	}
+	return layout{columns + padding, transposed, (rows-1)*(columns+padding) + columns}
+}
+
+func (l layout) index(row, column int) int {
+	if l.transposed {
+		return column*l.lead + row
+	}
+	return row*l.lead + column
+}
+
+// rotatedProduct returns a case with padded rows. The reference multiplies the integers in float64.
+func rotatedProduct(t kernel.DType, flags uint16, m, n, k int) testCase {
+	inA, inB := newLayout(m, k, 3, flags&kernel.TransA != 0), newLayout(k, n, t.Format().Elements, flags&kernel.TransB != 0)
+	inDst := newLayout(m, n, 1, false)
+	c := selftest.Rotated(t, flags, uint32(m), uint32(n), uint32(k))
+	for i, l := range []layout{inA, inB, inDst} {
+		c.Params[kernel.GemmLeadA+i] = uint32(l.lead)
+	}
+	before, a, b, bias := numbers(211, inDst.len), numbers(212, inA.len), numbers(213, inB.len), numbers(214, n)
+	stored := words(b)
+	if t != kernel.F32 {
+		stored, b = randomWeights(t, inB.len)
+	}
+	tr := testCase{name: fmt.Sprint(t.Format().Name, []int{m, n, k}, flags), c: c,
+		in: [4][]uint32{words(before), words(a), stored, words(bias)}}
+	for _, old := range before {
+		tr.want = append(tr.want, approx{v: old})
+	}
+	for j := range n {
+		column := rotated(k, true, func(e int) float64 { return b[inB.index(e, j)] })
+		for i := range m {
+			sum := approx{bias[j], math.Abs(bias[j])}
+			if old := before[inDst.index(i, j)]; flags&kernel.AddTo != 0 {
+				sum = approx{sum.v + old, sum.size + math.Abs(old)}
+			}
+			for e, x := range rotated(k, false, func(e int) float64 { return a[inA.index(i, e)] }) {
+				sum = approx{sum.v + x*column[e], sum.size + math.Abs(x*column[e])}
+			}
+			tr.want[inDst.index(i, j)] = sum
+		}
+	}
+	return tr
+}
+
+// rotated returns the values that k finite elements stand for after their rotation and quantization.
+func rotated(k int, limitsPairs bool, element func(int) float64) (values []float64) {
+	for first := 0; first < k; first += kernel.RotatedBlock {
+		v := make([]float32, kernel.RotatedBlock)
+		for i := range min(len(v), k-first) {
+			sign := 1 - 2*(bits.OnesCount(uint((i/8)&(i%8)))%2)
+			v[i] = float32(float64(sign) * element(first+i))
+		}
+		walshHadamard(v)
+		var largest float32
+		for i, x := range v {
+			magnitude := max(x, -x)
+			if limitsPairs {
+				magnitude += max(v[i^1], -v[i^1])
+			}
+			largest = max(largest, magnitude)
+		}
+		for _, x := range v {
+			q := math.RoundToEven(float64(float32(x * (127 / max(largest, 0x1p-100)))))
+			values = append(values, q*float64(largest)/127/math.Sqrt(kernel.RotatedBlock))
+		}
+	}
+	return values
+}
+
+func walshHadamard(v []float32) {
+	if len(v) == 1 {
+		return
+	}
+	low, high := v[:len(v)/2], v[len(v)/2:]
+	walshHadamard(low)
+	walshHadamard(high)
+	for i := range low {
+		low[i], high[i] = low[i]+high[i], low[i]-high[i]
+	}
+}
