@@ -28,7 +28,7 @@ type estimate struct {
 	work, kernel string
 	rows         float64 // rows of A, or queries, that use each weight
 	bytes        float64 // per weight
-	opcode       string  // the instruction that multiplies
+	opcode       string  // the instruction that multiplies, or "" for a kernel that quantizes one block in each thread
 	trips        float64 // see machineCode.count
 	// fixed replaces run-time arguments of a plain kernel by constants, so that the code for other cases is not counted.
 	fixed []string
@@ -40,6 +40,11 @@ func estimates() (all []estimate) {
 		return []string{"x.b", fmt.Sprint(t), "x.q[2]", fmt.Sprint(t.Format().Bytes),
 			"run_end(c, &x, first, end) - first", fmt.Sprint(rows),
 			"for (uint j = 0; t / WARPS", "_Pragma(\"nounroll\") for (uint j = 0; t / WARPS"}
+	}
+	typed := func(t kernel.DType) []string {
+		number, bytes := fmt.Sprint(t), fmt.Sprint(t.Format().Bytes)
+		return []string{"x.b", number, "x->b", number, "x->q[0], x->n", bytes + ", x->n", "x->q[0], 2", bytes + ", 2",
+			"x.q[3]", bytes}
 	}
 	// One warp in eight runs the 32 trips of the plain kernel's inner loop.
 	const plainTrips = 4
@@ -60,14 +65,26 @@ func estimates() (all []estimate) {
 		estimate{"16 sequences, Q4_K", "mma_batch__Q4_K", 16, q4, "IMMA", 8, nil},
 		estimate{"prefill 512, Q4_K", "gemm_gguf_chain", 512, q4, "IDP", plainTrips, chain(kernel.Q4K, 4)},
 		estimate{"prefill 512, Q4_K", "mma_prefill__Q4_K", 512, q4, "IMMA", 4, nil},
+		estimate{"prefill 512, Q6_K", "mma_prefill__Q6_K", 512, size(kernel.Q6K), "IMMA", 4, nil},
 		estimate{"prefill 512, Q8_0", "mma_prefill__Q8_0", 512, size(kernel.Q80), "IMMA", 4, nil},
 		estimate{"matmul 4096, F32", "gemm", 4096, 4, "FFMA", 0, floats},
 		estimate{"matmul 4096, F32", "gemm_tiled__F32", 4096, 4, "FFMA", 0, nil},
 		estimate{"matmul 4096, F32", "gemm_mma_f16", 4096, 4, "HMMA", 0, nil},
+		estimate{"matmul 4096, BF16", "gemm_tiled__BF16", 4096, 2, "FFMA", 0, nil},
+		estimate{"matmul 16, F32", "gemm_thin", 16, 4, "FFMA", 0, nil},
+		estimate{"gradient 2048, Q4_K", "gemm_gguf_back", 2048, q4, "FFMA", 8, typed(kernel.Q4K)},
+		estimate{"quantize F32", "rotate_floats", 1, 4, "", 0, []string{"o.type == F32", "true"}},
+		estimate{"quantize Q8_0", "rotate_weights", 1, size(kernel.Q80), "", 4, typed(kernel.Q80)},
+		estimate{"matmul 4096, int8", "gemm_rotated", 4096, size(kernel.Q80), "IDP", 4, nil},
+		estimate{"matmul 4096, int8", "mma_rotated", 4096, size(kernel.Q80), "IMMA", 0, nil},
+		estimate{"matmul 4096, int8", "mma_i8", 4096, 1, "IMMA", 0, nil},
+		estimate{"matmul 4096, int8", "mma_affine", 4096, 1, "IMMA", 8, nil},
 		estimate{"attention, 8 queries", "attention", 8, 4, "FFMA", 0, []string{"x.p[4]", "0"}},
 		estimate{"attention, 8 queries", "attention_tiled", 8, 4, "FFMA", 0, nil},
 		estimate{"attention, 8 queries", "attention_tiled_values", 8, 4, "FFMA", 0, nil},
-		estimate{"attention, 2048 queries", "attention_flash__128", 2048, 4, "HMMA", 0, nil})
+		estimate{"attention, 2048 queries", "attention_flash__128", 2048, 4, "HMMA", 0, nil},
+		estimate{"attention's gradient, 2048 queries", "attention_back_scores", 2048, 4, "FFMA", 8, nil},
+		estimate{"attention's gradient, 2048 queries", "attention_back_tiled", 2048, 4, "FFMA", -1, nil})
 }
 
 // cycles returns the least time that an SM needs for one warp's instructions. Per cycle, it issues four of them, of
@@ -92,12 +109,18 @@ func (e estimate) row(m machineCode) (string, bool) {
 	counts := m.count(e.opcode, e.trips)
 	products := counts[e.opcode] * map[string]float64{"FFMA": 1, "IDP": 4, "IMMA": 32, "HMMA": 32}[e.opcode]
 	weights := products / e.rows // per thread and pass
+	if e.opcode == "" {
+		weights = kernel.RotatedBlock
+	}
 	instructions, least := cycles(counts)
 	compute, memory := 32*weights*smCycles/least, memoryBandwidth/e.bytes
 	bound := map[bool]string{true: "memory", false: "instructions"}[memory < compute]
-	return fmt.Sprintf("| %s | `%s` | %d | %d %% | %.1f | %.2f | %.0f | %.0f | %s | %.1f |\n", e.work, e.kernel,
-		m.registers, m.occupancy(), instructions/weights, e.bytes, compute/1e9, memory/1e9, bound,
-		2*e.rows*min(compute, memory)/1e12), memory < compute
+	tflops := fmt.Sprintf("%.1f", 2*e.rows*min(compute, memory)/1e12)
+	if e.opcode == "" {
+		tflops = "–"
+	}
+	return fmt.Sprintf("| %s | `%s` | %d | %d %% | %.1f | %.2f | %.0f | %.0f | %s | %s |\n", e.work, e.kernel,
+		m.registers, m.occupancy(), instructions/weights, e.bytes, compute/1e9, memory/1e9, bound, tflops), memory < compute
 }
 
 // specialize compiles one plain kernel as go generate does, after replacing parts of the source.
@@ -145,7 +168,7 @@ func TestEstimates(t *testing.T) {
 		row, memoryBound := e.row(disassemble(t, ptx))
 		table += row
 		if e.rows == 1 && !memoryBound {
-			t.Errorf("decode is not bound by memory: %s", row)
+			t.Errorf("decoding or quantizing is not bound by memory: %s", row)
 		}
 	}
 	const path = "../../docs/reference/gpu-kernels.md"

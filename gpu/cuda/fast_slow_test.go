@@ -140,3 +140,26 @@ func TestGraphFollowsChangingArguments(t *testing.T) {
 		t.Errorf("%d graphs, want one", b.Graphs())
 	}
 }
+
+// The planner divides these commands, because their intermediate results exceed the scratch memory.
+//
+// Slow: their operands have hundreds of megabytes.
+func TestCommandsBeyondTheScratchMemoryKeepTheirBits(t *testing.T) {
+	b, reference := openGPU(t, healthyGPU), cpu.New(0)
+	defer reference.Close()
+	b.UseFastKernels(false)
+	b.Force("attention_back_tiled")
+	bothOperands := selftest.Rotated(kernel.Q80, kernel.AddTo, 238, 384, kernel.MaxRotatedDepth-5)
+	bothOperands.C = selftest.Present
+	for _, c := range []kernel.Command{
+		bothOperands, selftest.Rotated(kernel.F32, kernel.TransA|kernel.TransB, 238, 3, kernel.MaxRotatedDepth),
+		selftest.Attention(kernel.AttentionBack, 300, 2, 1, 16, 30_000), // The tokens of a head are divided.
+		selftest.Attention(kernel.AttentionBack, 1700, 6, 2, 16, 1701),  // Some parts have heads of both KV heads.
+	} {
+		c := selftest.NewCase(selftest.Describe(c), selftest.Ordinary, c)
+		want, _ := c.Run(reference)
+		if got, err := c.Run(b); err != nil || selftest.Compare(got, want, 0) != nil {
+			t.Errorf("%s: the result differs from the CPU's: %v", c.Name, err)
+		}
+	}
+}

@@ -62,8 +62,12 @@ func disassemble(t *testing.T, ptx string) (m machineCode) {
 }
 
 // count returns how often each opcode runs in one pass of the main loop, which is the loop with the most instructions
-// of the given opcode. Each loop within it runs the given number of trips. If that is zero, only innermost loops count.
+// of the given opcode. Each loop within it runs the given number of trips. If that is zero, only innermost loops count,
+// and if it is negative, the inner loops are skipped. Without an opcode, the pass is the whole kernel.
 func (m machineCode) count(opcode string, trips float64) map[string]float64 {
+	if opcode == "" {
+		return m.countWithin([2]int{0, len(m.opcodes) - 1}, trips)
+	}
 	matches := func(l [2]int) (n int) {
 		for _, op := range m.opcodes[l[0] : l[1]+1] {
 			if op == opcode {
@@ -73,15 +77,19 @@ func (m machineCode) count(opcode string, trips float64) map[string]float64 {
 		return n
 	}
 	loops := slices.DeleteFunc(slices.Clone(m.loops), func(l [2]int) bool { return trips == 0 && m.hasInner(l) })
-	// On tensor cores, a third level of loops only repeats the main loop, once for each expert.
+	// A third level of loops only repeats the main loop, once for each expert, chain or head.
 	loops = slices.DeleteFunc(loops, func(outer [2]int) bool {
 		return slices.ContainsFunc(m.loops, func(l [2]int) bool {
-			return within(l, outer) && matches(l) == matches(outer) && m.hasInner(l) && opcode == "IMMA"
+			return within(l, outer) && matches(l) == matches(outer) && m.hasInner(l)
 		})
 	})
 	main := slices.MaxFunc(loops, func(a, b [2]int) int {
 		return (matches(a)-matches(b))<<16 + (a[1] - a[0]) - (b[1] - b[0])
 	})
+	return m.countWithin(main, max(trips, 0))
+}
+
+func (m machineCode) countWithin(main [2]int, trips float64) map[string]float64 {
 	counts := map[string]float64{}
 	for i := main[0]; i <= main[1]; i++ {
 		if slices.ContainsFunc(m.loops, func(l [2]int) bool { return within(l, main) && l[0] <= i && i <= l[1] }) {

@@ -179,7 +179,8 @@ result cuModuleGetFunction(uint64_t *f, void *module, const char *name) {
     int kind;
   } kinds[] = {{"gemm_gguf_chain", SLOW}, {"gemm_gguf_lanes", SLOW}, {"attention", SLOW}, {"gemm", GEMM},
                {"argmax", ARGMAX},        {"sample", SAMPLE},        {"topk", TOPK},      {"adamw", ADAMW},
-               {"gemm_gguf_tiled", SLOW}, {"gemm_mma_f16", HALF},    {"attention_flash__64", HALF}};
+               {"gemm_gguf_tiled", SLOW}, {"gemm_mma_f16", HALF},    {"attention_flash__64", HALF},
+               {"attention_back", GEMM}};
   static uint64_t functions;
   *f = ++functions * KINDS;
   for (size_t i = 0; i < sizeof kinds / sizeof *kinds; i++)

@@ -16,13 +16,14 @@ func Exact() (all []Case) {
 		packedCommands(), backwardCommands()) {
 		all = append(all, withAllValues(c)...)
 	}
-	for _, c := range slices.Concat(weightCommands(), largeBackwardCommands(), expertCommands(), rotatedCommands()) {
+	for _, c := range slices.Concat(weightCommands(), largeBackwardCommands(), expertCommands(), rotatedCommands(),
+		integerCommands(), thinCommands()) {
 		all = append(all, Compared(selftest.Describe(c), selftest.Ordinary, 0, c))
 	}
 	for _, c := range tiledCommands(kernel.GemmF16, kernel.AttentionF16) {
 		all = append(all, Compared(selftest.Describe(c), selftest.Ordinary, 0x1p-8, c))
 	}
-	return append(all, lists(append([]*selftest.Case{layer(1), layer(7)}, batchCases()...))...)
+	return append(all, lists(append([]*selftest.Case{layer(1), layer(7), rotatedLayers()}, batchCases()...))...)
 }
 
 // weightCommands returns matmuls for the kernels of decode, batched decode and prefill.
@@ -69,6 +70,23 @@ func tiledCommands(gemm, attention kernel.Op) (all []kernel.Command) {
 		})
 }
 
+// thinCommands returns matmuls with few rows or columns, in every layout. The sums of the last two end within a group
+// of four terms, and have more chains than a work-group.
+func thinCommands() (all []kernel.Command) {
+	batched := kernel.Command{Op: kernel.Gemm, Flags: kernel.TransA | kernel.TransB, M: 8, N: 21, K: 388, L: 2}
+	batched.C, batched.Params[kernel.GemmBatchA] = selftest.Present, 8*388
+	return []kernel.Command{
+		batched, {Op: kernel.Gemm, M: 35, N: 8, K: 772},
+		{Op: kernel.Gemm, Flags: kernel.TransA, M: 36, N: 20, K: 391},
+		{Op: kernel.Gemm, Flags: kernel.TransB, M: 5, N: 7, K: 6532},
+	}
+}
+
+// integerCommands returns matmuls of 8-bit operands with several tiles in each direction.
+func integerCommands() []kernel.Command {
+	return []kernel.Command{{Op: kernel.GemmI8, M: 131, N: 130, K: 68}, {Op: kernel.GemmAffine, M: 131, N: 144, K: 68}}
+}
+
 // layer returns a list in which a backend can fuse commands or reuse quantized rows, and places where it must not.
 func layer(rows uint32) *selftest.Case {
 	const width = 256
@@ -97,6 +115,7 @@ func backwardCommands() []kernel.Command {
 	return []kernel.Command{
 		{Op: kernel.RMSNormBack, M: 19, N: 7}, {Op: kernel.LayerNormBack, M: 19, N: 7},
 		selftest.Attention(kernel.AttentionBack, 2, 2, 1, 300, 3),
+		selftest.Attention(kernel.AttentionBack, 18, 2, 1, 16, 21),
 		{Op: kernel.AttentionBack, M: 7, N: 4, K: 5, L: 2, Params: [10]uint32{kernel.AttentionRows: 3}},
 		{
 			Op: kernel.AttentionBack, Flags: kernel.Causal, M: 3, N: 4, K: 5, L: 2,
@@ -105,11 +124,12 @@ func backwardCommands() []kernel.Command {
 	}
 }
 
-// largeBackwardCommands returns a matmul with several tiles in each direction, and a sum that needs several launches.
+// largeBackwardCommands returns commands with several tiles in each direction, and a sum that needs several launches.
 func largeBackwardCommands() []kernel.Command {
 	const one = 1 | 1<<16
 	return []kernel.Command{
-		selftest.LinearBack(kernel.Q40, 0, 131, 160, 35),
+		selftest.LinearBack(kernel.Q40, 0, 131, 160, 35), selftest.Attention(kernel.AttentionBack, 70, 4, 2, 16, 150),
+		{Op: kernel.AttentionBack, M: 17, N: 1, K: 144, L: 1, Params: [10]uint32{kernel.AttentionRows: 67}},
 		{
 			Op: kernel.Conv2DBackFilter, M: 3, N: 1, K: 1,
 			Params: [10]uint32{

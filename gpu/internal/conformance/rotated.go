@@ -30,7 +30,25 @@ func rotatedCommands() []kernel.Command {
 	return []kernel.Command{
 		strided, selftest.Rotated(kernel.F32, kernel.TransB, 131, 130, 323),
 		selftest.Rotated(kernel.F32, kernel.TransA, 261, 33, 128), selftest.Rotated(kernel.Q4K, 0, 19, 512, 65),
+		selftest.Rotated(kernel.BF16, kernel.TransB, 5, 7, 160), selftest.Rotated(kernel.F16, kernel.TransB, 5, 7, 160),
 	}
+}
+
+// rotatedLayers returns a list in which a backend can reuse its quantized copy of A, and places where it must not.
+func rotatedLayers() *selftest.Case {
+	const side = 64
+	c := selftest.NewCase("rotated layers", selftest.Ordinary)
+	x := c.Add(selftest.Rotated(kernel.F32, 0, side, 5, side)).A
+	linear := func(t kernel.DType, flags uint16) {
+		cmd := selftest.Rotated(t, flags, side, 32, side)
+		cmd.A = x
+		c.Add(cmd)
+	}
+	linear(kernel.Q80, kernel.TransB)
+	linear(kernel.F32, kernel.TransA)
+	c.Add(kernel.Command{Op: kernel.Add, M: side, N: side, Dst: x, A: x})
+	linear(kernel.F32, kernel.TransA)
+	return c
 }
 
 // A layout locates the elements of a matrix whose rows may be padded.

@@ -92,6 +92,12 @@ func (p *Plan) matmulDepth(name string) (depth, bool) {
 		return inPasses(1, rounds*(min(k, chainLength)+chains/8)), true
 	case "gemm_tiled", gemmHalves, CuBLAS:
 		return unsliced(k), true
+	case gemmThin:
+		return unsliced(ceilDiv(k, thinChains*chainLength) * (chainLength/2 + thinChains)), true
+	case "rotate_floats", "rotate_weights":
+		return unsliced(kernel.RotatedBlock / 2), true
+	case "gemm_rotated", mmaRotated, mmaI8, mmaAffine:
+		return unsliced(setupSteps + k/4), true
 	case "gemm_gguf_back":
 		return inPasses(1, k), true
 	case "gemm_experts_sort":
@@ -170,6 +176,14 @@ func (p *Plan) attentionDepth(name string) (depth, bool) {
 	case "attention_back_cache":
 		pairs := min(uint64(q[2]), m*n/uint64(c.L))
 		return unsliced(pairs + pairs/m), true
+	case "attention_back_scores":
+		return unsliced(k / 2), true
+	case "attention_back_softmax":
+		return unsliced(4*p.rowSteps(visibleRows(c)) + visibleRows(c)/16), true
+	case attentionBackTiled:
+		heads := min(maxTiledPairs, n/uint64(c.L))
+		terms := max(visibleRows(c), min(maxTiledPairs, heads*m))
+		return unsliced(terms/2 + 2*heads), true
 	case attentionTiled:
 		return unsliced(k / 16), true
 	case "attention_tiled_softmax":

@@ -13,10 +13,15 @@ const (
 	CuBLAS = "cublas"
 	Graphs = "cuda_graphs"
 
-	gemmHalves     = "gemm_mma_f16"
-	attentionTiled = "attention_tiled"
-	flash64        = "attention_flash__64"
-	flash128       = "attention_flash__128"
+	gemmHalves         = "gemm_mma_f16"
+	gemmThin           = "gemm_thin"
+	mmaRotated         = "mma_rotated"
+	mmaI8              = "mma_i8"
+	mmaAffine          = "mma_affine"
+	attentionBackTiled = "attention_back_tiled"
+	attentionTiled     = "attention_tiled"
+	flash64            = "attention_flash__64"
+	flash128           = "attention_flash__128"
 )
 
 // A family holds the names of a fast kernel's variants, indexed by the type of operand B.
@@ -47,6 +52,9 @@ func PortableName(name string) string {
 // Up to gemvRows rows of a quantized matmul are computed one by one, and up to batchRows in small tiles.
 const gemvRows, batchRows = 4, 48
 
+// With fewer than leastTiledRows rows, a plain kernel that computes them one by one beats mostly empty tiles.
+const leastTiledRows = 16
+
 // candidates returns the fast kernels that can run c, the most promising first. Unused places are empty.
 func candidates(c *kernel.Command, eager bool) (names [3]string) {
 	switch c.BaseOp() {
@@ -58,6 +66,18 @@ func candidates(c *kernel.Command, eager bool) (names [3]string) {
 		names[0] = groupedCandidate(c)
 	case kernel.Attention, kernel.AttentionPaged:
 		return attentionCandidates(c, eager)
+	case kernel.AttentionBack:
+		if c.K%16 == 0 && c.K <= maxTiledHead && (eager || c.M >= leastTiledRows) {
+			names[0] = attentionBackTiled
+		}
+	case kernel.GemmRotated:
+		names[0] = mmaRotated
+	case kernel.GemmAffine:
+		names[0] = mmaAffine
+	case kernel.GemmI8:
+		if eager || c.M >= leastTiledRows {
+			names[0] = mmaI8
+		}
 	}
 	return names
 }
@@ -93,10 +113,30 @@ func gemmCandidates(c *kernel.Command, eager bool) (names [3]string) {
 			names[1] = CuBLAS
 		}
 	}
-	if eager || fillsGPU(c) {
+	if isThin(c) {
+		names[2] = gemmThin
+	} else if eager || fillsGPU(c) {
 		names[2] = gemmTiled[c.B.Type]
 	}
 	return names
+}
+
+// isThin reports whether a GEMM has long sums and few rows or columns, as those of LoRA do, and operands that gemm_thin
+// can read four elements at a time.
+func isThin(c *kernel.Command) bool {
+	if c.B.Type != kernel.F32 || c.K <= chainLength || min(c.M, c.N) > 2*thinTile || min(c.M, c.N) < 4 {
+		return false
+	}
+	rowOfA, rowOfB := c.K, c.N
+	if c.Flags&kernel.TransA != 0 {
+		rowOfA = c.M
+	}
+	if c.Flags&kernel.TransB != 0 {
+		rowOfB = c.K
+	}
+	p := &c.Params
+	strides := p[kernel.GemmLeadA] | p[kernel.GemmLeadB] | p[kernel.GemmBatchA] | p[kernel.GemmBatchB]
+	return (rowOfA|rowOfB|strides)%4 == 0 && aligned(&c.A) && aligned(&c.B)
 }
 
 func weightsCandidate(c *kernel.Command, eager bool) string {

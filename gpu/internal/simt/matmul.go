@@ -5,8 +5,11 @@ import "idlemesh/gpu/kernel"
 // chainLength is the number of terms after which kernel.Specs starts a new chain.
 const chainLength = 384
 
-// wideTile is the side of the tiles that the fast floating-point GEMMs compute.
+// wideTile is the side of the tiles that most fast GEMMs compute.
 const wideTile = 128
+
+// These constants must match THIN and THIN_CHAINS in kernels/fast_products.cl.
+const thinTile, thinChains = 16, 16
 
 func wideTiles(c *kernel.Command) uint64 {
 	return max(1, uint64(c.L)) * ceilDiv(uint64(c.M), wideTile) * ceilDiv(uint64(c.N), wideTile)
@@ -21,6 +24,8 @@ func (p *Plan) gemm() {
 		p.next.Function, p.next.Groups, p.next.Args.Q = 0, 1, [6]uint32{uint32(stride), uint32(stride >> 32)}
 		p.push(depth{})
 		p.threads("gemm_end", m*n*l)
+	case p.fast == gemmThin:
+		p.run(p.fast, l*ceilDiv(m, thinTile)*ceilDiv(n, thinTile))
 	case p.fast != "":
 		p.run(p.fast, wideTiles(c), chainLength)
 	case m > 8 && (m*n*l > 4096 || c.K < 4096):
@@ -33,6 +38,19 @@ func (p *Plan) gemm() {
 		}
 		columns := p.GroupSize / groupColumns((c.K-1)/chainLength+1, p.GroupSize/least)
 		p.run("gemm_few", l*m*ceilDiv(n, uint64(columns)), columns)
+	}
+}
+
+// gemmIntegers plans a GemmI8 or a GemmAffine, whose plain kernel has the given name.
+func (p *Plan) gemmIntegers(plain string) {
+	m, n := uint64(p.c.M), uint64(p.c.N)
+	switch {
+	case p.fast != "":
+		p.run(p.fast, wideTiles(&p.c))
+	case p.c.Op == kernel.GemmAffine:
+		p.run(plain, p.tiles(m, n))
+	default:
+		p.run(plain, m*ceilDiv(n, 8))
 	}
 }
 

@@ -123,10 +123,10 @@ func (p *Plan) Add(c *kernel.Command, at [4]uint64) {
 		p.gemm()
 	case kernel.GemmQ8, kernel.GemmQ4:
 		p.run(name, m*ceilDiv(n, uint64(p.GroupSize/8)))
-	case kernel.GemmAffine:
-		p.run(name, p.tiles(m, n))
-	case kernel.GemmI8:
-		p.run(name, m*ceilDiv(n, 8))
+	case kernel.GemmAffine, kernel.GemmI8:
+		p.gemmIntegers(name)
+	case kernel.GemmRotated:
+		p.gemmRotated()
 	case kernel.GemmGGUF, kernel.GemmGrouped:
 		p.gemmWeights()
 	case kernel.GemmGGUFBack:

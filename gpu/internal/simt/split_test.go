@@ -30,12 +30,15 @@ func smallest(op kernel.Op) (all []kernel.Command) {
 	variants := []kernel.Command{{}}
 	switch op {
 	case kernel.Gemm, kernel.GemmFast, kernel.GemmF16:
-		variants = []kernel.Command{{}, {Flags: kernel.TransB}, {M: 9}}
+		variants = []kernel.Command{{}, {Flags: kernel.TransB}, {M: 9}, {M: 4, K: 512}}
 	case kernel.GemmGGUF:
 		variants = []kernel.Command{{B: typed(kernel.Q80)}, {B: typed(kernel.Q80), Flags: kernel.Chain},
 			{B: typed(kernel.F16), Flags: kernel.Lanes}, {B: typed(kernel.F16), Flags: kernel.Chain}}
 	case kernel.GemmGGUFBack, kernel.GemmGrouped:
 		variants[0].B = typed(kernel.Q80)
+	case kernel.GemmRotated:
+		variants = []kernel.Command{{}, {Flags: kernel.TransA}, {B: typed(kernel.Q80)},
+			{B: typed(kernel.Q80), Flags: kernel.TransB}}
 	case kernel.GemmExperts:
 		variants = []kernel.Command{{B: typed(kernel.Q80)}, {B: typed(kernel.F16), Flags: kernel.TransB}}
 	case kernel.Conv2D, kernel.Conv2DBackData, kernel.Conv2DBackFilter, kernel.Im2col, kernel.Col2im:

@@ -27,6 +27,8 @@ func trials() (all []trial) {
 		attentionTrial(attentionTiled, kernel.Attention, 80, 1, 0),
 		attentionTrial(flash64, kernel.AttentionF16, 64, 256, 0x1p-7),
 		attentionTrial(flash128, kernel.AttentionF16, 128, 256, 0x1p-7))
+	all = append(all, trainingTrials()...)
+	all = append(all, integerTrials()...)
 	// Graphs save the time to launch kernels, so many small ones are timed.
 	norm := kernel.Command{Op: kernel.RMSNorm, M: 1, N: 100}
 	graphs := trial{name: Graphs}
@@ -50,6 +52,29 @@ func weightTrials(t kernel.DType) []trial {
 	}
 	return []trial{
 		one(&gemv, kernel.Chain, 2, 1), one(&mmaBatch, kernel.Chain, 19, 16), one(&mmaPrefill, kernel.Chain, 67, 256),
+	}
+}
+
+func trainingTrials() []trial {
+	thin := trial{name: gemmThin, timed: kernel.Command{Op: kernel.Gemm, Flags: kernel.TransB, M: 2048, N: 16, K: 4096}}
+	for flags := range uint16(4) {
+		thin.check = append(thin.check, kernel.Command{Op: kernel.Gemm, Flags: flags, M: 20, N: 12, K: 404})
+	}
+	return []trial{thin, {name: attentionBackTiled,
+		check: []kernel.Command{selftest.Attention(kernel.AttentionBack, 19, 6, 2, 80, 83)},
+		timed: selftest.Attention(kernel.AttentionBack, 512, 8, 2, 128, 512)}}
+}
+
+func integerTrials() []trial {
+	one := func(name string, c kernel.Command) trial {
+		check, timed := c, c
+		check.M, check.N, check.K = 67, 48, 164
+		timed.M, timed.N, timed.K = 1536, 1536, 1536
+		return trial{name: name, check: []kernel.Command{check}, timed: timed}
+	}
+	return []trial{
+		one(mmaRotated, kernel.Command{Op: kernel.GemmRotated, Flags: kernel.TransB | kernel.AddTo, C: selftest.Present}),
+		one(mmaI8, kernel.Command{Op: kernel.GemmI8}), one(mmaAffine, kernel.Command{Op: kernel.GemmAffine}),
 	}
 }
 

@@ -23,3 +23,4 @@
 #include "attention_back.cl"
 #include "weights_back.cl"
 #include "experts.cl"
+#include "rotated.cl"

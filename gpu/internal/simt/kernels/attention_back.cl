@@ -19,6 +19,19 @@ INLINE void query_gradient(cursor *u, global float *dst, size_t n, global const 
   suspend(u, v);
 }
 
+// score_gradients turns a token's scores p into softmax weights, and the gradients d of those weights into the gradients
+// of the unscaled scores. It needs STAGE words in s.
+INLINE void score_gradients(cursor *u, global float *p, global float *d, size_t rows, float scale, local float *s) {
+  float m, all = softmax_sum(u, p, rows, &m, s);
+  barrier(CLK_GLOBAL_MEM_FENCE);
+  EACH(u, r, rows) p[r] = weight(p[r], m) / all;
+  barrier(CLK_GLOBAL_MEM_FENCE);
+  float along = lane_products(u, p, d, rows, s);
+  barrier(CLK_GLOBAL_MEM_FENCE);
+  EACH(u, r, rows) d[r] = scale * (p[r] * (d[r] - along));
+  barrier(CLK_GLOBAL_MEM_FENCE);
+}
+
 // attention_back computes the query gradient of one pair per work-group. For attention_back_cache, it leaves in scratch
 // the softmax weight and the score gradient of each row.
 KERNEL(attention_back) {
@@ -28,17 +41,10 @@ KERNEL(attention_back) {
   size_t rows = seen(&x, token), at = (token * x.n + head) * x.k;
   global const float *keys = a + area(&x) * x.k + head / (x.n / x.l) * x.k, *values = keys + x.p[1] * width;
   global float *p = scratch + group_id(&x) * 2 * x.q[5], *d = p + x.q[5];
-  float scale = scale_of(&x), m;
+  float scale = scale_of(&x);
   scores(&u, p, rows, a + at, (cache){keys, width, 0, 0, 0}, &x, scale);
   scores(&u, d, rows, b + at, (cache){values, width, 0, 0, 0}, &x, 1);
-  float all = softmax_sum(&u, p, rows, &m, s);
-  barrier(CLK_GLOBAL_MEM_FENCE);
-  EACH(&u, r, rows) p[r] = weight(p[r], m) / all;
-  barrier(CLK_GLOBAL_MEM_FENCE);
-  float along = lane_products(&u, p, d, rows, s);
-  barrier(CLK_GLOBAL_MEM_FENCE);
-  EACH(&u, r, rows) d[r] = scale * (p[r] * (d[r] - along));
-  barrier(CLK_GLOBAL_MEM_FENCE);
+  score_gradients(&u, p, d, rows, scale, s);
   query_gradient(&u, dst + at, x.k, d, rows, keys, width);
 }
 

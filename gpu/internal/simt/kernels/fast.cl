@@ -5,3 +5,5 @@
 #include "fast_weights.cl"
 #include "fast_products.cl"
 #include "fast_attention.cl"
+#include "fast_attention_back.cl"
+#include "fast_integers.cl"

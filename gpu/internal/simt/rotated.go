@@ -1,0 +1,66 @@
+package simt
+
+import "idlemesh/gpu/kernel"
+
+// rotatedBlockBytes is the size of a quantized block and its scale. See panel in kernels/rotated.cl.
+const rotatedBlockBytes = kernel.RotatedBlock + 4
+
+// gemmRotated quantizes lines of both operands into scratch memory, and multiplies them. A gets at most half of the
+// budget and B the rest. If either does not fit, the product is divided along M or N, which keeps its bits.
+func (p *Plan) gemmRotated() {
+	c := &p.c
+	m, n := uint64(c.M), uint64(c.N)
+	lineBytes := ceilDiv(uint64(c.K), kernel.RotatedBlock) * rotatedBlockBytes
+	height := linesWithin(scratchBudget/2, m, lineBytes)
+	panelB := ceilDiv(height*lineBytes, 16)
+	width := linesWithin(scratchBudget-16*panelB, n, lineBytes)
+	p.needScratch(16*panelB + width*lineBytes)
+
+	name, side := "gemm_rotated", p.tileSide()
+	if p.fast != "" {
+		name, side = p.fast, wideTile
+	}
+	for row := uint64(0); row < m; row += height {
+		rows := min(height, m-row)
+		if rows < m || !sameRotatedRows(c, &p.last) {
+			p.rotate(kernel.F32, c.Flags&kernel.TransA == 0, row, rows, 0)
+		}
+		for column := uint64(0); column < n; column += width {
+			columns := min(width, n-column)
+			if row == 0 || columns < n {
+				p.rotate(c.B.Type, c.Flags&kernel.TransB != 0, column, columns, panelB)
+			}
+			p.run(name, ceilDiv(rows, side)*ceilDiv(columns, side),
+				uint32(row), uint32(rows), uint32(column), uint32(columns), uint32(panelB))
+		}
+	}
+}
+
+// linesWithin returns how many of n lines fit in a budget. A part of them has whole tiles, and so whole pieces of a
+// quantized row. Half of scratchBudget has room for a tile of the longest lines.
+func linesWithin(budget, n, lineBytes uint64) uint64 {
+	if n*lineBytes <= budget {
+		return n
+	}
+	return budget / lineBytes / wideTile * wideTile
+}
+
+// sameRotatedRows reports whether the command before c has quantized the same op(A).
+func sameRotatedRows(c, last *kernel.Command) bool {
+	return last.Op == c.Op && last.A == c.A && last.M == c.M && last.K == c.K &&
+		last.Flags&kernel.TransA == c.Flags&kernel.TransA && last.Params[kernel.GemmLeadA] == c.Params[kernel.GemmLeadA]
+}
+
+// rotate quantizes some lines into the panel that starts 16·at bytes into scratch memory. See block_of in rotated.cl.
+func (p *Plan) rotate(t kernel.DType, byRows bool, first, lines, at uint64) {
+	name, size := "rotate_floats", uint64(p.GroupSize)
+	if t.Format().Group > 0 {
+		name = "rotate_weights"
+	}
+	together := size
+	if byRows {
+		together = 4
+	}
+	threads := ceilDiv(lines, together) * together * ceilDiv(uint64(p.c.K), kernel.RotatedBlock)
+	p.threads(name, threads, uint32(first), uint32(lines), uint32(at), uint32(t.Format().Bytes))
+}
