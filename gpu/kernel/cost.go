@@ -44,6 +44,10 @@ func (r Reference) For(c *Command) Reference {
 		if c.B.Type.Format().Group > 0 && (c.Op == GemmGrouped || !c.InLanes()) {
 			r.FLOPS = mul(r.FLOPS, Int8Speedup)
 		}
+	case GemmRotated, GemmAffine, GemmI8: // The last two had no tensor cores when version 6 was released.
+		if r.Kernels >= 7 {
+			r.FLOPS = mul(r.FLOPS, Int8Speedup)
+		}
 	case GemmF16:
 		if c.A.Type == F32 && c.B.Type == F32 {
 			r.FLOPS = mul(r.FLOPS, HalfSpeedup)

@@ -6,10 +6,11 @@ import (
 	"idlemesh/gpu/kernel"
 )
 
-// The reference GPU of a new mesh, under the two versions of the kernel table.
+// The reference GPU of a new mesh, under three versions of the kernel table.
 var (
 	version5 = kernel.Reference{FLOPS: 20e12, Bandwidth: 500e9}
 	version6 = kernel.Reference{FLOPS: 20e12, Bandwidth: 500e9, Kernels: 6}
+	version7 = kernel.Reference{FLOPS: 20e12, Bandwidth: 500e9, Kernels: 7}
 )
 
 // A rated is a command with the FLOP/s that docs/reference/gpu-kernels.md estimates for its kernel on an RTX 4090.
@@ -48,6 +49,17 @@ func training(op kernel.Op, flops float64) []rated {
 	})
 }
 
+// rotated returns an int8 matmul. Its rate includes the time to read both operands, which are quantized first.
+func rotated(m, n, k uint32, t kernel.DType) rated {
+	const tensorCores = 660e12
+	flop, read := 2*float64(m)*float64(n)*float64(k), 4*m*k+4*n*k
+	if t != kernel.F32 {
+		read = 4*m*k + uint32(t.Format().Size(int(n*k)))
+	}
+	c := kernel.Command{Op: kernel.GemmRotated, M: m, N: n, K: k, B: kernel.Operand{Type: t}}
+	return rated{c, flop / (flop/tensorCores + float64(read)/rtx4090Bandwidth)}
+}
+
 // busyHour returns the hours of work that an RTX 4090 is metered for an hour of the commands.
 func busyHour(t *testing.T, ref kernel.Reference, cmds []rated) float64 {
 	t.Helper()
@@ -65,7 +77,7 @@ func busyHour(t *testing.T, ref kernel.Reference, cmds []rated) float64 {
 }
 
 func TestBusyHourCostsTheSameWithinAFactorOfTwo(t *testing.T) {
-	decoding := busyHour(t, version6, inference(1))
+	decoding := busyHour(t, version7, inference(1))
 	least, most := decoding, decoding
 	for name, cmds := range map[string][]rated{
 		"decoding": inference(1), "decoding 16 rows": inference(16), "prefill": inference(512),
@@ -74,8 +86,15 @@ func TestBusyHourCostsTheSameWithinAFactorOfTwo(t *testing.T) {
 			back := kernel.Command{Op: kernel.GemmGGUFBack, M: 512, N: k, K: n, B: kernel.Operand{Type: kernel.Q4K}}
 			return []rated{{quantized(512, n, k), rtx4090Int8}, {back, rtx4090FP32}}
 		}),
+		"training in int8": layer(512, func(n, k uint32) []rated {
+			return []rated{rotated(512, n, k, kernel.F32), rotated(512, k, n, kernel.F32), rotated(n, k, 512, kernel.F32)}
+		}),
+		"LoRA in int8": layer(512, func(n, k uint32) []rated {
+			return []rated{{quantized(512, n, k), rtx4090Int8}, rotated(512, k, n, kernel.Q4K)}
+		}),
+		"the largest int8 matmul": {rotated(2048, 4096, 4096, kernel.Q80)},
 	} {
-		hours := busyHour(t, version6, cmds)
+		hours := busyHour(t, version7, cmds)
 		least, most = min(least, hours), max(most, hours)
 		t.Logf("%s: %.2f hours of work, and %.2f in version 5", name, hours, busyHour(t, version5, cmds))
 	}
@@ -103,6 +122,15 @@ func TestOnlyTensorCoreKernelsOfVersion6GetTheirRate(t *testing.T) {
 	} {
 		if got := version6.For(&tc.cmd).FLOPS; got != tc.speedup*version6.FLOPS || version5.For(&tc.cmd) != version5 {
 			t.Errorf("%s: %d FLOP/s in version 6, and %+v in version 5", name, got, version5.For(&tc.cmd))
+		}
+	}
+}
+
+func TestIntegerMatmulsGetTheRateOfTensorCoresFromVersion7(t *testing.T) {
+	for _, op := range []kernel.Op{kernel.GemmRotated, kernel.GemmAffine, kernel.GemmI8} {
+		c := kernel.Command{Op: op}
+		if got := version7.For(&c).FLOPS; got != 8*version7.FLOPS || version6.For(&c) != version6 {
+			t.Errorf("%s: %d FLOP/s in version 7, and %+v in version 6", kernel.Find(op).Name, got, version6.For(&c))
 		}
 	}
 }
