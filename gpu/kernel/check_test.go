@@ -184,7 +184,7 @@ func TestOpNumbersAreStable(t *testing.T) {
 		"57 attention_packed,58 attention_sinks," +
 		"64 argmax,65 topk,66 sample,67 " +
 		"reduce,68 pool2d,80 fill,81 copy,82 transpose,83 cast,84 random,85 im2col,86 col2im,96 sgd,97 adamw,98 clip_norm," +
-		"112 group_by,113 gemm_grouped,114 gemm_experts,128 causal_conv,129 delta_rule"
+		"112 group_by,113 gemm_grouped,114 gemm_experts,128 causal_conv,129 delta_rule,144 gemm_rotated"
 	if s := strings.Join(got, ","); s != want {
 		t.Errorf("numbers are %s,\nwant %s", s, want)
 	}
