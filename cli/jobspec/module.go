@@ -13,6 +13,7 @@ import (
 	"idlemesh/cli/fetch"
 	"idlemesh/cli/internal/bundled"
 	"idlemesh/cli/term"
+	"idlemesh/gpu/kernel"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/client"
 	"idlemesh/mesh/humanize"
@@ -150,6 +151,10 @@ func readModule(ctx context.Context, t term.Terminal, path string) (string, []by
 // FitModel checks a language model before it is uploaded. It fails if the model is unsupported or too large for every
 // node. A tenant can skip the memory check, and wait for a larger node, by setting --min-vram high enough.
 func FitModel(ctx context.Context, cl *client.Client, r *client.Request) error {
+	err := preflight.CheckKernels(r, func() (kernel.Version, error) { return cl.KernelVersion(ctx, r.Module) })
+	if err != nil {
+		return fmt.Errorf("submit: %w", err)
+	}
 	need, err := preflight.Prepare(r)
 	if err != nil {
 		return term.Usage("use complete files in the formats that docs/reference/models.md lists",

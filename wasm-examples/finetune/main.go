@@ -74,6 +74,9 @@ func start() (*session, error) {
 		os.Exit(2)
 	}
 	o.Kernels = guest.KernelVersion()
+	if err := o.CheckKernels(); err != nil {
+		return nil, err
+	}
 	guest.Progress(0, 0, "loading the model")
 	var files []*os.File
 	defer func() {

@@ -15,6 +15,8 @@ func divide(c kernel.Command, maxFLOP uint64) []kernel.Command {
 	switch {
 	case c.Op == kernel.Gemm && c.L > 1:
 		return halveBatch(c)
+	case c.Op == kernel.GemmRotated:
+		return halveRotated(c)
 	case c.Op == kernel.Gemm || c.Op == kernel.GemmGGUF || c.Op == kernel.GemmGGUFBack:
 		return matmulParts(c, maxFLOP)
 	}
@@ -71,13 +73,68 @@ func matmulPart(c kernel.Command, firstRow, rows, firstTerm, terms uint64) kerne
 	return part
 }
 
-// addToDst makes a Gemm or a GemmGGUFBack add to its Dst.
+// addToDst makes a Gemm, a GemmRotated or a GemmGGUFBack add to its Dst.
 func addToDst(c *kernel.Command) {
-	if c.Op == kernel.Gemm {
+	switch c.Op {
+	case kernel.Gemm:
 		c.Params[kernel.GemmBeta] = bits(1)
-	} else {
+	case kernel.GemmRotated:
+		c.Flags |= kernel.AddTo
+	default:
 		c.Flags |= kernel.Accumulate
 	}
+}
+
+// halveRotated halves the longest side of a GemmRotated, which changes no bit. Each part quantizes its share of both
+// operands, and that costs least for a cube.
+func halveRotated(c kernel.Command) []kernel.Command {
+	const unit = 512 // So many elements of any type are whole blocks and whole words.
+	longest := max(c.M, c.N, c.K)
+	if c.K > kernel.MaxRotatedDepth {
+		longest = c.K
+	}
+	if longest <= unit {
+		return nil
+	}
+	half := (longest/2 + unit - 1) / unit * unit
+
+	// The parts need explicit leading dimensions. Each operand then has a step along either of its axes.
+	lead := func(param int, rows, columns uint32, isTransposed bool) (rowStep, columnStep uint64) {
+		if isTransposed {
+			c.Params[param] = max(c.Params[param], rows)
+			return 1, uint64(c.Params[param])
+		}
+		c.Params[param] = max(c.Params[param], columns)
+		return uint64(c.Params[param]), 1
+	}
+	aRow, aTerm := lead(kernel.GemmLeadA, c.M, c.K, c.Flags&kernel.TransA != 0)
+	bTerm, bColumn := lead(kernel.GemmLeadB, c.K, c.N, c.Flags&kernel.TransB != 0)
+	dstRow, dstColumn := lead(kernel.GemmLeadDst, c.M, c.N, false)
+	skipHalf := func(o *kernel.Operand, step uint64) {
+		if o.Buffer != 0 {
+			o.Offset += step * uint64(Tensor{Operand: *o, Cols: int(half)}.rowBytes())
+		}
+	}
+
+	first, second := c, c
+	switch longest {
+	case c.K:
+		first.K, second.K = half, c.K-half
+		first.C = kernel.Operand{}
+		addToDst(&second)
+		skipHalf(&second.A, aTerm)
+		skipHalf(&second.B, bTerm)
+	case c.N:
+		first.N, second.N = half, c.N-half
+		skipHalf(&second.B, bColumn)
+		skipHalf(&second.C, 1)
+		skipHalf(&second.Dst, dstColumn)
+	default:
+		first.M, second.M = half, c.M-half
+		skipHalf(&second.A, aRow)
+		skipHalf(&second.Dst, dstRow)
+	}
+	return []kernel.Command{first, second}
 }
 
 // halveBatch divides the matrices of a batched Gemm between two commands.

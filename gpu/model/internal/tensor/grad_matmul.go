@@ -21,7 +21,7 @@ func (t *Tape) Project(x Tensor, projections []Projection, o ProjectOptions) {
 		t.valueOf(p.Dst.Operand).needsGradient = t.needsGradient(x) || trainable
 		needed = needed || trainable
 	}
-	t.ops.Project(x, own, o)
+	t.projectForward(x, own, o)
 	t.finish()
 	if needed {
 		t.rules = append(t.rules, func() { t.projectBackward(x, own) })
@@ -35,36 +35,85 @@ func (t *Tape) Project(x Tensor, projections []Projection, o ProjectOptions) {
 	}
 }
 
-// projectBackward adds the gradients that the projections give x in their order, each followed by its adapters.
+// adaptersFirst reports whether the adapters write a result and the weights' product adds to it. That product reads
+// the result while it computes, whereas an adapter's would wait for memory. Float32 keeps the other order, because that
+// determines its bits.
+func (t *Tape) adaptersFirst() bool { return t.Precision != kernel.Float32Precision }
+
+// projectForward records projections whose results are new values.
+func (t *Tape) projectForward(x Tensor, projections []Projection, o ProjectOptions) {
+	o.Precision = t.Precision
+	if t.adaptersFirst() {
+		projections = slices.Clone(projections)
+		for i := range projections {
+			p := &projections[i]
+			for _, a := range p.Adapters {
+				t.ops.adapt(p.Dst, x, a, p.Accumulate)
+				p.Accumulate = true
+			}
+			p.Adapters = nil
+		}
+	}
+	t.ops.Project(x, projections, o)
+}
+
+// projectBackward adds the gradients that the projections and their adapters give x, in the order of the projections.
 func (t *Tape) projectBackward(x Tensor, projections []Projection) {
 	var gradX Tensor
+	// nextTerm reports whether a product must add to gradX, which the first one creates.
+	nextTerm := func() (add bool) {
+		if add = gradX.Exists(); !add {
+			gradX = t.like(x)
+		}
+		return add
+	}
+	throughWeights := func(grad, w Tensor) {
+		if t.needsGradient(x) {
+			add := nextTerm()
+			t.inputGradient(gradX, grad, w, add)
+		}
+		if t.isParameter(w) {
+			t.addWeightGradient(w, grad, x)
+		}
+	}
 	for _, p := range projections {
 		grad := t.gradient(p.Dst)
 		if !grad.Exists() {
 			continue
 		}
-		if t.needsGradient(x) {
-			first := !gradX.Exists()
-			if first {
-				gradX = t.like(x)
-			}
-			t.inputGradient(gradX, grad, p.Weight, !first)
-		}
-		if t.isParameter(p.Weight) {
-			t.addProduct(whole(t.gradient(p.Weight)), whole(grad).transposed(), whole(x), 1)
+		if !t.adaptersFirst() {
+			throughWeights(grad, p.Weight)
 		}
 		for _, a := range p.Adapters {
 			t.addProduct(whole(t.gradient(a.B)), whole(grad).transposed(), whole(a.LowRank), a.Scale)
 			gradLowRank := t.product(whole(grad), whole(a.B), a.Scale)
 			t.addProduct(whole(t.gradient(a.A)), gradLowRank.transposed(), whole(x), 1)
-			if gradX.Exists() {
-				t.addProduct(whole(gradX), gradLowRank, whole(a.A), 1)
+			if !t.needsGradient(x) {
+				continue
 			}
+			if nextTerm() {
+				t.addProduct(whole(gradX), gradLowRank, whole(a.A), 1)
+			} else {
+				t.setProduct(whole(gradX), gradLowRank, whole(a.A), 1)
+			}
+		}
+		if t.adaptersFirst() {
+			throughWeights(grad, p.Weight)
 		}
 	}
 	if gradX.Exists() {
 		t.accumulate(x, gradX)
 	}
+}
+
+// addWeightGradient adds gradᵀ·x to the gradient of the parameter w.
+func (t *Tape) addWeightGradient(w, grad, x Tensor) {
+	t.setProduct(whole(t.gradient(w)), whole(grad).transposed(), whole(x), 1)
+	c := t.ops.last()
+	if takesInt8(c, t.Precision) {
+		c.Op = kernel.GemmRotated
+	}
+	addToDst(c)
 }
 
 // inputGradient computes dst = grad·w, or adds that to dst, for weights of any type.
@@ -73,13 +122,15 @@ func (t *Tape) inputGradient(dst, grad, w Tensor, add bool) {
 		Op: kernel.GemmGGUFBack, M: uint32(dst.Rows), N: uint32(dst.Cols), K: uint32(w.Rows),
 		Dst: dst.Operand, A: grad.Operand, B: w.Operand,
 	}
-	if w.Type == kernel.F32 {
+	if takesInt8(&c, t.Precision) {
+		c.Op = kernel.GemmRotated
+	} else if w.Type == kernel.F32 {
 		c.Op = kernel.Gemm
 	}
 	if add {
 		addToDst(&c)
 	}
-	if t.Kernels.Has(c.Op) {
+	if c.Op != kernel.GemmGGUFBack || t.Kernels.Has(c.Op) {
 		t.ops.Commands = append(t.ops.Commands, c)
 	} else {
 		t.matmulDequantized(c)

@@ -75,7 +75,8 @@ type gradientCase struct {
 	record    func(f fixture, x []Tensor) Tensor
 	reference func(x []dense) dense
 	// isLoss means that the operation starts the backward pass itself, for the sum of its results.
-	isLoss bool
+	isLoss    bool
+	precision kernel.Precision
 }
 
 // shaped returns random inputs, given the rows and columns of each.
@@ -337,6 +338,7 @@ func (c gradientCase) run(t *testing.T, weights dense, recompute bool) (result, 
 	values, grads, out := alloc.Vector(all), alloc.New(1, len(all)), alloc.New(weights.rows, weights.cols)
 	f := fixture{Tape: NewTape(TapeConfig{
 		Device: alloc.Device, Kernels: kernel.LatestVersion, MaxLength: 8, Parameters: values.Buffer, Gradients: grads.Buffer,
+		Precision: c.precision,
 	})}
 	var copies []Tensor
 	for _, m := range c.inputs {
@@ -405,6 +407,31 @@ func TestEachRuleMatchesFiniteDifferences(t *testing.T) {
 				gradients = gradients[len(m.v):]
 			}
 		})
+	}
+}
+
+// Rounding normal numbers to 8 bits changes a product by about 1 % of its norm.
+func TestInt8ProjectionAndBothGradientsAreCloseToFloat32(t *testing.T) {
+	const rows, in, out = 128, 160, 130
+	c := gradientCase{inputs: shaped(rows, in, out, in), record: func(f fixture, x []Tensor) Tensor {
+		p := []Projection{{Dst: Tensor{Rows: rows, Cols: out}, Weight: f.parameters[1], Bias: f.frozen(random(7, 1, out))}}
+		f.Project(x[0], p, ProjectOptions{})
+		return p[0].Dst
+	}}
+	want, wantGradients := c.run(t, random(50, rows, out), false)
+	c.precision = kernel.Int8Precision
+	got, gradients := c.run(t, random(50, rows, out), false)
+	for name, pair := range map[string][2][]float32{
+		"result": {got, want}, "input's gradient": {gradients[:rows*in], wantGradients[:rows*in]},
+		"weights' gradient": {gradients[rows*in:], wantGradients[rows*in:]},
+	} {
+		var difference, norm float64
+		for i, v := range pair[1] {
+			difference, norm = math.Hypot(difference, float64(pair[0][i]-v)), math.Hypot(norm, float64(v))
+		}
+		if d := difference / norm; !(d > 0.001 && d < 0.02) {
+			t.Errorf("the %s differs by %.2g of its norm", name, d)
+		}
 	}
 }
 

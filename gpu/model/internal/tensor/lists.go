@@ -48,7 +48,7 @@ type splitter struct {
 func (s *splitter) add(rest []kernel.Command) {
 	c := &rest[0]
 	cost := s.checker.Cost(c)
-	if exceedsLimits(cost) {
+	if exceedsLimits(cost) || c.Op == kernel.GemmRotated && c.K > kernel.MaxRotatedDepth {
 		// The device reports the error of a command that cannot be divided.
 		if parts := divide(*c, kernel.MaxFLOP); len(parts) > 1 {
 			for i := range parts {

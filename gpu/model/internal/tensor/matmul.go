@@ -12,6 +12,13 @@ type MatMulOptions struct {
 	Scale float64
 	// Order is the summation order for 16-bit weights: kernel.Lanes or kernel.Chain.
 	Order uint16
+	// Precision applies to a large product without a Scale, unless the weights are quantized already.
+	Precision kernel.Precision
+}
+
+// takesInt8 reports whether a matmul command should become a GemmRotated.
+func takesInt8(c *kernel.Command, p kernel.Precision) bool {
+	return p == kernel.Int8Precision && kernel.IsLargeProduct(int(c.M), int(c.N), int(c.K))
 }
 
 // MatMul computes dst = x·wᵀ with the kernel for the element type of w. Q8 weights require x in Q8 too.
@@ -19,7 +26,14 @@ func (r *Recorder) MatMul(dst, x, w Tensor, o MatMulOptions) {
 	c := r.record(kernel.Gemm, dst, x, w)
 	c.K, c.C = uint32(w.Cols), o.Bias.Operand
 	beta := kernel.QuantizedGemmBeta
+	isQuantized := w.Type == kernel.Q8 || w.Type.Format().Group > 0
 	switch {
+	case takesInt8(c, o.Precision) && !isQuantized && o.Scale == 0:
+		c.Op, c.Flags = kernel.GemmRotated, kernel.TransB
+		if o.Accumulate {
+			addToDst(c)
+		}
+		return
 	case w.Type == kernel.F32:
 		c.Flags = kernel.TransB
 		c.Params[kernel.GemmAlpha] = bits(o.Scale)
@@ -27,7 +41,7 @@ func (r *Recorder) MatMul(dst, x, w Tensor, o MatMulOptions) {
 	case w.Type == kernel.Q8:
 		c.Op = kernel.GemmQ8
 	// For quantized weights, accumulating in a single sum (kernel.Chain) is fastest at any batch size.
-	case w.Type.Format().Group > 0:
+	case isQuantized:
 		c.Op, c.Flags = kernel.GemmGGUF, kernel.Chain
 	default:
 		c.Op, c.Flags = kernel.GemmGGUF, o.Order
@@ -56,7 +70,8 @@ type LoRA struct {
 
 // ProjectOptions apply to all projections of one input.
 type ProjectOptions struct {
-	Order uint16 // see MatMulOptions
+	Order     uint16           // see MatMulOptions
+	Precision kernel.Precision // of the weights' products; those of the adapters stay in float32
 	// Quantized is needed only for Q8 weights, and gets the input in that type.
 	Quantized kernel.Buffer
 }
@@ -70,16 +85,22 @@ func (r *Recorder) Project(x Tensor, projections []Projection, o ProjectOptions)
 	}
 	for i := range projections {
 		p := &projections[i]
-		r.MatMul(p.Dst, input, p.Weight, MatMulOptions{Bias: p.Bias, Accumulate: p.Accumulate, Order: o.Order})
+		r.MatMul(p.Dst, input, p.Weight, MatMulOptions{
+			Bias: p.Bias, Accumulate: p.Accumulate, Order: o.Order, Precision: o.Precision,
+		})
 	}
 	for i := range projections {
-		p := &projections[i]
-		for _, a := range p.Adapters {
-			rows := a.LowRank.Rows
-			r.MatMul(a.LowRank, x.Slice(a.FirstRow, rows), a.A, MatMulOptions{})
-			r.MatMul(p.Dst.Slice(a.FirstRow, rows), a.LowRank, a.B, MatMulOptions{Scale: a.Scale, Accumulate: true})
+		for _, a := range projections[i].Adapters {
+			r.adapt(projections[i].Dst, x, a, true)
 		}
 	}
+}
+
+// adapt writes an adapter's share of a projection of x to its rows of dst, or adds it to them.
+func (r *Recorder) adapt(dst, x Tensor, a LoRA, add bool) {
+	rows := a.LowRank.Rows
+	r.MatMul(a.LowRank, x.Slice(a.FirstRow, rows), a.A, MatMulOptions{})
+	r.MatMul(dst.Slice(a.FirstRow, rows), a.LowRank, a.B, MatMulOptions{Scale: a.Scale, Accumulate: add})
 }
 
 // GroupedMatMul computes dst[i] = x[i]·w[which[i]]ᵀ, where w holds the rows of several matrices. Matrices that are not

@@ -8,6 +8,8 @@ type TapeConfig struct {
 	Device kernel.Device
 	// Kernels is the version of the kernel table that the device accepts. It affects the speed, but not the results.
 	Kernels kernel.Version
+	// Precision is the arithmetic of the projections and their gradients. The caller must check that the device has it.
+	Precision kernel.Precision
 	// MaxLength is the most tokens that a sequence can have.
 	MaxLength int
 	// Parameters holds all trainable tensors, and Gradients has their gradients at the same offsets. Every other tensor

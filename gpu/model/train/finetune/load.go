@@ -43,7 +43,7 @@ func Load(dev llm.InputDevice, open llm.Opener, o Options) (r *Run, err error) {
 	if err != nil {
 		return nil, err
 	}
-	base := transformer.Base{Device: dev, Path: InputDir + "model", File: file, Kernels: o.Kernels}
+	base := transformer.Base{Device: dev, Path: InputDir + "model", File: file, Kernels: o.Kernels, Precision: o.Precision}
 	if r.preferences {
 		r.net, err = transformer.AdaptToPreferences(base, o.Length, o.Batch, o.LoRA, cmp.Or(o.Beta, defaultBeta))
 	} else {

@@ -20,6 +20,7 @@ const defaultBeta = 0.1
 // Options are the command-line arguments of the finetune module.
 type Options struct {
 	Math                 kernel.Math
+	Precision            kernel.Precision
 	Steps, Batch, Length int
 	Rate                 float64
 	Holdout              float64 // fraction of the examples for validation
@@ -43,6 +44,7 @@ func ParseOptions(set *flag.FlagSet, args []string) (o Options, err error) {
 	set.Float64Var(&o.LoRA.Alpha, "alpha", 16, "LoRA alpha; the adapter is scaled by alpha/rank")
 	set.Uint64Var(&o.LoRA.Seed, "seed", 1, "random seed")
 	set.Var(&o.Math, "math", kernel.MathUsage)
+	set.Var(&o.Precision, "precision", kernel.PrecisionUsage)
 	switch err = set.Parse(args); {
 	case err != nil:
 	case set.NArg() > 0:
@@ -58,6 +60,9 @@ func ParseOptions(set *flag.FlagSet, args []string) (o Options, err error) {
 	}
 	return o, err
 }
+
+// CheckKernels returns an error if the options need a newer version of the kernel table than Kernels.
+func (o Options) CheckKernels() error { return transformer.CheckPrecision(o.Precision, o.Kernels) }
 
 // Remedy names the flags that would lower the device memory of a run.
 func (o Options) Remedy() string {

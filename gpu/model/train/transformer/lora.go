@@ -1,6 +1,7 @@
 package transformer
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 
@@ -30,6 +31,16 @@ type Base struct {
 	File   *gguf.File
 	// Kernels is the version of the kernel table that the device accepts. It affects the speed, but not the results.
 	Kernels kernel.Version
+	// Precision is the arithmetic of the model's large linear layers, including its head.
+	Precision kernel.Precision
+}
+
+// CheckPrecision returns an error if a version of the kernel table cannot train in the given precision.
+func CheckPrecision(p kernel.Precision, v kernel.Version) error {
+	if p == kernel.Int8Precision && !v.Has(kernel.GemmRotated) {
+		return errors.New("fine-tuning in int8 needs feature level 7; use float32, or ask the mesh's operator to upgrade it")
+	}
+	return nil
 }
 
 // Adapt returns a network that trains a LoRA adapter for a frozen base model, whose weights stay in their stored types
@@ -55,6 +66,7 @@ func (b Base) adapt(n *Network) (_ *Network, err error) {
 		return nil, err
 	}
 	n.Config, n.dev, n.kernels = llm.Config(n.spec.Config), b.Device, b.Kernels
+	n.precision = b.Precision
 	if n.lora.Rank <= 0 || n.lora.Rank > min(n.Dim, n.Hidden) {
 		return nil, fmt.Errorf("invalid LoRA rank %d for a model of width %d", n.lora.Rank, n.Dim)
 	}
@@ -79,7 +91,7 @@ func (n *Network) checkKernels() error {
 	if n.spec.Experts > 0 && !n.kernels.Has(kernel.GemmExperts) {
 		return errors.New("fine-tuning a mixture of experts needs feature level 7; ask the mesh's operator to upgrade it")
 	}
-	return n.spec.CheckKernels(n.kernels)
+	return cmp.Or(CheckPrecision(n.precision, n.kernels), n.spec.CheckKernels(n.kernels))
 }
 
 // loader returns a loader that maps each part of the model up to the end of its last tensor.

@@ -28,6 +28,7 @@ type Network struct {
 	spec          *arch.Spec
 	dev           kernel.Device
 	kernels       kernel.Version
+	precision     kernel.Precision
 	length, batch int
 	weights       arch.Weights
 	params        *weights.Set
@@ -113,7 +114,7 @@ func tensorsOf(c llm.Config) []weights.Tensor {
 func (n *Network) allocate(keptBytes uint64) error {
 	first := n.params.Find(n.params.Tensors[0].Name)
 	n.tape = tensor.NewTape(tensor.TapeConfig{
-		Device: n.dev, Kernels: n.kernels, MaxLength: n.length,
+		Device: n.dev, Kernels: n.kernels, Precision: n.precision, MaxLength: n.length,
 		Parameters: first.Value.Buffer, Gradients: first.Slope.Buffer,
 	})
 	n.arena.Device = n.dev
