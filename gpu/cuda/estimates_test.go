@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 
+	"idlemesh/gpu/internal/roofline"
 	"idlemesh/gpu/internal/simt"
 	"idlemesh/gpu/kernel"
 )
@@ -17,10 +18,8 @@ var update = flag.Bool("update", false, "rewrite the estimates in the reference"
 
 // These figures are NVIDIA's for the RTX 4090.
 const (
-	smCycles        = 128 * 2.52e9 // SMs times the boost clock
-	memoryBandwidth = 1008e9
-	int8Products    = 330e12 // multiply-adds per second on the tensor cores
-	halfProducts    = 82.6e12
+	int8Products = 330e12 // multiply-adds per second on the tensor cores
+	halfProducts = 82.6e12
 )
 
 // An estimate describes one row of the table.
@@ -83,6 +82,8 @@ func estimates() (all []estimate) {
 		estimate{"attention, 8 queries", "attention_tiled", 8, 4, "FFMA", 0, nil},
 		estimate{"attention, 8 queries", "attention_tiled_values", 8, 4, "FFMA", 0, nil},
 		estimate{"attention, 2048 queries", "attention_flash__128", 2048, 4, "HMMA", 0, nil},
+		estimate{"attention, 2048 queries", "attention_wide_scores", 2048, 4, "FFMA", 8, nil},
+		estimate{"attention, 2048 queries", "attention_wide", 2048, 4, "FFMA", -1, nil},
 		estimate{"attention's gradient, 2048 queries", "attention_back_scores", 2048, 4, "FFMA", 8, nil},
 		estimate{"attention's gradient, 2048 queries", "attention_back_tiled", 2048, 4, "FFMA", -1, nil})
 }
@@ -100,12 +101,12 @@ func cycles(counts map[string]float64) (all, least float64) {
 			memory += n
 		}
 	}
-	tensor := 1024 * smCycles * (counts["IMMA"]/int8Products + counts["HMMA"]/halfProducts)
+	tensor := 1024 * roofline.SMCycles * (counts["IMMA"]/int8Products + counts["HMMA"]/halfProducts)
 	return all, max(all/4, logic/2, memory, tensor)
 }
 
-// row returns the table's row for e, and whether memory is the lower limit.
-func (e estimate) row(m machineCode) (string, bool) {
+// row returns the table's row for e, its line in the rates of package roofline, and whether memory is the lower limit.
+func (e estimate) row(m machineCode) (row, rate string, memoryBound bool) {
 	counts := m.count(e.opcode, e.trips)
 	products := counts[e.opcode] * map[string]float64{"FFMA": 1, "IDP": 4, "IMMA": 32, "HMMA": 32}[e.opcode]
 	weights := products / e.rows // per thread and pass
@@ -113,14 +114,15 @@ func (e estimate) row(m machineCode) (string, bool) {
 		weights = kernel.RotatedBlock
 	}
 	instructions, least := cycles(counts)
-	compute, memory := 32*weights*smCycles/least, memoryBandwidth/e.bytes
+	compute, memory := 32*weights*roofline.SMCycles/least, roofline.Bandwidth/e.bytes
 	bound := map[bool]string{true: "memory", false: "instructions"}[memory < compute]
 	tflops := fmt.Sprintf("%.1f", 2*e.rows*min(compute, memory)/1e12)
 	if e.opcode == "" {
 		tflops = "–"
 	}
-	return fmt.Sprintf("| %s | `%s` | %d | %d %% | %.1f | %.2f | %.0f | %.0f | %s | %s |\n", e.work, e.kernel,
-		m.registers, m.occupancy(), instructions/weights, e.bytes, compute/1e9, memory/1e9, bound, tflops), memory < compute
+	row = fmt.Sprintf("| %s | `%s` | %d | %d %% | %.1f | %.2f | %.0f | %.0f | %s | %s |\n", e.work, e.kernel,
+		m.registers, m.occupancy(), instructions/weights, e.bytes, compute/1e9, memory/1e9, bound, tflops)
+	return row, fmt.Sprintf("%s %.3e\n", e.kernel, e.rows*compute), memory < compute
 }
 
 // specialize compiles one plain kernel as go generate does, after replacing parts of the source.
@@ -149,7 +151,7 @@ func readFile(t *testing.T, path string) string {
 	return string(text)
 }
 
-// TestEstimates derives the table in the reference from the kernels' machine code.
+// TestEstimates derives the table in the reference, and the rates of package roofline, from the kernels' machine code.
 func TestEstimates(t *testing.T) {
 	if os.Getenv("IDLEMESH_PTXAS") == "" || os.Getenv("IDLEMESH_NVDISASM") == "" {
 		t.Skip("set IDLEMESH_PTXAS and IDLEMESH_NVDISASM to the paths of ptxas and nvdisasm to run this test")
@@ -160,24 +162,30 @@ func TestEstimates(t *testing.T) {
 	}
 	table := "| Work | Kernel | Registers | Occupancy | Instructions per weight | Bytes per weight " +
 		"| Instruction limit | Memory limit | Bound by | TFLOP/s |\n|---|---|--:|--:|--:|--:|--:|--:|---|--:|\n"
+	var rates string
 	for _, e := range estimates() {
 		ptx := kernels[e.kernel]
 		if e.fixed != nil {
 			ptx = specialize(t, e.kernel, e.fixed)
 		}
-		row, memoryBound := e.row(disassemble(t, ptx))
+		row, rate, memoryBound := e.row(disassemble(t, ptx))
 		table += row
+		rates += rate
 		if e.rows == 1 && !memoryBound {
 			t.Errorf("decoding or quantizing is not bound by memory: %s", row)
 		}
 	}
 	const path = "../../docs/reference/gpu-kernels.md"
-	old := readFile(t, path)
-	want := regexp.MustCompile(`(?m)^\| Work \|.*\n(\|.*\n)*`).ReplaceAllLiteralString(old, table)
-	if *update {
-		err = os.WriteFile(path, []byte(want), 0o644)
+	page := regexp.MustCompile(`(?m)^\| Work \| Kernel \|.*\n(\|.*\n)*`).ReplaceAllLiteralString(readFile(t, path), table)
+	if !strings.Contains(page, table) {
+		t.Errorf("%s has no table of estimates", path)
 	}
-	if err != nil || !*update && old != want || !strings.Contains(want, table) {
-		t.Errorf("%s is out of date (%v); run this test with -update:\n%s", path, err, table)
+	for path, want := range map[string]string{path: page, "../internal/roofline/rates.txt": rates} {
+		if *update {
+			err = os.WriteFile(path, []byte(want), 0o644)
+		}
+		if err != nil || readFile(t, path) != want {
+			t.Errorf("%s is out of date (%v); run this test with -update:\n%s", path, err, table)
+		}
 	}
 }

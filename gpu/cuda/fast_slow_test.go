@@ -148,6 +148,7 @@ func TestCommandsBeyondTheScratchMemoryKeepTheirBits(t *testing.T) {
 	b, reference := openGPU(t, healthyGPU), cpu.New(0)
 	defer reference.Close()
 	b.UseFastKernels(false)
+	b.Force("attention_wide")
 	b.Force("attention_back_tiled")
 	bothOperands := selftest.Rotated(kernel.Q80, kernel.AddTo, 238, 384, kernel.MaxRotatedDepth-5)
 	bothOperands.C = selftest.Present
@@ -155,6 +156,8 @@ func TestCommandsBeyondTheScratchMemoryKeepTheirBits(t *testing.T) {
 		bothOperands, selftest.Rotated(kernel.F32, kernel.TransA|kernel.TransB, 238, 3, kernel.MaxRotatedDepth),
 		selftest.Attention(kernel.AttentionBack, 300, 2, 1, 16, 30_000), // The tokens of a head are divided.
 		selftest.Attention(kernel.AttentionBack, 1700, 6, 2, 16, 1701),  // Some parts have heads of both KV heads.
+		selftest.Attention(kernel.Attention, 2100, 4, 2, 16, 2101),
+		selftest.Attention(kernel.Attention, 4096, 2, 1, 16, 4096),
 	} {
 		c := selftest.NewCase(selftest.Describe(c), selftest.Ordinary, c)
 		want, _ := c.Run(reference)

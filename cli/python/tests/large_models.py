@@ -1,10 +1,14 @@
 """Trains the shapes of large models on a null GPU of 24 GB, with default flags: python large_models.py CASE...
 
-The weights are zeros, apart from one element that keeps the mesh from storing them as one. For the case llama_8b,
-the default quota needs 85 GB of free disk space. With 50 GB, set GATEWAY_FLAGS=--quota=20GiB.
+A case that ends in :int8, such as bert_base:int8, trains in that precision. Each prints the estimated upper limit of
+its speed on an RTX 4090, which needs Go.
+
+The language models' weights are zeros, apart from one element that keeps the mesh from storing them as one. For the
+case llama_8b, the default quota needs 85 GB of free disk space. With 50 GB, set GATEWAY_FLAGS=--quota=20GiB.
 """
 
 import os
+import subprocess
 import sys
 import tempfile
 import time
@@ -18,9 +22,10 @@ import torch
 import transformers as T
 from cases import own_loss
 from processes import Mesh
-from test_null_gpu import build_null_gpu, typical_step
+from test_null_gpu import GPU, build_null_gpu, typical_step
 
 TOKENS, STEPS = 2048, 6
+BERT_BATCH = (32, 128)  # sequences and their tokens
 
 
 def empty_model(config, dtype):
@@ -58,35 +63,59 @@ def qwen3():
     return empty_model(T.Qwen3Config(**sizes, **heads, tie_word_embeddings=True), torch.float32)
 
 
-def train(model, **options):
-    ids = torch.randint(1000, (1, TOKENS))
-    batches = [{"input_ids": ids, "attention_mask": torch.ones_like(ids), "labels": ids}] * STEPS
+def bert_base():
+    return T.BertForSequenceClassification(T.BertConfig())
+
+
+def batch_for(case):
+    if case is bert_base:
+        ids = torch.randint(1000, BERT_BATCH)
+        labels = ids[:, 0] % 2
+    else:
+        ids = labels = torch.randint(1000, (1, TOKENS))
+    return {"input_ids": ids, "attention_mask": torch.ones_like(ids), "labels": labels}
+
+
+def train(case, **options):
+    model, batches = case(), [batch_for(case)] * STEPS
     optimizer = torch.optim.AdamW([p for p in model.parameters() if p.requires_grad])
     # The driver's results are wrong, so they must not be checked.
     return idlemesh.train(model, own_loss, optimizer, batches, clip_grad_norm=1, compare=False, audit="none", **options)
 
 
-def measure(case, directory):
-    environment, log = build_null_gpu(directory)
+def print_estimate(launches, tokens):
+    with launches.open("rb") as log:
+        command = ["go", "run", "./cuda/testdata/roofline", f"-tokens={tokens}"]
+        subprocess.run(command, cwd=GPU, stdin=log, check=True)
+
+
+def measure(name, directory):
+    function, _, precision = name.partition(":")
+    case, options = globals()[function], {"precision": precision} if precision else {}
+    launches = directory / "launches"
+    launches.touch()
+    environment, log = build_null_gpu(directory, f'-DLAUNCH_LOG="{launches}"')
     os.environ.update(environment, IDLEMESH_HOME=str(directory / "tenant"))
     with closing(Mesh(directory)) as mesh:
         # A provider on the gateway's node shares its store.
         mesh.create("--provider", "--device=cuda:0", *os.environ.get("GATEWAY_FLAGS", "").split())
         mesh.await_providers(1)
         began = time.monotonic()
-        run = train(case())
+        run = train(case, **options)
         idlemesh.Job(run.id).wait()
         step, quote = typical_step(log), run.quote
         print(
-            f"{case.__name__}: {quote.device_memory / 1e9:.2f} GB on the device, {quote.upload_bytes / 1e9:.2f} GB "
+            f"{name}: {quote.device_memory / 1e9:.2f} GB on the device, {quote.upload_bytes / 1e9:.2f} GB "
             f"uploaded, {step['Stalls']} stalls a step, {time.monotonic() - began:.0f} s",
             flush=True,
         )
+        print_estimate(launches, batch_for(case)["input_ids"].numel())
         if case is smollm2:
-            print(f"another adapter uploads {train(case(), dry_run=True).quote.upload_bytes / 1e6:.1f} MB", flush=True)
+            quote = train(case, dry_run=True, **options).quote
+            print(f"another adapter uploads {quote.upload_bytes / 1e6:.1f} MB", flush=True)
 
 
 if __name__ == "__main__":
     for name in sys.argv[1:]:
         with tempfile.TemporaryDirectory() as temporary:
-            measure(globals()[name], Path(temporary))
+            measure(name, Path(temporary))

@@ -22,12 +22,12 @@ def small_llama():
     return model, optimizer, batch | {"position_ids": torch.arange(2048)[None]}
 
 
-def build_null_gpu(directory):
+def build_null_gpu(directory, *more_flags):
     """Returns the environment that selects the driver, and the file in which it describes each step."""
     log, sensors = directory / "units", directory / "sensors"
     sensors.write_text("1 0 40 30000 0 -1 0 0 0\n")
     for library, source in {"libcuda": "cuda/testdata/nullgpu.c", "libnvidia-ml": "nvml/testdata/fake.c"}.items():
-        flags = ["-shared", "-fPIC", "-O1", "-w", f'-DLOG="{log}"']
+        flags = ["-shared", "-fPIC", "-O1", "-w", f'-DLOG="{log}"', *more_flags]
         subprocess.run(["gcc", *flags, "-o", directory / f"{library}.so.1", GPU / source], check=True)
     log.touch()
     return {"LD_LIBRARY_PATH": str(directory), "FAKE_NVML": str(sensors)}, log

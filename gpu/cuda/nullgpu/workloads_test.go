@@ -161,7 +161,8 @@ func finetune(batch, length, steps int) workload {
 
 // finetune is the workload of that name for a task of the finetune module.
 func (n *node) finetune(t testing.TB, k *task, batch, length, steps int) []unit {
-	k.spec.Args = strings.Fields(fmt.Sprintf("-steps %d -batch %d -length %d -holdout 0", steps, batch, length))
+	sizes := fmt.Sprintf("-steps %d -batch %d -length %d -holdout 0", steps, batch, length)
+	k.spec.Args = append(k.spec.Args, strings.Fields(sizes)...)
 	example := fmt.Sprintf(`{"prompt": "a", "completion": %q}`+"\n", strings.Repeat("b", length-3))
 	k.spec.Inputs["data"] = k.add(blobOf([]byte(strings.Repeat(example, 16))))
 	units, err := n.run(t.Context(), k)

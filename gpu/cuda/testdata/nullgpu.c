@@ -5,7 +5,8 @@
 // kernel is queued behind the position that it waits for, because a real GPU would then be idle.
 //
 // A unit of work ends at the first stall that returns data after a token was sampled or the optimizer ran. The driver
-// then appends the unit's counts to the file LOG, as one line of JSON.
+// then appends the unit's counts to the file LOG, as one line of JSON. If LAUNCH_LOG is defined, it appends the unit's
+// launches to that file, for package roofline.
 #include <fcntl.h>
 #include <stdint.h>
 #include <stdio.h>
@@ -61,6 +62,30 @@ static uint64_t cpu_ns(void) {
   return t.tv_sec * 1000000000ull + t.tv_nsec;
 }
 
+// A record describes a launch, or one member of its batch. It mirrors the type of that name in package roofline.
+typedef struct {
+  char kernel[32];
+  uint64_t groups;
+  address operands[4];
+  uint64_t member;
+  call x;
+} record;
+
+// log_record collects the records of a unit, and writes them when one without a kernel ends it.
+static void log_record(const record *r) {
+#ifdef LAUNCH_LOG
+  static record *records;
+  static size_t count, capacity;
+  static int fd;
+  if (count == capacity) records = realloc(records, (capacity = 2 * capacity + 1024) * sizeof *r);
+  records[count++] = *r;
+  if (r->kernel[0]) return;
+  if (!fd) fd = open(LAUNCH_LOG, O_WRONLY | O_CREAT | O_APPEND, 0600);
+  if (write(fd, records, count * sizeof *r) != count * sizeof *r) abort();
+  count = 0;
+#endif
+}
+
 static void end_unit(void) {
   static int fd;
   static uint64_t began;
@@ -71,6 +96,7 @@ static void end_unit(void) {
   COUNTERS(PRINT)
   p += sprintf(p, "}\n");
   if (write(fd, line, p - line) < 0) abort();
+  log_record(&(record){0});
   unit = (struct counts){0}, result_on_its_way = 0, began = cpu_ns();
 }
 
@@ -166,14 +192,20 @@ result cuMemcpyDtoHAsync_v2(void *to, address from, size_t n, void *stream) {
   return enqueued++, ADD(Downloads, 1), ADD(DownloadBytes, n), OK;
 }
 
-// A function's handle tells which of these kinds of kernel it is. The SLOW ones always have a fast replacement.
-enum { OTHER, SLOW, GEMM, ARGMAX, SAMPLE, TOPK, ADAMW, HALF, KINDS };
+// These are the kinds of kernels. The SLOW ones always have a fast replacement.
+enum { OTHER, SLOW, GEMM, ARGMAX, SAMPLE, TOPK, ADAMW, HALF };
+
+// A function's handle points to this.
+typedef struct {
+  int kind;
+  char name[32];
+} function;
 
 result cuModuleLoadDataEx(void **module, const void *ptx, unsigned n, int *options, void **values) {
   return *module = &unit, OK;
 }
 
-result cuModuleGetFunction(uint64_t *f, void *module, const char *name) {
+result cuModuleGetFunction(function **f, void *module, const char *name) {
   static const struct {
     const char *name;
     int kind;
@@ -181,28 +213,42 @@ result cuModuleGetFunction(uint64_t *f, void *module, const char *name) {
                {"argmax", ARGMAX},        {"sample", SAMPLE},        {"topk", TOPK},      {"adamw", ADAMW},
                {"gemm_gguf_tiled", SLOW}, {"gemm_mma_f16", HALF},    {"attention_flash__64", HALF},
                {"attention_back", GEMM}};
-  static uint64_t functions;
-  *f = ++functions * KINDS;
+  *f = calloc(1, sizeof **f);
+  strncpy((*f)->name, name, sizeof(*f)->name);
   for (size_t i = 0; i < sizeof kinds / sizeof *kinds; i++)
-    if (!strcmp(name, kinds[i].name)) *f += kinds[i].kind;
+    if (!strcmp(name, kinds[i].name)) (*f)->kind = kinds[i].kind;
   return OK;
 }
 
 // A launch holds the parts of a simt.Launch that this driver uses.
 typedef struct {
-  int kind;
+  const function *f;
+  unsigned groups;
   uint32_t *dst, *c;
-  address scratch;
+  address a, b, scratch;
   call x;
 } launch;
 
-static launch decode(uint64_t function, void **args) {
-  return (launch){function % KINDS, *(uint32_t **)args[0], *(uint32_t **)args[3], *(address *)args[4], *(call *)args[5]};
+static launch decode(const function *f, unsigned groups, void **args) {
+  return (launch){f, groups, *(uint32_t **)args[0], *(uint32_t **)args[3], *(address *)args[1], *(address *)args[2],
+                  *(address *)args[4], *(call *)args[5]};
+}
+
+static void log_launch(const launch *l) {
+#ifdef LAUNCH_LOG
+  record r = {"", l->groups, {(address)l->dst, l->a, l->b, (address)l->c}};
+  memcpy(r.kernel, l->f->name, sizeof r.kernel);
+  for (; r.member < (l->x.op == BATCH ? l->x.m : 1); r.member++) {
+    r.x = l->x.op == BATCH ? members_of(l->scratch, &l->x)[r.member].x : l->x;
+    r.x.first_wave = l->x.first_wave, r.x.slice = l->x.slice;
+    log_record(&r);
+  }
+#endif
 }
 
 // loses_trial recognizes the plain side of the tuner's small trials by the odd sizes in simt/trials.go.
 static int loses_trial(const launch *l) {
-  if (l->kind != SLOW && l->kind != GEMM) return 0;
+  if (l->f->kind != SLOW && l->f->kind != GEMM) return 0;
   const call *x = l->x.op == BATCH ? &members_of(l->scratch, &l->x)->x : &l->x;
   return x->n == 37 || x->k == 401 || x->n == 6;
 }
@@ -218,9 +264,10 @@ static void write_tokens(uint32_t *dst, uint32_t rows, uint32_t vocabulary, unsi
 static void execute(const launch *l) {
   static unsigned seed = 1;
   unit.Kernels++;
-  clock_us += loses_trial(l) ? 2000 : l->kind == HALF ? KERNEL_US / 2 : cache_is_cold ? COLD_US : KERNEL_US;
+  log_launch(l);
+  clock_us += loses_trial(l) ? 2000 : l->f->kind == HALF ? KERNEL_US / 2 : cache_is_cold ? COLD_US : KERNEL_US;
   if (l->x.first_wave || l->x.slice) return; // The first part of a split launch has done the work of all.
-  switch (l->kind) {
+  switch (l->f->kind) {
   case SLOW: unit.SlowKernels++; break;
   case HALF: unit.HalfKernels++; break;
   case ADAMW: unit.Optimizer++; break;
@@ -239,16 +286,16 @@ static void execute(const launch *l) {
   }
 }
 
-result cuLaunchKernel(uint64_t f, unsigned gx, unsigned gy, unsigned gz, unsigned bx, unsigned by, unsigned bz,
+result cuLaunchKernel(function *f, unsigned gx, unsigned gy, unsigned gz, unsigned bx, unsigned by, unsigned bz,
                       unsigned shared, void *stream, void **args, void **extra) {
   if (!gx || gx > 0x7fffffff) return INVALID;
-  launch l = decode(f, args);
+  launch l = decode(f, gx, args);
   execute(&l);
   return clock_us += 3, last_kernel = ++enqueued, ADD(Launches, 1), OK;
 }
 
 typedef struct {
-  uint64_t function;
+  function *function;
   unsigned grid[3], block[3], shared;
   void **args, **extra;
 } node_params;
@@ -266,12 +313,12 @@ result cuGraphExecDestroy(graph *g) { return OK; }
 
 result cuGraphAddKernelNode(size_t *handle, graph *g, const size_t *after, size_t count, const node_params *p) {
   if (!(g->count & (g->count - 1))) g->nodes = realloc(g->nodes, (2 * g->count + 1) * sizeof(launch));
-  g->nodes[g->count] = decode(p->function, p->args);
+  g->nodes[g->count] = decode(p->function, p->grid[0], p->args);
   return ADD(NodesBuilt, 1), *handle = ++g->count, OK;
 }
 
 result cuGraphExecKernelNodeSetParams(graph *g, size_t handle, const node_params *p) {
-  return ADD(NodeUpdates, 1), g->nodes[handle - 1] = decode(p->function, p->args), OK;
+  return ADD(NodeUpdates, 1), g->nodes[handle - 1] = decode(p->function, p->grid[0], p->args), OK;
 }
 
 result cuGraphLaunch(graph *g, void *stream) {

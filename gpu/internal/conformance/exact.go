@@ -13,11 +13,11 @@ import (
 // relaxed kernels. The sizes cross the edges of every tile.
 func Exact() (all []Case) {
 	for _, c := range slices.Concat(selftest.ExactCommands(), tiledCommands(kernel.Gemm, kernel.Attention),
-		packedCommands(), backwardCommands()) {
+		packedCommands(), backwardCommands(), []kernel.Command{selftest.Attention(kernel.Attention, 66, 1, 1, 16, 70)}) {
 		all = append(all, withAllValues(c)...)
 	}
 	for _, c := range slices.Concat(weightCommands(), largeBackwardCommands(), expertCommands(), rotatedCommands(),
-		integerCommands(), thinCommands()) {
+		integerCommands(), thinCommands(), wideCommands()) {
 		all = append(all, Compared(selftest.Describe(c), selftest.Ordinary, 0, c))
 	}
 	for _, c := range tiledCommands(kernel.GemmF16, kernel.AttentionF16) {
@@ -79,6 +79,14 @@ func thinCommands() (all []kernel.Command) {
 		batched, {Op: kernel.Gemm, M: 35, N: 8, K: 772},
 		{Op: kernel.Gemm, Flags: kernel.TransA, M: 36, N: 20, K: 391},
 		{Op: kernel.Gemm, Flags: kernel.TransB, M: 5, N: 7, K: 6532},
+	}
+}
+
+// wideCommands returns attention for many tokens. The first has a second chain that only some of them see.
+func wideCommands() []kernel.Command {
+	return []kernel.Command{
+		selftest.Attention(kernel.Attention, 67, 4, 2, 16, 410),
+		{Op: kernel.Attention, M: 64, N: 1, K: 80, L: 1, Params: [10]uint32{kernel.AttentionRows: 35}},
 	}
 }
 

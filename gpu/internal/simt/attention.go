@@ -42,6 +42,8 @@ func (p *Plan) attention() {
 		}
 	case attentionTiled:
 		p.attentionTiled()
+	case attentionWide:
+		p.attentionWide()
 	default:
 		p.run(p.fast, ceilDiv(heads/uint64(c.L), flashQueries)*uint64(c.L))
 	}

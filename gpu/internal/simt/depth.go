@@ -176,10 +176,12 @@ func (p *Plan) attentionDepth(name string) (depth, bool) {
 	case "attention_back_cache":
 		pairs := min(uint64(q[2]), m*n/uint64(c.L))
 		return unsliced(pairs + pairs/m), true
-	case "attention_back_scores":
+	case "attention_wide_scores", "attention_back_scores":
 		return unsliced(k / 2), true
-	case "attention_back_softmax":
+	case "attention_wide_softmax", "attention_back_softmax":
 		return unsliced(4*p.rowSteps(visibleRows(c)) + visibleRows(c)/16), true
+	case attentionWide:
+		return unsliced(visibleRows(c) / 2), true
 	case attentionBackTiled:
 		heads := min(maxTiledPairs, n/uint64(c.L))
 		terms := max(visibleRows(c), min(maxTiledPairs, heads*m))

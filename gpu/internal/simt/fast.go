@@ -20,6 +20,7 @@ const (
 	mmaAffine          = "mma_affine"
 	attentionBackTiled = "attention_back_tiled"
 	attentionTiled     = "attention_tiled"
+	attentionWide      = "attention_wide"
 	flash64            = "attention_flash__64"
 	flash128           = "attention_flash__128"
 )
@@ -186,6 +187,9 @@ func attentionCandidates(c *kernel.Command, eager bool) (names [3]string) {
 			names[0] = flash128
 		}
 	}
-	names[1] = attentionTiled
+	if isWide(c, eager) {
+		names[1] = attentionWide
+	}
+	names[2] = attentionTiled
 	return names
 }

@@ -62,7 +62,7 @@ func smallest(op kernel.Op) (all []kernel.Command) {
 		variants = []kernel.Command{{}, {Params: [10]uint32{4: half, 5: half}}}
 	case kernel.Attention, kernel.AttentionBack, kernel.AttentionF16:
 		variants = []kernel.Command{{Params: [10]uint32{1: 1}}, {K: 64, Params: [10]uint32{1: 1}},
-			{Flags: kernel.Causal, K: 64, Params: [10]uint32{1: 1}}}
+			{Flags: kernel.Causal, K: 64, Params: [10]uint32{1: 1}}, {M: 64, K: 16, Params: [10]uint32{1: 1}}}
 	case kernel.AttentionPaged:
 		variants[0].Params = [10]uint32{1: 1, 5: 1}
 	case kernel.AttentionPacked:

@@ -76,29 +76,3 @@ func (p *Plan) attentionBack() {
 		p.threads("attention_back_cache", (last-first+1)*rows*uint64(c.K), q[:]...)
 	}
 }
-
-// maxTiledPairs limits the terms that attention_back_tiled adds to the chains of a KV head, so that it stays short.
-const maxTiledPairs = 1 << 14
-
-// attentionBackTiled processes as many whole heads at a time as fit in scratch memory, or else some tokens of one head.
-// Either way, the chains of the keys and values get their terms in the specified order.
-func (p *Plan) attentionBackTiled() {
-	c := &p.c
-	m, n, rows, side := uint64(c.M), uint64(c.N), visibleRows(c), p.tileSide()
-	pairs := min(batchSize(m*n, 8*rows), maxTiledPairs)
-	mostHeads, mostTokens := max(1, pairs/m), min(pairs, m)
-	p.needScratch(8 * rows * mostHeads * mostTokens)
-	shared, across := n/uint64(c.L), ceilDiv(uint64(c.K), side)
-	for head := uint64(0); head < n; head += mostHeads {
-		heads := min(mostHeads, n-head)
-		kvHeads := (head+heads-1)/shared - head/shared + 1
-		ofCache := 2 * kvHeads * ceilDiv(rows, side) * across
-		for token := uint64(0); token < m; token += mostTokens {
-			tokens := min(mostTokens, m-token)
-			q := [...]uint32{uint32(head), uint32(heads), uint32(token), uint32(tokens), uint32(rows), uint32(ofCache)}
-			p.run("attention_back_scores", 2*heads*p.tiles(tokens, rows), q[:]...)
-			p.run("attention_back_softmax", heads*tokens, q[:]...)
-			p.run(attentionBackTiled, ofCache+heads*ceilDiv(tokens, side)*across, q[:]...)
-		}
-	}
-}

@@ -60,7 +60,10 @@ func trainingTrials() []trial {
 	for flags := range uint16(4) {
 		thin.check = append(thin.check, kernel.Command{Op: kernel.Gemm, Flags: flags, M: 20, N: 12, K: 404})
 	}
-	return []trial{thin, {name: attentionBackTiled,
+	wide := trial{name: attentionWide,
+		check: []kernel.Command{selftest.Attention(kernel.Attention, 65, 2, 1, 16, 83)},
+		timed: selftest.Attention(kernel.Attention, 1024, 8, 2, 128, 1024)}
+	return []trial{thin, wide, {name: attentionBackTiled,
 		check: []kernel.Command{selftest.Attention(kernel.AttentionBack, 19, 6, 2, 80, 83)},
 		timed: selftest.Attention(kernel.AttentionBack, 512, 8, 2, 128, 512)}}
 }

@@ -5,5 +5,6 @@
 #include "fast_weights.cl"
 #include "fast_products.cl"
 #include "fast_attention.cl"
+#include "fast_attention_wide.cl"
 #include "fast_attention_back.cl"
 #include "fast_integers.cl"
