@@ -46,8 +46,8 @@ type record struct {
 	Args   simt.Args
 }
 
-// TypicalStep reads the null GPU's log of launches, and returns the unit of work with the median number of them. That
-// leaves out the first unit, which also loads the model and runs the tuner's trials.
+// TypicalStep reads the null GPU's log of launches, and returns the median of its last three units of work by their
+// length. Earlier units can be a node's self-test, and the first of a task also loads its model.
 func TypicalStep(log io.Reader) ([]Launch, error) {
 	var units [][]Launch
 	var unit []Launch
@@ -75,7 +75,7 @@ func TypicalStep(log io.Reader) ([]Launch, error) {
 	if len(units) < 2 {
 		return nil, errors.New("the log of launches has fewer than two steps; run more of them")
 	}
-	units = units[1:]
+	units = units[max(1, len(units)-3):]
 	slices.SortStableFunc(units, func(a, b []Launch) int { return cmp.Compare(len(a), len(b)) })
 	return units[len(units)/2], nil
 }

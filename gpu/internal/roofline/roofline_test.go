@@ -85,6 +85,15 @@ func TestReportListsTheTenMostExpensiveKernels(t *testing.T) {
 	}
 }
 
+func TestTypicalStepIgnoresOtherWork(t *testing.T) {
+	other := logOf(t, kernel.Command{Op: kernel.Add, M: 1, N: 1})
+	step := logOf(t, selftest.Rotated(kernel.F32, 0, 1, 1, 1))
+	launches, err := TypicalStep(bytes.NewReader(slices.Concat(bytes.Repeat(other, 9), step, step, other)))
+	if err != nil || len(launches) != 3 {
+		t.Errorf("got %+v, %v; want the three launches of the matmul", launches, err)
+	}
+}
+
 func TestTypicalStepRefusesAnIncompleteLog(t *testing.T) {
 	unit := logOf(t, kernel.Command{Op: kernel.Add, M: 1, N: 1})
 	for name, log := range map[string][]byte{"one step": unit, "a cut record": bytes.Repeat(unit, 3)[:3*len(unit)-1]} {
