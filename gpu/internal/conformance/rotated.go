@@ -74,7 +74,8 @@ func (l layout) index(row, column int) int {
 
 // rotatedProduct returns a case with padded rows. The reference multiplies the integers in float64.
 func rotatedProduct(t kernel.DType, flags uint16, m, n, k int) testCase {
-	inA, inB := newLayout(m, k, 3, flags&kernel.TransA != 0), newLayout(k, n, t.Format().Elements, flags&kernel.TransB != 0)
+	inA := newLayout(m, k, 3, flags&kernel.TransA != 0)
+	inB := newLayout(k, n, t.Format().Elements, flags&kernel.TransB != 0)
 	inDst := newLayout(m, n, 1, false)
 	c := selftest.Rotated(t, flags, uint32(m), uint32(n), uint32(k))
 	for i, l := range []layout{inA, inB, inDst} {
@@ -94,7 +95,8 @@ func rotatedProduct(t kernel.DType, flags uint16, m, n, k int) testCase {
 		column := rotated(k, true, func(e int) float64 { return b[inB.index(e, j)] })
 		for i := range m {
 			sum := approx{bias[j], math.Abs(bias[j])}
-			if old := before[inDst.index(i, j)]; flags&kernel.AddTo != 0 {
+			if flags&kernel.AddTo != 0 {
+				old := before[inDst.index(i, j)]
 				sum = approx{sum.v + old, sum.size + math.Abs(old)}
 			}
 			for e, x := range rotated(k, false, func(e int) float64 { return a[inA.index(i, e)] }) {

@@ -96,7 +96,8 @@ func (s Step) Report(tokens int) string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "Estimated upper limit on an RTX 4090: %.0f tokens/s, at %.4f s a step with %d launches of %.0f µs\n",
 		float64(tokens)/s.Seconds(), s.Seconds(), launches, 1e6*LaunchSeconds)
-	fmt.Fprintf(&b, "%-24s %8s %18s %12s %8s %6s\n", "Kernel", "Launches", "Instructions (ms)", "Memory (ms)", "ms", "Share")
+	fmt.Fprintf(&b, "%-24s %8s %18s %12s %8s %6s\n", "Kernel", "Launches",
+		"Instructions (ms)", "Memory (ms)", "ms", "Share")
 	for _, k := range s[:min(shown, len(s))] {
 		fmt.Fprintf(&b, "%-24s %8d %18.1f %12.1f %8.1f %4.0f %%\n", k.Name, k.Launches, 1e3*k.Instructions, 1e3*k.Memory,
 			1e3*k.Seconds, 100*k.Seconds/s.Seconds())

@@ -43,7 +43,8 @@ func TestSplitDividesALongInt8Sum(t *testing.T) {
 	c.Dst.Buffer, c.A.Buffer, c.B.Buffer = 1, 2, 3
 	checker := kernel.Checker{Size: func(kernel.Buffer) uint64 { return math.MaxInt64 }}
 	lists, cost := SplitWithCost([]kernel.Command{c})
-	if _, _, err := checker.List(slices.Concat(lists...), kernel.Reference{}); err != nil || cost.FLOP != 2*128*256*151936 {
+	_, _, err := checker.List(slices.Concat(lists...), kernel.Reference{})
+	if err != nil || cost.FLOP != 2*128*256*151936 {
 		t.Errorf("the parts have %d FLOP: %v", cost.FLOP, err)
 	}
 }
