@@ -150,8 +150,8 @@ func (p *rotatedProduct) plainTile(row, column int) {
 	}
 }
 
-// A microkernel adds its integer sums to the bits of sumBias, which are then those of sumBias plus the sum. That spares
-// it a conversion: one fma with a scale and -sumBias times that scale gives the rounded product of the sum and the scale.
+// A microkernel adds its integer sum to the bits of sumBias, which are then those of sumBias plus the sum. That spares
+// it a conversion: one fma with a scale and with -sumBias times that scale gives the rounded product of sum and scale.
 const sumBias float32 = 0x1.8p23
 
 // offsetOf returns a panelBlock's offset for a line with the given scale and sum of integers.

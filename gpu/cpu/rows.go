@@ -92,9 +92,11 @@ func divide(v []float32, by float32) {
 
 func (o *call) softmax(i int) {
 	n := int(o.c.N)
-	dst := frow(o.dst, i, n)
-	copy(dst, frow(o.a, i, n))
-	o.divide(dst, o.exponentials(dst))
+	dst, a := frow(o.dst, i, n), frow(o.a, i, n)
+	if !o.softmaxSIMD(dst, a) {
+		copy(dst, a)
+		o.divide(dst, o.exponentials(dst))
+	}
 }
 
 // exponentials replaces v with exp(v - max(v)) and returns the sum, which is NaN if any element is NaN.
@@ -159,8 +161,10 @@ func swish(dst, a, b []float32) {
 }
 
 func (o *call) fill(lo, hi int) {
-	for i := lo; i < hi; i++ {
-		o.dst[i] = o.c.Params[kernel.FillBits]
+	dst := o.dst[lo:hi]
+	dst[0] = o.c.Params[kernel.FillBits]
+	for done := 1; done < len(dst); {
+		done += copy(dst[done:], dst[:done])
 	}
 }
 

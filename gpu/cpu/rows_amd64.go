@@ -57,6 +57,31 @@ func (o *call) exponentialsAndMaximum(v []float32) (m, sum float32) {
 	return m, fold(&s)
 }
 
+// softmaxSIMD reports false, and does nothing, unless AVX-512 can compute a row in whole vectors.
+func (o *call) softmaxSIMD(dst, a []float32) bool {
+	if !o.simd || !o.avx512 || len(a)%lanes != 0 {
+		return false
+	}
+	m := max8(len(a), &a[0])
+	if m-m != 0 { // m is NaN or infinite.
+		return false
+	}
+	var s [lanes]float32
+	exp16(len(a), &dst[0], &a[0], m, &s[0])
+	div16(len(a), &dst[0], fold(&s))
+	return true
+}
+
+// swigluBackSIMD computes a prefix of both gradients, and returns its length.
+func (o *call) swigluBackSIMD(dGate, dUp, gate, up, dy []float32) int {
+	n := len(gate) &^ 15
+	if !o.simd || !o.avx512 || n == 0 {
+		return 0
+	}
+	swigluBack16(n, &dGate[0], &dUp[0], &gate[0], &up[0], &dy[0])
+	return n
+}
+
 func (o *call) divide(v []float32, by float32) {
 	n := 0
 	if o.simd && len(v) >= 8 {
@@ -78,9 +103,13 @@ func (o *call) scale(dst, a, b []float32, by float32) {
 
 func (o *call) swish(dst, a, b []float32) {
 	n := 0
-	if o.simd && len(a) >= 8 {
-		n = len(a) &^ 7
-		swiglu8(n, &dst[0], &a[0], &b[0])
+	if o.simd && o.avx512 && len(a) >= 16 {
+		n = len(a) &^ 15
+		swiglu16(n, &dst[0], &a[0], &b[0])
+	}
+	if rest := (len(a) - n) &^ 7; o.simd && rest > 0 {
+		swiglu8(rest, &dst[n], &a[n], &b[n])
+		n += rest
 	}
 	swish(dst[n:], a[n:], b[n:])
 }

@@ -223,6 +223,11 @@ func activationDerivative(f kernel.Function, v, p float32) float32 {
 func (o *call) swigluBack(lo, hi int) {
 	const block = 512
 	n := int(o.c.M) * int(o.c.N)
+	results := floats(o.dst)
+	lo += o.swigluBackSIMD(results[lo:], results[n+lo:], floats(o.a)[lo:hi], floats(o.b)[lo:], floats(o.d)[lo:])
+	if lo == hi {
+		return
+	}
 	s := o.getScratch()
 	defer o.scratch.Put(s)
 	s.a, s.b = grow(s.a, block), grow(s.b, block)
@@ -233,7 +238,7 @@ func (o *call) swigluBack(lo, hi int) {
 	for ; lo < hi; lo += block {
 		end := min(hi, lo+block)
 		gate, up, dy := floats(o.a)[lo:end], floats(o.b)[lo:end], floats(o.d)[lo:end]
-		dGate, dUp := floats(o.dst)[lo:end], floats(o.dst)[n+lo:n+end]
+		dGate, dUp := results[lo:end], results[n+lo:n+end]
 
 		sigmoids, derivatives := dUp, s.a[:end-lo]
 		o.apply(kernel.Sigmoid, sigmoids, gate, 0, 0)

@@ -212,6 +212,27 @@ func scaled8(n int, dst *float32, a *float32, b *float32, by float32)
 //go:noescape
 func swiglu8(n int, dst *float32, a *float32, b *float32)
 
+// exp16 sets n elements, a multiple of 16, to exp(a - most), where most is the maximum of a and finite.
+// It stores 16 partial sums of the results.
+//
+//go:noescape
+func exp16(n int, dst *float32, a *float32, most float32, lanes *float32)
+
+// div16 divides n finite elements, a multiple of 16, by a positive number in place.
+//
+//go:noescape
+func div16(n int, v *float32, by float32)
+
+// swiglu16 is swiglu8 for a multiple of 16 elements.
+//
+//go:noescape
+func swiglu16(n int, dst *float32, a *float32, b *float32)
+
+// swigluBack16 sets n elements, a multiple of 16, of both results of swiglu_back.
+//
+//go:noescape
+func swigluBack16(n int, dGate *float32, dUp *float32, gate *float32, up *float32, dy *float32)
+
 // direct1x16 is a directKernel.
 //
 //go:noescape

@@ -51,3 +51,7 @@ func (o *call) affineColumnsSIMD(*affineBlock, []uint32, int, int) bool { return
 func (o *call) updateStateSIMD(_, _, _, _ []float32, _ float32) bool { return false }
 
 func (o *call) expandSIMD(kernel.DType, []float32, []byte) bool { return false }
+
+func (o *call) softmaxSIMD(_, _ []float32) bool { return false }
+
+func (o *call) swigluBackSIMD(_, _, _, _, _ []float32) int { return 0 }

@@ -46,6 +46,7 @@ func main() {
 	quotient()
 	scaled()
 	swiglu(e)
+	wideExponentialKernels(e)
 	directKernels()
 	evens()
 	maxEvens()
