@@ -20,6 +20,7 @@ import (
 	"idlemesh/cli/localnode"
 	"idlemesh/cli/marketcmd"
 	"idlemesh/cli/term"
+	"idlemesh/gpu/kernel"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/client"
 	"idlemesh/mesh/pool"
@@ -72,7 +73,21 @@ func measureWork(ctx context.Context, c *cli.Context, cl *client.Client, o *jobs
 		}
 		return err
 	})
+	gpu := kernel.Reference{FLOPS: p.FLOPS, Bandwidth: p.Bandwidth, Kernels: kernels}
+	work.ByPrecision = byPrecision(work, o.Products, gpu)
 	return &work, err
+}
+
+// byPrecision returns a job's work in both precisions, or nil if they are the same.
+func byPrecision(work marketcmd.Work, products jobspec.Products, gpu kernel.Reference) *marketcmd.Precisions {
+	inFloat32, inInt8 := products.Work(gpu, work.FLOP)
+	switch {
+	case inFloat32 == inInt8:
+		return nil
+	case products.Precision == kernel.Int8Precision:
+		return &marketcmd.Precisions{Float32: work.Total - min(inInt8, work.Kernels) + inFloat32, Int8: work.Total}
+	}
+	return &marketcmd.Precisions{Float32: work.Total, Int8: work.Total - min(inFloat32, work.Kernels) + inInt8}
 }
 
 // A workMeter runs the tasks of one job.

@@ -43,6 +43,34 @@ type Work struct {
 	Estimated bool `json:"estimated,omitempty"`
 	// Exchange is set for data-parallel training.
 	Exchange *Exchange `json:"exchange,omitempty"`
+	// ByPrecision is set for a job that can compute in float32 or in int8.
+	ByPrecision *Precisions `json:"by_precision,omitempty"`
+}
+
+// Precisions holds a job's total work in each precision. The one that the job does not have is an estimate.
+type Precisions struct {
+	Float32 record.Work `json:"float32"`
+	Int8    record.Work `json:"int8"`
+}
+
+// otherPrecisionText formats the work and the cost in the precision that the job does not have, or returns "".
+func (w *Work) otherPrecisionText(low, high record.Amount) string {
+	if w == nil || w.ByPrecision == nil {
+		return ""
+	}
+	name, total := "int8", w.ByPrecision.Int8
+	if total == w.Total {
+		name, total = "float32", w.ByPrecision.Float32
+	}
+	return fmt.Sprintf("about %.3f GPU-ms%s with -precision %s", float64(total)/1e6, costText(total, low, high), name)
+}
+
+// costText returns the cost of some work as the end of a line, or "" if there are no rates.
+func costText(total record.Work, low, high record.Amount) string {
+	if high == 0 {
+		return ""
+	}
+	return " · " + priceRange(account.Charge(low, total), account.Charge(high, total)) + " cr"
 }
 
 // text formats the work and its cost at the given rates. It returns "" for nil.
@@ -54,10 +82,7 @@ func (w *Work) text(low, high record.Amount) string {
 	if w.Estimated {
 		s = "about " + s
 	}
-	if high == 0 {
-		return s
-	}
-	return s + " · " + priceRange(account.Charge(low, w.Total), account.Charge(high, w.Total)) + " cr"
+	return s + costText(w.Total, low, high)
 }
 
 // DryRun prints the nodes that could run a job and their prices. If no node can run it, DryRun returns the same error
@@ -152,6 +177,7 @@ func quoteColumns(a wire.Auction) []term.Column[quoteView] {
 			return priceRange(v.Low, v.High) + " cr per GPU-hour of work"
 		}},
 		{Head: "work", Cell: func(v quoteView) string { return v.Work.text(v.Low, v.High) }},
+		{Head: "or", Cell: func(v quoteView) string { return v.Work.otherPrecisionText(v.Low, v.High) }},
 		{Head: "duration", Cell: quoteView.durationText},
 		{Head: "exchange", Cell: quoteView.exchangeText},
 		{Head: "device memory", Cell: quoteView.memoryText},

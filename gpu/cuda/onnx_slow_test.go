@@ -4,6 +4,7 @@ package cuda_test
 
 import (
 	"bytes"
+	"errors"
 	"io"
 	"math/rand/v2"
 	"os"
@@ -12,6 +13,7 @@ import (
 	"idlemesh/gpu"
 	"idlemesh/gpu/cpu"
 	"idlemesh/gpu/internal/selftest"
+	"idlemesh/gpu/internal/tasktest"
 	"idlemesh/gpu/kernel"
 	"idlemesh/gpu/model/onnx"
 	"idlemesh/gpu/model/onnx/onnxtest"
@@ -82,5 +84,16 @@ func TestONNXOnShippedPTX(t *testing.T) {
 		if !bytes.Contains(log, []byte("ran "+name)) {
 			t.Errorf("%s has not run: %v", name, err)
 		}
+	}
+}
+
+// Slow: it interprets every instruction of two training steps.
+func TestONNXOnShippedPTXInInt8(t *testing.T) {
+	want, errCPU := tasktest.TrainInt8(cpu.New(0), "cpu", 2)
+	b := newInterpreter(t).open(t)
+	b.UseFastKernels(true)
+	got, err := tasktest.TrainInt8(b, "cuda", 2)
+	if err := errors.Join(errCPU, err); err != nil || !bytes.Equal(got, want) {
+		t.Errorf("the losses or the weights differ from the CPU's: %v", err)
 	}
 }

@@ -18,7 +18,6 @@ import (
 	"strconv"
 	"strings"
 
-	"idlemesh/gpu/kernel"
 	"idlemesh/gpu/model/onnx"
 	"idlemesh/gpu/model/onnx/job"
 	"idlemesh/sandbox/guest"
@@ -74,10 +73,10 @@ type task struct {
 
 func start() (*task, error) {
 	ballast = make([]byte, 8<<20)
-	var device guest.Device
-	flag.Var(&device.Math, "math", kernel.MathUsage)
-	listed := flag.String("samples", "", "Run only the samples at these `POSITIONS`, which commas separate")
+	var flags job.Flags
+	flags.Register(flag.CommandLine)
 	flag.Parse()
+	device := guest.Device{Math: flags.Math}
 	checking := guest.Checking()
 	var paths []string
 	err := fs.WalkDir(os.DirFS("/in"), ".", func(path string, d fs.DirEntry, err error) error {
@@ -95,7 +94,8 @@ func start() (*task, error) {
 	if err != nil {
 		return nil, err
 	}
-	target := onnx.Target{Backend: guest.GPUBackend(), Math: device.Math, Kernels: guest.KernelVersion()}
+	target := onnx.Target{Backend: guest.GPUBackend(), Kernels: guest.KernelVersion(),
+		Math: flags.Math, Precision: flags.Precision}
 	if checking != nil { // The commands must be those that the task's device got.
 		target.Backend = checking.Backend
 	}
@@ -112,8 +112,8 @@ func start() (*task, error) {
 	}
 	t := &task{job: j, samples: shardOf(j.Count(), shard, max(shards, 1)), checking: checking, progress: "steps"}
 	t.hasState = j.Model.HasState()
-	if *listed != "" {
-		if t.samples, err = parseSelection(*listed, j.Count()); err != nil {
+	if flags.Samples != "" {
+		if t.samples, err = parseSelection(flags.Samples, j.Count()); err != nil {
 			return nil, err
 		}
 	}

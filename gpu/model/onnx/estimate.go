@@ -13,6 +13,9 @@ type Estimate struct {
 	Cost kernel.Cost
 	// State is the size in bytes of the tensors of Session.State.
 	State uint64
+	// LargeProducts is about the cost in int8 of the matmuls whose arithmetic Target.Precision selects. It is the same
+	// for both precisions.
+	LargeProducts kernel.Cost
 }
 
 // Estimate traces a run without computing or loading large weights. It returns the error that Run would, such as for

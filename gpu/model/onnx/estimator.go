@@ -3,6 +3,7 @@ package onnx
 import (
 	"errors"
 
+	"idlemesh/gpu/kernel"
 	"idlemesh/gpu/model/onnx/internal/machine"
 )
 
@@ -12,11 +13,12 @@ import (
 type Estimator struct {
 	device  countingDevice
 	session *Session
+	traced  map[uint64]kernel.Cost // the large products of the traced runs, by their total FLOP
 }
 
 // NewEstimator returns an Estimator for a session from NewSessionFor.
 func (m *Model) NewEstimator(t Target) (*Estimator, error) {
-	e := &Estimator{}
+	e := &Estimator{traced: map[uint64]kernel.Cost{}}
 	e.device.Fixed = true
 	on := t.newMachine(&e.device)
 	on.Dry = true
@@ -29,12 +31,23 @@ func (m *Model) NewEstimator(t Target) (*Estimator, error) {
 func (e *Estimator) Run(inputs ...Tensor) error {
 	on := e.session.machine
 	on.Guessed = false
+	on.LargeProducts = kernel.Cost{}
+	before := e.device.Cost
 	_, err := e.session.Run(inputs...)
+	e.countLargeProducts(e.device.Cost.FLOP-before.FLOP, on.LargeProducts)
 	e.device.Fixed = e.device.Fixed && err == nil
 	if errors.Is(err, machine.ErrNotFixed) || on.Guessed {
 		return nil
 	}
 	return err
+}
+
+// countLargeProducts adds those of a run. A replay reports none, so it gets those of a trace with the same FLOP.
+func (e *Estimator) countLargeProducts(flop uint64, large kernel.Cost) {
+	if large.FLOP > 0 {
+		e.traced[flop] = large
+	}
+	e.device.LargeProducts = e.device.LargeProducts.Add(e.traced[flop])
 }
 
 // Variables is like Session.Variables.

@@ -50,6 +50,9 @@ func (m *Model) newSession(on *machine.Machine) (*Session, error) {
 	if err := m.checkOperators(); err != nil {
 		return nil, err
 	}
+	if on.Int8 && !on.Kernels.Has(kernel.GemmRotated) {
+		return nil, errors.New("int8 needs feature level 7; use float32, or ask the mesh's operator to upgrade")
+	}
 	s := &Session{model: m, machine: on, scratch: &scratchMarks{marked: map[kernel.Buffer]bool{}}}
 	if err := abort.Catch(func() { s.program = ops.Compile(on, m.source) }); err != nil {
 		on.Close()

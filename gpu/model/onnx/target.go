@@ -3,6 +3,7 @@ package onnx
 import (
 	"idlemesh/gpu/kernel"
 	"idlemesh/gpu/model/onnx/internal/machine"
+	"idlemesh/gpu/model/onnx/internal/ops"
 )
 
 // A Target describes the device for which a session chooses and sizes its commands. The zero value suits a CPU.
@@ -18,18 +19,41 @@ type Target struct {
 	// Kernels is the version of the device's kernel table, such as guest.KernelVersion. From version 6 on, quantized
 	// linear layers compute in int8, so their sums stay exact beyond 2^24. PyTorch's operators always need version 6.
 	Kernels kernel.Version
+	// Precision selects the arithmetic of large linear layers. Int8Precision changes the results, alike on every
+	// device, and needs version 7 of the kernel table.
+	Precision kernel.Precision
 }
 
-// Targets returns one target for each way in which a session can run a model.
+// Targets returns one target for each way in which a session can run a model in float32.
 func Targets() []Target {
 	return []Target{{}, {Backend: "cuda"}, {Backend: "cuda", Math: kernel.HalfMath},
 		{Kernels: kernel.LatestVersion}, {Backend: "cuda", Kernels: kernel.LatestVersion},
 		{Backend: "cuda", Math: kernel.HalfMath, Kernels: kernel.LatestVersion}}
 }
 
+// Targets returns one target for each way in which a session can run this model with the given settings.
+func (m *Model) Targets(math kernel.Math, precision kernel.Precision) []Target {
+	all := []Target{
+		{Kernels: kernel.LatestVersion, Precision: precision},
+		{Kernels: kernel.LatestVersion, Precision: precision, Backend: "cuda"},
+	}
+	if math == kernel.HalfMath {
+		all = append(all, Target{Kernels: kernel.LatestVersion, Precision: precision, Backend: "cuda", Math: math})
+	}
+	if precision == kernel.Int8Precision || ops.IsFromPyTorch(m.source.Graph) { // These need a recent table anyway.
+		return all
+	}
+	for _, t := range all {
+		t.Kernels = 0
+		all = append(all, t)
+	}
+	return all
+}
+
 func (t Target) newMachine(d Device) *machine.Machine {
 	m := machine.New(d)
 	m.Kernels = t.Kernels
+	m.Int8 = t.Precision == kernel.Int8Precision
 	m.GPU = t.Backend == "cuda" || t.Backend == "opencl"
 	m.TensorCores = t.Backend == "cuda" && t.Math == kernel.HalfMath
 	return m

@@ -151,7 +151,7 @@ func (m *Machine) onHost(v *Value) *Value {
 		abort.On(ErrNotFixed)
 	case s.host != nil:
 	case s.weight != nil:
-		s.host = s.weight.Load(s.weight.File)
+		s.host = s.weight.load()
 	case v.Len() == 0:
 		return m.Static(array.New(v.Type, v.Shape...))
 	case m.Dry && !m.FixedShapes:

@@ -37,7 +37,7 @@ func (m *Machine) operand(v *Value) kernel.Operand {
 	}
 	s := v.store
 	switch {
-	case s.half:
+	case s.isNarrow():
 		return m.widened(v)
 	case s.block.buffer != 0:
 	case s.weight != nil && (s.host == nil || s.heavy):
@@ -143,8 +143,25 @@ func (m *Machine) element(v *Value, index, strides []int) kernel.Operand {
 // CopyInto writes the elements of src to a matrix with dense rows, which is a slice of a tensor from Empty.
 func (m *Machine) CopyInto(dst, src *Value) {
 	ld, _, _ := dst.leadingDimension()
-	m.emit(kernel.Command{Op: kernel.Copy, A: m.operand(m.Dense(src)), Dst: m.operand(dst),
-		M: uint32(dst.Dim(0)), N: uint32(dst.Dim(1)), Params: [10]uint32{kernel.CopyLeadDst: uint32(ld)}})
+	c := kernel.Command{Op: kernel.Copy, M: uint32(dst.Dim(0)), N: uint32(dst.Dim(1)),
+		Params: [10]uint32{kernel.CopyLeadDst: uint32(ld)}}
+	if slices.Equal(src.Shape, dst.Shape) && src.IsHeavy() && src.strides[1] == 1 && src.strides[0] > src.Dim(1) {
+		c.Params[kernel.CopyLeadA] = uint32(src.strides[0])
+	} else {
+		src = m.Dense(src)
+	}
+	c.A, c.Dst = m.operand(src), m.operand(dst)
+	m.emit(c)
+}
+
+// Writable returns a dense tensor on the device with the elements of v, which a kernel may change. It is the memory of
+// v if v is donated and has no other use.
+func (m *Machine) Writable(v *Value) *Value {
+	if !v.isDense() || !v.isDisposable() {
+		return m.strided(kernel.Times, v, m.one.Expand(v.Shape))
+	}
+	m.operand(v)
+	return m.overwrite(v)
 }
 
 // Concat joins tensors along an axis.

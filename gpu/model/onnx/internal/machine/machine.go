@@ -38,6 +38,8 @@ type Machine struct {
 	Guessed bool
 	// KeepsHalves makes float16 and bfloat16 weights float32 values, of which the large ones stay 16-bit on the device.
 	KeepsHalves bool
+	// LargeProducts is the cost in int8 of the traced products to which that precision applies, or would apply.
+	LargeProducts kernel.Cost
 
 	device  Device
 	arena   arena
@@ -53,7 +55,7 @@ type Machine struct {
 	one, invSqrt2 *Value
 	iota          *Value // see Iota
 	winograd      winogradState
-	halves        halves
+	narrow        narrowWeights
 	numbers       []*Value // see Literal
 	packed        []packedLayer
 	variables     []Variable

@@ -20,7 +20,7 @@ func (v *Value) bound() bound {
 	}
 	return func() (largest float64) {
 		if s.host == nil && s.weight != nil {
-			s.host = s.weight.Load(s.weight.File)
+			s.host = s.weight.load()
 		}
 		if s.host == nil { // It is a variable, and has changed since.
 			return math.Inf(1)

@@ -15,6 +15,7 @@ type Epilogue struct {
 	Bias       *Value  // one element for each column, or nil
 	Activation uint16  // kernel flag
 	Accumulate bool    // MatMulInto adds the old contents of its destination before the activation
+	Int8       bool    // the product computes in int8, as TakesInt8 has decided; it has no Alpha or Activation
 }
 
 // MatMul multiplies the matrices in the last two axes, and broadcasts over the others.
@@ -32,7 +33,7 @@ func (m *Machine) MatMul(a, b *Value, e Epilogue) *Value {
 	}
 	out := m.Empty(a.Type, shape...)
 	m.MatMulInto(out, a, b, e)
-	if math.Abs(float64(e.Alpha)) <= 1 && e.Bias == nil && e.Activation == 0 {
+	if math.Abs(float64(e.Alpha)) <= 1 && e.Bias == nil && e.Activation == 0 && !e.Int8 {
 		return boundProduct(out, a, b, a.Dim(-1))
 	}
 	return out
@@ -83,6 +84,10 @@ func (m *Machine) MatMulInto(dst, a, b *Value, e Epilogue) {
 		return m.Matrix(v).Expand(slices.Concat(dst.Shape[:r], v.Shape[v.Rank()-2:]))
 	}
 	a, b = expand(a), expand(b)
+	if e.Int8 {
+		m.matMulRotated(dst, a, b, e)
+		return
+	}
 	rows, columns, depth := dst.Dim(-2), dst.Dim(-1), a.Dim(-1)
 	if most := m.mostOutputs(depth) / columns; rows > max(most, 1) {
 		m.matMulInHalves(dst, a, b, e)
@@ -109,7 +114,7 @@ func (m *Machine) MatMulInto(dst, a, b *Value, e Epilogue) {
 // the longer side. A CPU can prepack only a whole row-major b of limited width, which therefore stays in one piece.
 func (m *Machine) matMulInHalves(dst, a, b *Value, e Epilogue) {
 	const maxPrepackedColumns = 1 << 13
-	m.operand(a) // All parts share one float32 copy of a 16-bit weight.
+	m.operand(a) // All parts share one float32 copy of a narrow weight.
 	m.operand(b)
 	rows, columns := dst.Dim(-2), dst.Dim(-1)
 	_, transposed, _ := b.leadingDimension()

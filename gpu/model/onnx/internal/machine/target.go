@@ -11,6 +11,8 @@ type Target struct {
 	TensorCores bool
 	// Kernels is the version of the kernel table that ONNX's operators may use.
 	Kernels kernel.Version
+	// Int8 makes large linear layers compute in int8.
+	Int8 bool
 }
 
 // TileLen returns the number of elements that a sequence of kernels should work on at a time. On a CPU they then stay
@@ -20,6 +22,14 @@ func (t Target) TileLen() int {
 		return 1 << 23
 	}
 	return 1 << 19
+}
+
+// ScoresLen is like TileLen for attention's scores, of which the backward pass has two tiles at a time.
+func (t Target) ScoresLen() int {
+	if t.GPU {
+		return t.TileLen()
+	}
+	return t.TileLen() / 2
 }
 
 // gpuCommandFLOP is the most that one command for a GPU may cost. It is about a millisecond on a mid-range one.
@@ -32,4 +42,12 @@ func (t Target) mostOutputs(depth int) int {
 		return gpuCommandFLOP / (2*depth + kernel.ExpFLOP)
 	}
 	return kernel.MaxFLOP / 16 / (2 * depth)
+}
+
+// rotatedCommandFLOP returns the most that one matmul in int8 may cost. It is four times the limit for float32.
+func (t Target) rotatedCommandFLOP() int {
+	if t.GPU {
+		return kernel.MaxFLOP
+	}
+	return kernel.MaxFLOP / 4
 }

@@ -83,7 +83,7 @@ func (m *Machine) Run(inputs []*array.Array, trace func(inputs []*Value) []*Valu
 	}
 	defer func(constants int) { m.hostBytes = constants }(m.hostBytes)
 	m.arena.reset() // An earlier run may have aborted.
-	m.halves.copies = nil
+	m.narrow.copies = nil
 	m.pending, m.patches, m.cost, m.unused = nil, nil, kernel.Cost{}, nil
 	for _, v := range m.variables { // An earlier run may have left a copy, and a later one changed the variable.
 		v.value.store.host = nil

@@ -25,8 +25,8 @@ func (m *Machine) PersistentBytes(values []*Value) (bytes int) {
 		}
 		s := v.store
 		s.counted, counted = true, append(counted, s)
-		if s.half {
-			bytes += 2 * s.len
+		if s.isNarrow() {
+			bytes += s.narrow.Format().Size(s.len)
 		} else {
 			bytes += 4 * s.len
 		}

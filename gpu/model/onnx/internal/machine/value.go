@@ -23,7 +23,7 @@ type Value struct {
 }
 
 // A storage holds the elements behind one or more views. It may have a copy in the module's memory, on the device and
-// in a file. On the device every element is a float32, whatever its type, unless half is set.
+// in a file. On the device every element is a float32, whatever its type, unless it is narrow.
 type storage struct {
 	id     int // zero for a weight or a variable
 	len    int
@@ -32,18 +32,20 @@ type storage struct {
 	weight *Weight
 	// transformed holds the Winograd transform of constant filters.
 	transformed kernel.Buffer
-	bound       bound // may be nil
+	bound       bound        // may be nil
+	narrow      kernel.DType // of the weight in its block; see narrow.go
 
 	heavy    bool // operators on it should run on the device
 	variable bool // it depends on the elements of the inputs, and not only on their shapes
 	constant bool // it outlives the run, in a buffer of its own
-	half     bool // its block holds a weight in 16 bits
 	guessed  bool // a dry run has made up its host copy, or that of a value from which it follows
 	counted  bool // by the current call of PersistentBytes
 	refs     int
 
 	hostBytes int // counted in Machine.hostBytes
 }
+
+func (s *storage) isNarrow() bool { return s.narrow != kernel.F32 }
 
 func newValue(t array.Type, shape []int, s *storage) *Value {
 	s.len = array.Count(shape)
@@ -75,6 +77,9 @@ func (v *Value) IsHeavy() bool { return v.store.heavy }
 
 // IsStatic reports whether v is small and follows from the model and the shapes of its inputs alone.
 func (v *Value) IsStatic() bool { return !v.store.variable && !v.store.heavy }
+
+// SharesMemory reports whether v and w are views of the same elements.
+func (v *Value) SharesMemory(w *Value) bool { return v.store == w.store }
 
 func (v *Value) isDense() bool { return array.IsDense(v.Shape, v.strides) }
 
@@ -117,6 +122,16 @@ func (v *Value) Transpose(perm ...int) *Value {
 		abort.Errorf("%v is not a permutation of the axes of shape %v", perm, v.Shape)
 	}
 	return v.view(shape, strides, 0)
+}
+
+// StorageOrder returns the axes from the outermost in memory to the innermost, except that the last axis stays last.
+func (v *Value) StorageOrder() []int {
+	order := make([]int, v.Rank())
+	for i := range order {
+		order[i] = i
+	}
+	slices.SortStableFunc(order[:max(v.Rank()-1, 0)], func(a, b int) int { return v.strides[b] - v.strides[a] })
+	return order
 }
 
 // Move returns the view in which one axis has moved to another position.

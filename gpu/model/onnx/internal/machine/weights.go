@@ -25,6 +25,19 @@ type Weight struct {
 	*proto.Tensor
 	File io.ReaderAt
 	Path string // of the file, for an InputDevice
+
+	elements int // is zero unless the tensor's bytes are that many elements in Q8_0
+}
+
+// load returns the weight's elements in the module's memory.
+func (w *Weight) load() *array.Array {
+	stored := w.Load(w.File)
+	if w.elements == 0 {
+		return stored
+	}
+	a := array.New(array.Float32, w.elements)
+	kernel.Q80.Expand(a.F, stored.Bytes())
+	return a
 }
 
 // An InputDevice can load a range of a file by itself.
@@ -98,6 +111,12 @@ func (m *Machine) loadWeight(w *Weight) block {
 	if w.Type == array.Float32 {
 		return m.loadBytes(w, w.Size())
 	}
+	if w.elements != 0 {
+		dst, raw := m.newBuffer(4*uint64(w.elements)), m.loadBytes(w, w.Size())
+		m.decodeRow(dst.buffer, kernel.Operand{Buffer: raw.buffer, Type: kernel.Q80}, uint32(w.elements))
+		m.freeBuffer(raw.buffer)
+		return dst
+	}
 	dst, done := m.newBuffer(4*uint64(n)), 0
 	if n >= heavyLen && canWiden(w.Type) {
 		done = n / kernel.Block * kernel.Block
@@ -145,11 +164,8 @@ func (m *Machine) widen(to, from kernel.Buffer, t array.Type, n uint32) {
 		m.submit(cast(kernel.BF16))
 	case array.Int8:
 		m.submit(cast(kernel.I8))
-	case array.Float16: // Only get_rows reads float16, so the weight is fetched as row zero of a table.
-		zero := m.newBuffer(4).buffer
-		m.submit(kernel.Command{Op: kernel.GetRows, Dst: dst, A: kernel.Operand{Buffer: from, Type: kernel.F16},
-			B: kernel.Operand{Buffer: zero, Type: kernel.I32}, M: 1, N: n, K: 1})
-		m.freeBuffer(zero)
+	case array.Float16:
+		m.decodeRow(to, kernel.Operand{Buffer: from, Type: kernel.F16}, n)
 	case array.Uint8: // Kernels read only signed bytes, so 256 is added to the negative ones.
 		carry := kernel.Operand{Buffer: m.newBuffer(4 * uint64(n)).buffer}
 		unary := func(from kernel.Operand, f kernel.Function, p, q float32) kernel.Command {
@@ -159,4 +175,12 @@ func (m *Machine) widen(to, from kernel.Buffer, t array.Type, n uint32) {
 			kernel.Command{Op: kernel.Add, Dst: dst, A: dst, B: carry, M: 1, N: n})
 		m.freeBuffer(carry.Buffer)
 	}
+}
+
+// decodeRow converts n elements of a type that only get_rows reads. It fetches them as row zero of a table.
+func (m *Machine) decodeRow(to kernel.Buffer, from kernel.Operand, n uint32) {
+	zero := m.newBuffer(4).buffer
+	m.submit(kernel.Command{Op: kernel.GetRows, Dst: kernel.Operand{Buffer: to}, A: from,
+		B: kernel.Operand{Buffer: zero, Type: kernel.I32}, M: 1, N: n, K: 1})
+	m.freeBuffer(zero)
 }

@@ -107,7 +107,7 @@ func (m *Machine) transformFilters(filters *Value) kernel.Operand {
 		return kernel.Operand{Buffer: s.transformed}
 	}
 	source := s.block
-	if s.half || source.buffer == 0 && s.weight != nil {
+	if s.isNarrow() || source.buffer == 0 && s.weight != nil {
 		source = m.loadWeight(s.weight)
 		defer m.freeBuffer(source.buffer)
 	} else {

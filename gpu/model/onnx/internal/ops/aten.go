@@ -34,10 +34,13 @@ func number(v float64) kernel.Expr { return kernel.Constant(float32(v)) }
 func atenOperators() []operator {
 	list := slices.Concat(atenShapeOperators(), atenElementwiseOperators(), atenReduceOperators(), atenIndexOperators(),
 		atenSortOperators(), atenLayerOperators(), atenImageOperators(), atenCTCOperators())
-	fused := slices.Concat(attentionOperators(), crossEntropyOperators())
+	fused := slices.Concat(attentionOperators(), crossEntropyOperators(), layerOperators())
 	return slices.Concat(withFixedShapes("aten.", list), withFixedShapes("idlemesh.", fused),
-		[]operator{single("idlemesh.Expression", expression)})
+		[]operator{single("idlemesh.Expression", expression), single("idlemesh.DequantizeQ80", dequantizeQ80)})
 }
+
+// dequantizeQ80 takes the bytes of a weight in GGUF's format Q8_0, and returns its elements in the attribute's shape.
+func dequantizeQ80(c *call) *value { return c.Q80Weight(c.in(0), c.resultShape()) }
 
 // withFixedShapes puts operators whose commands depend only on shapes into a domain.
 func withFixedShapes(prefix string, list []operator) []operator {
@@ -51,8 +54,8 @@ func withFixedShapes(prefix string, list []operator) []operator {
 	return list
 }
 
-// isFromPyTorch reports whether g has an operator that only cli/python writes.
-func isFromPyTorch(g *graph.Graph) (found bool) {
+// IsFromPyTorch reports whether g has an operator that only cli/python writes.
+func IsFromPyTorch(g *graph.Graph) (found bool) {
 	g.Walk(func(n *graph.Node) {
 		found = found || strings.HasPrefix(n.Op, "aten.") || strings.HasPrefix(n.Op, "idlemesh.")
 	})

@@ -55,11 +55,11 @@ func (s span) of(x *value, axis int) *value { return x.Slice(axis, s.start, s.co
 type attentionTile struct {
 	batch, heads, queries span
 	keys                  int    // from the first on, of which its queries see any
-	bias                  *value // of its queries and keys, for all heads; may be nil
-	// seesKey is 0 for each query whose keys are all masked, which gives zeros, and 1 for the others. It has the axes of
-	// bias, and is nil without a mask.
-	seesKey *value
-	drawn   int // the number of scores in earlier tiles
+	mask                  *value // of its queries and keys, for all heads; may be nil
+	// future is added to the scores of its last keys, and is -Inf where a key comes after the query. It is nil if there
+	// are no such keys.
+	future *value
+	drawn  int // the number of scores in earlier tiles
 }
 
 // newSDPA reads the arguments query [batch, heads, queries, width], key and value [batch, kvHeads, keys, width], and
@@ -122,9 +122,14 @@ func (a *sdpa) matrices(x *value) *value {
 	return a.packed(a.Reshape(x, a.batch, a.kvHeads, a.queries*a.group, width))
 }
 
-// byHead undoes matrices. If it must copy, it stores the heads of a token together, as the next layer reads them.
+// byToken views a tensor with the layout of a.q as [batch, queries, kvHeads, group, width].
+func (a *sdpa) byToken(x *value) *value {
+	return a.Reshape(x, a.batch, a.kvHeads, a.queries, a.group, x.Dim(-1)).Move(2, 1)
+}
+
+// byHead turns a result of byToken into [batch, heads, queries, width]. If it must copy, it stores the heads of a token
+// together, as the next layer reads them.
 func (a *sdpa) byHead(x *value) *value {
-	x = a.Reshape(x, a.batch, a.kvHeads, a.queries, a.group, x.Dim(-1)).Move(2, 1)
 	return a.Reshape(x, a.batch, a.queries, a.kvHeads*a.group, x.Dim(-1)).Move(1, 2)
 }
 
@@ -157,17 +162,16 @@ func (a *sdpa) tiles() iter.Seq[attentionTile] {
 			if a.causal {
 				t.keys = min(a.keys, first+count)
 			}
-			t.bias = a.biasOf(t)
-			if a.mask != nil { // A row of only -Inf would be NaN, so it is unmasked here and multiplied by zero later.
-				t.seesKey = a.Express(x0.Combine(kernel.NotEqual, number(math.Inf(-1))), a.max(t.bias, 1<<4))
-				t.bias = a.Express(x1.Select(x0, number(0)), t.bias, t.seesKey)
+			if a.mask != nil {
+				t.mask = a.Dense(a.block(t, a.mask))
 			}
-			perHead, most := count*a.group*t.keys, a.TileLen()
+			t.future = a.futureOf(t)
+			perHead, most := count*a.group*t.keys, a.ScoresLen()
 			if sequence := a.kvHeads * perHead; !a.GPU && a.mask != nil && sequence >= most/4 {
 				most = min(most, sequence) // The padding mask of one sequence is a row, which the matmul adds.
 			}
 			for b, sequences := range a.Parts(a.batch, a.kvHeads*perHead, most) {
-				for h, heads := range a.Parts(a.kvHeads, perHead, a.TileLen()) {
+				for h, heads := range a.Parts(a.kvHeads, perHead, a.ScoresLen()) {
 					t.batch, t.heads, t.drawn = span{b, sequences}, span{h, heads}, drawn
 					if !yield(t) {
 						return
@@ -185,21 +189,19 @@ func (a *sdpa) block(t attentionTile, x *value) *value {
 	return t.queries.of(x, 2).Slice(4, 0, t.keys, 1).Compact()
 }
 
-// biasOf returns what the masks add to the scores of a tile's queries, or nil.
-func (a *sdpa) biasOf(t attentionTile) *value {
-	if !a.causal {
-		if a.mask == nil {
-			return nil
-		}
-		return a.Dense(a.block(t, a.mask))
+// futureOf returns the causal mask of a tile, or nil. It leaves out the keys that all queries see only if those are
+// over two thirds, because adding it to a part of each row takes three times the passes.
+func (a *sdpa) futureOf(t attentionTile) *value {
+	first := t.queries.start
+	if !a.causal || first+1 >= t.keys {
+		return nil
 	}
-	mask := a.Reshape(a.Literal(0), 1, 1, 1, 1, 1)
-	if a.mask != nil {
-		mask = a.block(t, a.mask)
+	if 3*first <= 2*t.keys {
+		first = 0
 	}
 	positions := a.Iota(a.queries)
-	return a.Express(x1.Combine(kernel.LessOrEqual, x0).Select(x2, number(math.Inf(-1))),
-		t.queries.of(positions, 0).Unsqueeze(1).Unsqueeze(2), positions.Slice(0, 0, t.keys, 1), mask)
+	return a.Express(x1.Combine(kernel.LessOrEqual, x0).Select(number(0), number(math.Inf(-1))),
+		t.queries.of(positions, 0).Unsqueeze(1).Unsqueeze(2), positions.Slice(0, first, t.keys-first, 1))
 }
 
 // headsOf returns a tile's part of the first two axes, unless they broadcast.
@@ -220,19 +222,15 @@ func (a *sdpa) rowsOf(t attentionTile, x *value) *value {
 	return t.headsOf(x).Slice(2, t.queries.start*a.group, t.queries.count*a.group, 1)
 }
 
+// byQuery views a matrix for each of a tile's heads with the axes of a.mask.
+func (a *sdpa) byQuery(t attentionTile, x *value) *value {
+	return a.Reshape(x, t.batch.count, t.heads.count, t.queries.count, a.group, x.Dim(3))
+}
+
 // combineRows evaluates an expression of a matrix for each of a tile's heads, and of an operand with the axes of
 // a.mask.
 func (a *sdpa) combineRows(t attentionTile, e kernel.Expr, x, other *value) *value {
-	split := a.Reshape(x, t.batch.count, t.heads.count, t.queries.count, a.group, x.Dim(3))
-	return a.Reshape(a.Express(e, split, other), x.Shape...)
-}
-
-// withoutBlind zeroes the rows of the queries that see no key.
-func (a *sdpa) withoutBlind(t attentionTile, rows *value) *value {
-	if t.seesKey == nil {
-		return rows
-	}
-	return a.combineRows(t, x0.Mul(x1), rows, t.headsOf(t.seesKey))
+	return a.Reshape(a.Express(e, a.byQuery(t, x), other), x.Shape...)
 }
 
 // store copies a tile's rows into a tensor with the layout of a.q.
@@ -240,20 +238,43 @@ func (a *sdpa) store(t attentionTile, dst, rows *value) {
 	a.CopyInto(a.Reshape(a.rowsOf(t, dst), t.batch.count*t.heads.count, rows.Dim(2)*rows.Dim(3)), rows)
 }
 
-// weights returns the softmax of a tile's scores.
-func (a *sdpa) weights(t attentionTile) *value {
-	e, bias := machine.Epilogue{Alpha: a.scale}, t.bias
-	if bias != nil {
-		bias = t.headsOf(bias)
+// scores returns a tile's scores with both masks.
+func (a *sdpa) scores(t attentionTile) *value {
+	e, mask := machine.Epilogue{Alpha: a.scale}, t.mask
+	if mask != nil {
+		mask = t.headsOf(mask)
 	}
-	if bias != nil && bias.Len() == t.keys && bias.Dim(4) == t.keys {
-		e.Bias, bias = bias, nil
+	if mask != nil && mask.Len() == t.keys && mask.Dim(4) == t.keys {
+		e.Bias, mask = mask, nil
 	}
 	scores := a.MatMul(a.rowsOf(t, a.q), t.keysOf(a.k).Move(2, 3), e)
-	if bias != nil {
-		scores = a.combineRows(t, x0.Add(x1), scores.Donate(), bias)
+	switch {
+	case mask == nil:
+	case a.group > 1 && mask.Dim(2) > 1: // An expression has only four axes.
+		scores = a.Reshape(a.Binary(kernel.Plus, a.byQuery(t, scores), mask), scores.Shape...)
+	default:
+		scores = a.combineRows(t, x0.Add(x1), scores.Donate(), mask)
 	}
-	return a.Softmax(kernel.Softmax, scores.Donate())
+	if t.future == nil {
+		return scores
+	}
+	width := t.future.Dim(-1)
+	if width == t.keys {
+		return a.combineRows(t, x0.Add(x1), scores.Donate(), t.future)
+	}
+	last := a.matrix(scores, 3).Slice(1, t.keys-width, width, 1)
+	own := a.Empty(array.Float32, with(scores.Shape, 3, width)...)
+	a.CopyInto(a.matrix(own, 3), last)
+	a.CopyInto(last, a.combineRows(t, x0.Add(x1), own.Donate(), t.future))
+	return scores
+}
+
+// weights returns the softmax of a tile's scores, and the largest score of each row. Where that is not finite, the
+// kernel's weights are, so the caller must multiply the row by rowFactor.
+func (a *sdpa) weights(t attentionTile) (weights, largest *value) {
+	scores := a.scores(t)
+	largest = a.max(scores, 1<<3)
+	return a.rowwise(kernel.Command{Op: kernel.Softmax}, scores.Donate()), largest
 }
 
 // boost returns the factor of the weights that dropout keeps. The matmuls apply it, which saves a pass.
@@ -296,15 +317,14 @@ func attentionForward(c *call) *value {
 	a := c.newSDPA()
 	out := a.Empty(array.Float32, with(a.q.Shape, 3, a.v.Dim(3))...)
 	boosted := machine.Epilogue{Alpha: a.boost()}
+	largest := a.Empty(array.Float32, with(a.q.Shape, 3, 1)...)
 	for t := range a.tiles() {
-		weights := a.dropper(t)(a.weights(t).Donate())
-		if t.seesKey == nil {
-			a.MatMulInto(a.rowsOf(t, out), weights, t.keysOf(a.v), boosted)
-		} else {
-			a.store(t, out, a.withoutBlind(t, a.MatMul(weights, t.keysOf(a.v), boosted).Donate()))
-		}
+		weights, ofTile := a.weights(t)
+		a.store(t, largest, ofTile)
+		a.MatMulInto(a.rowsOf(t, out), a.dropper(t)(weights.Donate()), t.keysOf(a.v), boosted)
 	}
-	return a.byHead(out)
+	factors := a.Express(rowFactor(x0), largest.Donate())
+	return a.byHead(a.Binary(kernel.Times, a.byToken(out), a.byToken(factors)))
 }
 
 // attentionBackward takes the forward arguments and gradient, and returns the gradients of query, key and value. A
@@ -326,7 +346,8 @@ func attentionBackward(c *call) []*value {
 		gradMask = a.Empty(array.Float32, with(a.q.Shape, 3, a.keys)...)
 	}
 	for t := range a.tiles() {
-		weights, drop, rows := a.weights(t), a.dropper(t), a.withoutBlind(t, a.rowsOf(t, gradOut))
+		weights, largest := a.weights(t)
+		drop, rows := a.dropper(t), a.Express(rowFactor(x1).Mul(x0), a.rowsOf(t, gradOut), largest)
 		if c.wants(2) {
 			e := machine.Epilogue{Alpha: a.boost(), Accumulate: accumulates}
 			a.MatMulInto(t.keysOf(gradV), drop(weights).Move(2, 3), rows, e)
@@ -348,10 +369,10 @@ func attentionBackward(c *call) []*value {
 		}
 	}
 	if c.wants(0) {
-		gradQ = a.byHead(gradQ)
+		gradQ = a.byHead(a.byToken(gradQ))
 	}
 	if c.wants(3) {
-		gradMask = a.byHead(gradMask)
+		gradMask = a.byHead(a.byToken(gradMask))
 	}
 	return []*value{gradQ, gradK, gradV, gradMask}
 }

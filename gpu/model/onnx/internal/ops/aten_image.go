@@ -71,7 +71,9 @@ func atenConvolution(c *call) *value {
 	x, filters, bias, shape := c.arg("input"), c.arg("weight"), c.optionalArg("bias"), c.resultShape()
 	conv := c.convolution(x, filters, bias)
 	var y *value
-	if c.flag("transposed") { // A transposed convolution is the gradient of one whose input and output are exchanged.
+	if matrix := c.pointwiseFilters(x, filters); matrix != nil {
+		y = c.mixChannels(matrix, x)
+	} else if c.flag("transposed") { // This is the gradient of a convolution whose input and output are exchanged.
 		y = conv.inputGradient(shape, x, filters)
 	} else {
 		x, windows := conv.convInput(x, filters, bias)
@@ -128,23 +130,38 @@ func (c *call) filterGradient(x, gradient, filters *value) *value {
 func convolutionBackward(c *call) []*value {
 	gradient, x, filters := c.Dense(c.arg("grad_output")), c.arg("input"), c.arg("weight")
 	conv, transposed, results := c.convolution(x, filters, nil), c.flag("transposed"), make([]*value, 3)
-	if c.wants(0) && transposed {
-		results[0] = conv.convolve(gradient, filters, nil)
-		for axis, n := range x.Shape { // Output padding can make room for further windows.
-			results[0] = results[0].Slice(axis, 0, n, 1)
-		}
-	} else if c.wants(0) {
-		results[0] = conv.inputGradient(x.Shape, gradient, filters)
+	if c.wants(0) {
+		results[0] = c.gradientOfImages(conv, gradient)
 	}
-	if c.wants(1) && transposed {
+	switch {
+	case !c.wants(1):
+	case c.pointwiseFilters(x, filters) != nil:
+		results[1] = c.pointwiseFilterGradient(x, gradient, filters)
+	case transposed:
 		results[1] = conv.filterGradient(gradient, x, filters)
-	} else if c.wants(1) {
+	default:
 		results[1] = conv.filterGradient(x, gradient, filters)
 	}
 	if c.wants(2) {
 		results[2] = c.channelSum(kernel.SumOf, c.planes(gradient)).At(1, 0)
 	}
 	return results
+}
+
+// gradientOfImages returns the gradient of the input of conv, which is the forward pass of this node.
+func (c *call) gradientOfImages(conv *call, gradient *value) *value {
+	x, filters := conv.in(0), conv.in(1)
+	if matrix := c.pointwiseFilters(x, filters); matrix != nil {
+		return c.mixChannels(matrix.Move(0, 1), gradient)
+	}
+	if !c.flag("transposed") {
+		return conv.inputGradient(x.Shape, gradient, filters)
+	}
+	result := conv.convolve(gradient, filters, nil)
+	for axis, n := range x.Shape { // Output padding can make room for further windows.
+		result = result.Slice(axis, 0, n, 1)
+	}
+	return result
 }
 
 // pooler makes an operator from a function that also gets the call of ONNX's pool, whose input always has a batch axis.

@@ -3,6 +3,7 @@ package ops
 import (
 	"cmp"
 	"math"
+	"slices"
 
 	"idlemesh/gpu/kernel"
 	"idlemesh/gpu/model/onnx/internal/array"
@@ -10,16 +11,9 @@ import (
 )
 
 func atenLayerOperators() []operator {
-	product := func(c *call) *value { return c.matmul(c.self(), c.arg("mat2")) }
+	product := func(c *call) *value { return c.affine(c.self(), c.arg("mat2"), nil, 1) }
 	return append(softmaxOperators(), []operator{
-		single("mm", product), single("bmm", product),
-		single("addmm", func(c *call) *value {
-			var bias *value
-			if beta := c.scalarArg("beta", 1); beta != 0 {
-				bias = c.scale(c.self(), beta)
-			}
-			return c.affine(c.arg("mat1"), c.arg("mat2"), bias, float32(c.scalarArg("alpha", 1)))
-		}),
+		single("mm", product), single("bmm", product), single("addmm", addProduct),
 		{"native_layer_norm", func(c *call) []*value {
 			x := c.arg("input")
 			return layerNorm(c.withEpsilon([]*value{x, c.optionalArg("weight"), c.optionalArg("bias")},
@@ -35,6 +29,28 @@ func atenLayerOperators() []operator {
 			}))
 		}),
 	}...)
+}
+
+// addProduct adds a product to a bias, or in place to a matrix of the product's shape.
+func addProduct(c *call) *value {
+	a, b, alpha := c.arg("mat1"), c.arg("mat2"), float32(c.scalarArg("alpha", 1))
+	beta := c.scalarArg("beta", 1)
+	if beta == 0 {
+		return c.affine(a, b, nil, alpha)
+	}
+	sum := c.scale(c.self(), beta)
+	if a.Rank() != 2 || b.Rank() != 2 || a.Dim(1) != b.Dim(0) || !slices.Equal(sum.Shape, []int{a.Dim(0), b.Dim(1)}) ||
+		!a.Type.IsFloat() || a.Len() == 0 || alpha == 0 {
+		return c.affine(a, b, sum, alpha)
+	}
+	if !sum.SharesMemory(a) && !sum.SharesMemory(b) {
+		sum = sum.Donate()
+	}
+	sum = c.Writable(sum)
+	a, e := c.layerProduct(a, b, alpha)
+	e.Accumulate = true
+	c.MatMulInto(sum, a, b, e)
+	return sum
 }
 
 func softmaxOperators() []operator {
@@ -54,11 +70,16 @@ func softmaxOperators() []operator {
 		}))
 }
 
-// safeSoftmax gives zeros for a row that is masked out entirely, and NaN for one that has overflowed.
+// rowFactor returns the factor of a row of the softmax kernel, given its largest input. It is zero for a row that is
+// masked out entirely, NaN for one that has overflowed, and otherwise one.
+func rowFactor(largest kernel.Expr) kernel.Expr {
+	isMasked := largest.Combine(kernel.Equal, number(math.Inf(-1)))
+	return isMasked.Select(number(0), largest.Sub(largest).Add(number(1)))
+}
+
 func safeSoftmax(c *call) *value {
 	x := c.operand("self")
-	isMasked, oneOrNaN := x0.Combine(kernel.Equal, number(math.Inf(-1))), x0.Sub(x0).Add(number(1))
-	factor := c.Express(isMasked.Select(number(0), oneOrNaN), c.max(x, 1<<x.Axis(c.dim())).Donate())
+	factor := c.Express(rowFactor(x0), c.max(x, 1<<x.Axis(c.dim())).Donate())
 	return c.Express(x0.Mul(x1), c.alongDim(kernel.Softmax, x.Donate()).Donate(), factor)
 }
 

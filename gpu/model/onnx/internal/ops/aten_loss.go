@@ -86,11 +86,17 @@ func linearCrossEntropy(c *call) []*value {
 	if c.wants(2) {
 		gradWeight = c.Empty(array.Float32, weight.Shape...)
 	}
+	var isInt8 bool
+	for _, isComputed := range []bool{true, gradX != nil, gradWeight != nil} {
+		if isComputed {
+			isInt8 = c.TakesInt8(x.Dim(0), weight.Move(0, 1))
+		}
+	}
 	for first, count := range c.Parts(x.Dim(0), 1, max(minLogitRows, maxLogits/classes)) {
 		rows := span{first, count}
 		logits := c.Empty(array.Float32, count, classes)
 		for block := range c.classBlocks(classes) {
-			var e machine.Epilogue
+			e := machine.Epilogue{Int8: isInt8}
 			if bias != nil {
 				e.Bias = block.of(bias, 0)
 			}
@@ -100,11 +106,11 @@ func linearCrossEntropy(c *call) []*value {
 		loss = c.accumulate(loss, part)
 		for block := range c.classBlocks(classes) {
 			if gradX != nil {
-				e := machine.Epilogue{Accumulate: block.start > 0}
+				e := machine.Epilogue{Accumulate: block.start > 0, Int8: isInt8}
 				c.MatMulInto(rows.of(gradX, 0), block.of(gradient, 1), block.of(weight, 0), e)
 			}
 			if gradWeight != nil {
-				e := machine.Epilogue{Accumulate: first > 0}
+				e := machine.Epilogue{Accumulate: first > 0, Int8: isInt8}
 				c.MatMulInto(block.of(gradWeight, 0), block.of(gradient, 1).Move(0, 1), rows.of(x, 0), e)
 			}
 		}

@@ -45,11 +45,26 @@ func (c *call) matmul(a, b *value) *value {
 	return c.sum(terms, 1<<terms.Axis(-2)).At(-2, 0)
 }
 
+// layerProduct returns the left operand and the epilogue with which a matmul computes alpha·a×b in the session's
+// precision. Batches of matrices on the right, as in attention, stay in float32.
+func (c *call) layerProduct(a, b *value, alpha float32) (*value, machine.Epilogue) {
+	if b.Rank() == 2 && c.TakesInt8(array.Count(a.Shape[:a.Rank()-1]), b) {
+		return c.scale(a, float64(alpha)), machine.Epilogue{Int8: true}
+	}
+	return a, machine.Epilogue{Alpha: alpha}
+}
+
 // affine computes activation(alpha·a×b + bias), in one kernel if the shapes allow. The bias may be nil.
 func (c *call) affine(a, b, bias *value, alpha float32) *value {
 	if a.Type.IsFloat() && a.Rank() > 1 && b.Rank() > 1 && alpha != 0 &&
 		(bias == nil || slices.Equal(bias.Shape, b.Shape[b.Rank()-1:])) {
-		return c.MatMul(a, b, machine.Epilogue{Alpha: alpha, Bias: bias, Activation: c.Activation})
+		a, e := c.layerProduct(a, b, alpha)
+		e.Bias = bias
+		if e.Int8 {
+			return c.activate(c.MatMul(a, b, e).Donate(), c.Activation)
+		}
+		e.Activation = c.Activation
+		return c.MatMul(a, b, e)
 	}
 	y := c.matmul(a, b)
 	if alpha != 1 {

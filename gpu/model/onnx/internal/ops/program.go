@@ -108,7 +108,7 @@ type step struct {
 func Compile(m *machine.Machine, s Source) *Program {
 	p := &Program{source: s, machine: m, operators: newTable(fusedOperators()...),
 		values: make([]*value, s.Vars), constant: make([]bool, s.Vars)}
-	m.KeepsHalves = isFromPyTorch(s.Graph)
+	m.KeepsHalves = IsFromPyTorch(s.Graph)
 	m.Fold(func() { p.main = p.compile(s.Graph) })
 	return p
 }

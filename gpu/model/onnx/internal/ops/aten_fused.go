@@ -1,0 +1,57 @@
+package ops
+
+import (
+	"slices"
+
+	"idlemesh/gpu/kernel"
+	"idlemesh/gpu/model/onnx/internal/abort"
+	"idlemesh/gpu/model/onnx/internal/array"
+)
+
+// The client finds the operators in this file in traced graphs, where each takes several passes over memory. Their
+// arguments are described in cli/python/idlemesh/_layers.py.
+
+func layerOperators() []operator {
+	return []operator{single("SwiGLU", swiGLU), {"SwiGLUBackward", swiGLUBackward}, single("Rotary", rotary)}
+}
+
+// alike returns arguments that must have one shape, as float32.
+func (c *call) alike(names ...string) (list []*value) {
+	for _, name := range names {
+		list = append(list, c.real(c.arg(name)))
+		if shape := list[len(list)-1].Shape; !slices.Equal(shape, list[0].Shape) {
+			abort.Errorf("shapes %v and %v do not match", list[0].Shape, shape)
+		}
+	}
+	return list
+}
+
+func swiGLU(c *call) *value {
+	in := c.alike("gate", "up")
+	return c.InPlace(kernel.Command{Op: kernel.SwiGLU, M: 1, N: uint32(in[0].Len())}, in[0].Donate(), in[1])
+}
+
+func swiGLUBackward(c *call) []*value {
+	in := c.alike("gate", "up", "gradient")
+	command := kernel.Command{Op: kernel.SwiGLUBack, M: 1, N: uint32(in[0].Len())}
+	both := c.Launch(command, append([]int{2}, in[0].Shape...), in...)
+	return []*value{both.At(0, 0), both.At(0, 1)}
+}
+
+// rotary works in the order in which its input is stored, which spares the heads of attention a transposition.
+func rotary(c *call) *value {
+	x, tables := c.real(c.arg("input")), c.real(c.arg("tables"))
+	if x.Rank() == 0 || x.Len() == 0 || x.Dim(-1)%2 != 0 || tables.Rank() != x.Rank()+1 || tables.Dim(0) != 2 {
+		abort.Errorf("shapes %v and %v do not match", x.Shape, tables.Shape)
+	}
+	order := x.StorageOrder()
+	stored := c.Dense(x.Transpose(order...))
+	half := x.Dim(-1) / 2
+	rows := c.Reshape(stored, x.Len()/x.Dim(-1), 2*half)
+	swapped := c.Empty(array.Float32, rows.Shape...)
+	c.CopyInto(swapped.Slice(1, 0, half, 1), rows.Slice(1, half, half, 1))
+	c.CopyInto(swapped.Slice(1, half, half, 1), rows.Slice(1, 0, half, 1))
+	result := c.Express(x0.Mul(x2).Add(x1.Mul(x3)), stored, c.Reshape(swapped, stored.Shape...).Donate(),
+		tables.At(0, 0).Transpose(order...), tables.At(0, 1).Transpose(order...))
+	return result.Transpose(tabulate(len(order), func(axis int) int { return slices.Index(order, axis) })...)
+}

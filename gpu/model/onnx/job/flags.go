@@ -1,0 +1,31 @@
+package job
+
+import (
+	"flag"
+	"io"
+
+	"idlemesh/gpu/kernel"
+)
+
+// Flags holds the arguments of the runner.
+type Flags struct {
+	Math      kernel.Math
+	Precision kernel.Precision
+	Samples   string // positions with commas between them; empty for all
+}
+
+// Register defines the flags in a set.
+func (f *Flags) Register(set *flag.FlagSet) {
+	set.Var(&f.Math, "math", kernel.MathUsage)
+	set.Var(&f.Precision, "precision", kernel.PrecisionUsage)
+	set.StringVar(&f.Samples, "samples", "", "Run only the samples at these `POSITIONS`, which commas separate")
+}
+
+// ParseFlags reads the arguments of a job as the runner will.
+func ParseFlags(args []string) (f Flags, err error) {
+	set := flag.NewFlagSet("onnx", flag.ContinueOnError)
+	set.SetOutput(io.Discard)
+	f.Register(set)
+	err = set.Parse(args)
+	return f, err
+}
