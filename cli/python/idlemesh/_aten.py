@@ -21,12 +21,6 @@ DATA_DEPENDENT = (
 
 # These operators take only the shape and the type of their first argument.
 _FACTORIES = {f"aten.{name}" for kind in ("empty", "zeros", "ones", "full") for name in (f"{kind}_like", f"new_{kind}")}
-# These operators return the gradient of their second argument, and lack a meta function in some versions.
-_GRADIENTS_WITHOUT_META = {
-    aten._ctc_loss_backward.Tensor,
-    aten.multi_margin_loss_backward.default,
-    aten.multilabel_margin_loss_backward.default,
-}
 
 
 @dataclass(frozen=True)
@@ -68,17 +62,6 @@ def bind(op: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> dict[str, A
         arg.name: args[i] if i < len(args) else kwargs.get(arg.name, arg.default_value)
         for i, arg in enumerate(op._schema.arguments)
     }
-
-
-def fake_results(op: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Any:
-    """Calls an operator on fake tensors."""
-    if op is aten._ctc_loss.Tensor:  # The second result's shape depends on the targets, but the runner needs none.
-        return args[0].new_empty(args[0].shape[1]), args[0].new_empty(args[0].shape[1], 1, 1)
-    if op in _GRADIENTS_WITHOUT_META:
-        return args[1].new_empty(args[1].shape)
-    if op is aten._weight_norm_interface_backward.default:  # Older versions have no meta function.
-        return args[1].new_empty(args[1].shape), args[2].new_empty(args[2].shape)
-    return op(*args, **kwargs)
 
 
 def tensors_in(values: Any) -> Iterator[torch.Tensor]:

@@ -24,7 +24,7 @@ _CONSTANT_BYTES = 5
 _MIN_ELEMENTS = 1 << 12  # The runner may compute a smaller tensor without a kernel.
 _MAX_DISTANCE = 16  # nodes by which an operator may move, since its operands stay in memory until then
 
-_COPIES = {"aten.clone", "aten.copy"}
+_COPIES = {"aten.clone", "aten.copy", "aten._to_copy", "aten.view"}
 _UNARY = {"abs", "exp", "log", "neg", "reciprocal", "sigmoid", "sqrt", "tanh"}
 _BINARY = {"add", "sub", "mul", "div", "maximum", "minimum"}
 
@@ -47,7 +47,9 @@ def _formula(name: str, args: dict[str, Any]) -> list[Any] | None:
         return [x, *low, *high]
     if name == "pow" and args["exponent"] == 2:
         return [x, "square"]
-    return {"rsqrt": [x, "sqrt", "reciprocal"], "clone": [x], "copy": [args.get("src")]}.get(name)
+    if name in ("clone", "_to_copy", "view") or name == "pow" and args["exponent"] == 1:
+        return [x]
+    return {"rsqrt": [x, "sqrt", "reciprocal"], "copy": [args.get("src")]}.get(name)
 
 
 def is_worth_fusing(node: Node) -> bool:
@@ -66,7 +68,8 @@ def _program_of(node: Node) -> Program | None:
     operands = operands_of(formula)
     if not all(x.meta["val"].dtype.is_floating_point for x in (node, *operands)):
         return None
-    if torch.broadcast_shapes(*(x.meta["val"].shape for x in operands)) != node.meta["val"].shape:
+    shapes = {x.meta["val"].shape for x in operands}
+    if (torch.broadcast_shapes(*shapes) if len(shapes) > 1 else shapes.pop()) != node.meta["val"].shape:
         return None
     return [x if isinstance(x, (Node, str)) else float(x) for x in formula]
 

@@ -12,6 +12,7 @@ from ._aten import DATA_DEPENDENT
 from ._compare import Comparison
 from ._errors import InvalidInput, Unsupported, warn
 from ._journal import changed_names
+from ._precision import Precision
 from ._program import Program, batch_inputs, require_room, selection
 from ._recording import Recording
 from ._replay import NO_SLOTS, lower
@@ -35,12 +36,12 @@ class _Result:
 class TracedModel:
     """Converts between a module's arguments and results, and a job's files."""
 
-    def __init__(self, model: Any, directory: Path, compare: bool = True) -> None:
+    def __init__(self, model: Any, directory: Path, compare: bool = True, precision: Precision = "float32") -> None:
         if not isinstance(model, torch.nn.Module):
             raise InvalidInput(f"expected a torch.nn.Module or the path of an ONNX file, not {type(model).__name__}")
         self._model, self._compares = model, compare
         self._state = State({"": model})
-        self._tracer, self._program = Tracer(self._state), Program(directory, self._state.variables)
+        self._tracer, self._program = Tracer(self._state), Program(directory, self._state.variables, precision)
         self._by_batch: dict[Hashable, _Result] = {}
         self._by_graph: dict[Hashable, _Result] = {}
         self._last = Recording()

@@ -63,11 +63,17 @@ class Quote:
     one_device_is_faster: bool = False
     rent: float = 0
     """The most that the devices of a pool together pay for an hour in which they wait for each other."""
+    by_precision: Mapping[str, float] = field(default_factory=dict, compare=False)
+    """The job's GPU-seconds in "float32" and in "int8", of which the other precision's are an estimate. It is empty if
+    int8 would change nothing."""
 
     def scaled(self, factor: float | None) -> "Quote":
         """Returns the quote for a multiple of the work, or for an unknown amount of it."""
         if factor is None or self.gpu_seconds is None or self.kernel_flop is None:
-            return replace(self, gpu_seconds=None, kernel_flop=None, duration=None, exchange=None, one_device=None)
+            unknown: dict[str, Any] = dict.fromkeys(
+                ("gpu_seconds", "kernel_flop", "duration", "exchange", "one_device")
+            )
+            return replace(self, **unknown, by_precision={})
         return replace(
             self,
             gpu_seconds=self.gpu_seconds * factor,
@@ -75,6 +81,7 @@ class Quote:
             duration=_range(self.duration, factor),
             exchange=_range(self.exchange, factor),
             one_device=_range(self.one_device, factor),
+            by_precision={name: seconds * factor for name, seconds in self.by_precision.items()},
         )
 
     @property
@@ -87,6 +94,10 @@ class Quote:
 
     def __str__(self) -> str:
         parts = [self._describe_price()]
+        for name, seconds in self.by_precision.items():
+            if not math.isclose(seconds, self.gpu_seconds or 0):
+                other = replace(self, gpu_seconds=seconds, per_batch=False)
+                parts.append(f'with precision="{name}", about {other._describe_price().partition(";")[0]}')
         if self.duration:
             parts.append(f"about {_interval(self.duration)}")
         if self.exchange and self.one_device:
@@ -237,7 +248,7 @@ class Job:
         meshctl.run(*self._command("cancel"))
 
 
-def _submit_command(
+def submit_command(
     module: PathLike, args: Sequence[str], inputs: Mapping[str, PathLike] | None, options: Mapping[str, Any]
 ) -> list[str]:
     paths = {name: os.fspath(path) for name, path in (inputs or {}).items()}
@@ -267,7 +278,7 @@ def submit(
     Example:
         >>> idlemesh.submit("hello").wait()
     """
-    return Job(meshctl.query(*_submit_command(module, args, inputs, {**options, "detach": True}))["job"])
+    return Job(meshctl.query(*submit_command(module, args, inputs, {**options, "detach": True}))["job"])
 
 
 def quote(
@@ -282,7 +293,7 @@ def quote(
     Raises:
         InvalidInput: An option or a file is wrong.
     """
-    reply = meshctl.query(*_submit_command(module, args, inputs, {**options, "dry_run": True}))
+    reply = meshctl.query(*submit_command(module, args, inputs, {**options, "dry_run": True}))
     work, duration, refusal, budget = map(reply.get, ("work", "duration_s", "refusal", "max_total_ucr"))
     hourly_rent = reply["rent"]["high_ucr_per_hour"] if "rent" in reply else 0
     return Quote(
@@ -300,6 +311,7 @@ def quote(
         exchange=_range(reply.get("exchange_s")),
         one_device=_range(reply.get("one_device_s")),
         one_device_is_faster=reply.get("one_device_is_faster", False),
+        by_precision={name: total / 1e9 for name, total in (work or {}).get("by_precision", {}).items()},
         rent=(options.get("pool") or 0) * hourly_rent / MICROCREDITS,
     )
 

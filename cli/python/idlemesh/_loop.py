@@ -5,6 +5,7 @@ from typing import TYPE_CHECKING, Any, TypeAlias
 
 from ._errors import InvalidInput
 from ._options import JobOptions
+from ._precision import Precision
 from ._run import Run, StateArgument, id_of, roots_of_state
 from ._versions import check_torch
 
@@ -27,6 +28,7 @@ def loop(
     resume: Run | str | None = None,
     stream: bool = False,
     seed: int | None = None,
+    precision: Precision = "float32",
     compare: bool = True,
     dry_run: bool = False,
     **options: "Unpack[JobOptions]",
@@ -50,6 +52,8 @@ def loop(
         stream: Upload the data while the run trains, with bounded storage. The loader then runs during Run.wait and
             Run.follow. If this process ends, the run pauses, and the same call with its ID as resume continues it.
         seed: The seed of dropout and other random operators. By default it comes from PyTorch's generator.
+        precision: With "int8", large linear layers compute in 8-bit integers, and frozen weights are stored in 8 bits.
+            That is faster and cheaper, and still gives the same bits on every device.
         compare: Whether to compare the first step with eager PyTorch before the upload, if that takes under 10 s.
         dry_run: Submit nothing, and return a run that has only its quote.
         **options: The flags of `meshctl submit`, such as max_total=5, timeout="8h" or min_vram="16GiB".
@@ -86,4 +90,5 @@ def loop(
     roots = roots_of_state(state) | {name: function for name, function in functions.items() if function is not None}
     own = Loop(roots, step, loader, epochs, validate, validation, after_epoch, seed, compare, dry_run, options)
     own.resume, own.stream = id_of(resume), stream
+    own.precision = precision
     return start(own, Run(""))

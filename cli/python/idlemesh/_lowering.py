@@ -22,7 +22,6 @@ from ._aten import (
     bind,
     check_call,
     check_node,
-    fake_results,
     functional_variant,
     is_native,
     name_of,
@@ -30,6 +29,7 @@ from ._aten import (
     written_arguments,
 )
 from ._errors import Unsupported
+from ._fake_results import FakeResults
 from ._functional import VIEWS, Builder, Memory, Value, root, view
 
 REFUSAL = "refusal"  # the key in a node's meta for the number of the call that the runner cannot run
@@ -66,6 +66,7 @@ class Lowering(TorchDispatchMode):
         self._calls = 0  # that the traced function has made
         self._stack: list[Any] = []  # the operator that it is calling, and the calls that are open within that
         self._decomposing: list[Any] = []
+        self._results = FakeResults()
 
     @classmethod
     def _should_skip_dynamo(cls) -> bool:
@@ -248,7 +249,7 @@ class Lowering(TorchDispatchMode):
         that follow were made for those.
         """
         try:
-            results = fake_results(op, args, kwargs)
+            results = self._results.of(op, args, kwargs)
         except (UnsupportedOperatorException, NotImplementedError):
             results = self._decomposed(op, args, kwargs)
             if results is NotImplemented:

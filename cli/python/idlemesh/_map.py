@@ -7,7 +7,7 @@ import os
 import shutil
 import tempfile
 from collections import deque
-from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -19,6 +19,7 @@ from ._errors import Error, InvalidInput, JobFailed
 from ._jobs import Job, Quote, quote, submit
 from ._onnx import input_names
 from ._options import JobOptions
+from ._precision import Precision, runner_arguments
 from ._samples import Samples, outputs_of
 from ._tree import Array, is_tensor
 from ._versions import check_torch
@@ -81,9 +82,9 @@ class _Part:
     shards: int
     hints: list[Any]
 
-    def quote(self, length: int, options: Mapping[str, Any]) -> Quote:
+    def quote(self, length: int, arguments: Sequence[str], options: Mapping[str, Any]) -> Quote:
         """Quotes the job if it has all batches of a stream of this length, and otherwise its average batch."""
-        whole, count = quote(self.file, inputs=self.inputs, shards=self.shards, **options), len(self.hints)
+        whole, count = quote(self.file, arguments, inputs=self.inputs, shards=self.shards, **options), len(self.hints)
         if count == length or whole.gpu_seconds is None or whole.kernel_flop is None:
             return whole
         return replace(
@@ -91,6 +92,7 @@ class _Part:
             gpu_seconds=whole.gpu_seconds / count,
             kernel_flop=whole.kernel_flop // count,
             duration=whole.duration and (whole.duration[0] / count, whole.duration[1] / count),
+            by_precision=whole.scaled(1 / count).by_precision,
             upload_bytes=None,
             per_batch=True,
         )
@@ -113,13 +115,13 @@ def _parts(model: Model, batches: Iterator[Any], directory: Path, shards: int) -
         shutil.rmtree(directory)
 
 
-def _converter(model: Any, directory: Path, compare: bool) -> Model:
+def _converter(model: Any, directory: Path, compare: bool, precision: Precision) -> Model:
     if isinstance(model, (str, os.PathLike)):
         return _ONNXModel(Path(model))
     check_torch()
     from ._infer import TracedModel
 
-    return TracedModel(model, directory, compare)
+    return TracedModel(model, directory, compare, precision)
 
 
 def _results(job: Job, part: _Part, converter: Model, directory: Path, progress: bool) -> Iterator[Any]:
@@ -145,13 +147,13 @@ def _results(job: Job, part: _Part, converter: Model, directory: Path, progress:
 
 
 def _stream(
-    model: Any, batches: Iterator[Any], shards: int, progress: bool, compare: bool, start: Callable[[_Part], Job]
+    convert: Callable[[Path], Model], batches: Iterator[Any], shards: int, progress: bool, start: Callable[[_Part], Job]
 ) -> Generator[Any, None, None]:
     """Yields the first part before it is submitted, so that it can be quoted, and then the results."""
     running: deque[tuple[Job, _Part]] = deque()
     with tempfile.TemporaryDirectory(prefix="idlemesh-") as temporary:
         scratch = Path(temporary)
-        converter = _converter(model, scratch, compare)
+        converter = convert(scratch)
         parts = _parts(converter, batches, scratch / "in", shards)
         if (first := next(parts, None)) is None:
             return
@@ -188,17 +190,21 @@ class Results(Iterator[Any]):
         progress: bool,
         options: Mapping[str, Any],
         compare: bool = True,
+        precision: Precision = "float32",
     ) -> None:
         jobs: list[Job] = []
+        arguments = runner_arguments(precision)
 
         def start(part: _Part) -> Job:  # A reference to self would make a cycle, which delays the cancellation.
-            jobs.append(submit(part.file, inputs=part.inputs, shards=part.shards, **options))
+            jobs.append(submit(part.file, arguments, inputs=part.inputs, shards=part.shards, **options))
             return jobs[-1]
 
         self.jobs = jobs
         """The jobs that have been submitted so far."""
         self._length, self._options = operator.length_hint(batches), options
-        self._stream = _stream(model, iter(batches), shards, progress, compare, start)
+        self._arguments = arguments
+        convert = functools.partial(_converter, model, compare=compare, precision=precision)
+        self._stream = _stream(convert, iter(batches), shards, progress, start)
 
     @functools.cached_property
     def _first(self) -> _Part | None:
@@ -211,7 +217,7 @@ class Results(Iterator[Any]):
             raise InvalidInput("the first job has been submitted; read the quote before the first result")
         if self._first is None:
             raise InvalidInput("there are no batches to quote")
-        return self._first.quote(self._length, self._options)
+        return self._first.quote(self._length, self._arguments, self._options)
 
     def __next__(self) -> Any:
         if self._first is None:
@@ -229,6 +235,7 @@ def map(
     *,
     shards: int = 1,
     progress: bool = True,
+    precision: Precision = "float32",
     compare: bool = True,
     **options: "Unpack[JobOptions]",
 ) -> Results:
@@ -243,6 +250,8 @@ def map(
         batches: A batch that is a tuple, a list or a mapping becomes the model's arguments. Any other is its only one.
         shards: The number of providers that share each job.
         progress: Whether to show a progress bar in a terminal or a notebook.
+        precision: With "int8", large linear layers compute in 8-bit integers, and frozen weights are stored in 8 bits.
+            That is faster and cheaper, and still gives the same bits on every device.
         compare: Whether to compare the first batch's graph with eager PyTorch before the upload.
         **options: The flags of `meshctl submit`, which apply to each job.
 
@@ -260,4 +269,4 @@ def map(
     """
     if shards < 1:
         raise InvalidInput(f"shards must be at least 1, not {shards}")
-    return Results(model, batches, shards, progress, options, compare)
+    return Results(model, batches, shards, progress, options, compare, precision)

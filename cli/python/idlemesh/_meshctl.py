@@ -6,7 +6,8 @@ import os
 import shutil
 import subprocess
 import tempfile
-from collections.abc import Generator, Mapping
+from collections.abc import Generator, Iterator, Mapping
+from contextlib import contextmanager
 from importlib import metadata
 from pathlib import Path
 from typing import Any
@@ -101,6 +102,18 @@ def lines(*args: str) -> Generator[str, None, None]:
         if process.wait() != 0:
             stderr.seek(0)
             raise _error(process.returncode, stderr.read().decode(errors="replace"), Error)
+
+
+@contextmanager
+def meanwhile(*args: str) -> Iterator[None]:
+    """Runs a command during the context, and ignores its outcome. It waits for the command, unless the body raises."""
+    with _start(args, subprocess.DEVNULL) as process:
+        try:
+            yield
+            process.communicate()
+        except BaseException:
+            process.kill()
+            raise
 
 
 def query(*args: str, failure: type[Error] = Error) -> Any:

@@ -142,6 +142,7 @@ def stored_form(tensor: Any) -> tuple[Array, int]:
     return to_numpy(tensor), type_number(tensor.dtype)
 
 
+@functools.lru_cache(maxsize=1 << 12)
 def _varint(n: int) -> bytes:
     n &= 2**64 - 1
     out = bytearray()
@@ -151,6 +152,7 @@ def _varint(n: int) -> bytes:
     return bytes(out) + bytes([n])
 
 
+@functools.cache
 def _tag(number: int, wire_type: int) -> bytes:
     return _varint(number << _Wire.TYPE_BITS | wire_type)
 

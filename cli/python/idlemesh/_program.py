@@ -12,6 +12,7 @@ from . import _onnx as onnx
 from ._aten import live_nodes
 from ._encode import SEED, Encoded, encode
 from ._errors import Unsupported
+from ._precision import Precision, quantized
 from ._recording import Input, Recording
 from ._replay import graph_inputs
 from ._scalars import Slots, digest
@@ -40,6 +41,7 @@ class Program:
 
     directory: Path
     variables: Mapping[str, Variable]
+    precision: Precision = "float32"
     variants: list[Encoded] = field(default_factory=list)
     types: dict[str, Any] = field(default_factory=dict)
     """The element type of each input."""
@@ -94,15 +96,27 @@ class Program:
     def note_types(self, inputs: Mapping[str, Array]) -> None:
         self.types.update((name, array.dtype) for name, array in inputs.items())
 
+    def _add_frozen(self, variable: Variable) -> None:
+        """Adds a tensor that no step changes, unless an earlier call has. In int8, a large parameter gets 8 bits."""
+        name, initial = value_name(variable.name), variable.initial()
+        stored = "blocks of " + name
+        if name in self.constants.tensors or stored in self.constants.tensors:
+            return
+        is_parameter = any(isinstance(x, torch.nn.Parameter) for x in variable.originals or ())
+        blocks = quantized(initial) if self.precision == "int8" and is_parameter else None
+        if blocks is None:
+            self.constants.add_tensor(name, torch.zeros(variable.shape) if initial is None else initial)
+            return
+        self.constants.add(stored, blocks)
+        self._nodes.append(onnx.node("idlemesh.DequantizeQ80", [stored], [name], shape=list(variable.shape)))
+
     def save(self, outputs: Sequence[str], kept: Collection[str] = ()) -> Path:
         """Writes the model, whose outputs are the results of the selected variant.
 
         The runner drops a variable that nothing uses, unless it is among the kept ones.
         """
         for name in sorted(self._read - self._declared):
-            initial = self.variables[name].initial()
-            tensor = torch.zeros(self.variables[name].shape) if initial is None else initial
-            self.constants.add_tensor(value_name(name), tensor)
+            self._add_frozen(self.variables[name])
         keep = [value_name(name) for name in kept]
         nodes = [*self._nodes, onnx.node("Shape", [VARIANT], ["choice"])]
         nodes.append(onnx.node("Gather", ["choice", self.constants.number(0)], ["number"]))

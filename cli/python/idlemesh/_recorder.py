@@ -13,8 +13,9 @@ import torch
 from torch._subclasses import fake_tensor
 from torch.utils._python_dispatch import TorchDispatchMode
 
-from ._aten import DATA_DEPENDENT, aten, fake_results, functional_variant
+from ._aten import DATA_DEPENDENT, aten, functional_variant
 from ._errors import Unsupported
+from ._fake_results import fake_results
 from ._foreach import call_for_each
 from ._placeholder import Layout, Placeholder, is_stale, layouts_of, mark_stale, refuse, storage_id
 from ._recording import BOOL, FLOAT, LIST, SCALAR, TENSOR, Call, Input, Recording, arguments, flattened, schema_of

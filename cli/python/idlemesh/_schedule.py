@@ -13,6 +13,7 @@ from ._jobs import progress_bar
 from ._loaders import accelerated
 from ._metrics import VALIDATION_PREFIX
 from ._placeholder import refuse
+from ._precision import Precision
 from ._state import State
 from ._steps import Phase, Steps
 from ._tracer import Batch, Function
@@ -40,6 +41,7 @@ class Loop:
     resume: str | None = None
     """The ID of the run from whose final state this one continues."""
     stream: bool = False
+    precision: Precision = "float32"
     devices: int = 1
     update: Callable[[int], Any] | None = None
     """With several devices, applies the summed gradients of the given number of batches."""

@@ -26,7 +26,17 @@ from ._run import Run
 from ._schedule import Loop, Schedule
 from ._snapshot import Snapshot
 from ._state import State
-from ._submission import advance_generator, check_options, prepared, quote_job, seed_of, submit_job, warn_of_quote
+from ._submission import (
+    advance_generator,
+    check_options,
+    compiling_runner,
+    new_job,
+    prepared,
+    quote_job,
+    seed_of,
+    submit_job,
+    warn_of_quote,
+)
 from ._training_job import TrainingJob
 
 # A part ends at a size, or after a time of preparation. Both start small so that training begins soon, and double with
@@ -92,7 +102,8 @@ class Stream:
 
     def begin(self) -> tuple[Quote, bool]:
         """Submits the first part. It returns the run's quote, and whether its first step was compared."""
-        job = self._fill()
+        with compiling_runner():
+            job = self._fill()
         try:
             with self._tracing() as remote:
                 job.save(self._schedule.steps, remote)
@@ -194,7 +205,7 @@ class Stream:
         with self._tracing():
             schedule = self._schedule
             if self._job is None:
-                self._job = TrainingJob(self._loop.devices, keeps_gradients=not self._loop.is_train)
+                self._job = new_job(self._loop)
                 schedule.steps.journal.restart()
             samples = self._job.samples
 

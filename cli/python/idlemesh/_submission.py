@@ -12,10 +12,12 @@ from typing import Any
 import numpy as np
 import torch
 
+from . import _meshctl as meshctl
 from . import _onnx as onnx
 from ._errors import Error, InsufficientFunds, InvalidInput, warn
-from ._jobs import Quote, quote, submit
+from ._jobs import Quote, quote, submit, submit_command
 from ._options import labels_of
+from ._precision import runner_arguments
 from ._resume import RESUMES_LABEL, resumed
 from ._run import Run
 from ._schedule import Loop, Schedule
@@ -61,8 +63,12 @@ def prepared(loop: Loop) -> Iterator[Prepared]:
     """Traces and quotes a loop, and leaves the user's objects as they were. The files last as long as the context."""
     timeout = check_options(loop).timeout
     seed, state = seed_of(loop), State(loop.roots)
-    with closing(TrainingJob(loop.devices, keeps_gradients=not loop.is_train)) as job:
-        with resumed(loop.resume, loop.roots) as remote, state.borrowed(keeps_gradients=not loop.is_train):
+    with closing(new_job(loop)) as job:
+        with (
+            compiling_runner(),
+            resumed(loop.resume, loop.roots) as remote,
+            state.borrowed(keeps_gradients=not loop.is_train),
+        ):
             state.changing.update(filter(None, map(state.name_of, remote.stand_ins)))  # Python must not read these.
             schedule = Schedule(loop, state)
             steps = schedule.steps
@@ -74,6 +80,10 @@ def prepared(loop: Loop) -> Iterator[Prepared]:
         quoted = replace(quote_job(loop, job), timeout=timeout)
         warn_of_quote(quoted, schedule.trained)
         yield Prepared(loop, job, quoted, "train" in steps.compared, (first_settings, steps.hosts.settings))
+
+
+def new_job(loop: Loop) -> TrainingJob:
+    return TrainingJob(loop.devices, keeps_gradients=not loop.is_train, precision=loop.precision)
 
 
 def seed_of(loop: Loop) -> int:
@@ -96,12 +106,12 @@ def submit_job(loop: Loop, job: TrainingJob, labels: Mapping[str, Any], **overri
     """Submits a job that has been saved, and returns its ID."""
     resumes = {} if loop.resume is None else {RESUMES_LABEL: loop.resume}
     overrides["label"] = {**labels, **labels_of(loop.options), **job.labels, **resumes}
-    return submit(job.model, inputs=job.inputs, **_options(loop, overrides)).id
+    return submit(job.model, runner_arguments(loop.precision), inputs=job.inputs, **_options(loop, overrides)).id
 
 
 def quote_job(loop: Loop, job: TrainingJob) -> Quote:
     """Quotes a job that has been saved. The quote meters it on this machine, which no time limit may cut short."""
-    quoted = quote(job.model, inputs=job.inputs, **_options(loop, {"timeout": None}))
+    quoted = quote(job.model, runner_arguments(loop.precision), inputs=job.inputs, **_options(loop, {"timeout": None}))
     if not loop.stream:
         quoted = replace(quoted, refusal=_suggest_stream(quoted))
     return _unless_refused(loop, quoted)
@@ -120,18 +130,41 @@ def _unless_refused(loop: Loop, quoted: Quote) -> Quote:
 
 
 def check_options(loop: Loop) -> Quote:
-    """Quotes a model that does nothing, so that wrong options are refused before the loader runs."""
+    """Quotes a tiny model, so that wrong options are refused before the loader runs."""
     require_count("epochs", loop.epochs)
     for name in ("shards", "service", "pool", "detach", "output_dir"):
         if loop.options.get(name) not in (None, False, 1):
             raise InvalidInput(f"a training run cannot have the option {name}")
     if "devices" in loop.options:
         raise InvalidInput("loop runs on one device; idlemesh.train takes devices")
-    with tempfile.TemporaryDirectory(prefix="idlemesh-") as temporary:
+    arguments = runner_arguments(loop.precision)
+    # Metering must first compile the runner, but only the runner can tell whether the mesh has the kernels for int8.
+    with _tiny_model(is_metered=bool(arguments)) as (model, inputs):
+        return _unless_refused(loop, quote(model, arguments, inputs=inputs, **_options(loop, {"pool": None})))
+
+
+@contextmanager
+def _tiny_model(is_metered: bool) -> Iterator[tuple[Path, dict[str, Path]]]:
+    """Yields a model with its inputs. A quote meters it unless the shape of its result depends on a kernel."""
+    nodes = [
+        onnx.node("Relu", ["x"], ["positive"]),
+        onnx.node("Identity" if is_metered else "NonZero", ["positive"], ["y"]),
+    ]
+    with tempfile.TemporaryDirectory(prefix="idlemesh-", ignore_cleanup_errors=True) as temporary:
         model, sample = Path(temporary, "options.onnx"), Path(temporary, "options.npy")
-        onnx.save(model, onnx.graph([onnx.node("Identity", ["x"], ["y"])], ["y"], {"x": np.dtype(np.float32)}))
+        onnx.save(model, onnx.graph(nodes, ["y"], {"x": np.dtype(np.float32)}))
         np.save(sample, np.zeros(1, np.float32))
-        return _unless_refused(loop, quote(model, inputs={"x": sample}, **_options(loop, {"pool": None})))
+        yield model, {"x": sample}
+
+
+@contextmanager
+def compiling_runner() -> Iterator[None]:
+    """Meters a tiny model during the context, because a home's first quote compiles the runner, which takes seconds."""
+    with (
+        _tiny_model(is_metered=True) as (model, inputs),
+        meshctl.meanwhile(*submit_command(model, (), inputs, {"dry_run": True})),
+    ):
+        yield
 
 
 def warn_of_quote(quoted: Quote, steps: int) -> None:

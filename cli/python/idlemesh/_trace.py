@@ -9,6 +9,7 @@ from torch.fx._lazy_graph_module import _LazyGraphModule
 
 from ._aten import live_nodes
 from ._errors import Unsupported
+from ._layers import rewrite_layers
 from ._lowering import REFUSAL, Lowering
 from ._rewrites import rewrite
 
@@ -42,4 +43,5 @@ def trace(function: Callable[..., Any], tensors: Sequence[Any]) -> torch.fx.Grap
     for node in reversed(graph.nodes):
         if node not in live and not node.users and node.op != "placeholder":
             graph.erase_node(node)
+    rewrite_layers(lowering.builder)
     return _LazyGraphModule(lowering.constants, graph)

@@ -10,6 +10,7 @@ import numpy as np
 
 from ._errors import InvalidInput, Unsupported
 from ._options import JobOptions
+from ._precision import Precision
 from ._run import Run, id_of, roots_of_model
 from ._tree import flatten
 from ._versions import check_torch
@@ -39,6 +40,7 @@ def train(
     resume: Run | str | None = None,
     stream: bool = False,
     seed: int | None = None,
+    precision: Precision = "float32",
     compare: bool = True,
     dry_run: bool = False,
     **options: "Unpack[JobOptions]",
@@ -66,6 +68,8 @@ def train(
         stream: Upload the data while the run trains, with bounded storage. The loader then runs during Run.wait and
             Run.follow. If this process ends, the run pauses, and the same call with its ID as resume continues it.
         seed: The seed of dropout and other random operators. By default it comes from PyTorch's generator.
+        precision: With "int8", large linear layers compute in 8-bit integers, and frozen weights are stored in 8 bits.
+            That is faster and cheaper, and still gives the same bits on every device.
         compare: Whether to compare the first step with eager PyTorch before the upload, if that takes under 10 s.
         dry_run: Submit nothing, and return a run that has only its quote.
         **options: The flags of `meshctl submit`, such as max_total=5, timeout="8h" or min_vram="16GiB".
@@ -101,6 +105,7 @@ def train(
         resume=resume,
         stream=stream,
         seed=seed,
+        precision=precision,
         compare=compare,
         dry_run=dry_run,
         options=options,
@@ -126,6 +131,7 @@ class Training:
     resume: Run | str | None
     stream: bool
     seed: int | None
+    precision: Precision
     compare: bool
     dry_run: bool
     options: Mapping[str, Any]
@@ -147,6 +153,7 @@ class Training:
             validation=self.validation,
             after_epoch=(lambda: self.scheduler.step()) if steps_per_epoch else None,
             seed=self.seed,
+            precision=self.precision,
             compare=self.compare,
             dry_run=self.dry_run,
             options=self.options,

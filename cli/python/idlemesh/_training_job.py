@@ -19,6 +19,7 @@ from ._formulas import Point
 from ._jobs import progress_bar
 from ._journal import JOURNAL, JOURNAL_LABEL, hash_of
 from ._optim import ROW_LENGTH
+from ._precision import Precision
 from ._program import (
     HOST_VALUES,
     HYPERPARAMETERS,
@@ -61,7 +62,7 @@ class TrainingJob:
     The files are in a temporary directory until the job is closed.
     """
 
-    def __init__(self, devices: int, keeps_gradients: bool) -> None:
+    def __init__(self, devices: int, keeps_gradients: bool, precision: Precision) -> None:
         """With keeps_gradients, gradients that are being accumulated are part of the state that comes back."""
         self._temporary = tempfile.TemporaryDirectory(prefix="idlemesh-", ignore_cleanup_errors=True)
         directory = Path(self._temporary.name)
@@ -71,6 +72,7 @@ class TrainingJob:
         self.labels: dict[str, str] = {}
         """The labels that the job must have, once it is saved."""
         self._devices, self._keeps_gradients = devices, keeps_gradients
+        self._precision = precision
         self._uses: dict[_Use, int] = {}  # numbers the distinct ones, since most steps repeat an earlier one
         self._taken: list[int] = []  # the use of each sample
         self._ranks = bytearray()  # of each sample
@@ -98,7 +100,7 @@ class TrainingJob:
     def add_graphs(self, steps: Steps, seed: int, is_last: bool = True) -> None:
         """Lowers the steps and completes the samples. Unless the job is the last of its run, another continues it."""
         self._variables = steps.state.variables
-        self._program = Program(self.model.parent, self._variables, types=self.samples.types)
+        self._program = Program(self.model.parent, self._variables, self._precision, types=self.samples.types)
         self._pending = () if is_last else {x for x in steps.state.view.tensors if self._variables[x].is_gradient}
         uses, lowered = self._joined_uses()
         points: dict[Variant, set[Point]] = {}

@@ -1,4 +1,4 @@
-"""Compares the speed and the memory of training with eager PyTorch, on two threads: speed.py [ROUNDS [CASE...]]
+"""Compares the speed and the memory of training with eager PyTorch, on two threads: speed.py [ROUNDS [CASE[:int8]...]]
 
 The jobs run on a separate provider. Checks are off, since they would repeat a job on the same cores. A step's time is
 the mean over a minute of the progress that the tenant sees. That includes one snapshot, as each minute of a long run
@@ -63,7 +63,7 @@ def peak_mib(pid):
 def time_eager(name):
     """Returns the median seconds of a step, and the peak memory of this process."""
     torch.set_num_threads(THREADS)
-    (model, optimizer, batch), seconds = CASES[name](), []
+    (model, optimizer, batch), seconds = CASES[name.partition(":")[0]](), []
     for _ in range(WARM_UP + 4):
         start = time.perf_counter()
         own_loss(model, batch).backward()
@@ -81,10 +81,11 @@ def await_step(job, step):
 
 def time_job(name, provider, eager_seconds):
     """Returns the mean seconds of a step, the seconds until the first has ended, and the largest worker's peak."""
+    name, _, precision = name.partition(":")
     model, optimizer, batch = CASES[name]()
-    steps = WARM_UP + round(1.6 * SECONDS / eager_seconds)  # A faster job ends early, which understates its speed.
+    steps = WARM_UP + round(2.2 * SECONDS / eager_seconds)  # A faster job ends early, which understates its speed.
     called = time.perf_counter()
-    run = idlemesh.train(model, own_loss, optimizer, [batch] * steps, audit="none")
+    run = idlemesh.train(model, own_loss, optimizer, [batch] * steps, precision=precision or "float32", audit="none")
     job, peak = idlemesh.Job(run.id), 0
     wait = await_step(job, 1)[0] - called
     start, first = await_step(job, WARM_UP)
