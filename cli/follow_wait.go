@@ -52,6 +52,9 @@ func providerStates(ctx context.Context, cl *client.Client) string {
 }
 
 func waitText(e wire.JobEvent) string {
+	if e.Text != "" {
+		return term.Clean(e.Text)
+	}
 	if e.Auction == nil {
 		return "all eligible nodes are busy"
 	}

@@ -79,7 +79,7 @@ func (g *Gateway) award(j *job, r *fleet.Round, refused []record.NodeID) error {
 		g.startAttempt(a)
 	}
 	if len(won) == 0 {
-		g.notifyWaitingLocked(j, r.Tasks)
+		g.notifyWaitingLocked(j, r.Tasks, r.Refusal)
 	} else if !j.feed.auctionReported {
 		a := r.Summary(g.fleet.Census(j.signed.Value, j.body.Nearby), len(won), g.env.Now())
 		j.feed.auctionReported = true
@@ -110,7 +110,7 @@ func (g *Gateway) giveUp(j *job, s market.Step) {
 		}
 		if j.plan.Begun() {
 			j.failure.retryAt = max(j.failure.retryAt, g.env.Now()+retryDelay)
-			g.notifyWaitingLocked(j, s.Tasks)
+			g.notifyWaitingLocked(j, s.Tasks, "")
 			return
 		}
 	}
@@ -122,7 +122,8 @@ func (g *Gateway) giveUp(j *job, s market.Step) {
 }
 
 // notifyWaitingLocked records that the job is waiting because all matching nodes are busy, and tells watchers once.
-func (g *Gateway) notifyWaitingLocked(j *job, tasks []market.Task) {
+// The refusal is a node's own reason, which adverts do not show, or empty.
+func (g *Gateway) notifyWaitingLocked(j *job, tasks []market.Task, refusal string) {
 	if !j.placement.recordedWait {
 		j.placement.recordedWait = true
 		g.fleet.RecordWait(j.demandLocked(tasks))
@@ -130,6 +131,6 @@ func (g *Gateway) notifyWaitingLocked(j *job, tasks []market.Task) {
 	if !j.feed.waitingReported {
 		a := g.fleet.Census(j.signed.Value, j.body.Nearby)
 		j.feed.waitingReported = true
-		j.feed.record(g.env.Now(), wire.JobEvent{Kind: wire.Waiting, Auction: &a})
+		j.feed.record(g.env.Now(), wire.JobEvent{Kind: wire.Waiting, Auction: &a, Text: refusal})
 	}
 }

@@ -75,7 +75,7 @@ func (g *Gateway) scheduleLocked(j *job) {
 	tasks := g.waitingLocked(j, now)
 	g.placeLocked(j, tasks)
 	if len(tasks) > 0 && now > tasks[0].Since+waitNoticeDelay {
-		g.notifyWaitingLocked(j, tasks)
+		g.notifyWaitingLocked(j, tasks, "")
 	}
 }
 

@@ -24,7 +24,7 @@ type slots struct {
 	done           uint64                            // number of leases ended since the provider started
 	advert, nonce  uint64                            // sequence numbers of the last advert and the last bid
 	advertInterval record.Millis                     // time between the last renewal of the adverts and the next
-	advertisedFull bool                              // the last advert or a refused bid reported no free slots
+	advertisedFull bool                              // the last advert or a refused bid reported no room
 	evidenceUntil  record.Millis                     // see evidencePriority
 }
 
@@ -123,7 +123,7 @@ func (p *Provider) signBids(
 		}
 	}
 	p.uplinks.MarkUsed(gateway)
-	drafts, err := p.reserve(p.now(), q, u)
+	drafts, err := p.reserve(p.now(), q, u, false)
 	if err != nil {
 		return wire.BidReply{}, err
 	}
@@ -151,10 +151,15 @@ type draft struct {
 
 // The reserve method sets aside slots and device memory in response to a bid request. Each bid goes to the least busy
 // of the requested sets of devices, because tasks that share a GPU also share its time.
-func (p *Provider) reserve(now record.Millis, q wire.Solicitation, u accessKind) (drafts []draft, _ error) {
+func (p *Provider) reserve(
+	now record.Millis, q wire.Solicitation, u accessKind, isRecomputation bool,
+) (drafts []draft, _ error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	offers, refusal := p.offersLocked(now, q, u)
+	for _, o := range offers {
+		o.isRecomputation = isRecomputation
+	}
 	use := p.usageLocked(now)
 	if err := p.checkLimitsLocked(q); err != nil {
 		return nil, err
@@ -225,7 +230,7 @@ func (p *Provider) draftLocked(
 		case d.bench.running:
 			return draft{}, errors.New("the device is being benchmarked")
 		case u != forBooker && d.info.Backend != "cpu" && d.spare() < min(job.Value.Needs.VRAM, d.info.VRAM):
-			return draft{}, errors.New("the device's memory is in use")
+			return draft{}, memoryInUse(job.Value.Needs.VRAM, d.spare())
 		case u == forSale && d.policy.Admit(job.By(), job.Value, now) != nil:
 			return draft{}, errors.New("the device's policy rejects the job")
 		case i == 0 || info.Rate(ask) > b.Device.Rate(b.Ask):
@@ -247,8 +252,11 @@ func (p *Provider) checkRoomLocked(use usages, a *allotment, u accessKind) error
 		// During a reservation, always bid for one task, even if the device's memory appears to be in use. Otherwise
 		// a tenant could fill the memory and then claim compensation because its next task did not start on time.
 		case u == forBooker && used.tasks == 0:
-		case !d.fits(used, a):
-			return wire.Refuse(wire.Unavailable, "bid: the device's memory is in use")
+		default:
+			if err := d.checkMemory(used, a); err != nil {
+				p.slots.advertisedFull = true // The gateway must hear at once when a task frees its memory.
+				return wire.Refuse(wire.Unavailable, "bid: "+err.Error())
+			}
 		}
 	}
 	return nil

@@ -105,7 +105,8 @@ func (r *recomputer) recompute(
 func (p *Provider) holdForRecompute(
 	ctx context.Context, q wire.RecomputeRequest, own bool,
 ) (_ context.Context, _ *allotment, release func(), _ error) {
-	drafts, err := p.reserve(p.now(), wire.Solicitation{Job: q.Job, Devices: []record.DeviceSet{q.Devices}}, forSale)
+	request := wire.Solicitation{Job: q.Job, Devices: []record.DeviceSet{q.Devices}}
+	drafts, err := p.reserve(p.now(), request, forSale, true)
 	if err != nil {
 		return nil, nil, nil, err
 	}

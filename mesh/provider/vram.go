@@ -2,10 +2,12 @@ package provider
 
 import (
 	"cmp"
+	"fmt"
 	"math"
 	"runtime"
 
 	"idlemesh/ledger/record"
+	"idlemesh/mesh/humanize"
 	"idlemesh/mesh/workload"
 )
 
@@ -26,6 +28,11 @@ func defaultSlots(d record.Device) uint32 {
 type allotment struct {
 	workerKey
 	vram uint64 // bytes; on a CPU, zero means unlimited
+	// The need field is the job's minimum device memory in bytes, which a CPU sets aside within the worker's quota.
+	need uint64
+	// A recomputation shares the weights of a running task of the same model, and its provider is not paid without it.
+	// A CPU therefore tries one even if its need does not fit.
+	isRecomputation bool
 	// The tasks of a job share its inputs, whose size is zero if the gateway has not told it.
 	inputsOf   record.Ref
 	inputBytes uint64
@@ -40,9 +47,10 @@ type workerKey struct {
 }
 
 func (p *Provider) allotLocked(job record.Signed[record.Job], set record.DeviceSet) allotment {
-	a := allotment{workerKey: workerKey{workerName(job), set}, vram: math.MaxUint64}
+	a := allotment{workerKey: workerKey{workerName(job), set}, vram: math.MaxUint64, need: job.Value.Needs.VRAM}
 	for _, d := range p.devices.in(set) {
 		a.vram = min(a.vram, d.vramShare(job.Value))
+		a.need = min(a.need, d.info.VRAM)
 	}
 	return a
 }
@@ -51,7 +59,8 @@ func (p *Provider) allotLocked(job record.Signed[record.Job], set record.DeviceS
 // memory limit, the job's minimum memory requirement, or an equal share for each slot that leaves room for a context
 // per slot. Memory is never overcommitted, so one task cannot make another run out.
 //
-// On a CPU device, tenants do not share memory, so only the job's limit applies. Zero then means unlimited.
+// On a CPU device, each worker has a quota of its own, within which only the job's limit applies. Zero then means
+// unlimited.
 func (d *device) vramShare(j record.Job) uint64 {
 	if d.info.Backend == "cpu" {
 		return j.Limits.VRAM
@@ -70,7 +79,7 @@ func (d *device) spare() uint64 {
 type usage struct {
 	tasks   uint32
 	vram    uint64
-	workers map[workerKey]bool
+	workers map[workerKey]uint64 // the sum of the needs of each worker's tasks
 }
 
 // usages holds the usage of each device.
@@ -96,9 +105,11 @@ func (all usages) add(a *allotment) {
 	for i := range a.devices.All() {
 		u := &all[i]
 		if u.workers == nil {
-			u.workers = map[workerKey]bool{}
+			u.workers = map[workerKey]uint64{}
 		}
-		u.tasks, u.vram, u.workers[a.workerKey] = u.tasks+1, u.vram+a.vram, true
+		u.tasks++
+		u.vram += a.vram
+		u.workers[a.workerKey] += a.need
 	}
 }
 
@@ -112,16 +123,28 @@ func (all usages) tasks(on record.DeviceSet) (sum uint32) {
 // freeVRAM returns the most memory that one more task of the given worker could get.
 func (d *device) freeVRAM(u usage, w workerKey) uint64 {
 	if d.info.Backend == "cpu" {
-		return d.info.VRAM
+		return d.info.VRAM - min(d.info.VRAM, u.workers[w])
 	}
 	others := uint64(len(u.workers))
-	if u.workers[w] {
+	if _, has := u.workers[w]; has {
 		others--
 	}
 	return d.spare() - min(d.spare(), u.vram+others*d.context)
 }
 
-// fits reports whether the device has the memory for one more allotment.
-func (d *device) fits(u usage, a *allotment) bool {
-	return d.info.Backend == "cpu" || a.vram <= d.freeVRAM(u, a.workerKey)
+// checkMemory returns an error unless the device has the memory for one more allotment.
+func (d *device) checkMemory(u usage, a *allotment) error {
+	free := d.freeVRAM(u, a.workerKey)
+	switch isCPU := d.info.Backend == "cpu"; {
+	case isCPU && a.need > free && !a.isRecomputation:
+		return fmt.Errorf("the task needs %s of device memory, and the tenant's other tasks leave %s of %s",
+			humanize.Size(a.need), humanize.Size(free), humanize.Size(d.info.VRAM))
+	case !isCPU && a.vram > free:
+		return memoryInUse(a.vram, free)
+	}
+	return nil
+}
+
+func memoryInUse(need, free uint64) error {
+	return fmt.Errorf("the task needs %s of device memory, and %s is free", humanize.Size(need), humanize.Size(free))
 }

@@ -1,6 +1,8 @@
 package provider
 
 import (
+	"errors"
+	"strings"
 	"testing"
 
 	"idlemesh/ledger/record"
@@ -26,8 +28,8 @@ func TestVRAMShares(t *testing.T) {
 		"all":                             {"simulated", 24 * g, 0, 1, 24 * g},
 		"limit above the device's memory": {"simulated", 99 * g, 0, 1, 24 * g},
 		"one byte":                        {"simulated", 1, 0, 4, 1},
-		"CPU memory is not shared":        {"cpu", 20 * g, 0, 4, 20 * g},
-		"CPU ignores the stated need":     {"cpu", 0, 10 * g, 4, 0},
+		"a CPU sets no limit aside":       {"cpu", 20 * g, 0, 4, 20 * g},
+		"a CPU sets the need aside":       {"cpu", 0, 10 * g, 2, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
 			p := newTestProvider(t, 4)
@@ -97,6 +99,25 @@ func TestOnlyFreeMemoryIsOffered(t *testing.T) {
 				t.Errorf("%s: a bid promises %d bytes, want %d", name, h.vram, tc.each)
 			}
 		}
+	}
+}
+
+func TestEachTenantHasItsOwnCPUMemory(t *testing.T) {
+	p, gateway, tenant := newTestProvider(t, 4), newKey(t), newKey(t)
+	p.devices[0].info = record.Device{Backend: "cpu", VRAM: 1 << 30}
+	ask := func(tenant identity.Key, isRecomputation bool) error {
+		q := wire.Solicitation{Job: signJob(t, tenant, gateway, record.Needs{VRAM: 768 << 20})}
+		_, err := p.reserve(p.now(), q, forSale, isRecomputation)
+		return err
+	}
+	if err := errors.Join(ask(tenant, false), ask(newKey(t), false)); err != nil {
+		t.Fatal(err)
+	}
+	if err := ask(tenant, false); !wire.Is(err, wire.Unavailable) || !strings.Contains(err.Error(), "leave 268 MB") {
+		t.Errorf("a second model of one tenant: %v", err)
+	}
+	if err := ask(tenant, true); err != nil {
+		t.Errorf("a recomputation: %v", err)
 	}
 }
 

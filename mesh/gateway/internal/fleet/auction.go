@@ -2,7 +2,10 @@ package fleet
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -29,6 +32,8 @@ const (
 type Round struct {
 	market.Step
 	Kind RoundKind
+	// Refusal is the reason that one of the nodes gave for not bidding now, or empty.
+	Refusal string
 
 	begin  record.Millis
 	terms  record.Job // the tenant's terms; the tasks' maximum price is lower if the tenant's own node is cheaper
@@ -108,6 +113,11 @@ func (f *Service) Solicit(
 				refused = append(refused, id)
 			} else if wire.Is(err, wire.Denied) {
 				f.withBook(func(b *market.Book) { b.Decline(ref, id) })
+			}
+			if e, ok := errors.AsType[*wire.Error](err); ok && e.Code == wire.Unavailable {
+				if why, isRefusal := strings.CutPrefix(e.Text, "bid: "); isRefusal {
+					r.Refusal = fmt.Sprintf("node %s does not bid: %.200s", id.Short(), why)
+				}
 			}
 			if err != nil {
 				return
