@@ -240,8 +240,11 @@ func deviceColumns(v nodeView) []term.Column[wire.Device] {
 	}
 }
 
-// state is like offerState, but does not call a device free if no tenant can pay for it.
+// state is like offerState, but does not call a device free if its slots are taken or no tenant can pay for it.
 func (v nodeView) state(o wire.Offer) string {
+	if o.State == "free" && o.Slots > 0 && o.Leases >= o.Slots {
+		return fmt.Sprintf("busy: %d of %d %s in use", o.Leases, o.Slots, humanize.Plural(int(o.Slots), "slot"))
+	}
 	if o.State != "free" || !term.TooExpensive(o, v.reserve) {
 		return offerState(o)
 	}
@@ -258,6 +261,21 @@ func ofOnlyDevice(cell func(wire.Offer) string) func(nodeView) string {
 		}
 		return cell(*v.Node.Offer)
 	}
+}
+
+// supervisedJobs is empty for a node that is no gateway, because only gateways count jobs.
+func supervisedJobs(s wire.StatusReply) string {
+	if !slices.Contains(s.Roles, "gateway") {
+		return ""
+	}
+	return fmt.Sprintf("%d active", s.Jobs)
+}
+
+func runningTasks(s wire.StatusReply) string {
+	if s.Offer == nil {
+		return ""
+	}
+	return fmt.Sprintf("%d running", s.Offer.Leases)
 }
 
 func localNodeColumns() []term.Column[nodeView] {
@@ -301,7 +319,8 @@ func localNodeColumns() []term.Column[nodeView] {
 		resourceColumn("disk"), resourceColumn("upload"), resourceColumn("download"), resourceColumn("threads"),
 		{Head: "up", Cell: of(func(s wire.StatusReply) string { return term.Stamp(s.Since).Age() })},
 		{Head: "since", Cell: of(func(s wire.StatusReply) string { return term.Stamp(s.Since).String() }), Wide: true},
-		{Head: "jobs", Cell: of(func(s wire.StatusReply) string { return fmt.Sprintf("%d active", s.Jobs) })},
+		{Head: "jobs", Cell: of(supervisedJobs)},
+		{Head: "tasks", Cell: of(runningTasks)},
 		{Head: "entries", Cell: of(func(s wire.StatusReply) string { return fmt.Sprint(s.Entries) }), Wide: true},
 		{Head: "process", Cell: func(v nodeView) string {
 			if !v.Running {
