@@ -32,6 +32,7 @@ type itemRequests struct {
 	model   catalogue.Entry
 	api     openai.Local
 	waiting chan string // receives the reason whenever a request must wait for the mesh
+	ignored chan string // receives each part of an item that was not used
 
 	prompt, system, language string
 	temperature              float64
@@ -41,7 +42,8 @@ type itemRequests struct {
 
 func newItemRequests(c *cli.Context, model catalogue.Entry) (*itemRequests, error) {
 	r := &itemRequests{
-		model: model, waiting: make(chan string), prompt: c.String("prompt"), system: c.String("system"),
+		model: model, waiting: make(chan string), ignored: make(chan string),
+		prompt: c.String("prompt"), system: c.String("system"),
 		language: c.String("language"), temperature: c.Float64("temperature"), maxTokens: c.Int("max-tokens"),
 		truncate: c.Bool("truncate"),
 	}
@@ -191,10 +193,13 @@ func (r *itemRequests) transcribe(ctx context.Context, items []filebatch.Item) (
 	head := io.LimitReader(&frame, int64(frame.Len()))
 	_ = form.Close()
 	upload := io.MultiReader(head, file, &frame)
-	body, err := r.api.Post(ctx, "/v1/audio/transcriptions", form.FormDataContentType(), upload)
+	body, ignored, err := r.api.Exchange(ctx, "/v1/audio/transcriptions", form.FormDataContentType(), upload)
 	if err != nil {
 		return nil, err
 	}
-	results := make([]filebatch.Result, 1)
+	for _, part := range ignored {
+		r.ignored <- fmt.Sprintf("%v: %s", items[0].Source, part)
+	}
+	results := []filebatch.Result{{Ignored: ignored}}
 	return results, json.Unmarshal(body, &results[0])
 }

@@ -10,7 +10,6 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"sync/atomic"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -20,7 +19,6 @@ import (
 	"idlemesh/cli/term"
 	"idlemesh/gpu/model/pipeline"
 	"idlemesh/mesh/client"
-	"idlemesh/mesh/humanize"
 	"idlemesh/mesh/serving/apikey"
 	"idlemesh/mesh/serving/catalogue"
 	"idlemesh/mesh/serving/openai"
@@ -59,7 +57,9 @@ type batchSummary struct {
 	Items  int     `json:"items"`
 	Sent   int     `json:"sent"` // to the model by this run
 	Failed int     `json:"failed"`
-	Cost   float64 `json:"cost"` // of this run's requests, in credits
+	Cost   float64 `json:"cost"` // of this run in credits, with loading and rent
+
+	bill sessionBill
 }
 
 func (t Commands) batch(c *cli.Context, args []string) error {
@@ -95,7 +95,8 @@ func (t Commands) batch(c *cli.Context, args []string) error {
 	defer b.Close()
 	v := batchSummary{Output: output, Items: len(items), Sent: b.Left()}
 	if v.Sent > 0 {
-		if v.Cost, err = t.runBatch(c, b, requests, v.Items); err != nil {
+		if v.bill, err = t.runBatch(c, b, requests, v.Items); err != nil {
+			t.printBill(v.bill)
 			t.State("stopped", fmt.Sprintf("%d of %d items are left; repeat the command to resume", b.Left(), v.Items))
 			return err
 		}
@@ -120,9 +121,7 @@ func (t Commands) readItems(
 	if images || model.Task() == pipeline.Transcription {
 		items, err = filebatch.ListFiles(input, output)
 	} else {
-		items, err = filebatch.ReadTexts(input, c.String("column"), func(n int) {
-			t.State("skipped", fmt.Sprintf("%d %s above the header", n, humanize.Plural(n, "line")))
-		})
+		items, err = filebatch.ReadTexts(input, c.String("column"), t.State)
 	}
 	if err != nil || len(items) == 0 {
 		return nil, term.Usage("", "batch: %s: %v", input, cmp.Or(err, errors.New("it has no items")))
@@ -143,17 +142,15 @@ func lockOutput(home, output string) (*localnode.NodeLock, error) {
 	return lock, err
 }
 
-// runBatch computes the missing results, and returns their cost in credits.
-func (t Commands) runBatch(c *cli.Context, b *filebatch.Batch, requests *itemRequests, total int) (float64, error) {
+// runBatch computes the missing results.
+func (t Commands) runBatch(
+	c *cli.Context, b *filebatch.Batch, requests *itemRequests, total int,
+) (bill sessionBill, err error) {
 	defer quietFLAC()()
-	var cost atomic.Uint64
-	charge := func(amount apikey.Picocredits) error {
-		cost.Add(uint64(amount))
-		return nil
-	}
-	err := localnode.Connect(c, t.Terminal, func(ctx context.Context, cl *client.Client) error {
-		return t.withSession(ctx, c, cl, requests.model, func(s session) error {
-			requests.api = openai.NewLocal(s.pool, slog.New(slog.DiscardHandler), charge)
+	uncapped := func(apikey.Picocredits) error { return nil }
+	err = localnode.Connect(c, t.Terminal, func(ctx context.Context, cl *client.Client) (err error) {
+		bill, err = t.withSession(ctx, c, cl, sessionOptions{model: requests.model, events: t.Err}, func(s session) error {
+			requests.api = openai.NewLocal(s.pool, slog.New(slog.DiscardHandler), uncapped)
 			done, scr := make(chan error), term.NewScreen(t.Terminal)
 			defer scr.Close()
 			go func() { done <- b.Run(ctx, requests.batchModel(c.Int("max-replicas"))) }()
@@ -167,19 +164,24 @@ func (t Commands) runBatch(c *cli.Context, b *filebatch.Batch, requests *itemReq
 						scr.Close()
 						t.State("waiting", reason)
 					}
+				case notice := <-requests.ignored:
+					scr.Close()
+					t.State("ignored", notice)
 				case <-time.After(200 * time.Millisecond):
 					n := total - b.Left()
 					scr.At("items", uint64(n), uint64(total), fmt.Sprintf("%d of %d", n, total))
 				}
 			}
 		})
+		return err
 	})
-	return apikey.Picocredits(cost.Load()).Credits(), err
+	return bill, err
 }
 
 func (t Commands) reportBatch(c *cli.Context, v batchSummary, failures []string) error {
 	const maxShown = 10
 	v.Failed = len(failures)
+	v.Cost = v.bill.credits
 	for _, failure := range failures[:min(v.Failed, maxShown)] {
 		t.State("failed", failure)
 	}
@@ -188,7 +190,7 @@ func (t Commands) reportBatch(c *cli.Context, v batchSummary, failures []string)
 		{Head: "items", Cell: func(v batchSummary) string { return fmt.Sprint(v.Items) }},
 		{Head: "sent", Cell: func(v batchSummary) string { return fmt.Sprint(v.Sent) }},
 		{Head: "failed", Cell: func(v batchSummary) string { return fmt.Sprint(v.Failed) }},
-		{Head: "cost", Cell: func(v batchSummary) string { return fmt.Sprintf("%.9f cr", v.Cost) }},
+		{Head: "cost", Cell: func(v batchSummary) string { return v.bill.String() }},
 	})
 	if err != nil || v.Failed == 0 {
 		return err

@@ -77,7 +77,7 @@ func (t Commands) runModel(c *cli.Context, args []string) error {
 		if model.Pipeline != nil {
 			return term.Usage("meshctl serve", "run: %s is not a language model", model.Name)
 		}
-		return t.withLoggedSession(ctx, c, cl, model, editor, func(s session) error {
+		bill, err := t.withSession(ctx, c, cl, sessionOptions{model: model, events: editor}, func(s session) error {
 			chat := &chat{Commands: t, c: c, session: s, template: chattemplate.Probe(model.Template, model.ToolTemplate)}
 			if prompt != "" {
 				return chat.answer(ctx, prompt, strings.Join(args[1:], " "))
@@ -85,6 +85,8 @@ func (t Commands) runModel(c *cli.Context, args []string) error {
 			t.Hint("chat", "/? for help · Ctrl-D quits")
 			return chat.converse(ctx, editor)
 		})
+		t.printBill(bill)
+		return err
 	})
 }
 
@@ -234,7 +236,7 @@ func (ch *chat) answer(ctx context.Context, prompt, typed string) error {
 	if err != nil { // The user has read the interrupted reply, so it stays in the conversation.
 		return ctx.Err()
 	}
-	ch.Hint("usage", fmt.Sprintf("%d + %d tokens · %.1f tokens/s · %.9f cr",
+	ch.Hint("usage", fmt.Sprintf("%d + %d tokens · %.1f tokens/s · %.9f cr for this reply",
 		a.Usage.Prompt, a.Usage.Completion, a.PerSecond, a.Usage.Cost))
 	_, err = ch.Encode(ch.c, a)
 	return err

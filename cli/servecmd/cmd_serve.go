@@ -145,7 +145,11 @@ func (s *server) run(ctx context.Context) error {
 	if err := s.mesh.Sweep(ctx); err != nil {
 		return err
 	}
+	s.cfg.Wanted = s.mesh.Wanted
 	s.pool = replica.New(s.models, s.launch, s.cfg)
+	if !s.c.IsSet("module") { // Other commands expect the answers of the bundled module.
+		defer lend(lenderDir(s.catalogue.Home, s.mesh.Client), s.pool, s.cfg.Log)()
+	}
 	meter := apikey.NewMeter(apikey.In(s.catalogue.Home))
 	api := openai.API{Pool: s.pool, Meter: meter, Price: s.price, Log: s.cfg.Log, FetchImages: s.c.Bool("fetch-images")}
 	batches, runBatches, err := s.openBatches(api)

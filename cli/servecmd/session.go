@@ -68,21 +68,56 @@ func readReplicaFlags(c *cli.Context) (*jobspec.Options, error) {
 	return jobspec.Read(settings)
 }
 
-// withSession starts to load a model, calls use, and stops the replica.
-func (t Commands) withSession(
-	ctx context.Context, c *cli.Context, cl *client.Client, model catalogue.Entry, use func(session) error,
-) error {
-	return t.withLoggedSession(ctx, c, cl, model, t.Err, use)
+// sessionOptions configure withSession. All fields but ownReplica are required.
+type sessionOptions struct {
+	model      catalogue.Entry
+	events     io.Writer // receives the replicas' events, which come at any time
+	ownReplica bool      // the session must not use the replica of another command
 }
 
-// withLoggedSession is like withSession, but writes the replica's events, which come at any time, to the given writer.
-func (t Commands) withLoggedSession(
-	ctx context.Context, c *cli.Context, cl *client.Client, model catalogue.Entry, events io.Writer,
-	use func(session) error,
-) error {
+// withSession starts to load a model, calls use, and stops the replica. The bill is valid even with an error.
+func (t Commands) withSession(
+	ctx context.Context, c *cli.Context, cl *client.Client, o sessionOptions, use func(session) error,
+) (bill sessionBill, _ error) {
+	log := term.NewEventLog(o.events)
+	mesh, err := t.sessionMesh(ctx, c, cl, o.model)
+	if err != nil {
+		return bill, err
+	}
+	home, err := localnode.Home(c)
+	if err != nil {
+		return bill, err
+	}
+	var jobs jobList
+	mesh.Log, mesh.Submitted = slog.New(log), jobs.add
+	launch := explainWaits(mesh.Launch, o.events)
+	// Another command's replica need not meet the terms that these flags ask for.
+	if !o.ownReplica && !c.IsSet("trace") && !slices.ContainsFunc(jobOptions, c.IsSet) {
+		launch = borrowFirst(lenderDir(home, cl), launch, o.events)
+	}
+	cfg := replica.Config{Max: c.Int("max-replicas"), Wanted: mesh.Wanted, Log: slog.New(warningsOnly{log})}
+	s := session{o.model, replica.New(func() []catalogue.Entry { return []catalogue.Entry{o.model} }, launch, cfg)}
+	stopLending := lend(lenderDir(home, cl), s.pool, cfg.Log)
+	poolCtx, stopPool := context.WithCancel(ctx)
+	var running sync.WaitGroup
+	running.Go(func() { s.pool.Run(poolCtx) })
+	// An empty group starts the replica, which then stops again if the session stays idle.
+	if _, err = s.pool.Submit(o.model.Name, "", nil, nil); err == nil {
+		err = localnode.WithCreditHint(ctx, cl, use(s))
+	}
+	stopLending()
+	stopPool()
+	running.Wait()
+	return jobs.bill(ctx, cl, s.pool), err
+}
+
+// sessionMesh returns the launcher of a model's replicas, with the terms of the command's flags.
+func (t Commands) sessionMesh(
+	ctx context.Context, c *cli.Context, cl *client.Client, model catalogue.Entry,
+) (replica.Mesh, error) {
 	job, err := readReplicaFlags(c)
 	if err != nil {
-		return err
+		return replica.Mesh{}, err
 	}
 	if model.Pipeline == nil {
 		err = t.loadModule(c, job)
@@ -90,28 +125,21 @@ func (t Commands) withLoggedSession(
 		job.Module, err = new(inferModule).load(ctx, t.Terminal)
 	}
 	if err != nil {
-		return err
+		return replica.Mesh{}, err
 	}
 	splitter, err := t.newSplitter(c)
 	if err = errors.Join(err, job.ResolveMembers(ctx, cl), job.ResolveNode(ctx, cl)); err != nil {
-		return err
+		return replica.Mesh{}, err
 	}
 	job.WarnOfRegion(t.Terminal, cl.Mesh().Value)
-	log := term.NewEventLog(events)
-	mesh := replica.Mesh{Client: cl, Terms: job.Request, Server: rand.Text(), Log: slog.New(log), Splitter: splitter}
-	s := session{model, replica.New(func() []catalogue.Entry { return []catalogue.Entry{model} },
-		explainWaits(mesh.Launch, events),
-		replica.Config{Max: c.Int("max-replicas"), Log: slog.New(warningsOnly{log})})}
-	ctx, stop := context.WithCancel(ctx)
-	var running sync.WaitGroup
-	defer running.Wait()
-	defer stop()
-	running.Go(func() { s.pool.Run(ctx) })
-	// An empty group starts the replica, which then stops again if the session stays idle.
-	if _, err := s.pool.Submit(model.Name, "", nil, nil); err != nil {
-		return err
+	return replica.Mesh{Client: cl, Terms: job.Request, Server: rand.Text(), Splitter: splitter}, nil
+}
+
+// printBill says what a session has cost, unless that is nothing.
+func (t Commands) printBill(b sessionBill) {
+	if b.credits > 0 || b.partial {
+		t.State("bill", b.String()+" · with loading and rent")
 	}
-	return localnode.WithCreditHint(ctx, cl, use(s))
 }
 
 // explainWaits says why no node can start the first replica, once for each reason. It is silent for the first second,

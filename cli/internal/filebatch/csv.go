@@ -1,14 +1,21 @@
 package filebatch
 
 import (
+	"cmp"
 	"encoding/csv"
 	"errors"
 	"fmt"
 	"slices"
 	"strings"
+
+	"idlemesh/gpu/model/lines"
+	"idlemesh/mesh/humanize"
 )
 
-const maxTitleRows = 10 // above the header
+const (
+	maxTitleRows   = 10 // above the header
+	maxMergedShown = 10
+)
 
 // A scanner reads the rows of a table.
 type scanner struct {
@@ -98,14 +105,16 @@ func openTable(text, column string) (best table, err error) {
 	return best, err
 }
 
-func tableItems(text, column string, skipped func(lines int)) (items []Item, err error) {
+func tableItems(text, column string, notice Notice) (items []Item, err error) {
 	t, err := openTable(text, column)
 	if err != nil {
 		return nil, err
 	}
 	if t.titles > 0 {
-		skipped(t.titles)
+		notice("skipped", fmt.Sprintf("%d %s above the header", t.titles, humanize.Plural(t.titles, "line")))
 	}
+	var unused lines.UnusedKeys
+	var merged []string
 	for r, ok := t.next(); ok; r, ok = t.next() {
 		item := Item{Source: Source{Line: r.line, Input: strings.TrimSpace(r.raw)}, Err: r.err}
 		switch {
@@ -118,10 +127,48 @@ func tableItems(text, column string, skipped func(lines int)) (items []Item, err
 		default:
 			cells := append(r.cells, make([]string, len(t.header)-len(r.cells))...)
 			item.Input, item.Text = t.fields(cells), cells[t.column]
+			unused.Add(t.otherColumns(cells)...)
+		}
+		if last := t.lastMergedLine(r); last > 0 {
+			merged = append(merged, fmt.Sprint(r.line, "-", last))
 		}
 		items = append(items, item.checked(r.raw))
 	}
+	notice.unusedKeys(&unused)
+	if len(merged) > maxMergedShown {
+		merged = append(merged[:maxMergedShown], fmt.Sprintf("and %d more", len(merged)-maxMergedShown))
+	}
+	if len(merged) > 0 {
+		notice("merged", fmt.Sprintf("quotes join lines that look like rows of their own: %s; "+
+			`if a quote is part of a text, write it as "" inside a quoted cell`, strings.Join(merged, ", ")))
+	}
 	return items, nil
+}
+
+// lastMergedLine returns the last line of a row that may have swallowed others between two stray quotes, or zero. Such
+// a row is valid CSV, so only the user can tell.
+func (t table) lastMergedLine(r row) int {
+	raw := strings.TrimRight(r.raw, "\n")
+	_, further, isMultiline := strings.Cut(raw, "\n")
+	if !isMultiline {
+		return 0
+	}
+	for line := range strings.Lines(further) {
+		if strings.Count(line, string(t.delimiter)) >= len(t.header)-1 {
+			return r.line + strings.Count(raw, "\n")
+		}
+	}
+	return 0
+}
+
+// otherColumns returns the names of a row's cells that are not empty, except for the one with the text.
+func (t table) otherColumns(cells []string) (names []string) {
+	for i, name := range t.header {
+		if i != t.column && cells[i] != "" {
+			names = append(names, cmp.Or(name, fmt.Sprint("#", i+1)))
+		}
+	}
+	return names
 }
 
 // fields returns a row's cells by name. A name that is empty or repeated gets the number of its column.

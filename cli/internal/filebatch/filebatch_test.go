@@ -25,19 +25,25 @@ func TestReadTexts(t *testing.T) {
 		{"csv", "", "id,text\n1,\"a,\nb\"\n\n,\n2,5\" disk", "2=a,\nb;6=5\" disk;"},
 		{"CSV", "", "\uFEFFsep=;\r\nid; Text ;\r\n1;a, b;\r\n", "skipped 1;3=a, b;"},
 		{"tsv", "body", "a\tbody\r\tx\r", "2=x;"},
-		{"csv", "", "id,text\n1,\"open\n2,b\n3,c,d\n4\n5,\xe9\nid,text\n6,\"e\"", "2 bad;3=b;4 bad;5 bad;6 bad;7 bad;8=e;"},
+		{"csv", "", "id,text\n1,\"open\n2,b\n3,c,d\n4\n5,\xe9\nid,text\n6,\"é\"", "2 bad;3=b;4 bad;5 bad;6 bad;7 bad;8=é;"},
 		{"csv", "", "kind;body\ntext;a\n", `no column .*\["kind" "body"\].*`},
 		{"csv", "", "prompt,text\na,b\n", "both .*"},
 		{"csv", "", "", ".*start the file with a header"},
-		{"jsonl", "", "{\"text\":\"a\"}\n\"b\"\n{\n{\"text\":1}\n{}\n\"\xe9\"", "1=a;2=b;3 bad;4 bad;5 bad;6 bad;"},
+		{"jsonl", "", "{\"text\":\"a\"}\n\"é\"\n{\n{\"text\":1}\n{}\n\"\xe9\"", "1=a;2=é;3 bad;4 bad;5 bad;6 bad;"},
 		{"txt", "", "\xff\xfe\xe9\x00\n\x00\n\x00b\x00", "1=é;3=b;"},
+		{"csv", "", "text\r\nCaf\xe9 \x80\r\n", "2=Café €;"},
+		{"csv", "", "text\n\x81\xe9\n", "2 bad;"},
 		{"txt", "", "a\x00b\x00", ".*not text.*"},
 		{"txt", "text", "a", ".*no columns.*"},
 		{"xlsx", "", "PK", ".*pass a .csv.*"},
 	} {
 		var got strings.Builder
 		items, err := ReadTexts(write(t, "in."+tc.ext, tc.content), tc.column,
-			func(lines int) { fmt.Fprintf(&got, "skipped %d;", lines) })
+			func(label, text string) {
+				if label == "skipped" {
+					fmt.Fprintf(&got, "skipped %.1s;", text)
+				}
+			})
 		if err != nil {
 			got.WriteString(err.Error())
 		}
@@ -52,6 +58,39 @@ func TestReadTexts(t *testing.T) {
 			t.Errorf("%q: got %q, want %q", tc.content, &got, tc.want)
 		}
 	}
+}
+
+func TestWhatIsLeftOutOrGuessedIsNamed(t *testing.T) {
+	for _, tc := range []struct{ ext, content, want string }{
+		{"csv", "text\na\n", ""},
+		{"csv", "id;text;note\n1;a;\n2;b;c\n", `unused: .*: "id", "note" \(1 of 2 items\)`},
+		{"jsonl", `{"prompt":"a","system":"b","x":null}`, `unused: .*: "system"`},
+		{"csv", "text,n\n\"open,\nb,\nclose\",\nd,\n", `merged: .*: 2-4;.*`},
+		{"csv", "text,a,b\n\"one\ntwo, three\"\n", ""},
+		{"csv", "text\n" + strings.Repeat("\"a\nb\"\n", maxMergedShown+2), `merged: .*, and 2 more;.*`},
+		{"csv", "text\nun caf\xe9\n", `encoding: .*Windows-1252; if "café" looks wrong.*`},
+	} {
+		got := ""
+		_, err := ReadTexts(write(t, "in."+tc.ext, tc.content), "", func(label, text string) { got += label + ": " + text })
+		if err != nil || !regexp.MustCompile("^"+tc.want+"$").MatchString(got) {
+			t.Errorf("%q: got %q and %v, want %q", tc.content, got, err, tc.want)
+		}
+	}
+}
+
+func FuzzTable(f *testing.F) {
+	f.Add("id,text\n1,\"a\n2,b\"\n3,\xe9")
+	f.Fuzz(func(t *testing.T, text string) {
+		if decoded, ok := fromWindows1252(text); ok {
+			text = decoded
+		}
+		items, _ := tableItems(strings.ReplaceAll(text, "\r", "\n"), "", func(string, string) {})
+		for _, item := range items {
+			if item.Err == nil && item.Text == "" {
+				t.Errorf("line %d has neither a text nor an error", item.Line)
+			}
+		}
+	})
 }
 
 func TestListFilesLeavesOutHiddenFilesAndTheOutput(t *testing.T) {

@@ -18,6 +18,8 @@ import (
 
 	"golang.org/x/text/encoding/unicode"
 	"golang.org/x/text/transform"
+
+	"idlemesh/gpu/model/lines"
 )
 
 // A Source says where an item comes from.
@@ -46,40 +48,52 @@ func IsTextFile(path string) bool {
 	return slices.Contains([]string{".csv", ".tsv", ".jsonl", ".ndjson", ".txt"}, strings.ToLower(filepath.Ext(path)))
 }
 
+// A Notice tells the user of something in a file that was left out or had to be guessed. The label is one word.
+type Notice func(label, text string)
+
+// unusedKeys names the fields that are not sent to the model.
+func (n Notice) unusedKeys(keys *lines.UnusedKeys) {
+	if list := keys.String(); list != "" {
+		n("unused", "copied to the output, but not sent to the model: "+list)
+	}
+}
+
 // ReadTexts returns the items of a CSV, TSV, JSONL or text file. The column names the field with the text, and may be
-// empty if that has a usual name. The callback is told of lines that are skipped although they are not blank.
-func ReadTexts(path, column string, skipped func(lines int)) ([]Item, error) {
+// empty if that has a usual name.
+func ReadTexts(path, column string, notice Notice) ([]Item, error) {
 	ext := strings.ToLower(filepath.Ext(path))
 	if !IsTextFile(path) {
 		return nil, errors.New("this model reads texts; pass a .csv, .tsv, .jsonl or .txt file")
 	}
-	text, err := readText(path)
+	text, err := readText(path, notice)
 	switch {
 	case err != nil:
 		return nil, err
 	case ext == ".csv" || ext == ".tsv":
-		return tableItems(text, column, skipped)
+		return tableItems(text, column, notice)
 	case ext == ".txt" && column != "":
 		return nil, errors.New("a text file has no columns; remove --column, or name the file .csv")
 	}
 	var items []Item
+	var unused lines.UnusedKeys
 	for i, line := range strings.Split(text, "\n") {
 		if line = strings.TrimSpace(strings.TrimPrefix(line, "\uFEFF")); line == "" {
 			continue
 		}
 		item := Item{Source: Source{Line: i + 1, Input: line}, Text: line}
 		if ext != ".txt" && utf8.ValidString(line) {
-			if item.Text, item.Err = jsonText(line, column); item.Err == nil {
+			if item.Text, item.Err = jsonText(line, column, &unused); item.Err == nil {
 				item.Input = json.RawMessage(line)
 			}
 		}
 		items = append(items, item.checked(line))
 	}
+	notice.unusedKeys(&unused)
 	return items, nil
 }
 
 // readText returns a file's text with Unix line ends. A byte order mark selects UTF-16.
-func readText(path string) (string, error) {
+func readText(path string, notice Notice) (string, error) {
 	b, err := os.ReadFile(path)
 	if err != nil {
 		return "", err
@@ -87,6 +101,11 @@ func readText(path string) (string, error) {
 	text, _, err := transform.String(unicode.BOMOverride(transform.Nop), string(b))
 	if err != nil || strings.Contains(text, "\x00") {
 		return "", errors.New("the file is not text; save it as UTF-8")
+	}
+	if decoded, ok := fromWindows1252(text); ok && len(text) == len(b) { // A file with a mark has named its encoding.
+		text = decoded
+		notice("encoding", fmt.Sprintf("the file is not UTF-8, so it was read as Windows-1252; "+
+			"if %.40q looks wrong, save it as UTF-8", firstNonASCIIWord(text)))
 	}
 	return strings.NewReplacer("\r\n", "\n", "\r", "\n").Replace(text), nil
 }
@@ -103,11 +122,12 @@ func (it Item) checked(raw string) Item {
 	return it
 }
 
-func jsonText(line, column string) (string, error) {
+func jsonText(line, column string, unused *lines.UnusedKeys) (string, error) {
 	var value any
 	if err := json.Unmarshal([]byte(line), &value); err != nil {
 		return "", fmt.Errorf("it is not one JSON value: %w", err)
 	}
+	var others []string
 	if fields, ok := value.(map[string]any); ok {
 		names := slices.Sorted(maps.Keys(fields))
 		i, err := findColumn(names, column)
@@ -115,7 +135,9 @@ func jsonText(line, column string) (string, error) {
 			return "", err
 		}
 		value = fields[names[i]]
+		others = slices.DeleteFunc(slices.Delete(names, i, i+1), func(name string) bool { return fields[name] == nil })
 	}
+	unused.Add(others...)
 	text, ok := value.(string)
 	if !ok {
 		return "", errors.New("the text is not a string")

@@ -21,6 +21,8 @@ type Result struct {
 	Score     json.RawMessage `json:"relevance_score,omitempty"`
 	Embedding json.RawMessage `json:"embedding,omitempty"`
 	Error     string          `json:"error,omitempty"`
+	// Ignored names the parts of the item that were not used, such as a second audio track.
+	Ignored []string `json:"ignored,omitempty"`
 }
 
 // An outputLine has a key, which is a hash of the model, its settings and the item's content.

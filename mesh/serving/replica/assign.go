@@ -63,6 +63,7 @@ func (s *service) assignLocked() {
 		held[next.share()]++
 		s.pool.lastStreamID++
 		next.ID, next.replica, to.streams = s.pool.lastStreamID, to, append(to.streams, next)
+		to.lastBusy = time.Now()
 		next.selectAdapter()
 		// All requests of a group use one model version, because embeddings of different versions are not comparable.
 		if all := next.group.streams; len(all) > 1 && next.version == nil {

@@ -1,9 +1,12 @@
 package replica
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"idlemesh/ledger/record"
@@ -27,6 +30,23 @@ const (
 func crashed(ev wire.JobEvent) bool {
 	return ev.Kind == wire.Settled && ev.Receipt != nil &&
 		slices.Contains([]record.End{record.Exited, record.Trapped, record.OverLimit}, ev.Receipt.Value.End)
+}
+
+// crashCause returns the limit or the trap that has ended a module, or else the first line of its standard error.
+func (m Mesh) crashCause(ctx context.Context, r record.Receipt) string {
+	const maxStderr = 64 << 10
+	ctx, cancel := context.WithTimeout(ctx, verdictWait/2) // The suspects must get their verdict in time.
+	defer cancel()
+	manifest, err := m.Client.Manifest(ctx, r)
+	var stderr strings.Builder
+	if err == nil && manifest.Error == "" && manifest.Stderr.Size > 0 && manifest.Stderr.Size <= maxStderr {
+		err = m.Client.Read(ctx, manifest.Stderr, 0, &stderr, func(int64) {})
+	}
+	if err != nil {
+		return "its output is not available yet"
+	}
+	line, _, _ := strings.Cut(cmp.Or(manifest.Error, strings.TrimSpace(stderr.String()), "it gave no reason"), "\n")
+	return fmt.Sprintf("%.300s", line)
 }
 
 // suspectLocked records which streams may have caused the first of a series of failed calls, and keeps them off other

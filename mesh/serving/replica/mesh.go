@@ -43,6 +43,8 @@ type Mesh struct {
 	// Splitter divides a language model that fits on no device among several. Nil means that such a model fails to
 	// start.
 	Splitter *Splitter
+	// Submitted, if not nil, is called concurrently with each job that may cost credits, even if it fails to start.
+	Submitted func(record.Ref)
 }
 
 // Sweep cancels the replicas that an earlier run of this server left behind.
@@ -109,6 +111,9 @@ func (m Mesh) start(ctx context.Context, r client.Request, model *catalogue.Entr
 	err = client.Retry(ctx, func() error { _, err := m.Client.Send(ctx, signed); return err })
 	if wire.Is(err, wire.Funds) { // The job was refused, so there is nothing to stop.
 		return job, err
+	}
+	if m.Submitted != nil {
+		m.Submitted(ref)
 	}
 	if err == nil {
 		// Limit the loading time, because an unresponsive node would otherwise block every request. The limit is long
@@ -204,6 +209,8 @@ func (m Mesh) place(
 			"add it with a smaller --context or --cache, or --memory for an ONNX model",
 			ErrNoNode, r.Needs.VRAM>>20, offers[0].Device.VRAM>>20)
 	case slices.Equal(offers[0].Why, []string{market.Untested.Explain()}): // The waiting job triggers the test.
+	case isOnlyBusy(offers[0]) && len(avoid) == 0 && m.otherPoolMayYield(ctx, offers):
+		return nil
 	case len(offers[0].Why) > 0:
 		err = fmt.Errorf("%w: the best node %s", ErrNoNode, strings.Join(offers[0].Why, " and "))
 	}
@@ -236,10 +243,12 @@ func secondPrice(named wire.NodeOffer, offers []wire.NodeOffer) record.Amount {
 
 // load waits until the job has a lease and has loaded the model, and measures the round-trip time to it.
 func (m Mesh) load(ctx context.Context, ref record.Ref, job *Job) error {
-	short, cancel := context.WithTimeoutCause(ctx, leaseWait, fmt.Errorf("%w: no node placed a bid", ErrNoNode))
+	short, cancel := context.WithTimeoutCause(ctx, leaseWait, ErrNoNode)
 	defer cancel()
 	lease, err := m.await(short, ref, wire.Leased)
-	if err != nil {
+	if err == ErrNoNode {
+		return fmt.Errorf("%w: %s", ErrNoNode, cmp.Or(lease.Text, "the nodes that fit are busy, and none placed a bid"))
+	} else if err != nil {
 		return err
 	}
 	job.Node, job.Rate, job.Memory, job.RoundTrip = lease.Node, lease.Rate,
@@ -275,18 +284,24 @@ func (m Mesh) renewBeforeRentRunsOut(ctx context.Context, ref record.Ref, job *J
 	}
 }
 
-// await returns the job's first event of the given kind, or an error once the job can no longer serve.
+// await returns the job's first event of the given kind, or an error once the job can no longer serve. If
+// ctx ends first, the event is the one that says why the job waits, if there is one.
 func (m Mesh) await(ctx context.Context, ref record.Ref, kind wire.Kind) (wire.JobEvent, error) {
+	var waiting wire.JobEvent
 	for ; ctx.Err() == nil; delay.Sleep(ctx, retryPause) {
 		for ev, err := range m.Client.Watch(ctx, ref, false) {
 			switch {
 			case wire.Is(err, wire.Unavailable), ctx.Err() != nil:
 			case err != nil, ev.Kind == kind:
 				return ev, err
+			case ev.Kind == wire.Waiting:
+				waiting = ev
 			case ev.Kind == wire.Lost, ev.Kind == wire.Preempted:
 				return ev, errLost
+			case crashed(ev) && kind == wire.Ended: // The caller waits only for the settlement.
 			case crashed(ev):
-				return ev, fmt.Errorf("%w; see meshctl job logs %s", ErrCrashed, ref.JobID())
+				return ev, fmt.Errorf("%w: %s; see meshctl job logs %s",
+					ErrCrashed, m.crashCause(ctx, ev.Receipt.Value), ref.JobID())
 			case ev.Kind == wire.Paused:
 				return ev, errors.New("the replica has used up its --max-total budget")
 			case ev.Kind == wire.Ended:
@@ -295,7 +310,7 @@ func (m Mesh) await(ctx context.Context, ref record.Ref, kind wire.Kind) (wire.J
 			}
 		}
 	}
-	return wire.JobEvent{}, context.Cause(ctx)
+	return waiting, context.Cause(ctx)
 }
 
 // stop cancels a job and waits briefly for its settlement.

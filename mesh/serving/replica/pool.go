@@ -17,6 +17,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"idlemesh/ledger/record"
+	"idlemesh/mesh/serving/apikey"
 	"idlemesh/mesh/serving/catalogue"
 )
 
@@ -47,6 +48,8 @@ type Job struct {
 	// The pathRTT function, if not nil, returns the round trip of the direct or relayed path that calls take now, or
 	// zero while they go through a gateway.
 	pathRTT func() time.Duration
+	// The lender field is the URL of the pool that owns a borrowed replica, and otherwise empty. See Borrow.
+	lender string
 }
 
 // currentRoundTrip returns the round trip of the next call.
@@ -68,6 +71,9 @@ type Config struct {
 	// ShareBases lets models that differ only in their adapter share replicas. The Launcher then gets the entries of
 	// catalogue.ShareBases, and its module must select adapters by request.
 	ShareBases bool
+	// Wanted, if not nil, returns the nodes for which other jobs of the account are waiting. An idle replica on such a
+	// node stops, unless Min needs it.
+	Wanted func(context.Context) []record.NodeID
 	// Metrics receives the pool's metrics. Nil disables them.
 	Metrics prometheus.Registerer
 	// Log receives events. Nil means slog.Default().
@@ -87,6 +93,8 @@ type Pool struct {
 	services     map[string]*service
 	routes       map[string]route // of the listed models
 	lastStreamID uint64
+	lent         apikey.Picocredits // cost of the work for other pools
+	borrowed     apikey.Picocredits // cost of the work of other pools' replicas
 }
 
 // New returns a pool for the models from the list callback, which the pool polls for changes. Call Run to start the
@@ -106,6 +114,9 @@ func New(list func() []catalogue.Entry, launch Launcher, c Config) *Pool {
 func (p *Pool) Run(ctx context.Context) {
 	var replicas sync.WaitGroup
 	defer replicas.Wait()
+	if p.cfg.Wanted != nil {
+		replicas.Go(func() { p.yieldIdleReplicas(ctx) })
+	}
 	tick, reload := time.Tick(100*time.Millisecond), time.Tick(time.Second)
 	for {
 		p.mu.Lock()

@@ -49,6 +49,7 @@ type replica struct {
 	job      Job
 	state    state
 	draining bool
+	lastBusy time.Time // when it was last loading or had a stream
 	streams  []*stream
 	suspects []*stream // of the failure of the latest calls
 	cancel   []uint64  // stream IDs to cancel in the next call
@@ -98,6 +99,8 @@ func (p *callTiming) observe(took, roundTrip time.Duration) {
 	}
 }
 
+func (r *replica) loading() bool { return r.state == starting }
+
 func (r *replica) healthy() bool { return r.state == serving }
 
 func (r *replica) late() bool { return r.state == stalled }
@@ -143,7 +146,11 @@ func (r *replica) serve(ctx context.Context) {
 	log.Info("replica ready")
 	var watch sync.WaitGroup
 	watch.Go(func() { r.end(r.job.Wait(ctx)) })
-	err := r.drive(ctx)
+	drive := r.drive
+	if r.job.lender != "" {
+		drive = r.driveBorrowed
+	}
+	err := drive(ctx)
 	r.awaitVerdict(ctx)
 	r.end(err)
 	why := context.Cause(ctx)

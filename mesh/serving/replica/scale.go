@@ -56,6 +56,9 @@ func (s *service) count(is func(*replica) bool) (n int) {
 // reconcileLocked fails over streams and retires replicas. It returns a new replica to launch, or nil.
 func (s *service) reconcileLocked() *replica {
 	for _, r := range s.replicas {
+		if r.state == starting || len(r.streams) > 0 {
+			r.lastBusy = time.Now()
+		}
 		if r.overdue() {
 			r.state = stalled
 		}
@@ -72,8 +75,7 @@ func (s *service) reconcileLocked() *replica {
 	want := s.desiredReplicas()
 	s.retireLocked(want)
 	model := s.missing(want)
-	if model == nil || time.Since(s.lastStartError.at) < s.lastStartError.pause ||
-		s.count(func(r *replica) bool { return r.state == starting }) > 0 {
+	if model == nil || time.Since(s.lastStartError.at) < s.lastStartError.pause || s.count((*replica).loading) > 0 {
 		return nil
 	}
 	r := &replica{service: s, model: model, wake: make(chan struct{}, 1), callTiming: callTiming{steps: 1}}
