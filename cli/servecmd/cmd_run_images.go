@@ -16,7 +16,7 @@ import (
 )
 
 var (
-	// The last formats cannot be decoded. They are here to be refused, because a model would invent their content.
+	// BMP and TIFF cannot be decoded. They are here to be refused, because a model would invent their content.
 	imageExtension = regexp.MustCompile(`(?i)\.(jpe?g|png|webp|gif|heic|heif|avif|bmp|tiff?)\b`)
 	explicitPath   = regexp.MustCompile(`^(\.\.?|~|[A-Za-z]:)?[/\\]`)
 	shellEscape    = regexp.MustCompile(`\\(.)`)

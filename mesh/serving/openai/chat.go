@@ -72,11 +72,10 @@ type function struct {
 
 func (a API) chat(w http.ResponseWriter, r *http.Request) error {
 	q := chatRequest{options: defaults(), Parallel: true, AddPrompt: true}
-	ignored, err := readFields(w, r, &q)
-	if err != nil {
+	if err := readFields(w, r, &q); err != nil {
 		return err
 	}
-	g := &generation{options: q.options, ignored: ignored, reasoning: q.Reasoning.reasoning()}
+	g := &generation{options: q.options, reasoning: q.Reasoning.reasoning()}
 	if err := cmp.Or(q.addOptions(g), q.addTools(g), q.addMessages(g)); err != nil {
 		return err
 	}

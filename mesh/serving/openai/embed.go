@@ -51,6 +51,9 @@ func (a API) embed(w http.ResponseWriter, r *http.Request) error {
 	var vectors [][]float32
 	var used taskUsage
 	if model.Pipeline == nil {
+		if q.Truncate { // A language model refuses a text that is too long.
+			reportIgnored(w, []string{"truncate"})
+		}
 		vectors, used, err = a.lastHiddenStates(r, q.Model, requests)
 	} else {
 		texts := protocol.Texts{Truncate: q.Truncate}

@@ -8,7 +8,6 @@ import (
 	"reflect"
 	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 
 	"idlemesh/mesh/serving/internal/output"
@@ -52,33 +51,26 @@ var unsupported = map[string][]string{
 	"mcp_servers": {"use function tools"},
 }
 
-// withoutEffect lists the fields that never change an answer, and so are not worth reporting.
-var withoutEffect = []string{
-	"user", "metadata", "store", "service_tier", "safety_identifier", "prompt_cache_key", "prompt_cache_retention",
-	"prompt_cache_options", "cache_control", "cache_prompt", "prediction",
-}
-
 func isNull(v json.RawMessage) bool { return len(v) == 0 || string(v) == "null" }
 
-// readFields decodes a request for text into the struct q. It refuses the fields that it must not ignore, and returns
-// the names of the other unknown ones, which clients add regularly.
-func readFields(w http.ResponseWriter, r *http.Request, q any) (ignored []string, err error) {
+// readFields is like read for a request for text. It refuses the fields that it must not ignore, and is silent about
+// their neutral values.
+func readFields(w http.ResponseWriter, r *http.Request, q any) error {
 	var fields map[string]json.RawMessage
-	if err := read(w, r, q, &fields); err != nil {
-		return nil, err
+	ignored, err := decodeBody(w, r, q, &fields)
+	if err != nil {
+		return err
 	}
 	for _, f := range reflect.VisibleFields(reflect.TypeOf(q).Elem()) {
 		delete(fields, f.Tag.Get("json"))
 	}
 	for _, name := range slices.Sorted(maps.Keys(fields)) {
-		rule, value := unsupported[name], fields[name]
-		if rule == nil && !isNull(value) && !slices.Contains(withoutEffect, name) {
-			ignored = append(ignored, name)
-		} else if rule != nil && !isNeutral(name, value, rule[1:]) {
-			return nil, invalid(name, "is not supported; %s", rule[0])
+		if rule := unsupported[name]; rule != nil && !isNeutral(name, fields[name], rule[1:]) {
+			return invalid(name, "is not supported; %s", rule[0])
 		}
 	}
-	return ignored, nil
+	reportIgnored(w, slices.DeleteFunc(ignored, func(name string) bool { return unsupported[name] != nil }))
+	return nil
 }
 
 func isNeutral(name string, value json.RawMessage, neutral []string) bool {
@@ -91,15 +83,6 @@ func isNeutral(name string, value json.RawMessage, neutral []string) bool {
 		return name != "enable_thinking" && name != "think"
 	}
 	return slices.Contains(neutral, text) || slices.Contains([]string{"null", "[]", "{}", `""`}, text)
-}
-
-const ignoredHeader = "Idlemesh-Ignored"
-
-// reportIgnored names what had no effect in a header of the response.
-func reportIgnored(w http.ResponseWriter, names []string) {
-	for _, name := range names[:min(len(names), 16)] {
-		w.Header().Add(ignoredHeader, strconv.QuoteToASCII(name[:min(len(name), 100)]))
-	}
 }
 
 // The guided type holds the fields that constrain chat and text completions, as OpenAI and vLLM name them.

@@ -114,15 +114,22 @@ func (ld *imageLoader) addAll(ctx context.Context, sources []string) error {
 }
 
 func (ld *imageLoader) open(ctx context.Context, url string) (*picture.File, error) {
-	ctx, cancel := context.WithTimeout(ctx, fetchTime-ld.fetching)
+	download, cancel := context.WithTimeout(ctx, fetchTime-ld.fetching)
 	defer cancel()
 	began := time.Now()
-	data, err := picture.Load(ctx, url, ld.FetchImages)
+	data, err := picture.Load(download, url, ld.FetchImages)
 	ld.fetching += time.Since(began)
 	if err != nil {
 		return nil, err
 	}
-	return picture.Open(data)
+	if !picture.IsHEIF(data) {
+		return picture.Open(data)
+	}
+	if err := ld.templates.pixels.Acquire(ctx, picture.MaxPixels); err != nil {
+		return nil, err
+	}
+	defer ld.templates.pixels.Release(picture.MaxPixels)
+	return picture.OpenHEIF(ctx, data)
 }
 
 func (ld *imageLoader) add(ctx context.Context, source string) error {
@@ -155,10 +162,10 @@ func (ld *imageLoader) add(ctx context.Context, source string) error {
 	case len(r.Pixels)+3*size.Area() > protocol.MaxPixelBytes:
 		return tooManyImages("the pixels of the images exceed %d MiB after resizing", protocol.MaxPixelBytes>>20)
 	}
-	if err := ld.templates.pixels.Acquire(ctx, int64(file.Area())); err != nil {
+	if err := ld.templates.pixels.Acquire(ctx, file.Cost()); err != nil {
 		return err
 	}
-	defer ld.templates.pixels.Release(int64(file.Area()))
+	defer ld.templates.pixels.Release(file.Cost())
 	decoded, err := file.Decode()
 	if err == nil {
 		r.Pixels = append(r.Pixels, decoded.Resize(size, p.Filter).RGB...)

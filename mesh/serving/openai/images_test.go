@@ -109,7 +109,7 @@ func TestImageRequests(t *testing.T) {
 		{"v", `{"type":"text","text":"\""},` + fmt.Sprintf(messagesImage, pngOf(1100, 1100)), `"choices"`}, // above maxBody
 		{"v", fmt.Sprintf(chatImage, strings.Repeat("A", maxWithImages)), "request_too_large"},
 		{"v", small + "," + fmt.Sprintf(chatImage, pngOf(9, 9)[:200]), "image 2: the image is truncated"},
-		{"v", fmt.Sprintf(chatImage, "AAAA"), "not JPEG, PNG, WebP or GIF"},
+		{"v", fmt.Sprintf(chatImage, "AAAA"), "not JPEG, PNG, WebP, GIF, HEIC or AVIF"},
 		{"v", fmt.Sprintf(chatImage, "?"), "not valid base64"},
 		{"v", fmt.Sprintf(chatImage, pngOf(101, 1)), "crop it"},
 		{"v", `{"type":"image_url","image_url":"` + mock.URL + `"}`, "--fetch-images"},

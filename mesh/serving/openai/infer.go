@@ -120,6 +120,7 @@ func (a API) infer(w http.ResponseWriter, r *http.Request) error {
 	if err != nil {
 		return invalid("", "%v", err)
 	}
+	reportIgnored(w, q.Ignored)
 	var used taskUsage
 	results, err := a.run(r, e.Name, &used, protocol.Task{Tensors: &q.Tensors})
 	if err != nil {

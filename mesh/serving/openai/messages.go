@@ -45,11 +45,11 @@ type messagesRequest struct {
 
 func readMessages(w http.ResponseWriter, r *http.Request) (*generation, error) {
 	q := messagesRequest{commonOptions: defaults().commonOptions}
-	ignored, err := readFields(w, r, &q)
+	err := readFields(w, r, &q)
 	if err != nil {
 		return nil, err
 	}
-	g := &generation{options: options{1, q.commonOptions}, ignored: ignored}
+	g := &generation{options: options{1, q.commonOptions}}
 	g.Stop = append(g.Stop, q.StopSequences...)
 	if q.Output.Format.Type == "" {
 		q.Output.Format = q.OutputFormat

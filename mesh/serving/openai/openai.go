@@ -100,6 +100,7 @@ func (a API) Mount(s *web.Server) {
 
 func (a API) withErrors(h handler) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
+		reportUnusedQuery(w, r)
 		err := h(w, r)
 		if err == nil {
 			return

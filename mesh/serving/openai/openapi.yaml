@@ -2,7 +2,7 @@ openapi: 3.1.0
 info:
   title: meshctl serve
   version: "1"
-  description: The subset of OpenAI's and Anthropic's APIs that Idlemesh implements. In a request for text, a known field that is not listed here is refused if it would change the answer, and an unknown one is named in the response header Idlemesh-Ignored. Null selects the default. The routes under /v2 follow the Open Inference Protocol and are not listed.
+  description: The subset of OpenAI's and Anthropic's APIs that Idlemesh implements. In a request for text, a known field that is not listed here is refused if it would change the answer. On every route, any other field that is not used is named in the response header Idlemesh-Ignored. Null selects the default. The routes under /v2 follow the Open Inference Protocol and are not listed.
 security: [{key: []}, {anthropicKey: []}, {}]
 paths:
   /v1/models:
@@ -243,7 +243,7 @@ components:
               data: {type: string, contentEncoding: base64}
               url: {$ref: "#/components/schemas/ImageURL"}
     ImageURL:
-      description: A base64 data URL of a JPEG, PNG, WebP or GIF, or with --fetch-images a public HTTP URL
+      description: A base64 data URL of a JPEG, PNG, WebP or GIF, of a HEIC or AVIF if the server has a decoder, or with --fetch-images a public HTTP URL
       type: string
     ImageDetail: {enum: [auto, low, high, original], description: "With low, an image is not split into tiles"}
     Function:

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io"
 	"math/rand/v2"
 	"net/http"
@@ -14,46 +15,56 @@ import (
 	"unicode/utf8"
 
 	"idlemesh/gpu/model/protocol"
+	"idlemesh/mesh/serving/internal/unused"
 	"idlemesh/mesh/serving/web"
 )
 
 const (
-	maxBody       = 4 << 20 // without the data of images
-	maxWithImages = 32 << 20
-	maxChoices    = 128 // over all prompts of a request
+	maxBody       = 4 << 20                     // without the data of images
+	maxWithImages = maxBody + MaxImageBytes/3*4 // Base64 has four bytes for three.
+	maxChoices    = 128                         // over all prompts of a request
 	maxN          = 16
 	maxStops      = 256
 )
 
-// read decodes a JSON request body into each of the values. It ignores unknown fields.
-func read(w http.ResponseWriter, r *http.Request, values ...any) error {
+// read decodes a JSON request body into the struct q and into each of the views, and reports the fields that q lacks.
+func read(w http.ResponseWriter, r *http.Request, q any, views ...any) error {
+	ignored, err := decodeBody(w, r, q, views...)
+	reportIgnored(w, ignored)
+	return err
+}
+
+// decodeBody is like read, but returns the fields that q lacks.
+func decodeBody(w http.ResponseWriter, r *http.Request, q any, views ...any) (ignored []string, _ error) {
 	c := http.NewResponseController(w)
 	_ = c.SetReadDeadline(time.Now().Add(time.Minute)) // httptest recorders do not support deadlines.
 	b, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxWithImages))
 	if errors.As(err, new(*http.MaxBytesError)) || len(b) > maxBody && len(b)-imageBytes(b) > maxBody {
-		return &web.Error{
+		return nil, &web.Error{
 			Status: 413, Code: "request_too_large",
-			Message: "the request exceeds 4 MiB, or 32 MiB with its images; split it into smaller requests",
+			Message: fmt.Sprintf("the request exceeds %d MiB, or %d MiB with its images; split it into smaller requests",
+				maxBody>>20, maxWithImages>>20),
 		}
 	} else if err != nil {
-		return invalid("", "the body cannot be read: %v", err)
+		return nil, invalid("", "the body cannot be read: %v", err)
 	}
 	_ = c.SetReadDeadline(time.Time{})
 	if !utf8.Valid(b) {
-		return invalid("", "the body is not valid UTF-8")
+		return nil, invalid("", "the body is not valid UTF-8")
 	}
-	for _, v := range values {
-		err = cmp.Or(err, json.Unmarshal(bytes.TrimPrefix(b, []byte("\ufeff")), v))
+	b = bytes.TrimPrefix(b, []byte("\ufeff"))
+	for _, v := range append([]any{q}, views...) {
+		err = cmp.Or(err, json.Unmarshal(b, v))
 	}
 	if wrong, ok := errors.AsType[*json.UnmarshalTypeError](err); ok && wrong.Field != "" {
-		return invalid(wrong.Field[strings.LastIndex(wrong.Field, ".")+1:],
+		return nil, invalid(wrong.Field[strings.LastIndex(wrong.Field, ".")+1:],
 			"must not be a JSON %.40s; see /openapi.yaml", wrong.Value)
 	} else if ok {
-		return invalid("", "the body is a JSON %.40s, but must be an object", wrong.Value)
+		return nil, invalid("", "the body is a JSON %.40s, but must be an object", wrong.Value)
 	} else if err != nil {
-		return invalid("", "the body is not JSON: %v", err)
+		return nil, invalid("", "the body is not JSON: %v", err)
 	}
-	return nil
+	return unused.Fields(b, q), nil
 }
 
 // imageBytes returns the size of the strings in a JSON text that look like base64 images. The rest has a lower limit,

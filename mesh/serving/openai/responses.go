@@ -62,11 +62,10 @@ func (i *item) UnmarshalJSON(b []byte) error {
 
 func (a API) respond(w http.ResponseWriter, r *http.Request) error {
 	q := responsesRequest{commonOptions: defaults().commonOptions, Parallel: true, Store: true}
-	ignored, err := readFields(w, r, &q)
-	if err != nil {
+	if err := readFields(w, r, &q); err != nil {
 		return err
 	}
-	g := &generation{options: options{1, q.commonOptions}, ignored: ignored, reasoning: q.Reasoning.reasoning()}
+	g := &generation{options: options{1, q.commonOptions}, reasoning: q.Reasoning.reasoning()}
 	owner := web.KeyOf(r).ID
 	history, err := q.history(a.responses, owner)
 	if err := cmp.Or(err, q.addOptions(g)); err != nil {

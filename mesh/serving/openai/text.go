@@ -21,7 +21,7 @@ type textRequest struct {
 
 func (a API) complete(w http.ResponseWriter, r *http.Request) error {
 	q := textRequest{options: defaults()}
-	ignored, err := readFields(w, r, &q)
+	err := readFields(w, r, &q)
 	if err == nil {
 		_, err = a.modelFor(r, q.Model, catalogue.Generation)
 	}
@@ -37,7 +37,7 @@ func (a API) complete(w http.ResponseWriter, r *http.Request) error {
 	case q.Echo && (q.Logprobs != nil || slices.ContainsFunc(q.Prompt, func(p prompt) bool { return p.tokens != nil })):
 		return invalid("echo", "is supported only for text prompts without logprobs")
 	}
-	g := &generation{options: q.options, prompts: q.Prompt, ignored: ignored}
+	g := &generation{options: q.options, prompts: q.Prompt}
 	if q.Logprobs != nil {
 		if err := checkRange("logprobs", *q.Logprobs, 0, 20); err != nil {
 			return err

@@ -30,6 +30,8 @@ func (a API) speech(w http.ResponseWriter, r *http.Request, translate bool) erro
 	if err := form.read(w, r); err != nil {
 		return err
 	}
+	reportIgnored(w, unusedValues(form.Values,
+		"model", "language", "prompt", "temperature", "response_format", "timestamp_granularities[]", "stream"))
 	model := form.Get("model")
 	if _, err := a.modelFor(r, model, pipeline.Transcription); err != nil {
 		return err
@@ -46,6 +48,7 @@ func (a API) speech(w http.ResponseWriter, r *http.Request, translate bool) erro
 	if err := a.transcribeWindows(r, model, t, samples); err != nil {
 		return err
 	}
+	reportIgnored(w, samples.Ignored())
 	t.write(w)
 	return nil
 }

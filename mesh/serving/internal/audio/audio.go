@@ -1,6 +1,6 @@
 // Package audio decodes recordings to one channel at a chosen sample rate.
 //
-// It decodes WAV, FLAC and most MP3 itself, and has an installed ffmpeg decode the formats of phones and browsers.
+// It decodes WAV, FLAC and most MP3 itself, and has an installed ffmpeg decode every other format.
 // Files are untrusted. They are decoded as they are read, so memory does not grow with their length. A Reader is not
 // safe for concurrent use.
 package audio
@@ -31,7 +31,8 @@ type Reader struct {
 	rate      int
 	parts     int       // of the file so far, each with its own decoder
 	child     *exec.Cmd // ffmpeg, while it runs
-	format    string
+	format    string    // empty if only ffmpeg knows it
+	ignored   []string
 	decode    decoder
 	resampler *resampler
 	block     []float32
@@ -64,21 +65,9 @@ func (r *Reader) start() (err error) {
 		return r.invalid(errors.New("its sample rate changes too often"))
 	}
 	in := r.in
-	tagged := skipTags(in)
-	magic, _ := in.Peek(12) // A shorter file matches no format.
-	var open func(*bufio.Reader) (decoder, int, error)
-	switch name, demuxer := ffmpegFormat(magic); {
-	case demuxer != "":
-		r.format, open = name, func(in *bufio.Reader) (decoder, int, error) { return r.openFFmpeg(in, demuxer) }
-	case bytes.HasSuffix(magic, []byte("WAVE")) && (string(magic[:4]) == "RIFF" || string(magic[:4]) == "RF64"):
-		r.format, open = "WAV", openWAV
-	case bytes.HasPrefix(magic, []byte("fLaC")):
-		r.format, open = "FLAC", openFLAC
-	case tagged || len(magic) > 1 && magic[0] == 0xff && magic[1]&0xe6 == 0xe2: // the sync word of layer III
-		r.format, open = "MP3", openMP3
-	default:
-		return errors.New("the format is not WAV, MP3, FLAC, M4A, AAC, WebM or Ogg; " +
-			"convert it, as with ffmpeg -i FILE audio.flac")
+	open := r.chooseDecoder()
+	if open == nil {
+		return fmt.Errorf("%s; install ffmpeg where meshctl runs, or convert the file to FLAC", unknownFormat)
 	}
 	var from int
 	err = contain(func() (err error) {
@@ -94,6 +83,53 @@ func (r *Reader) start() (err error) {
 	r.resampler = newResampler(from, r.rate)
 	return nil
 }
+
+// An opener reads the header of a file, and returns its decoder and its sample rate.
+type opener func(*bufio.Reader) (decoder, int, error)
+
+const unknownFormat = "the format is not WAV, MP3, FLAC or another that an installed ffmpeg reads"
+
+// chooseDecoder sets the name of the format at the current position, if it has one, and returns its opener. It returns
+// nil for an unknown format if ffmpeg is not installed.
+func (r *Reader) chooseDecoder() opener {
+	tagged := skipTags(r.in)
+	magic, _ := r.in.Peek(12) // A shorter file matches no format.
+	name, demuxer := ffmpegFormat(magic)
+	external := func(in *bufio.Reader) (decoder, int, error) { return r.openFFmpeg(in, demuxer) }
+	var own opener
+	switch {
+	case demuxer != "":
+		r.format = name
+		return external
+	case bytes.HasSuffix(magic, []byte("WAVE")) && (string(magic[:4]) == "RIFF" || string(magic[:4]) == "RF64"):
+		r.format, own = "WAV", openWAV
+	case bytes.HasPrefix(magic, []byte("fLaC")):
+		r.format, own = "FLAC", openFLAC
+	case tagged || len(magic) > 1 && magic[0] == 0xff && magic[1]&0xe6 == 0xe2: // the sync word of layer III
+		r.format, own = "MP3", openMP3
+	}
+	if (own == nil || r.parts == 1 && r.refusesStart(own)) && hasFFmpeg() {
+		return external
+	}
+	return own
+}
+
+// refusesStart reports whether a decoder fails on the start of the file, as it does for a rare encoding. It consumes
+// nothing, so that ffmpeg can still have the whole file.
+func (r *Reader) refusesStart(open opener) bool {
+	start, _ := r.in.Peek(r.in.Size()) // The file may be shorter.
+	err := contain(func() error {
+		decode, _, err := open(bufio.NewReader(bytes.NewReader(start)))
+		if err == nil {
+			_, err = decode(nil)
+		}
+		return err
+	})
+	return err != nil && err != errNewRate && !errors.Is(err, io.EOF) && !errors.Is(err, io.ErrUnexpectedEOF)
+}
+
+// Ignored describes the parts of the file that were left out. It is complete once Read has returned io.EOF.
+func (r *Reader) Ignored() []string { return r.ignored }
 
 // skipTags skips ID3v2 tags, and reports whether there were any. The MP3 library would allocate their declared size.
 func skipTags(in *bufio.Reader) (found bool) {
@@ -125,6 +161,9 @@ func contain(do func() error) (err error) {
 func (r *Reader) invalid(err error) error {
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
 		err = errors.New("it is truncated")
+	}
+	if r.format == "" {
+		return fmt.Errorf("%s: %v", unknownFormat, err)
 	}
 	return fmt.Errorf("invalid or unsupported %s file: %v", r.format, err)
 }

@@ -2,7 +2,6 @@ package audio
 
 import (
 	"bufio"
-	"bytes"
 	"cmp"
 	"errors"
 	"fmt"
@@ -14,8 +13,13 @@ import (
 	"time"
 )
 
-// ffmpegCodecs lists the decoders that an untrusted file may reach.
-const ffmpegCodecs = "aac,alac,amrnb,amrwb,flac,mp3float,opus,vorbis,pcm_s16le,pcm_s16be,pcm_s24le,pcm_f32le"
+// ffmpegStall is how long ffmpeg may take to deliver the next samples.
+const ffmpegStall = time.Minute
+
+func hasFFmpeg() bool {
+	_, err := exec.LookPath("ffmpeg")
+	return err == nil
+}
 
 // ffmpegFormat returns the name and ffmpeg's demuxer of a format that this package cannot decode itself, given the
 // first bytes of a file.
@@ -36,17 +40,49 @@ func ffmpegFormat(magic []byte) (name, demuxer string) {
 	return "", ""
 }
 
-// openFFmpeg decodes the rest of a file in a child process. Its demuxer is fixed and it can open only its standard
-// input, so that a playlist in disguise cannot make it read other files or URLs.
-func (r *Reader) openFFmpeg(in *bufio.Reader, demuxer string) (decoder, int, error) {
-	input := []string{"-i", "pipe:0"}
-	if demuxer == "mov" { // The index may be at the end, and the cache makes the pipe seekable.
-		input = []string{"-read_ahead_limit", "-1", "-i", "cache:pipe:0"}
+var audioDecoderLine = regexp.MustCompile(`(?m)^ A\S{5} +(\w\S*)`)
+
+// audioDecoders returns the list of ffmpeg's audio decoders. They are the only ones that an untrusted file may reach.
+func audioDecoders() (string, error) {
+	listing, err := exec.Command("ffmpeg", "-hide_banner", "-decoders").Output()
+	if errors.Is(err, exec.ErrNotFound) {
+		return "", errors.New("it needs ffmpeg; install that where meshctl runs, or convert the file to FLAC")
+	} else if err != nil {
+		return "", fmt.Errorf("ffmpeg cannot list its decoders: %w", err)
 	}
-	cmd := exec.Command("ffmpeg", "-nostdin", "-v", "error", "-max_alloc", strconv.Itoa(256<<20),
-		"-protocol_whitelist", "cache,pipe", "-codec_whitelist", ffmpegCodecs, "-f", demuxer)
-	cmd.Args = append(append(cmd.Args, input...),
-		"-map", "0:a:0", "-ac", "1", "-ar", strconv.Itoa(r.rate), "-f", "s16le", "-")
+	var names []string
+	for _, match := range audioDecoderLine.FindAllSubmatch(listing, -1) {
+		names = append(names, string(match[1]))
+	}
+	return strings.Join(names, ","), nil
+}
+
+// ffmpegCommand converts the first audio track of its standard input to the stream that an flvReader reads. An empty
+// demuxer lets ffmpeg find the format. It can open only pipes, so that a playlist cannot make it read files or URLs.
+func ffmpegCommand(demuxer, decoders string) *exec.Cmd {
+	args := []string{"-nostdin", "-hide_banner", "-nostats", "-v", "level+info", "-max_alloc", strconv.Itoa(256 << 20),
+		"-protocol_whitelist", "cache,pipe", "-codec_whitelist", decoders}
+	if demuxer != "" {
+		args = append(args, "-f", demuxer)
+	}
+	if demuxer == "mov" || demuxer == "" { // The index may be at the end, and the cache makes the pipe seekable.
+		args = append(args, "-read_ahead_limit", "-1", "-i", "cache:pipe:0")
+	} else {
+		args = append(args, "-i", "pipe:0")
+	}
+	// Stereo stays stereo, because ffmpeg's own mix would lose channels that cancel each other.
+	filter := fmt.Sprint("aformat=channel_layouts=mono|stereo:sample_rates=", flvRate)
+	args = append(args, "-map", "0:a:0", "-map_metadata", "-1", "-af", filter, "-c:a", "pcm_s16le", "-f", "flv", "-")
+	return exec.Command("ffmpeg", args...)
+}
+
+// openFFmpeg decodes the rest of a file in a child process.
+func (r *Reader) openFFmpeg(in *bufio.Reader, demuxer string) (decoder, int, error) {
+	decoders, err := audioDecoders()
+	if err != nil {
+		return nil, 0, err
+	}
+	cmd := ffmpegCommand(demuxer, decoders)
 	var log ffmpegLog
 	cmd.Stdin, cmd.Stderr = in, &log
 	if demuxer == "mp3" {
@@ -56,47 +92,29 @@ func (r *Reader) openFFmpeg(in *bufio.Reader, demuxer string) (decoder, int, err
 	if err == nil {
 		err = cmd.Start()
 	}
-	if errors.Is(err, exec.ErrNotFound) {
-		return nil, 0, errors.New("it needs ffmpeg; install that where meshctl runs, or convert the file to FLAC")
-	} else if err != nil {
+	if err != nil {
 		return nil, 0, err
 	}
 	r.child = cmd
-	buffer := make([]byte, 8<<10)
+	stream := &flvReader{in: bufio.NewReader(out)}
 	return func(dst []float32) ([]float32, error) {
-		stalled := time.AfterFunc(time.Minute, func() { _ = cmd.Process.Kill() }) // Wait then reports the signal.
+		stalled := time.AfterFunc(ffmpegStall, func() { _ = cmd.Process.Kill() }) // Wait then reports the signal.
 		defer stalled.Stop()
-		n, err := io.ReadFull(out, buffer)
-		if err != nil {
-			r.child, err = nil, cmd.Wait()
-			if err = cmp.Or(log.damage(), err, io.EOF); err == io.EOF && demuxer == "mp3" && !atEndOfMP3(in) {
-				err = errNewRate
-			}
+		dst, err := stream.decode(dst)
+		if err == nil {
+			return dst, nil
 		}
-		return pcmFormat{channels: 1, width: 2, sample: signed}.mix(dst, buffer[:n&^1]), err
-	}, r.rate, nil
-}
-
-// An ffmpegLog keeps the start of ffmpeg's error messages.
-type ffmpegLog struct{ text bytes.Buffer }
-
-func (l *ffmpegLog) Write(p []byte) (int, error) {
-	l.text.Write(p[:min(len(p), 16<<10-l.text.Len())])
-	return len(p), nil
-}
-
-var (
-	logContext = regexp.MustCompile(`^(\[[^]]*\] )+`)
-	// These messages come from a video track and from the cache.
-	harmless = regexp.MustCompile(`not on whitelist|^\[cache @|Last message repeated`)
-)
-
-// damage returns the first message that means lost audio. After most of them, ffmpeg still exits with 0.
-func (l *ffmpegLog) damage() error {
-	for line := range strings.Lines(l.text.String()) {
-		if !harmless.MatchString(line) {
-			return fmt.Errorf("ffmpeg: %.200s", logContext.ReplaceAllString(strings.TrimSpace(line), ""))
+		r.child = nil
+		if failure := cmd.Wait(); failure != nil || stream.position == 0 && log.firstError != "" {
+			return dst, fmt.Errorf("ffmpeg: %s", cmp.Or(log.cause(), fmt.Sprint(failure)))
 		}
-	}
-	return nil
+		r.ignored = append(r.ignored, log.omissions()...)
+		if stream.closedGap {
+			r.ignored = append(r.ignored, fmt.Sprintf("gaps of more than %v in all; later times are too early", maxSilence))
+		}
+		if demuxer == "mp3" && !atEndOfMP3(in) {
+			return dst, errNewRate
+		}
+		return dst, io.EOF
+	}, flvRate, nil
 }

@@ -1,13 +1,19 @@
 package audio
 
 import (
+	"bufio"
+	"bytes"
+	"fmt"
+	"io"
 	"math"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
+	"time"
 )
 
 // encoded returns three seconds of a tone in the format of a file name.
@@ -44,12 +50,20 @@ func secondsOfTone(samples []float64) (seconds float64) {
 }
 
 func TestRecordingsOfPhonesAndBrowsers(t *testing.T) {
+	const opposite = "-af pan=stereo|c0=c0|c1=-1*c0"
 	for name, flags := range map[string]string{
 		"memo.m4a": "", "lossless.m4a": "-c:a alac", "safari.mp4": "-movflags empty_moov -frag_duration 500000",
 		"video.mp4": "-f lavfi -i color=s=16x16:d=3", "chrome.webm": "-live 1", "voice.opus": "-ac 2", "vorbis.ogg": "",
-		"raw.aac": "", "phone.mp3": "-ar 8000",
+		"raw.aac": "", "phone.mp3": "-ar 8000", "dictation.wma": "", "mac.aiff": "", "memo.caf": "", "layer2.mp2": "",
+		"adpcm.wav": "-c:a adpcm_ms", "film.mkv": "-c:a ac3 -af pan=5.1|c2=2*c0", "broadcast.ts": "",
+		"old.avi": "-f lavfi -i color=s=16x16:d=3", "opposite.wav": opposite, "opposite.flac": opposite,
+		"opposite.mp3": opposite, "opposite.m4a": opposite,
 	} {
-		if got, err := decode(encoded(t, name, flags)); err != nil || math.Abs(secondsOfTone(got)-3) > 0.02 {
+		tolerance := 0.02
+		if name == "dictation.wma" { // The codec loses the first frame.
+			tolerance = 0.06
+		}
+		if got, err := decode(encoded(t, name, flags)); err != nil || math.Abs(secondsOfTone(got)-3) > tolerance {
 			t.Errorf("%s: %.3f s, %v", name, secondsOfTone(got), err)
 		}
 	}
@@ -59,13 +73,103 @@ func TestRecordingsOfPhonesAndBrowsers(t *testing.T) {
 	}
 }
 
-func TestTruncatedRecordingsAreRefused(t *testing.T) {
-	for name, flags := range map[string]string{"a.m4a": "", "b.m4a": "-movflags faststart", "c.webm": ""} {
-		b := encoded(t, name, flags)
-		if _, err := decode(b[:len(b)/2]); err == nil || !strings.Contains(err.Error(), "file: ffmpeg: ") {
-			t.Errorf("%s: %v", name, err)
+// omissions returns the error of a file, or else what was ignored.
+func omissions(b []byte) string {
+	r, err := NewReader(bytes.NewReader(b), rate)
+	if err == nil {
+		defer r.Close()
+		_, err = io.Copy(io.Discard, r)
+	}
+	if err != nil {
+		return "error: " + err.Error()
+	}
+	return strings.Join(r.Ignored(), "\n")
+}
+
+func TestLostAudioIsNamed(t *testing.T) {
+	half := func(b []byte) []byte { return b[:len(b)/2] }
+	private := filepath.Join(t.TempDir(), "private.mp3")
+	if err := os.WriteFile(private, encoded(t, "a.mp3", ""), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for _, c := range []struct {
+		want string
+		file []byte
+	}{
+		{"^$", encoded(t, "a.mp4", "-f lavfi -i color=s=16x16:d=3")},
+		{"^audio track 2; [^\n]*$", encoded(t, "a.mp4", "-map 0 -map 0")},
+		{"^audio tracks 2 to 3; ", encoded(t, "a.mkv", "-map 0 -map 0 -map 0")},
+		{"^error: .*M4A file: ffmpeg: moov atom", half(encoded(t, "a.m4a", ""))},
+		{"^damaged or missing audio|^error: .*ffmpeg: ", half(encoded(t, "a.m4a", "-movflags faststart"))},
+		{"^damaged or missing audio", half(encoded(t, "a.webm", ""))},
+		{"^error: .*no audio track", encoded(t, "a.mp4", "-f lavfi -i color=s=16x16:d=1 -an")},
+		{"^error: the format is not WAV", []byte("text")},
+		{"^error: ", []byte("#EXTM3U\n#EXT-X-TARGETDURATION:3\n#EXTINF:3,\nfile:" + private + "\n#EXT-X-ENDLIST\n")},
+	} {
+		if got := omissions(c.file); !regexp.MustCompile(c.want).MatchString(got) {
+			t.Errorf("got %q, want %q", got, c.want)
 		}
 	}
+}
+
+func TestRecordingKeepsItsTimeline(t *testing.T) {
+	for name, flags := range map[string]string{
+		"gap.webm": `-af asetpts=PTS+gte(T\,1)/TB -t 3`,
+		"late.mp4": "-f lavfi -i color=s=16x16:d=3 -af asetpts=PTS+1/TB -t 3",
+	} {
+		got, err := decode(encoded(t, name, flags))
+		if err != nil || math.Abs(float64(len(got))/rate-3) > 0.05 || math.Abs(secondsOfTone(got)-2) > 0.1 {
+			t.Errorf("%s: %d samples with %.3f s of tone, %v", name, len(got), secondsOfTone(got), err)
+		}
+	}
+}
+
+func TestHarmlessErrorsOfFFmpeg8(t *testing.T) {
+	var log ffmpegLog
+	fmt.Fprint(&log, "[opus @ 0x7f15e816a5f0] [error] Error parsing Opus packet header.\n",
+		"[flv @ 0x1] [error] Application provided invalid, non monotonically increasing dts to muxer in stream 0\n")
+	if got := log.omissions(); got != nil {
+		t.Errorf("got %q", got)
+	}
+	fmt.Fprint(&log, "[aist#0:0/opus @ 0x1] [dec:opus @ 0x2] [error] Error submitting packet to decoder\n")
+	if got := log.omissions(); len(got) != 1 {
+		t.Errorf("a lost packet gives %q", got)
+	}
+}
+
+// flvStream returns a stream with a tag of one sample at each of the given times.
+func flvStream(times ...time.Duration) []byte {
+	b := make([]byte, 13)
+	for _, at := range times {
+		ms := at.Milliseconds()
+		b = append(b, 8, 0, 0, 3, byte(ms>>16), byte(ms>>8), byte(ms), byte(ms>>24), 0, 0, 0, 0x3a, 1, 1, 0, 0, 0, 14)
+	}
+	return b
+}
+
+func TestSilenceFromTimestampsIsBounded(t *testing.T) {
+	const late = maxSilence + time.Hour
+	f := flvReader{in: bufio.NewReader(bytes.NewReader(flvStream(0, late, 0, late+time.Second)))}
+	for err := error(nil); err == nil; {
+		_, err = f.decode(nil)
+	}
+	if !f.closedGap || f.position < flvRate || f.position > flvRate+4 {
+		t.Errorf("got %d samples; a gap was closed: %t", f.position, f.closedGap)
+	}
+}
+
+func FuzzFFmpegOutput(f *testing.F) {
+	f.Add(flvStream(0, time.Second), "[info]   Stream #0:1(und): Audio: aac\n")
+	f.Fuzz(func(t *testing.T, stream []byte, messages string) {
+		var log ffmpegLog
+		fmt.Fprint(&log, messages)
+		r := flvReader{in: bufio.NewReader(bytes.NewReader(stream))}
+		for range 100 {
+			if block, _ := r.decode(nil); len(block) > len(r.buffer) || len(log.omissions()) > 2 {
+				t.Fatalf("a block has %d samples", len(block))
+			}
+		}
+	})
 }
 
 func TestMP3MayChangeItsRate(t *testing.T) {

@@ -38,6 +38,7 @@ func openFLAC(in *bufio.Reader) (decoder, int, error) {
 		return nil, 0, err
 	}
 	var decoded uint64
+	var m mixer
 	return func(dst []float32) ([]float32, error) {
 		if info.NSamples > 0 && decoded >= info.NSamples { // Zero means unknown. A tag may follow the last frame.
 			return dst, io.EOF
@@ -56,15 +57,13 @@ func openFLAC(in *bufio.Reader) (decoder, int, error) {
 		if err != nil {
 			return dst, err
 		}
-		scale := 1 / float32(len(f.Subframes)<<(f.BitsPerSample-1))
+		scale := 1 / float64(int64(1)<<(f.BitsPerSample-1))
 		for i := range f.Subframes[0].Samples {
-			var sum float32
 			for _, channel := range f.Subframes {
-				sum += float32(channel.Samples[i])
+				m.samples = append(m.samples, float64(channel.Samples[i])*scale)
 			}
-			dst = append(dst, sum*scale)
 		}
 		decoded += uint64(f.BlockSize)
-		return dst, nil
+		return m.mix(dst, len(f.Subframes)), nil
 	}, int(info.SampleRate), nil
 }

@@ -17,6 +17,7 @@ func openMP3(in *bufio.Reader) (decoder, int, error) {
 		return nil, 0, err
 	}
 	buffer := make([]byte, frameSize*1152) // Each Read then decodes exactly one MPEG frame.
+	var m mixer
 	return func(dst []float32) ([]float32, error) {
 		n, err := d.Read(buffer)
 		skipped := min(skip, n)
@@ -26,7 +27,7 @@ func openMP3(in *bufio.Reader) (decoder, int, error) {
 		} else if next := nextRate(in); err == nil && next != 0 && next != d.SampleRate() {
 			err = errNewRate
 		}
-		return pcmFormat{channels: 2, width: 2, sample: signed}.mix(dst, buffer[skipped:n]), err
+		return pcmFormat{channels: 2, width: 2, sample: signed}.mix(dst, buffer[skipped:n], &m), err
 	}, d.SampleRate(), nil
 }
 

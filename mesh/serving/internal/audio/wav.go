@@ -26,29 +26,28 @@ type pcmFormat struct {
 	sample          func([]byte) float64
 }
 
-// mix appends the mean of the channels for each whole frame in b.
-func (f pcmFormat) mix(dst []float32, b []byte) []float32 {
-	for size := f.channels * f.width; len(b) >= size; b = b[size:] {
-		sum := 0.0
-		for channel := range f.channels {
-			if v := f.sample(b[channel*f.width:][:f.width]); !math.IsNaN(v) {
-				sum += min(max(v, -1), 1)
-			}
+// mix appends one sample for each whole frame in b.
+func (f pcmFormat) mix(dst []float32, b []byte, m *mixer) []float32 {
+	for ; len(b) >= f.width; b = b[f.width:] {
+		v := f.sample(b[:f.width])
+		if math.IsNaN(v) {
+			v = 0
 		}
-		dst = append(dst, float32(sum/float64(f.channels)))
+		m.samples = append(m.samples, min(max(v, -1), 1))
 	}
-	return dst
+	return m.mix(dst, f.channels)
 }
 
 // decoder reads samples until r ends.
 func (f pcmFormat) decoder(r io.Reader) decoder {
 	buffer := make([]byte, 1024*f.channels*f.width)
+	var m mixer
 	return func(dst []float32) ([]float32, error) {
 		n, err := io.ReadFull(r, buffer)
 		if err == io.ErrUnexpectedEOF {
 			err = io.EOF
 		}
-		return f.mix(dst, buffer[:n]), err
+		return f.mix(dst, buffer[:n], &m), err
 	}
 }
 

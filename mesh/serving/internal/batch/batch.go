@@ -89,6 +89,8 @@ type Request struct {
 	Method   string          `json:"method"`
 	URL      string          `json:"url"`
 	Body     json.RawMessage `json:"body"`
+
+	ignored []string // the other keys of the line
 }
 
 // An Answer is the HTTP response to a Request. Usage matters only if the Status is 200.

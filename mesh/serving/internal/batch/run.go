@@ -20,6 +20,7 @@ import (
 
 	"idlemesh/mesh/delay"
 	"idlemesh/mesh/serving/apikey"
+	"idlemesh/mesh/serving/internal/unused"
 )
 
 const (
@@ -140,6 +141,9 @@ func (r *run) eachRequest(f func(line int, q Request) bool) error {
 	return eachLine(input, func(line int, text []byte) bool {
 		var q Request
 		_ = json.Unmarshal(text, &q) // Create has validated the line.
+		for _, key := range unused.Fields(text, q) {
+			q.ignored = append(q.ignored, fmt.Sprintf("%.100s (outside the body)", key))
+		}
 		return f(line, q)
 	})
 }
@@ -212,8 +216,8 @@ func (r *run) entry(line int, q Request, a Answer, problem *Problem) entry {
 	fields := map[string]any{"id": id, "custom_id": q.CustomID, "response": nil, "error": problem}
 	if problem == nil {
 		response := map[string]any{"status_code": a.Status, "request_id": id, "body": a.Body}
-		if len(a.Ignored) > 0 {
-			response["ignored"] = a.Ignored
+		if ignored := append(a.Ignored, q.ignored...); len(ignored) > 0 {
+			response["ignored"] = ignored
 		}
 		fields["response"] = response
 	}

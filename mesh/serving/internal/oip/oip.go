@@ -14,6 +14,7 @@ import (
 	"idlemesh/gpu/model/onnx"
 	"idlemesh/gpu/model/pipeline"
 	"idlemesh/gpu/model/protocol"
+	"idlemesh/mesh/serving/internal/unused"
 )
 
 const (
@@ -64,6 +65,9 @@ type message struct {
 // A Request is an inference request whose tensors fit their model's declarations.
 type Request struct {
 	protocol.Tensors
+	// Ignored names the fields and parameters that have no effect.
+	Ignored []string
+
 	id     string
 	binary []bool // for each output
 }
@@ -93,6 +97,7 @@ func ParseRequest(body []byte, length string, model pipeline.Spec) (q Request, e
 		return q, fmt.Errorf("the body has %d bytes more than the binary_data_size of its inputs", len(rest))
 	}
 	q.id = m.ID
+	q.Ignored = unused.Fields(body[:n], m)
 	return q, cmp.Or(q.checkInputs(model.Inputs), q.selectOutputs(m, model.Outputs))
 }
 

@@ -16,7 +16,8 @@ func skip(b []byte, n uint64) []byte { return b[min(n, uint64(len(b))):] }
 func readMetadata(format string, b []byte) (exif []byte, scans int) {
 	switch format {
 	case "jpeg":
-		return readSegments(b)
+		h := readSegments(b)
+		return h.exif, h.scans
 	case "png":
 		for b = skip(b, 8); len(b) >= 8; b = skip(b, 12+uint64(binary.BigEndian.Uint32(b))) {
 			if string(b[4:8]) == "eXIf" {
@@ -33,22 +34,33 @@ func readMetadata(format string, b []byte) (exif []byte, scans int) {
 	return nil, 0
 }
 
+// jpegHeaders holds what the markers of a complete JPEG say. It is zero for one without its end.
+type jpegHeaders struct {
+	exif        []byte
+	scans       int
+	frame       []byte // the file from the body of the frame header on
+	progressive bool
+}
+
 // readSegments walks the markers of a JPEG as package jpeg does.
-func readSegments(b []byte) (exif []byte, scans int) {
+func readSegments(b []byte) (h jpegHeaders) {
 	const firstRestart, lastRestart, endOfImage, startOfScan, app1 = 0xd0, 0xd7, 0xd9, 0xda, 0xe1
+	const baselineFrame, progressiveFrame = 0xc0, 0xc2
 	for b = skip(b, 2); ; {
 		if _, b, _ = bytes.Cut(b, []byte{0xff}); len(b) > 0 && b[0] == endOfImage {
-			return exif, scans
+			return h
 		} else if len(b) < 3 {
-			return nil, 0
+			return jpegHeaders{}
 		}
 		switch marker := b[0]; {
 		case marker == 0 || marker == 0xff || marker >= firstRestart && marker <= lastRestart: // These have no length.
 			continue
 		case marker == startOfScan:
-			scans++
-		case marker == app1 && exif == nil && bytes.HasPrefix(b[3:], []byte(exifHeader)):
-			exif = b[3:]
+			h.scans++
+		case marker >= baselineFrame && marker <= progressiveFrame && h.frame == nil:
+			h.frame, h.progressive = b[3:], marker == progressiveFrame
+		case marker == app1 && h.exif == nil && bytes.HasPrefix(b[3:], []byte(exifHeader)):
+			h.exif = b[3:]
 		}
 		b = skip(b, 1+uint64(binary.BigEndian.Uint16(b[1:])))
 	}

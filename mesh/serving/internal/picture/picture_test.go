@@ -111,7 +111,11 @@ func FuzzDecode(f *testing.F) {
 	for _, data := range samples(f, "files") {
 		f.Add(data)
 	}
+	f.Add(heifFile(64, 48, box("irot", "\x01")))
 	f.Fuzz(func(t *testing.T, data []byte) {
+		if IsHEIF(data) {
+			inspectHEIF(data)
+		}
 		for _, format := range []string{"jpeg", "png", "webp"} {
 			exif, _ := readMetadata(format, data)
 			readOrientation(exif)
