@@ -30,7 +30,7 @@ func textConfig(b []byte) []byte {
 	var outer, text map[string]json.RawMessage
 	var modelType string
 	if json.Unmarshal(b, &outer) != nil || json.Unmarshal(outer["model_type"], &modelType) != nil ||
-		!slices.Contains([]string{"gemma4", "qwen3_5", "qwen3_5_moe"}, modelType) ||
+		!slices.Contains([]string{"gemma4", "gemma4_unified", "qwen3_5", "qwen3_5_moe"}, modelType) ||
 		json.Unmarshal(outer["text_config"], &text) != nil || text == nil {
 		return b
 	}

@@ -92,7 +92,7 @@ var (
 	// RoPE's frequencies are computed from the config, and text needs neither multi-token prediction nor an encoder of
 	// images or audio.
 	unneeded = regexp.MustCompile(
-		`\.rotary_emb\.inv_freq$|^mtp\.|^model\.(mtp|visual|(vision|audio)_tower|embed_(vision|audio))\.`)
+		`\.rotary_emb\.inv_freq$|^mtp\.|^model\.(mtp|visual|(vision|audio)_tower|embed_(vision|audio)|vision_embedder)\.`)
 )
 
 var tensorName = regexp.MustCompile(

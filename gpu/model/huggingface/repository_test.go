@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"slices"
 	"strings"
 	"testing"
@@ -66,6 +67,24 @@ func TestTokenizerSettings(t *testing.T) {
 	tok := load(t, files).Tokenizer
 	if tok.Begin != 0 || tok.End != 4 || !tok.Ends(1) || !tok.Ends(5) || tok.Template != "y" {
 		t.Errorf("BOS %d, EOS %d, template %q", tok.Begin, tok.End, tok.Template)
+	}
+}
+
+func TestUnifiedGemma4IsConvertedWithItsSuppressedTokens(t *testing.T) {
+	files := modeltest.Repository(t, "gemma4_text")
+	want := modeltest.Expected(t, files)
+	text := strings.Replace(string(files["config.json"]), "gemma4_text", "gemma4_unified_text", 1)
+	files["config.json"] = []byte(`{"model_type": "gemma4_unified", "vision_config": {}, "text_config": ` + text + "}")
+	files["generation_config.json"] = []byte(`{"suppress_tokens": [7]}`)
+	m := load(t, files)
+	_, err := m.Next(want.IDs, llm.SamplingParams{})
+	got, unread := m.Logits()
+	if err != nil || unread != nil || !math.IsInf(float64(got[7]), -1) {
+		t.Fatalf("token 7 is not suppressed: %v, %v", err, unread)
+	}
+	got[7] = want.Logits[7]
+	if d := modeltest.MaxDifference(got, want.Logits); !(d < 1e-4) {
+		t.Errorf("the logits differ by %v", d)
 	}
 }
 

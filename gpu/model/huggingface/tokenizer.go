@@ -50,6 +50,9 @@ func addTokenizer(values map[string]any, read ReadFunc, c config) error {
 		return err
 	}
 	settings.addBoundaryTokens(own, t, c)
+	if len(settings.suppressed) > 0 {
+		own["suppress_tokens"] = settings.suppressed
+	}
 	for name, v := range own {
 		values[tokenizerKey+name] = v
 	}
@@ -168,11 +171,12 @@ func addByteLevel(values map[string]any, t *tokenizerjson.File) error {
 
 // settings holds what tokenizer_config.json, generation_config.json and chat_template.jinja add to a tokenizer.
 type settings struct {
-	Begin     tokenText    `json:"bos_token"`
-	End       tokenText    `json:"eos_token"`
-	AddsBegin *bool        `json:"add_bos_token"`
-	Template  chatTemplate `json:"chat_template"`
-	stops     tokenIDs
+	Begin      tokenText    `json:"bos_token"`
+	End        tokenText    `json:"eos_token"`
+	AddsBegin  *bool        `json:"add_bos_token"`
+	Template   chatTemplate `json:"chat_template"`
+	stops      tokenIDs
+	suppressed []int64
 }
 
 // A tokenText decodes either a string or an object that describes an added token.
@@ -210,7 +214,8 @@ func readSettings(read ReadFunc) (s settings, err error) {
 		return s, err
 	}
 	var generation struct {
-		Ends tokenIDs `json:"eos_token_id"`
+		Ends       tokenIDs `json:"eos_token_id"`
+		Suppressed []int64  `json:"suppress_tokens"`
 	}
 	if _, err := read.decode("generation_config.json", maxConfigSize, &generation); err != nil {
 		return s, err
@@ -220,6 +225,7 @@ func readSettings(read ReadFunc) (s settings, err error) {
 		err = nil
 	}
 	s.Template.chat, s.stops = cmp.Or(string(template), s.Template.chat), generation.Ends
+	s.suppressed = generation.Suppressed
 	return s, err
 }
 

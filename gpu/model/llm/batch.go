@@ -288,6 +288,7 @@ func (b *Batch) Sample(requests ...SampleRequest) []int32 {
 	for i, r := range requests {
 		s := r.at(r.Position)
 		s.TopK = min(max(r.TopK, 0), b.Vocab)
+		b.keepError(b.suppress(b.logitsRow(r.Row)))
 		b.ops.Sample(b.buf.tokens.Row(i), b.logitsRow(r.Row), s)
 	}
 	return read[int32](b, b.buf.tokens.Slice(0, len(requests)))

@@ -12,6 +12,8 @@ import (
 // buffers holds what a model has on the device apart from its weights and the decoder's activations.
 type buffers struct {
 	tokens tensor.Tensor // input token IDs, overwritten by the sampled ones
+	// The suppression field is a bias of the logits. It exists once a model with suppressed tokens has sampled.
+	suppression tensor.Tensor
 
 	// The KV cache of a Model has maxTokens rows for each layer, or windowRows for a sliding layer if that is not zero.
 	// A Batch has its own paged cache instead.

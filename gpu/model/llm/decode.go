@@ -3,6 +3,7 @@ package llm
 import (
 	"encoding/binary"
 	"errors"
+	"math"
 	"slices"
 
 	"idlemesh/gpu/model/internal/decoder"
@@ -41,6 +42,9 @@ func (m *Model) Next(tokens []int32, params SamplingParams) (int32, error) {
 		return 0, err
 	}
 	logits := m.decoder.Logits(m.decoder.FinalNorm(x, 0))
+	if err := m.suppress(logits); err != nil {
+		return 0, err
+	}
 	m.ops.Sample(m.buf.tokens.Row(0), logits, params.at(m.pos))
 	if len(tokens) == 1 && (m.spec.Experts == 0 || m.routesOnDevice(1)) { // Otherwise the commands depend on the token.
 		m.saveDecodeCommands()
@@ -49,6 +53,30 @@ func (m *Model) Next(tokens []int32, params SamplingParams) (int32, error) {
 		return 0, err
 	}
 	return m.readSampled()
+}
+
+// suppress records a command that keeps the tokenizer's suppressed tokens from being sampled from a row of logits.
+func (m *Model) suppress(logits tensor.Tensor) error {
+	if m.Tokenizer == nil || len(m.Tokenizer.Suppressed) == 0 {
+		return nil
+	}
+	if !m.buf.suppression.Exists() {
+		bias := make([]float32, m.Vocab)
+		for _, token := range m.Tokenizer.Suppressed {
+			bias[token] = float32(math.Inf(-1))
+		}
+		alloc := &tensor.Allocator{Device: m.dev}
+		row := alloc.New(1, m.Vocab)
+		if alloc.Err != nil {
+			return alloc.Err
+		}
+		if err := tensor.Write(m.dev, row, bias); err != nil {
+			return err
+		}
+		m.buf.suppression = row
+	}
+	m.ops.Add(logits, m.buf.suppression)
+	return nil
 }
 
 // prefill records a forward pass over at most maxBatch tokens and returns the hidden state of the last one. The

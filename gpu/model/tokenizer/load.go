@@ -108,6 +108,12 @@ func FromGGUF(f *gguf.File, n int) (*Tokenizer, error) {
 		return nil, err
 	}
 	t.indexSpecialTokens(f)
+	suppressed, _ := f.Values["tokenizer.ggml.suppress_tokens"].([]int64)
+	for _, id := range suppressed {
+		if id >= 0 && id < int64(n) { // A token outside the vocabulary cannot be generated anyway.
+			t.Suppressed = append(t.Suppressed, int32(id))
+		}
+	}
 	return t, t.readBoundaryTokens(f, kind)
 }
 
@@ -150,8 +156,10 @@ func (t *Tokenizer) readBoundaryTokens(f *gguf.File, kind string) error {
 			t.AddsEnd, _ = f.Values["tokenizer.ggml.add_eos_token"].(bool)
 		}
 		add, present := f.Values["tokenizer.ggml.add_bos_token"].(bool)
-		// Gemma 4 needs its BOS token, although some of its files say otherwise.
-		if name == "bos" && (add || kind == "gemma4" || !present && (kind == "llama" || t.ignoreMerges)) {
+		// Gemma 4 needs its BOS token, although some of its files say otherwise. Package huggingface gives its
+		// tokenizer the type llama.
+		isGemma4 := kind == "gemma4" || kind == "llama" && f.Values["general.architecture"] == "gemma4"
+		if name == "bos" && (add || isGemma4 || !present && (kind == "llama" || t.ignoreMerges)) {
 			t.Begin = int32(id)
 		}
 	}

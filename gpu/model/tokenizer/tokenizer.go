@@ -27,6 +27,8 @@ type Tokenizer struct {
 	Template string
 	// ToolTemplate replaces Template in conversations with tools, unless it is empty.
 	ToolTemplate string
+	// Suppressed lists the tokens that must never be generated, such as those that delimit audio in a prompt.
+	Suppressed []int32
 
 	pieces            []string
 	ids               map[string]int32

@@ -225,3 +225,13 @@ func TestGemma4FollowsItsMergesInsteadOfItsScores(t *testing.T) {
 		t.Errorf("%q, with the BOS token %d", got, tok.Begin)
 	}
 }
+
+func TestConvertedGemma4HasItsBOS(t *testing.T) {
+	values := sentencePiece()
+	values["general.architecture"], values["tokenizer.ggml.add_bos_token"] = "gemma4", false
+	values["tokenizer.ggml.suppress_tokens"] = []int64{2, -1, 1 << 20}
+	tok, err := fromMetadata(values)
+	if err != nil || tok.Begin != 1 || len(tok.Suppressed) != 1 {
+		t.Errorf("got %+v, %v", tok, err)
+	}
+}

@@ -163,7 +163,13 @@ var families = map[string]Family{
 			"sliding_window": 512, "layer_types": nil, "final_logit_softcapping": nil,
 			"global_head_dim": 512, "num_global_key_value_heads": nil, "attention_k_eq_v": false,
 			"num_kv_shared_layers": 0, "use_double_wide_mlp": false, "hidden_size_per_layer_input": 256,
-			"enable_moe_block": false, "num_experts": nil, "top_k_experts": nil, "moe_intermediate_size": nil}},
+			"enable_moe_block": false, "num_experts": nil, "top_k_experts": nil, "moe_intermediate_size": nil},
+			// The unified models have neither per-layer embeddings nor experts.
+			"gemma4_unified_text": {"num_key_value_heads": 4, "head_dim": 256, "tie_word_embeddings": true,
+				"attention_bias": false, "hidden_activation": tanhGELU, "use_bidirectional_attention": "vision",
+				"sliding_window": 1024, "layer_types": nil, "final_logit_softcapping": nil,
+				"global_head_dim": 512, "num_global_key_value_heads": nil, "attention_k_eq_v": false,
+				"num_kv_shared_layers": 0, "use_double_wide_mlp": false}},
 	},
 }
 
