@@ -5,7 +5,6 @@ import (
 	"io"
 	"net/http"
 	"path/filepath"
-	"strings"
 
 	"idlemesh/cli/internal/pricing"
 	"idlemesh/cli/localnode"
@@ -104,7 +103,7 @@ func (d *Dashboard) addModel(w http.ResponseWriter, r *http.Request) error {
 	}
 	source := formValue(r, "source")
 	if !catalogue.OnHub(source) {
-		source = "hf:" + strings.TrimPrefix(source, "https://huggingface.co/")
+		source = "hf:" + source
 	}
 	if !catalogue.OnHub(source) {
 		return term.Usage("meshctl models add FILE, for a file on this machine", "give the model as OWNER/REPOSITORY")

@@ -155,6 +155,9 @@ func (t Commands) describe(
 		hub := catalogue.Hub{
 			URL: cmp.Or(os.Getenv("HF_ENDPOINT"), "https://huggingface.co"), Token: token,
 			Dir: cat.Downloads(), Progress: scr.Moved, Mix: o.mix,
+			Anonymous: func() {
+				scr.Say("warning", "the hub rejects your token, which may have expired; renew it with hf auth login")
+			},
 			Retrying: func(cause error, wait time.Duration) {
 				scr.Say("warning", fmt.Sprintf("%v; retrying in %v", cause, wait.Round(time.Second)))
 			},

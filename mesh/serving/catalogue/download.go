@@ -28,6 +28,9 @@ const (
 var errGated = fmt.Errorf("%w: check the name; for a gated model, accept its terms, "+
 	"and set HF_TOKEN or run hf auth login", fs.ErrPermission)
 
+var errTokenRejected = fmt.Errorf("%w: the hub rejects the token, which may have expired, and has no public model of "+
+	"this name; run hf auth login again, or renew HF_TOKEN", fs.ErrPermission)
+
 // A transientError is a failure after which the same request may succeed.
 type transientError struct {
 	error
@@ -83,6 +86,9 @@ func (h Hub) get(ctx context.Context, path, byteRange string, use func(*http.Res
 		return err
 	}
 	defer r.Body.Close()
+	if r.StatusCode == http.StatusUnauthorized && h.Token != "" {
+		return errTokenRejected
+	}
 	if err := statusError(r); err != nil {
 		return err
 	}

@@ -34,17 +34,15 @@ type Hub struct {
 	RetryDelay time.Duration
 	// Retrying is called before each such wait. It may be nil.
 	Retrying func(cause error, wait time.Duration)
+	// Anonymous is called if the hub has rejected Token, and Fetch has done without. It may be nil.
+	Anonymous func()
 }
 
 var (
-	hubName   = regexp.MustCompile(`^(?:hf:|hf\.co/)(\w[\w.-]*/\w[\w.-]*)(?:[:/](.+))?$`)
 	partCount = regexp.MustCompile(`(-\d{5}-of-\d{5})?\.gguf$`)
 	hexDigits = regexp.MustCompile(`^[0-9a-f]{40,64}$`)
 	nextPage  = regexp.MustCompile(`<([^>]*)>; *rel="next"`)
 )
-
-// OnHub reports whether text has the form hf:OWNER/REPOSITORY, optionally followed by :QUANTISATION or /FILE.
-func OnHub(text string) bool { return hubName.MatchString(text) }
 
 type hubFile struct {
 	Name   string `json:"path"`
@@ -66,26 +64,45 @@ type repository struct {
 // hashes. It returns the repository's licence, and the path of the first GGUF file, an ONNX file or a directory of
 // safetensors. An unsupported model is refused with gguf.ErrFormat before its weights are downloaded.
 func (h Hub) Fetch(ctx context.Context, name string) (path, licence string, err error) {
-	m := hubName.FindStringSubmatch(name)
-	r := &repository{Hub: h, name: m[1]}
-	if err := r.list(ctx); err != nil {
+	a, ok := parseHubAddress(name)
+	if !ok {
+		return "", "", fmt.Errorf("%w: give it as hf:OWNER/REPOSITORY", ErrNotFound)
+	}
+	path, licence, err = h.fetch(ctx, a)
+	if !errors.Is(err, errTokenRejected) {
+		return path, licence, err
+	}
+	// The hub refuses an expired token even for a public model, which needs none.
+	h.Token = ""
+	path, licence, err = h.fetch(ctx, a)
+	if errors.Is(err, errGated) {
+		return "", "", errTokenRejected
+	} else if h.Anonymous != nil {
+		h.Anonymous()
+	}
+	return path, licence, err
+}
+
+func (h Hub) fetch(ctx context.Context, a hubAddress) (path, licence string, err error) {
+	r := &repository{Hub: h, name: a.repository}
+	if err := r.list(ctx, a.revision); err != nil {
 		return "", "", err
 	}
-	if path, err = r.fetchPipeline(ctx, m[2]); path != "" || err != nil {
+	if path, err = r.fetchPipeline(ctx, a.want); path != "" || err != nil {
 		return path, r.licence, err
 	}
-	files, unselected := selectModel(r.files, cmp.Or(m[2], string(h.Mix)))
+	files, unselected := selectModel(r.files, cmp.Or(a.want, string(h.Mix)))
 	switch {
-	case m[2] == "" && r.has(".safetensors") && r.has("config.json") && (h.Mix != "" || unselected != nil):
+	case a.want == "" && r.has(".safetensors") && r.has("config.json") && (h.Mix != "" || unselected != nil):
 		path, err = r.fetchSafetensors(ctx)
 	case r.has(".gguf"):
 		if err = unselected; err == nil {
 			path, err = r.fetchGGUF(ctx, files)
 		}
-	case r.has(".safetensors") && m[2] != "":
-		err = fmt.Errorf("%w: the repository has no GGUF files; omit %q, and use --quantize", ErrNotFound, m[2])
+	case r.has(".safetensors") && a.want != "":
+		err = fmt.Errorf("%w: the repository has no GGUF files; omit %q, and use --quantize", ErrNotFound, a.want)
 	case r.has(".onnx"):
-		_, err = selectGraph(r.names(), m[2])
+		_, err = selectGraph(r.names(), a.want)
 		err = cmp.Or(err, ErrNotFound)
 	default:
 		err = fmt.Errorf("%w: the repository has neither GGUF files, ONNX files nor safetensors with a config.json",
@@ -108,13 +125,17 @@ func (r *repository) names() (all []string) {
 // maxPages bounds a repository's file list, which the hub returns in pages of 1,000 entries.
 const maxPages = 20
 
-// list finds the repository's latest commit and its files.
-func (r *repository) list(ctx context.Context) error {
+// list finds the repository's commit at a revision, or else its latest, and its files.
+func (r *repository) list(ctx context.Context, revision string) error {
 	var info struct {
 		SHA      string
 		CardData struct{ License any }
 	}
-	if _, err := r.getJSON(ctx, "/api/models/"+r.name, &info); err != nil {
+	path := "/api/models/" + r.name
+	if revision != "" {
+		path += "/revision/" + revision
+	}
+	if _, err := r.getJSON(ctx, path, &info); err != nil {
 		return err
 	}
 	if !hexDigits.MatchString(info.SHA) {
@@ -248,35 +269,53 @@ func (m *memoryFile) WriteAt(p []byte, off int64) (int, error) {
 	return len(p), nil
 }
 
-// selectModel returns the parts of the single model whose file name ends in the wanted suffix.
+// sidecar matches the names of GGUF files that accompany a model: vision projectors, importance matrices, and the
+// draft heads of speculative decoding. Some whole models have such a word later in their name.
+var sidecar = regexp.MustCompile(`(?i)(^|[-._])(mmproj|imatrix|mtp|eagle3|dflash|dspark)([-._]|$)`)
+
+// selectModel returns the parts of the single model whose file name ends in the wanted suffix. A file of exactly that
+// name wins, and a sidecar loses to a model.
 func selectModel(files []hubFile, want string) ([]hubFile, error) {
 	slices.SortFunc(files, func(a, b hubFile) int { return strings.Compare(a.Name, b.Name) })
-	ending := regexp.MustCompile(`(?i)(^|[-./_])` +
-		regexp.QuoteMeta(strings.ToValidUTF8(partCount.ReplaceAllString(cmp.Or(want, "Q4_K_M"), ""), "")) + `$`)
+	suffix := strings.ToValidUTF8(partCount.ReplaceAllString(cmp.Or(want, "Q4_K_M"), ""), "")
+	ending := regexp.MustCompile(`(?i)(^|[-./_])` + regexp.QuoteMeta(suffix) + `$`)
 	models := map[string][]hubFile{}
-	var all, fit []string
+	var all, exact, plain, doubtful []string
 	for _, f := range files {
 		stem := partCount.ReplaceAllString(f.Name, "")
 		if stem == f.Name || strings.Contains(stem, "mmproj") {
 			continue
 		}
+		_, isListed := models[stem]
 		if stem+".gguf" == f.Name { // Some repositories have a model both split and as one file. The single file wins.
 			models[stem] = nil
 		}
 		models[stem] = append(models[stem], f)
-		if !slices.Contains(all, stem) {
-			all = append(all, stem)
-			if ending.MatchString(stem) {
-				fit = append(fit, stem)
-			}
+		word := sidecar.FindStringIndex(stem[strings.LastIndexByte(stem, '/')+1:])
+		switch {
+		case isListed:
+			continue
+		case stem == suffix:
+			exact = append(exact, stem)
+		case word != nil && word[0] == 0:
+			continue
+		case word != nil && ending.MatchString(stem):
+			doubtful = append(doubtful, stem)
+		case ending.MatchString(stem):
+			plain = append(plain, stem)
 		}
+		all = append(all, stem)
 	}
 	if want == "" && len(all) == 1 {
-		fit = all
+		return models[all[0]], nil
 	}
-	if len(fit) != 1 {
-		return nil, fmt.Errorf("%w: add :QUANTISATION to choose one of the repository's %d GGUF models: %.1000s",
-			ErrNotFound, len(all), strings.Join(all, ", "))
+	for _, fit := range [][]string{exact, plain, doubtful} {
+		if len(fit) == 1 {
+			return models[fit[0]], nil
+		} else if len(fit) > 1 {
+			break
+		}
 	}
-	return models[fit[0]], nil
+	return nil, fmt.Errorf("%w: add :QUANTISATION or /FILE to choose one of the repository's %d GGUF models: %.1000s",
+		ErrNotFound, len(all), strings.Join(all, ", "))
 }
