@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"sync/atomic"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -24,6 +25,8 @@ type store struct {
 	db    *pebble.DB
 	// The failed function, if not nil, receives a permanent failure. It must cut raft off from the other keepers.
 	failed func(error)
+	// The truncated field is set from the deletion of the log's last entry until the next entries are stored.
+	truncated atomic.Bool
 }
 
 const (
@@ -164,8 +167,12 @@ func (s *store) StoreLog(l *raft.Log) error { return s.StoreLogs([]*raft.Log{l})
 
 // StoreLogs implements raft.LogStore, with one sync. It refuses entries before the disk is completely full, which
 // leaves space for raft's terms and votes.
+//
+// It never refuses the entries that replace a deleted suffix. Raft updates its last index only once they are stored,
+// and would otherwise look for the deleted entries until it is restarted.
 func (s *store) StoreLogs(logs []*raft.Log) error {
-	if err := s.guard.Writable(); err != nil && s.guard.Failure() == nil {
+	replacesSuffix := s.truncated.Swap(false)
+	if err := s.guard.Writable(); err != nil && s.guard.Failure() == nil && !replacesSuffix {
 		return err
 	}
 	b := s.db.NewBatch()
@@ -179,6 +186,13 @@ func (s *store) StoreLogs(logs []*raft.Log) error {
 
 // DeleteRange implements raft.LogStore.
 func (s *store) DeleteRange(from, to uint64) error {
+	last, err := s.LastIndex()
+	if err != nil {
+		return err
+	}
+	if to >= last {
+		s.truncated.Store(true)
+	}
 	b := s.db.NewBatch()
 	if err := b.DeleteRange(logKey(from), logKey(to+1), nil); err != nil {
 		return err

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"log/slog"
+	"sync/atomic"
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -64,6 +65,41 @@ func TestStore(t *testing.T) {
 	}
 	if _, err := s.Get([]byte("none")); err == nil || err.Error() != "not found" {
 		t.Errorf("Get of a missing key: %v", err)
+	}
+}
+
+// A fillingFS reports no free space once it is full.
+type fillingFS struct {
+	vfs.FS
+	full atomic.Bool
+}
+
+func (f *fillingFS) GetDiskUsage(string) (vfs.DiskUsage, error) {
+	if f.full.Load() {
+		return vfs.DiskUsage{}, nil
+	}
+	return vfs.DiskUsage{AvailBytes: 1 << 30}, nil
+}
+
+func TestFullDiskStillReplacesADeletedSuffix(t *testing.T) {
+	disk := &fillingFS{FS: vfs.NewMem()}
+	s, err := openStore(disk, "log", 1<<20, quiet)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer s.close()
+	if err := s.StoreLogs([]*raft.Log{storedLog(1), storedLog(2), storedLog(3)}); err != nil {
+		t.Fatal(err)
+	}
+	disk.full.Store(true)
+	if err := errors.Join(s.DeleteRange(1, 1), s.StoreLog(storedLog(4))); !errors.Is(err, ledger.ErrFull) {
+		t.Errorf("after a compaction: %v", err)
+	}
+	if err := errors.Join(s.DeleteRange(3, 3), s.StoreLog(storedLog(3))); err != nil {
+		t.Errorf("after a truncation: %v", err)
+	}
+	if err := s.StoreLog(storedLog(4)); !errors.Is(err, ledger.ErrFull) {
+		t.Errorf("the entry after that: %v", err)
 	}
 }
 
