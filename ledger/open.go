@@ -138,11 +138,11 @@ func (l *Ledger) openToWrite(dir string, lock *pebble.Lock, s storeInfo, saved s
 	return nil
 }
 
-// lockStore locks the store against other processes. On a read-only file system, such as a snapshot, no lock is
-// needed or possible.
+// lockStore locks the store against other processes. A reader does without the lock if it may not write the lock file,
+// as on a read-only file system or in a write-protected backup.
 func (l *Ledger) lockStore(store string) (*pebble.Lock, error) {
 	lock, err := pebble.LockDirectory(store, l.cfg.FS)
-	if l.key == nil && errors.Is(err, syscall.EROFS) {
+	if l.key == nil && (errors.Is(err, syscall.EROFS) || errors.Is(err, os.ErrPermission)) {
 		return pebble.LockDirectory(store, noLockFS{l.cfg.FS})
 	}
 	var file *os.PathError

@@ -13,20 +13,29 @@ import (
 	"idlemesh/ledger/record"
 )
 
-// A readOnlyFS fails to lock or create files, like a read-only mount.
-type readOnlyFS struct{ vfs.FS }
-
-func (readOnlyFS) Lock(name string) (io.Closer, error) {
-	return nil, &os.PathError{Op: "open", Path: name, Err: syscall.EROFS}
+// A readOnlyFS fails to lock or create files, like a read-only mount or a write-protected directory.
+type readOnlyFS struct {
+	vfs.FS
+	cause error
 }
 
-func (readOnlyFS) Create(name string, _ vfs.DiskWriteCategory) (vfs.File, error) {
-	return nil, &os.PathError{Op: "open", Path: name, Err: syscall.EROFS}
+func (f readOnlyFS) Lock(name string) (io.Closer, error) {
+	return nil, &os.PathError{Op: "open", Path: name, Err: f.cause}
 }
 
-// TestReadOnlyDisk checks that OpenReadOnly works on a read-only file system, and that Open reports EROFS rather than
+func (f readOnlyFS) Create(name string, _ vfs.DiskWriteCategory) (vfs.File, error) {
+	return nil, &os.PathError{Op: "open", Path: name, Err: f.cause}
+}
+
+// TestReadOnlyDisk checks that OpenReadOnly works where it cannot write, and that Open reports the cause rather than
 // a held lock.
 func TestReadOnlyDisk(t *testing.T) {
+	for _, cause := range []error{syscall.EROFS, syscall.EACCES} {
+		t.Run(cause.Error(), func(t *testing.T) { checkReadOnlyDisk(t, cause) })
+	}
+}
+
+func checkReadOnlyDisk(t *testing.T, cause error) {
 	w, disk := newFixture(), vfs.NewMem()
 	l, err := ledger.Open("mesh", w.mesh, w.keeper, w.config(disk))
 	if err != nil {
@@ -38,7 +47,7 @@ func TestReadOnlyDisk(t *testing.T) {
 	if err := l.Close(); err != nil {
 		t.Fatal(err)
 	}
-	c := w.config(readOnlyFS{disk})
+	c := w.config(readOnlyFS{disk, cause})
 	r, err := ledger.OpenReadOnly("mesh", w.mesh, c)
 	if err != nil {
 		t.Fatal(err)
@@ -49,8 +58,8 @@ func TestReadOnlyDisk(t *testing.T) {
 	if err := r.Close(); err != nil {
 		t.Error(err)
 	}
-	if _, err := ledger.Open("mesh", w.mesh, w.keeper, c); !errors.Is(err, syscall.EROFS) ||
+	if _, err := ledger.Open("mesh", w.mesh, w.keeper, c); !errors.Is(err, cause) ||
 		errors.Is(err, ledger.ErrLocked) {
-		t.Errorf("Open on a read-only file system = %v, want EROFS", err)
+		t.Errorf("Open on a read-only file system = %v, want %v", err, cause)
 	}
 }

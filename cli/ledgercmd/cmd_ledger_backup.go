@@ -119,10 +119,10 @@ func onOwnLedger(
 		return err
 	}
 	l, err := ledger.Open(filepath.Join(base, "ledger"), m, key, ledger.Config{Log: slog.New(slog.DiscardHandler)})
-	if err != nil {
-		return err
+	if err == nil {
+		err = errors.Join(stopped(l), l.Close())
 	}
-	return errors.Join(stopped(l), l.Close())
+	return withOwnership(err, home, base)
 }
 
 func (t Commands) ledgerRestore(c *cli.Context, args []string) error {

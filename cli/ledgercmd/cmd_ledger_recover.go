@@ -1,6 +1,7 @@
 package ledgercmd
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -82,5 +83,11 @@ func withStoppedNode(c *cli.Context, command string, f func(home, base string, m
 		return err
 	}
 	defer lock.Release()
-	return f(home, base, m)
+	return withOwnership(f(home, base, m), home, base)
+}
+
+// withOwnership calls returnToOwner after a command, and returns the command's error if there is one. A command that
+// has failed may have written files too.
+func withOwnership(err error, home, base string) error {
+	return cmp.Or(err, returnToOwner(home, base))
 }
