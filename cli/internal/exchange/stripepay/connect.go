@@ -58,15 +58,24 @@ func (p *Provider) Onboard(ctx context.Context, account record.NodeID, c exchang
 	return link.URL, nil
 }
 
+// errNeedsCardPayments means that Stripe grants transfers only together with card payments, as it does for some
+// countries and platforms. Nothing is ever charged through a member's account, and that capability makes the member
+// give more details, so it is requested only after this refusal.
+var errNeedsCardPayments = errors.New("stripe: the account needs card payments")
+
 // connect creates a connected account. Its ID is stored before anyone can give it bank details, so a crash or a
 // concurrent call leaves at most an empty account. The request therefore needs no fixed idempotency key, under which
 // Stripe would repeat a refusal for a day.
 func (p *Provider) connect(ctx context.Context, account record.NodeID, c exchange.Contact) (id string, err error) {
 	metadata := map[string]string{meshKey: p.cfg.Mesh.String(), accountKey: account.String()}
-	if c == (exchange.Contact{}) {
-		id, err = p.createV1(ctx, metadata)
-	} else {
-		id, err = p.createV2(ctx, metadata, c)
+	create := func(cardPayments bool) (string, error) {
+		if c == (exchange.Contact{}) {
+			return p.createV1(ctx, metadata, cardPayments)
+		}
+		return p.createV2(ctx, metadata, c, cardPayments)
+	}
+	if id, err = create(false); err == errNeedsCardPayments {
+		id, err = create(true)
 	}
 	if err != nil {
 		return "", err
@@ -83,20 +92,26 @@ func (p *Provider) connect(ctx context.Context, account record.NodeID, c exchang
 }
 
 // createV1 uses Accounts v1, which needs to know nothing about the member, but which Stripe refuses to new platforms.
-func (p *Provider) createV1(ctx context.Context, metadata map[string]string) (string, error) {
+func (p *Provider) createV1(ctx context.Context, metadata map[string]string, cardPayments bool) (string, error) {
+	capabilities := &stripe.AccountCreateCapabilitiesParams{
+		Transfers: &stripe.AccountCreateCapabilitiesTransfersParams{Requested: new(true)},
+	}
+	if cardPayments {
+		capabilities.CardPayments = &stripe.AccountCreateCapabilitiesCardPaymentsParams{Requested: new(true)}
+	}
 	a, err := p.api.V1Accounts.Create(ctx, &stripe.AccountCreateParams{
 		Controller: &stripe.AccountCreateControllerParams{
 			Fees:            &stripe.AccountCreateControllerFeesParams{Payer: new("application")},
 			Losses:          &stripe.AccountCreateControllerLossesParams{Payments: new("application")},
 			StripeDashboard: &stripe.AccountCreateControllerStripeDashboardParams{Type: new("express")},
 		},
-		Capabilities: &stripe.AccountCreateCapabilitiesParams{
-			Transfers: &stripe.AccountCreateCapabilitiesTransfersParams{Requested: new(true)},
-		},
-		Metadata: metadata,
+		Capabilities: capabilities, Metadata: metadata,
 	})
 	// If the refusal has another cause, then createV2 fails too, and its error reaches the operator.
 	if e, ok := errors.AsType[*stripe.Error](err); ok && e.HTTPStatusCode == http.StatusBadRequest {
+		if !cardPayments && strings.Contains(e.Msg, "card_payments") { // This refusal has no code.
+			return "", errNeedsCardPayments
+		}
 		return "", exchange.NeedContact("Stripe needs your email address and country")
 	} else if err != nil {
 		return "", failure("create a connected account", err)
@@ -105,12 +120,24 @@ func (p *Provider) createV1(ctx context.Context, metadata map[string]string) (st
 }
 
 // createV2 uses Accounts v2. The v1 endpoints accept the ID of such an account too.
-func (p *Provider) createV2(ctx context.Context, metadata map[string]string, c exchange.Contact) (string, error) {
+func (p *Provider) createV2(
+	ctx context.Context, metadata map[string]string, c exchange.Contact, cardPayments bool,
+) (string, error) {
 	type (
 		capabilities = stripe.V2CoreAccountCreateConfigurationRecipientCapabilitiesParams
 		balance      = stripe.V2CoreAccountCreateConfigurationRecipientCapabilitiesStripeBalanceParams
 		transfers    = stripe.V2CoreAccountCreateConfigurationRecipientCapabilitiesStripeBalanceStripeTransfersParams
 	)
+	var merchant *stripe.V2CoreAccountCreateConfigurationMerchantParams
+	if cardPayments {
+		merchant = &stripe.V2CoreAccountCreateConfigurationMerchantParams{
+			Capabilities: &stripe.V2CoreAccountCreateConfigurationMerchantCapabilitiesParams{
+				CardPayments: &stripe.V2CoreAccountCreateConfigurationMerchantCapabilitiesCardPaymentsParams{
+					Requested: new(true),
+				},
+			},
+		}
+	}
 	a, err := p.api.V2CoreAccounts.Create(ctx, &stripe.V2CoreAccountCreateParams{
 		ContactEmail: &c.Email, Dashboard: new("express"), Metadata: metadata,
 		Identity: &stripe.V2CoreAccountCreateIdentityParams{Country: new(strings.ToLower(c.Country))},
@@ -120,18 +147,26 @@ func (p *Provider) createV2(ctx context.Context, metadata map[string]string, c e
 			},
 		},
 		Configuration: &stripe.V2CoreAccountCreateConfigurationParams{
+			Merchant: merchant,
 			Recipient: &stripe.V2CoreAccountCreateConfigurationRecipientParams{
 				Capabilities: &capabilities{StripeBalance: &balance{StripeTransfers: &transfers{Requested: new(true)}}},
 			},
 		},
 	})
-	if e, ok := errors.AsType[*stripe.V2RawError](err); ok && e.HTTPStatusCode == http.StatusBadRequest &&
-		(strings.Contains(e.Code, "country") || strings.Contains(e.Code, "email")) {
-		return "", wire.Refuse(wire.Invalid, e.Message)
-	} else if err != nil {
-		return "", failure("create a connected account", err)
+	if err == nil {
+		return a.ID, nil
 	}
-	return a.ID, nil
+	switch e, ok := errors.AsType[*stripe.V2RawError](err); {
+	case !ok || e.HTTPStatusCode != http.StatusBadRequest:
+	case !cardPayments && strings.HasPrefix(e.Code, "capability_not_available_without_other_capability"):
+		return "", errNeedsCardPayments
+	case strings.Contains(e.Code, "cross_border"):
+		return "", wire.Refuse(wire.Invalid, "Stripe cannot pay from the operator's country to yours; "+
+			"ask the operator to pay you another way: "+e.Message)
+	case strings.Contains(e.Code, "country") || strings.Contains(e.Code, "email"):
+		return "", wire.Refuse(wire.Invalid, e.Message)
+	}
+	return "", failure("create a connected account", err)
 }
 
 // Pay implements exchange.Provider. The idempotency key covers a request that is still in flight. Stripe may forget
@@ -180,7 +215,10 @@ func (p *Provider) transfer(ctx context.Context, group string, to record.NodeID,
 	}
 	q.SetIdempotencyKey(group)
 	t, err := p.api.V1Transfers.Create(ctx, q)
-	if err != nil {
+	if e, ok := errors.AsType[*stripe.Error](err); ok && e.Code == stripe.ErrorCodeTransfersNotAllowed {
+		return "", fmt.Errorf("%w; transfers cross only some borders, so you may have to pay this withdrawal by hand",
+			failure("create a transfer", err))
+	} else if err != nil {
 		return "", failure("create a transfer", err)
 	}
 	return t.ID, nil

@@ -2,13 +2,16 @@ package stripepay
 
 import (
 	"net/http"
+	"net/http/httptest"
 	"os"
+	"strings"
 	"testing"
 	"time"
 
 	"idlemesh/cli/internal/exchange"
 	"idlemesh/cli/internal/exchange/stripetest"
 	"idlemesh/ledger/record"
+	"idlemesh/mesh/wire"
 )
 
 // Stripe's own mock checks each request against the API's OpenAPI description, and answers with fixed samples.
@@ -44,6 +47,21 @@ func TestAgainstStripeMock(t *testing.T) {
 	check("balance", true, err)
 	reference, err = p.transfer(ctx, "group", account, price)
 	check("transfer", reference != "", err)
+}
+
+func TestOnboardingMeetsStripesConditions(t *testing.T) {
+	server := httptest.NewServer(&stripetest.Server{AccountsV1: true, NeedsCardPayments: true})
+	defer server.Close()
+	p := New(Config{Key: stripetest.Key, API: server.URL, Dir: t.TempDir()})
+	for i, contact := range []exchange.Contact{{}, {Email: "a@example.org", Country: "US"}} {
+		if link, err := p.Onboard(t.Context(), record.NodeID{byte(i)}, contact); link == "" || err != nil {
+			t.Errorf("%+v: %v", contact, err)
+		}
+	}
+	_, err := p.Onboard(t.Context(), record.NodeID{9}, exchange.Contact{Email: "a@example.org", Country: "BR"})
+	if !wire.Is(err, wire.Invalid) || !strings.Contains(err.Error(), "another way") {
+		t.Errorf("across a closed border: %v", err)
+	}
 }
 
 func FuzzNotification(f *testing.F) {

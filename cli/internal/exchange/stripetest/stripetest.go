@@ -30,6 +30,8 @@ type object = map[string]any
 type Server struct {
 	TestMode   bool // marks new payments as made with a test card
 	AccountsV1 bool // allows Accounts v1, as Stripe does for older platforms
+	// NeedsCardPayments refuses transfers without card payments, as Stripe does unless it has approved the platform.
+	NeedsCardPayments bool
 
 	mu      sync.Mutex
 	objects []object
@@ -118,6 +120,8 @@ func (s *Server) create(r *http.Request) object {
 	case "/v1/accounts":
 		if !s.AccountsV1 {
 			return refusal("", "Create connected accounts with POST /v2/core/accounts.")
+		} else if s.NeedsCardPayments && r.Form.Get("capabilities[card_payments][requested]") != "true" {
+			return refusal("", "The capability `transfers` needs `card_payments`.")
 		}
 		return s.addAccount()
 	case "/v2/core/accounts":
@@ -146,7 +150,7 @@ func (s *Server) createAccountV2(r *http.Request) object {
 	var q struct {
 		Email         string `json:"contact_email"`
 		Identity      struct{ Country string }
-		Configuration struct{ Recipient object }
+		Configuration struct{ Recipient, Merchant object }
 	}
 	switch err := json.NewDecoder(r.Body).Decode(&q); {
 	case err != nil || q.Configuration.Recipient == nil || q.Email == "":
@@ -155,6 +159,10 @@ func (s *Server) createAccountV2(r *http.Request) object {
 		return refusal("identity_country_required", "A recipient needs identity.country.")
 	case q.Identity.Country == "aq":
 		return refusal("country_unsupported", "Accounts in AQ are not supported.")
+	case q.Identity.Country == "br":
+		return refusal("cross_border_connected_account_creation_not_allowed", "The platform is in another country.")
+	case s.NeedsCardPayments && q.Configuration.Merchant == nil:
+		return refusal("capability_not_available_without_other_capability", "Request card_payments too.")
 	}
 	return object{"object": "v2.core.account", "id": s.addAccount()["id"]}
 }
