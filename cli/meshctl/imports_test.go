@@ -53,7 +53,7 @@ var libraryOwners = map[string]string{
 	"C":       "", // Drivers are loaded at run time.
 	"testing": "gpu/kerneltest gpu/kerneltest/onnx gpu/model/modeltest mesh/meshtest wasm-examples/trial",
 	"os/exec": "sandbox mesh/alert cli cli/jobspec cli/localnode cli/service mesh/meshtest wasm-examples/trial " +
-		"mesh/serving/internal/audio",
+		"mesh/serving/internal/audio mesh/serving/internal/picture",
 }
 
 // A sourcePackage describes one package of this module, without its tests and deprecated aliases.

@@ -121,7 +121,8 @@ func (t Commands) benchmark(
 	ctx context.Context, c *cli.Context, cl *client.Client, model catalogue.Entry,
 ) (f catalogue.DeviceStats, err error) {
 	const tokens, tries = 128, 8
-	_, err = t.withSession(ctx, c, cl, sessionOptions{model: model, events: t.Err, ownReplica: true}, func(s session) error {
+	options := sessionOptions{model: model, events: t.Err, ownReplica: true}
+	_, err = t.withSession(ctx, c, cl, options, func(s session) error {
 		var credits, seconds, timed float64
 		for seed := uint64(0); seed < tries && f.Tokens < tokens; seed++ {
 			a, err := s.complete(ctx, protocol.Request{
