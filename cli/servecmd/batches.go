@@ -24,7 +24,7 @@ func (s *server) openBatches(api openai.API) (_ *openai.Batches, run func(contex
 		bronze := &server{Commands: s.Commands, catalogue: s.catalogue, cfg: s.cfg, mesh: s.mesh, splitter: s.splitter}
 		bronze.mesh.Terms.Tier = record.Bronze
 		api.Pool = replica.New(bronze.models, bronze.launch, replica.Config{
-			Max: s.cfg.Max, Idle: min(s.cfg.Idle, batchIdle), ShareBases: s.cfg.ShareBases, Wanted: s.cfg.Wanted,
+			Max: s.cfg.Max, Idle: min(s.cfg.Idle, batchIdle), ShareBases: s.cfg.ShareBases, Demand: s.cfg.Demand,
 			Log: s.cfg.Log.With("for", "batches"),
 		})
 	}

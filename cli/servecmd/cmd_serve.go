@@ -145,7 +145,7 @@ func (s *server) run(ctx context.Context) error {
 	if err := s.mesh.Sweep(ctx); err != nil {
 		return err
 	}
-	s.cfg.Wanted = s.mesh.Wanted
+	s.cfg.Demand = &s.mesh
 	s.pool = replica.New(s.models, s.launch, s.cfg)
 	if !s.c.IsSet("module") { // Other commands expect the answers of the bundled module.
 		defer lend(lenderDir(s.catalogue.Home, s.mesh.Client), s.pool, s.cfg.Log)()

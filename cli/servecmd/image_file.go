@@ -30,9 +30,9 @@ func dataURL(path string) (string, error) {
 		return "", err
 	}
 	defer f.Close()
-	data, err := io.ReadAll(io.LimitReader(f, openai.MaxImageBytes+1))
-	if len(data) > openai.MaxImageBytes {
-		return "", fmt.Errorf("%s exceeds %d MiB; compress or shrink it", path, openai.MaxImageBytes>>20)
+	data, err := io.ReadAll(io.LimitReader(f, openai.MaxImageFileBytes+1))
+	if len(data) > openai.MaxImageFileBytes {
+		return "", fmt.Errorf("%s exceeds %d MiB; compress or shrink it", path, openai.MaxImageFileBytes>>20)
 	}
 	return "data:" + http.DetectContentType(data) + ";base64," + base64.StdEncoding.EncodeToString(data), err
 }

@@ -95,7 +95,7 @@ func (t Commands) withSession(
 	if !o.ownReplica && !c.IsSet("trace") && !slices.ContainsFunc(jobOptions, c.IsSet) {
 		launch = borrowFirst(lenderDir(home, cl), launch, o.events)
 	}
-	cfg := replica.Config{Max: c.Int("max-replicas"), Wanted: mesh.Wanted, Log: slog.New(warningsOnly{log})}
+	cfg := replica.Config{Max: c.Int("max-replicas"), Demand: &mesh, Log: slog.New(warningsOnly{log})}
 	s := session{o.model, replica.New(func() []catalogue.Entry { return []catalogue.Entry{o.model} }, launch, cfg)}
 	stopLending := lend(lenderDir(home, cl), s.pool, cfg.Log)
 	poolCtx, stopPool := context.WithCancel(ctx)

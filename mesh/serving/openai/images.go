@@ -19,8 +19,8 @@ import (
 	"idlemesh/mesh/serving/web"
 )
 
-// MaxImageBytes limits the size of an image file.
-const MaxImageBytes = picture.MaxBytes
+// MaxImageFileBytes limits the size of an image file.
+const MaxImageFileBytes = picture.MaxBytes
 
 // fetchTime limits the time that the downloads of one request take together.
 const fetchTime = 20 * time.Second

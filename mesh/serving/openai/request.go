@@ -20,9 +20,9 @@ import (
 )
 
 const (
-	maxBody       = 4 << 20                     // without the data of images
-	maxWithImages = maxBody + MaxImageBytes/3*4 // Base64 has four bytes for three.
-	maxChoices    = 128                         // over all prompts of a request
+	maxBody       = 4 << 20                         // without the data of images
+	maxWithImages = maxBody + MaxImageFileBytes/3*4 // Base64 has four bytes for three.
+	maxChoices    = 128                             // over all prompts of a request
 	maxN          = 16
 	maxStops      = 256
 )

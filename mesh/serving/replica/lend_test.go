@@ -68,13 +68,17 @@ func TestBorrowedReplicaAnswersUntilItsLenderStops(t *testing.T) {
 	borrower.want("v1")
 }
 
+// A wantedNode holds the number of the node for which a job waits.
+type wantedNode struct{ atomic.Uint32 }
+
+func (n *wantedNode) Wanted(context.Context) []record.NodeID {
+	return []record.NodeID{{byte(n.Load())}}
+}
+
 func TestIdleReplicaYieldsToAWaitingJob(t *testing.T) {
 	for _, minimum := range []int{0, 1} {
-		var wanted atomic.Uint32
-		c := Config{Min: minimum, Wanted: func(context.Context) []record.NodeID {
-			return []record.NodeID{{byte(wanted.Load())}}
-		}}
-		withFixture(t, 1, c, func(t *testing.T, w *fixture) {
+		var wanted wantedNode
+		withFixture(t, 1, Config{Min: minimum, Demand: &wanted}, func(t *testing.T, w *fixture) {
 			<-w.ask("m", "", 5)
 			time.Sleep(time.Minute)
 			w.want("v1") // The job waits for another node.

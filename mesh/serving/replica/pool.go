@@ -71,9 +71,8 @@ type Config struct {
 	// ShareBases lets models that differ only in their adapter share replicas. The Launcher then gets the entries of
 	// catalogue.ShareBases, and its module must select adapters by request.
 	ShareBases bool
-	// Wanted, if not nil, returns the nodes for which other jobs of the account are waiting. An idle replica on such a
-	// node stops, unless Min needs it.
-	Wanted func(context.Context) []record.NodeID
+	// Demand, if not nil, makes an idle replica stop when another job waits for its node, unless Min needs it.
+	Demand Demand
 	// Metrics receives the pool's metrics. Nil disables them.
 	Metrics prometheus.Registerer
 	// Log receives events. Nil means slog.Default().
@@ -114,7 +113,7 @@ func New(list func() []catalogue.Entry, launch Launcher, c Config) *Pool {
 func (p *Pool) Run(ctx context.Context) {
 	var replicas sync.WaitGroup
 	defer replicas.Wait()
-	if p.cfg.Wanted != nil {
+	if p.cfg.Demand != nil {
 		replicas.Go(func() { p.yieldIdleReplicas(ctx) })
 	}
 	tick, reload := time.Tick(100*time.Millisecond), time.Tick(time.Second)

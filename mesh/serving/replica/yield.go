@@ -20,6 +20,11 @@ const (
 	recentJobs = 16
 )
 
+// A Demand knows the nodes for which the account's jobs are waiting.
+type Demand interface {
+	Wanted(context.Context) []record.NodeID
+}
+
 // yieldIdleReplicas stops idle replicas that keep the account's other jobs waiting, until ctx is cancelled. The pool
 // asks the mesh because those jobs may come from any program on any machine.
 func (p *Pool) yieldIdleReplicas(ctx context.Context) {
@@ -30,7 +35,7 @@ func (p *Pool) yieldIdleReplicas(ctx context.Context) {
 		p.mu.Unlock()
 		var wanted []record.NodeID
 		if hasIdle {
-			wanted = p.cfg.Wanted(ctx)
+			wanted = p.cfg.Demand.Wanted(ctx)
 		}
 		// Every job waits during its first auction, so a node must be wanted twice in a row.
 		if p.yield(func(n record.NodeID) bool { return slices.Contains(before, n) && slices.Contains(wanted, n) }) {
@@ -73,7 +78,7 @@ func (p *Pool) idleReplicasLocked() (idle []*replica) {
 	return idle
 }
 
-// Wanted implements Config.Wanted. It returns the nodes that could run one of the account's newest jobs that has no
+// Wanted implements Demand. It returns the nodes that could run one of the account's newest jobs that has no
 // running task, if they had the room.
 func (m Mesh) Wanted(ctx context.Context) (nodes []record.NodeID) {
 	ctx, cancel := context.WithTimeout(ctx, leaseWait)
