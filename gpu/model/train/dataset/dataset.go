@@ -31,6 +31,7 @@ type Example struct {
 	chat             *conversation
 	pair             *preference
 	unusedPreference bool
+	unusedKeys       *[]string // nil if there are none; the pointer keeps Example comparable
 }
 
 const (
@@ -79,6 +80,14 @@ func parse(line []byte) (e Example, err error) {
 	// Tools that export tables write null for the columns of other rows, and for missing values.
 	nullPrompt := string(fields["prompt"]) == "null"
 	maps.DeleteFunc(fields, func(_ string, v json.RawMessage) bool { return string(v) == "null" })
+	e, err = parseFields(line, fields, nullPrompt)
+	if keys := slices.DeleteFunc(slices.Collect(maps.Keys(fields)), e.reads); len(keys) > 0 {
+		e.unusedKeys = &keys
+	}
+	return e, err
+}
+
+func parseFields(line []byte, fields map[string]json.RawMessage, nullPrompt bool) (e Example, err error) {
 	e.unusedPreference = fields["chosen"] != nil && fields["rejected"] != nil
 	if fields["messages"] != nil {
 		e.chat, err = parseConversation(fields["messages"], fields["tools"])

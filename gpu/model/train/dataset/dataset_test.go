@@ -30,7 +30,9 @@ func TestRead(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			all, err := dataset.Read(strings.NewReader(tc.file))
 			if tc.want == "" && (err != nil ||
-				!slices.Equal(all, []dataset.Example{{Prompt: "a", Completion: "b"}, {Completion: "c"}})) {
+				!slices.EqualFunc(all, [][2]string{{"a", "b"}, {"", "c"}}, func(e dataset.Example, want [2]string) bool {
+					return e.Prompt == want[0] && e.Completion == want[1]
+				})) {
 				t.Errorf("Read = %v, %v", all, err)
 			}
 			if tc.want != "" && (err == nil || !strings.Contains(err.Error(), tc.want)) {

@@ -13,6 +13,7 @@ import (
 	"slices"
 
 	"idlemesh/gpu/kernel"
+	"idlemesh/gpu/model/lines"
 	"idlemesh/gpu/model/tokenizer"
 	"idlemesh/gpu/model/train/dataset"
 	"idlemesh/gpu/model/train/transformer"
@@ -53,6 +54,7 @@ const warmupSteps = 10
 func (r *Run) Tokenize() (warnings []string, err error) {
 	encoder := dataset.NewEncoder(r.tokenizer, r.options.Length)
 	var total, skipped, unusedPreferences int
+	var unused lines.UnusedKeys
 	conversations := false
 	for _, s := range []*split{&r.train, &r.validation} {
 		for _, e := range s.examples {
@@ -62,6 +64,7 @@ func (r *Run) Tokenize() (warnings []string, err error) {
 			}
 			s.sequences = append(s.sequences, sequences...)
 			conversations = conversations || e.HasMessages()
+			unused.Add(encoder.UnusedKeys(e)...)
 			total++
 			if sequences == nil {
 				skipped++
@@ -82,6 +85,9 @@ func (r *Run) Tokenize() (warnings []string, err error) {
 	if unusedPreferences > 0 {
 		warnings = append(warnings, fmt.Sprintf(`"chosen" and "rejected" are not used in %d of %d examples; `+
 			`remove "messages" or "completion" to train on the preferences`, unusedPreferences, total))
+	}
+	if keys := unused.String(); keys != "" {
+		warnings = append(warnings, "these keys of the data are not used: "+keys)
 	}
 	if conversations && r.tokenizer.Template == "" {
 		warnings = append(warnings, "the model has no chat template, so messages are joined as plain text")
