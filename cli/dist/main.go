@@ -171,7 +171,7 @@ func (r release) bundle(t target, common []file) (bundle, error) {
 	if b.modules, err = modulesOf(path); err != nil {
 		return b, err
 	}
-	notices, err := licences(b.modules)
+	notices, err := licences(append([]module{markdownIt}, b.modules...))
 	b.files = append([]file{
 		{"bin/" + filepath.Base(path), 0o755, b.program}, {"share/doc/idlemesh/THIRD-PARTY", 0o644, notices},
 	}, common...)

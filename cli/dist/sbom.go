@@ -18,6 +18,9 @@ import (
 // A module is a third-party Go module that is linked into meshctl.
 type module struct{ path, version, dir string }
 
+// markdownIt is the JavaScript library that the playground embeds. Build information lists only Go modules.
+var markdownIt = module{"markdown-it", "15.2.2", "mesh/serving/openai/markdown-it"}
+
 // modulesOf reads the linked modules from a program's build information.
 func modulesOf(program string) ([]module, error) {
 	info, err := buildinfo.ReadFile(program)
@@ -73,6 +76,10 @@ func (b bundle) sbom() ([]byte, error) {
 			Type: cdx.ComponentTypeLibrary, BOMRef: purl, PackageURL: purl, Name: m.path, Version: m.version,
 		})
 	}
+	purl := "pkg:npm/" + markdownIt.path + "@" + markdownIt.version
+	parts = append(parts, cdx.Component{
+		Type: cdx.ComponentTypeLibrary, BOMRef: purl, PackageURL: purl, Name: markdownIt.path, Version: markdownIt.version,
+	})
 	if b.target.os == "linux" && b.compilers != "" {
 		parts = append(parts, cdx.Component{
 			Type: cdx.ComponentTypeLibrary, Name: "glibc", Version: glibc, Description: "Only the image contains it.",

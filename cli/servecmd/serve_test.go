@@ -35,7 +35,9 @@ func TestServe(t *testing.T) {
 func (m *mesh) useClients() {
 	m.add("other", small(gguf.Q4K))
 	poor := m.run(gateway, "key", "api", "new", "poor", "--cap", "0.000001", "--model", "m", "-o", "name")
-	for _, args := range [][]string{{"node", "client.mjs"}, {"node", "playground.mjs"}, {"python3", "client.py"}} {
+	for _, args := range [][]string{
+		{"node", "client.mjs"}, {"node", "playground.mjs"}, {"node", "playground_markdown.mjs"}, {"python3", "client.py"},
+	} {
 		cmd := exec.Command(args[0], args[1:]...)
 		cmd.Dir, cmd.Env = "testdata/clients", append(os.Environ(), "OPENAI_BASE_URL="+m.URL,
 			"OPENAI_API_KEY="+m.Key, "POOR_KEY="+poor)

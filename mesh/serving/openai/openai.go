@@ -30,6 +30,8 @@ var (
 	page string
 	//go:embed playground.js
 	script []byte
+	//go:embed markdown-it/markdown-it.mjs
+	markdownScript []byte
 )
 
 // API serves the OpenAI-compatible routes from a pool of replicas. Batches and FetchImages are optional.
@@ -95,6 +97,7 @@ func (a API) Mount(s *web.Server) {
 	}
 	s.Handle("GET /{$}", web.Public, web.File("text/html", []byte(html)))
 	s.Handle("GET /playground.js", web.Public, web.File("text/javascript", script))
+	s.Handle("GET /markdown-it.js", web.Public, web.File("text/javascript", markdownScript))
 	s.Handle("GET /openapi.yaml", web.Public, web.File("application/yaml", description))
 }
 

@@ -1,3 +1,5 @@
+import MarkdownIt from './markdown-it.js';
+
 const $ = (selector, within = document) => within.querySelector(selector);
 const base = new URL('v1', location.href).href;
 const keyed = !$('#login').hidden;
@@ -6,6 +8,18 @@ const credits = n => n < 0.001 ? `${number(n * 1e6)} µcr` : `${number(n)} cr`;
 const time = ms => ms < 1000 ? `${number(ms)} ms` : `${number(ms / 1000)} s`;
 let models = [];
 let running; // AbortController of the requests in progress
+
+// A model's reply is untrusted. HTML in it stays text, and an image becomes a link, so that a reply can load nothing.
+const markdown = new MarkdownIt({ html: false, breaks: true }).disable('image');
+markdown.validateLink = url => /^(https?:\/\/|mailto:)/i.test(url);
+markdown.core.ruler.push('attributes', ({ tokens }) => {
+  for (const token of tokens.flatMap(token => token.children ?? token)) {
+    if (token.type === 'link_open') token.attrs.push(['target', '_blank'], ['rel', 'noopener noreferrer']);
+    // The content security policy allows no style attribute, which is how table cells come aligned.
+    const alignment = token.attrGet('style');
+    if (alignment) token.attrs = [['class', alignment.replace('text-align:', 'align-')]];
+  }
+});
 
 async function call(path, options) {
   const headers = { 'Content-Type': 'application/json' };
@@ -79,7 +93,7 @@ class Pane {
     this.root.ariaLabel = label;
     this.select = $('select', this.root);
     this.chat = $('.chat', this.root);
-    this.select.onchange = () => this.describe();
+    this.select.onchange = () => { this.describe(); offerImages(); };
     for (const button of this.root.querySelectorAll('button')) button.onclick = () => this.copy(button.value);
     this.clear();
   }
@@ -101,10 +115,11 @@ class Pane {
 
   get model() { return models.find(m => m.id === this.select.value); }
 
+  get takesImages() { return Boolean(this.model?.input_modalities?.includes('image')); }
+
   describe() {
     const m = this.model;
-    $('#attach').hidden = !models.some(m => m.input_modalities);
-    this.show('.about', m ? [m.family, m.quantisation, `context ${m.context_length}`, m.input_modalities && 'takes images', m.licence, m.replicas ? 'warm' : 'loads on first request'].filter(Boolean).join(' · ') : '');
+    this.show('.about', m ? [m.family, m.quantisation, `context ${m.context_length}`, this.takesImages && 'takes images', m.licence, m.replicas ? 'warm' : 'loads on first request'].filter(Boolean).join(' · ') : '');
   }
 
   body(messages) {
@@ -113,7 +128,7 @@ class Pane {
   }
 
   say(className, textContent) {
-    const p = this.chat.appendChild(Object.assign(document.createElement('p'), { className, textContent }));
+    const p = this.chat.appendChild(Object.assign(document.createElement('div'), { className, textContent }));
     this.chat.scrollTop = this.chat.scrollHeight;
     return p;
   }
@@ -124,15 +139,16 @@ class Pane {
     if (files.length) this.say('user', '').append(...files.map(thumbnail), document.createElement('br'), content.at(-1).text);
     else this.say('user', content);
     const p = this.say('muted', this.model.replicas ? 'Waiting for the first token…' : 'Loading the model…');
-    this.chat.ariaBusy = $('pre', this.root).hidden = true;
+    this.chat.ariaBusy = $('.snippet', this.root).hidden = true;
     this.show('.copied', '');
     try {
       await this.follow(p, performance.now(), await this.send(question, p, signal));
     } catch (error) {
       this.say(signal.aborted ? 'muted' : 'bad', signal.aborted ? 'Stopped.' : error.message);
     }
+    if (p.className === 'assistant') this.render(p); // A hidden tab gets no frames.
     this.chat.ariaBusy = false;
-    if (p.className === 'assistant') this.messages.push(question, { role: 'assistant', content: p.textContent });
+    if (p.className === 'assistant') this.messages.push(question, { role: 'assistant', content: p.dataset.text });
     else p.remove();
     return p.isConnected;
   }
@@ -153,6 +169,13 @@ class Pane {
     }
   }
 
+  // The render method shows a reply's text as Markdown, and keeps its end in view unless the user has scrolled away.
+  render(reply) {
+    const atEnd = this.chat.scrollHeight - this.chat.scrollTop - this.chat.clientHeight < 80;
+    reply.innerHTML = markdown.render(reply.dataset.text);
+    if (atEnd) this.chat.scrollTop = this.chat.scrollHeight;
+  }
+
   async follow(p, began, response) {
     const before = this.cost;
     let first, frame, thought;
@@ -161,20 +184,18 @@ class Pane {
       if (!first) {
         first = now;
         Object.assign(p, { className: 'assistant', textContent: '' });
+        p.dataset.text = '';
         this.show('.first', time(first - began));
       }
-      if (!frame) { // Measuring forces a layout, so it runs once per frame.
-        const atEnd = this.chat.scrollHeight - this.chat.scrollTop - this.chat.clientHeight < 40;
-        frame = requestAnimationFrame(() => {
-          if (atEnd) this.chat.scrollTop = this.chat.scrollHeight;
-          frame = 0;
-        });
-      }
+      frame ||= requestAnimationFrame(() => { // Rendering takes the whole reply and a layout, so it runs once per frame.
+        this.render(p);
+        frame = 0;
+      });
       if (choice.delta.reasoning_content) {
         thought ??= p.insertAdjacentElement('beforebegin', this.say('muted', ''));
         thought.append(choice.delta.reasoning_content);
       }
-      p.append(choice.delta.content ?? '');
+      p.dataset.text += choice.delta.content ?? '';
       this.cost = before + usage.cost;
       this.show('.cost', credits(this.cost));
       this.show('.speed', now > first ? number(1000 * Math.max(usage.completion_tokens - 1, 0) / (now - first)) : '–');
@@ -184,7 +205,7 @@ class Pane {
 
   // The copied snippet contains the message being typed, or else the last message sent.
   async copy(kind) {
-    const content = await draft(), pre = $('pre', this.root);
+    const content = await draft(), pre = $('.snippet', this.root);
     const messages = content || !this.messages.length ? [...this.messages, { role: 'user', content: content || 'Hello' }] : this.messages.slice(0, -1);
     Object.assign(pre, { hidden: false, textContent: snippets[kind](this.body(messages)) });
     try {
@@ -199,6 +220,12 @@ class Pane {
 
 const panes = [new Pane('First model'), new Pane('Second model')];
 
+// A message goes to every visible pane, so it may have images only if all of their models take them.
+function offerImages() {
+  $('#attach').hidden = !panes.every(pane => pane.root.hidden || pane.takesImages);
+  if ($('#attach').hidden) $('#images').value = '';
+}
+
 async function load() {
   let notice = '';
   try {
@@ -212,6 +239,7 @@ async function load() {
   Object.assign($('#notice'), { hidden: !notice, textContent: notice });
   const linked = models.find(m => m.id === new URLSearchParams(location.search).get('model'));
   panes.forEach((pane, i) => pane.list(i === 0 && linked || models[i]));
+  offerImages();
   $('#send').disabled = !models.length;
 }
 
@@ -243,7 +271,7 @@ $('#message').onkeydown = event => {
 $('#login').onsubmit = event => { event.preventDefault(); load().then(() => $('#message').focus()); };
 $('#stop').onclick = () => running?.abort();
 $('#clear').onclick = () => panes.forEach(pane => pane.clear());
-$('#compare').onchange = () => { panes[1].root.hidden = !$('#compare').checked; };
+$('#compare').onchange = () => { panes[1].root.hidden = !$('#compare').checked; offerImages(); };
 document.onkeydown = event => { if (event.key === 'Escape') running?.abort(); };
 
 $('#compare').onchange();

@@ -30,7 +30,7 @@ await page.keyboard.press('Enter');
 await page.locator('#send').waitFor();
 
 assert.deepEqual(await page.locator('.user').allTextContents(), [question, question]);
-const answers = await page.locator('.assistant').allTextContents();
+const answers = await page.locator('.assistant').evaluateAll(all => all.map(reply => reply.dataset.text));
 assert.equal(answers.filter(Boolean).length, 2);
 for (const figure of await page.locator('dd').allTextContents()) assert.match(figure, /[1-9]/);
 await screenshot('wide');
@@ -38,7 +38,7 @@ await screenshot('wide');
 async function copied(name) {
   await page.getByRole('button', { name }).first().click();
   await page.getByText('Copied.').waitFor();
-  return page.locator('pre').first().textContent();
+  return page.locator('.snippet').first().textContent();
 }
 const curl = await copied('curl');
 assert.equal(await page.evaluate(() => navigator.clipboard.readText()), curl);

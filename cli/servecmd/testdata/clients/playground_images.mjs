@@ -25,7 +25,7 @@ await page.keyboard.press('Enter');
 await page.locator('#send').waitFor();
 
 if (dir) await page.screenshot({ path: `${dir}/image.png`, fullPage: true, caret: 'initial' });
-assert.deepEqual(await page.locator('.assistant').allTextContents(), [answer]);
+assert.deepEqual(await page.locator('.assistant').evaluateAll(all => all.map(reply => reply.dataset.text)), [answer]);
 assert.equal(await page.locator('.user').getByRole('img').count(), 1);
 assert.deepEqual(errors, []);
 await browser.close();
