@@ -23,7 +23,8 @@ func metrics(r *http.Request, cl *client.Client) (any, error) {
 
 // curvesOfSeries plots each metric that has been reported at two steps. The series come from a provider, so points that
 // are out of order or too large to scale are left out.
-func curvesOfSeries(all []wire.Series) (curves []curve) {
+func curvesOfSeries(all []wire.Series) []curve {
+	var valid []series
 	for _, s := range all[:min(len(all), wire.MaxSeries)] {
 		var xs, ys []float64
 		for _, p := range s.Points {
@@ -32,11 +33,11 @@ func curvesOfSeries(all []wire.Series) (curves []curve) {
 				xs, ys = append(xs, x), append(ys, p.Value)
 			}
 		}
-		if len(xs) > 1 && xs[0] < xs[len(xs)-1] {
-			curves = append(curves, newCurve(s.Name, xs, ys, stepLabel))
+		if len(xs) > 0 {
+			valid = append(valid, series{s.Name, xs, ys})
 		}
 	}
-	return curves
+	return plot(valid, stepLabel)
 }
 
 func stepLabel(step float64) string { return fmt.Sprintf("step %.0f", step) }

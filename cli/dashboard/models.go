@@ -5,6 +5,7 @@ import (
 	"io"
 	"net/http"
 	"path/filepath"
+	"slices"
 
 	"idlemesh/cli/internal/pricing"
 	"idlemesh/cli/localnode"
@@ -27,9 +28,9 @@ func (d *Dashboard) server(*http.Request) (any, error) { return d.playground(), 
 
 type modelView struct {
 	*catalogue.Entry
-	Price    string // of a million tokens; empty if it is unknown
-	Replicas int
-	Stopped  bool
+	Price   string // of a million tokens; empty if it is unknown
+	Loaded  bool   // a replica serves under this name
+	Stopped bool
 }
 
 func price(ctx context.Context, cl *client.Client, e *catalogue.Entry, rate record.Amount) string {
@@ -57,7 +58,8 @@ func (d *Dashboard) catalogue(r *http.Request) (any, error) {
 		m := modelView{Entry: &e, Stopped: d.models().Stopped(e.Name)}
 		if offline == nil {
 			if stats, err := d.models().StatsOf(ctx, cl, &e); err == nil {
-				m.Price, m.Replicas = price(ctx, cl, &e, stats.Rate), len(stats.Warm)
+				m.Price = price(ctx, cl, &e, stats.Rate)
+				m.Loaded = slices.ContainsFunc(stats.Warm, func(p catalogue.Placement) bool { return p.Model == e.Name })
 			}
 		}
 		v.Models = append(v.Models, m)

@@ -231,8 +231,17 @@ func parseTemplates() *template.Template {
 		"device": term.Device, "share": term.Reliability, "percent": percent,
 		"state": term.JobState, "nonce": rand.Text, "words": strings.Fields,
 		"base64": base64.StdEncoding.EncodeToString, "kinds": entryKinds, "ownLabels": ownLabels,
-		"rate":  exchange.Rate,
+		"rate": exchange.Rate, "number": formatNumber, "splitPrefix": splitPrefix.String, "deviceName": deviceName,
 		"title": func(s string) string { return strings.ToUpper(s[:1]) + s[1:] },
 		"when":  func(t record.Millis) string { return t.Time().Local().Format("2 Jan 15:04:05") },
 	}).ParseFS(files, "templates/*.html"))
+}
+
+// deviceName returns the name that tells a device from the node's others. A node that has chosen its only device itself
+// calls that one "auto", which says nothing.
+func deviceName(name string) string {
+	if name == "auto" {
+		return ""
+	}
+	return name
 }

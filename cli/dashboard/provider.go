@@ -93,7 +93,7 @@ type gpuView struct {
 	wire.Device
 	Busy, Slots uint64
 	Memory      wire.MemoryUse
-	// Reserved is the memory that new tasks cannot get. Tenants of a CPU reserve none.
+	// Reserved is the memory that new tasks cannot get. On a CPU, each tenant has a quota of its own instead.
 	Reserved uint64
 }
 
@@ -263,7 +263,9 @@ func (d *Dashboard) device(*http.Request) (any, error) {
 	}
 	if len(at) > 0 {
 		clock := func(ms float64) string { return time.UnixMilli(int64(ms)).Format("Mon 15:04") }
-		v.Curves = []curve{newCurve("Temperature, °C", at, celsius, clock), newCurve("Power, W", at, watts, clock)}
+		v.Curves = []curve{
+			newCurve(clock, series{"Temperature, °C", at, celsius}), newCurve(clock, series{"Power, W", at, watts}),
+		}
 	}
 	return v, err
 }

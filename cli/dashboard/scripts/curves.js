@@ -2,30 +2,46 @@
 const section = document.getElementById('curves'), curves = new Map(), maxCurves = 6, maxPoints = 2000, maxLine = 1000;
 const stepPattern = /\b(?:step|epoch|iter(?:ation)?)\W{1,3}(\d+)(?:\/\d+)?/i;
 const valuePattern = /([a-z][a-z_ ]{0,30}?)["']?[ :=]+(-?\d+(?:\.\d+)?(?:e[-+]?\d+)?)/gi;
-const number = n => Number(n.toPrecision(4));
+const splitPrefix = new RegExp(section.dataset.split);
+const number = new Intl.NumberFormat('en', { maximumSignificantDigits: 4, maximumFractionDigits: 0, roundingPriority: 'morePrecision', useGrouping: false }).format;
 let rest = '';
 
-function draw(name, { figure, points }) {
-  const values = points.map(p => p[1]), low = Math.min(...values), high = Math.max(...values);
-  const first = points[0][0], last = points.at(-1)[0];
+// A curve has up to two lines on the same axes: a metric in training, and the same metric on held-out data.
+function draw({ metric, figure, lines }) {
+  const all = lines.flatMap(line => line.points), steps = all.map(p => p[0]), values = all.map(p => p[1]);
+  const first = Math.min(...steps), last = Math.max(...steps), low = Math.min(...values), high = Math.max(...values);
   const at = ([step, value]) => `${100 * (step - first) / (last - first || 1)},${95 - 90 * (value - low) / (high - low || 1)}`;
-  figure.querySelector('polyline').setAttribute('points', points.map(at).join(' '));
-  figure.querySelector('svg').ariaLabel = `${name} from step ${first} to step ${last}`;
-  const texts = [name, number(values.at(-1)), `step ${first}`, `low ${number(low)}, high ${number(high)}`, `step ${last}`];
-  figure.querySelectorAll('span, b').forEach((e, i) => e.textContent = texts[i]);
-  if (points.length > 1 && !figure.isConnected) section.append(figure);
+  lines.forEach(({ name, points }, i) => {
+    const polyline = figure.querySelectorAll('polyline')[i], key = figure.querySelectorAll('.key')[i];
+    // A single point is drawn as a line of no length.
+    polyline.setAttribute('points', [...points.slice(0, 1), ...points].map(at).join(' '));
+    polyline.classList.toggle('single', points.length === 1);
+    Object.assign(key, { hidden: !name, textContent: name && `${name} ${number(points.at(-1)[1])}` });
+  });
+  figure.querySelector('svg').ariaLabel = `${lines.map(line => line.name).filter(Boolean).join(' and ')} from step ${first} to step ${last}`;
+  const texts = [`step ${first}`, `low ${number(low)}, high ${number(high)}`, `step ${last}`];
+  figure.querySelectorAll('p span').forEach((e, i) => e.textContent = texts[i]);
+  // A metric that the module also reports already has a chart, which includes the steps before this page was opened.
+  const reported = [...document.querySelectorAll('#metrics figcaption span')].map(e => e.firstChild?.data?.trim().replace(splitPrefix, ''));
+  if (reported.includes(metric)) figure.remove();
+  else if (first < last && !figure.isConnected) section.append(figure);
   section.parentNode.hidden = !section.children.length;
 }
 
 function add(name, step, value) {
-  if (!Number.isFinite(value) || !curves.has(name) && curves.size === maxCurves) return;
-  if (!curves.has(name)) curves.set(name, { figure: document.getElementById('curve').content.firstElementChild.cloneNode(true), points: [] });
-  const curve = curves.get(name);
+  const metric = name.replace(splitPrefix, ''), isValidation = Boolean(name.match(splitPrefix)?.[1]);
+  if (!Number.isFinite(value) || !curves.has(metric) && curves.size === maxCurves) return;
+  if (!curves.has(metric)) {
+    const figure = document.getElementById('curve').content.firstElementChild.cloneNode(true);
+    curves.set(metric, { metric, figure, lines: [{ name: '', points: [] }, { name: '', points: [] }] });
+  }
+  const curve = curves.get(metric), line = curve.lines[isValidation ? 1 : 0];
+  line.name = name;
   // A task that resumes from a snapshot repeats steps.
-  while (curve.points.length && curve.points.at(-1)[0] >= step) curve.points.pop();
-  if (curve.points.length >= maxPoints) curve.points = curve.points.filter((_, i) => i % 2 === 0);
-  curve.points.push([step, value]);
-  curve.frame ||= requestAnimationFrame(() => { curve.frame = 0; draw(name, curve); });
+  while (line.points.length && line.points.at(-1)[0] >= step) line.points.pop();
+  if (line.points.length >= maxPoints) line.points = line.points.filter((_, i) => i % 2 === 0);
+  line.points.push([step, value]);
+  curve.frame ||= requestAnimationFrame(() => { curve.frame = 0; draw(curve); });
 }
 
 export function plot(text) {

@@ -100,7 +100,12 @@ assert(!node.said.includes(token) && !page.url().includes(token));
 // These steps test the tenant page.
 await submit({ name: markup, label: 'team=vision\nnote=<script>' });
 await sees('#results pre', 'read ' + markup);
-await sees('.curve', 'step 49');
+await sees('#results .curve', 'step 49');
+await sees('#results .figures', /tokens\s*153600/);
+await seesAnew('#metrics figcaption', /loss.*validation_loss/s);
+assert.equal(await page.locator('#metrics svg').count(), 1);
+assert.equal(await page.locator('#metrics polyline').count(), 2);
+await sees('#tasks td.text', /^done\s*$/);
 await page.waitForFunction(() => document.querySelector('img').naturalWidth === 300);
 const job = new URL(page.url()).pathname, picture = await page.locator('img').getAttribute('src');
 assert.match((await page.request.get(picture)).headers()['content-security-policy'], /^sandbox;/);
@@ -117,7 +122,9 @@ assert.match(await (await post({ module: { name: 'a.txt', mimeType: 'text/plain'
 
 await submit({ name: '=1+1', arg: markup });
 await sees('#log', 'still here: ' + markup);
-await sees('#curves figcaption', 'loss');
+await sees('#curves figcaption', /^loss [\d.]+validation loss/);
+await sees('#tasks td', /running · \d+ of 100000 steps/);
+await inspect('job-running');
 await follow('Tenant');
 await sees('#jobs', 'With --min-vram 16GiB');
 await seesAnew('#costs', 'note=<script>');
@@ -283,6 +290,7 @@ for (const command of [['ls'], ['show', 'first']]) assert(at('vision')('models',
 await seesAnew('#catalogue section', new RegExp(`first.*loaded.*${price} cr`, 's'));
 assert(at('vision')('models', 'show', 'rack-3/common').includes(` ${price}`), price); // It has the same file.
 await seesAnew('#published', `${price} cr`);
+assert.equal(await page.getByRole('button', { name: /^Stop (second|hub)/ }).count(), 0); // These only have the same file.
 await press('Stop first');
 await until(async () => !await served('first') && /first +done/.test(at('vision')('job', 'list')));
 await seesAnew('#catalogue', 'Chat in the playground');
@@ -383,6 +391,7 @@ await page.goto(alone.url);
 await follow('Provider');
 await seesAnew('#now', 'For sale');
 await seesAnew('#gpus', /Memory in use\s*[1-9]/);
+assert.doesNotMatch(await page.locator('#gpus').textContent(), /\bauto\b/);
 await press('Estimate');
 await sees('#estimate', 'With this change');
 await press('Take my machine back');

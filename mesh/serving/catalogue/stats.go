@@ -3,6 +3,7 @@ package catalogue
 import (
 	"context"
 	"slices"
+	"strings"
 
 	"idlemesh/gpu/kernel"
 	"idlemesh/ledger/record"
@@ -45,6 +46,8 @@ type Placement struct {
 	Job    string        `json:"job"`
 	// Cached is set instead of Job for a node that has downloaded a published model. It is the fraction that it has.
 	Cached float64 `json:"cached,omitempty"`
+	// Model is the name under which the replica serves. Entries with the same files have the same replicas in Stats.
+	Model string `json:"-"`
 }
 
 // Stats queries the mesh for the model's 32 most recent replicas.
@@ -54,12 +57,15 @@ func (e *Entry) Stats(ctx context.Context, cl *client.Client) (Stats, error) {
 		if err != nil {
 			return s, err
 		}
+		model, _, _ := strings.Cut(job.Name, ", stage ") // A split model has a job for each stage.
 		for task, err := range cl.Tasks(ctx, job.Job) {
 			switch {
 			case err != nil:
 				return s, err
 			case task.State == "running" && task.Device != nil:
-				s.Warm = append(s.Warm, Placement{Node: task.Node, Device: *task.Device, Job: job.Job.JobID()})
+				s.Warm = append(s.Warm, Placement{
+					Node: task.Node, Device: *task.Device, Job: job.Job.JobID(), Model: model,
+				})
 				s.Rate = max(s.Rate, task.Rate)
 			case task.Receipt != nil && task.Receipt.Value.End.Paid():
 				// Ignore the error, because the manifest is deleted once the job's retention period is over.
@@ -87,6 +93,9 @@ func (c Catalogue) StatsOf(ctx context.Context, cl *client.Client, e *Entry) (St
 		if m, _ := joined.Member(e.Name); m != nil && joined.Hash != e.Hash {
 			shared, err := joined.Stats(ctx, cl)
 			s.Rate, s.Warm = shared.Rate, shared.Warm
+			for i := range s.Warm {
+				s.Warm[i].Model = e.Name
+			}
 			return s, err
 		}
 	}

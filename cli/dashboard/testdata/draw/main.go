@@ -1,15 +1,20 @@
-// Draw writes a CSV file and an SVG image that contains a script. Given an argument, it prints forever.
+// Draw reports losses, and writes a CSV file and an SVG image that contains a script. Given an argument, it prints
+// forever.
 package main
 
 import (
 	"fmt"
 	"os"
 	"time"
+
+	"idlemesh/sandbox/guest"
 )
 
 func main() {
 	for step := 1; len(os.Args) > 1; step++ {
 		fmt.Printf("still here: %s\nstep %d: loss %.3f\n", os.Args[1], step, 4/float64(step))
+		fmt.Printf("step %d: validation loss %.3f\n", step, 5/float64(step))
+		guest.Progress(uint64(step), 100_000, "steps")
 		time.Sleep(300 * time.Millisecond)
 	}
 	note, _ := os.ReadFile("/in/note.txt")
@@ -20,7 +25,13 @@ func main() {
 			loss *= 1 - 2e-8
 		}
 		table += fmt.Sprintf("%d,%g\n", step, loss)
+		guest.Progress(uint64(step+1), 50, "steps")
+		guest.Metric("loss", loss)
+		if step%10 == 9 {
+			guest.Metric("validation_loss", loss+float64(step)/50)
+		}
 	}
+	guest.Metric("tokens", 153_600)
 	os.WriteFile("/out/loss.csv", []byte(table), 0o644)
 	os.WriteFile("/out/a&b.svg", []byte(`<svg xmlns="http://www.w3.org/2000/svg" width="300" height="120">
 <circle cx="150" cy="60" r="45" style="fill:teal"/><script>alert(1)</script></svg>`), 0o644)
