@@ -20,8 +20,8 @@ func (l Example) reads(key string) bool {
 	return strings.EqualFold(key, "prompt") || isCompletion(key)
 }
 
-// UnusedKeys returns the keys of an example that training does not use. They include the tools and the keys of messages,
-// as in "messages.name", if the model's chat template never mentions them.
+// UnusedKeys returns the keys of an example that training does not use. They include the tools and the keys of
+// messages, as in "messages.name", if the model's chat template never mentions them.
 func (e *Encoder) UnusedKeys(example Example) (keys []string) {
 	if example.unusedKeys != nil {
 		keys = slices.Clone(*example.unusedKeys)
