@@ -12,7 +12,7 @@ type MatMulOptions struct {
 	Scale float64
 	// Order is the summation order for 16-bit weights: kernel.Lanes or kernel.Chain.
 	Order uint16
-	// Precision applies to a large product without a Scale, unless the weights are quantized already.
+	// Precision applies to a large product without a Scale.
 	Precision kernel.Precision
 }
 
@@ -26,9 +26,8 @@ func (r *Recorder) MatMul(dst, x, w Tensor, o MatMulOptions) {
 	c := r.record(kernel.Gemm, dst, x, w)
 	c.K, c.C = uint32(w.Cols), o.Bias.Operand
 	beta := kernel.QuantizedGemmBeta
-	isQuantized := w.Type == kernel.Q8 || w.Type.Format().Group > 0
 	switch {
-	case takesInt8(c, o.Precision) && !isQuantized && o.Scale == 0:
+	case takesInt8(c, o.Precision) && w.Type != kernel.Q8 && o.Scale == 0:
 		c.Op, c.Flags = kernel.GemmRotated, kernel.TransB
 		if o.Accumulate {
 			addToDst(c)
@@ -41,7 +40,7 @@ func (r *Recorder) MatMul(dst, x, w Tensor, o MatMulOptions) {
 	case w.Type == kernel.Q8:
 		c.Op = kernel.GemmQ8
 	// For quantized weights, accumulating in a single sum (kernel.Chain) is fastest at any batch size.
-	case isQuantized:
+	case w.Type.Format().Group > 0:
 		c.Op, c.Flags = kernel.GemmGGUF, kernel.Chain
 	default:
 		c.Op, c.Flags = kernel.GemmGGUF, o.Order

@@ -41,14 +41,12 @@ func adaptInInt8(t *testing.T, file []byte, v kernel.Version, length int) (*Netw
 func TestInt8GivesNearlyTheSameGradient(t *testing.T) {
 	const length, tolerance = 130, 0.05
 	// Two layers have seven products each, and the head has one. The input of the first three needs no gradient.
-	const forward, backward = 15, 12
+	const products = 15 + 12
 	seqs := ofLengths(length)
 	for i, next := range seqs[0].Next { // The head's product is large only if enough tokens have a target.
 		seqs[0].Next[i] = max(next, 0)
 	}
-	for typ, products := range map[gguf.Type]int{
-		gguf.F32: forward + backward, gguf.BF16: forward + backward, gguf.Q4K: backward,
-	} {
+	for _, typ := range []gguf.Type{gguf.F32, gguf.BF16, gguf.Q4K} {
 		file := written(t, modeltest.Small("qwen3", typ))
 		n, counts := adaptInInt8(t, file, kernel.LatestVersion, length)
 		got, want := gradientOf(t, n, seqs), gradientOf(t, adapt(t, file, kernel.LatestVersion, length, 1), seqs)
