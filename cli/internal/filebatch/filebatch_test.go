@@ -60,6 +60,15 @@ func TestReadTexts(t *testing.T) {
 	}
 }
 
+func TestJSONArrayIsNamedWithItsConversion(t *testing.T) {
+	for _, content := range []string{`[{"text":"a"}]`, "[\n{\"text\":\"a\"}\n]\n"} {
+		items, err := ReadTexts(write(t, "in.jsonl", content), "", func(_, _ string) {})
+		if err != nil || len(items) == 0 || !strings.Contains(fmt.Sprint(items[0].Err), "JSON array; write one value") {
+			t.Errorf("%q: got %v, %v", content, items, err)
+		}
+	}
+}
+
 func TestWhatIsLeftOutOrGuessedIsNamed(t *testing.T) {
 	for _, tc := range []struct{ ext, content, want string }{
 		{"csv", "text\na\n", ""},

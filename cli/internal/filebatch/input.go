@@ -123,6 +123,9 @@ func (it Item) checked(raw string) Item {
 }
 
 func jsonText(line, column string, unused *lines.UnusedKeys) (string, error) {
+	if strings.HasPrefix(line, "[") {
+		return "", errors.New("it starts a JSON array; write one value on each line, as jq -c '.[]' does")
+	}
 	var value any
 	if err := json.Unmarshal([]byte(line), &value); err != nil {
 		return "", fmt.Errorf("it is not one JSON value: %w", err)
