@@ -70,10 +70,11 @@ export const GEMM_GROUPED: u16 = 113; // Dst[i,·] = A[i,·]·B[C[i],·,·]ᵀ f
 export const GEMM_EXPERTS: u16 = 114; // Dst[i,·] = A[i,·]·B[C[i],·,·] for i < M, A[M,K], B[L,K,N] weights, C I32[M]
 export const CAUSAL_CONV: u16 = 128; // Dst[i,n] = silu(sum over j < K of B[j,n]·X[i+j,n]), where X is the state C[K-1,N] followed by A[M,N]
 export const DELTA_RULE: u16 = 129; // Dst[M,N,K] = the gated delta rule over M tokens in order, which updates the state C[N,K,K] of N heads
+export const GEMM_ROTATED: u16 = 144; // Dst[M,N] = op(A)[M,K]·op(B)[K,N] + C[N], with both operands rotated and quantized to 8 bits in blocks of 64 along K
 
 // Flags.
-export const TRANS_A: u16 = 0x1; // Gemm: A is stored K×M
-export const TRANS_B: u16 = 0x2; // Gemm, GemmExperts: B is stored N×K
+export const TRANS_A: u16 = 0x1; // Gemm, GemmRotated: A is stored K×M
+export const TRANS_B: u16 = 0x2; // Gemm, GemmExperts, GemmRotated: B is stored N×K
 export const RELU: u16 = 0x10; // Gemm, GemmQ8, GemmQ4, GemmGGUF, Conv2D: max(v, 0); at most one activation
 export const GELU: u16 = 0x20; // Gemm: v·sigmoid(1.5957691·(v + 0.044715·v³))
 export const SILU: u16 = 0x30; // Gemm: v·sigmoid(v)
@@ -84,6 +85,7 @@ export const CAUSAL: u16 = 0x1; // Attention: token i attends only to rows up to
 export const LANES: u16 = 0x4; // GemmGGUF: always use 32 partial sums, as for M <= FewRows
 export const CHAIN: u16 = 0x8; // GemmGGUF: always use a single sum, as for M > FewRows
 export const ACCUMULATE: u16 = 0x1; // GemmGGUFBack: add the product to Dst
+export const ADD_TO: u16 = 0x4; // GemmRotated: start the sum from Dst
 
 // Element types.
 export const TYPE_F32: u8 = 0;

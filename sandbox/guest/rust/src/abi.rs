@@ -71,10 +71,11 @@ pub const GEMM_GROUPED: u16 = 113; // Dst[i,·] = A[i,·]·B[C[i],·,·]ᵀ for 
 pub const GEMM_EXPERTS: u16 = 114; // Dst[i,·] = A[i,·]·B[C[i],·,·] for i < M, A[M,K], B[L,K,N] weights, C I32[M]
 pub const CAUSAL_CONV: u16 = 128; // Dst[i,n] = silu(sum over j < K of B[j,n]·X[i+j,n]), where X is the state C[K-1,N] followed by A[M,N]
 pub const DELTA_RULE: u16 = 129; // Dst[M,N,K] = the gated delta rule over M tokens in order, which updates the state C[N,K,K] of N heads
+pub const GEMM_ROTATED: u16 = 144; // Dst[M,N] = op(A)[M,K]·op(B)[K,N] + C[N], with both operands rotated and quantized to 8 bits in blocks of 64 along K
 
 // Flags.
-pub const TRANS_A: u16 = 0x1; // Gemm: A is stored K×M
-pub const TRANS_B: u16 = 0x2; // Gemm, GemmExperts: B is stored N×K
+pub const TRANS_A: u16 = 0x1; // Gemm, GemmRotated: A is stored K×M
+pub const TRANS_B: u16 = 0x2; // Gemm, GemmExperts, GemmRotated: B is stored N×K
 pub const RELU: u16 = 0x10; // Gemm, GemmQ8, GemmQ4, GemmGGUF, Conv2D: max(v, 0); at most one activation
 pub const GELU: u16 = 0x20; // Gemm: v·sigmoid(1.5957691·(v + 0.044715·v³))
 pub const SILU: u16 = 0x30; // Gemm: v·sigmoid(v)
@@ -85,6 +86,7 @@ pub const CAUSAL: u16 = 0x1; // Attention: token i attends only to rows up to it
 pub const LANES: u16 = 0x4; // GemmGGUF: always use 32 partial sums, as for M <= FewRows
 pub const CHAIN: u16 = 0x8; // GemmGGUF: always use a single sum, as for M > FewRows
 pub const ACCUMULATE: u16 = 0x1; // GemmGGUFBack: add the product to Dst
+pub const ADD_TO: u16 = 0x4; // GemmRotated: start the sum from Dst
 
 // Element types.
 pub const TYPE_F32: u8 = 0;
