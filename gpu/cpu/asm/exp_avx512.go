@@ -1,8 +1,6 @@
 package main
 
 import (
-	"fmt"
-
 	. "github.com/mmcloughlin/avo/build"
 	. "github.com/mmcloughlin/avo/operand"
 	"github.com/mmcloughlin/avo/reg"
@@ -76,19 +74,7 @@ func (e wideExponential) sigmoids(a reg.Register, vectors int) []reg.VecVirtual 
 
 // inWideGroups emits loops over n float32 elements, a multiple of 16. The body handles a group of vectors.
 func inWideGroups(n reg.Register, body func(vectors int), pointers ...reg.Register) {
-	for _, vectors := range []int{4, 1} {
-		again, done := fmt.Sprint("group", vectors), fmt.Sprint("after", vectors)
-		Label(again)
-		CMPQ(n, Imm(uint64(16*vectors)))
-		JL(LabelRef(done))
-		body(vectors)
-		for _, p := range pointers {
-			ADDQ(U32(64*vectors), p)
-		}
-		SUBQ(Imm(uint64(16*vectors)), n)
-		JMP(LabelRef(again))
-		Label(done)
-	}
+	inGroupsOf([]int{4, 1}, 16, n, body, pointers)
 }
 
 func wideExponentialKernels(e exponential) {

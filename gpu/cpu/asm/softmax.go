@@ -15,16 +15,21 @@ const interleaved = 6
 // inGroups emits loops over n float32 elements, a multiple of 8. The body handles a group of vectors, whose size is odd
 // only for the last one.
 func inGroups(n reg.Register, body func(vectors int), pointers ...reg.Register) {
-	for _, vectors := range []int{interleaved, 4, 2, 1} {
+	inGroupsOf([]int{interleaved, 4, 2, 1}, 8, n, body, pointers)
+}
+
+// inGroupsOf emits one loop for each group size, in order. A size counts vectors of the given number of float32 lanes.
+func inGroupsOf(sizes []int, lanes int, n reg.Register, body func(vectors int), pointers []reg.Register) {
+	for _, vectors := range sizes {
 		again, done := fmt.Sprint("group", vectors), fmt.Sprint("after", vectors)
 		Label(again)
-		CMPQ(n, Imm(uint64(8*vectors)))
+		CMPQ(n, Imm(uint64(lanes*vectors)))
 		JL(LabelRef(done))
 		body(vectors)
 		for _, p := range pointers {
-			ADDQ(U32(32*vectors), p)
+			ADDQ(U32(4*lanes*vectors), p)
 		}
-		SUBQ(Imm(uint64(8*vectors)), n)
+		SUBQ(Imm(uint64(lanes*vectors)), n)
 		JMP(LabelRef(again))
 		Label(done)
 	}
