@@ -67,7 +67,8 @@ type task struct {
 	rank     *rank // nil unless the task trains in a pool
 
 	done            int
-	progress        string // describes the latest metrics
+	running         *onnx.Execution // nil between samples
+	progress        string          // describes the latest metrics
 	inputs, outputs group
 }
 
@@ -171,8 +172,8 @@ func (g *group) flush(j *job.Job, session *onnx.Session) error {
 	return nil
 }
 
-// advance runs the next sample, and reports whether work remains. After an error it saves the outputs so far, and the
-// variables if they are those of the last sample that has succeeded.
+// advance runs the next sample or the next step of its script, and reports whether work remains. After an error it
+// saves the outputs so far, and the variables if they are those of the last sample that has succeeded.
 func (t *task) advance() (more bool, err error) {
 	switch {
 	case t.checking != nil:
@@ -205,10 +206,16 @@ func (t *task) runSample() error {
 		}
 	}
 	sample := t.inputs.samples[0]
-	tensors, err := t.session.Run(t.inputs.tensors[0]...)
+	tensors, err := t.runStep()
 	if err != nil {
 		return job.InSample(t.job.Name(sample), err)
 	}
+	if !t.running.Done() {
+		done, total := t.running.Progress()
+		guest.Progress(uint64(t.done), uint64(t.samples.count), fmt.Sprintf("samples, step %d of %d", done, total))
+		return nil
+	}
+	t.running = nil
 	t.inputs.samples, t.inputs.tensors, t.done = t.inputs.samples[1:], t.inputs.tensors[1:], t.done+1
 	if areMetrics(tensors) {
 		line, err := t.report(tensors)
@@ -223,6 +230,16 @@ func (t *task) runSample() error {
 		return t.outputs.flush(t.job, t.session)
 	}
 	return nil
+}
+
+// runStep continues the first of the samples that have been read. The last step returns its outputs.
+func (t *task) runStep() (_ []onnx.Tensor, err error) {
+	if t.running == nil {
+		if t.running, err = t.session.Start(t.inputs.tensors[0]...); err != nil {
+			return nil, err
+		}
+	}
+	return t.running.Step()
 }
 
 // describe returns the text of a progress report. For a training step it has the first number of the output, the loss.

@@ -3,9 +3,12 @@ package onnx
 import (
 	"errors"
 
-	"idlemesh/gpu/kernel"
 	"idlemesh/gpu/model/onnx/internal/machine"
 )
+
+// ScriptRuns is the number of equal runs of a scripted model that show its peak of device memory. Its first runs
+// replace small buffers by larger ones.
+const ScriptRuns = 3
 
 // An Estimator is like Model.EstimateFor for the consecutive runs of one session. Their peak of device memory can
 // exceed that of each run alone, because variables stay, and buffers that were sized for one shape may not suit the
@@ -13,12 +16,11 @@ import (
 type Estimator struct {
 	device  countingDevice
 	session *Session
-	traced  map[uint64]kernel.Cost // the large products of the traced runs, by their total FLOP
 }
 
 // NewEstimator returns an Estimator for a session from NewSessionFor.
 func (m *Model) NewEstimator(t Target) (*Estimator, error) {
-	e := &Estimator{traced: map[uint64]kernel.Cost{}}
+	e := &Estimator{}
 	e.device.Fixed = true
 	on := t.newMachine(&e.device)
 	on.Dry = true
@@ -31,10 +33,7 @@ func (m *Model) NewEstimator(t Target) (*Estimator, error) {
 func (e *Estimator) Run(inputs ...Tensor) error {
 	on := e.session.machine
 	on.Guessed = false
-	on.LargeProducts = kernel.Cost{}
-	before := e.device.Cost
 	_, err := e.session.Run(inputs...)
-	e.countLargeProducts(e.device.Cost.FLOP-before.FLOP, on.LargeProducts)
 	e.device.Fixed = e.device.Fixed && err == nil
 	if errors.Is(err, machine.ErrNotFixed) || on.Guessed {
 		return nil
@@ -42,13 +41,8 @@ func (e *Estimator) Run(inputs ...Tensor) error {
 	return err
 }
 
-// countLargeProducts adds those of a run. A replay reports none, so it gets those of a trace with the same FLOP.
-func (e *Estimator) countLargeProducts(flop uint64, large kernel.Cost) {
-	if large.FLOP > 0 {
-		e.traced[flop] = large
-	}
-	e.device.LargeProducts = e.device.LargeProducts.Add(e.traced[flop])
-}
+// Trim is like Session.Trim.
+func (e *Estimator) Trim() { e.session.Trim() }
 
 // Variables is like Session.Variables.
 func (e *Estimator) Variables() []Variable { return e.session.Variables() }
@@ -56,6 +50,7 @@ func (e *Estimator) Variables() []Variable { return e.session.Variables() }
 // Total describes all runs so far.
 func (e *Estimator) Total() Estimate {
 	total := e.device.Estimate
+	total.LargeProducts = e.session.machine.LargeProducts
 	for _, v := range e.session.savedVariables() {
 		value := e.session.machine.Variable(v.Name, nil)
 		total.State += uint64(value.Len() * value.Type.Size())

@@ -151,8 +151,8 @@ func (m *Model) checkOperators() error {
 // dot in front.
 func Operators() []string { return ops.Names() }
 
-// HasState reports whether the model has variables, so that each run depends on the earlier ones, as in training.
-func (m *Model) HasState() bool { return ops.HasState(m.source.Graph) }
+// HasState reports whether each run depends on the earlier ones through the model's variables, as in training.
+func (m *Model) HasState() bool { return !m.IsScripted() && ops.HasState(m.source.Graph) }
 
 // Check compares the names, types and shapes of inputs with the model's declarations, without looking at their data.
 // The error joins one error for the missing operators and one for each input that does not fit.

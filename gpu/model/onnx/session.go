@@ -22,20 +22,16 @@ type Device interface {
 // ErrNotFinite is wrapped by the error of a run that would have made a variable NaN or infinite.
 var ErrNotFinite = machine.ErrNotFinite
 
+var errClosed = errors.New("the session is closed")
+
 // A Session is a model that is ready to run on one device.
 type Session struct {
 	model   *Model
 	machine *machine.Machine
 	program *ops.Program
 	torn    bool // a run has failed after it had begun to change variables
-
-	scratch *scratchMarks
-}
-
-// scratchMarks holds what markScratch has told the device.
-type scratchMarks struct {
-	marked  map[kernel.Buffer]bool
-	refused bool // the device does not support marks, so snapshots are larger
+	// The unmarked field is set if the device does not support markScratch, so that snapshots are larger.
+	unmarked bool
 }
 
 // NewSession optimises the model for a device. Weights are loaded by the first run that needs them.
@@ -53,7 +49,9 @@ func (m *Model) newSession(on *machine.Machine) (*Session, error) {
 	if on.Int8 && !on.Kernels.Has(kernel.GemmRotated) {
 		return nil, errors.New("int8 needs feature level 7; use float32, or ask the mesh's operator to upgrade")
 	}
-	s := &Session{model: m, machine: on, scratch: &scratchMarks{marked: map[kernel.Buffer]bool{}}}
+	// A script's graphs are traced once for many steps, so tracing them again costs little.
+	on.DropsOutgrown = m.IsScripted()
+	s := &Session{model: m, machine: on}
 	if err := abort.Catch(func() { s.program = ops.Compile(on, m.source) }); err != nil {
 		on.Close()
 		return nil, err
@@ -64,15 +62,19 @@ func (m *Model) newSession(on *machine.Machine) (*Session, error) {
 // Run returns all outputs in the order of Model.Outputs. It does not retain the inputs, and the session stays usable
 // after an error. A run is fastest if a recent one had inputs of the same shapes, because it then replays its commands.
 func (s *Session) Run(inputs ...Tensor) ([]Tensor, error) {
-	if s.program == nil {
-		return nil, errors.New("the session is closed")
+	x, err := s.Start(inputs...)
+	var outputs []Tensor
+	for err == nil && !x.Done() {
+		outputs, err = x.Step()
 	}
-	if err := s.model.Check(inputs...); err != nil {
-		return nil, err
-	}
+	return outputs, err
+}
+
+// evaluate runs the graph once.
+func (s *Session) evaluate(inputs []*array.Array) ([]Tensor, error) {
 	var outputs []Tensor
 	err := abort.Catch(func() {
-		for i, a := range s.machine.Run(s.model.decode(inputs), s.program.Run) {
+		for i, a := range s.machine.Run(inputs, s.program.Run) {
 			want := s.model.Outputs[i]
 			if want.Type.IsFloat() && a.Type.IsFloat() { // Fusion drops casts between floating-point types.
 				a = a.Cast(want.Type)
@@ -142,14 +144,8 @@ func (s *Session) Variables() (all []Variable) {
 // markScratch tells the device which buffers hold only intermediate results, if it has guest.Device's method for that.
 func (s *Session) markScratch() {
 	d, ok := s.machine.Device().(interface{ MarkScratch(kernel.Buffer) error })
-	if !ok || s.scratch.refused {
-		return
-	}
-	for b := range s.machine.Scratch() {
-		if !s.scratch.marked[b] {
-			s.scratch.marked[b] = true
-			s.scratch.refused = d.MarkScratch(b) != nil
-		}
+	for _, b := range s.machine.TakeScratch() {
+		s.unmarked = !ok || s.unmarked || d.MarkScratch(b) != nil
 	}
 }
 
@@ -167,6 +163,10 @@ func (s *Session) Recycle(outputs ...Tensor) {
 		}
 	}
 }
+
+// Trim frees the device memory of intermediate results, so that what later runs need does not depend on the earlier
+// ones. Those runs are traced again.
+func (s *Session) Trim() { s.machine.Trim() }
 
 // Close frees the session's device memory.
 func (s *Session) Close() {

@@ -11,6 +11,8 @@ import (
 const (
 	alignment = 256 // bytes; suits both cache lines and coalesced GPU loads
 	minChunk  = 4 << 20
+	// minOutgrown is the size of idle chunks whose release is worth tracing every graph again.
+	minOutgrown = 128 << 20
 )
 
 // A block is a byte range of a device buffer.
@@ -26,25 +28,35 @@ type arena struct {
 	chunks           []block
 	holes            []block // sorted by buffer and offset
 	size, used, peak uint64
+	unreported       []kernel.Buffer // the chunks that TakeScratch has not returned yet
 }
 
 func compareBlocks(a, b block) int {
 	return cmp.Or(cmp.Compare(a.buffer, b.buffer), cmp.Compare(a.offset, b.offset))
 }
 
-func (a *arena) alloc(size uint64) block {
-	size = (max(size, 1) + alignment - 1) / alignment * alignment
+func aligned(size uint64) uint64 { return (max(size, 1) + alignment - 1) / alignment * alignment }
+
+// bestFit returns the index of the smallest hole that has the given size, or -1.
+func (a *arena) bestFit(size uint64) int {
 	best := -1
 	for i, h := range a.holes {
 		if h.size >= size && (best < 0 || h.size < a.holes[best].size) {
 			best = i
 		}
 	}
+	return best
+}
+
+func (a *arena) alloc(size uint64) block {
+	size = aligned(size)
+	best := a.bestFit(size)
 	if best < 0 {
 		chunk := block{size: max(size, minChunk)}
 		var err error
 		chunk.buffer, err = a.device.Alloc(chunk.size)
 		abort.On(err)
+		a.unreported = append(a.unreported, chunk.buffer)
 		best, _ = slices.BinarySearchFunc(a.holes, chunk, compareBlocks)
 		a.chunks, a.holes, a.size = append(a.chunks, chunk), slices.Insert(a.holes, best, chunk), a.size+chunk.size
 	}
@@ -83,6 +95,33 @@ func (a *arena) reset() {
 
 // isWasteful reports whether most chunks are useless, as happens when every run has larger tensors than the last.
 func (a *arena) isWasteful() bool { return a.size > 2*a.peak+2*minChunk }
+
+// outgrown returns the chunks that are idle while a block of the given size needs a new one, unless they are small.
+func (a *arena) outgrown(size uint64) (idle []block) {
+	if a.bestFit(aligned(size)) >= 0 {
+		return nil
+	}
+	var bytes uint64
+	for _, c := range a.chunks {
+		if i, found := slices.BinarySearchFunc(a.holes, c, compareBlocks); found && a.holes[i] == c {
+			idle = append(idle, c)
+			bytes += c.size
+		}
+	}
+	if bytes < minOutgrown {
+		return nil
+	}
+	return idle
+}
+
+// releaseIdle returns one chunk to the device.
+func (a *arena) releaseIdle(c block) {
+	a.device.Free(c.buffer)
+	a.size -= c.size
+	a.chunks = slices.DeleteFunc(a.chunks, func(b block) bool { return b == c })
+	a.holes = slices.DeleteFunc(a.holes, func(b block) bool { return b == c })
+	a.unreported = slices.DeleteFunc(a.unreported, func(b kernel.Buffer) bool { return b == c.buffer })
+}
 
 // release returns all chunks to the device.
 func (a *arena) release() {

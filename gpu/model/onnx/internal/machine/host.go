@@ -159,7 +159,9 @@ func (m *Machine) onHost(v *Value) *Value {
 	case v.Len() < s.len/2: // Only the part that is needed crosses the bus.
 		return m.onHost(m.copyOnDevice(v))
 	case m.Dry:
-		s.host, s.guessed, m.Guessed = array.New(array.Float32, s.len), true, true
+		zeros := array.New(array.Float32, s.len)
+		s.guessed, m.Guessed = true, true
+		m.step(0, func() { s.host = zeros }) // A variable loses its host copy between runs.
 	case s.constant:
 		m.flush()
 		s.host = m.reader(s.block, 0, []int{s.len})()

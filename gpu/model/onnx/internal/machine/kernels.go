@@ -204,8 +204,27 @@ func (m *Machine) Conv2D(c kernel.Command, shape []int, x, filters, bias *Value)
 	c.Dst = m.operand(out)
 	for at := 0; at < images; at += batch {
 		c.M = uint32(min(batch, images-at))
-		m.emit(c)
+		m.emitByFilters(c, filters.Len()/filters.Shape[0], perImage/int(c.N))
 		c.A.Offset, c.Dst.Offset = c.A.Offset+uint64(4*batch*in), c.Dst.Offset+uint64(4*batch*perImage)
 	}
 	return out
+}
+
+// emitByFilters emits a convolution whose filters have depth weights. If one image is too costly for a command, it
+// divides the filters among several.
+func (m *Machine) emitByFilters(c kernel.Command, depth, pixels int) {
+	if c.Op != kernel.Conv2D || c.M > 1 || c.L > 1 {
+		m.emit(c)
+		return
+	}
+	for at, count := range m.Parts(int(c.N), 2*depth*pixels, kernel.MaxFLOP/2) {
+		part := c
+		part.N = uint32(count)
+		part.B.Offset += 4 * uint64(at*depth)
+		part.Dst.Offset += 4 * uint64(at*pixels)
+		if part.C.Buffer != 0 {
+			part.C.Offset += 4 * uint64(at)
+		}
+		m.emit(part)
+	}
 }

@@ -16,6 +16,7 @@ func (m *Machine) Empty(t array.Type, shape ...int) *Value {
 	if m.folding {
 		v.store.block = m.newBuffer(size)
 	} else {
+		m.dropOutgrown(size)
 		v.store.block = m.arena.alloc(size)
 	}
 	return v

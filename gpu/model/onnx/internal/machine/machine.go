@@ -38,7 +38,9 @@ type Machine struct {
 	Guessed bool
 	// KeepsHalves makes float16 and bfloat16 weights float32 values, of which the large ones stay 16-bit on the device.
 	KeepsHalves bool
-	// LargeProducts is the cost in int8 of the traced products to which that precision applies, or would apply.
+	// DropsOutgrown trades further traces for less device memory, if tensors grow within a run.
+	DropsOutgrown bool
+	// LargeProducts is the cost in int8 of all products so far to which that precision applies, or would apply.
 	LargeProducts kernel.Cost
 
 	device  Device
@@ -84,7 +86,7 @@ func New(d Device) *Machine {
 
 // Close frees all device memory.
 func (m *Machine) Close() {
-	m.forgetPlans()
+	m.Trim()
 	for _, b := range m.buffers {
 		m.device.Free(b)
 	}

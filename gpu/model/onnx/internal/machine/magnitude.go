@@ -15,7 +15,8 @@ type bound func() float64
 // bound returns nil if the host cannot tell one.
 func (v *Value) bound() bound {
 	s := v.store
-	if s.bound != nil || s.len > maxBoundedLen || s.host == nil && (s.weight == nil || s.heavy) {
+	first, last := v.span()
+	if s.bound != nil || last-first >= maxBoundedLen || s.host == nil && (s.weight == nil || s.heavy) {
 		return s.bound
 	}
 	return func() (largest float64) {
@@ -25,7 +26,7 @@ func (v *Value) bound() bound {
 		if s.host == nil { // It is a variable, and has changed since.
 			return math.Inf(1)
 		}
-		for i := range s.len {
+		for i := first; i <= last; i++ {
 			largest = max(largest, math.Abs(s.host.At(i)))
 		}
 		return largest

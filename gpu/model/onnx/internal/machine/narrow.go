@@ -83,12 +83,8 @@ func (m *Machine) table(v *Value, width int) kernel.Operand {
 
 // widened returns the address of the first element of v in a float32 copy of the part of its weight that v spans.
 func (m *Machine) widened(v *Value) kernel.Operand {
-	s, last := v.store, v.offset
-	for i, n := range v.Shape {
-		last += max(n-1, 0) * v.strides[i]
-	}
-	last = min(last, s.len-1) // An empty view may start after the end.
-	first := min(v.offset, last)
+	s := v.store
+	first, last := v.span()
 	h := &m.narrow
 	h.copies = slices.DeleteFunc(h.copies, func(w widening) bool { return w.copy.store.block.buffer == 0 })
 	i := slices.IndexFunc(h.copies, func(w widening) bool {

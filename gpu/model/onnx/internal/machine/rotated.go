@@ -11,7 +11,11 @@ func (m *Machine) TakesInt8(rows int, b *Value) bool {
 	if m.folding || !kernel.IsLargeProduct(rows, b.Dim(-1), b.Dim(-2)) {
 		return false
 	}
-	m.LargeProducts = m.LargeProducts.Add(rotatedCost(rows, b))
+	cost := rotatedCost(rows, b)
+	m.LargeProducts = m.LargeProducts.Add(cost)
+	if m.plan != nil {
+		m.plan.large = m.plan.large.Add(cost)
+	}
 	return m.Int8
 }
 

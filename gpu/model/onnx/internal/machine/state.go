@@ -2,7 +2,6 @@ package machine
 
 import (
 	"hash/fnv"
-	"iter"
 	"slices"
 
 	"idlemesh/gpu/kernel"
@@ -51,7 +50,7 @@ func (m *Machine) Variables() []Variable { return m.variables }
 // Export downloads a variable's elements between two runs. It first frees the memory of intermediate results, which on
 // a CPU would add to that of the copies. The next run is therefore traced again.
 func (m *Machine) Export(v Variable) *array.Array {
-	m.forgetPlans()
+	m.Trim()
 	return m.reader(v.value.store.block, 0, v.value.Shape)().Cast(v.value.Type)
 }
 
@@ -65,15 +64,10 @@ func (v Variable) Float32s() (shape []int, elements kernel.Operand, ok bool) {
 // Device returns the machine's device.
 func (m *Machine) Device() Device { return m.device }
 
-// Scratch yields the buffers whose contents no later run needs.
-func (m *Machine) Scratch() iter.Seq[kernel.Buffer] {
-	return func(yield func(kernel.Buffer) bool) {
-		for _, c := range m.arena.chunks {
-			if !yield(c.buffer) {
-				return
-			}
-		}
-	}
+// TakeScratch returns the buffers whose contents no later run needs, apart from those that it has returned before.
+func (m *Machine) TakeScratch() (buffers []kernel.Buffer) {
+	buffers, m.arena.unreported = m.arena.unreported, nil
+	return buffers
 }
 
 // isVariable reports whether v is a view of a variable.

@@ -21,7 +21,8 @@ type plan struct {
 	variables []*storage // their host copies are dropped after each run
 	results   []*array.Array
 	bytes     int
-	diverged  bool // a guard has failed, so runs with these shapes are no longer replayed
+	large     kernel.Cost // see Machine.LargeProducts
+	diverged  bool        // a guard has failed, so runs with these shapes are no longer replayed
 }
 
 // step calls do, and records it for replays. The bytes estimate the memory that do keeps alive.
@@ -75,18 +76,19 @@ func (m *Machine) Run(inputs []*array.Array, trace func(inputs []*Value) []*Valu
 		m.plans = slices.Insert(slices.Delete(m.plans, i, i+1), 0, old)
 		m.plan = nil // If the replay fails, another trace would risk paying for part of every later run twice.
 		if results, ok := old.replay(inputs); ok {
+			m.LargeProducts = m.LargeProducts.Add(old.large)
 			return results
 		}
 	}
 	if m.arena.isWasteful() {
-		m.forgetPlans()
+		m.Trim()
 	}
 	defer func(constants int) { m.hostBytes = constants }(m.hostBytes)
 	m.arena.reset() // An earlier run may have aborted.
 	m.narrow.copies = nil
 	m.pending, m.patches, m.cost, m.unused = nil, nil, kernel.Cost{}, nil
 	for _, v := range m.variables { // An earlier run may have left a copy, and a later one changed the variable.
-		v.value.store.host = nil
+		v.value.store.host, v.value.store.guessed = nil, false
 	}
 	for _, a := range inputs {
 		s := m.newStorage(storage{host: a, variable: true, heavy: a.Type.IsFloat()})
@@ -149,10 +151,23 @@ func (p *plan) finish() (results []*array.Array) {
 	return results
 }
 
-// forgetPlans drops the plans together with the arena that their commands refer to.
-func (m *Machine) forgetPlans() {
+// Trim drops the plans together with the arena that their commands refer to.
+func (m *Machine) Trim() {
 	m.plans = nil
 	m.arena.release()
+}
+
+// dropOutgrown frees the chunks that are too small for a new block, together with all plans, which may refer to them.
+// The tensors of a decoder double from layer to layer, so its chunks would otherwise take twice its peak.
+func (m *Machine) dropOutgrown(size uint64) {
+	if !m.DropsOutgrown {
+		return
+	}
+	for _, chunk := range m.arena.outgrown(size) {
+		m.flush()
+		m.plans, m.plan = nil, nil
+		m.arena.releaseIdle(chunk)
+	}
 }
 
 // staticBytes returns the host memory that a plan keeps alive by referring to v.

@@ -83,6 +83,16 @@ func (v *Value) SharesMemory(w *Value) bool { return v.store == w.store }
 
 func (v *Value) isDense() bool { return array.IsDense(v.Shape, v.strides) }
 
+// span returns the first and the last position in its storage that v may read. Last is negative if there are none.
+func (v *Value) span() (first, last int) {
+	last = v.offset
+	for i, n := range v.Shape {
+		last += max(n-1, 0) * v.strides[i]
+	}
+	last = min(last, v.store.len-1) // An empty view may start after the end.
+	return max(min(v.offset, last), 0), last
+}
+
 func (v *Value) view(shape, strides []int, offset int) *Value {
 	array.Count(shape)
 	return &Value{Type: v.Type, Shape: shape, strides: strides, offset: v.offset + offset, store: v.store}

@@ -90,6 +90,23 @@ func (m *Machine) Weight(w Weight) *Value {
 	return newValue(w.Type, w.Shape, &storage{weight: &w, constant: true, heavy: heavy})
 }
 
+// Unload frees the device memory of the large weights among some values, which may be nil. An operator that needs one
+// loads it again.
+func (m *Machine) Unload(values []*Value) {
+	m.Trim() // The plans refer to the weights' buffers.
+	for _, v := range values {
+		if v == nil || !v.IsTensor() || v.store.weight == nil || !v.store.heavy {
+			continue
+		}
+		s := v.store
+		if s.block.buffer != 0 {
+			m.freeBuffer(s.block.buffer)
+			s.block = block{}
+		}
+		m.dropTransformed(s)
+	}
+}
+
 func (m *Machine) newBuffer(size uint64) block {
 	b, err := m.device.Alloc(max(size, 4))
 	abort.On(err)

@@ -10,10 +10,12 @@ import (
 
 const (
 	points = kernel.WinogradPoints
+	taps   = 3 * 3 // weights of a filter
 	// With fewer channels, the transforms cost more than the multiplications that they save. With fewer tiles, reading
 	// the transformed filters does, because they are four times as large as the original ones.
 	minWinogradChannels, minWinogradTiles = 32, 16
-	// maxWinogradBytes limits the transformed filters of a session. Further convolutions are direct.
+	// maxWinogradBytes limits the transformed filters that a session keeps. Others are transformed at each use, which
+	// gives the same bits.
 	maxWinogradBytes = 128 << 20
 	// matrixGap keeps the 36 matrices from being a power of two apart, which would map them to the same cache sets.
 	matrixGap = 16
@@ -31,10 +33,8 @@ type winogradState struct {
 // SuitsWinograd reports whether Winograd can run a Conv2D command, and is faster than that kernel.
 func (m *Machine) SuitsWinograd(c kernel.Command, filters *Value) bool {
 	s := filters.store
-	if !hasWinogradShape(c, minWinogradTiles) || m.folding || !s.constant || !filters.isDense() || filters.Len() != s.len {
-		return false
-	}
-	return s.transformed != 0 || m.winograd.bytes+4*points*(s.len/9) <= maxWinogradBytes && m.hasWinograd()
+	isWholeWeight := s.constant && filters.isDense() && filters.Len() == s.len
+	return hasWinogradShape(c, minWinogradTiles) && !m.folding && isWholeWeight && m.hasWinograd()
 }
 
 // hasWinogradShape reports whether a Conv2D command has a 3×3 window, enough channels, and the given number of tiles.
@@ -69,14 +69,50 @@ func (m *Machine) hasWinograd() bool {
 // Winograd is like Conv2D for a command that SuitsWinograd, with no activation or ReLU.
 func (m *Machine) Winograd(c kernel.Command, shape []int, x, filters, bias *Value) *Value {
 	m.bind(&c, []*Value{x, nil, bias})
-	transformed, out := m.transformFilters(filters), m.Empty(x.Type, shape...)
-	m.convolveTiles(c, out, transformed, int(c.N*c.K), 0)
+	out, s := m.Empty(x.Type, shape...), filters.store
+	if s.transformed != 0 || m.winograd.bytes+transformedBytes(s) <= maxWinogradBytes {
+		m.convolveTiles(c, out, m.timesTransformed(m.transformFilters(filters), int(c.N*c.K), 0))
+	} else {
+		m.convolveTiles(c, out, func(matmul kernel.Command) { m.timesFilters(matmul, filters) })
+	}
 	return out
 }
 
-// convolveTiles computes a bound Conv2D command from transformed filters, whose matrices are stride elements apart. The
-// flags are those of the matmuls.
-func (m *Machine) convolveTiles(c kernel.Command, out *Value, transformed kernel.Operand, stride int, flags uint16) {
+func transformedBytes(filters *storage) int { return 4 * points * (filters.len / taps) }
+
+// timesTransformed returns a function that completes a matmul with transformed filters, whose matrices are stride
+// elements apart, and emits it.
+func (m *Machine) timesTransformed(filters kernel.Operand, stride int, flags uint16) func(kernel.Command) {
+	return func(matmul kernel.Command) {
+		matmul.A, matmul.Flags = filters, flags
+		matmul.Params[kernel.GemmBatchA] = uint32(stride)
+		m.emit(matmul)
+	}
+}
+
+// timesFilters completes a matmul with filters that it transforms a few at a time, so that they stay in the cache.
+func (m *Machine) timesFilters(matmul kernel.Command, filters *Value) {
+	const tilesAtATime = 4
+	channels, products := int(matmul.K), matmul.Dst
+	weights := m.Reshape(filters, int(matmul.M)*channels, taps)
+	for at, count := range m.Parts(int(matmul.M), points*channels, tilesAtATime*m.TileLen()) {
+		transformed := m.transform(m.bases().filter, weights.Slice(0, at*channels, count*channels, 1))
+		matmul.M = uint32(count)
+		matmul.Dst.Offset = products.Offset + 4*uint64(at)*uint64(matmul.N)
+		m.timesTransformed(m.operand(transformed), transformed.strides[0], 0)(matmul)
+	}
+}
+
+// transform returns the 36 points of each row of 9 weights as a column.
+func (m *Machine) transform(basis, weights *Value) *Value {
+	transformed := m.Empty(array.Float32, points, weights.Dim(0)+matrixGap).Slice(1, 0, weights.Dim(0), 1)
+	m.MatMulInto(transformed, basis, weights.Move(0, 1), Epilogue{})
+	return transformed
+}
+
+// convolveTiles computes a bound Conv2D command. It passes the matmul of each part of the tiles to multiply, without
+// the first operand.
+func (m *Machine) convolveTiles(c kernel.Command, out *Value, multiply func(kernel.Command)) {
 	rows, columns := c.Window().Tiles()
 	tiles := int(c.M) * rows * columns
 	// The tiles are transformed in parts, which bounds the memory and the cost of a command.
@@ -92,10 +128,12 @@ func (m *Machine) convolveTiles(c kernel.Command, out *Value, transformed kernel
 			M: c.M, N: c.N, L: n, Params: c.Params}
 		input.Params[kernel.WinogradFirstTile], input.Params[kernel.WinogradMatrixStride] = uint32(at), inStride
 		output.Params[kernel.WinogradFirstTile], output.Params[kernel.WinogradMatrixStride] = uint32(at), outStride
-		m.emit(input, kernel.Command{
-			Op: kernel.Gemm, Flags: flags, Dst: products, A: transformed, B: patches, M: c.N, N: n, K: c.K, L: points,
-			Params: [10]uint32{kernel.GemmBatchA: uint32(stride), kernel.GemmBatchB: inStride, kernel.GemmBatchDst: outStride},
-		}, output)
+		m.emit(input)
+		multiply(kernel.Command{
+			Op: kernel.Gemm, Dst: products, B: patches, M: c.N, N: n, K: c.K, L: points,
+			Params: [10]uint32{kernel.GemmBatchB: inStride, kernel.GemmBatchDst: outStride},
+		})
+		m.emit(output)
 	}
 }
 
@@ -113,14 +151,24 @@ func (m *Machine) transformFilters(filters *Value) kernel.Operand {
 	} else {
 		source.buffer = m.operand(filters).Buffer
 	}
-	n, basis := s.len/9, m.newBuffer(4*points*9)
+	n, basis := s.len/taps, m.newBuffer(4*points*taps)
 	defer m.freeBuffer(basis.buffer)
 	m.upload(basis, filterBasis())
 	dst := kernel.Operand{Buffer: m.newBuffer(4 * points * uint64(n)).buffer}
 	m.submit(kernel.Command{Op: kernel.Gemm, Flags: kernel.TransB, Dst: dst, A: kernel.Operand{Buffer: basis.buffer},
-		B: kernel.Operand{Buffer: source.buffer}, M: points, N: uint32(n), K: 9})
-	s.transformed, m.winograd.bytes = dst.Buffer, m.winograd.bytes+4*points*n
+		B: kernel.Operand{Buffer: source.buffer}, M: points, N: uint32(n), K: taps})
+	s.transformed = dst.Buffer
+	m.winograd.bytes += transformedBytes(s)
 	return dst
+}
+
+// dropTransformed frees the result of transformFilters, if there is one.
+func (m *Machine) dropTransformed(filters *storage) {
+	if filters.transformed != 0 {
+		m.freeBuffer(filters.transformed)
+		filters.transformed = 0
+		m.winograd.bytes -= transformedBytes(filters)
+	}
 }
 
 // filterBasis returns the Kronecker product of G with itself, which maps the 9 weights of a filter to its 36 points.

@@ -18,7 +18,7 @@ func hasWinogradGradients(c kernel.Command) bool {
 	return hasWinogradShape(c, minGradientTiles) && max(w.Pad[0], w.Pad[1]) <= 1
 }
 
-// winogradBases holds the constant matrices of the gradients.
+// winogradBases holds the constant matrices of the transforms that run in every step.
 type winogradBases struct {
 	filter  *Value // maps 9 weights to 36 points
 	rotated *Value // does so after rotating the filter by 180 degrees
@@ -28,7 +28,7 @@ type winogradBases struct {
 func (m *Machine) bases() *winogradBases {
 	if m.winograd.bases == nil {
 		rotated := filterBasis()
-		for row := range slices.Chunk(rotated.F, 9) {
+		for row := range slices.Chunk(rotated.F, taps) {
 			slices.Reverse(row)
 		}
 		tile := kroneckerSquare([][]int{
@@ -43,14 +43,12 @@ func (m *Machine) bases() *winogradBases {
 func (m *Machine) winogradInputGradient(c kernel.Command, shape []int, gradient, filters *Value) *Value {
 	out, p := m.Empty(gradient.Type, shape...), &c.Params
 	defer m.Collect(m.Mark())
-	weights := m.Reshape(filters, int(c.N*c.K), 9)
-	transformed := m.Empty(gradient.Type, points, weights.Dim(0)+matrixGap).Slice(1, 0, weights.Dim(0), 1)
-	m.MatMulInto(transformed, m.bases().rotated, weights.Move(0, 1), Epilogue{})
+	transformed := m.transform(m.bases().rotated, m.Reshape(filters, int(c.N*c.K), taps))
 	c.A, c.N, c.K = m.operand(gradient), c.K, c.N
 	p[kernel.WindowHeight], p[kernel.WindowOutHeight] = p[kernel.WindowOutHeight], p[kernel.WindowHeight]
 	p[kernel.WindowWidth], p[kernel.WindowOutWidth] = p[kernel.WindowOutWidth], p[kernel.WindowWidth]
 	p[kernel.WindowPadding] = 2*square - p[kernel.WindowPadding]
-	m.convolveTiles(c, out, m.operand(transformed), transformed.strides[0], kernel.TransA)
+	m.convolveTiles(c, out, m.timesTransformed(m.operand(transformed), transformed.strides[0], kernel.TransA))
 	return out
 }
 

@@ -17,13 +17,7 @@ func atenImageOperators() []operator {
 		pooler("max_pool2d_with_indices_backward", maxPoolBackward),
 		pooler("avg_pool2d", func(_, pool *call) *value { return pool.pool(kernel.MeanOf) }),
 		pooler("avg_pool2d_backward", averagePoolBackward),
-		single("upsample_nearest2d", func(c *call) *value {
-			x, shape := c.self(), c.resultShape()
-			for axis := 2; axis < 4; axis++ {
-				x = c.Gather(x, axis, c.nearest(axis, x.Dim(axis), shape[axis]))
-			}
-			return x
-		}),
+		single("upsample_nearest2d", upsampleNearest),
 		single("upsample_nearest2d_backward", func(c *call) *value {
 			x, shape := c.arg("grad_output"), c.resultShape()
 			for axis := 2; axis < 4; axis++ {
@@ -32,6 +26,28 @@ func atenImageOperators() []operator {
 			return x
 		}),
 	}
+}
+
+// upsampleNearest copies only once if each pixel is repeated equally often.
+func upsampleNearest(c *call) *value {
+	x, shape := c.self(), c.resultShape()
+	rows, columns := c.nearest(2, x.Dim(2), shape[2]), c.nearest(3, x.Dim(3), shape[3])
+	high, wide := c.repetitions(rows, x.Dim(2)), c.repetitions(columns, x.Dim(3))
+	if high == 0 || wide == 0 {
+		return c.Gather(c.Gather(x, 2, rows), 3, columns)
+	}
+	repeated := x.Unsqueeze(4).Unsqueeze(3).Expand([]int{shape[0], shape[1], x.Dim(2), high, x.Dim(3), wide})
+	return c.Reshape(repeated, shape...)
+}
+
+// repetitions returns how often sources lists each of n positions in turn, or zero if it does something else.
+func (c *call) repetitions(sources *value, n int) int {
+	list := c.Ints(sources)
+	count := len(list) / max(n, 1)
+	if count == 0 || !slices.Equal(list, tabulate(count*n, func(i int) int { return i / count })) {
+		return 0
+	}
+	return count
 }
 
 // nearest returns the source of each position of an upsampled axis, with PyTorch's rounding.

@@ -3,6 +3,7 @@ package ops
 import (
 	"math"
 	"slices"
+	"strings"
 
 	"idlemesh/gpu/model/onnx/internal/abort"
 	"idlemesh/gpu/model/onnx/internal/array"
@@ -10,7 +11,7 @@ import (
 
 func controlOperators() []operator {
 	return []operator{
-		{"If", branch}, {"Loop", loop}, {"Scan", scan},
+		{"If", branch}, {"Loop", loop}, {"Scan", scan}, single("idlemesh.Require", require),
 		single("SequenceEmpty", func(*call) *value { return &value{} }),
 		single("SequenceConstruct", func(c *call) *value { return &value{Items: c.inputs} }),
 		single("SequenceLength", func(c *call) *value { return c.Scalar(array.Int64, float64(len(c.items()))) }),
@@ -68,6 +69,14 @@ func branch(c *call) []*value {
 	results := c.program.call(c.routines[array.FromBool(c.Number(c.in(0)) == 0)], nil)
 	c.release(results...)
 	return results
+}
+
+// require returns its first input if its second is true, and otherwise fails with the attribute message.
+func require(c *call) *value {
+	if c.Number(c.in(1)) == 0 {
+		abort.Errorf("%.300s", strings.Join(c.Attribute("message").Strings, ""))
+	}
+	return c.in(0)
 }
 
 // An iterator runs the body of a Loop or a Scan. The body's first outputs are the states for its next run, and its

@@ -207,6 +207,9 @@ func (p *Program) Run(inputs []*value) []*value {
 	return p.call(p.main, inputs)
 }
 
+// Unload frees the device memory of the graph's large weights between two runs.
+func (p *Program) Unload() { p.machine.Unload(p.values) }
+
 // call runs a routine. The caller must release its results.
 func (p *Program) call(r *routine, inputs []*value) []*value {
 	if len(inputs) != len(r.inputs) {

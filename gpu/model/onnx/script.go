@@ -1,0 +1,187 @@
+package onnx
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"idlemesh/gpu/model/onnx/internal/abort"
+	"idlemesh/gpu/model/onnx/internal/array"
+)
+
+// A model with exactly these two inputs is scripted: one run evaluates its graph many times, as a diffusion pipeline
+// calls its denoiser. The script is an int64 vector that EncodeScript describes, and the data is a float32 vector.
+//
+// In each step, the graph gets an empty tensor of shape [Step.Graph, 0, 0] in place of the script, and the step's
+// ranges of the data in place of the data. Variables carry tensors from step to step, and the outputs of the last step
+// are those of the run. A script must write each variable before it reads it, so that runs are independent.
+const (
+	ScriptInput = "idlemesh.script"
+	DataInput   = "idlemesh.data"
+)
+
+// These limits bound the memory and the time that a script takes outside the graph.
+const (
+	maxSteps      = 1 << 16
+	maxGraphs     = 1 << 10
+	maxStepValues = array.MaxBytes / 4
+)
+
+// A Step is one evaluation of a scripted model's graph.
+type Step struct {
+	// Graph selects what the step computes.
+	Graph int
+	// Unload frees the device memory of all weights first, which offloads components that do not fit together.
+	Unload bool
+	// Data lists the parts of the run's data that the step gets, joined in this order.
+	Data []Range
+}
+
+// A Range is a part of a vector.
+type Range struct{ Start, Length int }
+
+// EncodeScript returns the input for some steps. Each is its graph, 1 if it unloads and otherwise 0, the number of its
+// ranges, and the start and the length of each range.
+func EncodeScript(steps []Step) Tensor {
+	var words []int64
+	for _, s := range steps {
+		words = append(words, int64(s.Graph), int64(array.FromBool(s.Unload)), int64(len(s.Data)))
+		for _, r := range s.Data {
+			words = append(words, int64(r.Start), int64(r.Length))
+		}
+	}
+	return FromInt64(ScriptInput, []int{len(words)}, words)
+}
+
+// DecodeScript returns the steps of a script whose data has the given length.
+func DecodeScript(script Tensor, length int) (steps []Step, _ error) {
+	words, err := script.Int64s()
+	if err != nil {
+		return nil, err
+	}
+	for len(words) > 0 && len(steps) < maxSteps {
+		var s Step
+		if s, words, err = decodeStep(words, int64(length)); err != nil {
+			return nil, fmt.Errorf("step %d of the script %w", len(steps)+1, err)
+		}
+		steps = append(steps, s)
+	}
+	if len(steps) == 0 || len(words) > 0 {
+		return nil, fmt.Errorf("a script must have between 1 and %d steps", maxSteps)
+	}
+	return steps, nil
+}
+
+func decodeStep(words []int64, length int64) (s Step, rest []int64, _ error) {
+	const header = 3
+	if len(words) < header || words[2] < 0 || words[2] > int64(len(words)-header)/2 {
+		return s, nil, errors.New("is truncated")
+	}
+	graph, unload, end := words[0], words[1], header+2*words[2]
+	if graph < 0 || graph >= maxGraphs || unload&^1 != 0 {
+		return s, nil, errors.New("has an invalid graph or flag")
+	}
+	s = Step{Graph: int(graph), Unload: unload == 1}
+	var total int64
+	for r := range slices.Chunk(words[header:end], 2) {
+		total += r[1]
+		if min(r[0], r[1]) < 0 || r[1] > length-r[0] || total > maxStepValues {
+			return s, nil, errors.New("reads more than the data holds")
+		}
+		s.Data = append(s.Data, Range{int(r[0]), int(r[1])})
+	}
+	return s, words[end:], nil
+}
+
+// IsScripted reports whether the model's inputs are ScriptInput and DataInput.
+func (m *Model) IsScripted() bool {
+	return len(m.Inputs) == 2 && m.Inputs[0].Name == ScriptInput && m.Inputs[0].Type == Int64 &&
+		m.Inputs[1].Name == DataInput && m.Inputs[1].Type == Float32
+}
+
+// Steps returns the steps of a run of a scripted model.
+func (m *Model) Steps(inputs ...Tensor) ([]Step, error) {
+	if err := m.Check(inputs...); err != nil {
+		return nil, err
+	}
+	if !m.IsScripted() {
+		return nil, errors.New("the model takes no script")
+	}
+	data := inputs[find(inputs, DataInput)]
+	return DecodeScript(inputs[find(inputs, ScriptInput)], len(data.Data)/Float32.Size())
+}
+
+// An Execution is a run in progress. A session has at most one, and Session.Start abandons the previous one.
+type Execution struct {
+	session *Session
+	inputs  []*array.Array
+	script  []Step // nil unless the model is scripted
+	done    int
+}
+
+// Start begins a run whose caller regains control after each step, for example to take a snapshot. A model without a
+// script has one step. The inputs must not change until the run has ended.
+func (s *Session) Start(inputs ...Tensor) (_ *Execution, err error) {
+	if s.program == nil {
+		return nil, errClosed
+	}
+	x := &Execution{session: s}
+	if s.model.IsScripted() {
+		x.script, err = s.model.Steps(inputs...)
+	} else {
+		err = s.model.Check(inputs...)
+	}
+	if err == nil {
+		err = abort.Catch(func() { x.inputs = s.model.decode(inputs) })
+	}
+	if err != nil {
+		return nil, err
+	}
+	return x, nil
+}
+
+// Progress returns the number of finished steps, and that of all steps.
+func (x *Execution) Progress() (done, total int) { return x.done, max(len(x.script), 1) }
+
+// Done reports whether the last step has run.
+func (x *Execution) Done() bool {
+	done, total := x.Progress()
+	return done == total
+}
+
+// Step runs the next step. The last one returns the outputs of the run, and an error ends it.
+func (x *Execution) Step() ([]Tensor, error) {
+	if x.session.program == nil {
+		return nil, errClosed
+	}
+	if x.Done() {
+		return nil, errors.New("the run has ended")
+	}
+	inputs := x.inputs
+	if x.script != nil {
+		step := x.script[x.done]
+		if step.Unload {
+			x.session.program.Unload()
+		}
+		inputs = step.inputs(x.inputs[1].F)
+	}
+	outputs, err := x.session.evaluate(inputs)
+	if err != nil {
+		_, x.done = x.Progress()
+		return nil, err
+	}
+	x.done++
+	if !x.Done() {
+		return nil, nil
+	}
+	return outputs, nil
+}
+
+// inputs returns what the graph gets in a step.
+func (s Step) inputs(data []float32) []*array.Array {
+	var values []float32
+	for _, r := range s.Data {
+		values = append(values, data[r.Start:][:r.Length]...)
+	}
+	return []*array.Array{array.New(Int64, s.Graph, 0, 0), {Type: Float32, Shape: []int{len(values)}, F: values}}
+}
