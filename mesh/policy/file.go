@@ -76,8 +76,8 @@ tiers: []
 tenants: []
 
 # workloads: what you run for others, by a module's hash or publisher ("meshctl module show")
-# or by the kind of job (batch, service or pool). deny wins over allow. If allow lists modules
-# or publishers, a module must match one of them. Example:
+# or by the kind of job (batch, service, pool or images). deny wins over allow. If allow lists
+# modules or publishers, a module must match one of them. Example:
 #   workloads:
 #     allow: {publishers: [ID], modules: [SHA256]}
 #     deny: {kinds: [service]}

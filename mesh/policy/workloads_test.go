@@ -22,7 +22,7 @@ func TestWorkloadsAreParsedStrictly(t *testing.T) {
 		"workloads: {allow: {modules: [abc]}}":                               "line 1: \"abc\" is not a module hash",
 		"workloads: {allow: {modules: [~]}}":                                 "an item is empty",
 		"workloads: {allow: {publishers: [abc]}}":                            "not a valid node id",
-		"workloads: {allow: {kinds: [mining]}}":                              "want batch, service or pool",
+		"workloads: {allow: {kinds: [mining]}}":                              "want batch, service, pool or",
 		"workloads: {allow: {module: []}}":                                   "unknown key module",
 		"devices: {cpu: {" + deny + "}}":                                     "applies to the whole node",
 		"workloads: {deny: {kinds: pool}}":                                   "line 1: expected a list",

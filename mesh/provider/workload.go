@@ -41,7 +41,7 @@ func admitWorkload(store *blob.Store, rules *workload.Rules, body record.Body) e
 	if err != nil {
 		return err
 	}
-	return rules.Admit(workload.Identify(wasm), workload.KindOf(body))
+	return rules.AdmitJob(workload.Identify(wasm), body)
 }
 
 // refuseUnscreened returns the answer to a gateway that would ignore the owner's workload rules.

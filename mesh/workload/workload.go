@@ -7,31 +7,43 @@ package workload
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 
 	"idlemesh/ledger/record"
 )
 
-// A Kind says how a job runs its module. The tenant declares it.
+// A Kind says how a job runs its module, or what it produces. The tenant declares it.
 type Kind string
 
-// These are the kinds of job.
+// These are the kinds of job. Each job has one of the first three, and may also have the kind Images.
 const (
 	Batch   Kind = "batch"
 	Service Kind = "service"
 	Pool    Kind = "pool"
+	Images  Kind = "images"
 )
+
+// declaration is the environment variable in which a job declares the kind Images.
+const declaration = "MESH_WORKLOAD"
+
+// DeclareImages returns a copy of a job's environment that gives it the kind Images.
+func DeclareImages(env map[string]string) map[string]string {
+	declared := map[string]string{declaration: string(Images)}
+	maps.Copy(declared, env)
+	return declared
+}
 
 // ParseKind parses the name of a kind.
 func ParseKind(s string) (Kind, error) {
-	if k := Kind(s); k == Batch || k == Service || k == Pool {
+	if k := Kind(s); k == Batch || k == Service || k == Pool || k == Images {
 		return k, nil
 	}
-	return "", fmt.Errorf("%.40q is not a kind of job: want batch, service or pool", s)
+	return "", fmt.Errorf("%.40q is not a kind of job: want batch, service, pool or images", s)
 }
 
-// KindOf returns the kind of a job. It gives the same answer for the body that a provider receives, which lacks the
-// Pool field.
+// KindOf returns how a job runs its module. It gives the same answer for the body that a provider receives, which
+// lacks the Pool field.
 func KindOf(b record.Body) Kind {
 	switch _, ranked := b.Env["MESH_POOL"]; {
 	case b.Service:
@@ -74,10 +86,24 @@ func (r Rules) Len() int { return r.Allow.len() + r.Deny.len() }
 var ErrRefused = errors.New("refused by the owner's workload rules")
 
 // Admit returns nil if the rules accept a module in a job of the given kind, and otherwise an error with the reason.
-func (r Rules) Admit(m Module, k Kind) error {
-	switch {
-	case slices.Contains(r.Deny.Kinds, k), len(r.Allow.Kinds) > 0 && !slices.Contains(r.Allow.Kinds, k):
-		return fmt.Errorf("%w: %s jobs are not accepted", ErrRefused, k)
+func (r Rules) Admit(m Module, k Kind) error { return r.admit(m, k) }
+
+// AdmitJob is like Admit for all kinds of a job. One denied kind refuses the job, and one allowed kind suffices.
+func (r Rules) AdmitJob(m Module, b record.Body) error {
+	if b.Env[declaration] == string(Images) {
+		return r.admit(m, KindOf(b), Images)
+	}
+	return r.admit(m, KindOf(b))
+}
+
+func (l List) hasKind(k Kind) bool { return slices.Contains(l.Kinds, k) }
+
+func (r Rules) admit(m Module, kinds ...Kind) error {
+	switch denied := slices.IndexFunc(kinds, r.Deny.hasKind); {
+	case denied >= 0:
+		return fmt.Errorf("%w: jobs of the kind %s are not accepted", ErrRefused, kinds[denied])
+	case len(r.Allow.Kinds) > 0 && !slices.ContainsFunc(kinds, r.Allow.hasKind):
+		return fmt.Errorf("%w: jobs of the kind %s are not accepted", ErrRefused, kinds[0])
 	case r.Deny.has(m):
 		return fmt.Errorf("%w: module %.12s or its publisher is denied", ErrRefused, m.Hash)
 	case len(r.Allow.Modules)+len(r.Allow.Publishers) > 0 && !r.Allow.has(m):

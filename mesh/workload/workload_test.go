@@ -84,3 +84,22 @@ func TestAdmit(t *testing.T) {
 		t.Error("an unsigned module matches the zero publisher")
 	}
 }
+
+func TestImagesAreASecondKind(t *testing.T) {
+	plain := record.Body{Service: true}
+	images := record.Body{Service: true, Env: DeclareImages(nil)}
+	for _, c := range []struct {
+		rules                   Rules
+		takesPlain, takesImages bool
+	}{
+		{Rules{Deny: List{Kinds: []Kind{Images}}}, true, false},
+		{Rules{Deny: List{Kinds: []Kind{Service}}}, false, false},
+		{Rules{Allow: List{Kinds: []Kind{Images}}}, false, true},
+		{Rules{Allow: List{Kinds: []Kind{Service}}}, true, true},
+	} {
+		errPlain, errImages := c.rules.AdmitJob(Module{}, plain), c.rules.AdmitJob(Module{}, images)
+		if (errPlain == nil) != c.takesPlain || (errImages == nil) != c.takesImages {
+			t.Errorf("%+v: got %v and %v", c.rules, errPlain, errImages)
+		}
+	}
+}

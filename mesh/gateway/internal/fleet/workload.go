@@ -83,7 +83,7 @@ func (f *Service) screenedBids(
 	}
 	m, err := f.modules.identify(body.Module)
 	if err == nil {
-		if err = rep.Rules.Admit(m, workload.KindOf(body)); err == nil {
+		if err = rep.Rules.AdmitJob(m, body); err == nil {
 			return rep, nil
 		}
 		err = wire.Refuse(wire.Denied, err.Error())
