@@ -60,7 +60,7 @@ meshctl submit module.wasm
 meshctl submit model.onnx --input x=x.npy --output-dir out
 meshctl submit https://example.org/hello.wasm#sha256=HASH
 meshctl submit search --input corpus=./docs -- how are jobs paid
-meshctl submit train.wasm --input data=d.bin --shards 8 --min-vram 16GiB --output-dir out
+meshctl submit train.wasm --input data=d.bin --shards 8 --min-vram 14GiB --output-dir out
 cat m.wasm | meshctl submit - --dry-run -o json
 meshctl submit --job out/job.yaml --detach`,
 		Action: func(c *cli.Context) error {

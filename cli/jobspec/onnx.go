@@ -15,6 +15,7 @@ import (
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/client"
 	"idlemesh/mesh/humanize"
+	"idlemesh/mesh/workload"
 	"idlemesh/sandbox"
 )
 
@@ -129,6 +130,10 @@ func (d *Options) CheckONNX(t term.Terminal) error {
 		d.estimate(j, shapes, &problems)
 		d.Preview = previewOf(j.Model.HasState(), shapes, sizes)
 	}
+	if len(problems) == 0 && j.Model.IsScripted() { // Only diffusion pipelines are traced into scripts.
+		d.Preview = previewOfScripts(shapes, sizes, int(d.Shards))
+		d.Env = workload.DeclareImages(d.Env)
+	}
 	return problems.report(t, d.Name, j)
 }
 
@@ -209,6 +214,11 @@ func (l *problemList) checkSamples(j *job.Job) (firsts []int, sizes map[int]int)
 			l.add(j.Name(position), err)
 		}
 		shapes := fmt.Sprint(inputs)
+		if j.Model.IsScripted() && len(*l) == 0 {
+			graphs, err := graphsOf(j, position)
+			l.add(j.Name(position), err)
+			shapes += fmt.Sprint(graphs)
+		}
 		if _, known := seen[shapes]; !known {
 			seen[shapes] = position
 			sizes[position] = elementsOf(inputs)
@@ -216,6 +226,19 @@ func (l *problemList) checkSamples(j *job.Job) (firsts []int, sizes map[int]int)
 		firsts = append(firsts, seen[shapes])
 	}
 	return firsts, sizes
+}
+
+// graphsOf returns the graph of each step of a sample, which decides its work more than the shapes of its inputs do.
+func graphsOf(j *job.Job, position int) (graphs []int, _ error) {
+	inputs, err := j.ReadAt(position)
+	if err != nil {
+		return nil, err
+	}
+	steps, err := j.Model.Steps(inputs...)
+	for _, s := range steps {
+		graphs = append(graphs, s.Graph)
+	}
+	return graphs, err
 }
 
 func elementsOf(tensors []onnx.Tensor) (total int) {

@@ -1,6 +1,8 @@
 package jobspec
 
 import (
+	"slices"
+
 	"idlemesh/gpu/kernel"
 	"idlemesh/gpu/model/onnx"
 	"idlemesh/gpu/model/onnx/job"
@@ -59,6 +61,10 @@ func runsToEstimate[T comparable](shapes []T) (runs []T, exact bool) {
 // estimate traces the samples in order, because one may use the variables that an earlier one has created.
 func (d *Options) estimate(j *job.Job, shapes []int, problems *problemList) {
 	runs, exact := runsToEstimate(shapes)
+	isUniform := len(runs) == 1
+	if isUniform && j.Model.IsScripted() {
+		runs = slices.Repeat(runs, onnx.ScriptRuns)
+	}
 	flags, _ := job.ParseFlags(d.Args) // The runner reports wrong arguments.
 	targets := j.Model.Targets(flags.Math, flags.Precision)
 	if !exact { // Otherwise the memory must suffice on whichever device wins the auction.
@@ -86,7 +92,7 @@ func (d *Options) estimate(j *job.Job, shapes []int, problems *problemList) {
 	}
 	// On a GPU this figure becomes the job's quota, so it is set only if it is certain to be enough. Each shard has an
 	// order of its own.
-	if d.Fixed && exact && (len(runs) == 1 || d.Shards <= 1) {
+	if d.Fixed && exact && (isUniform || d.Shards <= 1) {
 		const step = 16 << 20
 		d.modelMemory = (d.DeviceMemory/step + 1) * step
 	}

@@ -18,10 +18,11 @@ const (
 	previewSaving  = 4 // A preview runs its samples three times, so it pays only for this many times as many.
 )
 
-// A Preview holds the samples that stand for all samples of a long training run.
+// A Preview holds the samples that stand for all samples of a long job.
 type Preview struct {
 	positions []int
 	total     int
+	others    int // the tasks besides the first, each of which loads and traces the model too
 }
 
 // previewOf returns evenly spaced quantiles of the samples by size, or nil if all should be metered. Its arguments are
@@ -31,7 +32,27 @@ func previewOf(hasState bool, shapes []int, sizes map[int]int) *Preview {
 	if len(sizes) > previewShapes {
 		count = previewShapes
 	}
-	if !hasState || len(shapes) <= previewSaving*count {
+	if !hasState {
+		return nil
+	}
+	return quantiles(count, shapes, sizes)
+}
+
+// previewOfScripts is like previewOf for a scripted model, of whose samples each has many steps.
+func previewOfScripts(shapes []int, sizes map[int]int, tasks int) *Preview {
+	count := previewShapes
+	if len(sizes) == 1 {
+		count = 1
+	}
+	p := quantiles(count, shapes, sizes)
+	if p != nil {
+		p.others = max(tasks, 1) - 1
+	}
+	return p
+}
+
+func quantiles(count int, shapes []int, sizes map[int]int) *Preview {
+	if len(shapes) <= previewSaving*count {
 		return nil
 	}
 	sorted := slices.SortedFunc(slices.Values(shapes), func(a, b int) int {
@@ -56,8 +77,10 @@ func (p Preview) Argument(passes int) string {
 
 // Scale returns a cost of the whole run, given that cost for one pass and for two.
 func (p Preview) Scale(once, twice uint64) uint64 {
-	perSample := float64(twice-min(once, twice)) / float64(len(p.positions))
-	return once + uint64(perSample*float64(p.total-len(p.positions)))
+	perPass := twice - min(once, twice)
+	perSample := float64(perPass) / float64(len(p.positions))
+	perTask := once - min(perPass, once)
+	return once + uint64(perSample*float64(p.total-len(p.positions))) + uint64(p.others)*perTask
 }
 
 // An Exchange describes the communication of data-parallel training.

@@ -22,3 +22,11 @@ func TestPreviewKeepsTheSharesOfTheShapes(t *testing.T) {
 		t.Error("a short run or an inference job is not metered whole")
 	}
 }
+
+func TestPreviewOfEqualScriptsCountsTheStartOfEachTask(t *testing.T) {
+	p := previewOfScripts(make([]int, 40), map[int]int{0: 10}, 3)
+	const start, image = 1000, 70
+	if got, want := p.Scale(start+image, start+2*image), uint64(3*start+40*image); got != want {
+		t.Errorf("the cost is %d, want %d", got, want)
+	}
+}

@@ -131,7 +131,7 @@ var Known = [...]option{
 		set: amountSetter(func(d *Options) *record.Amount { return &d.MaxTotal }),
 	},
 	{
-		Name: "min-vram", Usage: "Minimum GPU memory `SIZE`, such as 16GiB",
+		Name: "min-vram", Usage: "Minimum `SIZE` of the memory that a GPU offers, such as 14GiB on one of 16",
 		set: sizeSetter(func(d *Options) *uint64 { return &d.Needs.VRAM }),
 	},
 	{

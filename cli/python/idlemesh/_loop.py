@@ -56,7 +56,7 @@ def loop(
             That is faster and cheaper, and still gives the same bits on every device.
         compare: Whether to compare the first step with eager PyTorch before the upload, if that takes under 10 s.
         dry_run: Submit nothing, and return a run that has only its quote.
-        **options: The flags of `meshctl submit`, such as max_total=5, timeout="8h" or min_vram="16GiB".
+        **options: The flags of `meshctl submit`, such as max_total=5, timeout="8h" or min_vram="14GiB".
 
     Returns:
         The run, which goes on when this process ends.
