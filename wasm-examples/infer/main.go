@@ -1,4 +1,4 @@
-// Infer is the service behind meshctl serve for embedding models, rerankers, Whisper and ONNX graphs.
+// Infer is the service behind meshctl serve for embedding models, rerankers, Whisper, image models and ONNX graphs.
 //
 // Its arguments are the names of the model's files in their repository. The job inputs "model", "model.2" and so on
 // hold these files in the same order. Package protocol defines the service's requests.
@@ -40,6 +40,9 @@ func main() {
 
 	model, err := pipeline.Open(opener(set.Args()), options)
 	check(err)
+	if model.Task == pipeline.Images {
+		model.Backend = guest.GPUBackend()
+	}
 	// In the sandbox, the clock advances with the instructions executed, so elapsed time measures this module's work.
 	began := time.Now()
 	e, err := model.NewEngine(guest.Device{}, reference, func() uint64 {

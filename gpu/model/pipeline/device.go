@@ -84,6 +84,8 @@ func (m *Model) Estimate(fileSize uint64) (r Resources, err error) {
 		}
 		r.Memory, err = m.whisper.EncoderMemory()
 		r.Memory += d.bytes
+	case m.images != nil:
+		r.Memory, err = m.estimateImages()
 	case m.text != nil:
 		r, err = m.estimateTexts(fileSize)
 	default:
@@ -134,8 +136,16 @@ func (m *Model) estimateGraph(fileSize uint64) uint64 {
 		t.Data = make([]byte, size)
 		inputs = append(inputs, t)
 	}
-	if e, err := m.graph.Estimate(inputs...); err == nil && e.Fixed {
+	if e, err := m.graph.EstimateFor(m.estimatedTarget(), inputs...); err == nil && e.Fixed {
 		return e.Memory + allowance
 	}
 	return guess
+}
+
+// estimatedTarget returns the oldest target that can run the model, which needs the most memory.
+func (m *Model) estimatedTarget() onnx.Target {
+	if m.precision == kernel.Int8Precision {
+		return m.target("", kernel.LatestVersion)
+	}
+	return onnx.Target{}
 }

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"idlemesh/gpu/kernel"
+	"idlemesh/gpu/model/internal/imagegen"
 	"idlemesh/gpu/model/internal/whisper"
 	"idlemesh/gpu/model/onnx"
 	"idlemesh/gpu/model/protocol"
@@ -25,12 +26,15 @@ type Engine struct {
 	counted   uint64 // work already attributed to requests
 	lastCall  uint64
 	requests  []*request
+	lastImage imagegen.Key
 }
 
 // A request is a task that is arriving or waiting, or whose result is leaving.
 type request struct {
 	id   uint64
 	task []byte
+	// The image field is set while the task's steps run.
+	image *imageRun
 	// The final field is the event that ends the request, once the task has run. Its Text is the part not yet sent.
 	final *protocol.Event
 }
@@ -42,7 +46,7 @@ func (m *Model) NewEngine(d Device, reference kernel.Reference, guestWork func()
 	if m.whisper != nil {
 		e.whisper, err = m.whisper.NewSession(e.device)
 	} else {
-		e.graph, err = m.graph.NewSessionFor(onnx.Target{Kernels: reference.Kernels}, e.device)
+		e.graph, err = m.graph.NewSessionFor(m.target(m.Backend, reference.Kernels), e.device)
 	}
 	if err == nil && m.text != nil {
 		// The first run loads the weights, which no request should wait or pay for.
@@ -76,10 +80,16 @@ func (e *Engine) Answer(c protocol.Call) (protocol.Reply, error) {
 	}
 	var reply protocol.Reply
 	steps, room := c.Steps, protocol.MaxBytes
+	// An image in progress keeps all other tasks waiting.
+	hasImage := slices.ContainsFunc(e.requests, func(r *request) bool { return r.image != nil })
 	e.requests = slices.DeleteFunc(e.requests, func(r *request) (done bool) {
-		if size, ok := protocol.TaskSize(r.task); ok && len(r.task) >= size && steps > 0 && room > 0 {
+		if (r.image != nil || !hasImage && r.hasArrived()) && steps > 0 && room > 0 {
 			e.run(r)
 			steps--
+			if r.image != nil {
+				hasImage = true
+				reply.Events = append(reply.Events, protocol.Event{ID: r.id, Kind: protocol.Read, Work: e.takeWork()})
+			}
 		}
 		if r.final == nil || room <= 0 {
 			return false
@@ -89,6 +99,11 @@ func (e *Engine) Answer(c protocol.Call) (protocol.Reply, error) {
 		return ev.Kind != protocol.Read
 	})
 	return reply, e.device.broken
+}
+
+func (r *request) hasArrived() bool {
+	size, ok := protocol.TaskSize(r.task)
+	return ok && len(r.task) >= size
 }
 
 // receive adds a part of a task to its request.
@@ -116,15 +131,14 @@ func (r *request) nextEvent(size int) protocol.Event {
 	return ev
 }
 
+// run computes a task, or some steps of an image. It sets the final event once the task has ended.
 func (e *Engine) run(r *request) {
-	var result protocol.Result
-	ev := &protocol.Event{ID: r.id, Kind: protocol.Stopped}
-	task, err := protocol.DecodeTask(r.task)
-	r.task = nil
-	r.final = ev
-	if err == nil {
-		result, ev.Prompt, err = e.compute(task)
+	result, tokens, err := e.advance(r)
+	if r.image != nil {
+		return
 	}
+	ev := &protocol.Event{ID: r.id, Kind: protocol.Stopped, Prompt: tokens}
+	r.final = ev
 	if ev.Text = protocol.EncodeResult(result); err == nil && len(ev.Text) > protocol.MaxTask {
 		err = fmt.Errorf("the outputs exceed %d MiB; send a smaller batch, or ask for fewer outputs",
 			protocol.MaxTask>>20)
@@ -139,13 +153,35 @@ func (e *Engine) run(r *request) {
 	ev.Work = e.takeWork()
 }
 
+func (e *Engine) advance(r *request) (result protocol.Result, tokens int, err error) {
+	if r.image == nil {
+		task, err := protocol.DecodeTask(r.task)
+		r.task = nil
+		if err != nil {
+			return result, 0, err
+		}
+		if task.Image == nil || e.model.images == nil {
+			return e.compute(task)
+		}
+		if r.image, err = e.startImage(*task.Image); err != nil {
+			return result, 0, err
+		}
+	}
+	tokens = r.image.Tokens
+	result.Image, err = e.continueImage(r.image)
+	if result.Image != nil || err != nil {
+		r.image = nil
+	}
+	return result, tokens, err
+}
+
 func (e *Engine) compute(t protocol.Task) (r protocol.Result, tokens int, err error) {
 	switch {
 	case t.Texts != nil && e.model.text != nil:
 		r.Vectors, tokens, err = e.model.encodeTexts(e.graph, t.Texts)
 	case t.Speech != nil && e.whisper != nil:
 		r.Transcript, err = e.whisper.Transcribe(*t.Speech)
-	case t.Tensors != nil && e.graph != nil:
+	case t.Tensors != nil && e.graph != nil && e.model.images == nil:
 		r.Outputs, err = e.infer(t.Tensors)
 	default:
 		err = fmt.Errorf("the request does not fit the model's task, which is %s", e.model.Task)

@@ -1,4 +1,4 @@
-// Package pipeline runs embedding models, rerankers, Whisper and ONNX graphs from the files of their repositories.
+// Package pipeline runs embedding models, rerankers, Whisper, image models and ONNX graphs from their files.
 //
 // Open finds a model's task, and builds the ONNX graph of an architecture that comes as safetensors. An Engine then
 // answers the calls of meshctl serve. All files may be untrusted. Neither a Model nor an Engine is safe for concurrent
@@ -16,9 +16,11 @@ import (
 	"slices"
 	"strings"
 
+	"idlemesh/gpu/kernel"
 	"idlemesh/gpu/model/hftokenizer"
 	"idlemesh/gpu/model/huggingface"
 	"idlemesh/gpu/model/internal/bert"
+	"idlemesh/gpu/model/internal/imagegen"
 	"idlemesh/gpu/model/internal/onnxgraph"
 	"idlemesh/gpu/model/internal/whisper"
 	"idlemesh/gpu/model/onnx"
@@ -27,12 +29,13 @@ import (
 // A Task is what a model does.
 type Task string
 
-// These are the tasks. Every model but Whisper also answers requests for the tensors of its graph.
+// These are the tasks. Embedding models and rerankers also answer requests for the tensors of their graphs.
 const (
 	Embedding     Task = "embedding"
 	Rerank        Task = "rerank"
 	Transcription Task = "transcription"
 	Tensors       Task = "tensors"
+	Images        Task = "image"
 )
 
 // Whisper takes windows of up to Window samples, of which SampleRate make a second.
@@ -65,6 +68,8 @@ type Spec struct {
 	Normalize bool         `json:"normalize,omitempty"`
 	Inputs    []TensorInfo `json:"inputs,omitempty"`
 	Outputs   []TensorInfo `json:"outputs,omitempty"`
+	// Image is set if the task is Images.
+	Image *ImageSpec `json:"image,omitempty"`
 }
 
 // A TensorInfo declares an input or an output of a graph.
@@ -165,16 +170,21 @@ func (c Config) hasClass(suffix string) bool {
 // A Model is a supported model that is not on a device yet.
 type Model struct {
 	Spec
-	// Family is the model_type of config.json, or "onnx" for an ONNX file that is not a text encoder.
+	// Family is the model_type of config.json, the class of an export from PyTorch, or else "onnx".
 	Family string
-	// Format is the element type of the safetensors, or "onnx".
+	// Format is the element type of the safetensors, the precision of an export, or else "onnx".
 	Format string
 	// Weights is the number of parameters in the safetensors, or zero for an ONNX file.
 	Weights uint64
+	// Backend names the kind of device for NewEngine, as guest.GPUBackend does. It changes no result.
+	Backend string
 
 	graph   *onnx.Model // nil for Whisper
 	text    *textEncoder
 	whisper *whisper.Model
+	images  *imagegen.Model
+
+	precision kernel.Precision
 }
 
 // Open checks a model and builds its graph. It opens the weights last, so an Opener that downloads files on demand
@@ -191,7 +201,7 @@ func Open(open Opener, o Options) (*Model, error) {
 	if o.Pooling != "" && m.Task != Embedding {
 		return nil, fmt.Errorf("only an embedding model has a pooling, but this model's task is %s", m.Task)
 	}
-	if m.graph != nil {
+	if m.graph != nil && m.images == nil {
 		m.Inputs, m.Outputs = infos(m.graph.Inputs), infos(m.graph.Outputs)
 	}
 	if m.text == nil {
@@ -287,10 +297,11 @@ func (m *Model) openONNX(open Opener) error {
 		return err
 	case len(m.graph.Missing) > 0:
 		return fmt.Errorf("unsupported operators: %.1000s", strings.Join(m.graph.Missing, ", "))
-	case slices.ContainsFunc(slices.Concat(m.graph.Inputs, m.graph.Outputs), isNotTensor):
+	case !m.graph.IsScripted() && slices.ContainsFunc(slices.Concat(m.graph.Inputs, m.graph.Outputs), isNotTensor):
 		return errors.New("an input or output is not a tensor of numbers or booleans")
-	case !takesTokens(m.graph):
-		return nil
+	}
+	if err := m.openExport(open); err != nil || !takesTokens(m.graph) {
+		return err
 	}
 	if _, err := open("tokenizer.json"); errors.Is(err, fs.ErrNotExist) {
 		return nil

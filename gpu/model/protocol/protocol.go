@@ -159,11 +159,10 @@ func Encode[T Call | Request | Reply](v T) []byte {
 
 // Decode parses a CBOR message.
 func Decode[T Call | Request | Reply](b []byte) (v T, err error) {
-	r, ok := any(&v).(*Request)
-	if !ok {
+	if r, ok := any(&v).(*Request); ok {
+		err = unmarshalPair(b, r, &r.Options)
+	} else {
 		err = cbor.Unmarshal(b, &v)
-	} else if b, err = cbor.UnmarshalFirst(b, r); err == nil && len(b) > 0 {
-		err = cbor.Unmarshal(b, &r.Options)
 	}
 	return v, err
 }

@@ -11,7 +11,7 @@ import (
 // That module takes the same calls as the chat module, but its requests are tasks, and they and their results may be
 // larger than a message. The Request fields of successive Starts with one ID join to an encoded Task. Likewise, the
 // Text fields of Read events and of the final Stopped event join to an encoded Result. Call.Steps is the number of
-// tasks to run.
+// tasks to run. An image takes several calls, each of which reports its work in a Read event without text.
 const InferSignature = "infer, protocol 1 of meshctl serve"
 
 // MaxTask limits the size of an encoded Task or Result.
@@ -23,6 +23,8 @@ type Task struct {
 	Texts   *Texts
 	Speech  *Speech
 	Tensors *Tensors
+	// Image follows the other fields as a second CBOR item, so that their encoding suits every release.
+	Image *ImageRequest `cbor:"-"`
 }
 
 // Texts asks an embedding model for a vector for each text, or a reranker for a score.
@@ -75,6 +77,8 @@ type Result struct {
 	Vectors    [][]byte
 	Transcript Transcript
 	Outputs    []Tensor
+	// Image follows the other fields as a second CBOR item.
+	Image *ImageResult `cbor:"-"`
 }
 
 // A Transcript holds the speech in the first Samples samples of the audio. The next window starts after these.
@@ -99,7 +103,7 @@ type Segment struct {
 
 // EncodeTask returns a task in CBOR after its length, so that the receiver of its parts can tell when it has all.
 func EncodeTask(t Task) []byte {
-	b, _ := cbor.Marshal(&t) // Encoding this type cannot fail.
+	b := marshalPair(&t, t.Image)
 	return append(binary.LittleEndian.AppendUint32(make([]byte, 0, 4+len(b)), uint32(len(b))), b...)
 }
 
@@ -113,18 +117,33 @@ func TaskSize(prefix []byte) (size int, ok bool) {
 
 // DecodeTask parses the result of EncodeTask.
 func DecodeTask(b []byte) (t Task, err error) {
-	err = cbor.Unmarshal(b[min(4, len(b)):], &t)
+	err = unmarshalPair(b[min(4, len(b)):], &t, &t.Image)
 	return t, err
 }
 
 // EncodeResult returns the CBOR encoding of a result.
-func EncodeResult(r Result) []byte {
-	b, _ := cbor.Marshal(&r) // Encoding this type cannot fail.
-	return b
-}
+func EncodeResult(r Result) []byte { return marshalPair(&r, r.Image) }
 
 // DecodeResult parses the result of EncodeResult.
 func DecodeResult(b []byte) (r Result, err error) {
-	err = cbor.Unmarshal(b, &r)
+	err = unmarshalPair(b, &r, &r.Image)
 	return r, err
+}
+
+// marshalPair encodes a value, followed by a second one unless that is nil.
+func marshalPair[T any](first any, second *T) []byte {
+	b, _ := cbor.Marshal(first) // Encoding these types cannot fail.
+	if second == nil {
+		return b
+	}
+	rest, _ := cbor.Marshal(second)
+	return append(b, rest...)
+}
+
+func unmarshalPair(b []byte, first, second any) error {
+	rest, err := cbor.UnmarshalFirst(b, first)
+	if err != nil || len(rest) == 0 {
+		return err
+	}
+	return cbor.Unmarshal(rest, second)
 }
