@@ -88,6 +88,9 @@ func (h Hub) fetch(ctx context.Context, a hubAddress) (path, licence string, err
 	if err := r.list(ctx, a.revision); err != nil {
 		return "", "", err
 	}
+	if a.want == "" && needsExport(r.names()) && !r.has(".gguf") {
+		return "", "", ErrNotExported
+	}
 	if path, err = r.fetchPipeline(ctx, a.want); path != "" || err != nil {
 		return path, r.licence, err
 	}

@@ -318,3 +318,10 @@ func TestFetchSelectsGGUF(t *testing.T) {
 		t.Errorf("without a token: %v", err)
 	}
 }
+
+func TestDiffusersRepositoryIsRefusedBeforeAnyDownload(t *testing.T) {
+	h := newFakeHub(t, map[string][]byte{"model_index.json": nil, "unet/model.onnx": nil, "model.safetensors": nil})
+	if _, _, err := h.Fetch(t.Context(), "hf:o/r"); !errors.Is(err, ErrNotExported) || len(h.requests) > 0 {
+		t.Errorf("got %v after the requests %q", err, h.requests)
+	}
+}

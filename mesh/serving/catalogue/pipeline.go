@@ -165,6 +165,9 @@ func LocatePipeline(source string) (root, graph string, ok bool, err error) {
 		return locateFile(source)
 	}
 	names, _ := fs.Glob(os.DirFS(source), "*") // These patterns are valid.
+	if needsExport(names) {
+		return "", "", false, ErrNotExported
+	}
 	exports, _ := fs.Glob(os.DirFS(source), "onnx/*")
 	var files openFiles
 	defer files.close()

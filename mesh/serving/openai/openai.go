@@ -69,6 +69,7 @@ func (a API) routes() map[string]handler {
 		"POST /v1/rerank":                a.rerank,
 		"POST /v1/audio/transcriptions":  a.transcribe,
 		"POST /v1/audio/translations":    a.translate,
+		"POST /v1/images/generations":    a.generateImages,
 	}
 }
 
@@ -226,6 +227,9 @@ func (a API) describe(m replica.Status) object {
 	}
 	if m.Images != nil {
 		o["input_modalities"] = []string{"text", "image"}
+	}
+	if m.Pipeline != nil && m.Pipeline.Image != nil {
+		o["image"] = m.Pipeline.Image
 	}
 	if m.Pipeline == nil || m.Pipeline.MaxTokens > 0 {
 		o["context_length"], o["credits_per_million_tokens"] = m.Context, a.Price(m)

@@ -304,7 +304,7 @@ func TestOpenAPINamesRoutesAndFields(t *testing.T) {
 	for name, v := range (object{
 		"ChatRequest": chatRequest{}, "TextRequest": textRequest{}, "ResponsesRequest": responsesRequest{},
 		"MessagesRequest": messagesRequest{}, "EmbedRequest": embedRequest{}, "RerankRequest": rerankRequest{},
-		"BatchRequest": batchRequest{},
+		"BatchRequest": batchRequest{}, "ImageRequest": imageRequest{},
 	}) {
 		var read, described []string
 		for _, f := range reflect.VisibleFields(reflect.TypeOf(v)) {

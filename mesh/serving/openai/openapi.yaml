@@ -166,6 +166,13 @@ paths:
       responses:
         "200": {$ref: "#/components/responses/Transcript"}
         default: {$ref: "#/components/responses/Error"}
+  /v1/images/generations:
+    post:
+      summary: Generate images with an exported pipeline
+      requestBody: {required: true, content: {application/json: {schema: {$ref: "#/components/schemas/ImageRequest"}}}}
+      responses:
+        "200": {description: PNG files, content: {application/json: {schema: {$ref: "#/components/schemas/Images"}}}}
+        default: {$ref: "#/components/responses/Error"}
 components:
   securitySchemes:
     key: {type: http, scheme: bearer, description: A key from meshctl key api new. Not required on loopback.}
@@ -421,6 +428,39 @@ components:
         return_documents: {type: boolean}
         raw_scores: {type: boolean, description: Return logits instead of their sigmoid}
         truncate: {type: boolean, description: "Shorten a query and document that exceed the context, the longer first"}
+    ImageRequest:
+      required: [model, prompt]
+      properties:
+        model: {type: string}
+        prompt: {type: string}
+        "n": {type: integer, minimum: 1, maximum: 10, description: The number of images. Their seeds are consecutive}
+        size: {type: string, description: "WIDTHxHEIGHT from the model's image.sizes, or auto for the first of those"}
+        response_format: {enum: [b64_json, url], description: A URL is a data URL}
+        output_format: {const: png}
+        stream: {const: false}
+        negative_prompt: {type: string}
+        seed: {type: integer, minimum: 0, description: The default is random}
+        steps: {type: integer, description: One of the model's image.steps}
+        num_inference_steps: {type: integer, description: The same as steps}
+        guidance: {type: number, minimum: 0, maximum: 100}
+        guidance_scale: {type: number, description: The same as guidance}
+    Images:
+      additionalProperties: false
+      required: [created, data, usage]
+      properties:
+        created: {type: integer}
+        output_format: {const: png}
+        data:
+          type: array
+          items: {required: [seed], properties: {b64_json: {type: string}, url: {type: string}, seed: {type: integer}}}
+        usage:
+          required: [input_tokens, cost]
+          properties:
+            input_tokens: {type: integer}
+            input_tokens_details: {properties: {text_tokens: {type: integer}, image_tokens: {const: 0}}}
+            output_tokens: {const: 0}
+            total_tokens: {type: integer}
+            cost: {type: number, description: Credits}
     Ranking:
       additionalProperties: false
       required: [model, results, usage]
@@ -550,13 +590,22 @@ components:
         object: {const: model}
         created: {type: integer}
         owned_by: {type: string}
-        task: {enum: [generation, embedding, rerank, transcription, tensors]}
+        task: {enum: [generation, embedding, rerank, transcription, tensors, image]}
         sha256: {type: string}
         family: {type: string}
         quantisation: {type: string}
         licence: {type: string}
         context_length: {type: integer}
         input_modalities: {const: [text, image], description: Present only if the model takes images}
+        image:
+          description: The settings of a model whose task is image
+          properties:
+            sizes: {type: array, items: {type: string}, description: The first is the default}
+            steps: {type: array, items: {type: integer}}
+            default_steps: {type: integer}
+            default_guidance: {type: number}
+            fixed_guidance: {type: boolean}
+            safety_checker: {type: boolean}
         replicas: {type: integer}
         credits_per_million_tokens: {type: number, description: Estimated price for a short request that is not batched with others. For an encoder it assumes full batches}
     Error:

@@ -69,14 +69,39 @@ function thumbnail(file) {
   return canvas;
 }
 
+// A generated image is a canvas for the same reason. Its link saves the file itself, which holds the prompt and the settings.
+async function figure({ b64_json, seed }, prompt, facts) {
+  const file = new Blob([Uint8Array.from(atob(b64_json), c => c.charCodeAt(0))], { type: 'image/png' });
+  const image = await createImageBitmap(file);
+  const make = (tag, properties) => Object.assign(document.createElement(tag), properties);
+  const canvas = make('canvas', { role: 'img', ariaLabel: prompt, width: image.width, height: image.height });
+  canvas.getContext('2d').drawImage(image, 0, 0);
+  const caption = make('figcaption', { className: 'muted', textContent: [`Seed ${seed}`, ...facts, ''].join(' · ') });
+  caption.append(make('a', { href: URL.createObjectURL(file), download: `image-${seed}.png`, textContent: 'Save' }));
+  const result = make('figure');
+  result.append(canvas, caption);
+  return result;
+}
+
 // Code snippets use a variable in place of the API key, so that they are safe to share.
 const quote = text => `'${text.replaceAll("'", `'\\''`)}'`;
-const snippets = {
-  curl: body => [`curl ${quote(`${base}/chat/completions`)}`, ...keyed ? ['-H "Authorization: Bearer $IDLEMESH_API_KEY"'] : [],
-    `-H 'Content-Type: application/json'`, `-d ${quote(JSON.stringify(body))}`].join(' \\\n  '),
-  python: body => `${keyed ? 'import os\n' : ''}from openai import OpenAI
+const curl = (path, body) => [`curl ${quote(base + path)}`, ...keyed ? ['-H "Authorization: Bearer $IDLEMESH_API_KEY"'] : [],
+  `-H 'Content-Type: application/json'`, `-d ${quote(JSON.stringify(body))}`].join(' \\\n  ');
+const pythonClient = `${keyed ? 'import os\n' : ''}from openai import OpenAI
 
-client = OpenAI(base_url=${JSON.stringify(base)}, api_key=${keyed ? 'os.environ["IDLEMESH_API_KEY"]' : '"none"'})
+client = OpenAI(base_url=${JSON.stringify(base)}, api_key=${keyed ? 'os.environ["IDLEMESH_API_KEY"]' : '"none"'})`;
+const imageSnippets = {
+  curl: body => curl('/images/generations', body),
+  python: ({ model, prompt, size, ...settings }) => `import base64
+${pythonClient}
+answer = client.images.generate(
+${Object.entries({ model, prompt, size, extra_body: settings }).map(([name, value]) => `    ${name}=${JSON.stringify(value)},\n`).join('')})
+with open("image.png", "wb") as file:
+    file.write(base64.b64decode(answer.data[0].b64_json))`,
+};
+const snippets = {
+  curl: body => curl('/chat/completions', body),
+  python: body => `${pythonClient}
 answer = client.chat.completions.create(
 ${Object.entries(body).map(([name, value]) => `    ${name}=${JSON.stringify(value)},\n`).join('')})
 print(answer.choices[0].message.content)`,
@@ -93,7 +118,7 @@ class Pane {
     this.root.ariaLabel = label;
     this.select = $('select', this.root);
     this.chat = $('.chat', this.root);
-    this.select.onchange = () => { this.describe(); offerImages(); };
+    this.select.onchange = () => { this.describe(); offerSettings(); };
     for (const button of this.root.querySelectorAll('button')) button.onclick = () => this.copy(button.value);
     this.clear();
   }
@@ -102,14 +127,17 @@ class Pane {
 
   clear() {
     this.messages = [];
+    this.lastImage = undefined; // the request of the latest image, with its seed
     this.cost = 0;
+    for (const link of this.chat.querySelectorAll('a[download]')) URL.revokeObjectURL(link.href);
     this.chat.replaceChildren();
     for (const figure of ['.first', '.speed', '.cost']) this.show(figure, '–');
   }
 
   list(preferred) {
     const chosen = this.select.value || preferred?.id;
-    this.select.replaceChildren(...models.map(m => new Option(`${m.id} · ≈ ${credits(m.credits_per_million_tokens)}/M tokens`, m.id, false, m.id === chosen)));
+    const offer = m => m.image ? 'images' : `≈ ${credits(m.credits_per_million_tokens)}/M tokens`;
+    this.select.replaceChildren(...models.map(m => new Option(`${m.id} · ${offer(m)}`, m.id, false, m.id === chosen)));
     this.describe();
   }
 
@@ -119,7 +147,43 @@ class Pane {
 
   describe() {
     const m = this.model;
-    this.show('.about', m ? [m.family, m.quantisation, `context ${m.context_length}`, this.takesImages && 'takes images', m.licence, m.replicas ? 'warm' : 'loads on first request'].filter(Boolean).join(' · ') : '');
+    this.show('.about', m ? [m.family, m.quantisation, !m.image && `context ${m.context_length}`, this.takesImages && 'takes images', m.licence, m.replicas ? 'warm' : 'loads on first request'].filter(Boolean).join(' · ') : '');
+    for (const element of this.root.querySelectorAll('.for-text')) element.hidden = Boolean(m?.image);
+  }
+
+  // An empty setting is left out, so that the model's default applies.
+  imageBody(prompt) {
+    const numbers = ['steps', 'guidance', 'seed'].filter(name => $(`#${name}`).value).map(name => [name, +$(`#${name}`).value]);
+    const negative = $('#negative').value ? { negative_prompt: $('#negative').value } : {};
+    return { model: this.select.value, prompt, size: $('#size').value, ...Object.fromEntries(numbers), ...negative };
+  }
+
+  // The generateImage method is like ask for an image model.
+  async generateImage(prompt, signal) {
+    this.say('user', prompt);
+    const waiting = this.model.replicas ? 'Generating the image' : 'Loading the model and generating the image';
+    const p = this.say('muted', `${waiting}…`), began = performance.now(), body = this.imageBody(prompt);
+    const timer = setInterval(() => { p.textContent = `${waiting}… ${Math.round((performance.now() - began) / 1000)} s`; }, 1000);
+    this.chat.ariaBusy = $('.snippet', this.root).hidden = true;
+    try {
+      const response = await call('/images/generations', { method: 'POST', body: JSON.stringify(body), signal });
+      const { data: [image], usage } = await response.json();
+      const ignored = response.headers.get('Idlemesh-Ignored');
+      if (ignored) this.say('muted', `Not used: ${ignored}`);
+      this.chat.append(await figure(image, prompt, [credits(usage.cost), time(performance.now() - began)]));
+      this.chat.scrollTop = this.chat.scrollHeight;
+      this.lastImage = { ...body, seed: image.seed };
+      this.cost += usage.cost;
+      this.show('.cost', credits(this.cost));
+      return true;
+    } catch (error) {
+      this.say(signal.aborted ? 'muted' : 'bad', signal.aborted ? 'Stopped.' : error.message);
+      return false;
+    } finally {
+      clearInterval(timer);
+      p.remove();
+      this.chat.ariaBusy = false;
+    }
   }
 
   body(messages) {
@@ -135,6 +199,7 @@ class Pane {
 
   // The ask method returns a promise that resolves to true if the model replied.
   async ask(content, files, signal) {
+    if (this.model.image) return this.generateImage(content, signal);
     const question = { role: 'user', content };
     if (files.length) this.say('user', '').append(...files.map(thumbnail), document.createElement('br'), content.at(-1).text);
     else this.say('user', content);
@@ -203,11 +268,16 @@ class Pane {
     }
   }
 
-  // The copied snippet contains the message being typed, or else the last message sent.
-  async copy(kind) {
-    const content = await draft(), pre = $('.snippet', this.root);
+  // A snippet contains the message being typed, or else the last message sent.
+  snippet(kind, content) {
+    if (this.model?.image) return imageSnippets[kind](!content && this.lastImage || this.imageBody(content || 'A lighthouse'));
     const messages = content || !this.messages.length ? [...this.messages, { role: 'user', content: content || 'Hello' }] : this.messages.slice(0, -1);
-    Object.assign(pre, { hidden: false, textContent: snippets[kind](this.body(messages)) });
+    return snippets[kind](this.body(messages));
+  }
+
+  async copy(kind) {
+    const pre = $('.snippet', this.root);
+    Object.assign(pre, { hidden: false, textContent: this.snippet(kind, await draft()) });
     try {
       await navigator.clipboard.writeText(pre.textContent);
       this.show('.copied', 'Copied.');
@@ -221,16 +291,23 @@ class Pane {
 const panes = [new Pane('First model'), new Pane('Second model')];
 
 // A message goes to every visible pane, so it may have images only if all of their models take them.
-function offerImages() {
-  $('#attach').hidden = !panes.every(pane => pane.root.hidden || pane.takesImages);
+function offerSettings() {
+  const visible = panes.filter(pane => !pane.root.hidden), specs = visible.map(pane => pane.model?.image).filter(Boolean);
+  $('#attach').hidden = !visible.every(pane => pane.takesImages);
   if ($('#attach').hidden) $('#images').value = '';
+  $('#text-settings').hidden = specs.length === visible.length;
+  $('#image-settings').hidden = !specs.length;
+  const chosen = $('#size').value, sizes = new Set(specs.flatMap(spec => spec.sizes));
+  $('#size').replaceChildren(...['auto', ...sizes].map(size => new Option(size === 'auto' ? 'default' : size, size, false, size === chosen)));
+  $('#steps').placeholder = specs[0]?.default_steps ?? '';
+  $('#guidance').placeholder = specs[0]?.default_guidance ?? '';
 }
 
 async function load() {
   let notice = '';
   try {
-    models = (await (await call('/models')).json()).data.filter(m => m.task === 'generation');
-    if (!models.length) notice = 'There is no language model yet. Add one with: meshctl models add FILE.gguf';
+    models = (await (await call('/models')).json()).data.filter(m => m.task === 'generation' || m.image);
+    if (!models.length) notice = 'There is no language or image model yet. Add one with: meshctl models add FILE.gguf';
     $('#login').hidden = true;
   } catch (error) {
     notice = error.message;
@@ -239,7 +316,7 @@ async function load() {
   Object.assign($('#notice'), { hidden: !notice, textContent: notice });
   const linked = models.find(m => m.id === new URLSearchParams(location.search).get('model'));
   panes.forEach((pane, i) => pane.list(i === 0 && linked || models[i]));
-  offerImages();
+  offerSettings();
   $('#send').disabled = !models.length;
 }
 
@@ -271,7 +348,7 @@ $('#message').onkeydown = event => {
 $('#login').onsubmit = event => { event.preventDefault(); load().then(() => $('#message').focus()); };
 $('#stop').onclick = () => running?.abort();
 $('#clear').onclick = () => panes.forEach(pane => pane.clear());
-$('#compare').onchange = () => { panes[1].root.hidden = !$('#compare').checked; offerImages(); };
+$('#compare').onchange = () => { panes[1].root.hidden = !$('#compare').checked; offerSettings(); };
 document.onkeydown = event => { if (event.key === 'Escape') running?.abort(); };
 
 $('#compare').onchange();

@@ -31,7 +31,7 @@ func (a API) modelFor(r *http.Request, name string, tasks ...pipeline.Task) (*ca
 	route := map[pipeline.Task]string{
 		catalogue.Generation: "/v1/chat/completions", pipeline.Embedding: "/v1/embeddings",
 		pipeline.Rerank: "/v1/rerank", pipeline.Transcription: "/v1/audio/transcriptions",
-		pipeline.Tensors: "/v2/models/" + name + "/infer",
+		pipeline.Tensors: "/v2/models/" + name + "/infer", pipeline.Images: "/v1/images/generations",
 	}[e.Task()]
 	return nil, invalid("model", "the task of %q is %s; send its requests to %s", name, e.Task(), route)
 }

@@ -35,7 +35,7 @@ import (
 	"idlemesh/mesh/serving/web"
 )
 
-// A taskServer serves the test models "bert", "bert-reranker" and "whisper", and "double", an ONNX graph.
+// A taskServer serves the test models "bert", "bert-reranker", "whisper" and "images", and "double", an ONNX graph.
 type taskServer struct {
 	server
 	// tamper may change the reply to each call, or fail the call.
@@ -43,6 +43,10 @@ type taskServer struct {
 }
 
 func pipelineFiles(t *testing.T, name string) (modeltest.Files, pipeline.Options) {
+	if name == "images" {
+		files, _ := modeltest.ImageModel(t)
+		return files, pipeline.Options{Graph: "model.onnx"}
+	}
 	if name != "double" {
 		return modeltest.Pipeline(t, name), pipeline.Options{}
 	}
@@ -55,7 +59,7 @@ func pipelineFiles(t *testing.T, name string) (modeltest.Files, pipeline.Options
 func newTaskServer(t *testing.T) *taskServer {
 	s := &taskServer{server: server{keys: apikey.In(t.TempDir()), schemas: jsonschema.NewCompiler()}}
 	var entries []catalogue.Entry
-	for _, name := range []string{"bert", "bert-reranker", "whisper", "double"} {
+	for _, name := range []string{"bert", "bert-reranker", "whisper", "double", "images"} {
 		files, o := pipelineFiles(t, name)
 		spec := must(pipeline.Open(files.Open, o)).Spec
 		entries = append(entries, catalogue.Entry{

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"idlemesh/gpu/model/llm"
+	"idlemesh/gpu/model/pipeline"
 	"idlemesh/gpu/model/protocol"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/client"
@@ -20,6 +21,7 @@ import (
 	"idlemesh/mesh/market"
 	"idlemesh/mesh/serving/catalogue"
 	"idlemesh/mesh/wire"
+	"idlemesh/mesh/workload"
 )
 
 const (
@@ -147,6 +149,9 @@ func (m Mesh) request(model *catalogue.Entry) client.Request {
 	r.MaxTotal = cmp.Or(r.MaxTotal, min(r.MaxPrice, p.Reserve))
 	r.Retries, r.Preemptions, r.Needs.VRAM, r.Limits.Wall = 0, 1, model.Memory, uint64(lifetime.Milliseconds())
 	r.Args = moduleArgs(model, p)
+	if model.Task() == pipeline.Images {
+		r.Env = workload.DeclareImages(r.Env)
+	}
 	if model.Engine.KV != llm.KVF32 {
 		r.Needs.Features |= record.FeaturePackedKV
 	}

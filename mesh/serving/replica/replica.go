@@ -67,6 +67,7 @@ type callTiming struct {
 	began                         time.Time     // start of the call in progress
 	prefilling                    bool          // whether the call in progress includes prefill
 	runsTasks                     bool          // whether calls run whole tasks, which count as prefill
+	generatesImages               bool          // whether calls run steps of a diffusion pipeline
 	uploading, encodesImages      bool          // whether the call in progress carries pixels, or may run a tower
 }
 
@@ -80,6 +81,10 @@ func (p *callTiming) overdue() bool {
 	// Past calls say little here, because one may be for a word and the next for images.
 	if p.runsTasks || p.encodesImages {
 		timeout += 8 * time.Second
+	}
+	// A call may load gigabytes of weights, and a failover repeats the whole image.
+	if p.generatesImages {
+		timeout += time.Minute
 	}
 	return !p.began.IsZero() && time.Since(p.began) > timeout
 }

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"idlemesh/gpu/model/pipeline"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/serving/catalogue"
 	"idlemesh/mesh/wire"
@@ -80,6 +81,7 @@ func (s *service) reconcileLocked() *replica {
 	}
 	r := &replica{service: s, model: model, wake: make(chan struct{}, 1), callTiming: callTiming{steps: 1}}
 	r.runsTasks = model.Pipeline != nil
+	r.generatesImages = model.Task() == pipeline.Images
 	s.replicas = append(s.replicas, r)
 	return r
 }

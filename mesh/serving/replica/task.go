@@ -16,6 +16,7 @@ var errReplaced = errors.New("the model was replaced by one for another task")
 type transfer struct {
 	uploaded int
 	result   []byte
+	cost     apikey.Picocredits
 }
 
 // SubmitTasks is like Submit for a model that does not generate text. Each task yields one event. If that is of kind
@@ -67,7 +68,8 @@ func (st *stream) nextPart(size int) (part protocol.Start, ok bool) {
 // is charged only for what it costs beyond its earlier runs.
 func (st *stream) receiveLocked(ev Event) {
 	o := st.group
-	ev.Cost -= min(ev.Cost, st.charged)
+	st.transfer.cost += ev.Cost
+	ev.Cost = st.transfer.cost - min(st.transfer.cost, st.charged)
 	st.charged += ev.Cost
 	if err := o.charge(ev.Cost); err != nil {
 		o.failLocked(err)
@@ -81,8 +83,11 @@ func (st *stream) receiveLocked(ev Event) {
 		return
 	}
 	st.transfer.result = append(st.transfer.result, ev.Text...)
+	// A task of several calls cannot have cost more than the job that runs it can pay.
+	job := st.replica.job
+	exceedsEscrow := job.lender == "" && st.transfer.cost.Amount() > job.Escrow
 	switch {
-	case len(st.transfer.result) > st.maxResult:
+	case len(st.transfer.result) > st.maxResult || exceedsEscrow:
 		o.failLocked(errInvalidReply)
 	case ev.Kind != protocol.Read:
 		ev.Index, ev.Cost, ev.Text, st.sent = st.index, st.charged, st.transfer.result, false

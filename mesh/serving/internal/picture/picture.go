@@ -1,4 +1,4 @@
-// Package picture loads and decodes the images of chat requests.
+// Package picture loads and decodes the images of chat requests, and encodes generated ones.
 //
 // It reads JPEG, PNG, WebP and the first frame of a GIF, and has an installed program decode HEIC and AVIF. Files and
 // URLs may be untrusted: the size of an image is checked before its pixels are allocated. All functions are safe for
