@@ -19,6 +19,7 @@ import (
 	"idlemesh/cli/internal/filebatch"
 	"idlemesh/cli/term"
 	"idlemesh/gpu/model/pipeline"
+	"idlemesh/gpu/model/protocol"
 	"idlemesh/mesh/delay"
 	"idlemesh/mesh/serving/catalogue"
 	"idlemesh/mesh/serving/openai"
@@ -38,6 +39,9 @@ type itemRequests struct {
 	temperature              float64
 	maxTokens                int
 	truncate                 bool
+
+	image  protocol.ImageRequest // without a prompt
+	folder string                // for the images
 }
 
 func newItemRequests(c *cli.Context, model catalogue.Entry) (*itemRequests, error) {
@@ -50,6 +54,7 @@ func newItemRequests(c *cli.Context, model catalogue.Entry) (*itemRequests, erro
 	own := map[pipeline.Task][]string{
 		catalogue.Generation: {"column", "system", "temperature", "max-tokens"}, pipeline.Rerank: {"column", "truncate"},
 		pipeline.Embedding: {"column", "truncate"}, pipeline.Transcription: {"language", "temperature"},
+		pipeline.Images: {"column", "size", "steps", "guidance", "negative-prompt", "seed"},
 	}[model.Task()]
 	switch {
 	case own == nil:
@@ -61,18 +66,29 @@ func newItemRequests(c *cli.Context, model catalogue.Entry) (*itemRequests, erro
 		return nil, term.Usage("",
 			"batch: --temperature must be between 0 and 2, and --max-tokens and --max-replicas positive")
 	}
-	for _, flag := range []string{"column", "system", "temperature", "max-tokens", "truncate", "language"} {
+	for _, flag := range []string{
+		"column", "system", "temperature", "max-tokens", "truncate", "language",
+		"size", "steps", "guidance", "negative-prompt", "seed",
+	} {
 		if c.IsSet(flag) && !slices.Contains(own, flag) {
 			return nil, term.Usage("", "batch: --%s does not apply to %s, whose task is %s", flag, model.Name, model.Task())
 		}
 	}
 	_, err := readReplicaFlags(c)
+	if err == nil && model.Task() == pipeline.Images {
+		r.image, err = readImageFlags(c, model.Pipeline.Image)
+	}
 	return r, err
 }
 
 // settings describes what a result depends on. It leaves out truncation, so that a second run can add that flag for
 // the texts that were refused.
 func (r *itemRequests) settings() string {
+	if r.model.Task() == pipeline.Images {
+		q := r.image
+		return fmt.Sprintf("%q %dx%d %d %g %d", []string{r.model.Name, r.model.Hash, r.prompt, q.NegativePrompt},
+			q.Width, q.Height, q.Steps, q.Guidance, q.Seed)
+	}
 	pooling := ""
 	if r.model.Pipeline != nil {
 		pooling = r.model.Pipeline.Pooling
@@ -89,6 +105,8 @@ func (r *itemRequests) batchModel(replicas int) filebatch.Model {
 		send, group = r.generate, 1
 	case pipeline.Transcription:
 		send, group = r.transcribe, 1
+	case pipeline.Images:
+		send, group = r.generateImage, 1
 	}
 	call := func(ctx context.Context, items []filebatch.Item) ([]filebatch.Result, error) {
 		for ; ctx.Err() == nil; delay.Sleep(ctx, time.Second) {
@@ -197,9 +215,13 @@ func (r *itemRequests) transcribe(ctx context.Context, items []filebatch.Item) (
 	if err != nil {
 		return nil, err
 	}
-	for _, part := range ignored {
-		r.ignored <- fmt.Sprintf("%v: %s", items[0].Source, part)
-	}
+	r.reportIgnored(items[0], ignored)
 	results := []filebatch.Result{{Ignored: ignored}}
 	return results, json.Unmarshal(body, &results[0])
+}
+
+func (r *itemRequests) reportIgnored(item filebatch.Item, parts []string) {
+	for _, part := range parts {
+		r.ignored <- fmt.Sprintf("%v: %s", item.Source, part)
+	}
 }

@@ -9,6 +9,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -28,12 +29,13 @@ import (
 func (t Commands) BatchCommand() *cli.Command {
 	return &cli.Command{
 		Name: "batch", Usage: "Run a model over a file of texts or a folder of recordings or images",
-		ArgsUsage: "NAME INPUT OUTPUT.jsonl",
+		ArgsUsage: "NAME INPUT OUTPUT.jsonl|FOLDER",
 		Description: "# INPUT is a .csv, .tsv, .jsonl or .txt file, or a folder. Repeat a command to resume it.\n" +
 			"meshctl batch minilm sentences.csv vectors.jsonl\nmeshctl batch whisper recordings transcripts.jsonl\n" +
 			"meshctl batch smolvlm photos captions.jsonl --prompt \"What is in this photo?\"\n" +
-			"meshctl batch llama reviews.csv summaries.jsonl --column review --prompt \"Summarise this:\"",
-		Flags: append([]cli.Flag{
+			"meshctl batch llama reviews.csv summaries.jsonl --column review --prompt \"Summarise this:\"\n" +
+			"meshctl batch sdxl prompts.txt pictures --steps 30",
+		Flags: slices.Concat([]cli.Flag{
 			&cli.StringFlag{
 				Name: "column", Usage: "`NAME` of the column or field with the text",
 				DefaultText: "text, prompt, sentence or input",
@@ -47,7 +49,7 @@ func (t Commands) BatchCommand() *cli.Command {
 			&cli.BoolFlag{Name: "truncate", Usage: "Cut texts that are too long for an embedding model or a reranker"},
 			&cli.StringFlag{Name: "language", Usage: "ISO 639-1 `CODE` of the recordings", DefaultText: "detected"},
 			&cli.IntFlag{Name: "max-replicas", Value: 4, Usage: "Use up to `N` replicas"},
-		}, jobFlags("For each replica, ")...),
+		}, imageFlags(), jobFlags("For each replica, ")),
 		Action: term.WithOperands(3, 3, t.batch),
 	}
 }
@@ -83,6 +85,13 @@ func (t Commands) batch(c *cli.Context, args []string) error {
 	if err != nil {
 		return err
 	}
+	if model.Task() == pipeline.Images {
+		requests.folder = output
+		filebatch.CountRepetitions(items)
+		if output, err = imageFolder(output); err != nil {
+			return err
+		}
+	}
 	lock, err := lockOutput(cat.Home, output)
 	if err != nil {
 		return err
@@ -111,7 +120,7 @@ func (t Commands) batch(c *cli.Context, args []string) error {
 func (t Commands) readItems(
 	c *cli.Context, model catalogue.Entry, input, output string,
 ) (items []filebatch.Item, err error) {
-	if !strings.EqualFold(filepath.Ext(output), ".jsonl") {
+	if model.Task() != pipeline.Images && !strings.EqualFold(filepath.Ext(output), ".jsonl") {
 		return nil, term.Usage("", "batch: the results are JSON lines, so the name of %s must end in .jsonl", output)
 	}
 	images := model.Images != nil && !filebatch.IsTextFile(input)

@@ -363,6 +363,16 @@ func (v modelView) columns() []term.Column[modelView] {
 	} else if spec.Pooling != "" {
 		add("pooling", spec.Pooling)
 	}
+	if image := spec.Image; image != nil {
+		guidance := fmt.Sprintf("%g by default", image.Guidance)
+		if image.FixedGuidance {
+			guidance = fmt.Sprintf("only %g", image.Guidance)
+		}
+		add("sizes", term.Clean(strings.Join(image.Sizes, ", ")))
+		add("steps", fmt.Sprintf("%s; %d by default", image.StepsText(), image.DefaultSteps))
+		add("guidance", guidance)
+		add("safety checker", map[bool]string{true: "yes", false: "none"}[image.SafetyChecker])
+	}
 	if len(spec.Outputs) > 0 {
 		add("inputs", tensorList(spec.Inputs))
 		add("outputs", tensorList(spec.Outputs))

@@ -22,7 +22,7 @@ import (
 
 func (t Commands) addCommand() *cli.Command {
 	return &cli.Command{
-		Name: "add", Usage: "Add a GGUF, ONNX or Hugging Face model, or replace one of the same name",
+		Name: "add", Usage: "Add a GGUF, ONNX, Hugging Face or exported PyTorch model, or replace one of the same name",
 		ArgsUsage: "FILE|DIRECTORY|NAME|hf:OWNER/REPOSITORY[:QUANTISATION|/FILE]",
 		Description: "meshctl models add Llama-3.2-1B-Instruct-Q4_K_M.gguf --name llama\n" +
 			"meshctl models add hf:Qwen/Qwen3-0.6B-GGUF:Q8_0\n" +
@@ -47,7 +47,8 @@ func (t Commands) addCommand() *cli.Command {
 			&cli.IntFlag{Name: "cache", Usage: "KV cache size of `N` tokens per replica (default: twice the context)"},
 			&cli.IntFlag{
 				Name: "batch", Value: 16,
-				Usage: "Decode up to `N` requests at once per replica; other models than language models queue 4",
+				Usage:       "Give each replica up to `N` requests at once; only language models take more than 8",
+				DefaultText: "16 for language models, 1 for image models, otherwise 4",
 			},
 			&cli.StringFlag{
 				Name:  "pooling",
@@ -172,7 +173,7 @@ func (t Commands) describe(
 			"models add: %s is not a file", path)
 	}
 	switch root, graph, isPipeline, failed := catalogue.LocatePipeline(path); {
-	case errors.Is(failed, catalogue.ErrNotFound):
+	case errors.Is(failed, catalogue.ErrNotFound), errors.Is(failed, catalogue.ErrNotExported):
 		err = fetchError(source, failed)
 	case failed != nil:
 		err = term.Usage(formatHint, "models add: %s: %v", source, failed)
@@ -216,6 +217,8 @@ func fetchError(source string, err error) error {
 	switch {
 	case errors.Is(err, catalogue.ErrNotFound):
 		return &term.Refusal{Status: 5, Text: text}
+	case errors.Is(err, catalogue.ErrNotExported):
+		return term.Usage(exportCommand(source), "%s", text)
 	case errors.Is(err, gguf.ErrFormat):
 		return term.Usage(formatHint, "%s", text)
 	}

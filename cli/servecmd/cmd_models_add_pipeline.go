@@ -3,6 +3,7 @@ package servecmd
 import (
 	"cmp"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -19,7 +20,7 @@ import (
 // batch also makes the pool start further replicas sooner.
 const defaultPipelineBatch, maxPipelineBatch = 4, 8
 
-// readPipelineFlags reads the flags that apply only to embedding models, rerankers, Whisper and ONNX models.
+// readPipelineFlags reads the flags that apply only to embedding models, rerankers, Whisper and ONNX graphs.
 func (o *addOptions) readPipelineFlags(c *cli.Context) (err error) {
 	if o.pooling = c.String("pooling"); c.IsSet("pooling") && !slices.Contains(pipeline.Poolings(), o.pooling) {
 		return term.Usage("", "models add: --pooling must be one of %s", strings.Join(pipeline.Poolings(), ", "))
@@ -54,6 +55,21 @@ func (o addOptions) describePipeline(
 	if errors.Is(err, gguf.ErrFormat) {
 		return e, term.Usage(formatHint, "models add: %s: %s", source, term.Clean(err.Error()))
 	}
+	if e.Task() == pipeline.Images && !c.IsSet("batch") { // An image takes too long to wait behind another.
+		batch = 1
+	}
 	e.Batch, e.Memory = batch, cmp.Or(o.memory, e.Memory)
 	return e, err
+}
+
+// exportCommand returns the shell commands that export a diffusers pipeline and add the result.
+func exportCommand(source string) string {
+	const code = `import sys, diffusers, idlemesh, torch; idlemesh.export(` +
+		`diffusers.DiffusionPipeline.from_pretrained(sys.argv[1], torch_dtype=torch.float16), sys.argv[2])`
+	if catalogue.OnHub(source) {
+		source = catalogue.RepositoryOf(source)
+	}
+	quoted := "'" + strings.ReplaceAll(source, "'", `'\''`) + "'"
+	directory := cmp.Or(catalogue.NameOf(source), "model") + "-export"
+	return fmt.Sprintf("python -c '%s' %s %s && meshctl models add %[3]s", code, quoted, directory)
 }

@@ -84,6 +84,9 @@ func Open(output, settings string, items []Item) (*Batch, error) {
 
 func keyOf(settings string, item Item) (string, error) {
 	h := sha256.New()
+	if item.Repetition > 0 {
+		fmt.Fprint(h, item.Repetition)
+	}
 	fmt.Fprintf(h, "%q%s", settings, item.Text)
 	if item.Path != "" {
 		f, err := os.Open(item.Path)

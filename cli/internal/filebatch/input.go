@@ -41,6 +41,17 @@ type Item struct {
 	Source
 	Text, Path string
 	Err        error
+	// Repetition tells equal items apart, which are otherwise computed once.
+	Repetition int
+}
+
+// CountRepetitions sets the Repetition of each item to the number of earlier ones with the same text.
+func CountRepetitions(items []Item) {
+	seen := map[string]int{}
+	for i, item := range items {
+		items[i].Repetition = seen[item.Text]
+		seen[item.Text]++
+	}
 }
 
 // IsTextFile reports whether a path has an extension that ReadTexts knows.

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"path/filepath"
 
 	"idlemesh/mesh/durable"
 )
@@ -21,6 +22,11 @@ type Result struct {
 	Score     json.RawMessage `json:"relevance_score,omitempty"`
 	Embedding json.RawMessage `json:"embedding,omitempty"`
 	Error     string          `json:"error,omitempty"`
+	// Image is the name of a generated file beside the output, and Seed is its seed.
+	Image string  `json:"image,omitempty"`
+	Seed  *uint64 `json:"seed,omitempty"`
+	// Rejected says that a safety checker has flagged the image. Another attempt would cost as much and end alike.
+	Rejected bool `json:"rejected,omitempty"`
 	// Ignored names the parts of the item that were not used, such as a second audio track.
 	Ignored []string `json:"ignored,omitempty"`
 }
@@ -70,11 +76,20 @@ func (j *journal) load(wanted map[string]int) error {
 				"remove it, or choose another output file", number, j.Name())
 		case err == io.EOF:
 			return j.Truncate(j.size)
-		case line.Error == "":
+		case line.Error == "" && j.hasImage(line.Result):
 			j.results[line.Key] = span{j.size, int64(len(b))}
 		}
 		j.size += int64(len(b))
 	}
+}
+
+// hasImage reports false if a result names an image that has been deleted since, so that it is generated again.
+func (j *journal) hasImage(r Result) bool {
+	if r.Image == "" {
+		return true
+	}
+	_, err := os.Stat(filepath.Join(filepath.Dir(j.Name()), r.Image))
+	return err == nil
 }
 
 func (j *journal) add(line outputLine) error {
