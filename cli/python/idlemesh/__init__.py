@@ -1,4 +1,4 @@
-"""Run and train PyTorch models on an Idlemesh mesh.
+"""Run, train and export PyTorch models on an Idlemesh mesh.
 
 The package is a thin client of meshctl, whose home directory holds your key and names your mesh. Without a mesh, jobs
 run on this machine. PyTorch is needed only to trace a module.
@@ -18,6 +18,7 @@ from ._errors import (
     Unsupported,
     VerificationFailed,
 )
+from ._export import export
 from ._jobs import Job, JobStatus, Quote, TaskStatus, balance, jobs, ledger, quote, submit
 from ._loop import loop
 from ._map import Results, map
@@ -47,6 +48,7 @@ __all__ = [
     "Unsupported",
     "VerificationFailed",
     "balance",
+    "export",
     "jobs",
     "ledger",
     "loop",

@@ -118,7 +118,8 @@ class Comparison:
         read = {x.key for x in self.recording.inputs if x.source == "variable"}
         buffers = (x for _, x, _ in self.before.tensors if not isinstance(x, torch.nn.Parameter))
         changeable = [x for x in buffers if self.state.name_of(x) in read]
-        changeable += [x for _, x, in_optimizer in self.before.tensors if in_optimizer or x.requires_grad]
+        if variables:  # A function that assigns nothing does not train.
+            changeable += [x for _, x, in_optimizer in self.before.tensors if in_optimizer or x.requires_grad]
         changeable += [x for variable in variables for x in variable.originals or ()]
         inputs = [x.clone() for x in self.batch.tensors]
         try:

@@ -165,6 +165,10 @@ class Family:
             self._probe(point, batch, probe)
         return len(self._failed) - failures
 
+    def verify(self, point: Point, batch: Batch, probe: Probe) -> None:
+        """Is like extend, but probes only the point itself."""
+        self._probe(point, batch, probe)
+
     def _has_longer(self, point: Point) -> bool:
         return any(_is_within(point, other) for other in self._agreeing)
 
@@ -198,7 +202,7 @@ class Family:
         def guarding(recorder: Recorder) -> Guarding:
             return Guarding(point, lambda tensor: self._shape_of(recorder.find(tensor)), guards)
 
-        example = probe(_stand_in(batch, self.pattern.axes.sizes_at(point)), guarding)
+        example = probe(stand_in(batch, self.pattern.axes.sizes_at(point)), guarding)
         if example is not None and self.predicts(example, point):
             self._agreeing.append(point)
             self._guards.append(guards)
@@ -216,7 +220,7 @@ def _is_within(inner: Point, outer: Point) -> bool:
     return all(a <= b for a, b in zip(inner, outer))
 
 
-def _stand_in(batch: Batch, sizes: Sizes) -> Batch:
+def stand_in(batch: Batch, sizes: Sizes) -> Batch:
     """Returns a batch with other sizes. Its elements are undefined, as a recording reads none."""
     remaining = iter(sizes)
     tensors = []

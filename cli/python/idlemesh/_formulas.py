@@ -27,6 +27,10 @@ def linear_basis(lengths: int) -> Basis:
     return tuple(powers for powers in full_basis(lengths) if sum(powers) <= 1)
 
 
+def multilinear_basis(lengths: int) -> Basis:
+    return tuple(powers for powers in full_basis(lengths) if max(powers, default=0) <= 1)
+
+
 def full_basis(lengths: int) -> Basis:
     """Returns the monomials up to those of the size of attention's scores, batch * length * length."""
     return tuple(powers for powers in itertools.product(range(3), repeat=lengths) if sum(powers) <= 3)

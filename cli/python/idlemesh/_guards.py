@@ -130,6 +130,10 @@ class Guarding(TorchFunctionMode):
             Tensor.__len__: lambda sizes: int(sizes[0]),
         }
 
+    def ignore_len(self) -> None:
+        """Lets len return a size without a guard, so that only recordings at other sizes can show its effect."""
+        del self._readers[Tensor.__len__]
+
     def around(self, function: Function) -> Function:
         def guarded(batch: Any) -> Any:
             with self:

@@ -1,6 +1,6 @@
 """Traces a module's forward pass for map."""
 
-from collections.abc import Hashable, Mapping
+from collections.abc import Callable, Hashable, Mapping
 from contextlib import nullcontext
 from dataclasses import dataclass
 from pathlib import Path
@@ -22,6 +22,8 @@ from ._state import State
 from ._tracer import Batch, Tracer
 from ._tree import Array, Structure, flatten
 
+_SAME_RESULTS = "the module must return at least one tensor, and equally many for all batches"
+
 
 @dataclass
 class _Result:
@@ -38,7 +40,7 @@ class TracedModel:
 
     def __init__(self, model: Any, directory: Path, compare: bool = True, precision: Precision = "float32") -> None:
         if not isinstance(model, torch.nn.Module):
-            raise InvalidInput(f"expected a torch.nn.Module or the path of an ONNX file, not {type(model).__name__}")
+            raise InvalidInput(f"expected a module, a pipeline or the path of an ONNX file, not {type(model).__name__}")
         self._model, self._compares = model, compare
         self._state = State({"": model})
         self._tracer, self._program = Tracer(self._state), Program(directory, self._state.variables, precision)
@@ -70,13 +72,8 @@ class TracedModel:
         return hint.structure.fill([torch.from_numpy(outputs[f"y{i}"]).to(t) for i, t in enumerate(hint.types)])
 
     def _call(self, batch: Any) -> dict[str, torch.Tensor]:
-        with torch.no_grad():
-            if isinstance(batch, Mapping):
-                output = self._model(**batch)
-            else:
-                output = self._model(*batch) if isinstance(batch, (tuple, list)) else self._model(batch)
-        tensors, self._structure = flatten(output)
-        return {f"result {i}": torch.as_tensor(tensor) for i, tensor in enumerate(tensors)}
+        results, self._structure = call_module(self._model, batch)
+        return results
 
     def _record(self, batch: Batch) -> Recording:
         recorder = self._tracer.new_recorder()
@@ -110,22 +107,10 @@ class TracedModel:
         return self._by_graph[key]
 
     def _check(self, recording: Recording, structure: Structure) -> None:
-        for name in recording.assigned:
-            if self._state.variables[name].originals is not None:
-                raise Unsupported(
-                    f"the module changes {name}, as batch norm does in training; call model.eval()"
-                    + recording.describe(name)
-                )
-        if recording.has_host_draws():
-            raise Unsupported(DATA_DEPENDENT + describe(recording.draw_location))
-        for leaf in structure.constants():
-            if not isinstance(leaf, (bool, int, float, str, type(None))):
-                raise Unsupported(
-                    f"the module returns a {type(leaf).__name__}, but only tensors in tuples, lists and dicts can come "
-                    "back; for a language model, pass use_cache=False"
-                )
-        if not recording.results or self._by_graph and len(recording.results) != len(self._last.results):
-            raise Unsupported("the module must return at least one tensor, and equally many for all batches")
+        check_inference(recording, self._state)
+        check_results(recording, structure)
+        if self._by_graph and len(recording.results) != len(self._last.results):
+            raise Unsupported(_SAME_RESULTS)
 
     def _carried(self, batch: Batch, first: Recording) -> list[str]:
         """Calls the module twice more, and names what it carries from call to call.
@@ -143,6 +128,41 @@ class TracedModel:
         if not carried and _contents(second) != _contents(third):
             return ["a Python value"]
         return carried
+
+
+def call_module(model: Callable[..., Any], batch: Any) -> tuple[dict[str, torch.Tensor], Structure]:
+    """Returns the tensors of a module's result for a batch, and everything else."""
+    with torch.no_grad():
+        if isinstance(batch, Mapping):
+            output = model(**batch)
+        else:
+            output = model(*batch) if isinstance(batch, (tuple, list)) else model(batch)
+    tensors, structure = flatten(output)
+    return {f"result {i}": torch.as_tensor(tensor) for i, tensor in enumerate(tensors)}, structure
+
+
+def check_inference(recording: Recording, state: State) -> None:
+    """Refuses a call on which later ones would depend, or whose path depends on a random number."""
+    for name in recording.assigned:
+        if state.variables[name].originals is not None:
+            raise Unsupported(
+                f"the module changes {name}, as batch norm does in training; call model.eval()"
+                + recording.describe(name)
+            )
+    if recording.has_host_draws():
+        raise Unsupported(DATA_DEPENDENT + describe(recording.draw_location))
+
+
+def check_results(recording: Recording, structure: Structure) -> None:
+    """Refuses a result that cannot come back from the mesh."""
+    for leaf in structure.constants():
+        if not isinstance(leaf, (bool, int, float, str, type(None))):
+            raise Unsupported(
+                f"the module returns a {type(leaf).__name__}, but only tensors in tuples, lists and dicts can come "
+                "back; for a language model, pass use_cache=False"
+            )
+    if not recording.results:
+        raise Unsupported(_SAME_RESULTS)
 
 
 def _contents(recording: Recording) -> Hashable:

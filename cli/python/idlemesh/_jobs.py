@@ -66,6 +66,8 @@ class Quote:
     by_precision: Mapping[str, float] = field(default_factory=dict, compare=False)
     """The job's GPU-seconds in "float32" and in "int8", of which the other precision's are an estimate. It is empty if
     int8 would change nothing."""
+    per_image: bool = False
+    """Whether the work, the price and the duration are those of an average image of a pipeline."""
 
     def scaled(self, factor: float | None) -> "Quote":
         """Returns the quote for a multiple of the work, or for an unknown amount of it."""
@@ -96,7 +98,7 @@ class Quote:
         parts = [self._describe_price()]
         for name, seconds in self.by_precision.items():
             if not math.isclose(seconds, self.gpu_seconds or 0):
-                other = replace(self, gpu_seconds=seconds, per_batch=False)
+                other = replace(self, gpu_seconds=seconds, per_batch=False, per_image=False)
                 parts.append(f'with precision="{name}", about {other._describe_price().partition(";")[0]}')
         if self.duration:
             parts.append(f"about {_interval(self.duration)}")
@@ -111,8 +113,8 @@ class Quote:
 
     def _describe_price(self) -> str:
         work = "work not known before the run" if self.gpu_seconds is None else f"{self.gpu_seconds:.3g} GPU-seconds"
-        if self.per_batch and self.gpu_seconds is not None:
-            work = "per batch: " + work
+        if (self.per_batch or self.per_image) and self.gpu_seconds is not None:
+            work = f"per {'image' if self.per_image else 'batch'}: {work}"
         if not self.providers:
             return f"{work}; no provider is free now"
         if self.price is None:

@@ -21,7 +21,7 @@ from ._onnx import input_names
 from ._options import JobOptions
 from ._precision import Precision, runner_arguments
 from ._samples import Samples, outputs_of
-from ._tree import Array, is_tensor
+from ._tree import Array, is_pipeline, is_tensor
 from ._versions import check_torch
 
 if TYPE_CHECKING:
@@ -82,20 +82,15 @@ class _Part:
     shards: int
     hints: list[Any]
 
-    def quote(self, length: int, arguments: Sequence[str], options: Mapping[str, Any]) -> Quote:
-        """Quotes the job if it has all batches of a stream of this length, and otherwise its average batch."""
-        whole, count = quote(self.file, arguments, inputs=self.inputs, shards=self.shards, **options), len(self.hints)
-        if count == length or whole.gpu_seconds is None or whole.kernel_flop is None:
-            return whole
-        return replace(
-            whole,
-            gpu_seconds=whole.gpu_seconds / count,
-            kernel_flop=whole.kernel_flop // count,
-            duration=whole.duration and (whole.duration[0] / count, whole.duration[1] / count),
-            by_precision=whole.scaled(1 / count).by_precision,
-            upload_bytes=None,
-            per_batch=True,
-        )
+    def quote(self, arguments: Sequence[str], options: Mapping[str, Any]) -> Quote:
+        return quote(self.file, arguments, inputs=self.inputs, shards=self.shards, **options)
+
+
+def _average(whole: Quote, count: int, **unit: Any) -> Quote:
+    """Returns the quote for one of a job's batches or images."""
+    if whole.gpu_seconds is None or whole.kernel_flop is None:
+        return whole
+    return replace(whole.scaled(1 / count), kernel_flop=whole.kernel_flop // count, **unit)
 
 
 def _parts(model: Model, batches: Iterator[Any], directory: Path, shards: int) -> Iterator[_Part]:
@@ -119,6 +114,10 @@ def _converter(model: Any, directory: Path, compare: bool, precision: Precision)
     if isinstance(model, (str, os.PathLike)):
         return _ONNXModel(Path(model))
     check_torch()
+    if is_pipeline(model):
+        from ._pipelines.mapping import TracedPipeline
+
+        return TracedPipeline(model, directory, compare, precision)
     from ._infer import TracedModel
 
     return TracedModel(model, directory, compare, precision)
@@ -202,7 +201,7 @@ class Results(Iterator[Any]):
         self.jobs = jobs
         """The jobs that have been submitted so far."""
         self._length, self._options = operator.length_hint(batches), options
-        self._arguments = arguments
+        self._arguments, self._is_pipeline = arguments, is_pipeline(model)
         convert = functools.partial(_converter, model, compare=compare, precision=precision)
         self._stream = _stream(convert, iter(batches), shards, progress, start)
 
@@ -212,12 +211,18 @@ class Results(Iterator[Any]):
 
     @functools.cached_property
     def quote(self) -> Quote:
-        """The quote for all batches, or per batch if their number is unknown or they need several jobs."""
+        """The quote for all batches, or per batch if their number is unknown or they need several jobs.
+
+        That of a pipeline is per image.
+        """
         if self.jobs:
             raise InvalidInput("the first job has been submitted; read the quote before the first result")
         if self._first is None:
             raise InvalidInput("there are no batches to quote")
-        return self._first.quote(self._length, self._arguments, self._options)
+        whole, hints = self._first.quote(self._arguments, self._options), self._first.hints
+        if self._is_pipeline:
+            return _average(whole, sum(hints), per_image=True)
+        return whole if len(hints) == self._length else _average(whole, len(hints), per_batch=True, upload_bytes=None)
 
     def __next__(self) -> Any:
         if self._first is None:
@@ -230,7 +235,7 @@ class Results(Iterator[Any]):
 
 
 def map(
-    model: "torch.nn.Module | str | os.PathLike[str]",
+    model: "torch.nn.Module | Callable[..., Any] | str | os.PathLike[str]",
     batches: Iterable[Any],
     *,
     shards: int = 1,
@@ -246,8 +251,9 @@ def map(
 
     Args:
         model: A module, which runs in its current mode, so call eval() first. It may also be the path of an ONNX file,
-            whose results are dicts of arrays.
+            whose results are dicts of arrays, or a pipeline of diffusers, whose results are PIL images.
         batches: A batch that is a tuple, a list or a mapping becomes the model's arguments. Any other is its only one.
+            For a pipeline, it is a prompt or a dict of arguments. One that makes several images gives a list of them.
         shards: The number of providers that share each job.
         progress: Whether to show a progress bar in a terminal or a notebook.
         precision: With "int8", large linear layers compute in 8-bit integers, and frozen weights are stored in 8 bits.

@@ -85,7 +85,14 @@ class _ValueInfoProto:
 
 class _TypeProto:
     TENSOR_TYPE = 1
-    TENSOR_ELEM_TYPE = 1  # This is a field of the nested message Tensor.
+    TENSOR_ELEM_TYPE = 1  # This and the next are fields of the nested message Tensor.
+    TENSOR_SHAPE = 2
+
+
+class _TensorShapeProto:
+    DIM = 1
+    DIM_VALUE = 1  # This and the next are fields of the nested message Dimension.
+    DIM_PARAM = 2
 
 
 class _TensorProto:
@@ -218,21 +225,35 @@ def node(op: str, inputs: Sequence[str], outputs: Sequence[str], name: str = "",
     return Node(op, tuple(inputs), tuple(outputs), name, attributes)
 
 
-def _value_info(name: str, dtype: Any) -> bytes:
-    """Returns a ValueInfoProto for a tensor of any shape."""
+class Declared(NamedTuple):
+    """The type of an input or an output. A variable size is -1, and a shape of None admits any."""
+
+    dtype: Any
+    shape: Sequence[int] | None = None
+
+
+def _value_info(name: str, kind: Any) -> bytes:
+    """Returns a ValueInfoProto for a Declared, for an element type with any shape, or for None, which admits all."""
+    if kind is None:
+        return _field(_ValueInfoProto.NAME, name)
+    dtype, shape = kind if isinstance(kind, Declared) else Declared(kind)
     tensor = _field(_TypeProto.TENSOR_ELEM_TYPE, type_number(dtype))
+    if shape is not None:
+        variable = _field(_TensorShapeProto.DIM_PARAM, "")
+        axes = (variable if size < 0 else _field(_TensorShapeProto.DIM_VALUE, size) for size in shape)
+        tensor += _field(_TypeProto.TENSOR_SHAPE, _field(_TensorShapeProto.DIM, *axes))
     return _field(_ValueInfoProto.NAME, name) + _field(_ValueInfoProto.TYPE, _field(_TypeProto.TENSOR_TYPE, tensor))
 
 
 def graph(
     nodes: Sequence[Node],
-    outputs: Sequence[str],
+    outputs: Sequence[str] | Mapping[str, Declared],
     inputs: Mapping[str, Any] | None = None,
     tensors: Sequence[bytes] = (),
 ) -> Graph:
-    """Returns a graph. Its inputs have the given element types, and any shape."""
-    declared = (_value_info(name, dtype) for name, dtype in (inputs or {}).items())
-    results = (_field(_ValueInfoProto.NAME, name) for name in outputs)
+    """Returns a graph. Each input has a Declared, or an element type with any shape."""
+    declared = (_value_info(name, kind) for name, kind in (inputs or {}).items())
+    results = (_value_info(name, outputs[name] if isinstance(outputs, Mapping) else None) for name in outputs)
     return Graph(
         _field(_GraphProto.NODE, *map(Node.encode, nodes))
         + _field(_GraphProto.INITIALIZER, *tensors)
@@ -272,8 +293,9 @@ class Initializers:
     same weights does not upload again.
     """
 
-    def __init__(self, directory: Path) -> None:
-        self._directory = directory
+    def __init__(self, directory: Path, data_file: str | None = None) -> None:
+        """If a file is named, all constants go to that one instead."""
+        self._directory, self._data_file = directory, data_file
         self.tensors: dict[str, bytes] = {}
         self.numbers: dict[str, bool | float] = {}
         """The value of each name that the method number has returned."""
@@ -307,6 +329,7 @@ class Initializers:
     def _write_external(self, array: Array) -> bytes:
         """Writes a tensor's elements to a file, and returns the fields that locate them."""
         location = f"weights-{len(self.tensors)}.bin" if array.nbytes >= _OWN_FILE_BYTES else "weights.bin"
+        location = self._data_file or location
         with (self._directory / location).open("ab") as file:
             file.write(bytes(-file.tell() % _ALIGNMENT))
             offset = file.tell()

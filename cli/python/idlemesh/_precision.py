@@ -25,11 +25,22 @@ def runner_arguments(precision: str) -> list[str]:
     return ["-precision=int8"] if precision == "int8" else []
 
 
+def _suits_blocks(weight: Any) -> bool:
+    count = weight.numel()
+    return bool(weight.is_floating_point() and weight.dim() >= 2 and count >= _MIN_ELEMENTS and count % _UNIT == 0)
+
+
+def stored_bytes(weight: Any, precision: Precision) -> int:
+    """Returns about the device memory of a frozen weight."""
+    if precision == "int8" and _suits_blocks(weight):
+        return int(weight.numel() // _BLOCK["integers"].shape[0] * _BLOCK.itemsize)
+    return int(weight.numel() * min(weight.element_size(), 4))
+
+
 def quantized(weight: Any) -> Array | None:
     """Returns the bytes of a frozen weight in Q8_0, or None if it should keep its type."""
     torch = sys.modules["torch"]
-    count = weight.numel()
-    if not weight.is_floating_point() or weight.dim() < 2 or count < _MIN_ELEMENTS or count % _UNIT:
+    if not _suits_blocks(weight):
         return None
     rows = weight.detach().reshape(-1, _BLOCK["integers"].shape[0])
     blocks = np.empty(len(rows), _BLOCK)

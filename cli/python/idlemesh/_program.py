@@ -27,6 +27,7 @@ ROW = "row of sizes"  # the value with the length of the second axis
 HYPERPARAMETERS = "hyperparameters"  # the input with the rows of the fused optimizers
 HOST_VALUES = "host values"  # the input with the scalars and the constants that differ between steps
 MAX_VARIANTS = 500  # The runner allows 1,024 subgraphs, and each variant takes two.
+NUMBER = "number of the variant"  # the value that a program's selector computes
 _TOO_MANY = f"the job needs more than {MAX_VARIANTS} different graphs"
 
 
@@ -45,12 +46,16 @@ class Program:
     variants: list[Encoded] = field(default_factory=list)
     types: dict[str, Any] = field(default_factory=dict)
     """The element type of each input."""
+    selector: Sequence[onnx.Node] | None = None
+    """The nodes that compute NUMBER. By default, the input VARIANT gives it."""
+    data_file: str | None = None
+    """The name of one file for all weights. By default, each large one has its own."""
     _read: set[str] = field(default_factory=set)
     _nodes: list[onnx.Node] = field(default_factory=list)  # that precede the variants
     _declared: set[str] = field(default_factory=set)
 
     def __post_init__(self) -> None:
-        self.constants = onnx.Initializers(self.directory)
+        self.constants = onnx.Initializers(self.directory, self.data_file)
 
     @property
     def prefix(self) -> str:
@@ -60,12 +65,17 @@ class Program:
     def add(self, graph: torch.fx.GraphModule, recording: Recording, slots: Slots) -> None:
         self.variants.append(self.encode(graph, recording, slots))
 
-    def encode(self, graph: torch.fx.GraphModule, recording: Recording, slots: Slots) -> Encoded:
-        """Encodes the graph of a recording so that it can be the next variant."""
+    def encode(
+        self, graph: torch.fx.GraphModule, recording: Recording, slots: Slots, batch: Sequence[str] | None = None
+    ) -> Encoded:
+        """Encodes the graph of a recording so that it can be the next variant. The batch's tensors may have names."""
         prefix, rows = self.prefix, []
         names, live = [], live_nodes(graph.graph)
         for x, node in zip(graph_inputs(recording, slots), graph.graph.find_nodes(op="placeholder")):
-            names.append(self._input_name(x, recording, prefix) if node in live else "")
+            if batch is not None and x.source == "batch":
+                names.append(batch[x.key])
+            else:
+                names.append(self._input_name(x, recording, prefix) if node in live else "")
             if x.source == "hyperparameters" and node in live:
                 rows.append(onnx.node("Gather", [HYPERPARAMETERS, self.constants.number(x.key)], [names[-1]]))
         variant = encode(graph, [*names, HOST_VALUES], prefix, self.constants)
@@ -110,7 +120,15 @@ class Program:
         self.constants.add(stored, blocks)
         self._nodes.append(onnx.node("idlemesh.DequantizeQ80", [stored], [name], shape=list(variable.shape)))
 
-    def save(self, outputs: Sequence[str], kept: Collection[str] = ()) -> Path:
+    def selector_by_shape(self) -> list[onnx.Node]:
+        """Returns the nodes that take NUMBER and ROW from the shape of VARIANT."""
+        return [
+            onnx.node("Shape", [VARIANT], ["shape of variant"]),
+            onnx.node("Gather", ["shape of variant", self.constants.number(0)], [NUMBER]),
+            onnx.node("Gather", ["shape of variant", self.constants.number(1)], [ROW]),
+        ]
+
+    def save(self, outputs: Sequence[str] | Mapping[str, onnx.Declared], kept: Collection[str] = ()) -> Path:
         """Writes the model, whose outputs are the results of the selected variant.
 
         The runner drops a variable that nothing uses, unless it is among the kept ones.
@@ -118,15 +136,13 @@ class Program:
         for name in sorted(self._read - self._declared):
             self._add_frozen(self.variables[name])
         keep = [value_name(name) for name in kept]
-        nodes = [*self._nodes, onnx.node("Shape", [VARIANT], ["choice"])]
-        nodes.append(onnx.node("Gather", ["choice", self.constants.number(0)], ["number"]))
-        nodes.append(onnx.node("Gather", ["choice", self.constants.number(1)], [ROW]))
-        nodes.append(onnx.node("idlemesh.Assign" if keep else "Identity", ["number", *keep, *keep], ["chosen"]))
+        nodes = [*self._nodes, *(self.selector_by_shape() if self.selector is None else self.selector)]
+        nodes.append(onnx.node("idlemesh.Assign" if keep else "Identity", [NUMBER, *keep, *keep], ["chosen variant"]))
         results = [self.constants.number(0.0)] * len(outputs)
         for i, variant in enumerate(self.variants):
             earlier, is_last = results, i == len(self.variants) - 1
             results = list(outputs) if is_last else [f"result {i}.{k}" for k in range(len(outputs))]
-            nodes.append(onnx.node("Equal", ["chosen", self.constants.number(i)], [f"is {i}"]))
+            nodes.append(onnx.node("Equal", ["chosen variant", self.constants.number(i)], [f"is {i}"]))
             branches = {
                 "then_branch": onnx.graph(variant.nodes, variant.results),
                 "else_branch": onnx.graph([], earlier),

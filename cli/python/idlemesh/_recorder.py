@@ -78,7 +78,7 @@ class Recorder(TorchDispatchMode):
         """Keeps PyTorch from importing its compiler, and from wrapping every call."""
         return False
 
-    def add_input(self, source: Any, key: int | str, layout: Layout) -> Placeholder:
+    def add_input(self, source: Any, key: Hashable, layout: Layout) -> Placeholder:
         """Returns a tensor that each step gets as data."""
         tensor = Placeholder(layout, object())
         number = self._new(layout, tensor.storage_id)
@@ -299,7 +299,7 @@ class Recorder(TorchDispatchMode):
             return self._evaluate(call)
 
         given = dict(zip(schema.names, args), **kwargs)
-        written = [self._bases[self.number(tensor)] for tensor in _written(op, given)]
+        written = [self._bases[self.number(tensor)] for tensor in written_tensors(op, given)]
         sizes = [math.prod(layout.shape) for layout in flattened(layouts) if layout is not None]
         runs = all(map(self._is_known, operands)) and not any(base in self._names for base in written)
         runs = runs and (schema.is_view or sum(sizes) <= _MAX_KNOWN_ELEMENTS)
@@ -444,7 +444,7 @@ def _is_composite(op: Any) -> bool:
     return torch.is_inference_mode_enabled() and has_kernel(op.name(), "CompositeImplicitAutograd")
 
 
-def _written(op: Any, given: Mapping[str, Any]) -> list[torch.Tensor]:
+def written_tensors(op: Any, given: Mapping[str, Any]) -> list[torch.Tensor]:
     """Returns the tensors that a call changes. Batch norm's schema hides that it changes the running statistics."""
     names = schema_of(op).written
     if op is aten.native_batch_norm.default and given["training"]:

@@ -1,19 +1,21 @@
-"""Merges the graphs of a family's lengths into one, whose nodes take their sizes from a table.
+"""Merges the graphs of a family's lengths into one, whose nodes take their sizes from a table or from formulas.
 
 See gpu/model/onnx/internal/ops/resized.go for the runner's side.
 """
 
+import functools
 import math
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
+from typing import Any
 
 import numpy as np
 from torch.fx import GraphModule, Node
 
 from . import _onnx as onnx
 from ._encode import Encoded
-from ._formulas import Basis, Fit, Formula, NoFit, Point, full_basis, items_of, linear_basis
+from ._formulas import Basis, Fit, Formula, NoFit, Point, full_basis, items_of, linear_basis, multilinear_basis
 from ._fusion import FUSES, is_worth_fusing
 from ._program import ROW, Program
 
@@ -44,6 +46,18 @@ class Resizer:
             self._graphs.pop(point, None)
         yield points, encoded
 
+    def merge_by_formulas(self, points: Sequence[Point], lengths: Sequence[str]) -> Encoded:
+        """Returns one graph that computes its sizes from the values with the given names, or raises NoFit.
+
+        The points must be sorted by their size, and include the extremes.
+        """
+        for basis in (multilinear_basis(len(lengths)), full_basis(len(lengths))):
+            with suppress(NoFit):
+                fit = self._fit(basis, points)
+                source = functools.partial(_evaluate, self.program, lengths)
+                return _Merger(self.program, fit, source).merge(self._encode_alike(fit.points))
+        raise NoFit
+
     def _merge_all(self, points: Sequence[Point]) -> Encoded | None:
         if len(points) == 1:
             return self._encode_alike(points)[0]
@@ -51,7 +65,8 @@ class Resizer:
         for basis in (linear_basis(lengths), full_basis(lengths)):
             with suppress(NoFit):
                 fit = self._fit(basis, points)
-                return _Merger(self.program, fit, points).merge(self._encode_alike(fit.points))
+                source = functools.partial(_look_up, self.program, points)
+                return _Merger(self.program, fit, source).merge(self._encode_alike(fit.points))
         return None
 
     def _fit(self, basis: Basis, points: Sequence[Point]) -> Fit:
@@ -83,25 +98,62 @@ def _numbers(node: Node) -> list[str]:
     return [repr(x) for x in (*node.args, *node.kwargs.values()) if isinstance(x, (int, float))]
 
 
+_Source = Callable[[str, Formula | Sequence[Formula], Any], list[onnx.Node]]
+"""Returns the nodes that give a name the current value of one formula or of several, in a type of NumPy."""
+
+
+def _each(formulas: Formula | Sequence[Formula], value: Callable[[Formula], Any]) -> Any:
+    return value(formulas) if isinstance(formulas, Formula) else [value(formula) for formula in formulas]
+
+
+def _look_up(
+    program: Program, points: Sequence[Point], name: str, formulas: Formula | Sequence[Formula], dtype: Any
+) -> list[onnx.Node]:
+    """Is the source that has a table with a row for each point."""
+    table = np.array([_each(formulas, functools.partial(Formula.at, point=point)) for point in points], dtype)
+    return [onnx.node("Gather", [program.constants.add(name + " table", table), ROW], [name])]
+
+
+def _evaluate(
+    program: Program, lengths: Sequence[str], name: str, formulas: Formula | Sequence[Formula], dtype: Any
+) -> list[onnx.Node]:
+    """Is the source that adds up the terms of the formulas."""
+    nodes: list[onnx.Node] = []
+
+    def add(op: str, *inputs: str, **attributes: Any) -> str:
+        nodes.append(onnx.node(op, inputs, [f"{name} {len(nodes)}"], **attributes))
+        return nodes[-1].outputs[0]
+
+    first = formulas if isinstance(formulas, Formula) else formulas[0]
+    values = [add("Cast", length, to=onnx.type_number(np.dtype(dtype))) for length in lengths]
+    terms = []
+    by_term = np.array(_each(formulas, lambda formula: formula.coefficients), dtype).T
+    for powers, coefficients in zip(first.basis, map(np.array, by_term)):
+        term = program.constants.add(f"coefficients {coefficients.dtype} {coefficients.tolist()}", coefficients)
+        for value, power in zip(values, powers):
+            for _ in range(power):
+                term = add("Mul", term, value)
+        terms.append(term)
+    total = functools.reduce(functools.partial(add, "Add"), terms)
+    return [*nodes, onnx.node("Reciprocal" if first.is_reciprocal else "Identity", [total], [name])]
+
+
 class _Merger:
     """Makes one graph from those at the points of a fit, or raises NoFit."""
 
-    def __init__(self, program: Program, fit: Fit, points: Sequence[Point]) -> None:
-        self._constants, self._prefix, self._fit, self._points = program.constants, program.prefix, fit, points
-        self._sizes: dict[Formula, int] = {}  # the column of each in the table
+    def __init__(self, program: Program, fit: Fit, source: _Source) -> None:
+        self._constants, self._prefix, self._fit, self._source = program.constants, program.prefix, fit, source
+        self._sizes: dict[Formula, int] = {}  # the position of each in the vector of sizes
         self._operands: dict[tuple[type, Formula], str] = {}
 
     def merge(self, graphs: Sequence[Encoded]) -> Encoded:
         if any(len(x.nodes) != len(graphs[0].nodes) or x.results != graphs[0].results for x in graphs):
             raise NoFit
         nodes = [self._merge_node(alike) for alike in zip(*(x.nodes for x in graphs))]
-        sizes = [[formula.at(point) for formula in self._sizes] for point in self._points]
-        tables = {self._prefix + "sizes": np.array(sizes, np.int64)}
+        first = self._source(self._prefix + "sizes", list(self._sizes), np.int64) if self._sizes else []
         for (kind, formula), name in self._operands.items():
-            tables[name] = np.array([formula.at(point) for point in self._points], np.int64 if kind is int else "f4")
-        sources = {name: self._constants.add(name + " table", table) for name, table in tables.items()}
-        rows = [onnx.node("Gather", [source, ROW], [name]) for name, source in sources.items()]
-        return Encoded(rows + nodes, graphs[0].results)
+            first += self._source(name, formula, np.int64 if kind is int else np.float32)
+        return Encoded(first + nodes, graphs[0].results)
 
     def _merge_node(self, alike: Sequence[onnx.Node]) -> onnx.Node:
         first = alike[0]

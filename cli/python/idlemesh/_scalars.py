@@ -117,7 +117,7 @@ class HostValues:
             if digest(constant) == self._digests[index]:
                 continue
             if not constant.is_floating_point():
-                _require_exact(int(constant.long().abs().max()))
+                require_exact(int(constant.long().abs().max()))
             self._varying_constants.add(index)
             constants.append((index, _as_float32(constant)))
         return self.add_scalars(np.array(recording.scalars, np.float64), tuple(constants))
@@ -129,7 +129,7 @@ class HostValues:
         differs = bits != self._bits
         self._varies |= differs
         self._classes = np.unique(self._classes * len(distinct) + positions, return_inverse=True)[1]
-        _require_exact(int(np.abs(scalars[differs & self._is_integer]).max(initial=0)))
+        require_exact(int(np.abs(scalars[differs & self._is_integer]).max(initial=0)))
         encoded = positions.astype(np.int32).tobytes()
         return StepValues(distinct.tobytes(), self._positions.setdefault(encoded, encoded), constants)
 
@@ -161,7 +161,8 @@ def _as_float32(tensor: torch.Tensor) -> bytes:
     return to_numpy(tensor).astype(np.float32).tobytes()
 
 
-def _require_exact(number: int) -> None:
+def require_exact(number: int) -> None:
+    """Refuses an integer that a vector of host values would round."""
     if number > LARGEST_EXACT_INTEGER:
         raise Unsupported(
             f"an integer that differs between steps reaches {number}, but the mesh carries only up to "

@@ -72,7 +72,7 @@ class Tracer:
 
     def record(self, recorder: Recorder, function: Function, batch: Batch, around: AbstractContextManager[Any]) -> None:
         """Runs a function within a context, and takes note of its results and of what it has done to the state."""
-        inputs = [recorder.add_input("batch", i, _dense_layout(x)) for i, x in enumerate(batch.tensors)]
+        inputs = [recorder.add_input("batch", i, dense_layout(x)) for i, x in enumerate(batch.tensors)]
         with around, _recording(recorder):
             results = function(batch.structure.fill(inputs))
         recorder.recording.results = {name: recorder.number(tensor) for name, tensor in results.items()}
@@ -85,7 +85,7 @@ def _recording(recorder: Recorder) -> Iterator[None]:
         yield
 
 
-def _dense_layout(tensor: torch.Tensor) -> Layout:
+def dense_layout(tensor: torch.Tensor) -> Layout:
     """Returns the layout of a tensor's clone, which keeps the order of the axes in memory but closes the gaps."""
     if tensor.layout is torch.strided and tensor.is_contiguous():
         return Layout.of_shape(tuple(tensor.shape), tensor.dtype)

@@ -16,6 +16,11 @@ def is_tensor(x: Any) -> bool:
     return isinstance(x, np.ndarray) or torch is not None and isinstance(x, torch.Tensor)
 
 
+def is_pipeline(x: Any) -> bool:
+    """Reports whether x is a pipeline of diffusers, without importing that library."""
+    return any(kind.__name__ == "DiffusionPipeline" for kind in type(x).__mro__)
+
+
 def to_numpy(x: Any) -> Array:
     """Returns a tensor's elements. The mesh computes every floating-point type as float32."""
     if isinstance(x, np.ndarray):

@@ -51,6 +51,19 @@ def rrelu_in_place(x: Any, *args: Any, **kwargs: Any) -> Any:
     return x.copy_(rrelu(x, *args, **kwargs))
 
 
+@decomposes("native_group_norm")
+def group_norm(x: Any, weight: Any, bias: Any, batch: int, channels: int, pixels: int, groups: int, eps: float) -> Any:
+    """Uses the kernel of layer norm, which needs fewer passes over memory and no temporary tensor."""
+    length = channels // groups * pixels
+    y, mean, rstd = aten.native_layer_norm(x.reshape(batch, groups, length), [length], None, None, eps)
+    y = y.reshape(batch, channels, pixels)
+    if weight is not None:
+        y = y * weight[:, None]
+    if bias is not None:
+        y = y + bias[:, None]
+    return y, mean, rstd
+
+
 @decomposes("native_layer_norm_backward")
 def layer_norm_backward(gradient: Any, x: Any, shape: Any, *args: Any) -> Any:
     return NotImplemented if x.numel() else (x, x.new_zeros(shape), x.new_zeros(shape))
