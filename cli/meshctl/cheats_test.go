@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"strings"
 
+	"idlemesh/gpu/kernel"
 	"idlemesh/mesh/meshtest"
 	"idlemesh/sandbox/worker"
 )
@@ -24,6 +25,8 @@ func mainOrCheat() {
 		err = worker.MainWith(context.Background(), cheat.Open)
 	case isWorker && name == "gradient-bit": // The tests in cli/python use this one, which passes the self-test.
 		err = worker.MainWith(context.Background(), meshtest.FlipGradientBit(100).Open)
+	case isWorker && name == "skipped-steps": // So does this one.
+		err = worker.MainWith(context.Background(), skipDenoisingSteps().Open)
 	case isWorker && name == inflatedMemory:
 		err = worker.MainWith(context.Background(), openOvercommitted)
 	case !isWorker && (name == inflatedSpeed || name == farGateway):
@@ -34,5 +37,22 @@ func mainOrCheat() {
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(1)
+	}
+}
+
+// skipDenoisingSteps returns a cheat that computes nothing in every third step of Stable Diffusion. It knows a step by
+// the convolution that ends it, which has four filters.
+func skipDenoisingSteps() meshtest.Cheat {
+	const latentChannels, unetChannels = 4, 32
+	step := 0
+	return func(c meshtest.Call) error {
+		skips := step%3 == 2
+		if c.Op == kernel.Conv2D && c.N == latentChannels && c.K == unetChannels {
+			step++
+		}
+		if skips {
+			return nil
+		}
+		return c.Honest()
 	}
 }

@@ -32,11 +32,18 @@ def empty_model(config, dtype):
     """Returns a model whose memory is mostly untouched."""
     with torch.device("meta"):
         model = T.AutoModelForCausalLM.from_config(config, dtype=dtype)
-    model.to_empty(device="cpu").tie_weights()
+    return fill_sparsely(model)
+
+
+def fill_sparsely(model):
+    """Moves a model from the meta device to the CPU."""
+    model.to_empty(device="cpu")
+    if hasattr(model, "tie_weights"):
+        model.tie_weights()
     for number, tensor in enumerate([*model.parameters(), *model.buffers()]):
         zeros = torch.from_numpy(np.zeros(tensor.nbytes, np.uint8))  # NumPy does not write to fresh pages.
         tensor.data = zeros.view(tensor.dtype).view(tensor.shape)
-        tensor.data.view(-1)[:2] = torch.tensor(divmod(number, 64))
+        tensor.data.view(-1)[:2] = torch.tensor(divmod(number, 64))[: tensor.numel()]
     return model
 
 

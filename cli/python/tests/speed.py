@@ -60,6 +60,14 @@ def peak_mib(pid):
     return int(Path(f"/proc/{pid}/status").read_text().split("VmHWM:")[1].split()[0]) >> 10
 
 
+def peak_of_workers(node):
+    peak = 0
+    for children in Path(f"/proc/{node}/task").glob("*/children"):
+        with suppress(FileNotFoundError):  # Threads and spare workers come and go.
+            peak = max([peak, *map(peak_mib, children.read_text().split())])
+    return peak
+
+
 def time_eager(name):
     """Returns the median seconds of a step, and the peak memory of this process."""
     torch.set_num_threads(THREADS)
@@ -86,16 +94,13 @@ def time_job(name, provider, eager_seconds):
     steps = WARM_UP + round(2.2 * SECONDS / eager_seconds)  # A faster job ends early, which understates its speed.
     called = time.perf_counter()
     run = idlemesh.train(model, own_loss, optimizer, [batch] * steps, precision=precision or "float32", audit="none")
-    job, peak = idlemesh.Job(run.id), 0
+    job = idlemesh.Job(run.id)
     wait = await_step(job, 1)[0] - called
     start, first = await_step(job, WARM_UP)
     time.sleep(SECONDS)  # Each poll starts a process, which takes a core from the job.
     end, last = await_step(job, min(await_step(job, first)[1] + 1, steps))
     job.wait(progress=False)
-    for children in Path(f"/proc/{provider}/task").glob("*/children"):
-        with suppress(FileNotFoundError):  # Threads and spare workers come and go.
-            peak = max([peak, *map(peak_mib, children.read_text().split())])
-    return (end - start) / (last - first), wait, peak
+    return (end - start) / (last - first), wait, peak_of_workers(provider)
 
 
 def compare(name, rounds, directory):

@@ -6,6 +6,7 @@ import subprocess
 from pathlib import Path
 
 import idlemesh
+import pipelines
 import speed
 import torch
 from cases import own_loss
@@ -36,6 +37,27 @@ def build_null_gpu(directory, *more_flags):
 def typical_step(log):
     steps = [json.loads(line) for line in log.read_text().splitlines()][-4:]
     return {key: statistics.median_high(step[key] for step in steps) for key in steps[0]}
+
+
+def stalls_per_step(log, counts):
+    """Returns the stalls of a denoising step and the peak of memory, given the steps of each image.
+
+    The last two images must differ in their number of steps, and repeat the shapes of an earlier one.
+    """
+    *_, shorter, longer = (json.loads(line) for line in log.read_text().splitlines())
+    assert longer["Kernels"] > shorter["Kernels"]
+    return (longer["Stalls"] - shorter["Stalls"]) / (counts[-1] - counts[-2]), longer["PeakBytes"]
+
+
+def test_denoising_step_has_no_stall(mesh, tmp_path):
+    pixels = pipelines.SIZE["height"] * pipelines.SIZE["width"]
+    environment, log = build_null_gpu(tmp_path, f"-DLARGE_DOWNLOAD_ENDS_UNIT={3 * 4 * pixels}")
+    mesh.start("provider", "for sale", f"--join={mesh.join}", "--device=cuda:0", **environment)
+    counts = [3, 3, 9]
+    for family in (pipelines.sdxl, pipelines.flux, pipelines.flux2_klein):
+        items = [pipelines.FAMILIES[family] | {"prompt": "a fox", "num_inference_steps": n} for n in counts]
+        assert len(list(idlemesh.map(family(), items, compare=False, audit="none"))) == len(counts)
+        assert stalls_per_step(log, counts)[0] == 0, family.__name__
 
 
 def test_step_waits_only_for_its_loss(mesh, tmp_path):

@@ -26,6 +26,9 @@
 #ifndef COLD_US
 #define COLD_US KERNEL_US // the time of a kernel between a fill that flushes the L2 cache and the next wait
 #endif
+#ifndef LARGE_DOWNLOAD_ENDS_UNIT
+#define LARGE_DOWNLOAD_ENDS_UNIT UINT64_MAX // the bytes, such as those of an image, that also end a unit
+#endif
 #ifndef GIB
 #define GIB 24
 #endif
@@ -188,8 +191,9 @@ result cuMemcpyHtoDAsync_v2(address to, const void *from, size_t n, void *stream
 
 result cuMemcpyDtoHAsync_v2(void *to, address from, size_t n, void *stream) {
   may_be_written(from, n) ? memcpy(to, (void *)from, n) : memset(to, 0, n);
-  result_on_its_way = unit.Samples || unit.Optimizer;
-  return enqueued++, ADD(Downloads, 1), ADD(DownloadBytes, n), OK;
+  ADD(Downloads, 1), ADD(DownloadBytes, n);
+  result_on_its_way = unit.Samples || unit.Optimizer || unit.DownloadBytes >= LARGE_DOWNLOAD_ENDS_UNIT;
+  return enqueued++, OK;
 }
 
 // These are the kinds of kernels. The SLOW ones always have a fast replacement.
