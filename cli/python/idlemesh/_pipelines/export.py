@@ -36,7 +36,8 @@ _PER_REQUEST = ("generator", "latents", "image", "num_images_per_prompt", "times
 
 def _is_marker(values: Array) -> Array:
     """Finds the guidance scale in some data. A token may have the same number, but is no float."""
-    return np.isin(values, list(_MARKERS.values())) & (values.dtype == np.float32)
+    markers = list(_MARKERS.values()) if values.dtype == np.float32 else []
+    return np.isin(values, markers)
 
 
 class _Settings(NamedTuple):
