@@ -50,9 +50,11 @@ var flagGroups = map[string][]helpGroup{
 		{"Limits", "memory fuel retries max-preemptions"},
 		{"Trust and privacy", "verify min-reliability badge isolation transcript audit public retention no-retention"},
 	},
+	"meshctl batch": append([]helpGroup{
+		{"Image generation", "size steps guidance negative-prompt seed"},
+	}, replicaFlagGroups...),
 	"meshctl run":            replicaFlagGroups,
 	"meshctl serve":          replicaFlagGroups,
-	"meshctl batch":          replicaFlagGroups,
 	"meshctl models publish": replicaFlagGroups,
 	"meshctl node run":       nodeFlagGroups,
 	"meshctl node install":   nodeFlagGroups,
