@@ -53,6 +53,9 @@ type server struct {
 	schemas *jsonschema.Compiler
 }
 
+// compiling guards the compilers of schemas, which are not safe for concurrent use.
+var compiling sync.Mutex
+
 func document() (doc object) {
 	if err := yaml.Unmarshal(description, &doc); err != nil {
 		panic(err)
@@ -171,6 +174,8 @@ func (s *server) conforms(t *testing.T, schema, text string) (v any) {
 		schema = "Error"
 	}
 	if err == nil && schema != "" {
+		compiling.Lock()
+		defer compiling.Unlock()
 		err = s.schemas.MustCompile("openapi.json#/components/schemas/" + schema).Validate(v)
 	}
 	if err != nil {
