@@ -16,6 +16,9 @@ from ._journal import FORMAT, JOURNAL, hash_of
 from ._objects import Path, find, members, name_of, set_members
 
 STATE_DIRECTORY = "model.onnx.state"  # among a job's outputs
+NEEDS_MODEL = (
+    "nothing was loaded: the run was made by idlemesh.train, so pick it up with Run(id, model, optimizer, scheduler)"
+)
 _OPTIONAL_ROOTS = ("(optimizer)", "(scheduler)")  # A run of train can be picked up without these.
 _UNCHANGED: Any = object()
 _TYPES = {str(x): x for x in vars(torch).values() if isinstance(x, torch.dtype)}
@@ -66,6 +69,7 @@ def load_state(
     It reports whether the run has no further samples. The tensors that it creates are added to made, by their
     variable and their row in it.
     """
+    _check_form(roots, journal)
     changes = _Node()
     latest: dict[int, Any] = {}
     for entry in journal["samples"][: samples + 1]:
@@ -91,6 +95,25 @@ def load_state(
     if loader.lost:
         warn(f"the run has changed {', '.join(loader.lost[:3])}, which cannot be loaded here")
     return samples + 1 == len(journal["samples"])
+
+
+def _check_form(roots: Mapping[str, Any], journal: Any) -> None:
+    """Refuses objects that are passed in another form than the run's, because none of them would be loaded."""
+    if not roots:  # Run(id) asks only for the metrics.
+        return
+    paths = [*journal["originals"].values(), *(path for group in journal["groups"] for path in group)]
+    labels = {path[0] for path in paths}
+    if "" in labels and labels.isdisjoint(roots):
+        raise InvalidInput(NEEDS_MODEL)
+    changed = [journal["originals"][name] for name in journal["changed"]]
+    holders = dict.fromkeys(tuple(path[:2]) for path in changed if path[0] == "state" and path[-1] != ".grad")
+    lacks_state = "state" in labels and "state" not in roots
+    if lacks_state or (holders and all(find(roots, path) is None for path in holders)):
+        places = f"; its tensors are in {', '.join(map(name_of, list(holders)[:3]))}" if holders else ""
+        raise InvalidInput(
+            "nothing was loaded: the run was made by idlemesh.loop, so pick it up with Run(id, state=...) "
+            f"and a list or dict like the one that it was given{places}"
+        )
 
 
 def read_journal(variables: Mapping[str, torch.Tensor], expected_hash: str) -> Any:

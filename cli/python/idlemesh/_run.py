@@ -278,7 +278,7 @@ class Run(Job):
         check_torch()
         from . import _legacy
         from ._journal import EARLIER_LINES, JOURNAL_LABEL
-        from ._load import STATE_DIRECTORY, Variables, load_state, read_journal
+        from ._load import NEEDS_MODEL, STATE_DIRECTORY, Variables, load_state, read_journal
         from ._resume import RESUMES_LABEL, resumed
 
         labels = status.get("labels") or {}
@@ -297,6 +297,8 @@ class Run(Job):
                 is_complete = is_complete and (part is None or part.is_last)
                 steps = list(steps_of([*journal.get(EARLIER_LINES, ()), *lines], True, lambda: is_complete))
                 self.steps, self.metrics = len(steps), by_name(steps)
+            elif variables and self.model is None:
+                raise InvalidInput(NEEDS_MODEL)
             elif not self._has_final_state:  # Loading such a run twice would count its steps twice.
                 objects = self.model, self.optimizer, self._scheduler
                 copies = {name: value.clone() for name, value in variables.items()}  # The optimizer keeps them.

@@ -125,6 +125,17 @@ def test_run_does_not_load_into_objects_that_differ():
     assert other[0].weight.equal(before)
 
 
+def test_run_of_loop_names_its_form_if_nothing_matches():
+    run = sgd_loop(network(), [points()])
+    for form in ({"model": network()}, {"state": {"model": network()}}, {"state": []}):
+        with pytest.raises(idlemesh.InvalidInput, match=r"idlemesh.loop.*Run\(id, state=.*in state\[0\]"):
+            idlemesh.Run(run.id, **form).wait()
+    only_metrics = idlemesh.Run(run.id)
+    with pytest.warns(match="cannot be loaded here"):
+        only_metrics.wait()
+    assert len(only_metrics.losses) == 1
+
+
 def serve_outputs(monkeypatch, sample, labels):
     outputs = Path(__file__).parent / "testdata" / sample
     status = {"job": "j-sample", "labels": labels, "shards": 1, "state": "done"}
@@ -139,13 +150,23 @@ def test_journal_that_the_provider_has_replaced_is_refused(monkeypatch):
         idlemesh.Run("j-sample", nn.Linear(2, 1)).wait()
 
 
-@pytest.mark.parametrize(
+each_stored_run = pytest.mark.parametrize(
     ("sample", "labels"),
     [
         ("run-6e6008bd", {"scheduler-steps": "2"}),
         ("run-with-journal-1", {"idlemesh.journal": "4131a6adc5b1aa80d3423fa30792b240"}),
     ],
 )
+
+
+@each_stored_run
+def test_run_of_train_names_its_form_if_nothing_matches(sample, labels, monkeypatch):
+    serve_outputs(monkeypatch, sample, labels)
+    with pytest.raises(idlemesh.InvalidInput, match=r"idlemesh.train.*Run\(id, model, optimizer, scheduler\)"):
+        idlemesh.Run("j-sample", state=[nn.Linear(2, 1)]).load()
+
+
+@each_stored_run
 def test_run_of_an_earlier_release_loads(sample, labels, monkeypatch):
     """Each sample holds the outputs of the same two steps."""
 
