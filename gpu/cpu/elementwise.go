@@ -281,7 +281,7 @@ func (o *call) random(lo, hi int) {
 		switch p[kernel.RandomDistribution] {
 		case kernel.Uniform:
 			for j, x := range w {
-				w[j] = math.Float32bits(float32(x>>8) * 0x1p-24)
+				w[j] = math.Float32bits(uniformOf(x))
 			}
 		case kernel.Normal:
 			for j := 0; j < 4; j += 2 {
@@ -293,3 +293,6 @@ func (o *call) random(lo, hi int) {
 		copy(o.dst[4*i:min(n, 4*i+4)], w[:])
 	}
 }
+
+// uniformOf returns the number in [0, 1) that a random word stands for.
+func uniformOf(word uint32) float32 { return float32(word>>8) * 0x1p-24 }

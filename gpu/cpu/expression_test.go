@@ -42,6 +42,13 @@ func TestGraphKernelsMakeTheSameBits(t *testing.T) {
 		{Op: kernel.GemmAffine, M: 67, N: 144, K: 44},
 		{Op: kernel.Gemm, Flags: kernel.TransA, M: 531, N: 150, K: 389},
 	}
+	for _, s := range []selftest.SDPA{
+		{Sequences: 2, Tokens: 129, Heads: 3, KVHeads: 1, Dim: 9, Rows: 140, Flags: kernel.Causal, Dropout: 0.1},
+		{Sequences: 1, Tokens: 7, Heads: 2, KVHeads: 2, Dim: 32, Rows: 400, Flags: kernel.Masked},
+		{Sequences: 3, Tokens: 20, Heads: 1, KVHeads: 1, Dim: 1, Rows: 1},
+	} {
+		all = append(all, s.Commands()...)
+	}
 	for f := kernel.SumOf; f <= kernel.SquaresOf; f++ {
 		all = append(all, kernel.Command{Op: kernel.Reduce, M: 40, N: 19, K: 1, Params: [10]uint32{f}})
 	}

@@ -23,6 +23,15 @@ type matrix struct {
 	rowStride, colStride int
 }
 
+func rowMajor(v []float32, rowStride int) matrix {
+	return matrix{v: v, rowStride: rowStride, colStride: 1}
+}
+
+func (m matrix) transposed() matrix {
+	m.rowStride, m.colStride = m.colStride, m.rowStride
+	return m
+}
+
 // sub returns the rows × columns submatrix at (r, c). BF16 elements are copied and converted to float32.
 func (m matrix) sub(r, c, rows, columns int) matrix {
 	at := r*m.rowStride + c*m.colStride

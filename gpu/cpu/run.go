@@ -47,7 +47,7 @@ type split struct {
 	span       func(o *call, lo, hi int) // callback of forSpans
 	n          int                       // total number of rows or elements
 	size       int                       // rows or elements per block
-	nextColumn atomic.Int64              // next unclaimed column, for kernels that schedule their own work
+	nextColumn atomic.Int64              // next unclaimed column or tile, for kernels that schedule their own work
 }
 
 func (o *call) run() error {
@@ -69,6 +69,12 @@ func (o *call) run() error {
 		o.gemmGrouped()
 	case kernel.GemmExperts:
 		o.gemmExperts()
+	case kernel.Rotary:
+		o.forRows(m*n*int(o.c.K), 3*int(o.c.L), (*call).rotary)
+	case kernel.SDPA:
+		o.sdpa()
+	case kernel.SDPABack:
+		o.sdpaBack()
 	case kernel.GroupBy:
 		o.groupBy()
 	case kernel.Quantize:
@@ -104,7 +110,7 @@ func (o *call) run() error {
 		o.forSpans((m*n+3)/4, 80, (*call).random)
 	case kernel.Conv2DBackData, kernel.Conv2DBackFilter, kernel.RMSNormBack, kernel.LayerNormBack, kernel.SoftmaxBack,
 		kernel.CrossEntropy, kernel.CrossEntropyBack, kernel.UnaryBack, kernel.SwiGLUBack, kernel.GetRowsBack,
-		kernel.AttentionBack, kernel.SGD, kernel.AdamW, kernel.ClipNorm:
+		kernel.AttentionBack, kernel.SGD, kernel.AdamW, kernel.ClipNorm, kernel.RMSNormBackData:
 		o.train(m, n)
 	default:
 		return o.runToken(m, n)

@@ -103,3 +103,20 @@ func weightedSum(dst, weight, values []float32, width int) {
 		}
 	}
 }
+
+// rotary rotates one head of one token.
+func (o *call) rotary(i int) {
+	const run = 64
+	width, positions := int(o.c.L), int(o.c.N)
+	half, position := width/2, i/int(o.c.K)%positions
+	dst, a, sin := frow(o.dst, i, width), frow(o.a, i, width), frow(o.b, positions+position, width)
+	o.mul(dst[:half], a[half:], sin[:half])
+	o.mul(dst[half:], a[:half], sin[half:])
+	cos := frow(o.b, position, width)
+	var products [run]float32
+	for at := 0; at < width; at += run {
+		end := min(at+run, width)
+		o.mul(products[:end-at], a[at:end], cos[at:end])
+		o.add(dst[at:end], dst[at:end], products[:end-at])
+	}
+}

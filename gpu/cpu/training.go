@@ -13,7 +13,7 @@ func (o *call) train(m, n int) {
 	case kernel.Conv2DBackFilter:
 		w := c.Window()
 		o.forRows(n*int(c.K)/int(max(c.L, 1)), m*w.OutHigh*w.OutWide*w.Kernel[0]*w.Kernel[1], (*call).conv2dBackFilter)
-	case kernel.RMSNormBack, kernel.LayerNormBack:
+	case kernel.RMSNormBack, kernel.RMSNormBackData, kernel.LayerNormBack:
 		o.normBack(m, n)
 	case kernel.SoftmaxBack:
 		o.forRows(m, 4*n, (*call).softmaxBack)
@@ -46,6 +46,9 @@ func (o *call) normBack(m, n int) {
 	s.image = grow(s.image, 2*m)
 	o.stats = s.image
 	o.forRows(m, 12*n, (*call).normRowBack)
+	if o.c.Op == kernel.RMSNormBackData {
+		return
+	}
 	o.forSpans(n, min(4*m, grain/128), (*call).normWeightsBack)
 }
 

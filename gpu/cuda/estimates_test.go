@@ -85,7 +85,9 @@ func estimates() (all []estimate) {
 		estimate{"attention, 2048 queries", "attention_wide_scores", 2048, 4, "FFMA", 8, nil},
 		estimate{"attention, 2048 queries", "attention_wide", 2048, 4, "FFMA", -1, nil},
 		estimate{"attention's gradient, 2048 queries", "attention_back_scores", 2048, 4, "FFMA", 8, nil},
-		estimate{"attention's gradient, 2048 queries", "attention_back_tiled", 2048, 4, "FFMA", -1, nil})
+		estimate{"attention's gradient, 2048 queries", "attention_back_tiled", 2048, 4, "FFMA", -1, nil},
+		estimate{"sdpa, 2048 queries", "sdpa_scores", 2048, 4, "FFMA", 0, nil},
+		estimate{"sdpa, 2048 queries", "sdpa_sums", 2048, 4, "FFMA", 0, nil})
 }
 
 // cycles returns the least time that an SM needs for one warp's instructions. Per cycle, it issues four of them, of

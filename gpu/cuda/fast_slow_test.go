@@ -152,12 +152,14 @@ func TestCommandsBeyondTheScratchMemoryKeepTheirBits(t *testing.T) {
 	b.Force("attention_back_tiled")
 	bothOperands := selftest.Rotated(kernel.Q80, kernel.AddTo, 238, 384, kernel.MaxRotatedDepth-5)
 	bothOperands.C = selftest.Present
+	long := selftest.SDPA{Sequences: 2, Tokens: 1200, Heads: 6, KVHeads: 2, Dim: 4, Rows: 1200, Flags: kernel.Causal}
 	for _, c := range []kernel.Command{
 		bothOperands, selftest.Rotated(kernel.F32, kernel.TransA|kernel.TransB, 238, 3, kernel.MaxRotatedDepth),
 		selftest.Attention(kernel.AttentionBack, 300, 2, 1, 16, 30_000), // The tokens of a head are divided.
 		selftest.Attention(kernel.AttentionBack, 1700, 6, 2, 16, 1701),  // Some parts have heads of both KV heads.
 		selftest.Attention(kernel.Attention, 2100, 4, 2, 16, 2101),
 		selftest.Attention(kernel.Attention, 4096, 2, 1, 16, 4096),
+		long.Commands()[0], long.Commands()[1],
 	} {
 		c := selftest.NewCase(selftest.Describe(c), selftest.Ordinary, c)
 		want, _ := c.Run(reference)

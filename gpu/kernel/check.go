@@ -89,7 +89,7 @@ func (k *Checker) List(cmds []Command, ref Reference) (total Cost, picos uint64,
 	}
 	f := &k.footprint
 	f.readOnly = k.Fixed
-	var last Cost
+	var last, counted Cost
 	var each, rate uint64
 	for i := range cmds {
 		cost, err := f.check(&cmds[i], k.Size)
@@ -101,10 +101,11 @@ func (k *Checker) List(cmds []Command, ref Reference) (total Cost, picos uint64,
 			last, rate, each = cost, r.FLOPS, r.Picoseconds(cost)
 		}
 		total, picos = total.Add(cost), add(picos, each)
+		counted = counted.Add(cost.InList(cmds[i].Op))
 	}
-	if total.FLOP > MaxFLOP || total.Bytes > MaxBytes {
+	if counted.FLOP > MaxFLOP || counted.Bytes > MaxBytes {
 		return Cost{}, 0, fmt.Errorf("%w: one list may cost %d FLOP and %d bytes, not %d and %d: submit it in parts",
-			ErrCommand, uint64(MaxFLOP), uint64(MaxBytes), total.FLOP, total.Bytes)
+			ErrCommand, uint64(MaxFLOP), uint64(MaxBytes), counted.FLOP, counted.Bytes)
 	}
 	return total, picos, nil
 }

@@ -145,6 +145,14 @@ func validCommands() map[string]kernel.Command {
 		"gemm_grouped": {
 			Op: kernel.GemmGrouped, M: 2, N: 2, K: 32, L: 3, Dst: d, A: a, B: typed(2, kernel.Q40), C: i32(3),
 		},
+		"sdpa": {
+			Op: kernel.SDPA, M: 3, N: 2, K: 4, L: 1, Dst: d, A: a, B: b, Params: [10]uint32{4: 1, 5: 3, 9: 2},
+		},
+		"rmsnorm_back_data": {Op: kernel.RMSNormBackData, M: 2, N: 3, Dst: d, A: a, B: b, C: c},
+		"rotary":            {Op: kernel.Rotary, M: 2, N: 3, K: 2, L: 4, Dst: d, A: a, B: b},
+		"sdpa_back": {
+			Op: kernel.SDPABack, M: 3, N: 2, K: 4, L: 1, Dst: d, A: a, B: b, C: c, Params: [10]uint32{4: 1, 5: 3, 9: 2},
+		},
 		"gemm_rotated": {Op: kernel.GemmRotated, M: 2, N: 32, K: 3, Dst: d, A: a, B: typed(2, kernel.Q80)},
 		"gemm_experts": {
 			Op: kernel.GemmExperts, M: 2, N: 32, K: 3, L: 5, Dst: d, A: a, B: typed(2, kernel.Q40), C: i32(3),
@@ -178,10 +186,11 @@ func TestOpNumbersAreStable(t *testing.T) {
 	const want = "1 gemm,2 gemm_q8,3 gemm_q4,4 gemm_i8,5 quantize,6 gemm_gguf,7 gemm_fast,8 conv2d,9 " +
 		"conv2d_back_data,10 conv2d_back_filter,11 gemm_f16,12 winograd_input,13 winograd_output," +
 		"14 gemm_gguf_back,15 gemm_affine,16 rmsnorm,17 layernorm,18 softmax,19 log_softmax,20 " +
-		"batchnorm,21 rmsnorm_back,22 layernorm_back,23 softmax_back,24 xent,25 xent_back,32 add,33 mul,34 unary,35 " +
+		"batchnorm,21 rmsnorm_back,22 layernorm_back,23 softmax_back,24 xent,25 xent_back," +
+		"26 rmsnorm_back_data,32 add,33 mul,34 unary,35 " +
 		"binary,36 unary_back,37 expression,40 swiglu,41 swiglu_back,48 get_rows,49 rope,50 kv_append,51 attention,52 " +
 		"get_rows_back,53 attention_back,54 attention_paged,55 attention_f16,56 kv_pack," +
-		"57 attention_packed,58 attention_sinks," +
+		"57 attention_packed,58 attention_sinks,59 sdpa,60 sdpa_back,61 rotary," +
 		"64 argmax,65 topk,66 sample,67 " +
 		"reduce,68 pool2d,80 fill,81 copy,82 transpose,83 cast,84 random,85 im2col,86 col2im,96 sgd,97 adamw,98 clip_norm," +
 		"112 group_by,113 gemm_grouped,114 gemm_experts,128 causal_conv,129 delta_rule,144 gemm_rotated"
@@ -203,6 +212,7 @@ func TestInvalidCommandsAreRejected(t *testing.T) {
 		"weights out of bounds":   {"gemm_gguf", func(c *kernel.Command) { c.N = 21 }, "B needs 4412 bytes"},
 		"partial block in a row":  {"gemm_gguf_back", func(c *kernel.Command) { c.N = 16 }, "not whole blocks"},
 		"gradient rows overlap":   {"gemm_gguf_back", func(c *kernel.Command) { c.Params[0] = 2 }, "shorter than a row"},
+		"odd head":                {"rotary", func(c *kernel.Command) { c.L = 3 }, "L is odd"},
 		"partial expert block":    {"gemm_experts", func(c *kernel.Command) { c.N = 16 }, "not whole blocks"},
 		"experts out of bounds":   {"gemm_experts", func(c *kernel.Command) { c.L = 100 }, "B needs 5400 bytes"},
 		"quantized with TransB": {

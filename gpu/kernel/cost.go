@@ -16,6 +16,19 @@ const (
 	MaxBytes = 1 << 36
 )
 
+// RotatedListFactor is the number of FLOP of GemmRotated that count as one towards MaxFLOP. It is about the gain of
+// int8 on a GPU without tensor cores. The limit would otherwise divide the layers of a large model into parts that each
+// quantize the same operand.
+const RotatedListFactor = 4
+
+// InList returns what c counts towards the limits of a list, as the cost of a command of the given kernel.
+func (c Cost) InList(op Op) Cost {
+	if op == GemmRotated {
+		c.FLOP /= RotatedListFactor
+	}
+	return c
+}
+
 // Add returns the saturating sum of c and d.
 func (c Cost) Add(d Cost) Cost { return Cost{add(c.FLOP, d.FLOP), add(c.Bytes, d.Bytes)} }
 

@@ -80,6 +80,16 @@ const (
 	RandomDistribution = 4
 )
 
+// These are the parameters of SDPA and SDPABack. They follow the seed and the counter of Random.
+const (
+	SDPASequences = iota + 4
+	SDPARows
+	SDPAScale
+	SDPADropout
+	SDPAFirstTile
+	SDPATiles
+)
+
 // These are the parameters of Copy.
 const (
 	CopyLeadA = iota

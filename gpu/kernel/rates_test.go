@@ -147,3 +147,16 @@ func TestListMetersEqualCostsAtTheirOwnRates(t *testing.T) {
 		}
 	}
 }
+
+func TestListHoldsFourTimesTheFLOPInInt8(t *testing.T) {
+	c := rotated(2048, 4096, 4096, kernel.F32).Command
+	c.Dst.Buffer, c.A.Buffer, c.B.Buffer = 1, 2, 3
+	checker := kernel.Checker{Size: func(kernel.Buffer) uint64 { return 1 << 30 }}
+	list := []kernel.Command{c, c, c, c, c}
+	if cost, _, err := checker.List(list[:4], version7); err != nil || cost.FLOP != 4*kernel.MaxFLOP {
+		t.Errorf("four products cost %d FLOP: %v", cost.FLOP, err)
+	}
+	if _, _, err := checker.List(list, version7); err == nil {
+		t.Error("a list of five products was accepted")
+	}
+}

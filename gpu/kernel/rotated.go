@@ -6,6 +6,10 @@ const RotatedBlock = 64
 // MaxRotatedDepth is the largest K of GemmRotated. A longer sum takes several commands with the flag AddTo.
 const MaxRotatedDepth = 1 << 17
 
+// FastRotatedDepth is the K beyond which GemmRotated should be divided. With a longer sum, a GPU's scratch memory holds
+// too few rows and columns to keep it busy.
+const FastRotatedDepth = 1 << 14
+
 func gemmRotated(c *Command, f *footprint) string {
 	m, n, k := u(c.M), u(c.N), u(c.K)
 	if k > MaxRotatedDepth {

@@ -223,6 +223,16 @@ func kvAppend(c *Command, f *footprint) string {
 	return ""
 }
 
+func rotary(c *Command, f *footprint) string {
+	if c.L%2 != 0 {
+		return "L is odd"
+	}
+	n := prod(u(c.M), u(c.N), u(c.K), u(c.L))
+	f.ops = [4]extent{writes(n), reads(n), reads(prod(2, u(c.N), u(c.L)))}
+	f.flop = prod(3, n)
+	return ""
+}
+
 func attention(c *Command, f *footprint) string {
 	m, heads, dim, kv := u(c.M), u(c.N), u(c.K), u(c.L)
 	pos, rows := u(c.Params[AttentionPosition]), u(c.Params[AttentionRows])

@@ -181,6 +181,10 @@ The loss is 0 where B[i] is outside 0..N-1, which lets callers ignore rows. Cost
 		`Dst[M,N] = scale·(softmax(A) - 1 at B[i], 0 elsewhere), the gradient of xent with respect to A; 0 in ignored rows
 Params: 0 scale as binary32 (all bits zero: 1). Dst may be A. Cost: 25·M·N FLOP; each operand once.`,
 		"MN--", 0, 1, true, xentBack},
+	{RMSNormBackData, "rmsnorm_back_data", "7", true,
+		`Dst[M,N] = the gradient of rmsnorm's input, as in rmsnorm_back but without the row of the weight gradient
+Cost: 12·M·N FLOP; each operand once.`,
+		"MN--", 0, 1, false, normBack},
 	{Add, "add", "1", true, `Dst[M,N] = A[M,N] + B[M,N], or B[N] for every row with the flag ByRow
 Dst may be A or B. Cost: M·N FLOP; each operand once.`,
 		"MN--", ByRow, 0, true, pairwise},
@@ -275,6 +279,25 @@ Params: 6 the index in A of N sinks, at least M·N·K.
 With m the largest score apart from the sink, exp(sink - m) as in softmax is added to the divisor.
 Cost: as without sinks.`,
 		"MNKL", Causal, 7, false, attentionSinks},
+	{SDPA, "sdpa", "7", true,
+		`Dst[S,M,N,K] = dropout(softmax(scale·A·keys + mask))·values, for S sequences of M tokens with N heads of K elements
+A[S,M,N,K] holds the queries, and K is at most 256. B holds the keys [S,R,L,K] and then the values; head h reads KV head h/(N/L). With the flag Masked, a mask [S,N,M,R] follows them. Its first three axes have length 1 unless the flags MaskBySequence, MaskByHead and MaskByToken are set. With the flag Causal, token i sees only rows 0..i.
+Params: 0..3 seed and counter as in random; 4 S; 5 R, at most 2^15; 6 scale, 7 dropout rate as binary32, from +0 to below 1; 8 the first tile; 9 the number of tiles, at most 2^16.
+A tile is a block of up to 128 tokens of one head. Tiles are numbered by sequence, block and head, and there are fewer than 2^31. Other tiles of Dst are left unchanged. A tile has R rows, but with Causal at most 128·(block + 1).
+For a token and each of its tile's rows: z = scale·(the sum of query·key as in gemm), plus the mask, or -Inf if the token does not see the row. With m the largest z, p is 0 if m is -Inf, NaN if m is +Inf or a z is NaN, and otherwise as in softmax. For token i of tile t and row r, u is uniform element (128·t + i)·R' + r of random, where R' is R rounded up to a multiple of 4. f = 1/(1 - rate) if u < 1 - rate, else 0. Dst = the sum of (p·f)·value as in gemm.
+Cost: 4·K + 24 FLOP for each token and row of the tiles, 40 more with dropout; the tiles' share of each operand once. For the FLOP, K counts as at least 16, and a tile's tokens as at least 32.`,
+		"MNKL", Causal | Masked | maskAxes, 10, false, sdpa},
+	{SDPABack, "sdpa_back", "7", true,
+		`Dst = the gradients of sdpa's queries, keys and values, concatenated; C[S,M,N,K] is the output gradient
+A, B, sizes, flags, Params, p and f as in sdpa. d = (the sum of C·value as in gemm)·f; s = (scale·(d - lanes(p·d)))·p. A query's gradient is the sum of s·key as in gemm.
+Each tile in ascending order adds to the gradients of its rows, so zero those first. It adds the sum over its tokens, as in gemm, of s·query for a key and of (p·f)·C for a value. The bits do not depend on how the tiles are divided among commands.
+Cost: as in sdpa, with 10·K in place of 4·K.`,
+		"MNKL", Causal | Masked | maskAxes, 10, false, sdpa},
+	{Rotary, "rotary", "7", true,
+		`Dst[m,n,k,i] = A[m,n,k,i]·B[0,n,i] + A[m,n,k,(i + L/2) mod L]·B[1,n,i], for A[M,N,K,L] and B[2,N,L]
+This is rope with the flag Halves, for tables of cosines and signed sines that the caller has computed. L is even. Each product is rounded.
+Cost: 3·M·N·K·L FLOP; each operand once.`,
+		"MNKL", 0, 0, false, rotary},
 	{ArgMax, "argmax", "1", true, `Dst I32[M] = the lowest index of the maximum of each row of A[M,N]
 NaN is below everything; a row of NaN gives 0. Cost: M·N FLOP; each operand once.`,
 		"MN--", 0, 0, false, argmax},
@@ -361,7 +384,7 @@ C (bias) is optional. Flags: TransA, TransB, AddTo. Params: 0..2 as in gemm. K i
 Each row of op(A) and each column of op(B) is padded with zeros to whole blocks. In a block, v[i] is negated if (i/8) AND (i mod 8) has an odd number of bits set. Then for h = 1, 2, 4, 8, 16 and 32, each pair (v[i], v[i+h]) with i AND h = 0 becomes (v[i] + v[i+h], v[i] - v[i+h]).
 m is the largest |v[i]| of a block of A, and the largest |v[2i]| + |v[2i+1]| of a block of B. An integer is v[i]·(127/max(m, 2^-100)), rounded to binary32 and then to an integer, ties to even. The scale is m·0x1.020408p-10 with its last two bits cleared. It is NaN if some v[i] is, or if m is at least 2^100.
 The sum starts from +0, or from Dst with the flag AddTo. For each block in ascending order, with d the sum of its integers' products: sum = fma(d·scale of A, scale of B, sum). Then C is added. A product therefore keeps its bits if it is divided along M or N, or along K between blocks.
-Cost: 2·M·N·K FLOP; the elements of each operand once, Dst twice with AddTo, and 2·(M + N)·K bytes.`,
+Cost: 2·M·N·K FLOP; the elements of each operand once, Dst twice with AddTo, and 2·(M + N)·K bytes. A quarter of the FLOP count towards the limit of a list.`,
 		"MNK-", TransA | TransB | AddTo, 3, false, gemmRotated},
 }
 

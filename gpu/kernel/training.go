@@ -44,8 +44,11 @@ func conv2dBackFilter(c *Command, f *footprint) string {
 }
 
 func normBack(c *Command, f *footprint) string {
-	more := uint64(1)
-	if c.Op == LayerNormBack {
+	var more uint64 // rows for the gradients of the weight and the bias
+	switch c.Op {
+	case RMSNormBack:
+		more = 1
+	case LayerNormBack:
 		more = 2
 	}
 	n := prod(u(c.M), u(c.N))

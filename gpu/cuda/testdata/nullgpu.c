@@ -274,7 +274,7 @@ static void execute(const launch *l) {
   switch (l->f->kind) {
   case SLOW: unit.SlowKernels++; break;
   case HALF: unit.HalfKernels++; break;
-  case ADAMW: unit.Optimizer++; break;
+  case ADAMW: unit.Optimizer += l->x.m; break;
   case ARGMAX: write_tokens(l->dst, l->x.m, l->x.n, &seed); break;
   case SAMPLE:
     for (uint32_t i = 0, before = 0; i < l->x.m; i++) {

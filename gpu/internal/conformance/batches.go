@@ -10,7 +10,7 @@ import (
 
 // batchCases returns lists whose commands a backend can run together, and lists in which it must keep them apart.
 func batchCases() []*selftest.Case {
-	all := []*selftest.Case{dependentCommands(), mixedSampling(), samplingAtBoundaries()}
+	all := []*selftest.Case{dependentCommands(), mixedSampling(), samplingAtBoundaries(), optimizerStep()}
 	for _, t := range []kernel.DType{kernel.F32, kernel.F16, kernel.Q80} {
 		all = append(all, decodeStep(t))
 	}
@@ -26,6 +26,37 @@ func matrix(c *selftest.Case, rows, columns uint32) kernel.Operand {
 func past(o kernel.Operand, words uint32) kernel.Operand {
 	o.Offset += 4 * uint64(words)
 	return o
+}
+
+// optimizerStep measures, scales and applies gradients of several sizes. The last of them overlaps the others.
+func optimizerStep() *selftest.Case {
+	const words, rate = 900, 0x3e800000 // The rate is 0.25.
+	c := selftest.NewCase("optimizer step", selftest.Ordinary)
+	gradients, weights, state := matrix(c, 1, words), matrix(c, 1, words), matrix(c, 2, words)
+	sums := matrix(c, 1, words)
+	c.Add(kernel.Command{Op: kernel.Mul, M: 2, N: words, Dst: state, A: state, B: state})
+	for _, op := range []kernel.Op{kernel.Reduce, kernel.Expression, kernel.AdamW, kernel.SGD} {
+		for _, part := range [][2]uint32{{0, 300}, {300, 1}, {301, 599}, {0, 310}} {
+			first := part[0]
+			cmd := kernel.Command{Op: op, M: 1, N: part[1], A: past(gradients, first)}
+			switch op {
+			case kernel.Reduce:
+				cmd.K, cmd.Dst = 1, past(sums, first)
+				cmd.Params[kernel.ReduceFunction] = kernel.SquaresOf
+			case kernel.Expression:
+				cmd.K, cmd.L, cmd.Dst = 1, 1, cmd.A
+				cmd.Params = kernel.Load(0, 0).Mul(kernel.Constant(float32(cmd.N))).Params()
+			default:
+				cmd.Dst, cmd.C = past(weights, first), past(state, 2*first)
+				cmd.Params = [10]uint32{rate, rate, rate}
+			}
+			if op == kernel.AdamW {
+				cmd.Params[kernel.AdamWCorrection1], cmd.Params[kernel.AdamWCorrection2] = rate, rate
+			}
+			c.Add(cmd)
+		}
+	}
+	return c
 }
 
 // decodeStep returns two layers for sequences of different lengths, which have pages of type t.

@@ -17,13 +17,14 @@ func Exact() (all []Case) {
 		all = append(all, withAllValues(c)...)
 	}
 	for _, c := range slices.Concat(weightCommands(), largeBackwardCommands(), expertCommands(), rotatedCommands(),
-		integerCommands(), thinCommands(), wideCommands()) {
+		integerCommands(), thinCommands(), wideCommands(), sdpaCommands()) {
 		all = append(all, Compared(selftest.Describe(c), selftest.Ordinary, 0, c))
 	}
 	for _, c := range tiledCommands(kernel.GemmF16, kernel.AttentionF16) {
 		all = append(all, Compared(selftest.Describe(c), selftest.Ordinary, 0x1p-8, c))
 	}
-	return append(all, lists(append([]*selftest.Case{layer(1), layer(7), rotatedLayers()}, batchCases()...))...)
+	layers := []*selftest.Case{layer(1), layer(7), rotatedLayers(), rotatedResults()}
+	return append(all, lists(append(layers, batchCases()...))...)
 }
 
 // weightCommands returns matmuls for the kernels of decode, batched decode and prefill.

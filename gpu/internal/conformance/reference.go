@@ -16,7 +16,7 @@ import (
 func Reference() (cases []Case) {
 	all := slices.Concat(gemmCases(), rows(), elements(), sequences(), samplingCases(), memory(),
 		quantizedCases(), affineCases(), weights(), packedCases(), expertCases(), expressions(), unfoldings(),
-		sinkCases(), recurrentCases(), rotatedCases(),
+		sinkCases(), recurrentCases(), rotatedCases(), sdpaCases(), rotaryCases(),
 		functions(), broadcasts(), reductions(), layouts(), images(), winograds(), norms(), training(), optimizers())
 	for _, tr := range append(all, relaxed(all)...) {
 		cases = append(cases, Case{

@@ -51,6 +51,24 @@ func rotatedLayers() *selftest.Case {
 	return c
 }
 
+// rotatedResults returns a list in which the kernel that computes A can also quantize it.
+func rotatedResults() *selftest.Case {
+	const rows, width = 23, 3 * kernel.RotatedBlock
+	c := selftest.NewCase("rotated results", selftest.Ordinary)
+	for _, producer := range []kernel.Command{
+		{Op: kernel.RMSNorm, M: rows, N: width, B: selftest.Present},
+		{Op: kernel.LayerNorm, M: rows, N: width, B: selftest.Present, C: selftest.Present},
+		{Op: kernel.SwiGLU, M: 1, N: rows * width},
+		{Op: kernel.Expression, M: 1, N: 1, K: rows, L: width, Flags: kernel.Broadcast(1, 3),
+			Params: kernel.Load(0, 0).Mul(kernel.Load(1, 0)).Params()},
+	} {
+		product := selftest.Rotated(kernel.F32, kernel.TransB, rows, 3, width)
+		product.A = c.Add(producer).Dst
+		c.Add(product)
+	}
+	return c
+}
+
 // A layout locates the elements of a matrix whose rows may be padded.
 type layout struct {
 	lead       int

@@ -167,3 +167,20 @@ func paged(tr testCase) testCase {
 		uint32(n), pool, indices(table)
 	return tr
 }
+
+func rotaryCases() (all []testCase) {
+	for _, s := range [][4]uint32{{1, 1, 1, 2}, {2, 3, 5, 134}} {
+		positions, heads, width := int(s[1]), int(s[2]), int(s[3])
+		a, tables := numbers(231, int(s[0])*positions*heads*width), numbers(232, 2*positions*width)
+		tr := testCase{name: fmt.Sprint(s), c: kernel.Command{Op: kernel.Rotary, M: s[0], N: s[1], K: s[2], L: s[3]},
+			in: [4][]uint32{make([]uint32, len(a)), words(a), words(tables)}}
+		for i, x := range a {
+			d, position := i%width, i/width/heads%positions
+			own := x * tables[position*width+d]
+			other := a[i-d+(d+width/2)%width] * tables[(positions+position)*width+d]
+			tr.want = append(tr.want, approx{own + other, math.Abs(own) + math.Abs(other)})
+		}
+		all = append(all, tr)
+	}
+	return all
+}

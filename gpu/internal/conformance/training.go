@@ -14,6 +14,7 @@ func training() []testCase {
 		a, dy, w := numbers(171, m*n), numbers(172, m*n), numbers(173, n)
 		for name, w := range map[string][]float64{"": w, " bare": nil} {
 			all = append(all, normBack(fmt.Sprint(s, name), kernel.RMSNormBack, m, n, a, w, dy),
+				normBack(fmt.Sprint(s, name), kernel.RMSNormBackData, m, n, a, w, dy),
 				normBack(fmt.Sprint(s, name), kernel.LayerNormBack, m, n, a, w, dy))
 		}
 		all = append(all, softmaxBack(fmt.Sprint(s), m, n, a, dy),
@@ -87,7 +88,7 @@ func normBack(name string, op kernel.Op, m, n int, a, w, dy []float64) testCase 
 			}
 			sum, along = sum+g[j]/float64(n), along+g[j]*h/float64(n)
 		}
-		if op == kernel.RMSNormBack {
+		if op != kernel.LayerNormBack {
 			sum = 0
 		}
 		for j, v := range x {
@@ -95,7 +96,9 @@ func normBack(name string, op kernel.Op, m, n int, a, w, dy []float64) testCase 
 			tr.want = append(tr.want, approx{inv * (g[j] - sum - h*along), inv * 20})
 		}
 	}
-	tr.want = append(tr.want, extra[:n]...)
+	if op != kernel.RMSNormBackData {
+		tr.want = append(tr.want, extra[:n]...)
+	}
 	if op == kernel.LayerNormBack {
 		tr.want = append(tr.want, extra[n:]...)
 	}

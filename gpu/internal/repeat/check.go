@@ -67,7 +67,7 @@ func (c *listChecker) checkEach(cmds []kernel.Command) (sum charge, ok bool) {
 	return sum, err == nil && c.add(sum)
 }
 
-// add reports false if the total exceeds the limits of a list, or overflows.
+// add reports false if the total may exceed the limits of a list, or overflows.
 func (c *listChecker) add(more charge) bool {
 	t := &c.total
 	t.cost, t.picos = t.cost.Add(more.cost), t.picos+more.picos

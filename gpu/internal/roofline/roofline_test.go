@@ -102,3 +102,23 @@ func TestTypicalStepRefusesAnIncompleteLog(t *testing.T) {
 		}
 	}
 }
+
+func TestSDPATakesAtLeastItsMeteredCost(t *testing.T) {
+	s := selftest.SDPA{Sequences: 1, Tokens: 2048, Heads: 16, KVHeads: 4, Dim: 128, Rows: 2048, Flags: kernel.Causal}
+	for _, c := range s.Commands() {
+		launches, err := TypicalStep(bytes.NewReader(bytes.Repeat(logOf(t, c), 2)))
+		if err != nil {
+			t.Fatal(err)
+		}
+		var all work
+		for _, l := range launches {
+			if l.FirstWave == 0 {
+				all = all.plus(workOf(l.Kernel, l.Calls[0], l.Groups, false))
+			}
+		}
+		cost := new(kernel.Checker).Cost(&c)
+		if ratio := 2 * all.products / float64(cost.FLOP); ratio < 1 || ratio > 1.2 || all.bytes < float64(cost.Bytes) {
+			t.Errorf("%s has the work %v and the cost %v", selftest.Describe(c), all, cost)
+		}
+	}
+}

@@ -2,6 +2,7 @@ package roofline
 
 import (
 	"math"
+	"strings"
 
 	"idlemesh/gpu/internal/simt"
 	"idlemesh/gpu/kernel"
@@ -36,12 +37,18 @@ func workOf(name string, c Call, groups uint64, continues bool) work {
 	if w, ok := attentionWork(name, c); ok {
 		return w
 	}
+	if w, ok := sdpaWork(name, c); ok {
+		return w
+	}
 	cmd := c.command()
 	cost := new(kernel.Checker).Cost(&cmd)
 	switch {
 	case name == "norm_back_weights":
 		elements := float64(c.Q[1]) * float64(c.N)
 		return work{2 * elements, 2 * 4 * elements}
+	case strings.HasSuffix(name, "_rotate"):
+		const ofElement = 24 // instructions, as in rotate_floats
+		cost.FLOP += 2 * ofElement * kernel.RotatedBlock * uint64(c.Q[0]) * uint64(c.Q[1])
 	case continues:
 		return work{}
 	}

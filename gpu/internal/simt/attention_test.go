@@ -34,3 +34,13 @@ func TestUnseenRowsAddNoLaunches(t *testing.T) {
 		}
 	}
 }
+
+func TestSDPAStaysWithinTheScratchBudget(t *testing.T) {
+	for c := range extremes(kernel.SDPABack) {
+		p := Plan{GroupSize: LargeGroup, Function: func(string) (uint64, error) { return 1, nil }}
+		p.Add(&c, [4]uint64{})
+		if size := p.ScratchSize(0); size > keptScratch {
+			t.Errorf("%+v needs %d bytes", c, size)
+		}
+	}
+}

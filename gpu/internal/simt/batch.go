@@ -1,6 +1,7 @@
 package simt
 
 import (
+	"math"
 	"math/bits"
 	"unsafe"
 
@@ -28,7 +29,7 @@ type stage struct {
 
 // A batch is a run of consecutive, independent commands that share their launches. Their arguments go into a table in
 // device memory. A decode step thus takes the same launches for any positions and seeds, and as many for 64 sequences
-// as for one.
+// as for one. Likewise, an optimizer takes a few launches for all its parameters.
 type batch struct {
 	stages         [maxStages]stage // with the work-groups of all members
 	launch, end    int              // range in Plan.Launches
@@ -51,7 +52,7 @@ func (p *Plan) batched(scratch uint64, q [6]uint32, stages ...stage) {
 	spans := p.spans()
 	b := p.openBatch()
 	if b == nil || b.stages[0].kernel != stages[0].kernel || b.scratch+scratch > scratchBudget ||
-		!p.canAddress(b) || p.hazards.conflict(&spans) {
+		b.stages[0].groups+stages[0].groups > math.MaxInt32 || !p.canAddress(b) || p.hazards.conflict(&spans) {
 		b = p.startBatch(stages)
 	}
 	p.hazards.add(&spans)
@@ -63,7 +64,7 @@ func (p *Plan) batched(scratch uint64, q [6]uint32, stages ...stage) {
 	for i := range stages {
 		p.deepen(b.launch+i, p.depthOf(stages[i].kernel))
 		b.stages[i].groups += stages[i].groups
-		m.end[i] = uint32(b.stages[i].groups) // The cost limits of a list keep this below 2^31.
+		m.end[i] = uint32(b.stages[i].groups) // The cost limits of a list keep later stages below 2^31.
 	}
 	m.distances[4] = b.scratch
 	b.members, b.scratch = b.members+1, b.scratch+ceilDiv(scratch, 16)*16
@@ -116,6 +117,12 @@ func (p *Plan) startBatch(stages []stage) *batch {
 	return &p.batches[len(p.batches)-1]
 }
 
+// runsAlone reports whether a kernel is MAYBE_BATCHED. The arguments of its commands are the same in every step, so a
+// single one need not look them up.
+func runsAlone(op kernel.Op) bool {
+	return multipliesWeights(op) || op == kernel.Expression || op == kernel.Reduce
+}
+
 // tableSize returns the size of the table in bytes.
 func (p *Plan) tableSize() uint64 { return uint64(len(p.table)) * uint64(unsafe.Sizeof(member{})) }
 
@@ -127,8 +134,8 @@ func (p *Plan) Finish(scratchSize uint64) (table []byte, offset uint64) {
 	used := false
 	for i := range p.batches {
 		b := &p.batches[i]
-		if op := kernel.Op(p.table[b.first].args.Op); b.members == 1 && multipliesWeights(op) {
-			continue // Its arguments are the same in every step, so the kernel need not look them up.
+		if op := kernel.Op(p.table[b.first].args.Op); b.members == 1 && runsAlone(op) {
+			continue
 		}
 		used = true
 		p.finishBatch(b, offset+uint64(b.first)*uint64(unsafe.Sizeof(member{})))

@@ -146,3 +146,15 @@ func TestAttentionQuantizesOnlyTheWholeInputOfAMatmul(t *testing.T) {
 		t.Errorf("got %v", got)
 	}
 }
+
+func TestABatchNumbersItsWorkGroupsIn32Bits(t *testing.T) {
+	p := Plan{GroupSize: LargeGroup, FlatMemory: true, Function: func(string) (uint64, error) { return 1, nil }}
+	for i := range kernel.Buffer(16) {
+		c := kernel.Command{Op: kernel.Reduce, M: 1 << 28, N: 1, K: 1, Params: [10]uint32{kernel.SumOf}}
+		c.A.Buffer, c.Dst.Buffer = 1, 2+i
+		p.Add(&c, locate(&c))
+	}
+	if len(p.batches) != 3 {
+		t.Errorf("2^32 work-groups form %d batches, want 3", len(p.batches))
+	}
+}

@@ -33,7 +33,7 @@ func inPasses(passes, steps uint64) depth {
 func (p *Plan) depthOf(name string) depth {
 	categories := [...]func(*Plan, string) (depth, bool){
 		(*Plan).elementDepth, (*Plan).matmulDepth, (*Plan).rowDepth, (*Plan).attentionDepth, (*Plan).imageDepth,
-		(*Plan).samplingDepth,
+		(*Plan).samplingDepth, (*Plan).sdpaDepth,
 	}
 	for _, estimate := range categories {
 		if d, ok := estimate(p, name); ok {
@@ -55,7 +55,7 @@ func (p *Plan) elementDepth(name string) (depth, bool) {
 	case "pairwise", "fill", "copy", "cast", "swiglu", "swiglu_back", "batchnorm", "clip_norm", "sgd", "adamw", "get_rows",
 		"kv_append", "gemm_end":
 		return depth{fixed: 4}, true
-	case "unary", "unary_back", "binary", "transpose", "im2col":
+	case "unary", "unary_back", "binary", "transpose", "im2col", "rotary":
 		return depth{fixed: 8}, true
 	case "rope", "kv_pack", "random", "winograd_input", "winograd_output", "gemm_gguf_quantize":
 		return unsliced(0), true

@@ -137,13 +137,15 @@ func (p *Plan) Add(c *kernel.Command, at [4]uint64) {
 		p.threads(name, m*n, uint32(c.A.Type.Format().Bytes))
 	case kernel.Quantize:
 		p.threads(name, m*n/kernel.Block)
-	case kernel.Binary, kernel.Expression, kernel.Transpose:
+	case kernel.Binary, kernel.Transpose, kernel.Rotary:
 		p.threads(name, m*n*k*l)
+	case kernel.Expression:
+		p.batchedThreads(name, m*n*k*l)
 	case kernel.BatchNorm:
 		p.threads(name, m*n*k)
 	case kernel.RoPE:
 		p.batchedThreads(name, m*n*(k-cmp.Or(l, k)/2))
-	case kernel.KVAppend, kernel.CausalConv:
+	case kernel.KVAppend, kernel.CausalConv, kernel.AdamW, kernel.SGD:
 		p.batchedThreads(name, m*n)
 	case kernel.DeltaRule:
 		p.batchedThreads(name, n*k)
@@ -161,7 +163,7 @@ func (p *Plan) Add(c *kernel.Command, at [4]uint64) {
 		p.run(name, m)
 	case kernel.Reduce:
 		p.reduce()
-	case kernel.RMSNormBack, kernel.LayerNormBack:
+	case kernel.RMSNormBack, kernel.RMSNormBackData, kernel.LayerNormBack:
 		p.normBack()
 	case kernel.Attention, kernel.AttentionPaged:
 		p.attention()
@@ -171,6 +173,8 @@ func (p *Plan) Add(c *kernel.Command, at [4]uint64) {
 		p.attentionPacked()
 	case kernel.AttentionBack:
 		p.attentionBack()
+	case kernel.SDPA, kernel.SDPABack:
+		p.sdpa()
 	case kernel.TopK:
 		p.topK()
 	case kernel.Sample:
@@ -243,7 +247,7 @@ func (p *Plan) reduce() {
 			p.run("reduce_pieces", groups, columns, uint32(pieces))
 		}
 	case k == 1:
-		p.run("reduce_row", m)
+		p.batched(0, [6]uint32{}, stage{kernel: "reduce_row", groups: m})
 	default:
 		columns := groupColumns(p.c.K, p.GroupSize/lanes)
 		p.run("reduce", m*ceilDiv(k, uint64(columns)), columns, 1, lanes*columns, p.c.N)

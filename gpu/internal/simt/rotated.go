@@ -20,9 +20,10 @@ func (p *Plan) gemmRotated() {
 	if p.fast != "" {
 		name, side = p.fast, wideTile
 	}
+	hasPanelA := height == m && (sameRotatedRows(c, &p.last) || p.rotateInLastLaunch())
 	for row := uint64(0); row < m; row += height {
 		rows := min(height, m-row)
-		if rows < m || !sameRotatedRows(c, &p.last) {
+		if !hasPanelA {
 			p.rotate(kernel.F32, c.Flags&kernel.TransA == 0, row, rows, 0)
 		}
 		for column := uint64(0); column < n; column += width {
@@ -42,7 +43,43 @@ func linesWithin(budget, n, lineBytes uint64) uint64 {
 	if n*lineBytes <= budget {
 		return n
 	}
-	return budget / lineBytes / wideTile * wideTile
+	const evenLines = 8 * wideTile // With the usual sizes, a multiple of this gives all SMs the same number of tiles.
+	lines := budget / lineBytes
+	if lines >= evenLines {
+		return lines / evenLines * evenLines
+	}
+	return lines / wideTile * wideTile
+}
+
+// fusedBlocks must match FUSED_BLOCKS in kernels/rotated_fused.cl.
+const fusedBlocks = 64
+
+// rotateInLastLaunch makes the kernel that has just computed all of A quantize it too, and reports whether it could.
+func (p *Plan) rotateInLastLaunch() bool {
+	c, last := &p.c, &p.last
+	isDense := c.Flags&kernel.TransA == 0 && c.Params[kernel.GemmLeadA] <= c.K
+	if !isDense || len(p.Launches) == 0 || last.Dst != c.A || c.K%kernel.RotatedBlock != 0 {
+		return false
+	}
+	elements := uint64(c.M) * uint64(c.K)
+	if written := p.checker.Spans(last)[0]; written.End-written.Start != 4*elements {
+		return false
+	}
+	var l *Launch
+	name := kernel.Find(last.Op).Name + "_rotate"
+	own := p.depths[len(p.depths)-1]
+	switch {
+	case (last.Op == kernel.RMSNorm || last.Op == kernel.LayerNorm) && last.N == c.K:
+		l = p.fuse(name, unsliced(own.fixed+own.sliced+p.rowSteps(uint64(c.K))))
+	case last.Op == kernel.SwiGLU || last.Op == kernel.Expression && p.openBatch().members == 1:
+		const ofGroup = fusedBlocks * kernel.RotatedBlock
+		l = p.fuse(name, unsliced(own.fixed*ofGroup/uint64(p.GroupSize)+kernel.RotatedBlock/2))
+		l.Groups = ceilDiv(elements, ofGroup)
+	default:
+		return false
+	}
+	l.Args.Q = [6]uint32{c.M, c.K / kernel.RotatedBlock}
+	return true
 }
 
 // sameRotatedRows reports whether the command before c has quantized the same op(A).

@@ -43,3 +43,37 @@ func TestRotatedPanelsStayWithinTheScratchBudget(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyTheKernelThatWroteAllOfAQuantizesIt(t *testing.T) {
+	const side = 128
+	x := kernel.Operand{Buffer: 9}
+	norm := kernel.Command{Op: kernel.RMSNorm, M: side, N: side, Dst: x, A: x}
+	ofHeads, ofSomeRows := norm, norm
+	ofHeads.M, ofHeads.N = 2*side, side/2
+	ofSomeRows.M = side / 2
+	formula := kernel.Command{
+		Op: kernel.Expression, M: 1, N: 1, K: side, L: side, Dst: x, A: x, Params: kernel.Load(0, 0).Params(),
+	}
+	other := formula
+	other.Dst.Buffer, other.A.Buffer = 8, 8
+	for name, tc := range map[string]struct {
+		before []kernel.Command
+		flags  uint16
+		want   []string
+	}{
+		"a norm":          {[]kernel.Command{norm}, 0, []string{"rmsnorm_rotate"}},
+		"an expression":   {[]kernel.Command{formula}, 0, []string{"expression_rotate"}},
+		"the transpose":   {[]kernel.Command{norm}, kernel.TransA, []string{"rmsnorm", "rotate_floats"}},
+		"a norm of heads": {[]kernel.Command{ofHeads}, 0, []string{"rmsnorm", "rotate_floats"}},
+		"some rows":       {[]kernel.Command{ofSomeRows}, 0, []string{"rmsnorm", "rotate_floats"}},
+		"a batch":         {[]kernel.Command{other, formula}, 0, []string{"expression", "rotate_floats"}},
+	} {
+		product := selftest.Rotated(kernel.Q80, tc.flags, side, side, side)
+		accept(&product)
+		product.A = x
+		got, _, _ := plan(t, true, append(tc.before, product))
+		if want := append(tc.want, "rotate_weights", mmaRotated); !slices.Equal(got, want) {
+			t.Errorf("%s: got %v, want %v", name, got, want)
+		}
+	}
+}

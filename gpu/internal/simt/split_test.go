@@ -70,6 +70,8 @@ func smallest(op kernel.Op) (all []kernel.Command) {
 			{B: typed(kernel.F16), Params: [10]uint32{1: 1, 3: 2, 5: 1}}}
 	case kernel.AttentionSinks:
 		variants[0].Params = [10]uint32{1: 1, 6: 1 << 31}
+	case kernel.SDPA, kernel.SDPABack:
+		variants[0].Params = [10]uint32{kernel.SDPASequences: 1, kernel.SDPARows: 1, kernel.SDPATiles: 1}
 	case kernel.KVPack:
 		variants[0].Dst = typed(kernel.F16)
 	}
@@ -97,6 +99,9 @@ func axes(c *kernel.Command) [][]*uint32 {
 	case kernel.Attention, kernel.AttentionBack, kernel.AttentionF16, kernel.AttentionPaged, kernel.AttentionPacked,
 		kernel.AttentionSinks:
 		return append(all, []*uint32{&p[1]})
+	case kernel.SDPA, kernel.SDPABack:
+		tiles := &p[kernel.SDPATiles]
+		return append(all, []*uint32{&p[kernel.SDPARows]}, []*uint32{&c.N, tiles}, []*uint32{&p[kernel.SDPASequences], tiles})
 	}
 	return all
 }

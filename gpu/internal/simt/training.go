@@ -45,7 +45,9 @@ func (p *Plan) normBack() {
 	for from := uint64(0); from < m; from += batch {
 		rows := min(batch, m-from)
 		p.run("norm_back", rows, uint32(from), uint32(rows))
-		p.threads("norm_back_weights", uint64(p.c.N), uint32(from), uint32(rows))
+		if p.c.Op != kernel.RMSNormBackData {
+			p.threads("norm_back_weights", uint64(p.c.N), uint32(from), uint32(rows))
+		}
 	}
 }
 

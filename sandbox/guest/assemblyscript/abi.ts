@@ -31,6 +31,7 @@ export const LAYERNORM_BACK: u16 = 22; // Dst[M+2,N] = the gradient of layernorm
 export const SOFTMAX_BACK: u16 = 23; // Dst[M,N] = A·(B - lanes(A·B)), where A is the softmax output and B its gradient
 export const XENT: u16 = 24; // Dst[M] = (m + log(lanes(exp(A - m)))) - A[i,B[i]], A[M,N], B I32[M] the classes, m the maximum of each row
 export const XENT_BACK: u16 = 25; // Dst[M,N] = scale·(softmax(A) - 1 at B[i], 0 elsewhere), the gradient of xent with respect to A; 0 in ignored rows
+export const RMSNORM_BACK_DATA: u16 = 26; // Dst[M,N] = the gradient of rmsnorm's input, as in rmsnorm_back but without the row of the weight gradient
 export const ADD: u16 = 32; // Dst[M,N] = A[M,N] + B[M,N], or B[N] for every row with the flag ByRow
 export const MUL: u16 = 33; // Dst[M,N] = A[M,N]·B[M,N], or B[N] for every row with the flag ByRow
 export const UNARY: u16 = 34; // Dst[M,N] = f(A[M,N]), element by element
@@ -50,6 +51,9 @@ export const ATTENTION_F16: u16 = 55; // Dst = the result of attention, for whic
 export const KV_PACK: u16 = 56; // rows p..p+M-1 of the page Dst = the keys A[M,L,K] and the values B[M,L,K], in 16 or 8 bits
 export const ATTENTION_PACKED: u16 = 57; // Dst[M,N,K] = attention over a KV cache whose pages kv_pack has written
 export const ATTENTION_SINKS: u16 = 58; // Dst[M,N,K] = attention in which each head has one more score, its sink, that weights no value
+export const SDPA: u16 = 59; // Dst[S,M,N,K] = dropout(softmax(scale·A·keys + mask))·values, for S sequences of M tokens with N heads of K elements
+export const SDPA_BACK: u16 = 60; // Dst = the gradients of sdpa's queries, keys and values, concatenated; C[S,M,N,K] is the output gradient
+export const ROTARY: u16 = 61; // Dst[m,n,k,i] = A[m,n,k,i]·B[0,n,i] + A[m,n,k,(i + L/2) mod L]·B[1,n,i], for A[M,N,K,L] and B[2,N,L]
 export const ARGMAX: u16 = 64; // Dst I32[M] = the lowest index of the maximum of each row of A[M,N]
 export const TOPK: u16 = 65; // Dst[M,K], C I32[M,K] = the K largest of each row of A[M,N] and their indices
 export const SAMPLE: u16 = 66; // Dst I32[M] = an index sampled from each row of A[M,N]
@@ -81,11 +85,15 @@ export const SILU: u16 = 0x30; // Gemm: v·sigmoid(v)
 export const BY_ROW: u16 = 0x1; // Add, Mul: B is one row, broadcast to every row of A
 export const HALVES: u16 = 0x1; // RoPE: pairs are (i, i+L/2) and not (2i, 2i+1)
 export const BACK: u16 = 0x2; // RoPE: inverse rotation, for the backward pass
-export const CAUSAL: u16 = 0x1; // Attention: token i attends only to rows up to its own
+export const CAUSAL: u16 = 0x1; // Attention, SDPA: token i attends only to rows up to its own
 export const LANES: u16 = 0x4; // GemmGGUF: always use 32 partial sums, as for M <= FewRows
 export const CHAIN: u16 = 0x8; // GemmGGUF: always use a single sum, as for M > FewRows
 export const ACCUMULATE: u16 = 0x1; // GemmGGUFBack: add the product to Dst
 export const ADD_TO: u16 = 0x4; // GemmRotated: start the sum from Dst
+export const MASKED: u16 = 0x2; // SDPA: B ends with a mask that is added to the scores
+export const MASK_BY_SEQUENCE: u16 = 0x4; // SDPA: the mask differs between sequences
+export const MASK_BY_HEAD: u16 = 0x8; // SDPA: the mask differs between heads
+export const MASK_BY_TOKEN: u16 = 0x10; // SDPA: the mask differs between tokens
 
 // Element types.
 export const TYPE_F32: u8 = 0;

@@ -35,6 +35,7 @@
 #define MESH_SOFTMAX_BACK 23 // Dst[M,N] = A·(B - lanes(A·B)), where A is the softmax output and B its gradient
 #define MESH_XENT 24 // Dst[M] = (m + log(lanes(exp(A - m)))) - A[i,B[i]], A[M,N], B I32[M] the classes, m the maximum of each row
 #define MESH_XENT_BACK 25 // Dst[M,N] = scale·(softmax(A) - 1 at B[i], 0 elsewhere), the gradient of xent with respect to A; 0 in ignored rows
+#define MESH_RMSNORM_BACK_DATA 26 // Dst[M,N] = the gradient of rmsnorm's input, as in rmsnorm_back but without the row of the weight gradient
 #define MESH_ADD 32 // Dst[M,N] = A[M,N] + B[M,N], or B[N] for every row with the flag ByRow
 #define MESH_MUL 33 // Dst[M,N] = A[M,N]·B[M,N], or B[N] for every row with the flag ByRow
 #define MESH_UNARY 34 // Dst[M,N] = f(A[M,N]), element by element
@@ -54,6 +55,9 @@
 #define MESH_KV_PACK 56 // rows p..p+M-1 of the page Dst = the keys A[M,L,K] and the values B[M,L,K], in 16 or 8 bits
 #define MESH_ATTENTION_PACKED 57 // Dst[M,N,K] = attention over a KV cache whose pages kv_pack has written
 #define MESH_ATTENTION_SINKS 58 // Dst[M,N,K] = attention in which each head has one more score, its sink, that weights no value
+#define MESH_SDPA 59 // Dst[S,M,N,K] = dropout(softmax(scale·A·keys + mask))·values, for S sequences of M tokens with N heads of K elements
+#define MESH_SDPA_BACK 60 // Dst = the gradients of sdpa's queries, keys and values, concatenated; C[S,M,N,K] is the output gradient
+#define MESH_ROTARY 61 // Dst[m,n,k,i] = A[m,n,k,i]·B[0,n,i] + A[m,n,k,(i + L/2) mod L]·B[1,n,i], for A[M,N,K,L] and B[2,N,L]
 #define MESH_ARGMAX 64 // Dst I32[M] = the lowest index of the maximum of each row of A[M,N]
 #define MESH_TOPK 65 // Dst[M,K], C I32[M,K] = the K largest of each row of A[M,N] and their indices
 #define MESH_SAMPLE 66 // Dst I32[M] = an index sampled from each row of A[M,N]
@@ -85,11 +89,15 @@
 #define MESH_BY_ROW 0x1 // Add, Mul: B is one row, broadcast to every row of A
 #define MESH_HALVES 0x1 // RoPE: pairs are (i, i+L/2) and not (2i, 2i+1)
 #define MESH_BACK 0x2 // RoPE: inverse rotation, for the backward pass
-#define MESH_CAUSAL 0x1 // Attention: token i attends only to rows up to its own
+#define MESH_CAUSAL 0x1 // Attention, SDPA: token i attends only to rows up to its own
 #define MESH_LANES 0x4 // GemmGGUF: always use 32 partial sums, as for M <= FewRows
 #define MESH_CHAIN 0x8 // GemmGGUF: always use a single sum, as for M > FewRows
 #define MESH_ACCUMULATE 0x1 // GemmGGUFBack: add the product to Dst
 #define MESH_ADD_TO 0x4 // GemmRotated: start the sum from Dst
+#define MESH_MASKED 0x2 // SDPA: B ends with a mask that is added to the scores
+#define MESH_MASK_BY_SEQUENCE 0x4 // SDPA: the mask differs between sequences
+#define MESH_MASK_BY_HEAD 0x8 // SDPA: the mask differs between heads
+#define MESH_MASK_BY_TOKEN 0x10 // SDPA: the mask differs between tokens
 
 // Element types.
 #define MESH_TYPE_F32 0

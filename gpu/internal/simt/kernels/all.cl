@@ -24,3 +24,5 @@
 #include "weights_back.cl"
 #include "experts.cl"
 #include "rotated.cl"
+#include "rotated_fused.cl"
+#include "sdpa.cl"

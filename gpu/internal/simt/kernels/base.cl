@@ -35,6 +35,7 @@ enum { SIZE = GROUP_SIZE };
 #define KERNEL(name) SIGNATURE(name, x)
 
 #define INLINE static __attribute__((always_inline))
+#define ALIGNED __attribute__((aligned(16)))
 
 // These constants must match package kernel.
 enum { F32, BF16, I8, Q8, Q4, I32 };

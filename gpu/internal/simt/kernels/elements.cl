@@ -75,6 +75,14 @@ KERNEL(swiglu) {
   if (i < area(&x)) dst[i] = swiglu_of(a[i], b[i]);
 }
 
+KERNEL(rotary) {
+  size_t i = thread_id(&x), row = i / x.l;
+  if (row >= area(&x) * x.k) return;
+  uint d = i - row * x.l, apart = x.l / 2;
+  b += row / x.k % x.n * x.l + d;
+  dst[i] = canon(a[i] * b[0] + a[d < apart ? i + apart : i - apart] * b[(size_t)x.n * x.l]);
+}
+
 KERNEL(fill) {
   size_t i = thread_id(&x);
   if (i < area(&x)) ((global uint *)dst)[i] = x.p[0];

@@ -21,13 +21,11 @@ static float combine_or_compare(uint f, float v, float w) {
   return combine(f, v, w);
 }
 
-// expression has one thread per element. The stack is four variables, of which s0 is the top.
-KERNEL(expression) {
-  size_t i = thread_id(&x);
-  if (i >= area(&x) * x.k * x.l) return;
-  uint m = i / x.l / x.k / x.n, n = i / x.l / x.k % x.n, k = i / x.l % x.k, l = i % x.l;
+// evaluate returns element i of the result. The stack is four variables, of which s0 is the top.
+INLINE float evaluate(global const float *a, global const float *b, global const float *c, const call *x, size_t i) {
+  uint m = i / x->l / x->k / x->n, n = i / x->l / x->k % x->n, k = i / x->l % x->k, l = i % x->l;
   float s0 = 0, s1 = 0, s2 = 0, s3 = 0;
-  for (uint at = 0, op; (op = program_byte(&x, at)) != 0; at++) {
+  for (uint at = 0, op; (op = program_byte(x, at)) != 0; at++) {
     if (op >= OP_BINARY) {
       s0 = combine_or_compare(op - OP_BINARY, s1, s0), s1 = s2, s2 = s3;
     } else if (op >= OP_UNARY) {
@@ -38,18 +36,25 @@ KERNEL(expression) {
       s3 = s2, s2 = s1, s1 = s0;
       if (op == OP_CONSTANT) {
         uint bits = 0;
-        for (uint j = 0; j < 4; j++) bits |= program_byte(&x, ++at) << 8 * j;
+        for (uint j = 0; j < 4; j++) bits |= program_byte(x, ++at) << 8 * j;
         s0 = as_float(bits);
       } else if (op != OP_DUP) {
-        uint operand = (op - OP_LOAD) / 8, broadcast = x.flags >> 4 * operand;
+        uint operand = (op - OP_LOAD) / 8, broadcast = x->flags >> 4 * operand;
         size_t index = op % 8;
-        if (!(broadcast & 1)) index = index * x.m + m;
-        if (!(broadcast & 2)) index = index * x.n + n;
-        if (!(broadcast & 4)) index = index * x.k + k;
-        if (!(broadcast & 8)) index = index * x.l + l;
+        if (!(broadcast & 1)) index = index * x->m + m;
+        if (!(broadcast & 2)) index = index * x->n + n;
+        if (!(broadcast & 4)) index = index * x->k + k;
+        if (!(broadcast & 8)) index = index * x->l + l;
         s0 = operand == 0 ? a[index] : operand == 1 ? b[index] : c[index];
       }
     }
   }
-  dst[i] = canon(s0);
+  return canon(s0);
+}
+
+// expression has one thread per element.
+BATCH_KERNEL(expression) {
+  MAYBE_BATCHED
+  size_t i = thread_of(group);
+  if (i < area(&x) * x.k * x.l) dst[i] = evaluate(a, b, c, &x, i);
 }

@@ -58,8 +58,6 @@ INLINE void multiply_tiles(global float *dst, global const float *a, global cons
 VARIANT(gemm_tiled, F32, F32) VARIANT(gemm_tiled, F16, F16) VARIANT(gemm_tiled, BF16, BF16)
 ANY_VARIANT(gemm_tiled, x.b)
 
-INLINE float float_of(float4 v, uint i) { return as_float(word_of(as_uint4(v), i)); }
-
 // A work-group of gemm_thin has THIN × THIN results, and computes THIN_CHAINS of their chains at a time.
 enum { THIN = 16, THIN_CHAINS = SIZE / 16 };
 

@@ -109,6 +109,8 @@ INLINE uint word_of(uint4 v, uint i) {
   return i & 1 ? two.y : two.x;
 }
 
+INLINE float float_of(float4 v, uint i) { return as_float(word_of(as_uint4(v), i)); }
+
 INLINE float weight_of(bytes b, uint type, uint size, size_t i) {
   if (type <= F16) return element((global const float *)b, type, i);
   uint elements = has_small_blocks(type) ? 32 : 256;

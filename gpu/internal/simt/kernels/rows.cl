@@ -20,18 +20,23 @@ KERNEL(rmsnorm) {
   rmsnorm_row(&u, dst + row, a + row, b, &x, s);
 }
 
+INLINE void layernorm_row(cursor *u, global float *dst, global const float *a, global const float *b,
+                          global const float *c, const call *x, local float *s) {
+  float mean, inv = inv_stddev(u, a, x, true, &mean, s);
+  EACH(u, i, x->n) {
+    float v = inv * (a[i] - mean);
+    if (b && c) v = fma(v, b[i], c[i]);
+    else if (b) v *= b[i];
+    else if (c) v += c[i];
+    dst[i] = canon(v);
+  }
+}
+
 KERNEL(layernorm) {
   local float s[STAGE];
   cursor u = cursor_of(scratch, &x);
   size_t row = group_id(&x) * x.n;
-  float mean, inv = inv_stddev(&u, a + row, &x, true, &mean, s);
-  EACH(&u, i, x.n) {
-    float v = inv * (a[row + i] - mean);
-    if (b && c) v = fma(v, b[i], c[i]);
-    else if (b) v *= b[i];
-    else if (c) v += c[i];
-    dst[row + i] = canon(v);
-  }
+  layernorm_row(&u, dst + row, a + row, b, c, &x, s);
 }
 
 KERNEL(softmax) {
@@ -50,11 +55,13 @@ KERNEL(softmax) {
 enum { SUM_OF = 1, MEAN_OF, MAX_OF, MIN_OF, PRODUCT_OF, SQUARES_OF };
 
 // reduce_row computes the lane sum of one contiguous row.
-KERNEL(reduce_row) {
+BATCH_KERNEL(reduce_row) {
   local float s[STAGE];
-  cursor u = cursor_of(scratch, &x);
-  float v = lane_sum(&u, x.p[0] == SQUARES_OF ? SQUARES : VALUES, a + group_id(&x) * x.n, x.n, 0, s);
-  if (get_local_id(0) == 0) dst[group_id(&x)] = canon(x.p[0] == MEAN_OF ? v / x.n : v);
+  cursor u = cursor_of(scratch, &launch);
+  MAYBE_BATCHED
+  float v = lane_sum(&u, x.p[0] == SQUARES_OF ? SQUARES : VALUES, a + group * x.n, x.n, 0, s);
+  if (get_local_id(0) == 0) dst[group] = canon(x.p[0] == MEAN_OF ? v / x.n : v);
+  RECONVERGE
 }
 
 // reduce_axis reduces with function f the n elements of a that are step apart. The first few threads of the work-group

@@ -150,8 +150,9 @@ KERNEL(get_rows_back) {
   }
 }
 
-KERNEL(sgd) {
-  size_t i = thread_id(&x);
+BATCH_KERNEL(sgd) {
+  BATCHED
+  size_t i = thread_of(group);
   if (i >= area(&x)) return;
   float g = a[i], w = dst[i];
   if (param(&x, 2) != 0) g = fma(param(&x, 2), w, g);
@@ -159,8 +160,9 @@ KERNEL(sgd) {
   dst[i] = canon(fma(-param(&x, 0), g, w));
 }
 
-KERNEL(adamw) {
-  size_t i = thread_id(&x), n = area(&x);
+BATCH_KERNEL(adamw) {
+  BATCHED
+  size_t i = thread_of(group), n = area(&x);
   if (i >= n) return;
   float g = a[i], w = dst[i], rate = param(&x, 0), b1 = param(&x, 1), b2 = param(&x, 2), shrink = -(rate * param(&x, 4));
   float m = c[i] = canon(fma(b1, c[i], (1 - b1) * g));

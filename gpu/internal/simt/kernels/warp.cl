@@ -121,5 +121,3 @@ INLINE void prefetch_line(bytes p) {
 #endif
 #define VARIANT(...) VARIANT_OF(KERNEL, __VA_ARGS__)
 #define ANY_VARIANT(...) ANY_VARIANT_OF(KERNEL, __VA_ARGS__)
-
-#define ALIGNED __attribute__((aligned(16)))
