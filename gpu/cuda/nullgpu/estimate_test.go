@@ -18,7 +18,7 @@ func TestEstimatedSpeedOfFinetune(t *testing.T) {
 	const tokens = 2048
 	log := filepath.Join(t.TempDir(), "launches")
 	n := newNode(t, `-DLAUNCH_LOG="`+log+`"`)
-	for precision, documented := range map[string]float64{"float32": 2190, "int8": 4480} {
+	for precision, documented := range map[string]float64{"float32": 2200, "int8": 5090} {
 		file, err := os.Create(log)
 		if err != nil {
 			t.Fatal(err)

@@ -90,7 +90,7 @@ func addToDst(c *kernel.Command) {
 func halveRotated(c kernel.Command) []kernel.Command {
 	const unit = 512 // So many elements of any type are whole blocks and whole words.
 	longest := max(c.M, c.N, c.K)
-	if c.K > kernel.MaxRotatedDepth {
+	if c.K > kernel.FastRotatedDepth {
 		longest = c.K
 	}
 	if longest <= unit {

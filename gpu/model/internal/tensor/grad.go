@@ -145,9 +145,13 @@ func (t *Tape) RMSNorm(dst, x, weight Tensor, epsilon float64) Tensor {
 	})
 }
 
+// rmsNormGradients leaves gradWeight undefined if the weight is frozen.
 func (t *Tape) rmsNormGradients(grad, x, weight Tensor, epsilon float64) (gradX, gradWeight Tensor) {
 	both := t.newValue(grad.Rows+1, grad.Cols)
 	c := t.ops.record(kernel.RMSNormBack, both.Slice(0, grad.Rows), x, weight)
+	if !t.needsGradient(weight) && t.Kernels.Has(kernel.RMSNormBackData) {
+		c.Op = kernel.RMSNormBackData
+	}
 	c.C = grad.Operand
 	c.Params[kernel.NormEpsilon] = bits(epsilon)
 	return both.Slice(0, grad.Rows), both.Row(grad.Rows)

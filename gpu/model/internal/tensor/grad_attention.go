@@ -1,6 +1,7 @@
 package tensor
 
 import (
+	"cmp"
 	"math"
 
 	"idlemesh/gpu/kernel"
@@ -93,10 +94,35 @@ func (t *Tape) attend(y Tensor, inputs [3]Tensor, a *bucketAttention) {
 	if !a.inOrder {
 		slots = t.like(qkv[0])
 	}
-	t.ops.Attention(a.byToken(slots), a.byToken(qkv[0]), qkv[1], qkv[2], 0, o)
+	if t.takesSDPA(a) {
+		t.recordSDPA(kernel.SDPA, slots, Tensor{}, a)
+	} else {
+		t.ops.Attention(a.byToken(slots), a.byToken(qkv[0]), qkv[1], qkv[2], 0, o)
+	}
 	if !a.inOrder {
 		t.ops.Gather(y.Slice(a.FirstRow, a.Rows), slots, a.RowSlots)
 	}
+}
+
+// takesSDPA reports whether a bucket uses the kernels sdpa and sdpa_back, which are faster than those of inference.
+// Float32 keeps the latter, because they determine its bits.
+func (t *Tape) takesSDPA(a *bucketAttention) bool {
+	return t.Precision != kernel.Float32Precision && !a.needsScores(a.Length) &&
+		a.HeadDim <= kernel.MaxSDPAHead && a.Length <= kernel.MaxSDPARows
+}
+
+// recordSDPA records either pass of a bucket's attention. Only the backward one has a gradient.
+func (t *Tape) recordSDPA(op kernel.Op, dst, grad Tensor, a *bucketAttention) {
+	qkv := a.split(a.qkv)
+	c := kernel.Command{
+		Op: op, Flags: kernel.Causal, Dst: dst.Operand, A: qkv[0].Operand, B: qkv[1].Operand, C: grad.Operand,
+		M: uint32(a.Length), N: uint32(a.Sequences * a.heads), K: uint32(a.HeadDim), L: uint32(a.Sequences * a.KVHeads),
+		Params: [10]uint32{
+			kernel.SDPASequences: 1, kernel.SDPARows: uint32(a.Length),
+			kernel.SDPAScale: bits(cmp.Or(a.Scale, 1/math.Sqrt(float64(a.HeadDim)))),
+		},
+	}
+	t.ops.Commands = append(t.ops.Commands, c.SDPAParts(t.maxFLOP)...)
 }
 
 // rotate applies RoPE to queries and keys in place. With kernel.Back it applies the inverse rotation, for gradients.
@@ -135,6 +161,9 @@ func (t *Tape) attendBackward(grad Tensor, a *bucketAttention) [3]Tensor {
 	}
 	grads := a.split(all)
 	switch {
+	case t.takesSDPA(a):
+		t.ops.Zero(grads[1].Slice(0, 2*a.Slots()))
+		t.recordSDPA(kernel.SDPABack, all, grad, a)
 	case a.needsScores(a.Length):
 		t.attendBackwardByScores(grads, grad, a)
 	case attentionBackFLOP(c) > t.maxFLOP:

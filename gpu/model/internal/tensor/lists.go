@@ -48,7 +48,8 @@ type splitter struct {
 func (s *splitter) add(rest []kernel.Command) {
 	c := &rest[0]
 	cost := s.checker.Cost(c)
-	if exceedsLimits(cost) || c.Op == kernel.GemmRotated && c.K > kernel.MaxRotatedDepth {
+	counted := cost.InList(c.Op)
+	if exceedsLimits(counted) || c.Op == kernel.GemmRotated && c.K > kernel.FastRotatedDepth {
 		// The device reports the error of a command that cannot be divided.
 		if parts := divide(*c, kernel.MaxFLOP); len(parts) > 1 {
 			for i := range parts {
@@ -57,10 +58,10 @@ func (s *splitter) add(rest []kernel.Command) {
 			return
 		}
 	}
-	if exceedsLimits(s.listCost.Add(cost)) || len(s.list) == kernel.MaxCommands {
+	if exceedsLimits(s.listCost.Add(counted)) || len(s.list) == kernel.MaxCommands {
 		s.endList()
 	}
-	s.listCost = s.listCost.Add(cost)
+	s.listCost = s.listCost.Add(counted)
 	s.total = s.total.Add(cost)
 	s.picos += s.ref.For(c).Picoseconds(cost)
 	switch n := len(s.list); {

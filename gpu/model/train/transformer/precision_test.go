@@ -76,6 +76,16 @@ func TestInt8LeavesAShortPassInFloat32(t *testing.T) {
 	}
 }
 
+func TestInt8AttendsWithinEachPaddedSequence(t *testing.T) {
+	file, seqs := written(t, modeltest.Small("qwen3", gguf.F32)), ofLengths(30, 28, 27)
+	want := gradientOf(t, adapt(t, file, kernel.LatestVersion, 30, len(seqs)), seqs)
+	n := adapt(t, file, kernel.LatestVersion, 30, len(seqs))
+	n.tape.Precision = kernel.Int8Precision // The products are too small for int8, but attention uses sdpa.
+	if d := distance(gradientOf(t, n, seqs), want); !(d > 0 && d < 1e-4) {
+		t.Errorf("the gradients differ by %.2g of their norm", d)
+	}
+}
+
 func TestInt8NeedsVersion7(t *testing.T) {
 	n, _ := adaptInInt8(t, written(t, modeltest.Small("qwen3", gguf.BF16)), 6, 4)
 	if _, err := n.Loss(ofLengths(4)); err == nil || !strings.Contains(err.Error(), "int8 needs feature level 7") {
