@@ -1,6 +1,8 @@
 package onnx
 
 import (
+	"slices"
+
 	"idlemesh/gpu/kernel"
 	"idlemesh/gpu/model/onnx/internal/machine"
 	"idlemesh/gpu/model/onnx/internal/ops"
@@ -18,6 +20,7 @@ type Target struct {
 	Math kernel.Math
 	// Kernels is the version of the device's kernel table, such as guest.KernelVersion. From version 6 on, quantized
 	// linear layers compute in int8, so their sums stay exact beyond 2^24. PyTorch's operators always need version 6.
+	// From version 7 on, their attention is one kernel, which rounds differently and draws other dropout.
 	Kernels kernel.Version
 	// Precision selects the arithmetic of large linear layers. Int8Precision changes the results, alike on every
 	// device, and needs version 7 of the kernel table.
@@ -40,7 +43,13 @@ func (m *Model) Targets(math kernel.Math, precision kernel.Precision) []Target {
 	if math == kernel.HalfMath {
 		all = append(all, Target{Kernels: kernel.LatestVersion, Precision: precision, Backend: "cuda", Math: math})
 	}
-	if precision == kernel.Int8Precision || ops.IsFromPyTorch(m.source.Graph) { // These need a recent table anyway.
+	switch graph := m.source.Graph; {
+	case precision == kernel.Int8Precision:
+		return all
+	case ops.UsesVersion7(graph):
+		// With version 6, a GPU needs memory for large tiles of attention's scores. A CPU's are small.
+		return slices.Insert(all, 1, Target{Kernels: 6, Backend: "cuda", Math: math})
+	case ops.IsFromPyTorch(graph): // Its operators need version 6.
 		return all
 	}
 	for _, t := range all {

@@ -68,6 +68,9 @@ func (m *Machine) Binary(f kernel.Function, a, b *Value) *Value {
 		}
 		out = m.byRow(f, a, b)
 	}
+	if out == nil && f == kernel.Times {
+		out = m.scaleInPlace(a, b)
+	}
 	if out == nil {
 		out = m.strided(f, a, b)
 	}
@@ -95,6 +98,15 @@ func (m *Machine) byRow(f kernel.Function, a, b *Value) *Value {
 		c.Op = kernel.Mul
 	}
 	return m.InPlace(c, a, b.Compact())
+}
+
+// scaleInPlace returns nil unless b repeats one number and a may be overwritten. Consecutive commands of this kind
+// share no memory, so a GPU clips all gradients in one launch.
+func (m *Machine) scaleInPlace(a, b *Value) *Value {
+	if !m.Kernels.Has(kernel.Expression) || !a.isDense() || !a.isDisposable() || b.Compact().Len() != 1 {
+		return nil
+	}
+	return m.Express(Arg(0).Mul(Arg(1)), a, b).As(a.Type)
 }
 
 // GELU computes x·Φ(x) with the error function. No single kernel does that, so it takes four for each tile.

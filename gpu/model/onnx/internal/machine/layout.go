@@ -79,6 +79,14 @@ func (m *Machine) overwrite(x *Value) *Value {
 	return v
 }
 
+// Truncate turns a result of Launch into a tensor of its first elements, after which the result is invalid. Unlike a
+// slice, that tensor owns the memory, so a later kernel may overwrite it.
+func (m *Machine) Truncate(v *Value, shape ...int) *Value {
+	s := m.newStorage(storage{heavy: true, variable: v.store.variable, block: v.store.block})
+	v.store.block = block{}
+	return newValue(v.Type, shape, s)
+}
+
 // Dense returns v, or a row-major copy of it.
 func (m *Machine) Dense(v *Value) *Value {
 	switch {

@@ -158,6 +158,9 @@ func (m *Machine) emit(cmds ...kernel.Command) {
 	cost, _, err := m.checker.List(cmds, kernel.Reference{})
 	abort.On(err)
 	m.work += int(cost.FLOP)
+	if len(cmds) == 1 {
+		cost = cost.InList(cmds[0].Op)
+	}
 	total := m.cost.Add(cost)
 	if len(m.pending)+len(cmds) > kernel.MaxCommands || total.FLOP > kernel.MaxFLOP || total.Bytes > kernel.MaxBytes {
 		m.flush()

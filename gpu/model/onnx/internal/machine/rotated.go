@@ -50,11 +50,11 @@ func (m *Machine) matMulRotated(dst, a, b *Value, e Epilogue) {
 func (m *Machine) multiplyRotated(dst, a, b *Value, e Epilogue) {
 	rows, columns, depth := dst.Dim(0), dst.Dim(1), a.Dim(1)
 	longest := max(rows, columns, depth)
-	if depth <= kernel.MaxRotatedDepth && rows*columns <= m.rotatedCommandFLOP()/(2*depth) {
+	if depth <= kernel.FastRotatedDepth && rows*columns <= m.rotatedCommandFLOP()/(2*depth) {
 		m.emit(m.gemmRotated(dst, a, b, e))
 		return
 	}
-	if depth > kernel.MaxRotatedDepth {
+	if depth > kernel.FastRotatedDepth {
 		longest = depth
 	}
 	for i, half := range halve(longest) {

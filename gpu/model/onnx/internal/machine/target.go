@@ -44,10 +44,18 @@ func (t Target) mostOutputs(depth int) int {
 	return kernel.MaxFLOP / 16 / (2 * depth)
 }
 
-// rotatedCommandFLOP returns the most that one matmul in int8 may cost. It is four times the limit for float32.
-func (t Target) rotatedCommandFLOP() int {
+// sdpaCommandFLOP returns the most that one command of attention may cost. It is four times the limit for a matmul.
+func (t Target) sdpaCommandFLOP() uint64 {
 	if t.GPU {
 		return kernel.MaxFLOP
+	}
+	return kernel.MaxFLOP / 4
+}
+
+// rotatedCommandFLOP returns the most that one matmul in int8 may cost.
+func (t Target) rotatedCommandFLOP() int {
+	if t.GPU {
+		return kernel.RotatedListFactor * kernel.MaxFLOP
 	}
 	return kernel.MaxFLOP / 4
 }

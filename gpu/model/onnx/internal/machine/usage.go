@@ -6,7 +6,8 @@ const (
 	hostByteWork = 1 << 12 // of computing a byte of a result
 )
 
-// Work returns the FLOP of all commands that have been traced, plus an allowance for the steps on the host.
+// Work returns the FLOP of all commands that have been traced, plus allowances for the steps on the host, and for
+// attention beside products in int8.
 func (m *Machine) Work() int { return m.work }
 
 // LiveBytes returns the device memory of the current run's intermediate results.

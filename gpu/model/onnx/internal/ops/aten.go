@@ -34,7 +34,7 @@ func number(v float64) kernel.Expr { return kernel.Constant(float32(v)) }
 func atenOperators() []operator {
 	list := slices.Concat(atenShapeOperators(), atenElementwiseOperators(), atenReduceOperators(), atenIndexOperators(),
 		atenSortOperators(), atenLayerOperators(), atenImageOperators(), atenCTCOperators())
-	fused := slices.Concat(attentionOperators(), crossEntropyOperators(), layerOperators())
+	fused := slices.Concat(attentionOperators(), crossEntropyOperators(), layerOperators(), fusedNormOperators())
 	return slices.Concat(withFixedShapes("aten.", list), withFixedShapes("idlemesh.", fused),
 		[]operator{single("idlemesh.Expression", expression), single("idlemesh.DequantizeQ80", dequantizeQ80)})
 }
@@ -59,6 +59,13 @@ func IsFromPyTorch(g *graph.Graph) (found bool) {
 	g.Walk(func(n *graph.Node) {
 		found = found || strings.HasPrefix(n.Op, "aten.") || strings.HasPrefix(n.Op, "idlemesh.")
 	})
+	return found
+}
+
+// UsesVersion7 reports whether g has an operator that takes more memory without version 7 of the kernel table.
+func UsesVersion7(g *graph.Graph) (found bool) {
+	names := []string{"idlemesh.Attention", "idlemesh.RMSNormBackward", "idlemesh.Rotary"}
+	g.Walk(func(n *graph.Node) { found = found || slices.Contains(names, n.Op) })
 	return found
 }
 

@@ -46,12 +46,46 @@ func rotary(c *call) *value {
 	}
 	order := x.StorageOrder()
 	stored := c.Dense(x.Transpose(order...))
+	both := []int{0}
+	for _, axis := range order {
+		both = append(both, 1+axis)
+	}
+	tables = tables.Expand(append([]int{2}, x.Shape...)).Transpose(both...)
+	rotate := c.rotateByCopies
+	if c.Kernels.Has(kernel.Rotary) {
+		rotate = c.rotateFused
+	}
+	back := tabulate(len(order), func(axis int) int { return slices.Index(order, axis) })
+	return rotate(stored, tables).Transpose(back...)
+}
+
+// rotateFused takes the axes from the first to the last along which the tables vary as the kernel's positions.
+func (c *call) rotateFused(x, tables *value) *value {
+	distinct := tables.Compact()
+	first, end := 0, x.Rank()-1
+	for first < end && distinct.Dim(1+first) == 1 {
+		tables = tables.Slice(1+first, 0, 1, 1)
+		first++
+	}
+	for first < end && distinct.Dim(end) == 1 {
+		tables = tables.Slice(end, 0, 1, 1)
+		end--
+	}
+	count := func(axes []int) uint32 { return uint32(array.Count(axes)) }
+	command := kernel.Command{
+		Op: kernel.Rotary, M: count(x.Shape[:first]), N: count(x.Shape[first:end]), K: count(x.Shape[end : x.Rank()-1]),
+		L: uint32(x.Dim(-1)),
+	}
+	return c.Launch(command, x.Shape, x, tables)
+}
+
+// rotateByCopies gives the bits of rotateFused with version 6 of the kernel table.
+func (c *call) rotateByCopies(x, tables *value) *value {
 	half := x.Dim(-1) / 2
-	rows := c.Reshape(stored, x.Len()/x.Dim(-1), 2*half)
+	rows := c.Reshape(x, x.Len()/x.Dim(-1), 2*half)
 	swapped := c.Empty(array.Float32, rows.Shape...)
 	c.CopyInto(swapped.Slice(1, 0, half, 1), rows.Slice(1, half, half, 1))
 	c.CopyInto(swapped.Slice(1, half, half, 1), rows.Slice(1, 0, half, 1))
-	result := c.Express(x0.Mul(x2).Add(x1.Mul(x3)), stored, c.Reshape(swapped, stored.Shape...).Donate(),
-		tables.At(0, 0).Transpose(order...), tables.At(0, 1).Transpose(order...))
-	return result.Transpose(tabulate(len(order), func(axis int) int { return slices.Index(order, axis) })...)
+	return c.Express(x0.Mul(x2).Add(x1.Mul(x3)), x, c.Reshape(swapped, x.Shape...).Donate(),
+		tables.At(0, 0), tables.At(0, 1))
 }

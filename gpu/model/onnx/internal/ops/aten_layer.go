@@ -105,8 +105,7 @@ func layerNormBackward(c *call) []*value {
 		Params: [10]uint32{kernel.NormEpsilon: math.Float32bits(c.Float("eps", 1e-5))}}, []int{rows + 2, n},
 		x, c.optionalArg("weight"), c.arg("grad_out"))
 	// The parameters' gradients are copied, since they would keep the whole block alive until the update.
-	return []*value{
-		c.Reshape(all.Slice(0, 0, rows, 1), x.Shape...),
-		c.Reshape(c.Concat(0, all.At(0, rows)), shape...), c.Reshape(c.Concat(0, all.At(0, rows+1)), shape...),
-	}
+	gradWeight := c.Reshape(c.Concat(0, all.At(0, rows)), shape...)
+	gradBias := c.Reshape(c.Concat(0, all.At(0, rows+1)), shape...)
+	return []*value{c.Truncate(all, x.Shape...), gradWeight, gradBias}
 }

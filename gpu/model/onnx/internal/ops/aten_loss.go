@@ -95,7 +95,7 @@ func linearCrossEntropy(c *call) []*value {
 	for first, count := range c.Parts(x.Dim(0), 1, max(minLogitRows, maxLogits/classes)) {
 		rows := span{first, count}
 		logits := c.Empty(array.Float32, count, classes)
-		for block := range c.classBlocks(classes) {
+		for block := range c.classBlocks(classes, isInt8) {
 			e := machine.Epilogue{Int8: isInt8}
 			if bias != nil {
 				e.Bias = block.of(bias, 0)
@@ -104,7 +104,7 @@ func linearCrossEntropy(c *call) []*value {
 		}
 		part, gradient := c.crossEntropy(logits.Donate(), rows.of(target, 0), wantsGradient)
 		loss = c.accumulate(loss, part)
-		for block := range c.classBlocks(classes) {
+		for block := range c.classBlocks(classes, isInt8) {
 			if gradX != nil {
 				e := machine.Epilogue{Accumulate: block.start > 0, Int8: isInt8}
 				c.MatMulInto(rows.of(gradX, 0), block.of(gradient, 1), block.of(weight, 0), e)
@@ -123,11 +123,15 @@ func linearCrossEntropy(c *call) []*value {
 }
 
 // classBlocks yields the blocks of classes. Values that the loop's body creates last only for their iteration.
-func (c *call) classBlocks(classes int) iter.Seq[span] {
+func (c *call) classBlocks(classes int, isInt8 bool) iter.Seq[span] {
+	length := classBlockLen
+	if isInt8 { // Each block quantizes the other operand again, and the weights need no widening.
+		length *= 4
+	}
 	return func(yield func(span) bool) {
-		for i := range c.Parts(ceilDiv(classes, classBlockLen), 1, 1) {
-			start := i * classBlockLen
-			if !yield(span{start, min(classBlockLen, classes-start)}) {
+		for i := range c.Parts(ceilDiv(classes, length), 1, 1) {
+			start := i * length
+			if !yield(span{start, min(length, classes-start)}) {
 				return
 			}
 		}

@@ -116,6 +116,9 @@ func atenCat(c *call) *value {
 	if len(parts) == 0 {
 		return c.filled(c.resultType(), 0, c.resultShape())
 	}
+	if len(parts) == 1 { // A model appends its keys and values to an empty cache even in training.
+		return parts[0]
+	}
 	return c.join(c.dim(), parts...)
 }
 
