@@ -15,7 +15,8 @@ from torch.fx import Node
 from ._aten import Spec, aten
 from ._attention import ATTENTION, ATTENTION_BACKWARD
 from ._functional import Builder
-from ._patterns import is_copy, match, operator_of, original, prune, replace, spec_of
+from ._norms import rewrite_norms
+from ._patterns import Rewriter, has_shape, is_copy, match, operator_of, original, prune, replace, spec_of
 
 # SwiGLU is silu(gate)·up, and its backward operator returns the gradients of gate and up. Rotary is
 # input·tables[0] + swapped·tables[1], where the halves of the input's last axis have changed places.
@@ -46,6 +47,7 @@ _KEY, _VALUE = -7, -6  # the positions of attention's arguments, from the end
 
 
 def rewrite_layers(builder: Builder) -> None:
+    rewrite_norms(builder)
     rewriter = _Rewriter(builder)
     rewriter.share_heads()
     # A rule may need nodes that a later one would replace.
@@ -56,18 +58,7 @@ def rewrite_layers(builder: Builder) -> None:
         ("mm", rewriter.absorb_factor),
         ("add", rewriter.accumulate_product),
     )
-    by_operator: dict[str, list[Node]] = {}
-    for node in builder.graph.nodes:
-        by_operator.setdefault(operator_of(node), []).append(node)
-    for name, rule in rules:
-        for node in by_operator.get(name, ()):
-            if not node._erased and spec_of(node).dtype.is_floating_point and spec_of(node).shape.numel():
-                with builder.graph.inserting_before(node):
-                    rule(node)
-
-
-def _has_shape(shape: Sequence[int], *arguments: Any) -> bool:
-    return all(isinstance(x, Node) and spec_of(x).shape == shape for x in arguments)
+    rewriter.apply(rules)
 
 
 def _is_factor(argument: Any) -> bool:
@@ -76,6 +67,12 @@ def _is_factor(argument: Any) -> bool:
 
 def _is_reshape(node: Any) -> bool:
     return is_copy(node) or operator_of(node) == "view"
+
+
+def _unshaped(node: Any) -> Any:
+    while _is_reshape(node):
+        node = node.args[0]
+    return node
 
 
 def _readers(node: Node) -> list[Node]:
@@ -98,8 +95,8 @@ def _repeated_heads(node: Node) -> Node | None:
         return None
     (batch, heads, *rest), repeated = (spec_of(found["shared"]).shape, spec_of(node).shape)
     expanded = original(original(node).args[0])
-    is_by_head = _has_shape((batch, heads, 1, *rest), expanded.args[0])
-    fits = _has_shape((batch, heads, repeated[1] // heads, *rest), expanded) and [*repeated[2:]] == rest
+    is_by_head = has_shape((batch, heads, 1, *rest), expanded.args[0])
+    fits = has_shape((batch, heads, repeated[1] // heads, *rest), expanded) and [*repeated[2:]] == rest
     shared: Node = found["shared"]
     return shared if is_by_head and fits and repeated[0] == batch else None
 
@@ -108,33 +105,17 @@ def _sum_over_repeats(gradient: Node, shared: Node) -> Node | None:
     """Returns the only reader of the gradient of repeated heads, if that adds up the repeats."""
     batch, heads, *rest = spec_of(shared).shape
     views = _readers(gradient)
-    if len(views) != 1 or not _has_shape((batch, heads, spec_of(gradient).shape[1] // heads, *rest), views[0]):
+    if len(views) != 1 or not has_shape((batch, heads, spec_of(gradient).shape[1] // heads, *rest), views[0]):
         return None
     sums = _readers(views[0])
     is_sum = len(sums) == 1 and operator_of(views[0]) == "view" and match(("sum", "x", [2]), sums[0]) is not None
     return sums[0] if is_sum else None
 
 
-class _Rewriter:
+class _Rewriter(Rewriter):
     def __init__(self, builder: Builder) -> None:
-        self._graph, self._add = builder.graph, builder.add
-        self._tables: dict[tuple[Node, Node, bool, int], Node] = {}
-
-    def _cast(self, node: Node, dtype: torch.dtype) -> Node:
-        """Converts a node for the comparison with eager PyTorch. That is free in the runner."""
-        spec = spec_of(node)
-        return (
-            node
-            if spec.dtype is dtype
-            else self._add(Spec(spec.shape, dtype), aten._to_copy.default, node, dtype=dtype)
-        )
-
-    def _view(self, node: Node, shape: Sequence[int]) -> Node:
-        spec = Spec(torch.Size(shape), spec_of(node).dtype)
-        return node if spec == spec_of(node) else self._add(spec, aten.view.default, node, list(shape))
-
-    def _replace(self, old: Node, new: Node) -> None:
-        replace(old, self._cast(self._view(new, spec_of(old).shape), spec_of(old).dtype))
+        super().__init__(builder)
+        self._tables: dict[tuple[Any, ...], Node] = {}
 
     def share_heads(self) -> None:
         """Gives attention its keys and values before their heads are repeated, so that a group shares its matmuls."""
@@ -169,14 +150,14 @@ class _Rewriter:
 
     def fuse_swiglu(self, node: Node) -> None:
         found, spec = match(("mul", ("silu", "gate"), "up"), node), spec_of(node)
-        if found and _has_shape(spec.shape, *found.values()):
+        if found and has_shape(spec.shape, *found.values()):
             operands = (self._cast(found[name], spec.dtype) for name in ("gate", "up"))
             replace(node, self._add(spec, _SWIGLU, *operands))
 
     def fuse_swiglu_backward(self, node: Node) -> None:
         """Replaces both gradients. That of up is the later reader of the silu, or else the only one."""
         found, spec = (match(("silu_backward", ("mul", "gradient", "up"), "gate"), node), spec_of(node))
-        if not found or not _has_shape(spec.shape, *found.values()):
+        if not found or not has_shape(spec.shape, *found.values()):
             return
         silus = (x for x in _readers(found["gate"]) if operator_of(x) == "silu")
         products = (x for silu in silus for x in _readers(silu) if operator_of(x) == "mul")
@@ -212,15 +193,16 @@ class _Rewriter:
         scaled = "mul", "x", "sin"
         unrotated = ("add", padded(("neg", part(scaled, 0)), half), padded(part(scaled, half), 0))
         found = forward or match(("add", ("mul", "x", "cos"), unrotated), node)
-        if not found or not _has_shape(spec.shape, found["x"]) or found.get("axis", last) not in (last, -1):
+        if not found or not has_shape(spec.shape, found["x"]) or found.get("axis", last) not in (last, -1):
             return
         are_halves = found["end 0"] == found.get("end of padded 0", half) == half
         are_halves &= min(found[f"end {half}"], found.get(f"end of padded {half}", width)) >= width
         cos, sin = found["cos"], found["sin"]
-        if are_halves and isinstance(cos, Node) and _has_shape(spec_of(cos).shape, sin) and self._is_table(cos, spec):
-            key = cos, sin, forward is None, len(spec.shape)
+        if are_halves and isinstance(cos, Node) and has_shape(spec_of(cos).shape, sin) and self._is_table(cos, spec):
+            options = forward is None, len(spec.shape)
+            key = _unshaped(cos), _unshaped(sin), spec_of(cos), options  # Each layer has views of its own.
             if key not in self._tables:
-                self._tables[key] = self._tables_of(*key)
+                self._tables[key] = self._tables_of(cos, sin, *options)
             operands = (self._cast(x, spec.dtype) for x in (found["x"], self._tables[key]))
             replace(node, self._add(spec, _ROTARY, *operands))
 
@@ -252,23 +234,35 @@ class _Rewriter:
         left = self._cast(scaled.args[0], spec_of(scaled).dtype)
         for view in reversed(views):
             left = self._add(spec_of(view), view.target, left, *view.args[1:], **view.kwargs)
-        spec = spec_of(product)
+        replace(product, self._multiple(spec_of(product), (left, product.args[1]), scaled.args[1]))
+
+    def _multiple(self, spec: Spec, operands: Sequence[Any], factor: float) -> Node:
+        """Adds a matmul that also multiplies by a number."""
         unused = self._add(Spec(torch.Size(), spec.dtype), aten.zeros.default, [], dtype=spec.dtype)
-        new = self._add(spec, aten.addmm.default, unused, left, product.args[1], beta=0, alpha=scaled.args[1])
-        replace(product, new)
+        return self._add(spec, aten.addmm.default, unused, *operands, beta=0, alpha=factor)
 
     def accumulate_product(self, node: Node) -> None:
         """Turns the sum of a tensor and a multiple of a matmul into a matmul that adds to the tensor in place."""
-        if node.kwargs or not _has_shape(spec_of(node).shape, *node.args):
+        if node.kwargs or not has_shape(spec_of(node).shape, *node.args):
             return
         found = [(product, factor, i) for i in range(2) for product, factor in _scaled_product(node.args[i])]
         if not found:
             return
-        product, factor, i = max(found, key=lambda x: x[0])  # The later one needs its operands for less time.
+        # A layer's matmul reads the tensor while it computes, whereas an adapter's would wait for memory. Of two of the
+        # same kind, the later needs its operands for less time.
+        *rest, (product, factor, i) = sorted(found, key=lambda x: (not _is_adapter(x[0]), x[0]))
         spec = spec_of(product)
         other: Any = node.args[1 - i]
+        for first, own_factor, _ in rest:
+            if own_factor != 1:
+                other = self._multiple(spec_of(first), first.args, own_factor)
         total = self._cast(self._view(other, spec.shape), spec.dtype)
         self._replace(node, self._add(spec, aten.addmm.default, total, *product.args, alpha=factor))
+
+
+def _is_adapter(product: Node) -> bool:
+    """Reports whether a matmul directly follows another. It ignores sizes, because all lengths must share a graph."""
+    return operator_of(_unshaped(product.args[0])) in ("mm", "addmm")
 
 
 def _scaled_product(node: Any) -> list[tuple[Node, float]]:

@@ -4,13 +4,14 @@ A pattern is a string, which names any argument, or a tuple of an operator's nam
 arguments. Anything else must equal the argument. Nodes that only copy their input do not count.
 """
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator, Sequence
 from typing import Any
 
 import torch
 from torch.fx import Node
 
-from ._aten import Spec, name_of
+from ._aten import Spec, aten, name_of
+from ._functional import Builder
 
 Bindings = dict[str, Any]
 
@@ -21,6 +22,10 @@ _COPIES = {"clone", "_to_copy", "view", "slice", "expand"}
 def spec_of(node: Node) -> Spec:
     spec: Spec = node.meta["val"]
     return spec
+
+
+def has_shape(shape: Sequence[int], *arguments: Any) -> bool:
+    return all(isinstance(x, Node) and spec_of(x).shape == shape for x in arguments)
 
 
 def operator_of(node: Any) -> str:
@@ -89,3 +94,37 @@ def prune(node: Node) -> None:
         if node.op == "call_function" and not node.users and not node._erased:
             pending += node.all_input_nodes
             node.graph.erase_node(node)
+
+
+class Rewriter:
+    """The base of a set of rules, which add nodes to a graph."""
+
+    def __init__(self, builder: Builder) -> None:
+        self._graph, self._add = builder.graph, builder.add
+
+    def apply(self, rules: Sequence[tuple[str, Callable[[Node], None]]]) -> None:
+        """Calls each rule in turn for the nodes of an operator that have floats. It inserts its nodes before them."""
+        by_operator: dict[str, list[Node]] = {}
+        for node in self._graph.nodes:
+            by_operator.setdefault(operator_of(node), []).append(node)
+        for name, rule in rules:
+            for node in by_operator.get(name, ()):
+                if not node._erased and spec_of(node).dtype.is_floating_point and spec_of(node).shape.numel():
+                    with self._graph.inserting_before(node):
+                        rule(node)
+
+    def _cast(self, node: Node, dtype: torch.dtype) -> Node:
+        """Converts a node for the comparison with eager PyTorch. That is free in the runner."""
+        spec = spec_of(node)
+        return (
+            node
+            if spec.dtype is dtype
+            else self._add(Spec(spec.shape, dtype), aten._to_copy.default, node, dtype=dtype)
+        )
+
+    def _view(self, node: Node, shape: Sequence[int]) -> Node:
+        spec = Spec(torch.Size(shape), spec_of(node).dtype)
+        return node if spec == spec_of(node) else self._add(spec, aten.view.default, node, list(shape))
+
+    def _replace(self, old: Node, new: Node) -> None:
+        replace(old, self._cast(self._view(new, spec_of(old).shape), spec_of(old).dtype))

@@ -86,8 +86,17 @@ def batch_for(case):
 def train(case, **options):
     model, batches = case(), [batch_for(case)] * STEPS
     optimizer = torch.optim.AdamW([p for p in model.parameters() if p.requires_grad])
+
+    def step(batch):
+        loss = own_loss(model, batch)
+        loss.backward()
+        torch.nn.utils.clip_grad_norm_(model.parameters(), 1)
+        optimizer.step()
+        optimizer.zero_grad()
+        return {"loss": loss}
+
     # The driver's results are wrong, so they must not be checked.
-    return idlemesh.train(model, own_loss, optimizer, batches, clip_grad_norm=1, compare=False, audit="none", **options)
+    return idlemesh.loop(step, batches, state=[model, optimizer], compare=False, audit="none", **options)
 
 
 def print_estimate(launches, tokens):

@@ -52,6 +52,15 @@ def product_with_two_readers(x, weight):
     return (x + product) * product.detach()
 
 
+def rms_norm(x, weight=1.5, axis=-1):
+    return weight * (x * (x.pow(2).mean(axis, keepdim=True) + 0.01).rsqrt())
+
+
+def clipped(*tensors):
+    return sum(x.sum() for x in tensors) / torch.nn.utils.get_total_norm([x.detach().t() for x in tensors])
+
+
+FUSED_NORM = {"RMSNormBackward": 1, "rsqrt": 0}
 HEADS = (2, 6, 300, 4), (2, 2, 300, 4), (2, 2, 300, 4)
 CASES = {
     "SwiGLU": (lambda gate, up: F.silu(gate) * up, [(3, 37), (3, 37)], {"SwiGLU": 1, "SwiGLUBackward": 1, "silu": 0}),
@@ -63,6 +72,11 @@ CASES = {
     "repeated heads": (grouped_attention, HEADS, {"sum": 0}),
     "repeated heads with another reader": (attention_with_other_reader, HEADS, {"sum": 2}),
     "LoRA": (lora, [(2, 7, 9), (5, 9), (3, 9), (5, 3)], {"add": 0, "mul": 0}),
+    "RMSNorm": (rms_norm, [(2, 5, 37), (37,)], FUSED_NORM),
+    "RMSNorm with a residual": (lambda x: x + rms_norm(x, torch.arange(9.0)), [(600, 9)], FUSED_NORM | {"mul": 0}),
+    "RMSNorm with a weight for each row": (rms_norm, [(5, 5), (5, 1)], FUSED_NORM),
+    "RMSNorm of columns": (lambda x: rms_norm(x, axis=0), [(5, 5)], {"RMSNorm": 0, "RMSNormBackward": 0}),
+    "the norms of clipping": (clipped, [(3,), (90, 100), (4096,), ()], {"Norms": 1}),
     "a product with two readers": (product_with_two_readers, [(4, 4), (4, 4)], {"add": 1}),
 }
 
@@ -84,3 +98,12 @@ def test_rewrite_applies_where_it_should(name):
 def test_rewritten_gradients_follow_pytorch():
     probes = {name: Probe(function, *shapes) for name, (function, shapes, _) in CASES.items()}
     assert_gradients_follow_pytorch(probes)
+
+
+def test_choice_of_the_accumulating_product_ignores_lengths():
+    def operators(length):
+        operands = [torch.zeros(length, 8), torch.zeros(8, 8)]
+        graph = trace(lambda x, weight: [x @ weight + (x @ x.T).softmax(-1) @ x], operands).graph
+        return list(map(operator_of, graph.nodes))
+
+    assert operators(3) == operators(30)

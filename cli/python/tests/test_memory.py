@@ -86,11 +86,14 @@ def test_attention():
     )
 
 
-@pytest.mark.parametrize("is_checkpointed", [False, True])
-def test_both_passes_of_attention_drop_the_same_weights(is_checkpointed):
-    """With the identity as its values, the result shows the weights, and so does the values' gradient."""
+@pytest.mark.parametrize(("is_checkpointed", "width"), [(False, 4), (True, 4), (True, 150)])
+def test_both_passes_of_attention_drop_the_same_weights(is_checkpointed, width):
+    """With the identity as its values, the result shows the weights, and so does the values' gradient.
+
+    The kernel sdpa runs only if the keys are as wide as the values.
+    """
     n, rate = 150, 0.25
-    model = nn.ParameterList([torch.randn(1, 3, n, 4), torch.eye(n).repeat(1, 3, 1, 1)])
+    model = nn.ParameterList([torch.randn(1, 3, n, width) * 2 / width**0.5, torch.eye(n).repeat(1, 3, 1, 1)])
     state = {"model": model, "weights": torch.zeros(1, 3, n, n), "gradient": torch.zeros(1, 3, n, n)}
 
     def step(_):
