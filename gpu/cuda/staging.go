@@ -21,6 +21,9 @@ type download struct{ to, from []byte }
 // reserve returns staging memory for n bytes, or for as many as fit in one half. The context must be current.
 func (d *device) reserve(n int, r *result) []byte {
 	s := &d.stage
+	if n > stageSize && s.used < stageSize {
+		n = stageSize - s.used // The transfer has several parts anyway, and skipping this rest could cost it another wait.
+	}
 	if n = min(n, stageSize); s.used+n > stageSize {
 		r.then(d.eventRecord, s.done[s.half], d.stream)
 		s.half, s.used = s.half^1, 0
