@@ -171,11 +171,8 @@ func commandDocument(b *bytes.Buffer) {
 			"gemm, gemm_q8, gemm_q4, conv2d"}, {"GELU", kernel.GELU, "gemm, gemm_q8, gemm_q4, conv2d"},
 		{"SiLU", kernel.SiLU, "gemm, gemm_q8, gemm_q4, conv2d"}, {"ByRow", kernel.ByRow, "add, mul"},
 		{"Halves", kernel.Halves, "rope"}, {"Back", kernel.Back, "rope"},
-		{"Causal", kernel.Causal, "attention, attention_back, attention_paged, sdpa, sdpa_back"},
+		{"Causal", kernel.Causal, "attention, attention_back, attention_paged"},
 		{"Lanes", kernel.Lanes, "gemm_gguf"}, {"Chain", kernel.Chain, "gemm_gguf"},
-		{"Accumulate", kernel.Accumulate, "gemm_gguf_back"}, {"AddTo", kernel.AddTo, "gemm_rotated"},
-		{"Masked", kernel.Masked, "sdpa, sdpa_back"}, {"MaskBySequence", kernel.MaskBySequence, "sdpa, sdpa_back"},
-		{"MaskByHead", kernel.MaskByHead, "sdpa, sdpa_back"}, {"MaskByToken", kernel.MaskByToken, "sdpa, sdpa_back"},
 	} {
 		fmt.Fprintf(b, "| %s | %#x | %s |\n", f.name, f.bits, f.of)
 	}

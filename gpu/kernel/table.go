@@ -281,7 +281,7 @@ Cost: as without sinks.`,
 		"MNKL", Causal, 7, false, attentionSinks},
 	{SDPA, "sdpa", "7", true,
 		`Dst[S,M,N,K] = dropout(softmax(scale·A·keys + mask))·values, for S sequences of M tokens with N heads of K elements
-A[S,M,N,K] holds the queries, and K is at most 256. B holds the keys [S,R,L,K] and then the values; head h reads KV head h/(N/L). With the flag Masked, a mask [S,N,M,R] follows them. Its first three axes have length 1 unless the flags MaskBySequence, MaskByHead and MaskByToken are set. With the flag Causal, token i sees only rows 0..i.
+A[S,M,N,K] holds the queries, and K is at most 256. B holds the keys [S,R,L,K] and then the values; head h reads KV head h/(N/L). With the flag Masked (0x2), a mask [S,N,M,R] follows them. Its first three axes have length 1 unless the flags MaskBySequence (0x4), MaskByHead (0x8) and MaskByToken (0x10) are set. With the flag Causal, token i sees only rows 0..i.
 Params: 0..3 seed and counter as in random; 4 S; 5 R, at most 2^15; 6 scale, 7 dropout rate as binary32, from +0 to below 1; 8 the first tile; 9 the number of tiles, at most 2^16.
 A tile is a block of up to 128 tokens of one head. Tiles are numbered by sequence, block and head, and there are fewer than 2^31. Other tiles of Dst are left unchanged. A tile has R rows, but with Causal at most 128·(block + 1).
 For a token and each of its tile's rows: z = scale·(the sum of query·key as in gemm), plus the mask, or -Inf if the token does not see the row. With m the largest z, p is 0 if m is -Inf, NaN if m is +Inf or a z is NaN, and otherwise as in softmax. For token i of tile t and row r, u is uniform element (128·t + i)·R' + r of random, where R' is R rounded up to a multiple of 4. f = 1/(1 - rate) if u < 1 - rate, else 0. Dst = the sum of (p·f)·value as in gemm.
@@ -380,7 +380,7 @@ Cost: 7·M·N·K·K FLOP; Dst, A, the decays and the betas once, and C twice.`,
 		"MNKL", 0, 1, false, deltaRule},
 	{GemmRotated, "gemm_rotated", "7", true,
 		`Dst[M,N] = op(A)[M,K]·op(B)[K,N] + C[N], with both operands rotated and quantized to 8 bits in blocks of 64 along K
-C (bias) is optional. Flags: TransA, TransB, AddTo. Params: 0..2 as in gemm. K is at most 2^17. B is F32 or has a type of gemm_gguf. Its stored rows and their distance are then whole blocks, and an element has the value that get_rows gives.
+C (bias) is optional. Flags: TransA, TransB, AddTo (0x4). Params: 0..2 as in gemm. K is at most 2^17. B is F32 or has a type of gemm_gguf. Its stored rows and their distance are then whole blocks, and an element has the value that get_rows gives.
 Each row of op(A) and each column of op(B) is padded with zeros to whole blocks. In a block, v[i] is negated if (i/8) AND (i mod 8) has an odd number of bits set. Then for h = 1, 2, 4, 8, 16 and 32, each pair (v[i], v[i+h]) with i AND h = 0 becomes (v[i] + v[i+h], v[i] - v[i+h]).
 m is the largest |v[i]| of a block of A, and the largest |v[2i]| + |v[2i+1]| of a block of B. An integer is v[i]·(127/max(m, 2^-100)), rounded to binary32 and then to an integer, ties to even. The scale is m·0x1.020408p-10 with its last two bits cleared. It is NaN if some v[i] is, or if m is at least 2^100.
 The sum starts from +0, or from Dst with the flag AddTo. For each block in ascending order, with d the sum of its integers' products: sum = fma(d·scale of A, scale of B, sum). Then C is added. A product therefore keeps its bits if it is divided along M or N, or along K between blocks.
