@@ -193,7 +193,7 @@ func (w *sdpaWorker) addGradKV(row int) {
 func (w *sdpaWorker) maskedSoftmax(token int) []float32 {
 	minusInf := float32(math.Inf(-1))
 	p := w.scoreRow(w.weights, token)
-	position := int(w.tile.FirstToken)+token
+	position := int(w.tile.FirstToken) + token
 	if w.c.Flags&kernel.Masked != 0 {
 		w.add(p, p, w.maskRow(position))
 	}
