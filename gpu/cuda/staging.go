@@ -2,8 +2,13 @@ package cuda
 
 import "unsafe"
 
-// stageSize is the size in bytes of each half of the pinned staging buffer.
-const stageSize = 4 << 20
+const (
+	// maxCopy is the size in bytes of the copies into which a large transfer is divided.
+	maxCopy = 4 << 20
+	// stageSize is the size of each half of the pinned staging buffer. It has room for an optimizer's batch table besides
+	// a whole copy, because the next step's inputs would otherwise skip that half and wait once more.
+	stageSize = maxCopy + 256<<10
+)
 
 // A staging buffer is pinned host memory through which all transfers pass. They fill one half while those of the other
 // are in flight, so the host waits only when it comes back to a half that is still in use.
@@ -18,13 +23,10 @@ type staging struct {
 // A download is a transfer to the staging buffer that has yet to be copied to its destination.
 type download struct{ to, from []byte }
 
-// reserve returns staging memory for n bytes, or for as many as fit in one half. The context must be current.
+// reserve returns staging memory for n bytes, or for maxCopy if that is less. The context must be current.
 func (d *device) reserve(n int, r *result) []byte {
 	s := &d.stage
-	if n > stageSize && s.used < stageSize {
-		n = stageSize - s.used // The transfer has several parts anyway, and skipping this rest could cost it another wait.
-	}
-	if n = min(n, stageSize); s.used+n > stageSize {
+	if n = min(n, maxCopy); s.used+n > stageSize {
 		r.then(d.eventRecord, s.done[s.half], d.stream)
 		s.half, s.used = s.half^1, 0
 		r.then(d.eventSynchronize, s.done[s.half])
