@@ -151,6 +151,7 @@ func blobError(what string, err error) error {
 	case errors.Is(err, blob.ErrQuota):
 		return &wire.Error{Code: wire.Funds, Text: what + ": " + err.Error() + ": its quota is used up",
 			Next: "add credits up to min_balance_ucr of meshctl mesh parameters, use smaller inputs, " +
+				"free space with meshctl job erase or meshctl data rm, " +
 				"or wait until the --retention of earlier jobs is over"}
 	case errors.Is(err, blob.ErrFull):
 		return &wire.Error{

@@ -1,7 +1,9 @@
 package gateway
 
 import (
+	"errors"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -30,8 +32,11 @@ func TestQuota(t *testing.T) {
 		}
 	}
 	q := c.request(0) // references a 6-byte module
-	if _, err := c.submit(q); !wire.Is(err, wire.Funds) {
+	var refusal *wire.Error
+	if _, err := c.submit(q); !errors.As(err, &refusal) || refusal.Code != wire.Funds {
 		t.Errorf("job over quota: got %v, want a Funds error", err)
+	} else if !strings.Contains(refusal.Next, "job erase") {
+		t.Errorf("the advice %q does not say how to free space", refusal.Next)
 	}
 	if b := c.earned(me); b != 5*record.Credit {
 		t.Errorf("the refused job has cost %v", 5*record.Credit-b)

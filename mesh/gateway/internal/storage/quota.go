@@ -69,7 +69,8 @@ func (t *accessTable) checkQuota(who record.NodeID, list []record.Blob, limit in
 		return &wire.Error{Code: wire.Funds,
 			Text: fmt.Sprintf("submit: this account would store %d bytes on the gateway, but the quota is %d",
 				n, limit),
-			Next: "use smaller inputs, or wait until the --retention of earlier jobs is over"}
+			Next: "use smaller inputs, free space with meshctl job erase or meshctl data rm, " +
+				"or wait until the --retention of earlier jobs is over"}
 	}
 	return nil
 }
@@ -181,7 +182,7 @@ func (s *Service) checkFundedQuota(tenant record.NodeID, blobs []record.Blob) er
 		return &wire.Error{Code: wire.Funds,
 			Text: fmt.Sprintf("submit: this account would store %s on the gateway, but its credits back only %s",
 				humanize.Size(uint64(n)), humanize.Size(uint64(limit))),
-			Next: fmt.Sprintf("add credits; %s cr back the whole quota",
+			Next: fmt.Sprintf("add credits; %s cr back the whole quota, and meshctl job erase frees space",
 				humanize.Credits(s.env.Params().Rent.MinBalance))}
 	}
 	return s.access.checkQuota(tenant, blobs, quota)
