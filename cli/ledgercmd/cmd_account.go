@@ -122,7 +122,7 @@ var (
 	earnedFlag = &cli.BoolFlag{Name: "earned", Usage: "Use earned credits instead of the available balance"}
 	nodeFlag   = &cli.BoolFlag{
 		Name:  "node",
-		Usage: "Use this machine's node account, where provider earnings go, instead of your own",
+		Usage: "Use this machine's node account instead of your own; earnings go there unless the node has an owner",
 	}
 	onceFlag = &cli.StringFlag{Name: "once", Usage: "Idempotency `KEY`: repeating the command has no further effect"}
 )
