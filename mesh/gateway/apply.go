@@ -50,6 +50,7 @@ func (g *Gateway) apply(e follower.Entry) {
 // reactLocked updates the state outside a job after an entry has changed the job.
 func (g *Gateway) reactLocked(j *job, e follower.Entry) {
 	g.restoreDataLocked(j, e)
+	g.retainer.applyLocked(j, e)
 	g.queueChecksLocked(j, e)
 	switch {
 	case e.Delegate != nil && !e.Local && j.vouched:

@@ -102,6 +102,7 @@ type Gateway struct {
 	env      *env.Env
 	gossip   *gossip.Detector // set by Register
 	jobs     *jobTable
+	retainer outputRetainer
 	vouchers pendingVouchers
 	counters counters
 	shedder  shedder
@@ -143,6 +144,7 @@ func New(c Config) (*Gateway, error) {
 		SingleNode: c.SingleNode,
 	})
 	g.storage = storage.New(g.env, storage.Config{Jobs: jobs, Providers: g.fleet, Blobs: c.Blobs, Quota: c.quota})
+	g.retainer = outputRetainer{g.env, g.jobs, g.storage}
 	g.verifier = verifier.New(g.env, verifier.Config{
 		Jobs: jobs, Data: g.storage, Providers: g.fleet, Quota: c.quota, Runner: c.Checker, Auditor: c.Auditor,
 	})
@@ -240,12 +242,14 @@ func (g *Gateway) run(ctx context.Context) error {
 	}
 	g.fleet.Refresh(ctx)
 	g.storage.RenewPublications(ctx)
+	g.retainer.renewAll(ctx)
 	g.env.SetReady()
 	for _, loop := range []func(context.Context){
 		g.env.Ledger.Follow, g.storage.Run, g.fleet.Run, g.verifier.Run, g.standBy,
 		func(ctx context.Context) { g.keepCheckpoints(ctx, covered) },
 		work.Every(250*time.Millisecond, func(context.Context) { g.scheduleAll() }),
 		work.Every(time.Second, func(context.Context) { g.preempt(); g.reservations.Supervise() }),
+		work.Every(time.Minute, g.retainer.renewAll),
 		work.Every(time.Minute, func(ctx context.Context) { g.sweep(g.env.Now()); g.fleet.Refresh(ctx) }),
 	} {
 		g.env.Work.Go(loop)

@@ -31,6 +31,7 @@ type job struct {
 	disputed  map[record.Ref]bool // leases with a contradicted result whose verdict is not in the ledger yet
 	failure   failureState
 	placement placementState
+	outputs   retainedOutputs
 	// The pendingCancel field is set while a cancellation waits for the tasks' last steps.
 	pendingCancel *pendingCancel
 	// These fields are reported to clients.

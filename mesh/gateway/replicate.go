@@ -18,13 +18,18 @@ func (g *Gateway) restoreDataLocked(j *job, e follower.Entry) {
 	switch {
 	case e.Job != nil && holder && !e.Local:
 		g.restoreInputsLocked(j)
-	// Outputs belong here if this gateway verified the receipt before a restart, or if one of the job's other gateways
-	// did.
-	case e.Settle != nil && !e.Local && (e.By == g.env.ID || holder && terms.Replicated() && terms.HasGateway(e.By)):
+	case e.Settle != nil && !e.Local && j.outputsBelongOn(g.env.ID, e):
 		g.storage.RestoreOutputs(j.signed, e)
 	case e.Close != nil && holder && terms.HasGateway(e.By):
 		g.restoreCauseLocked(j, e)
 	}
+}
+
+// outputsBelongOn reports whether a gateway keeps the outputs of a settlement. It does if it has verified the receipt
+// itself, or if another of the job's gateways has.
+func (j *job) outputsBelongOn(gateway record.NodeID, settle follower.Entry) bool {
+	terms := j.signed.Value
+	return settle.By == gateway || terms.HasGateway(gateway) && terms.Replicated() && terms.HasGateway(settle.By)
 }
 
 // restoreInputsLocked is called for a Job entry that names this gateway and was read from the ledger. It loads the

@@ -44,7 +44,7 @@ func (s *Service) Erase(j Job) (rep wire.EraseReply, _ error) {
 		return rep, err
 	}
 	// The extra hour covers outputs, whose retention starts after their upload.
-	until := max(RetainUntil(j.Value), s.env.Now()+j.Value.Retention) + record.Span(env.TransferAllowance)
+	until := max(RetainUntil(j.Value), OutputsUntil(j.Value, s.env.Now())) + record.Span(env.TransferAllowance)
 	own, shared, idle := s.claims.seal(j.Ref(), until)
 	if !idle {
 		return rep, &wire.Error{Code: wire.Unavailable, Text: "erase: the job's data is being audited or copied",

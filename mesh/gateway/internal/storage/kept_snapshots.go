@@ -23,10 +23,14 @@ type keptRecord struct {
 // KeepSnapshots retains the last snapshots of tasks that have not succeeded, by shard, as if they were outputs: for the
 // job's retention, and at the expense of the tenant's quota. A failure is only logged, so that the job can end.
 func (s *Service) KeepSnapshots(j Job, snapshots map[uint32]Snapshot) {
+	s.keepSnapshotsUntil(j, OutputsUntil(j.Value, s.env.Now()), snapshots)
+}
+
+func (s *Service) keepSnapshotsUntil(j Job, until record.Millis, snapshots map[uint32]Snapshot) {
 	if len(snapshots) == 0 {
 		return
 	}
-	k := keptRecord{j.By(), (s.env.Now() + j.Value.Retention).WholeHour(), j.Value.Shards}
+	k := keptRecord{j.By(), until, j.Value.Shards}
 	var errs []error
 	for _, snap := range snapshots {
 		s.chargeSnapshot(j.Ref(), k, snap)

@@ -30,7 +30,7 @@ func (s *Service) StoreOutputs(
 	if r.Outputs == (record.Ref{}) {
 		return m, nil
 	}
-	d := pendingFetch{j, r.Outputs, run.Lease.Value.Bid.By(), (s.env.Now() + j.Value.Retention).WholeHour()}
+	d := pendingFetch{j, r.Outputs, run.Lease.Value.Bid.By(), OutputsUntil(j.Value, s.env.Now())}
 	if len(sealed) == 0 { // A large manifest is uploaded as a blob.
 		if s.isForeign(j, d.from, r.Outputs) {
 			return m, receipt.Invalid("the manifest was not uploaded")
@@ -112,7 +112,7 @@ func (s *Service) grantOutputs(d pendingFetch, m record.Manifest) {
 // outputs, unless their retention period is over, and copies those that are missing here.
 func (s *Service) RestoreOutputs(j Job, e follower.Entry) {
 	r := e.Settle.Receipt
-	d := pendingFetch{j, r.Value.Outputs, r.By(), (e.Time + j.Value.Retention).WholeHour()}
+	d := pendingFetch{j, r.Value.Outputs, r.By(), OutputsUntil(j.Value, e.Time)}
 	if d.manifest == (record.Ref{}) || d.until < s.env.Now() {
 		return
 	}
