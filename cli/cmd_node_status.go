@@ -201,10 +201,20 @@ func runningTaskColumns(v nodeView) []term.Column[wire.RunningTask] {
 		{Head: "tenant", Cell: func(t wire.RunningTask) string {
 			return term.Named(t.Tenant.Short(), v.Names[t.Tenant])
 		}},
-		{Head: "device", Cell: func(t wire.RunningTask) string { return strings.Join(t.Devices, ",") }},
+		{Head: "device", Cell: v.devicesOf},
 		{Head: "age", Cell: func(t wire.RunningTask) string { return term.Stamp(t.Started).Age() }},
 		{Head: "so far", Cell: func(t wire.RunningTask) string { return humanize.Credits(t.Charge) + " cr" }},
 	}
+}
+
+// devicesOf names a task's devices. A node that has chosen its only device itself calls that one "auto" or gives it no
+// name, so the device's model is shown instead.
+func (v nodeView) devicesOf(t wire.RunningTask) string {
+	names := strings.Join(t.Devices, ",")
+	if (names == "auto" || names == "") && v.Node != nil && v.Node.Offer != nil {
+		return term.Device(v.Node.Offer.Device)
+	}
+	return names
 }
 
 // resourceColumn returns the line of one of term.Resources.

@@ -11,6 +11,7 @@ import (
 	"idlemesh/cli/term"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/node"
+	"idlemesh/mesh/wire"
 )
 
 func TestResolveRoles(t *testing.T) {
@@ -124,5 +125,14 @@ func TestPrefixWriter(t *testing.T) {
 	}
 	if len(p.partial) > 2*maxLine {
 		t.Errorf("%d bytes of an unterminated line are buffered", len(p.partial))
+	}
+}
+
+func TestStatusNamesAnAutomaticDeviceByItsModel(t *testing.T) {
+	v := nodeView{Node: &wire.StatusReply{Offer: &wire.Offer{Device: record.Device{Model: "Xeon"}}}}
+	for names, want := range map[string]string{"auto": "Xeon", "": "Xeon", "cuda:0,cuda:1": "cuda:0,cuda:1"} {
+		if got := v.devicesOf(wire.RunningTask{Devices: strings.Split(names, ",")}); got != want {
+			t.Errorf("devices %q are shown as %q, want %q", names, got, want)
+		}
 	}
 }

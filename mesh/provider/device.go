@@ -89,6 +89,14 @@ func newDevices(c Config) (all deviceList, _ error) {
 	return all, nil
 }
 
+// subject names the device in a sentence. The name "auto" only says how the device was chosen.
+func (d *device) subject() string {
+	if d.Name == "" || d.Name == "auto" {
+		return "the device"
+	}
+	return d.Name
+}
+
 // file returns the device's own variant of a path.
 func (d *device) file(path string) string {
 	if path == "" {

@@ -93,7 +93,7 @@ func (ds deviceList) wrongKernelProblems() (all []wire.Problem) {
 		if names := slices.Sorted(maps.Keys(d.workers.TurnedOff())); len(names) > 0 {
 			all = append(all, wire.Problem{Kind: wire.ProblemWrongKernel, Detail: fmt.Sprintf(
 				"%s sells without these fast kernels, which have failed their tests: %s; please report the output of "+
-					"meshctl doctor --full", cmp.Or(d.Name, "the device"), strings.Join(names, ", "))})
+					"meshctl doctor --full", d.subject(), strings.Join(names, ", "))})
 		}
 	}
 	return all
