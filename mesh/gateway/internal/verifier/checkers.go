@@ -31,7 +31,9 @@ func (v *Service) askChecker(ctx context.Context, c *checkCase) opinion {
 	terms := c.Job.Value
 	// A tolerant trace holds the results, so a checker could confirm it without doing the work.
 	ownCheck := c.tolerant && (!c.large || terms.Check == record.CheckAll)
-	if c.Receipt.Value.Usage.Work < delegatedWork || ownCheck || terms.NoRetention {
+	// A checker comes from the open market, and gets a copy of the job's data.
+	private := terms.NoRetention || c.run.Body.Overflow < 0
+	if c.Receipt.Value.Usage.Work < delegatedWork || ownCheck || private {
 		return opinion{}
 	}
 	checker, ok := v.chooseChecker(c)
