@@ -56,7 +56,7 @@ type Request struct {
 	// guest.ErrPoolChanged, and rank 0 has the job's result. The tasks may run on separate devices of one node.
 	Elastic bool
 	// Overflow is how long tasks wait for the tenant's owned or reserved nodes before they go to the open market.
-	// Zero means 30 seconds, and a negative value means that they never do.
+	// Zero means 30 seconds, and a negative value means that they never do. A pool cannot have a negative value.
 	Overflow time.Duration
 	// Audit says who else may read the data needed for a replay. AuditAny also enables the Record option, and cannot
 	// be combined with Secrets.

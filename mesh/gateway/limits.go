@@ -64,6 +64,9 @@ func checkPool(t record.Job, body record.Body, level record.Level) error {
 	switch {
 	case !body.Pool:
 		return nil
+	case body.Overflow < 0:
+		return &wire.Error{Code: wire.Invalid, Next: "restrict the pool to named providers instead",
+			Text: "submit: a pool's nodes are always chosen by auction, so its overflow cannot be never"}
 	case t.Shards > pool.MaxRanks || body.Service || t.Preemptions > 0 && !isElastic(t, body):
 		return wire.Refuse(wire.Invalid, fmt.Sprintf("submit: a pool can have at most %d tasks, cannot be a service, "+
 			"and cannot allow preemptions without retries", pool.MaxRanks))

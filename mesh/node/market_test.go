@@ -100,6 +100,17 @@ func TestOwnNodesFirst(t *testing.T) {
 	})
 }
 
+func TestPoolThatNeverOverflowsIsRefused(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c, r := meshtest.New(t, seller(10, 0), seller(20, 0)).FundedClient(), steps(1)
+		r.Pool, r.Shards, r.Overflow = true, 2, -1
+		_, err := c.Submit(t.Context(), r)
+		if !wire.Is(err, wire.Invalid) || !strings.Contains(err.Error(), "chosen by auction") {
+			t.Errorf("got %v, want a refusal", err)
+		}
+	})
+}
+
 // A provider that has just lost an auction or finished a task must bid in the very next auction. Without its
 // competing bid, the tenant would pay a higher price.
 func TestProvidersBidInConsecutiveAuctions(t *testing.T) {
