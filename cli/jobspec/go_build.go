@@ -4,6 +4,9 @@ import (
 	"bytes"
 	"context"
 	"fmt"
+	"go/ast"
+	"go/parser"
+	"go/token"
 	"io/fs"
 	"os"
 	"os/exec"
@@ -14,6 +17,7 @@ import (
 	"idlemesh/cli/internal/bundled"
 	"idlemesh/cli/project"
 	"idlemesh/cli/term"
+	"idlemesh/sandbox"
 )
 
 // LoadBundled returns the bundled module with the given name, building it on first use if it is not installed.
@@ -31,7 +35,8 @@ func LoadBundled(ctx context.Context, t term.Terminal, name string) ([]byte, err
 	})
 }
 
-// buildDirectory compiles the user's Go main package in dir.
+// buildDirectory compiles the user's Go main package in dir. A package that exports step and has an empty main becomes
+// a library, because a node never calls the step function of a command.
 func buildDirectory(ctx context.Context, t term.Terminal, dir string) ([]byte, error) {
 	if sources, _ := fs.Glob(os.DirFS(dir), "*.go"); len(sources) == 0 {
 		if _, err := os.Stat(filepath.Join(dir, "Makefile")); err == nil {
@@ -50,7 +55,40 @@ func buildDirectory(ctx context.Context, t term.Terminal, dir string) ([]byte, e
 			"install it from https://go.dev/dl or submit a .wasm file", dir)
 	}
 	t.Hint("module", "building "+dir)
-	return compile(ctx, t, dir, nil)
+	command, err := compile(ctx, t, dir, nil)
+	if err != nil {
+		return nil, err
+	}
+	m, _ := sandbox.Admit(command) // LoadModule reports an invalid module.
+	if m.Command && m.Reactor && hasEmptyMain(ctx, dir) {
+		return compile(ctx, t, dir, nil, "-buildmode=c-shared")
+	}
+	return command, nil
+}
+
+// hasEmptyMain reports whether the main function that dir has for wasip1 is known to have no statements.
+func hasEmptyMain(ctx context.Context, dir string) bool {
+	// The go command applies the user's build tags. With modules turned off, it needs no go.mod.
+	list := exec.CommandContext(ctx, "go", "list", "-find", "-f", `{{join .GoFiles "\n"}}`)
+	list.Dir = dir
+	list.Env = append(list.Environ(), "GOOS=wasip1", "GOARCH=wasm", "CGO_ENABLED=0", "GO111MODULE=off")
+	names, err := list.Output()
+	if err != nil {
+		return false
+	}
+	for name := range strings.Lines(string(names)) {
+		path := filepath.Join(dir, strings.TrimSuffix(name, "\n"))
+		file, err := parser.ParseFile(token.NewFileSet(), path, nil, parser.SkipObjectResolution)
+		if err != nil {
+			return false
+		}
+		for _, decl := range file.Decls {
+			if f, ok := decl.(*ast.FuncDecl); ok && f.Recv == nil && f.Name.Name == "main" {
+				return f.Body != nil && len(f.Body.List) == 0
+			}
+		}
+	}
+	return false
 }
 
 // compile builds the Go main package in dir for wasip1. The build is reproducible, so unchanged sources are not
