@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"os"
 	"regexp"
+	"slices"
 	"strings"
 	"time"
 
@@ -253,8 +254,69 @@ func (q prompter) service(s service.Service) (*serviceView, error) {
 		return nil, err
 	}
 	s.Env = q.t.serviceEnv()
+	if err := q.keepInstalledSettings(&s); err != nil {
+		return nil, &term.Refusal{
+			Status: 1, Text: "setup: the service is unchanged, because its flags cannot be read: " + err.Error(),
+			Next: "restart the service, or replace it with meshctl node install",
+		}
+	}
 	if err := q.t.install(q.c, s); err != nil {
 		return nil, err
 	}
 	return new(viewService(s, "installed")), nil
+}
+
+// keepInstalledSettings gives s the flags of the home's installed service, and those of its environment variables that
+// s does not set.
+func (q prompter) keepInstalledSettings(s *service.Service) error {
+	args, env, err := s.InstalledSettings()
+	if errors.Is(err, service.ErrNotInstalled) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	command := "meshctl " + strings.Join(args, " ")
+	if !sameFile(flagValue(args, "home"), s.Home) {
+		q.t.State("warning", "replacing the service of another home, which ran: "+command)
+		return nil
+	}
+	if !slices.Equal(args, s.Args) {
+		q.t.State("service", "keeping the installed flags: "+command)
+	}
+	s.Args = args
+	if drain, err := time.ParseDuration(flagValue(args, "drain")); err == nil {
+		s.Drain = drain
+	}
+	for _, variable := range env {
+		name, _, _ := strings.Cut(variable, "=")
+		if !slices.ContainsFunc(s.Env, func(v string) bool { return strings.HasPrefix(v, name+"=") }) {
+			s.Env = append(s.Env, variable)
+		}
+	}
+	for _, name := range []string{"floor", "policy"} {
+		if value := flagValue(args, name); value != "" {
+			q.t.State("warning", fmt.Sprintf("the service's --%s=%s takes precedence over the settings of setup; "+
+				"to remove it, run meshctl node install with only the other flags", name, value))
+		}
+	}
+	return nil
+}
+
+// flagValue returns the last value that a command line gives to a flag, or "".
+func flagValue(args []string, name string) (value string) {
+	for i, arg := range args {
+		if v, ok := strings.CutPrefix(arg, "--"+name+"="); ok {
+			value = v
+		} else if arg == "--"+name && i+1 < len(args) {
+			value = args[i+1]
+		}
+	}
+	return value
+}
+
+func sameFile(a, b string) bool {
+	infoA, errA := os.Stat(a)
+	infoB, errB := os.Stat(b)
+	return errA == nil && errB == nil && os.SameFile(infoA, infoB)
 }

@@ -25,7 +25,7 @@ const (
 	shutdownTime = 20 * time.Second
 )
 
-// ErrNotInstalled is returned by Uninstall when there is nothing to remove.
+// ErrNotInstalled is returned by Uninstall and InstalledSettings when there is no service.
 var ErrNotInstalled = errors.New("no service is installed")
 
 // A Service describes how a service manager runs a node.
@@ -82,6 +82,18 @@ func (s Service) Uninstall() error {
 	}
 	s.removeLeftovers()
 	return nil
+}
+
+// InstalledSettings returns the arguments and the environment of the service that Install would replace.
+func (s Service) InstalledSettings() (args, env []string, err error) {
+	command, env, err := s.readDefinition()
+	switch {
+	case errors.Is(err, os.ErrNotExist), err == nil && len(command) == 0:
+		return nil, nil, ErrNotInstalled
+	case err != nil:
+		return nil, nil, err
+	}
+	return command[1:], env, nil
 }
 
 func (s Service) installed(m manager.Service) bool {
