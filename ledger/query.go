@@ -18,7 +18,9 @@ import (
 
 // A Query selects entries. The zero value selects all of them, and an entry must match every field that is set.
 type Query struct {
-	Account record.NodeID // selects entries that changed this party's balances, and reports the changes in Row.Moves
+	// Account selects the entries that changed this party's balances, and reports the changes in Row.Moves. A
+	// registered account and all its keys, past and present, are one party.
+	Account record.NodeID
 	Author  record.NodeID // the entry's signer
 	Node    record.NodeID // the provider of the entry's lease
 	Job     record.Ref
@@ -65,6 +67,10 @@ func (l *Ledger) Query(ctx context.Context, q Query) iter.Seq2[Row, error] {
 			size = min(size, q.Size)
 		}
 		s := search{q: q, r: snap, size: size, view: l.viewOf(snap)}
+		if s.aliases, err = l.aliases(snap, q.Account); err != nil {
+			yield(Row{}, l.guard.checkRead(err))
+			return
+		}
 		stopped := false // Once the caller stops iterating, yield must not be called again.
 		err = s.run(ctx, func(row Row, err error) bool {
 			stopped = !yield(row, err)
@@ -169,28 +175,48 @@ func (l *Ledger) ProveUnder(head tree.Head, index uint64) (p tree.Proof, err err
 // A search executes one query. It scans the most selective index and checks each row against the other filters.
 type search struct {
 	view
-	q    Query
-	r    pebble.Reader
-	size uint64
+	q       Query
+	r       pebble.Reader
+	size    uint64
+	aliases []record.NodeID // of q.Account
 
 	cache   bucketCache
 	history *pebble.Iterator // iterator over balance lists, created on first use
 }
 
-// filters returns the index prefixes under which a matching entry must appear, most selective first.
-func (q Query) filters() (out [][]byte) {
+// A filter holds index prefixes. It passes the entries that appear under any of them.
+type filter [][]byte
+
+// filters returns the filters that a matching entry must pass, most selective first.
+func (s *search) filters() (out []filter) {
+	q := s.q
 	add := func(on bool, prefix string, id []byte) {
 		if on {
-			out = append(out, key(prefix, id))
+			out = append(out, filter{key(prefix, id)})
 		}
 	}
 	add(q.Lease != record.Ref{}, keyLease, q.Lease[:])
 	add(q.Job != record.Ref{}, keyJob, q.Job[:])
 	add(q.Node != record.NodeID{}, keyNode, q.Node[:])
 	add(q.Author != record.NodeID{}, keyNode, q.Author[:])
-	add(q.Account != record.NodeID{}, keyNode, q.Account[:])
+	var party filter
+	for _, id := range s.aliases {
+		party = append(party, key(keyNode, id[:]))
+	}
+	if party != nil {
+		out = append(out, party)
+	}
 	add(q.Kind != 0, keyKind, []byte{byte(q.Kind >> 8), byte(q.Kind)})
 	return out
+}
+
+func (s *search) passes(f filter, index uint64) (bool, error) {
+	for _, prefix := range f {
+		if item, err := s.item(prefix, index); err != nil || item != nil {
+			return item != nil, err
+		}
+	}
+	return false, nil
 }
 
 func (s *search) run(ctx context.Context, yield func(Row, error) bool) error {
@@ -216,14 +242,20 @@ func (s *search) scan(ctx context.Context, r indexRange, more func(Row) bool) (e
 	if r.lo >= r.hi {
 		return nil
 	}
-	all, next := s.q.filters(), r.counter(s.q.Reverse)
+	all := s.filters()
+	next := r.counter(s.q.Reverse)
 	if len(all) > 0 {
-		w, opening := newIndexIter(s.r, all[0], r.lo, r.hi, s.q.Reverse)
-		if opening != nil {
-			return opening
+		var sources []indexSource
+		for _, prefix := range all[0] {
+			w, opening := newIndexIter(s.r, prefix, r.lo, r.hi, s.q.Reverse)
+			if opening != nil {
+				return opening
+			}
+			defer func() { err = cmp.Or(err, w.close()) }()
+			sources = append(sources, w.next)
 		}
-		defer func() { err = cmp.Or(err, w.close()) }()
-		all, next = all[1:], w.next
+		next = union(sources, s.q.Reverse)
+		all = all[1:]
 	}
 	for ctx.Err() == nil {
 		index, ok, err := next()
@@ -237,8 +269,8 @@ func (s *search) scan(ctx context.Context, r indexRange, more func(Row) bool) (e
 	return context.Cause(ctx)
 }
 
-// counter returns a function like indexIter.next that returns every index of the range.
-func (r indexRange) counter(reverse bool) func() (uint64, bool, error) {
+// counter returns a source of every index of the range.
+func (r indexRange) counter(reverse bool) indexSource {
 	return func() (uint64, bool, error) {
 		switch {
 		case r.lo >= r.hi:
@@ -271,9 +303,9 @@ func (s *search) ranges() ([]indexRange, error) {
 }
 
 // row reads the entry at index and reports whether it matches the remaining filters.
-func (s *search) row(index uint64, others [][]byte) (row Row, matches bool, err error) {
-	for _, k := range others {
-		if there, err := s.item(k, index); err != nil || there == nil {
+func (s *search) row(index uint64, others []filter) (row Row, matches bool, err error) {
+	for _, f := range others {
+		if ok, err := s.passes(f, index); err != nil || !ok {
 			return row, false, err
 		}
 	}
@@ -293,11 +325,16 @@ func (s *search) row(index uint64, others [][]byte) (row Row, matches bool, err 
 	if s.q.Account == (record.NodeID{}) {
 		return row, true, nil
 	}
-	row.Moves, err = s.moves(s.q.Account, index)
-	if err == nil {
-		row.Role, err = s.role(s.q.Account, index)
+	for _, id := range s.aliases {
+		moves, errMoves := s.moves(id, index)
+		role, errRole := s.role(id, index)
+		if err := cmp.Or(errMoves, errRole); err != nil {
+			return row, false, err
+		}
+		row.Moves = append(row.Moves, moves...)
+		row.Role |= role
 	}
-	if err == nil && s.q.Whole {
+	if s.q.Whole {
 		err = s.addRelatedMoves(&row)
 	}
 	return row, len(row.Moves) > 0, err
@@ -377,7 +414,7 @@ type Account struct {
 
 // Accounts returns an owner's accounts and their balances at the point when the log had the given size. It omits
 // accounts with no activity up to that point. A zero owner selects the mesh's own accounts, and a zero size means the
-// whole log.
+// whole log. Before an account was registered, its balances are those of the key that registered it.
 func (l *Ledger) Accounts(owner record.NodeID, size uint64) (out []Account, err error) {
 	release, err := l.acquire()
 	if err != nil {
@@ -387,6 +424,20 @@ func (l *Ledger) Accounts(owner record.NodeID, size uint64) (out []Account, err 
 	if head := l.UnsignedHead().Size; size == 0 || size > head {
 		size = head
 	}
+	out, err = l.accountsOf(owner, size)
+	if err != nil || len(out) > 0 {
+		return out, err
+	}
+	aliases, err := l.aliases(l.db, owner)
+	for _, id := range aliases {
+		if out, err := l.accountsOf(id, size); err != nil || len(out) > 0 {
+			return out, err
+		}
+	}
+	return nil, l.guard.checkRead(err)
+}
+
+func (l *Ledger) accountsOf(owner record.NodeID, size uint64) (out []Account, _ error) {
 	for k := account.Tenant; k <= account.Mint; k++ {
 		id := account.ID{Kind: k, Owner: owner}
 		now, err := balanceIn(l.db, id, size)

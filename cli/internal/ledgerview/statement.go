@@ -26,7 +26,7 @@ func StatementOf(
 		if err != nil {
 			return nil, err
 		}
-		e, err := booksEntry(row)
+		e, err := booksEntry(party, row)
 		if err == nil {
 			err = s.Add(e)
 		}
@@ -40,7 +40,7 @@ func StatementOf(
 	}
 	var held []books.Move
 	for _, a := range b.Accounts {
-		id, err := ParseAccount(a.Account)
+		id, err := booksAccount(party, a.Account)
 		if err != nil {
 			return nil, err
 		}
@@ -64,20 +64,30 @@ func heightAt(ctx context.Context, src Source, t record.Millis) (uint64, error) 
 	return head.Size, nil
 }
 
-func booksEntry(r wire.Row) (books.Entry, error) {
+func booksEntry(party record.NodeID, r wire.Row) (books.Entry, error) {
 	e, err := r.Open(0)
 	if err != nil {
 		return books.Entry{}, err
 	}
 	b := books.Entry{Index: r.Index, Time: r.Time, Kind: e.Value.Kind.String(), Job: r.Job, Pays: r.Pays}
 	for _, m := range r.Moves {
-		id, err := ParseAccount(m.Account)
+		id, err := booksAccount(party, m.Account)
 		if err != nil {
 			return b, fmt.Errorf("entry %d: %w", r.Index, err)
 		}
 		b.Moves = append(b.Moves, books.Move{Account: id, Debit: m.Debit, Credit: m.Credit})
 	}
 	return b, nil
+}
+
+// booksAccount parses an account in a keeper's reply about a party. Such a reply has no accounts of other parties, but
+// it names the party by its key before it registered and by its account ID afterwards. The books use one ID for both.
+func booksAccount(party record.NodeID, s string) (account.ID, error) {
+	id, err := ParseAccount(s)
+	if id.Kind != account.Escrow && id.Owner != (record.NodeID{}) {
+		id.Owner = party
+	}
+	return id, err
 }
 
 // ParseAccount parses the kind:owner form that account.ID prints.
