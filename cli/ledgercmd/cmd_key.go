@@ -1,6 +1,7 @@
 package ledgercmd
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -185,8 +186,12 @@ func (t Commands) keyVeto(c *cli.Context, args []string) error {
 		return err
 	}
 	return localnode.Connect(c, t.Terminal, func(ctx context.Context, cl *client.Client) error {
+		b, err := cl.Balance(ctx, of) // The argument may be the ID of one of the account's keys.
+		if err != nil {
+			return err
+		}
 		return t.send(ctx, c, cl, key, record.Entry{
-			Kind: record.TypeVeto, Idem: idempotencyKey(c), Veto: &record.Veto{Account: of},
+			Kind: record.TypeVeto, Idem: idempotencyKey(c), Veto: &record.Veto{Account: b.Account},
 		})
 	})
 }
@@ -224,13 +229,11 @@ func (t Commands) keyRevoke(c *cli.Context, args []string) (err error) {
 		return err
 	}
 	return localnode.Connect(c, t.Terminal, func(ctx context.Context, cl *client.Client) error {
-		if len(args) == 0 {
-			b, err := cl.Balance(ctx, key.ID())
-			if err != nil {
-				return err
-			}
-			body.Account = b.Account
+		b, err := cl.Balance(ctx, cmp.Or(body.Account, key.ID())) // This turns the ID of a key into its account's.
+		if err != nil {
+			return err
 		}
+		body.Account = b.Account
 		if c.IsSet("to") {
 			next, err := nextKey(c, body.Account)
 			if err != nil {
