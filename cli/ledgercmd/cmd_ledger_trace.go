@@ -290,7 +290,7 @@ func (tr *tracer) voucher(
 // The legs method checks that the entry's transfers, as reported by the keeper, add up to the amount paid.
 func (tr *tracer) legs(ctx context.Context, at uint64, s record.Settle) error {
 	var earned, fee record.Amount
-	known := false
+	paidToNode := false
 	for row, err := range tr.src.Query(ctx, wire.QueryRequest{
 		Account: s.Receipt.By(), Whole: true, From: at, Size: at + 1,
 	}) {
@@ -303,15 +303,19 @@ func (tr *tracer) legs(ctx context.Context, at uint64, s record.Settle) error {
 				return wire.Refuse(wire.Unverified, err.Error())
 			}
 			switch id.Kind {
-			case account.Provider, account.Holdback:
-				known, earned = true, earned+m.Credit
+			case account.Provider:
+				paidToNode = true
+				earned += m.Credit
+			case account.Holdback:
+				earned += m.Credit
 			case account.Fees:
 				fee += m.Credit
 			}
 		}
 	}
 	paid := s.Voucher.Value.Amount
-	if known || paid == 0 { // skip this check if the payout went to the node owner's account instead of the node's
+	// An owned node gets only the holdback. The rest goes to its owner, whose accounts the query does not show.
+	if paidToNode || earned+fee >= paid {
 		tr.check("payout, holdback and fee", earned+fee == paid, "%s to the provider, %s to the mesh", earned, fee)
 	}
 	return nil

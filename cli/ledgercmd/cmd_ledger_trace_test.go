@@ -332,3 +332,14 @@ func TestPages(t *testing.T) {
 		t.Errorf("an empty log: %v, %v", got, err)
 	}
 }
+
+func TestTraceAcceptsAPayoutToTheNodesOwner(t *testing.T) {
+	key := func(b byte) ed25519.PrivateKey { return ed25519.NewKeyFromSeed(bytes.Repeat([]byte{b}, 32)) }
+	log := jobRecords{tenant: key(1), gateway: key(2), provider: key(3)}.log(t, func(*jobRecords) {})
+	settlement := &log.rows[len(log.rows)-1]
+	settlement.Moves = settlement.Moves[1:] // The node's own accounts get only the holdback.
+	tr := &tracer{src: log}
+	if err := tr.run(t.Context(), wire.QueryRequest{From: settlement.Index}); err != nil || !tr.view.OK {
+		t.Errorf("got %v and the checks %+v", err, tr.view.Checks)
+	}
+}
