@@ -39,6 +39,13 @@ func (p Policy) Open(from, until record.Millis) []record.Window {
 	return open
 }
 
+// ForRunningTasks returns the policy without its MinWindow. That limit keeps new tasks from the end of a window, but a
+// task that has started may use all of it.
+func (p Policy) ForRunningTasks() Policy {
+	p.MinWindow = 0
+	return p
+}
+
 // OpenAt reports whether the given time is inside one of the policy's windows.
 func (p Policy) OpenAt(now record.Millis) bool { return len(p.Open(now, now+1)) > 0 }
 

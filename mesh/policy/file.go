@@ -37,7 +37,7 @@ const Template = `# policy.yaml: what this node sells. Every key is optional.
 floor: null
 
 # price: dynamic pricing above the floor. The ask rises towards ceiling while more than fill
-# percent of the slots are busy, and falls while fewer are. It always covers electricity
+# percent of the slots are busy, and falls while fewer are. It is at least the cost of electricity
 # (credits per kWh) at the measured power draw, or at watts if there is no sensor. Example:
 #   price: {ceiling: "0.40", fill: 70, electricity: "0.30", watts: 350}
 price: {}

@@ -141,6 +141,8 @@ func (p Policy) Next(c DeviceState, s SensorReading) DeviceState {
 		return DeviceState{State: Draining, Why: s.Cordoned, foreignLoadSince: c.foreignLoadSince}
 	case s.DiskFull:
 		return DeviceState{State: Draining, Why: "its disk is full or fails", foreignLoadSince: c.foreignLoadSince}
+	case !p.OpenAt(s.At):
+		return DeviceState{State: Draining, Why: "its window ends within min-window", foreignLoadSince: c.foreignLoadSince}
 	}
 	return DeviceState{foreignLoadSince: c.foreignLoadSince}
 }
@@ -151,7 +153,7 @@ func (p Policy) scheduleReason(s SensorReading) string {
 	switch {
 	case s.Wish == Pause:
 		return WhyPaused
-	case !p.OpenAt(s.At):
+	case !p.ForRunningTasks().OpenAt(s.At):
 		return "outside its owner's windows"
 	}
 	return s.Taken

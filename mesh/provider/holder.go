@@ -52,7 +52,11 @@ func (p *Provider) windowsLocked(d *device, now record.Millis) []record.Window {
 	if len(p.devices) > 1 && !d.opened() { // No job should wait for a device that may never work.
 		return nil
 	}
-	open := d.policy.Open(now, now+advertHorizon)
+	schedule := d.policy
+	if d.state.State == policy.Draining && d.running > 0 { // Gateways time their notice to a task by its window's end.
+		schedule = schedule.ForRunningTasks()
+	}
+	open := schedule.Open(now, now+advertHorizon)
 	for _, b := range p.owner.held.bookings {
 		if d == p.devices.bookable() {
 			open = policy.Without(open, b.Value.Window)

@@ -73,6 +73,25 @@ func TestBidWithMinWindow(t *testing.T) {
 	}
 }
 
+func TestRunningTaskKeepsTheEndOfItsWindow(t *testing.T) {
+	const minute = 60_000
+	p := newTestProvider(t, 1)
+	d := p.devices[0]
+	d.policy.Windows = []policy.Weekly{{Days: [7]bool{time.Thursday: true}, From: 0, Until: 60}} // Time 0 is a Thursday.
+	d.policy.MinWindow = 30 * minute
+	d.running = 1
+	for now, want := range map[record.Millis]policy.State{
+		29 * minute: policy.Free, 31 * minute: policy.Draining, 59 * minute: policy.Draining, 60 * minute: policy.Reclaimed,
+	} {
+		d.state = d.policy.Next(policy.DeviceState{}, policy.SensorReading{At: now})
+		windows := p.windowsLocked(d, now)
+		advertised := len(windows) > 0 && windows[0].Until == 60*minute
+		if d.state.State != want || advertised != (want != policy.Reclaimed) {
+			t.Errorf("minute %d: got %v with the windows %v, want %v", now/minute, d.state.State, windows, want)
+		}
+	}
+}
+
 // Concurrent solicitations never produce more bids than there are slots.
 func TestConcurrentBidsRespectSlots(t *testing.T) {
 	const slots = 5
