@@ -29,22 +29,28 @@ func (s *Service) QueueAppeal(lease record.Ref) {
 // stands by what it computed, and an appeal costs nothing.
 func (s *Service) AppealFindings(ctx context.Context) {
 	for s.cfg.Post != nil {
-		var lease record.Ref
 		select {
 		case <-ctx.Done():
 			return
-		case lease = <-s.accused:
-		}
-		e := record.Entry{
-			Kind: record.TypeAppeal, Idem: sha256.Sum256(append([]byte("appeal"), lease[:]...)),
-			Appeal: &record.Appeal{Lease: lease},
-		}
-		for try := 0; try < appealTries && delay.Sleep(ctx, appealEvery); try++ {
-			if s.cfg.Post(ctx, e) == nil {
-				s.cfg.Log.Warn("a result failed its check, and the node has appealed; test the device with meshctl doctor",
-					"lease", lease)
-				break
-			}
+		case lease := <-s.accused:
+			s.appeal(ctx, lease)
 		}
 	}
+}
+
+// appeal posts an appeal. If it cannot, it tells the owner, who still has days to do so.
+func (s *Service) appeal(ctx context.Context, lease record.Ref) {
+	e := record.Entry{
+		Kind: record.TypeAppeal, Idem: sha256.Sum256(append([]byte("appeal"), lease[:]...)),
+		Appeal: &record.Appeal{Lease: lease},
+	}
+	for try := 0; try < appealTries && delay.Sleep(ctx, appealEvery); try++ {
+		if s.cfg.Post(ctx, e) == nil {
+			s.cfg.Log.Warn("a result failed its check, and the node has appealed; test the device with meshctl doctor",
+				"lease", lease)
+			return
+		}
+	}
+	s.cfg.Log.Warn("a check has questioned a result, and the node could not appeal; "+
+		"if the check has failed, run meshctl ledger appeal", "lease", lease)
 }
