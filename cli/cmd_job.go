@@ -140,6 +140,8 @@ type jobView struct {
 	Labels         map[string]string `json:"labels"`
 	Entry          uint64            `json:"entry"`
 	Served         *wire.Served      `json:"served,omitempty"`
+
+	NoRetention bool `json:"no_retention,omitempty"`
 }
 
 // taskCounts holds the number of a job's tasks in each state.
@@ -156,7 +158,7 @@ func viewJob(ctx context.Context, cl *client.Client, i wire.JobInfo) jobView {
 		taskCounts: taskCounts{i.Waiting, i.Running, i.Done, i.Failed}, Spent: i.Spent,
 		MaxTotal: i.Terms.MaxTotal + i.Added,
 		MaxPrice: i.Terms.MaxPrice, MaxPreemptions: i.Terms.Preemptions, Tier: i.Terms.Tier, Needs: i.Terms.Needs,
-		Labels: i.Labels, Entry: i.Entry, Stopped: i.Stopped()}
+		Labels: i.Labels, Entry: i.Entry, Stopped: i.Stopped(), NoRetention: i.Terms.NoRetention}
 	if v.Labels == nil {
 		v.Labels = map[string]string{}
 	}

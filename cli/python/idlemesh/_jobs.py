@@ -68,6 +68,8 @@ class Quote:
     int8 would change nothing."""
     per_image: bool = False
     """Whether the work, the price and the duration are those of an average image of a pipeline."""
+    verified: bool = False
+    """Whether the job has verify=True, so that its price includes a check that costs as much as the work."""
 
     def scaled(self, factor: float | None) -> "Quote":
         """Returns the quote for a multiple of the work, or for an unknown amount of it."""
@@ -92,7 +94,8 @@ class Quote:
         if self.gpu_seconds is None or not self.providers:
             return None
         rent = self.rent * self.exchange[1] if self.exchange else 0
-        return self.rates[0] * self.gpu_seconds / 3600, (self.rates[1] * self.gpu_seconds + rent) / 3600
+        runs = 2 if self.verified else 1
+        return runs * self.rates[0] * self.gpu_seconds / 3600, runs * (self.rates[1] * self.gpu_seconds + rent) / 3600
 
     def __str__(self) -> str:
         parts = [self._describe_price()]
@@ -157,9 +160,11 @@ class JobStatus(TypedDict, total=False):
     """The main fields of `meshctl job get -o json`. The dict has the others too."""
 
     job: str
+    name: str
     state: str
     shards: int
     stopped: bool
+    no_retention: bool
     ended: str | None
     spent_ucr: int
     labels: dict[str, str] | None
@@ -237,7 +242,12 @@ class Job:
             JobFailed: The job has not succeeded, and latest is not set.
             NotFound: There is no checkpoint yet.
         """
-        flags = meshctl.flags({"output_dir": os.fspath(directory), "latest": latest})
+        return self._download(directory, latest=latest, keep=False)
+
+    def _download(self, directory: PathLike, *, latest: bool, keep: bool) -> Path:
+        """Saves the outputs. With keep, it sets a size limit, with which meshctl erases no job after the download."""
+        max_size = sys.maxsize if keep else None
+        flags = meshctl.flags({"output_dir": os.fspath(directory), "latest": latest, "max_size": max_size})
         meshctl.run(*self._command("result", *flags), failure=Error if latest else JobFailed)
         return Path(directory)
 
@@ -315,6 +325,7 @@ def quote(
         one_device_is_faster=reply.get("one_device_is_faster", False),
         by_precision={name: total / 1e9 for name, total in (work or {}).get("by_precision", {}).items()},
         rent=(options.get("pool") or 0) * hourly_rent / MICROCREDITS,
+        verified=bool(options.get("verify")),
     )
 
 

@@ -5,7 +5,6 @@ import tempfile
 import time
 from collections.abc import Callable, Generator, Iterator, Mapping
 from contextlib import closing
-from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from . import _meshctl as meshctl
@@ -266,13 +265,21 @@ class Run(Job):
         return status["state"] == "done" and not status.get("stopped")
 
     def _load(self, status: JobStatus, latest: bool) -> None:
+        is_erased = not status.get("name") and not status.get("labels")
+        if is_erased and status.get("no_retention"):
+            raise InvalidInput(f"{self.id} has been erased, because a run with no_retention can be loaded only once")
+        loaded = status
         try:
-            self._load_job(status, latest)
+            self._load_job(loaded, latest)
         except NotFound:
             part = part_of(status)
             if part is None or not part.previous:
                 raise
-            self._load_job(Job(part.previous).status(), latest=False)
+            loaded = Job(part.previous).status()
+            self._load_job(loaded, latest=False)
+        # The mesh has the only copy until the load has succeeded.
+        if status.get("no_retention") and status["ended"] is not None:
+            meshctl.run("job", "erase", "--", loaded["job"])
 
     def _load_job(self, status: JobStatus, latest: bool) -> None:
         check_torch()
@@ -283,7 +290,7 @@ class Run(Job):
 
         labels = status.get("labels") or {}
         with tempfile.TemporaryDirectory(prefix="idlemesh-", ignore_cleanup_errors=True) as temporary:
-            outputs = Job(status["job"]).download(Path(temporary), latest=latest) / first_task(status)
+            outputs = Job(status["job"])._download(temporary, latest=latest, keep=True) / first_task(status)
             if first_task(status) and not (outputs / STATE_DIRECTORY).exists():  # Only other ranks have ended.
                 raise NotFound(f"{self.id} has no checkpoint")
             variables = Variables(outputs / STATE_DIRECTORY)

@@ -136,9 +136,12 @@ class Stream:
         if self._is_ready or self.is_broken or self._schedule.is_finished:
             return
         job = self._fill(deadline)
-        if self._is_ready:
+        options = self._loop.options
+        # Staged data may reach any gateway and is retained there, which these options rule out.
+        is_private = options.get("no_retention") or options.get("delegate")
+        if self._is_ready and not is_private:
             with suppress(Error):  # The submission uploads the data otherwise, or reports the cause.
-                flags = meshctl.flags({"retention": "24h", "region": self._loop.options.get("region")})
+                flags = meshctl.flags({"retention": "24h", "region": options.get("region")})
                 self._staged = meshctl.query("data", "put", *flags, "--", str(job.samples.rows))["id"]
 
     def submit_after(self, status: JobStatus, part: Part) -> None:

@@ -1,5 +1,6 @@
 """What a run tells before it starts, and what it gives back however it ends."""
 
+import runpy
 import shutil
 import warnings
 from pathlib import Path
@@ -72,6 +73,42 @@ def test_run_that_will_exceed_a_limit_is_told_its_last_step():
     assert "timeout is 60 s" in time and f"near step {int(120_000 / sum(quote.duration)):,} of 1,000" in time
 
 
+def test_quote_includes_the_check_of_a_verified_run():
+    plain = sgd_loop(network(), [points()], dry_run=True).quote
+    verified = sgd_loop(network(), [points()], dry_run=True, verify=True).quote
+    assert verified.price == pytest.approx([2 * price for price in plain.price], abs=0, rel=1e-6)
+
+
+def test_run_without_retention_is_erased_only_after_it_has_loaded():
+    run = sgd_loop(network(), [points()] * 2, no_retention=True)
+    with pytest.raises(idlemesh.InvalidInput):
+        idlemesh.Run(run.id, state=[nn.Linear(1, 1)]).wait()
+    run.wait()
+    assert run.steps == 2
+    with pytest.raises(idlemesh.Error, match="erased"):
+        run.load()
+
+
+def test_reference_example_trains_the_epochs_that_remain(tmp_path):
+    page = (Path(__file__).parents[3] / "docs" / "reference" / "jobs.md").read_text("utf-8")
+    example = page.partition("```py\n")[2].partition("```")[0]
+    loader = [points()] * 2
+
+    def objects():
+        model = network()
+        optimizer = torch.optim.Adam(model.parameters())
+        return plain_step(model, optimizer), [model, optimizer]
+
+    step, state = objects()
+    first = idlemesh.loop(step, loader, state=state, epochs=4)
+    first.wait()
+    step, state = objects()
+    script = tmp_path / "example.py"
+    script.write_text(example.replace("j-…", first.id))
+    runpy.run_path(str(script), {"idlemesh": idlemesh, "step": step, "state": state, "loader": loader})
+    assert {int(moments["step"]) for moments in state[1].state.values()} == {20}
+
+
 def test_loader_is_started_once_and_shuffles_as_in_a_local_loop():
     loader = torch.utils.data.DataLoader(torch.arange(8.0)[:, None], 1, shuffle=True)
     model = nn.Linear(1, 1, bias=False)
@@ -141,7 +178,8 @@ def serve_outputs(monkeypatch, sample, labels):
     status = {"job": "j-sample", "labels": labels, "shards": 1, "state": "done"}
     for method in ("status", "wait"):
         monkeypatch.setattr(idlemesh.Job, method, lambda *_, **__: status)
-    monkeypatch.setattr(idlemesh.Job, "download", lambda _, to, **__: shutil.copytree(outputs, to, dirs_exist_ok=True))
+    download = lambda _, to, **__: shutil.copytree(outputs, Path(to), dirs_exist_ok=True)
+    monkeypatch.setattr(idlemesh.Job, "_download", download)
 
 
 def test_journal_that_the_provider_has_replaced_is_refused(monkeypatch):

@@ -124,6 +124,15 @@ def test_stream_pauses_without_its_client_and_continues(provided, monkeypatch, t
     assert_same(state, want)
 
 
+def test_stream_without_retention_stages_no_data(provided, monkeypatch):
+    commands, query = [], idlemesh._meshctl.query
+    monkeypatch.setattr(idlemesh._meshctl, "query", lambda *a, **k: commands.append(a[0]) or query(*a, **k))
+    run, _ = start(14, epochs=1, stream=True, no_retention=True)
+    run.wait()
+    assert run.steps == 14 and len(idlemesh.jobs()) > 1
+    assert "submit" in commands and "data" not in commands
+
+
 def test_endless_stream_ends_when_it_is_stopped(provided):
     model, optimizer, _ = objects()
 
