@@ -188,10 +188,12 @@ func flagArgs(c *cli.Context, flags []cli.Flag) (args []string, err error) {
 }
 
 // serviceEnv returns the environment variables that the service needs to reach the mesh and find the GPU driver.
+// The paths of kernel caches are left out, because the service may run as a user who cannot write there.
 func (t commands) serviceEnv() (env []string) {
 	for _, name := range []string{
 		"HTTPS_PROXY", "https_proxy", "NO_PROXY", "no_proxy",
 		"LD_LIBRARY_PATH", "OCL_ICD_VENDORS", "OCL_ICD_FILENAMES", "RUSTICL_ENABLE", "HSA_OVERRIDE_GFX_VERSION",
+		"CUDA_PATH", "CUDA_CACHE_MAXSIZE", "CUDA_MODULE_LOADING",
 	} {
 		switch value := os.Getenv(name); {
 		case strings.EqualFold(name, "https_proxy") && strings.Contains(value, "@"):
