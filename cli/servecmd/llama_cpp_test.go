@@ -66,8 +66,9 @@ func (m *mesh) complete(w workload, number int) timing {
 	for i := range tokens {
 		tokens[i] = 1000 + (number*w.prompt+i)*7919%20000
 	}
+	noStop := map[int]int{0: -100, 1: -100, 2: -100} // These are SmolLM2's stop tokens, which include its BOS token.
 	got := m.timeStream("/completions", map[string]any{
-		"model": "m", "prompt": tokens, "max_tokens": w.generated, "logit_bias": map[int]int{0: -100, 2: -100},
+		"model": "m", "prompt": tokens, "max_tokens": w.generated, "logit_bias": noStop,
 	})
 	if got.generated != w.generated {
 		m.Errorf("a completion has %d tokens, want %d; the model ended it early", got.generated, w.generated)
