@@ -131,7 +131,7 @@ var Known = [...]option{
 		set: amountSetter(func(d *Options) *record.Amount { return &d.MaxTotal }),
 	},
 	{
-		Name: "min-vram", Usage: "Minimum `SIZE` of the memory that a GPU offers, such as 14GiB on one of 16",
+		Name: "min-vram", Usage: "Minimum `SIZE` of the memory that a GPU offers, such as 21GiB on one of 24",
 		set: sizeSetter(func(d *Options) *uint64 { return &d.Needs.VRAM }),
 	},
 	{
@@ -145,7 +145,7 @@ var Known = [...]option{
 		set: setClass,
 	},
 	{
-		Name: "gpu", Usage: "Require the GPU `MODEL`", set: stringSetter(func(d *Options) *string {
+		Name: "gpu", Usage: "Require a GPU whose name contains `MODEL`", set: stringSetter(func(d *Options) *string {
 			return &d.Needs.Model
 		}),
 	},
@@ -172,7 +172,7 @@ var Known = [...]option{
 		Many: true},
 	{
 		Name:  "overflow",
-		Usage: "`TIME` to wait for your own or reserved nodes before using others; 'never' waits indefinitely (default: 30s)",
+		Usage: "`TIME` to wait for your own or reserved nodes before using others; 'never' uses no others (default: 30s)",
 		set:   setOverflow,
 	},
 	{

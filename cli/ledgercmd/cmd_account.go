@@ -150,7 +150,7 @@ func (t Commands) moneyCommands() []*cli.Command {
 			ArgsUsage: "CREDITS",
 			Flags: []cli.Flag{
 				&cli.StringFlag{Name: "external",
-					Usage: "Public reference `REF` that tells the mint whom to pay (default: your account ID)"},
+					Usage: "Reference `REF` for the operator; it is public, so give no bank details (default: your account ID)"},
 				new(*onceFlag), // Parsing writes to a flag, and the dashboard runs this command concurrently.
 				// The command now collects the earnings without these flags, which scripts still pass.
 				&cli.BoolFlag{Name: earnedFlag.Name, Hidden: true}, &cli.BoolFlag{Name: nodeFlag.Name, Hidden: true},
@@ -179,14 +179,16 @@ func (t Commands) moneyCommands() []*cli.Command {
 			Name: "stake", Usage: "Add credits to your bond, a security deposit that can be slashed for misbehaviour",
 			ArgsUsage:   "CREDITS",
 			Flags:       []cli.Flag{earnedFlag, nodeFlag, onceFlag},
-			Description: "meshctl account stake 25 --earned --node", Action: term.WithOperands(1, 1, t.stake),
+			Description: "meshctl account transfer NODE 25\nmeshctl account stake 25 --node",
+			Action:      term.WithOperands(1, 1, t.stake),
 		},
 		{
 			Name:        "unstake",
 			Usage:       "Withdraw credits from your bond; 'account vest' releases them after the waiting period",
 			ArgsUsage:   "CREDITS",
 			Flags:       []cli.Flag{nodeFlag, onceFlag},
-			Description: "meshctl account unstake 5\nmeshctl account vest", Action: term.WithOperands(1, 1, t.unstake),
+			Description: "meshctl account unstake 5 --node\nmeshctl account vest --node",
+			Action:      term.WithOperands(1, 1, t.unstake),
 		},
 		{
 			Name:        "vest",

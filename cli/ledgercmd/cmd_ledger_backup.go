@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -169,6 +170,9 @@ func storeMembers(home string, m localnode.SignedMesh, chain []byte) error {
 // verifyBackup fully verifies a backup and returns its tree head and any membership chain.
 func verifyBackup(ctx context.Context, t Commands, dir string, m localnode.SignedMesh) (tree.Head, []byte, error) {
 	l, err := ledger.OpenReadOnly(dir, m, ledger.Config{Log: slog.New(slog.DiscardHandler)})
+	if scheduled, _ := fs.Glob(os.DirFS(dir), "ledger-*Z"); errors.Is(err, ledger.ErrNotFound) && len(scheduled) > 0 {
+		err = fmt.Errorf("%w; name one of the backups in it, such as %s", err, filepath.Join(dir, slices.Max(scheduled)))
+	}
 	if err != nil {
 		return tree.Head{}, nil, fmt.Errorf("ledger restore: %w", err)
 	}

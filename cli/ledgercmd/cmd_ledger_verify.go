@@ -64,6 +64,9 @@ func (t Commands) ledgerVerify(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+	if c.IsSet("witnesses") && (c.Bool("consistency") || len(args) == 0) {
+		t.State("warning", "no cosignatures are checked, because --witnesses applies only to a single proof file")
+	}
 	switch {
 	case c.Bool("consistency") && len(args) == 2:
 		return t.verifyConsistency(c, args[0], args[1])

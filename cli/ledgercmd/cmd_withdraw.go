@@ -128,10 +128,13 @@ func (t Commands) explainPayout(
 	ctx context.Context, cl *client.Client, key identity.Key, terms record.ExchangeTerms, amount record.Amount,
 ) {
 	if terms.Price > 0 {
-		t.State("worth", exchange.Worth(terms, amount).String()+" now; the price at the time of payment applies")
+		t.State("worth", exchange.Worth(terms, amount).String()+" now; the price may change before you are paid")
+	} else {
+		t.State("worth", "not set, because this mesh has no price for credits; agree on one with the operator")
 	}
 	if terms.URL == "" {
 		t.State("next", "the operator pays you and confirms it; until then the credits show as pending")
+		t.Hint("details", "if the operator lacks your payment details, send them privately with your account ID")
 		return
 	}
 	link, err := exchange.Ask(ctx, cl, key, terms, exchange.Request{})
