@@ -73,10 +73,11 @@ def test_run_that_will_exceed_a_limit_is_told_its_last_step():
     assert "timeout is 60 s" in time and f"near step {int(120_000 / sum(quote.duration)):,} of 1,000" in time
 
 
-def test_quote_includes_the_check_of_a_verified_run():
-    plain = sgd_loop(network(), [points()], dry_run=True).quote
-    verified = sgd_loop(network(), [points()], dry_run=True, verify=True).quote
-    assert verified.price == pytest.approx([2 * price for price in plain.price], abs=0, rel=1e-6)
+@pytest.mark.parametrize(("verify", "runs"), [(False, 1), (True, 2)])
+def test_quote_includes_the_check_of_a_verified_run(verify, runs):
+    quote = sgd_loop(network(), [points()], dry_run=True, verify=verify).quote
+    hours = quote.gpu_seconds / 3600
+    assert [price / hours for price in quote.price] == pytest.approx([runs * rate for rate in quote.rates])
 
 
 def test_run_without_retention_is_erased_only_after_it_has_loaded():
