@@ -139,8 +139,25 @@ func (l *Ledger) Signed() tree.Head {
 	return l.Head()
 }
 
-// readSigned loads the signed tree head saved with a copy. An invalid head is logged and ignored, because only proofs
-// need it.
+// SavedHeadError returns an error if the tree head saved with a read-only copy is malformed, is signed by no keeper,
+// or does not match the log. A head may be missing, as in a keeper's own ledger, or have fewer signatures than a
+// quorum, as in a stopped keeper's backup. Neither is an error, but Signed is then empty.
+func (l *Ledger) SavedHeadError() error { return l.badHead }
+
+// openKeeperHead opens a tree head that at least one past or present keeper has signed.
+func (l *Ledger) openKeeperHead(text string) (head tree.Head, err error) {
+	mesh := l.Mesh()
+	for _, k := range mesh.Value.AllKeepers() {
+		mesh.Value = record.Mesh{Keepers: []record.Member{k}}
+		if head, err = tree.Open(text, mesh); err == nil {
+			break
+		}
+	}
+	return head, err
+}
+
+// readSigned loads the signed tree head saved with a copy. An invalid head does not prevent opening the copy, because
+// its entries can still be queried and restored.
 func (l *Ledger) readSigned(dir string) error {
 	b, err := readFile(l.cfg.FS, l.cfg.FS.PathJoin(dir, headName))
 	if isNotExist(err) {
@@ -149,9 +166,13 @@ func (l *Ledger) readSigned(dir string) error {
 	if err != nil {
 		return err
 	}
-	head, err := tree.Open(string(b), l.Mesh())
+	head, err := l.openKeeperHead(string(b))
 	if err == nil {
 		err = l.guard.run(nil, func() error { return l.checkHead(head) })
+	}
+	l.badHead = err
+	if err == nil {
+		head, err = tree.Open(string(b), l.Mesh())
 	}
 	if err != nil {
 		l.cfg.Log.Warn("ledger: the tree head saved with this copy is invalid, so proofs are unavailable", "err", err)

@@ -116,6 +116,7 @@ type Ledger struct {
 
 	members atomic.Pointer[record.Signed[record.Mesh]] // the last result of Mesh
 	signed  tree.Head                                  // quorum-signed head saved with a read-only copy
+	badHead error                                      // why the saved head is invalid, if it is
 
 	// writeLock is a semaphore of size one that serialises writers. It is a channel so that waiters can give up with
 	// an error when a commit is stuck in Pebble and never releases the lock.

@@ -177,6 +177,9 @@ func verifyBackup(ctx context.Context, t Commands, dir string, m localnode.Signe
 		return tree.Head{}, nil, fmt.Errorf("ledger restore: %w", err)
 	}
 	defer l.Close()
+	if err := l.SavedHeadError(); err != nil { // This may be the only backup, and a keeper signs new heads itself.
+		t.State("warning", fmt.Sprintf("the backup's signed tree head is invalid, so entries may be missing: %v", err))
+	}
 	scr := term.NewScreen(t.Terminal)
 	defer scr.Close()
 	rep, err := l.Verify(ctx, func(done, total uint64) {

@@ -99,8 +99,7 @@ func (t Commands) ledgerVerify(c *cli.Context) error {
 	})
 }
 
-// verifyDir verifies a local copy of the ledger without a node. If the copy includes a signed tree head, opening it
-// has already checked the entries against that head.
+// verifyDir verifies a local copy of the ledger and its signed tree head, without a node.
 func (t Commands) verifyDir(c *cli.Context) error {
 	f, err := openLocalLedger(c)
 	if err != nil {
@@ -119,10 +118,15 @@ func (t Commands) verifyDir(c *cli.Context) error {
 	if err != nil {
 		return fmt.Errorf("ledger %w", err)
 	}
+	if err := f.ledger.SavedHeadError(); err != nil {
+		return fmt.Errorf("ledger verify: the copy's signed tree head is invalid: %w", err)
+	}
 	scr.Close()
 	v := verdictView{OK: true, Entries: rep.Entries, Head: headView{rep.Head.Size, rep.Head.Root}, Mesh: f.mesh.Ref()}
 	if h := f.ledger.Signed(); h.Note != "" {
 		v.Signed = &headView{h.Size, h.Root}
+	} else {
+		t.State("warning", "this copy has no tree head that a quorum of keepers signed, so only its entries were checked")
 	}
 	return t.showVerdict(c, v)
 }
