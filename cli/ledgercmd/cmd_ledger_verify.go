@@ -46,7 +46,11 @@ func (t Commands) verifyCommand() *cli.Command {
 		Action: func(c *cli.Context) error {
 			err := t.ledgerVerify(c)
 			if term.Status(err) == 7 { // A failed verification is also printed in the -o format.
-				if _, e := t.Encode(c, verdictView{Error: term.Clean(err.Error())}); e != nil {
+				var view any = verdictView{Error: term.Clean(err.Error())}
+				if failed, ok := errors.AsType[consistencyError](err); ok {
+					view = failed.view
+				}
+				if _, e := t.Encode(c, view); e != nil {
 					return e
 				}
 			}
@@ -170,6 +174,14 @@ type consistencyView struct {
 	Evidence []string `json:"evidence,omitempty"`
 }
 
+// A consistencyError is a failed consistency check, with the result to print for it.
+type consistencyError struct {
+	error
+	view consistencyView
+}
+
+func (e consistencyError) Unwrap() error { return e.error }
+
 // verifyConsistency verifies that the larger of two signed tree heads extends the smaller.
 func (t Commands) verifyConsistency(c *cli.Context, a, b string) error {
 	return t.readLog(c, func(ctx context.Context, src ledgerview.Source) error {
@@ -200,10 +212,7 @@ func (t Commands) verifyConsistency(c *cli.Context, a, b string) error {
 			if older.Size == newer.Size {
 				v.Evidence = []string{older.Note, newer.Note}
 			}
-			if _, e := t.Encode(c, v); e != nil {
-				return e
-			}
-			return &term.Refusal{Status: 7, Text: "ledger verify: " + err.Error()}
+			return consistencyError{&term.Refusal{Status: 7, Text: "ledger verify: " + err.Error()}, v}
 		}
 		return term.Show(t.Terminal, c, v, []term.Column[consistencyView]{
 			{Head: "result", Cell: func(consistencyView) string {
