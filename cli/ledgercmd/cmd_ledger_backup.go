@@ -151,7 +151,18 @@ func (t Commands) restore(c *cli.Context, from, home, base string, m localnode.S
 	if err := storeMembers(home, m, chain); err != nil {
 		t.State("warning", fmt.Sprintf("cannot restore the members: %v; copy the latest mesh.members into this home", err))
 	}
+	t.warnOfWitnesses(m)
 	return term.Show(t.Terminal, c, backupView{to, headView{head.Size, head.Root}}, backupColumns)
+}
+
+// warnOfWitnesses says how to keep the mesh's witnesses from reporting lost entries as a fork.
+func (t Commands) warnOfWitnesses(m localnode.SignedMesh) {
+	if len(m.Value.Witnesses) == 0 {
+		return
+	}
+	t.State("warning", "if the mesh has lost entries, its witnesses will report a fork and the keepers will be fined")
+	t.State("witnesses", "in that case, reset each while all keepers are stopped: "+
+		"stop it, move node/witness.head out of its home, and start it again")
 }
 
 // storeMembers saves a backup's membership chain, unless the home has a newer one. Keepers that were added later need

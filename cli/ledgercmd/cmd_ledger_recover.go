@@ -51,6 +51,7 @@ func (t Commands) ledgerRecover(c *cli.Context, _ []string) error {
 		}
 		fmt.Fprintf(t.Err, "This keeper's ledger has size %d, and ends at %s. Later entries are lost unless another "+
 			"keeper has them.\n", head.Size, time.UnixMilli(int64(last)).UTC().Format(time.RFC3339))
+		t.warnOfWitnesses(m)
 		t.Hint("next", "run this command on every keeper that has its disk, then start a quorum of keepers")
 		return term.Show(t.Terminal, c, backupView{dir, headView{head.Size, head.Root}}, backupColumns)
 	})
