@@ -158,8 +158,11 @@ func witnessesOf(c *cli.Context, keepers []record.Member) (all []record.Member, 
 	for _, s := range c.StringSlice("witness") {
 		var m record.Member
 		if m.Key.UnmarshalText([]byte(s)) != nil {
-			return nil, term.Usage("meshctl key new --node -o wide",
+			return nil, term.Usage("meshctl key new --node",
 				"mesh init: --witness: %q is not a valid public key (52 characters)", s)
+		}
+		if err := localnode.CheckPublicKey(c, m.Key); err != nil {
+			return nil, err
 		}
 		for _, x := range append(keepers[:len(keepers):len(keepers)], all...) {
 			if x.Key == m.Key {

@@ -29,9 +29,12 @@ func keepersOf(c *cli.Context, me record.Member) ([]record.Member, error) {
 		key, addr, ok := strings.Cut(s, "@")
 		addr, err := address.Parse(addr)
 		if !ok || err != nil || m.Key.UnmarshalText([]byte(key)) != nil {
-			return nil, term.Usage("meshctl key new --node -o wide",
+			return nil, term.Usage("meshctl key new --node",
 				"mesh init: --keeper: %q is not KEY@HOST:PORT; use a 52-character public key followed by an address "+
 					"such as @192.0.2.8:7117", s)
+		}
+		if err := localnode.CheckPublicKey(c, m.Key); err != nil {
+			return nil, err
 		}
 		m.Addr = addr
 		for _, x := range all {

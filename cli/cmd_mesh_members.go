@@ -169,13 +169,13 @@ func usageOf(c *cli.Context, next, format string, args ...any) error {
 func parseMember(c *cli.Context, s string) (m record.Member, err error) {
 	key, addr, ok := strings.Cut(s, "@")
 	if !ok || m.Key.UnmarshalText([]byte(key)) != nil {
-		return m, usageOf(c, "meshctl key new --node -o wide",
+		return m, usageOf(c, "meshctl key new --node",
 			"%q is not KEY@HOST:PORT; use a 52-character public key followed by an address such as @192.0.2.8:7117", s)
 	}
 	if m.Addr, err = parseOwnAddress(addr); err != nil {
 		return m, usageOf(c, "", "%v", err)
 	}
-	return m, nil
+	return m, localnode.CheckPublicKey(c, m.Key)
 }
 
 // findMember returns the index of the member with the given name or prefix of its node ID.
@@ -220,7 +220,10 @@ func (t commands) mintCommand() *cli.Command {
 		Action: term.WithOperands(1, 1, func(c *cli.Context, args []string) error {
 			var key record.PublicKey
 			if key.UnmarshalText([]byte(args[0])) != nil {
-				return usageOf(c, "meshctl key show -o wide", "%q is not a valid public key (52 characters)", args[0])
+				return usageOf(c, "meshctl key show", "%q is not a valid public key (52 characters)", args[0])
+			}
+			if err := localnode.CheckPublicKey(c, key); err != nil {
+				return err
 			}
 			return t.changeMembers(c, "", func(_ context.Context, _ *client.Client, next *record.Membership) error {
 				next.Mint = key

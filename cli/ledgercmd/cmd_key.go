@@ -27,7 +27,7 @@ func (t Commands) KeyCommand() *cli.Command {
 			Action:      func(c *cli.Context) error { return t.key(c, true) },
 		},
 		{
-			Name: "show", Usage: "Show your account ID and key file",
+			Name: "show", Usage: "Show your account ID, public key and key file",
 			Description: "meshctl key show\nmeshctl key show -o json",
 			Flags:       []cli.Flag{nodeKeyFlag},
 			Action:      func(c *cli.Context) error { return t.key(c, false) },
@@ -55,16 +55,16 @@ func (t Commands) key(c *cli.Context, create bool) error {
 	if err != nil {
 		return err
 	}
-	path, hint := localnode.KeyFile(dir), "meshctl key new"
+	path, flag := localnode.KeyFile(dir), ""
 	if c.Bool("node") {
-		path, hint = localnode.NodeKeyFile(dir), "meshctl key new --node"
+		path, flag = localnode.NodeKeyFile(dir), " --node"
 	}
 	switch _, err := os.Lstat(path); {
 	case err == nil && create:
-		return term.Usage("meshctl key show",
+		return term.Usage("meshctl key show"+flag,
 			"key new: %s already exists; move it away to create a new key and account", path)
 	case errors.Is(err, fs.ErrNotExist) && !create:
-		return &term.Refusal{Status: 5, Text: "key show: no key found at " + path, Next: hint}
+		return &term.Refusal{Status: 5, Text: "key show: no key found at " + path, Next: "meshctl key new" + flag}
 	}
 	k, err := identity.Open(path)
 	if err != nil {
@@ -74,7 +74,7 @@ func (t Commands) key(c *cli.Context, create bool) error {
 		[]term.Column[keyView]{
 			{Head: "account", Cell: func(v keyView) string { return v.Account }},
 			{Head: "short", Cell: func(v keyView) string { return v.Short }},
-			{Head: "public key", Cell: func(v keyView) string { return v.Public }, Wide: true},
+			{Head: "public key", Cell: func(v keyView) string { return v.Public }},
 			{Head: "file", Cell: func(v keyView) string { return v.File }},
 		})
 }
@@ -92,7 +92,7 @@ func (t Commands) keyChanges() []*cli.Command {
 					Usage: "Public `KEY` that can recover the account; keep its private key elsewhere (required)",
 				}, nodeFlag,
 			},
-			Description: "meshctl --home /media/safe key new -o wide\n" +
+			Description: "meshctl --home /media/safe key new\n" +
 				"meshctl key register --recovery PUBLICKEY",
 			Action: term.NoOperands(t.keyRegister),
 		},
@@ -126,7 +126,10 @@ func (t Commands) keyChanges() []*cli.Command {
 func (t Commands) keyRegister(c *cli.Context) error {
 	var body record.Register
 	if err := body.Recovery.UnmarshalText([]byte(c.String("recovery"))); err != nil {
-		return term.Usage("meshctl --home ELSEWHERE key new -o wide", "key register: --recovery: %v", err)
+		return term.Usage("meshctl --home ELSEWHERE key new", "key register: --recovery: %v", err)
+	}
+	if err := localnode.CheckPublicKey(c, body.Recovery); err != nil {
+		return err
 	}
 	key, err := signer(c)
 	if err != nil {
