@@ -46,7 +46,7 @@ func (t commands) gatewayAdd(c *cli.Context, args []string) error {
 	if err != nil {
 		return err
 	}
-	return t.changeMembers(c, "--gateway", func(_ context.Context, _ *client.Client, next *record.Membership) error {
+	return t.changeMembers(c, &x.Key, func(_ context.Context, _ *client.Client, next *record.Membership) error {
 		i := slices.IndexFunc(next.Gateways, func(g record.Gateway) bool { return g.Key == x.Key })
 		if i < 0 {
 			i, next.Gateways = len(next.Gateways), append(next.Gateways, record.Gateway{Key: x.Key})
@@ -60,7 +60,7 @@ func (t commands) gatewayAdd(c *cli.Context, args []string) error {
 }
 
 func (t commands) gatewayRemove(c *cli.Context, args []string) error {
-	return t.changeMembers(c, "", func(_ context.Context, cl *client.Client, next *record.Membership) error {
+	return t.changeMembers(c, nil, func(_ context.Context, cl *client.Client, next *record.Membership) error {
 		i, err := findMember(c, cl, cl.Mesh().Value.Gateways, "gateway", args[0])
 		if err == nil {
 			next.Gateways = slices.Delete(next.Gateways, i, i+1)

@@ -23,14 +23,14 @@ func keeperKeyFlags() []cli.Flag {
 // may be nil. The Raft leader then updates its group by itself.
 func (t commands) changeKeeperKeys(c *cli.Context, old, added *string) (err error) {
 	var x record.Member
-	role := ""
+	var key *record.PublicKey
 	if added != nil {
 		if x, err = parseMember(c, *added); err != nil {
 			return err
 		}
-		role = "--keeper"
+		key = &x.Key
 	}
-	return t.changeMembers(c, role, func(ctx context.Context, cl *client.Client, next *record.Membership) error {
+	return t.changeMembers(c, key, func(ctx context.Context, cl *client.Client, next *record.Membership) error {
 		m := cl.Mesh().Value
 		if old != nil {
 			i, err := findMember(c, cl, m.Keepers, "keeper", *old)

@@ -82,9 +82,9 @@ func isOwnNode(home string, id record.NodeID) bool {
 type membersEdit func(ctx context.Context, cl *client.Client, next *record.Membership) error
 
 // changeMembers appends a membership change with the approvals that the flags give, and waits until the home has
-// verified it. If role is a flag of `node run`, it then says how to start the new node. A change that would alter
+// verified it. If added is not nil, it then says how to start the node with that key. A change that would alter
 // nothing is not appended.
-func (t commands) changeMembers(c *cli.Context, role string, edit membersEdit) error {
+func (t commands) changeMembers(c *cli.Context, added *record.PublicKey, edit membersEdit) error {
 	return withMembers(c, func(ctx context.Context, cl *client.Client) error {
 		m := cl.Mesh().Value
 		next := m.NextMembership()
@@ -108,11 +108,26 @@ func (t commands) changeMembers(c *cli.Context, role string, edit membersEdit) e
 		if err := awaitMembers(ctx, cl, next.N); err != nil {
 			return err
 		}
-		if role != "" {
-			fmt.Fprintf(t.Err, "on the new node, run: meshctl node run %s --join %s\n", role, joinAddress(c, cl))
+		if added != nil {
+			fmt.Fprintf(t.Err, "on the new node, run: meshctl node run %s --join %s\n",
+				roleFlags(cl.Mesh().Value, *added), joinAddress(c, cl))
 		}
 		return nil
 	})
+}
+
+// roleFlags returns the flags of `node run` for all the roles that a mesh gives to a key.
+func roleFlags(m record.Mesh, key record.PublicKey) string {
+	var flags []string
+	add := func(flag string, list []record.Member) {
+		if slices.Contains(wire.IDs(list), key.ID()) {
+			flags = append(flags, flag)
+		}
+	}
+	add("--gateway", m.Gateways)
+	add("--keeper", m.Keepers)
+	add("--witness", m.Witnesses)
+	return strings.Join(flags, " ")
 }
 
 // approveAlone implies --approve where one keeper is a quorum. Elsewhere it explains how to collect approvals, if the
@@ -225,7 +240,7 @@ func (t commands) mintCommand() *cli.Command {
 			if err := localnode.CheckPublicKey(c, key); err != nil {
 				return err
 			}
-			return t.changeMembers(c, "", func(_ context.Context, _ *client.Client, next *record.Membership) error {
+			return t.changeMembers(c, nil, func(_ context.Context, _ *client.Client, next *record.Membership) error {
 				next.Mint = key
 				return nil
 			})
