@@ -25,17 +25,30 @@ import (
 type draft struct {
 	saved, changed policy.Policy
 	file           []byte
+	path           string
+}
+
+// policyFile returns the file that the calendar edits. It can change, because the node may start after the dashboard.
+func (d *Dashboard) policyFile() string {
+	var ofNode string
+	if _, base, err := localnode.OwnMesh(d.user.Home); err == nil {
+		if h, ok := localnode.FindHolder(base); ok {
+			ofNode = h.Policy
+		}
+	}
+	return cmp.Or(d.cfg.Policy, ofNode, localnode.PolicyFile(d.user.Home))
 }
 
 // readDraft applies the submitted form to the saved policy. It changes only the fields that the user edited. The form
 // has a resolution of one hour, so rewriting unedited time windows would round them.
 func (d *Dashboard) readDraft(form url.Values) (v draft, err error) {
-	if v.file, err = term.ReadFileLimit(d.cfg.Policy, localnode.MaxSmall); err == nil ||
+	v.path = d.policyFile()
+	if v.file, err = term.ReadFileLimit(v.path, localnode.MaxSmall); err == nil ||
 		errors.Is(err, fs.ErrNotExist) {
 		v.saved, err = policy.Parse(v.file)
 	}
 	if err != nil {
-		return v, term.Usage("fix the file in an editor", "%s: %v", d.cfg.Policy, err)
+		return v, term.Usage("fix the file in an editor", "%s: %v", v.path, err)
 	}
 	v.changed = v.saved
 	if !form.Has("floor") {
@@ -79,6 +92,7 @@ func (d *Dashboard) calendar(r *http.Request) (any, error) {
 		p, err = d.readDraft(nil)
 	}
 	v := calendarView{Policy: p.changed, Config: d.cfg, Saved: r.FormValue("saved") != ""}
+	v.Config.Policy = p.path
 	if _, base, err := localnode.OwnMesh(d.user.Home); err == nil {
 		h, _ := localnode.FindHolder(base)
 		v.Config.Floor = cmp.Or(v.Config.Floor, h.Floor)
@@ -136,6 +150,6 @@ func (d *Dashboard) savePolicy(w http.ResponseWriter, r *http.Request) error {
 		return err
 	}
 	// If the policy is a symbolic link, its target is replaced and the link is kept.
-	target, _ := filepath.EvalSymlinks(d.cfg.Policy)
-	return redirect(w, r, "/provider?saved=1#hours", durable.WriteFile(cmp.Or(target, d.cfg.Policy), p.file))
+	target, _ := filepath.EvalSymlinks(p.path)
+	return redirect(w, r, "/provider?saved=1#hours", durable.WriteFile(cmp.Or(target, p.path), p.file))
 }

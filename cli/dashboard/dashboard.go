@@ -35,7 +35,8 @@ var files embed.FS
 
 // Config configures a Dashboard.
 type Config struct {
-	// Policy is the policy file that the calendar edits. Empty means the one in the home directory.
+	// Policy is the policy file that the calendar edits. Empty means that of the running node, or else the one in the
+	// home directory.
 	Policy string
 	// Floor is the node's --floor flag (its minimum price), which overrides the policy file. Empty means that of the
 	// running node, if it has one.
@@ -86,7 +87,6 @@ type connection struct {
 
 // New returns a dashboard for a user's home directory.
 func New(u localnode.User, c Config) *Dashboard {
-	c.Policy = cmp.Or(c.Policy, localnode.PolicyFile(u.Home))
 	return &Dashboard{cfg: c, user: u, templates: parseTemplates(), work: make(chan func(context.Context))}
 }
 

@@ -69,12 +69,32 @@ func TestPages(t *testing.T) {
 
 func TestEditingPriceKeepsWindows(t *testing.T) {
 	d := New(localnode.User{Home: t.TempDir()}, Config{})
-	must(0, os.WriteFile(d.cfg.Policy,
+	must(0, os.WriteFile(d.policyFile(),
 		[]byte("# mine\nzone: UTC\nwindows: [{days: [mon], from: '01:30', until: '02:00'}]\n"), 0o600))
 	p := must(d.readDraft(url.Values{"floor": {"2"}, "h": {"1"}}))
 	if p.changed.Floor != 2*record.Credit || p.changed.Windows[0].From != 90 ||
 		!bytes.Contains(p.file, []byte("# mine")) {
 		t.Errorf("%s", p.file)
+	}
+}
+
+func TestCalendarSavesToPolicyOfRunningNode(t *testing.T) {
+	h := newHome(t.TempDir())
+	h.start(t, new(Refusals).Add)
+	h.stop()
+	d := New(h.User, Config{})
+	path := filepath.Join(t.TempDir(), "other.yaml")
+	lock := must(localnode.TakeNodeLock(localnode.EmbeddedBase(h.Home)))
+	defer lock.Release()
+	must(0, lock.Announce(localnode.Holder{Policy: path}))
+	r := httptest.NewRequest("POST", "/provider/policy", nil)
+	r.PostForm = url.Values{"floor": {"2"}, "h": {"1"}}
+	must(0, d.savePolicy(httptest.NewRecorder(), r))
+	if p := must(policy.Parse(must(os.ReadFile(path)))); p.Floor != 2*record.Credit {
+		t.Errorf("the node's floor is %v, want 2", p.Floor)
+	}
+	if got := New(h.User, Config{Policy: "flag.yaml"}).policyFile(); got != "flag.yaml" {
+		t.Errorf("with --policy flag.yaml, the calendar edits %s", got)
 	}
 }
 

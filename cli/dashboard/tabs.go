@@ -30,7 +30,7 @@ func (d *Dashboard) tabs(current string) []string {
 
 // isProvider reports whether the home has been set up to sell, or its node has ever run as a provider of the mesh.
 func (d *Dashboard) isProvider() bool {
-	_, noPolicy := os.Stat(d.cfg.Policy)
+	_, noPolicy := os.Stat(d.policyFile())
 	_, neverRan := os.Stat(filepath.Join(localnode.NodeBase(d.user.Home), "leases"))
 	return noPolicy == nil || neverRan == nil
 }

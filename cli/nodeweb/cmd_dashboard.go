@@ -23,7 +23,7 @@ func DashboardCommand(t term.Terminal) *cli.Command {
 		Flags: append(httpflags.DashboardFlags("the dashboard", "127.0.0.1:7118"),
 			&cli.StringFlag{
 				Name:  "policy",
-				Usage: "Policy `FILE` that the dashboard's calendar edits (default: policy.yaml in the home)",
+				Usage: "Policy `FILE` that the calendar edits (default: the running node's, or policy.yaml in the home)",
 			},
 			&cli.StringFlag{
 				Name:  "link",
