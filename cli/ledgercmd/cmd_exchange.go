@@ -77,7 +77,8 @@ func termsOf(ctx context.Context, cl *client.Client) (record.ExchangeTerms, erro
 	if err != nil || terms.Price > 0 {
 		return terms, err
 	}
-	next := "ask the operator for an invitation, or to run: meshctl account deposit " + cl.ID().String() + " CREDITS"
+	next := "ask the operator for an invitation, or to run: meshctl account deposit " + cl.ID().String() +
+		" CREDITS --external REF"
 	if cl.Mesh().Value.Mint.ID() == cl.ID() {
 		next = "meshctl exchange set --currency EUR --rate 0.10"
 	}
