@@ -3,6 +3,7 @@ package provider
 import (
 	"context"
 	"crypto"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -57,9 +58,24 @@ func measureDevice(
 		Tokens: m.Tokens, Write: m.Write, Read: m.Read, At: record.At(begin), Took: record.Span(time.Since(begin))})
 }
 
-// StoreBench writes b to a file, where running and future providers pick it up.
+// StoreBench writes b to a file, where running and future providers pick it up. If the file holds a benchmark of other
+// hardware, that one is kept in a file beside it, where its device still finds it.
 func StoreBench(path string, b record.Signed[record.Bench]) error {
+	raw, _ := readBench(path) // A missing or unreadable benchmark is simply replaced.
+	if old, err := record.Open[record.Bench](raw); err == nil && old.Value.Hardware != b.Value.Hardware {
+		if err := durable.WriteFile(displacedBench(path, old.Value.Hardware), raw); err != nil {
+			return err
+		}
+	}
 	return durable.WriteFile(path, b.Raw())
+}
+
+// displacedBench returns the file that keeps a benchmark of the given hardware once another has replaced it at path.
+func displacedBench(path, hardware string) string {
+	if path == "" {
+		return ""
+	}
+	return fmt.Sprintf("%s.%.8x", path, sha256.Sum256([]byte(hardware)))
 }
 
 // benchState holds what workers have reported about the device. Only its maintain goroutine writes it.
@@ -192,13 +208,17 @@ var errOtherHardware = errors.New("the stored benchmark is for different hardwar
 // loadBench returns the newest stored benchmark that is valid for the device. The first device's file counts for every
 // device with the same hardware, because `meshctl bench` writes it whichever device it measures.
 func (p *Provider) loadBench(d *device) (record.Signed[record.Bench], error) {
-	own, err := p.loadBenchFile(d, d.file(p.cfg.Bench))
+	newest, err := p.loadBenchFile(d, d.file(p.cfg.Bench))
+	shared := []string{displacedBench(p.cfg.Bench, d.bench.hardware)}
 	if d.index > 0 {
-		if common, e := p.loadBenchFile(d, p.cfg.Bench); e == nil && (err != nil || common.Value.At > own.Value.At) {
-			return common, nil
+		shared = append(shared, p.cfg.Bench)
+	}
+	for _, path := range shared {
+		if b, e := p.loadBenchFile(d, path); e == nil && (err != nil || b.Value.At > newest.Value.At) {
+			newest, err = b, nil
 		}
 	}
-	return own, err
+	return newest, err
 }
 
 // loadBenchFile returns the benchmark in a file if it is still valid for this node and device.

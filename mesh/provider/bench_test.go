@@ -173,6 +173,26 @@ func TestNewBenchFileIsPickedUp(t *testing.T) {
 	}
 }
 
+func TestBenchOfOtherHardwareKeepsStoredOne(t *testing.T) {
+	p := newTestProvider(t, 1)
+	p.cfg.Bench = filepath.Join(t.TempDir(), "bench.cbor")
+	gpus := []string{"first GPU", "second GPU", "third GPU"}
+	for _, hardware := range gpus {
+		b, err := record.Sign(p.cfg.Key, record.Bench{Hardware: hardware, At: record.At(time.Now())})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := StoreBench(p.cfg.Bench, b); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for i, hardware := range gpus {
+		if _, err := p.loadBench(&device{index: i, bench: benchState{hardware: hardware}}); err != nil {
+			t.Errorf("%s: %v", hardware, err)
+		}
+	}
+}
+
 // If the owner's minimum price is too high for any job, the provider logs a warning, once for each price.
 func TestWarnsOfUnreachableFloor(t *testing.T) {
 	p := newTestProvider(t, 1)
