@@ -146,9 +146,9 @@ func (t Commands) ledgerQuery(c *cli.Context) error {
 			}
 		}
 		if q.Follow {
-			return t.printRows(c, src.Query(ctx, q), true)
+			return t.printRows(ctx, c, src, src.Query(ctx, q), true)
 		}
-		return t.printRows(c, ledgerview.Pages(ctx, src, q), false)
+		return t.printRows(ctx, c, src, ledgerview.Pages(ctx, src, q), false)
 	})
 }
 
@@ -186,13 +186,16 @@ func (t Commands) readQuery(c *cli.Context) (q wire.QueryRequest, job string, er
 }
 
 // printRows prints entries. If the live parameter is true, each entry is flushed as soon as it arrives.
-func (t Commands) printRows(c *cli.Context, rows iter.Seq2[wire.Row, error], live bool) error {
+func (t Commands) printRows(
+	ctx context.Context, c *cli.Context, src ledgerview.Source, rows iter.Seq2[wire.Row, error], live bool,
+) error {
+	viewer := ledgerview.NewViewer(src)
 	l := term.NewListing(t.Terminal, c, entryColumns[:], live)
 	for r, err := range rows {
 		if err != nil {
 			return err
 		}
-		v, err := ledgerview.ViewRow(r)
+		v, err := viewer.View(ctx, r)
 		if err != nil {
 			return err
 		}
@@ -215,12 +218,12 @@ func (t Commands) ledgerTail(c *cli.Context) error {
 		}
 		q := wire.QueryRequest{From: head.Size - min(uint64(n), head.Size), Size: head.Size}
 		if q.Follow = c.Bool("follow"); q.Follow {
-			return t.printRows(c, src.Query(ctx, q), true)
+			return t.printRows(ctx, c, src, src.Query(ctx, q), true)
 		}
 		if q.From == q.Size {
-			return t.printRows(c, func(func(wire.Row, error) bool) {}, false)
+			return t.printRows(ctx, c, src, func(func(wire.Row, error) bool) {}, false)
 		}
-		return t.printRows(c, ledgerview.Pages(ctx, src, q), false)
+		return t.printRows(ctx, c, src, ledgerview.Pages(ctx, src, q), false)
 	})
 }
 

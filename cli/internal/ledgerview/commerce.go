@@ -19,6 +19,7 @@ func (v *EntryView) fillCommerce(e record.Entry) bool {
 	case e.InvitationEnd != nil:
 		v.Reason = e.InvitationEnd.Invitation.Short()
 	case e.Join != nil:
+		v.invitation = new(e.Join.By())
 		v.Reason = "with invitation " + e.Join.By().Short()
 	case e.Naming != nil:
 		v.Reason = fmt.Sprintf("%q", e.Naming.Name)

@@ -51,6 +51,8 @@ type entryDetail struct {
 	Measured    *record.Objectives `json:"measured,omitempty"`
 
 	Observation *record.Observation `json:"observation,omitempty"`
+
+	invitation *record.NodeID // the invitation that a join entry uses
 }
 
 // ViewRow returns the printed form of a query result, including its balance changes.

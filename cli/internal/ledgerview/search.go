@@ -121,11 +121,12 @@ func Search(
 			return nil, err
 		}
 	}
+	viewer := NewViewer(cl)
 	for row, err := range Pages(ctx, cl, q) {
 		if err != nil {
 			return nil, err
 		}
-		v, err := ViewRow(row)
+		v, err := viewer.View(ctx, row)
 		if err != nil {
 			return nil, err
 		}
