@@ -86,6 +86,8 @@ func (c *call) reduce(function kernel.Function, f binary, identity float64, x *v
 	switch {
 	case n == 0:
 		return c.like(x, identity).Expand(shape)
+	case onDevice(x) && function == kernel.SumOf && n > maxTermsInOneSum:
+		return c.Reshape(c.sumInBlocks(c.Reshape(x, outer, n, inner)), shape...)
 	case onDevice(x):
 		return c.Launch(kernel.Command{Op: kernel.Reduce, M: uint32(outer), N: uint32(n), K: uint32(inner),
 			Params: [10]uint32{kernel.ReduceFunction: function}}, shape, x)
@@ -96,6 +98,25 @@ func (c *call) reduce(function kernel.Function, f binary, identity float64, x *v
 		fold(out.I, in[0].I, n, inner, func(a, b int64) int64 { return out.Type.Wrap(f.integer(a, b)) })
 		return out
 	}, x)
+}
+
+// maxTermsInOneSum limits the error of a sum. The kernel adds each term to a running total in float32, which rounds
+// away more of the term as it grows.
+const maxTermsInOneSum = 1 << 20
+
+// sumInBlocks sums over the middle one of three axes, first within blocks and then across them.
+func (c *call) sumInBlocks(x *value) *value {
+	const block, middle = 4096, 1 << 1
+	outer, n, inner := x.Dim(0), x.Dim(1), x.Dim(2)
+	count := n / block
+	blocks := c.Reshape(x.Slice(1, 0, count*block, 1), outer*count, block, inner)
+	partial := c.Reshape(c.sum(blocks, middle), outer, count, inner)
+	total := c.sum(partial, middle)
+	if rest := n % block; rest > 0 {
+		tail := x.Slice(1, count*block, rest, 1)
+		return c.add(total, c.sum(tail, middle))
+	}
+	return total
 }
 
 func fold[T any](out, in []T, n, inner int, f func(a, b T) T) {
