@@ -10,7 +10,7 @@ import numpy as np
 import torch
 
 from ._errors import Unsupported
-from ._recording import Recording
+from ._recording import Recording, arguments
 from ._tree import Array, to_numpy
 
 LARGEST_EXACT_INTEGER = 2**24  # in float32, which is the type of everything on the device
@@ -104,7 +104,7 @@ class HostValues:
         self._constants = first.constants
         self._digests = [digest(constant) for constant in first.constants]
         self._bits = np.array(first.scalars, np.float64).view(np.int64)
-        self._is_integer = np.array([isinstance(scalar, int) for scalar in first.scalars], bool)
+        self._must_be_exact = _integer_operands(first)
         self._varies = np.zeros(len(self._bits), bool)
         self._classes = np.zeros(len(self._bits), np.int64)  # equal for scalars that were equal in every step
         self._varying_constants: set[int] = set()
@@ -129,7 +129,7 @@ class HostValues:
         differs = bits != self._bits
         self._varies |= differs
         self._classes = np.unique(self._classes * len(distinct) + positions, return_inverse=True)[1]
-        require_exact(int(np.abs(scalars[differs & self._is_integer]).max(initial=0)))
+        require_exact(int(np.abs(scalars[differs & self._must_be_exact]).max(initial=0)))
         encoded = positions.astype(np.int32).tobytes()
         return StepValues(distinct.tobytes(), self._positions.setdefault(encoded, encoded), constants)
 
@@ -155,6 +155,18 @@ class HostValues:
             elements = np.frombuffer(own.get(index) or _as_float32(self._constants[index]), np.float32)
             vector[start : start + len(elements)] = elements
         return vector
+
+
+def _integer_operands(recording: Recording) -> Array:
+    """Marks the scalars of integer arithmetic. PyTorch itself rounds the others, such as the divisor of a mean."""
+    marked = np.array([isinstance(scalar, int) for scalar in recording.scalars], bool)
+    for call in recording.calls:
+        tensors = [number for number in call.results if number is not None]
+        scalars: list[int] = []
+        arguments(call, tensors.append, scalars.append)
+        if scalars and any(recording.layouts[number].dtype.is_floating_point for number in tensors):
+            marked[scalars] = False
+    return marked
 
 
 def _as_float32(tensor: torch.Tensor) -> bytes:

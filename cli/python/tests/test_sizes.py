@@ -145,6 +145,7 @@ LENGTH_RULES = {
     "stride": lambda y: y[:, ::8],
     "padding": lambda y: nn.functional.pad(y, (0, 0, 0, -y.shape[1] % 8)),
     "scale": lambda y: y / y.shape[1],
+    "large divisor": lambda y: y * 1e10 / (y.shape[1] * 1_000_000_007),
     "root": lambda y: y * math.sqrt(y.shape[1]),
 }
 
@@ -154,6 +155,32 @@ def test_code_that_depends_on_the_length_follows_pytorch(name):
     rule, lengths = LENGTH_RULES[name], [9, 10, 11, 12, 13, 14, 15, 17, 50, 37, 32, 41, 23, 31, 48, 18, 44, 46, 1, 2]
     batches = [torch.randn(2, length, 4) for length in lengths]
     assert_follows_pytorch(nn.Linear(4, 4), lambda model, x: rule(model(x)).square().mean(), batches)
+
+
+def test_mean_of_many_elements_may_differ_in_size():
+    batches = [torch.randn(rows, 1) for rows in (8, 24, 100, 50, 70_001, 40)]
+    assert_follows_pytorch(nn.Linear(1, 255), squares, batches)
+
+
+@pytest.mark.parametrize("terms", [2**21, 2**21 + 4001])
+def test_long_sums_over_an_inner_axis_keep_their_precision(terms):
+    class Sum(nn.Module):
+        def forward(self, x):
+            return x.square().sum(1)
+
+    x = torch.rand(2, terms, 3) + torch.arange(6).reshape(2, 1, 3)
+    (got,) = idlemesh.map(Sum().eval(), [x])
+    torch.testing.assert_close(got.double(), Sum()(x.double()), rtol=1e-6, atol=0)
+
+
+def test_large_integer_is_not_rounded_in_integer_arithmetic():
+    def loss(model, x):
+        odd = (x.long() + x.shape[0] * 1_000_000_007) % 2
+        return squares(model, x + odd)
+
+    batches = [torch.randn(rows, 4) for rows in range(5, 25)]
+    with pytest.raises(idlemesh.Unsupported, match="an integer that differs between steps"):
+        assert_follows_pytorch(nn.Linear(4, 4), loss, batches)
 
 
 def test_lengths_share_graphs_with_accumulation_and_a_traced_optimizer(graphs):
