@@ -239,13 +239,14 @@ class Job:
             The directory.
 
         Raises:
-            JobFailed: The job has not succeeded, and latest is not set.
+            JobFailed: The job has not ended or has failed its check, and latest is not set.
             NotFound: There is no checkpoint yet.
         """
         return self._download(directory, latest=latest, keep=False)
 
     def _download(self, directory: PathLike, *, latest: bool, keep: bool) -> Path:
-        """Saves the outputs. With keep, it sets a size limit, with which meshctl erases no job after the download."""
+        """Saves the outputs. With keep, a job with no_retention is not erased afterwards."""
+        # A download with a size limit may be incomplete, so meshctl erases nothing after one.
         max_size = sys.maxsize if keep else None
         flags = meshctl.flags({"output_dir": os.fspath(directory), "latest": latest, "max_size": max_size})
         meshctl.run(*self._command("result", *flags), failure=Error if latest else JobFailed)
