@@ -167,7 +167,30 @@ func start(device guest.Device, p trainer.Plan, steps int) (*session, error) {
 		return nil, err
 	}
 	c, err := trainer.Resume(device, text, f, st.Size())
-	return &session{Trainer: c, steps: steps}, err
+	if err != nil {
+		return nil, err
+	}
+	warnOfIgnoredFlags(p, c.Plan)
+	return &session{Trainer: c, steps: steps}, nil
+}
+
+// warnOfIgnoredFlags names each flag that was set to another value than the checkpoint has.
+func warnOfIgnoredFlags(asked, saved trainer.Plan) {
+	want, got := flagValues(asked), flagValues(saved)
+	flag.Visit(func(f *flag.Flag) {
+		if want[f.Name] != got[f.Name] {
+			text := fmt.Sprintf("-%s %s is ignored, because the checkpoint has %v", f.Name, f.Value, got[f.Name])
+			guest.Log(guest.Warn, text)
+		}
+	})
+}
+
+// flagValues returns a plan by the names of its flags, in the precision of a checkpoint.
+func flagValues(p trainer.Plan) map[string]any {
+	return map[string]any{
+		"width": p.Dim, "layers": p.Layers, "heads": p.Heads, "length": p.Length, "batch": p.Batch,
+		"rate": float32(p.Rate), "seed": p.Seed,
+	}
 }
 
 func save(path string, write func(io.Writer) error) error {

@@ -31,3 +31,16 @@ func TestTrain(t *testing.T) {
 		}
 	}
 }
+
+// Slow: It builds and compiles the module, and trains with it.
+func TestFlagsThatACheckpointOverridesAreNamed(t *testing.T) {
+	inputs := map[string]string{"text": strings.Repeat("The mill turns by water.\n", 40)}
+	first := trial.Run(t, "exe", inputs, "-steps", "1", "-width", "16", "-rate", "0.007")
+	inputs["checkpoint"] = first.Outputs["out/checkpoint.gguf"]
+
+	log := trial.Run(t, "exe", inputs, "-steps", "2", "-width", "32", "-rate", "0.007").Outputs["log"]
+	const want = "-width 32 is ignored, because the checkpoint has 16"
+	if !strings.Contains(log, want) || strings.Count(log, "ignored") != 1 {
+		t.Errorf("want only the warning %q, got\n%s", want, log)
+	}
+}
