@@ -2,6 +2,7 @@ package jobspec
 
 import (
 	"context"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
@@ -20,6 +21,15 @@ func CatalogueModel(
 		return e, false, nil
 	}
 	return localModel(ctx, cat, text)
+}
+
+// ModelToAdd is like CatalogueModel in the working directory, but a directory with only an adapter takes no
+// precedence, because a tuned model is often named after it.
+func ModelToAdd(ctx context.Context, cat catalogue.Catalogue, text string) (e catalogue.Entry, found bool, err error) {
+	if isDir(text) && hasAny(text, "adapter*.safetensors") && !hasAny(text, "config.json") {
+		return localModel(ctx, cat, text)
+	}
+	return CatalogueModel(ctx, cat, "", text)
 }
 
 // localModel is like CatalogueModel, but lets no file take precedence.
@@ -86,4 +96,12 @@ func needsModelFile(settings []Setting) bool {
 func isDir(path string) bool {
 	info, err := os.Stat(path)
 	return err == nil && info.IsDir()
+}
+
+// hasAny reports whether a directory has an entry that matches one of the patterns, which must be valid.
+func hasAny(dir string, patterns ...string) bool {
+	return slices.ContainsFunc(patterns, func(pattern string) bool {
+		matches, _ := fs.Glob(os.DirFS(dir), pattern)
+		return len(matches) > 0
+	})
 }

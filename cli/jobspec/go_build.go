@@ -7,7 +7,6 @@ import (
 	"go/ast"
 	"go/parser"
 	"go/token"
-	"io/fs"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -38,17 +37,9 @@ func LoadBundled(ctx context.Context, t term.Terminal, name string) ([]byte, err
 // buildDirectory compiles the user's Go main package in dir. A package that exports step and has an empty main becomes
 // a library, because a node never calls the step function of a command.
 func buildDirectory(ctx context.Context, t term.Terminal, dir string) ([]byte, error) {
-	if sources, _ := fs.Glob(os.DirFS(dir), "*.go"); len(sources) == 0 {
-		if _, err := os.Stat(filepath.Join(dir, "Makefile")); err == nil {
-			return nil, term.Usage("make -C "+term.ShellWord(dir),
-				"submit: %s has no Go files, and only Go is built automatically; build it and submit the .wasm file",
-				dir)
-		}
-		if name := filepath.Base(dir); bundled.Has(name) {
-			return nil, term.Usage("run the command from another directory",
-				"submit: directory %s has no Go files; it was chosen because a local directory takes precedence over "+
-					"the bundled module %q", dir, name)
-		}
+	if !hasAny(dir, "*.go") && hasAny(dir, "Makefile") {
+		return nil, term.Usage("make -C "+term.ShellWord(dir),
+			"submit: %s has no Go files, and only Go is built automatically; build it and submit the .wasm file", dir)
 	}
 	if _, err := exec.LookPath("go"); err != nil {
 		return nil, term.Usage("", "submit: building directory %s requires the go command, which is not in PATH; "+

@@ -8,17 +8,12 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"time"
 
 	"idlemesh/cli/fetch"
 	"idlemesh/cli/internal/bundled"
 	"idlemesh/cli/term"
-	"idlemesh/gpu/kernel"
 	"idlemesh/ledger/record"
-	"idlemesh/mesh/client"
 	"idlemesh/mesh/humanize"
-	"idlemesh/mesh/serving/preflight"
-	"idlemesh/mesh/wire"
 	"idlemesh/sandbox"
 )
 
@@ -91,12 +86,17 @@ func ModuleForms() string {
 		"or a bundled module (" + strings.Join(bundled.Names(), ", ") + ")"
 }
 
-// isBundled reports whether the setting names a bundled module. A file or directory of that name takes precedence.
+// isBundled reports whether the setting names a bundled module. A file of that name takes precedence, and so does a
+// directory of source code. A directory of data, such as train, does not.
 func (s Setting) isBundled() bool {
 	if !bundled.Has(s.Text) {
 		return false
 	}
-	_, err := os.Lstat(resolvePath(s.dir, s.Text))
+	path := resolvePath(s.dir, s.Text)
+	if isDir(path) {
+		return !hasAny(path, "*.go", "Makefile")
+	}
+	_, err := os.Lstat(path)
 	return errors.Is(err, fs.ErrNotExist)
 }
 
@@ -150,74 +150,6 @@ func readModule(ctx context.Context, t term.Terminal, path string) (string, []by
 		return "", nil, term.Usage("", "submit: %s: %v", path, term.PlainError(err))
 	}
 	return filepath.Base(path), b, nil
-}
-
-// FitModel checks a language model before it is uploaded. It fails if the model is unsupported or too large for every
-// node. A tenant can skip the memory check, and wait for a larger node, by setting --min-vram high enough.
-func FitModel(ctx context.Context, cl *client.Client, r *client.Request) error {
-	err := preflight.CheckKernels(r, func() (kernel.Version, error) { return cl.KernelVersion(ctx, r.Module) })
-	if err != nil {
-		return fmt.Errorf("submit: %w", err)
-	}
-	need, err := preflight.Prepare(r)
-	if err != nil {
-		return term.Usage("use complete files in the formats that docs/reference/models.md lists",
-			"submit: %s", term.Clean(err.Error()))
-	}
-	what, remedy := preflight.Explain(r)
-	return fit(ctx, cl, r, need, what, remedy+", a smaller quantisation")
-}
-
-// Fit is like FitModel, and also covers an ONNX job that CheckONNX has accepted.
-func (d *Options) Fit(ctx context.Context, cl *client.Client) error {
-	if !d.isONNX {
-		asked := d.Needs.VRAM
-		err := FitModel(ctx, cl, &d.Request)
-		if d.Needs.VRAM > asked {
-			d.DeviceMemory = d.Needs.VRAM
-		}
-		return err
-	}
-	direct, err := cl.HasDeviceRequests(ctx, d.Request)
-	if err == nil && !direct {
-		err = d.reserveFileMemory()
-	}
-	if err != nil {
-		return err
-	}
-	r, need := &d.Request, d.modelMemory
-	if need == 0 { // The estimate can rule out nodes, but is too uncertain to become the job's quota.
-		r, need = new(d.Request), d.DeviceMemory
-	}
-	return fit(ctx, cl, r, need, "the model and its activations", "smaller batches")
-}
-
-// fit raises the job's minimum device memory to need, and fails if no node has that much.
-func fit(ctx context.Context, cl *client.Client, r *client.Request, need uint64, what, remedy string) error {
-	if need <= r.Needs.VRAM {
-		return nil
-	}
-	r.Needs.VRAM = need
-	offers, err := cl.Offers(ctx, *r)
-	// A node that was just started for this job needs a moment to advertise.
-	for i := 0; i < 40 && err == nil && len(offers) == 0; i++ {
-		time.Sleep(50 * time.Millisecond)
-		offers, err = cl.Offers(ctx, *r)
-	}
-	if err != nil || len(offers) == 0 {
-		return err
-	}
-	var most uint64
-	for _, o := range offers {
-		most = max(most, o.Device.VRAM)
-	}
-	if most >= need {
-		return nil
-	}
-	return &term.Refusal{Status: term.Codes[wire.NoMatch],
-		Text: fmt.Sprintf("submit: %s need %s of device memory, but the largest node has %s; nothing was uploaded",
-			what, humanize.Size(need), humanize.Size(most)),
-		Next: fmt.Sprintf("%s, or --min-vram %dMiB to wait for a larger node", remedy, need>>20)}
 }
 
 func setGPUs(d *Options, s Setting) error {

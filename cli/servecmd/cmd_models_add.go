@@ -140,7 +140,7 @@ func (t Commands) describe(
 ) (e catalogue.Entry, err error) {
 	scr := term.NewScreen(t.Terminal)
 	defer scr.Close()
-	known, isKnown, err := jobspec.CatalogueModel(c.Context, cat, "", source)
+	known, isKnown, err := jobspec.ModelToAdd(c.Context, cat, source)
 	if err != nil {
 		return e, err
 	}

@@ -76,3 +76,18 @@ def test_step_waits_only_for_its_loss(mesh, tmp_path):
         assert step["Optimizer"] == len(trained)
         assert step["Stalls"] <= 2 and step["Allocations"] == 0
         assert (step["Downloads"], step["DownloadBytes"]) == (1, 8)
+
+
+def test_run_with_many_lengths_gets_more_memory_than_a_slot(mesh, tmp_path):
+    environment, log = build_null_gpu(tmp_path)
+    mesh.start("provider", "for sale", f"--join={mesh.join}", "--device=cuda:0", "--slots=8", **environment)
+    layers = [layer for _ in range(24) for layer in (torch.nn.Linear(256, 256), torch.nn.Tanh())]
+    model = torch.nn.Sequential(torch.nn.Linear(1, 256), *layers)
+    batches = [torch.ones(rows, 1) for rows in (8, 24, 1000, 160_000, 5000, 40)]
+
+    def loss(model, batch):
+        return model(batch).mean()
+
+    run = idlemesh.train(model, loss, torch.optim.AdamW(model.parameters()), batches, audit="none")
+    idlemesh.Job(run.id).wait()
+    assert typical_step(log)["PeakBytes"] > 2 << 30  # A slot has 1.875 GiB.
