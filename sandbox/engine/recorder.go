@@ -80,11 +80,8 @@ func (t *recorder) resume(written []byte) error {
 }
 
 func (t *recorder) header(module [32]byte) (h transcript.Header, err error) {
-	s := t.r.spec
-	s.Replay, s.Record, s.Resume, s.Every = sandbox.Input{}, true, sandbox.Input{}, 0
-	s.Secrets, s.Trace, s.MaxSnapshot = redactSecrets(s.Secrets), nil, 0
 	h = transcript.Header{Ran: t.r.eng.cfg.Ran, Module: module}
-	if h.Spec, err = canonical.Marshal(s); err == nil {
+	if h.Spec, err = canonical.Marshal(recordedSpec(t.r.spec)); err == nil {
 		told := t.r.gpu.info
 		told.Speed = 0 // Omit the device speed, because guests cannot see it and so it cannot affect a replay.
 		h.Device, err = canonical.Marshal(told)
@@ -93,6 +90,41 @@ func (t *recorder) header(module [32]byte) (h transcript.Header, err error) {
 		h.More, err = t.r.gpu.encodeMore()
 	}
 	return h, err
+}
+
+// recordedSpec returns the part of a Spec that a transcript's header holds. A release that does not know one of its
+// fields reports that the replay diverged. A field may therefore be added only if the guest can observe it, and only if
+// it stays zero for every job that an earlier client can submit.
+func recordedSpec(s sandbox.Spec) sandbox.Spec {
+	return sandbox.Spec{
+		Module:    s.Module,
+		Inputs:    s.Inputs,
+		Args:      s.Args,
+		Env:       s.Env,
+		Limits:    s.Limits,
+		Seed:      s.Seed,
+		Time:      s.Time,
+		FLOPS:     s.FLOPS,
+		Bandwidth: s.Bandwidth,
+		Record:    true,
+		Secrets:   redactSecrets(s.Secrets),
+		Devices:   s.Devices,
+		Kernels:   s.Kernels,
+	}
+}
+
+// matchesRecordedSpec reports whether the Spec in a transcript's header is that of this run. Release 1788ba84 also
+// recorded SaveLast and DeviceRequests, which cannot affect a replay, so any value of them matches.
+func matchesRecordedSpec(encoded []byte, run sandbox.Spec) bool {
+	var recorded sandbox.Spec
+	if err := cbor.Unmarshal(encoded, &recorded); err != nil {
+		return false
+	}
+	own := recordedSpec(run)
+	own.SaveLast = recorded.SaveLast
+	own.DeviceRequests = recorded.DeviceRequests
+	want, err := canonical.Marshal(own)
+	return err == nil && bytes.Equal(encoded, want)
 }
 
 // redactSecrets returns a copy of secrets with the names but without the values.
@@ -128,7 +160,7 @@ func (t *recorder) openReplay(own transcript.Header) error {
 			h.Ran, own.Ran)
 	case h.Module != own.Module:
 		return fmt.Errorf("%w: the transcript is for a different module, %x", errDiverged, h.Module)
-	case string(h.Spec) != string(own.Spec):
+	case !matchesRecordedSpec(h.Spec, t.r.spec):
 		return fmt.Errorf("%w: the transcript has different arguments, environment, inputs, limits or seed",
 			errDiverged)
 	}
@@ -136,9 +168,8 @@ func (t *recorder) openReplay(own transcript.Header) error {
 		return fmt.Errorf("%w: device: %w", transcript.ErrFormat, err)
 	}
 	t.recomputes = t.r.eng.cfg.Info.Backend != kernel.Absent
-	own.Ran, own.Device, own.More = h.Ran, h.Device, h.More
 	t.replay = from
-	t.w, err = transcript.NewWriter(t.out, own)
+	t.w, err = transcript.NewWriter(t.out, h)
 	return err
 }
 
