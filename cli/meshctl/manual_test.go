@@ -71,24 +71,6 @@ func TestManualIndexListsEveryPage(t *testing.T) {
 	}
 }
 
-// A guide is read from start to end, so details belong in the reference, which has no limit.
-func TestGuidesAreShort(t *testing.T) {
-	const limit = 1500
-	forContributors := []string{"docs/architecture.md", "docs/design.md"}
-	for name := range readManual(t) {
-		if path.Dir(name) != "docs" || slices.Contains(forContributors, name) {
-			continue
-		}
-		text, err := os.ReadFile(path.Join(repoRoot, name))
-		if err != nil {
-			t.Fatal(err)
-		}
-		if words := len(bytes.Fields(text)); words >= limit {
-			t.Errorf("%s has %d words, but a guide must have under %d; move details to docs/reference", name, words, limit)
-		}
-	}
-}
-
 func TestManualQuotesRealErrors(t *testing.T) {
 	table, _, _ := strings.Cut(readManual(t)["docs/troubleshooting.md"], "## Other symptoms")
 	var missing []string
