@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"idlemesh/sandbox/frame"
+	"idlemesh/sandbox/internal/sharedcode"
 )
 
 // Compiled modules are cached in Config.Dir, in one directory per tenant and one subdirectory per module. Each entry
@@ -121,6 +122,7 @@ func (p *Pool) compile(ctx context.Context, entry string, s Spec, h Host) (Resul
 		return Result{}, err
 	}
 	defer os.RemoveAll(dir)
+	share := p.loadSharedCode(s.Module, dir)
 	w, err := p.startIn(ctx, nil, frame.Setup{Dir: dir, Compiles: true})
 	if err != nil {
 		return Result{}, err
@@ -139,11 +141,29 @@ func (p *Pool) compile(ctx context.Context, entry string, s Spec, h Host) (Resul
 	if err != nil || end.End != Exited {
 		return end, err
 	}
+	share()
 	if err := errors.Join(os.MkdirAll(filepath.Dir(entry), 0o700), os.Rename(dir, entry),
 		prune(p.cfg.Dir, p.cacheSize())); err != nil {
 		p.cfg.Log.Warn("cannot cache compiled module", "err", err)
 	}
 	return end, nil
+}
+
+// loadSharedCode gives a compiler the machine code that another test has made of the module, and returns a function that
+// shares the compiler's output in turn. Outside tests, neither does anything.
+func (p *Pool) loadSharedCode(module Input, dir string) (share func()) {
+	shared, enabled := sharedcode.Find(fmt.Sprint(module))
+	if !enabled {
+		return func() {}
+	}
+	if err := shared.Load(dir); err != nil {
+		p.cfg.Log.Warn("cannot load shared machine code", "err", err)
+	}
+	return func() {
+		if err := errors.Join(shared.Store(dir), prune(shared.Root, sharedcode.MaxSize)); err != nil {
+			p.cfg.Log.Warn("cannot share machine code", "err", err)
+		}
+	}
 }
 
 // link hard-links all files of a cache entry into dir, and marks the entry as recently used.

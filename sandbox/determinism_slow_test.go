@@ -14,8 +14,10 @@ import (
 	"testing"
 
 	"fmt"
+
 	"idlemesh/sandbox"
 	"idlemesh/sandbox/engine"
+	"idlemesh/sandbox/sandboxtest"
 )
 
 // A sample is a program that must behave identically in every run.
@@ -69,16 +71,7 @@ func slowSamples() map[string]sample {
 }
 
 func buildsGo(pkg string, flags ...string) func(t *testing.T) []byte {
-	return func(t *testing.T) []byte {
-		t.Helper()
-		out := filepath.Join(t.TempDir(), "m.wasm")
-		cmd := exec.Command("go", slices.Concat([]string{"build", "-o", out}, flags, []string{pkg})...)
-		cmd.Env = append(os.Environ(), "GOOS=wasip1", "GOARCH=wasm")
-		if b, err := cmd.CombinedOutput(); err != nil {
-			t.Fatalf("go build %s: %v: %s", pkg, err, b)
-		}
-		return bytesOf(t, out)
-	}
+	return func(t *testing.T) []byte { return sandboxtest.Build(t, pkg, flags...) }
 }
 
 // builds returns a build function that runs commands in the repository root. The commands must produce OUT/m.wasm.

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"idlemesh/sandbox"
+	"idlemesh/sandbox/sandboxtest"
 )
 
 // A foreign program is a third-party program, with its arguments and inputs.
@@ -210,18 +211,11 @@ func TestForeignGo(t *testing.T) {
 
 func buildBoth(t *testing.T, pkg string) (wasm []byte, native string) {
 	t.Helper()
-	dir := t.TempDir()
-	native = filepath.Join(dir, "native")
-	for out, env := range map[string][]string{
-		native: nil, filepath.Join(dir, "m.wasm"): {"GOOS=wasip1", "GOARCH=wasm"},
-	} {
-		cmd := exec.Command("go", "build", "-o", out, pkg)
-		cmd.Env = append(os.Environ(), env...)
-		if b, err := cmd.CombinedOutput(); err != nil {
-			t.Fatalf("go build %s: %v: %s", pkg, err, b)
-		}
+	native = filepath.Join(t.TempDir(), "native")
+	if b, err := exec.Command("go", "build", "-o", native, pkg).CombinedOutput(); err != nil {
+		t.Fatalf("go build %s: %v: %s", pkg, err, b)
 	}
-	return bytesOf(t, filepath.Join(dir, "m.wasm")), native
+	return sandboxtest.Build(t, pkg), native
 }
 
 func bytesOf(t *testing.T, file string) []byte {

@@ -5,8 +5,6 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"os"
-	"os/exec"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -15,6 +13,7 @@ import (
 
 	"idlemesh/gpu/kernel"
 	"idlemesh/sandbox"
+	"idlemesh/sandbox/sandboxtest"
 )
 
 // BenchmarkGenerate measures end-to-end token generation by a Go guest in a worker process. It excludes startup and
@@ -24,7 +23,7 @@ import (
 // the baseline is the memory bandwidth of two threads, measured right after generating. For "of-cached-bandwidth", the
 // baseline is the rate of rereading a model-sized buffer, which benefits from CPU caches.
 func BenchmarkGenerate(b *testing.B) {
-	wasm := buildGenerate(b)
+	wasm := sandboxtest.Example(b, "generate")
 	b.Run("stories260K", func(b *testing.B) {
 		dir := os.Getenv("IDLEMESH_TESTDATA")
 		if dir == "" {
@@ -40,21 +39,6 @@ func BenchmarkGenerate(b *testing.B) {
 			})
 		}
 	}
-}
-
-func buildGenerate(t testing.TB) []byte {
-	t.Helper()
-	out := filepath.Join(t.TempDir(), "m.wasm")
-	cmd := exec.Command("go", "build", "-o", out, "../wasm-examples/generate")
-	cmd.Env = append(os.Environ(), "GOOS=wasip1", "GOARCH=wasm")
-	if b, err := cmd.CombinedOutput(); err != nil {
-		t.Fatalf("%v: %s", err, b)
-	}
-	wasm, err := os.ReadFile(out)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return wasm
 }
 
 // A generator runs the generate example on one model.
@@ -128,7 +112,7 @@ func BenchmarkTranscript(b *testing.B) {
 	if dir == "" {
 		b.Skip("IDLEMESH_TESTDATA is not set")
 	}
-	plain := newGenerator(b, buildGenerate(b), read(b, dir, "stories260K.bin"), read(b, dir, "tok512.bin"))
+	plain := newGenerator(b, sandboxtest.Example(b, "generate"), read(b, dir, "stories260K.bin"), read(b, dir, "tok512.bin"))
 	recorded := plain
 	recorded.s.Record = true
 	least := [4]time.Duration{time.Hour, time.Hour, time.Hour, time.Hour}

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"idlemesh/sandbox"
+	"idlemesh/sandbox/sandboxtest"
 )
 
 func runGuest(t *testing.T, mode string, change func(*sandbox.Spec)) (sandbox.Result, *testHost) {
@@ -16,10 +17,7 @@ func runGuest(t *testing.T, mode string, change func(*sandbox.Spec)) (sandbox.Re
 	if testing.Short() {
 		t.Skip("builds a Go guest")
 	}
-	wasm, err := goGuest()
-	if err != nil {
-		t.Fatalf("build guest: %v", err)
-	}
+	wasm := sandboxtest.Build(t, "./testdata/guest")
 	h := newHost(wasm)
 	h.blobs["a"], h.blobs["pack"] = []byte("alpha"), []byte("....beta....")
 	s := spec(wasm)

@@ -4,12 +4,8 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"os"
-	"os/exec"
-	"path/filepath"
 	"runtime"
 	"slices"
-	"sync"
 	"testing"
 	"time"
 
@@ -19,35 +15,15 @@ import (
 	"github.com/tetratelabs/wazero/imports/wasi_snapshot_preview1"
 	"github.com/tetratelabs/wazero/sys"
 
+	"idlemesh/sandbox/sandboxtest"
 	"idlemesh/sandbox/wasmbin"
 )
-
-// build returns the Go program in dir, built for WASI.
-func build(dir string) ([]byte, error) {
-	tmp, err := os.MkdirTemp("", "guest")
-	if err != nil {
-		return nil, err
-	}
-	defer os.RemoveAll(tmp)
-	out := filepath.Join(tmp, "m.wasm")
-	cmd := exec.Command("go", "build", "-o", out, dir)
-	cmd.Env = append(os.Environ(), "GOOS=wasip1", "GOARCH=wasm", "CGO_ENABLED=0")
-	if b, err := cmd.CombinedOutput(); err != nil {
-		return nil, errors.Join(err, errors.New(string(b)))
-	}
-	return os.ReadFile(out)
-}
-
-var meterGuest = sync.OnceValues(func() ([]byte, error) { return build("./testdata/meter") })
 
 // BenchmarkMetering compares the run time of programs with and without metering. Metered and unmetered runs alternate
 // and the fastest run of each kind is used, to reduce noise from other load. All runs share one memory arena, because
 // a different address can change the speed by 10%.
 func BenchmarkMetering(b *testing.B) {
-	guest, err := meterGuest()
-	if err != nil {
-		b.Fatalf("build guest: %v", err)
-	}
+	guest := sandboxtest.Build(b, "./testdata/meter")
 	memory := make(arena, 256<<20)
 	for _, p := range []struct {
 		name string

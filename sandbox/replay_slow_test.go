@@ -12,16 +12,14 @@ import (
 
 	"idlemesh/gpu"
 	"idlemesh/sandbox"
+	"idlemesh/sandbox/sandboxtest"
 	"idlemesh/sandbox/transcript"
 )
 
 // record runs the Go guest and returns its module and its transcript.
 func record(t testing.TB, mode string) (wasm, recording []byte, h *testHost) {
 	t.Helper()
-	wasm, err := goGuest()
-	if err != nil {
-		t.Fatalf("build guest: %v", err)
-	}
+	wasm := sandboxtest.Build(t, "./testdata/guest")
 	h = newHost(wasm)
 	h.blobs["a"], h.blobs["pack"] = []byte("alpha"), []byte("....beta....")
 	s := spec(wasm)

@@ -1,37 +1,17 @@
 package sandbox_test
 
 import (
-	"fmt"
 	"io"
-	"os"
-	"os/exec"
-	"path/filepath"
 	"runtime"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
 	"idlemesh/sandbox"
 	"idlemesh/sandbox/engine"
+	"idlemesh/sandbox/sandboxtest"
 )
-
-// stepsGuest builds testdata/steps once, as a WASI reactor.
-var stepsGuest = sync.OnceValues(func() ([]byte, error) {
-	dir, err := os.MkdirTemp("", "steps")
-	if err != nil {
-		return nil, err
-	}
-	defer os.RemoveAll(dir)
-	out := filepath.Join(dir, "m.wasm")
-	cmd := exec.Command("go", "build", "-buildmode=c-shared", "-o", out, "./testdata/steps")
-	cmd.Env = append(os.Environ(), "GOOS=wasip1", "GOARCH=wasm")
-	if b, err := cmd.CombinedOutput(); err != nil {
-		return nil, fmt.Errorf("%w: %s", err, b)
-	}
-	return os.ReadFile(out)
-})
 
 // A savingHost keeps every snapshot of a run.
 type savingHost struct {
@@ -62,10 +42,7 @@ func stepping(t testing.TB) (*savingHost, sandbox.Spec) {
 	if testing.Short() {
 		t.Skip("builds a Go guest")
 	}
-	wasm, err := stepsGuest()
-	if err != nil {
-		t.Fatal(err)
-	}
+	wasm := sandboxtest.Build(t, "./testdata/steps", "-buildmode=c-shared")
 	h, s := &savingHost{testHost: newHost(wasm)}, spec(wasm)
 	lines := strings.Repeat("abcdefgh\n", 1000)
 	h.blobs["lines"] = []byte(lines)

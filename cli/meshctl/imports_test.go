@@ -50,9 +50,10 @@ var libraryOwners = map[string]string{
 	"github.com/mmcloughlin/avo":          "", // Only gpu/cpu/asm, a separate module, uses avo.
 	"github.com/urfave/cli/v2": "cli cli/internal/httpflags cli/ledgercmd cli/localnode cli/marketcmd cli/nodeweb " +
 		"cli/servecmd cli/term",
-	"C":       "", // Drivers are loaded at run time.
-	"testing": "gpu/kerneltest gpu/kerneltest/onnx gpu/model/modeltest mesh/meshtest wasm-examples/trial",
-	"os/exec": "sandbox mesh/alert cli cli/jobspec cli/localnode cli/service mesh/meshtest wasm-examples/trial " +
+	"C": "", // Drivers are loaded at run time.
+	"testing": "gpu/kerneltest gpu/kerneltest/onnx gpu/model/modeltest mesh/meshtest sandbox/sandboxtest " +
+		"wasm-examples/trial",
+	"os/exec": "sandbox mesh/alert cli cli/jobspec cli/localnode cli/service sandbox/sandboxtest " +
 		"mesh/serving/internal/audio mesh/serving/internal/picture",
 }
 

@@ -2,14 +2,12 @@ package meshtest
 
 import (
 	"encoding/binary"
-	"os"
-	"os/exec"
-	"path/filepath"
 	"slices"
 	"testing"
 	"time"
 
 	"idlemesh/gpu/kernel"
+	"idlemesh/sandbox/sandboxtest"
 )
 
 // A Program describes a tiny Wasm module that uses its device. The module copies Data to buffer 1. Each step then
@@ -117,15 +115,5 @@ func (a Program) step() []byte {
 // BuildExample compiles a module of wasm-examples with the given -buildmode.
 func BuildExample(t testing.TB, name, mode string) []byte {
 	t.Helper()
-	path := filepath.Join(t.TempDir(), name+".wasm")
-	build := exec.Command("go", "build", "-buildmode="+mode, "-o", path, "idlemesh/wasm-examples/"+name)
-	build.Env = append(os.Environ(), "GOOS=wasip1", "GOARCH=wasm")
-	if out, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("build %s: %v: %s", name, err, out)
-	}
-	module, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return module
+	return sandboxtest.Example(t, name, "-buildmode="+mode)
 }

@@ -7,8 +7,6 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
-	"os/exec"
-	"path/filepath"
 	"slices"
 	"testing"
 	"time"
@@ -20,6 +18,7 @@ import (
 	"idlemesh/mesh/node"
 	"idlemesh/mesh/wire"
 	"idlemesh/sandbox"
+	"idlemesh/sandbox/sandboxtest"
 	"idlemesh/sandbox/worker"
 )
 
@@ -136,7 +135,7 @@ func TestOneJob(t *testing.T) {
 	if _, err := s.Deposit(ctx, s.tenant.ID(), 5*record.Credit, "test"); err != nil {
 		t.Fatal(err)
 	}
-	in, err := s.Submit(ctx, client.Request{Module: example(t, "hello"), Args: []string{"x"}})
+	in, err := s.Submit(ctx, client.Request{Module: sandboxtest.Example(t, "hello"), Args: []string{"x"}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -192,25 +191,4 @@ func follow(t testing.TB, c *client.Client, job record.Ref) (kinds []wire.Kind, 
 		t.Fatal("ended without a receipt")
 	}
 	return kinds, settled
-}
-
-func example(t testing.TB, name string) []byte {
-	t.Helper()
-	return build(t, filepath.Join("..", "..", "wasm-examples", name))
-}
-
-func build(t testing.TB, dir string, flags ...string) []byte {
-	t.Helper()
-	out := filepath.Join(t.TempDir(), "m.wasm")
-	cmd := exec.Command("go", slices.Concat([]string{"build", "-o", out}, flags, []string{"."})...)
-	cmd.Dir = dir
-	cmd.Env = append(os.Environ(), "GOOS=wasip1", "GOARCH=wasm")
-	if b, err := cmd.CombinedOutput(); err != nil {
-		t.Fatalf("build guest: %v\n%s", err, b)
-	}
-	wasm, err := os.ReadFile(out)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return wasm
 }

@@ -17,6 +17,7 @@ import (
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/client"
 	"idlemesh/mesh/node"
+	"idlemesh/sandbox/sandboxtest"
 )
 
 // TestGenerate runs a language model as a job, with its weights on the device, and compares its greedy output with
@@ -67,7 +68,7 @@ func checkGeneration(t *testing.T, prompts, wants [2]string, inputs ...client.In
 	if _, err := s.Deposit(t.Context(), s.tenant.ID(), record.Credit, "test"); err != nil {
 		t.Fatal(err)
 	}
-	wasm := example(t, "generate")
+	wasm := sandboxtest.Example(t, "generate")
 	flags := []string{"-steps", "200", "-temperature", "0"}
 	lines := client.Input{Name: "prompts", Open: func() (io.ReadCloser, error) {
 		return io.NopCloser(strings.NewReader(prompts[1] + "\n\n" + prompts[0] + "\n")), nil

@@ -10,7 +10,6 @@ import (
 	"log/slog"
 	"math/rand/v2"
 	"os"
-	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -25,6 +24,7 @@ import (
 	"idlemesh/mesh/client"
 	"idlemesh/mesh/wire"
 	"idlemesh/sandbox"
+	"idlemesh/sandbox/sandboxtest"
 	"idlemesh/sandbox/transcript"
 )
 
@@ -53,7 +53,7 @@ func TestKilledSteps(t *testing.T) {
 	if _, err := c.Deposit(t.Context(), c.ID(), 500*record.Credit, "test"); err != nil {
 		t.Fatal(err)
 	}
-	wasm := build(t, filepath.Join("..", "..", "wasm-examples", "primes"), "-buildmode=c-shared")
+	wasm := sandboxtest.Example(t, "primes", "-buildmode=c-shared")
 	for i := range kills + 1 {
 		sig := syscall.SIGKILL
 		if i == kills { // the last round tests a graceful shutdown

@@ -1,14 +1,13 @@
 package wasmbin
 
 import (
-	"fmt"
 	"math/rand/v2"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
-	"sync"
 	"testing"
+
+	"idlemesh/sandbox/sandboxtest"
 
 	"github.com/tetratelabs/wazero"
 )
@@ -16,27 +15,8 @@ import (
 // hello returns the hello example, which is built once.
 func hello(t *testing.T) []byte {
 	t.Helper()
-	b, err := builtHello()
-	if err != nil {
-		t.Fatalf("cannot build wasm-examples/hello: %v", err)
-	}
-	return b
+	return sandboxtest.Example(t, "hello")
 }
-
-var builtHello = sync.OnceValues(func() ([]byte, error) {
-	dir, err := os.MkdirTemp("", "hello")
-	if err != nil {
-		return nil, err
-	}
-	defer os.RemoveAll(dir)
-	out := filepath.Join(dir, "hello.wasm")
-	cmd := exec.Command("go", "build", "-o", out, "../../wasm-examples/hello")
-	cmd.Env = append(os.Environ(), "GOOS=wasip1", "GOARCH=wasm", "CGO_ENABLED=0")
-	if said, err := cmd.CombinedOutput(); err != nil {
-		return nil, fmt.Errorf("%w: %s", err, said)
-	}
-	return os.ReadFile(out)
-})
 
 func fromWASI(module, _ string, _, _ []byte) bool { return module == "wasi_snapshot_preview1" }
 

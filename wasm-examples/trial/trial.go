@@ -6,14 +6,12 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"os"
-	"os/exec"
-	"path/filepath"
 	"strings"
 	"testing"
 
 	"idlemesh/gpu/kernel"
 	"idlemesh/sandbox"
+	"idlemesh/sandbox/sandboxtest"
 	"idlemesh/sandbox/worker"
 )
 
@@ -77,7 +75,8 @@ func prepare(t testing.TB, dir, mode string, inputs map[string]string) (*sandbox
 	if testing.Short() {
 		t.Skip("builds a module")
 	}
-	blobs := host{blobs: map[string]string{"module": build(t, dir, mode)}, outs: map[string]*bytes.Buffer{}}
+	module := sandboxtest.Build(t, dir, "-buildmode="+mode)
+	blobs := host{blobs: map[string]string{"module": string(module)}, outs: map[string]*bytes.Buffer{}}
 	s := sandbox.Spec{Module: blobs.input("module"), Inputs: map[string]sandbox.Input{}, Seed: make([]byte, 32),
 		FLOPS: 20e12, Bandwidth: 500e9, Kernels: kernel.LatestVersion}
 	for name, text := range inputs {
@@ -111,21 +110,6 @@ func execute(t *testing.T, p *sandbox.Pool, s sandbox.Spec, blobs host) Result {
 		t.Fatalf("Execute = %+v, %v\n%s", res, err, result.Outputs["stderr"])
 	}
 	return result
-}
-
-func build(t testing.TB, dir, mode string) string {
-	t.Helper()
-	out := filepath.Join(t.TempDir(), "m.wasm")
-	cmd := exec.Command("go", "build", "-buildmode="+mode, "-o", out, dir)
-	cmd.Env = append(os.Environ(), "GOOS=wasip1", "GOARCH=wasm")
-	if b, err := cmd.CombinedOutput(); err != nil {
-		t.Fatalf("build: %v\n%s", err, b)
-	}
-	wasm, err := os.ReadFile(out)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return string(wasm)
 }
 
 // A host serves blobs from memory and collects the outputs of a run.

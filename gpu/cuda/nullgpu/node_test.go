@@ -18,6 +18,7 @@ import (
 
 	"idlemesh/gpu/kernel"
 	"idlemesh/sandbox"
+	"idlemesh/sandbox/sandboxtest"
 	"idlemesh/sandbox/worker"
 )
 
@@ -83,18 +84,11 @@ func execute(t testing.TB, cmd *exec.Cmd) {
 // module builds an example in the same mode as meshctl does.
 func (n *node) module(t testing.TB, name string) *blob {
 	if n.modules[name] == nil {
-		mode, out := "c-shared", filepath.Join(t.TempDir(), "m.wasm")
+		mode := "c-shared"
 		if name == "chat" {
 			mode = "exe"
 		}
-		cmd := exec.Command("go", "build", "-buildmode="+mode, "-buildvcs=false", "-o", out, "idlemesh/wasm-examples/"+name)
-		cmd.Env = append(os.Environ(), "GOOS=wasip1", "GOARCH=wasm")
-		execute(t, cmd)
-		wasm, err := os.ReadFile(out)
-		if err != nil {
-			t.Fatal(err)
-		}
-		n.modules[name] = blobOf(wasm)
+		n.modules[name] = blobOf(sandboxtest.Example(t, name, "-buildmode="+mode))
 	}
 	return n.modules[name]
 }
