@@ -86,6 +86,13 @@ type unverifiedRecord[T Record] struct {
 	item []byte // the record's encoding as a nested CBOR item, if it is part of another record
 }
 
+// decodeUnverified strictly decodes raw without verifying its signature.
+func decodeUnverified[T Record](raw Raw) (l unverifiedRecord[T], err error) {
+	l.raw = raw
+	l.signature, err = decodeRecord(raw, l.value.Type(), &l.value)
+	return l, err
+}
+
 // MarshalCBOR returns the CBOR item that the record was decoded from, which is already canonical.
 func (l *unverifiedRecord[T]) MarshalCBOR() ([]byte, error) { return l.item, nil }
 

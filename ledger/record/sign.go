@@ -61,45 +61,57 @@ func Sign[T Record](key crypto.Signer, v T) (Signed[T], error) {
 
 // Open decodes raw strictly and verifies it.
 func Open[T Record](raw Raw) (Signed[T], error) {
-	l, err := decodeUnverified[T](raw)
+	var value T
+	key, err := open(raw, value.Type(), &value)
 	if err != nil {
 		return Signed[T]{}, err
 	}
-	if !l.cached {
-		if !l.verifies() {
-			return Signed[T]{}, ErrSignature
+	return Signed[T]{Value: value, Key: key, raw: bytes.Clone(raw)}, nil
+}
+
+// open decodes raw into the record that value points to, verifies it, and returns the signer's key.
+//
+// It is not generic on purpose. Every package that mentions an Entry compiles the methods of Signed, and all generic
+// code that they call, once for each of some twenty types of record.
+func open(raw Raw, kind Type, value any) (PublicKey, error) {
+	sig, err := decodeRecord(raw, kind, value)
+	if err != nil {
+		return PublicKey{}, err
+	}
+	if !sig.cached {
+		if !sig.verifies() {
+			return PublicKey{}, ErrSignature
 		}
 		verified.add(raw)
 	}
-	l.raw = bytes.Clone(raw)
-	return signed(&l, l.value), nil
+	return sig.key, nil
 }
 
-// decodeUnverified strictly decodes raw without verifying its signature.
-func decodeUnverified[T Record](raw Raw) (l unverifiedRecord[T], err error) {
-	e, key, ok := openEnvelope(raw, l.value.Type())
+// decodeRecord strictly decodes raw into the record that value points to, and returns its unverified signature.
+func decodeRecord(raw Raw, kind Type, value any) (sig signature, err error) {
+	e, key, ok := openEnvelope(raw, kind)
 	if !ok {
-		if e, key, err = decodeEnvelope(raw, l.value.Type()); err != nil {
-			return l, err
+		if e, key, err = decodeEnvelope(raw, kind); err != nil {
+			return sig, err
 		}
 	}
 	if len(key) != ed25519.PublicKeySize || len(e.Signature) != ed25519.SignatureSize {
-		return l, ErrSignature
+		return sig, ErrSignature
 	}
+	sig = signature{key: PublicKey(key), envelope: e, cached: verified.has(raw)}
 	decode := Decode
-	if l.cached = verified.has(raw); l.cached {
+	if sig.cached {
 		decode = decMode.Unmarshal
 	}
-	l.key, l.envelope, l.raw = PublicKey(key), e, raw
-	err = decode(e.Payload, &l.value)
+	err = decode(e.Payload, value)
 	// An unknown field indicates a newer release only under a valid signature. Otherwise the record is corrupt.
 	if unknown := (*cbor.UnknownFieldError)(nil); errors.As(err, &unknown) && !errors.Is(err, ErrNewer) {
-		if !l.verifies() {
-			return l, ErrSignature
+		if !sig.verifies() {
+			return sig, ErrSignature
 		}
 		err = fmt.Errorf("%w (%w)", ErrNewer, unknown)
 	}
-	return l, err
+	return sig, err
 }
 
 // By returns the ID of the signer.
@@ -120,8 +132,10 @@ func (s *Signed[T]) UnmarshalCBOR(b []byte) error {
 	if err != nil {
 		return err
 	}
-	opened, err := Open[T](raw)
-	*s = opened
+	*s = Signed[T]{raw: bytes.Clone(raw)}
+	if s.Key, err = open(raw, s.Value.Type(), &s.Value); err != nil {
+		*s = Signed[T]{}
+	}
 	return err
 }
 
