@@ -2,7 +2,6 @@ package storage
 
 import (
 	"context"
-	"log/slog"
 	"slices"
 	"sync/atomic"
 	"testing"
@@ -11,8 +10,7 @@ import (
 
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/gateway/internal/env"
-	"idlemesh/mesh/gateway/internal/follower"
-	"idlemesh/mesh/identity"
+	"idlemesh/mesh/gateway/internal/envtest"
 )
 
 // fakeJobs stands in for the supervisor. A method that a test does not expect panics.
@@ -29,29 +27,12 @@ func (j *fakeJobs) RestoreData(_ context.Context, job record.Ref) error {
 	return nil
 }
 
-func newKey(t *testing.T) identity.Key {
-	t.Helper()
-	key, err := identity.New()
-	if err != nil {
-		t.Fatal(err)
-	}
-	return key
-}
-
 // newService returns the running service of a mesh's only gateway, with a quota of 1,000 bytes.
 func newService(t *testing.T) (*Service, *fakeJobs) {
 	t.Helper()
-	key, jobs := newKey(t), &fakeJobs{}
-	e, err := env.New(env.Config{Key: key, Mesh: record.Mesh{Gateways: []record.Member{{Key: key.PublicKey()}}},
-		Now: time.Now, Log: slog.New(slog.DiscardHandler)}, func(follower.Entry) {})
-	if err != nil {
-		t.Fatal(err)
-	}
+	e, jobs := envtest.New(t, envtest.Config{}).Env, &fakeJobs{}
 	s := New(e, Config{Quota: func() int64 { return 1000 }, Jobs: jobs})
-	e.SetReady()
-	e.Work.Open(t.Context())
 	e.Work.Go(s.Run)
-	t.Cleanup(e.Work.Close)
 	return s, jobs
 }
 
@@ -78,7 +59,7 @@ func TestGrantsExpire(t *testing.T) {
 // count against the tenant's quota.
 func TestOutputsMoveToTenantQuota(t *testing.T) {
 	s, jobs := newService(t)
-	job, err := record.Sign(newKey(t), record.Job{})
+	job, err := record.Sign(envtest.NewKey(t), record.Job{})
 	if err != nil {
 		t.Fatal(err)
 	}
