@@ -3,15 +3,17 @@
 package main
 
 import (
-	"bytes"
 	"fmt"
+	"net/netip"
 	"os"
-	"path/filepath"
+	"os/exec"
 	"slices"
 	"strings"
+	"sync"
 	"syscall"
 	"time"
 
+	"idlemesh/cli/internal/proctest"
 	"idlemesh/mesh/wire"
 )
 
@@ -25,32 +27,51 @@ var machineFaults = map[string]time.Duration{
 // diskSize is the size of a party's file system, which takes memory only for its files.
 const diskSize = "size=4g"
 
-// mountHome gives a party a file system of its own.
-func (c *cluster) mountHome(name string) {
-	home := filepath.Join(c.dir, name)
-	c.check(os.Mkdir(home, 0o700))
-	c.check(syscall.Mount("tmpfs", home, "tmpfs", 0, diskSize+",mode=700"))
-	c.Cleanup(func() { syscall.Unmount(home, syscall.MNT_DETACH) })
+// machines gives each party a Unix group, a file system and a clock of its own, so that faults can hit it.
+type machines struct {
+	mesh   *proctest.Mesh
+	mu     sync.Mutex
+	groups map[string]uint32
+}
+
+// group returns a party's group. The first call mounts the party's home.
+func (m *machines) group(name string) uint32 {
+	const firstGroup = 40_000
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.groups[name] == 0 {
+		m.groups[name] = uint32(firstGroup + len(m.groups))
+		home := m.mesh.Path(name)
+		m.mesh.Check(os.Mkdir(home, 0o700))
+		m.mesh.Check(syscall.Mount("tmpfs", home, "tmpfs", 0, diskSize+",mode=700"))
+		m.mesh.Cleanup(func() { syscall.Unmount(home, syscall.MNT_DETACH) })
+	}
+	return m.groups[name]
+}
+
+// prepare makes a command run on its party's machine.
+func (m *machines) prepare(name string, cmd *exec.Cmd) {
+	cmd.SysProcAttr.Credential = &syscall.Credential{Gid: m.group(name)}
+	cmd.Env = append(cmd.Env, "IDLEMESH_CLOCK_OFFSET_FILE="+m.clockFile(name))
 }
 
 // clockFile returns the file with the offset of a party's clock, which a build with the tag faults reads.
-func (c *cluster) clockFile(name string) string { return filepath.Join(c.dir, name+".clock") }
+func (m *machines) clockFile(name string) string { return m.mesh.Path(name + ".clock") }
 
 // breakMachine applies one of the machineFaults to a node. The function that repairs it requires the node to have named
 // the fault in its log.
 func (c *chaos) breakMachine(victim, role, kind string) (heal func()) {
 	var problem wire.ProblemKind
-	p := c.party(victim)
 	switch kind {
 	case "full":
-		problem, heal = wire.ProblemDiskFull, c.fillDisk(filepath.Join(c.dir, victim))
+		problem, heal = wire.ProblemDiskFull, c.fillDisk(c.Path(victim))
 	case "clock-ahead", "clock-back":
 		offset := map[string]string{"clock-ahead": "240h", "clock-back": "-3h"}[kind]
-		c.check(os.WriteFile(c.clockFile(victim), []byte(offset), 0o600))
-		problem, heal = wire.ProblemClock, func() { c.check(os.Remove(c.clockFile(victim))) }
+		c.Check(os.WriteFile(c.clockFile(victim), []byte(offset), 0o600))
+		problem, heal = wire.ProblemClock, func() { c.Check(os.Remove(c.clockFile(victim))) }
 	case "suspend":
-		c.check(p.node.Process.Signal(syscall.SIGSTOP))
-		return func() { c.check(p.node.Process.Signal(syscall.SIGCONT)) }
+		c.Check(c.Node(victim).Signal(syscall.SIGSTOP))
+		return func() { c.Check(c.Node(victim).Signal(syscall.SIGCONT)) }
 	case "sever":
 		heal = c.sever(victim, role)
 		if role != "provider" {
@@ -58,16 +79,13 @@ func (c *chaos) breakMachine(victim, role, kind string) (heal func()) {
 		}
 		problem = wire.ProblemUnreachable
 	}
-	reports := func() int {
-		log, _ := os.ReadFile(filepath.Join(c.dir, victim+".log"))
-		return bytes.Count(log, []byte("kind "+problem))
-	}
+	reports := func() int { return strings.Count(c.LogOf(victim), "kind "+string(problem)) }
 	before, repair := reports(), heal
 	return func() {
-		c.until(fmt.Sprint(victim, " to report ", problem), func() bool { return reports() > before })
+		c.Until(fmt.Sprint(victim, " to report ", problem), func() bool { return reports() > before })
 		repair()
-		c.until(victim+" to recover", func() bool {
-			out, err := c.try(victim, "node", "status", "-o", "json")
+		c.Until(victim+" to recover", func() bool {
+			out, err := c.Try(victim, "node", "status", "-o", "json")
 			return err == nil && !strings.Contains(out, string(`"`+problem+`"`))
 		})
 	}
@@ -75,12 +93,12 @@ func (c *chaos) breakMachine(victim, role, kind string) (heal func()) {
 
 // fillDisk shrinks a file system to the size of its files.
 func (c *chaos) fillDisk(dir string) (heal func()) {
-	c.until("the disk to be full", func() bool { // The call fails if the files have grown in the meantime.
+	c.Until("the disk to be full", func() bool { // The call fails if the files have grown in the meantime.
 		var s syscall.Statfs_t
-		c.check(syscall.Statfs(dir, &s))
+		c.Check(syscall.Statfs(dir, &s))
 		return syscall.Mount("", dir, "", syscall.MS_REMOUNT, fmt.Sprint("nr_blocks=", s.Blocks-s.Bfree)) == nil
 	})
-	return func() { c.check(syscall.Mount("", dir, "", syscall.MS_REMOUNT, diskSize)) }
+	return func() { c.Check(syscall.Mount("", dir, "", syscall.MS_REMOUNT, diskSize)) }
 }
 
 // sever cuts a member off from the next one, or every provider from the first gateway. All other links keep working.
@@ -88,16 +106,11 @@ func (c *chaos) sever(victim, role string) (heal func()) {
 	members := []string{"a", "b", "c"}
 	from, to := []string{victim}, (slices.Index(members, victim)+1)%len(members)
 	if role == "provider" {
-		from = nil
-		for name, p := range c.parties {
-			if slices.Contains(p.args, "--provider") {
-				from = append(from, name)
-			}
-		}
+		from = c.Running("--provider")
 	}
 	for _, name := range from {
 		c.nft(fmt.Sprintf("add rule inet chaos out meta skgid %d th dport %d ct mark set %[1]d; "+
-			"add rule inet chaos in ct mark %[1]d drop", c.party(name).group, c.port+to))
+			"add rule inet chaos in ct mark %[1]d drop", c.group(name), netip.MustParseAddrPort(c.addrs[to]).Port()))
 	}
 	return func() { c.nft("flush table inet chaos") }
 }

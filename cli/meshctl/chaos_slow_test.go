@@ -3,16 +3,12 @@
 package main
 
 import (
-	"bufio"
 	"cmp"
-	"context"
+	"flag"
 	"fmt"
 	"maps"
 	"os"
-	"os/exec"
-	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -20,6 +16,7 @@ import (
 	"testing"
 	"time"
 
+	"idlemesh/cli/internal/proctest"
 	"idlemesh/gpu/model/gguf"
 	"idlemesh/gpu/model/modeltest"
 	"idlemesh/ledger/record"
@@ -41,16 +38,21 @@ type load struct {
 	failed []error
 }
 
-// startLoad keeps the given number of short jobs in flight for each tenant.
-func (c *cluster) startLoad(inFlight map[string]int) *load {
-	l := &load{c: c, short: c.module("short", meshtest.Guest{Spin: 160_000_000, Says: "done\n"}.Wasm()),
-		long: c.module("long", meshtest.Guest{Steps: 12, Pause: time.Second, Spin: 20_000_000, Says: "done\n"}.Wasm())}
+// lightLoadPause is the pause of a load that leaves most of the CPUs to other tests.
+const lightLoadPause = time.Second
+
+// startLoad submits short jobs in the given number of loops for each tenant, with a pause after each job.
+func (c *cluster) startLoad(loops map[string]int, pause time.Duration) *load {
+	short := meshtest.Guest{Spin: 160_000_000, Says: "done\n"}
+	long := meshtest.Guest{Steps: 12, Pause: time.Second, Spin: 20_000_000, Says: "done\n"}
+	l := &load{c: c, short: c.WriteFile("short.wasm", short.Wasm()), long: c.WriteFile("long.wasm", long.Wasm())}
 	c.Cleanup(func() { l.stop() })
-	for tenant, n := range inFlight {
+	for tenant, n := range loops {
 		for range n {
 			l.running.Go(func() {
 				for !l.stopped.Load() {
 					l.submit(tenant, l.short)
+					time.Sleep(pause)
 				}
 			})
 		}
@@ -59,7 +61,7 @@ func (c *cluster) startLoad(inFlight map[string]int) *load {
 }
 
 func (l *load) submit(tenant, module string) {
-	out, err := l.c.try(tenant, "submit", module)
+	out, err := l.c.Try(tenant, "submit", module)
 	if err == nil && !strings.HasPrefix(out, "done") {
 		err = fmt.Errorf("%s printed %q", module, out)
 	}
@@ -86,6 +88,8 @@ func (l *load) stop() (done int, failed []error) {
 // A chaos is a cluster under load, with the measurements of its faults.
 type chaos struct {
 	*cluster
+	*machines
+	doomed          *proctest.Process // the submit of the last tenant that was chosen as a victim
 	load            *load
 	ledger          *client.Client
 	api             openai.Client
@@ -94,31 +98,59 @@ type chaos struct {
 	spares          int
 }
 
+var (
+	chaosJobs   = flag.Int("chaos-jobs", 2000, "minimum number of jobs in TestChaos/full")
+	chaosFaults = flag.String("chaos-faults", "", "faults of TestChaos/full, such as 'keeper:full' (default: all)")
+)
+
+// A chaosPlan is one size of TestChaos.
+type chaosPlan struct {
+	name      string
+	faults    string // ROLE:KIND, separated by spaces; empty means all
+	providers int
+	jobs      int           // the minimum
+	pause     time.Duration // of the load
+}
+
 // TestChaos kills, freezes, partitions and removes each role of a mesh of real processes, and applies the machineFaults
-// to each node's role, while two tenants submit jobs and a model is served. IDLEMESH_CHAOS is the minimum number of
-// jobs, and IDLEMESH_FAULTS may list the faults to inject, such as "gateway:kill provider:freeze". The test needs root,
-// network and mount namespaces of its own, and the build tag faults; see .ci/chaos.
+// to each node's role, while two tenants submit jobs and a model is served.
 //
-// Slow: It injects faults into a mesh of processes for minutes.
+// Slow: It needs root, and waits for each fault in real time.
 func TestChaos(t *testing.T) {
-	jobs, err := strconv.Atoi(os.Getenv("IDLEMESH_CHAOS"))
-	if err != nil {
-		t.Skip("requires IDLEMESH_CHAOS: see .ci/chaos")
+	t.Parallel()
+	proctest.Need(t, "nft")
+	program := proctest.WithFaults(t)
+	const sample = "gateway:kill gateway:partition provider:freeze keeper:full gateway:clock-ahead"
+	for _, plan := range []chaosPlan{
+		{name: "small", faults: "gateway:partition", providers: 3, jobs: 20, pause: 2 * lightLoadPause},
+		{name: "sample", faults: sample, providers: 6, jobs: 50},
+		{name: "full", faults: *chaosFaults, providers: 6, jobs: *chaosJobs},
+	} {
+		t.Run(plan.name, func(t *testing.T) {
+			proctest.Isolate(t, func() { runChaos(t, program, plan) })
+		})
 	}
-	c := &chaos{cluster: newCluster(t, "meshctl", 3, true)}
+}
+
+func runChaos(t *testing.T, program string, plan chaosPlan) {
+	m := proctest.New(t)
+	c := &chaos{machines: &machines{mesh: m, groups: map[string]uint32{}}}
+	m.Program = program
+	m.Prepare = c.prepare
+	c.cluster = newCluster(m, 3)
 	c.nft("add table inet chaos; add chain inet chaos out { type filter hook output priority 0; };" +
 		"add chain inet chaos in { type filter hook input priority 0; }")
-	for i := range 6 {
+	for i := range plan.providers {
 		c.addProvider(fmt.Sprint("p", i))
 	}
-	c.addTenant("t1", 2000)
-	c.addTenant("t2", 2000)
+	c.AddTenant("t1", 2000)
+	c.AddTenant("t2", 2000)
 	c.ledger = c.observer()
-	c.addTenant("server", 2000)
+	c.AddTenant("server", 2000)
 	stopServing := c.serve("server")
-	c.load = c.startLoad(map[string]int{"t1": 2, "t2": 2})
+	c.load = c.startLoad(map[string]int{"t1": 2, "t2": 2}, plan.pause)
 	c.Logf("without a fault, submits took %v", c.timeSubmits())
-	faults := strings.Fields(os.Getenv("IDLEMESH_FAULTS"))
+	faults := strings.Fields(plan.faults)
 	kinds := append(slices.Sorted(maps.Keys(machineFaults)), "kill", "freeze", "partition", "remove")
 	for _, kind := range kinds {
 		for _, role := range []string{"provider", "tenant", "keeper", "gateway"} {
@@ -130,7 +162,7 @@ func TestChaos(t *testing.T) {
 			}
 		}
 	}
-	for c.load.count() < jobs {
+	for c.load.count() < plan.jobs {
 		time.Sleep(time.Second)
 	}
 	done, failed := c.load.stop()
@@ -152,7 +184,7 @@ func TestChaos(t *testing.T) {
 func (c *chaos) countBills(tenants ...string) (bills int) {
 	var ids []string
 	for _, name := range tenants {
-		ids = append(ids, c.run(name, "key", "show", "-o", "name"))
+		ids = append(ids, c.Account(name))
 	}
 	theirs := map[record.Ref]bool{}
 	for _, e := range c.entries(c.ledger, wire.QueryRequest{}) {
@@ -175,35 +207,23 @@ func p95(all []time.Duration) time.Duration {
 }
 
 func (c *chaos) nft(script string) {
-	if out, err := exec.Command("nft", script).CombinedOutput(); err != nil {
-		c.Fatalf("nft %s: %v: %s", script, err, out)
-	}
+	c.MustExec(c.Tool("nft", script))
 }
 
 // serve starts meshctl serve with a small model of random weights, and records one completion.
 func (c *chaos) serve(tenant string) (stop func()) {
 	model := modeltest.Small("llama", gguf.Q4K)
 	model.Values = map[string]any{"tokenizer.chat_template": "{% for m in messages %}{{ m.content }};{% endfor %}"}
-	f, err := os.Create(filepath.Join(c.dir, "model.gguf"))
-	c.check(err)
-	c.check(model.Write(f))
-	c.check(f.Close())
-	c.run(tenant, "models", "add", f.Name(), "--name", "m")
-	cmd := c.command(context.Background(), tenant, "serve", "--http", "0", "-o", "name")
-	out, err := cmd.StdoutPipe()
-	c.check(err)
-	cmd.Stderr = c.logFile(tenant)
-	c.check(cmd.Start())
-	c.Cleanup(func() { cmd.Process.Kill() })
-	url, err := bufio.NewReader(out).ReadString('\n')
-	c.check(err)
-	c.api.URL = strings.TrimSpace(url)
+	f, err := os.Create(c.Path("model.gguf"))
+	c.Check(err)
+	c.Check(model.Write(f))
+	c.Check(f.Close())
+	c.Run(tenant, "models", "add", f.Name(), "--name", "m")
+	server, url := c.Serve(tenant)
+	c.api.URL = url
 	c.answer, err = c.complete(func(string) {})
-	c.check(err)
-	return func() {
-		cmd.Process.Signal(os.Interrupt)
-		c.check(cmd.Wait())
-	}
+	c.Check(err)
+	return func() { c.Check(server.Stop(os.Interrupt)) }
 }
 
 func (c *chaos) complete(onToken func(string)) (string, error) {
@@ -236,8 +256,8 @@ func (c *chaos) inject(role, kind string) {
 	running.Wait()
 	c.Logf("%s %s:%s on %s, over after %v; %d submits so far", begin.Format(time.TimeOnly), role, kind, victim,
 		time.Since(begin).Round(time.Second), c.load.count())
-	c.until("three voting keepers", func() bool {
-		out, _ := c.try("t1", "mesh", "keeper", "list", "-o", "json")
+	c.Until("three voting keepers", func() bool {
+		out, _ := c.Try("t1", "mesh", "keeper", "list", "-o", "json")
 		return strings.Count(out, `"up": true`) == 3 && strings.Count(out, `"votes": true`) == 3
 	})
 }
@@ -256,7 +276,7 @@ func (c *chaos) chooseVictim(role string, from uint64, startLong func()) string 
 	}
 	time.Sleep(2 * time.Second)
 	var long []wire.OpenRow
-	c.until("a long job's lease", func() bool {
+	c.Until("a long job's lease", func() bool {
 		long = c.runningLeases(from)
 		return len(long) > 0
 	})
@@ -266,7 +286,7 @@ func (c *chaos) chooseVictim(role string, from uint64, startLong func()) string 
 	case "provider": // The replica's provider is chosen, so that the fault also hits the completion.
 		replica := c.runningLeases(0)[0].Value.Lease.Value.Bid.By()
 		onReplica := func(e wire.OpenRow) bool { return e.Value.Lease.Value.Bid.By() == replica }
-		c.until("a long job beside the replica", func() bool {
+		c.Until("a long job beside the replica", func() bool {
 			if slices.ContainsFunc(c.runningLeases(from), onReplica) {
 				return true
 			}
@@ -280,7 +300,7 @@ func (c *chaos) chooseVictim(role string, from uint64, startLong func()) string 
 		return c.nameOf(replica)
 	}
 	for k, err := range c.ledger.Keepers(c.Context()) {
-		c.check(err)
+		c.Check(err)
 		if k.Leads {
 			return c.nameOf(k.ID)
 		}
@@ -309,10 +329,8 @@ func (c *chaos) runningLeases(from uint64) (list []wire.OpenRow) {
 // startDoomedTenant starts a third tenant whose process is a waiting submit. Its job must end without it.
 func (c *chaos) startDoomedTenant() string {
 	name := c.spare("t")
-	c.addTenant(name, 10)
-	p := c.party(name)
-	p.node = c.command(context.Background(), name, "submit", c.load.long)
-	c.check(p.node.Start())
+	c.AddTenant(name, 10)
+	c.doomed = c.Start(name, c.Command(name, "submit", c.load.long))
 	time.Sleep(2 * time.Second)
 	return name
 }
@@ -327,23 +345,23 @@ func (c *chaos) disrupt(victim, role, kind string) (heal func()) {
 	if machineFaults[kind] > 0 {
 		return c.breakMachine(victim, role, kind)
 	}
-	p := c.party(victim)
+	process := cmp.Or(c.Node(victim), c.doomed)
 	switch kind {
 	case "freeze":
-		c.check(p.node.Process.Signal(syscall.SIGSTOP))
-		return func() { c.check(p.node.Process.Signal(syscall.SIGCONT)) }
+		c.Check(process.Signal(syscall.SIGSTOP))
+		return func() { c.Check(process.Signal(syscall.SIGCONT)) }
 	case "partition": // Every flow on which the party sends is marked, and marked flows are dropped in both directions.
 		c.nft(fmt.Sprintf("add rule inet chaos out meta skgid %d ct mark set %[1]d; "+
-			"add rule inet chaos in ct mark %[1]d drop", p.group))
+			"add rule inet chaos in ct mark %[1]d drop", c.group(victim)))
 		return func() { c.nft("flush table inet chaos") }
 	}
-	c.stopNode(victim, syscall.SIGKILL)
+	process.Stop(os.Kill)
 	switch {
-	case p.args == nil: // A tenant's submit is not restarted.
+	case role == "tenant": // A tenant's submit is not restarted.
 		return func() {}
 	case kind == "kill":
-		return func() { c.startNode(victim) }
-	case slices.Contains(p.args, "--provider"):
+		return func() { c.StartNode(victim) }
+	case role == "provider":
 		return func() { c.addProvider(c.spare("p")) }
 	}
 	return func() { c.replaceMember(victim) }
@@ -351,31 +369,24 @@ func (c *chaos) disrupt(victim, role, kind string) (heal func()) {
 
 // replaceMember replaces a keeper and gateway that is gone for good with a node that has a new key.
 func (c *chaos) replaceMember(victim string) {
-	old, name := c.run(victim, "key", "show", "--node", "-o", "name"), c.spare("k")
-	next := c.nodeKey(name) + "@" + c.addr(2+c.spares)
-	var keepers []string
-	for name, p := range c.parties {
-		if p.node != nil && slices.Contains(p.args, "--keeper") {
-			keepers = append(keepers, name)
-		}
-	}
+	old, name := c.NodeID(victim), c.spare("k")
+	next := c.NewMember(name, proctest.Addr(c))
+	keepers := c.Running("--keeper")
 	for i, change := range [][]string{
 		{"mesh", "gateway", "add", next}, {"mesh", "gateway", "remove", old}, {"mesh", "keeper", "replace", old, next},
 	} {
 		approval := fmt.Sprint(name, "-approval", i)
-		c.run(keepers[0], append(change, "--approval-out", approval)...)
-		c.run(keepers[1], append(change, "--approve", "--approval", approval)...)
+		c.Run(keepers[0], append(change, "--approval-out", approval)...)
+		c.Run(keepers[1], append(change, "--approve", "--approval", approval)...)
 	}
-	var shown struct{ Join string }
-	c.decode(&shown, keepers[1], "mesh", "show")
-	c.join = shown.Join
-	c.startNode(name, "--keeper", "--gateway", "--join", c.join)
+	c.ReadJoin(keepers[1])
+	c.StartNode(name, "--keeper", "--gateway", "--join", c.Join)
 }
 
 // timeSubmits starts a submit every 300 ms and returns how long each took. Its jobs are tiny, because ten more of the
 // load's jobs would measure the queue for this machine's cores.
 func (c *chaos) timeSubmits() []time.Duration {
-	tiny := c.module("tiny", meshtest.Guest{Spin: 20_000_000, Says: "done\n"}.Wasm())
+	tiny := c.WriteFile("tiny.wasm", meshtest.Guest{Spin: 20_000_000, Says: "done\n"}.Wasm())
 	var wg sync.WaitGroup
 	took := make([]time.Duration, 10)
 	for i := range took {

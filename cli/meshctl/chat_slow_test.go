@@ -16,12 +16,14 @@ import (
 
 	"github.com/creack/pty"
 
+	"idlemesh/cli/internal/proctest"
 	"idlemesh/gpu/model/gguf"
 	"idlemesh/gpu/model/modeltest"
 )
 
 // Slow: The test builds and compiles the chat module.
 func TestChatOnATerminal(t *testing.T) {
+	t.Parallel()
 	dir := t.TempDir()
 	model := modeltest.Small("qwen3", gguf.Q4K)
 	model.Values = map[string]any{".context_length": 4096}
@@ -33,7 +35,7 @@ func TestChatOnATerminal(t *testing.T) {
 	defer cancel()
 	meshctl := func(args ...string) *exec.Cmd {
 		cmd := exec.CommandContext(ctx, "meshctl", args...)
-		cmd.Env = append(os.Environ(), "TERM=xterm", "NO_COLOR=1", "IDLEMESH_HOME="+dir+"/home")
+		cmd.Env = append(proctest.Environ(t), "TERM=xterm", "NO_COLOR=1", "IDLEMESH_HOME="+dir+"/home")
 		return cmd
 	}
 	chat := meshctl("run", dir+"/m.gguf", "--temperature", "0", "--max-tokens", "1500")

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"idlemesh/gpu/kernel"
@@ -29,7 +30,7 @@ func mainOrCheat() {
 		err = worker.MainWith(context.Background(), skipDenoisingSteps().Open)
 	case isWorker && name == inflatedMemory:
 		err = worker.MainWith(context.Background(), openOvercommitted)
-	case !isWorker && (name == inflatedSpeed || name == farGateway):
+	case slices.Contains(os.Args, "run") && (name == inflatedSpeed || name == farGateway):
 		err = runModifiedNode(name, os.Args[2]) // The arguments start with --home.
 	default:
 		main()

@@ -4,19 +4,18 @@ package main
 
 import (
 	"bytes"
-	"errors"
 	"fmt"
 	"io/fs"
 	"maps"
 	"math"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
 	"syscall"
 	"testing"
 
+	"idlemesh/cli/internal/proctest"
 	"idlemesh/gpu/model/gguf"
 	"idlemesh/gpu/model/modeltest"
 	"idlemesh/gpu/model/onnx"
@@ -53,20 +52,20 @@ func onnxTrainingArgs(c *cluster, dir string, steps int) []string {
 		Code: `w = idlemesh.Variable initial; square = MatMul w w; moved = Add square x; next = Tanh moved
 			y = idlemesh.Assign x w next`,
 	}
-	c.check(os.MkdirAll(filepath.Join(dir, "x"), 0o700))
-	c.check(os.WriteFile(filepath.Join(dir, "step.onnx"), g.Model(), 0o600))
+	c.Check(os.MkdirAll(filepath.Join(dir, "x"), 0o700))
+	c.Check(os.WriteFile(filepath.Join(dir, "step.onnx"), g.Model(), 0o600))
 	for i := range steps {
 		var sample bytes.Buffer
-		c.check(onnx.WriteNPY(&sample, onnx.FromFloat32("x", []int{1}, []float32{float32(i % 7)})))
-		c.check(os.WriteFile(filepath.Join(dir, "x", fmt.Sprintf("%06d.npy", i)), sample.Bytes(), 0o600))
+		c.Check(onnx.WriteNPY(&sample, onnx.FromFloat32("x", []int{1}, []float32{float32(i % 7)})))
+		c.Check(os.WriteFile(filepath.Join(dir, "x", fmt.Sprintf("%06d.npy", i)), sample.Bytes(), 0o600))
 	}
 	return []string{filepath.Join(dir, "step.onnx"), "--input", "x=" + filepath.Join(dir, "x")}
 }
 
 func finetuneArgs(c *cluster, dir string, steps int) []string {
-	model, _ := modeltest.Both(c.T, gguf.F32)
-	c.check(os.WriteFile(filepath.Join(dir, "model"), model, 0o600))
-	c.check(os.WriteFile(filepath.Join(dir, "data"), []byte(`{"prompt": "a", "completion": "b abc"}`), 0o600))
+	model, _ := modeltest.Both(c, gguf.F32)
+	c.Check(os.WriteFile(filepath.Join(dir, "model"), model, 0o600))
+	c.Check(os.WriteFile(filepath.Join(dir, "data"), []byte(`{"prompt": "a", "completion": "b abc"}`), 0o600))
 	return []string{
 		"finetune", "--input", "model=" + filepath.Join(dir, "model"), "--input", "data=" + filepath.Join(dir, "data"),
 		"--arg=-steps", fmt.Sprint("--arg=", steps),
@@ -87,15 +86,15 @@ func (c *cluster) submitTraining(j trainingJob, steps int, flags ...string) stri
 	dir := c.TempDir()
 	defer os.RemoveAll(dir)
 	submit := []string{"submit", "--detach", "-o", "name", "--max-total", "20"}
-	return c.run("t", slices.Concat(submit, j.args(c, dir, steps), flags)...)
+	return c.Run("t", slices.Concat(submit, j.args(c, dir, steps), flags)...)
 }
 
 func (c *cluster) trainingResult(j trainingJob, id string, flags ...string) trainingResult {
 	c.Helper()
 	dir := c.TempDir()
 	r := trainingResult{files: map[string]string{}}
-	c.decode(&r, "t", append([]string{"job", "result", id, "--output-dir", dir}, flags...)...)
-	c.check(fs.WalkDir(os.DirFS(dir), ".", func(name string, d fs.DirEntry, err error) error {
+	c.Decode(&r, "t", append([]string{"job", "result", id, "--output-dir", dir}, flags...)...)
+	c.Check(fs.WalkDir(os.DirFS(dir), ".", func(name string, d fs.DirEntry, err error) error {
 		if err != nil || d.IsDir() {
 			return err
 		}
@@ -105,7 +104,7 @@ func (c *cluster) trainingResult(j trainingJob, id string, flags ...string) trai
 	}))
 	if raw, ok := r.files["receipt.cwt"]; ok {
 		receipt, err := record.Open[record.Receipt](record.Raw(raw))
-		c.check(err)
+		c.Check(err)
 		r.flop = receipt.Value.Usage.FLOP
 	}
 	delete(r.files, "receipt.cwt")
@@ -125,7 +124,7 @@ func (c *cluster) trainingResult(j trainingJob, id string, flags ...string) trai
 func (c *cluster) compareWithUndisturbed(j trainingJob, what string, got trainingResult) {
 	c.Helper()
 	id := c.submitTraining(j, got.steps)
-	c.run("t", "job", "wait", id)
+	c.Run("t", "job", "wait", id)
 	want := c.trainingResult(j, id)
 	if !maps.Equal(got.files, want.files) {
 		c.Errorf("%s, %s: the outputs differ from those of %d undisturbed steps", j.name, what, got.steps)
@@ -146,30 +145,25 @@ type jobStatus struct {
 }
 
 func (c *cluster) jobStatus(id string) (s jobStatus) {
-	c.decode(&s, "t", "job", "get", id)
+	c.Decode(&s, "t", "job", "get", id)
 	return s
 }
 
 func (c *cluster) awaitSteps(id string, steps int) {
-	c.until("progress", func() bool { return c.jobStatus(id).Tasks[0].Done >= steps })
+	c.Until("progress", func() bool { return c.jobStatus(id).Tasks[0].Done >= steps })
 }
 
 // exitCode runs a command of the tenant.
 func (c *cluster) exitCode(args ...string) int {
-	_, err := c.try("t", args...)
-	if exit, ok := errors.AsType[*exec.ExitError](err); ok {
-		return exit.ExitCode()
-	}
-	c.check(err)
-	return 0
+	return c.Exec(c.Command("t", args...)).Code
 }
 
 func newTrainingCluster(t *testing.T, providerFlags ...string) *cluster {
 	// A budget must last for a minute of the reference GPU, which is therefore made slow.
-	c := newCluster(t, "meshctl", 1, false, func(p *record.Params) { p.FLOPS, p.Bandwidth = 1e9, 1e7 })
-	c.startNode("p", append([]string{"--provider", "--join", c.join, "--device", "cpu"}, providerFlags...)...)
-	c.addTenant("t", 100)
-	c.until("an offer", func() bool { return c.exitCode("submit", "hello", "--dry-run") == 0 })
+	c := newCluster(proctest.New(t), 1, func(p *record.Params) { p.FLOPS, p.Bandwidth = 1e9, 1e7 })
+	c.StartCPUProvider("p", providerFlags...)
+	c.AddTenant("t", 100)
+	c.Until("an offer", func() bool { return c.exitCode("submit", "hello", "--dry-run") == 0 })
 	return c
 }
 
@@ -177,13 +171,14 @@ func newTrainingCluster(t *testing.T, providerFlags ...string) *cluster {
 //
 // Slow: It starts four nodes, and builds and compiles two large modules.
 func TestInterruptedJobGivesItsLastBilledStep(t *testing.T) {
+	t.Parallel()
 	c := newTrainingCluster(t)
 	for _, j := range trainingJobs {
 		id := c.submitTraining(j, j.endless)
 		c.awaitSteps(id, 20)
-		c.run("t", "job", "stop", id)
-		c.run("t", "job", "wait", id)
-		c.run("t", "job", "stop", id)
+		c.Run("t", "job", "stop", id)
+		c.Run("t", "job", "wait", id)
+		c.Run("t", "job", "stop", id)
 		stopped := c.trainingResult(j, id)
 		if !stopped.Stopped || !c.jobStatus(id).Stopped {
 			t.Errorf("%s: the job is not shown as stopped", j.name)
@@ -192,7 +187,7 @@ func TestInterruptedJobGivesItsLastBilledStep(t *testing.T) {
 
 		id = c.submitTraining(j, j.endless)
 		c.awaitSteps(id, 20)
-		c.run("t", "job", "cancel", id)
+		c.Run("t", "job", "cancel", id)
 		if code := c.exitCode("job", "wait", id); code != 1 || c.jobStatus(id).Stopped {
 			t.Errorf("%s: a cancelled job exits with %d", j.name, code)
 		}
@@ -205,11 +200,11 @@ func TestInterruptedJobGivesItsLastBilledStep(t *testing.T) {
 		c.compareWithUndisturbed(j, "timed out", c.trainingResult(j, id, "--latest"))
 
 		id = c.submitTraining(j, j.endless, "--max-total", "0.004")
-		c.until("the budget to run out", func() bool {
+		c.Until("the budget to run out", func() bool {
 			return c.jobStatus(id).Tasks[0].State == "paused" && c.exitCode("job", "result", id, "--latest") == 0
 		})
 		paused := c.trainingResult(j, id, "--latest")
-		c.run("t", "job", "cancel", id)
+		c.Run("t", "job", "cancel", id)
 		spent := c.trainingResult(j, id, "--latest")
 		if spent.steps != paused.steps {
 			t.Errorf("%s: the job paused at step %d, but ended at %d", j.name, paused.steps, spent.steps)
@@ -234,31 +229,32 @@ func TestInterruptedJobGivesItsLastBilledStep(t *testing.T) {
 //
 // Slow: It starts four nodes, and builds and compiles two large modules.
 func TestCheckpointOutlivesProviderAndGateway(t *testing.T) {
+	t.Parallel()
 	c := newTrainingCluster(t, "--snapshot-every", "1s")
 	for _, j := range trainingJobs {
 		id := c.submitTraining(j, j.endless, "--retries", "0")
-		c.until("a checkpoint", func() bool { return c.exitCode("job", "result", id, "--latest") != 5 })
+		c.Until("a checkpoint", func() bool { return c.exitCode("job", "result", id, "--latest") != 5 })
 		running := c.trainingResult(j, id, "--latest")
-		c.stopNode("p", syscall.SIGKILL)
+		c.StopNode("p", syscall.SIGKILL)
 		if code := c.exitCode("job", "wait", id); code != 1 {
 			t.Errorf("%s: a lost job exits with %d", j.name, code)
 		}
-		c.stopNode("a", syscall.SIGKILL)
-		c.startNode("a")
-		c.startNode("p")
+		c.StopNode("a", syscall.SIGKILL)
+		c.StartNode("a")
+		c.StartNode("p")
 		lost := c.trainingResult(j, id, "--latest")
 		if spent := c.jobStatus(id).Spent; spent != 0 || lost.steps < running.steps {
 			t.Errorf("%s: step %d after step %d, for %v credits", j.name, lost.steps, running.steps, spent)
 		}
-		c.until("an offer", func() bool { return c.exitCode("submit", "hello", "--dry-run") == 0 })
+		c.Until("an offer", func() bool { return c.exitCode("submit", "hello", "--dry-run") == 0 })
 		c.compareWithUndisturbed(j, "running", running)
 		c.compareWithUndisturbed(j, "lost", lost)
 
 		var erased struct {
 			Bytes int `json:"erased_bytes"`
 		}
-		c.decode(&erased, "t", "job", "erase", id)
-		if _, err := c.try("t", "job", "result", id, "--latest"); err == nil ||
+		c.Decode(&erased, "t", "job", "erase", id)
+		if _, err := c.Try("t", "job", "result", id, "--latest"); err == nil ||
 			!strings.Contains(err.Error(), "has no checkpoint") || erased.Bytes < len(lost.files[j.state]) {
 			t.Errorf("%s: after erasing %d bytes: %v", j.name, erased.Bytes, err)
 		}

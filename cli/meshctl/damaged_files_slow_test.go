@@ -3,7 +3,6 @@
 package main
 
 import (
-	"context"
 	"fmt"
 	"io/fs"
 	"os"
@@ -15,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"idlemesh/cli/internal/proctest"
 	"idlemesh/mesh/meshtest"
 )
 
@@ -23,23 +23,23 @@ import (
 //
 // Slow: It starts a process twice for each file of four homes.
 func TestDamagedFiles(t *testing.T) {
-	c := newCluster(t, "meshctl", 3, false)
+	c := newCluster(proctest.New(t), 3)
 	c.addProvider("p")
-	c.addTenant("t", 100)
-	module := c.module("job", meshtest.Guest{Steps: 1, Pause: 60 * time.Millisecond, Says: "done\n"}.Wasm())
-	c.check(os.WriteFile(filepath.Join(c.dir, "input"), make([]byte, 100_000), 0o600))
+	c.AddTenant("t", 100)
+	module := c.WriteFile("job.wasm", meshtest.Guest{Steps: 1, Pause: 60 * time.Millisecond, Says: "done\n"}.Wasm())
+	c.Check(os.WriteFile(c.Path("input"), make([]byte, 100_000), 0o600))
 	submit := func(tenant string, flags ...string) error {
-		out, err := c.try(tenant, append([]string{"submit", module, "--input", "x=input"}, flags...)...)
+		out, err := c.Try(tenant, append([]string{"submit", module, "--input", "x=input"}, flags...)...)
 		if err == nil && !strings.HasPrefix(out, "done") {
 			err = fmt.Errorf("the job printed %q", out)
 		}
 		return err
 	}
-	near := []string{"--near", c.run("c", "key", "show", "--node", "-o", "name")}
-	c.check(submit("t", near...))
-	c.check(submit("solo"))
-	oldest := strings.Fields(c.run("solo", "job", "list", "-o", "name"))[0]
-	c.check(submit("solo"))
+	near := []string{"--near", c.NodeID("c")}
+	c.Check(submit("t", near...))
+	c.Check(submit("solo"))
+	oldest := strings.Fields(c.Run("solo", "job", "list", "-o", "name"))[0]
+	c.Check(submit("solo"))
 
 	c.damageEachFile("t", func() error { return submit("t") })
 	var jobs []struct{ Job string }
@@ -47,12 +47,12 @@ func TestDamagedFiles(t *testing.T) {
 		if err := submit("solo"); err != nil {
 			return err
 		}
-		c.decode(&jobs, "solo", "job", "list")
+		c.Decode(&jobs, "solo", "job", "list")
 		if len(jobs) != 3 {
 			t.Errorf("the ledger has %d jobs, want 3", len(jobs))
 		}
 		// An output may be lost with the only disk that held it, but must not change.
-		if out, err := c.try("solo", "job", "logs", oldest); err == nil && out != "done" {
+		if out, err := c.Try("solo", "job", "logs", oldest); err == nil && out != "done" {
 			t.Errorf("an earlier job printed %q", out)
 		}
 		return nil
@@ -60,7 +60,7 @@ func TestDamagedFiles(t *testing.T) {
 	c.damageEachFile("c", func() error {
 		return c.withNode("c", func() error {
 			err := submit("t", near...)
-			c.until("the keeper to vote and have every entry", c.keepersAgree)
+			c.Until("the keeper to vote and have every entry", c.keepersAgree)
 			return err
 		})
 	})
@@ -73,18 +73,18 @@ func (c *cluster) keepersAgree() bool {
 		Votes   bool
 		Entries uint64
 	}
-	c.decode(&keepers, "t", "mesh", "keeper", "list")
+	c.Decode(&keepers, "t", "mesh", "keeper", "list")
 	return keepers[0].Votes && len(slices.Compact(keepers)) == 1
 }
 
 // damageEachFile kills a party's node, and calls use with each damaged version of its home. It then restores the home.
 func (c *cluster) damageEachFile(name string, use func() error) {
-	c.stopNode(name, syscall.SIGKILL)
-	home := filepath.Join(c.dir, name)
+	c.StopNode(name, syscall.SIGKILL)
+	home := c.Path(name)
 	intact := home + ".intact"
-	c.check(os.Rename(home, intact))
+	c.Check(os.Rename(home, intact))
 	worked, refused := 0, 0
-	c.check(filepath.WalkDir(intact, func(path string, d fs.DirEntry, err error) error {
+	c.Check(filepath.WalkDir(intact, func(path string, d fs.DirEntry, err error) error {
 		if err != nil || !d.Type().IsRegular() {
 			return err
 		}
@@ -94,8 +94,8 @@ func (c *cluster) damageEachFile(name string, use func() error) {
 		}
 		file := home + strings.TrimPrefix(path, intact)
 		for _, size := range []int64{0, info.Size() / 2} {
-			c.check(exec.Command("cp", "-a", intact, home).Run())
-			c.check(os.Truncate(file, size))
+			c.Check(exec.Command("cp", "-a", intact, home).Run())
+			c.Check(os.Truncate(file, size))
 			if err := use(); err == nil {
 				worked++
 			} else {
@@ -104,7 +104,7 @@ func (c *cluster) damageEachFile(name string, use func() error) {
 					c.Errorf("%s cut to %d bytes: %v", file, size, err)
 				}
 			}
-			c.check(os.RemoveAll(home))
+			c.Check(os.RemoveAll(home))
 		}
 		return nil
 	}))
@@ -112,9 +112,9 @@ func (c *cluster) damageEachFile(name string, use func() error) {
 	if worked == 0 || refused == 0 {
 		c.Errorf("%s: want both caches and keys among the files", name)
 	}
-	c.check(os.Rename(intact, home))
-	if c.party(name).args != nil {
-		c.startNode(name)
+	c.Check(os.Rename(intact, home))
+	if c.Node(name) != nil {
+		c.StartNode(name)
 	}
 }
 
@@ -131,28 +131,15 @@ func explains(text, file string) bool {
 
 // withNode calls use while a party's node runs. If the node exits by itself, it returns the node's output instead.
 func (c *cluster) withNode(name string, use func() error) error {
-	log, err := os.CreateTemp(c.dir, name)
-	c.check(err)
-	defer log.Close()
-	ctx, kill := context.WithCancel(c.Context())
-	defer kill()
-	node := c.command(ctx, name, append([]string{"node", "run"}, c.party(name).args...)...)
-	node.Stderr = log
-	c.check(node.Start())
-	running, exited := context.WithCancel(context.Background())
-	go func() { node.Wait(); exited() }()
-	output := func() string {
-		b, _ := os.ReadFile(log.Name())
-		return string(b)
+	before := len(c.LogOf(name))
+	node, err := c.TryNode(name)
+	if err != nil {
+		return err
 	}
-	c.until(name+" to start or exit", func() bool { return running.Err() != nil || strings.Contains(output(), "started") })
-	if running.Err() == nil {
-		err = use()
+	err = use()
+	if node.Exited() {
+		return fmt.Errorf("the node exited: %s", c.LogOf(name)[before:])
 	}
-	if running.Err() != nil {
-		return fmt.Errorf("the node exited: %s", output())
-	}
-	node.Process.Signal(syscall.SIGTERM)
-	<-running.Done()
+	c.StopNode(name, syscall.SIGTERM)
 	return err
 }

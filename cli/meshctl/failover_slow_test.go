@@ -3,12 +3,12 @@
 package main
 
 import (
-	"os"
 	"sync"
 	"syscall"
 	"testing"
 	"time"
 
+	"idlemesh/cli/internal/proctest"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/meshtest"
 	"idlemesh/mesh/wire"
@@ -20,25 +20,25 @@ import (
 // Slow: It runs three keepers and a provider as processes, and waits for failover in real time.
 func TestEscrowOutlivesItsGateway(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, "meshctl", 2, false)
+	c := newCluster(proctest.New(t), 2)
 	c.addProvider("p")
-	c.addTenant("t", 100)
-	old := c.run("t", "submit", c.module("hello", meshtest.Guest{Says: "hello\n"}.Wasm()), "-o", "name")
-	service := c.run("t", "submit", c.module("service", meshtest.CountingService(0)), "--service", "--max-total", "90",
-		"--timeout", "2m", "-o", "name")
+	c.AddTenant("t", 100)
+	old := c.Run("t", "submit", c.WriteFile("hello.wasm", meshtest.Guest{Says: "hello\n"}.Wasm()), "-o", "name")
+	counter := c.WriteFile("service.wasm", meshtest.CountingService(0))
+	service := c.Run("t", "submit", counter, "--service", "--max-total", "90", "--timeout", "2m", "-o", "name")
 	cl := c.observer()
 	var leases []wire.OpenRow
-	c.until("the service's lease", func() bool {
+	c.Until("the service's lease", func() bool {
 		leases = c.entries(cl, wire.QueryRequest{Kind: record.TypeLease})
 		return len(leases) == 2
 	})
-	c.stopNode(c.nameOf(leases[1].By()), syscall.SIGKILL)
-	c.run("t", "job", "cancel", service)
-	c.run("t", "job", "get", service)
-	if logs := c.run("t", "job", "logs", old); logs != "hello" {
+	c.StopNode(c.nameOf(leases[1].By()), syscall.SIGKILL)
+	c.Run("t", "job", "cancel", service)
+	c.Run("t", "job", "get", service)
+	if logs := c.Run("t", "job", "logs", old); logs != "hello" {
 		t.Errorf("the earlier job's logs are %q", logs)
 	}
-	if locked := (100*record.Credit - c.free("t")) / record.Credit; locked != 0 {
+	if locked := (100*record.Credit - c.Free("t")) / record.Credit; locked != 0 {
 		t.Errorf("%d of 100 credits are locked", locked)
 	}
 }
@@ -49,24 +49,24 @@ func TestEscrowOutlivesItsGateway(t *testing.T) {
 // Slow: It runs three keepers and a provider as processes, and waits for failover in real time.
 func TestSecondGatewayTakesJobs(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, "meshctl", 2, false)
+	c := newCluster(proctest.New(t), 2)
 	c.addProvider("p")
-	c.addTenant("t", 1000)
-	hello := c.module("hello", meshtest.Guest{Says: "hello\n"}.Wasm())
-	c.run("t", "submit", hello)
-	c.stopNode("b", syscall.SIGTERM)
-	c.startNode("b")
-	c.run("a", "account", "deposit", c.run("t", "key", "show", "-o", "name"), "1", "--external", "later")
-	c.stopNode("a", syscall.SIGKILL)
+	c.AddTenant("t", 1000)
+	hello := c.WriteFile("hello.wasm", meshtest.Guest{Says: "hello\n"}.Wasm())
+	c.Run("t", "submit", hello)
+	c.StopNode("b", syscall.SIGTERM)
+	c.StartNode("b")
+	c.Run("a", "account", "deposit", c.Account("t"), "1", "--external", "later")
+	c.StopNode("a", syscall.SIGKILL)
 	for range 8 {
-		c.run("t", "submit", hello)
+		c.Run("t", "submit", hello)
 	}
 }
 
 // nameOf returns the party that runs a node.
 func (c *cluster) nameOf(id record.NodeID) string {
-	for name, p := range c.parties {
-		if p.node != nil && p.args != nil && c.run(name, "key", "show", "--node", "-o", "name") == id.String() {
+	for _, name := range c.Running() {
+		if c.NodeID(name) == id.String() {
 			return name
 		}
 	}
@@ -74,27 +74,34 @@ func (c *cluster) nameOf(id record.NodeID) string {
 	return ""
 }
 
-// TestRollingUpgrade makes a mesh with the meshctl in IDLEMESH_OLD, and upgrades it one party at a time under load.
+// TestRollingUpgrade makes a mesh with an earlier release, and upgrades it one party at a time under load.
 //
 // Slow: It restarts each process of a mesh under load.
 func TestRollingUpgrade(t *testing.T) {
-	old := os.Getenv("IDLEMESH_OLD")
-	if old == "" {
-		t.Skip("requires IDLEMESH_OLD: see .ci/chaos")
+	t.Parallel()
+	for _, commit := range []string{"d430356", "9a5f91b3", "6e6008bd", "1788ba84"} {
+		t.Run(commit, func(t *testing.T) {
+			old := proctest.Release(t, commit)
+			proctest.Isolate(t, func() { upgradeFrom(t, old) })
+		})
 	}
-	c := newCluster(t, old, 2, false)
+}
+
+func upgradeFrom(t *testing.T, old string) {
+	m := proctest.New(t)
+	m.Program = old
+	c := newCluster(m, 2)
 	c.addProvider("p1")
 	c.addProvider("p2")
-	c.addTenant("t1", 1000)
-	c.addTenant("t2", 1000)
+	c.AddTenant("t1", 1000)
+	c.AddTenant("t2", 1000)
+	upgraded := map[string]bool{}
 	upgrade := func(name string) {
-		p := c.party(name)
-		c.mu.Lock()
-		p.binary = "meshctl"
-		c.mu.Unlock()
-		if p.node != nil {
-			c.stopNode(name, syscall.SIGTERM)
-			c.startNode(name)
+		c.SetProgram(name, proctest.Meshctl(t))
+		upgraded[name] = true
+		if c.Node(name) != nil {
+			c.StopNode(name, syscall.SIGTERM)
+			c.StartNode(name)
 		}
 		time.Sleep(3 * time.Second)
 	}
@@ -103,14 +110,14 @@ func TestRollingUpgrade(t *testing.T) {
 		Level  int
 		Latest int `json:"latest_level"`
 	}
-	c.party("new").binary = "meshctl"
-	c.run("new", "mesh", "join", c.join)
-	c.decode(&levels, "new", "mesh", "upgrade", "--dry-run")
-	load := c.startLoad(map[string]int{"t1": 1, "t2": 1})
+	c.SetProgram("new", proctest.Meshctl(t))
+	c.Run("new", "mesh", "join", c.Join)
+	c.Decode(&levels, "new", "mesh", "upgrade", "--dry-run")
+	load := c.startLoad(map[string]int{"t1": 1, "t2": 1}, lightLoadPause)
 	var long sync.WaitGroup
 	for _, name := range []string{"t1", "c", "p1", "a", "b", "p2"} {
-		if levels.Level < levels.Latest && c.parties["t1"].binary != old && c.parties["a"].binary != old {
-			if _, err := c.try("a", "mesh", "upgrade"); err == nil {
+		if levels.Level < levels.Latest && upgraded["a"] {
+			if _, err := c.Try("a", "mesh", "upgrade"); err == nil {
 				t.Fatalf("the mesh was upgraded while %s ran the old release", name)
 			}
 		}
@@ -119,15 +126,12 @@ func TestRollingUpgrade(t *testing.T) {
 	}
 	long.Wait()
 	upgrade("t2")
-	c.until("the upgrade", func() bool {
-		_, err := c.try("a", "mesh", "upgrade")
-		return err == nil
-	})
+	c.Retry("a", "mesh", "upgrade")
 	// Only the upgraded mesh survives the loss of a gateway.
 	time.Sleep(2 * time.Second)
 	long.Go(func() { load.submit("t2", load.long) })
 	time.Sleep(2 * time.Second)
-	c.stopNode("a", syscall.SIGKILL)
+	c.StopNode("a", syscall.SIGKILL)
 	long.Wait()
 	done, failed := load.stop()
 	t.Logf("%d submits, %d failed, %d billed", done, len(failed), c.checkLedger(c.observer(), "t1"))

@@ -11,6 +11,8 @@ import (
 	"testing"
 
 	"github.com/rogpeppe/go-internal/testscript"
+
+	"idlemesh/cli/internal/proctest"
 )
 
 // TestGPUScripts runs nodes against a fake NVIDIA driver. As on a freshly booted machine, CUDA works only after
@@ -19,24 +21,20 @@ import (
 //
 // Slow: Each script runs a node process and waits for its sensors in real time.
 func TestGPUScripts(t *testing.T) {
-	t.Parallel()
 	if _, err := os.Stat("/dev/nvidia-uvm"); err == nil {
 		t.Skip("this machine has a working NVIDIA driver")
 	}
+	proctest.Need(t, "gcc")
 	const helper = "#!/bin/sh\ntest -n \"$WORK\" && test ! -e \"$WORK/broken\" || exit 1\n" +
 		"test \"$*\" != '-u -c 0' || touch \"$WORK/uvm\"\n"
 	bin := t.TempDir()
 	if err := os.WriteFile(filepath.Join(bin, "nvidia-modprobe"), []byte(helper), 0o700); err != nil {
 		t.Fatal(err)
 	}
-	testscript.Run(t, testscript.Params{
+	proctest.Scripts{
 		Dir: "testdata/gpu",
-		Cmds: map[string]func(*testscript.TestScript, bool, []string){
-			"until": until, "setenv": setenv, "status": status,
-		},
 		Setup: func(e *testscript.Env) error {
 			at := func(name string) string { return filepath.Join(e.WorkDir, name) }
-			e.Setenv("IDLEMESH_HOME", at("home"))
 			e.Setenv("LD_LIBRARY_PATH", e.WorkDir)
 			e.Setenv("PATH", bin+":"+e.Getenv("PATH"))
 			output, err := exec.Command("gcc", "-shared", "-fPIC", fmt.Sprintf("-DSTATE=%q", e.WorkDir), "-o",
@@ -45,7 +43,7 @@ func TestGPUScripts(t *testing.T) {
 				return fmt.Errorf("compile the fake driver: %w: %s", err, output)
 			}
 			return errors.Join(os.Symlink("libcuda.so.1", at("libnvidia-ml.so.1")),
-				os.Mkdir(at("processes"), 0o700), addModules(e))
+				os.Mkdir(at("processes"), 0o700))
 		},
-	})
+	}.Run(t)
 }

@@ -52,9 +52,9 @@ var libraryOwners = map[string]string{
 		"cli/servecmd cli/term",
 	"C": "", // Drivers are loaded at run time.
 	"testing": "gpu/kerneltest gpu/kerneltest/onnx gpu/model/modeltest mesh/meshtest sandbox/sandboxtest " +
-		"wasm-examples/trial mesh/gateway/internal/envtest",
+		"cli/internal/proctest wasm-examples/trial mesh/gateway/internal/envtest",
 	"os/exec": "sandbox mesh/alert cli cli/jobspec cli/localnode cli/service sandbox/sandboxtest " +
-		"mesh/serving/internal/audio mesh/serving/internal/picture",
+		"cli/internal/proctest mesh/serving/internal/audio mesh/serving/internal/picture",
 }
 
 // A sourcePackage describes one package of this module, without its tests and deprecated aliases.

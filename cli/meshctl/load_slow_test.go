@@ -4,14 +4,11 @@ package main
 
 import (
 	"bytes"
-	"encoding/json"
-	"errors"
 	"flag"
 	"fmt"
 	"io"
 	"io/fs"
 	"maps"
-	"math/rand/v2"
 	"net"
 	"net/http"
 	"os"
@@ -23,10 +20,10 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"testing"
 	"time"
 
+	"idlemesh/cli/internal/proctest"
 	"idlemesh/cli/localnode"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh"
@@ -42,10 +39,9 @@ var (
 
 // A loadMesh is a mesh of processes whose resources can be sampled. Its first node is the gateway.
 type loadMesh struct {
-	*testing.B
-	dir, join string
-	file      record.Signed[record.Mesh]
-	nodes     []loadNode
+	*proctest.Mesh
+	file  record.Signed[record.Mesh]
+	nodes []loadNode
 }
 
 type loadNode struct {
@@ -55,96 +51,50 @@ type loadNode struct {
 
 // newLoadMesh starts a gateway that is also a keeper, the other keepers, and a provider with the given flags.
 func newLoadMesh(b *testing.B, keepers int, providerFlags ...string) *loadMesh {
-	m, port := &loadMesh{B: b, dir: b.TempDir()}, 20_000+10*rand.IntN(1000)
-	addr := func() string { port++; return fmt.Sprint("127.0.0.1:", port) }
-	args := []string{"mesh", "init", "--addr", addr()}
-	for i := 2; i <= keepers; i++ {
-		var key struct {
-			Public string `json:"public_key"`
-		}
-		m.check(json.Unmarshal([]byte(m.run(fmt.Sprint("keeper", i), "key", "new", "--node", "-o", "json")), &key))
-		args = append(args, "--keeper", key.Public+"@"+addr())
+	m := &loadMesh{Mesh: proctest.New(b)}
+	m.Prepare = func(_ string, cmd *exec.Cmd) {
+		cmd.Env = append(cmd.Env, "GOGC=", "GOMEMLIMIT=") // CI sets these for the compiler.
 	}
-	m.run("gateway", args...)
-	var show struct{ Join string }
-	err := json.Unmarshal([]byte(m.run("gateway", "mesh", "show", "-o", "json")), &show)
-	m.check(err)
-	m.join = show.Join
-	m.file, err = localnode.ReadMesh(localnode.MeshFile(filepath.Join(m.dir, "gateway")))
-	m.check(err)
-	m.start("gateway", addr(), "--gateway", "--keeper")
+	flags := []string{"--addr", proctest.Addr(b)}
 	for i := 2; i <= keepers; i++ {
-		m.run(fmt.Sprint("keeper", i), "mesh", "join", m.join)
-		m.start(fmt.Sprint("keeper", i), addr(), "--keeper")
+		flags = append(flags, "--keeper", m.NewMember(fmt.Sprint("keeper", i), proctest.Addr(b)))
 	}
-	m.run("provider", "mesh", "join", m.join)
-	m.start("provider", addr(), append([]string{"--device", "cpu", "--floor", "0"}, providerFlags...)...)
+	m.Init("gateway", flags...)
+	var err error
+	m.file, err = localnode.ReadMesh(localnode.MeshFile(m.Path("gateway")))
+	m.Check(err)
+	m.start("gateway", "--gateway", "--keeper")
+	for i := 2; i <= keepers; i++ {
+		m.start(fmt.Sprint("keeper", i), "--join", m.Join, "--keeper")
+	}
+	m.start("provider", append([]string{"--join", m.Join, "--device", "cpu", "--floor", "0"}, providerFlags...)...)
 	return m
 }
 
-func (m *loadMesh) check(err error) {
-	m.Helper()
-	if err != nil {
-		m.Fatal(err)
-	}
-}
-
-func (m *loadMesh) command(home string, args ...string) *exec.Cmd {
-	cmd := exec.Command("meshctl", append([]string{"--home", filepath.Join(m.dir, home)}, args...)...)
-	cmd.Env = append(os.Environ(), "GOGC=", "GOMEMLIMIT=") // CI sets these for the compiler.
-	return cmd
-}
-
-// run retries a command while the mesh is starting.
-func (m *loadMesh) run(home string, args ...string) string {
-	for tries := 0; ; tries++ {
-		out, err := m.command(home, args...).Output()
-		if exit, ok := errors.AsType[*exec.ExitError](err); ok && tries == 20 {
-			m.Fatalf("%v: %s", args, exit.Stderr)
-		} else if !ok {
-			m.check(err)
-			return strings.TrimSpace(string(out))
-		}
-		time.Sleep(time.Second)
-	}
-}
-
-func (m *loadMesh) start(name, web string, flags ...string) {
-	log, err := os.Create(filepath.Join(m.dir, name+".log"))
-	m.check(err)
-	defer log.Close()
-	cmd := m.command(name, append([]string{"node", "run", "--http", web}, flags...)...)
-	cmd.Stderr = log
-	m.check(cmd.Start())
-	m.Cleanup(func() {
-		_, _ = cmd.Process.Signal(syscall.SIGTERM), cmd.Wait()
-		text, _ := os.ReadFile(log.Name())
-		if m.Failed() {
-			fmt.Printf("%s:\n%s\n", name, text[max(len(text)-1000, 0):])
-		}
-	})
-	m.nodes = append(m.nodes, loadNode{name, filepath.Join(m.dir, name), "http://" + web + "/metrics", cmd.Process.Pid})
+func (m *loadMesh) start(name string, flags ...string) {
+	web := proctest.Addr(m)
+	node := m.StartNode(name, append(flags, "--http", web)...)
+	m.nodes = append(m.nodes, loadNode{name, m.Path(name), "http://" + web + "/metrics", node.Pid})
 }
 
 // tenant funds a new home, and returns its key and a client.
 func (m *loadMesh) tenant(home string) (identity.Key, *client.Client) {
-	m.run(home, "mesh", "join", m.join)
-	m.run("gateway", "account", "deposit", m.run(home, "key", "show", "-o", "name"), "1000", "--external", home)
-	key, err := identity.Open(localnode.KeyFile(filepath.Join(m.dir, home)))
-	m.check(err)
+	m.AddTenant(home, 1000)
+	key, err := identity.Open(localnode.KeyFile(m.Path(home)))
+	m.Check(err)
 	c, err := client.Dial(m.Context(), key, m.file, client.Config{})
-	m.check(err)
+	m.Check(err)
 	m.Cleanup(func() { c.Close() })
 	return key, c
 }
 
 func (m *loadMesh) endpoint(key identity.Key) *mesh.Endpoint {
 	cert, err := key.Certificate()
-	m.check(err)
+	m.Check(err)
 	socket, err := net.ListenPacket("udp", "127.0.0.1:0")
-	m.check(err)
+	m.Check(err)
 	e, err := mesh.New(socket, cert, mesh.Config{})
-	m.check(err)
+	m.Check(err)
 	m.Cleanup(func() { e.Close() })
 	e.LearnMesh(m.file.Value, nil)
 	return e
@@ -178,10 +128,10 @@ func residentMB(pid string) float64 {
 
 func (m *loadMesh) scrape(n loadNode) []byte {
 	r, err := http.Get(n.metrics)
-	m.check(err)
+	m.Check(err)
 	defer r.Body.Close()
 	text, err := io.ReadAll(r.Body)
-	m.check(err)
+	m.Check(err)
 	return text
 }
 
@@ -269,7 +219,7 @@ func BenchmarkSoak(b *testing.B) {
 	const samples = 180
 	m := newLoadMesh(b, 3)
 	_, c := m.tenant("tenant")
-	m.check(meshtest.RunJob(b.Context(), c, cheapJob(0)))
+	m.Check(meshtest.RunJob(b.Context(), c, cheapJob(0)))
 	var done, failed atomic.Int64
 	ended := func() int { return int(done.Load() + failed.Load()) }
 	var load sync.WaitGroup
@@ -354,8 +304,8 @@ func newOverload(b *testing.B, sleep time.Duration) (*loadMesh, meshtest.Load) {
 	m := newLoadMesh(b, 1, "--slots", "16")
 	key, heavy := m.tenant("heavy")
 	_, modest := m.tenant("modest")
-	m.check(meshtest.RunJob(b.Context(), modest, cheapJob(sleep)))
-	m.check(meshtest.RunJob(b.Context(), heavy, cheapJob(sleep)))
+	m.Check(meshtest.RunJob(b.Context(), modest, cheapJob(sleep)))
+	m.Check(meshtest.RunJob(b.Context(), heavy, cheapJob(sleep)))
 	return m, meshtest.Load{
 		Request: cheapJob(sleep), Modest: modest, Heavy: heavy, Endpoint: m.endpoint(key), ModestRate: 3,
 	}
@@ -371,15 +321,15 @@ func (m *loadMesh) measure(l meshtest.Load, rate float64, period time.Duration) 
 
 // submitWhileOverloaded requires meshctl to show why it waits, and to get its job in once the overload ends.
 func (m *loadMesh) submitWhileOverloaded(l meshtest.Load) {
-	module := filepath.Join(m.dir, "job.wasm")
-	m.check(os.WriteFile(module, l.Request.Module, 0o600))
+	module := m.Path("job.wasm")
+	m.Check(os.WriteFile(module, l.Request.Module, 0o600))
 	var load sync.WaitGroup
 	defer load.Wait()
 	load.Go(func() { l.Run(m, 320, 10*time.Second) })
 	var out []byte
 	for range 20 { // A submission may happen to take a place that has just become free.
 		var err error
-		if out, err = m.command("heavy", "submit", module, "--detach").CombinedOutput(); err != nil {
+		if out, err = m.Command("heavy", "submit", module, "--detach").CombinedOutput(); err != nil {
 			m.Fatalf("%v: %s", err, out)
 		}
 		if bytes.Contains(out, []byte("overloaded")) && bytes.Contains(out, []byte("trying again in")) {

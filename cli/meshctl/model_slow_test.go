@@ -6,38 +6,27 @@ import (
 	"bytes"
 	"errors"
 	"os"
-	"os/exec"
 	"path/filepath"
-	"strings"
 	"testing"
 
 	"github.com/rogpeppe/go-internal/testscript"
 
+	"idlemesh/cli/internal/proctest"
 	"idlemesh/gpu/model/gguf"
 	"idlemesh/gpu/model/modeltest"
 )
 
 // Slow: The scripts build and compile the modules that generate text.
 func TestModelScripts(t *testing.T) {
-	caches, err := exec.Command("go", "env", "GOCACHE", "GOMODCACHE").Output()
-	if err != nil {
-		t.Fatal(err)
-	}
-	build, modules, _ := strings.Cut(strings.TrimSpace(string(caches)), "\n")
 	files := modeltest.Adapter(t, "phi3-window")
 	files["phi3.gguf"] = modeltest.Converted(t, "phi3-window")
-	testscript.Run(t, testscript.Params{
-		Dir:  "testdata/model",
-		Cmds: map[string]func(*testscript.TestScript, bool, []string){"status": status},
+	proctest.Scripts{
+		Dir:      "testdata/model",
+		Examples: []string{"generate"},
 		Setup: func(e *testscript.Env) error {
-			e.Setenv("IDLEMESH_HOME", filepath.Join(e.WorkDir, "home"))
-			e.Setenv("GOCACHE", build) // meshctl run builds the chat module.
-			e.Setenv("GOMODCACHE", modules)
-			e.Setenv("XDG_CACHE_HOME", filepath.Join(e.WorkDir, "cache"))
-			return errors.Join(addExample(e, "generate"), writeModels(e.WorkDir), addModules(e),
-				writeDirectory(filepath.Join(e.WorkDir, "peft"), files))
+			return errors.Join(writeModels(e.WorkDir), proctest.WriteFiles(filepath.Join(e.WorkDir, "peft"), files))
 		},
-	})
+	}.Run(t)
 }
 
 // TestHuggingFaceScripts runs scripts that have a tiny Llama 3 in safetensors format in the directory tiny.
@@ -45,22 +34,13 @@ func TestModelScripts(t *testing.T) {
 // Slow: The script builds and compiles the module finetune, and trains with it.
 func TestHuggingFaceScripts(t *testing.T) {
 	files := modeltest.Repository(t, "llama")
-	testscript.Run(t, testscript.Params{
-		Dir:  "testdata/huggingface",
-		Cmds: map[string]func(*testscript.TestScript, bool, []string){"status": status},
+	proctest.Scripts{
+		Dir:      "testdata/huggingface",
+		Examples: []string{"finetune"},
 		Setup: func(e *testscript.Env) error {
-			e.Setenv("IDLEMESH_HOME", filepath.Join(e.WorkDir, "home"))
-			return errors.Join(addExample(e, "finetune"), writeDirectory(filepath.Join(e.WorkDir, "tiny"), files))
+			return proctest.WriteFiles(filepath.Join(e.WorkDir, "tiny"), files)
 		},
-	})
-}
-
-func writeDirectory(dir string, files map[string][]byte) error {
-	err := os.Mkdir(dir, 0o700)
-	for name, b := range files {
-		err = errors.Join(err, os.WriteFile(filepath.Join(dir, name), b, 0o600))
-	}
-	return err
+	}.Run(t)
 }
 
 func writeModels(dir string) error {

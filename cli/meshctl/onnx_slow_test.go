@@ -6,39 +6,25 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"os"
-	"os/exec"
-	"path/filepath"
 	"strings"
 	"testing"
 
 	"github.com/rogpeppe/go-internal/testscript"
 
+	"idlemesh/cli/internal/proctest"
 	"idlemesh/gpu/model/onnx"
 	"idlemesh/ledger/record"
 )
 
 // Slow: The script builds and compiles the ONNX runner.
 func TestONNXScripts(t *testing.T) {
-	t.Parallel()
-	cache, err := exec.Command("go", "env", "GOCACHE").Output()
-	if err != nil {
-		t.Fatal(err)
-	}
-	testscript.Run(t, testscript.Params{
-		Dir: "testdata/onnx",
-		Cmds: map[string]func(*testscript.TestScript, bool, []string){
-			"status": status, "npy": printNPY, "quoted": compareQuote,
-		},
+	proctest.Scripts{
+		Dir:      "testdata/onnx",
+		Commands: proctest.Commands{"npy": printNPY, "quoted": compareQuote},
 		Setup: func(e *testscript.Env) error {
-			e.Setenv("IDLEMESH_HOME", filepath.Join(e.WorkDir, "home"))
-			e.Setenv("HOME", filepath.Join(e.WorkDir, "user"))
-			e.Setenv("GOCACHE", strings.TrimSpace(string(cache)))
-			e.Setenv("GOFLAGS", os.Getenv("GOFLAGS"))
-			e.Setenv("GOPROXY", "off")
 			return writeONNXFiles(e.WorkDir)
 		},
-	})
+	}.Run(t)
 }
 
 // printNPY prints the shape and the elements of a .npy file.

@@ -3,10 +3,9 @@ package main
 import (
 	"bytes"
 	"errors"
-	"os"
-	"path/filepath"
 	"slices"
 
+	"idlemesh/cli/internal/proctest"
 	"idlemesh/gpu/model/onnx"
 	"idlemesh/gpu/model/onnx/onnxtest"
 )
@@ -48,9 +47,5 @@ func writeONNXFiles(dir string) (err error) {
 		err = errors.Join(err, onnx.WriteNPY(&b, t))
 		files[name] = b.Bytes()
 	}
-	for name, data := range files {
-		path := filepath.Join(dir, name)
-		err = errors.Join(err, os.MkdirAll(filepath.Dir(path), 0o700), os.WriteFile(path, data, 0o600))
-	}
-	return err
+	return errors.Join(err, proctest.WriteFiles(dir, files))
 }

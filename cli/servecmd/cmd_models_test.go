@@ -1,7 +1,11 @@
 package servecmd
 
 import (
+	"os"
+	"path/filepath"
+	"strings"
 	"testing"
+	"testing/fstest"
 
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/serving/catalogue"
@@ -46,5 +50,23 @@ func TestOnlyThePublisherSuppliesFigures(t *testing.T) {
 	}
 	if isCopyOf(entry(1), catalogue.Published{Entry: entry(2)}) {
 		t.Error("an entry matches a stranger's publication of the same files")
+	}
+}
+
+func TestDiffusersPipelineGetsTheCommandThatExportsIt(t *testing.T) {
+	dir := filepath.Join(t.TempDir(), "it's")
+	if err := os.CopyFS(dir, fstest.MapFS{"model_index.json": {}}); err != nil {
+		t.Fatal(err)
+	}
+	if _, _, _, err := catalogue.LocatePipeline(dir); err != catalogue.ErrNotExported {
+		t.Errorf("got %v", err)
+	}
+	for source, want := range map[string]string{
+		"hf:stabilityai/sdxl-turbo": ` 'stabilityai/sdxl-turbo' sdxl-turbo-export && meshctl models add sdxl-turbo-export`,
+		"it's":                      ` 'it'\''s' it-s-export && `,
+	} {
+		if got := exportCommand(source); !strings.Contains(got, want) {
+			t.Errorf("got %s, want %s", got, want)
+		}
 	}
 }

@@ -9,11 +9,8 @@ fi
 what=$1 model=$(realpath "$2")
 shift 2
 cd "$(dirname "$0")/../.."
-source .ci/env
 
-go build -o bin/meshctl ./cli/meshctl
-export IDLEMESH_MESHCTL=$PWD/bin/meshctl
-test=(go test -count=1 -timeout 2h -tags models -v)
+test=(go test -count=1 -timeout 2h -tags "slow,models" -v)
 case $what in
 llama.cpp)
   dir=$(.ci/llama-cpp)

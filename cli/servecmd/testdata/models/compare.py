@@ -1,4 +1,4 @@
-"""Compares Idlemesh with transformers, peft and llama.cpp. `.ci/models compare` runs it.
+"""Compares Idlemesh with transformers, peft and llama.cpp.
 
 compare.py perplexity WORK OUT.json   records the references that TestTrainedModel compares with
 compare.py finetune WORK              checks loss curves and adapters against peft

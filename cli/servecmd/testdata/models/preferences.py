@@ -1,4 +1,4 @@
-"""Compares twenty steps of DPO in finetune with TRL's DPOTrainer. `.ci/models preferences` runs it.
+"""Compares twenty steps of DPO in finetune with TRL's DPOTrainer.
 
 Usage: preferences.py WORK
 

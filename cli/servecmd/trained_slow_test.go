@@ -1,4 +1,4 @@
-//go:build models
+//go:build slow
 
 package servecmd
 
@@ -18,6 +18,7 @@ import (
 	"syscall"
 	"testing"
 
+	"idlemesh/cli/internal/proctest"
 	"idlemesh/gpu/model/llm"
 	"idlemesh/gpu/model/modeltest"
 	"idlemesh/mesh/serving/catalogue"
@@ -26,18 +27,21 @@ import (
 var mixes = flag.String("mixes", "q4_k_m", "comma-separated `quantisations` whose perplexity is checked")
 
 const (
-	smolLM      = "hf:HuggingFaceTB/SmolLM2-135M-Instruct"
-	answers     = "testdata/models/answers.jsonl"
+	smolLM      = "hf:" + proctest.SmolLMRepository
 	question    = "What is the capital of France?"
 	greedyReply = "The capital of France is Paris."
 )
 
-// TestTrainedModel downloads a real model and takes it through generate, finetune and serve. .ci/models runs it.
+// TestTrainedModel downloads a real model and takes it through generate, finetune and serve.
+//
+// Slow: It downloads and runs published models.
 func TestTrainedModel(t *testing.T) {
+	proctest.NeedModels(t, proctest.SmolLMRepository)
 	m := newMesh(t, 1)
+	m.Timeout = proctest.ModelTimeout
 	add := func(mix string) (path string) {
 		var e catalogue.Entry
-		m.read(&e, "models", "add", smolLM, "--quantize", mix, "--name", "m")
+		m.Decode(&e, gateway, "models", "add", smolLM, "--quantize", mix, "--name", "m")
 		return e.Files[0].Path
 	}
 	files := map[string]string{}
@@ -46,13 +50,13 @@ func TestTrainedModel(t *testing.T) {
 	}
 	m.checkPerplexities(files)
 	base := add("q8_0")
-	if got := m.run(gateway, "submit", "generate", "--input", "model="+base, "--",
+	if got := m.Run(gateway, "submit", "generate", "--input", "model="+base, "--",
 		"-chat", "-temperature", "0", "-prompt", question); got != greedyReply {
 		t.Errorf("generate replies %q", got)
 	}
 	m.serve("1")
 	m.checkReply(question, greedyReply)
-	m.check(stop(m.server, os.Interrupt))
+	m.Check(m.server.Stop(os.Interrupt))
 
 	adapter, whole := m.finetune(base, 0)
 	preempted, last := m.finetune(base, 5)
@@ -62,14 +66,14 @@ func TestTrainedModel(t *testing.T) {
 	if last.Attempt < whole.Attempt+5 || last.Usage.FLOP > whole.Usage.FLOP/4*3 {
 		t.Errorf("the task did not resume five times: its last lease is %+v, and a whole run %+v", last, whole)
 	}
-	m.run(gateway, "models", "add", base, "--adapter", adapter, "--name", "m")
+	m.Run(gateway, "models", "add", base, "--adapter", adapter, "--name", "m")
 	m.serve("1")
 	m.checkReply("Who earns?", "The provider earns.")
 }
 
 func (m *mesh) readFile(path string) []byte {
 	b, err := os.ReadFile(path)
-	m.check(err)
+	m.Check(err)
 	return b
 }
 
@@ -92,26 +96,27 @@ type receipt struct {
 // finetune trains an adapter and returns its path. It shuts the provider down and restarts it up to five times, each
 // after another validation.
 func (m *mesh) finetune(model string, preemptions int) (adapter string, last receipt) {
-	out := filepath.Join(m.dir, fmt.Sprint("tuned", preemptions))
-	cmd := m.command(gateway, "submit", "finetune", "--input", "model="+model, "--input", "data="+answers,
+	answers := proctest.Source(m, "cli/servecmd/testdata/models/answers.jsonl")
+	out := m.Path(fmt.Sprint("tuned", preemptions))
+	cmd := m.Command(gateway, "submit", "finetune", "--input", "model="+model, "--input", "data="+answers,
 		"--input", "validation="+answers, "--retries", "10", "--output-dir", out, "-o", "json",
 		"--", "-steps", "19", "-batch", "1", "-rate", "0.003")
 	var stdout bytes.Buffer
 	cmd.Stdout = &stdout
 	stderr, err := cmd.StderrPipe()
-	m.check(err)
-	m.check(cmd.Start())
-	m.Cleanup(func() { stop(cmd, os.Kill) })
+	m.Check(err)
+	m.Check(cmd.Start())
+	m.Cleanup(func() { cmd.Process.Kill() })
 	for lines := bufio.NewScanner(stderr); lines.Scan(); {
 		m.Log(lines.Text())
 		if preemptions > 0 && strings.HasPrefix(lines.Text(), fmt.Sprintf("step %d:", 18-3*preemptions)) {
-			m.check(stop(m.providers[0], syscall.SIGTERM))
+			m.Check(m.Node(provider(0)).Stop(syscall.SIGTERM))
 			m.startProvider(0)
 			preemptions--
 		}
 	}
-	m.check(cmd.Wait())
-	m.check(json.Unmarshal(stdout.Bytes(), &struct{ Receipt *receipt }{&last}))
+	m.Check(cmd.Wait())
+	m.Check(json.Unmarshal(stdout.Bytes(), &struct{ Receipt *receipt }{&last}))
 	m.Logf("last lease: %+v", last)
 	return filepath.Join(out, "adapter.safetensors"), last
 }
@@ -120,10 +125,10 @@ func (m *mesh) finetune(model string, preemptions int) (adapter string, last rec
 // llama-quantize is that of llama.cpp on a file that it quantised itself.
 func (m *mesh) checkPerplexities(files map[string]string) {
 	root, err := exec.Command("go", "env", "GOROOT").Output()
-	m.check(err)
+	m.Check(err)
 	text := m.readFile(filepath.Join(strings.TrimSpace(string(root)), "src/testdata/Isaac.Newton-Opticks.txt"))[:20000]
 	var references map[string]map[string]float64
-	m.check(json.Unmarshal(m.readFile("testdata/models/perplexity.json"), &references))
+	m.Check(json.Unmarshal(m.readFile("testdata/models/perplexity.json"), &references))
 	for mix, path := range files {
 		got := m.perplexity(m.readFile(path), string(text))
 		if len(references[mix]) == 0 {
@@ -148,7 +153,7 @@ func (m *mesh) perplexity(model []byte, text string) float64 {
 	b, err := llm.OpenBatch(modeltest.NewDevice(m, model), "model", func(string) (*io.SectionReader, error) {
 		return io.NewSectionReader(bytes.NewReader(model), 0, int64(len(model))), nil
 	}, llm.BatchLimits{Texts: rows, Context: context, Cache: context})
-	m.check(err)
+	m.Check(err)
 	pages := make([]int32, llm.Pages(context))
 	for i := range pages {
 		pages[i] = int32(i)
@@ -168,6 +173,6 @@ func (m *mesh) perplexity(model []byte, text string) float64 {
 			}
 		}
 	}
-	m.check(b.Err)
+	m.Check(b.Err)
 	return math.Exp(sum / (chunks * (half - 1)))
 }

@@ -1,3 +1,5 @@
+//go:build slow
+
 package servecmd
 
 import (
@@ -12,7 +14,7 @@ import (
 // openJobs returns the account's jobs that the ledger has not closed.
 func (m *mesh) openJobs() (open []string) {
 	var jobs []struct{ Job, State string }
-	m.read(&jobs, "job", "list")
+	m.Decode(&jobs, gateway, "job", "list")
 	for _, j := range jobs {
 		if j.State == "running" || j.State == "waiting" {
 			open = append(open, j.Job)
@@ -22,11 +24,14 @@ func (m *mesh) openJobs() (open []string) {
 }
 
 // The server is killed twice during a batch. Its replicas are silver, so the batch has bronze ones of its own.
+//
+// Slow: It serves a model on a mesh of processes.
 func TestServeRecoversFromKills(t *testing.T) {
+	t.Parallel()
 	m := newMesh(t, 2)
 	m.add("m", small(gguf.Q8))
 	onDemandKey := m.Key
-	m.Key = m.run(gateway, "key", "api", "new", "night", "-o", "name")
+	m.Key = m.Run(gateway, "key", "api", "new", "night", "-o", "name")
 	serve := func() {
 		m.serveWith("--tier", "silver", "--min-replicas", "2", "--max-replicas", "2")
 		m.await(m.URL+"/models/m", `"replicas":2`)
@@ -34,8 +39,8 @@ func TestServeRecoversFromKills(t *testing.T) {
 	serve()
 	b := m.createBatch()
 	await := func(completed int) {
-		m.until("progress", func() bool {
-			m.check(json.Unmarshal([]byte(m.get(m.URL+"/batches/"+b.ID)), &b))
+		m.Until("progress", func() bool {
+			m.Check(json.Unmarshal([]byte(m.get(m.URL+"/batches/"+b.ID)), &b))
 			return b.Counts.Completed > completed || b.Status != "in_progress"
 		})
 	}
@@ -44,7 +49,7 @@ func TestServeRecoversFromKills(t *testing.T) {
 		if b.Status != "in_progress" {
 			t.Fatalf("the batch is already %s", b.Status)
 		}
-		stop(m.server, os.Kill)
+		m.server.Stop(os.Kill)
 		orphans := m.openJobs()
 		serve()
 		open := m.openJobs()
@@ -54,7 +59,7 @@ func TestServeRecoversFromKills(t *testing.T) {
 	}
 	await(batchRequests)
 	m.checkBatch(b, onDemandKey)
-	m.check(stop(m.server, os.Interrupt))
+	m.Check(m.server.Stop(os.Interrupt))
 	if open := m.openJobs(); len(open) > 0 {
 		t.Errorf("the replicas %v outlived the server", open)
 	}

@@ -1,4 +1,4 @@
-//go:build models && linux
+//go:build slow && models && linux
 
 package servecmd
 
@@ -19,7 +19,7 @@ import (
 )
 
 var (
-	llamaBench = flag.String("llama-bench", "", "`directory` that holds llama-batched-bench; see .ci/llama-cpp")
+	llamaBench = flag.String("llama-bench", "", "`directory` that holds llama-batched-bench; see speed.sh")
 	pairs      = flag.Int("pairs", 5, "number of times that BenchmarkBatchedDecoding runs each program")
 )
 
@@ -100,17 +100,17 @@ func BenchmarkBesideLlamaCpp(b *testing.B) {
 			w := workload{sequences: 1, prompt: 7936, generated: 256, kvType: kvType}
 			length := fmt.Sprint(w.prompt + w.generated)
 			m := newMesh(b, 1)
-			m.run(gateway, "models", "add", *ggufFile, "--name", "m", "--kv-type", kvType, "--no-speculation",
+			m.Run(gateway, "models", "add", *ggufFile, "--name", "m", "--kv-type", kvType, "--no-speculation",
 				"--batch", "1", "--context", length, "--cache", length)
 			m.serve("1")
-			stop(m.providers[0], os.Interrupt) // The next worker finds the module compiled, as it usually does.
+			m.Node(provider(0)).Stop(os.Interrupt) // The next worker finds the module compiled, as it usually does.
 			m.await(m.URL+"/models/m", `"replicas":0`)
 			m.startProvider(0)
 			m.await(m.URL+"/models/m", `"replicas":1`)
 			ours := m.complete(w, 0)
-			mb := peakMemory(m.providers[0].Process.Pid)
-			stop(m.providers[0], os.Kill) // The gateway would otherwise check the replica while llama.cpp runs.
-			stop(m.server, os.Kill)
+			mb := peakMemory(m.Node(provider(0)).Pid)
+			m.Node(provider(0)).Stop(os.Kill) // The gateway would otherwise check the replica while llama.cpp runs.
+			m.server.Stop(os.Kill)
 			b.Logf("ours: prefill %.1f, decode %.1f, %.0f MB", ours.prefill, ours.decode, mb)
 			for _, flash := range []string{"on", "off"} {
 				if flash == "off" && kvType == "q8_0" { // llama.cpp quantises values only with flash attention.
@@ -132,7 +132,7 @@ func BenchmarkBatchedDecoding(b *testing.B) {
 	w := workload{sequences: 16, prompt: 32, generated: 128, kvType: "f16"}
 	total := float64(w.sequences * w.generated)
 	m := newMesh(b, 1)
-	m.run(gateway, "models", "add", *ggufFile, "--name", "m", "--kv-type", w.kvType, "--no-speculation")
+	m.Run(gateway, "models", "add", *ggufFile, "--name", "m", "--kv-type", w.kvType, "--no-speculation")
 	m.serve("1")
 	m.await(m.URL+"/models/m", `"replicas":1`)
 	m.complete(workload{prompt: 16, generated: 4}, 0) // This is the counterpart of llama.cpp's warm-up.

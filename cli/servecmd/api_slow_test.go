@@ -1,7 +1,8 @@
+//go:build slow
+
 package servecmd
 
 import (
-	"bufio"
 	"bytes"
 	"encoding/json"
 	"fmt"
@@ -10,19 +11,22 @@ import (
 	"mime/multipart"
 	"net/http"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"sync"
 	"testing"
 	"time"
 
+	"idlemesh/cli/internal/proctest"
 	"idlemesh/gpu/model/gguf"
 	"idlemesh/gpu/model/modeltest"
 	"idlemesh/mesh/serving/apikey"
+	"idlemesh/sandbox/sandboxtest"
 )
 
+// Slow: It serves a model on a mesh of processes.
 func TestAPI(t *testing.T) {
+	t.Parallel()
 	m := newMesh(t, 2)
 	m.add("m", small(gguf.Q8))
 	for _, step := range []struct {
@@ -31,69 +35,41 @@ func TestAPI(t *testing.T) {
 	}{{"sdks", (*mesh).useSDKs}, {"crash", (*mesh).crashReplica}, {"batch", (*mesh).runBatch}} {
 		t.Run(step.name, func(t *testing.T) {
 			own := *m
-			own.TB = t
+			own.Mesh = m.With(t)
 			step.do(&own)
-			own.check(stop(own.server, os.Interrupt))
+			own.Check(own.server.Stop(os.Interrupt))
 		})
 	}
-}
-
-// serveWith starts the server with default flags, apart from the given ones.
-func (m *mesh) serveWith(flags ...string) {
-	cmd := m.command(gateway, append([]string{"serve", "--http", "0", "-o", "name"}, flags...)...)
-	out, err := cmd.StdoutPipe()
-	m.check(err)
-	m.server = m.start(cmd)
-	url, err := bufio.NewReader(out).ReadString('\n')
-	m.check(err)
-	m.URL = strings.TrimSpace(url)
 }
 
 func (m *mesh) post(path, contentType string, body io.Reader, reply any) (status int) {
 	q, _ := http.NewRequest("POST", m.URL+path, body)
 	q.Header = http.Header{"Authorization": {"Bearer " + m.Key}, "Content-Type": {contentType}}
 	r, err := http.DefaultClient.Do(q)
-	m.check(err)
+	m.Check(err)
 	defer r.Body.Close()
-	m.check(json.NewDecoder(r.Body).Decode(reply))
+	m.Check(json.NewDecoder(r.Body).Decode(reply))
 	return r.StatusCode
-}
-
-func (m *mesh) logged(text string) int {
-	log, err := os.ReadFile(filepath.Join(m.dir, "log"))
-	m.check(err)
-	return bytes.Count(log, []byte(text))
-}
-
-func (m *mesh) until(what string, done func() bool) {
-	m.Helper()
-	for began := time.Now(); !done(); time.Sleep(20 * time.Millisecond) {
-		if time.Since(began) > 2*time.Minute {
-			m.Fatal("timed out waiting for " + what)
-		}
-	}
 }
 
 // addScripted adds a model that writes the given pieces, and returns what the command says about it.
 func (m *mesh) addScripted(name, template string, pieces ...string) string {
 	var file bytes.Buffer
 	path := filepath.Join(m.TempDir(), "scripted.gguf")
-	m.check(modeltest.WriteScripted(&file, map[string]any{"tokenizer.chat_template": template}, pieces...))
-	m.check(os.WriteFile(path, file.Bytes(), 0o600))
-	out, err := m.command(gateway, "models", "add", path, "--name", name).CombinedOutput()
-	m.check(err)
+	m.Check(modeltest.WriteScripted(&file, map[string]any{"tokenizer.chat_template": template}, pieces...))
+	m.Check(os.WriteFile(path, file.Bytes(), 0o600))
+	out, err := m.Command(gateway, "models", "add", path, "--name", name).CombinedOutput()
+	m.Check(err)
 	return string(out)
 }
 
-const realModel = "HuggingFaceTB/SmolLM2-135M-Instruct"
-
-// useSDKs runs real clients. The model in IDLEMESH_CHAT_MODEL gives the answers. It is too small to reason or to choose
-// a tool by itself, so a scripted model does that.
+// useSDKs runs real clients. SmolLM2 gives the answers. It is too small to reason or to choose a tool by itself, so a
+// scripted model does that.
 func (m *mesh) useSDKs() {
-	if os.Getenv("IDLEMESH_CHAT_MODEL") == "" {
-		m.Skip("requires IDLEMESH_CHAT_MODEL: see .ci/serve")
-	}
-	m.run(gateway, "models", "add", os.Getenv("IDLEMESH_CHAT_MODEL"), "--name", realModel)
+	proctest.Need(m, "node", "testdata/clients/node_modules")
+	proctest.NeedPython(m, "openai", "anthropic", "langchain_openai")
+	m.Timeout = proctest.ModelTimeout
+	m.Run(gateway, "models", "add", proctest.SmolLM(m, "q8_0"), "--name", proctest.SmolLMRepository)
 	m.addScripted(
 		"agent:1b",
 		"{% for m in messages %}{{ m.content }}{% endfor %}{{ '<think>' if enable_thinking is false }}"+
@@ -111,27 +87,16 @@ func (m *mesh) useSDKs() {
 		m.Errorf("adding a broken template: %s", said)
 	}
 	m.serveWith("--http-origin", "http://localhost:5173")
-	for _, args := range [][]string{{"python3", "sdks.py"}, {"node", "sdks.mjs"}} {
-		cmd := exec.Command(args[0], args[1:]...)
-		cmd.Dir, cmd.Env = "testdata/clients", append(os.Environ(), "OPENAI_BASE_URL="+m.URL, "OPENAI_API_KEY="+m.Key,
-			"ANTHROPIC_BASE_URL="+strings.TrimSuffix(m.URL, "/v1"), "ANTHROPIC_API_KEY="+m.Key)
-		out, err := cmd.CombinedOutput()
-		m.Logf("%s:\n%s", args[1], out)
-		if err != nil {
-			m.Error(err)
-		}
-	}
-	for _, name := range []string{realModel, "agent:1b", "broken"} {
-		m.run(gateway, "models", "rm", name)
+	m.runClient("python3", "sdks.py")
+	m.runClient("node", "sdks.mjs")
+	for _, name := range []string{proctest.SmolLMRepository, "agent:1b", "broken"} {
+		m.Run(gateway, "models", "rm", name)
 	}
 }
 
 // crashReplica sends a request that makes the module exit, while eight others are being answered.
 func (m *mesh) crashReplica() {
-	module := filepath.Join(m.TempDir(), "crash.wasm")
-	build := exec.Command("go", "build", "-o", module, "./testdata/crash")
-	build.Env = append(os.Environ(), "GOOS=wasip1", "GOARCH=wasm")
-	m.check(build.Run())
+	module := m.WriteFile("crash.wasm", sandboxtest.Build(m, "./testdata/crash"))
 	m.serveWith("--module", module, "--min-replicas", "2")
 	m.await(m.URL+"/models/m", `"replicas":2`)
 	var begun, done sync.WaitGroup
@@ -147,7 +112,7 @@ func (m *mesh) crashReplica() {
 	var reply struct{ Error struct{ Code string } }
 	status := m.post("/completions", "application/json", strings.NewReader(`{"model":"m","prompt":"poison"}`), &reply)
 	done.Wait()
-	if crashes := m.logged("replica stopped") - m.logged("no longer needed"); status != 400 ||
+	if crashes := m.Logged("replica stopped") - m.Logged("no longer needed"); status != 400 ||
 		reply.Error.Code != "replica_crashed" || crashes != 1 || m.metric("moves_total") == 0 {
 		m.Errorf("got %d %s after %d crashes and %g moves", status, reply.Error.Code, crashes, m.metric("moves_total"))
 	}
@@ -168,9 +133,9 @@ const batchRequests, batchTokens = 1000, 24
 func (m *mesh) createBatch() (b batchView) {
 	var body bytes.Buffer
 	form := multipart.NewWriter(&body)
-	m.check(form.WriteField("purpose", "batch"))
+	m.Check(form.WriteField("purpose", "batch"))
 	file, err := form.CreateFormFile("file", "requests.jsonl")
-	m.check(err)
+	m.Check(err)
 	for i := range batchRequests { // These are the requests that mesh.ask sends.
 		fmt.Fprintf(
 			file,
@@ -180,7 +145,7 @@ func (m *mesh) createBatch() (b batchView) {
 			batchTokens,
 		)
 	}
-	m.check(form.Close())
+	m.Check(form.Close())
 	m.post("/files", form.FormDataContentType(), &body, &b)
 	m.post("/batches", "application/json", strings.NewReader(
 		`{"input_file_id":"`+b.ID+`","endpoint":"/v1/chat/completions","completion_window":"24h"}`), &b)
@@ -190,52 +155,49 @@ func (m *mesh) createBatch() (b batchView) {
 // runBatch has the owners of both nodes take their devices back five times during a batch, and kills the server once.
 func (m *mesh) runBatch() {
 	onDemandKey, flags := m.Key, []string{"--tier", "gold", "--max-replicas", "1"}
-	m.Key = m.run(gateway, "key", "api", "new", "night", "-o", "name")
+	m.Key = m.Run(gateway, "key", "api", "new", "night", "-o", "name")
 	m.serveWith(flags...)
 	b, began := m.createBatch(), time.Now()
 	progress := func(n int) func() bool {
 		return func() bool {
-			m.check(json.Unmarshal([]byte(m.get(m.URL+"/batches/"+b.ID)), &b))
+			m.Check(json.Unmarshal([]byte(m.get(m.URL+"/batches/"+b.ID)), &b))
 			return b.Counts.Completed >= n && n < batchRequests || b.Status != "in_progress"
 		}
 	}
 	for round := range 6 {
-		m.until("progress", progress(b.Counts.Completed+60))
+		m.Until("progress", progress(b.Counts.Completed+60))
 		if b.Status != "in_progress" {
 			m.Fatalf("the batch ended before disruption %d: %+v", round, b)
 		}
-		if jobs := m.run(gateway, "job", "list", "-o", "json"); strings.Contains(jobs, `"gold"`) {
+		if jobs := m.Run(gateway, "job", "list", "-o", "json"); strings.Contains(jobs, `"gold"`) {
 			m.Errorf("the batch has a gold replica: %s", jobs)
 		}
 		if round == 3 {
-			stop(m.server, os.Kill)
+			m.server.Stop(os.Kill)
 			m.serveWith(flags...)
 			continue
 		}
-		losses := m.logged("reclaimed by its owner")
-		m.run(0, "node", "pause")
-		m.run(1, "node", "pause")
-		m.until("the preemption", func() bool { return m.logged("reclaimed by its owner") > losses })
+		losses := m.Logged("reclaimed by its owner")
+		m.Run(provider(0), "node", "pause")
+		m.Run(provider(1), "node", "pause")
+		m.Until("the preemption", func() bool { return m.Logged("reclaimed by its owner") > losses })
 		progress(0)()
-		m.run(0, "node", "resume")
-		m.run(1, "node", "resume")
+		m.Run(provider(0), "node", "resume")
+		m.Run(provider(1), "node", "resume")
 	}
-	m.until("the end", progress(batchRequests))
+	m.Until("the end", progress(batchRequests))
 	m.Logf("%+v after %v", b, time.Since(began).Round(time.Second))
 	m.checkBatch(b, onDemandKey)
 }
 
 // checkBatch compares a batch's results with its bill, and some of them with the same requests on demand.
 func (m *mesh) checkBatch(b batchView, onDemandKey string) {
-	results, keys := m.get(
-		m.URL+"/files/"+b.Output+"/content",
-	), apikey.In(
-		filepath.Join(m.dir, fmt.Sprint("home", gateway)),
-	)
+	results := m.get(m.URL + "/files/" + b.Output + "/content")
+	keys := apikey.In(m.Path(gateway))
 	key, err := keys.Check(m.Key)
-	m.check(err)
+	m.Check(err)
 	spent, err := keys.Spent(key)
-	m.check(err)
+	m.Check(err)
 	m.Key = onDemandKey
 	n, sum, onDemand := 0, 0.0, 0.0
 	for line := range strings.Lines(results) {
@@ -248,7 +210,7 @@ func (m *mesh) checkBatch(b batchView, onDemandKey string) {
 				}
 			}
 		}
-		m.check(json.Unmarshal([]byte(line), &r))
+		m.Check(json.Unmarshal([]byte(line), &r))
 		if r.CustomID != fmt.Sprint(n) {
 			m.Fatalf("result %d is %s", n, line)
 		}

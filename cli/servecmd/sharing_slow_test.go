@@ -1,11 +1,11 @@
+//go:build slow
+
 package servecmd
 
 import (
-	"bytes"
 	"encoding/json"
 	"math"
 	"os"
-	"path/filepath"
 	"regexp"
 	"strconv"
 	"strings"
@@ -16,9 +16,9 @@ import (
 )
 
 // output runs a command that must succeed, and returns its standard output and error together.
-func (m *mesh) output(home int, args ...string) string {
+func (m *mesh) output(home string, args ...string) string {
 	m.Helper()
-	out, err := m.command(home, args...).CombinedOutput()
+	out, err := m.Command(home, args...).CombinedOutput()
 	if err != nil {
 		m.Fatalf("%q: %v: %s", args, err, out)
 	}
@@ -30,7 +30,7 @@ func (m *mesh) spent() (count int, credits float64) {
 	var jobs []struct {
 		Spent record.Amount `json:"spent_ucr"`
 	}
-	m.read(&jobs, "job", "list")
+	m.Decode(&jobs, gateway, "job", "list")
 	for _, j := range jobs {
 		credits += float64(j.Spent) / float64(record.Credit)
 	}
@@ -38,20 +38,22 @@ func (m *mesh) spent() (count int, credits float64) {
 }
 
 // The provider has the memory for one of two models. With one slot it also lacks the slot for the other.
+//
+// Slow: It serves a model on a mesh of processes.
 func TestCommandsShareAProvider(t *testing.T) {
+	t.Parallel()
 	for _, slots := range []string{"2", "1"} {
 		t.Run("slots="+slots, func(t *testing.T) {
 			m := newMesh(t, 0)
-			m.start(m.command(0, "node", "run", "--join", m.join, "--device", "cpu", "--cpu-memory", "600MiB",
-				"--slots", slots))
+			m.StartCPUProvider(provider(0), "--cpu-memory", "600MiB", "--slots", slots)
 			file := m.add("m", small(gguf.Q8))
-			m.run(gateway, "models", "add", file, "--name", "m", "--cache", "200000")
-			m.run(gateway, "models", "add", file, "--name", "other", "--cache", "190000")
+			m.Run(gateway, "models", "add", file, "--name", "m", "--cache", "200000")
+			m.Run(gateway, "models", "add", file, "--name", "other", "--cache", "190000")
 			m.serveWith()
 			m.await(m.URL+"/models/m", `"replicas":0`)
-			m.until("the provider", func() bool { return strings.Contains(m.run(gateway, "node", "status"), " free") })
+			m.Until("the provider", func() bool { return strings.Contains(m.Run(gateway, "node", "status"), " free") })
 			m.ask(1, 3, func(string) {})
-			status := m.run(0, "node", "status")
+			status := m.Run(provider(0), "node", "status")
 			if !strings.Contains(status, "1 running") || strings.Contains(status, "busy: 1 of 1") != (slots == "1") {
 				t.Errorf("the provider's status is:\n%s", status)
 			}
@@ -62,9 +64,7 @@ func TestCommandsShareAProvider(t *testing.T) {
 			}
 			m.output(gateway, "run", "other", "--max-tokens", "3", "Hi")
 			m.await(m.URL+"/models/m", `"replicas":0`)
-			log, err := os.ReadFile(filepath.Join(m.dir, "log"))
-			m.check(err)
-			if !bytes.Contains(log, []byte("stopping an idle replica")) {
+			if m.Logged("stopping an idle replica") == 0 {
 				t.Error("the server's replica did not give way")
 			}
 			if slots == "1" {
@@ -87,11 +87,11 @@ func (m *mesh) checkBills() {
 		m.Errorf("run cost %.9f cr, and printed: %s", afterRun-before, out)
 	}
 
-	input := filepath.Join(m.dir, "in.txt")
-	m.check(os.WriteFile(input, []byte("Hi\n"), 0o600))
+	input := m.Path("in.txt")
+	m.Check(os.WriteFile(input, []byte("Hi\n"), 0o600))
 	var summary batchSummary
-	out = m.run(gateway, "batch", "other", input, input+".jsonl", "--max-tokens", "3", "-o", "json")
-	m.check(json.Unmarshal([]byte(out), &summary))
+	out = m.Run(gateway, "batch", "other", input, input+".jsonl", "--max-tokens", "3", "-o", "json")
+	m.Check(json.Unmarshal([]byte(out), &summary))
 	if _, after := m.spent(); summary.Cost == 0 || math.Abs(summary.Cost-(after-afterRun)) > 1e-9 {
 		m.Errorf("batch cost %.9f cr, and printed %.9f cr", after-afterRun, summary.Cost)
 	}

@@ -1,3 +1,5 @@
+//go:build slow
+
 package main
 
 import (
@@ -5,7 +7,6 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
-	"os"
 	"os/exec"
 	"regexp"
 	"slices"
@@ -17,6 +18,7 @@ import (
 
 	"idlemesh/cli/internal/exchange"
 	"idlemesh/cli/internal/exchange/stripetest"
+	"idlemesh/cli/internal/proctest"
 )
 
 var stripeMocks sync.Map // by script
@@ -66,8 +68,8 @@ func stripe(ts *testscript.TestScript, _ bool, args []string) {
 func race(ts *testscript.TestScript, _ bool, args []string) {
 	var running []*exec.Cmd
 	for home := range strings.SplitSeq(args[0], ",") {
-		cmd := exec.Command("meshctl", args[1:]...)
-		cmd.Env = append(os.Environ(), "IDLEMESH_HOME="+ts.MkAbs(home))
+		cmd := proctest.ScriptCommand(ts, "meshctl", args[1:]...)
+		cmd.Env = append(cmd.Env, "IDLEMESH_HOME="+ts.MkAbs(home))
 		ts.Check(cmd.Start())
 		running = append(running, cmd)
 	}

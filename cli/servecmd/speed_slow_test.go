@@ -1,4 +1,4 @@
-//go:build models && linux
+//go:build slow && models && linux
 
 package servecmd
 
@@ -39,7 +39,7 @@ func (m *mesh) timeStream(route string, fields map[string]any) (t timing) {
 	q.Header = http.Header{"Content-Type": {"application/json"}, "Authorization": {"Bearer " + m.Key}}
 	began, first := time.Now(), time.Time{}
 	r, err := http.DefaultClient.Do(q)
-	m.check(err)
+	m.Check(err)
 	defer r.Body.Close()
 	for lines := bufio.NewScanner(r.Body); lines.Scan(); {
 		var chunk struct {
@@ -83,16 +83,16 @@ func BenchmarkSpeculation(b *testing.B) {
 	var prompts map[string][]string
 	m := newMesh(b, 1)
 	file, err := os.ReadFile("testdata/prompts.json")
-	m.check(errors.Join(err, json.Unmarshal(file, &prompts)))
+	m.Check(errors.Join(err, json.Unmarshal(file, &prompts)))
 	add := []string{"models", "add", *ggufFile, "--context", "1024", "--cache", "4096", "--kv-type", "f16", "--name"}
-	m.run(gateway, append(add, "m", "--no-speculation")...)
+	m.Run(gateway, append(add, "m", "--no-speculation")...)
 	m.serve("1")
 	for _, kind := range slices.Sorted(maps.Keys(prompts)) {
 		args := append(slices.Clone(add), kind)
 		if *draft == "" {
-			m.run(gateway, args...)
+			m.Run(gateway, args...)
 		} else {
-			m.run(gateway, append(args, "--draft", *draft)...)
+			m.Run(gateway, append(args, "--draft", *draft)...)
 		}
 		m.await(m.URL+"/models/"+kind, `"replicas":1`)
 		var ratios []float64
@@ -118,18 +118,18 @@ func BenchmarkSpeculation(b *testing.B) {
 		}
 		b.Logf("%s: %d of %d outputs do not loop; speed-ups %.2f", kind, len(ratios), len(prompts[kind]), ratios)
 	}
-	stop(m.server, os.Interrupt)
+	m.server.Stop(os.Interrupt)
 	m.logAcceptance()
 }
 
 // logAcceptance reports the counts of drafted and accepted tokens of the replicas that have ended.
 func (m *mesh) logAcceptance() {
 	var jobs []struct{ Job, Name string }
-	m.read(&jobs, "job", "list")
+	m.Decode(&jobs, gateway, "job", "list")
 	for _, job := range jobs {
 		var result struct{ Metrics []record.Metric }
-		out, _ := m.command(gateway, "job", "result", job.Job, "-o", "json").Output() // A cancelled job gives status 1.
-		m.check(json.Unmarshal(out, &result))
+		out, _ := m.Command(gateway, "job", "result", job.Job, "-o", "json").Output() // A cancelled job gives status 1.
+		m.Check(json.Unmarshal(out, &result))
 		m.Logf("%s: %v", job.Name, result.Metrics)
 	}
 }

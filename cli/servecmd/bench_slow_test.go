@@ -1,3 +1,5 @@
+//go:build slow
+
 package servecmd
 
 import (
@@ -52,7 +54,7 @@ func BenchmarkStreams(b *testing.B) {
 func BenchmarkFirstToken(b *testing.B) {
 	m := newMesh(b, 1)
 	file, err := os.ReadFile(m.add("m", small(gguf.Q8)))
-	m.check(err)
+	m.Check(err)
 	m.serve("1")
 	module := trial.Serve(b, "../../wasm-examples/chat", map[string]string{"model": string(file)})
 	module(nil)

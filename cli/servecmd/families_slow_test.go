@@ -1,3 +1,5 @@
+//go:build slow
+
 package servecmd
 
 import (
@@ -14,7 +16,9 @@ import (
 	"idlemesh/gpu/model/modeltest"
 )
 
+// Slow: It serves a model on a mesh of processes.
 func TestRecurrentModelSurvivesLostReplicas(t *testing.T) {
+	t.Parallel()
 	m, model := newMesh(t, 2), small(gguf.Q4K)
 	model.Family = "qwen35"
 	m.add("m", model)
@@ -26,17 +30,19 @@ func TestRecurrentModelSurvivesLostReplicas(t *testing.T) {
 func (m *mesh) directoryOf(files map[string][]byte) string {
 	dir := m.TempDir()
 	for name, b := range files {
-		m.check(os.WriteFile(filepath.Join(dir, name), b, 0o600))
+		m.Check(os.WriteFile(filepath.Join(dir, name), b, 0o600))
 	}
 	return dir
 }
 
+// Slow: It serves a model on a mesh of processes.
 func TestAdaptersShareAReplicaAndKeepTheirAnswers(t *testing.T) {
+	t.Parallel()
 	m := newMesh(t, 1)
 	base, names := m.directoryOf(modeltest.Repository(t, "llama")), []string{"base", "rslora", "patterns"}
-	m.run(gateway, "models", "add", base, "--name", "base")
+	m.Run(gateway, "models", "add", base, "--name", "base")
 	for _, name := range names[1:] {
-		m.run(gateway, "models", "add", base, "--name", name, "--adapter", m.directoryOf(modeltest.Adapter(t, name)))
+		m.Run(gateway, "models", "add", base, "--name", name, "--adapter", m.directoryOf(modeltest.Adapter(t, name)))
 	}
 	m.serveWith("--tier", "gold") // Its rate differs from that of a quote.
 	type reply struct {
@@ -67,14 +73,14 @@ func TestAdaptersShareAReplicaAndKeepTheirAnswers(t *testing.T) {
 		})
 	}
 	requests.Wait()
-	if m.logged("replica ready") != 1 {
-		t.Errorf("%d replicas were started", m.logged("replica ready"))
+	if m.Logged("replica ready") != 1 {
+		t.Errorf("%d replicas were started", m.Logged("replica ready"))
 	}
 	var listed []struct {
 		Price float64 `json:"credits_per_million_tokens_now"`
 		Warm  [1]struct{ Job string }
 	}
-	m.read(&listed, "models", "ls")
+	m.Decode(&listed, gateway, "models", "ls")
 	if len(listed) != len(names) || listed[0].Price == 0 || len(slices.Compact(listed)) > 1 {
 		t.Errorf("the models of one replica have the prices and jobs %v", listed)
 	}

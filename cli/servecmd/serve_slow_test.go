@@ -1,10 +1,11 @@
+//go:build slow
+
 package servecmd
 
 import (
 	"flag"
 	"math"
 	"os"
-	"os/exec"
 	"regexp"
 	"slices"
 	"strconv"
@@ -13,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"idlemesh/cli/internal/proctest"
 	"idlemesh/gpu/model/gguf"
 	"idlemesh/mesh/serving/catalogue"
 	"idlemesh/mesh/serving/openai"
@@ -20,34 +22,31 @@ import (
 
 var losses = flag.Int("losses", 2, "number of times that TestServe removes a replica")
 
+// Slow: It serves a model on a mesh of processes.
 func TestServe(t *testing.T) {
+	t.Parallel()
+	needBrowser(t)
+	proctest.NeedPython(t, "openai")
 	m := newMesh(t, 2)
 	m.add("m", small(gguf.Q8))
 	m.serve("2")
-	for _, step := range []struct {
-		name string
-		do   func()
-	}{{"losses", m.loseReplicas}, {"clients", m.useClients}, {"version", m.changeVersion}, {"restart", m.restart}} {
-		t.Run(step.name, func(*testing.T) { step.do() })
-	}
+	m.loseReplicas()
+	m.useClients()
+	m.changeVersion()
+	m.restart()
 }
 
 func (m *mesh) useClients() {
 	m.add("other", small(gguf.Q4K))
-	poor := m.run(gateway, "key", "api", "new", "poor", "--cap", "0.000001", "--model", "m", "-o", "name")
+	poor := m.Run(gateway, "key", "api", "new", "poor", "--cap", "0.000001", "--model", "m", "-o", "name")
 	for _, args := range [][]string{
 		{"node", "client.mjs"}, {"node", "playground.mjs"}, {"node", "playground_markdown.mjs"}, {"python3", "client.py"},
 	} {
-		cmd := exec.Command(args[0], args[1:]...)
-		cmd.Dir, cmd.Env = "testdata/clients", append(os.Environ(), "OPENAI_BASE_URL="+m.URL,
-			"OPENAI_API_KEY="+m.Key, "POOR_KEY="+poor)
-		out, err := cmd.CombinedOutput()
-		m.Logf("%s: %s", args[1], out)
-		if err != nil {
-			m.Error(err)
-		}
+		cmd := m.client(args[0], args[1])
+		cmd.Env = append(cmd.Env, "POOR_KEY="+poor)
+		m.Logf("%s: %s", args[1], m.MustExec(cmd).Stdout)
 	}
-	m.run(gateway, "models", "rm", "other")
+	m.Run(gateway, "models", "rm", "other")
 }
 
 // runConcurrent streams 20 completions and runs the disrupt callback once all have started. It also returns each
@@ -87,9 +86,9 @@ func (m *mesh) loseReplicas() {
 		victim, kill, moves := (tries+tries/4)%2, n%2 == 1, m.metric("moves_total")
 		got, paused := m.runConcurrent(func() {
 			if kill {
-				stop(m.providers[victim], os.Kill)
+				m.Node(provider(victim)).Stop(os.Kill)
 			} else {
-				m.run(victim, "node", "pause")
+				m.Run(provider(victim), "node", "pause")
 			}
 		})
 		for i, a := range got {
@@ -107,7 +106,7 @@ func (m *mesh) loseReplicas() {
 		if kill {
 			m.startProvider(victim)
 		} else {
-			m.run(victim, "node", "resume")
+			m.Run(provider(victim), "node", "resume")
 		}
 		m.await(m.URL+"/models/m", `"replicas":2`)
 	}
@@ -138,19 +137,17 @@ func (m *mesh) changeVersion() {
 // The restart method kills the server and starts a new one. No replica of the old server may be left running. The
 // amount that the new server charges to API keys must roughly match its replica's receipt.
 func (m *mesh) restart() {
-	stop(m.server, os.Kill)
+	m.server.Stop(os.Kill)
 	m.add("m", small(gguf.Q4))
 	m.serve("1")
 	m.runConcurrent(func() {})
 	charged := m.metric("credits_total")
-	m.check(stop(m.server, os.Interrupt))
-	for began := time.Now(); strings.Contains(m.run(gateway, "job", "list", "-o", "json"), `"running": 1`); {
-		if time.Since(began) > time.Minute {
-			m.Fatal("a replica is still running")
-		}
-	}
+	m.Check(m.server.Stop(os.Interrupt))
+	m.Until("the last replica to end", func() bool {
+		return !strings.Contains(m.Run(gateway, "job", "list", "-o", "json"), `"running": 1`)
+	})
 	var s catalogue.Stats
-	m.read(&s, "models", "show", "m")
+	m.Decode(&s, gateway, "models", "show", "m")
 	if len(s.Figures) != 1 || s.Figures[0].Tokens != 4000 {
 		m.Fatalf("got model statistics %+v, want one figure of 4000 tokens", s)
 	}
@@ -160,5 +157,5 @@ func (m *mesh) restart() {
 	if share < 0.85 || share > 1 {
 		m.Error("want keys to be charged for everything except loading the model")
 	}
-	m.run(gateway, "ledger", "verify")
+	m.Run(gateway, "ledger", "verify")
 }

@@ -1,4 +1,4 @@
-//go:build models
+//go:build slow
 
 package servecmd
 
@@ -6,46 +6,53 @@ import (
 	"bytes"
 	"encoding/json"
 	"flag"
+	"maps"
 	"mime/multipart"
 	"net/http"
 	"os"
 	"os/exec"
-	"path/filepath"
+	"slices"
 	"sync"
 	"testing"
 	"time"
 
+	"idlemesh/cli/internal/proctest"
 	"idlemesh/mesh/serving/catalogue"
 )
 
-var audioDirectory = flag.String("audio", "", "`directory` with the contents of Debian's pocketsphinx-testdata")
+var audioDirectory = flag.String("audio", "/usr/share/pocketsphinx", "`directory` of Debian's pocketsphinx-testdata")
 
 // TestInference downloads an embedding model, its ONNX export, a reranker and Whisper, and serves them on a mesh of
-// processes. .ci/inference runs it.
+// processes.
+//
+// Slow: It downloads and runs published models.
 func TestInference(t *testing.T) {
-	m := newMesh(t, 1)
-	m.run(gateway, "models", "add", "hf:openai/whisper-tiny", "--name", "m")
-	m.serve("1") // The provider compiles the module once for this model, and reuses it for the others.
 	others := map[string]string{
 		"embedder": "sentence-transformers/all-MiniLM-L6-v2", "exported": "Xenova/all-MiniLM-L6-v2",
 		"reranker": "cross-encoder/ms-marco-MiniLM-L6-v2",
 	}
+	proctest.Need(t, *audioDirectory)
+	proctest.NeedPython(t, "openai", "tritonclient", "soundfile", "numpy")
+	proctest.NeedModels(t, append(slices.Sorted(maps.Values(others)), "openai/whisper-tiny")...)
+	m := newMesh(t, 1)
+	m.Timeout = proctest.ModelTimeout
+	m.Run(gateway, "models", "add", "hf:openai/whisper-tiny", "--name", "m")
+	m.serve("1") // The provider compiles the module once for this model, and reuses it for the others.
 	for name, repository := range others {
-		m.run(gateway, "models", "add", "hf:"+repository, "--name", name)
+		m.Run(gateway, "models", "add", "hf:"+repository, "--name", name)
 	}
-	m.providers = append(m.providers, nil)
 	m.startProvider(1)
-	long := filepath.Join(m.dir, "long.flac")
+	long := m.Path("long.flac")
 	client := exec.Command("python3", "-B", "testdata/inference/client.py", *audioDirectory, long)
 	client.Env = append(os.Environ(), "OPENAI_BASE_URL="+m.URL, "OPENAI_API_KEY="+m.Key)
 	out, err := client.CombinedOutput()
 	t.Logf("\n%s", out)
-	m.check(err)
+	m.Check(err)
 	for name := range others {
-		m.run(gateway, "models", "rm", name)
+		m.Run(gateway, "models", "rm", name)
 	}
 	m.reclaimDuringTranscription(long)
-	m.run(gateway, "ledger", "verify")
+	m.Run(gateway, "ledger", "verify")
 }
 
 type transcription struct {
@@ -81,16 +88,16 @@ func (m *mesh) reclaimDuringTranscription(path string) {
 	var request sync.WaitGroup
 	request.Go(func() { got = m.transcribe(path) })
 	time.Sleep(200 * time.Millisecond)
-	m.run(0, "node", "pause")
+	m.Run(provider(0), "node", "pause")
 	request.Wait()
 	ratio := got.Usage.Cost / want.Usage.Cost
 	m.Logf("%.0f windows moved; the transcript cost %.2f times as much", m.metric("moves_total"), ratio)
 	if got.Text != want.Text || m.metric("moves_total") == 0 {
 		m.Errorf("got %q, want %q from another replica", got.Text, want.Text)
 	}
-	m.check(stop(m.server, os.Interrupt))
+	m.Check(m.server.Stop(os.Interrupt))
 	var s catalogue.Stats
-	m.read(&s, "models", "show", "m")
+	m.Decode(&s, gateway, "models", "show", "m")
 	if len(s.Figures) != 1 {
 		m.Fatalf("got model statistics %+v, want one figure", s)
 	}

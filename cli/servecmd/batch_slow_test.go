@@ -1,4 +1,4 @@
-//go:build models
+//go:build slow
 
 package servecmd
 
@@ -11,16 +11,23 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"idlemesh/cli/internal/proctest"
 )
 
-// TestInferenceFromFileToFile runs published models with `meshctl batch` in single-node mode. .ci/inference runs it.
+// TestInferenceFromFileToFile runs published models with `meshctl batch` in single-node mode.
+//
+// Slow: It downloads and runs published models.
 func TestInferenceFromFileToFile(t *testing.T) {
-	m := &mesh{TB: t, dir: t.TempDir()}
+	proctest.Need(t, "ffmpeg", *audioDirectory)
+	m := &mesh{Mesh: proctest.New(t)}
+	m.Timeout = proctest.ModelTimeout
 	for name, repository := range map[string]string{
 		"embedder": "sentence-transformers/all-MiniLM-L6-v2", "reranker": "cross-encoder/ms-marco-MiniLM-L6-v2",
 		"whisper": "openai/whisper-tiny",
 	} {
-		m.run(gateway, "models", "add", "hf:"+repository, "--name", name)
+		proctest.NeedModels(t, repository)
+		m.Run(gateway, "models", "add", "hf:"+repository, "--name", name)
 	}
 	m.batchOfTexts()
 	m.batchOfRecordings()
@@ -36,8 +43,8 @@ type batchLine struct {
 // batch runs `meshctl batch`, and requires the given numbers of items to be sent and to fail.
 func (m *mesh) batch(sent, failed int, model, input string, flags ...string) (lines []batchLine) {
 	m.Helper()
-	output := filepath.Join(m.dir, model+".jsonl")
-	cmd := m.command(gateway, append([]string{"batch", model, input, output, "-o", "json"}, flags...)...)
+	output := m.Path(model + ".jsonl")
+	cmd := m.Command(gateway, append([]string{"batch", model, input, output, "-o", "json"}, flags...)...)
 	cmd.Stderr = m.Output()
 	out, err := cmd.Output()
 	var v batchSummary
@@ -45,20 +52,20 @@ func (m *mesh) batch(sent, failed int, model, input string, flags ...string) (li
 		m.Fatalf("batch %s: %s, %v", model, out, err)
 	}
 	text, err := os.ReadFile(output)
-	m.check(err)
+	m.Check(err)
 	for line := range bytes.Lines(text) {
 		lines = append(lines, batchLine{})
-		m.check(json.Unmarshal(line, &lines[len(lines)-1]))
+		m.Check(json.Unmarshal(line, &lines[len(lines)-1]))
 	}
 	return lines
 }
 
 func (m *mesh) batchOfTexts() {
-	path, table := filepath.Join(m.dir, "in.csv"), "id,text\n0,The tenant pays.\n1,"+strings.Repeat("long ", 600)
+	path, table := m.Path("in.csv"), "id,text\n0,The tenant pays.\n1,"+strings.Repeat("long ", 600)
 	for id := 2; id < 100; id++ {
 		table += fmt.Sprintf("\n%d,It has rained for %[1]d days.", id)
 	}
-	m.check(os.WriteFile(path, []byte(table), 0o600))
+	m.Check(os.WriteFile(path, []byte(table), 0o600))
 	m.batch(100, 1, "embedder", path)
 	vectors := m.batch(1, 0, "embedder", path, "--truncate")
 	scores := m.batch(100, 0, "reranker", path, "--truncate", "--prompt", "Who pays?")
@@ -77,7 +84,7 @@ func (m *mesh) batchOfRecordings() {
 	convert := exec.Command("sh", "-ec", `ffmpeg -i "$0" a.wav b.m4a c.webm d.ogg -ar 8000 -b:a 32k e.mp3 \
 		-t 1.5 -ar 44100 .1.mp3 -ss 1.5 .2.mp3 -af volume=0 silence.wav; cat .1.mp3 .2.mp3 > f.mp3; echo > text`, clip)
 	convert.Dir = dir
-	m.check(convert.Run())
+	m.Check(convert.Run())
 	lines := m.batch(8, 1, "whisper", dir)
 	m.Logf("every format should give %q", lines[0].Text)
 	for _, line := range lines[1:6] {
