@@ -1,4 +1,4 @@
-// Command recovery is a module for .ci/recovery that sleeps for the duration in its argument.
+// Command recovery is a module for TestRecovery that sleeps for the duration in its argument.
 package main
 
 import (

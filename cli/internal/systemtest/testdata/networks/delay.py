@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-# Delays IPv4 packets for .ci/networks, on kernels that lack netem: .ci/delay DEVICE FAR_ADDR FAR_MS NEAR_MS
+# Delays IPv4 packets for TestNetworks, on kernels that lack netem: delay.py DEVICE FAR_ADDR FAR_MS NEAR_MS
 # It creates the TUN device DEVICE and returns each packet that is routed to it after half a round trip. The round trip
 # is FAR_MS for packets from or to FAR_ADDR, and NEAR_MS for the others.
 import fcntl, heapq, os, select, socket, struct, sys, time

@@ -1,4 +1,4 @@
-// Command billing is the tenant's module in .ci/billing. It writes FILES empty files below DEPTH directories
+// Command billing is the tenant's module in TestBilling. It writes FILES empty files below DEPTH directories
 // with names of 250 bytes: billing FILES DEPTH.
 package main
 

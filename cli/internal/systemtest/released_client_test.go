@@ -1,0 +1,171 @@
+//go:build slow && linux
+
+package systemtest
+
+import (
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"idlemesh/cli/internal/proctest"
+)
+
+// notForTenants lists the commands, and groups of commands, that belong to another role.
+var notForTenants = []string{
+	// providers
+	"setup", "bench", "node run", "node stop", "node clean", "node peers", "node earnings", "node explain",
+	"node pause", "node drain", "node resume", "node install", "node uninstall", "account vest", "account own",
+	"account disown", "ledger appeal",
+	// keepers
+	"mesh init", "mesh keeper add", "mesh keeper remove", "mesh keeper replace", "mesh gateway add",
+	"mesh gateway remove", "mesh mint", "mesh address", "mesh ban add", "mesh ban remove", "mesh upgrade",
+	"market vouch", "ledger backup", "ledger restore", "ledger recover", "ledger archive", "ledger resolve",
+	"ledger rule", "account reward",
+	// the mint
+	"mesh invite", "mesh invitation", "account deposit", "account confirm", "exchange set", "exchange run",
+	"exchange withdrawals", "exchange approve",
+	// developers, who simulate a mesh with these
+	"dev", "market simulate",
+}
+
+// A releasedClient is a tenant that runs an earlier release, on a mesh whose nodes run this tree.
+type releasedClient struct {
+	mesh
+	release   string
+	exercised map[string]bool // has a key for each command in the release's help
+}
+
+// TestReleasedClient runs every tenant command of each release against today's nodes. It also replays a transcript from
+// the release's provider with today's client.
+func TestReleasedClient(t *testing.T) {
+	t.Parallel()
+	for _, commit := range []string{"d6fc83e", "d430356", "9a5f91b3", "6e6008bd", "1788ba84"} {
+		t.Run(commit, func(t *testing.T) {
+			release := proctest.Release(t, commit)
+			c := &releasedClient{mesh: newMesh(t), release: release, exercised: map[string]bool{}}
+			c.start()
+			c.useMesh()
+			c.useLedger(c.useJobs())
+			c.useOpenJobs()
+			c.useData()
+			c.useReservations()
+			c.useModels()
+			c.useMoney()
+			c.useLocalCommands()
+			c.replayReleasedProvider()
+			c.useKeys()
+			c.expect("^result +ok", "ledger verify")
+			c.checkCoverage()
+		})
+	}
+}
+
+// start has the release create the mesh, because a mesh keeps its feature level until all its users have upgraded.
+func (c *releasedClient) start() {
+	c.SetProgram(tenant, c.release)
+	// A meshctl removes the bundled modules of other versions from its cache, so the release needs its own.
+	c.AddEnv(tenant, "XDG_CACHE_HOME="+filepath.Join(filepath.Dir(c.release), "cache"))
+	c.findCommands("")
+	for _, command := range []string{"ledger balance", "models ask"} { // Later releases have these, but do not list them.
+		help, _ := c.Try(tenant, append(strings.Fields(command), "--help")...)
+		if strings.Contains(help, "meshctl "+command) {
+			c.exercised[command] = false
+		}
+	}
+	c.SetProgram(gateway, c.release)
+	c.Init(gateway, "--name", "lab", "--addr", proctest.Addr(c), "--simulated",
+		"--keeper", c.NewMember("b", proctest.Addr(c)), "--keeper", c.NewMember("c", proctest.Addr(c)))
+	c.SetProgram(gateway, c.Program)
+	c.StartNode(gateway, "--gateway", "--keeper")
+	c.StartNode("b", "--keeper", "--join", c.Join)
+	c.StartNode("c", "--keeper", "--join", c.Join)
+	policy := c.WriteFile("policy.yaml", []byte(`{floor: "0.04", reservations: {price: "0.60"}}`))
+	c.StartProvider(provider, "--device", "sim:t4", "--slots", "4", "--policy", policy)
+	c.WriteFile("probe.wasm", proctest.Probe(c))
+	c.WriteFile("doc.txt", []byte("content\n"))
+	c.expect(idPattern, "key new -o name")
+	c.expect("lab", "mesh join", c.Join)
+	c.Fund(tenant, 100)
+	c.AwaitOutput("t4", gateway, "market", "offers")
+}
+
+var (
+	commandRow  = regexp.MustCompile(`(?m)^ {2,5}([a-z][a-z-]*)(?:, \w+)*  `)
+	groupRow    = regexp.MustCompile(`(?m)^  [A-Z][a-z ]+   ([a-z, -]+)$`) // under "More commands"
+	hasCommands = regexp.MustCompile(`(?im)^commands:$`)
+)
+
+// findCommands reads the release's help, from a command downwards.
+func (c *releasedClient) findCommands(command string) {
+	help := c.Run(tenant, append(strings.Fields(command), "--help")...)
+	if command != "" && !hasCommands.MatchString(help) {
+		c.exercised[command] = false
+		return
+	}
+	rows := append(commandRow.FindAllStringSubmatch(help, -1), groupRow.FindAllStringSubmatch(help, -1)...)
+	if len(rows) == 0 {
+		c.Fatalf("found no commands in:\n%s", help)
+	}
+	for _, row := range rows {
+		for name := range strings.SplitSeq(row[1], ", ") {
+			if name != "help" {
+				c.findCommands(strings.TrimSpace(command + " " + name))
+			}
+		}
+	}
+}
+
+// uses reports whether the release has the command with which a line starts, and counts that command as exercised.
+func (c *releasedClient) uses(line string) bool {
+	for command := range c.exercised {
+		if strings.HasPrefix(line+" ", command+" ") {
+			c.exercised[command] = true
+			return true
+		}
+	}
+	c.Logf("the release lacks %q", line)
+	return false
+}
+
+// expect runs a command line with further arguments, if the release has that command. The command must succeed, and
+// what it prints must match a pattern. The result is its standard output.
+func (c *releasedClient) expect(pattern, line string, args ...string) string {
+	c.Helper()
+	return c.expectCode(0, pattern, line, args...)
+}
+
+func (c *releasedClient) expectCode(code int, pattern, line string, args ...string) string {
+	c.Helper()
+	if !c.uses(line) {
+		return ""
+	}
+	r := c.Exec(c.Command(tenant, append(strings.Fields(line), args...)...))
+	if r.Code != code || !regexp.MustCompile("(?m)"+pattern).MatchString(r.Stdout+r.Stderr) {
+		c.Errorf("%s %q: got exit code %d, want %d and %#q:\n%s%s", line, args, r.Code, code, pattern, r.Stdout, r.Stderr)
+	}
+	return strings.TrimSpace(r.Stdout)
+}
+
+func (c *releasedClient) checkCoverage() {
+	for command, exercised := range c.exercised {
+		covers := func(group string) bool { return strings.HasPrefix(command+" ", group+" ") }
+		if !exercised && !slices.ContainsFunc(notForTenants, covers) {
+			c.Errorf("%q is neither exercised nor listed in notForTenants", command)
+		}
+	}
+}
+
+// replayReleasedProvider runs a job on the release's provider, and replays it with today's client.
+func (c *releasedClient) replayReleasedProvider() {
+	const released, upgraded = "released-provider", "upgraded-tenant"
+	c.SetProgram(released, c.release)
+	c.StartProvider(released, "--device", "sim:rtx4090")
+	c.AddTenant(upgraded, 10)
+	c.AwaitOutput("rtx4090", upgraded, "market", "offers")
+	id := c.Run(upgraded, "submit", "hello.wasm", "--transcript", "--gpu", "rtx4090", "-o", "name")
+	c.Match(c.Run(upgraded, "job", "replay", id), replayPassed)
+	c.StopNode(released, os.Interrupt)
+}
