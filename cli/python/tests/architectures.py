@@ -1,8 +1,8 @@
 """Trains 40 random architectures for two steps with idlemesh.train, and compares them with eager PyTorch.
 
 A name is drawn again if its small model cannot be built, or fails or is random in eager PyTorch. The exit code is 1 if
-a model neither trains correctly nor is refused with a source line. It needs timm, transformers 5, diffusers and
-IDLEMESH_HOME.
+a model neither trains correctly nor is refused with a source line. It needs timm, transformers 5 and diffusers, and
+starts a mesh of its own.
 """
 
 # Any exception is an outcome of its model.
@@ -13,7 +13,6 @@ import collections
 import copy
 import logging
 import math
-import os
 import random
 import re
 import sys
@@ -26,6 +25,7 @@ import torch
 from architectures_sources import GROUPS
 from eager import relative_error, train_locally
 from opinfo_cases import classify, leaves
+from processes import temporary_mesh
 
 STEPS = 2
 STEP_NORM = 0.01  # of the first change of the parameters, which sets the learning rate
@@ -135,8 +135,11 @@ def main():
     parser.add_argument("--list", action="store_true", help="only build the models, and train them in eager PyTorch")
     parser.add_argument("--verbose", action="store_true", help="print tracebacks, and why a name is left out")
     args = parser.parse_args()
-    if not os.environ.get("IDLEMESH_HOME"):
-        parser.error("set IDLEMESH_HOME, so that the runs do not go to your own mesh")
+    with temporary_mesh():
+        return compare(args)
+
+
+def compare(args):
     warnings.simplefilter("ignore")
     logging.disable(logging.CRITICAL)
     counts, started = collections.Counter(), time.monotonic()

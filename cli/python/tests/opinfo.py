@@ -2,7 +2,7 @@
 
     opinfo.py [FRACTION] [--seed N] [--only REGEX] [--part I/N] [--db ops|modules] [--control] [--confirm] [--json FILE]
 
-It needs expecttest, and IDLEMESH_HOME. A node that already runs in that home makes jobs start faster.
+It needs expecttest, and starts a mesh of its own.
 
 Outcomes:  right     the result equals eager's
            refused   idlemesh.Unsupported with a source line, before the upload
@@ -33,6 +33,7 @@ import idlemesh
 from opinfo_cases import Dispatch, classify, in_float64, judge, leaves
 from opinfo_modules import run_modules, train_together
 from opinfo_operators import run_ops
+from processes import temporary_mesh
 
 FAULTS = ("rejected", "wrong", "nonfinite", "traceback", "failed")
 OUTCOMES = ("right", "refused", "limit", "accepted", *FAULTS)
@@ -146,9 +147,11 @@ def main():
     args = parser.parse_args()
     if args.merge:
         return report([row for path in args.merge for row in json.loads(Path(path).read_text())])
-    if not os.environ.get("IDLEMESH_HOME"):
-        parser.error("set IDLEMESH_HOME, so that thousands of cases do not go to your own mesh")
-    idlemesh.balance()  # A meshctl that does not start would make every case a fault.
+    with temporary_mesh():
+        return compare(args)
+
+
+def compare(args):
     warnings.simplefilter("ignore")
     logging.disable(logging.CRITICAL)
     part, parts = map(int, args.part.split("/"))

@@ -1,18 +1,20 @@
 """Measures how long large runs take to start, and what they upload: preparation.py [CASE...]
 
-It uses the mesh of IDLEMESH_HOME. Weights and data are random.
+It starts a mesh with a separate provider. Weights and data are random.
 """
 
 import itertools
 import resource
 import sys
+import tempfile
 import time
+from pathlib import Path
 
 import idlemesh
 import torch
 import transformers
 from cases import own_loss
-from processes import until
+from processes import Mesh, tenant_of, until
 from torch import nn
 from torch.utils.data import DataLoader, TensorDataset
 
@@ -78,9 +80,16 @@ def steps():
     )
 
 
-if __name__ == "__main__":
+def measure(names):
     warm = nn.Linear(8, 2)  # The first job compiles and uploads the runner.
     batch = torch.ones(1, 8), torch.tensor([0])
     idlemesh.train(warm, cross_entropy, torch.optim.SGD(warm.parameters()), [batch]).wait()
-    for name in sys.argv[1:] or ("images", "lengths", "steps"):
+    for name in names or ("images", "lengths", "steps"):
         print(f"{name}: {globals()[name]()}", flush=True)
+
+
+if __name__ == "__main__":
+    with tempfile.TemporaryDirectory() as directory, tenant_of(Mesh(Path(directory))) as mesh:
+        mesh.create()
+        mesh.start("provider", "for sale", f"--join={mesh.join}", "--device=cpu")
+        measure(sys.argv[1:])

@@ -5,10 +5,7 @@ float32, on the last tenth of the text. The script fails if a case with trained 
 """
 
 import copy
-import os
 import sys
-import tempfile
-from contextlib import closing
 from pathlib import Path
 
 import idlemesh
@@ -16,7 +13,7 @@ import peft
 import torch
 import transformers as T
 from cases import own_loss
-from processes import Mesh
+from processes import temporary_mesh
 
 SMOLLM, DISTILBERT = "HuggingFaceTB/SmolLM2-135M-Instruct", "distilbert/distilbert-base-uncased"
 MINILM = "sentence-transformers/all-MiniLM-L6-v2"
@@ -119,10 +116,7 @@ def compare_embeddings(text):
 
 def main(path, *names):
     text, cases = Path(path).read_text(), {case.__name__: case for case in (lora, distilbert, scratch)}
-    with tempfile.TemporaryDirectory() as directory, closing(Mesh(Path(directory))) as mesh:
-        os.environ["IDLEMESH_HOME"] = str(Path(directory, "tenant"))
-        mesh.create("--provider", "--cpu-memory=4GiB")
-        mesh.await_providers(1)
+    with temporary_mesh("--cpu-memory=4GiB"):
         results = [
             compare_embeddings(text) if name == "embeddings" else compare_training(cases[name], text)
             for name in names or ("embeddings", *cases)

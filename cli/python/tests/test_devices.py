@@ -46,10 +46,28 @@ def assert_same_bits(got, want):
     assert bits(got) == bits(want)
 
 
+class Bigram(nn.Sequential):
+    def __init__(self):
+        super().__init__(nn.Embedding(VOCABULARY, 8), nn.Dropout(0.1), nn.Linear(8, VOCABULARY))
+
+    def forward(self, tokens):
+        return nn.functional.cross_entropy(super().forward(tokens).flatten(0, 1), tokens.roll(1, 1).flatten())
+
+
+@pytest.mark.gateway_flags("--provider", "--device=sim:t4,sim:t4")
+def test_two_devices_give_the_bits_of_one(mesh):
+    mesh.await_providers(2)
+    run, alone = start(5, Bigram, devices=2), start(5, Bigram, accumulation_steps=2)
+    assert len(run.wait()["tasks"]) == 2 and run.quote.one_device_is_faster
+    alone.wait()
+    assert_same_bits(run, alone)
+
+
 def tasks(run):
     return run.status()["tasks"]
 
 
+@pytest.mark.campaign("pytorch-faults")
 def test_four_providers_give_the_bits_of_one_although_two_are_killed(mesh):
     homes = {mesh.provider(f"provider {i}"): f"provider {i}" for i in range(6)}
     mesh.await_providers(6)
@@ -75,6 +93,7 @@ def test_four_providers_give_the_bits_of_one_although_two_are_killed(mesh):
     assert quoted.rent > 0 and 0 < bill < quoted.price[1] + quoted.rent * delay / 3600 + 6e-6
 
 
+@pytest.mark.campaign("pytorch")
 def test_ranks_are_checked_after_more_than_a_trace_could_hold(mesh):
     for i in range(2):
         mesh.provider(f"provider {i}")
@@ -89,6 +108,7 @@ def test_ranks_are_checked_after_more_than_a_trace_could_hold(mesh):
     assert [task["check"]["result"] for task in tasks(run)] == ["passed", "passed"]
 
 
+@pytest.mark.campaign("pytorch")
 def test_devices_of_one_node_stop_at_a_step_and_resume(mesh):
     mesh.start("provider", "for sale", f"--join={mesh.join}", "--device=sim:t4,sim:t4")
     mesh.await_providers(2)

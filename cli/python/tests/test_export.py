@@ -8,7 +8,8 @@ import shapes
 import torch
 import transformers as T
 import tritonclient.http as triton
-from pipelines import FAMILIES, TOLERANCE, distance, eager
+from campaigns import long_except
+from pipelines import FAMILIES, TOLERANCE, distance, eager, stable_diffusion
 from processes import until
 from serving import add, served, serving
 from tritonclient.utils import InferenceServerException, np_to_triton_dtype
@@ -27,7 +28,7 @@ def add_to(client, directory):
     return name
 
 
-@pytest.mark.parametrize("family", FAMILIES)
+@pytest.mark.parametrize("family", long_except(FAMILIES, stable_diffusion))
 def test_served_image_equals_that_of_diffusers(family, client, tmp_path):
     pipeline, arguments = family(), FAMILIES[family] | {"num_inference_steps": 3}
     directory = idlemesh.export(pipeline, tmp_path / family.__name__, arguments, steps=[3, 4], compare=False)
@@ -95,6 +96,7 @@ def clip_image_encoder():
 
 
 @pytest.mark.parametrize("case", [resnet, clip_image_encoder])
+@pytest.mark.campaign("pytorch")
 def test_exported_module_takes_any_batch_size(case, client, tmp_path):
     module, output = case()
     model = add_to(client, idlemesh.export(module.eval(), tmp_path / case.__name__, torch.randn(1, 3, 32, 32)))

@@ -1,14 +1,16 @@
 """Providers that crash, leave or cheat."""
 
-import os
 from concurrent.futures import ThreadPoolExecutor
 
 import idlemesh
+import pytest
 import torch
 from cases import classify
 from eager import billed_flop
 from processes import until
 from torch import nn
+
+pytestmark = pytest.mark.campaign("pytorch-faults")
 
 
 def await_progress(job, attempt, done):
@@ -111,8 +113,8 @@ def test_run_that_alternates_between_pocl_and_avx2_ends_with_the_same_bytes(mesh
     assert all(work) and sum(work) == billed_flop(undisturbed.status()) == run.quote.kernel_flop
 
 
-def test_flipped_gradient_bit_is_refunded(mesh):
-    cheat, before = mesh.provider("cheat", program=os.environ["IDLEMESH_CHEAT"]), idlemesh.balance()
+def test_flipped_gradient_bit_is_refunded(mesh, cheating_meshctl):
+    cheat, before = mesh.provider("cheat", program=cheating_meshctl("gradient-bit")), idlemesh.balance()
     mesh.await_providers(1)
     run = dropout_run(5, verify=True)
     until(lambda: (status := run.status())["ended"] or status["tasks"][0].get("rejected"))

@@ -3,6 +3,7 @@
 import copy
 
 import idlemesh
+import pytest
 import torch
 import torch.nn.functional as F
 from torch import nn
@@ -54,6 +55,7 @@ def total(probes, scale):
     return sum(probe() for probe in probes.values()) * scale
 
 
+@pytest.mark.usefixtures("unquoted")
 def test_gradients_of_layers():
     model = nn.ModuleDict({name: Probe(*layer) for name, layer in layers().items()})
     local, sgd = copy.deepcopy(model).double(), torch.optim.SGD(model.parameters(), 0, momentum=0.5)

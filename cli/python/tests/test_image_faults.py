@@ -1,7 +1,6 @@
 """Providers that crash, cheat or refuse while they generate images."""
 
 import json
-import os
 import re
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
@@ -14,6 +13,8 @@ from pipelines import SIZE, seeded, stable_diffusion
 from processes import until
 from serving import add
 from test_faults import paid_receipts
+
+pytestmark = pytest.mark.campaign("pytorch-faults")
 
 
 def batch(model, prompts, folder):
@@ -80,8 +81,8 @@ def test_preempted_image_resumes_at_its_step(mesh):
     assert list(again) == images.result() and billed_flop(again.jobs[0].status()) == flop
 
 
-def test_provider_that_skips_denoising_steps_is_refunded(mesh):
-    cheat, before = mesh.provider("cheat", program=os.environ["IDLEMESH_CHEAT"]), idlemesh.balance()
+def test_provider_that_skips_denoising_steps_is_refunded(mesh, cheating_meshctl):
+    cheat, before = mesh.provider("cheat", program=cheating_meshctl("skipped-steps")), idlemesh.balance()
     mesh.await_providers(1)
     pipeline, item = stable_diffusion(), SIZE | {"prompt": "a fox", "num_inference_steps": 12}
     results = idlemesh.map(pipeline, [seeded(item)], compare=False, verify=True)

@@ -1,4 +1,4 @@
-"""Runs that end early on a mesh of processes with default flags, and runs that the mesh refuses."""
+"""Runs that end early or lose their provider, and runs that the mesh refuses."""
 
 import copy
 import subprocess
@@ -8,6 +8,7 @@ from pathlib import Path
 import idlemesh
 import pytest
 import torch
+from campaigns import long_case
 from eager import billed_flop
 from processes import until
 from torch import nn
@@ -70,9 +71,7 @@ def provided(mesh):
     return mesh
 
 
-# No CPU can use up the smallest budget in a test, so the Go tests of cli/meshctl cover that.
-@pytest.mark.filterwarnings("ignore:the run needs about")
-def test_interrupted_run_gives_the_state_of_its_last_billed_step(provided):
+def stopped():
     run, state = start(ENDLESS)
     with pytest.raises(idlemesh.StillRunning):
         run.wait(timeout=0.1)
@@ -82,23 +81,63 @@ def test_interrupted_run_gives_the_state_of_its_last_billed_step(provided):
         if len(followed) == 10:
             run.stop()
     assert run.wait()["stopped"] and run.metrics["loss"] == followed
-    assert_is_last_billed_step(run, state)
+    return run, state
 
+
+def cancelled():
     run, state = start(ENDLESS)
     until(lambda: task(run)["done"] >= 10)
     run.cancel()
     with pytest.raises(idlemesh.JobFailed, match=r"(?s)cancel.*run.load"):
         run.wait()
     run.load()
-    assert_is_last_billed_step(run, state)
+    return run, state
 
+
+def timed_out():
     run, state = start(ENDLESS, timeout="15s")
     with pytest.raises(idlemesh.TimedOut):
         run.wait()
     run.load()
-    assert_is_last_billed_step(run, state)
+    return run, state
 
 
+# No CPU can use up the smallest budget in a test, so the Go tests of cli/meshctl cover that.
+@pytest.mark.campaign("pytorch-faults")
+@pytest.mark.filterwarnings("ignore:the run needs about")
+def test_interrupted_run_gives_the_state_of_its_last_billed_step(provided):
+    for interrupted in stopped, cancelled, timed_out:
+        assert_is_last_billed_step(*interrupted())
+
+
+@pytest.mark.parametrize("interrupted", [stopped, long_case(cancelled)])
+@pytest.mark.usefixtures("unquoted")
+def test_run_that_is_interrupted_on_its_gateways_node_gives_its_last_billed_step(interrupted):
+    assert_is_last_billed_step(*interrupted())
+
+
+@pytest.mark.usefixtures("unquoted")
+def test_run_goes_on_after_its_provider_is_killed(mesh):
+    mesh.provider("first")
+    mesh.await_providers(1)
+    run, state = start(ENDLESS, audit="none")
+    until(lambda: task(run)["done"] >= 10, longest_pause=0.5)
+    mesh.nodes["first"].kill()
+    mesh.provider("second")
+    lost_at = task(run)["done"]
+
+    def has_gone_on():
+        status = run.status()
+        assert not status["ended"], status
+        return any(own["attempt"] == 2 and own["done"] > lost_at for own in status["tasks"])
+
+    until(has_gone_on, longest_pause=0.5)
+    run.stop()
+    run.wait()
+    assert_equals_undisturbed(run, state)
+
+
+@pytest.mark.campaign("pytorch-faults")
 def test_run_that_loses_its_provider_and_its_client_keeps_its_checkpoint(provided):
     code = "from test_interruptions import *; print(start(ENDLESS, max_total=1)[0].id)"
     client = subprocess.run([sys.executable, "-c", code], cwd=Path(__file__).parent, check=True, capture_output=True)
@@ -125,6 +164,7 @@ def stored_mib(mesh):
 
 
 @pytest.mark.gateway_flags("--quota=128MiB")
+@pytest.mark.campaign("pytorch")
 def test_run_that_the_quota_or_every_node_would_refuse_uploads_nothing(mesh):
     def train(model, batches):
         optimizer = torch.optim.AdamW(model.parameters())
@@ -143,6 +183,7 @@ def test_run_that_the_quota_or_every_node_would_refuse_uploads_nothing(mesh):
     train(nn.Linear(256, 1), list(torch.randn(40, 1024, 256))).wait()
 
 
+@pytest.mark.campaign("pytorch")
 def test_state_is_limited_only_by_the_device(mesh):
     """The state has 687 MiB, which is more than the memory that a worker has for files."""
     mesh.start("provider", "for sale", f"--join={mesh.join}", "--cpu-memory=4GiB")

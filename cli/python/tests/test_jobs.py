@@ -1,5 +1,6 @@
 import idlemesh
 import pytest
+import torch
 
 
 def test_job_from_quote_to_ledger(tmp_path):
@@ -11,6 +12,14 @@ def test_job_from_quote_to_ledger(tmp_path):
     assert "hello" in (job.download(tmp_path / "out") / "stdout").read_text()
     assert idlemesh.jobs(limit=1)[0].id == job.id and len(idlemesh.ledger(job=job.id, type="settle")) == 1
     assert idlemesh.balance() == pytest.approx(before - status["spent_ucr"] / 1e6, abs=1e-9)
+
+
+def test_home_without_a_mesh_trains_on_a_node_of_its_own(single_node_mode):
+    model = torch.nn.Linear(1, 1)
+    before = model.bias.item()
+    run = idlemesh.train(model, lambda m, x: m(x).sum(), torch.optim.SGD(model.parameters(), 1), [torch.ones(1)])
+    run.wait()
+    assert model.bias.item() == pytest.approx(before - 1) and [job.id for job in idlemesh.jobs()] == [run.id]
 
 
 def test_exceptions_name_the_cause(tmp_path):

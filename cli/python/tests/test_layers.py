@@ -95,6 +95,7 @@ def test_rewrite_applies_where_it_should(name):
     assert {operator: counts[operator] for operator in want} == want
 
 
+@pytest.mark.usefixtures("unquoted")
 def test_rewritten_gradients_follow_pytorch():
     probes = {name: Probe(function, *shapes) for name, (function, shapes, _) in CASES.items()}
     assert_gradients_follow_pytorch(probes)

@@ -12,6 +12,7 @@ import timm.optim
 import torch
 import torch.nn.functional as F
 from accelerate import Accelerator
+from campaigns import long_case
 from eager import billed_flop
 from steps import network, plain_step, points
 from torch import nn
@@ -38,11 +39,11 @@ def run_locally(step, batches):
     return {name: [float(torch.as_tensor(result[name]).detach()) for result in results] for name in results[0]}
 
 
-@pytest.mark.parametrize(
-    "case",
-    ["gan", "recurrent", "nano_gpt", "timm_recipe", "moving_average", "accumulation", "logged_rate", "accelerate"]
-    + ["optimizers", "diverging_groups", "collected_numbers"],
-)
+STEPS = ["nano_gpt", "moving_average", "diverging_groups", "collected_numbers"]
+MORE_STEPS = ["gan", "recurrent", "timm_recipe", "accumulation", "logged_rate", "accelerate", "optimizers"]
+
+
+@pytest.mark.parametrize("case", STEPS + [long_case(name) for name in MORE_STEPS])
 def test_twenty_steps_follow_pytorch(case):
     step, state, batch = made(getattr(steps, case))
     batches, before = [batch() for _ in range(20)], contents(state)
@@ -57,7 +58,8 @@ def test_twenty_steps_follow_pytorch(case):
         torch.testing.assert_close(*(run_locally(f, batches[:3]) for f in (step, local_step)), rtol=1e-4, atol=1e-5)
 
 
-@pytest.mark.skipif(not hasattr(torch.optim, "Muon"), reason="this PyTorch has no Muon")
+@pytest.mark.since_pytorch(2, 9)
+@pytest.mark.campaign("pytorch")
 def test_muon_follows_pytorch_in_float32(monkeypatch):
     """Muon orthogonalises in bfloat16, and the mesh computes that in float32."""
     step, state, batch = made(steps.muon)
@@ -71,6 +73,7 @@ def test_muon_follows_pytorch_in_float32(monkeypatch):
     torch.testing.assert_close(contents(state), contents(local_state), rtol=1e-3, atol=1e-4)
 
 
+@pytest.mark.usefixtures("unquoted")
 def test_validation_and_epochs_are_followed_and_picked_up():
     def case():
         model = nn.Sequential(nn.Linear(6, 8, bias=False), nn.BatchNorm1d(8), nn.Linear(8, 3))
@@ -99,6 +102,7 @@ def test_validation_and_epochs_are_followed_and_picked_up():
 
 
 @pytest.mark.filterwarnings("error")
+@pytest.mark.usefixtures("unquoted")
 def test_what_a_loader_changes_between_steps_is_carried():
     """Accelerate's loader ends a group of accumulated batches with each epoch, and this one also sets an attribute."""
 
@@ -135,7 +139,10 @@ def dry_run(step, batches, state, **options):
     return idlemesh.loop(step, batches, state=state, dry_run=True, **options)
 
 
-@pytest.mark.parametrize(("kind", "calls"), [(torch.optim.AdamW, 5), (torch.optim.NAdam, 8), (timm.optim.Lamb, 8)])
+@pytest.mark.parametrize(
+    ("kind", "calls"), [(torch.optim.AdamW, 5), (torch.optim.NAdam, 8), long_case(timm.optim.Lamb, 8)]
+)
+@pytest.mark.usefixtures("unquoted")
 def test_step_that_repeats_itself_runs_no_python(kind, calls):
     class Counting(nn.Linear):
         def forward(self, x):
@@ -155,7 +162,8 @@ def test_step_that_repeats_itself_runs_no_python(kind, calls):
     assert out.getvalue().count("forward") <= 2 * calls
 
 
-@pytest.mark.parametrize("reentrant", [False, True])
+@pytest.mark.parametrize("reentrant", [False, long_case(True)])
+@pytest.mark.usefixtures("unquoted")
 def test_checkpointing_draws_the_same_dropout_again(reentrant):
     def weights(wrap):
         model = made(lambda: nn.Sequential(nn.Linear(6, 32), nn.Dropout(0.5), nn.Linear(32, 1)))
@@ -170,6 +178,7 @@ def test_checkpointing_draws_the_same_dropout_again(reentrant):
     torch.testing.assert_close(checkpointed, weights(lambda m, x: m(x)))
 
 
+@pytest.mark.usefixtures("unquoted")
 def test_what_cannot_be_carried_is_refused_by_name():
     model, history, hidden = network(), [], iter([torch.zeros(3)] * 100)
     optimizer = torch.optim.AdamW(model.parameters())
@@ -210,6 +219,7 @@ class Wrong(nn.Linear):
         return super().forward(x) * (1.1 if torch.compiler.is_compiling() else 1)
 
 
+@pytest.mark.usefixtures("unquoted")
 def test_graph_that_differs_from_eager_pytorch_is_refused():
     model = Wrong(6, 3)
     optimizer = torch.optim.SGD(model.parameters(), 0.1)
@@ -234,6 +244,7 @@ class Jittered(nn.Linear):
 
 
 @pytest.mark.parametrize(("kind", "name"), [(Annealed, "calls"), (Jittered, "a random number")])
+@pytest.mark.usefixtures("unquoted")
 def test_train_and_map_warn_of_frozen_values(kind, name):
     model = kind(6, 3)
     optimizer = torch.optim.SGD(model.parameters(), 0.1)
@@ -245,6 +256,7 @@ def test_train_and_map_warn_of_frozen_values(kind, name):
     assert "calls" not in vars(model)
 
 
+@pytest.mark.usefixtures("unquoted")
 def test_parameter_without_a_gradient_is_named():
     model = nn.ModuleDict({"used": nn.Linear(6, 3), "spare": nn.Linear(6, 3)})
     optimizer = torch.optim.AdamW(model.parameters())
@@ -259,6 +271,7 @@ class LayerDrop(nn.Linear):
         return x[:, :3] if torch.rand([]) < self.probability else super().forward(x)
 
 
+@pytest.mark.usefixtures("unquoted")
 def test_layerdrop_is_free_at_zero_and_carried_otherwise():
     model, batches = LayerDrop(6, 3), [points()] * 30
     optimizer = torch.optim.SGD(model.parameters(), 0)
@@ -272,6 +285,7 @@ def test_layerdrop_is_free_at_zero_and_carried_otherwise():
     assert len(set(run.losses)) == 2 and run.compared
 
 
+@pytest.mark.usefixtures("unquoted")
 def test_other_threads_see_an_unpatched_pytorch():
     def observe():
         layer, backends = nn.Linear(2, 2), torch.backends

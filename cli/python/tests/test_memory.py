@@ -6,6 +6,7 @@ import idlemesh
 import pytest
 import torch
 import torch.nn.functional as F
+from campaigns import long_case
 from idlemesh import _updates
 from idlemesh._attention import attention
 from idlemesh._trace import trace
@@ -65,6 +66,7 @@ def penalised(function):
     return penalty
 
 
+@pytest.mark.usefixtures("unquoted")
 def test_attention():
     padding = (torch.arange(300) >= torch.tensor([[0], [140]]))[:, None, None]  # Causal rows before 140 see nothing.
     long, short = [(2, 4, 300, 8)] * 3, [(2, 4, 5, 8), (2, 2, 7, 8), (2, 2, 7, 3)]
@@ -86,7 +88,8 @@ def test_attention():
     )
 
 
-@pytest.mark.parametrize(("is_checkpointed", "width"), [(False, 4), (True, 4), (True, 150)])
+@pytest.mark.parametrize(("is_checkpointed", "width"), [long_case(False, 4), (True, 4), long_case(True, 150)])
+@pytest.mark.usefixtures("unquoted")
 def test_both_passes_of_attention_drop_the_same_weights(is_checkpointed, width):
     """With the identity as its values, the result shows the weights, and so does the values' gradient.
 
@@ -122,6 +125,7 @@ def test_triangular_mask_and_dropout_leave_the_graph():
     assert causal and mask.meta["val"].shape == (2, 1, 1, 6) and noise.meta["val"].dtype is torch.int64
 
 
+@pytest.mark.usefixtures("unquoted")
 def test_cross_entropy():
     def losing(rows, head=F.linear, **options):
         target = torch.where(torch.rand(rows) < 0.2, options.get("ignore_index", -100), torch.randint(CLASSES, (rows,)))
@@ -143,6 +147,7 @@ def test_cross_entropy():
     )
 
 
+@pytest.mark.usefixtures("unquoted")
 def test_batch_without_targets_changes_nothing():
     model = nn.Linear(4, CLASSES)
     before, batch = copy.deepcopy(model), (torch.randn(3, 4), torch.full((3,), -100))
@@ -151,6 +156,8 @@ def test_batch_without_targets_changes_nothing():
     assert torch.equal(model.weight, before.weight)
 
 
+@pytest.mark.usefixtures("unquoted")
+@pytest.mark.campaign("pytorch")
 def test_frozen_bfloat16_weights_give_the_bits_of_float32():
     def loss(model, ids):
         table, adapter = model
@@ -200,6 +207,7 @@ class Block(nn.Module):
         return x + self.down(self.mlp(x))
 
 
+@pytest.mark.campaign("pytorch")
 def test_recomputation_saves_memory_and_changes_no_bit(monkeypatch):
     initial, batches = nn.Sequential(*(Block(32) for _ in range(6))), [torch.randn(768, 32) for _ in range(3)]
     quotes, states = [], []

@@ -24,6 +24,7 @@ def assert_sgd_follows_pytorch(model, loss_fn, batches, wrap=lambda optimizer: o
 
 
 @pytest.mark.parametrize("reentrant", [True, False])
+@pytest.mark.campaign("pytorch")
 def test_lora_trains_under_gradient_checkpointing(reentrant):
     base = T.LlamaForSequenceClassification(T.LlamaConfig(**SMALL, vocab_size=50, pad_token_id=0, use_cache=False))
     base.gradient_checkpointing_enable({"use_reentrant": reentrant})
@@ -100,6 +101,7 @@ def test_tensor_that_is_filled_without_an_operator_keeps_its_elements():
     assert got.tolist() == [3, 4]
 
 
+@pytest.mark.campaign("pytorch")
 def test_transformer_with_masks():
     model = nn.Transformer(8, 2, 1, 1, 16, dropout=0, batch_first=True)
     padding, causal = torch.arange(4) >= torch.tensor([[4], [2]]), torch.ones(4, 4, dtype=torch.bool).triu(1)
@@ -115,6 +117,7 @@ def test_transformer_with_masks():
     torch.testing.assert_close(got, model(**batch), rtol=1e-4, atol=1e-5)
 
 
+@pytest.mark.campaign("pytorch")
 def test_train_takes_an_optimizer_in_the_wrapper_of_accelerate():
     from accelerate import Accelerator
 

@@ -7,20 +7,26 @@ from pathlib import Path
 
 import idlemesh
 import pipelines
+import pytest
 import speed
 import torch
+from campaigns import long_case
 from cases import own_loss
 
 GPU = Path(__file__).parents[3] / "gpu"
 
 
-def small_llama():
+def small_llama(tokens=2048, layers=2):
     """Has 16-bit weights, and rotary angles that the device computes in every step."""
-    sizes = {"vocab_size": 8192, "hidden_size": 256, "intermediate_size": 512, "num_hidden_layers": 2}
+    sizes = {"vocab_size": 8192, "hidden_size": 256, "intermediate_size": 512, "num_hidden_layers": layers}
     model, optimizer, batch = speed.llama_with_lora(
-        2048, torch.bfloat16, **sizes, num_attention_heads=2, num_key_value_heads=1
+        tokens, torch.bfloat16, **sizes, num_attention_heads=2, num_key_value_heads=1
     )
-    return model, optimizer, batch | {"position_ids": torch.arange(2048)[None]}
+    return model, optimizer, batch | {"position_ids": torch.arange(tokens)[None]}
+
+
+def tiny_llama():
+    return small_llama(tokens=256, layers=1)
 
 
 def build_null_gpu(directory, *more_flags):
@@ -49,6 +55,7 @@ def stalls_per_step(log, counts):
     return (longer["Stalls"] - shorter["Stalls"]) / (counts[-1] - counts[-2]), longer["PeakBytes"]
 
 
+@pytest.mark.campaign("pytorch")
 def test_denoising_step_has_no_stall(mesh, tmp_path):
     pixels = pipelines.SIZE["height"] * pipelines.SIZE["width"]
     environment, log = build_null_gpu(tmp_path, f"-DLARGE_DOWNLOAD_ENDS_UNIT={3 * 4 * pixels}")
@@ -60,11 +67,12 @@ def test_denoising_step_has_no_stall(mesh, tmp_path):
         assert stalls_per_step(log, counts)[0] == 0, family.__name__
 
 
-def test_step_waits_only_for_its_loss(mesh, tmp_path):
+@pytest.mark.parametrize("cases", [[tiny_llama], long_case([speed.resnet18, speed.distilbert, small_llama])])
+def test_step_waits_only_for_its_loss(cases, mesh, tmp_path):
     environment, log = build_null_gpu(tmp_path)
     mesh.start("provider", "for sale", f"--join={mesh.join}", "--device=cuda:0", "--task-memory=4GiB", **environment)
 
-    for case in speed.resnet18, speed.distilbert, small_llama:
+    for case in cases:
         model, _, batch = case()
         trained = [p for p in model.parameters() if p.requires_grad]
         log.write_text("")
@@ -78,6 +86,7 @@ def test_step_waits_only_for_its_loss(mesh, tmp_path):
         assert (step["Downloads"], step["DownloadBytes"]) == (1, 8)
 
 
+@pytest.mark.campaign("pytorch")
 def test_run_with_many_lengths_gets_more_memory_than_a_slot(mesh, tmp_path):
     environment, log = build_null_gpu(tmp_path)
     mesh.start("provider", "for sale", f"--join={mesh.join}", "--device=cuda:0", "--slots=8", **environment)

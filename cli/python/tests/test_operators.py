@@ -122,6 +122,8 @@ def test_common_operators_and_their_gradients():
             T([[1, 1, 3], [2, 3, 1]]),
             T([6, 5]),
         ),
+        "resampling": (lambda x: [F.interpolate(x, (5, 11), mode=mode) for mode in ("nearest", "bicubic")], image),
+        "margins": (lambda x, i: [F.multi_margin_loss(x, i[:, 0]), F.multilabel_margin_loss(x, i - 1)], matrix, index),
         "optimizers": (
             lambda x, y, s: [x.lerp(y, s), x.lerp(y, 0.9), x.addcmul(y, s, value=2), x.addcdiv(y, s), x.clamp(-s, s)],
             matrix,
@@ -139,7 +141,7 @@ def test_common_operators_and_their_gradients():
     assert_follow_pytorch({name: (with_gradients(function), *tensors) for name, (function, *tensors) in cases.items()})
 
 
-@pytest.mark.skipif(not hasattr(F, "grouped_mm"), reason="this version of PyTorch lacks grouped_mm")
+@pytest.mark.since_pytorch(2, 10)
 def test_grouped_matmul_with_uneven_and_empty_groups():
     multiply = with_gradients(lambda rows, matrices, ends: F.grouped_mm(rows, matrices.mT, offs=ends))
     rows, matrices = torch.randn(12, 8), torch.randn(4, 16, 8)

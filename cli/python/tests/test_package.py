@@ -34,8 +34,8 @@ def test_old_pytorch_is_refused_and_a_new_one_warned_of(monkeypatch):
 
 
 def test_ci_runs_both_ends_of_the_supported_versions():
-    script = (Path(__file__).parents[3] / ".ci" / "python").read_text()
-    assert all(f"torch=={major}.{minor}." in script for major, minor in (_versions.OLDEST, _versions.NEWEST))
+    pins = "".join(path.read_text() for path in (Path(__file__).parents[3] / ".ci").iterdir() if path.is_file())
+    assert all(f"torch=={major}.{minor}." in pins for major, minor in (_versions.OLDEST, _versions.NEWEST))
 
 
 def test_typed_options_are_flags_of_submit():

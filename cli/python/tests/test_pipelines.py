@@ -26,6 +26,7 @@ def check(pipeline, *items, **options):
 
 
 @pytest.mark.parametrize("family", FAMILIES)
+@pytest.mark.campaign("pytorch")
 def test_images_equal_those_of_diffusers(family):
     item = ITEM | FAMILIES[family]
     first, second = check(family(), item, item | {"prompt": "Blue whales", "guidance_scale": 4.5}, compare=False)
@@ -33,6 +34,7 @@ def test_images_equal_those_of_diffusers(family):
 
 
 @pytest.mark.parametrize("kind", [D.EulerAncestralDiscreteScheduler, D.PNDMScheduler, D.HeunDiscreteScheduler])
+@pytest.mark.campaign("pytorch")
 def test_schedulers_with_noise_or_a_history(kind):
     check(stable_diffusion(kind(**BETAS)), ITEM | {"num_inference_steps": 5}, compare=False)
 
@@ -48,6 +50,7 @@ def test_denoiser_is_traced_once_and_the_pipeline_is_unchanged(monkeypatch):
     assert all(distance(got, eager(pipeline, item)) <= TOLERANCE for got, item in zip(images, items))
 
 
+@pytest.mark.campaign("pytorch")
 def test_lora_and_image_to_image():
     pipeline = stable_diffusion(kind=D.StableDiffusionImg2ImgPipeline)
     item = {"prompt": "a fox", "image": eager(stable_diffusion(), ITEM), "strength": 0.6, "num_inference_steps": 5}
@@ -59,6 +62,7 @@ def test_lora_and_image_to_image():
     assert min(distance(full, plain), distance(full, weak)) > TOLERANCE
 
 
+@pytest.mark.campaign("pytorch")
 def test_scale_of_a_text_encoders_lora():
     pipeline = stable_diffusion()
     pipeline.text_encoder.add_adapter(peft.LoraConfig(r=4, target_modules=["v_proj"], init_lora_weights=False))
@@ -66,6 +70,7 @@ def test_scale_of_a_text_encoders_lora():
     assert distance(weak, full) > TOLERANCE
 
 
+@pytest.mark.campaign("pytorch")
 def test_pipeline_may_change_its_networks():
     pipeline = D.StableDiffusionPAGPipeline.from_pipe(stable_diffusion(), pag_applied_layers="up")
     processors = pipeline.unet.attn_processors
@@ -75,6 +80,7 @@ def test_pipeline_may_change_its_networks():
     assert distance(got, eager(pipeline, item)) <= TOLERANCE < distance(got, eager(pipeline, ITEM | {"pag_scale": 0}))
 
 
+@pytest.mark.campaign("pytorch")
 def test_large_image_is_decoded_in_tiles(monkeypatch):
     monkeypatch.setattr(tracing, "_MAX_UNTILED_PIXELS", 32 * 32)
     pipeline = stable_diffusion()
@@ -84,6 +90,7 @@ def test_large_image_is_decoded_in_tiles(monkeypatch):
     assert distance(got, eager(pipeline, ITEM)) <= TOLERANCE < distance(got, whole)
 
 
+@pytest.mark.campaign("pytorch")
 def test_offloading_changes_no_result(monkeypatch):
     pipeline, quotes, images = stable_diffusion(), [], []
     for budget in (scripts.WEIGHT_BUDGET, 0):
@@ -94,6 +101,7 @@ def test_offloading_changes_no_result(monkeypatch):
     assert images[0] == images[1] and quotes[1].device_memory < quotes[0].device_memory
 
 
+@pytest.mark.campaign("pytorch")
 def test_quote_is_per_image_and_several_images_are_a_list():
     items = [seeded(ITEM | {"num_images_per_prompt": 2}, seed) for seed in range(6)]
     results = idlemesh.map(stable_diffusion(), items, shards=2, compare=False, audit="none")
@@ -123,6 +131,7 @@ def test_safety_checker_blackens_the_images_that_it_does_in_diffusers():
     assert distance(passed, harmless[1]) <= TOLERANCE
 
 
+@pytest.mark.campaign("pytorch")
 def test_half_precision_weights_stay_half():
     torch.manual_seed(1)  # No earlier test has uploaded these weights.
     pipeline, latents = sdxl().to(torch.half), torch.randn(1, 4, 16, 24).half()

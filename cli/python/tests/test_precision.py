@@ -18,6 +18,7 @@ def llama():
     return speed.llama_with_lora(160, **sizes, num_attention_heads=4, num_key_value_heads=2)
 
 
+@pytest.mark.campaign("pytorch")
 def test_lora_in_int8_follows_float32_and_both_quotes_show_both_prices():
     model, _, batch = llama()
     local, batches = copy.deepcopy(model), [batch] * 8

@@ -12,9 +12,12 @@ import pytest
 import timm
 import torch
 import transformers as T
+from campaigns import published
 from eager import assert_training_follows_pytorch, train_locally, train_on_mesh
 from PIL import Image
 from test_faults import map_with_a_killed_provider
+
+pytestmark = pytest.mark.campaign("pytorch-models")
 
 MINILM, RESNET = "sentence-transformers/all-MiniLM-L6-v2", "resnet18.a1_in1k"
 DISTILBERT, DISTILGPT2 = "distilbert/distilbert-base-uncased", "distilbert/distilgpt2"
@@ -34,7 +37,7 @@ def assert_close(got, want):
 
 @torch.no_grad()
 def test_map_minilm(mesh):
-    model, tokenizer = T.AutoModel.from_pretrained(MINILM), T.AutoTokenizer.from_pretrained(MINILM)
+    model, tokenizer = T.AutoModel.from_pretrained(published(MINILM)), T.AutoTokenizer.from_pretrained(MINILM)
     texts = sentences(*sorted(ROOT.glob("docs/**/*.md")))
     assert len(texts) >= 1000
     batches = [
@@ -57,6 +60,7 @@ def test_map_minilm(mesh):
 
 @torch.no_grad()
 def test_map_resnet18(mesh, tmp_path):
+    published(f"timm/{RESNET}")
     model = timm.create_model(RESNET, pretrained=True).eval()
     transform = timm.data.create_transform(**timm.data.resolve_model_data_config(model, use_test_size=True))
     for i in range(200):
@@ -80,6 +84,7 @@ def padded_text(name, labels):
 
 
 def smooth_resnet18():
+    published(f"timm/{RESNET}")
     model = timm.create_model(RESNET, pretrained=True, act_layer="gelu")
     model.maxpool = torch.nn.AvgPool2d(2)
     return model, cases.classify, cases.images(224, 1000)
@@ -87,13 +92,13 @@ def smooth_resnet18():
 
 def distilbert():
     model = T.AutoModelForSequenceClassification.from_pretrained(
-        DISTILBERT, dropout=0, attention_dropout=0, seq_classif_dropout=0
+        published(DISTILBERT), dropout=0, attention_dropout=0, seq_classif_dropout=0
     )
     return model, cases.own_loss, padded_text(DISTILBERT, lambda ids, mask: ids[:, 1] % 2)
 
 
 def distilgpt2_lora():
-    base = T.AutoModelForCausalLM.from_pretrained(DISTILGPT2, resid_pdrop=0, embd_pdrop=0, attn_pdrop=0)
+    base = T.AutoModelForCausalLM.from_pretrained(published(DISTILGPT2), resid_pdrop=0, embd_pdrop=0, attn_pdrop=0)
     model = peft.get_peft_model(base, peft.LoraConfig(task_type="CAUSAL_LM", fan_in_fan_out=True))
     return model, cases.own_loss, padded_text(DISTILGPT2, lambda ids, mask: ids.masked_fill(mask == 0, -100))
 
@@ -113,6 +118,7 @@ def test_training_follows_pytorch(case):
 
 def test_resnet18_follows_pytorch_up_to_its_kinks():
     """Rounding decides a few ReLUs and maxima differently, in PyTorch too. smooth_resnet18 has the usual limits."""
+    published(f"timm/{RESNET}")
     model = timm.create_model(RESNET, pretrained=True)
     assert_training_follows_pytorch(model, cases.classify, cases.images(224, 1000), 1e-3, gradients=0.05, losses=0.02)
 
@@ -128,13 +134,13 @@ def test_distilbert_returns_its_800_mb_of_adamw_state():
 
 def bert():
     model = T.AutoModelForSequenceClassification.from_pretrained(
-        BERT, hidden_dropout_prob=0, attention_probs_dropout_prob=0
+        published(BERT), hidden_dropout_prob=0, attention_probs_dropout_prob=0
     )
     return model, cases.own_loss, padded_text(BERT, lambda ids, mask: ids[:, 1] % 2)
 
 
 def gpt2():
-    model = T.AutoModelForCausalLM.from_pretrained(GPT2, resid_pdrop=0, embd_pdrop=0, attn_pdrop=0)
+    model = T.AutoModelForCausalLM.from_pretrained(published(GPT2), resid_pdrop=0, embd_pdrop=0, attn_pdrop=0)
     return model, cases.own_loss, padded_text(GPT2, lambda ids, mask: ids.masked_fill(mask == 0, -100))
 
 

@@ -6,6 +6,7 @@ import idlemesh
 import numpy as np
 import pytest
 import torch
+from campaigns import long_case
 from idlemesh import _onnx as onnx
 from torch import nn
 
@@ -32,7 +33,7 @@ def assert_equal(got, want):
     assert got[1].param_groups[0]["lr"] == want[1].param_groups[0]["lr"]
 
 
-@pytest.mark.parametrize("kind", [torch.optim.AdamW, torch.optim.RMSprop])
+@pytest.mark.parametrize("kind", [torch.optim.AdamW, long_case(torch.optim.RMSprop)])
 def test_chain_of_runs_equals_one_run(kind):
     want, state = objects(kind), objects(kind)
     train(want, BATCHES).wait()
@@ -50,6 +51,7 @@ def test_chain_of_runs_equals_one_run(kind):
     assert_equal(picked_up, want)
 
 
+@pytest.mark.usefixtures("unquoted")
 def test_tensor_that_would_be_stale_is_refused():
     state = objects(torch.optim.AdamW)
     earlier = train(state, BATCHES[:1])

@@ -9,6 +9,7 @@ import idlemesh
 import pytest
 import torch
 import torch.nn.functional as F
+from campaigns import long_case
 from steps import network, plain_step, points
 from torch import nn
 
@@ -73,13 +74,14 @@ def test_run_that_will_exceed_a_limit_is_told_its_last_step():
     assert "timeout is 60 s" in time and f"near step {int(120_000 / sum(quote.duration)):,} of 1,000" in time
 
 
-@pytest.mark.parametrize(("verify", "runs"), [(False, 1), (True, 2)])
+@pytest.mark.parametrize(("verify", "runs"), [long_case(False, 1), (True, 2)])
 def test_quote_includes_the_check_of_a_verified_run(verify, runs):
     quote = sgd_loop(network(), [points()], dry_run=True, verify=verify).quote
     hours = quote.gpu_seconds / 3600
     assert [price / hours for price in quote.price] == pytest.approx([runs * rate for rate in quote.rates])
 
 
+@pytest.mark.usefixtures("unquoted")
 def test_run_without_retention_is_erased_only_after_it_has_loaded():
     run = sgd_loop(network(), [points()] * 2, no_retention=True)
     with pytest.raises(idlemesh.InvalidInput):
@@ -90,6 +92,7 @@ def test_run_without_retention_is_erased_only_after_it_has_loaded():
         run.load()
 
 
+@pytest.mark.usefixtures("unquoted")
 def test_reference_example_trains_the_epochs_that_remain(tmp_path):
     page = (Path(__file__).parents[3] / "docs" / "reference" / "jobs.md").read_text("utf-8")
     example = page.partition("```py\n")[2].partition("```")[0]
@@ -110,6 +113,7 @@ def test_reference_example_trains_the_epochs_that_remain(tmp_path):
     assert {int(moments["step"]) for moments in state[1].state.values()} == {20}
 
 
+@pytest.mark.usefixtures("unquoted")
 def test_loader_is_started_once_and_shuffles_as_in_a_local_loop():
     loader = torch.utils.data.DataLoader(torch.arange(8.0)[:, None], 1, shuffle=True)
     model = nn.Linear(1, 1, bias=False)
@@ -121,7 +125,8 @@ def test_loader_is_started_once_and_shuffles_as_in_a_local_loop():
     assert run.losses == [x.item() for _ in range(2) for x in loader]
 
 
-@pytest.mark.parametrize("kind", [torch.optim.Adam, torch.optim.Adadelta])
+@pytest.mark.parametrize("kind", [torch.optim.Adam, long_case(torch.optim.Adadelta)])
+@pytest.mark.usefixtures("unquoted")
 def test_run_stops_before_its_state_is_no_longer_finite(kind):
     def start(batches):
         torch.manual_seed(1)
@@ -141,6 +146,7 @@ def test_run_stops_before_its_state_is_no_longer_finite(kind):
         torch.testing.assert_close(got, own.get("state", own), rtol=0, atol=0)
 
 
+@pytest.mark.usefixtures("unquoted")
 def test_loss_that_overflows_is_nan_but_does_not_stop_a_finite_state():
     model = nn.Linear(1, 1)
     optimizer = torch.optim.SGD(model.parameters(), 0.1)
@@ -155,6 +161,7 @@ def test_loss_that_overflows_is_nan_but_does_not_stop_a_finite_state():
     assert str(run.metrics) == """{'loss': [nan], 'a "name"': [-inf]}"""
 
 
+@pytest.mark.usefixtures("unquoted")
 def test_run_does_not_load_into_objects_that_differ():
     run, other = sgd_loop(network(), [points()]), nn.Sequential(nn.Linear(6, 16), nn.Tanh(), nn.Linear(16, 4))
     before = other[0].weight.clone()
@@ -163,6 +170,7 @@ def test_run_does_not_load_into_objects_that_differ():
     assert other[0].weight.equal(before)
 
 
+@pytest.mark.usefixtures("unquoted")
 def test_run_of_loop_names_its_form_if_nothing_matches():
     run = sgd_loop(network(), [points()])
     for form in ({"model": network()}, {"state": {"model": network()}}, {"state": []}):

@@ -3,6 +3,7 @@
 import itertools
 
 import idlemesh
+import pytest
 import shapes
 import torch
 from PIL import Image
@@ -31,6 +32,7 @@ def train(pipeline):
     networks.eval()
 
 
+@pytest.mark.campaign("pytorch")
 def test_client_gets_the_shape_that_it_asks_for(tmp_path):
     pipeline = shapes.untrained()
     train(pipeline)

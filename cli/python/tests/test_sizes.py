@@ -7,6 +7,7 @@ import idlemesh
 import pytest
 import torch
 import transformers
+from campaigns import long_case, long_except
 from eager import train_locally
 from idlemesh import _formulas, _loaders, _program
 from torch import nn
@@ -53,6 +54,7 @@ class Counted:
         return self.function(*args)
 
 
+@pytest.mark.campaign("pytorch")
 def test_second_run_uploads_no_frozen_weight():
     base = nn.Sequential(*(nn.Linear(1024, 1024, bias=False) for _ in range(4))).bfloat16().requires_grad_(False)
     size, uploads = sum(p.nbytes for p in base.parameters()), []
@@ -66,7 +68,7 @@ def test_second_run_uploads_no_frozen_weight():
     assert 1 < uploads[0] < 1.05 and uploads[1] < 0.05
 
 
-@pytest.mark.parametrize("dtype", [torch.uint8, torch.bfloat16])
+@pytest.mark.parametrize("dtype", [torch.uint8, long_case(torch.bfloat16)])
 def test_shuffled_epochs_are_stored_once_in_their_own_type(dtype):
     rows = (100 * torch.rand(64, 4096)).to(dtype)
     rows[1::2] = rows[0]
@@ -94,6 +96,7 @@ def test_loader_of_tensors_gives_the_same_batches_faster(options):
     torch.testing.assert_close(*outcomes, rtol=0, atol=0)
 
 
+@pytest.mark.campaign("pytorch")
 def test_padding_does_not_store_a_sample_again():
     samples = [torch.randint(1, 50, (length,)) for length in range(900, 964)]
     pad = nn.utils.rnn.pad_sequence
@@ -105,6 +108,7 @@ def test_padding_does_not_store_a_sample_again():
     assert_follows_pytorch(model, squares, order)
 
 
+@pytest.mark.campaign("pytorch")
 def test_long_run_is_quoted_from_some_of_its_steps():
     model = nn.Linear(64, 64)
     run = idlemesh.train(model, squares, torch.optim.SGD(model.parameters()), [torch.randn(64, 64)] * 1000)
@@ -113,6 +117,8 @@ def test_long_run_is_quoted_from_some_of_its_steps():
     assert run.steps == 1000 and run.quote.kernel_flop == usage["flop"]
 
 
+@pytest.mark.usefixtures("unquoted")
+@pytest.mark.campaign("pytorch")
 def test_sorted_lengths_share_a_graph(graphs):
     sizes = {"hidden_size": 16, "num_attention_heads": 2, "intermediate_size": 16, "num_hidden_layers": 1}
     config = transformers.BertConfig(vocab_size=100, max_position_embeddings=110, **sizes)
@@ -123,6 +129,7 @@ def test_sorted_lengths_share_a_graph(graphs):
     assert calls <= 20 and graphs == [1]
 
 
+@pytest.mark.usefixtures("unquoted")
 def test_two_lengths_share_a_graph(graphs):
     def loss(model, batch):
         source, target = batch
@@ -150,19 +157,23 @@ LENGTH_RULES = {
 }
 
 
-@pytest.mark.parametrize("name", LENGTH_RULES)
+@pytest.mark.parametrize("name", long_except(LENGTH_RULES, "multiples", "table", "slice", "scale"))
+@pytest.mark.usefixtures("unquoted")
 def test_code_that_depends_on_the_length_follows_pytorch(name):
     rule, lengths = LENGTH_RULES[name], [9, 10, 11, 12, 13, 14, 15, 17, 50, 37, 32, 41, 23, 31, 48, 18, 44, 46, 1, 2]
     batches = [torch.randn(2, length, 4) for length in lengths]
     assert_follows_pytorch(nn.Linear(4, 4), lambda model, x: rule(model(x)).square().mean(), batches)
 
 
+@pytest.mark.usefixtures("unquoted")
+@pytest.mark.campaign("pytorch")
 def test_mean_of_many_elements_may_differ_in_size():
     batches = [torch.randn(rows, 1) for rows in (8, 24, 100, 50, 70_001, 40)]
     assert_follows_pytorch(nn.Linear(1, 255), squares, batches)
 
 
 @pytest.mark.parametrize("terms", [2**21, 2**21 + 4001])
+@pytest.mark.campaign("pytorch")
 def test_long_sums_over_an_inner_axis_keep_their_precision(terms):
     class Sum(nn.Module):
         def forward(self, x):
@@ -173,6 +184,7 @@ def test_long_sums_over_an_inner_axis_keep_their_precision(terms):
     torch.testing.assert_close(got.double(), Sum()(x.double()), rtol=1e-6, atol=0)
 
 
+@pytest.mark.usefixtures("unquoted")
 def test_large_integer_is_not_rounded_in_integer_arithmetic():
     def loss(model, x):
         odd = (x.long() + x.shape[0] * 1_000_000_007) % 2
@@ -183,6 +195,7 @@ def test_large_integer_is_not_rounded_in_integer_arithmetic():
         assert_follows_pytorch(nn.Linear(4, 4), loss, batches)
 
 
+@pytest.mark.usefixtures("unquoted")
 def test_lengths_share_graphs_with_accumulation_and_a_traced_optimizer(graphs):
     batches = [torch.randn(2, length, 4) for length in (torch.randperm(60) + 4).tolist()]
     calls = assert_follows_pytorch(nn.Linear(4, 4), squares, batches, torch.optim.NAdam, accumulation_steps=2)

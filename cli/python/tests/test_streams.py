@@ -8,7 +8,7 @@ from pathlib import Path
 import idlemesh
 import pytest
 import torch
-from processes import until
+from processes import in_home, until
 from torch import nn
 
 pytestmark = pytest.mark.gateway_flags("--quota=96MiB")
@@ -64,19 +64,33 @@ def provided(mesh):
     return mesh
 
 
-def on_this_machine(monkeypatch, tmp_path, steps, **options):
-    """Returns the same run without a stream, in single-node mode, where the quota follows the disk."""
-    with monkeypatch.context() as patch:
-        patch.setenv("IDLEMESH_HOME", str(tmp_path / "alone"))
-        try:
-            run, state = start(steps, **options)
-            run.wait()
-        finally:
-            subprocess.run([idlemesh._meshctl.executable(), "node", "stop"], capture_output=True, check=False)
+def without_a_stream(shared_mesh, steps):
+    """Returns the same run in one job, on a mesh whose quota follows the disk."""
+    with in_home(shared_mesh.directory / "tenant"):
+        run, state = start(steps)
+        run.wait()
     return run, state
 
 
-def test_stream_trains_on_more_data_than_the_quota_holds(provided, monkeypatch, tmp_path):
+def test_stream_that_pauses_after_its_first_part_equals_one_job(shared_mesh, monkeypatch):
+    monkeypatch.setattr("idlemesh._stream._FIRST_BYTES", 2 * STEP_BYTES)
+    abandoned, _ = start(6, stream=True)
+    assert abandoned.quote.upload_bytes > 12 * STEP_BYTES
+    paused = idlemesh.Run(abandoned.id, *objects())
+    with pytest.raises(idlemesh.StillRunning, match="resume="):
+        paused.wait()
+    assert paused.status()["state"] == "paused" and 0 < paused.load() < 12
+
+    run, state = start(6, stream=True, resume=paused.id)
+    followed = [metrics["loss"] for metrics in run.follow()]
+    run.wait()
+    whole, want = without_a_stream(shared_mesh, 6)
+    assert run.id == paused.id and run.metrics == whole.metrics and followed == whole.losses
+    assert_same(state, want)
+
+
+@pytest.mark.campaign("pytorch")
+def test_stream_trains_on_more_data_than_the_quota_holds(provided, shared_mesh):
     with pytest.raises(idlemesh.InsufficientFunds, match="stream=True"):
         start(62)
     before = stored_bytes(provided)
@@ -94,7 +108,7 @@ def test_stream_trains_on_more_data_than_the_quota_holds(provided, monkeypatch, 
     assert STEP_BYTES < most < 48 * STEP_BYTES
     assert status["spent_ucr"] == sum(job.status()["spent_ucr"] for job in idlemesh.jobs())
 
-    whole, want = on_this_machine(monkeypatch, tmp_path, 62)
+    whole, want = without_a_stream(shared_mesh, 62)
     assert run.metrics == whole.metrics and followed == whole.losses
     assert_same(state, want)
     picked_up = idlemesh.Run(run.id, *(again := objects()))
@@ -103,7 +117,8 @@ def test_stream_trains_on_more_data_than_the_quota_holds(provided, monkeypatch, 
     assert_same(again, want)
 
 
-def test_stream_pauses_without_its_client_and_continues(provided, monkeypatch, tmp_path):
+@pytest.mark.campaign("pytorch")
+def test_stream_pauses_without_its_client_and_continues(provided, shared_mesh):
     code = "from test_streams import *; print(start(14, stream=True)[0].id)"
     client = subprocess.run([sys.executable, "-c", code], cwd=Path(__file__).parent, check=True, capture_output=True)
     paused = idlemesh.Run(client.stdout.decode().strip(), *(loaded := objects()))
@@ -119,11 +134,12 @@ def test_stream_pauses_without_its_client_and_continues(provided, monkeypatch, t
 
     run, state = start(14, stream=True, resume=paused.id)
     run.wait()
-    whole, want = on_this_machine(monkeypatch, tmp_path, 14)
+    whole, want = without_a_stream(shared_mesh, 14)
     assert run.id == paused.id and run.metrics == whole.metrics
     assert_same(state, want)
 
 
+@pytest.mark.campaign("pytorch")
 def test_stream_without_retention_stages_no_data(provided, monkeypatch):
     commands, query = [], idlemesh._meshctl.query
     monkeypatch.setattr(idlemesh._meshctl, "query", lambda *a, **k: commands.append(a[0]) or query(*a, **k))
@@ -133,6 +149,7 @@ def test_stream_without_retention_stages_no_data(provided, monkeypatch):
     assert "submit" in commands and "data" not in commands
 
 
+@pytest.mark.campaign("pytorch")
 def test_endless_stream_ends_when_it_is_stopped(provided):
     model, optimizer, _ = objects()
 
@@ -154,6 +171,7 @@ def test_endless_stream_ends_when_it_is_stopped(provided):
     assert model[1].num_batches_tracked == len(followed)
 
 
+@pytest.mark.campaign("pytorch")
 def test_parts_are_checked_after_more_than_a_trace_could_hold(provided):
     run, _ = start(300, epochs=1, stream=True)
     run.wait()

@@ -4,14 +4,15 @@ import cases
 import idlemesh
 import pytest
 import torch
+from campaigns import long_case, long_except
 from cases import classify
 from eager import assert_training_follows_pytorch, billed_flop, train_locally, train_on_mesh
 from torch import nn
 
+MODELS = ["mlp", "resnet", "vit", "distilbert", "gpt2_lora", "llama", "lstm", "autoencoder", "resizer", "unet"]
 
-@pytest.mark.parametrize(
-    "case", ["mlp", "resnet", "vit", "distilbert", "gpt2_lora", "llama", "lstm", "autoencoder", "resizer", "unet"]
-)
+
+@pytest.mark.parametrize("case", long_except(MODELS, "autoencoder"))
 def test_training_follows_pytorch(case):
     assert_training_follows_pytorch(*getattr(cases, case)())
 
@@ -20,9 +21,9 @@ def test_training_follows_pytorch(case):
     ("kind", "settings", "clip", "accumulation"),
     [
         (torch.optim.AdamW, {}, 0.5, 3),
-        (torch.optim.SGD, {}, None, 3),
-        (torch.optim.SGD, {"momentum": 0.9, "nesterov": True}, 0.5, 8),
-        (torch.optim.SGD, {"momentum": 0.9, "nesterov": True}, None, 1),
+        long_case(torch.optim.SGD, {}, None, 3),
+        long_case(torch.optim.SGD, {"momentum": 0.9, "nesterov": True}, 0.5, 8),
+        long_case(torch.optim.SGD, {"momentum": 0.9, "nesterov": True}, None, 1),
     ],
 )
 def test_picked_up_run_with_accumulation_follows_a_local_loop(kind, settings, clip, accumulation):
@@ -49,6 +50,7 @@ def test_picked_up_run_with_accumulation_follows_a_local_loop(kind, settings, cl
         torch.testing.assert_close(got.state_dict(), want.state_dict(), rtol=1e-3, atol=1e-4)
 
 
+@pytest.mark.usefixtures("unquoted")
 def test_sweep_trains_each_configuration_from_the_same_start():
     batches, made = [(torch.randn(8, 20), torch.randint(4, (8,))) for _ in range(3)], []
 
@@ -73,7 +75,8 @@ def test_sweep_trains_each_configuration_from_the_same_start():
     assert idlemesh.jobs(limit=1)[0].id == runs[1].id
 
 
-@pytest.mark.parametrize("kind", [torch.optim.Adam, torch.optim.AdamW])
+@pytest.mark.parametrize("kind", [torch.optim.Adam, long_case(torch.optim.AdamW)])
+@pytest.mark.usefixtures("unquoted")
 def test_adam_with_groups_schedule_clipping_and_validation(kind):
     model = nn.Sequential(nn.Linear(20, 32), nn.BatchNorm1d(32), nn.GELU(), nn.Linear(32, 4))
     model[0].bias.requires_grad_(False)
@@ -111,6 +114,7 @@ def test_adam_with_groups_schedule_clipping_and_validation(kind):
     assert model.training
 
 
+@pytest.mark.usefixtures("unquoted")
 def test_dropout_is_seeded_and_differs_between_steps():
     def losses(seed):
         model = nn.Sequential(nn.Linear(1, 1), nn.Dropout(0.25))
@@ -125,6 +129,7 @@ def test_dropout_is_seeded_and_differs_between_steps():
     assert losses(1) == first != losses(2)
 
 
+@pytest.mark.usefixtures("unquoted")
 def test_limits_are_named_with_the_source_line_before_any_upload():
     model, before = nn.Linear(4, 4), len(idlemesh.jobs(limit=1000))
     optimizer = torch.optim.SGD(model.parameters(), 0.1)
@@ -163,6 +168,7 @@ class Centred(nn.Linear):
         return super().forward(x - self.mean)
 
 
+@pytest.mark.usefixtures("unquoted")
 def test_buffer_that_is_assigned_anew_is_state():
     model, batches = Centred(), [torch.randn(3, 4) for _ in range(3)]
     local = copy.deepcopy(model)

@@ -1,0 +1,48 @@
+"""Runs the scripts that compare many operators, architectures or precisions. Each starts a mesh of its own."""
+
+import gzip
+import itertools
+import os
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+from campaigns import published
+from quality import DISTILBERT, MINILM, SMOLLM
+
+
+def run_script(name, *args):
+    subprocess.run([sys.executable, Path(__file__).with_name(name), *args], check=True)
+
+
+@pytest.mark.campaign("pytorch")
+def test_tenth_of_pytorchs_own_operator_and_module_cases():
+    run_script("opinfo.py", "0.1", "--seed=1")
+
+
+@pytest.mark.campaign("pytorch")
+def test_drawn_architectures_train():
+    run_script("architectures.py", "--seed", os.environ.get("SEED", "0"))
+
+
+@pytest.mark.campaign("pytorch-models")
+@pytest.mark.parametrize(("case", "model"), [("embeddings", MINILM), ("distilbert", DISTILBERT), ("scratch", None)])
+def test_int8_keeps_the_quality_of_float32(case, model):
+    if model:
+        published(model)
+    goroot = subprocess.check_output(["go", "env", "GOROOT"], text=True).strip()
+    run_script("quality.py", Path(goroot, "src/testdata/Isaac.Newton-Opticks.txt"), case)
+
+
+@pytest.mark.campaign("pytorch-models")
+def test_lora_in_int8_keeps_the_quality_of_float32(tmp_path):
+    """SmolLM2 has too little to learn from plain prose, so it gets a part of Webster's dictionary of 1913."""
+    published(SMOLLM)
+    if subprocess.run(["apt-get", "download", "-q", "dict-gcide"], cwd=tmp_path, check=False).returncode != 0:
+        pytest.skip("unavailable: Webster's dictionary, from Debian's dict-gcide")
+    subprocess.run(["dpkg", "-x", *tmp_path.glob("dict-gcide_*.deb"), tmp_path], check=True)
+    text = tmp_path / "webster.txt"
+    with gzip.open(tmp_path / "usr/share/dictd/gcide.dict.dz") as lines:
+        text.write_bytes(b"".join(itertools.islice(lines, 500_000, 520_000)))
+    run_script("quality.py", text, "lora")
