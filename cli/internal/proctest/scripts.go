@@ -5,6 +5,7 @@ import (
 	"maps"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -54,8 +55,11 @@ func (s Scripts) Run(t *testing.T) {
 	testscript.Run(t, testscript.Params{Dir: s.Dir, Cmds: commands, Setup: func(e *testscript.Env) error {
 		e.Vars = append(e.Vars, shared...)
 		e.Setenv("IDLEMESH_HOME", filepath.Join(e.WorkDir, "home"))
-		for _, name := range []string{"ADDR", "ADDR2", "ADDR3", "ADDR4"} {
-			e.Setenv(name, Addr(e.T().(testing.TB)))
+		script := e.T().(testing.TB)
+		addrs := []string{Addr(script), Addr(script), Addr(script), Addr(script)}
+		slices.Sort(addrs) // Errors list addresses in this order.
+		for i, name := range []string{"ADDR", "ADDR2", "ADDR3", "ADDR4"} {
+			e.Setenv(name, addrs[i])
 		}
 		err := WriteFiles(e.WorkDir, modules)
 		if err == nil && s.Setup != nil {
