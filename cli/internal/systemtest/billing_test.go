@@ -38,33 +38,23 @@ const growingModule = "\x00asm\x01\x00\x00\x00" +
 // and beside a competitor.
 func TestBilling(t *testing.T) {
 	t.Parallel()
-	m := newMesh(t)
-	files := m.WriteFile("files.wasm", sandboxtest.Build(t, "./testdata/billing"))
+	m := newBillingMesh(t)
 	grow := m.WriteFile("grow.wasm", []byte(growingModule))
-	m.StartGateway()
-	m.AddTenant(tenant, 10)
-	m.StartCPUProvider("first")
-	await(m, 1, m.offers)
-	paid := func(t task) bool { return t.Attempt == 1 && t.Check.Result == "passed" && t.Price > 0 }
 
 	// A node declines a job whose memory it cannot grant, and is paid for one that exceeds its own limit.
 	m.fails(3, "declines this job, perhaps for its --memory", tenant, "submit", grow, "--memory", "4GiB")
-	m.checkTasks(paid, grow, "--memory", "2GiB")
-
-	// Long paths are delivered up to their limit, and paid beyond it.
-	m.checkTasks(func(t task) bool { return paid(t) && t.Receipt.End == "exited" }, files, "--", "1200", "15")
-	m.checkTasks(func(t task) bool { return paid(t) && t.Receipt.End == "over-limit" }, files, "--", "4500", "15")
+	m.checkTasks(task.paid, grow, "--memory", "2GiB")
 
 	// Short tasks are not free.
-	m.checkTasks(func(t task) bool { return t.Price == 1 }, files, "--shards", "4", "--", "0", "0")
+	m.checkTasks(func(t task) bool { return t.Price == 1 }, filesModule, "--shards", "4", "--", "0", "0")
 
 	// A second provider lowers the price of gold to about half of the maximum, and bronze costs 65 % of that.
 	isGold := func(rate record.Amount) bool { return rate > 200_000 && rate < 350_000 }
 	isBronze := func(rate record.Amount) bool { return rate > 130_000 && rate < 200_000 }
 	m.StartCPUProvider("second")
 	await(m, 2, m.offers)
-	m.checkTasks(func(t task) bool { return isGold(t.Rate) }, files, "--tier", "gold", "--", "0", "0")
-	m.checkTasks(func(t task) bool { return isBronze(t.Rate) }, files, "--", "0", "0")
+	m.checkTasks(func(t task) bool { return isGold(t.Rate) }, filesModule, "--tier", "gold", "--", "0", "0")
+	m.checkTasks(func(t task) bool { return isBronze(t.Rate) }, filesModule, "--", "0", "0")
 	var offers [2]struct {
 		Price record.Amount `json:"price_ucr_per_gpu_hour"`
 	}
@@ -76,6 +66,32 @@ func TestBilling(t *testing.T) {
 	equal(t, "cut leases", m.entries("lease-cut"), 0)
 	m.Run(tenant, "ledger", "verify")
 }
+
+// TestBillingOfLongPaths expects outputs with long paths to be delivered up to their limit, and paid beyond it.
+func TestBillingOfLongPaths(t *testing.T) {
+	t.Parallel()
+	m := newBillingMesh(t)
+	m.checkTasks(func(t task) bool { return t.paid() && t.Receipt.End == "exited" }, filesModule, "--", "1200", "15")
+	m.checkTasks(func(t task) bool { return t.paid() && t.Receipt.End == "over-limit" }, filesModule, "--", "4500", "15")
+	equal(t, "cut leases", m.entries("lease-cut"), 0)
+	m.Run(tenant, "ledger", "verify")
+}
+
+const filesModule = "files.wasm"
+
+// newBillingMesh starts a mesh with one provider, and writes filesModule.
+func newBillingMesh(t *testing.T) mesh {
+	m := newMesh(t)
+	m.WriteFile(filesModule, sandboxtest.Build(t, "./testdata/billing"))
+	m.StartGateway()
+	m.AddTenant(tenant, 10)
+	m.StartCPUProvider("first")
+	await(m, 1, m.offers)
+	return m
+}
+
+// paid reports whether the task's first attempt has passed its check and earned something.
+func (t task) paid() bool { return t.Attempt == 1 && t.Check.Result == "passed" && t.Price > 0 }
 
 // checkTasks submits a job, waits for its checks, and requires a condition of each task.
 func (m mesh) checkTasks(holds func(task) bool, args ...string) {
