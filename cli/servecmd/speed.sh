@@ -13,7 +13,7 @@ cd "$(dirname "$0")/../.."
 test=(go test -count=1 -timeout 2h -tags "slow,models" -v)
 case $what in
 llama.cpp)
-  dir=$(.ci/llama-cpp)
+  dir=$(wasm-examples/generate/build-llama-cpp.sh)
   "${test[@]}" ./cli/servecmd -run '^$' -bench 'Beside|BatchedDecoding' -benchtime 1x -gguf "$model" -llama-bench "$dir" "$@"
   ;;
 speculation) "${test[@]}" ./cli/servecmd -run '^$' -bench Speculation -benchtime 1x -gguf "$model" "$@" ;;
