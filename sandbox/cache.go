@@ -149,12 +149,10 @@ func (p *Pool) compile(ctx context.Context, entry string, s Spec, h Host) (Resul
 	return end, nil
 }
 
-// loadSharedCode gives a compiler the machine code that another test has made of the module, and returns a function that
-// shares the compiler's output in turn. Outside tests, neither does anything.
+// loadSharedCode gives a compiler the machine code that another test has made of the module, and returns a function
+// that shares the compiler's output in turn. Outside tests, neither does anything.
 func (p *Pool) loadSharedCode(module Input, dir string) (share func()) {
-	// Each tenant encrypts a module into another blob, so only the size is the same in all homes. Modules of equal size
-	// can share an entry, because wazero names its files by their contents.
-	shared, enabled := sharedcode.Find(fmt.Sprint(module.Size))
+	shared, enabled := sharedcode.Find(module.Size)
 	if !enabled {
 		return func() {}
 	}

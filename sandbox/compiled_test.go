@@ -1,16 +1,19 @@
 package sandbox_test
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"io"
 	"io/fs"
+	"os"
 	"path/filepath"
 	"strings"
 	"sync/atomic"
 	"testing"
 
 	"idlemesh/sandbox"
+	"idlemesh/sandbox/internal/sharedcode"
 )
 
 // large returns a module that is large enough to be compiled in a separate process.
@@ -117,4 +120,39 @@ func TestEraseDeletesCompiledModulesAndTheirLinks(t *testing.T) {
 	if err := p.Run(ctx); err != nil {
 		t.Error(err)
 	}
+}
+
+func TestPoolsOfTestsShareMachineCode(t *testing.T) {
+	shared := t.TempDir()
+	t.Setenv(sharedcode.Variable, shared)
+	wasm := large()
+	// This function runs the module in a new home, and returns the machine code in that home's cache.
+	runInNewHome := func() []byte {
+		home, h := t.TempDir(), newHost(wasm)
+		res, err := openPool(t, sandbox.Config{Dir: home}).Execute(t.Context(), "alice", spec(wasm), h)
+		if err != nil || h.out("stdout") != "hello" {
+			t.Fatalf("%+v, %v", res, err)
+		}
+		return bytesOf(t, machineCodeIn(t, home))
+	}
+	// wazero ignores trailing bytes, so they tell a copy from a new compilation.
+	marked := append(runInNewHome(), "marked"...)
+	if err := os.WriteFile(machineCodeIn(t, shared), marked, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if !bytes.Equal(runInNewHome(), marked) {
+		t.Error("the second home compiled the module again")
+	}
+	t.Setenv(sharedcode.Variable, "")
+	if bytes.Equal(runInNewHome(), marked) {
+		t.Error("a pool used shared code without the variable")
+	}
+}
+
+func machineCodeIn(t *testing.T, cache string) (path string) {
+	paths, err := filepath.Glob(filepath.Join(cache, "*", "*", "wazero-*", "*"))
+	if len(paths) == 0 {
+		t.Fatalf("%s holds no machine code: %v", cache, err)
+	}
+	return paths[0]
 }

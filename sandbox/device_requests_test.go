@@ -26,7 +26,7 @@ func execute(t *testing.T, p *sandbox.Pool, s sandbox.Spec, h sandbox.Host) sand
 }
 
 func TestDeviceRequests(t *testing.T) {
-	p := openPool(t, sandbox.Config{})
+	p := openPool(t, sandbox.Config{Dir: t.TempDir()})
 	whole, s := requesting(t)
 	s.Every = 1
 	res := execute(t, p, s, whole)
@@ -130,7 +130,7 @@ func TestUploadPostponesAllButTheLastSnapshot(t *testing.T) {
 	h := &uploadingHost{savingHost: &savingHost{testHost: newHost(wasm)}, stopping: make(chan struct{})}
 	s := spec(wasm)
 	s.Every, s.SaveLast, s.Limits.Wall = 10_000_000, true, 600_000
-	res := execute(t, openPool(t, sandbox.Config{}), s, h)
+	res := execute(t, openPool(t, sandbox.Config{Dir: t.TempDir()}), s, h)
 	if len(h.snapshots) != h.before+1 {
 		t.Errorf("%+v with %d snapshots, of which %d came before the upload", res, len(h.snapshots), h.before)
 	}

@@ -112,7 +112,8 @@ func BenchmarkTranscript(b *testing.B) {
 	if dir == "" {
 		b.Skip("IDLEMESH_TESTDATA is not set")
 	}
-	plain := newGenerator(b, sandboxtest.Example(b, "generate"), read(b, dir, "stories260K.bin"), read(b, dir, "tok512.bin"))
+	wasm := sandboxtest.Example(b, "generate")
+	plain := newGenerator(b, wasm, read(b, dir, "stories260K.bin"), read(b, dir, "tok512.bin"))
 	recorded := plain
 	recorded.s.Record = true
 	least := [4]time.Duration{time.Hour, time.Hour, time.Hour, time.Hour}

@@ -42,7 +42,7 @@ func export(t *testing.T, p *sandbox.Pool, snapshot []byte) (*savingHost, sandbo
 }
 
 func TestStoppedRunIsExportedAsOfItsLastStep(t *testing.T) {
-	provider, tenant := openPool(t, sandbox.Config{}), openPool(t, sandbox.Config{Device: gpu.Replay})
+	provider, tenant := openPool(t, sandbox.Config{Dir: t.TempDir()}), openPool(t, sandbox.Config{Device: gpu.Replay})
 	base, s := stepping(t)
 	h := &stoppingHost{savingHost: base, stopping: make(chan struct{})}
 	s.Args, s.Every, s.SaveLast = []string{"1000"}, 1<<60, true
@@ -79,7 +79,7 @@ func TestStoppedRunIsExportedAsOfItsLastStep(t *testing.T) {
 }
 
 func TestLastStepIsSavedAtTimeLimitAndPause(t *testing.T) {
-	p := openPool(t, sandbox.Config{})
+	p := openPool(t, sandbox.Config{Dir: t.TempDir()})
 	wasm := guest{code: i32(1), step: true}.wasm()
 	for _, want := range []sandbox.End{sandbox.TimedOut, sandbox.Cancelled} {
 		saving := &savingHost{testHost: newHost(wasm)}

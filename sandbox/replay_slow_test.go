@@ -19,7 +19,7 @@ import (
 // record runs the Go guest and returns its module and its transcript.
 func record(t testing.TB, mode string) (wasm, recording []byte, h *testHost) {
 	t.Helper()
-	wasm := sandboxtest.Build(t, "./testdata/guest")
+	wasm = sandboxtest.Build(t, "./testdata/guest")
 	h = newHost(wasm)
 	h.blobs["a"], h.blobs["pack"] = []byte("alpha"), []byte("....beta....")
 	s := spec(wasm)

@@ -61,7 +61,7 @@ func resume(t testing.TB, e *engine.Engine, x savedState) (*savingHost, sandbox.
 // TestSteps runs modules that export a step function. The cases are modules that finish immediately, never finish,
 // trap, or cannot be snapshotted.
 func TestSteps(t *testing.T) {
-	p := openPool(t, sandbox.Config{})
+	p := openPool(t, sandbox.Config{Dir: t.TempDir()})
 	setTable := do(i32(0), []byte{0xd0, 0x70}, []byte{0x26, 0}, i32(1))
 	for name, tc := range map[string]struct {
 		guest guest
@@ -202,7 +202,7 @@ func (l *preemptingHost) Event(e sandbox.Event) {
 // TestPreemption checks how two kinds of module respond to preemption. A module that exports a step function is
 // snapshotted and stopped. An ordinary WASI command can read the notice and keeps running.
 func TestPreemption(t *testing.T) {
-	p := openPool(t, sandbox.Config{})
+	p := openPool(t, sandbox.Config{Dir: t.TempDir()})
 	notice := imp{"mesh_job_v1", "preempt_notice", nil, []byte{vi64}}
 	for name, step := range map[string]bool{"step by step": true, "a command": false} {
 		t.Run(name, func(t *testing.T) {

@@ -1,7 +1,7 @@
 // Package sandboxtest builds Go guests for tests, once for all packages and runs.
 //
-// It reads a guest's sources in the test's own process, so Go's test cache reruns the test when they change. Modules and
-// their machine code are kept in idlemesh-build in the user's cache directory, which can be deleted at any time between
+// It reads a guest's sources in the test's own process, so Go's test cache reruns the test when they change. Modules
+// and their machine code are kept in idlemesh-build in the user's cache directory, which can be deleted between
 // runs. The functions are safe for concurrent use, also by several processes. Only tests import this package.
 package sandboxtest
 

@@ -18,7 +18,7 @@ import (
 	"github.com/tetratelabs/wazero/sys"
 )
 
-// long reports whether slow tests are enabled, as they are in .ci/run.
+// long reports whether slow tests are enabled, as they are in the campaign sandbox.
 func long() bool { return os.Getenv("IDLEMESH_LONG") != "" }
 
 // specTests returns the WebAssembly specification test files that ship with wazero.

@@ -5,7 +5,6 @@
 package sharedcode
 
 import (
-	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -24,18 +23,18 @@ const MaxSize = 2 << 30
 // machineCodeFiles matches the files of wazero's cache.
 const machineCodeFiles = "wazero-*/*"
 
-// An Entry holds the machine code of one module.
+// An Entry holds the machine code of the modules of one size.
 type Entry struct {
 	// Root is the shared directory. Its entries are two levels deep, like those of a pool's own cache.
 	Root string
 	dir  string
 }
 
-// Find returns the entry of the named module, or false if this process shares no code.
-func Find(module string) (Entry, bool) {
+// Find returns the entry of a module, or false if this process shares no code. The key is the module's size, because
+// each tenant encrypts a module into a blob with another name. Modules of equal size have separate files in one entry.
+func Find(size int64) (Entry, bool) {
 	root := os.Getenv(Variable)
-	name := sha256.Sum256([]byte(module))
-	return Entry{Root: root, dir: filepath.Join(root, "modules", fmt.Sprintf("%x", name[:16]))}, filepath.IsAbs(root)
+	return Entry{Root: root, dir: filepath.Join(root, "modules", fmt.Sprint(size))}, filepath.IsAbs(root)
 }
 
 // Load copies the machine code, if there is any, into a compiler's directory.
