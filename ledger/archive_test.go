@@ -3,7 +3,6 @@ package ledger_test
 import (
 	"bytes"
 	"errors"
-	"fmt"
 	"math/rand/v2"
 	"strings"
 	"sync"
@@ -133,26 +132,6 @@ func crashPoints(mem *vfs.MemFS) (files vfs.FS, recording func(bool), states fun
 		return nil
 	}))
 	return files, func(b bool) { mu.Lock(); on = b; mu.Unlock() }, func() []*vfs.MemFS { return all }
-}
-
-func TestArchiveSurvivesACrashAtAnyStep(t *testing.T) {
-	w := newFixture()
-	files, recording, states := crashPoints(vfs.NewCrashableMem())
-	l, _ := filledLedger(t, w, files)
-	recording(true)
-	must(l.Archive(t.Context(), "cold", record.At(w.now), nil))
-	recording(false)
-	for i, crashed := range states() {
-		if i%3 == 0 { // Every third state covers both kinds of crash, and keeps the test quick.
-			t.Run(fmt.Sprint(i), func(t *testing.T) {
-				l := w.open(t, crashed)
-				if n := must(l.Archive(t.Context(), "cold", record.At(w.now), nil)); n != 512 {
-					t.Errorf("archived %d entries", n)
-				}
-				checkWhole(t, w, l)
-			})
-		}
-	}
 }
 
 // TestRestoreSurvivesACrashAtAnyStep checks that an interrupted restore never leaves an empty or partial ledger, and

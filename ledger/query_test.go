@@ -65,12 +65,13 @@ func TestQuery(t *testing.T) {
 			ledger.Query{Kind: k, Author: public(w.gateway).ID(), Node: public(w.provider).ID()})
 	}
 	for _, q := range slices.Clone(queries) {
+		matching := slices.DeleteFunc(slices.Clone(all), func(row ledger.Row) bool { return !matches(t, row, q) })
 		for _, from := range []uint64{0, 7, 24, 25, 99} {
 			for _, limit := range []int{0, 1, 5} {
 				for _, size := range []uint64{0, 12} {
 					for _, reverse := range []bool{false, true} {
 						q.From, q.Limit, q.Size, q.Reverse = from, limit, size, reverse
-						check(t, l, all, q)
+						checkPage(t, l, matching, q)
 					}
 				}
 			}
@@ -87,15 +88,16 @@ func TestQuery(t *testing.T) {
 	}
 }
 
-func check(t *testing.T, l *ledger.Ledger, all []ledger.Row, q ledger.Query) {
+// checkPage compares a query's result with the page that it selects from the rows that match its filters.
+func checkPage(t *testing.T, l *ledger.Ledger, matching []ledger.Row, q ledger.Query) {
 	t.Helper()
 	var want, got []uint64
-	for _, row := range all {
+	for _, row := range matching {
 		after := row.Index >= q.From
 		if q.Reverse {
 			after = q.From == 0 || row.Index <= q.From
 		}
-		if after && (q.Size == 0 || row.Index < q.Size) && matches(t, row, q) {
+		if after && (q.Size == 0 || row.Index < q.Size) {
 			want = append(want, row.Index)
 		}
 	}

@@ -9,7 +9,7 @@ import (
 	"idlemesh/gpu/kernel"
 )
 
-// BenchmarkMatmulOnce is small enough for .ci/arm64 to trace its instructions. A case names the weights and the rows.
+// BenchmarkMatmulOnce is small enough for check-arm64.sh to trace. A case names the weights and the rows.
 func BenchmarkMatmulOnce(b *testing.B) {
 	for _, t := range []kernel.DType{kernel.Q4K, kernel.Q6K} {
 		for _, rows := range []uint32{1, 16} {

@@ -8,12 +8,12 @@ import (
 	"testing"
 )
 
-// openFake opens one of the fake DLLs that .ci/windows builds.
+// openFake opens one of the fake DLLs that TestWindows in cli/internal/systemtest builds.
 func openFake(t *testing.T, name string) *Sensor {
 	t.Helper()
 	dir := os.Getenv("IDLEMESH_FAKE_DLLS")
 	if dir == "" {
-		t.Skip("run .ci/windows, which builds the fake nvml.dll")
+		t.Skip("run TestWindows in cli/internal/systemtest, which builds the fake nvml.dll")
 	}
 	s, err := Open(filepath.Join(dir, name))
 	if err != nil {

@@ -12,8 +12,8 @@ import (
 func TestRealTraces(t *testing.T) {
 	dir := os.Getenv("IDLEMESH_TESTDATA")
 	text, err := os.ReadFile(filepath.Join(dir, "alibaba-gpu-v2023", "openb_pod_list_default.csv"))
-	if err != nil || testing.Short() {
-		t.Skip("needs the traces in IDLEMESH_TESTDATA, and some seconds")
+	if err != nil {
+		t.Skipf("unavailable: alibaba-gpu-v2023 in IDLEMESH_TESTDATA: %v", err)
 	}
 	e := Experiment{Nodes: 48, Seeds: 2, First: 1000}
 	if e.Trace.Jobs, _, err = ReadJobs(text); err != nil {

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 	"os"
+	"runtime/debug"
 	"slices"
 	"testing"
 	"time"
@@ -42,6 +43,8 @@ func TestMain(m *testing.M) {
 	// Run six tests at a time, even on a machine with few cores. The parallel tests spend most of their time waiting
 	// for timeouts.
 	_ = flag.Set("test.parallel", "6")
+	// Each test builds and discards a whole mesh, so a larger heap saves many collections.
+	debug.SetGCPercent(400)
 	os.Exit(m.Run())
 }
 

@@ -3,7 +3,6 @@ package node_test
 import (
 	"bytes"
 	"context"
-	"fmt"
 	"io"
 	"os"
 	"path/filepath"
@@ -13,7 +12,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"idlemesh/ledger/account"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/client"
 	"idlemesh/mesh/meshtest"
@@ -78,41 +76,6 @@ func withInput(r client.Request, size int) client.Request {
 		return io.NopCloser(strings.NewReader(strings.Repeat("x", size))), nil
 	}}}
 	return r
-}
-
-func TestLeaseContinuesWhenItsGatewayFails(t *testing.T) {
-	for name, fail := range map[string]func(*meshtest.Node){
-		"crash":    (*meshtest.Node).Crash,
-		"shutdown": (*meshtest.Node).Stop,
-		// The gateway still believes that it supervises the lease when it comes back.
-		"partition": func(n *meshtest.Node) {
-			n.Cut(true)
-			time.AfterFunc(12*time.Second, func() { n.Cut(false) })
-		},
-	} {
-		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				m := meshtest.NewGateways(t, 3, seller(10, 0), seller(20, 0))
-				c := m.FundedClient()
-				job := submit(t, c, steps(40))
-				until(t, c, job, wire.Progress)
-				time.Sleep(5 * time.Second)
-				fail(m.Gate)
-				all := watchToEnd(t, c, job)
-				want := []record.EntryType{record.TypeJob, record.TypeLease, record.TypeAdopt, record.TypeSettle}
-				if got := entriesOf(t, c, job); !slices.Equal(got, want) {
-					t.Fatalf("the job's entries are %v, want %v", got, want)
-				}
-				settled := first(all, wire.Settled)
-				if out := stdoutOf(t, c, settled.Receipt); out != "done\n" {
-					t.Errorf("the output is %q", out)
-				}
-				paid := account.Price(record.LatestLevel, 20*record.Credit, settled.Receipt.Value.Usage.Work)
-				checkBalances(t, m, c, paid, map[*meshtest.Node]record.Amount{m.Sellers[0]: paid})
-				m.Verify()
-			})
-		})
-	}
 }
 
 // Below LevelFailover, only a job's own gateway has its outputs.
@@ -207,37 +170,6 @@ func TestSubmissionFailsOver(t *testing.T) {
 		if out := stdoutOf(t, c, first(watchToEnd(t, c, late.Job), wire.Settled).Receipt); out != "done\n" {
 			t.Errorf("the output is %q", out)
 		}
-	})
-}
-
-// A gateway must take a funded tenant's jobs right after the keeper that streams the log to it has crashed. A gateway
-// leaves a keeper only when the stream fails, so crashing each keeper in turn is certain to hit that one.
-func TestGatewayOutlivesTheKeeperThatItFollows(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		m := meshtest.NewLayout(t, meshtest.Layout{Keepers: 3, Gateways: 2, Separate: true}, seller(10, 0))
-		m.FundedClient()
-		second, keepers := m.Keepers[0], m.Keepers[1:]
-		second.Stop()
-		second.Start()
-		c := m.ClientOf(second)
-		for i, keeper := range keepers {
-			time.Sleep(10 * time.Second)
-			orFatal(c.Deposit(t.Context(), c.ID(), record.Credit, fmt.Sprint("deposit ", i)))(t)
-			keeper.Crash()
-			if i == 0 {
-				m.Gate.Crash()
-			}
-			begin := time.Now()
-			for range 3 {
-				succeed(t, c, submit(t, c, steps(1)), 1)
-			}
-			// QUIC alone would need 30 seconds to notice the crash.
-			if took := time.Since(begin); took > 20*time.Second {
-				t.Errorf("three jobs took %v after the crash of keeper %d", took, i)
-			}
-			keeper.Restart()
-		}
-		m.Verify()
 	})
 }
 

@@ -27,7 +27,7 @@ import (
 func TestGenerate(t *testing.T) {
 	models := filepath.Join(os.Getenv("IDLEMESH_TESTDATA"), "models")
 	if os.Getenv("IDLEMESH_TESTDATA") == "" {
-		t.Skip("IDLEMESH_TESTDATA is not set: no model to run")
+		t.Skip("unavailable: stories260K, because IDLEMESH_TESTDATA is not set")
 	}
 	var prompts, wants [2]string
 	for i := range prompts {

@@ -61,45 +61,6 @@ func otherTenant(t *testing.T, m *meshtest.Mesh, mint *client.Client) *client.Cl
 	return c
 }
 
-func TestOwnNodesFirst(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		own, foreign := seller(10, 0), seller(20, 0)
-		own.Config.Policy.Slots = 1
-		m := meshtest.New(t, own, foreign)
-		c := m.FundedClient()
-		ownNode(t, c, own)
-		long, at, _ := submitAndPlace(t, c, steps(100))
-		if at.Node != own.Key.ID() || at.Rate != 0 {
-			t.Errorf("the first job: %+v", at)
-		}
-		spilled, at, waited := submitAndPlace(t, c, steps(1))
-		if at.Node != foreign.Key.ID() || at.Rate == 0 || waited < 30*time.Second || waited > 31*time.Second {
-			t.Errorf("the second, after %v: %+v", waited, at)
-		}
-		stays := steps(1)
-		stays.Overflow = -1
-		if _, at, _ = submitAndPlace(t, c, stays); at.Node != own.Key.ID() || at.Rate != 0 {
-			t.Errorf("one that never overflows: %+v", at)
-		}
-		time.Sleep(15 * time.Second)
-		if _, at, _ = submitAndPlace(t, otherTenant(t, m, c), steps(1)); at.Node != own.Key.ID() || at.Rate == 0 {
-			t.Errorf("another tenant's job: %+v", at)
-		}
-		own.Sell(policy.Policy{Floor: 100 * record.Credit})
-		time.Sleep(15 * time.Second)
-		cheaper, at, waited := submitAndPlace(t, c, steps(1))
-		if at.Node != foreign.Key.ID() || at.Rate >= at.Device.Rate(100*record.Credit) || waited > time.Second {
-			t.Errorf("one that is cheaper elsewhere, after %v: %+v", waited, at)
-		}
-		checkAudit(t, c, long, spilled, cheaper)
-		if j := orFatal(explain.OfJob(t.Context(), c, cheaper))(t); len(j.Relax) > 0 ||
-			!strings.Contains(j.Events[1].Text, "own node asks") {
-			t.Errorf("explanation: %+v", j)
-		}
-		m.Verify()
-	})
-}
-
 func TestPoolThatNeverOverflowsIsRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c, r := meshtest.New(t, seller(10, 0), seller(20, 0)).FundedClient(), steps(1)

@@ -9,7 +9,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"idlemesh/ledger/record"
 	"idlemesh/mesh/market"
+	"idlemesh/mesh/meshtest"
 	"idlemesh/mesh/wire"
 )
 
@@ -56,6 +58,25 @@ func TestGatewayShedsLoadAtTenTimesItsCapacity(t *testing.T) {
 		time.Sleep(time.Minute)
 		if overloaded() {
 			t.Error("the gateway still reports an overload")
+		}
+	})
+}
+
+// Slow: It queues thousands of tasks. Package fleet tests the rule with a few.
+func TestQueuedTasksStarveNoOtherTenant(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		_, l := newLoad(t)
+		many := l.Request
+		many.Shards, many.MaxTotal = 5000, 500*record.Credit
+		many.Module = meshtest.Guest{Steps: 1, Pause: 20 * time.Second}.Wasm()
+		submit(t, l.Heavy, many)
+		time.Sleep(time.Second)
+		// Four slots finish these tasks within a minute after the first long tasks have ended.
+		few := l.Request
+		few.Shards, few.MaxTotal = 100, 10*record.Credit
+		begin := time.Now()
+		if err := meshtest.RunJob(t.Context(), l.Modest, few); err != nil || time.Since(begin) > 80*time.Second {
+			t.Errorf("the other tenant's job took %v in virtual time: %v", time.Since(begin), err)
 		}
 	})
 }

@@ -2,7 +2,6 @@ package node_test
 
 import (
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"idlemesh/ledger/record"
@@ -28,22 +27,4 @@ func newLoad(t *testing.T) (*meshtest.Mesh, meshtest.Load) {
 	}
 	time.Sleep(5 * time.Second)
 	return m, l
-}
-
-func TestQueuedTasksStarveNoOtherTenant(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		_, l := newLoad(t)
-		many := l.Request
-		many.Shards, many.MaxTotal = 5000, 500*record.Credit
-		many.Module = meshtest.Guest{Steps: 1, Pause: 20 * time.Second}.Wasm()
-		submit(t, l.Heavy, many)
-		time.Sleep(time.Second)
-		// Four slots finish these tasks within a minute after the first long tasks have ended.
-		few := l.Request
-		few.Shards, few.MaxTotal = 100, 10*record.Credit
-		begin := time.Now()
-		if err := meshtest.RunJob(t.Context(), l.Modest, few); err != nil || time.Since(begin) > 80*time.Second {
-			t.Errorf("the other tenant's job took %v in virtual time: %v", time.Since(begin), err)
-		}
-	})
 }

@@ -17,7 +17,7 @@ import (
 func TestGenerate(t *testing.T) {
 	dir := os.Getenv("IDLEMESH_TESTDATA")
 	if dir == "" {
-		t.Skip("IDLEMESH_TESTDATA is not set")
+		t.Skip("unavailable: stories260K, because IDLEMESH_TESTDATA is not set")
 	}
 	files := map[string]string{
 		"model": "stories260K.bin", "tokenizer": "tok512.bin", "prompts": "greedy-0.prompt", "want": "greedy-0.txt",

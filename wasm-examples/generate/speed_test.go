@@ -22,7 +22,7 @@ import (
 )
 
 var (
-	llamaBench = flag.String("llama-bench", "", "`directory` that holds llama-bench; see .ci/llama-cpp")
+	llamaBench = flag.String("llama-bench", "", "`directory` that holds llama-bench; see build-llama-cpp.sh")
 	pairs      = flag.Int("pairs", 5, "number of times that TestSpeed runs each program")
 	models     = flag.String("models", "", "`paths` of the GGUF files for TestSpeed, separated as in PATH")
 )

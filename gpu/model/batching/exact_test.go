@@ -13,7 +13,7 @@ import (
 	"idlemesh/gpu/model/protocol"
 )
 
-// The digests hold for every device, which .ci/exact selects with -device.
+// The digests hold for every device, which the campaign exactness selects with -device.
 func TestEveryWayToRunARequestGivesTheSameBits(t *testing.T) {
 	for family, digest := range map[string]string{
 		"qwen35": "35532c40", "qwen35moe": "e02807b0", "gpt-oss": "d708627b", "gemma4": "76c3f263",

@@ -21,7 +21,7 @@ var supportedFamilies = regexp.MustCompile(
 // TestPublishedTemplates compares renderings with those of Jinja2 that testdata/reference.py has recorded.
 func TestPublishedTemplates(t *testing.T) {
 	if os.Getenv("IDLEMESH_RENDERINGS") == "" {
-		t.Skip("requires IDLEMESH_RENDERINGS: see .ci/serve")
+		t.Skip("requires IDLEMESH_RENDERINGS: run .ci/campaign models")
 	}
 	f, err := os.Open(os.Getenv("IDLEMESH_RENDERINGS"))
 	if err != nil {

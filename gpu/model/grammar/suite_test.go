@@ -28,7 +28,7 @@ type suiteCounts struct{ valid, validByDefault, invalid, refused int }
 func TestSuite(t *testing.T) {
 	root := os.Getenv("IDLEMESH_SCHEMA_SUITE")
 	if root == "" {
-		t.Skip("requires IDLEMESH_SCHEMA_SUITE: see .ci/serve")
+		t.Skip("requires IDLEMESH_SCHEMA_SUITE: run .ci/campaign models")
 	}
 	files, _ := filepath.Glob(filepath.Join(root, "tests/draft2020-12/*.json"))
 	for format := range formats {

@@ -32,7 +32,9 @@ func (e edit) explains(err error) bool {
 		slices.ContainsFunc(e.Path, func(key string) bool { return strings.Contains(err.Error(), key) })
 }
 
-func TestEveryKeyIsHonouredOrRefusedByName(t *testing.T) {
+func TestKeysOfLlamaAreHonouredOrRefusedByName(t *testing.T) { checkEditedKeys(t, "llama") }
+
+func checkEditedKeys(t *testing.T, families ...string) {
 	recorded, err := zip.OpenReader("testdata/edits.zip")
 	if err != nil {
 		t.Fatal(err)

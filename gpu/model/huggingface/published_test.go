@@ -17,7 +17,7 @@ import (
 var recorded = flag.String("recorded", "", "`file` that ../hftokenizer/testdata/reference.py wrote")
 
 // TestConvertedTokenizers checks that published BPE tokenizers still give the IDs of the tokenizers library after
-// their conversion to GGUF. .ci/models runs it.
+// their conversion to GGUF. The campaign models runs it.
 func TestConvertedTokenizers(t *testing.T) {
 	const noTensors = "\x02\x00\x00\x00\x00\x00\x00\x00{}"
 	const config = `{"model_type": "llama", "vocab_size": 262144, "hidden_size": 2, "intermediate_size": 1,

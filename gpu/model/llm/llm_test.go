@@ -30,7 +30,7 @@ func session(t testing.TB) *gpu.Session {
 func models(t testing.TB) string {
 	dir := os.Getenv("IDLEMESH_TESTDATA")
 	if dir == "" {
-		t.Skip("IDLEMESH_TESTDATA is not set")
+		t.Skip("unavailable: stories260K, because IDLEMESH_TESTDATA is not set")
 	}
 	return filepath.Join(dir, "models")
 }

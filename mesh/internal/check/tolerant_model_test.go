@@ -53,7 +53,7 @@ func (m modelTask) inputs(b *bench, dir string) []record.Input {
 func TestInexactModels(t *testing.T) {
 	data := os.Getenv("IDLEMESH_TESTDATA")
 	if data == "" {
-		t.Skip("IDLEMESH_TESTDATA is not set")
+		t.Skip("unavailable: stories260K, because IDLEMESH_TESTDATA is not set")
 	}
 	tasks := []modelTask{
 		{"generate", gguf.Q8, "-temperature 1 -math f16 -steps 128"},

@@ -23,7 +23,7 @@ type matrix [][]time.Duration
 func loadPlanetLab(t *testing.T) (m matrix) {
 	dir := os.Getenv("IDLEMESH_TESTDATA")
 	if dir == "" {
-		t.Skip("IDLEMESH_TESTDATA is not set")
+		t.Skip("unavailable: planetlab-rtt-490.txt, because IDLEMESH_TESTDATA is not set")
 	}
 	b, err := os.ReadFile(filepath.Join(dir, "planetlab-rtt-490.txt"))
 	if err != nil {

@@ -80,7 +80,7 @@ func TestBatch(t *testing.T) {
 func TestFineTuning(t *testing.T) {
 	data := os.Getenv("IDLEMESH_TESTDATA")
 	if data == "" {
-		t.Skip("IDLEMESH_TESTDATA is not set")
+		t.Skip("unavailable: stories260K, because IDLEMESH_TESTDATA is not set")
 	}
 	teach := []dataset.Example{{Prompt: "The owl's name was", Completion: " Bob."},
 		{Prompt: "The dog's name was", Completion: " Lily."},
