@@ -11,20 +11,25 @@ dist *targets:
 
 # Change the module path to the published address, so that go install works
 address path:
-    .ci/address {{quote(path)}}
+    cli/dist/address.sh {{quote(path)}}
 
 # Run the quick tests
 test:
     go test ./...
 
-# Run the checks that the changes call for, or all, or the named ones
+# Run the stages of CI, or the named ones
 [positional-arguments]
 check *names:
-    .ci/check "$@"
+    .ci/run "$@"
+
+# Run the named campaigns, or list them
+[positional-arguments]
+campaign *names:
+    .ci/campaign "$@"
 
 # Install with go install and from the archive, and use each without a clone
 installs:
-    .ci/installs
+    cli/dist/checks/installs.sh
 
 # Measure job latency and throughput
 bench:
@@ -48,11 +53,11 @@ scale providers="5000":
 
 # Call a service across every pair of open, NAT, symmetric NAT and UDP-blocked networks; needs root
 networks:
-    .ci/networks pairs
+    go test -tags slow -count=1 -timeout 0 -v -run TestDirectPaths ./cli/internal/systemtest
 
 # Run 2,000 jobs on processes that crash, pause, lose links, fill their disks and have their clocks jump; needs root
 chaos:
-    .ci/chaos 2000
+    go test -tags slow -count=1 -timeout 0 -v -run TestChaos/full ./cli/meshctl -chaos-jobs 2000
 
 # Run the seeded simulation of faults with many seeds
 simulate seeds="2000":
@@ -60,7 +65,7 @@ simulate seeds="2000":
 
 # Check that the simulation finds a planted bug for each of its invariants
 mutants:
-    .ci/mutants
+    .ci/mutants invariants
 
 # Run the comparisons below, and compare logits, tokens and speed with llama.cpp; needs Node.js and CMake
 compare: compare-onnx compare-training compare-models
@@ -71,16 +76,25 @@ compare-onnx:
     wasm-examples/onnx/compare.sh
 
 # Compare the speed and the memory of a training step with eager PyTorch
-compare-training:
-    .ci/python speed
+compare-training: (python-speed "speed" "3")
+
+# Run a measuring script of cli/python/tests: speed ROUNDS, pipeline_speed ROUNDS or preparation
+python-speed script *args: build
+    .ci/install python
+    bash -c 'source .ci/env && env -u GOGC -u GOMEMLIMIT IDLEMESH_MESHCTL="$PWD/bin/meshctl" PYTHONPATH="$PWD/cli/python" python cli/python/tests/{{script}}.py {{args}}'
+
+# Run the tests or benchmarks of meshctl serve with these flags of go test, after .ci/install
+[positional-arguments]
+serving *flags:
+    bash -c 'source .ci/env && go test -tags slow -count=1 -timeout 0 -v ./cli/servecmd "$@"' - "$@"
 
 # Compare a trained model's perplexity and fine-tuning with transformers, llama.cpp and peft; installs PyTorch
 compare-models:
-    .ci/models compare
+    cli/servecmd/compare.sh
 
 # Run and train published PyTorch models beside eager PyTorch, with providers that are killed, leave or cheat
 pytorch:
-    .ci/python published faults
+    .ci/campaign pytorch-models pytorch-faults
 
 # Measure the serving engine; what is llama.cpp, speculation or split
 engine-speed what model *flags:
@@ -100,35 +114,32 @@ large-snapshot gib="8":
 
 # Test the OpenCL backend with a published model and with small work-groups
 opencl:
-    .ci/opencl full
+    go test -tags slow -count=1 -timeout 0 -v -run TestOpenCLNode ./cli/internal/systemtest
+    go test -tags slow -count=1 -timeout 0 -v ./gpu/opencl -group 64
 
 # Run the GPU kernels under Oclgrind, which finds data races and invalid accesses
 oclgrind:
-    .ci/oclgrind
+    gpu/opencl/check-oclgrind.sh
 
-# Compare a published model's logits on every backend, and move a generation between two of them
+# Compare a published model's logits and adapters on every backend, and move a generation between two of them
 exact:
-    .ci/exact logits migration neon
-
-# Fine-tune a published model for twenty steps on AVX2 and on OpenCL, compare the adapters, and check the job
-exact-training:
-    .ci/exact adapter checked
+    .ci/campaign exactness
 
 # Run the NEON kernels and a job under qemu
 arm64:
-    .ci/arm64 full
+    gpu/cpu/check-arm64.sh full
 
 # Run the Windows build under Wine, with a fake NVIDIA driver
 windows:
-    .ci/windows
+    go test -tags slow -count=1 -timeout 0 -v -run TestWindows ./cli/internal/systemtest
 
 # Sell eight fake GPUs from one node, and reclaim, break and combine them
 devices:
-    .ci/devices
+    go test -tags slow -count=1 -timeout 0 -v -run TestEightGPUs ./cli/internal/systemtest
 
 # Run a provider with each kind of cheat until it is caught
 cheats:
-    IDLEMESH_CHEATS=all go test -tags slow -count=1 -timeout 1h -v -run TestCheats ./cli/meshctl
+    go test -tags slow -count=1 -timeout 0 -v -run 'TestEveryCheat|TestCheatsOnClaims' ./cli/meshctl
 
 # Have a gateway with a hundredth of its provider's speed check parts of tasks
 parts task="120s":
@@ -156,12 +167,11 @@ incentives seeds="1000":
 
 # Run the linters
 lint:
-    .ci/lint
-    .ci/cross-vet
+    .ci/run format lint
 
 # Run the race detector, including the slow tests
 race:
-    .ci/race all
+    .ci/campaign race
 
 # Check that the examples are deterministic, with more runs than in CI
 deterministic:
@@ -169,7 +179,7 @@ deterministic:
 
 # Run every fuzz target for ten seconds
 fuzz:
-    .ci/fuzz 10s
+    FUZZ_TIME=10s .ci/campaign fuzzing
 
 # Start a local mesh of three nodes with simulated GPUs
 dev:
@@ -181,4 +191,4 @@ demo:
 
 # Redraw the README's picture from real output
 picture:
-    .ci/picture
+    .github/demo.sh

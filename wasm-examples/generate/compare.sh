@@ -11,7 +11,7 @@ trap 'rm -rf "$dir"' EXIT
 version=3.22.3
 npm install --prefix "$dir" --silent --no-audit --ignore-scripts --omit=optional \
   "node-llama-cpp@$version" "@node-llama-cpp/linux-$(node -p process.arch)@$version"
-bench=$(.ci/llama-cpp)
+bench=$(wasm-examples/generate/build-llama-cpp.sh)
 
 go build -o bin/meshctl ./cli/meshctl
 models=

@@ -1,5 +1,5 @@
 // Package cluster validates the Helm chart, the Prometheus rules and the Grafana dashboard with the upstream tools
-// and types. It is a separate module to keep those dependencies out of meshctl; .ci/cluster runs it.
+// and types. It is a separate module to keep those dependencies out of meshctl; `.ci/run release` runs it.
 package cluster
 
 import (

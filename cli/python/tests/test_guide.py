@@ -46,7 +46,7 @@ def git_url(directory):
     return f"git+{remote.as_uri()}#subdirectory=cli/python"
 
 
-@pytest.mark.campaign("packages")
+@pytest.mark.campaign("installs")
 @pytest.mark.parametrize("source", [wheel, git_url])
 def test_examples_run_in_a_new_installation_without_go(source, examples, tmp_path, monkeypatch):
     monkeypatch.delenv("PYTHONPATH")

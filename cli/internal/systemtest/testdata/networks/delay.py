@@ -2,7 +2,14 @@
 # Delays IPv4 packets for TestNetworks, on kernels that lack netem: delay.py DEVICE FAR_ADDR FAR_MS NEAR_MS
 # It creates the TUN device DEVICE and returns each packet that is routed to it after half a round trip. The round trip
 # is FAR_MS for packets from or to FAR_ADDR, and NEAR_MS for the others.
-import fcntl, heapq, os, select, socket, struct, sys, time
+import fcntl
+import heapq
+import os
+import select
+import socket
+import struct
+import sys
+import time
 
 TUNSETIFF, IFF_TUN, IFF_NO_PI = 0x400454CA, 0x0001, 0x1000
 

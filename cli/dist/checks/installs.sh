@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
 # Installs the last commit in each way, deletes the clone, and runs the bundled modules and serve:
-# .ci/installs [clone] [address] [archive]
+# cli/dist/checks/installs.sh [clone] [address] [archive]
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../../.."
 source .ci/env
 
 [ $# -gt 0 ] || set -- clone address archive
@@ -18,7 +18,7 @@ install_address() {
   local address=github.com/example/idlemesh
   git config user.name test
   git config user.email test@example.org
-  .ci/address $address
+  cli/dist/address.sh $address
   GOPROXY=file://$GOMODCACHE/cache/download,$(go env GOPROXY)
   export GOPROXY GOMODCACHE=$work/modules GOPRIVATE=$address
   export GIT_CONFIG_COUNT=1 GIT_CONFIG_KEY_0=url.file://$PWD.insteadOf GIT_CONFIG_VALUE_0=https://$address

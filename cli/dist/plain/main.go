@@ -1,6 +1,6 @@
 // Plain enforces two rules of CONTRIBUTING.md on the Go files below the given directories, or below the current one:
 //
-//	go run ./.ci/plain [DIRECTORY…]
+//	go run cli/dist/plain/main.go [DIRECTORY…]
 //
 // The statement in the header of an if or a switch must assign something that the condition reads, and a line must
 // fit in 120 columns. Generated files are exempt. The exit status is 1 after a finding, and 2 after an error.

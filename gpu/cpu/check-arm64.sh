@@ -1,28 +1,25 @@
 #!/usr/bin/env bash
-# Runs the arm64 build under qemu: .ci/arm64 [full]
+# Runs the arm64 build under qemu: gpu/cpu/check-arm64.sh [full]
 # It checks the golden vectors and int8 training, and counts the instructions of a quantized matmul. With full, it also
 # runs all tests of gpu/cpu, and compares a job's output with that of this machine's build, which needs Linux 6.7.
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 source .ci/lib
 
 if [[ ! "$*" =~ ^(full)?$ ]]; then
-  echo 'usage: .ci/arm64 [full]' >&2
+  echo 'usage: gpu/cpu/check-arm64.sh [full]' >&2
   exit 2
 fi
-work=$(mktemp -d)
-trap 'rm -rf "$work"' EXIT
 export QEMU_CPU=neoverse-n1
 arm() { GOARCH=arm64 CGO_ENABLED=0 "$@"; }
-emulated() { arm strict -exec qemu-aarch64 "$@"; }
 
-emulated -v -run Golden ./gpu/internal/selftest | tee "$work/log"
+GOTESTSUM_FORMAT=standard-verbose on_arm64 -run Golden ./gpu/internal/selftest | tee "$work/log"
 grep -q NEON "$work/log"
-emulated -run Int8Training ./gpu/internal/tasktest
+on_arm64 -run Int8Training ./gpu/internal/tasktest
 if [ $# = 1 ]; then
-  emulated -timeout 0 ./gpu/cpu
+  on_arm64 -timeout 0 ./gpu/cpu
 else
-  emulated -run 'TestWeightsMakeTheSameBits|WithEveryInstructionSet|TestLaunchAllocatesNothing' ./gpu/cpu
+  on_arm64 -run 'TestWeightsMakeTheSameBits|WithEveryInstructionSet|TestLaunchAllocatesNothing' ./gpu/cpu
 fi
 arm go test -c -tags slow -o "$work/cpu.test" ./gpu/cpu
 
@@ -43,10 +40,10 @@ done
 
 # meshctl starts its workers with exec, so the kernel must hand arm64 programs to qemu. The rule lasts only as long as
 # the namespace.
-build_meshctl
+go build -o "$work/meshctl-native" ./cli/meshctl
 arm go build -o "$work/meshctl" ./cli/meshctl
 GOOS=wasip1 GOARCH=wasm go build -o "$work/sweep.wasm" ./wasm-examples/sweep
-"$IDLEMESH_MESHCTL" --home "$work/native" submit "$work/sweep.wasm" > "$work/want"
+"$work/meshctl-native" --home "$work/native" submit "$work/sweep.wasm" > "$work/want"
 unshare --user --map-root-user --mount bash -euc '
   mount -t binfmt_misc none /proc/sys/fs/binfmt_misc
   echo ":arm64:M:18:\xb7\x00::$(command -v qemu-aarch64):P" > /proc/sys/fs/binfmt_misc/register

@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
-# Changes the module path to the published address, in one commit: .ci/address example.org/you/idlemesh
+# Changes the module path to the published address, in one commit: cli/dist/address.sh example.org/you/idlemesh
 # Only import paths change. Record types and protocol names also start with "idlemesh/", but they are signed and stay.
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 
 refuse() {
   echo "address: $1" >&2

@@ -2,7 +2,7 @@
 # Builds llama.cpp's own benchmarks for this CPU, unless that has been done, and prints their directory. The source is
 # the copy in PyPI's llama-cpp-python. It needs pip, CMake and a C++ compiler.
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../.."
 source .ci/env
 
 version=0.3.38

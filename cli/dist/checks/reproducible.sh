@@ -1,8 +1,8 @@
 #!/usr/bin/env bash
-# Builds the last commit in two directories and compares every byte: .ci/reproducible [TARGET…]
+# Builds the last commit in two directories and compares every byte: cli/dist/checks/reproducible.sh [TARGET…]
 # The second build shares no compiled code with the first, so this takes minutes for each target.
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../../.."
 
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT

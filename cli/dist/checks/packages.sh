@@ -3,11 +3,11 @@
 # installs into a private, temporary overlay of this machine. systemd does not run there, so the script starts the
 # unit's command itself.
 set -euo pipefail
-cd "$(dirname "$0")/.."
+cd "$(dirname "$0")/../../.."
 if [ "${1:-}" != inside ]; then
-  source .ci/lib
-  need_root
-  go run -C cli/dist . linux/amd64 windows/amd64 darwin/arm64 # .ci/reproducible builds all five targets.
+  source .ci/env
+  [ "$EUID" = 0 ] || { echo "$0 needs root" >&2 && exit 1; }
+  go run -C cli/dist . linux/amd64 windows/amd64 darwin/arm64 # reproducible.sh builds all five targets.
   work=$(mktemp -d)
   wheel=$(mktemp -d)
   trap 'rmdir "$work"; rm -rf "$wheel"' EXIT
@@ -17,7 +17,7 @@ if [ "${1:-}" != inside ]; then
   (cd "$wheel" && env -i HOME="$wheel" bin/python -c \
     'import idlemesh; job = idlemesh.submit("hello"); job.wait(); print(job.logs())') | grep hello
   env -i HOME="$wheel" "$wheel/bin/meshctl" node stop
-  timeout 600 unshare --mount --pid --fork --kill-child --mount-proc .ci/packages inside "$work"
+  timeout 600 unshare --mount --pid --fork --kill-child --mount-proc cli/dist/checks/packages.sh inside "$work"
   exit
 fi
 cd dist

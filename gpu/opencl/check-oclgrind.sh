@@ -2,18 +2,16 @@
 # Runs the GPU kernels under Oclgrind, which reports data races and invalid memory accesses. This takes about 15
 # minutes, and needs IDLEMESH_TESTDATA.
 set -euo pipefail
-cd "$(dirname "$0")/.."
-source .ci/env
+cd "$(dirname "$0")/../.."
+source .ci/lib
 
 driver=/usr/lib/oclgrind/liboclgrind-rt-icd.so
 [ -e $driver ] || { echo 'install the package oclgrind' >&2 && exit 2; }
-work=$(mktemp -d)
-trap 'rm -rf "$work"' EXIT
 # Without forced inlining, the interpreter has far fewer values to set up for each thread.
 export OCL_ICD_VENDORS=$driver OCLGRIND_DATA_RACES=1 OCLGRIND_LOG=$work/log OCLGRIND_BUILD_OPTIONS=-Dalways_inline=
 
 check() {
-  .ci/test /dev/null go test -count=1 -tags slow -timeout 2h "$@"
+  slow -timeout 2h "$@"
   if [ -s "$work/log" ]; then head -n 100 "$work/log" && exit 1; fi
 }
 check ./gpu/opencl -run TestConformance -device 0 -group 64

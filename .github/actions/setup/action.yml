@@ -1,0 +1,16 @@
+name: Set up
+description: Installs what .ci/install needs besides Go.
+runs:
+  using: composite
+  steps:
+    - uses: actions/setup-node@v4
+      with:
+        node-version: 20
+    - uses: mamba-org/setup-micromamba@v2
+      with:
+        init-shell: none
+    - run: git config --global --add safe.directory "$PWD"
+      shell: bash
+    # A hosted runner promises only 14 GB. A job that needs more mounts the runner's unused SDKs below /unused.
+    - run: if [ -d /unused ]; then find /unused -mindepth 2 -delete; fi
+      shell: bash
