@@ -24,7 +24,9 @@ func TestCoolDownGrowsUntilALeaseIsCompleted(t *testing.T) {
 	end(true)
 	end(true)
 	wantCoolDown(0)
-	for _, minutes := range []record.Millis{1, 2, 4, 8, 16, 32, 60, 60} {
+	end(true)
+	wantCoolDown(minute)
+	for _, minutes := range []record.Millis{2, 4, 8, 16, 32, 60, 60} {
 		end(true)
 		end(true) // A loss within the cool-down does not lengthen it.
 		wantCoolDown(minutes * minute)

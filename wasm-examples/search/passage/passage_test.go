@@ -144,3 +144,13 @@ func FuzzAdd(f *testing.F) {
 		x.Search(session(t), string(text[:min(len(text), 100)]), 3, func(int) {})
 	})
 }
+
+func TestSearchReturnsNoMoreHitsThanRequested(t *testing.T) {
+	x := kitchen()
+	for _, k := range []int{1, 5} {
+		hits, err := x.Search(session(t), "t7x", k, func(int) {}) // Twelve notes have this word.
+		if err != nil || len(hits) != k {
+			t.Errorf("got %d hits, want %d: %v", len(hits), k, err)
+		}
+	}
+}
