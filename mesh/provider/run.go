@@ -12,6 +12,7 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/sync/semaphore"
 	"lukechampine.com/blake3"
 
 	"idlemesh/ledger/record"
@@ -60,6 +61,7 @@ func (ex *executor) stage(
 		ex: ex, l: l, ctx: ctx, stop: stop, Files: taskspec.NewFiles(ex.cfg.Blobs), outputs: map[string]record.Blob{},
 		sensors: ex.host.sensorsOf(l),
 	}
+	r.uploading = semaphore.NewWeighted(1)
 	ex.host.yieldChallenges(l.devices)
 	r.hold(body.Blobs()...)
 	if err := r.fetchInputs(body.Blobs()); err != nil {

@@ -7,6 +7,8 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/sync/semaphore"
+
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/blob"
 	"idlemesh/mesh/wire"
@@ -31,7 +33,9 @@ type snapshotState struct {
 	superseded   []record.Ref // older snapshots that the store may evict once a gateway has a newer one
 	senders      sync.WaitGroup
 
-	uploading sync.Mutex // keeps an older snapshot from being announced after a newer one
+	// uploading keeps an older snapshot from being announced after a newer one. It is not a mutex, because an upload
+	// can wait for a failover, and those behind it must still keep their deadlines.
+	uploading *semaphore.Weighted
 	resender  sync.WaitGroup
 }
 
@@ -144,8 +148,10 @@ func (r *run) resendAfterTakeover(gateway supervisor) {
 }
 
 func (r *run) uploadLatest(ctx context.Context) {
-	r.uploading.Lock()
-	defer r.uploading.Unlock()
+	if r.uploading.Acquire(ctx, 1) != nil {
+		return
+	}
+	defer r.uploading.Release(1)
 	r.mu.Lock()
 	s := *r.latest
 	r.mu.Unlock()

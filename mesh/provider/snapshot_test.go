@@ -3,8 +3,14 @@ package provider
 import (
 	"log/slog"
 	"testing"
+	"testing/synctest"
+	"time"
 
+	"golang.org/x/sync/semaphore"
+
+	"idlemesh/ledger/record"
 	"idlemesh/mesh/blob"
+	"idlemesh/mesh/wire"
 	"idlemesh/sandbox"
 )
 
@@ -27,4 +33,18 @@ func TestSnapshotWithoutRoomDoesNotFailTheRun(t *testing.T) {
 	if r.latest != nil || r.unsaved == "" {
 		t.Errorf("the run has the snapshot %v and the reason %q, want only a reason", r.latest, r.unsaved)
 	}
+}
+
+func TestLastUploadKeepsItsDeadlineBehindAStuckOne(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := &run{}
+		r.latest = &record.Snapshot{}
+		r.uploading = semaphore.NewWeighted(1)
+		r.uploading.TryAcquire(1)
+		start := time.Now()
+		r.uploadLast(t.Context())
+		if got, want := time.Since(start), pushTimeout+wire.TransferTime(0); got != want {
+			t.Errorf("the upload gave up after %v of simulated time, want %v", got, want)
+		}
+	})
 }
