@@ -14,6 +14,7 @@ import (
 	"slices"
 	"strings"
 
+	"idlemesh/gpu"
 	"idlemesh/gpu/kernel"
 	"idlemesh/gpu/model"
 	"idlemesh/sandbox/guest"
@@ -32,6 +33,7 @@ type fileTree map[string][]byte
 func sourceTree() (fileTree, error) {
 	tree := fileTree{"go.mod": goMod(), "go.sum": []byte(libraries)}
 	for dir, source := range map[string]embed.FS{
+		"gpu":           gpu.Source(),
 		"gpu/kernel":    kernel.Source(),
 		"gpu/model":     model.Source(),
 		"sandbox/guest": guest.Source(),

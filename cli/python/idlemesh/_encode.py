@@ -1,4 +1,4 @@
-"""Writes a traced graph as ONNX nodes, in the form that gpu/model/onnx/internal/ops/aten.go describes."""
+"""Writes a traced graph as ONNX nodes, in the form that gpu/internal/runner/ops/aten.go describes."""
 
 import itertools
 import operator

@@ -1,6 +1,6 @@
 """Merges the graphs of a family's lengths into one, whose nodes take their sizes from a table or from formulas.
 
-See gpu/model/onnx/internal/ops/resized.go for the runner's side.
+See gpu/internal/runner/ops/resized.go for the runner's side.
 """
 
 import functools

@@ -14,9 +14,9 @@ import (
 	"strings"
 	"testing"
 
+	"idlemesh/gpu/internal/runner/graph"
+	"idlemesh/gpu/internal/runner/proto"
 	"idlemesh/gpu/model/onnx"
-	"idlemesh/gpu/model/onnx/internal/graph"
-	"idlemesh/gpu/model/onnx/internal/proto"
 )
 
 var update = flag.Bool("update", false, "regenerate docs/reference/onnx.md from the test results")

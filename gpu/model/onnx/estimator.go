@@ -3,7 +3,7 @@ package onnx
 import (
 	"errors"
 
-	"idlemesh/gpu/model/onnx/internal/machine"
+	"idlemesh/gpu/internal/runner/machine"
 )
 
 // ScriptRuns is the number of equal runs of a scripted model that show its peak of device memory. Its first runs

@@ -16,12 +16,12 @@ import (
 	"strconv"
 	"strings"
 
-	"idlemesh/gpu/model/onnx/internal/abort"
-	"idlemesh/gpu/model/onnx/internal/array"
-	"idlemesh/gpu/model/onnx/internal/graph"
-	"idlemesh/gpu/model/onnx/internal/machine"
-	"idlemesh/gpu/model/onnx/internal/ops"
-	"idlemesh/gpu/model/onnx/internal/proto"
+	"idlemesh/gpu/internal/runner/abort"
+	"idlemesh/gpu/internal/runner/array"
+	"idlemesh/gpu/internal/runner/graph"
+	"idlemesh/gpu/internal/runner/machine"
+	"idlemesh/gpu/internal/runner/ops"
+	"idlemesh/gpu/internal/runner/proto"
 )
 
 // A File holds a model or its external data. It must stay readable while the model's sessions are in use.

@@ -4,8 +4,8 @@ import (
 	"slices"
 	"testing"
 
+	"idlemesh/gpu/internal/runner/array"
 	"idlemesh/gpu/model/onnx"
-	"idlemesh/gpu/model/onnx/internal/array"
 	"idlemesh/gpu/model/onnx/onnxtest"
 )
 

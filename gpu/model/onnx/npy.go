@@ -9,9 +9,9 @@ import (
 	"strconv"
 	"strings"
 
-	"idlemesh/gpu/model/onnx/internal/abort"
-	"idlemesh/gpu/model/onnx/internal/array"
-	"idlemesh/gpu/model/onnx/internal/proto"
+	"idlemesh/gpu/internal/runner/abort"
+	"idlemesh/gpu/internal/runner/array"
+	"idlemesh/gpu/internal/runner/proto"
 )
 
 const (

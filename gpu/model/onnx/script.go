@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"slices"
 
-	"idlemesh/gpu/model/onnx/internal/abort"
-	"idlemesh/gpu/model/onnx/internal/array"
+	"idlemesh/gpu/internal/runner/abort"
+	"idlemesh/gpu/internal/runner/array"
 )
 
 // A model with exactly these two inputs is scripted: one run evaluates its graph many times, as a diffusion pipeline

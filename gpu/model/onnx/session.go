@@ -5,11 +5,11 @@ import (
 	"slices"
 	"strings"
 
+	"idlemesh/gpu/internal/runner/abort"
+	"idlemesh/gpu/internal/runner/array"
+	"idlemesh/gpu/internal/runner/machine"
+	"idlemesh/gpu/internal/runner/ops"
 	"idlemesh/gpu/kernel"
-	"idlemesh/gpu/model/onnx/internal/abort"
-	"idlemesh/gpu/model/onnx/internal/array"
-	"idlemesh/gpu/model/onnx/internal/machine"
-	"idlemesh/gpu/model/onnx/internal/ops"
 )
 
 // A Device runs kernels. If it also has the FromInput method of guest.Device, large weights bypass the module's memory

@@ -6,9 +6,9 @@ import (
 	"strings"
 	"testing"
 
+	"idlemesh/gpu/internal/runner/array"
 	"idlemesh/gpu/kernel"
 	"idlemesh/gpu/model/onnx"
-	"idlemesh/gpu/model/onnx/internal/array"
 	"idlemesh/gpu/model/onnx/onnxtest"
 )
 

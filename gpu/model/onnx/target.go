@@ -3,9 +3,9 @@ package onnx
 import (
 	"slices"
 
+	"idlemesh/gpu/internal/runner/machine"
+	"idlemesh/gpu/internal/runner/ops"
 	"idlemesh/gpu/kernel"
-	"idlemesh/gpu/model/onnx/internal/machine"
-	"idlemesh/gpu/model/onnx/internal/ops"
 )
 
 // A Target describes the device for which a session chooses and sizes its commands. The zero value suits a CPU.

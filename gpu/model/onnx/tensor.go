@@ -3,8 +3,8 @@ package onnx
 import (
 	"encoding/binary"
 
-	"idlemesh/gpu/model/onnx/internal/abort"
-	"idlemesh/gpu/model/onnx/internal/array"
+	"idlemesh/gpu/internal/runner/abort"
+	"idlemesh/gpu/internal/runner/array"
 )
 
 // A DataType is an element type, numbered as in ONNX. Its String method returns NumPy's name for it, and its Size

@@ -20,8 +20,8 @@ import (
 	"strconv"
 	"strings"
 
+	"idlemesh/gpu/internal/runner/abort"
 	"idlemesh/gpu/model/onnx"
-	"idlemesh/gpu/model/onnx/internal/abort"
 )
 
 // ModelFile is the name of the job input that holds the model.

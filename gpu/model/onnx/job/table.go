@@ -5,10 +5,10 @@ import (
 	"io"
 	"slices"
 
+	"idlemesh/gpu/internal/runner/abort"
+	"idlemesh/gpu/internal/runner/array"
+	"idlemesh/gpu/internal/runner/proto"
 	"idlemesh/gpu/model/onnx"
-	"idlemesh/gpu/model/onnx/internal/abort"
-	"idlemesh/gpu/model/onnx/internal/array"
-	"idlemesh/gpu/model/onnx/internal/proto"
 )
 
 // These job inputs hold a sample table, whose format docs/reference/onnx-runner.md describes. Unlike directories of

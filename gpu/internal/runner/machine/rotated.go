@@ -1,0 +1,101 @@
+package machine
+
+import (
+	"idlemesh/gpu/internal/runner/array"
+	"idlemesh/gpu/kernel"
+)
+
+// TakesInt8 reports whether a linear layer's product of so many rows with the matrix b computes in int8. An operator
+// asks once for its whole product, so that the answer does not depend on how a target divides the work.
+func (m *Machine) TakesInt8(rows int, b *Value) bool {
+	if m.folding || !kernel.IsLargeProduct(rows, b.Dim(-1), b.Dim(-2)) {
+		return false
+	}
+	cost := rotatedCost(rows, b)
+	m.LargeProducts = m.LargeProducts.Add(cost)
+	if m.plan != nil {
+		m.plan.large = m.plan.large.Add(cost)
+	}
+	return m.Int8
+}
+
+// rotatedCost returns about the cost of a product in int8, for which a constant would be stored in 8 bits. Each element
+// of an operand is read, and its quantized byte is written and read.
+func rotatedCost(rows int, b *Value) kernel.Cost {
+	m, n, k := uint64(rows), uint64(b.Dim(-1)), uint64(b.Dim(-2))
+	const ofFloat32, ofInt8 = 4 + 2, 1 + 2
+	ofB := uint64(ofFloat32)
+	if b.store.constant {
+		ofB = ofInt8
+	}
+	return kernel.Cost{FLOP: 2 * m * n * k, Bytes: 4*m*n + ofFloat32*m*k + ofB*k*n}
+}
+
+// matMulRotated is MatMulInto in int8, for operands that have the batch axes of dst.
+func (m *Machine) matMulRotated(dst, a, b *Value, e Epilogue) {
+	m.operand(a) // All parts share one float32 copy of a narrow weight.
+	for _, index := range array.Indices(dst.Shape[:dst.Rank()-2]) {
+		matrices := [...]*Value{dst, a, b}
+		for _, i := range index {
+			for j, v := range matrices {
+				matrices[j] = v.At(0, i)
+			}
+		}
+		m.multiplyRotated(matrices[0], matrices[1], matrices[2], e)
+	}
+}
+
+// multiplyRotated halves the longest side of a product until it fits in a command. Each command quantizes its parts of
+// both operands, which costs least for a cube. The kernel's bits do not depend on the division.
+func (m *Machine) multiplyRotated(dst, a, b *Value, e Epilogue) {
+	rows, columns, depth := dst.Dim(0), dst.Dim(1), a.Dim(1)
+	longest := max(rows, columns, depth)
+	if depth <= kernel.FastRotatedDepth && rows*columns <= m.rotatedCommandFLOP()/(2*depth) {
+		m.emit(m.gemmRotated(dst, a, b, e))
+		return
+	}
+	if depth > kernel.FastRotatedDepth {
+		longest = depth
+	}
+	for i, half := range halve(longest) {
+		of := func(v *Value, axis int) *Value { return v.Slice(axis, half[0], half[1], 1) }
+		part := e
+		switch longest {
+		case rows:
+			m.multiplyRotated(of(dst, 0), of(a, 0), b, part)
+		case columns:
+			if e.Bias != nil {
+				part.Bias = of(m.Reshape(e.Bias, columns), 0)
+			}
+			m.multiplyRotated(of(dst, 1), a, of(b, 1), part)
+		default:
+			if i == 0 {
+				part.Bias = nil
+			} else {
+				part.Accumulate = true
+			}
+			m.multiplyRotated(dst, of(a, 1), of(b, 0), part)
+		}
+	}
+}
+
+// gemmRotated returns the command for one product. It reads narrow weights as they are if their rows are whole blocks.
+func (m *Machine) gemmRotated(dst, a, b *Value, e Epilogue) kernel.Command {
+	c := m.gemm(dst, a, b, Epilogue{Bias: e.Bias})
+	c.Op = kernel.GemmRotated
+	if e.Accumulate {
+		c.Flags |= kernel.AddTo
+	}
+	lead, isTransposed, _ := b.leadingDimension()
+	width := b.Dim(1)
+	if isTransposed {
+		width = b.Dim(0)
+	}
+	c.Dst, c.A = m.operand(dst), m.operand(a)
+	if lead%kernel.Block == 0 {
+		c.B = m.table(b, width)
+	} else {
+		c.B = m.operand(b)
+	}
+	return c
+}

@@ -1,0 +1,197 @@
+package machine
+
+import (
+	"hash/fnv"
+	"slices"
+
+	"idlemesh/gpu/internal/runner/abort"
+	"idlemesh/gpu/internal/runner/array"
+	"idlemesh/gpu/kernel"
+)
+
+// A Variable is a tensor that stays on the device from run to run, and that runs may change, such as a trained weight.
+type Variable struct {
+	Name  string
+	value *Value
+}
+
+// Variable returns the variable with the given name. At its first use it gets the elements of initial, which must be a
+// constant. Its commands bypass the trace, since they run only once.
+func (m *Machine) Variable(name string, initial *Value) *Value {
+	if i := slices.IndexFunc(m.variables, func(v Variable) bool { return v.Name == name }); i >= 0 {
+		return m.variables[i].value
+	}
+	n, from := initial.Len(), initial.store
+	store := &storage{heavy: true, variable: true, refs: 1, block: m.newBuffer(4 * uint64(n))}
+	v := newValue(initial.Type, initial.Shape, store)
+	switch {
+	case !from.constant || n == 0:
+		abort.Errorf("variable %q needs a constant with elements as its initial value", name)
+	case from.len == 1:
+		m.submit(kernel.Command{Op: kernel.Binary, Dst: m.operand(v), A: m.operand(initial), B: m.operand(m.one),
+			M: 1, N: 1, K: 1, L: uint32(n), Params: [10]uint32{kernel.BinaryFunction: kernel.Times}})
+	case !initial.isDense() || from.len != n:
+		abort.Errorf("variable %q needs a whole tensor as its initial value", name)
+	case from.weight != nil:
+		loaded := m.loadWeight(from.weight) // Its buffer may be read-only.
+		from := kernel.Operand{Buffer: loaded.buffer}
+		m.submit(kernel.Command{Op: kernel.Copy, Dst: m.operand(v), A: from, M: 1, N: uint32(n)})
+		m.freeBuffer(loaded.buffer)
+	default:
+		m.upload(v.store.block, m.Read(initial))
+	}
+	m.variables = append(m.variables, Variable{name, v})
+	return v
+}
+
+// Variables lists the variables in the order of their first use.
+func (m *Machine) Variables() []Variable { return m.variables }
+
+// Export downloads a variable's elements between two runs. It first frees the memory of intermediate results, which on
+// a CPU would add to that of the copies. The next run is therefore traced again.
+func (m *Machine) Export(v Variable) *array.Array {
+	m.Trim()
+	return m.reader(v.value.store.block, 0, v.value.Shape)().Cast(v.value.Type)
+}
+
+// Float32s returns the shape of a float32 variable and the place of its elements. It returns false for a variable of
+// another type, whose elements Export has to convert.
+func (v Variable) Float32s() (shape []int, elements kernel.Operand, ok bool) {
+	b := v.value.store.block
+	return v.value.Shape, kernel.Operand{Buffer: b.buffer, Offset: b.offset}, v.value.Type == array.Float32
+}
+
+// Device returns the machine's device.
+func (m *Machine) Device() Device { return m.device }
+
+// TakeScratch returns the buffers whose contents no later run needs, apart from those that it has returned before.
+func (m *Machine) TakeScratch() (buffers []kernel.Buffer) {
+	buffers, m.arena.unreported = m.arena.unreported, nil
+	return buffers
+}
+
+// isVariable reports whether v is a view of a variable.
+func (m *Machine) isVariable(v *Value) bool {
+	return slices.ContainsFunc(m.variables, func(x Variable) bool { return x.value.store == v.store })
+}
+
+// target returns the address of a whole variable that a command is about to change.
+func (m *Machine) target(v *Value) kernel.Operand {
+	if !m.isVariable(v) || !v.isDense() || v.Len() != v.store.len {
+		abort.Errorf("only a whole variable can be changed")
+	}
+	v.store.host = nil
+	m.beginChange()
+	return m.operand(v)
+}
+
+// Detach returns v, or a copy of it if a later change of a variable would change v too.
+func (m *Machine) Detach(v *Value) *Value {
+	if m.isVariable(v) {
+		return m.copyOnDevice(v)
+	}
+	return v
+}
+
+// Assign stores values in variables of the same lengths, as if all at once.
+func (m *Machine) Assign(variables, values []*Value) {
+	values = slices.Clone(values)
+	for i, v := range values {
+		switch {
+		case v.Len() != variables[i].Len():
+			abort.Errorf("cannot store shape %v in a variable of shape %v", v.Shape, variables[i].Shape)
+		case v.store == variables[i].store && v.isDense():
+			values[i] = nil // The variable holds this value already.
+		case m.isVariable(v) || !v.isDense():
+			values[i] = m.copyOnDevice(v)
+		}
+	}
+	for i, v := range variables {
+		if values[i] == nil {
+			continue
+		}
+		m.emit(kernel.Command{Op: kernel.Copy, A: m.operand(values[i]), Dst: m.target(v), M: 1, N: uint32(v.Len())})
+	}
+}
+
+// A Patch sets parameters of a command from a tensor that differs from run to run, such as a learning rate.
+type Patch struct {
+	From *Value
+	Set  func(c *kernel.Command, from *array.Array)
+}
+
+type pendingPatch struct {
+	Patch
+	index int // of the command in Machine.pending
+}
+
+// emitPatched is like emit for one command, which is patched before each submission.
+func (m *Machine) emitPatched(c kernel.Command, p Patch) {
+	p.From = m.onHost(p.From)
+	p.Set(&c, p.From.array())
+	m.emit(c)
+	m.patches = append(m.patches, pendingPatch{p, len(m.pending) - 1})
+}
+
+// An Update is one step of an optimiser on one parameter.
+type Update struct {
+	Op                  kernel.Op
+	Parameter, Gradient *Value
+	// State has Rows elements for each of the parameter's. It is nil if the optimiser has no state.
+	State *Value
+	Rows  int
+	// InPlace says that Parameter and State are variables, which the kernel overwrites. Otherwise it works on copies.
+	InPlace         bool
+	Hyperparameters Patch
+}
+
+// Update runs an optimiser's kernel, and returns the new parameter and the new state.
+func (m *Machine) Update(u Update) (parameter, state *Value) {
+	n := u.Parameter.Len()
+	if u.Gradient.Len() != n || u.State != nil && u.State.Len() != u.Rows*n {
+		abort.Errorf("the gradient or the optimiser's state does not match shape %v", u.Parameter.Shape)
+	}
+	writable := func(v *Value) (*Value, kernel.Operand) {
+		switch {
+		case v == nil:
+			return nil, kernel.Operand{}
+		case u.InPlace:
+			return v, m.target(v)
+		}
+		v = m.copyOnDevice(v)
+		return v, m.operand(v)
+	}
+	c := kernel.Command{Op: u.Op, A: m.operand(m.Dense(u.Gradient)), M: 1, N: uint32(n)}
+	parameter, c.Dst = writable(u.Parameter)
+	state, c.C = writable(u.State)
+	m.emitPatched(c, u.Hyperparameters)
+	return parameter, state
+}
+
+// Random returns random numbers of a distribution of the random kernel. The patch sets its seed and counter.
+func (m *Machine) Random(distribution kernel.Function, shape []int, p Patch) *Value {
+	out := m.Empty(array.Float32, shape...)
+	if out.Len() > 0 {
+		m.emitPatched(kernel.Command{Op: kernel.Random, Dst: m.operand(out), M: 1, N: uint32(out.Len()),
+			Params: [10]uint32{kernel.RandomDistribution: distribution}}, p)
+	}
+	return out
+}
+
+// RandomFromInputs is like Random, with a key that also depends on the elements of the run's inputs.
+func (m *Machine) RandomFromInputs(distribution kernel.Function, shape []int, seed, stream uint32) *Value {
+	if m.inputHash == nil {
+		m.inputHash = m.Eval(func(in []*array.Array) *array.Array {
+			h := fnv.New32a()
+			for _, a := range in {
+				h.Write(a.Bytes())
+			}
+			return array.Ints(int(h.Sum32()))
+		}, m.inputs...)
+	}
+	return m.Random(distribution, shape, Patch{From: m.inputHash, Set: func(c *kernel.Command, hash *array.Array) {
+		c.Params[kernel.RNGSeed] = seed
+		c.Params[kernel.RNGSeedHigh] = uint32(hash.I[0])
+		c.Params[kernel.RNGCounterHigh] = stream
+	}})
+}

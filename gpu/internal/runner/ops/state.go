@@ -1,0 +1,91 @@
+package ops
+
+import (
+	"math"
+
+	"idlemesh/gpu/internal/runner/abort"
+	"idlemesh/gpu/internal/runner/array"
+	"idlemesh/gpu/internal/runner/graph"
+	"idlemesh/gpu/internal/runner/machine"
+	"idlemesh/gpu/kernel"
+)
+
+// The operators of the domain idlemesh keep state from run to run. One that changes a variable must follow all readers
+// of the old value, or they must read a result of Detach. Assign, SGD and AdamW take a value as input 0 and return it,
+// which orders them and keeps them from being pruned.
+
+const variableOp, requireFiniteOp = "idlemesh.Variable", "idlemesh.RequireFinite"
+
+func stateOperators() []operator {
+	return []operator{
+		single(variableOp, func(c *call) *value { return c.Variable(c.Name, c.in(0)) }),
+		single("idlemesh.Assign", assign),
+		single("idlemesh.Detach", func(c *call) *value { return c.Detach(c.in(0)) }),
+		single(requireFiniteOp, func(c *call) *value { return c.RequireFinite(c.float(0), c.inputs[1:]) }),
+		single("idlemesh.SGD", sgd().chained), single("idlemesh.AdamW", adamW().chained),
+		{"idlemesh.SGDStep", sgd().step}, {"idlemesh.AdamWStep", adamW().step},
+	}
+}
+
+// HasState reports whether a run of g depends on the runs before it.
+func HasState(g *graph.Graph) (has bool) {
+	g.Walk(func(n *graph.Node) { has = has || n.Op == variableOp })
+	return has
+}
+
+// assign takes a list of variables, followed by their new values.
+func assign(c *call) *value {
+	for i := range c.inputs {
+		c.in(i)
+	}
+	rest := c.inputs[1:]
+	if len(rest)%2 != 0 {
+		abort.Errorf("a variable has no value")
+	}
+	c.Assign(rest[:len(rest)/2], rest[len(rest)/2:])
+	return c.in(0)
+}
+
+// An optimizer describes the operands of an optimiser's kernel.
+type optimizer struct {
+	op              kernel.Op
+	hyperparameters int // the number of Params
+	rows            int // elements of state for each element of the parameter
+}
+
+// sgd takes the learning rate, the momentum and the weight decay.
+func sgd() optimizer { return optimizer{kernel.SGD, 3, 1} }
+
+// adamW takes the learning rate, β1, β2, ε, the weight decay and both bias corrections.
+func adamW() optimizer { return optimizer{kernel.AdamW, 7, 2} }
+
+// chained changes a variable. Its inputs are any value, the variable, its gradient, the hyperparameters and an optional
+// state.
+func (o optimizer) chained(c *call) *value {
+	o.update(c, 1, true)
+	return c.in(0)
+}
+
+// step returns the new parameter and the new state. Its inputs are a parameter, its gradient, the hyperparameters and
+// an optional state. With the attribute in_place, the results are the variables that were passed.
+func (o optimizer) step(c *call) []*value {
+	parameter, state := o.update(c, 0, c.flag("in_place"))
+	return []*value{parameter, state}
+}
+
+// update runs the kernel on the inputs from the given one on.
+func (o optimizer) update(c *call, first int, inPlace bool) (parameter, state *value) {
+	hyperparameters := c.float(first + 2)
+	if hyperparameters.Len() < o.hyperparameters {
+		abort.Errorf("expected %d hyperparameters, not shape %v", o.hyperparameters, hyperparameters.Shape)
+	}
+	set := func(command *kernel.Command, from *array.Array) {
+		for i, x := range from.F[:o.hyperparameters] {
+			command.Params[i] = math.Float32bits(x)
+		}
+	}
+	return c.Update(machine.Update{
+		Op: o.op, Parameter: c.float(first), Gradient: c.float(first + 1), State: c.optional(first + 3), Rows: o.rows,
+		InPlace: inPlace, Hyperparameters: machine.Patch{From: hyperparameters, Set: set},
+	})
+}
