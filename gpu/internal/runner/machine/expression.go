@@ -55,7 +55,7 @@ func (m *Machine) Express(e kernel.Expr, operands ...*Value) *Value {
 // stackPlanes returns up to three dense operands. Further ones follow the third in its storage.
 func (m *Machine) stackPlanes(operands []*Value) (bound []*Value) {
 	for _, v := range operands[:min(3, len(operands))] {
-		if !v.isDense() {
+		if !v.IsDense() {
 			v = m.Dense(v).Donate()
 		}
 		bound = append(bound, v)

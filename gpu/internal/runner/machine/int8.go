@@ -29,7 +29,7 @@ func (m *Machine) SuitsInt8(x *Value, l QuantizedLayer) bool {
 		return v == nil || v.IsTensor() && v.store.constant && (v.store.host != nil || v.store.weight != nil) &&
 			v.Rank() <= 1 && (v.Len() == 1 || v.Len() == n)
 	}
-	return w.store.weight != nil && w.isDense() && w.Len() == w.store.len &&
+	return w.store.weight != nil && w.IsDense() && w.Len() == w.store.len &&
 		(w.Type == array.Int8 || w.Type == array.Uint8) &&
 		x.Dim(-1) == k && k%kernel.PanelDepth == 0 && k <= kernel.MaxAffineDepth && n > 0 && n%kernel.PanelColumns == 0 &&
 		fits(l.Scale) && fits(l.Zero) && fits(l.Bias)

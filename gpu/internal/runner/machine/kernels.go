@@ -33,7 +33,7 @@ func (m *Machine) bind(c *kernel.Command, operands []*Value) {
 
 // InPlace is like Launch for a kernel whose result has the shape of its first operand x, and may overwrite it.
 func (m *Machine) InPlace(c kernel.Command, x *Value, others ...*Value) *Value {
-	if !x.isDense() {
+	if !x.IsDense() {
 		x = m.Dense(x).Donate()
 	}
 	m.bind(&c, append([]*Value{x}, others...))
@@ -63,7 +63,7 @@ func (m *Machine) Binary(f kernel.Function, a, b *Value) *Value {
 	a, b = a.Expand(distinct), b.Expand(distinct)
 	var out *Value
 	if f == kernel.Plus || f == kernel.Times {
-		if !a.isDense() || b.isDense() && b.store.refs < a.store.refs || b.isDense() && a.store.constant {
+		if !a.IsDense() || b.IsDense() && b.store.refs < a.store.refs || b.IsDense() && a.store.constant {
 			a, b = b.As(a.Type), a
 		}
 		out = m.byRow(f, a, b)
@@ -87,7 +87,7 @@ func (m *Machine) byRow(f kernel.Function, a, b *Value) *Value {
 	shape, strides := array.Coalesce(b.Shape, b.strides)
 	c := kernel.Command{Op: kernel.Add, M: 1, N: uint32(shape[len(shape)-1])}
 	switch {
-	case !a.isDense():
+	case !a.IsDense():
 		return nil
 	case slices.Equal(strides[0], []int{0, 1}) && c.N >= shortest:
 		c.M, c.Flags = uint32(shape[0]), kernel.ByRow
@@ -103,7 +103,7 @@ func (m *Machine) byRow(f kernel.Function, a, b *Value) *Value {
 // scaleInPlace returns nil unless b repeats one number and a may be overwritten. Consecutive commands of this kind
 // share no memory, so a GPU clips all gradients in one launch.
 func (m *Machine) scaleInPlace(a, b *Value) *Value {
-	if !m.Kernels.Has(kernel.Expression) || !a.isDense() || !a.isDisposable() || b.Compact().Len() != 1 {
+	if !m.Kernels.Has(kernel.Expression) || !a.IsDense() || !a.isDisposable() || b.Compact().Len() != 1 {
 		return nil
 	}
 	return m.Express(Arg(0).Mul(Arg(1)), a, b).As(a.Type)
@@ -154,7 +154,7 @@ func (m *Machine) TopK(x *Value, k int) (largest, positions *Value) {
 // Softmax runs the softmax or log_softmax kernel over the last axis, and makes a row NaN unless its maximum is finite.
 // The kernels alone would share the probability among the infinite elements.
 func (m *Machine) Softmax(op kernel.Op, x *Value) *Value {
-	if !x.isDense() {
+	if !x.IsDense() {
 		x = m.Dense(x).Donate()
 	}
 	rows, n := x.Len()/x.Dim(-1), x.Dim(-1)

@@ -64,7 +64,7 @@ func (m *Machine) upload(b block, a *array.Array) {
 
 // isDisposable reports whether a kernel may overwrite all of the dense tensor v.
 func (v *Value) isDisposable() bool {
-	return v.donated && v.store.refs <= 0 && !v.store.constant && v.Len() == v.store.len
+	return v.donated && v.store.refs <= 0 && !v.store.constant && !v.store.readOnly && v.Len() == v.store.len
 }
 
 // overwrite returns the tensor for the result of an in-place kernel that reads the dense tensor x, whose address the
@@ -90,7 +90,7 @@ func (m *Machine) Truncate(v *Value, shape ...int) *Value {
 // Dense returns v, or a row-major copy of it.
 func (m *Machine) Dense(v *Value) *Value {
 	switch {
-	case v.isDense():
+	case v.IsDense():
 		return v
 	case v.IsHeavy() || IsLarge(v.Type, v.Len()):
 		return m.copyOnDevice(v)
@@ -166,7 +166,7 @@ func (m *Machine) CopyInto(dst, src *Value) {
 // Writable returns a dense tensor on the device with the elements of v, which a kernel may change. It is the memory of
 // v if v is donated and has no other use.
 func (m *Machine) Writable(v *Value) *Value {
-	if !v.isDense() || !v.isDisposable() {
+	if !v.IsDense() || !v.isDisposable() {
 		return m.strided(kernel.Times, v, m.one.Expand(v.Shape))
 	}
 	m.operand(v)

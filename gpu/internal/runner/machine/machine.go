@@ -135,9 +135,13 @@ func (m *Machine) Collect(mark int) {
 		if s.block.buffer == 0 {
 			continue
 		}
-		if s.constant {
+		switch {
+		case s.readOnly:
+			m.flush() // Queued commands may still read the buffer.
 			m.freeBuffer(s.block.buffer)
-		} else {
+		case s.constant:
+			m.freeBuffer(s.block.buffer)
+		default:
 			m.arena.free(s.block)
 		}
 		s.block = block{}

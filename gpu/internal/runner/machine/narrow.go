@@ -56,7 +56,7 @@ func halfType(t array.Type) kernel.DType {
 // Q80Weight returns the float32 constant whose blocks of Q8_0 are the bytes of a weight.
 func (m *Machine) Q80Weight(bytes *Value, shape []int) *Value {
 	w, n := bytes.store.weight, array.Count(shape)
-	if w == nil || w.Type != array.Uint8 || w.elements != 0 || !bytes.isDense() || bytes.Len() != bytes.store.len ||
+	if w == nil || w.Type != array.Uint8 || w.elements != 0 || !bytes.IsDense() || bytes.Len() != bytes.store.len ||
 		n == 0 || n%narrowUnit != 0 || bytes.Len() != kernel.Q80.Format().Size(n) {
 		abort.Errorf("%v%v is not a whole weight with the Q8_0 blocks of shape %v", bytes.Type, bytes.Shape, shape)
 	}

@@ -30,7 +30,7 @@ func (m *Machine) Variable(name string, initial *Value) *Value {
 	case from.len == 1:
 		m.submit(kernel.Command{Op: kernel.Binary, Dst: m.operand(v), A: m.operand(initial), B: m.operand(m.one),
 			M: 1, N: 1, K: 1, L: uint32(n), Params: [10]uint32{kernel.BinaryFunction: kernel.Times}})
-	case !initial.isDense() || from.len != n:
+	case !initial.IsDense() || from.len != n:
 		abort.Errorf("variable %q needs a whole tensor as its initial value", name)
 	case from.weight != nil:
 		loaded := m.loadWeight(from.weight) // Its buffer may be read-only.
@@ -77,7 +77,7 @@ func (m *Machine) isVariable(v *Value) bool {
 
 // target returns the address of a whole variable that a command is about to change.
 func (m *Machine) target(v *Value) kernel.Operand {
-	if !m.isVariable(v) || !v.isDense() || v.Len() != v.store.len {
+	if !m.isVariable(v) || !v.IsDense() || v.Len() != v.store.len {
 		abort.Errorf("only a whole variable can be changed")
 	}
 	v.store.host = nil
@@ -100,9 +100,9 @@ func (m *Machine) Assign(variables, values []*Value) {
 		switch {
 		case v.Len() != variables[i].Len():
 			abort.Errorf("cannot store shape %v in a variable of shape %v", v.Shape, variables[i].Shape)
-		case v.store == variables[i].store && v.isDense():
+		case v.store == variables[i].store && v.IsDense():
 			values[i] = nil // The variable holds this value already.
-		case m.isVariable(v) || !v.isDense():
+		case m.isVariable(v) || !v.IsDense():
 			values[i] = m.copyOnDevice(v)
 		}
 	}

@@ -38,6 +38,7 @@ type storage struct {
 	heavy    bool // operators on it should run on the device
 	variable bool // it depends on the elements of the inputs, and not only on their shapes
 	constant bool // it outlives the run, in a buffer of its own
+	readOnly bool // it is a range of a file, in a buffer of its own
 	guessed  bool // a dry run has made up its host copy, or that of a value from which it follows
 	counted  bool // by the current call of PersistentBytes
 	refs     int
@@ -81,7 +82,8 @@ func (v *Value) IsStatic() bool { return !v.store.variable && !v.store.heavy }
 // SharesMemory reports whether v and w are views of the same elements.
 func (v *Value) SharesMemory(w *Value) bool { return v.store == w.store }
 
-func (v *Value) isDense() bool { return array.IsDense(v.Shape, v.strides) }
+// IsDense reports whether the elements of v lie in row-major order, without gaps.
+func (v *Value) IsDense() bool { return array.IsDense(v.Shape, v.strides) }
 
 // span returns the first and the last position in its storage that v may read. Last is negative if there are none.
 func (v *Value) span() (first, last int) {
@@ -135,12 +137,18 @@ func (v *Value) Transpose(perm ...int) *Value {
 }
 
 // StorageOrder returns the axes from the outermost in memory to the innermost, except that the last axis stays last.
-func (v *Value) StorageOrder() []int {
+func (v *Value) StorageOrder() []int { return v.sortedAxes(max(v.Rank()-1, 0)) }
+
+// Layout returns all axes from the outermost in memory to the innermost.
+func (v *Value) Layout() []int { return v.sortedAxes(v.Rank()) }
+
+// sortedAxes returns all axes, with the first n of them in descending order of their strides.
+func (v *Value) sortedAxes(n int) []int {
 	order := make([]int, v.Rank())
 	for i := range order {
 		order[i] = i
 	}
-	slices.SortStableFunc(order[:max(v.Rank()-1, 0)], func(a, b int) int { return v.strides[b] - v.strides[a] })
+	slices.SortStableFunc(order[:n], func(a, b int) int { return v.strides[b] - v.strides[a] })
 	return order
 }
 
@@ -165,7 +173,7 @@ func (v *Value) Slice(axis, start, count, step int) *Value {
 
 // Restride returns a view of the elements of the dense tensor v, given its strides and its first element.
 func (v *Value) Restride(shape, strides []int, offset int) *Value {
-	ok, last := v.isDense() && len(strides) == len(shape) && offset >= 0 && offset <= v.Len(), offset
+	ok, last := v.IsDense() && len(strides) == len(shape) && offset >= 0 && offset <= v.Len(), offset
 	for i, n := range shape {
 		if ok = ok && strides[i] >= 0 && strides[i] <= v.Len(); ok {
 			last = min(last+max(n-1, 0)*strides[i], v.Len())
@@ -220,7 +228,7 @@ func (v *Value) Compact() *Value {
 
 // reshaped returns v with another shape of the same length, or nil if no strides can express that.
 func (v *Value) reshaped(shape []int) *Value {
-	if v.isDense() || v.Len() == 0 {
+	if v.IsDense() || v.Len() == 0 {
 		w := v.view(shape, array.Strides(shape), 0)
 		w.donated = v.donated
 		return w

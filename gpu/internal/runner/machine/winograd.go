@@ -33,7 +33,7 @@ type winogradState struct {
 // SuitsWinograd reports whether Winograd can run a Conv2D command, and is faster than that kernel.
 func (m *Machine) SuitsWinograd(c kernel.Command, filters *Value) bool {
 	s := filters.store
-	isWholeWeight := s.constant && filters.isDense() && filters.Len() == s.len
+	isWholeWeight := s.constant && filters.IsDense() && filters.Len() == s.len
 	return hasWinogradShape(c, minWinogradTiles) && !m.folding && isWholeWeight && m.hasWinograd()
 }
 
