@@ -1,0 +1,129 @@
+package array
+
+import (
+	"slices"
+	"sync"
+
+	"idlemesh/gpu/array/internal/lazy"
+	"idlemesh/gpu/internal/runner/abort"
+	"idlemesh/gpu/internal/runner/machine"
+	"idlemesh/sandbox/guest"
+)
+
+// An Array is an immutable n-dimensional array on the device, or the error that prevented it.
+type Array struct {
+	dtype DType
+	// parts has one tensor, or two of equal shape: the real and the imaginary part, or the limbs of large integers.
+	parts  []*lazy.Tensor
+	bounds interval // of booleans and integers
+	err    error
+}
+
+// graph holds all arrays, because a task has one current device.
+var graph = sync.OnceValue(func() *lazy.Graph {
+	return lazy.New(guest.Device{}, machine.Target{GPU: guest.GPUBackend() != ""})
+})
+
+func floats(t *lazy.Tensor) *Array { return &Array{dtype: Float32, parts: []*lazy.Tensor{t}} }
+
+func booleans(t *lazy.Tensor) *Array {
+	return &Array{dtype: Bool, parts: []*lazy.Tensor{t}, bounds: interval{0, 1}}
+}
+
+// DType returns the type of the elements.
+func (a *Array) DType() DType { return a.dtype }
+
+// Shape returns the lengths of the axes. It is nil for a failed array.
+func (a *Array) Shape() []int {
+	if a.Err() != nil {
+		return nil
+	}
+	return append([]int{}, a.shape()...)
+}
+
+// Dim returns the length of an axis, or zero for a failed array. Like a slice's index, a wrong axis panics.
+func (a *Array) Dim(axis int) (n int) {
+	if a.Err() != nil {
+		return 0
+	}
+	if err := catch(func() { n = a.shape()[a.axis(axis)] }); err != nil {
+		panic(err)
+	}
+	return n
+}
+
+// Size returns the number of elements, or zero for a failed array.
+func (a *Array) Size() int {
+	if a.Err() != nil {
+		return 0
+	}
+	return a.tensor().Len()
+}
+
+// tensor returns the first part.
+func (a *Array) tensor() *lazy.Tensor {
+	abort.On(a.Err())
+	return a.parts[0]
+}
+
+func (a *Array) shape() []int { return a.tensor().Shape() }
+
+func (a *Array) rank() int { return len(a.shape()) }
+
+// axis checks an axis, and resolves a negative one from the end.
+func (a *Array) axis(axis int) int { return a.axisOf(axis, a.rank()) }
+
+// axisOf is like axis for a result with the given rank.
+func (a *Array) axisOf(axis, rank int) int {
+	if axis < -rank || axis >= rank {
+		abort.Errorf("axis %d is out of range for shape %v", axis, a.shape())
+	}
+	return (axis + rank) % rank
+}
+
+// axes resolves a list of distinct axes.
+func (a *Array) axes(list []int) (resolved []int) {
+	for _, axis := range list {
+		if slices.Contains(resolved, a.axis(axis)) {
+			abort.Errorf("the axes %v repeat one of shape %v", list, a.shape())
+		}
+		resolved = append(resolved, a.axis(axis))
+	}
+	return resolved
+}
+
+// each applies f to every part. The result keeps the type and the bounds.
+func (a *Array) each(f func(*lazy.Tensor) *lazy.Tensor) *Array {
+	abort.On(a.Err())
+	out := &Array{dtype: a.dtype, bounds: a.bounds}
+	for _, part := range a.parts {
+		out.parts = append(out.parts, f(part))
+	}
+	return out
+}
+
+// merge is like each for a function of the corresponding parts of several arrays, which it first gives one type.
+// With integers, f must only select among the elements.
+func merge(f func(parts []*lazy.Tensor) *lazy.Tensor, arrays ...*Array) *Array {
+	arrays = promote(Bool, arrays...)
+	out, count := &Array{dtype: arrays[0].dtype, bounds: arrays[0].bounds}, 1
+	for _, a := range arrays {
+		out.bounds = out.bounds.union(a.bounds)
+		count = max(count, len(a.parts))
+	}
+	columns := make([][]*lazy.Tensor, count)
+	for _, a := range arrays {
+		parts := a.parts
+		if len(parts) < count {
+			high, low := a.limbs()
+			parts = []*lazy.Tensor{high, low}
+		}
+		for i, part := range parts {
+			columns[i] = append(columns[i], part)
+		}
+	}
+	for _, column := range columns {
+		out.parts = append(out.parts, f(column))
+	}
+	return out
+}

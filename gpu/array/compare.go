@@ -1,0 +1,113 @@
+package array
+
+import (
+	"math"
+
+	"idlemesh/gpu/array/internal/lazy"
+	"idlemesh/gpu/kernel"
+)
+
+// compare applies a comparison of the kernel to two arrays of one type.
+func compare(f kernel.Function, a, b *Array) *Array {
+	switch {
+	case a.hasLimbs() || b.hasLimbs():
+		return booleans(difference(a, b).With(f, 0))
+	case a.dtype == Complex64 && f == kernel.Equal:
+		return a.Real().Equal(b.Real()).And(a.Imag().Equal(b.Imag()))
+	case a.dtype == Complex64 && f == kernel.NotEqual:
+		return a.Equal(b).Not()
+	}
+	a.requireReal()
+	return booleans(a.tensor().Combine(f, b.tensor()))
+}
+
+// Equal returns a == x.
+func (a *Array) Equal(x Operand) *Array {
+	return a.binary(x, Bool, func(a, b *Array) *Array { return compare(kernel.Equal, a, b) })
+}
+
+// NotEqual returns a != x.
+func (a *Array) NotEqual(x Operand) *Array {
+	return a.binary(x, Bool, func(a, b *Array) *Array { return compare(kernel.NotEqual, a, b) })
+}
+
+// Less returns a < x.
+func (a *Array) Less(x Operand) *Array {
+	return a.binary(x, Bool, func(a, b *Array) *Array { return compare(kernel.Less, a, b) })
+}
+
+// LessEqual returns a <= x.
+func (a *Array) LessEqual(x Operand) *Array {
+	return a.binary(x, Bool, func(a, b *Array) *Array { return compare(kernel.LessOrEqual, a, b) })
+}
+
+// Greater returns a > x.
+func (a *Array) Greater(x Operand) *Array {
+	return a.binary(x, Bool, func(a, b *Array) *Array { return compare(kernel.Less, b, a) })
+}
+
+// GreaterEqual returns a >= x.
+func (a *Array) GreaterEqual(x Operand) *Array {
+	return a.binary(x, Bool, func(a, b *Array) *Array { return compare(kernel.LessOrEqual, b, a) })
+}
+
+// IsNaN returns where a is NaN.
+func (a *Array) IsNaN() *Array { return a.NotEqual(a) }
+
+// IsFinite returns where a is neither infinite nor NaN.
+func (a *Array) IsFinite() *Array {
+	if !a.isReal() {
+		return a.Real().IsFinite().And(a.Imag().IsFinite())
+	}
+	return a.apply(kernel.Abs).Less(math.Inf(1))
+}
+
+// And returns where both a and x are nonzero, like NumPy's logical_and.
+func (a *Array) And(x Operand) *Array { return a.logical(kernel.Times, x) }
+
+// Or returns where a or x is nonzero, like NumPy's logical_or.
+func (a *Array) Or(x Operand) *Array { return a.logical(kernel.Most, x) }
+
+// Not returns where a is zero.
+func (a *Array) Not() *Array { return a.Equal(0) }
+
+func (a *Array) logical(f kernel.Function, x Operand) *Array {
+	return try(func() *Array { return booleans(a.as(Bool).tensor().Combine(f, toArray(x).as(Bool).tensor())) })
+}
+
+// Where returns yes where the condition is nonzero, and no elsewhere.
+func Where(condition *Array, yes, no Operand) *Array {
+	return try(func() *Array {
+		mask := condition.as(Bool).tensor()
+		return merge(func(t []*lazy.Tensor) *lazy.Tensor { return mask.Select(t[0], t[1]) }, toArray(yes), toArray(no))
+	})
+}
+
+// Minimum returns the smaller of a and x, element by element. It is NaN where either is.
+func (a *Array) Minimum(x Operand) *Array {
+	return a.binary(x, Bool, func(a, b *Array) *Array {
+		bounds := interval{min(a.bounds.low, b.bounds.low), min(a.bounds.high, b.bounds.high)}
+		return extreme(kernel.Least, (*Array).Less, bounds, a, b)
+	})
+}
+
+// Maximum returns the larger of a and x, element by element. It is NaN where either is.
+func (a *Array) Maximum(x Operand) *Array {
+	return a.binary(x, Bool, func(a, b *Array) *Array {
+		bounds := interval{max(a.bounds.low, b.bounds.low), max(a.bounds.high, b.bounds.high)}
+		return extreme(kernel.Most, (*Array).Greater, bounds, a, b)
+	})
+}
+
+func extreme(f kernel.Function, wins binaryFunc, bounds interval, a, b *Array) *Array {
+	a.requireReal()
+	if a.hasLimbs() || b.hasLimbs() {
+		return Where(wins(a, b), a, b).within(bounds)
+	}
+	result := combineParts(f, a, b)
+	result.bounds = bounds
+	return result
+}
+
+// Clip limits a to the range from low to high.
+func (a *Array) Clip(low, high Operand) *Array { return a.Maximum(low).Minimum(high) }

@@ -1,0 +1,81 @@
+package array
+
+import (
+	"errors"
+	"fmt"
+	"path"
+	"reflect"
+	"runtime"
+	"strings"
+
+	"idlemesh/gpu/internal/runner/abort"
+)
+
+// An Error says which call of the program has failed.
+type Error struct {
+	File string // without its directory
+	Line int
+	Op   string // the function of this package that the line calls
+	Err  error
+}
+
+func (e *Error) Error() string { return fmt.Sprintf("%s:%d: %s: %v", e.File, e.Line, e.Op, e.Err) }
+
+// Unwrap returns the cause.
+func (e *Error) Unwrap() error { return e.Err }
+
+var errUnset = errors.New("the array has not been assigned; create it with a function such as Zeros or Load")
+
+// Err returns the first error of the operations that have led to a. It does not run them, so a lack of device memory
+// shows only later.
+func (a *Array) Err() error {
+	if a == nil || a.err == nil && a.parts == nil {
+		return errUnset
+	}
+	return a.err
+}
+
+// try returns the result of an operation, or a failed array if it aborts.
+func try(operation func() *Array) (result *Array) {
+	if err := catch(func() { result = operation() }); err != nil {
+		return &Array{err: err}
+	}
+	return result
+}
+
+// then is like try for an operation on a, which runs only if a has not failed.
+func (a *Array) then(operation func() *Array) *Array {
+	return try(func() *Array {
+		abort.On(a.Err())
+		return operation()
+	})
+}
+
+// catch returns the error with which do aborts, as an *Error.
+func catch(do func()) error {
+	err := abort.Catch(do)
+	if _, located := err.(*Error); err == nil || located {
+		return err
+	}
+	return locate(err)
+}
+
+// locate attributes an error to the outermost call into this package.
+func locate(err error) *Error {
+	const maxDepth = 1024
+	prefix := reflect.TypeFor[Error]().PkgPath() + "."
+	counters := make([]uintptr, maxDepth)
+	frames := runtime.CallersFrames(counters[:runtime.Callers(0, counters)])
+	located := &Error{Err: err}
+	for callee, more := frames.Next(); more; {
+		var caller runtime.Frame
+		caller, more = frames.Next()
+		if name, ours := strings.CutPrefix(callee.Function, prefix); ours {
+			name = strings.TrimSuffix(name, "[...]")
+			located.Op = name[strings.LastIndex(name, ".")+1:]
+			located.File, located.Line = path.Base(caller.File), caller.Line
+		}
+		callee = caller
+	}
+	return located
+}

@@ -1,0 +1,147 @@
+package array
+
+import (
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"runtime"
+	"slices"
+	"strings"
+	"unsafe"
+
+	"idlemesh/gpu/internal/runner/abort"
+	host "idlemesh/gpu/internal/runner/array"
+	"idlemesh/gpu/internal/runner/npy"
+)
+
+// Load reads a file that numpy.save has written, with booleans or numbers of any width. Integers must fit in int32.
+// Floats of 64 bits are rounded to 32, with a notice on standard error. A float32 file under /in goes straight to the
+// device.
+//
+// With an error, Load returns a failed array, so one check at the end of a computation covers it too.
+func Load(path string) (*Array, error) {
+	a := try(func() (a *Array) {
+		file, err := os.Open(path)
+		abort.On(err)
+		defer file.Close()
+		if err := abort.Catch(func() { a = readNPY(file) }); err != nil {
+			abort.Errorf("%s: %w", path, err)
+		}
+		return a
+	})
+	return a, a.Err()
+}
+
+func readNPY(file *os.File) *Array {
+	stat, err := file.Stat()
+	abort.On(err)
+	if stat.IsDir() {
+		abort.Errorf("this is a directory; name a .npy file in it")
+	}
+	header, offset := npy.Read(io.NewSectionReader(file, 0, stat.Size()))
+	if header.Type == host.Float64 {
+		fmt.Fprintf(os.Stderr, "array: %s holds float64, which is rounded to float32\n", file.Name())
+	}
+	a := readNumbers(file, header, offset, int(stat.Size()-offset)/header.Type.Size())
+	switch {
+	case header.Type == host.Bool:
+		a = a.as(Bool)
+	case header.Complex:
+		a = a.fromPairs()
+	}
+	if header.ColumnMajor {
+		slices.Reverse(header.Shape)
+		return a.Reshape(header.Shape...).T()
+	}
+	return a.Reshape(header.Shape...)
+}
+
+// readNumbers returns the n numbers at an offset of a file as a vector.
+func readNumbers(file *os.File, header npy.Header, offset int64, n int) *Array {
+	name, isInput := strings.CutPrefix(filepath.Clean(file.Name()), "/in/")
+	if isInput && runtime.GOOS == "wasip1" && header.Type == host.Float32 && !header.BigEndian && n >= transferLen {
+		return floats(graph().Input(name, offset, []int{n}))
+	}
+	size := header.Type.Size()
+	buffer := reinterpret[byte](make([]uint64, min(n, transferLen)+1)) // The words align it for every type.
+	return upload(n, func(start, end int) any {
+		data := buffer[:(end-start)*size]
+		_, err := file.ReadAt(data, offset+int64(start*size))
+		abort.On(err)
+		if header.BigEndian {
+			for number := range slices.Chunk(data, size) {
+				slices.Reverse(number)
+			}
+		}
+		return decode(header.Type, data)
+	})
+}
+
+// decode returns little-endian data as a slice that a converter takes.
+func decode(t host.Type, data []byte) any {
+	switch t {
+	case host.Bool, host.Uint8:
+		return data
+	case host.Int32:
+		return reinterpret[int32](data)
+	case host.Int64:
+		return reinterpret[int64](data)
+	case host.Uint64:
+		return reinterpret[uint64](data)
+	case host.Float32:
+		return reinterpret[float32](data)
+	case host.Float64:
+		return reinterpret[float64](data)
+	}
+	decoded := host.Decode(t, []int{len(data) / t.Size()}, data)
+	if t.IsFloat() {
+		return decoded.F
+	}
+	return decoded.I
+}
+
+// reinterpret returns the memory of a slice as one of another type.
+func reinterpret[To, From any](slice []From) []To {
+	var to To
+	var from From
+	n := uintptr(len(slice)) * unsafe.Sizeof(from) / unsafe.Sizeof(to)
+	return unsafe.Slice((*To)(unsafe.Pointer(unsafe.SliceData(slice))), n)
+}
+
+// Save writes a file that numpy.load reads. It returns the first error of the operations that have led to a, and then
+// creates no file.
+func (a *Array) Save(path string) error {
+	return catch(func() {
+		abort.On(Eval(a))
+		file, err := os.Create(path)
+		abort.On(err)
+		defer file.Close()
+		types := [...]host.Type{Bool: host.Bool, Int32: host.Int32, Float32: host.Float32, Complex64: host.Float32}
+		_, err = file.Write(npy.Header{Type: types[a.dtype], Shape: a.shape(), Complex: !a.isReal()}.Bytes())
+		abort.On(err)
+		buffer := make([]float32, min(a.Size(), savedLen))
+		for start := 0; start < a.Size(); start += savedLen {
+			_, err = file.Write(a.readBytes(start, buffer[:min(savedLen, a.Size()-start)]))
+			abort.On(err)
+		}
+		abort.On(file.Close())
+	})
+}
+
+// savedLen is the number of elements that Save reads from the device at a time.
+const savedLen = 1 << 18
+
+// readBytes returns as many elements as the buffer holds, in the form that a file has them.
+func (a *Array) readBytes(start int, buffer []float32) []byte {
+	switch a.dtype {
+	case Bool:
+		return reinterpret[byte](a.readBooleans(start, len(buffer)))
+	case Int32:
+		return reinterpret[byte](a.readIntegers(start, len(buffer)))
+	case Complex64:
+		return reinterpret[byte](a.readComplex(start, len(buffer)))
+	}
+	a.tensor().Read(start, buffer)
+	return reinterpret[byte](buffer)
+}

@@ -1,0 +1,140 @@
+package array
+
+import (
+	"fmt"
+	"strings"
+
+	"idlemesh/gpu/internal/runner/abort"
+)
+
+// Eval submits the work that the arrays still need, and returns their first error. It does not wait for the device.
+//
+// Reading an array does that too. Call Eval at the end of a module's step, so that the step's snapshot holds its results,
+// and write_outputs can save them.
+func Eval(arrays ...*Array) error {
+	return catch(func() {
+		for _, a := range arrays {
+			abort.On(a.Err())
+			for _, part := range a.parts {
+				part.Eval()
+			}
+		}
+	})
+}
+
+// Item returns the only element of a real array.
+func (a *Array) Item() (item float64, err error) {
+	err = catch(func() {
+		if a.tensor().Len() != 1 {
+			abort.Errorf("shape %v has %d elements, not one; use Float32s or Int32s", a.shape(), a.Size())
+		}
+		a.requireReal()
+		if a.dtype == Float32 {
+			item = float64(a.readPart(0, 0, 1)[0])
+		} else {
+			item = float64(a.readIntegers(0, 1)[0])
+		}
+	})
+	return item, err
+}
+
+// Float32s returns the elements of a real array in row-major order, converted as by AsType.
+func (a *Array) Float32s() (elements []float32, err error) {
+	err = catch(func() { elements = a.as(Float32).readPart(0, 0, a.Size()) })
+	return elements, err
+}
+
+// Int32s is like Float32s for int32.
+func (a *Array) Int32s() (elements []int32, err error) {
+	err = catch(func() { elements = a.as(Int32).readIntegers(0, a.Size()) })
+	return elements, err
+}
+
+// Complex64s is like Float32s for complex64.
+func (a *Array) Complex64s() (elements []complex64, err error) {
+	err = catch(func() { elements = a.as(Complex64).readComplex(0, a.Size()) })
+	return elements, err
+}
+
+// The following methods read n elements from start on. After Eval they run no kernel, as write_outputs requires.
+
+func (a *Array) readPart(part, start, n int) []float32 {
+	abort.On(a.Err())
+	elements := make([]float32, n)
+	a.parts[part].Read(start, elements)
+	return elements
+}
+
+func (a *Array) readIntegers(start, n int) []int32 {
+	abort.On(a.Err())
+	elements := make([]int32, n)
+	for part := range a.parts {
+		for i, limb := range a.readPart(part, start, n) {
+			elements[i] = elements[i]<<limbBits + int32(limb)
+		}
+	}
+	return elements
+}
+
+func (a *Array) readBooleans(start, n int) []bool {
+	elements := make([]bool, n)
+	for i, x := range a.readPart(0, start, n) {
+		elements[i] = x != 0
+	}
+	return elements
+}
+
+func (a *Array) readComplex(start, n int) []complex64 {
+	elements := make([]complex64, n)
+	re, im := a.readPart(0, start, n), a.readPart(1, start, n)
+	for i := range elements {
+		elements[i] = complex(re[i], im[i])
+	}
+	return elements
+}
+
+// As in NumPy, an array of more than maxPrinted elements shows only so many at each end of an axis.
+const maxPrinted, printedEdge = 1000, 3
+
+// String returns the elements in brackets, or the error of a failed array.
+func (a *Array) String() (text string) {
+	if err := catch(func() { text = a.format(a.shape(), 0) }); err != nil {
+		return "error: " + err.Error()
+	}
+	return text
+}
+
+// format returns the text of the subarray that has the given shape and first element.
+func (a *Array) format(shape []int, start int) string {
+	switch {
+	case a.Size() == 0:
+		return "[]"
+	case len(shape) == 0:
+		return fmt.Sprint(a.element(start))
+	}
+	separator := " "
+	if len(shape) > 1 {
+		separator = strings.Repeat("\n", len(shape)-1) + strings.Repeat(" ", a.rank()-len(shape)+1)
+	}
+	var items []string
+	for i := 0; i < shape[0]; i++ {
+		if i == printedEdge && shape[0] > 2*printedEdge && a.Size() > maxPrinted {
+			items = append(items, "...")
+			i = shape[0] - printedEdge
+		}
+		items = append(items, a.format(shape[1:], start+i*count(shape[1:])))
+	}
+	return "[" + strings.Join(items, separator) + "]"
+}
+
+func (a *Array) element(i int) any {
+	switch a.dtype {
+	case Bool:
+		return a.readBooleans(i, 1)[0]
+	case Int32:
+		return a.readIntegers(i, 1)[0]
+	case Complex64:
+		return a.readComplex(i, 1)[0]
+	}
+	return a.readPart(0, i, 1)[0]
+}

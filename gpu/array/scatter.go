@@ -1,0 +1,103 @@
+package array
+
+import (
+	"slices"
+
+	"idlemesh/gpu/array/internal/lazy"
+	"idlemesh/gpu/internal/runner/abort"
+)
+
+// With returns the array that NumPy's a[index] = value would leave, and does not change a. For example,
+// u = u.With(0, "1:-1") is u[1:-1] = 0. If a position repeats, its last value counts.
+//
+// With reuses the memory of a if the program has no other use for it.
+func (a *Array) With(value Operand, index ...Index) *Array {
+	return a.then(func() *Array {
+		values := toArray(value).as(a.dtype)
+		if mask := a.wholeMask(index); mask != nil && values.rank() == 0 {
+			return Where(mask, values, a)
+		}
+		replace := func(_ *Array, part Operand) *Array { return toArray(part) }
+		return a.update(index, values, replace, (*Array).setRows)
+	})
+}
+
+// wholeMask returns the index if it is one mask with the shape of a, and otherwise nil.
+func (a *Array) wholeMask(index []Index) *Array {
+	if len(index) != 1 {
+		return nil
+	}
+	mask, ok := index[0].(*Array)
+	if !ok || !slices.Equal(mask.shape(), a.shape()) || mask.dtype != Bool {
+		return nil
+	}
+	return mask
+}
+
+// AddAt returns the array that numpy.add.at(a, index, value) would leave, and does not change a. A position that
+// repeats gets all its values, so Full(0, n).AddAt(1, bins) is a histogram.
+func (a *Array) AddAt(value Operand, index ...Index) *Array {
+	return a.then(func() *Array {
+		values := toArray(value)
+		if values.dtype > a.dtype {
+			abort.Errorf("cannot add %v to an array of %v; convert that with AsType", values.dtype, a.dtype)
+		}
+		return a.update(index, values.as(a.dtype), (*Array).Add, (*Array).addRows)
+	})
+}
+
+// update combines the selected elements with values: by onView if the index has no arrays, and otherwise by onRows.
+func (a *Array) update(
+	index []Index, values *Array, onView binaryFunc, onRows func(table, numbers, rows *Array) *Array,
+) *Array {
+	s := a.resolve(index)
+	shape := s.shape()
+	for values.rank() > len(shape) && values.shape()[0] == 1 {
+		values = values.Squeeze(0)
+	}
+	values = values.BroadcastTo(shape...)
+	switch {
+	case values.tensor().Len() == 0:
+		return a
+	case s.rows == nil:
+		return s.replaceView(a, onView(s.view(a), values))
+	}
+	table := onRows(s.table().enter(s.view(a)), s.rows.Reshape(-1), s.picked().enter(values))
+	return s.replaceView(a, s.table().leave(table))
+}
+
+// addRows adds each of some rows to the row of the matrix a that has its number.
+func (a *Array) addRows(numbers, rows *Array) *Array {
+	words := numbers.words()
+	switch {
+	case a.dtype >= Float32:
+		return merge(func(t []*lazy.Tensor) *lazy.Tensor { return t[0].AddRows(words, t[1]) }, a, rows)
+	case numbers.Size() > maxExact:
+		first := a.addRows(numbers.Slice(0, 0, maxExact), rows.Slice(0, 0, maxExact))
+		return first.addRows(numbers.Slice(0, maxExact, End), rows.Slice(0, maxExact, End))
+	}
+	sums := bilinearFunc(func(x, factor *lazy.Tensor) *lazy.Tensor {
+		return graph().Full(0, a.shape()...).AddRows(words, x.Mul(factor))
+	})
+	return a.Add(sums.of(rows, Full(true), numbers.Size()))
+}
+
+// setRows is like addRows, but replaces. Kernels can only add, so it first finds the last source of each row.
+func (a *Array) setRows(numbers, rows *Array) *Array {
+	order := numbers.ArgSort(0)
+	sorted := numbers.At(order)
+	isLast := sorted.NotEqual(Concat(0, sorted.Slice(0, 1, End), Full(nowhere, 1)))
+	sources := order.Add(1).scatter(Where(isLast, sorted, nowhere), a.shape()[0]).Sub(1)
+	return Where(sources.NotEqual(nowhere).ExpandDims(1), rows.takeRows(sources), a)
+}
+
+// nowhere is a position that scatter ignores.
+const nowhere = -1
+
+// scatter returns n integers, which are those of the vector a at distinct positions, and zero elsewhere.
+func (a *Array) scatter(positions *Array, n int) *Array {
+	words := positions.words()
+	return a.each(func(t *lazy.Tensor) *lazy.Tensor {
+		return graph().Full(0, n, 1).AddRows(words, t).Reshape(n)
+	}).within(a.bounds.union(interval{}))
+}

@@ -1,0 +1,199 @@
+package array
+
+import (
+	"slices"
+
+	"idlemesh/gpu/array/internal/lazy"
+	"idlemesh/gpu/internal/runner/abort"
+	host "idlemesh/gpu/internal/runner/array"
+)
+
+// A selection is an index that has been resolved for a shape. It works in two steps, which NumPy calls basic and
+// advanced indexing. Integers and slices first give a view. Arrays of positions then pick rows of a table, which is that
+// view with their axes in front.
+type selection struct {
+	strides   []lazy.Stride // for each axis of the array
+	reversed  []int         // axes of the array
+	viewShape []int
+
+	pickedAxes []int  // of the view
+	rows       *Array // is nil if the index has no arrays
+	place      int    // the axis of the result at which those of rows begin
+}
+
+func (a *Array) resolve(index []Index) *selection {
+	subscripts, shape := parseIndex(index), a.shape()
+	unnamed := len(shape)
+	for _, item := range subscripts {
+		unnamed -= axesOf(item)
+	}
+	if unnamed < 0 {
+		abort.Errorf("the index names %d axes, but shape %v has %d", len(shape)-unnamed, shape, len(shape))
+	}
+	if i := slices.Index(subscripts, subscript(ellipsis{})); i < 0 {
+		subscripts = append(subscripts, ellipsis{})
+	} else if slices.Contains(subscripts[i+1:], subscript(ellipsis{})) {
+		abort.Errorf(`an index can have only one "..."`)
+	}
+
+	s := &selection{}
+	var advanced []int // Beside an array, an integer counts as one too.
+	for i, item := range subscripts {
+		rest := shape[len(s.strides):]
+		switch item := item.(type) {
+		case newAxis:
+			s.viewShape = append(s.viewShape, 1)
+		case ellipsis:
+			s.keep(rest[:unnamed])
+			s.viewShape = append(s.viewShape, rest[:unnamed]...)
+		case span:
+			s.slice(item, rest[0])
+		case int:
+			s.strides = append(s.strides, lazy.Stride{Start: host.Index(int64(item), rest[0]), Count: 1, Step: 1})
+			advanced = append(advanced, i)
+		case *Array:
+			s.pick(item, rest[:axesOf(item)])
+			advanced = append(advanced, i)
+		}
+	}
+	if s.rows != nil && slices.Equal(advanced, sequence(advanced[0], advanced[0]+len(advanced))) {
+		s.place = s.pickedAxes[0]
+	}
+	return s
+}
+
+// axesOf returns how many axes a subscript names.
+func axesOf(item subscript) int {
+	switch item := item.(type) {
+	case newAxis, ellipsis:
+		return 0
+	case *Array:
+		if item.dtype == Bool {
+			return item.rank()
+		}
+	}
+	return 1
+}
+
+// keep leaves the next axes of the array whole.
+func (s *selection) keep(lengths []int) {
+	for _, n := range lengths {
+		s.strides = append(s.strides, lazy.Stride{Count: n, Step: 1})
+	}
+}
+
+func (s *selection) slice(item span, n int) {
+	if item.step < 0 {
+		s.reversed = append(s.reversed, len(s.strides))
+	}
+	stride := item.resolve(n)
+	s.strides = append(s.strides, stride)
+	s.viewShape = append(s.viewShape, stride.Count)
+}
+
+// pick adds an array that indexes axes of the given lengths. The view merges those of a mask into one.
+func (s *selection) pick(positions *Array, lengths []int) {
+	if positions.dtype == Bool {
+		if !slices.Equal(positions.shape(), lengths) {
+			abort.Errorf("a mask of shape %v cannot select from axes of shape %v", positions.shape(), lengths)
+		}
+		positions = positions.Nonzero()
+	}
+	n := count(lengths)
+	s.keep(lengths)
+	s.pickedAxes = append(s.pickedAxes, len(s.viewShape))
+	s.viewShape = append(s.viewShape, n)
+	positions = positions.checkedPositions(n)
+	if s.rows != nil {
+		positions = s.rows.Mul(n).Add(positions)
+	}
+	s.rows = positions
+}
+
+// checkedPositions resolves negative positions for an axis of length n. It waits for the device only if the bounds
+// leave open whether all are in range.
+func (a *Array) checkedPositions(n int) *Array {
+	abort.On(a.Err())
+	if a.dtype != Int32 {
+		abort.Errorf("positions are int32, not %v; convert them with AsType(array.Int32)", a.dtype)
+	}
+	if valid := (interval{-n, n - 1}); a.Size() > 0 && !valid.contains(a.bounds) {
+		extremes := Stack(0, a.Min(), a.Max()).readIntegers(0, 2)
+		for _, position := range extremes {
+			host.Index(int64(position), n)
+		}
+		a = a.within(interval{int(extremes[0]), int(extremes[1])})
+	}
+	if a.bounds.low < 0 {
+		a = Where(a.Less(0), a.Add(n), a)
+	}
+	return a.within(interval{0, max(n-1, 0)})
+}
+
+// view applies the integers and slices.
+func (s *selection) view(a *Array) *Array {
+	return s.flip(a.each(func(t *lazy.Tensor) *lazy.Tensor { return t.Slice(0, s.strides...) })).Reshape(s.viewShape...)
+}
+
+func (s *selection) flip(a *Array) *Array {
+	for _, axis := range s.reversed {
+		a = a.Flip(axis)
+	}
+	return a
+}
+
+// replaceView returns a with other elements in the place of its view.
+func (s *selection) replaceView(a, view *Array) *Array {
+	var shape []int
+	for _, stride := range s.strides {
+		shape = append(shape, stride.Count)
+	}
+	part := s.flip(view.Reshape(shape...))
+	if slices.Equal(shape, a.shape()) {
+		return part
+	}
+	return merge(func(t []*lazy.Tensor) *lazy.Tensor { return t[0].Replace(s.strides, t[1]) }, a, part)
+}
+
+// shape returns the shape of the selected elements.
+func (s *selection) shape() []int {
+	if s.rows == nil {
+		return s.viewShape
+	}
+	others := s.table().shape[len(s.pickedAxes):]
+	return slices.Concat(others[:s.place], s.rows.shape(), others[s.place:])
+}
+
+// table returns the matrix form of the view, which has a row for each position that the arrays can pick.
+func (s *selection) table() matrixForm { return newMatrixForm(s.viewShape, s.pickedAxes) }
+
+// picked returns the matrix form of the selected elements, which has a row for each element of rows.
+func (s *selection) picked() matrixForm {
+	return newMatrixForm(s.shape(), sequence(s.place, s.place+s.rows.rank()))
+}
+
+// A matrixForm turns an array into a matrix and back. Some axes make up the rows, and the others the columns.
+type matrixForm struct {
+	axes, shape   []int // with those of the rows first
+	rows, columns int
+}
+
+func newMatrixForm(shape, rowAxes []int) matrixForm {
+	others := slices.DeleteFunc(sequence(0, len(shape)), func(axis int) bool { return slices.Contains(rowAxes, axis) })
+	f := matrixForm{axes: slices.Concat(rowAxes, others)}
+	for _, axis := range f.axes {
+		f.shape = append(f.shape, shape[axis])
+	}
+	f.rows, f.columns = count(f.shape[:len(rowAxes)]), count(f.shape[len(rowAxes):])
+	return f
+}
+
+func (f matrixForm) enter(a *Array) *Array { return a.Transpose(f.axes...).Reshape(f.rows, f.columns) }
+
+func (f matrixForm) leave(matrix *Array) *Array {
+	inverse := make([]int, len(f.axes))
+	for i, axis := range f.axes {
+		inverse[axis] = i
+	}
+	return matrix.Reshape(f.shape...).Transpose(inverse...)
+}

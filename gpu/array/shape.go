@@ -1,0 +1,164 @@
+package array
+
+import (
+	"math"
+	"slices"
+
+	"idlemesh/gpu/array/internal/lazy"
+	"idlemesh/gpu/internal/runner/abort"
+	host "idlemesh/gpu/internal/runner/array"
+)
+
+// count checks a shape, and returns its number of elements.
+func count(shape []int) int { return host.Count(shape) }
+
+// replaced returns a shape that has the given lengths in the place of one axis.
+func replaced(shape []int, axis int, lengths ...int) []int {
+	return slices.Concat(shape[:axis], lengths, shape[axis+1:])
+}
+
+// sequence returns the numbers from start up to end.
+func sequence(start, end int) []int {
+	numbers := make([]int, end-start)
+	for i := range numbers {
+		numbers[i] = start + i
+	}
+	return numbers
+}
+
+// Reshape returns the elements in another shape. One length may be -1, which stands for the rest.
+func (a *Array) Reshape(shape ...int) *Array {
+	return a.then(func() *Array {
+		lengths := slices.Clone(shape)
+		if i := slices.Index(shape, -1); i >= 0 {
+			others := replaced(shape, i)
+			if slices.ContainsFunc(others, func(n int) bool { return n <= 0 }) {
+				abort.Errorf("cannot reshape %v to %v: beside -1, all lengths must be positive", a.shape(), shape)
+			}
+			lengths[i] = a.Size() / count(others)
+		}
+		if count(lengths) != a.Size() {
+			abort.Errorf("cannot reshape %v to %v", a.shape(), shape)
+		}
+		return a.each(func(t *lazy.Tensor) *lazy.Tensor { return t.Reshape(lengths...) })
+	})
+}
+
+// T reverses the axes.
+func (a *Array) T() *Array { return a.Transpose() }
+
+// Transpose returns the array whose axis i is axes[i] of a. Without axes, it reverses them.
+func (a *Array) Transpose(axes ...int) *Array {
+	return a.then(func() *Array {
+		order := a.axes(axes)
+		if len(axes) == 0 {
+			order = sequence(0, a.rank())
+			slices.Reverse(order)
+		}
+		if len(order) != a.rank() {
+			abort.Errorf("the axes %v are not all those of shape %v", axes, a.shape())
+		}
+		return a.each(func(t *lazy.Tensor) *lazy.Tensor { return t.Transpose(order...) })
+	})
+}
+
+// MoveAxis moves one axis to another position.
+func (a *Array) MoveAxis(from, to int) *Array {
+	return a.then(func() *Array {
+		others := replaced(sequence(0, a.rank()), a.axis(from))
+		return a.Transpose(slices.Insert(others, a.axis(to), from)...)
+	})
+}
+
+// ExpandDims inserts an axis of length 1. After a reduction, it has the effect of NumPy's keepdims.
+func (a *Array) ExpandDims(axis int) *Array {
+	return a.then(func() *Array { return a.Reshape(slices.Insert(a.Shape(), a.axisOf(axis, a.rank()+1), 1)...) })
+}
+
+// Squeeze removes an axis of length 1.
+func (a *Array) Squeeze(axis int) *Array {
+	return a.then(func() *Array {
+		if a.shape()[a.axis(axis)] != 1 {
+			abort.Errorf("axis %d of shape %v does not have length 1", axis, a.shape())
+		}
+		return a.Reshape(replaced(a.shape(), a.axis(axis))...)
+	})
+}
+
+// BroadcastTo repeats a to fill a shape, without a copy.
+func (a *Array) BroadcastTo(shape ...int) *Array {
+	return a.then(func() *Array {
+		common := host.Broadcast(a.shape(), shape)
+		if !slices.Equal(common, shape) {
+			abort.Errorf("shape %v does not broadcast to %v", a.shape(), shape)
+		}
+		return a.each(func(t *lazy.Tensor) *lazy.Tensor { return t.Expand(common...) })
+	})
+}
+
+// End is a position beyond the end of every axis.
+const End = math.MaxInt32
+
+// Slice returns the positions from start up to end of one axis. As in Python, a negative position counts from the end,
+// and one beyond the axis is clamped.
+func (a *Array) Slice(axis, start, end int) *Array {
+	return a.then(func() *Array {
+		axis := a.axis(axis)
+		stride := span{start, end, 1}.resolve(a.shape()[axis])
+		return a.each(func(t *lazy.Tensor) *lazy.Tensor { return t.Slice(axis, stride) })
+	})
+}
+
+// Flip reverses the order along an axis.
+func (a *Array) Flip(axis int) *Array {
+	return a.then(func() *Array {
+		n := a.shape()[a.axis(axis)]
+		return a.Take(axis, Full(n-1).Sub(Arange(n)))
+	})
+}
+
+// Roll moves the elements along an axis by shift positions. Those that leave at the end enter at the start.
+func (a *Array) Roll(axis, shift int) *Array {
+	return a.then(func() *Array {
+		cut := -(shift % max(a.shape()[a.axis(axis)], 1))
+		return Concat(axis, a.Slice(axis, cut, End), a.Slice(axis, 0, cut))
+	})
+}
+
+// Pad adds zeros before and after the elements of an axis.
+func (a *Array) Pad(axis, before, after int) *Array {
+	return a.then(func() *Array {
+		zeros := func(n int) *Array { return Full(false, replaced(a.shape(), a.axis(axis), n)...) }
+		return Concat(axis, zeros(before), a, zeros(after))
+	})
+}
+
+// Concat joins arrays along one of their axes.
+func Concat(axis int, arrays ...*Array) *Array {
+	return try(func() *Array {
+		if len(arrays) == 0 {
+			abort.Errorf("there are no arrays to join")
+		}
+		first, axis := arrays[0].shape(), arrays[0].axis(axis)
+		for _, a := range arrays {
+			if a.rank() != len(first) || !slices.Equal(replaced(a.shape(), axis), replaced(first, axis)) {
+				abort.Errorf("cannot join shapes %v and %v along axis %d", first, a.shape(), axis)
+			}
+		}
+		return merge(func(parts []*lazy.Tensor) *lazy.Tensor { return lazy.Concat(axis, parts...) }, arrays...)
+	})
+}
+
+// Stack joins arrays of one shape along a new axis.
+func Stack(axis int, arrays ...*Array) *Array {
+	return try(func() *Array {
+		rows := make([]*Array, len(arrays))
+		for i, a := range arrays {
+			if !slices.Equal(arrays[0].shape(), a.shape()) {
+				abort.Errorf("cannot stack shapes %v and %v", arrays[0].shape(), a.shape())
+			}
+			rows[i] = a.ExpandDims(0)
+		}
+		return Concat(0, rows...).MoveAxis(0, axis)
+	})
+}
