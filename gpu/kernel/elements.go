@@ -31,7 +31,7 @@ func binaryShape(c *Command, f *footprint) string {
 }
 
 func reduce(c *Command, f *footprint) string {
-	if c.Params[ReduceFunction] == 0 || c.Params[ReduceFunction] > SquaresOf {
+	if c.Params[ReduceFunction] == 0 || c.Params[ReduceFunction] > ReduceSquares {
 		return "Params[0] names no function"
 	}
 	n := prod(u(c.M), u(c.N), u(c.K))

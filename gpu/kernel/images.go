@@ -65,7 +65,7 @@ func conv2d(c *Command, f *footprint) string {
 		reads(u(c.N)).when(c.C != Operand{}),
 	}
 	f.flop = prod(2, out, depth)
-	if act := c.Flags & activation; act == GELU || act == SiLU {
+	if act := c.Flags & activation; act == FlagGELU || act == FlagSiLU {
 		f.flop = sum(f.flop, prod(ExpFLOP, out))
 	}
 	return ""
@@ -76,7 +76,7 @@ func pool2d(c *Command, f *footprint) string {
 	if err := w.validate(); err != "" {
 		return err
 	}
-	if fn := c.Params[PoolFunction]; fn != MaxOf && fn != MeanOf && fn != MeanPadded {
+	if fn := c.Params[PoolFunction]; fn != ReduceMax && fn != ReduceMean && fn != MeanPadded {
 		return "Params[8] is not 2, 3 or 7"
 	}
 	out := prod(u(c.M), uint64(w.OutHigh), uint64(w.OutWide))

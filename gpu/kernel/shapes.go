@@ -33,7 +33,7 @@ func gemm(c *Command, f *footprint) string {
 	f.ops = [4]extent{writes(d), reads(a).as(ta), reads(b).as(tb), reads(n).when(c.C != Operand{})}
 	out := mul(m*n, l)
 	f.flop = mul(out, 2*k)
-	if act := c.Flags & activation; act == GELU || act == SiLU {
+	if act := c.Flags & activation; act == FlagGELU || act == FlagSiLU {
 		f.flop = sum(f.flop, prod(ExpFLOP, out))
 	}
 	if c.Params[GemmBeta] != 0 {
@@ -118,7 +118,7 @@ func (f *footprint) linear(c *Command, a, b extent) {
 	n, k, out := u(c.N), u(c.K), u(c.M)*u(c.N)
 	f.ops = [4]extent{writes(out), a, b, reads(n).when(c.C != Operand{})}
 	f.flop = mul(out, 2*k)
-	if act := c.Flags & activation; act == GELU || act == SiLU {
+	if act := c.Flags & activation; act == FlagGELU || act == FlagSiLU {
 		f.flop = sum(f.flop, prod(ExpFLOP, out))
 	}
 	if c.Params[QuantizedGemmBeta] != 0 {

@@ -4,8 +4,9 @@ package kernel
 
 import "embed"
 
-//go:embed *.go
+//go:embed *.go op/*.go
 var source embed.FS
 
-// Source returns this package's source files, so that guest projects outside this repository can include them.
+// Source returns the source files of this package and of package op, so that guest projects outside this repository can
+// include them.
 func Source() embed.FS { return source }

@@ -125,7 +125,7 @@ Cost: 216·N·L FLOP; 288·N·L bytes.`,
 Sizes and Params as in winograd_input. C (bias) is optional. Flags: ReLU. Other tiles are left unchanged, and the parts of a tile outside h'×w' are dropped.
 The transform of m0..m5, with p = m1 + m2, q = m1 - m2, r = m3 + m4 and s = m3 - m4, is (m0 + p) + r, fma(2, s, q), fma(4, r, p), fma(8, s, q) + m5. It is applied to each column of a tile's 6×6 elements and then to each row; then plus C; activation as in gemm.
 Cost: 146·N·L FLOP; 212·N·L bytes.`,
-		"MN-L", ReLU, 10, false, winogradOutput},
+		"MN-L", FlagReLU, 10, false, winogradOutput},
 	{GemmGGUFBack, "gemm_gguf_back", "6", true,
 		`Dst[M,N] = A[M,K]·B[K,N], the gradient of gemm_gguf's input; A is the output gradient and B the weights
 B has a type of gemm_gguf, and N is a multiple of its block size. An element of B has the value that get_rows gives; A is not quantized. With the flag Accumulate the product is added to Dst. Params: 0 the leading dimension of A in elements (0: dense).

@@ -1,5 +1,7 @@
 package kernel
 
+import "bytes"
+
 // A Version is a version of the kernel table. Every run has one, which is the same on each node that runs, resumes,
 // replays or checks it.
 type Version uint8
@@ -13,6 +15,44 @@ const (
 // VersionVariable names the environment variable that tells a module its version, if that is above BaseVersion. A
 // module whose binary contains this name thereby declares that it can use newer kernels.
 const VersionVariable = "MESH_KERNELS"
+
+// RequestsVariable names the environment variable that is set if the task may make device requests. A job gets them
+// only if its module contains this name.
+const RequestsVariable = "MESH_DEVICE_REQUESTS"
+
+// versionSuffix follows VersionVariable in a marker that asks for one version, and precedes that version's digit. A
+// client that does not know such markers still finds the variable's name, and chooses its newest version.
+const versionSuffix = ":needs="
+
+// RequireVersion6 makes a module ask for at least version 6. It does nothing at run time, but links a marker into every
+// module in which the call is reachable. The builders of package op call it for the kernels that need it.
+func RequireVersion6() { link(VersionVariable + versionSuffix + "6") }
+
+// RequireVersion7 is like RequireVersion6, for version 7.
+func RequireVersion7() { link(VersionVariable + versionSuffix + "7") }
+
+// link keeps its argument in the binary, because the compiler cannot see that it is unused.
+//
+//go:noinline
+func link(string) {}
+
+// RequestedVersion returns the version that a module's binary asks for. That is the highest of its markers, or
+// BaseVersion if it has none. VersionVariable outside a marker asks for LatestVersion.
+func RequestedVersion(module []byte) Version {
+	version := BaseVersion
+	for {
+		_, rest, found := bytes.Cut(module, []byte(VersionVariable))
+		if !found {
+			return min(version, LatestVersion)
+		}
+		rest, isMarker := bytes.CutPrefix(rest, []byte(versionSuffix))
+		if !isMarker || len(rest) == 0 {
+			return LatestVersion
+		}
+		version = max(version, Version(rest[0]-'0'))
+		module = rest
+	}
+}
 
 // Has reports whether op is a kernel of version v.
 func (v Version) Has(op Op) bool {

@@ -22,3 +22,19 @@ func TestBaseVersionIsFrozen(t *testing.T) {
 			kernel.LatestVersion)
 	}
 }
+
+func TestRequestedVersion(t *testing.T) {
+	for module, want := range map[string]kernel.Version{
+		"":                            kernel.BaseVersion,
+		"aMESH_KERNELS6":              kernel.LatestVersion,
+		"MESH_KERNELS:needs=":         kernel.LatestVersion,
+		"MESH_KERNELS:needs=9":        kernel.LatestVersion,
+		"MESH_KERNELS:needs=64 bytes": 6, // Go's linker joins strings without a separator.
+		"MESH_KERNELS:needs=7MESH_KERNELS:needs=6": 7,
+		"MESH_KERNELS:needs=6MESH_KERNELS":         kernel.LatestVersion,
+	} {
+		if got := kernel.RequestedVersion([]byte(module)); got != want {
+			t.Errorf("%q asks for version %d, want %d", module, got, want)
+		}
+	}
+}

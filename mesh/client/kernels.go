@@ -6,14 +6,14 @@ import (
 
 	"idlemesh/gpu/kernel"
 	"idlemesh/ledger/record"
-	"idlemesh/sandbox/guest"
 )
 
-// KernelVersion returns the version of the kernel table that a job of the module would get. That is the newest if the
-// module can use it and the mesh's feature level allows it. At a lower level, a gateway or keeper might lack the
+// KernelVersion returns the version of the kernel table that a job of the module would get. That is the one that the
+// module asks for, as far as the mesh's feature level allows. At a lower level, a gateway or keeper might lack the
 // kernels, and would take an honest result for a wrong one.
 func (c *Client) KernelVersion(ctx context.Context, module []byte) (kernel.Version, error) {
-	if !bytes.Contains(module, []byte(kernel.VersionVariable)) {
+	requested := kernel.RequestedVersion(module)
+	if requested == kernel.BaseVersion {
 		return kernel.BaseVersion, nil
 	}
 	switch level, err := c.Level(ctx); {
@@ -22,12 +22,12 @@ func (c *Client) KernelVersion(ctx context.Context, module []byte) (kernel.Versi
 	case level < record.LevelState:
 		return 6, nil
 	}
-	return kernel.LatestVersion, nil
+	return requested, nil
 }
 
 // HasDeviceRequests reports whether the tasks of a job could make device requests; see guest.HasDeviceRequests.
 func (c *Client) HasDeviceRequests(ctx context.Context, r Request) (bool, error) {
-	if r.Record || r.Audit == record.AuditAny || !bytes.Contains(r.Module, []byte(guest.RequestsVariable)) {
+	if r.Record || r.Audit == record.AuditAny || !bytes.Contains(r.Module, []byte(kernel.RequestsVariable)) {
 		return false, nil
 	}
 	level, err := c.Level(ctx)

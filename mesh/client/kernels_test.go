@@ -20,6 +20,10 @@ func TestKernelVersionFollowsTheModuleAndTheLevel(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			cl := meshtest.NewLayout(t, meshtest.Layout{Keepers: 1, Gateways: 1, Level: level}, &meshtest.Node{}).
 				FundedClient()
+			version, err := cl.KernelVersion(t.Context(), []byte(name+":needs=6"))
+			if err != nil || version > 6 || (version == 6) != (level >= record.LevelKernels) {
+				t.Errorf("level %d: a module that needs version 6 gets %d, %v", level, version, err)
+			}
 			for declares, module := range map[bool][]byte{false: []byte(plain), true: declaring} {
 				s, err := cl.Prepare(t.Context(), client.Request{Module: module, MaxPrice: meshtest.Price})
 				if err != nil {

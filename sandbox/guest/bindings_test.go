@@ -139,6 +139,9 @@ func (l language) bindings(flags []flagBits) []byte {
 	b.WriteString("\n// Flags.\n")
 	for _, f := range flags {
 		say("flag", f.name, fmt.Sprintf("%#x", f.bits), f.text)
+		if old, ok := strings.CutPrefix(f.name, "FLAG_"); ok {
+			say("flag", old, fmt.Sprintf("%#x", f.bits), "Deprecated: This is "+f.name+", and not a function of unary.")
+		}
 	}
 	b.WriteString("\n// Element types.\n")
 	for i, name := range []string{"F32", "BF16", "I8", "Q8", "Q4", "I32"} {
@@ -242,8 +245,11 @@ func constants(t *testing.T, g *ast.GenDecl, info types.Info) (flags []flagBits)
 	return flags
 }
 
-// snake converts TransA to TRANS_A but keeps ReLU as one word.
+// snake converts TransA to TRANS_A and FlagReLU to FLAG_RELU.
 func snake(s string) string {
+	if activation, ok := strings.CutPrefix(s, "Flag"); ok {
+		return "FLAG_" + strings.ToUpper(activation)
+	}
 	var b strings.Builder
 	r := []rune(s)
 	for i, c := range r {

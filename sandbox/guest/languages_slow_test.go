@@ -17,48 +17,63 @@ import (
 	"sync"
 	"testing"
 
+	"idlemesh/gpu/kernel"
 	"idlemesh/sandbox"
 	"idlemesh/sandbox/worker"
 )
 
-// A compiler builds the correlate example in one language. Its commands run in the repository root.
+// A compiler builds a module in one language. Its commands run in the repository root.
 type compiler struct {
+	main  string   // the name of the source file
 	tools []string // required programs and paths
-	build func(t *testing.T, out string) [][]string
+	build func(t *testing.T, source, out string) [][]string
 }
 
 const example = "wasm-examples/correlate/"
 
+var rustTools = []string{"/usr/bin/rustc", "/usr/lib/rustlib/wasm32-wasi"}
+
 var compilers = map[string]compiler{
-	"c": {[]string{"clang-14", "wasm-ld-14"}, func(_ *testing.T, out string) [][]string {
+	"go": {"main.go", []string{"env", "go"}, func(_ *testing.T, source, out string) [][]string {
+		return [][]string{{"env", "GOOS=wasip1", "GOARCH=wasm", "GOFLAGS=-trimpath", "go", "build", "-o", out, source}}
+	}},
+	"c": {"main.c", []string{"clang-14", "wasm-ld-14"}, func(_ *testing.T, source, out string) [][]string {
 		return [][]string{
 			{
 				"clang-14", "--target=wasm32-wasi", "-O2", "-Wall", "-Wextra", "-Werror", "-Isandbox/guest/c",
-				"-o", out, example + "c/main.c", "-lm",
+				"-o", out, source, "-lm",
 			},
 		}
 	}},
-	"rust": {[]string{"/usr/bin/rustc", "/usr/lib/rustlib/wasm32-wasi"}, func(t *testing.T, out string) [][]string {
+	"rust": {"main.rs", rustTools, func(t *testing.T, source, out string) [][]string {
 		lib := filepath.Join(t.TempDir(), "libidlemesh.rlib")
 		rustc := []string{"/usr/bin/rustc", "--edition", "2021", "--target", "wasm32-wasi", "-O", "-D", "warnings"}
 		return [][]string{
 			append(rustc[:len(rustc):len(rustc)], "--crate-name", "idlemesh", "--crate-type", "rlib", "-o", lib,
 				"sandbox/guest/rust/src/lib.rs"),
-			append(rustc[:len(rustc):len(rustc)], "-C", "strip=symbols", "--extern", "idlemesh="+lib, "-o", out,
-				example+"rust/main.rs"),
+			append(rustc[:len(rustc):len(rustc)], "-C", "strip=symbols", "--extern", "idlemesh="+lib, "-o", out, source),
 		}
 	}},
-	"assemblyscript": {[]string{"asc"}, func(_ *testing.T, out string) [][]string {
+	"assemblyscript": {"main.ts", []string{"asc"}, func(_ *testing.T, source, out string) [][]string {
 		return [][]string{
 			{
-				"asc", example + "assemblyscript/main.ts", "-O", "--exportStart", "_start", "--use",
+				"asc", source, "-O", "--exportStart", "_start", "--use",
 				"abort=sandbox/guest/assemblyscript/wasi/aborted", "-o", out,
 			},
 		}
 	}},
 }
 
-func (c compiler) compile(t *testing.T) []byte {
+func (c compiler) compile(t *testing.T, dir string) []byte {
+	t.Helper()
+	wasm, err := c.tryCompile(t, dir)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return wasm
+}
+
+func (c compiler) tryCompile(t *testing.T, dir string) ([]byte, error) {
 	t.Helper()
 	for _, tool := range c.tools {
 		if _, err := os.Stat(tool); strings.HasPrefix(tool, "/") && err == nil {
@@ -69,18 +84,14 @@ func (c compiler) compile(t *testing.T) []byte {
 		}
 	}
 	out := filepath.Join(t.TempDir(), "m.wasm")
-	for _, args := range c.build(t, out) {
+	for _, args := range c.build(t, filepath.Join(dir, c.main), out) {
 		cmd := exec.Command(args[0], args[1:]...)
 		cmd.Dir = "../.."
 		if said, err := cmd.CombinedOutput(); err != nil {
-			t.Fatalf("%s: %v\n%s", strings.Join(args, " "), err, said)
+			return nil, fmt.Errorf("%s: %w\n%s", strings.Join(args, " "), err, said)
 		}
 	}
-	wasm, err := os.ReadFile(out)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return wasm
+	return os.ReadFile(out)
 }
 
 const table = "height,weight,noise,same\n1.5,50,3,1\n1.6,60,-2,1\n1.7,72,8,1\n1.8,79,0.5,1\n1.9,91,1e0,1\n\n"
@@ -133,9 +144,9 @@ func TestLanguages(t *testing.T) {
 		t.Skip("compiles modules")
 	}
 	want := correlation(t)
-	for name, c := range compilers {
+	for _, name := range []string{"c", "rust", "assemblyscript"} {
 		t.Run(name, func(t *testing.T) {
-			wasm := c.compile(t)
+			wasm := compilers[name].compile(t, example+name)
 			res, h := run(t, wasm, table)
 			if res.End != sandbox.Exited || res.Exit != 0 || h.text("stdout") != "5 rows, 4 columns\n" {
 				t.Fatalf("%+v, stdout %q, stderr %q", res, h.text("stdout"), h.text("stderr"))
@@ -180,15 +191,20 @@ func compare(t *testing.T, got string, want [][]float64) {
 
 func run(t *testing.T, wasm []byte, table string) (sandbox.Result, *memoryHost) {
 	t.Helper()
-	p := sandbox.NewPool(sandbox.Config{Start: worker.InProcess})
+	return runIn(t, sandbox.Config{Start: worker.InProcess}, wasm, table, 1<<20)
+}
+
+func runIn(t *testing.T, config sandbox.Config, wasm []byte, table string, vram uint64) (sandbox.Result, *memoryHost) {
+	t.Helper()
+	p := sandbox.NewPool(config)
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 1)
 	go func() { done <- p.Run(ctx) }()
 	h := &memoryHost{in: map[string][]byte{"m": wasm, "t": []byte(table)}, out: map[string]*bytes.Buffer{}}
 	res, err := p.Execute(ctx, "tenant", sandbox.Spec{Module: sandbox.Input{Blob: "m", Size: int64(len(wasm))},
-		Seed: make([]byte, 32), FLOPS: 1e12, Bandwidth: 1e11,
+		Seed: make([]byte, 32), FLOPS: 1e12, Bandwidth: 1e11, Kernels: kernel.RequestedVersion(wasm),
 		Inputs: map[string]sandbox.Input{"table": {Blob: "t", Size: int64(len(table))}},
-		Limits: sandbox.Limits{Memory: 256 << 20, Wall: 60_000, Output: 1 << 20, VRAM: 1 << 20}}, h)
+		Limits: sandbox.Limits{Memory: 256 << 20, Wall: 60_000, Output: 1 << 20, VRAM: vram}}, h)
 	cancel()
 	if e := <-done; err != nil || e != nil {
 		t.Fatal(err, e)

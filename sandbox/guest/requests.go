@@ -9,7 +9,7 @@ import (
 
 // RequestsVariable names the environment variable that is set if the task may make device requests. A job gets them
 // only if its module contains this name.
-const RequestsVariable = "MESH_DEVICE_REQUESTS"
+const RequestsVariable = kernel.RequestsVariable
 
 // These are the numbers of the device requests. A module makes one by writing its arguments to buffer 0, with the
 // number as the offset.

@@ -1,8 +1,8 @@
 // The Idlemesh guest API for C: job progress, logs and metrics, and device buffers and kernels.
 //
-// It needs only this file and idlemesh_abi.h, and works only with --target=wasm32-wasi. A module has a
+// It needs only the headers beside it, and works only with --target=wasm32-wasi. A module has a
 // single thread, and every call blocks it. A failed device call returns handle 0 or a non-zero status,
-// and mesh_error returns the reason.
+// and mesh_error returns the reason. Names that start with mesh__ are private.
 #ifndef IDLEMESH_H
 #define IDLEMESH_H
 
@@ -13,6 +13,8 @@
 #include <string.h>
 
 #include "idlemesh_abi.h"
+#include "idlemesh_tables.h"
+#include "idlemesh_explain.h"
 
 // Levels of log lines.
 enum { MESH_DEBUG, MESH_INFO, MESH_WARN, MESH_ERROR };
@@ -101,9 +103,16 @@ static inline mesh_event mesh_submit(const mesh_command *list, size_t n) { retur
 // mesh_wait returns when ev is done. 0 is success.
 static inline int mesh_wait(mesh_event ev) { return mesh_gpu_v1_wait(ev); }
 
-// mesh_error copies the last device error message into text, which has size bytes, and returns text.
-static inline const char *mesh_error(char *text, size_t size) {
+static inline const char *mesh__last_error(char *text, size_t size) {
   text[mesh_gpu_v1_last_error(text, size - 1)] = 0;
+  return text;
+}
+
+// mesh_error copies the last device error message into text, which has size bytes, and returns text. It appends notes
+// that name kernels, element types and the builders' fields, and say what to do.
+static inline const char *mesh_error(char *text, size_t size) {
+  char message[1024];
+  mesh__explain(text, size, mesh__last_error(message, sizeof message));
   return text;
 }
 
@@ -138,10 +147,13 @@ static inline uint32_t mesh_bits(float v) {
   return bits;
 }
 
-// Each builder below returns a command with the kernel's required fields. Set optional fields on the
-// result, such as mesh_gemm's flags, c for a bias, and params for leading dimensions, strides, alpha
-// and beta. docs/reference/abi.md describes every kernel. For a kernel without a builder, fill in a
-// mesh_command directly.
+#include "idlemesh_encode.h"
+#include "idlemesh_expr.h"
+#include "idlemesh_builders.h"
+#include "idlemesh_submit.h"
+
+// The positional constructors below set only the required fields of some kernels. Prefer the builders of
+// idlemesh_builders.h, which cover every kernel and field.
 
 // dst[m,n] = op(a)[m,k] · op(b)[k,n]
 static inline mesh_command mesh_gemm(mesh_operand dst, mesh_operand a, mesh_operand b, uint32_t m, uint32_t n, uint32_t k) {

@@ -105,7 +105,7 @@ func (t *Tape) evaluate(e kernel.Expr, operands ...matrices) matrices {
 func (t *Tape) evaluateInto(dst matrices, e kernel.Expr, operands ...matrices) matrices {
 	c := t.ops.record(kernel.Expression, dst.tensor(), Tensor{}, Tensor{})
 	c.M, c.N, c.K, c.L = 1, uint32(dst.count), uint32(dst.rows), uint32(dst.cols)
-	c.Params = e.Params()
+	c.Params = e.Encode()
 	inputs := [...]*kernel.Operand{&c.A, &c.B, &c.C}
 	for i, m := range operands {
 		*inputs[i] = m.at

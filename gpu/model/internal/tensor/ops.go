@@ -135,7 +135,7 @@ var argX, argY, argZ = kernel.Load(0, 0), kernel.Load(1, 0), kernel.Load(2, 0)
 func (r *Recorder) apply(e kernel.Expr, x, y, z Tensor) Tensor {
 	c := r.record(kernel.Expression, x, x, y)
 	c.M, c.N, c.K, c.L = 1, 1, c.M, c.N
-	c.C, c.Params = z.Operand, e.Params()
+	c.C, c.Params = z.Operand, e.Encode()
 	const rowAxis = 2
 	for i, t := range [...]Tensor{y, z} {
 		if t.Rows == 1 {

@@ -5,14 +5,25 @@ use crate::abi;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Operand {
     buffer: u32,
-    kind: u8,
+    pub(crate) kind: u8,
     zero: [u8; 3],
-    offset: u64,
+    pub(crate) offset: u64,
 }
 
 impl Operand {
     pub(crate) fn new(buffer: u32, kind: u8) -> Operand {
         Operand { buffer, kind, ..Operand::default() }
+    }
+
+    /// Returns the operand with an element type, such as [`crate::ops::TYPE_BF16`].
+    pub fn typed(self, kind: u8) -> Operand {
+        Operand { kind, ..self }
+    }
+
+    /// Returns the operand with the type MXFP4, and makes the module ask for a kernel table that has it.
+    pub fn mxfp4(self) -> Operand {
+        crate::require_version7();
+        self.typed(abi::TYPE_MXFP4)
     }
 
     /// Returns the operand advanced by `n` four-byte elements.
@@ -22,9 +33,8 @@ impl Operand {
     }
 }
 
-/// One kernel call. Builders set the required fields; set optional ones, such as flags, a bias in
-/// `c` or leading dimensions in `params`, on the result. docs/reference/abi.md describes every
-/// kernel. For a kernel without a builder, fill in the fields directly.
+/// One kernel call. Prefer the builders of [`crate::op`], which cover every kernel and field, to the
+/// positional constructors here. docs/reference/abi.md describes every kernel.
 #[repr(C)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Command {

@@ -5,12 +5,21 @@
 
 mod abi;
 mod command;
+mod encode;
+mod explain;
+mod expr;
+#[rustfmt::skip]
+mod notes;
+pub mod op;
+mod split;
 
 pub use abi::{BY_ROW, CAUSAL, COMMAND_SIZE, GELU, HALVES, MAX_COMMANDS, RELU, SILU, TRANS_A, TRANS_B};
 pub use abi::{TYPE_F32, TYPE_I32};
 pub use command::{Command, Operand};
+pub use encode::{require_version6, require_version7};
+pub use split::submit_all;
 
-/// Kernel numbers, for kernels that have no builder on [`Command`].
+/// The numbers of kernels, flags and element types. [`op`] has the typed builders.
 pub mod ops {
     pub use crate::abi::*;
 }
@@ -208,7 +217,7 @@ impl Event {
 /// Queues `list` to run in order. Either all commands are accepted or none is.
 pub fn submit(list: &[Command]) -> Result<Event, Refused> {
     match unsafe { gpu::submit(list.as_ptr().cast(), list.len() as u32) } {
-        0 => Err(refused()),
+        0 => Err(Refused(explain::explain(refused().0))),
         event => Ok(Event(event)),
     }
 }

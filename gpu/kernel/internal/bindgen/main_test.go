@@ -1,0 +1,39 @@
+package main
+
+import (
+	"bytes"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"idlemesh/gpu/kernel"
+)
+
+func TestGeneratedFilesAreCurrent(t *testing.T) {
+	files, err := generate()
+	if err != nil {
+		t.Fatal(err)
+	}
+	for name, want := range files {
+		if have, err := os.ReadFile(filepath.Join("../../../..", name)); err != nil || !bytes.Equal(have, want) {
+			t.Errorf("%s is out of date: run go generate ./gpu/kernel/op", name)
+		}
+		if bytes.Contains(want, []byte(kernel.VersionVariable)) {
+			t.Errorf("%s would make modules ask for the newest kernel table", name)
+		}
+	}
+}
+
+func TestNoTwoFieldsShareASlot(t *testing.T) {
+	for _, s := range signatures() {
+		taken := map[string]bool{}
+		for _, f := range s.fields {
+			for _, st := range f.stores {
+				if taken[st.slot] && st.slot != "Flags" {
+					t.Errorf("%s: %s overwrites %s", s.Name, f.name, st.slot)
+				}
+				taken[st.slot] = true
+			}
+		}
+	}
+}

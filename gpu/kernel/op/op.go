@@ -1,0 +1,90 @@
+// Package op has a typed builder for every kernel.
+//
+// A builder is a struct that names the kernel's operands, sizes and parameters. Its method Command encodes them:
+//
+//	relu := op.Unary{Dst: y, X: x, Rows: 1, Cols: n, Func: op.UnaryReLU}.Command()
+//	_, err := op.SubmitAll(device, relu)
+//
+// Where a kernel needs one element type, the builder gives it to an operand that has the default type, F32. A module
+// gets the oldest version of the kernel table that has the kernels of all builders that it uses. The device validates
+// commands when they are submitted. All functions are safe for concurrent use.
+package op
+
+//go:generate go run ../internal/bindgen ../../..
+
+import (
+	"math"
+
+	"idlemesh/gpu/kernel"
+)
+
+// At returns an F32 operand at the start of a buffer.
+func At(b kernel.Buffer) kernel.Operand { return kernel.Operand{Buffer: b} }
+
+// Ints returns an I32 operand at the start of a buffer.
+func Ints(b kernel.Buffer) kernel.Operand { return kernel.Operand{Buffer: b, Type: kernel.I32} }
+
+// MXFP4 returns the operand with the type MXFP4, and makes the module ask for a kernel table that has this type.
+func MXFP4(o kernel.Operand) kernel.Operand {
+	kernel.RequireVersion7()
+	o.Type = kernel.MXFP4
+	return o
+}
+
+// unknownChoice encodes a value that is none of its type's constants. Kernels refuse it as a function and as a flag.
+const unknownChoice = 0x8000
+
+// defaultType replaces only the type F32, so that the device still refuses an operand of a conflicting type.
+func defaultType(o kernel.Operand, t kernel.DType) kernel.Operand {
+	if o.Type == kernel.F32 {
+		o.Type = t
+	}
+	return o
+}
+
+func typeLike(o, other kernel.Operand) kernel.Operand { return defaultType(o, other.Type) }
+
+func randomType(o kernel.Operand, d Distribution) kernel.Operand {
+	if d == RandomBits {
+		return defaultType(o, kernel.I32)
+	}
+	return o
+}
+
+func pageTableType(o kernel.Operand, pages uint32) kernel.Operand {
+	if pages > 0 {
+		return defaultType(o, kernel.I32)
+	}
+	return o
+}
+
+// elementBits converts v to the element type of o, by the rules of the Cast kernel.
+func elementBits(v float64, o kernel.Operand) uint32 {
+	switch {
+	case o.Type != kernel.I32:
+		return floatBits(float32(v))
+	case math.IsNaN(v):
+		return 0
+	}
+	return uint32(int32(min(max(v, math.MinInt32), math.MaxInt32)))
+}
+
+func flagIf(set bool, flag uint16) uint16 {
+	if set {
+		return flag
+	}
+	return 0
+}
+
+func floatBits(v float32) uint32  { return math.Float32bits(v) }
+func lowWord(v uint64) uint32     { return uint32(v) }
+func highWord(v uint64) uint32    { return uint32(v >> 32) }
+func packPair(v [2]uint16) uint32 { return uint32(v[0]) | uint32(v[1])<<16 }
+
+// packAxes gives each axis four bits. It saturates, so that an invalid axis stays invalid.
+func packAxes(axes [4]uint32) (packed uint32) {
+	for i, axis := range axes {
+		packed |= min(axis, 15) << (4 * i)
+	}
+	return packed
+}

@@ -1,0 +1,128 @@
+//go:build slow && !wasip1
+
+package guest_test
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"idlemesh/gpu"
+	"idlemesh/gpu/cpu"
+	"idlemesh/gpu/kernel"
+	"idlemesh/sandbox"
+	"idlemesh/sandbox/sandboxtest"
+	"idlemesh/sandbox/worker"
+)
+
+// A recorder is a backend that keeps the commands that passed validation, and does not run them.
+type recorder struct {
+	gpu.Backend
+	cmds []kernel.Command
+}
+
+func (r *recorder) Alloc(uint64) (kernel.Buffer, error) { return r.Backend.Alloc(4) }
+
+func (r *recorder) Launch(_ <-chan struct{}, cmds []kernel.Command) error {
+	r.cmds = append(r.cmds, cmds...)
+	return nil
+}
+
+// record returns the commands and the standard output of a module.
+func record(t *testing.T, wasm []byte) ([]kernel.Command, string) {
+	t.Helper()
+	r := &recorder{Backend: cpu.New(2 << 30)}
+	start := func(ctx context.Context) (*sandbox.Process, error) {
+		return worker.InProcessWith(ctx, func(string, uint64) (*gpu.Device, error) { return gpu.New(r, 0), nil })
+	}
+	res, h := runIn(t, sandbox.Config{Start: start, Spares: -1}, wasm, "", 1<<30)
+	if res.End != sandbox.Exited || res.Exit != 0 {
+		t.Fatalf("%+v, stderr %q", res, h.text("stderr"))
+	}
+	return r.cmds, h.text("stdout")
+}
+
+// Slow: It runs the compiler of each language.
+func TestBuildersAgreeInAllLanguages(t *testing.T) {
+	want, wantErrors := record(t, sandboxtest.Build(t, "./testdata/builders/go"))
+	if len(want) < len(kernel.Specs) || strings.Count(wantErrors, "\n") != 2 ||
+		!strings.HasSuffix(wantErrors, "(A is X; type 1 is BF16; type 0 is F32)\n") {
+		t.Fatalf("Go submitted %d commands, with these errors:\n%s", len(want), wantErrors)
+	}
+	for _, name := range []string{"c", "rust"} {
+		t.Run(name, func(t *testing.T) {
+			got, gotErrors := record(t, compilers[name].compile(t, "sandbox/guest/testdata/builders/"+name))
+			if !strings.EqualFold(gotErrors, wantErrors) {
+				t.Errorf("got these errors:\n%swant:\n%s", gotErrors, wantErrors)
+			}
+			if len(got) != len(want) {
+				t.Fatalf("got %d commands, want %d", len(got), len(want))
+			}
+			for i := range got {
+				if got[i] != want[i] {
+					t.Fatalf("command %d is %+v, want %+v", i, got[i], want[i])
+				}
+			}
+		})
+	}
+}
+
+// buildSubmitting builds a module that submits one command, which is given as source code.
+func buildSubmitting(t *testing.T, language, command string) ([]byte, error) {
+	program := map[string]string{
+		"go": `package main
+			import ("idlemesh/gpu/kernel"; "idlemesh/gpu/kernel/op"; "idlemesh/sandbox/guest")
+			func main() { op.SubmitAll(guest.Device{}, kernel.Command(%s)) }`,
+		"c": `#include "idlemesh.h"
+			#pragma clang diagnostic ignored "-Weverything"
+			int main(void) { mesh_command c = %s; mesh_must(mesh_submit_all(&c, 1), "submit"); }`,
+		"rust": `use idlemesh::*;
+			fn main() { submit_all(&[%s.command()]).unwrap(); }`,
+	}[language]
+	c := compilers[language]
+	dir := t.TempDir()
+	if err := os.WriteFile(filepath.Join(dir, c.main), fmt.Appendf(nil, program, command), 0o644); err != nil {
+		t.Fatal(err)
+	}
+	return c.tryCompile(t, dir)
+}
+
+// Slow: It runs the compiler of each language.
+func TestModuleAsksOnlyForTheTableThatItNeeds(t *testing.T) {
+	for _, c := range []struct {
+		language, command string
+		want              kernel.Version
+	}{
+		{"go", "op.Softmax{}.Command()", kernel.BaseVersion},
+		{"go", "kernel.Command{Params: kernel.Constant(2).Encode()}", kernel.BaseVersion},
+		{"go", "kernel.Command{Params: kernel.Constant(2).Params()}", 6},
+		{"go", "op.Im2col{}.Command()", 6},
+		{"c", "mesh_op_softmax(.rows = 1)", kernel.BaseVersion},
+		{"c", "mesh_op_im2col(.images = 1)", 6},
+		{"rust", "op::Softmax::default()", kernel.BaseVersion},
+		{"rust", "op::Im2col::default()", 6},
+	} {
+		wasm, err := buildSubmitting(t, c.language, c.command)
+		if got := kernel.RequestedVersion(wasm); err != nil || got != c.want {
+			t.Errorf("%s asks for version %d, want %d: %v", c.command, got, c.want, err)
+		}
+	}
+}
+
+// Slow: It runs the compiler of each language.
+func TestFunctionOfAnotherKindDoesNotCompile(t *testing.T) {
+	for _, c := range []struct{ language, command, want string }{
+		{"go", "op.Unary{Func: kernel.ReLU}.Command()", "as op.UnaryFunc value"},
+		{"go", "op.Binary{Func: op.ReduceMax}.Command()", "as op.BinaryFunc value"},
+		{"c", "mesh_op_unary(.func = MESH_RELU)", "requires explicit braces"},
+		{"c", "mesh_op_binary(.func = MESH_REDUCE_MAX)", "requires explicit braces"},
+		{"rust", "op::Unary { func: RELU, ..Default::default() }", "mismatched types"},
+	} {
+		if _, err := buildSubmitting(t, c.language, c.command); err == nil || !strings.Contains(err.Error(), c.want) {
+			t.Errorf("%s: got %v, want %q", c.command, err, c.want)
+		}
+	}
+}

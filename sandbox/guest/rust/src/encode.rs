@@ -1,0 +1,79 @@
+//! The versions of the kernel table, and the helpers of the generated builders.
+
+use crate::op::Distribution;
+use crate::{Operand, TYPE_F32, TYPE_I32};
+
+/// Makes the module ask for at least version 6 of the kernel table. It does nothing at run time, but
+/// links a marker into the module. The builders call it for the kernels that need it.
+pub fn require_version6() {
+    link("MESH_KERNELS:needs=6")
+}
+
+/// Like [`require_version6`], for version 7.
+pub fn require_version7() {
+    link("MESH_KERNELS:needs=7")
+}
+
+/// Keeps the marker in the binary, because the compiler may not remove a volatile read.
+fn link(marker: &'static str) {
+    unsafe { std::ptr::read_volatile(&marker.as_ptr()) };
+}
+
+/// Replaces only the type F32, so that the device still refuses an operand of a conflicting type.
+pub fn default_type(o: Operand, kind: u8) -> Operand {
+    match o.kind {
+        TYPE_F32 => o.typed(kind),
+        _ => o,
+    }
+}
+
+pub fn type_like(o: Operand, other: Operand) -> Operand {
+    default_type(o, other.kind)
+}
+
+pub fn random_type(o: Operand, distribution: Distribution) -> Operand {
+    match distribution {
+        Distribution::Bits => default_type(o, TYPE_I32),
+        _ => o,
+    }
+}
+
+pub fn page_table_type(o: Operand, pages: u32) -> Operand {
+    match pages {
+        0 => o,
+        _ => default_type(o, TYPE_I32),
+    }
+}
+
+/// Converts `v` to the element type of `o`, by the rules of the cast kernel.
+pub fn element_bits(v: f64, o: Operand) -> u32 {
+    match o.kind {
+        TYPE_I32 => v as i32 as u32,
+        _ => float_bits(v as f32),
+    }
+}
+
+pub fn flag_if(set: bool, flag: u16) -> u16 {
+    u16::from(set) * flag
+}
+
+pub fn float_bits(v: f32) -> u32 {
+    v.to_bits()
+}
+
+pub fn low_word(v: u64) -> u32 {
+    v as u32
+}
+
+pub fn high_word(v: u64) -> u32 {
+    (v >> 32) as u32
+}
+
+pub fn pack_pair(v: [u16; 2]) -> u32 {
+    u32::from(v[0]) | u32::from(v[1]) << 16
+}
+
+/// Gives each axis four bits. It saturates, so that an invalid axis stays invalid.
+pub fn pack_axes(axes: [u32; 4]) -> u32 {
+    axes.iter().rev().fold(0, |packed, &axis| packed << 4 | axis.min(15))
+}
