@@ -78,9 +78,9 @@ static float *correlate(void) {
   mesh_buffer table = mesh_alloc(bytes), out = mesh_alloc(out_bytes);
   mesh_must(table && out, "correlate: alloc");
   mesh_must(!mesh_write(table, 0, cells, bytes), "correlate: write");
-  mesh_command product = mesh_gemm(mesh_at(out), mesh_at(table), mesh_at(table), columns, columns, rows);
-  product.flags = MESH_TRANS_A;
-  mesh_event ev = mesh_submit(&product, 1);
+  mesh_command product = mesh_op_gemm(.dst = mesh_at(out), .a = mesh_at(table), .b = mesh_at(table), .trans_a = 1,
+                                      .m = columns, .n = columns, .k = rows);
+  mesh_event ev = mesh_submit_all(&product, 1);
   mesh_must(ev && !mesh_wait(ev), "correlate: gemm");
   float *result = malloc(out_bytes);
   mesh_must(!mesh_read(out, 0, result, out_bytes), "correlate: read");

@@ -1,7 +1,7 @@
 //! Correlate reads /in/table, a CSV file of numbers with a header line, and writes the Pearson
 //! correlation of each pair of columns to /out/correlation.csv. The matmul runs on the device.
 
-use idlemesh::{metric, progress, submit, Buffer, Command, TRANS_A};
+use idlemesh::{metric, op, progress, submit_all, Buffer};
 use std::error::Error;
 use std::fmt::Write;
 use std::fs;
@@ -53,7 +53,8 @@ fn correlate(cells: &[f32], columns: usize) -> Result<Vec<f32>, idlemesh::Refuse
     let table = Buffer::of(cells)?;
     let out = Buffer::alloc((4 * columns * columns) as u64)?;
     let (n, rows) = (columns as u32, (cells.len() / columns) as u32);
-    submit(&[Command::gemm(out.at(), table.at(), table.at(), n, n, rows).with(TRANS_A)])?.wait()?;
+    let gemm = op::Gemm { dst: out.at(), a: table.at(), b: table.at(), trans_a: true, m: n, n, k: rows, ..Default::default() };
+    submit_all(&[gemm.command()])?.wait()?;
     out.read(0, columns * columns)
 }
 

@@ -3,6 +3,7 @@
 //   make && meshctl submit module.wasm
 //
 // Each --input NAME=PATH is mounted at /in/NAME. Files written to /out become the job's outputs.
+// idlemesh/idlemesh_builders.h has a builder for every kernel.
 #include <stdio.h>
 
 #include "idlemesh.h"
@@ -11,8 +12,8 @@ int main(void) {
   float values[] = {1, 2, 3};
   mesh_buffer row = mesh_alloc(sizeof values);
   mesh_must(row && !mesh_write(row, 0, values, sizeof values), "write");
-  mesh_command list[] = {mesh_softmax(mesh_at(row), mesh_at(row), 1, 3)};
-  mesh_must(mesh_submit(list, 1), "softmax");
+  mesh_command list[] = {mesh_op_softmax(.dst = mesh_at(row), .x = mesh_at(row), .rows = 1, .cols = 3)};
+  mesh_must(mesh_submit_all(list, 1), "softmax");
   mesh_must(!mesh_read(row, 0, values, sizeof values), "read");
   printf("softmax: %.3f %.3f %.3f\n", values[0], values[1], values[2]);
   return 0;
