@@ -151,6 +151,7 @@ func commandDocument(b *bytes.Buffer) {
 		"\n## The command\n\nA kernel call is encoded as a little-endian command of %d bytes. A list holds at most "+
 			"%d commands and\nmay cost at most %d FLOP and %d bytes moved. Unused fields and padding must be zero.\n\n",
 		kernel.Size, kernel.MaxCommands, uint64(kernel.MaxFLOP), uint64(kernel.MaxBytes))
+	b.WriteString("Go, C and Rust have [typed builders](../kernels.md) that write this encoding.\n\n")
 	b.WriteString("| byte | size | field | |\n|---|---|---|---|\n")
 	fields(b, "", 0, reflect.TypeFor[kernel.Command]())
 	b.WriteString("\nAn operand's type is one of")
