@@ -168,9 +168,9 @@ func commandDocument(b *bytes.Buffer) {
 		bits int
 		of   string
 	}{
-		{"TransA", kernel.TransA, "gemm"}, {"TransB", kernel.TransB, "gemm"}, {"ReLU", kernel.ReLU,
-			"gemm, gemm_q8, gemm_q4, conv2d"}, {"GELU", kernel.GELU, "gemm, gemm_q8, gemm_q4, conv2d"},
-		{"SiLU", kernel.SiLU, "gemm, gemm_q8, gemm_q4, conv2d"}, {"ByRow", kernel.ByRow, "add, mul"},
+		{"TransA", kernel.TransA, "gemm"}, {"TransB", kernel.TransB, "gemm"}, {"ReLU", kernel.FlagReLU,
+			"gemm, gemm_q8, gemm_q4, conv2d"}, {"GELU", kernel.FlagGELU, "gemm, gemm_q8, gemm_q4, conv2d"},
+		{"SiLU", kernel.FlagSiLU, "gemm, gemm_q8, gemm_q4, conv2d"}, {"ByRow", kernel.ByRow, "add, mul"},
 		{"Halves", kernel.Halves, "rope"}, {"Back", kernel.Back, "rope"},
 		{"Causal", kernel.Causal, "attention, attention_back, attention_paged"},
 		{"Lanes", kernel.Lanes, "gemm_gguf"}, {"Chain", kernel.Chain, "gemm_gguf"},

@@ -59,7 +59,7 @@ func twoStepGuest(mib int64) []byte {
 		first = do(first, submit(kernel.Command{Op: kernel.Random, M: partMiB, N: 1 << 18, Dst: part,
 			Params: [10]uint32{uint32(at), 4: kernel.Uniform}}))
 		second = do(second, submit(kernel.Command{Op: kernel.Reduce, M: partMiB, N: 1 << 18, K: 1, A: part,
-			Dst: kernel.Operand{Buffer: 2, Offset: 4 * at}, Params: [10]uint32{kernel.SumOf}}))
+			Dst: kernel.Operand{Buffer: 2, Offset: 4 * at}, Params: [10]uint32{kernel.ReduceSum}}))
 	}
 	second = do(second, i32(2), i64(0), i32(sumsAt), i32(4*mib), call(3), drop,
 		i32(1), i32(0), i32(1), i32(8), call(0), drop)

@@ -114,11 +114,11 @@ func (p *Prover) computeSlab(seed uint64, first uint32) []kernel.Command {
 	list := p.generate(p.rows, seed, counterOf(first), m, depth)
 	gemm := kernel.Command{Op: kernel.Gemm, M: m, N: width, K: depth, Dst: slab, A: whole(p.rows), B: whole(p.matrix)}
 	if p.spec.Keep {
-		gemm.Flags = kernel.ReLU
+		gemm.Flags = kernel.FlagReLU
 		return append(list, gemm)
 	}
 	return append(list, gemm, kernel.Command{Op: kernel.Reduce, M: m, N: width, K: 1, Dst: p.digestsFrom(first),
-		A: slab, Params: [10]uint32{kernel.ReduceFunction: kernel.MaxOf}})
+		A: slab, Params: [10]uint32{kernel.ReduceFunction: kernel.ReduceMax}})
 }
 
 func (p *Prover) scanSlab(first uint32) []kernel.Command {

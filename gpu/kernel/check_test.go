@@ -100,7 +100,7 @@ func validCommands() map[string]kernel.Command {
 		"clip_norm": {Op: kernel.ClipNorm, M: 2, N: 3, Dst: d, A: a, B: b},
 		"pool2d": {
 			Op: kernel.Pool2D, M: 2, Dst: d, A: a,
-			Params: [10]uint32{5, 5, 3, 3, 3 | 3<<16, 1 | 1<<16, 8: kernel.MaxOf},
+			Params: [10]uint32{5, 5, 3, 3, 3 | 3<<16, 1 | 1<<16, 8: kernel.ReduceMax},
 		},
 		"layernorm":   {Op: kernel.LayerNorm, M: 2, N: 3, Dst: d, A: a, B: b, C: c},
 		"log_softmax": {Op: kernel.LogSoftmax, M: 2, N: 3, Dst: d, A: a},
@@ -110,7 +110,7 @@ func validCommands() map[string]kernel.Command {
 			Op: kernel.Binary, M: 2, N: 3, K: 4, L: 5, Dst: d, A: a, B: b,
 			Params: [10]uint32{kernel.Plus, 60, 20, 5, 1, 0, 1},
 		},
-		"reduce":    {Op: kernel.Reduce, M: 2, N: 3, K: 4, Dst: d, A: a, Params: [10]uint32{kernel.SumOf}},
+		"reduce":    {Op: kernel.Reduce, M: 2, N: 3, K: 4, Dst: d, A: a, Params: [10]uint32{kernel.ReduceSum}},
 		"transpose": {Op: kernel.Transpose, M: 2, N: 3, K: 4, L: 5, Dst: d, A: a, Params: [10]uint32{0x0123}},
 		"cast":      {Op: kernel.Cast, M: 2, N: 3, Dst: typed(4, kernel.BF16), A: a},
 		"random":    {Op: kernel.Random, M: 2, N: 3, Dst: d, Params: [10]uint32{4: kernel.Normal}},
@@ -281,7 +281,7 @@ func TestInvalidCommandsAreRejected(t *testing.T) {
 			c.Params[0] = kernel.MeanPadded
 		}, "no function"},
 		"unknown pooling": {"pool2d", func(c *kernel.Command) {
-			c.Params[8] = kernel.SumOf
+			c.Params[8] = kernel.ReduceSum
 		}, "not 2, 3 or 7"},
 		"axis twice":     {"transpose", func(c *kernel.Command) { c.Params[0] = 0x0122 }, "each axis once"},
 		"fifth axis":     {"transpose", func(c *kernel.Command) { c.Params[0] = 0x10123 }, "each axis once"},

@@ -42,7 +42,7 @@ func optimizerStep() *selftest.Case {
 			switch op {
 			case kernel.Reduce:
 				cmd.K, cmd.Dst = 1, past(sums, first)
-				cmd.Params[kernel.ReduceFunction] = kernel.SquaresOf
+				cmd.Params[kernel.ReduceFunction] = kernel.ReduceSquares
 			case kernel.Expression:
 				cmd.K, cmd.L, cmd.Dst = 1, 1, cmd.A
 				cmd.Params = kernel.Load(0, 0).Mul(kernel.Constant(float32(cmd.N))).Params()

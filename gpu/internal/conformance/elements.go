@@ -27,7 +27,7 @@ var unaryReference = map[kernel.Function]func(v, p, q float64) float64{
 	kernel.ELU:         func(v, p, _ float64) float64 { return max(v, 0) + p*math.Expm1(min(v, 0)) },
 	kernel.Softplus:    func(v, _, _ float64) float64 { return max(v, 0) + math.Log1p(math.Exp(-math.Abs(v))) },
 	kernel.SwishOf:     func(v, _, _ float64) float64 { return v * sigmoid(v) },
-	kernel.GELUOf:      func(v, _, _ float64) float64 { return activate(kernel.GELU, v) },
+	kernel.GELUOf:      func(v, _, _ float64) float64 { return activate(kernel.FlagGELU, v) },
 	kernel.HardSigmoid: func(v, p, q float64) float64 { return max(0, min(1, p*v+q)) },
 	kernel.HardSwish:   func(v, p, q float64) float64 { return v * max(0, min(1, p*v+q)) },
 	kernel.Clip:        func(v, p, q float64) float64 { return max(p, min(q, v)) },
@@ -166,7 +166,7 @@ func broadcasts() []testCase {
 
 func reductions() []testCase {
 	var all []testCase
-	for f := kernel.SumOf; f <= kernel.SquaresOf; f++ {
+	for f := kernel.ReduceSum; f <= kernel.ReduceSquares; f++ {
 		for _, s := range [][3]int{{1, 1, 1}, {3, 5, 1}, {2, 7, 3}, {1, 1000, 1}, {4, 33, 9}, {1, 9000, 2}} {
 			for name, a := range map[string][]float64{
 				"": numbers(121, s[0]*s[1]*s[2]), " special": special(122, s[0]*s[1]*s[2]),
@@ -189,7 +189,7 @@ func reduced(f kernel.Function, a []float64, n, step int) approx {
 	sum, size, product, most, least := 0.0, 0.0, 1.0, a[0], a[0]
 	for i := range n {
 		v := a[i*step]
-		if f == kernel.SquaresOf {
+		if f == kernel.ReduceSquares {
 			if v *= v; v > math.MaxFloat32 {
 				v = math.Inf(1) // the kernel squares in float32, which overflows
 			}
@@ -197,13 +197,13 @@ func reduced(f kernel.Function, a []float64, n, step int) approx {
 		sum, size, product, most, least = sum+v, size+math.Abs(v), product*v, max(most, v), min(least, v)
 	}
 	switch f {
-	case kernel.MeanOf:
+	case kernel.ReduceMean:
 		return approx{sum / float64(n), size}
-	case kernel.MaxOf:
+	case kernel.ReduceMax:
 		return approx{most, 0}
-	case kernel.MinOf:
+	case kernel.ReduceMin:
 		return approx{least, 0}
-	case kernel.ProductOf:
+	case kernel.ReduceProduct:
 		return approx{product, math.Abs(product) * float64(n)}
 	}
 	return approx{sum, size}

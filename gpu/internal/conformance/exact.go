@@ -35,7 +35,7 @@ func weightCommands() (all []kernel.Command) {
 		unaligned.A.Offset, unaligned.B.Offset = 4, 4
 		all = append(all, unaligned, selftest.Linear(t, kernel.Lanes, 6, 67, 3*k),
 			selftest.Linear(t, kernel.Chain, 3, 35, 13*k), selftest.Linear(t, kernel.Chain, 19, 35, 3*k),
-			selftest.Linear(t, kernel.Chain|kernel.GELU, 67, 131, 2*k))
+			selftest.Linear(t, kernel.Chain|kernel.FlagGELU, 67, 131, 2*k))
 		if t.Format().Group > 0 {
 			all = append(all, selftest.Grouped(t, 19, 36, 3*k)) // Blocks of an odd size must fill whole words.
 		}

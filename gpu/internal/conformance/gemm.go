@@ -39,9 +39,9 @@ func gemmCases() []testCase {
 	}
 	base := kernel.Command{Op: kernel.Gemm, M: 5, N: 6, K: 7}
 	for name, change := range map[string]func(c *kernel.Command){
-		"relu":  func(c *kernel.Command) { c.Flags = kernel.ReLU },
-		"gelu":  func(c *kernel.Command) { c.Flags = kernel.GELU },
-		"silu":  func(c *kernel.Command) { c.Flags = kernel.SiLU | kernel.TransB },
+		"relu":  func(c *kernel.Command) { c.Flags = kernel.FlagReLU },
+		"gelu":  func(c *kernel.Command) { c.Flags = kernel.FlagGELU },
+		"silu":  func(c *kernel.Command) { c.Flags = kernel.FlagSiLU | kernel.TransB },
 		"alpha": func(c *kernel.Command) { c.Params[kernel.GemmAlpha] = f32(-0.5) },
 		"beta":  func(c *kernel.Command) { c.Params[kernel.GemmBeta] = f32(2) },
 		"leading": func(c *kernel.Command) {
@@ -52,7 +52,7 @@ func gemmCases() []testCase {
 		},
 		"shared B": func(c *kernel.Command) { c.L, c.Params[kernel.GemmBatchA] = 2, 35 },
 		"all": func(c *kernel.Command) {
-			c.Flags, c.L = kernel.TransA|kernel.TransB|kernel.SiLU, 2
+			c.Flags, c.L = kernel.TransA|kernel.TransB|kernel.FlagSiLU, 2
 			c.Params = [10]uint32{
 				kernel.GemmLeadA: 6, kernel.GemmLeadB: 9, kernel.GemmLeadDst: 7, kernel.GemmBatchA: 64, kernel.GemmBatchB: 54,
 				kernel.GemmBatchDst: 41,
@@ -99,12 +99,12 @@ func gemmCase(name string, c kernel.Command, seed uint64) testCase {
 }
 
 func activate(flags uint16, v float64) float64 {
-	switch flags & (kernel.ReLU | kernel.GELU) {
-	case kernel.ReLU:
+	switch flags & (kernel.FlagReLU | kernel.FlagGELU) {
+	case kernel.FlagReLU:
 		return max(v, 0)
-	case kernel.GELU:
+	case kernel.FlagGELU:
 		return 0.5 * v * (1 + math.Tanh(math.Sqrt(2/math.Pi)*(v+0.044715*v*v*v)))
-	case kernel.SiLU:
+	case kernel.FlagSiLU:
 		return v * sigmoid(v)
 	}
 	return v

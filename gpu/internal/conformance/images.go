@@ -51,10 +51,10 @@ var shapesOfImages = []shape{
 func images() []testCase {
 	var all []testCase
 	for i, s := range shapesOfImages {
-		for _, act := range []uint16{0, kernel.ReLU, kernel.SiLU} {
+		for _, act := range []uint16{0, kernel.FlagReLU, kernel.FlagSiLU} {
 			all = append(all, convolve(fmt.Sprint(i, " act ", act), s, act))
 		}
-		for _, f := range []kernel.Function{kernel.MeanOf, kernel.MaxOf, kernel.MeanPadded} {
+		for _, f := range []kernel.Function{kernel.ReduceMean, kernel.ReduceMax, kernel.MeanPadded} {
 			all = append(all, pool(fmt.Sprint(i, " f ", f), s, f))
 		}
 	}
@@ -105,9 +105,9 @@ func pool(name string, s shape, f kernel.Function) testCase {
 			sum, size, most, n = sum+plane[at], size+math.Abs(plane[at]), max(most, plane[at]), n+1
 		})
 		switch f {
-		case kernel.MaxOf:
+		case kernel.ReduceMax:
 			tr.want = append(tr.want, approx{most, 0})
-		case kernel.MeanOf:
+		case kernel.ReduceMean:
 			tr.want = append(tr.want, approx{sum / float64(n), size})
 		default:
 			tr.want = append(tr.want, approx{sum / float64(s.kernelH*s.kernelW), size})

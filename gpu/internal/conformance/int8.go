@@ -17,7 +17,7 @@ func quantizedCases() []testCase {
 			for name, change := range map[string]func(c *kernel.Command){
 				"":      func(*kernel.Command) {},
 				" beta": func(c *kernel.Command) { c.Params[kernel.QuantizedGemmBeta] = f32(0.5) },
-				" silu": func(c *kernel.Command) { c.Flags = kernel.SiLU },
+				" silu": func(c *kernel.Command) { c.Flags = kernel.FlagSiLU },
 			} {
 				c := kernel.Command{M: uint32(s[0]), N: uint32(s[1]), K: uint32(s[2])}
 				change(&c)

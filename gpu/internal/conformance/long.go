@@ -24,7 +24,7 @@ func longCommands() []kernel.Command {
 	half, present := math.Float32bits(0.5), selftest.Present
 	scaled := [10]uint32{kernel.GemmAlpha: half, kernel.GemmBeta: half}
 	all := []kernel.Command{
-		{Op: kernel.Gemm, Flags: kernel.ReLU, M: 65, N: 65, K: 1000, C: present, Params: scaled},
+		{Op: kernel.Gemm, Flags: kernel.FlagReLU, M: 65, N: 65, K: 1000, C: present, Params: scaled},
 		{Op: kernel.Gemm, M: 1, N: 33, K: 7000, Params: scaled},
 		{Op: kernel.Gemm, Flags: kernel.TransB, M: 1, N: 1, K: 200_000},
 		{Op: kernel.Gemm, M: 9, N: 1, K: 300, L: 18},
@@ -75,13 +75,13 @@ func longCommands() []kernel.Command {
 		kernel.CrossEntropy, kernel.CrossEntropyBack, kernel.ArgMax, kernel.RMSNormBack, kernel.LayerNormBack} {
 		all = append(all, kernel.Command{Op: op, M: 2, N: longRow})
 	}
-	for f := kernel.SumOf; f <= kernel.SquaresOf; f++ {
-		n := map[bool]uint32{true: 301, false: longRow}[f == kernel.ProductOf] // A longer product would underflow.
+	for f := kernel.ReduceSum; f <= kernel.ReduceSquares; f++ {
+		n := map[bool]uint32{true: 301, false: longRow}[f == kernel.ReduceProduct] // A longer product would underflow.
 		params := [10]uint32{kernel.ReduceFunction: f}
 		all = append(all, kernel.Command{Op: kernel.Reduce, M: 2, N: n, K: 1, Params: params},
 			kernel.Command{Op: kernel.Reduce, M: 1, N: n / 4, K: 3, Params: params})
 	}
-	for _, f := range []kernel.Function{kernel.MeanOf, kernel.MaxOf} {
+	for _, f := range []kernel.Function{kernel.ReduceMean, kernel.ReduceMax} {
 		all = append(all, kernel.Command{
 			Op: kernel.Pool2D, M: 2,
 			Params: [10]uint32{

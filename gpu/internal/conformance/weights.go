@@ -65,7 +65,7 @@ func weightProduct(t kernel.DType, m, n, k int) testCase {
 		Params: [10]uint32{kernel.QuantizedGemmBeta: f32(0.5)},
 	}
 	if n > 30 {
-		c.Flags = kernel.ReLU
+		c.Flags = kernel.FlagReLU
 	}
 	before, a, bias := numbers(71, m*n), numbers(72, m*k), numbers(73, n)
 	blocks, b := randomWeights(t, n*k)
@@ -82,7 +82,7 @@ func weightProduct(t kernel.DType, m, n, k int) testCase {
 			p := a[i/n*k+e] * b[i%n*k+e]
 			sum = approx{sum.v + p, sum.size + math.Abs(p)}
 		}
-		if c.Flags == kernel.ReLU {
+		if c.Flags == kernel.FlagReLU {
 			sum.v = max(sum.v, 0)
 		}
 		tr.want = append(tr.want, sum)

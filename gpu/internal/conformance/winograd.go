@@ -19,7 +19,7 @@ func winograds() (all []testCase) {
 		{3, 2, 9, 30, 0, 2, 0, 48, 1}, {1, 2, 90, 100, 2, 0, 2, 570, 0},
 	} {
 		all = append(all, s.input(fmt.Sprint(i)))
-		for _, act := range []uint16{0, kernel.ReLU} {
+		for _, act := range []uint16{0, kernel.FlagReLU} {
 			all = append(all, s.output(fmt.Sprint(i, " act ", act), act, i%2 == 0))
 		}
 	}

@@ -61,7 +61,7 @@ func TestEstimateAddsTheLimitOfEachLaunch(t *testing.T) {
 		"a single tile": {kernel.Command{Op: kernel.Gemm, M: 33, N: 33, K: 1000},
 			SMs*64*64*1000/rates["gemm"] + LaunchSeconds},
 		"a maximum in two kernels": {
-			kernel.Command{Op: kernel.Reduce, M: 1, N: 1 << 20, K: 1, Params: [10]uint32{kernel.MaxOf}},
+			kernel.Command{Op: kernel.Reduce, M: 1, N: 1 << 20, K: 1, Params: [10]uint32{kernel.ReduceMax}},
 			4*(1<<20+1)/Bandwidth + 2*LaunchSeconds},
 		"the gradient of attention": {selftest.Attention(kernel.AttentionBack, 512, 8, 2, 128, 512),
 			scores*(2*128/rates["attention_back_scores"]+kernel.ExpFLOP/peakFLOPS+3*128/rates["attention_back_tiled"]) +

@@ -39,7 +39,7 @@ func ExactCommands() []kernel.Command {
 		all = append(all, kernel.Command{Op: kernel.Binary, M: 1, N: 1, K: 1, L: 300,
 			Params: [10]uint32{kernel.BinaryFunction: f, kernel.BinaryLastStrideA: 1, kernel.BinaryLastStrideB: 1}})
 	}
-	for f := kernel.SumOf; f <= kernel.SquaresOf; f++ {
+	for f := kernel.ReduceSum; f <= kernel.ReduceSquares; f++ {
 		params := [10]uint32{kernel.ReduceFunction: f}
 		all = append(all, kernel.Command{Op: kernel.Reduce, M: 2, N: 4200, K: 1, Params: params},
 			kernel.Command{Op: kernel.Reduce, M: 2, N: 70, K: 19, Params: params})
@@ -52,7 +52,7 @@ func ExactCommands() []kernel.Command {
 	for _, filters := range []uint32{3, 17} {
 		all = append(all, kernel.Command{Op: kernel.Conv2D, M: 1, N: filters, K: 45, C: Present, Params: window})
 	}
-	for _, window[kernel.PoolFunction] = range []uint32{kernel.MeanOf, kernel.MaxOf, kernel.MeanPadded} {
+	for _, window[kernel.PoolFunction] = range []uint32{kernel.ReduceMean, kernel.ReduceMax, kernel.MeanPadded} {
 		all = append(all, kernel.Command{Op: kernel.Pool2D, M: 2, Params: window})
 	}
 	windowed := Attention(kernel.AttentionPaged, 3, 4, 2, 32, 500)
@@ -111,7 +111,7 @@ func unaryParams(f kernel.Function) [10]uint32 {
 
 func matmuls() []kernel.Command {
 	all := []kernel.Command{
-		{Op: kernel.Gemm, Flags: kernel.GELU, M: 9, N: 17, K: 401, C: Present},
+		{Op: kernel.Gemm, Flags: kernel.FlagGELU, M: 9, N: 17, K: 401, C: Present},
 		{Op: kernel.Gemm, Flags: kernel.TransB, M: 1, N: 17, K: 1200},
 		{Op: kernel.Gemm, M: 2, N: 35, K: 801, B: kernel.Operand{Type: kernel.BF16}},
 		{Op: kernel.GemmQ8, M: 2, N: 35, K: 224}, {Op: kernel.GemmQ4, M: 2, N: 35, K: 224},
@@ -119,7 +119,7 @@ func matmuls() []kernel.Command {
 		{Op: kernel.Quantize, M: 2, N: 96, Dst: kernel.Operand{Type: kernel.Q4}}, {Op: kernel.Quantize, M: 2, N: 96},
 	}
 	for _, t := range kernel.WeightTypes() {
-		all = append(all, Linear(t, kernel.Chain|kernel.SiLU, 2, 9, 1280), Linear(t, kernel.Lanes, 2, 9, 512),
+		all = append(all, Linear(t, kernel.Chain|kernel.FlagSiLU, 2, 9, 1280), Linear(t, kernel.Lanes, 2, 9, 512),
 			kernel.Command{Op: kernel.GetRows, M: 2, N: 256, K: 5, A: kernel.Operand{Type: t}})
 	}
 	return all

@@ -150,7 +150,7 @@ func TestAttentionQuantizesOnlyTheWholeInputOfAMatmul(t *testing.T) {
 func TestABatchNumbersItsWorkGroupsIn32Bits(t *testing.T) {
 	p := Plan{GroupSize: LargeGroup, FlatMemory: true, Function: func(string) (uint64, error) { return 1, nil }}
 	for i := range kernel.Buffer(16) {
-		c := kernel.Command{Op: kernel.Reduce, M: 1 << 28, N: 1, K: 1, Params: [10]uint32{kernel.SumOf}}
+		c := kernel.Command{Op: kernel.Reduce, M: 1 << 28, N: 1, K: 1, Params: [10]uint32{kernel.ReduceSum}}
 		c.A.Buffer, c.Dst.Buffer = 1, 2+i
 		p.Add(&c, locate(&c))
 	}

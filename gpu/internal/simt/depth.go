@@ -147,7 +147,7 @@ func (p *Plan) rowDepth(name string) (depth, bool) {
 	case "reduce":
 		columns, threads, elements := uint64(q[0]), uint64(q[2]), uint64(q[3])
 		steps := elements / (threads / columns)
-		if f := p.c.Params[kernel.ReduceFunction]; f == kernel.MaxOf || f == kernel.MinOf {
+		if f := p.c.Params[kernel.ReduceFunction]; f == kernel.ReduceMax || f == kernel.ReduceMin {
 			return unsliced(steps + elements), true // One thread may search for the first zero.
 		}
 		return inPasses(1, steps), true

@@ -234,9 +234,9 @@ func (p *Plan) reduce() {
 	const lanes = 16
 	m, n, k := uint64(p.c.M), uint64(p.c.N), uint64(p.c.K)
 	switch f := p.c.Params[kernel.ReduceFunction]; {
-	case f == kernel.ProductOf: // The order is specified, so each thread has a column to itself.
+	case f == kernel.ReduceProduct: // The order is specified, so each thread has a column to itself.
 		p.run("reduce", m*ceilDiv(k, uint64(p.GroupSize)), p.GroupSize, 1, p.GroupSize, p.c.N)
-	case f == kernel.MaxOf || f == kernel.MinOf:
+	case f == kernel.ReduceMax || f == kernel.ReduceMin:
 		// Neither launch can be sliced, so there are at most 2^16 pieces of at most that many elements.
 		columns, each := groupColumns(p.c.K, 32), min(n, max(1<<12, ceilDiv(n, 1<<16)))
 		groups := m * ceilDiv(k, uint64(columns))

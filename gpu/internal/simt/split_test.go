@@ -44,7 +44,7 @@ func smallest(op kernel.Op) (all []kernel.Command) {
 	case kernel.Conv2D, kernel.Conv2DBackData, kernel.Conv2DBackFilter, kernel.Im2col, kernel.Col2im:
 		variants[0].Params = [10]uint32{1, 1, 1, 1, one, one}
 	case kernel.Pool2D:
-		variants[0].Params = [10]uint32{1, 1, 1, 1, one, one, 8: kernel.MaxOf}
+		variants[0].Params = [10]uint32{1, 1, 1, 1, one, one, 8: kernel.ReduceMax}
 	case kernel.WinogradInput, kernel.WinogradOutput:
 		variants[0].Params = [10]uint32{3, 3, 1, 1, 3 * one, one, 9: 1 << 28}
 	case kernel.Unary, kernel.UnaryBack, kernel.Binary:
@@ -56,8 +56,8 @@ func smallest(op kernel.Op) (all []kernel.Command) {
 	case kernel.Random:
 		variants[0].Params[4] = kernel.Normal
 	case kernel.Reduce:
-		variants = []kernel.Command{{Params: [10]uint32{kernel.SumOf}}, {Params: [10]uint32{kernel.MaxOf}},
-			{Params: [10]uint32{kernel.ProductOf}}}
+		variants = []kernel.Command{{Params: [10]uint32{kernel.ReduceSum}}, {Params: [10]uint32{kernel.ReduceMax}},
+			{Params: [10]uint32{kernel.ReduceProduct}}}
 	case kernel.Sample:
 		variants = []kernel.Command{{}, {Params: [10]uint32{4: half, 5: half}}}
 	case kernel.Attention, kernel.AttentionBack, kernel.AttentionF16:

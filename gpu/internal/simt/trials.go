@@ -44,7 +44,7 @@ const MinGraph = 16
 func weightTrials(t kernel.DType) []trial {
 	one := func(f *family, order uint16, few, many uint32) trial {
 		return trial{name: f[t],
-			check: []kernel.Command{selftest.Linear(t, order|kernel.ReLU, few, 37, 1280)},
+			check: []kernel.Command{selftest.Linear(t, order|kernel.FlagReLU, few, 37, 1280)},
 			timed: selftest.Linear(t, order, many, 4096, 4096)}
 	}
 	if t.Format().Group == 0 {
@@ -84,7 +84,7 @@ func integerTrials() []trial {
 func gemmTrial(name string, op kernel.Op, tolerance float64) trial {
 	const ld, stride = 420, 420 * 420
 	t := trial{name: name, tolerance: tolerance, timed: kernel.Command{Op: op, M: 1536, N: 1536, K: 1536}}
-	for _, flags := range []uint16{kernel.TransA, kernel.TransB | kernel.ReLU} {
+	for _, flags := range []uint16{kernel.TransA, kernel.TransB | kernel.FlagReLU} {
 		t.check = append(t.check, kernel.Command{
 			Op: op, Flags: flags, M: 33, N: 17, K: 401, L: 2, C: selftest.Present,
 			Params: [10]uint32{

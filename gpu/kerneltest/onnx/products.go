@@ -140,9 +140,9 @@ func pool(x *machine, n node, in []*tensor) ([]*tensor, error) {
 	if err != nil {
 		return nil, err
 	}
-	p[8] = kernel.MaxOf
+	p[8] = kernel.ReduceMax
 	if n.op == "AveragePool" {
-		p[8] = kernel.MeanOf
+		p[8] = kernel.ReduceMean
 		if n.intOr("count_include_pad", 0) != 0 {
 			p[8] = kernel.MeanPadded
 		}

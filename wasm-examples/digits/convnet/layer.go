@@ -54,7 +54,7 @@ func (l *layer) forward(in kernel.Operand, m uint32) []kernel.Command {
 			Op: kernel.GetRows, M: m * l.outPixels * l.taps, N: l.channels, K: batch*l.inPixels + 1, Dst: l.columns,
 			A: in, B: l.windows,
 		},
-		{Op: kernel.Gemm, Flags: kernel.TransB | kernel.ReLU, M: m * l.outPixels, N: l.out, K: l.taps * l.channels,
+		{Op: kernel.Gemm, Flags: kernel.TransB | kernel.FlagReLU, M: m * l.outPixels, N: l.out, K: l.taps * l.channels,
 			Dst: l.output, A: l.columns, B: l.weight.Value, C: l.bias.Value},
 	}
 }
@@ -73,7 +73,7 @@ func (l *layer) backward(m uint32) []kernel.Command {
 		},
 		{
 			Op: kernel.Reduce, M: 1, N: rows, K: l.out, Dst: l.bias.Slope, A: l.grad,
-			Params: [10]uint32{kernel.ReduceFunction: kernel.SumOf},
+			Params: [10]uint32{kernel.ReduceFunction: kernel.ReduceSum},
 		},
 	}
 }

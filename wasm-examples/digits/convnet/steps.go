@@ -20,7 +20,7 @@ func (n *network) trainStep(indices []int, t int) (float64, error) {
 		kernel.Command{Op: kernel.CrossEntropy, M: m, N: classes, Dst: n.losses, A: n.logits, B: n.labels},
 		kernel.Command{
 			Op: kernel.Reduce, M: 1, N: m, K: 1, Dst: total, A: n.losses,
-			Params: [10]uint32{kernel.ReduceFunction: kernel.MeanOf},
+			Params: [10]uint32{kernel.ReduceFunction: kernel.ReduceMean},
 		},
 		kernel.Command{
 			Op: kernel.CrossEntropyBack, M: m, N: classes, Dst: n.logits, A: n.logits, B: n.labels,
@@ -32,7 +32,7 @@ func (n *network) trainStep(indices []int, t int) (float64, error) {
 		},
 		kernel.Command{
 			Op: kernel.Reduce, M: 1, N: m, K: classes, Dst: n.bias.Slope, A: n.logits,
-			Params: [10]uint32{kernel.ReduceFunction: kernel.SumOf},
+			Params: [10]uint32{kernel.ReduceFunction: kernel.ReduceSum},
 		},
 		kernel.Command{Op: kernel.Gemm, M: m, N: end, K: classes, Dst: n.second.grad, A: n.logits, B: n.head.Value})
 	cmds = append(cmds, n.second.backward(m)...)

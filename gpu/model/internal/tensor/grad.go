@@ -62,7 +62,7 @@ func (t *Tape) MulRow(x, row Tensor) Tensor {
 func (t *Tape) ScaleRows(dst, x, factors Tensor) Tensor {
 	return t.derive(t.ops.ScaleRows(t.like(dst), x, factors), t.needsGradient(x, factors), func(grad Tensor) {
 		if t.needsGradient(factors) {
-			t.accumulate(factors, t.ops.reduce(kernel.SumOf, t.newValue(grad.Rows, 1), t.mul(grad, x), grad.Cols))
+			t.accumulate(factors, t.ops.reduce(kernel.ReduceSum, t.newValue(grad.Rows, 1), t.mul(grad, x), grad.Cols))
 		}
 		if t.needsGradient(x) {
 			t.accumulate(x, t.ops.ScaleRows(t.like(grad), grad, factors))
@@ -187,7 +187,7 @@ func (t *Tape) TopK(values, indices, x Tensor) (topValues, topIndices Tensor) {
 		oneHot := argX.Combine(kernel.Equal, argY).Mul(argZ)
 		spread := t.evaluate(oneHot, stack(columns, values.Cols, 1), stack(t.numbers(x.Cols), 1, x.Cols),
 			stack(grad, values.Cols, 1))
-		t.accumulate(x, t.ops.reduce(kernel.SumOf, t.like(x), spread.tensor(), values.Cols))
+		t.accumulate(x, t.ops.reduce(kernel.ReduceSum, t.like(x), spread.tensor(), values.Cols))
 	}), indices
 }
 

@@ -100,7 +100,7 @@ func (d *chunkedDelta) normalize(raw Tensor, scale float64) matrices {
 
 func (d *chunkedDelta) normalizeBackward(grad matrices, raw Tensor, scale float64) Tensor {
 	sums := d.newValue(d.chunks, raw.elements()/d.chunks)
-	d.ops.reduce(kernel.SumOf, sums, grad.tensor(), grad.tensor().elements()/raw.elements())
+	d.ops.reduce(kernel.ReduceSum, sums, grad.tensor(), grad.tensor().elements()/raw.elements())
 	d.ops.apply(argX.Mul(kernel.Constant(float32(scale))), sums, Tensor{}, Tensor{})
 	gradUnit := d.byToken(stack(sums, deltaChunk, raw.Cols)).Reshape(raw.Cols)
 	gradRaw, _ := d.rmsNormGradients(gradUnit, raw, Tensor{}, kernel.DeltaEpsilon/float64(raw.Cols))
@@ -230,7 +230,7 @@ func (d *chunkedDelta) gradients(gradO matrices) (g deltaGradients) {
 	fromRows := d.product(d.lower.transposed(), gradLogDecays, 1)
 	d.evaluateInto(fromRows, argX.Add(argY).Mul(argZ), fromRows, gradLogDelta, d.strictlyLower)
 	g.logDecay = d.evaluate(argX.Add(argY).Add(argZ),
-		d.reduceRows(kernel.SumOf, fromRows), d.sumsFromTheRight(gradLogGamma), gradLogChunkDecay)
+		d.reduceRows(kernel.ReduceSum, fromRows), d.sumsFromTheRight(gradLogGamma), gradLogChunkDecay)
 
 	// From here on, gradQK and gradA are the gradients of QKᵀ and KKᵀ.
 	d.evaluateInto(gradQK, argX.Mul(argY), gradQK, d.decays)

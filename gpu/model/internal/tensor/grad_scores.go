@@ -116,9 +116,9 @@ func (s *scoresBackward) softmax(probs matrices, scores Tensor, tile scoreTile) 
 		return
 	}
 	// Without the sink, the largest probability is 1/Σexp(score - largest score), to which the sink adds a term.
-	largestScore := s.reduceRows(kernel.MaxOf, probs)
+	largestScore := s.reduceRows(kernel.ReduceMax, probs)
 	s.ops.Softmax(probs.tensor())
-	largestProb := s.reduceRows(kernel.MaxOf, probs)
+	largestProb := s.reduceRows(kernel.ReduceMax, probs)
 	excess := s.like(largestScore.tensor())
 	s.ops.binary(kernel.Minus, excess, s.Sinks, largestScore.tensor(),
 		[4]int{s.Sequences, s.KVHeads, tile.tokens, s.group},

@@ -19,7 +19,7 @@ func (r *Recorder) SwapAxes(dst, x Tensor, a, b, inner int) {
 }
 
 // MeanOfRows writes to each row of dst the mean of the next n rows of x.
-func (r *Recorder) MeanOfRows(dst, x Tensor, n int) { r.reduce(kernel.MeanOf, dst, x, n) }
+func (r *Recorder) MeanOfRows(dst, x Tensor, n int) { r.reduce(kernel.ReduceMean, dst, x, n) }
 
 // GridRoPE holds the frequencies of a RoPE over the cells of a grid, which pairs the halves of a head. A pair rotates
 // with one axis, and has the frequency zero in the others. Time is optional, and is the same for all cells.

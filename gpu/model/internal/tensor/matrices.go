@@ -129,4 +129,4 @@ func (t *Tape) reduceRows(f kernel.Function, m matrices) matrices {
 }
 
 // rowDots returns a column for each pair of matrices, with the dot products of their rows.
-func (t *Tape) rowDots(a, b matrices) matrices { return t.reduceRows(kernel.SumOf, t.times(a, b)) }
+func (t *Tape) rowDots(a, b matrices) matrices { return t.reduceRows(kernel.ReduceSum, t.times(a, b)) }

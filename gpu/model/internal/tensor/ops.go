@@ -154,7 +154,7 @@ func (r *Recorder) reduce(f kernel.Function, dst, x Tensor, n int) Tensor {
 }
 
 // Sum writes the sum of the elements of x to the single element of dst.
-func (r *Recorder) Sum(dst, x Tensor) { r.reduce(kernel.SumOf, dst.Shaped(1, 1), x, x.elements()) }
+func (r *Recorder) Sum(dst, x Tensor) { r.reduce(kernel.ReduceSum, dst.Shaped(1, 1), x, x.elements()) }
 
 // Softmax replaces each row of x with its softmax.
 func (r *Recorder) Softmax(x Tensor) Tensor {

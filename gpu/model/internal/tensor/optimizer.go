@@ -8,7 +8,7 @@ import (
 
 // ClipNorm scales x down so that its norm is at most the limit. It overwrites the single element of scratch.
 func (r *Recorder) ClipNorm(x, scratch Tensor, limit float64) {
-	r.reduce(kernel.SquaresOf, scratch.Shaped(1, 1), x, x.elements())
+	r.reduce(kernel.ReduceSquares, scratch.Shaped(1, 1), x, x.elements())
 	r.record(kernel.ClipNorm, x, x, scratch).Params[kernel.ClipNormLimit] = bits(limit)
 }
 
