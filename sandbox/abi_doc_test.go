@@ -151,6 +151,7 @@ func commandDocument(b *bytes.Buffer) {
 		"\n## The command\n\nA kernel call is encoded as a little-endian command of %d bytes. A list holds at most "+
 			"%d commands and\nmay cost at most %d FLOP and %d bytes moved. Unused fields and padding must be zero.\n\n",
 		kernel.Size, kernel.MaxCommands, uint64(kernel.MaxFLOP), uint64(kernel.MaxBytes))
+	b.WriteString("Go, C and Rust have [typed builders](../kernels.md) that write this encoding.\n\n")
 	b.WriteString("| byte | size | field | |\n|---|---|---|---|\n")
 	fields(b, "", 0, reflect.TypeFor[kernel.Command]())
 	b.WriteString("\nAn operand's type is one of")
@@ -167,9 +168,9 @@ func commandDocument(b *bytes.Buffer) {
 		bits int
 		of   string
 	}{
-		{"TransA", kernel.TransA, "gemm"}, {"TransB", kernel.TransB, "gemm"}, {"ReLU", kernel.ReLU,
-			"gemm, gemm_q8, gemm_q4, conv2d"}, {"GELU", kernel.GELU, "gemm, gemm_q8, gemm_q4, conv2d"},
-		{"SiLU", kernel.SiLU, "gemm, gemm_q8, gemm_q4, conv2d"}, {"ByRow", kernel.ByRow, "add, mul"},
+		{"TransA", kernel.TransA, "gemm"}, {"TransB", kernel.TransB, "gemm"}, {"ReLU", kernel.FlagReLU,
+			"gemm, gemm_q8, gemm_q4, conv2d"}, {"GELU", kernel.FlagGELU, "gemm, gemm_q8, gemm_q4, conv2d"},
+		{"SiLU", kernel.FlagSiLU, "gemm, gemm_q8, gemm_q4, conv2d"}, {"ByRow", kernel.ByRow, "add, mul"},
 		{"Halves", kernel.Halves, "rope"}, {"Back", kernel.Back, "rope"},
 		{"Causal", kernel.Causal, "attention, attention_back, attention_paged"},
 		{"Lanes", kernel.Lanes, "gemm_gguf"}, {"Chain", kernel.Chain, "gemm_gguf"},

@@ -105,7 +105,7 @@ func (t *Tape) evaluate(e kernel.Expr, operands ...matrices) matrices {
 func (t *Tape) evaluateInto(dst matrices, e kernel.Expr, operands ...matrices) matrices {
 	c := t.ops.record(kernel.Expression, dst.tensor(), Tensor{}, Tensor{})
 	c.M, c.N, c.K, c.L = 1, uint32(dst.count), uint32(dst.rows), uint32(dst.cols)
-	c.Params = e.Params()
+	c.Params = e.Encode()
 	inputs := [...]*kernel.Operand{&c.A, &c.B, &c.C}
 	for i, m := range operands {
 		*inputs[i] = m.at
@@ -129,4 +129,4 @@ func (t *Tape) reduceRows(f kernel.Function, m matrices) matrices {
 }
 
 // rowDots returns a column for each pair of matrices, with the dot products of their rows.
-func (t *Tape) rowDots(a, b matrices) matrices { return t.reduceRows(kernel.SumOf, t.times(a, b)) }
+func (t *Tape) rowDots(a, b matrices) matrices { return t.reduceRows(kernel.ReduceSum, t.times(a, b)) }

@@ -135,7 +135,7 @@ var argX, argY, argZ = kernel.Load(0, 0), kernel.Load(1, 0), kernel.Load(2, 0)
 func (r *Recorder) apply(e kernel.Expr, x, y, z Tensor) Tensor {
 	c := r.record(kernel.Expression, x, x, y)
 	c.M, c.N, c.K, c.L = 1, 1, c.M, c.N
-	c.C, c.Params = z.Operand, e.Params()
+	c.C, c.Params = z.Operand, e.Encode()
 	const rowAxis = 2
 	for i, t := range [...]Tensor{y, z} {
 		if t.Rows == 1 {
@@ -154,7 +154,7 @@ func (r *Recorder) reduce(f kernel.Function, dst, x Tensor, n int) Tensor {
 }
 
 // Sum writes the sum of the elements of x to the single element of dst.
-func (r *Recorder) Sum(dst, x Tensor) { r.reduce(kernel.SumOf, dst.Shaped(1, 1), x, x.elements()) }
+func (r *Recorder) Sum(dst, x Tensor) { r.reduce(kernel.ReduceSum, dst.Shaped(1, 1), x, x.elements()) }
 
 // Softmax replaces each row of x with its softmax.
 func (r *Recorder) Softmax(x Tensor) Tensor {
