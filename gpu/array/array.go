@@ -7,6 +7,7 @@ import (
 	"idlemesh/gpu/array/internal/lazy"
 	"idlemesh/gpu/internal/runner/abort"
 	"idlemesh/gpu/internal/runner/machine"
+	"idlemesh/gpu/kernel"
 	"idlemesh/sandbox/guest"
 )
 
@@ -21,6 +22,7 @@ type Array struct {
 
 // graph holds all arrays, because a task has one current device.
 var graph = sync.OnceValue(func() *lazy.Graph {
+	kernel.RequireVersion6()
 	return lazy.New(guest.Device{}, machine.Target{GPU: guest.GPUBackend() != ""})
 })
 

@@ -85,12 +85,13 @@ func (a *Array) Conv2D(filters *Array, mode Mode) *Array {
 	})
 }
 
-// correlate pads images for a mode, and slides the filters over them. In ModeSame, centre gives the position in a filter
-// that lies over the output, on which NumPy and PyTorch disagree for an even side.
+// correlate pads images for a mode, and slides the filters over them. In ModeSame, centre gives the position in a
+// filter that lies over the output, on which NumPy and PyTorch disagree for an even side.
 func (a *Array) correlate(filters *Array, mode Mode, centre func(side int) int) *Array {
 	padded := a
 	for axis := 2; axis < 4; axis++ {
-		switch side := filters.shape()[axis]; mode {
+		side := filters.shape()[axis]
+		switch mode {
 		case ModeFull:
 			padded = padded.Pad(axis, side-1, side-1)
 		case ModeSame:

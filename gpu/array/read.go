@@ -9,8 +9,8 @@ import (
 
 // Eval submits the work that the arrays still need, and returns their first error. It does not wait for the device.
 //
-// Reading an array does that too. Call Eval at the end of a module's step, so that the step's snapshot holds its results,
-// and write_outputs can save them.
+// Reading an array does that too. Call Eval at the end of a module's step, so that the step's snapshot holds its
+// results, and write_outputs can save them.
 func Eval(arrays ...*Array) error {
 	return catch(func() {
 		for _, a := range arrays {

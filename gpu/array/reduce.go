@@ -17,8 +17,8 @@ type reduction struct {
 	identity Operand // is nil if an empty axis is an error
 }
 
-func sum() reduction     { return reduction{kernel.SumOf, (*Array).Add, 0} }
-func product() reduction { return reduction{kernel.ProductOf, (*Array).Mul, 1} }
+func sum() reduction     { return reduction{kernel.ReduceSum, (*Array).Add, 0} }
+func product() reduction { return reduction{kernel.ReduceProduct, (*Array).Mul, 1} }
 
 // Sum adds the elements along the given axes, or along all. It adds in blocks, so its error does not grow with their
 // number. The sum of booleans is their count.
@@ -29,17 +29,17 @@ func (a *Array) Prod(axes ...int) *Array { return a.atLeast(Int32).reduce(produc
 
 // Min returns the smallest element along the given axes, or along all. It is NaN if any element is.
 func (a *Array) Min(axes ...int) *Array {
-	return a.reduce(reduction{kernel.MinOf, (*Array).Minimum, nil}, axes)
+	return a.reduce(reduction{kernel.ReduceMin, (*Array).Minimum, nil}, axes)
 }
 
 // Max returns the largest element along the given axes, or along all. It is NaN if any element is.
 func (a *Array) Max(axes ...int) *Array {
-	return a.reduce(reduction{kernel.MaxOf, (*Array).Maximum, nil}, axes)
+	return a.reduce(reduction{kernel.ReduceMax, (*Array).Maximum, nil}, axes)
 }
 
 // Any returns whether some element is nonzero along the given axes, or along all.
 func (a *Array) Any(axes ...int) *Array {
-	return a.AsType(Bool).reduce(reduction{kernel.MaxOf, (*Array).Or, false}, axes)
+	return a.AsType(Bool).reduce(reduction{kernel.ReduceMax, (*Array).Or, false}, axes)
 }
 
 // All returns whether every element is nonzero along the given axes, or along all.
@@ -108,10 +108,10 @@ func (r reduction) along(a *Array, axis int) *Array {
 	}
 	bounds, kernelSuffices := a.bounds, len(a.parts) == 1
 	switch r.function {
-	case kernel.SumOf:
+	case kernel.ReduceSum:
 		bounds = bounds.times(interval{1, n})
 		kernelSuffices = a.dtype != Int32 || bounds.isExact()
-	case kernel.ProductOf:
+	case kernel.ReduceProduct:
 		kernelSuffices = a.dtype == Float32
 	}
 	if !kernelSuffices {
@@ -170,7 +170,8 @@ func (a *Array) accumulate(r reduction, axis int) *Array {
 	return x.MoveAxis(0, axis)
 }
 
-// scan accumulates the rows of a matrix. It scans all blocks of rows at once, then the blocks' totals, and combines both.
+// scan accumulates the rows of a matrix. It scans all blocks of rows at once, then the blocks' totals, and combines
+// both.
 func (r reduction) scan(a *Array) *Array {
 	const block = 16
 	n, width := a.shape()[0], a.shape()[1]

@@ -9,8 +9,8 @@ import (
 )
 
 // A selection is an index that has been resolved for a shape. It works in two steps, which NumPy calls basic and
-// advanced indexing. Integers and slices first give a view. Arrays of positions then pick rows of a table, which is that
-// view with their axes in front.
+// advanced indexing. Integers and slices first give a view. Arrays of positions then pick rows of a table, which is
+// that view with their axes in front.
 type selection struct {
 	strides   []lazy.Stride // for each axis of the array
 	reversed  []int         // axes of the array

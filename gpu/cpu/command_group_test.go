@@ -115,7 +115,7 @@ func TestLaunchWorksAfterCommandGroupError(t *testing.T) {
 // a network.
 func TestConvolutionsInOneLaunch(t *testing.T) {
 	const n, side, one = 256, 4, 1 | 1<<16
-	for _, flags := range []uint16{0, kernel.ReLU} {
+	for _, flags := range []uint16{0, kernel.FlagReLU} {
 		d := New(0)
 		ones := func(words int) kernel.Operand {
 			b, _ := d.Alloc(uint64(4 * words))

@@ -36,7 +36,7 @@ func apply(f kernel.Function, v, p, q float32) float32 {
 		}
 		return v
 	case kernel.Rectify:
-		return activate(kernel.ReLU, v)
+		return activate(kernel.FlagReLU, v)
 	case kernel.HardSigmoid:
 		return clamp(float32(p*v)+q, 0, 1)
 	case kernel.HardSwish:
@@ -80,7 +80,7 @@ func transcendental(f kernel.Function, v, p float32) float32 {
 		}
 		return v
 	case kernel.Softplus:
-		return activate(kernel.ReLU, v) + log(1+exp(-float32(math.Abs(float64(v)))))
+		return activate(kernel.FlagReLU, v) + log(1+exp(-float32(math.Abs(float64(v)))))
 	case kernel.SwishOf:
 		return silu(v)
 	}

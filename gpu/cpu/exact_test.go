@@ -100,9 +100,9 @@ func TestGiantWindows(t *testing.T) {
 	at := func(b kernel.Buffer) kernel.Operand { return kernel.Operand{Buffer: b} }
 	for name, c := range map[string]kernel.Command{
 		"pool": {Op: kernel.Pool2D, M: 1, Dst: at(h), A: at(g),
-			Params: [10]uint32{4, 4, 8, 8, most | most<<16, 1 | 1<<16, (most - 1) | (most-1)<<16, 0, kernel.MaxOf}},
+			Params: [10]uint32{4, 4, 8, 8, most | most<<16, 1 | 1<<16, (most - 1) | (most-1)<<16, 0, kernel.ReduceMax}},
 		"dilated pool": {Op: kernel.Pool2D, M: 1, Dst: at(h), A: at(g),
-			Params: [10]uint32{4, 4, 8, 8, most | most<<16, 1 | 1<<16, 9 | 9<<16, most | most<<16, kernel.MeanOf}},
+			Params: [10]uint32{4, 4, 8, 8, most | most<<16, 1 | 1<<16, 9 | 9<<16, most | most<<16, kernel.ReduceMean}},
 		"stride": {Op: kernel.Conv2DBackData, M: 1, N: 1000, K: 1, Dst: at(wide), A: at(h), B: at(g),
 			Params: [10]uint32{4000, 4000, 1, 1, 1 | 1<<16, most | most<<16}},
 	} {

@@ -49,7 +49,7 @@ func TestGraphKernelsMakeTheSameBits(t *testing.T) {
 	} {
 		all = append(all, s.Commands()...)
 	}
-	for f := kernel.SumOf; f <= kernel.SquaresOf; f++ {
+	for f := kernel.ReduceSum; f <= kernel.ReduceSquares; f++ {
 		all = append(all, kernel.Command{Op: kernel.Reduce, M: 40, N: 19, K: 1, Params: [10]uint32{f}})
 	}
 	for _, c := range all {
@@ -73,7 +73,7 @@ func TestGraphKernelsMakeTheSameBits(t *testing.T) {
 func TestReductionOfColumnsHasTheBitsOfEachAlone(t *testing.T) {
 	const m, n, k = 2, 35, reducedColumns + 11
 	a := numbers(rand.New(rand.NewPCG(1, 2)), m*n*k, true)
-	for f := kernel.SumOf; f <= kernel.SquaresOf; f++ {
+	for f := kernel.ReduceSum; f <= kernel.ReduceSquares; f++ {
 		c := kernel.Command{Op: kernel.Reduce, M: m, N: n, K: k, Params: [10]uint32{f}}
 		for i, got := range compute(t, c, [4][]float32{make([]float32, m*k), a}, avx2) {
 			if want := math.Float32bits(canon(reduceStrided(f, a[i/k*n*k+i%k:], n, k))); got != want {

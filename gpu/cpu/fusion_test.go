@@ -148,7 +148,7 @@ func TestMaxPoolingOfLongRowsMakesTheSameBits(t *testing.T) {
 		size, dilation, wide := 2+r.Uint32N(2), 1+r.Uint32N(2), 16+r.Uint32N(40)
 		pad := r.Uint32N(size)
 		c := kernel.Command{Op: kernel.Pool2D, M: 3, Params: [10]uint32{
-			7, wide, 3, (wide + pad + 1) / 2, size * both, 2 * both, pad * both, dilation * both, kernel.MaxOf,
+			7, wide, 3, (wide + pad + 1) / 2, size * both, 2 * both, pad * both, dilation * both, kernel.ReduceMax,
 		}}
 		var in [4][]float32
 		for i, n := range words(&c) {

@@ -86,7 +86,8 @@ func (o *call) gemm() {
 	c := o.c
 	m, n, k := int(c.M), int(c.N), int(c.K)
 	ta, tb := c.Flags&kernel.TransA != 0, c.Flags&kernel.TransB != 0
-	p := matmul{m: m, n: n, k: k, bias: floats(o.d), act: c.Flags & (kernel.ReLU | kernel.GELU), prepacked: o.prepacked}
+	p := matmul{m: m, n: n, k: k, bias: floats(o.d), prepacked: o.prepacked}
+	p.act = c.Flags & (kernel.FlagReLU | kernel.FlagGELU)
 	p.a = o.matrix(o.a, c.A.Type, pick(ta, m, k), c.Params[kernel.GemmLeadA], ta)
 	p.b = o.matrix(o.b, c.B.Type, pick(tb, k, n), c.Params[kernel.GemmLeadB], tb)
 	p.dst = o.matrix(o.dst, kernel.F32, n, c.Params[kernel.GemmLeadDst], false)
@@ -360,14 +361,14 @@ func (p *matmul) store(i, j int, sums []float32) {
 
 func activate(act uint16, v float32) float32 {
 	switch act {
-	case kernel.ReLU:
+	case kernel.FlagReLU:
 		if v > 0 || v != v {
 			return v
 		}
 		return 0
-	case kernel.GELU:
+	case kernel.FlagGELU:
 		return gelu(v)
-	case kernel.SiLU:
+	case kernel.FlagSiLU:
 		return silu(v)
 	}
 	return v

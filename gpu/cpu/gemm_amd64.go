@@ -178,11 +178,11 @@ func (p *matmul) storeSIMD(i, j int, sums []float32) {
 
 func activations(act uint16) func(n int, dst, src *float32) {
 	switch act {
-	case kernel.ReLU:
+	case kernel.FlagReLU:
 		return relu8
-	case kernel.GELU:
+	case kernel.FlagGELU:
 		return gelu8
-	case kernel.SiLU:
+	case kernel.FlagSiLU:
 		return silu8
 	}
 	return canon8

@@ -40,7 +40,7 @@ const (
 
 // epilogueFlags returns the flags for the last block of k, or zero if the epilogue needs finishRow.
 func (p *matmul) epilogueFlags() int {
-	if p.beta != 0 || p.act != 0 && (p.act != kernel.ReLU || p.alpha != 1) {
+	if p.beta != 0 || p.act != 0 && (p.act != kernel.FlagReLU || p.alpha != 1) {
 		return 0
 	}
 	return lastBlock | pick(p.alpha != 1, timesAlpha, 0) | pick(len(p.rowBias) > 0, addRowBias, 0) |

@@ -12,7 +12,7 @@ func (o *call) gemmQuantized() {
 	m, n, k := int(c.M), int(c.N), int(c.K)
 	p := matmul{
 		m: m, n: n, k: k, alpha: 1, beta: o.param(kernel.QuantizedGemmBeta),
-		act: c.Flags & (kernel.ReLU | kernel.GELU), bias: floats(o.d),
+		act: c.Flags & (kernel.FlagReLU | kernel.FlagGELU), bias: floats(o.d),
 	}
 	p.dst = matrix{v: floats(o.dst), rowStride: n, colStride: 1}
 	o.p = p

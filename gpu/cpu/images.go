@@ -118,7 +118,7 @@ func shift(row, plane []float32, width, pixel, dy, dx int) {
 // convEpilogue applies the bias and the activation to one output channel of one image.
 func (o *call) convEpilogue(i int) {
 	n := int(o.c.Params[kernel.WindowOutHeight]) * int(o.c.Params[kernel.WindowOutWidth])
-	act := o.c.Flags & (kernel.ReLU | kernel.GELU)
+	act := o.c.Flags & (kernel.FlagReLU | kernel.FlagGELU)
 	bias := float32(0)
 	if o.d != nil {
 		bias = floats(o.d)[i%int(o.c.N)]
@@ -135,7 +135,7 @@ func (o *call) convEpilogue(i int) {
 // pool2d computes output row i, counting rows across all images.
 func (o *call) pool2d(i int) {
 	w := o.c.Window()
-	if o.c.Params[kernel.PoolFunction] == kernel.MaxOf && o.maxPoolSIMD(&w, i) {
+	if o.c.Params[kernel.PoolFunction] == kernel.ReduceMax && o.maxPoolSIMD(&w, i) {
 		return
 	}
 	o.poolColumns(&w, i, 0, w.OutWide)
@@ -159,9 +159,9 @@ func (o *call) poolColumns(w *kernel.Window, i, x0, x1 int) {
 			}
 		}
 		switch f {
-		case kernel.MaxOf:
+		case kernel.ReduceMax:
 			dst[x] = canon(most)
-		case kernel.MeanOf:
+		case kernel.ReduceMean:
 			dst[x] = canon(sum / float32(inside))
 		default:
 			dst[x] = canon(sum / float32(w.Kernel[0]*w.Kernel[1]))

@@ -27,7 +27,7 @@ func (o *call) conv2dSIMD() bool {
 	}
 	if len(o.fused) > 0 {
 		o.p.residual = floats(o.residual)
-		o.p.act = uint16(pick(len(o.fused) > 1, kernel.ReLU, 0))
+		o.p.act = uint16(pick(len(o.fused) > 1, kernel.FlagReLU, 0))
 	}
 	l := int(c.M) * groups
 	if o.convolveShared(l) {

@@ -17,7 +17,7 @@ func TestPrepackingCannotBeObserved(t *testing.T) {
 	dst, a, weights := kernel.Operand{Buffer: 1}, kernel.Operand{Buffer: 2}, kernel.Operand{Buffer: 3}
 	gemm := kernel.Command{Op: kernel.Gemm, Dst: dst, A: a, B: weights, M: m, N: n, K: k}
 	scaled := gemm
-	scaled.M, scaled.Flags, scaled.Params[7] = 9, kernel.SiLU, math.Float32bits(2)
+	scaled.M, scaled.Flags, scaled.Params[7] = 9, kernel.FlagSiLU, math.Float32bits(2)
 	for name, other := range map[string]kernel.Command{
 		"the same":      gemm,
 		"one row":       {Op: kernel.Gemm, Dst: dst, A: a, B: weights, M: 1, N: n, K: k},

@@ -7,7 +7,7 @@ const reducedColumns = 256
 
 func (o *call) reduce() {
 	m, n, k := int(o.c.M), int(o.c.N), int(o.c.K)
-	if k >= 8 && o.c.Params[kernel.ReduceFunction] != kernel.SquaresOf {
+	if k >= 8 && o.c.Params[kernel.ReduceFunction] != kernel.ReduceSquares {
 		o.forRows(m*ceilDiv(k, reducedColumns), n*min(k, reducedColumns), (*call).reduceColumns)
 		return
 	}
@@ -24,17 +24,17 @@ func (o *call) reduce() {
 
 func (o *call) reduceRow(a []float32) float32 {
 	switch o.c.Params[kernel.ReduceFunction] {
-	case kernel.SumOf:
+	case kernel.ReduceSum:
 		return o.laneSum(a)
-	case kernel.MeanOf:
+	case kernel.ReduceMean:
 		return o.laneSum(a) / float32(len(a))
-	case kernel.SquaresOf:
+	case kernel.ReduceSquares:
 		return o.dot(a, a)
-	case kernel.MaxOf:
+	case kernel.ReduceMax:
 		if m := o.maxOrNaN(a); m != 0 { // The sign of a zero depends on the order.
 			return m
 		}
-	case kernel.MinOf:
+	case kernel.ReduceMin:
 		if m := o.minOrNaN(a); m != 0 {
 			return m
 		}
@@ -49,11 +49,13 @@ func (o *call) reduceColumns(i int) {
 	outer, first := i/blocks, i%blocks*reducedColumns
 	dst, a := floats(o.dst)[outer*k+first:][:min(reducedColumns, k-first)], floats(o.a)[outer*n*k+first:]
 	f := o.c.Params[kernel.ReduceFunction]
-	if f == kernel.SumOf || f == kernel.MeanOf {
-		o.sumColumns(dst, a, n, k, float32(pick(f == kernel.MeanOf, n, 1)))
+	if f == kernel.ReduceSum || f == kernel.ReduceMean {
+		o.sumColumns(dst, a, n, k, float32(pick(f == kernel.ReduceMean, n, 1)))
 		return
 	}
-	join := [...]kernel.Function{kernel.MaxOf: kernel.Most, kernel.MinOf: kernel.Least, kernel.ProductOf: kernel.Times}[f]
+	join := [...]kernel.Function{
+		kernel.ReduceMax: kernel.Most, kernel.ReduceMin: kernel.Least, kernel.ReduceProduct: kernel.Times,
+	}[f]
 	o.combineWith(kernel.Times, dst, a, 1)
 	for j := 1; j < n; j++ {
 		o.combine(join, dst, dst, a[j*k:], 1, 1)
@@ -83,24 +85,24 @@ func reduceStrided(f kernel.Function, a []float32, n, stride int) float32 {
 	for j := range n {
 		v := a[j*stride]
 		switch f {
-		case kernel.SumOf, kernel.MeanOf:
+		case kernel.ReduceSum, kernel.ReduceMean:
 			s[j%lanes] += v
-		case kernel.SquaresOf:
+		case kernel.ReduceSquares:
 			s[j%lanes] = fma(v, v, s[j%lanes])
-		case kernel.MaxOf:
+		case kernel.ReduceMax:
 			extreme = larger(extreme, v)
-		case kernel.MinOf:
+		case kernel.ReduceMin:
 			extreme = smaller(extreme, v)
 		default:
 			product = float32(product * v)
 		}
 	}
 	switch f {
-	case kernel.SumOf, kernel.SquaresOf:
+	case kernel.ReduceSum, kernel.ReduceSquares:
 		return fold(&s)
-	case kernel.MeanOf:
+	case kernel.ReduceMean:
 		return fold(&s) / float32(n)
-	case kernel.ProductOf:
+	case kernel.ReduceProduct:
 		return product
 	}
 	return extreme

@@ -377,7 +377,7 @@ func (o *call) uniformSIMD(dst []float32, counter uint64, key [2]uint32) int {
 // minOrNaN is the counterpart of maxOrNaN.
 func (o *call) minOrNaN(v []float32) float32 {
 	if !o.simd || len(v) < 8 {
-		return reduceStrided(kernel.MinOf, v, len(v), 1)
+		return reduceStrided(kernel.ReduceMin, v, len(v), 1)
 	}
 	return min8(len(v), &v[0])
 }

@@ -42,7 +42,7 @@ func (o *call) maxOrNaN(v []float32) float32 { return maxOrNaN(v) }
 
 func (o *call) uniformSIMD([]float32, uint64, [2]uint32) int { return 0 }
 
-func (o *call) minOrNaN(v []float32) float32 { return reduceStrided(kernel.MinOf, v, len(v), 1) }
+func (o *call) minOrNaN(v []float32) float32 { return reduceStrided(kernel.ReduceMin, v, len(v), 1) }
 
 func (o *call) quantizeAffineSIMD([]byte, []float32, float32, int32) (int, int32) { return 0, 0 }
 

@@ -111,7 +111,7 @@ func randomGemm(r *rand.Rand, rows int) kernel.Command {
 	}
 	c.Flags = uint16(r.IntN(4))
 	if r.IntN(3) == 0 {
-		c.Flags |= []uint16{kernel.ReLU, kernel.GELU, kernel.SiLU}[r.IntN(3)]
+		c.Flags |= []uint16{kernel.FlagReLU, kernel.FlagGELU, kernel.FlagSiLU}[r.IntN(3)]
 	}
 	if r.IntN(3) == 0 {
 		c.C.Buffer = 4
@@ -169,7 +169,7 @@ func randomUnary(r *rand.Rand) kernel.Command {
 func randomWinograd(r *rand.Rand) kernel.Command {
 	c := kernel.Command{Op: kernel.WinogradInput, M: 1 + r.Uint32N(3), N: 1 + r.Uint32N(20)}
 	if r.IntN(2) == 0 {
-		c.Op, c.Flags, c.C.Buffer = kernel.WinogradOutput, uint16(r.IntN(2))*kernel.ReLU, kernel.Buffer(r.IntN(2))
+		c.Op, c.Flags, c.C.Buffer = kernel.WinogradOutput, uint16(r.IntN(2))*kernel.FlagReLU, kernel.Buffer(r.IntN(2))
 	}
 	c.Params[4], c.Params[5] = 3|3<<16, 1|1<<16
 	for axis := range 2 {

@@ -13,7 +13,7 @@ import (
 // randomImages returns a convolution or a max pooling.
 func randomImages(r *rand.Rand) kernel.Command {
 	groups := 1 + r.Uint32N(2)
-	c := kernel.Command{Op: kernel.Conv2D, Flags: uint16(r.IntN(4)) * kernel.ReLU, M: 1 + r.Uint32N(2),
+	c := kernel.Command{Op: kernel.Conv2D, Flags: uint16(r.IntN(4)) * kernel.FlagReLU, M: 1 + r.Uint32N(2),
 		N: groups * (1 + r.Uint32N(14)), K: groups * (1 + r.Uint32N(60)), L: groups}
 	if r.IntN(6) == 0 { // The threads share the packed copy of a small image with many filters.
 		c.M, c.N, c.L = 1, 192+r.Uint32N(30), 1
@@ -34,7 +34,7 @@ func randomImages(r *rand.Rand) kernel.Command {
 	}
 	if r.IntN(3) == 0 {
 		c = kernel.Command{Op: kernel.Pool2D, M: c.K, Params: c.Params}
-		c.Params[8] = kernel.MaxOf
+		c.Params[8] = kernel.ReduceMax
 	}
 	return c
 }

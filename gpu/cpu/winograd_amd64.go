@@ -44,7 +44,7 @@ func (o *call) winogradSIMD(c0, c1, t0, t1 int) bool {
 		}
 	}
 	floor := float32(math.Inf(-1))
-	if o.c.Flags == kernel.ReLU {
+	if o.c.Flags == kernel.FlagReLU {
 		floor = 0
 	}
 	var g tileGroup

@@ -1,8 +1,8 @@
 // Package fourier computes discrete Fourier transforms of any length with the matmul kernel.
 //
 // The transform is a mixed-radix Cooley-Tukey FFT whose butterflies are small dense matrices. Those take more
-// arithmetic than radix-2 butterflies, but few passes over memory, and they give the same bits on every device. A length
-// with a large prime factor goes through Bluestein's algorithm. A Planner is safe for concurrent use.
+// arithmetic than radix-2 butterflies, but few passes over memory, and they give the same bits on every device. A
+// length with a large prime factor goes through Bluestein's algorithm. A Planner is safe for concurrent use.
 package fourier
 
 import (

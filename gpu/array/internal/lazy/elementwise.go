@@ -27,7 +27,8 @@ func (op operation) encode(args []kernel.Expr) kernel.Expr {
 	return args[0].Select(args[1], args[2])
 }
 
-// Full returns a tensor that repeats one number. It takes no memory, because the number goes into its readers' commands.
+// Full returns a tensor that repeats one number. It takes no memory, because the number goes into its readers'
+// commands.
 func (g *Graph) Full(x float32, shape ...int) *Tensor {
 	array.Count(shape)
 	return &Tensor{g, &node{shape: shape, op: operation{code: kernel.OpConstant, constant: x}}}

@@ -97,7 +97,8 @@ func compareSizes(a, b *term) int {
 
 // isFusable reports whether only one elementwise node reads n, and reads each element once.
 func (n *node) isFusable() bool {
-	return n.unreachable && n.readers == 1 && n.reader.compute == nil && array.Count(n.reader.shape) == array.Count(n.shape)
+	return n.unreachable && n.readers == 1 && n.reader.compute == nil &&
+		array.Count(n.reader.shape) == array.Count(n.shape)
 }
 
 func (g *Graph) toLeaf(t *term) *term {

@@ -113,7 +113,8 @@ func (g *Graph) Random(distribution kernel.Function, seed, counter uint64, shape
 // Rotate multiplies the complex number t[k, b, q] + i·t[k, b, n+q] by exp(i·k·angles[q]), for n angles.
 func (t *Tensor) Rotate(angles *Tensor) *Tensor {
 	shape := t.Shape()
-	c := kernel.Command{Op: kernel.RoPE, Flags: kernel.Halves, M: uint32(shape[0]), N: uint32(shape[1]), K: uint32(shape[2])}
+	c := kernel.Command{Op: kernel.RoPE, Flags: kernel.Halves,
+		M: uint32(shape[0]), N: uint32(shape[1]), K: uint32(shape[2])}
 	return t.graph.compute(shape, func(m *machine.Machine, in []*machine.Value) *machine.Value {
 		return m.InPlace(c, in[0].Donate(), in[1])
 	}, t, angles)

@@ -94,7 +94,7 @@ func (t *Tensor) matMulInBlocks(u *Tensor, shape []int) *Tensor {
 	left, right := len(t.Shape())-1, len(u.Shape())-2
 	depth := t.Shape()[left]
 	partial := t.inBlocks(left, productBlock).swap(left-1, left).MatMul(u.inBlocks(right, productBlock))
-	product := partial.Reduce(kernel.SumOf, len(shape)-2).Reshape(shape...)
+	product := partial.Reduce(kernel.ReduceSum, len(shape)-2).Reshape(shape...)
 	if start := depth - depth%productBlock; start < depth {
 		return product.Add(t.Range(left, start, depth).MatMul(u.Range(right, start, depth)))
 	}

@@ -188,9 +188,9 @@ func (m *matcher) epilogues(residuals bool) []rule {
 		}},
 		{m.op("Add", both(linear, m.op("MatMul", bind(new(Var)), bind(new(Var)))), both(m.isVector, bind(&bias))),
 			func() Node { return Node{Op: Linear, In: []Var{inner.In[0], inner.In[1], bias}} }},
-		{m.op("Relu", linear), activate(kernel.ReLU)},
-		{m.op(SiLU, linear), activate(kernel.SiLU)},
-		{both(m.op("Gelu", linear), isTanh), activate(kernel.GELU)},
+		{m.op("Relu", linear), activate(kernel.FlagReLU)},
+		{m.op(SiLU, linear), activate(kernel.FlagSiLU)},
+		{both(m.op("Gelu", linear), isTanh), activate(kernel.FlagGELU)},
 	}
 }
 

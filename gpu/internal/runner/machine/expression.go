@@ -35,7 +35,7 @@ func (m *Machine) Express(e kernel.Expr, operands ...*Value) *Value {
 		}
 		return m.Express(e, operands...).Expand(shape)
 	}
-	c := kernel.Command{Op: kernel.Expression, M: 1, N: 1, K: 1, Params: e.Params()}
+	c := kernel.Command{Op: kernel.Expression, M: 1, N: 1, K: 1, Params: e.Encode()}
 	for axis, n := range axes {
 		slot := maxAxes - len(axes) + axis
 		*[...]*uint32{&c.M, &c.N, &c.K, &c.L}[slot] = uint32(n)

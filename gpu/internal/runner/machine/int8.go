@@ -71,10 +71,10 @@ func (m *Machine) pack(l QuantizedLayer) packedLayer {
 	const width, depth = kernel.PanelColumns, kernel.PanelDepth
 	m.submit(
 		kernel.Command{Op: kernel.Expression, Dst: weights, A: weights, M: 1, N: 1, K: 1, L: k * n,
-			Params: Arg(0).Sub(kernel.Constant(shift)).Params()},
+			Params: Arg(0).Sub(kernel.Constant(shift)).Encode()},
 		kernel.Command{
 			Op: kernel.Reduce, Dst: spare, A: weights, M: 1, N: k, K: n,
-			Params: [10]uint32{kernel.ReduceFunction: kernel.SumOf},
+			Params: [10]uint32{kernel.ReduceFunction: kernel.ReduceSum},
 		},
 		kernel.Command{Op: kernel.Cast, Dst: kernel.Operand{Buffer: p.table, Type: kernel.I32, Offset: 4 * 3 * uint64(n)},
 			A: spare, M: 1, N: n},

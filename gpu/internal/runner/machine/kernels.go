@@ -160,7 +160,7 @@ func (m *Machine) Softmax(op kernel.Op, x *Value) *Value {
 	rows, n := x.Len()/x.Dim(-1), x.Dim(-1)
 	matrix, command := m.Reshape(x, rows, n), kernel.Command{Op: op, M: uint32(rows), N: uint32(n)}
 	largest := m.Launch(kernel.Command{Op: kernel.Reduce, M: command.M, N: command.N, K: 1,
-		Params: [10]uint32{kernel.ReduceFunction: kernel.MaxOf}}, []int{rows, 1}, matrix)
+		Params: [10]uint32{kernel.ReduceFunction: kernel.ReduceMax}}, []int{rows, 1}, matrix)
 	poison := Arg(0).Sub(Arg(1).Sub(Arg(1))) // The inner difference is zero or NaN.
 	if !x.isDisposable() {
 		return m.Reshape(m.Express(poison, m.InPlace(command, matrix).Donate(), largest), x.Shape...)
@@ -182,7 +182,7 @@ func (m *Machine) Periodic(f kernel.Function, exact func(float64) float64, x *Va
 	out, n := m.Unary(f, in, 0, 0), in.Len()
 	sum := m.Launch(kernel.Command{
 		Op: kernel.Reduce, M: 1, N: uint32(n), K: 1,
-		Params: [10]uint32{kernel.ReduceFunction: kernel.SumOf},
+		Params: [10]uint32{kernel.ReduceFunction: kernel.ReduceSum},
 	}, nil, out)
 	m.flush()
 	readSum := m.reader(sum.store.block, 0, nil)

@@ -25,7 +25,7 @@ func (m *Machine) sumOfSquares(values []*Value) *Value {
 		return m.Static(array.New(array.Float32, 1))
 	}
 	partial, total := m.partialSquares(distinct), m.Empty(array.Float32, 1)
-	m.reduceRows(kernel.SumOf, m.operand(total), m.operand(partial), 1, partial.Len())
+	m.reduceRows(kernel.ReduceSum, m.operand(total), m.operand(partial), 1, partial.Len())
 	return total
 }
 
@@ -35,7 +35,7 @@ func (m *Machine) Norms(values []*Value) *Value {
 	partial, totals := m.partialSquares(values), m.Empty(array.Float32, len(values))
 	row := 0
 	for i, v := range values {
-		m.reduceRows(kernel.SumOf, m.operand(totals.At(0, i)), m.operand(partial.At(0, row)), 1, partialSums(v))
+		m.reduceRows(kernel.ReduceSum, m.operand(totals.At(0, i)), m.operand(partial.At(0, row)), 1, partialSums(v))
 		row += partialSums(v)
 	}
 	return m.Unary(kernel.Sqrt, totals.Donate(), 0, 0)
@@ -53,12 +53,12 @@ func (m *Machine) partialSquares(values []*Value) *Value {
 		v = m.Dense(v)
 		whole, rest := v.Len()/sumWidth, v.Len()%sumWidth
 		if whole > 0 {
-			m.reduceRows(kernel.SquaresOf, m.element(partial, []int{row}, []int{1}), m.operand(v), whole, sumWidth)
+			m.reduceRows(kernel.ReduceSquares, m.element(partial, []int{row}, []int{1}), m.operand(v), whole, sumWidth)
 			row += whole
 		}
 		if rest > 0 {
 			tail := m.element(v, []int{whole}, []int{sumWidth})
-			m.reduceRows(kernel.SquaresOf, m.element(partial, []int{row}, []int{1}), tail, 1, rest)
+			m.reduceRows(kernel.ReduceSquares, m.element(partial, []int{row}, []int{1}), tail, 1, rest)
 			row++
 		}
 		m.Collect(mark)

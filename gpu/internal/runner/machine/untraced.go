@@ -66,7 +66,8 @@ func (m *Machine) Store(dst, src *Value) {
 		columns, shape[last] = shape[last], 1
 	}
 	c := kernel.Command{Op: kernel.Copy, M: uint32(slices.Max(shape)), N: uint32(columns)}
-	if longest := slices.Index(shape, int(c.M)); c.M > 1 {
+	if c.M > 1 {
+		longest := slices.Index(shape, int(c.M))
 		if from[longest] < columns {
 			m.Store(dst, m.Dense(src))
 			return

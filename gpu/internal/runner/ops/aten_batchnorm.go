@@ -36,9 +36,9 @@ func (c *call) inverseDeviation(variance kernel.Expr) kernel.Expr {
 func batchNormTraining(c *call) []*value {
 	x := c.planes(c.arg("input"))
 	n, momentum := float64(x.Dim(0)*x.Dim(2)), float64(c.Float("momentum", 0.1))
-	mean := c.Express(x0.Div(number(n)), c.channelSum(kernel.SumOf, x))
+	mean := c.Express(x0.Div(number(n)), c.channelSum(kernel.ReduceSum, x))
 	centred := c.Express(x0.Sub(x1), x, mean)
-	squares := c.channelSum(kernel.SquaresOf, centred)
+	squares := c.channelSum(kernel.ReduceSquares, centred)
 	inverse := c.Express(c.inverseDeviation(x0.Div(number(n))), squares)
 	y := c.Express(x0.Mul(x1).Add(x2),
 		centred.Donate(), c.mul(inverse, c.perChannel("weight", 1)), c.perChannel("bias", 0))
@@ -56,8 +56,8 @@ func batchNormBackward(c *call) []*value {
 	if !c.flag("train") {
 		mean, inverse = c.perChannel("running_mean", 0), c.Express(c.inverseDeviation(x0), c.perChannel("running_var", 1))
 	}
-	ofBias := c.channelSum(kernel.SumOf, gradient)
-	ofWeight := c.mul(c.channelSum(kernel.SumOf, c.Express(x0.Mul(x1.Sub(x2)), gradient, x, mean)), inverse)
+	ofBias := c.channelSum(kernel.ReduceSum, gradient)
+	ofWeight := c.mul(c.channelSum(kernel.ReduceSum, c.Express(x0.Mul(x1.Sub(x2)), gradient, x, mean)), inverse)
 	results := []*value{nil, ofWeight.At(1, 0), ofBias.At(1, 0)}
 	if !c.wants(0) {
 		return results

@@ -13,9 +13,9 @@ func atenImageOperators() []operator {
 	return []operator{
 		single("convolution", atenConvolution),
 		{"convolution_backward", convolutionBackward},
-		pooler("max_pool2d_with_indices", func(_, pool *call) *value { return pool.pool(kernel.MaxOf) }),
+		pooler("max_pool2d_with_indices", func(_, pool *call) *value { return pool.pool(kernel.ReduceMax) }),
 		pooler("max_pool2d_with_indices_backward", maxPoolBackward),
-		pooler("avg_pool2d", func(_, pool *call) *value { return pool.pool(kernel.MeanOf) }),
+		pooler("avg_pool2d", func(_, pool *call) *value { return pool.pool(kernel.ReduceMean) }),
 		pooler("avg_pool2d_backward", averagePoolBackward),
 		single("upsample_nearest2d", upsampleNearest),
 		single("upsample_nearest2d_backward", func(c *call) *value {
@@ -159,7 +159,7 @@ func convolutionBackward(c *call) []*value {
 		results[1] = conv.filterGradient(x, gradient, filters)
 	}
 	if c.wants(2) {
-		results[2] = c.channelSum(kernel.SumOf, c.planes(gradient)).At(1, 0)
+		results[2] = c.channelSum(kernel.ReduceSum, c.planes(gradient)).At(1, 0)
 	}
 	return results
 }
@@ -227,7 +227,8 @@ func maxPoolBackward(c, pool *call) *value {
 	inside := c.Unfold(c.Express(x0, c.Literal(1)).Expand([]int{1, 1, x.Dim(2), x.Dim(3)}), params)
 	ranks := c.Express(x0.Mul(x1), inside.Donate(), descending)
 	return c.poolGradient(x, windows, func(planes, gradient *value) *value {
-		largest := c.Reshape(pool.withAttributes([]*value{planes}, pool.Attributes...).pool(kernel.MaxOf), gradient.Shape...)
+		pooled := pool.withAttributes([]*value{planes}, pool.Attributes...).pool(kernel.ReduceMax)
+		largest := c.Reshape(pooled, gradient.Shape...)
 		rankIfLargest := x0.Combine(kernel.Less, x1).Select(number(0), x2)
 		candidates := c.Express(rankIfLargest, c.Unfold(planes, params).Donate(), largest, ranks)
 		first := c.max(candidates, 1<<1)

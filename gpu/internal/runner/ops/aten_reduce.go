@@ -16,7 +16,7 @@ func atenReduceOperators() []operator {
 			return c.reduceArg(c.convert(c.self(), array.Bool), reduce).As(c.resultType())
 		})
 	}
-	product := func(c *call, x *value, axes uint64) *value { return c.reduce(kernel.ProductOf, times, 1, x, axes) }
+	product := func(c *call, x *value, axes uint64) *value { return c.reduce(kernel.ReduceProduct, times, 1, x, axes) }
 	return append([]operator{
 		single("sum", atenSum), over("prod", product), over("mean", (*call).mean),
 		over("amax", (*call).max), over("amin", (*call).min),

@@ -14,7 +14,7 @@ func fusedOperators() []operator {
 	return []operator{
 		single(graph.Attention, attention), single(graph.Linear, linear), single(graph.ResidualConv, residualConv),
 		single(graph.QuantizedLinear, quantizedLinear),
-		single(graph.SiLU, func(c *call) *value { return c.activate(c.float(0).Donate(), kernel.SiLU) }),
+		single(graph.SiLU, func(c *call) *value { return c.activate(c.float(0).Donate(), kernel.FlagSiLU) }),
 	}
 }
 

@@ -21,7 +21,7 @@ func contribOperators() []operator {
 		contrib(single("Gelu", gelu), 1, ""),
 		contrib(single("BiasGelu", func(c *call) *value { return c.GELU(c.plusInput(c.float(0), 1).Donate()) }), 2, ""),
 		contrib(single("FastGelu", func(c *call) *value {
-			return c.activate(c.plusInput(c.float(0), 1).Donate(), kernel.GELU)
+			return c.activate(c.plusInput(c.float(0), 1).Donate(), kernel.FlagGELU)
 		}), 2, ""),
 		contrib(single("QuickGelu", quickGELU), 1, "alpha"),
 		contrib(operator{"SkipLayerNormalization", skipNorm(kernel.LayerNorm, 4)}, 5, "epsilon"),

@@ -13,8 +13,8 @@ func imageOperators() []operator {
 	return []operator{
 		single("Conv", func(c *call) *value { return c.convolve(c.float(0), c.float(1), c.optional(2)) }),
 		single("ConvTranspose", convTranspose), single("GridSample", gridSample),
-		single("MaxPool", func(c *call) *value { return c.pool(kernel.MaxOf) }),
-		single("AveragePool", func(c *call) *value { return c.pool(kernel.MeanOf) }),
+		single("MaxPool", func(c *call) *value { return c.pool(kernel.ReduceMax) }),
+		single("AveragePool", func(c *call) *value { return c.pool(kernel.ReduceMean) }),
 	}
 }
 
@@ -152,7 +152,7 @@ func (c *call) slide(x, filters, bias *value, windows []window, activation uint1
 			return c.Im2col(command, shape, x, filters, bias, nil)
 		case !winograd:
 			return c.Conv2D(command, shape, x, filters, bias)
-		case activation == kernel.ReLU:
+		case activation == kernel.FlagReLU:
 			return c.Winograd(command, shape, x, filters, bias)
 		}
 		command.Flags = 0

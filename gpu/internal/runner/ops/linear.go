@@ -17,11 +17,11 @@ func linearOperators() []operator {
 // activate applies an activation that could not be part of a kernel's epilogue.
 func (c *call) activate(x *value, flag uint16) *value {
 	switch flag {
-	case kernel.ReLU:
+	case kernel.FlagReLU:
 		return c.apply(relu, x)
-	case kernel.GELU:
+	case kernel.FlagGELU:
 		return c.Unary(kernel.GELUOf, x, 0, 0)
-	case kernel.SiLU:
+	case kernel.FlagSiLU:
 		return c.Unary(kernel.SwishOf, x, 0, 0)
 	}
 	return x

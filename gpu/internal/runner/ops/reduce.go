@@ -14,7 +14,7 @@ func reduceOperators() []operator {
 		reduction("ReduceMax", (*call).max), reduction("ReduceMin", (*call).min),
 		reduction("ReduceSumSquare", (*call).sumOfSquares),
 		reduction("ReduceProd", func(c *call, x *value, axes uint64) *value {
-			return c.reduce(kernel.ProductOf, times, 1, x, axes)
+			return c.reduce(kernel.ReduceProduct, times, 1, x, axes)
 		}),
 		reduction("ReduceL1", func(c *call, x *value, axes uint64) *value { return c.sum(c.apply(abs, x), axes) }),
 		reduction("ReduceL2", func(c *call, x *value, axes uint64) *value {
@@ -54,16 +54,16 @@ func reduction(name string, reduce func(c *call, x *value, axes uint64) *value) 
 	})
 }
 
-func (c *call) sum(x *value, axes uint64) *value { return c.reduce(kernel.SumOf, plus, 0, x, axes) }
+func (c *call) sum(x *value, axes uint64) *value { return c.reduce(kernel.ReduceSum, plus, 0, x, axes) }
 
 func (c *call) sumOfSquares(x *value, axes uint64) *value { return c.sum(c.mul(x, x), axes) }
 
 func (c *call) max(x *value, axes uint64) *value {
-	return c.reduce(kernel.MaxOf, maximum, math.Inf(-1), x, axes)
+	return c.reduce(kernel.ReduceMax, maximum, math.Inf(-1), x, axes)
 }
 
 func (c *call) min(x *value, axes uint64) *value {
-	return c.reduce(kernel.MinOf, minimum, math.Inf(1), x, axes)
+	return c.reduce(kernel.ReduceMin, minimum, math.Inf(1), x, axes)
 }
 
 func (c *call) mean(x *value, axes uint64) *value {
@@ -86,7 +86,7 @@ func (c *call) reduce(function kernel.Function, f binary, identity float64, x *v
 	switch {
 	case n == 0:
 		return c.like(x, identity).Expand(shape)
-	case onDevice(x) && function == kernel.SumOf && n > maxTermsInOneSum:
+	case onDevice(x) && function == kernel.ReduceSum && n > maxTermsInOneSum:
 		return c.Reshape(c.sumInBlocks(c.Reshape(x, outer, n, inner)), shape...)
 	case onDevice(x):
 		return c.Launch(kernel.Command{Op: kernel.Reduce, M: uint32(outer), N: uint32(n), K: uint32(inner),
