@@ -6,13 +6,14 @@ import "idlemesh/gpu/kernel"
 // which are common in token decoding, because each alone is too short to saturate memory bandwidth. It also groups
 // the Sample commands of several sequences, because a single Sample command cannot be parallelized.
 type commandGroup struct {
-	calls          [4]call
+	calls          [maxStages]call
 	collecting     bool
 	n, totalBlocks int    // number of registered calls, and their total block count
 	blocks         [4]int // block count of each call
 	do             [4]func(o *call, b int)
 	packedA        [4][]float32 // each call's packed or quantized copy of A
 	pipeline       pipeline
+	checker        kernel.Checker
 }
 
 // buffer returns n scratch words that belong to the current call until its blocks have finished.
@@ -24,7 +25,7 @@ func (v *commandGroup) buffer(n int) []float32 {
 
 // count returns how many commands at the start of cmds can run in parallel.
 func (v *commandGroup) count(cmds []kernel.Command) int {
-	most := min(len(cmds), len(v.calls))
+	most := min(len(cmds), len(v.blocks))
 	for n := range most {
 		c := &cmds[n]
 		// Only kernels that consist of a single parallel loop can run alongside other commands. Matmuls qualify, but

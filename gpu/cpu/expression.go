@@ -14,50 +14,51 @@ const expressionRun = 1024
 type program struct {
 	code     [kernel.MaxProgram]kernel.Instruction
 	length   int
-	strides  [3][4]int // of each operand along M, N, K and L
+	operands [3]axes
 	planeLen [3]int
 }
 
-func (o *call) expression() {
-	c, p := o.c, &o.program
-	*p = program{planeLen: [3]int{1, 1, 1}}
+func (p *program) decode(c *kernel.Command) {
+	p.length = 0
 	for in, at := c.Instruction(0); in.Op != 0; in, at = c.Instruction(at) {
 		p.code[p.length] = in
 		p.length++
 	}
-	sizes := [...]int{int(c.M), int(c.N), int(c.K), int(c.L)}
-	for i := range p.strides {
-		for axis := 3; axis >= 0; axis-- {
+	for i := range p.operands {
+		x := &p.operands[i]
+		*x, p.planeLen[i] = axes{n: denseAxes(c).n}, 1
+		for axis := alongL; axis >= alongM; axis-- {
 			if c.Flags&kernel.Broadcast(i, axis) == 0 {
-				p.strides[i][axis] = p.planeLen[i]
-				p.planeLen[i] *= sizes[axis]
+				x.stride[axis] = p.planeLen[i]
+				p.planeLen[i] *= x.n[axis]
 			}
 		}
 	}
-	o.forSpans(sizes[0]*sizes[1]*sizes[2]*sizes[3], 4, (*call).expressionSpan)
+}
+
+func (o *call) expression() {
+	c := o.c
+	o.program.decode(c)
+	o.forSpans(int(c.M)*int(c.N)*int(c.K)*int(c.L), 4, (*call).expressionSpan)
 }
 
 func (o *call) expressionSpan(lo, hi int) {
 	s := o.getScratch()
 	defer o.scratch.Put(s)
 	s.a = grow(s.a, kernel.MaxStack*expressionRun)
-	n, k, l := int(o.c.N), int(o.c.K), int(o.c.L)
-	for lo < hi {
-		i, j := lo/l, lo%l
-		index := [...]int{i / k / n, i / k % n, i % k}
-		var starts [3]int
-		for x, strides := range &o.program.strides {
-			starts[x] = index[0]*strides[0] + index[1]*strides[1] + index[2]*strides[2] + j*strides[3]
+	for l := int(o.c.L); lo < hi; {
+		end := min(hi, lo+expressionRun)
+		if l >= 2*shortRow { // Within one row, no operand needs to be gathered.
+			end = min(end, lo+l-lo%l)
 		}
-		dst := floats(o.dst)[lo:min(hi, lo+l-j, lo+expressionRun)]
-		o.evaluate(dst, &starts, s.a)
-		lo += len(dst)
+		o.evaluate(floats(o.dst)[lo:end], lo, s.a)
+		lo = end
 	}
 }
 
-// evaluate runs the program on adjacent elements of one row. A value on the stack has the length of dst, or one element
-// that stands for all. Only the last instruction writes to dst, which may therefore be an operand.
-func (o *call) evaluate(dst []float32, starts *[3]int, registers []float32) {
+// evaluate runs the program on the elements from lo on. A value on the stack has the length of dst, or one element that
+// stands for all. Only the last instruction writes to dst, which may therefore be an operand.
+func (o *call) evaluate(dst []float32, lo int, registers []float32) {
 	p, operands := &o.program, [...][]uint32{o.a, o.b, o.d}
 	var stack [kernel.MaxStack][]float32
 	depth, stored := 0, false
@@ -75,8 +76,8 @@ func (o *call) evaluate(dst []float32, starts *[3]int, registers []float32) {
 		switch in.Op {
 		case kernel.OpLoad:
 			x, plane := in.Arg/kernel.MaxPlanes, int(in.Arg%kernel.MaxPlanes)
-			stack[depth] = floats(operands[x])[starts[x]+plane*p.planeLen[x]:][:max(1, len(dst)*p.strides[x][3])]
-			depth++
+			register := result(0, len(dst))
+			stack[depth-1] = p.operands[x].read(register, floats(operands[x])[plane*p.planeLen[x]:], lo)
 		case kernel.OpDup:
 			stack[depth] = stack[depth-1]
 			depth++

@@ -71,7 +71,7 @@ func TestGraphKernelsMakeTheSameBits(t *testing.T) {
 }
 
 func TestReductionOfColumnsHasTheBitsOfEachAlone(t *testing.T) {
-	const m, n, k = 2, 35, reducedColumns + 11
+	const m, n, k = 2, 35, 267 // The columns fill more than one block.
 	a := numbers(rand.New(rand.NewPCG(1, 2)), m*n*k, true)
 	for f := kernel.ReduceSum; f <= kernel.ReduceSquares; f++ {
 		c := kernel.Command{Op: kernel.Reduce, M: m, N: n, K: k, Params: [10]uint32{f}}

@@ -47,21 +47,34 @@ func TestPipelinesMatchSequentialExecution(t *testing.T) {
 	r, longest := rand.New(rand.NewPCG(3, 4)), 0
 	// Most operands are one of three tensors, and the others overlap two of them.
 	operand := func() kernel.Operand { return wordAt(r.IntN(3)*n + pick(r.IntN(8) == 0, n/2, 0)) }
-	for range 200 {
-		cmds := make([]kernel.Command, 5)
+	for range 300 {
+		cmds := make([]kernel.Command, 9)
 		for i := range cmds {
 			row := uint32(pick(r.IntN(4) == 0, 120, 150))
 			c := kernel.Command{Dst: operand(), A: operand(), B: operand(), M: n / row, N: row}
 			c.Op = []kernel.Op{kernel.Add, kernel.Mul, kernel.Unary, kernel.Binary, kernel.Softmax, kernel.LayerNorm,
-				kernel.RMSNorm}[r.IntN(7)]
+				kernel.RMSNorm, kernel.Expression, kernel.Copy, kernel.Random, kernel.Reduce}[r.IntN(11)]
 			switch c.Op {
 			case kernel.Add, kernel.Mul:
 				c.Flags = uint16(r.IntN(2)) * kernel.ByRow
 			case kernel.Unary:
 				c.B, c.Params[0] = kernel.Operand{}, kernel.Erf
 			case kernel.Binary:
-				c.M, c.N, c.K, c.L = 1, 1, 1, n
-				c.Params = [10]uint32{0: kernel.Minus, 4: r.Uint32N(2), 8: r.Uint32N(3)}
+				c.M, c.N, c.K, c.L = 1, 2, n/row/2, row
+				strides := [][4]uint32{{}, {0, n / 2, row, 1}, {0, row, 2 * row, 1}, {0, 0, 0, 1}, {0, n, 2 * row, 2}}
+				c.Params[0] = kernel.Minus
+				copy(c.Params[kernel.BinaryStridesA:], strides[r.IntN(2)][:])
+				copy(c.Params[kernel.BinaryStridesB:], strides[r.IntN(len(strides))][:])
+			case kernel.Expression: // With a broadcast, two planes have the size of Dst.
+				c.M, c.N, c.K, c.L = 1, 2, n/row/2, row
+				c.Flags = kernel.Broadcast(1, 1) * uint16(r.IntN(2))
+				c.Params = kernel.Load(0, 0).Sub(kernel.Load(1, r.IntN(2))).Params()
+			case kernel.Copy:
+				c.B, c.Params[r.IntN(2)] = kernel.Operand{}, row+r.Uint32N(2)
+			case kernel.Random:
+				c.A, c.B, c.Params[kernel.RandomDistribution] = kernel.Operand{}, kernel.Operand{}, kernel.Normal
+			case kernel.Reduce:
+				c.B, c.K, c.Params[0] = kernel.Operand{}, 1, kernel.ReduceSum
 			case kernel.Softmax:
 				c.B = kernel.Operand{}
 			case kernel.LayerNorm:
@@ -70,7 +83,7 @@ func TestPipelinesMatchSequentialExecution(t *testing.T) {
 			cmds[i] = c
 		}
 		for cmds = checkLaunch(t, r, 4*n, cmds); len(cmds) > 0; cmds = cmds[1:] {
-			longest = max(longest, findPipeline(cmds).stages)
+			longest = max(longest, findPipeline(new(kernel.Checker), cmds).stages)
 		}
 	}
 	if longest < 4 {

@@ -119,14 +119,10 @@ func packColumns(to []float32, b matrix, k0, steps, c0, c1 int) {
 	}
 }
 
-// transposeSIMD copies element (i, j) of a matrix with the given rows and columns to element (j, i) of another.
+// transposeSIMD is transposeMatrix with AVX2.
 func transposeSIMD(to []float32, toStride int, from []float32, fromStride, rows, columns int) {
 	if min(rows, columns) < 8 {
-		for i := range rows {
-			for j, v := range from[i*fromStride:][:columns] {
-				to[j*toStride+i] = v
-			}
-		}
+		transposeMatrix(to, toStride, from, fromStride, rows, columns)
 		return
 	}
 	const band = 256 // The cache lines that so many columns write stay in L1 until the next rows complete them.

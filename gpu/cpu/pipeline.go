@@ -13,72 +13,101 @@ type pipeline struct {
 // pipelineBlock is the number of elements in a block. A few operands of this size fit in the L2 cache together.
 const pipelineBlock = 1 << 13
 
+// maxStages is the most commands in a pipeline.
+const maxStages = 8
+
 // A stage describes how a command accesses memory.
 type stage struct {
-	n, row uint64
-	// shared holds for A, B and C the number of elements that every block reads, as of a bias. It is zero for an
-	// operand of which each block reads only its own range.
-	shared [3]uint64
+	n, row int
+	// shared says for Dst, A, B and C that a block may use any part of the operand, as of a bias. Of the others, each
+	// block uses only its own range. An operand whose size is not n always counts as shared.
+	shared [4]bool
+	spans  [4]kernel.Span
 }
 
-// stageOf returns the zero stage if c cannot be part of a pipeline.
+// stageOf returns a stage without its spans, or the zero stage if c cannot be part of a pipeline.
 func stageOf(c *kernel.Command) stage {
-	n, row := uint64(c.M)*uint64(c.N), uint64(c.N)
-	switch p := &c.Params; {
-	case c.Op == kernel.Unary || (c.Op == kernel.Add || c.Op == kernel.Mul) && c.Flags == 0:
-		return stage{n: n, row: 1}
-	case c.Op == kernel.Add || c.Op == kernel.Mul:
-		return stage{n: n, row: 1, shared: [3]uint64{1: row}}
-	case c.Op == kernel.Binary && n == 1 && c.K == 1 && max(p[kernel.BinaryLastStrideA], p[kernel.BinaryLastStrideB]) <= 1:
-		sharedA, sharedB := 1-p[kernel.BinaryLastStrideA], 1-p[kernel.BinaryLastStrideB]
-		return stage{n: uint64(c.L), row: 1, shared: [3]uint64{uint64(sharedA), uint64(sharedB)}}
-	case c.Op == kernel.Softmax || c.Op == kernel.LayerNorm || c.Op == kernel.RMSNorm:
-		return stage{n: n, row: row, shared: [3]uint64{1: row, 2: row}}
+	s := stage{n: int(c.M) * int(c.N), row: 1}
+	switch c.Op {
+	case kernel.Unary, kernel.Add, kernel.Mul, kernel.Copy:
+	case kernel.Softmax, kernel.LayerNorm, kernel.RMSNorm:
+		s.row = int(c.N)
+	case kernel.Random:
+		s.row = lanes // A block then has whole counters and vectors.
+	case kernel.Reduce:
+		if c.K > 1 || c.N < shortRow {
+			return stage{}
+		}
+		s.row = int(c.N)
+	case kernel.Binary:
+		if transposedAxis(c) >= 0 {
+			return stage{}
+		}
+		a, b := binaryAxes(c)
+		s.n *= int(c.K) * int(c.L)
+		s.shared = [4]bool{false, !a.hasStep(1), !b.hasStep(1)}
+	case kernel.Expression:
+		s.n *= int(c.K) * int(c.L)
+		for operand := range 3 {
+			for axis := range 4 {
+				s.shared[1+operand] = s.shared[1+operand] || c.Flags&kernel.Broadcast(operand, axis) != 0
+			}
+		}
+	default:
+		return stage{}
 	}
-	return stage{}
+	return s
 }
 
 // findPipeline returns the longest pipeline at the start of cmds.
-func findPipeline(cmds []kernel.Command) pipeline {
-	p := pipeline{n: int(stageOf(&cmds[0]).n), row: 1}
-	for ; p.stages < len(cmds) && p.n > pipelineBlock; p.stages++ {
-		c := &cmds[p.stages]
-		s := stageOf(c)
-		if s.n != uint64(p.n) || min(int(s.row), p.row) > 1 && int(s.row) != p.row {
+func findPipeline(checker *kernel.Checker, cmds []kernel.Command) pipeline {
+	p := pipeline{n: stageOf(&cmds[0]).n, row: 1}
+	if p.n <= pipelineBlock {
+		return p
+	}
+	var stages [maxStages]stage
+	for ; p.stages < min(len(cmds), maxStages); p.stages++ {
+		c, s := &cmds[p.stages], &stages[p.stages]
+		*s = stageOf(c)
+		// A very long row would leave the other stages to few threads.
+		if s.n != p.n || max(s.row, p.row)%min(s.row, p.row) != 0 || s.row > max(pipelineBlock, p.n/lanes) {
 			return p
 		}
+		s.spans = checker.Spans(c)
 		for i := range p.stages {
-			if writesAcrossBlocks(&cmds[i], c) || writesAcrossBlocks(c, &cmds[i]) {
+			if stages[i].writesAcrossBlocks(s) || s.writesAcrossBlocks(&stages[i]) {
 				return p
 			}
 		}
-		p.row = max(p.row, int(s.row))
+		p.row = max(p.row, s.row)
 	}
 	return p
 }
 
-// writesAcrossBlocks reports whether a block of command a writes to memory that another block of command b uses.
-func writesAcrossBlocks(a, b *kernel.Command) bool {
-	s := stageOf(b)
-	shared := [...]uint64{0, s.shared[0], s.shared[1], s.shared[2]}
-	for i, o := range [...]*kernel.Operand{&b.Dst, &b.A, &b.B, &b.C} {
-		n := shared[i]
-		if n == 0 {
-			n = s.n
-			if o.Offset == a.Dst.Offset {
-				continue
-			}
-		}
-		if o.Buffer == a.Dst.Buffer && o.Offset < a.Dst.Offset+4*s.n && a.Dst.Offset < o.Offset+4*n {
+// writesAcrossBlocks reports whether a block of s may write to memory that another block of t uses.
+func (s *stage) writesAcrossBlocks(t *stage) bool {
+	dst := s.spans[0]
+	for i, o := range t.spans {
+		overlaps := o.Buffer == dst.Buffer && o.Start < dst.End && dst.Start < o.End
+		if overlaps && (o.Start != dst.Start || s.isShared(0) || t.isShared(i)) {
 			return true
 		}
 	}
 	return false
 }
 
+func (s *stage) isShared(operand int) bool {
+	return s.shared[operand] || s.spans[operand].End-s.spans[operand].Start != 4*uint64(s.n)
+}
+
 // runPipeline executes the commands that are bound to the first p.stages calls.
 func (v *commandGroup) runPipeline(p pipeline) {
 	v.pipeline = p
+	for i := range p.stages {
+		if o := &v.calls[i]; o.c.Op == kernel.Expression {
+			o.program.decode(o.c)
+		}
+	}
 	first := &v.calls[0]
 	first.size = max(1, pipelineBlock/p.row) * p.row
 	first.forBlocks(ceilDiv(p.n, first.size), func(first *call, b int) {
@@ -102,7 +131,15 @@ func (o *call) runStage(lo, hi int) {
 	case kernel.Add, kernel.Mul:
 		o.pairwise(lo, hi)
 	case kernel.Binary:
-		o.binary(lo, hi)
+		o.binarySpan(lo, hi)
+	case kernel.Expression:
+		o.expressionSpan(lo, hi)
+	case kernel.Copy:
+		o.copy(lo, hi)
+	case kernel.Random:
+		o.random(lo/4, ceilDiv(hi, 4))
+	case kernel.Reduce:
+		rows((*call).reduceOne)
 	case kernel.Softmax:
 		rows((*call).softmax)
 	case kernel.LayerNorm:

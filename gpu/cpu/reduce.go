@@ -2,24 +2,34 @@ package cpu
 
 import "idlemesh/gpu/kernel"
 
-// reducedColumns is the number of columns that a block reduces together. Their partial sums fit in the L1 cache.
-const reducedColumns = 256
+// reducedColumns returns the number of columns of n rows that a block reduces together. Their partial sums fit in the
+// L1 cache.
+func reducedColumns(n int) int { return pick(n > lanes, 256, 1024) }
 
 func (o *call) reduce() {
 	m, n, k := int(o.c.M), int(o.c.N), int(o.c.K)
-	if k >= 8 && o.c.Params[kernel.ReduceFunction] != kernel.ReduceSquares {
-		o.forRows(m*ceilDiv(k, reducedColumns), n*min(k, reducedColumns), (*call).reduceColumns)
+	f, width := o.c.Params[kernel.ReduceFunction], reducedColumns(n)
+	switch {
+	case f == kernel.ReduceSquares:
+	case k >= 8, k > 1 && n >= shortRow && isSum(f):
+		o.forRows(m*ceilDiv(k, width), n*min(k, width), (*call).reduceColumns)
+		return
+	case k == 1 && n < shortRow && m >= lanes:
+		o.forRows(ceilDiv(m, width), 2*n*width, (*call).reduceShortRows)
 		return
 	}
-	o.forRows(m*k, n, func(o *call, i int) {
-		n, k := int(o.c.N), int(o.c.K)
-		a := floats(o.a)[i/k*n*k+i%k:]
-		if k == 1 {
-			floats(o.dst)[i] = canon(o.reduceRow(a[:n]))
-		} else {
-			floats(o.dst)[i] = canon(reduceStrided(o.c.Params[kernel.ReduceFunction], a, n, k))
-		}
-	})
+	o.forRows(m*k, n, (*call).reduceOne)
+}
+
+// reduceOne computes output i.
+func (o *call) reduceOne(i int) {
+	n, k := int(o.c.N), int(o.c.K)
+	a := floats(o.a)[i/k*n*k+i%k:]
+	if k == 1 {
+		floats(o.dst)[i] = canon(o.reduceRow(a[:n]))
+	} else {
+		floats(o.dst)[i] = canon(reduceStrided(o.c.Params[kernel.ReduceFunction], a, n, k))
+	}
 }
 
 func (o *call) reduceRow(a []float32) float32 {
@@ -42,14 +52,33 @@ func (o *call) reduceRow(a []float32) float32 {
 	return reduceStrided(o.c.Params[kernel.ReduceFunction], a, len(a), 1)
 }
 
-// reduceColumns computes block i of adjacent outputs, with one vector operation for each row.
+func isSum(f kernel.Function) bool { return f == kernel.ReduceSum || f == kernel.ReduceMean }
+
+// reduceColumns computes block i of adjacent outputs.
 func (o *call) reduceColumns(i int) {
 	n, k := int(o.c.N), int(o.c.K)
-	blocks := ceilDiv(k, reducedColumns)
-	outer, first := i/blocks, i%blocks*reducedColumns
-	dst, a := floats(o.dst)[outer*k+first:][:min(reducedColumns, k-first)], floats(o.a)[outer*n*k+first:]
+	width := reducedColumns(n)
+	blocks := ceilDiv(k, width)
+	outer, first := i/blocks, i%blocks*width
+	o.foldRows(floats(o.dst)[outer*k+first:][:min(width, k-first)], floats(o.a)[outer*n*k+first:], n, k)
+}
+
+// reduceShortRows computes block i of adjacent outputs, whose rows it first turns into columns.
+func (o *call) reduceShortRows(i int) {
+	n := int(o.c.N)
+	first := i * reducedColumns(n)
+	count := min(reducedColumns(n), int(o.c.M)-first)
+	s := o.getScratch()
+	defer o.scratch.Put(s)
+	s.a = grow(s.a, n*count)
+	o.transposeMatrix(s.a, count, floats(o.a)[first*n:], n, count, n)
+	o.foldRows(floats(o.dst)[first:][:count], s.a, n, count)
+}
+
+// foldRows reduces n rows that are k apart, with one vector operation for each.
+func (o *call) foldRows(dst, a []float32, n, k int) {
 	f := o.c.Params[kernel.ReduceFunction]
-	if f == kernel.ReduceSum || f == kernel.ReduceMean {
+	if isSum(f) {
 		o.sumColumns(dst, a, n, k, float32(pick(f == kernel.ReduceMean, n, 1)))
 		return
 	}
@@ -67,15 +96,36 @@ func (o *call) sumColumns(dst, a []float32, n, stride int, divisor float32) {
 	s, width := o.getScratch(), len(dst)
 	defer o.scratch.Put(s)
 	s.a = grow(s.a, lanes*width)
-	clear(s.a)
-	for j := range n {
-		lane := s.a[j%lanes*width:][:width]
-		o.add(lane, lane, a[j*stride:][:width])
+	// A lane starts as its first row instead of +0, and an empty one is left out. That can only turn a sum of +0 into
+	// -0, which the last addition undoes.
+	var sums [lanes][]float32
+	used := min(n, lanes)
+	for j := range used {
+		sums[j] = a[j*stride:][:width]
 	}
-	for half := lanes / 2 * width; half >= width; half /= 2 {
-		o.add(s.a[:half], s.a[:half], s.a[half:2*half])
+	add := func(lane int, terms []float32) {
+		sum := s.a[lane*width:][:width]
+		o.add(sum, sums[lane], terms)
+		sums[lane] = sum
 	}
-	o.combineWith(kernel.Over, dst, s.a, divisor)
+	for j := used; j < n; {
+		if j >= 2*lanes && j+lanes <= n && stride == width { // The rows of all lanes are adjacent, as their sums are.
+			o.add(s.a, s.a, a[j*stride:][:lanes*width])
+			j += lanes
+		} else {
+			add(j%lanes, a[j*stride:][:width])
+			j++
+		}
+	}
+	for half := lanes / 2; half > 0; half /= 2 {
+		for lane := range min(half, used-half) {
+			add(lane, sums[lane+half])
+		}
+	}
+	o.combineWith(kernel.Plus, dst, sums[0], 0)
+	if divisor != 1 {
+		o.combineWith(kernel.Over, dst, dst, divisor)
+	}
 }
 
 // reduceStrided reduces n elements that are stride apart.

@@ -168,14 +168,10 @@ func (o *call) fill(lo, hi int) {
 	}
 }
 
-func (o *call) copy(i int) {
+func (o *call) copy(lo, hi int) {
 	n := int(o.c.N)
-	src, dst := n, n
-	if o.c.Params[kernel.CopyLeadA] != 0 {
-		src = int(o.c.Params[kernel.CopyLeadA])
+	from, to := max(n, int(o.c.Params[kernel.CopyLeadA])), max(n, int(o.c.Params[kernel.CopyLeadDst]))
+	for i, j := lo/n, lo%n; lo < hi; i, j = i+1, 0 {
+		lo += copy(o.dst[i*to+j:], o.a[i*from+j:][:min(n-j, hi-lo)])
 	}
-	if o.c.Params[kernel.CopyLeadDst] != 0 {
-		dst = int(o.c.Params[kernel.CopyLeadDst])
-	}
-	copy(o.dst[i*dst:][:n], o.a[i*src:][:n])
 }

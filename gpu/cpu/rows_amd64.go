@@ -195,6 +195,26 @@ func (o *call) unarySIMD(f kernel.Function, dst, a []float32, p, q float32) int 
 		o.combineWith(kernel.Times, dst[:n], a, -1)
 	case kernel.Square:
 		mul8(n, &dst[0], &a[0], &a[0])
+	case kernel.Abs:
+		abs8(n, &dst[0], &a[0])
+	case kernel.Sqrt:
+		sqrt8(n, &dst[0], &a[0])
+	case kernel.Floor:
+		floor8(n, &dst[0], &a[0])
+	case kernel.Ceil:
+		ceil8(n, &dst[0], &a[0])
+	case kernel.Round:
+		round8(n, &dst[0], &a[0])
+	case kernel.Sign:
+		sign8(n, &dst[0], &a[0])
+	case kernel.Log:
+		log8(n, &dst[0], &a[0])
+	case kernel.Reciprocal:
+		combineSIMD(kernel.Over, dst[:n], []float32{1}, a, 0, 1)
+	case kernel.Sin:
+		sincos8(n, &dst[0], nil, &a[0], 1)
+	case kernel.Cos:
+		sincos8(n, nil, &dst[0], &a[0], 1)
 	case kernel.Tanh:
 		tanh8(n, &dst[0], &a[0])
 	case kernel.Exp:
@@ -372,6 +392,33 @@ func (o *call) uniformSIMD(dst []float32, counter uint64, key [2]uint32) int {
 	}
 	uniform16(n, &dst[0], &[4]uint64{counter, counter + 2, counter + 1, counter + 3}, &keys)
 	return n
+}
+
+// normalSIMD is like uniformSIMD for normal numbers.
+func (o *call) normalSIMD(dst []float32, counter uint64, key [2]uint32) int {
+	n := o.uniformSIMD(dst, counter, key)
+	if n > 0 {
+		boxMuller8(n/2, &dst[0])
+	}
+	return n
+}
+
+// sincosSIMD computes the sines and cosines of a prefix of the angles a·scale, and returns the length of that prefix.
+func (o *call) sincosSIMD(sin, cos, a []float32, scale float64) int {
+	n := len(a) &^ 7
+	if !o.simd || n == 0 {
+		return 0
+	}
+	sincos8(n, &sin[0], &cos[0], &a[0], scale)
+	return n
+}
+
+func (o *call) transposeMatrix(to []float32, toStride int, from []float32, fromStride, rows, columns int) {
+	if o.simd {
+		transposeSIMD(to, toStride, from, fromStride, rows, columns)
+	} else {
+		transposeMatrix(to, toStride, from, fromStride, rows, columns)
+	}
 }
 
 // minOrNaN is the counterpart of maxOrNaN.

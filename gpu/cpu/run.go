@@ -95,7 +95,7 @@ func (o *call) run() error {
 	case kernel.Unary:
 		o.forSpans(m*n, 20, (*call).unary)
 	case kernel.Binary:
-		o.forSpans(m*n*int(o.c.K)*int(o.c.L), 2, (*call).binary)
+		o.binary()
 	case kernel.Reduce:
 		o.reduce()
 	case kernel.Expression:
@@ -130,7 +130,11 @@ func (o *call) runToken(m, n int) error {
 	case kernel.SwiGLU:
 		o.forSpans(m*n, 20, (*call).swiglu)
 	case kernel.GetRows:
-		o.forRows(m, n, (*call).getRows)
+		if n == 1 && o.c.A.Type == kernel.F32 {
+			o.forSpans(m, 4, (*call).getElements)
+		} else {
+			o.forRows(m, n, (*call).getRows)
+		}
 	case kernel.RoPE:
 		o.forRows(m, 4*n*int(o.c.K), (*call).rope)
 	case kernel.KVAppend:
@@ -154,7 +158,7 @@ func (o *call) runToken(m, n int) error {
 	case kernel.Fill:
 		o.forSpans(m*n, 1, (*call).fill)
 	case kernel.Copy:
-		o.forRows(m, n, (*call).copy)
+		o.forSpans(m*n, 1, (*call).copy)
 	default:
 		return fmt.Errorf("cpu: no kernel %d", o.c.Op)
 	}

@@ -29,7 +29,7 @@ func (o *call) topk(i int) {
 	for j := range heap {
 		heap[j] = int32(j)
 	}
-	for j := k/2 - 1; j >= 0; j-- {
+	for j := k/2 - 1; j >= 0 && k < n; j-- {
 		siftDown(a, heap, j)
 	}
 	for j := k; j < n; j++ {
@@ -38,9 +38,13 @@ func (o *call) topk(i int) {
 			siftDown(a, heap, 0)
 		}
 	}
-	slices.SortFunc(heap, func(x, y int32) int { return rank(a, x, y) })
+	dst := row(o.dst, i, k)
 	for j, id := range heap {
-		row(o.dst, i, k)[j] = row(o.a, i, n)[id]
+		dst[j] = sortKey(a[id])
+	}
+	ranking{keys: dst, positions: row(o.d, i, k)}.sort()
+	for j, id := range heap {
+		dst[j] = bitsOf(a)[id]
 	}
 }
 

@@ -54,13 +54,18 @@ func (o *call) rope(i int) {
 	var x, y, cos, sin [64]float32
 	for first := 0; first < len(freq); first += len(x) {
 		n := min(len(x), len(freq)-first)
-		for p, f := range freq[first:][:n] {
-			sin[p], cos[p] = sincos(float64(float64(uint64(c.Params[kernel.RoPEPosition])+uint64(i)) * float64(f)))
-			if c.Flags&kernel.Back != 0 {
-				sin[p] = -sin[p]
-			}
+		position := float64(uint64(c.Params[kernel.RoPEPosition]) + uint64(i))
+		for p := o.sincosSIMD(sin[:], cos[:], freq[first:][:n], position); p < n; p++ {
+			sin[p], cos[p] = sincos(float64(position * float64(freq[first+p])))
+		}
+		if c.Flags&kernel.Back != 0 {
+			o.combineWith(kernel.Times, sin[:n], sin[:n], -1)
 		}
 		for at := first * pairStride; at < len(out); at += dim {
+			if pairStride == 1 {
+				o.rotateHalves(out[at:][:n], out[at+pairOffset:][:n], cos[:n], sin[:n])
+				continue
+			}
 			for p := range n {
 				x[p], y[p] = out[at+p*pairStride], out[at+p*pairStride+pairOffset]
 			}
@@ -118,5 +123,23 @@ func (o *call) rotary(i int) {
 		end := min(at+run, width)
 		o.mul(products[:end-at], a[at:end], cos[at:end])
 		o.add(dst[at:end], dst[at:end], products[:end-at])
+	}
+}
+
+// rotateHalves is like rotate, and makes each NaN canonical.
+func (o *call) rotateHalves(x, y, cos, sin []float32) {
+	o.rotate(x, y, cos, sin)
+	o.combineWith(kernel.Times, x, x, 1)
+	o.combineWith(kernel.Times, y, y, 1)
+}
+
+// getElements is getRows for the rows from lo to hi of a float32 table with one column.
+func (o *call) getElements(lo, hi int) {
+	dst, table := o.dst[lo:hi], o.a[:o.c.K]
+	for i, id := range ints(o.b)[lo:hi] {
+		dst[i] = 0x7fc00000
+		if id >= 0 && int(id) < len(table) {
+			dst[i] = table[id]
+		}
 	}
 }

@@ -686,3 +686,48 @@ func updateState32(n int, state *float32, delta *float32, k *float32, q *float32
 //
 //go:noescape
 func updateState128(n int, state *float32, delta *float32, k *float32, q *float32, decay float32)
+
+// abs8 sets n elements, a multiple of 8, to the magnitudes of those of a.
+//
+//go:noescape
+func abs8(n int, dst *float32, a *float32)
+
+// sqrt8 sets n elements, a multiple of 8, to the square roots of those of a.
+//
+//go:noescape
+func sqrt8(n int, dst *float32, a *float32)
+
+// floor8 sets n elements, a multiple of 8, to the floors of those of a.
+//
+//go:noescape
+func floor8(n int, dst *float32, a *float32)
+
+// ceil8 sets n elements, a multiple of 8, to the ceilings of those of a.
+//
+//go:noescape
+func ceil8(n int, dst *float32, a *float32)
+
+// round8 sets n elements, a multiple of 8, to the nearest integers of those of a.
+//
+//go:noescape
+func round8(n int, dst *float32, a *float32)
+
+// sign8 sets n elements, a multiple of 8, to the signs of those of a.
+//
+//go:noescape
+func sign8(n int, dst *float32, a *float32)
+
+// log8 sets n elements, a multiple of 8, to the logarithms of those of a.
+//
+//go:noescape
+func log8(n int, dst *float32, a *float32)
+
+// sincos8 stores the sines and cosines of scale times n elements, a multiple of 8. Either result may be nil.
+//
+//go:noescape
+func sincos8(n int, sin *float32, cos *float32, a *float32, scale float64)
+
+// boxMuller8 turns pairs of uniform numbers, a multiple of 8, into normal ones.
+//
+//go:noescape
+func boxMuller8(pairs int, v *float32)

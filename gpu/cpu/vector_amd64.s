@@ -29881,3 +29881,630 @@ loop:
 	VMOVUPS      Z19, 448(BX)
 	VZEROUPPER
 	RET
+
+// func abs8(n int, dst *float32, a *float32)
+// Requires: AVX
+TEXT ·abs8(SB), NOSPLIT, $0-24
+	MOVQ    n+0(FP), AX
+	MOVQ    dst+8(FP), CX
+	MOVQ    a+16(FP), DX
+	VMOVUPS repeated7fc000007fc00000<>+0(SB), Y0
+
+loop:
+	TESTQ     AX, AX
+	JZ        done
+	VMOVUPS   (DX), Y1
+	VANDPS    repeated7fffffff7fffffff<>+0(SB), Y1, Y1
+	VCMPPS    $0x03, Y1, Y1, Y2
+	VBLENDVPS Y2, Y0, Y1, Y1
+	VMOVUPS   Y1, (CX)
+	ADDQ      $0x20, CX
+	ADDQ      $0x20, DX
+	SUBQ      $0x08, AX
+	JMP       loop
+
+done:
+	VZEROUPPER
+	RET
+
+DATA repeated7fc000007fc00000<>+0(SB)/8, $0x7fc000007fc00000
+DATA repeated7fc000007fc00000<>+8(SB)/8, $0x7fc000007fc00000
+DATA repeated7fc000007fc00000<>+16(SB)/8, $0x7fc000007fc00000
+DATA repeated7fc000007fc00000<>+24(SB)/8, $0x7fc000007fc00000
+GLOBL repeated7fc000007fc00000<>(SB), RODATA|NOPTR, $32
+
+DATA repeated7fffffff7fffffff<>+0(SB)/8, $0x7fffffff7fffffff
+DATA repeated7fffffff7fffffff<>+8(SB)/8, $0x7fffffff7fffffff
+DATA repeated7fffffff7fffffff<>+16(SB)/8, $0x7fffffff7fffffff
+DATA repeated7fffffff7fffffff<>+24(SB)/8, $0x7fffffff7fffffff
+GLOBL repeated7fffffff7fffffff<>(SB), RODATA|NOPTR, $32
+
+// func sqrt8(n int, dst *float32, a *float32)
+// Requires: AVX
+TEXT ·sqrt8(SB), NOSPLIT, $0-24
+	MOVQ    n+0(FP), AX
+	MOVQ    dst+8(FP), CX
+	MOVQ    a+16(FP), DX
+	VMOVUPS repeated7fc000007fc00000<>+0(SB), Y0
+
+loop:
+	TESTQ     AX, AX
+	JZ        done
+	VMOVUPS   (DX), Y1
+	VSQRTPS   Y1, Y1
+	VCMPPS    $0x03, Y1, Y1, Y2
+	VBLENDVPS Y2, Y0, Y1, Y1
+	VMOVUPS   Y1, (CX)
+	ADDQ      $0x20, CX
+	ADDQ      $0x20, DX
+	SUBQ      $0x08, AX
+	JMP       loop
+
+done:
+	VZEROUPPER
+	RET
+
+// func floor8(n int, dst *float32, a *float32)
+// Requires: AVX
+TEXT ·floor8(SB), NOSPLIT, $0-24
+	MOVQ    n+0(FP), AX
+	MOVQ    dst+8(FP), CX
+	MOVQ    a+16(FP), DX
+	VMOVUPS repeated7fc000007fc00000<>+0(SB), Y0
+
+loop:
+	TESTQ     AX, AX
+	JZ        done
+	VMOVUPS   (DX), Y1
+	VROUNDPS  $0x01, Y1, Y1
+	VCMPPS    $0x03, Y1, Y1, Y2
+	VBLENDVPS Y2, Y0, Y1, Y1
+	VMOVUPS   Y1, (CX)
+	ADDQ      $0x20, CX
+	ADDQ      $0x20, DX
+	SUBQ      $0x08, AX
+	JMP       loop
+
+done:
+	VZEROUPPER
+	RET
+
+// func ceil8(n int, dst *float32, a *float32)
+// Requires: AVX
+TEXT ·ceil8(SB), NOSPLIT, $0-24
+	MOVQ    n+0(FP), AX
+	MOVQ    dst+8(FP), CX
+	MOVQ    a+16(FP), DX
+	VMOVUPS repeated7fc000007fc00000<>+0(SB), Y0
+
+loop:
+	TESTQ     AX, AX
+	JZ        done
+	VMOVUPS   (DX), Y1
+	VROUNDPS  $0x02, Y1, Y1
+	VCMPPS    $0x03, Y1, Y1, Y2
+	VBLENDVPS Y2, Y0, Y1, Y1
+	VMOVUPS   Y1, (CX)
+	ADDQ      $0x20, CX
+	ADDQ      $0x20, DX
+	SUBQ      $0x08, AX
+	JMP       loop
+
+done:
+	VZEROUPPER
+	RET
+
+// func round8(n int, dst *float32, a *float32)
+// Requires: AVX
+TEXT ·round8(SB), NOSPLIT, $0-24
+	MOVQ    n+0(FP), AX
+	MOVQ    dst+8(FP), CX
+	MOVQ    a+16(FP), DX
+	VMOVUPS repeated7fc000007fc00000<>+0(SB), Y0
+
+loop:
+	TESTQ     AX, AX
+	JZ        done
+	VMOVUPS   (DX), Y1
+	VROUNDPS  $0x00, Y1, Y1
+	VCMPPS    $0x03, Y1, Y1, Y2
+	VBLENDVPS Y2, Y0, Y1, Y1
+	VMOVUPS   Y1, (CX)
+	ADDQ      $0x20, CX
+	ADDQ      $0x20, DX
+	SUBQ      $0x08, AX
+	JMP       loop
+
+done:
+	VZEROUPPER
+	RET
+
+// func sign8(n int, dst *float32, a *float32)
+// Requires: AVX
+TEXT ·sign8(SB), NOSPLIT, $0-24
+	MOVQ    n+0(FP), AX
+	MOVQ    dst+8(FP), CX
+	MOVQ    a+16(FP), DX
+	VMOVUPS repeated7fc000007fc00000<>+0(SB), Y0
+
+loop:
+	TESTQ     AX, AX
+	JZ        done
+	VMOVUPS   (DX), Y1
+	VANDPS    repeated8000000080000000<>+0(SB), Y1, Y2
+	VORPS     repeated3f8000003f800000<>+0(SB), Y2, Y2
+	VCMPPS    $0x0c, repeated0000000000000000<>+0(SB), Y1, Y3
+	VBLENDVPS Y3, Y2, Y1, Y1
+	VCMPPS    $0x03, Y1, Y1, Y2
+	VBLENDVPS Y2, Y0, Y1, Y1
+	VMOVUPS   Y1, (CX)
+	ADDQ      $0x20, CX
+	ADDQ      $0x20, DX
+	SUBQ      $0x08, AX
+	JMP       loop
+
+done:
+	VZEROUPPER
+	RET
+
+DATA repeated3f8000003f800000<>+0(SB)/8, $0x3f8000003f800000
+DATA repeated3f8000003f800000<>+8(SB)/8, $0x3f8000003f800000
+DATA repeated3f8000003f800000<>+16(SB)/8, $0x3f8000003f800000
+DATA repeated3f8000003f800000<>+24(SB)/8, $0x3f8000003f800000
+GLOBL repeated3f8000003f800000<>(SB), RODATA|NOPTR, $32
+
+DATA repeated8000000080000000<>+0(SB)/8, $0x8000000080000000
+DATA repeated8000000080000000<>+8(SB)/8, $0x8000000080000000
+DATA repeated8000000080000000<>+16(SB)/8, $0x8000000080000000
+DATA repeated8000000080000000<>+24(SB)/8, $0x8000000080000000
+GLOBL repeated8000000080000000<>(SB), RODATA|NOPTR, $32
+
+DATA repeated0000000000000000<>+0(SB)/8, $0x0000000000000000
+DATA repeated0000000000000000<>+8(SB)/8, $0x0000000000000000
+DATA repeated0000000000000000<>+16(SB)/8, $0x0000000000000000
+DATA repeated0000000000000000<>+24(SB)/8, $0x0000000000000000
+GLOBL repeated0000000000000000<>(SB), RODATA|NOPTR, $32
+
+// func log8(n int, dst *float32, a *float32)
+// Requires: AVX, AVX2, FMA3
+TEXT ·log8(SB), NOSPLIT, $0-24
+	MOVQ    n+0(FP), AX
+	MOVQ    dst+8(FP), CX
+	MOVQ    a+16(FP), DX
+	VMOVUPS repeated7fc000007fc00000<>+0(SB), Y0
+
+loop:
+	TESTQ       AX, AX
+	JZ          done
+	VMOVUPS     (DX), Y1
+	VCMPPS      $0x01, repeated0080000000800000<>+0(SB), Y1, Y2
+	VMULPS      repeated4b0000004b000000<>+0(SB), Y1, Y3
+	VBLENDVPS   Y2, Y3, Y1, Y3
+	VANDPS      repeatedc1b80000c1b80000<>+0(SB), Y2, Y2
+	VPSUBD      repeated3f3504f33f3504f3<>+0(SB), Y3, Y4
+	VANDPS      repeatedff800000ff800000<>+0(SB), Y4, Y4
+	VPSRAD      $0x17, Y4, Y5
+	VCVTDQ2PS   Y5, Y5
+	VADDPS      Y2, Y5, Y2
+	VPSUBD      Y4, Y3, Y3
+	VSUBPS      repeated3f8000003f800000<>+0(SB), Y3, Y3
+	VMULPS      Y3, Y3, Y4
+	VMOVUPS     repeated3d9021bb3d9021bb<>+0(SB), Y5
+	VFMADD213PS repeatedbdebd1b8bdebd1b8<>+0(SB), Y3, Y5
+	VFMADD213PS repeated3def251a3def251a<>+0(SB), Y3, Y5
+	VFMADD213PS repeatedbdfe5d4fbdfe5d4f<>+0(SB), Y3, Y5
+	VFMADD213PS repeated3e11e9bf3e11e9bf<>+0(SB), Y3, Y5
+	VFMADD213PS repeatedbe2aae50be2aae50<>+0(SB), Y3, Y5
+	VFMADD213PS repeated3e4cceac3e4cceac<>+0(SB), Y3, Y5
+	VFMADD213PS repeatedbe7ffffcbe7ffffc<>+0(SB), Y3, Y5
+	VFMADD213PS repeated3eaaaaaa3eaaaaaa<>+0(SB), Y3, Y5
+	VMULPS      Y3, Y5, Y5
+	VMULPS      Y4, Y5, Y5
+	VFMADD231PS repeatedb95e8083b95e8083<>+0(SB), Y2, Y5
+	VFMADD231PS repeatedbf000000bf000000<>+0(SB), Y4, Y5
+	VADDPS      Y3, Y5, Y5
+	VFMADD231PS repeated3f3180003f318000<>+0(SB), Y2, Y5
+	VCMPPS      $0x00, repeated0000000000000000<>+0(SB), Y1, Y2
+	VBLENDVPS   Y2, repeatedff800000ff800000<>+0(SB), Y5, Y5
+	VCMPPS      $0x05, repeated7f8000007f800000<>+0(SB), Y1, Y2
+	VBLENDVPS   Y2, Y1, Y5, Y5
+	VCMPPS      $0x01, repeated0000000000000000<>+0(SB), Y1, Y1
+	VORPS       Y1, Y5, Y1
+	VCMPPS      $0x03, Y1, Y1, Y2
+	VBLENDVPS   Y2, Y0, Y1, Y1
+	VMOVUPS     Y1, (CX)
+	ADDQ        $0x20, CX
+	ADDQ        $0x20, DX
+	SUBQ        $0x08, AX
+	JMP         loop
+
+done:
+	VZEROUPPER
+	RET
+
+DATA repeated0080000000800000<>+0(SB)/8, $0x0080000000800000
+DATA repeated0080000000800000<>+8(SB)/8, $0x0080000000800000
+DATA repeated0080000000800000<>+16(SB)/8, $0x0080000000800000
+DATA repeated0080000000800000<>+24(SB)/8, $0x0080000000800000
+GLOBL repeated0080000000800000<>(SB), RODATA|NOPTR, $32
+
+DATA repeated4b0000004b000000<>+0(SB)/8, $0x4b0000004b000000
+DATA repeated4b0000004b000000<>+8(SB)/8, $0x4b0000004b000000
+DATA repeated4b0000004b000000<>+16(SB)/8, $0x4b0000004b000000
+DATA repeated4b0000004b000000<>+24(SB)/8, $0x4b0000004b000000
+GLOBL repeated4b0000004b000000<>(SB), RODATA|NOPTR, $32
+
+DATA repeatedc1b80000c1b80000<>+0(SB)/8, $0xc1b80000c1b80000
+DATA repeatedc1b80000c1b80000<>+8(SB)/8, $0xc1b80000c1b80000
+DATA repeatedc1b80000c1b80000<>+16(SB)/8, $0xc1b80000c1b80000
+DATA repeatedc1b80000c1b80000<>+24(SB)/8, $0xc1b80000c1b80000
+GLOBL repeatedc1b80000c1b80000<>(SB), RODATA|NOPTR, $32
+
+DATA repeatedff800000ff800000<>+0(SB)/8, $0xff800000ff800000
+DATA repeatedff800000ff800000<>+8(SB)/8, $0xff800000ff800000
+DATA repeatedff800000ff800000<>+16(SB)/8, $0xff800000ff800000
+DATA repeatedff800000ff800000<>+24(SB)/8, $0xff800000ff800000
+GLOBL repeatedff800000ff800000<>(SB), RODATA|NOPTR, $32
+
+DATA repeated3f3504f33f3504f3<>+0(SB)/8, $0x3f3504f33f3504f3
+DATA repeated3f3504f33f3504f3<>+8(SB)/8, $0x3f3504f33f3504f3
+DATA repeated3f3504f33f3504f3<>+16(SB)/8, $0x3f3504f33f3504f3
+DATA repeated3f3504f33f3504f3<>+24(SB)/8, $0x3f3504f33f3504f3
+GLOBL repeated3f3504f33f3504f3<>(SB), RODATA|NOPTR, $32
+
+DATA repeated3d9021bb3d9021bb<>+0(SB)/8, $0x3d9021bb3d9021bb
+DATA repeated3d9021bb3d9021bb<>+8(SB)/8, $0x3d9021bb3d9021bb
+DATA repeated3d9021bb3d9021bb<>+16(SB)/8, $0x3d9021bb3d9021bb
+DATA repeated3d9021bb3d9021bb<>+24(SB)/8, $0x3d9021bb3d9021bb
+GLOBL repeated3d9021bb3d9021bb<>(SB), RODATA|NOPTR, $32
+
+DATA repeatedbdebd1b8bdebd1b8<>+0(SB)/8, $0xbdebd1b8bdebd1b8
+DATA repeatedbdebd1b8bdebd1b8<>+8(SB)/8, $0xbdebd1b8bdebd1b8
+DATA repeatedbdebd1b8bdebd1b8<>+16(SB)/8, $0xbdebd1b8bdebd1b8
+DATA repeatedbdebd1b8bdebd1b8<>+24(SB)/8, $0xbdebd1b8bdebd1b8
+GLOBL repeatedbdebd1b8bdebd1b8<>(SB), RODATA|NOPTR, $32
+
+DATA repeated3def251a3def251a<>+0(SB)/8, $0x3def251a3def251a
+DATA repeated3def251a3def251a<>+8(SB)/8, $0x3def251a3def251a
+DATA repeated3def251a3def251a<>+16(SB)/8, $0x3def251a3def251a
+DATA repeated3def251a3def251a<>+24(SB)/8, $0x3def251a3def251a
+GLOBL repeated3def251a3def251a<>(SB), RODATA|NOPTR, $32
+
+DATA repeatedbdfe5d4fbdfe5d4f<>+0(SB)/8, $0xbdfe5d4fbdfe5d4f
+DATA repeatedbdfe5d4fbdfe5d4f<>+8(SB)/8, $0xbdfe5d4fbdfe5d4f
+DATA repeatedbdfe5d4fbdfe5d4f<>+16(SB)/8, $0xbdfe5d4fbdfe5d4f
+DATA repeatedbdfe5d4fbdfe5d4f<>+24(SB)/8, $0xbdfe5d4fbdfe5d4f
+GLOBL repeatedbdfe5d4fbdfe5d4f<>(SB), RODATA|NOPTR, $32
+
+DATA repeated3e11e9bf3e11e9bf<>+0(SB)/8, $0x3e11e9bf3e11e9bf
+DATA repeated3e11e9bf3e11e9bf<>+8(SB)/8, $0x3e11e9bf3e11e9bf
+DATA repeated3e11e9bf3e11e9bf<>+16(SB)/8, $0x3e11e9bf3e11e9bf
+DATA repeated3e11e9bf3e11e9bf<>+24(SB)/8, $0x3e11e9bf3e11e9bf
+GLOBL repeated3e11e9bf3e11e9bf<>(SB), RODATA|NOPTR, $32
+
+DATA repeatedbe2aae50be2aae50<>+0(SB)/8, $0xbe2aae50be2aae50
+DATA repeatedbe2aae50be2aae50<>+8(SB)/8, $0xbe2aae50be2aae50
+DATA repeatedbe2aae50be2aae50<>+16(SB)/8, $0xbe2aae50be2aae50
+DATA repeatedbe2aae50be2aae50<>+24(SB)/8, $0xbe2aae50be2aae50
+GLOBL repeatedbe2aae50be2aae50<>(SB), RODATA|NOPTR, $32
+
+DATA repeated3e4cceac3e4cceac<>+0(SB)/8, $0x3e4cceac3e4cceac
+DATA repeated3e4cceac3e4cceac<>+8(SB)/8, $0x3e4cceac3e4cceac
+DATA repeated3e4cceac3e4cceac<>+16(SB)/8, $0x3e4cceac3e4cceac
+DATA repeated3e4cceac3e4cceac<>+24(SB)/8, $0x3e4cceac3e4cceac
+GLOBL repeated3e4cceac3e4cceac<>(SB), RODATA|NOPTR, $32
+
+DATA repeatedbe7ffffcbe7ffffc<>+0(SB)/8, $0xbe7ffffcbe7ffffc
+DATA repeatedbe7ffffcbe7ffffc<>+8(SB)/8, $0xbe7ffffcbe7ffffc
+DATA repeatedbe7ffffcbe7ffffc<>+16(SB)/8, $0xbe7ffffcbe7ffffc
+DATA repeatedbe7ffffcbe7ffffc<>+24(SB)/8, $0xbe7ffffcbe7ffffc
+GLOBL repeatedbe7ffffcbe7ffffc<>(SB), RODATA|NOPTR, $32
+
+DATA repeated3eaaaaaa3eaaaaaa<>+0(SB)/8, $0x3eaaaaaa3eaaaaaa
+DATA repeated3eaaaaaa3eaaaaaa<>+8(SB)/8, $0x3eaaaaaa3eaaaaaa
+DATA repeated3eaaaaaa3eaaaaaa<>+16(SB)/8, $0x3eaaaaaa3eaaaaaa
+DATA repeated3eaaaaaa3eaaaaaa<>+24(SB)/8, $0x3eaaaaaa3eaaaaaa
+GLOBL repeated3eaaaaaa3eaaaaaa<>(SB), RODATA|NOPTR, $32
+
+DATA repeatedb95e8083b95e8083<>+0(SB)/8, $0xb95e8083b95e8083
+DATA repeatedb95e8083b95e8083<>+8(SB)/8, $0xb95e8083b95e8083
+DATA repeatedb95e8083b95e8083<>+16(SB)/8, $0xb95e8083b95e8083
+DATA repeatedb95e8083b95e8083<>+24(SB)/8, $0xb95e8083b95e8083
+GLOBL repeatedb95e8083b95e8083<>(SB), RODATA|NOPTR, $32
+
+DATA repeatedbf000000bf000000<>+0(SB)/8, $0xbf000000bf000000
+DATA repeatedbf000000bf000000<>+8(SB)/8, $0xbf000000bf000000
+DATA repeatedbf000000bf000000<>+16(SB)/8, $0xbf000000bf000000
+DATA repeatedbf000000bf000000<>+24(SB)/8, $0xbf000000bf000000
+GLOBL repeatedbf000000bf000000<>(SB), RODATA|NOPTR, $32
+
+DATA repeated3f3180003f318000<>+0(SB)/8, $0x3f3180003f318000
+DATA repeated3f3180003f318000<>+8(SB)/8, $0x3f3180003f318000
+DATA repeated3f3180003f318000<>+16(SB)/8, $0x3f3180003f318000
+DATA repeated3f3180003f318000<>+24(SB)/8, $0x3f3180003f318000
+GLOBL repeated3f3180003f318000<>(SB), RODATA|NOPTR, $32
+
+DATA repeated7f8000007f800000<>+0(SB)/8, $0x7f8000007f800000
+DATA repeated7f8000007f800000<>+8(SB)/8, $0x7f8000007f800000
+DATA repeated7f8000007f800000<>+16(SB)/8, $0x7f8000007f800000
+DATA repeated7f8000007f800000<>+24(SB)/8, $0x7f8000007f800000
+GLOBL repeated7f8000007f800000<>(SB), RODATA|NOPTR, $32
+
+// func sincos8(n int, sin *float32, cos *float32, a *float32, scale float64)
+// Requires: AVX, AVX2, FMA3, SSE2
+TEXT ·sincos8(SB), NOSPLIT, $0-40
+	MOVQ         n+0(FP), AX
+	MOVQ         a+24(FP), CX
+	MOVQ         sin+8(FP), DX
+	MOVQ         cos+16(FP), BX
+	MOVSD        scale+32(FP), X0
+	VBROADCASTSD X0, Y0
+	VMOVUPS      repeated7fc000007fc00000<>+0(SB), Y1
+
+loop:
+	TESTQ        AX, AX
+	JZ           done
+	VMOVUPS      (CX), Y2
+	VEXTRACTF128 $0x01, Y2, X3
+	VCVTPS2PD    X2, Y2
+	VMULPD       Y0, Y2, Y2
+	VANDPD       repeated7fffffffffffffff<>+0(SB), Y2, Y6
+	VCMPPD       $0x06, repeated4130000000000000<>+0(SB), Y6, Y6
+	VMULPD       repeated3fe45f306dc9c883<>+0(SB), Y2, Y7
+	VROUNDPD     $0x00, Y7, Y7
+	VMULPD       repeated3ff921fb54400000<>+0(SB), Y7, Y8
+	VSUBPD       Y8, Y2, Y2
+	VMULPD       repeated3dd0b4611a626331<>+0(SB), Y7, Y8
+	VSUBPD       Y8, Y2, Y2
+	VORPD        Y6, Y2, Y2
+	VCVTPD2PSY   Y2, X5
+	VCVTPD2DQY   Y7, X4
+	VCVTPS2PD    X3, Y2
+	VMULPD       Y0, Y2, Y3
+	VANDPD       repeated7fffffffffffffff<>+0(SB), Y3, Y2
+	VCMPPD       $0x06, repeated4130000000000000<>+0(SB), Y2, Y6
+	VMULPD       repeated3fe45f306dc9c883<>+0(SB), Y3, Y2
+	VROUNDPD     $0x00, Y2, Y2
+	VMULPD       repeated3ff921fb54400000<>+0(SB), Y2, Y7
+	VSUBPD       Y7, Y3, Y3
+	VMULPD       repeated3dd0b4611a626331<>+0(SB), Y2, Y7
+	VSUBPD       Y7, Y3, Y3
+	VORPD        Y6, Y3, Y3
+	VCVTPD2PSY   Y3, X3
+	VCVTPD2DQY   Y2, X2
+	VINSERTF128  $0x01, X3, Y5, Y5
+	VINSERTF128  $0x01, X2, Y4, Y4
+	VMULPS       Y5, Y5, Y2
+	VMOVUPS      repeated3640500036405000<>+0(SB), Y3
+	VFMADD213PS  repeatedb9503486b9503486<>+0(SB), Y2, Y3
+	VFMADD213PS  repeated3c0888c13c0888c1<>+0(SB), Y2, Y3
+	VFMADD213PS  repeatedbe2aaaabbe2aaaab<>+0(SB), Y2, Y3
+	VMULPS       Y2, Y3, Y3
+	VFMADD213PS  Y5, Y5, Y3
+	VMOVUPS      repeated37cd400037cd4000<>+0(SB), Y6
+	VFMADD213PS  repeatedbab6077dbab6077d<>+0(SB), Y2, Y6
+	VFMADD213PS  repeated3d2aaaa83d2aaaa8<>+0(SB), Y2, Y6
+	VFMADD213PS  repeatedbf000000bf000000<>+0(SB), Y2, Y6
+	VFMADD213PS  repeated3f8000003f800000<>+0(SB), Y2, Y6
+	VPSLLD       $0x1f, Y4, Y2
+	VPSLLD       $0x1e, Y4, Y7
+	VANDPS       repeated8000000080000000<>+0(SB), Y7, Y7
+	VBLENDVPS    Y2, Y6, Y3, Y8
+	VBLENDVPS    Y2, Y3, Y6, Y3
+	VXORPS       Y7, Y8, Y8
+	VXORPS       Y2, Y7, Y2
+	VXORPS       Y2, Y3, Y3
+	TESTQ        DX, DX
+	JZ           skip0
+	VCMPPS       $0x03, Y8, Y8, Y2
+	VBLENDVPS    Y2, Y1, Y8, Y8
+	VMOVUPS      Y8, (DX)
+	ADDQ         $0x20, DX
+
+skip0:
+	TESTQ     BX, BX
+	JZ        skip1
+	VCMPPS    $0x03, Y3, Y3, Y2
+	VBLENDVPS Y2, Y1, Y3, Y3
+	VMOVUPS   Y3, (BX)
+	ADDQ      $0x20, BX
+
+skip1:
+	ADDQ $0x20, CX
+	SUBQ $0x08, AX
+	JMP  loop
+
+done:
+	VZEROUPPER
+	RET
+
+DATA repeated4130000000000000<>+0(SB)/8, $0x4130000000000000
+DATA repeated4130000000000000<>+8(SB)/8, $0x4130000000000000
+DATA repeated4130000000000000<>+16(SB)/8, $0x4130000000000000
+DATA repeated4130000000000000<>+24(SB)/8, $0x4130000000000000
+GLOBL repeated4130000000000000<>(SB), RODATA|NOPTR, $32
+
+DATA repeated7fffffffffffffff<>+0(SB)/8, $0x7fffffffffffffff
+DATA repeated7fffffffffffffff<>+8(SB)/8, $0x7fffffffffffffff
+DATA repeated7fffffffffffffff<>+16(SB)/8, $0x7fffffffffffffff
+DATA repeated7fffffffffffffff<>+24(SB)/8, $0x7fffffffffffffff
+GLOBL repeated7fffffffffffffff<>(SB), RODATA|NOPTR, $32
+
+DATA repeated3fe45f306dc9c883<>+0(SB)/8, $0x3fe45f306dc9c883
+DATA repeated3fe45f306dc9c883<>+8(SB)/8, $0x3fe45f306dc9c883
+DATA repeated3fe45f306dc9c883<>+16(SB)/8, $0x3fe45f306dc9c883
+DATA repeated3fe45f306dc9c883<>+24(SB)/8, $0x3fe45f306dc9c883
+GLOBL repeated3fe45f306dc9c883<>(SB), RODATA|NOPTR, $32
+
+DATA repeated3ff921fb54400000<>+0(SB)/8, $0x3ff921fb54400000
+DATA repeated3ff921fb54400000<>+8(SB)/8, $0x3ff921fb54400000
+DATA repeated3ff921fb54400000<>+16(SB)/8, $0x3ff921fb54400000
+DATA repeated3ff921fb54400000<>+24(SB)/8, $0x3ff921fb54400000
+GLOBL repeated3ff921fb54400000<>(SB), RODATA|NOPTR, $32
+
+DATA repeated3dd0b4611a626331<>+0(SB)/8, $0x3dd0b4611a626331
+DATA repeated3dd0b4611a626331<>+8(SB)/8, $0x3dd0b4611a626331
+DATA repeated3dd0b4611a626331<>+16(SB)/8, $0x3dd0b4611a626331
+DATA repeated3dd0b4611a626331<>+24(SB)/8, $0x3dd0b4611a626331
+GLOBL repeated3dd0b4611a626331<>(SB), RODATA|NOPTR, $32
+
+DATA repeated3640500036405000<>+0(SB)/8, $0x3640500036405000
+DATA repeated3640500036405000<>+8(SB)/8, $0x3640500036405000
+DATA repeated3640500036405000<>+16(SB)/8, $0x3640500036405000
+DATA repeated3640500036405000<>+24(SB)/8, $0x3640500036405000
+GLOBL repeated3640500036405000<>(SB), RODATA|NOPTR, $32
+
+DATA repeatedb9503486b9503486<>+0(SB)/8, $0xb9503486b9503486
+DATA repeatedb9503486b9503486<>+8(SB)/8, $0xb9503486b9503486
+DATA repeatedb9503486b9503486<>+16(SB)/8, $0xb9503486b9503486
+DATA repeatedb9503486b9503486<>+24(SB)/8, $0xb9503486b9503486
+GLOBL repeatedb9503486b9503486<>(SB), RODATA|NOPTR, $32
+
+DATA repeated3c0888c13c0888c1<>+0(SB)/8, $0x3c0888c13c0888c1
+DATA repeated3c0888c13c0888c1<>+8(SB)/8, $0x3c0888c13c0888c1
+DATA repeated3c0888c13c0888c1<>+16(SB)/8, $0x3c0888c13c0888c1
+DATA repeated3c0888c13c0888c1<>+24(SB)/8, $0x3c0888c13c0888c1
+GLOBL repeated3c0888c13c0888c1<>(SB), RODATA|NOPTR, $32
+
+DATA repeatedbe2aaaabbe2aaaab<>+0(SB)/8, $0xbe2aaaabbe2aaaab
+DATA repeatedbe2aaaabbe2aaaab<>+8(SB)/8, $0xbe2aaaabbe2aaaab
+DATA repeatedbe2aaaabbe2aaaab<>+16(SB)/8, $0xbe2aaaabbe2aaaab
+DATA repeatedbe2aaaabbe2aaaab<>+24(SB)/8, $0xbe2aaaabbe2aaaab
+GLOBL repeatedbe2aaaabbe2aaaab<>(SB), RODATA|NOPTR, $32
+
+DATA repeated37cd400037cd4000<>+0(SB)/8, $0x37cd400037cd4000
+DATA repeated37cd400037cd4000<>+8(SB)/8, $0x37cd400037cd4000
+DATA repeated37cd400037cd4000<>+16(SB)/8, $0x37cd400037cd4000
+DATA repeated37cd400037cd4000<>+24(SB)/8, $0x37cd400037cd4000
+GLOBL repeated37cd400037cd4000<>(SB), RODATA|NOPTR, $32
+
+DATA repeatedbab6077dbab6077d<>+0(SB)/8, $0xbab6077dbab6077d
+DATA repeatedbab6077dbab6077d<>+8(SB)/8, $0xbab6077dbab6077d
+DATA repeatedbab6077dbab6077d<>+16(SB)/8, $0xbab6077dbab6077d
+DATA repeatedbab6077dbab6077d<>+24(SB)/8, $0xbab6077dbab6077d
+GLOBL repeatedbab6077dbab6077d<>(SB), RODATA|NOPTR, $32
+
+DATA repeated3d2aaaa83d2aaaa8<>+0(SB)/8, $0x3d2aaaa83d2aaaa8
+DATA repeated3d2aaaa83d2aaaa8<>+8(SB)/8, $0x3d2aaaa83d2aaaa8
+DATA repeated3d2aaaa83d2aaaa8<>+16(SB)/8, $0x3d2aaaa83d2aaaa8
+DATA repeated3d2aaaa83d2aaaa8<>+24(SB)/8, $0x3d2aaaa83d2aaaa8
+GLOBL repeated3d2aaaa83d2aaaa8<>(SB), RODATA|NOPTR, $32
+
+// func boxMuller8(pairs int, v *float32)
+// Requires: AVX, AVX2, FMA3
+TEXT ·boxMuller8(SB), NOSPLIT, $0-16
+	MOVQ pairs+0(FP), AX
+	MOVQ v+8(FP), CX
+
+loop:
+	TESTQ        AX, AX
+	JZ           done
+	VMOVUPS      (CX), Y0
+	VSHUFPS      $0x88, 32(CX), Y0, Y1
+	VADDPS       repeated3380000033800000<>+0(SB), Y1, Y1
+	VPSUBD       repeated3f3504f33f3504f3<>+0(SB), Y1, Y4
+	VANDPS       repeatedff800000ff800000<>+0(SB), Y4, Y4
+	VPSRAD       $0x17, Y4, Y5
+	VCVTDQ2PS    Y5, Y5
+	VADDPS       repeated0000000000000000<>+0(SB), Y5, Y5
+	VPSUBD       Y4, Y1, Y1
+	VSUBPS       repeated3f8000003f800000<>+0(SB), Y1, Y1
+	VMULPS       Y1, Y1, Y4
+	VMOVUPS      repeated3d9021bb3d9021bb<>+0(SB), Y6
+	VFMADD213PS  repeatedbdebd1b8bdebd1b8<>+0(SB), Y1, Y6
+	VFMADD213PS  repeated3def251a3def251a<>+0(SB), Y1, Y6
+	VFMADD213PS  repeatedbdfe5d4fbdfe5d4f<>+0(SB), Y1, Y6
+	VFMADD213PS  repeated3e11e9bf3e11e9bf<>+0(SB), Y1, Y6
+	VFMADD213PS  repeatedbe2aae50be2aae50<>+0(SB), Y1, Y6
+	VFMADD213PS  repeated3e4cceac3e4cceac<>+0(SB), Y1, Y6
+	VFMADD213PS  repeatedbe7ffffcbe7ffffc<>+0(SB), Y1, Y6
+	VFMADD213PS  repeated3eaaaaaa3eaaaaaa<>+0(SB), Y1, Y6
+	VMULPS       Y1, Y6, Y6
+	VMULPS       Y4, Y6, Y6
+	VFMADD231PS  repeatedb95e8083b95e8083<>+0(SB), Y5, Y6
+	VFMADD231PS  repeatedbf000000bf000000<>+0(SB), Y4, Y6
+	VADDPS       Y1, Y6, Y6
+	VFMADD231PS  repeated3f3180003f318000<>+0(SB), Y5, Y6
+	VMULPS       repeatedc0000000c0000000<>+0(SB), Y6, Y1
+	VSQRTPS      Y1, Y1
+	VSHUFPS      $0xdd, 32(CX), Y0, Y0
+	VEXTRACTF128 $0x01, Y0, X4
+	VCVTPS2PD    X0, Y0
+	VMULPD       repeated401921fb54442d18<>+0(SB), Y0, Y0
+	VANDPD       repeated7fffffffffffffff<>+0(SB), Y0, Y5
+	VCMPPD       $0x06, repeated4130000000000000<>+0(SB), Y5, Y5
+	VMULPD       repeated3fe45f306dc9c883<>+0(SB), Y0, Y6
+	VROUNDPD     $0x00, Y6, Y6
+	VMULPD       repeated3ff921fb54400000<>+0(SB), Y6, Y7
+	VSUBPD       Y7, Y0, Y0
+	VMULPD       repeated3dd0b4611a626331<>+0(SB), Y6, Y7
+	VSUBPD       Y7, Y0, Y0
+	VORPD        Y5, Y0, Y0
+	VCVTPD2PSY   Y0, X3
+	VCVTPD2DQY   Y6, X2
+	VCVTPS2PD    X4, Y0
+	VMULPD       repeated401921fb54442d18<>+0(SB), Y0, Y4
+	VANDPD       repeated7fffffffffffffff<>+0(SB), Y4, Y0
+	VCMPPD       $0x06, repeated4130000000000000<>+0(SB), Y0, Y5
+	VMULPD       repeated3fe45f306dc9c883<>+0(SB), Y4, Y0
+	VROUNDPD     $0x00, Y0, Y0
+	VMULPD       repeated3ff921fb54400000<>+0(SB), Y0, Y6
+	VSUBPD       Y6, Y4, Y4
+	VMULPD       repeated3dd0b4611a626331<>+0(SB), Y0, Y6
+	VSUBPD       Y6, Y4, Y4
+	VORPD        Y5, Y4, Y4
+	VCVTPD2PSY   Y4, X4
+	VCVTPD2DQY   Y0, X0
+	VINSERTF128  $0x01, X4, Y3, Y3
+	VINSERTF128  $0x01, X0, Y2, Y2
+	VMULPS       Y3, Y3, Y0
+	VMOVUPS      repeated3640500036405000<>+0(SB), Y4
+	VFMADD213PS  repeatedb9503486b9503486<>+0(SB), Y0, Y4
+	VFMADD213PS  repeated3c0888c13c0888c1<>+0(SB), Y0, Y4
+	VFMADD213PS  repeatedbe2aaaabbe2aaaab<>+0(SB), Y0, Y4
+	VMULPS       Y0, Y4, Y4
+	VFMADD213PS  Y3, Y3, Y4
+	VMOVUPS      repeated37cd400037cd4000<>+0(SB), Y5
+	VFMADD213PS  repeatedbab6077dbab6077d<>+0(SB), Y0, Y5
+	VFMADD213PS  repeated3d2aaaa83d2aaaa8<>+0(SB), Y0, Y5
+	VFMADD213PS  repeatedbf000000bf000000<>+0(SB), Y0, Y5
+	VFMADD213PS  repeated3f8000003f800000<>+0(SB), Y0, Y5
+	VPSLLD       $0x1f, Y2, Y0
+	VPSLLD       $0x1e, Y2, Y6
+	VANDPS       repeated8000000080000000<>+0(SB), Y6, Y6
+	VBLENDVPS    Y0, Y5, Y4, Y7
+	VBLENDVPS    Y0, Y4, Y5, Y4
+	VXORPS       Y6, Y7, Y7
+	VXORPS       Y0, Y6, Y0
+	VXORPS       Y0, Y4, Y4
+	VMULPS       Y1, Y7, Y7
+	VMULPS       Y1, Y4, Y4
+	VUNPCKLPS    Y7, Y4, Y0
+	VMOVUPS      Y0, (CX)
+	VUNPCKHPS    Y7, Y4, Y0
+	VMOVUPS      Y0, 32(CX)
+	ADDQ         $0x40, CX
+	SUBQ         $0x08, AX
+	JMP          loop
+
+done:
+	VZEROUPPER
+	RET
+
+DATA repeated3380000033800000<>+0(SB)/8, $0x3380000033800000
+DATA repeated3380000033800000<>+8(SB)/8, $0x3380000033800000
+DATA repeated3380000033800000<>+16(SB)/8, $0x3380000033800000
+DATA repeated3380000033800000<>+24(SB)/8, $0x3380000033800000
+GLOBL repeated3380000033800000<>(SB), RODATA|NOPTR, $32
+
+DATA repeatedc0000000c0000000<>+0(SB)/8, $0xc0000000c0000000
+DATA repeatedc0000000c0000000<>+8(SB)/8, $0xc0000000c0000000
+DATA repeatedc0000000c0000000<>+16(SB)/8, $0xc0000000c0000000
+DATA repeatedc0000000c0000000<>+24(SB)/8, $0xc0000000c0000000
+GLOBL repeatedc0000000c0000000<>(SB), RODATA|NOPTR, $32
+
+DATA repeated401921fb54442d18<>+0(SB)/8, $0x401921fb54442d18
+DATA repeated401921fb54442d18<>+8(SB)/8, $0x401921fb54442d18
+DATA repeated401921fb54442d18<>+16(SB)/8, $0x401921fb54442d18
+DATA repeated401921fb54442d18<>+24(SB)/8, $0x401921fb54442d18
+GLOBL repeated401921fb54442d18<>(SB), RODATA|NOPTR, $32

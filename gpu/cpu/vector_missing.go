@@ -55,3 +55,11 @@ func (o *call) expandSIMD(kernel.DType, []float32, []byte) bool { return false }
 func (o *call) softmaxSIMD(_, _ []float32) bool { return false }
 
 func (o *call) swigluBackSIMD(_, _, _, _, _ []float32) int { return 0 }
+
+func (o *call) normalSIMD([]float32, uint64, [2]uint32) int { return 0 }
+
+func (o *call) sincosSIMD(_, _, _ []float32, _ float64) int { return 0 }
+
+func (o *call) transposeMatrix(to []float32, toStride int, from []float32, fromStride, rows, columns int) {
+	transposeMatrix(to, toStride, from, fromStride, rows, columns)
+}

@@ -65,6 +65,7 @@ func main() {
 	updateState(16, YMM)
 	updateState(32, YMM)
 	updateState(128, ZMM)
+	elementaryKernels()
 	Generate()
 }
 
