@@ -3,6 +3,9 @@
 package sandbox_test
 
 import (
+	"errors"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -49,5 +52,40 @@ func TestRunOnTwoDevices(t *testing.T) {
 		if err != nil || again.out("stdout") != h.out("stdout") {
 			t.Errorf("replay on %s: %v", device, err)
 		}
+	}
+}
+
+// A failure is an error, and not a result that a tenant would pay for. It names the device and spares the other one.
+//
+// Slow: it starts several workers.
+func TestDeviceFailureIsNotTheRunsFault(t *testing.T) {
+	for _, condition := range []string{"broken", "full", "hung"} {
+		t.Run(condition, func(t *testing.T) {
+			dir := t.TempDir()
+			p := openPool(t, sandbox.Config{Devices: []string{fakeGPU + t.TempDir(), fakeGPU + dir}})
+			file, wasm := filepath.Join(dir, condition), filling(7, 0).wasm()
+			if err := os.WriteFile(file, nil, 0o600); err != nil {
+				t.Fatal(err)
+			}
+			s := spec(wasm)
+			s.Limits.Wall = 1000
+			res, err := p.ExecuteOn(t.Context(), "alice", ledger.DevicesOf(1), s, newHost(wasm))
+			if fault, ok := errors.AsType[*sandbox.DeviceError](err); !ok || fault.Device != 1 {
+				t.Errorf("got %+v, %v, want a failure of device 1", res, err)
+			}
+			if res, err := p.Execute(t.Context(), "alice", spec(wasm), newHost(wasm)); err != nil ||
+				res.End != sandbox.Exited {
+				t.Errorf("on the other device: %+v, %v", res, err)
+			}
+			if _, err := p.Devices()[1].Check(t.Context()); err == nil {
+				t.Error("the device passed a check")
+			}
+			if err := os.Remove(file); err != nil {
+				t.Fatal(err)
+			}
+			if _, err := p.Devices()[1].Check(t.Context()); err != nil {
+				t.Errorf("after the recovery: %v", err)
+			}
+		})
 	}
 }

@@ -6,17 +6,8 @@ import (
 	"testing"
 
 	"idlemesh/gpu/cpu"
-	"idlemesh/gpu/kerneltest"
 	"idlemesh/gpu/simgpu"
 )
-
-func TestConformance(t *testing.T) {
-	b, err := simgpu.New("rtx4090")
-	if err != nil {
-		t.Fatal(err)
-	}
-	kerneltest.Run(t, b)
-}
 
 func TestInfoReportsSimulated(t *testing.T) {
 	for _, m := range simgpu.Models {

@@ -11,7 +11,6 @@ import (
 	"idlemesh/mesh/client"
 	"idlemesh/mesh/meshtest"
 	"idlemesh/mesh/wire"
-	"idlemesh/sandbox"
 )
 
 const reportedLine = "ab\n"
@@ -121,28 +120,6 @@ func TestLongStepDoesNotDelayTheReceipt(t *testing.T) {
 	})
 }
 
-// TestJobOutOfBudgetIsSavedWhereItPauses lets the pause run out, after which the task is over its limit.
-func TestJobOutOfBudgetIsSavedWhereItPauses(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		// The budget runs out because the worker inflates its reports, though not its result.
-		m := meshtest.New(t, reporting(t, seller(10, 0), func(u *sandbox.Usage) { u.Work = u.Wall * 10e6 }))
-		c := m.FundedClient()
-		r := reportingSteps(1000, 300*time.Millisecond)
-		r.MaxTotal = record.Credit / 5
-		job := submit(t, c, r)
-		until(t, c, job, wire.Paused)
-		time.Sleep(10 * time.Second)
-		paused := orFatal(c.Checkpoints(t.Context(), infoOf(t, c, job)))(t)[0]
-		receipt := first(until(t, c, job, wire.Ended), wire.Settled).Receipt.Value
-		last := orFatal(c.Checkpoints(t.Context(), infoOf(t, c, job)))(t)[0]
-		if receipt.End != record.OverLimit || last.Blob.Ref != paused.Blob.Ref || last.Used.Work != receipt.Usage.Work {
-			t.Errorf("the task ended as %v after %v, and its checkpoint has %v",
-				receipt.End, receipt.Usage.Work, last.Used.Work)
-		}
-		m.Verify()
-	})
-}
-
 // printedSoFar watches a job for a moment, and fails unless its stdout arrives in order from the first byte.
 func printedSoFar(t *testing.T, c *client.Client, job record.Ref) (stdout string) {
 	t.Helper()
@@ -158,29 +135,6 @@ func printedSoFar(t *testing.T, c *client.Client, job record.Ref) (stdout string
 		stdout += string(e.Data)
 	}
 	return stdout
-}
-
-func TestLateWatcherGetsStdoutFromTheStart(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		m := meshtest.New(t, seller(10, 0), seller(20, 0))
-		c := m.FundedClient()
-		job := submit(t, c, reportingSteps(1000, time.Second))
-		had := 0
-		restartGateway := func() {
-			m.Gate.Stop()
-			m.Gate.Start()
-		}
-		for i, event := range []func(){func() {}, restartGateway, m.Sellers[0].Stop} {
-			event()
-			time.Sleep(30 * time.Second)
-			stdout := printedSoFar(t, c, job)
-			lines := strings.Count(stdout, reportedLine)
-			if lines < had+10 || stdout != strings.Repeat(reportedLine, lines) {
-				t.Errorf("watcher %d got %q after %d lines", i, stdout, had)
-			}
-			had = lines
-		}
-	})
 }
 
 func TestEveryMetricOfAStepIsReported(t *testing.T) {

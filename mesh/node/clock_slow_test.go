@@ -74,3 +74,18 @@ func TestLedgerTimeIsCorrected(t *testing.T) {
 		}
 	}
 }
+
+// Slow: its simulation of a whole mesh takes about a second or more.
+func TestMemberThatStartsWithAWrongClockUsesTheKeepersTime(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := meshtest.NewQuorum(t, 3, seller(10, 0))
+		c := m.FundedClient()
+		running := submit(t, c, steps(20))
+		time.Sleep(2 * time.Second)
+		withOffset(365*24*time.Hour, m.Gate)
+		checkFinishes(t, c, running)
+		if clockProblem(m.Gate) == "" || m.Gate.Health() != nil {
+			t.Errorf("problems: %v", m.Gate.Problems())
+		}
+	})
+}

@@ -49,20 +49,6 @@ func checkFinishes(t *testing.T, c *client.Client, job record.Ref) {
 	}
 }
 
-func TestMemberThatStartsWithAWrongClockUsesTheKeepersTime(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		m := meshtest.NewQuorum(t, 3, seller(10, 0))
-		c := m.FundedClient()
-		running := submit(t, c, steps(20))
-		time.Sleep(2 * time.Second)
-		withOffset(365*24*time.Hour, m.Gate)
-		checkFinishes(t, c, running)
-		if clockProblem(m.Gate) == "" || m.Gate.Health() != nil {
-			t.Errorf("problems: %v", m.Gate.Problems())
-		}
-	})
-}
-
 func TestProviderWithAWrongClockSaysSoAndResumes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := meshtest.New(t, seller(10, 0))

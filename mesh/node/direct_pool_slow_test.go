@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"idlemesh/mesh/meshtest"
 	"idlemesh/mesh/wire"
 )
 
@@ -65,4 +66,32 @@ func TestPoolSurvivesTheLossOfItsLinks(t *testing.T) {
 			t.Errorf("%d ranks succeeded; the gateway saw %d %% of the later bytes", correct, p.gatewayPercent())
 		}
 	})
+}
+
+// The other ranks must get an error and end by themselves, whether or not the lost node ran the hub.
+//
+// Slow: its simulation of a whole mesh takes about a second or more.
+func TestPoolLearnsOfALostNode(t *testing.T) {
+	for rank := range uint32(2) {
+		synctest.Test(t, func(t *testing.T) {
+			p := newPool(t, 3, 0)
+			p.submit(1_000_000)
+			time.Sleep(5 * time.Second)
+			for task, err := range p.c.Tasks(t.Context(), p.job) {
+				must(t, err)
+				if task.Shard == rank {
+					p.m.Seller(task.Node).Cut(true)
+				}
+			}
+			notified := 0
+			for _, e := range until(t, p.c, p.job, wire.Ended) {
+				if e.Kind == wire.Settled && e.Receipt.Value.ExitCode() == meshtest.ExitCallFailed {
+					notified++
+				}
+			}
+			if notified != 2 {
+				t.Errorf("%d ranks were told of the loss of rank %d", notified, rank)
+			}
+		})
+	}
 }

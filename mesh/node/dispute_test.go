@@ -2,7 +2,6 @@ package node_test
 
 import (
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"idlemesh/ledger/record"
@@ -54,24 +53,4 @@ func challenge(t *testing.T, c *client.Client, lease record.Ref) {
 	if err != nil {
 		t.Fatal(err)
 	}
-}
-
-// A provider that does not answer a challenge loses the dispute by default. No keeper has to approve that verdict.
-func TestUnansweredChallengeIsUpheld(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		silent := seller(10, 0)
-		m := meshtest.New(t, silent)
-		m.Gate.Stop()
-		m.Gate.Config.Auditor = true
-		m.Gate.Start()
-		c := m.FundedClient()
-		r := runAuditable(t, c, silent)
-		silent.Stop()
-		challenge(t, c, r.Lease)
-		if v, n := awaitVerdict(t, c, r.Lease); v != record.Upheld || n != 0 {
-			t.Errorf("got %v by %d keepers, want upheld by 0", v, n)
-		}
-		checkBalances(t, m, c, 0, nil)
-		m.Verify()
-	})
 }

@@ -3,10 +3,12 @@
 package node_test
 
 import (
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"idlemesh/ledger/record"
 	"idlemesh/mesh/meshtest"
 	"idlemesh/mesh/wire"
 )
@@ -41,6 +43,24 @@ func TestElasticPoolGivesUpOnARankThatCannotBeReplaced(t *testing.T) {
 		last := exitCodes[len(exitCodes)-1]
 		if last != meshtest.ExitCallFailed || waited < 10*time.Minute || waited > 12*time.Minute {
 			t.Errorf("exit codes %v after %v of simulated time", exitCodes, waited)
+		}
+	})
+}
+
+// Slow: its simulation of a whole mesh takes about a second or more.
+func TestElasticPoolOutlivesARankAndItsGateway(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m, job := startElasticPool(t, 4)
+		time.Sleep(time.Minute)
+		m.Gate.Crash()
+		m.Gate.Restart()
+		c := m.Client(m.Tenant)
+		if e := first(watchToEnd(t, c, job), wire.Ended); e.Reason != record.Finished {
+			t.Fatalf("ended %v, %v", e.Reason, e.Err)
+		}
+		attempts, exitCodes := awaitRanks(t, c, job, 3)
+		if !slices.Equal(attempts, []int{2, 1, 1}) || !slices.Equal(exitCodes, []int{0, 0, 0}) {
+			t.Errorf("attempts %v with exit codes %v", attempts, exitCodes)
 		}
 	})
 }

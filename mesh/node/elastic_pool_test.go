@@ -1,15 +1,12 @@
 package node_test
 
 import (
-	"slices"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/client"
 	"idlemesh/mesh/meshtest"
-	"idlemesh/mesh/wire"
 )
 
 // startElasticPool runs three ranks on a mesh with the given number of providers, and cuts off the node of rank 0.
@@ -46,21 +43,4 @@ func awaitRanks(t *testing.T, c *client.Client, job record.Ref, count int) (atte
 		}
 	}
 	return attempts, exitCodes
-}
-
-func TestElasticPoolOutlivesARankAndItsGateway(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		m, job := startElasticPool(t, 4)
-		time.Sleep(time.Minute)
-		m.Gate.Crash()
-		m.Gate.Restart()
-		c := m.Client(m.Tenant)
-		if e := first(watchToEnd(t, c, job), wire.Ended); e.Reason != record.Finished {
-			t.Fatalf("ended %v, %v", e.Reason, e.Err)
-		}
-		attempts, exitCodes := awaitRanks(t, c, job, 3)
-		if !slices.Equal(attempts, []int{2, 1, 1}) || !slices.Equal(exitCodes, []int{0, 0, 0}) {
-			t.Errorf("attempts %v with exit codes %v", attempts, exitCodes)
-		}
-	})
 }

@@ -76,43 +76,6 @@ func everyTenthStep() meshtest.Cheat {
 	return meshtest.WrongWhere(func(sum int) bool { return sum > beyondFirstMinute && sum%10 == 0 })
 }
 
-// Each task has 30 intervals of 10 steps. The gateway begins 31 steps in its first minute, and then examines up to 3
-// intervals.
-func TestSlowGatewayChecksIntervals(t *testing.T) {
-	const steps = 300
-	ended := false
-	onlyOnce := meshtest.WrongWhere(func(sum int) bool {
-		ended = ended || sum == steps
-		return !ended && sum > beyondFirstMinute
-	})
-	for name, tc := range map[string]struct {
-		cheat meshtest.Cheat
-		want  record.CheckResult
-	}{
-		"honest":            {meshtest.Call.Honest, record.CheckPassed},
-		"every tenth step":  {everyTenthStep(), record.CheckFailed},
-		"the final weights": {meshtest.WrongAt(steps), record.CheckFailed},
-		"a fault that the provider cannot reproduce": {onlyOnce, record.CheckUnproven},
-	} {
-		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				m := newEvidenceMesh(t, tc.cheat)
-				p, _ := meshtest.Adder(steps, 1)
-				job, price := m.settle(p)
-				v := firstVerdict(t, m.c, job, 10*time.Minute)
-				if v.Result != tc.want || price == 0 || tc.want.Refunds() != (v.Refund == price) {
-					t.Errorf("the check of a task of %v: %+v", price, v)
-				}
-				calls := m.gateway.Calls.Load()
-				if calls > 31+3*10 || v.Parts == 0 && v.Result != record.CheckUnproven {
-					t.Errorf("the gateway has repeated %d steps, in %d parts", calls, v.Parts)
-				}
-				m.Verify()
-			})
-		})
-	}
-}
-
 // The gateway does not reach the place of the first commitment in the minute for which it tries the whole task.
 func TestRunWithoutCommitmentsIsOneInterval(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -126,38 +89,6 @@ func TestRunWithoutCommitmentsIsOneInterval(t *testing.T) {
 			t.Errorf("the check of a task of %v: %+v", price, v)
 		}
 	})
-}
-
-// The gateway computes 31 of the service's 50 requests in its minute, and then meters them all.
-func TestWholeBillOfAServiceIsChecked(t *testing.T) {
-	for name, tc := range map[string]struct {
-		lie  func(*sandbox.Result)
-		want record.CheckResult
-	}{
-		"honest":      {func(*sandbox.Result) {}, record.CheckPassed},
-		"more work":   {func(r *sandbox.Result) { r.Usage.Work += 5 * uint64(additionTime) }, record.CheckFailed},
-		"a tolerance": {func(r *sandbox.Result) { r.Trace.Tolerant = true }, record.CheckFailed},
-	} {
-		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				m := newEvidenceMesh(t, meshtest.Call.Honest)
-				m.seller.Tamper(meshtest.Forger{Result: tc.lie}.Around(worker.InProcess))
-				p, _ := meshtest.Adder(0, 1)
-				p.Serves = true
-				job := submit(t, m.c, client.Request{Module: p.Wasm(), Service: true, MaxPrice: meshtest.Price})
-				until(t, m.c, job, wire.Leased)
-				time.Sleep(time.Second)
-				for range 50 {
-					orFatal(m.c.Call(t.Context(), job, nil))(t)
-				}
-				must(t, m.c.Cancel(t.Context(), job))
-				v, calls := firstVerdict(t, m.c, job, 10*time.Minute), m.gateway.Calls.Load()
-				if v.Result != tc.want || tc.want.Refunds() && (calls >= 50 || v.Refund == 0) {
-					t.Errorf("after %d kernel calls, the verdict is %+v", calls, v)
-				}
-			})
-		})
-	}
 }
 
 // The provider is away when the gateway asks for its states, and has restarted when it returns.
@@ -243,11 +174,6 @@ func forgeries() map[string]func(*sandbox.Result) {
 		"a cut":        traced(func(r *sandbox.Result) { r.Trace.Cut = true }),
 		"no steps":     traced(func(r *sandbox.Result) { *r.Trace = trace.State{Cut: r.Trace.Cut} }),
 	}
-}
-
-// A provider computes wrongly from its first call, and tells one or two lies about the run. It is paid nothing.
-func TestNoLieAboutAWrongRunIsPaid(t *testing.T) {
-	testForgeries(t, func(a, b string) bool { return a == "a limit" && (b == "no trace" || b == "a shortage") })
 }
 
 // testForgeries tries each lie alone, and the pairs that the callback selects.

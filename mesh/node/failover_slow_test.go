@@ -107,3 +107,61 @@ func TestGatewayOutlivesTheKeeperThatItFollows(t *testing.T) {
 		m.Verify()
 	})
 }
+
+// Slow: its simulation of a whole mesh takes about a second or more.
+func TestEveryGatewayServesAFinishedJob(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		// With five gateways, the last two hold no copy of the job.
+		m := meshtest.NewLayout(t, meshtest.Layout{Keepers: 1, Gateways: 5, Separate: true}, seller(10, 0))
+		c, r := m.FundedClient(), steps(1)
+		r.Name, r.Labels = "named", map[string]string{"team": "a"}
+		job := submit(t, c, r)
+		watchToEnd(t, c, job)
+		watchToEnd(t, c, submit(t, c, steps(1)))
+		time.Sleep(time.Second)
+		m.Gate.Crash()
+		m.Sellers[0].Crash()
+		for _, g := range m.Members()[1:5] {
+			c := m.ClientOf(g)
+			var names []string
+			for info, err := range c.Jobs(t.Context(), wire.JobsRequest{Labels: r.Labels}) {
+				must(t, err)
+				names = append(names, info.Name)
+			}
+			if !slices.Equal(names, []string{"named"}) {
+				t.Errorf("the jobs with the label are %q", names)
+			}
+			for task, err := range c.Tasks(t.Context(), job) {
+				must(t, err)
+				if stdoutOf(t, c, task.Receipt) != "done\n" {
+					t.Error("wrong output")
+				}
+			}
+			for _, err := range m.Client(meshtest.NewKey(t)).Tasks(t.Context(), job) {
+				if !wire.Is(err, wire.Denied) {
+					t.Errorf("a stranger listed the tasks: %v", err)
+				}
+			}
+		}
+	})
+}
+
+// Below LevelFailover, only a job's own gateway has its outputs.
+//
+// Slow: its simulation of a whole mesh takes about a second or more.
+func TestOutputIsReadFromAGatewayThatRestarts(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := meshtest.NewLayout(t, meshtest.Layout{Keepers: 3, Gateways: 2, Level: record.LevelBase}, seller(10, 0))
+		c := m.FundedClient()
+		settled := first(watchToEnd(t, c, submit(t, c, steps(1))), wire.Settled)
+		time.Sleep(time.Second)
+		m.Gate.Crash()
+		output := make(chan string)
+		go func() { output <- stdoutOf(t, c, settled.Receipt) }()
+		time.Sleep(3 * time.Second)
+		m.Gate.Restart()
+		if out := <-output; out != "done\n" {
+			t.Errorf("the output is %q", out)
+		}
+	})
+}

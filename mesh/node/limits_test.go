@@ -77,39 +77,6 @@ func TestJobsWaitForDisk(t *testing.T) {
 	})
 }
 
-func TestOwnerSeesTheLimitsAndFreesTheCaches(t *testing.T) {
-	const inputSize, rate = 3 << 20, 250_000
-	synctest.Test(t, func(t *testing.T) {
-		home := seller(10, 0)
-		m, ctx := meshtest.New(t, home), t.Context()
-		c, owner := m.FundedClient(), m.Client(home.Key, home)
-		p := home.Config.Policy
-		p.Slots, p.Limits = 4, policy.Limits{Disk: 2 << 30, Download: rate, Threads: 1}
-		home.Sell(p)
-		job := submit(t, c, inputJob(1, 20, randomInput(inputSize)))
-		time.Sleep(8 * time.Second)
-		use := orFatal(owner.Resources(ctx, home.ID()))(t)
-		if use.Download.Limit != rate || use.Download.Used < rate*9/10 || use.Download.Used > rate*11/10 ||
-			use.Upload.Limit != 0 || use.Disk.Limit != 2<<30 || use.Threads.Limit != 1000 {
-			t.Errorf("during the download: %+v", use)
-		}
-		if slots := orFatal(owner.Status(ctx, home.ID()))(t).Offer.Slots; slots != 1 {
-			t.Errorf("%d slots with one thread", slots)
-		}
-		until(t, c, job, wire.Progress)
-		if freed := orFatal(owner.FreeCaches(ctx, home.ID()))(t); freed != 0 {
-			t.Errorf("%d bytes of a running task were freed", freed)
-		}
-		succeed(t, c, job, 1)
-		time.Sleep(time.Second)
-		freed := orFatal(owner.FreeCaches(ctx, home.ID()))(t)
-		left := orFatal(owner.Resources(ctx, home.ID()))(t).Disk.Used
-		if freed < inputSize || left > 1<<20 {
-			t.Errorf("%d bytes were freed and %d are left, of an input of %d", freed, left, inputSize)
-		}
-	})
-}
-
 func TestNodeReportsANewerReleaseOfItsMesh(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		home := seller(10, 0)

@@ -4,6 +4,7 @@ package node_test
 
 import (
 	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -43,6 +44,128 @@ func TestJobMovesToTheGatewayThatItsProviderReaches(t *testing.T) {
 		m.Filter(nil)
 		time.Sleep(20 * time.Second)
 		wantNoProblems(t, p)
+		m.Verify()
+	})
+}
+
+// Each member's disk fills in turn, so the fault hits the raft leader as well as the tenant's gateway.
+//
+// Slow: its simulation of a whole mesh takes about a second or more.
+func TestJobsContinueWhileAMembersDiskIsFull(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := meshtest.NewGateways(t, 2, seller(10, 0))
+		c := m.FundedClient()
+		for i, n := range m.Members() {
+			running := submit(t, c, steps(4))
+			until(t, c, running, wire.Progress)
+			n.FillDisk(true)
+			wantDone(t, c, submit(t, c, withInput(steps(1), 100_000+i)))
+			wantDone(t, c, running)
+			if p := wantProblem(t, n, wire.ProblemDiskFull, n.Config.Dir); !p.Blocking {
+				t.Errorf("the node counts as ready: %+v", p)
+			}
+			fresh := m.Client(m.Tenant)
+			must(t, fresh.Connect(t.Context()))
+			if fresh.Gateway() == n.ID() {
+				t.Error("a new client chose the full gateway")
+			}
+			n.FillDisk(false)
+			time.Sleep(12 * time.Second)
+			wantNoProblems(t, m.Members()...)
+		}
+		m.Verify()
+	})
+}
+
+// Slow: its simulation of a whole mesh takes about a second or more.
+func TestSecondProviderWithAKeyWaitsForTheFirst(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := meshtest.NewGateways(t, 2, seller(10, 0))
+		c, original := m.FundedClient(), m.Sellers[0]
+		running := submit(t, c, steps(15))
+		until(t, c, running, wire.Progress)
+		twin := m.AddTwin(original)
+		for _, job := range []record.Ref{running, submit(t, c, steps(3)), submit(t, c, steps(25))} {
+			if lost := first(wantDone(t, c, job), wire.Lost); lost.Kind == wire.Lost {
+				t.Errorf("a lease was lost: %+v", lost)
+			}
+		}
+		wantProblem(t, twin, wire.ProblemDuplicateKey, original.Addr().String())
+		wantNoProblems(t, original)
+		original.Crash()
+		time.Sleep(5 * time.Second)
+		wantNoProblems(t, twin)
+		wantDone(t, c, submit(t, c, steps(1)))
+		m.Verify()
+	})
+}
+
+// With more than three gateways, the provider's adverts still arrive by way of the others.
+//
+// Slow: its simulation of a whole mesh takes about a second or more.
+func TestJobMovesWhenItsProviderCannotDialBack(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := meshtest.NewLayout(t, meshtest.Layout{Keepers: 1, Gateways: 4, Separate: true}, seller(10, 0))
+		m.FundedClient()
+		m.Sever(m.Sellers[0], m.Gate)
+		time.Sleep(40 * time.Second)
+		c := m.ClientOf(m.Gate)
+		for range 2 {
+			r := steps(1)
+			r.Retries = 1
+			wantDone(t, c, submit(t, c, r))
+		}
+		m.Verify()
+	})
+}
+
+// Slow: its simulation of a whole mesh takes about a second or more.
+func TestSecondMemberWithAKeyRunsNoRole(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := meshtest.NewLayout(t, meshtest.Layout{Keepers: 3, Gateways: 2, Separate: true}, seller(10, 0))
+		c, keeper := m.FundedClient(), m.Members()[2]
+		running := submit(t, c, steps(15))
+		gatewayTwin, keeperTwin := m.AddTwin(m.Gate), m.AddTwin(keeper)
+		wantDone(t, c, running)
+		if slices.Contains(entriesOf(t, c, running), record.TypeAdopt) {
+			t.Error("the second node disturbed the job")
+		}
+		wantProblem(t, gatewayTwin, wire.ProblemDuplicateKey, m.Gate.Addr().String())
+		wantNoProblems(t, m.Members()...)
+		m.Gate.Stop()
+		keeper.Stop()
+		time.Sleep(35 * time.Second)
+		wantNoProblems(t, gatewayTwin)
+		wantProblem(t, keeperTwin, wire.ProblemDuplicateKey, "until it is restarted")
+		gatewayTwin.Stop()
+		m.Gate.Start()
+		keeper.Start()
+		wantDone(t, c, submit(t, c, steps(1)))
+		m.Verify()
+	})
+}
+
+// Slow: its simulation of a whole mesh takes about a second or more.
+func TestJobMovesWhenItsGatewayCannotStoreIt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := meshtest.NewGateways(t, 2, seller(10, 0))
+		c := m.FundedClient()
+		r := steps(1)
+		r.Args = []string{strings.Repeat("x", 40_000)} // A body of this size needs a file of its own.
+		signed := orFatal(c.Prepare(t.Context(), r))(t)
+		repair := breakBlobStore(t, m.Gate)
+		job := orFatal(c.Send(t.Context(), signed))(t).Job
+		wantDone(t, c, job)
+		if !slices.Contains(entriesOf(t, c, job), record.TypeAdopt) {
+			t.Error("the job stayed on the gateway that could not store it")
+		}
+		wantProblem(t, m.Gate, wire.ProblemIO, m.Gate.Config.Dir)
+		wantDone(t, c, submit(t, c, withInput(steps(1), 100_000)))
+		repair()
+		time.Sleep(2 * time.Second)
+		wantNoProblems(t, m.Gate)
+		c = m.ClientOf(m.Gate)
+		wantDone(t, c, submit(t, c, withInput(steps(1), 200_000)))
 		m.Verify()
 	})
 }

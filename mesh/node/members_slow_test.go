@@ -28,3 +28,23 @@ func TestJobsOutliveTheRemovalOfTheirGateway(t *testing.T) {
 		m.Verify()
 	})
 }
+
+// Slow: its simulation of a whole mesh takes about a second or more.
+func TestClientFindsGatewayAddedAfterItsOwnDied(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := meshtest.NewLayout(t, meshtest.Layout{Keepers: 1, Gateways: 2, Separate: true}, seller(10, 0))
+		connecting, submitting, added := m.FundedClient(), m.Client(m.Tenant), m.Keepers[0]
+		setGateways(t, m, m.Gate)
+		must(t, connecting.RefreshMembers(t.Context()))
+		must(t, submitting.RefreshMembers(t.Context()))
+		checkRanOnce(t, submitting, submit(t, submitting, steps(20)))
+		m.Gate.Crash()
+		setGateways(t, m, added)
+		added.Stop() // An added gateway starts after the change, and then waits for the providers' adverts.
+		added.Start()
+		if err := connecting.Connect(t.Context()); err != nil || connecting.Gateway() != added.ID() {
+			t.Errorf("connected to %s, want %s: %v", connecting.Gateway().Short(), added.ID().Short(), err)
+		}
+		checkRanOnce(t, submitting, submit(t, submitting, steps(2)))
+	})
+}

@@ -50,25 +50,6 @@ func checkRanOnce(t *testing.T, c *client.Client, job record.Ref) {
 	}
 }
 
-func TestClientFindsGatewayAddedAfterItsOwnDied(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		m := meshtest.NewLayout(t, meshtest.Layout{Keepers: 1, Gateways: 2, Separate: true}, seller(10, 0))
-		connecting, submitting, added := m.FundedClient(), m.Client(m.Tenant), m.Keepers[0]
-		setGateways(t, m, m.Gate)
-		must(t, connecting.RefreshMembers(t.Context()))
-		must(t, submitting.RefreshMembers(t.Context()))
-		checkRanOnce(t, submitting, submit(t, submitting, steps(20)))
-		m.Gate.Crash()
-		setGateways(t, m, added)
-		added.Stop() // An added gateway starts after the change, and then waits for the providers' adverts.
-		added.Start()
-		if err := connecting.Connect(t.Context()); err != nil || connecting.Gateway() != added.ID() {
-			t.Errorf("connected to %s, want %s: %v", connecting.Gateway().Short(), added.ID().Short(), err)
-		}
-		checkRanOnce(t, submitting, submit(t, submitting, steps(2)))
-	})
-}
-
 // The first keeper starts Raft while it runs a job, and then keeps its Raft state across a restart.
 func TestJobOutlivesTheStartOfReplication(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

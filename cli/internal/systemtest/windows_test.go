@@ -32,7 +32,8 @@ func TestWindows(t *testing.T) {
 	proctest.Need(t, "wine", "wineserver", mingw)
 	t.Run("meshctl", func(t *testing.T) {
 		m := newWineMesh(t)
-		m.tool("cp", proctest.Build(t, "windows", windowsTarget()), driveC+"meshctl.exe")
+		const quickly = "-gcflags=all=-l -dwarf=false" // No other test shares this build, and inlining slows it.
+		m.tool("cp", proctest.Build(t, "windows", windowsTarget(), quickly), driveC+"meshctl.exe")
 		m.WriteFile(driveC+"job.wasm", sandboxtest.Build(t, "./testdata/wine/job"))
 		want := m.runWithoutGPU()
 		m.installDriver()

@@ -1,7 +1,6 @@
 package batching
 
 import (
-	"crypto/sha256"
 	"fmt"
 	"reflect"
 	"slices"
@@ -12,23 +11,6 @@ import (
 	"idlemesh/gpu/model/modeltest"
 	"idlemesh/gpu/model/protocol"
 )
-
-// The digests hold for every device, which the campaign exactness selects with -device.
-func TestEveryWayToRunARequestGivesTheSameBits(t *testing.T) {
-	for family, digest := range map[string]string{
-		"qwen35": "35532c40", "qwen35moe": "e02807b0", "gpt-oss": "d708627b", "gemma4": "76c3f263",
-		"smollm3": "7188b069", "granite": "5bc3d9b7", "olmo2": "1f85cf71",
-	} {
-		t.Run(family, func(t *testing.T) {
-			m := relative(family, gguf.Q4K)
-			m.Layers = 3
-			want := compareWaysToRun(t, m)
-			if sum := sha256.Sum256(fmt.Append(nil, want)); fmt.Sprintf("%.4x", sum) != digest {
-				t.Errorf("the digest of %s is %.4x, want %s", family, sum, digest)
-			}
-		})
-	}
-}
 
 // compareWaysToRun returns the log probabilities of one request, and checks that they are the same in each way.
 func compareWaysToRun(t *testing.T, m modeltest.Model) []protocol.Logprob {

@@ -3,8 +3,10 @@
 package replica
 
 import (
+	"maps"
 	"slices"
 	"testing"
+	"time"
 )
 
 // Slow: It generates text on three stages twice for each kind of fault.
@@ -32,4 +34,29 @@ func TestStreamsSurviveFaultsOfStages(t *testing.T) {
 			})
 		})
 	}
+}
+
+// Slow: it generates text with a split model.
+func TestStagesWorkAtTheSameTime(t *testing.T) {
+	withStages(t, func(r *stageRig) {
+		took := func(streams int) time.Duration { // The time is virtual.
+			began := time.Now()
+			r.generate(streams, nil)
+			return time.Since(began)
+		}
+		if one, eight := took(1), took(8); one > 33*3*stageRoundTrip || eight > one*5/4 {
+			t.Errorf("one stream took %v and eight took %v", one, eight)
+		}
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		together := map[time.Time]int{}
+		for _, c := range r.calls {
+			if c.MicroBatch != 0 {
+				together[c.Began]++
+			}
+		}
+		if !slices.Contains(slices.Collect(maps.Values(together)), 3) {
+			t.Error("the three stages never had a micro-batch each")
+		}
+	})
 }

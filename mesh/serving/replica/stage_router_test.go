@@ -6,8 +6,6 @@ import (
 	"errors"
 	"io"
 	"log/slog"
-	"maps"
-	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -195,28 +193,4 @@ func (r *stageRig) generate(streams int, fault func()) (tokens [][]int32, cost a
 		r.Error(err)
 	}
 	return tokens, cost
-}
-
-func TestStagesWorkAtTheSameTime(t *testing.T) {
-	withStages(t, func(r *stageRig) {
-		took := func(streams int) time.Duration { // The time is virtual.
-			began := time.Now()
-			r.generate(streams, nil)
-			return time.Since(began)
-		}
-		if one, eight := took(1), took(8); one > 33*3*stageRoundTrip || eight > one*5/4 {
-			t.Errorf("one stream took %v and eight took %v", one, eight)
-		}
-		r.mu.Lock()
-		defer r.mu.Unlock()
-		together := map[time.Time]int{}
-		for _, c := range r.calls {
-			if c.MicroBatch != 0 {
-				together[c.Began]++
-			}
-		}
-		if !slices.Contains(slices.Collect(maps.Values(together)), 3) {
-			t.Error("the three stages never had a micro-batch each")
-		}
-	})
 }

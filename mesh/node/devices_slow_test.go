@@ -1,0 +1,75 @@
+//go:build slow
+
+package node_test
+
+import (
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"idlemesh/ledger/record"
+	"idlemesh/mesh/meshtest"
+	"idlemesh/mesh/policy"
+	"idlemesh/mesh/wire"
+)
+
+// Below LevelBilling, the ledger holds a voucher for the first minute when the device fails. The provider gives it up.
+//
+// Slow: its simulation of a whole mesh takes about a second or more.
+func TestDeviceFailureIsNotBilled(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var fail atomic.Bool
+		n, _ := server()
+		n.Config.Workers.Start = startFaulty(&fail)
+		m := meshtest.NewLayout(t, meshtest.Layout{Keepers: 1, Gateways: 1, Level: record.LevelCommerce}, n)
+		c := m.FundedClient()
+		job := submit(t, c, steps(100))
+		time.Sleep(80 * time.Second)
+		posted := 0
+		for _, err := range c.Query(t.Context(), wire.QueryRequest{Kind: record.TypeVoucher}) {
+			posted++
+			if err != nil {
+				t.Fatal(err)
+			}
+		}
+		fail.Store(true)
+		models, lost, paid := settledOn(t, c, job)
+		if posted == 0 || lost != 1 || len(strings.Fields(models)) != 1 || paid == 0 {
+			t.Errorf("%d vouchers were posted, %d attempts were lost, and %v was paid on %q", posted, lost, paid, models)
+		}
+		checkBalances(t, m, c, paid, map[*meshtest.Node]record.Amount{n: paid})
+		m.Verify()
+	})
+}
+
+// A task with two GPUs passes over a node with one, ends when either is reclaimed, and resumes on another pair.
+//
+// Slow: its simulation of a whole mesh takes about a second or more.
+func TestTaskWithTwoGPUsResumesOnAnotherPair(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n, sensors := server()
+		owner := meshtest.NewKey(t)
+		n.Config.SaveEvery, n.Config.Operator = time.Millisecond, owner.ID()
+		m := meshtest.New(t, seller(1, 0), n)
+		c, r := m.FundedClient(), steps(30)
+		r.Module = meshtest.Guest{Steps: 30, Pause: time.Second, Spin: 1_000_000, Saves: true}.Wasm()
+		r.Needs.GPUs = 2
+		job, own := submit(t, c, r), m.Client(owner, n)
+		time.Sleep(10 * time.Second)
+		devices, err := own.Devices(t.Context(), n.Key.ID())
+		if err != nil || devices[0].Offer.Leases != 0 || devices[1].Offer.Leases != 1 || devices[2].Offer.Leases != 1 {
+			t.Fatalf("devices %+v, want the task on the two cheapest: %v", devices, err)
+		}
+		_, err = m.Client(m.Tenant, n).Devices(t.Context(), n.Key.ID())
+		denied(t, "lists a node's devices", err)
+		sensors[2].set(policy.SensorReading{Processes: 1}, nil)
+		e := first(until(t, c, job, wire.Ended), wire.Settled)
+		if e.Receipt == nil || e.Attempt != 2 || e.Receipt.Value.Before == nil ||
+			e.Receipt.Value.Device.Model != "rtx4090" {
+			t.Errorf("settled %+v, want a resumed second attempt at the rate of the rtx4090", e)
+		}
+		m.Verify()
+	})
+}
