@@ -276,6 +276,11 @@ func (o *call) combine(f kernel.Function, dst, a, b []float32, sa, sb int) {
 // combineSIMD is combineStrided for strides of 0 and 1, and for every function but PReLU.
 func combineSIMD(f kernel.Function, dst, a, b []float32, sa, sb int) {
 	n := len(dst) &^ 7
+	if f == kernel.Times && sa == 1 && sb == 0 && b[0] == 1 { // This is how a view is copied.
+		canon8(n, &dst[0], &a[0])
+		combineStrided(f, dst[n:], a[n:], b, 1, 0)
+		return
+	}
 	var repeated [2][8]float32
 	x, y := firstVector(a, sa, &repeated[0]), firstVector(b, sb, &repeated[1])
 	switch f { // A table of functions would move the arrays to the heap.

@@ -72,44 +72,41 @@ func (p *Planner) Apply(t Transform, x Complex) Complex {
 	if !ok {
 		return p.bluestein(t, x)
 	}
-	// The axes of z are the frequencies so far, the part, the digit of time that the next stage sums over, and the
-	// rest. The rest ends with the rows and the last digit, so that all stages multiply wide matrices.
+	// The axes of z are the rows, the frequencies so far, the part, the digit of time that the next stage sums over,
+	// and the later digits.
+	all := append(slices.Clone(radices), last)
 	rows, done := x.Re.Shape()[0], 1
-	z := p.arrange(x, t.N, radices, last)
+	z := p.arrange(x, t.N/all[0])
 	for i, radix := range radices {
-		parts, digits, rest := z.Shape()[1], z.Shape()[2], z.Shape()[3]
+		parts, digits, rest := z.Shape()[2], z.Shape()[3], z.Shape()[4]
 		weights := p.stage(t, radices[:i], radix).Range(3, 0, parts).Range(4, 0, digits)
-		z = weights.Reshape(done, 2*radix, parts*digits).MatMul(z.Reshape(done, parts*digits, rest))
+		z = weights.Reshape(done, 2*radix, parts*digits).MatMul(z.Reshape(rows, done, parts*digits, rest))
 		done *= radix
-		if i+1 < len(radices) {
-			z = z.Reshape(done, 2, radices[i+1], rest/radices[i+1])
-		}
+		z = z.Reshape(rows, done, 2, all[i+1], rest/all[i+1])
 	}
-	parts := z.Len() / (rows * t.N)
-	z = z.Reshape(slices.Concat(radices, []int{parts, rows, last})...)
-	stages := len(radices)
-	z = z.Transpose(append(descending(stages), stages+1, stages, stages+2)...).Reshape(done, rows, parts*last)
-	if done > 1 {
-		z = z.Rotate(p.multiples(t.turn()/float64(t.N), last))
+	if len(radices) <= 1 {
+		z = p.finishShort(t, z, radices, last)
+	} else {
+		z = p.finishLong(t, z, radices, last)
 	}
-	return p.finish(t, z, last)
+	part := func(i int) *lazy.Tensor { return z.Range(1, i, i+1).Range(2, 0, t.Outputs).Reshape(rows, t.Outputs) }
+	if t.OnlyReal {
+		return Complex{Re: part(0)}
+	}
+	return Complex{part(0), part(1)}
 }
 
-// arrange pads x to whole values of its first digit, and returns it with the axes that the first stage needs.
-func (p *Planner) arrange(x Complex, n int, radices []int, last int) *lazy.Tensor {
+// arrange pads x to whole values of its first digit, each of which covers so many points. The zeros beyond those need
+// no arithmetic.
+func (p *Planner) arrange(x Complex, points int) *lazy.Tensor {
 	rows, length := x.Re.Shape()[0], x.Re.Shape()[1]
-	perDigit := n
-	if len(radices) > 0 {
-		perDigit /= radices[0]
-	}
-	digits := max(1, ceilDiv(length, perDigit))
-	padding := p.graph.Full(0, rows, digits*perDigit-length)
+	digits := max(1, ceilDiv(length, points))
+	padding := p.graph.Full(0, rows, digits*points-length)
 	pieces, parts := []*lazy.Tensor{x.Re, padding}, 1
 	if x.Im != nil {
 		pieces, parts = append(pieces, x.Im, padding), 2
 	}
-	z := lazy.Concat(1, pieces...).Reshape(rows, parts*digits*perDigit/last, last)
-	return z.Transpose(1, 0, 2).Reshape(1, parts, digits, perDigit*rows)
+	return lazy.Concat(1, pieces...).Reshape(rows, 1, parts, digits, points)
 }
 
 // stage returns a butterfly for each frequency of the earlier stages, with its twiddle factors multiplied in. The axes
@@ -136,28 +133,38 @@ func (p *Planner) stage(t Transform, earlier []int, radix int) *lazy.Tensor {
 	return weights.Reshape(done, radix, 2, 2, radix)
 }
 
-// finish runs the last stage on z, whose axes are the frequencies so far, the rows, and the parts with the last digit.
-// The matmul also transposes z, which puts the frequencies in order.
-func (p *Planner) finish(t Transform, z *lazy.Tensor, radix int) Complex {
-	const narrow = 32 // Matrices with fewer columns are too small for a batch.
-	done, rows, depth := z.Shape()[0], z.Shape()[1], z.Shape()[2]
+// lastWeights cuts the result of stage down to the outputs that are wanted, and to the inputs that z has. The rows of
+// each matrix are the parts and then the last digit of frequency.
+func (t Transform) lastWeights(stage, z *lazy.Tensor) (weights *lazy.Tensor, parts int) {
+	done, inputParts, inputDigits := z.Shape()[1], z.Shape()[2], z.Shape()[3]
 	digits, parts := ceilDiv(t.Outputs, done), 2
 	if t.OnlyReal {
 		parts = 1
 	}
-	weights := p.butterfly(t, radix).Range(0, 0, digits).Range(1, 1, 1+parts).Range(2, 0, depth)
-	weights = weights.Transpose(1, 0, 2).Reshape(parts*digits, depth).Scale(t.Scale)
-	if done < narrow {
-		z = weights.MatMul(z.Reshape(done*rows, depth).Transpose(1, 0))
-		z = z.Reshape(parts*digits*done, rows).Transpose(1, 0)
-	} else {
-		z = weights.MatMul(z.Transpose(1, 2, 0)).Reshape(rows, parts*digits*done)
-	}
-	result := Complex{Re: z.Range(1, 0, t.Outputs)}
-	if !t.OnlyReal {
-		result.Im = z.Range(1, digits*done, digits*done+t.Outputs)
-	}
-	return result
+	weights = stage.Range(1, 0, digits).Range(2, 0, parts).Range(3, 0, inputParts).Range(4, 0, inputDigits)
+	weights = weights.Transpose(0, 2, 1, 3, 4).Reshape(stage.Shape()[0], parts*digits, inputParts*inputDigits)
+	return weights.Scale(t.Scale), parts
+}
+
+// finishShort runs the last stage like the others, except that each butterfly takes all rows at once. The axes of the
+// result are the rows, the parts and the frequencies.
+func (p *Planner) finishShort(t Transform, z *lazy.Tensor, earlier []int, radix int) *lazy.Tensor {
+	weights, parts := t.lastWeights(p.stage(t, earlier, radix), z)
+	rows, done, depth := z.Shape()[0], z.Shape()[1], weights.Shape()[2]
+	z = z.Reshape(rows, done, depth).Transpose(1, 0, 2).MatMul(weights.Transpose(0, 2, 1))
+	return z.Transpose(1, 2, 0).Reshape(rows, parts, z.Len()/(rows*parts))
+}
+
+// finishLong is like finishShort for a transform whose butterflies would be larger than its data. It applies the
+// twiddle factors to z instead. Its matmul also transposes z, which puts the frequencies in order.
+func (p *Planner) finishLong(t Transform, z *lazy.Tensor, earlier []int, radix int) *lazy.Tensor {
+	weights, parts := t.lastWeights(p.stage(t, nil, radix), z)
+	rows, done := z.Shape()[0], z.Shape()[1]
+	z = z.Reshape(slices.Concat([]int{rows}, earlier, []int{2 * radix})...)
+	z = z.Transpose(append(descending(len(earlier)+1), len(earlier)+1)...).Reshape(done, rows, 2*radix)
+	z = z.Rotate(p.multiples(t.turn()/float64(t.N), radix))
+	z = weights.MatMul(z.Transpose(1, 2, 0))
+	return z.Reshape(rows, parts, z.Len()/(rows*parts))
 }
 
 // butterfly returns the DFT of a radix as real weights, which apply to the real and then the imaginary parts of the

@@ -20,7 +20,7 @@ func factorise(n int) (radices []int, last int, ok bool) {
 	if n <= maxRadix {
 		return nil, n, true
 	}
-	last = nearestDivisor(n, lastRadix)
+	last = nearestDivisor(n, min(lastRadix, math.Sqrt(float64(n))))
 	for rest := n / last; rest > 1; {
 		stages := max(1, math.Round(math.Log(float64(rest))/math.Log(stageRadix)))
 		radix := nearestDivisor(rest, math.Round(math.Pow(float64(rest), 1/stages)))
