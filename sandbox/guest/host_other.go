@@ -2,10 +2,18 @@
 
 package guest
 
-import "unsafe"
+import (
+	"fmt"
+	"os"
+	"unsafe"
+)
+
+func log(level Level, p unsafe.Pointer, n uint32) {
+	names := [...]string{"debug", "info", "warn", "error"}
+	fmt.Fprintf(os.Stderr, "%s %s\n", names[min(uint32(level), uint32(Error))], bytesAt(p, n))
+}
 
 func progress(uint64, uint64, unsafe.Pointer, uint32) {}
-func log(Level, unsafe.Pointer, uint32)               {}
 func metric(unsafe.Pointer, uint32, float64)          {}
 func checkpoint(unsafe.Pointer, uint32)               {}
 func restore(unsafe.Pointer, uint32) uint32           { return 0 }
