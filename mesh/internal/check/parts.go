@@ -19,7 +19,6 @@ import (
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/internal/taskspec"
 	"idlemesh/sandbox"
-	"idlemesh/sandbox/guest"
 	"idlemesh/sandbox/trace"
 )
 
@@ -29,14 +28,14 @@ func trustedModules() []string { return []string{"chat", "onnx"} }
 // inputDir is where a guest finds its inputs.
 const inputDir = "/in/"
 
-// maxModule is the size in bytes of the largest module that is searched for guest.CheckSeedVariable.
+// maxModule is the size in bytes of the largest module that is searched for checkSeedVariable.
 const maxModule = 256 << 20
 
 // VerifiesParts reports whether a task's module can examine parts of the claimed results. That needs a task that ran on
 // one exact device until it succeeded or, as a service, was stopped.
 func (r *Runner) VerifiesParts(run Run, c Claim) bool {
 	job, body := run.Job.Value, run.Body
-	_, setsVariable := body.Env[guest.CheckSeedVariable]
+	_, setsVariable := body.Env[checkSeedVariable]
 	switch {
 	case c.Trace.Tolerant || job.Needs.DeviceCount() > 1 || body.Pool:
 		return false
@@ -44,12 +43,12 @@ func (r *Runner) VerifiesParts(run Run, c Claim) bool {
 		return false
 	// A tenant that used the names of the protocol could make an honest run look wrong.
 	case setsVariable || slices.ContainsFunc(body.Inputs, func(in record.Input) bool {
-		return strings.HasPrefix(path.Join(inputDir, in.Name), guest.ClaimedDir)
+		return strings.HasPrefix(path.Join(inputDir, in.Name), claimedDir)
 	}):
 		return false
 	}
 	module, err := r.module(body)
-	return err == nil && bytes.Contains(module, []byte(guest.CheckSeedVariable))
+	return err == nil && bytes.Contains(module, []byte(checkSeedVariable))
 }
 
 func (r *Runner) module(body record.Body) ([]byte, error) {
@@ -79,7 +78,7 @@ func (r *Runner) CheckParts(ctx context.Context, run Run, c Claim, d Draw) (_ Ve
 	if err != nil {
 		return Verdict{}, 0, err
 	}
-	checked, wrong := metric(res, guest.CheckedMetric), metric(res, guest.WrongMetric)
+	checked, wrong := metric(res, checkedMetric), metric(res, wrongMetric)
 	switch {
 	case checked == 0 || res.End != sandbox.TimedOut && (res.End != sandbox.Exited || res.Exit != 0):
 		return Verdict{}, 0, fmt.Errorf("the module ended as %v with code %d after %d parts", res.End, res.Exit, checked)
@@ -106,17 +105,17 @@ func (r *Runner) runPartialCheck(ctx context.Context, run Run, c Claim, d Draw) 
 	}
 	h := newHost(r.Blobs, exchanges)
 	defer h.Close()
-	claimed := map[string]sandbox.Input{strings.TrimPrefix(guest.ClaimedExchanges, inputDir): h.inlineInput()}
+	claimed := map[string]sandbox.Input{strings.TrimPrefix(claimedExchanges, inputDir): h.inlineInput()}
 	for _, o := range d.Outputs {
-		claimed[path.Join(strings.TrimPrefix(guest.ClaimedOutputs, inputDir), o.Name)] = h.RegisterForeign(o.Blob)
+		claimed[path.Join(strings.TrimPrefix(claimedOutputs, inputDir), o.Name)] = h.RegisterForeign(o.Blob)
 	}
 	s, err := h.Spec(taskspec.Task{Job: run.Job, Body: run.Body, Shard: run.Shard, Time: run.Time}, r.Params)
 	if err != nil {
 		return sandbox.Result{}, err
 	}
 	maps.Copy(s.Inputs, claimed)
-	s.Env[guest.CheckSeedVariable] = strconv.FormatUint(d.Seed, 10)
-	s.Env[guest.CheckBackendVariable] = c.Receipt.Device.Backend
+	s.Env[checkSeedVariable] = strconv.FormatUint(d.Seed, 10)
+	s.Env[checkBackendVariable] = c.Receipt.Device.Backend
 	s.Limits.Wall, s.Limits.Fuel, s.Limits.VRAM = uint64(d.Limit.Milliseconds()), 0, run.VRAM
 	res, err := r.Pool.Execute(ctx, run.Worker, s, h)
 	return res, cmp.Or(err, context.Cause(ctx))
