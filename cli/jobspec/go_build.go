@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -35,8 +36,9 @@ func LoadBundled(ctx context.Context, t term.Terminal, name string) ([]byte, err
 }
 
 // buildDirectory compiles the user's Go main package in dir. A package that exports step and has an empty main becomes
-// a library, because a node never calls the step function of a command.
-func buildDirectory(ctx context.Context, t term.Terminal, dir string) ([]byte, error) {
+// a library, because a node never calls the step function of a command. As with go run, naming files leaves out the
+// others in dir.
+func buildDirectory(ctx context.Context, t term.Terminal, dir string, files ...string) ([]byte, error) {
 	if !hasAny(dir, "*.go") && hasAny(dir, "Makefile") {
 		return nil, term.Usage("make -C "+term.ShellWord(dir),
 			"submit: %s has no Go files, and only Go is built automatically; build it and submit the .wasm file", dir)
@@ -46,23 +48,23 @@ func buildDirectory(ctx context.Context, t term.Terminal, dir string) ([]byte, e
 			"install it from https://go.dev/dl or submit a .wasm file", dir)
 	}
 	t.Hint("module", "building "+dir)
-	command, err := compile(ctx, t, dir, nil)
+	command, err := compile(ctx, t, dir, nil, files...)
 	if err != nil {
 		return nil, err
 	}
 	m, _ := sandbox.Admit(command) // LoadModule reports an invalid module.
-	if m.Command && m.Reactor && hasEmptyMain(ctx, dir) {
-		return compile(ctx, t, dir, nil, "-buildmode=c-shared")
+	if m.Command && m.Reactor && hasEmptyMain(ctx, dir, files) {
+		return compile(ctx, t, dir, nil, append([]string{"-buildmode=c-shared"}, files...)...)
 	}
 	return command, nil
 }
 
 // hasEmptyMain reports whether the main function that dir has for wasip1 is known to have no statements.
-func hasEmptyMain(ctx context.Context, dir string) bool {
+func hasEmptyMain(ctx context.Context, dir string, files []string) bool {
 	// The go command applies the user's build tags. With modules turned off, it needs no go.mod.
-	list := exec.CommandContext(ctx, "go", "list", "-find", "-f", `{{join .GoFiles "\n"}}`)
-	list.Dir = dir
-	list.Env = append(list.Environ(), "GOOS=wasip1", "GOARCH=wasm", "CGO_ENABLED=0", "GO111MODULE=off")
+	list := goCommand(ctx, dir, "list", "-find", "-f", `{{join .GoFiles "\n"}}`)
+	list.Args = append(list.Args, files...)
+	list.Env = append(list.Env, "GO111MODULE=off")
 	names, err := list.Output()
 	if err != nil {
 		return false
@@ -110,7 +112,7 @@ func compile(ctx context.Context, t term.Terminal, dir string, env []string, fla
 		if ctx.Err() != nil {
 			return nil, ctx.Err()
 		}
-		return nil, term.Usage("", "submit: go build in %s: %v; fix the errors above", dir, err)
+		return nil, term.Usage(updateHint(ctx, dir), "submit: go build in %s: %v; fix the errors above", dir, err)
 	}
 	b, err := os.ReadFile(out)
 	if err != nil {
@@ -122,8 +124,8 @@ func compile(ctx context.Context, t term.Terminal, dir string, env []string, fla
 	return b, nil
 }
 
-// goBuildCommand returns the command that builds dir into the output file. If dir is not in a Go module, a build
-// overlay next to the output file supplies a go.mod and the guest package, so nothing is written to dir.
+// goBuildCommand returns the command that builds dir into the output file. If dir has no SDK, a build overlay
+// next to the output file supplies it, so nothing is written to dir.
 func goBuildCommand(ctx context.Context, dir, out string) (*exec.Cmd, error) {
 	dir, err := filepath.Abs(dir)
 	if err == nil {
@@ -132,15 +134,47 @@ func goBuildCommand(ctx context.Context, dir, out string) (*exec.Cmd, error) {
 	if err != nil {
 		return nil, err
 	}
-	cmd := exec.CommandContext(ctx, "go", "build", "-trimpath", "-buildvcs=false", "-o", out)
-	findModule := exec.CommandContext(ctx, "go", "env", "GOMOD")
-	cmd.Dir, findModule.Dir = dir, dir
-	cmd.Env = append(cmd.Environ(), "GOOS=wasip1", "GOARCH=wasm", "CGO_ENABLED=0")
-	// Ignore errors from go env, because the build will report the same problem.
-	if module, _ := findModule.Output(); strings.TrimSpace(string(module)) != os.DevNull {
-		return cmd, nil
+	cmd := goCommand(ctx, dir, "build", "-trimpath", "-buildvcs=false", "-o", out)
+	root := dir
+	if goMod := findGoMod(ctx, dir); goMod != os.DevNull {
+		root = filepath.Dir(goMod)
+		if goMod == "" || !project.LacksSDK(root) || !importsMissingSDK(ctx, dir) {
+			return cmd, nil
+		}
+		cmd.Args = append(cmd.Args, "-mod=readonly") // A vendor directory would lack the SDK.
 	}
-	overlay, err := project.Overlay(dir, filepath.Dir(out))
+	overlay, err := project.Overlay(root, filepath.Dir(out))
 	cmd.Args, cmd.Env = append(cmd.Args, "-overlay", overlay), append(cmd.Env, "GOWORK=off")
 	return cmd, err
+}
+
+// goCommand returns a go command whose target is the sandbox.
+func goCommand(ctx context.Context, dir string, args ...string) *exec.Cmd {
+	cmd := exec.CommandContext(ctx, "go", args...)
+	cmd.Dir = dir
+	cmd.Env = append(cmd.Environ(), "GOOS=wasip1", "GOARCH=wasm", "CGO_ENABLED=0")
+	return cmd
+}
+
+// findGoMod returns the go.mod that applies to dir, or os.DevNull outside a module. It returns "" after an error, which
+// the build will report too.
+func findGoMod(ctx context.Context, dir string) string {
+	name, _ := goCommand(ctx, dir, "env", "GOMOD").Output()
+	return strings.TrimSpace(string(name))
+}
+
+// importsMissingSDK reports whether dir depends on a package of the SDK that neither its module nor its workspace has.
+func importsMissingSDK(ctx context.Context, dir string) bool {
+	const format = "{{if .Error}}{{.ImportPath}}{{end}}"
+	missing, _ := goCommand(ctx, dir, "list", "-e", "-deps", "-buildvcs=false", "-f", format).Output()
+	return slices.ContainsFunc(strings.Fields(string(missing)), project.InSDK)
+}
+
+// updateHint returns advice for a failed build whose project has another SDK than this program, or "".
+func updateHint(ctx context.Context, dir string) string {
+	root := filepath.Dir(findGoMod(ctx, dir))
+	if !project.IsOutdated(root) {
+		return ""
+	}
+	return "if a package or a name of the SDK is missing, update the project's copy: meshctl new " + term.ShellWord(root)
 }

@@ -1,114 +1,132 @@
 // Package project scaffolds module projects that build outside this repository.
 //
-// A project has a starter program and a copy of the guest package that this meshctl was built with.
+// A project has a starter program and a copy of the SDK that this meshctl was built with.
 package project
 
 import (
-	"bytes"
 	"embed"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
 	"os"
 	"path"
 	"path/filepath"
-	"reflect"
+	"slices"
 	"strings"
 
-	"idlemesh/gpu/kernel"
+	"idlemesh/cli/internal/sdk"
 	"idlemesh/sandbox/guest"
 )
 
-// Errors returned by Create.
+// Errors returned by Create and Install.
 var (
 	ErrLanguage = errors.New("unsupported language: use go, c or rust")
 	ErrTaken    = errors.New("the directory is not empty; nothing was changed")
+	ErrOtherSDK = errors.New("the name idlemesh is taken by something other than a copy of the SDK; nothing was changed")
 )
 
 //go:embed templates
 var templates embed.FS
 
-// library is the module path of the guest package inside a project. It is independent of this repository's import
-// path.
+// library is the module path and the directory of the SDK inside a project. It is independent of this repository's
+// import path.
 const library = "idlemesh"
-
-// files maps slash-separated paths to file contents.
-type files map[string][]byte
 
 // Create writes a project into dir, which must be empty or not exist.
 func Create(dir, language string) error {
-	all := files{}
-	switch language {
-	case "go":
-		all = goModule(library)
-	case "c":
-		all.add(library, guest.Source(), "c")
-	case "rust":
-		all.add(library, guest.Source(), "rust")
-		all.add(library+"/src", guest.Source(), "rust/src")
-	default:
-		return ErrLanguage
+	if _, err := sdkOf(language); err != nil {
+		return err
 	}
-	all.add(".", templates, "templates/"+language)
 	if have, _ := os.ReadDir(dir); len(have) > 0 {
 		return ErrTaken
 	}
-	return all.write(dir)
+	_, err := Install(dir, language)
+	return err
 }
 
-// Overlay returns a file for `go build -overlay` that adds a go.mod and the guest package to dir, which must be
-// absolute. It writes only to scratch.
-func Overlay(dir, scratch string) (string, error) {
-	all, replace := goModule("."+library), map[string]string{}
-	for name := range all {
-		replace[filepath.Join(dir, name)] = filepath.Join(scratch, name)
+// Language returns the language of the project or Go module in dir, or "" if there is none.
+func Language(dir string) string {
+	switch {
+	case exists(dir, library, "idlemesh.h"):
+		return "c"
+	case exists(dir, library, "Cargo.toml"):
+		return "rust"
+	case exists(dir, "go.mod"):
+		return "go"
 	}
-	list, err := json.Marshal(map[string]any{"Replace": replace})
+	return ""
+}
+
+// Install is like Create, but also adds the SDK to a Go module, and updates that of a project. An earlier SDK may hold
+// the user's edits, so it is moved to the directory that Install returns.
+func Install(dir, language string) (previous string, _ error) {
+	tree, err := sdkOf(language)
 	if err != nil {
 		return "", err
 	}
-	all["overlay.json"] = list
-	return filepath.Join(scratch, "overlay.json"), all.write(scratch)
-}
-
-// goModule returns a go.mod and a copy of the guest package in the subdirectory dir.
-func goModule(dir string) files {
-	const head = "module %s\n\ngo 1.26\n"
-	all := files{
-		"go.mod":        fmt.Appendf(nil, head+"\nrequire %s v0.0.0\n\nreplace %[2]s => ./%s\n", "job", library, dir),
-		dir + "/go.mod": fmt.Appendf(nil, head, library),
+	have, _ := os.ReadDir(dir)
+	if len(have) > 0 && Language(dir) != language {
+		return "", ErrTaken
 	}
-	all.add(dir+"/sandbox/guest", guest.Source(), ".")
-	all.add(dir+"/gpu/kernel", kernel.Source(), ".")
-	for name, text := range all {
-		all[name] = bytes.ReplaceAll(text, []byte(reflect.TypeFor[kernel.Command]().PkgPath()),
-			[]byte(library+"/gpu/kernel"))
-	}
-	return all
-}
-
-// add copies the files of one embedded directory. It skips tests, and source.go, which only holds the embed
-// directive.
-func (all files) add(to string, source embed.FS, dir string) {
-	names, _ := fs.Glob(source, path.Join(dir, "*")) // The pattern is always valid.
-	for _, name := range names {
-		if text, err := source.ReadFile(name); err == nil && name != "source.go" &&
-			!strings.HasSuffix(name, "_test.go") {
-			all[path.Join(to, strings.TrimSuffix(path.Base(name), ".txt"))] = text
+	own := sdk.Tree{}
+	if language == "go" {
+		if err := checkReplaceable(dir); err != nil {
+			return "", err
+		}
+		if own, err = requireSDK(dir, library, tree); err != nil {
+			return "", err
 		}
 	}
-}
-
-func (all files) write(dir string) error {
-	for name, text := range all {
-		name = filepath.Join(dir, name)
-		if err := os.MkdirAll(filepath.Dir(name), 0o777); err != nil {
-			return err
+	if !slices.ContainsFunc(have, mayHoldCode) {
+		addFiles(own, templates, "templates/"+language)
+	}
+	target := filepath.Join(dir, library)
+	if exists(target) && !tree.IsAt(target) {
+		for n := 1; previous == "" || exists(previous); n++ {
+			previous = filepath.Join(dir, fmt.Sprintf(".%s-old-%d", library, n))
 		}
-		if err := os.WriteFile(name, text, 0o666); err != nil {
-			return err
+		if err := os.Rename(target, previous); err != nil {
+			return "", err
 		}
 	}
-	return nil
+	if err := own.Write(dir); err != nil {
+		return previous, err
+	}
+	return previous, tree.Write(target)
+}
+
+func mayHoldCode(e fs.DirEntry) bool {
+	return !strings.HasPrefix(e.Name(), ".") && (!e.Type().IsRegular() || path.Ext(e.Name()) == ".go")
+}
+
+func sdkOf(language string) (sdk.Tree, error) {
+	tree := sdk.Tree{}
+	switch language {
+	case "go":
+		tree = sdk.Module(library)
+	case "c":
+		addFiles(tree, guest.Source(), "c")
+	case "rust":
+		addFiles(tree, guest.Source(), "rust")
+	default:
+		return nil, ErrLanguage
+	}
+	return tree, nil
+}
+
+// addFiles adds the files below an embedded directory. It drops the suffix .txt, which hides a template from the go
+// command.
+func addFiles(tree sdk.Tree, source embed.FS, dir string) {
+	// Reading embedded files cannot fail.
+	_ = fs.WalkDir(source, dir, func(name string, entry fs.DirEntry, err error) error {
+		if err == nil && !entry.IsDir() {
+			tree[strings.TrimSuffix(strings.TrimPrefix(name, dir+"/"), ".txt")], err = source.ReadFile(name)
+		}
+		return err
+	})
+}
+
+func exists(elements ...string) bool {
+	_, err := os.Lstat(filepath.Join(elements...))
+	return err == nil
 }

@@ -44,11 +44,8 @@ func Load(name string, build Builder) ([]byte, error) {
 			return wasm, nil
 		}
 	}
-	tree, err := sourceTree()
-	if err != nil {
-		return nil, err
-	}
-	cache := cachePath(name, tree.hash())
+	tree := sourceTree()
+	cache := cachePath(name, hashOf(tree))
 	if wasm, err := os.ReadFile(cache); err == nil {
 		return wasm, nil
 	}
@@ -57,7 +54,7 @@ func Load(name string, build Builder) ([]byte, error) {
 		return nil, err
 	}
 	defer os.RemoveAll(dir)
-	if err := tree.write(dir); err != nil {
+	if err := tree.Write(dir); err != nil {
 		return nil, err
 	}
 	wasm, err := build(filepath.Join(dir, "wasm-examples", name), "-buildmode="+BuildMode(name))

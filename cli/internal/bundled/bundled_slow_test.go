@@ -10,12 +10,8 @@ import (
 
 // Slow: It builds every bundled module.
 func TestEmbeddedSourcesCompileOutsideTheRepository(t *testing.T) {
-	tree, err := sourceTree()
-	if err != nil {
-		t.Fatal(err)
-	}
 	dir := t.TempDir()
-	if err := tree.write(dir); err != nil {
+	if err := sourceTree().Write(dir); err != nil {
 		t.Fatal(err)
 	}
 	cmd := exec.Command("go", "build", "-trimpath", "-mod=readonly")

@@ -18,19 +18,6 @@ func TestEveryGoExampleIsBundled(t *testing.T) {
 	}
 }
 
-func TestLibrariesMatchGoMod(t *testing.T) {
-	goMod, err := os.ReadFile("../../../go.mod")
-	if err != nil {
-		t.Fatal(err)
-	}
-	for line := range strings.Lines(libraries) {
-		library, _, _ := strings.Cut(line, " h1:")
-		if !strings.Contains(string(goMod), strings.TrimSuffix(library, "/go.mod")) {
-			t.Errorf("go.mod does not require %s; copy the current lines from go.sum to libraries.sum", library)
-		}
-	}
-}
-
 func TestLoadBuildsOnceAndDropsOlderVersions(t *testing.T) {
 	for _, name := range []string{"HOME", "XDG_CACHE_HOME", "LocalAppData"} {
 		t.Setenv(name, t.TempDir())
