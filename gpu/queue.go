@@ -5,6 +5,7 @@ import (
 	"math"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"idlemesh/gpu/kernel"
@@ -36,7 +37,8 @@ const (
 type batch struct {
 	owner    *share
 	event    kernel.Event
-	nominal  time.Duration // see nominalTime
+	nominal  time.Duration  // see nominalTime
+	timer    *atomic.Uint64 // also receives the device time; nil unless the session is profiled
 	enqueued time.Time
 	wait     func() (time.Duration, error)
 }
@@ -166,6 +168,9 @@ func (d *Device) finish(b batch) {
 	}
 	d.scheduler.charge(b.owner, busy)
 	b.owner.busy.Add(uint64(busy))
+	if b.timer != nil {
+		b.timer.Add(uint64(busy))
+	}
 	b.owner.failed = cmp.Or(b.owner.failed, err)
 	q.batches, q.lastRetired = slices.Delete(q.batches, 0, 1), time.Now()
 	q.measured, q.nominal = q.measured*3/4+busy, q.nominal*3/4+b.nominal

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"math"
 	"sync"
+	"sync/atomic"
 
 	"idlemesh/gpu/internal/repeat"
 	"idlemesh/gpu/kernel"
@@ -54,6 +55,8 @@ type Session struct {
 	spent   kernel.Spent
 	unread  bool  // a ReadLater may be incomplete
 	readErr error // first failure to complete one
+
+	totals map[kernel.Op]*kernelTotals // nil unless the session is profiled
 }
 
 type cacheEntry struct {
@@ -285,18 +288,32 @@ const chunksPerList = 16
 // handle with the one that the backend allocated.
 func (s *Session) launchLocked(cmds []kernel.Command, cost kernel.Cost) (begun bool, err error) {
 	whole := fitsChunk(cost) || s.d.queue.isShort(cost, len(cmds))
-	for from, to := 0, len(cmds); from < len(cmds) && err == nil; from = to {
-		if !whole {
-			to, cost = s.chunkEndLocked(cmds, from)
+	chunkEnd := 0
+	if whole {
+		chunkEnd = len(cmds)
+	}
+	for from := 0; from < len(cmds) && err == nil; {
+		if from == chunkEnd {
+			chunkEnd, cost = s.chunkEndLocked(cmds, from)
+		}
+		to := chunkEnd
+		var timer *atomic.Uint64
+		if s.totals != nil {
+			to, cost, timer = s.profileChunkLocked(cmds, from, to)
 		}
 		var started bool
 		if s.Asynchronous() {
-			b := batch{owner: &s.share, event: s.event + 1, nominal: nominalTime(cost, to-from)}
+			b := batch{owner: &s.share, event: s.event + 1, nominal: nominalTime(cost, to-from), timer: timer}
 			started, err = s.d.enqueue(b, s.stop, s.cmds[from:to])
 		} else {
+			before := s.share.busy.Load()
 			started, err = s.d.launch(&s.share, s.stop, s.cmds[from:to])
+			if timer != nil {
+				timer.Add(s.share.busy.Load() - before)
+			}
 		}
 		begun = begun || started
+		from = to
 	}
 	return begun, err
 }

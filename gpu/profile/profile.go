@@ -1,0 +1,69 @@
+// Package profile describes where a run has spent its time and its metered work.
+//
+// It holds only data, which workers, nodes and tenants exchange. No receipt or check covers a profile.
+package profile
+
+import (
+	"slices"
+	"time"
+)
+
+// MaxKernels limits the length of Run.Kernels.
+const MaxKernels = 256
+
+// A Run is the profile of one attempt of a task. Its durations come from the provider's clock.
+type Run struct {
+	// Elapsed is the time from the module's start to its end, without compiling it.
+	Elapsed time.Duration `cbor:"1,keyasint"`
+	// Wasm is the part of Elapsed outside device calls and sleeps. It includes file access and snapshots.
+	Wasm time.Duration `cbor:"2,keyasint"`
+	Fuel uint64        `cbor:"3,keyasint"`
+	// Transfers is the time for allocating, freeing and copying buffers, apart from stalls.
+	Transfers time.Duration `cbor:"4,keyasint"`
+	Submits   uint64        `cbor:"5,keyasint"`
+	// Stalls counts the reads and waits that were the first after a submission, and Stalled is their time.
+	Stalls  uint64        `cbor:"6,keyasint"`
+	Stalled time.Duration `cbor:"7,keyasint"`
+	Kernels []Kernel      `cbor:"8,keyasint,omitempty"`
+}
+
+// A Kernel holds the sums over a run's commands with one kernel.
+type Kernel struct {
+	Name  string        `cbor:"1,keyasint"`
+	Calls uint64        `cbor:"2,keyasint"`
+	Busy  time.Duration `cbor:"3,keyasint"` // on the actual device
+	Work  uint64        `cbor:"4,keyasint"` // nanoseconds on the reference GPU
+	FLOP  uint64        `cbor:"5,keyasint"`
+	Bytes uint64        `cbor:"6,keyasint"`
+}
+
+// Add adds another profile to r.
+func (r *Run) Add(other Run) {
+	r.Elapsed += other.Elapsed
+	r.Wasm += other.Wasm
+	r.Fuel += other.Fuel
+	r.Transfers += other.Transfers
+	r.Submits += other.Submits
+	r.Stalls += other.Stalls
+	r.Stalled += other.Stalled
+	for _, k := range other.Kernels {
+		i := slices.IndexFunc(r.Kernels, func(have Kernel) bool { return have.Name == k.Name })
+		if i < 0 {
+			r.Kernels = append(r.Kernels, k)
+			continue
+		}
+		sum := &r.Kernels[i]
+		sum.Calls += k.Calls
+		sum.Busy += k.Busy
+		sum.Work += k.Work
+		sum.FLOP += k.FLOP
+		sum.Bytes += k.Bytes
+	}
+}
+
+// WithinLimits reports whether a profile from an untrusted source is small enough to keep.
+func (r *Run) WithinLimits() bool {
+	const maxName = 64
+	hasLongName := slices.ContainsFunc(r.Kernels, func(k Kernel) bool { return len(k.Name) > maxName })
+	return len(r.Kernels) <= MaxKernels && !hasLongName
+}
