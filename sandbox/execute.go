@@ -356,6 +356,9 @@ func checkResult(r Result, replay bool) error {
 	if r.End < Exited || r.End > Diverged || r.End == Diverged && !replay || len(r.Metrics) > 64 {
 		return fmt.Errorf("%w: invalid result with end code %d and %d metrics", errProtocol, r.End, len(r.Metrics))
 	}
+	if r.Profile != nil && !r.Profile.WithinLimits() {
+		return fmt.Errorf("%w: the profile exceeds its limits", errProtocol)
+	}
 	if r.Answer != nil && len(r.Answer.Digests) > trace.MaxProbes {
 		return fmt.Errorf("%w: %d answers to a probe", errProtocol, len(r.Answer.Digests))
 	}

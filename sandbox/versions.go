@@ -20,3 +20,7 @@ func Versions() string {
 	}
 	return fmt.Sprintf("wazero %s, rewriter %d", strings.TrimPrefix(wazero, "v"), wasmbin.Version) + WASIVersion
 }
+
+// MeteredCode returns the name that follows each code offset in the stack trace of a module with DWARF, as in
+// "0x1f3: metered-v8". SourceMap applies only to offsets with this name.
+func MeteredCode() string { return fmt.Sprint("metered-v", wasmbin.Version) }

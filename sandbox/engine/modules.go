@@ -10,6 +10,7 @@ import (
 	"github.com/tetratelabs/wazero"
 
 	"idlemesh/sandbox"
+	"idlemesh/sandbox/wasmbin"
 )
 
 // maxModule is the maximum module size in bytes. It matches the admission limit.
@@ -81,6 +82,9 @@ func (ms *moduleCache) get(ctx context.Context, name sandbox.Input, h sandbox.Ho
 	metered, err := ms.eng.rewritten(wasm, hash)
 	if err != nil {
 		return nil, err
+	}
+	if len(metered) <= maxWithOffsets && wasmbin.DWARF(wasm)[".debug_line"] != nil {
+		metered = withCodeOffsets(metered)
 	}
 	code, err := ms.eng.compile(ctx, metered)
 	if err != nil {

@@ -41,6 +41,7 @@ type run struct {
 	mem      memory
 	recorder *recorder // nil unless the run is recorded or replayed
 	tracer   *tracer   // nil unless the run is traced or recomputed
+	profiler *profiler // nil unless the run is profiled
 	// The constrained field is set once the node has refused the guest something that another node might grant.
 	constrained bool
 	shortage    shortage
@@ -200,12 +201,16 @@ func (r *run) do() sandbox.Result {
 	}
 	defer r.eng.mods.put(m)
 	r.times.cpu.Store(int64(r.times.thread.now())) // exclude compile time, so that caching does not change the bill
+	if r.spec.Profile {
+		r.profiler = &profiler{began: time.Now()}
+	}
 	// Check for cancellation before starting the guest, because a short guest might finish without ever checking.
 	if !r.life.stopping.Load() {
 		err = r.call(m)
 	}
 	r.last.beginDelivery(len(r.gpu.requests.appended) > 0)
 	res := r.result(err)
+	res.Profile = r.finishProfile(res.Usage)
 	if res.End != sandbox.Cancelled && res.End < sandbox.NodeLost {
 		r.finish(&res)
 	}

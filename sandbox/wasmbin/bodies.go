@@ -14,6 +14,7 @@ func (w *rewriter) newCode() []byte {
 	for i := range n {
 		body = w.function(i, body[:0])
 		bodies = append(appendU32(bodies, uint32(len(body))), body...)
+		w.sources.endFunction(len(bodies) - len(body))
 	}
 	return w.withHelpers(n, bodies)
 }
@@ -51,6 +52,7 @@ func (w *rewriter) function(i int, out asm) asm {
 	w.frames = append(w.frames[:0], frame{code: opBlock, results: sig.results})
 	for w.err == nil && len(w.frames) > 0 {
 		in := w.instr()
+		w.sources.instruction(in, len(w.regions.code))
 		w.copy(f, in, &extra)
 	}
 	out = extra.declare(out, groups)

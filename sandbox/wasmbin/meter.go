@@ -10,11 +10,13 @@ func (w *rewriter) assemble(out asm, depth uint32) asm {
 		if c.fuel == 0 && c.check == noCheck {
 			continue
 		}
+		w.sources.move(c.at, len(out)-last)
 		out = append(out, w.code[last:c.at]...)
 		last = c.at
 		w.fuelInLocal = c.fuelInLocal
 		w.appendCharge(&out, c, depth)
 	}
+	w.sources.move(len(w.code), len(out)-last)
 	return append(out, w.code[last:]...)
 }
 

@@ -62,6 +62,8 @@ type rewriter struct {
 	fuel    uint32 // index of the Wasm global that holds the remaining fuel
 	depth   uint32 // index of the Wasm global that holds the remaining stack budget
 	helpers helpers
+	added   uint32        // number of imports that are appended
+	sources *sourceMapper // nil unless a SourceMap is being built
 
 	fn         int    // index of the function being rewritten, not counting imported functions
 	depthLocal uint32 // index of the Wasm local that holds the remaining stack budget
@@ -78,7 +80,7 @@ func newRewriter(s *scan) *rewriter {
 	n := uint32(len(s.mod.Imports))
 	w := &rewriter{
 		scan: s, imports: n, refuel: n, newType: uint32(len(s.types)), fuel: uint32(s.globals),
-		depth: uint32(s.globals) + 1,
+		depth: uint32(s.globals) + 1, added: 1,
 	}
 	w.helpers.first = uint32(len(s.funcs)) + 1
 	return w
@@ -96,7 +98,7 @@ const (
 // index returns a function's index in the new module.
 func (w *rewriter) index(f uint32) uint32 {
 	if f >= w.imports {
-		return f + 1
+		return f + w.added
 	}
 	return f
 }
@@ -219,9 +221,9 @@ func (w *rewriter) constant(out []byte) []byte {
 	return append(out, w.u8())
 }
 
-func (w *rewriter) newExports() []byte {
-	n := w.reopen(7)
-	var out []byte
+// ownExports returns the entries of the module's export section with their new indices, and their number.
+func (w *rewriter) ownExports() (out []byte, n uint32) {
+	n = w.reopen(7)
 	for i := uint32(0); i < n && w.err == nil; i++ {
 		out = appendName(out, string(w.bytes(w.u32(), "name")))
 		kind, x := Kind(w.u8()), w.u32()
@@ -230,6 +232,11 @@ func (w *rewriter) newExports() []byte {
 		}
 		out = appendU32(append(out, byte(kind)), x)
 	}
+	return out, n
+}
+
+func (w *rewriter) newExports() []byte {
+	out, n := w.ownExports()
 	export := func(name string, kind Kind, x uint32) {
 		out = appendU32(append(appendName(out, name), byte(kind)), x)
 		n++
@@ -289,7 +296,7 @@ func (w *rewriter) newCustoms(out []byte) []byte {
 		w.section, w.at, w.end = "custom", p.at, p.end
 		switch name := string(w.bytes(w.u32(), "name")); {
 		// Drop DWARF sections, because rewriting invalidates their code offsets.
-		case strings.HasPrefix(name, ".debug_"):
+		case strings.HasPrefix(name, dwarfPrefix):
 		case w.left() == 0: // Drop empty custom sections; wazero mistakes a trailing one for a truncated file.
 		case name == "name":
 			out = appendSection(out, 0, w.newNames(appendName(nil, name)))
@@ -323,7 +330,7 @@ func (w *rewriter) functionNames() []byte {
 	out := appendU32(nil, n)
 	for i := uint32(0); i < n && w.err == nil; i++ {
 		x := w.u32()
-		if x < math.MaxUint32 {
+		if x <= math.MaxUint32-w.added {
 			x = w.index(x)
 		}
 		out = appendName(appendU32(out, x), string(w.bytes(w.u32(), "name")))
