@@ -77,6 +77,8 @@ type Config struct {
 	Patience time.Duration
 	// SingleNode declares that this node is the only provider, so that jobs need not wait for others to connect.
 	SingleNode bool
+	// Suspended lists jobs from an earlier process whose tasks must not start until someone watches the job.
+	Suspended []record.Ref
 	// Quota limits the bytes stored per account, counting its uploads and its jobs' inputs and outputs. Zero means half
 	// of the current capacity of Blobs, which follows the free disk space, but at least MinQuota.
 	Quota int64
@@ -164,6 +166,7 @@ func (g *Gateway) Register(m *wire.Mux) {
 	wire.Handle(m, wire.FinishJob, g.finishJob)
 	wire.HandleStream(m, wire.Checkpoints, g.listCheckpoints)
 	wire.Handle(m, wire.Metrics, g.taskMetrics)
+	wire.Handle(m, wire.Profile, g.taskProfile)
 	wire.Handle(m, wire.Erase, g.erase)
 	wire.Handle(m, wire.HandOver, g.acceptJob)
 	wire.HandleStream(m, wire.CheckJob, g.checkJob)
@@ -281,8 +284,17 @@ func (g *Gateway) sweep(now record.Millis) {
 	g.verifier.Expire(now)
 }
 
-// Busy returns the number of open jobs that the gateway supervises.
-func (g *Gateway) Busy() int { return len(g.jobs.withRole(roleSupervisor)) }
+// Busy returns the number of open jobs that the gateway supervises, apart from suspended ones.
+func (g *Gateway) Busy() (n int) {
+	for _, j := range g.jobs.withRole(roleSupervisor) {
+		j.mu.Lock()
+		if !g.isSuspendedLocked(j) {
+			n++
+		}
+		j.mu.Unlock()
+	}
+	return n
+}
 
 // Greeted samples the round trip to a node that has called Hello. A provider greets even the gateways to which it
 // keeps no connection, and does so before they have its advert.

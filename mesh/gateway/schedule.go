@@ -56,10 +56,18 @@ func (g *Gateway) scheduleLocked(j *job) {
 		return
 	}
 	g.enforceBansLocked(j)
+	if g.isSuspendedLocked(j) {
+		// The leases stay open, because ending them would use up a retry.
+		for _, l := range j.runningLocked() {
+			g.fleet.SetPaused(l.Ref(), true)
+		}
+		return
+	}
 	for _, l := range j.runningLocked() {
 		// Resume any lease that no goroutine is supervising. This happens after a restart, or if the ledger rejected
 		// the entry that should have ended the lease.
 		if j.attempts[l.Value.Shard] == nil {
+			g.fleet.SetPaused(l.Ref(), false)
 			g.resumeLocked(j, l)
 		}
 	}
@@ -77,6 +85,13 @@ func (g *Gateway) scheduleLocked(j *job) {
 	if len(tasks) > 0 && now > tasks[0].Since+waitNoticeDelay {
 		g.notifyWaitingLocked(j, tasks, "")
 	}
+}
+
+// isSuspendedLocked reports whether a job waits for a watcher; see Config.Suspended. A job that is cancelled or has
+// expired does not, so that it is closed and refunded.
+func (g *Gateway) isSuspendedLocked(j *job) bool {
+	return !j.feed.watched && slices.Contains(g.cfg.Suspended, j.ref) &&
+		!j.plan.Cancelled() && g.env.Now() < j.signed.Value.Expires
 }
 
 // loadLocked loads a job's body and snapshots from disk, and makes the job active unless the body may still arrive.

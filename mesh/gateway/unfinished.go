@@ -72,15 +72,25 @@ func (j *job) isRejectedLocked(shard uint32, lease record.Ref) bool {
 }
 
 // taskMetrics fetches a task's metrics from its provider. The reply is empty if the provider does not have them.
-func (g *Gateway) taskMetrics(
-	ctx context.Context, _ wire.Caller, q wire.MetricsRequest,
-) (rep wire.MetricsReply, _ error) {
+func (g *Gateway) taskMetrics(ctx context.Context, _ wire.Caller, q wire.MetricsRequest) (wire.MetricsReply, error) {
+	return queryLease(ctx, g, "metrics", wire.LeaseMetrics, q)
+}
+
+// taskProfile is like taskMetrics for a task's profile.
+func (g *Gateway) taskProfile(ctx context.Context, _ wire.Caller, q wire.MetricsRequest) (wire.ProfileReply, error) {
+	return queryLease(ctx, g, "profile", wire.LeaseProfile, q)
+}
+
+// queryLease asks the provider of a task's latest attempt about its lease. The reply is empty if that call fails.
+func queryLease[Reply any](
+	ctx context.Context, g *Gateway, what string, rpc wire.RPC[wire.LeaseQuery, Reply], q wire.MetricsRequest,
+) (rep Reply, _ error) {
 	j, err := g.findCurrent(ctx, q.Job)
 	if err != nil {
 		return rep, err
 	}
 	if q.Shard >= j.signed.Value.Shards {
-		return rep, wire.Refuse(wire.NotFound, "metrics: the job has no such task")
+		return rep, wire.Refuse(wire.NotFound, what+": the job has no such task")
 	}
 	if !j.signed.Value.HasGateway(g.env.ID) {
 		return rep, wire.Refuse(wire.Unavailable, wire.NotTheJobsGateway)
@@ -94,10 +104,11 @@ func (g *Gateway) taskMetrics(
 	}
 	ctx, cancel := context.WithTimeout(ctx, env.ProviderTimeout)
 	defer cancel()
-	rep, err = wire.Call(ctx, g.env.Open, t.Node, wire.LeaseMetrics, wire.LeaseQuery{Lease: t.Lease})
+	rep, err = wire.Call(ctx, g.env.Open, t.Node, rpc, wire.LeaseQuery{Lease: t.Lease})
 	if err != nil {
-		g.env.Log.Debug("metrics", "job", j.ref.JobID(), "node", t.Node.Short(), "err", err)
-		return wire.MetricsReply{}, nil
+		g.env.Log.Debug(what, "job", j.ref.JobID(), "node", t.Node.Short(), "err", err)
+		var empty Reply
+		return empty, nil
 	}
 	return rep, nil
 }

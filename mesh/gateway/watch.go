@@ -18,6 +18,8 @@ type feed struct {
 	stdout      stdoutBacklog
 
 	auctionReported, waitingReported bool
+
+	watched bool // the job has had a watcher in this process
 }
 
 // A subscriber is one watcher's queue of transient events. Events are dropped when the queue is full.
@@ -75,6 +77,11 @@ func (g *Gateway) subscribe(j *job) (x *subscriber, leave func(), err error) {
 	}
 	x = &subscriber{queue: make(chan *wire.JobEvent, maxQueued)}
 	j.feed.subscribers[x] = true
+	wasSuspended := g.isSuspendedLocked(j)
+	j.feed.watched = true
+	if wasSuspended {
+		g.scheduleLocked(j)
+	}
 	return x, func() {
 		j.mu.Lock()
 		delete(j.feed.subscribers, x)

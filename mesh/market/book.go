@@ -86,6 +86,7 @@ type lease struct {
 	devices record.DeviceSet
 	task    taskKey
 	tenant  record.NodeID // zero if this book has not awarded the lease
+	paused  bool          // the lease occupies no slot
 }
 
 // NewBook returns an empty book with the parameters p.
@@ -279,14 +280,29 @@ func (b *Book) end(at record.Millis, ref record.Ref, e record.Entry) {
 	if !known {
 		return
 	}
+	b.SetPaused(ref, true)
 	delete(b.leases, ref)
-	b.occupy(l.node, l.devices, -1)
 	b.backOff(l.node, l.devices, 0)
 	b.trackLosses(at, l.node, e)
 	if e.Settle != nil && e.Settle.Receipt.Value.End.Paid() {
 		b.FreedOn(l.node, l.devices)
 	}
 	b.updateReputation(at, l.node, e)
+}
+
+// SetPaused frees the slot of an open lease whose task is not running, or occupies it again. It is idempotent.
+func (b *Book) SetPaused(ref record.Ref, paused bool) {
+	l, known := b.leases[ref]
+	if !known || l.paused == paused {
+		return
+	}
+	l.paused = paused
+	b.leases[ref] = l
+	if paused {
+		b.occupy(l.node, l.devices, -1)
+	} else {
+		b.occupy(l.node, l.devices, 1)
+	}
 }
 
 // Freed marks the node's first device as having a free slot, without waiting for its next advert to say so.

@@ -461,3 +461,24 @@ func TestOffers(t *testing.T) {
 		t.Errorf("got %+v, want the node with the fewest reasons first and all reasons listed", got)
 	}
 }
+
+func TestPausedLeaseOccupiesNoSlot(t *testing.T) {
+	w, ids := newTestBook(t, 1)
+	lease := record.Ref{1}
+	wantBusy := func(want uint32) {
+		t.Helper()
+		for d := range w.node(ids[0]).each(record.FirstDevice) {
+			if d.busy != want {
+				t.Errorf("%d slots are busy, want %d", d.busy, want)
+			}
+		}
+	}
+	w.Leased(now, lease, ids[0], Task{})
+	w.SetPaused(lease, true)
+	wantBusy(0)
+	w.SetPaused(lease, false)
+	wantBusy(1)
+	w.SetPaused(lease, true)
+	w.Ended(now, lease, false)
+	wantBusy(0)
+}

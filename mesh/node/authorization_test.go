@@ -196,6 +196,8 @@ func everyRPC(
 		rpcCallOf(wire.Members, wire.MembersRequest{}),
 		rpcCallOf(wire.MeshFile, wire.MeshRequest{}),
 		rpcCallOf(wire.MeshFile2, wire.MeshRequest{}),
+		rpcCallOf(wire.LeaseProfile, wire.LeaseQuery{}),
+		rpcCallOf(wire.Profile, wire.MetricsRequest{Job: ref}),
 		rpcCallOf(wire.Metrics, wire.MetricsRequest{Job: ref}),
 		rpcCallOf(wire.Nearest, wire.NearestRequest{}),
 		rpcCallOf(wire.NodeDevices, wire.NodesRequest{}),

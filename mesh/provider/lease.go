@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"idlemesh/gpu/profile"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/internal/backlog"
 	"idlemesh/mesh/policy"
@@ -35,6 +36,8 @@ type lease struct {
 	peerJoined chan struct{} // signals that another provider wants the same inputs
 	// The inputs field holds the sizes of the blobs that peers may be granted. It is nil until the body is open.
 	inputs atomic.Pointer[map[record.Ref]int64]
+	// The profile field is set when a profiled run has ended.
+	profile atomic.Pointer[profile.Run]
 
 	mu         sync.Mutex
 	supervisor supervisor

@@ -7,7 +7,7 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// A leaseServer handles the RPCs about a lease that has already started: Stop, FinishStep, Serve and LeaseMetrics. It
+// A leaseServer handles the RPCs about a lease that has already started, such as Stop, Serve and LeaseMetrics. It
 // needs nothing but the lease, so these requests never wait for a bid.
 type leaseServer struct {
 	*env
@@ -51,4 +51,15 @@ func (s *leaseServer) mayStop(ctx context.Context, id record.NodeID, l *lease) b
 	}
 	a, err := s.ledger.LastAdoption(ctx, l.job.Ref())
 	return err == nil && a.By == id
+}
+
+func (s *leaseServer) leaseProfile(_ context.Context, c wire.Caller, q wire.LeaseQuery) (wire.ProfileReply, error) {
+	l := s.leases.find(q.Lease)
+	if l == nil {
+		return wire.ProfileReply{}, wire.Refuse(wire.NotFound, "profile: this node has no such lease")
+	}
+	if !isParty(c.ID, l.job, l.signed) {
+		return wire.ProfileReply{}, wire.Refuse(wire.Denied, "profile: the lease belongs to another gateway")
+	}
+	return wire.ProfileReply{Run: l.profile.Load()}, nil
 }

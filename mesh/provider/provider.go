@@ -191,6 +191,7 @@ func (p *Provider) Register(m *wire.Mux) {
 	wire.Handle(m, wire.FinishStep, leases.finishStep)
 	wire.Handle(m, wire.TaskMemory, p.taskMemory)
 	wire.Handle(m, wire.LeaseMetrics, leases.leaseMetrics)
+	wire.Handle(m, wire.LeaseProfile, leases.leaseProfile)
 	wire.Handle(m, wire.Recompute, checks.recompute)
 	wire.Handle(m, wire.Forget, p.erasures.Forget)
 	wire.Handle(m, wire.Serve, leases.serve)

@@ -73,6 +73,7 @@ func (ex *executor) stage(
 	}
 	s.Record, s.Every, s.Limits.VRAM, s.Trace = body.Record, uint64(ex.cfg.SaveEvery), l.vram, ex.tracing(l, body)
 	s.MaxSnapshot = ex.snapshotRoom(l)
+	s.Profile = body.Labels[wire.ProfileLabel] != ""
 	// A service waits for requests within its steps, and the ranks of a pool wait for each other. The gateway lets
 	// rank 0 of an elastic pool finish its step before it stops the others.
 	leadsElasticPool := l.job.Value.Retries > 0 && l.signed.Value.Shard == 0

@@ -161,6 +161,14 @@ var (
 	LeaseMetrics = RPC[LeaseQuery, MetricsReply]{"lease-metrics", Gateway}
 )
 
+// These RPCs return the profile of a task whose job has ProfileLabel.
+var (
+	Profile = RPC[MetricsRequest, ProfileReply]{"profile", Owner}
+
+	// Provider RPC behind Profile. The caller must be a party to the lease.
+	LeaseProfile = RPC[LeaseQuery, ProfileReply]{"lease-profile", Gateway}
+)
+
 // These RPCs keep a job that will be refused from using bandwidth and storage.
 var (
 	// Gateway RPCs. They concern only the caller's own quota and uploads.

@@ -67,6 +67,11 @@ func (f *Service) Release(t market.Task) {
 	f.Wake()
 }
 
+// SetPaused frees the slot of an open lease whose task is not running, or occupies it again.
+func (f *Service) SetPaused(lease record.Ref, paused bool) {
+	f.withBook(func(b *market.Book) { b.SetPaused(lease, paused) })
+}
+
 // Wake makes Rounds look at the queue again.
 func (f *Service) Wake() {
 	select {
