@@ -57,6 +57,7 @@ func (t commands) submitCommand() *cli.Command {
 		Name: "submit", Usage: "Run a WebAssembly module on the mesh", ArgsUsage: "MODULE [-- ARG…]", Flags: flags,
 		Description: "# MODULE is " + jobspec.ModuleForms() + ".\n" + `meshctl submit hello
 meshctl submit module.wasm
+meshctl submit ./mine --profile
 meshctl submit model.onnx --input x=x.npy --output-dir out
 meshctl submit https://example.org/hello.wasm#sha256=HASH
 meshctl submit search --input corpus=./docs -- how are jobs paid
@@ -222,6 +223,7 @@ func (t commands) submit(ctx context.Context, c *cli.Context, cl *client.Client,
 		return localnode.WithCreditHint(ctx, cl, err)
 	}
 	scr.Close() // Otherwise the last frame of the progress bars would overwrite the next output.
+	s.NoteUnreadStdin(t.Terminal)
 	if c.Bool("detach") {
 		return term.Show(t.Terminal, c, admittedView{a.Job.JobID(), a.Job, a.Entry}, []term.Column[admittedView]{
 			{Head: "job", Cell: func(v admittedView) string { return v.Job }},
@@ -229,7 +231,16 @@ func (t commands) submit(ctx context.Context, c *cli.Context, cl *client.Client,
 			{Head: "entry", Cell: func(v admittedView) string { return fmt.Sprint(v.Entry) }, Wide: true},
 		})
 	}
-	scr.Say("job", a.Job.JobID()+" · Ctrl-C leaves it running · reattach with: meshctl job wait "+a.Job.JobID())
+	onInterrupt := "Ctrl-C leaves it running · reattach"
+	if localnode.HostsNode(c) {
+		onInterrupt = "Ctrl-C suspends it · continue"
+	}
+	if localnode.IsSingleNode(c) {
+		if err := localnode.MarkForeground(c, a.Job); err != nil {
+			t.State("warning", "if this job is interrupted, it will continue with the next one: "+err.Error())
+		}
+	}
+	scr.Say("job", fmt.Sprintf("%s · %s with: meshctl job wait %[1]s", a.Job.JobID(), onInterrupt))
 	return t.follow(ctx, c, cl, scr, followOptions{job: a.Job, settings: s.settings})
 }
 

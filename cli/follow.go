@@ -10,6 +10,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"idlemesh/cli/jobspec"
+	"idlemesh/cli/localnode"
 	"idlemesh/cli/term"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/client"
@@ -46,8 +47,14 @@ func (t commands) follow(
 	defer f.endLine()
 	f.quiet = c.String("output") != "table" && c.String("output") != "wide"
 	if err := f.watch(ctx, cl, w.job); err != nil {
+		if ctx.Err() != nil && localnode.HostsNode(c) {
+			return &term.Refusal{Status: 130,
+				Text: "interrupted: " + w.job.JobID() + " was not cancelled, and is suspended",
+				Next: "meshctl job wait " + w.job.JobID()}
+		}
 		return err
 	}
+	localnode.ClearForeground(c, w.job)
 	scr.Close()
 	o, err := gather(ctx, cl, w.job, f.end)
 	if err != nil {
@@ -57,6 +64,7 @@ func (t commands) follow(
 		return err
 	}
 	f.endLine()
+	t.explainFailures(ctx, cl, o)
 	return cmp.Or(t.conclude(ctx, c, cl, o, w), f.printedWrong)
 }
 

@@ -10,6 +10,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"idlemesh/cli/internal/ledgerview"
+	"idlemesh/cli/internal/stacktrace"
 	"idlemesh/cli/term"
 	"idlemesh/ledger/record"
 	"idlemesh/ledger/tree"
@@ -153,7 +154,8 @@ func (x taskOutcome) failure(id string, several bool) error {
 			Status: int(r.ExitCode()), Text: id + ": " + x.failureText(), Next: "meshctl submit … --timeout TIME",
 		}
 	}
-	return &term.Refusal{Status: 1, Text: id + ": " + x.failureText()}
+	cause, _ := stacktrace.Cut(x.failureText()) // explainFailures prints the frames.
+	return &term.Refusal{Status: 1, Text: id + ": " + cause}
 }
 
 // printRemainingOutput prints the module output that was not streamed live. It sets f.printedWrong if the streamed
@@ -209,11 +211,15 @@ func (t commands) conclude(ctx context.Context, c *cli.Context, cl *client.Clien
 	if err != nil {
 		return err
 	}
+	v.Profile = t.fetchProfile(ctx, cl, o)
 	if _, err := t.Encode(c, v); err != nil {
 		return err
 	}
 	if c.String("output") == "name" {
 		fmt.Fprintln(t.Out, v.Job)
+	}
+	if format := c.String("output"); v.Profile != nil && format != "json" && format != "yaml" {
+		t.printProfile(v.Profile)
 	}
 	t.printBill(cl.Mesh().Value, o, billOptions{
 		exchange: exchangeTerms(ctx, cl), dir: dir, hasJobFile: w.settings != nil, wide: c.String("output") == "wide",
@@ -231,8 +237,9 @@ type resultView struct {
 	// Stopped is true if `job stop` has ended the job.
 	Stopped bool `json:"stopped,omitempty"`
 	taskView
-	Refunded record.Amount `json:"refunded_ucr"`
-	Tasks    []taskView    `json:"tasks,omitempty"` // result of each task; set only for jobs with several tasks
+	Refunded record.Amount   `json:"refunded_ucr"`
+	Tasks    []taskView      `json:"tasks,omitempty"` // result of each task; set only for jobs with several tasks
+	Profile  *jobProfileView `json:"profile,omitempty"`
 }
 
 type taskView struct {

@@ -37,10 +37,14 @@ func (t commands) save(
 	if err := makeDir(dir); err != nil {
 		return saveError(o, []error{err})
 	}
+	written := fileSet{}
+	if settings != nil || o.wasSavedTo(dir) {
+		written.add(filepath.Join(dir, jobFileName))
+	}
 	var errs []error
 	for i, x := range o.tasks {
 		if x.Receipt != nil || x.exported {
-			errs = append(errs, t.saveTask(ctx, cl, &o.tasks[i], o.taskDir(dir, x))...)
+			errs = append(errs, t.saveTask(ctx, cl, &o.tasks[i], o.taskDir(dir, x), written)...)
 		}
 		if ctx.Err() != nil {
 			return fmt.Errorf("output-dir: %w", context.Cause(ctx))
@@ -54,6 +58,7 @@ func (t commands) save(
 		}
 		errs = appendFileError(errs, jobFileName, err)
 	}
+	t.warnOfLeftovers(dir, written)
 	return saveError(o, errs)
 }
 
@@ -109,7 +114,9 @@ func (o outcome) taskDir(dir string, x taskOutcome) string {
 
 // saveTask writes a task's proof and receipt, then its outputs. It reports each file that is saved under a different
 // name.
-func (t commands) saveTask(ctx context.Context, cl *client.Client, x *taskOutcome, dir string) (errs []error) {
+func (t commands) saveTask(
+	ctx context.Context, cl *client.Client, x *taskOutcome, dir string, written fileSet,
+) (errs []error) {
 	root, err := openDir(dir)
 	if err != nil {
 		return []error{err}
@@ -117,6 +124,8 @@ func (t commands) saveTask(ctx context.Context, cl *client.Client, x *taskOutcom
 	defer root.Close()
 	if x.Receipt != nil {
 		errs = x.savePayment(root)
+		written.add(filepath.Join(dir, proofName))
+		written.add(filepath.Join(dir, receiptName))
 	}
 	fetch := func(name string, b record.Blob) bool {
 		scr := term.NewScreen(t.Terminal)
@@ -124,6 +133,9 @@ func (t commands) saveTask(ctx context.Context, cl *client.Client, x *taskOutcom
 		moved := func(n int64) { scr.Moved("download", n, int64(b.Size)) }
 		err := writeIn(root, name, func(w io.Writer) error { return cl.Read(ctx, b, 0, w, moved) })
 		errs = appendFileError(errs, name, err)
+		if err == nil {
+			written.add(filepath.Join(dir, name))
+		}
 		return err == nil
 	}
 	names := nameFiles(runtime.GOOS, x.manifest.Outputs)

@@ -75,3 +75,20 @@ func TestWriteIn(t *testing.T) {
 		t.Errorf("a partial file was left behind: %v, %v", left, err)
 	}
 }
+
+func TestLeftoversAreWhatWasNotWritten(t *testing.T) {
+	t.Chdir(t.TempDir())
+	written := fileSet{}
+	for _, name := range []string{"new", "old", "task-0/new", "task-0/old", "task-1/a", "task-1/b"} {
+		if err := errors.Join(makeDir(filepath.Dir(name)), os.WriteFile(name, nil, 0o600)); err != nil {
+			t.Fatal(err)
+		}
+		if filepath.Base(name) == "new" {
+			written.add(filepath.Clean(name))
+		}
+	}
+	want := []string{"old", filepath.Join("task-0", "old"), "task-1"}
+	if got := written.others("./"); !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}

@@ -65,6 +65,11 @@ func LoadModule(ctx context.Context, t term.Terminal, d *Options) error {
 	if sandbox.SelectsDevices(m) { // A number keeps the job from nodes that lack the host functions.
 		d.Needs.GPUs = max(d.Needs.GPUs, 1)
 	}
+	if d.passesStdin {
+		if b, err = sandbox.RedirectStdin(b); err != nil {
+			return term.Usage("", "submit: --stdin: %s: %v", name, err)
+		}
+	}
 	d.Name, d.Module = name, b
 	return nil
 }
@@ -82,7 +87,7 @@ func bundledClass(name string) record.Class {
 
 // ModuleForms lists the ways to specify a module, for help and error messages.
 func ModuleForms() string {
-	return "a .wasm file, an .onnx model, a URL, a directory with a Go main package, - for stdin, " +
+	return "a .wasm file, an .onnx model, a URL, a directory with a Go main package, a .go file, - for stdin, " +
 		"or a bundled module (" + strings.Join(bundled.Names(), ", ") + ")"
 }
 
@@ -139,6 +144,15 @@ func readModule(ctx context.Context, t term.Terminal, path string) (string, []by
 		return filepath.Base(path) + ".wasm", b, err
 	case !info.Mode().IsRegular():
 		return "", nil, term.Usage("", "submit: %s: not a regular file or directory", path)
+	}
+	switch filepath.Ext(path) {
+	case ".go":
+		name := filepath.Base(path)
+		b, err := buildDirectory(ctx, t, filepath.Dir(path), "./"+name)
+		return strings.TrimSuffix(name, ".go") + ".wasm", b, err
+	case ".c", ".cc", ".cpp", ".rs", ".zig":
+		return "", nil, term.Usage("meshctl new --help",
+			"submit: %s is source code, and only Go is built automatically; build it and submit the .wasm file", path)
 	}
 	f, err := os.Open(path)
 	if err != nil {

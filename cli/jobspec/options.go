@@ -15,6 +15,7 @@ import (
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/client"
 	"idlemesh/mesh/pool"
+	"idlemesh/mesh/wire"
 )
 
 // An option is a job parameter. It is both a flag of submit and a key of job.yaml, under the same name.
@@ -64,6 +65,7 @@ type Options struct {
 	hasClass         bool      // whether --class is set
 	public           bool      // whether all inputs are public
 	stdin            bool      // whether stdin is already in use
+	passesStdin      bool      // whether the module reads this command's stdin
 
 	outputPaths map[string]string // the inputs that are outputs of earlier jobs, by name
 }
@@ -77,6 +79,14 @@ var Known = [...]option{
 			"JOB/PATH is an output of an earlier job, which stays on the mesh (repeatable)",
 		set:  setInput,
 		Many: true, keyed: true,
+	},
+	{
+		Name: "stdin", Usage: "Read stdin to its end, and pass it to the module's stdin (default: leave it unread)",
+		set: setStdin, Alone: true,
+	},
+	{
+		Name: "profile", Usage: "Show the time and cost of each kernel, the stalls and the share of Wasm",
+		set: setProfile, Alone: true,
 	},
 	{
 		Name: "public", Usage: "Store all inputs unencrypted, once for all tenants; anyone may then read them",
@@ -311,6 +321,14 @@ func setLabel(d *Options, s Setting) error {
 	return err
 }
 
+func setProfile(d *Options, s Setting) error {
+	on, err := parseBool(s.Text)
+	if on {
+		Put(&d.Labels, wire.ProfileLabel, "true")
+	}
+	return err
+}
+
 // Put sets (*m)[k] to v, allocating the map if it is nil.
 func Put(m *map[string]string, k, v string) {
 	if *m == nil {
@@ -362,11 +380,17 @@ func setShards(d *Options, s Setting) error {
 
 func boolSetter(field func(*Options) *bool) func(*Options, Setting) error {
 	return func(d *Options, s Setting) (err error) {
-		if *field(d), err = strconv.ParseBool(s.Text); err != nil {
-			return fmt.Errorf("%q: expected true or false", s.Text)
-		}
-		return nil
+		*field(d), err = parseBool(s.Text)
+		return err
 	}
+}
+
+func parseBool(text string) (bool, error) {
+	on, err := strconv.ParseBool(text)
+	if err != nil {
+		return false, fmt.Errorf("%q: expected true or false", text)
+	}
+	return on, nil
 }
 
 func setAudit(d *Options, s Setting) (err error) {

@@ -105,6 +105,7 @@ func (u User) Start(ctx context.Context, s *NodeLock, c node.Config, background 
 		return nil, err
 	}
 	c.Operator = u.Key.ID()
+	c.Suspended = foregroundJobs(u.Home)
 	useAllGPUs(ctx, &c)
 	r, err := Run(ctx, s, key, m, c)
 	if err != nil {

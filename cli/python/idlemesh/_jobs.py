@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, TypedDict
 from tqdm.auto import tqdm
 
 from . import _meshctl as meshctl
-from ._errors import BY_EXIT_CODE, Error, JobFailed, StillRunning
+from ._errors import BY_EXIT_CODE, Error, JobFailed, StillRunning, warn
 from ._options import SubmitOptions
 
 if TYPE_CHECKING:
@@ -232,7 +232,7 @@ class Job:
         """Saves an ended job's outputs and the proof of its bill.
 
         Args:
-            directory: Where to save them.
+            directory: Where to save them. Other files in it are kept, and a warning names them.
             latest: Save the outputs of the latest checkpoint instead, whether the job runs or has failed.
 
         Returns:
@@ -249,7 +249,10 @@ class Job:
         # A download with a size limit may be incomplete, so meshctl erases nothing after one.
         max_size = sys.maxsize if keep else None
         flags = meshctl.flags({"output_dir": os.fspath(directory), "latest": latest, "max_size": max_size})
-        meshctl.run(*self._command("result", *flags), failure=Error if latest else JobFailed)
+        _, notices = meshctl.run(*self._command("result", *flags), failure=Error if latest else JobFailed)
+        for line in notices.splitlines():
+            if line.startswith("warning   the output directory"):
+                warn(line.removeprefix("warning").strip())
         return Path(directory)
 
     def stop(self) -> None:

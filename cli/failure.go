@@ -1,0 +1,75 @@
+package cli
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"strings"
+	"sync"
+
+	"idlemesh/cli/internal/stacktrace"
+	"idlemesh/cli/term"
+	"idlemesh/mesh/client"
+)
+
+// explainFailures prints the log and the stack trace of each failed task, and adds source lines to the errors in o.
+// Nothing that goes wrong here may hide the job's own failure.
+func (t commands) explainFailures(ctx context.Context, cl *client.Client, o outcome) {
+	symbols := sync.OnceValue(func() *stacktrace.Symbolizer {
+		s, err := symbolizerOf(ctx, cl, o)
+		if err != nil {
+			t.State("warning", "the stack trace has no source lines: "+err.Error())
+		}
+		return s
+	})
+	for i := range o.tasks {
+		x := &o.tasks[i]
+		if !x.failed() {
+			continue
+		}
+		task := ""
+		if len(o.tasks) > 1 {
+			task = fmt.Sprintf("task %d: ", x.Shard)
+		}
+		var log strings.Builder
+		if err := cl.Read(ctx, x.manifest.Log, 0, &log, nil); err != nil {
+			t.State("warning", task+"cannot read the log: "+err.Error())
+		}
+		for line := range strings.Lines(log.String()) {
+			t.State("log", task+line)
+		}
+		if stacktrace.HasOffsets(x.manifest.Error) && symbols() != nil {
+			x.manifest.Error = symbols().Resolve(x.manifest.Error)
+		}
+		t.printStack(task + x.manifest.Error)
+	}
+}
+
+func symbolizerOf(ctx context.Context, cl *client.Client, o outcome) (*stacktrace.Symbolizer, error) {
+	body, err := cl.Body(ctx, o.info.Terms)
+	if err != nil {
+		return nil, err
+	}
+	var module bytes.Buffer
+	if err := cl.Read(ctx, body.Module, 0, &module, nil); err != nil {
+		return nil, err
+	}
+	return stacktrace.New(module.Bytes())
+}
+
+// printStack prints a task's error if it has a stack trace.
+func (t commands) printStack(text string) {
+	cause, frames := stacktrace.Cut(text)
+	if frames == "" {
+		return
+	}
+	t.State("trap", cause)
+	for line := range strings.Lines(frames) {
+		indent := "  "
+		if strings.HasPrefix(line, "\t\t") {
+			indent = "      "
+		}
+		// Wazero puts the module's name, which is usually empty, and a dot before each function.
+		fmt.Fprintln(t.Err, indent+term.Clean(strings.TrimPrefix(line, "\t.")))
+	}
+}
