@@ -29,7 +29,7 @@ var layers = []string{examples, "cli", "mesh", "sandbox", "gpu", "ledger"}
 var forbidden = map[string][]string{
 	// The node process never runs a guest or opens a device; its workers do.
 	"mesh/node":   {"gpu", "gpu/cuda", "gpu/opencl", "sandbox/engine", "sandbox/worker"},
-	"mesh/client": {"ledger", "sandbox", "mesh/node"},
+	"mesh/client": {"ledger", "sandbox", "mesh/node", "gpu/cpu"},
 	"mesh/market": {"mesh/wire", "mesh", "ledger"},
 }
 
@@ -102,6 +102,7 @@ func TestImportRules(t *testing.T) {
 			case graph[dep] == nil:
 				t.Errorf("%s imports the deprecated package %s", name, dep)
 			case dep == examples: // This package only embeds the sources of the examples.
+			case name == "gpu/array" && dep == "sandbox/guest": // Both run inside a module, above the sandbox.
 			case slices.Index(layers, layerOf(dep)) < slices.Index(layers, layerOf(name)):
 				t.Errorf("%s imports %s from a higher layer", name, dep)
 			}

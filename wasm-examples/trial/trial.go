@@ -30,7 +30,7 @@ func Run(t *testing.T, mode string, inputs map[string]string, args ...string) Re
 }
 
 // Prepare is like Run, but returns a function that runs the module. Repeated calls use the same worker.
-func Prepare(t *testing.T, mode string, inputs map[string]string) func(args ...string) Result {
+func Prepare(t testing.TB, mode string, inputs map[string]string) func(args ...string) Result {
 	t.Helper()
 	p, s, blobs := prepare(t, ".", mode, inputs)
 	return func(args ...string) Result {
@@ -96,7 +96,7 @@ func prepare(t testing.TB, dir, mode string, inputs map[string]string) (*sandbox
 	return p, s, blobs
 }
 
-func execute(t *testing.T, p *sandbox.Pool, s sandbox.Spec, blobs host) Result {
+func execute(t testing.TB, p *sandbox.Pool, s sandbox.Spec, blobs host) Result {
 	t.Helper()
 	res, err := p.Execute(t.Context(), "tenant", s, blobs)
 	result := Result{Outputs: map[string]string{}, Metrics: map[string]float64{}}

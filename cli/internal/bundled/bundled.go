@@ -16,8 +16,8 @@ import (
 // Names returns the names of the bundled modules. Each is a main package in wasm-examples.
 func Names() []string {
 	return []string{
-		"chat", "digits", "echo", "eigen", "finetune", "generate", "hello", "infer", "multichat", "onnx", "primes",
-		"search", "sweep", "train",
+		"arrays", "chat", "digits", "echo", "eigen", "finetune", "generate", "hello", "infer", "multichat", "onnx",
+		"primes", "search", "sweep", "train",
 	}
 }
 
@@ -27,7 +27,7 @@ func Has(name string) bool { return slices.Contains(Names(), name) }
 // BuildMode returns the go build -buildmode of a module. A module that exports a "step" function is built as a
 // library, which lets a node snapshot it between steps.
 func BuildMode(name string) string {
-	if slices.Contains([]string{"eigen", "finetune", "generate", "onnx", "primes", "train"}, name) {
+	if slices.Contains([]string{"arrays", "eigen", "finetune", "generate", "onnx", "primes", "train"}, name) {
 		return "c-shared"
 	}
 	return "exe"

@@ -120,8 +120,8 @@ func (n *node) newBareTask(t testing.TB, module string) *task {
 		k.spec.Trace = &sandbox.Tracing{}
 	}
 	k.spec.Module = k.add(n.module(t, module))
-	if bytes.Contains(n.module(t, module).head, []byte(kernel.VersionVariable)) { // A client does the same.
-		k.spec.Kernels = kernel.LatestVersion
+	if version := kernel.RequestedVersion(n.module(t, module).head); version > kernel.BaseVersion {
+		k.spec.Kernels = version
 	}
 	return k
 }

@@ -1,0 +1,136 @@
+package lazy
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+
+	"idlemesh/gpu/internal/runner/abort"
+	"idlemesh/gpu/internal/runner/machine"
+	"idlemesh/gpu/kernel"
+	"idlemesh/sandbox/guest"
+)
+
+// A countingDevice records what a graph asks of the native device.
+type countingDevice struct {
+	guest.Device
+	commands       []kernel.Op
+	buffers, lists int
+	dry            bool // commands are not run
+}
+
+func (d *countingDevice) Alloc(size uint64) (kernel.Buffer, error) {
+	d.buffers++
+	return d.Device.Alloc(size)
+}
+
+func (d *countingDevice) FromInput(path string, offset, size uint64) (kernel.Buffer, error) {
+	d.buffers++
+	return d.Device.FromInput(path, offset, size)
+}
+
+func (d *countingDevice) Free(b kernel.Buffer) {
+	d.buffers--
+	d.Device.Free(b)
+}
+
+func (d *countingDevice) Submit(list []kernel.Command) (kernel.Event, error) {
+	d.lists++
+	for _, c := range list {
+		d.commands = append(d.commands, c.Op)
+	}
+	if d.dry {
+		checker := kernel.Checker{Size: func(kernel.Buffer) uint64 { return 1 << 40 }}
+		_, _, err := checker.List(list, kernel.Reference{})
+		return 0, err
+	}
+	return d.Device.Submit(list)
+}
+
+func newGraph(t *testing.T) (*Graph, *countingDevice) {
+	d := &countingDevice{}
+	g := New(d, machine.Target{})
+	t.Cleanup(g.machine.Close)
+	return g, d
+}
+
+func first(t *Tensor) float32 {
+	var x [1]float32
+	t.Read(0, x[:])
+	return x[0]
+}
+
+// large is a length at which a tensor has a buffer to itself.
+const large = 1 << 20
+
+func TestChainIsOneCommandInPlace(t *testing.T) {
+	g, d := newGraph(t)
+	x := g.Random(kernel.Uniform, 1, 0, []int{large})
+	x.Apply(kernel.Exp) // Nothing reads this result.
+	x.Scale(2).With(kernel.Plus, 1).Apply(kernel.Sqrt).Mul(x).Eval()
+	if want := []kernel.Op{kernel.Random, kernel.Expression}; !slices.Equal(d.commands, want) || d.buffers != 1 {
+		t.Errorf("the commands are %v in %d buffers, want %v in one", d.commands, d.buffers, want)
+	}
+}
+
+func TestReachableViewKeepsItsElements(t *testing.T) {
+	g, _ := newGraph(t)
+	x := g.Upload(slices.Repeat([]float32{3}, large), large)
+	view := x.Range(0, 0, 1)
+	polynomial := x
+	for range 8 { // This needs several commands.
+		polynomial = polynomial.Mul(x).With(kernel.Plus, 1)
+	}
+	changed := x.Replace([]Stride{{0, 1, 1}}, g.Full(7, 1))
+	have := []float32{first(polynomial), first(changed), first(view)}
+	if want := []float32{22963, 7, 3}; !slices.Equal(have, want) {
+		t.Errorf("the results start with %v, want %v", have, want)
+	}
+}
+
+func TestLoopsHaveFlatMemory(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "zeros")
+	if err := os.WriteFile(path, make([]byte, 4*large), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for name, c := range map[string]struct {
+		next                func(g *Graph, x *Tensor) *Tensor
+		iterations, buffers int
+	}{
+		"deferred": {func(_ *Graph, x *Tensor) *Tensor { return x.Sub(x.Reduce(kernel.ReduceMax, 0)) }, 3000, 3},
+		"read":     {func(_ *Graph, x *Tensor) *Tensor { return x.Scale(first(x)) }, 50, 2},
+		"inputs":   {func(g *Graph, x *Tensor) *Tensor { return x.Add(g.Input(path, 0, []int{large})) }, 30, 10},
+	} {
+		g, d := newGraph(t)
+		d.dry = true
+		x := g.Empty(large)
+		for i := range c.iterations {
+			x = c.next(g, x)
+			if d.buffers > c.buffers || len(g.resident) > 2*c.buffers {
+				t.Fatalf("%s: iteration %d has %d buffers and %d results", name, i, d.buffers, len(g.resident))
+			}
+		}
+	}
+}
+
+func TestLargeProductsAreSplitAmongLists(t *testing.T) {
+	g, d := newGraph(t)
+	d.dry = true
+	x := g.Empty(4096, 4096)
+	x.MatMul(x).Reshape(1, 1, 1, 1<<24).Correlate(g.Empty(1, 1, 1, 70_000)).Eval()
+	if d.lists < 2 {
+		t.Errorf("the work took %d lists", d.lists)
+	}
+}
+
+func TestFailureOfTheDeviceFailsEveryLaterRead(t *testing.T) {
+	g, _ := newGraph(t)
+	x := g.Upload([]float32{1}, 1)
+	for _, do := range []func(){func() { g.Input("missing", 0, []int{1}) }, x.Eval} {
+		if err := abort.Catch(do); !errors.Is(err, guest.ErrDevice) {
+			t.Errorf("the error is %v, want that of the device", err)
+		}
+	}
+}
