@@ -12,6 +12,7 @@ import (
 	"unsafe"
 
 	"idlemesh/gpu/kernel"
+	"idlemesh/gpu/kernel/op"
 	"idlemesh/sandbox/guest"
 )
 
@@ -65,11 +66,8 @@ func step() bool {
 		p := &parts[i]
 		check(device.Write(p.vector, 0, bytesOf(vector)))
 		var err error
-		p.done, err = device.Submit([]kernel.Command{{
-			Op: kernel.Gemm, Flags: kernel.TransB, M: 1, N: uint32(p.to - p.from), K: uint32(len(vector)),
-			Dst: kernel.Operand{Buffer: p.product}, A: kernel.Operand{Buffer: p.vector},
-			B: kernel.Operand{Buffer: p.matrix},
-		}})
+		p.done, err = op.SubmitAll(device, op.Gemm{Dst: op.At(p.product), A: op.At(p.vector), B: op.At(p.matrix),
+			TransB: true, M: 1, N: uint32(p.to - p.from), K: uint32(len(vector))}.Command())
 		check(err)
 	}
 	for _, p := range parts { // Waiting only after all have started keeps every GPU busy.

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"math"
 	"os"
-	"strconv"
 
 	"idlemesh/sandbox/guest"
 	"idlemesh/wasm-examples/sweep/classifier"
@@ -31,10 +30,7 @@ func main() {
 }
 
 func run() error {
-	shard, count, err := position()
-	if err != nil {
-		return err
-	}
+	shard, count := guest.Shard()
 	r := result{Shard: shard, Rate: rate(shard, count)}
 	trained, err := classifier.Train(guest.Device{}, float32(r.Rate), steps, func(done int) {
 		guest.Progress(uint64(done), steps, "steps")
@@ -55,24 +51,6 @@ func run() error {
 	fmt.Printf("shard %d of %d: learning rate %.4g, loss %.4f, accuracy %.1f %%\n",
 		shard, count, r.Rate, r.Loss, 100*r.Accuracy)
 	return nil
-}
-
-// position returns this task's shard index and the shard count. Outside a job they are 0 and 1.
-func position() (shard, count int, err error) {
-	count = 1
-	for name, v := range map[string]*int{"MESH_SHARD_INDEX": &shard, "MESH_SHARD_COUNT": &count} {
-		text := os.Getenv(name)
-		if text == "" {
-			continue
-		}
-		if *v, err = strconv.Atoi(text); err != nil {
-			return 0, 0, fmt.Errorf("%s: %w", name, err)
-		}
-	}
-	if shard < 0 || shard >= count {
-		return 0, 0, fmt.Errorf("MESH_SHARD_INDEX (%d) must be less than MESH_SHARD_COUNT (%d)", shard, count)
-	}
-	return shard, count, nil
 }
 
 // rate spaces the shards logarithmically over learning rates from 0.001 to 100. A single shard gets the midpoint.

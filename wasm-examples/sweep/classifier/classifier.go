@@ -10,6 +10,7 @@ import (
 	"math/rand/v2"
 
 	"idlemesh/gpu/kernel"
+	"idlemesh/gpu/kernel/op"
 )
 
 const (
@@ -120,10 +121,9 @@ func label(r *rand.Rand, rule []float32) (x []float32, class []int) {
 
 // descend takes n steps: probs = softmax(X·W); W -= rate/points · Xᵀ·(probs - labels).
 func (t *trainer) descend(n int) error {
-	add := kernel.Command{Op: kernel.Add, M: points, N: classes, Dst: at(t.probs), A: at(t.probs), B: at(t.negLabels)}
-	learn := kernel.Command{Op: kernel.Gemm, Flags: kernel.TransA, M: features, N: classes, K: points,
-		Dst: at(t.weights), A: at(t.trainX), B: at(t.probs)}
-	learn.Params[kernel.GemmAlpha], learn.Params[kernel.GemmBeta] = math.Float32bits(-t.rate/points), math.Float32bits(1)
+	add := op.Add{Dst: op.At(t.probs), A: op.At(t.probs), B: op.At(t.negLabels), Rows: points, Cols: classes}.Command()
+	learn := op.Gemm{Dst: op.At(t.weights), A: op.At(t.trainX), TransA: true, B: op.At(t.probs),
+		M: features, N: classes, K: points, Alpha: -t.rate / points, Beta: 1}.Command()
 	var cmds []kernel.Command
 	for range n {
 		cmds = append(append(cmds, t.predict(t.trainX)...), add, learn)
@@ -135,8 +135,8 @@ func (t *trainer) descend(n int) error {
 // predict returns the commands that compute the class probabilities of x.
 func (t *trainer) predict(x kernel.Buffer) []kernel.Command {
 	return []kernel.Command{
-		{Op: kernel.Gemm, M: points, N: classes, K: features, Dst: at(t.probs), A: at(x), B: at(t.weights)},
-		{Op: kernel.Softmax, M: points, N: classes, Dst: at(t.probs), A: at(t.probs)},
+		op.Gemm{Dst: op.At(t.probs), A: op.At(x), B: op.At(t.weights), M: points, N: classes, K: features}.Command(),
+		op.Softmax{Dst: op.At(t.probs), X: op.At(t.probs), Rows: points, Cols: classes}.Command(),
 	}
 }
 
@@ -165,5 +165,3 @@ func (t *trainer) test() (Result, error) {
 	}
 	return res, nil
 }
-
-func at(b kernel.Buffer) kernel.Operand { return kernel.Operand{Buffer: b} }

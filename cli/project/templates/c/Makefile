@@ -4,4 +4,4 @@ CLANG ?= $(shell for c in "$${WASI_SDK_PATH:-/opt/wasi-sdk}/bin/clang" clang /us
 MISSING = no clang for WASI: install wasi-sdk, or on Debian: apt install clang lld wasi-libc libclang-rt-dev-wasm32
 
 module.wasm: $(wildcard *.c *.h idlemesh/*.h)
-	"$(or $(CLANG),$(error $(MISSING)))" --target=wasm32-wasi -O2 -Wall -Iidlemesh -o $@ $(filter %.c,$^) -lm
+	"$(or $(CLANG),$(error $(MISSING)))" --target=wasm32-wasi -O2 -g -Wall -Iidlemesh -o $@ $(filter %.c,$^) -lm

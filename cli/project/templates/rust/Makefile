@@ -4,10 +4,10 @@
 COMPILER ?= $(shell for c in rustc /usr/bin/rustc; do for t in wasm32-wasip1 wasm32-wasi; do \
 	test -d "$$($$c --target $$t --print target-libdir 2>/dev/null)" && echo $$c --target $$t && exit; done; done)
 MISSING = no rustc for WASI: rustup target add wasm32-wasip1, or on Debian: apt install rustc libstd-rust-dev-wasm32
-RUST = $(or $(COMPILER),$(error $(MISSING))) --edition 2021 -O
+RUST = $(or $(COMPILER),$(error $(MISSING))) --edition 2021 -O -g
 
 module.wasm: $(wildcard *.rs) target/libidlemesh.rlib
-	$(RUST) -C strip=symbols --extern idlemesh=target/libidlemesh.rlib -o $@ main.rs
+	$(RUST) --extern idlemesh=target/libidlemesh.rlib -o $@ main.rs
 
 target/libidlemesh.rlib: $(wildcard idlemesh/src/*.rs)
 	$(RUST) --crate-name idlemesh --crate-type rlib --out-dir target idlemesh/src/lib.rs
