@@ -5,6 +5,7 @@ import (
 	"encoding/base64"
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"path"
 	"slices"
@@ -16,12 +17,10 @@ import (
 func (b bundle) wheel() (file, error) {
 	tag, errTag := b.wheelTag()
 	metadata, errMetadata := os.ReadFile("cli/python/METADATA")
-	files, errSource := readFiles("cli/python/idlemesh", "*.py", "idlemesh")
-	subpackages, errSubpackages := readFiles("cli/python/idlemesh", "*/*.py", "idlemesh")
-	if err := errors.Join(errTag, errMetadata, errSource, errSubpackages); err != nil {
+	files, errSource := pythonSources()
+	if err := errors.Join(errTag, errMetadata, errSource); err != nil {
 		return file{}, err
 	}
-	files = append(files, subpackages...)
 	version := strings.ReplaceAll(b.version, "-", ".") // A hyphen would end the version in the file's name.
 	data, info := "idlemesh-"+version+".data/", "idlemesh-"+version+".dist-info/"
 	for _, f := range b.files {
@@ -57,6 +56,20 @@ func (b bundle) wheelTag() (string, error) {
 	}
 	glibc, err := minGlibc(b.program)
 	return "py3-none-manylinux_" + strings.Replace(glibc, ".", "_", 1) + "_" + arch, err
+}
+
+// pythonSources returns the modules of the package, however deeply they are nested.
+func pythonSources() (files []file, err error) {
+	root := os.DirFS("cli/python")
+	err = fs.WalkDir(root, "idlemesh", func(name string, _ fs.DirEntry, err error) error {
+		if err != nil || path.Ext(name) != ".py" {
+			return err
+		}
+		data, err := fs.ReadFile(root, name)
+		files = append(files, file{name, 0o644, data})
+		return err
+	})
+	return files, err
 }
 
 // writeWheel builds only this machine's wheel, and prints its name for the build backend in cli/python.

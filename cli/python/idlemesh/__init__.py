@@ -1,10 +1,12 @@
 """Run, train and export PyTorch models on an Idlemesh mesh.
 
-The package is a thin client of meshctl, whose home directory holds your key and names your mesh. Without a mesh, jobs
-run on this machine. PyTorch is needed only to trace a module.
+The package compiles PyTorch code to graphs, and submits those through meshctl, whose home directory holds your key and
+names your mesh. Without a mesh, jobs run on this machine. PyTorch is needed only to trace a module.
 """
 
-from ._errors import (
+import sys as _sys
+
+from ._base.errors import (
     Error,
     InsufficientFunds,
     InvalidInput,
@@ -18,14 +20,14 @@ from ._errors import (
     Unsupported,
     VerificationFailed,
 )
-from ._export import export
-from ._jobs import Job, JobStatus, Quote, TaskStatus, balance, jobs, ledger, quote, submit
-from ._loop import loop
-from ._map import Results, map
-from ._options import JobOptions
-from ._run import Run
-from ._sweep import sweep
-from ._train import train
+from ._base.options import JobOptions
+from ._client.jobs import Job, JobStatus, Quote, TaskStatus, balance, jobs, ledger, quote, submit
+from ._inference.export import export
+from ._inference.map import Results, map
+from ._training.loop import loop
+from ._training.run import Run
+from ._training.sweep import sweep
+from ._training.train import train
 
 __all__ = [
     "Error",
@@ -58,3 +60,7 @@ __all__ = [
     "sweep",
     "train",
 ]
+
+# Earlier releases had these modules at the top level, under which names pickles of their objects look for them.
+for _stage, _name in (("_base", "errors"), ("_client", "jobs"), ("_client", "meshctl"), ("_training", "run")):
+    _sys.modules[f"{__name__}._{_name}"] = _sys.modules[f"{__name__}.{_stage}.{_name}"]

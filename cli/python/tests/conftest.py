@@ -109,14 +109,14 @@ def single_node_mode(tmp_path):
 def without_precompiling(request, monkeypatch):
     """Saves the second in which each run loads the runner ahead of its quote, except in single-node mode."""
     if "single_node_mode" not in request.fixturenames:
-        monkeypatch.setattr("idlemesh._meshctl.meanwhile", lambda *_: nullcontext())
+        monkeypatch.setattr("idlemesh._client.meshctl.meanwhile", lambda *_: nullcontext())
 
 
 @pytest.fixture
 def unquoted(monkeypatch):
     """Gives training runs an empty quote, which halves the cost of a small run. It suits tests of tracing."""
     empty = idlemesh.Quote(providers=1, rates=(0, 0), gpu_seconds=None, kernel_flop=None)
-    monkeypatch.setattr("idlemesh._submission.quote", lambda *_, **__: empty)
+    monkeypatch.setattr("idlemesh._training.submission.quote", lambda *_, **__: empty)
 
 
 @pytest.fixture(scope="session")

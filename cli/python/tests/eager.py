@@ -4,7 +4,7 @@ import copy
 
 import idlemesh
 import torch
-from idlemesh._tree import flatten
+from idlemesh._base.tree import flatten
 from torch import nn
 
 

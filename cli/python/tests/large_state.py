@@ -16,7 +16,7 @@ from pathlib import Path
 
 import idlemesh
 import numpy as np
-from idlemesh import _onnx as onnx
+from idlemesh._format import onnx
 from processes import Mesh, until
 
 SIDE, STEPS = 8192, 6

@@ -17,8 +17,8 @@ from typing import Any
 
 import idlemesh
 import torch
-from idlemesh._infer import TracedModel
-from idlemesh._samples import Samples, outputs_of
+from idlemesh._format.samples import Samples, outputs_of
+from idlemesh._inference.traced_model import TracedModel
 from torch.utils import _pytree as pytree
 
 

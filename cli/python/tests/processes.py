@@ -11,7 +11,7 @@ import time
 from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 
-from idlemesh import _meshctl
+from idlemesh._client import meshctl as _meshctl
 
 ROOT = Path(__file__).resolve().parents[3]
 

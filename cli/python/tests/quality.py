@@ -77,7 +77,7 @@ def trained_loss(model, rate, batches, validation, **options):
     options |= {"scheduler": scheduler, "clip_grad_norm": 1, "compare": False, "audit": "none"}
     run = idlemesh.train(model, own_loss, optimizer, batches, **options)
     run.wait()
-    idlemesh._meshctl.run("job", "erase", run.id)  # The states would fill the quota.
+    idlemesh._client.meshctl.run("job", "erase", run.id)  # The states would fill the quota.
     return validation_loss(model, validation)
 
 

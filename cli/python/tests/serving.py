@@ -6,14 +6,14 @@ import subprocess
 from contextlib import contextmanager
 
 import openai
-from idlemesh import _meshctl
+from idlemesh._client import meshctl
 from PIL import Image
 
 
 @contextmanager
 def serving(*flags):
     """Yields the official client for a server."""
-    command = [_meshctl.executable(), "serve", "--http=0", "--output=name", *flags]
+    command = [meshctl.executable(), "serve", "--http=0", "--output=name", *flags]
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as server:
         try:
             yield openai.OpenAI(base_url=server.stdout.readline().strip(), api_key="none", max_retries=0)
@@ -23,7 +23,7 @@ def serving(*flags):
 
 def add(directory, *flags):
     """Adds an export to the catalogue, and returns its name."""
-    _meshctl.run("models", "add", str(directory), *flags)
+    meshctl.run("models", "add", str(directory), *flags)
     return directory.name
 
 

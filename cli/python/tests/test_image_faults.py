@@ -8,7 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 import idlemesh
 import pytest
 from eager import billed_flop
-from idlemesh import _meshctl
+from idlemesh._client import meshctl
 from pipelines import SIZE, seeded, stable_diffusion
 from processes import until
 from serving import add
@@ -20,7 +20,7 @@ pytestmark = pytest.mark.campaign("pytorch-faults")
 def batch(model, prompts, folder):
     """Starts meshctl batch."""
     arguments = ["batch", model, prompts, folder, "--max-replicas=3", "--audit=none", "--output=json"]
-    return subprocess.Popen([_meshctl.executable(), *map(str, arguments)], stdout=subprocess.PIPE)
+    return subprocess.Popen([meshctl.executable(), *map(str, arguments)], stdout=subprocess.PIPE)
 
 
 def files(folder):

@@ -6,9 +6,9 @@ from collections import Counter
 import pytest
 import torch
 import torch.nn.functional as F
-from idlemesh._attention import attention
-from idlemesh._patterns import operator_of
-from idlemesh._trace import trace
+from idlemesh._lower.passes import trace
+from idlemesh._lower.patterns import operator_of
+from idlemesh._ops.attention import attention
 from test_memory import Probe, assert_gradients_follow_pytorch
 from transformers.models.llama.modeling_llama import repeat_kv, rotate_half
 

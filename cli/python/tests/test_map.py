@@ -6,7 +6,8 @@ import torch.nn.functional as F
 import transformers as T
 from cases import SMALL
 from eager import billed_flop
-from idlemesh import _map, _onnx
+from idlemesh._format import onnx
+from idlemesh._inference import map as _map
 from torch import nn
 
 INF, NAN = float("inf"), float("nan")
@@ -76,8 +77,8 @@ def test_operators_follow_pytorch():
 
 
 def test_onnx_file_takes_dicts_tuples_and_tensors(tmp_path):
-    graph = _onnx.graph([_onnx.node("Neg", ["a/b"], ["c/d"])], ["c/d"], {"a/b": np.dtype("float32")})
-    _onnx.save(tmp_path / "neg.onnx", graph)
+    graph = onnx.graph([onnx.node("Neg", ["a/b"], ["c/d"])], ["c/d"], {"a/b": np.dtype("float32")})
+    onnx.save(tmp_path / "neg.onnx", graph)
     batches = [{"a/b": np.full(1, 1, np.float32)}, (np.full(2, 2, np.float32),), torch.full([3], 3.0)]
     results = idlemesh.map(tmp_path / "neg.onnx", batches, shards=8)
     assert [result["c/d"].tolist() for result in results] == [[-1], [-2, -2], [-3, -3, -3]]

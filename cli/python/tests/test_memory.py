@@ -7,9 +7,9 @@ import pytest
 import torch
 import torch.nn.functional as F
 from campaigns import long_case
-from idlemesh import _updates
-from idlemesh._attention import attention
-from idlemesh._trace import trace
+from idlemesh._compile import updates
+from idlemesh._lower.passes import trace
+from idlemesh._ops.attention import attention
 from torch import nn
 from torch.nn.attention import SDPBackend, sdpa_kernel
 from torch.utils.checkpoint import checkpoint
@@ -212,7 +212,7 @@ def test_recomputation_saves_memory_and_changes_no_bit(monkeypatch):
     initial, batches = nn.Sequential(*(Block(32) for _ in range(6))), [torch.randn(768, 32) for _ in range(3)]
     quotes, states = [], []
     for budget in 1 << 40, 1:
-        monkeypatch.setattr(_updates, "_MEMORY_BUDGET", budget)
+        monkeypatch.setattr(updates, "_MEMORY_BUDGET", budget)
         model = copy.deepcopy(initial)
         adamw = torch.optim.AdamW(model.parameters())
         run = idlemesh.train(model, lambda model, x: model(x).square().mean(), adamw, batches, seed=1, compare=False)

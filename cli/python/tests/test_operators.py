@@ -7,9 +7,9 @@ import pytest
 import torch
 import torch.nn.functional as F
 from eager import billed_flop
-from idlemesh._encode import encode
-from idlemesh._onnx import Initializers
-from idlemesh._trace import trace
+from idlemesh._format.onnx import Initializers
+from idlemesh._lower.encode import encode
+from idlemesh._lower.passes import trace
 from opinfo_cases import leaves, weights
 from torch import nn
 

@@ -7,7 +7,8 @@ from pathlib import Path
 import idlemesh
 import pytest
 import torch
-from idlemesh import _meshctl, _versions
+from idlemesh._base import versions
+from idlemesh._client import meshctl as _meshctl
 
 
 def test_meshctl_is_found_after_pip_install_with_a_target(tmp_path):
@@ -19,7 +20,7 @@ def test_meshctl_is_found_after_pip_install_with_a_target(tmp_path):
     (target / "idlemesh-0.dist-info" / "RECORD").write_text("../../bin/meshctl,,\n")  # as pip writes it
     (target / "bin" / "meshctl").symlink_to(_meshctl.executable())
     env = {name: value for name, value in os.environ.items() if name != "IDLEMESH_MESHCTL"}
-    code = "import sys, idlemesh; print(idlemesh._meshctl.executable(), 'torch' in sys.modules)"
+    code = "import sys, idlemesh; print(idlemesh._client.meshctl.executable(), 'torch' in sys.modules)"
     found = subprocess.check_output([sys.executable, "-c", code], cwd=tmp_path, env=env | {"PYTHONPATH": str(target)})
     assert found.decode().split() == [str(target / "bin" / "meshctl"), "False"]
 
@@ -35,7 +36,7 @@ def test_old_pytorch_is_refused_and_a_new_one_warned_of(monkeypatch):
 
 def test_ci_runs_both_ends_of_the_supported_versions():
     pins = "".join(path.read_text() for path in (Path(__file__).parents[3] / ".ci").iterdir() if path.is_file())
-    assert all(f"torch=={major}.{minor}." in pins for major, minor in (_versions.OLDEST, _versions.NEWEST))
+    assert all(f"torch=={major}.{minor}." in pins for major, minor in (versions.OLDEST, versions.NEWEST))
 
 
 def test_typed_options_are_flags_of_submit():

@@ -8,7 +8,7 @@ import torch
 import transformers as T
 from diffusers.pipelines.stable_diffusion import StableDiffusionSafetyChecker
 from eager import billed_flop
-from idlemesh._pipelines import components, scripts, tracing
+from idlemesh._inference.pipelines import components, scripts, tracing
 from pipelines import BETAS, FAMILIES, SIZE, TOLERANCE, distance, eager, sdxl, seeded, stable_diffusion
 
 ITEM = SIZE | {"prompt": "a red fox on a hill", "num_inference_steps": 4}

@@ -9,7 +9,7 @@ import speed
 import torch
 from cases import own_loss
 from eager import billed_flop, relative_error, train_locally
-from idlemesh._precision import quantized
+from idlemesh._format.precision import quantized
 from torch import nn
 
 

@@ -7,7 +7,7 @@ import numpy as np
 import pytest
 import torch
 from campaigns import long_case
-from idlemesh import _onnx as onnx
+from idlemesh._format import onnx
 from torch import nn
 
 BATCHES = [torch.full((4, 600), i / 7) for i in range(6)]

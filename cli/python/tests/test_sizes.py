@@ -9,7 +9,9 @@ import torch
 import transformers
 from campaigns import long_case, long_except
 from eager import train_locally
-from idlemesh import _formulas, _loaders, _program
+from idlemesh._compile import program as _program
+from idlemesh._dynamic_shapes import formulas
+from idlemesh._training import loaders
 from torch import nn
 from torch.utils.data import DataLoader, TensorDataset
 
@@ -88,9 +90,9 @@ def test_shuffled_epochs_are_stored_once_in_their_own_type(dtype):
 @pytest.mark.parametrize("options", [{"shuffle": True}, {"shuffle": True, "drop_last": True}, {"sampler": [3, -1, 3]}])
 def test_loader_of_tensors_gives_the_same_batches_faster(options):
     loader = DataLoader(TensorDataset(torch.randn(10, 2, 3), torch.arange(10)), 4, **options)
-    assert _loaders.accelerated(loader) is not loader
+    assert loaders.accelerated(loader) is not loader
     outcomes = []
-    for batches in (loader, _loaders.accelerated(loader)):
+    for batches in (loader, loaders.accelerated(loader)):
         torch.manual_seed(1)
         outcomes.append([list(batches), list(batches), torch.rand(1)])
     torch.testing.assert_close(*outcomes, rtol=0, atol=0)
@@ -203,8 +205,8 @@ def test_lengths_share_graphs_with_accumulation_and_a_traced_optimizer(graphs):
 
 
 def test_formulas_refuse_rounded_quotients():
-    fit = _formulas.Fit(_formulas.full_basis(1), [(8,), (12,), (16,), (20,)])
+    fit = formulas.Fit(formulas.full_basis(1), [(8,), (12,), (16,), (20,)])
     template = fit.template([(n, "x", [3 * n * (n - 1), 1 / (2 * n)]) for (n,) in fit.points])
-    assert _formulas.instance(template, (5,)) == (5, "x", [60, pytest.approx(0.1)])
-    with pytest.raises(_formulas.NoFit):
+    assert formulas.instance(template, (5,)) == (5, "x", [60, pytest.approx(0.1)])
+    with pytest.raises(formulas.NoFit):
         fit.template([n // 4 for (n,) in fit.points])

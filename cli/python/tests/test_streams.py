@@ -73,7 +73,7 @@ def without_a_stream(shared_mesh, steps):
 
 
 def test_stream_that_pauses_after_its_first_part_equals_one_job(shared_mesh, monkeypatch):
-    monkeypatch.setattr("idlemesh._stream._FIRST_BYTES", 2 * STEP_BYTES)
+    monkeypatch.setattr("idlemesh._training.stream._FIRST_BYTES", 2 * STEP_BYTES)
     abandoned, _ = start(6, stream=True)
     assert abandoned.quote.upload_bytes > 12 * STEP_BYTES
     paused = idlemesh.Run(abandoned.id, *objects())
@@ -141,8 +141,8 @@ def test_stream_pauses_without_its_client_and_continues(provided, shared_mesh):
 
 @pytest.mark.campaign("pytorch")
 def test_stream_without_retention_stages_no_data(provided, monkeypatch):
-    commands, query = [], idlemesh._meshctl.query
-    monkeypatch.setattr(idlemesh._meshctl, "query", lambda *a, **k: commands.append(a[0]) or query(*a, **k))
+    commands, query = [], idlemesh._client.meshctl.query
+    monkeypatch.setattr(idlemesh._client.meshctl, "query", lambda *a, **k: commands.append(a[0]) or query(*a, **k))
     run, _ = start(14, epochs=1, stream=True, no_retention=True)
     run.wait()
     assert run.steps == 14 and len(idlemesh.jobs()) > 1
@@ -187,5 +187,5 @@ def test_parts_are_checked_after_more_than_a_trace_could_hold(provided):
     assert "passed" in results.values() and set(results.values()) <= {"passed", "not-sampled"}
     last = next(iter(results))
     if results[last] == "not-sampled":
-        idlemesh._meshctl.run("job", "check", last)
+        idlemesh._client.meshctl.run("job", "check", last)
     assert checks()[last] == "passed"

@@ -8,7 +8,7 @@ import (
 )
 
 // The client finds the operators in this file in traced graphs. Their arguments are described in
-// cli/python/idlemesh/_norms.py.
+// cli/python/idlemesh/_lower/norms.py.
 
 func fusedNormOperators() []operator {
 	return []operator{single("RMSNorm", fusedRMSNorm), single("RMSNormBackward", rmsNormBackward), single("Norms", norms)}

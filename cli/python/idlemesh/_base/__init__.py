@@ -1,0 +1,1 @@
+"""What every stage needs: errors, options, trees of tensors, and lines of source."""

@@ -1,0 +1,78 @@
+"""The package's exceptions, most of which stand for an exit code of meshctl."""
+
+import os
+import sys
+import warnings
+from types import FrameType
+
+from .source import PACKAGE
+
+
+class Error(Exception):
+    """The base class. The message names the cause and, if there is one, the next step."""
+
+
+class InvalidInput(Error):
+    """An option, a file or a model is invalid."""
+
+
+class Unsupported(InvalidInput):
+    """The model or the optimizer uses something that the mesh cannot run. Nothing was uploaded."""
+
+
+class NoProvider(Error):
+    """No provider matches the job, or none at its price."""
+
+
+class PermissionDenied(Error):
+    """The key may not do this."""
+
+
+class NotFound(Error):
+    """There is no such job or entry."""
+
+
+class InsufficientFunds(Error):
+    """Credits, the storage quota or disk space do not suffice."""
+
+
+class VerificationFailed(Error):
+    """A signature, a proof or a result is wrong."""
+
+
+class JobFailed(Error):
+    """The job was cancelled, or its module failed."""
+
+
+class TimedOut(JobFailed):
+    """A task has reached its time limit."""
+
+
+class NotFinite(JobFailed):
+    """A run has stopped, because its next step would have made the state NaN or infinite."""
+
+
+class StillRunning(Error, TimeoutError):
+    """The timeout of a wait has passed. The job goes on."""
+
+
+def warn(message: str) -> None:
+    """Issues a UserWarning at the line that has called the package."""
+    level, outermost = 1, 1
+    frame: FrameType | None = sys._getframe()
+    while frame is not None:
+        if frame.f_code.co_filename.startswith(PACKAGE + os.sep):
+            outermost = level
+        frame, level = frame.f_back, level + 1
+    warnings.warn(message, stacklevel=outermost + 1)
+
+
+BY_EXIT_CODE: dict[int, type[Error]] = {
+    2: InvalidInput,
+    3: NoProvider,
+    4: PermissionDenied,
+    5: NotFound,
+    6: InsufficientFunds,
+    7: VerificationFailed,
+    124: TimedOut,
+}

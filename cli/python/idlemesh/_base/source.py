@@ -1,0 +1,59 @@
+"""Finds the lines of the user's code that a refusal should name."""
+
+import functools
+import linecache
+import os
+import sys
+import sysconfig
+from enum import Enum, auto
+from types import FrameType
+
+PACKAGE = os.path.dirname(os.path.dirname(__file__))
+"""The directory of idlemesh itself."""
+
+Location = tuple[tuple[str, int], ...]
+"""File names and line numbers, the outermost call first."""
+
+
+class _Author(Enum):
+    USER = auto()
+    LIBRARY = auto()
+    PLUMBING = auto()  # This package, Python's own library and the dispatch code of PyTorch explain nothing.
+
+
+@functools.cache
+def _author(file: str) -> _Author:
+    if file.startswith((PACKAGE + os.sep, "<frozen", "<eval_with_key>")):
+        return _Author.PLUMBING
+    parts = file.split(os.sep)
+    for i, part in enumerate(parts):
+        if part in ("site-packages", "dist-packages"):
+            package, *inner = parts[i + 1 :]
+            is_private = any(name.startswith("_") or name in ("autograd", "overrides.py") for name in inner)
+            return _Author.PLUMBING if package == "torch" and is_private else _Author.LIBRARY
+    return _Author.PLUMBING if file.startswith(sysconfig.get_path("stdlib")) else _Author.USER
+
+
+def is_users(file: str | None) -> bool:
+    """Reports whether a source file belongs to the user's own project."""
+    return file is not None and _author(file) is _Author.USER
+
+
+def here() -> Location:
+    """Returns the innermost line of the user's code on the stack, and the library's line to which it has led."""
+    library: Location = ()
+    frame: FrameType | None = sys._getframe(1)
+    while frame is not None:
+        file = frame.f_code.co_filename
+        author = _author(file)
+        if author is _Author.USER:
+            return ((file, frame.f_lineno), *library)
+        if author is _Author.LIBRARY and not library:
+            library = ((file, frame.f_lineno),)
+        frame = frame.f_back
+    return library
+
+
+def describe(location: Location) -> str:
+    """Returns one indented line for each call, to be appended to a message."""
+    return "".join(f"\n  {file}, line {line}: {linecache.getline(file, line).strip()}" for file, line in location)

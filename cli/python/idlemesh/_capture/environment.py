@@ -1,0 +1,230 @@
+"""Makes a function behave as it will on the mesh: on one device, in float32, and without fused CPU operators.
+
+These changes are at the level of PyTorch's Python functions, above autograd. They affect only the calling thread.
+"""
+
+import functools
+import sys
+import threading
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from types import FunctionType
+from typing import Any
+
+import numpy as np
+import torch
+import torch.nn.functional as F
+from torch import Tensor
+from torch.overrides import TorchFunctionMode
+
+from .._ops.aten import tensors_in
+from .._ops.attention import attention
+from .._ops.cross_entropy import cross_entropy
+from .recorder import Recorder
+
+# These functions run more of the user's code, or call attention, so the mode must stay active inside them.
+_TRANSPARENT = {Tensor.backward, torch.autograd.backward, torch.autograd.grad, F.multi_head_attention_forward}
+# These functions can read a tensor's memory without the dispatcher, where the recorder would not see them.
+_READERS = {
+    *(Tensor.tolist, Tensor.numpy, Tensor.__array__, Tensor.__dlpack__, Tensor.__reduce_ex__),
+    *(Tensor.__format__, Tensor.__repr__, Tensor.__float__, Tensor.__int__, Tensor.__index__),
+}
+_CONSTRUCTORS = {
+    torch.tensor: 0,
+    torch.as_tensor: 0,
+    torch.asarray: 0,
+    Tensor.new_tensor: 1,
+}  # with the data's position
+
+
+@functools.cache
+def _without_dispatch(function: FunctionType) -> FunctionType:
+    """Returns a copy of a function of PyTorch that does not hand itself to the active mode again."""
+    checks = {name: lambda *_: False for name in function.__globals__ if name.startswith("has_torch_function")}
+    copy = FunctionType(function.__code__, function.__globals__ | checks, None, function.__defaults__)
+    copy.__kwdefaults__ = function.__kwdefaults__
+    return copy
+
+
+def _on_cpu(device: Any) -> Any:
+    is_device = isinstance(device, (str, torch.device)) or type(device) is int
+    return torch.device("cpu") if is_device and str(device) != "meta" else device
+
+
+class OnCPU(TorchFunctionMode):
+    """Keeps every tensor on the CPU, and turns autocast off, because the mesh computes in float32."""
+
+    def __torch_function__(self, func: Any, types: Any, args: Sequence[Any] = (), kwargs: Any = None) -> Any:
+        kwargs = kwargs or {}
+        if func in _TRANSPARENT:
+            with self:
+                return _without_dispatch(func)(*args, **kwargs)
+        if func in (Tensor.cuda, Tensor.pin_memory):
+            return args[0]
+        if func is Tensor.to and len(args) > 1:
+            args = [args[0], _on_cpu(args[1]), *args[2:]]
+        if "device" in kwargs:
+            kwargs = {**kwargs, "device": _on_cpu(kwargs["device"])}
+        with torch._C._DisableAutocast():
+            return self.call(func, args, kwargs)
+
+    def call(self, func: Any, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
+        return func(*args, **kwargs)
+
+
+class WhileRecording(OnCPU):
+    """Also passes reads of elements to a recorder, and replaces operators that exist only on a CPU or waste memory."""
+
+    def __init__(self, recorder: Recorder) -> None:
+        super().__init__()
+        self._recorder = recorder
+        self._replacements: dict[Any, Callable[..., Any]] = {
+            Tensor.item: self._item,
+            Tensor.__deepcopy__: lambda tensor, _: tensor.detach().clone().requires_grad_(tensor.requires_grad),
+            Tensor.__bool__: self._truth,
+            Tensor.data.__set__: recorder.rebind,  # type: ignore[attr-defined]
+            F.scaled_dot_product_attention: attention,
+            F.cross_entropy: cross_entropy,
+            F.ctc_loss: _ctc_loss,
+            torch.lstm: _lstm,
+            # Only the fused path of nn.TransformerEncoder needs a padding mask that is aligned.
+            torch._nested_tensor_from_mask_left_aligned: lambda *_: False,
+            Tensor._is_all_true: self._assertion,
+        }
+
+    def call(self, func: Any, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
+        if func in _READERS:
+            value = self._recorder.read(args[0])
+            with torch._C._DisableTorchDispatch():
+                result = func(value.detach(), *args[1:], **kwargs)
+            if isinstance(result, np.ndarray):
+                result.flags.writeable = False  # The recorder would not see a change through NumPy.
+            return result
+        if func in _CONSTRUCTORS and len(args) > _CONSTRUCTORS[func]:
+            at = _CONSTRUCTORS[func]
+            if isinstance(args[at], (list, tuple)) and _has_tensor(args[at]):
+                args = [*args[:at], _stacked(args[at]), *args[at + 1 :]]
+                dtype = kwargs.get("dtype", args[0].dtype)
+                return args[at].to(dtype).requires_grad_(kwargs.get("requires_grad", False))
+        if func in (torch.tensor_split, Tensor.tensor_split):  # These read a tensor of indices without dispatching.
+            for indices in tensors_in([*args[1:], kwargs.get("tensor_indices_or_sections")]):
+                self._recorder.read(indices)
+        return self._replacements.get(func, func)(*args, **kwargs)
+
+    def _item(self, tensor: Tensor) -> Any:
+        """Returns a tensor in place of a number that is not known yet, which can still be a metric or an operand."""
+        if self._recorder.is_known(tensor) or tensor.dtype is torch.bool or tensor.numel() != 1:
+            return tensor.item()
+        return tensor.detach().reshape(()).clone()
+
+    def _truth(self, tensor: Tensor) -> bool:
+        """Tells nn.Transformer that an unknown mask is not causal. That is only a hint, since the mask is applied."""
+        frame: Any = sys._getframe()
+        while frame.f_code.co_filename == __file__:
+            frame = frame.f_back
+        if frame.f_code.co_name == "_detect_is_causal_mask" and not self._recorder.is_known(tensor):
+            return False
+        return bool(tensor)
+
+    def _assertion(self, tensor: Tensor) -> Tensor:
+        """Lets torch._check_tensor_all pass for an unknown condition, as PyTorch's compiler does."""
+        return tensor._is_all_true() if self._recorder.is_known(tensor) else torch.tensor(True)
+
+
+def _has_tensor(data: Any) -> bool:
+    return any(map(_has_tensor, data)) if isinstance(data, (list, tuple)) else isinstance(data, Tensor)
+
+
+def _stacked(data: Any) -> Tensor:
+    """Returns what torch.tensor makes of nested lists of numbers and of tensors with one element."""
+    if isinstance(data, (list, tuple)):
+        return torch.stack([_stacked(item) for item in data])
+    return data.detach().reshape(()) if isinstance(data, Tensor) else torch.tensor(data)
+
+
+def _ctc_loss(log_probs: Tensor, targets: Tensor, frames: Any, lengths: Any, **options: Any) -> Tensor:
+    """Passes the lengths as tensors. With lists, PyTorch calls an overload whose shapes it cannot infer."""
+    return F.ctc_loss(log_probs, targets, torch.as_tensor(frames), torch.as_tensor(lengths), **options)
+
+
+def _lstm(*args: Any) -> Any:
+    """Computes torch.lstm without oneDNN, which PyTorch uses unless the input is packed or the state is projected."""
+    if isinstance(args[1], Tensor) or args[1][0].shape[-1] != args[1][1].shape[-1]:
+        return torch.lstm(*args)
+    x, (first_h, first_c), weights, has_biases, layers, dropout, training, bidirectional, batch_first = args
+    directions, count = 2 if bidirectional else 1, 4 if has_biases else 2
+    x = x.transpose(0, 1) if batch_first else x
+    last_h, last_c = [], []
+    for layer in range(layers):
+        outputs = []
+        for direction in range(directions):
+            i = layer * directions + direction
+            output, h, c = _lstm_layer(x, first_h[i], first_c[i], direction == 1, *weights[i * count : (i + 1) * count])
+            outputs.append(output)
+            last_h.append(h)
+            last_c.append(c)
+        x = torch.cat(outputs, -1)
+        if layer < layers - 1:
+            x = F.dropout(x, dropout, training)
+    return x.transpose(0, 1) if batch_first else x, torch.stack(last_h), torch.stack(last_c)
+
+
+def _lstm_layer(
+    x: Tensor,
+    h: Tensor,
+    c: Tensor,
+    reverse: bool,
+    w_ih: Tensor,
+    w_hh: Tensor,
+    b_ih: Tensor | None = None,
+    b_hh: Tensor | None = None,
+) -> tuple[Tensor, Tensor, Tensor]:
+    order = -1 if reverse else 1
+    outputs = []
+    for from_input in F.linear(x, w_ih, b_ih).unbind()[::order]:
+        input_gate, forget_gate, candidate, output_gate = (from_input + F.linear(h, w_hh, b_hh)).chunk(4, -1)
+        c = forget_gate.sigmoid() * c + input_gate.sigmoid() * candidate.tanh()
+        h = output_gate.sigmoid() * c.tanh()
+        outputs.append(h)
+    return torch.stack(outputs[::order]), h, c
+
+
+class _CompilerFlags:
+    """Libraries skip their tests of tensors' values if torch.compiler says that they are being compiled.
+
+    PyTorch's own flags hold for the whole process. While any thread records, its functions are therefore wrapped by
+    ones that give every other thread the original answer.
+    """
+
+    def __init__(self) -> None:
+        self._thread = threading.local()
+        self._lock = threading.Lock()
+        self._users = 0
+        self._originals: dict[str, Callable[[], bool]] = {}
+
+    @contextmanager
+    def set(self, compiling: bool) -> Iterator[None]:
+        before = getattr(self._thread, "compiling", False)
+        self._count(1)
+        self._thread.compiling = compiling
+        try:
+            yield
+        finally:
+            self._thread.compiling = before
+            self._count(-1)
+
+    def _count(self, change: int) -> None:
+        with self._lock:
+            if self._users == 0:
+                names = (name for name in ("is_compiling", "is_exporting") if hasattr(torch.compiler, name))
+                self._originals = {name: getattr(torch.compiler, name) for name in names}
+            self._users += change
+            for name, original in self._originals.items():
+                setattr(torch.compiler, name, functools.partial(self._answer, original) if self._users else original)
+
+    def _answer(self, original: Callable[[], bool]) -> bool:
+        return getattr(self._thread, "compiling", False) or original()
+
+
+compiling = _CompilerFlags().set
+"""A context manager that sets what torch.compiler.is_compiling and is_exporting tell the calling thread."""

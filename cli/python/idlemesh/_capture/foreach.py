@@ -1,0 +1,31 @@
+"""Splits PyTorch's _foreach_ operators into one call for each tensor."""
+
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+import torch
+
+from .placeholder import refuse
+
+_RENAMED = {"norm": "linalg_vector_norm", "maximum": "clamp_min", "minimum": "clamp_max"}
+
+
+def call_for_each(op: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> list[torch.Tensor] | None:
+    """Returns the operator's result."""
+    name = op.overloadpacket.__name__.removeprefix("_foreach_")
+    stem = name.removesuffix("_")
+    single = getattr(torch.ops.aten, _RENAMED.get(stem, stem) + name[len(stem) :], None)
+    if single is None:
+        refuse(f"the mesh lacks the operator {op.overloadpacket}, which is used")
+    if stem in ("addcmul", "addcdiv") and len(args) == 4 and isinstance(args[3], torch.Tensor):
+        args = [*args[:3], args[3].tolist()]
+
+    results = []
+    count = next(len(arg) for arg in args if isinstance(arg, (list, tuple)))
+    for i in range(count):
+        own = [arg[i] if isinstance(arg, (list, tuple)) else arg for arg in args]
+        options = dict(kwargs)
+        if stem in ("addcmul", "addcdiv") and len(own) == 4:
+            options["value"] = own.pop()
+        results.append(single(*own, **options))
+    return results if name == stem else None

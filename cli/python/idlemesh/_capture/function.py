@@ -1,0 +1,92 @@
+"""Records one call of a user's function."""
+
+from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager, contextmanager
+from dataclasses import dataclass
+from enum import Enum
+from typing import Any
+
+import numpy as np
+import torch
+from torch._subclasses.fake_tensor import FakeTensorMode
+
+from .._base.errors import Unsupported
+from .._base.tree import Structure, flatten
+from .environment import WhileRecording, compiling
+from .placeholder import Layout
+from .recorder import Recorder, Variables
+from .state import State
+
+Function = Callable[[Any], Mapping[str, torch.Tensor]]
+"""A function of a batch that returns named tensors."""
+
+_IMMUTABLE = (type(None), bool, int, float, str, bytes, Enum, torch.dtype, torch.device, np.generic)
+
+
+@dataclass(frozen=True)
+class Batch:
+    """The tensors of a batch on the CPU, and everything else."""
+
+    tensors: Sequence[torch.Tensor]
+    structure: Structure
+
+    @staticmethod
+    def of(batch: Any) -> "Batch":
+        tensors, structure = flatten(batch)
+        return Batch([_as_tensor(x) for x in tensors], structure)
+
+    def key(self) -> Hashable | None:
+        """Returns a value that is equal for batches that look the same to Python, or None if that cannot be told."""
+        kind = self.kind()
+        return None if kind is None else (kind, self.sizes())
+
+    def kind(self) -> Hashable | None:
+        """Is like key, but ignores the sizes of the tensors."""
+        if not all(isinstance(constant, _IMMUTABLE) for constant in self.structure.constants()):
+            return None
+        return self.structure, tuple((x.dim(), x.dtype) for x in self.tensors)
+
+    def sizes(self) -> tuple[int, ...]:
+        return tuple(size for tensor in self.tensors for size in tensor.shape)
+
+
+def _as_tensor(x: Any) -> torch.Tensor:
+    if isinstance(x, np.ndarray):
+        if x.dtype.kind not in "biuf":
+            raise Unsupported(f"a batch has an array of type {x.dtype}, but the mesh has only numbers")
+        x = torch.from_numpy(np.array(x))
+    tensor: torch.Tensor = x.detach().cpu()
+    return tensor
+
+
+class Tracer:
+    """Records functions that use one state."""
+
+    def __init__(self, state: State) -> None:
+        self._state = state
+        self._fake_mode = FakeTensorMode(allow_fallback_kernels=False)
+        self._inferred: dict[Hashable, Any] = {}
+
+    def new_recorder(self, variables: Variables | None = None) -> Recorder:
+        return Recorder(variables or self._state, self._fake_mode, self._inferred)
+
+    def record(self, recorder: Recorder, function: Function, batch: Batch, around: AbstractContextManager[Any]) -> None:
+        """Runs a function within a context, and takes note of its results and of what it has done to the state."""
+        inputs = [recorder.add_input("batch", i, dense_layout(x)) for i, x in enumerate(batch.tensors)]
+        with around, _recording(recorder):
+            results = function(batch.structure.fill(inputs))
+        recorder.recording.results = {name: recorder.number(tensor) for name, tensor in results.items()}
+        recorder.recording.assigned = self._state.end_step(recorder)
+
+
+@contextmanager
+def _recording(recorder: Recorder) -> Iterator[None]:
+    with compiling(True), WhileRecording(recorder), recorder:
+        yield
+
+
+def dense_layout(tensor: torch.Tensor) -> Layout:
+    """Returns the layout of a tensor's clone, which keeps the order of the axes in memory but closes the gaps."""
+    if tensor.layout is torch.strided and tensor.is_contiguous():
+        return Layout.of_shape(tuple(tensor.shape), tensor.dtype)
+    return Layout.of(torch.empty_like(tensor))

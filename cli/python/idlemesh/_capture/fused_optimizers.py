@@ -1,0 +1,153 @@
+"""Runs PyTorch's SGD, Adam and AdamW as the runner's fused kernels. Every other optimizer is traced."""
+
+from collections import defaultdict
+from collections.abc import Mapping
+from typing import Any, NamedTuple
+
+import numpy as np
+import torch
+
+from .._base.errors import Unsupported
+from .._base.tree import Array
+from .objects import is_optimizer, parameters_of
+from .placeholder import refuse
+
+ROW_LENGTH = 8  # A row of hyperparameters has the kernel's parameters, and then a weight decay that it cannot apply.
+_L2 = 7
+_KINDS = (torch.optim.AdamW, torch.optim.Adam, torch.optim.SGD)
+_UNFUSED_OPTIONS = ("dampening", "amsgrad", "maximize", "differentiable")
+
+
+@torch.library.custom_op("idlemesh::SGDStep", mutates_args=())
+def sgd_step(
+    parameter: torch.Tensor, gradient: torch.Tensor, row: torch.Tensor, state: torch.Tensor | None, in_place: bool
+) -> tuple[torch.Tensor, torch.Tensor]:
+    """Returns the new parameter and the new momentum. in_place allows the runner to overwrite the old ones."""
+    rate, momentum, decay = row[:3].tolist()
+    step = gradient + decay * parameter
+    if state is not None:
+        step = momentum * state[0] + step
+    return parameter - rate * step, step[None]
+
+
+@torch.library.custom_op("idlemesh::AdamWStep", mutates_args=())
+def adamw_step(
+    parameter: torch.Tensor, gradient: torch.Tensor, row: torch.Tensor, state: torch.Tensor, in_place: bool
+) -> tuple[torch.Tensor, torch.Tensor]:
+    """Returns the new parameter and both new moments. in_place allows the runner to overwrite the old ones."""
+    rate, beta1, beta2, epsilon, decay, correction1, correction2 = row[:7].tolist()
+    first = beta1 * state[0] + (1 - beta1) * gradient
+    second = beta2 * state[1] + (1 - beta2) * gradient * gradient
+    step = first / correction1 / ((second / correction2).sqrt() + epsilon)
+    return parameter * (1 - rate * decay) - rate * step, torch.stack([first, second])
+
+
+def _step_shapes(parameter: Any, gradient: Any, row: Any, state: Any, in_place: bool) -> tuple[Any, Any]:
+    return torch.empty_like(parameter), parameter.new_empty(1 if state is None else len(state), *parameter.shape)
+
+
+sgd_step.register_fake(_step_shapes)
+adamw_step.register_fake(_step_shapes)
+SGD_STEP, ADAMW_STEP = torch.ops.idlemesh.SGDStep.default, torch.ops.idlemesh.AdamWStep.default
+
+
+def is_fused(x: Any) -> bool:
+    """Reports whether x is an optimizer whose step is exactly what a kernel does."""
+    if not is_optimizer(x) or not isinstance(x, _KINDS):
+        return False
+    derived = (kind for kind in type(x).__mro__ if issubclass(kind, _KINDS) and kind not in _KINDS)
+    own_step = vars(x).get("step")
+    is_overridden = any("step" in vars(kind) for kind in derived)
+    is_overridden |= own_step is not None and not hasattr(own_step, "_wrapped_by_lr_sched")
+    has_hooks = x._optimizer_step_pre_hooks or x._optimizer_step_post_hooks
+    has_options = any(group.get(option) for group in x.param_groups for option in _UNFUSED_OPTIONS)
+    return not (is_overridden or has_hooks or has_options)
+
+
+class Method(NamedTuple):
+    """The choices of a parameter group that change the graph, and not only a number in it."""
+
+    has_state: bool
+    is_nesterov: bool
+    adds_decay: bool
+    """Whether the graph adds the weight decay to the gradient."""
+
+
+class Share(NamedTuple):
+    """Parameters that share their hyperparameters, because they have one group and have taken equally many steps."""
+
+    group: int
+    parameters: tuple[int, ...]
+    method: Method
+
+
+class FusedOptimizer:
+    """Takes the steps of an optimizer on the host: it counts them, and computes their hyperparameters."""
+
+    def __init__(self, optimizer: torch.optim.Optimizer) -> None:
+        self.optimizer, self.parameters = optimizer, parameters_of(optimizer)
+        self.is_adam = not isinstance(optimizer, torch.optim.SGD)
+        self.keys = ("exp_avg", "exp_avg_sq") if self.is_adam else ("momentum_buffer",)
+        """The names of the tensors that the optimizer keeps for each parameter."""
+        self.counts = np.array([int(optimizer.state.get(p, {}).get("step", 0)) for p in self.parameters])
+
+    def initial_state(self, index: int) -> list[torch.Tensor] | None:
+        """Returns the tensors that the optimizer has for a parameter, or None before its first step."""
+        state = self.optimizer.state.get(self.parameters[index], {})
+        return None if state.get(self.keys[0]) is None else [state[key] for key in self.keys]
+
+    def plan(self) -> tuple[Share, ...]:
+        """Divides the parameters that have a gradient."""
+        groups = self.optimizer.param_groups
+        numbers = [number for number, group in enumerate(groups) for _ in group["params"]]
+        if len(numbers) != len(self.parameters):
+            refuse("the optimizer has got new parameters during the run; add them before it")
+        shares: dict[tuple[int, int], list[int]] = defaultdict(list)
+        for index, parameter in enumerate(self.parameters):
+            if parameter.grad is not None:
+                shares[numbers[index], self.counts[index] * self.is_adam].append(index)
+        return tuple(Share(group, tuple(own), self._method(groups[group])) for (group, _), own in shares.items())
+
+    def fits(self, plan: tuple[Share, ...]) -> bool:
+        """Reports whether an earlier step's plan holds for the next step too."""
+        counts = (self.counts[list(share.parameters)] for share in plan if self.is_adam)
+        methods = (self._method(self.optimizer.param_groups[share.group]) == share.method for share in plan)
+        return all(own.min() == own.max() for own in counts) and all(methods)
+
+    def advance(self, share: Share) -> list[Array]:
+        """Counts a step, and returns its rows of hyperparameters from the optimizer's current settings."""
+        group = self.optimizer.param_groups[share.group]
+        if self._method(group) != share.method:
+            raise Unsupported("a scheduler turns the momentum or the weight decay on or off; keep it above zero")
+        self.counts[list(share.parameters)] += 1
+        rate, decay = float(group["lr"]), float(group["weight_decay"])
+        rows = np.zeros((1 + share.method.is_nesterov, ROW_LENGTH), np.float32)
+        if share.method.adds_decay:
+            rows[0, _L2], decay = decay, 0
+        if self.is_adam:
+            first, second = map(float, group["betas"])
+            step = int(self.counts[share.parameters[0]])
+            rows[0, :_L2] = rate, first, second, group["eps"], decay, 1 - first**step, 1 - second**step
+        elif share.method.is_nesterov:  # Its step, rate * (momentum * buffer + gradient), is two calls of the kernel.
+            rows[0, :2] = rate * group["momentum"], group["momentum"]
+            rows[1, 0] = rate
+        else:
+            rows[0, :3] = rate, group["momentum"], decay
+        return list(rows)
+
+    def update(self, parameter: Any, state: Any, rows: list[Any], method: Method, in_place: bool) -> Any:
+        """Changes a parameter with traced calls, and returns its new state."""
+        gradient = parameter.grad
+        if method.adds_decay:
+            gradient = gradient + parameter * rows[0][_L2]
+        new, state = (ADAMW_STEP if self.is_adam else SGD_STEP)(parameter, gradient, rows[0], state, in_place)
+        if method.is_nesterov:
+            new, _ = SGD_STEP(new, gradient, rows[1], None, in_place)
+        parameter.copy_(new)
+        return state
+
+    def _method(self, group: Mapping[str, Any]) -> Method:
+        is_decoupled = isinstance(self.optimizer, torch.optim.AdamW) or group.get("decoupled_weight_decay")
+        is_nesterov = bool(group.get("nesterov"))
+        is_coupled = is_nesterov or self.is_adam and not is_decoupled
+        return Method(self.is_adam or bool(group["momentum"]), is_nesterov, is_coupled and bool(group["weight_decay"]))

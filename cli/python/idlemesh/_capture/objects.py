@@ -1,0 +1,208 @@
+"""Reads and changes the members of Python objects: attributes, items, and the variables of functions.
+
+A member's label is the Python syntax that selects it, such as ".weight" or "[0]". A path is a tuple of labels.
+"""
+
+import ast
+import dis
+import functools
+import sys
+import threading
+import weakref
+from argparse import Namespace
+from collections import deque
+from collections.abc import Iterator, Mapping
+from contextlib import suppress
+from types import CodeType, FunctionType, MethodType, SimpleNamespace
+from typing import Any
+
+import torch
+from torch.utils.data import DataLoader, Dataset
+
+from .._base.source import is_users
+
+Path = tuple[str, ...]
+
+WEAK_REFERENCE = "()"  # the label of a weak reference's target
+HOOK_TABLES = ("._forward_pre_hooks", "._forward_hooks", "._backward_hooks")
+_MAX_ITEMS = 10_000  # A longer container is data, and only its length is watched.
+_MODULE_TABLES = ("_modules", "_parameters", "_buffers")
+# PyTorch's bookkeeping in a module or an optimizer says nothing about what a step computes.
+_MODULE_INTERNALS = set(vars(torch.nn.Module())) - {"training", *(label[1:] for label in HOOK_TABLES)}
+_OPTIMIZER_INTERNALS = {"param_groups", "state", "step", "_opt_called", "_zero_grad_profile_name"}
+
+
+def name_of(path: Path) -> str:
+    return "".join(path).removeprefix(".")
+
+
+def is_optimizer(x: Any) -> bool:
+    """Reports whether x is an optimizer that has its own parameter groups, unlike Accelerate's wrapper."""
+    return isinstance(x, torch.optim.Optimizer) and "param_groups" in vars(x)
+
+
+def parameters_of(optimizer: torch.optim.Optimizer) -> list[torch.Tensor]:
+    return [parameter for group in optimizer.param_groups for parameter in group["params"]]
+
+
+def is_compiled(x: Any) -> bool:
+    return isinstance(x, FunctionType) and hasattr(x, "_torchdynamo_orig_callable")
+
+
+def members(x: Any) -> dict[str, Any] | None:
+    """Returns an object's members by their labels, or None if it is opaque."""
+    if isinstance(x, torch.Tensor):
+        return {".requires_grad": x.requires_grad, ".grad": x.grad} if x.is_leaf else {}
+    if isinstance(x, torch.nn.Module):
+        tables = {f".{name}": member for table in _MODULE_TABLES for name, member in vars(x)[table].items()}
+        return tables | _attributes(x, _MODULE_INTERNALS)
+    if is_optimizer(x):
+        return _members_of_optimizer(x)
+    if isinstance(x, (dict, list, tuple, deque)):
+        if len(x) > _MAX_ITEMS:
+            return None
+        if isinstance(x, dict):
+            return {_label(key, i): item for i, (key, item) in enumerate(x.items())}
+        return {f"[{i}]": item for i, item in enumerate(x)}
+    if isinstance(x, (FunctionType, MethodType, functools.partial, weakref.ref)):
+        return _members_of_callable(x)
+    if isinstance(x, DataLoader):  # Accelerate's loaders tell its optimizers when an epoch ends.
+        return {f".{name}": value for name, value in vars(x).items() if isinstance(value, bool)}
+    if isinstance(x, type):
+        own = {f".{name}": value for name, value in vars(x).items() if name == "__call__" or name[:2] != "__"}
+        return own | {".__base__": x.__base__} if _is_users_class(x) else None
+    return _attributes(x, ()) if _has_state(type(x)) and hasattr(x, "__dict__") else None
+
+
+def tables_of(x: Any) -> list[dict[Any, Any]] | None:
+    """Returns the dicts that hold all of an object's members, if it has such."""
+    if isinstance(x, torch.nn.Module):
+        return [vars(x), *(vars(x)[table] for table in _MODULE_TABLES)]
+    return [x] if isinstance(x, dict) else None
+
+
+def set_members(x: Any, wanted: Mapping[str, Any]) -> None:
+    """Changes a mutable object so that it has exactly these members."""
+    if isinstance(x, (list, deque)):
+        x.clear()
+        x.extend(wanted.values())
+        return
+    current = members(x) or {}
+    keys = {_label(key, i): key for i, key in enumerate(x)} if isinstance(x, dict) else {}
+    for label in current.keys() - wanted.keys():
+        _delete(x, keys.get(label, label))
+    for label, value in wanted.items():
+        if label in current and current[label] is value:
+            continue
+        if isinstance(x, dict):
+            x[keys[label] if label in keys else ast.literal_eval(label[1:-1])] = value
+        else:
+            _set(x, label[1:], value)
+
+
+def find(roots: Mapping[str, Any], path: Path) -> Any:
+    """Returns the object at a path, or None."""
+    x = roots.get(path[0])
+    for label in path[1:]:
+        x = (members(x) or {}).get(label)
+    return x
+
+
+def _label(key: Any, position: int) -> str:
+    return f"[{key!r}]" if type(key) in (str, int, bool) else f"[#{position}]"
+
+
+def _attributes(x: Any, omitted: Any) -> dict[str, Any]:
+    own = {f".{name}": value for name, value in vars(x).items() if name not in omitted}
+    if _is_users_class(type(x)):
+        own[".__class__"] = type(x)
+    return own
+
+
+def _members_of_optimizer(optimizer: torch.optim.Optimizer) -> dict[str, Any]:
+    parameters = parameters_of(optimizer)
+    found: dict[str, Any] = {f".params[{i}]": parameter for i, parameter in enumerate(parameters)}
+    found |= {f".param_groups[{i}]": group for i, group in enumerate(optimizer.param_groups)}
+    found |= {f".state[{i}]": optimizer.state[p] for i, p in enumerate(parameters) if p in optimizer.state}
+    return found | _attributes(optimizer, _OPTIMIZER_INTERNALS)
+
+
+def _members_of_callable(x: Any) -> dict[str, Any]:
+    if isinstance(x, weakref.ref):
+        return {WEAK_REFERENCE: x()}
+    if isinstance(x, MethodType):
+        return {".__self__": x.__self__, ".__func__": x.__func__}
+    if isinstance(x, functools.partial):
+        return {".func": x.func, ".args": x.args, ".keywords": x.keywords}
+    if is_compiled(x):
+        return {"._torchdynamo_orig_callable": x._torchdynamo_orig_callable}
+    found = {}
+    for name, cell in zip(x.__code__.co_freevars, x.__closure__ or ()):
+        with suppress(ValueError):  # The variable has no value yet.
+            found[f".{name}"] = cell.cell_contents
+    if is_users(x.__code__.co_filename):
+        found |= _attributes(x, ()) | {".__defaults__": x.__defaults__}
+        found |= {f".{name}": x.__globals__[name] for name in _global_names(x.__code__) if name in x.__globals__}
+    return found
+
+
+@functools.lru_cache(maxsize=1024)
+def _global_names(code: CodeType) -> tuple[str, ...]:
+    def names(code: CodeType) -> Iterator[str]:
+        yield from (step.argval for step in dis.get_instructions(code) if step.opname.endswith("_GLOBAL"))
+        for nested in code.co_consts:
+            if isinstance(nested, CodeType):
+                yield from names(nested)
+
+    return tuple(dict.fromkeys(names(code)))
+
+
+def _is_users_class(kind: type) -> bool:
+    return kind.__module__ == "__main__" or is_users(getattr(sys.modules.get(kind.__module__), "__file__", None))
+
+
+def _has_state(kind: type) -> bool:
+    """Reports whether an instance's attributes can matter to a step, unlike those of a file or a thread."""
+    if issubclass(kind, (SimpleNamespace, Namespace)):
+        return True
+    if issubclass(kind, (Dataset, threading.Thread)) or kind.__module__.startswith(("torch._", "tqdm")):
+        return False
+    return kind.__module__ == "__main__" or kind.__module__.partition(".")[0] not in sys.stdlib_module_names
+
+
+def _set(x: Any, name: str, value: Any) -> None:
+    if is_optimizer(x) and name.startswith("state["):
+        x.state[parameters_of(x)[int(name[6:-1])]] = value
+    elif isinstance(x, FunctionType) and name in x.__code__.co_freevars:
+        (x.__closure__ or ())[x.__code__.co_freevars.index(name)].cell_contents = value
+    elif isinstance(x, FunctionType) and name in _global_names(x.__code__):
+        x.__globals__[name] = value
+    elif isinstance(x, (torch.Tensor, type)):
+        setattr(x, name, value)
+    else:
+        _table_of(x, name)[name] = value
+
+
+def _delete(x: Any, key: Any) -> None:
+    """Deletes a dict's item by its key, or any other member by its label."""
+    if isinstance(x, dict):
+        del x[key]
+        return
+    name = key[1:]
+    if is_optimizer(x) and name.startswith("state["):
+        del x.state[parameters_of(x)[int(name[6:-1])]]
+    elif isinstance(x, FunctionType) and name in x.__code__.co_freevars:
+        del (x.__closure__ or ())[x.__code__.co_freevars.index(name)].cell_contents
+    elif isinstance(x, FunctionType) and name in _global_names(x.__code__):
+        del x.__globals__[name]
+    elif isinstance(x, type):
+        delattr(x, name)
+    else:
+        _table_of(x, name).pop(name, None)
+
+
+def _table_of(x: Any, name: str) -> dict[str, Any]:
+    """Returns the dict that holds an attribute."""
+    tables = (vars(x)[table] for table in _MODULE_TABLES if isinstance(x, torch.nn.Module))
+    found: dict[str, Any] = next((table for table in tables if name in table), vars(x))
+    return found

@@ -1,0 +1,467 @@
+"""Runs a function without computing it, and records its ATen calls, forwards and backwards.
+
+A tensor is known if Python may read it: it is small, and does not depend on the batch or on anything that changes on
+the mesh. Calls on known tensors are recorded and also run, so that masks and step counters have their values. All
+other calls return a Placeholder, and a change in place is only recorded, which leaves the user's tensors as they were.
+"""
+
+import math
+from collections.abc import Hashable, Mapping, Sequence
+from typing import Any, NoReturn, Protocol
+
+import torch
+from torch._subclasses import fake_tensor
+from torch.utils._python_dispatch import TorchDispatchMode
+
+from .._base.errors import Unsupported
+from .._base.source import Location, describe, here
+from .._ops.aten import DATA_DEPENDENT, aten, functional_variant
+from .._ops.fake_results import fake_results
+from .foreach import call_for_each
+from .placeholder import Layout, Placeholder, is_stale, layouts_of, mark_stale, refuse, storage_id
+from .recording import BOOL, FLOAT, LIST, SCALAR, TENSOR, Call, Input, Recording, arguments, flattened, schema_of
+from .scalars import digest, formula_of
+
+_MAX_KNOWN_ELEMENTS = 1 << 22
+_MAX_DRAWN_ELEMENTS = 16  # Larger random tensors are noise for the device, not decisions of Python code.
+_DATA_DEPENDENT_TAGS = {torch.Tag.data_dependent_output, torch.Tag.dynamic_output_shape}
+_DATA_DEPENDENT_ERRORS = (fake_tensor.DataDependentOutputException, fake_tensor.DynamicOutputShapeException)
+_NEEDS_VALUES = object()  # the inferred result of a call whose shapes depend on its operands' elements
+_NOISE = {"rand", "randn", "randint", "rand_like", "randn_like", "randint_like", "bernoulli_", "uniform_", "normal_"}
+
+
+class Variables(Protocol):
+    """Tells a recorder about the tensors that exist before the function runs."""
+
+    def name_of(self, tensor: torch.Tensor) -> str | None:
+        """Returns the name of a tensor that is kept on the device."""
+
+    def is_known(self, name: str) -> bool:
+        """Reports whether a named tensor still has the elements that it has here."""
+
+    def is_on_host(self, tensor: torch.Tensor) -> bool:
+        """Reports whether a tensor is a counter or a setting of an optimizer, which changes here."""
+
+
+class Recorder(TorchDispatchMode):
+    """Records the calls of one run. It affects only the thread that enters it."""
+
+    def __init__(self, variables: Variables, fake_mode: Any, inferred: dict[Hashable, Any]) -> None:
+        """The FakeTensorMode infers layouts, and recorders that share the dict inferred do that once for each call."""
+        super().__init__()  # type: ignore[no-untyped-call, unused-ignore]
+        self.recording = Recording()
+        self.first_draw: int | None = None
+        """A number from PyTorch's generator at the first random call. It repeats if the function sets a seed."""
+        self._variables, self._inferred = variables, inferred
+        self._identity = object()
+        self._fake_mode = fake_mode
+
+        # These lists are indexed by a tensor's number.
+        self._storages: list[Hashable] = []
+        self._bases: list[int] = []  # the tensor of which it is a view, or itself
+        self._values: list[torch.Tensor | None] = []  # its elements, if it was known when it was made
+
+        self._numbers: dict[int, tuple[torch.Tensor, int]] = {}  # by the ID of a tensor that is no Placeholder of ours
+        self._inputs: dict[str, int] = {}  # by the name of a variable
+        self._names: dict[int, str] = {}  # the inverse
+        self._foreign: set[int] = set()  # constants whose changes nobody would see
+        self._unused_empties: set[int] = set()  # known results of aten.empty
+        self._stale: set[int] = set()  # bases that a call has changed without running
+        self._random: set[int] = set()  # known bases that depend on a random number
+        self._draws: dict[int, tuple[int, torch.Tensor]] = {}  # by call: the index into Recording.draws, and the value
+        self._reads_draws = False
+        self._streams: dict[int, tuple[int, Hashable]] = {}  # by the generator's state: the call and its layouts
+        self._forward_locations: dict[int, Location] = {}  # by the sequence number of an autograd node
+
+    @classmethod
+    def _should_skip_dynamo(cls) -> bool:
+        """Keeps PyTorch from importing its compiler, and from wrapping every call."""
+        return False
+
+    def add_input(self, source: Any, key: Hashable, layout: Layout) -> Placeholder:
+        """Returns a tensor that each step gets as data."""
+        tensor = Placeholder(layout, object())
+        number = self._new(layout, tensor.storage_id)
+        self.recording.inputs.append(Input(number, source, key, layout))
+        self._bind(tensor, number)
+        return tensor
+
+    def has_seen(self, tensor: torch.Tensor) -> bool:
+        """Reports whether the function has used or made a tensor."""
+        return self.find(tensor) is not None
+
+    def has_made(self, tensor: torch.Tensor) -> bool:
+        """Reports whether a tensor is the result of a call, or has been changed by one that did not run."""
+        number = self.find(tensor)
+        if number is None:
+            return False
+        return self._bases[number] in self._stale or self._bases[number] not in self._foreign
+
+    def is_known(self, tensor: torch.Tensor) -> bool:
+        return self._is_known(self.number(tensor))
+
+    def is_unchanged(self, tensor: torch.Tensor, name: str | None = None) -> bool:
+        """Reports whether a tensor is a variable, or that one, with the value that it had before the function ran."""
+        number = self.number(tensor)
+        is_variable = number in self._names if name is None else self._names.get(number) == name
+        return is_variable and number not in self.recording.overwritten
+
+    def overwritten_variables(self) -> dict[str, int]:
+        return {name: number for name, number in self._inputs.items() if number in self.recording.overwritten}
+
+    def read(self, tensor: torch.Tensor) -> torch.Tensor:
+        """Returns the elements of a known tensor for Python to use, and refuses any other."""
+        return self._read(self.number(tensor))
+
+    def rebind(self, tensor: torch.Tensor, data: torch.Tensor) -> None:
+        """Records tensor.data = data."""
+        old, new = self.recording.layouts[self.number(tensor)], self.recording.layouts[self.number(data)]
+        if (old.shape, old.dtype) != (new.shape, new.dtype):
+            refuse("an assignment to .data changes a tensor's shape or type")
+        self._bind(tensor, self.number(data))
+
+    def number(self, tensor: torch.Tensor) -> int:
+        """Returns a tensor's number. At its first use, a tensor from outside becomes an input."""
+        number = self.find(tensor)
+        if number in self._unused_empties:
+            self._unused_empties.remove(number)
+            with torch._C._DisableTorchDispatch():
+                if tensor.any():  # C++ code has filled it without an operator, as at::tensor does.
+                    number = self._constant(tensor, is_fresh=True)
+                    self._bind(tensor, number)
+        if number is None:
+            name = self._variables.name_of(tensor)
+            number = self._constant(tensor) if name is None else self._variable(name, tensor)
+            self._bind(tensor, number)
+        return number
+
+    def finish(self) -> Recording:
+        """Ends the recording. If Python has read a random number, the numbers that were drawn here become constants."""
+        for index, (position, value) in self._draws.items() if self._reads_draws else ():
+            call, constant = self.recording.calls[index], (TENSOR, self._constant(value))
+            if schema_of(call.op).written:
+                self.recording.calls[index] = Call(aten.copy_.default, (call.args[0], constant), (), call.results)
+            else:
+                self.recording.calls[index] = Call(aten.clone.default, (constant,), (), call.results)
+            self.recording.draws[position] = value
+        return self.recording
+
+    def find(self, tensor: torch.Tensor) -> int | None:
+        """Returns a tensor's number, or None before its first use."""
+        if type(tensor) is Placeholder and tensor.origin and tensor.origin[0] is self._identity:
+            return tensor.origin[1]
+        found = self._numbers.get(id(tensor))
+        return found[1] if found else None
+
+    def _bind(self, tensor: Any, number: int) -> Any:
+        if type(tensor) is Placeholder:
+            tensor.origin = self._identity, number
+        else:
+            self._numbers[id(tensor)] = tensor, number
+        return tensor
+
+    def _new(
+        self, layout: Layout, storage: Hashable, value: torch.Tensor | None = None, base: int | None = None
+    ) -> int:
+        number = len(self.recording.layouts)
+        self.recording.layouts.append(layout)
+        self._storages.append(storage)
+        self._values.append(value)
+        self._bases.append(number if base is None else base)
+        return number
+
+    def _variable(self, name: str, tensor: torch.Tensor) -> int:
+        if name not in self._inputs:
+            layout = Layout.of(tensor)
+            number = self._new(layout, storage_id(tensor), tensor if self._variables.is_known(name) else None)
+            self._inputs[name], self._names[number] = number, name
+            self.recording.inputs.append(Input(number, "variable", name, layout))
+        return self._inputs[name]
+
+    def _constant(self, tensor: torch.Tensor, is_fresh: bool = False) -> int:
+        """Adds an input with the elements that a tensor has now."""
+        if is_stale(tensor):
+            refuse("a tensor that an earlier step has computed is used, but state does not lead to it; add its owner")
+        layout, recording = Layout.of(tensor), self.recording
+        number = self._new(layout, storage_id(tensor), tensor)
+        with torch._C._DisableTorchDispatch():
+            if tensor.numel() == 1 and tensor.is_floating_point():
+                recording.inputs.append(Input(number, "scalar", len(recording.scalars), layout))
+                recording.scalars.append(float(tensor.detach()))
+            else:
+                recording.inputs.append(Input(number, "constant", len(recording.constants), layout))
+                recording.constants.append(tensor.detach().to("cpu", copy=True))
+        if not is_fresh and not self._variables.is_on_host(tensor):
+            self._foreign.add(number)
+        return number
+
+    def _is_known(self, number: int) -> bool:
+        return self._values[number] is not None and self._bases[number] not in self._stale
+
+    def _read(self, number: int) -> torch.Tensor:
+        value = self._values[number]
+        if value is None or not self._is_known(number):
+            self._refuse(DATA_DEPENDENT)
+        if self._bases[number] in self._random:
+            self._note_read_of_draw()
+        with torch._C._DisableTorchDispatch(), torch._C.DisableTorchFunction():
+            self.recording.reads.append(digest(value))
+        return value
+
+    def _note_read_of_draw(self) -> None:
+        self._reads_draws = True
+        self.recording.draw_location = self.recording.draw_location or here()
+
+    def _location(self) -> Location:
+        """Returns the running source line, or in the backward pass that of the forward call."""
+        node = torch._C._current_autograd_node()
+        if node is not None and node._sequence_nr() in self._forward_locations:
+            return self._forward_locations[node._sequence_nr()]
+        location = here()
+        self._forward_locations.setdefault(torch._C._autograd._get_sequence_nr() - 1, location)
+        return location
+
+    def _refuse(self, message: str) -> NoReturn:
+        raise Unsupported(message + describe(self._location())) from None
+
+    def _encode(self, value: Any, lifts: bool, operands: list[int]) -> tuple[Any, Any]:
+        """Returns an argument's template, and the part of it on which the layouts of the results depend."""
+        kind = type(value)
+        if isinstance(value, torch.Tensor):
+            number = self.number(value)
+            operands.append(number)
+            return (TENSOR, number), self.recording.layouts[number]
+        if lifts and kind in (int, float):
+            self.recording.scalars.append(value)
+            return (SCALAR, len(self.recording.scalars) - 1, kind), kind
+        template: Hashable = value
+        if isinstance(value, (list, tuple)):
+            pairs = [self._encode(item, False, operands) for item in value]
+            return (LIST, *(pair[0] for pair in pairs)), tuple(pair[1] for pair in pairs)
+        if kind is float:
+            template = FLOAT, value.hex()
+        elif kind is bool:
+            template = BOOL, value
+        return template, template
+
+    def __torch_dispatch__(self, op: Any, types: Any, args: Sequence[Any] = (), kwargs: Any = None) -> Any:
+        kwargs = kwargs or {}
+        if op is aten.detach.default:
+            found = self.find(args[0])  # PyTorch detaches a new tensor before it has been filled.
+            number = self.number(args[0]) if found is None else found
+            return self._bind(self._view_of(number, self.recording.layouts[number], args[0]), number)
+        if op is aten.lift_fresh.default:  # torch.tensor has just made the argument.
+            return self._bind(args[0], self._constant(args[0], is_fresh=True))
+        if op.namespace == "profiler":
+            return op(*args, **kwargs)
+        if op.__name__.startswith("_foreach_"):
+            with self:
+                return call_for_each(op, args, kwargs)
+        if torch.Tag.inplace_view in op.tags:
+            return self._restride(op, args, kwargs)
+        if not torch.is_grad_enabled() and _is_composite(op):  # Inference mode skips autograd, which decomposes these.
+            with self:
+                return op.decompose(*args, **kwargs)
+        return self._call(op, args, kwargs)
+
+    def _view_of(self, number: int, layout: Layout, viewed: torch.Tensor) -> torch.Tensor:
+        with torch.inference_mode(viewed.is_inference()), torch._C._AutoDispatchBelowADInplaceOrView():
+            value = self._values[number]
+            if value is not None and self._is_known(number):
+                return value.detach().as_strided(layout.shape, layout.stride, layout.offset).detach()
+            return Placeholder(layout, self._storages[number])
+
+    def _restride(self, op: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Any:
+        """Records a change of a tensor's shape in place, such as squeeze_, as a view."""
+        tensor, name = args[0], op.overloadpacket.__name__.removesuffix("_")
+        if name == "detach":
+            return tensor
+        if name in ("resize", "resize_as", "set") or self._variables.name_of(tensor) is not None:
+            self._refuse(f"the mesh cannot change a tensor's size or storage in place with aten.{name}_, which is used")
+        view = self._call(functional_variant(op), args, kwargs)
+        number = self.number(view)
+        if isinstance(tensor, Placeholder):
+            tensor.restride(self.recording.layouts[number])
+        else:
+            self._values[self.number(tensor)] = tensor.detach()
+            op(*args, **kwargs)
+        return self._bind(tensor, number)
+
+    def _call(self, op: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Any:
+        schema, lifts = schema_of(op), formula_of(op) is not None
+        operands: list[int] = []
+        positional = [self._encode(value, lifts, operands) for value in args]
+        named = {name: self._encode(value, lifts, operands) for name, value in kwargs.items()}
+        call = Call(op, tuple(pair[0] for pair in positional), tuple((k, pair[0]) for k, pair in named.items()), ())
+        key = op, tuple(pair[1] for pair in positional), tuple((k, pair[1]) for k, pair in named.items())
+        layouts = self._infer(key, call)
+        if layouts is _NEEDS_VALUES:
+            return self._evaluate(call)
+
+        given = dict(zip(schema.names, args), **kwargs)
+        written = [self._bases[self.number(tensor)] for tensor in written_tensors(op, given)]
+        sizes = [math.prod(layout.shape) for layout in flattened(layouts) if layout is not None]
+        runs = all(map(self._is_known, operands)) and not any(base in self._names for base in written)
+        runs = runs and (schema.is_view or sum(sizes) <= _MAX_KNOWN_ELEMENTS)
+        if self._foreign.intersection(written):
+            self._refuse("a tensor is changed in place, but state does not lead to it; add its owner")
+        if schema.is_random:
+            call, runs = self._draw(call, key, given.get("generator"), runs, sum(sizes))
+        result = self._run(call) if runs else None
+        self.recording.overwritten.update(written)
+        if not runs:
+            self._make_stale(written)
+
+        numbers: list[int | None] = []
+        results = [
+            self._result(layout, value, operands[0] if schema.is_view else None, args, numbers)
+            if changed is None
+            else self._same(given[changed], layout, numbers)
+            for changed, layout, value in zip(schema.returned, *_by_result(schema.returned, layouts, result))
+        ]
+        if runs:
+            self._note_randomness(
+                call, operands, [*written, *(self._bases[n] for n in numbers if n is not None)], result
+            )
+        if runs and op is aten.empty.memory_format:
+            self._unused_empties.add(self.number(results[0].zero_()))
+        self.recording.calls.append(call._replace(results=tuple(numbers)))
+        self.recording.locations.append(self._location())
+        if len(results) == 1:
+            return results[0]
+        return tuple(results) or None
+
+    def _infer(self, key: Hashable, call: Call) -> Any:
+        """Returns the layouts of a call's results."""
+        if key not in self._inferred:
+            with self._fake_mode:
+                self._inferred[key] = self._infer_anew(call)
+        return self._inferred[key]
+
+    def _infer_anew(self, call: Call) -> Any:
+        if torch.Tag.data_dependent_output in call.op.tags:
+            return _NEEDS_VALUES
+        args, kwargs = arguments(call, lambda n: self.recording.layouts[n].empty(), self.recording.scalars.__getitem__)
+        if call.op.__name__.startswith("_grouped_mm."):
+            return _grouped_mm_layout(*args)
+        try:
+            layouts = layouts_of(fake_results(call.op, args, kwargs))
+        except _DATA_DEPENDENT_ERRORS:
+            return _NEEDS_VALUES
+        except (fake_tensor.UnsupportedOperatorException, NotImplementedError):
+            if _DATA_DEPENDENT_TAGS.intersection(call.op.tags):
+                return _NEEDS_VALUES
+            self._refuse(f"the mesh lacks the operator {call.op.overloadpacket}, which is used")
+        if any(not isinstance(leaf, Layout) and leaf is not None for leaf in flattened(layouts)):
+            return _NEEDS_VALUES
+        return layouts
+
+    def _run(self, call: Call) -> Any:
+        args, kwargs = arguments(call, self._values.__getitem__, self.recording.scalars.__getitem__)
+        return call.op(*args, **kwargs)
+
+    def _evaluate(self, call: Call) -> Any:
+        """Runs a call that reads elements, such as item or nonzero. Its tensors become constants."""
+        args, kwargs = arguments(call, self._read, self.recording.scalars.__getitem__)
+        result = call.op(*args, **kwargs)
+        for leaf in flattened(result):
+            if isinstance(leaf, torch.Tensor):
+                self._bind(leaf, self._constant(leaf, is_fresh=True))
+        return result
+
+    def _make_stale(self, bases: Sequence[int]) -> None:
+        for base in bases:
+            value = self._values[base]
+            if value is not None and base not in self._names:  # A later step must not take it for a constant.
+                mark_stale(value)
+        self._stale.update(bases)
+
+    def _result(self, layout: Any, value: Any, viewed: int | None, args: Sequence[Any], numbers: list[Any]) -> Any:
+        """Returns a new result, or a list of them, and appends their numbers."""
+        if isinstance(layout, list):
+            values = value or [None] * len(layout)
+            return [self._result(item, known, viewed, args, numbers) for item, known in zip(layout, values)]
+        if layout is None:
+            numbers.append(None)
+            return None
+        if viewed is not None:
+            tensor = self._view_of(viewed, layout, args[0]) if value is None else value
+            number = self._new(layout, self._storages[viewed], value, self._bases[viewed])
+        else:
+            tensor = Placeholder(layout, object()) if value is None else value
+            number = self._new(layout, storage_id(tensor), value)
+            self.recording.bytes += math.prod(layout.shape) * layout.dtype.itemsize
+        numbers.append(number)
+        return self._bind(tensor, number)
+
+    def _same(self, tensor: torch.Tensor, layout: Layout, numbers: list[Any]) -> torch.Tensor:
+        """Returns the result of a call in place."""
+        if layout.shape != tensor.shape:
+            self._refuse("the tensor that is passed as out has another shape than the result; use the result instead")
+        numbers.append(None)
+        return tensor
+
+    def _draw(self, call: Call, key: Hashable, generator: Any, runs: bool, size: int) -> tuple[Call, bool]:
+        """Prepares a random call, and reports whether it also runs here in case Python reads its result."""
+        self.recording.draws.append(None)
+        if generator is not None:
+            if not runs:
+                self._refuse("the mesh cannot use a torch.Generator; pass a seed to the run instead of")
+            self._note_read_of_draw()
+            return call, True
+
+        # Activation checkpointing sets the generator back, so equal numbers mean that the call is a repetition.
+        stream = int(torch.randint(2**62, ()))
+        self.first_draw = self.first_draw or stream
+        if stream not in self._streams:
+            self._streams[stream] = len(self.recording.calls), key
+            return call, runs and size <= _MAX_DRAWN_ELEMENTS and len(schema_of(call.op).returned) == 1
+        earlier, earlier_key = self._streams[stream]
+        is_noise = call.op.overloadpacket.__name__ in _NOISE and call.op is not aten.bernoulli_.Tensor
+        if earlier_key != key or not is_noise:
+            self._refuse("the random generator was set back, but the mesh cannot draw the same numbers again for")
+        return call._replace(repeats=earlier), runs and earlier in self._draws
+
+    def _note_randomness(self, call: Call, operands: Sequence[int], bases: Sequence[int], result: Any) -> None:
+        if schema_of(call.op).is_random:
+            self._draws[len(self.recording.calls)] = len(self.recording.draws) - 1, result.clone()
+        elif not any(self._bases[n] in self._random for n in operands) or self._is_certain(call):
+            return
+        self._random.update(bases)
+
+    def _is_certain(self, call: Call) -> bool:
+        """Reports whether a call compares rand's result with a bound that it never crosses, as LayerDrop at 0 does."""
+        if call.op not in (aten.lt.Scalar, aten.ge.Scalar):
+            return False
+        (number, bound), _ = arguments(call, lambda n: n, self.recording.scalars.__getitem__)
+        uniform = (self.recording.calls[i] for i in self._draws if self.recording.calls[i].op is aten.rand.default)
+        is_uniform = any(number in draw.results for draw in uniform) and number not in self.recording.overwritten
+        return is_uniform and not 0 < bound < 1
+
+
+def _is_composite(op: Any) -> bool:
+    has_kernel = torch._C._dispatch_has_kernel_for_dispatch_key
+    return torch.is_inference_mode_enabled() and has_kernel(op.name(), "CompositeImplicitAutograd")
+
+
+def written_tensors(op: Any, given: Mapping[str, Any]) -> list[torch.Tensor]:
+    """Returns the tensors that a call changes. Batch norm's schema hides that it changes the running statistics."""
+    names = schema_of(op).written
+    if op is aten.native_batch_norm.default and given["training"]:
+        names = ("running_mean", "running_var")
+    return [tensor for name in names for tensor in flattened(given.get(name)) if tensor is not None]
+
+
+def _by_result(returned: Sequence[Any], layouts: Any, result: Any) -> tuple[Sequence[Any], Sequence[Any]]:
+    """Returns the layouts and the values with one item for each result in an operator's schema."""
+    if len(returned) == 1:
+        return [layouts], [result]
+    return layouts or [], result or [None] * len(returned)
+
+
+def _grouped_mm_layout(a: torch.Tensor, b: torch.Tensor, offsets: Any = None, *_: Any) -> Layout:
+    """Infers a grouped matmul, whose meta function refuses float32 in some versions although the CPU accepts it."""
+    if a.dim() != b.dim():  # The groups divide the rows of a or the columns of b.
+        return Layout.of(a.new_empty(a.shape[-2], b.shape[-1]))
+    groups = a.shape[0] if a.dim() == 3 else len(offsets)
+    return Layout.of(a.new_empty(groups, a.shape[-2], b.shape[-1]))

@@ -1,0 +1,154 @@
+"""The ATen calls of one run of a function, in a form that can be compared and replayed."""
+
+import functools
+from collections.abc import Callable, Hashable
+from dataclasses import dataclass, field
+from typing import Any, Literal, NamedTuple
+
+import torch
+
+from .._base.source import Location, describe
+from .placeholder import Layout
+
+# The arguments of a call are stored as templates. A template is a hashable value, or a tuple that starts with a tag.
+TENSOR = "tensor"  # (TENSOR, the tensor's number)
+SCALAR = "scalar"  # (SCALAR, an index into Recording.scalars, int or float)
+LIST = "list"  # (LIST, template, ...)
+FLOAT = "float"  # (FLOAT, the result of hex), so that NaN equals itself and 1.0 differs from 1
+BOOL = "bool"  # (BOOL, the value), so that True differs from 1
+
+
+class Input(NamedTuple):
+    """A tensor that the function reads, but does not compute."""
+
+    number: int
+    source: Literal["variable", "batch", "constant", "scalar", "hyperparameters"]
+    key: Any
+    """The name of a variable, and otherwise an index into the list that the source names."""
+    layout: Layout
+
+
+class Call(NamedTuple):
+    """One call of an operator."""
+
+    op: Any
+    args: tuple[Hashable, ...]
+    kwargs: tuple[tuple[str, Hashable], ...]
+    results: tuple[int | None, ...]
+    """The number of each new tensor in the flattened result."""
+    repeats: int | None = None
+    """The index of an earlier call whose random numbers this one draws again."""
+
+
+@dataclass
+class Recording:
+    """Two recordings with the same signature differ only in their scalars and constants."""
+
+    inputs: list[Input] = field(default_factory=list)
+    calls: list[Call] = field(default_factory=list)
+    results: dict[str, int] = field(default_factory=dict)
+    """The number of each tensor that the function returns."""
+    assigned: dict[str, int] = field(default_factory=dict)
+    """The number of the new value of each variable that the function changes."""
+    overwritten: set[int] = field(default_factory=set)
+    """The tensors that are changed in place, directly or through a view."""
+    layouts: list[Layout] = field(default_factory=list)
+    """The layout of each tensor, by its number."""
+
+    scalars: list[float] = field(default_factory=list)
+    constants: list[torch.Tensor] = field(default_factory=list)
+    locations: list[Location] = field(default_factory=list)
+    """The source of each call."""
+    reads: list[Hashable] = field(default_factory=list)
+    """Identifies the elements of each tensor that Python has read."""
+    draws: list[torch.Tensor | None] = field(default_factory=list)
+    """The result of each random call that has run here because Python reads it, and None for the others."""
+    draw_location: Location = ()
+    """Where Python first reads a random number."""
+    bytes: int = 0
+    """The size of all tensors that the calls allocate."""
+
+    def signature(self) -> Hashable:
+        return tuple(self.inputs), tuple(self.calls), tuple(self.results.items()), tuple(self.assigned.items())
+
+    def describe(self, name: str) -> str:
+        """Returns the source line that last writes a result or a variable, to be appended to a message."""
+        number = self.results.get(name, self.assigned.get(name))
+        for call, location in zip(reversed(self.calls), reversed(self.locations)):
+            if number in call.results or schema_of(call.op).written and call.args[:1] == ((TENSOR, number),):
+                return describe(location)
+        return describe(self.locations[-1]) if self.locations else ""
+
+    def depending_on_batch(self) -> set[int]:
+        """Returns the numbers of the tensors that are computed from the batch."""
+        found = {x.number for x in self.inputs if x.source == "batch"}
+        for call in self.calls:
+            operands: list[int] = []
+            arguments(call, operands.append, int)
+            if not found.isdisjoint(operands):
+                found.update(number for number in call.results if number is not None)
+                found.update(operands[:1] if schema_of(call.op).written else ())
+        return found
+
+    def has_host_draws(self) -> bool:
+        return any(draw is not None for draw in self.draws)
+
+
+def fill(template: Any, tensor: Callable[[int], Any], scalar: Callable[[int], Any]) -> Any:
+    """Returns the argument that a template stands for."""
+    if type(template) is not tuple:
+        return template
+    tag = template[0]
+    if tag == TENSOR:
+        return tensor(template[1])
+    if tag == SCALAR:
+        return scalar(template[1])
+    if tag == LIST:
+        return [fill(item, tensor, scalar) for item in template[1:]]
+    return float.fromhex(template[1]) if tag == FLOAT else template[1]
+
+
+def arguments(
+    call: Call, tensor: Callable[[int], Any], scalar: Callable[[int], Any]
+) -> tuple[list[Any], dict[str, Any]]:
+    """Returns a call's positional and keyword arguments."""
+    args = [fill(arg, tensor, scalar) for arg in call.args]
+    return args, {name: fill(arg, tensor, scalar) for name, arg in call.kwargs}
+
+
+def flattened(result: Any) -> list[Any]:
+    """Returns the leaves of an operator's result."""
+    if type(result) in (list, tuple):
+        return [leaf for item in result for leaf in flattened(item)]
+    return [result]
+
+
+class Schema(NamedTuple):
+    """What an operator does with its arguments."""
+
+    names: tuple[str, ...]
+    written: tuple[str, ...]
+    """The arguments that it changes in place."""
+    returned: tuple[str | None, ...]
+    """For each result, the changed argument that it is, or None."""
+    is_view: bool
+    is_random: bool
+
+
+@functools.cache
+def schema_of(op: Any) -> Schema:
+    declared = op._schema
+    written = {arg.name: arg.alias_info for arg in declared.arguments if arg.alias_info and arg.alias_info.is_write}
+
+    def returned(result: Any) -> str | None:
+        if not (result.alias_info and result.alias_info.is_write):
+            return None
+        return str(next(name for name, alias in written.items() if alias.before_set == result.alias_info.before_set))
+
+    return Schema(
+        names=tuple(arg.name for arg in declared.arguments),
+        written=tuple(written),
+        returned=tuple(returned(result) for result in declared.returns),
+        is_view=any(result.alias_info and not result.alias_info.is_write for result in declared.returns),
+        is_random=torch.Tag.nondeterministic_seeded in op.tags and "attention" not in op.__name__,
+    )

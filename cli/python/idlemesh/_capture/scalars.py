@@ -1,0 +1,182 @@
+"""Turns the Python numbers that differ between steps, such as a learning rate, into inputs of one graph."""
+
+import functools
+import hashlib
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any, NamedTuple
+
+import numpy as np
+import torch
+
+from .._base.errors import Unsupported
+from .._base.tree import Array, to_numpy
+from .recording import Recording, arguments
+
+LARGEST_EXACT_INTEGER = 2**24  # in float32, which is the type of everything on the device
+
+
+def _scaled(x: Any, factor: Any) -> Any:
+    return x if isinstance(factor, (int, float)) and factor == 1 else x * factor
+
+
+def _like(x: torch.Tensor, value: Any) -> Any:
+    return value if value is None or isinstance(value, torch.Tensor) else torch.full((), value, dtype=x.dtype)
+
+
+def _addmm(x: Any, a: Any, b: Any, beta: Any = 1, alpha: Any = 1) -> Any:
+    product = _scaled(a @ b, alpha)
+    return product if isinstance(beta, (int, float)) and beta == 0 else _scaled(x, beta) + product
+
+
+# Each formula equals the operator of its name, but also takes tensors where the operator needs Python numbers.
+_FORMULAS: dict[str, Callable[..., Any]] = {
+    "add": lambda x, other, alpha=1: x + _scaled(other, alpha),
+    "sub": lambda x, other, alpha=1: x - _scaled(other, alpha),
+    "rsub": lambda x, other, alpha=1: other - _scaled(x, alpha),
+    "mul": torch.mul,
+    "div": torch.div,
+    "pow": torch.pow,
+    "lerp": lambda x, end, weight: x + (end - x) * weight,
+    "addcmul": lambda x, a, b, value=1: x + _scaled(a, value) * b,
+    "addcdiv": lambda x, a, b, value=1: x + _scaled(a, value) / b,
+    "addmm": _addmm,
+    "clamp": lambda x, low=None, high=None: torch.clamp(x, _like(x, low), _like(x, high)),
+    "clamp_min": torch.maximum,
+    "clamp_max": torch.minimum,
+    "eq": torch.eq,
+    "ne": torch.ne,
+    "lt": torch.lt,
+    "le": torch.le,
+    "gt": torch.gt,
+    "ge": torch.ge,
+    "masked_fill": lambda x, mask, value: torch.where(mask, value, x),
+    "fill": lambda x, value: value.expand(x.shape),
+    "full": lambda size, value, **_: value.expand(size),
+    "full_like": lambda x, value, **_: value.expand(x.shape),
+    "new_full": lambda x, size, value, **_: value.expand(size),
+    "scalar_tensor": lambda value, **_: value,
+}
+
+
+@functools.cache
+def formula_of(op: Any) -> Callable[..., Any] | None:
+    """Returns an operator's result as a function that takes tensors for scalars, or None if there is none."""
+    if op.namespace != "aten" or any(arg.is_out for arg in op._schema.arguments):
+        return None
+    return _FORMULAS.get(op.overloadpacket.__name__.removesuffix("_"))
+
+
+def digest(tensor: torch.Tensor) -> str:
+    """Returns a name that is equal for tensors with the same shape, type and elements."""
+    array = np.ascontiguousarray(to_numpy(tensor))
+    return f"{array.dtype}{list(tensor.shape)} {hashlib.sha256(array.tobytes()).hexdigest()[:32]}"
+
+
+@dataclass(frozen=True)
+class StepValues:
+    """The scalars and constants of one step. Optimizers repeat a scalar for each parameter, so it is kept once."""
+
+    distinct: bytes
+    positions: bytes
+    """The index into distinct of each scalar."""
+    constants: tuple[tuple[int, bytes], ...]
+    """The elements of the constants that differ from those of the variant's first step."""
+
+    def scalars(self) -> Array:
+        return np.frombuffer(self.distinct, np.float64)[np.frombuffer(self.positions, np.int32)]
+
+
+class Slots(NamedTuple):
+    """The positions in a step's vector of host values."""
+
+    scalars: tuple[tuple[int, int], ...]
+    """Pairs of an index into Recording.scalars and a position. Scalars that are always equal share a position."""
+    constants: tuple[tuple[int, int], ...]
+    """Pairs of an index into Recording.constants and the position of the first element."""
+    size: int
+
+
+class HostValues:
+    """Finds the scalars and constants that differ between the recordings of one signature."""
+
+    def __init__(self, first: Recording) -> None:
+        self._constants = first.constants
+        self._digests = [digest(constant) for constant in first.constants]
+        self._bits = np.array(first.scalars, np.float64).view(np.int64)
+        self._must_be_exact = _integer_operands(first)
+        self._varies = np.zeros(len(self._bits), bool)
+        self._classes = np.zeros(len(self._bits), np.int64)  # equal for scalars that were equal in every step
+        self._varying_constants: set[int] = set()
+        self._positions: dict[bytes, bytes] = {}  # lets steps share equal values
+
+    def add(self, recording: Recording) -> StepValues:
+        """Takes note of a step, and returns what vector needs to know about it."""
+        constants = []
+        for index, constant in enumerate(recording.constants):
+            if digest(constant) == self._digests[index]:
+                continue
+            if not constant.is_floating_point():
+                require_exact(int(constant.long().abs().max()))
+            self._varying_constants.add(index)
+            constants.append((index, _as_float32(constant)))
+        return self.add_scalars(np.array(recording.scalars, np.float64), tuple(constants))
+
+    def add_scalars(self, scalars: Array, constants: tuple[tuple[int, bytes], ...]) -> StepValues:
+        """Is like add for a step that has the constants of an earlier one."""
+        bits = scalars.view(np.int64)
+        distinct, positions = np.unique(bits, return_inverse=True)
+        differs = bits != self._bits
+        self._varies |= differs
+        self._classes = np.unique(self._classes * len(distinct) + positions, return_inverse=True)[1]
+        require_exact(int(np.abs(scalars[differs & self._must_be_exact]).max(initial=0)))
+        encoded = positions.astype(np.int32).tobytes()
+        return StepValues(distinct.tobytes(), self._positions.setdefault(encoded, encoded), constants)
+
+    def slots(self) -> Slots:
+        """Places everything that has varied so far."""
+        varying = np.flatnonzero(self._varies)
+        classes, positions = np.unique(self._classes[varying], return_inverse=True)
+        constants, size = [], len(classes)
+        for index in sorted(self._varying_constants):
+            constants.append((index, size))
+            size += self._constants[index].numel()
+        return Slots(tuple(zip(varying.tolist(), positions.tolist())), tuple(constants), size)
+
+    def vector(self, step: StepValues, slots: Slots) -> Array:
+        """Returns a step's input."""
+        vector = np.empty(slots.size, np.float32)
+        if slots.scalars:
+            indices, positions = np.array(slots.scalars).T
+            with np.errstate(over="ignore"):
+                vector[positions] = step.scalars()[indices]
+        own = dict(step.constants)
+        for index, start in slots.constants:
+            elements = np.frombuffer(own.get(index) or _as_float32(self._constants[index]), np.float32)
+            vector[start : start + len(elements)] = elements
+        return vector
+
+
+def _integer_operands(recording: Recording) -> Array:
+    """Marks the scalars of integer arithmetic. PyTorch itself rounds the others, such as the divisor of a mean."""
+    marked = np.array([isinstance(scalar, int) for scalar in recording.scalars], bool)
+    for call in recording.calls:
+        tensors = [number for number in call.results if number is not None]
+        scalars: list[int] = []
+        arguments(call, tensors.append, scalars.append)
+        if scalars and any(recording.layouts[number].dtype.is_floating_point for number in tensors):
+            marked[scalars] = False
+    return marked
+
+
+def _as_float32(tensor: torch.Tensor) -> bytes:
+    return to_numpy(tensor).astype(np.float32).tobytes()
+
+
+def require_exact(number: int) -> None:
+    """Refuses an integer that a vector of host values would round."""
+    if number > LARGEST_EXACT_INTEGER:
+        raise Unsupported(
+            f"an integer that differs between steps reaches {number}, but the mesh carries only up to "
+            f"{LARGEST_EXACT_INTEGER} exactly; convert it to float, or pass it in a tensor of the batch"
+        )

@@ -1,0 +1,220 @@
+"""Takes note of everything that some objects lead to, so that changes can be found and undone."""
+
+import itertools
+import operator
+import random
+from collections import deque
+from collections.abc import Callable, Collection, Iterator, Mapping
+from typing import Any, NamedTuple
+
+import numpy as np
+import torch
+
+from .objects import Path, is_optimizer, members, set_members, tables_of
+from .placeholder import Placeholder
+
+PRIMITIVES = (type(None), bool, int, float, str)
+GENERATORS = (random.Random, np.random.Generator, np.random.RandomState, torch.Generator)
+_MAX_DEPTH = 60
+_MAX_ELEMENTS = 1024  # of an array whose elements are watched
+
+Leaf = Any
+"""What is at a path: a primitive, or a tuple that starts with its kind. Its parts can be written as JSON."""
+
+Limit = Callable[[Any, dict[str, Any]], dict[str, Any]]
+"""Selects the members of an object that a snapshot follows."""
+
+
+class Found(NamedTuple):
+    """A tensor, and where it is."""
+
+    path: Path
+    tensor: torch.Tensor
+    in_optimizer: bool
+
+
+class _Saved(NamedTuple):
+    target: Any
+    members: dict[str, Any]
+    items: list[tuple[Any, Any]]
+    """A dict's items, whose keys may be objects that no label describes."""
+
+
+class Snapshot:
+    """The objects that some roots lead to, at one moment. It shares their tensors and does not copy them."""
+
+    def __init__(
+        self,
+        roots: Mapping[Path, Any],
+        limit: Limit | None = None,
+        *,
+        keeps_counters: bool = True,
+        in_optimizer: bool = False,
+    ) -> None:
+        """An object from whose members the limit selects is not restored, and nor are counters without keeps_counters.
+
+        in_optimizer says that the roots are parts of optimizers or schedulers.
+        """
+        self.leaves: dict[Path, Leaf] = {}
+        """Everything but the tensors."""
+        self.tensors: list[Found] = []
+        self.objects: dict[int, tuple[Path, Any]] = {}
+        """The first path to each mutable object, by its ID."""
+        self._limit, self._keeps_counters = limit, keeps_counters
+        self._saved: list[_Saved] = []
+        self._contents: list[tuple[Any, Any]] = []  # small arrays and sets, with copies
+        # A root, or an item of one, gets that name even if an earlier one leads to it.
+        for path, root in roots.items():
+            self.objects.setdefault(id(root), (path, root))
+            for label, item in (members(root) or {}).items() if isinstance(root, (list, tuple, dict)) else ():
+                if isinstance(item, (torch.nn.Module, torch.optim.Optimizer)):
+                    self.objects.setdefault(id(item), ((*path, label), item))
+        for path, root in roots.items():
+            self._visit(path, root, in_optimizer)
+
+        # is_current runs before every step, so it reads dicts and tensors without a call of Python code for each.
+        targets = [saved.target for saved in self._saved]
+        self._tables = [table for x in targets for table in tables_of(x) or ()]
+        self._leaf_tensors = [x for x in targets if isinstance(x, torch.Tensor) and x.is_leaf]
+        self._others = [x for x in targets if not isinstance(x, torch.Tensor) and tables_of(x) is None]
+        self._referents = self._list_referents()
+
+    def instances(self, kind: Any) -> Iterator[tuple[Path, Any]]:
+        return ((path, x) for path, x in self.objects.values() if isinstance(x, kind))
+
+    def is_current(self) -> bool:
+        """Reports whether every object still has the same members, and every small array the same elements."""
+        return _are_same(self._list_referents(), self._referents) and all(_equal(*pair) for pair in self._contents)
+
+    def _list_referents(self) -> list[Any]:
+        return [
+            *itertools.chain.from_iterable(map(dict.values, self._tables)),
+            *map(operator.attrgetter("grad"), self._leaf_tensors),
+            *map(operator.attrgetter("requires_grad"), self._leaf_tensors),
+            *(member for x in self._others for member in (members(x) or {}).values()),
+        ]
+
+    def restore(self) -> None:
+        """Gives every object the members that it had, and every small array its elements."""
+        for saved in filter(_has_changed, self._saved):
+            if isinstance(saved.target, dict):
+                saved.target.clear()
+                saved.target.update(saved.items)
+            else:
+                set_members(saved.target, saved.members)
+        for target, copy in self._contents:
+            if _equal(target, copy):
+                continue
+            if isinstance(target, set):
+                target.clear()
+                target.update(copy)
+            else:
+                target[...] = copy
+
+    def _visit(self, path: Path, x: Any, in_optimizer: bool) -> None:
+        if type(x) in PRIMITIVES or isinstance(x, np.generic):
+            self.leaves[path] = x if type(x) in PRIMITIVES else x.item()
+            return
+        is_tensor = isinstance(x, torch.Tensor)
+        if is_tensor:
+            self.tensors.append(Found(path, x, in_optimizer))
+        if not isinstance(x, tuple):  # A tuple cannot change, so it is simply described each time.
+            first = self.objects.setdefault(id(x), (path, x))[0]
+            if first != path:
+                if not is_tensor:
+                    self.leaves[path] = "same", first
+                return
+        found = members(x) if len(path) < _MAX_DEPTH else None
+        if found is None:
+            self.leaves[path] = self._opaque(x)
+            return
+        followed = found if self._limit is None else self._limit(x, found)
+        if followed is found and not isinstance(x, tuple):
+            self._saved.append(_Saved(x, found, list(x.items()) if isinstance(x, dict) else []))
+        if not is_tensor:
+            self.leaves[path] = _container(x, followed)
+        elif is_counter(x, in_optimizer) and self._keeps_counters:
+            self._contents.append((x.detach(), x.detach().clone()))
+        in_optimizer = in_optimizer or is_optimizer(x) or isinstance(x, torch.optim.lr_scheduler.LRScheduler)
+        for label, member in followed.items():
+            self._visit((*path, label), member, in_optimizer and not label.startswith((".params[", ".grad")))
+
+    def _opaque(self, x: Any) -> Leaf:
+        if isinstance(x, np.ndarray) and x.size <= _MAX_ELEMENTS and x.dtype.kind in "biuf":
+            self._contents.append((x, x.copy()))
+            return "array", str(x.dtype), x.shape, tuple(x.flatten().tolist())
+        if isinstance(x, set) and len(x) <= _MAX_ELEMENTS:
+            self._contents.append((x, x.copy()))
+        if isinstance(x, (dict, list, tuple, deque, set)):
+            return "other", type(x).__name__, len(x)
+        return "other", type(x).__name__, str(x) if isinstance(x, torch.device) else id(x)
+
+
+def is_counter(tensor: torch.Tensor, in_optimizer: bool) -> bool:
+    """Reports whether a tensor is one of the numbers that optimizers keep on the host, such as a count of steps."""
+    return in_optimizer and tensor.dim() == 0 and not tensor.requires_grad and not isinstance(tensor, Placeholder)
+
+
+def value_leaf(tensor: torch.Tensor) -> Leaf:
+    """Describes a tensor whose elements are part of the host's state."""
+    if tensor.numel() > _MAX_ELEMENTS:
+        return "other", "Tensor", id(tensor)
+    return "value", str(tensor.dtype), tuple(tensor.shape), tuple(tensor.flatten().tolist())
+
+
+def _container(x: Any, followed: Mapping[str, Any]) -> Leaf:
+    if isinstance(x, (list, deque, tuple)):
+        return "tuple" if isinstance(x, tuple) else "list", len(x)
+    return "dict" if isinstance(x, dict) else "object", tuple(followed)
+
+
+def _has_changed(saved: _Saved) -> bool:
+    now = members(saved.target) or {}
+    return list(now) != list(saved.members) or not _are_same(now.values(), saved.members.values())
+
+
+def _are_same(a: Collection[Any], b: Collection[Any]) -> bool:
+    return len(a) == len(b) and all(map(operator.is_, a, b))
+
+
+def _equal(x: Any, copy: Any) -> bool:
+    if isinstance(x, np.ndarray):
+        return x.tobytes() == bytes(copy.tobytes())
+    return torch.equal(x, copy) if isinstance(x, torch.Tensor) else bool(x == copy)
+
+
+class RandomState:
+    """The state of the global random generators and of some others."""
+
+    def __init__(self, generators: list[Any]) -> None:
+        self._generators = [random, np.random, *generators]
+        self._states = [_get_state(generator) for generator in self._generators]
+        self._torch = torch.get_rng_state()
+
+    def has_advanced(self) -> bool:
+        """Reports whether a number has been drawn, other than from PyTorch's generator, which the mesh replaces."""
+        return any(not _same(_get_state(x), state) for x, state in zip(self._generators, self._states))
+
+    def restore(self) -> None:
+        torch.set_rng_state(self._torch)
+        for generator, state in zip(self._generators, self._states):
+            if isinstance(generator, np.random.Generator):
+                generator.bit_generator.state = state
+            elif hasattr(generator, "setstate"):
+                generator.setstate(state)
+            else:
+                generator.set_state(state)
+
+
+def _get_state(generator: Any) -> Any:
+    if isinstance(generator, np.random.Generator):
+        return generator.bit_generator.state
+    return generator.getstate() if hasattr(generator, "getstate") else generator.get_state()
+
+
+def _same(a: Any, b: Any) -> bool:
+    if isinstance(a, dict):
+        return _same(tuple(a.values()), tuple(b.values()))
+    if isinstance(a, tuple) and not isinstance(a[0], int):
+        return all(map(_same, a, b))
+    return _equal(a, b)

@@ -1,0 +1,1 @@
+"""Submits and follows jobs through meshctl. It needs no PyTorch."""

@@ -1,0 +1,353 @@
+"""Jobs, quotes and the ledger."""
+
+import math
+import os
+import subprocess
+import sys
+import time
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, TypedDict
+
+from tqdm.auto import tqdm
+
+from .._base.errors import BY_EXIT_CODE, Error, JobFailed, StillRunning, warn
+from .._base.options import SubmitOptions
+from . import meshctl
+
+if TYPE_CHECKING:
+    from typing_extensions import Unpack
+
+PathLike = str | os.PathLike[str]
+
+MICROCREDITS = 1_000_000
+
+
+def progress_bar(wanted: bool, **options: Any) -> "tqdm[Any]":
+    """Returns a bar that appears after a second in a terminal or a notebook, but not in a log file."""
+    visible = "ipykernel" in sys.modules or sys.stderr is not None and sys.stderr.isatty()
+    return tqdm(disable=not (wanted and visible), delay=1, **options)
+
+
+@dataclass(frozen=True)
+class Quote:
+    """What a job would cost now. Prices are in credits."""
+
+    providers: int
+    """The number of providers that could start the job now."""
+    rates: tuple[float, float]
+    """The lowest and the highest price of a GPU-hour."""
+    gpu_seconds: float | None
+    """The job's work, or None if it is not known before the run."""
+    kernel_flop: int | None
+    per_batch: bool = False
+    """Whether the work, the price and the duration are those of an average batch of a stream."""
+    duration: tuple[float, float] | None = None
+    """The estimated seconds on the fastest and on the slowest of those providers, without the transfers."""
+    device_memory: int | None = None
+    """The most bytes that the job holds on its device."""
+    upload_bytes: int | None = None
+    max_total: float | None = None
+    """The job's budget, which is the default if none was given."""
+    timeout: float | None = None
+    """The job's time limit in seconds, which is the default if none was given."""
+    refusal: Error | None = field(default=None, compare=False)
+    """The exception that submitting the job would raise, if that is known."""
+    free_storage: int | None = None
+    """The bytes that the account's storage quota has left."""
+    exchange: tuple[float, float] | None = None
+    """The seconds of the duration in which several devices exchange gradients, at 1 Gbit/s and at 100 Mbit/s."""
+    one_device: tuple[float, float] | None = None
+    """The duration that a run on several devices would have on one."""
+    one_device_is_faster: bool = False
+    rent: float = 0
+    """The most that the devices of a pool together pay for an hour in which they wait for each other."""
+    by_precision: Mapping[str, float] = field(default_factory=dict, compare=False)
+    """The job's GPU-seconds in "float32" and in "int8", of which the other precision's are an estimate. It is empty if
+    int8 would change nothing."""
+    per_image: bool = False
+    """Whether the work, the price and the duration are those of an average image of a pipeline."""
+    verified: bool = False
+    """Whether the job has verify=True, so that its price includes a check that costs as much as the work."""
+
+    def scaled(self, factor: float | None) -> "Quote":
+        """Returns the quote for a multiple of the work, or for an unknown amount of it."""
+        if factor is None or self.gpu_seconds is None or self.kernel_flop is None:
+            unknown: dict[str, Any] = dict.fromkeys(
+                ("gpu_seconds", "kernel_flop", "duration", "exchange", "one_device")
+            )
+            return replace(self, **unknown, by_precision={})
+        return replace(
+            self,
+            gpu_seconds=self.gpu_seconds * factor,
+            kernel_flop=int(self.kernel_flop * factor),
+            duration=_range(self.duration, factor),
+            exchange=_range(self.exchange, factor),
+            one_device=_range(self.one_device, factor),
+            by_precision={name: seconds * factor for name, seconds in self.by_precision.items()},
+        )
+
+    @property
+    def price(self) -> tuple[float, float] | None:
+        """The lowest and the highest price of the job's work. The highest includes the rent during the exchange."""
+        if self.gpu_seconds is None or not self.providers:
+            return None
+        rent = self.rent * self.exchange[1] if self.exchange else 0
+        runs = 2 if self.verified else 1
+        return runs * self.rates[0] * self.gpu_seconds / 3600, runs * (self.rates[1] * self.gpu_seconds + rent) / 3600
+
+    def __str__(self) -> str:
+        parts = [self._describe_price()]
+        for name, seconds in self.by_precision.items():
+            if not math.isclose(seconds, self.gpu_seconds or 0):
+                other = replace(self, gpu_seconds=seconds, per_batch=False, per_image=False)
+                parts.append(f'with precision="{name}", about {other._describe_price().partition(";")[0]}')
+        if self.duration:
+            parts.append(f"about {_interval(self.duration)}")
+        if self.exchange and self.one_device:
+            parts.append(f"{_interval(self.exchange)} of it to exchange gradients")
+            parts.append(f"{_interval(self.one_device)} on one device")
+        if self.device_memory:
+            parts.append(f"{_size(self.device_memory)} on the device")
+        if self.upload_bytes:
+            parts.append(f"{_size(self.upload_bytes)} to upload")
+        return "; ".join(parts)
+
+    def _describe_price(self) -> str:
+        work = "work not known before the run" if self.gpu_seconds is None else f"{self.gpu_seconds:.3g} GPU-seconds"
+        if (self.per_batch or self.per_image) and self.gpu_seconds is not None:
+            work = f"per {'image' if self.per_image else 'batch'}: {work}"
+        if not self.providers:
+            return f"{work}; no provider is free now"
+        if self.price is None:
+            return f"{work}, at {self.rates[0]:.4g} to {self.rates[1]:.4g} credits per GPU-hour"
+        digits = 9 if self.price[0] < 1e-4 else 6  # A batch can cost less than the ledger's smallest amount.
+        return f"{work} for {self.price[0]:.{digits}f} to {self.price[1]:.{digits}f} credits"
+
+
+def _range(ends: Sequence[float] | None, factor: float = 1) -> tuple[float, float] | None:
+    return (ends[0] * factor, ends[1] * factor) if ends else None
+
+
+def _interval(seconds: tuple[float, float]) -> str:
+    return " to ".join(dict.fromkeys(tqdm.format_interval(math.ceil(end)) for end in seconds))
+
+
+def _size(count: float) -> str:
+    for unit in ("B", "KiB", "MiB"):
+        if count < 1000:
+            return f"{count:.3g} {unit}"
+        count /= 1024
+    return f"{count:.3g} GiB"
+
+
+class TaskStatus(TypedDict, total=False):
+    """The main fields of a task in `meshctl job get -o json`."""
+
+    state: str
+    attempt: int
+    provider: str
+    done: int
+    total: int
+    text: str
+    price_ucr: int
+    receipt: dict[str, Any]
+    check: dict[str, Any]
+
+
+class JobStatus(TypedDict, total=False):
+    """The main fields of `meshctl job get -o json`. The dict has the others too."""
+
+    job: str
+    name: str
+    state: str
+    shards: int
+    stopped: bool
+    no_retention: bool
+    ended: str | None
+    spent_ucr: int
+    labels: dict[str, str] | None
+    tasks: list[TaskStatus] | None
+
+
+class Job:
+    """A job on the mesh. It keeps running when this process ends, and Job(id) finds it again.
+
+    Every method raises NotFound if the mesh has no such job.
+    """
+
+    def __init__(self, id: str) -> None:
+        self.id = id
+
+    def __repr__(self) -> str:
+        return f"{type(self).__name__}({self.id!r})"
+
+    def _command(self, verb: str, *flags: str) -> tuple[str, ...]:
+        return "job", verb, *flags, "--", self.id
+
+    def status(self) -> JobStatus:
+        """Returns the job's state, its cost so far, and the progress of its tasks."""
+        status: JobStatus = meshctl.query(*self._command("get"))
+        return status
+
+    def wait(self, *, progress: bool = True, timeout: float | None = None) -> JobStatus:
+        """Waits until the job has ended.
+
+        Args:
+            progress: Whether to show a progress bar in a terminal or a notebook.
+            timeout: The most seconds to wait.
+
+        Returns:
+            The job's last status.
+
+        Raises:
+            StillRunning: The timeout has passed. The job goes on.
+            JobFailed: The job was cancelled, or a task has failed. TimedOut is one kind.
+        """
+        deadline = time.monotonic() + (math.inf if timeout is None else timeout)
+        with progress_bar(progress, desc=self.id) as bar:
+            pause = 0.05
+            status = self.status()
+            while status["ended"] is None and not bar.disable and time.monotonic() + pause < deadline:
+                tasks = status.get("tasks") or []
+                bar.total = sum(task["total"] for task in tasks) or None
+                bar.set_postfix_str(next((task["text"] for task in tasks if task["text"]), status["state"]), False)
+                bar.update(sum(task["done"] for task in tasks) - bar.n)
+                time.sleep(pause)
+                pause, status = min(2 * pause, 1), self.status()
+            left = None if timeout is None or status["ended"] else max(deadline - time.monotonic(), 0)
+            try:
+                meshctl.run(*self._command("wait"), failure=JobFailed, timeout=left)
+            except subprocess.TimeoutExpired:
+                raise StillRunning(f"{self.id} is still running after {timeout} s; wait again, or stop it") from None
+            bar.update((bar.total or 0) - bar.n)
+        return self.status()
+
+    def logs(self) -> str:
+        """Returns the job's standard output so far, followed by its standard error and log."""
+        return "".join(meshctl.run(*self._command("logs")))
+
+    def download(self, directory: PathLike, *, latest: bool = False) -> Path:
+        """Saves an ended job's outputs and the proof of its bill.
+
+        Args:
+            directory: Where to save them. Other files in it are kept, and a warning names them.
+            latest: Save the outputs of the latest checkpoint instead, whether the job runs or has failed.
+
+        Returns:
+            The directory.
+
+        Raises:
+            JobFailed: The job has not ended or has failed its check, and latest is not set.
+            NotFound: There is no checkpoint yet.
+        """
+        return self._download(directory, latest=latest, keep=False)
+
+    def _download(self, directory: PathLike, *, latest: bool, keep: bool) -> Path:
+        """Saves the outputs. With keep, a job with no_retention is not erased afterwards."""
+        # A download with a size limit may be incomplete, so meshctl erases nothing after one.
+        max_size = sys.maxsize if keep else None
+        flags = meshctl.flags({"output_dir": os.fspath(directory), "latest": latest, "max_size": max_size})
+        _, notices = meshctl.run(*self._command("result", *flags), failure=Error if latest else JobFailed)
+        for line in notices.splitlines():
+            if line.startswith("warning   the output directory"):
+                warn(line.removeprefix("warning").strip())
+        return Path(directory)
+
+    def stop(self) -> None:
+        """Ends the job at its next step. It counts as a success, and its outputs are those of that step."""
+        meshctl.run(*self._command("stop"))
+
+    def cancel(self) -> None:
+        """Cancels the job. Work that is already done is still charged."""
+        meshctl.run(*self._command("cancel"))
+
+
+def submit_command(
+    module: PathLike, args: Sequence[str], inputs: Mapping[str, PathLike] | None, options: Mapping[str, Any]
+) -> list[str]:
+    paths = {name: os.fspath(path) for name, path in (inputs or {}).items()}
+    return ["submit", *meshctl.flags({**options, "input": paths, "arg": list(args)}), os.fspath(module)]
+
+
+def submit(
+    module: PathLike,
+    args: Sequence[str] = (),
+    *,
+    inputs: Mapping[str, PathLike] | None = None,
+    **options: "Unpack[SubmitOptions]",
+) -> Job:
+    """Submits a job, and returns without waiting for it.
+
+    Args:
+        module: A Wasm file, an ONNX file or the name of a bundled module.
+        args: The module's arguments.
+        inputs: The files and directories that the module sees, by their names under /in.
+        **options: The flags of `meshctl submit`, such as shards=8, max_total=5 or verify=True.
+
+    Raises:
+        InvalidInput: An option or a file is wrong.
+        NoProvider: No provider could run the job.
+        InsufficientFunds: The balance does not cover max_total, or the inputs exceed the storage quota.
+
+    Example:
+        >>> idlemesh.submit("hello").wait()
+    """
+    return Job(meshctl.query(*submit_command(module, args, inputs, {**options, "detach": True}))["job"])
+
+
+def quote(
+    module: PathLike,
+    args: Sequence[str] = (),
+    *,
+    inputs: Mapping[str, PathLike] | None = None,
+    **options: "Unpack[SubmitOptions]",
+) -> Quote:
+    """Returns what submit would cost with the same arguments, without uploading anything.
+
+    Raises:
+        InvalidInput: An option or a file is wrong.
+    """
+    reply = meshctl.query(*submit_command(module, args, inputs, {**options, "dry_run": True}))
+    work, duration, refusal, budget = map(reply.get, ("work", "duration_s", "refusal", "max_total_ucr"))
+    hourly_rent = reply["rent"]["high_ucr_per_hour"] if "rent" in reply else 0
+    return Quote(
+        providers=reply["fit"],
+        rates=(reply["low_ucr_per_gpu_hour"] / MICROCREDITS, reply["high_ucr_per_gpu_hour"] / MICROCREDITS),
+        gpu_seconds=work["total"] / 1e9 if work else None,
+        kernel_flop=work["flop"] if work else None,
+        duration=_range(duration),
+        device_memory=reply.get("device_memory_bytes") or None,
+        upload_bytes=reply.get("upload_bytes"),
+        max_total=budget / MICROCREDITS if budget else None,
+        timeout=reply.get("timeout_s"),
+        refusal=_exception_of(refusal) if refusal else None,
+        free_storage=reply.get("free_storage_bytes"),
+        exchange=_range(reply.get("exchange_s")),
+        one_device=_range(reply.get("one_device_s")),
+        one_device_is_faster=reply.get("one_device_is_faster", False),
+        by_precision={name: total / 1e9 for name, total in (work or {}).get("by_precision", {}).items()},
+        rent=(options.get("pool") or 0) * hourly_rent / MICROCREDITS,
+        verified=bool(options.get("verify")),
+    )
+
+
+def _exception_of(refusal: Mapping[str, Any]) -> Error:
+    hint = f"\ntry: {refusal['hint']}" if "hint" in refusal else ""
+    return BY_EXIT_CODE.get(refusal["exit_code"], Error)(refusal["message"] + hint)
+
+
+def jobs(**filters: Any) -> list[Job]:
+    """Returns your jobs, newest first. The filters are the flags of `meshctl job list`, such as limit=10."""
+    return [Job(job["job"]) for job in meshctl.query("job", "list", *meshctl.flags(filters))]
+
+
+def balance() -> float:
+    """Returns the credits that you can spend."""
+    return float(meshctl.query("account", "show")["free_ucr"] / MICROCREDITS)
+
+
+def ledger(**filters: Any) -> list[dict[str, Any]]:
+    """Returns ledger entries. The filters are the flags of `meshctl ledger query`, such as job=ID or type="settle"."""
+    return list(meshctl.query("ledger", "query", *meshctl.flags(filters)))

@@ -1,0 +1,122 @@
+"""Runs meshctl."""
+
+import functools
+import json
+import os
+import shutil
+import subprocess
+import tempfile
+from collections.abc import Generator, Iterator, Mapping
+from contextlib import contextmanager
+from importlib import metadata
+from pathlib import Path
+from typing import Any
+
+from .._base.errors import BY_EXIT_CODE, Error
+from .._base.source import PACKAGE
+
+
+@functools.cache
+def executable() -> str:
+    """Returns the meshctl that IDLEMESH_MESHCTL names, or else the wheel's own, or else the one on the PATH."""
+    if named := os.environ.get("IDLEMESH_MESHCTL"):
+        return named
+    try:
+        for file in metadata.files("idlemesh") or []:
+            if file.name not in ("meshctl", "meshctl.exe"):
+                continue
+            # pip install --target moves the program to bin, but records the place from which it came.
+            for path in (Path(file.locate()), Path(PACKAGE).parent / "bin" / file.name):
+                if path.is_file():
+                    return os.fspath(path)
+    except metadata.PackageNotFoundError:
+        pass  # The package runs from a clone.
+    if found := shutil.which("meshctl"):
+        return found
+    raise Error("cannot find meshctl; install this package with pip, or set IDLEMESH_MESHCTL")
+
+
+def flags(options: Mapping[str, Any]) -> list[str]:
+    """Converts keyword arguments to flags. A list repeats its flag, and a mapping gives NAME=VALUE for each item."""
+    words = []
+    for name, value in options.items():
+        flag = "--" + name.replace("_", "-")
+        if isinstance(value, Mapping):
+            words += [f"{flag}={key}={item}" for key, item in value.items()]
+        elif isinstance(value, (list, tuple)):
+            words += [f"{flag}={item}" for item in value]
+        elif isinstance(value, bool):
+            words += [flag] if value else []
+        elif isinstance(value, float):  # meshctl takes no exponents.
+            words.append(f"{flag}={value:.12f}".rstrip("0").rstrip("."))
+        elif value is not None:
+            words.append(f"{flag}={value}")
+    return words
+
+
+def _message(stderr: str) -> str:
+    """Returns a command's error, followed by the details that were printed before it. Routine notices are left out."""
+    details, _, error = ("\n" + stderr).rpartition("\nmeshctl: ")
+    cause, _, next_step = error.strip().partition("\n")
+    lines = (line for line in details.splitlines() if line and not line.startswith(("local     ", "model     ")))
+    return "\n".join([cause, *lines, next_step]).strip()
+
+
+def _error(exit_code: int, stderr: str, failure: type[Error]) -> Error:
+    return BY_EXIT_CODE.get(exit_code, failure)(_message(stderr) or f"meshctl exited with {exit_code}")
+
+
+def _start(args: tuple[str, ...], stderr: Any) -> "subprocess.Popen[bytes]":
+    try:
+        return subprocess.Popen([executable(), *args], stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=stderr)
+    except OSError as e:
+        raise Error(
+            f"cannot run {executable()}: {e.strerror}; reinstall the package, or set IDLEMESH_MESHCTL"
+        ) from None
+
+
+def run(*args: str, failure: type[Error] = Error, timeout: float | None = None) -> tuple[str, str]:
+    """Returns a command's standard output and error. An exit code without an exception of its own raises failure.
+
+    After the timeout, the command is killed and subprocess.TimeoutExpired is raised.
+    """
+    with _start(args, subprocess.PIPE) as process:
+        try:
+            out, err = (text.decode(errors="replace") for text in process.communicate(timeout=timeout))
+        except subprocess.TimeoutExpired:
+            process.kill()
+            raise
+    if process.returncode != 0:
+        raise _error(process.returncode, err, failure)
+    return out, err
+
+
+def lines(*args: str) -> Generator[str, None, None]:
+    """Yields the lines of a command's standard output as they come. Closing the generator kills the command."""
+    with tempfile.TemporaryFile() as stderr, _start(args, stderr) as process:
+        try:
+            for line in process.stdout or ():
+                yield line.decode(errors="replace")
+        except BaseException:
+            process.kill()
+            raise
+        if process.wait() != 0:
+            stderr.seek(0)
+            raise _error(process.returncode, stderr.read().decode(errors="replace"), Error)
+
+
+@contextmanager
+def meanwhile(*args: str) -> Iterator[None]:
+    """Runs a command during the context, and ignores its outcome. It waits for the command, unless the body raises."""
+    with _start(args, subprocess.DEVNULL) as process:
+        try:
+            yield
+            process.communicate()
+        except BaseException:
+            process.kill()
+            raise
+
+
+def query(*args: str, failure: type[Error] = Error) -> Any:
+    """Returns a command's output as parsed JSON."""
+    return json.loads(run("--output=json", *args, failure=failure)[0])

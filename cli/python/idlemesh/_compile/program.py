@@ -1,0 +1,185 @@
+"""Builds one ONNX model from several recordings. An input of each sample selects the one that runs."""
+
+from collections.abc import Collection, Hashable, Mapping, Sequence
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import torch
+
+from .._base.errors import Unsupported
+from .._base.source import describe
+from .._base.tree import Array, to_numpy
+from .._capture.recording import Input, Recording
+from .._capture.scalars import Slots, digest
+from .._capture.state import Variable
+from .._format import onnx
+from .._format.precision import Precision, quantized
+from .._lower.encode import SEED, Encoded, encode
+from .._ops.aten import live_nodes
+from .replay import graph_inputs
+
+# The first axis of this input selects a variant, and the second a row of that variant's sizes. The input has no
+# elements, so the choice is made once for each shape.
+VARIANT = "variant"
+ROW = "row of sizes"  # the value with the length of the second axis
+HYPERPARAMETERS = "hyperparameters"  # the input with the rows of the fused optimizers
+HOST_VALUES = "host values"  # the input with the scalars and the constants that differ between steps
+MAX_VARIANTS = 500  # The runner allows 1,024 subgraphs, and each variant takes two.
+NUMBER = "number of the variant"  # the value that a program's selector computes
+_TOO_MANY = f"the job needs more than {MAX_VARIANTS} different graphs"
+
+
+def value_name(variable: str) -> str:
+    """Returns the name that a variable has in the graph."""
+    return "tensor " + variable
+
+
+@dataclass
+class Program:
+    """A model file in the making. All its variants return equally many results."""
+
+    directory: Path
+    variables: Mapping[str, Variable]
+    precision: Precision = "float32"
+    variants: list[Encoded] = field(default_factory=list)
+    types: dict[str, Any] = field(default_factory=dict)
+    """The element type of each input."""
+    selector: Sequence[onnx.Node] | None = None
+    """The nodes that compute NUMBER. By default, the input VARIANT gives it."""
+    data_file: str | None = None
+    """The name of one file for all weights. By default, each large one has its own."""
+    _read: set[str] = field(default_factory=set)
+    _nodes: list[onnx.Node] = field(default_factory=list)  # that precede the variants
+    _declared: set[str] = field(default_factory=set)
+
+    def __post_init__(self) -> None:
+        self.constants = onnx.Initializers(self.directory, self.data_file)
+
+    @property
+    def prefix(self) -> str:
+        """The start of the names of the next variant's values."""
+        return f"{len(self.variants)} "
+
+    def add(self, graph: torch.fx.GraphModule, recording: Recording, slots: Slots) -> None:
+        self.variants.append(self.encode(graph, recording, slots))
+
+    def encode(
+        self, graph: torch.fx.GraphModule, recording: Recording, slots: Slots, batch: Sequence[str] | None = None
+    ) -> Encoded:
+        """Encodes the graph of a recording so that it can be the next variant. The batch's tensors may have names."""
+        prefix, rows = self.prefix, []
+        names, live = [], live_nodes(graph.graph)
+        for x, node in zip(graph_inputs(recording, slots), graph.graph.find_nodes(op="placeholder")):
+            if batch is not None and x.source == "batch":
+                names.append(batch[x.key])
+            else:
+                names.append(self._input_name(x, recording, prefix) if node in live else "")
+            if x.source == "hyperparameters" and node in live:
+                rows.append(onnx.node("Gather", [HYPERPARAMETERS, self.constants.number(x.key)], [names[-1]]))
+        variant = encode(graph, [*names, HOST_VALUES], prefix, self.constants)
+        variant.nodes[:0] = rows
+        return variant
+
+    def _input_name(self, x: Input, recording: Recording, prefix: str) -> str:
+        if x.source == "variable":
+            self._read.add(x.key)
+            return value_name(x.key)
+        if x.source == "constant":
+            constant = recording.constants[x.key]
+            return self.constants.add("constant " + digest(constant), to_numpy(constant))
+        return batch_input(x.key, x.layout.dtype) if x.source == "batch" else f"{prefix}row {x.key}"
+
+    def declare(self, name: str, saved_as: str, initial: Array | onnx.StoredTensor | Sequence[int]) -> None:
+        """Makes a value change from sample to sample. It starts from an array, a file or zeros of a shape."""
+        self._declared.add(name)
+        start = "initial " + name
+        if isinstance(initial, np.ndarray):
+            self.constants.add(start, initial)
+        elif isinstance(initial, onnx.StoredTensor):
+            self.constants.add_stored(start, initial)
+        else:
+            self._nodes.append(onnx.node("aten.zeros", [], [start], shape=list(initial)))
+        self._nodes.append(onnx.node("idlemesh.Variable", [start], [value_name(name)], saved_as))
+
+    def note_types(self, inputs: Mapping[str, Array]) -> None:
+        self.types.update((name, array.dtype) for name, array in inputs.items())
+
+    def _add_frozen(self, variable: Variable) -> None:
+        """Adds a tensor that no step changes, unless an earlier call has. In int8, a large parameter gets 8 bits."""
+        name, initial = value_name(variable.name), variable.initial()
+        stored = "blocks of " + name
+        if name in self.constants.tensors or stored in self.constants.tensors:
+            return
+        is_parameter = any(isinstance(x, torch.nn.Parameter) for x in variable.originals or ())
+        blocks = quantized(initial) if self.precision == "int8" and is_parameter else None
+        if blocks is None:
+            self.constants.add_tensor(name, torch.zeros(variable.shape) if initial is None else initial)
+            return
+        self.constants.add(stored, blocks)
+        self._nodes.append(onnx.node("idlemesh.DequantizeQ80", [stored], [name], shape=list(variable.shape)))
+
+    def selector_by_shape(self) -> list[onnx.Node]:
+        """Returns the nodes that take NUMBER and ROW from the shape of VARIANT."""
+        return [
+            onnx.node("Shape", [VARIANT], ["shape of variant"]),
+            onnx.node("Gather", ["shape of variant", self.constants.number(0)], [NUMBER]),
+            onnx.node("Gather", ["shape of variant", self.constants.number(1)], [ROW]),
+        ]
+
+    def save(self, outputs: Sequence[str] | Mapping[str, onnx.Declared], kept: Collection[str] = ()) -> Path:
+        """Writes the model, whose outputs are the results of the selected variant.
+
+        The runner drops a variable that nothing uses, unless it is among the kept ones.
+        """
+        for name in sorted(self._read - self._declared):
+            self._add_frozen(self.variables[name])
+        keep = [value_name(name) for name in kept]
+        nodes = [*self._nodes, *(self.selector_by_shape() if self.selector is None else self.selector)]
+        nodes.append(onnx.node("idlemesh.Assign" if keep else "Identity", [NUMBER, *keep, *keep], ["chosen variant"]))
+        results = [self.constants.number(0.0)] * len(outputs)
+        for i, variant in enumerate(self.variants):
+            earlier, is_last = results, i == len(self.variants) - 1
+            results = list(outputs) if is_last else [f"result {i}.{k}" for k in range(len(outputs))]
+            nodes.append(onnx.node("Equal", ["chosen variant", self.constants.number(i)], [f"is {i}"]))
+            branches = {
+                "then_branch": onnx.graph(variant.nodes, variant.results),
+                "else_branch": onnx.graph([], earlier),
+            }
+            nodes.append(onnx.node("If", [f"is {i}"], results, f"trace {i}", **branches))
+        path = self.directory / "model.onnx"
+        onnx.save(path, onnx.graph(nodes, outputs, self.types, list(self.constants.tensors.values())))
+        return path
+
+
+def batch_input(index: int, dtype: torch.dtype) -> str:
+    """Returns the name of the input for a tensor of a batch."""
+    return f"x{index} {'float' if dtype.is_floating_point else str(dtype).removeprefix('torch.')}"
+
+
+def batch_inputs(tensors: Sequence[torch.Tensor]) -> dict[str, Array]:
+    return {batch_input(i, tensor.dtype): to_numpy(tensor) for i, tensor in enumerate(tensors)}
+
+
+def selection(variant: int, seed: int, sample: int, row: int = 0) -> dict[str, Array]:
+    """Returns the inputs that select a sample's variant and its random numbers."""
+    return {VARIANT: np.empty((variant, row, 0), np.int64), SEED: np.array([seed, sample], np.int64)}
+
+
+def require_room(variants: Mapping[Hashable, Any], last: Recording, new: Recording) -> None:
+    """Refuses a recording for which the model has no room, and says how it differs from the last one."""
+    if len(variants) < MAX_VARIANTS:
+        return
+    shapes = [[x.layout for x in recording.inputs if x.source == "batch"] for recording in (last, new)]
+    if shapes[0] != shapes[1]:
+        raise too_many_shapes()
+    differing = (i for i, (a, b) in enumerate(zip(last.calls, new.calls)) if a != b)
+    location = new.locations[next(differing, -1)] if new.calls else ()
+    raise Unsupported(
+        f"{_TOO_MANY}, because Python code takes a new path or passes a new size, first here:" + describe(location)
+    )
+
+
+def too_many_shapes() -> Unsupported:
+    return Unsupported(f"{_TOO_MANY}, because its shapes cannot share one; pad the batches to a few sizes")

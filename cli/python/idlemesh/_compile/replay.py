@@ -1,0 +1,111 @@
+"""Turns a recording into a graph of the runner's operators."""
+
+from collections.abc import Sequence
+from typing import Any
+
+import torch
+
+from .._base.errors import Unsupported
+from .._base.source import describe
+from .._capture.recording import SCALAR, Call, Input, Recording, arguments, flattened, schema_of
+from .._capture.scalars import Slots, formula_of
+from .._lower.passes import trace
+
+NO_SLOTS = Slots((), (), 0)
+
+
+def graph_inputs(recording: Recording, slots: Slots) -> list[Input]:
+    """Returns the inputs of a recording's graph but the last, which is the vector of host values."""
+    varying = dict(slots.constants)
+    return [x for x in recording.inputs if x.source != "scalar" and (x.source != "constant" or x.key not in varying)]
+
+
+def lower(recording: Recording, slots: Slots, stacks_results: bool) -> torch.fx.GraphModule:
+    """Returns a graph that changes no input. It returns the results, followed by the new values of the variables.
+
+    With stacks_results, the results become one float32 vector, which an empty vector follows.
+    """
+    inputs = graph_inputs(recording, slots)
+
+    def function(*tensors: torch.Tensor) -> list[Any]:
+        values = _Replay(recording, slots, tensors[-1]).run(inputs, tensors[:-1])
+        results = [values[number] for number in recording.results.values()]
+        if stacks_results:
+            numbers = [result.reshape(1).float() for result in results]
+            results = [torch.cat(numbers) if numbers else torch.zeros(0), torch.zeros(0)]
+        return [*results, *(values[number] for number in recording.assigned.values())]
+
+    with torch.no_grad():
+        return trace(function, [*(x.layout.empty() for x in inputs), torch.empty(slots.size)])
+
+
+class _Replay:
+    def __init__(self, recording: Recording, slots: Slots, host_values: torch.Tensor) -> None:
+        self._recording, self._host_values = recording, host_values
+        self._scalar_slots, self._constant_slots = dict(slots.scalars), dict(slots.constants)
+        self._selected: dict[int, torch.Tensor] = {}  # the elements of host_values that are in use
+        self._values: dict[int, Any] = {}
+
+    def run(self, inputs: Sequence[Input], tensors: Sequence[torch.Tensor]) -> dict[int, Any]:
+        """Returns every tensor by its number."""
+        recording, values = self._recording, self._values
+        values.update((x.number, tensor) for x, tensor in zip(inputs, tensors, strict=True))
+        for x in recording.inputs:
+            if x.number not in values:
+                values[x.number] = self._from_host(x)
+            if x.number in recording.overwritten:
+                values[x.number] = values[x.number].clone()
+
+        repeated = {call.repeats for call in recording.calls}
+        noise: dict[int, torch.Tensor] = {}
+        for index, call in enumerate(recording.calls):
+            try:
+                result = self._call(call) if call.repeats is None else self._store(call, noise[call.repeats].clone())
+            except Unsupported as e:
+                raise Unsupported(f"{e}{describe(recording.locations[index])}") from None
+            if index in repeated:
+                noise[index] = result.clone()
+            values.update((number, x) for number, x in zip(call.results, flattened(result)) if number is not None)
+        return values
+
+    def _from_host(self, x: Input) -> Any:
+        shape, dtype = x.layout.shape, x.layout.dtype
+        if x.source == "constant":
+            start = self._constant_slots[x.key]
+            elements = self._host_values[start : start + self._recording.constants[x.key].numel()]
+            return torch.empty_strided(shape, x.layout.stride, dtype=dtype).copy_(elements.view(shape))
+        if x.key in self._scalar_slots:
+            return self._scalar(x.key).to(dtype).view(shape)
+        return torch.full(shape, self._recording.scalars[x.key], dtype=dtype)
+
+    def _scalar(self, index: int) -> Any:
+        if index not in self._scalar_slots:
+            return self._recording.scalars[index]
+        slot = self._scalar_slots[index]
+        if slot not in self._selected:
+            self._selected[slot] = self._host_values[slot]
+        return self._selected[slot]
+
+    def _call(self, call: Call) -> Any:
+        templates = (*call.args, *(template for _, template in call.kwargs))
+        scalars = [template[1] for template in templates if type(template) is tuple and template[0] == SCALAR]
+        if not any(index in self._scalar_slots for index in scalars):
+            args, kwargs = arguments(call, self._values.__getitem__, self._recording.scalars.__getitem__)
+            return call.op(*args, **kwargs)
+
+        def scalar(index: int) -> Any:
+            value = self._scalar(index)
+            is_integer = isinstance(value, torch.Tensor) and isinstance(self._recording.scalars[index], int)
+            return value.long() if is_integer else value
+
+        args, kwargs = arguments(call, self._values.__getitem__, scalar)
+        formula: Any = formula_of(call.op)
+        return self._store(call, formula(*args, **kwargs))
+
+    def _store(self, call: Call, value: torch.Tensor) -> torch.Tensor:
+        """Makes a value the result of a call, which may be one in place."""
+        if schema_of(call.op).written:
+            target: torch.Tensor = self._values[call.args[0][1]]  # type: ignore[index]
+            return target.copy_(value)
+        layout = self._recording.layouts[call.results[0] or 0]
+        return torch.empty_strided(layout.shape, layout.stride, dtype=layout.dtype).copy_(value)

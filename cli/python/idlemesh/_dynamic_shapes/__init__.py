@@ -1,0 +1,1 @@
+"""Lets batches of many lengths share one recording and one graph."""

@@ -1,0 +1,282 @@
+"""Lets batches of many lengths, as dynamic padding gives, share one recording.
+
+A family is a recording whose sizes are formulas of the lengths. It covers a batch only if recordings at both longer and
+shorter lengths agree with it, and if one of those has guards that hold for the batch. PyTorch's own decisions, such as
+where a slice ends, change at most once between two lengths, and the guards stand for the decisions of Python code.
+"""
+
+import math
+from collections import defaultdict
+from collections.abc import Callable, Hashable, Sequence
+from dataclasses import dataclass, replace
+from typing import Any, NamedTuple, TypeVar
+
+import numpy as np
+import torch
+
+from .._base.tree import Array
+from .._capture.function import Batch
+from .._capture.recorder import Recorder
+from .._capture.recording import Recording
+from .formulas import TOLERANCE, Fit, Formula, NoFit, Point, full_basis, instance, items_of
+from .guards import Guard, Guarding, Shape, hold
+
+Sizes = tuple[int, ...]
+"""The size of every axis of every tensor of a batch."""
+_Scalars = TypeVar("_Scalars", Array, list[float])
+
+_MIN_LENGTH = 3  # PyTorch treats an axis of one element specially, and a length is often used less one.
+_MIN_VALUES = 3  # that a size must have had to be a length; a loader's last batch gives a second one
+_MAX_LENGTHS = 3
+_MAX_EXAMPLES = 40
+_MAX_FAILED_PROBES = 16
+
+
+@dataclass(frozen=True)
+class Example:
+    """The recording of a step at some sizes."""
+
+    sizes: Sizes
+    recording: Recording
+    outcome: Hashable
+    """Everything that the step has done besides its calls. It must be the same at every length."""
+    ignored_scalars: frozenset[int]
+    """The indices of the scalars that depend on the step and not on the batch."""
+
+    def kind(self) -> Hashable:
+        return self.outcome, tuple(call.op for call in self.recording.calls)
+
+    def scalars(self) -> list[float]:
+        return [0 if i in self.ignored_scalars else scalar for i, scalar in enumerate(self.recording.scalars)]
+
+
+@dataclass(frozen=True)
+class Axes:
+    """Describes each size of a batch as a length plus an offset, or as only the offset."""
+
+    lengths: tuple[int | None, ...]
+    offsets: tuple[int, ...]
+
+    @staticmethod
+    def of(examples: Sequence[Sizes]) -> "Axes":
+        """Finds the lengths among some sizes. The other sizes are those of the first example."""
+        numbers: dict[Sizes, tuple[int, int]] = {}  # a length and its first value, by the changes from that value
+        lengths: list[int | None] = []
+        offsets = []
+        for values in zip(*examples):
+            if len(set(values)) < _MIN_VALUES:
+                lengths.append(None)
+                offsets.append(values[0])
+                continue
+            changes = tuple(value - values[0] for value in values)
+            number, first = numbers.setdefault(changes, (len(numbers), values[0]))
+            lengths.append(number)
+            offsets.append(values[0] - first)
+        return Axes(tuple(lengths), tuple(offsets))
+
+    @property
+    def count(self) -> int:
+        return len(set(self.lengths) - {None})
+
+    def point_of(self, sizes: Sizes) -> Point | None:
+        """Returns the lengths that give a batch its sizes, if there are such."""
+        if len(sizes) != len(self.lengths):
+            return None
+        point = tuple(sizes[self.lengths.index(number)] for number in range(self.count))
+        return point if min(point, default=0) >= _MIN_LENGTH and self.sizes_at(point) == sizes else None
+
+    def sizes_at(self, point: Point) -> Sizes:
+        pairs = zip(self.lengths, self.offsets)
+        return tuple(offset if length is None else point[length] + offset for length, offset in pairs)
+
+
+@dataclass(frozen=True)
+class Pattern:
+    """The parts of a recording that decide its graph, with formulas for sizes."""
+
+    axes: Axes
+    signature: Any
+    layouts: Any
+
+    def matches(self, recording: Recording, point: Point) -> bool:
+        return bool(instance(self.signature, point) == recording.signature())
+
+    def resize(self, recording: Recording, point: Point) -> Recording:
+        """Returns a recording that matches the pattern as it would be at another point, apart from its scalars."""
+        inputs, calls, _, _ = instance(self.signature, point)
+        return replace(recording, inputs=list(inputs), calls=list(calls), layouts=list(instance(self.layouts, point)))
+
+
+Probe = Callable[[Batch, Callable[[Recorder], Guarding]], Example | None]
+"""Records a step within a mode, and then undoes it. It returns None if the step fails."""
+
+
+class Family:
+    """The recordings of a step at the lengths where it makes the same calls."""
+
+    def __init__(self, examples: Sequence[Example]) -> None:
+        """Uses the first examples that suffice, or raises NoFit."""
+        axes = Axes.of([example.sizes for example in examples])
+        points = ((axes.point_of(example.sizes), example) for example in examples)
+        by_point = {point: example for point, example in points if point is not None}
+        if not 0 < axes.count <= _MAX_LENGTHS:
+            raise NoFit
+        fit = Fit(full_basis(axes.count), by_point)
+        recordings = [by_point[point].recording for point in fit.points]
+        signature = fit.template([recording.signature() for recording in recordings])
+        self.pattern = Pattern(axes, signature, fit.template([tuple(recording.layouts) for recording in recordings]))
+        self._scalars = items_of(fit.template([by_point[point].scalars() for point in fit.points]))
+        self._formulas = [(i, x) for i, x in enumerate(self._scalars) if isinstance(x, Formula)]
+        self._outcome = examples[0].outcome
+        self._agreeing = list(fit.points)
+        self._failed: list[Point] = []
+        self._guards: list[list[Guard]] = []
+
+    def scalars_at(self, point: Point, scalars: _Scalars) -> _Scalars:
+        """Returns the scalars of a step as they would be at another point."""
+        result = scalars.copy()
+        for index, formula in self._formulas:
+            result[index] = formula.at(point)
+        return result
+
+    def predicts(self, example: Example, point: Point) -> bool:
+        if example.outcome != self._outcome or not self.pattern.matches(example.recording, point):
+            return False
+        scalars = [x.at(point) if isinstance(x, Formula) else x for x in self._scalars]
+        return bool(np.allclose(scalars, example.scalars(), TOLERANCE, 0, equal_nan=True))
+
+    def covers(self, point: Point) -> bool:
+        is_between = self._has_longer(point) and self._has_shorter(point)
+        return is_between and any(hold(guards, point) for guards in self._guards)
+
+    def extend(self, point: Point, batch: Batch, probe: Probe) -> int:
+        """Tries to cover a point, and returns the number of probes that have failed.
+
+        It probes well beyond the point, so that batches that are sorted by length need few probes.
+        """
+        if self._is_beyond_failure(point):
+            return 0
+        failures = len(self._failed)
+        if not self._guards or not self._has_longer(point):
+            self._probe(self._longer(point), batch, probe)
+        if not self._has_shorter(point):
+            self._probe(tuple(max(_MIN_LENGTH, length // 4) for length in point), batch, probe)
+        if not self.covers(point):
+            self._probe(point, batch, probe)
+        return len(self._failed) - failures
+
+    def verify(self, point: Point, batch: Batch, probe: Probe) -> None:
+        """Is like extend, but probes only the point itself."""
+        self._probe(point, batch, probe)
+
+    def _has_longer(self, point: Point) -> bool:
+        return any(_is_within(point, other) for other in self._agreeing)
+
+    def _has_shorter(self, point: Point) -> bool:
+        return any(_is_within(other, point) for other in self._agreeing)
+
+    def _is_beyond_failure(self, point: Point) -> bool:
+        """Reports whether a probe has failed between the point and all that agree."""
+        is_too_long = any(_is_within(other, point) and not self._has_longer(other) for other in self._failed)
+        return is_too_long or any(_is_within(point, other) and not self._has_shorter(other) for other in self._failed)
+
+    def _longer(self, point: Point) -> Point:
+        """Returns twice the point, or half the way to a failed probe.
+
+        No period fits between it and all agreeing points, since padding to a multiple would then look like a formula.
+        """
+        longer = [2 * length for length in point]
+        for failed in self._failed:
+            if _is_within(point, failed) and not self._has_longer(failed):
+                longer = [min(far, (near + limit) // 2) for near, far, limit in zip(point, longer, failed)]
+        for axis in range(len(longer)):
+            while math.gcd(*(longer[axis] - other[axis] for other in self._agreeing)) != 1:
+                longer[axis] += 1
+        return tuple(longer)
+
+    def _probe(self, point: Point, batch: Batch, probe: Probe) -> None:
+        if self._is_beyond_failure(point):
+            return
+        guards: list[Guard] = []
+
+        def guarding(recorder: Recorder) -> Guarding:
+            return Guarding(point, lambda tensor: self._shape_of(recorder.find(tensor)), guards)
+
+        example = probe(stand_in(batch, self.pattern.axes.sizes_at(point)), guarding)
+        if example is not None and self.predicts(example, point):
+            self._agreeing.append(point)
+            self._guards.append(guards)
+        else:
+            self._failed.append(point)
+
+    def _shape_of(self, number: int | None) -> Shape | None:
+        if number is None:
+            return None
+        layout = items_of(self.pattern.layouts)[number]
+        return None if isinstance(layout, tuple) else items_of(items_of(layout)[0])
+
+
+def _is_within(inner: Point, outer: Point) -> bool:
+    return all(a <= b for a, b in zip(inner, outer))
+
+
+def stand_in(batch: Batch, sizes: Sizes) -> Batch:
+    """Returns a batch with other sizes. Its elements are undefined, as a recording reads none."""
+    remaining = iter(sizes)
+    tensors = []
+    for x in batch.tensors:
+        shape = [max(next(remaining), 0) for _ in x.shape]
+        order = range(x.dim()) if x.is_contiguous() else x.dim_order()
+        tensors.append(torch.empty_permuted(shape, list(order), dtype=x.dtype))
+    return Batch(tensors, batch.structure)
+
+
+class Member(NamedTuple):
+    """A batch's place in a family."""
+
+    family: Family
+    point: Point
+
+
+class Families:
+    """The families of the steps from one starting point, whose batches differ only in their sizes."""
+
+    def __init__(self) -> None:
+        self._families: list[Family] = []
+        self._members: dict[Sizes, Member | None] = {}
+        self._examples: dict[Hashable, list[Example]] = defaultdict(list)  # by kind, with the latest first
+        self._failed_probes = 0
+
+    def add(self, example: Example) -> None:
+        """Takes note of a step that belongs to no family. It founds one if there are enough of its kind."""
+        examples = self._examples[example.kind()]
+        if any(other.sizes == example.sizes for other in examples):
+            return
+        examples[:] = [example, *examples[: _MAX_EXAMPLES - 1]]
+        try:
+            self._families.insert(0, Family(examples))
+        except NoFit:
+            return
+        examples.clear()
+        self._members = {sizes: member for sizes, member in self._members.items() if member is not None}
+
+    def find(self, batch: Batch, probe: Probe) -> Member | None:
+        if not self._families:
+            return None
+        sizes = batch.sizes()
+        if sizes not in self._members:
+            self._members[sizes] = self._search(sizes, batch, probe)
+        return self._members[sizes]
+
+    def _search(self, sizes: Sizes, batch: Batch, probe: Probe) -> Member | None:
+        points = ((family, family.pattern.axes.point_of(sizes)) for family in self._families)
+        candidates = [Member(family, point) for family, point in points if point is not None]
+        for member in candidates:
+            if member.family.covers(member.point):
+                return member
+        for member in candidates:
+            if self._failed_probes < _MAX_FAILED_PROBES:
+                self._failed_probes += member.family.extend(member.point, batch, probe)
+            if member.family.covers(member.point):
+                return member
+        return None

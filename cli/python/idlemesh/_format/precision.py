@@ -1,0 +1,58 @@
+"""Applies the argument precision to a job's arguments and to its frozen weights."""
+
+import sys
+from typing import Any, Literal, TypeAlias
+
+import numpy as np
+
+from .._base.errors import InvalidInput
+from .._base.tree import Array
+
+Precision: TypeAlias = Literal["float32", "int8"]
+
+# A block of GGUF's format Q8_0 has a float16 scale and 32 signed bytes.
+_BLOCK = np.dtype([("scale", "<f2"), ("integers", "i1", 32)])
+_UNIT = 64  # The runner needs an even number of blocks.
+_MIN_ELEMENTS = 1 << 16  # A smaller weight, such as a frozen adapter, saves too little to pay for its rounding.
+_MAGNITUDES = (2.0**-10, 2.0**22)  # of the largest element, between which a float16 scale is precise and finite
+_CHUNK_BLOCKS = 1 << 12  # that are converted at a time, so that they stay in the cache
+
+
+def runner_arguments(precision: str) -> list[str]:
+    """Returns the arguments that make the runner compute in a precision."""
+    if precision not in ("float32", "int8"):
+        raise InvalidInput(f"precision must be 'float32' or 'int8', not {precision!r}")
+    return ["-precision=int8"] if precision == "int8" else []
+
+
+def _suits_blocks(weight: Any) -> bool:
+    count = weight.numel()
+    return bool(weight.is_floating_point() and weight.dim() >= 2 and count >= _MIN_ELEMENTS and count % _UNIT == 0)
+
+
+def stored_bytes(weight: Any, precision: Precision) -> int:
+    """Returns about the device memory of a frozen weight."""
+    if precision == "int8" and _suits_blocks(weight):
+        return int(weight.numel() // _BLOCK["integers"].shape[0] * _BLOCK.itemsize)
+    return int(weight.numel() * min(weight.element_size(), 4))
+
+
+def quantized(weight: Any) -> Array | None:
+    """Returns the bytes of a frozen weight in Q8_0, or None if it should keep its type."""
+    torch = sys.modules["torch"]
+    if not _suits_blocks(weight):
+        return None
+    rows = weight.detach().reshape(-1, _BLOCK["integers"].shape[0])
+    blocks = np.empty(len(rows), _BLOCK)
+    largest = 0.0
+    for start in range(0, len(rows), _CHUNK_BLOCKS):
+        values = rows[start : start + _CHUNK_BLOCKS].to("cpu", torch.float32)
+        magnitudes = values.abs().amax(1, keepdim=True)
+        if not float(magnitudes.max()) <= _MAGNITUDES[1]:
+            return None
+        largest = max(largest, float(magnitudes.max()))
+        scales = (magnitudes / 127).half()
+        integers = (values / scales.float().clamp_min(2.0**-24)).round_().clamp_(-127, 127)
+        chunk = blocks[start : start + _CHUNK_BLOCKS]
+        chunk["scale"], chunk["integers"] = (scales[:, 0].numpy(), integers.to(torch.int8).numpy())
+    return blocks.view(np.uint8) if largest >= _MAGNITUDES[0] else None

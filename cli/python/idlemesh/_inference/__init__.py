@@ -1,0 +1,1 @@
+"""Implements map and export."""

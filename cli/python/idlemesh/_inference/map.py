@@ -1,0 +1,278 @@
+"""Runs a model over a stream of batches."""
+
+import functools
+import itertools
+import operator
+import os
+import shutil
+import tempfile
+from collections import deque
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Protocol
+
+import numpy as np
+
+from .._base.errors import Error, InvalidInput, JobFailed
+from .._base.options import JobOptions
+from .._base.tree import Array, is_pipeline, is_tensor
+from .._base.versions import check_torch
+from .._client.jobs import Job, Quote, quote, submit
+from .._format.onnx import input_names
+from .._format.precision import Precision, runner_arguments
+from .._format.samples import Samples, outputs_of
+
+if TYPE_CHECKING:
+    import torch
+    from typing_extensions import Unpack
+
+# A stream is cut into jobs at these sizes. Two jobs fit in a gateway's default quota, and their outputs in the memory
+# that one provider has for a tenant's files.
+_TASK_BATCHES = 1024
+_JOB_BYTES = 512 << 20
+_JOB_OUTPUT_BYTES = 256 << 20
+_ASSUMED_OUTPUT_BYTES = 8 << 20  # for a batch of an ONNX file, until a result has come back
+_JOBS_IN_FLIGHT = 2
+
+
+class Model(Protocol):
+    """Converts between a user's objects and a job's files."""
+
+    def prepare(self, batch: Any) -> tuple[dict[str, Array], Any, int]:
+        """Returns a batch's inputs, a value for restore, and the expected bytes of its outputs."""
+
+    def file(self) -> Path:
+        """Returns an ONNX file that can run all batches so far."""
+
+    def restore(self, outputs: Mapping[str, Array], hint: Any) -> Any:
+        """Returns the result of a batch."""
+
+
+class _ONNXModel:
+    def __init__(self, path: Path) -> None:
+        self._path, self._inputs = path, input_names(path)
+        self._largest_output = 0
+
+    def prepare(self, batch: Any) -> tuple[dict[str, Array], Any, int]:
+        if not isinstance(batch, Mapping):
+            items = batch if isinstance(batch, (tuple, list)) else [batch]
+            if len(items) != len(self._inputs):
+                raise InvalidInput(f"{self._path.name} has the inputs {self._inputs}, but a batch has {len(items)}")
+            batch = dict(zip(self._inputs, items))
+        if not all(is_tensor(x) for x in batch.values()):
+            raise InvalidInput("a batch for an ONNX file must be an array, or a tuple or a dict of arrays")
+        return {name: np.asarray(x) for name, x in batch.items()}, None, self._largest_output or _ASSUMED_OUTPUT_BYTES
+
+    def file(self) -> Path:
+        return self._path
+
+    def restore(self, outputs: Mapping[str, Array], hint: Any) -> Any:
+        self._largest_output = max(self._largest_output, sum(x.nbytes for x in outputs.values()))
+        return dict(outputs)
+
+
+@dataclass
+class _Part:
+    """The batches of one job."""
+
+    file: Path
+    inputs: Mapping[str, Path]
+    shards: int
+    hints: list[Any]
+
+    def quote(self, arguments: Sequence[str], options: Mapping[str, Any]) -> Quote:
+        return quote(self.file, arguments, inputs=self.inputs, shards=self.shards, **options)
+
+
+def _average(whole: Quote, count: int, **unit: Any) -> Quote:
+    """Returns the quote for one of a job's batches or images."""
+    if whole.gpu_seconds is None or whole.kernel_flop is None:
+        return whole
+    return replace(whole.scaled(1 / count), kernel_flop=whole.kernel_flop // count, **unit)
+
+
+def _parts(model: Model, batches: Iterator[Any], directory: Path, shards: int) -> Iterator[_Part]:
+    """Cuts a stream into jobs. The files of each last until the next is requested."""
+    while True:
+        samples, hints, output_bytes = Samples(directory), [], 0
+        for batch in itertools.islice(batches, min(_TASK_BATCHES * shards, 50_000)):
+            inputs, hint, size = model.prepare(batch)
+            samples.add(inputs)
+            hints.append(hint)
+            output_bytes += size
+            if samples.bytes + output_bytes >= _JOB_BYTES or output_bytes + size > _JOB_OUTPUT_BYTES:
+                break
+        if not hints:
+            return
+        yield _Part(model.file(), samples.inputs, min(shards, len(hints)), hints)
+        shutil.rmtree(directory)
+
+
+def _converter(model: Any, directory: Path, compare: bool, precision: Precision) -> Model:
+    if isinstance(model, (str, os.PathLike)):
+        return _ONNXModel(Path(model))
+    check_torch()
+    if is_pipeline(model):
+        from .pipelines.mapping import TracedPipeline
+
+        return TracedPipeline(model, directory, compare, precision)
+    from .traced_model import TracedModel
+
+    return TracedModel(model, directory, compare, precision)
+
+
+def _results(job: Job, part: _Part, converter: Model, directory: Path, progress: bool) -> Iterator[Any]:
+    """Yields the results of a job. If it has failed, it yields those before the first that is missing, and raises."""
+    failure = None
+    try:
+        job.wait(progress=progress)
+        job.download(directory)
+    except JobFailed as e:
+        failure = e
+        with suppress(Error):
+            job.download(directory, latest=True)
+    expected = None
+    for i, hint in enumerate(part.hints):
+        outputs = outputs_of(directory, i, part.shards)
+        expected = expected or len(outputs)
+        if failure and (not outputs or len(outputs) < expected):
+            break
+        yield converter.restore(outputs, hint)
+    if failure:
+        raise failure
+    shutil.rmtree(directory)
+
+
+def _stream(
+    convert: Callable[[Path], Model], batches: Iterator[Any], shards: int, progress: bool, start: Callable[[_Part], Job]
+) -> Generator[Any, None, None]:
+    """Yields the first part before it is submitted, so that it can be quoted, and then the results."""
+    running: deque[tuple[Job, _Part]] = deque()
+    with tempfile.TemporaryDirectory(prefix="idlemesh-") as temporary:
+        scratch = Path(temporary)
+        converter = convert(scratch)
+        parts = _parts(converter, batches, scratch / "in", shards)
+        if (first := next(parts, None)) is None:
+            return
+        yield first
+        running.append((start(first), first))
+        failure = None
+        try:
+            while True:
+                try:
+                    while not failure and len(running) < _JOBS_IN_FLIGHT and (part := next(parts, None)):
+                        running.append((start(part), part))
+                except Exception as e:  # noqa: BLE001  # The earlier jobs are paid for, so their results come first.
+                    failure = e
+                if not running:
+                    break
+                yield from _results(*running[0], converter, scratch / "out", progress)
+                running.popleft()
+            if failure:
+                raise failure
+        finally:  # No one would read these results.
+            for abandoned, _ in running:
+                with suppress(Error):
+                    abandoned.cancel()
+
+
+class Results(Iterator[Any]):
+    """The results of map. Nothing is submitted before the first one is requested."""
+
+    def __init__(
+        self,
+        model: Any,
+        batches: Iterable[Any],
+        shards: int,
+        progress: bool,
+        options: Mapping[str, Any],
+        compare: bool = True,
+        precision: Precision = "float32",
+    ) -> None:
+        jobs: list[Job] = []
+        arguments = runner_arguments(precision)
+
+        def start(part: _Part) -> Job:  # A reference to self would make a cycle, which delays the cancellation.
+            jobs.append(submit(part.file, arguments, inputs=part.inputs, shards=part.shards, **options))
+            return jobs[-1]
+
+        self.jobs = jobs
+        """The jobs that have been submitted so far."""
+        self._length, self._options = operator.length_hint(batches), options
+        self._arguments, self._is_pipeline = arguments, is_pipeline(model)
+        convert = functools.partial(_converter, model, compare=compare, precision=precision)
+        self._stream = _stream(convert, iter(batches), shards, progress, start)
+
+    @functools.cached_property
+    def _first(self) -> _Part | None:
+        return next(self._stream, None)
+
+    @functools.cached_property
+    def quote(self) -> Quote:
+        """The quote for all batches, or per batch if their number is unknown or they need several jobs.
+
+        That of a pipeline is per image.
+        """
+        if self.jobs:
+            raise InvalidInput("the first job has been submitted; read the quote before the first result")
+        if self._first is None:
+            raise InvalidInput("there are no batches to quote")
+        whole, hints = self._first.quote(self._arguments, self._options), self._first.hints
+        if self._is_pipeline:
+            return _average(whole, sum(hints), per_image=True)
+        return whole if len(hints) == self._length else _average(whole, len(hints), per_batch=True, upload_bytes=None)
+
+    def __next__(self) -> Any:
+        if self._first is None:
+            raise StopIteration
+        return next(self._stream)
+
+    def close(self) -> None:
+        """Cancels the jobs that are still running. So does dropping the last reference."""
+        self._stream.close()
+
+
+def map(
+    model: "torch.nn.Module | Callable[..., Any] | str | os.PathLike[str]",
+    batches: Iterable[Any],
+    *,
+    shards: int = 1,
+    progress: bool = True,
+    precision: Precision = "float32",
+    compare: bool = True,
+    **options: "Unpack[JobOptions]",
+) -> Results:
+    """Runs a model on each batch, and yields the results in order.
+
+    A long stream becomes several jobs. Those that are still running are cancelled if the iteration stops early. If a
+    batch fails, the results before it are yielded first.
+
+    Args:
+        model: A module, which runs in its current mode, so call eval() first. It may also be the path of an ONNX file,
+            whose results are dicts of arrays, or a pipeline of diffusers, whose results are PIL images.
+        batches: A batch that is a tuple, a list or a mapping becomes the model's arguments. Any other is its only one.
+            For a pipeline, it is a prompt or a dict of arguments. One that makes several images gives a list of them.
+        shards: The number of providers that share each job.
+        progress: Whether to show a progress bar in a terminal or a notebook.
+        precision: With "int8", large linear layers compute in 8-bit integers, and frozen weights are stored in 8 bits.
+            That is faster and cheaper, and still gives the same bits on every device.
+        compare: Whether to compare the first batch's graph with eager PyTorch before the upload.
+        **options: The flags of `meshctl submit`, which apply to each job.
+
+    Returns:
+        An iterator that submits nothing before the first result is requested.
+
+    Raises:
+        InvalidInput: An option or a batch is wrong.
+        Unsupported: The model does something that the mesh cannot. The iterator raises this and the next.
+        JobFailed: A batch has failed, or a job was cancelled.
+
+    Example:
+        >>> for logits in idlemesh.map(model.eval(), loader, shards=8, max_total=1):
+        ...     print(logits.argmax(1))
+    """
+    if shards < 1:
+        raise InvalidInput(f"shards must be at least 1, not {shards}")
+    return Results(model, batches, shards, progress, options, compare, precision)

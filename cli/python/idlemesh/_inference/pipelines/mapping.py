@@ -1,0 +1,43 @@
+"""Converts between the items and images of map, and a job's files."""
+
+import math
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+
+from ..._base.errors import InvalidInput, warn
+from ..._base.tree import Array
+from ..._format.precision import Precision
+from .scripts import DATA, FLAGS, IMAGES, SCRIPT, Pool, ScriptedProgram, encode_script
+from .tracing import PipelineTracer
+
+
+class TracedPipeline:
+    """A diffusers pipeline as a model of map. The hint for an item is its number of images."""
+
+    def __init__(self, pipeline: Any, directory: Path, compare: bool, precision: Precision) -> None:
+        self._tracer = PipelineTracer(pipeline, compare)
+        self._program = ScriptedProgram(directory, self._tracer.variables, precision)
+
+    def prepare(self, batch: Any) -> tuple[dict[str, Array], Any, int]:
+        if not isinstance(batch, (str, Mapping)):
+            raise InvalidInput(f"an item for a pipeline is a prompt or a dict of arguments, not {type(batch).__name__}")
+        call = self._tracer.call({"prompt": batch} if isinstance(batch, str) else batch)
+        data = Pool(np.float32)
+        script = encode_script(self._program.add(call), lambda piece: [data.add(np.asarray(piece))])
+        return {SCRIPT: script, DATA: data.vector()}, call.shape[0], math.prod(call.shape)
+
+    def file(self) -> Path:
+        return self._program.save()
+
+    def restore(self, outputs: Mapping[str, Array], hint: Any) -> Any:
+        from PIL import Image
+
+        images = [Image.fromarray(x[..., 0] if x.shape[-1] == 1 else x) for x in outputs[IMAGES]]
+        for image, is_flagged in zip(images, outputs[FLAGS]):
+            if is_flagged:
+                image.info["nsfw_content_detected"] = True
+                warn("the pipeline's safety checker has replaced an image by a black one")
+        return images[0] if hint == 1 else images

@@ -1,0 +1,47 @@
+"""Traces a function of tensors into a graph of the ATen operators that the runner has."""
+
+from collections.abc import Callable, Sequence
+from typing import Any
+
+import torch
+from torch._subclasses.fake_tensor import FakeTensorMode
+from torch.fx._lazy_graph_module import _LazyGraphModule
+
+from .._base.errors import Unsupported
+from .._ops.aten import live_nodes
+from .layers import rewrite_layers
+from .lowering import REFUSAL, Lowering
+from .rewrites import rewrite
+
+
+def _lower(function: Callable[..., Any], tensors: Sequence[Any], refused_call: int | None) -> Lowering:
+    lowering = Lowering(refused_call)
+    builder = lowering.builder
+    with FakeTensorMode(allow_non_fake_inputs=True, allow_fallback_kernels=False):
+        inputs = [lowering.placeholder(tensor) for tensor in tensors]
+        with lowering:
+            results = function(*inputs)
+        outputs = [None if result is None else builder.read(lowering.value(result)) for result in results]
+    builder.graph.output(outputs)
+    return lowering
+
+
+def trace(function: Callable[..., Any], tensors: Sequence[Any]) -> torch.fx.GraphModule:
+    """Returns a graph without side effects, whose results are those of the function.
+
+    The function returns a list of tensors or None. Nothing is computed, and the given tensors stay as they are. If a
+    result depends on a call that the mesh cannot run, the function runs again, and that call raises Unsupported.
+    """
+    lowering = _lower(function, tensors, None)
+    graph = lowering.builder.graph
+    live = live_nodes(graph)
+    refused = [node.meta[REFUSAL] for node in live if REFUSAL in node.meta]
+    if refused:
+        _lower(function, tensors, min(refused))
+        raise Unsupported("the mesh lacks an operator that the function does not call every time")
+    live = rewrite(lowering.builder, lowering.constants, live)
+    for node in reversed(graph.nodes):
+        if node not in live and not node.users and node.op != "placeholder":
+            graph.erase_node(node)
+    rewrite_layers(lowering.builder)
+    return _LazyGraphModule(lowering.constants, graph)

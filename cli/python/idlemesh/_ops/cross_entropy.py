@@ -1,0 +1,83 @@
+"""Records the cross-entropy over a large vocabulary as one operator, which also returns the gradient.
+
+The operators give the sum of the rows' losses and the gradients of that sum, so the backward pass only scales them.
+Their implementations here serve the comparison with eager PyTorch.
+"""
+
+from typing import Any
+
+import torch
+import torch.nn.functional as F
+from torch import Tensor
+
+from .aten import is_transformed
+
+_CLASSES = range(1 << 12, (1 << 24) + 1)  # Fewer take little memory, and the device would round the numbers of more.
+
+torch.library.define("idlemesh::CrossEntropy", "(Tensor logits, Tensor target, int ignore_index) -> (Tensor, Tensor)")
+torch.library.define(
+    "idlemesh::LinearCrossEntropy",
+    "(Tensor input, Tensor weight, Tensor? bias, Tensor target, int ignore_index) -> (Tensor, Tensor, Tensor, Tensor)",
+)
+CROSS_ENTROPY = torch.ops.idlemesh.CrossEntropy.default
+LINEAR_CROSS_ENTROPY = torch.ops.idlemesh.LinearCrossEntropy.default
+
+
+def cross_entropy(input: Tensor, target: Tensor, **options: Any) -> Any:
+    """Replaces F.cross_entropy, which hands on all its options by name."""
+    reduction, ignored = options.get("reduction", "mean"), options.get("ignore_index", -100)
+    is_plain = all(options.get(name) is None for name in ("weight", "size_average", "reduce"))
+    is_plain &= reduction in ("mean", "sum") and not options.get("label_smoothing")
+    fits = input.dim() == 2 and input.is_floating_point() and input.numel() > 0 and input.shape[1] in _CLASSES
+    fits &= target.dtype is torch.int64 and target.shape == input.shape[:1]
+    if not is_plain or not fits or is_transformed():
+        return F.cross_entropy(input, target, **options)
+    # The clone is free in the runner, and lets the caller change the logits before the backward pass.
+    return _CrossEntropy.apply(input.clone(), target, ignored, reduction == "mean")
+
+
+class _CrossEntropy(torch.autograd.Function):
+    @staticmethod
+    def forward(ctx: Any, logits: Tensor, target: Tensor, ignored: int, averages: bool) -> Any:
+        loss, gradient = CROSS_ENTROPY(logits, target, ignored)
+        count = (target != ignored).sum() if averages else None
+        ctx.save_for_backward(logits, target, gradient, count)
+        ctx.ignored = ignored
+        return (loss if count is None else loss / count).to(logits.dtype)
+
+    @staticmethod
+    def backward(ctx: Any, factor: Tensor) -> Any:
+        logits, target, gradient, count = ctx.saved_tensors
+        if torch.is_grad_enabled():  # With create_graph, the gradient must be differentiable itself.
+            gradient = _gradient(logits, target, ctx.ignored)
+        if count is not None:  # Without any target, the loss is NaN but the gradient is zero.
+            factor = _precise(factor) / count.clamp(min=1)
+        return gradient * factor, None, None, None
+
+
+def _precise(x: Tensor) -> Tensor:
+    return x.to(torch.promote_types(x.dtype, torch.float32))
+
+
+def _gradient(logits: Tensor, target: Tensor, ignored: int) -> Tensor:
+    is_target = torch.arange(logits.shape[1]) == target[:, None]
+    return ((_precise(logits).softmax(1) - is_target.float()) * (target != ignored)[:, None]).to(logits.dtype)
+
+
+def _loss_and_gradient(logits: Tensor, target: Tensor, ignored: int) -> Any:
+    loss = F.cross_entropy(_precise(logits), target, ignore_index=ignored, reduction="sum")
+    return loss, _gradient(logits, target, ignored).contiguous()
+
+
+def _linear_loss_and_gradients(x: Tensor, weight: Tensor, bias: Tensor | None, target: Tensor, ignored: int) -> Any:
+    loss, gradient = _loss_and_gradient(F.linear(x, weight, bias), target, ignored)
+    return loss, gradient @ weight, gradient.T @ x, gradient.sum(0)
+
+
+def _shapes(logits: Tensor, *_: Any) -> Any:
+    return logits.new_empty((), dtype=torch.promote_types(logits.dtype, torch.float32)), logits.new_empty(logits.shape)
+
+
+torch.library.impl("idlemesh::CrossEntropy", "cpu", _loss_and_gradient)
+torch.library.impl("idlemesh::LinearCrossEntropy", "cpu", _linear_loss_and_gradients)
+torch.library.register_fake("idlemesh::CrossEntropy", _shapes)

@@ -1,0 +1,1 @@
+"""Implements loop, train and sweep, and the runs that they return."""

@@ -1,0 +1,291 @@
+"""Writes the files of a training job from its steps."""
+
+import base64
+import json
+import tempfile
+from array import array as packed
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from pathlib import Path
+from typing import NamedTuple
+
+import numpy as np
+import torch
+from torch.fx import GraphModule
+
+from .._base.errors import InvalidInput, Unsupported
+from .._base.tree import Array, to_numpy
+from .._capture.function import Batch
+from .._capture.fused_optimizers import ROW_LENGTH
+from .._capture.journal import JOURNAL, JOURNAL_LABEL, hash_of
+from .._capture.recording import Recording
+from .._capture.scalars import LARGEST_EXACT_INTEGER, Slots, StepValues, digest
+from .._capture.state import Variable
+from .._client.jobs import progress_bar
+from .._compile.program import (
+    HOST_VALUES,
+    HYPERPARAMETERS,
+    MAX_VARIANTS,
+    Program,
+    batch_input,
+    selection,
+    too_many_shapes,
+    value_name,
+)
+from .._compile.replay import NO_SLOTS, lower
+from .._compile.updates import order_updates
+from .._dynamic_shapes.formulas import Point
+from .._dynamic_shapes.resizing import Resizer
+from .._format import onnx
+from .._format.precision import Precision
+from .._format.table import SampleTable
+from .._lower.encode import Encoded
+from .resume import Remote, StateFile
+from .steps import Step, Steps, Variant
+
+EVERY_RANK = 255  # see gpu/model/onnx/job/division.go
+_DIVISION = "model.onnx.ranks"
+_OUTPUTS = ("idlemesh.metrics", "idlemesh.metric_names")  # see wasm-examples/onnx/metrics.go
+_LARGEST_CHECKED = 1e15  # A tensor that starts with larger elements, such as a mask, is not meant to be finite.
+
+
+class _Use(NamedTuple):
+    """A variant at some lengths, with the host values of a step."""
+
+    variant: Variant
+    point: Point
+    values: StepValues
+
+
+class TrainingJob:
+    """The model and the samples of a job. Batches are written as they come, and everything else at the end.
+
+    The files are in a temporary directory until the job is closed.
+    """
+
+    def __init__(self, devices: int, keeps_gradients: bool, precision: Precision) -> None:
+        """With keeps_gradients, gradients that are being accumulated are part of the state that comes back."""
+        self._temporary = tempfile.TemporaryDirectory(prefix="idlemesh-", ignore_cleanup_errors=True)
+        directory = Path(self._temporary.name)
+        self.samples = SampleTable(directory)
+        self.model = directory / "model.onnx"
+        self.inputs = dict(self.samples.inputs)
+        self.labels: dict[str, str] = {}
+        """The labels that the job must have, once it is saved."""
+        self._devices, self._keeps_gradients = devices, keeps_gradients
+        self._precision = precision
+        self._uses: dict[_Use, int] = {}  # numbers the distinct ones, since most steps repeat an earlier one
+        self._taken: list[int] = []  # the use of each sample
+        self._ranks = bytearray()  # of each sample
+        self._streams = packed("q")  # the number of each sample's stream of random numbers
+        self._selections: dict[tuple[Variant, Point], tuple[int, int]] = {}  # a graph, and a row of its sizes
+        # add_graphs sets these fields.
+        self._program: Program
+        self._variables: Mapping[str, Variable]
+        self._changing: dict[str, bool]  # says for each variable that changes whether it must stay finite
+        self._needed: set[str]  # the gradients that this job or the next one reads
+        self._pending: Collection[str]  # the gradients that the next job gets
+
+    def close(self) -> None:
+        self.samples.close()
+        self._temporary.cleanup()
+
+    def add(self, step: Step, batch: Batch, rank: int, stream: int) -> None:
+        tensors = {batch_input(i, tensor.dtype): tensor for i, tensor in enumerate(batch.tensors)}
+        rows = np.array(step.rows, np.float32).reshape(-1, ROW_LENGTH)
+        self.samples.add(tensors, {HYPERPARAMETERS: rows} if step.rows else {})
+        self._taken.append(self._uses.setdefault(_Use(step.variant, step.point, step.values), len(self._uses)))
+        self._ranks.append(rank)
+        self._streams.append(stream)
+
+    def add_graphs(self, steps: Steps, seed: int, is_last: bool = True) -> None:
+        """Lowers the steps and completes the samples. Unless the job is the last of its run, another continues it."""
+        self._variables = steps.state.variables
+        self._program = Program(self.model.parent, self._variables, self._precision, types=self.samples.types)
+        self._pending = () if is_last else {x for x in steps.state.view.tensors if self._variables[x].is_gradient}
+        uses, lowered = self._joined_uses()
+        points: dict[Variant, set[Point]] = {}
+        for use in uses:
+            points.setdefault(use.variant, set()).add(use.point)
+        slots = {variant: variant.host_values.slots() for variant in points}
+        self._find_changing(list(points))
+        with progress_bar(True, desc="tracing", total=len(points), unit="graph", leave=False) as bar:
+            for variant, own in points.items():
+                self._add_variant(variant, sorted(own), slots[variant], self._changing, lowered)
+                bar.update()
+        for use in self._uses:
+            use.variant.graph = None  # It has been rewritten for this job.
+        self.samples.finish(self._remaining_inputs(uses, slots, seed))
+        if self._devices > 1:
+            self._write_division(list(points))
+
+    def save(
+        self, steps: Steps, remote: Remote, carried: Mapping[str, StateFile] | None = None, lines: Sequence[str] = ()
+    ) -> None:
+        """Writes the model. A job that continues another gets that one's variables and all metrics so far."""
+        files = {name: file for name, file in (carried or {}).items() if self._is_kept(name)}
+        changing = [self._variables[name] for name in dict.fromkeys([*self._changing, *files])]
+        for variable in changing:
+            file = files.get(variable.name)
+            self._declare(variable, file.tensor(variable) if file else remote.take(variable.originals))
+        remote.require_all_taken()
+
+        originals = {v.name: v.paths[0] for v in self._variables.values() if v.originals and not v.is_stacked}
+        shapes = {v.name: v.shape for v in changing if v.dtype.is_floating_point}
+        journal = steps.journal.encode(originals, [v.name for v in changing if v.name in originals], shapes, lines)
+        self.labels[JOURNAL_LABEL] = hash_of(journal)
+        self._program.declare(JOURNAL, JOURNAL, np.frombuffer(journal, np.uint8))
+        self._program.save(_OUTPUTS, kept=[JOURNAL, *files])
+
+    def _find_changing(self, variants: Sequence[Variant]) -> None:
+        read = (x.key for variant in variants for x in variant.recording.inputs if x.source == "variable")
+        self._needed = {*read, *self._pending}
+        assigned = dict.fromkeys(name for variant in variants for name in variant.recording.assigned)
+        self._changing = {name: _must_be_finite(self._variables[name]) for name in assigned if self._is_kept(name)}
+
+    def _is_kept(self, name: str) -> bool:
+        """Reports whether a variable's new values must be stored. A gradient counts only if a later step reads it."""
+        variable = self._variables.get(name)
+        if variable is None:
+            raise InvalidInput(f"the run has a tensor {name}, but these objects do not; create them as for that run")
+        return 0 not in variable.shape and (not variable.is_gradient or name in self._needed)
+
+    def _saved_name(self, variable: Variable) -> str:
+        """Returns the runner's name for a variable. It does not save one whose name starts with a dot."""
+        is_scratch = variable.is_gradient and not self._keeps_gradients and variable.name not in self._pending
+        return "." * is_scratch + variable.name
+
+    def _write_division(self, variants: Sequence[Variant]) -> None:
+        own = (name for x in variants if x.phase in ("train", "validation") for name in x.recording.assigned)
+        exchanged = [self._variables[name] for name in dict.fromkeys(own) if name in self._changing]
+        division = {
+            "ranks": self._devices,
+            "owners": base64.b64encode(self._ranks).decode(),
+            "summed": [self._saved_name(v) for v in exchanged if v.is_gradient],
+            "from_first": [self._saved_name(v) for v in exchanged if not v.is_gradient],
+        }
+        self.inputs[_DIVISION] = self.model.with_name(_DIVISION)
+        self.inputs[_DIVISION].write_text(json.dumps(division))
+
+    def _joined_uses(self) -> tuple[list[_Use], dict[tuple[Variant, Point], GraphModule]]:
+        """Moves the steps that were recorded before their family was known into its variant, which saves their graphs.
+
+        It also returns the graphs that have been lowered already.
+        """
+        variants = dict.fromkeys(use.variant for use in self._uses)
+        with_pattern = [variant for variant in variants if variant.pattern is not None]
+        places = {variant: _place_among(variant, with_pattern) for variant in variants if variant.pattern is None}
+        uses = []
+        lowered: dict[tuple[Variant, Point], GraphModule] = {}
+        for variant, point, values in self._uses:
+            graph, place = variant.graph, None if values.constants else places.get(variant)
+            if place is not None:
+                variant, point = place
+                values = variant.host_values.add_scalars(values.scalars(), ())
+            if graph is not None and all(graph is not other for other in lowered.values()):
+                lowered[variant, point] = graph
+            uses.append(_Use(variant, point, values))
+        return uses, lowered
+
+    def _add_variant(
+        self,
+        variant: Variant,
+        points: Sequence[Point],
+        slots: Slots,
+        changing: Mapping[str, bool],
+        lowered: Mapping[tuple[Variant, Point], GraphModule],
+    ) -> None:
+        """Adds the graphs of a variant, which is one unless its lengths need several."""
+        assigned = variant.recording.assigned
+
+        def recording_at(point: Point) -> Recording:
+            return variant.pattern.resize(variant.recording, point) if variant.pattern else variant.recording
+
+        def lower_at(point: Point) -> GraphModule:
+            graph = lowered.get((variant, point)) if slots == NO_SLOTS else None
+            graph = graph or lower(recording_at(point), slots, stacks_results=True)
+            kept = [name in changing for name in assigned]
+            order_updates(graph.graph, kept, [changing.get(name, False) for name in assigned])
+            return graph
+
+        def encode(graph: GraphModule) -> Encoded:
+            return self._program.encode(graph, variant.recording, slots)
+
+        cheap = [point for point in points if (variant, point) in lowered]
+        for own, encoded in Resizer(self._program, lower_at, encode, cheap).merge(points):
+            number = len(self._program.variants)
+            if number == MAX_VARIANTS:
+                raise too_many_shapes()
+            self._selections.update(((variant, point), (number, row)) for row, point in enumerate(own))
+            self._program.variants.append(self._with_assignment(encoded, variant, changing))
+
+    def _with_assignment(self, encoded: Encoded, variant: Variant, changing: Mapping[str, bool]) -> Encoded:
+        """Returns a graph that stores its results in the variables, and returns the metrics with their names."""
+        prefix, recording = self._program.prefix, variant.recording
+        metrics, *values = encoded.results
+        variables = [value_name(name) for name in recording.assigned if name in changing]
+        names = np.frombuffer("\n".join([variant.phase, *recording.results]).encode(), np.uint8)
+        assignment = onnx.node("idlemesh.Assign", [metrics, *variables, *values], [prefix + "assigned"])
+        results = [prefix + "assigned", self._program.constants.add(prefix + "metric names", names)]
+        return Encoded([*encoded.nodes, assignment], results)
+
+    def _remaining_inputs(
+        self, uses: Sequence[_Use], slots: Mapping[Variant, Slots], seed: int
+    ) -> Iterator[dict[str, Array]]:
+        has_values = any(own.size for own in slots.values())
+        with progress_bar(True, desc="writing", total=len(self._taken), unit="step", leave=False) as bar:
+            for stream, number in zip(self._streams, self._taken):
+                variant, point, values = uses[number]
+                graph, row = self._selections[variant, point]
+                inputs = selection(graph, seed, stream, row)
+                if has_values:
+                    inputs[HOST_VALUES] = variant.host_values.vector(values, slots[variant])
+                yield inputs
+                bar.update()
+
+    def _declare(self, variable: Variable, stored: onnx.StoredTensor | None) -> None:
+        initial = None if stored else variable.initial()
+        if (
+            initial is not None
+            and not initial.is_floating_point()
+            and initial.long().abs().max() > LARGEST_EXACT_INTEGER
+        ):
+            raise Unsupported(
+                f"{variable.name} changes and holds an integer above {LARGEST_EXACT_INTEGER}, which would be rounded"
+            )
+        saved_as = self._saved_name(variable)
+        if stored:
+            self._program.declare(variable.name, saved_as, stored)
+        elif initial is not None and not _is_zero(initial):
+            self._program.declare(variable.name, saved_as, to_numpy(initial))
+        elif variable.dtype.is_floating_point:
+            self._program.declare(variable.name, saved_as, variable.shape)
+        else:
+            self._program.declare(variable.name, saved_as, to_numpy(torch.zeros(variable.shape, dtype=variable.dtype)))
+
+
+def _place_among(variant: Variant, others: Sequence[Variant]) -> tuple[Variant, Point] | None:
+    """Returns a variant with a pattern that gives another's recording, and the point at which it does."""
+    recording = variant.recording
+    sizes = tuple(size for x in recording.inputs if x.source == "batch" for size in x.layout.shape)
+    for other in others:
+        pattern = other.pattern
+        point = pattern.axes.point_of(sizes) if pattern and other.phase == variant.phase else None
+        if pattern is None or point is None or not pattern.matches(recording, point):
+            continue
+        if list(map(digest, recording.constants)) == list(map(digest, other.recording.constants)):
+            return other, point
+    return None
+
+
+def _is_zero(tensor: torch.Tensor) -> bool:
+    """Reports whether all of a tensor's bits are zero, as in half of a new LoRA adapter, which saves its upload."""
+    return not tensor.count_nonzero() and not (tensor.is_floating_point() and tensor.signbit().any())
+
+
+def _must_be_finite(variable: Variable) -> bool:
+    if not variable.dtype.is_floating_point or variable.is_gradient:
+        return False
+    if variable.originals is None:
+        return variable.in_optimizer
+    extremes = (extreme for tensor in variable.originals for extreme in tensor.detach().aminmax())
+    return isinstance(variable.originals[0], torch.nn.Parameter) or all(abs(x) < _LARGEST_CHECKED for x in extremes)

@@ -1,0 +1,334 @@
+"""The part of a step that runs on this machine: schedulers, and the scalars of optimizers.
+
+If a step uses these objects only by calling their step, later steps need nothing of its Python code but those calls.
+"""
+
+import functools
+import hashlib
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass, field
+from typing import Any, NamedTuple
+
+import numpy as np
+import torch
+
+from .._base.tree import Array
+from .._capture.environment import compiling
+from .._capture.fused_optimizers import ROW_LENGTH, FusedOptimizer, Share, is_fused
+from .._capture.objects import Path, is_optimizer, name_of, parameters_of
+from .._capture.placeholder import Layout, refuse
+from .._capture.recorder import Recorder, Variables
+from .._capture.snapshot import PRIMITIVES, Leaf, Snapshot, value_leaf
+from .._capture.state import LRScheduler, State, Variable
+from .optimizer_twin import KERNEL_OPTIONS, Group, Twin, TwinStep, can_have_twin, copy_settings
+
+_ROW = Layout((ROW_LENGTH,), (1,), 0, torch.float32)
+
+
+class HostCall(NamedTuple):
+    """A call of step on a scheduler or an optimizer."""
+
+    path: Path
+    args: Any
+    """A scheduler's arguments, a fused optimizer's shares, or which of a traced one's parameters have gradients."""
+
+
+@dataclass
+class HostStep:
+    """What one step has done on the host."""
+
+    calls: list[HostCall] = field(default_factory=list)
+    rows: list[Array] = field(default_factory=list)
+    """The hyperparameters of the fused updates."""
+    changes: dict[Path, Leaf] = field(default_factory=dict)
+    """The changes to the fused optimizers' state, for the journal."""
+    states: dict[str, torch.Tensor] = field(default_factory=dict)
+    """The new value of each of their variables, while a step is recorded."""
+    traced: list[tuple[HostCall, list[Group]]] = field(default_factory=list)
+    """The recorded steps of traced optimizers, with the settings that they had."""
+    traced_scalars: list[int] = field(default_factory=list)
+    """The indices into Recording.scalars of what those have computed."""
+    twins: list[TwinStep | None] = field(default_factory=list)
+    is_repeatable: bool = True
+    """Whether the calls are all that the step has done with these objects."""
+
+    def joined_twins(self) -> TwinStep | None:
+        """Returns the steps of all twins as one, or None if a twin could not follow."""
+        steps = [step for step in self.twins if step is not None]
+        if len(steps) < len(self.twins):
+            return None
+        return TwinStep(tuple(step.signature for step in steps), np.concatenate([[], *(x.scalars for x in steps)]))
+
+
+def _only_settings(x: Any, found: dict[str, Any]) -> dict[str, Any]:
+    """Keeps a snapshot of schedulers and parameter groups away from the model."""
+    is_model = isinstance(x, list) and x and isinstance(x[0], torch.nn.Parameter)
+    return {} if is_model or callable(x) or isinstance(x, torch.optim.Optimizer) else found
+
+
+class Hosts:
+    """The optimizers and the schedulers of a state."""
+
+    def __init__(self, state: State, new_recorder: Callable[[Variables], Recorder]) -> None:
+        snapshot = state.view.snapshot
+        self._state, self._new_recorder = state, new_recorder
+        self._twins: dict[Path, Twin] = {}
+        self._optimizers = {path: x for path, x in snapshot.instances(torch.optim.Optimizer) if is_optimizer(x)}
+        self._fused = {path: FusedOptimizer(x) for path, x in self._optimizers.items() if is_fused(x)}
+        self._schedulers = dict(snapshot.instances(LRScheduler))
+        self._updated: set[int] = set()  # the IDs of the parameters that have had a gradient in a step
+        self._spies: dict[Path, type] = {}
+        self._active: tuple[Recorder, HostStep]
+        self._depth = 0  # of the calls that can be repeated
+        self.settings = self._look()
+        """The optimizers' parameter groups and the schedulers, as of the last refresh."""
+        self.leaves = self._leaves()
+
+    @property
+    def all_fused(self) -> bool:
+        return len(self._fused) == len(self._optimizers)
+
+    def refresh(self) -> None:
+        if not self.settings.is_current():
+            self.settings = self._look()
+            self.leaves = self._leaves()
+
+    def initial_leaves(self) -> dict[Path, Leaf]:
+        """Describes the state of the fused optimizers before the run."""
+        leaves: dict[Path, Leaf] = {}
+        for path, fused in self._fused.items():
+            for index, count in enumerate(fused.counts.tolist()):
+                if fused.is_adam and count:
+                    leaves[_count_paths(path, (index,))[0]] = _count_leaf(count)
+        return leaves
+
+    def digest(self) -> str:
+        """Returns a hash of the schedules and the counts of steps, which is the same in every process."""
+        leaves = (self.leaves | self.initial_leaves()).values()
+        numbers = [leaf for leaf in leaves if type(leaf) is not tuple or leaf[0] == "value"]
+        return hashlib.sha256(repr(numbers).encode()).hexdigest()[:16]
+
+    def never_updated(self) -> list[str]:
+        """Names the parameters that require a gradient, but had none whenever their optimizer took a step."""
+        parameters = (p for optimizer in self._optimizers.values() for p in parameters_of(optimizer))
+        missed = (p for p in parameters if p.requires_grad and id(p) not in self._updated)
+        return list(dict.fromkeys(self._state.name_of(p) or "?" for p in missed))
+
+    def repeat(self, calls: Sequence[HostCall], accept: Callable[[HostStep], bool]) -> HostStep | None:
+        """Makes the calls of an earlier step again. If they no longer fit or are not accepted, it undoes them."""
+        if not all(self._fused[path].fits(plan) for path, plan in calls if path in self._fused):
+            return None
+        step, counts = HostStep(), {path: fused.counts.copy() for path, fused in self._fused.items()}
+        for path, args in calls:
+            if path in self._schedulers:
+                self._schedulers[path].step(*args)
+            elif path in self._fused:
+                step.rows += [row for share in args for row in self._advance(path, share, step)]
+            else:
+                step.twins.append(self._twin(path).step(self._optimizers[path].param_groups, args))
+        if not accept(step):
+            self.settings.restore()
+            for path, fused in self._fused.items():
+                fused.counts = counts[path]
+            return None
+        for path in self._twins.keys() & {call.path for call in calls}:
+            step.changes |= {(*path, *inner): leaf for inner, leaf in self._twins[path].commit().items()}
+        return step
+
+    @contextmanager
+    def undoing_counts(self) -> Iterator[None]:
+        """Sets the fused optimizers back to their present numbers of steps."""
+        counts = [(fused, fused.counts.copy()) for fused in self._fused.values()]
+        try:
+            yield
+        finally:
+            for fused, earlier in counts:
+                fused.counts = earlier
+
+    def prepare_recording(self, with_twins: bool) -> None:
+        """Brings the traced optimizers up to date, and makes new twins if step_twins will be called."""
+        for twin in self._twins.values():
+            twin.write_back()
+        self._twins = {}
+        for path in self._optimizers.keys() - self._fused.keys() if with_twins else ():
+            if can_have_twin(self._optimizers[path]):
+                self._twin(path)
+
+    def step_twins(self, step: HostStep) -> None:
+        """Lets the twins take a step that was recorded."""
+        for call, groups in step.traced:
+            twin = self._twins.get(call.path)
+            step.twins.append(None if twin is None else twin.step(groups, call.args))
+
+    def drop_twins(self) -> None:
+        """Forgets the twins after a recorded step, which has advanced the optimizers themselves."""
+        self._twins = {}
+
+    def _twin(self, path: Path) -> Twin:
+        if path not in self._twins:
+            self._twins[path] = Twin(self._optimizers[path], self._new_recorder)
+        return self._twins[path]
+
+    @contextmanager
+    def watching(self, recorder: Recorder, step: HostStep) -> Iterator[None]:
+        """Replaces the steps of the optimizers and the schedulers, and notices every other use of them."""
+        view = self._state.view
+        view.on_host.update(id(found.tensor) for found in self.settings.tensors)
+        # A step can change a parameter group unnoticed if it has a reference of its own.
+        shared = (x for key, (_, x) in self.settings.objects.items() if key in view.snapshot.objects)
+        step.is_repeatable = not any(isinstance(x, (dict, list)) and x for x in shared)
+        self._active = recorder, step
+        with ExitStack() as undo:
+            for path, host in (self._optimizers | self._schedulers).items():
+                undo.callback(setattr, host, "__class__", type(host))
+                host.__class__ = self._spy(path, type(host))
+            yield
+
+    def _look(self) -> Snapshot:
+        roots: dict[Path, Any] = dict(self._schedulers)
+        for path, optimizer in self._optimizers.items():
+            roots |= {(*path, f".param_groups[{i}]"): group for i, group in enumerate(optimizer.param_groups)}
+        return Snapshot(roots, _only_settings, in_optimizer=True)
+
+    def _leaves(self) -> dict[Path, Leaf]:
+        return self.settings.leaves | {path: value_leaf(tensor) for path, tensor, _ in self.settings.tensors}
+
+    def _spy(self, path: Path, kind: type) -> type:
+        """Returns a subclass that passes each read of an attribute through _attribute."""
+
+        def get(host: Any, name: str) -> Any:
+            return self._attribute(path, name, kind.__getattribute__(host, name))  # type: ignore[call-arg]
+
+        if path not in self._spies:
+            self._spies[path] = type(kind.__name__, (kind,), {"__getattribute__": get, "__slots__": ()})
+        return self._spies[path]
+
+    def _attribute(self, path: Path, name: str, value: Any) -> Any:
+        if self._depth or name.startswith("__"):
+            return value
+        if name == "zero_grad":
+            return self._wrapped(value, value)
+        if name == "step" and path in self._schedulers:
+            return self._wrapped(value, functools.partial(self._scheduler_step, path, value))
+        if name == "step" and path in self._fused:
+            return functools.update_wrapper(functools.partial(self._fused_step, path), value)
+        if name == "step":
+            return functools.update_wrapper(functools.partial(self._traced_step, path, value), value)
+        if name == "state" and path in self._fused:
+            refuse("the step cannot use the state of SGD, Adam or AdamW, which their kernels keep on the mesh")
+        self._active[1].is_repeatable = False
+        return value
+
+    def _wrapped(self, original: Callable[..., Any], function: Callable[..., Any]) -> Callable[..., Any]:
+        @functools.wraps(original)
+        def call(*args: Any, **kwargs: Any) -> Any:
+            with self._inside():
+                return function(*args, **kwargs)
+
+        return call
+
+    @contextmanager
+    def _inside(self) -> Iterator[None]:
+        self._depth += 1
+        try:
+            with compiling(False):
+                yield
+        finally:
+            self._depth -= 1
+
+    def _scheduler_step(self, path: Path, original: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
+        step = self._active[1]
+        step.is_repeatable &= not kwargs and all(type(arg) in PRIMITIVES for arg in args)
+        step.calls.append(HostCall(path, args if step.is_repeatable else ()))
+        return original(*args, **kwargs)
+
+    def _traced_step(self, path: Path, original: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
+        (recorder, step), optimizer = self._active, self._optimizers[path]
+        first_scalar, first_read = len(recorder.recording.scalars), len(recorder.recording.reads)
+        with self._inside():
+            parameters, groups = parameters_of(optimizer), optimizer.param_groups
+            call = HostCall(path, frozenset(i for i, p in enumerate(parameters) if p.grad is not None))
+            is_simple = all(x is None for x in (*args, *kwargs.values())) and can_have_twin(optimizer)
+        step.calls.append(call)
+        if is_simple:
+            with torch._C._DisableTorchDispatch():
+                step.traced.append((call, [copy_settings(group) for group in groups]))
+        step.is_repeatable &= is_simple
+
+        # A closure or an inner optimizer is part of the step like the user's code, and must stay watched.
+        with self._inside() if is_simple else compiling(False), ExitStack() as undo:
+            for group in groups:
+                for option in filter(group.get, KERNEL_OPTIONS):
+                    undo.callback(group.__setitem__, option, True)
+                    group[option] = False
+            result = original(*args, **kwargs)
+        step.traced_scalars += range(first_scalar, len(recorder.recording.scalars))
+        del recorder.recording.reads[first_read:]  # An optimizer reads its own counters, which differ in every step.
+        self._updated.update(id(parameters[index]) for index in call.args)
+        self._updated.update(id(p) for p in parameters if p.grad is not None)
+        return result
+
+    def _fused_step(self, path: Path, closure: Callable[[], Any] | None = None) -> Any:
+        with torch.enable_grad():
+            loss = None if closure is None else closure()
+        (recorder, step), fused = self._active, self._fused[path]
+        with self._inside(), torch.no_grad():
+            plan = fused.plan()
+            step.calls.append(HostCall(path, plan))
+            for share in plan:
+                values = self._advance(path, share, step)
+                rows = [recorder.add_input("hyperparameters", len(step.rows) + i, _ROW) for i in range(len(values))]
+                step.rows += values
+                for index in share.parameters:
+                    self._update(path, index, share, rows)
+        return loss
+
+    def _advance(self, path: Path, share: Share, step: HostStep) -> list[Array]:
+        fused = self._fused[path]
+        rows = fused.advance(share)
+        fused.optimizer._opt_called = True  # type: ignore[attr-defined]  # Schedulers warn unless this is set.
+        if fused.is_adam:
+            count = _count_leaf(int(fused.counts[share.parameters[0]]))
+            step.changes.update(dict.fromkeys(_count_paths(path, share.parameters), count))
+        return rows
+
+    def _update(self, path: Path, index: int, share: Share, rows: list[Any]) -> None:
+        (recorder, step), fused = self._active, self._fused[path]
+        parameter = fused.parameters[index]
+        self._updated.add(id(parameter))
+        in_place = recorder.is_unchanged(parameter, self._state.name_of(parameter))
+        if not share.method.has_state:
+            fused.update(parameter, None, rows, share.method, in_place)
+            return
+        name = self._state_variable(path, index)
+        if name not in step.states:
+            layout = Layout.of_shape(self._state.variables[name].shape, parameter.dtype)
+            step.states[name] = recorder.add_input("variable", name, layout)
+        step.states[name] = fused.update(parameter, step.states[name], rows, share.method, in_place)
+
+    def _state_variable(self, path: Path, index: int) -> str:
+        """Returns the name of the variable that stacks an optimizer's tensors for a parameter."""
+        fused, state, step = self._fused[path], self._state, self._active[1]
+        parameter, entry = fused.parameters[index], (*path, f".state[{index}]")
+        owner = name_of(path).replace("(optimizer)", "optimizer")
+        name = f"{state.name_of(parameter)} ({owner})"
+        if name not in state.variables:
+            paths = tuple((*entry, f"[{key!r}]") for key in fused.keys)
+            shape = (len(paths), *parameter.shape)
+            originals = fused.initial_state(index)
+            state.variables[name] = Variable(
+                name, paths, shape, parameter.dtype, originals, in_optimizer=True, is_stacked=True
+            )
+            step.changes[entry] = "dict", ("['step']",) * fused.is_adam + tuple(own[-1] for own in paths)
+            step.changes |= {own: ("variable", name, str(parameter.dtype), row) for row, own in enumerate(paths)}
+        return name
+
+
+@functools.lru_cache(maxsize=256)
+def _count_paths(path: Path, parameters: tuple[int, ...]) -> tuple[Path, ...]:
+    return tuple((*path, f".state[{index}]", "['step']") for index in parameters)
+
+
+def _count_leaf(count: int) -> Leaf:
+    return "value", "torch.float32", (), (count,)

@@ -1,0 +1,171 @@
+"""Turns a training loop into a job: checks its options, goes through its epochs, quotes it and submits it."""
+
+import hashlib
+import numbers
+import tempfile
+from collections.abc import Iterator, Mapping
+from contextlib import closing, contextmanager
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import torch
+
+from .._base.errors import Error, InsufficientFunds, InvalidInput, warn
+from .._base.options import labels_of
+from .._capture.snapshot import Snapshot
+from .._capture.state import State
+from .._client import meshctl
+from .._client.jobs import Quote, quote, submit, submit_command
+from .._format import onnx
+from .._format.precision import runner_arguments
+from .epochs import Loop, Schedule
+from .job_files import TrainingJob
+from .resume import RESUMES_LABEL, resumed
+
+
+@dataclass
+class Prepared:
+    """A run whose files are written."""
+
+    loop: Loop
+    job: TrainingJob
+    quote: Quote
+    compared: bool
+    schedules: tuple[Snapshot, Snapshot]
+    """The schedulers and the optimizers' settings before and after the run."""
+
+
+def require_count(name: str, value: Any) -> None:
+    if not isinstance(value, numbers.Integral) or value < 1:
+        raise InvalidInput(f"{name} must be an integer of at least 1, not {value!r}")
+
+
+@contextmanager
+def prepared(loop: Loop) -> Iterator[Prepared]:
+    """Traces and quotes a loop, and leaves the user's objects as they were. The files last as long as the context."""
+    timeout = check_options(loop).timeout
+    seed, state = seed_of(loop), State(loop.roots)
+    with closing(new_job(loop)) as job:
+        with (
+            compiling_runner(),
+            resumed(loop.resume, loop.roots) as remote,
+            state.borrowed(keeps_gradients=not loop.is_train),
+        ):
+            state.changing.update(filter(None, map(state.name_of, remote.stand_ins)))  # Python must not read these.
+            schedule = Schedule(loop, state)
+            steps = schedule.steps
+            first_settings = steps.hosts.settings
+            schedule.fill(job)
+            job.add_graphs(steps, seed)
+            job.save(steps, remote)
+        advance_generator()
+        quoted = replace(quote_job(loop, job), timeout=timeout)
+        warn_of_quote(quoted, schedule.trained)
+        yield Prepared(loop, job, quoted, "train" in steps.compared, (first_settings, steps.hosts.settings))
+
+
+def new_job(loop: Loop) -> TrainingJob:
+    return TrainingJob(loop.devices, keeps_gradients=not loop.is_train, precision=loop.precision)
+
+
+def seed_of(loop: Loop) -> int:
+    """Returns the job's seed. It draws nothing, so that the loader shuffles as it would in a local loop."""
+    if loop.seed is not None:
+        return loop.seed % 2**32
+    return int.from_bytes(hashlib.sha256(torch.get_rng_state().numpy().tobytes()).digest()[:4], "little")
+
+
+def advance_generator() -> None:
+    """Gives the next run another seed, even if nothing else has used the generator."""
+    torch.randint(2, ())
+
+
+def _options(loop: Loop, overrides: Mapping[str, Any]) -> Any:
+    return {**loop.options, "pool": loop.devices if loop.devices > 1 else None, **overrides}
+
+
+def submit_job(loop: Loop, job: TrainingJob, labels: Mapping[str, Any], **overrides: Any) -> str:
+    """Submits a job that has been saved, and returns its ID."""
+    resumes = {} if loop.resume is None else {RESUMES_LABEL: loop.resume}
+    overrides["label"] = {**labels, **labels_of(loop.options), **job.labels, **resumes}
+    return submit(job.model, runner_arguments(loop.precision), inputs=job.inputs, **_options(loop, overrides)).id
+
+
+def quote_job(loop: Loop, job: TrainingJob) -> Quote:
+    """Quotes a job that has been saved. The quote meters it on this machine, which no time limit may cut short."""
+    quoted = quote(job.model, runner_arguments(loop.precision), inputs=job.inputs, **_options(loop, {"timeout": None}))
+    if not loop.stream:
+        quoted = replace(quoted, refusal=_suggest_stream(quoted))
+    return _unless_refused(loop, quoted)
+
+
+def _suggest_stream(quoted: Quote) -> Error | None:
+    if isinstance(quoted.refusal, InsufficientFunds) and "would store" in str(quoted.refusal):
+        return InsufficientFunds(f"{quoted.refusal}\nor pass stream=True, which stores only part of the data at a time")
+    return quoted.refusal
+
+
+def _unless_refused(loop: Loop, quoted: Quote) -> Quote:
+    if quoted.refusal is not None and not loop.dry_run:
+        raise quoted.refusal
+    return quoted
+
+
+def check_options(loop: Loop) -> Quote:
+    """Quotes a tiny model, so that wrong options are refused before the loader runs."""
+    require_count("epochs", loop.epochs)
+    for name in ("shards", "service", "pool", "detach", "output_dir"):
+        if loop.options.get(name) not in (None, False, 1):
+            raise InvalidInput(f"a training run cannot have the option {name}")
+    if "devices" in loop.options:
+        raise InvalidInput("loop runs on one device; idlemesh.train takes devices")
+    arguments = runner_arguments(loop.precision)
+    # Metering must first compile the runner, but only the runner can tell whether the mesh has the kernels for int8.
+    with _tiny_model(is_metered=bool(arguments)) as (model, inputs):
+        return _unless_refused(loop, quote(model, arguments, inputs=inputs, **_options(loop, {"pool": None})))
+
+
+@contextmanager
+def _tiny_model(is_metered: bool) -> Iterator[tuple[Path, dict[str, Path]]]:
+    """Yields a model with its inputs. A quote meters it unless the shape of its result depends on a kernel."""
+    nodes = [
+        onnx.node("Relu", ["x"], ["positive"]),
+        onnx.node("Identity" if is_metered else "NonZero", ["positive"], ["y"]),
+    ]
+    with tempfile.TemporaryDirectory(prefix="idlemesh-", ignore_cleanup_errors=True) as temporary:
+        model, sample = Path(temporary, "options.onnx"), Path(temporary, "options.npy")
+        onnx.save(model, onnx.graph(nodes, ["y"], {"x": np.dtype(np.float32)}))
+        np.save(sample, np.zeros(1, np.float32))
+        yield model, {"x": sample}
+
+
+@contextmanager
+def compiling_runner() -> Iterator[None]:
+    """Meters a tiny model during the context, because a home's first quote compiles the runner, which takes seconds."""
+    with (
+        _tiny_model(is_metered=True) as (model, inputs),
+        meshctl.meanwhile(*submit_command(model, (), inputs, {"dry_run": True})),
+    ):
+        yield
+
+
+def warn_of_quote(quoted: Quote, steps: int) -> None:
+    """Warns if the run is likely to end early or to waste its devices, judging by the middle of the quote."""
+    if quoted.refusal is not None:
+        warn(f"this run would be refused: {quoted.refusal}")
+    if quoted.one_device_is_faster:
+        warn(f"one device would be faster, because the gradients take longer to exchange than to compute: {quoted}")
+    limits = (
+        ("max_total", quoted.max_total, quoted.price, "credits"),
+        ("timeout", quoted.timeout, quoted.duration, "s"),
+    )
+    for option, limit, extremes, unit in limits:
+        needed = sum(extremes or ()) / 2
+        if limit and needed > limit:
+            last = int(steps * limit / needed)
+            warn(
+                f"the run needs about {needed:.4g} {unit}, but {option} is {limit:g} {unit}, so it should end near "
+                f"step {last:,} of {steps:,}; raise {option}, or call run.load() for the state there"
+            )

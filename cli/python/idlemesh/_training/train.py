@@ -1,0 +1,263 @@
+"""Trains a module with the usual loop."""
+
+import functools
+import inspect
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any, Literal
+
+import numpy as np
+
+from .._base.errors import InvalidInput, Unsupported
+from .._base.options import JobOptions
+from .._base.tree import flatten
+from .._base.versions import check_torch
+from .._format.precision import Precision
+from .run import Run, id_of, roots_of_model
+
+if TYPE_CHECKING:
+    import torch
+    from typing_extensions import Unpack
+
+    from .epochs import Loop
+
+_MAX_DEVICES = 64  # the ranks of a pool
+
+
+def train(
+    model: "torch.nn.Module",
+    loss_fn: Callable[[Any, Any], "torch.Tensor"],
+    optimizer: "torch.optim.Optimizer",
+    loader: Iterable[Any],
+    *,
+    epochs: int = 1,
+    scheduler: "torch.optim.lr_scheduler.LRScheduler | None" = None,
+    scheduler_interval: Literal["step", "epoch"] = "step",
+    accumulation_steps: int = 1,
+    devices: int = 1,
+    clip_grad_norm: float | None = None,
+    validation: Iterable[Any] | None = None,
+    resume: Run | str | None = None,
+    stream: bool = False,
+    seed: int | None = None,
+    precision: Precision = "float32",
+    compare: bool = True,
+    dry_run: bool = False,
+    **options: "Unpack[JobOptions]",
+) -> Run:
+    """Submits a run that takes one optimizer step on loss_fn(model, batch) for each batch of the loader.
+
+    It is a shorthand for loop. The loader and the scheduler run here, before the job starts.
+
+    Args:
+        model: The module, which trains in its current mode.
+        loss_fn: A function of the model and a batch that returns the loss.
+        optimizer: Any optimizer whose step needs no closure.
+        loader: The batches.
+        epochs: How often to go through the loader.
+        scheduler: A learning-rate scheduler.
+        scheduler_interval: Whether the scheduler advances after each optimizer step or after each epoch.
+        accumulation_steps: The number of batches whose mean gradient makes one step. An epoch's last step averages the
+            batches that remain.
+        devices: The number of devices that train data-parallel. Each takes accumulation_steps batches for a step. For a
+            model without batch statistics, devices=N gives the same bits as accumulation_steps=N.
+        clip_grad_norm: The largest L2 norm of all gradients together.
+        validation: Batches that run in evaluation mode after each epoch.
+        resume: An earlier run of the same objects, or its ID. The new run continues from its final state, whose large
+            tensors stay on the mesh. The call waits until that run has finished.
+        stream: Upload the data while the run trains, with bounded storage. The loader then runs during Run.wait and
+            Run.follow. If this process ends, the run pauses, and the same call with its ID as resume continues it.
+        seed: The seed of dropout and other random operators. By default it comes from PyTorch's generator.
+        precision: With "int8", large linear layers compute in 8-bit integers, and frozen weights are stored in 8 bits.
+            That is faster and cheaper, and still gives the same bits on every device.
+        compare: Whether to compare the first step with eager PyTorch before the upload, if that takes under 10 s.
+        dry_run: Submit nothing, and return a run that has only its quote.
+        **options: The flags of `meshctl submit`, such as max_total=5, timeout="8h" or min_vram="14GiB".
+
+    Returns:
+        The run, which goes on when this process ends.
+
+    Raises:
+        Unsupported: The model does something that the mesh cannot. The message has the source line.
+        InvalidInput: An argument or an option is wrong.
+        NoProvider: No provider could run the job.
+        InsufficientFunds: The balance does not cover max_total, or the data exceeds the storage quota.
+
+    Example:
+        >>> run = idlemesh.train(model, lambda model, batch: model(**batch).loss, optimizer, loader, epochs=3)
+        >>> run.wait()
+    """
+    check_torch()
+    from .start import start
+
+    training = Training(
+        model=model,
+        loss_fn=loss_fn,
+        optimizer=optimizer,
+        loader=loader,
+        epochs=epochs,
+        scheduler=scheduler,
+        scheduler_interval=scheduler_interval,
+        accumulation_steps=accumulation_steps,
+        devices=devices,
+        clip_grad_norm=clip_grad_norm,
+        validation=validation,
+        resume=resume,
+        stream=stream,
+        seed=seed,
+        precision=precision,
+        compare=compare,
+        dry_run=dry_run,
+        options=options,
+    )
+    return start(training.loop(), Run("", model, optimizer))
+
+
+@dataclass
+class Training:
+    """The arguments of train."""
+
+    model: Any
+    loss_fn: Callable[[Any, Any], Any]
+    optimizer: Any
+    loader: Iterable[Any]
+    epochs: int
+    scheduler: Any
+    scheduler_interval: str
+    accumulation_steps: int
+    devices: int
+    clip_grad_norm: float | None
+    validation: Iterable[Any] | None
+    resume: Run | str | None
+    stream: bool
+    seed: int | None
+    precision: Precision
+    compare: bool
+    dry_run: bool
+    options: Mapping[str, Any]
+
+    def loop(self) -> "Loop":
+        """Checks the arguments, and returns the loop for which they stand."""
+        from .epochs import Loop
+        from .loaders import accelerated
+
+        self._check()
+        steps_per_epoch = self.scheduler is not None and self.scheduler_interval == "epoch"
+        is_parallel = self.devices > 1
+        return Loop(
+            roots=roots_of_model(self.model, self.optimizer, self.scheduler) | {"loss_fn": self.loss_fn},
+            step=self._backward if is_parallel else self._step,
+            loader=self.loader if is_parallel else _Grouped(accelerated(self.loader), self.accumulation_steps),
+            epochs=self.epochs,
+            validate=self._loss,
+            validation=self.validation,
+            after_epoch=(lambda: self.scheduler.step()) if steps_per_epoch else None,
+            seed=self.seed,
+            precision=self.precision,
+            compare=self.compare,
+            dry_run=self.dry_run,
+            options=self.options,
+            is_train=True,
+            resume=id_of(self.resume),
+            stream=self.stream,
+            devices=self.devices,
+            update=self._update if is_parallel else None,
+            batches_per_device=self.accumulation_steps,
+        )
+
+    @functools.cached_property
+    def parameters(self) -> list[Any]:
+        """The parameters that train. A step that read them from the optimizer could not be skipped."""
+        return [p for group in self.optimizer.param_groups for p in group["params"] if p.requires_grad]
+
+    def _check(self) -> None:
+        import torch
+
+        from .submission import require_count
+
+        require_count("accumulation_steps", self.accumulation_steps)
+        require_count("devices", self.devices)
+        if self.devices > _MAX_DEVICES:
+            raise InvalidInput(f"devices can be at most {_MAX_DEVICES}, not {self.devices}")
+        if not isinstance(self.optimizer, torch.optim.Optimizer):
+            raise InvalidInput(f"train takes one optimizer, not a {type(self.optimizer).__name__}; use idlemesh.loop")
+        if not self.parameters:
+            raise InvalidInput("no parameter of the optimizer requires a gradient")
+        if self.scheduler_interval not in ("step", "epoch"):
+            raise InvalidInput(f"scheduler_interval must be 'step' or 'epoch', not {self.scheduler_interval!r}")
+        if self.scheduler is None:
+            return
+        if isinstance(self.scheduler, torch.optim.lr_scheduler.ReduceLROnPlateau):
+            raise Unsupported("ReduceLROnPlateau needs the losses, but the schedule is computed before the run")
+        if getattr(self.scheduler, "optimizer", self.optimizer).param_groups is not self.optimizer.param_groups:
+            raise InvalidInput("the scheduler belongs to another optimizer; create it from the one that trains")
+        try:
+            inspect.signature(self.scheduler.step).bind()
+        except TypeError:
+            raise InvalidInput("the scheduler's step takes arguments; call it in a step of idlemesh.loop") from None
+
+    def _loss(self, batch: Any) -> Any:
+        import torch
+
+        loss = self.loss_fn(self.model, batch)
+        if not isinstance(loss, torch.Tensor) or loss.numel() != 1:
+            raise InvalidInput("loss_fn must return a tensor with one element")
+        return loss
+
+    def _step(self, item: tuple[Any, int]) -> Any:
+        batch, group_size = item
+        loss = self._backward(batch)
+        if group_size:
+            self._update(group_size)
+        return loss
+
+    def _backward(self, batch: Any) -> Any:
+        import torch
+
+        with torch.enable_grad():
+            loss = self._loss(batch)
+        if not loss.requires_grad:
+            raise InvalidInput("the loss does not depend on a parameter that requires a gradient")
+        loss.backward()
+        for untrained in set(self.model.parameters()).difference(self.parameters):
+            untrained.grad = None  # Nothing would read or clear this gradient.
+        return loss
+
+    def _update(self, batches: int) -> None:
+        """Takes an optimizer step on the mean of the gradients of some batches."""
+        import torch
+
+        for parameter in self.parameters:
+            if parameter.grad is not None and batches > 1:
+                parameter.grad = parameter.grad / batches
+        if self.clip_grad_norm is not None:
+            torch.nn.utils.clip_grad_norm_(self.parameters, self.clip_grad_norm)
+        self.optimizer.step()
+        self.optimizer.zero_grad(set_to_none=True)
+        if self.scheduler is not None and self.scheduler_interval == "step":
+            self.scheduler.step()
+
+
+@dataclass
+class _Grouped:
+    """Yields each batch with the size of the group that it ends, or with zero. The last group may be smaller."""
+
+    batches: Iterable[Any]
+    size: int
+
+    def __len__(self) -> int:
+        return len(self.batches)  # type: ignore[arg-type]
+
+    def __iter__(self) -> Iterator[tuple[Any, int]]:
+        held, count = None, 0
+        for batch in self.batches:
+            if count:
+                yield held, 0
+            count = (count + 1) % self.size
+            if count:
+                tensors, structure = flatten(batch)  # A loader may reuse its buffers for the next batch.
+                held = structure.fill([x.copy() if isinstance(x, np.ndarray) else x.clone() for x in tensors])
+            else:
+                yield batch, self.size
+        if count:
+            yield held, count
