@@ -2,6 +2,7 @@ package array
 
 import (
 	"math"
+	"math/bits"
 
 	"idlemesh/gpu/array/internal/lazy"
 	"idlemesh/gpu/internal/runner/abort"
@@ -108,14 +109,20 @@ func (a *Array) Neg() *Array { return a.Mul(-1) }
 // Square returns a·a.
 func (a *Array) Square() *Array { return a.Mul(a) }
 
-// Pow returns a to the power of x. For an integer or complex result, x must be a Go integer.
+// Pow returns a to the power of x. An integer cannot have a negative integer as its exponent, and a complex number
+// needs a whole one.
 func (a *Array) Pow(x Operand) *Array {
-	const mostProducts = 64 // Beyond this exponent, repeated products are no more accurate than a logarithm.
+	const mostProducts = 128 // Beyond this exponent, repeated products are no more accurate than a logarithm.
 	return a.binary(x, Int32, func(a, b *Array) *Array {
+		if exponents, ok := x.(*Array); ok && exponents.dtype <= Int32 {
+			if a.dtype != Float32 || exponents.bounds.magnitude() <= mostProducts {
+				return a.wholePowers(exponents.as(Int32))
+			}
+		}
 		p, whole, isNumber := realNumber(x)
 		switch {
 		case a.dtype == Int32 && (!whole || p < 0):
-			abort.Errorf("integers need an exponent that is a Go integer from 0 on; convert them with AsType(array.Float32)")
+			return a.wholePowers(b)
 		case a.dtype != Float32 && whole, isNumber && p == math.Trunc(p) && math.Abs(p) <= mostProducts:
 			return a.wholePower(int(p))
 		case isNumber && p == 0.5:
@@ -125,6 +132,24 @@ func (a *Array) Pow(x Operand) *Array {
 		}
 		return power(a.float(), b.float())
 	})
+}
+
+// wholePowers is like wholePower for an array of exponents.
+func (a *Array) wholePowers(exponents *Array) *Array {
+	result, square, rest := Full(1), a, exponents.Abs()
+	for range max(1, bits.Len(uint(exponents.bounds.magnitude()))) {
+		var lowest *Array
+		rest, lowest = rest.split(1)
+		result, square = Where(lowest, result.Mul(square), result), square.Square()
+	}
+	switch {
+	case exponents.bounds.low >= 0 || result.Size() == 0:
+	case a.dtype != Int32:
+		return Where(exponents.Less(0), Full(1).Div(result), result)
+	case exponents.Min().readIntegers(0, 1)[0] < 0:
+		abort.Errorf("an integer has no negative power; convert it with AsType(array.Float32)")
+	}
+	return result
 }
 
 // wholePower computes a power by repeated squaring.

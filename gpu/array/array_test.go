@@ -49,7 +49,9 @@ func TestOperations(t *testing.T) {
 		{vector(2, nan, -1).ArgMin(0), "1"},
 		{vector(1, 2, 3).Convolve(vector(0, 1, 0.5), "same"), "[1 2.5 4]"},
 		{vector(1, 2, 3, 4).RFFT(0), "[(10+0i) (-2+2i) (-2+0i)]"},
-		{array.Linspace(-1, 1, 5), "[-1 -0.5 0 0.5 1]"},
+		{array.Linspace(-3, 7, 11), "[-3 -2 -1 0 1 2 3 4 5 6 7]"},
+		{array.Full(2.0).Pow(vector(-2, 15, 19)), "[0.25 32768 524288]"},
+		{array.Full(3).Pow(vector(0, 19)), "[1 1162261467]"},
 		{array.Eye(2).Greater(0), "[[true false] [false true]]"},
 		{array.Arange(10000), "[0 1 2 ... 9997 9998 9999]"},
 	}

@@ -46,8 +46,21 @@ func Arange(n int) *Array {
 
 // Linspace returns n evenly spaced float32 numbers, of which the first is start and the last is end.
 func Linspace(start, end float64, n int) *Array {
-	fraction := Arange(n).Div(max(n-1, 1))
-	return Full(1).Sub(fraction).Scale(start).Add(fraction.Scale(end))
+	step := (end - start) / float64(max(n-1, 1))
+	return try(func() *Array {
+		// Only float64 hits the whole numbers and the zero that NumPy does, so the module computes the elements.
+		buffer := make([]float32, min(count([]int{n}), transferLen))
+		return upload(n, func(from, to int) any {
+			elements := buffer[:to-from]
+			for i := range elements {
+				elements[i] = float32(float64(float64(from+i)*step) + start)
+			}
+			if to == n && n > 1 {
+				elements[len(elements)-1] = float32(end)
+			}
+			return elements
+		})
+	})
 }
 
 func ceilDiv(a, b int) int { return (a + b - 1) / b }

@@ -73,11 +73,16 @@ func realNumber(x Operand) (value float64, whole, ok bool) {
 
 // pair converts a and an operand to one type, which is at least the given one.
 func (a *Array) pair(x Operand, least DType) (left, right *Array) {
-	if value, _, ok := realNumber(x); ok && max(a.dtype, least) >= Float32 {
-		x = value
-	}
-	both := promote(least, a, toArray(x))
+	both := promote(least, a, toArrayBeside(max(a.dtype, least), x))
 	return both[0], both[1]
+}
+
+// toArrayBeside is like toArray, except that a Go integer beside floats need not fit in int32.
+func toArrayBeside(t DType, x Operand) *Array {
+	if value, _, ok := realNumber(x); ok && t >= Float32 {
+		return toArray(value)
+	}
+	return toArray(x)
 }
 
 func promote(least DType, arrays ...*Array) []*Array {
@@ -92,8 +97,8 @@ func promote(least DType, arrays ...*Array) []*Array {
 	return promoted
 }
 
-// AsType converts the elements. A float becomes an integer by truncation; one beyond the range of int32 saturates, and
-// NaN becomes zero.
+// AsType converts the elements. A float becomes an integer by truncation; one beyond the range of int32 counts as the
+// nearest float32 within it, and NaN becomes zero.
 func (a *Array) AsType(t DType) *Array { return try(func() *Array { return a.as(t) }) }
 
 func (a *Array) as(t DType) *Array {

@@ -13,7 +13,7 @@ import (
 // With reuses the memory of a if the program has no other use for it.
 func (a *Array) With(value Operand, index ...Index) *Array {
 	return a.then(func() *Array {
-		values := toArray(value).as(a.dtype)
+		values := toArrayBeside(a.dtype, value).as(a.dtype)
 		if mask := a.wholeMask(index); mask != nil && values.rank() == 0 {
 			return Where(mask, values, a)
 		}
@@ -38,7 +38,7 @@ func (a *Array) wholeMask(index []Index) *Array {
 // repeats gets all its values, so Full(0, n).AddAt(1, bins) is a histogram.
 func (a *Array) AddAt(value Operand, index ...Index) *Array {
 	return a.then(func() *Array {
-		values := toArray(value)
+		values := toArrayBeside(a.dtype, value)
 		if values.dtype > a.dtype {
 			abort.Errorf("cannot add %v to an array of %v; convert that with AsType", values.dtype, a.dtype)
 		}

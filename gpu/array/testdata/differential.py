@@ -15,13 +15,16 @@ import warnings
 import numpy as np
 from reference import BOOL, COMPLEX, FLOAT, INT, OPERATIONS, kind, narrow, tolerance
 
-BINARY = "Add Sub Mul Div Minimum Maximum Equal NotEqual Less LessEqual Greater GreaterEqual And Or".split()
-REDUCTIONS = "Sum Prod Min Max Any All Mean Var Std".split()
-ALONG = "ArgMin ArgMax CumSum CumProd Sort ArgSort Squeeze Flip FFT IFFT RFFT ExpandDims".split()
-ONLY_REAL = """Minimum Maximum Clip Less LessEqual Greater GreaterEqual Sign Floor Ceil Round Sqrt Log Sin Cos Tanh
-    Sigmoid Erf Min Max ArgMin ArgMax Sort ArgSort RFFT Pow AsType""".split()
+BINARY = ["Add", "Sub", "Mul", "Div", "Minimum", "Maximum", "Equal", "NotEqual", "Less", "LessEqual", "Greater",
+          "GreaterEqual", "And", "Or"]
+REDUCTIONS = ["Sum", "Prod", "Min", "Max", "Any", "All", "Mean", "Var", "Std"]
+ALONG = ["ArgMin", "ArgMax", "CumSum", "CumProd", "Sort", "ArgSort", "Squeeze", "Flip", "FFT", "IFFT", "RFFT",
+         "ExpandDims"]
+ONLY_REAL = ["Minimum", "Maximum", "Clip", "Less", "LessEqual", "Greater", "GreaterEqual", "Sign", "Floor", "Ceil",
+             "Round", "Sqrt", "Log", "Sin", "Cos", "Tanh", "Sigmoid", "Erf", "Min", "Max", "ArgMin", "ArgMax", "Sort",
+             "ArgSort", "RFFT", "Pow", "AsType"]
 # Whether these overflow on the way depends on the order of their terms.
-REORDERED = "Sum Mean Var Std CumSum MatMul Convolve Conv2D FFT IFFT RFFT IRFFT".split()
+REORDERED = ["Sum", "Mean", "Var", "Std", "CumSum", "MatMul", "Convolve", "Conv2D", "FFT", "IFFT", "RFFT", "IRFFT"]
 FILE_TYPES = [["?"], ["i4", "i8", ">i4"], ["f4", "f4", "f4", ">f4"], ["c8"]]
 REFUSALS = (ValueError, IndexError, TypeError)
 MAX_SIZE = 100_000
@@ -124,7 +127,8 @@ class Program:
             return [a, self.operand(OPERATIONS["At"](a, *index).shape, kind(a)), *index]
         if name in ("Concat", "Stack"):
             return [axis, a, *(r.choice([a, self.array(shape)]) for _ in range(r.randint(0, 2)))]
-        exponents = [0, 1, 2, 3, 7, 0.5, 1.5, -1.5, -0.5, 0.3, self.array(shape, FLOAT)] + [-1, -2] * (kind(a) == FLOAT)
+        exponents = [0, 1, 2, 3, 7, 0.5, 1.5, -1.5, -0.5, 0.3, self.array(shape, FLOAT), abs(self.positions(9, shape))]
+        exponents += [-1, -2, self.positions(9, shape)]
         others = {
             "FloorDiv": lambda: [self.operand(shape, INT)], "Mod": lambda: [self.operand(shape, INT)],
             "Pow": lambda: [r.choice(exponents)], "Clip": lambda: r.choice([[-2, 3], [-0.5, 1.5]]),

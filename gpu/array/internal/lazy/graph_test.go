@@ -78,7 +78,7 @@ func TestChainIsOneCommandInPlace(t *testing.T) {
 func TestReachableViewKeepsItsElements(t *testing.T) {
 	g, _ := newGraph(t)
 	x := g.Upload(slices.Repeat([]float32{3}, large), large)
-	view := x.Range(0, 0, 1)
+	view := x.Range(0, 0, large/2)
 	polynomial := x
 	for range 8 { // This needs several commands.
 		polynomial = polynomial.Mul(x).With(kernel.Plus, 1)
@@ -112,6 +112,21 @@ func TestLoopsHaveFlatMemory(t *testing.T) {
 				t.Fatalf("%s: iteration %d has %d buffers and %d results", name, i, d.buffers, len(g.resident))
 			}
 		}
+	}
+}
+
+func TestProbesDoNotKeepTheirSteps(t *testing.T) {
+	g, d := newGraph(t)
+	d.dry = true
+	x := g.Empty(large)
+	var probes []*Tensor
+	for range 100 {
+		x = x.Scale(2)
+		probes = append(probes, x.Range(0, 5, 6))
+	}
+	Concat(0, probes...).Eval()
+	if d.buffers > 3 {
+		t.Errorf("the probes hold %d buffers", d.buffers)
 	}
 }
 

@@ -53,7 +53,20 @@ func (t *Tensor) Slice(axis int, strides ...Stride) *Tensor {
 	if slices.Equal(shape, t.Shape()) {
 		return t
 	}
-	return t.view(shape, func(_ *machine.Machine, v *machine.Value) *machine.Value { return slice(v, axis, strides) })
+	return t.view(shape, func(m *machine.Machine, v *machine.Value) *machine.Value {
+		return detached(m, slice(v, axis, strides))
+	})
+}
+
+// detached copies a view that is a tiny part of its memory. A program that keeps one element or one row of each step
+// would otherwise keep every step.
+func detached(m *machine.Machine, v *machine.Value) *machine.Value {
+	const leastBytes, leastRatio = 32 << 10, 32
+	if base, _ := v.Extent(); base.Bytes < max(leastBytes, leastRatio*4*v.Len()) {
+		return v
+	}
+	order := layoutOf(v)
+	return order.leave(m.Writable(order.enter(v)))
 }
 
 func slice(v *machine.Value, axis int, strides []Stride) *machine.Value {
