@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"os"
 	"path/filepath"
 
 	"github.com/urfave/cli/v2"
@@ -46,6 +47,9 @@ func (t commands) newProject(c *cli.Context, args []string) error {
 		return fmt.Errorf("new: %w", term.PlainError(err))
 	}
 	v.Next = "meshctl submit " + term.ShellWord(v.Folder)
+	if _, err := os.Stat(filepath.Join(v.Folder, "vendor", "modules.txt")); err == nil {
+		v.Next = fmt.Sprintf("go -C %s mod vendor && %s", term.ShellWord(v.Folder), v.Next)
+	}
 	if v.Language != "go" {
 		v.Next = fmt.Sprintf("make -C %s && meshctl submit %s",
 			term.ShellWord(v.Folder), term.ShellWord(filepath.Join(v.Folder, "module.wasm")))

@@ -49,7 +49,7 @@ func Language(dir string) string {
 	switch {
 	case exists(dir, library, "idlemesh.h"):
 		return "c"
-	case exists(dir, library, "Cargo.toml"):
+	case exists(dir, library, "src", "abi.rs"):
 		return "rust"
 	case exists(dir, "go.mod"):
 		return "go"

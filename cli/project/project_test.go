@@ -3,6 +3,7 @@ package project
 import (
 	"errors"
 	"io/fs"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -72,6 +73,18 @@ func TestInstallDisplacesNothingButAnSDK(t *testing.T) {
 		dir := dirWith(t, files)
 		if _, err := Install(dir, "go"); !errors.Is(err, ErrOtherSDK) || !files.IsAt(dir) {
 			t.Errorf("%s: got %v, want ErrOtherSDK and no change", name, err)
+		}
+	}
+}
+
+func TestProjectNamedLikeTheSDKIsNotMoved(t *testing.T) {
+	for _, language := range []string{"c", "rust"} {
+		dir := t.TempDir()
+		if err := Create(filepath.Join(dir, "idlemesh"), language); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := Install(dir, language); !errors.Is(err, ErrTaken) {
+			t.Errorf("%s: the error is %v, want %v", language, err, ErrTaken)
 		}
 	}
 }
