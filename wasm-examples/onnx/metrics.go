@@ -9,18 +9,12 @@ import (
 	"strings"
 
 	"idlemesh/gpu/model/onnx"
+	"idlemesh/gpu/model/onnx/job"
 	"idlemesh/sandbox/guest"
 )
 
-// A model reports metrics if it has exactly these two outputs. The first is a vector of numbers. The second is text
-// with the sample's phase, such as "train", on its first line, and the name of each number on a further line.
-const (
-	metricsOutput = "idlemesh.metrics"
-	namesOutput   = "idlemesh.metric_names"
-)
-
 func areMetrics(outputs []onnx.Tensor) bool {
-	return len(outputs) == 2 && outputs[0].Name == metricsOutput && outputs[1].Name == namesOutput
+	return len(outputs) == 2 && outputs[0].Name == job.MetricsOutput && outputs[1].Name == job.MetricNamesOutput
 }
 
 // report passes a sample's metrics to the node, and returns them as one line, such as {"train":{"loss":0.25}}. JSON has

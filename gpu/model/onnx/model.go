@@ -18,6 +18,7 @@ import (
 
 	"idlemesh/gpu/internal/runner/abort"
 	"idlemesh/gpu/internal/runner/array"
+	"idlemesh/gpu/internal/runner/contract"
 	"idlemesh/gpu/internal/runner/graph"
 	"idlemesh/gpu/internal/runner/machine"
 	"idlemesh/gpu/internal/runner/ops"
@@ -77,6 +78,9 @@ func Load(file File, external func(location string) (File, error)) (*Model, erro
 	p, err := proto.ReadModel(file, file.Size())
 	if err != nil {
 		return nil, fmt.Errorf("invalid ONNX model: %w", err)
+	}
+	if err := contract.CheckVersions(p.Versions); err != nil {
+		return nil, err
 	}
 	g, vars, inputs, err := graph.Build(p.Graph)
 	if err != nil {

@@ -7,6 +7,7 @@ import (
 
 	"idlemesh/gpu/internal/runner/abort"
 	"idlemesh/gpu/internal/runner/array"
+	"idlemesh/gpu/internal/runner/contract"
 )
 
 // A model with exactly these two inputs is scripted: one run evaluates its graph many times, as a diffusion pipeline
@@ -16,8 +17,8 @@ import (
 // ranges of the data in place of the data. Variables carry tensors from step to step, and the outputs of the last step
 // are those of the run. A script must write each variable before it reads it, so that runs are independent.
 const (
-	ScriptInput = "idlemesh.script"
-	DataInput   = "idlemesh.data"
+	ScriptInput = contract.ScriptInput
+	DataInput   = contract.DataInput
 )
 
 // These limits bound the memory and the time that a script takes outside the graph.

@@ -9,6 +9,7 @@ import torch
 
 from .._base.errors import Unsupported
 from .._base.tree import Array
+from .._format.contract import SCHEMAS
 from .objects import is_optimizer, parameters_of
 from .placeholder import refuse
 
@@ -18,7 +19,7 @@ _KINDS = (torch.optim.AdamW, torch.optim.Adam, torch.optim.SGD)
 _UNFUSED_OPTIONS = ("dampening", "amsgrad", "maximize", "differentiable")
 
 
-@torch.library.custom_op("idlemesh::SGDStep", mutates_args=())
+@torch.library.custom_op("idlemesh::SGDStep", mutates_args=(), schema=SCHEMAS["SGDStep"])
 def sgd_step(
     parameter: torch.Tensor, gradient: torch.Tensor, row: torch.Tensor, state: torch.Tensor | None, in_place: bool
 ) -> tuple[torch.Tensor, torch.Tensor]:
@@ -30,7 +31,7 @@ def sgd_step(
     return parameter - rate * step, step[None]
 
 
-@torch.library.custom_op("idlemesh::AdamWStep", mutates_args=())
+@torch.library.custom_op("idlemesh::AdamWStep", mutates_args=(), schema=SCHEMAS["AdamWStep"])
 def adamw_step(
     parameter: torch.Tensor, gradient: torch.Tensor, row: torch.Tensor, state: torch.Tensor, in_place: bool
 ) -> tuple[torch.Tensor, torch.Tensor]:

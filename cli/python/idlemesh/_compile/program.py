@@ -15,6 +15,7 @@ from .._capture.recording import Input, Recording
 from .._capture.scalars import Slots, digest
 from .._capture.state import Variable
 from .._format import onnx
+from .._format.contract import MODEL_FILE
 from .._format.precision import Precision, quantized
 from .._lower.encode import SEED, Encoded, encode
 from .._ops.aten import live_nodes
@@ -148,7 +149,7 @@ class Program:
                 "else_branch": onnx.graph([], earlier),
             }
             nodes.append(onnx.node("If", [f"is {i}"], results, f"trace {i}", **branches))
-        path = self.directory / "model.onnx"
+        path = self.directory / MODEL_FILE
         onnx.save(path, onnx.graph(nodes, outputs, self.types, list(self.constants.tensors.values())))
         return path
 

@@ -7,14 +7,12 @@ update needs do so, because the check must see every gradient before the first c
 from collections.abc import Iterable, Sequence
 from typing import Any
 
-import torch
 from torch.fx import Graph, Node
 
 from .._capture.fused_optimizers import ADAMW_STEP, SGD_STEP
-from .._ops.aten import aten
+from .._ops.aten import aten, define
 
-torch.library.define("idlemesh::Detach", "(Tensor self) -> Tensor")
-torch.library.define("idlemesh::RequireFinite", "(Tensor self, Tensor[] checked, int memory) -> Tensor")
+_DETACH, _REQUIRE_FINITE = define("Detach"), define("RequireFinite")
 
 # The runner recomputes activations to keep a step's tensors within these bytes. That leaves a card of 24 GB room for
 # the operators' scratch memory and for the gaps between tensors.
@@ -52,7 +50,7 @@ def order_updates(graph: Graph, kept: Sequence[bool], checked: Sequence[bool]) -
     with graph.inserting_before(first_late):
         # The metrics share the check's download, unless they are computed after it.
         carried = empty if metrics in late else metrics
-        result = _like(graph, carried, torch.ops.idlemesh.RequireFinite.default, checked_values, _MEMORY_BUDGET)
+        result = _like(graph, carried, _REQUIRE_FINITE, checked_values, _MEMORY_BUDGET)
     if metrics in late:
         with graph.inserting_before(output):
             result = graph.call_function(aten.cat.default, ([result, metrics],))
@@ -97,7 +95,7 @@ def _detach_old_values(graph: Graph, updates: Sequence[Node], late: Sequence[Nod
             if value in known or value in own or is_safe:
                 continue
             if value not in detached:
-                detached[value] = _like(graph, value, torch.ops.idlemesh.Detach.default)
+                detached[value] = _like(graph, value, _DETACH)
             node.replace_input_with(value, detached[value])
 
 

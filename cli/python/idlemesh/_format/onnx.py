@@ -13,6 +13,7 @@ import numpy as np
 
 from .._base.errors import InvalidInput, Unsupported
 from .._base.tree import Array, to_numpy
+from .contract import VERSIONS
 
 _TYPES = {"float32": 1, "uint8": 2, "int8": 3, "int16": 5, "int32": 6, "int64": 7, "bool": 9}
 _16_BIT_TYPES = {"float16": 10, "bfloat16": 16}
@@ -21,7 +22,7 @@ _INLINE_BYTES = 256
 _OWN_FILE_BYTES = 1 << 20
 _ALIGNMENT = 64
 _IR_VERSION = 8
-_OPSET_VERSIONS = {"": 17, "aten": 1, "idlemesh": 1}
+_OPSET_VERSIONS = {"": 17, **VERSIONS}
 _EXTERNAL = 1  # This value of TensorProto's field data_location says that the elements are in another file.
 
 

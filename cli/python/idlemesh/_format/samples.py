@@ -7,12 +7,13 @@ from urllib.parse import unquote
 import numpy as np
 
 from .._base.tree import Array
+from .contract import MODEL_FILE
 
 
 def file_name(name: str) -> str:
     """Escapes the name of a model's input as the runner does; see gpu/model/onnx/job."""
     escaped = "".join(f"%{ord(c):02X}" if c < " " or c in "%/\\=" else c for c in name)
-    reserved = name in (".", "..") or name.startswith("model.onnx")
+    reserved = name in (".", "..") or name.startswith(MODEL_FILE)
     return f"%{ord(name[0]):02X}{escaped[1:]}" if reserved else escaped
 
 

@@ -14,8 +14,8 @@ from numpy.lib.stride_tricks import sliding_window_view
 
 from .._base.tree import Array
 from . import onnx
+from .contract import ROWS_FILE, TABLE_FILE, TABLE_MAGIC
 
-_MAGIC = b"IMSAMPL1"
 _EXTENT = np.dtype([("offset", "<u8"), ("length", "<u4")])
 _MIN_ROW_BYTES = 4 * _EXTENT.itemsize  # A shorter row is stored with its sample, since sharing it would save little.
 _MAX_INDEXED_ROWS = 1 << 23  # Each takes about 100 bytes of memory.
@@ -31,12 +31,12 @@ class SampleTable:
     """Samples that are written in two passes, because some inputs are known only at the end. It must be closed."""
 
     def __init__(self, directory: Path) -> None:
-        self.inputs = {name: directory / name for name in ("model.onnx.samples", "model.onnx.rows")}
+        self.inputs = {name: directory / name for name in (TABLE_FILE, ROWS_FILE)}
         """The job's inputs."""
         self.types: dict[str, Any] = {}
         """The element type of each of the model's inputs, in the order that the model must declare them."""
         self._numbers: dict[str, int] = {}
-        self.rows = self.inputs["model.onnx.rows"]
+        self.rows = self.inputs[ROWS_FILE]
         self._rows = _Rows(self.rows)
         self._first_pass = (directory / "batches").open("w+b")
         self._lengths = packed("Q")  # of the records in that file
@@ -57,9 +57,9 @@ class SampleTable:
     def finish(self, remaining: Iterable[Mapping[str, Array]]) -> None:
         """Completes the files, given the remaining inputs of each sample."""
         self._first_pass.seek(0)
-        header = _MAGIC + struct.pack("<Q", len(self))
+        header = TABLE_MAGIC.encode() + struct.pack("<Q", len(self))
         offsets = packed("Q", [len(header) + 8 * (len(self) + 1)])
-        with self.inputs["model.onnx.samples"].open("wb") as file:
+        with self.inputs[TABLE_FILE].open("wb") as file:
             file.seek(offsets[0])
             for length, arrays in zip(self._lengths, remaining, strict=True):
                 record = self._first_pass.read(length) + self._encode_arrays(arrays)

@@ -10,16 +10,13 @@ from typing import Any
 import torch
 from torch.fx import Node
 
+from .._format.contract import CONSTANT_BYTES, MAX_OPERANDS, MAX_PROGRAM, MAX_STACK
 from .._ops.aten import Spec, bind, inputs_of, name_of
 
 # A program is in postfix order. A node or a number pushes its value, and a string applies that function.
 Program = list[Node | float | str]
 
 FUSES = "fuses"  # the key in a node's meta that overrides is_worth_fusing
-
-# These are the limits of gpu/kernel/expression.go.
-_MAX_OPERANDS, _MAX_BYTES, _MAX_STACK = 3, 40, 4
-_CONSTANT_BYTES = 5
 
 _MIN_ELEMENTS = 1 << 12  # The runner may compute a smaller tensor without a kernel.
 _MAX_DISTANCE = 16  # nodes by which an operator may move, since its operands stay in memory until then
@@ -86,10 +83,10 @@ def _fits(program: Program) -> bool:
             depth += 1
         elif x in _BINARY:
             depth -= 1
-        if depth > _MAX_STACK:
+        if depth > MAX_STACK:
             return False
-    size = sum(_CONSTANT_BYTES if isinstance(x, float) else 1 for x in program)
-    return size <= _MAX_BYTES and len(operands_of(program)) <= _MAX_OPERANDS
+    size = sum(CONSTANT_BYTES if isinstance(x, float) else 1 for x in program)
+    return size <= MAX_PROGRAM and len(operands_of(program)) <= MAX_OPERANDS
 
 
 def fuse(nodes: Sequence[Node]) -> tuple[dict[Node, Program], set[Node]]:

@@ -12,19 +12,14 @@ import torch.nn.functional as F
 from torch import Tensor
 from torch.fx import Node
 
-from .._ops.aten import Spec, aten
+from .._ops.aten import Spec, aten, define
 from .._ops.attention import ATTENTION, ATTENTION_BACKWARD
 from .functional import Builder
 from .norms import rewrite_norms
 from .patterns import Rewriter, has_shape, is_copy, match, operator_of, original, prune, replace, spec_of
 
-# SwiGLU is silu(gate)·up, and its backward operator returns the gradients of gate and up. Rotary is
-# input·tables[0] + swapped·tables[1], where the halves of the input's last axis have changed places.
-torch.library.define("idlemesh::SwiGLU", "(Tensor gate, Tensor up) -> Tensor")
-torch.library.define("idlemesh::SwiGLUBackward", "(Tensor gradient, Tensor gate, Tensor up) -> (Tensor, Tensor)")
-torch.library.define("idlemesh::Rotary", "(Tensor input, Tensor tables) -> Tensor")
-_SWIGLU, _SWIGLU_BACKWARD = (torch.ops.idlemesh.SwiGLU.default, torch.ops.idlemesh.SwiGLUBackward.default)
-_ROTARY = torch.ops.idlemesh.Rotary.default
+_SWIGLU, _SWIGLU_BACKWARD = define("SwiGLU"), define("SwiGLUBackward")
+_ROTARY = define("Rotary")
 
 
 def _swiglu(gate: Tensor, up: Tensor) -> Tensor:

@@ -9,19 +9,12 @@ import torch
 from torch import Tensor
 from torch.fx import Node
 
-from .._ops.aten import aten
+from .._ops.aten import aten, define
 from .functional import Builder
 from .patterns import Bindings, Rewriter, has_shape, match, original, replace, spec_of
 
-# RMSNorm normalises the last axis, and its backward operator returns the gradient of input. Norms returns a vector with
-# the L2 norm of each tensor.
-torch.library.define("idlemesh::RMSNorm", "(Tensor input, Tensor? weight, float eps) -> Tensor")
-torch.library.define(
-    "idlemesh::RMSNormBackward", "(Tensor gradient, Tensor input, Tensor? weight, float eps) -> Tensor"
-)
-torch.library.define("idlemesh::Norms", "(Tensor[] tensors) -> Tensor")
-_RMS_NORM, _RMS_NORM_BACKWARD = torch.ops.idlemesh.RMSNorm.default, torch.ops.idlemesh.RMSNormBackward.default
-_NORMS = torch.ops.idlemesh.Norms.default
+_RMS_NORM, _RMS_NORM_BACKWARD = define("RMSNorm"), define("RMSNormBackward")
+_NORMS = define("Norms")
 
 
 def _inverse_rms(x: Tensor, eps: float) -> Tensor:

@@ -11,6 +11,7 @@ from torch.fx import Node
 from .._base.errors import Unsupported
 from .._client import meshctl
 from .._format import onnx
+from .._format.contract import SCHEMAS
 
 aten = torch.ops.aten
 
@@ -44,6 +45,12 @@ def _runner_operators() -> frozenset[str]:
 def name_of(op: Any) -> str:
     """Returns the runner's name for an operator. Overloads share one, except for the view that reinterprets bits."""
     return str(op) if op is aten.view.dtype else str(op.overloadpacket)
+
+
+def define(name: str, *tags: torch.Tag) -> Any:
+    """Registers one of the runner's own operators with PyTorch, and returns it."""
+    torch.library.define(f"idlemesh::{name}", SCHEMAS[name], tags=tags)
+    return getattr(torch.ops.idlemesh, name).default
 
 
 def is_native(op: Any) -> bool:

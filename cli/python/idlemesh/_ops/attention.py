@@ -12,18 +12,10 @@ from typing import Any
 import torch
 from torch import Tensor
 
-from .aten import aten, is_transformed
+from .aten import aten, define, is_transformed
 
-_OPERANDS = (
-    "Tensor query, Tensor key, Tensor value, Tensor? mask, Tensor? noise, bool causal, float scale, float dropout"
-)
-torch.library.define("idlemesh::Attention", f"({_OPERANDS}) -> Tensor")
-torch.library.define(
-    "idlemesh::AttentionBackward", f"(Tensor gradient, {_OPERANDS}) -> (Tensor, Tensor, Tensor, Tensor)"
-)
-torch.library.define("idlemesh::GeneratorState", "() -> Tensor", tags=[torch.Tag.nondeterministic_seeded])
-ATTENTION, ATTENTION_BACKWARD = torch.ops.idlemesh.Attention.default, torch.ops.idlemesh.AttentionBackward.default
-GENERATOR_STATE = torch.ops.idlemesh.GeneratorState.default
+ATTENTION, ATTENTION_BACKWARD = define("Attention"), define("AttentionBackward")
+GENERATOR_STATE = define("GeneratorState", torch.Tag.nondeterministic_seeded)
 
 
 def attention(

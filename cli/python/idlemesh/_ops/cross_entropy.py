@@ -10,17 +10,12 @@ import torch
 import torch.nn.functional as F
 from torch import Tensor
 
-from .aten import is_transformed
+from .aten import define, is_transformed
 
 _CLASSES = range(1 << 12, (1 << 24) + 1)  # Fewer take little memory, and the device would round the numbers of more.
 
-torch.library.define("idlemesh::CrossEntropy", "(Tensor logits, Tensor target, int ignore_index) -> (Tensor, Tensor)")
-torch.library.define(
-    "idlemesh::LinearCrossEntropy",
-    "(Tensor input, Tensor weight, Tensor? bias, Tensor target, int ignore_index) -> (Tensor, Tensor, Tensor, Tensor)",
-)
-CROSS_ENTROPY = torch.ops.idlemesh.CrossEntropy.default
-LINEAR_CROSS_ENTROPY = torch.ops.idlemesh.LinearCrossEntropy.default
+CROSS_ENTROPY = define("CrossEntropy")
+LINEAR_CROSS_ENTROPY = define("LinearCrossEntropy")
 
 
 def cross_entropy(input: Tensor, target: Tensor, **options: Any) -> Any:

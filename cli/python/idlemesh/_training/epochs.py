@@ -13,9 +13,10 @@ from .._capture.function import Batch, Function
 from .._capture.placeholder import refuse
 from .._capture.state import State
 from .._client.jobs import progress_bar
+from .._format.contract import EVERY_RANK
 from .._format.metrics import VALIDATION_PREFIX
 from .._format.precision import Precision
-from .job_files import EVERY_RANK, TrainingJob
+from .job_files import TrainingJob
 from .loaders import accelerated
 from .steps import Phase, Steps
 

@@ -36,15 +36,13 @@ from .._compile.updates import order_updates
 from .._dynamic_shapes.formulas import Point
 from .._dynamic_shapes.resizing import Resizer
 from .._format import onnx
+from .._format.contract import DIVISION_FILE, METRIC_NAMES_OUTPUT, METRICS_OUTPUT, MODEL_FILE
 from .._format.precision import Precision
 from .._format.table import SampleTable
 from .._lower.encode import Encoded
 from .resume import Remote, StateFile
 from .steps import Step, Steps, Variant
 
-EVERY_RANK = 255  # see gpu/model/onnx/job/division.go
-_DIVISION = "model.onnx.ranks"
-_OUTPUTS = ("idlemesh.metrics", "idlemesh.metric_names")  # see wasm-examples/onnx/metrics.go
 _LARGEST_CHECKED = 1e15  # A tensor that starts with larger elements, such as a mask, is not meant to be finite.
 
 
@@ -67,7 +65,7 @@ class TrainingJob:
         self._temporary = tempfile.TemporaryDirectory(prefix="idlemesh-", ignore_cleanup_errors=True)
         directory = Path(self._temporary.name)
         self.samples = SampleTable(directory)
-        self.model = directory / "model.onnx"
+        self.model = directory / MODEL_FILE
         self.inputs = dict(self.samples.inputs)
         self.labels: dict[str, str] = {}
         """The labels that the job must have, once it is saved."""
@@ -134,7 +132,7 @@ class TrainingJob:
         journal = steps.journal.encode(originals, [v.name for v in changing if v.name in originals], shapes, lines)
         self.labels[JOURNAL_LABEL] = hash_of(journal)
         self._program.declare(JOURNAL, JOURNAL, np.frombuffer(journal, np.uint8))
-        self._program.save(_OUTPUTS, kept=[JOURNAL, *files])
+        self._program.save((METRICS_OUTPUT, METRIC_NAMES_OUTPUT), kept=[JOURNAL, *files])
 
     def _find_changing(self, variants: Sequence[Variant]) -> None:
         read = (x.key for variant in variants for x in variant.recording.inputs if x.source == "variable")
@@ -163,8 +161,8 @@ class TrainingJob:
             "summed": [self._saved_name(v) for v in exchanged if v.is_gradient],
             "from_first": [self._saved_name(v) for v in exchanged if not v.is_gradient],
         }
-        self.inputs[_DIVISION] = self.model.with_name(_DIVISION)
-        self.inputs[_DIVISION].write_text(json.dumps(division))
+        self.inputs[DIVISION_FILE] = self.model.with_name(DIVISION_FILE)
+        self.inputs[DIVISION_FILE].write_text(json.dumps(division))
 
     def _joined_uses(self) -> tuple[list[_Use], dict[tuple[Variant, Point], GraphModule]]:
         """Moves the steps that were recorded before their family was known into its variant, which saves their graphs.

@@ -15,7 +15,6 @@ from .._base.errors import InvalidInput, NotFinite, VerificationFailed, warn
 from .._capture.journal import FORMAT, JOURNAL, hash_of
 from .._capture.objects import Path, find, members, name_of, set_members
 
-STATE_DIRECTORY = "model.onnx.state"  # among a job's outputs
 NEEDS_MODEL = (
     "nothing was loaded: the run was made by idlemesh.train, so pick it up with Run(id, model, optimizer, scheduler)"
 )

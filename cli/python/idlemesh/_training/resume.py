@@ -24,8 +24,9 @@ from .._capture.state import Variable
 from .._client import meshctl
 from .._client.jobs import Job, JobStatus
 from .._client.parts import Part, first_task, is_paused, status_of_run
+from .._format.contract import STATE_DIRECTORY
 from .._format.onnx import StoredTensor
-from .load import STATE_DIRECTORY, Variables, load_state, read_journal
+from .load import Variables, load_state, read_journal
 
 RESUMES_LABEL = "idlemesh.resumes"  # holds the ID of the earlier run
 _SMALL_BYTES = 1 << 20  # Files up to this size are downloaded.

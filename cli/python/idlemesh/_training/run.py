@@ -12,6 +12,7 @@ from .._base.versions import check_torch
 from .._client import meshctl
 from .._client.jobs import Job, JobStatus, Quote
 from .._client.parts import first_task, is_paused, part_of, status_of_run
+from .._format.contract import STATE_DIRECTORY
 from .._format.metrics import VALIDATION_PREFIX, by_name, steps_of
 
 if TYPE_CHECKING:
@@ -285,7 +286,7 @@ class Run(Job):
         check_torch()
         from .._capture.journal import EARLIER_LINES, JOURNAL_LABEL
         from . import legacy
-        from .load import NEEDS_MODEL, STATE_DIRECTORY, Variables, load_state, read_journal
+        from .load import NEEDS_MODEL, Variables, load_state, read_journal
         from .resume import RESUMES_LABEL, resumed
 
         labels = status.get("labels") or {}

@@ -9,7 +9,7 @@ import (
 )
 
 // The client finds the operators in this file in traced graphs, where each takes several passes over memory. Their
-// arguments are described in cli/python/idlemesh/_lower/layers.py.
+// arguments are described in package contract.
 
 func layerOperators() []operator {
 	return []operator{single("SwiGLU", swiGLU), {"SwiGLUBackward", swiGLUBackward}, single("Rotary", rotary)}

@@ -7,8 +7,7 @@ import (
 	"idlemesh/gpu/kernel"
 )
 
-// The client finds the operators in this file in traced graphs. Their arguments are described in
-// cli/python/idlemesh/_lower/norms.py.
+// The client finds the operators in this file in traced graphs. Their arguments are described in package contract.
 
 func fusedNormOperators() []operator {
 	return []operator{single("RMSNorm", fusedRMSNorm), single("RMSNormBackward", rmsNormBackward), single("Norms", norms)}

@@ -8,14 +8,17 @@ import (
 	"encoding/binary"
 	"io"
 	"math"
+	"slices"
 
 	"idlemesh/gpu/internal/runner/abort"
 	"idlemesh/gpu/internal/runner/array"
+	"idlemesh/gpu/internal/runner/contract"
 )
 
 // A Model is a ModelProto.
 type Model struct {
-	Opset    int // version of the default operator set
+	Opset    int            // version of the default operator set
+	Versions map[string]int // of the operator sets in contract.Domains
 	Graph    *Graph
 	External []*Tensor // tensors of all graphs whose data is in other files
 }
@@ -71,14 +74,14 @@ type decoder struct {
 // ReadModel decodes a model file.
 func ReadModel(file io.ReaderAt, size int64) (*Model, error) {
 	r, all := newReader(file, size)
-	d, m := &decoder{reader: r}, &Model{}
+	d, m := &decoder{reader: r}, &Model{Versions: map[string]int{}}
 	err := abort.Catch(func() {
 		d.message(all, func(f field) {
 			switch f.number {
 			case 7:
 				m.Graph = d.graph(f)
 			case 8:
-				m.Opset = max(m.Opset, d.opset(f))
+				d.opset(f, m)
 			}
 		})
 		if m.Graph == nil || m.Opset == 0 {
@@ -91,9 +94,9 @@ func ReadModel(file io.ReaderAt, size int64) (*Model, error) {
 
 func isDefault(domain string) bool { return domain == "" || domain == "ai.onnx" }
 
-// opset returns the version in an OperatorSetIdProto of the default domain, and zero for other domains.
-func (d *decoder) opset(f field) (version int) {
-	domain := ""
+// opset notes the version in an OperatorSetIdProto, unless the runner ignores that of its domain.
+func (d *decoder) opset(f field, m *Model) {
+	domain, version := "", 0
 	d.message(f, func(f field) {
 		switch f.number {
 		case 1:
@@ -102,10 +105,12 @@ func (d *decoder) opset(f field) (version int) {
 			version = d.int(f)
 		}
 	})
-	if !isDefault(domain) {
-		return 0
+	switch {
+	case isDefault(domain):
+		m.Opset = max(m.Opset, version)
+	case slices.Contains(contract.Domains(), domain):
+		m.Versions[domain] = max(m.Versions[domain], version)
 	}
-	return version
 }
 
 func (d *decoder) graph(f field) *Graph {

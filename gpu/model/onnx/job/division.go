@@ -7,14 +7,15 @@ import (
 	"io"
 	"slices"
 
+	"idlemesh/gpu/internal/runner/contract"
 	"idlemesh/gpu/model/onnx"
 )
 
 // DivisionFile is the name of the job input that holds a Division as JSON.
-const DivisionFile = ModelFile + ".ranks"
+const DivisionFile = contract.DivisionFile
 
 // EveryRank is the owner of a sample that all ranks run once they have added up their gradients.
-const EveryRank = 255
+const EveryRank = contract.EveryRank
 
 const maxDivisionBytes = 64 << 20
 

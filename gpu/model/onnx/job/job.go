@@ -21,11 +21,19 @@ import (
 	"strings"
 
 	"idlemesh/gpu/internal/runner/abort"
+	"idlemesh/gpu/internal/runner/contract"
 	"idlemesh/gpu/model/onnx"
 )
 
 // ModelFile is the name of the job input that holds the model.
-const ModelFile = "model.onnx"
+const ModelFile = contract.ModelFile
+
+// A model reports metrics if it has exactly these two outputs. The first is a vector of numbers. The second is text
+// with the sample's phase, such as "train", on its first line, and the name of each number on a further line.
+const (
+	MetricsOutput     = contract.MetricsOutput
+	MetricNamesOutput = contract.MetricNamesOutput
+)
 
 // DataFile returns the name of the job input that holds the i-th file of external data, counting from 1 in the order
 // of onnx.Load.
@@ -292,7 +300,9 @@ func OutputPath(output, sample string) string {
 }
 
 // StatePath returns the path under /out of a variable. FileName keeps outputs out of its directory.
-func StatePath(variable string) string { return ModelFile + ".state/" + FileName(variable) + ".npy" }
+func StatePath(variable string) string {
+	return contract.StateDirectory + "/" + FileName(variable) + ".npy"
+}
 
 // InSample adds the name of a sample, if it has one, to an error.
 func InSample(sample string, err error) error {

@@ -7,6 +7,7 @@ import (
 
 	"idlemesh/gpu/internal/runner/abort"
 	"idlemesh/gpu/internal/runner/array"
+	"idlemesh/gpu/internal/runner/contract"
 	"idlemesh/gpu/internal/runner/proto"
 	"idlemesh/gpu/model/onnx"
 )
@@ -14,12 +15,12 @@ import (
 // These job inputs hold a sample table, whose format docs/reference/onnx-runner.md describes. Unlike directories of
 // .npy files, a table can have any number of samples, and stores a row that recurs only once.
 const (
-	TableFile = ModelFile + ".samples"
-	RowsFile  = ModelFile + ".rows"
+	TableFile = contract.TableFile
+	RowsFile  = contract.RowsFile
 )
 
 const (
-	tableMagic  = "IMSAMPL1"
+	tableMagic  = contract.TableMagic
 	headerBytes = 16 // the magic and the number of samples
 	offsetBytes = 8
 	extentBytes = 12 // the offset and the length of a row in RowsFile

@@ -9,8 +9,9 @@ import numpy as np
 
 from ..._base.errors import InvalidInput, warn
 from ..._base.tree import Array
+from ..._format.contract import DATA_INPUT, SCRIPT_INPUT
 from ..._format.precision import Precision
-from .scripts import DATA, FLAGS, IMAGES, SCRIPT, Pool, ScriptedProgram, encode_script
+from .scripts import FLAGS, IMAGES, Pool, ScriptedProgram, encode_script
 from .tracing import PipelineTracer
 
 
@@ -27,7 +28,7 @@ class TracedPipeline:
         call = self._tracer.call({"prompt": batch} if isinstance(batch, str) else batch)
         data = Pool(np.float32)
         script = encode_script(self._program.add(call), lambda piece: [data.add(np.asarray(piece))])
-        return {SCRIPT: script, DATA: data.vector()}, call.shape[0], math.prod(call.shape)
+        return {SCRIPT_INPUT: script, DATA_INPUT: data.vector()}, call.shape[0], math.prod(call.shape)
 
     def file(self) -> Path:
         return self._program.save()

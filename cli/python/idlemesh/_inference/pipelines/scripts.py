@@ -17,13 +17,13 @@ from ..._capture.state import Variable
 from ..._compile.program import HOST_VALUES, MAX_VARIANTS, VARIANT, Program, value_name
 from ..._compile.replay import NO_SLOTS, lower
 from ..._format import onnx
+from ..._format.contract import DATA_INPUT, SCRIPT_INPUT
 from ..._format.precision import Precision, stored_bytes
 from ..._lower.encode import Encoded
 from .components import Component
 from .segments import NetworkStep, Piece, Register, Segment, cut
 from .tracing import PipelineCall
 
-SCRIPT, DATA = "idlemesh.script", "idlemesh.data"
 IMAGES, FLAGS = "images", "flags"
 # Networks are offloaded in turn if their weights exceed this, so that they and the activations fit 24 GB.
 WEIGHT_BUDGET = 18 << 30
@@ -80,10 +80,10 @@ class ScriptedProgram:
     def __init__(
         self, directory: Path, variables: Mapping[str, Variable], precision: Precision, data_file: str | None = None
     ) -> None:
-        renamed = [onnx.node("Identity", [SCRIPT], [VARIANT]), onnx.node("Identity", [DATA], [HOST_VALUES])]
+        renamed = [onnx.node("Identity", [SCRIPT_INPUT], [VARIANT]), onnx.node("Identity", [DATA_INPUT], [HOST_VALUES])]
         self._program = Program(directory, variables, precision, data_file=data_file)
         self._program.selector = [*renamed, *self._program.selector_by_shape()]
-        self._program.types = {SCRIPT: np.dtype(np.int64), DATA: np.dtype(np.float32)}
+        self._program.types = {SCRIPT_INPUT: np.dtype(np.int64), DATA_INPUT: np.dtype(np.float32)}
         self._graphs: dict[Hashable, int] = {}
         self._registers: set[Register] = set()
         self._deferred: set[tuple[Any, int]] = set()

@@ -1,0 +1,93 @@
+// Package contract defines what the Python package and the graph runner must agree on.
+//
+// Python's half, cli/python/idlemesh/_format/contract.py, is generated from it.
+package contract
+
+import "fmt"
+
+//go:generate go test ../../../model/onnx -run TestPythonHasTheContract -update-python
+
+// Version is the version of the operator sets aten and idlemesh. Raise it if an operator gains an argument or another
+// meaning, which an older runner would ignore. The runner keeps reading all earlier versions, because exports have
+// them.
+const Version = 1
+
+// Domains returns the ONNX domains that have Version.
+func Domains() []string { return []string{"aten", "idlemesh"} }
+
+// CheckVersions returns an error if a model, with these versions of its domains, is too new for this runner.
+func CheckVersions(versions map[string]int) error {
+	for _, domain := range Domains() {
+		if versions[domain] > Version {
+			return fmt.Errorf("the model has version %d of the operator set %s, but this release reads only up to %d; "+
+				"upgrade meshctl", versions[domain], domain, Version)
+		}
+	}
+	return nil
+}
+
+// These name a job's files. Package gpu/model/onnx/job describes their contents.
+const (
+	ModelFile      = "model.onnx"
+	TableFile      = ModelFile + ".samples"
+	RowsFile       = ModelFile + ".rows"
+	DivisionFile   = ModelFile + ".ranks"
+	StateDirectory = ModelFile + ".state"
+)
+
+const (
+	// TableMagic starts a TableFile.
+	TableMagic = "IMSAMPL1"
+	// EveryRank is the rank in a DivisionFile of a sample that all ranks run.
+	EveryRank = 255
+)
+
+// These are the inputs of a model that runs scripts, and the outputs of one that reports metrics.
+const (
+	ScriptInput       = "idlemesh.script"
+	DataInput         = "idlemesh.data"
+	MetricsOutput     = "idlemesh.metrics"
+	MetricNamesOutput = "idlemesh.metric_names"
+)
+
+// These limit the operator Expression, together with kernel.MaxProgram and kernel.MaxStack.
+const (
+	MaxOperands   = 3
+	ConstantBytes = 5 // of the instruction that pushes a number
+)
+
+// An Operator belongs to the domain idlemesh. Its node is encoded like those of aten; see package ops.
+type Operator struct {
+	Name   string
+	Schema string // in PyTorch's notation
+}
+
+// Operators returns the operators that Python records or puts into a graph in place of several of PyTorch's.
+func Operators() []Operator {
+	const attention = "Tensor query, Tensor key, Tensor value, Tensor? mask, Tensor? noise, " +
+		"bool causal, float scale, float dropout"
+	return []Operator{
+		{"Attention", "(" + attention + ") -> Tensor"},
+		{"AttentionBackward", "(Tensor gradient, " + attention + ") -> (Tensor, Tensor, Tensor, Tensor)"},
+		{"GeneratorState", "() -> Tensor"},
+		{"CrossEntropy", "(Tensor logits, Tensor target, int ignore_index) -> (Tensor, Tensor)"},
+		{"LinearCrossEntropy", "(Tensor input, Tensor weight, Tensor? bias, Tensor target, int ignore_index) -> " +
+			"(Tensor, Tensor, Tensor, Tensor)"},
+
+		// SwiGLU is silu(gate)·up, and its backward operator returns the gradients of gate and up.
+		{"SwiGLU", "(Tensor gate, Tensor up) -> Tensor"},
+		{"SwiGLUBackward", "(Tensor gradient, Tensor gate, Tensor up) -> (Tensor, Tensor)"},
+		// Rotary is input·tables[0] + swapped·tables[1], where the halves of the input's last axis have changed places.
+		{"Rotary", "(Tensor input, Tensor tables) -> Tensor"},
+		// RMSNorm normalises the last axis, and its backward operator returns the gradient of input.
+		{"RMSNorm", "(Tensor input, Tensor? weight, float eps) -> Tensor"},
+		{"RMSNormBackward", "(Tensor gradient, Tensor input, Tensor? weight, float eps) -> Tensor"},
+		// Norms returns a vector with the L2 norm of each tensor.
+		{"Norms", "(Tensor[] tensors) -> Tensor"},
+
+		{"SGDStep", "(Tensor parameter, Tensor gradient, Tensor row, Tensor? state, bool in_place) -> (Tensor, Tensor)"},
+		{"AdamWStep", "(Tensor parameter, Tensor gradient, Tensor row, Tensor state, bool in_place) -> (Tensor, Tensor)"},
+		{"Detach", "(Tensor self) -> Tensor"},
+		{"RequireFinite", "(Tensor self, Tensor[] checked, int memory) -> Tensor"},
+	}
+}
