@@ -35,10 +35,11 @@ func booleans(t *lazy.Tensor) *Array {
 // DType returns the type of the elements.
 func (a *Array) DType() DType { return a.dtype }
 
-// Shape returns the lengths of the axes. It is nil for a failed array.
+// Shape returns the lengths of the axes. For a failed array it panics with the error, which indexing an empty result
+// would hide.
 func (a *Array) Shape() []int {
-	if a.Err() != nil {
-		return nil
+	if err := a.Err(); err != nil {
+		panic(err)
 	}
 	return append([]int{}, a.shape()...)
 }

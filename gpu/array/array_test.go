@@ -43,6 +43,7 @@ func TestOperations(t *testing.T) {
 		{array.Full(0, 3).AddAt(1, vector(2, 0, 2)), "[1 0 2]"},
 		{m.MatMul(m.T()), "[[5 14] [14 50]]"},
 		{m.CumSum(-1).Roll(1, 1), "[[3 0 1] [12 3 7]]"},
+		{vector(1<<30, 1, 1<<30-2).CumSum(0), "[1073741824 1073741825 2147483647]"},
 		{m.Mean(0), "[1.5 2.5 3.5]"},
 		{m.Slice(0, 2, 2).Sum(0), "[0 0 0]"},
 		{vector(2, nan, -1).Sort(0), "[-1 2 NaN]"},
@@ -81,13 +82,14 @@ func TestRefusals(t *testing.T) {
 		"Reshape: cannot reshape [2 3] to [4 -1]":        m.Reshape(4, -1),
 		"Sum: axis -3 is out of range for shape [2 3]":   m.Sum(-3),
 		"At: index 2 is out of range":                    m.At(vector(0, 2)),
-		"At: positions are int32, not float32":           m.At(m),
+		"At: positions must be int32, not float32":       m.At(m),
 		"pass a variable as its own argument":            m.At("i, :"),
 		"ArgMax: axis 0 of shape [0] is empty":           array.Zeros(0).ArgMax(0),
 		"Add: an operand is an *array.Array or a number": m.Add([]float32{1}),
 		"Mul: the array has not been assigned":           unset.Mul(m),
 		"FromSlice: the element 4294967296 does not fit": vector(1 << 32),
 		"Zeros: shape [65536 65536] has more than":       array.Zeros(1<<16, 1<<16),
+		"Sum: the result does not fit in int32":          vector(1<<30, 1<<30).Sum(),
 		"Sort: the array is complex":                     m.FFT(0).Sort(0),
 	} {
 		if err := a.Err(); err == nil || !strings.Contains(err.Error(), want) {
@@ -114,7 +116,6 @@ func TestIntegersAreExactAndWrap(t *testing.T) {
 			xs, ys = append(xs, int32(rng.Uint32())>>shift), append(ys, int32(rng.Uint32())>>(shift+rng.IntN(32-shift)))
 		}
 		a, b := vector(xs...), vector(ys...)
-		var total int32
 		for name, c := range map[string]struct {
 			have *array.Array
 			want func(x, y int32) int32
@@ -123,7 +124,6 @@ func TestIntegersAreExactAndWrap(t *testing.T) {
 			"Mul":      {a.Mul(b), func(x, y int32) int32 { return x * y }},
 			"Minimum":  {a.Minimum(b), func(x, y int32) int32 { return min(x, y) }},
 			"FloorDiv": {a.FloorDiv(b), floorDiv},
-			"CumSum":   {a.CumSum(0), func(x, _ int32) int32 { total += x; return total }},
 		} {
 			for i, have := range must(c.have.Int32s()) {
 				if want := c.want(xs[i], ys[i]); have != want {

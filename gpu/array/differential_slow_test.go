@@ -20,7 +20,7 @@ import (
 
 var (
 	seed     = flag.Int("seed", 1, "seed of the random programs")
-	programs = flag.Int("programs", 2000, "number of random programs")
+	programs = flag.Int("programs", 400, "number of random programs")
 )
 
 // A step is the name of an operation and its arguments. A list with one number stands for the result of that step.

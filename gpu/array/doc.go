@@ -12,8 +12,9 @@
 //     of whatever reads the result: [Array.Save], [Array.Item], [Array.Float32s] or [Eval].
 //
 // Operations are deferred. The package fuses them, sends them in batches, and reuses the memory of arrays that the
-// program can no longer reach. It waits for the device only if the program reads elements, selects with a mask, or
-// indexes with positions whose range it cannot deduce. Results have the same bits on every exact device.
+// program can no longer reach. It waits for the device only if the program reads elements or selects with a mask,
+// and to check positions or integer sums whose range it cannot deduce. Results have the same bits on every exact
+// device.
 //
 // Outside the sandbox the device is the CPU, so "go test" and debuggers work. Arrays are safe for concurrent use.
 package array

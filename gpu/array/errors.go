@@ -73,6 +73,9 @@ func locate(err error) *Error {
 		if name, ours := strings.CutPrefix(callee.Function, prefix); ours {
 			name = strings.TrimSuffix(name, "[...]")
 			located.Op = name[strings.LastIndex(name, ".")+1:]
+			located.File = ""
+		}
+		if located.File == "" && !strings.HasPrefix(caller.Function, "fmt.") { // String is called through package fmt.
 			located.File, located.Line = path.Base(caller.File), caller.Line
 		}
 		callee = caller

@@ -1,19 +1,24 @@
 package array
 
 import (
+	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"runtime"
 	"slices"
 	"strings"
+	"syscall"
 	"unsafe"
 
 	"idlemesh/gpu/internal/runner/abort"
 	host "idlemesh/gpu/internal/runner/array"
 	"idlemesh/gpu/internal/runner/npy"
 )
+
+const inSandbox = runtime.GOOS == "wasip1"
 
 // Load reads a file that numpy.save has written, with booleans or numbers of any width. Integers must fit in int32.
 // Floats of 64 bits are rounded to 32, with a notice on standard error. A float32 file under /in goes straight to the
@@ -23,6 +28,10 @@ import (
 func Load(path string) (*Array, error) {
 	a := try(func() (a *Array) {
 		file, err := os.Open(path)
+		if inSandbox && errors.Is(err, fs.ErrNotExist) {
+			inputs, _ := filepath.Glob("/in/*")
+			abort.Errorf("%w; the job has %v, and submit --input NAME=FILE adds /in/NAME", err, inputs)
+		}
 		abort.On(err)
 		defer file.Close()
 		if err := abort.Catch(func() { a = readNPY(file) }); err != nil {
@@ -60,7 +69,7 @@ func readNPY(file *os.File) *Array {
 // readNumbers returns the n numbers at an offset of a file as a vector.
 func readNumbers(file *os.File, header npy.Header, offset int64, n int) *Array {
 	name, isInput := strings.CutPrefix(filepath.Clean(file.Name()), "/in/")
-	if isInput && runtime.GOOS == "wasip1" && header.Type == host.Float32 && !header.BigEndian && n >= transferLen {
+	if isInput && inSandbox && header.Type == host.Float32 && !header.BigEndian && n >= transferLen {
 		return floats(graph().Input(name, offset, []int{n}))
 	}
 	size := header.Type.Size()
@@ -115,6 +124,9 @@ func (a *Array) Save(path string) error {
 	return catch(func() {
 		abort.On(Eval(a))
 		file, err := os.Create(path)
+		if inSandbox && errors.Is(err, syscall.EROFS) {
+			abort.Errorf("%w; a job's outputs go under /out", err)
+		}
 		abort.On(err)
 		defer file.Close()
 		types := [...]host.Type{Bool: host.Bool, Int32: host.Int32, Float32: host.Float32, Complex64: host.Float32}

@@ -21,11 +21,31 @@ func sum() reduction     { return reduction{kernel.ReduceSum, (*Array).Add, 0} }
 func product() reduction { return reduction{kernel.ReduceProduct, (*Array).Mul, 1} }
 
 // Sum adds the elements along the given axes, or along all. It adds in blocks, so its error does not grow with their
-// number. The sum of booleans is their count.
-func (a *Array) Sum(axes ...int) *Array { return a.atLeast(Int32).reduce(sum(), axes) }
+// number. The sum of booleans is their count. A sum of integers that does not fit in int32 is an error.
+func (a *Array) Sum(axes ...int) *Array {
+	return a.withoutOverflow(func(x *Array) *Array { return x.reduce(sum(), axes) })
+}
 
 // Prod multiplies the elements along the given axes, or along all.
-func (a *Array) Prod(axes ...int) *Array { return a.atLeast(Int32).reduce(product(), axes) }
+func (a *Array) Prod(axes ...int) *Array {
+	return a.withoutOverflow(func(x *Array) *Array { return x.reduce(product(), axes) })
+}
+
+// withoutOverflow applies an operation whose integer result NumPy would widen to 64 bits. If the bounds leave open
+// whether that has wrapped, it waits for the device, and compares it with the result in floats.
+func (a *Array) withoutOverflow(operation func(*Array) *Array) *Array {
+	result := operation(a.atLeast(Int32))
+	if result.dtype != Int32 || result.bounds != anyInt32() {
+		return result
+	}
+	return try(func() *Array {
+		const halfAWrap = 1 << 31
+		if operation(a.as(Float32)).Sub(result).Abs().Greater(halfAWrap).Any().readBooleans(0, 1)[0] {
+			abort.Errorf("the result does not fit in int32; convert the array with AsType(array.Float32) first")
+		}
+		return result
+	})
+}
 
 // Min returns the smallest element along the given axes, or along all. It is NaN if any element is.
 func (a *Array) Min(axes ...int) *Array {
@@ -157,13 +177,17 @@ func (a *Array) positions(axis int) *Array {
 }
 
 // CumSum returns the running sums along an axis.
-func (a *Array) CumSum(axis int) *Array { return a.accumulate(sum(), axis) }
+func (a *Array) CumSum(axis int) *Array {
+	return a.withoutOverflow(func(x *Array) *Array { return x.accumulate(sum(), axis) })
+}
 
 // CumProd returns the running products along an axis.
-func (a *Array) CumProd(axis int) *Array { return a.accumulate(product(), axis) }
+func (a *Array) CumProd(axis int) *Array {
+	return a.withoutOverflow(func(x *Array) *Array { return x.accumulate(product(), axis) })
+}
 
 func (a *Array) accumulate(r reduction, axis int) *Array {
-	x := a.atLeast(Int32).MoveAxis(axis, 0)
+	x := a.MoveAxis(axis, 0)
 	if x.Size() > 0 {
 		x = try(func() *Array { return r.scan(x.Reshape(x.shape()[0], -1)) }).Reshape(x.Shape()...)
 	}

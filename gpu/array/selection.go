@@ -115,7 +115,7 @@ func (s *selection) pick(positions *Array, lengths []int) {
 func (a *Array) checkedPositions(n int) *Array {
 	abort.On(a.Err())
 	if a.dtype != Int32 {
-		abort.Errorf("positions are int32, not %v; convert them with AsType(array.Int32)", a.dtype)
+		abort.Errorf("positions must be int32, not %v; convert them with AsType(array.Int32)", a.dtype)
 	}
 	if valid := (interval{-n, n - 1}); a.Size() > 0 && !valid.contains(a.bounds) {
 		extremes := Stack(0, a.Min(), a.Max()).readIntegers(0, 2)

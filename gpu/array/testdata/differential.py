@@ -127,8 +127,9 @@ class Program:
             return [a, self.operand(OPERATIONS["At"](a, *index).shape, kind(a)), *index]
         if name in ("Concat", "Stack"):
             return [axis, a, *(r.choice([a, self.array(shape)]) for _ in range(r.randint(0, 2)))]
-        exponents = [0, 1, 2, 3, 7, 0.5, 1.5, -1.5, -0.5, 0.3, self.array(shape, FLOAT), abs(self.positions(9, shape))]
-        exponents += [-1, -2, self.positions(9, shape)]
+        whole = self.positions(9, shape)
+        exponents = [0, 1, 2, 3, 7, 0.5, 1.5, -1.5, -0.5, 0.3, self.array(shape, FLOAT), narrow(abs(whole))]
+        exponents += [-1, -2, whole]
         others = {
             "FloorDiv": lambda: [self.operand(shape, INT)], "Mod": lambda: [self.operand(shape, INT)],
             "Pow": lambda: [r.choice(exponents)], "Clip": lambda: r.choice([[-2, 3], [-0.5, 1.5]]),

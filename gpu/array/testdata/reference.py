@@ -34,7 +34,10 @@ def reduction(f, least=BOOL):
     def reduce(a, *axes):
         for axis in axes:
             a.shape[axis]  # Some of NumPy's reductions accept an axis that a scalar does not have.
-        return f(widen(*promote(least, a)), axis=axes or None)
+        result = f(widen(*promote(least, a)), axis=axes or None)
+        if kind(result) == INT and np.any(np.abs(f(a.astype(float), axis=axes or None) + 0.5) > 2**31):
+            raise ValueError("the package refuses what NumPy would widen beyond int32")
+        return result
 
     return reduce
 

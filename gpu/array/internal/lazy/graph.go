@@ -9,7 +9,6 @@
 package lazy
 
 import (
-	"fmt"
 	"runtime"
 	"slices"
 	"sync"
@@ -36,6 +35,7 @@ type Graph struct {
 	mu      sync.Mutex
 	machine *machine.Machine
 	err     error // the first failure of the device, after which no tensor is valid
+	current []int // the shape of the result that is being allocated
 
 	pending  []*node // in the order of their creation, so that a node follows its inputs
 	resident []*node // computed, and reachable at the last collection
@@ -91,7 +91,7 @@ func (g *Graph) locked(do func()) {
 	defer g.mu.Unlock()
 	if g.err == nil {
 		if err := abort.Catch(do); err != nil {
-			g.err = fmt.Errorf("this or an earlier operation has failed: %w", err)
+			g.err = g.explain(err)
 		}
 	}
 	abort.On(g.err)
@@ -193,6 +193,7 @@ func (g *Graph) sweep() {
 func (g *Graph) evaluate(n *node) {
 	m := g.machine
 	defer m.Collect(m.Mark())
+	g.current = n.shape
 	if n.compute == nil {
 		g.fuse(n)
 		return

@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 
 	"idlemesh/gpu/internal/runner/abort"
@@ -147,5 +148,16 @@ func TestFailureOfTheDeviceFailsEveryLaterRead(t *testing.T) {
 		if err := abort.Catch(do); !errors.Is(err, guest.ErrDevice) {
 			t.Errorf("the error is %v, want that of the device", err)
 		}
+	}
+}
+
+type fullDevice struct{ guest.Device }
+
+func (d fullDevice) Alloc(uint64) (kernel.Buffer, error) { return d.Device.Alloc(1 << 60) }
+
+func TestLackOfMemoryNamesTheShape(t *testing.T) {
+	err := abort.Catch(New(fullDevice{}, machine.Target{}).Random(kernel.Uniform, 1, 0, []int{1024, 512}).Eval)
+	if err == nil || !strings.Contains(err.Error(), "[1024 512] (2 MiB); raise submit's --min-vram") {
+		t.Errorf("the error is %v", err)
 	}
 }

@@ -34,6 +34,7 @@ func (g *Graph) allocate(shape []int, create func() *machine.Value) *Tensor {
 			g.run()
 		}
 		defer g.machine.Collect(g.machine.Mark())
+		g.current = shape
 		t.node.value = create()
 		g.machine.Retain(t.node.value)
 		g.resident = append(g.resident, t.node)
@@ -69,6 +70,7 @@ func (t *Tensor) Eval() {
 			return
 		}
 		g.uncollectedLen += t.Len()
+		g.current = n.shape
 		m := g.machine
 		defer m.Collect(m.Mark())
 		m.Release(n.value)

@@ -1,0 +1,21 @@
+package lazy
+
+import (
+	"fmt"
+	"strings"
+
+	"idlemesh/gpu/internal/runner/array"
+)
+
+// explain adds the next step to a failure. The host reports only texts, which are part of the guest ABI.
+func (g *Graph) explain(err error) error {
+	switch text := err.Error(); {
+	case strings.Contains(text, "device memory"):
+		mebibytes := 4 * float64(array.Count(g.current)) / (1 << 20)
+		return fmt.Errorf("no memory is left to compute an array of shape %v (%.0f MiB); raise submit's --min-vram, or "+
+			"work on slices: %w", g.current, mebibytes, err)
+	case strings.Contains(text, "write_outputs"):
+		return fmt.Errorf("write_outputs cannot compute; do that in step, and pass the result to Eval: %w", err)
+	}
+	return fmt.Errorf("this or an earlier operation has failed: %w", err)
+}
