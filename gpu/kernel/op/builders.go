@@ -29,8 +29,10 @@ type Gemm struct {
 	LeadB          uint32         // Params[1]: the leading dimension in elements; 0 means dense
 	LeadDst        uint32         // Params[2]: the leading dimension in elements; 0 means dense
 	Batch          uint32         // L: 0 means 1
-	BatchStrideA   uint32         // Params[3]: in elements; 0 reuses one matrix
-	BatchStrideB   uint32         // Params[4]: in elements; 0 reuses one matrix
+	BatchStrideA   uint32         // Params[3]: in elements; 0 means dense
+	BroadcastA     bool           // the whole batch uses one matrix A
+	BatchStrideB   uint32         // Params[4]: in elements; 0 means dense
+	BroadcastB     bool           // the whole batch uses one matrix B
 	BatchStrideDst uint32         // Params[5]: in elements; 0 means dense
 	Alpha          float32        // Params[6]: 0 means 1
 	Beta           float32        // Params[7]
@@ -53,8 +55,8 @@ func (k Gemm) Command() kernel.Command {
 	c.Params[1] = k.LeadB
 	c.Params[2] = k.LeadDst
 	c.L = k.Batch
-	c.Params[3] = k.BatchStrideA
-	c.Params[4] = k.BatchStrideB
+	c.Params[3] = batchStride(k.BatchStrideA, k.BroadcastA, k.Batch, matrixSize(k.M, k.K, k.TransA, k.LeadA))
+	c.Params[4] = batchStride(k.BatchStrideB, k.BroadcastB, k.Batch, matrixSize(k.K, k.N, k.TransB, k.LeadB))
 	c.Params[5] = k.BatchStrideDst
 	c.Params[6] = floatBits(k.Alpha)
 	c.Params[7] = floatBits(k.Beta)
@@ -243,8 +245,10 @@ type GemmFast struct {
 	LeadB          uint32         // Params[1]: the leading dimension in elements; 0 means dense
 	LeadDst        uint32         // Params[2]: the leading dimension in elements; 0 means dense
 	Batch          uint32         // L: 0 means 1
-	BatchStrideA   uint32         // Params[3]: in elements; 0 reuses one matrix
-	BatchStrideB   uint32         // Params[4]: in elements; 0 reuses one matrix
+	BatchStrideA   uint32         // Params[3]: in elements; 0 means dense
+	BroadcastA     bool           // the whole batch uses one matrix A
+	BatchStrideB   uint32         // Params[4]: in elements; 0 means dense
+	BroadcastB     bool           // the whole batch uses one matrix B
 	BatchStrideDst uint32         // Params[5]: in elements; 0 means dense
 	Alpha          float32        // Params[6]: 0 means 1
 	Beta           float32        // Params[7]
@@ -267,8 +271,8 @@ func (k GemmFast) Command() kernel.Command {
 	c.Params[1] = k.LeadB
 	c.Params[2] = k.LeadDst
 	c.L = k.Batch
-	c.Params[3] = k.BatchStrideA
-	c.Params[4] = k.BatchStrideB
+	c.Params[3] = batchStride(k.BatchStrideA, k.BroadcastA, k.Batch, matrixSize(k.M, k.K, k.TransA, k.LeadA))
+	c.Params[4] = batchStride(k.BatchStrideB, k.BroadcastB, k.Batch, matrixSize(k.K, k.N, k.TransB, k.LeadB))
 	c.Params[5] = k.BatchStrideDst
 	c.Params[6] = floatBits(k.Alpha)
 	c.Params[7] = floatBits(k.Beta)
@@ -441,8 +445,10 @@ type GemmF16 struct {
 	LeadB          uint32         // Params[1]: the leading dimension in elements; 0 means dense
 	LeadDst        uint32         // Params[2]: the leading dimension in elements; 0 means dense
 	Batch          uint32         // L: 0 means 1
-	BatchStrideA   uint32         // Params[3]: in elements; 0 reuses one matrix
-	BatchStrideB   uint32         // Params[4]: in elements; 0 reuses one matrix
+	BatchStrideA   uint32         // Params[3]: in elements; 0 means dense
+	BroadcastA     bool           // the whole batch uses one matrix A
+	BatchStrideB   uint32         // Params[4]: in elements; 0 means dense
+	BroadcastB     bool           // the whole batch uses one matrix B
 	BatchStrideDst uint32         // Params[5]: in elements; 0 means dense
 	Alpha          float32        // Params[6]: 0 means 1
 	Beta           float32        // Params[7]
@@ -465,8 +471,8 @@ func (k GemmF16) Command() kernel.Command {
 	c.Params[1] = k.LeadB
 	c.Params[2] = k.LeadDst
 	c.L = k.Batch
-	c.Params[3] = k.BatchStrideA
-	c.Params[4] = k.BatchStrideB
+	c.Params[3] = batchStride(k.BatchStrideA, k.BroadcastA, k.Batch, matrixSize(k.M, k.K, k.TransA, k.LeadA))
+	c.Params[4] = batchStride(k.BatchStrideB, k.BroadcastB, k.Batch, matrixSize(k.K, k.N, k.TransB, k.LeadB))
 	c.Params[5] = k.BatchStrideDst
 	c.Params[6] = floatBits(k.Alpha)
 	c.Params[7] = floatBits(k.Beta)
@@ -1027,13 +1033,15 @@ func (k Unary) Command() kernel.Command {
 //
 // Cost: M·N·K·L FLOP; every word that an operand spans.
 type Binary struct {
-	Dst      kernel.Operand // Dst
-	A        kernel.Operand // A
-	B        kernel.Operand // B
-	Shape    [4]uint32      // M to L: an unused axis has length 1
-	Func     BinaryFunc     // Params[0]
-	StridesA [4]uint32      // Params[1] to Params[4]: in elements; 0 broadcasts
-	StridesB [4]uint32      // Params[5] to Params[8]: in elements; 0 broadcasts
+	Dst        kernel.Operand // Dst
+	A          kernel.Operand // A
+	B          kernel.Operand // B
+	Shape      [4]uint32      // M to L: an unused axis has length 1
+	Func       BinaryFunc     // Params[0]
+	StridesA   [4]uint32      // Params[1] to Params[4]: in elements; all 0 means dense
+	BroadcastA [4]bool        // the axes along which A has length 1
+	StridesB   [4]uint32      // Params[5] to Params[8]: in elements; all 0 means dense
+	BroadcastB [4]bool        // the axes along which B has length 1
 }
 
 // Command encodes the kernel call.
@@ -1047,14 +1055,14 @@ func (k Binary) Command() kernel.Command {
 	c.K = k.Shape[2]
 	c.L = k.Shape[3]
 	c.Params[0] = k.Func.number()
-	c.Params[1] = k.StridesA[0]
-	c.Params[2] = k.StridesA[1]
-	c.Params[3] = k.StridesA[2]
-	c.Params[4] = k.StridesA[3]
-	c.Params[5] = k.StridesB[0]
-	c.Params[6] = k.StridesB[1]
-	c.Params[7] = k.StridesB[2]
-	c.Params[8] = k.StridesB[3]
+	c.Params[1] = axisStride(k.StridesA, k.BroadcastA, k.Shape, 0x0)
+	c.Params[2] = axisStride(k.StridesA, k.BroadcastA, k.Shape, 0x1)
+	c.Params[3] = axisStride(k.StridesA, k.BroadcastA, k.Shape, 0x2)
+	c.Params[4] = axisStride(k.StridesA, k.BroadcastA, k.Shape, 0x3)
+	c.Params[5] = axisStride(k.StridesB, k.BroadcastB, k.Shape, 0x0)
+	c.Params[6] = axisStride(k.StridesB, k.BroadcastB, k.Shape, 0x1)
+	c.Params[7] = axisStride(k.StridesB, k.BroadcastB, k.Shape, 0x2)
+	c.Params[8] = axisStride(k.StridesB, k.BroadcastB, k.Shape, 0x3)
 	return c
 }
 
@@ -1656,7 +1664,7 @@ type SDPA struct {
 	Causal         bool           // Flags
 	Sequences      uint32         // Params[4]
 	KVRows         uint32         // Params[5]
-	Scale          float32        // Params[6]: has no default
+	Scale          float32        // Params[6]: 0 means 1/sqrt(K)
 	Dropout        float32        // Params[7]
 	Seed           uint64         // Params[0] to Params[1]
 	Counter        uint64         // Params[2] to Params[3]
@@ -1682,7 +1690,7 @@ func (k SDPA) Command() kernel.Command {
 	c.Flags |= flagIf(k.Causal, 0x1)
 	c.Params[4] = k.Sequences
 	c.Params[5] = k.KVRows
-	c.Params[6] = floatBits(k.Scale)
+	c.Params[6] = scaleBits(k.Scale, k.HeadDim)
 	c.Params[7] = floatBits(k.Dropout)
 	c.Params[0] = lowWord(k.Seed)
 	c.Params[1] = highWord(k.Seed)
@@ -1717,7 +1725,7 @@ type SDPABack struct {
 	Causal         bool           // Flags
 	Sequences      uint32         // Params[4]
 	KVRows         uint32         // Params[5]
-	Scale          float32        // Params[6]: has no default
+	Scale          float32        // Params[6]: 0 means 1/sqrt(K)
 	Dropout        float32        // Params[7]
 	Seed           uint64         // Params[0] to Params[1]
 	Counter        uint64         // Params[2] to Params[3]
@@ -1744,7 +1752,7 @@ func (k SDPABack) Command() kernel.Command {
 	c.Flags |= flagIf(k.Causal, 0x1)
 	c.Params[4] = k.Sequences
 	c.Params[5] = k.KVRows
-	c.Params[6] = floatBits(k.Scale)
+	c.Params[6] = scaleBits(k.Scale, k.HeadDim)
 	c.Params[7] = floatBits(k.Dropout)
 	c.Params[0] = lowWord(k.Seed)
 	c.Params[1] = highWord(k.Seed)
@@ -2394,7 +2402,7 @@ type DeltaRule struct {
 	Heads     uint32         // N
 	HeadDim   uint32         // K
 	KeyHeads  uint32         // L
-	BetaIndex uint32         // Params[0]: where the betas start in B
+	BetaIndex uint32         // Params[0]: where the betas start in B; 0 means after the decays
 }
 
 // Command encodes the kernel call.
@@ -2409,7 +2417,7 @@ func (k DeltaRule) Command() kernel.Command {
 	c.N = k.Heads
 	c.K = k.HeadDim
 	c.L = k.KeyHeads
-	c.Params[0] = k.BetaIndex
+	c.Params[0] = betaIndex(k.BetaIndex, k.Tokens, k.Heads)
 	return c
 }
 

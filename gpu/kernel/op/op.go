@@ -13,6 +13,7 @@ package op
 //go:generate go run ../internal/bindgen ../../..
 
 import (
+	"cmp"
 	"math"
 
 	"idlemesh/gpu/kernel"
@@ -88,3 +89,49 @@ func packAxes(axes [4]uint32) (packed uint32) {
 	}
 	return packed
 }
+
+// axisStride returns an operand's stride along an axis. Without strides, it is dense apart from its broadcast axes.
+func axisStride(strides [4]uint32, broadcast [4]bool, shape [4]uint32, axis int) uint32 {
+	if broadcast[axis] {
+		return 0
+	}
+	if strides != [4]uint32{} {
+		return strides[axis]
+	}
+	stride := uint32(1)
+	for i := axis + 1; i < len(shape); i++ {
+		if !broadcast[i] {
+			stride = saturatingMul(stride, shape[i])
+		}
+	}
+	return stride
+}
+
+// batchStride leaves the stride at 0 if there is no batch, because the device then refuses any other.
+func batchStride(stride uint32, broadcast bool, batch, dense uint32) uint32 {
+	switch {
+	case broadcast:
+		return 0
+	case stride == 0 && batch > 1:
+		return dense
+	}
+	return stride
+}
+
+// matrixSize returns the number of elements in a stored matrix, including the padding of its rows.
+func matrixSize(rows, cols uint32, transposed bool, lead uint32) uint32 {
+	if transposed {
+		rows, cols = cols, rows
+	}
+	return saturatingMul(rows, cmp.Or(lead, cols))
+}
+
+func scaleBits(scale float32, headDim uint32) uint32 {
+	return floatBits(cmp.Or(scale, float32(1/math.Sqrt(float64(headDim)))))
+}
+
+func betaIndex(index, tokens, heads uint32) uint32 {
+	return cmp.Or(index, saturatingMul(tokens, heads))
+}
+
+func saturatingMul(a, b uint32) uint32 { return uint32(min(uint64(a)*uint64(b), math.MaxUint32)) }

@@ -105,3 +105,32 @@ func TestMistakesAreRefusedAndExplained(t *testing.T) {
 		t.Errorf("an unknown kernel gives %q", got)
 	}
 }
+
+func TestDefaultsOfOmittedFields(t *testing.T) {
+	check := func(name string, c kernel.Command, first int, want ...uint32) {
+		t.Helper()
+		if got := c.Params[first:][:len(want)]; !slices.Equal(got, want) {
+			t.Errorf("%s: got %v, want %v", name, got, want)
+		}
+	}
+	binary := op.Binary{Shape: [4]uint32{2, 3, 4, 5}}
+	check("dense", binary.Command(), kernel.BinaryStridesA, 60, 20, 5, 1, 60, 20, 5, 1)
+	binary.StridesA = [4]uint32{3: 2}
+	binary.BroadcastB = [4]bool{2: true}
+	check("strided and broadcast", binary.Command(), kernel.BinaryStridesA, 0, 0, 0, 2, 15, 5, 0, 1)
+	binary.BroadcastB = [4]bool{true, true, true, true}
+	check("scalar", binary.Command(), kernel.BinaryStridesB, 0, 0, 0, 0)
+
+	gemm := op.Gemm{M: 2, N: 3, K: 5, Batch: 1}
+	check("no batch", gemm.Command(), kernel.GemmBatchA, 0, 0)
+	gemm.Batch = 2
+	check("dense batch", gemm.Command(), kernel.GemmBatchA, 10, 15)
+	gemm.LeadA, gemm.LeadB = 7, 8
+	gemm.TransB = true
+	check("padded batch", gemm.Command(), kernel.GemmBatchA, 14, 24)
+	gemm.BroadcastB = true
+	check("shared matrix", gemm.Command(), kernel.GemmBatchA, 14, 0)
+
+	check("scale", op.SDPA{HeadDim: 16}.Command(), kernel.SDPAScale, math.Float32bits(0.25))
+	check("betas", op.DeltaRule{Tokens: 3, Heads: 2}.Command(), kernel.DeltaRuleBetaIndex, 6)
+}

@@ -9,17 +9,17 @@ import (
 
 func samples(formula op.Expr) []kernel.Command {
 	return []kernel.Command{
-		op.Gemm{Dst: operand(0, 0), A: operand(1, 0), B: operand(2, 0), Bias: operand(3, 0), M: 3, N: 64, K: 32, TransA: true, TransB: true, LeadA: 96, LeadB: 128, LeadDst: 160, Batch: 2, BatchStrideA: 1000, BatchStrideB: 2000, BatchStrideDst: 3000, Alpha: 0.4375, Beta: 0.5, Activation: op.ActivationSiLU}.Command(),
+		op.Gemm{Dst: operand(0, 0), A: operand(1, 0), B: operand(2, 0), Bias: operand(3, 0), M: 3, N: 64, K: 32, TransA: true, TransB: true, LeadA: 96, LeadB: 128, LeadDst: 160, Batch: 2, BatchStrideA: 3000, BroadcastA: false, BatchStrideB: 4000, BroadcastB: false, BatchStrideDst: 5000, Alpha: 0.4375, Beta: 0.5, Activation: op.ActivationSiLU}.Command(),
 		op.GemmQ8{Dst: operand(0, 0), X: operand(1, 0), Weights: operand(2, 0), Bias: operand(3, 0), M: 3, N: 64, K: 32, Beta: 0.0625, Activation: op.ActivationSiLU}.Command(),
 		op.GemmQ4{Dst: operand(0, 0), X: operand(1, 0), Weights: operand(2, 0), Bias: operand(3, 0), M: 3, N: 64, K: 32, Beta: 0.0625, Activation: op.ActivationSiLU}.Command(),
 		op.GemmI8{Dst: operand(0, 0), A: operand(1, 0), B: operand(2, 0), M: 3, N: 64, K: 32}.Command(),
 		op.Quantize{Dst: operand(0, 0), X: operand(1, 0), Rows: 3, Cols: 64}.Command(),
 		op.GemmGGUF{Dst: operand(0, 0), X: operand(1, 0), Weights: operand(2, 17), Bias: operand(3, 0), M: 3, N: 64, K: 32, Beta: 0.0625, Activation: op.ActivationSiLU, Order: op.OrderChain}.Command(),
-		op.GemmFast{Dst: operand(0, 0), A: operand(1, 0), B: operand(2, 0), Bias: operand(3, 0), M: 3, N: 64, K: 32, TransA: true, TransB: true, LeadA: 96, LeadB: 128, LeadDst: 160, Batch: 2, BatchStrideA: 1000, BatchStrideB: 2000, BatchStrideDst: 3000, Alpha: 0.4375, Beta: 0.5, Activation: op.ActivationSiLU}.Command(),
+		op.GemmFast{Dst: operand(0, 0), A: operand(1, 0), B: operand(2, 0), Bias: operand(3, 0), M: 3, N: 64, K: 32, TransA: true, TransB: true, LeadA: 96, LeadB: 128, LeadDst: 160, Batch: 2, BatchStrideA: 3000, BroadcastA: false, BatchStrideB: 4000, BroadcastB: false, BatchStrideDst: 5000, Alpha: 0.4375, Beta: 0.5, Activation: op.ActivationSiLU}.Command(),
 		op.Conv2D{Dst: operand(0, 0), X: operand(1, 0), Weights: operand(2, 0), Bias: operand(3, 0), Images: 3, Channels: 32, Filters: 64, Groups: 2, Height: 20, Width: 30, OutHeight: 5, OutWidth: 6, Padding: [2]uint16{1, 2}, Kernel: [2]uint16{3, 4}, Stride: [2]uint16{2, 3}, Dilation: [2]uint16{2, 1}, Activation: op.ActivationSiLU}.Command(),
 		op.Conv2DBackData{Dst: operand(0, 0), GradOut: operand(1, 0), Weights: operand(2, 0), Images: 3, Channels: 32, Filters: 64, Groups: 2, Height: 20, Width: 30, OutHeight: 5, OutWidth: 6, Padding: [2]uint16{1, 2}, Kernel: [2]uint16{3, 4}, Stride: [2]uint16{2, 3}, Dilation: [2]uint16{2, 1}}.Command(),
 		op.Conv2DBackFilter{Dst: operand(0, 0), X: operand(1, 0), GradOut: operand(2, 0), Images: 3, Channels: 32, Filters: 64, Groups: 2, Height: 20, Width: 30, OutHeight: 5, OutWidth: 6, Padding: [2]uint16{1, 2}, Kernel: [2]uint16{3, 4}, Stride: [2]uint16{2, 3}, Dilation: [2]uint16{2, 1}}.Command(),
-		op.GemmF16{Dst: operand(0, 0), A: operand(1, 0), B: operand(2, 0), Bias: operand(3, 0), M: 3, N: 64, K: 32, TransA: true, TransB: true, LeadA: 96, LeadB: 128, LeadDst: 160, Batch: 2, BatchStrideA: 1000, BatchStrideB: 2000, BatchStrideDst: 3000, Alpha: 0.4375, Beta: 0.5, Activation: op.ActivationSiLU}.Command(),
+		op.GemmF16{Dst: operand(0, 0), A: operand(1, 0), B: operand(2, 0), Bias: operand(3, 0), M: 3, N: 64, K: 32, TransA: true, TransB: true, LeadA: 96, LeadB: 128, LeadDst: 160, Batch: 2, BatchStrideA: 3000, BroadcastA: false, BatchStrideB: 4000, BroadcastB: false, BatchStrideDst: 5000, Alpha: 0.4375, Beta: 0.5, Activation: op.ActivationSiLU}.Command(),
 		op.WinogradInput{Dst: operand(0, 0), X: operand(1, 0), Height: 20, Width: 30, OutHeight: 5, OutWidth: 6, Padding: [2]uint16{1, 2}, Images: 3, Channels: 64, Tiles: 2, FirstTile: 1, MatrixStride: 200}.Command(),
 		op.WinogradOutput{Dst: operand(0, 0), X: operand(1, 0), Bias: operand(3, 0), ReLU: true, Height: 20, Width: 30, OutHeight: 5, OutWidth: 6, Padding: [2]uint16{1, 2}, Images: 3, Channels: 64, Tiles: 2, FirstTile: 1, MatrixStride: 200}.Command(),
 		op.GemmGGUFBack{Dst: operand(0, 0), GradOut: operand(1, 0), Weights: operand(2, 17), M: 3, N: 64, K: 32, LeadGradOut: 96, Accumulate: true}.Command(),
@@ -38,7 +38,7 @@ func samples(formula op.Expr) []kernel.Command {
 		op.Add{Dst: operand(0, 0), A: operand(1, 0), B: operand(2, 0), Rows: 3, Cols: 64, ByRow: true}.Command(),
 		op.Mul{Dst: operand(0, 0), A: operand(1, 0), B: operand(2, 0), Rows: 3, Cols: 64, ByRow: true}.Command(),
 		op.Unary{Dst: operand(0, 0), X: operand(1, 0), Rows: 3, Cols: 64, Func: op.UnaryLeakyReLU, P: 0.125, Q: 0.1875}.Command(),
-		op.Binary{Dst: operand(0, 0), A: operand(1, 0), B: operand(2, 0), Shape: [4]uint32{2, 3, 4, 5}, Func: op.BinaryMax, StridesA: [4]uint32{60, 20, 7, 1}, StridesB: [4]uint32{60, 20, 7, 5}}.Command(),
+		op.Binary{Dst: operand(0, 0), A: operand(1, 0), B: operand(2, 0), Shape: [4]uint32{2, 3, 4, 5}, Func: op.BinaryMax, StridesA: [4]uint32{60, 20, 7, 1}, BroadcastA: [4]bool{false, false, false, false}, StridesB: [4]uint32{60, 20, 7, 5}, BroadcastB: [4]bool{false, false, false, false}}.Command(),
 		op.UnaryBack{Dst: operand(0, 0), X: operand(1, 0), GradOut: operand(2, 0), Rows: 3, Cols: 64, Func: op.UnaryLeakyReLU, P: 0.125, Q: 0.1875}.Command(),
 		op.Expression{Dst: operand(0, 0), A: operand(1, 0), B: operand(2, 0), C: operand(3, 0), Shape: [4]uint32{2, 3, 4, 5}, Expr: formula, BroadcastA: [4]bool{true, false, false, true}, BroadcastB: [4]bool{false, true, false, true}, BroadcastC: [4]bool{false, false, true, true}}.Command(),
 		op.SwiGLU{Dst: operand(0, 0), Gate: operand(1, 0), Up: operand(2, 0), Rows: 3, Cols: 64}.Command(),
@@ -76,7 +76,7 @@ func samples(formula op.Expr) []kernel.Command {
 		op.GemmGrouped{Dst: operand(0, 0), X: operand(1, 0), Indices: operand(3, 0), M: 3, N: 64, K: 32, Experts: 2, Weights: operand(2, 17)}.Command(),
 		op.GemmExperts{Dst: operand(0, 0), X: operand(1, 0), Indices: operand(3, 0), M: 3, N: 64, K: 32, Experts: 2, Weights: operand(2, 16), TransB: true}.Command(),
 		op.CausalConv{Dst: operand(0, 0), X: operand(1, 0), Weights: operand(2, 0), State: operand(3, 0), Tokens: 3, Channels: 64, Taps: 4}.Command(),
-		op.DeltaRule{Dst: operand(0, 0), QKV: operand(1, 0), Decays: operand(2, 0), State: operand(3, 0), Tokens: 3, Heads: 64, HeadDim: 32, KeyHeads: 2, BetaIndex: 192}.Command(),
+		op.DeltaRule{Dst: operand(0, 0), QKV: operand(1, 0), Decays: operand(2, 0), State: operand(3, 0), Tokens: 3, Heads: 64, HeadDim: 32, KeyHeads: 2, BetaIndex: 200}.Command(),
 		op.GemmRotated{Dst: operand(0, 0), A: operand(1, 0), B: operand(2, 0), Bias: operand(3, 0), M: 3, N: 64, K: 32, TransA: true, TransB: true, LeadA: 96, LeadB: 128, LeadDst: 160, Accumulate: true}.Command(),
 	}
 }

@@ -79,7 +79,7 @@ func TestDividedGemmKeepsItsBits(t *testing.T) {
 		{M: 11, TransA: true, Beta: 2},
 		{M: 11, TransB: true, LeadA: 13, LeadDst: 9},
 		{M: 7, Batch: 7, TransA: true, BatchStrideA: 51, BatchStrideB: 35},
-		{M: 2, Batch: 11, BatchStrideA: 15, BatchStrideDst: 21},
+		{M: 2, Batch: 11, BatchStrideA: 15, BroadcastB: true, BatchStrideDst: 21},
 	} {
 		g.Dst, g.B = op.At(buffers[0]), op.At(buffers[2])
 		g.N, g.K = 5, 7

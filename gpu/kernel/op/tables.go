@@ -310,7 +310,7 @@ var fieldNotes = []note{
 	{": add: ", "M is Rows,N is Cols"},
 	{": mul: ", "M is Rows,N is Cols"},
 	{": unary: ", "A is X,M is Rows,N is Cols,Params[0] is Func,Params[1] is P,Params[2] is Q"},
-	{": binary: ", "M is Shape[0],N is Shape[1],K is Shape[2],L is Shape[3],Params[0] is Func,Params[1] is StridesA[0],Params[2] is StridesA[1],Params[3] is StridesA[2],Params[4] is StridesA[3],Params[5] is StridesB[0],Params[6] is StridesB[1],Params[7] is StridesB[2],Params[8] is StridesB[3]"},
+	{": binary: ", "M is Shape[0],N is Shape[1],K is Shape[2],L is Shape[3],Params[0] is Func,Params[1] is StridesA,Params[2] is StridesA,Params[3] is StridesA,Params[4] is StridesA,Params[5] is StridesB,Params[6] is StridesB,Params[7] is StridesB,Params[8] is StridesB"},
 	{": unary_back: ", "A is X,B is GradOut,M is Rows,N is Cols,Params[0] is Func,Params[1] is P,Params[2] is Q"},
 	{": expression: ", "M is Shape[0],N is Shape[1],K is Shape[2],L is Shape[3]"},
 	{": swiglu: ", "A is Gate,B is Up,M is Rows,N is Cols"},

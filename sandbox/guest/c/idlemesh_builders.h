@@ -19,8 +19,10 @@ typedef struct {
   uint32_t lead_b; // Params[1]: the leading dimension in elements; 0 means dense
   uint32_t lead_dst; // Params[2]: the leading dimension in elements; 0 means dense
   uint32_t batch; // L: 0 means 1
-  uint32_t batch_stride_a; // Params[3]: in elements; 0 reuses one matrix
-  uint32_t batch_stride_b; // Params[4]: in elements; 0 reuses one matrix
+  uint32_t batch_stride_a; // Params[3]: in elements; 0 means dense
+  _Bool broadcast_a; // the whole batch uses one matrix A
+  uint32_t batch_stride_b; // Params[4]: in elements; 0 means dense
+  _Bool broadcast_b; // the whole batch uses one matrix B
   uint32_t batch_stride_dst; // Params[5]: in elements; 0 means dense
   float alpha; // Params[6]: 0 means 1
   float beta; // Params[7]
@@ -43,8 +45,8 @@ static inline mesh_command mesh_gemm_command(mesh_gemm_args k) {
   c.params[1] = k.lead_b;
   c.params[2] = k.lead_dst;
   c.l = k.batch;
-  c.params[3] = k.batch_stride_a;
-  c.params[4] = k.batch_stride_b;
+  c.params[3] = mesh__batch_stride(k.batch_stride_a, k.broadcast_a, k.batch, mesh__matrix_size(k.m, k.k, k.trans_a, k.lead_a));
+  c.params[4] = mesh__batch_stride(k.batch_stride_b, k.broadcast_b, k.batch, mesh__matrix_size(k.k, k.n, k.trans_b, k.lead_b));
   c.params[5] = k.batch_stride_dst;
   c.params[6] = mesh__float_bits(k.alpha);
   c.params[7] = mesh__float_bits(k.beta);
@@ -193,8 +195,10 @@ typedef struct {
   uint32_t lead_b; // Params[1]: the leading dimension in elements; 0 means dense
   uint32_t lead_dst; // Params[2]: the leading dimension in elements; 0 means dense
   uint32_t batch; // L: 0 means 1
-  uint32_t batch_stride_a; // Params[3]: in elements; 0 reuses one matrix
-  uint32_t batch_stride_b; // Params[4]: in elements; 0 reuses one matrix
+  uint32_t batch_stride_a; // Params[3]: in elements; 0 means dense
+  _Bool broadcast_a; // the whole batch uses one matrix A
+  uint32_t batch_stride_b; // Params[4]: in elements; 0 means dense
+  _Bool broadcast_b; // the whole batch uses one matrix B
   uint32_t batch_stride_dst; // Params[5]: in elements; 0 means dense
   float alpha; // Params[6]: 0 means 1
   float beta; // Params[7]
@@ -217,8 +221,8 @@ static inline mesh_command mesh_gemm_fast_command(mesh_gemm_fast_args k) {
   c.params[1] = k.lead_b;
   c.params[2] = k.lead_dst;
   c.l = k.batch;
-  c.params[3] = k.batch_stride_a;
-  c.params[4] = k.batch_stride_b;
+  c.params[3] = mesh__batch_stride(k.batch_stride_a, k.broadcast_a, k.batch, mesh__matrix_size(k.m, k.k, k.trans_a, k.lead_a));
+  c.params[4] = mesh__batch_stride(k.batch_stride_b, k.broadcast_b, k.batch, mesh__matrix_size(k.k, k.n, k.trans_b, k.lead_b));
   c.params[5] = k.batch_stride_dst;
   c.params[6] = mesh__float_bits(k.alpha);
   c.params[7] = mesh__float_bits(k.beta);
@@ -365,8 +369,10 @@ typedef struct {
   uint32_t lead_b; // Params[1]: the leading dimension in elements; 0 means dense
   uint32_t lead_dst; // Params[2]: the leading dimension in elements; 0 means dense
   uint32_t batch; // L: 0 means 1
-  uint32_t batch_stride_a; // Params[3]: in elements; 0 reuses one matrix
-  uint32_t batch_stride_b; // Params[4]: in elements; 0 reuses one matrix
+  uint32_t batch_stride_a; // Params[3]: in elements; 0 means dense
+  _Bool broadcast_a; // the whole batch uses one matrix A
+  uint32_t batch_stride_b; // Params[4]: in elements; 0 means dense
+  _Bool broadcast_b; // the whole batch uses one matrix B
   uint32_t batch_stride_dst; // Params[5]: in elements; 0 means dense
   float alpha; // Params[6]: 0 means 1
   float beta; // Params[7]
@@ -389,8 +395,8 @@ static inline mesh_command mesh_gemm_f16_command(mesh_gemm_f16_args k) {
   c.params[1] = k.lead_b;
   c.params[2] = k.lead_dst;
   c.l = k.batch;
-  c.params[3] = k.batch_stride_a;
-  c.params[4] = k.batch_stride_b;
+  c.params[3] = mesh__batch_stride(k.batch_stride_a, k.broadcast_a, k.batch, mesh__matrix_size(k.m, k.k, k.trans_a, k.lead_a));
+  c.params[4] = mesh__batch_stride(k.batch_stride_b, k.broadcast_b, k.batch, mesh__matrix_size(k.k, k.n, k.trans_b, k.lead_b));
   c.params[5] = k.batch_stride_dst;
   c.params[6] = mesh__float_bits(k.alpha);
   c.params[7] = mesh__float_bits(k.beta);
@@ -844,8 +850,10 @@ typedef struct {
   mesh_operand b; // B
   uint32_t shape[4]; // M to L: an unused axis has length 1
   mesh_binary_func func; // Params[0]
-  uint32_t strides_a[4]; // Params[1] to Params[4]: in elements; 0 broadcasts
-  uint32_t strides_b[4]; // Params[5] to Params[8]: in elements; 0 broadcasts
+  uint32_t strides_a[4]; // Params[1] to Params[4]: in elements; all 0 means dense
+  _Bool broadcast_a[4]; // the axes along which A has length 1
+  uint32_t strides_b[4]; // Params[5] to Params[8]: in elements; all 0 means dense
+  _Bool broadcast_b[4]; // the axes along which B has length 1
 } mesh_binary_args;
 
 #define mesh_op_binary(...) mesh_binary_command((mesh_binary_args){__VA_ARGS__})
@@ -859,14 +867,14 @@ static inline mesh_command mesh_binary_command(mesh_binary_args k) {
   c.k = k.shape[2];
   c.l = k.shape[3];
   c.params[0] = k.func.number;
-  c.params[1] = k.strides_a[0];
-  c.params[2] = k.strides_a[1];
-  c.params[3] = k.strides_a[2];
-  c.params[4] = k.strides_a[3];
-  c.params[5] = k.strides_b[0];
-  c.params[6] = k.strides_b[1];
-  c.params[7] = k.strides_b[2];
-  c.params[8] = k.strides_b[3];
+  c.params[1] = mesh__axis_stride(k.strides_a, k.broadcast_a, k.shape, 0x0);
+  c.params[2] = mesh__axis_stride(k.strides_a, k.broadcast_a, k.shape, 0x1);
+  c.params[3] = mesh__axis_stride(k.strides_a, k.broadcast_a, k.shape, 0x2);
+  c.params[4] = mesh__axis_stride(k.strides_a, k.broadcast_a, k.shape, 0x3);
+  c.params[5] = mesh__axis_stride(k.strides_b, k.broadcast_b, k.shape, 0x0);
+  c.params[6] = mesh__axis_stride(k.strides_b, k.broadcast_b, k.shape, 0x1);
+  c.params[7] = mesh__axis_stride(k.strides_b, k.broadcast_b, k.shape, 0x2);
+  c.params[8] = mesh__axis_stride(k.strides_b, k.broadcast_b, k.shape, 0x3);
   return c;
 }
 
@@ -1348,7 +1356,7 @@ typedef struct {
   _Bool causal; // Flags
   uint32_t sequences; // Params[4]
   uint32_t kv_rows; // Params[5]
-  float scale; // Params[6]: has no default
+  float scale; // Params[6]: 0 means 1/sqrt(K)
   float dropout; // Params[7]
   uint64_t seed; // Params[0] to Params[1]
   uint64_t counter; // Params[2] to Params[3]
@@ -1374,7 +1382,7 @@ static inline mesh_command mesh_sdpa_command(mesh_sdpa_args k) {
   c.flags |= mesh__flag_if(k.causal, 0x1);
   c.params[4] = k.sequences;
   c.params[5] = k.kv_rows;
-  c.params[6] = mesh__float_bits(k.scale);
+  c.params[6] = mesh__scale_bits(k.scale, k.head_dim);
   c.params[7] = mesh__float_bits(k.dropout);
   c.params[0] = mesh__low_word(k.seed);
   c.params[1] = mesh__high_word(k.seed);
@@ -1401,7 +1409,7 @@ typedef struct {
   _Bool causal; // Flags
   uint32_t sequences; // Params[4]
   uint32_t kv_rows; // Params[5]
-  float scale; // Params[6]: has no default
+  float scale; // Params[6]: 0 means 1/sqrt(K)
   float dropout; // Params[7]
   uint64_t seed; // Params[0] to Params[1]
   uint64_t counter; // Params[2] to Params[3]
@@ -1428,7 +1436,7 @@ static inline mesh_command mesh_sdpa_back_command(mesh_sdpa_back_args k) {
   c.flags |= mesh__flag_if(k.causal, 0x1);
   c.params[4] = k.sequences;
   c.params[5] = k.kv_rows;
-  c.params[6] = mesh__float_bits(k.scale);
+  c.params[6] = mesh__scale_bits(k.scale, k.head_dim);
   c.params[7] = mesh__float_bits(k.dropout);
   c.params[0] = mesh__low_word(k.seed);
   c.params[1] = mesh__high_word(k.seed);
@@ -1964,7 +1972,7 @@ typedef struct {
   uint32_t heads; // N
   uint32_t head_dim; // K
   uint32_t key_heads; // L
-  uint32_t beta_index; // Params[0]: where the betas start in B
+  uint32_t beta_index; // Params[0]: where the betas start in B; 0 means after the decays
 } mesh_delta_rule_args;
 
 #define mesh_op_delta_rule(...) mesh_delta_rule_command((mesh_delta_rule_args){__VA_ARGS__})
@@ -1979,7 +1987,7 @@ static inline mesh_command mesh_delta_rule_command(mesh_delta_rule_args k) {
   c.n = k.heads;
   c.k = k.head_dim;
   c.l = k.key_heads;
-  c.params[0] = k.beta_index;
+  c.params[0] = mesh__beta_index(k.beta_index, k.tokens, k.heads);
   return c;
 }
 

@@ -63,3 +63,40 @@ static inline uint32_t mesh__pack_axes(const uint32_t axes[4]) {
   for (int i = 0; i < 4; i++) packed |= (axes[i] < 15 ? axes[i] : 15) << 4 * i;
   return packed;
 }
+
+static inline uint32_t mesh__saturating_mul(uint32_t a, uint32_t b) {
+  return (uint64_t)a * b > UINT32_MAX ? UINT32_MAX : a * b;
+}
+
+// mesh__axis_stride returns an operand's stride along an axis. Without strides, it is dense apart from its broadcast
+// axes.
+static inline uint32_t mesh__axis_stride(const uint32_t strides[4], const _Bool broadcast[4], const uint32_t shape[4],
+                                         int axis) {
+  if (broadcast[axis]) return 0;
+  if (strides[0] || strides[1] || strides[2] || strides[3]) return strides[axis];
+  uint32_t stride = 1;
+  for (int i = axis + 1; i < 4; i++) {
+    if (!broadcast[i]) stride = mesh__saturating_mul(stride, shape[i]);
+  }
+  return stride;
+}
+
+// mesh__batch_stride leaves the stride at 0 if there is no batch, because the device then refuses any other.
+static inline uint32_t mesh__batch_stride(uint32_t stride, _Bool broadcast, uint32_t batch, uint32_t dense) {
+  if (broadcast) return 0;
+  return stride == 0 && batch > 1 ? dense : stride;
+}
+
+// mesh__matrix_size returns the number of elements in a stored matrix, including the padding of its rows.
+static inline uint32_t mesh__matrix_size(uint32_t rows, uint32_t cols, _Bool transposed, uint32_t lead) {
+  if (lead == 0) return mesh__saturating_mul(rows, cols);
+  return mesh__saturating_mul(transposed ? cols : rows, lead);
+}
+
+static inline uint32_t mesh__scale_bits(float scale, uint32_t head_dim) {
+  return mesh_bits(scale != 0 ? scale : (float)(1 / __builtin_sqrt(head_dim)));
+}
+
+static inline uint32_t mesh__beta_index(uint32_t index, uint32_t tokens, uint32_t heads) {
+  return index ? index : mesh__saturating_mul(tokens, heads);
+}

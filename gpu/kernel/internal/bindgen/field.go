@@ -12,7 +12,7 @@ type field struct {
 	typ    string
 	length int // of an array, or 0
 	doc    string
-	stores []store
+	stores []store // empty if only the stores of other fields read this one
 	// sample holds a valid value for the tests, or one for each element of an array. That of an operand is its type.
 	sample []any
 }
@@ -118,9 +118,28 @@ func shape() field {
 	return f.tested(2, 3, 4, 5).about("an unused axis has length 1")
 }
 
-func strides(first int, name string) field {
-	f := perAxis(name, "uint32", func(axis int, m member) store { return store{param(first + axis), m} })
-	return f.tested(60, 20, 7, first).about("in elements; 0 broadcasts")
+// strides returns the fields that give the layout of one operand of the binary kernel.
+func strides(first int, operand string) []field {
+	name := "Strides" + operand
+	axes := field{name: "Broadcast" + operand, typ: "bool", length: 4}
+	f := perAxis(name, "uint32", func(axis int, _ member) store {
+		return store{param(first + axis), apply("axisStride", member(name), member(axes.name), member("Shape"), axis)}
+	})
+	return []field{
+		f.tested(60, 20, 7, first).about("in elements; all 0 means dense"),
+		axes.tested(false, false, false, false).about("the axes along which " + operand + " has length 1"),
+	}
+}
+
+// batchStride returns the fields that locate the matrices of one operand of a batched matmul.
+func batchStride(index int, operand string, rows, cols member) []field {
+	shared := field{name: "Broadcast" + operand, typ: "bool"}
+	dense := apply("matrixSize", rows, cols, member("Trans"+operand), member("Lead"+operand))
+	f := integer(index, "BatchStride"+operand, 1000*index).about("in elements; 0 means dense")
+	return []field{
+		f.through("batchStride", member(shared.name), member("Batch"), dense),
+		shared.tested(false).about("the whole batch uses one matrix " + operand),
+	}
 }
 
 func broadcast(operand int, name string) field {

@@ -101,6 +101,9 @@ func (s signature) summary() string {
 
 // comment starts with the field's slots, because the kernel's specification uses their names.
 func (f field) comment() string {
+	if len(f.stores) == 0 {
+		return f.doc
+	}
 	text := f.stores[0].slot
 	if last := f.stores[len(f.stores)-1].slot; last != text {
 		text += " to " + last

@@ -66,11 +66,10 @@ func matmuls() []signature {
 		dst, a, b, bias, m, n, k, flag(kernel.TransA, "TransA").about("A is stored K×M"), transB,
 		lead(kernel.GemmLeadA, "LeadA"), lead(kernel.GemmLeadB, "LeadB"), lead(kernel.GemmLeadDst, "LeadDst"),
 	}
-	gemm := slices.Concat(strided, []field{
-		size("L", "Batch").about("0 means 1"),
-		integer(kernel.GemmBatchA, "BatchStrideA", 1000).about("in elements; 0 reuses one matrix"),
-		integer(kernel.GemmBatchB, "BatchStrideB", 2000).about("in elements; 0 reuses one matrix"),
-		integer(kernel.GemmBatchDst, "BatchStrideDst", 3000).about("in elements; 0 means dense"),
+	batch := slices.Concat([]field{size("L", "Batch").about("0 means 1")},
+		batchStride(kernel.GemmBatchA, "A", "M", "K"), batchStride(kernel.GemmBatchB, "B", "K", "N"))
+	gemm := slices.Concat(strided, batch, []field{
+		integer(kernel.GemmBatchDst, "BatchStrideDst", 5000).about("in elements; 0 means dense"),
 		float(kernel.GemmAlpha, "Alpha").about("0 means 1"), float(kernel.GemmBeta, "Beta"), activation,
 	})
 	linear := []field{bias, m, n, k, float(kernel.QuantizedGemmBeta, "Beta"), activation}
@@ -164,8 +163,9 @@ func elementwise() []signature {
 		define(kernel.Mul, "Mul", dst, a, b, rows, cols, byRow),
 		define(kernel.Unary, "Unary", dst, x).with(unary...),
 		define(kernel.UnaryBack, "UnaryBack", dst, x, gradOut("B")).with(unary...),
-		define(kernel.Binary, "Binary", dst, a, b, shape(), oneOf(param(kernel.BinaryFunction), "Func", "BinaryFunc", "Max"),
-			strides(kernel.BinaryStridesA, "StridesA"), strides(kernel.BinaryStridesB, "StridesB")),
+		define(kernel.Binary, "Binary", dst, a, b, shape(),
+			oneOf(param(kernel.BinaryFunction), "Func", "BinaryFunc", "Max")).
+			with(strides(kernel.BinaryStridesA, "A")...).with(strides(kernel.BinaryStridesB, "B")...),
 		define(kernel.Expression, "Expression", dst, a, b, operand("C", "C"), shape(),
 			scalar("Params", "Expr", "Expr", member("Expr"), "formula"),
 			broadcast(0, "BroadcastA"), broadcast(1, "BroadcastB"), broadcast(2, "BroadcastC")),
@@ -198,7 +198,8 @@ func attentions() []signature {
 	sdpa := slices.Concat([]field{dst, queries, operand("B", "KV").about("the keys, the values and any mask")}, sizes,
 		[]field{
 			integer(kernel.SDPASequences, "Sequences", 4), integer(kernel.SDPARows, "KVRows", 17),
-			float(kernel.SDPAScale, "Scale").about("has no default"), float(kernel.SDPADropout, "Dropout"), seed, counter,
+			float(kernel.SDPAScale, "Scale").through("scaleBits", member("HeadDim")).about("0 means 1/sqrt(K)"),
+			float(kernel.SDPADropout, "Dropout"), seed, counter,
 			integer(kernel.SDPAFirstTile, "FirstTile", 1),
 			integer(kernel.SDPATiles, "Tiles", 7).about("there are sequences·heads·ceil(tokens/128) in all"),
 			flag(kernel.Masked, "Masked"), flag(kernel.MaskBySequence, "MaskBySequence"),
@@ -239,7 +240,8 @@ func sequences() []signature {
 			size("K", "Taps").tested(4)),
 		define(kernel.DeltaRule, "DeltaRule", dst, operand("A", "QKV"), operand("B", "Decays"), state, tokens, heads,
 			headDim, size("L", "KeyHeads"),
-			integer(kernel.DeltaRuleBetaIndex, "BetaIndex", 192).about("where the betas start in B")),
+			integer(kernel.DeltaRuleBetaIndex, "BetaIndex", 200).through("betaIndex", member("Tokens"), member("Heads")).
+				about("where the betas start in B; 0 means after the decays")),
 	}
 }
 

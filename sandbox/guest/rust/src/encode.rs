@@ -77,3 +77,43 @@ pub fn pack_pair(v: [u16; 2]) -> u32 {
 pub fn pack_axes(axes: [u32; 4]) -> u32 {
     axes.iter().rev().fold(0, |packed, &axis| packed << 4 | axis.min(15))
 }
+
+/// Returns an operand's stride along an axis. Without strides, it is dense apart from its broadcast axes.
+pub fn axis_stride(strides: [u32; 4], broadcast: [bool; 4], shape: [u32; 4], axis: usize) -> u32 {
+    if broadcast[axis] {
+        return 0;
+    }
+    if strides != [0; 4] {
+        return strides[axis];
+    }
+    (axis + 1..4).filter(|&i| !broadcast[i]).map(|i| shape[i]).fold(1, u32::saturating_mul)
+}
+
+/// Leaves the stride at 0 if there is no batch, because the device then refuses any other.
+pub fn batch_stride(stride: u32, broadcast: bool, batch: u32, dense: u32) -> u32 {
+    match stride {
+        _ if broadcast => 0,
+        0 if batch > 1 => dense,
+        _ => stride,
+    }
+}
+
+/// Returns the number of elements in a stored matrix, including the padding of its rows.
+pub fn matrix_size(rows: u32, cols: u32, transposed: bool, lead: u32) -> u32 {
+    match lead {
+        0 => rows.saturating_mul(cols),
+        _ if transposed => cols.saturating_mul(lead),
+        _ => rows.saturating_mul(lead),
+    }
+}
+
+pub fn scale_bits(scale: f32, head_dim: u32) -> u32 {
+    float_bits(if scale != 0.0 { scale } else { (1.0 / f64::from(head_dim).sqrt()) as f32 })
+}
+
+pub fn beta_index(index: u32, tokens: u32, heads: u32) -> u32 {
+    match index {
+        0 => tokens.saturating_mul(heads),
+        _ => index,
+    }
+}

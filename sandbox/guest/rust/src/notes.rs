@@ -31,7 +31,7 @@ pub const FIELD_NOTES: &[(&str, &str)] = &[
     (": add: ", "M is rows,N is cols"),
     (": mul: ", "M is rows,N is cols"),
     (": unary: ", "A is x,M is rows,N is cols,Params[0] is func,Params[1] is p,Params[2] is q"),
-    (": binary: ", "M is shape[0],N is shape[1],K is shape[2],L is shape[3],Params[0] is func,Params[1] is strides_a[0],Params[2] is strides_a[1],Params[3] is strides_a[2],Params[4] is strides_a[3],Params[5] is strides_b[0],Params[6] is strides_b[1],Params[7] is strides_b[2],Params[8] is strides_b[3]"),
+    (": binary: ", "M is shape[0],N is shape[1],K is shape[2],L is shape[3],Params[0] is func,Params[1] is strides_a,Params[2] is strides_a,Params[3] is strides_a,Params[4] is strides_a,Params[5] is strides_b,Params[6] is strides_b,Params[7] is strides_b,Params[8] is strides_b"),
     (": unary_back: ", "A is x,B is grad_out,M is rows,N is cols,Params[0] is func,Params[1] is p,Params[2] is q"),
     (": expression: ", "M is shape[0],N is shape[1],K is shape[2],L is shape[3]"),
     (": swiglu: ", "A is gate,B is up,M is rows,N is cols"),

@@ -161,10 +161,14 @@ pub struct Gemm {
     pub lead_dst: u32,
     /// L: 0 means 1
     pub batch: u32,
-    /// Params[3]: in elements; 0 reuses one matrix
+    /// Params[3]: in elements; 0 means dense
     pub batch_stride_a: u32,
-    /// Params[4]: in elements; 0 reuses one matrix
+    /// the whole batch uses one matrix A
+    pub broadcast_a: bool,
+    /// Params[4]: in elements; 0 means dense
     pub batch_stride_b: u32,
+    /// the whole batch uses one matrix B
+    pub broadcast_b: bool,
     /// Params[5]: in elements; 0 means dense
     pub batch_stride_dst: u32,
     /// Params[6]: 0 means 1
@@ -194,8 +198,8 @@ impl Gemm {
         c.params[1] = self.lead_b;
         c.params[2] = self.lead_dst;
         c.l = self.batch;
-        c.params[3] = self.batch_stride_a;
-        c.params[4] = self.batch_stride_b;
+        c.params[3] = batch_stride(self.batch_stride_a, self.broadcast_a, self.batch, matrix_size(self.m, self.k, self.trans_a, self.lead_a));
+        c.params[4] = batch_stride(self.batch_stride_b, self.broadcast_b, self.batch, matrix_size(self.k, self.n, self.trans_b, self.lead_b));
         c.params[5] = self.batch_stride_dst;
         c.params[6] = float_bits(self.alpha);
         c.params[7] = float_bits(self.beta);
@@ -422,10 +426,14 @@ pub struct GemmFast {
     pub lead_dst: u32,
     /// L: 0 means 1
     pub batch: u32,
-    /// Params[3]: in elements; 0 reuses one matrix
+    /// Params[3]: in elements; 0 means dense
     pub batch_stride_a: u32,
-    /// Params[4]: in elements; 0 reuses one matrix
+    /// the whole batch uses one matrix A
+    pub broadcast_a: bool,
+    /// Params[4]: in elements; 0 means dense
     pub batch_stride_b: u32,
+    /// the whole batch uses one matrix B
+    pub broadcast_b: bool,
     /// Params[5]: in elements; 0 means dense
     pub batch_stride_dst: u32,
     /// Params[6]: 0 means 1
@@ -455,8 +463,8 @@ impl GemmFast {
         c.params[1] = self.lead_b;
         c.params[2] = self.lead_dst;
         c.l = self.batch;
-        c.params[3] = self.batch_stride_a;
-        c.params[4] = self.batch_stride_b;
+        c.params[3] = batch_stride(self.batch_stride_a, self.broadcast_a, self.batch, matrix_size(self.m, self.k, self.trans_a, self.lead_a));
+        c.params[4] = batch_stride(self.batch_stride_b, self.broadcast_b, self.batch, matrix_size(self.k, self.n, self.trans_b, self.lead_b));
         c.params[5] = self.batch_stride_dst;
         c.params[6] = float_bits(self.alpha);
         c.params[7] = float_bits(self.beta);
@@ -680,10 +688,14 @@ pub struct GemmF16 {
     pub lead_dst: u32,
     /// L: 0 means 1
     pub batch: u32,
-    /// Params[3]: in elements; 0 reuses one matrix
+    /// Params[3]: in elements; 0 means dense
     pub batch_stride_a: u32,
-    /// Params[4]: in elements; 0 reuses one matrix
+    /// the whole batch uses one matrix A
+    pub broadcast_a: bool,
+    /// Params[4]: in elements; 0 means dense
     pub batch_stride_b: u32,
+    /// the whole batch uses one matrix B
+    pub broadcast_b: bool,
     /// Params[5]: in elements; 0 means dense
     pub batch_stride_dst: u32,
     /// Params[6]: 0 means 1
@@ -713,8 +725,8 @@ impl GemmF16 {
         c.params[1] = self.lead_b;
         c.params[2] = self.lead_dst;
         c.l = self.batch;
-        c.params[3] = self.batch_stride_a;
-        c.params[4] = self.batch_stride_b;
+        c.params[3] = batch_stride(self.batch_stride_a, self.broadcast_a, self.batch, matrix_size(self.m, self.k, self.trans_a, self.lead_a));
+        c.params[4] = batch_stride(self.batch_stride_b, self.broadcast_b, self.batch, matrix_size(self.k, self.n, self.trans_b, self.lead_b));
         c.params[5] = self.batch_stride_dst;
         c.params[6] = float_bits(self.alpha);
         c.params[7] = float_bits(self.beta);
@@ -1390,10 +1402,14 @@ pub struct Binary {
     pub shape: [u32; 4],
     /// Params[0]
     pub func: BinaryFunc,
-    /// Params[1] to Params[4]: in elements; 0 broadcasts
+    /// Params[1] to Params[4]: in elements; all 0 means dense
     pub strides_a: [u32; 4],
-    /// Params[5] to Params[8]: in elements; 0 broadcasts
+    /// the axes along which A has length 1
+    pub broadcast_a: [bool; 4],
+    /// Params[5] to Params[8]: in elements; all 0 means dense
     pub strides_b: [u32; 4],
+    /// the axes along which B has length 1
+    pub broadcast_b: [bool; 4],
 }
 
 impl Binary {
@@ -1410,14 +1426,14 @@ impl Binary {
         c.k = self.shape[2];
         c.l = self.shape[3];
         c.params[0] = self.func as u32;
-        c.params[1] = self.strides_a[0];
-        c.params[2] = self.strides_a[1];
-        c.params[3] = self.strides_a[2];
-        c.params[4] = self.strides_a[3];
-        c.params[5] = self.strides_b[0];
-        c.params[6] = self.strides_b[1];
-        c.params[7] = self.strides_b[2];
-        c.params[8] = self.strides_b[3];
+        c.params[1] = axis_stride(self.strides_a, self.broadcast_a, self.shape, 0x0);
+        c.params[2] = axis_stride(self.strides_a, self.broadcast_a, self.shape, 0x1);
+        c.params[3] = axis_stride(self.strides_a, self.broadcast_a, self.shape, 0x2);
+        c.params[4] = axis_stride(self.strides_a, self.broadcast_a, self.shape, 0x3);
+        c.params[5] = axis_stride(self.strides_b, self.broadcast_b, self.shape, 0x0);
+        c.params[6] = axis_stride(self.strides_b, self.broadcast_b, self.shape, 0x1);
+        c.params[7] = axis_stride(self.strides_b, self.broadcast_b, self.shape, 0x2);
+        c.params[8] = axis_stride(self.strides_b, self.broadcast_b, self.shape, 0x3);
         c
     }
 }
@@ -2137,7 +2153,7 @@ pub struct SDPA {
     pub sequences: u32,
     /// Params[5]
     pub kv_rows: u32,
-    /// Params[6]: has no default
+    /// Params[6]: 0 means 1/sqrt(K)
     pub scale: f32,
     /// Params[7]
     pub dropout: f32,
@@ -2176,7 +2192,7 @@ impl SDPA {
         c.flags |= flag_if(self.causal, 0x1);
         c.params[4] = self.sequences;
         c.params[5] = self.kv_rows;
-        c.params[6] = float_bits(self.scale);
+        c.params[6] = scale_bits(self.scale, self.head_dim);
         c.params[7] = float_bits(self.dropout);
         c.params[0] = low_word(self.seed);
         c.params[1] = high_word(self.seed);
@@ -2215,7 +2231,7 @@ pub struct SDPABack {
     pub sequences: u32,
     /// Params[5]
     pub kv_rows: u32,
-    /// Params[6]: has no default
+    /// Params[6]: 0 means 1/sqrt(K)
     pub scale: f32,
     /// Params[7]
     pub dropout: f32,
@@ -2256,7 +2272,7 @@ impl SDPABack {
         c.flags |= flag_if(self.causal, 0x1);
         c.params[4] = self.sequences;
         c.params[5] = self.kv_rows;
-        c.params[6] = float_bits(self.scale);
+        c.params[6] = scale_bits(self.scale, self.head_dim);
         c.params[7] = float_bits(self.dropout);
         c.params[0] = low_word(self.seed);
         c.params[1] = high_word(self.seed);
@@ -3050,7 +3066,7 @@ pub struct DeltaRule {
     pub head_dim: u32,
     /// L
     pub key_heads: u32,
-    /// Params[0]: where the betas start in B
+    /// Params[0]: where the betas start in B; 0 means after the decays
     pub beta_index: u32,
 }
 
@@ -3069,7 +3085,7 @@ impl DeltaRule {
         c.n = self.heads;
         c.k = self.head_dim;
         c.l = self.key_heads;
-        c.params[0] = self.beta_index;
+        c.params[0] = beta_index(self.beta_index, self.tokens, self.heads);
         c
     }
 }

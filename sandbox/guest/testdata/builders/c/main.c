@@ -32,6 +32,16 @@ int main(void) {
   for (int i = 0; i < 5000; i++) fills[i] = mesh_op_fill(.dst = dst, .rows = 1, .cols = 1, .value = 0.1);
   submit_list(fills, 5000);
 
+  submit(mesh_op_binary(.dst = dst, .a = b, .b = b, .shape = {2, 3, 4, 5}, .func = MESH_BINARY_MUL,
+                        .broadcast_b = {[2] = true}));
+  submit(mesh_op_gemm(.dst = dst, .a = a, .b = b, .m = 2, .n = 3, .k = 5, .batch = 2, .lead_a = 6, .lead_b = 8,
+                      .trans_b = true));
+  submit(mesh_op_gemm(.dst = dst, .a = a, .b = b, .m = 2, .n = 3, .k = 5, .batch = 2, .broadcast_b = true));
+  submit(mesh_op_sdpa(.dst = dst, .queries = b, .kv = b, .tokens = 1, .heads = 1, .head_dim = 24, .kv_heads = 1,
+                      .sequences = 1, .kv_rows = 1, .tiles = 1));
+  submit(mesh_op_delta_rule(.dst = dst, .qkv = b, .decays = b, .state = mesh_at(buffers[3]), .tokens = 3, .heads = 2,
+                            .head_dim = 16, .key_heads = 1));
+
   mesh_expr polynomial = mesh_expr_constant(1);
   for (int i = 0; i < 5; i++) polynomial = mesh_expr_add(mesh_expr_mul(polynomial, x), mesh_expr_constant(2));
   submit(mesh_op_expression(.dst = dst, .a = b, .shape = {1, 1, 1, 1}, .expr = polynomial));

@@ -41,6 +41,16 @@ func main() {
 	submit(op.Gemm{Dst: dst, A: a, B: b, M: 9, N: 4000, K: 3000, Batch: 999, BatchStrideA: 3, BatchStrideB: 5}.Command())
 	submit(slices.Repeat([]kernel.Command{op.Fill{Dst: dst, Rows: 1, Cols: 1, Value: 0.1}.Command()}, 5000)...)
 
+	// These commands rely on the builders' defaults.
+	submit(op.Binary{Dst: dst, A: b, B: b, Shape: [4]uint32{2, 3, 4, 5}, Func: op.BinaryMul,
+		BroadcastB: [4]bool{2: true}}.Command())
+	submit(op.Gemm{Dst: dst, A: a, B: b, M: 2, N: 3, K: 5, Batch: 2, LeadA: 6, LeadB: 8, TransB: true}.Command())
+	submit(op.Gemm{Dst: dst, A: a, B: b, M: 2, N: 3, K: 5, Batch: 2, BroadcastB: true}.Command())
+	submit(op.SDPA{Dst: dst, Queries: b, KV: b, Tokens: 1, Heads: 1, HeadDim: 24, KVHeads: 1, Sequences: 1, KVRows: 1,
+		Tiles: 1}.Command())
+	submit(op.DeltaRule{Dst: dst, QKV: b, Decays: b, State: op.At(buffers[3]), Tokens: 3, Heads: 2, HeadDim: 16,
+		KeyHeads: 1}.Command())
+
 	polynomial := op.Constant(1)
 	for range 5 {
 		polynomial = polynomial.Mul(x).Add(op.Constant(2))
