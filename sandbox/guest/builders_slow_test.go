@@ -35,10 +35,7 @@ func (r *recorder) Launch(_ <-chan struct{}, cmds []kernel.Command) error {
 func record(t *testing.T, wasm []byte) ([]kernel.Command, string) {
 	t.Helper()
 	r := &recorder{Backend: cpu.New(2 << 30)}
-	start := func(ctx context.Context) (*sandbox.Process, error) {
-		return worker.InProcessWith(ctx, func(string, uint64) (*gpu.Device, error) { return gpu.New(r, 0), nil })
-	}
-	res, h := runIn(t, sandbox.Config{Start: start, Spares: -1}, wasm, "", 1<<30)
+	res, h := runIn(t, onBackend(r), wasm, "", 1<<30)
 	if res.End != sandbox.Exited || res.Exit != 0 {
 		t.Fatalf("%+v, stderr %q", res, h.text("stderr"))
 	}
@@ -82,9 +79,13 @@ func buildSubmitting(t *testing.T, language, command string) ([]byte, error) {
 		"rust": `use idlemesh::*;
 			fn main() { submit_all(&[%s.command()]).unwrap(); }`,
 	}[language]
+	return buildSource(t, language, fmt.Sprintf(program, command))
+}
+
+func buildSource(t *testing.T, language, source string) ([]byte, error) {
 	c := compilers[language]
 	dir := t.TempDir()
-	if err := os.WriteFile(filepath.Join(dir, c.main), fmt.Appendf(nil, program, command), 0o644); err != nil {
+	if err := os.WriteFile(filepath.Join(dir, c.main), []byte(source), 0o644); err != nil {
 		t.Fatal(err)
 	}
 	return c.tryCompile(t, dir)
@@ -125,4 +126,40 @@ func TestFunctionOfAnotherKindDoesNotCompile(t *testing.T) {
 			t.Errorf("%s: got %v, want %q", c.command, err, c.want)
 		}
 	}
+}
+
+// Slow: It runs the compilers of C and Rust.
+func TestBufferHoldsARangeOfAnInput(t *testing.T) {
+	for language, source := range map[string]string{
+		"c": `#include "idlemesh.h"
+			int main(void) {
+				char text[5] = {0};
+				mesh_must(!mesh_from_input("missing", 0, 0), "missing");
+				mesh_must(mesh_read(mesh_from_input("table", 8, 4), 0, text, 4) == 0, "read");
+				puts(text);
+			}`,
+		"rust": `use idlemesh::Buffer;
+			fn main() {
+				assert!(Buffer::from_input("missing", 0, 0).is_err());
+				let text = Buffer::from_input("table", 8, 4).unwrap().read::<u8>(0, 4).unwrap();
+				println!("{}", String::from_utf8_lossy(&text));
+			}`,
+	} {
+		wasm, err := buildSource(t, language, source)
+		if err != nil {
+			t.Fatal(err)
+		}
+		res, h := runIn(t, onBackend(cpu.New(1<<30)), wasm, "a headerdatarest", 64<<20)
+		if got := h.text("stdout"); got != "data\n" {
+			t.Errorf("%s printed %q: %+v, stderr %q", language, got, res, h.text("stderr"))
+		}
+	}
+}
+
+// onBackend returns the configuration of a pool that runs modules in this process, on the given backend.
+func onBackend(b gpu.Backend) sandbox.Config {
+	start := func(ctx context.Context) (*sandbox.Process, error) {
+		return worker.InProcessWith(ctx, func(string, uint64) (*gpu.Device, error) { return gpu.New(b, 0), nil })
+	}
+	return sandbox.Config{Start: start, Spares: -1}
 }

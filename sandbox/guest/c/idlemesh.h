@@ -83,6 +83,12 @@ static inline int mesh_set_device(uint32_t index) { return mesh_gpu_v1_set_devic
 // mesh_alloc returns a zeroed buffer of size bytes, or 0 on failure.
 static inline mesh_buffer mesh_alloc(uint64_t size) { return mesh_gpu_v1_alloc(size); }
 
+// mesh_from_input returns a read-only buffer with size bytes at offset of the file at path under /in, or 0 on failure.
+// A size of 0 means the rest of the file. The data bypasses the module's memory, so the file may be larger than that.
+static inline mesh_buffer mesh_from_input(const char *path, uint64_t offset, uint64_t size) {
+  return mesh_gpu_v1_buffer_from_input(path, strlen(path), offset, size);
+}
+
 // mesh_free releases a buffer. The device zeroes it.
 static inline void mesh_free(mesh_buffer b) { mesh_gpu_v1_free(b); }
 

@@ -165,6 +165,15 @@ impl Buffer {
         Ok(b)
     }
 
+    /// Returns a read-only buffer with `size` bytes at `offset` of the file at `path` under /in. A size of 0 means the
+    /// rest of the file. The data bypasses the module's memory, so the file may be larger than that memory.
+    pub fn from_input(path: &str, offset: u64, size: u64) -> Result<Buffer, Refused> {
+        match unsafe { gpu::buffer_from_input(path.as_ptr(), path.len() as u32, offset, size) } {
+            0 => Err(refused()),
+            handle => Ok(Buffer { handle }),
+        }
+    }
+
     /// Copies `values` to the buffer, `offset` bytes from its start.
     pub fn write<T: Element>(&self, offset: u64, values: &[T]) -> Result<(), Refused> {
         let n = std::mem::size_of_val(values) as u32;
