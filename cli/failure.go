@@ -64,12 +64,11 @@ func (t commands) printStack(text string) {
 		return
 	}
 	t.State("trap", cause)
-	for line := range strings.Lines(frames) {
+	for line := range strings.Lines(stacktrace.Readable(frames)) {
 		indent := "  "
 		if strings.HasPrefix(line, "\t\t") {
 			indent = "      "
 		}
-		// Wazero puts the module's name, which is usually empty, and a dot before each function.
-		fmt.Fprintln(t.Err, indent+term.Clean(strings.TrimPrefix(line, "\t.")))
+		fmt.Fprintln(t.Err, indent+term.Clean(line))
 	}
 }
