@@ -265,3 +265,24 @@ func FuzzScan(f *testing.F) {
 		}
 	})
 }
+
+func TestLargeBlobThatRottedOnDiskIsNotIntact(t *testing.T) {
+	dir := t.TempDir()
+	s := openDisk(t, dir)
+	ref, _, err := s.Put(t.Context(), bytes.NewReader(make([]byte, 3<<20)))
+	if err != nil {
+		t.Fatal(err)
+	}
+	s.Close()
+	file, err := os.ReadFile(s.largePath(ref))
+	if err != nil {
+		t.Fatal(err)
+	}
+	file[len(file)/2] ^= 1
+	if err := os.WriteFile(s.largePath(ref), file, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if openDisk(t, dir).hasIntact(ref) {
+		t.Error("the blob counts as intact, so it would not be fetched again")
+	}
+}
