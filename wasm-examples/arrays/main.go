@@ -35,6 +35,7 @@ func start() {
 	check(err)
 }
 
+//lint:ignore U1000 The node calls it.
 //go:wasmexport step
 func step() bool {
 	if done == 0 {

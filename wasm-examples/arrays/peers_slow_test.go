@@ -50,7 +50,7 @@ func newContest(t testing.TB, w workload) *contest {
 	c.check(w.x.Save(c.path("x")))
 	input, err := os.ReadFile(c.path("x"))
 	c.check(err)
-	c.job = trial.Prepare(t, "c-shared", map[string]string{"x": string(input)})
+	c.job = trial.PrepareTB(t, "c-shared", map[string]string{"x": string(input)})
 	return c
 }
 

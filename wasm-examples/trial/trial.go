@@ -30,7 +30,13 @@ func Run(t *testing.T, mode string, inputs map[string]string, args ...string) Re
 }
 
 // Prepare is like Run, but returns a function that runs the module. Repeated calls use the same worker.
-func Prepare(t testing.TB, mode string, inputs map[string]string) func(args ...string) Result {
+func Prepare(t *testing.T, mode string, inputs map[string]string) func(args ...string) Result {
+	t.Helper()
+	return PrepareTB(t, mode, inputs)
+}
+
+// PrepareTB is like Prepare, and also takes a benchmark.
+func PrepareTB(t testing.TB, mode string, inputs map[string]string) func(args ...string) Result {
 	t.Helper()
 	p, s, blobs := prepare(t, ".", mode, inputs)
 	return func(args ...string) Result {
