@@ -83,3 +83,21 @@ func TestLargeTasksAreChecked(t *testing.T) {
 		})
 	}
 }
+
+// At the usual rate, one of the 60 tasks would be checked. The expected number is 24, with a standard deviation of 4.
+//
+// Slow: it simulates a whole mesh.
+func TestInexactResultsAreSampledMoreOften(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := inexactSeller(meshtest.Call.Honest)
+		c := checkedMesh(t, 1, 1, n).FundedClient()
+		passProbation(t, c, n)
+		r, _ := adding(1, 1, 0)
+		r.Shards, r.MaxTotal = 60, meshtest.Price
+		job := submit(t, c, r)
+		watchToEnd(t, c, job)
+		if checks := orFatal(c.Checks(t.Context(), job))(t).Verdicts; len(checks) < 7 {
+			t.Errorf("%d tasks were checked", len(checks))
+		}
+	})
+}

@@ -172,3 +172,64 @@ func TestGatewayRefereesBetweenProviderAndChecker(t *testing.T) {
 		})
 	}
 }
+
+// A gateway whose own CPU is faulty accuses an honest provider. The other keepers dismiss the finding.
+//
+// Slow: it simulates a whole mesh.
+func TestAppealDismissesAFalseFinding(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		honest := cpuSeller(1, nil)
+		m := checkedMesh(t, 3, 1, honest)
+		m.Gate.Tamper(meshtest.FlipBit(5).Start)
+		c := m.FundedClient()
+		orFatal(c.Deposit(t.Context(), m.Gate.Key.ID(), record.Credit, "gateway"))(t)
+		r, _ := adding(1, 1000, 0)
+		job := submit(t, c, r)
+		price := first(until(t, c, job, wire.Rejected), wire.Settled).Price
+		must(t, c.Cancel(t.Context(), job))
+		finding := orFatal(c.Checks(t.Context(), job))(t).Verdicts[0]
+		if v := awaitRuling(t, c, finding.Lease, 3*time.Minute).Value.Ruling.Verdict; v != record.Dismissed {
+			t.Errorf("the finding was %v", v)
+		}
+		b, gate := balanceOf(t, c, honest.Key.ID()), balanceOf(t, c, m.Gate.Key.ID())
+		if got := b.Earned + b.Held; got < price*96/100 || gate.Free+gate.Earned != record.Credit-got {
+			t.Errorf("of a price of %v, the provider has %+v and the gateway %+v", price, b, gate)
+		}
+		// The provider's suspension ends with the finding.
+		time.Sleep(time.Second)
+		if q := orFatal(c.Offers(t.Context(), steps(1)))(t); len(q[0].Why) > 0 {
+			t.Errorf("the provider is still suspended: %v", q[0].Why)
+		}
+		m.Verify()
+	})
+}
+
+// A provider saves a wrong snapshot and vanishes unpaid. The finding goes to it, and not to the provider that resumed.
+//
+// Slow: it simulates a whole mesh.
+func TestWrongSnapshotIsBlamedOnItsAuthor(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cheat, honest := cpuSeller(1, meshtest.FlipBit(5)), cpuSeller(2, nil)
+		cheat.Config.SaveEvery = time.Millisecond
+		m := checkedMesh(t, 1, 1, cheat, honest)
+		c := m.FundedClient()
+		r, right := adding(20, 4000, time.Second)
+		job := submit(t, c, r)
+		time.Sleep(10 * time.Second)
+		cheat.Crash()
+		_, printed, checks := outcomeOf(t, c, job)
+		want := []struct {
+			node   *meshtest.Node
+			result record.CheckResult
+		}{{cheat, record.CheckFailed}, {honest, record.CheckTainted}, {honest, record.CheckPassed}}
+		if len(checks) != len(want) || printed != right {
+			t.Fatalf("printed %.4x after the checks %+v", printed, checks)
+		}
+		for i, w := range want {
+			if c := checks[i]; c.Provider != w.node.Key.ID() || c.Result != w.result || c.Refund > 0 {
+				t.Errorf("check %d: %+v", i, c)
+			}
+		}
+		m.Verify()
+	})
+}

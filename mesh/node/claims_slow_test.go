@@ -144,3 +144,16 @@ func TestRentCountsOnlyTestedSpeed(t *testing.T) {
 		}
 	})
 }
+
+// Slow: it simulates a whole mesh.
+func TestLongServicePaysFullRentOnANewDevice(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		rentOfService, begin := untestedRent(t), time.Now()
+		if rent := rentOfService(700 * time.Hour); rent != 250_000 {
+			t.Errorf("the rent is %d, want 250000", rent)
+		}
+		if waited := time.Since(begin); waited > time.Minute { // The clock is simulated.
+			t.Errorf("the service waited %v for a scheduled test instead of starting one", waited)
+		}
+	})
+}

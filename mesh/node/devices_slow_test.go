@@ -73,3 +73,46 @@ func TestTaskWithTwoGPUsResumesOnAnotherPair(t *testing.T) {
 		m.Verify()
 	})
 }
+
+// A step module gets notice of a shutdown before its first periodic snapshot, so that its work is not repeated.
+//
+// Slow: it simulates a whole mesh.
+func TestShutdownSnapshotsEveryStepModule(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cheap := seller(10, 0)
+		m := meshtest.New(t, cheap, seller(20, 0))
+		c, r := m.FundedClient(), steps(30)
+		r.Module = meshtest.Guest{Steps: 30, Pause: time.Second, Spin: 1_000_000, Saves: true}.Wasm()
+		job := submit(t, c, r)
+		time.Sleep(10 * time.Second)
+		cheap.Stop()
+		if e := first(until(t, c, job, wire.Ended), wire.Settled); e.Receipt == nil || e.Receipt.Value.Before == nil {
+			t.Errorf("settled %+v, want a resumed run", e)
+		}
+	})
+}
+
+// Selling several devices needs no feature level, because the ledger's records are unchanged.
+//
+// Slow: it simulates a whole mesh.
+func TestOwnerReclaimsOneOfSeveralDevices(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n, sensors := server()
+		m := meshtest.NewLayout(t, meshtest.Layout{Keepers: 1, Gateways: 1, Level: record.LevelBase}, n)
+		c, r := m.FundedClient(), steps(30)
+		r.Shards = 3
+		job := submit(t, c, r)
+		time.Sleep(10 * time.Second)
+		sensors[1].set(policy.SensorReading{Processes: 1}, nil)
+		models, lost, paid := settledOn(t, c, job)
+		if strings.Contains(models, "a100") || len(strings.Fields(models)) != 3 || lost != 1 {
+			t.Errorf("settled on %s after %d losses, want only the task on the a100 to move", models, lost)
+		}
+		checkBalances(t, m, c, paid, map[*meshtest.Node]record.Amount{n: paid})
+		r.Needs.GPUs = 2
+		if _, err := c.Submit(t.Context(), r); err == nil || !strings.Contains(err.Error(), "feature level 3") {
+			t.Errorf("two GPUs at the base level: %v", err)
+		}
+		m.Verify()
+	})
+}

@@ -115,15 +115,3 @@ func TestEraseSparesWhatAnotherJobRetains(t *testing.T) {
 		}
 	})
 }
-
-// The command `data warm` runs a pool of tasks that exit at once. The first to exit must not stop a slower download.
-func TestPoolOfEmptyTasksWarmsEveryProvider(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		sellers := singleSlotSellers(3)
-		sellers[2].Delay = 60 * time.Millisecond
-		m := meshtest.New(t, sellers...)
-		c, r := m.FundedClient(), inputJob(3, 0, randomInput(2<<20))
-		r.Pool, r.Retries = true, 0
-		succeed(t, c, submit(t, c, r), 3)
-	})
-}

@@ -112,28 +112,6 @@ func TestPayIsHeldUntilTheEvidenceArrives(t *testing.T) {
 	})
 }
 
-// The second provider's first interval begins at the other's snapshot, and the gateway has that state already.
-func TestResumedRunIsCheckedInIntervals(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		m := newEvidenceMesh(t, meshtest.Call.Honest)
-		p, _ := meshtest.Adder(300, 1)
-		p.Pause = 10 * additionTime
-		job := submit(t, m.c, client.Request{Module: p.Wasm(), MaxPrice: meshtest.Price, Retries: 1})
-		until(t, m.c, job, wire.Leased)
-		second := cpuSeller(0, nil)
-		second.Key, second.Config.Provider, second.Config.Workers.Device = meshtest.NewKey(t), true, "cpu"
-		m.Add(second)
-		time.Sleep(25 * time.Second)
-		m.seller.Crash()
-		r := first(until(t, m.c, job, wire.Settled), wire.Settled).Receipt.Value
-		v := firstVerdict(t, m.c, job, 10*time.Minute)
-		if v.Result != record.CheckPassed || v.Parts == 0 || r.Before == nil {
-			t.Errorf("a run that resumed from %+v has the verdict %+v", r.Before, v)
-		}
-		m.Verify()
-	})
-}
-
 // A worker that has to be killed has reported its trace before.
 func TestWorkOfAKilledWorkerIsPaid(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -11,6 +11,7 @@ import (
 
 	"idlemesh/ledger/account"
 	"idlemesh/ledger/record"
+	"idlemesh/mesh/client"
 	"idlemesh/mesh/meshtest"
 	"idlemesh/mesh/wire"
 )
@@ -163,5 +164,46 @@ func TestOutputIsReadFromAGatewayThatRestarts(t *testing.T) {
 		if out := <-output; out != "done\n" {
 			t.Errorf("the output is %q", out)
 		}
+	})
+}
+
+// Slow: it simulates a whole mesh.
+func TestEveryGatewayWatchesAndCancelsARunningJob(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := meshtest.NewLayout(t, meshtest.Layout{Keepers: 1, Gateways: 4, Separate: true}, seller(10, 0))
+		c := m.FundedClient()
+		for _, g := range m.Members()[1:4] {
+			job, other := submit(t, c, steps(600)), m.ClientOf(g)
+			until(t, other, job, wire.Progress)
+			must(t, other.Cancel(t.Context(), job))
+			if end := first(watchToEnd(t, other, job), wire.Ended); end.Reason != record.ByTenant {
+				t.Errorf("the job ended with %+v", end)
+			}
+		}
+	})
+}
+
+// Slow: it simulates a whole mesh.
+func TestUpgradeTurnsOnStandbys(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := meshtest.NewLayout(t, meshtest.Layout{Keepers: 3, Gateways: 2, Level: record.LevelBase}, seller(10, 0))
+		c := m.FundedClient()
+		replicated := func() bool {
+			s := orFatal(c.Prepare(t.Context(), steps(1)))(t)
+			watchToEnd(t, c, orFatal(c.Send(t.Context(), s))(t).Job)
+			return s.Job.Value.Replicated()
+		}
+		before, releases := replicated(), c.Releases(t.Context())
+		orFatal(c.Upgrade(t.Context(), record.LevelFailover))(t)
+		time.Sleep(15 * time.Second)
+		if after := replicated(); before || !after {
+			t.Errorf("jobs had standbys before the upgrade: %v, and after it: %v", before, after)
+		}
+		if len(releases) != 4 || slices.ContainsFunc(releases, func(r client.MemberRelease) bool {
+			return r.Supports != record.LatestLevel
+		}) {
+			t.Errorf("the releases are %+v", releases)
+		}
+		m.Verify()
 	})
 }

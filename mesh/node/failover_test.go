@@ -78,21 +78,6 @@ func withInput(r client.Request, size int) client.Request {
 	return r
 }
 
-func TestEveryGatewayWatchesAndCancelsARunningJob(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		m := meshtest.NewLayout(t, meshtest.Layout{Keepers: 1, Gateways: 4, Separate: true}, seller(10, 0))
-		c := m.FundedClient()
-		for _, g := range m.Members()[1:4] {
-			job, other := submit(t, c, steps(600)), m.ClientOf(g)
-			until(t, other, job, wire.Progress)
-			must(t, other.Cancel(t.Context(), job))
-			if end := first(watchToEnd(t, other, job), wire.Ended); end.Reason != record.ByTenant {
-				t.Errorf("the job ended with %+v", end)
-			}
-		}
-	})
-}
-
 func TestSubmissionFailsOver(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := meshtest.NewGateways(t, 2, seller(10, 0))
@@ -221,30 +206,6 @@ func TestLostQuorumIsReportedAsUnavailable(t *testing.T) {
 				t.Errorf("%s: %v, want an Unavailable error", what, err)
 			}
 		}
-	})
-}
-
-func TestUpgradeTurnsOnStandbys(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		m := meshtest.NewLayout(t, meshtest.Layout{Keepers: 3, Gateways: 2, Level: record.LevelBase}, seller(10, 0))
-		c := m.FundedClient()
-		replicated := func() bool {
-			s := orFatal(c.Prepare(t.Context(), steps(1)))(t)
-			watchToEnd(t, c, orFatal(c.Send(t.Context(), s))(t).Job)
-			return s.Job.Value.Replicated()
-		}
-		before, releases := replicated(), c.Releases(t.Context())
-		orFatal(c.Upgrade(t.Context(), record.LevelFailover))(t)
-		time.Sleep(15 * time.Second)
-		if after := replicated(); before || !after {
-			t.Errorf("jobs had standbys before the upgrade: %v, and after it: %v", before, after)
-		}
-		if len(releases) != 4 || slices.ContainsFunc(releases, func(r client.MemberRelease) bool {
-			return r.Supports != record.LatestLevel
-		}) {
-			t.Errorf("the releases are %+v", releases)
-		}
-		m.Verify()
 	})
 }
 

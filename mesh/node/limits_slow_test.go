@@ -8,6 +8,7 @@ import (
 	"math/rand/v2"
 	"path/filepath"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -159,6 +160,66 @@ func TestOwnerSeesTheLimitsAndFreesTheCaches(t *testing.T) {
 		left := orFatal(owner.Resources(ctx, home.ID()))(t).Disk.Used
 		if freed < inputSize || left > 1<<20 {
 			t.Errorf("%d bytes were freed and %d are left, of an input of %d", freed, left, inputSize)
+		}
+	})
+}
+
+// Slow: it simulates a whole mesh.
+func TestNodeReportsANewerReleaseOfItsMesh(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		home := seller(10, 0)
+		home.Config.Version = "v1.2.0"
+		m := meshtest.New(t, home)
+		for _, release := range []string{"v1.10.0", "v1.2.0"} {
+			m.Gate.Stop()
+			m.Gate.Config.Version = release
+			m.Gate.Start()
+			time.Sleep(11 * time.Minute)
+			problems := home.Problems()
+			reported := len(problems) == 1 && problems[0].Kind == wire.ProblemOutdated && !problems[0].Blocking &&
+				strings.Contains(problems[0].Detail, release)
+			if reported != (release != home.Config.Version) || !reported && len(problems) > 0 {
+				t.Errorf("with a gateway at %s: %+v", release, problems)
+			}
+		}
+	})
+}
+
+// Slow: it simulates a whole mesh.
+func TestJobThatNeedsMoreDiskGoesToAnotherProvider(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		small, large := smallDisk(), seller(20, 0)
+		m := meshtest.New(t, small, large)
+		c := m.FundedClient()
+		// The small one goes first, because a finished task gives its provider the better reputation.
+		for excess, want := range []*meshtest.Node{small, large} {
+			settled := first(watchToEnd(t, c, submit(t, c, needingDisk(excess))), wire.Settled)
+			if settled.Receipt.By() != want.ID() || settled.Attempt != 1 {
+				t.Errorf("%d bytes too many: attempt %d ran on the small disk: %v",
+					excess, settled.Attempt, settled.Receipt.By() == small.ID())
+			}
+		}
+	})
+}
+
+// Each job fits the disk alone, but not beside the other's input.
+//
+// Slow: it simulates a whole mesh.
+func TestJobsWaitForDisk(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		small := smallDisk()
+		small.Config.Policy.Slots = 2
+		m := meshtest.New(t, small)
+		c, owner := m.FundedClient(), m.Client(small.Key, small)
+		r := needingDisk(-1 << 20)
+		r.Module = meshtest.Guest{Steps: 20, Pause: time.Second}.Wasm()
+		jobs := []record.Ref{submit(t, c, r), submit(t, c, r)}
+		time.Sleep(10 * time.Second)
+		if running := orFatal(owner.Activity(t.Context(), small.ID()))(t).Tasks; len(running) != 1 {
+			t.Errorf("%d tasks run, want one", len(running))
+		}
+		for _, job := range jobs {
+			succeed(t, c, job, 1)
 		}
 	})
 }

@@ -6,7 +6,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"idlemesh/ledger/record"
 	"idlemesh/mesh/client"
 	"idlemesh/mesh/meshtest"
 	"idlemesh/mesh/policy"
@@ -28,22 +27,6 @@ func needingDisk(excess int) client.Request {
 	return r
 }
 
-func TestJobThatNeedsMoreDiskGoesToAnotherProvider(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		small, large := smallDisk(), seller(20, 0)
-		m := meshtest.New(t, small, large)
-		c := m.FundedClient()
-		// The small one goes first, because a finished task gives its provider the better reputation.
-		for excess, want := range []*meshtest.Node{small, large} {
-			settled := first(watchToEnd(t, c, submit(t, c, needingDisk(excess))), wire.Settled)
-			if settled.Receipt.By() != want.ID() || settled.Attempt != 1 {
-				t.Errorf("%d bytes too many: attempt %d ran on the small disk: %v",
-					excess, settled.Attempt, settled.Receipt.By() == small.ID())
-			}
-		}
-	})
-}
-
 func TestJobThatFitsNoDiskIsRefusedBeforeItsUpload(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := meshtest.New(t, smallDisk()).FundedClient()
@@ -53,46 +36,6 @@ func TestJobThatFitsNoDiskIsRefusedBeforeItsUpload(t *testing.T) {
 		_, err := c.Submit(t.Context(), r)
 		if !wire.Is(err, wire.NoMatch) || !strings.Contains(err.Error(), "needs disk") {
 			t.Errorf("Submit = %v, want a refusal that names the disk", err)
-		}
-	})
-}
-
-// Each job fits the disk alone, but not beside the other's input.
-func TestJobsWaitForDisk(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		small := smallDisk()
-		small.Config.Policy.Slots = 2
-		m := meshtest.New(t, small)
-		c, owner := m.FundedClient(), m.Client(small.Key, small)
-		r := needingDisk(-1 << 20)
-		r.Module = meshtest.Guest{Steps: 20, Pause: time.Second}.Wasm()
-		jobs := []record.Ref{submit(t, c, r), submit(t, c, r)}
-		time.Sleep(10 * time.Second)
-		if running := orFatal(owner.Activity(t.Context(), small.ID()))(t).Tasks; len(running) != 1 {
-			t.Errorf("%d tasks run, want one", len(running))
-		}
-		for _, job := range jobs {
-			succeed(t, c, job, 1)
-		}
-	})
-}
-
-func TestNodeReportsANewerReleaseOfItsMesh(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		home := seller(10, 0)
-		home.Config.Version = "v1.2.0"
-		m := meshtest.New(t, home)
-		for _, release := range []string{"v1.10.0", "v1.2.0"} {
-			m.Gate.Stop()
-			m.Gate.Config.Version = release
-			m.Gate.Start()
-			time.Sleep(11 * time.Minute)
-			problems := home.Problems()
-			reported := len(problems) == 1 && problems[0].Kind == wire.ProblemOutdated && !problems[0].Blocking &&
-				strings.Contains(problems[0].Detail, release)
-			if reported != (release != home.Config.Version) || !reported && len(problems) > 0 {
-				t.Errorf("with a gateway at %s: %+v", release, problems)
-			}
 		}
 	})
 }

@@ -3,8 +3,10 @@
 package node_test
 
 import (
+	"context"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -12,6 +14,8 @@ import (
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/meshtest"
 	"idlemesh/mesh/wire"
+	"idlemesh/sandbox"
+	"idlemesh/sandbox/worker"
 )
 
 // Slow: It simulates the timeouts of a mesh with several gateways.
@@ -166,6 +170,70 @@ func TestJobMovesWhenItsGatewayCannotStoreIt(t *testing.T) {
 		wantNoProblems(t, m.Gate)
 		c = m.ClientOf(m.Gate)
 		wantDone(t, c, submit(t, c, withInput(steps(1), 200_000)))
+		m.Verify()
+	})
+}
+
+// Slow: it simulates a whole mesh.
+func TestProviderSellsNothingWhileItsDiskIsUnusable(t *testing.T) {
+	for kind, fail := range map[wire.ProblemKind]func(*testing.T, *meshtest.Node) (repair func()){
+		wire.ProblemIO: breakBlobStore,
+		wire.ProblemDiskFull: func(_ *testing.T, n *meshtest.Node) func() {
+			n.FillDisk(true)
+			return func() { n.FillDisk(false) }
+		},
+	} {
+		t.Run(string(kind), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				m := meshtest.New(t, seller(10, 0), seller(20, 0))
+				c, cheap := m.FundedClient(), m.Sellers[0]
+				repair := fail(t, cheap)
+				if first(wantDone(t, c, submit(t, c, withInput(steps(1), 100_000))), wire.Settled).Node == cheap.ID() {
+					t.Error("the provider ran a task without a disk")
+				}
+				wantProblem(t, cheap, kind, cheap.Config.Dir)
+				if lost := first(wantDone(t, c, submit(t, c, steps(1))), wire.Lost); lost.Kind == wire.Lost {
+					t.Error("the provider still takes tasks")
+				}
+				repair()
+				time.Sleep(15 * time.Second)
+				wantNoProblems(t, cheap)
+				r := withInput(steps(1), 100_000)
+				r.Needs.Node = cheap.ID()
+				wantDone(t, c, submit(t, c, r))
+			})
+		})
+	}
+}
+
+// The cheapest provider's workers are killed, as by the OOM killer.
+//
+// Slow: it simulates a whole mesh.
+func TestProviderThatLosesEveryTaskStopsWinning(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var workers sync.Map
+		broken := seller(10, 0)
+		broken.Config.Workers.Start = func(ctx context.Context) (*sandbox.Process, error) {
+			p, err := worker.InProcess(ctx)
+			workers.Store(p, nil)
+			return p, err
+		}
+		m := meshtest.New(t, broken, seller(20, 0))
+		c, won := m.FundedClient(), 0
+		const jobs = 12
+		for range jobs {
+			job := submit(t, c, steps(2))
+			time.Sleep(time.Second)
+			for p := range workers.Range {
+				_ = p.(*sandbox.Process).Kill()
+			}
+			if first(wantDone(t, c, job), wire.Leased).Node == broken.ID() {
+				won++
+			}
+		}
+		if won == 0 || won > jobs/3 {
+			t.Errorf("the broken provider won %d of %d jobs", won, jobs)
+		}
 		m.Verify()
 	})
 }

@@ -1,12 +1,10 @@
 package node_test
 
 import (
-	"context"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -15,8 +13,6 @@ import (
 	"idlemesh/mesh/client"
 	"idlemesh/mesh/meshtest"
 	"idlemesh/mesh/wire"
-	"idlemesh/sandbox"
-	"idlemesh/sandbox/worker"
 )
 
 // wantProblem requires a node to report a problem of the given kind whose detail contains a text, and returns it.
@@ -66,37 +62,6 @@ func breakBlobStore(t *testing.T, n *meshtest.Node) (repair func()) {
 	}
 }
 
-func TestProviderSellsNothingWhileItsDiskIsUnusable(t *testing.T) {
-	for kind, fail := range map[wire.ProblemKind]func(*testing.T, *meshtest.Node) (repair func()){
-		wire.ProblemIO: breakBlobStore,
-		wire.ProblemDiskFull: func(_ *testing.T, n *meshtest.Node) func() {
-			n.FillDisk(true)
-			return func() { n.FillDisk(false) }
-		},
-	} {
-		t.Run(string(kind), func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				m := meshtest.New(t, seller(10, 0), seller(20, 0))
-				c, cheap := m.FundedClient(), m.Sellers[0]
-				repair := fail(t, cheap)
-				if first(wantDone(t, c, submit(t, c, withInput(steps(1), 100_000))), wire.Settled).Node == cheap.ID() {
-					t.Error("the provider ran a task without a disk")
-				}
-				wantProblem(t, cheap, kind, cheap.Config.Dir)
-				if lost := first(wantDone(t, c, submit(t, c, steps(1))), wire.Lost); lost.Kind == wire.Lost {
-					t.Error("the provider still takes tasks")
-				}
-				repair()
-				time.Sleep(15 * time.Second)
-				wantNoProblems(t, cheap)
-				r := withInput(steps(1), 100_000)
-				r.Needs.Node = cheap.ID()
-				wantDone(t, c, submit(t, c, r))
-			})
-		})
-	}
-}
-
 func TestOutputsAreReadFromAStandbyWhileTheGatewayIsFull(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := meshtest.NewLayout(t, meshtest.Layout{Keepers: 1, Gateways: 2, Separate: true}, seller(10, 0))
@@ -108,35 +73,5 @@ func TestOutputsAreReadFromAStandbyWhileTheGatewayIsFull(t *testing.T) {
 		if got := stdoutOf(t, c, first(watchToEnd(t, c, job), wire.Settled).Receipt); got != want {
 			t.Errorf("read %d bytes of output, want %d", len(got), len(want))
 		}
-	})
-}
-
-// The cheapest provider's workers are killed, as by the OOM killer.
-func TestProviderThatLosesEveryTaskStopsWinning(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		var workers sync.Map
-		broken := seller(10, 0)
-		broken.Config.Workers.Start = func(ctx context.Context) (*sandbox.Process, error) {
-			p, err := worker.InProcess(ctx)
-			workers.Store(p, nil)
-			return p, err
-		}
-		m := meshtest.New(t, broken, seller(20, 0))
-		c, won := m.FundedClient(), 0
-		const jobs = 12
-		for range jobs {
-			job := submit(t, c, steps(2))
-			time.Sleep(time.Second)
-			for p := range workers.Range {
-				_ = p.(*sandbox.Process).Kill()
-			}
-			if first(wantDone(t, c, job), wire.Leased).Node == broken.ID() {
-				won++
-			}
-		}
-		if won == 0 || won > jobs/3 {
-			t.Errorf("the broken provider won %d of %d jobs", won, jobs)
-		}
-		m.Verify()
 	})
 }

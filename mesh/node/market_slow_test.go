@@ -3,12 +3,15 @@
 package node_test
 
 import (
+	"cmp"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"idlemesh/ledger/record"
+	"idlemesh/mesh/auction"
 	"idlemesh/mesh/explain"
 	"idlemesh/mesh/meshtest"
 	"idlemesh/mesh/policy"
@@ -129,6 +132,73 @@ func TestOwnNodesFirst(t *testing.T) {
 		if j := orFatal(explain.OfJob(t.Context(), c, cheaper))(t); len(j.Relax) > 0 ||
 			!strings.Contains(j.Events[1].Text, "own node asks") {
 			t.Errorf("explanation: %+v", j)
+		}
+		m.Verify()
+	})
+}
+
+// Auditing an auction must reveal it if the gateway signed a falsified record of that auction.
+//
+// Slow: it simulates a whole mesh.
+func TestAuditFindsFaults(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := meshtest.New(t, seller(10, 0), seller(20, 30*time.Millisecond), seller(30, 0))
+		c, many := m.FundedClient(), steps(1)
+		many.Shards, many.MaxTotal = 15, meshtest.Price
+		before := submit(t, c, many)
+		checkAudit(t, c, before)
+		time.Sleep(5 * time.Second)
+		job := submit(t, c, steps(1))
+		checkAudit(t, c, job)
+		raw := orFatal(c.Auctions(t.Context(), c.Gateway(), wire.AuctionsRequest{Job: job}))(t)[0].Record
+		for want, change := range map[string]func(byScore []auction.Bid){
+			"did not win any auction": func(b []auction.Bid) { b[0].RTT = -1 },
+			"the bids give a rate":    func(b []auction.Bid) { b[1].Result.Void = true },
+			"recorded reliability is": func(b []auction.Bid) { b[2].Standing.Bad += 1e6 },
+			"a different owner":       func(b []auction.Bid) { b[2].Owner[0]++ },
+		} {
+			r := orFatal(record.Open[auction.Record](raw))(t).Value
+			slices.SortFunc(r.Round.Bids, func(x, y auction.Bid) int {
+				return cmp.Compare(x.Result.Score, y.Result.Score)
+			})
+			change(r.Round.Bids)
+			a := auction.NewAudit(m.File.Value, job,
+				[]record.Signed[auction.Record]{orFatal(record.Sign(m.Gate.Key, r))(t)})
+			orFatal(c.ReadLog(t.Context(), func(row wire.Row, e record.Signed[record.Entry], _ uint64) {
+				a.Add(row.Index, row.Time, e)
+			}))(t)
+			if !strings.Contains(a.Findings[0].Fault, want) {
+				t.Errorf("%+v, want %q", a.Findings, want)
+			}
+		}
+	})
+}
+
+// If a node fails to honour a reservation, the tenant is compensated automatically, even if the gateway restarts in
+// between.
+//
+// Slow: it simulates a whole mesh.
+func TestReservationBroken(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := meshtest.New(t, seller(10, 0))
+		c := m.FundedClient()
+		w := reserve(t, m, c, time.Second, 200*time.Second)
+		m.Sellers[0].Stop()
+		job := submit(t, c, steps(1))
+		time.Sleep(20 * time.Second)
+		m.Sellers[0].Start()
+		until(t, c, job, wire.Ended)
+		m.Gate.Stop()
+		time.Sleep(30 * time.Second)
+		m.Gate.Start()
+		c = m.Client(m.Tenant)
+		bill := billOf(t, c, w)
+		if !slices.Equal(bill.Missed, []string{"availability", "start-within"}) || bill.Paid < 134*record.Credit ||
+			bill.Paid > 144*record.Credit {
+			t.Errorf("bill: %+v, want 200 credits minus 20 s of downtime and two 10%% penalties", bill)
+		}
+		if has := orFatal(c.Balance(t.Context(), c.ID()))(t).Free; has != 5*meshtest.Price-bill.Paid+50*record.Credit {
+			t.Errorf("the tenant has %v after %+v", has, bill)
 		}
 		m.Verify()
 	})

@@ -5,7 +5,9 @@ package node_test
 import (
 	"testing"
 	"testing/synctest"
+	"time"
 
+	"idlemesh/ledger/record"
 	"idlemesh/mesh/meshtest"
 	"idlemesh/mesh/wire"
 )
@@ -46,5 +48,27 @@ func TestClientFindsGatewayAddedAfterItsOwnDied(t *testing.T) {
 			t.Errorf("connected to %s, want %s: %v", connecting.Gateway().Short(), added.ID().Short(), err)
 		}
 		checkRanOnce(t, submitting, submit(t, submitting, steps(2)))
+	})
+}
+
+// The first keeper starts Raft while it runs a job, and then keeps its Raft state across a restart.
+//
+// Slow: it simulates a whole mesh.
+func TestJobOutlivesTheStartOfReplication(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := meshtest.New(t, seller(10, 0))
+		c := m.FundedClient()
+		job := submit(t, c, steps(3))
+		until(t, c, job, wire.Leased)
+		must(t, changeMembers(t, m, c, func(next *record.Membership) {
+			next.Keepers = append(next.Keepers, record.Member{Key: meshtest.NewKey(t).PublicKey()})
+		}))
+		checkRanOnce(t, c, submit(t, c, steps(1)))
+		checkRanOnce(t, c, job)
+		m.Gate.Stop()
+		m.Gate.Start()
+		time.Sleep(15 * time.Second)
+		checkRanOnce(t, c, submit(t, c, steps(1)))
+		m.Verify()
 	})
 }

@@ -3,8 +3,6 @@ package node_test
 import (
 	"slices"
 	"testing"
-	"testing/synctest"
-	"time"
 
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/client"
@@ -48,24 +46,4 @@ func checkRanOnce(t *testing.T, c *client.Client, job record.Ref) {
 	if !slices.Equal(kinds, []record.EntryType{record.TypeLease, record.TypeSettle}) {
 		t.Errorf("the job's leases and settlements are %v", kinds)
 	}
-}
-
-// The first keeper starts Raft while it runs a job, and then keeps its Raft state across a restart.
-func TestJobOutlivesTheStartOfReplication(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		m := meshtest.New(t, seller(10, 0))
-		c := m.FundedClient()
-		job := submit(t, c, steps(3))
-		until(t, c, job, wire.Leased)
-		must(t, changeMembers(t, m, c, func(next *record.Membership) {
-			next.Keepers = append(next.Keepers, record.Member{Key: meshtest.NewKey(t).PublicKey()})
-		}))
-		checkRanOnce(t, c, submit(t, c, steps(1)))
-		checkRanOnce(t, c, job)
-		m.Gate.Stop()
-		m.Gate.Start()
-		time.Sleep(15 * time.Second)
-		checkRanOnce(t, c, submit(t, c, steps(1)))
-		m.Verify()
-	})
 }

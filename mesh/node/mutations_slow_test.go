@@ -27,3 +27,8 @@ func TestEveryMutatedClaim(t *testing.T) {
 		t.Run(fmt.Sprint("from ", part[0].paths), func(t *testing.T) { testMutations(t, part) })
 	}
 }
+
+// Slow: it simulates a whole mesh.
+func TestMutatedClaimsEarnNothing(t *testing.T) {
+	testMutations(t, randomPairs(3, rand.New(rand.NewPCG(1, 1))))
+}

@@ -228,7 +228,3 @@ func randomPairs(count int, rng *rand.Rand) (list []mutation) {
 	}
 	return list
 }
-
-func TestMutatedClaimsEarnNothing(t *testing.T) {
-	testMutations(t, randomPairs(3, rand.New(rand.NewPCG(1, 1))))
-}

@@ -36,3 +36,17 @@ func TestRanksOfAPoolAreChecked(t *testing.T) {
 		})
 	}
 }
+
+// Slow: it simulates a whole mesh.
+func TestPoolThatOutgrowsTheQuotaIsPaidUnchecked(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		v := checkPool(t, meshtest.Forger{}, func(m *meshtest.Mesh) {
+			m.Gate.Stop()
+			m.Gate.Config.Quota = 1 << 20 // The ranks are sent about twice as much.
+			m.Gate.Start()
+		})
+		if v[0].Result != record.CheckSkipped || v[1].Result != record.CheckSkipped {
+			t.Errorf("the verdicts are %+v", v)
+		}
+	})
+}

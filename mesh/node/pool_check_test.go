@@ -2,10 +2,8 @@ package node_test
 
 import (
 	"testing"
-	"testing/synctest"
 	"time"
 
-	"idlemesh/ledger/record"
 	"idlemesh/mesh/client"
 	"idlemesh/mesh/internal/check"
 	"idlemesh/mesh/meshtest"
@@ -52,17 +50,4 @@ func stallWholeRuns(m *meshtest.Mesh) {
 	m.Gate.Tamper(meshtest.Forger{Stalls: func(s sandbox.Spec) bool {
 		return s.Limits.Wall < uint64(check.IntervalLimit.Milliseconds())
 	}}.Around(worker.InProcess))
-}
-
-func TestPoolThatOutgrowsTheQuotaIsPaidUnchecked(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		v := checkPool(t, meshtest.Forger{}, func(m *meshtest.Mesh) {
-			m.Gate.Stop()
-			m.Gate.Config.Quota = 1 << 20 // The ranks are sent about twice as much.
-			m.Gate.Start()
-		})
-		if v[0].Result != record.CheckSkipped || v[1].Result != record.CheckSkipped {
-			t.Errorf("the verdicts are %+v", v)
-		}
-	})
 }

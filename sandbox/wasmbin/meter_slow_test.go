@@ -36,3 +36,22 @@ func TestStopDoesNotDependOnSlices(t *testing.T) {
 		held.Close(t.Context())
 	}
 }
+
+// TestEndlessIsStopped checks that endless programs are stopped, and exceed their fuel limit only slightly.
+//
+// Slow: it runs endless loops until they are stopped.
+func TestEndlessIsStopped(t *testing.T) {
+	b := newHarness(t, false)
+	b.slice, b.limit = 10_000, 3_000_000
+	for what, wasm := range endless() {
+		t.Run(what, func(t *testing.T) {
+			got := b.run(t, rewrite(t, wasm))
+			if got.exit != outOfFuel && got.exit != tooDeep {
+				t.Fatalf("it ended with %+v", got)
+			}
+			if over := got.fuel - b.limit; got.exit == outOfFuel && over > 3*maxUnchecked {
+				t.Errorf("exceeded the fuel limit by %d", over)
+			}
+		})
+	}
+}

@@ -115,23 +115,6 @@ func endless() map[string][]byte {
 	}
 }
 
-// TestEndlessIsStopped checks that endless programs are stopped, and exceed their fuel limit only slightly.
-func TestEndlessIsStopped(t *testing.T) {
-	b := newHarness(t, false)
-	b.slice, b.limit = 10_000, 3_000_000
-	for what, wasm := range endless() {
-		t.Run(what, func(t *testing.T) {
-			got := b.run(t, rewrite(t, wasm))
-			if got.exit != outOfFuel && got.exit != tooDeep {
-				t.Fatalf("it ended with %+v", got)
-			}
-			if over := got.fuel - b.limit; got.exit == outOfFuel && over > 3*maxUnchecked {
-				t.Errorf("exceeded the fuel limit by %d", over)
-			}
-		})
-	}
-}
-
 func TestDepth(t *testing.T) {
 	one := []byte("\x00\x20\x00\x0b")
 	wide := cat(i64s(1000), each(1000, func(i int) []byte { return cat(i32c(8), "\x29\x03\x00\x21", i) }), "\x10\x00",

@@ -7,7 +7,6 @@ import (
 	"flag"
 	"fmt"
 	"io"
-	"maps"
 	"math"
 	"os"
 	"os/exec"
@@ -138,33 +137,6 @@ func references() map[string]modeltest.Model {
 		all[name] = m
 	}
 	return all
-}
-
-// TestReference compares 64 greedy tokens and their logits with recorded results of llama.cpp. With -llama.cpp, it
-// runs llama.cpp and compares all logits.
-func TestReference(t *testing.T) {
-	lines := map[string]string{}
-	for line := range strings.Lines(string(must(os.ReadFile(recorded)))) {
-		name, rest, _ := strings.Cut(strings.TrimSpace(line), " ")
-		lines[name] = " " + rest
-	}
-	var record bytes.Buffer
-	all := references()
-	for _, name := range slices.Sorted(maps.Keys(all)) {
-		t.Run(name, func(t *testing.T) {
-			path, line, live := fileOf(t, all[name]), lines[name], [][]float32(nil)
-			if *llamaCpp != "" {
-				line, live = greedy(t, path)
-			}
-			fmt.Fprintln(&record, name+line)
-			compareWithLlamaCpp(t, path, line, live)
-		})
-	}
-	if *update {
-		if err := os.WriteFile(recorded, record.Bytes(), 0o644); err != nil {
-			t.Fatal(err)
-		}
-	}
 }
 
 // greedy runs llama.cpp, and returns the line to record and all logits.

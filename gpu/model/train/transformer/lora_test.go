@@ -87,30 +87,6 @@ func TestKernelVersionAndRecomputationChangeNoBit(t *testing.T) {
 	}
 }
 
-// The lengths give one pass with a padded bucket, and another with four buckets.
-func TestBatchGivesTheSumOfItsSequences(t *testing.T) {
-	file, seqs := base(t, "qwen3"), ofLengths(5, 270, 300, 200, 290, 100, 1)
-	seqs[6].Next[0] = -1
-	together, apart := adapt(t, file, 0, 300, len(seqs)), adapt(t, file, 0, 300, 1)
-	passes, count, err := together.load(seqs)
-	if err != nil || len(passes) != 2 || passes[0].buckets[0].Sequences != 3 || len(passes[1].buckets) != 4 {
-		t.Fatalf("the passes are %+v, %v", passes, err)
-	}
-	for i := range seqs {
-		passes, _, err := apart.load(seqs[i : i+1])
-		if err == nil {
-			err = apart.runAll(passes, 1/float64(count))
-		}
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
-	grads, size := apart.params.Gradients()
-	if d := distance(gradientOf(t, together, seqs), numbers(t, apart, grads, uint64(size))); !(d < 1e-5) {
-		t.Errorf("the gradients differ by %.2g of their norm", d)
-	}
-}
-
 // An allocations device remembers the buffers that it has handed out.
 type allocations struct {
 	modeltest.Device

@@ -1,3 +1,5 @@
+//go:build slow
+
 package transformer
 
 import (
@@ -7,6 +9,8 @@ import (
 )
 
 // The sizes are what the modules that say "reader 2" allocate for their activations.
+//
+// Slow: it runs many passes of a model.
 func TestFixedLayoutBytesCoversOlderModules(t *testing.T) {
 	for _, tc := range []struct {
 		family        string

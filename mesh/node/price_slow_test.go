@@ -1,3 +1,5 @@
+//go:build slow
+
 package node_test
 
 import (
@@ -15,6 +17,8 @@ import (
 // With dynamic pricing, a busy node raises its price. The higher price survives a restart and is used in the next
 // auction. Once idle, the node returns to its minimum price. The test also checks that the node's sales in the ledger
 // add up to its earnings.
+//
+// Slow: it simulates a whole mesh.
 func TestAskFollowsDemand(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := seller(10, 0)
