@@ -20,5 +20,5 @@ for mix in q4_k_m q8_0; do
     --quantize $mix -o json | node -p 'JSON.parse(fs.readFileSync(0)).files[0].path')
   models+=${models:+:}$path
 done
-go test -count=1 -timeout 1h -v -run 'TestReference|TestSpeed' ./wasm-examples/generate -llama.cpp "$dir" \
+go test -tags slow -count=1 -timeout 1h -v -run 'TestReference|TestSpeed' ./wasm-examples/generate -llama.cpp "$dir" \
   -llama-bench "$bench" -models "$models" "$@"
