@@ -37,10 +37,16 @@ func (o *call) binarySpan(lo, hi int) {
 		o.binaryGathered(&x, &y, lo, hi)
 		return
 	}
+	// The hardware prefetches only within a page, so it cannot follow short rows that lie in different ones.
+	const pageLen, rowsAhead = 1024, 3
+	isScattered := stepA == 1 && l <= pageLen/4 && x.stride[alongK] >= pageLen
 	for i, j := lo/l, lo%l; lo < hi; {
 		// The divisions cost more than a short run, so they are repeated only when the third axis starts over.
 		a, b := x.offset(i*l), y.offset(i*l)
 		for end := i - i%k + k; i < end && lo < hi; i, j = i+1, 0 {
+			if isScattered && i+rowsAhead < end {
+				prefetchRow(l, &floats(o.a)[a+rowsAhead*x.stride[alongK]])
+			}
 			dst := floats(o.dst)[lo:min(hi, lo+l-j)]
 			o.combine(f, dst, floats(o.a)[a+j*stepA:], floats(o.b)[b+j*stepB:], stepA, stepB)
 			lo += len(dst)

@@ -53,7 +53,7 @@ func TestPipelinesMatchSequentialExecution(t *testing.T) {
 			row := uint32(pick(r.IntN(4) == 0, 120, 150))
 			c := kernel.Command{Dst: operand(), A: operand(), B: operand(), M: n / row, N: row}
 			c.Op = []kernel.Op{kernel.Add, kernel.Mul, kernel.Unary, kernel.Binary, kernel.Softmax, kernel.LayerNorm,
-				kernel.RMSNorm, kernel.Expression, kernel.Copy, kernel.Random, kernel.Reduce}[r.IntN(11)]
+				kernel.RMSNorm, kernel.Expression, kernel.Copy, kernel.Random, kernel.Reduce, kernel.RoPE}[r.IntN(12)]
 			switch c.Op {
 			case kernel.Add, kernel.Mul:
 				c.Flags = uint16(r.IntN(2)) * kernel.ByRow
@@ -69,6 +69,8 @@ func TestPipelinesMatchSequentialExecution(t *testing.T) {
 				c.M, c.N, c.K, c.L = 1, 2, n/row/2, row
 				c.Flags = kernel.Broadcast(1, 1) * uint16(r.IntN(2))
 				c.Params = kernel.Load(0, 0).Sub(kernel.Load(1, r.IntN(2))).Params()
+			case kernel.RoPE:
+				c.N, c.K, c.Flags = 3, row/3, kernel.Halves
 			case kernel.Copy:
 				c.B, c.Params[r.IntN(2)] = kernel.Operand{}, row+r.Uint32N(2)
 			case kernel.Random:

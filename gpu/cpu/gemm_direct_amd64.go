@@ -171,7 +171,7 @@ func (b *directBlock) run(avx512 bool) {
 		n := b.c1 - b.c0
 		if panels := n / nr; avx512 && panels > 1 && high >= 4 {
 			for j, tiles := 0, ceilDiv(panels, maxWidePanels); tiles > 0; tiles-- {
-				wide := (panels - j) / tiles
+				wide := int(uint32(panels-j) / uint32(tiles)) // Older CPUs divide 64 bits several times as slowly.
 				b.strip(wideKernels[high][wide], r, high, j*nr, wide*nr)
 				j += wide
 			}

@@ -32,6 +32,9 @@ func stageOf(c *kernel.Command) stage {
 	case kernel.Unary, kernel.Add, kernel.Mul, kernel.Copy:
 	case kernel.Softmax, kernel.LayerNorm, kernel.RMSNorm:
 		s.row = int(c.N)
+	case kernel.RoPE:
+		s.n *= int(c.K)
+		s.row = int(c.N) * int(c.K)
 	case kernel.Random:
 		s.row = lanes // A block then has whole counters and vectors.
 	case kernel.Reduce:
@@ -121,7 +124,8 @@ func (v *commandGroup) runPipeline(p pipeline) {
 // runStage computes the elements from lo to hi.
 func (o *call) runStage(lo, hi int) {
 	rows := func(do func(o *call, i int)) {
-		for i, end := lo/int(o.c.N), hi/int(o.c.N); i < end; i++ {
+		length := int(o.c.N) * int(max(o.c.K, 1))
+		for i, end := lo/length, hi/length; i < end; i++ {
 			do(o, i)
 		}
 	}
@@ -138,6 +142,8 @@ func (o *call) runStage(lo, hi int) {
 		o.copy(lo, hi)
 	case kernel.Random:
 		o.random(lo/4, ceilDiv(hi, 4))
+	case kernel.RoPE:
+		rows((*call).rope)
 	case kernel.Reduce:
 		rows((*call).reduceOne)
 	case kernel.Softmax:

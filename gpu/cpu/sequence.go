@@ -63,7 +63,7 @@ func (o *call) rope(i int) {
 		}
 		for at := first * pairStride; at < len(out); at += dim {
 			if pairStride == 1 {
-				o.rotateHalves(out[at:][:n], out[at+pairOffset:][:n], cos[:n], sin[:n])
+				o.rotate(out[at:][:n], out[at+pairOffset:][:n], cos[:n], sin[:n])
 				continue
 			}
 			for p := range n {
@@ -71,7 +71,7 @@ func (o *call) rope(i int) {
 			}
 			o.rotate(x[:n], y[:n], cos[:n], sin[:n])
 			for p := range n {
-				out[at+p*pairStride], out[at+p*pairStride+pairOffset] = canon(x[p]), canon(y[p])
+				out[at+p*pairStride], out[at+p*pairStride+pairOffset] = x[p], y[p]
 			}
 		}
 	}
@@ -80,7 +80,7 @@ func (o *call) rope(i int) {
 // rotate rotates each pair (x[p], y[p]) by the angle with the given cosine and sine.
 func rotate(x, y, cos, sin []float32) {
 	for p := range x {
-		x[p], y[p] = fma(x[p], cos[p], -float32(y[p]*sin[p])), fma(x[p], sin[p], float32(y[p]*cos[p]))
+		x[p], y[p] = canon(fma(x[p], cos[p], -float32(y[p]*sin[p]))), canon(fma(x[p], sin[p], float32(y[p]*cos[p])))
 	}
 }
 
@@ -124,13 +124,6 @@ func (o *call) rotary(i int) {
 		o.mul(products[:end-at], a[at:end], cos[at:end])
 		o.add(dst[at:end], dst[at:end], products[:end-at])
 	}
-}
-
-// rotateHalves is like rotate, and makes each NaN canonical.
-func (o *call) rotateHalves(x, y, cos, sin []float32) {
-	o.rotate(x, y, cos, sin)
-	o.combineWith(kernel.Times, x, x, 1)
-	o.combineWith(kernel.Times, y, y, 1)
 }
 
 // getElements is getRows for the rows from lo to hi of a float32 table with one column.

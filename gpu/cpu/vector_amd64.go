@@ -731,3 +731,8 @@ func sincos8(n int, sin *float32, cos *float32, a *float32, scale float64)
 //
 //go:noescape
 func boxMuller8(pairs int, v *float32)
+
+// prefetchRow asks for n elements, at least one, to be loaded into the L2 cache.
+//
+//go:noescape
+func prefetchRow(n int, a *float32)

@@ -2853,23 +2853,28 @@ end:
 // func rotate8(n int, x *float32, y *float32, cos *float32, sin *float32)
 // Requires: AVX, FMA3
 TEXT ·rotate8(SB), NOSPLIT, $0-40
-	MOVQ n+0(FP), AX
-	MOVQ x+8(FP), CX
-	MOVQ y+16(FP), DX
-	MOVQ cos+24(FP), BX
-	MOVQ sin+32(FP), SI
+	MOVQ         n+0(FP), AX
+	MOVQ         x+8(FP), CX
+	MOVQ         y+16(FP), DX
+	MOVQ         cos+24(FP), BX
+	MOVQ         sin+32(FP), SI
+	VBROADCASTSS nan_rotate8<>+0(SB), Y0
 
 loop:
 	TESTQ       AX, AX
 	JZ          done
-	VMOVUPS     (CX), Y0
-	VMOVUPS     (DX), Y1
-	VMULPS      (SI), Y1, Y2
-	VFMSUB231PS (BX), Y0, Y2
-	VMOVUPS     Y2, (CX)
-	VMULPS      (BX), Y1, Y2
-	VFMADD231PS (SI), Y0, Y2
-	VMOVUPS     Y2, (DX)
+	VMOVUPS     (CX), Y1
+	VMOVUPS     (DX), Y2
+	VMULPS      (SI), Y2, Y3
+	VFMSUB231PS (BX), Y1, Y3
+	VCMPPS      $0x03, Y3, Y3, Y4
+	VBLENDVPS   Y4, Y0, Y3, Y3
+	VMOVUPS     Y3, (CX)
+	VMULPS      (BX), Y2, Y3
+	VFMADD231PS (SI), Y1, Y3
+	VCMPPS      $0x03, Y3, Y3, Y1
+	VBLENDVPS   Y1, Y0, Y3, Y3
+	VMOVUPS     Y3, (DX)
 	ADDQ        $0x20, CX
 	ADDQ        $0x20, DX
 	ADDQ        $0x20, BX
@@ -2880,6 +2885,9 @@ loop:
 done:
 	VZEROUPPER
 	RET
+
+DATA nan_rotate8<>+0(SB)/4, $0x7fc00000
+GLOBL nan_rotate8<>(SB), RODATA|NOPTR, $4
 
 // func dotQ8(n int, blocks int, a *uint32, b *uint32, sums *float32)
 // Requires: AVX, AVX2, CMOV, FMA3, MMX+
@@ -30508,3 +30516,16 @@ DATA repeated401921fb54442d18<>+8(SB)/8, $0x401921fb54442d18
 DATA repeated401921fb54442d18<>+16(SB)/8, $0x401921fb54442d18
 DATA repeated401921fb54442d18<>+24(SB)/8, $0x401921fb54442d18
 GLOBL repeated401921fb54442d18<>(SB), RODATA|NOPTR, $32
+
+// func prefetchRow(n int, a *float32)
+// Requires: MMX+
+TEXT ·prefetchRow(SB), NOSPLIT, $0-16
+	MOVQ n+0(FP), AX
+	MOVQ a+8(FP), CX
+
+loop:
+	PREFETCHT1 (CX)
+	ADDQ       $0x40, CX
+	SUBQ       $0x10, AX
+	JG         loop
+	RET

@@ -63,3 +63,5 @@ func (o *call) sincosSIMD(_, _, _ []float32, _ float64) int { return 0 }
 func (o *call) transposeMatrix(to []float32, toStride int, from []float32, fromStride, rows, columns int) {
 	transposeMatrix(to, toStride, from, fromStride, rows, columns)
 }
+
+func prefetchRow(int, *float32) {}

@@ -118,3 +118,16 @@ func selectKernel() {
 	}, dst)
 	finish()
 }
+
+// prefetchKernel emits the prefetch of a row that the hardware would not predict.
+func prefetchKernel() {
+	function("prefetchRow", "func(n int, a *float32)")
+	Doc("prefetchRow asks for n elements, at least one, to be loaded into the L2 cache.")
+	n, a := word("n"), word("a")
+	Label("loop")
+	PREFETCHT1(at(a, 0))
+	ADDQ(Imm(64), a)
+	SUBQ(Imm(16), n)
+	JG(LabelRef("loop"))
+	RET()
+}

@@ -66,6 +66,7 @@ func main() {
 	updateState(32, YMM)
 	updateState(128, ZMM)
 	elementaryKernels()
+	prefetchKernel()
 	Generate()
 }
 

@@ -8,7 +8,6 @@ package fourier
 import (
 	"math"
 	"slices"
-	"sync"
 
 	"idlemesh/gpu/array/internal/lazy"
 	"idlemesh/gpu/kernel"
@@ -49,21 +48,12 @@ func (t Transform) turn() float64 {
 	return -2 * math.Pi
 }
 
-// A Planner keeps the butterflies that it has uploaded.
-type Planner struct {
-	graph       *lazy.Graph
-	mu          sync.Mutex
-	butterflies map[butterflyKey]*lazy.Tensor
-}
-
-type butterflyKey struct {
-	radix int
-	turn  float64
-}
-
-// NewPlanner returns a planner for the tensors of a graph.
-func NewPlanner(g *lazy.Graph) *Planner {
-	return &Planner{graph: g, butterflies: map[butterflyKey]*lazy.Tensor{}}
+// parts returns how many parts the result has.
+func (t Transform) parts() int {
+	if t.OnlyReal {
+		return 1
+	}
+	return 2
 }
 
 // Apply transforms the rows of x, of which there is at least one.
@@ -79,8 +69,10 @@ func (p *Planner) Apply(t Transform, x Complex) Complex {
 	z := p.arrange(x, t.N/all[0])
 	for i, radix := range radices {
 		parts, digits, rest := z.Shape()[2], z.Shape()[3], z.Shape()[4]
-		weights := p.stage(t, radices[:i], radix).Range(3, 0, parts).Range(4, 0, digits)
-		z = weights.Reshape(done, 2*radix, parts*digits).MatMul(z.Reshape(rows, done, parts*digits, rest))
+		weights := p.cached(t, z, func() *lazy.Tensor {
+			return p.stage(t, radices[:i], radix).Range(3, 0, parts).Range(4, 0, digits).Reshape(done, 2*radix, parts*digits)
+		})
+		z = weights.MatMul(z.Reshape(rows, done, parts*digits, rest))
 		done *= radix
 		z = z.Reshape(rows, done, 2, all[i+1], rest/all[i+1])
 	}
@@ -135,47 +127,38 @@ func (p *Planner) stage(t Transform, earlier []int, radix int) *lazy.Tensor {
 
 // lastWeights cuts the result of stage down to the outputs that are wanted, and to the inputs that z has. The rows of
 // each matrix are the parts and then the last digit of frequency.
-func (t Transform) lastWeights(stage, z *lazy.Tensor) (weights *lazy.Tensor, parts int) {
+func (t Transform) lastWeights(stage, z *lazy.Tensor) *lazy.Tensor {
 	done, inputParts, inputDigits := z.Shape()[1], z.Shape()[2], z.Shape()[3]
-	digits, parts := ceilDiv(t.Outputs, done), 2
-	if t.OnlyReal {
-		parts = 1
-	}
-	weights = stage.Range(1, 0, digits).Range(2, 0, parts).Range(3, 0, inputParts).Range(4, 0, inputDigits)
+	digits, parts := ceilDiv(t.Outputs, done), t.parts()
+	weights := stage.Range(1, 0, digits).Range(2, 0, parts).Range(3, 0, inputParts).Range(4, 0, inputDigits)
 	weights = weights.Transpose(0, 2, 1, 3, 4).Reshape(stage.Shape()[0], parts*digits, inputParts*inputDigits)
-	return weights.Scale(t.Scale), parts
+	return weights.Scale(t.Scale)
 }
 
 // finishShort runs the last stage like the others, except that each butterfly takes all rows at once. The axes of the
 // result are the rows, the parts and the frequencies.
 func (p *Planner) finishShort(t Transform, z *lazy.Tensor, earlier []int, radix int) *lazy.Tensor {
-	weights, parts := t.lastWeights(p.stage(t, earlier, radix), z)
+	weights := p.cached(t, z, func() *lazy.Tensor { return t.lastWeights(p.stage(t, earlier, radix), z) })
 	rows, done, depth := z.Shape()[0], z.Shape()[1], weights.Shape()[2]
 	z = z.Reshape(rows, done, depth).Transpose(1, 0, 2).MatMul(weights.Transpose(0, 2, 1))
-	return z.Transpose(1, 2, 0).Reshape(rows, parts, z.Len()/(rows*parts))
+	return z.Transpose(1, 2, 0).Reshape(rows, t.parts(), z.Len()/(rows*t.parts()))
 }
 
 // finishLong is like finishShort for a transform whose butterflies would be larger than its data. It applies the
 // twiddle factors to z instead. Its matmul also transposes z, which puts the frequencies in order.
 func (p *Planner) finishLong(t Transform, z *lazy.Tensor, earlier []int, radix int) *lazy.Tensor {
-	weights, parts := t.lastWeights(p.stage(t, nil, radix), z)
+	weights := p.cached(t, z, func() *lazy.Tensor { return t.lastWeights(p.stage(t, nil, radix), z) })
 	rows, done := z.Shape()[0], z.Shape()[1]
 	z = z.Reshape(slices.Concat([]int{rows}, earlier, []int{2 * radix})...)
 	z = z.Transpose(append(descending(len(earlier)+1), len(earlier)+1)...).Reshape(done, rows, 2*radix)
 	z = z.Rotate(p.multiples(t.turn()/float64(t.N), radix))
 	z = weights.MatMul(z.Transpose(1, 2, 0))
-	return z.Reshape(rows, parts, z.Len()/(rows*parts))
+	return z.Reshape(rows, t.parts(), z.Len()/(rows*t.parts()))
 }
 
 // butterfly returns the DFT of a radix as real weights, which apply to the real and then the imaginary parts of the
 // input. Each frequency has three rows, for its -Im, Re and Im. The first two are thus the DFT times i.
 func (p *Planner) butterfly(t Transform, radix int) *lazy.Tensor {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	key := butterflyKey{radix, t.turn()}
-	if known := p.butterflies[key]; known != nil {
-		return known
-	}
 	roots := make([]complex64, radix)
 	for i := range roots {
 		sin, cos := math.Sincos(t.turn() * float64(i) / float64(radix))
@@ -194,8 +177,7 @@ func (p *Planner) butterfly(t Transform, radix int) *lazy.Tensor {
 			}
 		}
 	}
-	p.butterflies[key] = p.graph.Upload(weights, radix, 3, 2*radix)
-	return p.butterflies[key]
+	return p.graph.Upload(weights, radix, 3, 2*radix)
 }
 
 // multiples returns the first n multiples of a step, from zero on.
