@@ -58,7 +58,7 @@ func ReadHeader(r io.ReaderAt, size uint64) (*Header, error) {
 	}
 	h := &Header{DataStart: 8 + n, dataSize: size - 8 - n}
 	var err error
-	if h.entries, err = readEntries(json.NewDecoder(io.NewSectionReader(r, 8, int64(n)))); err != nil {
+	if h.entries, err = readEntries(io.NewSectionReader(r, 8, int64(n))); err != nil {
 		return nil, fmt.Errorf("header: %v", err)
 	}
 	h.Metadata = h.entries[metadataKey]
@@ -67,21 +67,30 @@ func ReadHeader(r io.ReaderAt, size uint64) (*Header, error) {
 }
 
 // readEntries reads a JSON object one entry at a time, so that it stops at the limit before using much memory.
-func readEntries(d *json.Decoder) (map[string]json.RawMessage, error) {
+func readEntries(header io.Reader) (map[string]json.RawMessage, error) {
+	// Decoding a name of invalid UTF-8 takes ten times its size, so the decoder may read only so far ahead for one.
+	const nameWindow = 1 << 20
+	window := &io.LimitedReader{R: header, N: maxHeaderSize}
+	d := json.NewDecoder(window)
+	errLimit := fmt.Errorf("it exceeds the limit of %d tensors, each described in %d bytes", maxTensors, maxEntrySize)
 	if open, err := d.Token(); open != json.Delim('{') {
 		return nil, cmp.Or(err, errors.New("it is not a JSON object"))
 	}
 	entries := map[string]json.RawMessage{}
 	for d.More() {
+		window.N = nameWindow
 		key, err := d.Token()
+		if err != nil && window.N == 0 {
+			return nil, errLimit
+		}
+		window.N = maxHeaderSize
 		name, _ := key.(string) // The decoder accepts only a string here.
 		var value json.RawMessage
 		if err := cmp.Or(err, d.Decode(&value)); err != nil {
 			return nil, err
 		}
 		if len(entries) == maxTensors || len(name) > maxEntrySize || len(value) > maxEntrySize && name != metadataKey {
-			return nil, fmt.Errorf("it exceeds the limit of %d tensors, each described in %d bytes", maxTensors,
-				maxEntrySize)
+			return nil, errLimit
 		}
 		entries[name] = value
 	}
