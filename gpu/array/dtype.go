@@ -13,7 +13,7 @@ import (
 // A DType is the type of an array's elements.
 type DType int
 
-// These are the types. An operation on two of them converts the earlier to the later.
+// These are the element types, in the order of type promotion: an operation converts its operands to the later type.
 const (
 	Bool DType = iota
 	Int32

@@ -20,7 +20,7 @@ type reduction struct {
 func sum() reduction     { return reduction{kernel.ReduceSum, (*Array).Add, 0} }
 func product() reduction { return reduction{kernel.ReduceProduct, (*Array).Mul, 1} }
 
-// Sum adds the elements along the given axes, or along all. It adds in blocks, so its error does not grow with their
+// Sum adds the elements along the given axes, or along all. It adds in blocks, so its error grows slowly with their
 // number. The sum of booleans is their count. A sum of integers that does not fit in int32 is an error.
 func (a *Array) Sum(axes ...int) *Array {
 	return a.withoutOverflow(func(x *Array) *Array { return x.reduce(sum(), axes) })
