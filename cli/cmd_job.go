@@ -49,6 +49,10 @@ func (t commands) jobCommand() *cli.Command {
 				Name:  "latest",
 				Usage: "Use the latest checkpoint of a job that is running, or that did not reach its end",
 			},
+			&cli.StringSliceFlag{
+				Name: "include", KeepSpace: true,
+				Usage: "Take only the output files whose names start with `PREFIX` (repeatable)",
+			},
 			&cli.StringFlag{Name: "max-size", Usage: "Leave out the output files that are larger than `SIZE`"}),
 		t.singleJobCommand("replay", "Re-run a job from its recorded transcripts to verify its receipts and outputs",
 			"meshctl submit m.wasm --transcript --detach -o name\nmeshctl job replay j-5wq2k7rn\nmeshctl job replay "+

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/urfave/cli/v2"
 
@@ -45,7 +46,12 @@ func (t commands) jobResult(ctx context.Context, c *cli.Context, cl *client.Clie
 		if err != nil {
 			return term.Usage("", "job result: --max-size: %q: expected a size such as 1MiB", c.String("max-size"))
 		}
-		o.tasks = withoutLargeOutputs(o.tasks, most)
+		o.tasks = selectOutputs(o.tasks, func(out record.Output) bool { return out.Blob.Size <= most })
+	}
+	if prefixes := c.StringSlice("include"); len(prefixes) > 0 {
+		o.tasks = selectOutputs(o.tasks, func(out record.Output) bool {
+			return slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(out.Name, prefix) })
+		})
 	}
 	dir := c.String("output-dir")
 	if dir != "" {
@@ -57,7 +63,7 @@ func (t commands) jobResult(ctx context.Context, c *cli.Context, cl *client.Clie
 	if err != nil {
 		return err
 	}
-	if dir != "" && o.info.Ended != 0 && !c.IsSet("max-size") {
+	if dir != "" && o.info.Ended != 0 && !c.IsSet("max-size") && !c.IsSet("include") {
 		defer func() { err = errors.Join(err, t.eraseDelivered(ctx, c, cl, o, dir)) }()
 	}
 	if done, err := t.Encode(c, v); done {
@@ -77,12 +83,12 @@ func (t commands) jobResult(ctx context.Context, c *cli.Context, cl *client.Clie
 	})
 }
 
-// withoutLargeOutputs returns copies of the tasks that list only the files of up to the given size in bytes.
-func withoutLargeOutputs(tasks []taskOutcome, most uint64) []taskOutcome {
+// selectOutputs returns copies of the tasks that list only the wanted files.
+func selectOutputs(tasks []taskOutcome, wanted func(record.Output) bool) []taskOutcome {
 	tasks = slices.Clone(tasks)
 	for i := range tasks {
 		m := &tasks[i].manifest
-		m.Outputs = slices.DeleteFunc(slices.Clone(m.Outputs), func(o record.Output) bool { return o.Blob.Size > most })
+		m.Outputs = slices.DeleteFunc(slices.Clone(m.Outputs), func(o record.Output) bool { return !wanted(o) })
 	}
 	return tasks
 }

@@ -244,11 +244,15 @@ class Job:
         """
         return self._download(directory, latest=latest, keep=False)
 
-    def _download(self, directory: PathLike, *, latest: bool, keep: bool) -> Path:
-        """Saves the outputs. With keep, a job with no_retention is not erased afterwards."""
+    def _download(self, directory: PathLike, *, latest: bool, keep: bool, include: Sequence[str] = ()) -> Path:
+        """Saves the outputs, or only stdout and those whose names start with one of the prefixes in include.
+
+        With keep or include, a job with no_retention is not erased afterwards.
+        """
         # A download with a size limit may be incomplete, so meshctl erases nothing after one.
         max_size = sys.maxsize if keep else None
         flags = meshctl.flags({"output_dir": os.fspath(directory), "latest": latest, "max_size": max_size})
+        flags += meshctl.flags({"include": list(include)})
         _, notices = meshctl.run(*self._command("result", *flags), failure=Error if latest else JobFailed)
         for line in notices.splitlines():
             if line.startswith("warning   the output directory"):
