@@ -15,14 +15,14 @@ import (
 // trace it. The second layer is frozen.
 const int8Step = `w = idlemesh.Variable initial
 	h = aten.mm x w args=self|mat2; n = idlemesh.RMSNorm h args=input eps=0.001
-	q = aten.view n args=self shape=[1,2,130,68]; o = idlemesh.Attention q q q args=query|key|value causal=1 scale=0.1
+	q = aten.view n args=self shape=[1,2,130,68]; o = idlemesh.Attention q q q args=query|key|value causal=1 dropout=0.0 scale=0.1
 	attended = aten.view o args=self shape=[130,136]; a = aten.tanh attended args=self
 	p = aten.mm a frozen args=self|mat2
 	miss = aten.sub p target args=self|other; squares = aten.mul miss miss args=self|other
 	loss = aten.sum squares args=self
 	back = aten.t frozen args=self; da = aten.mm miss back args=self|mat2
 	flat = aten.tanh_backward da a args=grad_output|output; do = aten.view flat args=self shape=[1,2,130,68]
-	dq,dk,dv = idlemesh.AttentionBackward do q q q args=gradient|query|key|value causal=1 scale=0.1
+	dq,dk,dv = idlemesh.AttentionBackward do q q q args=gradient|query|key|value causal=1 dropout=0.0 scale=0.1
 	all = idlemesh.Expression dq dk dv program=x0|x1|add|x2|add; dn = aten.view all args=self shape=[130,136]
 	dh = idlemesh.RMSNormBackward dn h args=gradient|input eps=0.001
 	inputs = aten.t x args=self; dw = aten.mm inputs dh args=self|mat2

@@ -14,7 +14,7 @@ import (
 
 // TestAttentionHasTheSameBitsOnEveryTarget has tiles that a CPU divides by heads, but a GPU does not.
 func TestAttentionHasTheSameBitsOnEveryTarget(t *testing.T) {
-	const settings = " scale=0.5 dropout=0.25"
+	const settings = " scale=0.5 dropout=0.25 causal=0"
 	g := onnxtest.Graph{
 		Inputs:  slices.Concat(onnxtest.Values(onnx.Float32, "q", "k", "v", "mask"), onnxtest.Values(onnx.Int64, "seed")),
 		Outputs: onnxtest.Values(onnx.Float32, "y", "dq", "dk", "dv"),
@@ -42,7 +42,7 @@ func TestAttentionHasTheSameBitsOnEveryTarget(t *testing.T) {
 }
 
 func TestHalfMathDropsTheSameWeightsOnEveryBackend(t *testing.T) {
-	g := floatGraph("y = idlemesh.Attention x x x state args=query|key|value|noise dropout=0.5",
+	g := floatGraph("y = idlemesh.Attention x x x state args=query|key|value|noise dropout=0.5 causal=0 scale=1.0",
 		onnx.FromInt64("state", []int{3}, []int64{1, 2, 3}))
 	on := func(backend string) onnx.Tensor {
 		y, _ := runFor(t, onnx.Target{Backend: backend, Math: kernel.HalfMath, Kernels: 7}, g, random("x", 1, 2, 40, 4))
@@ -55,7 +55,7 @@ func TestHalfMathDropsTheSameWeightsOnEveryBackend(t *testing.T) {
 
 // Version 6 of the kernel table lacks sdpa, rotary and rmsnorm_back_data, so it computes the same with other kernels.
 func TestVersions6And7AgreeOnALayersGradients(t *testing.T) {
-	const settings = " scale=0.5 causal=1"
+	const settings = " scale=0.5 causal=1 dropout=0.0"
 	g := onnxtest.Graph{
 		Inputs:  onnxtest.Values(onnx.Float32, "x", "k", "v", "mask", "w", "tables"),
 		Outputs: onnxtest.Values(onnx.Float32, "y", "dx", "dk", "dv"),

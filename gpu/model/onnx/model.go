@@ -83,6 +83,9 @@ func Load(file File, external func(location string) (File, error)) (*Model, erro
 		return nil, err
 	}
 	g, vars, inputs, err := graph.Build(p.Graph)
+	if err == nil {
+		err = ops.CheckSchemas(g)
+	}
 	if err != nil {
 		return nil, fmt.Errorf("invalid ONNX model: %w", err)
 	}

@@ -116,7 +116,7 @@ func TestRandomNumbersFollowTheSeedAndTheStep(t *testing.T) {
 func TestStepThatWouldNotBeFiniteChangesNothing(t *testing.T) {
 	const n = 4096 + 3 // The check sums whole rows and the rest separately.
 	g := floatGraph(`w = idlemesh.Variable initial; loss = aten.sum x args=self shape=[1]
-		checked = idlemesh.RequireFinite loss x; new = idlemesh.SGDStep w x rate in_place=1
+		checked = idlemesh.RequireFinite loss x memory=0; new = idlemesh.SGDStep w x rate in_place=1
 		y = idlemesh.Assign checked w new`,
 		onnx.FromFloat32("initial", []int{n}, make([]float32, n)), onnx.FromFloat32("rate", []int{3}, []float32{1, 0, 0}))
 	s, d := open(t, g)
@@ -147,7 +147,7 @@ func TestStepThatWouldNotBeFiniteChangesNothing(t *testing.T) {
 func TestOldValueSurvivesAnUpdate(t *testing.T) {
 	for _, code := range []string{
 		"old = idlemesh.Detach w; new = idlemesh.SGDStep w old x in_place=1",
-		"old = Identity w; new = idlemesh.SGDStep w w x",
+		"old = Identity w; new = idlemesh.SGDStep w w x in_place=0",
 	} {
 		s, _ := open(t, floatGraph("w = idlemesh.Variable 8.0; "+code+"; step = Sub old new; y = idlemesh.Assign step w new"))
 		for _, want := range []float32{4, 2, 1} {
