@@ -52,6 +52,9 @@ func measureWork(ctx context.Context, c *cli.Context, cl *client.Client, o *jobs
 	for _, f := range files {
 		spec.Inputs[f.Path] = sandbox.Input{Blob: f.Path, Size: f.Size()}
 	}
+	if o.KeepAll {
+		spec.Args = append([]string{"-keep-all"}, spec.Args...)
+	}
 	maps.Copy(spec.Env, o.Env)
 	shards := int(max(o.Shards, 1))
 	if o.Exchange != nil { // One task does the work of all ranks, and addExchange the rest.
@@ -74,6 +77,7 @@ func measureWork(ctx context.Context, c *cli.Context, cl *client.Client, o *jobs
 		return err
 	})
 	gpu := kernel.Reference{FLOPS: p.FLOPS, Bandwidth: p.Bandwidth, Kernels: kernels}
+	work.Estimated = work.Estimated || o.KeepAll
 	work.ByPrecision = byPrecision(work, o.Products, gpu)
 	return &work, err
 }

@@ -129,6 +129,8 @@ func (d *Options) CheckONNX(t term.Terminal) error {
 	if len(problems) == 0 {
 		d.estimate(j, shapes, &problems)
 		d.Preview = previewOf(j.Model.HasState(), shapes, sizes)
+		skipsSamples := d.Preview != nil || d.Exchange != nil
+		d.KeepAll = j.Keep.DependsOnMetrics() || skipsSamples && len(j.Keep.Names()) > 0
 	}
 	if len(problems) == 0 && j.Model.IsScripted() { // Only diffusion pipelines are traced into scripts.
 		d.Preview = previewOfScripts(shapes, sizes, int(d.Shards))
@@ -165,20 +167,29 @@ func (d *Options) reserveOutput(state uint64, samples int) {
 // defaultLimit is a job's default limit on both memory and outputs, in bytes.
 const defaultLimit = 1 << 30
 
+// These are the largest memory of a task, and the bytes of files that its worker can then hold.
+const (
+	maxMemory     = 4 << 30
+	maxFileMemory = (maxMemory + sandbox.WorkerOverhead) / sandbox.FileShare
+)
+
 // reserveFileMemory is for a job without device requests, whose state passes through the worker's memory. It raises the
 // job's memory, so that the job goes only to a node that can save the state. Any other node would fail after the last
 // step, when all the work has been paid for.
 func (d *Options) reserveFileMemory() error {
-	const maxMemory = 4 << 30
-	if most := uint64(maxMemory+sandbox.WorkerOverhead) / sandbox.FileShare; d.stateFiles > most {
+	if d.stateFiles > maxFileMemory {
 		return term.Usage("leave out --transcript and --audit any, or ask the operator to run meshctl mesh upgrade",
-			"submit: the model's state takes %s, but with a transcript or below feature level %d a task can save %s",
-			humanize.Size(d.stateFiles), record.LevelState, humanize.Size(most))
+			"submit: the states and tensors take %s, but with a transcript or below feature level %d a task can save %s",
+			humanize.Size(d.stateFiles), record.LevelState, humanize.Size(maxFileMemory))
 	}
-	if worker := d.stateFiles * sandbox.FileShare; worker > defaultLimit+sandbox.WorkerOverhead {
+	d.raiseFileMemory(d.stateFiles)
+	return nil
+}
+
+func (d *Options) raiseFileMemory(files uint64) {
+	if worker := files * sandbox.FileShare; worker > defaultLimit+sandbox.WorkerOverhead {
 		d.Limits.Memory = max(d.Limits.Memory, worker-sandbox.WorkerOverhead)
 	}
-	return nil
 }
 
 // A problemList collects the reasons why a job cannot run. It merges equal problems of different samples.

@@ -71,21 +71,29 @@ func (d *Options) estimate(j *job.Job, shapes []int, problems *problemList) {
 		targets = targets[:1]
 	}
 	d.Fixed = true
-	var state uint64
+	var outputs trainingOutputs
 	for _, target := range targets {
-		e, summed := traceRuns(j, target, runs, problems)
+		e := traceRuns(j, target, runs, problems)
 		if d.Exchange != nil {
-			d.Exchange.Bytes = summed
+			d.Exchange.Bytes = 0
+			for _, v := range j.Division.Exchanged(e.variables) {
+				d.Exchange.Bytes += v.Size
+			}
+		}
+		if e.State >= outputs.state {
+			outputs = outputsOf(j, e, shapes)
 		}
 		d.Products = Products{flags.Precision, e.Cost.FLOP, e.LargeProducts}
-		d.Fixed, d.DeviceMemory, state = d.Fixed && e.Fixed, max(d.DeviceMemory, e.Memory), max(state, e.State)
+		d.Fixed = d.Fixed && e.Fixed
+		d.DeviceMemory = max(d.DeviceMemory, e.Memory+outputs.deviceMemory())
 		if len(*problems) > 0 {
 			d.Fixed = false
 			break
 		}
 	}
-	if state > 0 {
-		d.reserveOutput(state, j.Count())
+	problems.add("", d.reserveTraining(outputs, j.Count()))
+	if d.Exchange != nil { // Every rank gets all tensors.
+		d.Exchange.Bytes += outputs.tensors / uint64(max(d.Exchange.Steps, 1))
 	}
 	if !d.Fixed {
 		d.DeviceMemory = 0
@@ -98,13 +106,20 @@ func (d *Options) estimate(j *job.Job, shapes []int, problems *problemList) {
 	}
 }
 
-// traceRuns also returns the bytes that the ranks of a division exchange in each step.
-func traceRuns(j *job.Job, target onnx.Target, runs []int, problems *problemList) (_ onnx.Estimate, summed uint64) {
+// A trace describes the runs of one session.
+type trace struct {
+	onnx.Estimate
+	variables   []onnx.Variable
+	tensorBytes map[int]uint64 // that each sample returns besides its metrics
+}
+
+func traceRuns(j *job.Job, target onnx.Target, runs []int, problems *problemList) trace {
 	e, err := j.Model.NewEstimator(target)
 	if err != nil {
 		problems.add("", err)
-		return onnx.Estimate{}, 0
+		return trace{}
 	}
+	returned := map[int]uint64{}
 	failed := map[int]bool{}
 	recent := map[int][]onnx.Tensor{} // Runs alternate between a few shapes, and a sample can take long to read.
 	for _, sample := range runs {
@@ -121,13 +136,11 @@ func traceRuns(j *job.Job, target onnx.Target, runs []int, problems *problemList
 		if err == nil {
 			err = e.Run(recent[sample]...)
 		}
+		if err == nil && j.ReportsTensors() {
+			returned[sample], err = tensorBytes(e.Outputs())
+		}
 		problems.add(j.Name(sample), err)
 		failed[sample] = err != nil
 	}
-	if j.Division != nil {
-		for _, v := range j.Division.Exchanged(e.Variables()) {
-			summed += v.Size
-		}
-	}
-	return e.Total(), summed
+	return trace{e.Total(), e.Variables(), returned}
 }

@@ -35,3 +35,22 @@ func TestStateWithoutDeviceRequestsGoesOnlyToNodesThatCanSaveIt(t *testing.T) {
 		t.Errorf("too large a state gives %v", err)
 	}
 }
+
+func TestCheckpointsAndTensorsRaiseTheLimitsOrAreRefused(t *testing.T) {
+	var d Options
+	o := trainingOutputs{
+		state: 2 << 30, inFloat32: 2 << 30, onDevice: 2 << 30, variables: 400, kept: 3,
+		tensors: 1 << 30, stepTensors: 256 << 20,
+	}
+	err := d.reserveTraining(o, 1000)
+	if err != nil || d.Limits.Output <= 9<<30 || d.Limits.Memory <= defaultLimit || o.deviceMemory() != 7<<30 {
+		t.Errorf("got the limits %+v, %d bytes on the device, %v", d.Limits, o.deviceMemory(), err)
+	}
+	for _, o := range []trainingOutputs{
+		{state: 1, variables: 400, kept: 150}, {state: 1 << 30, kept: 1}, {tensors: 1 << 30, stepTensors: 1 << 30},
+	} {
+		if d.reserveTraining(o, 1000) == nil {
+			t.Errorf("accepted %+v", o)
+		}
+	}
+}

@@ -59,17 +59,20 @@ func step() (more bool) {
 
 // A task runs the model on the samples of one shard.
 type task struct {
-	job      *job.Job
-	session  *onnx.Session
-	samples  selection
-	checking *guest.PartialCheck // nil unless the task only checks an earlier one
-	hasState bool
-	rank     *rank // nil unless the task trains in a pool
+	job        *job.Job
+	session    *onnx.Session
+	samples    selection
+	checking   *guest.PartialCheck // nil unless the task only checks an earlier one
+	hasState   bool
+	hasMetrics bool
+	rank       *rank // nil unless the task trains in a pool
 
 	done            int
 	running         *onnx.Execution // nil between samples
 	progress        string          // describes the latest metrics
 	inputs, outputs group
+	kept            *keptStates
+	tensors         tensorLog
 }
 
 func start() (*task, error) {
@@ -113,6 +116,7 @@ func start() (*task, error) {
 	}
 	t := &task{job: j, samples: shardOf(j.Count(), shard, max(shards, 1)), checking: checking, progress: "steps"}
 	t.hasState = j.Model.HasState()
+	t.hasMetrics = j.ReportsMetrics()
 	if flags.Samples != "" {
 		if t.samples, err = parseSelection(flags.Samples, j.Count()); err != nil {
 			return nil, err
@@ -125,6 +129,7 @@ func start() (*task, error) {
 		t.rank = newRank(t, pool)
 	}
 	t.session, err = j.Model.NewSessionFor(target, device)
+	t.kept = newKeptStates(t.session, j.Keep, flags)
 	return t, err
 }
 
@@ -190,6 +195,7 @@ func (t *task) advance() (more bool, err error) {
 	case t.hasState && t.session.IsConsistent():
 		return false, errors.Join(err, t.finish())
 	}
+	// Any file would take the place of the last snapshot, which has a whole state besides its checkpoints and tensors.
 	return false, errors.Join(err, t.outputs.flush(t.job, t.session))
 }
 
@@ -217,12 +223,8 @@ func (t *task) runSample() error {
 	}
 	t.running = nil
 	t.inputs.samples, t.inputs.tensors, t.done = t.inputs.samples[1:], t.inputs.tensors[1:], t.done+1
-	if areMetrics(tensors) {
-		line, err := t.report(tensors)
-		if err != nil {
-			return err
-		}
-		return t.print(line)
+	if t.hasMetrics {
+		return t.record(sample, tensors)
 	}
 	guest.Progress(uint64(t.done), uint64(t.samples.count), t.describe(tensors))
 	t.outputs.add(sample, tensors)
@@ -257,7 +259,8 @@ func (t *task) finish() error {
 		return nil
 	}
 	guest.Metric("samples", float64(t.done))
-	return errors.Join(t.outputs.flush(t.job, t.session), saveState(t.session))
+	return errors.Join(t.outputs.flush(t.job, t.session), saveState(t.session, job.StatePath),
+		t.kept.save(), t.tensors.save())
 }
 
 func save(name string, t onnx.Tensor) error {

@@ -2,6 +2,7 @@ package main
 
 import (
 	"encoding/json"
+	"errors"
 	"fmt"
 	"math"
 	"os"
@@ -13,8 +14,30 @@ import (
 	"idlemesh/sandbox/guest"
 )
 
-func areMetrics(outputs []onnx.Tensor) bool {
-	return len(outputs) == 2 && outputs[0].Name == job.MetricsOutput && outputs[1].Name == job.MetricNamesOutput
+// A result is what some samples of a model with metrics add to the task's outputs.
+type result struct {
+	lines   []byte
+	tensors [][]byte // pieces of job.TensorsFile
+}
+
+func (t *task) resultOf(position int, outputs []onnx.Tensor) (r result, err error) {
+	if r.lines, err = t.report(outputs); err == nil {
+		r.tensors, err = job.EncodeTensors(position, outputs)
+	}
+	return r, err
+}
+
+// record takes the outputs of the sample that a task without a pool has just finished. The variables have changed, so
+// it prints the sample's line whatever else fails.
+func (t *task) record(position int, outputs []onnx.Tensor) error {
+	r, err := t.resultOf(position, outputs)
+	if err == nil {
+		err = t.tensors.append(r.tensors)
+	}
+	if err == nil {
+		t.tensors.commit()
+	}
+	return errors.Join(err, t.print(r.lines), t.kept.observe(r.lines, t.done == t.samples.count))
 }
 
 // report passes a sample's metrics to the node, and returns them as one line, such as {"train":{"loss":0.25}}. JSON has

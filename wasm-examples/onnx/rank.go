@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -11,8 +12,8 @@ import (
 	"idlemesh/sandbox/guest"
 )
 
-// A rank is one task of data-parallel training. Between steps all ranks hold the same variables and the same metrics,
-// so any of them can bring a replacement up to date. Only rank 0 prints and saves.
+// A rank is one task of data-parallel training. Between steps all ranks hold the same variables, metrics, tensors and
+// checkpoints, so any of them can bring a replacement up to date. Only rank 0 prints and saves.
 type rank struct {
 	*task
 	exchange
@@ -86,41 +87,80 @@ func (r *rank) stepEnd() int {
 
 // runStep changes the weights only after its last call to the pool, so a step that the pool interrupts can be repeated.
 func (r *rank) runStep() error {
-	end := r.stepEnd()
+	whole := r.stepEnd()
+	end := min(whole, r.kept.selector.Next()) // The end of a validation can share a step with the next batches.
+	r.tensors.rollBack()
 	updates := r.owner(end-1) == job.EveryRank
 	if err := r.clear(job.Named(r.session.Variables(), r.job.Division.Summed)); err != nil {
 		return err
 	}
-	var own []byte
+	var own result
 	for sample := r.done; sample < end; sample++ {
 		if r.owner(sample) != r.pool.Rank {
 			continue
 		}
-		line, err := r.run(sample)
+		next, err := r.run(sample)
 		if err != nil {
 			return err
 		}
-		own = append(own, line...)
+		own.lines = append(own.lines, next.lines...)
+		own.tensors = append(own.tensors, next.tensors...)
 	}
 	if updates {
 		if err := r.sumGradients(); err != nil {
 			return err
 		}
 	}
-	lines, err := r.gather(own)
-	if err == nil && updates {
-		var line []byte
-		line, err = r.run(end - 1)
-		lines = append(lines, line...)
-	}
+	lines, err := r.gather(own.lines)
 	if err != nil {
 		return err
 	}
-	return r.commit(end, append(r.log, lines...))
+	if end < whole && bytes.Contains(lines, []byte(`{"`+job.TrainPhase+`":{`)) {
+		return fmt.Errorf("%s: the point after %d samples lies between a batch and its update", job.KeepFile, end)
+	}
+	if err := r.gatherTensors(own.tensors); err != nil {
+		return err
+	}
+	var update result
+	if updates {
+		if update, err = r.run(end - 1); err != nil {
+			return err
+		}
+	}
+	lines = append(lines, update.lines...)
+	if err = r.tensors.append(update.tensors); err != nil {
+		r.tensors.rollBack()
+	}
+	return errors.Join(err, r.commit(end, append(r.log, lines...)), r.kept.observe(lines, end == r.samples.count))
 }
 
-// run runs a sample, and returns its metrics.
-func (r *rank) run(sample int) (line []byte, _ error) {
+// gatherTensors appends the tensors of all ranks to the log in rank order, which is that of their samples.
+func (r *rank) gatherTensors(own [][]byte) error {
+	if !r.job.ReportsTensors() {
+		return nil
+	}
+	var ownBytes uint64
+	for _, piece := range own {
+		ownBytes += uint64(len(piece))
+	}
+	message := binary.LittleEndian.AppendUint64(nil, ownBytes)
+	sizes, err := r.gather(message)
+	for source := 0; err == nil && source < len(sizes)/len(message); source++ {
+		from := r.tensors.size
+		if source == r.pool.Rank {
+			err = r.tensors.append(own)
+		} else {
+			_, err = r.tensors.extend(binary.LittleEndian.Uint64(sizes[source*len(message):]))
+		}
+		if err == nil {
+			err = r.broadcast(source, r.tensors.ranges(from, r.tensors.size), source != r.pool.Rank)
+		}
+	}
+	return err
+}
+
+// run runs a sample, and returns its metrics and its tensors.
+func (r *rank) run(sample int) (result, error) {
 	position := r.samples.at(sample)
 	isFirst := len(r.session.Variables()) == 0
 	inputs, err := r.job.ReadAt(position)
@@ -131,13 +171,13 @@ func (r *rank) run(sample int) (line []byte, _ error) {
 	if err == nil {
 		outputs, err = r.session.Run(inputs...)
 	}
-	if err == nil && !areMetrics(outputs) {
+	if err == nil && !r.hasMetrics {
 		err = errors.New("the outputs of a model that trains in a pool must be metrics")
 	}
 	if err != nil {
-		return nil, job.InSample(r.job.Name(position), err)
+		return result{}, job.InSample(r.job.Name(position), err)
 	}
-	return r.report(outputs)
+	return r.resultOf(position, outputs)
 }
 
 // createVariables runs the first sample if the session has no variables yet, and discards its gradients.
@@ -166,6 +206,7 @@ func (r *rank) sumGradients() error {
 // commit records that the variables are those after the given number of samples.
 func (r *rank) commit(done int, log []byte) error {
 	r.done, r.log, r.torn = done, log, false
+	r.tensors.commit()
 	if !r.leads() || r.printed > len(log) {
 		return r.print(nil)
 	}
@@ -176,13 +217,14 @@ func (r *rank) commit(done int, log []byte) error {
 
 // A standing is what a rank tells the others about its state.
 type standing struct {
-	Done     int64 // -1 if its variables are torn
-	LogBytes int64
+	Done        int64 // -1 if its variables are torn
+	LogBytes    int64
+	TensorBytes uint64
 }
 
 // agree brings all ranks to the state of the one that is furthest.
 func (r *rank) agree() error {
-	own := standing{int64(r.done), int64(len(r.log))}
+	own := standing{int64(r.done), int64(len(r.log)), r.tensors.committed}
 	if r.torn {
 		own.Done = -1
 	}
@@ -211,7 +253,7 @@ func (r *rank) agree() error {
 	return r.catchUp(source, best, own != best)
 }
 
-// catchUp copies the metrics and the variables of one rank to those that are behind.
+// catchUp copies everything that one rank holds to those that are behind.
 func (r *rank) catchUp(source int, best standing, isBehind bool) error {
 	if err := r.createVariables(); err != nil {
 		return err
@@ -222,6 +264,15 @@ func (r *rank) catchUp(source int, best standing, isBehind bool) error {
 	}
 	saved := slices.DeleteFunc(r.session.Variables(), func(v onnx.Variable) bool { return !v.IsSaved() })
 	r.torn = isBehind
+	if err := r.tensors.resize(best.TensorBytes); err != nil {
+		return err
+	}
+	if isBehind {
+		if err := r.kept.replay(log); err != nil {
+			return err
+		}
+	}
+	saved = slices.Concat(saved, r.kept.variables(), r.tensors.ranges(0, best.TensorBytes))
 	if err := r.broadcast(source, saved, isBehind); err != nil {
 		return err
 	}

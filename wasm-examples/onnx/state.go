@@ -7,19 +7,24 @@ import (
 
 	"idlemesh/gpu/kernel"
 	"idlemesh/gpu/model/onnx"
-	"idlemesh/gpu/model/onnx/job"
 	"idlemesh/sandbox/guest"
 )
 
+// A state is a session or one of its checkpoints.
+type state interface {
+	State(func(onnx.Tensor) error) error
+	StateOnDevice(func(onnx.Tensor) error, func(onnx.Tensor, kernel.Operand, uint64) error) error
+}
+
 // saveState writes the variables to /out. If it can, it writes only their headers, and has the node append the elements
 // straight from the device.
-func saveState(session *onnx.Session) error {
-	nameOf := func(v onnx.Tensor) string { return "/out/" + job.StatePath(v.Name) }
+func saveState(s state, pathOf func(variable string) string) error {
+	nameOf := func(v onnx.Tensor) string { return "/out/" + pathOf(v.Name) }
 	download := func(v onnx.Tensor) error { return save(nameOf(v), v) }
 	if !guest.HasDeviceRequests() {
-		return session.State(download)
+		return s.State(download)
 	}
-	return session.StateOnDevice(download, func(v onnx.Tensor, elements kernel.Operand, size uint64) error {
+	return s.StateOnDevice(download, func(v onnx.Tensor, elements kernel.Operand, size uint64) error {
 		var header bytes.Buffer
 		if err := onnx.WriteNPYHeader(&header, v); err != nil {
 			return err

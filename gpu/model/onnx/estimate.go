@@ -13,6 +13,8 @@ type Estimate struct {
 	Cost kernel.Cost
 	// State is the size in bytes of the tensors of Session.State.
 	State uint64
+	// Float32State is the part of State that Session.StateOnDevice does not download.
+	Float32State uint64
 	// LargeProducts is about the cost in int8 of the matmuls whose arithmetic Target.Precision selects. It is the same
 	// for both precisions.
 	LargeProducts kernel.Cost

@@ -16,6 +16,7 @@ const ScriptRuns = 3
 type Estimator struct {
 	device  countingDevice
 	session *Session
+	outputs []Tensor
 }
 
 // NewEstimator returns an Estimator for a session from NewSessionFor.
@@ -33,13 +34,17 @@ func (m *Model) NewEstimator(t Target) (*Estimator, error) {
 func (e *Estimator) Run(inputs ...Tensor) error {
 	on := e.session.machine
 	on.Guessed = false
-	_, err := e.session.Run(inputs...)
+	var err error
+	e.outputs, err = e.session.Run(inputs...)
 	e.device.Fixed = e.device.Fixed && err == nil
 	if errors.Is(err, machine.ErrNotFixed) || on.Guessed {
 		return nil
 	}
 	return err
 }
+
+// Outputs returns the outputs of the last run with arbitrary elements, or nil if it could not be traced to its end.
+func (e *Estimator) Outputs() []Tensor { return e.outputs }
 
 // Trim is like Session.Trim.
 func (e *Estimator) Trim() { e.session.Trim() }
@@ -53,7 +58,11 @@ func (e *Estimator) Total() Estimate {
 	total.LargeProducts = e.session.machine.LargeProducts
 	for _, v := range e.session.savedVariables() {
 		value := e.session.machine.Variable(v.Name, nil)
-		total.State += uint64(value.Len() * value.Type.Size())
+		size := uint64(value.Len() * value.Type.Size())
+		total.State += size
+		if value.Type == Float32 {
+			total.Float32State += size
+		}
 	}
 	return total
 }

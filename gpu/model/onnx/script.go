@@ -44,14 +44,16 @@ type Range struct{ Start, Length int }
 // EncodeScript returns the input for some steps. Each is its graph, 1 if it unloads and otherwise 0, the number of its
 // ranges, and the start and the length of each range.
 func EncodeScript(steps []Step) Tensor {
-	var words []int64
+	var data []byte
 	for _, s := range steps {
-		words = append(words, int64(s.Graph), int64(array.FromBool(s.Unload)), int64(len(s.Data)))
+		data = contract.Append(data, contract.StepHeader{
+			Graph: int64(s.Graph), Unloads: int64(array.FromBool(s.Unload)), Ranges: int64(len(s.Data)),
+		})
 		for _, r := range s.Data {
-			words = append(words, int64(r.Start), int64(r.Length))
+			data = contract.Append(data, contract.Range{Start: int64(r.Start), Length: int64(r.Length)})
 		}
 	}
-	return FromInt64(ScriptInput, []int{len(words)}, words)
+	return Tensor{ScriptInput, Int64, []int{len(data) / Int64.Size()}, data}
 }
 
 // DecodeScript returns the steps of a script whose data has the given length.
@@ -74,22 +76,27 @@ func DecodeScript(script Tensor, length int) (steps []Step, _ error) {
 }
 
 func decodeStep(words []int64, length int64) (s Step, rest []int64, _ error) {
-	const header = 3
-	if len(words) < header || words[2] < 0 || words[2] > int64(len(words)-header)/2 {
+	if len(words) < contract.StepHeaderWords {
 		return s, nil, errors.New("is truncated")
 	}
-	graph, unload, end := words[0], words[1], header+2*words[2]
-	if graph < 0 || graph >= maxGraphs || unload&^1 != 0 {
+	h := contract.DecodeStepHeader(words)
+	words = words[contract.StepHeaderWords:]
+	if h.Ranges < 0 || h.Ranges > int64(len(words))/contract.RangeWords {
+		return s, nil, errors.New("is truncated")
+	}
+	if h.Graph < 0 || h.Graph >= maxGraphs || h.Unloads&^1 != 0 {
 		return s, nil, errors.New("has an invalid graph or flag")
 	}
-	s = Step{Graph: int(graph), Unload: unload == 1}
+	s = Step{Graph: int(h.Graph), Unload: h.Unloads == 1}
+	end := contract.RangeWords * h.Ranges
 	var total int64
-	for r := range slices.Chunk(words[header:end], 2) {
-		total += r[1]
-		if min(r[0], r[1]) < 0 || r[1] > length-r[0] || total > maxStepValues {
+	for pair := range slices.Chunk(words[:end], contract.RangeWords) {
+		r := contract.DecodeRange(pair)
+		total += r.Length
+		if min(r.Start, r.Length) < 0 || r.Length > length-r.Start || total > maxStepValues {
 			return s, nil, errors.New("reads more than the data holds")
 		}
-		s.Data = append(s.Data, Range{int(r[0]), int(r[1])})
+		s.Data = append(s.Data, Range{int(r.Start), int(r.Length)})
 	}
 	return s, words[end:], nil
 }

@@ -95,21 +95,21 @@ func (s *Session) IsConsistent() bool { return !s.torn }
 
 // State passes the current value of each variable that a run has used to f, until f fails. It leaves out the variables
 // whose names start with a dot, which are scratch space such as accumulated gradients.
-func (s *Session) State(f func(Tensor) error) error {
-	return abort.Catch(func() {
-		for _, v := range s.savedVariables() {
-			a := s.machine.Export(v)
-			abort.On(f(Tensor{v.Name, a.Type, slices.Clone(a.Shape), a.Bytes()}))
-		}
-	})
-}
+func (s *Session) State(f func(Tensor) error) error { return s.export(s.savedVariables(), f, nil) }
 
 // StateOnDevice is like State, but does not download the float32 variables. It passes each of them to onDevice instead,
 // without its data, and with the place and the size in bytes of its elements.
 func (s *Session) StateOnDevice(f func(Tensor) error, onDevice func(Tensor, kernel.Operand, uint64) error) error {
+	return s.export(s.savedVariables(), f, onDevice)
+}
+
+// export downloads all variables if onDevice is nil.
+func (s *Session) export(
+	variables []machine.Variable, f func(Tensor) error, onDevice func(Tensor, kernel.Operand, uint64) error,
+) error {
 	return abort.Catch(func() {
-		for _, v := range s.savedVariables() {
-			if shape, elements, ok := v.Float32s(); ok {
+		for _, v := range variables {
+			if shape, elements, ok := v.Float32s(); ok && onDevice != nil {
 				header := Tensor{v.Name, Float32, slices.Clone(shape), nil}
 				abort.On(onDevice(header, elements, 4*uint64(array.Count(shape))))
 				continue
@@ -132,8 +132,10 @@ func (v Variable) IsSaved() bool { return !strings.HasPrefix(v.Name, ".") }
 
 // Variables lists the variables that runs have used, sorted by name. The caller may read and write their elements
 // between runs.
-func (s *Session) Variables() (all []Variable) {
-	for _, v := range s.machine.Variables() {
+func (s *Session) Variables() []Variable { return locate(s.machine.Variables()) }
+
+func locate(variables []machine.Variable) (all []Variable) {
+	for _, v := range variables {
 		shape, elements, _ := v.Float32s()
 		all = append(all, Variable{v.Name, elements, 4 * uint64(array.Count(shape))})
 	}

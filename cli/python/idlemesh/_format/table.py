@@ -3,7 +3,6 @@
 import hashlib
 import math
 import mmap
-import struct
 from array import array as packed
 from collections.abc import Iterable, Mapping
 from pathlib import Path
@@ -14,9 +13,21 @@ from numpy.lib.stride_tricks import sliding_window_view
 
 from .._base.tree import Array
 from . import onnx
-from .contract import ROWS_FILE, TABLE_FILE, TABLE_MAGIC
+from .contract import (
+    AXIS,
+    EXTENT,
+    INPUT_HEADER,
+    OFFSET,
+    ROWS_FILE,
+    TABLE_FILE,
+    TABLE_HEADER,
+    TABLE_MAGIC,
+    Extent,
+    InputHeader,
+    TableHeader,
+)
 
-_EXTENT = np.dtype([("offset", "<u8"), ("length", "<u4")])
+_EXTENT = np.dtype([(name, "<" + code) for name, code in zip(Extent._fields, EXTENT.format[1:], strict=True)])
 _MIN_ROW_BYTES = 4 * _EXTENT.itemsize  # A shorter row is stored with its sample, since sharing it would save little.
 _MAX_INDEXED_ROWS = 1 << 23  # Each takes about 100 bytes of memory.
 _PROBES = 64  # elements of a row from which its key is made
@@ -57,15 +68,15 @@ class SampleTable:
     def finish(self, remaining: Iterable[Mapping[str, Array]]) -> None:
         """Completes the files, given the remaining inputs of each sample."""
         self._first_pass.seek(0)
-        header = TABLE_MAGIC.encode() + struct.pack("<Q", len(self))
-        offsets = packed("Q", [len(header) + 8 * (len(self) + 1)])
+        header = TABLE_HEADER.pack(*TableHeader(magic=TABLE_MAGIC.encode(), samples=len(self)))
+        offsets = packed("Q", [len(header) + OFFSET.size * (len(self) + 1)])
         with self.inputs[TABLE_FILE].open("wb") as file:
             file.seek(offsets[0])
             for length, arrays in zip(self._lengths, remaining, strict=True):
                 record = self._first_pass.read(length) + self._encode_arrays(arrays)
                 offsets.append(offsets[-1] + file.write(record))
             file.seek(0)
-            file.write(header + offsets.tobytes())
+            file.write(header + np.asarray(offsets, OFFSET.format).tobytes())
         self.close()
 
     def close(self) -> None:
@@ -87,7 +98,8 @@ class SampleTable:
     def _header(self, name: str, dtype: Any, kind: int, shape: tuple[int, ...], has_rows: bool) -> bytes:
         self.types[name] = dtype
         number = self._numbers.setdefault(name, len(self._numbers))
-        return struct.pack(f"<HBB?{len(shape)}I", number, kind, len(shape), has_rows, *shape)
+        header = InputHeader(input=number, type=kind, axes=len(shape), has_rows=has_rows)
+        return INPUT_HEADER.pack(*header) + b"".join(map(AXIS.pack, shape))
 
 
 class _Rows:

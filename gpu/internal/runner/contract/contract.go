@@ -33,11 +33,18 @@ const (
 	RowsFile       = ModelFile + ".rows"
 	DivisionFile   = ModelFile + ".ranks"
 	StateDirectory = ModelFile + ".state"
+	KeepFile       = ModelFile + ".keep"
+	KeptDirectory  = ModelFile + ".kept"
+	TensorsFile    = ModelFile + ".tensors"
 )
 
 const (
 	// TableMagic starts a TableFile.
 	TableMagic = "IMSAMPL1"
+	// TensorsMagic starts a TensorsFile.
+	TensorsMagic = "IMTENSR1"
+	// MaxTensorOutputs is the most tensors that a sample can return.
+	MaxTensorOutputs = 1 << 16
 	// EveryRank is the rank in a DivisionFile of a sample that all ranks run.
 	EveryRank = 255
 )
@@ -48,6 +55,14 @@ const (
 	DataInput         = "idlemesh.data"
 	MetricsOutput     = "idlemesh.metrics"
 	MetricNamesOutput = "idlemesh.metric_names"
+	TensorOutput      = "idlemesh.tensor." // is followed by a number
+)
+
+// These are the phases in the lines of metrics.
+const (
+	TrainPhase      = "train"
+	UpdatePhase     = "update"
+	ValidationPhase = "validation"
 )
 
 // These limit the operator Expression, together with kernel.MaxProgram and kernel.MaxStack.

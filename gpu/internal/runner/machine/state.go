@@ -47,6 +47,26 @@ func (m *Machine) Variable(name string, initial *Value) *Value {
 // Variables lists the variables in the order of their first use.
 func (m *Machine) Variables() []Variable { return m.variables }
 
+// CopyVariables copies variables between two runs, and returns the copies, which no run can reach. It overwrites the
+// copies of an earlier call, whose variables must be the first of these.
+func (m *Machine) CopyVariables(copies, variables []Variable) []Variable {
+	commands := make([]kernel.Command, len(variables))
+	for i, v := range variables {
+		n := v.value.Len()
+		if i == len(copies) {
+			store := &storage{heavy: true, variable: true, refs: 1, block: m.newBuffer(4 * uint64(n))}
+			copies = append(copies, Variable{v.Name, newValue(v.value.Type, v.value.Shape, store)})
+		}
+		_, from, _ := v.Float32s()
+		_, to, _ := copies[i].Float32s()
+		commands[i] = kernel.Command{Op: kernel.Copy, Dst: to, A: from, M: 1, N: uint32(n)}
+	}
+	for list := range slices.Chunk(commands, kernel.MaxCommands) {
+		m.submit(list...)
+	}
+	return copies
+}
+
 // Export downloads a variable's elements between two runs. It first frees the memory of intermediate results, which on
 // a CPU would add to that of the copies. The next run is therefore traced again.
 func (m *Machine) Export(v Variable) *array.Array {

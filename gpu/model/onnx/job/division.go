@@ -20,17 +20,8 @@ const EveryRank = contract.EveryRank
 const maxDivisionBytes = 64 << 20
 
 // A Division spreads the samples of a training job over the ranks of a pool. One task can also run all of them in
-// order.
-type Division struct {
-	Ranks int `json:"ranks"`
-	// Owners holds the rank that runs each sample, or EveryRank.
-	Owners []byte `json:"owners"`
-	// Summed names the variables in which samples accumulate gradients.
-	Summed []string `json:"summed"`
-	// FromFirst names the other variables that a rank's own samples change, such as batch statistics. All ranks take
-	// them from rank 0.
-	FromFirst []string `json:"from_first"`
-}
+// order. Its fields are Ranks, Owners, Summed and FromFirst, which docs/reference/onnx-runner.md describes.
+type Division contract.Division
 
 func (j *Job) openDivision() error {
 	f, done, err := j.open(DivisionFile)

@@ -7,9 +7,12 @@
 //	/in/INPUT/SAMPLE.npy       or one file for each sample
 //	/in/model.onnx.samples     or a table of all samples, with their rows in model.onnx.rows
 //	/in/model.onnx.ranks       the rank of each sample, if a pool trains the model
+//	/in/model.onnx.keep        the points at which to keep a checkpoint
 //	/out/OUTPUT.npy            the result if no input is a directory
 //	/out/OUTPUT/SAMPLE.npy     the results otherwise
 //	/out/model.onnx.state/VARIABLE.npy   the variables after the last sample, if the model has state
+//	/out/model.onnx.kept/NAME/VARIABLE.npy   the same for each kept checkpoint
+//	/out/model.onnx.tensors    the tensors that samples return besides their metrics
 package job
 
 import (
@@ -28,12 +31,15 @@ import (
 // ModelFile is the name of the job input that holds the model.
 const ModelFile = contract.ModelFile
 
-// A model reports metrics if it has exactly these two outputs. The first is a vector of numbers. The second is text
+// A model reports metrics through its first two outputs. The first is a vector of numbers. The second is text
 // with the sample's phase, such as "train", on its first line, and the name of each number on a further line.
 const (
 	MetricsOutput     = contract.MetricsOutput
 	MetricNamesOutput = contract.MetricNamesOutput
 )
+
+// TrainPhase is the phase of a sample that computes gradients.
+const TrainPhase = contract.TrainPhase
 
 // DataFile returns the name of the job input that holds the i-th file of external data, counting from 1 in the order
 // of onnx.Load.
@@ -65,6 +71,8 @@ type Job struct {
 	Samples []string
 	// Division is nil unless the job trains on several devices.
 	Division *Division
+	// Keep has the checkpoints that the job keeps.
+	Keep KeepPlan
 
 	open    Opener
 	inputs  []input
@@ -90,6 +98,9 @@ func Open(paths []string, open Opener) (*Job, error) {
 	}
 	if err == nil && slices.Contains(paths, DivisionFile) {
 		err = j.openDivision()
+	}
+	if err == nil && slices.Contains(paths, KeepFile) {
+		err = j.openKeepPlan()
 	}
 	if err != nil {
 		j.Close()

@@ -1,7 +1,6 @@
 package job
 
 import (
-	"encoding/binary"
 	"io"
 	"slices"
 
@@ -21,9 +20,9 @@ const (
 
 const (
 	tableMagic  = contract.TableMagic
-	headerBytes = 16 // the magic and the number of samples
-	offsetBytes = 8
-	extentBytes = 12 // the offset and the length of a row in RowsFile
+	headerBytes = contract.TableHeaderBytes
+	offsetBytes = contract.OffsetBytes
+	extentBytes = contract.ExtentBytes
 	windowBytes = 64 << 10
 )
 
@@ -37,11 +36,11 @@ type table struct {
 
 func openTable(samples, rows *io.SectionReader, inputs []onnx.Info) *table {
 	t := &table{inputs: inputs, offsets: window{file: samples}, records: window{file: samples}, rows: rows}
-	header := fields(t.offsets.read(0, headerBytes))
-	if string(header.next(len(tableMagic))) != tableMagic {
+	header := contract.DecodeTableHeader(t.offsets.read(0, headerBytes))
+	if string(header.Magic[:]) != tableMagic {
 		abort.Errorf("not a sample table of this release; use the meshctl that came with the Python package")
 	}
-	count := header.uint64()
+	count := header.Samples
 	if count == 0 || count >= uint64(samples.Size()-headerBytes)/offsetBytes {
 		abort.Errorf("%d bytes cannot hold %d samples", samples.Size(), count)
 	}
@@ -52,17 +51,18 @@ func openTable(samples, rows *io.SectionReader, inputs []onnx.Info) *table {
 // sample returns one tensor for each input of the model. An input that the sample omits is an empty vector.
 func (t *table) sample(index int, withData bool) []onnx.Tensor {
 	bounds := fields(t.offsets.read(headerBytes+offsetBytes*uint64(index), 2*offsetBytes))
-	start := bounds.uint64()
-	end := bounds.uint64()
+	start := contract.DecodeOffset(bounds.next(offsetBytes)).Position
+	end := contract.DecodeOffset(bounds.next(offsetBytes)).Position
 	record := fields(t.records.read(start, end-start))
 
 	tensors := make([]onnx.Tensor, len(t.inputs))
 	for len(record) > 0 {
-		input := int(binary.LittleEndian.Uint16(record.next(2)))
+		header := contract.DecodeInputHeader(record.next(contract.InputHeaderBytes))
+		input := int(header.Input)
 		if input >= len(tensors) || tensors[input].Shape != nil {
 			abort.Errorf("input number %d is unknown or repeated", input)
 		}
-		tensors[input] = t.tensor(&record, withData)
+		tensors[input] = t.tensor(header, &record, withData)
 	}
 	for i, info := range t.inputs {
 		if tensors[i].Shape == nil {
@@ -75,16 +75,15 @@ func (t *table) sample(index int, withData bool) []onnx.Tensor {
 
 // tensor decodes the next tensor of a record. It widens 16-bit floating-point numbers, as the runner computes in
 // float32.
-func (t *table) tensor(record *fields, withData bool) onnx.Tensor {
-	header := record.next(3)
-	stored, rank, hasRows := onnx.DataType(header[0]), int(header[1]), header[2] != 0
+func (t *table) tensor(header contract.InputHeader, record *fields, withData bool) onnx.Tensor {
+	stored, rank, hasRows := onnx.DataType(header.Type), int(header.Axes), header.HasRows
 	x := onnx.Tensor{Type: stored, Shape: make([]int, rank)}
 	for axis := range x.Shape {
-		x.Shape[axis] = int(record.uint32())
+		x.Shape[axis] = int(contract.DecodeAxis(record.next(contract.AxisBytes)).Size)
 	}
 	size := array.Count(x.Shape) * stored.Size()
 	if stored.Size() == 0 || size > array.MaxBytes || hasRows && (rank == 0 || size == 0) {
-		abort.Errorf("a tensor of type %d and shape %v is invalid, or exceeds %d MiB", header[0], x.Shape,
+		abort.Errorf("a tensor of type %d and shape %v is invalid, or exceeds %d MiB", header.Type, x.Shape,
 			array.MaxBytes>>20)
 	}
 	payloadBytes := size
@@ -115,8 +114,8 @@ func (t *table) tensor(record *fields, withData bool) onnx.Tensor {
 func (t *table) gather(extents fields, rowBytes, elementBytes int) []byte {
 	data := make([]byte, len(extents)/extentBytes*rowBytes)
 	for row := range slices.Chunk(data, rowBytes) {
-		offset := extents.uint64()
-		length := int(extents.uint32())
+		extent := contract.DecodeExtent(extents.next(extentBytes))
+		offset, length := extent.Offset, int(extent.Length)
 		if length == 0 || length > rowBytes || length%elementBytes != 0 || !contains(t.rows, offset, uint64(length)) {
 			abort.Errorf("a row of %d bytes at %d does not fit its tensor or %s", length, offset, RowsFile)
 		}
@@ -167,6 +166,3 @@ func (f *fields) next(length int) []byte {
 	*f = (*f)[length:]
 	return field
 }
-
-func (f *fields) uint32() uint32 { return binary.LittleEndian.Uint32(f.next(4)) }
-func (f *fields) uint64() uint64 { return binary.LittleEndian.Uint64(f.next(8)) }

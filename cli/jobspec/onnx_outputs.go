@@ -1,0 +1,105 @@
+package jobspec
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"idlemesh/gpu/model/onnx"
+	"idlemesh/gpu/model/onnx/job"
+	"idlemesh/mesh/humanize"
+)
+
+// maxSavedBuffers leaves room for the model's own within a task's 65,536 device buffers, files and appended ranges.
+const maxSavedBuffers = 60_000
+
+// The trainingOutputs type describes what a job holds on its device until it saves it. Sizes are in bytes.
+type trainingOutputs struct {
+	state       uint64 // of the files of one state
+	inFloat32   uint64 // the part of that which the node can take straight from the device
+	onDevice    uint64 // of one state
+	variables   uint64 // the number in one state
+	kept        uint64 // the number of kept states
+	tensors     uint64 // of all samples
+	stepTensors uint64 // the most that a task holds in its memory at once
+}
+
+// outputsOf takes the trace of a job, and the first sample of the same shapes for each sample.
+func outputsOf(j *job.Job, t trace, shapes []int) trainingOutputs {
+	const allocationUnit = 256
+	o := trainingOutputs{state: t.State, inFloat32: t.Float32State}
+	o.kept = uint64(len(slices.Compact(slices.Sorted(slices.Values(j.Keep.Names())))))
+	for _, v := range t.variables {
+		if v.IsSaved() {
+			o.variables++
+			o.onDevice += v.Size + allocationUnit
+		}
+	}
+	var step uint64
+	for i, first := range shapes {
+		if d := j.Division; d == nil || i == 0 || d.Owners[i] != d.Owners[i-1] {
+			step = 0
+		}
+		step += t.tensorBytes[first]
+		o.tensors += t.tensorBytes[first]
+		o.stepTensors = max(o.stepTensors, step)
+	}
+	return o
+}
+
+// tensorBytes returns the bytes that a sample adds to job.TensorsFile.
+func tensorBytes(outputs []onnx.Tensor) (total uint64, _ error) {
+	if outputs == nil {
+		return 0, errors.New("the sizes of the returned tensors are not known before the run; return only metrics")
+	}
+	pieces, err := job.EncodeTensors(0, outputs)
+	for _, piece := range pieces {
+		total += uint64(len(piece))
+	}
+	return total, err
+}
+
+func (o trainingOutputs) tensorBlocks() uint64 {
+	return (o.tensors + job.TensorBlockBytes - 1) / job.TensorBlockBytes
+}
+
+// deviceMemory returns the bytes that the job needs besides those of its session.
+func (o trainingOutputs) deviceMemory() uint64 {
+	return o.kept*o.onDevice + o.tensorBlocks()*job.TensorBlockBytes
+}
+
+// reserveTraining raises the job's limits for its outputs, and returns an error if no limit would do.
+func (d *Options) reserveTraining(o trainingOutputs, samples int) error {
+	const (
+		perFile      = 1 << 10   // covers a file's header and its directory entry
+		runnerMemory = 512 << 20 // besides the tensors
+		tensorCopies = 4         // covers garbage that has not been collected
+	)
+	if o.state+o.tensors == 0 {
+		return nil
+	}
+	states := o.kept + 1
+	if o.kept+o.tensors > 0 && states*(o.variables+1)+o.tensorBlocks() > maxSavedBuffers {
+		return fmt.Errorf("%d states of %d variables and %s of tensors exceed a task's %d buffers; keep fewer",
+			states, o.variables, humanize.Size(o.tensors), maxSavedBuffers)
+	}
+	headers := o.kept * o.variables * perFile
+	d.reserveOutput(states*o.state+headers+o.tensors, samples)
+	if o.kept > 0 {
+		converted := states*(o.state-o.inFloat32) + headers
+		if converted > maxFileMemory {
+			return fmt.Errorf("%d states have %s that are not float32, but a task can save %s; keep fewer",
+				states, humanize.Size(converted), humanize.Size(maxFileMemory))
+		}
+		d.raiseFileMemory(converted)
+	}
+	memory := runnerMemory + tensorCopies*o.stepTensors
+	if memory > maxMemory {
+		return fmt.Errorf("a step returns %s of tensors, but the limit is %s; use smaller batches",
+			humanize.Size(o.stepTensors), humanize.Size((maxMemory-runnerMemory)/tensorCopies))
+	}
+	if memory > defaultLimit {
+		d.Limits.Memory = max(d.Limits.Memory, memory)
+	}
+	return nil
+}

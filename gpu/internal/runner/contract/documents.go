@@ -1,0 +1,45 @@
+package contract
+
+// The structs in this file are stored as JSON, and Python gets a TypedDict for each.
+
+// A Division is the content of a DivisionFile.
+type Division struct {
+	Ranks int `json:"ranks"`
+	// Owners holds the rank that runs each sample, or EveryRank.
+	Owners []byte `json:"owners"`
+	// Summed names the variables in which samples accumulate gradients.
+	Summed []string `json:"summed"`
+	// FromFirst names the other variables that a rank's own samples change, such as batch statistics. All ranks take
+	// them from rank 0.
+	FromFirst []string `json:"from_first"`
+}
+
+// A KeepPlan is the content of a KeepFile. Its real numbers are strings, because they need not be finite.
+type KeepPlan struct {
+	// Points are in the order of their field After.
+	Points []KeepPoint `json:"points"`
+	// Best holds, by name, the best mean that earlier jobs have reached.
+	Best map[string]string `json:"best"`
+}
+
+// A KeepPoint keeps the saved variables under a name, in place of any that the name has had.
+type KeepPoint struct {
+	Name string `json:"name"`
+	// After is the number of samples that have run at the point. It is at least 1, and may exceed the job's.
+	After int `json:"after"`
+	// Metric, unless it is empty, makes the point count only if that metric's mean is the best so far for the name.
+	Metric  string `json:"metric"`
+	Highest bool   `json:"highest"`
+	// Start is the position of the first sample of the mean. Samples without the metric do not count.
+	Start int `json:"start"`
+	// Sum and Count cover the samples of the mean that earlier jobs have run.
+	Sum   string `json:"sum"`
+	Count int    `json:"count"`
+}
+
+// These limit a KeepPlan. A name is a directory on the tenant's machine, so it may not end with a dot or a space.
+const (
+	MaxKeepPoints      = 1 << 16
+	MaxKeptNameBytes   = 128
+	KeptNameCharacters = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789_-. "
+)
