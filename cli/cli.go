@@ -7,6 +7,7 @@ package cli
 import (
 	"context"
 	"io"
+	"os"
 
 	"github.com/urfave/cli/v2"
 
@@ -15,6 +16,7 @@ import (
 	"idlemesh/cli/nodeweb"
 	"idlemesh/cli/servecmd"
 	"idlemesh/cli/term"
+	"idlemesh/gpu/model/onnx/message"
 )
 
 // The commands type builds the command tree. All commands print to the embedded terminal.
@@ -30,6 +32,8 @@ func (t commands) serving() servecmd.Commands { return servecmd.Commands(t) }
 // keep running.
 func Run(ctx context.Context, args []string, in io.Reader, out, errw io.Writer) int {
 	t := commands{term.Terminal{In: in, Out: out, Err: errw}}
+	t.Records = os.Getenv(message.Variable) == "json"
+	os.Unsetenv(message.Variable) // A node that this command starts writes its log for people.
 	err := t.run(ctx, args[min(1, len(args)):])
 	if err != nil && ctx.Err() != nil && !term.IsRefusal(err) {
 		err = &term.Refusal{Status: 130, Text: "interrupted"}

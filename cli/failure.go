@@ -4,11 +4,13 @@ import (
 	"bytes"
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"sync"
 
 	"idlemesh/cli/internal/stacktrace"
 	"idlemesh/cli/term"
+	"idlemesh/gpu/model/onnx/message"
 	"idlemesh/mesh/client"
 )
 
@@ -43,6 +45,20 @@ func (t commands) explainFailures(ctx context.Context, cl *client.Client, o outc
 		}
 		t.printStack(task + x.manifest.Error)
 	}
+}
+
+// failureCode returns the code of the first task that has failed, or an empty string.
+func failureCode(ctx context.Context, cl *client.Client, o outcome) string {
+	const maxStderr = 1 << 20 // The graph runner prints only its error there.
+	i := slices.IndexFunc(o.tasks, taskOutcome.failed)
+	if i < 0 || o.tasks[i].manifest.Stderr.Size > maxStderr {
+		return ""
+	}
+	var stderr strings.Builder
+	if err := cl.Read(ctx, o.tasks[i].manifest.Stderr, 0, &stderr, nil); err != nil {
+		return "" // This must not hide the job's own failure.
+	}
+	return message.CodeOfStderr(stderr.String())
 }
 
 func symbolizerOf(ctx context.Context, cl *client.Client, o outcome) (*stacktrace.Symbolizer, error) {

@@ -227,7 +227,8 @@ func (t commands) conclude(ctx context.Context, c *cli.Context, cl *client.Clien
 	if unsaved != nil {
 		return unsaved
 	}
-	return errors.Join(o.failure(), t.eraseDelivered(ctx, c, cl, o, dir))
+	failure := term.WithCode(o.failure(), failureCode(ctx, cl, o))
+	return errors.Join(failure, t.eraseDelivered(ctx, c, cl, o, dir))
 }
 
 type resultView struct {

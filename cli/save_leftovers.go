@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"idlemesh/gpu/model/onnx/message"
 )
 
 // A fileSet holds the clean paths of some files, and of the directories above them.
@@ -52,5 +54,6 @@ func (t commands) warnOfLeftovers(dir string, written fileSet) {
 	if len(paths) > maxNamed {
 		list += fmt.Sprintf(" and %d more", len(paths)-maxNamed)
 	}
-	t.State("warning", "the output directory also holds earlier files, which this command did not write: "+list)
+	t.Notice(message.LeftoverFiles, "warning",
+		"the output directory also holds earlier files, which this command did not write: "+list)
 }

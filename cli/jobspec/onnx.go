@@ -12,6 +12,7 @@ import (
 	"idlemesh/cli/term"
 	"idlemesh/gpu/model/onnx"
 	"idlemesh/gpu/model/onnx/job"
+	"idlemesh/gpu/model/onnx/message"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/client"
 	"idlemesh/mesh/humanize"
@@ -65,8 +66,8 @@ func (d *Options) addModel(t term.Terminal, path string) error {
 		return term.Usage("", "submit: %s: %s", filepath.Base(path), term.Clean(err.Error()))
 	}
 	if n := len(external); n > 0 {
-		t.State("model", term.Clean(fmt.Sprintf("%d %s of external data: %s", n, humanize.Plural(n, "file"),
-			strings.Join(external[:min(n, maxProblems)], ", "))))
+		t.Notice(message.Routine, "model", fmt.Sprintf("%d %s of external data: %s", n, humanize.Plural(n, "file"),
+			strings.Join(external[:min(n, maxProblems)], ", ")))
 	}
 	return nil
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"idlemesh/cli/term"
+	"idlemesh/gpu/model/onnx/message"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/client"
 	"idlemesh/mesh/identity"
@@ -71,7 +72,8 @@ func Connect(c *cli.Context, t term.Terminal, use func(context.Context, *client.
 	}
 	switch name := term.CommandName(c); {
 	case c.Command.Name == "submit":
-		t.State("local", "no mesh joined; running on this machine only · to join one: meshctl mesh join INVITE")
+		t.Notice(message.Routine, "local",
+			"no mesh joined; running on this machine only · to join one: meshctl mesh join INVITE")
 	case strings.HasPrefix(name, "meshctl account ") || strings.HasPrefix(name, "meshctl ledger "):
 		t.Hint("local", "no mesh joined; these credits exist only on this machine")
 	}

@@ -50,6 +50,7 @@ type refusalView struct {
 	ExitCode int    `json:"exit_code"`
 	Message  string `json:"message"`
 	Hint     string `json:"hint,omitempty"`
+	Code     string `json:"code,omitempty"`
 }
 
 func (p Plan) view(offers []wire.NodeOffer, shards uint32) forecastView {
@@ -75,7 +76,7 @@ func (p Plan) view(offers []wire.NodeOffer, shards uint32) forecastView {
 // refuse makes an error the quote's refusal, unless the error is nil or the quote has a refusal.
 func (v *forecastView) refuse(err error) {
 	if err != nil && v.Refusal == nil {
-		v.Refusal = &refusalView{term.Status(err), err.Error(), term.Hint(err)}
+		v.Refusal = &refusalView{term.Status(err), err.Error(), term.Hint(err), term.ErrorCode(err)}
 	}
 }
 

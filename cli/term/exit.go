@@ -12,6 +12,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"idlemesh/gpu/model/onnx/message"
 	"idlemesh/ledger"
 	"idlemesh/ledger/record"
 	"idlemesh/ledger/tree"
@@ -99,7 +100,12 @@ func (t Terminal) PrintError(err error) {
 	if text == "" {
 		return
 	}
-	fmt.Fprintf(t.Err, "meshctl: %s\n", splitReasons(Clean(text)))
+	text = splitReasons(Clean(text))
+	if t.Records {
+		fmt.Fprint(t.Err, message.Record{IsError: true, Code: ErrorCode(err), Text: text, Hint: Clean(next)})
+		return
+	}
+	fmt.Fprintf(t.Err, "meshctl: %s\n", text)
 	if next != "" {
 		fmt.Fprintf(t.Err, "  try: %s\n", Clean(next))
 	}

@@ -27,6 +27,8 @@ func (t Terminal) State(label, text string) {
 type Terminal struct {
 	In       io.Reader
 	Out, Err io.Writer
+	// Records makes PrintError and Notice write JSON; see package message.
+	Records bool
 }
 
 // Operands returns a command's positional arguments without the `--` separator. It returns a usage error if their

@@ -20,6 +20,7 @@ import (
 
 	"idlemesh/gpu/model/onnx"
 	"idlemesh/gpu/model/onnx/job"
+	"idlemesh/gpu/model/onnx/message"
 	"idlemesh/sandbox/guest"
 )
 
@@ -51,6 +52,9 @@ func step() (more bool) {
 	}
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "onnx:", err)
+		if errors.Is(err, onnx.ErrNotFinite) {
+			fmt.Fprintln(os.Stderr, message.CodePrefix+message.NotFinite)
+		}
 		os.Exit(1)
 	}
 	runtime.KeepAlive(ballast)

@@ -6,16 +6,15 @@ import math
 import random
 from contextlib import suppress
 
+import idlemesh
 import numpy as np
 import pytest
-from processes import until
-
-import idlemesh
 from idlemesh._format import contract, onnx
 from idlemesh._format.kept import Plan, Point, decide, prefix_of
 from idlemesh._format.metrics import steps_of
 from idlemesh._format.table import SampleTable
 from idlemesh._format.tensors import output_names, read_tensors
+from processes import until
 
 METRICS = [math.nan, 1, 0.3, 0.1, 0.1, 0.3, 5, 7]
 PLAN = Plan(
@@ -78,8 +77,9 @@ def checked_outputs(directory, plan, owners=None):
 @pytest.mark.parametrize("transcript", [False, True])  # A job with a transcript has no device requests.
 def test_a_failed_job_saves_its_checkpoints_and_tensors(tmp_path, transcript):
     job = idlemesh.submit(**write_job(tmp_path, METRICS, PLAN, fails_at=7), transcript=transcript)
-    with pytest.raises(idlemesh.JobFailed, match="is not finite"):
+    with pytest.raises(idlemesh.NotFinite) as failure:
         job.wait()
+    assert failure.value.code == contract.CODE_NOT_FINITE
     assert checked_outputs(job.download(tmp_path / "all"), PLAN) == {"best": 4, "worst": 4, "epoch 1": 2}
     some = job._download(tmp_path / "some", latest=True, keep=True, include=[prefix_of("best")])
     assert {path.parent.name for path in some.rglob("*.npy")} == {"best"} and (some / "stdout").exists()

@@ -9,7 +9,8 @@ import idlemesh
 # A stage may import only from earlier rows. docs/architecture.md describes them.
 STAGES = [
     ["_base"],
-    ["_client", "_format"],
+    ["_format"],
+    ["_client"],
     ["_ops"],
     ["_capture"],
     ["_lower"],

@@ -38,6 +38,9 @@ func pythonContract() string {
 		{"TENSORS_MAGIC", contract.TensorsMagic}, {"MAX_AXES", array.MaxRank},
 		{"TRAIN_PHASE", contract.TrainPhase}, {"UPDATE_PHASE", contract.UpdatePhase},
 		{"VALIDATION_PHASE", contract.ValidationPhase},
+		{"CODE_NOT_FINITE", contract.CodeNotFinite}, {"CODE_STORAGE_QUOTA", contract.CodeStorageQuota},
+		{"CODE_ROUTINE", contract.CodeRoutine}, {"CODE_LEFTOVER_FILES", contract.CodeLeftoverFiles},
+		{"MESSAGES_VARIABLE", contract.MessagesVariable}, {"RECORD_SEPARATOR", contract.RecordSeparator},
 		{"MAX_OPERANDS", contract.MaxOperands}, {"CONSTANT_BYTES", contract.ConstantBytes},
 		{"MAX_PROGRAM", kernel.MaxProgram}, {"MAX_STACK", kernel.MaxStack},
 	} {
@@ -58,7 +61,7 @@ func pythonContract() string {
 	} {
 		writeLayout(&text, reflect.TypeOf(layout))
 	}
-	for _, document := range []any{contract.Division{}, contract.KeepPoint{}, contract.KeepPlan{}} {
+	for _, document := range []any{contract.Division{}, contract.KeepPoint{}, contract.KeepPlan{}, contract.Message{}} {
 		t := reflect.TypeOf(document)
 		fmt.Fprintf(&text, "\n\nclass %s(TypedDict):\n", t.Name())
 		for _, f := range reflect.VisibleFields(t) {

@@ -11,6 +11,11 @@ from .source import PACKAGE
 class Error(Exception):
     """The base class. The message names the cause and, if there is one, the next step."""
 
+    def __init__(self, *args: object, code: str | None = None) -> None:
+        super().__init__(*args)
+        self.code = code
+        """The cause as a word that no release changes, such as "storage_quota", or None if the class says it all."""
+
 
 class InvalidInput(Error):
     """An option, a file or a model is invalid."""

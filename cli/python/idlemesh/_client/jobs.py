@@ -12,9 +12,10 @@ from typing import TYPE_CHECKING, Any, TypedDict
 
 from tqdm.auto import tqdm
 
-from .._base.errors import BY_EXIT_CODE, Error, JobFailed, StillRunning, warn
+from .._base.errors import Error, JobFailed, StillRunning, warn
 from .._base.options import SubmitOptions
-from . import meshctl
+from .._format.contract import CODE_LEFTOVER_FILES
+from . import meshctl, messages
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -203,7 +204,7 @@ class Job:
 
         Raises:
             StillRunning: The timeout has passed. The job goes on.
-            JobFailed: The job was cancelled, or a task has failed. TimedOut is one kind.
+            JobFailed: The job was cancelled, or a task has failed. TimedOut and NotFinite are kinds of this.
         """
         deadline = time.monotonic() + (math.inf if timeout is None else timeout)
         with progress_bar(progress, desc=self.id) as bar:
@@ -226,7 +227,8 @@ class Job:
 
     def logs(self) -> str:
         """Returns the job's standard output so far, followed by its standard error and log."""
-        return "".join(meshctl.run(*self._command("logs")))
+        stdout, stderr = meshctl.run(*self._command("logs"))
+        return stdout + messages.split(stderr)[0]
 
     def download(self, directory: PathLike, *, latest: bool = False) -> Path:
         """Saves an ended job's outputs and the proof of its bill.
@@ -253,10 +255,10 @@ class Job:
         max_size = sys.maxsize if keep else None
         flags = meshctl.flags({"output_dir": os.fspath(directory), "latest": latest, "max_size": max_size})
         flags += meshctl.flags({"include": list(include)})
-        _, notices = meshctl.run(*self._command("result", *flags), failure=Error if latest else JobFailed)
-        for line in notices.splitlines():
-            if line.startswith("warning   the output directory"):
-                warn(line.removeprefix("warning").strip())
+        _, stderr = meshctl.run(*self._command("result", *flags), failure=Error if latest else JobFailed)
+        for notice in messages.split(stderr)[1]:
+            if notice["code"] == CODE_LEFTOVER_FILES:
+                warn(notice["text"])
         return Path(directory)
 
     def stop(self) -> None:
@@ -339,7 +341,7 @@ def quote(
 
 def _exception_of(refusal: Mapping[str, Any]) -> Error:
     hint = f"\ntry: {refusal['hint']}" if "hint" in refusal else ""
-    return BY_EXIT_CODE.get(refusal["exit_code"], Error)(refusal["message"] + hint)
+    return messages.exception(refusal["exit_code"], refusal.get("code"), refusal["message"] + hint)
 
 
 def jobs(**filters: Any) -> list[Job]:

@@ -12,8 +12,10 @@ from importlib import metadata
 from pathlib import Path
 from typing import Any
 
-from .._base.errors import BY_EXIT_CODE, Error
+from .._base.errors import Error
 from .._base.source import PACKAGE
+from .._format.contract import MESSAGES_VARIABLE
+from .messages import error_of
 
 
 @functools.cache
@@ -54,21 +56,12 @@ def flags(options: Mapping[str, Any]) -> list[str]:
     return words
 
 
-def _message(stderr: str) -> str:
-    """Returns a command's error, followed by the details that were printed before it. Routine notices are left out."""
-    details, _, error = ("\n" + stderr).rpartition("\nmeshctl: ")
-    cause, _, next_step = error.strip().partition("\n")
-    lines = (line for line in details.splitlines() if line and not line.startswith(("local     ", "model     ")))
-    return "\n".join([cause, *lines, next_step]).strip()
-
-
-def _error(exit_code: int, stderr: str, failure: type[Error]) -> Error:
-    return BY_EXIT_CODE.get(exit_code, failure)(_message(stderr) or f"meshctl exited with {exit_code}")
-
-
 def _start(args: tuple[str, ...], stderr: Any) -> "subprocess.Popen[bytes]":
+    env = os.environ | {MESSAGES_VARIABLE: "json"}
     try:
-        return subprocess.Popen([executable(), *args], stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=stderr)
+        return subprocess.Popen(
+            [executable(), *args], stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=stderr, env=env
+        )
     except OSError as e:
         raise Error(
             f"cannot run {executable()}: {e.strerror}; reinstall the package, or set IDLEMESH_MESHCTL"
@@ -87,7 +80,7 @@ def run(*args: str, failure: type[Error] = Error, timeout: float | None = None) 
             process.kill()
             raise
     if process.returncode != 0:
-        raise _error(process.returncode, err, failure)
+        raise error_of(process.returncode, err, failure)
     return out, err
 
 
@@ -102,7 +95,7 @@ def lines(*args: str) -> Generator[str, None, None]:
             raise
         if process.wait() != 0:
             stderr.seek(0)
-            raise _error(process.returncode, stderr.read().decode(errors="replace"), Error)
+            raise error_of(process.returncode, stderr.read().decode(errors="replace"), Error)
 
 
 @contextmanager

@@ -27,6 +27,12 @@ MAX_AXES = 32
 TRAIN_PHASE = "train"
 UPDATE_PHASE = "update"
 VALIDATION_PHASE = "validation"
+CODE_NOT_FINITE = "not_finite"
+CODE_STORAGE_QUOTA = "storage_quota"
+CODE_ROUTINE = "routine"
+CODE_LEFTOVER_FILES = "leftover_files"
+MESSAGES_VARIABLE = "IDLEMESH_MESSAGES"
+RECORD_SEPARATOR = "\x1e"
 MAX_OPERANDS = 3
 CONSTANT_BYTES = 5
 MAX_PROGRAM = 40
@@ -142,3 +148,10 @@ class KeepPoint(TypedDict):
 class KeepPlan(TypedDict):
     points: list[KeepPoint]
     best: dict[str, str]
+
+
+class Message(TypedDict):
+    is_error: bool
+    code: str
+    text: str
+    hint: str

@@ -63,7 +63,8 @@ func (t *accessTable) bytesWith(who record.NodeID, list ...record.Blob) int64 {
 	return n
 }
 
-// checkQuota returns an error if the blobs would take an account over its quota.
+// checkQuota returns an error if the blobs would take an account over its quota. Clients recognise the refusals in this
+// file by the words "this account would store"; see package gpu/model/onnx/message.
 func (t *accessTable) checkQuota(who record.NodeID, list []record.Blob, limit int64) error {
 	if n := t.bytesWith(who, list...); n > limit {
 		return &wire.Error{Code: wire.Funds,

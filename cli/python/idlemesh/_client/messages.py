@@ -1,0 +1,49 @@
+"""Turns the errors and the notices of meshctl into exceptions, by their codes."""
+
+import json
+
+from .._base.errors import BY_EXIT_CODE, Error, NotFinite
+from .._format.contract import CODE_NOT_FINITE, CODE_ROUTINE, RECORD_SEPARATOR, Message
+
+_BY_CODE: dict[str | None, type[Error]] = {CODE_NOT_FINITE: NotFinite}
+
+
+def split(stderr: str) -> tuple[str, list[Message]]:
+    """Returns the plain text of a command's standard error, such as a module's own, and the messages in it."""
+    first, *parts = stderr.split(RECORD_SEPARATOR)
+    plain, messages = [first], []
+    for part in parts:
+        line, _, rest = part.partition("\n")
+        message = _decode(line)
+        if message is None:
+            plain.append(RECORD_SEPARATOR + part)
+        else:
+            plain.append(rest)
+            messages.append(message)
+    return "".join(plain), messages
+
+
+def exception(exit_code: int, code: str | None, text: str, failure: type[Error] = Error) -> Error:
+    """Returns the exception for a code, or else for an exit code, or else failure."""
+    kind = _BY_CODE.get(code) or BY_EXIT_CODE.get(exit_code, failure)
+    return kind(text, code=code or None)
+
+
+def error_of(exit_code: int, stderr: str, failure: type[Error]) -> Error:
+    """Returns a command's error, followed by the details that were printed before it. Routine notices are left out."""
+    plain, messages = split(stderr)
+    unknown = Message(is_error=True, code="", text="", hint="")
+    error = next((x for x in reversed(messages) if x["is_error"]), unknown)
+    notices = [x["text"] for x in messages if not x["is_error"] and x["code"] != CODE_ROUTINE]
+    hint = f"  try: {error['hint']}" if error["hint"] else ""
+    text = "\n".join(filter(None, [error["text"], *plain.splitlines(), *notices, hint]))
+    return exception(exit_code, error["code"], text or f"meshctl exited with {exit_code}", failure)
+
+
+def _decode(line: str) -> Message | None:
+    """Returns None unless the line is a message. A module can print anything."""
+    try:
+        x = json.loads(line)
+        return Message(is_error=bool(x["is_error"]), code=str(x["code"]), text=str(x["text"]), hint=str(x["hint"]))
+    except (ValueError, TypeError, KeyError, RecursionError):
+        return None

@@ -1,0 +1,44 @@
+package term
+
+import (
+	"errors"
+	"fmt"
+
+	"idlemesh/gpu/model/onnx/message"
+	"idlemesh/mesh/wire"
+)
+
+type codedError struct {
+	error
+	code string
+}
+
+func (e codedError) Unwrap() error { return e.error }
+
+// WithCode gives an error one of the codes of package message. It returns err itself if that or the code is missing.
+func WithCode(err error, code string) error {
+	if err == nil || code == "" {
+		return err
+	}
+	return codedError{err, code}
+}
+
+// ErrorCode returns the code of an error, or an empty string if its exit status says all that is known.
+func ErrorCode(err error) string {
+	if coded, ok := errors.AsType[codedError](err); ok {
+		return coded.code
+	}
+	if Status(err) == Codes[wire.Funds] {
+		return message.CodeOfFunds(err.Error())
+	}
+	return ""
+}
+
+// Notice is like State for a line that programs recognise by one of the codes of package message.
+func (t Terminal) Notice(code, label, text string) {
+	if t.Records {
+		fmt.Fprint(t.Err, message.Record{Code: code, Text: Clean(text)})
+		return
+	}
+	t.State(label, text)
+}

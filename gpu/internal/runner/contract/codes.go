@@ -1,0 +1,27 @@
+package contract
+
+// These codes identify the errors and the notices on which the Python package acts, whatever their wording.
+const (
+	CodeNotFinite     = "not_finite"     // a step would have made the state NaN or infinite
+	CodeStorageQuota  = "storage_quota"  // the account cannot store so much on the gateway
+	CodeRoutine       = "routine"        // a notice that explains no error
+	CodeLeftoverFiles = "leftover_files" // the output directory also holds other files
+)
+
+// CodePrefix starts the line of stderr on which the runner gives the code of its error.
+const CodePrefix = "onnx: error code "
+
+// If the environment variable MessagesVariable is "json", meshctl writes its error and its notices with a code to
+// stderr as a JSON text sequence (RFC 7464): RecordSeparator, a Message and a newline.
+const (
+	MessagesVariable = "IDLEMESH_MESSAGES"
+	RecordSeparator  = "\x1e"
+)
+
+// A Message is an error or a notice of meshctl.
+type Message struct {
+	IsError bool   `json:"is_error"`
+	Code    string `json:"code"` // empty for an error that its exit code describes
+	Text    string `json:"text"`
+	Hint    string `json:"hint"`
+}
