@@ -20,7 +20,7 @@ from .._ops.fake_results import fake_results
 from .foreach import call_for_each
 from .placeholder import Layout, Placeholder, is_stale, layouts_of, mark_stale, refuse, storage_id
 from .recording import BOOL, FLOAT, LIST, SCALAR, TENSOR, Call, Input, Recording, arguments, flattened, schema_of
-from .scalars import digest, formula_of
+from .scalars import digest, liftable
 
 _MAX_KNOWN_ELEMENTS = 1 << 22
 _MAX_DRAWN_ELEMENTS = 16  # Larger random tensors are noise for the device, not decisions of Python code.
@@ -288,9 +288,10 @@ class Recorder(TorchDispatchMode):
         return self._bind(tensor, number)
 
     def _call(self, op: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Any:
-        schema, lifts = schema_of(op), formula_of(op) is not None
+        schema, lifted = schema_of(op), liftable(op, args)
+        lifts = lifted is not None
         operands: list[int] = []
-        positional = [self._encode(value, lifts, operands) for value in args]
+        positional = [self._encode(value, lifts, operands) for value in lifted or args]
         named = {name: self._encode(value, lifts, operands) for name, value in kwargs.items()}
         call = Call(op, tuple(pair[0] for pair in positional), tuple((k, pair[0]) for k, pair in named.items()), ())
         key = op, tuple(pair[1] for pair in positional), tuple((k, pair[1]) for k, pair in named.items())

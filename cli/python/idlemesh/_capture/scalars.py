@@ -2,7 +2,8 @@
 
 import functools
 import hashlib
-from collections.abc import Callable
+import math
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
@@ -29,7 +30,16 @@ def _addmm(x: Any, a: Any, b: Any, beta: Any = 1, alpha: Any = 1) -> Any:
     return product if isinstance(beta, (int, float)) and beta == 0 else _scaled(x, beta) + product
 
 
-# Each formula equals the operator of its name, but also takes tensors where the operator needs Python numbers.
+def _pow(base: Any, exponent: Any) -> Any:
+    return (base.log() * exponent).exp() if exponent.is_floating_point() else torch.pow(base, exponent)
+
+
+# The runner has a formula of its own for each of these exponents, if it is a constant.
+_SPECIAL_EXPONENTS = (-2, -1, -0.5, 0, 0.5, 1, 2, 3, 4)
+_POWERS = (torch.ops.aten.pow.Tensor_Scalar, torch.ops.aten.pow_.Scalar)
+
+# Each formula equals the operator of its name, but also takes tensors where the operator needs Python numbers. It must
+# give the same bits, because a number that varies in a whole run can be constant in each job of a run that is cut.
 _FORMULAS: dict[str, Callable[..., Any]] = {
     "add": lambda x, other, alpha=1: x + _scaled(other, alpha),
     "sub": lambda x, other, alpha=1: x - _scaled(other, alpha),
@@ -37,7 +47,7 @@ _FORMULAS: dict[str, Callable[..., Any]] = {
     "mul": torch.mul,
     "div": torch.div,
     "pow": torch.pow,
-    "lerp": lambda x, end, weight: x + (end - x) * weight,
+    "lerp": lambda x, end, weight: torch.lerp(x, end, weight.to(x.dtype)),
     "addcmul": lambda x, a, b, value=1: x + _scaled(a, value) * b,
     "addcdiv": lambda x, a, b, value=1: x + _scaled(a, value) / b,
     "addmm": _addmm,
@@ -64,7 +74,22 @@ def formula_of(op: Any) -> Callable[..., Any] | None:
     """Returns an operator's result as a function that takes tensors for scalars, or None if there is none."""
     if op.namespace != "aten" or any(arg.is_out for arg in op._schema.arguments):
         return None
-    return _FORMULAS.get(op.overloadpacket.__name__.removesuffix("_"))
+    return _pow if op in _POWERS else _FORMULAS.get(op.overloadpacket.__name__.removesuffix("_"))
+
+
+def liftable(op: Any, args: Sequence[Any]) -> Sequence[Any] | None:
+    """Returns a call's arguments if its numbers can become inputs.
+
+    An exponent then has the type float only if it is a fraction, which selects its formula.
+    """
+    if op not in _POWERS:
+        return args if formula_of(op) is not None else None
+    base, exponent = args
+    if exponent in _SPECIAL_EXPONENTS or isinstance(exponent, complex) or not math.isfinite(exponent):
+        return None
+    if isinstance(exponent, float) and exponent.is_integer():
+        return (base, int(exponent)) if base.is_floating_point() else None
+    return args
 
 
 def digest(tensor: torch.Tensor) -> str:

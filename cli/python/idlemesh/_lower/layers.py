@@ -266,7 +266,8 @@ def _scaled_product(node: Any) -> list[tuple[Node, float]]:
     while len(node.users) == 1 and spec_of(node).dtype.is_floating_point:
         if operator_of(node) == "mm":
             return [(node, factor)]
-        if operator_of(node) == "mul" and _is_factor(node.args[1]):
+        # The product of two factors would round differently than a job in which one of them is an input.
+        if operator_of(node) == "mul" and _is_factor(node.args[1]) and 1 in (factor, node.args[1]):
             factor *= node.args[1]
         elif not _is_reshape(node):
             break
