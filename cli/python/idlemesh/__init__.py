@@ -25,7 +25,7 @@ from ._client.jobs import Job, JobStatus, Quote, TaskStatus, balance, jobs, ledg
 from ._inference.export import export
 from ._inference.map import Results, map
 from ._training.loop import loop
-from ._training.run import Run
+from ._training.run import KeptCheckpoint, Run
 from ._training.sweep import sweep
 from ._training.train import train
 
@@ -37,6 +37,7 @@ __all__ = [
     "JobFailed",
     "JobOptions",
     "JobStatus",
+    "KeptCheckpoint",
     "NoProvider",
     "NotFinite",
     "NotFound",

@@ -27,6 +27,7 @@ from unittest import mock
 import idlemesh
 import torch
 from idlemesh._client import meshctl
+from idlemesh._training.job_files import TrainingJob
 from processes import build_meshctl, temporary_mesh
 from programs import Script, draw
 
@@ -42,6 +43,8 @@ WAYS = STAGE_WAYS + FAILURE_WAYS + STREAM_WAYS
 HARMLESS_WARNING = re.compile(r"get no gradient|compared with eager|lr_scheduler\.step|deprecated|requires_grad=True")
 # The package attributes its warnings to the files that call it.
 _CALLERS = (__file__, draw.__code__.co_filename)
+# Each job moves its journal to the device and back, which costs a tiny model as much as several steps.
+_FLOP_PER_JOURNAL_BYTE = 41
 
 
 class Cut(NamedTuple):
@@ -228,11 +231,11 @@ def _check_steps(run, steps):
 
 
 class Bill:
-    """The training steps that some jobs have reported, and the FLOP of their receipts."""
+    """The training steps that some jobs have reported, and the FLOP of their receipts without the journals."""
 
     def __init__(self):
         self.steps = self.flop = 0
-        self._uncounted = set()
+        self._uncounted = {}  # the size of each job's journal
 
     @contextmanager
     def counting(self):
@@ -244,18 +247,19 @@ class Bill:
                 self._count(args[-1])
             out, err = run(*args, **options)
             if "submit" in args and "--detach" in args:
-                self._uncounted.add(json.loads(out)["job"])
+                self._uncounted[json.loads(out)["job"]] = len(save.call_args.args[1])
             return out, err
 
-        with mock.patch.object(meshctl, "run", observe):
+        saving = mock.patch.object(TrainingJob, "save", autospec=True, side_effect=TrainingJob.save)
+        with mock.patch.object(meshctl, "run", observe), saving as save:
             yield self
         for job in list(self._uncounted):
             self._count(job)
 
     def _count(self, job):
-        self._uncounted.remove(job)
+        journal = _FLOP_PER_JOURNAL_BYTE * self._uncounted.pop(job)
         for entry in idlemesh.ledger(job=job, type="settle"):
-            self.flop += entry["receipt"]["usage"].get("flop", 0)
+            self.flop += max(entry["receipt"]["usage"].get("flop", 0) - journal, 0)
         self.steps += idlemesh.Job(job).logs().count('{"train":')
 
 

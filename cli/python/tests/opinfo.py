@@ -174,9 +174,7 @@ def compare(args):
     if args.json:
         Path(args.json).write_text(json.dumps(rows, indent=0))
     code = report(rows)
-    print(
-        f"{time.time() - started:.0f} s, of which it and its children computed for {sum(os.times()[:4]):.0f} s"
-    )
+    print(f"{time.time() - started:.0f} s, of which it and its children computed for {sum(os.times()[:4]):.0f} s")
     return code
 
 

@@ -150,16 +150,17 @@ def test_step_that_repeats_itself_runs_no_python(kind, calls):
             return super().forward(x)
 
     model = Counting(6, 3)
+    audits = 3  # after 16 and 64 reuses, and at the end
     optimizer = kind(model.parameters())
     scheduler, train = torch.optim.lr_scheduler.LinearLR(optimizer), plain_step(model, optimizer)
     with contextlib.redirect_stdout(io.StringIO()) as out:
         dry_run(lambda batch: (train(batch), scheduler.step())[0], [points()] * 200, [model, optimizer, scheduler])
-    assert out.getvalue().count("forward") <= calls
+    assert out.getvalue().count("forward") <= calls + audits
 
     options = {"scheduler": scheduler, "accumulation_steps": 2, "clip_grad_norm": 1, "dry_run": True}
     with contextlib.redirect_stdout(io.StringIO()) as out:
         idlemesh.train(model, lambda m, batch: m(batch[0]).sum(), optimizer, [points()] * 200, **options)
-    assert out.getvalue().count("forward") <= 2 * calls
+    assert out.getvalue().count("forward") <= 2 * calls + audits + 1
 
 
 @pytest.mark.parametrize("reentrant", [False, long_case(True)])
@@ -245,12 +246,8 @@ class Jittered(nn.Linear):
 
 @pytest.mark.parametrize(("kind", "name"), [(Annealed, "calls"), (Jittered, "a random number")])
 @pytest.mark.usefixtures("unquoted")
-def test_train_and_map_warn_of_frozen_values(kind, name):
+def test_map_warns_of_frozen_values(kind, name):
     model = kind(6, 3)
-    optimizer = torch.optim.SGD(model.parameters(), 0.1)
-    with pytest.warns(UserWarning, match=f"{name} changes from step to step") as caught:
-        idlemesh.train(model, lambda m, batch: m(batch[0]).sum(), optimizer, [points()] * 5, dry_run=True)
-    assert caught[0].filename == __file__
     with pytest.warns(UserWarning, match=f"uses {name}, which changes"):
         assert idlemesh.map(model, [points()[0]]).quote.providers
     assert "calls" not in vars(model)

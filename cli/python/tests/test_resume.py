@@ -52,15 +52,137 @@ def test_chain_of_runs_equals_one_run(kind):
 
 
 @pytest.mark.usefixtures("unquoted")
-def test_tensor_that_would_be_stale_is_refused():
-    state = objects(torch.optim.AdamW)
-    earlier = train(state, BATCHES[:1])
-    state[0][0].weight.requires_grad_(False)
-    with pytest.raises(idlemesh.InvalidInput, match=r"has trained 0\.weight"):
-        train(state, BATCHES[:1], resume=earlier)
-    assert not state[1].state
+def test_layer_that_is_frozen_for_the_next_stage_keeps_its_training():
+    state, want = objects(torch.optim.AdamW), objects(torch.optim.AdamW)
+    earlier = train(state, BATCHES[1:2])
+    idlemesh.Run(earlier.id, *want).wait()
+    for own, resume in (state, earlier), (want, None):
+        own[0][0].requires_grad_(False)
+        train(own, BATCHES[2:3], resume=resume).wait()
+    assert_equal(state, want)
     with pytest.raises(idlemesh.InvalidInput, match="resume must be"):
         train(state, BATCHES[:1], resume=3)
+
+
+@pytest.mark.usefixtures("unquoted")
+def test_what_the_user_changes_before_resuming_is_obeyed():
+    state = objects(torch.optim.AdamW)
+    earlier = train(state, BATCHES[1:2])
+    earlier.wait()
+    state[0][0].weight.data[:300] = 0
+    state[0][2].reset_parameters()
+    state[1].state[state[0][0].weight]["exp_avg"].zero_()
+    state[1].param_groups[0]["lr"] = 0.01
+    want = objects(torch.optim.AdamW)
+    for target, source in zip(want, state):
+        target.load_state_dict(copy.deepcopy(source.state_dict()))
+    train(want, BATCHES[2:3]).wait()
+    with pytest.warns(match="your values of .* and 2 more"):
+        train(state, BATCHES[2:3], resume=earlier).wait()
+    assert_equal(state, want)
+    with pytest.warns(match=r"\(optimizer\) is not like the run's AdamW"):
+        train(objects(torch.optim.SGD), BATCHES[:1], resume=earlier, dry_run=True)
+
+
+def small(rate=0.1):
+    torch.manual_seed(1)
+    model = nn.Sequential(nn.Linear(600, 2).requires_grad_(False), nn.Linear(2, 1)).half()
+    optimizer = torch.optim.Adam(model.parameters(), rate)
+    return model, optimizer, torch.optim.lr_scheduler.LinearLR(optimizer, 1, 0, 4)
+
+
+HALVES = [batch.half() for batch in BATCHES]
+
+
+@pytest.mark.usefixtures("unquoted")
+def test_ended_schedule_and_other_frozen_weights_are_named():
+    earlier = train(small(), HALVES, compare=False)
+    options = {"resume": earlier, "compare": False}
+    with pytest.warns(match="learning rate is 0 in every step"):
+        train(small(), HALVES, dry_run=True, **options)
+    state = small(rate=0.2)
+    state[0][0].bias.data += 1
+    with pytest.warns(match="trained against other values of 0.bias"):
+        train(state, HALVES[:2], **options).wait()
+    assert state[1].param_groups[0]["lr"] == pytest.approx(0.1)
+    assert state[1].state[state[0][1].bias]["step"] == 8
+
+
+@pytest.mark.usefixtures("unquoted")
+@pytest.mark.filterwarnings("ignore:.*has resumed this run before")
+def test_failed_run_goes_on_within_a_group_of_accumulated_batches():
+    options = {"accumulation_steps": 2, "compare": False}
+    failed = train(small(), [*HALVES[:3], HALVES[3] * torch.nan, *HALVES[4:]], **options)
+    with pytest.raises(idlemesh.NotFinite, match="resume="):
+        failed.wait()
+    with pytest.raises(idlemesh.InvalidInput, match="does not start with the 3 batches"):
+        train(small(), [HALVES[i] for i in (0, 2, 1, 3)], resume=failed, **options)
+
+    want, rest = small(), small()
+    train(want, HALVES, **options).wait()
+    with pytest.warns(match="all of its batches are trained after step 3"):
+        train(rest, iter(HALVES[3:]), resume=failed, **options).wait()
+    assert_equal(rest, want)
+
+    loaded, repeated = small(), small()
+    for state in loaded, repeated:
+        idlemesh.Run(failed.id, *state).load()
+        state[1].param_groups[0]["lr"] /= 2
+    train(loaded, HALVES[3:], **options).wait()
+    with pytest.warns(match="your values of .*lr"):
+        train(repeated, HALVES, resume=failed, **options).wait()
+    assert_equal(repeated, loaded)
+
+
+FORMULAS = {
+    "add": lambda x, y, n: torch.add(x, y, alpha=n),
+    "rsub": lambda x, y, n: n - x,
+    "div": lambda x, y, n: x / n,
+    "lerp": lambda x, y, n: x.lerp(y, n),
+    "addcdiv": lambda x, y, n: x.addcdiv(y, x, value=n),
+    "fraction": lambda x, y, n: x.abs() ** n,
+    "cube": lambda x, y, n: x ** round(4 * n),
+    "power": lambda x, y, n: x ** (10 * n),
+    "base": lambda x, y, n: n**x,
+    "addmm": lambda x, y, n: torch.addmm(x, x, y, beta=n, alpha=n),
+    "adapter": lambda x, y, n: x @ y + x @ x @ y * n,
+    "two factors": lambda x, y, n: x + x @ y * n * 0.3,
+}
+
+
+@pytest.mark.usefixtures("unquoted")
+def test_number_gives_the_same_bits_whether_it_varies_in_a_job_or_not():
+    x, y = torch.randn(2, 288, 288)
+
+    def results(numbers):
+        state = {}
+        step = lambda batch: state.update({name: formula(*batch) for name, formula in FORMULAS.items()})
+        idlemesh.loop(step, [(x, y, number) for number in numbers], state=state, compare=False).wait()
+        return state
+
+    constant, varying = results([0.7]), results([0.8, 0.8, 0.7])
+    assert [name for name in FORMULAS if not constant[name].equal(varying[name])] == []
+
+
+@pytest.mark.usefixtures("unquoted")
+def test_results_of_item_behave_and_come_back_as_python_numbers():
+    def run(*stages):
+        meter = {"sum": 0.0, "count": 0, "mean": 0.0}
+
+        def step(x):
+            meter["previous"] = meter["sum"]
+            meter["sum"] += x.item()
+            meter["count"] += (x > 1).sum().item()
+            meter["mean"] = 0.9 * meter["mean"] + x.item() / 10
+
+        for numbers in stages:
+            idlemesh.loop(step, torch.tensor(numbers), state=meter).wait()
+        return meter
+
+    whole = run([1.0, 2.0, 4.0])
+    assert whole == pytest.approx({"previous": 3, "sum": 7, "count": 2, "mean": 0.661})
+    assert list(map(type, whole.values())) == [float, int, float, float]
+    assert repr(run([1.0, 2.0], [4.0])) == repr(whole)
 
 
 def test_outputs_of_a_job_are_inputs_of_the_next(tmp_path):

@@ -1,6 +1,7 @@
 """Tests that weights and samples are stored once, and that batches of many lengths share a graph."""
 
 import copy
+import io
 import math
 
 import idlemesh
@@ -37,22 +38,22 @@ def assert_follows_pytorch(model, loss_fn, batches, optimizer=torch.optim.AdamW,
     """Returns how often the mesh's client has called the function."""
     local = copy.deepcopy(model)
     counted = Counted(loss_fn)
-    run = idlemesh.train(model, counted, optimizer(model.parameters(), 1e-3), batches, **options)
+    run = idlemesh.train(model, counted, optimizer(model.parameters(), 1e-3), batches, compare=False, **options)
     run.wait()
     accumulation = options.get("accumulation_steps", 1)
     want = train_locally(local, loss_fn, optimizer(local.parameters(), 1e-3), batches, accumulation=accumulation)
     assert run.losses == pytest.approx(want, rel=1e-4, abs=1e-6)
-    return next(counted.calls)
+    return counted.calls.tell()
 
 
 class Counted:
     """Counts its calls where tracing cannot set the count back."""
 
     def __init__(self, function):
-        self.function, self.calls = function, iter(range(10**6))
+        self.function, self.calls = function, io.StringIO()
 
     def __call__(self, *args):
-        next(self.calls)
+        self.calls.write(".")
         return self.function(*args)
 
 

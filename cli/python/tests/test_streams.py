@@ -127,12 +127,8 @@ def test_stream_pauses_without_its_client_and_continues(provided, shared_mesh):
     with pytest.raises(idlemesh.StillRunning, match="resume="):
         paused.wait()
     assert 0 < paused.load() < 28
-    with pytest.raises(idlemesh.InvalidInput, match="do not load its state first"):
-        start(14, state=loaded, stream=True, resume=paused.id)
-    with pytest.raises(idlemesh.InvalidInput, match="stream=True"):
-        start(14, resume=paused.id)
 
-    run, state = start(14, stream=True, resume=paused.id)
+    run, state = start(14, state=loaded, stream=True, resume=paused.id)
     run.wait()
     whole, want = without_a_stream(shared_mesh, 14)
     assert run.id == paused.id and run.metrics == whole.metrics

@@ -3,6 +3,7 @@
 import os
 import sys
 import warnings
+from collections.abc import Sequence
 from types import FrameType
 
 from .source import PACKAGE
@@ -59,6 +60,12 @@ class NotFinite(JobFailed):
 
 class StillRunning(Error, TimeoutError):
     """The timeout of a wait has passed. The job goes on."""
+
+
+def listed(names: Sequence[str], most: int = 3) -> str:
+    """Joins the first names for a message, and counts the rest."""
+    rest = f" and {len(names) - most} more" if len(names) > most else ""
+    return ", ".join(names[:most]) + rest
 
 
 def warn(message: str) -> None:

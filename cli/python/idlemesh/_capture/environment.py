@@ -20,6 +20,7 @@ from torch.overrides import TorchFunctionMode
 from .._ops.aten import tensors_in
 from .._ops.attention import attention
 from .._ops.cross_entropy import cross_entropy
+from .placeholder import is_number
 from .recorder import Recorder
 
 # These functions run more of the user's code, or call attention, so the mode must stay active inside them.
@@ -35,6 +36,22 @@ _CONSTRUCTORS = {
     torch.asarray: 0,
     Tensor.new_tensor: 1,
 }  # with the data's position
+_OPERATORS = (
+    "add",
+    "sub",
+    "mul",
+    "div",
+    "truediv",
+    "floordiv",
+    "floor_divide",
+    "mod",
+    "remainder",
+    "pow",
+    "neg",
+    "abs",
+)
+_ARITHMETIC = {form.format(name) for name in _OPERATORS for form in ("{}", "__{}__", "__r{}__")}
+_OUT_OF_PLACE = {f"{name}_": name for name in _OPERATORS} | {f"__i{name}__": f"__{name}__" for name in _OPERATORS}
 
 
 @functools.cache
@@ -109,13 +126,18 @@ class WhileRecording(OnCPU):
         if func in (torch.tensor_split, Tensor.tensor_split):  # These read a tensor of indices without dispatching.
             for indices in tensors_in([*args[1:], kwargs.get("tensor_indices_or_sections")]):
                 self._recorder.read(indices)
+        if args and is_number(args[0]) and func not in self._replacements:
+            return _on_number(func, args, kwargs)
         return self._replacements.get(func, func)(*args, **kwargs)
 
     def _item(self, tensor: Tensor) -> Any:
         """Returns a tensor in place of a number that is not known yet, which can still be a metric or an operand."""
         if self._recorder.is_known(tensor) or tensor.dtype is torch.bool or tensor.numel() != 1:
             return tensor.item()
-        return tensor.detach().reshape(()).clone()
+        number: Any = tensor.detach().reshape(()).clone()
+        number = number.float() if number.is_floating_point() else number
+        number.is_number = True
+        return number
 
     def _truth(self, tensor: Tensor) -> bool:
         """Tells nn.Transformer that an unknown mask is not causal. That is only a hint, since the mask is applied."""
@@ -129,6 +151,18 @@ class WhileRecording(OnCPU):
     def _assertion(self, tensor: Tensor) -> Tensor:
         """Lets torch._check_tensor_all pass for an unknown condition, as PyTorch's compiler does."""
         return tensor._is_all_true() if self._recorder.is_known(tensor) else torch.tensor(True)
+
+
+def _on_number(func: Any, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
+    """Calls a method of a result of item. As in Python, arithmetic on numbers gives a number, and += a new one."""
+    name = getattr(func, "__name__", "")
+    if name in _OUT_OF_PLACE:
+        name = _OUT_OF_PLACE[name]
+        func = getattr(Tensor, name)
+    result = func(*args, **kwargs)
+    if name in _ARITHMETIC and isinstance(result, Tensor) and all(map(is_number, tensors_in(args))):
+        result.is_number = True  # type: ignore[attr-defined]
+    return result
 
 
 def _has_tensor(data: Any) -> bool:

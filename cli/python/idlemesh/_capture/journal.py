@@ -8,19 +8,18 @@ import hashlib
 import json
 import zlib
 from collections import defaultdict
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping
 from typing import Any
 
 from .objects import HOOK_TABLES, WEAK_REFERENCE, Path, name_of
-from .snapshot import Leaf
+from .snapshot import Leaf, Snapshot
 
 JOURNAL = "(journal)"  # the variable's name
 JOURNAL_LABEL = "idlemesh.journal"
-FORMAT = 1
-EARLIER_LINES = "earlier lines"
-_GZIP = 16 + zlib.MAX_WBITS
+FORMAT = 2
+ABSENT = ("absent",)  # the leaf of a member that an object does not have
+GZIP = 16 + zlib.MAX_WBITS
 _to_json = json.JSONEncoder(separators=(",", ":"), default=repr).encode
-_ABSENT = object()
 _TRANSIENT = {WEAK_REFERENCE, *HOOK_TABLES}
 
 
@@ -29,10 +28,28 @@ def hash_of(journal: bytes) -> str:
 
 
 def difference(before: Mapping[Path, Leaf], after: Mapping[Path, Leaf]) -> dict[Path, Leaf]:
-    """Returns the leaves that are new or have changed."""
+    """Returns the leaves that are new or have changed, and the attributes that are gone."""
     if before is after:
         return {}
-    return {path: leaf for path, leaf in after.items() if not _equal(before.get(path, _ABSENT), leaf)}
+    changes = {path: leaf for path, leaf in after.items() if not _equal(before.get(path, ABSENT), leaf)}
+    for path, leaf in list(changes.items()):
+        old = before.get(path)
+        if type(old) is tuple and type(leaf) is tuple and old[0] == leaf[0] == "object":
+            changes |= {(*path, label): ABSENT for label in old[1] if label not in leaf[1]}
+    return changes
+
+
+def is_object(leaf: Leaf) -> bool:
+    """Reports whether a leaf is something that a journal cannot create."""
+    return type(leaf) is tuple and leaf[0] in ("object", "other")
+
+
+def object_key(path: Path, leaf: Leaf) -> str:
+    return f"{name_of(path)} {leaf[-1]}"
+
+
+def _objects_of(snapshot: Snapshot) -> dict[Path, Any]:
+    return dict(snapshot.objects.values()) | dict(snapshot.opaque)
 
 
 def changed_names(before: Mapping[Path, Leaf], after: Mapping[Path, Leaf]) -> list[str]:
@@ -43,8 +60,8 @@ def changed_names(before: Mapping[Path, Leaf], after: Mapping[Path, Leaf]) -> li
 
 
 def is_plain_value(leaf: Leaf) -> bool:
-    """Reports whether a leaf is a number, a string or a small array."""
-    return type(leaf) is not tuple or leaf[0] in ("array", "value")
+    """Reports whether a leaf is a number, a string, or a small array or set."""
+    return type(leaf) is not tuple or leaf[0] in ("array", "set", "value")
 
 
 def _is_value(leaf: Leaf) -> bool:
@@ -58,8 +75,13 @@ def _equal(a: Any, b: Any) -> bool:
 class Journal:
     """The changes of each sample of a job."""
 
-    def __init__(self, initial: Mapping[Path, Leaf]) -> None:
+    def __init__(self, initial: Mapping[Path, Leaf], objects: Snapshot) -> None:
         self._initial = initial
+        self._first_objects = _objects_of(objects)
+        self._first_paths = {id(x): path for path, x in self._first_objects.items()}
+        self._moved: dict[str, Path] = {}
+        self.objects: dict[str, Any] = {}
+        """The objects that have replaced others or were replaced, by their object_key."""
         # An optimizer gives all its parameters the same count, so an entry lists groups of paths with one leaf each.
         self._groups: dict[tuple[Path, ...], int] = {}
         self._entry: list[tuple[int, Leaf]] = []  # of the latest sample, or of the time before the first
@@ -68,7 +90,7 @@ class Journal:
 
     def _begin(self) -> None:
         # Earlier entries are compressed at once, so that a long run needs little memory.
-        self._compressor = zlib.compressobj(wbits=_GZIP)
+        self._compressor = zlib.compressobj(wbits=GZIP)
         self._compressed = bytearray()
         self._write('{"samples":[')
 
@@ -93,6 +115,29 @@ class Journal:
             self._latest.pop(group, None)
             self._latest[group] = leaf
 
+    def note_objects(self, changes: Mapping[Path, Leaf], after: Snapshot) -> None:
+        """Keeps the objects among some changes, and notes where they were before the run."""
+        paths = [path for path, leaf in changes.items() if is_object(leaf) or is_object(self._initial.get(path))]
+        objects = _objects_of(after) if paths else {}
+        for path in paths:
+            for leaf, x in (self._initial.get(path), self._first_objects.get(path)), (changes[path], objects.get(path)):
+                if not is_object(leaf) or x is None:
+                    continue
+                self.objects[object_key(path, leaf)] = x
+                if id(x) in self._first_paths:
+                    self._moved[object_key(path, leaf)] = self._first_paths[id(x)]
+
+    def paths(self) -> dict[Path, None]:
+        """Returns everything that has changed so far."""
+        return dict.fromkeys(path for group in self._groups for path in group)
+
+    def initial_leaves(self, paths: Iterable[Path]) -> list[tuple[Path, Leaf]]:
+        return [(path, self._initial[path]) for path in paths if path in self._initial]
+
+    def latest_leaves(self) -> dict[Path, Leaf]:
+        groups = list(self._groups)
+        return {**self._initial, **{path: leaf for group, leaf in self._latest.items() for path in groups[group]}}
+
     def _comes_back(self, path: Path, leaf: Leaf) -> bool:
         """Leaves out what is behind a weak reference, and the hooks that a step installs, which JSON cannot hold.
 
@@ -101,26 +146,13 @@ class Journal:
         is_new_flag = leaf is True and path[-1].startswith("._") and path not in self._initial
         return not is_new_flag and _TRANSIENT.isdisjoint(path)
 
-    def encode(
-        self,
-        originals: Mapping[str, Path],
-        changed: Sequence[str],
-        shapes: Mapping[str, Sequence[int]],
-        lines: Sequence[str],
-    ) -> bytes:
-        """Ends and returns the journal, with the path of each original tensor and the names of those that change.
-
-        With the shapes of the floating-point variables, a later run can use their files without reading them. The
-        lines are the metrics of the run's earlier jobs.
-        """
-        paths = dict.fromkeys(path for group in self._groups for path in group)
+    def encode(self, header: Mapping[str, Any]) -> bytes:
+        """Ends the journal, and returns it with further fields."""
         content = {
+            **header,
             "format": FORMAT,
-            "originals": originals,
-            "changed": changed,
-            "float shapes": shapes,
-            EARLIER_LINES: lines,
-            "initial": [(path, self._initial[path]) for path in paths if path in self._initial],
+            "initial": self.initial_leaves(self.paths()),
+            "moved": self._moved | header["moved"],
             "groups": list(self._groups),
         }
         self._write(_to_json(self._entry) + "]," + _to_json(content).removeprefix("{"))

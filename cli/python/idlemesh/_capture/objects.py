@@ -11,9 +11,19 @@ import threading
 import weakref
 from argparse import Namespace
 from collections import deque
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from contextlib import suppress
-from types import CodeType, FunctionType, MethodType, SimpleNamespace
+from enum import Enum
+from numbers import Number
+from types import (
+    BuiltinFunctionType,
+    CodeType,
+    FunctionType,
+    MemberDescriptorType,
+    MethodType,
+    ModuleType,
+    SimpleNamespace,
+)
 from typing import Any
 
 import torch
@@ -34,6 +44,11 @@ _OPTIMIZER_INTERNALS = {"param_groups", "state", "step", "_opt_called", "_zero_g
 
 def name_of(path: Path) -> str:
     return "".join(path).removeprefix(".")
+
+
+def is_below(path: Path, roots: Collection[Path]) -> bool:
+    """Reports whether a path is one of the roots, or starts with one."""
+    return bool(roots) and any(path[:length] in roots for length in range(1, len(path) + 1))
 
 
 def is_optimizer(x: Any) -> bool:
@@ -71,7 +86,26 @@ def members(x: Any) -> dict[str, Any] | None:
     if isinstance(x, type):
         own = {f".{name}": value for name, value in vars(x).items() if name == "__call__" or name[:2] != "__"}
         return own | {".__base__": x.__base__} if _is_users_class(x) else None
-    return _attributes(x, ()) if _has_state(type(x)) and hasattr(x, "__dict__") else None
+    if isinstance(x, ModuleType):
+        return _members_of_module(x)
+    has_attributes = hasattr(x, "__dict__") or _slots(x)
+    return _attributes(x, ()) if _has_state(type(x)) and has_attributes else None
+
+
+def kind_name(x: Any) -> str:
+    """Names what an object is apart from its members, in a way that holds in another process too."""
+    if isinstance(x, FunctionType) and x.__name__ == "<lambda>":
+        return f"{x.__qualname__} {x.__code__.co_names} {x.__code__.co_firstlineno}"
+    if isinstance(x, (FunctionType, BuiltinFunctionType, type)):
+        return x.__qualname__
+    return repr(x) if is_named_value(x) else type(x).__name__
+
+
+def is_named_value(x: Any) -> bool:
+    """Reports whether kind_name says all about an opaque object."""
+    if isinstance(x, BuiltinFunctionType):
+        return x.__self__ is None or isinstance(x.__self__, ModuleType)
+    return isinstance(x, (Enum, Number, range, slice, torch.device, torch.dtype))
 
 
 def tables_of(x: Any) -> list[dict[Any, Any]] | None:
@@ -102,10 +136,21 @@ def set_members(x: Any, wanted: Mapping[str, Any]) -> None:
 
 def find(roots: Mapping[str, Any], path: Path) -> Any:
     """Returns the object at a path, or None."""
-    x = roots.get(path[0])
-    for label in path[1:]:
-        x = (members(x) or {}).get(label)
-    return x
+    return Finder(roots).find(path)
+
+
+class Finder:
+    """Finds the objects at many paths. It lists each object's members once, so they must not change meanwhile."""
+
+    def __init__(self, roots: Mapping[str, Any]) -> None:
+        self.roots = roots
+        self._members: dict[Path, Mapping[str, Any]] = {(): roots}
+
+    def find(self, path: Path, default: Any = None) -> Any:
+        owner = path[:-1]
+        if owner not in self._members:
+            self._members[owner] = members(self.find(owner)) or {}
+        return self._members[owner].get(path[-1], default)
 
 
 def _label(key: Any, position: int) -> str:
@@ -113,10 +158,32 @@ def _label(key: Any, position: int) -> str:
 
 
 def _attributes(x: Any, omitted: Any) -> dict[str, Any]:
-    own = {f".{name}": value for name, value in vars(x).items() if name not in omitted}
+    own = {f".{name}": value for name, value in getattr(x, "__dict__", {}).items() if name not in omitted}
+    for name, slot in _slots(x).items():
+        with suppress(AttributeError):  # The slot has no value yet.
+            own[f".{name}"] = slot.__get__(x)
     if _is_users_class(type(x)):
         own[".__class__"] = type(x)
     return own
+
+
+def _slots(x: Any) -> dict[str, MemberDescriptorType]:
+    kind: Any = type(x)
+    return _slots_of_class(kind)
+
+
+@functools.lru_cache(maxsize=1024)
+def _slots_of_class(kind: Any) -> dict[str, MemberDescriptorType]:
+    tables = (vars(base) for base in kind.__mro__ if "__slots__" in vars(base))
+    return {name: x for table in tables for name, x in table.items() if isinstance(x, MemberDescriptorType)}
+
+
+def _members_of_module(module: ModuleType) -> dict[str, Any] | None:
+    """Returns the variables of one of the user's own source files, without the modules that it imports."""
+    if not is_users(vars(module).get("__file__")):
+        return None
+    own = ((name, x) for name, x in vars(module).items() if not name.startswith(("__", "@")))
+    return {f".{name}": x for name, x in own if not isinstance(x, ModuleType)}
 
 
 def _members_of_optimizer(optimizer: torch.optim.Optimizer) -> dict[str, Any]:
@@ -165,7 +232,7 @@ def _has_state(kind: type) -> bool:
     """Reports whether an instance's attributes can matter to a step, unlike those of a file or a thread."""
     if issubclass(kind, (SimpleNamespace, Namespace)):
         return True
-    if issubclass(kind, (Dataset, threading.Thread)) or kind.__module__.startswith(("torch._", "tqdm")):
+    if issubclass(kind, (Dataset, Enum, threading.Thread)) or kind.__module__.startswith(("torch._", "tqdm")):
         return False
     return kind.__module__ == "__main__" or kind.__module__.partition(".")[0] not in sys.stdlib_module_names
 
@@ -177,8 +244,10 @@ def _set(x: Any, name: str, value: Any) -> None:
         (x.__closure__ or ())[x.__code__.co_freevars.index(name)].cell_contents = value
     elif isinstance(x, FunctionType) and name in _global_names(x.__code__):
         x.__globals__[name] = value
-    elif isinstance(x, (torch.Tensor, type)):
+    elif isinstance(x, (torch.Tensor, type)) or name in ("__defaults__", "__class__"):
         setattr(x, name, value)
+    elif name in _slots(x):
+        _slots(x)[name].__set__(x, value)
     else:
         _table_of(x, name)[name] = value
 
@@ -197,6 +266,8 @@ def _delete(x: Any, key: Any) -> None:
         del x.__globals__[name]
     elif isinstance(x, type):
         delattr(x, name)
+    elif name in _slots(x):
+        _slots(x)[name].__delete__(x)
     else:
         _table_of(x, name).pop(name, None)
 

@@ -54,6 +54,8 @@ class Placeholder(torch.Tensor):
     """Equal for tensors that are views of the same memory."""
     origin: tuple[object, int] | None = None
     """The recorder that has produced the tensor, and its number there."""
+    is_number = False
+    """Whether eager PyTorch would have a Python number here, which comes from item."""
 
     __torch_function__ = torch._C._disabled_torch_function_impl  # type: ignore[assignment]
 
@@ -87,6 +89,10 @@ class Placeholder(torch.Tensor):
                 torch.ops.aten.as_strided_(self, layout.shape, layout.stride, layout.offset)
             finally:
                 torch._C._set_meta_in_tls_dispatch_include(was_included)
+
+
+def is_number(x: Any) -> bool:
+    return isinstance(x, Placeholder) and x.is_number
 
 
 def mark_stale(tensor: torch.Tensor) -> None:

@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 import numpy as np
 import torch
 
-from .objects import Path, is_optimizer, members, set_members, tables_of
+from .objects import Path, is_named_value, is_optimizer, kind_name, members, set_members, tables_of
 from .placeholder import Placeholder
 
 PRIMITIVES = (type(None), bool, int, float, str)
@@ -50,16 +50,21 @@ class Snapshot:
         *,
         keeps_counters: bool = True,
         in_optimizer: bool = False,
+        ignored: Collection[int] = (),
     ) -> None:
         """An object from whose members the limit selects is not restored, and nor are counters without keeps_counters.
 
-        in_optimizer says that the roots are parts of optimizers or schedulers.
+        in_optimizer says that the roots are parts of optimizers or schedulers. ignored has the IDs of objects that the
+        snapshot leaves out.
         """
         self.leaves: dict[Path, Leaf] = {}
         """Everything but the tensors."""
         self.tensors: list[Found] = []
         self.objects: dict[int, tuple[Path, Any]] = {}
         """The first path to each mutable object, by its ID."""
+        self.opaque: list[tuple[Path, Any]] = []
+        """The objects whose content the snapshot does not have."""
+        self._ignored = ignored
         self._limit, self._keeps_counters = limit, keeps_counters
         self._saved: list[_Saved] = []
         self._contents: list[tuple[Any, Any]] = []  # small arrays and sets, with copies
@@ -115,10 +120,12 @@ class Snapshot:
         if type(x) in PRIMITIVES or isinstance(x, np.generic):
             self.leaves[path] = x if type(x) in PRIMITIVES else x.item()
             return
+        if id(x) in self._ignored:
+            return
         is_tensor = isinstance(x, torch.Tensor)
         if is_tensor:
             self.tensors.append(Found(path, x, in_optimizer))
-        if not isinstance(x, tuple):  # A tuple cannot change, so it is simply described each time.
+        if not isinstance(x, tuple) and not is_named_value(x):  # What cannot change is simply described each time.
             first = self.objects.setdefault(id(x), (path, x))[0]
             if first != path:
                 if not is_tensor:
@@ -126,7 +133,7 @@ class Snapshot:
                 return
         found = members(x) if len(path) < _MAX_DEPTH else None
         if found is None:
-            self.leaves[path] = self._opaque(x)
+            self._visit_without_members(path, x)
             return
         followed = found if self._limit is None else self._limit(x, found)
         if followed is found and not isinstance(x, tuple):
@@ -139,15 +146,30 @@ class Snapshot:
         for label, member in followed.items():
             self._visit((*path, label), member, in_optimizer and not label.startswith((".params[", ".grad")))
 
-    def _opaque(self, x: Any) -> Leaf:
-        if isinstance(x, np.ndarray) and x.size <= _MAX_ELEMENTS and x.dtype.kind in "biuf":
+    def _visit_without_members(self, path: Path, x: Any) -> None:
+        leaf = self.leaves[path] = _without_members(x)
+        if leaf[0] == "array" or isinstance(x, set) and len(x) <= _MAX_ELEMENTS:
             self._contents.append((x, x.copy()))
-            return "array", str(x.dtype), x.shape, tuple(x.flatten().tolist())
-        if isinstance(x, set) and len(x) <= _MAX_ELEMENTS:
-            self._contents.append((x, x.copy()))
-        if isinstance(x, (dict, list, tuple, deque, set)):
-            return "other", type(x).__name__, len(x)
-        return "other", type(x).__name__, str(x) if isinstance(x, torch.device) else id(x)
+        if leaf[0] == "other":
+            self.opaque.append((path, x))
+
+
+def leaf_of(x: Any) -> Leaf:
+    """Describes anything but a tensor."""
+    if type(x) in PRIMITIVES or isinstance(x, np.generic):
+        return x if type(x) in PRIMITIVES else x.item()
+    found = members(x)
+    return _without_members(x) if found is None else _container(x, found)
+
+
+def _without_members(x: Any) -> Leaf:
+    if isinstance(x, np.ndarray) and x.size <= _MAX_ELEMENTS and x.dtype.kind in "biuf":
+        return "array", str(x.dtype), x.shape, tuple(x.flatten().tolist())
+    if isinstance(x, set) and len(x) <= _MAX_ELEMENTS and all(type(item) in PRIMITIVES for item in x):
+        return "set", tuple(sorted(x, key=repr))
+    if isinstance(x, (dict, list, tuple, deque, set)):
+        return "other", type(x).__name__, len(x)
+    return "other", type(x).__name__, kind_name(x) if is_named_value(x) else id(x)
 
 
 def is_counter(tensor: torch.Tensor, in_optimizer: bool) -> bool:
@@ -165,7 +187,9 @@ def value_leaf(tensor: torch.Tensor) -> Leaf:
 def _container(x: Any, followed: Mapping[str, Any]) -> Leaf:
     if isinstance(x, (list, deque, tuple)):
         return "tuple" if isinstance(x, tuple) else "list", len(x)
-    return "dict" if isinstance(x, dict) else "object", tuple(followed)
+    if isinstance(x, dict):
+        return "dict", tuple(followed)
+    return "object", tuple(followed), kind_name(x)
 
 
 def _has_changed(saved: _Saved) -> bool:
@@ -188,25 +212,29 @@ class RandomState:
 
     def __init__(self, generators: list[Any]) -> None:
         self._generators = [random, np.random, *generators]
-        self._states = [_get_state(generator) for generator in self._generators]
+        self._states = [get_state(generator) for generator in self._generators]
         self._torch = torch.get_rng_state()
 
     def has_advanced(self) -> bool:
         """Reports whether a number has been drawn, other than from PyTorch's generator, which the mesh replaces."""
-        return any(not _same(_get_state(x), state) for x, state in zip(self._generators, self._states))
+        return any(not _same(get_state(x), state) for x, state in zip(self._generators, self._states))
 
     def restore(self) -> None:
         torch.set_rng_state(self._torch)
         for generator, state in zip(self._generators, self._states):
-            if isinstance(generator, np.random.Generator):
-                generator.bit_generator.state = state
-            elif hasattr(generator, "setstate"):
-                generator.setstate(state)
-            else:
-                generator.set_state(state)
+            set_state(generator, state)
 
 
-def _get_state(generator: Any) -> Any:
+def set_state(generator: Any, state: Any) -> None:
+    if isinstance(generator, np.random.Generator):
+        generator.bit_generator.state = state
+    elif hasattr(generator, "setstate"):
+        generator.setstate(state)
+    else:
+        generator.set_state(state)
+
+
+def get_state(generator: Any) -> Any:
     if isinstance(generator, np.random.Generator):
         return generator.bit_generator.state
     return generator.getstate() if hasattr(generator, "getstate") else generator.get_state()

@@ -14,11 +14,12 @@ from torch.utils.weak import WeakIdKeyDictionary
 from .._base.errors import InvalidInput, Unsupported
 from .fused_optimizers import is_fused
 from .objects import Path, is_compiled, is_optimizer, name_of
-from .placeholder import Layout, Placeholder, storage_id
+from .placeholder import Layout, Placeholder, is_number, storage_id
 from .recorder import Recorder
 from .snapshot import GENERATORS, Found, Leaf, RandomState, Snapshot, is_counter, value_leaf
 
 LRScheduler = torch.optim.lr_scheduler.LRScheduler
+NUMBER = "number"  # the type in the leaf of a variable that stands for a Python number
 
 
 @dataclass(frozen=True, eq=False)
@@ -62,10 +63,6 @@ class View:
     @functools.cached_property
     def fingerprint(self) -> bytes:
         return hashlib.sha256(repr(self.leaves).encode()).digest()
-
-    @functools.cached_property
-    def variable_names(self) -> frozenset[str]:
-        return frozenset(self.tensors)
 
     @functools.cached_property
     def overlaps(self) -> dict[str, str]:
@@ -120,6 +117,8 @@ class State:
         self.variables: dict[str, Variable] = {}
         self.changing: set[str] = set()
         """The names of the variables that a step has changed."""
+        self.ignored: dict[int, Any] = {}
+        """The objects that views leave out, by their IDs."""
         self._paths: dict[Path, Any] = {(label,): root for label, root in roots.items()}
         self._originals: dict[Hashable, str] = {}
         self._made = WeakIdKeyDictionary()  # tensors with stale elements that a step has left in the objects
@@ -219,7 +218,7 @@ class State:
         return assigned
 
     def _look(self) -> Snapshot:
-        return Snapshot(self._paths, _OutsideHosts(), keeps_counters=False)
+        return Snapshot(self._paths, _OutsideHosts(), keeps_counters=False, ignored=self.ignored)
 
     def _name_originals(self, snapshot: Snapshot) -> None:
         self._originals, self.changing = {}, set()
@@ -253,7 +252,8 @@ class State:
                 self.variables.setdefault(name, variable)
             view.names[id(tensor)] = name
             view.tensors.setdefault(name, tensor)
-            view.leaves[path] = ("variable", name, str(tensor.dtype), None) if is_made else ("original", name)
+            dtype = NUMBER if is_number(tensor) else str(tensor.dtype)
+            view.leaves[path] = ("variable", name, dtype, None) if is_made else ("original", name)
         optimizers = {path for path, _ in snapshot.instances(torch.optim.Optimizer)}
         for path in [path for path in view.leaves if path[:-2] in optimizers and path[-2].startswith(".state[")]:
             if type(view.leaves[path]) is not tuple or view.leaves[path][0] == "value":

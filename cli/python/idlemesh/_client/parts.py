@@ -11,6 +11,7 @@ from .jobs import Job, JobStatus, jobs
 
 RUN_LABEL = "idlemesh.run"  # holds the run's ID in every part but the first
 PART_LABEL = "idlemesh.part"
+RESUMES_LABEL = "idlemesh.resumes"  # holds the ID of the job from whose checkpoint a run has started
 
 
 class Part(NamedTuple):
@@ -23,7 +24,7 @@ class Part(NamedTuple):
     samples: int
     """The number of the run's samples up to the end of this part."""
     schedule: str
-    """The digest of the optimizers and the schedulers at that point."""
+    """Empty. Earlier releases have a digest here, whose work the journal now does."""
     seed: int
     spent_ucr: int
     """The price of the earlier parts."""
@@ -49,10 +50,15 @@ def status_of_run(run: str) -> JobStatus:
     return later[0].status() if later else status
 
 
+def has_finished(status: JobStatus) -> bool:
+    """Reports whether a job has run all of its samples."""
+    return status["state"] == "done" and not status.get("stopped")
+
+
 def is_paused(status: JobStatus) -> bool:
     """Reports whether a job is a part that has succeeded, and that another must follow."""
     part = part_of(status)
-    return part is not None and not part.is_last and status["state"] == "done" and not status.get("stopped")
+    return part is not None and not part.is_last and has_finished(status)
 
 
 def first_task(status: JobStatus) -> str:

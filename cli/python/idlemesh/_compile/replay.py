@@ -12,6 +12,7 @@ from .._capture.scalars import Slots, formula_of
 from .._lower.passes import trace
 
 NO_SLOTS = Slots((), (), 0)
+WHOLE = "(tensor) "  # starts the name of a result that is no metric
 
 
 def graph_inputs(recording: Recording, slots: Slots) -> list[Input]:
@@ -23,7 +24,8 @@ def graph_inputs(recording: Recording, slots: Slots) -> list[Input]:
 def lower(recording: Recording, slots: Slots, stacks_results: bool) -> torch.fx.GraphModule:
     """Returns a graph that changes no input. It returns the results, followed by the new values of the variables.
 
-    With stacks_results, the results become one float32 vector, which an empty vector follows.
+    With stacks_results, the metrics become one float32 vector. An empty vector follows, and then the whole results,
+    which must be the last in the recording.
     """
     inputs = graph_inputs(recording, slots)
 
@@ -31,8 +33,10 @@ def lower(recording: Recording, slots: Slots, stacks_results: bool) -> torch.fx.
         values = _Replay(recording, slots, tensors[-1]).run(inputs, tensors[:-1])
         results = [values[number] for number in recording.results.values()]
         if stacks_results:
-            numbers = [result.reshape(1).float() for result in results]
-            results = [torch.cat(numbers) if numbers else torch.zeros(0), torch.zeros(0)]
+            count = sum(not name.startswith(WHOLE) for name in recording.results)
+            numbers = [result.reshape(1).float() for result in results[:count]]
+            whole = [result.to(torch.float32, copy=True) for result in results[count:]]
+            results = [torch.cat(numbers) if numbers else torch.zeros(0), torch.zeros(0), *whole]
         return [*results, *(values[number] for number in recording.assigned.values())]
 
     with torch.no_grad():

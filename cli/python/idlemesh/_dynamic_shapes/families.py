@@ -169,6 +169,11 @@ class Family:
         """Is like extend, but probes only the point itself."""
         self._probe(point, batch, probe)
 
+    def drop_guards(self) -> bool:
+        """Makes the family probe again before it covers a point, and reports whether it had guards."""
+        guards, self._guards = self._guards, []
+        return bool(guards)
+
     def _has_longer(self, point: Point) -> bool:
         return any(_is_within(point, other) for other in self._agreeing)
 
@@ -259,6 +264,12 @@ class Families:
             return
         examples.clear()
         self._members = {sizes: member for sizes, member in self._members.items() if member is not None}
+
+    def doubt(self) -> None:
+        """Takes note that the step's code may now decide otherwise. Families that have covered nothing are dropped."""
+        self._families = [family for family in self._families if family.drop_guards()]
+        self._members = {}
+        self._failed_probes = 0
 
     def find(self, batch: Batch, probe: Probe) -> Member | None:
         if not self._families:

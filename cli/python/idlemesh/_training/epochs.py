@@ -1,24 +1,32 @@
 """Goes through the epochs of a training loop, and turns each batch into a sample of a job."""
 
 import itertools
-import numbers
+import zlib
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
 import torch
+from torch.utils.data import DataLoader
 
-from .._base.errors import InvalidInput, warn
+from .._base.errors import InvalidInput, listed, warn
 from .._capture.function import Batch, Function
-from .._capture.placeholder import refuse
+from .._capture.objects import Path
+from .._capture.snapshot import Leaf
 from .._capture.state import State
 from .._client.jobs import progress_bar
 from .._format.contract import EVERY_RANK
-from .._format.metrics import VALIDATION_PREFIX
 from .._format.precision import Precision
+from .checkpoint import POSITION, Header, Position
+from .evaluation import enter_evaluation, leave_evaluation
 from .job_files import TrainingJob
+from .keep import Keeping
 from .loaders import accelerated
-from .steps import Phase, Steps
+from .origins import checksum
+from .results import Returned
+from .steps import Phase, Step, Steps
+
+_CHECKSUM_MASK = (1 << 24) - 1  # The journal has a checksum for every sample, so it gets only these bits.
 
 
 @dataclass
@@ -38,24 +46,35 @@ class Loop:
     dry_run: bool
     options: Mapping[str, Any]
     is_train: bool = False
-    """Whether train has made the loop, which then ignores existing gradients and freezes Python values."""
-    resume: str | None = None
-    """The ID of the run from whose final state this one continues."""
+    """Whether train has made the loop, which then ignores existing gradients."""
+    resume: Any = None
+    """The run, the checkpoint or the file that this run continues, as the user has named it."""
+    trace_every_step: bool = False
+    keep: Any = ()
     stream: bool = False
     precision: Precision = "float32"
     devices: int = 1
     update: Callable[[int], Any] | None = None
-    """With several devices, applies the summed gradients of the given number of batches."""
+    """For train, applies the summed gradients of the given number of batches."""
     batches_per_device: int = 1
     """The number of batches that each device takes before an update."""
 
     @property
     def length(self) -> int | None:
         """The number of training batches, if the loader knows it."""
-        try:
-            return len(self.loader) * self.epochs  # type: ignore[arg-type]
-        except TypeError:
-            return None
+        length = _length_of(self.loader)
+        return None if length is None else length * self.epochs
+
+
+class OtherData(InvalidInput):
+    """A call that should repeat a run starts with another batch."""
+
+    def __init__(self, batch: Any) -> None:
+        super().__init__(
+            "this call does not start with the run's first batch; give it the same loader, or to train on other "
+            "batches from the run's state, call its load and leave out resume"
+        )
+        self.batch = batch
 
 
 class _Item(NamedTuple):
@@ -63,72 +82,194 @@ class _Item(NamedTuple):
 
     phase: Phase
     function: Function
-    argument: Any
+    argument: Any = None
     rank: int = EVERY_RANK
     may_start_job: bool = False
+    accumulated: int = 0
+    """The value of Position.accumulated after the call."""
+    waits: bool = False
+    """Whether the call belongs to the next sample, so that a checkpoint before that one lacks its changes."""
 
 
 class Schedule:
     """The samples of a run, which may be spread over several jobs. The state must be borrowed for each use."""
 
-    def __init__(self, loop: Loop, state: State) -> None:
-        self.steps = Steps(state, loop.compare, freezes=loop.is_train)
+    def __init__(self, loop: Loop, state: State, header: Header) -> None:
+        self.steps = Steps(state, compares=loop.compare, reuses=not loop.trace_every_step, is_train=loop.is_train)
+        self.seed = header.seed or 0
         self.samples = 0
         """The number of samples so far."""
         self.trained = 0
         """The number of those that are training batches."""
+        self.position = Position()
+        """The position that the journal has."""
+        self.first_batch: int | None = None
         self.is_finished = False
-        self._loop = loop
-        self._updates = 0
-        self._items = self._all_items([module for _, module in state.view.snapshot.instances(torch.nn.Module)])
+        self.returned, self.keeping = Returned(), Keeping(loop.keep, loop.epochs)
+        self._loop, self._header = loop, header
+        self._stream = header.first_stream
+        self._batches = self._local_calls = 0
+        self._data = self._traces = self._last_trace = 0
+        self._evaluating: dict[Path, torch.nn.Module] | None = None
+        self._changes: dict[Path, Leaf] = {}  # that wait for the next sample
+        self._items = self._all_items()
         self._held: list[_Item] = []  # the item before which the last call of fill has stopped
 
-    def fill(self, job: TrainingJob | None, is_full: Callable[[], bool] = bool) -> None:
+    def fill(self, job: TrainingJob | None, is_full: Callable[[], bool]) -> None:
         """Adds samples to a job until it is full or the run ends. Without a job, they are skipped."""
         held, self._held = self._held, []
-        options = {"total": self._loop.length, "initial": self.trained, "unit": "step", "leave": False}
-        with progress_bar(True, desc="preparing", **options) as bar:
+        with self._progress("preparing") as bar:
             for item in itertools.chain(held, self._items):
                 if item.may_start_job and is_full():
                     self._held = [item]
                     return
                 self._take(item, job)
                 bar.update(item.phase == "train")
-        self.steps.note_outside_changes()
+        self.steps.journal.add(self.steps.outside_changes())
         self.is_finished = True
-        _warn_of_idle_parameters(self.steps.hosts.never_updated())
+        self._warn_if_idle()
+
+    def skip(self, calls: int, first_batch: int | None = None) -> None:
+        """Goes on without a job until the run has made some calls. It raises OtherData if the first batch is wrong."""
+        with self._progress("skipping the trained steps") as bar:
+            for item in itertools.islice(self._items, max(calls - self.samples - self._local_calls, 0)):
+                self._take(item, None)
+                if first_batch not in (None, self.first_batch):
+                    raise OtherData(self._users_batch(item))
+                bar.update(item.phase == "train")
+
+    def skip_batches(self, count: int) -> None:
+        self.fill(None, lambda: self._batches >= count)
+
+    def _progress(self, text: str) -> Any:
+        return progress_bar(True, desc=text, total=self._loop.length, initial=self.trained, unit="step", leave=False)
+
+    def _users_batch(self, item: _Item) -> Any:
+        return item.argument[0] if item.function == self._accumulate else item.argument
 
     def _take(self, item: _Item, job: TrainingJob | None) -> None:
-        batch = Batch.of(item.argument)
-        step = self.steps.take(item.phase, item.function, batch)
+        batch, journal = Batch.of(item.argument), self.steps.journal
+        seed = zlib.crc32(f"{self.seed} {self._stream}".encode())
+        step, changes = self.steps.take(item.phase, item.function, batch, seed)
+        self._changes |= changes
         if step is None:
-            return
-        if job is not None:  # Updates are not counted, so that dropout draws the same numbers on any number of devices.
-            job.add(step, batch, item.rank, self.samples - self._updates)
+            self._local_calls += 1
+        else:
+            journal.start_sample()
+            if job is not None:
+                job.add(step, batch, item.rank, self._stream)
+            self._count(item, step, batch)
+        if step is not None or not item.waits:
+            journal.add(self._changes | self._move(item))
+            self._changes = {}
+
+    def _count(self, item: _Item, step: Step, batch: Batch) -> None:
         self.samples += 1
         self.trained += item.phase == "train"
-        self._updates += item.phase == "update"
+        self._batches += item.phase in ("train", "validation")
+        self._stream += item.phase != "update"  # Dropout then draws the same numbers on any number of devices.
+        for tensor in batch.tensors:
+            self._data = checksum(tensor, self._data)
+        if self.first_batch is None:
+            self.first_batch = self._data
+        numbers = [x for x in batch.structure.constants() if isinstance(x, (int, float))]
+        self._data = zlib.crc32(repr(numbers).encode(), self._data)
+        if step.checksum != self._last_trace:
+            self._traces = zlib.crc32(f"{self.samples} {step.checksum}".encode(), self._traces)
+            self._last_trace = step.checksum
 
-    def _all_items(self, modules: list[torch.nn.Module]) -> Iterator[_Item]:
+    def _move(self, item: _Item) -> dict[Path, Leaf]:
+        """Updates the position, and returns its changes for the journal."""
+        before = self.position
+        checksums = self._data & _CHECKSUM_MASK, self._traces & _CHECKSUM_MASK
+        evaluating = None if self._evaluating is None else tuple(self._evaluating)
+        self.position = Position(self._local_calls, item.accumulated, evaluating, *checksums)
+        return {(POSITION, name): new for name, old, new in zip(Position._fields, before, self.position) if old != new}
+
+    def _all_items(self) -> Iterator[_Item]:
         loop = self._loop
         for epoch in range(1, loop.epochs + 1):
-            before = self.samples
-            yield from self._training_items()
-            if self.samples == before:
+            first, before = self.samples, self.trained
+            yield from self._training_items(self._header.first_accumulated if epoch == 1 else 0)
+            if self.trained == before:
                 raise InvalidInput(f"the loader has no batches in epoch {epoch}; a generator lasts for one epoch")
-            if loop.validate is not None and loop.validation is not None:
+            if loop.validation is not None:
+                yield _Item("epoch", self._enter_evaluation, waits=True)
                 before = self.samples
-                evaluate = _evaluating(loop.validate, modules)
-                for rank, batch in zip(itertools.cycle(range(loop.devices)), accelerated(loop.validation)):
-                    yield _Item("validation", evaluate, batch, rank, may_start_job=rank == 0)
+                for rank, batch in zip(itertools.cycle(range(loop.devices)), self._audited(loop.validation)):
+                    yield _Item("validation", self._validate, batch, rank, may_start_job=rank == 0)
                 if self.samples == before:
                     raise InvalidInput(f"there are no validation batches in epoch {epoch}; pass a list or a loader")
+                yield _Item("epoch", self._leave_evaluation)
             if loop.after_epoch is not None:
-                yield _Item("epoch", self._end_epoch, None)
+                yield _Item("epoch", self._end_epoch)
+            self.keeping.end_epoch(epoch, range(first, self.samples), self.returned.metrics)
+
+    def _audited(self, loader: Iterable[Any]) -> Iterator[Any]:
+        """Yields a loader's batches. If the user's code runs between two passes, it traces again at both ends.
+
+        The audit at the end tells a change during the pass, whose step is unknown, from one between two passes.
+        """
+        loop = self._loop
+        if loop.validation is None and loop.after_epoch is None and type(loader) in (list, tuple, DataLoader):
+            yield from accelerated(loader)
+            return
+        self.steps.doubt()
+        length = _length_of(loader)
+        for number, batch in enumerate(accelerated(loader), 1):
+            yield batch
+            if number == length:  # A loader may prepare the next epoch after its last batch.
+                self.steps.audit()
+        self.steps.audit()
+
+    def _training_items(self, taken: int) -> Iterator[_Item]:
+        """Yields one epoch. With several devices, each takes consecutive batches, and an update follows the last."""
+        loop = self._loop
+        if loop.update is None:
+            yield from (_Item("train", self._step, x, may_start_job=True) for x in self._audited(loop.loader))
+            return
+        for batch in self._audited(loop.loader):
+            rank = taken // loop.batches_per_device
+            taken += 1
+            group = taken if taken >= loop.devices * loop.batches_per_device else 0
+            if loop.devices == 1:  # One graph for the batch and the update need not store the gradients.
+                yield _Item("train", self._accumulate, (batch, group), may_start_job=True, accumulated=taken - group)
+            else:
+                yield _Item("train", self._step, batch, rank, may_start_job=taken == 1)
+                yield from [_Item("update", self._update, group)] if group else []
+            taken -= group
+        if taken:
+            yield _Item("update", self._update, taken)
+
+    def _step(self, batch: Any) -> dict[str, torch.Tensor]:
+        return self.returned.convert(self._loop.step(batch), is_validation=False)
+
+    def _accumulate(self, argument: tuple[Any, int]) -> dict[str, torch.Tensor]:
+        batch, group = argument
+        metrics = self._step(batch)
+        if group:
+            self._update(group)
+        return metrics
 
     def _update(self, batches: int) -> dict[str, torch.Tensor]:
         if self._loop.update is not None:
             self._loop.update(batches)
+        return {}
+
+    def _enter_evaluation(self, _: None) -> dict[str, torch.Tensor]:
+        modules = dict(self.steps.state.view.snapshot.instances(torch.nn.Module))
+        self._evaluating = {path: module for path, module in modules.items() if module.training}
+        enter_evaluation(modules.values())
+        return {}
+
+    def _validate(self, batch: Any) -> dict[str, torch.Tensor]:
+        validate: Any = self._loop.validate
+        with torch.no_grad():
+            return self.returned.convert(validate(batch), is_validation=True)
+
+    def _leave_evaluation(self, _: None) -> dict[str, torch.Tensor]:
+        leave_evaluation((self._evaluating or {}).values())
+        self._evaluating = None
         return {}
 
     def _end_epoch(self, _: None) -> dict[str, torch.Tensor]:
@@ -136,62 +277,17 @@ class Schedule:
             self._loop.after_epoch()
         return {}
 
-    def _training_items(self) -> Iterator[_Item]:
-        """Yields one epoch. With several devices, each takes consecutive batches, and an update follows the last."""
-        loop = self._loop
-
-        def step(batch: Any) -> dict[str, torch.Tensor]:
-            return _metrics(loop.step(batch), "")
-
-        if loop.update is None:
-            yield from (_Item("train", step, batch, may_start_job=True) for batch in accelerated(loop.loader))
-            return
-        taken = 0
-        for batch in accelerated(loop.loader):
-            yield _Item("train", step, batch, taken // loop.batches_per_device, may_start_job=taken == 0)
-            taken += 1
-            if taken == loop.devices * loop.batches_per_device:
-                yield _Item("update", self._update, taken)
-                taken = 0
-        if taken:
-            yield _Item("update", self._update, taken)
+    def _warn_if_idle(self) -> None:
+        hosts = self.steps.hosts
+        names = hosts.never_updated()
+        if names:
+            warn(f"these parameters get no gradient in any step, so they will not be trained: {listed(names, 5)}")
+        if self._header.first_stream and not hosts.has_trained:
+            warn("the learning rate is 0 in every step, as at the end of the earlier run's schedule; set up a new one")
 
 
-def _evaluating(validate: Callable[[Any], Any], modules: list[torch.nn.Module]) -> Function:
-    def function(batch: Any) -> dict[str, torch.Tensor]:
-        modes = [module.training for module in modules]
-        inner = {child for module in modules for child in module.children()}
-        for module in modules:
-            if module not in inner:
-                module.eval()
-        try:
-            with torch.no_grad():
-                return _metrics(validate(batch), VALIDATION_PREFIX)
-        finally:
-            for module, mode in zip(modules, modes):
-                module.training = mode
-
-    return function
-
-
-def _metrics(result: Any, prefix: str) -> dict[str, torch.Tensor]:
-    """Converts what a step returns. A single number is the loss."""
-    if result is None:
-        return {}
-    metrics = {}
-    for name, value in (result if isinstance(result, Mapping) else {"loss": result}).items():
-        if not isinstance(name, str) or not name.isprintable():
-            raise InvalidInput(f"the name of a metric must be one line of text, not {name!r}")
-        if isinstance(value, numbers.Real):
-            value = torch.full((), float(value))
-        if not isinstance(value, torch.Tensor) or value.numel() != 1:
-            kind = f"shape {list(value.shape)}" if isinstance(value, torch.Tensor) else f"type {type(value).__name__}"
-            refuse(f"a step must return a number or a dict of numbers, but {name} has {kind}")
-        metrics[name if name.startswith(prefix) else prefix + name] = value.detach()
-    return metrics
-
-
-def _warn_of_idle_parameters(names: list[str]) -> None:
-    if names:
-        more = f" and {len(names) - 5} more" if len(names) > 5 else ""
-        warn(f"these parameters get no gradient in any step, so they will not be trained: {', '.join(names[:5])}{more}")
+def _length_of(loader: Any) -> int | None:
+    try:
+        return len(loader)
+    except TypeError:
+        return None

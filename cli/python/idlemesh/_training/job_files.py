@@ -4,7 +4,7 @@ import base64
 import json
 import tempfile
 from array import array as packed
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
@@ -12,7 +12,7 @@ import numpy as np
 import torch
 from torch.fx import GraphModule
 
-from .._base.errors import InvalidInput, Unsupported
+from .._base.errors import Unsupported
 from .._base.tree import Array, to_numpy
 from .._capture.function import Batch
 from .._capture.fused_optimizers import ROW_LENGTH
@@ -31,7 +31,7 @@ from .._compile.program import (
     too_many_shapes,
     value_name,
 )
-from .._compile.replay import NO_SLOTS, lower
+from .._compile.replay import NO_SLOTS, WHOLE, lower
 from .._compile.updates import order_updates
 from .._dynamic_shapes.formulas import Point
 from .._dynamic_shapes.resizing import Resizer
@@ -39,8 +39,9 @@ from .._format import onnx
 from .._format.contract import DIVISION_FILE, METRIC_NAMES_OUTPUT, METRICS_OUTPUT, MODEL_FILE
 from .._format.precision import Precision
 from .._format.table import SampleTable
+from .._format.tensors import output_names
 from .._lower.encode import Encoded
-from .resume import Remote, StateFile
+from .checkpoint import StateFile
 from .steps import Step, Steps, Variant
 
 _LARGEST_CHECKED = 1e15  # A tensor that starts with larger elements, such as a mask, is not meant to be finite.
@@ -60,8 +61,7 @@ class TrainingJob:
     The files are in a temporary directory until the job is closed.
     """
 
-    def __init__(self, devices: int, keeps_gradients: bool, precision: Precision) -> None:
-        """With keeps_gradients, gradients that are being accumulated are part of the state that comes back."""
+    def __init__(self, devices: int, precision: Precision) -> None:
         self._temporary = tempfile.TemporaryDirectory(prefix="idlemesh-", ignore_cleanup_errors=True)
         directory = Path(self._temporary.name)
         self.samples = SampleTable(directory)
@@ -69,7 +69,8 @@ class TrainingJob:
         self.inputs = dict(self.samples.inputs)
         self.labels: dict[str, str] = {}
         """The labels that the job must have, once it is saved."""
-        self._devices, self._keeps_gradients = devices, keeps_gradients
+        self._devices = devices
+        self._kept: list[str] = []  # the variables that are saved even if no step uses them
         self._precision = precision
         self._uses: dict[_Use, int] = {}  # numbers the distinct ones, since most steps repeat an earlier one
         self._taken: list[int] = []  # the use of each sample
@@ -78,10 +79,12 @@ class TrainingJob:
         self._selections: dict[tuple[Variant, Point], tuple[int, int]] = {}  # a graph, and a row of its sizes
         # add_graphs sets these fields.
         self._program: Program
+        self._tensors: list[str]
         self._variables: Mapping[str, Variable]
         self._changing: dict[str, bool]  # says for each variable that changes whether it must stay finite
-        self._needed: set[str]  # the gradients that this job or the next one reads
-        self._pending: Collection[str]  # the gradients that the next job gets
+        self.read: set[str]
+        """The variables that the steps read."""
+        self._pending: Collection[str]  # the gradients that a further job may read
 
     def close(self) -> None:
         self.samples.close()
@@ -95,11 +98,13 @@ class TrainingJob:
         self._ranks.append(rank)
         self._streams.append(stream)
 
-    def add_graphs(self, steps: Steps, seed: int, is_last: bool = True) -> None:
-        """Lowers the steps and completes the samples. Unless the job is the last of its run, another continues it."""
+    def add_graphs(self, steps: Steps, seed: int, tensors: Sequence[str], is_last: bool) -> None:
+        """Lowers the steps and completes the samples, given the names of the tensors that validations return."""
+        self._tensors = [WHOLE + name for name in tensors]
         self._variables = steps.state.variables
         self._program = Program(self.model.parent, self._variables, self._precision, types=self.samples.types)
-        self._pending = () if is_last else {x for x in steps.state.view.tensors if self._variables[x].is_gradient}
+        gradients = {name for name in steps.state.view.tensors if self._variables[name].is_gradient}
+        self._pending = gradients - steps.discarded if is_last else gradients
         uses, lowered = self._joined_uses()
         points: dict[Variant, set[Point]] = {}
         for use in uses:
@@ -116,40 +121,39 @@ class TrainingJob:
         if self._devices > 1:
             self._write_division(list(points))
 
-    def save(
-        self, steps: Steps, remote: Remote, carried: Mapping[str, StateFile] | None = None, lines: Sequence[str] = ()
-    ) -> None:
-        """Writes the model. A job that continues another gets that one's variables and all metrics so far."""
-        files = {name: file for name, file in (carried or {}).items() if self._is_kept(name)}
-        changing = [self._variables[name] for name in dict.fromkeys([*self._changing, *files])]
-        for variable in changing:
-            file = files.get(variable.name)
-            self._declare(variable, file.tensor(variable) if file else remote.take(variable.originals))
-        remote.require_all_taken()
+    def declare_variables(
+        self, kept: Sequence[str], elements_of: Callable[[Variable], StateFile | torch.Tensor | None]
+    ) -> list[Variable]:
+        """Gives the variables their first values, and returns them. The kept ones count even if no step changes them."""
+        self._kept = list(filter(self._is_kept, kept))
+        variables = [self._variables[name] for name in dict.fromkeys([*self._changing, *self._kept])]
+        for variable in variables:
+            self._declare(variable, elements_of(variable))
+        return variables
 
-        originals = {v.name: v.paths[0] for v in self._variables.values() if v.originals and not v.is_stacked}
-        shapes = {v.name: v.shape for v in changing if v.dtype.is_floating_point}
-        journal = steps.journal.encode(originals, [v.name for v in changing if v.name in originals], shapes, lines)
+    def save(self, journal: bytes) -> None:
+        """Writes the model, once its variables are declared."""
         self.labels[JOURNAL_LABEL] = hash_of(journal)
         self._program.declare(JOURNAL, JOURNAL, np.frombuffer(journal, np.uint8))
-        self._program.save((METRICS_OUTPUT, METRIC_NAMES_OUTPUT), kept=[JOURNAL, *files])
+        outputs = [METRICS_OUTPUT, METRIC_NAMES_OUTPUT, *output_names(len(self._tensors))]
+        self._program.save(outputs, kept=[JOURNAL, *self._kept])
 
     def _find_changing(self, variants: Sequence[Variant]) -> None:
-        read = (x.key for variant in variants for x in variant.recording.inputs if x.source == "variable")
-        self._needed = {*read, *self._pending}
+        self.read = {x.key for variant in variants for x in variant.recording.inputs if x.source == "variable"}
         assigned = dict.fromkeys(name for variant in variants for name in variant.recording.assigned)
         self._changing = {name: _must_be_finite(self._variables[name]) for name in assigned if self._is_kept(name)}
 
     def _is_kept(self, name: str) -> bool:
         """Reports whether a variable's new values must be stored. A gradient counts only if a later step reads it."""
-        variable = self._variables.get(name)
-        if variable is None:
-            raise InvalidInput(f"the run has a tensor {name}, but these objects do not; create them as for that run")
-        return 0 not in variable.shape and (not variable.is_gradient or name in self._needed)
+        variable = self._variables[name]
+        return 0 not in variable.shape and (not variable.is_gradient or name in self.read or name in self._pending)
 
     def _saved_name(self, variable: Variable) -> str:
-        """Returns the runner's name for a variable. It does not save one whose name starts with a dot."""
-        is_scratch = variable.is_gradient and not self._keeps_gradients and variable.name not in self._pending
+        """Returns the runner's name for a variable. It does not save one whose name starts with a dot.
+
+        Several devices take a checkpoint only after an update, so it needs no gradients.
+        """
+        is_scratch = variable.is_gradient and self._devices > 1 and variable.name not in self._pending
         return "." * is_scratch + variable.name
 
     def _write_division(self, variants: Sequence[Variant]) -> None:
@@ -194,6 +198,7 @@ class TrainingJob:
     ) -> None:
         """Adds the graphs of a variant, which is one unless its lengths need several."""
         assigned = variant.recording.assigned
+        whole = sum(name in self._tensors for name in variant.recording.results)
 
         def recording_at(point: Point) -> Recording:
             return variant.pattern.resize(variant.recording, point) if variant.pattern else variant.recording
@@ -201,8 +206,8 @@ class TrainingJob:
         def lower_at(point: Point) -> GraphModule:
             graph = lowered.get((variant, point)) if slots == NO_SLOTS else None
             graph = graph or lower(recording_at(point), slots, stacks_results=True)
-            kept = [name in changing for name in assigned]
-            order_updates(graph.graph, kept, [changing.get(name, False) for name in assigned])
+            kept = [True] * whole + [name in changing for name in assigned]
+            order_updates(graph.graph, kept, [False] * whole + [changing.get(name, False) for name in assigned])
             return graph
 
         def encode(graph: GraphModule) -> Encoded:
@@ -220,10 +225,14 @@ class TrainingJob:
         """Returns a graph that stores its results in the variables, and returns the metrics with their names."""
         prefix, recording = self._program.prefix, variant.recording
         metrics, *values = encoded.results
+        tensors = {name: values.pop(0) for name in recording.results if name in self._tensors}
+        numbers = [name for name in recording.results if name not in tensors]
         variables = [value_name(name) for name in recording.assigned if name in changing]
-        names = np.frombuffer("\n".join([variant.phase, *recording.results]).encode(), np.uint8)
+        names = np.frombuffer("\n".join([variant.phase, *numbers]).encode(), np.uint8)
         assignment = onnx.node("idlemesh.Assign", [metrics, *variables, *values], [prefix + "assigned"])
         results = [prefix + "assigned", self._program.constants.add(prefix + "metric names", names)]
+        for name in self._tensors:
+            results.append(tensors.get(name) or self._program.constants.add("no tensor", np.zeros(0, np.float32)))
         return Encoded([*encoded.nodes, assignment], results)
 
     def _remaining_inputs(
@@ -240,8 +249,12 @@ class TrainingJob:
                 yield inputs
                 bar.update()
 
-    def _declare(self, variable: Variable, stored: onnx.StoredTensor | None) -> None:
-        initial = None if stored else variable.initial()
+    def _declare(self, variable: Variable, initial: StateFile | torch.Tensor | None) -> None:
+        saved_as = self._saved_name(variable)
+        if isinstance(initial, StateFile):
+            dtype = to_numpy(torch.empty(0, dtype=variable.dtype)).dtype
+            self._program.declare(variable.name, saved_as, initial.locate(variable.name, variable.shape, dtype))
+            return
         if (
             initial is not None
             and not initial.is_floating_point()
@@ -250,10 +263,7 @@ class TrainingJob:
             raise Unsupported(
                 f"{variable.name} changes and holds an integer above {LARGEST_EXACT_INTEGER}, which would be rounded"
             )
-        saved_as = self._saved_name(variable)
-        if stored:
-            self._program.declare(variable.name, saved_as, stored)
-        elif initial is not None and not _is_zero(initial):
+        if initial is not None and not _is_zero(initial):
             self._program.declare(variable.name, saved_as, to_numpy(initial))
         elif variable.dtype.is_floating_point:
             self._program.declare(variable.name, saved_as, variable.shape)

@@ -4,32 +4,39 @@ import itertools
 import statistics
 import warnings
 from collections.abc import Mapping
-from pathlib import Path
 from typing import Any
 
 import torch
 
 from .._base.errors import InvalidInput
+from .._capture.journal import JOURNAL_LABEL
+from .._client.jobs import JobStatus
+from .._format.contract import STATE_DIRECTORY
 from .._format.samples import load
+from .download import Outputs
+from .load import NEEDS_MODEL
 
 SCHEDULER_STEPS = "scheduler-steps"  # the label that says how far the run has advanced its scheduler
 _VALIDATION, _UPDATE = 0, 1  # Each sample's output has its loss, and then its kind.
 _STATE_SUFFIX = " (optimizer)"
 
 
-def load_run(
-    outputs: Path,
-    variables: Mapping[str, torch.Tensor],
-    labels: Mapping[str, str],
-    model: Any,
-    optimizer: Any,
-    scheduler: Any,
-) -> dict[str, list[float]]:
+def is_without_journal(status: JobStatus) -> bool:
+    """Reports whether a job has never had a journal, unlike one that has lost its name and labels by being erased."""
+    labels = status.get("labels") or {}
+    return bool(labels or status.get("name")) and JOURNAL_LABEL not in labels
+
+
+def load_run(status: JobStatus, model: Any, optimizer: Any, scheduler: Any) -> dict[str, list[float]]:
     """Copies a finished run's state into the objects, and returns its metrics."""
-    scheduler_steps = int(labels.get(SCHEDULER_STEPS, 0))
+    outputs = Outputs(status, STATE_DIRECTORY + "/", is_whole=True, others=("loss/",))
+    if outputs and model is None:
+        raise InvalidInput(NEEDS_MODEL)
+    variables = {name: value.clone() for name, value in outputs.items()}  # The optimizer keeps them.
+    scheduler_steps = int((status.get("labels") or {}).get(SCHEDULER_STEPS, 0))
     if scheduler is not None and not scheduler_steps:
         raise InvalidInput("the run has no record of a scheduler; pick it up without one")
-    reports = [load(path).tolist() for path in sorted((outputs / "loss").glob("*.npy"))]
+    reports = [load(path).tolist() for path in sorted((outputs.root / "loss").glob("*.npy"))]
     _load_variables(variables, model, optimizer, sum(kind == _UPDATE for _, kind in reports))
     with warnings.catch_warnings():
         warnings.filterwarnings("ignore", "Detected call of `lr_scheduler.step")

@@ -1,19 +1,20 @@
-"""Brings the user's objects to the state that a run had after some sample."""
+"""Brings the user's objects to a checkpoint."""
 
-import gzip
-import json
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field
-from pathlib import Path as FilePath
-from typing import Any
-from urllib.parse import unquote
+from typing import Any, NamedTuple
 
 import numpy as np
 import torch
 
-from .._base.errors import InvalidInput, NotFinite, VerificationFailed, warn
-from .._capture.journal import FORMAT, JOURNAL, hash_of
-from .._capture.objects import Path, find, members, name_of, set_members
+from .._base.errors import InvalidInput, NotFinite, VerificationFailed, listed, warn
+from .._capture.journal import ABSENT, object_key
+from .._capture.objects import Finder, Path, find, is_below, kind_name, members, name_of, set_members
+from .._capture.snapshot import Leaf
+from .._capture.state import NUMBER
+from . import edits, origins
+from .checkpoint import Checkpoint
+from .evaluation import leave_evaluation
 
 NEEDS_MODEL = (
     "nothing was loaded: the run was made by idlemesh.train, so pick it up with Run(id, model, optimizer, scheduler)"
@@ -23,89 +24,51 @@ _UNCHANGED: Any = object()
 _TYPES = {str(x): x for x in vars(torch).values() if isinstance(x, torch.dtype)}
 
 
-class Variables(Mapping[str, torch.Tensor]):
-    """The variables in a directory of .npy files.
+class Source(NamedTuple):
+    """A variable, or one of its rows."""
 
-    Each access maps a file into memory until its tensor is dropped, so loading never holds a second copy of the state.
-    """
+    name: str
+    row: int | None = None
 
-    def __init__(self, directory: FilePath) -> None:
-        self._files = {unquote(path.stem): path for path in directory.glob("*.npy")}
-
-    def __getitem__(self, name: str) -> torch.Tensor:
-        return torch.from_numpy(np.load(self._files[name], mmap_mode="c", allow_pickle=False))
-
-    def __iter__(self) -> Iterator[str]:
-        return iter(self._files)
-
-    def __len__(self) -> int:
-        return len(self._files)
+    def select(self, variable: torch.Tensor) -> torch.Tensor:
+        return variable if self.row is None else variable[self.row]
 
 
-@dataclass
-class _Node:
-    """The changes at a path and below it."""
+def load_state(roots: Mapping[str, Any], checkpoint: Checkpoint) -> None:
+    """Changes the objects, unless one of the run's tensors does not fit them or is no longer finite."""
+    foreign = edits.foreign_hosts(checkpoint.header, Finder(roots))
+    loader = Loader(roots, checkpoint, checkpoint.tensors.__getitem__, foreign)
+    for (name, _), target in loader.tensors.items():
+        _check_elements(name, checkpoint.tensors[name], target)
+    edits.warn_of_frozen(checkpoint.header, Finder(roots))
+    for (name, _), target in loader.tensors.items():
+        target.detach().copy_(checkpoint.tensors[name])
+    loader.apply(checkpoint.leaves)
+    loader.leave_evaluation()
 
-    leaf: Any = _UNCHANGED
-    children: dict[str, "_Node"] = field(default_factory=dict)
-
-    def set(self, path: list[str], leaf: Any) -> None:
-        node = self
-        for label in path:
-            node = node.children.setdefault(label, _Node())
-        node.leaf = leaf
-
-
-def load_state(
-    roots: Mapping[str, Any],
-    journal: Any,
-    variables: Mapping[str, torch.Tensor],
-    samples: int,
-    made: dict[tuple[str, Any], torch.Tensor] | None = None,
-) -> bool:
-    """Changes the objects, unless one of the run's tensors does not fit them or is no longer finite.
-
-    It reports whether the run has no further samples. The tensors that it creates are added to made, by their
-    variable and their row in it.
-    """
-    _check_form(roots, journal)
-    changes = _Node()
-    latest: dict[int, Any] = {}
-    for entry in journal["samples"][: samples + 1]:
-        for group, leaf in entry:
-            latest.pop(group, None)  # Groups can overlap, so their order must be that of their last changes.
-            latest[group] = leaf
-    for path, leaf in journal["initial"]:
-        changes.set(path, leaf)
-    for group, leaf in latest.items():
-        for path in journal["groups"][group]:
-            changes.set(path, leaf)
-
-    paths = {name: tuple(path) for name, path in journal["originals"].items()}
-    loader = _Loader(roots, variables, {name: find(roots, path) for name, path in paths.items()})
-    loader.copy_originals({name: paths[name] for name in journal["changed"]})
-    for label, node in changes.children.items():
-        if label in roots:
-            loader.build((label,), node, roots[label])
-        elif label not in _OPTIONAL_ROOTS:
-            loader.lost += [name_of((label, inner)) for inner in node.children]
-    if made is not None:
-        made.update(loader.made)
-    if loader.lost:
-        warn(f"the run has changed {', '.join(loader.lost[:3])}, which cannot be loaded here")
-    return samples + 1 == len(journal["samples"])
+    origin = origins.Origin.of(checkpoint)
+    origin.loaded = edits.current_leaves(checkpoint.leaves, Finder(roots))
+    for source, tensor in loader.tensors.items():
+        origins.note_loaded(tensor, source.select(checkpoint.tensors[source.name]), origin)
 
 
-def _check_form(roots: Mapping[str, Any], journal: Any) -> None:
+def _check_elements(name: str, value: torch.Tensor, target: torch.Tensor) -> None:
+    if value.shape != target.shape:
+        raise VerificationFailed(f"the provider has returned {name} in another shape; ask for: meshctl job check")
+    if isinstance(target, torch.nn.Parameter) and not value.isfinite().all() and target.isfinite().all():
+        raise NotFinite(f"the run has made {name} NaN or infinite, so nothing was loaded")
+
+
+def _check_form(roots: Mapping[str, Any], checkpoint: Checkpoint) -> None:
     """Refuses objects that are passed in another form than the run's, because none of them would be loaded."""
     if not roots:  # Run(id) asks only for the metrics.
         return
-    paths = [*journal["originals"].values(), *(path for group in journal["groups"] for path in group)]
-    labels = {path[0] for path in paths}
+    header = checkpoint.header
+    labels = {path[0] for path in (*header.originals.values(), *checkpoint.leaves)}
     if "" in labels and labels.isdisjoint(roots):
         raise InvalidInput(NEEDS_MODEL)
-    changed = [journal["originals"][name] for name in journal["changed"]]
-    holders = dict.fromkeys(tuple(path[:2]) for path in changed if path[0] == "state" and path[-1] != ".grad")
+    changed = [header.originals[name] for name in header.changed]
+    holders = dict.fromkeys(path[:2] for path in changed if path[0] == "state" and path[-1] != ".grad")
     lacks_state = "state" in labels and "state" not in roots
     if lacks_state or (holders and all(find(roots, path) is None for path in holders)):
         places = f"; its tensors are in {', '.join(map(name_of, list(holders)[:3]))}" if holders else ""
@@ -115,108 +78,178 @@ def _check_form(roots: Mapping[str, Any], journal: Any) -> None:
         )
 
 
-def read_journal(variables: Mapping[str, torch.Tensor], expected_hash: str) -> Any:
-    """Returns the journal among a run's variables, if it is the one that was submitted."""
-    encoded = variables.get(JOURNAL, torch.empty(0)).to(torch.uint8).numpy().tobytes()
-    if hash_of(encoded) != expected_hash:
-        raise VerificationFailed("the provider has returned another journal than the run's; ask for: meshctl job check")
-    journal = json.loads(gzip.decompress(encoded))
-    if journal["format"] > FORMAT:
-        raise InvalidInput("a newer version of idlemesh has submitted the run; upgrade the package to load it")
-    return journal
+@dataclass
+class _Node:
+    """The changes at a path and below it."""
+
+    leaf: Any = _UNCHANGED
+    children: dict[str, "_Node"] = field(default_factory=dict)
+
+    def set(self, path: Path, leaf: Leaf) -> None:
+        node = self
+        for label in path:
+            node = node.children.setdefault(label, _Node())
+        node.leaf = leaf
 
 
-class _Loader:
+class Loader:
+    """Sets the members of objects, and creates the tensors that they lack. It writes to no existing tensor."""
+
     def __init__(
-        self, roots: Mapping[str, Any], variables: Mapping[str, torch.Tensor], originals: Mapping[str, Any]
+        self,
+        roots: Mapping[str, Any],
+        checkpoint: Checkpoint,
+        elements_of: Callable[[str], torch.Tensor],
+        spared: Collection[Path],
     ) -> None:
-        self._roots, self._variables, self._originals = roots, variables, originals
-        self.made: dict[tuple[str, Any], torch.Tensor] = {}  # keeps tensors that are one object on the mesh so
-        tensors = (x for x in originals.values() if isinstance(x, torch.Tensor))
+        """Refuses objects that do not fit. Everything at or below a spared path stays as it is."""
+        _check_form(roots, checkpoint)
+        self._roots, self._checkpoint = roots, checkpoint
+        self._elements_of, self._spared = elements_of, spared
+        finder = Finder(roots)
+        self._originals = {name: finder.find(path) for name, path in checkpoint.header.originals.items()}
+        self._moved = {key: finder.find(path) for key, path in checkpoint.header.moved.items()}
+        tensors = (x for x in self._originals.values() if isinstance(x, torch.Tensor))
         self._device = next(tensors, torch.empty(0)).device
-        self.lost: list[str] = []
+        self._lost: list[str] = []
+        self.tensors: dict[Source, torch.Tensor] = {}
+        """The tensor in the objects for each variable. Before apply, these are the ones that exist already."""
+        for name in checkpoint.header.changed:
+            self._match(name, checkpoint.header.originals[name])
 
-    def copy_originals(self, paths: Mapping[str, Path]) -> None:
-        checked = []
-        for name, path in paths.items():
-            target, value = self._originals[name], self._variables.get(name)
-            if path[-1] == ".grad" and (value is None or target is None):
-                continue
-            if value is None:
-                raise VerificationFailed(f"the provider has not returned {name}; ask for: meshctl job check")
-            if path[0] not in self._roots:
-                self.lost += [] if path[0] in _OPTIONAL_ROOTS else [name]
-                continue
-            if not isinstance(target, torch.Tensor) or target.shape != value.shape:
-                raise InvalidInput(f"the run has a tensor {name} of shape {list(value.shape)}, but the model does not")
-            if not value.isfinite().all() and target.isfinite().all() and isinstance(target, torch.nn.Parameter):
-                raise NotFinite(f"the run has made {name} NaN or infinite, so nothing was loaded")
-            checked.append(name)
-        with torch.no_grad():
-            for name in checked:
-                self._originals[name].copy_(self._variables[name])
+    def _match(self, name: str, path: Path) -> None:
+        checkpoint, target = self._checkpoint, self._originals[name]
+        is_gradient = path[-1] == ".grad"
+        if is_below(path, self._spared) or is_gradient and name not in checkpoint.tensors:
+            return
+        if name not in checkpoint.tensors:
+            raise VerificationFailed(f"the provider has not returned {name}; ask for: meshctl job check")
+        shape = checkpoint.shape_of(name)
+        if path[0] not in self._roots:
+            self._lost += [] if path[0] in _OPTIONAL_ROOTS else [name]
+        elif isinstance(target, torch.Tensor) and target.shape == shape:
+            self.tensors[Source(name)] = target
+        elif name not in checkpoint.header.types and not is_gradient:
+            raise InvalidInput(f"the run has a tensor {name} of shape {list(shape)}, but the model does not")
 
-    def build(self, path: Path, node: _Node, old: Any) -> Any:
+    def apply(self, leaves: Mapping[Path, Leaf]) -> None:
+        """Sets the values, and warns of those that the objects cannot take."""
+        changes = _Node()
+        for path, leaf in leaves.items():
+            if not is_below(path, self._spared):
+                changes.set(path, leaf)
+        for label, root in self._roots.items():  # An alias refers to an earlier root, which must be complete.
+            if label in changes.children:
+                self._container((label,), changes.children.pop(label), root)
+        for label in changes.children.keys() - _OPTIONAL_ROOTS:
+            self._lost += [name_of((label, inner)) for inner in changes.children[label].children]
+        if self._lost:
+            warn(f"the run has changed {listed(self._lost)}, which cannot be loaded here")
+        self._lost = []
+
+    def leave_evaluation(self) -> None:
+        """Ends the validation during which the checkpoint was taken, if there is one."""
+        modules = map(Finder(self._roots).find, self._checkpoint.position.evaluating or ())
+        leave_evaluation([module for module in modules if isinstance(module, torch.nn.Module)])
+
+    def _build(self, path: Path, node: _Node, old: Any) -> Any:
         """Returns the new value at a path. It changes a mutable container in place."""
         leaf = node.leaf
-        if leaf is not _UNCHANGED and not isinstance(leaf, list):
+        if leaf is not _UNCHANGED and not isinstance(leaf, tuple):
             return type(old)(leaf) if isinstance(old, np.generic) and leaf is not None else leaf
         kind = None if leaf is _UNCHANGED else leaf[0]
-        if kind in (None, "list", "tuple", "dict", "object"):
+        if kind in (None, "list", "tuple", "dict"):
             return self._container(path, node, old)
+        if kind in ("object", "other"):
+            return self._object(path, node, old)
         if kind == "same":
-            return find(self._roots, tuple(leaf[1])) if leaf[1][0] in self._roots else old
-        if kind == "other":
-            self.lost.append(name_of(path))
-            return old
+            return find(self._roots, leaf[1]) if leaf[1][0] in self._roots else old
+        if kind in ("array", "set"):
+            return _collection(leaf, old)
         value = self._tensor(leaf, old)
-        if isinstance(value, torch.Tensor) and ".grad" in node.children:
-            self._container(path, _Node(children={".grad": node.children[".grad"]}), value)
+        if isinstance(value, torch.Tensor) and value.is_leaf:
+            labels = [".grad", ".requires_grad"] if kind == "original" else [".grad"]
+            own = {label: node.children[label] for label in labels if label in node.children}
+            self._container(path, _Node(children={k: x for k, x in own.items() if x.leaf != ABSENT}), value)
         return value
 
-    def _tensor(self, leaf: list[Any], old: Any) -> Any:
+    def _object(self, path: Path, node: _Node, old: Any) -> Any:
+        """Finds an object of the leaf's kind, since a journal cannot create one."""
+        leaf, key = node.leaf, object_key(path, node.leaf)
+        if len(leaf) == 2:  # Format 1 names no kind.
+            return self._container(path, node, old)
+        for candidate in old, self._moved.get(key):
+            if candidate is not None and kind_name(candidate) == leaf[2]:
+                return self._container(path, node, candidate) if leaf[0] == "object" else candidate
+        if key in self._checkpoint.objects:
+            found = self._checkpoint.objects[key]
+            return self._container(path, node, found) if leaf[0] == "object" else found
+        self._lost.append(name_of(path))
+        return old
+
+    def _tensor(self, leaf: Leaf, old: Any) -> Any:
         kind, *details = leaf
-        if kind == "original":
-            return self._originals.get(details[0], old)
-        if kind == "array":
-            return np.array(details[2], details[0]).reshape(details[1])
         device = old.device if isinstance(old, torch.Tensor) else None
         if kind == "value":
             return torch.tensor(details[2], dtype=_TYPES[details[0]], device=device).reshape(details[1])
-        name, dtype, row = details
-        if name not in self._variables:  # The run has not kept a gradient that no later step reads.
+        name, types = details[0], self._checkpoint.header.types
+        if kind == "original" and name not in types:
+            return self._originals.get(name, old)
+        dtype, row = (types[name], None) if kind == "original" else details[1:]
+        if name not in self._checkpoint.tensors:  # The run has not kept a gradient that no later step reads.
             return None
-        if (name, row) not in self.made:
-            value = self._variables[name] if row is None else self._variables[name][row]
-            self.made[name, row] = value.to(device or self._device, _TYPES[dtype], copy=True)
-        return self.made[name, row]
+        if dtype == NUMBER:
+            return self._elements_of(name).item()
+        source = Source(name, row)
+        if source not in self.tensors:  # Tensors that are one object on the mesh stay so.
+            elements = source.select(self._elements_of(name))
+            self.tensors[source] = elements.to(device or self._device, _TYPES[dtype], copy=True)
+        return self.tensors[source]
 
     def _container(self, path: Path, node: _Node, old: Any) -> Any:
         content: Any
-        kind, content = ("object", []) if node.leaf is _UNCHANGED else node.leaf
+        kind, content = ("object", ()) if node.leaf is _UNCHANGED else node.leaf[:2]
         current = members(old)
+        present = {label: child for label, child in node.children.items() if child.leaf != ABSENT}
         if kind in ("list", "tuple"):
             labels = [f"[{i}]" for i in range(content)]
         elif kind == "dict":
             labels = content
+        elif isinstance(old, (list, tuple)):
+            labels = list(current or ())
         else:  # An attribute that the journal does not know, such as a scheduler's function, stays.
-            is_sequence = isinstance(old, (list, tuple))
-            added = [label for label, child in node.children.items() if child.leaf is not _UNCHANGED]
-            labels = list(dict.fromkeys([*(current or ()), *(() if is_sequence else added)]))
-            self.lost += [name_of((*path, label)) for label in node.children if label not in labels]
+            staying = [label for label in current or () if label in present or label not in node.children]
+            added = [label for label, child in present.items() if child.leaf is not _UNCHANGED]
+            labels = list(dict.fromkeys([*staying, *added]))
+        if kind == "object":
+            self._lost += [name_of((*path, label)) for label in present if label not in labels]
         if kind in ("list", "tuple", "dict") and (current is None or isinstance(old, dict) != (kind == "dict")):
             old, current = {"list": [], "tuple": (), "dict": {}}[kind], {}
         if current is None or any(label.startswith("[#") and label not in current for label in labels):
-            self.lost.append(name_of(path))
+            self._lost.append(name_of(path))
             return old
         wanted = {label: current.get(label) for label in labels}
-        for label in wanted.keys() & node.children.keys():
+        for label in filter(present.__contains__, labels):
             inner = (*path, label)
-            wanted[label] = self.build(inner, node.children[label], wanted[label])
-            if label not in current and name_of(inner) in self.lost[-1:]:  # None must not stand in for it.
+            wanted[label] = self._build(inner, present[label], wanted[label])
+            if label not in current and name_of(inner) in self._lost[-1:]:  # None must not stand in for it.
                 del wanted[label]
         if isinstance(old, tuple):
             named: Any = type(old)
             return named(*wanted.values()) if hasattr(old, "_fields") else tuple(wanted.values())
         set_members(old, wanted)
         return old
+
+
+def _collection(leaf: Leaf, old: Any) -> Any:
+    """Returns a set or a small array. It reuses the old one if it can, since the user's code may have its own alias."""
+    if leaf[0] == "set":
+        items = old if isinstance(old, set) else set()
+        items.clear()
+        items.update(leaf[1])
+        return items
+    array = np.array(leaf[3], leaf[1]).reshape(leaf[2])
+    if isinstance(old, np.ndarray) and old.flags.writeable and (old.shape, old.dtype) == (array.shape, array.dtype):
+        old[...] = array
+        return old
+    return array

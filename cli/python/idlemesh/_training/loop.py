@@ -7,7 +7,7 @@ from .._base.errors import InvalidInput
 from .._base.options import JobOptions
 from .._base.versions import check_torch
 from .._format.precision import Precision
-from .run import Run, StateArgument, id_of, roots_of_state
+from .run import Keep, Resumable, Run, StateArgument, roots_of_state
 
 if TYPE_CHECKING:
     import torch
@@ -25,11 +25,13 @@ def loop(
     validate: Callable[[Any], Metrics] | None = None,
     validation: Iterable[Any] | None = None,
     after_epoch: Callable[[], object] | None = None,
-    resume: Run | str | None = None,
+    keep: Keep = (),
+    resume: Resumable | None = None,
     stream: bool = False,
     seed: int | None = None,
     precision: Precision = "float32",
     compare: bool = True,
+    trace_every_step: bool = False,
     dry_run: bool = False,
     **options: "Unpack[JobOptions]",
 ) -> Run:
@@ -47,14 +49,19 @@ def loop(
             gradients.
         validation: The batches that validate gets after each epoch.
         after_epoch: A function to call after each epoch and its validation, such as a scheduler's step.
-        resume: An earlier run of the same objects, or its ID. The new run continues from its final state, whose large
-            tensors stay on the mesh. The call waits until that run has finished.
+        keep: The checkpoints that the mesh keeps besides the latest: "epochs", the number of an epoch, or the best by a
+            metric, as in "min val_loss" or "max val_accuracy". A list gives several.
+        resume: An earlier run of the same objects, its ID, one of its checkpoints, or a file of Run.save. After a run
+            that has finished, this call trains a further stage. Otherwise it must repeat that run's call, and skips
+            the steps that were trained. It waits for a run that is still going on.
         stream: Upload the data while the run trains, with bounded storage. The loader then runs during Run.wait and
             Run.follow. If this process ends, the run pauses, and the same call with its ID as resume continues it.
         seed: The seed of dropout and other random operators. By default it comes from PyTorch's generator.
         precision: With "int8", large linear layers compute in 8-bit integers, and frozen weights are stored in 8 bits.
             That is faster and cheaper, and still gives the same bits on every device.
         compare: Whether to compare the first step with eager PyTorch before the upload, if that takes under 10 s.
+        trace_every_step: Run the Python code for every step, and reuse no trace. That is slow, but also follows values
+            that the package cannot see, such as a file's content.
         dry_run: Submit nothing, and return a run that has only its quote.
         **options: The flags of `meshctl submit`, such as max_total=5, timeout="8h" or min_vram="14GiB".
 
@@ -89,6 +96,7 @@ def loop(
         raise InvalidInput("validation needs both a function as validate and its batches as validation")
     roots = roots_of_state(state) | {name: function for name, function in functions.items() if function is not None}
     own = Loop(roots, step, loader, epochs, validate, validation, after_epoch, seed, compare, dry_run, options)
-    own.resume, own.stream = id_of(resume), stream
+    own.resume, own.stream = resume, stream
+    own.keep, own.trace_every_step = keep, trace_every_step
     own.precision = precision
     return start(own, Run(""))

@@ -1,168 +1,199 @@
-"""Continues from the final state of an earlier run, whose large tensors stay on the mesh.
+"""Sets the user's objects up for a run, which may continue a checkpoint.
 
-The user's objects get everything else that the earlier run has changed, with stand-ins for those tensors. The new run's
-model then names the earlier run's output files as their initial values.
+A further stage starts from the checkpoint's values. A call that finishes an interrupted run starts from the values
+before that run instead, and repeats its Python code up to the checkpoint, since only that brings a loader there.
+Neither writes to the user's tensors. Those stand in for the checkpoint's, which may stay on the mesh.
 """
 
+import hashlib
 import math
-import tempfile
-from collections.abc import Iterator, Mapping, Sequence
-from contextlib import ExitStack, contextmanager
-from pathlib import Path
-from typing import Any, NamedTuple
-from urllib.parse import unquote
+import secrets
+from collections.abc import Collection, Iterable, Mapping
+from dataclasses import replace
 
 import numpy as np
 import torch
 
-from .._base.errors import InvalidInput, VerificationFailed
-from .._base.tree import to_numpy
-from .._capture.journal import EARLIER_LINES, JOURNAL, JOURNAL_LABEL
-from .._capture.objects import find
-from .._capture.snapshot import Snapshot
+from .._base.errors import InvalidInput, listed, warn
+from .._capture.journal import is_plain_value
+from .._capture.objects import Finder, Path, is_below, members, name_of, set_members
+from .._capture.snapshot import Leaf, Snapshot
 from .._capture.state import Variable
-from .._client import meshctl
-from .._client.jobs import Job, JobStatus
-from .._client.parts import Part, first_task, is_paused, status_of_run
-from .._format.contract import STATE_DIRECTORY
-from .._format.onnx import StoredTensor
-from .load import Variables, load_state, read_journal
+from . import edits, origins
+from .checkpoint import SMALL_BYTES, Checkpoint, Header, StateFile
+from .epochs import Loop
+from .generators import Generators, checksum_of
+from .load import Loader, Source
+from .origins import Origin
 
-RESUMES_LABEL = "idlemesh.resumes"  # holds the ID of the earlier run
-_SMALL_BYTES = 1 << 20  # Files up to this size are downloaded.
-_MAX_HEADER_BYTES = 1024
+Elements = StateFile | torch.Tensor
 
-
-class StateFile(NamedTuple):
-    """The .npy file of a variable among the outputs of a job."""
-
-    path: str
-    size: int
-
-    def tensor(self, variable: Variable) -> StoredTensor:
-        return self.locate(variable.name, variable.shape, to_numpy(torch.empty(0, dtype=variable.dtype)).dtype)
-
-    def locate(self, name: str, shape: Sequence[int], dtype: np.dtype[Any]) -> StoredTensor:
-        header = self.size - dtype.itemsize * math.prod(shape)
-        if not 0 < header <= _MAX_HEADER_BYTES:
-            raise VerificationFailed(
-                f"the run's {name} does not have shape {list(shape)}; "
-                "if the model is the same, ask for: meshctl job check"
-            )
-        return StoredTensor(self.path, header, tuple(shape), dtype)
+_MAX_CARRIED_ELEMENTS = 1 << 16  # A larger parameter that the user has frozen after a load becomes a constant.
 
 
-class Remote:
-    """The tensors of an earlier run that were left on the mesh."""
+class Start:
+    """What a run starts from. The caller must set the objects back afterwards."""
 
-    def __init__(self) -> None:
-        self.stand_ins: list[torch.Tensor] = []
-        self._untaken: dict[tuple[int, ...], tuple[str, StoredTensor]] = {}
+    def __init__(self, loop: Loop, objects: Snapshot, generators: Generators) -> None:
+        self._loop, self._generators = loop, generators
+        self._loaded = origins.origin_of(found.tensor for found in objects.tensors)
+        self._checkpoint: Checkpoint | None = None
+        self._sources: dict[int, Source] = {}  # by the ID of a stand-in
+        self.loader: Loader | None = None
+        self.header = Header(key=secrets.token_hex(8), plan=(loop.epochs, loop.length), seed=_seed_of(loop))
+        self.inherited: Collection[Path] = ()
+        """The paths of the values that the run's predecessors have changed."""
+        self.edited: Collection[Path] = ()
+        """The paths of the tensors whose elements are the user's, and not the checkpoint's."""
 
-    def add(self, name: str, stand_ins: Sequence[torch.Tensor], stored: StoredTensor) -> None:
-        """Adds a variable. One that stacks several tensors has a stand-in for each."""
-        self.stand_ins += stand_ins
-        self._untaken[tuple(map(id, stand_ins))] = name, stored
+    def follow_load(self) -> None:
+        """Continues the checkpoint that was loaded into the objects, if there is one."""
+        if self._loaded is not None:
+            self._succeed(self._loaded)
 
-    def take(self, tensors: Sequence[torch.Tensor] | None) -> StoredTensor | None:
-        """Returns the file for which a new variable's original tensors stand, if there is one."""
-        found = self._untaken.pop(tuple(map(id, tensors or ())), None)
-        return found[1] if found else None
+    def follow(self, checkpoint: Checkpoint) -> None:
+        """Starts a further stage from a checkpoint."""
+        if checkpoint.position.evaluating:
+            raise InvalidInput("the run has ended within a validation; call its load, and leave out resume")
+        run, finder = Origin.of(checkpoint), Finder(self._loop.roots)
+        current = edits.current_leaves(run.leaves, finder)
+        spared = edits.foreign_hosts(run.header, finder) | edits.own_schedules(run.header, finder)
+        changed = edits.edited_values(run, self._loaded, current)
+        values = [path for path in changed if not edits.are_equal(current[path], run.leaves[path])]
+        self.edited = edits.edited_tensors(run, self._loaded, finder)
+        _warn_of_edits(path for path in (*self.edited, *values) if not is_below(path, spared))
+        self._apply(checkpoint, run.leaves, {path: current[path] for path in values}, spared.union(self.edited))
+        run.add_outdated(current)
+        self._succeed(run)
 
-    def require_all_taken(self) -> None:
-        """Refuses a run that would compute with a stand-in, or leave one in the user's objects."""
-        for name, _ in self._untaken.values():
+    def rewind(self, checkpoint: Checkpoint, calls: int) -> None:
+        """Starts an interrupted run again. What the user has changed after a load takes effect after the calls."""
+        run, finder = Origin.of(checkpoint), Finder(self._loop.roots)
+        current = edits.current_leaves(run.leaves, finder)
+        values = {path: current[path] for path in edits.edited_values(run, self._loaded, current)}
+        late = {}
+        if self._loaded is not None and self._loaded.header.key == run.header.key:
+            late = {path: values.pop(path) for path in list(values) if path in self._loaded.loaded}
+        elif _has_advanced(checkpoint, current):
+            values = {path: leaf for path, leaf in values.items() if not is_below(path, dict(run.header.hosts))}
+        self.edited = edits.edited_tensors(run, self._loaded, finder)
+        originals = set(run.header.originals.values())
+        structural = [path for path, leaf in late.items() if not is_plain_value(leaf)]
+        structural += [path for path in self.edited if path not in originals]
+        structural += edits.foreign_hosts(run.header, finder)
+        if structural:
             raise InvalidInput(
-                f"the earlier run has trained {name}, but this one does not; call its wait, and leave out resume"
+                f"the run cannot be finished with another {name_of(structural[0])}; "
+                "to train on from its state, load that and leave out resume"
             )
+        _warn_of_edits([*self.edited, *late])
+        self._apply(checkpoint, checkpoint.history.first_leaves(), values, ())
+        run.add_outdated(current)
+
+        header, earlier = self.header, run.header
+        if self._loop.seed is None and earlier.seed is not None:
+            header.seed = earlier.seed
+        header.first_stream, header.first_accumulated = earlier.first_stream, earlier.first_accumulated
+        header.generators, header.outdated = earlier.generators, list(run.outdated.items())
+        header.edits = [*earlier.edits, (calls, list(late.items()))] if late else earlier.edits
+        header.moved = earlier.moved
+        self.inherited = dict(earlier.inherited)
+        self._generators.restore({name: first for name, (first, _, _) in earlier.generators.items()})
+
+    def _apply(
+        self, checkpoint: Checkpoint, leaves: Mapping[Path, Leaf], own: Mapping[Path, Leaf], spared: Collection[Path]
+    ) -> None:
+        """Gives the objects the leaves, apart from the user's own. A dict that has gained a key still gets the rest."""
+
+        def stand_in(name: str) -> torch.Tensor:
+            shape = checkpoint.shape_of(name)
+            is_small = 4 * math.prod(shape) < SMALL_BYTES // 2
+            return checkpoint.tensors[name] if is_small else torch.zeros(()).expand(shape)
+
+        edits.warn_of_frozen(checkpoint.header, Finder(self._loop.roots))
+        replaced = {path for path, leaf in own.items() if edits.kind_of(leaf) != "dict"}
+        self.loader = Loader(self._loop.roots, checkpoint, stand_in, replaced.union(spared))
+        self.loader.apply({path: leaf for path, leaf in leaves.items() if path not in own})
+        self._checkpoint = checkpoint
+        self._sources = {id(tensor): source for source, tensor in self.loader.tensors.items()}
+
+    def _succeed(self, run: Origin) -> None:
+        """Takes over the parts of a checkpoint that the objects cannot hold."""
+        loop, earlier = self._loop, run.header
+        self.header = replace(
+            self.header,
+            first_stream=run.next_stream,
+            first_accumulated=run.accumulated if loop.devices == 1 else 0,
+            generators=earlier.generators,
+            moved=earlier.moved,
+            outdated=list(run.outdated.items()),
+        )
+        if loop.seed is None and earlier.torch_seed == torch.initial_seed():
+            self.header.seed = earlier.seed
+        self.inherited = run.leaves
+        states = self._generators.states()
+        for name, (_, last, outdated) in earlier.generators.items():
+            if name in states and checksum_of(states[name]) in outdated:
+                self._generators.restore({name: last})
+        _compute_in_float32([path for path, leaf in run.leaves.items() if edits.is_number(leaf)], Finder(loop.roots))
+
+    def is_stand_in(self, variable: Variable) -> bool:
+        return any(id(tensor) in self._sources for tensor in variable.originals or ())
+
+    def carries(self, variable: Variable) -> bool:
+        """Reports whether a predecessor has changed a variable, so that this run's checkpoints must have it too."""
+        if not variable.originals:
+            return False
+        tensor = variable.originals[0]
+        if self.is_stand_in(variable) or variable.paths[0] in self.inherited or origins.has_exact(tensor):
+            return True
+        is_constant = isinstance(tensor, torch.nn.Parameter) and tensor.numel() >= _MAX_CARRIED_ELEMENTS
+        return origins.was_loaded(tensor) and not is_constant
+
+    def elements_of(self, variable: Variable) -> Elements | None:
+        """Returns the first value of a variable, or None if a step creates it."""
+        if variable.originals is None:
+            return None
+        sources = [self._sources.get(id(tensor)) for tensor in variable.originals]
+        rows = range(len(sources)) if variable.is_stacked else [None]
+        if self._checkpoint and sources[0] and sources == [Source(sources[0].name, row) for row in rows]:
+            return self._checkpoint.elements_of(sources[0].name)
+        tensors = [self._exact(tensor, source) for tensor, source in zip(variable.originals, sources)]
+        return torch.stack(tensors) if variable.is_stacked else tensors[0]
+
+    def _exact(self, tensor: torch.Tensor, source: Source | None) -> torch.Tensor:
+        if source is None or self._checkpoint is None:
+            return origins.exact_elements(tensor)
+        return source.select(self._checkpoint.tensors[source.name])
 
 
-@contextmanager
-def resumed(earlier: str | None, roots: Mapping[str, Any], keep: bool = False) -> Iterator[Remote]:
-    """Brings the objects to the end of an earlier run, if there is one, apart from the elements of large tensors.
-
-    Afterwards the objects are as they were, unless keep is set and nothing was raised.
-    """
-    with ExitStack() as undo:
-        if earlier is not None:
-            undo.callback(Snapshot({(label,): root for label, root in roots.items()}).restore)
-        yield Remote() if earlier is None else _apply(earlier, roots, undo)
-        if keep:
-            undo.pop_all()
+def _seed_of(loop: Loop) -> int:
+    """Returns a new run's seed. It draws nothing, so that the loader shuffles as it would in a local loop."""
+    if loop.seed is not None:
+        return loop.seed % 2**32
+    return int.from_bytes(hashlib.sha256(torch.get_rng_state().numpy().tobytes()).digest()[:4], "little")
 
 
-def _apply(run: str, roots: Mapping[str, Any], undo: ExitStack) -> Remote:
-    job = Job(status_of_run(run)["job"])
-    status = job.wait()
-    if is_paused(status):
-        raise InvalidInput(f"{run} has not got all of its data; pass stream=True to continue it")
-    labels = status.get("labels") or {}
-    if status.get("stopped") or JOURNAL_LABEL not in labels:
-        raise InvalidInput(f"{job.id} has left no final state on the mesh; call its wait, and leave out resume")
-    if RESUMES_LABEL in labels:
-        _apply(labels[RESUMES_LABEL], roots, undo)
-    files = state_files(status)
-    with _small_variables(status, files) as variables:
-        journal = read_journal(variables, labels[JOURNAL_LABEL])
-        stored = {name: _locate(name, file, journal) for name, file in files.items() if name not in variables}
-        originals = {name: find(roots, tuple(journal["originals"][name])) for name in journal["changed"]}
-        for name, tensor in stored.items():  # An original stands in for itself, because its elements do not matter.
-            original = originals.get(name)
-            fits = isinstance(original, torch.Tensor) and original.shape == tensor.shape
-            variables[name] = (
-                original.detach() if original is not None and fits else torch.zeros(()).expand(tensor.shape)
-            )
-        for name, original in originals.items():
-            if name not in stored and isinstance(original, torch.Tensor):
-                undo.callback(original.detach().copy_, original.detach().clone())
-        made: dict[tuple[str, Any], torch.Tensor] = {}
-        load_state(roots, journal, variables, len(journal["samples"]) - 1, made)
-    remote = Remote()
-    for name, tensor in stored.items():
-        rows = [made[name, row] for row in (None, *range(tensor.shape[0])) if (name, row) in made]
-        stand_ins = rows or [x for x in [originals.get(name)] if x is not None]
-        if stand_ins:  # Otherwise no object has a place for the tensor, as for a gradient that was cleared.
-            remote.add(name, stand_ins, tensor)
-    return remote
+def _warn_of_edits(paths: Iterable[Path]) -> None:
+    names = list(map(name_of, paths))
+    if names:
+        warn(f"the run continues with your values of {listed(names)}, and not with those of its checkpoint")
 
 
-@contextmanager
-def _small_variables(status: JobStatus, files: Mapping[str, StateFile]) -> Iterator[dict[str, torch.Tensor]]:
-    """Downloads the journal of a job that has finished, and the other variables that are small."""
-    small = max(_SMALL_BYTES, files.get(JOURNAL, StateFile("", 0)).size)
-    with tempfile.TemporaryDirectory(prefix="idlemesh-", ignore_cleanup_errors=True) as temporary:
-        flags = meshctl.flags({"output_dir": temporary, "max_size": small})
-        meshctl.run("job", "result", *flags, "--", status["job"])
-        yield dict(Variables(Path(temporary, first_task(status), STATE_DIRECTORY)))
+def _has_advanced(checkpoint: Checkpoint, current: Mapping[Path, Leaf]) -> bool:
+    """Reports whether the whole schedule is at the checkpoint, or at the run's end, where train leaves it."""
+    hosts = dict(checkpoint.header.hosts)
+    paths = (path for path in current if is_below(path, hosts) and is_plain_value(current[path]))
+    settings = [path for path in paths if not any(label.startswith(".state[") for label in path)]
+    last, _ = checkpoint.history.after(checkpoint.history.samples)
+    first = checkpoint.history.first_leaves()
+    values = [[leaves.get(path) for path in settings] for leaves in (current, first, checkpoint.leaves, last)]
+    return len(settings) > 1 and values[0] != values[1] and values[0] in values[2:]
 
 
-def lines_before(status: JobStatus, part: Part) -> list[str]:
-    """Returns the metrics of a streamed run up to the start of one of its parts."""
-    has_finished = status["state"] == "done" and not status.get("stopped")  # The part before it may then be erased.
-    source = status if has_finished else Job(part.previous).status()
-    with _small_variables(source, state_files(source)) as variables:
-        lines: list[str] = read_journal(variables, (source.get("labels") or {})[JOURNAL_LABEL])[EARLIER_LINES]
-    return lines if has_finished else lines + lines_of(source)
-
-
-def lines_of(status: JobStatus) -> list[str]:
-    """Returns the metrics that a finished job has printed."""
-    return meshctl.run("job", "logs", "--", status["job"])[0].splitlines()
-
-
-def state_files(status: JobStatus) -> dict[str, StateFile]:
-    """Lists the files of a job's variables, by the variables' names."""
-    files = {}
-    for output in meshctl.query("job", "result", "--", status["job"])["outputs"]:
-        directory, _, file = output["name"].partition("/")
-        if directory == STATE_DIRECTORY:
-            path = f"{status['job']}/{first_task(status)}{output['name']}"
-            files[unquote(file.removesuffix(".npy"))] = StateFile(path, output["size"])
-    return files
-
-
-def _locate(name: str, file: StateFile, journal: Any) -> StoredTensor:
-    shape = journal.get("float shapes", {}).get(name)
-    if shape is None:
-        raise InvalidInput(f"{name} cannot stay on the mesh; call the earlier run's wait, and leave out resume")
-    return file.locate(name, shape, np.dtype(np.float32))
+def _compute_in_float32(paths: Iterable[Path], finder: Finder) -> None:
+    """Makes Python round its arithmetic on results of item as the mesh has, until they are on the mesh again."""
+    for path in paths:
+        owner, number = finder.find(path[:-1]), finder.find(path)
+        if type(number) is float and not isinstance(owner, tuple):
+            set_members(owner, (members(owner) or {}) | {path[-1]: np.float32(number)})

@@ -1,28 +1,43 @@
 """A training job, and the way back into the user's objects."""
 
 import math
-import tempfile
+import os
 import time
-from collections.abc import Callable, Generator, Iterator, Mapping
-from contextlib import closing
-from typing import TYPE_CHECKING, Any
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
+from contextlib import closing, suppress
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, NamedTuple
 
-from .._base.errors import Error, InvalidInput, JobFailed, NotFinite, NotFound, StillRunning
+from .._base.errors import Error, InvalidInput, JobFailed, NotFound, StillRunning
 from .._base.versions import check_torch
 from .._client import meshctl
-from .._client.jobs import Job, JobStatus, Quote
-from .._client.parts import first_task, is_paused, part_of, status_of_run
-from .._format.contract import STATE_DIRECTORY
+from .._client.jobs import Job, JobStatus, PathLike, Quote
+from .._client.parts import RESUMES_LABEL, has_finished, is_paused, part_of, status_of_run
 from .._format.metrics import VALIDATION_PREFIX, by_name, steps_of
+from .._format.tensors import SampleTensor
+from .keep import checkpoint_name
 
 if TYPE_CHECKING:
     import torch
 
+    from .checkpoint import Checkpoint
     from .stream import Stream
 
 StateArgument = list[Any] | tuple[Any, ...] | dict[str, Any]
+Keep = str | int | Iterable[str | int]
 
-_NOT_FINITE = "is not finite"  # ends the text of onnx.ErrNotFinite
+
+class KeptCheckpoint(NamedTuple):
+    """A checkpoint that a run has asked for with keep. Run.load, Run.save and the argument resume take it."""
+
+    run: str
+    name: str
+    steps: int
+    """The number of training steps up to it."""
+
+
+Resumable = Job | KeptCheckpoint | PathLike
+Which = KeptCheckpoint | str | int | None
 
 
 def roots_of_state(state: Any) -> dict[str, Any]:
@@ -38,35 +53,42 @@ def roots_of_model(model: Any, optimizer: Any, scheduler: Any) -> dict[str, Any]
     return {label: root for label, root in roots.items() if root is not None}
 
 
-def id_of(resume: Any) -> str | None:
-    """Returns the ID of the run in the argument resume."""
-    if resume is None:
-        return None
+def resumed_run(resume: Any) -> tuple["Run", str | None]:
+    """Returns the run in the argument resume, and the name of its checkpoint unless that is the latest."""
+    if isinstance(resume, KeptCheckpoint):
+        return Run(resume.run), resume.name
     found = resume.id if isinstance(resume, Job) else resume
-    if not isinstance(found, str) or not found:
-        raise InvalidInput(f"resume must be a submitted run or its ID, not {resume!r}")
-    return found
+    if not isinstance(found, (str, os.PathLike)) or not found:
+        raise InvalidInput(f"resume must be a submitted run, its ID, one of its checkpoints or a file, not {resume!r}")
+    return resume if isinstance(resume, Run) else Run(found), None
+
+
+def _is_file(name: PathLike) -> bool:
+    """Reports whether a name is a path rather than a job's ID."""
+    return not isinstance(name, str) or any(mark in name for mark in "./\\") or os.path.isfile(name)
 
 
 class Run(Job):
     """A training job. It goes on when this process ends.
 
     Another process picks it up by its ID, with objects that are made as they were before the run:
-    Run(id, state=[...]) for a run of loop, and Run(id, model, optimizer, scheduler) for one of train.
+    Run(id, state=[...]) for a run of loop, and Run(id, model, optimizer, scheduler) for one of train. The path of a
+    file that save has written can stand for the ID, and load then reads that file.
 
     A run with stream=True gets its data only during wait and follow, in the process that has submitted it.
     """
 
     def __init__(
         self,
-        id: str,
+        id: PathLike,
         model: "torch.nn.Module | None" = None,
         optimizer: "torch.optim.Optimizer | None" = None,
         scheduler: "torch.optim.lr_scheduler.LRScheduler | None" = None,
         *,
         state: StateArgument | None = None,
     ) -> None:
-        super().__init__(id)
+        super().__init__(os.fspath(id))
+        self._file = Path(id).expanduser() if _is_file(id) else None
         self.model, self.optimizer = model, optimizer
         self.configuration: Mapping[str, Any] = {}
         """The run's entry in the list of a sweep."""
@@ -82,14 +104,25 @@ class Run(Job):
         """The metric loss."""
         self.validation_losses: list[float] = []
         """The metric val_loss, with one value for each epoch."""
+        self.tensors: dict[str, dict[int, list[torch.Tensor]]] = {}
+        """The tensors that validate has returned: for each name and each epoch from 1 on, those of all batches."""
+        self._tensors_by_job: dict[str, list[SampleTensor]] = {}
+        self._objects: Mapping[str, Any] = {}  # see Checkpoint.objects
+        self._first_lines: Sequence[str] = ()  # the metrics of the run that this one finishes
         self._scheduler = scheduler
         self._roots = roots_of_model(model, optimizer, scheduler) if state is None else roots_of_state(state)
-        self._validates = True  # Another process cannot know.
+        self._holds_back = True  # Another process cannot know.
         self._has_final_state = False
         self._restore_schedule: Callable[[], None] | None = None
         self._has_parts = True  # Another process cannot know.
         self._stream: Stream | None = None
         self._ended_as: str | None = None  # "stopped" or "cancelled", if this process has ended a streamed run
+
+    def __getstate__(self) -> dict[str, Any]:
+        return vars(self) | {"_objects": {}}  # These may be functions, which pickle refuses.
+
+    def __setstate__(self, state: dict[str, Any]) -> None:
+        vars(self).update(vars(Run("")) | state)  # A pickle of an earlier release lacks some attributes.
 
     def _command(self, verb: str, *flags: str) -> tuple[str, ...]:
         return self._job()._command(verb, *flags)
@@ -101,6 +134,8 @@ class Run(Job):
     def _job_status(self) -> JobStatus:
         if not self.id:
             raise InvalidInput("a dry run has only its quote; leave out dry_run to submit it")
+        if self._file is not None:
+            raise InvalidInput(f"{self.id} names a file and not a job; call load, or pass it as resume")
         return status_of_run(self.id) if self._has_parts else Job(self.id).status()
 
     def status(self) -> JobStatus:
@@ -159,8 +194,7 @@ class Run(Job):
 
     def _lines(self) -> Generator[str, None, None]:
         """Yields the line of each sample from the first on."""
-        if self._has_parts:
-            yield from self._earlier_lines()
+        yield from self._earlier_lines() if self._has_parts else self._first_lines
         while True:
             job = self._job()
             if self._stream is not None:
@@ -169,16 +203,19 @@ class Run(Job):
             if not self._has_parts or not self._feed(job.status()):
                 return
 
-    def _earlier_lines(self) -> list[str]:
-        if self._stream is not None:
-            return self._stream.lines
+    def _earlier_lines(self) -> Sequence[str]:
+        """Returns the metrics from before the run's newest job, as far as they can be known."""
         status = self._job_status()
+        if self._stream is not None:
+            return self._stream.preparation.lines_before(status["job"])
         part = part_of(status)
-        if part is None or not part.previous:
-            return []
-        from .resume import lines_before
-
-        return lines_before(status, part)
+        previous = part.previous if part else ""
+        if previous and not has_finished(status):
+            return self._checkpoint(None, Job(previous).status(), is_whole=False).lines
+        if previous or RESUMES_LABEL in (status.get("labels") or {}):
+            with suppress(NotFound):
+                return self._checkpoint(None, status, is_whole=False).header.earlier_lines
+        return ()
 
     def follow(self) -> Iterator[dict[str, float]]:
         """Yields the metrics of each training step from the first on, while the run goes on.
@@ -192,7 +229,7 @@ class Run(Job):
             ...         run.stop()
         """
         with closing(self._lines()) as lines:
-            yield from steps_of(lines, self._validates, self._is_complete)
+            yield from steps_of(lines, self._holds_back, self._is_complete)
 
     def wait(self, *, progress: bool = True, timeout: float | None = None) -> JobStatus:
         """Waits until the run has finished or was stopped, and loads its state and its metrics.
@@ -218,13 +255,15 @@ class Run(Job):
                 self._restore_schedule()
             if not isinstance(e, JobFailed):
                 raise
-            kind = NotFinite if _NOT_FINITE in str(e) else type(e)
-            raise kind(
-                f"{e}\nrun.load() gives the state and the metrics up to the last step that was paid for"
-            ) from None
+            advice = (
+                "run.load() gives the state and the metrics up to the last step that was paid for, and the same call "
+                f"with resume={self.id!r} goes on from there"
+            )
+            e.args = (f"{e}\n{advice}",)
+            raise
         if not self._has_final_state:
             try:
-                self._load(status, latest=bool(status.get("stopped")))
+                self._load(None, status)
             except NotFound:
                 if not status.get("stopped"):
                     raise
@@ -248,69 +287,110 @@ class Run(Job):
             if not self._feed(status):
                 return self._status_from(status)
 
-    def load(self) -> int:
-        """Loads the latest checkpoint and the metrics up to it, whether the run goes on or has ended in any way.
+    def load(self, checkpoint: Which = None) -> int:
+        """Loads a checkpoint and the metrics up to it, whether the run goes on or has ended in any way.
+
+        Args:
+            checkpoint: One that the run has kept: the number of an epoch, a rule such as "min val_loss", or an item of
+                checkpoints. The default is the latest.
 
         Returns:
             The number of training steps up to the checkpoint, which is also the attribute steps.
 
         Raises:
-            NotFound: There is no checkpoint yet.
+            NotFound: There is no such checkpoint yet.
             InvalidInput: The run's tensors do not fit the objects, which are then unchanged.
         """
-        self._load(self.status(), latest=True)
+        self._load(checkpoint, None if self._file else self._job_status())
+        if checkpoint is not None:
+            self._has_final_state = False
         return self.steps
 
-    def _is_complete(self) -> bool:
-        status = self.status()
-        return status["state"] == "done" and not status.get("stopped")
+    def checkpoints(self) -> list[KeptCheckpoint]:
+        """Lists the checkpoints that the run has kept so far, the earliest first."""
+        from .checkpoint import count_lines
 
-    def _load(self, status: JobStatus, latest: bool) -> None:
-        is_erased = not status.get("name") and not status.get("labels")
-        if is_erased and status.get("no_retention"):
-            raise InvalidInput(f"{self.id} has been erased, because a run with no_retention can be loaded only once")
-        loaded = status
+        status = self._job_status()
         try:
-            self._load_job(loaded, latest)
+            latest = self._checkpoint(None, status, is_whole=False)
         except NotFound:
-            part = part_of(status)
-            if part is None or not part.previous:
+            if has_finished(status):
                 raise
-            loaded = Job(part.previous).status()
-            self._load_job(loaded, latest=False)
-        # The mesh has the only copy until the load has succeeded.
-        if status.get("no_retention") and status["ended"] is not None:
-            meshctl.run("job", "erase", "--", loaded["job"])
+            return []
+        steps = {name: count_lines(latest.lines[: place.samples], "train") for name, place in latest.kept.items()}
+        return [KeptCheckpoint(self.id, name, steps[name]) for name in sorted(steps, key=steps.__getitem__)]
 
-    def _load_job(self, status: JobStatus, latest: bool) -> None:
+    def save(self, path: PathLike, checkpoint: Which = None) -> Path:
+        """Writes a checkpoint to a file that outlasts the run's retention. The objects stay as they are.
+
+        Unlike the objects, the file has all that the next step depends on. Pass it as resume, or to Run as the ID.
+
+        Args:
+            path: The file to write or to replace.
+            checkpoint: One that the run has kept, as for load. The default is the latest.
+
+        Returns:
+            The file's path.
+
+        Raises:
+            NotFound: There is no such checkpoint yet.
+        """
+        from .checkpoint_file import write
+
+        file = Path(path).expanduser()
+        write(self._checkpoint(checkpoint, None, is_whole=True), file)
+        return file
+
+    def _is_complete(self) -> bool:
+        return has_finished(self.status())
+
+    def _checkpoint(self, which: Which, status: JobStatus | None, is_whole: bool) -> "Checkpoint":
+        """Gets a checkpoint. The status of the newest job saves a query."""
         check_torch()
-        from .._capture.journal import EARLIER_LINES, JOURNAL_LABEL
-        from . import legacy
-        from .load import NEEDS_MODEL, Variables, load_state, read_journal
-        from .resume import RESUMES_LABEL, resumed
+        from . import checkpoint_file
+        from .download import kept_checkpoint, latest_checkpoint
 
-        labels = status.get("labels") or {}
-        with tempfile.TemporaryDirectory(prefix="idlemesh-", ignore_cleanup_errors=True) as temporary:
-            outputs = Job(status["job"])._download(temporary, latest=latest, keep=True) / first_task(status)
-            if first_task(status) and not (outputs / STATE_DIRECTORY).exists():  # Only other ranks have ended.
-                raise NotFound(f"{self.id} has no checkpoint")
-            variables = Variables(outputs / STATE_DIRECTORY)
-            if JOURNAL_LABEL in labels:
-                journal = read_journal(variables, labels[JOURNAL_LABEL])
-                stdout = outputs / "stdout"
-                lines = stdout.read_text("utf-8").splitlines() if stdout.exists() else []
-                with resumed(labels.get(RESUMES_LABEL), self._roots, keep=True):
-                    is_complete = load_state(self._roots, journal, variables, len(lines))
-                part = part_of(status)
-                is_complete = is_complete and (part is None or part.is_last)
-                steps = list(steps_of([*journal.get(EARLIER_LINES, ()), *lines], True, lambda: is_complete))
-                self.steps, self.metrics = len(steps), by_name(steps)
-            elif variables and self.model is None:
-                raise InvalidInput(NEEDS_MODEL)
-            elif not self._has_final_state:  # Loading such a run twice would count its steps twice.
-                objects = self.model, self.optimizer, self._scheduler
-                copies = {name: value.clone() for name, value in variables.items()}  # The optimizer keeps them.
-                self.metrics = legacy.load_run(outputs, copies, labels, *objects)
+        if self._file is not None and which is None:
+            return checkpoint_file.read(self._file)
+        status = status or self._job_status()
+        if isinstance(which, KeptCheckpoint) and which.run != self.id:
+            raise InvalidInput(f"the checkpoint {which.name!r} belongs to {which.run}, and not to {self.id}")
+        if which is None:
+            checkpoint = latest_checkpoint(status, is_whole)
+        else:
+            name = which.name if isinstance(which, KeptCheckpoint) else checkpoint_name(which)
+            checkpoint = kept_checkpoint(status, name, is_whole)
+        checkpoint.objects = self._objects
+        return checkpoint
+
+    def _load(self, which: Which, status: JobStatus | None) -> None:
+        check_torch()
+        from . import legacy
+
+        if status is not None and which is None and legacy.is_without_journal(status):
+            job = status["job"]
+            if not self._has_final_state:  # Loading such a run twice would count its steps twice.
+                self.metrics = legacy.load_run(status, self.model, self.optimizer, self._scheduler)
                 self.steps, self._has_final_state = len(self.metrics["loss"]), True
+        else:
+            checkpoint = self._checkpoint(which, status, is_whole=True)
+            job = checkpoint.job
+            self._load_checkpoint(checkpoint)
         self.losses = self.metrics.get("loss", [])
         self.validation_losses = self.metrics.get(VALIDATION_PREFIX + "loss", [])
+        if status is None or not status.get("no_retention") or status["ended"] is None:
+            return
+        if self._ended_as or not is_paused(status):  # The mesh has had the only copy until now.
+            meshctl.run("job", "erase", "--", job)
+
+    def _load_checkpoint(self, checkpoint: "Checkpoint") -> None:
+        from .load import load_state
+        from .results import tensors_of
+
+        tensors = tensors_of(checkpoint, self._tensors_by_job)
+        load_state(self._roots, checkpoint)
+        if self._stream is not None:
+            self._stream.preparation.note_load()
+        is_validated = checkpoint.is_final if checkpoint.history.is_legacy else checkpoint.position.evaluating is None
+        steps = list(steps_of(checkpoint.lines, True, lambda: is_validated))
+        self.steps, self.metrics, self.tensors = len(steps), by_name(steps), tensors

@@ -4,7 +4,7 @@ If a step uses these objects only by calling their step, later steps need nothin
 """
 
 import functools
-import hashlib
+import zlib
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field
@@ -13,9 +13,11 @@ from typing import Any, NamedTuple
 import numpy as np
 import torch
 
+from .._base.errors import Unsupported
 from .._base.tree import Array
 from .._capture.environment import compiling
 from .._capture.fused_optimizers import ROW_LENGTH, FusedOptimizer, Share, is_fused
+from .._capture.journal import ABSENT
 from .._capture.objects import Path, is_optimizer, name_of, parameters_of
 from .._capture.placeholder import Layout, refuse
 from .._capture.recorder import Recorder, Variables
@@ -39,6 +41,10 @@ class HostStep:
     """What one step has done on the host."""
 
     calls: list[HostCall] = field(default_factory=list)
+    order: list[tuple[Path, Any]] = field(default_factory=list)
+    """The same calls as the user's code has made them, with a scheduler's arguments."""
+    optimizer_calls: set[int] = field(default_factory=set)
+    """The indices into Recording.calls of what the optimizers have done."""
     rows: list[Array] = field(default_factory=list)
     """The hyperparameters of the fused updates."""
     changes: dict[Path, Leaf] = field(default_factory=dict)
@@ -67,6 +73,23 @@ def _only_settings(x: Any, found: dict[str, Any]) -> dict[str, Any]:
     return {} if is_model or callable(x) or isinstance(x, torch.optim.Optimizer) else found
 
 
+def describe_host(host: Any) -> str:
+    """Returns a text that is equal for optimizers or schedulers that can take each other's state."""
+    if not is_optimizer(host):
+        return type(host).__name__
+    shapes = [[tuple(p.shape) for p in group["params"]] for group in host.param_groups]
+    return f"{type(host).__name__} of {sum(map(len, shapes))} tensors (shapes {zlib.crc32(repr(shapes).encode()):08x})"
+
+
+def _identities(snapshot: Snapshot) -> dict[Path, Any]:
+    """Returns what must not change about each optimizer and scheduler during a run."""
+    found: dict[Path, Any] = {path: id(x) for path, x in snapshot.instances(LRScheduler)}
+    for path, x in snapshot.instances(torch.optim.Optimizer):
+        if is_optimizer(x):
+            found[path] = id(x), is_fused(x), id(x.state), *map(id, x.param_groups), *map(id, parameters_of(x))
+    return found
+
+
 class Hosts:
     """The optimizers and the schedulers of a state."""
 
@@ -78,6 +101,12 @@ class Hosts:
         self._fused = {path: FusedOptimizer(x) for path, x in self._optimizers.items() if is_fused(x)}
         self._schedulers = dict(snapshot.instances(LRScheduler))
         self._updated: set[int] = set()  # the IDs of the parameters that have had a gradient in a step
+        self._identities = _identities(snapshot)
+        self._sizes = self._group_counts()
+        self._journaled: set[str] = set()  # the variables of fused optimizers whose places the journal has
+        self._is_probing = False
+        self.has_trained = False
+        """Whether an optimizer has had a learning rate other than zero."""
         self._spies: dict[Path, type] = {}
         self._active: tuple[Recorder, HostStep]
         self._depth = 0  # of the calls that can be repeated
@@ -93,21 +122,44 @@ class Hosts:
         if not self.settings.is_current():
             self.settings = self._look()
             self.leaves = self._leaves()
+        if self._group_counts() != self._sizes:
+            self.require_same()
+        if not self.has_trained:
+            groups = [group for optimizer in self._optimizers.values() for group in optimizer.param_groups]
+            self.has_trained = not groups or any(type(x.get("lr")) not in (int, float) or x["lr"] for x in groups)
+
+    def _group_counts(self) -> list[tuple[int, int]]:
+        return [(id(optimizer.state), len(optimizer.param_groups)) for optimizer in self._optimizers.values()]
+
+    def require_same(self) -> None:
+        """Refuses a new optimizer or scheduler, which no other process could create when it loads the run."""
+        now = _identities(self._state.view.snapshot)
+        for path in now | self._identities:
+            if now.get(path) != self._identities.get(path):
+                raise Unsupported(
+                    f"{name_of(path)} is replaced, reset or given new parameters during the run; create all optimizers "
+                    "and schedulers before it and list them in state, or make that change between two runs"
+                )
+
+    def descriptions(self) -> list[tuple[Path, str]]:
+        return [(path, describe_host(host)) for path, host in (self._optimizers | self._schedulers).items()]
+
+    def base_rates(self) -> list[tuple[Path, Leaf]]:
+        """Returns the rate that a scheduler has noted in each parameter group."""
+        counts = {path: len(optimizer.param_groups) for path, optimizer in self._optimizers.items()}
+        paths = [(*path, f".param_groups[{i}]", "['initial_lr']") for path in counts for i in range(counts[path])]
+        return [(path, self.leaves.get(path, ABSENT)) for path in paths]
 
     def initial_leaves(self) -> dict[Path, Leaf]:
         """Describes the state of the fused optimizers before the run."""
         leaves: dict[Path, Leaf] = {}
         for path, fused in self._fused.items():
             for index, count in enumerate(fused.counts.tolist()):
+                if fused.initial_state(index) is not None:
+                    leaves |= _places(self._state_variable(path, index))
                 if fused.is_adam and count:
                     leaves[_count_paths(path, (index,))[0]] = _count_leaf(count)
         return leaves
-
-    def digest(self) -> str:
-        """Returns a hash of the schedules and the counts of steps, which is the same in every process."""
-        leaves = (self.leaves | self.initial_leaves()).values()
-        numbers = [leaf for leaf in leaves if type(leaf) is not tuple or leaf[0] == "value"]
-        return hashlib.sha256(repr(numbers).encode()).hexdigest()[:16]
 
     def never_updated(self) -> list[str]:
         """Names the parameters that require a gradient, but had none whenever their optimizer took a step."""
@@ -137,12 +189,15 @@ class Hosts:
         return step
 
     @contextmanager
-    def undoing_counts(self) -> Iterator[None]:
-        """Sets the fused optimizers back to their present numbers of steps."""
+    def probing(self) -> Iterator[None]:
+        """Sets the fused optimizers back afterwards. Schedulers take no step, since theirs may have been the last."""
+        journaled = set(self._journaled)
+        self._is_probing = True
         counts = [(fused, fused.counts.copy()) for fused in self._fused.values()]
         try:
             yield
         finally:
+            self._journaled, self._is_probing = journaled, False
             for fused, earlier in counts:
                 fused.counts = earlier
 
@@ -241,7 +296,16 @@ class Hosts:
         step = self._active[1]
         step.is_repeatable &= not kwargs and all(type(arg) in PRIMITIVES for arg in args)
         step.calls.append(HostCall(path, args if step.is_repeatable else ()))
-        return original(*args, **kwargs)
+        step.order.append(step.calls[-1])
+        return None if self._is_probing else original(*args, **kwargs)
+
+    @contextmanager
+    def _optimizing(self, path: Path) -> Iterator[None]:
+        recorder, step = self._active
+        first = len(recorder.recording.calls)
+        step.order.append((path, first - len(step.optimizer_calls)))
+        yield
+        step.optimizer_calls.update(range(first, len(recorder.recording.calls)))
 
     def _traced_step(self, path: Path, original: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
         (recorder, step), optimizer = self._active, self._optimizers[path]
@@ -257,7 +321,7 @@ class Hosts:
         step.is_repeatable &= is_simple
 
         # A closure or an inner optimizer is part of the step like the user's code, and must stay watched.
-        with self._inside() if is_simple else compiling(False), ExitStack() as undo:
+        with self._inside() if is_simple else compiling(False), self._optimizing(path), ExitStack() as undo:
             for group in groups:
                 for option in filter(group.get, KERNEL_OPTIONS):
                     undo.callback(group.__setitem__, option, True)
@@ -273,7 +337,7 @@ class Hosts:
         with torch.enable_grad():
             loss = None if closure is None else closure()
         (recorder, step), fused = self._active, self._fused[path]
-        with self._inside(), torch.no_grad():
+        with self._inside(), self._optimizing(path), torch.no_grad():
             plan = fused.plan()
             step.calls.append(HostCall(path, plan))
             for share in plan:
@@ -301,15 +365,19 @@ class Hosts:
         if not share.method.has_state:
             fused.update(parameter, None, rows, share.method, in_place)
             return
-        name = self._state_variable(path, index)
+        variable = self._state_variable(path, index)
+        name = variable.name
+        if name not in self._journaled:
+            self._journaled.add(name)
+            step.changes |= _places(variable)
         if name not in step.states:
-            layout = Layout.of_shape(self._state.variables[name].shape, parameter.dtype)
+            layout = Layout.of_shape(variable.shape, parameter.dtype)
             step.states[name] = recorder.add_input("variable", name, layout)
         step.states[name] = fused.update(parameter, step.states[name], rows, share.method, in_place)
 
-    def _state_variable(self, path: Path, index: int) -> str:
-        """Returns the name of the variable that stacks an optimizer's tensors for a parameter."""
-        fused, state, step = self._fused[path], self._state, self._active[1]
+    def _state_variable(self, path: Path, index: int) -> Variable:
+        """Returns the variable that stacks an optimizer's tensors for a parameter."""
+        fused, state = self._fused[path], self._state
         parameter, entry = fused.parameters[index], (*path, f".state[{index}]")
         owner = name_of(path).replace("(optimizer)", "optimizer")
         name = f"{state.name_of(parameter)} ({owner})"
@@ -320,9 +388,15 @@ class Hosts:
             state.variables[name] = Variable(
                 name, paths, shape, parameter.dtype, originals, in_optimizer=True, is_stacked=True
             )
-            step.changes[entry] = "dict", ("['step']",) * fused.is_adam + tuple(own[-1] for own in paths)
-            step.changes |= {own: ("variable", name, str(parameter.dtype), row) for row, own in enumerate(paths)}
-        return name
+        return state.variables[name]
+
+
+def _places(variable: Variable) -> dict[Path, Leaf]:
+    """Describes a fused optimizer's entry for a parameter. Adam's has two tensors, and also counts its steps."""
+    paths = variable.paths
+    labels = ("['step']",) * (len(paths) > 1) + tuple(path[-1] for path in paths)
+    rows = {path: ("variable", variable.name, str(variable.dtype), row) for row, path in enumerate(paths)}
+    return {paths[0][:-1]: ("dict", labels), **rows}
 
 
 @functools.lru_cache(maxsize=256)

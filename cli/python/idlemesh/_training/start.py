@@ -1,57 +1,146 @@
-"""Submits a training loop, and connects the user's Run to its job."""
+"""Decides how a call relates to the run that it resumes, submits it, and connects the user's Run to its job."""
 
-from collections.abc import Mapping
+import itertools
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
 from dataclasses import replace
 from typing import Any
 
-from .._base.errors import InvalidInput
-from .._client.parts import part_of, status_of_run
-from .epochs import Loop
-from .resume import RESUMES_LABEL
-from .run import Run
+import torch
+
+from .._base.errors import NotFound, warn
+from .._capture.objects import Finder
+from .._client.jobs import Job, JobStatus, jobs
+from .._client.parts import RESUMES_LABEL, has_finished, is_paused, part_of
+from . import origins
+from .checkpoint import Checkpoint, count_lines
+from .epochs import Loop, OtherData
+from .preparation import NothingLeft, Preparation
+from .run import Run, resumed_run
 from .stream import Stream
-from .submission import Prepared, check_options, prepared, seed_of, submit_job
+from .submission import Prepared, check_options, submit_job, written
 
 
 def start(loop: Loop, run: Run) -> Run:
     """Submits a loop, whether it is streamed or not, and fills in a run that has no ID yet."""
-    if loop.stream:
-        return _start_stream(loop, run)
-    with prepared(loop) as ready:
-        return start_prepared(ready, run, {})
+    try:
+        if loop.stream:
+            return _start_stream(loop, run)
+        with prepared(loop) as ready:
+            return start_prepared(ready, run, {})
+    except NothingLeft as e:
+        if not e.is_final or loop.dry_run:
+            raise
+    run.id = resumed_run(loop.resume)[0].id
+    run._roots = loop.roots
+    warn(f"{run.id} has trained all steps of this call already; to train further, call its wait and leave out resume")
+    return run
+
+
+@contextmanager
+def prepared(loop: Loop) -> Iterator[Prepared]:
+    """Traces and quotes a loop, and leaves the user's objects as they were. The files last as long as the context."""
+    limits = check_options(loop)
+    preparation, _ = _begin(loop)
+    with written(preparation, limits) as ready:
+        yield ready
 
 
 def start_prepared(ready: Prepared, run: Run, configuration: Mapping[str, Any]) -> Run:
     """Submits the job, with a configuration as labels, and fills in a run that has no ID yet."""
-    loop = ready.loop
-    run.configuration, run.quote, run.compared = configuration, ready.quote, ready.compared
-    run._roots, run._validates = loop.roots, loop.validation is not None
+    preparation = ready.preparation
+    loop = preparation.loop
+    run.configuration, run.quote = configuration, ready.quote
+    _connect(run, preparation)
     if loop.dry_run:
         return run
-    run.id = submit_job(loop, ready.job, configuration)
-    run._has_parts = False
+    run.id = submit_job(preparation, ready.job, configuration)
+    run._has_parts, run._first_lines = False, preparation.lines
     # train advances its scheduler at once, and wait sets it back if the run fails.
     if loop.is_train and loop.resume is None:
-        ready.schedules[1].restore()
-        run._restore_schedule = ready.schedules[0].restore
+        preparation.schedule.steps.hosts.settings.restore()
+        run._restore_schedule = preparation.first_settings.restore
     return run
+
+
+def _connect(run: Run, preparation: Preparation) -> None:
+    loop, steps = preparation.loop, preparation.schedule.steps
+    run.compared = "train" in steps.compared
+    run._roots, run._objects = loop.roots, steps.journal.objects
+    run._holds_back = loop.validation is not None
 
 
 def _start_stream(loop: Loop, run: Run) -> Run:
     """Submits the first part of a loop, or continues the paused run that the loop resumes."""
     limits = check_options(loop)
-    run._roots, run._validates = loop.roots, loop.validation is not None
-    status = None if loop.resume is None else status_of_run(loop.resume)
-    part = None if status is None else part_of(status)
-    if status is None or part is None or part.is_last:
-        stream = Stream(loop, limits, seed_of(loop))
-        run.quote, run.compared = stream.begin()
-    elif loop.dry_run:
-        raise InvalidInput("a paused run has no quote; leave out dry_run to continue it")
+    preparation, status = _begin(loop)
+    stream = Stream(preparation, limits, run._tensors_by_job)
+    if status is not None and is_paused(status) and not loop.dry_run:
+        stream.continue_after(status)
     else:
-        earlier = (status.get("labels") or {}).get(RESUMES_LABEL)
-        stream = Stream(replace(loop, resume=earlier, compare=False), limits, part.seed)
-        stream.continue_after(status, part)
+        run.quote = stream.begin()
+    _connect(run, preparation)
     if not loop.dry_run:
         run.id, run._stream, run._has_parts = stream.run, stream, True
     return run
+
+
+def _begin(loop: Loop) -> tuple[Preparation, JobStatus | None]:
+    """Returns a run in the making. If that finishes a run from its latest checkpoint, it also returns its status."""
+    if loop.resume is None:
+        return Preparation(loop), None
+    earlier, name = resumed_run(loop.resume)
+    status = None if name or earlier._file else _await_end(earlier)
+    try:
+        checkpoint = earlier._checkpoint(name, status, is_whole=False)
+    except NotFound as e:
+        if status is None:
+            raise
+        raise NotFound(f"{e}\nif it has trained nothing, repeat the call that has submitted it") from None
+    if checkpoint.is_final and not _may_repeat(loop, checkpoint, status):
+        return Preparation(loop, checkpoint), None
+
+    preparation = Preparation(loop, checkpoint, finishes=True)
+    try:
+        with preparation.tracing():
+            _warn_of_successor(checkpoint, status)
+    except OtherData as e:
+        if status is not None and is_paused(status):
+            raise
+        if isinstance(loop.loader, Iterator):
+            loop = replace(loop, loader=itertools.chain([e.batch], loop.loader))
+        steps = count_lines(checkpoint.lines, "train")
+        warn(
+            f"this call starts with another batch than the run, so all of its batches are trained after step {steps:,}"
+        )
+        return Preparation(loop, checkpoint), None
+    return preparation, status
+
+
+def _await_end(run: Run) -> JobStatus:
+    """Returns the last status of a run's newest job. It raises a failure that the caller cannot have known of."""
+    status = run._job_status()
+    return status if status["ended"] is not None else Job(status["job"]).wait()
+
+
+def _may_repeat(loop: Loop, checkpoint: Checkpoint, status: JobStatus | None) -> bool:
+    """Reports whether a call may be meant to finish a run, although that run has taken its last step.
+
+    The user cannot know whether a stop has come in time, or whether a lost process has submitted a stream's last part.
+    """
+    header = checkpoint.header
+    if status is None or tuple(header.plan) != (loop.epochs, loop.length):
+        return False
+    if not has_finished(status):
+        return True
+    finder = Finder(loop.roots)
+    tensors = (finder.find(header.originals[name]) for name in header.changed)
+    are_new = not any(isinstance(x, torch.Tensor) and origins.belongs_to(x, header.key) for x in tensors)
+    return loop.stream and part_of(status) is not None and isinstance(loop.resume, str) and are_new
+
+
+def _warn_of_successor(checkpoint: Checkpoint, status: JobStatus | None) -> None:
+    if status is None or checkpoint.is_final:
+        return
+    for later in jobs(label={RESUMES_LABEL: checkpoint.job}, limit=1):
+        warn(f"{later.id} has resumed this run before; resume that one instead, unless its steps should be repeated")

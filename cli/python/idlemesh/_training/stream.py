@@ -5,6 +5,7 @@ parts are erased once a later one has finished. Between parts the run holds no d
 process goes away.
 """
 
+import itertools
 import math
 import shutil
 import tempfile
@@ -14,26 +15,18 @@ from contextlib import contextmanager, suppress
 from dataclasses import replace
 from typing import Any
 
-import torch
-
-from .._base.errors import Error, InvalidInput, JobFailed, TimedOut
-from .._capture.journal import JOURNAL
-from .._capture.snapshot import Snapshot
-from .._capture.state import State
+from .._base.errors import Error, JobFailed, TimedOut
 from .._client import meshctl
 from .._client.jobs import MICROCREDITS, Job, JobStatus, Quote
-from .._client.parts import PART_LABEL, RUN_LABEL, Part, part_of
-from .epochs import Loop, Schedule
+from .._client.parts import PART_LABEL, RUN_LABEL, Part, has_finished, part_of
+from .._format.tensors import SampleTensor
+from .checkpoint import count_lines
+from .download import state_files
+from .epochs import Schedule
 from .job_files import TrainingJob
-from .resume import Remote, lines_before, lines_of, resumed, state_files
-from .submission import (
-    advance_generator,
-    compiling_runner,
-    new_job,
-    quote_job,
-    submit_job,
-    warn_of_quote,
-)
+from .preparation import Preparation
+from .results import download_tensors
+from .submission import compiling_runner, quote_job, submit_job, warn_of_quote
 
 # A part ends at a size, or after a time of preparation. Both start small so that training begins soon, and double with
 # each part, because the state passes through the gateway between two parts.
@@ -48,18 +41,15 @@ _DISK_SHARE = 4
 class Stream:
     """The data of a run that has not been submitted yet. The loader runs only during calls of the methods."""
 
-    def __init__(self, loop: Loop, limits: Quote, seed: int) -> None:
+    def __init__(self, preparation: Preparation, limits: Quote, tensors: dict[str, list[SampleTensor]]) -> None:
+        """The dict gets the tensors that each part's validations have returned, before the part is erased."""
         self.run = ""
         """The run's ID."""
-        self.lines: list[str] = []
-        """The metrics of the parts before the newest."""
-        self._loop, self._limits, self._seed = loop, limits, seed
+        self.preparation = preparation
+        loop = self._loop = preparation.loop
+        self._limits, self._tensors = limits, tensors
         self._budget = loop.options.get("max_total") or (limits.max_total or 0) * loop.devices
-        self._state = State(loop.roots)
-        self._schedule: Schedule
-        self._remote: Remote  # the large tensors of the run that this one resumes
-        self._position: Snapshot | None = None  # the objects after the last sample so far
-        self._has_gradients = torch.is_grad_enabled()
+        self._skipped = count_lines(preparation.lines, "train")
         self._number = 0  # of the next part
         self._job: TrainingJob | None = None  # the next part, once it has been begun
         self._is_ready = False  # whether that part has all of its samples and graphs
@@ -68,36 +58,33 @@ class Stream:
         self.is_broken = False
         """Whether an error or an interrupt has left the loader at an unknown place."""
 
-    def begin(self) -> tuple[Quote, bool]:
-        """Submits the first part. It returns the run's quote, and whether its first step was compared."""
-        with compiling_runner():
-            job = self._fill()
+    @property
+    def _schedule(self) -> Schedule:
+        return self.preparation.schedule
+
+    def begin(self) -> Quote:
+        """Submits the first part, and returns the run's quote."""
         try:
-            with self._tracing() as remote:
-                job.save(self._schedule.steps, remote)
+            with compiling_runner():
+                job = self._fill()
+            with self._tracing():
+                self.preparation.save(job)
             quoted = replace(self._extrapolate(quote_job(self._loop, job)), timeout=self._limits.timeout)
-            warn_of_quote(quoted, self._loop.length or self._schedule.trained)
+            warn_of_quote(quoted, (self._loop.length or self._schedule.trained) - self._skipped)
             if not self._loop.dry_run:
                 self.run = self._submit(job, "", 0, 0)
         finally:
             self.close()
-        return quoted, "train" in self._schedule.steps.compared
+        return quoted
 
-    def continue_after(self, status: JobStatus, part: Part) -> None:
-        """Runs the loader up to the end of a part that another process has submitted."""
-        if status["ended"] is not None and (status["state"] != "done" or status.get("stopped")):
-            raise InvalidInput(f"the run has ended in {status['job']}; load its state, and leave out resume")
-        with self._tracing():
-            self._schedule.fill(None, lambda: self._schedule.samples >= part.samples)
-            reached = self._schedule.samples, self._schedule.steps.hosts.digest()
-        if reached != (part.samples, part.schedule) or self._schedule.is_finished:
-            raise InvalidInput(
-                "these arguments do not lead to the step at which the run has paused; "
-                "create the objects and the loader as for that run, and do not load its state first"
-            )
+    def continue_after(self, status: JobStatus) -> None:
+        """Takes over a paused run, to whose end the preparation has been brought."""
+        part: Any = part_of(status)
         self.run = (status.get("labels") or {}).get(RUN_LABEL, status["job"])
-        self.lines = lines_before(status, part) if part.previous else []
         self._number = part.number + 1
+        if part.previous:
+            with suppress(Error):  # The lost process may have erased that part already.
+                self._save_tensors(part.previous)
 
     def prepare(self, deadline: float = math.inf) -> None:
         """Writes and uploads the next part, if there is one. It may return early at a time of time.monotonic."""
@@ -121,22 +108,26 @@ class Stream:
             raise JobFailed(f"{self.run} has spent its max_total of {self._budget:g} credits")
         if seconds >= (self._limits.timeout or math.inf):
             raise TimedOut(f"{self.run} has reached its timeout of {self._limits.timeout:g} s")
-        lines = self.lines + lines_of(status)
-        job = self._fill()
-        if not job.labels:  # A submission that has failed can be repeated.
-            carried = {name: file for name, file in state_files(status).items() if name != JOURNAL}
+        job, newest = self._fill(), status["job"]
+        self._save_tensors(newest)
+        if not self.preparation.has_passed(newest):  # A submission that has failed can be repeated.
+            lines = meshctl.run("job", "logs", "--", newest)[0].splitlines()
+            self.preparation.pass_job(newest, lines, state_files(status))
+        if not job.labels:
             with self._tracing():
-                job.save(self._schedule.steps, Remote(), carried, lines)
+                self.preparation.save(job)
         self._erase([part.previous] if part.previous else [])
-        self._submit(job, status["job"], spent, seconds)
-        self.lines = lines
+        self._submit(job, newest, spent, seconds)
         self.close()
+
+    def _save_tensors(self, job: str) -> None:
+        if self._schedule.returned.tensors:
+            self._tensors[job] = download_tensors(job, len(self._schedule.returned.tensors))
 
     def end(self, status: JobStatus) -> None:
         """Drops everything that a run no longer needs once its newest part has ended it."""
         part = part_of(status)
-        has_state = status["state"] == "done" and not status.get("stopped")
-        self._erase([part.previous] if part and part.previous and has_state else [])
+        self._erase([part.previous] if part and part.previous and has_finished(status) else [])
         self.close()
 
     def close(self) -> None:
@@ -149,21 +140,10 @@ class Stream:
         self._job, self._staged, self._is_ready = None, None, False
 
     @contextmanager
-    def _tracing(self) -> Iterator[Remote]:
-        """Brings the objects to the last sample so far, and afterwards gives them back to the user."""
-        loop, state = self._loop, self._state
+    def _tracing(self) -> Iterator[None]:
         self.is_broken = True
-        with (
-            resumed(loop.resume, loop.roots) as remote,
-            state.borrowed(keeps_gradients=not loop.is_train, continues=self._position),
-            torch.set_grad_enabled(self._has_gradients),
-        ):
-            if self._position is None:
-                state.changing.update(filter(None, map(state.name_of, remote.stand_ins)))  # Python must not read these.
-                self._schedule, self._remote = Schedule(loop, state), remote
-            self._schedule.steps.allow_loading(everything=loop.resume is not None)
-            yield self._remote
-            self._position = state.backup()
+        with self.preparation.tracing():
+            yield
         self.is_broken = False
 
     def _fill(self, deadline: float = math.inf) -> TrainingJob:
@@ -176,19 +156,18 @@ class Stream:
         with self._tracing():
             schedule = self._schedule
             if self._job is None:
-                self._job = new_job(self._loop)
-                schedule.steps.journal.restart()
+                self._job = self.preparation.new_job()
             samples = self._job.samples
 
             def is_full() -> bool:
-                return len(samples) > 0 and (samples.size >= size or time.monotonic() >= until)
+                # A job holds its checkpoints on the device, so each epoch that is kept ends a part.
+                keeps = schedule.keeping.has_epoch_after(schedule.samples - len(samples))
+                return len(samples) > 0 and (keeps or samples.size >= size or time.monotonic() >= until)
 
-            schedule.fill(self._job, lambda: is_full() or time.monotonic() >= deadline)
+            self.preparation.fill(self._job, lambda: is_full() or time.monotonic() >= deadline)
             if schedule.is_finished or is_full():
-                self._job.add_graphs(schedule.steps, self._seed, is_last=schedule.is_finished)
+                self.preparation.complete(self._job)
                 self._is_ready = True
-        if schedule.is_finished:
-            advance_generator()
         return self._job
 
     def _largest_part(self) -> int:
@@ -203,8 +182,8 @@ class Stream:
             previous=previous,
             is_last=schedule.is_finished,
             samples=schedule.samples,
-            schedule=schedule.steps.hosts.digest(),
-            seed=self._seed,
+            schedule="",
+            seed=schedule.seed,
             spent_ucr=spent,
             seconds=round(seconds, 3),
         )
@@ -212,16 +191,19 @@ class Stream:
         left: dict[str, Any] = {"max_total": round(self._budget - spent / MICROCREDITS, 6)}
         if self._limits.timeout:
             left["timeout"] = f"{math.ceil(self._limits.timeout - seconds)}s"
-        submitted = submit_job(self._loop, job, labels, **left)
+        submitted = submit_job(self.preparation, job, labels, **left)
         self._number += 1
         return submitted
 
     def _erase(self, parts: list[str]) -> None:
-        """Erases parts. One that is being checked is tried again with the next, unless too many are waiting."""
-        pending, self._obsolete = dict.fromkeys(self._obsolete + parts), []
-        for part in pending:
+        """Erases parts. One with a kept checkpoint is tried again with the next, as are a few that are being checked."""
+        pending = dict.fromkeys(self._obsolete + parts)
+        keeping = {place.job for place in self.preparation.kept.values()}
+        self._obsolete = [part for part in pending if part in keeping]
+        most = len(self._obsolete) + _MAX_AWAITING_CHECKS
+        for part in itertools.filterfalse(keeping.__contains__, pending):
             try:
-                if len(self._obsolete) < _MAX_AWAITING_CHECKS and _awaits_check(part):
+                if len(self._obsolete) < most and _awaits_check(part):
                     self._obsolete.append(part)
                 else:
                     meshctl.run("job", "erase", "--", part)
@@ -235,7 +217,7 @@ class Stream:
         length = self._loop.length
         if length is None or self._job is None:
             return replace(first.scaled(None), upload_bytes=None)
-        factor = length / self._schedule.trained
+        factor = max(length - self._skipped, 1) / max(self._schedule.trained - self._skipped, 1)
         data = sum(path.stat().st_size for path in self._job.inputs.values())
         return replace(first.scaled(factor), upload_bytes=(first.upload_bytes or 0) + int(data * (factor - 1)))
 

@@ -1,6 +1,5 @@
-"""Turns a training loop into a job: checks its options, goes through its epochs, quotes it and submits it."""
+"""Turns a training loop into a job: checks its options, writes its files, quotes it and submits it."""
 
-import hashlib
 import numbers
 import tempfile
 from collections.abc import Iterator, Mapping
@@ -10,31 +9,27 @@ from pathlib import Path
 from typing import Any
 
 import numpy as np
-import torch
 
-from .._base.errors import Error, InsufficientFunds, InvalidInput, warn
+from .._base.errors import Error, InvalidInput, warn
 from .._base.options import labels_of
-from .._capture.snapshot import Snapshot
-from .._capture.state import State
 from .._client import meshctl
 from .._client.jobs import Quote, quote, submit, submit_command
+from .._client.parts import RESUMES_LABEL
 from .._format import onnx
+from .._format.contract import CODE_STORAGE_QUOTA
 from .._format.precision import runner_arguments
-from .epochs import Loop, Schedule
+from .epochs import Loop
 from .job_files import TrainingJob
-from .resume import RESUMES_LABEL, resumed
+from .preparation import Preparation
 
 
 @dataclass
 class Prepared:
     """A run whose files are written."""
 
-    loop: Loop
+    preparation: Preparation
     job: TrainingJob
     quote: Quote
-    compared: bool
-    schedules: tuple[Snapshot, Snapshot]
-    """The schedulers and the optimizers' settings before and after the run."""
 
 
 def require_count(name: str, value: Any) -> None:
@@ -43,52 +38,27 @@ def require_count(name: str, value: Any) -> None:
 
 
 @contextmanager
-def prepared(loop: Loop) -> Iterator[Prepared]:
-    """Traces and quotes a loop, and leaves the user's objects as they were. The files last as long as the context."""
-    timeout = check_options(loop).timeout
-    seed, state = seed_of(loop), State(loop.roots)
-    with closing(new_job(loop)) as job:
-        with (
-            compiling_runner(),
-            resumed(loop.resume, loop.roots) as remote,
-            state.borrowed(keeps_gradients=not loop.is_train),
-        ):
-            state.changing.update(filter(None, map(state.name_of, remote.stand_ins)))  # Python must not read these.
-            schedule = Schedule(loop, state)
-            steps = schedule.steps
-            first_settings = steps.hosts.settings
-            schedule.fill(job)
-            job.add_graphs(steps, seed)
-            job.save(steps, remote)
-        advance_generator()
-        quoted = replace(quote_job(loop, job), timeout=timeout)
-        warn_of_quote(quoted, schedule.trained)
-        yield Prepared(loop, job, quoted, "train" in steps.compared, (first_settings, steps.hosts.settings))
-
-
-def new_job(loop: Loop) -> TrainingJob:
-    return TrainingJob(loop.devices, keeps_gradients=not loop.is_train, precision=loop.precision)
-
-
-def seed_of(loop: Loop) -> int:
-    """Returns the job's seed. It draws nothing, so that the loader shuffles as it would in a local loop."""
-    if loop.seed is not None:
-        return loop.seed % 2**32
-    return int.from_bytes(hashlib.sha256(torch.get_rng_state().numpy().tobytes()).digest()[:4], "little")
-
-
-def advance_generator() -> None:
-    """Gives the next run another seed, even if nothing else has used the generator."""
-    torch.randint(2, ())
+def written(preparation: Preparation, limits: Quote) -> Iterator[Prepared]:
+    """Writes and quotes all of a run as one job, whose files last as long as the context."""
+    with closing(preparation.new_job()) as job:
+        with compiling_runner(), preparation.tracing():
+            skipped = preparation.schedule.trained
+            preparation.fill(job)
+            preparation.complete(job)
+            preparation.save(job)
+        quoted = replace(quote_job(preparation.loop, job), timeout=limits.timeout)
+        warn_of_quote(quoted, preparation.schedule.trained - skipped)
+        yield Prepared(preparation, job, quoted)
 
 
 def _options(loop: Loop, overrides: Mapping[str, Any]) -> Any:
     return {**loop.options, "pool": loop.devices if loop.devices > 1 else None, **overrides}
 
 
-def submit_job(loop: Loop, job: TrainingJob, labels: Mapping[str, Any], **overrides: Any) -> str:
+def submit_job(preparation: Preparation, job: TrainingJob, labels: Mapping[str, Any], **overrides: Any) -> str:
     """Submits a job that has been saved, and returns its ID."""
-    resumes = {} if loop.resume is None else {RESUMES_LABEL: loop.resume}
+    loop = preparation.loop
+    resumes = {RESUMES_LABEL: preparation.resumed_job} if preparation.resumed_job else {}
     overrides["label"] = {**labels, **labels_of(loop.options), **job.labels, **resumes}
     return submit(job.model, runner_arguments(loop.precision), inputs=job.inputs, **_options(loop, overrides)).id
 
@@ -102,8 +72,8 @@ def quote_job(loop: Loop, job: TrainingJob) -> Quote:
 
 
 def _suggest_stream(quoted: Quote) -> Error | None:
-    if isinstance(quoted.refusal, InsufficientFunds) and "would store" in str(quoted.refusal):
-        return InsufficientFunds(f"{quoted.refusal}\nor pass stream=True, which stores only part of the data at a time")
+    if quoted.refusal is not None and quoted.refusal.code == CODE_STORAGE_QUOTA:
+        quoted.refusal.args = (f"{quoted.refusal}\nor pass stream=True, which stores only part of the data at a time",)
     return quoted.refusal
 
 
@@ -119,6 +89,8 @@ def check_options(loop: Loop) -> Quote:
     for name in ("shards", "service", "pool", "detach", "output_dir"):
         if loop.options.get(name) not in (None, False, 1):
             raise InvalidInput(f"a training run cannot have the option {name}")
+    if loop.keep and loop.options.get("no_retention"):
+        raise InvalidInput("no_retention erases a run when it is loaded, so it cannot keep checkpoints")
     if "devices" in loop.options:
         raise InvalidInput("loop runs on one device; idlemesh.train takes devices")
     arguments = runner_arguments(loop.precision)

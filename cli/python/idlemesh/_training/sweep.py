@@ -35,8 +35,7 @@ def sweep(
     check_torch()
     import torch
 
-    from .start import start_prepared
-    from .submission import prepared
+    from .start import prepared, start_prepared
 
     generator_state, trained, pending, runs = torch.get_rng_state(), set[torch.Tensor](), [], []
     with ExitStack() as stack:
@@ -46,9 +45,9 @@ def sweep(
             loop = training.loop()
             if loop.stream:
                 raise InvalidInput("the runs of a sweep cannot be streamed; call train for each of them instead")
-            if not trained.isdisjoint(training.parameters):
+            if not trained.isdisjoint(training.trained):
                 raise InvalidInput("two runs would train the same parameters; make setup create or copy the model")
-            trained.update(training.parameters)
+            trained.update(training.trained)
             run = Run("", training.model, training.optimizer)
             pending.append((stack.enter_context(prepared(loop)), run, configuration))
         try:

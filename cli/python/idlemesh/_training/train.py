@@ -2,18 +2,15 @@
 
 import functools
 import inspect
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any, Literal
 
-import numpy as np
-
 from .._base.errors import InvalidInput, Unsupported
 from .._base.options import JobOptions
-from .._base.tree import flatten
 from .._base.versions import check_torch
 from .._format.precision import Precision
-from .run import Run, id_of, roots_of_model
+from .run import Keep, Resumable, Run, roots_of_model
 
 if TYPE_CHECKING:
     import torch
@@ -37,11 +34,13 @@ def train(
     devices: int = 1,
     clip_grad_norm: float | None = None,
     validation: Iterable[Any] | None = None,
-    resume: Run | str | None = None,
+    keep: Keep = (),
+    resume: Resumable | None = None,
     stream: bool = False,
     seed: int | None = None,
     precision: Precision = "float32",
     compare: bool = True,
+    trace_every_step: bool = False,
     dry_run: bool = False,
     **options: "Unpack[JobOptions]",
 ) -> Run:
@@ -63,14 +62,19 @@ def train(
             model without batch statistics, devices=N gives the same bits as accumulation_steps=N.
         clip_grad_norm: The largest L2 norm of all gradients together.
         validation: Batches that run in evaluation mode after each epoch.
-        resume: An earlier run of the same objects, or its ID. The new run continues from its final state, whose large
-            tensors stay on the mesh. The call waits until that run has finished.
+        keep: The checkpoints that the mesh keeps besides the latest: "epochs", the number of an epoch, or the best by a
+            metric, as in "min val_loss" or "max val_accuracy". A list gives several.
+        resume: An earlier run of the same objects, its ID, one of its checkpoints, or a file of Run.save. After a run
+            that has finished, this call trains a further stage. Otherwise it must repeat that run's call, and skips
+            the steps that were trained. It waits for a run that is still going on.
         stream: Upload the data while the run trains, with bounded storage. The loader then runs during Run.wait and
             Run.follow. If this process ends, the run pauses, and the same call with its ID as resume continues it.
         seed: The seed of dropout and other random operators. By default it comes from PyTorch's generator.
         precision: With "int8", large linear layers compute in 8-bit integers, and frozen weights are stored in 8 bits.
             That is faster and cheaper, and still gives the same bits on every device.
         compare: Whether to compare the first step with eager PyTorch before the upload, if that takes under 10 s.
+        trace_every_step: Run the Python code for every step, and reuse no trace. That is slow, but also follows values
+            that the package cannot see, such as a file's content.
         dry_run: Submit nothing, and return a run that has only its quote.
         **options: The flags of `meshctl submit`, such as max_total=5, timeout="8h" or min_vram="14GiB".
 
@@ -103,6 +107,8 @@ def train(
         clip_grad_norm=clip_grad_norm,
         validation=validation,
         resume=resume,
+        keep=keep,
+        trace_every_step=trace_every_step,
         stream=stream,
         seed=seed,
         precision=precision,
@@ -128,7 +134,9 @@ class Training:
     devices: int
     clip_grad_norm: float | None
     validation: Iterable[Any] | None
-    resume: Run | str | None
+    resume: Resumable | None
+    keep: Keep
+    trace_every_step: bool
     stream: bool
     seed: int | None
     precision: Precision
@@ -139,15 +147,13 @@ class Training:
     def loop(self) -> "Loop":
         """Checks the arguments, and returns the loop for which they stand."""
         from .epochs import Loop
-        from .loaders import accelerated
 
         self._check()
         steps_per_epoch = self.scheduler is not None and self.scheduler_interval == "epoch"
-        is_parallel = self.devices > 1
         return Loop(
             roots=roots_of_model(self.model, self.optimizer, self.scheduler) | {"loss_fn": self.loss_fn},
-            step=self._backward if is_parallel else self._step,
-            loader=self.loader if is_parallel else _Grouped(accelerated(self.loader), self.accumulation_steps),
+            step=self._backward,
+            loader=self.loader,
             epochs=self.epochs,
             validate=self._loss,
             validation=self.validation,
@@ -158,17 +164,23 @@ class Training:
             dry_run=self.dry_run,
             options=self.options,
             is_train=True,
-            resume=id_of(self.resume),
+            resume=self.resume,
+            keep=self.keep,
+            trace_every_step=self.trace_every_step,
             stream=self.stream,
             devices=self.devices,
-            update=self._update if is_parallel else None,
+            update=self._update,
             batches_per_device=self.accumulation_steps,
         )
 
     @functools.cached_property
     def parameters(self) -> list[Any]:
-        """The parameters that train. A step that read them from the optimizer could not be skipped."""
-        return [p for group in self.optimizer.param_groups for p in group["params"] if p.requires_grad]
+        """The optimizer's parameters. A step that read them from the optimizer could not be skipped."""
+        return [p for group in self.optimizer.param_groups for p in group["params"]]
+
+    @property
+    def trained(self) -> list[Any]:
+        return [parameter for parameter in self.parameters if parameter.requires_grad]
 
     def _check(self) -> None:
         import torch
@@ -181,7 +193,7 @@ class Training:
             raise InvalidInput(f"devices can be at most {_MAX_DEVICES}, not {self.devices}")
         if not isinstance(self.optimizer, torch.optim.Optimizer):
             raise InvalidInput(f"train takes one optimizer, not a {type(self.optimizer).__name__}; use idlemesh.loop")
-        if not self.parameters:
+        if not self.trained:
             raise InvalidInput("no parameter of the optimizer requires a gradient")
         if self.scheduler_interval not in ("step", "epoch"):
             raise InvalidInput(f"scheduler_interval must be 'step' or 'epoch', not {self.scheduler_interval!r}")
@@ -202,13 +214,6 @@ class Training:
         loss = self.loss_fn(self.model, batch)
         if not isinstance(loss, torch.Tensor) or loss.numel() != 1:
             raise InvalidInput("loss_fn must return a tensor with one element")
-        return loss
-
-    def _step(self, item: tuple[Any, int]) -> Any:
-        batch, group_size = item
-        loss = self._backward(batch)
-        if group_size:
-            self._update(group_size)
         return loss
 
     def _backward(self, batch: Any) -> Any:
@@ -236,28 +241,3 @@ class Training:
         self.optimizer.zero_grad(set_to_none=True)
         if self.scheduler is not None and self.scheduler_interval == "step":
             self.scheduler.step()
-
-
-@dataclass
-class _Grouped:
-    """Yields each batch with the size of the group that it ends, or with zero. The last group may be smaller."""
-
-    batches: Iterable[Any]
-    size: int
-
-    def __len__(self) -> int:
-        return len(self.batches)  # type: ignore[arg-type]
-
-    def __iter__(self) -> Iterator[tuple[Any, int]]:
-        held, count = None, 0
-        for batch in self.batches:
-            if count:
-                yield held, 0
-            count = (count + 1) % self.size
-            if count:
-                tensors, structure = flatten(batch)  # A loader may reuse its buffers for the next batch.
-                held = structure.fill([x.copy() if isinstance(x, np.ndarray) else x.clone() for x in tensors])
-            else:
-                yield batch, self.size
-        if count:
-            yield held, count

@@ -1,0 +1,91 @@
+"""Notices changes to objects that a snapshot can neither describe nor set back, such as iterators and large arrays.
+
+An audit finds a lasting change only some steps later. A change that is noticed here takes effect at the right step.
+"""
+
+import array
+import collections
+import contextvars
+import ctypes
+import gc
+import itertools
+import operator
+import os
+import queue
+import threading
+import zlib
+from collections.abc import Hashable, Iterator
+from types import GeneratorType
+from typing import Any
+
+import numpy as np
+from torch.utils.data import Dataset
+
+from .objects import name_of
+from .snapshot import PRIMITIVES, Snapshot
+
+_BUFFERS = (bytearray, array.array, ctypes._SimpleCData, ctypes.Array)
+_WITH_ATTRIBUTES = (
+    Dataset,
+    collections.ChainMap,
+    collections.UserDict,
+    collections.UserList,
+    queue.Queue,
+    threading.Event,
+    threading.local,
+)
+_CONTAINERS = (dict, list, tuple, set, collections.deque)
+_WATCHED = (np.ndarray, Iterator, contextvars.ContextVar, *_BUFFERS, *_WITH_ATTRIBUTES, *_CONTAINERS)
+# The objects are read before every step, so only the start of a large one is.
+_MAX_ELEMENTS = 1 << 14
+_MAX_ITEMS = 16
+_MAX_DEPTH = 3
+_ENVIRONMENT = "os.environ"
+
+
+class Watch:
+    """The opaque objects of a snapshot and the environment variables, as of the last look."""
+
+    def __init__(self, snapshot: Snapshot) -> None:
+        self._objects = {name_of(path): x for path, x in snapshot.opaque if _is_watched(x)}
+        self._summaries = self._summarize()
+
+    def changes(self) -> list[str]:
+        """Names the objects that have changed since the last look."""
+        before, self._summaries = self._summaries, self._summarize()
+        return [name for name, summary in self._summaries.items() if summary != before[name]]
+
+    def _summarize(self) -> dict[str, Hashable]:
+        summaries = {name: _summary(x, _MAX_DEPTH) for name, x in self._objects.items()}
+        encoded = getattr(os.environ, "_data", os.environ)  # Decoding the variables would take longer than a step.
+        summaries[_ENVIRONMENT] = tuple(encoded.values())
+        return summaries
+
+
+def _is_watched(x: Any) -> bool:
+    return isinstance(x, _WATCHED) and not hasattr(x, "write")  # A file is an iterator too.
+
+
+def _summary(x: Any, depth: int) -> Hashable:
+    """Returns a value that differs once an object has changed. It runs none of the user's code."""
+    if type(x) in (*PRIMITIVES, itertools.count):
+        return repr(x)
+    if isinstance(x, np.ndarray):
+        return zlib.crc32(x.flat[:_MAX_ELEMENTS].tobytes())
+    if isinstance(x, _BUFFERS):
+        view = memoryview(x)
+        return view.nbytes, zlib.crc32(view[:_MAX_ELEMENTS] if view.ndim else view)
+    if not depth or not _is_watched(x):
+        return id(x)
+    length = operator.length_hint(x) if type(x).__module__ == "builtins" else 0
+    return length, *(_summary(part, depth - 1) for part in itertools.islice(_parts(x), _MAX_ITEMS))
+
+
+def _parts(x: Any) -> Any:
+    if isinstance(x, contextvars.ContextVar):
+        return [x.get(None)]
+    if isinstance(x, _CONTAINERS):
+        return x.values() if isinstance(x, dict) else x
+    if isinstance(x, GeneratorType):
+        return [x.gi_frame and x.gi_frame.f_lasti, *gc.get_referents(x)]
+    return vars(x).values() if hasattr(x, "__dict__") else gc.get_referents(x)

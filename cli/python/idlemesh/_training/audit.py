@@ -1,0 +1,133 @@
+"""Checks that the traces which steps have reused are still what the user's code does.
+
+A trace is reused on the strength of the objects that the package can see. Tracing again from the same starting point
+finds every lasting change to the others. An audit is undone afterwards, so it has no effect on a run's result.
+"""
+
+import functools
+import zlib
+from collections.abc import Callable, Hashable, Mapping
+from dataclasses import dataclass
+from typing import Any
+
+import torch
+
+from .._base.errors import Unsupported
+from .._base.source import Location, describe
+from .._capture.function import Batch, Function
+from .._capture.objects import Path, name_of
+from .._capture.recording import Recording, arguments
+from .._capture.scalars import digest
+from .._capture.snapshot import Leaf
+from .._capture.state import View
+from .schedulers import HostStep
+
+_FIRST_INTERVAL = 16  # reused traces before the first audit
+_GROWTH = 4  # of the interval with each audit
+
+
+class Outline:
+    """What the user's own code has done in a step. It leaves out the optimizers, which run again for every step."""
+
+    def __init__(self, recording: Recording, host: HostStep, changes: Mapping[Path, Leaf]) -> None:
+        names = _input_names(recording)
+        computed: dict[int, int] = {}
+
+        def name(number: int) -> Hashable:
+            return names.get(number) or ("tensor", computed.setdefault(number, len(computed)))
+
+        self.calls: list[int] = []
+        """A checksum of each call, which is the same in every process."""
+        self.locations: list[Location] = []
+        for index, call in enumerate(recording.calls):
+            if index in host.optimizer_calls:
+                continue
+            args, kwargs = arguments(call, name, recording.scalars.__getitem__)
+            kwargs.pop("generator", None)
+            results = [name(number) for number in call.results if number is not None]
+            self.calls.append(_checksum((call.op.__name__, args, kwargs, results)))
+            self.locations.append(recording.locations[index])
+        self.effects: dict[str, Any] = {f"the metric {key}": name(x) for key, x in recording.results.items()}
+        self.effects["the calls of optimizers and schedulers"] = host.order, host.is_repeatable
+        own = (path for path in changes if not any(label.startswith(".state[") for label in path))
+        self.effects |= {name_of(path): repr(changes[path]) for path in own}
+
+    @functools.cached_property
+    def checksum(self) -> int:
+        return _checksum(self.calls)
+
+    def difference(self, other: "Outline") -> str | None:
+        """Describes the first difference from another outline, if there is one."""
+        if self.calls != other.calls:
+            longer = max(other, self, key=lambda outline: len(outline.calls))
+            differing = (i for i, pair in enumerate(zip(self.calls, other.calls)) if pair[0] != pair[1])
+            first = next(differing, min(len(self.calls), len(other.calls)))
+            return "its operators or their numbers" + describe(longer.locations[first])
+        keys = {**self.effects, **other.effects}
+        return next((key for key in keys if self.effects.get(key) != other.effects.get(key)), None)
+
+
+def _checksum(value: Any) -> int:
+    return zlib.crc32(repr(value).encode())
+
+
+def _input_names(recording: Recording) -> dict[int, Hashable]:
+    names: dict[int, Hashable] = {}
+    for x in recording.inputs:
+        if x.source == "constant":
+            names[x.number] = digest(recording.constants[x.key])
+        else:
+            names[x.number] = x.source, recording.scalars[x.key] if x.source == "scalar" else x.key
+    return names
+
+
+@dataclass(eq=False)
+class Trace:
+    """A recorded call, with all that is needed to make it again."""
+
+    function: Function
+    batch: Batch
+    """A batch of the same shapes, without elements."""
+    before: View
+    changing: frozenset[str]
+    outline: Outline
+    has_gradients: bool
+
+
+class Auditor:
+    """Keeps track of the traces that have been reused since they were last confirmed."""
+
+    def __init__(self, retrace: Callable[[Trace], Outline]) -> None:
+        self._retrace = retrace
+        self._unconfirmed: dict[Trace, tuple[int, int]] = {}  # with the first and the last step that have reused it
+        self._reuses = 0
+        self._next_audit = _FIRST_INTERVAL
+
+    def note_reuse(self, trace: Trace, step: int) -> None:
+        """Takes note of a step that has ended, and audits its trace at growing intervals."""
+        first, _ = self._unconfirmed.get(trace, (step, step))
+        self._unconfirmed[trace] = first, step
+        self._reuses += 1
+        if self._reuses == self._next_audit:
+            self._next_audit *= _GROWTH
+            self._confirm(trace)
+
+    def audit(self) -> None:
+        """Raises Unsupported unless all traces that have been reused still hold."""
+        for trace in list(self._unconfirmed):
+            self._confirm(trace)
+
+    def excuse(self) -> None:
+        """Accepts the reuses so far, because a change whose step is known would now explain any difference."""
+        self._unconfirmed.clear()
+
+    def _confirm(self, trace: Trace) -> None:
+        first, last = self._unconfirmed.pop(trace)
+        with torch.set_grad_enabled(trace.has_gradients):
+            difference = trace.outline.difference(self._retrace(trace))
+        if difference is not None:
+            raise Unsupported(
+                f"steps {first:,} to {last:,} have reused a trace, but something that the package cannot see has "
+                "changed the step since then; keep that value in an object in state, or pass trace_every_step=True. "
+                f"The step differs in {difference}"
+            )

@@ -1,0 +1,128 @@
+"""Tells what the user has changed since a run from what is merely out of date.
+
+The comparison has three sides. A value that is as it was before the run, or as a load has left it, gets the
+checkpoint's. Any other value is the user's own, and stays.
+"""
+
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+import torch
+
+from .._base.errors import listed, warn
+from .._capture.journal import ABSENT, is_plain_value
+from .._capture.objects import Finder, Path, name_of
+from .._capture.snapshot import Leaf, leaf_of, value_leaf
+from .._capture.state import NUMBER
+from . import origins
+from .checkpoint import Header
+from .origins import Origin
+from .schedulers import describe_host
+
+_TENSOR = ("tensor",)
+_MISSING = object()
+
+
+def kind_of(leaf: Leaf) -> str | None:
+    return leaf[0] if isinstance(leaf, tuple) else None
+
+
+def is_number(leaf: Leaf) -> bool:
+    """Reports whether a leaf is a Python number that the mesh has computed."""
+    return kind_of(leaf) == "variable" and leaf[2] == NUMBER
+
+
+def are_equal(a: Leaf, b: Leaf) -> bool:
+    return bool(a == b) or repr(a) == repr(b)  # NaN differs from itself.
+
+
+def current_leaves(like: Mapping[Path, Leaf], finder: Finder) -> dict[Path, Leaf]:
+    """Describes what the objects have now at the paths of some leaves."""
+    found = {path: finder.find(path, _MISSING) for path in like if path[0] in finder.roots}
+    return {path: _describe(x, like[path]) for path, x in found.items()}
+
+
+def _describe(x: Any, like: Leaf) -> Leaf:
+    if x is _MISSING:
+        return ABSENT
+    if isinstance(x, torch.Tensor):
+        return value_leaf(x) if kind_of(like) == "value" else _TENSOR
+    leaf = leaf_of(x)
+    return ("object", (), leaf[2]) if kind_of(leaf) == "object" else leaf
+
+
+def edited_values(run: Origin, loaded: Origin | None, current: Mapping[Path, Leaf]) -> list[Path]:
+    """Returns the paths at which the objects have values of the user's own. They may hold a loaded checkpoint."""
+    is_same_run = loaded is not None and loaded.header.key == run.header.key
+    as_loaded = loaded.loaded if loaded else {}
+    edited = []
+    for path, leaf in current.items():
+        if path in as_loaded and are_equal(leaf, as_loaded[path]):
+            continue
+        if path in as_loaded and is_same_run or _is_new_value(path, leaf, run.outdated.get(path, ())):
+            edited.append(path)
+    return edited
+
+
+def _is_new_value(path: Path, leaf: Leaf, outdated: Sequence[Leaf]) -> bool:
+    """Reports whether a plain value is none of the earlier ones. An optimizer's counts belong with its tensors."""
+    if not is_plain_value(leaf) and kind_of(leaf) not in ("list", "dict"):
+        return False
+    if ".grad" in path or any(label.startswith(".state[") for label in path):
+        return False
+    known = [x for x in outdated if kind_of(x) not in ("absent", "same")]
+    return bool(known) and not any(are_equal(leaf, x) for x in known)
+
+
+def edited_tensors(run: Origin, loaded: Origin | None, finder: Finder) -> list[Path]:
+    """Returns the paths of the run's tensors that the user has overwritten or replaced in this process."""
+    key, header = run.header.key, run.header
+    paths = [header.originals[name] for name in header.changed]
+    if loaded is not None and loaded.header.key == key:
+        paths += [path for path, leaf in run.leaves.items() if kind_of(leaf) == "variable" and path in loaded.loaded]
+    found = ((path, finder.find(path)) for path in paths)
+    tensors = {path: x for path, x in found if isinstance(x, torch.Tensor)}
+    if not any(origins.belongs_to(x, key) for x in tensors.values()):  # New objects may start from any weights.
+        return []
+    return [
+        path
+        for path, x in tensors.items()
+        if (origins.is_edited(x, key) if origins.belongs_to(x, key) else not origins.was_loaded(x))
+    ]
+
+
+def foreign_hosts(header: Header, finder: Finder) -> set[Path]:
+    """Returns the optimizers and the schedulers that the run's state would not fit, and warns of each."""
+    foreign = set()
+    for path, description in header.hosts:
+        host = finder.find(path)
+        if host is not None and describe_host(host) != description:
+            warn(f"{name_of(path)} is not like the run's {description}, so it keeps its own state")
+            foreign.add(path)
+    return foreign
+
+
+def own_schedules(header: Header, finder: Finder) -> set[Path]:
+    """Returns the schedulers and the parameter groups, if the user has set up another schedule than the run's.
+
+    Merging two schedules value by value would start the new one at its end.
+    """
+    rates = dict(header.base_rates)
+    current = current_leaves(rates, finder)
+    groups = {path[:-1] for path in rates}
+    optimizers = {path[:-1] for path in groups}
+    schedulers = {path: name for path, name in header.hosts if path not in optimizers}
+    found = {path: finder.find(path) for path in schedulers}
+    are_alike = all(x is None or describe_host(x) == schedulers[path] for path, x in found.items())
+    if are_alike and current == rates:
+        return set()
+    return groups | schedulers.keys()
+
+
+def warn_of_frozen(header: Header, finder: Finder) -> None:
+    """Names the tensors that the run has only read, and that are others now."""
+    tensors = {name: finder.find(header.originals[name]) for name in header.frozen}
+    present = {name: x for name, x in tensors.items() if isinstance(x, torch.Tensor)}
+    others = [name for name, x in present.items() if origins.checksum(x) != header.frozen[name]]
+    if others:
+        warn(f"the run was trained against other values of {listed(others)} than these objects have")

@@ -1,0 +1,92 @@
+"""Reused traces are audited, so that a change which the package cannot see is followed or refused."""
+
+import itertools
+import math
+
+import idlemesh
+import pytest
+import torch
+from torch import nn
+
+pytestmark = pytest.mark.usefixtures("unquoted")
+
+
+@pytest.fixture(autouse=True)
+def unseen_weight(monkeypatch):
+    """The package does not look into a library's modules."""
+    monkeypatch.setattr(math, "weight", 1.0, raising=False)
+
+
+def changing_at(step, batches):
+    for number, batch in enumerate(batches):
+        math.weight = 1.0 if number < step else 2.0
+        yield batch
+
+
+def losses(step, loader, **options):
+    run = idlemesh.loop(step, loader, state=[], compare=False, **options)
+    return [metrics["loss"] for metrics in run.follow()]
+
+
+@pytest.mark.parametrize("step", [3, 17, 40, 99])
+def test_unseen_change_within_an_epoch_is_refused_with_its_line(step):
+    with pytest.raises(idlemesh.Unsupported, match=r"(?s)trace_every_step=True.*test_audits.py.*math.weight"):
+        losses(lambda x: x * math.weight, changing_at(step, [torch.ones(())] * 100))
+
+
+def test_unseen_change_is_found_in_a_trace_that_the_last_step_does_not_use():
+    batches = [torch.ones(n) for n in (1, 2) * 6]
+    with pytest.raises(idlemesh.Unsupported, match="steps 5 to 11"):
+        losses(lambda x: x * math.weight if len(x) == 1 else x.sum(), changing_at(8, batches))
+
+
+def test_unseen_change_is_followed_if_every_step_is_traced():
+    loader = changing_at(6, [torch.ones(())] * 8)
+    assert losses(lambda x: x * math.weight, loader, trace_every_step=True) == [1] * 6 + [2] * 2
+
+
+def test_callback_runs_once_in_each_epoch_and_its_unseen_change_is_followed():
+    def double():
+        math.weight *= 2
+
+    got = losses(lambda x: x * math.weight, [torch.ones(())] * 5, epochs=3, after_epoch=double)
+    assert got == [1] * 5 + [2] * 5 + [4] * 5 and math.weight == 8
+
+
+def test_step_that_advances_an_iterator_is_never_skipped():
+    counter = itertools.count()
+    assert losses(lambda x: x * (1 + (next(counter) >= 6)), [torch.ones(())] * 8) == [1] * 6 + [2] * 2
+
+
+def test_audit_of_the_last_step_does_not_overrun_a_schedule():
+    model = nn.Linear(1, 1)
+    optimizer = torch.optim.RAdam(model.parameters())
+    scheduler = torch.optim.lr_scheduler.OneCycleLR(optimizer, 0.1, 20)
+    options = {"scheduler": scheduler, "dry_run": True}
+    assert idlemesh.train(model, lambda m, x: m(x).sum(), optimizer, [torch.ones(1)] * 20, **options).compared
+
+
+def test_optimizer_that_a_callback_replaces_is_refused():
+    model = nn.Linear(1, 1)
+    state = {"optimizer": torch.optim.Adam(model.parameters())}
+
+    def switch():
+        state["optimizer"] = torch.optim.Adam(model.parameters())
+
+    with pytest.raises(idlemesh.Unsupported, match=r"state\['optimizer'\] is replaced"):
+        idlemesh.loop(model, [torch.ones(1)], state=state, after_epoch=switch)
+
+
+def test_train_carries_a_counter_but_skips_a_log():
+    model, log = nn.Linear(1, 1), []
+    model.calls = 0
+
+    def loss_fn(model, x):
+        model.calls += 1
+        log.append("called")
+        return 0 * model(x).sum() + (model.calls > 6)
+
+    with pytest.warns(UserWarning, match="loss_fn.log grows in every step") as caught:
+        run = idlemesh.train(model, loss_fn, torch.optim.SGD(model.parameters()), [torch.ones(1)] * 8)
+    run.wait()
+    assert run.losses == [0] * 6 + [1] * 2 and model.calls == 8 and caught[0].filename == __file__
