@@ -123,6 +123,23 @@ def test_exported_encoder_takes_any_length_up_to_its_own_limit(client, tmp_path)
         infer(client, model, **batch(2, 5) | {"attention_mask": torch.ones(2, 1, dtype=torch.int64)})
 
 
+class PackedAttention(torch.nn.Module):
+    """Builds its mask for the whole batch from the positions alone, as transformers' decoders do without one."""
+
+    def forward(self, x):
+        positions = torch.arange(x.shape[1])
+        sequences = (positions == 0).expand(x.shape[:2]).cumsum(1)
+        mask = (positions[:, None] >= positions) & (sequences[:, :, None] == sequences[:, None])
+        return torch.nn.functional.scaled_dot_product_attention(x, x, x, mask)
+
+
+@pytest.mark.filterwarnings("error:axis")
+def test_export_allocates_neither_its_largest_mask_nor_its_largest_input(client, tmp_path):
+    module, x = PackedAttention(), torch.randn(3, 11, 4096) / 8
+    model = add_to(client, idlemesh.export(module, tmp_path / "packed", x[:2, :8].clone(), x[:2, :7].clone()))
+    assert_close(infer(client, model, x=x), "output", module(x))
+
+
 class Branching(torch.nn.Module):
     def forward(self, x):
         return x.sum(1) * (2 if x.shape[1] % 8 == 0 else 3) / len(x)

@@ -7,6 +7,7 @@ import torch
 
 from .._base.errors import Unsupported
 from .._base.source import describe
+from .._capture.placeholder import Placeholder
 from .._capture.recording import SCALAR, Call, Input, Recording, arguments, flattened, schema_of
 from .._capture.scalars import Slots, formula_of
 from .._lower.passes import trace
@@ -40,7 +41,7 @@ def lower(recording: Recording, slots: Slots, stacks_results: bool) -> torch.fx.
         return [*results, *(values[number] for number in recording.assigned.values())]
 
     with torch.no_grad():
-        return trace(function, [*(x.layout.empty() for x in inputs), torch.empty(slots.size)])
+        return trace(function, [*(Placeholder(x.layout, None) for x in inputs), torch.empty(slots.size)])
 
 
 class _Replay:

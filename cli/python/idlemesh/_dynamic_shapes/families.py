@@ -226,13 +226,13 @@ def _is_within(inner: Point, outer: Point) -> bool:
 
 
 def stand_in(batch: Batch, sizes: Sizes) -> Batch:
-    """Returns a batch with other sizes. Its elements are undefined, as a recording reads none."""
+    """Returns a batch with other sizes. It has no elements, as a recording reads none."""
     remaining = iter(sizes)
     tensors = []
     for x in batch.tensors:
         shape = [max(next(remaining), 0) for _ in x.shape]
         order = range(x.dim()) if x.is_contiguous() else x.dim_order()
-        tensors.append(torch.empty_permuted(shape, list(order), dtype=x.dtype))
+        tensors.append(torch.empty_permuted(shape, list(order), dtype=x.dtype, device="meta"))
     return Batch(tensors, batch.structure)
 
 

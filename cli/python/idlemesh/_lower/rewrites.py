@@ -8,12 +8,13 @@ from collections.abc import Mapping
 from typing import Any
 
 import torch
-from torch.fx import Node, map_arg
+from torch.fx import Node
 
 from .._ops.aten import Spec, aten, inputs_of, live_nodes, name_of
 from .._ops.attention import ATTENTION, ATTENTION_BACKWARD, GENERATOR_STATE
 from .._ops.cross_entropy import CROSS_ENTROPY, LINEAR_CROSS_ENTROPY
 from .functional import Builder
+from .static_values import static_value
 
 _MASK, _NOISE, _CAUSAL = -5, -4, -3  # the positions of attention's arguments, from the end
 _AND = {"aten.bitwise_and", "aten.logical_and"}
@@ -76,18 +77,12 @@ def _conjuncts(mask: Any) -> list[Node]:
     return [mask]
 
 
-def _static_ancestors(result: Node) -> set[Node] | None:
-    """Returns a node and all that it needs, or None if an input, a random number or undefined memory is among them."""
-    found, pending = set(), [result]
-    while pending:
-        node = pending.pop()
-        is_random = torch.Tag.nondeterministic_seeded in getattr(node.target, "tags", ())
-        if node.op == "placeholder" or is_random or "empty" in _name(node):
-            return None
-        if node not in found:
-            found.add(node)
-            pending += inputs_of(node)
-    return found
+def _is_causal(mask: torch.Tensor, size: tuple[int, ...]) -> bool:
+    """Reports whether a mask without repeated rows or matrices is the lower triangle."""
+    is_one_matrix = mask.shape[:-2].numel() == 1
+    if not is_one_matrix or (min(size) > 1 and mask.shape[-2:] != size):
+        return False
+    return torch.equal(mask.reshape(mask.shape[-2:]).expand(size), torch.ones(size, dtype=torch.bool).tril_())
 
 
 class _Rewriter:
@@ -118,8 +113,8 @@ class _Rewriter:
     def _simplified(self, parts: list[Node], size: tuple[int, int]) -> tuple[Node | None, bool]:
         rest, causal = None, False
         for part in parts:
-            value = self._evaluate(part)
-            if value is not None and value.shape[-2:] == size and bool((value == torch.ones_like(value).tril()).all()):
+            value = static_value(part, self._constants)
+            if value is not None and _spec(part).shape[-2:] == size and _is_causal(value, size):
                 causal = True
             elif value is not None and bool(value.all()):
                 continue
@@ -129,27 +124,6 @@ class _Rewriter:
                 shape = torch.broadcast_shapes(_spec(rest).shape, _spec(part).shape)
                 rest = self._builder.add(Spec(shape, torch.bool), aten.bitwise_and.Tensor, rest, part)
         return rest, causal
-
-    def _evaluate(self, result: Node) -> torch.Tensor | None:
-        """Returns a node's elements, or None unless they follow from shapes and constants alone."""
-        needed = _static_ancestors(result)
-        if needed is None:
-            return None
-        values: dict[Node, Any] = {}
-
-        def value(node: Node) -> Any:
-            if node in values:
-                return values[node]
-            return torch.empty(_spec(node).shape, dtype=_spec(node).dtype)  # Only its shape and its type are used.
-
-        for node in (node for node in self._graph.nodes if node in needed):
-            if node.op == "get_attr":
-                values[node] = self._constants[node.target].contiguous()
-                continue
-            found = node.target(*map_arg(node.args, value), **map_arg(node.kwargs, value))
-            values[node] = found.contiguous() if isinstance(found, torch.Tensor) else found
-        tensor: torch.Tensor = values[result]
-        return tensor
 
     def defer_dropout(self, attentions: list[Node]) -> None:
         """Passes attention the generator's state in place of a dropout mask that nothing else reads."""
