@@ -1,14 +1,16 @@
 """Compares the graph of a function with eager PyTorch, on this machine and before anything is uploaded.
 
 The comparison finds the faults of tracing and of decompositions. It runs the graph with PyTorch's operators, so it
-does not test the runner's.
+does not test the runner's. A call that is too large for this machine is traced and compared on a smaller batch.
 """
 
+import functools
 import math
+import os
 import time
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
-from dataclasses import dataclass
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager, nullcontext
+from dataclasses import dataclass, replace
 from typing import Any
 
 import torch
@@ -16,19 +18,22 @@ from torch.fx import GraphModule, Interpreter
 from torch.utils import _pytree as pytree
 from torch.utils._python_dispatch import TorchDispatchMode
 
-from .._base.errors import Unsupported
+from .._base.errors import Unsupported, warn
 from .._base.tree import Array
 from .._capture.environment import OnCPU
-from .._capture.function import Batch, Function
-from .._capture.objects import find
+from .._capture.function import Batch, Function, Tracer
+from .._capture.objects import find, is_optimizer, name_of
+from .._capture.placeholder import Layout, Placeholder, is_stale
 from .._capture.recording import Recording, schema_of
 from .._capture.snapshot import GENERATORS, RandomState, Snapshot
 from .._capture.state import State
 from .._lower.passes import trace
-from .replay import NO_SLOTS, graph_inputs
+from .replay import NO_SLOTS, graph_inputs, lower
+from .shrinking import HALVES, call_in_float32, plain_descent, shrunk
 
 _SECONDS = 10  # that the function may take in eager PyTorch
 _MAX_BYTES = 16 << 30  # of all tensors that it allocates; fewer than half of them exist at the same time
+_COPIES = 4  # of each tensor that it changes, which last for the whole comparison
 _TOLERANCE = 0.01  # of the size of a result, or of the change of a variable
 _HALF_TOLERANCE = 0.1  # the same if a tensor has 16 bits
 _FLOOR = 1e-5  # of the largest result, below which a difference is noise
@@ -38,8 +43,24 @@ _PERTURBATIONS = 3
 Outcome = dict[str, torch.Tensor]
 
 
-class _TooSlow(BaseException):
-    """Ends an eager run. It is no Exception, so that the user's code does not catch it."""
+class _Skipped(BaseException):
+    """Ends a comparison for a reason. It is no Exception, so that the user's code does not catch it."""
+
+
+class _TooLarge(_Skipped):
+    """Ends a comparison that a smaller batch may allow."""
+
+
+class _MidRunState(State):
+    """A state whose objects may already hold the placeholders of earlier steps."""
+
+    def is_known(self, name: str) -> bool:
+        return super().is_known(name) and not any(map(is_stale, self.variables[name].originals or ()))
+
+
+def warn_skipped(reason: str, subject: str = "the traced graph") -> None:
+    """Says in one line that a comparison has not taken place. The reason follows the word "because"."""
+    warn(f"{subject} was not compared with eager PyTorch, because {reason}; compare=False hides this warning")
 
 
 @dataclass
@@ -53,34 +74,101 @@ class Comparison:
     batch: Batch
     recording: Recording
     rows: Sequence[Array] = ()
-
-    def is_possible(self) -> bool:
-        """Reports whether the call fits in memory, and can be repeated with real tensors."""
-        names = (x.key for x in self.recording.inputs if x.source == "variable")
-        variables = [self.state.variables[name] for name in names]
-        has_values = all(v.originals is not None or v.is_stacked for v in variables)
-        # Nothing can set an iterator back.
-        iterators = (x for _, x in self.before.instances(Iterator) if not isinstance(x, GENERATORS))
-        has_iterator = any(not hasattr(x, "write") for x in iterators)
-        return has_values and not has_iterator and self.recording.bytes <= _MAX_BYTES
+    subject: str = "the traced graph"
+    """What a warning calls the graph."""
+    is_shrunk: bool = False
 
     def run(self, graph: GraphModule, stacks_results: bool) -> bool:
-        """Raises Unsupported if the graph differs from eager PyTorch. It reports False if it could not compare them."""
-        if not self.is_possible():
-            return False
+        """Raises Unsupported if the graph differs from eager PyTorch. If it cannot tell, it warns and reports False."""
         after, random = self.state.backup(), self.state.random_state()
         try:
-            self._compare(lambda: self._interpret(graph, stacks_results))
-        except _TooSlow:
+            self._require_no_iterator()
+            self._compare_at_some_size(graph, stacks_results)
+        except _Skipped as reason:
+            warn_skipped(str(reason), self.subject)
             return False
         finally:
             after.restore()
             random.restore()
         return True
 
-    def _compare(self, interpret: Callable[[], Outcome]) -> None:
-        want, got = self._eager(), interpret()
-        has_halves = any(layout.dtype in (torch.bfloat16, torch.float16) for layout in self.recording.layouts)
+    def _require_no_iterator(self) -> None:
+        for path, x in self.before.instances(Iterator):
+            if not isinstance(x, GENERATORS) and not hasattr(x, "write"):
+                raise _Skipped(f"the iterator {name_of(path)} could not be set back afterwards")
+
+    def _require_memory(self) -> None:
+        layouts = (self.recording.layouts[number] for number in self.recording.assigned.values())
+        copies = _COPIES * sum(math.prod(layout.shape) * layout.dtype.itemsize for layout in layouts)
+        needed = self.recording.bytes + copies
+        physical = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE") if hasattr(os, "sysconf") else _MAX_BYTES
+        if needed > min(_MAX_BYTES, physical):
+            raise _TooLarge(f"that would allocate {needed / 2**30:.3g} GiB")
+
+    def _compare_at_some_size(self, graph: GraphModule, stacks_results: bool) -> None:
+        try:
+            self._require_memory()
+            self._compare(graph, stacks_results)
+            return
+        except _TooLarge as e:
+            reason = str(e)
+        self.before.restore()
+        self.random.restore()
+        state = _MidRunState(self.state.roots)  # The run's own state must not learn of these recordings.
+        optimizers = [x for _, x in self.before.objects.values() if is_optimizer(x)]
+        with state.borrowed(), plain_descent(optimizers):
+            smaller = self._shrunk(state, bool(optimizers))
+            if smaller is None:
+                raise _Skipped(f"{reason}, and it accepts no smaller batch")
+            smaller._require_memory()
+            try:
+                graph = lower(smaller.recording, NO_SLOTS, stacks_results=False)
+            except Unsupported:
+                raise _Skipped(f"{reason}, and a smaller batch needs an operator that the mesh lacks") from None
+            smaller._compare(graph, stacks_results=False)
+
+    def _shrunk(self, state: State, has_optimizers: bool) -> "Comparison | None":
+        """Records the call on the smallest batch that it accepts. It returns None if that would save nothing."""
+        tracer = Tracer(state)
+        recordings: list[Recording] = []
+
+        def accepts(batch: Batch) -> bool:
+            recorder = tracer.new_recorder()
+            try:
+                with state.undoing():
+                    tracer.record(recorder, self.function, batch, nullcontext())
+            except Exception:  # noqa: BLE001  # A model need not accept every size.
+                return False
+            recordings.append(recorder.finish())
+            return True
+
+        batch = shrunk(self.batch, accepts)
+        if not recordings and not (has_optimizers and accepts(batch)):
+            return None
+        recording = recordings[-1]
+        recording.results = {name: x for name, x in recording.results.items() if name in self.recording.results}
+        if not self.recording.assigned:
+            recording.assigned = {}
+        return replace(self, state=state, batch=batch, recording=recording, is_shrunk=True)
+
+    def _reference(self) -> Outcome:
+        """Returns the outcome in eager PyTorch. Its failure on values that the user never gave is not the user's."""
+        if not self.is_shrunk and not self._stand_ins:
+            return self._eager()
+        given = "a batch that is small enough" if self.is_shrunk else "stand-ins for the tensors of earlier steps"
+        try:
+            outcome = self._eager()
+        except Exception as e:  # noqa: BLE001
+            raise _Skipped(f"it raises {type(e).__name__} on {given}") from None
+        results = [outcome[name] for name in self.recording.results if name in outcome]
+        if results and not any(x.isfinite().any() for x in results):
+            raise _Skipped(f"it has no finite result on {given}")
+        return outcome
+
+    def _compare(self, graph: GraphModule, stacks_results: bool) -> None:
+        interpret = functools.partial(self._interpret, graph, stacks_results)
+        want, got = self._reference(), interpret()
+        has_halves = any(layout.dtype in HALVES for layout in self.recording.layouts)
         sizes = {name: _distance(x, self._initial(name)) for name, x in want.items()}
         floor = _FLOOR * max(sizes.values(), default=0)
         tolerance = _HALF_TOLERANCE if has_halves else _TOLERANCE
@@ -105,8 +193,29 @@ class Comparison:
                 + self.recording.describe(name)
             )
 
+    @functools.cached_property
+    def _made_earlier(self) -> dict[str, torch.Tensor]:
+        """The variables that the call reads and that an earlier step has created, such as a hidden state."""
+        tensors = {found.path: found.tensor for found in self.before.tensors}
+        read = (self.state.variables[x.key] for x in self.recording.inputs if x.source == "variable")
+        made = (v for v in read if not v.is_stacked and (v.originals is None or type(v.originals[0]) is Placeholder))
+        return {v.name: tensors[v.paths[0]] for v in made if v.paths[0] in tensors}
+
+    @functools.cached_property
+    def _stand_ins(self) -> dict[int, torch.Tensor]:
+        """Plausible elements for those of them that only the mesh has, by the ID of their placeholder."""
+        generator = torch.Generator().manual_seed(0)
+        return {id(x): _stand_in(x, generator) for x in self._made_earlier.values() if type(x) is Placeholder}
+
+    def _value(self, name: str) -> torch.Tensor | None:
+        """Returns a variable's elements before the call."""
+        if name in self._made_earlier:
+            return self._stand_ins.get(id(self._made_earlier[name]), self._made_earlier[name])
+        variable = self.state.variables[name]
+        return None if any(type(x) is Placeholder for x in variable.originals or ()) else variable.initial()
+
     def _initial(self, name: str) -> torch.Tensor | None:
-        initial = self.state.variables[name].initial() if name in self.recording.assigned else None
+        initial = self._value(name) if name in self.recording.assigned else None
         return torch.zeros(()) if initial is None else initial
 
     def _eager(self) -> Outcome:
@@ -121,14 +230,17 @@ class Comparison:
         if variables:  # A function that assigns nothing does not train.
             changeable += [x for _, x, in_optimizer in self.before.tensors if in_optimizer or x.requires_grad]
         changeable += [x for variable in variables for x in variable.originals or ()]
+        changeable += [*self._made_earlier.values(), *self._stand_ins.values()]
         inputs = [x.clone() for x in self.batch.tensors]
         try:
             with _undone(changeable):
-                with OnCPU(), _SameRandomNumbers(self.recording.draws):
+                with OnCPU(), _SameValues(self.recording.draws, self._stand_ins):
                     results = self.function(self.batch.structure.fill(inputs))
+                results = {name: self._stand_ins.get(id(x), x) for name, x in results.items()}
                 outcome = {name: x.detach().clone() for name, x in results.items() if name in self.recording.results}
                 for variable in variables:
                     found = [find(self.state.roots, path) for path in variable.paths]
+                    found = [self._stand_ins.get(id(x), x) for x in found]
                     if all(isinstance(x, torch.Tensor) for x in found):
                         outcome[variable.name] = torch.stack(found).detach().reshape(-1)
                 return outcome
@@ -139,7 +251,7 @@ class Comparison:
         inputs = []
         for x in graph_inputs(self.recording, NO_SLOTS):
             if x.source == "variable":
-                initial = self.state.variables[x.key].initial()
+                initial = self._value(x.key)
                 inputs.append(torch.zeros(x.layout.shape, dtype=x.layout.dtype) if initial is None else initial)
             elif x.source == "hyperparameters":
                 inputs.append(torch.from_numpy(self.rows[x.key]))
@@ -163,6 +275,15 @@ class Comparison:
                 yield
         finally:
             self.batch = batch
+
+
+def _stand_in(placeholder: torch.Tensor, generator: torch.Generator) -> torch.Tensor:
+    """Returns positive floats, which suit a variance too, or else zeros, which suit an index."""
+    layout = Layout.of(placeholder)
+    elements = torch.zeros(layout.end(), dtype=layout.dtype)
+    if elements.is_floating_point():
+        elements.uniform_(0.1, 1, generator=generator)
+    return elements.as_strided(layout.shape, layout.stride, layout.offset)
 
 
 @contextmanager
@@ -205,17 +326,18 @@ class _Interpreter(Interpreter):
     def call_function(self, target: Any, args: Any, kwargs: Any) -> Any:
         if isinstance(target, torch._ops.OpOverload) and schema_of(target).is_random:
             torch.default_generator.manual_seed(0)
-        result = pytree.tree_map_only(torch.Tensor, torch.Tensor.contiguous, target(*args, **kwargs))
+        result = pytree.tree_map_only(torch.Tensor, torch.Tensor.contiguous, call_in_float32(target, args, kwargs))
         # The runner fills a new tensor with zeros. Here it could get the memory that eager PyTorch has just freed.
         return result.zero_() if "empty" in target.__name__ else result
 
 
-class _SameRandomNumbers(TorchDispatchMode):
-    """Gives eager PyTorch the random numbers that the graph gets, and ends it if it takes too long."""
+class _SameValues(TorchDispatchMode):
+    """Gives eager PyTorch the random numbers and the stand-ins that the graph gets, and ends it if it takes too long."""
 
-    def __init__(self, draws: Sequence[torch.Tensor | None]) -> None:
+    def __init__(self, draws: Sequence[torch.Tensor | None], stand_ins: Mapping[int, torch.Tensor]) -> None:
         super().__init__()  # type: ignore[no-untyped-call, unused-ignore]
         self._draws = iter(draws)
+        self._stand_ins = stand_ins
         self._deadline = time.monotonic() + _SECONDS
 
     @classmethod
@@ -224,9 +346,11 @@ class _SameRandomNumbers(TorchDispatchMode):
 
     def __torch_dispatch__(self, op: Any, types: Any, args: Sequence[Any] = (), kwargs: Any = None) -> Any:
         if time.monotonic() > self._deadline:
-            raise _TooSlow
+            raise _TooLarge(f"that takes over {_SECONDS} s")
+        if self._stand_ins:
+            args, kwargs = pytree.tree_map_only(Placeholder, lambda x: self._stand_ins.get(id(x), x), (args, kwargs))
         if op.namespace != "aten" or not schema_of(op).is_random:
-            return op(*args, **kwargs or {})
+            return call_in_float32(op, args, kwargs or {})
         drawn = next(self._draws, None)
         results = _lowered(op, args, kwargs or {}) if drawn is None else [drawn.clone()]
         if schema_of(op).returned[0] is not None:

@@ -87,8 +87,8 @@ class ModuleExport:
         self._batch = batches[0]
         self._inputs = _input_names(self._model, self._batch.structure)
         with self._bar, torch.random.fork_rng(devices=[]), self._state.borrowed():
-            example = self._check_example()
-            outputs = _output_names(self._structure, self._inputs)
+            example, structure = self._check_example()
+            outputs = _output_names(structure, self._inputs)
             layouts = self._add_variants(_find_lengths(batches))
         self._program.types = {
             name: onnx.Declared(tensor.dtype, [size if length is None else -1 for length, size in axes])
@@ -123,17 +123,18 @@ class ModuleExport:
         except Exception:  # noqa: BLE001  # A model need not accept every length.
             return None
 
-    def _check_example(self) -> Recording:
+    def _check_example(self) -> tuple[Recording, Structure]:
         state = self._state
         before, random = state.backup(), state.random_state()
         recording = self._record(self._batch).recording
-        check_results(recording, self._structure)
+        structure = self._structure
+        check_results(recording, structure)
         if recording.draws or random.has_advanced():
             raise Unsupported("the module draws random numbers, as dropout does in training; call model.eval()")
         if self._compares:
             graph = lower(recording, NO_SLOTS, stacks_results=False)
             Comparison(state, before, random, self._call, self._batch, recording).run(graph, stacks_results=False)
-        return recording
+        return recording, structure
 
     def _axes_by_input(self) -> list[list[tuple[int | None, int]]]:
         """Returns the length and the fixed size of each axis of each input."""

@@ -1,0 +1,104 @@
+"""Makes a call cheap enough to run on the client's CPU: a smaller batch, a plain optimizer, and float32 matmuls."""
+
+import functools
+import logging
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager
+from typing import Any
+
+import torch
+from torch.utils import _pytree as pytree
+
+from .._capture.function import Batch
+from .._capture.objects import parameters_of
+from .._ops.aten import aten
+
+HALVES = (torch.bfloat16, torch.float16)
+
+_ROWS = 2  # Batch norm needs more than one.
+_LENGTH = 32
+_LEARNING_RATE = 0.1  # The change of a weight must stand out from its rounding.
+_MATMULS = (aten.mm, aten.addmm, aten.bmm, aten.baddbmm, aten.convolution, aten.convolution_backward)
+
+_Axis = tuple[int, int]  # the positions of a tensor in its batch, and of the axis in that tensor
+
+
+def shrunk(batch: Batch, accepts: Callable[[Batch], bool]) -> Batch:
+    """Cuts a batch to few rows, and its long axes to their start, as far as a function accepts that.
+
+    Axes of equal size are cut together, as tokens and their mask must be.
+    """
+    sizes = {(i, axis): size for i, x in enumerate(batch.tensors) for axis, size in enumerate(x.shape)}
+    rows = next(iter(sizes.values()), 0)
+    attempts = [(tuple(axis for axis in sizes if axis[1] == 0 and sizes[axis] == rows), _ROWS)]
+    for size in sorted(set(sizes.values()), reverse=True):
+        equal = tuple(axis for axis in sizes if sizes[axis] == size)
+        lengths = tuple((i, axis) for i, axis in equal if not _holds_features(batch.tensors[i], axis))
+        attempts += [(lengths, _LENGTH), (equal, _LENGTH)]
+    with _without_shape_errors():
+        for axes, size in dict.fromkeys(attempts):
+            smaller = _cut(batch, axes, size)
+            if smaller.sizes() != batch.sizes() and accepts(smaller):
+                batch = smaller
+    return batch
+
+
+@contextmanager
+def _without_shape_errors() -> Iterator[None]:
+    """Keeps PyTorch from logging a traceback for each size that does not fit the weights."""
+    logger = logging.getLogger("torch._subclasses.fake_tensor")
+    was_disabled, logger.disabled = logger.disabled, True
+    try:
+        yield
+    finally:
+        logger.disabled = was_disabled
+
+
+def _holds_features(x: torch.Tensor, axis: int) -> bool:
+    """Guesses whether the weights fix the size of an axis: the channels of an image, or else the last one."""
+    return x.is_floating_point() and axis == (1 if x.dim() > 3 else x.dim() - 1)
+
+
+def _cut(batch: Batch, axes: Sequence[_Axis], size: int) -> Batch:
+    tensors = list(batch.tensors)
+    for i, axis in axes:
+        tensors[i] = tensors[i].narrow(axis, 0, min(size, tensors[i].shape[axis])).clone()
+    return Batch(tensors, batch.structure)
+
+
+@contextmanager
+def plain_descent(optimizers: Iterable[torch.optim.Optimizer]) -> Iterator[None]:
+    """Makes optimizers take plain gradient steps, since their own time and memory do not shrink with the batch."""
+    with ExitStack() as undo:
+        for optimizer in optimizers:
+            attributes = vars(optimizer)
+            # A scheduler warns unless it finds its own mark on the method, and the flag.
+            step = functools.update_wrapper(functools.partial(_descend, optimizer), optimizer.step)
+            for name, value in {"step": step, "_opt_called": True}.items():
+                if name in attributes:
+                    undo.callback(attributes.__setitem__, name, attributes[name])
+                else:
+                    undo.callback(attributes.pop, name)
+                attributes[name] = value
+        yield
+
+
+def _descend(optimizer: torch.optim.Optimizer, closure: Callable[[], Any] | None = None) -> Any:
+    with torch.enable_grad():
+        loss = closure() if closure else None
+    with torch.no_grad():
+        for parameter in parameters_of(optimizer):
+            if parameter.grad is not None:
+                parameter.sub_(parameter.grad, alpha=_LEARNING_RATE)
+    return loss
+
+
+def call_in_float32(op: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Any:
+    """Calls an operator. A 16-bit matmul or convolution, which most CPUs emulate slowly, is rounded from float32."""
+    if getattr(op, "overloadpacket", None) not in _MATMULS or op._overloadname != "default":
+        return op(*args, **kwargs)
+    dtype = args[0].dtype
+    if dtype not in HALVES:
+        return op(*args, **kwargs)
+    results = op(*pytree.tree_map_only(torch.Tensor, torch.Tensor.float, args), **kwargs)
+    return pytree.tree_map_only(torch.Tensor, lambda x: x.to(dtype), results)
