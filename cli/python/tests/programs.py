@@ -508,7 +508,8 @@ class Script:
         values = {name: x.state_dict() if hasattr(x, "state_dict") else x for name, x in self.state.items()}
         values.pop("generator", None)  # The batches show its state.
         if "meter" in values:
-            values["meter"] = torch.tensor(float(values["meter"]["sum"]))
+            total = values["meter"]["sum"]
+            values["meter"] = {"type": type(total), "sum": torch.tensor(float(total))}
         values |= {
             "settings": {name: float(read()) for name, (read, _) in self.holders.items()},
             "requires_grad": {name: parameter.requires_grad for name, parameter in model.named_parameters()},
