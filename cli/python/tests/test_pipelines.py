@@ -70,6 +70,46 @@ def test_scale_of_a_text_encoders_lora():
     assert distance(weak, full) > TOLERANCE
 
 
+def test_items_may_swap_and_fuse_loras_and_replace_networks():
+    pipeline, want = stable_diffusion(), []
+    item = ITEM | {"num_inference_steps": 1, "cross_attention_kwargs": {"scale": 0.5}}
+
+    def swap_lora():
+        pipeline.unload_lora_weights()
+        config = peft.LoraConfig(r=4, lora_alpha=32, target_modules=["v_proj"], init_lora_weights=False)
+        pipeline.text_encoder.add_adapter(config)
+
+    def fuse_lora():
+        pipeline.fuse_lora(["text_encoder"], lora_scale=-2)
+        pipeline.unload_lora_weights()
+
+    def replace_encoder():
+        pipeline.text_encoder = T.CLIPTextModel(pipeline.text_encoder.config).eval()
+
+    def items():
+        for change in (pipeline.unload_lora_weights, swap_lora, swap_lora, fuse_lora, replace_encoder):
+            change()
+            want.append(eager(pipeline, item))
+            yield item
+
+    images = generate(pipeline, items(), compare=False)
+    assert max(map(distance, images, want)) <= TOLERANCE < min(map(distance, want, want[1:]))
+
+
+@pytest.mark.campaign("pytorch")
+def test_unseen_change_of_a_network_is_refused_before_the_job():
+    pipeline, factors = stable_diffusion(), [1]
+    factor = factors.__getitem__  # A built-in method hides the list.
+    pipeline.text_encoder.get_input_embeddings().register_forward_hook(lambda _, __, y: y * factor(0))
+
+    def items():
+        for factors[0] in (1, 2):
+            yield ITEM | {"num_inference_steps": 1}
+
+    with pytest.raises(idlemesh.Unsupported, match=r"(?s)text_encoder depends on .*trace_every_step.*factor\(0\)"):
+        generate(pipeline, items(), compare=False)
+
+
 @pytest.mark.campaign("pytorch")
 def test_pipeline_may_change_its_networks():
     pipeline = D.StableDiffusionPAGPipeline.from_pipe(stable_diffusion(), pag_applied_layers="up")

@@ -52,6 +52,7 @@ class Program:
     data_file: str | None = None
     """The name of one file for all weights. By default, each large one has its own."""
     _read: set[str] = field(default_factory=set)
+    _written: set[str] = field(default_factory=set)
     _nodes: list[onnx.Node] = field(default_factory=list)  # that precede the variants
     _declared: set[str] = field(default_factory=set)
 
@@ -107,6 +108,16 @@ class Program:
     def note_types(self, inputs: Mapping[str, Array]) -> None:
         self.types.update((name, array.dtype) for name, array in inputs.items())
 
+    def unwritten_weights(self) -> list[str]:
+        """Names the tensors that the variants read, that no step changes, and that are not in the files yet."""
+        return sorted(self._read - self._declared - self._written)
+
+    def write_weights(self) -> None:
+        """Writes the unwritten weights with the elements that they have now."""
+        for name in self.unwritten_weights():
+            self._add_frozen(self.variables[name])
+            self._written.add(name)
+
     def _add_frozen(self, variable: Variable) -> None:
         """Adds a tensor that no step changes, unless an earlier call has. In int8, a large parameter gets 8 bits."""
         name, initial = value_name(variable.name), variable.initial()
@@ -134,8 +145,7 @@ class Program:
 
         The runner drops a variable that nothing uses, unless it is among the kept ones.
         """
-        for name in sorted(self._read - self._declared):
-            self._add_frozen(self.variables[name])
+        self.write_weights()
         keep = [value_name(name) for name in kept]
         nodes = [*self._nodes, *(self.selector_by_shape() if self.selector is None else self.selector)]
         nodes.append(onnx.node("idlemesh.Assign" if keep else "Identity", [NUMBER, *keep, *keep], ["chosen variant"]))

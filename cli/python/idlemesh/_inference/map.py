@@ -43,8 +43,11 @@ class Model(Protocol):
     def prepare(self, batch: Any) -> tuple[dict[str, Array], Any, int]:
         """Returns a batch's inputs, a value for restore, and the expected bytes of its outputs."""
 
+    def is_full(self) -> bool:
+        """Reports whether further batches need a new model, because the file has collected too much."""
+
     def file(self) -> Path:
-        """Returns an ONNX file that can run all batches so far."""
+        """Audits the traces that were reused, and returns an ONNX file that can run all batches so far."""
 
     def restore(self, outputs: Mapping[str, Array], hint: Any) -> Any:
         """Returns the result of a batch."""
@@ -65,6 +68,9 @@ class _ONNXModel:
             raise InvalidInput("a batch for an ONNX file must be an array, or a tuple or a dict of arrays")
         return {name: np.asarray(x) for name, x in batch.items()}, None, self._largest_output or _ASSUMED_OUTPUT_BYTES
 
+    def is_full(self) -> bool:
+        return False
+
     def file(self) -> Path:
         return self._path
 
@@ -77,6 +83,7 @@ class _ONNXModel:
 class _Part:
     """The batches of one job."""
 
+    model: Model
     file: Path
     inputs: Mapping[str, Path]
     shards: int
@@ -93,37 +100,43 @@ def _average(whole: Quote, count: int, **unit: Any) -> Quote:
     return replace(whole.scaled(1 / count), kernel_flop=whole.kernel_flop // count, **unit)
 
 
-def _parts(model: Model, batches: Iterator[Any], directory: Path, shards: int) -> Iterator[_Part]:
+def _parts(convert: Callable[[Path], Model], batches: Iterator[Any], directory: Path, shards: int) -> Iterator[_Part]:
     """Cuts a stream into jobs. The files of each last until the next is requested."""
+    directory.mkdir()
+    model = convert(directory)
     while True:
-        samples, hints, output_bytes = Samples(directory), [], 0
+        samples, hints, output_bytes = Samples(directory / "in"), [], 0
         for batch in itertools.islice(batches, min(_TASK_BATCHES * shards, 50_000)):
             inputs, hint, size = model.prepare(batch)
             samples.add(inputs)
             hints.append(hint)
             output_bytes += size
-            if samples.bytes + output_bytes >= _JOB_BYTES or output_bytes + size > _JOB_OUTPUT_BYTES:
+            if samples.bytes + output_bytes >= _JOB_BYTES or output_bytes + size > _JOB_OUTPUT_BYTES or model.is_full():
                 break
         if not hints:
             return
-        yield _Part(model.file(), samples.inputs, min(shards, len(hints)), hints)
-        shutil.rmtree(directory)
+        yield _Part(model, model.file(), samples.inputs, min(shards, len(hints)), hints)
+        shutil.rmtree(directory / "in")
+        if model.is_full():
+            shutil.rmtree(directory)
+            directory.mkdir()
+            model = convert(directory)
 
 
-def _converter(model: Any, directory: Path, compare: bool, precision: Precision) -> Model:
+def _converter(model: Any, directory: Path, compare: bool, precision: Precision, trace_every_step: bool) -> Model:
     if isinstance(model, (str, os.PathLike)):
         return _ONNXModel(Path(model))
     check_torch()
     if is_pipeline(model):
         from .pipelines.mapping import TracedPipeline
 
-        return TracedPipeline(model, directory, compare, precision)
+        return TracedPipeline(model, directory, compare, precision, trace_every_step)
     from .traced_model import TracedModel
 
-    return TracedModel(model, directory, compare, precision)
+    return TracedModel(model, directory, compare, precision, trace_every_step)
 
 
-def _results(job: Job, part: _Part, converter: Model, directory: Path, progress: bool) -> Iterator[Any]:
+def _results(job: Job, part: _Part, directory: Path, progress: bool) -> Iterator[Any]:
     """Yields the results of a job. If it has failed, it yields those before the first that is missing, and raises."""
     failure = None
     try:
@@ -139,7 +152,7 @@ def _results(job: Job, part: _Part, converter: Model, directory: Path, progress:
         expected = expected or len(outputs)
         if failure and (not outputs or len(outputs) < expected):
             break
-        yield converter.restore(outputs, hint)
+        yield part.model.restore(outputs, hint)
     if failure:
         raise failure
     shutil.rmtree(directory)
@@ -152,8 +165,7 @@ def _stream(
     running: deque[tuple[Job, _Part]] = deque()
     with tempfile.TemporaryDirectory(prefix="idlemesh-") as temporary:
         scratch = Path(temporary)
-        converter = convert(scratch)
-        parts = _parts(converter, batches, scratch / "in", shards)
+        parts = _parts(convert, batches, scratch / "job", shards)
         if (first := next(parts, None)) is None:
             return
         yield first
@@ -168,7 +180,7 @@ def _stream(
                     failure = e
                 if not running:
                     break
-                yield from _results(*running[0], converter, scratch / "out", progress)
+                yield from _results(*running[0], scratch / "out", progress)
                 running.popleft()
             if failure:
                 raise failure
@@ -190,6 +202,7 @@ class Results(Iterator[Any]):
         options: Mapping[str, Any],
         compare: bool = True,
         precision: Precision = "float32",
+        trace_every_step: bool = False,
     ) -> None:
         jobs: list[Job] = []
         arguments = runner_arguments(precision)
@@ -202,7 +215,9 @@ class Results(Iterator[Any]):
         """The jobs that have been submitted so far."""
         self._length, self._options = operator.length_hint(batches), options
         self._arguments, self._is_pipeline = arguments, is_pipeline(model)
-        convert = functools.partial(_converter, model, compare=compare, precision=precision)
+        convert = functools.partial(
+            _converter, model, compare=compare, precision=precision, trace_every_step=trace_every_step
+        )
         self._stream = _stream(convert, iter(batches), shards, progress, start)
 
     @functools.cached_property
@@ -242,6 +257,7 @@ def map(
     progress: bool = True,
     precision: Precision = "float32",
     compare: bool = True,
+    trace_every_step: bool = False,
     **options: "Unpack[JobOptions]",
 ) -> Results:
     """Runs a model on each batch, and yields the results in order.
@@ -259,6 +275,8 @@ def map(
         precision: With "int8", large linear layers compute in 8-bit integers, and frozen weights are stored in 8 bits.
             That is faster and cheaper, and still gives the same bits on every device.
         compare: Whether to compare the first batch's graph with eager PyTorch before the upload.
+        trace_every_step: Trace the model and read its weights for every batch, and for every step of a pipeline. That
+            is slow, but follows the changes that the package cannot see.
         **options: The flags of `meshctl submit`, which apply to each job.
 
     Returns:
@@ -275,4 +293,4 @@ def map(
     """
     if shards < 1:
         raise InvalidInput(f"shards must be at least 1, not {shards}")
-    return Results(model, batches, shards, progress, options, compare, precision)
+    return Results(model, batches, shards, progress, options, compare, precision, trace_every_step)

@@ -1,5 +1,6 @@
 """Traces a module's forward pass for map."""
 
+import functools
 from collections.abc import Callable, Hashable, Mapping
 from contextlib import nullcontext
 from dataclasses import dataclass
@@ -14,14 +15,19 @@ from .._base.tree import Array, Structure, flatten
 from .._capture.function import Batch, Tracer
 from .._capture.journal import changed_names
 from .._capture.recording import Recording
-from .._capture.scalars import digest
 from .._capture.state import State
-from .._compile.compare import Comparison
-from .._compile.program import Program, batch_inputs, require_room, selection
+from .._compile.compare import Comparison, warn_skipped
+from .._compile.program import MAX_VARIANTS, Program, batch_inputs, require_room, selection
 from .._compile.replay import NO_SLOTS, lower
+from .._dynamic_shapes.families import stand_in
 from .._format.precision import Precision
 from .._ops.aten import DATA_DEPENDENT
+from .trace_cache import Recorded, TraceCache
+from .weights import Weights
 
+_MAX_REPLACED_BYTES = 256 << 20
+_SPARE_VARIANTS = 50  # One item of a pipeline can add many.
+_RANDOM_NUMBER, _UNSEEN_VALUE = "a random number", "a Python value"
 _SAME_RESULTS = "the module must return at least one tensor, and equally many for all batches"
 
 
@@ -38,13 +44,21 @@ class _Result:
 class TracedModel:
     """Converts between a module's arguments and results, and a job's files."""
 
-    def __init__(self, model: Any, directory: Path, compare: bool = True, precision: Precision = "float32") -> None:
+    def __init__(
+        self,
+        model: Any,
+        directory: Path,
+        compare: bool = True,
+        precision: Precision = "float32",
+        trace_every_step: bool = False,
+    ) -> None:
         if not isinstance(model, torch.nn.Module):
             raise InvalidInput(f"expected a module, a pipeline or the path of an ONNX file, not {type(model).__name__}")
         self._model, self._compares = model, compare
         self._state = State({"": model})
-        self._tracer, self._program = Tracer(self._state), Program(directory, self._state.variables, precision)
-        self._by_batch: dict[Hashable, _Result] = {}
+        self._tracer, self._weights = Tracer(self._state), Weights(trace_every_step)
+        self._program = Program(directory, self._weights.variables, precision)
+        self._traces = TraceCache[_Result]("the module", self._state, trace_every_step)
         self._by_graph: dict[Hashable, _Result] = {}
         self._last = Recording()
         self._structure = flatten(None)[1]  # of the last call's result
@@ -52,10 +66,8 @@ class TracedModel:
 
     def prepare(self, batch: Any) -> tuple[dict[str, Array], Any, int]:
         own = Batch.of(batch)
-        key = own.key()
-        result = self._by_batch.get(key) or self._trace(own)
-        if key is not None:
-            self._by_batch[key] = result
+        record = functools.partial(self._record_alone, stand_in(own, own.sizes()))
+        result = self._traces.get(own.key(), record, functools.partial(self._result_of, own))
         self._count += 1
         inputs = batch_inputs(own.tensors) | selection(result.variant, self._seed, self._count)
         if self._program.types and inputs.keys() != self._program.types.keys():
@@ -65,7 +77,12 @@ class TracedModel:
         self._program.note_types(inputs)
         return inputs, result, result.bytes
 
+    def is_full(self) -> bool:
+        return is_full(self._program, self._weights)
+
     def file(self) -> Path:
+        self._traces.audit()
+        self._weights.audit()
         return self._program.save([f"y{i}" for i in range(len(self._last.results))])
 
     def restore(self, outputs: Mapping[str, Array], hint: Any) -> Any:
@@ -80,31 +97,49 @@ class TracedModel:
         self._tracer.record(recorder, self._call, batch, nullcontext())
         return recorder.finish()
 
-    def _trace(self, batch: Batch) -> _Result:
-        state = self._state
-        generator = torch.get_rng_state()
-        with state.borrowed():
-            before, random = state.backup(), state.random_state()
+    def _record_alone(self, batch: Batch) -> Recorded:
+        """Records a call, and undoes it."""
+        with self._state.borrowed(), self._state.undoing():
             recording = self._record(batch)
-            structure = self._structure
-            self._check(recording, structure)
-            frozen = ["a random number"] if random.has_advanced() else self._carried(batch, recording)
-            recording.assigned = {}  # Attributes that hold results, such as caches, stay on the mesh.
-            key = _contents(recording), repr(structure)
-            if key not in self._by_graph:
-                require_room(self._by_graph, self._last, recording)
-                graph = lower(recording, NO_SLOTS, stacks_results=False)
-                if self._compares and not self._by_graph and not frozen:
-                    Comparison(state, before, random, self._call, batch, recording).run(graph, stacks_results=False)
-                self._program.add(graph, recording, NO_SLOTS)
-                layouts = [recording.layouts[number] for number in recording.results.values()]
-                size = sum(4 * torch.Size(layout.shape).numel() for layout in layouts)
-                self._by_graph[key] = _Result(len(self._by_graph), structure, [x.dtype for x in layouts], size)
-                self._last = recording
-        torch.set_rng_state(generator)
-        if frozen:
-            warn(f"the module uses {', '.join(frozen[:3])}, which changes from call to call but is frozen on the mesh")
+            self._check(recording, self._structure)
+        recording.assigned = {}  # Attributes that hold results, such as caches, stay on the mesh.
+        return Recorded(recording, self._structure)
+
+    def _result_of(self, batch: Batch, recorded: Recorded) -> _Result:
+        """Returns the variant for a recording with the present weights, which it adds if it is new."""
+        recording = self._weights.bind(recorded.recording, self._state.variables)
+        key = Recorded(recording, recorded.structure).contents()
+        if key in self._by_graph:
+            return self._by_graph[key]
+        require_room(self._by_graph, self._last, recording)
+        graph = lower(recording, NO_SLOTS, stacks_results=False)
+        self._examine(batch, recorded.recording, graph)
+        self._program.add(graph, recording, NO_SLOTS)
+        self._program.write_weights()
+        layouts = [recording.layouts[number] for number in recording.results.values()]
+        size = sum(4 * torch.Size(layout.shape).numel() for layout in layouts)
+        self._by_graph[key] = _Result(len(self._by_graph), recorded.structure, [x.dtype for x in layouts], size)
+        self._last = recording
         return self._by_graph[key]
+
+    def _examine(self, batch: Batch, recording: Recording, graph: torch.fx.GraphModule) -> None:
+        """Warns of the values that a new graph freezes, and compares the first graph with eager PyTorch."""
+        state = self._state
+        with torch.random.fork_rng(devices=[]), state.borrowed():
+            before, random = state.backup(), state.random_state()
+            first = self._record(batch)
+            frozen = [_RANDOM_NUMBER] if random.has_advanced() else self._carried(batch, first)
+            names = ", ".join(frozen[:3])
+            if frozen:
+                warn(f"the module uses {names}, which changes from call to call but is frozen on the mesh")
+            if frozen in ([_RANDOM_NUMBER], [_UNSEEN_VALUE]):
+                self._traces.freeze()
+            if not self._compares or self._by_graph:
+                return
+            if frozen == [_UNSEEN_VALUE]:
+                warn_skipped(f"{names} changes from call to call")
+            else:
+                Comparison(state, before, random, self._call, batch, recording).run(graph, stacks_results=False)
 
     def _check(self, recording: Recording, structure: Structure) -> None:
         check_inference(recording, self._state)
@@ -125,8 +160,8 @@ class TracedModel:
         read = (x.key for x in second.inputs if x.source == "variable" and x.key in first.assigned)
         carried = [name for name in read if first.assigned[name] in from_batch or name in third.assigned]
         carried += changed_names(between.leaves, state.view.leaves)
-        if not carried and _contents(second) != _contents(third):
-            return ["a Python value"]
+        if not carried and len({Recorded(x, self._structure).contents() for x in (second, third)}) > 1:
+            return [_UNSEEN_VALUE]
         return carried
 
 
@@ -165,5 +200,6 @@ def check_results(recording: Recording, structure: Structure) -> None:
         raise Unsupported(_SAME_RESULTS)
 
 
-def _contents(recording: Recording) -> Hashable:
-    return recording.signature(), repr(recording.scalars), tuple(map(digest, recording.constants))
+def is_full(program: Program, weights: Weights) -> bool:
+    """Reports whether a model file has collected so many graphs or replaced weights that it should take no more."""
+    return weights.replaced_bytes >= _MAX_REPLACED_BYTES or len(program.variants) >= MAX_VARIANTS - _SPARE_VARIANTS

@@ -1,7 +1,6 @@
 """Traces the networks of a pipeline, each once for each combination of shapes."""
 
 import functools
-import hashlib
 from collections.abc import Collection, Hashable
 from contextlib import nullcontext
 from dataclasses import dataclass, replace
@@ -19,7 +18,9 @@ from ..._capture.snapshot import Snapshot
 from ..._capture.state import State
 from ..._compile.compare import Comparison
 from ..._compile.replay import NO_SLOTS, lower
+from ..trace_cache import Recorded, TraceCache
 from ..traced_model import call_module, check_inference
+from ..weights import Weights
 
 
 @dataclass(eq=False)
@@ -30,6 +31,8 @@ class Trace:
     module: torch.nn.Module
     batch: Batch
     recording: Recording
+    bound: Recording
+    """The recording with the names of the values that the weights had."""
     structure: Structure
     before: Snapshot
     """The network's objects at the time of the call."""
@@ -43,40 +46,45 @@ class Trace:
 class Component:
     """One of a pipeline's networks, such as its denoiser."""
 
-    def __init__(self, name: str, module: torch.nn.Module, compare: bool) -> None:
+    def __init__(
+        self, name: str, module: torch.nn.Module, weights: Weights, compare: bool, trace_every_step: bool
+    ) -> None:
         self.module = module
         self.state = State({name: module})
         self._name, self._compares = name, compare
         self._tracer = Tracer(self.state)
-        self._traces: dict[Hashable, Trace] = {}
+        self._weights = weights
+        self.traces = TraceCache[Trace](name, self.state, trace_every_step)
+        self._by_contents: dict[Hashable, Trace] = {}
         self._compared: set[int] = set()  # the IDs of modules
         self._structure = flatten(None)[1]  # of the last call's result
-        self._look()
-
-    def _look(self) -> None:
-        """Takes note of the network's objects. A pipeline changes them to apply the scale of a LoRA, for example."""
-        self._objects = self.state.backup()
-        self._fingerprint = hashlib.sha256(repr(self._objects.leaves).encode()).digest()
 
     def trace(self, module: torch.nn.Module, arguments: Any) -> Trace:
         """Returns the trace for a call of the network or of a part."""
         tensors, structure = flatten(arguments)
-        shapes = Batch([torch.as_tensor(x) for x in tensors], structure).key()
+        batch = Batch([torch.as_tensor(x) for x in tensors], structure)
+        shapes = batch.key()
         if shapes is None:
             refuse(f"an argument of {self._name} is neither a tensor nor a number or a text, in")
-        if not self._objects.is_current():
-            self._look()
-        key = id(module), shapes, self._fingerprint
-        if key not in self._traces:
-            self._traces[key] = self._record(module, Batch([_stand_in(torch.as_tensor(x)) for x in tensors], structure))
-        return self._traces[key]
+        record = functools.partial(self._record, module, batch)
+        return self.traces.get((id(module), shapes), record, functools.partial(self._trace_of, module, batch))
+
+    def _trace_of(self, module: torch.nn.Module, batch: Batch, recorded: Recorded) -> Trace:
+        recording, structure = recorded
+        bound = self._weights.bind(recording, self.state.variables)
+        key = id(module), Recorded(bound, structure).contents()
+        if key not in self._by_contents:
+            example = Batch([_stand_in(x) for x in batch.tensors], batch.structure)
+            self._by_contents[key] = Trace(self, module, example, recording, bound, structure, self.state.backup())
+        return self._by_contents[key]
 
     def _call(self, module: torch.nn.Module, arguments: Any) -> dict[str, torch.Tensor]:
         args, kwargs = arguments
         results, self._structure = call_module(functools.partial(module, *args), kwargs)
         return results
 
-    def _record(self, module: torch.nn.Module, batch: Batch) -> Trace:
+    def _record(self, module: torch.nn.Module, batch: Batch) -> Recorded:
+        batch = Batch([torch.empty(x.shape, dtype=x.dtype, device="meta") for x in batch.tensors], batch.structure)
         with torch.random.fork_rng(devices=[]), self.state.borrowed():
             recorder = self._tracer.new_recorder()
             self._tracer.record(recorder, functools.partial(self._call, module), batch, nullcontext())
@@ -85,7 +93,7 @@ class Component:
         if recording.draws:
             raise Unsupported(f"{self._name} draws random numbers, as dropout does in training; call its method eval()")
         recording.assigned = {}  # Attributes that hold results, such as caches, stay on the mesh.
-        return Trace(self, module, batch, recording, self._structure, self._objects)
+        return Recorded(recording, self._structure)
 
     def lower(self, trace: Trace, used: Collection[int]) -> tuple[GraphModule, Recording]:
         """Returns the graph for some results of a trace. The first of each module is compared with eager PyTorch."""
@@ -95,12 +103,14 @@ class Component:
         if self._compares and id(trace.module) not in self._compared:
             self._compared.add(id(trace.module))
             self._compare(trace, graph, recording)
-        return graph, recording
+        return graph, replace(trace.bound, results=results)
 
     def _compare(self, trace: Trace, graph: GraphModule, recording: Recording) -> None:
         state, function = self.state, functools.partial(self._call, trace.module)
         with state.borrowed():
-            comparison = Comparison(state, trace.before, state.random_state(), function, trace.batch, recording)
+            comparison = Comparison(
+                state, trace.before, state.random_state(), function, trace.batch, recording, subject=self._name
+            )
             comparison.run(graph, stacks_results=False)
 
 

@@ -97,7 +97,7 @@ class PipelineExport:
         self._default = _Settings(None, defaults["num_inference_steps"], float(defaults.get("guidance_scale") or 0))
         self._tracer = PipelineTracer(pipeline, compare)
         self._texts = Texts(pipeline)
-        self._program = ScriptedProgram(directory, self._tracer.variables, precision, data_file)
+        self._program = ScriptedProgram(directory, self._tracer.weights, precision, data_file)
 
     def write(self, sizes: Sequence[str] | None, steps: Iterable[int] | None) -> dict[str, Any]:
         """Writes all files but the description, which it returns."""

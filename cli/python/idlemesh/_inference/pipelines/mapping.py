@@ -18,9 +18,11 @@ from .tracing import PipelineTracer
 class TracedPipeline:
     """A diffusers pipeline as a model of map. The hint for an item is its number of images."""
 
-    def __init__(self, pipeline: Any, directory: Path, compare: bool, precision: Precision) -> None:
-        self._tracer = PipelineTracer(pipeline, compare)
-        self._program = ScriptedProgram(directory, self._tracer.variables, precision)
+    def __init__(
+        self, pipeline: Any, directory: Path, compare: bool, precision: Precision, trace_every_step: bool
+    ) -> None:
+        self._tracer = PipelineTracer(pipeline, compare, trace_every_step)
+        self._program = ScriptedProgram(directory, self._tracer.weights, precision)
 
     def prepare(self, batch: Any) -> tuple[dict[str, Array], Any, int]:
         if not isinstance(batch, (str, Mapping)):
@@ -30,7 +32,11 @@ class TracedPipeline:
         script = encode_script(self._program.add(call), lambda piece: [data.add(np.asarray(piece))])
         return {SCRIPT_INPUT: script, DATA_INPUT: data.vector()}, call.shape[0], math.prod(call.shape)
 
+    def is_full(self) -> bool:
+        return self._program.is_full()
+
     def file(self) -> Path:
+        self._tracer.audit()
         return self._program.save()
 
     def restore(self, outputs: Mapping[str, Array], hint: Any) -> Any:

@@ -4,7 +4,7 @@ See gpu/model/onnx/script.go for the runner's side.
 """
 
 import math
-from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Hashable, Iterable, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -13,13 +13,14 @@ import torch
 
 from ..._base.errors import Unsupported
 from ..._base.tree import Array
-from ..._capture.state import Variable
 from ..._compile.program import HOST_VALUES, MAX_VARIANTS, VARIANT, Program, value_name
 from ..._compile.replay import NO_SLOTS, lower
 from ..._format import onnx
 from ..._format.contract import DATA_INPUT, SCRIPT_INPUT
 from ..._format.precision import Precision, stored_bytes
 from ..._lower.encode import Encoded
+from ..traced_model import is_full
+from ..weights import Weights
 from .components import Component
 from .segments import NetworkStep, Piece, Register, Segment, cut
 from .tracing import PipelineCall
@@ -77,11 +78,10 @@ def _component_of(part: Segment | NetworkStep) -> Component | None:
 class ScriptedProgram:
     """A model file with a graph for each distinct step."""
 
-    def __init__(
-        self, directory: Path, variables: Mapping[str, Variable], precision: Precision, data_file: str | None = None
-    ) -> None:
+    def __init__(self, directory: Path, weights: Weights, precision: Precision, data_file: str | None = None) -> None:
         renamed = [onnx.node("Identity", [SCRIPT_INPUT], [VARIANT]), onnx.node("Identity", [DATA_INPUT], [HOST_VALUES])]
-        self._program = Program(directory, variables, precision, data_file=data_file)
+        self._weights = weights
+        self._program = Program(directory, weights.variables, precision, data_file=data_file)
         self._program.selector = [*renamed, *self._program.selector_by_shape()]
         self._program.types = {SCRIPT_INPUT: np.dtype(np.int64), DATA_INPUT: np.dtype(np.float32)}
         self._graphs: dict[Hashable, int] = {}
@@ -99,7 +99,12 @@ class ScriptedProgram:
                 steps.append(Step(self._graph_of_segment(part), False, part.data()))
             else:
                 steps.append(Step(self._graph_of_network(part), i in unloading, part.data))
+        self._weights.require_present(self._program.unwritten_weights())
+        self._program.write_weights()
         return steps
+
+    def is_full(self) -> bool:
+        return is_full(self._program, self._weights)
 
     def save(self) -> Path:
         return self._program.save([IMAGES, FLAGS])

@@ -36,6 +36,14 @@ class Shadow:
         self.module = self._copy(network)
         self._baseline: list[dict[str, Any]] = []
         self.settle()
+        self._members = self._original_members()
+
+    def _original_members(self) -> list[Any]:
+        return [member for _, table in self._tables for member in (*table.values(), _ABSENT)]
+
+    def is_current(self) -> bool:
+        """Reports whether the network and its parts still have the members that were copied."""
+        return all(map(operator.is_, self._original_members(), self._members))
 
     def _copy(self, module: torch.nn.Module) -> Any:
         copy = shallow_copy(module)

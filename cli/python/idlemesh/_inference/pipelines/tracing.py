@@ -2,7 +2,6 @@
 
 import copy
 import functools
-from collections import ChainMap
 from collections.abc import Callable, Hashable, Mapping
 from dataclasses import dataclass, field
 from typing import Any
@@ -13,6 +12,7 @@ from torch._subclasses.fake_tensor import FakeTensorMode
 from ..._base.errors import InvalidInput, Unsupported
 from ..._base.tree import flatten
 from ..._capture.placeholder import is_stale
+from ..weights import Weights
 from .components import Component, Trace
 from .glue import GlueRecorder, paused, recording
 from .safety import SafetyCheck
@@ -50,25 +50,55 @@ class PipelineCall:
 class PipelineTracer:
     """Runs a copy of a pipeline, so that the user's own objects stay as they are."""
 
-    def __init__(self, pipeline: Any, compare: bool) -> None:
-        self._pipeline = pipeline
-        modules = {name: x for name, x in vars(pipeline).items() if isinstance(x, torch.nn.Module)}
-        self.has_safety_checker = getattr(pipeline, "safety_checker", None) is not None
-        if self.has_safety_checker:
-            modules["safety_checker"] = SafetyCheck(pipeline)
-        if getattr(pipeline, "watermark", None) is not None:
-            raise Unsupported("the mesh cannot add a watermark; load the pipeline with add_watermarker=False")
-        self._components = {name: Component(name, module, compare) for name, module in modules.items()}
-        self.variables = ChainMap(*(component.state.variables for component in self._components.values()))
-        self._shadows = {name: Shadow(x, functools.partial(self._call_network, name)) for name, x in modules.items()}
-        if "vae" in self._shadows:
-            _adapt_vae(self._shadows["vae"].module, getattr(pipeline, "vae_scale_factor", 1))
-            self._shadows["vae"].settle()
+    def __init__(self, pipeline: Any, compare: bool, trace_every_step: bool = False) -> None:
+        self._pipeline, self._compares, self._traces_every_step = pipeline, compare, trace_every_step
+        self.weights = Weights(trace_every_step)
+        self._networks: dict[str, torch.nn.Module] = {}
+        self._components: dict[str, Component] = {}
+        self._shadows: dict[str, Shadow] = {}
+        self._find_networks()
         self._fake_mode = FakeTensorMode(allow_fallback_kernels=False)
         self._inferred: dict[Hashable, Any] = {}
         # These belong to the call in progress.
         self._current: PipelineCall
         self._flags: torch.Tensor | None = None
+
+    @property
+    def has_safety_checker(self) -> bool:
+        return getattr(self._pipeline, "safety_checker", None) is not None
+
+    def _find_networks(self) -> None:
+        """Follows what the user has done to the pipeline since its last call, such as loading a LoRA or a VAE."""
+        pipeline = self._pipeline
+        if getattr(pipeline, "watermark", None) is not None:
+            raise Unsupported("the mesh cannot add a watermark; load the pipeline with add_watermarker=False")
+        networks = {name: x for name, x in vars(pipeline).items() if isinstance(x, torch.nn.Module)}
+        if self.has_safety_checker:
+            networks["safety_checker"] = pipeline.safety_checker
+        for name, network in self._networks.items():
+            if networks.get(name) is not network:
+                self._components.pop(name).traces.audit()
+                del self._shadows[name]
+        self._networks = networks
+        for name, network in networks.items():
+            if name not in self._components:
+                module = SafetyCheck(pipeline) if name == "safety_checker" else network
+                self._components[name] = Component(name, module, self.weights, self._compares, self._traces_every_step)
+            if name not in self._shadows or not self._shadows[name].is_current():
+                self._shadows[name] = self._shadow_of(name)
+
+    def _shadow_of(self, name: str) -> Shadow:
+        shadow = Shadow(self._components[name].module, functools.partial(self._call_network, name))
+        if name == "vae":
+            _adapt_vae(shadow.module, getattr(self._pipeline, "vae_scale_factor", 1))
+            shadow.settle()
+        return shadow
+
+    def audit(self) -> None:
+        """Refuses the calls so far if a trace or a weight that they have reused was out of date."""
+        for component in self._components.values():
+            component.traces.audit()
+        self.weights.audit()
 
     def call(
         self, arguments: Mapping[str, Any], adapt: Callable[[Any, GlueRecorder], None] | None = None
@@ -77,6 +107,7 @@ class PipelineTracer:
         if arguments.get("output_type", "pil") != "pil":
             raise InvalidInput("the results of a pipeline are PIL images; omit output_type")
         arguments = {name: x.detach().clone() if isinstance(x, torch.Tensor) else x for name, x in arguments.items()}
+        self._find_networks()
         pipeline = self._copy()
         glue = GlueRecorder(self._fake_mode, self._inferred)
         if adapt:
