@@ -1,5 +1,8 @@
 """What a script changes between the batches of map is obeyed from the right batch, or refused before it is paid for."""
 
+import itertools
+import os
+
 import idlemesh
 import pytest
 import torch
@@ -17,7 +20,7 @@ class Scaled(nn.Sequential):
         self.scale, self.unseen = 1.0, [1.0].__getitem__
 
     def forward(self, x):
-        return super().forward(x) * self.scale * self.unseen(0)
+        return super().forward(x) * self.scale * self.unseen(0) + float(os.environ.get("MODEL_OFFSET", "0"))
 
 
 def change_unseen(model):
@@ -50,9 +53,10 @@ def mapped(changes, count, **options):
     return idlemesh.map(model, batches(), audit="none", **options), want
 
 
-def test_visible_changes_take_effect_at_their_batch():
+def test_visible_changes_take_effect_at_their_batch(monkeypatch):
     changes = [
         change_attribute,
+        lambda _: monkeypatch.setenv("MODEL_OFFSET", "1"),
         merge_into_weight,
         lambda model: model.load_state_dict(Scaled().state_dict()),
         lambda model: model[0].weight.detach()[0, 1].add_(1),
@@ -101,6 +105,14 @@ def test_unseen_changes_are_followed_if_the_second_batch_shows_one():
 def test_tracing_every_step_follows_unseen_changes():
     results, want = mapped({3: change_unseen, 5: change_one_element}, 7, trace_every_step=True)
     torch.testing.assert_close(list(results), want)
+
+
+def test_iterator_that_the_module_advances_is_named(tmp_path):
+    model = Scaled()
+    model.calls = itertools.count()
+    model.register_forward_hook(lambda model, _, y: y * (next(model.calls) < 100))
+    with pytest.warns(UserWarning, match="uses calls, which changes"):
+        traced_model.TracedModel(model, tmp_path, compare=False).prepare(X)
 
 
 def test_audits_grow_rare(tmp_path):

@@ -17,6 +17,7 @@ from .._base.errors import Unsupported
 from .._base.source import Location, describe
 from .._base.tree import Structure
 from .._capture.objects import tables_of
+from .._capture.opaque import Watch
 from .._capture.recording import Recording, arguments
 from .._capture.scalars import digest
 from .._capture.state import State
@@ -46,6 +47,7 @@ class _Version:
 
     def __init__(self, state: State) -> None:
         self.snapshot = state.backup()
+        self.opaque = Watch(self.snapshot)
         objects = [x for _, x in self.snapshot.objects.values()]
         modules = (x for x in objects if isinstance(x, torch.nn.Module))
         self._tables = [(table, dict(table)) for module in modules for table in tables_of(module) or ()]
@@ -119,13 +121,20 @@ class TraceCache(Generic[T]):
 
     def audit(self) -> None:
         """Traces again whatever has been reused since its last audit, and refuses a difference."""
+        self._look_at_opaque_objects()
         for entry in self._entries.values():
             recorded = self._repeat(entry) if entry.unaudited else None
             if recorded is not None and recorded.contents() != entry.recorded.contents():
                 raise self._refusal(entry, recorded)
             entry.unaudited = 0
 
+    def _look_at_opaque_objects(self) -> None:
+        """Forgets all traces once an object has changed that no audit could set back, such as os.environ."""
+        if not self._is_frozen and self._version.opaque.changes():
+            self._entries.clear()
+
     def _look(self) -> None:
+        self._look_at_opaque_objects()
         if self._version.is_current():
             return
         before, self._version = self._version, _Version(self._state)

@@ -9,11 +9,12 @@ from typing import Any
 
 import torch
 
-from .._base.errors import InvalidInput, Unsupported, warn
+from .._base.errors import InvalidInput, Unsupported, listed, warn
 from .._base.source import describe
 from .._base.tree import Array, Structure, flatten
 from .._capture.function import Batch, Tracer
 from .._capture.journal import changed_names
+from .._capture.opaque import Watch
 from .._capture.recording import Recording
 from .._capture.state import State
 from .._compile.compare import Comparison, warn_skipped
@@ -128,15 +129,19 @@ class TracedModel:
         with torch.random.fork_rng(devices=[]), state.borrowed():
             before, random = state.backup(), state.random_state()
             first = self._record(batch)
+            watch = Watch(before)
             frozen = [_RANDOM_NUMBER] if random.has_advanced() else self._carried(batch, first)
-            names = ", ".join(frozen[:3])
+            opaque = watch.changes()
+            is_irreversible = bool(opaque) or _UNSEEN_VALUE in frozen
+            frozen = opaque + frozen
+            names = listed(frozen)
             if frozen:
                 warn(f"the module uses {names}, which changes from call to call but is frozen on the mesh")
-            if frozen in ([_RANDOM_NUMBER], [_UNSEEN_VALUE]):
+            if is_irreversible or _RANDOM_NUMBER in frozen:
                 self._traces.freeze()
             if not self._compares or self._by_graph:
                 return
-            if frozen == [_UNSEEN_VALUE]:
+            if is_irreversible:
                 warn_skipped(f"{names} changes from call to call")
             else:
                 Comparison(state, before, random, self._call, batch, recording).run(graph, stacks_results=False)
