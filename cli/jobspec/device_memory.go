@@ -56,8 +56,15 @@ func (d *Options) Fit(ctx context.Context, cl *client.Client) error {
 	if d.modelMemory == 0 {
 		return d.reserveEstimate(ctx, cl)
 	}
-	_, err = fit(ctx, cl, &d.Request, d.modelMemory, onnxMemory, onnxRemedy)
+	_, err = fit(ctx, cl, &d.Request, d.modelMemory, onnxMemory, d.memoryRemedy())
 	return err
+}
+
+func (d *Options) memoryRemedy() string {
+	if d.holdsOutputs {
+		return "fewer kept checkpoints or returned tensors, " + onnxRemedy
+	}
+	return onnxRemedy
 }
 
 // fit raises the job's minimum device memory to need, and fails if no node has that much. It returns the offers that
@@ -95,7 +102,7 @@ func fit(
 // tenant has set an amount.
 func (d *Options) reserveEstimate(ctx context.Context, cl *client.Client) error {
 	probe := d.Request
-	offers, err := fit(ctx, cl, &probe, d.DeviceMemory, onnxMemory, onnxRemedy)
+	offers, err := fit(ctx, cl, &probe, d.DeviceMemory, onnxMemory, d.memoryRemedy())
 	if err == nil && d.Needs.VRAM == 0 {
 		d.Needs.VRAM = reservationFor(d.DeviceMemory, offers)
 	}

@@ -79,7 +79,8 @@ func (d *Options) reserveTraining(o trainingOutputs, samples int) error {
 		return nil
 	}
 	states := o.kept + 1
-	if o.kept+o.tensors > 0 && states*(o.variables+1)+o.tensorBlocks() > maxSavedBuffers {
+	d.holdsOutputs = o.kept+o.tensors > 0
+	if d.holdsOutputs && states*(o.variables+1)+o.tensorBlocks() > maxSavedBuffers {
 		return fmt.Errorf("%d states of %d variables and %s of tensors exceed a task's %d buffers; keep fewer",
 			states, o.variables, humanize.Size(o.tensors), maxSavedBuffers)
 	}

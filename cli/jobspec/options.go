@@ -57,6 +57,7 @@ type Options struct {
 	Exchange         *Exchange // nil unless the job trains an ONNX model in a pool
 	isONNX           bool      // whether the module is the bundled ONNX runner
 	modelMemory      uint64    // device memory that is certain to suffice for an ONNX job, or zero
+	holdsOutputs     bool      // DeviceMemory includes kept checkpoints or returned tensors
 	stateFiles       uint64    // bytes of outputs that an ONNX job with state needs, or zero
 	near             string    // ID prefix of the --near gateway, or nearMe
 	node             string    // ID prefix of --node
