@@ -43,7 +43,8 @@ WAYS = STAGE_WAYS + FAILURE_WAYS + STREAM_WAYS
 HARMLESS_WARNING = re.compile(r"get no gradient|compared with eager|lr_scheduler\.step|deprecated|requires_grad=True")
 # The package attributes its warnings to the files that call it.
 _CALLERS = (__file__, draw.__code__.co_filename)
-# Each job moves its journal to the device and back, which costs a tiny model as much as several steps.
+# A kernel copies a journal of this size or more into its variable, which costs a tiny model as much as several steps.
+_MIN_COPIED_BYTES = 4096
 _FLOP_PER_JOURNAL_BYTE = 41
 
 
@@ -257,7 +258,8 @@ class Bill:
             self._count(job)
 
     def _count(self, job):
-        journal = _FLOP_PER_JOURNAL_BYTE * self._uncounted.pop(job)
+        size = self._uncounted.pop(job)
+        journal = _FLOP_PER_JOURNAL_BYTE * size if size >= _MIN_COPIED_BYTES else 0
         for entry in idlemesh.ledger(job=job, type="settle"):
             self.flop += max(entry["receipt"]["usage"].get("flop", 0) - journal, 0)
         self.steps += idlemesh.Job(job).logs().count('{"train":')

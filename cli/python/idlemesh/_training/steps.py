@@ -27,7 +27,7 @@ from .._capture.recording import Recording
 from .._capture.scalars import HostValues, StepValues, digest
 from .._capture.snapshot import Leaf
 from .._capture.state import State, View
-from .._compile.compare import Comparison
+from .._compile.compare import Comparison, warn_skipped
 from .._compile.program import require_room
 from .._compile.replay import NO_SLOTS, lower
 from .._dynamic_shapes.families import Example, Families, Member, Pattern, stand_in
@@ -367,7 +367,7 @@ class Steps:
 
     def _compare(self, comparison: Comparison, variant: Variant, opaque: list[str]) -> None:
         if opaque:
-            warn(f"not compared: the step changes {opaque[0]}, which cannot be set back")
+            warn_skipped(f"the step changes {opaque[0]}, which cannot be set back")
         elif variant.graph is not None and comparison.run(variant.graph, stacks_results=True):
             self.compared.add(variant.phase)
 
