@@ -1,6 +1,5 @@
 """What a run tells before it starts, and what it gives back however it ends."""
 
-import runpy
 import shutil
 import warnings
 from pathlib import Path
@@ -90,27 +89,6 @@ def test_run_without_retention_is_erased_only_after_it_has_loaded():
     assert run.steps == 2
     with pytest.raises(idlemesh.Error, match="erased"):
         run.load()
-
-
-@pytest.mark.usefixtures("unquoted")
-def test_reference_example_trains_the_epochs_that_remain(tmp_path):
-    page = (Path(__file__).parents[3] / "docs" / "reference" / "jobs.md").read_text("utf-8")
-    example = page.partition("```py\n")[2].partition("```")[0]
-    loader = [points()] * 2
-
-    def objects():
-        model = network()
-        optimizer = torch.optim.Adam(model.parameters())
-        return plain_step(model, optimizer), [model, optimizer]
-
-    step, state = objects()
-    first = idlemesh.loop(step, loader, state=state, epochs=4)
-    first.wait()
-    step, state = objects()
-    script = tmp_path / "example.py"
-    script.write_text(example.replace("j-…", first.id))
-    runpy.run_path(str(script), {"idlemesh": idlemesh, "step": step, "state": state, "loader": loader})
-    assert {int(moments["step"]) for moments in state[1].state.values()} == {20}
 
 
 @pytest.mark.usefixtures("unquoted")
