@@ -1,31 +1,34 @@
 """Generated training programs follow eager PyTorch, and give the same bytes and the same bill wherever they are cut."""
 
 import pytest
-from cuts import WAYS, draw_cuts, judge
+from cuts import WAYS, Cut, draw_cuts, is_possible, judge
 from programs import draw
 
 pytestmark = pytest.mark.usefixtures("unquoted")
 
-WAYS_BY_SEED = {
-    23: ("resume-run", "fail-load-rest", "fail-resume-file"),  # train, with batch norm, dropout and a new rate
-    27: ("load", "fail-resume-run", "stream"),  # accumulation, an average, and a setting in the script's own module
-    34: ("pick-up-file", "fail-load-resume"),  # loralib's modes
-    57: ("wait", "stream-stop", "stream-cancel"),  # Adam in float16
-    85: ("resume-file", "stream-pause", "stream-repeat"),  # a branch on a value that the package cannot see
-    128: ("resume-id", "fail-resume-id"),  # a shuffling DataLoader that freezes a layer
-    116: ("pick-up",),  # bfloat16, with a scheduler that counts epochs
+# Each further job costs a second, so these cuts need as few as possible.
+CUTS_BY_SEED = {
+    # train, with batch norm, dropout, and a loader that changes the rate
+    23: {3: "fail-resume-file", 6: "fail-load-rest", 9: "resume-run"},
+    # loralib's modes
+    34: {5: "pick-up-file", 7: "fail-load-resume", 13: "fail-resume-run"},
+    # Adam in float16
+    57: {3: "wait", 7: "load", 14: "resume-file"},
+    # a branch on a value that the package cannot see
+    85: {2: "stream", 4: "stream-pause", 6: "stream-stop", 7: "stream-cancel", 9: "stream-repeat", 16: "pick-up"},
+    # a shuffling DataLoader that freezes a layer
+    128: {10: "resume-id", 14: "fail-resume-id"},
 }
 
 
 def test_fixed_programs_cover_every_way():
-    drawn = {cut.way for seed, ways in WAYS_BY_SEED.items() for cut in draw_cuts(draw(seed), ways, len(ways))}
-    assert drawn == set(WAYS)
+    assert {way for cuts in CUTS_BY_SEED.values() for way in cuts.values()} == set(WAYS)
 
 
-@pytest.mark.parametrize("seed", WAYS_BY_SEED)
+@pytest.mark.parametrize("seed", CUTS_BY_SEED)
 def test_program_is_right_wherever_it_is_cut(seed):
-    program, ways = draw(seed), WAYS_BY_SEED[seed]
-    cuts = draw_cuts(program, ways, len(ways))
+    program, cuts = draw(seed), [Cut(*item) for item in CUTS_BY_SEED[seed].items()]
+    assert all(is_possible(program, cut) for cut in cuts)
     outcome = judge(program, cuts)
     assert outcome.verdict == "right", f"{program}\n{cuts}\n{outcome.traceback or outcome.reason}"
 
