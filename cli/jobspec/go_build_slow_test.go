@@ -50,3 +50,15 @@ func TestDirectoryWithStepAndEmptyMainBecomesALibrary(t *testing.T) {
 		})
 	}
 }
+
+// Slow: The runner may have to be compiled.
+func TestRunnerNeedsNoneOfTheChecksThatLoadModuleSkips(t *testing.T) {
+	wasm, err := LoadBundled(t.Context(), term.Terminal{Err: new(bytes.Buffer)}, onnxModule)
+	if err != nil {
+		t.Fatal(err)
+	}
+	m, err := sandbox.Admit(wasm)
+	if err != nil || m.Command || sandbox.SelectsDevices(m) {
+		t.Errorf("error %v, command %t, selects devices %t", err, m.Command, sandbox.SelectsDevices(m))
+	}
+}
