@@ -1,7 +1,8 @@
 """Cuts generated training programs, continues them in every way, and judges the results.
 
 A program is right if its uncut run follows eager PyTorch, and if its cut run has the bytes and the bill of the uncut
-one. It is refused if the package raises InvalidInput, or warns and then differs. Anything else is wrong.
+one. It is refused if the package raises InvalidInput, or names a change that it cannot load.
+Anything else is wrong.
 
     PYTHONPATH=. python tests/cuts.py --first 1000 --count 500
 """
@@ -13,7 +14,6 @@ import json
 import math
 import os
 import random
-import re
 import sys
 import tempfile
 import time
@@ -39,8 +39,8 @@ FAILURE_WAYS = ("fail-resume-id", "fail-resume-file", "fail-resume-run", "fail-l
 STREAM_WAYS = ("stream", "stream-pause", "stream-stop", "stream-cancel", "stream-repeat")
 WAYS = STAGE_WAYS + FAILURE_WAYS + STREAM_WAYS
 
-# These warnings name no cause of a difference.
-HARMLESS_WARNING = re.compile(r"get no gradient|compared with eager|lr_scheduler\.step|deprecated|requires_grad=True")
+# Only this warning excuses a difference: a new process cannot create an object that the run has created.
+EXCUSE = "cannot be loaded here"
 # The package attributes its warnings to the files that call it.
 _CALLERS = (__file__, draw.__code__.co_filename)
 # A kernel copies a journal of this size or more into its variable, which costs a tiny model as much as several steps.
@@ -335,7 +335,7 @@ def judge(program, cuts):
             return Outcome("refused", str(e), traceback.format_exc())
         except Difference as e:
             messages = [str(w.message) for w in caught if w.category is UserWarning and w.filename in _CALLERS]
-            causes = [message for message in messages if not HARMLESS_WARNING.search(message)]
+            causes = [message for message in messages if EXCUSE in message]
             return Outcome("refused", f"warned that {causes[0]}; {e}") if causes else Outcome("wrong", str(e))
         except Exception as e:  # noqa: BLE001 - A crash is one more wrong result.
             return Outcome("wrong", f"{type(e).__name__}: {e}", traceback.format_exc())

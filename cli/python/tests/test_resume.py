@@ -134,6 +134,29 @@ def test_failed_run_goes_on_within_a_group_of_accumulated_batches():
     assert_equal(repeated, loaded)
 
 
+@pytest.mark.parametrize("width", [4, long_case(64)])
+@pytest.mark.usefixtures("unquoted")
+def test_frozen_layer_gives_the_same_bits_whether_the_job_trains_it_later_or_not(width):
+    def first_outputs(epochs):
+        torch.manual_seed(1)
+        layers = [nn.Embedding(80, 8), nn.Tanh(), nn.Conv2d(width, width, 5), nn.Flatten(), nn.Linear(16 * width, 128)]
+        model, tokens = nn.Sequential(*layers).requires_grad_(False), torch.randint(80, (4, width, 8))
+        optimizer = torch.optim.SGD(model.parameters())
+
+        def step(x):
+            if model[0].weight.requires_grad:
+                model(x).sum().backward()
+                optimizer.step()
+
+        options = {"validate": lambda x: {"y": model(x)}, "validation": [tokens], "epochs": epochs, "compare": False}
+        run = idlemesh.loop(step, [tokens], state=[model, optimizer], after_epoch=model.requires_grad_, **options)
+        run.wait()
+        return run.tensors["val_y"][1][0]
+
+    with pytest.warns(match="get no gradient"):
+        assert first_outputs(1).equal(first_outputs(2))
+
+
 FORMULAS = {
     "add": lambda x, y, n: torch.add(x, y, alpha=n),
     "rsub": lambda x, y, n: n - x,

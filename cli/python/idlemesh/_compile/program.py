@@ -29,6 +29,7 @@ HYPERPARAMETERS = "hyperparameters"  # the input with the rows of the fused opti
 HOST_VALUES = "host values"  # the input with the scalars and the constants that differ between steps
 MAX_VARIANTS = 500  # The runner allows 1,024 subgraphs, and each variant takes two.
 NUMBER = "number of the variant"  # the value that a program's selector computes
+_SMALL = 1 << 12  # elements, from which on the runner keeps a constant on the device
 _TOO_MANY = f"the job needs more than {MAX_VARIANTS} different graphs"
 
 
@@ -104,6 +105,17 @@ class Program:
         else:
             self._nodes.append(onnx.node("aten.zeros", [], [start], shape=list(initial)))
         self._nodes.append(onnx.node("idlemesh.Variable", [start], [value_name(name)], saved_as))
+
+    def pin_small_parameters(self) -> None:
+        """Makes the small frozen parameters variables that are not saved, once all others are declared.
+
+        The runner computes with a small constant itself, and rounds otherwise than a kernel. A step's bits would then
+        depend on whether a later step of the same job trains the parameter.
+        """
+        for name in sorted(self._read - self._declared):
+            tensor = (self.variables[name].originals or [None])[0]
+            if isinstance(tensor, torch.nn.Parameter) and tensor.is_floating_point() and 0 < tensor.numel() < _SMALL:
+                self.declare(name, "." + name, to_numpy(tensor))
 
     def note_types(self, inputs: Mapping[str, Array]) -> None:
         self.types.update((name, array.dtype) for name, array in inputs.items())

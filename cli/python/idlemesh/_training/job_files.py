@@ -135,6 +135,7 @@ class TrainingJob:
         """Writes the model, once its variables are declared."""
         self.labels[JOURNAL_LABEL] = hash_of(journal)
         self._program.declare(JOURNAL, JOURNAL, np.frombuffer(journal, np.uint8))
+        self._program.pin_small_parameters()
         outputs = [METRICS_OUTPUT, METRIC_NAMES_OUTPUT, *output_names(len(self._tensors))]
         self._program.save(outputs, kept=[JOURNAL, *self._kept])
 

@@ -18,6 +18,7 @@ from ..._compile.replay import NO_SLOTS, lower
 from ..._format import onnx
 from ..._format.contract import DATA_INPUT, SCRIPT_INPUT
 from ..._format.precision import Precision, stored_bytes
+from ..._format.script import step_words
 from ..._lower.encode import Encoded
 from ..traced_model import is_full
 from ..weights import Weights
@@ -47,7 +48,7 @@ def encode_script(steps: Sequence[Step], place: Callable[[Piece], Ranges]) -> Ar
     words = []
     for step in steps:
         ranges = [own for piece in step.data for own in place(piece) if own[1]]
-        words += [step.graph, step.unloads, len(ranges), *(word for own in ranges for word in own)]
+        words += step_words(step.graph, step.unloads, ranges)
     return np.array(words, np.int64)
 
 
