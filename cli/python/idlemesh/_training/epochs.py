@@ -24,7 +24,8 @@ from .keep import Keeping
 from .loaders import accelerated
 from .origins import checksum
 from .results import Returned
-from .steps import Phase, Step, Steps
+from .steps import Steps
+from .variants import Phase, Step
 
 _CHECKSUM_MASK = (1 << 24) - 1  # The journal has a checksum for every sample, so it gets only these bits.
 

@@ -42,7 +42,8 @@ from .._format.table import SampleTable
 from .._format.tensors import output_names
 from .._lower.encode import Encoded
 from .checkpoint import StateFile
-from .steps import Step, Steps, Variant
+from .steps import Steps
+from .variants import Step, Variant
 
 _LARGEST_CHECKED = 1e15  # A tensor that starts with larger elements, such as a mask, is not meant to be finite.
 
@@ -104,7 +105,7 @@ class TrainingJob:
         self._variables = steps.state.variables
         self._program = Program(self.model.parent, self._variables, self._precision, types=self.samples.types)
         gradients = {name for name in steps.state.view.tensors if self._variables[name].is_gradient}
-        self._pending = gradients - steps.discarded if is_last else gradients
+        self._pending = gradients - steps.checks.discarded if is_last else gradients
         uses, lowered = self._joined_uses()
         points: dict[Variant, set[Point]] = {}
         for use in uses:

@@ -10,116 +10,34 @@ import functools
 from collections import Counter
 from collections.abc import Callable, Hashable, Iterator
 from contextlib import contextmanager, nullcontext
-from dataclasses import dataclass
-from typing import Any, Literal
 
-import numpy as np
 import torch
 
-from .._base.errors import Unsupported, warn
-from .._base.tree import Array
+from .._base.errors import Unsupported
 from .._capture.function import Batch, Function, Tracer
 from .._capture.journal import Journal, difference, is_object
-from .._capture.objects import Path, find, is_below, name_of
+from .._capture.objects import Path, is_below
 from .._capture.opaque import Watch
 from .._capture.recorder import Recorder
 from .._capture.recording import Recording
-from .._capture.scalars import HostValues, StepValues, digest
+from .._capture.scalars import HostValues, digest
 from .._capture.snapshot import Leaf
 from .._capture.state import State, View
 from .._compile.compare import Comparison, warn_skipped
 from .._compile.program import require_room
 from .._compile.replay import NO_SLOTS, lower
-from .._dynamic_shapes.families import Example, Families, Member, Pattern, stand_in
-from .._dynamic_shapes.formulas import Point
+from .._dynamic_shapes.families import Example, Families, Pattern, stand_in
 from .._dynamic_shapes.guards import Guarding
 from .audit import Auditor, Outline, Trace
 from .optimizer_twin import Forecast
-from .schedulers import HostCall, Hosts, HostStep
-
-Phase = Literal["train", "update", "validation", "epoch"]
+from .schedulers import Hosts, HostStep
+from .step_checks import StepChecks
+from .transitions import StartingPoint, Transition
+from .variants import Phase, Step, Variant
 
 _MAX_TRANSITIONS = 2000
 _MAX_FAMILY_STARTS = 64
-_MAX_GROWTH = 3  # steps in which a list may gain a tensor
 _MAX_FALSE_ALARMS = 3  # changes of an opaque object in a row that leave the step as it was
-
-
-@dataclass(eq=False)
-class Variant:
-    """The steps that share one graph."""
-
-    number: int
-    phase: Phase
-    recording: Recording
-    host_values: HostValues
-    graph: torch.fx.GraphModule | None = None
-    """The graph without host values, if it has been made."""
-    pattern: Pattern | None = None
-    """How the recording depends on the batch's lengths, if it serves many."""
-
-
-@dataclass(frozen=True)
-class Step:
-    """What the runner needs for a step, besides its batch."""
-
-    variant: Variant
-    values: StepValues
-    rows: list[Array]
-    checksum: int
-    """Identifies what the user's code does in the step."""
-    point: Point = ()
-    """The batch's lengths, if the variant has a pattern."""
-
-
-@dataclass
-class _Transition:
-    """What a step has done from some starting point."""
-
-    variant: Variant
-    values: StepValues
-    calls: tuple[HostCall, ...]
-    fingerprint: bytes
-    """That of the objects after the step."""
-    trace: Trace
-    forecast: Forecast | None = None
-    """Where the scalars of its traced optimizers come from, if it has such."""
-    after: View | None = None
-    """The objects after the step, once another recording has agreed."""
-    is_erratic: bool = False
-    """Whether two recordings have disagreed, so that something unseen decides what the step does."""
-    is_doubted: bool = False
-    """Whether other code of the user has run since the recording, which would explain a disagreement."""
-
-    def predict(self, host: HostStep, member: Member | None) -> Array | None:
-        """Returns the scalars of another step from the same starting point, or None if they are not known."""
-        scalars = self.values.scalars()
-        if member is not None:
-            scalars = member.family.scalars_at(member.point, scalars)
-        if not host.twins:
-            return scalars
-        twins = host.joined_twins()
-        return self.forecast.predict(twins, scalars) if self.forecast and twins else None
-
-    def agrees(self, other: "_Transition", scalars: Array) -> bool:
-        """Reports whether another recording is what this one predicts, given the scalars that it predicts."""
-        mine, theirs = ((x.variant.number, x.values.constants, x.calls, x.fingerprint) for x in (self, other))
-        return mine == theirs and np.array_equal(scalars, other.values.scalars(), equal_nan=True)
-
-
-@dataclass(frozen=True)
-class _Start:
-    """A step's starting point. Its fields are None if it cannot be told from others."""
-
-    key: Hashable = None
-    families: Families | None = None
-    member: Member | None = None
-
-    def confirmed_by(self, example: Example) -> "_Start":
-        """Returns the starting point of a step that has been recorded, which is unknown if its family was wrong."""
-        if self.member is None or self.member.family.predicts(example, self.member.point):
-            return self
-        return _Start()
 
 
 class Steps:
@@ -133,19 +51,16 @@ class Steps:
         self.journal = Journal(state.view.leaves | optimizers, state.view.snapshot)
         self.compared: set[Phase] = set()
         """The phases whose first step was compared with eager PyTorch."""
-        self.discarded: set[str] = set()
-        """The gradients that a training step has started with, and has cleared or replaced."""
-        self._compares, self._reuses, self._is_train = compares, reuses, is_train
+        self.checks = StepChecks(state, reuses=reuses, is_train=is_train)
+        self._compares, self._reuses = compares, reuses
         self._auditor = Auditor(self._retrace)
         self._watch = Watch(state.view.snapshot)
         self._alarms: Counter[str] = Counter()  # by opaque object, since a change has last mattered
         self._trained = 0
         self._has_skipped = False  # since the last recording
-        self._transitions: dict[Hashable, _Transition] = {}
+        self._transitions: dict[Hashable, Transition] = {}
         self._families: dict[Hashable, Families] = {}  # by a starting point without its sizes
         self._differences: dict[tuple[bytes, bytes], dict[Path, Leaf]] = {}
-        self._first_draws: dict[Phase, int] = {}
-        self._growth: Counter[Path] = Counter()
         self._watched = [(name, tensor) for name, tensor in state.view.tensors.items() if not tensor.is_inference()]
         self._versions = self._tensor_versions()
 
@@ -187,7 +102,7 @@ class Steps:
     def has_random_operators(self) -> bool:
         return any(variant.recording.draws for variant in self.variants.values())
 
-    def _repeat(self, start: _Start) -> tuple[Step, dict[Path, Leaf]] | None:
+    def _repeat(self, start: StartingPoint) -> tuple[Step, dict[Path, Leaf]] | None:
         """Takes a step without the user's code, if that is possible. It also returns the optimizers' changes."""
         known, member = self._transitions.get(start.key), start.member
         if known is None or known.after is None or not self._reuses:
@@ -201,7 +116,7 @@ class Steps:
         scalars = known.predict(host, member) if host.twins or member else None
         if scalars is not None:
             values = known.variant.host_values.add_scalars(scalars, values.constants)
-        return _step(known, values, host, member), host.changes
+        return known.step(values, host, member), host.changes
 
     def outside_changes(self) -> dict[Path, Leaf]:
         """Returns what the loader has done to the objects since the last step."""
@@ -252,10 +167,10 @@ class Steps:
             self.journal.note_objects(self._differences[key], after.snapshot)
         return self._differences[key]
 
-    def _start(self, phase: Phase, function: Function, batch: Batch) -> _Start:
+    def _start(self, phase: Phase, function: Function, batch: Batch) -> StartingPoint:
         kind = batch.kind()
         if kind is None or phase == "epoch":
-            return _Start()
+            return StartingPoint()
         without_sizes = phase, kind, self.state.view.fingerprint
         families = self._families.get(without_sizes)
         if families is None:
@@ -263,7 +178,7 @@ class Steps:
                 del self._families[next(iter(self._families))]
             families = self._families[without_sizes] = Families()
         member = families.find(batch, functools.partial(self._probe, function))
-        return _Start((without_sizes, member.family if member else batch.sizes()), families, member)
+        return StartingPoint((without_sizes, member.family if member else batch.sizes()), families, member)
 
     def _catch_up(self, with_twins: bool) -> None:
         """Prepares the objects for the user's code after steps that have skipped it."""
@@ -315,7 +230,7 @@ class Steps:
             return Outline(recording, host, difference(before.leaves, state.view.leaves))
 
     def _record(
-        self, phase: Phase, function: Function, batch: Batch, start: _Start
+        self, phase: Phase, function: Function, batch: Batch, start: StartingPoint
     ) -> tuple[Step | None, dict[Path, Leaf]]:
         """Takes a step with the user's code. It also returns the optimizers' changes."""
         state = self.state
@@ -327,7 +242,8 @@ class Steps:
         recording, host = self._call(recorder, function, batch)
         opaque = self._watch.changes()
         is_pure = not random.has_advanced() and not opaque
-        self._check(phase, before, recorder)
+        self.hosts.require_same()
+        self.checks.check(phase, before, recorder)
         changes = difference(before.counters, state.view.counters) | host.changes
         if opaque:
             self._auditor.excuse()
@@ -352,13 +268,13 @@ class Steps:
             self._compare(Comparison(state, backup, random, function, batch, recording, host.rows), variant, opaque)
 
         values = variant.host_values.add(recording)
-        transition = _Transition(variant, values, tuple(host.calls), state.view.fingerprint, trace)
+        transition = Transition(variant, values, tuple(host.calls), state.view.fingerprint, trace)
         if start.families is not None and host.is_repeatable and not recording.has_host_draws():
             self._remember(start, transition, host, is_pure)
             if member is None and is_pure:
                 start.families.add(example)
         self._end_recording()
-        return _step(transition, values, host, member), changes
+        return transition.step(values, host, member), changes
 
     def _end_recording(self) -> None:
         self.hosts.drop_twins()
@@ -371,7 +287,7 @@ class Steps:
         elif variant.graph is not None and comparison.run(variant.graph, stacks_results=True):
             self.compared.add(variant.phase)
 
-    def _remember(self, start: _Start, transition: _Transition, host: HostStep, is_pure: bool) -> None:
+    def _remember(self, start: StartingPoint, transition: Transition, host: HostStep, is_pure: bool) -> None:
         """Keeps a transition, and trusts it if the last one from the same starting point has predicted it.
 
         A step that is not pure has changed something that skipping it would leave as it is.
@@ -395,31 +311,6 @@ class Steps:
         elif not transition.is_erratic:
             transition.after = self.state.view
 
-    def _check(self, phase: Phase, before: View, recorder: Recorder) -> None:
-        """Refuses what a recorded step must not do, and takes note of its gradients."""
-        self.hosts.require_same()
-        self._check_growth(before)
-        self._check_seed(phase, recorder.first_draw, recorder.recording)
-        if phase != "train":
-            return
-        after = self.state.view.tensors
-        self.discarded.update(name for name, tensor in before.tensors.items() if after.get(name) is not tensor)
-        if self._is_train:
-            self._ignore_logs(before)
-
-    def _ignore_logs(self, before: View) -> None:
-        """Lets train reuse traces although its loss function appends Python values to a list in every step."""
-        state, after = self.state, self.state.view
-        for path, leaf in self._difference(before).items():
-            if not _has_grown(path, before, after) or leaf[0] != "list" or leaf[1] < before.leaves[path][1]:
-                continue
-            log = find(state.roots, path)
-            is_plain = type(log) is list and not any(x.path[: len(path)] == path for x in after.snapshot.tensors)
-            if is_plain and self._reuses and len(log) > _MAX_GROWTH:
-                warn(f"{name_of(path)} grows in every step, but train skips most of them; idlemesh.loop carries it")
-                state.ignored[id(log)] = log
-                state.refresh()
-
     def _variant(self, phase: Phase, recording: Recording, pattern: Pattern | None) -> Variant:
         key = (phase, recording.signature()) if pattern is None else (phase, pattern)
         variant = self.variants.get(key)
@@ -429,34 +320,6 @@ class Steps:
             variant = Variant(len(self.variants), phase, recording, HostValues(recording), pattern=pattern)
             self.variants[key] = variant
         return variant
-
-    def _check_growth(self, before: View) -> None:
-        """Refuses a list that collects a tensor from every step, because each step would need a graph of its own."""
-        after = self.state.view
-        new = (self.state.variables[name] for name in after.tensors.keys() - before.tensors.keys())
-        own = (variable.paths[0] for variable in new if not variable.in_optimizer and not variable.is_gradient)
-        paths = (path for path in own if path not in before.leaves)
-        for owner in {path[:i] for path in paths for i in range(len(path)) if _has_grown(path[:i], before, after)}:
-            self._growth[owner] += 1
-            if self._growth[owner] > _MAX_GROWTH:
-                raise Unsupported(f"{name_of(owner)} collects a tensor from every step; return it as a metric instead")
-
-    def _check_seed(self, phase: Phase, first_draw: int | None, recording: Recording) -> None:
-        if first_draw is None or recording.has_host_draws():
-            return
-        if self._first_draws.get(phase) == first_draw:
-            message = "the step seeds PyTorch's generator, but the mesh draws new numbers in every step"
-            if not self._is_train:
-                raise Unsupported(message + "; draw them once, outside the step")
-            warn(message)
-        self._first_draws[phase] = first_draw
-
-
-def _step(transition: _Transition, values: StepValues, host: HostStep, member: Member | None) -> Step:
-    if member is None:
-        return Step(transition.variant, values, host.rows, transition.trace.outline.checksum)
-    return Step(transition.variant, values, host.rows, 0, member.point)  # The outline holds only for its own lengths.
-
 
 @contextmanager
 def _own_generator(seed: int) -> Iterator[None]:
@@ -476,8 +339,3 @@ def _without_new_objects(changes: dict[Path, Leaf], before: View) -> dict[Path, 
     added = {path for path in objects if before.leaves.get(path) is None}
     owners = {path[:-1] for path in added if path not in before.leaves and not is_object(changes.get(path[:-1]))}
     return {path: leaf for path, leaf in changes.items() if path not in owners and not is_below(path, added)}
-
-
-def _has_grown(path: Path, before: View, after: View) -> bool:
-    leaves: list[Any] = [before.leaves.get(path), after.leaves.get(path)]
-    return all(type(leaf) is tuple and leaf[0] in ("list", "dict") for leaf in leaves) and leaves[0] != leaves[1]
