@@ -22,6 +22,8 @@ type rank struct {
 	torn    bool   // the variables hold part of another rank's state
 	log     []byte // the metrics of all finished samples
 	printed int    // bytes of the log
+
+	backup []piece // the variables of Division.FromFirst before the current step
 }
 
 func newRank(t *task, pool *guest.Pool) *rank {
@@ -58,6 +60,9 @@ func (r *rank) advance() (more bool, err error) {
 
 func (r *rank) takeStep() (more bool, err error) {
 	if !r.inSync {
+		if err := r.session.CreateVariables(); err != nil {
+			return false, err
+		}
 		if err := r.agree(); err != nil {
 			return false, err
 		}
@@ -65,7 +70,7 @@ func (r *rank) takeStep() (more bool, err error) {
 	}
 	switch {
 	case r.done < r.samples.count:
-		err = r.runStep()
+		err = r.runStepOrUndo()
 	case r.leads():
 		return false, nil
 	default: // Rank 0 could still be lost before it has delivered the state, so this rank waits for its end.
@@ -83,6 +88,27 @@ func (r *rank) stepEnd() int {
 		end++
 	}
 	return end
+}
+
+// runStepOrUndo sets the variables that follow rank 0 back if a step fails. Samples change them before the exchange, so
+// a repeated step would otherwise count its batch twice in batch statistics.
+func (r *rank) runStepOrUndo() error {
+	if r.backup == nil {
+		for i, v := range job.Named(r.session.Variables(), r.job.Division.FromFirst) {
+			r.backup = append(r.backup, piece{i, v.Elements, make([]byte, v.Size)})
+		}
+	}
+	if err := r.read(r.backup); err != nil {
+		return err
+	}
+	before := r.done
+	stepErr := r.runStep()
+	if r.done == before {
+		if err := r.write(r.backup); err != nil {
+			return err
+		}
+	}
+	return stepErr
 }
 
 // runStep changes the weights only after its last call to the pool, so a step that the pool interrupts can be repeated.
@@ -162,11 +188,7 @@ func (r *rank) gatherTensors(own [][]byte) error {
 // run runs a sample, and returns its metrics and its tensors.
 func (r *rank) run(sample int) (result, error) {
 	position := r.samples.at(sample)
-	isFirst := len(r.session.Variables()) == 0
 	inputs, err := r.job.ReadAt(position)
-	if err == nil && isFirst && sample > 0 { // The sample may add to gradients, which must exist and be cleared.
-		err = r.createVariables()
-	}
 	var outputs []onnx.Tensor
 	if err == nil {
 		outputs, err = r.session.Run(inputs...)
@@ -180,21 +202,7 @@ func (r *rank) run(sample int) (result, error) {
 	return r.resultOf(position, outputs)
 }
 
-// createVariables runs the first sample if the session has no variables yet, and discards its gradients.
-func (r *rank) createVariables() error {
-	if len(r.session.Variables()) > 0 {
-		return nil
-	}
-	if _, err := r.run(0); err != nil {
-		return err
-	}
-	return r.clear(job.Named(r.session.Variables(), r.job.Division.Summed))
-}
-
 func (r *rank) sumGradients() error {
-	if err := r.createVariables(); err != nil {
-		return err
-	}
 	all := r.session.Variables()
 	exchanged := r.job.Division.Exchanged(all)
 	if r.leads() {
@@ -255,9 +263,6 @@ func (r *rank) agree() error {
 
 // catchUp copies everything that one rank holds to those that are behind.
 func (r *rank) catchUp(source int, best standing, isBehind bool) error {
-	if err := r.createVariables(); err != nil {
-		return err
-	}
 	log, err := r.broadcastBytes(source, r.log, int(best.LogBytes))
 	if err != nil {
 		return err

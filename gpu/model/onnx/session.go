@@ -134,6 +134,15 @@ func (v Variable) IsSaved() bool { return !strings.HasPrefix(v.Name, ".") }
 // between runs.
 func (s *Session) Variables() []Variable { return locate(s.machine.Variables()) }
 
+// CreateVariables gives the main graph's variables their initial values, which otherwise the first run does. It leaves
+// existing variables as they are.
+func (s *Session) CreateVariables() error {
+	if s.program == nil {
+		return errClosed
+	}
+	return abort.Catch(s.program.CreateVariables)
+}
+
 func locate(variables []machine.Variable) (all []Variable) {
 	for _, v := range variables {
 		shape, elements, _ := v.Float32s()

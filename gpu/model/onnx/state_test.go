@@ -50,6 +50,19 @@ func TestReadingTheStateFreesIntermediateResults(t *testing.T) {
 	}
 }
 
+func TestCreateVariablesRunsNoStep(t *testing.T) {
+	s, _ := open(t, floatGraph("w = idlemesh.Variable 1.0; next = Add w x; y = idlemesh.Assign x w next"))
+	for _, want := range []float32{1, 3} {
+		if err := s.CreateVariables(); err != nil {
+			t.Fatal(err)
+		}
+		if w := stateOf(t, s)["w"]; !slices.Equal(w, []float32{want}) {
+			t.Errorf("w = %v, want %v", w, want)
+		}
+		run(t, s, vector(2))
+	}
+}
+
 func TestAssignSwapsVariables(t *testing.T) {
 	s, _ := open(t, floatGraph("a = idlemesh.Variable 1.0; b = idlemesh.Variable 2.0; y = idlemesh.Assign x a b b a"))
 	for range 3 {

@@ -33,6 +33,15 @@ func HasState(g *graph.Graph) (has bool) {
 	return has
 }
 
+// CreateVariables creates the variables of the main graph that start from a constant, unless they exist.
+func (p *Program) CreateVariables() {
+	for _, s := range p.main.steps {
+		if s.Op == variableOp && p.constant[s.Input(0)] {
+			p.execute(&step{Node: s.Node, run: s.run})
+		}
+	}
+}
+
 // assign takes a list of variables, followed by their new values.
 func assign(c *call) *value {
 	for i := range c.inputs {
