@@ -109,6 +109,12 @@ class WhileRecording(OnCPU):
             Tensor._is_all_true: self._assertion,
         }
 
+    def __torch_function__(self, func: Any, types: Any, args: Sequence[Any] = (), kwargs: Any = None) -> Any:
+        if func is not Tensor.backward and func is not torch.autograd.backward:
+            return super().__torch_function__(func, types, args, kwargs)
+        with self._recorder.around_backward():
+            return super().__torch_function__(func, types, args, kwargs)
+
     def call(self, func: Any, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
         if func in _READERS:
             value = self._recorder.read(args[0])

@@ -6,7 +6,8 @@ other calls return a Placeholder, and a change in place is only recorded, which 
 """
 
 import math
-from collections.abc import Hashable, Mapping, Sequence
+from collections.abc import Callable, Hashable, Mapping, Sequence
+from contextlib import AbstractContextManager, nullcontext
 from typing import Any, NoReturn, Protocol
 
 import torch
@@ -52,6 +53,8 @@ class Recorder(TorchDispatchMode):
         self.recording = Recording()
         self.first_draw: int | None = None
         """A number from PyTorch's generator at the first random call. It repeats if the function sets a seed."""
+        self.around_backward: Callable[[], AbstractContextManager[None]] = nullcontext
+        """Returns the context in which a call of backward runs."""
         self._variables, self._inferred = variables, inferred
         self._identity = object()
         self._fake_mode = fake_mode

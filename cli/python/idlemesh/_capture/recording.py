@@ -40,6 +40,16 @@ class Call(NamedTuple):
     """The index of an earlier call whose random numbers this one draws again."""
 
 
+class Backward(NamedTuple):
+    """A call of backward, with its range of Recording.calls."""
+
+    start: int
+    end: int
+    gradients: dict[str, int]
+    """The number of each variable's gradient when the call returns, unless the step has left that unchanged."""
+    location: Location
+
+
 @dataclass
 class Recording:
     """Two recordings with the same signature differ only in their scalars and constants."""
@@ -65,6 +75,8 @@ class Recording:
     """The result of each random call that has run here because Python reads it, and None for the others."""
     draw_location: Location = ()
     """Where Python first reads a random number."""
+    backwards: list[Backward] = field(default_factory=list)
+    """The backward passes, if the step is to be divided among devices."""
     bytes: int = 0
     """The size of all tensors that the calls allocate."""
 

@@ -18,6 +18,7 @@ from .._client.jobs import progress_bar
 from .._format.contract import EVERY_RANK
 from .._format.precision import Precision
 from .checkpoint import POSITION, Header, Position
+from .data_parallel import Groups
 from .evaluation import enter_evaluation, leave_evaluation
 from .job_files import TrainingJob
 from .keep import Keeping
@@ -28,6 +29,7 @@ from .steps import Steps
 from .variants import Phase, Step
 
 _CHECKSUM_MASK = (1 << 24) - 1  # The journal has a checksum for every sample, so it gets only these bits.
+_UPDATE_STREAMS = 1 << 30  # Noise in an update must not repeat the random numbers of the next batch.
 
 
 @dataclass
@@ -59,6 +61,11 @@ class Loop:
     """For train, applies the summed gradients of the given number of batches."""
     batches_per_device: int = 1
     """The number of batches that each device takes before an update."""
+
+    @property
+    def divides_step(self) -> bool:
+        """Whether several devices share a step that contains its own update."""
+        return self.devices > 1 and self.update is None
 
     @property
     def length(self) -> int | None:
@@ -96,7 +103,9 @@ class Schedule:
     """The samples of a run, which may be spread over several jobs. The state must be borrowed for each use."""
 
     def __init__(self, loop: Loop, state: State, header: Header) -> None:
-        self.steps = Steps(state, compares=loop.compare, reuses=not loop.trace_every_step, is_train=loop.is_train)
+        reuses, divides = not loop.trace_every_step, loop.divides_step
+        self.steps = Steps(state, compares=loop.compare, reuses=reuses, is_train=loop.is_train, divides=divides)
+        self._take_step = Groups(self.steps, self._step).take if divides else self.steps.take
         self.seed = header.seed or 0
         self.samples = 0
         """The number of samples so far."""
@@ -151,14 +160,15 @@ class Schedule:
     def _take(self, item: _Item, job: TrainingJob | None) -> None:
         batch, journal = Batch.of(item.argument), self.steps.journal
         seed = zlib.crc32(f"{self.seed} {self._stream}".encode())
-        step, changes = self.steps.take(item.phase, item.function, batch, seed)
+        step, changes = self._take_step(item.phase, item.function, batch, seed)
         self._changes |= changes
         if step is None:
             self._local_calls += 1
         else:
             journal.start_sample()
             if job is not None:
-                job.add(step, batch, item.rank, self._stream)
+                offset = _UPDATE_STREAMS if item.phase == "update" and self._loop.divides_step else 0
+                job.add(step, batch, item.rank, self._stream + offset)
             self._count(item, step, batch)
         if step is not None or not item.waits:
             journal.add(self._changes | self._move(item))
@@ -226,7 +236,7 @@ class Schedule:
     def _training_items(self, taken: int) -> Iterator[_Item]:
         """Yields one epoch. With several devices, each takes consecutive batches, and an update follows the last."""
         loop = self._loop
-        if loop.update is None:
+        if loop.update is None and loop.devices == 1:
             yield from (_Item("train", self._step, x, may_start_job=True) for x in self._audited(loop.loader))
             return
         for batch in self._audited(loop.loader):

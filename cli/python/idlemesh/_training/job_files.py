@@ -17,7 +17,6 @@ from .._base.tree import Array, to_numpy
 from .._capture.function import Batch
 from .._capture.fused_optimizers import ROW_LENGTH
 from .._capture.journal import JOURNAL, JOURNAL_LABEL, hash_of
-from .._capture.recording import Recording
 from .._capture.scalars import LARGEST_EXACT_INTEGER, Slots, StepValues, digest
 from .._capture.state import Variable
 from .._client.jobs import progress_bar
@@ -36,7 +35,7 @@ from .._compile.updates import order_updates
 from .._dynamic_shapes.formulas import Point
 from .._dynamic_shapes.resizing import Resizer
 from .._format import onnx
-from .._format.contract import DIVISION_FILE, METRIC_NAMES_OUTPUT, METRICS_OUTPUT, MODEL_FILE
+from .._format.contract import DIVISION_FILE, METRIC_NAMES_OUTPUT, METRICS_OUTPUT, MODEL_FILE, Division
 from .._format.precision import Precision
 from .._format.table import SampleTable
 from .._format.tensors import output_names
@@ -78,6 +77,7 @@ class TrainingJob:
         self._ranks = bytearray()  # of each sample
         self._streams = packed("q")  # the number of each sample's stream of random numbers
         self._selections: dict[tuple[Variant, Point], tuple[int, int]] = {}  # a graph, and a row of its sizes
+        self._exchanged: dict[str, Variable] = {}  # the variables that the samples of single ranks change
         # add_graphs sets these fields.
         self._program: Program
         self._tensors: list[str]
@@ -120,7 +120,7 @@ class TrainingJob:
             use.variant.graph = None  # It has been rewritten for this job.
         self.samples.finish(self._remaining_inputs(uses, slots, seed))
         if self._devices > 1:
-            self._write_division(list(points))
+            self._write_division()
 
     def declare_variables(
         self, kept: Sequence[str], elements_of: Callable[[Variable], StateFile | torch.Tensor | None]
@@ -141,9 +141,12 @@ class TrainingJob:
         self._program.save(outputs, kept=[JOURNAL, *self._kept])
 
     def _find_changing(self, variants: Sequence[Variant]) -> None:
-        self.read = {x.key for variant in variants for x in variant.recording.inputs if x.source == "variable"}
-        assigned = dict.fromkeys(name for variant in variants for name in variant.recording.assigned)
+        self.read = {x.key for variant in variants for x in variant.part.inputs if x.source == "variable"}
+        assigned = dict.fromkeys(name for variant in variants for name in variant.part.assigned)
         self._changing = {name: _must_be_finite(self._variables[name]) for name in assigned if self._is_kept(name)}
+        if self._devices > 1:
+            own = (name for x in variants if x.phase in ("train", "validation") for name in x.part.assigned)
+            self._exchanged = {name: self._variables[name] for name in own if name in self._changing}
 
     def _is_kept(self, name: str) -> bool:
         """Reports whether a variable's new values must be stored. A gradient counts only if a later step reads it."""
@@ -153,15 +156,14 @@ class TrainingJob:
     def _saved_name(self, variable: Variable) -> str:
         """Returns the runner's name for a variable. It does not save one whose name starts with a dot.
 
-        Several devices take a checkpoint only after an update, so it needs no gradients.
+        Several devices take a checkpoint only after an update, so it needs none of the gradients that they add up.
         """
-        is_scratch = variable.is_gradient and self._devices > 1 and variable.name not in self._pending
+        is_scratch = variable.is_gradient and variable.name in self._exchanged and variable.name not in self._pending
         return "." * is_scratch + variable.name
 
-    def _write_division(self, variants: Sequence[Variant]) -> None:
-        own = (name for x in variants if x.phase in ("train", "validation") for name in x.recording.assigned)
-        exchanged = [self._variables[name] for name in dict.fromkeys(own) if name in self._changing]
-        division = {
+    def _write_division(self) -> None:
+        exchanged = self._exchanged.values()
+        division: Division = {
             "ranks": self._devices,
             "owners": base64.b64encode(self._ranks).decode(),
             "summed": [self._saved_name(v) for v in exchanged if v.is_gradient],
@@ -199,21 +201,18 @@ class TrainingJob:
         lowered: Mapping[tuple[Variant, Point], GraphModule],
     ) -> None:
         """Adds the graphs of a variant, which is one unless its lengths need several."""
-        assigned = variant.recording.assigned
-        whole = sum(name in self._tensors for name in variant.recording.results)
-
-        def recording_at(point: Point) -> Recording:
-            return variant.pattern.resize(variant.recording, point) if variant.pattern else variant.recording
+        assigned = variant.part.assigned
+        whole = sum(name in self._tensors for name in variant.part.results)
 
         def lower_at(point: Point) -> GraphModule:
             graph = lowered.get((variant, point)) if slots == NO_SLOTS else None
-            graph = graph or lower(recording_at(point), slots, stacks_results=True)
+            graph = graph or lower(variant.part_of(variant.recording_at(point)), slots, stacks_results=True)
             kept = [True] * whole + [name in changing for name in assigned]
             order_updates(graph.graph, kept, [False] * whole + [changing.get(name, False) for name in assigned])
             return graph
 
         def encode(graph: GraphModule) -> Encoded:
-            return self._program.encode(graph, variant.recording, slots)
+            return self._program.encode(graph, variant.part, slots)
 
         cheap = [point for point in points if (variant, point) in lowered]
         for own, encoded in Resizer(self._program, lower_at, encode, cheap).merge(points):
@@ -225,7 +224,7 @@ class TrainingJob:
 
     def _with_assignment(self, encoded: Encoded, variant: Variant, changing: Mapping[str, bool]) -> Encoded:
         """Returns a graph that stores its results in the variables, and returns the metrics with their names."""
-        prefix, recording = self._program.prefix, variant.recording
+        prefix, recording = self._program.prefix, variant.part
         metrics, *values = encoded.results
         tensors = {name: values.pop(0) for name in recording.results if name in self._tensors}
         numbers = [name for name in recording.results if name not in tensors]
@@ -278,6 +277,8 @@ def _place_among(variant: Variant, others: Sequence[Variant]) -> tuple[Variant, 
     recording = variant.recording
     sizes = tuple(size for x in recording.inputs if x.source == "batch" for size in x.layout.shape)
     for other in others:
+        if (other.split, other.is_first_rank) != (variant.split, variant.is_first_rank):
+            continue
         pattern = other.pattern
         point = pattern.axes.point_of(sizes) if pattern and other.phase == variant.phase else None
         if pattern is None or point is None or not pattern.matches(recording, point):

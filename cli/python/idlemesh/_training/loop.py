@@ -22,6 +22,7 @@ def loop(
     *,
     state: StateArgument,
     epochs: int = 1,
+    devices: int = 1,
     validate: Callable[[Any], Metrics] | None = None,
     validation: Iterable[Any] | None = None,
     after_epoch: Callable[[], object] | None = None,
@@ -45,6 +46,8 @@ def loop(
         loader: The batches. They may be tensors or arrays in any nesting of tuples, lists and mappings.
         state: The modules, optimizers, schedulers, tensors and other objects that the step changes.
         epochs: How often to go through the loader.
+        devices: The number of devices that train data-parallel, each on one of that many consecutive batches. Their
+            gradients are averaged when backward returns, and the rest of the step takes effect once for all of them.
         validate: A function that returns the metrics of a validation batch. It runs in evaluation mode and without
             gradients.
         validation: The batches that validate gets after each epoch.
@@ -99,4 +102,5 @@ def loop(
     own.resume, own.stream = resume, stream
     own.keep, own.trace_every_step = keep, trace_every_step
     own.precision = precision
+    own.devices = devices
     return start(own, Run(""))

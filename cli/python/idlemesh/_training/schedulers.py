@@ -189,10 +189,10 @@ class Hosts:
         return step
 
     @contextmanager
-    def probing(self) -> Iterator[None]:
-        """Sets the fused optimizers back afterwards. Schedulers take no step, since theirs may have been the last."""
+    def probing(self, steps_schedulers: bool = False) -> Iterator[None]:
+        """Sets the fused optimizers back afterwards. By default schedulers take no step, since none may be left."""
         journaled = set(self._journaled)
-        self._is_probing = True
+        self._is_probing = not steps_schedulers
         counts = [(fused, fused.counts.copy()) for fused in self._fused.values()]
         try:
             yield

@@ -14,6 +14,7 @@ from contextlib import contextmanager, nullcontext
 import torch
 
 from .._base.errors import Unsupported
+from .._base.tree import Array
 from .._capture.function import Batch, Function, Tracer
 from .._capture.journal import Journal, difference, is_object
 from .._capture.objects import Path, is_below
@@ -26,6 +27,7 @@ from .._capture.state import State, View
 from .._compile.compare import Comparison, warn_skipped
 from .._compile.program import require_room
 from .._compile.replay import NO_SLOTS, lower
+from .._compile.split import noting_backward, refuse_division, split_step
 from .._dynamic_shapes.families import Example, Families, Pattern, stand_in
 from .._dynamic_shapes.guards import Guarding
 from .audit import Auditor, Outline, Trace
@@ -43,7 +45,7 @@ _MAX_FALSE_ALARMS = 3  # changes of an opaque object in a row that leave the ste
 class Steps:
     """Turns calls of the user's functions into steps. The state must be borrowed."""
 
-    def __init__(self, state: State, *, compares: bool, reuses: bool, is_train: bool) -> None:
+    def __init__(self, state: State, *, compares: bool, reuses: bool, is_train: bool, divides: bool) -> None:
         self._tracer = Tracer(state)
         self.state, self.hosts = state, Hosts(state, self._tracer.new_recorder)
         self.variants: dict[Hashable, Variant] = {}
@@ -52,11 +54,12 @@ class Steps:
         self.compared: set[Phase] = set()
         """The phases whose first step was compared with eager PyTorch."""
         self.checks = StepChecks(state, reuses=reuses, is_train=is_train)
-        self._compares, self._reuses = compares, reuses
+        self._compares, self._reuses, self._divides = compares, reuses, divides
         self._auditor = Auditor(self._retrace)
         self._watch = Watch(state.view.snapshot)
         self._alarms: Counter[str] = Counter()  # by opaque object, since a change has last mattered
-        self._trained = 0
+        self._trained = 0  # batches
+        self._taken = 0  # steps of all phases, without previews
         self._has_skipped = False  # since the last recording
         self._transitions: dict[Hashable, Transition] = {}
         self._families: dict[Hashable, Families] = {}  # by a starting point without its sizes
@@ -70,7 +73,8 @@ class Steps:
         The seed is for the random numbers that the step draws on this machine.
         """
         outside = self.outside_changes()
-        self._trained += phase == "train"
+        self._trained += phase == "train" and not self._divides
+        self._taken += 1
         before, settings = self.state.view, self.hosts.leaves
         start = self._start(phase, function, batch)
         repeated = self._repeat(start)
@@ -85,6 +89,29 @@ class Steps:
         if repeated is not None:
             self._auditor.note_reuse(self._transitions[start.key].trace, self._trained)
         return step, changes
+
+    def preview(self, function: Function, batch: Batch, seed: int) -> tuple[Step, dict[Path, Leaf]]:
+        """Returns the training step that a batch would take now, with the loader's changes.
+
+        Only the random generators advance. The step's values need not hold for the calls of its optimizers.
+        """
+        outside = self.outside_changes()
+        self._trained += 1
+        start = self._start("train", function, batch, is_preview=True)
+        known = self._transitions.get(start.key)
+        if known is not None and known.after is not None and self._reuses:
+            self._auditor.note_reuse(known.trace, self._trained)
+            return known.preview(start.member), outside
+
+        self._catch_up(with_twins=False)
+        with self.state.undoing(), self.hosts.probing(steps_schedulers=True):
+            with _own_generator(seed):
+                step, _ = self._record("train", function, batch, start)
+            random = self.state.random_state()
+        random.restore()
+        self._end_recording()
+        assert step is not None
+        return step, outside
 
     def audit(self) -> None:
         """Refuses the run unless every trace that it has reused still holds."""
@@ -167,10 +194,10 @@ class Steps:
             self.journal.note_objects(self._differences[key], after.snapshot)
         return self._differences[key]
 
-    def _start(self, phase: Phase, function: Function, batch: Batch) -> StartingPoint:
+    def _start(self, phase: Phase, function: Function, batch: Batch, is_preview: bool = False) -> StartingPoint:
         kind = batch.kind()
         if kind is None or phase == "epoch":
-            return StartingPoint()
+            return StartingPoint(is_preview=is_preview)
         without_sizes = phase, kind, self.state.view.fingerprint
         families = self._families.get(without_sizes)
         if families is None:
@@ -178,7 +205,8 @@ class Steps:
                 del self._families[next(iter(self._families))]
             families = self._families[without_sizes] = Families()
         member = families.find(batch, functools.partial(self._probe, function))
-        return StartingPoint((without_sizes, member.family if member else batch.sizes()), families, member)
+        key = without_sizes, member.family if member else batch.sizes(), is_preview
+        return StartingPoint(key, families, member, is_preview)
 
     def _catch_up(self, with_twins: bool) -> None:
         """Prepares the objects for the user's code after steps that have skipped it."""
@@ -234,8 +262,10 @@ class Steps:
     ) -> tuple[Step | None, dict[Path, Leaf]]:
         """Takes a step with the user's code. It also returns the optimizers' changes."""
         state = self.state
-        self._catch_up(with_twins=start.key in self._transitions)
+        self._catch_up(with_twins=start.key in self._transitions and not start.is_preview)
         recorder = self._tracer.new_recorder()
+        if self._divides:
+            recorder.around_backward = functools.partial(noting_backward, state, recorder)
         is_first = all(variant.phase != phase for variant in self.variants.values())
         before, random, changing = state.view, state.random_state(), frozenset(state.changing)
         backup = state.backup() if is_first and self._compares and phase in ("train", "validation") else None
@@ -243,7 +273,10 @@ class Steps:
         opaque = self._watch.changes()
         is_pure = not random.has_advanced() and not opaque
         self.hosts.require_same()
-        self.checks.check(phase, before, recorder)
+        if not start.is_preview:
+            self.checks.check(phase, before, recorder)
+        elif opaque:
+            refuse_division(f"the step changes {opaque[0]}, which cannot be set back; change it in the loader")
         changes = difference(before.counters, state.view.counters) | host.changes
         if opaque:
             self._auditor.excuse()
@@ -261,14 +294,14 @@ class Steps:
         member = start.member
         if member is not None:  # Formulas may round differently, and a step's result must not depend on being recorded.
             recording.scalars = member.family.scalars_at(member.point, recording.scalars)
-        variant = self._variant(phase, recording, member.family.pattern if member else None)
+        variant = self._variant(phase, recording, host, member.family.pattern if member else None)
         if is_first:  # The first graph shows early whether the mesh has every operator.
             variant.graph = lower(recording, NO_SLOTS, stacks_results=True)
         if backup is not None:
             self._compare(Comparison(state, backup, random, function, batch, recording, host.rows), variant, opaque)
 
         values = variant.host_values.add(recording)
-        transition = Transition(variant, values, tuple(host.calls), state.view.fingerprint, trace)
+        transition = Transition(variant, values, tuple(host.calls), state.view.fingerprint, trace, self._taken)
         if start.families is not None and host.is_repeatable and not recording.has_host_draws():
             self._remember(start, transition, host, is_pure)
             if member is None and is_pure:
@@ -298,8 +331,13 @@ class Steps:
         self._transitions[start.key] = transition
         if earlier is None:
             return
-        self.hosts.step_twins(host)
-        twins, scalars = host.joined_twins(), earlier.predict(host, start.member)
+        scalars: Array | None
+        if start.is_preview:
+            scalars = earlier.predict_preview(transition, host, start.member)
+        else:
+            self.hosts.step_twins(host)
+            scalars = earlier.predict(host, start.member)
+        twins = host.joined_twins()
         if host.twins and twins:
             transition.forecast = Forecast.of(twins, transition.values.scalars().tolist(), host.traced_scalars)
         transition.is_erratic = earlier.is_erratic or not is_pure
@@ -308,16 +346,18 @@ class Steps:
         if not earlier.agrees(transition, scalars):
             transition.is_erratic |= not earlier.is_doubted
             self._alarms.clear()
-        elif not transition.is_erratic:
+        elif not transition.is_erratic and earlier.taken != transition.taken:
             transition.after = self.state.view
 
-    def _variant(self, phase: Phase, recording: Recording, pattern: Pattern | None) -> Variant:
+    def _variant(self, phase: Phase, recording: Recording, host: HostStep, pattern: Pattern | None) -> Variant:
         key = (phase, recording.signature()) if pattern is None else (phase, pattern)
         variant = self.variants.get(key)
         if variant is None:
             if self.variants:
                 require_room(self.variants, next(reversed(self.variants.values())).recording, recording)
             variant = Variant(len(self.variants), phase, recording, HostValues(recording), pattern=pattern)
+            if self._divides and phase == "train":
+                variant.split = split_step(recording, self.state, host.optimizer_calls)
             self.variants[key] = variant
         return variant
 

@@ -22,6 +22,8 @@ from .epochs import Loop
 from .job_files import TrainingJob
 from .preparation import Preparation
 
+_MAX_DEVICES = 64  # the ranks of a pool
+
 
 @dataclass
 class Prepared:
@@ -86,13 +88,14 @@ def _unless_refused(loop: Loop, quoted: Quote) -> Quote:
 def check_options(loop: Loop) -> Quote:
     """Quotes a tiny model, so that wrong options are refused before the loader runs."""
     require_count("epochs", loop.epochs)
+    require_count("devices", loop.devices)
+    if loop.devices > _MAX_DEVICES:
+        raise InvalidInput(f"devices can be at most {_MAX_DEVICES}, not {loop.devices}")
     for name in ("shards", "service", "pool", "detach", "output_dir"):
         if loop.options.get(name) not in (None, False, 1):
             raise InvalidInput(f"a training run cannot have the option {name}")
     if loop.keep and loop.options.get("no_retention"):
         raise InvalidInput("no_retention erases a run when it is loaded, so it cannot keep checkpoints")
-    if "devices" in loop.options:
-        raise InvalidInput("loop runs on one device; idlemesh.train takes devices")
     arguments = runner_arguments(loop.precision)
     # Metering must first compile the runner, but only the runner can tell whether the mesh has the kernels for int8.
     with _tiny_model(is_metered=bool(arguments)) as (model, inputs):

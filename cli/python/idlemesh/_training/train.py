@@ -18,8 +18,6 @@ if TYPE_CHECKING:
 
     from .epochs import Loop
 
-_MAX_DEVICES = 64  # the ranks of a pool
-
 
 def train(
     model: "torch.nn.Module",
@@ -188,9 +186,6 @@ class Training:
         from .submission import require_count
 
         require_count("accumulation_steps", self.accumulation_steps)
-        require_count("devices", self.devices)
-        if self.devices > _MAX_DEVICES:
-            raise InvalidInput(f"devices can be at most {_MAX_DEVICES}, not {self.devices}")
         if not isinstance(self.optimizer, torch.optim.Optimizer):
             raise InvalidInput(f"train takes one optimizer, not a {type(self.optimizer).__name__}; use idlemesh.loop")
         if not self.trained:

@@ -25,6 +25,8 @@ class Transition:
     fingerprint: bytes
     """That of the objects after the step."""
     trace: Trace
+    taken: int
+    """The number of steps that the run had taken before it. The previews of one group share that number."""
     forecast: Forecast | None = None
     """Where the scalars of its traced optimizers come from, if it has such."""
     after: View | None = None
@@ -36,13 +38,29 @@ class Transition:
 
     def predict(self, host: HostStep, member: Member | None) -> Array | None:
         """Returns the scalars of another step from the same starting point, or None if they are not known."""
-        scalars = self.values.scalars()
-        if member is not None:
-            scalars = member.family.scalars_at(member.point, scalars)
+        scalars = self._scalars_at(member)
         if not host.twins:
             return scalars
         twins = host.joined_twins()
         return self.forecast.predict(twins, scalars) if self.forecast and twins else None
+
+    def predict_preview(self, other: "Transition", host: HostStep, member: Member | None) -> Array:
+        """Is like predict, but accepts the optimizers' scalars of another recording, which no preview uses."""
+        scalars = self._scalars_at(member)
+        if self.variant is other.variant:
+            scalars[host.traced_scalars] = other.values.scalars()[host.traced_scalars]
+        return scalars
+
+    def preview(self, member: Member | None) -> Step:
+        """Returns another preview from the same starting point."""
+        values = self.values
+        if member is not None:
+            values = self.variant.host_values.add_scalars(self._scalars_at(member), values.constants)
+        return self.step(values, HostStep(), member)
+
+    def _scalars_at(self, member: Member | None) -> Array:
+        scalars = self.values.scalars()
+        return scalars if member is None else member.family.scalars_at(member.point, scalars)
 
     def step(self, values: StepValues, host: HostStep, member: Member | None) -> Step:
         if member is None:
@@ -62,9 +80,11 @@ class StartingPoint:
     key: Hashable = None
     families: Families | None = None
     member: Member | None = None
+    is_preview: bool = False
+    """Whether the step is undone afterwards."""
 
     def confirmed_by(self, example: Example) -> "StartingPoint":
         """Returns the starting point of a step that has been recorded, which is unknown if its family was wrong."""
         if self.member is None or self.member.family.predicts(example, self.member.point):
             return self
-        return StartingPoint()
+        return StartingPoint(is_preview=self.is_preview)

@@ -1,0 +1,131 @@
+"""Finds the calls of a recording on which a tensor depends, and makes a recording of only those."""
+
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import replace
+from typing import Any, NamedTuple
+
+from .._capture.recorder import written_tensors
+from .._capture.recording import LIST, SCALAR, TENSOR, Call, Recording, arguments, schema_of
+
+
+def operands_of(call: Call) -> list[int]:
+    operands: list[int] = []
+    arguments(call, operands.append, int)
+    return operands
+
+
+def renumbered(call: Call, tensor: Callable[[int], int], scalar: Callable[[int], int] = int) -> Call:
+    """Returns a call with other numbers for its tensors and its scalars."""
+
+    def convert(template: Any) -> Any:
+        tag = template[0] if type(template) is tuple else None
+        if tag == TENSOR:
+            return TENSOR, tensor(template[1])
+        if tag == SCALAR:
+            return SCALAR, scalar(template[1]), template[2]
+        return (LIST, *map(convert, template[1:])) if tag == LIST else template
+
+    return call._replace(
+        args=tuple(map(convert, call.args)),
+        kwargs=tuple((name, convert(template)) for name, template in call.kwargs),
+        results=tuple(None if number is None else tensor(number) for number in call.results),
+    )
+
+
+class Dataflow:
+    """The dependencies between the calls of a recording. A change through a view counts as one of its whole base."""
+
+    def __init__(self, recording: Recording) -> None:
+        self.bases = list(range(len(recording.layouts)))
+        """For each tensor, the one of which it is a view, or itself."""
+        self.reads: list[list[int]] = []
+        """The bases whose elements each call uses."""
+        self.writes: list[list[int]] = []
+        """The bases that each call creates or changes."""
+        self._creators: dict[int, int] = {}  # by tensor
+        self._writers: dict[int, int] = {}  # the latest, by base
+        self._needs: list[list[int]] = []  # by call
+        for index, call in enumerate(recording.calls):
+            self._add(index, call)
+
+    def _add(self, index: int, call: Call) -> None:
+        schema, operands = schema_of(call.op), operands_of(call)
+        results = [number for number in call.results if number is not None]
+        self._needs.append(self._sources(operands) + ([] if call.repeats is None else [call.repeats]))
+        self._creators.update(dict.fromkeys(results, index))
+        if schema.is_view:
+            for number in results:
+                self.bases[number] = self.bases[operands[0]]
+            self.reads.append([])
+            self.writes.append([])
+            return
+        args, kwargs = arguments(call, int, int)
+        written: list[Any] = written_tensors(call.op, dict(zip(schema.names, args), **kwargs))
+        self.reads.append([self.bases[number] for number in operands])
+        self.writes.append([self.bases[number] for number in [*written, *results]])
+        self._writers.update(dict.fromkeys(self.writes[-1], index))
+
+    def _sources(self, tensors: Iterable[int]) -> list[int]:
+        pairs = ((self._creators.get(number), self._writers.get(self.bases[number])) for number in tensors)
+        return [index for pair in pairs for index in pair if index is not None]
+
+    def calls_for(self, tensors: Iterable[int]) -> tuple[int, ...]:
+        """Returns the indices of the calls that give some tensors their final values, in order."""
+        found: set[int] = set()
+        pending = self._sources(tensors)
+        while pending:
+            index = pending.pop()
+            if index not in found:
+                found.add(index)
+                pending += self._needs[index]
+        return tuple(sorted(found))
+
+
+def sliced(
+    recording: Recording, indices: Sequence[int], results: Mapping[str, int], assigned: Mapping[str, int]
+) -> Recording:
+    """Returns a recording with some of the calls, and with the inputs that remain in use."""
+    positions: dict[int | None, int] = {index: position for position, index in enumerate(indices)}
+    calls = [recording.calls[index] for index in indices]
+    used = {*results.values(), *assigned.values(), *(number for call in calls for number in operands_of(call))}
+    return replace(
+        recording,
+        inputs=[x for x in recording.inputs if x.number in used],
+        calls=[call._replace(repeats=positions.get(call.repeats)) for call in calls],
+        locations=[recording.locations[index] for index in indices],
+        results=dict(results),
+        assigned=dict(assigned),
+    )
+
+
+class Compact(NamedTuple):
+    """A slice whose signature does not depend on the calls that were left out."""
+
+    recording: Recording
+    scalars: list[int]
+    """The index that each of its scalars has in the whole recording."""
+    constants: list[int]
+    """The same for its constants."""
+
+
+class _Numbering(dict[int, int]):
+    def __call__(self, old: int) -> int:
+        return self.setdefault(old, len(self))
+
+
+def compact(recording: Recording) -> Compact:
+    """Numbers the tensors, scalars and constants of a slice in the order of their first use."""
+    tensors, scalars, constants = _Numbering(), _Numbering(), _Numbering()
+    new = Recording(calls=[renumbered(call, tensors, scalars) for call in recording.calls])
+    new.results = {name: tensors(number) for name, number in recording.results.items()}
+    new.assigned = {name: tensors(number) for name, number in recording.assigned.items()}
+    keys = {"scalar": scalars, "constant": constants}
+    for x in sorted(recording.inputs, key=lambda x: tensors[x.number]):
+        key = keys[x.source](x.key) if x.source in keys else x.key
+        new.inputs.append(x._replace(number=tensors[x.number], key=key))
+    new.overwritten = {tensors[number] for number in recording.overwritten if number in tensors}
+    new.layouts = [recording.layouts[number] for number in tensors]
+    new.scalars = [recording.scalars[index] for index in scalars]
+    new.constants = [recording.constants[index] for index in constants]
+    new.locations = recording.locations
+    return Compact(new, list(scalars), list(constants))
