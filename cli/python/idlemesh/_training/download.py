@@ -97,7 +97,9 @@ def download(status: JobStatus, directory: Path, *prefixes: str) -> Path:
 def state_files(status: JobStatus, prefix: str = _LATEST) -> dict[str, StateFile]:
     """Lists the files of a finished job's variables, by the variables' names."""
     files = {}
-    for output in meshctl.query("job", "result", "--", status["job"])["outputs"]:
+    result = meshctl.query("job", "result", "--", status["job"])
+    first = result["tasks"][0] if status["shards"] > 1 else result
+    for output in first["outputs"]:
         if output["name"].startswith(prefix):
             name = unquote(output["name"].removeprefix(prefix).removesuffix(".npy"))
             files[name] = StateFile(f"{status['job']}/{first_task(status)}{output['name']}", output["size"])
