@@ -157,6 +157,23 @@ def test_frozen_layer_gives_the_same_bits_whether_the_job_trains_it_later_or_not
         assert first_outputs(1).equal(first_outputs(2))
 
 
+@pytest.mark.usefixtures("unquoted")
+def test_replaced_objects_are_loaded_or_named():
+    def new_state():
+        return {"layer": nn.ReLU(), "function": torch.tanh, "own": None}
+
+    def replace():
+        state.update(layer=nn.LeakyReLU(0.5), function=nn.functional.silu, own=lambda: 7)
+
+    state, picked_up = new_state(), new_state()
+    run = idlemesh.loop(torch.sum, BATCHES[:1], state=state, after_epoch=replace)
+    run.wait()
+    with pytest.warns(match=r"has changed state\['own'\], which cannot be loaded"):
+        idlemesh.Run(run.id, state=picked_up).load()
+    assert state["own"]() == 7 and picked_up["own"] is None
+    assert picked_up["layer"](-torch.ones(())) == -0.5 and picked_up["function"] is nn.functional.silu
+
+
 FORMULAS = {
     "add": lambda x, y, n: torch.add(x, y, alpha=n),
     "rsub": lambda x, y, n: n - x,

@@ -30,6 +30,7 @@ import torch
 from torch.utils.data import DataLoader, Dataset
 
 from .._base.source import is_users
+from .stock import stock_name
 
 Path = tuple[str, ...]
 
@@ -94,6 +95,9 @@ def members(x: Any) -> dict[str, Any] | None:
 
 def kind_name(x: Any) -> str:
     """Names what an object is apart from its members, in a way that holds in another process too."""
+    name = stock_name(x)
+    if name is not None:
+        return name
     if isinstance(x, FunctionType) and x.__name__ == "<lambda>":
         return f"{x.__qualname__} {x.__code__.co_names} {x.__code__.co_firstlineno}"
     if isinstance(x, (FunctionType, BuiltinFunctionType, type)):

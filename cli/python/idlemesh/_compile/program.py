@@ -113,7 +113,7 @@ class Program:
         depend on whether a later step of the same job trains the parameter.
         """
         for name in sorted(self._read - self._declared):
-            tensor = (self.variables[name].originals or [None])[0]
+            tensor = next(iter(self.variables[name].originals or ()), None)
             if isinstance(tensor, torch.nn.Parameter) and tensor.is_floating_point() and 0 < tensor.numel() < _SMALL:
                 self.declare(name, "." + name, to_numpy(tensor))
 

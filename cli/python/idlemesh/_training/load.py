@@ -9,9 +9,10 @@ import torch
 
 from .._base.errors import InvalidInput, NotFinite, VerificationFailed, listed, warn
 from .._capture.journal import ABSENT, object_key
-from .._capture.objects import Finder, Path, find, is_below, kind_name, members, name_of, set_members
+from .._capture.objects import HOOK_TABLES, Finder, Path, find, is_below, kind_name, members, name_of, set_members
 from .._capture.snapshot import Leaf
 from .._capture.state import NUMBER
+from .._capture.stock import from_stock
 from . import edits, origins
 from .checkpoint import Checkpoint
 from .evaluation import leave_evaluation
@@ -174,18 +175,18 @@ class Loader:
         return value
 
     def _object(self, path: Path, node: _Node, old: Any) -> Any:
-        """Finds an object of the leaf's kind, since a journal cannot create one."""
+        """Finds an object of the leaf's kind. A journal can create none but PyTorch's own."""
         leaf, key = node.leaf, object_key(path, node.leaf)
         if len(leaf) == 2:  # Format 1 names no kind.
             return self._container(path, node, old)
         for candidate in old, self._moved.get(key):
             if candidate is not None and kind_name(candidate) == leaf[2]:
                 return self._container(path, node, candidate) if leaf[0] == "object" else candidate
-        if key in self._checkpoint.objects:
-            found = self._checkpoint.objects[key]
-            return self._container(path, node, found) if leaf[0] == "object" else found
-        self._lost.append(name_of(path))
-        return old
+        found = self._checkpoint.objects[key] if key in self._checkpoint.objects else _new_object(leaf, old)
+        if found is None:
+            self._lost.append(name_of(path))
+            return old
+        return self._container(path, node, found) if leaf[0] == "object" else found
 
     def _tensor(self, leaf: Leaf, old: Any) -> Any:
         kind, *details = leaf
@@ -239,6 +240,17 @@ class Loader:
             return named(*wanted.values()) if hasattr(old, "_fields") else tuple(wanted.values())
         set_members(old, wanted)
         return old
+
+
+def _new_object(leaf: Leaf, old: Any) -> Any:
+    """Returns one of PyTorch's functions or layers. The journal lacks the settings that it shares with the old one."""
+    new = from_stock(leaf[2])
+    if isinstance(new, torch.nn.Module):
+        shared = {
+            label: x for label, x in (members(old) or {}).items() if label in leaf[1] and label not in HOOK_TABLES
+        }
+        set_members(new, (members(new) or {}) | shared)
+    return new
 
 
 def _collection(leaf: Leaf, old: Any) -> Any:

@@ -25,9 +25,9 @@ _TRAIN_ON = "to train on other batches from its state, call its load and leave o
 class NothingLeft(InvalidInput):
     """A call that should finish a run has no step after the checkpoint."""
 
-    def __init__(self, steps: int, is_final: bool) -> None:
+    def __init__(self, steps: int, is_final: bool, objects: Mapping[str, object]) -> None:
         super().__init__(f"the run has trained all {steps:,} batches of this call; raise epochs, or {_TRAIN_ON}")
-        self.is_final = is_final
+        self.is_final, self.objects = is_final, objects
 
 
 class Preparation:
@@ -174,7 +174,7 @@ class Preparation:
             self.schedule.steps.journal.restart()
         self.schedule.fill(job, is_full)
         if self._checkpoint is not None and self.schedule.is_finished and not len(job.samples):
-            raise NothingLeft(self.schedule.trained, self._checkpoint.is_final)
+            raise NothingLeft(self.schedule.trained, self._checkpoint.is_final, self.schedule.steps.journal.objects)
 
     def has_passed(self, job: str) -> bool:
         return bool(self._spans) and self._spans[-1].job == job

@@ -31,6 +31,7 @@ def start(loop: Loop, run: Run) -> Run:
     except NothingLeft as e:
         if not e.is_final or loop.dry_run:
             raise
+        run._objects = e.objects
     run.id = resumed_run(loop.resume)[0].id
     run._roots = loop.roots
     warn(f"{run.id} has trained all steps of this call already; to train further, call its wait and leave out resume")
