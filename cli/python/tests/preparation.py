@@ -64,6 +64,18 @@ def lengths():
     return f"{many:.1f} s; one length takes {one:.1f} s and each further trace {trace:.1f} s"
 
 
+def bert():
+    """Prepares 10,000 plain steps of BERT-base with the default options, which include the comparison and the quote."""
+    model = transformers.BertForSequenceClassification(transformers.BertConfig()).train()
+    tokens = torch.randint(30_000, (2500, 8, 64))
+    batches = [{"input_ids": x, "attention_mask": torch.ones_like(x), "labels": x[:, 0] % 2} for x in tokens]
+    optimizer = torch.optim.AdamW(model.parameters(), 2e-5)
+    scheduler = torch.optim.lr_scheduler.LinearLR(optimizer, 1, 0, 10_000)
+    options = {"epochs": 4, "scheduler": scheduler, "timeout": "24h", "dry_run": True}
+    run, seconds = timed(idlemesh.train, model, own_loss, optimizer, batches, **options)
+    return f"{seconds:.1f} s, compared: {run.compared}"
+
+
 def steps():
     """Runs 200,000 steps of a tiny model, and prints the steps per second in each quarter."""
     model, total = nn.Linear(8, 2), 200_000
@@ -84,7 +96,7 @@ def measure(names):
     warm = nn.Linear(8, 2)  # The first job compiles and uploads the runner.
     batch = torch.ones(1, 8), torch.tensor([0])
     idlemesh.train(warm, cross_entropy, torch.optim.SGD(warm.parameters()), [batch]).wait()
-    for name in names or ("images", "lengths", "steps"):
+    for name in names or ("images", "lengths", "bert", "steps"):
         print(f"{name}: {globals()[name]()}", flush=True)
 
 

@@ -2,11 +2,14 @@
 
 import itertools
 import math
+import types
 
 import idlemesh
 import pytest
 import torch
+from idlemesh._capture.snapshot import Snapshot
 from torch import nn
+from torch.utils.data import DataLoader, DistributedSampler
 
 pytestmark = pytest.mark.usefixtures("unquoted")
 
@@ -90,3 +93,21 @@ def test_train_carries_a_counter_but_skips_a_log():
         run = idlemesh.train(model, loss_fn, torch.optim.SGD(model.parameters()), [torch.ones(1)] * 8)
     run.wait()
     assert run.losses == [0] * 6 + [1] * 2 and model.calls == 8 and caught[0].filename == __file__
+
+
+def test_snapshot_restores_a_projects_settings_without_walking_its_data():
+    project, config = types.ModuleType("project"), types.ModuleType("project.config")
+    vars(project).update(__file__=__file__, config=config)
+    vars(config).update(__file__=__file__, weights={"kl": [1.0]}, rows=[[i] for i in range(5000)])
+    loader = DataLoader(range(4), sampler=DistributedSampler(range(4), 1, 0))
+
+    def after_epoch():
+        project.config.weights["kl"][0] /= 2
+        project.config.extra = 1
+        loader.sampler.set_epoch(3)
+
+    snapshot = Snapshot({("after_epoch",): after_epoch})
+    after_epoch()
+    assert not snapshot.is_current() and len(snapshot.leaves) < 50
+    snapshot.restore()
+    assert config.weights == {"kl": [1.0]} and not hasattr(config, "extra") and loader.sampler.epoch == 0

@@ -3,6 +3,7 @@
 import copy
 import random
 import zipfile
+from pathlib import Path
 
 import idlemesh
 import pytest
@@ -107,3 +108,12 @@ def test_file_outlasts_its_run_and_is_refused_if_damaged(tmp_path):
         Script().submit(resume=damaged)
     with pytest.raises(idlemesh.NotFound, match="no file"):
         Script().submit(resume="missing.ckpt")
+
+
+def test_stored_file_of_format_1_loads():
+    script, local = Script(), Script()
+    assert idlemesh.Run(Path(__file__).parent / "testdata" / "checkpoint-1.zip", state=script.state).load() == STEPS
+    for i in range(STEPS):
+        local.step(torch.full((2, 1), 1.0 + i))
+    local.state[2].step()
+    torch.testing.assert_close([x.state_dict() for x in script.state], [x.state_dict() for x in local.state])

@@ -84,11 +84,11 @@ def test_what_the_user_changes_before_resuming_is_obeyed():
         train(objects(torch.optim.SGD), BATCHES[:1], resume=earlier, dry_run=True)
 
 
-def small(rate=0.1):
+def small(steps=4):
     torch.manual_seed(1)
     model = nn.Sequential(nn.Linear(600, 2).requires_grad_(False), nn.Linear(2, 1)).half()
-    optimizer = torch.optim.Adam(model.parameters(), rate)
-    return model, optimizer, torch.optim.lr_scheduler.LinearLR(optimizer, 1, 0, 4)
+    optimizer = torch.optim.Adam(model.parameters(), 0.1)
+    return model, optimizer, torch.optim.lr_scheduler.LinearLR(optimizer, 1, 0, steps)
 
 
 HALVES = [batch.half() for batch in BATCHES]
@@ -100,11 +100,11 @@ def test_ended_schedule_and_other_frozen_weights_are_named():
     options = {"resume": earlier, "compare": False}
     with pytest.warns(match="learning rate is 0 in every step"):
         train(small(), HALVES, dry_run=True, **options)
-    state = small(rate=0.2)
+    state = small(steps=8)
     state[0][0].bias.data += 1
-    with pytest.warns(match="trained against other values of 0.bias"):
+    with pytest.warns(match="trained against other values of 0.bias"), pytest.warns(match="total_iters differs"):
         train(state, HALVES[:2], **options).wait()
-    assert state[1].param_groups[0]["lr"] == pytest.approx(0.1)
+    assert state[1].param_groups[0]["lr"] == pytest.approx(0.075)
     assert state[1].state[state[0][1].bias]["step"] == 8
 
 
@@ -117,6 +117,8 @@ def test_failed_run_goes_on_within_a_group_of_accumulated_batches():
         failed.wait()
     with pytest.raises(idlemesh.InvalidInput, match="does not start with the 3 batches"):
         train(small(), [HALVES[i] for i in (0, 2, 1, 3)], resume=failed, **options)
+    with pytest.raises(idlemesh.InvalidInput, match="does not start with the run's first batch"):
+        train(small(), HALVES[::-1], resume=failed, **options)
 
     want, rest = small(), small()
     train(want, HALVES, **options).wait()
@@ -128,6 +130,7 @@ def test_failed_run_goes_on_within_a_group_of_accumulated_batches():
     for state in loaded, repeated:
         idlemesh.Run(failed.id, *state).load()
         state[1].param_groups[0]["lr"] /= 2
+        state[2].total_iters = 9
     train(loaded, HALVES[3:], **options).wait()
     with pytest.warns(match="your values of .*lr"):
         train(repeated, HALVES, resume=failed, **options).wait()

@@ -220,3 +220,10 @@ def test_run_of_an_earlier_release_loads(sample, labels, monkeypatch):
     torch.testing.assert_close(got[0].state_dict(), model.state_dict(), rtol=1e-4, atol=1e-6)
     torch.testing.assert_close(got[1].state_dict()["state"], optimizer.state_dict()["state"], rtol=1e-4, atol=0)
     assert got[2].last_epoch == 2 and got[1].param_groups[0]["lr"] == 0.025
+
+
+def test_journal_of_an_earlier_release_leads_back_to_an_optimizer_without_state(monkeypatch):
+    """Otherwise a run that is loaded and then finished would count its first steps twice."""
+    serve_outputs(monkeypatch, "run-with-journal-1", {"idlemesh.journal": "4131a6adc5b1aa80d3423fa30792b240"})
+    history = idlemesh.Run("j-sample")._checkpoint(None, None, is_whole=True).history
+    assert history.first_leaves()["(optimizer)", ".state[0]"] == ("absent",)

@@ -4,6 +4,7 @@ A member's label is the Python syntax that selects it, such as ".weight" or "[0]
 """
 
 import ast
+import dataclasses
 import dis
 import functools
 import sys
@@ -34,9 +35,11 @@ from .stock import stock_name
 
 Path = tuple[str, ...]
 
+PRIMITIVES = (type(None), bool, int, float, str)
 WEAK_REFERENCE = "()"  # the label of a weak reference's target
 HOOK_TABLES = ("._forward_pre_hooks", "._forward_hooks", "._backward_hooks")
 _MAX_ITEMS = 10_000  # A longer container is data, and only its length is watched.
+_MAX_SETTINGS = 256  # in one variable of a source file
 _MODULE_TABLES = ("_modules", "_parameters", "_buffers")
 # PyTorch's bookkeeping in a module or an optimizer says nothing about what a step computes.
 _MODULE_INTERNALS = set(vars(torch.nn.Module())) - {"training", *(label[1:] for label in HOOK_TABLES)}
@@ -82,8 +85,8 @@ def members(x: Any) -> dict[str, Any] | None:
         return {f"[{i}]": item for i, item in enumerate(x)}
     if isinstance(x, (FunctionType, MethodType, functools.partial, weakref.ref)):
         return _members_of_callable(x)
-    if isinstance(x, DataLoader):  # Accelerate's loaders tell its optimizers when an epoch ends.
-        return {f".{name}": value for name, value in vars(x).items() if isinstance(value, bool)}
+    if isinstance(x, DataLoader):
+        return _members_of_loader(x)
     if isinstance(x, type):
         own = {f".{name}": value for name, value in vars(x).items() if name == "__call__" or name[:2] != "__"}
         return own | {".__base__": x.__base__} if _is_users_class(x) else None
@@ -182,12 +185,49 @@ def _slots_of_class(kind: Any) -> dict[str, MemberDescriptorType]:
     return {name: x for table in tables for name, x in table.items() if isinstance(x, MemberDescriptorType)}
 
 
+def _is_users_module(x: Any) -> bool:
+    if not isinstance(x, ModuleType):
+        return False
+    return is_users(vars(x).get("__file__") or next(iter(vars(x).get("__path__", ())), None))
+
+
 def _members_of_module(module: ModuleType) -> dict[str, Any] | None:
-    """Returns the variables of one of the user's own source files, without the modules that it imports."""
-    if not is_users(vars(module).get("__file__")):
+    """Returns the settings in one of the user's source files.
+
+    Its other variables may hold a whole dataset, so they count only as members of the functions that name them.
+    """
+    if not _is_users_module(module):
         return None
-    own = ((name, x) for name, x in vars(module).items() if not name.startswith(("__", "@")))
-    return {f".{name}": x for name, x in own if not isinstance(x, ModuleType)}
+    return {f".{name}": x for name, x in vars(module).items() if not name.startswith("__") and _is_setting(x)}
+
+
+def _is_setting(x: Any) -> bool:
+    """Reports whether x is a primitive, or a small collection of primitives."""
+    if isinstance(x, (SimpleNamespace, Namespace)) or dataclasses.is_dataclass(type(x)):
+        x = getattr(x, "__dict__", {})
+    if not isinstance(x, (dict, list, tuple, set)):
+        return type(x) in PRIMITIVES
+    items = x.values() if isinstance(x, dict) else x
+    return len(x) <= _MAX_SETTINGS and all(type(item) in PRIMITIVES for item in items)
+
+
+def _named_in_modules(found: Mapping[str, Any], code: CodeType) -> dict[str, Any]:
+    """Returns the variables that code can reach through the user's modules, with labels such as ".config.weight"."""
+    named = {}
+    modules = [(label, x) for label, x in found.items() if _is_users_module(x)]
+    for label, module in modules:
+        for name in filter(vars(module).__contains__, _names_in(code, ("_ATTR", "_METHOD"))):
+            x = named[f"{label}.{name}"] = vars(module)[name]
+            if _is_users_module(x) and all(x is not other for _, other in modules):
+                modules.append((f"{label}.{name}", x))
+    return named
+
+
+def _members_of_loader(loader: DataLoader[Any]) -> dict[str, Any]:
+    """Accelerate's loaders have flags that tell its optimizers when an epoch ends, and a sampler may count epochs."""
+    found: dict[str, Any] = {f".{name}": value for name, value in vars(loader).items() if isinstance(value, bool)}
+    sampler = getattr(vars(loader).get("sampler"), "__dict__", {})
+    return found | {".sampler.epoch": sampler["epoch"]} if "epoch" in sampler else found
 
 
 def _members_of_optimizer(optimizer: torch.optim.Optimizer) -> dict[str, Any]:
@@ -214,13 +254,20 @@ def _members_of_callable(x: Any) -> dict[str, Any]:
     if is_users(x.__code__.co_filename):
         found |= _attributes(x, ()) | {".__defaults__": x.__defaults__}
         found |= {f".{name}": x.__globals__[name] for name in _global_names(x.__code__) if name in x.__globals__}
+        found |= _named_in_modules(found, x.__code__)
     return found
 
 
-@functools.lru_cache(maxsize=1024)
 def _global_names(code: CodeType) -> tuple[str, ...]:
+    return _names_in(code, ("_GLOBAL",))
+
+
+@functools.lru_cache(maxsize=2048)
+def _names_in(code: CodeType, suffixes: tuple[str, ...]) -> tuple[str, ...]:
+    """Returns the names in the instructions whose opcodes end with one of the suffixes."""
+
     def names(code: CodeType) -> Iterator[str]:
-        yield from (step.argval for step in dis.get_instructions(code) if step.opname.endswith("_GLOBAL"))
+        yield from (step.argval for step in dis.get_instructions(code) if step.opname.endswith(suffixes))
         for nested in code.co_consts:
             if isinstance(nested, CodeType):
                 yield from names(nested)
@@ -241,8 +288,18 @@ def _has_state(kind: type) -> bool:
     return kind.__module__ == "__main__" or kind.__module__.partition(".")[0] not in sys.stdlib_module_names
 
 
+def _inner_table(x: Any, name: str) -> tuple[dict[str, Any], str]:
+    """Returns the dict and the key of a function's or a loader's member whose name has dots."""
+    owner, _, key = name.rpartition(".")
+    found = vars(x).get(owner) if isinstance(x, DataLoader) else _members_of_callable(x).get("." + owner)
+    return getattr(found, "__dict__", {}), key
+
+
 def _set(x: Any, name: str, value: Any) -> None:
-    if is_optimizer(x) and name.startswith("state["):
+    if "." in name and isinstance(x, (FunctionType, DataLoader)):
+        table, key = _inner_table(x, name)
+        table[key] = value
+    elif is_optimizer(x) and name.startswith("state["):
         x.state[parameters_of(x)[int(name[6:-1])]] = value
     elif isinstance(x, FunctionType) and name in x.__code__.co_freevars:
         (x.__closure__ or ())[x.__code__.co_freevars.index(name)].cell_contents = value
@@ -262,7 +319,12 @@ def _delete(x: Any, key: Any) -> None:
         del x[key]
         return
     name = key[1:]
-    if is_optimizer(x) and name.startswith("state["):
+    if isinstance(x, ModuleType):  # The variable may have existed before with a value that is no setting.
+        return
+    if "." in name and isinstance(x, (FunctionType, DataLoader)):
+        table, key = _inner_table(x, name)
+        table.pop(key, None)
+    elif is_optimizer(x) and name.startswith("state["):
         del x.state[parameters_of(x)[int(name[6:-1])]]
     elif isinstance(x, FunctionType) and name in x.__code__.co_freevars:
         del (x.__closure__ or ())[x.__code__.co_freevars.index(name)].cell_contents

@@ -21,8 +21,8 @@ from typing import Any
 import numpy as np
 from torch.utils.data import Dataset
 
-from .objects import name_of
-from .snapshot import PRIMITIVES, Snapshot
+from .objects import PRIMITIVES, name_of
+from .snapshot import Snapshot
 
 _BUFFERS = (bytearray, array.array, ctypes._SimpleCData, ctypes.Array)
 _WITH_ATTRIBUTES = (

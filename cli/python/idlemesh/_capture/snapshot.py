@@ -10,10 +10,9 @@ from typing import Any, NamedTuple
 import numpy as np
 import torch
 
-from .objects import Path, is_named_value, is_optimizer, kind_name, members, set_members, tables_of
+from .objects import PRIMITIVES, Path, is_named_value, is_optimizer, kind_name, members, set_members, tables_of
 from .placeholder import Placeholder
 
-PRIMITIVES = (type(None), bool, int, float, str)
 GENERATORS = (random.Random, np.random.Generator, np.random.RandomState, torch.Generator)
 _MAX_DEPTH = 60
 _MAX_ELEMENTS = 1024  # of an array whose elements are watched

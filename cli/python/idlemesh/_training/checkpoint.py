@@ -83,8 +83,8 @@ class Header:
     """Values from before the predecessors. An object that has one is out of date, and was not edited."""
     hosts: Sequence[tuple[Path, str]] = ()
     """Describes each optimizer and scheduler."""
-    base_rates: Sequence[tuple[Path, Leaf]] = ()
-    """The learning rates from which the schedulers have started."""
+    settings: Sequence[tuple[Path, Leaf]] = ()
+    """Their numbers that the run does not change, such as the length of a schedule."""
     frozen: dict[str, int] = field(default_factory=dict)
     """The checksum of each original that the run reads, but does not change."""
     edits: Sequence[tuple[int, Sequence[tuple[Path, Leaf]]]] = ()
@@ -132,8 +132,11 @@ class History:
     def first_leaves(self) -> dict[Path, Leaf]:
         """Returns the value before the run of everything that it or a predecessor changes."""
         paths = (path for group in self._groups for path in group if path[0] != POSITION)
-        absent: dict[Path, Leaf] = {} if self.is_legacy else dict.fromkeys(paths, ABSENT)
-        return absent | dict(self.header.inherited) | self._initial
+        known = dict(self.header.inherited) | self._initial
+        if self.is_legacy:  # Format 1 has no first value for a fused optimizer's entry, but only for its count.
+            existing = {path[:-1] for path in known}
+            paths = (path for path in paths if path[-1].startswith(".state[") and path not in existing)
+        return dict.fromkeys(paths, ABSENT) | known
 
     def after(self, samples: int) -> tuple[dict[Path, Leaf], Position]:
         latest: dict[int, Any] = {}

@@ -11,7 +11,7 @@ import torch
 
 from .._base.errors import listed, warn
 from .._capture.journal import ABSENT, is_plain_value
-from .._capture.objects import Finder, Path, name_of
+from .._capture.objects import Finder, Path, is_below, is_optimizer, name_of
 from .._capture.snapshot import Leaf, leaf_of, value_leaf
 from .._capture.state import NUMBER
 from . import origins
@@ -102,21 +102,26 @@ def foreign_hosts(header: Header, finder: Finder) -> set[Path]:
     return foreign
 
 
+def other_settings(header: Header, finder: Finder) -> list[Path]:
+    """Returns the paths of the optimizers' and schedulers' numbers that were constant in the run, and differ now."""
+    settings = dict(header.settings)
+    current = current_leaves(settings, finder)
+    return [path for path, leaf in settings.items() if not are_equal(leaf, current.get(path))]
+
+
 def own_schedules(header: Header, finder: Finder) -> set[Path]:
     """Returns the schedulers and the parameter groups, if the user has set up another schedule than the run's.
 
     Merging two schedules value by value would start the new one at its end.
     """
-    rates = dict(header.base_rates)
-    current = current_leaves(rates, finder)
-    groups = {path[:-1] for path in rates}
+    groups = {path[:-1] for path, _ in header.settings if path[-1] == "['initial_lr']"}
     optimizers = {path[:-1] for path in groups}
-    schedulers = {path: name for path, name in header.hosts if path not in optimizers}
-    found = {path: finder.find(path) for path in schedulers}
-    are_alike = all(x is None or describe_host(x) == schedulers[path] for path, x in found.items())
-    if are_alike and current == rates:
+    schedulers = {path for path, _ in header.hosts if path not in optimizers and not is_optimizer(finder.find(path))}
+    others = [path for path in other_settings(header, finder) if is_below(path, schedulers)]
+    if not others:
         return set()
-    return groups | schedulers.keys()
+    warn(f"{name_of(others[0])} differs from the run's, so your own learning rate and schedule apply as they stand")
+    return groups | schedulers
 
 
 def warn_of_frozen(header: Header, finder: Finder) -> None:

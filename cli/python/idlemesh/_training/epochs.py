@@ -79,8 +79,8 @@ class OtherData(InvalidInput):
 
     def __init__(self, batch: Any) -> None:
         super().__init__(
-            "this call does not start with the run's first batch; give it the same loader, or to train on other "
-            "batches from the run's state, call its load and leave out resume"
+            "this call does not start with the run's first batch; create and seed the loader as for that run, or to "
+            "train on other batches from the run's state, call its load and leave out resume"
         )
         self.batch = batch
 

@@ -48,7 +48,7 @@ def load_state(roots: Mapping[str, Any], checkpoint: Checkpoint) -> None:
     loader.leave_evaluation()
 
     origin = origins.Origin.of(checkpoint)
-    origin.loaded = edits.current_leaves(checkpoint.leaves, Finder(roots))
+    origin.loaded = edits.current_leaves(dict(checkpoint.header.settings) | checkpoint.leaves, Finder(roots))
     for source, tensor in loader.tensors.items():
         origins.note_loaded(tensor, source.select(checkpoint.tensors[source.name]), origin)
 
@@ -238,7 +238,9 @@ class Loader:
         if isinstance(old, tuple):
             named: Any = type(old)
             return named(*wanted.values()) if hasattr(old, "_fields") else tuple(wanted.values())
-        set_members(old, wanted)
+        # A member that has no leaf may have changed meanwhile under another path, as a module's variable can.
+        others = {label: x for label, x in (members(old) or {}).items() if label in wanted and label not in present}
+        set_members(old, wanted | others)
         return old
 
 

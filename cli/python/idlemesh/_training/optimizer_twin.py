@@ -14,10 +14,10 @@ import torch
 
 from .._base.tree import Array
 from .._capture.environment import WhileRecording
-from .._capture.objects import parameters_of
+from .._capture.objects import PRIMITIVES, parameters_of
 from .._capture.placeholder import Layout, Placeholder, is_stale
 from .._capture.recorder import Recorder, Variables
-from .._capture.snapshot import PRIMITIVES, Leaf, value_leaf
+from .._capture.snapshot import Leaf, value_leaf
 
 Group = dict[str, Any]
 KERNEL_OPTIONS = ("fused", "capturable")  # These select kernels of CUDA, or its capture of graphs.

@@ -50,6 +50,8 @@ class Origin:
 class _Record:
     checksums: dict[str, int] = field(default_factory=dict)
     """The tensor's checksum when a run was submitted or last loaded, by the run's key."""
+    submitted: set[str] = field(default_factory=set)
+    """The keys of the runs that were submitted with the tensor."""
     origin: Origin | None = None
     exact: torch.Tensor | None = None
     """The loaded elements in float32, if the tensor has a narrower type."""
@@ -71,9 +73,10 @@ def checksum(tensor: torch.Tensor, start: int = 0) -> int:
 
 
 def note_submitted(tensor: torch.Tensor, key: str) -> None:
-    checksums = _records.setdefault(tensor, _Record()).checksums
-    if key not in checksums:
-        checksums[key] = checksum(tensor)
+    record = _records.setdefault(tensor, _Record())
+    if key not in record.submitted:
+        record.submitted.add(key)
+        record.checksums[key] = checksum(tensor)
 
 
 def note_loaded(tensor: torch.Tensor, elements: torch.Tensor, origin: Origin) -> None:
@@ -91,6 +94,10 @@ def _record_of(tensor: torch.Tensor) -> _Record:
 def belongs_to(tensor: torch.Tensor, key: str) -> bool:
     """Reports whether a run was submitted with this very tensor, or loaded into it."""
     return key in _record_of(tensor).checksums
+
+
+def was_submitted(tensor: torch.Tensor, key: str) -> bool:
+    return key in _record_of(tensor).submitted
 
 
 def was_loaded(tensor: torch.Tensor) -> bool:

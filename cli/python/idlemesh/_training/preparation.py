@@ -98,7 +98,7 @@ class Preparation:
             v.name for v in state.variables.values() if start.is_stand_in(v)
         )  # Python cannot read it.
         self.first_settings = steps.hosts.settings
-        header.hosts, header.base_rates = steps.hosts.descriptions(), steps.hosts.base_rates()
+        header.hosts, header.settings = steps.hosts.descriptions(), list(steps.hosts.numbers().items())
         header.inherited = steps.journal.initial_leaves(start.inherited)
         if checkpoint is None:
             _warn_of_lost_moments(objects)
@@ -236,6 +236,7 @@ class Preparation:
             changed=list(changed),
             float_shapes={v.name: v.shape for v in saved if v.dtype.is_floating_point},
             earlier_lines=self.lines,
+            settings=[x for x in header.settings if x[0] not in replaced and x[0] not in self._start.inherited],
             kept=dict(self.kept),
             spans=list(self._spans),
             tensors=list(schedule.returned.tensors.items()),

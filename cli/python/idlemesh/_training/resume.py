@@ -61,7 +61,8 @@ class Start:
         changed = edits.edited_values(run, self._loaded, current)
         values = [path for path in changed if not edits.are_equal(current[path], run.leaves[path])]
         self.edited = edits.edited_tensors(run, self._loaded, finder)
-        _warn_of_edits(path for path in (*self.edited, *values) if not is_below(path, spared))
+        settings = edits.other_settings(run.header, finder)
+        _warn_of_edits(path for path in (*self.edited, *values, *settings) if not is_below(path, spared))
         self._apply(checkpoint, run.leaves, {path: current[path] for path in values}, spared.union(self.edited))
         run.add_outdated(current)
         self._succeed(run)
@@ -69,7 +70,8 @@ class Start:
     def rewind(self, checkpoint: Checkpoint, calls: int) -> None:
         """Starts an interrupted run again. What the user has changed after a load takes effect after the calls."""
         run, finder = Origin.of(checkpoint), Finder(self._loop.roots)
-        current = edits.current_leaves(run.leaves, finder)
+        settings = dict(run.header.settings)
+        current = edits.current_leaves(settings | run.leaves, finder)
         values = {path: current[path] for path in edits.edited_values(run, self._loaded, current)}
         late = {}
         if self._loaded is not None and self._loaded.header.key == run.header.key:
@@ -87,8 +89,9 @@ class Start:
                 "to train on from its state, load that and leave out resume"
             )
         _warn_of_edits([*self.edited, *late])
-        self._apply(checkpoint, checkpoint.history.first_leaves(), values, ())
-        run.add_outdated(current)
+        first = {path: settings[path] for path in late if path in settings} | checkpoint.history.first_leaves()
+        self._apply(checkpoint, first, values, ())
+        run.add_outdated({path: leaf for path, leaf in current.items() if path in first})
 
         header, earlier = self.header, run.header
         if self._loop.seed is None and earlier.seed is not None:
@@ -110,6 +113,9 @@ class Start:
             is_small = 4 * math.prod(shape) < SMALL_BYTES // 2
             return checkpoint.tensors[name] if is_small else torch.zeros(()).expand(shape)
 
+        loaded = self._loaded
+        if loaded and loaded.header.key == checkpoint.header.key and loaded.next_stream != checkpoint.next_stream:
+            warn("resume replaces the checkpoint that was loaded by another; leave it out to train on from the first")
         edits.warn_of_frozen(checkpoint.header, Finder(self._loop.roots))
         replaced = {path for path, leaf in own.items() if edits.kind_of(leaf) != "dict"}
         self.loader = Loader(self._loop.roots, checkpoint, stand_in, replaced.union(spared))
@@ -183,7 +189,8 @@ def _warn_of_edits(paths: Iterable[Path]) -> None:
 def _has_advanced(checkpoint: Checkpoint, current: Mapping[Path, Leaf]) -> bool:
     """Reports whether the whole schedule is at the checkpoint, or at the run's end, where train leaves it."""
     hosts = dict(checkpoint.header.hosts)
-    paths = (path for path in current if is_below(path, hosts) and is_plain_value(current[path]))
+    changing = (path for path in current if path in checkpoint.leaves)
+    paths = (path for path in changing if is_below(path, hosts) and is_plain_value(current[path]))
     settings = [path for path in paths if not any(label.startswith(".state[") for label in path)]
     last, _ = checkpoint.history.after(checkpoint.history.samples)
     first = checkpoint.history.first_leaves()

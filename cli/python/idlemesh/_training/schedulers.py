@@ -17,11 +17,10 @@ from .._base.errors import Unsupported
 from .._base.tree import Array
 from .._capture.environment import compiling
 from .._capture.fused_optimizers import ROW_LENGTH, FusedOptimizer, Share, is_fused
-from .._capture.journal import ABSENT
-from .._capture.objects import Path, is_optimizer, name_of, parameters_of
+from .._capture.objects import PRIMITIVES, Path, is_optimizer, name_of, parameters_of
 from .._capture.placeholder import Layout, refuse
 from .._capture.recorder import Recorder, Variables
-from .._capture.snapshot import PRIMITIVES, Leaf, Snapshot, value_leaf
+from .._capture.snapshot import Leaf, Snapshot, value_leaf
 from .._capture.state import LRScheduler, State, Variable
 from .optimizer_twin import KERNEL_OPTIONS, Group, Twin, TwinStep, can_have_twin, copy_settings
 
@@ -144,11 +143,12 @@ class Hosts:
     def descriptions(self) -> list[tuple[Path, str]]:
         return [(path, describe_host(host)) for path, host in (self._optimizers | self._schedulers).items()]
 
-    def base_rates(self) -> list[tuple[Path, Leaf]]:
-        """Returns the rate that a scheduler has noted in each parameter group."""
-        counts = {path: len(optimizer.param_groups) for path, optimizer in self._optimizers.items()}
-        paths = [(*path, f".param_groups[{i}]", "['initial_lr']") for path in counts for i in range(counts[path])]
-        return [(path, self.leaves.get(path, ABSENT)) for path in paths]
+    def numbers(self) -> dict[Path, Leaf]:
+        """Returns the numbers in the parameter groups and the schedulers, and those bound to a schedule's function."""
+        numbers = dict(self.leaves)
+        for path, function in self.settings.instances(functools.partial):
+            numbers |= {(*path, ".keywords", f"[{key!r}]"): x for key, x in function.keywords.items()}
+        return {path: x for path, x in numbers.items() if type(x) in (int, float)}
 
     def initial_leaves(self) -> dict[Path, Leaf]:
         """Describes the state of the fused optimizers before the run."""

@@ -106,7 +106,8 @@ def _begin(loop: Loop) -> tuple[Preparation, JobStatus | None]:
         with preparation.tracing():
             _warn_of_successor(checkpoint, status)
     except OtherData as e:
-        if status is not None and is_paused(status):
+        is_repetition = not checkpoint.is_final and tuple(checkpoint.header.plan) == (loop.epochs, loop.length)
+        if is_repetition or status is not None and is_paused(status):
             raise
         if isinstance(loop.loader, Iterator):
             loop = replace(loop, loader=itertools.chain([e.batch], loop.loader))
@@ -115,6 +116,8 @@ def _begin(loop: Loop) -> tuple[Preparation, JobStatus | None]:
             f"this call starts with another batch than the run, so all of its batches are trained after step {steps:,}"
         )
         return Preparation(loop, checkpoint), None
+    if earlier._stream is not None and not earlier._stream.is_broken and status is not None and is_paused(status):
+        warn(f"this call only finishes {earlier.id}; for a further stage, call that run's wait first")
     return preparation, status
 
 
@@ -136,7 +139,7 @@ def _may_repeat(loop: Loop, checkpoint: Checkpoint, status: JobStatus | None) ->
         return True
     finder = Finder(loop.roots)
     tensors = (finder.find(header.originals[name]) for name in header.changed)
-    are_new = not any(isinstance(x, torch.Tensor) and origins.belongs_to(x, header.key) for x in tensors)
+    are_new = not any(isinstance(x, torch.Tensor) and origins.was_submitted(x, header.key) for x in tensors)
     return loop.stream and part_of(status) is not None and isinstance(loop.resume, str) and are_new
 
 
