@@ -103,5 +103,5 @@ def measure(names):
 if __name__ == "__main__":
     with tempfile.TemporaryDirectory() as directory, tenant_of(Mesh(Path(directory))) as mesh:
         mesh.create()
-        mesh.start("provider", "for sale", f"--join={mesh.join}", "--device=cpu")
+        mesh.start("provider", "for sale", f"--join={mesh.join}", "--device=cpu", "--cpu-memory=8GiB")
         measure(sys.argv[1:])

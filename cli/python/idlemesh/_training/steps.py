@@ -361,6 +361,7 @@ class Steps:
             self.variants[key] = variant
         return variant
 
+
 @contextmanager
 def _own_generator(seed: int) -> Iterator[None]:
     """Keeps a recording from using up PyTorch's generator, so that shuffling does not depend on what is recorded."""
