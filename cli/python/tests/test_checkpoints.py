@@ -51,7 +51,7 @@ class Script:
 @pytest.mark.parametrize("stream", [False, long_case(True)])
 def test_kept_checkpoints_are_loaded_saved_and_resumed(stream, tmp_path):
     script, short = Script(), Script()
-    run = script.submit(keep=[1, 3, "min val_loss", "max val_eval/mean"], stream=stream)
+    run = script.submit(keep=[1, 3, "min val_loss", "max val_eval/mean"], stream=stream, max_total=1)
     run.wait()
     final, metrics = script.values(), run.metrics
     assert [x.steps for x in run.checkpoints()] == [3, 6, 9, 12]

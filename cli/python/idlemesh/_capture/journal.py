@@ -106,14 +106,27 @@ class Journal:
     def add(self, changes: Mapping[Path, Leaf]) -> None:
         """Adds changes to the latest sample."""
         grouped: dict[tuple[type, Leaf], list[Path]] = defaultdict(list)
+        own: list[Path] = []
+        previous: Leaf = object()
         for path, leaf in changes.items():
-            if self._comes_back(path, leaf):
-                grouped[type(leaf), leaf].append(path)
+            if leaf is not previous:  # An optimizer's counts share one leaf, which is then hashed once.
+                own, previous = grouped[type(leaf), leaf], leaf
+            own.append(path)
         for (_, leaf), paths in grouped.items():
-            group = self._groups.setdefault(tuple(paths), len(self._groups))
+            group = self._group_of(tuple(paths), leaf)
+            if group is None:
+                continue
             self._entry.append((group, leaf))
             self._latest.pop(group, None)
             self._latest[group] = leaf
+
+    def _group_of(self, paths: tuple[Path, ...], leaf: Leaf) -> int | None:
+        """Returns the number of the group of those paths that come back, if any does."""
+        group = None if leaf is True else self._groups.get(paths)
+        if group is not None:
+            return group
+        paths = tuple(path for path in paths if self._comes_back(path, leaf))
+        return self._groups.setdefault(paths, len(self._groups)) if paths else None
 
     def note_objects(self, changes: Mapping[Path, Leaf], after: Snapshot) -> None:
         """Keeps the objects among some changes, and notes where they were before the run."""

@@ -78,7 +78,9 @@ class Snapshot:
 
         # is_current runs before every step, so it reads dicts and tensors without a call of Python code for each.
         targets = [saved.target for saved in self._saved]
-        self._tables = [table for x in targets for table in tables_of(x) or ()]
+        tables = [table for x in targets for table in tables_of(x) or ()]
+        self._tables = list(filter(dict.__len__, tables))
+        self._empty_tables = list(itertools.filterfalse(dict.__len__, tables))  # Most are a module's tables of hooks.
         self._leaf_tensors = [x for x in targets if isinstance(x, torch.Tensor) and x.is_leaf]
         self._others = [x for x in targets if not isinstance(x, torch.Tensor) and tables_of(x) is None]
         self._referents = self._list_referents()
@@ -88,7 +90,9 @@ class Snapshot:
 
     def is_current(self) -> bool:
         """Reports whether every object still has the same members, and every small array the same elements."""
-        return _are_same(self._list_referents(), self._referents) and all(_equal(*pair) for pair in self._contents)
+        if any(self._empty_tables) or not _are_same(self._list_referents(), self._referents):
+            return False
+        return all(_equal(*pair) for pair in self._contents)
 
     def _list_referents(self) -> list[Any]:
         return [

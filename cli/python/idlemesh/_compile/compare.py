@@ -37,6 +37,7 @@ _COPIES = 4  # of each tensor that it changes, which last for the whole comparis
 _TOLERANCE = 0.01  # of the size of a result, or of the change of a variable
 _HALF_TOLERANCE = 0.1  # the same if a tensor has 16 bits
 _FLOOR = 1e-5  # of the largest result, below which a difference is noise
+_LEAST_FLOAT32_NORM = 1e-15  # The squares of smaller elements underflow.
 _PERTURBATION = 1e-5
 _PERTURBATIONS = 3
 
@@ -305,7 +306,10 @@ def _distance(a: torch.Tensor | None, b: torch.Tensor | None) -> float:
     if a is None or b is None or b.dim() and a.numel() != b.numel():
         return math.inf
     a, b = a.reshape(-1).float(), b.reshape(-1).float()
-    norm = float(torch.linalg.vector_norm(torch.where(a.isfinite(), a - b, 0), dtype=torch.float64))
+    difference = a - b
+    norm = float(torch.linalg.vector_norm(difference))
+    if not _LEAST_FLOAT32_NORM < norm < math.inf:  # The general way takes several passes over a model's state.
+        norm = float(torch.linalg.vector_norm(torch.where(a.isfinite(), difference, 0), dtype=torch.float64))
     return math.inf if math.isnan(norm) else norm
 
 

@@ -244,7 +244,8 @@ class Hosts:
         roots: dict[Path, Any] = dict(self._schedulers)
         for path, optimizer in self._optimizers.items():
             roots |= {(*path, f".param_groups[{i}]"): group for i, group in enumerate(optimizer.param_groups)}
-        return Snapshot(roots, _only_settings, in_optimizer=True)
+        # This runs after every step of a scheduler, and listing an optimizer's members would take most of the time.
+        return Snapshot(roots, _only_settings, in_optimizer=True, ignored=set(map(id, self._optimizers.values())))
 
     def _leaves(self) -> dict[Path, Leaf]:
         return self.settings.leaves | {path: value_leaf(tensor) for path, tensor, _ in self.settings.tensors}
