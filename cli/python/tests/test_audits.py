@@ -111,3 +111,11 @@ def test_snapshot_restores_a_projects_settings_without_walking_its_data():
     assert not snapshot.is_current() and len(snapshot.leaves) < 50
     snapshot.restore()
     assert config.weights == {"kl": [1.0]} and not hasattr(config, "extra") and loader.sampler.epoch == 0
+
+
+def test_snapshot_registers_a_deleted_layer_again():
+    model = nn.ModuleDict({"head": nn.Linear(1, 1)})
+    snapshot = Snapshot({("",): model})
+    del model["head"]
+    snapshot.restore()
+    assert list(model.state_dict()) == ["head.weight", "head.bias"]

@@ -177,6 +177,29 @@ def test_replaced_objects_are_loaded_or_named():
     assert picked_up["layer"](-torch.ones(())) == -0.5 and picked_up["function"] is nn.functional.silu
 
 
+@pytest.mark.usefixtures("unquoted")
+def test_bad_batch_before_an_update_does_not_spoil_the_checkpoint():
+    batches = [HALVES[1], HALVES[2] * torch.nan, HALVES[3]]
+    model, optimizer, _ = state = small()
+
+    def step(batch):
+        model(batch[1]).sum().backward()
+        if batch[0] == 2:
+            optimizer.step()
+
+    def loop(**options):
+        return idlemesh.loop(step, list(enumerate(batches)), state=state, compare=False, **options)
+
+    of_train, of_loop = train(small(), batches, accumulation_steps=3, compare=False), loop()
+    for run in of_train, of_loop:
+        with pytest.raises(idlemesh.NotFinite):
+            run.wait()
+    assert of_train.load() == 1 and of_train.model[1].weight.grad.isfinite().all()
+    with pytest.warns(match="not finite, so they start from zero"):
+        loop(resume=of_loop).wait()
+    assert optimizer.state[model[1].weight]["step"] == 1
+
+
 FORMULAS = {
     "add": lambda x, y, n: torch.add(x, y, alpha=n),
     "rsub": lambda x, y, n: n - x,

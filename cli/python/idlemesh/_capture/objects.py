@@ -40,6 +40,7 @@ WEAK_REFERENCE = "()"  # the label of a weak reference's target
 HOOK_TABLES = ("._forward_pre_hooks", "._forward_hooks", "._backward_hooks")
 _MAX_ITEMS = 10_000  # A longer container is data, and only its length is watched.
 _MAX_SETTINGS = 256  # in one variable of a source file
+_REGISTERED = (torch.nn.Module, torch.nn.Parameter)
 _MODULE_TABLES = ("_modules", "_parameters", "_buffers")
 # PyTorch's bookkeeping in a module or an optimizer says nothing about what a step computes.
 _MODULE_INTERNALS = set(vars(torch.nn.Module())) - {"training", *(label[1:] for label in HOOK_TABLES)}
@@ -309,6 +310,8 @@ def _set(x: Any, name: str, value: Any) -> None:
         setattr(x, name, value)
     elif name in _slots(x):
         _slots(x)[name].__set__(x, value)
+    elif isinstance(x, torch.nn.Module) and isinstance(value, _REGISTERED) and name not in _table_of(x, name):
+        torch.nn.Module.__setattr__(x, name, value)  # A deleted layer must not come back as a plain attribute.
     else:
         _table_of(x, name)[name] = value
 

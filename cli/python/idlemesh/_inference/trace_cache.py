@@ -63,7 +63,7 @@ class _Version:
         return all(stamp.is_current() for stamp in self._stamps)
 
     def restore(self) -> None:
-        """Gives the objects their members back. A snapshot alone would turn a deleted layer into a plain attribute."""
+        """Gives the objects their members back. A snapshot alone would lose the position of a deleted layer."""
         for table, items in self._tables:
             table.clear()
             table.update(items)

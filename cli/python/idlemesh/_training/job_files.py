@@ -61,7 +61,9 @@ class TrainingJob:
     The files are in a temporary directory until the job is closed.
     """
 
-    def __init__(self, devices: int, precision: Precision) -> None:
+    def __init__(self, devices: int, precision: Precision, checks_gradients: bool) -> None:
+        """With checks_gradients, a batch fails as soon as it makes a sum of gradients NaN, and not at its update."""
+        self._checks_gradients = checks_gradients
         self._temporary = tempfile.TemporaryDirectory(prefix="idlemesh-", ignore_cleanup_errors=True)
         directory = Path(self._temporary.name)
         self.samples = SampleTable(directory)
@@ -143,10 +145,13 @@ class TrainingJob:
     def _find_changing(self, variants: Sequence[Variant]) -> None:
         self.read = {x.key for variant in variants for x in variant.part.inputs if x.source == "variable"}
         assigned = dict.fromkeys(name for variant in variants for name in variant.part.assigned)
-        self._changing = {name: _must_be_finite(self._variables[name]) for name in assigned if self._is_kept(name)}
+        self._changing = {name: self._is_checked(self._variables[name]) for name in assigned if self._is_kept(name)}
         if self._devices > 1:
             own = (name for x in variants if x.phase in ("train", "validation") for name in x.part.assigned)
             self._exchanged = {name: self._variables[name] for name in own if name in self._changing}
+
+    def _is_checked(self, variable: Variable) -> bool:
+        return self._checks_gradients if variable.is_gradient else _must_be_finite(variable)
 
     def _is_kept(self, name: str) -> bool:
         """Reports whether a variable's new values must be stored. A gradient counts only if a later step reads it."""
@@ -294,7 +299,7 @@ def _is_zero(tensor: torch.Tensor) -> bool:
 
 
 def _must_be_finite(variable: Variable) -> bool:
-    if not variable.dtype.is_floating_point or variable.is_gradient:
+    if not variable.dtype.is_floating_point:
         return False
     if variable.originals is None:
         return variable.in_optimizer

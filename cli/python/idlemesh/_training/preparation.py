@@ -166,7 +166,8 @@ class Preparation:
             warn(f"at step {trained:,}, this call differs from the run in {listed(names)}; the call's values apply")
 
     def new_job(self) -> TrainingJob:
-        return TrainingJob(self.loop.devices, self.loop.precision)
+        loop = self.loop  # The user's own step may repair its gradients before the update.
+        return TrainingJob(loop.devices, loop.precision, checks_gradients=loop.is_train and loop.devices == 1)
 
     def fill(self, job: TrainingJob, is_full: Callable[[], bool] = bool) -> None:
         """Adds samples to a job until it is full or the run ends."""
@@ -209,8 +210,8 @@ class Preparation:
         def elements_of(variable: Variable) -> Elements | None:
             source = (carried or {}).get(variable.name)
             if source is None:
-                return self._start.elements_of(variable)
-            return source if isinstance(source, StateFile) else source()
+                return _without_spoiled_gradient(variable, self._start.elements_of(variable))
+            return source if isinstance(source, StateFile) else _without_spoiled_gradient(variable, source())
 
         saved = job.declare_variables(kept, elements_of)
         _, plan = decide(Plan(self.schedule.keeping.points), self.lines)
@@ -263,6 +264,14 @@ def _reader(checkpoint: Checkpoint, state: State, name: str, is_edited: bool) ->
     if is_edited:
         return lambda: origins.exact_elements((state.variables[name].originals or [])[0])
     return lambda: checkpoint.elements_of(name)
+
+
+def _without_spoiled_gradient(variable: Variable, elements: Elements | None) -> Elements | None:
+    """Replaces a sum of gradients that is not finite by zeros, since the run would only fail on it again."""
+    if variable.is_gradient and isinstance(elements, torch.Tensor) and not elements.isfinite().all():
+        warn("some gradients that have been accumulated since the last update are not finite, so they start from zero")
+        return torch.zeros_like(elements)
+    return elements
 
 
 def _warn_of_lost_moments(objects: Snapshot) -> None:
