@@ -200,6 +200,20 @@ def test_bad_batch_before_an_update_does_not_spoil_the_checkpoint():
     assert optimizer.state[model[1].weight]["step"] == 1
 
 
+@pytest.mark.usefixtures("unquoted")
+def test_outdated_hidden_state_is_not_taken_for_an_edit_in_a_chain_of_runs():
+    state, run = {"hidden": torch.zeros(2), "count": torch.zeros(2)}, None
+
+    def step(x):
+        state["count"] += 1
+        state["hidden"] = state["hidden"] + x
+
+    for _ in range(3):
+        run = idlemesh.loop(step, [torch.ones(2)], state=state, resume=run, compare=False)
+    run.wait()
+    assert state["hidden"].tolist() == state["count"].tolist() == [3, 3]
+
+
 FORMULAS = {
     "add": lambda x, y, n: torch.add(x, y, alpha=n),
     "rsub": lambda x, y, n: n - x,

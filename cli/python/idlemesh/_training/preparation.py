@@ -42,6 +42,7 @@ class Preparation:
         self._position: Snapshot | None = None  # the objects after the last sample so far
         self._random: dict[str, str] = {}  # the generators there
         self._users_leaves: Mapping[Path, Leaf] = {}  # the objects as the user has got them back
+        self._users_tensors: Mapping[Path, torch.Tensor] = {}  # before a checkpoint has replaced some by stand-ins
         self._frozen: dict[str, int] = {}
         self.lines: Sequence[str] = ()
         """The metrics of the run's samples before the next job."""
@@ -81,6 +82,7 @@ class Preparation:
     def _begin(self, objects: Snapshot, stack: ExitStack) -> None:
         loop, state, checkpoint = self.loop, self._state, self._checkpoint
         users_random = self._generators.states()
+        self._users_tensors = {found.path: found.tensor for found in objects.tensors}
         start = self._start = Start(loop, objects, self._generators)
         if checkpoint is None:
             start.follow_load()
@@ -220,7 +222,7 @@ class Preparation:
         header = self._saved = replace(self._header(job, saved), keep=plan.encode())
         for name in header.changed:
             for tensor in variables[name].originals or ():
-                origins.note_submitted(tensor, header.key)
+                origins.note_submitted(self._users_tensors.get(header.originals[name], tensor), header.key)
         job.save(self.schedule.steps.journal.encode(header.encode()))
 
     def _header(self, job: TrainingJob, saved: Sequence[Variable]) -> Header:
