@@ -6,6 +6,7 @@ names your mesh. Without a mesh, jobs run on this machine. PyTorch is needed onl
 
 import sys as _sys
 
+from ._base.cache import clear_cache
 from ._base.errors import (
     Error,
     InsufficientFunds,
@@ -51,6 +52,7 @@ __all__ = [
     "Unsupported",
     "VerificationFailed",
     "balance",
+    "clear_cache",
     "export",
     "jobs",
     "ledger",
