@@ -138,3 +138,11 @@ def fresh_accelerate():
     yield
     if "accelerate" in sys.modules:
         sys.modules["accelerate"].state.GradientState._reset_state()
+
+
+@pytest.fixture
+def empty_cache(tmp_path_factory, monkeypatch):
+    """Gives the directory of a cache of its own to a test that counts or changes what the cache would save."""
+    root = tmp_path_factory.mktemp("cache")
+    monkeypatch.setenv("IDLEMESH_CACHE", str(root))
+    return root / "python"

@@ -9,7 +9,7 @@ from idlemesh._compile import compare
 from idlemesh._inference.traced_model import TracedModel
 from torch import nn
 
-pytestmark = [pytest.mark.usefixtures("unquoted"), pytest.mark.filterwarnings("error::UserWarning")]
+pytestmark = [pytest.mark.usefixtures("unquoted", "empty_cache"), pytest.mark.filterwarnings("error::UserWarning")]
 
 BATCH = torch.linspace(-1, 1, 16 * 512 * 40).view(16, 512, 40)
 
@@ -93,3 +93,10 @@ def test_validation_is_compared_with_stand_ins_for_the_tensors_of_earlier_steps(
     train(Recurrent(), validation=[BATCH])
     with pytest.raises(idlemesh.Unsupported, match="differs from eager PyTorch in val_loss"):
         train(Recurrent(2), validation=[BATCH])
+
+
+def test_call_with_many_flop_never_runs_at_its_full_size(monkeypatch):
+    rows, eager = [], compare.Comparison._eager
+    monkeypatch.setattr(compare.Comparison, "_eager", lambda self: rows.append(self.batch.sizes()[0]) or eager(self))
+    monkeypatch.setattr(compare, "_MAX_FLOP", 2 * BATCH.numel() * 4)
+    assert train(Layer()).compared and rows == [2]

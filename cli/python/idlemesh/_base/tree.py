@@ -1,6 +1,7 @@
 """Takes the tensors out of a batch or a result, and puts others in their places."""
 
 import sys
+import zlib
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
@@ -81,3 +82,11 @@ def flatten(x: Any) -> tuple[list[Any], Structure]:
         return Structure(type(x), constant=x)
 
     return tensors, walk(x)
+
+
+def checksum(tensor: Any, start: int = 0) -> int:
+    """Returns the CRC-32 of a PyTorch tensor's elements, which guards against mistakes and not against forgery."""
+    if tensor.is_meta or not tensor.numel():
+        return start
+    flat = tensor.detach().cpu().contiguous().as_strided([tensor.numel()], [1])
+    return zlib.crc32(flat.view(sys.modules["torch"].uint8).numpy().data, start)

@@ -9,7 +9,7 @@ import math
 import os
 import time
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager, nullcontext
+from contextlib import contextmanager, nullcontext, suppress
 from dataclasses import dataclass, replace
 from typing import Any
 
@@ -18,8 +18,9 @@ from torch.fx import GraphModule, Interpreter
 from torch.utils import _pytree as pytree
 from torch.utils._python_dispatch import TorchDispatchMode
 
+from .._base import cache
 from .._base.errors import Unsupported, warn
-from .._base.tree import Array
+from .._base.tree import Array, checksum
 from .._capture.environment import OnCPU
 from .._capture.function import Batch, Function, Tracer
 from .._capture.objects import find, is_optimizer, name_of
@@ -28,10 +29,12 @@ from .._capture.recording import Recording, schema_of
 from .._capture.snapshot import GENERATORS, RandomState, Snapshot
 from .._capture.state import State
 from .._lower.passes import trace
+from .keys import verdict_key
 from .replay import NO_SLOTS, graph_inputs, lower
-from .shrinking import HALVES, call_in_float32, plain_descent, shrunk
+from .shrinking import HALVES, call_in_float32, matmul_flop, plain_descent, shrunk
 
 _SECONDS = 10  # that the function may take in eager PyTorch
+_MAX_FLOP = _SECONDS * 50e9  # Two cores would not finish more in that time.
 _MAX_BYTES = 16 << 30  # of all tensors that it allocates; fewer than half of them exist at the same time
 _COPIES = 4  # of each tensor that it changes, which last for the whole comparison
 _TOLERANCE = 0.01  # of the size of a result, or of the change of a variable
@@ -78,9 +81,23 @@ class Comparison:
     subject: str = "the traced graph"
     """What a warning calls the graph."""
     is_shrunk: bool = False
+    optimizers_scalars: Sequence[int] = ()
+    """The indices into Recording.scalars of what traced optimizers have computed."""
+
+    @functools.cached_property
+    def _key(self) -> str | None:
+        variables = (self.state.variables[x.key] for x in self.recording.inputs if x.source == "variable")
+        tensors = (x for variable in variables for x in variable.originals or () if not is_stale(x))
+        return verdict_key(self.recording, self.optimizers_scalars, self.before, map(checksum, tensors))
+
+    def has_passed(self) -> bool:
+        """Reports whether an earlier run has made the same comparison with success."""
+        return self._key is not None and cache.get(self._key) is not None
 
     def run(self, graph: GraphModule, stacks_results: bool) -> bool:
         """Raises Unsupported if the graph differs from eager PyTorch. If it cannot tell, it warns and reports False."""
+        if self.has_passed():
+            return True
         after, random = self.state.backup(), self.state.random_state()
         try:
             self._require_no_iterator()
@@ -91,6 +108,8 @@ class Comparison:
         finally:
             after.restore()
             random.restore()
+        if self._key is not None:
+            cache.put(self._key, b"")
         return True
 
     def _require_no_iterator(self) -> None:
@@ -109,10 +128,17 @@ class Comparison:
     def _compare_at_some_size(self, graph: GraphModule, stacks_results: bool) -> None:
         try:
             self._require_memory()
+            if matmul_flop(self.recording) > _MAX_FLOP:
+                with suppress(_Skipped):  # A fast machine may still manage the full size.
+                    self._compare_smaller("")
+                    return
             self._compare(graph, stacks_results)
             return
         except _TooLarge as e:
             reason = str(e)
+        self._compare_smaller(reason)
+
+    def _compare_smaller(self, reason: str) -> None:
         self.before.restore()
         self.random.restore()
         state = _MidRunState(self.state.roots)  # The run's own state must not learn of these recordings.

@@ -5,12 +5,15 @@ from typing import Any
 
 import torch
 
+from .._base import cache
 from .._base.errors import Unsupported
 from .._base.source import describe
 from .._capture.placeholder import Placeholder
 from .._capture.recording import SCALAR, Call, Input, Recording, arguments, flattened, schema_of
 from .._capture.scalars import Slots, formula_of
+from .._lower import serialization
 from .._lower.passes import trace
+from .keys import graph_key
 
 NO_SLOTS = Slots((), (), 0)
 WHOLE = "(tensor) "  # starts the name of a result that is no metric
@@ -28,6 +31,21 @@ def lower(recording: Recording, slots: Slots, stacks_results: bool) -> torch.fx.
     With stacks_results, the metrics become one float32 vector. An empty vector follows, and then the whole results,
     which must be the last in the recording.
     """
+    key = graph_key(recording, slots, stacks_results)
+    if key is None:
+        return _lower_anew(recording, slots, stacks_results)
+    data = cache.get(key)
+    if data is None:
+        graph = _lower_anew(recording, slots, stacks_results)
+        try:
+            data = serialization.dumps(graph)
+        except TypeError:
+            return graph
+        cache.put(key, data)
+    return serialization.loads(data)  # A new graph is read back too, so that the cache cannot change a job's bytes.
+
+
+def _lower_anew(recording: Recording, slots: Slots, stacks_results: bool) -> torch.fx.GraphModule:
     inputs = graph_inputs(recording, slots)
 
     def function(*tensors: torch.Tensor) -> list[Any]:

@@ -2,6 +2,7 @@
 
 import functools
 import logging
+import math
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from typing import Any
@@ -11,6 +12,7 @@ from torch.utils import _pytree as pytree
 
 from .._capture.function import Batch
 from .._capture.objects import parameters_of
+from .._capture.recording import Recording, arguments
 from .._ops.aten import aten
 
 HALVES = (torch.bfloat16, torch.float16)
@@ -21,6 +23,19 @@ _LEARNING_RATE = 0.1  # The change of a weight must stand out from its rounding.
 _MATMULS = (aten.mm, aten.addmm, aten.bmm, aten.baddbmm, aten.convolution, aten.convolution_backward)
 
 _Axis = tuple[int, int]  # the positions of a tensor in its batch, and of the axis in that tensor
+
+
+def matmul_flop(recording: Recording) -> int:
+    """Returns a lower bound of a call's work: that of its matmuls, and of its convolutions in the forward pass."""
+    total = 0
+    for call in recording.calls:
+        kind = call.op.overloadpacket
+        if kind not in _MATMULS or kind is aten.convolution_backward or call.op._overloadname != "default":
+            continue
+        shapes, _ = arguments(call, lambda number: recording.layouts[number].shape, int)
+        depth = math.prod(shapes[1][1:]) if kind is aten.convolution else shapes[-1][-2]
+        total += 2 * depth * math.prod(recording.layouts[call.results[0] or 0].shape)
+    return total
 
 
 def shrunk(batch: Batch, accepts: Callable[[Batch], bool]) -> Batch:

@@ -37,7 +37,7 @@ class Spec:
 
 
 @functools.cache
-def _runner_operators() -> frozenset[str]:
+def runner_operators() -> frozenset[str]:
     return frozenset(meshctl.run("packaging", "operators")[0].split())
 
 
@@ -55,7 +55,7 @@ def define(name: str, *tags: torch.Tag) -> Any:
 
 def is_native(op: Any) -> bool:
     """Reports whether the runner has an operator."""
-    return op.namespace == "idlemesh" or name_of(op) in _runner_operators()
+    return op.namespace == "idlemesh" or name_of(op) in runner_operators()
 
 
 def is_transformed() -> bool:
@@ -63,12 +63,19 @@ def is_transformed() -> bool:
     return torch._C._are_functorch_transforms_active() or torch.autograd.forward_ad._current_level >= 0
 
 
+@functools.cache
+def _parameters(op: Any) -> tuple[dict[str, str], dict[str, Any]]:
+    """Returns the type and the default of each of an operator's arguments, which PyTorch computes at every access."""
+    declared = op._schema.arguments
+    return {arg.name: str(arg.type) for arg in declared}, {arg.name: arg.default_value for arg in declared}
+
+
 def bind(op: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> dict[str, Any]:
     """Returns all arguments of a call by their names in the operator's schema."""
-    return {
-        arg.name: args[i] if i < len(args) else kwargs.get(arg.name, arg.default_value)
-        for i, arg in enumerate(op._schema.arguments)
-    }
+    defaults = _parameters(op)[1]
+    values = {name: kwargs.get(name, default) for name, default in defaults.items()} if kwargs else defaults.copy()
+    values.update(zip(defaults, args))
+    return values
 
 
 def tensors_in(values: Any) -> Iterator[torch.Tensor]:
@@ -156,9 +163,9 @@ def arguments(node: Node) -> Iterator[tuple[str, str, Any]]:
         yield "eps", "float", _layer_norm_of(node).args[4]
     elif op is aten.native_batch_norm_backward.default:
         omitted = ("running_mean", "running_var") if values["train"] else ("save_mean", "save_invstd")
-    for arg in op._schema.arguments:
-        if values[arg.name] is not None and arg.name not in omitted:
-            yield arg.name, str(arg.type), values[arg.name]
+    for name, kind in _parameters(op)[0].items():
+        if values[name] is not None and name not in omitted:
+            yield name, kind, values[name]
 
 
 def inputs_of(node: Node) -> list[Node]:
