@@ -352,8 +352,14 @@ def _unquoted_mesh():
     ):
         if not os.environ.get("IDLEMESH_MESHCTL"):
             os.environ["IDLEMESH_MESHCTL"] = str(build_meshctl(Path(directory)))
+        os.environ["IDLEMESH_CACHE"] = os.path.join(directory, "cache")
         with temporary_mesh():
             yield
+
+
+def _fill_cache(program):
+    with warnings.catch_warnings(record=True), mock.patch.dict(os.environ), suppress(idlemesh.InvalidInput):
+        Script(program).submit(range(program.steps), dry_run=True)
 
 
 def main():
@@ -364,6 +370,7 @@ def main():
     parser.add_argument("--cuts", type=int, default=2, help=f"the ways in each program; {len(WAYS)} gives all")
     parser.add_argument("--ways", nargs="+", choices=WAYS, default=WAYS, help="draw only from these ways")
     parser.add_argument("--traceback", action="store_true", help="print where a program was refused or has crashed")
+    parser.add_argument("--warm", action="store_true", help="fill the cache with a dry run of each program first")
     args = parser.parse_args()
     torch.set_num_threads(1)
     verdicts = dict.fromkeys(("right", "refused", "wrong"), 0)
@@ -371,6 +378,8 @@ def main():
         for number, seed in enumerate(args.seeds or range(args.first, args.first + args.count)):
             program, started = draw(seed), time.monotonic()
             cuts = draw_cuts(program, args.ways, args.cuts)
+            if args.warm:
+                _fill_cache(program)
             outcome = judge(program, cuts)
             verdicts[outcome.verdict] += 1
             summary = f"{seed} {outcome.verdict} {time.monotonic() - started:.1f}s"

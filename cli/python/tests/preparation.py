@@ -4,6 +4,7 @@ It starts a mesh with a separate provider. Weights and data are random.
 """
 
 import itertools
+import os
 import resource
 import sys
 import tempfile
@@ -14,7 +15,7 @@ import idlemesh
 import torch
 import transformers
 from cases import own_loss
-from processes import Mesh, tenant_of, until
+from processes import Mesh, in_new_process, tenant_of, until
 from torch import nn
 from torch.utils.data import DataLoader, TensorDataset
 
@@ -76,6 +77,50 @@ def bert():
     return f"{seconds:.1f} s, compared: {run.compared}"
 
 
+def prepare_bert(steps, is_plain):
+    """Describes how a new process with an empty cache prepares a loop of BERT-base, with the default options."""
+    model = transformers.BertForSequenceClassification(transformers.BertConfig()).train()
+    optimizer = torch.optim.AdamW(model.parameters(), 2e-5)
+    scheduler = transformers.get_linear_schedule_with_warmup(optimizer, 100, steps)
+    tokens, progress, marks = torch.randint(30_000, (2500, 8, 64)), {"step": 0}, []
+
+    def batches():
+        for number, x in zip(range(steps), itertools.cycle(tokens)):
+            names = [] if is_plain else [f"{number}-{row}.txt" for row in range(len(x))]
+            yield {"input_ids": x, "attention_mask": torch.ones_like(x), "labels": x[:, 0] % 2}, names
+            if (number + 1) % (steps // 5) == 0:
+                pages = int(Path("/proc/self/statm").read_text().split()[1])
+                marks.append((time.perf_counter(), pages * resource.getpagesize() >> 20))
+
+    def step(batch):
+        loss = own_loss(model, batch[0])
+        loss.backward()
+        optimizer.step()
+        scheduler.step()
+        optimizer.zero_grad()
+        if is_plain:
+            return {"loss": loss}
+        progress["step"] += 1
+        return {"loss": loss, "rate": scheduler.get_last_lr()[0], "step": progress["step"]}
+
+    with tempfile.TemporaryDirectory() as os.environ["IDLEMESH_CACHE"]:
+        state = [model, optimizer, scheduler, progress]
+        run, seconds = timed(idlemesh.loop, step, batches(), state=state, timeout="24h", dry_run=True)
+    assert run.compared
+    each = [round((end[0] - start[0]) * 5000 / steps, 2) for start, end in itertools.pairwise(marks)]
+    return f"{seconds:.1f} s, {each} ms a step in the later fifths, {[mark[1] for mark in marks]} MiB after each"
+
+
+def counter():
+    """Compares 10,000 plain steps with steps that have a counter, a logged rate and file names."""
+    plain, counting = (in_new_process(prepare_bert, 10_000, is_plain) for is_plain in (True, False))
+    return f"{counting}; plain: {plain}"
+
+
+def long_counter():
+    return in_new_process(prepare_bert, 100_000, False)
+
+
 def steps():
     """Runs 200,000 steps of a tiny model, and prints the steps per second in each quarter."""
     model, total = nn.Linear(8, 2), 200_000
@@ -96,12 +141,13 @@ def measure(names):
     warm = nn.Linear(8, 2)  # The first job compiles and uploads the runner.
     batch = torch.ones(1, 8), torch.tensor([0])
     idlemesh.train(warm, cross_entropy, torch.optim.SGD(warm.parameters()), [batch]).wait()
-    for name in names or ("images", "lengths", "bert", "steps"):
+    for name in names or ("images", "lengths", "bert", "counter", "long_counter", "steps"):
         print(f"{name}: {globals()[name]()}", flush=True)
 
 
 if __name__ == "__main__":
     with tempfile.TemporaryDirectory() as directory, tenant_of(Mesh(Path(directory))) as mesh:
+        os.environ["IDLEMESH_CACHE"] = os.path.join(directory, "cache")
         mesh.create()
         mesh.start("provider", "for sale", f"--join={mesh.join}", "--device=cpu", "--cpu-memory=8GiB")
         measure(sys.argv[1:])

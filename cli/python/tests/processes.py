@@ -8,7 +8,9 @@ import socket
 import subprocess
 import tempfile
 import time
+from concurrent.futures import ProcessPoolExecutor
 from contextlib import closing, contextmanager, suppress
+from multiprocessing import get_context
 from pathlib import Path
 
 from idlemesh._client import meshctl as _meshctl
@@ -25,6 +27,11 @@ def until(condition, longest_pause=0.2):
         time.sleep(pause)
         pause = min(2 * pause, longest_pause)
     return value
+
+
+def in_new_process(function, *args):
+    with ProcessPoolExecutor(1, get_context("spawn")) as process:
+        return process.submit(function, *args).result()
 
 
 def build_meshctl(directory):

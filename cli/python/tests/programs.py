@@ -5,6 +5,7 @@ The programs are well-conditioned: their activations are smooth, and no paramete
 
 import copy
 import dataclasses
+import math
 import random
 from dataclasses import dataclass
 from functools import partial
@@ -66,6 +67,8 @@ TRAITS = {
     "trace-every-step": 0.04,
 }
 LOOP_TRAITS = {"ema": 0.15, "meter": 0.15, "reports-lr": 0.08, "keeps-gradients": 0.15, "shrinks-each-epoch": 0.1}
+# These traits use Python values that differ in every step.
+VARYING_TRAITS = {"warm-up": 0.25, "every-third": 0.2, "file-names": 0.25, "batch-number": 0.15}
 
 SETTINGS = ("loss_weight", "input_scale", "penalty")  # The last one decides a branch.
 # The relative frequency of each change.
@@ -174,7 +177,8 @@ def draw(seed):
         del frequencies["optimizer"]
     targets = rng.choices(list(frequencies), list(frequencies.values()), k=rng.choice([0, 1, 1, 2, 2, 3]))
     changes = tuple(_draw_change(rng, program, target) for target in dict.fromkeys(targets))
-    return dataclasses.replace(program, changes=changes)
+    varying = {trait for trait, probability in VARYING_TRAITS.items() if rng.random() < probability}
+    return dataclasses.replace(program, changes=changes, traits=program.traits | varying)
 
 
 def _draw_change(rng, program, target):
@@ -232,6 +236,7 @@ class Model(nn.Module):
         self.activation = activation
         self.dropout = nn.Dropout(0.2) if "dropout" in traits else nn.Identity()
         self.head = MergingLoRA(WIDTH, TARGETS) if "lora" in traits else nn.Linear(WIDTH, TARGETS)
+        self.count = 0
         self.modes = ModeCounter() if "counts-modes" in traits else None
         self.hidden = torch.zeros(WIDTH) if "hidden-state" in traits else None
 
@@ -262,6 +267,16 @@ def _loss_function(traits, settings, weights):
             loss = loss * random.uniform(0.5, 1.5)
         if "numpy-random" in traits and model.training:
             loss = loss * np.random.beta(4, 2)
+        if traits & {"warm-up", "every-third"} and model.training:
+            model.count += 1
+        if "warm-up" in traits:
+            loss = loss * min(1.0, float(model.count + 2) / 12)
+        if "every-third" in traits and model.count % 3 == 0:
+            loss = loss + prediction.mean().square()
+        if "names" in batch and batch["names"][0].endswith("7.jpg"):
+            loss = loss / 2
+        if "number" in batch:
+            loss = loss * (1 + math.cos(batch["number"]) / 4)
         return loss
 
     return loss_fn
@@ -357,6 +372,10 @@ class Loader:
                 batch["y"] = batch["y"] * torch.nan
             if program.api == "loop":
                 batch["updates"] = program.updates_in(step)
+            if "file-names" in program.traits:
+                batch["names"] = [f"{row}-{step}.jpg" for row in range(len(batch["x"]))]
+            if "batch-number" in program.traits:
+                batch["number"] = step
             yield batch
 
 
@@ -515,6 +534,7 @@ class Script:
             "requires_grad": {name: parameter.requires_grad for name, parameter in model.named_parameters()},
             "training": {name: module.training for name, module in model.named_modules()},
             "activation": getattr(model.activation, "__name__", type(model.activation).__name__),
+            "count": model.count,
             "hidden": model.hidden,
             "merged": getattr(model.head, "merged", None),
             "mode_calls": model.modes and model.modes.calls,

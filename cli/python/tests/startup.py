@@ -1,8 +1,8 @@
 """Measures the time from the call to the end of step 1, in eager steps: startup.py [ROUNDS]
 
 The script is LoRA on trained SmolLM2-135M at 1,024 tokens, with default options. Each round has a new mesh with a
-separate provider, and an empty cache. It runs the script twice, in new processes and with different learning rates.
-Eager PyTorch is timed just before and after.
+separate provider, and an empty cache. Each run of the script is a new process.
+Eager PyTorch is timed just before and after. The model is in float32, because emulated bfloat16 would slow only that.
 """
 
 import os
@@ -10,8 +10,6 @@ import statistics
 import sys
 import tempfile
 import time
-from concurrent.futures import ProcessPoolExecutor
-from multiprocessing import get_context
 from pathlib import Path
 
 import idlemesh
@@ -19,14 +17,17 @@ import peft
 import torch
 import transformers
 from cases import own_loss
-from processes import Mesh, tenant_of, until
+from processes import Mesh, in_new_process, tenant_of, until
 
 MODEL, TOKENS, STEPS = "HuggingFaceTB/SmolLM2-135M", 1024, 20
+# Each run has a learning rate and a seed. Another seed gives the adapter other weights, which are compared again.
+RUNS = {"new mesh": (1e-4, 0), "another rate": (3e-4, 0), "another rate and seed": (2e-4, 1)}
 
 
-def script(rate):
-    """Returns a model, its optimizer and its batches. Like most scripts, it sets no seed for the adapter."""
-    model = transformers.AutoModelForCausalLM.from_pretrained(MODEL)
+def script(rate, seed=0):
+    """Returns a model, its optimizer and its batches."""
+    torch.manual_seed(seed)
+    model = transformers.AutoModelForCausalLM.from_pretrained(MODEL, dtype=torch.float32)
     model = peft.get_peft_model(model, peft.LoraConfig(r=16, target_modules=["q_proj", "v_proj"])).train()
     optimizer = torch.optim.AdamW([p for p in model.parameters() if p.requires_grad], rate)
     tokens = torch.randint(model.config.vocab_size, (STEPS, 1, TOKENS))
@@ -45,9 +46,9 @@ def time_eager():
     return seconds[1:]
 
 
-def time_start(rate):
+def time_start(rate, seed):
     """Returns the seconds until the call returns and until step 1 ends, and the bytes that were uploaded."""
-    model, optimizer, batches = script(rate)
+    model, optimizer, batches = script(rate, seed)
     start = time.perf_counter()
     run = idlemesh.train(model, own_loss, optimizer, batches)
     submitted = time.perf_counter() - start
@@ -59,17 +60,12 @@ def time_start(rate):
     return submitted, seconds, run.quote.upload_bytes
 
 
-def in_new_process(function, *args):
-    with ProcessPoolExecutor(1, get_context("spawn")) as process:
-        return process.submit(function, *args).result()
-
-
 def time_starts():
     with tempfile.TemporaryDirectory() as directory, tenant_of(Mesh(Path(directory))) as mesh:
         os.environ["IDLEMESH_CACHE"] = os.path.join(directory, "cache")
         mesh.create()
         mesh.start("provider", "for sale", f"--join={mesh.join}", "--device=cpu", "--cpu-memory=4GiB")
-        return {"new mesh": in_new_process(time_start, 1e-4), "again": in_new_process(time_start, 3e-4)}
+        return {name: in_new_process(time_start, *arguments) for name, arguments in RUNS.items()}
 
 
 def main(rounds="3"):

@@ -11,7 +11,7 @@ STAGES = [
     ["_base"],
     ["_format"],
     ["_client"],
-    ["_ops"],
+    ["_ops", "_symbolic"],
     ["_capture"],
     ["_lower"],
     ["_compile"],

@@ -5,6 +5,7 @@ import linecache
 import os
 import sys
 import sysconfig
+from collections.abc import Iterable, Iterator
 from enum import Enum, auto
 from types import FrameType
 
@@ -39,18 +40,31 @@ def is_users(file: str | None) -> bool:
     return file is not None and _author(file) is _Author.USER
 
 
+def is_plumbing(file: str) -> bool:
+    return _author(file) is _Author.PLUMBING
+
+
 def here() -> Location:
     """Returns the innermost line of the user's code on the stack, and the library's line to which it has led."""
-    library: Location = ()
-    frame: FrameType | None = sys._getframe(1)
+    return located(_callers(sys._getframe(1)))
+
+
+def _callers(frame: FrameType | None) -> Iterator[FrameType]:
     while frame is not None:
+        yield frame
+        frame = frame.f_back
+
+
+def located(stack: Iterable[FrameType]) -> Location:
+    """Is like here for any frames, the innermost first."""
+    library: Location = ()
+    for frame in stack:
         file = frame.f_code.co_filename
         author = _author(file)
         if author is _Author.USER:
             return ((file, frame.f_lineno), *library)
         if author is _Author.LIBRARY and not library:
             library = ((file, frame.f_lineno),)
-        frame = frame.f_back
     return library
 
 

@@ -42,12 +42,17 @@ class Batch:
 
     def kind(self) -> Hashable | None:
         """Is like key, but ignores the sizes of the tensors."""
-        if not all(isinstance(constant, _IMMUTABLE) for constant in self.structure.constants()):
+        if not is_comparable(self.structure):
             return None
         return self.structure, tuple((x.dim(), x.dtype) for x in self.tensors)
 
     def sizes(self) -> tuple[int, ...]:
         return tuple(size for tensor in self.tensors for size in tensor.shape)
+
+
+def is_comparable(structure: Structure) -> bool:
+    """Reports whether a structure looks the same to Python as any that equals it."""
+    return all(isinstance(constant, _IMMUTABLE) for constant in structure.constants())
 
 
 def _as_tensor(x: Any) -> torch.Tensor:

@@ -11,7 +11,7 @@ import sys
 import threading
 import weakref
 from argparse import Namespace
-from collections import deque
+from collections import OrderedDict, deque
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import suppress
 from enum import Enum
@@ -31,6 +31,7 @@ import torch
 from torch.utils.data import DataLoader, Dataset
 
 from .._base.source import is_users
+from .._symbolic.symbols import Symbol
 from .stock import stock_name
 
 Path = tuple[str, ...]
@@ -71,6 +72,8 @@ def is_compiled(x: Any) -> bool:
 
 def members(x: Any) -> dict[str, Any] | None:
     """Returns an object's members by their labels, or None if it is opaque."""
+    if type(x) is OrderedDict and not x:  # Most objects of a model are empty tables of hooks.
+        return {}
     if isinstance(x, torch.Tensor):
         return {".requires_grad": x.requires_grad, ".grad": x.grad} if x.is_leaf else {}
     if isinstance(x, torch.nn.Module):
@@ -142,6 +145,16 @@ def set_members(x: Any, wanted: Mapping[str, Any]) -> None:
             _set(x, label[1:], value)
 
 
+def set_member(x: Any, label: str, value: Any) -> None:
+    """Replaces a member that a mutable object has."""
+    if isinstance(x, (list, deque)):
+        x[int(label[1:-1])] = value
+    elif isinstance(x, dict):
+        x[next(key for i, key in enumerate(x) if _label(key, i) == label)] = value
+    else:
+        _set(x, label[1:], value)
+
+
 def find(roots: Mapping[str, Any], path: Path) -> Any:
     """Returns the object at a path, or None."""
     return Finder(roots).find(path)
@@ -207,9 +220,13 @@ def _is_setting(x: Any) -> bool:
     if isinstance(x, (SimpleNamespace, Namespace)) or dataclasses.is_dataclass(type(x)):
         x = getattr(x, "__dict__", {})
     if not isinstance(x, (dict, list, tuple, set)):
-        return type(x) in PRIMITIVES
+        return _is_primitive(x)
     items = x.values() if isinstance(x, dict) else x
-    return len(x) <= _MAX_SETTINGS and all(type(item) in PRIMITIVES for item in items)
+    return len(x) <= _MAX_SETTINGS and all(map(_is_primitive, items))
+
+
+def _is_primitive(x: Any) -> bool:
+    return type(x) in PRIMITIVES or isinstance(x, Symbol) and x.__class__ in PRIMITIVES
 
 
 def _named_in_modules(found: Mapping[str, Any], code: CodeType) -> dict[str, Any]:

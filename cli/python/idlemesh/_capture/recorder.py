@@ -116,6 +116,10 @@ class Recorder(TorchDispatchMode):
         """Returns the elements of a known tensor for Python to use, and refuses any other."""
         return self._read(self.number(tensor))
 
+    def hide(self, tensor: torch.Tensor) -> None:
+        """Makes a tensor unknown, because its elements differ between the steps that share the recording."""
+        self._stale.add(self._bases[self.number(tensor)])
+
     def rebind(self, tensor: torch.Tensor, data: torch.Tensor) -> None:
         """Records tensor.data = data."""
         old, new = self.recording.layouts[self.number(tensor)], self.recording.layouts[self.number(data)]

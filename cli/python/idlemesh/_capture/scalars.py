@@ -3,7 +3,7 @@
 import functools
 import hashlib
 import math
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
@@ -137,15 +137,20 @@ class HostValues:
 
     def add(self, recording: Recording) -> StepValues:
         """Takes note of a step, and returns what vector needs to know about it."""
+        constants = self.add_constants(enumerate(recording.constants))
+        return self.add_scalars(np.array(recording.scalars, np.float64), constants)
+
+    def add_constants(self, by_index: Iterable[tuple[int, torch.Tensor]]) -> tuple[tuple[int, bytes], ...]:
+        """Takes note of some constants of a step, and returns them in the form of StepValues."""
         constants = []
-        for index, constant in enumerate(recording.constants):
+        for index, constant in by_index:
             if digest(constant) == self._digests[index]:
                 continue
             if not constant.is_floating_point():
                 require_exact(int(constant.long().abs().max()))
             self._varying_constants.add(index)
             constants.append((index, _as_float32(constant)))
-        return self.add_scalars(np.array(recording.scalars, np.float64), tuple(constants))
+        return tuple(constants)
 
     def add_scalars(self, scalars: Array, constants: tuple[tuple[int, bytes], ...]) -> StepValues:
         """Is like add for a step that has the constants of an earlier one."""

@@ -3,13 +3,17 @@
 import itertools
 import operator
 import random
+import weakref
 from collections import deque
 from collections.abc import Callable, Collection, Iterator, Mapping
+from contextlib import contextmanager
+from enum import Enum
 from typing import Any, NamedTuple
 
 import numpy as np
 import torch
 
+from .._symbolic.symbols import NUMBERS, Symbol, pinned
 from .objects import PRIMITIVES, Path, is_named_value, is_optimizer, kind_name, members, set_members, tables_of
 from .placeholder import Placeholder
 
@@ -50,11 +54,12 @@ class Snapshot:
         keeps_counters: bool = True,
         in_optimizer: bool = False,
         ignored: Collection[int] = (),
+        varying: Collection[Path] = (),
     ) -> None:
         """An object from whose members the limit selects is not restored, and nor are counters without keeps_counters.
 
         in_optimizer says that the roots are parts of optimizers or schedulers. ignored has the IDs of objects that the
-        snapshot leaves out.
+        snapshot leaves out. The numbers and the texts at the varying paths are no leaves, and is_current ignores them.
         """
         self.leaves: dict[Path, Leaf] = {}
         """Everything but the tensors."""
@@ -63,7 +68,10 @@ class Snapshot:
         """The first path to each mutable object, by its ID."""
         self.opaque: list[tuple[Path, Any]] = []
         """The objects whose content the snapshot does not have."""
-        self._ignored = ignored
+        self.owners: dict[int, tuple[Any, list[Path]]] = {}
+        """The objects that have varying members, by their IDs, with the paths of those."""
+        self._ignored, self._varying = ignored, varying
+        self._differing: weakref.WeakKeyDictionary[Snapshot, list[_Saved]] = weakref.WeakKeyDictionary()
         self._limit, self._keeps_counters = limit, keeps_counters
         self._saved: list[_Saved] = []
         self._contents: list[tuple[Any, Any]] = []  # small arrays and sets, with copies
@@ -77,7 +85,7 @@ class Snapshot:
             self._visit(path, root, in_optimizer)
 
         # is_current runs before every step, so it reads dicts and tensors without a call of Python code for each.
-        targets = [saved.target for saved in self._saved]
+        targets = [saved.target for saved in self._saved if id(saved.target) not in self.owners]
         tables = [table for x in targets for table in tables_of(x) or ()]
         self._tables = list(filter(dict.__len__, tables))
         self._empty_tables = list(itertools.filterfalse(dict.__len__, tables))  # Most are a module's tables of hooks.
@@ -100,26 +108,36 @@ class Snapshot:
             *map(operator.attrgetter("grad"), self._leaf_tensors),
             *map(operator.attrgetter("requires_grad"), self._leaf_tensors),
             *(member for x in self._others for member in (members(x) or {}).values()),
+            *(member for x, paths in self.owners.values() for member in _fixed_members(x, paths)),
         ]
 
-    def restore(self) -> None:
-        """Gives every object the members that it had, and every small array its elements."""
-        for saved in filter(_has_changed, self._saved):
-            if isinstance(saved.target, dict):
-                saved.target.clear()
-                saved.target.update(saved.items)
-            else:
-                set_members(saved.target, saved.members)
-        for target, copy in self._contents:
-            if _equal(target, copy):
-                continue
-            if isinstance(target, set):
-                target.clear()
-                target.update(copy)
-            else:
-                target[...] = copy
+    def restore(self, current: "Snapshot | None" = None) -> None:
+        """Gives every object the members that it had, and every small array its elements.
+
+        A snapshot that is current saves looking at the objects on which both agree.
+        """
+        _restore(self._saved if current is None else self._differing_from(current), self._contents)
+
+    @contextmanager
+    def restored(self) -> Iterator[None]:
+        """Restores the objects only for the context, including those that no root leads to any longer."""
+        saved = [_save(x.target, _all_members(x.target)) for x in self._saved]
+        contents = [(x, x.clone() if isinstance(x, torch.Tensor) else x.copy()) for x, _ in self._contents]
+        self.restore()
+        try:
+            yield
+        finally:
+            _restore(saved, contents)
+
+    def _differing_from(self, other: "Snapshot") -> list[_Saved]:
+        if other not in self._differing:
+            known = {id(saved.target): saved.members for saved in other._saved if id(saved.target) not in other.owners}
+            self._differing[other] = [x for x in self._saved if not _have_same(x.members, known.get(id(x.target)))]
+        return self._differing[other]
 
     def _visit(self, path: Path, x: Any, in_optimizer: bool) -> None:
+        if issubclass(type(x), Symbol):
+            x = pinned(x)
         if type(x) in PRIMITIVES or isinstance(x, np.generic):
             self.leaves[path] = x if type(x) in PRIMITIVES else x.item()
             return
@@ -139,15 +157,20 @@ class Snapshot:
             self._visit_without_members(path, x)
             return
         followed = found if self._limit is None else self._limit(x, found)
-        if followed is found and not isinstance(x, tuple):
-            self._saved.append(_Saved(x, found, list(x.items()) if isinstance(x, dict) else []))
+        is_restored = followed is found and not isinstance(x, tuple)
+        if is_restored:
+            self._saved.append(_save(x, found))
         if not is_tensor:
             self.leaves[path] = _container(x, followed)
         elif is_counter(x, in_optimizer) and self._keeps_counters:
             self._contents.append((x.detach(), x.detach().clone()))
         in_optimizer = in_optimizer or is_optimizer(x) or isinstance(x, torch.optim.lr_scheduler.LRScheduler)
         for label, member in followed.items():
-            self._visit((*path, label), member, in_optimizer and not label.startswith((".params[", ".grad")))
+            inner = *path, label
+            if is_restored and self._varying and inner in self._varying and _can_vary(member):
+                self.owners.setdefault(id(x), (x, []))[1].append(inner)
+            else:
+                self._visit(inner, member, in_optimizer and not label.startswith((".params[", ".grad")))
 
     def _visit_without_members(self, path: Path, x: Any) -> None:
         leaf = self.leaves[path] = _without_members(x)
@@ -155,6 +178,33 @@ class Snapshot:
             self._contents.append((x, x.copy()))
         if leaf[0] == "other":
             self.opaque.append((path, x))
+
+
+def _save(x: Any, found: dict[str, Any]) -> _Saved:
+    return _Saved(x, found, list(x.items()) if isinstance(x, dict) else [])
+
+
+def _all_members(x: Any) -> dict[str, Any]:
+    """Is like members, but also lists a container that has outgrown the limit since its snapshot."""
+    found = members(x)
+    return {f"[{i}]": item for i, item in enumerate(x)} if found is None else found
+
+
+def _restore(objects: list[_Saved], contents: list[tuple[Any, Any]]) -> None:
+    for saved in filter(_has_changed, objects):
+        if isinstance(saved.target, dict):
+            saved.target.clear()
+            saved.target.update(saved.items)
+        else:
+            set_members(saved.target, saved.members)
+    for target, copy in contents:
+        if _equal(target, copy):
+            continue
+        if isinstance(target, set):
+            target.clear()
+            target.update(copy)
+        else:
+            target[...] = copy
 
 
 def leaf_of(x: Any) -> Leaf:
@@ -195,9 +245,23 @@ def _container(x: Any, followed: Mapping[str, Any]) -> Leaf:
     return "object", tuple(followed), kind_name(x)
 
 
+def _can_vary(x: Any) -> bool:
+    return isinstance(x, (*NUMBERS, str)) and not isinstance(x, (bool, Enum))
+
+
+def _fixed_members(x: Any, varying: Collection[Path]) -> list[Any]:
+    found = members(x) or {}
+    for path in varying:
+        found[path[-1]] = _can_vary(found.get(path[-1]))
+    return list(found.values())
+
+
 def _has_changed(saved: _Saved) -> bool:
-    now = members(saved.target) or {}
-    return list(now) != list(saved.members) or not _are_same(now.values(), saved.members.values())
+    return not _have_same(saved.members, members(saved.target) or {})
+
+
+def _have_same(a: Mapping[str, Any], b: Mapping[str, Any] | None) -> bool:
+    return b is not None and list(a) == list(b) and _are_same(a.values(), b.values())
 
 
 def _are_same(a: Collection[Any], b: Collection[Any]) -> bool:

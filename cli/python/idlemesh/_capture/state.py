@@ -13,7 +13,7 @@ from torch.utils.weak import WeakIdKeyDictionary
 
 from .._base.errors import InvalidInput, Unsupported
 from .fused_optimizers import is_fused
-from .objects import Path, is_compiled, is_optimizer, name_of
+from .objects import Path, is_compiled, is_optimizer, members, name_of, set_member
 from .placeholder import Layout, Placeholder, is_number, storage_id
 from .recorder import Recorder
 from .snapshot import GENERATORS, Found, Leaf, RandomState, Snapshot, is_counter, value_leaf
@@ -119,6 +119,8 @@ class State:
         """The names of the variables that a step has changed."""
         self.ignored: dict[int, Any] = {}
         """The objects that views leave out, by their IDs."""
+        self.varying: frozenset[Path] = frozenset()
+        """Where views leave out a number or a text, because it differs from step to step."""
         self._paths: dict[Path, Any] = {(label,): root for label, root in roots.items()}
         self._originals: dict[Hashable, str] = {}
         self._made = WeakIdKeyDictionary()  # tensors with stale elements that a step has left in the objects
@@ -156,12 +158,13 @@ class State:
     def undoing(self) -> Iterator[None]:
         """Undoes a step that is recorded within the context, and sets the random generators back."""
         view, changing, backup, random = self.view, set(self.changing), self.backup(), self.random_state()
+        varying = self.varying
         try:
             yield
         finally:
             backup.restore()
             random.restore()
-            self.view, self.changing = view, changing
+            self.view, self.changing, self.varying = view, changing, varying
 
     def backup(self) -> Snapshot:
         """Returns a snapshot that includes the optimizers and the schedulers."""
@@ -177,10 +180,21 @@ class State:
         """Looks at the objects again, after something else than a recorded step has changed them."""
         self.view = self._view(self._look())
 
-    def go_to(self, view: View) -> None:
+    def go_to(self, view: View, values: Mapping[Path, Any]) -> None:
+        """Brings the objects from the current view to another, with its varying values."""
         if view is not self.view:
-            view.snapshot.restore()
+            view.snapshot.restore(self.view.snapshot)
             self.view = view
+        for owner, paths in view.snapshot.owners.values():
+            for path in paths:
+                set_member(owner, path[-1], values[path])
+
+    def varying_values(self) -> dict[Path, Any]:
+        values = {}
+        for owner, paths in self.view.snapshot.owners.values():
+            found = members(owner) or {}
+            values.update({path: found[path[-1]] for path in paths})
+        return values
 
     def name_of(self, tensor: torch.Tensor) -> str | None:
         return self.view.names.get(id(tensor)) or self._originals.get(_identity(tensor))
@@ -218,7 +232,7 @@ class State:
         return assigned
 
     def _look(self) -> Snapshot:
-        return Snapshot(self._paths, _OutsideHosts(), keeps_counters=False, ignored=self.ignored)
+        return Snapshot(self._paths, _OutsideHosts(), keeps_counters=False, ignored=self.ignored, varying=self.varying)
 
     def _name_originals(self, snapshot: Snapshot) -> None:
         self._originals, self.changing = {}, set()

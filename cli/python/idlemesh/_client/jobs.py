@@ -10,10 +10,11 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypedDict
 
-from tqdm.auto import tqdm
+from tqdm import tqdm
 
 from .._base.errors import Error, JobFailed, StillRunning, warn
 from .._base.options import SubmitOptions
+from .._base.progress import progress_bar
 from .._format.contract import CODE_LEFTOVER_FILES
 from . import meshctl, messages
 
@@ -23,12 +24,6 @@ if TYPE_CHECKING:
 PathLike = str | os.PathLike[str]
 
 MICROCREDITS = 1_000_000
-
-
-def progress_bar(wanted: bool, **options: Any) -> "tqdm[Any]":
-    """Returns a bar that appears after a second in a terminal or a notebook, but not in a log file."""
-    visible = "ipykernel" in sys.modules or sys.stderr is not None and sys.stderr.isatty()
-    return tqdm(disable=not (wanted and visible), delay=1, **options)
 
 
 @dataclass(frozen=True)
@@ -196,7 +191,7 @@ class Job:
         """Waits until the job has ended.
 
         Args:
-            progress: Whether to show a progress bar in a terminal or a notebook.
+            progress: Whether to show progress on standard error.
             timeout: The most seconds to wait.
 
         Returns:
@@ -208,22 +203,34 @@ class Job:
         """
         deadline = time.monotonic() + (math.inf if timeout is None else timeout)
         with progress_bar(progress, desc=self.id) as bar:
-            pause = 0.05
-            status = self.status()
-            while status["ended"] is None and not bar.disable and time.monotonic() + pause < deadline:
+            while not self._has_ended_within(min(deadline - time.monotonic(), _pause_of(bar))):
+                try:
+                    status = self.status()
+                except Error:  # The command for waiting outlasts an outage of the gateway, so it takes over.
+                    if time.monotonic() >= deadline:
+                        raise
+                    bar.close()
+                    continue
+                if status["ended"] is not None:
+                    self._has_ended_within(math.inf)
+                    break
+                if time.monotonic() >= deadline:
+                    raise StillRunning(f"{self.id} is still running after {timeout} s; wait again, or stop it")
                 tasks = status.get("tasks") or []
                 bar.total = sum(task["total"] for task in tasks) or None
                 bar.set_postfix_str(next((task["text"] for task in tasks if task["text"]), status["state"]), False)
                 bar.update(sum(task["done"] for task in tasks) - bar.n)
-                time.sleep(pause)
-                pause, status = min(2 * pause, 1), self.status()
-            left = None if timeout is None or status["ended"] else max(deadline - time.monotonic(), 0)
-            try:
-                meshctl.run(*self._command("wait"), failure=JobFailed, timeout=left)
-            except subprocess.TimeoutExpired:
-                raise StillRunning(f"{self.id} is still running after {timeout} s; wait again, or stop it") from None
             bar.update((bar.total or 0) - bar.n)
         return self.status()
+
+    def _has_ended_within(self, seconds: float) -> bool:
+        """Waits for the job, and raises its failure."""
+        timeout = None if seconds == math.inf else max(seconds, 0)
+        try:
+            meshctl.run(*self._command("wait"), failure=JobFailed, timeout=timeout)
+        except subprocess.TimeoutExpired:
+            return False
+        return True
 
     def logs(self) -> str:
         """Returns the job's standard output so far, followed by its standard error and log."""
@@ -268,6 +275,11 @@ class Job:
     def cancel(self) -> None:
         """Cancels the job. Work that is already done is still charged."""
         meshctl.run(*self._command("cancel"))
+
+
+def _pause_of(bar: "tqdm[Any]") -> float:
+    """Returns the seconds until a bar needs a new status."""
+    return math.inf if bar.disable else max(bar.mininterval, 1)
 
 
 def submit_command(

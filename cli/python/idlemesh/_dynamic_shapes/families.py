@@ -42,6 +42,8 @@ class Example:
     """Everything that the step has done besides its calls. It must be the same at every length."""
     ignored_scalars: frozenset[int]
     """The indices of the scalars that depend on the step and not on the batch."""
+    parameters: tuple[int, ...] = ()
+    """Further integers that may depend on the lengths, such as what the step adds to a count of tokens."""
 
     def kind(self) -> Hashable:
         return self.outcome, tuple(call.op for call in self.recording.calls)
@@ -127,6 +129,7 @@ class Family:
         self.pattern = Pattern(axes, signature, fit.template([tuple(recording.layouts) for recording in recordings]))
         self._scalars = items_of(fit.template([by_point[point].scalars() for point in fit.points]))
         self._formulas = [(i, x) for i, x in enumerate(self._scalars) if isinstance(x, Formula)]
+        self._parameters = fit.template([by_point[point].parameters for point in fit.points])
         self._outcome = examples[0].outcome
         self._agreeing = list(fit.points)
         self._failed: list[Point] = []
@@ -139,7 +142,12 @@ class Family:
             result[index] = formula.at(point)
         return result
 
+    def parameters_at(self, point: Point) -> tuple[int, ...]:
+        return tuple(instance(self._parameters, point))
+
     def predicts(self, example: Example, point: Point) -> bool:
+        if example.parameters != self.parameters_at(point):
+            return False
         if example.outcome != self._outcome or not self.pattern.matches(example.recording, point):
             return False
         scalars = [x.at(point) if isinstance(x, Formula) else x for x in self._scalars]

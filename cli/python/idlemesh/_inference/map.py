@@ -271,7 +271,7 @@ def map(
         batches: A batch that is a tuple, a list or a mapping becomes the model's arguments. Any other is its only one.
             For a pipeline, it is a prompt or a dict of arguments. One that makes several images gives a list of them.
         shards: The number of providers that share each job.
-        progress: Whether to show a progress bar in a terminal or a notebook.
+        progress: Whether to show progress on standard error.
         precision: With "int8", large linear layers compute in 8-bit integers, and frozen weights are stored in 8 bits.
             That is faster and cheaper, and still gives the same bits on every device.
         compare: Whether to compare the first batch's graph with eager PyTorch before the upload.

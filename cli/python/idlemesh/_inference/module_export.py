@@ -19,13 +19,13 @@ import torch
 from torch.fx import GraphModule
 
 from .._base.errors import InvalidInput, Unsupported, warn
+from .._base.progress import progress_bar
 from .._base.tree import Structure, flatten
 from .._capture.function import Batch, Function, Tracer
 from .._capture.recorder import Recorder
 from .._capture.recording import Recording
 from .._capture.scalars import digest
 from .._capture.state import State
-from .._client.jobs import progress_bar
 from .._compile.compare import Comparison
 from .._compile.program import NUMBER, Program
 from .._compile.replay import NO_SLOTS, lower

@@ -7,7 +7,8 @@ finds every lasting change to the others. An audit is undone afterwards, so it h
 import functools
 import zlib
 from collections.abc import Callable, Hashable, Mapping
-from dataclasses import dataclass
+from contextlib import AbstractContextManager
+from dataclasses import dataclass, field
 from typing import Any
 
 import torch
@@ -20,10 +21,15 @@ from .._capture.recording import Recording, arguments
 from .._capture.scalars import digest
 from .._capture.snapshot import Leaf
 from .._capture.state import View
+from .._symbolic.conversions import Namespace
+from .._symbolic.tape import Tape
 from .schedulers import HostStep
+from .varying import Values
 
 _FIRST_INTERVAL = 16  # reused traces before the first audit
 _GROWTH = 4  # of the interval with each audit
+
+Rewind = Callable[[], AbstractContextManager[None]]
 
 
 class Outline:
@@ -38,6 +44,7 @@ class Outline:
 
         self.calls: list[int] = []
         """A checksum of each call, which is the same in every process."""
+        self.tape: Tape | None = None
         self.locations: list[Location] = []
         for index, call in enumerate(recording.calls):
             if index in host.optimizer_calls:
@@ -48,7 +55,7 @@ class Outline:
             self.calls.append(_checksum((call.op.__name__, args, kwargs, results)))
             self.locations.append(recording.locations[index])
         self.effects: dict[str, Any] = {f"the metric {key}": name(x) for key, x in recording.results.items()}
-        self.effects["the calls of optimizers and schedulers"] = host.order, host.is_repeatable
+        self.effects["the calls of optimizers and schedulers"] = host.order, host.is_repeatable, host.use_of_settings
         own = (path for path in changes if not any(label.startswith(".state[") for label in path))
         self.effects |= {name_of(path): repr(changes[path]) for path in own}
 
@@ -63,6 +70,8 @@ class Outline:
             differing = (i for i, pair in enumerate(zip(self.calls, other.calls)) if pair[0] != pair[1])
             first = next(differing, min(len(self.calls), len(other.calls)))
             return "its operators or their numbers" + describe(longer.locations[first])
+        if self.tape and other.tape and self.tape.code != other.tape.code:
+            return "what it does with a varying number or text" + describe(self.tape.first_difference(other.tape))
         keys = {**self.effects, **other.effects}
         return next((key for key in keys if self.effects.get(key) != other.effects.get(key)), None)
 
@@ -88,10 +97,15 @@ class Trace:
     function: Function
     batch: Batch
     """A batch of the same shapes, without elements."""
+    values: Values
     before: View
     changing: frozenset[str]
+    varying: frozenset[Path]
     outline: Outline
     has_gradients: bool
+    rewind: Rewind | None = None
+    """If the outline is that of a trial with symbols, this also brings the optimizers and the schedulers back."""
+    shadowed: Mapping[int, Namespace] = field(default_factory=dict)
 
 
 class Auditor:

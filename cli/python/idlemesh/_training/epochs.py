@@ -10,11 +10,11 @@ import torch
 from torch.utils.data import DataLoader
 
 from .._base.errors import InvalidInput, listed, warn
+from .._base.progress import progress_bar
 from .._capture.function import Batch, Function
 from .._capture.objects import Path
 from .._capture.snapshot import Leaf
 from .._capture.state import State
-from .._client.jobs import progress_bar
 from .._format.contract import EVERY_RANK
 from .._format.precision import Precision
 from .checkpoint import POSITION, Header, Position
@@ -104,7 +104,9 @@ class Schedule:
 
     def __init__(self, loop: Loop, state: State, header: Header) -> None:
         reuses, divides = not loop.trace_every_step, loop.divides_step
-        self.steps = Steps(state, compares=loop.compare, reuses=reuses, is_train=loop.is_train, divides=divides)
+        self.steps = Steps(
+            state, loop.length, compares=loop.compare, reuses=reuses, is_train=loop.is_train, divides=divides
+        )
         self._take_step = Groups(self.steps, self._step).take if divides else self.steps.take
         self.seed = header.seed or 0
         self.samples = 0

@@ -6,20 +6,19 @@ import tempfile
 from array import array as packed
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import NamedTuple
 
 import numpy as np
 import torch
 from torch.fx import GraphModule
 
 from .._base.errors import Unsupported
+from .._base.progress import progress_bar
 from .._base.tree import Array, to_numpy
 from .._capture.function import Batch
 from .._capture.fused_optimizers import ROW_LENGTH
 from .._capture.journal import JOURNAL, JOURNAL_LABEL, hash_of
-from .._capture.scalars import LARGEST_EXACT_INTEGER, Slots, StepValues, digest
+from .._capture.scalars import LARGEST_EXACT_INTEGER, Slots, digest
 from .._capture.state import Variable
-from .._client.jobs import progress_bar
 from .._compile.program import (
     HOST_VALUES,
     HYPERPARAMETERS,
@@ -42,17 +41,10 @@ from .._format.tensors import output_names
 from .._lower.encode import Encoded
 from .checkpoint import StateFile
 from .steps import Steps
+from .uses import Use, Uses
 from .variants import Step, Variant
 
 _LARGEST_CHECKED = 1e15  # A tensor that starts with larger elements, such as a mask, is not meant to be finite.
-
-
-class _Use(NamedTuple):
-    """A variant at some lengths, with the host values of a step."""
-
-    variant: Variant
-    point: Point
-    values: StepValues
 
 
 class TrainingJob:
@@ -74,8 +66,7 @@ class TrainingJob:
         self._devices = devices
         self._kept: list[str] = []  # the variables that are saved even if no step uses them
         self._precision = precision
-        self._uses: dict[_Use, int] = {}  # numbers the distinct ones, since most steps repeat an earlier one
-        self._taken: list[int] = []  # the use of each sample
+        self._uses = Uses(directory)
         self._ranks = bytearray()  # of each sample
         self._streams = packed("q")  # the number of each sample's stream of random numbers
         self._selections: dict[tuple[Variant, Point], tuple[int, int]] = {}  # a graph, and a row of its sizes
@@ -91,13 +82,14 @@ class TrainingJob:
 
     def close(self) -> None:
         self.samples.close()
+        self._uses.close()
         self._temporary.cleanup()
 
     def add(self, step: Step, batch: Batch, rank: int, stream: int) -> None:
         tensors = {batch_input(i, tensor.dtype): tensor for i, tensor in enumerate(batch.tensors)}
         rows = np.array(step.rows, np.float32).reshape(-1, ROW_LENGTH)
         self.samples.add(tensors, {HYPERPARAMETERS: rows} if step.rows else {})
-        self._taken.append(self._uses.setdefault(_Use(step.variant, step.point, step.values), len(self._uses)))
+        self._uses.add(step)
         self._ranks.append(rank)
         self._streams.append(stream)
 
@@ -110,7 +102,7 @@ class TrainingJob:
         self._pending = gradients - steps.checks.discarded if is_last else gradients
         uses, lowered = self._joined_uses()
         points: dict[Variant, set[Point]] = {}
-        for use in uses:
+        for use in uses.values():
             points.setdefault(use.variant, set()).add(use.point)
         slots = {variant: variant.host_values.slots() for variant in points}
         self._find_changing(list(points))
@@ -118,7 +110,7 @@ class TrainingJob:
             for variant, own in points.items():
                 self._add_variant(variant, sorted(own), slots[variant], self._changing, lowered)
                 bar.update()
-        for use in self._uses:
+        for use in self._uses.distinct:
             use.variant.graph = None  # It has been rewritten for this job.
         self.samples.finish(self._remaining_inputs(uses, slots, seed))
         if self._devices > 1:
@@ -177,24 +169,24 @@ class TrainingJob:
         self.inputs[DIVISION_FILE] = self.model.with_name(DIVISION_FILE)
         self.inputs[DIVISION_FILE].write_text(json.dumps(division))
 
-    def _joined_uses(self) -> tuple[list[_Use], dict[tuple[Variant, Point], GraphModule]]:
+    def _joined_uses(self) -> tuple[dict[Use, Use], dict[tuple[Variant, Point], GraphModule]]:
         """Moves the steps that were recorded before their family was known into its variant, which saves their graphs.
 
         It also returns the graphs that have been lowered already.
         """
-        variants = dict.fromkeys(use.variant for use in self._uses)
+        variants = dict.fromkeys(use.variant for use in self._uses.distinct)
         with_pattern = [variant for variant in variants if variant.pattern is not None]
         places = {variant: _place_among(variant, with_pattern) for variant in variants if variant.pattern is None}
-        uses = []
+        uses = {}
         lowered: dict[tuple[Variant, Point], GraphModule] = {}
-        for variant, point, values in self._uses:
-            graph, place = variant.graph, None if values.constants else places.get(variant)
-            if place is not None:
-                variant, point = place
-                values = variant.host_values.add_scalars(values.scalars(), ())
+        for use in self._uses.distinct:
+            graph, place = use.variant.graph, None if use.has_constants else places.get(use.variant)
+            moved = uses[use] = use if place is None else Use(*place, has_constants=False)
             if graph is not None and all(graph is not other for other in lowered.values()):
-                lowered[variant, point] = graph
-            uses.append(_Use(variant, point, values))
+                lowered[moved.variant, moved.point] = graph
+        for use, values in self._uses if with_pattern else ():
+            if uses[use] != use:
+                uses[use].variant.host_values.add_scalars(values.scalars(), ())
         return uses, lowered
 
     def _add_variant(
@@ -242,12 +234,12 @@ class TrainingJob:
         return Encoded([*encoded.nodes, assignment], results)
 
     def _remaining_inputs(
-        self, uses: Sequence[_Use], slots: Mapping[Variant, Slots], seed: int
+        self, uses: Mapping[Use, Use], slots: Mapping[Variant, Slots], seed: int
     ) -> Iterator[dict[str, Array]]:
         has_values = any(own.size for own in slots.values())
-        with progress_bar(True, desc="writing", total=len(self._taken), unit="step", leave=False) as bar:
-            for stream, number in zip(self._streams, self._taken):
-                variant, point, values = uses[number]
+        with progress_bar(True, desc="writing", total=len(self.samples), unit="step", leave=False) as bar:
+            for stream, (use, values) in zip(self._streams, self._uses):
+                variant, point, _ = uses[use]
                 graph, row = self._selections[variant, point]
                 inputs = selection(graph, seed, stream, row)
                 if has_values:

@@ -6,6 +6,7 @@ from dataclasses import replace
 
 import torch
 
+from .._base.collector import collecting_rarely
 from .._base.errors import InvalidInput, listed, warn
 from .._capture.journal import JOURNAL, changed_names, is_plain_value
 from .._capture.objects import Path
@@ -64,6 +65,7 @@ class Preparation:
         """Brings the objects to the last sample so far, and afterwards gives them back to the user."""
         objects = self._state.backup()
         with ExitStack() as stack:
+            stack.enter_context(collecting_rarely())
             stack.callback(objects.restore)
             stack.enter_context(torch.set_grad_enabled(self._has_gradients))
             if self._position is None:
@@ -193,9 +195,8 @@ class Preparation:
         self._carried = files
 
     def complete(self, job: TrainingJob) -> None:
-        """Audits a job's steps, and writes their graphs."""
+        """Writes the graphs of a job's steps, which the caller must audit before it submits the job."""
         schedule = self.schedule
-        schedule.steps.audit()
         job.add_graphs(schedule.steps, schedule.seed, list(schedule.returned.tensors), schedule.is_finished)
         is_unused = self._generators.states()[TORCH] == self._first_random[TORCH]
         if schedule.is_finished and is_unused and schedule.steps.has_random_operators():

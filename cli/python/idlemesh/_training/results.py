@@ -10,6 +10,7 @@ from typing import Any
 import torch
 
 from .._base.errors import InvalidInput, NotFound, warn
+from .._capture.operands import as_metric
 from .._capture.placeholder import refuse
 from .._client.jobs import Job
 from .._compile.replay import WHOLE
@@ -39,7 +40,7 @@ class Returned:
                 raise InvalidInput(f"the name of a metric must be one line of text, not {key!r}")
             name = key if key.startswith(prefix) else prefix + key
             if isinstance(value, numbers.Real):
-                value = torch.full((), float(value))
+                value = as_metric(value)
             if not isinstance(value, torch.Tensor):
                 refuse(f"a step must return a number or a dict of numbers, but {key} has type {type(value).__name__}")
             if value.numel() == 1 and name not in self.tensors:

@@ -235,7 +235,7 @@ class Run(Job):
         """Waits until the run has finished or was stopped, and loads its state and its metrics.
 
         Args:
-            progress: Whether to show a progress bar in a terminal or a notebook.
+            progress: Whether to show progress on standard error.
             timeout: The most seconds to wait.
 
         Returns:

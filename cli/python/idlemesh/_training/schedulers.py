@@ -1,6 +1,7 @@
 """The part of a step that runs on this machine: schedulers, and the scalars of optimizers.
 
 If a step uses these objects only by calling their step, later steps need nothing of its Python code but those calls.
+If it also reads or changes their settings, they need its tape too.
 """
 
 import functools
@@ -14,15 +15,20 @@ import numpy as np
 import torch
 
 from .._base.errors import Unsupported
+from .._base.source import Location, here
 from .._base.tree import Array
 from .._capture.environment import compiling
 from .._capture.fused_optimizers import ROW_LENGTH, FusedOptimizer, Share, is_fused
-from .._capture.objects import PRIMITIVES, Path, is_optimizer, name_of, parameters_of
+from .._capture.objects import Path, is_optimizer, name_of, parameters_of
 from .._capture.placeholder import Layout, refuse
 from .._capture.recorder import Recorder, Variables
 from .._capture.snapshot import Leaf, Snapshot, value_leaf
 from .._capture.state import LRScheduler, State, Variable
+from .._symbolic.symbols import peek
+from .._symbolic.tape import Evaluation, Mismatch
 from .optimizer_twin import KERNEL_OPTIONS, Group, Twin, TwinStep, can_have_twin, copy_settings
+from .settings import Settings, is_setting
+from .slowness import Cause
 
 _ROW = Layout((ROW_LENGTH,), (1,), 0, torch.float32)
 
@@ -55,8 +61,14 @@ class HostStep:
     traced_scalars: list[int] = field(default_factory=list)
     """The indices into Recording.scalars of what those have computed."""
     twins: list[TwinStep | None] = field(default_factory=list)
-    is_repeatable: bool = True
-    """Whether the calls are all that the step has done with these objects."""
+    use_of_settings: Location | None = None
+    """Where the step first reads or changes an attribute of these objects."""
+    obstacle: Cause | None = None
+    """Why not even a tape can repeat what the step has done with them."""
+
+    @property
+    def is_repeatable(self) -> bool:
+        return self.obstacle is None
 
     def joined_twins(self) -> TwinStep | None:
         """Returns the steps of all twins as one, or None if a twin could not follow."""
@@ -108,6 +120,7 @@ class Hosts:
         """Whether an optimizer has had a learning rate other than zero."""
         self._spies: dict[Path, type] = {}
         self._active: tuple[Recorder, HostStep]
+        self._settings: Settings | None = None  # while a tape is written
         self._depth = 0  # of the calls that can be repeated
         self.settings = self._look()
         """The optimizers' parameter groups and the schedulers, as of the last refresh."""
@@ -167,39 +180,72 @@ class Hosts:
         missed = (p for p in parameters if p.requires_grad and id(p) not in self._updated)
         return list(dict.fromkeys(self._state.name_of(p) or "?" for p in missed))
 
-    def repeat(self, calls: Sequence[HostCall], accept: Callable[[HostStep], bool]) -> HostStep | None:
+    def has(self, x: Any) -> bool:
+        return any(x is host for host in (self._optimizers | self._schedulers).values())
+
+    def repeat(
+        self, calls: Sequence[HostCall], evaluation: Evaluation | None, accept: Callable[[HostStep], bool]
+    ) -> HostStep | None:
         """Makes the calls of an earlier step again. If they no longer fit or are not accepted, it undoes them."""
-        if not all(self._fused[path].fits(plan) for path, plan in calls if path in self._fused):
-            return None
-        step, counts = HostStep(), {path: fused.counts.copy() for path, fused in self._fused.items()}
-        for path, args in calls:
-            if path in self._schedulers:
-                self._schedulers[path].step(*args)
-            elif path in self._fused:
-                step.rows += [row for share in args for row in self._advance(path, share, step)]
-            else:
-                step.twins.append(self._twin(path).step(self._optimizers[path].param_groups, args))
-        if not accept(step):
+        step, rewind = HostStep(), self.rewinder()
+        try:
+            is_accepted = self._make_calls(calls, evaluation, step) and accept(step)
+        except Mismatch:
+            is_accepted = False
+        if not is_accepted:
             self.settings.restore()
-            for path, fused in self._fused.items():
-                fused.counts = counts[path]
+            rewind()
             return None
         for path in self._twins.keys() & {call.path for call in calls}:
             step.changes |= {(*path, *inner): leaf for inner, leaf in self._twins[path].commit().items()}
         return step
+
+    def _make_calls(self, calls: Sequence[HostCall], evaluation: Evaluation | None, step: HostStep) -> bool:
+        for stage, (path, args) in enumerate(calls):
+            arguments = args if evaluation is None else evaluation.advance(stage)
+            if path in self._schedulers:
+                self._schedulers[path].step(*arguments)
+            elif path not in self._fused:
+                step.twins.append(self._twin(path).step(self._optimizers[path].param_groups, args))
+            elif self._fused[path].fits(args):
+                step.rows += [row for share in args for row in self._advance(path, share, step)]
+            else:
+                return False
+        if evaluation is not None:
+            evaluation.advance(len(calls))
+        return True
+
+    def rehearse(self, evaluation: Evaluation) -> None:
+        """Runs the stages of a tape without the optimizers, and sets the settings back. It may raise Mismatch."""
+        try:
+            for stage, path in enumerate((*evaluation.tape.outputs.steps, ())):
+                arguments = evaluation.advance(stage)
+                if path in self._schedulers:
+                    self._schedulers[path].step(*arguments)
+        finally:
+            self.settings.restore()
+
+    def rewinder(self) -> Callable[[], None]:
+        """Returns a function that gives the fused optimizers the counts of steps that they have now."""
+        counts = [(fused, fused.counts.copy()) for fused in self._fused.values()]
+
+        def rewind() -> None:
+            for fused, earlier in counts:
+                fused.counts = earlier.copy()
+
+        return rewind
 
     @contextmanager
     def probing(self, steps_schedulers: bool = False) -> Iterator[None]:
         """Sets the fused optimizers back afterwards. By default schedulers take no step, since none may be left."""
         journaled = set(self._journaled)
         self._is_probing = not steps_schedulers
-        counts = [(fused, fused.counts.copy()) for fused in self._fused.values()]
+        rewind = self.rewinder()
         try:
             yield
         finally:
             self._journaled, self._is_probing = journaled, False
-            for fused, earlier in counts:
-                fused.counts = earlier
+            rewind()
 
     def prepare_recording(self, with_twins: bool) -> None:
         """Brings the traced optimizers up to date, and makes new twins if step_twins will be called."""
@@ -226,15 +272,18 @@ class Hosts:
         return self._twins[path]
 
     @contextmanager
-    def watching(self, recorder: Recorder, step: HostStep) -> Iterator[None]:
+    def watching(self, recorder: Recorder, step: HostStep, settings: Settings | None) -> Iterator[None]:
         """Replaces the steps of the optimizers and the schedulers, and notices every other use of them."""
         view = self._state.view
         view.on_host.update(id(found.tensor) for found in self.settings.tensors)
         # A step can change a parameter group unnoticed if it has a reference of its own.
-        shared = (x for key, (_, x) in self.settings.objects.items() if key in view.snapshot.objects)
-        step.is_repeatable = not any(isinstance(x, (dict, list)) and x for x in shared)
-        self._active = recorder, step
+        for key, (path, x) in self.settings.objects.items():
+            if key in view.snapshot.objects and isinstance(x, (dict, list)) and x:
+                alias = name_of(view.snapshot.objects[key][0])
+                step.obstacle = Cause(f"{alias} refers to {name_of(path)}; let the step look that up each time")
+        self._active, self._settings = (recorder, step), settings
         with ExitStack() as undo:
+            undo.callback(setattr, self, "_settings", None)
             for path, host in (self._optimizers | self._schedulers).items():
                 undo.callback(setattr, host, "__class__", type(host))
                 host.__class__ = self._spy(path, type(host))
@@ -251,17 +300,35 @@ class Hosts:
         return self.settings.leaves | {path: value_leaf(tensor) for path, tensor, _ in self.settings.tensors}
 
     def _spy(self, path: Path, kind: type) -> type:
-        """Returns a subclass that passes each read of an attribute through _attribute."""
+        """Returns a subclass that notices each use of an attribute."""
 
         def get(host: Any, name: str) -> Any:
-            return self._attribute(path, name, kind.__getattribute__(host, name))  # type: ignore[call-arg]
+            return self._attribute(host, path, name, kind.__getattribute__(host, name))  # type: ignore[call-arg]
+
+        def set(host: Any, name: str, value: Any) -> None:
+            settings = None if self._depth or name == "__class__" else self._use_settings()
+            if settings is None:
+                kind.__setattr__(host, name, value)  # type: ignore[call-arg]
+            else:
+                settings.set(host, name, value)
 
         if path not in self._spies:
-            self._spies[path] = type(kind.__name__, (kind,), {"__getattribute__": get, "__slots__": ()})
+            methods = {"__getattribute__": get, "__setattr__": set, "__slots__": ()}
+            self._spies[path] = type(kind.__name__, (kind,), methods)
         return self._spies[path]
 
-    def _attribute(self, path: Path, name: str, value: Any) -> Any:
-        if self._depth or name.startswith("__"):
+    def _use_settings(self) -> Settings | None:
+        step = self._active[1]
+        if step.use_of_settings is None:
+            step.use_of_settings = here()
+        return self._settings
+
+    def _end_stage(self, args: tuple[Any, ...] = ()) -> None:
+        if self._settings is not None:
+            self._settings.note_step(args)
+
+    def _attribute(self, host: Any, path: Path, name: str, value: Any) -> Any:
+        if self._depth or name.startswith("__") and name != "__dict__":
             return value
         if name == "zero_grad":
             return self._wrapped(value, value)
@@ -273,8 +340,8 @@ class Hosts:
             return functools.update_wrapper(functools.partial(self._traced_step, path, value), value)
         if name == "state" and path in self._fused:
             refuse("the step cannot use the state of SGD, Adam or AdamW, which their kernels keep on the mesh")
-        self._active[1].is_repeatable = False
-        return value
+        settings = self._use_settings()
+        return value if settings is None else settings.get(host, name, value)
 
     def _wrapped(self, original: Callable[..., Any], function: Callable[..., Any]) -> Callable[..., Any]:
         @functools.wraps(original)
@@ -295,8 +362,11 @@ class Hosts:
 
     def _scheduler_step(self, path: Path, original: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
         step = self._active[1]
-        step.is_repeatable &= not kwargs and all(type(arg) in PRIMITIVES for arg in args)
-        step.calls.append(HostCall(path, args if step.is_repeatable else ()))
+        if kwargs or not is_setting(args):
+            step.obstacle = Cause("a scheduler's step gets other arguments than numbers without keywords", here())
+        self._end_stage(args)
+        args = peek(args)
+        step.calls.append(HostCall(path, args if step.is_repeatable and self._settings is None else ()))
         step.order.append(step.calls[-1])
         return None if self._is_probing else original(*args, **kwargs)
 
@@ -305,6 +375,7 @@ class Hosts:
         recorder, step = self._active
         first = len(recorder.recording.calls)
         step.order.append((path, first - len(step.optimizer_calls)))
+        self._end_stage()
         yield
         step.optimizer_calls.update(range(first, len(recorder.recording.calls)))
 
@@ -319,7 +390,8 @@ class Hosts:
         if is_simple:
             with torch._C._DisableTorchDispatch():
                 step.traced.append((call, [copy_settings(group) for group in groups]))
-        step.is_repeatable &= is_simple
+        else:
+            step.obstacle = Cause("the optimizer has a closure or hooks, or wraps another", here())
 
         # A closure or an inner optimizer is part of the step like the user's code, and must stay watched.
         with self._inside() if is_simple else compiling(False), self._optimizing(path), ExitStack() as undo:

@@ -2,70 +2,75 @@
 
 A step is a function of its batch's shapes and of the Python objects that it can reach. Once two recordings from the
 same starting point agree, later steps from there reuse them and skip the user's code. All shapes of one family count
-as the same. Any other step is recorded anew, so whatever changes from step to step is carried: its numbers become
-inputs, and its branches variants. The module audit checks the recordings that are reused.
+as the same, and so do all varying values for which one tape holds. Any other step is recorded anew, so whatever changes
+from step to step is carried: its numbers become inputs, and its branches variants. The module audit checks the
+recordings that are reused.
 """
 
 import functools
+import time
 from collections import Counter
-from collections.abc import Callable, Hashable, Iterator
-from contextlib import contextmanager, nullcontext
+from collections.abc import Hashable, Iterator
+from contextlib import contextmanager, nullcontext, suppress
 
 import torch
 
-from .._base.errors import Unsupported
-from .._base.tree import Array
-from .._capture.function import Batch, Function, Tracer
-from .._capture.journal import Journal, difference, is_object
-from .._capture.objects import Path, is_below
+from .._base.source import Location
+from .._capture.function import Batch, Function
+from .._capture.journal import difference
+from .._capture.objects import Path
 from .._capture.opaque import Watch
-from .._capture.recorder import Recorder
 from .._capture.recording import Recording
-from .._capture.scalars import HostValues, digest
-from .._capture.snapshot import Leaf
+from .._capture.scalars import HostValues
+from .._capture.snapshot import Leaf, RandomState
 from .._capture.state import State, View
 from .._compile.compare import Comparison, warn_skipped
 from .._compile.program import require_room
 from .._compile.replay import NO_SLOTS, lower
 from .._compile.split import noting_backward, refuse_division, split_step
-from .._dynamic_shapes.families import Example, Families, Pattern, stand_in
-from .._dynamic_shapes.guards import Guarding
-from .audit import Auditor, Outline, Trace
-from .optimizer_twin import Forecast
-from .schedulers import Hosts, HostStep
+from .._dynamic_shapes.families import Example, Pattern, stand_in
+from .._symbolic.tape import Mismatch
+from . import slowness
+from .audit import Auditor, Outline, Rewind, Trace
+from .calls import Calls, Mode, Recorded, Taped
+from .changes import Changes, without_new_objects
+from .schedulers import HostCall, HostStep
+from .slowness import Cause, Slowness
 from .step_checks import StepChecks
-from .transitions import StartingPoint, Transition
+from .transitions import StartingPoint, Transition, Transitions
 from .variants import Phase, Step, Variant
+from .varying import Values, Varying
 
-_MAX_TRANSITIONS = 2000
-_MAX_FAMILY_STARTS = 64
 _MAX_FALSE_ALARMS = 3  # changes of an opaque object in a row that leave the step as it was
 
 
 class Steps:
     """Turns calls of the user's functions into steps. The state must be borrowed."""
 
-    def __init__(self, state: State, *, compares: bool, reuses: bool, is_train: bool, divides: bool) -> None:
-        self._tracer = Tracer(state)
-        self.state, self.hosts = state, Hosts(state, self._tracer.new_recorder)
+    def __init__(
+        self, state: State, length: int | None, *, compares: bool, reuses: bool, is_train: bool, divides: bool
+    ) -> None:
+        self._calls = Calls(state)
+        self.state, self.hosts = state, self._calls.hosts
+        self._changes = Changes(state, self.hosts)
+        self.journal = self._changes.journal
         self.variants: dict[Hashable, Variant] = {}
-        optimizers = state.view.counters | self.hosts.leaves | self.hosts.initial_leaves()
-        self.journal = Journal(state.view.leaves | optimizers, state.view.snapshot)
         self.compared: set[Phase] = set()
         """The phases whose first step was compared with eager PyTorch."""
         self.checks = StepChecks(state, reuses=reuses, is_train=is_train)
         self._compares, self._reuses, self._divides = compares, reuses, divides
         self._auditor = Auditor(self._retrace)
         self._watch = Watch(state.view.snapshot)
+        self._varying = Varying(state)
+        self._transitions = Transitions(self.hosts)
+        self._slowness = Slowness(length)
         self._alarms: Counter[str] = Counter()  # by opaque object, since a change has last mattered
         self._trained = 0  # batches
         self._taken = 0  # steps of all phases, without previews
         self._has_skipped = False  # since the last recording
-        self._transitions: dict[Hashable, Transition] = {}
-        self._families: dict[Hashable, Families] = {}  # by a starting point without its sizes
-        self._differences: dict[tuple[bytes, bytes], dict[Path, Leaf]] = {}
-        self._watched = [(name, tensor) for name, tensor in state.view.tensors.items() if not tensor.is_inference()]
-        self._versions = self._tensor_versions()
+        self._using_settings: set[Phase] = set()
+        self._untaped: Location = ()  # where symbols have last failed
+        self._last_change: Path | None = None  # of a leaf
 
     def take(self, phase: Phase, function: Function, batch: Batch, seed: int) -> tuple[Step | None, dict[Path, Leaf]]:
         """Takes one step, and returns it with its changes and the loader's. A callback may give the mesh no step.
@@ -75,19 +80,20 @@ class Steps:
         outside = self.outside_changes()
         self._trained += phase == "train" and not self._divides
         self._taken += 1
-        before, settings = self.state.view, self.hosts.leaves
         start = self._start(phase, function, batch)
-        repeated = self._repeat(start)
+        before, known = self.state.view, self._trusted(start)
+        repeated = None if known is None else self._repeat(known, start)
         if repeated is None:
             with nullcontext() if phase == "epoch" else _own_generator(seed):
                 step, changes = self._record(phase, function, batch, start)
+            if phase != "epoch":
+                self._note_changes(before)
         else:
             step, changes = repeated
 
-        self.hosts.refresh()
-        changes = outside | self._difference(before) | difference(settings, self.hosts.leaves) | changes
-        if repeated is not None:
-            self._auditor.note_reuse(self._transitions[start.key].trace, self._trained)
+        changes = outside | self._changes.since(before) | self._changes.outside_views() | changes
+        if known is not None and repeated is not None:
+            self._auditor.note_reuse(known.trace, self._trained)
         return step, changes
 
     def preview(self, function: Function, batch: Batch, seed: int) -> tuple[Step, dict[Path, Leaf]]:
@@ -98,13 +104,17 @@ class Steps:
         outside = self.outside_changes()
         self._trained += 1
         start = self._start("train", function, batch, is_preview=True)
-        known = self._transitions.get(start.key)
-        if known is not None and known.after is not None and self._reuses:
-            self._auditor.note_reuse(known.trace, self._trained)
-            return known.preview(start.member), outside
+        known = self._trusted(start)
+        if known is not None:
+            with suppress(Mismatch):
+                if start.evaluation is not None:
+                    self.hosts.rehearse(start.evaluation)
+                known.finish(start)
+                self._auditor.note_reuse(known.trace, self._trained)
+                return known.repeat(start, HostStep()), outside
 
         self._catch_up(with_twins=False)
-        with self.state.undoing(), self.hosts.probing(steps_schedulers=True):
+        with self._calls.undoing(steps_schedulers=True):
             with _own_generator(seed):
                 step, _ = self._record("train", function, batch, start)
             random = self.state.random_state()
@@ -120,93 +130,71 @@ class Steps:
 
     def doubt(self) -> None:
         """Makes every trace be confirmed before its next use, because other code of the user has run."""
-        for transition in self._transitions.values():
-            transition.after = None
-            transition.is_doubted = True
-        for families in self._families.values():
-            families.doubt()
+        self._transitions.doubt()
 
     def has_random_operators(self) -> bool:
         return any(variant.recording.draws for variant in self.variants.values())
 
-    def _repeat(self, start: StartingPoint) -> tuple[Step, dict[Path, Leaf]] | None:
-        """Takes a step without the user's code, if that is possible. It also returns the optimizers' changes."""
-        known, member = self._transitions.get(start.key), start.member
-        if known is None or known.after is None or not self._reuses:
-            return None
-        host = self.hosts.repeat(known.calls, lambda host: not host.twins or known.predict(host, member) is not None)
-        if host is None:
-            return None
-        self.state.go_to(known.after)
-        self._has_skipped = True
-        values = known.values
-        scalars = known.predict(host, member) if host.twins or member else None
-        if scalars is not None:
-            values = known.variant.host_values.add_scalars(scalars, values.constants)
-        return known.step(values, host, member), host.changes
+    def allow_loading(self) -> None:
+        """Accepts what Run.load has written to the tensors."""
+        self._changes.accept_tensors()
 
     def outside_changes(self) -> dict[Path, Leaf]:
         """Returns what the loader has done to the objects since the last step."""
-        before, settings = self.state.view, self.hosts.leaves
+        state, before = self.state, self.state.view
         self._note_opaque_changes()
-        if not self.state.is_current():
-            self.state.refresh()
+        if not state.is_current():
+            state.refresh()
             self.hosts.require_same()
-            self._watch = Watch(self.state.view.snapshot)
-        self.hosts.refresh()
-        self._require_unchanged_tensors()
-        return _without_new_objects(self._difference(before), before) | difference(settings, self.hosts.leaves)
+            self._watch = Watch(state.view.snapshot)
+            self._note_changes(before, by_loader=True)
+            if state.view.snapshot.owners.keys() - before.snapshot.objects.keys():
+                self.doubt()  # A skipped step would write its values into an object that the loader has put away.
+        self._changes.require_unchanged_tensors()
+        return without_new_objects(self._changes.since(before), before) | self._changes.outside_views()
 
-    def _require_unchanged_tensors(self) -> None:
-        for (name, tensor), version in zip(self._watched, self._versions):
-            if tensor._version != version:
-                raise Unsupported(f"{name} is changed in place between steps; change it in the step or in after_epoch")
+    def _note_changes(self, before: View, by_loader: bool = False) -> None:
+        changes = self._changes.since(before)
+        self._last_change = next(iter(changes), self._last_change)
+        if self._reuses:
+            self._varying.note_changes(before, changes, by_loader)
 
     def _note_opaque_changes(self) -> None:
         """Doubts the traces after a change. An object that changes without effect, like a cursor, is left to audits."""
         changed = [name for name in self._watch.changes() if self._alarms[name] < _MAX_FALSE_ALARMS]
-        if changed and any(transition.after is not None for transition in self._transitions.values()):
+        if changed and self._transitions.has_trusted():
             self._alarms.update(changed)
         if changed:
             self._auditor.excuse()
             self.doubt()
 
-    def allow_loading(self) -> None:
-        """Accepts what Run.load has written to the tensors."""
-        self._versions = self._tensor_versions()
-
-    def _forget(self) -> None:
-        self._transitions.clear()
-        self._families.clear()
-
-    def _tensor_versions(self) -> list[int]:
-        return [tensor._version for _, tensor in self._watched]
-
-    def _difference(self, before: View) -> dict[Path, Leaf]:
-        after = self.state.view
-        if before is after:
-            return {}
-        key = before.fingerprint, after.fingerprint
-        if len(self._differences) >= _MAX_TRANSITIONS:
-            self._differences.clear()
-        if key not in self._differences:
-            self._differences[key] = difference(before.leaves, after.leaves)
-            self.journal.note_objects(self._differences[key], after.snapshot)
-        return self._differences[key]
-
     def _start(self, phase: Phase, function: Function, batch: Batch, is_preview: bool = False) -> StartingPoint:
-        kind = batch.kind()
-        if kind is None or phase == "epoch":
-            return StartingPoint(is_preview=is_preview)
-        without_sizes = phase, kind, self.state.view.fingerprint
-        families = self._families.get(without_sizes)
-        if families is None:
-            if len(self._families) >= _MAX_FAMILY_STARTS:
-                del self._families[next(iter(self._families))]
-            families = self._families[without_sizes] = Families()
-        member = families.find(batch, functools.partial(self._probe, function))
-        key = without_sizes, member.family if member else batch.sizes(), is_preview
-        return StartingPoint(key, families, member, is_preview)
+        if self._varying.update_state():
+            self._transitions.clear()
+        values = self._varying.values_of(phase, batch)
+        if values.kind is None or phase == "epoch":
+            return StartingPoint(values, is_preview)
+        start = StartingPoint(values, is_preview, (phase, values.kind, self.state.view.fingerprint), batch.sizes())
+        return self._transitions.locate(start, batch, functools.partial(self._probe, function))
+
+    def _trusted(self, start: StartingPoint) -> Transition | None:
+        known = self._transitions.get(start)
+        return known if known is not None and known.after is not None and self._reuses else None
+
+    def _repeat(self, known: Transition, start: StartingPoint) -> tuple[Step, dict[Path, Leaf]] | None:
+        """Takes a step without the user's code, if that is possible. It also returns the optimizers' changes."""
+
+        def accept(host: HostStep) -> bool:
+            known.finish(start)
+            return not host.twins or known.predict(host, start) is not None
+
+        host = self.hosts.repeat(known.calls, start.evaluation, accept)
+        if host is None:
+            return None
+        assert known.after is not None
+        self.state.go_to(known.after, known.values_after(start))
+        self._has_skipped = True
+        return known.repeat(start, host), host.changes
 
     def _catch_up(self, with_twins: bool) -> None:
         """Prepares the objects for the user's code after steps that have skipped it."""
@@ -215,139 +203,144 @@ class Steps:
             self.state.refresh()
         self._has_skipped = False
 
-    def _call(self, recorder: Recorder, function: Function, batch: Batch) -> tuple[Recording, HostStep]:
-        host = HostStep()
-        self._tracer.record(recorder, function, batch, self.hosts.watching(recorder, host))
-        recorder.recording.assigned |= {name: recorder.number(tensor) for name, tensor in host.states.items()}
-        self.state.changing.update(host.states)
-        return recorder.finish(), host
-
-    def _example(self, batch: Batch, recording: Recording, host: HostStep) -> Example:
-        """Describes the step that has just been recorded."""
-        values = tuple(map(digest, recording.constants)), tuple(recording.reads)
-        outcome = tuple(host.calls), host.is_repeatable, self.state.view.fingerprint, values
-        return Example(batch.sizes(), recording, outcome, frozenset(host.traced_scalars))
-
-    @contextmanager
-    def _undoing(self) -> Iterator[Recorder]:
-        """Yields a recorder for a step that is not part of the run, and undoes that step."""
-        self._require_unchanged_tensors()
-        try:
-            with self.state.undoing(), self.hosts.probing():
-                yield self._tracer.new_recorder()
-        finally:
-            self._versions = self._tensor_versions()
-
-    def _probe(self, function: Function, batch: Batch, mode: Callable[[Recorder], Guarding]) -> Example | None:
+    def _probe(self, function: Function, values: Values | None, batch: Batch, mode: Mode) -> Example | None:
         self._catch_up(with_twins=False)
-        try:
-            with self._undoing() as recorder:
-                recording, host = self._call(recorder, mode(recorder).around(function), batch)
-                return self._example(batch, recording, host)
-        except Exception:  # noqa: BLE001  # The model need not accept lengths that no batch has.
-            return None
+        with self._changes.trying():
+            return self._calls.probe(function, values, batch, mode)
 
     def _retrace(self, trace: Trace) -> Outline:
-        state = self.state
-        self.hosts.prepare_recording(with_twins=False)
-        with self._undoing() as recorder:
-            trace.before.snapshot.restore()
-            state.refresh()
-            before, state.changing = state.view, set(trace.changing)
-            recording, host = self._call(recorder, trace.function, trace.batch)
-            return Outline(recording, host, difference(before.leaves, state.view.leaves))
+        with self._changes.trying():
+            return self._calls.retrace(trace)
 
     def _record(
         self, phase: Phase, function: Function, batch: Batch, start: StartingPoint
     ) -> tuple[Step | None, dict[Path, Leaf]]:
         """Takes a step with the user's code. It also returns the optimizers' changes."""
-        state = self.state
-        self._catch_up(with_twins=start.key in self._transitions and not start.is_preview)
-        recorder = self._tracer.new_recorder()
-        if self._divides:
-            recorder.around_backward = functools.partial(noting_backward, state, recorder)
+        state, began = self.state, time.monotonic()
+        self._catch_up(with_twins=self._transitions.get(start) is not None and not start.is_preview)
         is_first = all(variant.phase != phase for variant in self.variants.values())
         before, random, changing = state.view, state.random_state(), frozenset(state.changing)
         backup = state.backup() if is_first and self._compares and phase in ("train", "validation") else None
-        recording, host = self._call(recorder, function, batch)
-        opaque = self._watch.changes()
-        is_pure = not random.has_advanced() and not opaque
-        self.hosts.require_same()
-        if not start.is_preview:
-            self.checks.check(phase, before, recorder)
-        elif opaque:
-            refuse_division(f"the step changes {opaque[0]}, which cannot be set back; change it in the loader")
+        rewind = self._calls.rewinder() if self._needs_tape(phase, start) else None
+        recorded, opaque = self._call(phase, function, batch, start.is_preview)
+        recording, host, _ = recorded
         changes = difference(before.counters, state.view.counters) | host.changes
-        if opaque:
-            self._auditor.excuse()
-            self.doubt()
-        if len(state.changing) > len(changing):  # Python may have read a tensor that has now begun to change.
-            self._forget()
         if phase == "epoch" and not recording.assigned:
             self._end_recording()
             return None, changes
 
-        outline = Outline(recording, host, self._difference(before))
-        trace = Trace(function, stand_in(batch, batch.sizes()), before, changing, outline, torch.is_grad_enabled())
-        example = self._example(batch, recording, host)
-        start = start.confirmed_by(example)
+        impurity = self._impurity(recorded, random, opaque)
+        outline = Outline(recording, host, self._changes.since(before) | state.varying_values())
+        empty = stand_in(batch, batch.sizes())
+        trace = Trace(function, empty, start.values, before, changing, state.varying, outline, torch.is_grad_enabled())
+        cause = impurity or self._cause_at(start)
+        seconds = time.monotonic() - began
+        start, example, calls = self._generalize(start, trace, recorded, None if impurity else rewind)
         member = start.member
         if member is not None:  # Formulas may round differently, and a step's result must not depend on being recorded.
             recording.scalars = member.family.scalars_at(member.point, recording.scalars)
         variant = self._variant(phase, recording, host, member.family.pattern if member else None)
-        if is_first:  # The first graph shows early whether the mesh has every operator.
-            variant.graph = lower(recording, NO_SLOTS, stacks_results=True)
         if backup is not None:
-            self._compare(Comparison(state, backup, random, function, batch, recording, host.rows), variant, opaque)
+            comparison = Comparison(
+                state, backup, random, function, batch, recording, host.rows, optimizers_scalars=host.traced_scalars
+            )
+            self._compare(comparison, variant, opaque)
+        elif is_first:  # The first graph shows early whether the mesh has every operator.
+            variant.graph = lower(recording, NO_SLOTS, stacks_results=True)
 
-        values = variant.host_values.add(recording)
-        transition = Transition(variant, values, tuple(host.calls), state.view.fingerprint, trace, self._taken)
-        if start.families is not None and host.is_repeatable and not recording.has_host_draws():
-            self._remember(start, transition, host, is_pure)
-            if member is None and is_pure:
-                start.families.add(example)
+        values, objects = variant.host_values.add(recording), state.varying_values()
+        fingerprint = state.view.fingerprint
+        transition = Transition(variant, values, objects, example.parameters, calls, fingerprint, trace, self._taken)
+        if start.condition is not None and host.is_repeatable and not recording.has_host_draws():
+            transition.is_erratic = impurity is not None
+            if not self._transitions.add(start, transition, host, state.view):
+                self._alarms.clear()
+            if member is None and impurity is None:
+                self._transitions.families_at(start).add(example)
+        if cause is not None:
+            self._slowness.note(cause, self._trained, seconds)
         self._end_recording()
-        return transition.step(values, host, member), changes
+        return transition.step(values, host, start), changes
+
+    def _call(self, phase: Phase, function: Function, batch: Batch, is_preview: bool) -> tuple[Recorded, list[str]]:
+        """Records and checks a call. It also names the opaque objects that the call has changed."""
+        state, recorder = self.state, self._calls.new_recorder()
+        before, changing = state.view, len(state.changing)
+        if self._divides:
+            recorder.around_backward = functools.partial(noting_backward, state, recorder)
+        with self._slowness.locating():
+            recorded = self._calls.record(recorder, function, batch)
+        opaque = self._watch.changes()
+        self.hosts.require_same()
+        if not is_preview:
+            self.checks.check(phase, before, recorder)
+        elif opaque:
+            refuse_division(f"the step changes {opaque[0]}, which cannot be set back; change it in the loader")
+        if opaque:
+            self._auditor.excuse()
+            self.doubt()
+        if len(state.changing) > changing:  # Python may have read a tensor that has now begun to change.
+            self._transitions.clear()
+        if recorded.host.use_of_settings is not None:
+            self._using_settings.add(phase)
+        return recorded, opaque
+
+    def _needs_tape(self, phase: Phase, start: StartingPoint) -> bool:
+        has_inputs = bool(start.values.objects or start.values.fields) or phase in self._using_settings
+        return self._reuses and has_inputs and self._transitions.is_worth_taping(start)
+
+    def _generalize(
+        self, start: StartingPoint, trace: Trace, recorded: Recorded, rewind: Rewind | None
+    ) -> tuple[StartingPoint, Example, tuple[HostCall, ...]]:
+        """Returns the widest starting point for which a recorded step stands, and describes the step from there."""
+        taped = self._untaped if rewind is None else self._calls.tape(trace, recorded, rewind)
+        if isinstance(taped, Taped):
+            example, host = taped.example(trace.batch), taped.recorded.host
+            start = self._transitions.with_tape(start, taped.tape, taped.registers)
+        else:
+            self._untaped = taped
+            example, host = self._calls.example_of(recorded, trace.batch), recorded.host
+            start = start.exact() if host.use_of_settings is None else start.unknown()
+        return start.confirmed_by(example), example, tuple(host.calls)
+
+    def _impurity(self, recorded: Recorded, random: RandomState, opaque: list[str]) -> Cause | None:
+        """Says why a step cannot be skipped, if it does something that skipping it would leave out."""
+        if recorded.recording.has_host_draws():
+            return Cause(slowness.DRAWS, recorded.recording.draw_location)
+        if random.has_advanced():
+            return Cause(slowness.DRAWS, (), lambda: self.state.random_state().has_advanced)
+        if opaque:
+            text = f"the step changes {opaque[0]}; change it in the loader"
+            return Cause(text, (), lambda: Watch(self.state.view.snapshot).changes)
+        return recorded.host.obstacle
+
+    def _cause_at(self, start: StartingPoint) -> Cause | None:
+        """Says why a pure step has been traced, unless that was only to confirm an earlier trace."""
+        known = self._transitions.get(start)
+        if not self._reuses:
+            return slowness.REQUESTED
+        if known is not None:
+            return slowness.ERRATIC if known.is_erratic else None
+        if self._transitions.has_families(start):
+            return slowness.NEW_SHAPES
+        if start.failed_guard or self._untaped or self._last_change is None:
+            return slowness.exact_value(start.failed_guard or self._untaped)
+        return slowness.change_of(self.state, self._last_change)
 
     def _end_recording(self) -> None:
         self.hosts.drop_twins()
-        self._versions = self._tensor_versions()
+        self._changes.accept_tensors()
         self._watch = Watch(self.state.view.snapshot)
 
     def _compare(self, comparison: Comparison, variant: Variant, opaque: list[str]) -> None:
+        if not opaque and comparison.has_passed():
+            self.compared.add(variant.phase)
+            return
+        variant.graph = lower(variant.recording, NO_SLOTS, stacks_results=True)
         if opaque:
             warn_skipped(f"the step changes {opaque[0]}, which cannot be set back")
-        elif variant.graph is not None and comparison.run(variant.graph, stacks_results=True):
+        elif comparison.run(variant.graph, stacks_results=True):
             self.compared.add(variant.phase)
-
-    def _remember(self, start: StartingPoint, transition: Transition, host: HostStep, is_pure: bool) -> None:
-        """Keeps a transition, and trusts it if the last one from the same starting point has predicted it.
-
-        A step that is not pure has changed something that skipping it would leave as it is.
-        """
-        earlier = self._transitions.pop(start.key, None)
-        if len(self._transitions) >= _MAX_TRANSITIONS:
-            del self._transitions[next(iter(self._transitions))]
-        self._transitions[start.key] = transition
-        if earlier is None:
-            return
-        scalars: Array | None
-        if start.is_preview:
-            scalars = earlier.predict_preview(transition, host, start.member)
-        else:
-            self.hosts.step_twins(host)
-            scalars = earlier.predict(host, start.member)
-        twins = host.joined_twins()
-        if host.twins and twins:
-            transition.forecast = Forecast.of(twins, transition.values.scalars().tolist(), host.traced_scalars)
-        transition.is_erratic = earlier.is_erratic or not is_pure
-        if scalars is None:  # The twins have only begun, or an optimizer has changed its method.
-            return
-        if not earlier.agrees(transition, scalars):
-            transition.is_erratic |= not earlier.is_doubted
-            self._alarms.clear()
-        elif not transition.is_erratic and earlier.taken != transition.taken:
-            transition.after = self.state.view
 
     def _variant(self, phase: Phase, recording: Recording, host: HostStep, pattern: Pattern | None) -> Variant:
         key = (phase, recording.signature()) if pattern is None else (phase, pattern)
@@ -372,11 +365,3 @@ def _own_generator(seed: int) -> Iterator[None]:
     finally:
         if torch.initial_seed() == seed:  # Otherwise the step has seeded it on purpose.
             torch.set_rng_state(state)
-
-
-def _without_new_objects(changes: dict[Path, Leaf], before: View) -> dict[Path, Leaf]:
-    """Leaves out the objects that a loader adds, such as its own bookkeeping, which end with its epoch."""
-    objects = (path for path, leaf in changes.items() if is_object(leaf) or type(leaf) is tuple and leaf[0] == "same")
-    added = {path for path in objects if before.leaves.get(path) is None}
-    owners = {path[:-1] for path in added if path not in before.leaves and not is_object(changes.get(path[:-1]))}
-    return {path: leaf for path, leaf in changes.items() if path not in owners and not is_below(path, added)}

@@ -166,6 +166,7 @@ class Stream:
 
             self.preparation.fill(self._job, lambda: is_full() or time.monotonic() >= deadline)
             if schedule.is_finished or is_full():
+                schedule.steps.audit()
                 self.preparation.complete(self._job)
                 self._is_ready = True
         return self._job

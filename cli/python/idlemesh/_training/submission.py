@@ -3,6 +3,7 @@
 import numbers
 import tempfile
 from collections.abc import Iterator, Mapping
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -43,12 +44,15 @@ def require_count(name: str, value: Any) -> None:
 def written(preparation: Preparation, limits: Quote) -> Iterator[Prepared]:
     """Writes and quotes all of a run as one job, whose files last as long as the context."""
     with closing(preparation.new_job()) as job:
-        with compiling_runner(), preparation.tracing():
+        with ThreadPoolExecutor(1) as background, preparation.tracing():
             skipped = preparation.schedule.trained
-            preparation.fill(job)
-            preparation.complete(job)
-            preparation.save(job)
-        quoted = replace(quote_job(preparation.loop, job), timeout=limits.timeout)
+            with compiling_runner():
+                preparation.fill(job)
+                preparation.complete(job)
+                preparation.save(job)
+            quoting = background.submit(quote_job, preparation.loop, job)
+            preparation.schedule.steps.audit()
+        quoted = replace(quoting.result(), timeout=limits.timeout)
         warn_of_quote(quoted, preparation.schedule.trained - skipped)
         yield Prepared(preparation, job, quoted)
 

@@ -14,9 +14,9 @@ import numpy as np
 import torch
 
 from ..._base.errors import InvalidInput, Unsupported, warn
+from ..._base.progress import progress_bar
 from ..._base.tree import Array
 from ..._capture.placeholder import refuse
-from ..._client.jobs import progress_bar
 from ..._format.precision import Precision
 from .glue import Fill, GlueRecorder
 from .prompts import CHANGED_PROMPT, MASK, NEGATIVE_PROMPT, PROMPT, TOKENS, UNPADDED, Texts

@@ -1,0 +1,33 @@
+"""Shows progress on standard error: as a bar in a terminal or a notebook, and as an occasional line in a log."""
+
+import sys
+from typing import Any
+
+import tqdm
+import tqdm.auto
+
+_FIRST_LINE = 3  # seconds
+_LONGEST_PAUSE = 300  # seconds between two lines
+
+
+class _Lines(tqdm.tqdm):  # type: ignore[type-arg]
+    """Prints whole lines at doubling intervals, so that a run of days leaves a short log."""
+
+    monitor_interval = 0
+
+    def display(self, msg: str | None = None, pos: int | None = None) -> None:
+        print(self, file=sys.stderr, flush=True)
+        self.mininterval = min(2 * self.mininterval, _LONGEST_PAUSE)
+
+    def close(self) -> None:
+        if not self.disable and self.mininterval > _FIRST_LINE:
+            self.display()
+        self.delay = float("inf")  # This keeps tqdm from moving the cursor.
+        super().close()
+
+
+def progress_bar(wanted: bool, **options: Any) -> "tqdm.tqdm[Any]":
+    """Returns a bar that stays invisible if its work ends quickly."""
+    if not wanted or sys.stderr is None or "ipykernel" in sys.modules or sys.stderr.isatty():
+        return tqdm.auto.tqdm(disable=not wanted or sys.stderr is None, delay=1, **options)
+    return _Lines(delay=_FIRST_LINE, mininterval=_FIRST_LINE, miniters=0, ncols=0, **options)

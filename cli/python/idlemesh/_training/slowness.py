@@ -1,0 +1,119 @@
+"""Warns early if preparing a run will take long, and says why its steps cannot reuse a trace."""
+
+import sys
+from collections import Counter
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass, field
+from types import FrameType
+from typing import Any
+
+import torch
+from tqdm import tqdm
+
+from .._base.errors import warn
+from .._base.source import Location, describe, is_users
+from .._capture.objects import Path, find, members, name_of
+from .._capture.snapshot import leaf_of
+from .._capture.state import State
+
+_LONG = 60  # seconds that the remaining traces must take
+_UNKNOWN_LENGTH = 1000  # steps, for which the time is given if the loader has no length
+
+Detector = Callable[[], Callable[[], Any]]
+"""Is called before a step, and returns a function that reports whether something has happened since."""
+
+
+@dataclass(frozen=True)
+class Cause:
+    """Why a step was traced. The text follows the word "because"."""
+
+    text: str
+    location: Location = ()
+    detector: Detector | None = field(default=None, compare=False)
+    """Finds the location, if that is not known."""
+    patience: int = 4
+    """The number of traces with this cause that a run may need to settle."""
+
+
+NEW_SHAPES = Cause("the batches have ever new shapes that cannot share a trace; pad them to a few sizes", patience=40)
+ERRATIC = Cause("the step depends on something that the package cannot see; keep that in an object in state")
+REQUESTED = Cause("of trace_every_step=True")
+DRAWS = "the step draws a random number in Python; draw it in the loader, and pass it in the batch"
+
+
+def exact_value(location: Location) -> Cause:
+    text = "the step needs the exact value of a number or a text that keeps changing, as for an index or a message"
+    return Cause(text + "; move that into the loader, or return a metric", location, patience=6)
+
+
+def change_of(state: State, path: Path) -> Cause:
+    def detector() -> Callable[[], bool]:
+        owner = find(state.roots, path[:-1]) if path[:-1] else None
+
+        def read() -> Any:
+            return leaf_of(state.roots[path[0]] if owner is None else (members(owner) or {}).get(path[-1]))
+
+        first = read()
+        return lambda: read() != first
+
+    return Cause(f"{name_of(path)} keeps changing; keep only numbers there, or return a metric", (), detector, 6)
+
+
+class Slowness:
+    """Counts the traces of a run by their causes. It warns at most once."""
+
+    def __init__(self, length: int | None) -> None:
+        self._length = length
+        self._counts: Counter[Cause] = Counter()
+        self._first_steps: dict[Cause, int] = {}
+        self._fastest: dict[Cause, float] = {}
+        self._sought: Cause | None = None
+        self._found: Location = ()
+        self._has_warned = False
+
+    def note(self, cause: Cause, step: int, seconds: float) -> None:
+        """Takes note of a training step that was traced."""
+        self._counts[cause] += 1
+        first = self._first_steps.setdefault(cause, step)
+        seconds = self._fastest[cause] = min(seconds, self._fastest.get(cause, seconds))
+        if self._has_warned or self._counts[cause] < cause.patience:
+            return
+        steps = _UNKNOWN_LENGTH if self._length is None else self._length - step
+        expected = steps * seconds * (self._counts[cause] - 1) / max(step - first, 1)
+        if expected < _LONG:
+            return
+        if cause.detector is not None and cause != self._sought:
+            self._sought = cause
+            return
+        self._has_warned, self._sought = True, None
+        warn(
+            f"at this rate, preparing the next {steps:,} steps takes about {tqdm.format_interval(expected)}. They are "
+            f"traced anew because {cause.text}{describe(cause.location or self._found)}"
+        )
+
+    @contextmanager
+    def locating(self) -> Iterator[None]:
+        """Follows a step line by line if the next warning needs its location, unless a debugger does so already."""
+        if self._sought is None or self._sought.detector is None or sys.gettrace() is not None:
+            yield
+            return
+        has_happened = self._sought.detector()
+        last: Location = ()
+
+        def follow(frame: FrameType, event: str, _: Any) -> Any:
+            nonlocal last
+            if not is_users(frame.f_code.co_filename):
+                return None
+            with torch._C._DisableTorchDispatch(), torch._C.DisableTorchFunction():
+                if not self._found and has_happened():
+                    self._found = last
+            running = frame.f_back if event == "return" and frame.f_back else frame
+            last = ((running.f_code.co_filename, running.f_lineno),)
+            return follow
+
+        sys.settrace(follow)
+        try:
+            yield
+        finally:
+            sys.settrace(None)
