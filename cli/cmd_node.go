@@ -82,6 +82,11 @@ func (t commands) nodeCommand() *cli.Command {
 						"(default: a quarter of the available disk space, and at least 5GiB)",
 				},
 				&cli.StringFlag{
+					Name: "hub",
+					Usage: "As a gateway, fetch tenants' public weights from `URL`, or never if it is off " +
+						"(default: $IDLEMESH_HUB, $HF_ENDPOINT or https://huggingface.co)",
+				},
+				&cli.StringFlag{
 					Name: "raft-timeout",
 					Usage: "As a keeper, elect a new leader after `DURATION` without contact; " +
 						"use 2s for keepers on different continents (default: 300ms)",
@@ -190,6 +195,9 @@ func (t commands) nodeConfig(c *cli.Context) (node.Config, error) {
 		}
 		cfg.Quota = int64(n)
 	}
+	if cfg.Hub, err = localnode.ReadHub(c, cfg.Log); err != nil {
+		return cfg, err
+	}
 	if cfg.Heartbeat, err = raftTimeout(c); err != nil {
 		return cfg, err
 	}
@@ -273,6 +281,7 @@ func checkDevice(name string) error {
 func (t commands) runEmbedded(c *cli.Context, u localnode.User, cfg node.Config) error {
 	own := localnode.EmbeddedConfig()
 	cfg.Gateway, cfg.Keeper, cfg.Provider = true, true, true
+	cfg.Hub = "" // The tenant's files are on this machine.
 	if !c.IsSet("floor") && !c.IsSet("policy") {
 		cfg.Policy.Floor = own.Policy.Floor
 	}

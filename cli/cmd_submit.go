@@ -15,6 +15,7 @@ import (
 	"idlemesh/cli/localnode"
 	"idlemesh/cli/marketcmd"
 	"idlemesh/cli/term"
+	"idlemesh/gpu/model/onnx/message"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/client"
 	"idlemesh/mesh/humanize"
@@ -212,6 +213,13 @@ func (t commands) submit(ctx context.Context, c *cli.Context, cl *client.Client,
 	defer scr.Close()
 	t.printHeader(ctx, cl, s)
 	s.Progress = scr.Moved
+	if t.Records {
+		s.Progress = t.ProgressRecords()
+	}
+	s.HubFailed = func(err error) {
+		scr.Close()
+		t.Notice(message.HubFailed, "warning", term.Clean(err.Error()))
+	}
 	s.Preflight = len(s.Inputs) > 0 // A module alone is not worth another round trip.
 	jobspec.Links(t.Terminal, s.Inputs)
 	a, err := localnode.SubmitWaiting(ctx, cl, s.Request, func(reason error, wait time.Duration) {
@@ -248,6 +256,9 @@ func (t commands) submit(ctx context.Context, c *cli.Context, cl *client.Client,
 func (t commands) dryRun(
 	ctx context.Context, c *cli.Context, cl *client.Client, s submission, survey client.Survey, refusal error,
 ) error {
+	if t.Records {
+		s.Progress = t.ProgressRecords()
+	}
 	forecast, err := cl.Forecast(ctx, s.Request)
 	if err != nil {
 		return fmt.Errorf("submit: %w", err)

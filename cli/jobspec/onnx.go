@@ -29,25 +29,36 @@ func isONNX(path string) bool { return strings.EqualFold(filepath.Ext(path), ".o
 
 // addModel adds an ONNX file and its external data to the inputs.
 func (d *Options) addModel(t term.Terminal, path string) error {
+	excerpts, err := d.takeSources()
+	if err != nil {
+		return term.Usage("", "submit: %s", term.Clean(err.Error()))
+	}
 	count := 0
-	add := func(name, path string) (onnx.File, error) {
+	addInput := func(name string, in client.Input) (onnx.File, error) {
 		if slices.ContainsFunc(d.Inputs, func(in client.Input) bool { return in.Name == name }) {
 			return onnx.File{}, fmt.Errorf("the input name %q is reserved for the model", name)
 		}
+		in.Name, in.Public = name, d.public
+		d.Inputs, count = append(d.Inputs, in), count+1
+		r, err := sectionOf(in.Open)
+		return onnx.File{SectionReader: r}, err
+	}
+	add := func(name, path string) (onnx.File, error) {
 		if info, err := os.Stat(path); err != nil {
 			return onnx.File{}, term.PlainError(err)
 		} else if !info.Mode().IsRegular() {
 			return onnx.File{}, errors.New("not a regular file")
 		}
-		in := client.Input{Name: name, Open: func() (io.ReadCloser, error) { return os.Open(path) }, Public: d.public}
-		d.Inputs, count = append(d.Inputs, in), count+1
-		r, err := sectionOf(in.Open)
-		return onnx.File{SectionReader: r}, err
+		return addInput(name, client.Input{Open: func() (io.ReadCloser, error) { return os.Open(path) }})
 	}
 	var external []string
 	file, err := add(job.ModelFile, path)
 	if err == nil {
 		_, err = onnx.Load(file, func(location string) (onnx.File, error) {
+			if in, ok := excerpts[location]; ok {
+				external = append(external, location)
+				return addInput(job.DataFile(count), in)
+			}
 			if namesOutput(filepath.Dir(path), location) {
 				d.addOutput(job.DataFile(count), location)
 				count++

@@ -95,6 +95,10 @@ var Known = [...]option{
 		set: boolSetter(func(d *Options) *bool { return &d.public }), Alone: true,
 	},
 	{
+		Name: "no-hub", Usage: "Upload public weights too, instead of having the gateway fetch them from Hugging Face",
+		set: boolSetter(func(d *Options) *bool { return &d.NoHub }), Alone: true,
+	},
+	{
 		Name: "arg", Usage: "Pass `ARG` to the module; any arguments that follow '--' are appended (repeatable)",
 		set: setArg, Many: true,
 	},

@@ -165,7 +165,8 @@ func (u User) Through(ctx context.Context, m SignedMesh, cfg client.Config, use 
 		return true, err
 	}
 	defer slot.Close()
-	cfg.Dir = dir
+	cfg.Dir, cfg.HashDir = dir, hashCache()
+	cfg.NoHub = os.Getenv(hubVariable) == hubOff
 	cl, err := client.Dial(ctx, u.Key, m, cfg)
 	if err != nil {
 		return true, err

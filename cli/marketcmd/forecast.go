@@ -28,6 +28,7 @@ type forecastView struct {
 	Duration     *[2]float64  `json:"duration_s,omitempty"` // on the fastest and the slowest node that fits
 	DeviceMemory uint64       `json:"device_memory_bytes,omitempty"`
 	Upload       *uint64      `json:"upload_bytes,omitempty"`
+	Fetch        uint64       `json:"hub_bytes,omitempty"`          // that the gateway gets from the hub instead
 	Room         uint64       `json:"free_storage_bytes,omitempty"` // in the account's quota, before the upload
 	Refusal      *refusalView `json:"refusal,omitempty"`
 	Checks       string       `json:"checks,omitempty"`  // noChecks, wholeChecks or partChecks
@@ -60,6 +61,7 @@ func (p Plan) view(offers []wire.NodeOffer, shards uint32) forecastView {
 		return v
 	}
 	v.Timeout, v.Upload = record.Millis(f.Limits.Wall).Duration().Seconds(), &f.Upload
+	v.Fetch = f.Fetch
 	v.Room, v.Inexact = f.Room, f.Inexact
 	switch {
 	case f.Check == record.Unchecked:
@@ -134,6 +136,9 @@ func (v forecastView) memoryText() string {
 func (v forecastView) uploadText() string {
 	if v.Upload == nil {
 		return ""
+	}
+	if v.Fetch > 0 {
+		return humanize.Size(*v.Upload) + ", and " + humanize.Size(v.Fetch) + " from the hub"
 	}
 	return humanize.Size(*v.Upload)
 }

@@ -18,6 +18,7 @@ import (
 	"idlemesh/gpu/model/llm"
 	"idlemesh/gpu/model/lora"
 	"idlemesh/mesh/serving/catalogue"
+	"idlemesh/mesh/wire"
 )
 
 func (t Commands) addCommand() *cli.Command {
@@ -148,6 +149,10 @@ func (t Commands) describe(
 	if known.Adapter != nil {
 		o.adapter = cmp.Or(o.adapter, known.Adapter.Path)
 	}
+	onHub := map[string]wire.HubFile{} // by SHA-256, which a converted file does not keep
+	for _, f := range known.Files {
+		onHub[f.Hash] = f.Hub
+	}
 	if !isKnown && catalogue.OnHub(source) {
 		token, unreadable := hubToken()
 		if unreadable != nil {
@@ -156,6 +161,7 @@ func (t Commands) describe(
 		hub := catalogue.Hub{
 			URL: cmp.Or(os.Getenv("HF_ENDPOINT"), "https://huggingface.co"), Token: token,
 			Dir: cat.Downloads(), Progress: scr.Moved, Mix: o.mix,
+			Found: func(f wire.HubFile) { onHub[f.SHA256] = f },
 			Anonymous: func() {
 				scr.Say("warning", "the hub rejects your token, which may have expired; renew it with hf auth login")
 			},
@@ -181,6 +187,9 @@ func (t Commands) describe(
 		e, err = o.describePipeline(c, source, root, graph, scr.Moved)
 	default:
 		e, err = t.describeLanguageModel(c, cat, source, path, o, scr.Moved)
+	}
+	for i, f := range e.Files {
+		e.Files[i].Hub = onHub[f.Hash]
 	}
 	e.Name, e.Licence = cmp.Or(known.Name, e.Name), cmp.Or(known.Licence, e.Licence, licence)
 	return e, err

@@ -62,5 +62,9 @@ func (t Commands) addDraft(c *cli.Context, cat catalogue.Catalogue, e *catalogue
 	}
 	scr := term.NewScreen(t.Terminal)
 	defer scr.Close()
-	return e.SetDraft(c.Context, draft.Files[0].Path, scr.Moved)
+	if err := e.SetDraft(c.Context, draft.Files[0].Path, scr.Moved); err != nil {
+		return err
+	}
+	e.Engine.Draft.Hub = draft.Files[0].Hub
+	return nil
 }

@@ -1,8 +1,10 @@
 package blob
 
 import (
+	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"idlemesh/ledger/record"
@@ -16,41 +18,74 @@ type hashCache struct {
 	Leaves []leaf     `cbor:"3,keyasint"`
 }
 
-// hashCacheTTL is how long cached hashes are kept.
-const hashCacheTTL = 30 * 24 * time.Hour
+// These bound a directory of cached hashes. A GiB of content takes 34 KiB there.
+const (
+	hashCacheTTL   = 30 * 24 * time.Hour
+	hashCacheBytes = 64 << 20
+)
 
-func (s *Store) hashCachePath(l *lazyBlob) string {
-	return filepath.Join(s.dir, "memo", l.cacheKey.String())
+// hashCachePaths returns the places for a source's hashes, in the order of preference.
+func (s *Store) hashCachePaths(l *lazyBlob) (paths []string) {
+	if s.dir == "" || l.Stamp == "" {
+		return nil
+	}
+	if s.cfg.HashDir != "" {
+		paths = append(paths, filepath.Join(s.cfg.HashDir, l.cacheKey.String()))
+	}
+	return append(paths, filepath.Join(s.dir, "memo", l.cacheKey.String()))
 }
 
 func (s *Store) loadHashes(l *lazyBlob) (m hashCache, ok bool) {
-	if s.dir == "" || l.Stamp == "" {
-		return m, false
-	}
-	b, err := os.ReadFile(s.hashCachePath(l))
 	const n = len(record.Ref{})
-	ok = err == nil && len(b) > n && Sum(b[n:]) == record.Ref(b) && record.Decode(b[n:], &m) == nil
-	return m, ok && int64(len(m.Leaves)) == groupsOf(l.Size)
+	for _, path := range s.hashCachePaths(l) {
+		b, err := os.ReadFile(path)
+		if err == nil && len(b) > n && Sum(b[n:]) == record.Ref(b) && record.Decode(b[n:], &m) == nil {
+			return m, int64(len(m.Leaves)) == groupsOf(l.Size)
+		}
+	}
+	return m, false
 }
 
 func (s *Store) saveHashes(l *lazyBlob, m hashCache) {
-	if b, err := record.Encode(m); err == nil && s.dir != "" && l.Stamp != "" {
-		sum := Sum(b)
-		_ = os.WriteFile(s.hashCachePath(l), append(sum[:], b...), 0o600)
+	b, err := record.Encode(m)
+	if err != nil {
+		return
+	}
+	sum := Sum(b)
+	for _, path := range s.hashCachePaths(l) {
+		if os.MkdirAll(filepath.Dir(path), 0o700) == nil && os.WriteFile(path, append(sum[:], b...), 0o600) == nil {
+			s.savedHashes.Store(s.cfg.HashDir != "")
+			return
+		}
 	}
 }
 
 func (s *Store) deleteHashes(l *lazyBlob) {
-	if s.dir != "" {
-		remove(s.hashCachePath(l))
+	for _, path := range s.hashCachePaths(l) {
+		remove(path)
 	}
 }
 
 func (s *Store) expireHashCache() {
-	list, _ := os.ReadDir(filepath.Join(s.dir, "memo"))
+	pruneHashes(filepath.Join(s.dir, "memo"), s.cfg.Now(), hashCacheBytes)
+}
+
+// pruneHashes removes the expired hashes from a directory, and the oldest of those that exceed a limit in bytes.
+func pruneHashes(dir string, now time.Time, limit int64) {
+	const diskBlock = 4096
+	nameLength := len(record.Ref{}.String())
+	list, _ := os.ReadDir(dir)
+	var files []fs.FileInfo
 	for _, d := range list {
-		if i, err := d.Info(); err == nil && s.cfg.Now().Sub(i.ModTime()) > hashCacheTTL {
-			remove(filepath.Join(s.dir, "memo", d.Name()))
+		if info, err := d.Info(); err == nil && len(d.Name()) == nameLength {
+			files = append(files, info)
+		}
+	}
+	slices.SortFunc(files, func(a, b fs.FileInfo) int { return b.ModTime().Compare(a.ModTime()) })
+	for _, f := range files {
+		limit -= max(f.Size(), diskBlock)
+		if limit < 0 || now.Sub(f.ModTime()) > hashCacheTTL {
+			remove(filepath.Join(dir, f.Name()))
 		}
 	}
 }

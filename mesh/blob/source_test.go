@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"errors"
 	"log/slog"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -84,5 +86,35 @@ func TestFailedSpaceCheckEvictsNothing(t *testing.T) {
 	now = now.Add(2 * time.Hour)
 	if err := s.Space(1 << 60); !errors.Is(err, blob.ErrFull) || !s.Has(ref) {
 		t.Errorf("Space = %v, and the blob is here: %v", err, s.Has(ref))
+	}
+}
+
+func TestStoresShareBoundedHashesAndRebuildDamagedOnes(t *testing.T) {
+	shared, opened := t.TempDir(), 0
+	lend := func(stamp string, wantOpened int) {
+		t.Helper()
+		s, err := blob.Open(t.TempDir(), nil, blob.Config{HashDir: shared})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer s.Close()
+		b, err := s.LendPlain(t.Context(), blob.Source{Size: 9, Stamp: stamp, Open: func() (blob.Content, error) {
+			opened++
+			return memory{bytes.NewReader(content(9, 1))}, nil
+		}}, nil)
+		if err != nil || b.Ref != blob.Sum(content(9, 1)) || opened != wantOpened {
+			t.Fatalf("opened %d times, want %d: %v", opened, wantOpened, err)
+		}
+	}
+	lend("a", 1)
+	lend("a", 1)
+	files, _ := filepath.Glob(filepath.Join(shared, "*"))
+	os.Truncate(files[0], 50)
+	lend("a", 2)
+	lend("a", 2)
+	os.Truncate(files[0], 65<<20)
+	lend("b", 3)
+	if _, err := os.Stat(files[0]); err == nil {
+		t.Error("the hashes exceed their limit")
 	}
 }

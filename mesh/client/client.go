@@ -29,6 +29,10 @@ import (
 type Config struct {
 	// Dir is the directory that caches blobs and the hashes of uploaded files. Empty means an in-memory cache.
 	Dir string
+	// HashDir, unless it is empty, holds those hashes instead. Unlike Dir, it may be shared by several processes.
+	HashDir string
+	// NoHub sets Request.NoHub for every request.
+	NoHub bool
 	// Gateway is the gateway that jobs are submitted to. Zero means the nearest one that is up, as
 	// found by Client.Connect. Other requests fail over to any gateway in both cases.
 	Gateway record.NodeID
@@ -63,6 +67,7 @@ type Client struct {
 	services serviceTable
 	inboxes  inboxTable
 	pause    submitPause
+	noHub    bool
 
 	membersAt     atomic.Int64  // when the client last asked for membership changes, in Unix milliseconds
 	brokenWatches atomic.Uint32 // watches that failed since the last one that saw its job end
@@ -97,7 +102,7 @@ func Dial(ctx context.Context, key identity.Key, m record.Signed[record.Mesh], c
 	if end, err = connect(key, m.Value, c); err != nil {
 		return nil, fmt.Errorf("dial: %w", err)
 	}
-	blobs, err := blob.Open(c.Dir, end, blob.Config{Elastic: true})
+	blobs, err := blob.Open(c.Dir, end, blob.Config{Elastic: true, HashDir: c.HashDir})
 	if err != nil {
 		end.Close()
 		return nil, fmt.Errorf("dial: %w", err)
@@ -113,7 +118,7 @@ func Dial(ctx context.Context, key identity.Key, m record.Signed[record.Mesh], c
 		choice:  gatewayChoice{pinned: gateway == c.Gateway, current: gateway, level: m.Value.FeatureLevel()},
 		author:  author.New(key, picker, m.Value),
 		keepers: wire.KeepersOf(m.Value, picker, key.ID()), sealer: identity.NewSealer(), opener: opener, now: c.Now,
-		sent: map[sentBlob]time.Time{}}
+		sent: map[sentBlob]time.Time{}, noHub: c.NoHub}
 	cl.membersAt.Store(time.Now().UnixMilli())
 	return cl, nil
 }

@@ -16,8 +16,10 @@ type Forecast struct {
 	// MaxTotal and Limits are the job's limits, with the defaults applied.
 	MaxTotal record.Amount
 	Limits   record.Limits
-	// Upload is the number of bytes that the gateway lacks.
+	// Upload is the number of bytes that the gateway lacks, apart from those in Fetch.
 	Upload uint64
+	// Fetch is the number of bytes that the gateway lacks, and expects to make from files on the hub.
+	Fetch uint64
 	// Room is how many more bytes the account may store on the gateway before the job, or 0 if that is not known.
 	Room uint64
 	// Refusal is nil if the job would be accepted. It has the code Funds if the balance or the storage quota is too
@@ -39,8 +41,12 @@ func (c *Client) Forecast(ctx context.Context, r Request) (f Forecast, _ error) 
 	if r.NoRetention {
 		r.secret = random(32)
 	}
-	err := c.withBlobs(ctx, r, func(_ *uploader, body record.Body) (err error) {
+	err := c.withBlobs(ctx, r, func(up *uploader, body record.Body) (err error) {
 		f, err = c.forecast(ctx, r, body, false)
+		if err == nil {
+			f.Fetch = min(up.forecastFetch(ctx, r), f.Upload)
+			f.Upload -= f.Fetch
+		}
 		return err
 	})
 	terms := c.terms(r, c.Gateway())

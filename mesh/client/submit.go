@@ -83,7 +83,12 @@ type Request struct {
 	// the job later, what was uploaded is deleted.
 	Preflight bool
 	// Progress, if not nil, is called with byte counts, first for the "read" phase and then for the "upload" phase.
+	// The phase "fetch" lies between them if the gateway fetches inputs from the hub.
 	Progress func(what string, done, total int64)
+	// NoHub uploads the inputs that have a HubSource too, and tells the gateway nothing of their origin.
+	NoHub bool
+	// HubFailed, if not nil, is called with the reason why such inputs are uploaded although the gateway has a hub.
+	HubFailed func(error)
 
 	secret   []byte // replaces the tenant's secret for a job without retention
 	hashOnly bool   // nothing will be uploaded, so even a file that exceeds the quota is hashed
@@ -103,6 +108,8 @@ type Input struct {
 	Source *blob.Source
 	// Stored, if not nil, replaces Open by data that is on the mesh already, and is not uploaded.
 	Stored *Stored
+	// Hub, if not nil, has the same content as Open, and saves its upload.
+	Hub *HubSource
 }
 
 // Stored is data that some gateways hold: a blob of a published model, or outputs from Client.Outputs.
@@ -226,6 +233,7 @@ func (c *Client) withBlobs(ctx context.Context, r Request, send func(*uploader, 
 		up := c.uploader(ctx, r.Progress)
 		up.hashOnly = r.hashOnly
 		up.forceCopy = forceCopy
+		up.hubFailed = r.HubFailed
 		if r.secret != nil {
 			up.secret = r.secret
 		}

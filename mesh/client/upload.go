@@ -37,6 +37,10 @@ type uploader struct {
 	forceCopy    bool  // copy all content to the cache first, because files changed while being read
 	hashOnly     bool  // see Request.hashOnly
 	read, listed int64 // input bytes read and input bytes discovered so far
+
+	fromHub     []wire.HubRequest
+	askedForHub []record.NodeID // the gateways that have answered those requests
+	hubFailed   func(error)
 }
 
 func (c *Client) uploader(ctx context.Context, progress func(string, int64, int64)) *uploader {
@@ -171,7 +175,7 @@ func (u *uploader) single(in Input) (_ record.Input, err error) {
 	switch {
 	case in.Stored != nil:
 		out.Blob = in.Stored.Blob
-	case in.Source != nil && u.lends(*in.Source):
+	case in.Source != nil && !u.forceCopy && in.Source.Size >= wire.MinHubBlob:
 		out.Blob, err = u.lend(*in.Source)
 	default:
 		out.Blob, err = u.file(in.Open)
@@ -265,6 +269,11 @@ func (u *uploader) collect(r Request) (body record.Body, err error) {
 		return body, fmt.Errorf("module: %w", err)
 	}
 	for _, in := range r.Inputs {
+		if in.Source != nil && in.Source.Size >= wire.MinHubBlob {
+			u.listed += in.Source.Size
+		}
+	}
+	for _, in := range r.Inputs {
 		put := u.directory
 		u.public = in.Public
 		switch {
@@ -278,6 +287,9 @@ func (u *uploader) collect(r Request) (body record.Body, err error) {
 			return body, fmt.Errorf("input %s: %w", in.Name, err)
 		}
 		body.Inputs = append(body.Inputs, x)
+		if !r.NoHub && !u.c.noHub {
+			u.noteHubSource(in.Hub, x.Blob)
+		}
 	}
 	return body, nil
 }
@@ -346,6 +358,7 @@ func (u *uploader) push(ctx context.Context, to record.NodeID, progress func(int
 	if len(refs) == 0 {
 		return nil
 	}
+	u.fetchFromHub(ctx, to)
 	err := u.c.blobs.PushAll(ctx, refs, to, func(n int64) {
 		if progress != nil {
 			progress(skipped + n)

@@ -20,6 +20,7 @@ import (
 	"context"
 	"fmt"
 	"log/slog"
+	"net/http"
 	"time"
 
 	"idlemesh/ledger/record"
@@ -37,6 +38,7 @@ import (
 	"idlemesh/mesh/identity"
 	"idlemesh/mesh/internal/check"
 	"idlemesh/mesh/internal/gossip"
+	"idlemesh/mesh/internal/hub"
 	"idlemesh/mesh/wire"
 )
 
@@ -84,6 +86,11 @@ type Config struct {
 	Quota int64
 	// MinQuota is the least default quota. Zero means 5 GiB.
 	MinQuota int64
+	// Hub is the address of Hugging Face or a mirror, from which the gateway fetches public weights for its tenants.
+	// Empty means that they upload them.
+	Hub string
+	// HubTransport sends the requests to the hub. Nil means http.DefaultTransport.
+	HubTransport http.RoundTripper
 	// Now returns the current time. Nil means time.Now.
 	Now func() time.Time
 	// Log receives events. Nil means slog.Default().
@@ -145,7 +152,10 @@ func New(c Config) (*Gateway, error) {
 		Jobs: jobs, Blobs: c.Blobs, Reservations: g.reservations, RTTs: g.rtts, Patience: c.Patience,
 		SingleNode: c.SingleNode,
 	})
-	g.storage = storage.New(g.env, storage.Config{Jobs: jobs, Providers: g.fleet, Blobs: c.Blobs, Quota: c.quota})
+	g.storage = storage.New(g.env, storage.Config{
+		Jobs: jobs, Providers: g.fleet, Blobs: c.Blobs, Quota: c.quota,
+		Hub: hub.Client{URL: c.Hub, Transport: c.HubTransport},
+	})
 	g.retainer = outputRetainer{g.env, g.jobs, g.storage}
 	g.verifier = verifier.New(g.env, verifier.Config{
 		Jobs: jobs, Data: g.storage, Providers: g.fleet, Quota: c.quota, Runner: c.Checker, Auditor: c.Auditor,

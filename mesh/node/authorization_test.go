@@ -135,6 +135,7 @@ func everyRPC(
 	advert, reservation := signed(t, key, record.Advert{}), signed(t, key, record.Reservation{})
 	return []rpcCall{
 		rpcCallOf(wire.Abandon, wire.AbandonRequest{}),
+		rpcCallOf(wire.FetchFromHub, wire.HubRequest{}),
 		rpcCallOf(wire.AcceptRelay, wire.Relayed{}),
 		rpcCallOf(wire.ApproveRewind, record.Rewind{}),
 		rpcCallOf(wire.Archive, wire.ArchiveRequest{}),

@@ -11,6 +11,7 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"net/http"
 	"path/filepath"
 	"sync"
 	"sync/atomic"
@@ -96,6 +97,9 @@ type Config struct {
 	Suspended []record.Ref
 	// Quota and MinQuota limit the bytes that a gateway stores per account. See gateway.Config.
 	Quota, MinQuota int64
+	// Hub and HubTransport let a gateway fetch public weights. See gateway.Config.
+	Hub          string
+	HubTransport http.RoundTripper
 	// SaveEvery is the interval between a task's snapshots. See provider.Config.
 	SaveEvery time.Duration
 	// Bundled returns a module of this release by name. A gateway lets only those modules reject parts of a result. Nil

@@ -169,6 +169,9 @@ var (
 	LeaseProfile = RPC[LeaseQuery, ProfileReply]{"lease-profile", Gateway}
 )
 
+// FetchFromHub is the gateway's RPC that replaces an upload of public weights. The caller must have credits.
+var FetchFromHub = RPC[HubRequest, HubProgress]{"fetch-from-hub", Anyone}
+
 // These RPCs keep a job that will be refused from using bandwidth and storage.
 var (
 	// Gateway RPCs. They concern only the caller's own quota and uploads.

@@ -65,7 +65,7 @@ func New(t testing.TB) *Mesh {
 // Environ returns the environment for meshctl and for programs that start it. It clears GOFLAGS, so that the guests
 // that meshctl builds share their compiled packages with all others.
 func Environ(t testing.TB) []string {
-	return slices.Concat(os.Environ(), sandboxtest.Environ(t), []string{"IDLEMESH_HOME=", "GOFLAGS="})
+	return slices.Concat(os.Environ(), sandboxtest.Environ(t), []string{"IDLEMESH_HOME=", "IDLEMESH_HUB=off", "GOFLAGS="})
 }
 
 // With returns a view of the mesh that reports to a subtest. The processes that it starts end with that subtest.

@@ -55,6 +55,7 @@ func (s Scripts) Run(t *testing.T) {
 	testscript.Run(t, testscript.Params{Dir: s.Dir, Cmds: commands, Setup: func(e *testscript.Env) error {
 		e.Vars = append(e.Vars, shared...)
 		e.Setenv("IDLEMESH_HOME", filepath.Join(e.WorkDir, "home"))
+		e.Setenv("IDLEMESH_HUB", "off")
 		script := e.T().(testing.TB)
 		addrs := []string{Addr(script), Addr(script), Addr(script), Addr(script)}
 		slices.Sort(addrs) // Errors list addresses in this order.

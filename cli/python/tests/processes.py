@@ -137,8 +137,9 @@ class Mesh:
         command = [program or _meshctl.executable(), f"--home={self.directory / home}", "node", "run", *flags]
         if one_core:  # A job then outlasts a few snapshots on any machine.
             command = ["taskset", "--cpu-list", str(max(os.sched_getaffinity(0))), *command]
+        env = os.environ | {"IDLEMESH_HUB": "off"} | env  # A gateway contacts a hub only if its flags name one.
         with path.open("w") as log:
-            node = self.nodes[home] = subprocess.Popen(command, stdout=log, stderr=log, env=os.environ | env)
+            node = self.nodes[home] = subprocess.Popen(command, stdout=log, stderr=log, env=env)
         until(lambda: ready in path.read_text() or node.poll() is not None)
         assert node.poll() is None, path.read_text()
 

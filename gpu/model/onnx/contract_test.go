@@ -28,6 +28,7 @@ func pythonContract() string {
 	for _, c := range [][2]any{
 		{"MODEL_FILE", contract.ModelFile}, {"TABLE_FILE", contract.TableFile}, {"ROWS_FILE", contract.RowsFile},
 		{"DIVISION_FILE", contract.DivisionFile}, {"STATE_DIRECTORY", contract.StateDirectory},
+		{"SOURCES_FILE", contract.SourcesFile},
 		{"TABLE_MAGIC", contract.TableMagic}, {"EVERY_RANK", contract.EveryRank},
 		{"SCRIPT_INPUT", contract.ScriptInput}, {"DATA_INPUT", contract.DataInput},
 		{"METRICS_OUTPUT", contract.MetricsOutput}, {"METRIC_NAMES_OUTPUT", contract.MetricNamesOutput},
@@ -40,6 +41,7 @@ func pythonContract() string {
 		{"VALIDATION_PHASE", contract.ValidationPhase},
 		{"CODE_NOT_FINITE", contract.CodeNotFinite}, {"CODE_STORAGE_QUOTA", contract.CodeStorageQuota},
 		{"CODE_ROUTINE", contract.CodeRoutine}, {"CODE_LEFTOVER_FILES", contract.CodeLeftoverFiles},
+		{"CODE_HUB_FAILED", contract.CodeHubFailed}, {"CODE_PROGRESS", contract.CodeProgress},
 		{"MESSAGES_VARIABLE", contract.MessagesVariable}, {"RECORD_SEPARATOR", contract.RecordSeparator},
 		{"MAX_OPERANDS", contract.MaxOperands}, {"CONSTANT_BYTES", contract.ConstantBytes},
 		{"MAX_PROGRAM", kernel.MaxProgram}, {"MAX_STACK", kernel.MaxStack},
@@ -61,7 +63,10 @@ func pythonContract() string {
 	} {
 		writeLayout(&text, reflect.TypeOf(layout))
 	}
-	for _, document := range []any{contract.Division{}, contract.KeepPoint{}, contract.KeepPlan{}, contract.Message{}} {
+	for _, document := range []any{
+		contract.Division{}, contract.KeepPoint{}, contract.KeepPlan{}, contract.Message{}, contract.Excerpt{},
+		contract.SourceFile{},
+	} {
 		t := reflect.TypeOf(document)
 		fmt.Fprintf(&text, "\n\nclass %s(TypedDict):\n", t.Name())
 		for _, f := range reflect.VisibleFields(t) {

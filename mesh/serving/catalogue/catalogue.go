@@ -26,6 +26,7 @@ import (
 	"idlemesh/mesh/durable"
 	"idlemesh/mesh/identity"
 	"idlemesh/mesh/serving/preflight"
+	"idlemesh/mesh/wire"
 )
 
 // ErrNotFound is returned for a model that is not in the catalogue, or not on the hub.
@@ -65,6 +66,8 @@ type File struct {
 	Modified int64  `json:"modified_unix_ns"`
 	// Name is the file's path in its repository. It is set only in an entry with a Pipeline.
 	Name string `json:"name,omitempty"`
+	// Hub is set if a public repository has this very file, so that a gateway can fetch it from there.
+	Hub wire.HubFile `json:"hub,omitzero"`
 }
 
 // Type implements record.Record.
@@ -165,7 +168,7 @@ func copyWithProgress(ctx context.Context, w io.Writer, r io.Reader, report func
 // Inputs returns the model's files as job inputs. It fails if a file has changed since it was added.
 func (e *Entry) Inputs(ctx context.Context) (inputs []client.Input, err error) {
 	for i, f := range e.Files {
-		inputs = append(inputs, client.Input{Name: llm.PartPath("model", i), Open: f.open, Public: e.Public})
+		inputs = append(inputs, f.input(llm.PartPath("model", i), e.Public))
 		err = cmp.Or(err, f.checkUnchanged(ctx))
 	}
 	for name, f := range e.eachAdapter {
@@ -176,6 +179,14 @@ func (e *Entry) Inputs(ctx context.Context) (inputs []client.Input, err error) {
 		return nil, fmt.Errorf("%w; run meshctl models add FILE --name %s", err, e.Name)
 	}
 	return inputs, nil
+}
+
+func (f File) input(name string, public bool) client.Input {
+	in := client.Input{Name: name, Open: f.open, Public: public}
+	if f.Hub != (wire.HubFile{}) {
+		in.Hub = &client.HubSource{File: f.Hub, Excerpt: wire.Excerpt{Length: f.Size}}
+	}
+	return in
 }
 
 func (f File) open() (io.ReadCloser, error) { return os.Open(f.Path) }

@@ -12,10 +12,11 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
-	"regexp"
-	"strconv"
 	"strings"
 	"time"
+
+	"idlemesh/mesh/internal/hub"
+	"idlemesh/mesh/wire"
 )
 
 const (
@@ -106,28 +107,9 @@ func statusError(r *http.Response) error {
 	case code == http.StatusNotFound:
 		return ErrNotFound
 	case code == http.StatusTooManyRequests || code >= 500:
-		after := r.Header.Get("Retry-After")
-		if code == http.StatusTooManyRequests && after == "" {
-			return transientError{err, untilReset(r.Header)}
-		}
-		if at, notDate := http.ParseTime(after); notDate == nil {
-			return transientError{err, time.Until(at)}
-		}
-		seconds, _ := strconv.ParseUint(after, 10, 16) // A missing header gives zero, and a huge value the maximum.
-		return transientError{err, time.Duration(seconds) * time.Second}
+		return transientError{err, hub.RetryAfter(r)}
 	}
 	return err
-}
-
-var secondsToReset = regexp.MustCompile(`;\s*t=(\d+)`)
-
-// untilReset returns the rest of the rate limit's window, from a header such as `RateLimit: "api";r=0;t=55`.
-func untilReset(h http.Header) (wait time.Duration) {
-	for _, match := range secondsToReset.FindAllStringSubmatch(strings.Join(h.Values("RateLimit"), ","), -1) {
-		seconds, _ := strconv.ParseUint(match[1], 10, 16)      // A huge value gives the maximum.
-		wait = max(wait, time.Duration(seconds+1)*time.Second) // The header may be rounded down.
-	}
-	return wait
 }
 
 // A watchedBody restarts the stall timer on each read, and marks read errors as transient.
@@ -155,7 +137,7 @@ func (r *repository) copyRange(
 			before := have
 			byteRange := fmt.Sprint(have, "-", min(have+rangeSize, end)-1)
 			err := r.get(ctx, r.urlPath(f), byteRange, func(a *http.Response) error {
-				if err := skipTo(a, before); err != nil {
+				if err := hub.SkipTo(a, before); err != nil {
 					return err
 				}
 				return copyWithProgress(ctx, io.NewOffsetWriter(w, before), io.LimitReader(a.Body, end-before),
@@ -176,20 +158,11 @@ func (r *repository) copyRange(
 	return err
 }
 
-// skipTo makes sure that the next byte of a response is the one at the given offset of the file.
-func skipTo(r *http.Response, offset int64) error {
-	if r.StatusCode == http.StatusOK { // The server ignored the range, and sends the file from its start.
-		_, err := io.CopyN(io.Discard, r.Body, offset)
-		return err
-	}
-	if got := r.Header.Get("Content-Range"); !strings.HasPrefix(got, fmt.Sprint("bytes ", offset, "-")) {
-		return fmt.Errorf("the hub returned the range %.80q, want one from byte %d", got, offset)
-	}
-	return nil
-}
-
 // download saves a file under path, unless it is there already. An incomplete download is kept next to it.
 func (r *repository) download(ctx context.Context, f hubFile, path string) error {
+	if r.Found != nil && f.LFS.SHA256 != "" && r.isPublic {
+		r.Found(wire.HubFile{Repository: r.name, Commit: r.commit, Path: f.Name, SHA256: f.LFS.SHA256})
+	}
 	if r.verify(ctx, f, path) == nil {
 		return nil
 	}

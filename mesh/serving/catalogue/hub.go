@@ -20,6 +20,7 @@ import (
 	"idlemesh/gpu/model/gguf"
 	"idlemesh/gpu/model/huggingface"
 	"idlemesh/gpu/model/llm"
+	"idlemesh/mesh/wire"
 )
 
 // A Hub downloads models from Hugging Face or a mirror.
@@ -36,6 +37,8 @@ type Hub struct {
 	Retrying func(cause error, wait time.Duration)
 	// Anonymous is called if the hub has rejected Token, and Fetch has done without. It may be nil.
 	Anonymous func()
+	// Found is called for each large file of the model, unless that is private or gated. It may be nil.
+	Found func(wire.HubFile)
 }
 
 var (
@@ -58,6 +61,7 @@ type repository struct {
 	Hub
 	name, commit, licence string
 	files                 []hubFile
+	isPublic              bool
 }
 
 // Fetch downloads all files of a model whose name satisfies OnHub, resuming an earlier download, and verifies their
@@ -132,6 +136,8 @@ const maxPages = 20
 func (r *repository) list(ctx context.Context, revision string) error {
 	var info struct {
 		SHA      string
+		Private  bool
+		Gated    any // false, "auto" or "manual"
 		CardData struct{ License any }
 	}
 	path := "/api/models/" + r.name
@@ -145,6 +151,7 @@ func (r *repository) list(ctx context.Context, revision string) error {
 		return errors.New("the hub returned an invalid commit")
 	}
 	r.commit = info.SHA
+	r.isPublic = !info.Private && (info.Gated == nil || info.Gated == false)
 	r.licence, _ = info.CardData.License.(string)
 	query := "recursive=true"
 	for range maxPages {

@@ -61,7 +61,7 @@ func (e *Entry) draftInput() []client.Input {
 	if e.Engine.Draft == nil {
 		return nil
 	}
-	return []client.Input{{Name: "draft", Open: e.Engine.Draft.open, Public: e.Public}}
+	return []client.Input{e.Engine.Draft.input("draft", e.Public)}
 }
 
 // WholeInputs returns the inputs of a job that runs the model on one device. A published language model is stored by

@@ -82,6 +82,7 @@ func (e Entry) Publish(
 	e.Files = slices.Clone(e.Files)
 	for i := range e.Files {
 		e.Files[i].Path, e.Files[i].Modified = "", 0
+		e.Files[i].Hub = wire.HubFile{} // Earlier releases would reject the field.
 	}
 	d.Entry = e
 	p := wire.Publication{Name: e.Name, Licence: e.Licence}

@@ -156,6 +156,7 @@ func (m Mesh) request(model *catalogue.Entry) client.Request {
 		r.Needs.Features |= record.FeaturePackedKV
 	}
 	var mu sync.Mutex
+	r.HubFailed = func(err error) { m.Log.Warn(err.Error(), "model", model.Name) }
 	lastLog := time.Now()
 	r.Progress = func(what string, done, total int64) {
 		mu.Lock()

@@ -16,6 +16,7 @@ from .._base.errors import Error
 from .._base.source import PACKAGE
 from .._format.contract import MESSAGES_VARIABLE
 from .messages import error_of
+from .transfers import show_progress
 
 
 @functools.cache
@@ -56,12 +57,10 @@ def flags(options: Mapping[str, Any]) -> list[str]:
     return words
 
 
-def _start(args: tuple[str, ...], stderr: Any) -> "subprocess.Popen[bytes]":
+def _start(args: tuple[str, ...], stderr: Any, stdout: Any = subprocess.PIPE) -> "subprocess.Popen[bytes]":
     env = os.environ | {MESSAGES_VARIABLE: "json"}
     try:
-        return subprocess.Popen(
-            [executable(), *args], stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=stderr, env=env
-        )
+        return subprocess.Popen([executable(), *args], stdin=subprocess.DEVNULL, stdout=stdout, stderr=stderr, env=env)
     except OSError as e:
         raise Error(
             f"cannot run {executable()}: {e.strerror}; reinstall the package, or set IDLEMESH_MESHCTL"
@@ -73,6 +72,8 @@ def run(*args: str, failure: type[Error] = Error, timeout: float | None = None) 
 
     After the timeout, the command is killed and subprocess.TimeoutExpired is raised.
     """
+    if "submit" in args[:2] and timeout is None:
+        return _submit(args, failure)
     with _start(args, subprocess.PIPE) as process:
         try:
             out, err = (text.decode(errors="replace") for text in process.communicate(timeout=timeout))
@@ -82,6 +83,20 @@ def run(*args: str, failure: type[Error] = Error, timeout: float | None = None) 
     if process.returncode != 0:
         raise error_of(process.returncode, err, failure)
     return out, err
+
+
+def _submit(args: tuple[str, ...], failure: type[Error]) -> tuple[str, str]:
+    """Is like run, but shows the progress of the inputs, which can take hours."""
+    with tempfile.TemporaryFile() as stdout, _start(args, subprocess.PIPE, stdout) as process:
+        try:
+            err = show_progress(process.stderr or ())
+        except BaseException:
+            process.kill()
+            raise
+        if process.wait() != 0:
+            raise error_of(process.returncode, err, failure)
+        stdout.seek(0)
+        return stdout.read().decode(errors="replace"), err
 
 
 def lines(*args: str) -> Generator[str, None, None]:

@@ -9,6 +9,7 @@ TABLE_FILE = "model.onnx.samples"
 ROWS_FILE = "model.onnx.rows"
 DIVISION_FILE = "model.onnx.ranks"
 STATE_DIRECTORY = "model.onnx.state"
+SOURCES_FILE = "model.onnx.sources"
 TABLE_MAGIC = "IMSAMPL1"
 EVERY_RANK = 255
 SCRIPT_INPUT = "idlemesh.script"
@@ -31,6 +32,8 @@ CODE_NOT_FINITE = "not_finite"
 CODE_STORAGE_QUOTA = "storage_quota"
 CODE_ROUTINE = "routine"
 CODE_LEFTOVER_FILES = "leftover_files"
+CODE_HUB_FAILED = "hub_failed"
+CODE_PROGRESS = "progress"
 MESSAGES_VARIABLE = "IDLEMESH_MESSAGES"
 RECORD_SEPARATOR = "\x1e"
 MAX_OPERANDS = 3
@@ -155,3 +158,20 @@ class Message(TypedDict):
     code: str
     text: str
     hint: str
+
+
+class Excerpt(TypedDict):
+    offset: int
+    length: int
+    types: list[str]
+
+
+class SourceFile(TypedDict):
+    path: str
+    size: int
+    modified_unix_ns: int
+    repository: str
+    commit: str
+    name: str
+    sha256: str
+    excerpts: dict[str, Excerpt]

@@ -6,6 +6,8 @@ const (
 	CodeStorageQuota  = "storage_quota"  // the account cannot store so much on the gateway
 	CodeRoutine       = "routine"        // a notice that explains no error
 	CodeLeftoverFiles = "leftover_files" // the output directory also holds other files
+	CodeHubFailed     = "hub_failed"     // weights are uploaded, because the gateway cannot fetch them
+	CodeProgress      = "progress"       // the text has a phase, the bytes that are done and their total
 )
 
 // CodePrefix starts the line of stderr on which the runner gives the code of its error.

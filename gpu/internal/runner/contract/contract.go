@@ -36,6 +36,7 @@ const (
 	KeepFile       = ModelFile + ".keep"
 	KeptDirectory  = ModelFile + ".kept"
 	TensorsFile    = ModelFile + ".tensors"
+	SourcesFile    = ModelFile + ".sources"
 )
 
 const (

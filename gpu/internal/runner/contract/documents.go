@@ -43,3 +43,25 @@ const (
 	MaxKeptNameBytes   = 128
 	KeptNameCharacters = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789_-. "
 )
+
+// A SourceFile is an item of the list in a SourcesFile.
+type SourceFile struct {
+	Path string `json:"path"`
+	// Size and Modified describe the file at the time when its excerpts were compared with the model's weights.
+	Size     int64 `json:"size"`
+	Modified int64 `json:"modified_unix_ns"`
+	// Repository, Commit, Name and SHA256 locate the file on Hugging Face. They are empty for any other file.
+	Repository string `json:"repository"`
+	Commit     string `json:"commit"`
+	Name       string `json:"name"`
+	SHA256     string `json:"sha256"`
+	// Excerpts holds the content of each location of external data that this file stands for.
+	Excerpts map[string]Excerpt `json:"excerpts"`
+}
+
+// An Excerpt is a range of a file, and the types through which it is converted. See wire.Excerpt.
+type Excerpt struct {
+	Offset int64    `json:"offset"`
+	Length int64    `json:"length"`
+	Types  []string `json:"types"`
+}

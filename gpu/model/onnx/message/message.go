@@ -16,6 +16,8 @@ const (
 	StorageQuota  = contract.CodeStorageQuota
 	Routine       = contract.CodeRoutine
 	LeftoverFiles = contract.CodeLeftoverFiles
+	HubFailed     = contract.CodeHubFailed
+	Progress      = contract.CodeProgress
 )
 
 // Variable is the environment variable whose value "json" makes meshctl print a Record for each message.

@@ -48,6 +48,12 @@ func (t *accessTable) accountLocked(key record.NodeID) record.NodeID {
 	return who
 }
 
+func (t *accessTable) accountOf(key record.NodeID) record.NodeID {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.accountLocked(key)
+}
+
 // bytesWith returns how many bytes an account would store if it added the blobs.
 func (t *accessTable) bytesWith(who record.NodeID, list ...record.Blob) int64 {
 	t.mu.Lock()
@@ -136,7 +142,9 @@ func (t *accessTable) countWithin(limit int64, who record.NodeID, ref record.Ref
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	g := grant{t.accountLocked(who), ref}
-	if _, known := t.charges.Get(g); !known && item.size > limit-t.stored[g.who] {
+	// An earlier offer of the blob may have stated a smaller size.
+	was, known := t.charges.Get(g)
+	if more := item.size - was.size; (!known || more > 0) && more > limit-t.stored[g.who] {
 		return false
 	}
 	t.chargeLocked(g, item)

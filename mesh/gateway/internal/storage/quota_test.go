@@ -103,3 +103,12 @@ func TestRenewalExtendsTheRetentionOfOutputs(t *testing.T) {
 		}
 	})
 }
+
+func TestBlobCannotOutgrowTheQuotaInASecondOffer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t, 0)
+		if !f.MayStore(f.alice.ID(), record.Ref{1}, 1) || f.MayStore(f.alice.ID(), record.Ref{1}, testQuota+1) {
+			t.Error("only the first offer was checked")
+		}
+	})
+}

@@ -13,6 +13,7 @@ import (
 	"idlemesh/mesh/gateway/internal/env"
 	"idlemesh/mesh/gateway/internal/follower"
 	"idlemesh/mesh/gateway/internal/work"
+	"idlemesh/mesh/internal/hub"
 	"idlemesh/mesh/wire"
 )
 
@@ -50,12 +51,13 @@ type Providers interface {
 // A Job is a job as its tenant signed it.
 type Job = record.Signed[record.Job]
 
-// Config configures a Service. All fields are required.
+// Config configures a Service. All fields but Hub are required.
 type Config struct {
 	Blobs     Blobs
 	Quota     func() int64 // returns the bytes that each account may store now
 	Jobs      Jobs
 	Providers Providers
+	Hub       hub.Client // is not used if its URL is empty
 }
 
 // A Service keeps one gateway's data.
@@ -65,17 +67,19 @@ type Service struct {
 	quota     func() int64
 	jobs      Jobs
 	providers Providers
+	hub       hub.Client
 
 	access    *accessTable
 	claims    *claimTable
 	copies    *copyQueue
 	uploads   *uploadLog
 	published publicationTable
+	hubUse    hubTable
 }
 
 // New returns a service with the uploads, tombstones and publications of an earlier run.
 func New(e *env.Env, c Config) *Service {
-	s := &Service{env: e, blobs: c.Blobs, quota: c.Quota, jobs: c.Jobs, providers: c.Providers,
+	s := &Service{env: e, blobs: c.Blobs, quota: c.Quota, jobs: c.Jobs, providers: c.Providers, hub: c.Hub,
 		access: newAccessTable(e), claims: newClaimTable(e), copies: newCopyQueue(),
 		uploads: openUploadLog(e.Path(uploadsDir))}
 	s.loadTombstones()
@@ -117,6 +121,7 @@ func (s *Service) Close() {
 // Register registers the RPCs of uploads and published models.
 func (s *Service) Register(m *wire.Mux) {
 	wire.Handle(m, wire.Abandon, s.abandon)
+	wire.HandleStream(m, wire.FetchFromHub, s.fetchFromHub)
 	wire.Handle(m, wire.Publish, s.publishModel)
 	wire.Handle(m, wire.Unpublish, s.unpublishModel)
 	wire.HandleStream(m, wire.Publications, s.listPublications)
