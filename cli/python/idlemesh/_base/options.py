@@ -44,6 +44,7 @@ class JobOptions(TypedDict, total=False):
     transcript: bool
     audit: str
     public: bool
+    no_hub: bool
     retention: str
     no_retention: bool
 

@@ -14,12 +14,14 @@ from .._base.tree import Array, to_numpy
 from .._capture.recording import Input, Recording
 from .._capture.scalars import Slots, digest
 from .._capture.state import Variable
+from .._client.jobs import progress_bar
 from .._format import onnx
 from .._format.contract import MODEL_FILE
-from .._format.precision import Precision, quantized
+from .._format.precision import Q8_0, Precision, is_quantized, quantized
 from .._lower.encode import SEED, Encoded, encode
 from .._ops.aten import live_nodes
 from .replay import graph_inputs
+from .weight_files import TYPE_NAMES, WeightFiles
 
 # The first axis of this input selects a variant, and the second a row of that variant's sizes. The input has no
 # elements, so the choice is made once for each shape.
@@ -52,6 +54,8 @@ class Program:
     """The nodes that compute NUMBER. By default, the input VARIANT gives it."""
     data_file: str | None = None
     """The name of one file for all weights. By default, each large one has its own."""
+    files: WeightFiles | None = None
+    """The user's files, to which the model may refer. Without them, the directory gets all weights."""
     _read: set[str] = field(default_factory=set)
     _written: set[str] = field(default_factory=set)
     _nodes: list[onnx.Node] = field(default_factory=list)  # that precede the variants
@@ -94,12 +98,17 @@ class Program:
             return self.constants.add("constant " + digest(constant), to_numpy(constant))
         return batch_input(x.key, x.layout.dtype) if x.source == "batch" else f"{prefix}row {x.key}"
 
-    def declare(self, name: str, saved_as: str, initial: Array | onnx.StoredTensor | Sequence[int]) -> None:
-        """Makes a value change from sample to sample. It starts from an array, a file or zeros of a shape."""
+    def declare(
+        self, name: str, saved_as: str, initial: Array | torch.Tensor | onnx.StoredTensor | Sequence[int]
+    ) -> None:
+        """Makes a value change from sample to sample. It starts from elements, a file or zeros of a shape."""
         self._declared.add(name)
         start = "initial " + name
         if isinstance(initial, np.ndarray):
             self.constants.add(start, initial)
+        elif isinstance(initial, torch.Tensor):
+            if not self._add_reference(start, initial.detach(), torch.float32):
+                self.constants.add(start, to_numpy(initial))
         elif isinstance(initial, onnx.StoredTensor):
             self.constants.add_stored(start, initial)
         else:
@@ -126,9 +135,12 @@ class Program:
 
     def write_weights(self) -> None:
         """Writes the unwritten weights with the elements that they have now."""
-        for name in self.unwritten_weights():
-            self._add_frozen(self.variables[name])
-            self._written.add(name)
+        names = self.unwritten_weights()
+        with progress_bar(bool(names), desc="reading weights", total=len(names), unit="tensor", leave=False) as bar:
+            for name in names:
+                self._add_frozen(self.variables[name])
+                self._written.add(name)
+                bar.update()
 
     def _add_frozen(self, variable: Variable) -> None:
         """Adds a tensor that no step changes, unless an earlier call has. In int8, a large parameter gets 8 bits."""
@@ -137,12 +149,31 @@ class Program:
         if name in self.constants.tensors or stored in self.constants.tensors:
             return
         is_parameter = any(isinstance(x, torch.nn.Parameter) for x in variable.originals or ())
-        blocks = quantized(initial) if self.precision == "int8" and is_parameter else None
-        if blocks is None:
-            self.constants.add_tensor(name, torch.zeros(variable.shape) if initial is None else initial)
-            return
-        self.constants.add(stored, blocks)
-        self._nodes.append(onnx.node("idlemesh.DequantizeQ80", [stored], [name], shape=list(variable.shape)))
+        if initial is None:
+            self.constants.add_tensor(name, torch.zeros(variable.shape))
+        elif self.precision == "int8" and is_parameter and self._add_blocks(stored, initial):
+            self._nodes.append(onnx.node("idlemesh.DequantizeQ80", [stored], [name], shape=list(variable.shape)))
+        elif not self._add_reference(name, initial, initial.dtype):
+            self.constants.add_tensor(name, initial)
+
+    def _add_blocks(self, name: str, tensor: torch.Tensor) -> bool:
+        """Adds the bytes of a tensor in Q8_0, and reports whether it suits that format."""
+        if self.files and tensor.dtype in TYPE_NAMES and is_quantized(tensor):
+            reference = self.files.refer(tensor, Q8_0)
+            if reference:
+                self.constants.add_reference(name, [reference.length], torch.uint8, reference)
+                return True
+        blocks = quantized(tensor)
+        if blocks is not None:
+            self.constants.add(name, blocks)
+        return blocks is not None
+
+    def _add_reference(self, name: str, tensor: torch.Tensor, dtype: torch.dtype) -> bool:
+        """Adds a tensor in a type if one of the user's files has its elements, and reports whether one has."""
+        reference = self.files.refer(tensor, TYPE_NAMES[dtype]) if self.files and dtype in TYPE_NAMES else None
+        if reference:
+            self.constants.add_reference(name, tensor.shape, dtype, reference)
+        return reference is not None
 
     def selector_by_shape(self) -> list[onnx.Node]:
         """Returns the nodes that take NUMBER and ROW from the shape of VARIANT."""
@@ -158,6 +189,8 @@ class Program:
         The runner drops a variable that nothing uses, unless it is among the kept ones.
         """
         self.write_weights()
+        if self.files:
+            self.files.save(self.directory)
         keep = [value_name(name) for name in kept]
         nodes = [*self._nodes, *(self.selector_by_shape() if self.selector is None else self.selector)]
         nodes.append(onnx.node("idlemesh.Assign" if keep else "Identity", [NUMBER, *keep, *keep], ["chosen variant"]))

@@ -13,14 +13,14 @@ import numpy as np
 
 from .._base.errors import InvalidInput, Unsupported
 from .._base.tree import Array, to_numpy
-from .contract import VERSIONS
+from .contract import SOURCES_FILE, VERSIONS
 
 _TYPES = {"float32": 1, "uint8": 2, "int8": 3, "int16": 5, "int32": 6, "int64": 7, "bool": 9}
 _16_BIT_TYPES = {"float16": 10, "bfloat16": 16}
 _MIN_16_BIT_ELEMENTS = 1 << 12  # The runner keeps a smaller weight in the module's memory, as float32.
 _INLINE_BYTES = 256
-_OWN_FILE_BYTES = 1 << 20
-_ALIGNMENT = 64
+OWN_FILE_BYTES = 1 << 20
+ALIGNMENT = 64
 _IR_VERSION = 8
 _OPSET_VERSIONS = {"": 17, **VERSIONS}
 _EXTERNAL = 1  # This value of TensorProto's field data_location says that the elements are in another file.
@@ -272,6 +272,20 @@ class StoredTensor(NamedTuple):
     dtype: np.dtype[Any] = np.dtype(np.float32)
 
 
+class Reference(NamedTuple):
+    """Bytes of external data that meshctl makes from one of the user's files."""
+
+    location: str
+    offset: int
+    length: int
+
+
+def sources_in(directory: Path) -> dict[str, Path]:
+    """Returns the input that resolves the references of the model that was written to a directory, if it has any."""
+    path = directory / SOURCES_FILE
+    return {SOURCES_FILE: path} if path.exists() else {}
+
+
 def _external(location: str, offset: int, length: int) -> bytes:
     """Returns the fields of a TensorProto that locate its elements."""
     entries = {"location": location, "offset": str(offset), "length": str(length)}
@@ -318,6 +332,11 @@ class Initializers:
         data = _external(tensor.location, tensor.offset, tensor.dtype.itemsize * math.prod(tensor.shape))
         self.tensors[name] = _tensor_header(name, tensor.shape, type_number(tensor.dtype)) + data
 
+    def add_reference(self, name: str, shape: Sequence[int], dtype: Any, reference: Reference) -> None:
+        """Adds a constant whose elements need not be written. It keeps a 16-bit floating-point type."""
+        kind = _16_BIT_TYPES.get(str(dtype).removeprefix("torch.")) or type_number(dtype)
+        self.tensors[name] = _tensor_header(name, shape, kind) + _external(*reference)
+
     def _add(self, name: str, array: Array, kind: int) -> str:
         if name not in self.tensors:
             if array.nbytes <= _INLINE_BYTES:
@@ -329,10 +348,10 @@ class Initializers:
 
     def _write_external(self, array: Array) -> bytes:
         """Writes a tensor's elements to a file, and returns the fields that locate them."""
-        location = f"weights-{len(self.tensors)}.bin" if array.nbytes >= _OWN_FILE_BYTES else "weights.bin"
+        location = f"weights-{len(self.tensors)}.bin" if array.nbytes >= OWN_FILE_BYTES else "weights.bin"
         location = self._data_file or location
         with (self._directory / location).open("ab") as file:
-            file.write(bytes(-file.tell() % _ALIGNMENT))
+            file.write(bytes(-file.tell() % ALIGNMENT))
             offset = file.tell()
             file.write(np.ascontiguousarray(array).data)
         return _external(location, offset, array.nbytes)

@@ -10,6 +10,7 @@ from .._base.tree import Array
 
 Precision: TypeAlias = Literal["float32", "int8"]
 
+Q8_0 = "Q8_0"
 # A block of GGUF's format Q8_0 has a float16 scale and 32 signed bytes.
 _BLOCK = np.dtype([("scale", "<f2"), ("integers", "i1", 32)])
 _UNIT = 64  # The runner needs an even number of blocks.
@@ -30,15 +31,30 @@ def _suits_blocks(weight: Any) -> bool:
     return bool(weight.is_floating_point() and weight.dim() >= 2 and count >= _MIN_ELEMENTS and count % _UNIT == 0)
 
 
+def q8_bytes(elements: int) -> int:
+    return int(elements // _BLOCK["integers"].shape[0] * _BLOCK.itemsize)
+
+
+def is_quantized(weight: Any) -> bool:
+    """Reports whether quantized returns blocks for a weight of 16 or 32 bits, without computing them."""
+    if not _suits_blocks(weight):
+        return False
+    least, most = map(float, weight.aminmax())  # Both are NaN if any element is.
+    return _MAGNITUDES[0] <= max(-least, most) <= _MAGNITUDES[1]
+
+
 def stored_bytes(weight: Any, precision: Precision) -> int:
     """Returns about the device memory of a frozen weight."""
     if precision == "int8" and _suits_blocks(weight):
-        return int(weight.numel() // _BLOCK["integers"].shape[0] * _BLOCK.itemsize)
+        return q8_bytes(weight.numel())
     return int(weight.numel() * min(weight.element_size(), 4))
 
 
 def quantized(weight: Any) -> Array | None:
-    """Returns the bytes of a frozen weight in Q8_0, or None if it should keep its type."""
+    """Returns the bytes of a frozen weight in Q8_0, or None if it should keep its type.
+
+    Package mesh/internal/recode must give the same bytes.
+    """
     torch = sys.modules["torch"]
     if not _suits_blocks(weight):
         return None

@@ -20,7 +20,7 @@ from .._base.options import JobOptions
 from .._base.tree import Array, is_pipeline, is_tensor
 from .._base.versions import check_torch
 from .._client.jobs import Job, Quote, quote, submit
-from .._format.onnx import input_names
+from .._format.onnx import input_names, sources_in
 from .._format.precision import Precision, runner_arguments
 from .._format.samples import Samples, outputs_of
 
@@ -115,7 +115,8 @@ def _parts(convert: Callable[[Path], Model], batches: Iterator[Any], directory: 
                 break
         if not hints:
             return
-        yield _Part(model, model.file(), samples.inputs, min(shards, len(hints)), hints)
+        file = model.file()
+        yield _Part(model, file, {**samples.inputs, **sources_in(directory)}, min(shards, len(hints)), hints)
         shutil.rmtree(directory / "in")
         if model.is_full():
             shutil.rmtree(directory)

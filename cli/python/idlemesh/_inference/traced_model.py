@@ -20,6 +20,7 @@ from .._capture.state import State
 from .._compile.compare import Comparison, warn_skipped
 from .._compile.program import MAX_VARIANTS, Program, batch_inputs, require_room, selection
 from .._compile.replay import NO_SLOTS, lower
+from .._compile.weight_files import WeightFiles
 from .._dynamic_shapes.families import stand_in
 from .._format.precision import Precision
 from .._ops.aten import DATA_DEPENDENT
@@ -58,7 +59,7 @@ class TracedModel:
         self._model, self._compares = model, compare
         self._state = State({"": model})
         self._tracer, self._weights = Tracer(self._state), Weights(trace_every_step)
-        self._program = Program(directory, self._weights.variables, precision)
+        self._program = Program(directory, self._weights.variables, precision, files=WeightFiles(model.modules))
         self._traces = TraceCache[_Result]("the module", self._state, trace_every_step)
         self._by_graph: dict[Hashable, _Result] = {}
         self._last = Recording()

@@ -31,6 +31,7 @@ from .._compile.program import (
 )
 from .._compile.replay import NO_SLOTS, WHOLE, lower
 from .._compile.updates import order_updates
+from .._compile.weight_files import WeightFiles
 from .._dynamic_shapes.formulas import Point
 from .._dynamic_shapes.resizing import Resizer
 from .._format import onnx
@@ -98,6 +99,7 @@ class TrainingJob:
         self._tensors = [WHOLE + name for name in tensors]
         self._variables = steps.state.variables
         self._program = Program(self.model.parent, self._variables, self._precision, types=self.samples.types)
+        self._program.files = WeightFiles.of(steps.state)
         gradients = {name for name in steps.state.view.tensors if self._variables[name].is_gradient}
         self._pending = gradients - steps.checks.discarded if is_last else gradients
         uses, lowered = self._joined_uses()
@@ -133,6 +135,7 @@ class TrainingJob:
         self._program.pin_small_parameters()
         outputs = [METRICS_OUTPUT, METRIC_NAMES_OUTPUT, *output_names(len(self._tensors))]
         self._program.save(outputs, kept=[JOURNAL, *self._kept])
+        self.inputs |= onnx.sources_in(self.model.parent)
 
     def _find_changing(self, variants: Sequence[Variant]) -> None:
         self.read = {x.key for variant in variants for x in variant.part.inputs if x.source == "variable"}
@@ -262,7 +265,7 @@ class TrainingJob:
                 f"{variable.name} changes and holds an integer above {LARGEST_EXACT_INTEGER}, which would be rounded"
             )
         if initial is not None and not _is_zero(initial):
-            self._program.declare(variable.name, saved_as, to_numpy(initial))
+            self._program.declare(variable.name, saved_as, initial)
         elif variable.dtype.is_floating_point:
             self._program.declare(variable.name, saved_as, variable.shape)
         else:

@@ -6,9 +6,11 @@ from pathlib import Path
 from typing import Any
 
 import numpy as np
+import torch
 
 from ..._base.errors import InvalidInput, warn
 from ..._base.tree import Array
+from ..._compile.weight_files import WeightFiles
 from ..._format.contract import DATA_INPUT, SCRIPT_INPUT
 from ..._format.precision import Precision
 from .scripts import FLAGS, IMAGES, Pool, ScriptedProgram, encode_script
@@ -22,7 +24,8 @@ class TracedPipeline:
         self, pipeline: Any, directory: Path, compare: bool, precision: Precision, trace_every_step: bool
     ) -> None:
         self._tracer = PipelineTracer(pipeline, compare, trace_every_step)
-        self._program = ScriptedProgram(directory, self._tracer.weights, precision)
+        files = WeightFiles(lambda: (x for x in vars(pipeline).values() if isinstance(x, torch.nn.Module)))
+        self._program = ScriptedProgram(directory, self._tracer.weights, precision, files=files)
 
     def prepare(self, batch: Any) -> tuple[dict[str, Array], Any, int]:
         if not isinstance(batch, (str, Mapping)):

@@ -15,6 +15,7 @@ from ..._base.errors import Unsupported
 from ..._base.tree import Array
 from ..._compile.program import HOST_VALUES, MAX_VARIANTS, VARIANT, Program, value_name
 from ..._compile.replay import NO_SLOTS, lower
+from ..._compile.weight_files import WeightFiles
 from ..._format import onnx
 from ..._format.contract import DATA_INPUT, SCRIPT_INPUT
 from ..._format.precision import Precision, stored_bytes
@@ -79,10 +80,17 @@ def _component_of(part: Segment | NetworkStep) -> Component | None:
 class ScriptedProgram:
     """A model file with a graph for each distinct step."""
 
-    def __init__(self, directory: Path, weights: Weights, precision: Precision, data_file: str | None = None) -> None:
+    def __init__(
+        self,
+        directory: Path,
+        weights: Weights,
+        precision: Precision,
+        data_file: str | None = None,
+        files: WeightFiles | None = None,
+    ) -> None:
         renamed = [onnx.node("Identity", [SCRIPT_INPUT], [VARIANT]), onnx.node("Identity", [DATA_INPUT], [HOST_VALUES])]
         self._weights = weights
-        self._program = Program(directory, weights.variables, precision, data_file=data_file)
+        self._program = Program(directory, weights.variables, precision, data_file=data_file, files=files)
         self._program.selector = [*renamed, *self._program.selector_by_shape()]
         self._program.types = {SCRIPT_INPUT: np.dtype(np.int64), DATA_INPUT: np.dtype(np.float32)}
         self._graphs: dict[Hashable, int] = {}
