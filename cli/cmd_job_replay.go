@@ -14,6 +14,7 @@ import (
 	"github.com/urfave/cli/v2"
 	"lukechampine.com/blake3"
 
+	"idlemesh/cli/internal/bundled"
 	"idlemesh/cli/jobspec"
 	"idlemesh/cli/localnode"
 	"idlemesh/cli/term"
@@ -275,6 +276,9 @@ func withPool(ctx context.Context, compute bool, cache string, do func(context.C
 	ctx, cancel := context.WithCancel(ctx)
 	cfg := sandbox.Config{Log: slog.New(slog.DiscardHandler), Device: auditor.Device, Dir: cache, Cache: 128 << 20}
 	cfg.Memory = 4<<30 + sandbox.WorkerOverhead // No provider grants a task more.
+	if cache != "" {
+		cfg.Release = bundled.Release(cache, false)
+	}
 	if compute {
 		cfg.Device, cfg.CPUMemory = "cpu", localnode.OwnMemory()
 	}

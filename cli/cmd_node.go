@@ -15,6 +15,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"idlemesh/cli/internal/bundled"
 	"idlemesh/cli/internal/presence"
 	"idlemesh/cli/jobspec"
 	"idlemesh/cli/localnode"
@@ -164,6 +165,7 @@ func (t commands) nodeRun(c *cli.Context) error {
 	case err != nil:
 		return err
 	case ok:
+		cfg.Workers.Release = bundled.Release(localnode.NodeBase(dir), true)
 		return t.runMember(c, u, m, cfg)
 	case cfg.Gateway || cfg.Keeper || cfg.Witness:
 		return term.Usage("meshctl mesh init",

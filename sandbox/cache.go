@@ -13,12 +13,13 @@ import (
 	"time"
 
 	"idlemesh/sandbox/frame"
+	"idlemesh/sandbox/internal/codecache"
 	"idlemesh/sandbox/internal/sharedcode"
 )
 
 // Compiled modules are cached in Config.Dir, in one directory per tenant and one subdirectory per module. Each entry
-// is written by a dedicated process that runs no guest code. A worker reads its tenant's entries through hard links
-// in a private directory.
+// is written by a dedicated process that runs no guest code, or copied from Config.Release. A worker reads its
+// tenant's entries through hard links in a private directory.
 
 // smallModule is the size in bytes up to which the worker compiles a module itself, because that is faster than
 // starting a compiler process.
@@ -62,7 +63,7 @@ func (p *Pool) ensureCompiled(
 		return end, false, nil
 	}
 	entry := p.cfg.entry(tenant, s.Module, w.hello.Version)
-	if _, err := os.Stat(entry); err != nil {
+	if !codecache.IsSealed(entry) {
 		if end, err = p.compile(ctx, entry, s, h); err != nil || end.End != Exited {
 			return end, true, err
 		}
@@ -114,39 +115,69 @@ func (p *Pool) Erase(tenant string) error {
 	return os.RemoveAll(p.cfg.tenantDir(tenant))
 }
 
-// compile compiles a module in a separate process, within the run's time limit, and moves the output into the cache
-// after that process has exited.
-func (p *Pool) compile(ctx context.Context, entry string, s Spec, h Host) (Result, error) {
+// A compilation is the task of one compiler process.
+type compilation struct {
+	dir        string // receives the code
+	module     Input
+	host       Host
+	limits     Limits
+	trusted    bool // the module belongs to Config.Release
+	background bool // no run has asked for the module
+}
+
+// compile creates a tenant's cache entry within the run's time limit, or replaces a damaged one.
+func (p *Pool) compile(ctx context.Context, entry string, s Spec, h Host) (end Result, _ error) {
 	dir, err := p.workerDir()
 	if err != nil {
 		return Result{}, err
 	}
 	defer os.RemoveAll(dir)
-	share := p.loadSharedCode(s.Module, dir)
-	w, err := p.startIn(ctx, nil, frame.Setup{Dir: dir, Compiles: true})
+	c := compilation{dir: dir, module: s.Module, host: h, limits: s.Limits}
+	if wasm := p.cfg.Release.find(s.Module, h); wasm != nil {
+		end, err = p.copyReleaseCode(ctx, c, wasm)
+	} else {
+		end, err = p.runCompiler(ctx, c)
+	}
+	if err != nil || end.End != Exited {
+		return end, err
+	}
+	if err := errors.Join(codecache.Seal(dir), os.RemoveAll(entry), os.MkdirAll(filepath.Dir(entry), 0o700),
+		os.Rename(dir, entry), prune(p.cfg.Dir, p.cacheSize())); err != nil {
+		p.cfg.Log.Warn("cannot cache compiled module", "err", err)
+	}
+	return end, nil
+}
+
+// runCompiler compiles a module in a separate process, and returns after that process has exited.
+func (p *Pool) runCompiler(ctx context.Context, c compilation) (Result, error) {
+	if !c.background {
+		p.activity.begin()
+		defer p.activity.end()
+	}
+	share := p.loadSharedCode(c.module, c.dir)
+	w, err := p.startIn(ctx, nil, frame.Setup{Dir: c.dir, Compiles: true, Trusted: c.trusted})
 	if err != nil {
 		return Result{}, err
 	}
-	only := Spec{Module: s.Module, Limits: s.Limits}
+	if c.background { // Other work needs the cores now, so there is no grace period.
+		stop := context.AfterFunc(ctx, func() { w.end(errIdle) })
+		defer stop()
+	}
+	only := Spec{Module: c.module, Limits: c.limits}
 	body, err := frame.Encode(only)
 	if err == nil {
 		err = w.conn.Send(frame.TypeBind, 0, nil)
 	}
 	var end Result
 	if err == nil {
-		end, err = p.serve(ctx, w, only, h, body)
+		end, err = p.serve(ctx, w, only, c.host, body)
 	}
 	w.end(errIdle)
 	<-w.gone
-	if err != nil || end.End != Exited {
-		return end, err
+	if err == nil && end.End == Exited {
+		share()
 	}
-	share()
-	if err := errors.Join(os.MkdirAll(filepath.Dir(entry), 0o700), os.Rename(dir, entry),
-		prune(p.cfg.Dir, p.cacheSize())); err != nil {
-		p.cfg.Log.Warn("cannot cache compiled module", "err", err)
-	}
-	return end, nil
+	return end, err
 }
 
 // loadSharedCode gives a compiler the machine code that another test has made of the module, and returns a function

@@ -87,6 +87,8 @@ func (p *Pool) ExecuteOn(ctx context.Context, tenant string, on record.DeviceSet
 	if r, ended, err := p.ensureCompiled(ctx, tenant, tw, s, h); ended {
 		return p.countResult(r, err)
 	}
+	p.activity.begin()
+	defer p.activity.end()
 	leave, err := p.reserveVRAM(ctx, tw, s.Limits.VRAM)
 	if err != nil {
 		if ctx.Err() != nil {

@@ -127,6 +127,8 @@ func (d *Device) converse(
 func (p *Pool) queryWorker(
 	ctx context.Context, devices []*Device, s frame.Setup, talk func(*worker) (frame.Measured, error),
 ) (frame.Hello, frame.Measured, error) {
+	p.activity.begin()
+	defer p.activity.end()
 	s.Measures = true
 	w, err := p.launch(ctx, devices, s)
 	if err != nil {

@@ -14,6 +14,7 @@ import (
 	"syscall"
 	"time"
 
+	"idlemesh/cli/internal/bundled"
 	"idlemesh/cli/term"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/client"
@@ -65,6 +66,9 @@ type Running struct {
 // cancelling ctx has no effect, and the node runs until Stop is called.
 func Run(ctx context.Context, s *NodeLock, key identity.Key, m SignedMesh, c node.Config) (*Running, error) {
 	c.Dir, c.Version = s.base, Version().Version
+	if c.Workers.Release == nil {
+		c.Workers.Release = bundled.Release(c.Dir, false)
+	}
 	n, err := node.Open(key, m, c)
 	if err != nil {
 		return nil, Explain(err, c)

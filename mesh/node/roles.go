@@ -55,6 +55,7 @@ func (n *Node) openChecker() error {
 		pool := sandbox.NewPool(sandbox.Config{
 			Start: n.cfg.Workers.Start, Device: device, CPUMemory: n.cfg.CheckMemory, Dir: filepath.Join(n.cfg.Dir, dir),
 			Memory: max(n.cfg.Workers.Memory, 2<<30), Spares: -1, Slots: 2, Log: n.cfg.Log,
+			Release: n.cfg.Workers.Release,
 		})
 		n.runs = append(n.runs, pool.Run)
 		return pool

@@ -11,6 +11,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"slices"
 	"sync"
 	"time"
 
@@ -227,6 +228,7 @@ func (p *Provider) Run(ctx context.Context) error {
 	watch.Go(func() { p.disputes.AppealFindings(ctx) })
 	defer watch.Wait()
 	p.watchDevices(ctx, &watch)
+	watch.Go(func() { p.cfg.Pool.Precompile(ctx, p.isForSale) })
 	var advertsDue time.Time
 	for {
 		membersChanged := wire.MembersChanged(p.cfg.Open)
@@ -256,6 +258,13 @@ func (p *Provider) Run(ctx context.Context) error {
 			}
 		}
 	}
+}
+
+// isForSale reports whether the owner lets the node use any device now.
+func (p *Provider) isForSale() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return slices.ContainsFunc(p.devices, func(d *device) bool { return p.openLocked(d, p.now()) })
 }
 
 // shutdown stops accepting leases, lets tasks that support snapshots save their state, and cancels the other tasks.

@@ -28,7 +28,7 @@ func (e *Engine) Compile(ctx context.Context, module sandbox.Input, h sandbox.Ho
 
 // compile returns the machine code of a module, using the cache in Config.Dir if possible.
 func (e *Engine) compile(ctx context.Context, wasm []byte) (wazero.CompiledModule, error) {
-	ctx = experimental.WithCompilationWorkers(ctx, 2)
+	ctx = experimental.WithCompilationWorkers(ctx, e.cfg.CompileThreads)
 	code, err := e.rt.CompileModule(ctx, wasm)
 	if !errors.Is(err, fs.ErrPermission) {
 		return code, err

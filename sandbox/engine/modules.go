@@ -3,7 +3,6 @@ package engine
 import (
 	"context"
 	"crypto/sha256"
-	"errors"
 	"fmt"
 	"sync"
 
@@ -42,7 +41,7 @@ type module struct {
 type moduleCache struct {
 	eng *Engine
 
-	compile sync.Mutex // serialises compilation, which already uses two threads per module
+	compile sync.Mutex // serialises compilation, which already uses several threads per module
 
 	mu     sync.Mutex
 	names  map[sandbox.Input][32]byte // content hash of each known input
@@ -79,7 +78,7 @@ func (ms *moduleCache) get(ctx context.Context, name sandbox.Input, h sandbox.Ho
 	if m := ms.lookupHash(name, hash); m != nil {
 		return m, nil
 	}
-	metered, err := ms.eng.rewritten(wasm, hash)
+	metered, bound, err := ms.eng.rewritten(wasm, hash)
 	if err != nil {
 		return nil, err
 	}
@@ -91,20 +90,10 @@ func (ms *moduleCache) get(ctx context.Context, name sandbox.Input, h sandbox.Ho
 		return nil, badModule{err}
 	}
 	m := &module{hash: hash, size: expansion * uint64(len(metered)), code: code}
-	if err := m.detectEntry(wasm); err != nil {
-		return nil, badModule{errors.Join(err, code.Close(ctx))}
+	if _, isCommand := code.ExportedFunctions()["_start"]; !isCommand {
+		m.steps, m.noSnapshot = true, bound
 	}
 	return ms.add(ctx, name, m), nil
-}
-
-// detectEntry determines whether the module is run through _start or through step.
-func (m *module) detectEntry(wasm []byte) error {
-	if _, ok := m.code.ExportedFunctions()["_start"]; ok {
-		return nil
-	}
-	scanned, err := sandbox.Admit(wasm)
-	m.steps, m.noSnapshot = true, scanned.Bound
-	return err
 }
 
 func (ms *moduleCache) lookupName(name sandbox.Input) *module {

@@ -1,50 +1,55 @@
 package engine
 
 import (
-	"crypto/sha256"
+	"bytes"
+	"encoding/binary"
 	"fmt"
+	"hash/crc32"
 	"os"
 	"path/filepath"
+	"slices"
 
 	"idlemesh/sandbox"
 	"idlemesh/sandbox/wasmbin"
 )
 
-// rewritten returns the module validated and instrumented for metering. The result is cached in Config.Dir because
-// rewriting takes as long as loading machine code. Trusting the cache adds no risk, since write access to Dir already
-// allows running machine code. The error is a badModule.
-func (e *Engine) rewritten(wasm []byte, hash [32]byte) ([]byte, error) {
-	path := filepath.Join(e.cfg.Dir, fmt.Sprintf("%x.v%d", hash, wasmbin.Version))
+// rewritten returns the module validated and instrumented for metering, and its wasmbin.Module.Bound. Both are cached
+// in Config.Dir because scanning takes as long as loading machine code. Trusting the cache adds no risk, since write
+// access to Dir already allows running machine code. The error is a badModule.
+func (e *Engine) rewritten(wasm []byte, hash [32]byte) (metered []byte, bound string, _ error) {
+	separator := []byte{0}
+	path := filepath.Join(e.cfg.Dir, fmt.Sprintf("%x.metered-v%d", hash, wasmbin.Version))
 	if e.cfg.Dir != "" {
-		if b, ok := readSummed(path); ok {
-			return b, nil
+		if text, metered, ok := bytes.Cut(readSummed(path), separator); ok {
+			return metered, string(text), nil
 		}
 	}
-	b, _, err := sandbox.Meter(wasm)
+	metered, scanned, err := sandbox.Meter(wasm)
 	if err != nil {
-		return nil, badModule{err}
+		return nil, "", badModule{err}
 	}
-	if e.cfg.Dir != "" {
-		_ = writeSummed(path, b) // on failure, the next process rewrites the module again
+	if e.cfg.Dir != "" { // On failure, the next process rewrites the module again.
+		_ = writeSummed(path, slices.Concat([]byte(scanned.Bound), separator, metered))
 	}
-	return b, nil
+	return metered, scanned.Bound, nil
 }
 
-// readSummed reads a file written by writeSummed and reports whether its checksum matches.
-func readSummed(path string) ([]byte, bool) {
+func checksum(b []byte) uint32 { return crc32.Checksum(b, crc32.MakeTable(crc32.Castagnoli)) }
+
+// readSummed reads a file written by writeSummed. It returns nil unless the checksum matches.
+func readSummed(path string) []byte {
 	b, err := os.ReadFile(path)
-	if err != nil || len(b) < sha256.Size {
-		return nil, false
+	end := len(b) - crc32.Size
+	if err != nil || end < 0 || binary.BigEndian.Uint32(b[end:]) != checksum(b[:end]) {
+		return nil
 	}
-	sum := sha256.Sum256(b[sha256.Size:])
-	return b[sha256.Size:], [sha256.Size]byte(b) == sum
+	return b[:end]
 }
 
-// writeSummed writes b, prefixed with its SHA-256 checksum. The checksum lets readers reject a partial file.
+// writeSummed writes b and its checksum, which lets readers reject a partial file.
 func writeSummed(path string, b []byte) error {
 	// Remove an existing file instead of overwriting it, because it may be a hard link to a cache file that other
 	// workers use.
 	_ = os.Remove(path)
-	sum := sha256.Sum256(b)
-	return os.WriteFile(path, append(sum[:], b...), 0o600)
+	return os.WriteFile(path, binary.BigEndian.AppendUint32(b, checksum(b)), 0o600)
 }

@@ -3,6 +3,8 @@ package worker
 import (
 	"fmt"
 	"runtime"
+
+	"idlemesh/sandbox/frame"
 )
 
 // limitThreads keeps the process to n CPU threads, unless n is zero. It must run before a driver starts its own
@@ -16,4 +18,14 @@ func limitThreads(n int) error {
 		return fmt.Errorf("limit the worker to %d CPUs: %w", n, err)
 	}
 	return nil
+}
+
+// compileThreads returns engine.Config.CompileThreads. A tenant's module keeps the default, because nobody pays for
+// compiling, and a hostile function can take much memory on each thread.
+func compileThreads(s frame.Setup) int {
+	const memoryPerThread = 128 << 20
+	if !s.Trusted {
+		return 0
+	}
+	return min(runtime.GOMAXPROCS(0), int(s.Memory/memoryPerThread))
 }

@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 
 	"idlemesh/mesh/durable"
 )
@@ -62,6 +63,26 @@ func Load(name string, build Builder) ([]byte, error) {
 		store(cache, name, wasm)
 	}
 	return wasm, err
+}
+
+// Paths returns the file of each module that is installed or has been built, by name.
+func Paths() map[string]string {
+	paths := map[string]string{}
+	sourceHash := sync.OnceValue(func() string { return hashOf(sourceTree()) })
+	dirs := installDirs()
+	for _, name := range Names() {
+		found := func(path string) bool {
+			_, err := os.Stat(path)
+			if err == nil {
+				paths[name] = path
+			}
+			return err == nil
+		}
+		if !slices.ContainsFunc(dirs, func(dir string) bool { return found(filepath.Join(dir, name+".wasm")) }) {
+			found(cachePath(name, sourceHash()))
+		}
+	}
+	return paths
 }
 
 // installDirs returns the directories in which a release installs its modules.

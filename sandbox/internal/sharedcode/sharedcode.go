@@ -30,11 +30,14 @@ type Entry struct {
 	dir  string
 }
 
+// Enabled reports whether this process shares code, as it does only in tests.
+func Enabled() bool { return filepath.IsAbs(os.Getenv(Variable)) }
+
 // Find returns the entry of a module, or false if this process shares no code. The key is the module's size, because
 // each tenant encrypts a module into a blob with another name. Modules of equal size have separate files in one entry.
 func Find(size int64) (Entry, bool) {
 	root := os.Getenv(Variable)
-	return Entry{Root: root, dir: filepath.Join(root, "modules", fmt.Sprint(size))}, filepath.IsAbs(root)
+	return Entry{Root: root, dir: filepath.Join(root, "modules", fmt.Sprint(size))}, Enabled()
 }
 
 // Load copies the machine code, if there is any, into a compiler's directory.

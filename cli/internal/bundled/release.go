@@ -1,0 +1,28 @@
+package bundled
+
+import (
+	"cmp"
+	"path/filepath"
+	"slices"
+
+	"idlemesh/cli/internal/usercache"
+	"idlemesh/sandbox"
+)
+
+// Release returns the cache of the bundled modules' machine code. It is in the user's cache directory, or else in
+// fallback, as for a system service. With precompile, a provider compiles the modules that run models ahead of use. The
+// other modules are examples, which few nodes ever run.
+func Release(fallback string, precompile bool) *sandbox.Release {
+	dir := cmp.Or(usercache.Dir("code"), filepath.Join(fallback, "code"))
+	return sandbox.NewRelease(dir, func() (modules []sandbox.ReleaseModule) {
+		runners := []string{"onnx", "chat", "infer", "finetune", "generate", "multichat"}
+		paths := Paths()
+		for i, name := range slices.Concat(runners, Names()) {
+			if path, ok := paths[name]; ok {
+				modules = append(modules, sandbox.ReleaseModule{Path: path, Precompile: precompile && i < len(runners)})
+				delete(paths, name)
+			}
+		}
+		return modules
+	})
+}

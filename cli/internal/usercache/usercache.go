@@ -1,0 +1,33 @@
+// Package usercache locates the caches that all homes of a user share.
+//
+// Their files may be deleted at any time, and concurrent processes may use them.
+package usercache
+
+import (
+	"os"
+	"path/filepath"
+)
+
+// Variable is the environment variable that moves the caches.
+const Variable = "IDLEMESH_CACHE"
+
+// Dir creates the directory of one cache and returns its absolute path, or "" if the user cannot write there.
+func Dir(name string) string {
+	root := os.Getenv(Variable)
+	if root == "" {
+		user, err := os.UserCacheDir()
+		if err != nil {
+			return ""
+		}
+		root = filepath.Join(user, "idlemesh")
+	}
+	dir, err := filepath.Abs(filepath.Join(root, name))
+	if err != nil || os.MkdirAll(dir, 0o700) != nil {
+		return ""
+	}
+	probe, err := os.MkdirTemp(dir, "probe")
+	if err != nil || os.Remove(probe) != nil {
+		return ""
+	}
+	return dir
+}
