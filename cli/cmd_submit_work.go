@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"os"
 	"path/filepath"
 	"strconv"
 	"strings"
@@ -15,6 +16,7 @@ import (
 	"time"
 
 	"github.com/urfave/cli/v2"
+	"golang.org/x/sync/errgroup"
 
 	"idlemesh/cli/jobspec"
 	"idlemesh/cli/localnode"
@@ -26,6 +28,9 @@ import (
 	"idlemesh/mesh/pool"
 	"idlemesh/sandbox"
 )
+
+// defaultTaskMemory is the limit in bytes that a submission gets if it names none.
+const defaultTaskMemory = 1 << 30
 
 // measureWork returns the work of a job whose kernels' results do not affect what it does next. It runs every task in a
 // local sandbox, which counts fuel and meters the kernels without computing them.
@@ -48,7 +53,7 @@ func measureWork(ctx context.Context, c *cli.Context, cl *client.Client, o *jobs
 	if spec.DeviceRequests, err = cl.HasDeviceRequests(ctx, o.Request); err != nil {
 		return nil, fmt.Errorf("submit: %w", err)
 	}
-	spec.Limits.Memory = cmp.Or(spec.Limits.Memory, 1<<30) // A submission has the same default.
+	spec.Limits.Memory = cmp.Or(spec.Limits.Memory, defaultTaskMemory)
 	for _, f := range files {
 		spec.Inputs[f.Path] = sandbox.Input{Blob: f.Path, Size: f.Size()}
 	}
@@ -104,10 +109,11 @@ type workMeter struct {
 
 func (m workMeter) run(ctx context.Context, shard int, args ...string) (sandbox.Usage, error) {
 	spec := m.spec
+	spec.Env = maps.Clone(spec.Env)
 	spec.Env["MESH_SHARD_INDEX"] = strconv.Itoa(shard)
 	spec.Args = append(args, spec.Args...)
 	ctx, cancel := context.WithCancel(ctx)
-	host := echoHost{m.host, make(chan sandbox.Request)}
+	host := echoHost{&dryHost{module: m.host.module, files: m.host.files}, make(chan sandbox.Request)}
 	var echoing sync.WaitGroup
 	echoing.Go(func() { host.echo(ctx) })
 	r, err := m.pool.Execute(ctx, "dry run", spec, host)
@@ -118,7 +124,7 @@ func (m workMeter) run(ctx context.Context, shard int, args ...string) (sandbox.
 	}
 	if r.End != sandbox.Exited || r.Exit != 0 {
 		return r.Usage, term.Usage("", "submit: task %d would fail: %s", shard,
-			term.Clean(cmp.Or(r.Error, m.host.stderr.String())))
+			term.Clean(cmp.Or(r.Error, host.stderr.String())))
 	}
 	return r.Usage, nil
 }
@@ -141,15 +147,27 @@ func (m workMeter) runShards(ctx context.Context, shards int) (work marketcmd.Wo
 	return work, nil
 }
 
+// runPreview meters one pass over a preview's samples, and two. Both run at once if they surely fit into the worker.
+func (m workMeter) runPreview(ctx context.Context, shard int, p jobspec.Preview) (once, twice sandbox.Usage, _ error) {
+	var runs errgroup.Group
+	if !m.spec.DeviceRequests || m.spec.Limits.Memory > defaultTaskMemory {
+		runs.SetLimit(1)
+	}
+	for i, usage := range []*sandbox.Usage{&once, &twice} {
+		runs.Go(func() (err error) {
+			*usage, err = m.run(ctx, shard, p.Argument(i+1))
+			return err
+		})
+	}
+	err := runs.Wait()
+	return once, twice, err
+}
+
 // extrapolate runs a preview's samples once, and then twice. The difference is their cost without that of loading,
 // tracing and saving, which a long run pays only once.
 func (m workMeter) extrapolate(ctx context.Context, p jobspec.Preview) (marketcmd.Work, error) {
 	work := marketcmd.Work{Estimated: true}
-	once, err := m.run(ctx, 0, p.Argument(1))
-	if err != nil {
-		return work, err
-	}
-	twice, err := m.run(ctx, 0, p.Argument(2))
+	once, twice, err := m.runPreview(ctx, 0, p)
 	if err != nil {
 		return work, err
 	}
@@ -168,11 +186,7 @@ func (m workMeter) addExchange(
 ) (marketcmd.Work, error) {
 	m.spec.Env["MESH_POOL"] = strconv.Itoa(ranks)
 	m.spec.Env["MESH_SHARD_COUNT"] = strconv.Itoa(ranks)
-	once, err := m.run(ctx, 1, e.Step.Argument(1))
-	if err != nil {
-		return alone, err
-	}
-	twice, err := m.run(ctx, 1, e.Step.Argument(2))
+	once, twice, err := m.runPreview(ctx, 1, e.Step)
 	if err != nil {
 		return alone, err
 	}
@@ -191,7 +205,7 @@ func (m workMeter) addExchange(
 }
 
 // dryRunCache returns a directory for the compiled runner, because compiling takes longer than most dry runs. Pools
-// cannot share it, so the result is empty while another process has it, and also if the home is read-only.
+// cannot share it, so the result is temporary while another process has it, and also if the home is read-only.
 func dryRunCache(c *cli.Context) (dir string, release func()) {
 	home, err := localnode.Home(c)
 	if err == nil {
@@ -202,7 +216,10 @@ func dryRunCache(c *cli.Context) (dir string, release func()) {
 			return dir, func() { lock.Release() }
 		}
 	}
-	return "", func() {}
+	if dir, err = os.MkdirTemp("", "idlemesh-"); err != nil {
+		return "", func() {}
+	}
+	return dir, func() { os.RemoveAll(dir) }
 }
 
 // modulePrefix cannot start the path of an input, because those are relative. The hash after it is the key of the

@@ -25,7 +25,7 @@ const uploadChunk = 1 << 20
 // Load returns a read-only buffer of the given size. The fill callback supplies the contents, chunk by chunk in
 // ascending order. If a buffer with this name is already cached on the device, Load reuses it without calling the
 // callback, so equal names must mean equal contents. A cached buffer still counts fully against the session's quota,
-// so a run's limits do not depend on earlier runs. Close interrupts a Load.
+// so a run's limits do not depend on earlier runs. Close interrupts a Load. The Replay device never calls fill.
 func (s *Session) Load(name string, size uint64, fill func(off uint64, p []byte) error) (kernel.Buffer, error) {
 	s.mu.Lock()
 	err := s.checkAllocLocked(size)
@@ -108,6 +108,9 @@ func (d *Device) uploadWeights(stop <-chan struct{}, w *weights, fill func(uint6
 }
 
 func (d *Device) copyIn(stop <-chan struct{}, b kernel.Buffer, size uint64, fill func(uint64, []byte) error) error {
+	if _, discards := d.b.(*noopBackend); discards { // Metering a model then takes no time for its gigabytes.
+		return nil
+	}
 	host := make([]byte, min(size, uploadChunk))
 	for off := uint64(0); off < size; off += uint64(len(host)) {
 		select {

@@ -353,3 +353,16 @@ func TestInputsFeedKernels(t *testing.T) {
 		t.Errorf("twice the input is %v, %v", got, err)
 	}
 }
+
+func TestReplayDeviceReadsNoWeights(t *testing.T) {
+	d, err := gpu.Open(gpu.Replay, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer d.Close()
+	s := d.Session(0, kernel.Reference{})
+	defer s.Close()
+	if _, err := s.Load("weights", 16<<30, func(uint64, []byte) error { return errors.New("read") }); err != nil {
+		t.Error(err)
+	}
+}

@@ -231,13 +231,20 @@ func (l *problemList) add(sample string, err error) {
 // shapes. The map has the number of elements of those first samples.
 func (l *problemList) checkSamples(j *job.Job) (firsts []int, sizes map[int]int) {
 	seen, sizes := map[string]int{}, map[int]int{}
+	var previous []onnx.Tensor
+	isScripted := j.Model.IsScripted()
 	for position := range j.Count() {
 		inputs, err := j.StatAt(position)
+		if position > 0 && err == nil && len(*l) == 0 && !isScripted && slices.EqualFunc(inputs, previous, sameHeader) {
+			firsts = append(firsts, firsts[position-1])
+			continue
+		}
+		previous = inputs
 		if err := errors.Join(err, j.Model.Check(inputs...)); err != nil {
 			l.add(j.Name(position), err)
 		}
 		shapes := fmt.Sprint(inputs)
-		if j.Model.IsScripted() && len(*l) == 0 {
+		if isScripted && len(*l) == 0 {
 			graphs, err := graphsOf(j, position)
 			l.add(j.Name(position), err)
 			shapes += fmt.Sprint(graphs)
@@ -249,6 +256,10 @@ func (l *problemList) checkSamples(j *job.Job) (firsts []int, sizes map[int]int)
 		firsts = append(firsts, seen[shapes])
 	}
 	return firsts, sizes
+}
+
+func sameHeader(a, b onnx.Tensor) bool {
+	return a.Name == b.Name && a.Type == b.Type && slices.Equal(a.Shape, b.Shape)
 }
 
 // graphsOf returns the graph of each step of a sample, which decides its work more than the shapes of its inputs do.
