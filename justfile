@@ -78,7 +78,7 @@ compare-onnx:
 # Compare the speed and the memory of a training step with eager PyTorch
 compare-training: (python-speed "speed" "3")
 
-# Run a measuring script of cli/python/tests: speed ROUNDS, pipeline_speed ROUNDS or preparation
+# Run a measuring script of cli/python/tests: speed ROUNDS, pipeline_speed ROUNDS, state_download ROUNDS or preparation
 python-speed script *args: build
     .ci/install python
     bash -c 'source .ci/env && env -u GOGC -u GOMEMLIMIT IDLEMESH_MESHCTL="$PWD/bin/meshctl" PYTHONPATH="$PWD/cli/python" python cli/python/tests/{{script}}.py {{args}}'

@@ -127,29 +127,33 @@ func (t commands) saveTask(
 		written.add(filepath.Join(dir, proofName))
 		written.add(filepath.Join(dir, receiptName))
 	}
-	fetch := func(name string, b record.Blob) bool {
-		scr := term.NewScreen(t.Terminal)
-		defer scr.Close()
-		moved := func(n int64) { scr.Moved("download", n, int64(b.Size)) }
-		err := writeIn(root, name, func(w io.Writer) error { return cl.Read(ctx, b, 0, w, moved) })
-		errs = appendFileError(errs, name, err)
-		if err == nil {
-			written.add(filepath.Join(dir, name))
-		}
-		return err == nil
-	}
 	names := nameFiles(runtime.GOOS, x.manifest.Outputs)
+	var files []outputFile
 	for stream, b := range map[string]record.Blob{"stdout": x.manifest.Stdout, "stderr": x.manifest.Stderr} {
-		if name := names.claim("", stream); b.Size > 0 && fetch(name, b) && name != stream {
-			t.State("saved", fmt.Sprintf("the module's %s as %s, because %s is one of its output files",
-				stream, filepath.Join(dir, name), filepath.Join(dir, stream)))
+		if b.Size > 0 {
+			files = append(files, outputFile{original: stream, name: names.claim("", stream), blob: b, isStream: true})
 		}
 	}
 	for _, out := range x.manifest.Outputs {
-		if name := names.assigned[out.Name]; ctx.Err() == nil && fetch(name, out.Blob) && name != out.Name {
-			jobspec.Put(&x.renamed, out.Name, name)
+		files = append(files, outputFile{original: out.Name, name: names.assigned[out.Name], blob: out.Blob})
+	}
+	t.download(ctx, cl, root, files)
+	for _, f := range files {
+		if f.err != nil {
+			errs = appendFileError(errs, f.name, f.err)
+			continue
+		}
+		path := filepath.Join(dir, f.name)
+		written.add(path)
+		switch {
+		case f.name == f.original:
+		case f.isStream:
+			t.State("saved", fmt.Sprintf("the module's %s as %s, because %s is one of its output files",
+				f.original, path, filepath.Join(dir, f.original)))
+		default:
+			jobspec.Put(&x.renamed, f.original, f.name)
 			t.State("saved", fmt.Sprintf("/out/%s as %s, because its name is taken or not allowed on this system",
-				out.Name, filepath.Join(dir, name)))
+				f.original, path))
 		}
 	}
 	return errs

@@ -103,49 +103,36 @@ func (s *Store) fetchFrom(
 		return err
 	}
 	defer c.Close()
-	have := s.partialSize(ref) / groupBytes
-	if err := frames.Write(c, nil, request{version, opGet, []offer{{ref, size, have}}}); err != nil {
+	o := offer{ref, size, s.partialSize(ref) / groupBytes}
+	if err := frames.Write(c, nil, request{version, opGet, []offer{o}}); err != nil {
 		return err
 	}
-	var a response
-	if err := frames.Read(c, &a); err != nil {
+	publish, err := s.receiveAnswer(c, o, progress)
+	if err != nil {
 		return err
 	}
-	if err := a.Status.err(a.Text); err != nil {
-		return err
-	}
-	if a.Size < 0 || size >= 0 && a.Size != size || a.Size > s.maxBlob() {
-		return fmt.Errorf("the peer's copy of the blob has %d bytes, want %d", a.Size, size)
-	}
-	if a.Size <= maxSmallBlob {
-		b, err := receiveSmall(c, ref, a.Size)
-		if err != nil {
-			return err
-		}
-		// Do not sync to disk, because the blob can be fetched again after a crash. If the blob is pinned later, it
-		// is synced then.
-		if err := s.putSmall([]segRecord{{ref: ref, data: b}}, false); err != nil {
-			return s.diskError(err)
-		}
-		progress(a.Size)
-		return nil
-	}
-	return s.fetchLarge(c, ref, a.Size, progress)
+	return publish()
 }
 
-func (s *Store) fetchLarge(c *timeoutConn, ref record.Ref, size int64, progress func(int64)) error {
-	leaves, err := receiveLeaves(c, ref, size)
+// receiveAnswer reads the answer to a get. Unless it fails, the caller must call publish.
+func (s *Store) receiveAnswer(c *timeoutConn, o offer, progress func(int64)) (publish func() error, _ error) {
+	var a response
+	if err := readResponse(c, &a); err != nil {
+		return nil, err
+	}
+	if a.Size < 0 || o.Size >= 0 && a.Size != o.Size || a.Size > s.maxBlob() {
+		return nil, fmt.Errorf("the peer's copy of the blob has %d bytes, want %d", a.Size, o.Size)
+	}
+	o.Size = a.Size
+	if o.Size > maxSmallBlob {
+		return s.receiveLarge(c, o, progress)
+	}
+	b, err := receiveSmall(c, o.Ref, o.Size)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	d, err := s.resume(ref, size)
-	if err != nil {
-		return s.diskError(err)
-	}
-	defer d.discard()
-	if err := s.trim(d, leaves); err != nil {
-		return err // the next attempt resumes after the last valid group
-	}
-	progress(d.written)
-	return s.receive(c, d, leaves, size, progress)
+	progress(o.Size)
+	// Do not sync to disk, because the blob can be fetched again after a crash. If the blob is pinned later, it is
+	// synced then.
+	return func() error { return s.diskError(s.putSmall([]segRecord{{ref: o.Ref, data: b}}, false)) }, nil
 }

@@ -238,8 +238,8 @@ func TestCorruptPartialBlobIsTrimmed(t *testing.T) {
 	if err := s.trim(d, leaves); err == nil || d.written != groupBytes {
 		t.Fatalf("trim = %v, %d bytes left, want 1 MiB", err, d.written)
 	}
-	if err := s.receive(bytes.NewReader(data[groupBytes:]), d, leaves, int64(len(data)), noProgress); err != nil ||
-		!s.hasIntact(ref) {
+	err = s.receiveGroups(bytes.NewReader(data[groupBytes:]), d, leaves, int64(len(data)), noProgress)
+	if err := errors.Join(err, d.publish(ref, leaves)); err != nil || !s.hasIntact(ref) {
 		t.Errorf("receive = %v", err)
 	}
 }

@@ -1,6 +1,7 @@
 package blob
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -24,8 +25,12 @@ func (s *Store) serve(ctx context.Context, from record.NodeID, c io.ReadWriteClo
 	case errors.Is(err, io.EOF):
 	case err != nil:
 		refuse(l, err.Error())
-	case q.Op == opGet:
-		s.serveGet(from, l, q.Offers[0])
+	case q.Op == opGet, q.Op == opGetAll:
+		for _, o := range q.Offers {
+			if s.serveGet(from, l, o) != nil {
+				break // The peer sees the stream end early, and retries here or with another holder.
+			}
+		}
 	case q.Op == opPut:
 		s.servePut(ctx, from, l, q.Offers)
 	case q.Op == opChunks:
@@ -49,29 +54,26 @@ func refuse(l *timeoutConn, why string) {
 	_ = frames.Write(l, nil, response{Status: statusRefused, Text: why}) // the peer may have disconnected
 }
 
-func (s *Store) serveGet(from record.NodeID, l *timeoutConn, o offer) {
+// serveGet sends a blob or a refusal. After an error, the stream can carry nothing more.
+func (s *Store) serveGet(from record.NodeID, l *timeoutConn, o offer) error {
 	if !s.cfg.May(from, o.Ref, false) {
-		_ = frames.Write(l, nil, response{Status: statusDenied})
-		return
+		return frames.Write(l, nil, response{Status: statusDenied})
 	}
 	r, err := s.Get(o.Ref)
 	if err != nil {
-		_ = frames.Write(l, nil, response{Status: statusOf(err)})
-		return
+		return frames.Write(l, nil, response{Status: statusOf(err)})
 	}
 	defer r.Close()
 	if o.From > groupsOf(r.size) {
-		_ = frames.Write(l, nil, response{
+		return frames.Write(l, nil, response{
 			Status: statusRefused,
 			Text:   fmt.Sprintf("chunk group %d is out of range for a blob of %d bytes", o.From, r.size),
 		})
-		return
 	}
 	if err := frames.Write(l, nil, response{Size: r.size}); err != nil {
-		return
+		return err
 	}
-	// Ignore send errors: the peer sees the stream end early and retries here or with another holder.
-	_ = send(l, r, o.From, noProgress)
+	return send(l, r, o.From, noProgress)
 }
 
 // servePut receives the offered blobs that the store lacks. Only one transfer of a blob runs at a time; a second
@@ -120,6 +122,8 @@ type upload struct {
 	ends map[record.Ref]func()
 	recs []segRecord // small blobs not yet written
 	n    int64       // total size of recs in bytes
+
+	publisher publisher
 }
 
 // admit decides whether to accept an offered blob, and at which 1 MiB group the transfer starts.
@@ -172,13 +176,13 @@ func (p *upload) end() {
 }
 
 // receiveAll receives and stores the accepted blobs in order. Small blobs share a sync.
-func (p *upload) receiveAll() error {
+func (p *upload) receiveAll() (err error) {
+	defer func() { err = cmp.Or(p.publisher.wait(), err) }()
 	for _, o := range p.want {
 		if o.Size > maxSmallBlob {
 			if err := p.receiveLarge(o); err != nil {
 				return err
 			}
-			p.s.cfg.Received(p.from, o.Ref)
 			continue
 		}
 		b, err := receiveSmall(p.l, o.Ref, o.Size)
@@ -215,20 +219,15 @@ func (p *upload) receiveLarge(o offer) error {
 	case <-time.After(p.s.cfg.Stall):
 		return errors.New("too many concurrent uploads")
 	}
-	leaves, err := receiveLeaves(p.l, o.Ref, o.Size)
+	publish, err := p.s.receiveLarge(p.l, o, noProgress)
 	if err != nil {
 		return err
 	}
-	d, err := p.s.resume(o.Ref, o.Size)
-	if err != nil {
+	return p.publisher.start(func() error {
+		err := publish()
+		if err == nil {
+			p.s.cfg.Received(p.from, o.Ref)
+		}
 		return err
-	}
-	defer d.discard()
-	if err := p.s.trim(d, leaves); err != nil {
-		return err // the next push resumes after the last valid group
-	}
-	if d.written/groupBytes != o.From {
-		return fmt.Errorf("the partial upload was deleted; push again")
-	}
-	return p.s.receive(p.l, d, leaves, o.Size, noProgress)
+	})
 }

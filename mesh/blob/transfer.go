@@ -15,26 +15,33 @@ var errHashMismatch = errors.New("data from the peer does not match the blob's h
 // claimTransfer claims the exclusive right to receive a blob and returns a function that releases it. If another
 // transfer is in progress, it waits for that one to end and returns a nil function.
 func (s *Store) claimTransfer(ctx context.Context, ref record.Ref) (end func(), err error) {
-	s.mu.Lock()
-	busy := s.inflight[ref]
-	if busy == nil {
-		done := make(chan struct{})
-		s.inflight[ref] = done
-		s.mu.Unlock()
-		return func() {
-			s.mu.Lock()
-			delete(s.inflight, ref)
-			s.mu.Unlock()
-			close(done)
-		}, nil
+	end, busy := s.tryClaimTransfer(ref)
+	if end != nil {
+		return end, nil
 	}
-	s.mu.Unlock()
 	select {
 	case <-busy:
 		return nil, nil
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
+}
+
+// tryClaimTransfer is like claimTransfer, but instead of waiting it returns a channel that the other transfer closes.
+func (s *Store) tryClaimTransfer(ref record.Ref) (end func(), busy <-chan struct{}) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if busy := s.inflight[ref]; busy != nil {
+		return nil, busy
+	}
+	done := make(chan struct{})
+	s.inflight[ref] = done
+	return func() {
+		s.mu.Lock()
+		delete(s.inflight, ref)
+		s.mu.Unlock()
+		close(done)
+	}, nil
 }
 
 // send writes all of a blob's leaf hashes, followed by its data starting at the group index "from".
@@ -113,9 +120,40 @@ func receiveLeaves(c io.Reader, ref record.Ref, size int64) ([]leaf, error) {
 	return leaves, nil
 }
 
-// receive reads and verifies the groups that d still lacks, and publishes the blob.
-func (s *Store) receive(c io.Reader, d *blobWriter, leaves []leaf, size int64, progress func(int64)) error {
-	err := s.runPipeline(pipeline{
+// receiveLarge reads what send has written. Unless it fails, the caller must call publish, which waits for the disk.
+func (s *Store) receiveLarge(c io.Reader, o offer, progress func(int64)) (publish func() error, err error) {
+	leaves, err := receiveLeaves(c, o.Ref, o.Size)
+	if err != nil {
+		return nil, err
+	}
+	d, err := s.resume(o.Ref, o.Size)
+	if err != nil {
+		return nil, s.diskError(err)
+	}
+	defer func() {
+		if err != nil {
+			d.discard()
+		}
+	}()
+	if err := s.trim(d, leaves); err != nil {
+		return nil, err // The next attempt resumes after the last valid group.
+	}
+	if d.written/groupBytes != o.From {
+		return nil, errors.New("the partial blob was deleted; try again")
+	}
+	progress(d.written)
+	if err := s.receiveGroups(c, d, leaves, o.Size, progress); err != nil {
+		return nil, s.diskError(err)
+	}
+	return func() error {
+		defer d.discard()
+		return s.diskError(d.publish(o.Ref, leaves))
+	}, nil
+}
+
+// receiveGroups reads and verifies the groups that d still lacks.
+func (s *Store) receiveGroups(c io.Reader, d *blobWriter, leaves []leaf, size int64, progress func(int64)) error {
+	return s.runPipeline(pipeline{
 		first: func(_ int64, b []byte) error {
 			_, err := io.ReadFull(c, b)
 			return err
@@ -132,10 +170,6 @@ func (s *Store) receive(c io.Reader, d *blobWriter, leaves []leaf, size int64, p
 			return err
 		},
 	}, size, d.written/groupBytes)
-	if err == nil {
-		err = d.publish(d.ref, leaves)
-	}
-	return s.diskError(err)
 }
 
 // receiveSmall reads and verifies a blob of at most maxSmallBlob bytes.

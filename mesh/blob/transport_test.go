@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -60,9 +61,10 @@ func (c laneCounter) OpenLane(ctx context.Context, to record.NodeID) (io.ReadWri
 	return c.Endpoint.OpenLane(ctx, to)
 }
 
-// A slowLink carries 8 kB/s and drops packets that would queue for more than 300 ms.
+// A slowLink drops packets that would queue for more than 300 ms.
 type slowLink struct {
 	simnet.PerfectRouter
+	rate int // bytes per second
 	mu   sync.Mutex
 	free time.Time
 }
@@ -71,7 +73,7 @@ func (n *slowLink) SendPacket(p simnet.Packet) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if wait := max(time.Until(n.free), 0); wait < 300*time.Millisecond {
-		n.free = time.Now().Add(wait + time.Duration(len(p.Data))*time.Second/8000)
+		n.free = time.Now().Add(wait + time.Duration(len(p.Data))*time.Second/time.Duration(n.rate))
 		time.AfterFunc(time.Until(n.free), func() { n.PerfectRouter.SendPacket(p) })
 	}
 	return nil
@@ -80,7 +82,7 @@ func (n *slowLink) SendPacket(p simnet.Packet) error {
 func TestSlowLinkGetsNoLanes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var lanes atomic.Int64
-		here, there, to := distantStores(t, &slowLink{}, func(e *mesh.Endpoint) blob.Opener {
+		here, there, to := distantStores(t, &slowLink{rate: 8000}, func(e *mesh.Endpoint) blob.Opener {
 			return laneCounter{e, &lanes}
 		})
 		if err := here.Fetch(t.Context(), put(t, there, content(2e6, 1)), 2e6, nil, to); err != nil ||
@@ -102,6 +104,37 @@ func BenchmarkLossyPath(b *testing.B) {
 				here, _, to := distantStores(b, &wan{}, tc.transport)
 				if err := here.Push(b.Context(), put(b, here, content(tc.size, 1)), to, nil); err != nil {
 					b.Fatal(err)
+				}
+			}
+		})
+	}
+}
+
+// BenchmarkStateOverDistance fetches the tensors of four layers of BERT-base in real time, at 100 Mbit/s and with a
+// round trip of 160 ms. The yardstick is one blob of the same size.
+func BenchmarkStateOverDistance(b *testing.B) {
+	const row, square = 4 * 768, 4 * 768 * 768
+	layer := append(slices.Repeat([]int{row}, 9), 4*row, square, square, square, square, 4*square, 4*square)
+	tensors, total := slices.Repeat(layer, 4), 0
+	for _, size := range tensors {
+		total += size
+	}
+	for _, tc := range []struct {
+		name    string
+		sizes   []int
+		perCall int
+	}{{"one blob", []int{total}, 1}, {"together", tensors, len(tensors)}, {"one by one", tensors, 1}} {
+		b.Run(tc.name, func(b *testing.B) {
+			b.SetBytes(int64(total))
+			for b.Loop() {
+				b.StopTimer()
+				here, there, from := distantStores(b, &slowLink{rate: 100e6 / 8}, allTransports)
+				blobs, _ := putSizes(b, there, tc.sizes...)
+				b.StartTimer()
+				for some := range slices.Chunk(blobs, tc.perCall) {
+					if err := here.FetchAll(b.Context(), some, nil, from); err != nil {
+						b.Fatal(err)
+					}
 				}
 			}
 		})

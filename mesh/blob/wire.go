@@ -16,13 +16,14 @@ import (
 // data follow unframed, since both sides know their length.
 //
 //	get:  request → response{size}, leaves, data
+//	get all:  request → the same for each offer in turn
 //	put:  request → response{one reply per offer} → leaves and data of each wanted blob → response
 //
 // The other operations negotiate a faster transport. If the peer refuses, the client falls back to a plain stream.
 const (
 	version  = 1
 	maxFrame = 256 << 10
-	maxOffer = 4096 // blobs per put request
+	maxOffer = 4096 // blobs per request
 )
 
 const (
@@ -35,6 +36,7 @@ const (
 	opSocket   = 5 // opSocket moves the transfer to the Unix socket that the token identifies.
 	opStoreDir = 6 // opStoreDir asks for the path of the store's directory, which is returned in response.Text.
 	opChunks   = 7 // opChunks starts a chunk session; see chunkRequest.
+	opGetAll   = 8 // opGetAll is a get of several blobs. Older releases refuse it.
 )
 
 type request struct {
@@ -114,9 +116,9 @@ func readRequest(r io.Reader) (request, error) {
 	switch {
 	case q.Version != version:
 		return q, fmt.Errorf("unsupported blob protocol version %d; this node supports version %d", q.Version, version)
-	case q.Op < opGet || q.Op > opChunks:
+	case q.Op < opGet || q.Op > opGetAll:
 		return q, fmt.Errorf("unknown request type %d", q.Op)
-	case len(q.Offers) == 0, q.Op != opPut && len(q.Offers) > 1, len(q.Offers) > maxOffer:
+	case len(q.Offers) == 0, q.Op != opPut && q.Op != opGetAll && len(q.Offers) > 1, len(q.Offers) > maxOffer:
 		return q, fmt.Errorf("request has %d blobs, the limit is %d", len(q.Offers), maxOffer)
 	}
 	for _, o := range q.Offers {

@@ -78,7 +78,10 @@ func (c *Client) Read(ctx context.Context, b record.Blob, from uint64, w io.Writ
 		}
 		at = blob.Decrypt(r, [32]byte(b.Key))
 	}
-	_, err = io.Copy(w, io.NewSectionReader(at, int64(from), int64(b.Size-from)))
+	// A read of a whole group of the blob is verified in place. A file's ReadFrom would use its own small buffer.
+	const groupBytes = 1 << 20
+	rest := io.NewSectionReader(at, int64(from), int64(b.Size-from))
+	_, err = io.CopyBuffer(struct{ io.Writer }{w}, rest, make([]byte, min(b.Size-from, groupBytes)))
 	return err
 }
 
@@ -96,16 +99,36 @@ func (c *Client) Fetch(ctx context.Context, b record.Blob, progress func(int64))
 	return nil
 }
 
+// FetchAll is like Fetch for several blobs that one gateway has, and needs no round trip for each. The callback gets
+// their total bytes.
+func (c *Client) FetchAll(ctx context.Context, blobs []record.Blob, progress func(int64)) error {
+	err := resume(ctx, progress, func(progress func(int64)) error {
+		return c.fromAnyGateway(ctx, func(ctx context.Context, id record.NodeID) error {
+			return c.blobs.FetchAll(ctx, blobs, progress, id)
+		})
+	})
+	if err != nil {
+		return blobError("read blob", err)
+	}
+	return nil
+}
+
 // Cache returns the store that holds the client's downloads. It is valid until Close.
 func (c *Client) Cache() *blob.Store { return c.blobs }
 
-// fetch downloads a blob from the first gateway that has it. It reports the blob as missing only if every gateway
-// said so. It retries for a while if some are down, or if one should have the blob but lacks it, as after a full disk,
-// because a standby may still be copying the blob.
 func (c *Client) fetch(ctx context.Context, ref record.Ref, size int64, progress func(int64)) error {
+	return c.fromAnyGateway(ctx, func(ctx context.Context, id record.NodeID) error {
+		return c.blobs.Fetch(ctx, ref, size, progress, id)
+	})
+}
+
+// fromAnyGateway downloads from the first gateway that has the data. It reports the data as missing only if every
+// gateway said so. It retries for a while if some are down, or if one should have the data but lacks it, as after a
+// full disk, because a standby may still be copying it.
+func (c *Client) fromAnyGateway(ctx context.Context, fetch func(context.Context, record.NodeID) error) error {
 	ids := c.gatewaysFrom(c.Gateway())
 	if len(ids) == 1 {
-		return c.blobs.Fetch(ctx, ref, size, progress, ids[0])
+		return fetch(ctx, ids[0])
 	}
 	// Only live gateways are polled at first. The others are then tried too, because one may have restarted.
 	const standbyWait, copyWait = 2 * time.Second, 5 * time.Second
@@ -115,9 +138,7 @@ func (c *Client) fetch(ctx context.Context, ref record.Ref, size int64, progress
 		for _, id := range c.picker.Order(ids) {
 			err := errors.New("no response")
 			if refused == nil || !c.picker.Down(id) || time.Since(began) > standbyWait {
-				err = c.picker.Call(ctx, id, func(ctx context.Context, id record.NodeID) error {
-					return c.blobs.Fetch(ctx, ref, size, progress, id)
-				})
+				err = c.picker.Call(ctx, id, fetch)
 			}
 			switch {
 			case errors.Is(err, blob.ErrMissing):

@@ -71,6 +71,7 @@ func (ex *executor) execute(ctx context.Context, l *lease, q wire.StartRequest) 
 		return wire.LeaseEvent{}, lost(why)
 	}
 	ex.enter(l, 0)
+	run.early.stop()
 	l.profile.Store(res.Profile)
 	ex.classes.addRun(l.job, res.Usage, ex.cfg.Mesh.Params)
 	ran := ex.now()

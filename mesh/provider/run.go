@@ -31,6 +31,7 @@ type run struct {
 	stop context.CancelFunc
 	*taskspec.Files
 	sensors sensorTotals // the device's totals when the run began
+	early   *earlyUpload
 
 	mu      sync.Mutex
 	outputs map[string]record.Blob
@@ -62,6 +63,7 @@ func (ex *executor) stage(
 		sensors: ex.host.sensorsOf(l),
 	}
 	r.uploading = semaphore.NewWeighted(1)
+	r.early = newEarlyUpload(ctx, r.pushEarly)
 	ex.host.yieldChallenges(l.devices)
 	r.hold(body.Blobs()...)
 	if err := r.fetchInputs(body.Blobs()); err != nil {
@@ -106,23 +108,15 @@ func (ex *executor) openSecrets(s *sandbox.Spec, tenant record.NodeID, sealed []
 
 // fetch downloads blobs from the gateway.
 func (r *run) fetch(blobs ...record.Blob) error {
-	for _, b := range blobs {
-		if b.Size == 0 {
-			continue
-		}
-		err := r.l.withGateway(r.ctx, func(ctx context.Context, gateway record.NodeID) error {
-			return r.ex.cfg.Blobs.Fetch(ctx, b.Ref, int64(b.Size), nil, gateway)
-		})
-		if err != nil {
-			return err
-		}
-	}
-	return nil
+	return r.l.withGateway(r.ctx, func(ctx context.Context, gateway record.NodeID) error {
+		return r.ex.cfg.Blobs.FetchAll(ctx, blobs, nil, gateway)
+	})
 }
 
 // close stops snapshot uploads and closes the run's open blobs.
 func (r *run) close() {
 	r.stop()
+	r.early.stop()
 	r.resender.Wait()
 	r.senders.Wait()
 	r.Files.Close()
@@ -195,6 +189,9 @@ func (o *output) Close() error {
 	}
 	if s.err == nil && o.name != sandbox.Snapshot {
 		o.hold(record.Blob{Ref: s.ref})
+	}
+	if s.err == nil && strings.HasPrefix(o.name, "out/") {
+		o.early.add(s.ref, s.size)
 	}
 	if s.err == nil {
 		o.mu.Lock()

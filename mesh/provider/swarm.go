@@ -81,20 +81,14 @@ func (r *run) fetchShared(blobs []record.Blob) error {
 	case <-s.connected:
 	case <-s.searched:
 	}
-	for _, b := range blobs {
-		err := r.l.withGateway(ctx, func(ctx context.Context, gateway record.NodeID) error {
-			return s.fetch(ctx, b, gateway)
-		})
-		if err != nil {
-			return err
-		}
-	}
-	return nil
+	return r.l.withGateway(ctx, func(ctx context.Context, gateway record.NodeID) error {
+		return s.fetch(ctx, blobs, gateway)
+	})
 }
 
-// fetch downloads one blob. Until a peer is connected, it uses a single transfer from the gateway, which needs no round
+// fetch downloads blobs. Until a peer is connected, it uses a single transfer from the gateway, which needs no round
 // trip per chunk.
-func (s *peerSet) fetch(ctx context.Context, b record.Blob, gateway record.NodeID) error {
+func (s *peerSet) fetch(ctx context.Context, blobs []record.Blob, gateway record.NodeID) error {
 	store := s.env.cfg.Blobs
 	if len(s.list()) == 0 {
 		alone, cancel := context.WithCancel(ctx)
@@ -106,14 +100,19 @@ func (s *peerSet) fetch(ctx context.Context, b record.Blob, gateway record.NodeI
 			case <-alone.Done():
 			}
 		})
-		err := store.Fetch(alone, b.Ref, int64(b.Size), nil, gateway)
+		err := store.FetchAll(alone, blobs, nil, gateway)
 		cancel()
 		watch.Wait()
 		if err == nil || len(s.list()) == 0 {
 			return err
 		}
 	}
-	return store.FetchShared(ctx, b.Ref, int64(b.Size), gateway, s.list)
+	for _, b := range blobs {
+		if err := store.FetchShared(ctx, b.Ref, int64(b.Size), gateway, s.list); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // search dials the holders that the gateway names, and asks again whenever a new peer is introduced to this lease.

@@ -209,11 +209,12 @@ func (r *Runner) HashOutputs(m record.Manifest) (record.Ref, error) {
 		all = append(all, record.Output{Name: "out/" + o.Name, Blob: o.Blob})
 	}
 	sums := map[string]*blake3.Hasher{}
+	buf := make([]byte, 1<<20) // Hashing is several times slower in small pieces.
 	for _, o := range all {
 		at, err := files.Read(o.Blob)
 		sums[o.Name] = blake3.New(32, nil)
 		if err == nil {
-			_, err = io.Copy(sums[o.Name], io.NewSectionReader(at, 0, int64(o.Blob.Size)))
+			_, err = io.CopyBuffer(sums[o.Name], io.NewSectionReader(at, 0, int64(o.Blob.Size)), buf)
 		}
 		if err != nil && !errors.Is(err, taskspec.ErrBody) { // An output with an invalid key simply differs.
 			return record.Ref{}, fmt.Errorf("output %s: %w", o.Name, err)

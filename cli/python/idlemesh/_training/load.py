@@ -56,8 +56,13 @@ def load_state(roots: Mapping[str, Any], checkpoint: Checkpoint) -> None:
 def _check_elements(name: str, value: torch.Tensor, target: torch.Tensor) -> None:
     if value.shape != target.shape:
         raise VerificationFailed(f"the provider has returned {name} in another shape; ask for: meshctl job check")
-    if isinstance(target, torch.nn.Parameter) and not value.isfinite().all() and target.isfinite().all():
+    if isinstance(target, torch.nn.Parameter) and not _is_finite(value) and _is_finite(target):
         raise NotFinite(f"the run has made {name} NaN or infinite, so nothing was loaded")
+
+
+def _is_finite(tensor: torch.Tensor) -> bool:
+    """Tries the sum first, which needs no temporary tensors, but may overflow."""
+    return bool(tensor.detach().sum().isfinite() or tensor.isfinite().all())
 
 
 def _check_form(roots: Mapping[str, Any], checkpoint: Checkpoint) -> None:

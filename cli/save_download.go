@@ -1,0 +1,69 @@
+package cli
+
+import (
+	"context"
+	"io"
+	"os"
+
+	"golang.org/x/sync/errgroup"
+
+	"idlemesh/cli/term"
+	"idlemesh/ledger/record"
+	"idlemesh/mesh/client"
+)
+
+const (
+	// maxDownloadBatch is the most bytes that wait in the cache, which could otherwise evict them before they are saved.
+	maxDownloadBatch = 2 << 30
+	// maxSaving is the number of files that are decrypted at once.
+	maxSaving = 4
+)
+
+// An outputFile is an output or a stream of a task.
+type outputFile struct {
+	original, name string // in the task, and on this machine
+	blob           record.Blob
+	isStream       bool
+	err            error // why the file was not saved
+}
+
+// download saves files under root, and sets the error of each that it cannot save.
+func (t commands) download(ctx context.Context, cl *client.Client, root *os.Root, files []outputFile) {
+	scr := term.NewScreen(t.Terminal)
+	defer scr.Close()
+	var done, total int64
+	for _, f := range files {
+		total += int64(f.blob.Size)
+	}
+	for len(files) > 0 {
+		blobs, size := firstBatch(files)
+		// After an error, Read gets each file that can still be had, and says what is wrong with the others.
+		_ = cl.FetchAll(ctx, blobs, func(n int64) { scr.Moved("download", done+n, total) })
+		var saving errgroup.Group
+		saving.SetLimit(maxSaving)
+		for i := range blobs {
+			f := &files[i]
+			saving.Go(func() error {
+				if f.err = context.Cause(ctx); f.err == nil {
+					f.err = writeIn(root, f.name, func(w io.Writer) error { return cl.Read(ctx, f.blob, 0, w, nil) })
+				}
+				return nil
+			})
+		}
+		_ = saving.Wait()
+		files = files[len(blobs):]
+		done += int64(size)
+	}
+}
+
+// firstBatch returns the blobs of at least the first file.
+func firstBatch(files []outputFile) (blobs []record.Blob, size uint64) {
+	for _, f := range files {
+		if len(blobs) > 0 && size+f.blob.Size > maxDownloadBatch {
+			break
+		}
+		blobs = append(blobs, f.blob)
+		size += f.blob.Size
+	}
+	return blobs, size
+}
