@@ -86,7 +86,7 @@ def memory(directory, dtype="auto", precision="float32"):
             commands = set(client.children(recursive=True)) - {node, *node.children(recursive=True)}
             samples.append((unmapped_bytes(client), sum(map(unmapped_bytes, commands))))
 
-    with temporary_mesh("--quota=20GiB") as mesh:
+    with temporary_mesh("--quota=20GiB", "--cpu-memory=20GiB") as mesh:
         watcher = threading.Thread(target=watch, args=[psutil.Process(mesh.nodes["gateway"].pid)])
         watcher.start()
         began = time.monotonic()

@@ -3,9 +3,8 @@
 from collections.abc import Iterable
 from contextlib import ExitStack
 
-from tqdm.auto import tqdm
-
 from .._base.errors import warn
+from .._base.progress import progress_bar
 from .._format.contract import CODE_HUB_FAILED, CODE_PROGRESS
 from .messages import split
 
@@ -27,9 +26,7 @@ def show_progress(stderr: Iterable[bytes]) -> str:
             if phase != shown:
                 bars.close()
                 shown, description = phase, _DESCRIPTIONS.get(phase, phase)
-                bar = bars.enter_context(
-                    tqdm(disable=None, delay=1, desc=description, unit="B", unit_scale=True, leave=False)
-                )
+                bar = bars.enter_context(progress_bar(True, desc=description, unit="B", unit_scale=True, leave=False))
             bar.total = int(total)
             bar.update(int(done) - bar.n)
     return "".join(others)

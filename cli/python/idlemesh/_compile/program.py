@@ -9,12 +9,12 @@ import numpy as np
 import torch
 
 from .._base.errors import Unsupported
+from .._base.progress import progress_bar
 from .._base.source import describe
 from .._base.tree import Array, to_numpy
 from .._capture.recording import Input, Recording
 from .._capture.scalars import Slots, digest
 from .._capture.state import Variable
-from .._client.jobs import progress_bar
 from .._format import onnx
 from .._format.contract import MODEL_FILE
 from .._format.precision import Q8_0, Precision, is_quantized, quantized
