@@ -73,14 +73,14 @@ def test_lora_on_a_sharded_model_uploads_little_and_keeps_its_bits(hub, monkeypa
     base = T.LlamaForCausalLM(T.LlamaConfig(**sizes, num_attention_heads=4, tie_word_embeddings=True)).bfloat16()
     add_to_cache(hub.cache, "o/llama", lambda directory: base.save_pretrained(directory, max_shard_size="1MB"))
 
-    def train():
+    def train(**options):
         torch.manual_seed(0)
         model = T.LlamaForCausalLM.from_pretrained("o/llama", cache_dir=hub.cache, local_files_only=True).float()
         model.model.layers[0].self_attn.k_proj.weight.data[7, 7] += 1
         model = peft.get_peft_model(model, peft.LoraConfig(target_modules=["q_proj"], modules_to_save=["down_proj"]))
         trained, ids = [p for p in model.parameters() if p.requires_grad], torch.randint(4096, (1, 8))
         batches = [{"input_ids": ids, "attention_mask": torch.ones_like(ids), "labels": ids}] * 2
-        run = idlemesh.train(model.train(), own_loss, torch.optim.SGD(trained, 0.1), batches)
+        run = idlemesh.train(model.train(), own_loss, torch.optim.SGD(trained, 0.1), batches, **options)
         run.wait()
         return trained, run.quote.upload_bytes
 
@@ -88,6 +88,7 @@ def test_lora_on_a_sharded_model_uploads_little_and_keeps_its_bits(hub, monkeypa
     fetched, uploaded = train()
     assert 4 * 256 * 256 < uploaded < 0.1 * 4 * base.num_parameters()
     assert any("Range" in headers for headers in hub.requests)
+    assert all(map(torch.equal, fetched, train(stream=True)[0]))
     copy_all_weights(monkeypatch)
     assert all(map(torch.equal, fetched, train()[0]))
 
