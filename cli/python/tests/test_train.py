@@ -136,7 +136,7 @@ def test_limits_are_named_with_the_source_line_before_any_upload():
     scheduler = torch.optim.lr_scheduler.StepLR(optimizer, 1, 0.5)
 
     def branches(m, x):
-        return m(x).sum() if x.sum() > 0 else m(x).mean()
+        return m(x).sum() if m(x).sum() > 0 else m(x).mean()
 
     def transforms(m, x):
         return m(x).sum() + torch.linalg.det(x)
@@ -145,7 +145,7 @@ def test_limits_are_named_with_the_source_line_before_any_upload():
         return m(x).sum() if len(x) == 4 else branches(m, x)
 
     for loss_fn, message in [
-        (branches, r"(?s)depends on a tensor's value.*test_train.py, line \d+: return m\(x\).sum\(\) if x.sum"),
+        (branches, r"(?s)depends on a tensor's value.*test_train.py, line \d+: return m\(x\).sum\(\) if m"),
         (transforms, r"(?s)lacks the operator aten._linalg_det.*test_train.py, line \d+: .*linalg.det"),
         (late, "depends on a tensor's value"),
     ]:

@@ -20,7 +20,7 @@ class _Lines(tqdm.tqdm):  # type: ignore[type-arg]
         self.mininterval = min(2 * self.mininterval, _LONGEST_PAUSE)
 
     def close(self) -> None:
-        if not self.disable and self.mininterval > _FIRST_LINE:
+        if not self.disable and self.mininterval > _FIRST_LINE and self.n != self.last_print_n:
             self.display()
         self.delay = float("inf")  # This keeps tqdm from moving the cursor.
         super().close()
@@ -31,3 +31,9 @@ def progress_bar(wanted: bool, **options: Any) -> "tqdm.tqdm[Any]":
     if not wanted or sys.stderr is None or "ipykernel" in sys.modules or sys.stderr.isatty():
         return tqdm.auto.tqdm(disable=not wanted or sys.stderr is None, delay=1, **options)
     return _Lines(delay=_FIRST_LINE, mininterval=_FIRST_LINE, miniters=0, ncols=0, **options)
+
+
+def say(text: str) -> None:
+    """Prints a line without garbling a bar."""
+    if sys.stderr is not None:
+        tqdm.tqdm.write(text, sys.stderr)

@@ -17,10 +17,11 @@ import torch.nn.functional as F
 from torch import Tensor
 from torch.overrides import TorchFunctionMode
 
-from .._ops.aten import tensors_in
+from .._ops.aten import DATA_DEPENDENT, tensors_in
 from .._ops.attention import attention
 from .._ops.cross_entropy import cross_entropy
-from .placeholder import is_number
+from .masked import Selections, call_lazily, is_selection, realized
+from .placeholder import is_number, refuse
 from .recorder import Recorder
 
 # These functions run more of the user's code, or call attention, so the mode must stay active inside them.
@@ -95,9 +96,13 @@ class WhileRecording(OnCPU):
     def __init__(self, recorder: Recorder) -> None:
         super().__init__()
         self._recorder = recorder
+        self._selections = Selections()
         self._replacements: dict[Any, Callable[..., Any]] = {
             Tensor.item: self._item,
             Tensor.__deepcopy__: lambda tensor, _: tensor.detach().clone().requires_grad_(tensor.requires_grad),
+            Tensor.__getitem__: self._index,
+            torch.equal: self._equal,
+            Tensor.equal: self._equal,
             Tensor.__bool__: self._truth,
             Tensor.data.__set__: recorder.rebind,  # type: ignore[attr-defined]
             F.scaled_dot_product_attention: attention,
@@ -116,6 +121,11 @@ class WhileRecording(OnCPU):
             return super().__torch_function__(func, types, args, kwargs)
 
     def call(self, func: Any, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
+        if self._selections.are_among(args, kwargs):
+            result = call_lazily(func, args, kwargs)
+            if result is not NotImplemented:
+                return result
+            args, kwargs = realized((args, kwargs))
         if func in _READERS:
             value = self._recorder.read(args[0])
             with torch._C._DisableTorchDispatch():
@@ -131,10 +141,23 @@ class WhileRecording(OnCPU):
                 return args[at].to(dtype).requires_grad_(kwargs.get("requires_grad", False))
         if func in (torch.tensor_split, Tensor.tensor_split):  # These read a tensor of indices without dispatching.
             for indices in tensors_in([*args[1:], kwargs.get("tensor_indices_or_sections")]):
+                if not self._recorder.is_known(indices):
+                    refuse(DATA_DEPENDENT)
                 self._recorder.read(indices)
         if args and is_number(args[0]) and func not in self._replacements:
             return _on_number(func, args, kwargs)
         return self._replacements.get(func, func)(*args, **kwargs)
+
+    def _index(self, x: Tensor, index: Any) -> Tensor:
+        if is_selection(x, index) and not all(map(self._recorder.is_known, (x, index))):
+            return self._selections.select(x, index)
+        return x[index]
+
+    def _equal(self, input: Tensor, other: Tensor) -> bool:
+        """Reads only the outcome, so that other batches can share the recording."""
+        if self._recorder.is_known(input) and self._recorder.is_known(other):
+            return torch.equal(input, other)
+        return input.shape == other.shape and bool((input == other).all())
 
     def _item(self, tensor: Tensor) -> Any:
         """Returns a tensor in place of a number that is not known yet, which can still be a metric or an operand."""
@@ -152,7 +175,7 @@ class WhileRecording(OnCPU):
             frame = frame.f_back
         if frame.f_code.co_name == "_detect_is_causal_mask" and not self._recorder.is_known(tensor):
             return False
-        return bool(tensor)
+        return bool(tensor if self._recorder.is_known(tensor) else tensor.bool())  # A guard needs only the outcome.
 
     def _assertion(self, tensor: Tensor) -> Tensor:
         """Lets torch._check_tensor_all pass for an unknown condition, as PyTorch's compiler does."""

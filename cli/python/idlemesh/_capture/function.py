@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import Enum
 from typing import Any
 
@@ -13,8 +13,10 @@ from torch._subclasses.fake_tensor import FakeTensorMode
 from .._base.errors import Unsupported
 from .._base.tree import Structure, flatten
 from .environment import WhileRecording, compiling
-from .placeholder import Layout
+from .placeholder import Layout, refuse
+from .queries import Evaluator
 from .recorder import Recorder, Variables
+from .recording import Query, Recording
 from .state import State
 
 Function = Callable[[Any], Mapping[str, torch.Tensor]]
@@ -29,11 +31,26 @@ class Batch:
 
     tensors: Sequence[torch.Tensor]
     structure: Structure
+    is_readable: bool = False
+    """Whether Python may read the tensors. The caller must then check a BatchGuard before it reuses a recording."""
+    answers: Sequence[torch.Tensor] | None = None
+    """What those reads give, in a batch that has no elements."""
+
+    def answer(self, recording: Recording, query: Query) -> torch.Tensor | None:
+        if self.answers is None:
+            return Evaluator(recording, query).answer(self.tensors) if self.is_readable else None
+        answer = next(iter(self.answers[len(recording.answers) :]), None)
+        layout = recording.layouts[query.number]
+        if answer is None or (answer.shape, answer.dtype) != (layout.shape, layout.dtype):
+            refuse(
+                "something that the package cannot see has changed what is read of the batch; pass trace_every_step=True"
+            )
+        return answer
 
     @staticmethod
-    def of(batch: Any) -> "Batch":
+    def of(batch: Any, is_readable: bool = False) -> "Batch":
         tensors, structure = flatten(batch)
-        return Batch([_as_tensor(x) for x in tensors], structure)
+        return Batch([_as_tensor(x) for x in tensors], structure, is_readable)
 
     def key(self) -> Hashable | None:
         """Returns a value that is equal for batches that look the same to Python, or None if that cannot be told."""
@@ -78,6 +95,8 @@ class Tracer:
     def record(self, recorder: Recorder, function: Function, batch: Batch, around: AbstractContextManager[Any]) -> None:
         """Runs a function within a context, and takes note of its results and of what it has done to the state."""
         inputs = [recorder.add_input("batch", i, dense_layout(x)) for i, x in enumerate(batch.tensors)]
+        # The recorder outlives the call, so it must not keep the symbols among the batch's other parts.
+        recorder.answer = replace(batch, structure=Structure(None)).answer
         with around, _recording(recorder):
             results = function(batch.structure.fill(inputs))
         recorder.recording.results = {name: recorder.number(tensor) for name, tensor in results.items()}

@@ -7,7 +7,7 @@ from typing import Any, NamedTuple, NoReturn
 import torch
 
 from .._base.errors import Unsupported
-from .._base.source import describe, here
+from .._base.source import Location, describe, here
 from .._ops.aten import DATA_DEPENDENT
 
 
@@ -89,6 +89,12 @@ class Placeholder(torch.Tensor):
                 torch.ops.aten.as_strided_(self, layout.shape, layout.stride, layout.offset)
             finally:
                 torch._C._set_meta_in_tls_dispatch_include(was_included)
+
+
+class Selection(Placeholder):
+    """A tensor whose length depends on a mask, so that it cannot be part of a graph itself."""
+
+    location: Location
 
 
 def is_number(x: Any) -> bool:

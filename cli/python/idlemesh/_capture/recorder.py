@@ -3,6 +3,7 @@
 A tensor is known if Python may read it: it is small, and does not depend on the batch or on anything that changes on
 the mesh. Calls on known tensors are recorded and also run, so that masks and step counters have their values. All
 other calls return a Placeholder, and a change in place is only recorded, which leaves the user's tensors as they were.
+Python may also read what depends only on known tensors and on the batch; see the module queries.
 """
 
 import math
@@ -18,9 +19,24 @@ from .._base.errors import Unsupported
 from .._base.source import Location, describe, here
 from .._ops.aten import DATA_DEPENDENT, aten, functional_variant
 from .._ops.fake_results import fake_results
+from .dataflow import Dataflow, sliced
 from .foreach import call_for_each
-from .placeholder import Layout, Placeholder, is_stale, layouts_of, mark_stale, refuse, storage_id
-from .recording import BOOL, FLOAT, LIST, SCALAR, TENSOR, Call, Input, Recording, arguments, flattened, schema_of
+from .placeholder import Layout, Placeholder, Selection, is_stale, layouts_of, mark_stale, refuse, storage_id
+from .recording import (
+    BOOL,
+    FLOAT,
+    LIST,
+    SCALAR,
+    TENSOR,
+    Call,
+    Input,
+    Query,
+    Recording,
+    arguments,
+    flattened,
+    schema_of,
+    written_tensors,
+)
 from .scalars import digest, liftable
 
 _MAX_KNOWN_ELEMENTS = 1 << 22
@@ -55,6 +71,10 @@ class Recorder(TorchDispatchMode):
         """A number from PyTorch's generator at the first random call. It repeats if the function sets a seed."""
         self.around_backward: Callable[[], AbstractContextManager[None]] = nullcontext
         """Returns the context in which a call of backward runs."""
+        self.answer: Callable[[Recording, Query], torch.Tensor | None] = lambda *_: None
+        """Returns the elements for a query, or None if Python must not read the batch."""
+        self._dataflow = Dataflow(self.recording)
+        self._hidden: set[int] = set()  # bases that not even a query may read
         self._variables, self._inferred = variables, inferred
         self._identity = object()
         self._fake_mode = fake_mode
@@ -113,12 +133,14 @@ class Recorder(TorchDispatchMode):
         return {name: number for name, number in self._inputs.items() if number in self.recording.overwritten}
 
     def read(self, tensor: torch.Tensor) -> torch.Tensor:
-        """Returns the elements of a known tensor for Python to use, and refuses any other."""
+        """Returns the elements of a tensor for Python to use, or refuses if this machine cannot know them."""
         return self._read(self.number(tensor))
 
     def hide(self, tensor: torch.Tensor) -> None:
         """Makes a tensor unknown, because its elements differ between the steps that share the recording."""
-        self._stale.add(self._bases[self.number(tensor)])
+        base = self._bases[self.number(tensor)]
+        self._stale.add(base)
+        self._hidden.add(base)
 
     def rebind(self, tensor: torch.Tensor, data: torch.Tensor) -> None:
         """Records tensor.data = data."""
@@ -137,6 +159,8 @@ class Recorder(TorchDispatchMode):
                     number = self._constant(tensor, is_fresh=True)
                     self._bind(tensor, number)
         if number is None:
+            if isinstance(tensor, Selection):
+                raise Unsupported(DATA_DEPENDENT + describe(tensor.location))
             name = self._variables.name_of(tensor)
             number = self._constant(tensor) if name is None else self._variable(name, tensor)
             self._bind(tensor, number)
@@ -208,12 +232,35 @@ class Recorder(TorchDispatchMode):
     def _read(self, number: int) -> torch.Tensor:
         value = self._values[number]
         if value is None or not self._is_known(number):
-            self._refuse(DATA_DEPENDENT)
+            return self._query(number)
         if self._bases[number] in self._random:
             self._note_read_of_draw()
         with torch._C._DisableTorchDispatch(), torch._C.DisableTorchFunction():
             self.recording.reads.append(digest(value))
         return value
+
+    def _query(self, number: int) -> torch.Tensor:
+        recording = self.recording
+        self._dataflow.update(recording)
+        calls = self._dataflow.calls_for([number])
+        part = sliced(recording, calls, {"answer": number}, {})
+        sources = {x.source for x in part.inputs}
+        buffers: dict[str, Any] = {x.key: self._values[x.number] for x in part.inputs if x.source == "variable"}
+        bases = {x.number for x in part.inputs}.union(*(self._dataflow.writes[index] for index in calls))
+        is_computable = (
+            "batch" in sources
+            and "hyperparameters" not in sources
+            and all(buffer is not None for buffer in buffers.values())
+            and not any(schema_of(call.op).is_random for call in part.calls)
+            and self._hidden.isdisjoint(bases)
+        )
+        query = Query(number, calls, buffers, self._location())
+        answer = self.answer(recording, query) if is_computable else None
+        if answer is None:
+            self._refuse(DATA_DEPENDENT)
+        recording.queries.append(query)
+        recording.answers.append(answer)
+        return answer
 
     def _note_read_of_draw(self) -> None:
         self._reads_draws = True
@@ -450,14 +497,6 @@ class Recorder(TorchDispatchMode):
 def _is_composite(op: Any) -> bool:
     has_kernel = torch._C._dispatch_has_kernel_for_dispatch_key
     return torch.is_inference_mode_enabled() and has_kernel(op.name(), "CompositeImplicitAutograd")
-
-
-def written_tensors(op: Any, given: Mapping[str, Any]) -> list[torch.Tensor]:
-    """Returns the tensors that a call changes. Batch norm's schema hides that it changes the running statistics."""
-    names = schema_of(op).written
-    if op is aten.native_batch_norm.default and given["training"]:
-        names = ("running_mean", "running_var")
-    return [tensor for name in names for tensor in flattened(given.get(name)) if tensor is not None]
 
 
 def _by_result(returned: Sequence[Any], layouts: Any, result: Any) -> tuple[Sequence[Any], Sequence[Any]]:

@@ -1,7 +1,7 @@
 """The ATen calls of one run of a function, in a form that can be compared and replayed."""
 
 import functools
-from collections.abc import Callable, Hashable
+from collections.abc import Callable, Hashable, Mapping
 from dataclasses import dataclass, field
 from typing import Any, Literal, NamedTuple
 
@@ -50,6 +50,17 @@ class Backward(NamedTuple):
     location: Location
 
 
+class Query(NamedTuple):
+    """Python's read of a tensor that is computed from the batch."""
+
+    number: int
+    calls: tuple[int, ...]
+    """The indices of the calls that lead to the tensor."""
+    buffers: Mapping[str, torch.Tensor]
+    """The variables that those read, which no step changes."""
+    location: Location
+
+
 @dataclass
 class Recording:
     """Two recordings with the same signature differ only in their scalars and constants."""
@@ -70,7 +81,9 @@ class Recording:
     locations: list[Location] = field(default_factory=list)
     """The source of each call."""
     reads: list[Hashable] = field(default_factory=list)
-    """Identifies the elements of each tensor that Python has read."""
+    """Identifies the elements of each tensor that Python has read, apart from the queries."""
+    queries: list[Query] = field(default_factory=list)
+    answers: list[torch.Tensor] = field(default_factory=list)
     draws: list[torch.Tensor | None] = field(default_factory=list)
     """The result of each random call that has run here because Python reads it, and None for the others."""
     draw_location: Location = ()
@@ -164,3 +177,11 @@ def schema_of(op: Any) -> Schema:
         is_view=any(result.alias_info and not result.alias_info.is_write for result in declared.returns),
         is_random=torch.Tag.nondeterministic_seeded in op.tags and "attention" not in op.__name__,
     )
+
+
+def written_tensors(op: Any, given: Mapping[str, Any]) -> list[torch.Tensor]:
+    """Returns the tensors that a call changes. Batch norm's schema hides that it changes the running statistics."""
+    names = schema_of(op).written
+    if op is torch.ops.aten.native_batch_norm.default and given["training"]:
+        names = ("running_mean", "running_var")
+    return [tensor for name in names for tensor in flattened(given.get(name)) if tensor is not None]

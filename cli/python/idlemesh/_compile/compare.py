@@ -293,7 +293,7 @@ class Comparison:
     def _perturbed(self, seed: int, size: float) -> Iterator[None]:
         parameters = [x for _, x, _ in self.before.tensors if isinstance(x, torch.nn.Parameter) and x.requires_grad]
         batch, generator = self.batch, torch.Generator().manual_seed(seed)
-        self.batch = Batch([x.clone() for x in batch.tensors], batch.structure)
+        self.batch = replace(batch, tensors=[x.clone() for x in batch.tensors])
         try:
             with _undone(parameters):
                 for x in {id(x): x.detach() for x in (*parameters, *self.batch.tensors)}.values():

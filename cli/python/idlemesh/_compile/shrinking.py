@@ -5,6 +5,7 @@ import logging
 import math
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
+from dataclasses import replace
 from typing import Any
 
 import torch
@@ -78,7 +79,7 @@ def _cut(batch: Batch, axes: Sequence[_Axis], size: int) -> Batch:
     tensors = list(batch.tensors)
     for i, axis in axes:
         tensors[i] = tensors[i].narrow(axis, 0, min(size, tensors[i].shape[axis])).clone()
-    return Batch(tensors, batch.structure)
+    return replace(batch, tensors=tensors)
 
 
 @contextmanager

@@ -16,11 +16,11 @@ import torch
 
 from .._base.errors import Unsupported
 from .._base.source import Location, describe, here
+from .._capture.dataflow import Compact, Dataflow, compact, operands_of, renumbered, sliced
 from .._capture.recorder import Recorder
 from .._capture.recording import SCALAR, TENSOR, Backward, Call, Input, Recording, schema_of
 from .._capture.state import State, Variable
 from .._ops.aten import aten
-from .dataflow import Compact, Dataflow, compact, operands_of, renumbered, sliced
 
 _SUM = " (sum of gradients)"  # follows a parameter's name in that of the variable which the ranks exchange
 

@@ -234,14 +234,14 @@ def _is_within(inner: Point, outer: Point) -> bool:
 
 
 def stand_in(batch: Batch, sizes: Sizes) -> Batch:
-    """Returns a batch with other sizes. It has no elements, as a recording reads none."""
+    """Returns a batch with other sizes. It has no elements, so a recording can read only its answers."""
     remaining = iter(sizes)
     tensors = []
     for x in batch.tensors:
         shape = [max(next(remaining), 0) for _ in x.shape]
         order = range(x.dim()) if x.is_contiguous() else x.dim_order()
         tensors.append(torch.empty_permuted(shape, list(order), dtype=x.dtype, device="meta"))
-    return Batch(tensors, batch.structure)
+    return Batch(tensors, batch.structure, answers=batch.answers)
 
 
 class Member(NamedTuple):
@@ -286,6 +286,10 @@ class Families:
         if sizes not in self._members:
             self._members[sizes] = self._search(sizes, batch, probe)
         return self._members[sizes]
+
+    def found(self, sizes: Sizes) -> Member | None:
+        """Is like find, but makes no probe."""
+        return self._members.get(sizes)
 
     def _search(self, sizes: Sizes, batch: Batch, probe: Probe) -> Member | None:
         points = ((family, family.pattern.axes.point_of(sizes)) for family in self._families)

@@ -4,10 +4,12 @@ A trace is reused while the objects and the weights that the module leads to loo
 intervals and before a job is submitted, finds the lasting changes to anything else.
 """
 
+import functools
 import hashlib
+import itertools
 from collections.abc import Callable, Hashable, Iterator
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from types import FunctionType
 from typing import Any, Generic, NamedTuple, TypeVar
 
@@ -16,15 +18,19 @@ import torch
 from .._base.errors import Unsupported
 from .._base.source import Location, describe
 from .._base.tree import Structure
+from .._capture.function import Batch
 from .._capture.objects import tables_of
 from .._capture.opaque import Watch
+from .._capture.queries import BatchGuard
 from .._capture.recording import Recording, arguments
 from .._capture.scalars import digest
 from .._capture.state import State
+from .._dynamic_shapes.families import stand_in
 from .weights import Stamp
 
 _GROWTH = 8  # of the interval between two audits
 _MAX_VERSIONS = 16  # Each holds a snapshot of the module.
+_MAX_OUTCOMES = 32  # of the queries of one call, each of which is tried for a batch
 
 T = TypeVar("T")
 
@@ -76,6 +82,7 @@ class _Entry(Generic[T]):
     recorded: Recorded
     record: Callable[[], Recorded]
     version: _Version
+    guard: BatchGuard
     unaudited: int = 0
     """The calls that have reused the trace since it was last confirmed."""
     interval: int = 0
@@ -88,28 +95,34 @@ class TraceCache(Generic[T]):
     def __init__(self, name: str, state: State, traces_every_call: bool) -> None:
         self._name, self._state, self._traces_every_call = name, state, traces_every_call
         self._version = _Version(state)
-        self._entries: dict[Hashable, _Entry[T]] = {}
+        self._entries: dict[Hashable, list[_Entry[T]]] = {}  # A call has one for each outcome of its queries.
         self._is_frozen = False
 
     def freeze(self) -> None:
         """Reuses traces without audits, for a module whose calls are known to differ all the time."""
         self._is_frozen = True
 
-    def get(self, call: Hashable, record: Callable[[], Recorded], convert: Callable[[Recorded], T]) -> T:
+    def get(
+        self, call: Hashable, batch: Batch, record: Callable[[Batch], Recorded], convert: Callable[[Recorded], T]
+    ) -> T:
         """Returns the value for a call's trace. A call of None is never reused, and record must change no object."""
         if call is None or (self._traces_every_call and not self._is_frozen):
-            return convert(record())
+            return convert(record(batch))
         self._look()
-        key = call, self._version.fingerprint
-        entry = self._entries.get(key)
+        entries = self._entries.setdefault((call, self._version.fingerprint), [])
+        entry = next((entry for entry in entries if entry.guard.holds(batch.tensors)), None)
         if entry is not None and self._is_frozen:
             return entry.value
         if entry is not None and entry.unaudited < entry.interval:
             entry.unaudited += 1
             return entry.value
-        recorded = record()
+        recorded = record(batch)
         if entry is None:
-            entry = self._entries[key] = _Entry(convert(recorded), recorded, record, self._version)
+            empty = stand_in(replace(batch, answers=recorded.recording.answers), batch.sizes())
+            guard = BatchGuard(recorded.recording)
+            entry = _Entry(convert(recorded), recorded, functools.partial(record, empty), self._version, guard)
+            if len(entries) < _MAX_OUTCOMES:
+                entries.append(entry)
         elif recorded.contents() == entry.recorded.contents():
             entry.unaudited, entry.interval = 0, _GROWTH * max(entry.interval, 1)
         elif entry.unaudited:
@@ -122,7 +135,7 @@ class TraceCache(Generic[T]):
     def audit(self) -> None:
         """Traces again whatever has been reused since its last audit, and refuses a difference."""
         self._look_at_opaque_objects()
-        for entry in self._entries.values():
+        for entry in itertools.chain(*self._entries.values()):
             recorded = self._repeat(entry) if entry.unaudited else None
             if recorded is not None and recorded.contents() != entry.recorded.contents():
                 raise self._refusal(entry, recorded)
@@ -138,7 +151,7 @@ class TraceCache(Generic[T]):
         if self._version.is_current():
             return
         before, self._version = self._version, _Version(self._state)
-        versions = {entry.version for entry in self._entries.values()}
+        versions = {entry.version for entry in itertools.chain(*self._entries.values())}
         if self._version.weights != before.weights or len(versions) > _MAX_VERSIONS:
             self.audit()
             self._entries.clear()

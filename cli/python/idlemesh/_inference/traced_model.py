@@ -21,7 +21,6 @@ from .._compile.compare import Comparison, warn_skipped
 from .._compile.program import MAX_VARIANTS, Program, batch_inputs, require_room, selection
 from .._compile.replay import NO_SLOTS, lower
 from .._compile.weight_files import WeightFiles
-from .._dynamic_shapes.families import stand_in
 from .._format.precision import Precision
 from .._ops.aten import DATA_DEPENDENT
 from .trace_cache import Recorded, TraceCache
@@ -67,9 +66,8 @@ class TracedModel:
         self._seed, self._count = int(torch.randint(2**31, ())), 0
 
     def prepare(self, batch: Any) -> tuple[dict[str, Array], Any, int]:
-        own = Batch.of(batch)
-        record = functools.partial(self._record_alone, stand_in(own, own.sizes()))
-        result = self._traces.get(own.key(), record, functools.partial(self._result_of, own))
+        own = Batch.of(batch, is_readable=True)
+        result = self._traces.get(own.key(), own, self._record_alone, functools.partial(self._result_of, own))
         self._count += 1
         inputs = batch_inputs(own.tensors) | selection(result.variant, self._seed, self._count)
         if self._program.types and inputs.keys() != self._program.types.keys():

@@ -56,6 +56,7 @@ class Outline:
             self.locations.append(recording.locations[index])
         self.effects: dict[str, Any] = {f"the metric {key}": name(x) for key, x in recording.results.items()}
         self.effects["the calls of optimizers and schedulers"] = host.order, host.is_repeatable, host.use_of_settings
+        self.effects["what it reads of the batch"] = [name(query.number) for query in recording.queries]
         own = (path for path in changes if not any(label.startswith(".state[") for label in path))
         self.effects |= {name_of(path): repr(changes[path]) for path in own}
 

@@ -12,6 +12,7 @@ from .._base.source import Location, located
 from .._capture.function import Batch, Function, Tracer
 from .._capture.journal import difference
 from .._capture.operands import Constructing, Operands
+from .._capture.queries import outcome_of
 from .._capture.recorder import Recorder
 from .._capture.recording import Recording
 from .._capture.scalars import digest
@@ -41,7 +42,7 @@ class Recorded(NamedTuple):
     def example(self, batch: Batch, python: Hashable, parameters: tuple[int, ...] = ()) -> Example:
         """Describes the call for a family. The argument python identifies what it does with the varying values."""
         recording, host = self.recording, self.host
-        values = tuple(map(digest, recording.constants)), tuple(recording.reads)
+        values = tuple(map(digest, recording.constants)), tuple(recording.reads), outcome_of(recording)
         outcome = tuple(host.calls), host.is_repeatable, self.fingerprint, values, python
         return Example(batch.sizes(), recording, outcome, frozenset(host.traced_scalars), parameters)
 

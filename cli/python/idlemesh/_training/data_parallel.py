@@ -11,12 +11,12 @@ from typing import NamedTuple
 import numpy as np
 import torch
 
+from .._capture.dataflow import Compact
 from .._capture.function import Batch, Function
 from .._capture.objects import Path
 from .._capture.recording import Recording
 from .._capture.scalars import HostValues
 from .._capture.snapshot import Leaf, RandomState
-from .._compile.dataflow import Compact
 from .._compile.split import Split, refuse_division
 from .._dynamic_shapes.formulas import Point
 from .audit import Outline

@@ -160,7 +160,7 @@ class Schedule:
         return item.argument[0] if item.function == self._accumulate else item.argument
 
     def _take(self, item: _Item, job: TrainingJob | None) -> None:
-        batch, journal = Batch.of(item.argument), self.steps.journal
+        batch, journal = Batch.of(item.argument, is_readable=True), self.steps.journal
         seed = zlib.crc32(f"{self.seed} {self._stream}".encode())
         step, changes = self._take_step(item.phase, item.function, batch, seed)
         self._changes |= changes

@@ -14,6 +14,7 @@ from tqdm import tqdm
 from .._base.errors import warn
 from .._base.source import Location, describe, is_users
 from .._capture.objects import Path, find, members, name_of
+from .._capture.recording import Recording
 from .._capture.snapshot import leaf_of
 from .._capture.state import State
 
@@ -45,6 +46,13 @@ DRAWS = "the step draws a random number in Python; draw it in the loader, and pa
 def exact_value(location: Location) -> Cause:
     text = "the step needs the exact value of a number or a text that keeps changing, as for an index or a message"
     return Cause(text + "; move that into the loader, or return a metric", location, patience=6)
+
+
+def read_of_batch(recording: Recording) -> Cause:
+    pairs = zip(recording.queries, recording.answers)
+    query, _ = max(pairs, key=lambda pair: (pair[1].numel(), pair[1].element_size()))
+    text = "Python reads ever new values of the batch; compute them in the loader, or use tensor operations"
+    return Cause(text, query.location, patience=8)
 
 
 def change_of(state: State, path: Path) -> Cause:

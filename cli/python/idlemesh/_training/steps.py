@@ -12,14 +12,17 @@ import time
 from collections import Counter
 from collections.abc import Hashable, Iterator
 from contextlib import contextmanager, nullcontext, suppress
+from dataclasses import replace
 
 import torch
 
+from .._base.progress import say
 from .._base.source import Location
 from .._capture.function import Batch, Function
 from .._capture.journal import difference
 from .._capture.objects import Path
 from .._capture.opaque import Watch
+from .._capture.queries import outcome_of
 from .._capture.recording import Recording
 from .._capture.scalars import HostValues
 from .._capture.snapshot import Leaf, RandomState
@@ -41,6 +44,7 @@ from .transitions import StartingPoint, Transition, Transitions
 from .variants import Phase, Step, Variant
 from .varying import Values, Varying
 
+_MANY_CALLS = 2000  # in a step whose comparison takes seconds
 _MAX_FALSE_ALARMS = 3  # changes of an opaque object in a row that leave the step as it was
 
 
@@ -231,9 +235,9 @@ class Steps:
 
         impurity = self._impurity(recorded, random, opaque)
         outline = Outline(recording, host, self._changes.since(before) | state.varying_values())
-        empty = stand_in(batch, batch.sizes())
+        empty = stand_in(replace(batch, answers=recording.answers), batch.sizes())
         trace = Trace(function, empty, start.values, before, changing, state.varying, outline, torch.is_grad_enabled())
-        cause = impurity or self._cause_at(start)
+        cause = impurity or self._cause_at(start, recording)
         seconds = time.monotonic() - began
         start, example, calls = self._generalize(start, trace, recorded, None if impurity else rewind)
         member = start.member
@@ -251,6 +255,7 @@ class Steps:
         values, objects = variant.host_values.add(recording), state.varying_values()
         fingerprint = state.view.fingerprint
         transition = Transition(variant, values, objects, example.parameters, calls, fingerprint, trace, self._taken)
+        transition.asking = recording if recording.queries else None
         if start.condition is not None and host.is_repeatable and not recording.has_host_draws():
             transition.is_erratic = impurity is not None
             if not self._transitions.add(start, transition, host, state.view):
@@ -301,6 +306,7 @@ class Steps:
             self._untaped = taped
             example, host = self._calls.example_of(recorded, trace.batch), recorded.host
             start = start.exact() if host.use_of_settings is None else start.unknown()
+        start = self._transitions.with_outcome(start, recorded.recording)
         return start.confirmed_by(example), example, tuple(host.calls)
 
     def _impurity(self, recorded: Recorded, random: RandomState, opaque: list[str]) -> Cause | None:
@@ -314,11 +320,13 @@ class Steps:
             return Cause(text, (), lambda: Watch(self.state.view.snapshot).changes)
         return recorded.host.obstacle
 
-    def _cause_at(self, start: StartingPoint) -> Cause | None:
+    def _cause_at(self, start: StartingPoint, recording: Recording) -> Cause | None:
         """Says why a pure step has been traced, unless that was only to confirm an earlier trace."""
         known = self._transitions.get(start)
         if not self._reuses:
             return slowness.REQUESTED
+        if recording.queries and not self._transitions.has_families(replace(start, outcome=outcome_of(recording))):
+            return slowness.read_of_batch(recording)
         if known is not None:
             return slowness.ERRATIC if known.is_erratic else None
         if self._transitions.has_families(start):
@@ -336,6 +344,8 @@ class Steps:
         if not opaque and comparison.has_passed():
             self.compared.add(variant.phase)
             return
+        if len(variant.recording.calls) > _MANY_CALLS:
+            say(f"comparing the first {variant.phase} step with eager PyTorch")
         variant.graph = lower(variant.recording, NO_SLOTS, stacks_results=True)
         if opaque:
             warn_skipped(f"the step changes {opaque[0]}, which cannot be set back")

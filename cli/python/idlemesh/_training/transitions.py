@@ -1,9 +1,10 @@
 """What a step has done from a starting point, which predicts later steps from there."""
 
 import functools
+import itertools
 import zlib
-from collections.abc import Callable, Hashable, Mapping, Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Callable, Hashable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 import numpy as np
@@ -12,6 +13,8 @@ from .._base.source import Location
 from .._base.tree import Array
 from .._capture.function import Batch
 from .._capture.objects import Path
+from .._capture.queries import BatchGuard, outcome_of
+from .._capture.recording import Recording
 from .._capture.scalars import StepValues
 from .._capture.state import View
 from .._dynamic_shapes.families import Example, Families, Member, Sizes
@@ -26,6 +29,7 @@ from .varying import Values
 
 _MAX_TRANSITIONS = 2000
 _MAX_FAMILY_STARTS = 64
+_MAX_OUTCOMES = 32  # that are tried for a step
 
 Probe = Callable[[Values | None, Batch, Mode], Example | None]
 """Tries a step on a batch of other lengths, with symbols for the values if they are given."""
@@ -47,10 +51,17 @@ class StartingPoint:
     """That of the tape for this step."""
     member: Member | None = None
     failed_guard: Location = ()
+    outcome: Hashable = ()
+    """What Python reads of the batch's tensors."""
+
+    @property
+    def path(self) -> Hashable:
+        """The starting point without its sizes."""
+        return self.origin, self.condition, self.outcome
 
     @property
     def key(self) -> Hashable:
-        return self.origin, self.condition, self.member.family if self.member else self.sizes, self.is_preview
+        return self.path, self.member.family if self.member else self.sizes, self.is_preview
 
     def unknown(self) -> "StartingPoint":
         return replace(self, condition=None, evaluation=None, member=None)
@@ -90,6 +101,21 @@ class Transition:
     """Whether the step is impure, or two recordings have disagreed, so that something unseen decides what it does."""
     is_doubted: bool = False
     """Whether other code of the user has run since the recording, which would explain a disagreement."""
+    asking: Recording | None = None
+    """The step's recording, if that has queries."""
+    _guards: dict[Member | None, BatchGuard] = field(default_factory=dict)
+
+    def holds(self, batch: Batch, member: Member | None) -> bool:
+        """Reports whether Python would read the same of another batch."""
+        recording = self.asking
+        if recording is None:
+            return True
+        if member not in self._guards:
+            if member is not None:
+                recording = member.family.pattern.resize(recording, member.point)
+                recording.scalars = member.family.scalars_at(member.point, recording.scalars)
+            self._guards[member] = BatchGuard(recording)
+        return self._guards[member].holds(batch.tensors)
 
     def finish(self, start: StartingPoint) -> None:
         """Computes the outputs of a starting point's tape, once its stages have run. It may raise Mismatch."""
@@ -164,9 +190,11 @@ class Transitions:
         self._hosts = hosts
         self._tapes = Tapes(hosts)
         self._known: dict[Hashable, Transition] = {}
-        self._families: dict[Hashable, Families] = {}  # by origin and condition, with the latest in use last
+        self._families: dict[Hashable, Families] = {}  # by path, with the latest in use last
+        self._answers: dict[Hashable, dict[Hashable, Sequence[Any]]] = {}  # by origin and outcome
 
     def clear(self) -> None:
+        self._answers.clear()
         self._known.clear()
         self._families.clear()
         self._tapes.clear()
@@ -185,31 +213,46 @@ class Transitions:
         return self._known.get(start.key)
 
     def has_families(self, start: StartingPoint) -> bool:
-        return (start.origin, start.condition) in self._families
+        return start.path in self._families
 
     def families_at(self, start: StartingPoint) -> Families:
-        key = start.origin, start.condition
+        key = start.path
         families = self._families[key] = self._families.pop(key) if key in self._families else Families()
         if len(self._families) > _MAX_FAMILY_STARTS:
             del self._families[next(iter(self._families))]
         return families
 
     def locate(self, start: StartingPoint, batch: Batch, probe: Probe) -> StartingPoint:
-        """Gives a starting point its condition and its family. It prefers those that have a transition."""
+        """Gives a starting point its condition, its outcome and its family. Without a transition, they are a guess."""
+        untried = []
+        for candidate in self._candidates(start, batch, probe):
+            known = self.get(candidate)
+            if known is not None and known.holds(batch, candidate.member):
+                return candidate
+            untried.append(candidate if known is None else replace(candidate, outcome=None, member=None))
+        return untried[0]
+
+    def _candidates(self, start: StartingPoint, batch: Batch, probe: Probe) -> Iterator[StartingPoint]:
         evaluations, guard = self._tapes.holding(start.origin, start.values)
-        candidates = []
-        for evaluation in (*evaluations, None):
+        outcomes = [*self._answers.get(start.origin, {}).items(), ((), ())]
+        for evaluation, (outcome, answers) in itertools.product((*evaluations, None), outcomes):
             condition = start.values.key() if evaluation is None else evaluation.tape
-            candidate = replace(start, condition=condition, evaluation=evaluation, failed_guard=guard)
+            candidate = replace(start, condition=condition, evaluation=evaluation, failed_guard=guard, outcome=outcome)
+            member = None
             if self.has_families(candidate):
                 own_probe = functools.partial(probe, None if evaluation is None else start.values)
-                member = self.families_at(candidate).find(batch, own_probe)
-                if member is not None:
-                    return replace(candidate, member=member)
-            if candidate.key in self._known:
-                return candidate
-            candidates.append(candidate)
-        return candidates[0]
+                member = self.families_at(candidate).find(replace(batch, answers=answers), own_probe)
+            yield candidate if member is None else replace(candidate, member=member)
+
+    def with_outcome(self, start: StartingPoint, recording: Recording) -> StartingPoint:
+        """Returns the starting point of a step that has been recorded, given its condition."""
+        start = replace(start, outcome=outcome_of(recording))
+        if recording.queries and start.condition is not None:
+            known = self._answers.setdefault(start.origin, {})
+            known[start.outcome] = recording.answers
+            if len(known) > _MAX_OUTCOMES:
+                del known[next(iter(known))]
+        return replace(start, member=self.families_at(start).found(start.sizes) if self.has_families(start) else None)
 
     def is_worth_taping(self, start: StartingPoint) -> bool:
         """Reports whether to write the tape of a step that is about to be recorded."""
@@ -221,8 +264,7 @@ class Transitions:
     def with_tape(self, start: StartingPoint, tape: Tape, registers: Sequence[Any]) -> StartingPoint:
         """Returns the starting point of a step whose tape has been written."""
         tape = self._tapes.add(start.origin, tape, start.failed_guard)
-        member = start.member if tape is start.condition else None
-        return replace(start, condition=tape, evaluation=Evaluation(tape, list(registers)), member=member)
+        return replace(start, condition=tape, evaluation=Evaluation(tape, list(registers)))
 
     def add(self, start: StartingPoint, transition: Transition, host: HostStep, after: View) -> bool:
         """Keeps a transition, and trusts it if the last one from the same starting point has predicted it.

@@ -66,8 +66,8 @@ class Component:
         shapes = batch.key()
         if shapes is None:
             refuse(f"an argument of {self._name} is neither a tensor nor a number or a text, in")
-        record = functools.partial(self._record, module, batch)
-        return self.traces.get((id(module), shapes), record, functools.partial(self._trace_of, module, batch))
+        record = functools.partial(self._record, module)
+        return self.traces.get((id(module), shapes), batch, record, functools.partial(self._trace_of, module, batch))
 
     def _trace_of(self, module: torch.nn.Module, batch: Batch, recorded: Recorded) -> Trace:
         recording, structure = recorded

@@ -13,8 +13,8 @@ from torch.utils._python_dispatch import _disable_current_modes
 from ..._base.source import here
 from ..._capture.environment import WhileRecording
 from ..._capture.placeholder import Layout, Placeholder, is_stale, mark_stale, refuse, storage_id
-from ..._capture.recorder import Recorder, written_tensors
-from ..._capture.recording import LIST, TENSOR, Call, schema_of
+from ..._capture.recorder import Recorder
+from ..._capture.recording import LIST, TENSOR, Call, schema_of, written_tensors
 from ..._capture.scalars import require_exact
 from ..._ops.aten import aten, tensors_in
 

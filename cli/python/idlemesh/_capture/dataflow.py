@@ -4,8 +4,7 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
 from typing import Any, NamedTuple
 
-from .._capture.recorder import written_tensors
-from .._capture.recording import LIST, SCALAR, TENSOR, Call, Recording, arguments, schema_of
+from .recording import LIST, SCALAR, TENSOR, Call, Recording, arguments, schema_of, written_tensors
 
 
 def operands_of(call: Call) -> list[int]:
@@ -36,7 +35,7 @@ class Dataflow:
     """The dependencies between the calls of a recording. A change through a view counts as one of its whole base."""
 
     def __init__(self, recording: Recording) -> None:
-        self.bases = list(range(len(recording.layouts)))
+        self.bases: list[int] = []
         """For each tensor, the one of which it is a view, or itself."""
         self.reads: list[list[int]] = []
         """The bases whose elements each call uses."""
@@ -45,8 +44,13 @@ class Dataflow:
         self._creators: dict[int, int] = {}  # by tensor
         self._writers: dict[int, int] = {}  # the latest, by base
         self._needs: list[list[int]] = []  # by call
-        for index, call in enumerate(recording.calls):
-            self._add(index, call)
+        self.update(recording)
+
+    def update(self, recording: Recording) -> None:
+        """Adds the calls by which the recording has grown."""
+        self.bases += range(len(self.bases), len(recording.layouts))
+        for index in range(len(self._needs), len(recording.calls)):
+            self._add(index, recording.calls[index])
 
     def _add(self, index: int, call: Call) -> None:
         schema, operands = schema_of(call.op), operands_of(call)
