@@ -23,6 +23,8 @@ from ._base.errors import (
 )
 from ._base.options import JobOptions
 from ._client.jobs import Job, JobStatus, Quote, TaskStatus, balance, jobs, ledger, quote, submit
+from ._frameworks.attach import attach
+from ._frameworks.budget import Attachment
 from ._inference.export import export
 from ._inference.map import Results, map
 from ._training.loop import loop
@@ -31,6 +33,7 @@ from ._training.sweep import sweep
 from ._training.train import train
 
 __all__ = [
+    "Attachment",
     "Error",
     "InsufficientFunds",
     "InvalidInput",
@@ -51,6 +54,7 @@ __all__ = [
     "TimedOut",
     "Unsupported",
     "VerificationFailed",
+    "attach",
     "balance",
     "clear_cache",
     "export",

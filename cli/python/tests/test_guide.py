@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 from processes import ROOT
 
-PAGES = "docs/python.md", "docs/python-checkpoints.md", "docs/python-scale.md", "README.md"
+PAGES = "docs/python.md", "docs/python-checkpoints.md", "docs/python-scale.md", "docs/python-trainer.md", "README.md"
 
 
 @pytest.fixture

@@ -17,6 +17,8 @@ STAGES = [
     ["_compile"],
     ["_dynamic_shapes"],
     ["_inference", "_training"],
+    ["_frameworks"],
+    ["__main__"],
 ]
 
 

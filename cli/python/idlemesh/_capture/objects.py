@@ -39,6 +39,7 @@ Path = tuple[str, ...]
 PRIMITIVES = (type(None), bool, int, float, str)
 WEAK_REFERENCE = "()"  # the label of a weak reference's target
 HOOK_TABLES = ("._forward_pre_hooks", "._forward_hooks", "._backward_hooks")
+HIDDEN = "_idlemesh_hidden"  # the attribute of an attached trainer that names those of its loop
 _MAX_ITEMS = 10_000  # A longer container is data, and only its length is watched.
 _MAX_SETTINGS = 256  # in one variable of a source file
 _REGISTERED = (torch.nn.Module, torch.nn.Parameter)
@@ -97,7 +98,9 @@ def members(x: Any) -> dict[str, Any] | None:
     if isinstance(x, ModuleType):
         return _members_of_module(x)
     has_attributes = hasattr(x, "__dict__") or _slots(x)
-    return _attributes(x, ()) if _has_state(type(x)) and has_attributes else None
+    if not _has_state(type(x)) or not has_attributes:
+        return None
+    return _attributes(x, getattr(x, "__dict__", {}).get(HIDDEN, ()))
 
 
 def kind_name(x: Any) -> str:

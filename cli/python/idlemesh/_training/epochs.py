@@ -61,6 +61,8 @@ class Loop:
     """For train, applies the summed gradients of the given number of batches."""
     batches_per_device: int = 1
     """The number of batches that each device takes before an update."""
+    is_deferred: bool = False
+    """Whether the steps are a stretch of a framework's loop. Its validation then returns no means, but only tensors."""
 
     @property
     def divides_step(self) -> bool:
@@ -117,7 +119,7 @@ class Schedule:
         """The position that the journal has."""
         self.first_batch: int | None = None
         self.is_finished = False
-        self.returned, self.keeping = Returned(), Keeping(loop.keep, loop.epochs)
+        self.returned, self.keeping = Returned(loop.is_deferred), Keeping(loop.keep, loop.epochs)
         self._loop, self._header = loop, header
         self._stream = header.first_stream
         self._batches = self._local_calls = 0
@@ -139,7 +141,8 @@ class Schedule:
                 bar.update(item.phase == "train")
         self.steps.journal.add(self.steps.outside_changes())
         self.is_finished = True
-        self._warn_if_idle()
+        if not self._loop.is_deferred:
+            self._warn_if_idle()
 
     def skip(self, calls: int, first_batch: int | None = None) -> None:
         """Goes on without a job until the run has made some calls. It raises OtherData if the first batch is wrong."""

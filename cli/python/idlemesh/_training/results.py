@@ -24,7 +24,9 @@ from .download import download
 class Returned:
     """The names that a run's functions have returned so far."""
 
-    def __init__(self) -> None:
+    def __init__(self, has_only_tensors: bool = False) -> None:
+        """With has_only_tensors, not even a validation's result of one element is a metric."""
+        self._has_only_tensors = has_only_tensors
         self.metrics: dict[str, None] = {}
         self.tensors: dict[str, str] = {}
         """The type of each."""
@@ -43,7 +45,7 @@ class Returned:
                 value = as_metric(value)
             if not isinstance(value, torch.Tensor):
                 refuse(f"a step must return a number or a dict of numbers, but {key} has type {type(value).__name__}")
-            if value.numel() == 1 and name not in self.tensors:
+            if value.numel() == 1 and name not in self.tensors and not (is_validation and self._has_only_tensors):
                 metrics[name] = value.detach()
                 self.metrics[name] = None
             elif is_validation and isinstance(result, Mapping) and name not in self.metrics:

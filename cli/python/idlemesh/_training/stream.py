@@ -204,7 +204,7 @@ class Stream:
         most = len(self._obsolete) + _MAX_AWAITING_CHECKS
         for part in itertools.filterfalse(keeping.__contains__, pending):
             try:
-                if len(self._obsolete) < most and _awaits_check(part):
+                if len(self._obsolete) < most and awaits_check(part):
                     self._obsolete.append(part)
                 else:
                     meshctl.run("job", "erase", "--", part)
@@ -223,7 +223,7 @@ class Stream:
         return replace(first.scaled(factor), upload_bytes=(first.upload_bytes or 0) + int(data * (factor - 1)))
 
 
-def _awaits_check(part: str) -> bool:
+def awaits_check(part: str) -> bool:
     return any(task.get("check", {}).get("result") == "pending" for task in Job(part).status().get("tasks") or ())
 
 

@@ -1,0 +1,47 @@
+"""The public way to put a framework's trainer on the mesh."""
+
+import sys
+from typing import TYPE_CHECKING, Any
+
+from .._base.errors import InvalidInput
+from .._base.options import JobOptions
+from .._base.versions import check_torch
+from .._format.precision import Precision
+from .budget import Attachment
+
+if TYPE_CHECKING:
+    from typing_extensions import Unpack
+
+
+def attach(
+    trainer: Any, *, precision: Precision = "float32", compare: bool = True, **options: "Unpack[JobOptions]"
+) -> Attachment:
+    """Makes a Trainer of transformers train, evaluate and predict on the mesh.
+
+    Its loop, its callbacks and its metrics still run here. Code that reads the weights waits for them.
+
+    Args:
+        trainer: A transformers.Trainer, or an instance of a subclass.
+        precision: With "int8", large linear layers compute in 8-bit integers, and frozen weights are stored in 8 bits.
+        compare: Whether to compare the first step with eager PyTorch before the upload.
+        **options: The flags of `meshctl submit`. The option max_total caps all of the trainer's jobs together.
+
+    Returns:
+        An object that keeps track of the jobs and of their cost.
+
+    Raises:
+        InvalidInput: The argument is no such trainer, or is attached already.
+
+    Example:
+        >>> usage = idlemesh.attach(trainer, max_total=2)
+        >>> trainer.train()
+        >>> print(usage)
+    """
+    if not isinstance(trainer, getattr(sys.modules.get("transformers.trainer"), "Trainer", ())):
+        raise InvalidInput(f"attach takes a Trainer of transformers, not a {type(trainer)}; use idlemesh.loop")
+    check_torch()
+    from .trainer import OnMesh
+
+    attachment = Attachment(options, precision, compare)
+    OnMesh(trainer, attachment)
+    return attachment

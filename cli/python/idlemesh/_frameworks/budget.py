@@ -1,0 +1,49 @@
+"""The options and the spending that all jobs of a script share."""
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Any
+
+from .._base.errors import InsufficientFunds, InvalidInput
+from .._client.jobs import MICROCREDITS, Quote
+from .._format.precision import Precision
+
+
+@dataclass
+class Attachment:
+    """What the trainers that were attached with one budget have run on the mesh. Its text is a summary."""
+
+    options: Mapping[str, Any]
+    """The flags of each job, of which max_total holds for all of them together."""
+    precision: Precision = "float32"
+    compare: bool = True
+    dry_run: bool = False
+    quote: Quote | None = None
+    """The estimate for the latest training, from its first step."""
+    jobs: list[str] = field(default_factory=list)
+    training_batches: int = 0
+    evaluation_batches: int = 0
+    spent: float = 0
+    """The credits that the jobs have cost."""
+
+    def __post_init__(self) -> None:
+        if self.options.get("no_retention"):
+            raise InvalidInput("a trainer's jobs start from each other's outputs, so they cannot have no_retention")
+
+    def __str__(self) -> str:
+        return (
+            f"{self.training_batches:,} training and {self.evaluation_batches:,} evaluation batches ran on the mesh "
+            f"for {self.spent:.6f} credits; jobs: {len(self.jobs)}"
+        )
+
+
+def options_of_next_job(attachment: Attachment) -> dict[str, Any]:
+    """Returns the options with what is left of the budget. Only that budget limits a job's time by default."""
+    options = {"timeout": "24h", **attachment.options}
+    total = attachment.options.get("max_total")
+    if total is None or not attachment.spent:
+        return options
+    left = round((total - attachment.spent) * MICROCREDITS)
+    if left <= 0:
+        raise InsufficientFunds(f"the script has spent its max_total of {total:g} credits; raise that")
+    return options | {"max_total": left / MICROCREDITS}

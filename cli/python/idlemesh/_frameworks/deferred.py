@@ -1,0 +1,328 @@
+"""Queues a framework's steps, and runs them on the mesh once something needs their results.
+
+Each flush is a job that starts from the outputs of the one before it. The state comes back only when code reads it.
+"""
+
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack, contextmanager, suppress
+from dataclasses import dataclass, field, replace
+from typing import Any
+
+import torch
+from torch.overrides import _pop_mode_temporarily
+from torch.utils.hooks import RemovableHandle
+
+from .._base.errors import Error, JobFailed, NotFound, warn
+from .._base.progress import progress_bar, say
+from .._base.tree import flatten
+from .._capture.objects import Finder, name_of
+from .._capture.snapshot import RandomState, Snapshot
+from .._client import meshctl
+from .._client.jobs import MICROCREDITS, Job, Quote
+from .._format.metrics import VALIDATION_PREFIX, parse_line
+from .._training.epochs import Loop
+from .._training.results import download_tensors
+from .._training.run import Run
+from .._training.start import prepared, start_prepared
+from .._training.stream import awaits_check
+from .._training.submission import Prepared
+from .budget import Attachment, options_of_next_job
+from .callbacks import Edit, Edits, apply
+from .stale import trap_reads
+
+# The queue is in memory, and each job costs the time to move the state between a gateway and a provider.
+_MAX_BYTES, _MAX_BATCHES = 512 << 20, 20_000
+_MAX_RESTARTS = 3  # before a warning
+
+Metrics = dict[str, float]
+Tensors = dict[str, torch.Tensor]
+
+
+@dataclass
+class Entry:
+    """A queued call of the step."""
+
+    batch: Any
+    edits: list[Edit]
+    updates: bool = False
+    receivers: list[Callable[[Metrics], None]] = field(default_factory=list)
+    """Are called with the step's metrics, while the job goes on."""
+
+
+class Deferred:
+    """The steps of one model and its optimizer, which is None for a model that is only evaluated."""
+
+    def __init__(
+        self, attachment: Attachment, objects: dict[str, Any], optimizer: Any, step: Callable[..., Any], seed: int
+    ) -> None:
+        """The step gets a batch, and whether to update the weights afterwards."""
+        self.queue: list[Entry] = []
+        self.carried: str | None = None
+        """The name of a Python value that the steps change, and that is therefore stale until the next refresh."""
+        self.has_refreshed_early = False
+        """Whether a receiver has read the weights, which were by then those of a later step."""
+        self._attachment, self._step, self._seed = attachment, step, seed
+        self._roots = {"state": {**objects, "optimizer": optimizer}}
+        self._optimizers = [] if optimizer is None else [optimizer]
+        self._edits = Edits(objects, optimizer)
+        self._bytes = self._restarts = 0
+        self._last: Run | None = None  # whose outputs the next job starts from
+        self._unloaded: list[Run] = []  # since the last load
+        self._obsolete: list[str] = []
+        self._versions: list[tuple[torch.Tensor, int]] = []  # as of the last load, while nothing is stale
+        self._traps: ExitStack | None = None
+        self._undelivered = 0  # steps of the running job
+
+    def add(self, batch: Any) -> Entry:
+        if self._bytes >= _MAX_BYTES or len(self.queue) >= _MAX_BATCHES:
+            self.flush()
+        self._note_edits()
+        tensors, structure = flatten(batch)
+        copies = [torch.as_tensor(x).detach().to("cpu", copy=True) for x in tensors]  # A loader may reuse its buffers.
+        self._bytes += sum(x.nbytes for x in copies)
+        self.queue.append(Entry(structure.fill(copies), self._edits.pending))
+        self._edits.pending = []
+        self._set_traps()
+        return self.queue[-1]
+
+    def note_update(self) -> None:
+        """Makes the last batch in the queue end with a step of the optimizer."""
+        self.queue[-1].updates = True
+        self._set_traps()
+
+    def abandon(self) -> None:
+        """Drops the queue after an error, so that reading the weights gives those that were paid for at no cost."""
+        if self.queue and not self._attachment.dry_run:
+            say(f"idlemesh: the last {len(self.queue):,} batches that the loop has counted were not trained")
+        self._edits.pending, self.queue = self._later_edits(0), []
+        if not self._unloaded:
+            self._load()
+
+    def quote(self) -> Quote:
+        """Quotes the queued steps."""
+        self._note_edits()
+        with self._prepared(replace(self._loop(self.queue), dry_run=self._attachment.dry_run)) as ready:
+            return ready.quote
+
+    def flush(self) -> None:
+        """Runs the queued steps up to the last update."""
+        self._note_edits()
+        self._train()
+
+    def refresh(self) -> None:
+        """Gives the objects their state after the last update."""
+        self.has_refreshed_early |= self._undelivered > 0
+        self.flush()
+        self._load()
+
+    def evaluate(self, function: Callable[[Any], Tensors], batches: Sequence[Any]) -> list[Tensors] | Quote:
+        """Flushes, and returns a function's results in evaluation mode from the same job, or a dry run's quote."""
+        self._note_edits()
+        entries = self._updates()
+
+        def validation() -> Iterator[Any]:
+            apply(self._later_edits(len(entries)))
+            yield from batches
+
+        loop = replace(self._loop(entries), validate=function, validation=validation())
+        if self._attachment.dry_run:
+            with self._prepared(replace(loop, dry_run=True)) as ready:
+                return ready.quote
+        run, types, samples = self._run(loop, entries)
+        names = list(types)
+        results: dict[int, Tensors] = {sample: {} for sample in samples}
+        for sample, output, array in download_tensors(run.id, len(names)) if names else ():
+            tensor = torch.from_numpy(array).to(getattr(torch, types[names[output]]))
+            results[sample][names[output].removeprefix(VALIDATION_PREFIX)] = tensor
+        if self.carried:
+            self._load()
+        return list(results.values())
+
+    def _note_edits(self) -> None:
+        if any(tensor._version != version for tensor, version in self._versions):
+            self._last = None  # The script has overwritten the weights, as it does to load its best model.
+        structural = self._edits.note()
+        if structural is None:
+            return
+        self._restarts += bool(self.queue)
+        if self._restarts == _MAX_RESTARTS and self.queue:
+            warn(f"each change of {structural} between steps ends a job and moves the whole state; change only numbers")
+        self._train()
+        self._load()
+        self._last = None
+        if not self.queue:
+            self._edits.pending, self._edits.inverses = [], {}
+
+    def _updates(self) -> list[Entry]:
+        """Leaves out the batches after the last update, so that no gradient comes back to the framework's loop."""
+        count = max((number for number, entry in enumerate(self.queue, 1) if entry.updates), default=0)
+        return self.queue[:count]
+
+    def _later_edits(self, first: int) -> list[Edit]:
+        return [edit for entry in self.queue[first:] for edit in entry.edits] + self._edits.pending
+
+    def _train(self) -> None:
+        entries = self._updates()
+        if entries and not self._attachment.dry_run:
+            self._run(self._loop(entries), entries)
+
+    def _loop(self, entries: Sequence[Entry]) -> Loop:
+        if self._last is None:
+            self._load()
+        attachment = self._attachment
+        return Loop(
+            roots=self._roots,
+            step=lambda item: None if item is None else self._step(*item),
+            loader=_Batches(entries),
+            epochs=1,
+            validate=None,
+            validation=None,
+            after_epoch=None,
+            seed=self._seed,
+            compare=attachment.compare and not self._unloaded and self._last is None,
+            dry_run=False,
+            options=options_of_next_job(attachment),
+            resume=self._last,
+            precision=attachment.precision,
+            is_deferred=True,
+        )
+
+    @contextmanager
+    def _prepared(self, loop: Loop) -> Iterator[Prepared]:
+        with self._untrapped(), self._edits.undone(), prepared(loop) as ready:
+            attachment = self._attachment
+            attachment.options = {
+                **attachment.options,
+                "max_total": attachment.options.get("max_total") or ready.quote.max_total,
+            }
+            self.carried = self.carried or self._carried_by(ready)
+            yield ready
+
+    def _carried_by(self, ready: Prepared) -> str | None:
+        journal, finder = ready.preparation.schedule.steps.journal, Finder(self._roots)
+        leaves = journal.latest_leaves()
+        for path in journal.paths():
+            leaf = leaves[path]
+            is_number = type(leaf) in (int, float) or type(leaf) is tuple and leaf[0] == "variable"
+            is_own = path[0] == "state" and path[1] != "['optimizer']" and path[-1] != ".grad"
+            owner = finder.find(path[:-1]) if is_number and is_own else None
+            is_edit = (id(owner), path[-1]) in self._edits.inverses
+            if is_number and is_own and not is_edit and not isinstance(owner, RemovableHandle):
+                return name_of(path).removeprefix("state['").replace("']", "", 1)
+        return None
+
+    def _run(self, loop: Loop, entries: Sequence[Entry]) -> tuple[Run, dict[str, str], list[int]]:
+        """Runs a job to its end. It also returns the types of its validation's tensors, and that one's samples."""
+        self._erase_obsolete()
+        with self._prepared(loop) as ready:
+            run = start_prepared(ready, Run(""), {})
+            types = ready.preparation.schedule.returned.tensors
+            del self.queue[: len(entries)]
+            self._bytes = 0
+            self._attachment.jobs.append(run.id)
+            replaced: Run | None = run
+            if entries or self.carried:
+                replaced, self._last = self._last, run
+                self._unloaded.append(run)
+        job = Job(run.id)
+        try:
+            samples = self._deliver(run, entries)
+        except BaseException:
+            self._last = None
+            with suppress(Error):
+                job.stop()
+                say(f"stopping {job.id}; the model gets the weights of its last step when they are read")
+                job.wait(progress=False)
+            raise
+        finally:
+            self._undelivered = 0
+            with suppress(Error):
+                self._attachment.spent += job.status()["spent_ucr"] / MICROCREDITS
+        self._obsolete += [replaced.id] if replaced else []
+        return run, types, samples
+
+    def _deliver(self, run: Run, entries: Sequence[Entry]) -> list[int]:
+        attachment, samples = self._attachment, []
+        self._undelivered = len(entries)
+        with progress_bar(bool(entries), desc=run.id, total=len(entries), unit="batch", leave=False) as bar:
+            for sample, (phase, metrics) in enumerate(map(parse_line, run._lines())):
+                if phase == "validation":
+                    samples.append(sample)
+                    attachment.evaluation_batches += 1
+                elif phase == "train" and entries:
+                    entry = entries[-self._undelivered]
+                    self._undelivered -= 1
+                    attachment.training_batches += 1
+                    bar.update()
+                    for receiver in entry.receivers:
+                        receiver(metrics)
+        if Job(run.id).wait(progress=False).get("stopped"):
+            raise JobFailed(f"{run.id} was stopped from outside the script")
+        return samples
+
+    def _load(self) -> None:
+        """Loads the newest state that a job has reached. Until the next batch, nothing is then stale."""
+        with self._untrapped():
+            for run in reversed(self._unloaded):
+                with suppress(JobFailed):
+                    Job(run.id).wait(progress=False)
+                try:
+                    with self._edits.loading(self._later_edits(0)):
+                        run.load()
+                    break
+                except NotFound:  # A job that has failed may have no state.
+                    if run is self._last:
+                        raise
+            self._unloaded = []
+        if self._traps is not None:
+            self._traps.close()
+            self._traps = None
+        self._versions = [(x, x._version) for x in self._tensors() if not x.is_inference()]
+
+    def _tensors(self) -> list[torch.Tensor]:
+        return [found.tensor for found in Snapshot({("",): self._roots}, keeps_counters=False).tensors]
+
+    def _set_traps(self) -> None:
+        if self._traps is None and (self.queue or self._unloaded):
+            self._versions = []
+            self._traps = trap_reads(self._tensors(), self._optimizers, self.refresh)
+
+    @contextmanager
+    def _untrapped(self) -> Iterator[None]:
+        """Lets the package use the objects, whatever mode the script is in, and spares the script's generators."""
+        if self._traps is not None:
+            self._traps.close()
+            self._traps = None
+        with ExitStack() as stack:
+            stack.callback(self._set_traps)
+            stack.callback(RandomState([]).restore)
+            for _ in range(torch._C._len_torch_function_stack()):
+                stack.enter_context(_pop_mode_temporarily())
+            stack.enter_context(torch.inference_mode(False))
+            stack.enter_context(torch.enable_grad())
+            yield
+
+    def _erase_obsolete(self) -> None:
+        """Frees the quota of the states that later jobs have replaced."""
+        for job in self._obsolete[:-1]:  # The newest may be the only one that keeps the frozen weights.
+            with suppress(Error):
+                if not awaits_check(job):
+                    meshctl.run("job", "erase", "--", job)
+                    self._obsolete.remove(job)
+
+
+@dataclass
+class _Batches:
+    """The loader of a job. One that only evaluates has a single step, which does nothing."""
+
+    entries: Sequence[Entry]
+
+    def __len__(self) -> int:
+        return len(self.entries) or 1
+
+    def __iter__(self) -> Iterator[Any]:
+        if not self.entries:
+            yield None
+        for entry in self.entries:
+            apply(entry.edits)
+            yield entry.batch, entry.updates

@@ -1,0 +1,65 @@
+"""Runs a script whose trainers train on the mesh: python -m idlemesh [OPTION...] SCRIPT [ARGUMENT...]"""
+
+import argparse
+import json
+import os
+import runpy
+import sys
+from typing import Any
+
+from .._base.errors import BY_EXIT_CODE, Error
+from .._base.progress import say
+from .budget import Attachment
+from .patches import Patches
+
+
+def _parser() -> argparse.ArgumentParser:
+    description = "Run a script, and let its Trainer of transformers train, evaluate and predict on the mesh."
+    parser = argparse.ArgumentParser("python -m idlemesh", description=description, allow_abbrev=False)
+    parser.add_argument("--max-total", type=float, metavar="CREDITS", help="the most that the whole script may spend")
+    parser.add_argument("--dry-run", action="store_true", help="stop after the quote")
+    parser.add_argument("--precision", choices=["float32", "int8"], default="float32", help="of large linear layers")
+    parser.add_argument("--no-compare", action="store_true", help="do not compare the first step with eager PyTorch")
+    for flag in ("--max-price", "--min-vram", "--region", "--timeout", "--gpu"):
+        parser.add_argument(flag, help="as for meshctl submit, for each job")
+    for flag in ("--verify", "--no-hub"):
+        parser.add_argument(flag, action="store_true", help="as for meshctl submit, for each job")
+    parser.add_argument("-o", "--output", choices=["text", "json"], default="text", help="the form of the last line")
+    parser.add_argument("script")
+    parser.add_argument("arguments", nargs=argparse.REMAINDER, help="the script's own")
+    return parser
+
+
+def main() -> int:
+    parser = _parser()
+    given = vars(parser.parse_args())
+    script, output = given.pop("script"), given.pop("output")
+    if not os.path.isfile(script):
+        parser.error(f"there is no file {script}")
+    sys.argv = [script, *given.pop("arguments")]
+    sys.path[0] = os.path.dirname(os.path.realpath(script))
+    attachment = Attachment({}, given.pop("precision"), not given.pop("no_compare"), given.pop("dry_run"))
+    attachment.options = {name: value for name, value in given.items() if value is not None}
+    patches = Patches(attachment)
+    sys.meta_path.insert(0, patches)
+    try:
+        runpy.run_path(script, run_name="__main__")
+    except Error as e:
+        say(f"idlemesh: {e}")
+        return next((code for code, kind in BY_EXIT_CODE.items() if isinstance(e, kind)), 1)
+    else:
+        if not patches.has_trainer:
+            say("idlemesh: the script has created no Trainer of transformers; for another loop, use idlemesh.loop")
+        return 0
+    finally:
+        sys.stdout.flush()
+        if output == "json":
+            print(json.dumps(_summary(attachment)))
+        else:
+            say(f"idlemesh: {attachment}")
+
+
+def _summary(attachment: Attachment) -> dict[str, Any]:
+    summary = {name: getattr(attachment, name) for name in ("jobs", "training_batches", "evaluation_batches", "spent")}
+    quote = attachment.quote
+    return summary | {"quote": quote and {name: getattr(quote, name) for name in ("gpu_seconds", "price", "duration")}}

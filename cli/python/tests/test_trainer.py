@@ -1,0 +1,198 @@
+"""A Trainer of transformers does on the mesh what it does locally."""
+
+import copy
+import json
+import subprocess
+import sys
+from pathlib import Path
+from unittest import mock
+
+import idlemesh
+import numpy as np
+import peft
+import pytest
+import torch
+import transformers as T
+from trainers import SIZES, arguments, classifier, train_both
+
+pytestmark = [pytest.mark.usefixtures("unquoted"), pytest.mark.filterwarnings("error::UserWarning")]
+
+
+def test_checkpoints_best_model_prediction_and_resuming(tmp_path):
+    options = {"eval_strategy": "epoch", "save_strategy": "epoch", "gradient_accumulation_steps": 2}
+    options |= {"load_best_model_at_end": True, "metric_for_best_model": "accuracy"}
+    got, want, attachment = train_both(classifier, tmp_path, **options)
+    assert (len(attachment.jobs), attachment.training_batches, attachment.evaluation_batches) == (2, 10, 4)
+    np.testing.assert_allclose(*(x.predict(x.eval_dataset).predictions for x in (got, want)), atol=1e-5)
+
+    T.set_seed(0)
+    again = classifier(tmp_path / "again", **options)
+    idlemesh.attach(again, audit="none")
+    again.train(str(tmp_path / "mesh/checkpoint-3"))
+    first, second = (tmp_path / name / "checkpoint-6/model.safetensors" for name in ("mesh", "again"))
+    assert first.read_bytes() == second.read_bytes()
+
+
+def test_state_stays_on_the_mesh_between_evaluations_until_an_early_stop(tmp_path):
+    def build(directory):
+        options = {"eval_strategy": "steps", "eval_steps": 2, "metric_for_best_model": "loss"}
+        return classifier(directory, callbacks=[T.EarlyStoppingCallback(2, 1.0)], **options)
+
+    with mock.patch.object(idlemesh.Run, "load", autospec=True, side_effect=idlemesh.Run.load) as load:
+        got, _, attachment = train_both(build, tmp_path)
+    assert (got.state.global_step, len(attachment.jobs), load.call_count) == (6, 3, 1)
+
+
+class OwnLoss(T.Trainer):
+    weight = 1.0
+
+    def compute_loss(self, model, inputs, return_outputs=False, num_items_in_batch=None):
+        outputs = model(**inputs)
+        penalty = outputs.logits.square().mean() * self.state.global_step
+        if self.state.global_step % 4 == 1:
+            self.log({"penalty": penalty.item()})
+        return outputs.loss * self.weight + penalty
+
+
+class Meddler(T.TrainerCallback):
+    def __init__(self, trainer):
+        self.trainer = trainer
+
+    def on_step_end(self, args, state, control, model, optimizer, **_):
+        self.trainer.weight = 1 + state.global_step % 3
+        model.bert.embeddings.requires_grad_(state.global_step > 3)
+        if state.global_step == 5:
+            self.seen = copy.deepcopy([model.classifier.weight, optimizer.state_dict()["state"]])
+        if state.global_step == 7:
+            with torch.no_grad():
+                model.classifier.weight.mul_(3)
+        if state.global_step == 8:
+            model.bert.pooler.activation = torch.nn.Sigmoid()
+
+
+def test_callbacks_read_and_change_the_model_at_the_right_steps(tmp_path):
+    def build(directory):
+        trainer = classifier(directory, OwnLoss)
+        trainer.add_callback(Meddler(trainer))
+        return trainer
+
+    got, want, attachment = train_both(build, tmp_path)
+    torch.testing.assert_close(*(x.pop_callback(Meddler).seen for x in (got, want)), rtol=1e-3, atol=1e-5)
+    assert len(attachment.jobs) == 4 and type(got.model.classifier.weight) is torch.nn.Parameter
+
+
+class Meter(T.Trainer):
+    total = 0.0
+
+    def compute_loss(self, model, inputs, **_):
+        loss = model(**inputs).loss
+        self.total += loss.item()
+        return loss
+
+    def log(self, logs, *args):
+        super().log(logs | {"total": self.total}, *args)
+        self.total = 0.0
+
+
+def test_value_that_the_step_changes_is_current_at_each_log(tmp_path):
+    with pytest.warns(UserWarning, match="the step changes trainer.total"):
+        train_both(classifier, tmp_path, Meter, logging_steps=4)
+
+
+def causal_lm(directory):
+    model = T.LlamaForCausalLM(T.LlamaConfig(vocab_size=50, **SIZES))
+    model = peft.get_peft_model(model, peft.LoraConfig(target_modules=["q_proj", "v_proj"], task_type="CAUSAL_LM"))
+    rows = [{"input_ids": x, "labels": x.masked_fill(x < 9, -100)} for x in torch.randint(50, (20, 7))]
+    return T.Trainer(
+        model,
+        arguments(directory, eval_strategy="epoch", gradient_accumulation_steps=2),
+        train_dataset=rows,
+        eval_dataset=rows,
+        preprocess_logits_for_metrics=lambda logits, _: logits.argmax(-1),
+        compute_metrics=lambda x: {"accuracy": (x.predictions == x.label_ids).mean()},
+    )
+
+
+def sequence_to_sequence(directory, model, rows):
+    options = arguments(directory, T.Seq2SeqTrainingArguments, eval_strategy="epoch", save_strategy="epoch")
+    return T.Seq2SeqTrainer(model, options, train_dataset=rows, eval_dataset=rows)
+
+
+def summarisation(directory):
+    sizes = {"vocab_size": 50, "d_model": 16, "d_kv": 8, "d_ff": 32, "num_layers": 1, "num_heads": 2}
+    model = T.T5ForConditionalGeneration(T.T5Config(dropout_rate=0.0, decoder_start_token_id=0, **sizes))
+    return sequence_to_sequence(
+        directory, model, [{"input_ids": x, "labels": x[:4]} for x in torch.randint(50, (16, 9))]
+    )
+
+
+def whisper(directory):
+    halves = {"layers": 1, "attention_heads": 2, "ffn_dim": 32}
+    sizes = {f"{half}_{name}": size for half in ("encoder", "decoder") for name, size in halves.items()}
+    model = T.WhisperForConditionalGeneration(T.WhisperConfig(d_model=16, max_source_positions=8, **sizes))
+    rows = [{"input_features": torch.randn(80, 16), "labels": x} for x in torch.randint(50, (16, 4))]
+    return sequence_to_sequence(directory, model, rows)
+
+
+def images(directory):
+    model = T.ViTForImageClassification(T.ViTConfig(image_size=8, patch_size=4, **SIZES))
+    rows = [{"pixel_values": torch.randn(3, 8, 8), "labels": i % 2} for i in range(16)]
+    return T.Trainer(model, arguments(directory, eval_strategy="epoch"), train_dataset=rows, eval_dataset=rows)
+
+
+@pytest.mark.campaign("trainers")
+@pytest.mark.parametrize("build", [causal_lm, summarisation, whisper, images])
+def test_task_follows_a_local_run(build, tmp_path):
+    train_both(build, tmp_path)
+
+
+def test_settings_that_cannot_be_honoured_are_named_together(tmp_path):
+    class Gradients(T.TrainerCallback):
+        def on_pre_optimizer_step(self, *_, **__):
+            pass
+
+    trainer = classifier(tmp_path, callbacks=[Gradients], optim="paged_adamw_8bit")
+    attachment = idlemesh.attach(trainer)
+    with pytest.raises(idlemesh.Unsupported, match="(?s)paged_adamw_8bit.*Gradients.on_pre_optimizer_step"):
+        trainer.train()
+    assert not attachment.jobs
+
+
+def test_budget_holds_for_all_jobs_and_the_paid_steps_come_back(tmp_path):
+    trainer = classifier(tmp_path, eval_strategy="epoch")
+    before = trainer.model.classifier.weight.clone()
+    attachment = idlemesh.attach(trainer, max_total=0.25, audit="none")
+    trainer.compute_metrics = lambda _: vars(attachment).update(spent=0.25) or {}
+    with pytest.raises(idlemesh.InsufficientFunds, match="max_total of 0.25"):
+        trainer.train()
+    assert not torch.equal(trainer.model.classifier.weight, before) and len(attachment.jobs) == 1
+
+
+SCRIPT = """
+import sys
+from trainers import T, classifier
+
+trainer = classifier(sys.argv[2], use_cpu=False, bf16=True, tf32=True)
+trainer.model.cuda().save_pretrained(sys.argv[2])
+T.AutoModel.from_pretrained(sys.argv[2], device_map="cuda:0").to("cuda")
+trainer.train()
+"""
+
+
+def launch(directory, source, *flags):
+    script = directory / "train.py"
+    script.write_text(f"import sys; sys.path.append({str(Path(__file__).parent)!r})\n{source}")
+    command = [sys.executable, "-m", "idlemesh", *flags, script, "--output", directory]
+    result = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert result.returncode == 0, result.stderr
+    return result
+
+
+def test_dry_run_of_a_script_for_a_local_gpu_stops_after_the_quote(tmp_path):
+    result = launch(tmp_path, SCRIPT, "--dry-run", "-o", "json")
+    summary = json.loads(result.stdout.splitlines()[-1])
+    assert "10 steps like the first" in result.stderr and summary["quote"]["gpu_seconds"] > 0 and not summary["jobs"]
+
+
+def test_script_without_a_trainer_is_told_about_loop(tmp_path):
+    assert "use idlemesh.loop" in launch(tmp_path, "").stderr
