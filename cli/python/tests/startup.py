@@ -62,9 +62,10 @@ def time_start(rate, seed):
 
 def time_starts():
     with tempfile.TemporaryDirectory() as directory, tenant_of(Mesh(Path(directory))) as mesh:
-        os.environ["IDLEMESH_CACHE"] = os.path.join(directory, "cache")
+        os.environ["IDLEMESH_CACHE"] = os.path.join(directory, "nodes")
         mesh.create()
         mesh.start("provider", "for sale", f"--join={mesh.join}", "--device=cpu", "--cpu-memory=4GiB")
+        os.environ["IDLEMESH_CACHE"] = os.path.join(directory, "client")  # It must compile the runner itself.
         return {name: in_new_process(time_start, *arguments) for name, arguments in RUNS.items()}
 
 

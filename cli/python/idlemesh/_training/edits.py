@@ -10,6 +10,7 @@ from typing import Any
 import torch
 
 from .._base.errors import listed, warn
+from .._base.tree import checksum
 from .._capture.journal import ABSENT, is_plain_value
 from .._capture.objects import Finder, Path, is_below, is_optimizer, name_of
 from .._capture.snapshot import Leaf, leaf_of, value_leaf
@@ -128,6 +129,6 @@ def warn_of_frozen(header: Header, finder: Finder) -> None:
     """Names the tensors that the run has only read, and that are others now."""
     tensors = {name: finder.find(header.originals[name]) for name in header.frozen}
     present = {name: x for name, x in tensors.items() if isinstance(x, torch.Tensor)}
-    others = [name for name, x in present.items() if origins.checksum(x) != header.frozen[name]]
+    others = [name for name, x in present.items() if checksum(x) != header.frozen[name]]
     if others:
         warn(f"the run was trained against other values of {listed(others)} than these objects have")

@@ -11,6 +11,7 @@ from torch.utils.data import DataLoader
 
 from .._base.errors import InvalidInput, listed, warn
 from .._base.progress import progress_bar
+from .._base.tree import checksum
 from .._capture.function import Batch, Function
 from .._capture.objects import Path
 from .._capture.snapshot import Leaf
@@ -23,7 +24,6 @@ from .evaluation import enter_evaluation, leave_evaluation
 from .job_files import TrainingJob
 from .keep import Keeping
 from .loaders import accelerated
-from .origins import checksum
 from .results import Returned
 from .steps import Steps
 from .variants import Phase, Step

@@ -4,13 +4,13 @@ The objects alone cannot hold a run's state: a 16-bit tensor lacks the low bits,
 random streams were used. What is remembered of a tensor goes when the tensor does.
 """
 
-import zlib
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 
 import torch
 from torch.utils.weak import WeakIdKeyDictionary
 
+from .._base.tree import checksum
 from .._capture.objects import Path
 from .._capture.snapshot import Leaf
 from .checkpoint import Checkpoint, Header
@@ -62,14 +62,6 @@ class _Record:
 
 
 _records = WeakIdKeyDictionary()
-
-
-def checksum(tensor: torch.Tensor, start: int = 0) -> int:
-    """Returns the CRC-32 of a tensor's elements, which guards against mistakes and not against forgery."""
-    if tensor.is_meta or not tensor.numel():
-        return start
-    flat = tensor.detach().cpu().contiguous().as_strided([tensor.numel()], [1])
-    return zlib.crc32(flat.view(torch.uint8).numpy().data, start)
 
 
 def note_submitted(tensor: torch.Tensor, key: str) -> None:
