@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/urfave/cli/v2"
+	"golang.org/x/sync/errgroup"
 
 	"idlemesh/cli/jobspec"
 	"idlemesh/cli/localnode"
@@ -259,17 +260,26 @@ func (t commands) dryRun(
 	if t.Records {
 		s.Progress = t.ProgressRecords()
 	}
+	plan := marketcmd.Plan{Survey: survey, DeviceMemory: s.DeviceMemory}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	var metering errgroup.Group // It takes one core, while the forecast hashes the inputs and waits for the gateway.
+	if s.Fixed {
+		metering.Go(func() (err error) {
+			plan.Work, err = measureWork(ctx, c, cl, s.Options)
+			return err
+		})
+	}
 	forecast, err := cl.Forecast(ctx, s.Request)
 	if err != nil {
-		return fmt.Errorf("submit: %w", err)
+		cancel()
+		err = fmt.Errorf("submit: %w", err)
+	}
+	if err := cmp.Or(err, metering.Wait()); err != nil {
+		return err
 	}
 	forecast.Refusal = cmp.Or(refusal, forecast.Refusal)
-	plan := marketcmd.Plan{Survey: survey, DeviceMemory: s.DeviceMemory, Forecast: &forecast}
-	if s.Fixed {
-		if plan.Work, err = measureWork(ctx, c, cl, s.Options); err != nil {
-			return err
-		}
-	}
+	plan.Forecast = &forecast
 	return t.market().DryRunPlan(ctx, c, cl, s.Request, plan)
 }
 
