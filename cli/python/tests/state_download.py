@@ -48,9 +48,9 @@ def time_return(**options):
     run = idlemesh.train(model, own_loss, torch.optim.AdamW(model.parameters()), [batch], compare=False, **options)
     next(run.follow())
     start = time.perf_counter()
-    idlemesh.Job(run.id).wait()
+    idlemesh.Job(run.id).wait(progress=False)
     ended = time.perf_counter() - start
-    run.wait()
+    run.wait(progress=False)
     return 3 * sum(p.nbytes for p in model.parameters()), ended, time.perf_counter() - start
 
 
