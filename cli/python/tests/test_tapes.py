@@ -5,6 +5,7 @@ import itertools
 import json
 import math
 import random
+from collections import Counter
 from math import exp
 from pathlib import Path
 from types import SimpleNamespace
@@ -102,6 +103,12 @@ def global_counter(s, batch, loss):
     return loss / GLOBAL_STEP
 
 
+@cheap
+def counts_in_a_counter(s, batch, loss):
+    vars(s).setdefault("counts", Counter())["rows"] += len(batch["x"])
+    return loss / s.counts["rows"]
+
+
 class Reversal(torch.autograd.Function):
     @staticmethod
     def forward(context, x, weight):
@@ -171,6 +178,7 @@ def script(body, optimizer=torch.optim.AdamW, rows=(2,) * STEPS):
         for i, count in enumerate(rows):
             assert type(s.dataset.level) is int
             texts = {"names": [f"{i}.jpg", "b"], "path": Path(f"{i}.{'jpg' if i % 5 else 'png'}")}
+            texts["array"] = np.array(texts["names"])
             others = {"index": i, "meta": {"size": (i, 3)}, "image": SimpleNamespace(number=i)}
             yield {"x": torch.full((count, 2), math.sin(i)), "level": s.dataset.level, **texts, **others}
 

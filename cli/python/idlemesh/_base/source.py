@@ -46,10 +46,10 @@ def is_plumbing(file: str) -> bool:
 
 def here() -> Location:
     """Returns the innermost line of the user's code on the stack, and the library's line to which it has led."""
-    return located(_callers(sys._getframe(1)))
+    return located(callers(sys._getframe(1)))
 
 
-def _callers(frame: FrameType | None) -> Iterator[FrameType]:
+def callers(frame: FrameType | None) -> Iterator[FrameType]:
     while frame is not None:
         yield frame
         frame = frame.f_back

@@ -2,7 +2,7 @@
 
 import sys
 import zlib
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -67,12 +67,12 @@ class Structure:
             yield from child.constants()
 
 
-def flatten(x: Any) -> tuple[list[Any], Structure]:
-    """Returns the tensors of x in order, and everything else."""
+def flatten(x: Any, counts: Callable[[Any], bool] = is_tensor) -> tuple[list[Any], Structure]:
+    """Returns the tensors of x in order, and everything else. The function says what counts as a tensor."""
     tensors: list[Any] = []
 
     def walk(x: Any) -> Structure:
-        if is_tensor(x):
+        if counts(x):
             tensors.append(x)
             return Structure(None)
         if isinstance(x, Mapping):

@@ -11,7 +11,7 @@ import torch
 from torch._subclasses.fake_tensor import FakeTensorMode
 
 from .._base.errors import Unsupported
-from .._base.tree import Structure, flatten
+from .._base.tree import Structure, flatten, is_tensor
 from .environment import WhileRecording, compiling
 from .placeholder import Layout, refuse
 from .queries import Evaluator
@@ -49,7 +49,7 @@ class Batch:
 
     @staticmethod
     def of(batch: Any, is_readable: bool = False) -> "Batch":
-        tensors, structure = flatten(batch)
+        tensors, structure = flatten(batch, _is_data)
         return Batch([_as_tensor(x) for x in tensors], structure, is_readable)
 
     def key(self) -> Hashable | None:
@@ -70,6 +70,12 @@ class Batch:
 def is_comparable(structure: Structure) -> bool:
     """Reports whether a structure looks the same to Python as any that equals it."""
     return all(isinstance(constant, _IMMUTABLE) for constant in structure.constants())
+
+
+def _is_data(x: Any) -> bool:
+    """Reports whether x goes to the mesh. An array of texts, such as file names, stays a Python value."""
+    is_text = isinstance(x, np.ndarray) and x.size > 0 and isinstance(x.flat[0], (str, bytes))
+    return is_tensor(x) and not is_text
 
 
 def _as_tensor(x: Any) -> torch.Tensor:

@@ -203,7 +203,8 @@ def _restore(objects: list[_Saved], contents: list[tuple[Any, Any]]) -> None:
     for saved in filter(_has_changed, objects):
         if isinstance(saved.target, dict):
             saved.target.clear()
-            saved.target.update(saved.items)
+            for key, item in saved.items:  # The method update of a Counter would count the pairs.
+                saved.target[key] = item
         else:
             set_members(saved.target, saved.members)
     for target, copy in contents:

@@ -12,7 +12,7 @@ import torch
 from tqdm import tqdm
 
 from .._base.errors import warn
-from .._base.source import Location, describe, is_users
+from .._base.source import Location, callers, describe, is_users, located
 from .._capture.objects import Path, find, members, name_of
 from .._capture.recording import Recording
 from .._capture.snapshot import leaf_of
@@ -116,8 +116,7 @@ class Slowness:
             with torch._C._DisableTorchDispatch(), torch._C.DisableTorchFunction():
                 if not self._found and has_happened():
                     self._found = last
-            running = frame.f_back if event == "return" and frame.f_back else frame
-            last = ((running.f_code.co_filename, running.f_lineno),)
+            last = located(callers(frame.f_back if event == "return" else frame))[:1]
             return follow
 
         sys.settrace(follow)
