@@ -57,6 +57,8 @@ def time_start(rate, seed):
     assert run.compared
     run.cancel()
     until(lambda: run.status()["ended"])
+    # The gateway may check the cancelled job, which would take the cores from the next run.
+    until(lambda: run.status()["tasks"][0].get("check", {}).get("result") != "pending", longest_pause=2)
     return submitted, seconds, run.quote.upload_bytes
 
 

@@ -1,6 +1,7 @@
 """The comparison with eager PyTorch takes place for large calls too, or else a warning says why not."""
 
 import copy
+from unittest import mock
 
 import idlemesh
 import pytest
@@ -8,6 +9,7 @@ import torch
 from idlemesh._compile import compare
 from idlemesh._inference.traced_model import TracedModel
 from torch import nn
+from torch.utils._python_dispatch import TorchDispatchMode
 
 pytestmark = [pytest.mark.usefixtures("unquoted", "empty_cache"), pytest.mark.filterwarnings("error::UserWarning")]
 
@@ -100,3 +102,25 @@ def test_call_with_many_flop_never_runs_at_its_full_size(monkeypatch):
     monkeypatch.setattr(compare.Comparison, "_eager", lambda self: rows.append(self.batch.sizes()[0]) or eager(self))
     monkeypatch.setattr(compare, "_MAX_FLOP", 2 * BATCH.numel() * 4)
     assert train(Layer()).compared and rows == [2]
+
+
+def test_frozen_weight_is_neither_copied_nor_widened_whole():
+    model, sizes = Layer().bfloat16(), []
+    model.frozen = nn.Linear(4, 1 << 20, bias=False, dtype=torch.bfloat16).requires_grad_(False)
+    optimizer, batch = torch.optim.SGD([model.weight, model.bias]), BATCH[0, :1].bfloat16()
+    call = compare._Interpreter.call
+
+    class Copies(TorchDispatchMode):
+        def __torch_dispatch__(self, op, types, args=(), kwargs=None):
+            result = op(*args, **kwargs or {})
+            if isinstance(result, torch.Tensor) and not op.is_view:
+                sizes.append((result.numel(), str(op)))
+            return result
+
+    def watched(*args):
+        with Copies():
+            return call(*args)
+
+    with mock.patch.object(compare._Interpreter, "call", watched):
+        idlemesh.train(model, lambda m, x: m.frozen(m(x)).square().mean(), optimizer, [batch], dry_run=True)
+    assert not [op for size, op in sizes if size >= model.frozen.weight.numel()]

@@ -16,7 +16,7 @@ from .errors import Error
 _MAX_BYTES = 256 << 20
 _MAX_ENTRIES = 2000
 _OWN = "python"
-_MESHCTLS = ("hashes", "quotes")
+_MESHCTLS = ("hashes", "code")
 _CHECKSUM_BYTES = hashlib.sha256().digest_size
 
 
@@ -83,7 +83,7 @@ def _evict(directory: Path) -> None:
 
 
 def clear_cache() -> None:
-    """Removes the graphs, verdicts, hashes and quotes that earlier runs have kept on this machine.
+    """Removes the graphs, verdicts, hashes and machine code that earlier runs have kept on this machine.
 
     Later runs start more slowly, and give the same results.
 

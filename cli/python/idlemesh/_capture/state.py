@@ -12,9 +12,10 @@ import torch
 from torch.utils.weak import WeakIdKeyDictionary
 
 from .._base.errors import InvalidInput, Unsupported
+from .._base.tree import checksum
 from .fused_optimizers import is_fused
 from .objects import Path, is_compiled, is_optimizer, members, name_of, set_member
-from .placeholder import Layout, Placeholder, is_number, storage_id
+from .placeholder import Layout, Placeholder, is_number, is_stale, storage_id
 from .recorder import Recorder
 from .snapshot import GENERATORS, Found, Leaf, RandomState, Snapshot, is_counter, value_leaf
 
@@ -40,6 +41,11 @@ class Variable:
         if self.originals is None:
             return None
         return torch.stack(self.originals) if self.is_stacked else self.originals[0].detach()
+
+    @functools.cached_property
+    def checksums(self) -> list[int]:
+        """The checksum of each original that has elements, as of the first use."""
+        return [checksum(x) for x in self.originals or () if not is_stale(x)]
 
     @property
     def is_gradient(self) -> bool:

@@ -20,7 +20,7 @@ from torch.utils._python_dispatch import TorchDispatchMode
 
 from .._base import cache
 from .._base.errors import Unsupported, warn
-from .._base.tree import Array, checksum
+from .._base.tree import Array
 from .._capture.environment import OnCPU
 from .._capture.function import Batch, Function, Tracer
 from .._capture.objects import find, is_optimizer, name_of
@@ -29,11 +29,13 @@ from .._capture.recording import Recording, schema_of
 from .._capture.snapshot import GENERATORS, RandomState, Snapshot
 from .._capture.state import State
 from .._lower.passes import trace
+from .._ops.aten import aten
 from .keys import verdict_key
 from .replay import NO_SLOTS, graph_inputs, lower
 from .shrinking import HALVES, call_in_float32, matmul_flop, plain_descent, shrunk
 
 _SECONDS = 10  # that the function may take in eager PyTorch
+_SHRUNK_FACTOR = 6  # of that time on a smaller batch, where reading a large model's weights takes most of it
 _MAX_FLOP = _SECONDS * 50e9  # Two cores would not finish more in that time.
 _MAX_BYTES = 16 << 30  # of all tensors that it allocates; fewer than half of them exist at the same time
 _COPIES = 4  # of each tensor that it changes, which last for the whole comparison
@@ -43,6 +45,7 @@ _FLOOR = 1e-5  # of the largest result, below which a difference is noise
 _LEAST_FLOAT32_NORM = 1e-15  # The squares of smaller elements underflow.
 _PERTURBATION = 1e-5
 _PERTURBATIONS = 3
+_TAKE_ANY_STRIDES = {aten.t, aten.transpose, aten.permute, aten.mm, aten.addmm}
 
 Outcome = dict[str, torch.Tensor]
 
@@ -87,8 +90,7 @@ class Comparison:
     @functools.cached_property
     def _key(self) -> str | None:
         variables = (self.state.variables[x.key] for x in self.recording.inputs if x.source == "variable")
-        tensors = (x for variable in variables for x in variable.originals or () if not is_stale(x))
-        return verdict_key(self.recording, self.optimizers_scalars, self.before, map(checksum, tensors))
+        return verdict_key(self.recording, self.optimizers_scalars, self.before, (x.checksums for x in variables))
 
     def has_passed(self) -> bool:
         """Reports whether an earlier run has made the same comparison with success."""
@@ -259,9 +261,10 @@ class Comparison:
         changeable += [x for variable in variables for x in variable.originals or ()]
         changeable += [*self._made_earlier.values(), *self._stand_ins.values()]
         inputs = [x.clone() for x in self.batch.tensors]
+        seconds = _SECONDS * _SHRUNK_FACTOR if self.is_shrunk else _SECONDS
         try:
             with _undone(changeable):
-                with OnCPU(), _SameValues(self.recording.draws, self._stand_ins):
+                with OnCPU(), _SameValues(self.recording.draws, self._stand_ins, seconds):
                     results = self.function(self.batch.structure.fill(inputs))
                 results = {name: self._stand_ins.get(id(x), x) for name, x in results.items()}
                 outcome = {name: x.detach().clone() for name, x in results.items() if name in self.recording.results}
@@ -291,7 +294,9 @@ class Comparison:
 
     @contextmanager
     def _perturbed(self, seed: int, size: float) -> Iterator[None]:
-        parameters = [x for _, x, _ in self.before.tensors if isinstance(x, torch.nn.Parameter) and x.requires_grad]
+        # A new adapter has no effect on the activations, so the frozen vectors, such as those of norms, move too.
+        found = (x for _, x, _ in self.before.tensors if type(x) is torch.nn.Parameter and not x.is_inference())
+        parameters = [x for x in found if x.requires_grad or x.dim() == 1]
         batch, generator = self.batch, torch.Generator().manual_seed(seed)
         self.batch = replace(batch, tensors=[x.clone() for x in batch.tensors])
         try:
@@ -356,7 +361,10 @@ class _Interpreter(Interpreter):
     def call_function(self, target: Any, args: Any, kwargs: Any) -> Any:
         if isinstance(target, torch._ops.OpOverload) and schema_of(target).is_random:
             torch.default_generator.manual_seed(0)
-        result = pytree.tree_map_only(torch.Tensor, torch.Tensor.contiguous, call_in_float32(target, args, kwargs))
+        # The graph's values have no strides. Copying each transposed weight at once would double a model's memory.
+        if getattr(target, "overloadpacket", None) not in _TAKE_ANY_STRIDES:
+            args, kwargs = pytree.tree_map_only(torch.Tensor, torch.Tensor.contiguous, (args, kwargs))
+        result = call_in_float32(target, args, kwargs)
         # The runner fills a new tensor with zeros. Here it could get the memory that eager PyTorch has just freed.
         return result.zero_() if "empty" in target.__name__ else result
 
@@ -364,11 +372,14 @@ class _Interpreter(Interpreter):
 class _SameValues(TorchDispatchMode):
     """Gives eager PyTorch the random numbers and the stand-ins that the graph gets, and ends it if it takes too long."""
 
-    def __init__(self, draws: Sequence[torch.Tensor | None], stand_ins: Mapping[int, torch.Tensor]) -> None:
+    def __init__(
+        self, draws: Sequence[torch.Tensor | None], stand_ins: Mapping[int, torch.Tensor], seconds: int
+    ) -> None:
         super().__init__()  # type: ignore[no-untyped-call, unused-ignore]
         self._draws = iter(draws)
         self._stand_ins = stand_ins
-        self._deadline = time.monotonic() + _SECONDS
+        self._seconds = seconds
+        self._deadline = time.monotonic() + seconds
 
     @classmethod
     def _should_skip_dynamo(cls) -> bool:
@@ -376,7 +387,7 @@ class _SameValues(TorchDispatchMode):
 
     def __torch_dispatch__(self, op: Any, types: Any, args: Sequence[Any] = (), kwargs: Any = None) -> Any:
         if time.monotonic() > self._deadline:
-            raise _TooLarge(f"that takes over {_SECONDS} s")
+            raise _TooLarge(f"that takes over {self._seconds} s")
         if self._stand_ins:
             args, kwargs = pytree.tree_map_only(Placeholder, lambda x: self._stand_ins.get(id(x), x), (args, kwargs))
         if op.namespace != "aten" or not schema_of(op).is_random:

@@ -21,6 +21,7 @@ HALVES = (torch.bfloat16, torch.float16)
 _ROWS = 2  # Batch norm needs more than one.
 _LENGTH = 32
 _LEARNING_RATE = 0.1  # The change of a weight must stand out from its rounding.
+_MAX_WIDENED = 1 << 21  # elements of a weight at a time
 _MATMULS = (aten.mm, aten.addmm, aten.bmm, aten.baddbmm, aten.convolution, aten.convolution_backward)
 
 _Axis = tuple[int, int]  # the positions of a tensor in its batch, and of the axis in that tensor
@@ -116,5 +117,19 @@ def call_in_float32(op: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> 
     dtype = args[0].dtype
     if dtype not in HALVES:
         return op(*args, **kwargs)
+    if op in (aten.mm.default, aten.addmm.default) and args[-1].numel() > _MAX_WIDENED:
+        return _by_columns(op, args, kwargs).to(dtype)
     results = op(*pytree.tree_map_only(torch.Tensor, torch.Tensor.float, args), **kwargs)
     return pytree.tree_map_only(torch.Tensor, lambda x: x.to(dtype), results)
+
+
+def _by_columns(op: Any, args: Sequence[torch.Tensor], kwargs: Mapping[str, Any]) -> torch.Tensor:
+    """Returns a matmul in float32, for which it widens only a block of the weight at a time."""
+    *biases, left, weight = args
+    left, width = left.float(), max(_MAX_WIDENED // len(weight), 1)
+    result = left.new_empty(len(left), weight.shape[1])
+    for start in range(0, weight.shape[1], width):
+        columns = ..., slice(start, start + width)
+        own = [bias.expand_as(result)[columns].float() for bias in biases]
+        result[columns] = op(*own, left, weight[columns].float(), **kwargs)
+    return result

@@ -112,8 +112,8 @@ class Trace:
 class Auditor:
     """Keeps track of the traces that have been reused since they were last confirmed."""
 
-    def __init__(self, retrace: Callable[[Trace], Outline]) -> None:
-        self._retrace = retrace
+    def __init__(self, retrace: Callable[[Trace], Outline], length: int | None) -> None:
+        self._retrace, self._length = retrace, length
         self._unconfirmed: dict[Trace, tuple[int, int]] = {}  # with the first and the last step that have reused it
         self._reuses = 0
         self._next_audit = _FIRST_INTERVAL
@@ -123,8 +123,10 @@ class Auditor:
         first, _ = self._unconfirmed.get(trace, (step, step))
         self._unconfirmed[trace] = first, step
         self._reuses += 1
-        if self._reuses == self._next_audit:
-            self._next_audit *= _GROWTH
+        if self._reuses < self._next_audit:
+            return
+        self._next_audit *= _GROWTH
+        if self._length is None or self._length - step > self._reuses:  # Otherwise the last audit follows soon.
             self._confirm(trace)
 
     def audit(self) -> None:

@@ -62,7 +62,7 @@ def loop(
         seed: The seed of dropout and other random operators. By default it comes from PyTorch's generator.
         precision: With "int8", large linear layers compute in 8-bit integers, and frozen weights are stored in 8 bits.
             That is faster and cheaper, and still gives the same bits on every device.
-        compare: Whether to compare the first step with eager PyTorch before the upload, if that takes under 10 s.
+        compare: Whether to compare the first step with eager PyTorch before the upload.
         trace_every_step: Run the Python code for every step, and reuse no trace. That is slow, but also follows values
             that the package cannot see, such as a file's content.
         dry_run: Submit nothing, and return a run that has only its quote.

@@ -8,7 +8,6 @@ import torch
 
 from .._base.collector import collecting_rarely
 from .._base.errors import InvalidInput, listed, warn
-from .._base.tree import checksum
 from .._capture.journal import JOURNAL, changed_names, is_plain_value
 from .._capture.objects import Path
 from .._capture.snapshot import Leaf, Snapshot
@@ -233,7 +232,7 @@ class Preparation:
         changed = {variable.name: variable for variable in saved if variable.name in tensors}
         replaced = schedule.steps.journal.paths()
         for name in (job.read & tensors.keys()) - changed.keys() - self._frozen.keys():
-            self._frozen[name] = checksum(tensors[name])
+            self._frozen[name] = next(iter(variables[name].checksums), 0)
         frozen = [name for name in self._frozen if name not in changed and variables[name].paths[0] not in replaced]
         return replace(
             header,

@@ -63,7 +63,7 @@ class Steps:
         """The phases whose first step was compared with eager PyTorch."""
         self.checks = StepChecks(state, reuses=reuses, is_train=is_train)
         self._compares, self._reuses, self._divides = compares, reuses, divides
-        self._auditor = Auditor(self._retrace)
+        self._auditor = Auditor(self._retrace, length)
         self._watch = Watch(state.view.snapshot)
         self._varying = Varying(state)
         self._transitions = Transitions(self.hosts)
