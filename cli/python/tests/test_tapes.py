@@ -1,10 +1,13 @@
 """Counters, rates and texts cost no trace, and give the results of a run that traces every step."""
 
+import functools
 import hashlib
 import itertools
 import json
 import math
 import random
+import re
+import time
 from collections import Counter
 from math import exp
 from pathlib import Path
@@ -20,7 +23,7 @@ from idlemesh._training import slowness
 from idlemesh._training.epochs import Schedule
 from idlemesh._training.steps import Steps
 from torch import nn
-from torch.utils.data import Dataset
+from torch.utils.data import DataLoader, Dataset
 
 pytestmark = pytest.mark.usefixtures("unquoted")
 
@@ -139,6 +142,47 @@ def advances_iterator_rarely(s, batch, loss):
     return loss + (next(s.iterator) if s.i % 9 == 0 else 0)
 
 
+def leaves_tuple_in_dataset(s, batch, loss):
+    assert type(getattr(s.dataset, "bounds", (0, 0))[1]) is int
+    s.dataset.bounds = 0, s.i // 25
+    return loss
+
+
+def changes_dataset_of_loader(s, batch, loss):
+    if s.i % 9 == 0:
+        s.loader.dataset.level += 1
+    return loss + s.loader.dataset.level
+
+
+def schedule_reads_counter(s, batch, loss):
+    if s.i == 0:
+        s.scheduler.lr_lambdas[0] = lambda step: 1 / s.i if step > 20 else 1
+    return loss
+
+
+def counts_on_optimizer(s, batch, loss):
+    s.optimizer.count = getattr(s.optimizer, "count", 0) + 1
+    return loss * s.optimizer.count if s.optimizer.count % 2 else loss
+
+
+def catches_type_error(s, batch, loss):
+    try:
+        return loss * int(re.match(r"3\d", batch["names"][0])[0])
+    except TypeError:
+        return loss
+
+
+def reads_clock(s, batch, loss):
+    return loss * (time.time() > 0)
+
+
+@functools.lru_cache(1)
+def cached(stage, count):
+    return (1 + stage) / count
+
+
+TASKS = [object(), object()]
+
 # Each of these changes its result late, in a way that a symbol cannot follow.
 HIDDEN = {
     "tensor": lambda s, batch, loss: loss * (2 if torch.tensor(s.i / 30) > 1 else 1),
@@ -154,6 +198,13 @@ HIDDEN = {
     "state_dict": lambda s, batch, loss: loss * (s.scheduler.state_dict()["last_epoch"] > 30),
     "list": lambda s, batch, loss: s.scheduler.base_lrs.__setitem__(0, max(0.1, s.i / 300)) or loss,
     "dataset": leaves_number_in_dataset,
+    "tuple": leaves_tuple_in_dataset,
+    "loader": changes_dataset_of_loader,
+    "schedule": schedule_reads_counter,
+    "optimizer": counts_on_optimizer,
+    "caught": catches_type_error,
+    "cache": lambda s, batch, loss: loss * cached(s.i // 10, 7),
+    "identity": lambda s, batch, loss: loss * (batch["task"] is TASKS[1]),
     "iterator": advances_iterator_rarely,
 }
 
@@ -164,6 +215,8 @@ def script(body, optimizer=torch.optim.AdamW, rows=(2,) * STEPS):
     s.optimizer = optimizer(s.model.parameters(), 0.1)
     s.scheduler = torch.optim.lr_scheduler.LambdaLR(s.optimizer, lambda step: 1 / (1 + step))
     s.iterator, s.dataset.level = itertools.count(), 0
+    s.loader = DataLoader(Dataset())
+    s.loader.dataset.level = 0
 
     def step(batch):
         loss = body(s, batch, s.model(batch["x"]).square().mean())
@@ -179,7 +232,7 @@ def script(body, optimizer=torch.optim.AdamW, rows=(2,) * STEPS):
             assert type(s.dataset.level) is int
             texts = {"names": [f"{i}.jpg", "b"], "path": Path(f"{i}.{'jpg' if i % 5 else 'png'}")}
             texts["array"] = np.array(texts["names"])
-            others = {"index": i, "meta": {"size": (i, 3)}, "image": SimpleNamespace(number=i)}
+            others = {"task": TASKS[i > 30], "index": i, "meta": {"size": (i, 3)}, "image": SimpleNamespace(number=i)}
             yield {"x": torch.full((count, 2), math.sin(i)), "level": s.dataset.level, **texts, **others}
 
     return step, batches(), s
@@ -291,6 +344,7 @@ def grows(s, batch, loss):
     [
         (HIDDEN["format"], 'exact value.*"format"'),
         (HIDDEN["join"], 'exact value.*"join"'),
+        (reads_clock, "reads the clock.*def reads_clock"),
         (grows, r"log keeps changing.*append\(1\)"),
         (lambda s, batch, loss: loss * random.random(), r"random number.*loss \* random"),
         (lambda s, batch, loss: loss * next(s.iterator), r"changes .*iterator.*loss \* next"),

@@ -51,7 +51,7 @@ class OwnLoss(T.Trainer):
         penalty = outputs.logits.square().mean() * self.state.global_step
         if self.state.global_step % 4 == 1:
             self.log({"penalty": penalty.item()})
-        return outputs.loss * self.weight + penalty
+        return outputs.loss * self.weight + penalty + self.lr_scheduler.get_last_lr()[0] * 100
 
 
 class Meddler(T.TrainerCallback):
@@ -83,9 +83,11 @@ def test_callbacks_read_and_change_the_model_at_the_right_steps(tmp_path):
 
 class Meter(T.Trainer):
     total = 0.0
+    global_step = 0
 
     def compute_loss(self, model, inputs, **_):
-        loss = model(**inputs).loss
+        self.global_step += 1
+        loss = model(**inputs).loss / self.global_step
         self.total += loss.item()
         return loss
 
@@ -95,7 +97,7 @@ class Meter(T.Trainer):
 
 
 def test_value_that_the_step_changes_is_current_at_each_log(tmp_path):
-    with pytest.warns(UserWarning, match="the step changes trainer.total"):
+    with pytest.warns(UserWarning, match="the step changes trainer.(total|global_step)"):
         train_both(classifier, tmp_path, Meter, logging_steps=4)
 
 

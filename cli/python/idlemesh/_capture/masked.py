@@ -95,6 +95,8 @@ def call_lazily(func: Any, args: Sequence[Any], kwargs: dict[str, Any]) -> Any:
         return NotImplemented
     if func in _METADATA:
         return func(first.rows)
+    if name in ("to", "type_as") and args[0] is first and len(selections) == 1:
+        return Masked.of(func(first.rows, *args[1:], **kwargs), first.mask)
     if func is F.cross_entropy:
         return _cross_entropy(*args, **kwargs)
     if not all(x.dim() == first.dim() if isinstance(x, Masked) else x.dim() < first.dim() for x in tensors):

@@ -19,7 +19,7 @@ from types import GeneratorType
 from typing import Any
 
 import numpy as np
-from torch.utils.data import Dataset
+from torch.utils.data import DataLoader, Dataset
 
 from .objects import PRIMITIVES, name_of
 from .snapshot import Snapshot
@@ -34,6 +34,7 @@ _WITH_ATTRIBUTES = (
     threading.Event,
     threading.local,
 )
+_PARTS_OF_LOADER = ("dataset", "sampler", "batch_sampler", "collate_fn")
 _CONTAINERS = (dict, list, tuple, set, collections.deque)
 _WATCHED = (np.ndarray, Iterator, contextvars.ContextVar, *_BUFFERS, *_WITH_ATTRIBUTES, *_CONTAINERS)
 # The objects are read before every step, so only the start of a large one is.
@@ -48,6 +49,9 @@ class Watch:
 
     def __init__(self, snapshot: Snapshot) -> None:
         self._objects = {name_of(path): x for path, x in snapshot.opaque if _is_watched(x)}
+        for path, loader in snapshot.instances(DataLoader):
+            parts = (name for name in _PARTS_OF_LOADER if hasattr(vars(loader).get(name), "__dict__"))
+            self._objects |= {f"{name_of(path)}.{name}": vars(vars(loader)[name]) for name in parts}
         self._summaries = self._summarize()
 
     def changes(self) -> list[str]:

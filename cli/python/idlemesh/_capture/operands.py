@@ -15,7 +15,7 @@ from torch import Tensor
 from torch.overrides import TorchFunctionMode
 
 from .._ops.aten import tensors_in
-from .._symbolic.symbols import NUMBERS, Symbol, Writer, apply, pinned, replace_symbols, symbols_in
+from .._symbolic.symbols import NUMBERS, Symbol, Writer, apply, pinned, replace_symbols, settled, symbols_in
 from .._symbolic.tape import Inputs
 from .environment import CONSTRUCTORS
 from .recorder import Recorder
@@ -50,8 +50,8 @@ def _tensor(data: Any, dtype: torch.dtype) -> Tensor:
 class Operands(Writer):
     """A writer whose symbols can be operands of the calls of a recorder."""
 
-    def __init__(self, inputs: Inputs, recorder: Recorder) -> None:
-        super().__init__(inputs)
+    def __init__(self, inputs: Inputs, recorder: Recorder, path_of: Callable[[Any], Any]) -> None:
+        super().__init__(inputs, path_of)
         self.constants: list[tuple[int, int]] = []
         self._recorder = recorder
         self._tags: dict[int, Any] = {}  # by register
@@ -108,6 +108,7 @@ class Constructing(TorchFunctionMode):
 
     def __torch_function__(self, func: Any, types: Any, args: Sequence[Any] = (), kwargs: Any = None) -> Any:
         if func in CONSTRUCTORS and symbols_in(args):
+            args = settled(args)
             return self._operands.construct(func, args, kwargs or {})
         return func(*args, **kwargs or {})
 

@@ -70,6 +70,7 @@ class Snapshot:
         """The objects whose content the snapshot does not have."""
         self.owners: dict[int, tuple[Any, list[Path]]] = {}
         """The objects that have varying members, by their IDs, with the paths of those."""
+        self.has_symbols = False
         self._ignored, self._varying = ignored, varying
         self._differing: weakref.WeakKeyDictionary[Snapshot, list[_Saved]] = weakref.WeakKeyDictionary()
         self._limit, self._keeps_counters = limit, keeps_counters
@@ -146,7 +147,7 @@ class Snapshot:
 
     def _visit(self, path: Path, x: Any, in_optimizer: bool) -> None:
         if issubclass(type(x), Symbol):
-            x = pinned(x)
+            x, self.has_symbols = pinned(x), True
         if type(x) in PRIMITIVES or isinstance(x, np.generic):
             self.leaves[path] = x if type(x) in PRIMITIVES else x.item()
             return

@@ -202,6 +202,9 @@ class State:
             values.update({path: found[path[-1]] for path in paths})
         return values
 
+    def path_of(self, x: Any) -> Path | None:
+        return self.view.snapshot.objects.get(id(x), (None,))[0]
+
     def name_of(self, tensor: torch.Tensor) -> str | None:
         return self.view.names.get(id(tensor)) or self._originals.get(_identity(tensor))
 

@@ -14,7 +14,7 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 import torch
-from torch.fx import GraphModule, Interpreter
+from torch.fx import GraphModule, Interpreter, Node
 from torch.utils import _pytree as pytree
 from torch.utils._python_dispatch import TorchDispatchMode
 
@@ -30,6 +30,7 @@ from .._capture.snapshot import GENERATORS, RandomState, Snapshot
 from .._capture.state import State
 from .._lower.passes import trace
 from .._ops.aten import aten
+from .._ops.cross_entropy import LINEAR_CROSS_ENTROPY, linear_loss_and_gradients
 from .keys import verdict_key
 from .replay import NO_SLOTS, graph_inputs, lower
 from .shrinking import HALVES, call_in_float32, matmul_flop, plain_descent, shrunk
@@ -45,6 +46,7 @@ _FLOOR = 1e-5  # of the largest result, below which a difference is noise
 _LEAST_FLOAT32_NORM = 1e-15  # The squares of smaller elements underflow.
 _PERTURBATION = 1e-5
 _PERTURBATIONS = 3
+_WEIGHT_GRADIENT = 2  # the position among the results of LinearCrossEntropy
 _TAKE_ANY_STRIDES = {aten.t, aten.transpose, aten.permute, aten.mm, aten.addmm}
 
 Outcome = dict[str, torch.Tensor]
@@ -351,12 +353,25 @@ def _rounding(x: torch.Tensor) -> float:
     return 4 * max(torch.finfo(x.dtype).eps, 1e-7) * (_distance(x, torch.zeros(())) + math.sqrt(x.numel()))
 
 
+def _matmul(a: torch.Tensor, b: torch.Tensor) -> Any:
+    return call_in_float32(aten.mm.default, (a, b), {})
+
+
 class _Interpreter(Interpreter):
     """Runs a graph. Random numbers depend only on their shape, so that eager PyTorch can get the same ones."""
 
     def call(self, inputs: Sequence[torch.Tensor]) -> list[torch.Tensor]:
         with torch.no_grad():
             return list(self.run(*(x.detach().contiguous() for x in inputs)))
+
+    def run_node(self, node: Node) -> Any:
+        """Leaves out the gradient of a frozen output layer, which is as large as the layer."""
+        if node.target is not LINEAR_CROSS_ENTROPY:
+            return super().run_node(node)
+        args, _ = self.fetch_args_kwargs_from_env(node)
+        trains = any(item.args[1] == _WEIGHT_GRADIENT and item.users for item in node.users)
+        x, weight, bias, target, ignored = args
+        return linear_loss_and_gradients(x, weight, bias, target, ignored, _matmul, trains)
 
     def call_function(self, target: Any, args: Any, kwargs: Any) -> Any:
         if isinstance(target, torch._ops.OpOverload) and schema_of(target).is_random:

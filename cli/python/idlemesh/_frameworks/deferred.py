@@ -224,7 +224,8 @@ class Deferred:
             if entries or self.carried:
                 replaced, self._last = self._last, run
                 self._unloaded.append(run)
-        job = Job(run.id)
+        job, undelivered = Job(run.id), self._undelivered  # A receiver may start a job itself.
+        self.has_refreshed_early |= undelivered > 0
         try:
             samples = self._deliver(run, entries)
         except BaseException:
@@ -235,7 +236,7 @@ class Deferred:
                 job.wait(progress=False)
             raise
         finally:
-            self._undelivered = 0
+            self._undelivered = undelivered
             with suppress(Error):
                 self._attachment.spent += job.status()["spent_ucr"] / MICROCREDITS
         self._obsolete += [replaced.id] if replaced else []

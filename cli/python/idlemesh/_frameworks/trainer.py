@@ -4,9 +4,10 @@ The trainer's loop, scheduler and callbacks run as they do locally. Its training
 put off until the mesh reports that step. An evaluation runs all its batches in one job, and then hands out the results.
 """
 
-import dis
+import ast
 import functools
 import inspect
+import sys
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import replace
@@ -24,17 +25,27 @@ from .._training.submission import warn_of_quote
 from .budget import Attachment
 from .deferred import Deferred, Metrics
 from .trainer_checks import check
-from .trainer_steps import PredictionStep, TrainingStep, position_of, replacing, report, reporting_attributes
+from .trainer_steps import (
+    PredictionStep,
+    TrainingStep,
+    position_of,
+    replacing,
+    report,
+    reporting_attributes,
+    schedule_of,
+)
 
 _READ_BY_STEPS = {"args", "model", "compute_loss_func", "label_smoother"}
 _HOOKS = ("train", "training_step", "_maybe_log_save_evaluate", "evaluation_loop", "prediction_step", "log")
 _REQUESTS = ("should_training_stop", "should_epoch_stop", "should_save", "should_evaluate")
 
 
+@functools.cache
 def _attributes_of_loop() -> set[str]:
     """Names the attributes that Trainer's own methods assign, which belong to its loop and not to a step's state."""
-    methods = (inspect.unwrap(x) for _, x in inspect.getmembers(transformers.Trainer, inspect.isfunction))
-    return {x.argval for method in methods for x in dis.get_instructions(method) if x.opname == "STORE_ATTR"}
+    nodes = ast.walk(ast.parse(inspect.getsource(sys.modules[transformers.Trainer.__module__])))
+    stores = (x for x in nodes if isinstance(x, ast.Attribute) and isinstance(x.ctx, ast.Store))
+    return {x.attr for x in stores if isinstance(x.value, ast.Name) and x.value.id == "self"}
 
 
 class OnMesh:
@@ -108,7 +119,7 @@ class OnMesh:
             undo.enter_context(replacing(trainer.optimizer, step=step))
             self._is_training = True
         position = position_of(trainer)
-        entry = deferred.add((arguments, position, trainer.current_gradient_accumulation_steps))
+        entry = deferred.add((arguments, position, schedule_of(trainer), trainer.current_gradient_accumulation_steps))
         entry.receivers.append(functools.partial(self._receive, position))
         return torch.zeros((), device=trainer.args.device)
 

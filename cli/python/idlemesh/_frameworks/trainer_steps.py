@@ -39,6 +39,15 @@ def position_of(trainer: Any) -> dict[str, Any]:
     return {name: getattr(trainer.state, name) for name in ("global_step", "epoch", "num_input_tokens_seen")}
 
 
+def _scheduler_of(trainer: Any) -> Any:
+    return getattr(trainer.lr_scheduler, "scheduler", trainer.lr_scheduler)  # Accelerate may have wrapped it.
+
+
+def schedule_of(trainer: Any) -> dict[str, Any]:
+    """Returns the fields of the scheduler that a step may read."""
+    return {name: x for name, x in vars(_scheduler_of(trainer)).items() if name in ("_last_lr", "last_epoch")}
+
+
 def reporting_attributes(trainer: Any) -> set[str]:
     is_trl = any(kind.__module__.startswith("trl.") for kind in type(trainer).__mro__)
     return vars(trainer).keys() & {*_TABLES, _TOKENS} if is_trl else set()
@@ -86,10 +95,11 @@ class TrainingStep:
         self._trainer, self._original, self._optimizer = trainer, original, optimizer
 
     def __call__(self, batch: Any, updates: bool) -> dict[str, Any]:
-        arguments, position, accumulation = batch
+        arguments, position, schedule, accumulation = batch
         trainer, model = self._trainer, self._trainer.model
         with (
             replacing(trainer.state, **position),
+            replacing(_scheduler_of(trainer), **schedule),
             replacing(trainer, current_gradient_accumulation_steps=accumulation),
             replacing(trainer.accelerator.gradient_state, sync_gradients=updates),
             _reporting(trainer) as metrics,

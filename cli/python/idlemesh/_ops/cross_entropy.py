@@ -64,9 +64,19 @@ def _loss_and_gradient(logits: Tensor, target: Tensor, ignored: int) -> Any:
     return loss, _gradient(logits, target, ignored).contiguous()
 
 
-def _linear_loss_and_gradients(x: Tensor, weight: Tensor, bias: Tensor | None, target: Tensor, ignored: int) -> Any:
-    loss, gradient = _loss_and_gradient(F.linear(x, weight, bias), target, ignored)
-    return loss, gradient @ weight, gradient.T @ x, gradient.sum(0)
+def linear_loss_and_gradients(
+    x: Tensor,
+    weight: Tensor,
+    bias: Tensor | None,
+    target: Tensor,
+    ignored: int,
+    mm: Any = torch.mm,
+    trains: bool = True,
+) -> Any:
+    """Computes LinearCrossEntropy with a function for matmuls. The weight has a gradient only with trains."""
+    logits = mm(x, weight.T)
+    loss, gradient = _loss_and_gradient(logits if bias is None else logits + bias, target, ignored)
+    return loss, mm(gradient, weight), mm(gradient.T, x) if trains else None, gradient.sum(0)
 
 
 def _shapes(logits: Tensor, *_: Any) -> Any:
@@ -74,5 +84,5 @@ def _shapes(logits: Tensor, *_: Any) -> Any:
 
 
 torch.library.impl("idlemesh::CrossEntropy", "cpu", _loss_and_gradient)
-torch.library.impl("idlemesh::LinearCrossEntropy", "cpu", _linear_loss_and_gradients)
+torch.library.impl("idlemesh::LinearCrossEntropy", "cpu", linear_loss_and_gradients)
 torch.library.register_fake("idlemesh::CrossEntropy", _shapes)

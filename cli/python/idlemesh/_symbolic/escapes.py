@@ -21,9 +21,11 @@ def pin_escaped(writer: Writer) -> bool:
     if _survivors(writer):
         gc.collect()
     escaped = _survivors(writer)
-    for holder in gc.get_referrers(*escaped) if escaped else ():
-        if holder is not escaped:
-            _replace_in(holder)
+    holders = [x for x in gc.get_referrers(*escaped) if x is not escaped] if escaped else []
+    tuples = [x for x in holders if type(x) is tuple]
+    replaced = set(map(id, (*escaped, *tuples)))
+    for holder in holders + (gc.get_referrers(*tuples) if tuples else []):
+        _replace_in(holder, replaced)
     for symbol in escaped:
         first = len(writer.locations)
         try:
@@ -34,11 +36,11 @@ def pin_escaped(writer: Writer) -> bool:
     return True
 
 
-def _replace_in(holder: Any) -> None:
+def _replace_in(holder: Any, replaced: set[int]) -> None:
     if type(holder) is CellType:
         holder.cell_contents = peek(holder.cell_contents)
         return
     table: Any = holder if isinstance(holder, (dict, list, deque)) else getattr(holder, "__dict__", {})
     for key, item in list(table.items() if isinstance(table, dict) else enumerate(table)):
-        if isinstance(item, Symbol):
+        if id(item) in replaced:
             table[key] = peek(item)

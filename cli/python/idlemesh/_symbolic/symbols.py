@@ -93,7 +93,9 @@ class _Number(Symbol):
 
     @classmethod
     def __torch_function__(cls, func: Any, types: Any, args: Sequence[Any] = (), kwargs: Any = None) -> Any:
-        return symbols_in((args, kwargs))[0]._writer.call_torch(func, args, kwargs or {})
+        args, kwargs = settled((args, kwargs or {}))
+        symbols = symbols_in((args, kwargs))
+        return symbols[0]._writer.call_torch(func, args, kwargs) if symbols else func(*args, **kwargs)
 
 
 def _binary(function: Callable[[Any, Any], Any], is_reflected: bool) -> Callable[..., Any]:
@@ -131,8 +133,8 @@ def _class_for(kind: Any) -> type[Symbol]:
     methods = {name: method for name, method in methods.items() if f"__{name}__" in dir(kind)}
     for name in methods.keys() & {*_ARITHMETIC, "divmod"}:
         methods["r" + name] = _binary(_BINARY[name], is_reflected=True)
-    if issubclass(kind, (str, bytes)):  # Otherwise a test for an empty text would pin its length.
-        methods["bool"] = lifted(bool)
+    if issubclass(kind, (str, bytes)):  # Python converts a real text without such methods.
+        methods |= {"bool": lifted(bool), "float": _conversion(float), "int": _conversion(int)}
     base = _Number if issubclass(kind, NUMBERS) else Symbol
     return type(kind.__name__, (base,), {"__slots__": (), **{f"__{name}__": x for name, x in methods.items()}})
 
@@ -159,6 +161,11 @@ def symbols_in(x: Any) -> list[Symbol]:
 def pinned(x: Any) -> Any:
     """Replaces symbols by their values, which must then be the same in every step that uses the tape."""
     return replace_symbols(x, lambda symbol: symbol._writer.pin(symbol))
+
+
+def settled(x: Any) -> Any:
+    """Replaces the symbols that are pinned already by their values. Those that outlive their tape are among them."""
+    return replace_symbols(x, lambda symbol: symbol._value if symbol._register in symbol._writer.pins else symbol)
 
 
 def peek(x: Any) -> Any:
@@ -190,6 +197,7 @@ def apply(function: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Any:
     """Calls a function without side effects. The result is a symbol if it is computed from symbols."""
     if kwargs:
         return apply(_WithKeywords(function, tuple(kwargs)), *kwargs.values(), *args)
+    args = settled(args)
     symbols = symbols_in(args)
     if not symbols or not _is_plain(args):
         return function(*pinned(args))
@@ -213,7 +221,10 @@ def _pack(kind: type, *items: Any) -> Any:
 class Writer:
     """A tape in the making. It runs each instruction as it is added, and so has the values of the current step."""
 
-    def __init__(self, inputs: Inputs) -> None:
+    def __init__(self, inputs: Inputs, path_of: Callable[[Any], Any] = lambda _: None) -> None:
+        """The function names an object that the code can also reach in another way, and so test for its identity."""
+        self._path_of = path_of
+        self.pins: set[int] = set()
         self.instructions = [Instruction(given, (), dict)]
         self.values: list[Any] = [inputs]
         self.locations: list[Location] = [()]
@@ -262,6 +273,9 @@ class Writer:
         value = self.values[register]
         if isinstance(value, _DECISIONS):
             return self.guard(register)
+        is_object = not isinstance(value, _VALUES) and type(value) not in _CONTAINERS
+        if is_object and self.guard(self._add(self._path_of, (register,))) is not None:
+            return value
         kind: Any = type(value)
         symbol = _class_for(kind)(self, register)
         self.symbols.append(weakref.ref(symbol))
@@ -277,6 +291,7 @@ class Writer:
             return pinned(self.items_of(symbol))
         if not _is_plain(symbol._value):
             raise Untraceable
+        self.pins.add(symbol._register)
         return self.guard(symbol._register)
 
     def items_of(self, container: Symbol) -> Any:

@@ -20,6 +20,7 @@ from .._capture.state import State
 from .._dynamic_shapes.families import Example
 from .._symbolic.conversions import Namespace, shadowing
 from .._symbolic.escapes import pin_escaped
+from .._symbolic.hazards import noting_hazards
 from .._symbolic.symbols import Untraceable
 from .._symbolic.tape import Outputs, Tape
 from .audit import Outline, Rewind, Trace
@@ -183,18 +184,23 @@ class Calls:
     ) -> Taped | Location:
         """Makes a trial with symbols. It adds the modules that have converted one to those that are shadowed."""
         recorder = self.new_recorder()
-        writer = Operands(values.inputs(), recorder)
-        for context in (mode(recorder), Constructing(writer), shadowing(list(shadowed.values()))):
+        writer = Operands(values.inputs(), recorder, self._state.path_of)
+        failures: list[Location] = []
+        for context in (
+            noting_hazards(failures),
+            mode(recorder),
+            Constructing(writer),
+            shadowing(list(shadowed.values())),
+        ):
             function = _within(context, function)
-        failure = None
         try:
             with self.undoing(steps_schedulers=True), rewind():
                 recorded, outline, outputs = self._record_symbols(recorder, writer, function, batch, values)
         except (Exception, Untraceable) as e:  # noqa: BLE001  # C code may insist on a real number or text.
-            failure = located(reversed([frame for frame, _ in traceback.walk_tb(e.__traceback__)]))
+            failures.append(located(reversed([frame for frame, _ in traceback.walk_tb(e.__traceback__)])))
         shadowed.update(writer.converting)
-        if not pin_escaped(writer) or failure is not None:
-            return failure or ()
+        if not pin_escaped(writer) or failures:
+            return next(iter(failures), ())
         tape = outline.tape = Tape(writer.instructions, writer.locations, outputs)
         taped = Taped(recorded, outline, tape, writer.values)
         outline.effects["the integers that it computes with"] = taped.parameters

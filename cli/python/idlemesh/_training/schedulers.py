@@ -323,9 +323,10 @@ class Hosts:
             step.use_of_settings = here()
         return self._settings
 
-    def _end_stage(self, args: tuple[Any, ...] = ()) -> None:
+    def _end_stage(self, path: Path, args: tuple[Any, ...] = ()) -> None:
         if self._settings is not None:
-            self._settings.note_step(args)
+            with self._inside():
+                self._settings.note_step((self._optimizers | self._schedulers)[path], args)
 
     def _attribute(self, host: Any, path: Path, name: str, value: Any) -> Any:
         if self._depth or name.startswith("__") and name != "__dict__":
@@ -364,7 +365,7 @@ class Hosts:
         step = self._active[1]
         if kwargs or not is_setting(args):
             step.obstacle = Cause("a scheduler's step gets other arguments than numbers without keywords", here())
-        self._end_stage(args)
+        self._end_stage(path, args)
         args = peek(args)
         step.calls.append(HostCall(path, args if step.is_repeatable and self._settings is None else ()))
         step.order.append(step.calls[-1])
@@ -375,7 +376,7 @@ class Hosts:
         recorder, step = self._active
         first = len(recorder.recording.calls)
         step.order.append((path, first - len(step.optimizer_calls)))
-        self._end_stage()
+        self._end_stage(path)
         yield
         step.optimizer_calls.update(range(first, len(recorder.recording.calls)))
 

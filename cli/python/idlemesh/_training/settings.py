@@ -5,6 +5,9 @@ from collections.abc import Callable, Iterator, MutableMapping
 from types import MethodType
 from typing import Any
 
+import torch
+
+from .._capture.snapshot import Snapshot
 from .._symbolic.symbols import NUMBERS, Symbol, Untraceable, Writer
 
 
@@ -42,6 +45,8 @@ class Settings:
         return self.read(_get, host, name)
 
     def set(self, host: Any, name: str, value: Any) -> None:
+        if isinstance(host, torch.optim.Optimizer):  # Only its groups are set back after a guard has failed.
+            raise Untraceable
         self.write(_set, host, name, value)
 
     def read(self, function: Callable[..., Any], *args: Any) -> Any:
@@ -52,8 +57,13 @@ class Settings:
             raise Untraceable
         self.writer.add(function, owner, key, value, is_staged=True)
 
-    def note_step(self, args: tuple[Any, ...] = ()) -> None:
-        """Ends a stage, because an optimizer or a scheduler takes a step."""
+    def note_step(self, host: Any, args: tuple[Any, ...]) -> None:
+        """Ends a stage, because an optimizer or a scheduler takes a step.
+
+        That must not lead to a varying value, which a skipped step writes only at its end.
+        """
+        if Snapshot({("",): host, ("classes",): type(host).__mro__}, keeps_counters=False).has_symbols:
+            raise Untraceable
         if args:
             self.arguments.append((self.writer.stage, self.writer.add(tuple, args, is_staged=True)))
         self.writer.stage += 1

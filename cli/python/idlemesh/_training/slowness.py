@@ -44,7 +44,7 @@ DRAWS = "the step draws a random number in Python; draw it in the loader, and pa
 
 
 def exact_value(location: Location) -> Cause:
-    text = "the step needs the exact value of a number or a text that keeps changing, as for an index or a message"
+    text = "the step reads the clock, or needs the exact value of a changing number or text, as for a message"
     return Cause(text + "; move that into the loader, or return a metric", location, patience=6)
 
 
