@@ -186,7 +186,7 @@ def test_random_operators_have_their_distributions():
         (lambda x: x.to(torch.float8_e4m3fn).float(), "float8"),
         (lambda x: x.view(torch.int32), "lacks the operator aten.view.dtype"),
         (lambda x: F.conv1d(x.long()[None], x.long()[..., None]), "only on floating-point tensors"),
-        (lambda x: x[x > 0], "depends on a tensor's value"),
+        (lambda x: x[x > torch.rand_like(x)], "depends on a tensor's value"),
     ],
 )
 def test_refusal_names_the_source_line(function, message):
@@ -196,3 +196,7 @@ def test_refusal_names_the_source_line(function, message):
 
 def test_unused_result_of_a_missing_operator_is_dropped():
     assert_follow_pytorch({"unused": (lambda x: [x.det(), x + 1][1], torch.ones(2, 2))})
+
+
+def test_selection_by_a_mask_of_the_batch_follows_pytorch():
+    assert_follow_pytorch({"selection": (lambda x: x[x > 0].cumsum(0), torch.linspace(-1, 2, 6).view(2, 3))})

@@ -13,7 +13,8 @@ import torch.nn.functional as F
 from torch import Tensor
 from torch.utils import _pytree as pytree
 
-from .._base.source import here
+from .._base.errors import Unsupported
+from .._base.source import describe, here
 from .._ops.aten import DATA_DEPENDENT, tensors_in
 from .._ops.cross_entropy import cross_entropy
 from .placeholder import Layout, Selection, refuse
@@ -55,8 +56,12 @@ class Masked(Selection):
 
     def realized(self) -> Tensor:
         if self.exact is None:
+            try:
+                indices = self.mask.nonzero()[:, 0]
+            except Unsupported:  # The line that selects says more than the one that needs the shape.
+                raise Unsupported(DATA_DEPENDENT + describe(self.location)) from None
             with torch.set_grad_enabled(self.rows.requires_grad):
-                self.exact = self.rows.index_select(0, self.mask.nonzero()[:, 0])
+                self.exact = self.rows.index_select(0, indices)
         return self.exact
 
 

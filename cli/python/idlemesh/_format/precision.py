@@ -11,6 +11,11 @@ from .._base.tree import Array
 Precision: TypeAlias = Literal["float32", "int8"]
 
 Q8_0 = "Q8_0"
+# This text follows the name of a setting for a model in 4 or 8 bits.
+INT8_ADVICE = (
+    'load the model without it, and pass precision="int8" (--precision int8), which stores frozen weights in 8 bits'
+)
+
 # A block of GGUF's format Q8_0 has a float16 scale and 32 signed bytes.
 _BLOCK = np.dtype([("scale", "<f2"), ("integers", "i1", 32)])
 _UNIT = 64  # The runner needs an even number of blocks.

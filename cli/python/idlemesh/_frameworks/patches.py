@@ -11,11 +11,9 @@ from typing import Any
 
 from .._base.errors import Unsupported
 from .._base.versions import check_torch
+from .._format.precision import INT8_ADVICE
 from .budget import Attachment
 
-INT8_ADVICE = (
-    'load the model without it, and pass precision="int8" (--precision int8), which stores frozen weights in 8 bits'
-)
 # These settings change only the speed or the precision of a local GPU.
 _FOR_LOCAL_GPU = ("bf16", "fp16", "tf32", "bf16_full_eval", "fp16_full_eval", "torch_compile", "dataloader_pin_memory")
 

@@ -7,7 +7,7 @@ from typing import Any
 import transformers
 
 from .._base.errors import Unsupported
-from .patches import INT8_ADVICE
+from .._format.precision import INT8_ADVICE
 
 _ARGUMENTS = (
     "deepspeed",
