@@ -157,7 +157,15 @@ class CutRun:
             run.cancel()
         elif way == "stream-repeat":
             run.wait(progress=False)
+        earlier = self.resume
         self._restart(run.id)
+        try:
+            return self._submit()
+        except idlemesh.NotFound:
+            if way not in ("stream-stop", "stream-cancel") or run.logs().count('{"train":'):
+                raise
+        # The run has ended before its first step, and the error says to repeat its call.
+        self._restart(earlier)
         return self._submit()
 
     def _fail(self, cut):
