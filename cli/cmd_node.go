@@ -22,11 +22,8 @@ import (
 	"idlemesh/cli/nodeweb"
 	"idlemesh/cli/term"
 	"idlemesh/ledger/record"
-	"idlemesh/mesh/client"
 	"idlemesh/mesh/identity"
 	"idlemesh/mesh/node"
-	"idlemesh/mesh/policy"
-	"idlemesh/mesh/wire"
 	"idlemesh/sandbox"
 )
 
@@ -444,67 +441,4 @@ func tickFor(idle time.Duration) time.Duration {
 		return time.Hour
 	}
 	return max(min(idle/10, 10*time.Second), 10*time.Millisecond)
-}
-
-// ownerCommands returns the pause, drain and resume commands, with which the machine's owner controls the running
-// node.
-func (t commands) ownerCommands() []*cli.Command {
-	var all []*cli.Command
-	for _, w := range []struct {
-		name, usage string
-		wish        policy.OwnerCommand
-	}{
-		{
-			"pause",
-			"Reclaim the devices now; running tasks move to other nodes, and pay you up to their last snapshot, " +
-				"or for all work so far if they have none",
-			policy.Pause,
-		},
-		{"drain", "Let running tasks finish and accept no new ones", policy.Drain},
-		{"resume", "Accept tasks again after a pause or drain", policy.Sell},
-	} {
-		all = append(all, &cli.Command{Name: w.name, Usage: w.usage,
-			Description: fmt.Sprintf("meshctl node %s\nmeshctl node %[1]s -o json", w.name),
-			Action: term.NoOperands(func(c *cli.Context) error {
-				return t.sendOwnerCommand(c, w.wish)
-			})})
-	}
-	return all
-}
-
-func (t commands) sendOwnerCommand(c *cli.Context, w policy.OwnerCommand) error {
-	dir, err := localnode.Home(c)
-	if err != nil {
-		return err
-	}
-	m, base, err := localnode.OwnMesh(dir)
-	if err != nil {
-		return err
-	}
-	key, err := identity.Open(localnode.KeyFile(dir))
-	if err != nil {
-		return err
-	}
-	var o wire.Offer
-	err = localnode.User{Home: dir, Key: key}.Own(c.Context, m, base,
-		func(ctx context.Context, cl *client.Client, id record.NodeID) error {
-			o, err = cl.Wish(ctx, id, uint8(w))
-			return err
-		})
-	if err != nil {
-		return err
-	}
-	return term.Show(t.Terminal, c, o, []term.Column[wire.Offer]{
-		{Head: "device", Cell: func(o wire.Offer) string { return term.Device(o.Device) }},
-		{Head: "state", Cell: offerState},
-		{Head: "running", Cell: func(o wire.Offer) string { return fmt.Sprintf("%d of %d slots", o.Leases, o.Slots) }},
-	})
-}
-
-// offerState returns a device's state and, if it is not for sale, the reason.
-func offerState(o wire.Offer) string {
-	if o.Why == "" {
-		return o.State
-	}
-	return o.State + ": " + o.Why
 }

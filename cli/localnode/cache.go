@@ -26,18 +26,6 @@ func openCache(home string) (string, io.Closer, error) {
 	return dir, tempDir(dir), err
 }
 
-// hashCache returns the directory in which all commands keep the hashes of input files, or "" if the user has no cache.
-// Python's idlemesh.clear_cache removes it.
-func hashCache() string {
-	if dir := os.Getenv("IDLEMESH_CACHE"); dir != "" {
-		return filepath.Join(dir, "hashes")
-	}
-	if dir, err := os.UserCacheDir(); err == nil {
-		return filepath.Join(dir, "idlemesh", "hashes")
-	}
-	return ""
-}
-
 // FreeCommandCaches deletes the blob caches in a home directory that no running command uses, and returns their size in
 // bytes.
 func FreeCommandCaches(home string) (freed uint64, _ error) {

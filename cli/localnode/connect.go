@@ -13,6 +13,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"idlemesh/cli/internal/usercache"
 	"idlemesh/cli/term"
 	"idlemesh/gpu/model/onnx/message"
 	"idlemesh/ledger/record"
@@ -165,7 +166,7 @@ func (u User) Through(ctx context.Context, m SignedMesh, cfg client.Config, use 
 		return true, err
 	}
 	defer slot.Close()
-	cfg.Dir, cfg.HashDir = dir, hashCache()
+	cfg.Dir, cfg.HashDir = dir, usercache.Path("hashes")
 	cfg.NoHub = os.Getenv(hubVariable) == hubOff
 	cl, err := client.Dial(ctx, u.Key, m, cfg)
 	if err != nil {

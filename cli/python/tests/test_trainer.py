@@ -170,6 +170,16 @@ def test_budget_holds_for_all_jobs_and_the_paid_steps_come_back(tmp_path):
     assert not torch.equal(trainer.model.classifier.weight, before) and len(attachment.jobs) == 1
 
 
+@pytest.mark.parametrize("count", [1, 3])
+def test_job_that_reports_another_number_of_steps_fails(count, tmp_path, monkeypatch):
+    lines = idlemesh.Run._lines
+    monkeypatch.setattr(idlemesh.Run, "_lines", lambda run: list(lines(run))[:1] * count)
+    trainer = classifier(tmp_path, max_steps=2)
+    idlemesh.attach(trainer, audit="none", compare=False)
+    with pytest.raises(idlemesh.VerificationFailed, match="exactly its 2 steps"):
+        trainer.train()
+
+
 SCRIPT = """
 import sys
 from trainers import T, classifier

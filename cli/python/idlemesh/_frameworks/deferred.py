@@ -12,7 +12,7 @@ import torch
 from torch.overrides import _pop_mode_temporarily
 from torch.utils.hooks import RemovableHandle
 
-from .._base.errors import Error, JobFailed, NotFound, warn
+from .._base.errors import Error, JobFailed, NotFound, VerificationFailed, warn
 from .._base.progress import progress_bar, say
 from .._base.tree import flatten
 from .._capture.objects import Finder, name_of
@@ -212,7 +212,7 @@ class Deferred:
         return None
 
     def _run(self, loop: Loop, entries: Sequence[Entry]) -> tuple[Run, dict[str, str], list[int]]:
-        """Runs a job to its end. It also returns the types of its validation's tensors, and that one's samples."""
+        """Runs a job to its end. It also returns the validation's tensor types and sample numbers."""
         self._erase_obsolete()
         with self._prepared(loop) as ready:
             run = start_prepared(ready, Run(""), {})
@@ -251,6 +251,8 @@ class Deferred:
                     samples.append(sample)
                     attachment.evaluation_batches += 1
                 elif phase == "train" and entries:
+                    if not self._undelivered:
+                        raise _miscounted(run, entries)
                     entry = entries[-self._undelivered]
                     self._undelivered -= 1
                     attachment.training_batches += 1
@@ -259,6 +261,8 @@ class Deferred:
                         receiver(metrics)
         if Job(run.id).wait(progress=False).get("stopped"):
             raise JobFailed(f"{run.id} was stopped from outside the script")
+        if self._undelivered:
+            raise _miscounted(run, entries)
         return samples
 
     def _load(self) -> None:
@@ -275,13 +279,16 @@ class Deferred:
                     if run is self._last:
                         raise
             self._unloaded = []
-        if self._traps is not None:
-            self._traps.close()
-            self._traps = None
+        self._remove_traps()
         self._versions = [(x, x._version) for x in self._tensors() if not x.is_inference()]
 
     def _tensors(self) -> list[torch.Tensor]:
         return [found.tensor for found in Snapshot({("",): self._roots}, keeps_counters=False).tensors]
+
+    def _remove_traps(self) -> None:
+        if self._traps is not None:
+            self._traps.close()
+            self._traps = None
 
     def _set_traps(self) -> None:
         if self._traps is None and (self.queue or self._unloaded):
@@ -291,9 +298,7 @@ class Deferred:
     @contextmanager
     def _untrapped(self) -> Iterator[None]:
         """Lets the package use the objects, whatever mode the script is in, and spares the script's generators."""
-        if self._traps is not None:
-            self._traps.close()
-            self._traps = None
+        self._remove_traps()
         with ExitStack() as stack:
             stack.callback(self._set_traps)
             stack.callback(RandomState([]).restore)
@@ -310,6 +315,12 @@ class Deferred:
                 if not awaits_check(job):
                     meshctl.run("job", "erase", "--", job)
                     self._obsolete.remove(job)
+
+
+def _miscounted(run: Run, entries: Sequence[Entry]) -> Error:
+    return VerificationFailed(
+        f"{run.id} has not reported exactly its {len(entries):,} steps; run `meshctl job check {run.id}`"
+    )
 
 
 @dataclass

@@ -18,15 +18,19 @@ def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser("python -m idlemesh", description=description, allow_abbrev=False)
     parser.add_argument("--max-total", type=float, metavar="CREDITS", help="the most that the whole script may spend")
     parser.add_argument("--dry-run", action="store_true", help="stop after the quote")
-    parser.add_argument("--precision", choices=["float32", "int8"], default="float32", help="of large linear layers")
+    parser.add_argument(
+        "--precision", choices=["float32", "int8"], default="float32", help="the precision of large linear layers"
+    )
     parser.add_argument("--no-compare", action="store_true", help="do not compare the first step with eager PyTorch")
     for flag in ("--max-price", "--min-vram", "--region", "--timeout", "--gpu"):
-        parser.add_argument(flag, help="as for meshctl submit, for each job")
+        parser.add_argument(flag, help=f"pass {flag} to each job; see meshctl submit --help")
     for flag in ("--verify", "--no-hub"):
-        parser.add_argument(flag, action="store_true", help="as for meshctl submit, for each job")
-    parser.add_argument("-o", "--output", choices=["text", "json"], default="text", help="the form of the last line")
+        parser.add_argument(flag, action="store_true", help=f"pass {flag} to each job; see meshctl submit --help")
+    parser.add_argument(
+        "-o", "--output", choices=["text", "json"], default="text", help="the format of the final summary"
+    )
     parser.add_argument("script")
-    parser.add_argument("arguments", nargs=argparse.REMAINDER, help="the script's own")
+    parser.add_argument("arguments", nargs=argparse.REMAINDER, help="the arguments to pass to the script")
     return parser
 
 

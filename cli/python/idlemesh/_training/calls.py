@@ -38,7 +38,7 @@ class Recorded(NamedTuple):
     recording: Recording
     host: HostStep
     fingerprint: bytes
-    """That of the objects after the call."""
+    """The hash of the objects after the call."""
 
     def example(self, batch: Batch, python: Hashable, parameters: tuple[int, ...] = ()) -> Example:
         """Describes the call for a family. The argument python identifies what it does with the varying values."""

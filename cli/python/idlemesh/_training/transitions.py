@@ -48,7 +48,7 @@ class StartingPoint:
     condition: Hashable = None
     """A tape that holds for the varying values, or else those values. It is None if no other step can be the same."""
     evaluation: Evaluation | None = None
-    """That of the tape for this step."""
+    """The tape's run for this step."""
     member: Member | None = None
     failed_guard: Location = ()
     outcome: Hashable = ()
@@ -86,7 +86,7 @@ class Transition:
     objects: Mapping[Path, Any]
     """The varying values after the step."""
     parameters: tuple[int, ...]
-    """Those of the starting point's tape."""
+    """The integer parameters of the starting point's tape."""
     calls: tuple[HostCall, ...]
     fingerprint: bytes
     """That of the objects after the step."""
