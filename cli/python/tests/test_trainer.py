@@ -13,6 +13,7 @@ import peft
 import pytest
 import torch
 import transformers as T
+from idlemesh._training.checkpoint import StateFile
 from trainers import SIZES, arguments, classifier, train_both
 
 pytestmark = [pytest.mark.usefixtures("unquoted"), pytest.mark.filterwarnings("error::UserWarning")]
@@ -41,6 +42,21 @@ def test_state_stays_on_the_mesh_between_evaluations_until_an_early_stop(tmp_pat
     with mock.patch.object(idlemesh.Run, "load", autospec=True, side_effect=idlemesh.Run.load) as load:
         got, _, attachment = train_both(build, tmp_path)
     assert (got.state.global_step, len(attachment.jobs), load.call_count) == (6, 3, 1)
+
+
+def test_saving_uploads_only_the_tensors_that_the_script_has_changed(tmp_path):
+    class Halve(T.TrainerCallback):
+        def on_save(self, *_, model, **__):
+            model.bert.embeddings.word_embeddings.weight.data /= 2
+
+    def build(directory):
+        trainer = classifier(directory, callbacks=[Halve], save_strategy="epoch")
+        trainer.model.resize_token_embeddings(20_000, mean_resizing=False)
+        return trainer
+
+    with mock.patch.object(StateFile, "locate", autospec=True, side_effect=StateFile.locate) as locate:
+        train_both(build, tmp_path)
+    assert [call.args[1].endswith("(state['optimizer'])") for call in locate.call_args_list] == [True]
 
 
 class OwnLoss(T.Trainer):

@@ -28,8 +28,8 @@ def accuracy(prediction):
     return {"accuracy": (prediction.predictions.argmax(-1) == prediction.label_ids).mean()}
 
 
-def classifier(directory, kind=T.Trainer, callbacks=None, **changes):
-    config = T.BertConfig(vocab_size=50, hidden_dropout_prob=0, attention_probs_dropout_prob=0, **SIZES)
+def classifier(directory, kind=T.Trainer, callbacks=None, dropout=0, **changes):
+    config = T.BertConfig(vocab_size=50, hidden_dropout_prob=dropout, attention_probs_dropout_prob=0, **SIZES)
     rows = [{"input_ids": x, "labels": x[0] % 2} for x in torch.randint(1, 50, (29, 6))]
     data = {"train_dataset": rows[:20], "eval_dataset": rows[20:], "compute_metrics": accuracy}
     return kind(T.BertForSequenceClassification(config), arguments(directory, **changes), callbacks=callbacks, **data)

@@ -63,6 +63,8 @@ def get(key: str) -> bytes | None:
 
 def put(key: str, data: bytes) -> None:
     """Stores an entry, and removes the least recently used ones that exceed the limits."""
+    if len(data) > _MAX_BYTES:
+        return
     with suppress(OSError):
         directory = _root() / _OWN
         directory.mkdir(0o700, parents=True, exist_ok=True)

@@ -8,13 +8,19 @@ from .._base.options import JobOptions
 from .._base.versions import check_torch
 from .._format.precision import Precision
 from .budget import Attachment
+from .history import History
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
 
 
 def attach(
-    trainer: Any, *, precision: Precision = "float32", compare: bool = True, **options: "Unpack[JobOptions]"
+    trainer: Any,
+    *,
+    precision: Precision = "float32",
+    compare: bool = True,
+    resume: str | None = None,
+    **options: "Unpack[JobOptions]",
 ) -> Attachment:
     """Makes a Trainer of transformers train, evaluate and predict on the mesh.
 
@@ -24,6 +30,8 @@ def attach(
         trainer: A transformers.Trainer, or an instance of a subclass.
         precision: With "int8", large linear layers compute in 8-bit integers, and frozen weights are stored in 8 bits.
         compare: Whether to compare the first step with eager PyTorch before the upload.
+        resume: The id of an earlier result, or one of its jobs. The trainer must be made as that one was, with the
+            same seeds. It then gets the steps that were paid for at no cost, and trains the rest.
         **options: The flags of `meshctl submit`. The option max_total caps all of the trainer's jobs together.
 
     Returns:
@@ -42,6 +50,6 @@ def attach(
     check_torch()
     from .trainer import OnMesh
 
-    attachment = Attachment(options, precision, compare)
+    attachment = Attachment(options, precision, compare, history=History(resume))
     OnMesh(trainer, attachment)
     return attachment

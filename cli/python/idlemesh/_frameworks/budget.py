@@ -7,6 +7,7 @@ from typing import Any
 from .._base.errors import InsufficientFunds, InvalidInput
 from .._client.jobs import MICROCREDITS, Quote
 from .._format.precision import Precision
+from .history import History
 
 
 @dataclass
@@ -25,6 +26,14 @@ class Attachment:
     evaluation_batches: int = 0
     spent: float = 0
     """The credits that the jobs have cost."""
+    history: History = field(default_factory=lambda: History(None), repr=False)
+    is_script: bool = False
+    """Whether the launcher runs a whole script, which may fail and be continued after its training has ended."""
+
+    @property
+    def id(self) -> str:
+        """The value of resume that continues these jobs."""
+        return self.history.id
 
     def __post_init__(self) -> None:
         if self.options.get("no_retention"):
@@ -47,3 +56,9 @@ def options_of_next_job(attachment: Attachment) -> dict[str, Any]:
     if left <= 0:
         raise InsufficientFunds(f"the script has spent its max_total of {total:g} credits; raise that")
     return options | {"max_total": left / MICROCREDITS}
+
+
+def how_to_continue(attachment: Attachment) -> str:
+    if attachment.is_script:
+        return f"continue with: python -m idlemesh --resume {attachment.id} and the same arguments"
+    return f"continue with a new trainer and idlemesh.attach(trainer, resume={attachment.id!r})"

@@ -3,7 +3,8 @@
 Each flush is a job that starts from the outputs of the one before it. The state comes back only when code reads it.
 """
 
-from collections.abc import Callable, Iterator, Sequence
+import zlib
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, field, replace
 from typing import Any
@@ -14,20 +15,21 @@ from torch.utils.hooks import RemovableHandle
 
 from .._base.errors import Error, JobFailed, NotFound, VerificationFailed, warn
 from .._base.progress import progress_bar, say
-from .._base.tree import flatten
+from .._base.tree import checksum, flatten
 from .._capture.objects import Finder, name_of
 from .._capture.snapshot import RandomState, Snapshot
-from .._client import meshctl
 from .._client.jobs import MICROCREDITS, Job, Quote
-from .._format.metrics import VALIDATION_PREFIX, parse_line
+from .._format.metrics import parse_line
+from .._training.checkpoint import Span
 from .._training.epochs import Loop
-from .._training.results import download_tensors
+from .._training.preparation import Preparation
 from .._training.run import Run
 from .._training.start import prepared, start_prepared
-from .._training.stream import awaits_check
 from .._training.submission import Prepared
-from .budget import Attachment, options_of_next_job
+from .budget import Attachment, how_to_continue, options_of_next_job
 from .callbacks import Edit, Edits, apply
+from .history import Earlier, Place, Stretch
+from .outcomes import Outcome, Tensors, download_results
 from .stale import trap_reads
 
 # The queue is in memory, and each job costs the time to move the state between a gateway and a provider.
@@ -35,7 +37,6 @@ _MAX_BYTES, _MAX_BATCHES = 512 << 20, 20_000
 _MAX_RESTARTS = 3  # before a warning
 
 Metrics = dict[str, float]
-Tensors = dict[str, torch.Tensor]
 
 
 @dataclass
@@ -44,6 +45,8 @@ class Entry:
 
     batch: Any
     edits: list[Edit]
+    checksum: int
+    """Covers the batch's tensors, and the optimizer's settings in an update."""
     updates: bool = False
     receivers: list[Callable[[Metrics], None]] = field(default_factory=list)
     """Are called with the step's metrics, while the job goes on."""
@@ -53,9 +56,15 @@ class Deferred:
     """The steps of one model and its optimizer, which is None for a model that is only evaluated."""
 
     def __init__(
-        self, attachment: Attachment, objects: dict[str, Any], optimizer: Any, step: Callable[..., Any], seed: int
+        self,
+        attachment: Attachment,
+        objects: dict[str, Any],
+        optimizer: Any,
+        step: Callable[..., Any],
+        seed: int,
+        updates: int = 0,
     ) -> None:
-        """The step gets a batch, and whether to update the weights afterwards."""
+        """The step gets a batch, and whether to update the weights afterwards. updates counts those of a checkpoint."""
         self.queue: list[Entry] = []
         self.carried: str | None = None
         """The name of a Python value that the steps change, and that is therefore stale until the next refresh."""
@@ -67,9 +76,12 @@ class Deferred:
         self._edits = Edits(objects, optimizer)
         self._bytes = self._restarts = 0
         self._last: Run | None = None  # whose outputs the next job starts from
+        self._newest = ""  # the last job that has changed the state
         self._unloaded: list[Run] = []  # since the last load
-        self._obsolete: list[str] = []
-        self._versions: list[tuple[torch.Tensor, int]] = []  # as of the last load, while nothing is stale
+        self._history = attachment.history
+        self._place = Place("", self._history.stages, updates, 0)  # after the last stretch
+        self._history.stages += 1
+        self._is_replaying = False  # whether another process has submitted the last job
         self._traps: ExitStack | None = None
         self._undelivered = 0  # steps of the running job
 
@@ -80,14 +92,18 @@ class Deferred:
         tensors, structure = flatten(batch)
         copies = [torch.as_tensor(x).detach().to("cpu", copy=True) for x in tensors]  # A loader may reuse its buffers.
         self._bytes += sum(x.nbytes for x in copies)
-        self.queue.append(Entry(structure.fill(copies), self._edits.pending))
+        self.queue.append(Entry(structure.fill(copies), self._edits.pending, _checksum_of(copies)))
         self._edits.pending = []
         self._set_traps()
         return self.queue[-1]
 
     def note_update(self) -> None:
         """Makes the last batch in the queue end with a step of the optimizer."""
-        self.queue[-1].updates = True
+        entry = self.queue[-1]
+        groups = (group for optimizer in self._optimizers for group in optimizer.param_groups)
+        settings = [(name, float(x)) for group in groups for name, x in sorted(group.items()) if isinstance(x, float)]
+        entry.updates = True
+        entry.checksum = zlib.crc32(repr(settings).encode(), entry.checksum)
         self._set_traps()
 
     def abandon(self) -> None:
@@ -95,8 +111,15 @@ class Deferred:
         if self.queue and not self._attachment.dry_run:
             say(f"idlemesh: the last {len(self.queue):,} batches that the loop has counted were not trained")
         self._edits.pending, self.queue = self._later_edits(0), []
+        self._history.branch = f"{self._attachment.jobs[-1:]} {self._attachment.training_batches}"
         if not self._unloaded:
             self._load()
+
+    def finish(self) -> None:
+        """Ends a training. The objects get its state, which the mesh keeps only for its retention."""
+        self.refresh()
+        if not self._attachment.is_script:
+            self._history.finish()
 
     def quote(self) -> Quote:
         """Quotes the queued steps."""
@@ -128,19 +151,12 @@ class Deferred:
         if self._attachment.dry_run:
             with self._prepared(replace(loop, dry_run=True)) as ready:
                 return ready.quote
-        run, types, samples = self._run(loop, entries)
-        names = list(types)
-        results: dict[int, Tensors] = {sample: {} for sample in samples}
-        for sample, output, array in download_tensors(run.id, len(names)) if names else ():
-            tensor = torch.from_numpy(array).to(getattr(torch, types[names[output]]))
-            results[sample][names[output].removeprefix(VALIDATION_PREFIX)] = tensor
+        results = self._run(loop, entries, batches)
         if self.carried:
             self._load()
-        return list(results.values())
+        return results
 
     def _note_edits(self) -> None:
-        if any(tensor._version != version for tensor, version in self._versions):
-            self._last = None  # The script has overwritten the weights, as it does to load its best model.
         structural = self._edits.note()
         if structural is None:
             return
@@ -149,7 +165,6 @@ class Deferred:
             warn(f"each change of {structural} between steps ends a job and moves the whole state; change only numbers")
         self._train()
         self._load()
-        self._last = None
         if not self.queue:
             self._edits.pending, self._edits.inverses = [], {}
 
@@ -164,7 +179,7 @@ class Deferred:
     def _train(self) -> None:
         entries = self._updates()
         if entries and not self._attachment.dry_run:
-            self._run(self._loop(entries), entries)
+            self._run(self._loop(entries), entries, ())
 
     def _loop(self, entries: Sequence[Entry]) -> Loop:
         if self._last is None:
@@ -179,9 +194,9 @@ class Deferred:
             validation=None,
             after_epoch=None,
             seed=self._seed,
-            compare=attachment.compare and not self._unloaded and self._last is None,
+            compare=attachment.compare and not self._newest,
             dry_run=False,
-            options=options_of_next_job(attachment),
+            options={},
             resume=self._last,
             precision=attachment.precision,
             is_deferred=True,
@@ -189,17 +204,19 @@ class Deferred:
 
     @contextmanager
     def _prepared(self, loop: Loop) -> Iterator[Prepared]:
+        attachment = self._attachment
+        loop = replace(loop, options=options_of_next_job(attachment))
         with self._untrapped(), self._edits.undone(), prepared(loop) as ready:
-            attachment = self._attachment
+            self._history.note_quote(ready.quote)
             attachment.options = {
                 **attachment.options,
                 "max_total": attachment.options.get("max_total") or ready.quote.max_total,
             }
-            self.carried = self.carried or self._carried_by(ready)
+            self.carried = self.carried or self._carried_by(ready.preparation)
             yield ready
 
-    def _carried_by(self, ready: Prepared) -> str | None:
-        journal, finder = ready.preparation.schedule.steps.journal, Finder(self._roots)
+    def _carried_by(self, preparation: Preparation) -> str | None:
+        journal, finder = preparation.schedule.steps.journal, Finder(self._roots)
         leaves = journal.latest_leaves()
         for path in journal.paths():
             leaf = leaves[path]
@@ -211,23 +228,60 @@ class Deferred:
                 return name_of(path).removeprefix("state['").replace("']", "", 1)
         return None
 
-    def _run(self, loop: Loop, entries: Sequence[Entry]) -> tuple[Run, dict[str, str], list[int]]:
-        """Runs a job to its end. It also returns the validation's tensor types and sample numbers."""
-        self._erase_obsolete()
+    def _stretch_of(self, entries: Sequence[Entry], batches: Sequence[Any]) -> Stretch:
+        place = self._place._replace(
+            branch=self._history.branch, evaluation=0 if entries else self._place.evaluation + 1
+        )
+        checksums = [entry.checksum for entry in entries], [_checksum_of(flatten(batch)[0]) for batch in batches]
+        self._place = place._replace(updates=place.updates + sum(entry.updates for entry in entries))
+        return Stretch(place, zlib.crc32(repr(checksums).encode()))
+
+    def _run(self, loop: Loop, entries: Sequence[Entry], batches: Sequence[Any]) -> list[Tensors]:
+        """Runs a stretch of the loop to its end, and returns the results of its evaluation's batches."""
+        stretch = self._stretch_of(entries, batches)
+        has_own_weights = not entries and self._last is None  # They need not be those that were evaluated before.
+        earlier = Earlier() if has_own_weights else self._history.earlier(stretch)
+        self._attachment.spent += earlier.spent_ucr / MICROCREDITS
+        if earlier.seed is not None:
+            self._seed = earlier.seed
+        if earlier.outcome is not None:
+            return self._replay(loop, entries, earlier.outcome)
+        if self._is_replaying:
+            self._load()  # Objects from a framework's checkpoint would otherwise count as edited.
+            loop = replace(loop, resume=None)
+        if earlier.interrupted is not None:
+            loop = replace(loop, resume=earlier.interrupted, compare=False)
+        return self._submit(replace(loop, seed=self._seed), entries, stretch)
+
+    def _replay(self, loop: Loop, entries: Sequence[Entry], outcome: Outcome) -> list[Tensors]:
+        """Takes the results of another process's job. The steps are traced, because they note their results' form."""
+        say(f"idlemesh: taking {len(entries) + len(outcome.results):,} batches from {outcome.job}")
+        with self._untrapped(), self._edits.undone():
+            preparation = Preparation(replace(loop, resume=None, compare=False))
+            with preparation.tracing():
+                preparation.schedule.fill(None, bool)
+            self.carried = self.carried or self._carried_by(preparation)
+        run = Run(outcome.job, state=self._roots["state"])
+        run._objects = preparation.schedule.steps.journal.objects
+        self._is_replaying = True
+        replaced = self._advance(run, entries)
+        self._set_traps()
+        self._deliver(run, outcome.lines, entries)
+        self._history.note_replaced(replaced)
+        return outcome.results
+
+    def _submit(self, loop: Loop, entries: Sequence[Entry], stretch: Stretch) -> list[Tensors]:
+        attachment, history = self._attachment, self._history
+        history.free_quota()
         with self._prepared(loop) as ready:
-            run = start_prepared(ready, Run(""), {})
-            types = ready.preparation.schedule.returned.tensors
-            del self.queue[: len(entries)]
-            self._bytes = 0
-            self._attachment.jobs.append(run.id)
-            replaced: Run | None = run
-            if entries or self.carried:
-                replaced, self._last = self._last, run
-                self._unloaded.append(run)
-        job, undelivered = Job(run.id), self._undelivered  # A receiver may start a job itself.
-        self.has_refreshed_early |= undelivered > 0
+            run = start_prepared(ready, Run(""), history.labels(stretch))
+            history.note_job(stretch, run.id)
+            replaced = self._advance(run, entries)
+        job, preparation = Job(run.id), ready.preparation
         try:
-            samples = self._deliver(run, entries)
+            if len(attachment.jobs) == 1:
+                say(f"idlemesh: if this process ends early, {how_to_continue(attachment)}")
+            lines = self._deliver(run, _lines_until_success(run), entries)
         except BaseException:
             self._last = None
             with suppress(Error):
@@ -236,39 +290,57 @@ class Deferred:
                 job.wait(progress=False)
             raise
         finally:
-            self._undelivered = undelivered
             with suppress(Error):
-                self._attachment.spent += job.status()["spent_ucr"] / MICROCREDITS
-        self._obsolete += [replaced.id] if replaced else []
-        return run, types, samples
+                attachment.spent += job.status()["spent_ucr"] / MICROCREDITS
+        spans = [*preparation.spans, Span(run.id, len(preparation.lines), len(lines))]
+        results = download_results(spans, preparation.schedule.returned.tensors, lines)
+        history.note_replaced(replaced)
+        return results
 
-    def _deliver(self, run: Run, entries: Sequence[Entry]) -> list[int]:
-        attachment, samples = self._attachment, []
-        self._undelivered = len(entries)
-        with progress_bar(bool(entries), desc=run.id, total=len(entries), unit="batch", leave=False) as bar:
-            for sample, (phase, metrics) in enumerate(map(parse_line, run._lines())):
-                if phase == "validation":
-                    samples.append(sample)
-                    attachment.evaluation_batches += 1
-                elif phase == "train" and entries:
-                    if not self._undelivered:
-                        raise _miscounted(run, entries)
-                    entry = entries[-self._undelivered]
-                    self._undelivered -= 1
-                    attachment.training_batches += 1
-                    bar.update()
-                    for receiver in entry.receivers:
-                        receiver(metrics)
-        if Job(run.id).wait(progress=False).get("stopped"):
-            raise JobFailed(f"{run.id} was stopped from outside the script")
-        if self._undelivered:
-            raise _miscounted(run, entries)
-        return samples
+    def _advance(self, run: Run, entries: Sequence[Entry]) -> str:
+        """Hands entries over to a job. It returns the job whose state is not needed after that one, if there is one."""
+        del self.queue[: len(entries)]
+        self._bytes = 0
+        self._attachment.jobs.append(run.id)
+        if not entries and not self.carried:
+            return run.id
+        self._last = run
+        self._unloaded.append(run)
+        replaced, self._newest = self._newest, run.id
+        return replaced
+
+    def _deliver(self, run: Run, lines: Iterable[str], entries: Sequence[Entry]) -> list[str]:
+        """Gives each entry's receivers their metrics, and returns all lines."""
+        attachment, delivered = self._attachment, []
+        with ExitStack() as stack:
+            stack.callback(setattr, self, "_undelivered", self._undelivered)  # A receiver may start a job itself.
+            self.has_refreshed_early |= self._undelivered > 0
+            self._undelivered = len(entries)
+            bar = progress_bar(bool(entries), desc=run.id, total=len(entries), unit="batch", leave=False)
+            stack.enter_context(bar)
+            for line in lines:
+                delivered.append(line)
+                phase, metrics = parse_line(line)
+                attachment.evaluation_batches += phase == "validation"
+                if phase != "train" or not entries:
+                    continue
+                if not self._undelivered:
+                    raise _miscounted(run, entries)
+                entry = entries[-self._undelivered]
+                self._undelivered -= 1
+                attachment.training_batches += 1
+                bar.update()
+                for receiver in entry.receivers:
+                    receiver(metrics)
+            if self._undelivered:
+                raise _miscounted(run, entries)
+        return delivered
 
     def _load(self) -> None:
         """Loads the newest state that a job has reached. Until the next batch, nothing is then stale."""
         with self._untrapped():
             for run in reversed(self._unloaded):
+                self._history.require_state(run.id)
                 with suppress(JobFailed):
                     Job(run.id).wait(progress=False)
                 try:
@@ -279,8 +351,9 @@ class Deferred:
                     if run is self._last:
                         raise
             self._unloaded = []
+            self._last = None  # The script may now change the weights, so the next job starts from the objects.
+            self._is_replaying = False
         self._remove_traps()
-        self._versions = [(x, x._version) for x in self._tensors() if not x.is_inference()]
 
     def _tensors(self) -> list[torch.Tensor]:
         return [found.tensor for found in Snapshot({("",): self._roots}, keeps_counters=False).tensors]
@@ -292,7 +365,6 @@ class Deferred:
 
     def _set_traps(self) -> None:
         if self._traps is None and (self.queue or self._unloaded):
-            self._versions = []
             self._traps = trap_reads(self._tensors(), self._optimizers, self.refresh)
 
     @contextmanager
@@ -308,13 +380,15 @@ class Deferred:
             stack.enter_context(torch.enable_grad())
             yield
 
-    def _erase_obsolete(self) -> None:
-        """Frees the quota of the states that later jobs have replaced."""
-        for job in self._obsolete[:-1]:  # The newest may be the only one that keeps the frozen weights.
-            with suppress(Error):
-                if not awaits_check(job):
-                    meshctl.run("job", "erase", "--", job)
-                    self._obsolete.remove(job)
+
+def _checksum_of(arrays: Iterable[Any]) -> int:
+    return zlib.crc32(repr([checksum(torch.as_tensor(x)) for x in arrays]).encode())
+
+
+def _lines_until_success(run: Run) -> Iterator[str]:
+    yield from run._lines()
+    if Job(run.id).wait(progress=False).get("stopped"):
+        raise JobFailed(f"{run.id} was stopped from outside the script")
 
 
 def _miscounted(run: Run, entries: Sequence[Entry]) -> Error:

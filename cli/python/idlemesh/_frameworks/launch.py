@@ -9,8 +9,11 @@ from typing import Any
 
 from .._base.errors import BY_EXIT_CODE, Error
 from .._base.progress import say
-from .budget import Attachment
+from .budget import Attachment, how_to_continue
+from .history import History
 from .patches import Patches
+
+_INTERRUPTED = 130
 
 
 def _parser() -> argparse.ArgumentParser:
@@ -18,6 +21,7 @@ def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser("python -m idlemesh", description=description, allow_abbrev=False)
     parser.add_argument("--max-total", type=float, metavar="CREDITS", help="the most that the whole script may spend")
     parser.add_argument("--dry-run", action="store_true", help="stop after the quote")
+    parser.add_argument("--resume", metavar="ID", help="continue the run with this ID, or with a job of this ID")
     parser.add_argument(
         "--precision", choices=["float32", "int8"], default="float32", help="the precision of large linear layers"
     )
@@ -43,11 +47,16 @@ def main() -> int:
     sys.argv = [script, *given.pop("arguments")]
     sys.path[0] = os.path.dirname(os.path.realpath(script))
     attachment = Attachment({}, given.pop("precision"), not given.pop("no_compare"), given.pop("dry_run"))
+    attachment.is_script = True
+    resume = given.pop("resume")
     attachment.options = {name: value for name, value in given.items() if value is not None}
     patches = Patches(attachment)
     sys.meta_path.insert(0, patches)
     try:
-        runpy.run_path(script, run_name="__main__")
+        attachment.history = History(resume)
+        _run(script, attachment)
+    except KeyboardInterrupt:
+        return _INTERRUPTED
     except Error as e:
         say(f"idlemesh: {e}")
         return next((code for code, kind in BY_EXIT_CODE.items() if isinstance(e, kind)), 1)
@@ -63,7 +72,21 @@ def main() -> int:
             say(f"idlemesh: {attachment}")
 
 
+def _run(script: str, attachment: Attachment) -> None:
+    try:
+        runpy.run_path(script, run_name="__main__")
+    except BaseException as e:
+        if isinstance(e, SystemExit) and not e.code:
+            attachment.history.finish()
+        elif attachment.jobs:
+            say(f"idlemesh: the paid steps are kept; {how_to_continue(attachment)}")
+        raise
+    attachment.history.finish()
+
+
 def _summary(attachment: Attachment) -> dict[str, Any]:
-    summary = {name: getattr(attachment, name) for name in ("jobs", "training_batches", "evaluation_batches", "spent")}
+    summary = {
+        name: getattr(attachment, name) for name in ("id", "jobs", "training_batches", "evaluation_batches", "spent")
+    }
     quote = attachment.quote
     return summary | {"quote": quote and {name: getattr(quote, name) for name in ("gpu_seconds", "price", "duration")}}

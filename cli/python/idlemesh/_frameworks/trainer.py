@@ -73,8 +73,9 @@ class OnMesh:
         self._end()
         vars(trainer)[HIDDEN].update(reporting_attributes(trainer))
         objects = {"model": trainer.model, "trainer": trainer}
-        seed = trainer.args.seed + trainer.state.global_step
-        self._deferred, self._model = Deferred(self._attachment, objects, optimizer, step, seed), trainer.model
+        updates = trainer.state.global_step
+        self._deferred = Deferred(self._attachment, objects, optimizer, step, trainer.args.seed + updates, updates)
+        self._model = trainer.model
         return self._deferred
 
     def _end(self) -> None:
@@ -101,7 +102,7 @@ class OnMesh:
                     self._deferred.abandon()
                 raise
         if self._deferred is not None:
-            self._deferred.refresh()  # The mesh keeps the state only for its retention.
+            self._deferred.finish()
         return result
 
     def _training_step(self, original: Callable[..., Any], undo: ExitStack, model: Any, *arguments: Any) -> Any:

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field
-from typing import Any, NamedTuple
+from typing import Any
 
 import numpy as np
 import torch
@@ -16,6 +16,7 @@ from .._capture.stock import from_stock
 from . import edits, origins
 from .checkpoint import Checkpoint
 from .evaluation import leave_evaluation
+from .origins import Source
 
 NEEDS_MODEL = (
     "nothing was loaded: the run was made by idlemesh.train, so pick it up with Run(id, model, optimizer, scheduler)"
@@ -23,16 +24,6 @@ NEEDS_MODEL = (
 _OPTIONAL_ROOTS = ("(optimizer)", "(scheduler)")  # A run of train can be picked up without these.
 _UNCHANGED: Any = object()
 _TYPES = {str(x): x for x in vars(torch).values() if isinstance(x, torch.dtype)}
-
-
-class Source(NamedTuple):
-    """A variable, or one of its rows."""
-
-    name: str
-    row: int | None = None
-
-    def select(self, variable: torch.Tensor) -> torch.Tensor:
-        return variable if self.row is None else variable[self.row]
 
 
 def load_state(roots: Mapping[str, Any], checkpoint: Checkpoint) -> None:
@@ -50,7 +41,7 @@ def load_state(roots: Mapping[str, Any], checkpoint: Checkpoint) -> None:
     origin = origins.Origin.of(checkpoint)
     origin.loaded = edits.current_leaves(dict(checkpoint.header.settings) | checkpoint.leaves, Finder(roots))
     for source, tensor in loader.tensors.items():
-        origins.note_loaded(tensor, source.select(checkpoint.tensors[source.name]), origin)
+        origins.note_loaded(tensor, source.select(checkpoint.tensors[source.name]), origin, source)
 
 
 def _check_elements(name: str, value: torch.Tensor, target: torch.Tensor) -> None:

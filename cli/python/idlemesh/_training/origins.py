@@ -6,6 +6,7 @@ random streams were used. What is remembered of a tensor goes when the tensor do
 
 from collections.abc import Iterable
 from dataclasses import dataclass, field
+from typing import NamedTuple
 
 import torch
 from torch.utils.weak import WeakIdKeyDictionary
@@ -16,6 +17,16 @@ from .._capture.snapshot import Leaf
 from .checkpoint import Checkpoint, Header
 
 _MAX_OUTDATED = 4  # values for each path, of which the first is that of new objects
+
+
+class Source(NamedTuple):
+    """A variable, or one of its rows."""
+
+    name: str
+    row: int | None = None
+
+    def select(self, variable: torch.Tensor) -> torch.Tensor:
+        return variable if self.row is None else variable[self.row]
 
 
 @dataclass
@@ -30,12 +41,15 @@ class Origin:
     """The values that objects have if the checkpoint was never loaded into them."""
     loaded: dict[Path, Leaf] = field(default_factory=dict)
     """The values that the objects had when it had been loaded."""
+    job: str = ""
+    """The job whose last state the checkpoint is, if it is one."""
 
     @staticmethod
     def of(checkpoint: Checkpoint) -> "Origin":
         outdated = {path: list(leaves) for path, leaves in checkpoint.header.outdated}
         accumulated = checkpoint.position.accumulated
         origin = Origin(checkpoint.header, checkpoint.next_stream, accumulated, checkpoint.leaves, outdated)
+        origin.job = checkpoint.job if checkpoint.is_final else ""
         origin.add_outdated(checkpoint.history.first_leaves())
         return origin
 
@@ -53,6 +67,7 @@ class _Record:
     submitted: set[str] = field(default_factory=set)
     """The keys of the runs that were submitted with the tensor."""
     origin: Origin | None = None
+    source: Source | None = None
     exact: torch.Tensor | None = None
     """The loaded elements in float32, if the tensor has a narrower type."""
 
@@ -71,10 +86,11 @@ def note_submitted(tensor: torch.Tensor, key: str) -> None:
         record.checksums[key] = checksum(tensor)
 
 
-def note_loaded(tensor: torch.Tensor, elements: torch.Tensor, origin: Origin) -> None:
+def note_loaded(tensor: torch.Tensor, elements: torch.Tensor, origin: Origin, source: Source) -> None:
     record = _records.setdefault(tensor, _Record())
     record.checksums[origin.header.key] = checksum(tensor)
     record.origin = origin
+    record.source = source
     is_narrow = tensor.is_floating_point() and tensor.element_size() < elements.element_size()
     record.exact = elements.clone() if is_narrow else None
 
@@ -109,6 +125,12 @@ def origin_of(tensors: Iterable[torch.Tensor]) -> Origin | None:
         if record.origin is not None and checksum(tensor) == record.loaded_checksum:
             return record.origin
     return None
+
+
+def source_in(origin: Origin, tensor: torch.Tensor) -> Source | None:
+    """Returns the part of a checkpoint whose elements a tensor still has."""
+    record = _record_of(tensor)
+    return record.source if record.origin is origin and checksum(tensor) == record.loaded_checksum else None
 
 
 def has_exact(tensor: torch.Tensor) -> bool:

@@ -49,7 +49,7 @@ class Preparation:
         """The metrics of the run's samples before the next job."""
         self.kept: dict[str, Place] = {}
         """The checkpoints that the jobs of those samples have kept."""
-        self._spans: list[Span] = []
+        self.spans: list[Span] = []
         self._carried: Mapping[str, Callable[[], Elements] | StateFile] | None = None  # the variables after them
         self.resumed_job = checkpoint.job if checkpoint else ""
         self._saved: Header  # of the newest job
@@ -147,7 +147,7 @@ class Preparation:
         own = {name for name, path in checkpoint.header.originals.items() if path in start.edited}
         names = [name for name in checkpoint.tensors if name != JOURNAL]
         self._carried = {name: _reader(checkpoint, self._state, name, name in own) for name in names}
-        self.lines, self.kept, self._spans = checkpoint.lines, checkpoint.kept, checkpoint.spans
+        self.lines, self.kept, self.spans = checkpoint.lines, checkpoint.kept, checkpoint.spans
 
     def _compare(self, checkpoint: Checkpoint, trained: int) -> None:
         schedule, reached = self.schedule, self.schedule.position
@@ -182,15 +182,15 @@ class Preparation:
             raise NothingLeft(self.schedule.trained, self._checkpoint.is_final, self.schedule.steps.journal.objects)
 
     def has_passed(self, job: str) -> bool:
-        return bool(self._spans) and self._spans[-1].job == job
+        return bool(self.spans) and self.spans[-1].job == job
 
     def lines_before(self, newest_job: str) -> Sequence[str]:
-        return self.lines[: self._spans[-1].first] if self.has_passed(newest_job) else self.lines
+        return self.lines[: self.spans[-1].first] if self.has_passed(newest_job) else self.lines
 
     def pass_job(self, job: str, lines: Sequence[str], files: Mapping[str, StateFile]) -> None:
         """Makes the next job start from the results of the one that was saved last."""
         self.kept = kept_after(self._saved, job, lines)
-        self._spans.append(Span(job, len(self.lines), len(self.lines) + len(lines)))
+        self.spans.append(Span(job, len(self.lines), len(self.lines) + len(lines)))
         self.lines = [*self.lines, *lines]
         self._carried = files
 
@@ -242,7 +242,7 @@ class Preparation:
             earlier_lines=self.lines,
             settings=[x for x in header.settings if x[0] not in replaced and x[0] not in self._start.inherited],
             kept=dict(self.kept),
-            spans=list(self._spans),
+            spans=list(self.spans),
             tensors=list(schedule.returned.tensors.items()),
             is_last=schedule.is_finished,
             first_batch=schedule.first_batch,

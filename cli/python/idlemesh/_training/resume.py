@@ -21,10 +21,11 @@ from .._capture.snapshot import Leaf, Snapshot
 from .._capture.state import Variable
 from . import edits, origins
 from .checkpoint import SMALL_BYTES, Checkpoint, Header, StateFile
+from .download import remaining_files
 from .epochs import Loop
 from .generators import Generators, checksum_of
-from .load import Loader, Source
-from .origins import Origin
+from .load import Loader
+from .origins import Origin, Source
 
 Elements = StateFile | torch.Tensor
 
@@ -39,6 +40,7 @@ class Start:
         self._loaded = origins.origin_of(found.tensor for found in objects.tensors)
         self._checkpoint: Checkpoint | None = None
         self._sources: dict[int, Source] = {}  # by the ID of a stand-in
+        self._files: Mapping[str, StateFile] = {}  # of the checkpoint that was loaded
         self.loader: Loader | None = None
         self.header = Header(key=secrets.token_hex(8), plan=(loop.epochs, loop.length), seed=_seed_of(loop))
         self.inherited: Collection[Path] = ()
@@ -48,8 +50,11 @@ class Start:
 
     def follow_load(self) -> None:
         """Continues the checkpoint that was loaded into the objects, if there is one."""
-        if self._loaded is not None:
-            self._succeed(self._loaded)
+        if self._loaded is None:
+            return
+        self._succeed(self._loaded)
+        if self._loop.is_deferred and self._loaded.job:
+            self._files = remaining_files(self._loaded.job)
 
     def follow(self, checkpoint: Checkpoint) -> None:
         """Starts a further stage from a checkpoint."""
@@ -154,16 +159,29 @@ class Start:
         if self.is_stand_in(variable) or variable.paths[0] in self.inherited or origins.has_exact(tensor):
             return True
         is_constant = isinstance(tensor, torch.nn.Parameter) and tensor.numel() >= _MAX_CARRIED_ELEMENTS
-        return origins.was_loaded(tensor) and not is_constant
+        return origins.was_loaded(tensor) and (not is_constant or self._file_of(variable) is not None)
+
+    def _file_of(self, variable: Variable) -> StateFile | None:
+        """Finds a large variable on the mesh if it is as it was loaded, so that saving a model costs no upload."""
+        if not self._files or self._loaded is None or not variable.originals:
+            return None
+        sources = [origins.source_in(self._loaded, tensor) for tensor in variable.originals]
+        name = _whole(variable, sources) or ""
+        is_same = tuple(self._loaded.header.float_shapes.get(name, ())) == tuple(variable.shape)
+        file = self._files.get(name) if is_same else None
+        return file if file is not None and file.size > SMALL_BYTES else None
 
     def elements_of(self, variable: Variable) -> Elements | None:
         """Returns the first value of a variable, or None if a step creates it."""
         if variable.originals is None:
             return None
+        file = self._file_of(variable)
+        if file is not None:
+            return file
         sources = [self._sources.get(id(tensor)) for tensor in variable.originals]
-        rows = range(len(sources)) if variable.is_stacked else [None]
-        if self._checkpoint and sources[0] and sources == [Source(sources[0].name, row) for row in rows]:
-            return self._checkpoint.elements_of(sources[0].name)
+        name = _whole(variable, sources)
+        if self._checkpoint and name:
+            return self._checkpoint.elements_of(name)
         tensors = [self._exact(tensor, source) for tensor, source in zip(variable.originals, sources)]
         return torch.stack(tensors) if variable.is_stacked else tensors[0]
 
@@ -171,6 +189,13 @@ class Start:
         if source is None or self._checkpoint is None:
             return origins.exact_elements(tensor)
         return source.select(self._checkpoint.tensors[source.name])
+
+
+def _whole(variable: Variable, sources: list[Source | None]) -> str | None:
+    """Names the checkpoint's variable if all of a variable's tensors come from one, in their order."""
+    rows = range(len(sources)) if variable.is_stacked else [None]
+    first = sources[0]
+    return first.name if first and sources == [Source(first.name, row) for row in rows] else None
 
 
 def _seed_of(loop: Loop) -> int:

@@ -104,7 +104,7 @@ def _begin(loop: Loop) -> tuple[Preparation, JobStatus | None]:
     preparation = Preparation(loop, checkpoint, finishes=True)
     try:
         with preparation.tracing():
-            _warn_of_successor(checkpoint, status)
+            _warn_of_successor(checkpoint, None if loop.is_deferred else status)
     except OtherData as e:
         is_repetition = not checkpoint.is_final and tuple(checkpoint.header.plan) == (loop.epochs, loop.length)
         if is_repetition or status is not None and is_paused(status):
@@ -133,7 +133,7 @@ def _may_repeat(loop: Loop, checkpoint: Checkpoint, status: JobStatus | None) ->
     The user cannot know whether a stop has come in time, or whether a lost process has submitted a stream's last part.
     """
     header = checkpoint.header
-    if status is None or tuple(header.plan) != (loop.epochs, loop.length):
+    if status is None or loop.is_deferred or tuple(header.plan) != (loop.epochs, loop.length):
         return False
     if not has_finished(status):
         return True
