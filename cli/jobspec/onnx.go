@@ -144,9 +144,11 @@ func (d *Options) CheckONNX(t term.Terminal) error {
 		skipsSamples := d.Preview != nil || d.Exchange != nil
 		d.KeepAll = j.Keep.DependsOnMetrics() || skipsSamples && len(j.Keep.Names()) > 0
 	}
-	if len(problems) == 0 && j.Model.IsScripted() { // Only diffusion pipelines are traced into scripts.
+	if len(problems) == 0 && j.Model.IsScripted() {
 		d.Preview = previewOfScripts(shapes, sizes, int(d.Shards))
-		d.Env = workload.DeclareImages(d.Env)
+		if !j.Model.CanEndEarly() { // The other scripts are those of language models.
+			d.Env = workload.DeclareImages(d.Env)
+		}
 	}
 	return problems.report(t, d.Name, j)
 }

@@ -30,7 +30,7 @@ func pythonContract() string {
 		{"DIVISION_FILE", contract.DivisionFile}, {"STATE_DIRECTORY", contract.StateDirectory},
 		{"SOURCES_FILE", contract.SourcesFile},
 		{"TABLE_MAGIC", contract.TableMagic}, {"EVERY_RANK", contract.EveryRank},
-		{"SCRIPT_INPUT", contract.ScriptInput}, {"DATA_INPUT", contract.DataInput},
+		{"SCRIPT_INPUT", contract.ScriptInput}, {"DATA_INPUT", contract.DataInput}, {"DONE_OUTPUT", contract.DoneOutput},
 		{"METRICS_OUTPUT", contract.MetricsOutput}, {"METRIC_NAMES_OUTPUT", contract.MetricNamesOutput},
 		{"KEEP_FILE", contract.KeepFile}, {"KEPT_DIRECTORY", contract.KeptDirectory},
 		{"MAX_KEEP_POINTS", contract.MaxKeepPoints}, {"MAX_KEPT_NAME_BYTES", contract.MaxKeptNameBytes},

@@ -21,6 +21,10 @@ const (
 	DataInput   = contract.DataInput
 )
 
+// DoneOutput is an optional float32 output of a scripted model. A step in which it is 1 is the last of its run, as when
+// a language model has ended all its texts. An estimate covers the whole script.
+const DoneOutput = contract.DoneOutput
+
 // These limits bound the memory and the time that a script takes outside the graph.
 const (
 	maxSteps      = 1 << 16
@@ -107,6 +111,16 @@ func (m *Model) IsScripted() bool {
 		m.Inputs[1].Name == DataInput && m.Inputs[1].Type == Float32
 }
 
+// CanEndEarly reports whether the model is scripted and has DoneOutput.
+func (m *Model) CanEndEarly() bool {
+	for _, output := range m.Outputs {
+		if output.Name == DoneOutput {
+			return m.IsScripted()
+		}
+	}
+	return false
+}
+
 // Steps returns the steps of a run of a scripted model.
 func (m *Model) Steps(inputs ...Tensor) ([]Step, error) {
 	if err := m.Check(inputs...); err != nil {
@@ -179,10 +193,21 @@ func (x *Execution) Step() ([]Tensor, error) {
 		return nil, err
 	}
 	x.done++
+	if !x.session.machine.Dry && slices.ContainsFunc(outputs, endsScript) {
+		_, x.done = x.Progress()
+	}
 	if !x.Done() {
 		return nil, nil
 	}
 	return outputs, nil
+}
+
+func endsScript(output Tensor) bool {
+	if output.Name != DoneOutput {
+		return false
+	}
+	values, err := output.Float32s()
+	return err == nil && slices.Equal(values, []float32{1})
 }
 
 // inputs returns what the graph gets in a step.

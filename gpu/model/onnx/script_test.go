@@ -55,6 +55,28 @@ func TestScriptCarriesVariablesFromStepToStep(t *testing.T) {
 	}
 }
 
+func TestDoneOutputEndsTheRunButNotItsEstimate(t *testing.T) {
+	g := scripted("p = Mul v x; y = idlemesh.Assign p v p")
+	g.Code += "; idlemesh.done = Identity x"
+	g.Outputs = onnxtest.Values(onnx.Float32, "result", onnx.DoneOutput)
+	s, _ := open(t, g)
+	var estimates []onnx.Estimate
+	for want, data := range map[float32][]float32{30: {2, 3, 5}, 2: {2, 1, 5}} {
+		inputs := scriptInputs(data, stepOn(0, 0), stepOn(1, 1), stepOn(1, 2))
+		if got := floats(t, run(t, s, inputs...)[0]); got[0] != want {
+			t.Errorf("%v: got %v, want %v", data, got, want)
+		}
+		e, err := load(t, g).Estimate(inputs...)
+		if err != nil {
+			t.Fatal(err)
+		}
+		estimates = append(estimates, e)
+	}
+	if estimates[0] != estimates[1] {
+		t.Errorf("the estimates differ: %v", estimates)
+	}
+}
+
 func TestUnloadingFreesWeightsAndChangesNoResult(t *testing.T) {
 	const elements = 1 << 22
 	s, d := open(t, scripted("p = Mul w v; y = ReduceSum p", random("w", elements)))

@@ -63,6 +63,21 @@ func TestCreateVariablesRunsNoStep(t *testing.T) {
 	}
 }
 
+func TestReplayedWriteSliceUsesItsOwnStart(t *testing.T) {
+	s, _ := open(t, floatGraph(`w = idlemesh.Variable initial; column = Expand x [2,1]
+		y = idlemesh.WriteSlice w column x dim=1 args=self|source|start`,
+		onnx.FromFloat32("initial", []int{2, 3}, []float32{9, 9, 9, 8, 8, 8})))
+	run(t, s, vector(2))
+	for _, start := range []float32{-1, 3, float32(math.NaN())} {
+		if _, err := s.Run(vector(start)); err == nil || !strings.Contains(err.Error(), "exceed an axis of 3") {
+			t.Errorf("start %v: got %v", start, err)
+		}
+	}
+	if got := floats(t, run(t, s, vector(0))[0]); !slices.Equal(got, []float32{0, 9, 2, 0, 8, 2}) {
+		t.Errorf("got %v", got)
+	}
+}
+
 func TestAssignSwapsVariables(t *testing.T) {
 	s, _ := open(t, floatGraph("a = idlemesh.Variable 1.0; b = idlemesh.Variable 2.0; y = idlemesh.Assign x a b b a"))
 	for range 3 {

@@ -14,6 +14,7 @@ TABLE_MAGIC = "IMSAMPL1"
 EVERY_RANK = 255
 SCRIPT_INPUT = "idlemesh.script"
 DATA_INPUT = "idlemesh.data"
+DONE_OUTPUT = "idlemesh.done"
 METRICS_OUTPUT = "idlemesh.metrics"
 METRIC_NAMES_OUTPUT = "idlemesh.metric_names"
 KEEP_FILE = "model.onnx.keep"
@@ -60,6 +61,7 @@ SCHEMAS = {
     "Norms": "(Tensor[] tensors) -> Tensor",
     "SGDStep": "(Tensor parameter, Tensor gradient, Tensor row, Tensor? state, bool in_place) -> (Tensor, Tensor)",
     "AdamWStep": "(Tensor parameter, Tensor gradient, Tensor row, Tensor state, bool in_place) -> (Tensor, Tensor)",
+    "WriteSlice": "(Tensor self, Tensor source, Tensor start, int dim) -> Tensor",
     "Detach": "(Tensor self) -> Tensor",
     "RequireFinite": "(Tensor self, Tensor[] checked, int memory) -> Tensor",
 }

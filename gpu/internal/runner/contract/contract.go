@@ -59,6 +59,9 @@ const (
 	TensorOutput      = "idlemesh.tensor." // is followed by a number
 )
 
+// DoneOutput is the optional output with which a step ends its script early.
+const DoneOutput = "idlemesh.done"
+
 // These are the phases in the lines of metrics.
 const (
 	TrainPhase      = "train"
@@ -103,6 +106,8 @@ func Operators() []Operator {
 
 		{"SGDStep", "(Tensor parameter, Tensor gradient, Tensor row, Tensor? state, bool in_place) -> (Tensor, Tensor)"},
 		{"AdamWStep", "(Tensor parameter, Tensor gradient, Tensor row, Tensor state, bool in_place) -> (Tensor, Tensor)"},
+		// WriteSlice overwrites a variable with source, from the position start of the axis dim on, and returns it.
+		{"WriteSlice", "(Tensor self, Tensor source, Tensor start, int dim) -> Tensor"},
 		{"Detach", "(Tensor self) -> Tensor"},
 		{"RequireFinite", "(Tensor self, Tensor[] checked, int memory) -> Tensor"},
 	}

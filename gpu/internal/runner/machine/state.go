@@ -134,6 +134,34 @@ func (m *Machine) Assign(variables, values []*Value) {
 	}
 }
 
+// WriteSlice overwrites a slice of dst, which is a dense view of a variable, and returns dst. The slice has the shape of
+// src. Its start along the axis may differ in each replay, as the position in a KV cache does.
+func (m *Machine) WriteSlice(dst, src *Value, axis int, start *Value) *Value {
+	axis = dst.Axis(axis)
+	if !m.isVariable(dst) || !dst.IsDense() || start.Len() != 1 {
+		abort.Errorf("only a dense view of a variable can be written, from one position")
+	}
+	size, count := dst.Dim(axis), src.Dim(axis)
+	if src.Len() == 0 || !slices.Equal(dst.Slice(axis, 0, count, 1).Shape, src.Shape) {
+		abort.Errorf("shape %v is no slice of shape %v along axis %d", src.Shape, dst.Shape, axis)
+	}
+	from, to := m.operand(m.Dense(m.Detach(src))), m.operand(dst)
+	rows, width := array.Count(dst.Shape[:axis]), array.Count(dst.Shape[axis+1:])
+	place := func(c *kernel.Command, start *array.Array) {
+		at := start.At(0)
+		if !(at >= 0 && at <= float64(size-count)) {
+			abort.Errorf("%d elements from %v exceed an axis of %d", count, at, size)
+		}
+		c.Dst.Offset = to.Offset + 4*uint64(at)*uint64(width)
+	}
+	start = m.onHost(m.Detach(start))
+	dst.store.host = nil
+	m.beginChange()
+	m.emitPatched(kernel.Command{Op: kernel.Copy, A: from, Dst: to, M: uint32(rows), N: uint32(count * width),
+		Params: [10]uint32{kernel.CopyLeadDst: uint32(size * width)}}, Patch{From: start, Set: place})
+	return dst
+}
+
 // A Patch sets parameters of a command from a tensor that differs from run to run, such as a learning rate.
 type Patch struct {
 	From *Value

@@ -20,6 +20,9 @@ func stateOperators() []operator {
 	return []operator{
 		single(variableOp, func(c *call) *value { return c.Variable(c.Name, c.in(0)) }),
 		single("idlemesh.Assign", assign),
+		single("idlemesh.WriteSlice", func(c *call) *value {
+			return c.WriteSlice(c.in(0), c.in(1), c.Int("dim", 0), c.in(2))
+		}),
 		single("idlemesh.Detach", func(c *call) *value { return c.Detach(c.in(0)) }),
 		single(requireFiniteOp, func(c *call) *value { return c.RequireFinite(c.float(0), c.inputs[1:]) }),
 		single("idlemesh.SGD", sgd().chained), single("idlemesh.AdamW", adamW().chained),
