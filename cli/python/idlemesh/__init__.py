@@ -26,6 +26,7 @@ from ._client.jobs import Job, JobStatus, Quote, TaskStatus, balance, jobs, ledg
 from ._frameworks.attach import attach
 from ._frameworks.budget import Attachment
 from ._inference.export import export
+from ._inference.generate import generate
 from ._inference.map import Results, map
 from ._training.loop import loop
 from ._training.run import KeptCheckpoint, Run
@@ -58,6 +59,7 @@ __all__ = [
     "balance",
     "clear_cache",
     "export",
+    "generate",
     "jobs",
     "ledger",
     "loop",

@@ -53,6 +53,14 @@ class Model(Protocol):
         """Returns the result of a batch."""
 
 
+@dataclass
+class ModelFactory:
+    """Takes the place of a user's model for callers that bring their own Model."""
+
+    create: Callable[[Path, bool, Precision, bool], Model]
+    """Gets a directory, and the arguments compare, precision and trace_every_step."""
+
+
 class _ONNXModel:
     def __init__(self, path: Path) -> None:
         self._path, self._inputs = path, input_names(path)
@@ -125,6 +133,8 @@ def _parts(convert: Callable[[Path], Model], batches: Iterator[Any], directory: 
 
 
 def _converter(model: Any, directory: Path, compare: bool, precision: Precision, trace_every_step: bool) -> Model:
+    if isinstance(model, ModelFactory):
+        return model.create(directory, compare, precision, trace_every_step)
     if isinstance(model, (str, os.PathLike)):
         return _ONNXModel(Path(model))
     check_torch()
