@@ -12,6 +12,7 @@ import pytest
 from processes import ROOT
 
 PAGES = "docs/python.md", "docs/python-checkpoints.md", "docs/python-scale.md", "docs/python-trainer.md", "README.md"
+PAGES += ("docs/python-lightning.md",)
 
 
 @pytest.fixture

@@ -39,7 +39,7 @@ Path = tuple[str, ...]
 PRIMITIVES = (type(None), bool, int, float, str)
 WEAK_REFERENCE = "()"  # the label of a weak reference's target
 HOOK_TABLES = ("._forward_pre_hooks", "._forward_hooks", "._backward_hooks")
-HIDDEN = "_idlemesh_hidden"  # the attribute of an attached trainer that names those of its loop
+HIDDEN = "_idlemesh_hidden"  # names the attributes of an attached trainer or of its modules that stay on this machine
 _MAX_ITEMS = 10_000  # A longer container is data, and only its length is watched.
 _MAX_SETTINGS = 256  # in one variable of a source file
 _REGISTERED = (torch.nn.Module, torch.nn.Parameter)
@@ -79,7 +79,8 @@ def members(x: Any) -> dict[str, Any] | None:
         return {".requires_grad": x.requires_grad, ".grad": x.grad} if x.is_leaf else {}
     if isinstance(x, torch.nn.Module):
         tables = {f".{name}": member for table in _MODULE_TABLES for name, member in vars(x)[table].items()}
-        return tables | _attributes(x, _MODULE_INTERNALS)
+        found, hidden = tables | _attributes(x, _MODULE_INTERNALS), vars(x).get(HIDDEN)
+        return {label: member for label, member in found.items() if label[1:] not in hidden} if hidden else found
     if is_optimizer(x):
         return _members_of_optimizer(x)
     if isinstance(x, (dict, list, tuple, deque)):

@@ -13,6 +13,10 @@ from .history import History
 if TYPE_CHECKING:
     from typing_extensions import Unpack
 
+# These modules define a class Trainer.
+TRANSFORMERS = "transformers.trainer"
+LIGHTNING = ("lightning.pytorch.trainer.trainer", "pytorch_lightning.trainer.trainer")
+
 
 def attach(
     trainer: Any,
@@ -22,12 +26,12 @@ def attach(
     resume: str | None = None,
     **options: "Unpack[JobOptions]",
 ) -> Attachment:
-    """Makes a Trainer of transformers train, evaluate and predict on the mesh.
+    """Makes a Trainer of transformers or of Lightning train, evaluate and predict on the mesh.
 
     Its loop, its callbacks and its metrics still run here. Code that reads the weights waits for them.
 
     Args:
-        trainer: A transformers.Trainer, or an instance of a subclass.
+        trainer: A Trainer of transformers, lightning or pytorch_lightning, or an instance of a subclass.
         precision: With "int8", large linear layers compute in 8-bit integers, and frozen weights are stored in 8 bits.
         compare: Whether to compare the first step with eager PyTorch before the upload.
         resume: The id of an earlier result, or one of its jobs. The trainer must be made as that one was, with the
@@ -45,11 +49,27 @@ def attach(
         >>> trainer.train()
         >>> print(usage)
     """
-    if not isinstance(trainer, getattr(sys.modules.get("transformers.trainer"), "Trainer", ())):
-        raise InvalidInput(f"attach takes a Trainer of transformers, not a {type(trainer)}; use idlemesh.loop")
+    if not any(_is_trainer_of(module, trainer) for module in (TRANSFORMERS, *LIGHTNING)):
+        raise InvalidInput(
+            f"attach takes a Trainer of transformers or Lightning, not a {type(trainer)}; use idlemesh.loop"
+        )
     check_torch()
-    from .trainer import OnMesh
-
     attachment = Attachment(options, precision, compare, history=History(resume))
-    OnMesh(trainer, attachment)
+    connect(trainer, attachment)
     return attachment
+
+
+def _is_trainer_of(module: str, trainer: Any) -> bool:
+    return isinstance(trainer, getattr(sys.modules.get(module), "Trainer", ()))
+
+
+def connect(trainer: Any, attachment: Attachment) -> None:
+    """Hooks into a trainer, without importing the other framework."""
+    if _is_trainer_of(TRANSFORMERS, trainer):
+        from .trainer import OnMesh
+
+        OnMesh(trainer, attachment)
+    else:
+        from .lightning import hook_into
+
+        hook_into(trainer, attachment)

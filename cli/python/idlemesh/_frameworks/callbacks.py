@@ -43,23 +43,25 @@ def _is_plain(x: Any) -> bool:
 
 
 class Edits:
-    """The edits to some objects and to an optimizer's settings since the state of a run was last loaded."""
+    """The edits to some objects and to optimizers' settings since the state of a run was last loaded."""
 
-    def __init__(self, objects: Mapping[str, Any], optimizer: Any) -> None:
+    def __init__(self, objects: Mapping[str, Any], optimizers: Sequence[Any]) -> None:
         self.pending: list[Edit] = []
         """The edits that no step has been given yet."""
         self.inverses: dict[tuple[int, str], Edit] = {}
         """The edits that bring back the objects of the last load, by their places."""
         self._roots: dict[Any, Any] = {(name,): x for name, x in objects.items()}
-        self._optimizer = optimizer
+        self._optimizers = optimizers
         self._snapshots = [self._of_objects(), self._of_settings()]
 
     def _of_objects(self) -> Snapshot:
-        return Snapshot(self._roots, ignored={id(self._optimizer)})
+        return Snapshot(self._roots, ignored=set(map(id, self._optimizers)))
 
     def _of_settings(self) -> Snapshot:
-        groups = getattr(self._optimizer, "param_groups", [])
-        return Snapshot({("optimizer.param_groups",): groups}, ignored={id(group["params"]) for group in groups})
+        roots: dict[Any, Any] = {
+            (f"optimizers[{i}].param_groups",): x.param_groups for i, x in enumerate(self._optimizers)
+        }
+        return Snapshot(roots, ignored={id(group["params"]) for groups in roots.values() for group in groups})
 
     def note(self) -> str | None:
         """Finds new edits. If one is more than a new number or text, so that no journal carries it, it names that."""

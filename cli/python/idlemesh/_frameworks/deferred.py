@@ -29,14 +29,14 @@ from .._training.submission import Prepared
 from .budget import Attachment, how_to_continue, options_of_next_job
 from .callbacks import Edit, Edits, apply
 from .history import Earlier, Place, Stretch
-from .outcomes import Outcome, Tensors, download_results
+from .outcomes import Outcome, Tensors, download_results, has_training_tensors, of_evaluation
 from .stale import trap_reads
 
 # The queue is in memory, and each job costs the time to move the state between a gateway and a provider.
 _MAX_BYTES, _MAX_BATCHES = 512 << 20, 20_000
 _MAX_RESTARTS = 3  # before a warning
 
-Metrics = dict[str, float]
+Metrics = dict[str, Any]
 
 
 @dataclass
@@ -49,11 +49,11 @@ class Entry:
     """Covers the batch's tensors, and the optimizer's settings in an update."""
     updates: bool = False
     receivers: list[Callable[[Metrics], None]] = field(default_factory=list)
-    """Are called with the step's metrics, while the job goes on."""
+    """Are called with the step's metrics, while the job goes on. With tensors among those, it must end first."""
 
 
 class Deferred:
-    """The steps of one model and its optimizer, which is None for a model that is only evaluated."""
+    """The steps of one model and its optimizer, or a list of them. That is None if the model is only evaluated."""
 
     def __init__(
         self,
@@ -72,8 +72,9 @@ class Deferred:
         """Whether a receiver has read the weights, which were by then those of a later step."""
         self._attachment, self._step, self._seed = attachment, step, seed
         self._roots = {"state": {**objects, "optimizer": optimizer}}
-        self._optimizers = [] if optimizer is None else [optimizer]
-        self._edits = Edits(objects, optimizer)
+        given = optimizer if isinstance(optimizer, list) else [optimizer]
+        self._optimizers = [x for x in given if x is not None]
+        self._edits = Edits(objects, self._optimizers)
         self._bytes = self._restarts = 0
         self._last: Run | None = None  # whose outputs the next job starts from
         self._newest = ""  # the last job that has changed the state
@@ -152,6 +153,9 @@ class Deferred:
             with self._prepared(replace(loop, dry_run=True)) as ready:
                 return ready.quote
         results = self._run(loop, entries, batches)
+        if self.carried and not self.queue:
+            # The job has had these edits, and making them again would reset a sum. Only its modes are set back.
+            self._edits.pending = [edit for edit in self._edits.pending if edit.label == ".training"]
         if self.carried:
             self._load()
         return results
@@ -255,7 +259,8 @@ class Deferred:
 
     def _replay(self, loop: Loop, entries: Sequence[Entry], outcome: Outcome) -> list[Tensors]:
         """Takes the results of another process's job. The steps are traced, because they note their results' form."""
-        say(f"idlemesh: taking {len(entries) + len(outcome.results):,} batches from {outcome.job}")
+        results = of_evaluation(outcome.results, outcome.lines)
+        say(f"idlemesh: taking {len(entries) + len(results):,} batches from {outcome.job}")
         with self._untrapped(), self._edits.undone():
             preparation = Preparation(replace(loop, resume=None, compare=False))
             with preparation.tracing():
@@ -266,9 +271,9 @@ class Deferred:
         self._is_replaying = True
         replaced = self._advance(run, entries)
         self._set_traps()
-        self._deliver(run, outcome.lines, entries)
+        self._deliver(run, outcome.lines, entries, outcome.results)
         self._history.note_replaced(replaced)
-        return outcome.results
+        return results
 
     def _submit(self, loop: Loop, entries: Sequence[Entry], stretch: Stretch) -> list[Tensors]:
         attachment, history = self._attachment, self._history
@@ -278,10 +283,17 @@ class Deferred:
             history.note_job(stretch, run.id)
             replaced = self._advance(run, entries)
         job, preparation = Job(run.id), ready.preparation
+        types = preparation.schedule.returned.tensors
+        is_live = not has_training_tensors(types)
         try:
             if len(attachment.jobs) == 1:
                 say(f"idlemesh: if this process ends early, {how_to_continue(attachment)}")
-            lines = self._deliver(run, _lines_until_success(run), entries)
+            arriving = _lines_until_success(run)
+            if is_live:
+                lines = self._deliver(run, arriving, entries)
+            else:
+                with progress_bar(True, iterable=arriving, desc=run.id, unit="batch", leave=False) as bar:
+                    lines = list(bar)
         except BaseException:
             self._last = None
             with suppress(Error):
@@ -293,9 +305,11 @@ class Deferred:
             with suppress(Error):
                 attachment.spent += job.status()["spent_ucr"] / MICROCREDITS
         spans = [*preparation.spans, Span(run.id, len(preparation.lines), len(lines))]
-        results = download_results(spans, preparation.schedule.returned.tensors, lines)
+        results = download_results(spans, types, lines)
+        if not is_live:
+            self._deliver(run, lines, entries, results)
         history.note_replaced(replaced)
-        return results
+        return of_evaluation(results, lines)
 
     def _advance(self, run: Run, entries: Sequence[Entry]) -> str:
         """Hands entries over to a job. It returns the job whose state is not needed after that one, if there is one."""
@@ -309,7 +323,9 @@ class Deferred:
         replaced, self._newest = self._newest, run.id
         return replaced
 
-    def _deliver(self, run: Run, lines: Iterable[str], entries: Sequence[Entry]) -> list[str]:
+    def _deliver(
+        self, run: Run, lines: Iterable[str], entries: Sequence[Entry], tensors: Sequence[Tensors] = ()
+    ) -> list[str]:
         """Gives each entry's receivers their metrics, and returns all lines."""
         attachment, delivered = self._attachment, []
         with ExitStack() as stack:
@@ -331,7 +347,7 @@ class Deferred:
                 attachment.training_batches += 1
                 bar.update()
                 for receiver in entry.receivers:
-                    receiver(metrics)
+                    receiver(metrics | tensors[len(delivered) - 1] if tensors else metrics)
             if self._undelivered:
                 raise _miscounted(run, entries)
         return delivered

@@ -17,7 +17,7 @@ _INTERRUPTED = 130
 
 
 def _parser() -> argparse.ArgumentParser:
-    description = "Run a script, and let its Trainer of transformers train, evaluate and predict on the mesh."
+    description = "Run a script, and let its Trainer of transformers or Lightning train and evaluate on the mesh."
     parser = argparse.ArgumentParser("python -m idlemesh", description=description, allow_abbrev=False)
     parser.add_argument("--max-total", type=float, metavar="CREDITS", help="the most that the whole script may spend")
     parser.add_argument("--dry-run", action="store_true", help="stop after the quote")
@@ -62,7 +62,7 @@ def main() -> int:
         return next((code for code, kind in BY_EXIT_CODE.items() if isinstance(e, kind)), 1)
     else:
         if not patches.has_trainer:
-            say("idlemesh: the script has created no Trainer of transformers; for another loop, use idlemesh.loop")
+            say("idlemesh: the script has created no Trainer of transformers or Lightning; use idlemesh.loop")
         return 0
     finally:
         sys.stdout.flush()

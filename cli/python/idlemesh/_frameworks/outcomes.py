@@ -1,4 +1,4 @@
-"""Gets the metrics and the evaluation's tensors that a stretch of a framework's loop has produced."""
+"""Gets the metrics and the tensors that a stretch of a framework's loop has produced."""
 
 import io
 from collections.abc import Mapping, Sequence
@@ -24,6 +24,7 @@ class Outcome:
     spent_ucr: int
     lines: list[str]
     results: list[Tensors]
+    """The tensors that belong to each line."""
 
     @staticmethod
     def of(checkpoint: Checkpoint, checksum: int, spent_ucr: int) -> "Outcome":
@@ -41,9 +42,9 @@ class Outcome:
 
 
 def download_results(spans: Sequence[Span], types: Mapping[str, str], lines: Sequence[str]) -> list[Tensors]:
-    """Returns the tensors of each evaluation batch, given their types. An interrupted stretch has several jobs."""
-    samples = [sample for sample, line in enumerate(lines) if parse_line(line)[0] == "validation"]
-    results: dict[int, Tensors] = {sample: {} for sample in samples}
+    """Returns the tensors of each line, given their types. An interrupted stretch has several jobs."""
+    samples = range(len(lines)) if has_training_tensors(types) else _evaluation_samples(lines)
+    results: list[Tensors] = [{} for _ in lines]
     names = list(types)
     for span in spans:
         if not names or not samples or span.end <= samples[0]:
@@ -51,4 +52,16 @@ def download_results(spans: Sequence[Span], types: Mapping[str, str], lines: Seq
         for sample, output, array in download_tensors(span.job, len(names)):
             tensor = torch.from_numpy(array).to(getattr(torch, types[names[output]]))
             results[span.first + sample][names[output].removeprefix(VALIDATION_PREFIX)] = tensor
-    return list(results.values())
+    return results
+
+
+def has_training_tensors(types: Mapping[str, str]) -> bool:
+    return any(not name.startswith(VALIDATION_PREFIX) for name in types)
+
+
+def of_evaluation(results: Sequence[Tensors], lines: Sequence[str]) -> list[Tensors]:
+    return [results[sample] for sample in _evaluation_samples(lines)]
+
+
+def _evaluation_samples(lines: Sequence[str]) -> list[int]:
+    return [sample for sample, line in enumerate(lines) if parse_line(line)[0] == "validation"]

@@ -1,4 +1,4 @@
-"""Makes transformers attach each new trainer, and accept the settings of a script that was written for a local GPU.
+"""Makes transformers and Lightning attach each new trainer, and accept settings that were meant for a local GPU.
 
 A module is patched when the script imports it, because scripts set environment variables before their imports.
 """
@@ -12,6 +12,7 @@ from typing import Any
 from .._base.errors import Unsupported
 from .._base.versions import check_torch
 from .._format.precision import INT8_ADVICE
+from .attach import LIGHTNING, TRANSFORMERS, connect
 from .budget import Attachment
 
 # These settings change only the speed or the precision of a local GPU.
@@ -24,9 +25,9 @@ class Patches:
     def __init__(self, attachment: Attachment) -> None:
         self.has_trainer = False
         self._attachment = attachment
-        self._is_finding = False
+        self._is_finding = self._is_on_cpu = False
         self._patches: dict[str, Callable[[Any], None]] = {
-            "transformers.trainer": self._patch_trainer,
+            **dict.fromkeys((TRANSFORMERS, *LIGHTNING), self._patch_trainer),
             "transformers.training_args": _patch_arguments,
             "transformers.modeling_utils": _patch_loading,
         }
@@ -54,18 +55,37 @@ class Patches:
         check_torch()
         from .._capture.environment import OnCPU
 
-        OnCPU().__enter__()  # type: ignore[no-untyped-call, unused-ignore]  # The mode lasts as long as the script.
+        if not self._is_on_cpu:
+            OnCPU().__enter__()  # type: ignore[no-untyped-call, unused-ignore]  # The mode lasts as long as the script.
+        self._is_on_cpu = True
         initialize = module.Trainer.__init__
 
         @functools.wraps(initialize)
         def initialize_and_attach(trainer: Any, *args: Any, **kwargs: Any) -> None:
-            from .trainer import OnMesh
-
+            if module.__name__ in LIGHTNING:
+                kwargs = _lightning_on_cpu(kwargs)
             initialize(trainer, *args, **kwargs)
-            OnMesh(trainer, self._attachment)
+            connect(trainer, self._attachment)
             self.has_trainer = True
 
         module.Trainer.__init__ = initialize_and_attach
+
+
+def _lightning_on_cpu(arguments: dict[str, Any]) -> dict[str, Any]:
+    """Returns the arguments of a Lightning trainer for a machine without a GPU."""
+    devices = arguments.get("devices")
+    if isinstance(devices, str):
+        devices = int(devices) if devices.isdigit() else devices.strip(",").split(",")
+    count = devices if isinstance(devices, int) else len(devices or ())
+    if count > 1 or arguments.get("num_nodes", 1) > 1:
+        name = "devices" if count > 1 else "num_nodes"
+        raise Unsupported(f"the mesh cannot honour {name}={arguments[name]}: pass 1, and raise accumulate_grad_batches")
+    strategy = arguments.get("strategy", "auto")
+    name = strategy if isinstance(strategy, str) else type(strategy).__name__
+    if not name.lower().startswith(("auto", "ddp", "single")):  # On one device, these all compute the same.
+        raise Unsupported(f"the mesh cannot honour the strategy {name}: leave it out")
+    precision = {"precision": "32-true"} if "16" in str(arguments.get("precision")) else {}
+    return arguments | precision | {"accelerator": "cpu", "devices": 1, "strategy": "auto", "sync_batchnorm": False}
 
 
 def _patch_arguments(module: Any) -> None:
