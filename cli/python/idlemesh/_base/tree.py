@@ -22,6 +22,15 @@ def is_pipeline(x: Any) -> bool:
     return any(kind.__name__ == "DiffusionPipeline" for kind in type(x).__mro__)
 
 
+def is_task_pipeline(x: Any) -> bool:
+    """Reports whether x is a pipeline of transformers, without importing that library."""
+    return isinstance(x, getattr(sys.modules.get("transformers.pipelines.base"), "Pipeline", ()))
+
+
+def is_sentence_encoder(x: Any) -> bool:
+    return any(kind.__name__ in ("SentenceTransformer", "CrossEncoder") for kind in type(x).__mro__)
+
+
 def to_numpy(x: Any) -> Array:
     """Returns a tensor's elements. The mesh computes every floating-point type as float32."""
     if isinstance(x, np.ndarray):

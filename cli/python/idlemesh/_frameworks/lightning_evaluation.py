@@ -13,9 +13,9 @@ from .._base.tree import flatten
 from .._capture.objects import PRIMITIVES, members, name_of
 from .._capture.snapshot import Snapshot
 from .._client.jobs import Quote
-from .deferred import Tensors
 from .lightning_queue import Queue, wrap
 from .lightning_steps import has_own_hook, package_of
+from .outcomes import Tensors
 from .trainer_steps import replacing
 
 

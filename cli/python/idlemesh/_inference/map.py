@@ -17,7 +17,7 @@ import numpy as np
 
 from .._base.errors import Error, InvalidInput, JobFailed
 from .._base.options import JobOptions
-from .._base.tree import Array, is_pipeline, is_tensor
+from .._base.tree import Array, is_pipeline, is_sentence_encoder, is_task_pipeline, is_tensor
 from .._base.versions import check_torch
 from .._client.jobs import Job, Quote, quote, submit
 from .._format.onnx import input_names, sources_in
@@ -26,7 +26,8 @@ from .._format.samples import Samples, outputs_of
 
 if TYPE_CHECKING:
     import torch
-    from typing_extensions import Unpack
+
+    from .tasks.stream import Task
 
 # A stream is cut into jobs at these sizes. Two jobs fit in a gateway's default quota, and their outputs in the memory
 # that one provider has for a tenant's files.
@@ -260,6 +261,25 @@ class Results(Iterator[Any]):
         self._stream.close()
 
 
+class _TaskResults(Results):
+    """The results for texts or images, of which each batch has several."""
+
+    def __init__(self, task: "Task", *settings: Any) -> None:
+        super().__init__(task.module, task.batches(), *settings)
+        self._task, self._results = task, task.results(self._stream)
+
+    @functools.cached_property
+    def _first(self) -> _Part | None:
+        first: _Part | None = next(self._stream, None)
+        self._length = self._task.length
+        return first
+
+    def __next__(self) -> Any:
+        if self._first is None:
+            raise StopIteration
+        return next(self._results)
+
+
 def map(
     model: "torch.nn.Module | Callable[..., Any] | str | os.PathLike[str]",
     batches: Iterable[Any],
@@ -269,7 +289,7 @@ def map(
     precision: Precision = "float32",
     compare: bool = True,
     trace_every_step: bool = False,
-    **options: "Unpack[JobOptions]",
+    **options: Any,
 ) -> Results:
     """Runs a model on each batch, and yields the results in order.
 
@@ -278,7 +298,9 @@ def map(
 
     Args:
         model: A module, which runs in its current mode, so call eval() first. It may also be the path of an ONNX file,
-            whose results are dicts of arrays, or a pipeline of diffusers, whose results are PIL images.
+            whose results are dicts of arrays, or a pipeline of diffusers, whose results are PIL images. With a
+            pipeline of transformers, a SentenceTransformer or a CrossEncoder, each item of batches is one input, such
+            as a text or an image, and gives what the library returns for it.
         batches: A batch that is a tuple, a list or a mapping becomes the model's arguments. Any other is its only one.
             For a pipeline, it is a prompt or a dict of arguments. One that makes several images gives a list of them.
         shards: The number of providers that share each job.
@@ -288,7 +310,8 @@ def map(
         compare: Whether to compare the first batch's graph with eager PyTorch before the upload.
         trace_every_step: Trace the model and read its weights for every batch, and for every step of a pipeline. That
             is slow, but follows the changes that the package cannot see.
-        **options: The flags of `meshctl submit`, which apply to each job.
+        **options: The flags of `meshctl submit`, which apply to each job; see JobOptions. A pipeline of transformers
+            or a sentence encoder gets all other arguments, such as top_k or batch_size.
 
     Returns:
         An iterator that submits nothing before the first result is requested.
@@ -304,4 +327,11 @@ def map(
     """
     if shards < 1:
         raise InvalidInput(f"shards must be at least 1, not {shards}")
+    if is_task_pipeline(model) or is_sentence_encoder(model):
+        check_torch()
+        from .tasks.stream import Task
+
+        flags = {name: options.pop(name) for name in JobOptions.__annotations__ if name in options}
+        task = Task(model, batches, options)
+        return _TaskResults(task, shards, progress, flags, compare, precision, trace_every_step)
     return Results(model, batches, shards, progress, options, compare, precision, trace_every_step)
