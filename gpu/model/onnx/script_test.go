@@ -77,6 +77,21 @@ func TestDoneOutputEndsTheRunButNotItsEstimate(t *testing.T) {
 	}
 }
 
+func TestDecodingTransposesWeightsWithoutOtherBitsOrMoreMemory(t *testing.T) {
+	g := scripted("a = Mul rows v; y = Gemm a w transB=1", random("rows", 5, 500), random("w", 128, 500))
+	inputs := scriptInputs([]float32{2}, stepOn(0, 0), stepOn(1, 0), onnx.Step{Graph: 1, Unload: true}, stepOn(1, 0))
+	plain, plainDevice := open(t, g)
+	g.Code += "; idlemesh.done = Identity x"
+	g.Outputs = onnxtest.Values(onnx.Float32, "result", onnx.DoneOutput)
+	s, d := open(t, g)
+	if !slices.Equal(run(t, s, inputs...)[0].Data, run(t, plain, inputs...)[0].Data) {
+		t.Error("the results differ")
+	}
+	if d.used > plainDevice.used+1<<10 {
+		t.Errorf("%d bytes are in use instead of %d", d.used, plainDevice.used)
+	}
+}
+
 func TestUnloadingFreesWeightsAndChangesNoResult(t *testing.T) {
 	const elements = 1 << 22
 	s, d := open(t, scripted("p = Mul w v; y = ReduceSum p", random("w", elements)))

@@ -51,6 +51,7 @@ func (m *Model) newSession(on *machine.Machine) (*Session, error) {
 	}
 	// A script's graphs are traced once for many steps, so tracing them again costs little.
 	on.DropsOutgrown = m.IsScripted()
+	on.Decodes = m.CanEndEarly()
 	s := &Session{model: m, machine: on}
 	if err := abort.Catch(func() { s.program = ops.Compile(on, m.source) }); err != nil {
 		on.Close()

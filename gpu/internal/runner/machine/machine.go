@@ -40,6 +40,8 @@ type Machine struct {
 	KeepsHalves bool
 	// DropsOutgrown trades further traces for less device memory, if tensors grow within a run.
 	DropsOutgrown bool
+	// Decodes says that the weights will be multiplied by a few rows many times.
+	Decodes bool
 	// LargeProducts is the cost in int8 of all products so far to which that precision applies, or would apply.
 	LargeProducts kernel.Cost
 

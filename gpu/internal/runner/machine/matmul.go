@@ -79,6 +79,9 @@ func (m *Machine) MatMulInto(dst, a, b *Value, e Epilogue) {
 	if dst.Len() == 0 {
 		return
 	}
+	if !e.Int8 {
+		b = m.prepackable(b)
+	}
 	r := dst.Rank() - 2
 	expand := func(v *Value) *Value {
 		return m.Matrix(v).Expand(slices.Concat(dst.Shape[:r], v.Shape[v.Rank()-2:]))
@@ -113,7 +116,6 @@ func (m *Machine) MatMulInto(dst, a, b *Value, e Epilogue) {
 // matMulInHalves splits a product that is too large for one command. Each part reads all of one operand, so it splits
 // the longer side. A CPU can prepack only a whole row-major b of limited width, which therefore stays in one piece.
 func (m *Machine) matMulInHalves(dst, a, b *Value, e Epilogue) {
-	const maxPrepackedColumns = 1 << 13
 	m.operand(a) // All parts share one float32 copy of a narrow weight.
 	m.operand(b)
 	rows, columns := dst.Dim(-2), dst.Dim(-1)

@@ -32,6 +32,7 @@ type storage struct {
 	weight *Weight
 	// transformed holds the Winograd transform of constant filters.
 	transformed kernel.Buffer
+	transposed  *Value       // see prepackable; may be nil
 	bound       bound        // may be nil
 	narrow      kernel.DType // of the weight in its block; see narrow.go
 

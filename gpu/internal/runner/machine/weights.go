@@ -104,6 +104,7 @@ func (m *Machine) Unload(values []*Value) {
 			s.block = block{}
 		}
 		m.dropTransformed(s)
+		m.dropTransposed(s)
 	}
 }
 
