@@ -6,6 +6,8 @@ import transformers as T
 VOCABULARY = 40
 TOKENS = {"vocab_size": VOCABULARY, "pad_token_id": 0, "bos_token_id": 1, "eos_token_id": 2}
 DECODER = {"hidden_size": 32, "intermediate_size": 32, "num_attention_heads": 4, "num_key_value_heads": 2, **TOKENS}
+ONE_SIDE = {"layers": 1, "attention_heads": 2, "ffn_dim": 32}
+BOTH_SIDES = {f"{side}_{name}": size for side in ("encoder", "decoder") for name, size in ONE_SIDE.items()}
 
 PUBLISHED = "HuggingFaceTB/SmolLM2-135M", "google/flan-t5-small", "openai/whisper-tiny"
 SAMPLE_RATE = 16_000
@@ -34,10 +36,15 @@ def t5():
     return T.T5ForConditionalGeneration(config).eval()
 
 
+def bart(**settings):
+    config = T.BartConfig(
+        **TOKENS | settings, **BOTH_SIDES, d_model=32, max_position_embeddings=32, init_std=0.3, dropout=0.0
+    )
+    return T.BartForConditionalGeneration(config).eval()
+
+
 def whisper():
-    sizes = {"layers": 1, "attention_heads": 2, "ffn_dim": 32}
-    settings = {f"{side}_{name}": size for side in ("encoder", "decoder") for name, size in sizes.items()}
-    settings |= {"d_model": 32, "num_mel_bins": 8, "max_source_positions": 10, "decoder_start_token_id": 1}
+    settings = BOTH_SIDES | {"d_model": 32, "num_mel_bins": 8, "max_source_positions": 10, "decoder_start_token_id": 1}
     model = T.WhisperForConditionalGeneration(T.WhisperConfig(**TOKENS, **settings, init_std=0.3))
     model.generation_config = T.GenerationConfig(
         pad_token_id=2,

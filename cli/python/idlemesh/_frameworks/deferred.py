@@ -160,6 +160,15 @@ class Deferred:
             self._load()
         return results
 
+    @contextmanager
+    def without_loading(self) -> Iterator[str | None]:
+        """Lets the caller trace the stale objects. It yields the job that has their state, unless that is loaded."""
+        job = self._unloaded[-1].id if self._unloaded else None
+        if job is not None:
+            self._history.require_state(job)
+        with self._untrapped():
+            yield job
+
     def _note_edits(self) -> None:
         structural = self._edits.note()
         if structural is None:

@@ -25,6 +25,7 @@ from .._training.submission import warn_of_quote
 from .budget import Attachment
 from .deferred import Deferred, Metrics
 from .trainer_checks import check
+from .trainer_generation import Generation, generates
 from .trainer_steps import (
     PredictionStep,
     TrainingStep,
@@ -61,7 +62,7 @@ class OnMesh:
         self._has_updated = False  # since the last chance to log
         self._keeps_pace = False  # whether each log waits for its step
         self._loss = self._norm = 0.0  # since the last log, and of the last update
-        hidden = _attributes_of_loop() - _READ_BY_STEPS | {HIDDEN, *_HOOKS}
+        hidden = _attributes_of_loop() - _READ_BY_STEPS | {HIDDEN, *_HOOKS, "_gen_kwargs"}
         vars(trainer)[HIDDEN] = hidden
         for name, hook in (("train", self._train), ("evaluation_loop", self._evaluation_loop)):
             original = getattr(trainer, name)
@@ -87,6 +88,8 @@ class OnMesh:
         trainer = self._trainer
         check(trainer)
         self._end()
+        if generates(trainer):
+            Generation(trainer, self._attachment).check_training()
         self._is_training = self._is_quoted = False
         self._loss = 0
         with ExitStack() as undo:
@@ -213,11 +216,15 @@ class OnMesh:
         given = inspect.signature(transformers.Trainer.evaluation_loop).bind(trainer, *args, **kwargs).arguments
         only_loss = given.get("prediction_loss_only")
         only_loss = trainer.args.prediction_loss_only if only_loss is None else only_loss
-        step = PredictionStep(trainer, only_loss, given.get("ignore_keys"))
+        step: Any = PredictionStep(trainer, only_loss, given.get("ignore_keys"))
         random = RandomState([])
         batches = list(given["dataloader"])
         random.restore()  # The trainer's own pass then gets the same batches, also from a collator that masks.
-        results = deferred.evaluate(step, batches) if batches else []
+        if batches and generates(trainer) and not only_loss:
+            step = Generation(trainer, self._attachment)
+            results = step.evaluate(deferred, batches)
+        else:
+            results = deferred.evaluate(step, batches) if batches else []
         if isinstance(results, Quote):
             self._announce(results, f"an evaluation of {len(batches):,} batches")
             raise SystemExit(0)

@@ -13,7 +13,6 @@ _ARGUMENTS = (
     "deepspeed",
     "fsdp",
     "use_liger_kernel",
-    "predict_with_generate",
     "activation_offloading",
     "debug",
     "use_legacy_prediction_loop",

@@ -12,12 +12,14 @@ import torch
 from ..._base.collector import collecting_rarely
 from ..._base.errors import Unsupported
 from ..._base.tree import Array, flatten
+from ..._capture.environment import OnCPU
 from ..._capture.function import Batch, Tracer
 from ..._capture.placeholder import Layout, Placeholder
 from ..._capture.state import State
-from ..._compile.program import Program
+from ..._compile.program import Program, value_name
 from ..._compile.weight_files import WeightFiles
 from ..._format.contract import DONE_OUTPUT
+from ..._format.onnx import StoredTensor
 from ..._format.precision import Precision
 from ..trace_cache import Recorded, TraceCache
 from ..traced_model import check_inference, is_full
@@ -49,7 +51,10 @@ class TracedGeneration:
         compare: bool,
         precision: Precision,
         trace_every_step: bool = False,
+        trained: Mapping[int, StoredTensor | Array] | None = None,
     ) -> None:
+        """trained has the elements that replace those of some of the model's tensors, by the IDs of the latter."""
+        self._trained = trained or {}
         self._model, self._core = model, language_model(model)
         self._arguments, self._generator, self._compares = arguments, generator, compare
         self._state = State({"": model})
@@ -101,7 +106,7 @@ class TracedGeneration:
         capacity = Inputs(self._core, request, self._pads).capacity
         if capacity <= self._compared_capacity:
             return
-        with self._state.borrowed():
+        with self._state.borrowed(), OnCPU():
             reference = Reference(self._model, arguments)
             with self._refusing():
                 try:
@@ -144,7 +149,18 @@ class TracedGeneration:
         key = Recorded(recording, recorded.structure).contents()
         if key not in self._numbers:
             self._numbers[key] = self._graphs.add(recording, from_data)
-            self._program.write_weights()
+            self._write_weights()
         layouts = (recording.layouts[number] for number in recording.results.values())
         state = recorded.structure.fill([Placeholder(Layout.of_shape(x.shape, x.dtype), object()) for x in layouts])
         return _Graph(self._numbers[key], state)
+
+    def _write_weights(self) -> None:
+        program = self._program
+        for name in program.unwritten_weights():
+            (tensor,) = self._weights.variables[name].originals or []
+            elements = self._trained.get(id(tensor))
+            if isinstance(elements, StoredTensor):
+                program.constants.add_stored(value_name(name), elements)
+            elif elements is not None:
+                program.constants.add(value_name(name), elements)
+        program.write_weights()
