@@ -51,9 +51,9 @@ def main() -> int:
     resume = given.pop("resume")
     attachment.options = {name: value for name, value in given.items() if value is not None}
     patches = Patches(attachment)
-    sys.meta_path.insert(0, patches)
     try:
         attachment.history = History(resume)
+        patches.install()
         _run(script, attachment)
     except KeyboardInterrupt:
         return _INTERRUPTED

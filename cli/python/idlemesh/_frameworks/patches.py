@@ -5,9 +5,14 @@ A module is patched when the script imports it, because scripts set environment 
 
 import functools
 import importlib.util
+import random
+import sys
+import zlib
 from collections.abc import Callable
 from importlib.machinery import ModuleSpec
 from typing import Any
+
+import numpy as np
 
 from .._base.errors import Unsupported
 from .._base.versions import check_torch
@@ -17,6 +22,7 @@ from .budget import Attachment
 
 # These settings change only the speed or the precision of a local GPU.
 _FOR_LOCAL_GPU = ("bf16", "fp16", "tf32", "bf16_full_eval", "fp16_full_eval", "torch_compile", "dataloader_pin_memory")
+_CUDA_COMMANDS = ("set_device", "synchronize", "reset_peak_memory_stats")
 
 
 class Patches:
@@ -25,12 +31,25 @@ class Patches:
     def __init__(self, attachment: Attachment) -> None:
         self.has_trainer = False
         self._attachment = attachment
-        self._is_finding = self._is_on_cpu = False
+        self._is_finding = False
         self._patches: dict[str, Callable[[Any], None]] = {
+            "torch": self._seed_torch,
             **dict.fromkeys((TRANSFORMERS, *LIGHTNING), self._patch_trainer),
             "transformers.training_args": _patch_arguments,
             "transformers.modeling_utils": _patch_loading,
         }
+
+    def install(self) -> None:
+        """Also seeds the generators from the run's ID, so that a script without a seed can be continued."""
+        sys.meta_path.insert(0, self)
+        random.seed(self._seed())
+        np.random.seed(self._seed())
+
+    def _seed(self) -> int:
+        return zlib.crc32(self._attachment.id.encode())
+
+    def _seed_torch(self, torch: Any) -> None:
+        torch.default_generator.manual_seed(self._seed())
 
     def find_spec(self, name: str, *_: Any, **__: Any) -> ModuleSpec | None:
         if name not in self._patches or self._is_finding:
@@ -53,11 +72,7 @@ class Patches:
 
     def _patch_trainer(self, module: Any) -> None:
         check_torch()
-        from .._capture.environment import OnCPU
-
-        if not self._is_on_cpu:
-            OnCPU().__enter__()  # type: ignore[no-untyped-call, unused-ignore]  # The mode lasts as long as the script.
-        self._is_on_cpu = True
+        _do_without_gpu()
         initialize = module.Trainer.__init__
 
         @functools.wraps(initialize)
@@ -69,6 +84,23 @@ class Patches:
             self.has_trainer = True
 
         module.Trainer.__init__ = initialize_and_attach
+
+
+@functools.cache
+def _do_without_gpu() -> None:
+    """Makes what a script asks of CUDA and of the compiler do nothing, for as long as the script lasts."""
+    import torch
+
+    from .._capture.environment import OnCPU
+
+    OnCPU().__enter__()  # type: ignore[no-untyped-call, unused-ignore]
+    vars(torch)["compile"] = _uncompiled
+    if not torch.cuda.is_available():
+        vars(torch.cuda).update(dict.fromkeys(_CUDA_COMMANDS, lambda *_, **__: None))
+
+
+def _uncompiled(model: Any = None, **_: Any) -> Any:
+    return _uncompiled if model is None else model
 
 
 def _lightning_on_cpu(arguments: dict[str, Any]) -> dict[str, Any]:
@@ -99,6 +131,7 @@ def _patch_arguments(module: Any) -> None:
 
 
 def _patch_loading(module: Any) -> None:
+    _do_without_gpu()
     load = module.PreTrainedModel.from_pretrained.__func__
 
     @functools.wraps(load)
@@ -106,6 +139,9 @@ def _patch_loading(module: Any) -> None:
         for name in filter(kwargs.get, ("quantization_config", "load_in_4bit", "load_in_8bit")):
             raise Unsupported(f"the mesh cannot honour {name}: {INT8_ADVICE}")
         kwargs.pop("device_map", None)
+        configured = getattr(kwargs.get("config"), "_attn_implementation", None)
+        if "flash" in str(kwargs.get("attn_implementation", configured)):
+            kwargs["attn_implementation"] = None
         return load(kind, *args, **kwargs)
 
     module.PreTrainedModel.from_pretrained = classmethod(load_on_cpu)
