@@ -5,6 +5,7 @@ from contextlib import contextmanager
 from typing import Any, NamedTuple
 
 import numpy as np
+import torch
 
 from .._base.errors import Unsupported
 from .._capture.objects import PRIMITIVES, members, name_of, set_members
@@ -68,7 +69,9 @@ class Edits:
         structural = None
         for index, renew in enumerate((self._of_objects, self._of_settings)):
             snapshot = self._snapshots[index]
-            if snapshot.is_current():
+            with torch._C.DisableTorchFunction():  # The traps would cost a call of Python code for each tensor.
+                is_current = snapshot.is_current()
+            if is_current:
                 continue
             for path in snapshot.changed_contents():
                 raise Unsupported(f"a callback changes {name_of(path)} in place; assign a new value instead")

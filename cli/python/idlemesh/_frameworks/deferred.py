@@ -7,7 +7,7 @@ import zlib
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, field, replace
-from typing import Any
+from typing import Any, TypeVar
 
 import torch
 from torch.overrides import _pop_mode_temporarily
@@ -28,6 +28,7 @@ from .._training.start import prepared, start_prepared
 from .._training.submission import Prepared
 from .budget import Attachment, how_to_continue, options_of_next_job
 from .callbacks import Edit, Edits, apply
+from .context import NeedsContext
 from .history import Earlier, Place, Stretch
 from .outcomes import Outcome, Tensors, download_results, has_training_tensors, of_evaluation
 from .stale import trap_reads
@@ -37,6 +38,7 @@ _MAX_BYTES, _MAX_BATCHES = 512 << 20, 20_000
 _MAX_RESTARTS = 3  # before a warning
 
 Metrics = dict[str, Any]
+_T = TypeVar("_T")
 
 
 @dataclass
@@ -48,6 +50,8 @@ class Entry:
     checksum: int
     """Covers the batch's tensors, and the optimizer's settings in an update."""
     updates: bool = False
+    context: Any = None
+    """The step's third argument, which it gets only once it has raised NeedsContext."""
     receivers: list[Callable[[Metrics], None]] = field(default_factory=list)
     """Are called with the step's metrics, while the job goes on. With tensors among those, it must end first."""
 
@@ -82,6 +86,7 @@ class Deferred:
         self._history = attachment.history
         self._place = Place("", self._history.stages, updates, 0)  # after the last stretch
         self._history.stages += 1
+        self._needs_context = False
         self._is_replaying = False  # whether another process has submitted the last job
         self._traps: ExitStack | None = None
         self._undelivered = 0  # steps of the running job
@@ -201,7 +206,7 @@ class Deferred:
         return Loop(
             roots=self._roots,
             step=lambda item: None if item is None else self._step(*item),
-            loader=_Batches(entries),
+            loader=_Batches(entries, lambda: self._needs_context),
             epochs=1,
             validate=None,
             validation=None,
@@ -219,7 +224,8 @@ class Deferred:
     def _prepared(self, loop: Loop) -> Iterator[Prepared]:
         attachment = self._attachment
         loop = replace(loop, options=options_of_next_job(attachment))
-        with self._untrapped(), self._edits.undone(), prepared(loop) as ready:
+        with self._untrapped(), self._edits.undone(), ExitStack() as stack:
+            ready = self._with_context_if_needed(lambda: stack.enter_context(prepared(loop)))
             self._history.note_quote(ready.quote)
             attachment.options = {
                 **attachment.options,
@@ -227,6 +233,14 @@ class Deferred:
             }
             self.carried = self.carried or self._carried_by(ready.preparation)
             yield ready
+
+    def _with_context_if_needed(self, prepare: Callable[[], _T]) -> _T:
+        random = RandomState([])
+        with suppress(NeedsContext):
+            return prepare()
+        random.restore()
+        self._needs_context = True
+        return prepare()
 
     def _carried_by(self, preparation: Preparation) -> str | None:
         journal, finder = preparation.schedule.steps.journal, Finder(self._roots)
@@ -271,9 +285,7 @@ class Deferred:
         results = of_evaluation(outcome.results, outcome.lines)
         say(f"idlemesh: taking {len(entries) + len(results):,} batches from {outcome.job}")
         with self._untrapped(), self._edits.undone():
-            preparation = Preparation(replace(loop, resume=None, compare=False))
-            with preparation.tracing():
-                preparation.schedule.fill(None, bool)
+            preparation = self._with_context_if_needed(lambda: _traced(loop))
             self.carried = self.carried or self._carried_by(preparation)
         run = Run(outcome.job, state=self._roots["state"])
         run._objects = preparation.schedule.steps.journal.objects
@@ -406,6 +418,14 @@ class Deferred:
             yield
 
 
+def _traced(loop: Loop) -> Preparation:
+    """Goes through a loop without writing a job."""
+    preparation = Preparation(replace(loop, resume=None, compare=False))
+    with preparation.tracing():
+        preparation.schedule.fill(None, bool)
+    return preparation
+
+
 def _checksum_of(arrays: Iterable[Any]) -> int:
     return zlib.crc32(repr([checksum(torch.as_tensor(x)) for x in arrays]).encode())
 
@@ -427,6 +447,7 @@ class _Batches:
     """The loader of a job. One that only evaluates has a single step, which does nothing."""
 
     entries: Sequence[Entry]
+    has_context: Callable[[], bool]
 
     def __len__(self) -> int:
         return len(self.entries) or 1
@@ -436,4 +457,4 @@ class _Batches:
             yield None
         for entry in self.entries:
             apply(entry.edits)
-            yield entry.batch, entry.updates
+            yield (entry.batch, entry.updates, entry.context) if self.has_context() else (entry.batch, entry.updates)

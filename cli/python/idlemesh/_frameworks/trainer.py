@@ -123,7 +123,8 @@ class OnMesh:
             undo.enter_context(replacing(trainer.optimizer, step=step))
             self._is_training = True
         position = position_of(trainer)
-        entry = deferred.add((arguments, position, schedule_of(trainer), trainer.current_gradient_accumulation_steps))
+        entry = deferred.add((arguments, trainer.current_gradient_accumulation_steps))
+        entry.context = position, schedule_of(trainer)
         entry.receivers.append(functools.partial(self._receive, position))
         return torch.zeros((), device=trainer.args.device)
 

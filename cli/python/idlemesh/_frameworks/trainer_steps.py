@@ -14,10 +14,13 @@ import torch
 from .._base.tree import Structure, flatten
 from .._capture.operands import as_metric
 from .._capture.placeholder import refuse
+from .context import withholding
 
 _TABLES = ("_metrics", "_stored_metrics")  # TRL keeps a list for each mode and name in these.
 _TOKENS, _TOKENS_METRIC = "_total_train_tokens", "num_tokens"
 _LOG = "log"
+_POSITION = ("global_step", "epoch", "num_input_tokens_seen")
+_SCHEDULE = ("_last_lr", "last_epoch")
 
 
 @contextmanager
@@ -36,7 +39,7 @@ def replacing(x: Any, **values: Any) -> Iterator[None]:
 
 def position_of(trainer: Any) -> dict[str, Any]:
     """Returns the fields of the trainer's state that its loop advances."""
-    return {name: getattr(trainer.state, name) for name in ("global_step", "epoch", "num_input_tokens_seen")}
+    return {name: getattr(trainer.state, name) for name in _POSITION}
 
 
 def _scheduler_of(trainer: Any) -> Any:
@@ -45,7 +48,20 @@ def _scheduler_of(trainer: Any) -> Any:
 
 def schedule_of(trainer: Any) -> dict[str, Any]:
     """Returns the fields of the scheduler that a step may read."""
-    return {name: x for name, x in vars(_scheduler_of(trainer)).items() if name in ("_last_lr", "last_epoch")}
+    return {name: x for name, x in vars(_scheduler_of(trainer)).items() if name in _SCHEDULE}
+
+
+@contextmanager
+def _in_context(trainer: Any, context: Any) -> Iterator[None]:
+    """Shows a step the position and the schedule with which it was queued."""
+    state, scheduler = trainer.state, _scheduler_of(trainer)
+    if context is None:
+        with withholding(state, _POSITION), withholding(scheduler, _SCHEDULE):
+            yield
+    else:
+        position, schedule = context
+        with replacing(state, **position), replacing(scheduler, **schedule):
+            yield
 
 
 def reporting_attributes(trainer: Any) -> set[str]:
@@ -94,12 +110,11 @@ class TrainingStep:
     def __init__(self, trainer: Any, original: Any, optimizer: torch.optim.Optimizer) -> None:
         self._trainer, self._original, self._optimizer = trainer, original, optimizer
 
-    def __call__(self, batch: Any, updates: bool) -> dict[str, Any]:
-        arguments, position, schedule, accumulation = batch
+    def __call__(self, batch: Any, updates: bool, context: Any = None) -> dict[str, Any]:
+        arguments, accumulation = batch
         trainer, model = self._trainer, self._trainer.model
         with (
-            replacing(trainer.state, **position),
-            replacing(_scheduler_of(trainer), **schedule),
+            _in_context(trainer, context),
             replacing(trainer, current_gradient_accumulation_steps=accumulation),
             replacing(trainer.accelerator.gradient_state, sync_gradients=updates),
             _reporting(trainer) as metrics,
