@@ -9,12 +9,12 @@ from unittest import mock
 
 import idlemesh
 import numpy as np
-import peft
 import pytest
 import torch
 import transformers as T
 from idlemesh._training.checkpoint import StateFile
-from trainers import SIZES, arguments, classifier, train_both
+from trainer_tasks import classifier
+from trainers import train_both
 
 pytestmark = [pytest.mark.usefixtures("unquoted"), pytest.mark.filterwarnings("error::UserWarning")]
 
@@ -117,53 +117,6 @@ def test_value_that_the_step_changes_is_current_at_each_log(tmp_path):
         train_both(classifier, tmp_path, Meter, logging_steps=4)
 
 
-def causal_lm(directory):
-    model = T.LlamaForCausalLM(T.LlamaConfig(vocab_size=50, **SIZES))
-    model = peft.get_peft_model(model, peft.LoraConfig(target_modules=["q_proj", "v_proj"], task_type="CAUSAL_LM"))
-    rows = [{"input_ids": x, "labels": x.masked_fill(x < 9, -100)} for x in torch.randint(50, (20, 7))]
-    return T.Trainer(
-        model,
-        arguments(directory, eval_strategy="epoch", gradient_accumulation_steps=2),
-        train_dataset=rows,
-        eval_dataset=rows,
-        preprocess_logits_for_metrics=lambda logits, _: logits.argmax(-1),
-        compute_metrics=lambda x: {"accuracy": (x.predictions == x.label_ids).mean()},
-    )
-
-
-def sequence_to_sequence(directory, model, rows):
-    options = arguments(directory, T.Seq2SeqTrainingArguments, eval_strategy="epoch", save_strategy="epoch")
-    return T.Seq2SeqTrainer(model, options, train_dataset=rows, eval_dataset=rows)
-
-
-def summarisation(directory):
-    sizes = {"vocab_size": 50, "d_model": 16, "d_kv": 8, "d_ff": 32, "num_layers": 1, "num_heads": 2}
-    model = T.T5ForConditionalGeneration(T.T5Config(dropout_rate=0.0, decoder_start_token_id=0, **sizes))
-    return sequence_to_sequence(
-        directory, model, [{"input_ids": x, "labels": x[:4]} for x in torch.randint(50, (16, 9))]
-    )
-
-
-def whisper(directory):
-    halves = {"layers": 1, "attention_heads": 2, "ffn_dim": 32}
-    sizes = {f"{half}_{name}": size for half in ("encoder", "decoder") for name, size in halves.items()}
-    model = T.WhisperForConditionalGeneration(T.WhisperConfig(d_model=16, max_source_positions=8, **sizes))
-    rows = [{"input_features": torch.randn(80, 16), "labels": x} for x in torch.randint(50, (16, 4))]
-    return sequence_to_sequence(directory, model, rows)
-
-
-def images(directory):
-    model = T.ViTForImageClassification(T.ViTConfig(image_size=8, patch_size=4, **SIZES))
-    rows = [{"pixel_values": torch.randn(3, 8, 8), "labels": i % 2} for i in range(16)]
-    return T.Trainer(model, arguments(directory, eval_strategy="epoch"), train_dataset=rows, eval_dataset=rows)
-
-
-@pytest.mark.campaign("trainers")
-@pytest.mark.parametrize("build", [causal_lm, summarisation, whisper, images])
-def test_task_follows_a_local_run(build, tmp_path):
-    train_both(build, tmp_path)
-
-
 def test_settings_that_cannot_be_honoured_are_named_together(tmp_path):
     class Gradients(T.TrainerCallback):
         def on_pre_optimizer_step(self, *_, **__):
@@ -198,11 +151,13 @@ def test_job_that_reports_another_number_of_steps_fails(count, tmp_path, monkeyp
 
 SCRIPT = """
 import sys
-from trainers import T, classifier
+from trainer_tasks import T, classifier, torch
 
 trainer = classifier(sys.argv[2], use_cpu=False, bf16=True, tf32=True)
 trainer.model.cuda().save_pretrained(sys.argv[2])
-T.AutoModel.from_pretrained(sys.argv[2], device_map="cuda:0").to("cuda")
+T.AutoModel.from_pretrained(sys.argv[2], device_map="cuda:0", attn_implementation="flash_attention_2").to("cuda")
+torch.cuda.synchronize()
+assert torch.compile(trainer.model) is trainer.model
 trainer.train()
 """
 

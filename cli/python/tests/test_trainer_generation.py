@@ -10,7 +10,8 @@ import torch
 import transformers as T
 from idlemesh._frameworks import trainer_generation
 from language_models import bart, prompts, whisper
-from trainers import arguments, assert_same, train_both
+from trainer_tasks import arguments
+from trainers import assert_same, train_both
 
 pytestmark = [pytest.mark.usefixtures("unquoted")]
 

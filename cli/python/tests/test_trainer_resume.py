@@ -8,7 +8,8 @@ import idlemesh
 import pytest
 import torch
 import transformers as T
-from trainers import classifier, files_in, logs_of
+from trainer_tasks import classifier
+from trainers import files_in, logs_of
 
 pytestmark = [pytest.mark.usefixtures("unquoted"), pytest.mark.filterwarnings("error::UserWarning")]
 
