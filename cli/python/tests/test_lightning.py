@@ -11,6 +11,7 @@ import lightning as L
 import pytest
 import torch
 import torchmetrics
+import torchvision
 from idlemesh._frameworks.lightning_steps import Steps
 from lightning.pytorch.callbacks import EarlyStopping, LearningRateMonitor, ModelCheckpoint
 from lightning_runs import Data, Plain, Reporting, files_in, fit, loader, run_both, trainer_in
@@ -71,6 +72,9 @@ class Hooks(Reporting):
 
     def on_train_batch_end(self, outputs, batch, batch_idx):
         self.log("from_hook", float(batch_idx), on_epoch=True, batch_size=1)
+        assert isinstance(outputs, dict)
+        if batch_idx == 5:
+            self.kept = outputs
         reads = {
             1: lambda: outputs["loss"].item(),
             3: lambda: self.accuracy.compute(),
@@ -144,7 +148,7 @@ class Collections(Plain):
         self.val_scores.update(logits[kept].argmax(1).cpu(), batch[1][kept])
         self.log_dict(self.val_scores)
         self.table["first"] += logits[:, 0].tolist()
-        return logits
+        return torchvision.utils.make_grid(logits.view(4, 1, 1, 3), normalize=True)
 
     def on_validation_batch_end(self, outputs, batch, batch_idx):
         self.seen.append((outputs, list(self.table["first"])))
@@ -152,7 +156,7 @@ class Collections(Plain):
 
 @long
 def test_collections_of_metrics_and_metrics_as_losses(tmp_path):
-    run_both(tmp_path, Collections)
+    run_both(tmp_path, Collections, detect_anomaly=True)
 
 
 class Adversarial(Plain):
@@ -234,6 +238,14 @@ def skips_updates(self, batch, batch_idx):
         self.optimizers().step()
 
 
+def stores_result(self, batch, batch_idx):
+    self.hparams["error"] = torchmetrics.functional.mean_absolute_error(self.net.bias, batch[0][0, :3])
+
+
+def keeps_logits(self, batch, batch_idx):
+    self.last = self.net(batch[0])
+
+
 def reads_outputs(self, batch, batch_idx):
     if len(self.seen) < 2:
         self.seen.append(self.net(batch[0]))
@@ -246,6 +258,12 @@ def reads_outputs(self, batch, batch_idx):
         ({"configure_optimizers": lambda self: torch.optim.LBFGS(self.parameters())}, {}, "LBFGS"),
         ({"validation_step": reads_outputs}, {}, "reads self.seen"),
         ({"validation_step": lambda self, _: self.trainer.callback_metrics}, {}, "trainer.callback_metrics"),
+        ({"validation_step": stores_result}, {}, "stores a metric's result"),
+        (
+            {"validation_step": keeps_logits, "on_validation_batch_end": lambda self, *_: self.last},
+            {},
+            "uses self.last",
+        ),
         ({}, {"precision": 64}, "64-true"),
         ({}, {"callbacks": [Gradients()]}, "Gradients.on_after_backward"),
     ],

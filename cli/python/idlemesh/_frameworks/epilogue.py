@@ -81,6 +81,11 @@ class Pending:
 
     __class__ = property(lambda self: self._kind or Pending)
 
+    @property
+    def __dict__(self) -> NoReturn:  # type: ignore[override]
+        """The tracer asks for this if the step has left the value in the model's state."""
+        refuse("the step stores a metric's result in an object; log it, or add it to a list that starts empty")
+
     def __getattr__(self, name: str) -> "Pending":
         if name.startswith("_"):
             raise AttributeError(name)

@@ -6,6 +6,7 @@ The queue runs at a validation, at the end of an epoch, and when a hook reads a 
 
 import functools
 import math
+import sys
 from collections import UserDict
 from collections.abc import Callable
 from contextlib import ExitStack
@@ -16,6 +17,7 @@ import torch
 
 from .._base.errors import InvalidInput, Unsupported, warn
 from .._base.progress import say
+from .._base.source import is_plumbing
 from .._capture.objects import HIDDEN
 from .._training.submission import warn_of_quote
 from .budget import Attachment
@@ -67,11 +69,13 @@ def _run_stage(trainer: Any, attachment: Attachment, original: Callable[[], Any]
 class _Outputs(UserDict[str, Any]):
     """What on_train_batch_end gets from a queued step. A read waits for that step."""
 
-    __class__ = property(lambda _: dict)
+    # Hooks test for a dict. The package must not take it for one, or looking at a model that holds it would read it.
+    __class__ = property(lambda self: type(self) if is_plumbing(sys._getframe(1).f_code.co_filename) else dict)
 
     def __init__(self, queue: Queue) -> None:
         self.received: dict[str, Any] | None = None
         self._queue = queue
+        vars(self)[HIDDEN] = {HIDDEN, *vars(self)}
 
     @property
     def data(self) -> dict[str, Any]:  # type: ignore[override]

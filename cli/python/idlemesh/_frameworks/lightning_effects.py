@@ -24,6 +24,7 @@ from .trainer_steps import replacing
 
 _OF_LOOP = {HIDDEN, "_trainer", "_current_fx_name", "_metric_attributes", "_device", "_param_requires_grad_state"}
 _METRIC_LIBRARIES = ("torchmetrics.functional", "sklearn.metrics")
+_IMAGE_LIBRARY, _IMAGE_FUNCTIONS = "torchvision.utils", ("make_grid", "save_image")
 _OUTPUT_LISTS = "_idlemesh_output_lists"  # A later stage must know them, although they may no longer be empty.
 
 
@@ -47,17 +48,22 @@ def _has_metric(x: Any) -> bool:
     return _is_metric(x)
 
 
-def _metric_functions(model: Any) -> Iterator[tuple[Any, dict[str, Any]]]:
-    """Yields the namespaces through which a step can reach functional metrics, with those functions."""
+def _reports(function: FunctionType) -> bool:
+    library = str(function.__module__)
+    return library.startswith(_METRIC_LIBRARIES) or library == _IMAGE_LIBRARY and function.__name__ in _IMAGE_FUNCTIONS
+
+
+def _reporting_functions(model: Any) -> Iterator[tuple[Any, dict[str, Any]]]:
+    """Yields the namespaces through which a step can reach functional metrics and the like, with those functions."""
     owners = [model]
     for name, module in list(sys.modules.items()):
         variables = getattr(module, "__dict__", {})
         is_library = name.startswith(_METRIC_LIBRARIES) and "__path__" in variables
-        if is_library or name == "__main__" or is_users(variables.get("__file__")):
+        if is_library or name in ("__main__", _IMAGE_LIBRARY) or is_users(variables.get("__file__")):
             owners.append(module)
     for owner in owners:
         functions = ((name, x) for name, x in vars(owner).items() if type(x) is FunctionType)
-        yield owner, {name: x for name, x in functions if str(x.__module__).startswith(_METRIC_LIBRARIES)}
+        yield owner, {name: x for name, x in functions if _reports(x)}
 
 
 class Effects:
@@ -71,7 +77,7 @@ class Effects:
         self._lists: set[str] = vars(model).setdefault(_OUTPUT_LISTS, set())
         self._read: set[str] = set()  # the lists that a step has read
         self._metrics: dict[int, Any] = {}
-        self._functions = [(owner, found) for owner, found in _metric_functions(model) if found]
+        self._functions = [(owner, found) for owner, found in _reporting_functions(model) if found]
         for module in model.modules():
             if "_trainer" in vars(module):
                 self._hide(module, {*_OF_LOOP, _OUTPUT_LISTS})

@@ -52,6 +52,7 @@ class Queue:
         self.steps = Steps(trainer, self._effects, self._note_carried)
         self._deferred: Deferred | None = None
         self._carried: set[str] = set()
+        self._changed_by_evaluation: set[str] = set()
         self._is_replaying = False
         # The call counts as one stage however often it is opened, because a start from a checkpoint changes that.
         self._stage = attachment.history.stages
@@ -111,8 +112,15 @@ class Queue:
 
     def _note_carried(self, name: str) -> None:
         self._carried.add(name)
+        if not self.trainer.training:
+            self._changed_by_evaluation.add(name)
         if self._deferred is not None:
             self._deferred.carried = self._deferred.carried or f"model.{name}"
+
+    def _is_carried(self, name: str) -> bool:
+        """Reports whether steps change an attribute of the model, or a value within it."""
+        inner = self._deferred and self._deferred.carried or ""
+        return name in self._carried or name != "__class__" and inner.startswith((f"model.{name}.", f"model.{name}["))
 
     def _hook_writes(self, undo: ExitStack) -> None:
         trainer = self.trainer
@@ -154,7 +162,10 @@ class Queue:
     def _use_attribute(self, original: Callable[..., Any], model: Any, name: str, *value: Any) -> Any:
         if model is self._model and self.steps.epilogue is not None:
             self.read_by_steps.add(name)
-        elif model is self._model and (name in self._effects.attributes or name in self._carried):
+        elif model is self._model and (name in self._effects.attributes or self._is_carried(name)):
+            hook = vars(model)["_current_fx_name"] or ""
+            if name in self._changed_by_evaluation and "_batch_" in hook and not self.trainer.training:
+                refuse(f"{hook} uses self.{name}, which all batches change together; use it at the epoch's end")
             self.wait()
         return original(model, name, *value)
 

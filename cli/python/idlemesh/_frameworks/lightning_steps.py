@@ -87,6 +87,7 @@ class Steps:
         with ExitStack() as stack:
             stack.enter_context(replacing(self, epilogue=epilogue))
             stack.enter_context(replacing(model, _current_fx_name=hook))
+            stack.enter_context(torch.autograd.set_detect_anomaly(False))  # The mesh has its own check for NaN.
             for config in trainer.lr_scheduler_configs:
                 stack.enter_context(replacing(config.scheduler, step=_refuse_step))
             stack.enter_context(self._effects.diverted(epilogue))
