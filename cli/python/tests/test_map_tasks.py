@@ -96,10 +96,17 @@ def test_sentence_encoders(tmp_path):
     check(ranker, ranker.predict, list(itertools.pairwise(TEXTS)))
 
 
+@long
+@pytest.mark.parametrize("arguments", [{"return_tensors": True}, {"no_repeat_ngram_size": 2}])
+def test_text_generation(arguments):
+    pipe = pipeline("text-generation", "LlamaForCausalLM")
+    check(pipe, pipe, TEXTS, max_new_tokens=6, do_sample=False, eos_token_id=[2, 4], **arguments)
+
+
 def test_refusals():
     pipe = pipeline("text-generation", "LlamaForCausalLM")
-    with pytest.raises(idlemesh.Unsupported, match="idlemesh.generate"):
-        next(idlemesh.map(pipe, TEXTS))
+    with pytest.raises(idlemesh.Unsupported, match="num_beams"):
+        next(idlemesh.map(pipe, TEXTS, num_beams=2))
     with pytest.raises(idlemesh.InvalidInput, match="in a list"):
         idlemesh.map(pipe, "the cat")
     assert list(idlemesh.map(pipe, [])) == []

@@ -274,7 +274,15 @@ class _TaskResults(Results):
     """The results for texts or images, of which each batch has several."""
 
     def __init__(self, task: "Task", *settings: Any) -> None:
-        super().__init__(task.module, task.batches(), *settings)
+        model = task.module
+        if task.generates:
+            import torch
+
+            from .generation.mapping import TracedGeneration
+
+            generator = torch.Generator().manual_seed(int(torch.randint(2**62, ())))
+            model = ModelFactory(functools.partial(TracedGeneration, model, {}, generator))
+        super().__init__(model, task.batches(), *settings)
         self._task, self._results = task, task.results(self._stream)
 
     @functools.cached_property

@@ -36,6 +36,8 @@ def _power_of_two(least: int) -> int:
 class Batcher:
     """Pads and joins the calls of one module, as far as that leaves their results as they are."""
 
+    _pads_left = False
+
     def __init__(self, module: torch.nn.Module, tokenizer: Any, size: int, example: Call) -> None:
         self._module, self._size = module, size
         self._pad_token = getattr(tokenizer, "pad_token_id", None) or 0
@@ -101,7 +103,8 @@ class Batcher:
             parts = [call[name] for call in calls]
             if self._pads and name in _BY_TOKEN:
                 value = self._pad_token if name == "input_ids" else 0
-                parts = [F.pad(x, (0, length - x.shape[1]), value=value) for x in parts]
+                order = -1 if self._pads_left else 1
+                parts = [F.pad(x, (0, length - x.shape[1])[::order], value=value) for x in parts]
             batch[name] = torch.cat(parts + [parts[0][:1]] * (rows - sum(map(len, parts))))
         return batch
 

@@ -44,19 +44,19 @@ def _stop(*args: Any, **kwargs: Any) -> NoReturn:
 
 
 @contextmanager
-def _forwarding(model: Any, function: Callable[..., Any]) -> Iterator[None]:
-    """Replaces a model's forward pass, but not its signature, which pipelines inspect."""
-    with patch.object(model, "forward", functools.wraps(model.forward)(functools.partial(function))):
+def _forwarding(model: Any, function: Callable[..., Any], method: str = "forward") -> Iterator[None]:
+    """Replaces a model's method, but not its signature, which pipelines inspect."""
+    with patch.object(model, method, functools.wraps(getattr(model, method))(functools.partial(function))):
         yield
 
 
-def _arguments_of(model: Any, function: Callable[[], Any]) -> tuple[Any, ...]:
+def _arguments_of(model: Any, function: Callable[[], Any], method: str = "forward") -> tuple[Any, ...]:
     try:
-        with _forwarding(model, _stop):
+        with _forwarding(model, _stop, method):
             function()
     except _Reached as reached:
         return reached.args
-    raise Unsupported(f"the library does not call {type(model).__name__}.forward; pass map a module and tensors")
+    raise Unsupported(f"the library does not call {type(model).__name__}.{method}; pass map a module and tensors")
 
 
 class _PipelineModule(torch.nn.Module):
@@ -78,7 +78,10 @@ class Pipeline:
     def __init__(self, pipeline: Any, arguments: dict[str, Any]) -> None:
         usual = _TEXT_BATCH if pipeline.model.main_input_name == "input_ids" else _OTHER_BATCH
         self.batch_size: int = arguments.pop("batch_size", pipeline._batch_size or usual)
-        self.module, self.tokenizer = _PipelineModule(pipeline.model), pipeline.tokenizer
+        self.generates = getattr(pipeline, "_pipeline_calls_generate", False) and pipeline.model.can_generate()
+        self.module = pipeline.model if self.generates else _PipelineModule(pipeline.model)
+        self.tokenizer = pipeline.tokenizer
+        self._method = "generate" if self.generates else "forward"
         self._pipeline, self._arguments = pipeline, arguments | {"batch_size": 1, "num_workers": 0}
         self._parameters = inspect.signature(pipeline.model.forward).parameters
         self._fills_masks = type(pipeline).__name__ == "FillMaskPipeline"
@@ -101,7 +104,8 @@ class Pipeline:
         def forward(item: Any, **kwargs: Any) -> Any:
             is_last = item.get("is_last") if isinstance(item, Mapping) else None
             with patch.object(pipeline.model, "generate", self._refuse_generation, create=True):
-                calls.append(self._call(*_arguments_of(pipeline.model, lambda: pipeline.forward(item, **kwargs))))
+                reached = _arguments_of(pipeline.model, lambda: pipeline.forward(item, **kwargs), self._method)
+            calls.append(self._call(*reached))
             return {"is_last": is_last}
 
         self._run(x, preprocess=preprocess, forward=forward, postprocess=lambda *_, **__: {})
@@ -120,7 +124,9 @@ class Pipeline:
 
     def _call(self, args: Sequence[Any], kwargs: Call) -> Call:
         call = dict(zip(self._parameters, args)) | kwargs
-        if "use_cache" in self._parameters:
+        if self.generates and "inputs" in call:
+            call[self._pipeline.model.main_input_name] = call.pop("inputs")
+        if "use_cache" in self._parameters and not self.generates:
             call["use_cache"] = False
         if self._fills_masks:  # The logits of all positions would be megabytes for each text.
             call[POSITIONS] = (call["input_ids"][0] == self.tokenizer.mask_token_id).nonzero().T
@@ -140,7 +146,7 @@ class Pipeline:
             logits = rows.new_zeros(call["input_ids"].shape[1], rows.shape[1])
             return {"logits": logits.index_copy_(0, positions, rows)[None]}
 
-        with _forwarding(self._pipeline.model, answer):
+        with _forwarding(self._pipeline.model, answer, self._method):
             return [self._run(x, preprocess=lambda *_, **__: _fresh(next(items)))]
 
 
@@ -162,6 +168,8 @@ class _EncoderModule(torch.nn.Module):
 
 class Encoder:
     """A SentenceTransformer or a CrossEncoder."""
+
+    generates = False
 
     def __init__(self, model: Any, arguments: dict[str, Any]) -> None:
         for name in arguments.keys() & {"device", "pool"}:

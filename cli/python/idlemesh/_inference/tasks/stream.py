@@ -9,6 +9,7 @@ from ..._base.errors import InvalidInput
 from ..._base.tree import is_task_pipeline
 from .batching import Batcher
 from .libraries import Call, Encoder, Pipeline, Request
+from .prompts import PromptBatcher
 
 _WINDOW_BATCHES = 16  # Inputs are sorted by length within this many batches.
 
@@ -28,7 +29,7 @@ class Task:
         self._library = Pipeline(model, arguments) if is_task_pipeline(model) else Encoder(model, arguments)
         if self._library.batch_size < 1:
             raise InvalidInput(f"batch_size must be at least 1, not {self._library.batch_size}")
-        self.module = self._library.module
+        self.module, self.generates = self._library.module, self._library.generates
         self.length = 0
         """The number of batches, once all have been made."""
         self._inputs = iter(inputs)
@@ -40,13 +41,17 @@ class Task:
         while inputs := list(itertools.islice(self._inputs, _WINDOW_BATCHES * library.batch_size)):
             requests = list(library.requests(inputs))
             calls = [call for request in requests for call in request.calls]
-            self._batcher = self._batcher or Batcher(self.module, library.tokenizer, library.batch_size, calls[0])
+            self._batcher = self._batcher or self._new_batcher(calls[0])
             groups = list(self._batcher.groups(calls))
             self._windows.append(_Window(requests, calls, groups))
             count += len(groups)
             for group in groups:
                 yield self._batcher.batch_of([calls[i] for i in group])
         self.length = count
+
+    def _new_batcher(self, example: Call) -> Batcher:
+        kind = PromptBatcher if self.generates else Batcher
+        return kind(self.module, self._library.tokenizer, self._library.batch_size, example)
 
     def results(self, outputs: Iterator[Any]) -> Iterator[Any]:
         """Yields the result of each input, given the output of each batch."""
