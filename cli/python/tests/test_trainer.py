@@ -13,7 +13,8 @@ import pytest
 import torch
 import transformers as T
 from idlemesh._training.checkpoint import StateFile
-from trainer_tasks import classifier
+from idlemesh._training.steps import Steps
+from trainer_tasks import classifier, dpo, sft
 from trainers import train_both
 
 pytestmark = [pytest.mark.usefixtures("unquoted"), pytest.mark.filterwarnings("error::UserWarning")]
@@ -115,6 +116,17 @@ class Meter(T.Trainer):
 def test_value_that_the_step_changes_is_current_at_each_log(tmp_path):
     with pytest.warns(UserWarning, match="the step changes trainer.(total|global_step)"):
         train_both(classifier, tmp_path, Meter, logging_steps=4)
+
+
+@pytest.mark.campaign("trainers")
+@pytest.mark.parametrize("build", [sft, dpo])
+def test_steps_of_trl_share_their_traces(build, tmp_path):
+    trainer = build(tmp_path)
+    trainer.args.max_steps, trainer.args.eval_strategy = 60, T.IntervalStrategy.NO
+    idlemesh.attach(trainer, audit="none", compare=False)
+    with mock.patch.object(Steps, "_record", autospec=True, side_effect=Steps._record) as record:
+        trainer.train()
+    assert record.call_count < 20
 
 
 def test_settings_that_cannot_be_honoured_are_named_together(tmp_path):

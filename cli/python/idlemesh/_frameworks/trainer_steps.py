@@ -10,6 +10,7 @@ from contextlib import contextmanager
 from typing import Any
 
 import torch
+import transformers
 
 from .._base.tree import Structure, flatten
 from .._capture.operands import as_metric
@@ -85,6 +86,24 @@ def _reporting(trainer: Any) -> Iterator[dict[str, Any]]:
         numbers |= {json.dumps([_LOG, number, key, 0]): x for key, x in log.items()}
 
 
+@contextmanager
+def _without_repeated_hooks() -> Iterator[None]:
+    """Keeps DPO from adding another copy of a hook in each step, after which no two steps would share a trace."""
+    kind: Any = transformers.PreTrainedModel
+    enable = kind.enable_input_require_grads
+
+    def enable_once(model: Any) -> None:
+        handle = getattr(model, "_require_grads_hook", None)
+        if handle is None or handle.id not in (handle.hooks_dict_ref() or ()):
+            enable(model)
+
+    kind.enable_input_require_grads = enable_once
+    try:
+        yield
+    finally:
+        kind.enable_input_require_grads = enable
+
+
 def report(trainer: Any, metrics: Mapping[str, Any]) -> None:
     """Puts a step's numbers where the step would have put them."""
     logs: dict[int, dict[str, float]] = defaultdict(dict)
@@ -117,6 +136,7 @@ class TrainingStep:
             _in_context(trainer, context),
             replacing(trainer, current_gradient_accumulation_steps=accumulation),
             replacing(trainer.accelerator.gradient_state, sync_gradients=updates),
+            _without_repeated_hooks(),
             _reporting(trainer) as metrics,
         ):
             metrics["loss"] = self._original(model, *arguments)
@@ -143,7 +163,7 @@ class PredictionStep:
 
     def __call__(self, inputs: Any) -> dict[str, torch.Tensor]:
         trainer = self._trainer
-        with _reporting(trainer) as numbers:
+        with _without_repeated_hooks(), _reporting(trainer) as numbers:
             loss, logits, labels = trainer.prediction_step(
                 trainer.model, inputs, self._only_loss, ignore_keys=self._ignored
             )
