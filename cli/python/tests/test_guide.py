@@ -1,14 +1,17 @@
 """Runs the examples of the guide and the README: from the sources, from a wheel, and from a git URL."""
 
+import json
 import os
 import re
 import runpy
+import shlex
 import subprocess
 import sys
 import sysconfig
 from pathlib import Path
 
 import pytest
+from campaigns import published
 from processes import ROOT
 
 PAGES = "docs/python.md", "docs/python-checkpoints.md", "docs/python-scale.md", "docs/python-trainer.md", "README.md"
@@ -28,6 +31,43 @@ def examples(tmp_path):
 def test_examples_run(examples, monkeypatch):
     monkeypatch.chdir(examples.parent)
     runpy.run_path(str(examples))
+
+
+def trainer_commands(directory, *pages):
+    """Saves the README's training script, and returns the distinct commands that some pages give for it."""
+    script = re.search(r"(?ms)^```python train.py\n(.*?)^```$", (ROOT / "README.md").read_text("utf-8"))[1]
+    published(re.search(r'name = "(.*)"', script)[1])
+    (directory / "train.py").write_text(script)
+    blocks = [re.search(r"```sh ci\n([^`]*train.py[^`]*)```", (ROOT / page).read_text("utf-8"))[1] for page in pages]
+    return list(dict.fromkeys(tuple(shlex.split(line, comments=True)) for line in "".join(blocks).splitlines()))
+
+
+def assert_has_learned(directory):
+    logs = json.loads((directory / "out/checkpoint-30/trainer_state.json").read_text())["log_history"]
+    assert logs[-1]["loss"] < logs[0]["loss"]
+
+
+def test_training_script_runs(tmp_path):
+    for program, *arguments in trainer_commands(tmp_path, "docs/python.md", "README.md"):
+        if program == "python":
+            subprocess.run([sys.executable, *arguments], cwd=tmp_path, check=True)
+    assert_has_learned(tmp_path)
+
+
+def new_environment(home):
+    subprocess.run([sys.executable, "-m", "venv", home], check=True)
+    packages = Path(sysconfig.get_path("purelib", "venv", {"base": str(home)}))
+    (packages / "torch.pth").write_text(sysconfig.get_path("purelib"))  # This saves installing PyTorch again.
+
+
+@pytest.mark.campaign("installs")
+def test_training_script_runs_after_its_install_line(tmp_path, single_node_mode):
+    new_environment(tmp_path / "user")
+    (tmp_path / "cli").symlink_to(ROOT / "cli")
+    environment = {name: x for name, x in os.environ.items() if name not in ("PYTHONPATH", "IDLEMESH_MESHCTL")}
+    for program, *arguments in trainer_commands(tmp_path, "README.md"):
+        subprocess.run([tmp_path / "user/bin" / program, *arguments], cwd=tmp_path, env=environment, check=True)
+    assert_has_learned(tmp_path)
 
 
 def wheel(directory):
@@ -52,9 +92,7 @@ def git_url(directory):
 def test_examples_run_in_a_new_installation_without_go(source, examples, tmp_path, monkeypatch):
     monkeypatch.delenv("PYTHONPATH")
     home = tmp_path / "user"
-    subprocess.run([sys.executable, "-m", "venv", home], check=True)
-    packages = Path(sysconfig.get_path("purelib", "venv", {"base": str(home)}))
-    (packages / "torch.pth").write_text(sysconfig.get_path("purelib"))  # This saves installing PyTorch again.
+    new_environment(home)
     subprocess.run([home / "bin" / "pip", "install", "-q", "--disable-pip-version-check", source(tmp_path)], check=True)
 
     bytecode = os.environ.get("PYTHONPYCACHEPREFIX", "")
