@@ -4,56 +4,40 @@ Each flush is a job that starts from the outputs of the one before it. The state
 """
 
 import zlib
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
-from dataclasses import dataclass, field, replace
+from dataclasses import replace
 from typing import Any, TypeVar
 
 import torch
 from torch.overrides import _pop_mode_temporarily
 from torch.utils.hooks import RemovableHandle
 
-from .._base.errors import Error, JobFailed, NotFound, VerificationFailed, warn
-from .._base.progress import progress_bar, say
-from .._base.tree import checksum, flatten
+from .._base.errors import JobFailed, NotFound, warn
+from .._base.progress import say
+from .._base.tree import flatten
 from .._capture.objects import Finder, name_of
 from .._capture.snapshot import RandomState, Snapshot
 from .._client.jobs import MICROCREDITS, Job, Quote
-from .._format.metrics import parse_line
-from .._training.checkpoint import Span
 from .._training.epochs import Loop
 from .._training.preparation import Preparation
 from .._training.run import Run
 from .._training.start import prepared, start_prepared
 from .._training.submission import Prepared
-from .budget import Attachment, how_to_continue, options_of_next_job
+from .budget import Attachment, options_of_next_job
 from .callbacks import Edit, Edits, apply
 from .context import NeedsContext
+from .delivery import Delivery
+from .entries import Batches, Entry, checksum_of
 from .history import Earlier, Place, Stretch
-from .outcomes import Outcome, Tensors, download_results, has_training_tensors, of_evaluation
+from .outcomes import Outcome, Tensors, of_evaluation
 from .stale import trap_reads
 
 # The queue is in memory, and each job costs the time to move the state between a gateway and a provider.
 _MAX_BYTES, _MAX_BATCHES = 512 << 20, 20_000
 _MAX_RESTARTS = 3  # before a warning
 
-Metrics = dict[str, Any]
 _T = TypeVar("_T")
-
-
-@dataclass
-class Entry:
-    """A queued call of the step."""
-
-    batch: Any
-    edits: list[Edit]
-    checksum: int
-    """Covers the batch's tensors, and the optimizer's settings in an update."""
-    updates: bool = False
-    context: Any = None
-    """The step's third argument, which it gets only once it has raised NeedsContext."""
-    receivers: list[Callable[[Metrics], None]] = field(default_factory=list)
-    """Are called with the step's metrics, while the job goes on. With tensors among those, it must end first."""
 
 
 class Deferred:
@@ -72,8 +56,6 @@ class Deferred:
         self.queue: list[Entry] = []
         self.carried: str | None = None
         """The name of a Python value that the steps change, and that is therefore stale until the next refresh."""
-        self.has_refreshed_early = False
-        """Whether a receiver has read the weights, which were by then those of a later step."""
         self._attachment, self._step, self._seed = attachment, step, seed
         self._roots = {"state": {**objects, "optimizer": optimizer}}
         given = optimizer if isinstance(optimizer, list) else [optimizer]
@@ -89,7 +71,12 @@ class Deferred:
         self._needs_context = False
         self._is_replaying = False  # whether another process has submitted the last job
         self._traps: ExitStack | None = None
-        self._undelivered = 0  # steps of the running job
+        self._delivery = Delivery(attachment)
+
+    @property
+    def has_refreshed_early(self) -> bool:
+        """Whether a receiver has read the weights, which were by then those of a later step."""
+        return self._delivery.has_refreshed_early
 
     def add(self, batch: Any) -> Entry:
         if self._bytes >= _MAX_BYTES or len(self.queue) >= _MAX_BATCHES:
@@ -98,7 +85,7 @@ class Deferred:
         tensors, structure = flatten(batch)
         copies = [torch.as_tensor(x).detach().to("cpu", copy=True) for x in tensors]  # A loader may reuse its buffers.
         self._bytes += sum(x.nbytes for x in copies)
-        self.queue.append(Entry(structure.fill(copies), self._edits.pending, _checksum_of(copies)))
+        self.queue.append(Entry(structure.fill(copies), self._edits.pending, checksum_of(copies)))
         self._edits.pending = []
         self._set_traps()
         return self.queue[-1]
@@ -140,7 +127,7 @@ class Deferred:
 
     def refresh(self) -> None:
         """Gives the objects their state after the last update."""
-        self.has_refreshed_early |= self._undelivered > 0
+        self._delivery.note_refresh()
         self.flush()
         self._load()
 
@@ -206,7 +193,7 @@ class Deferred:
         return Loop(
             roots=self._roots,
             step=lambda item: None if item is None else self._step(*item),
-            loader=_Batches(entries, lambda: self._needs_context),
+            loader=Batches(entries, lambda: self._needs_context),
             epochs=1,
             validate=None,
             validation=None,
@@ -259,7 +246,7 @@ class Deferred:
         place = self._place._replace(
             branch=self._history.branch, evaluation=0 if entries else self._place.evaluation + 1
         )
-        checksums = [entry.checksum for entry in entries], [_checksum_of(flatten(batch)[0]) for batch in batches]
+        checksums = [entry.checksum for entry in entries], [checksum_of(flatten(batch)[0]) for batch in batches]
         self._place = place._replace(updates=place.updates + sum(entry.updates for entry in entries))
         return Stretch(place, zlib.crc32(repr(checksums).encode()))
 
@@ -292,45 +279,24 @@ class Deferred:
         self._is_replaying = True
         replaced = self._advance(run, entries)
         self._set_traps()
-        self._deliver(run, outcome.lines, entries, outcome.results)
+        self._delivery.deliver(run, outcome.lines, entries, outcome.results)
         self._history.note_replaced(replaced)
         return results
 
     def _submit(self, loop: Loop, entries: Sequence[Entry], stretch: Stretch) -> list[Tensors]:
-        attachment, history = self._attachment, self._history
+        history = self._history
         history.free_quota()
         with self._prepared(loop) as ready:
             run = start_prepared(ready, Run(""), history.labels(stretch))
             history.note_job(stretch, run.id)
             replaced = self._advance(run, entries)
-        job, preparation = Job(run.id), ready.preparation
-        types = preparation.schedule.returned.tensors
-        is_live = not has_training_tensors(types)
         try:
-            if len(attachment.jobs) == 1:
-                say(f"idlemesh: if this process ends early, {how_to_continue(attachment)}")
-            arriving = _lines_until_success(run)
-            if is_live:
-                lines = self._deliver(run, arriving, entries)
-            else:
-                with progress_bar(True, iterable=arriving, desc=run.id, unit="batch", leave=False) as bar:
-                    lines = list(bar)
+            results = self._delivery.follow(run, ready.preparation, entries)
         except BaseException:
             self._last = None
-            with suppress(Error):
-                job.stop()
-                say(f"stopping {job.id}; the model gets the weights of its last step when they are read")
-                job.wait(progress=False)
             raise
-        finally:
-            with suppress(Error):
-                attachment.spent += job.status()["spent_ucr"] / MICROCREDITS
-        spans = [*preparation.spans, Span(run.id, len(preparation.lines), len(lines))]
-        results = download_results(spans, types, lines)
-        if not is_live:
-            self._deliver(run, lines, entries, results)
         history.note_replaced(replaced)
-        return of_evaluation(results, lines)
+        return results
 
     def _advance(self, run: Run, entries: Sequence[Entry]) -> str:
         """Hands entries over to a job. It returns the job whose state is not needed after that one, if there is one."""
@@ -343,35 +309,6 @@ class Deferred:
         self._unloaded.append(run)
         replaced, self._newest = self._newest, run.id
         return replaced
-
-    def _deliver(
-        self, run: Run, lines: Iterable[str], entries: Sequence[Entry], tensors: Sequence[Tensors] = ()
-    ) -> list[str]:
-        """Gives each entry's receivers their metrics, and returns all lines."""
-        attachment, delivered = self._attachment, []
-        with ExitStack() as stack:
-            stack.callback(setattr, self, "_undelivered", self._undelivered)  # A receiver may start a job itself.
-            self.has_refreshed_early |= self._undelivered > 0
-            self._undelivered = len(entries)
-            bar = progress_bar(bool(entries), desc=run.id, total=len(entries), unit="batch", leave=False)
-            stack.enter_context(bar)
-            for line in lines:
-                delivered.append(line)
-                phase, metrics = parse_line(line)
-                attachment.evaluation_batches += phase == "validation"
-                if phase != "train" or not entries:
-                    continue
-                if not self._undelivered:
-                    raise _miscounted(run, entries)
-                entry = entries[-self._undelivered]
-                self._undelivered -= 1
-                attachment.training_batches += 1
-                bar.update()
-                for receiver in entry.receivers:
-                    receiver(metrics | tensors[len(delivered) - 1] if tensors else metrics)
-            if self._undelivered:
-                raise _miscounted(run, entries)
-        return delivered
 
     def _load(self) -> None:
         """Loads the newest state that a job has reached. Until the next batch, nothing is then stale."""
@@ -424,37 +361,3 @@ def _traced(loop: Loop) -> Preparation:
     with preparation.tracing():
         preparation.schedule.fill(None, bool)
     return preparation
-
-
-def _checksum_of(arrays: Iterable[Any]) -> int:
-    return zlib.crc32(repr([checksum(torch.as_tensor(x)) for x in arrays]).encode())
-
-
-def _lines_until_success(run: Run) -> Iterator[str]:
-    yield from run._lines()
-    if Job(run.id).wait(progress=False).get("stopped"):
-        raise JobFailed(f"{run.id} was stopped from outside the script")
-
-
-def _miscounted(run: Run, entries: Sequence[Entry]) -> Error:
-    return VerificationFailed(
-        f"{run.id} has not reported exactly its {len(entries):,} steps; run `meshctl job check {run.id}`"
-    )
-
-
-@dataclass
-class _Batches:
-    """The loader of a job. One that only evaluates has a single step, which does nothing."""
-
-    entries: Sequence[Entry]
-    has_context: Callable[[], bool]
-
-    def __len__(self) -> int:
-        return len(self.entries) or 1
-
-    def __iter__(self) -> Iterator[Any]:
-        if not self.entries:
-            yield None
-        for entry in self.entries:
-            apply(entry.edits)
-            yield (entry.batch, entry.updates, entry.context) if self.has_context() else (entry.batch, entry.updates)

@@ -23,7 +23,8 @@ from .._capture.snapshot import RandomState
 from .._client.jobs import Quote
 from .._training.submission import warn_of_quote
 from .budget import Attachment
-from .deferred import Deferred, Metrics
+from .deferred import Deferred
+from .entries import Metrics
 from .trainer_checks import check
 from .trainer_generation import Generation, generates
 from .trainer_steps import (
