@@ -94,6 +94,9 @@ def test_sentence_encoders(tmp_path):
     check(encoder, encoder.encode, TEXTS, normalize_embeddings=True, prompt="the dog ", truncate_dim=8)
     check(encoder, encoder.encode, TEXTS, output_value="token_embeddings")
     check(ranker, ranker.predict, list(itertools.pairwise(TEXTS)))
+    features = dict(encoder.tokenizer(TEXTS[:1], return_tensors="pt"))
+    (outputs,) = idlemesh.map(encoder, iter([(features,)]))
+    torch.testing.assert_close(outputs["sentence_embedding"], encoder.encode(TEXTS[:1], convert_to_tensor=True))
 
 
 @long

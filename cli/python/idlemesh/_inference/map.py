@@ -5,9 +5,10 @@ import itertools
 import operator
 import os
 import shutil
+import sys
 import tempfile
 from collections import deque
-from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping, Sequence, Sized
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -297,6 +298,22 @@ class _TaskResults(Results):
         return next(self._results)
 
 
+def _peek(items: Iterable[Any]) -> tuple[list[Any], Iterable[Any]]:
+    """Returns a list with the first item, and all items."""
+    if isinstance(items, Sized) and not isinstance(items, Iterator):
+        with sys.modules["torch"].random.fork_rng(devices=[]):  # A loader must not shuffle differently.
+            return list(itertools.islice(items, 1)), items
+    rest = iter(items)
+    first = list(itertools.islice(rest, 1))
+    return first, itertools.chain(first, rest)
+
+
+def _is_tokenized(x: Any) -> bool:
+    if isinstance(x, Mapping):
+        return not x.keys().isdisjoint({"input_ids", "pixel_values"}) or any(_is_tokenized(part) for part in x.values())
+    return isinstance(x, (list, tuple)) and any(_is_tokenized(part) for part in x)
+
+
 def map(
     model: "torch.nn.Module | Callable[..., Any] | str | os.PathLike[str]",
     batches: Iterable[Any],
@@ -344,7 +361,11 @@ def map(
     """
     if shards < 1:
         raise InvalidInput(f"shards must be at least 1, not {shards}")
-    if is_task_pipeline(model) or is_sentence_encoder(model):
+    takes_inputs = is_task_pipeline(model)
+    if is_sentence_encoder(model):  # It is also a module, which takes batches of tensors.
+        first, batches = _peek(batches)
+        takes_inputs = not _is_tokenized(first)
+    if takes_inputs:
         check_torch()
         from .tasks.stream import Task
 
