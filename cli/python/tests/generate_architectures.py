@@ -26,7 +26,8 @@ CLASSES = {
     for group, mapping in (("causal", "CAUSAL_LM"), ("seq2seq", "SEQ_TO_SEQ_CAUSAL_LM"))
     for kind, name in getattr(modeling_auto, f"MODEL_FOR_{mapping}_MAPPING_NAMES").items()
 }
-ARGUMENTS = {"max_new_tokens": 12, "do_sample": False, "num_beams": 1, "use_cache": True}
+# Many untrained models would only repeat their last token.
+ARGUMENTS = {"no_repeat_ngram_size": 1, "max_new_tokens": 12, "do_sample": False, "num_beams": 1, "use_cache": True}
 WINDOW = 20  # The texts exceed it, but those of the package's own comparison do not.
 
 

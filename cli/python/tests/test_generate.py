@@ -5,8 +5,20 @@ import peft
 import pytest
 import torch
 import transformers as T
+from campaigns import long_case, long_except, published
 from idlemesh._inference.generation import processors, program
-from language_models import TOKENS, VOCABULARY, llama, mistral, prompts, t5, whisper
+from language_models import (
+    BOTH_SIDES,
+    PUBLISHED,
+    TOKENS,
+    VOCABULARY,
+    llama,
+    mistral,
+    prompts,
+    published_case,
+    t5,
+    whisper,
+)
 
 
 def assert_same_tokens(model, batches, shards=1, **arguments):
@@ -20,20 +32,31 @@ def lora():
     return peft.get_peft_model(llama(), peft.LoraConfig(task_type="CAUSAL_LM", init_lora_weights=False)).eval()
 
 
-@pytest.mark.parametrize("build", [lora, mistral, t5, whisper])
+def trocr():
+    """Passes its position to arange."""
+    return T.TrOCRForCausalLM(T.TrOCRConfig(**TOKENS, **BOTH_SIDES, d_model=32, init_std=0.3)).eval()
+
+
+@pytest.mark.parametrize("build", long_except([lora, mistral, trocr, t5, whisper], lora, whisper))
 def test_greedy_tokens_are_those_of_transformers(build):
     model = build()
     batches = [prompts(model, *shape) for shape in [(3, 6), (2, 19), (3, 1), (3, 16)]]
     assert_same_tokens(model, batches, max_new_tokens=14)
 
 
-@pytest.mark.parametrize("limit", [{"max_new_tokens": 5}, {"max_length": 20}])
+@pytest.mark.parametrize("limit", [{"max_new_tokens": 5}, long_case({"max_length": 20})])
 def test_prompts_of_similar_lengths_share_two_graphs(limit, monkeypatch):
     graphs, lower = [], program.lower
     monkeypatch.setattr(program, "lower", lambda *x, **y: graphs.append(x) or lower(*x, **y))
     model = mistral()
     assert_same_tokens(model, [prompts(model, 2, n) for n in (3, 9, 14)], shards=2, min_new_tokens=3, **limit)
     assert len(graphs) == 2
+
+
+def test_penalties_treat_the_padding_of_a_prompt_as_transformers_does():
+    model = mistral()
+    settings = {"repetition_penalty": 3.0, "no_repeat_ngram_size": 2, "sequence_bias": [[[0], 4.0]], "min_length": 12}
+    assert_same_tokens(model, [prompts(model, 3, n) for n in (6, 9, 12)], max_new_tokens=12, **settings)
 
 
 def test_each_penalty_changes_the_tokens_as_in_transformers():
@@ -69,7 +92,8 @@ def test_processors_give_the_scores_of_the_originals(originals):
     tokens, scores = torch.randint(4, (50, 12)), 2 * torch.randn(50, VOCABULARY)
     for length in range(3, 13):
         text = processors.Text(tokens, torch.tensor(length))
-        got = processors.process(processors.convert(originals), scores, text, None)
+        own = processors.convert(originals)
+        got = processors.process(own, scores, text, None, [x.data for x in own])
         torch.testing.assert_close(got, T.LogitsProcessorList(originals)(tokens[:, :length], scores))
 
 
@@ -102,6 +126,7 @@ def test_samples_follow_the_distribution_and_the_seed():
     assert torch.equal(got > 0, want > 0) and (got - want).abs().sum() < 0.12 and want.max() < 0.5
 
 
+@pytest.mark.campaign("pytorch")
 def test_each_batch_gets_the_weights_of_its_time():
     model, expected = mistral(), []
 
@@ -143,3 +168,42 @@ def test_a_model_that_takes_its_position_from_the_length_of_the_cache_is_refused
     model = T.GPTNeoForCausalLM(T.GPTNeoConfig(**TOKENS, **sizes, initializer_range=0.3)).eval()
     with pytest.raises(idlemesh.Unsupported, match="GPTNeoForCausalLM cannot generate on the mesh: its logits"):
         next(idlemesh.generate(model, [prompts(model)], max_new_tokens=40))
+
+
+def test_a_window_that_only_the_cache_applies_is_refused():
+    model = llama(sliding_window=20)
+    with pytest.raises(idlemesh.Unsupported, match="its mask lacks the sliding window"):
+        next(idlemesh.generate(model, [prompts(model)], max_new_tokens=20))
+
+
+@pytest.mark.campaign("pytorch")
+def test_unusual_prompts():
+    model = llama()
+    batch = prompts(model)
+    assert_same_tokens(model, [{name: x.flip(1) for name, x in batch.items()}, {}], max_new_tokens=5)
+    model = t5()
+    assert_same_tokens(model, [prompts(model)], decoder_input_ids=batch["input_ids"], cache_implementation="static")
+    model = whisper()
+    settings = {"language": ["de", "fr", "en"], "task": "translate", "prompt_ids": torch.tensor([33, 5, 6])}
+    assert_same_tokens(model, [prompts(model)], max_new_tokens=5, **settings)
+
+
+@pytest.mark.campaign("pytorch")
+@pytest.mark.parametrize(
+    "dtype, precision", [(torch.float32, "float32"), (torch.bfloat16, "float32"), (torch.float32, "int8")]
+)
+def test_pocl_samples_the_same_tokens_as_the_cpu(mesh, dtype, precision):
+    model = llama(hidden_size=256, intermediate_size=512).to(dtype)
+    batches, results = [prompts(model)], []
+    settings = {"do_sample": True, "temperature": 5.0, "top_p": 0.9, "repetition_penalty": 1.2, "max_new_tokens": 12}
+    for home, device in ("cpu", "cpu"), ("pocl", "opencl:0"):
+        node = mesh.provider(home, device)
+        results += idlemesh.generate(model, batches, seed=1, precision=precision, node=node, **settings)
+    torch.testing.assert_close(*results)
+
+
+@pytest.mark.campaign("pytorch-models")
+@pytest.mark.parametrize("name", PUBLISHED)
+def test_trained_models_give_the_tokens_of_transformers(name):
+    model, batch = published_case(published(name), rows=4)
+    assert_same_tokens(model, [dict(batch)], max_new_tokens=40)

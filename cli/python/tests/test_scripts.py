@@ -26,6 +26,11 @@ def test_drawn_architectures_train():
     run_script("architectures.py", "--seed", os.environ.get("SEED", "0"))
 
 
+@pytest.mark.campaign("pytorch")
+def test_drawn_architectures_generate():
+    run_script("generate_architectures.py", "--seed=1")
+
+
 @pytest.mark.campaign("pytorch-models")
 @pytest.mark.parametrize(("case", "model"), [("embeddings", MINILM), ("distilbert", DISTILBERT), ("scratch", None)])
 def test_int8_keeps_the_quality_of_float32(case, model):

@@ -4,6 +4,7 @@ The steps call the model otherwise than generate does: with padding, and with a 
 assumes anything else would give wrong tokens without an error.
 """
 
+import copy
 import math
 from collections.abc import Mapping
 from contextlib import suppress
@@ -15,12 +16,14 @@ from torch import Tensor
 
 from ..._base.errors import Unsupported
 from ..._capture.environment import compiling
-from .inputs import Inputs
+from .cache import fixed_layers, from_tree, to_tree
+from .inputs import Inputs, Step
 from .request import language_model, prepare
-from .steps import decode, prefill
+from .steps import Decoding, decode, prefill
 
 _ROWS, _TOKENS, _STEPS = 2, 11, 3
 _TOLERANCE, _16_BIT_TOLERANCE = 1e-3, 0.1  # of the norm of a row's logits
+_NOISE = 1000  # A single value of this size shows among thousands of others.
 _PER_TOKEN = ("inputs", "input_ids", "attention_mask", "position_ids", "token_type_ids")
 
 
@@ -83,6 +86,24 @@ class Reference:
                 if not _agree(logits, expected, tolerance):
                     advice = "; call model.eval()" if model.training else ""
                     raise Unsupported(f"its logits for token {number + 1} differ from those of its own loop{advice}")
+            if inputs.count > 1:
+                _check_windows(model, inputs.step(1), state)
+
+
+def _check_windows(model: Any, step: Step, state: Decoding) -> None:
+    """Refuses a model whose mask shows the values that a sliding layer of its own cache would have dropped."""
+    name, position = next(iter(state.carried)), step.mask.shape[1] - 2
+    cache = from_tree(copy.deepcopy(state.carried[name]))
+    windows = [(x, getattr(x, "sliding_window", position + 1)) for x in fixed_layers(cache) if x.values is not None]
+    dropped = [x.values[..., : position + 1 - window, :] for x, window in windows if window <= position]
+    if not dropped:
+        return
+    for values in dropped:
+        values.normal_(std=_NOISE)
+    step = step._replace(position=torch.tensor(position))
+    spoiled = state._replace(carried=state.carried | {name: to_tree(cache)})
+    if not _agree(decode(model, step, spoiled)[0], decode(model, step, state)[0], _TOLERANCE):
+        raise Unsupported("its mask lacks the sliding window, which the text may exceed")
 
 
 def _agree(logits: Tensor, expected: Tensor, tolerance: float) -> bool:

@@ -12,6 +12,8 @@ from .cache import has_only_attention, to_tree
 from .request import CACHE_NAMES, UNKNOWN_LANGUAGE, Request, parameters_of
 
 _SHORTEST = 16
+# Masked padding does not change these encoders. With sparse attention it can, and only beyond the comparison's length.
+_DENSE_ENCODERS = ("t5", "mt5", "umt5", "t5gemma", "bart", "mbart", "plbart", "marian", "pegasus", "m2m_100")
 
 
 class Step(NamedTuple):
@@ -23,6 +25,7 @@ class Step(NamedTuple):
     """That of the last token so far."""
     applies: Tensor
     """Says for each logits processor whether it applies."""
+    processor_data: list[tuple[Tensor, ...]]
     per_token: dict[str, Tensor]
     """The arguments of the model that have a number for each token, such as position_ids."""
 
@@ -73,7 +76,9 @@ class Inputs:
         """The length of the cache."""
 
         tokens = request.prompt.long()
-        encoder_inputs = _padded_text(request.encoder_inputs, limit) if pads else request.encoder_inputs
+        encoder_inputs = request.encoder_inputs
+        if pads and model.config.model_type in _DENSE_ENCODERS:
+            encoder_inputs = _padded_text(encoder_inputs, limit)
         detects_language = hasattr(model, "detect_language") and UNKNOWN_LANGUAGE in tokens
         self.prompt: Prompt = _on_cpu(Prompt(_padded(tokens, width), encoder_inputs, to_tree(caches), detects_language))
         mask = request.inputs.get("decoder_attention_mask" if has_encoder else "attention_mask")
@@ -100,7 +105,9 @@ class Inputs:
             [length in processor.lengths for processor in self._request.processors], dtype=torch.bool
         )
         per_token = {name: x[..., columns].contiguous() for name, x in self._per_token.items()}
-        return Step(self._mask, torch.tensor(length - 1), applies, per_token)
+        return Step(
+            self._mask, torch.tensor(length - 1), applies, [x.data for x in self._request.processors], per_token
+        )
 
 
 def _padded_text(inputs: dict[str, Any], limit: int) -> dict[str, Any]:

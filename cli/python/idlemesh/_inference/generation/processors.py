@@ -39,14 +39,18 @@ class Processor(NamedTuple):
     settings: tuple[Any, ...] = ()
     lengths: range = _ALWAYS
     """The lengths of the text at which it applies. They are data, so prompts of many lengths share a graph."""
+    data: tuple[Tensor, ...] = ()
+    """Further arguments, which differ from batch to batch."""
 
     def key(self) -> tuple[Any, ...]:
         return self.function, self.settings, self.lengths == _ALWAYS
 
 
-def process(processors: Sequence[Processor], scores: Tensor, text: Text, applies: Tensor) -> Tensor:
+def process(
+    processors: Sequence[Processor], scores: Tensor, text: Text, applies: Tensor, data: Sequence[Any]
+) -> Tensor:
     for i, processor in enumerate(processors):
-        processed = processor.function(scores, text, *processor.settings)
+        processed = processor.function(scores, text, *processor.settings, *data[i])
         scores = processed if processor.lengths == _ALWAYS else torch.where(applies[i], processed, scores)
     return scores
 
@@ -70,7 +74,7 @@ def _force(scores: Tensor, _: Text, *tokens: int) -> Tensor:
     return torch.where(_indicator(scores, tokens), 0.0, -math.inf).expand_as(scores)
 
 
-def _penalize_repetition(scores: Tensor, text: Text, penalty: float, start: int) -> Tensor:
+def _penalize_repetition(scores: Tensor, text: Text, penalty: float, start: Tensor) -> Tensor:
     positions = torch.arange(text.tokens.shape[1])
     counts = _scattered(scores, text.tokens, (positions >= start) & (positions < text.length))
     return torch.where(counts > 0, torch.where(scores < 0, scores * penalty, scores / penalty), scores)
@@ -132,6 +136,12 @@ def _only(length: int) -> range:
     return range(length, length + 1)
 
 
+def _repetition_penalty(original: Any) -> Processor:
+    start = original.prompt_ignore_length  # Version 5 has one for each row, which skips its padding.
+    starts = torch.as_tensor(0 if start is None else start).cpu().reshape(-1, 1)
+    return Processor(_penalize_repetition, (original.penalty,), data=(starts,))
+
+
 _CONVERSIONS: dict[str, Callable[[Any], Processor]] = {
     "MinLengthLogitsProcessor": lambda x: Processor(_suppress, _tokens(x.eos_token_id), range(x.min_length)),
     "MinNewTokensLengthLogitsProcessor": lambda x: Processor(
@@ -143,9 +153,7 @@ _CONVERSIONS: dict[str, Callable[[Any], Processor]] = {
     ),
     "ForcedBOSTokenLogitsProcessor": lambda x: Processor(_force, _tokens(x.bos_token_id), _only(1)),
     "ForcedEOSTokenLogitsProcessor": lambda x: Processor(_force, _tokens(x.eos_token_id), _only(x.max_length - 1)),
-    "RepetitionPenaltyLogitsProcessor": lambda x: Processor(
-        _penalize_repetition, (x.penalty, x.prompt_ignore_length or 0)
-    ),
+    "RepetitionPenaltyLogitsProcessor": _repetition_penalty,
     "NoRepeatNGramLogitsProcessor": lambda x: Processor(_ban_ngrams, (x.ngram_size,)),
     "SequenceBiasLogitsProcessor": lambda x: Processor(_bias_sequences, tuple(x.sequence_bias.items())),
     "NoBadWordsLogitsProcessor": lambda x: Processor(_bias_sequences, tuple(x.sequence_bias.items())),
@@ -175,7 +183,6 @@ def _is_ordinary(x: Any) -> bool:
         type(x).__module__.startswith("transformers.")
         and getattr(x, "filter_value", -math.inf) == -math.inf
         and getattr(x, "min_tokens_to_keep", 1) == 1
-        and not isinstance(getattr(x, "prompt_ignore_length", None), Tensor)
     )
 
 

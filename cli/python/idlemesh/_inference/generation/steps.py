@@ -10,6 +10,7 @@ from ..._base.errors import Unsupported
 from ..._base.tree import flatten
 from .cache import fixed_layers, from_tree, has_only_attention, reserve, seek, to_tree
 from .inputs import Prompt, Step
+from .positions import PositionRanges
 from .processors import Text, process
 from .request import CACHE_NAMES, UNKNOWN_LANGUAGE, Request, parameters_of
 
@@ -60,7 +61,8 @@ def decode(model: Any, step: Step, state: Decoding) -> tuple[Tensor, Decoding]:
     if has_only_attention(cache):  # A recurrent layer takes the mask's last column for that of the token.
         mask = mask * (torch.arange(mask.shape[1]) <= last)
     token = state.tokens.index_select(1, last).long()
-    output = _forward(model, token, mask, last, **step.per_token, **(state.carried | {name: cache}))
+    with PositionRanges(step.position, last=mask.shape[1] - 2):
+        output = _forward(model, token, mask, last, **step.per_token, **(state.carried | {name: cache}))
     seek(output[name], 0)
     carried = state.carried | {name: to_tree(output[name])}
     if _form(carried) != _form(state.carried):
@@ -71,7 +73,7 @@ def decode(model: Any, step: Step, state: Decoding) -> tuple[Tensor, Decoding]:
 def append(request: Request, step: Step, logits: Tensor, state: Decoding) -> Decoding:
     """Chooses the next token of each row."""
     length = step.position + 1
-    scores = process(request.processors, logits, Text(state.tokens.long(), length), step.applies)
+    scores = process(request.processors, logits, Text(state.tokens.long(), length), step.applies, step.processor_data)
     if request.samples:  # This is the Gumbel-max trick.
         scores = scores - torch.empty_like(scores).exponential_().log()
     token = torch.where(state.finished > 0, request.pad_token, scores.argmax(-1, keepdim=True).float())
