@@ -14,7 +14,14 @@ import pytest
 from campaigns import published
 from processes import ROOT
 
-PAGES = "docs/python.md", "docs/python-checkpoints.md", "docs/python-scale.md", "docs/python-trainer.md", "README.md"
+PAGES = (
+    "docs/python.md",
+    "docs/python-checkpoints.md",
+    "docs/python-scale.md",
+    "docs/python-generate.md",
+    "docs/python-trainer.md",
+    "README.md",
+)
 PAGES += ("docs/python-lightning.md",)
 
 
