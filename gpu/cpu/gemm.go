@@ -124,6 +124,7 @@ func (o *call) multiply(p matmul, l int) {
 type grid struct {
 	rowBlocks, colBlocks, height, width int
 	panels                              int // if not zero, the blocks share this many panels evenly and ignore width
+	panelWidth                          int
 }
 
 // nr is the number of columns in a packed panel of B.
@@ -140,7 +141,7 @@ func (o *call) gridBlock(i int) (p matmul, r0, r1, c0, c1 int) {
 	r1, c1 = min(p.m, r0+g.height), min(p.n, c0+g.width)
 	if g.panels > 0 {
 		j := i % g.colBlocks
-		c0, c1 = j*g.panels/g.colBlocks*nr, min(p.n, (j+1)*g.panels/g.colBlocks*nr)
+		c0, c1 = j*g.panels/g.colBlocks*g.panelWidth, min(p.n, (j+1)*g.panels/g.colBlocks*g.panelWidth)
 	}
 	if p.a.half == nil && p.b.half == nil {
 		return p, r0, r1, c0, c1

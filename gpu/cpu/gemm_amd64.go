@@ -39,8 +39,12 @@ func (o *call) tasks(m, n, k, l int) grid {
 		if work > 1<<27 {
 			want *= 2
 		}
+		narrowest := 256
+		if !o.p.hasContiguousRows() { // Each task transposes its rows of A, which costs more than packing B.
+			narrowest = max(narrowest, min(m, n)/2)
+		}
 		for down*across*l < want && (m/down > 2*cachedRows || n/across > 4*nr) {
-			if n/across > 256 || m/down <= cachedRows {
+			if n/across > narrowest || m/down <= cachedRows {
 				across *= 2
 			} else {
 				down *= 2
@@ -54,10 +58,25 @@ func (o *call) tasks(m, n, k, l int) grid {
 	g.rowBlocks, g.colBlocks = ceilDiv(m, g.height), ceilDiv(n, g.width)
 	if p := &o.p; p.hasContiguousRows() && p.a.half == nil && p.b.half == nil {
 		// A direct task packs narrow blocks anyway. As tasks of their own, they let a fast thread help a slow one.
-		g.panels = ceilDiv(n, nr)
-		g.colBlocks = min(g.panels, g.colBlocks*ceilDiv(g.width, p.blockColumns(g.height)))
+		g.panels, g.panelWidth = ceilDiv(n, nr), nr
+		columns := p.blockColumns(g.height)
+		least := g.colBlocks
+		g.colBlocks = min(g.panels, least*ceilDiv(g.width, columns))
+		if o.avx512 {
+			g.useWholeTiles(n, max(least, ceilDiv(n, columns)))
+		}
 	}
 	return g
+}
+
+// useWholeTiles divides n columns into blocks that fill the widest microkernel, which is a fifth faster than the next.
+// It leaves a matrix alone whose few tiles the threads could not share evenly.
+func (g *grid) useWholeTiles(n, blocks int) {
+	const width, leastTiles = maxWidePanels * nr, 8
+	tiles := ceilDiv(n, width)
+	if tiles >= max(blocks, leastTiles) {
+		g.colBlocks, g.panels, g.panelWidth = blocks, tiles, width
+	}
 }
 
 // task computes block i of the grid. It accumulates directly in Dst, unless a nonzero beta needs Dst's old values.

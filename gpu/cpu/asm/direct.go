@@ -160,9 +160,9 @@ func (d *direct) multiply(b, stride reg.Register) {
 }
 
 // multiplyPanels is multiply for AVX-512. It prefetches all rows of the next strip, and a line of the next B for each
-// panel. A tile's operands exceed the L1 cache, and the hardware does not fetch their ten streams from L2 in time.
+// panel. The widest tile also prefetches its own B from L2, which would slow a narrower one down.
 func (d *direct) multiplyPanels(b, stride reg.Register) {
-	const stepsAheadA, stepsAheadB = 24, 6
+	const stepsAhead = 6
 	k, panel, aheadB, aheadStride := word("k"), word("k"), word("nextB"), inBytes("nextBStride")
 	SHLQ(Imm(6), panel)
 	bases, aheads, panels := rowPointers(word("a"), stride), rowPointers(word("nextA"), stride), rowPointers(b, panel)
@@ -174,14 +174,15 @@ func (d *direct) multiplyPanels(b, stride reg.Register) {
 		for u := range steps {
 			if u < 6 {
 				PREFETCHT1(rowOf(aheads, stride, u))
-				PREFETCHT0(rowOf(bases, stride, u).Offset(4 * stepsAheadA))
 			}
 			if steps > 1 && u < d.wide {
 				PREFETCHT1(at(aheadB, 16*u))
 			}
 			for j, r := range bs {
 				VMOVUPS(rowOf(panels, panel, j).Offset(64*u), r)
-				PREFETCHT0(rowOf(panels, panel, j).Offset(64 * (u + stepsAheadB)))
+				if d.wide == 4 {
+					PREFETCHT0(rowOf(panels, panel, j).Offset(64 * (u + stepsAhead)))
+				}
 			}
 			for i := range d.rows {
 				VBROADCASTSS(rowOf(bases, stride, i).Offset(4*u), as[i%2])
