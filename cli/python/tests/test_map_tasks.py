@@ -5,6 +5,7 @@ import itertools
 import idlemesh
 import numpy as np
 import pytest
+import torch
 import tokenizers
 import transformers as T
 from nested import assert_same
