@@ -1,4 +1,4 @@
-"""Draws tiny decoders and encoder-decoders of transformers, and compares their greedy tokens on the mesh with their own.
+"""Draws tiny decoders and encoder-decoders of transformers, and compares their tokens on the mesh with their own.
 
 A name is left out if its configuration does not shrink, or if transformers cannot generate with it. The script fails if
 a model gives other tokens, if it fails without a refusal, or if more than a quarter are refused.

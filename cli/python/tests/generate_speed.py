@@ -1,8 +1,8 @@
 """Compares generate with that of transformers in float32, on two threads, for batches of 16 prompts.
 
-The first ratio is that of a whole call for one batch, with its comparison, tracing, upload and download. The second is that
-of each further batch. Each round compares two calls with transformers just before and after them, and checks the tokens.
-Round 0 also compiles the runner, uploads the weights and fills the package's cache.
+The first ratio is that of a whole call for one batch, with its comparison, tracing, upload and download. The second is
+that of each further batch. Each round compares two calls with transformers just before and after them, and checks the
+tokens. Round 0 also compiles the runner, uploads the weights and fills the package's cache.
 """
 
 import argparse
@@ -16,7 +16,7 @@ import transformers as T
 from language_models import PUBLISHED, published_case
 from processes import temporary_mesh
 
-THREADS, PROMPTS = 2, 16
+PROMPTS = 16
 
 
 def timed(results):
@@ -49,9 +49,11 @@ def main():
     parser.add_argument("--models", nargs="+", choices=PUBLISHED, default=PUBLISHED)
     parser.add_argument("--tokens", type=int, default=200, help="that each prompt gets")
     parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--threads", type=int, default=2)
     args = parser.parse_args()
-    os.sched_setaffinity(0, sorted(os.sched_getaffinity(0))[-THREADS:])
-    torch.set_num_threads(THREADS)
+    os.sched_setaffinity(0, sorted(os.sched_getaffinity(0))[-args.threads :])
+    torch.set_num_threads(args.threads)
+    T.logging.disable_progress_bar()
     T.logging.set_verbosity_error()
     print(
         "| model | round | s, transformers | s, one batch | speed ratio | s, further batch | speed ratio | equal rows |"

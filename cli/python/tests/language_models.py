@@ -1,4 +1,4 @@
-"""Builds language models and their prompts. The tiny ones have large weights, so that each token depends on the text."""
+"""Builds language models and their prompts. The tiny ones have large weights, so each token depends on the text."""
 
 import torch
 import transformers as T

@@ -1,7 +1,7 @@
 """Runs the evaluations of a Seq2SeqTrainer with predict_with_generate.
 
-The losses come from the job that trains. Further jobs generate the tokens, and read the trained weights among that job's
-outputs. The trainer's own prediction_step then gets both in place of the model's results.
+The losses come from the job that trains. Further jobs generate the tokens, and read the trained weights among that
+job's outputs. The trainer's own prediction_step then gets both in place of the model's results.
 """
 
 import functools

@@ -44,7 +44,7 @@ def generate(
         **arguments: Those of model.generate, such as max_new_tokens, and the flags in JobOptions.
 
     Returns:
-        An iterator that submits nothing before the first result is requested. Its quote assumes that no text ends early.
+        An iterator that submits nothing before the first result is requested. Its quote is for the longest texts.
 
     Raises:
         InvalidInput: An argument or a batch is wrong.

@@ -134,8 +134,8 @@ func (m *Machine) Assign(variables, values []*Value) {
 	}
 }
 
-// WriteSlice overwrites a slice of dst, which is a dense view of a variable, and returns dst. The slice has the shape of
-// src. Its start along the axis may differ in each replay, as the position in a KV cache does.
+// WriteSlice overwrites a slice of dst, which is a dense view of a variable, and returns dst. The slice has the shape
+// of src. Its start along the axis may differ in each replay, as the position in a KV cache does.
 func (m *Machine) WriteSlice(dst, src *Value, axis int, start *Value) *Value {
 	axis = dst.Axis(axis)
 	if !m.isVariable(dst) || !dst.IsDense() || start.Len() != 1 {

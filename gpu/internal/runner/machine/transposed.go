@@ -22,10 +22,11 @@ func (m *Machine) prepackable(b *Value) *Value {
 		own := &storage{heavy: true, constant: true, refs: 1, block: m.newBuffer(4 * uint64(s.len))}
 		s.transposed = newValue(b.Type, b.Shape, own)
 		m.submit(kernel.Command{
-			Op: kernel.Binary, Dst: m.operand(s.transposed), A: kernel.Operand{Buffer: loaded.buffer}, B: m.operand(m.one),
-			M: 1, N: 1, K: uint32(depth), L: uint32(columns),
+			Op: kernel.Binary, Dst: m.operand(s.transposed), A: kernel.Operand{Buffer: loaded.buffer},
+			B: m.operand(m.one), M: 1, N: 1, K: uint32(depth), L: uint32(columns),
 			Params: [10]uint32{
-				kernel.BinaryFunction: kernel.Times, kernel.BinaryLastStrideA - 1: 1, kernel.BinaryLastStrideA: uint32(depth),
+				kernel.BinaryFunction:        kernel.Times,
+				kernel.BinaryLastStrideA - 1: 1, kernel.BinaryLastStrideA: uint32(depth),
 			},
 		})
 		m.freeBuffer(loaded.buffer)

@@ -1,7 +1,7 @@
 """Compares the first logits of the steps with those of the model's own generate, on a small part of a batch.
 
-The steps call the model otherwise than generate does: with padding, and with a cache of a fixed length. A model whose code
-assumes anything else would give wrong tokens without an error.
+The steps call the model otherwise than generate does: with padding, and with a cache of a fixed length. A model whose
+code assumes anything else would give wrong tokens without an error.
 """
 
 import copy

@@ -1,7 +1,7 @@
 """Has a form of each of transformers' logits processors whose shapes are the same in every step.
 
-The originals read the length of the text in Python, and sort or scatter whole vocabularies, which the runner does off the
-device. These take the length as a tensor, and leave the scores on the device.
+The originals read the length of the text in Python, and sort or scatter whole vocabularies, which the runner does off
+the device. These take the length as a tensor, and leave the scores on the device.
 """
 
 import math
@@ -112,7 +112,7 @@ def _top_k(scores: Tensor, _: Text, k: int) -> Tensor:
 
 
 def _top_p(scores: Tensor, _: Text, p: float, k: int = sys.maxsize) -> Tensor:
-    """Keeps the fewest of the best k tokens that have the share p of their probability, and those that tie with them."""
+    """Keeps the fewest of the best k tokens that have the share p of their probability, and any ties."""
     gaps = scores - scores.amax(-1, keepdim=True)
     candidates = gaps.topk(k).values if k < scores.shape[1] else gaps
     probabilities = candidates.softmax(-1)

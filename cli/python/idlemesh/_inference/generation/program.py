@@ -64,7 +64,7 @@ class StepGraphs:
         program.types = {SCRIPT_INPUT: np.dtype(np.int64), DATA_INPUT: np.dtype(np.float32)}
 
     def add(self, recording: Recording, from_data: int) -> int:
-        """Returns the number of a new graph. Its first inputs come from the step's data, and the others are the state."""
+        """Returns the number of a new graph. Its first inputs are the step's data, and the others are the state."""
         program = self._program
         batch = [x for x in recording.inputs if x.source == "batch"]
         names = [f"{program.prefix}operand {i}" for i in range(len(batch))]
@@ -101,7 +101,7 @@ class StepGraphs:
         ]
 
     def _store(self, variables: Sequence[str], values: Sequence[str], sizes: Sequence[int]) -> list[onnx.Node]:
-        """Returns nodes that write the values. The last keeps the others from being pruned, and gives the first value."""
+        """Writes the values. The last node keeps the others from being pruned, and gives the first value."""
         prefix, zero = self._program.prefix, self._program.constants.number(0)
         copies, writes = [], []
         for variable, value, size in zip(variables, values, sizes):
