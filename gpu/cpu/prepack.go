@@ -34,9 +34,13 @@ func (b *Backend) prepack(stop <-chan struct{}, cmds []kernel.Command) {
 	var spare []float32
 	for i := range cmds {
 		c := &cmds[i]
-		for _, h := range [...]kernel.Buffer{c.Dst.Buffer, c.A.Buffer, c.C.Buffer} {
-			b.unpackLocked(h)
+		// A command on its own may fill a matrix before its first use, as Write does. In a longer list, later commands
+		// could have the buffer rearranged before this one has run.
+		if len(cmds) > 1 || b.layouts[c.Dst.Buffer].n != 0 {
+			b.unpackLocked(c.Dst.Buffer)
 		}
+		b.unpackLocked(c.A.Buffer)
+		b.unpackLocked(c.C.Buffer)
 		if l := &b.layouts[c.B.Buffer]; !isPrepackable(c, len(b.bufs[c.B.Buffer])) || l.n != 0 && l.n != int(c.N) {
 			b.unpackLocked(c.B.Buffer)
 		} else if l.n == 0 {

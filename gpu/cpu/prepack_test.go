@@ -60,3 +60,31 @@ func TestPrepackingCannotBeObserved(t *testing.T) {
 		})
 	}
 }
+
+func TestMatrixThatACommandFillsIsPrepackedOnlyByALaterList(t *testing.T) {
+	const n = 256
+	dst, a, weights := kernel.Operand{Buffer: 1}, kernel.Operand{Buffer: 2}, kernel.Operand{Buffer: 3}
+	fill := kernel.Command{Op: kernel.Copy, Dst: weights, A: a, M: n, N: n}
+	gemm := kernel.Command{Op: kernel.Gemm, Dst: dst, A: a, B: weights, M: 2, N: n, K: n}
+	for _, c := range []struct {
+		lists  [][]kernel.Command
+		packed bool
+	}{
+		{[][]kernel.Command{{fill}, {gemm, gemm}}, true},
+		{[][]kernel.Command{{fill, gemm, gemm}}, false},
+		{[][]kernel.Command{{gemm, gemm}, {fill}}, false},
+	} {
+		d := New(0)
+		for range 3 {
+			d.Alloc(4 * n * n)
+		}
+		for _, list := range c.lists {
+			if err := d.Launch(nil, list); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if got := d.layouts[weights.Buffer].packed; got != (c.packed && d.readsPrepacked()) {
+			t.Errorf("%v: packed is %v", c.lists, got)
+		}
+	}
+}
