@@ -55,7 +55,7 @@ def test_prompts_of_similar_lengths_share_two_graphs(limit, monkeypatch):
 
 def test_penalties_treat_the_padding_of_a_prompt_as_transformers_does():
     model = mistral()
-    settings = {"repetition_penalty": 3.0, "no_repeat_ngram_size": 2, "sequence_bias": [[[0], 4.0]], "min_length": 12}
+    settings = {"repetition_penalty": 3.0, "no_repeat_ngram_size": 2, "sequence_bias": {(0,): 4.0}, "min_length": 12}
     assert_same_tokens(model, [prompts(model, 3, n) for n in (6, 9, 12)], max_new_tokens=12, **settings)
 
 
