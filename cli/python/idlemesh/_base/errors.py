@@ -72,7 +72,7 @@ def warn(message: str) -> None:
     """Issues a UserWarning at the line that has called the package."""
     level, outermost = 1, 1
     frame: FrameType | None = sys._getframe()
-    while frame is not None:
+    while frame is not None and frame.f_globals.get("__name__") != "runpy":  # The launcher lies beyond runpy.
         if frame.f_code.co_filename.startswith(PACKAGE + os.sep):
             outermost = level
         frame, level = frame.f_back, level + 1

@@ -6,7 +6,9 @@ import os
 import sys
 import sysconfig
 from collections.abc import Iterable, Iterator
+from contextlib import suppress
 from enum import Enum, auto
+from pathlib import Path
 from types import FrameType
 
 PACKAGE = os.path.dirname(os.path.dirname(__file__))
@@ -14,6 +16,19 @@ PACKAGE = os.path.dirname(os.path.dirname(__file__))
 
 Location = tuple[tuple[str, int], ...]
 """File names and line numbers, the outermost call first."""
+
+# These libraries often run from a clone. The file tells each from a package of the user's that has the same name.
+_LANDMARKS = {
+    "accelerate": "accelerator.py",
+    "diffusers": "configuration_utils.py",
+    "lightning": "fabric/fabric.py",
+    "peft": "peft_model.py",
+    "sentence_transformers": "cross_encoder/__init__.py",
+    "timm": "layers/__init__.py",
+    "torch": "torch_version.py",
+    "transformers": "modeling_utils.py",
+    "trl": "trainer/sft_trainer.py",
+}
 
 
 class _Author(Enum):
@@ -26,13 +41,36 @@ class _Author(Enum):
 def _author(file: str) -> _Author:
     if file.startswith((PACKAGE + os.sep, "<frozen", "<eval_with_key>")):
         return _Author.PLUMBING
-    parts = file.split(os.sep)
-    for i, part in enumerate(parts):
-        if part in ("site-packages", "dist-packages"):
-            package, *inner = parts[i + 1 :]
-            is_private = any(name.startswith("_") or name in ("autograd", "overrides.py") for name in inner)
-            return _Author.PLUMBING if package == "torch" and is_private else _Author.LIBRARY
+    parts = _within_library(Path(file))
+    if parts:
+        package, *inner = parts
+        is_private = any(name.startswith("_") or name in ("autograd", "overrides.py") for name in inner)
+        return _Author.PLUMBING if package == "torch" and is_private else _Author.LIBRARY
     return _Author.PLUMBING if file.startswith(sysconfig.get_path("stdlib")) else _Author.USER
+
+
+def _within_library(file: Path) -> tuple[str, ...]:
+    """Returns the parts of a path from its library's top-level name on, or nothing if it is in no library."""
+    for i, part in enumerate(file.parts):
+        if part in ("site-packages", "dist-packages"):
+            return file.parts[i + 1 :]
+    for directory in file.parents:
+        inner = file.relative_to(directory)
+        landmark = _LANDMARKS.get(inner.parts[0])
+        is_clone = landmark is not None and os.path.isfile(directory / inner.parts[0] / landmark)
+        if is_clone or inner.as_posix() in _installed_in(directory):
+            return inner.parts
+    return ()
+
+
+@functools.cache
+def _installed_in(directory: Path) -> set[str]:
+    """Returns the relative paths of the files that an installer has put into a directory, as pip's --target does."""
+    files: set[str] = set()
+    with suppress(OSError):
+        for record in directory.glob("*.dist-info/RECORD"):
+            files.update(line.partition(",")[0] for line in record.read_text("utf-8", "replace").splitlines())
+    return files
 
 
 def is_users(file: str | None) -> bool:

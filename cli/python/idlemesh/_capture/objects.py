@@ -284,7 +284,7 @@ def _global_names(code: CodeType) -> tuple[str, ...]:
     return _names_in(code, ("_GLOBAL",))
 
 
-@functools.lru_cache(maxsize=2048)
+@functools.lru_cache(maxsize=1 << 16)  # Each snapshot visits all functions in turn, so a smaller cache would never hit.
 def _names_in(code: CodeType, suffixes: tuple[str, ...]) -> tuple[str, ...]:
     """Returns the names in the instructions whose opcodes end with one of the suffixes."""
 
