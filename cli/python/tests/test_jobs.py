@@ -35,3 +35,8 @@ def test_exceptions_name_the_cause(tmp_path):
     service.cancel()
     with pytest.raises(idlemesh.JobFailed, match="cancel"):
         service.wait()
+
+
+def test_quote_gives_a_range_only_if_the_prices_differ():
+    assert "for 1.000000 credits" in str(idlemesh.Quote(1, (1, 1), 3600, None))
+    assert "for 1.000000 to 2.000000 credits" in str(idlemesh.Quote(2, (1, 2), 3600, None))

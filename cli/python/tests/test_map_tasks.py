@@ -5,8 +5,8 @@ import itertools
 import idlemesh
 import numpy as np
 import pytest
-import torch
 import tokenizers
+import torch
 import transformers as T
 from nested import assert_same
 from PIL import Image

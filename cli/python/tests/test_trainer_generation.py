@@ -63,6 +63,13 @@ def test_beam_search_is_refused_before_anything_is_paid(tmp_path):
     assert not attachment.jobs
 
 
+@pytest.mark.filterwarnings("error:Using the model-agnostic default")
+def test_the_check_before_training_does_not_warn_of_a_missing_length(tmp_path):
+    trainer = seq2seq(tmp_path)
+    trainer.model.generation_config.update(max_length=T.GenerationConfig().max_length, max_new_tokens=None)
+    trainer_generation.Generation(trainer, idlemesh.attach(trainer)).check_training()
+
+
 @pytest.mark.campaign("pytorch")
 def test_whisper_with_lora_label_smoothing_and_checkpoints(tmp_path):
     settings = {"generation_max_length": 9, "save_strategy": "epoch", "label_smoothing_factor": 0.1}

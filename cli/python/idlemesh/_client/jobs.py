@@ -119,7 +119,8 @@ class Quote:
         if self.price is None:
             return f"{work}, at {self.rates[0]:.4g} to {self.rates[1]:.4g} credits per GPU-hour"
         digits = 9 if self.price[0] < 1e-4 else 6  # A batch can cost less than the ledger's smallest amount.
-        return f"{work} for {self.price[0]:.{digits}f} to {self.price[1]:.{digits}f} credits"
+        low, high = (f"{x:.{digits}f}" for x in self.price)
+        return f"{work} for {low} credits" if low == high else f"{work} for {low} to {high} credits"
 
 
 def _range(ends: Sequence[float] | None, factor: float = 1) -> tuple[float, float] | None:

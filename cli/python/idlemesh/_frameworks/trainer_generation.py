@@ -7,6 +7,7 @@ job's outputs. The trainer's own prediction_step then gets both in place of the 
 import functools
 import io
 import tempfile
+import warnings
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -78,7 +79,9 @@ class Generation:
             data = next(iter(data.values()))
         settings = {"max_length": trainer.args.generation_max_length, "num_beams": trainer.args.generation_num_beams}
         if hasattr(data, "__len__") and len(data):  # A stream may not give its first batch again.
-            with replacing(trainer, _gen_kwargs=settings):
+            with replacing(trainer, _gen_kwargs=settings), warnings.catch_warnings():
+                # The script may yet pass a length to evaluate or predict.
+                warnings.filterwarnings("ignore", "Using the model-agnostic default")
                 self._check([next(iter(trainer.get_test_dataloader(data)))])
         random.restore()
 
