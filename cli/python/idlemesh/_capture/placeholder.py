@@ -5,6 +5,8 @@ from collections.abc import Hashable
 from typing import Any, NamedTuple, NoReturn
 
 import torch
+from torch._subclasses.fake_tensor import FakeTensor, FakeTensorMode
+from torch.utils._mode_utils import no_dispatch
 
 from .._base.errors import Unsupported
 from .._base.source import Location, describe, here
@@ -45,6 +47,12 @@ class Layout(NamedTuple):
     def empty(self) -> torch.Tensor:
         """Returns a tensor with this layout. Its memory costs nothing until it is written."""
         return torch.empty(self.end(), dtype=self.dtype).as_strided(self.shape, self.stride, self.offset)
+
+    def fake(self, mode: FakeTensorMode) -> FakeTensor:
+        """Is like empty within the mode, but saves two passes through its slow dispatch."""
+        with no_dispatch(), torch._C.DisableTorchFunction():
+            storage = torch.empty(self.end(), dtype=self.dtype, device="meta")
+            return FakeTensor(mode, storage.as_strided(self.shape, self.stride, self.offset), torch.device("cpu"))
 
 
 class Placeholder(torch.Tensor):

@@ -396,7 +396,8 @@ class Recorder(TorchDispatchMode):
     def _infer_anew(self, call: Call) -> Any:
         if torch.Tag.data_dependent_output in call.op.tags:
             return _NEEDS_VALUES
-        args, kwargs = arguments(call, lambda n: self.recording.layouts[n].empty(), self.recording.scalars.__getitem__)
+        operands, scalars = self.recording.layouts, self.recording.scalars
+        args, kwargs = arguments(call, lambda n: operands[n].fake(self._fake_mode), scalars.__getitem__)
         if call.op.__name__.startswith("_grouped_mm."):
             return _grouped_mm_layout(*args)
         try:
