@@ -120,6 +120,8 @@ func effects(t entryContext, e record.Entry) (Effects, error) {
 		return upgrade(t, *e.Upgrade)
 	case record.TypeRewind:
 		return rewind(t, e)
+	case record.TypeDelivered:
+		return deliver(t, *e.Delivered)
 	case record.TypeMembership:
 		return changeMembers(t, e)
 	case record.TypeCheck, record.TypeAppeal, record.TypeRuling, record.TypeBan, record.TypeObservation,

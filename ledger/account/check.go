@@ -55,7 +55,7 @@ func applyCheck(t entryContext, c record.Check) (Effects, error) {
 	}
 	job, err := t.Job(l.Job)
 	if err == nil {
-		err = cmp.Or(validateCheck(t, c, l, job), validateOrder(t, c, job))
+		err = cmp.Or(validateVerdict(t, c, job), validateCheck(t, c, l, job), validateOrder(t, c, job))
 	}
 	if err != nil {
 		return Effects{}, err
@@ -98,31 +98,16 @@ func (f *Effects) endCheck(t entryContext, c record.Check, l Lease, job Job, ref
 	}
 	price, err := f.chargeTenant(t, c, l, job)
 	if err == nil {
+		price, err = priceOfDraw(t, c, job, price)
+	}
+	if err == nil {
 		err = f.payFromFunds(t, c, l, price, refund.byMesh)
 	}
 	return err
 }
 
-// endCheckAtLevelTrust is like endCheck, but the fees pay the checker as far as they reach.
-func (f *Effects) endCheckAtLevelTrust(t entryContext, c record.Check, l Lease, job Job, refund repayment) error {
-	price, errPrice := f.chargeTenant(t, c, l, job)
-	to, errPayee := checkerAccount(t, c)
-	fees, err := t.Balance(ID{Kind: Fees})
-	if err = cmp.Or(errPrice, errPayee, err); err != nil {
-		return err
-	}
-	pay := min(price, fees.Free()-refund.byMesh)
-	f.move(Post, ID{Kind: Fees}, to, pay)
-	if c.Result == record.CheckFailed {
-		err = f.openFinding(t, c, l, refund.byProvider, l.Paid+pay)
-	}
-	return cmp.Or(err, f.endAwaitedCheck(t, l))
-}
-
 func validateCheck(t entryContext, c record.Check, l Lease, job Job) error {
 	switch {
-	case !isGateway(t, t.by) || !job.Terms.HasGateway(t.by) && t.by != job.supervisor():
-		return rejectf(ErrAuthor, "only a gateway of the job can record a check")
 	case c.Job != l.Job || c.Provider != l.Provider:
 		return rejectf(ErrEntry, "the check and its lease name different jobs or providers")
 	case job.Terms.Check == record.Unchecked || l.State == Running:

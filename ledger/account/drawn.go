@@ -9,59 +9,186 @@ import (
 // A settlement reveals that its task will be checked. The rules in this file keep the provider from taking the payout
 // or its collateral away before the verdict arrives.
 
-// awaitedChecks counts an account's drawn leases that have no check yet. Only today's and yesterday's count, so a
-// gateway that never writes a check locks the collateral for at most two days.
-type awaitedChecks struct {
-	Day    uint32    `cbor:"1,keyasint"`
-	Counts [2]uint32 `cbor:"2,keyasint"` // leases drawn on Day, and on the day before
+// A Draw is the stored state of a drawn lease.
+type Draw struct {
+	// Deadline is when the evidence and the verdict are due.
+	Deadline  record.Millis `cbor:"1,keyasint"`
+	Delivered bool          `cbor:"2,keyasint,omitempty"`
+	Share     uint32        `cbor:"3,keyasint,omitempty"` // see record.Delivered
+	Held      record.Amount `cbor:"4,keyasint,omitempty"` // the pay without the fee, which waits in the holdback
+	Ended     bool          `cbor:"5,keyasint,omitempty"` // the lease has its verdict
 }
 
-func awaitedChecksOf(t entryContext, of record.NodeID) (w awaitedChecks, err error) {
-	err = t.Fact(Name{FactAwaitedChecks, of}, &w)
-	switch today := Day(t.now); today {
-	case w.Day:
-	case w.Day + 1:
-		w = awaitedChecks{today, [2]uint32{1: w.Counts[0]}}
-	default:
-		w = awaitedChecks{Day: today}
+// IsOpen reports whether the lease was drawn and awaits its verdict.
+func (d Draw) IsOpen() bool { return d.Deadline != 0 && !d.Ended }
+
+// IsAbandoned reports whether the job's gateways have let the deadline pass, so that anyone may record DefaultResult.
+// They get as long as keepers get for a ruling, or a provider that withholds its evidence could forestall its fine.
+func (d Draw) IsAbandoned(now record.Millis) bool {
+	return d.IsOpen() && now > d.Deadline+record.Judging
+}
+
+// DefaultResult returns the verdict on an abandoned draw. It pays exactly for delivered work, and fines nobody.
+func (d Draw) DefaultResult() record.CheckResult {
+	if d.Delivered {
+		return record.CheckSkipped
 	}
-	return w, err
+	return record.CheckSuspect
 }
 
-// awaitCheck marks the lease that an entry settles as drawn. It returns how much of the given earnings is held back
-// until the check.
-func (f *Effects) awaitCheck(t entryContext, earned record.Amount) (record.Amount, error) {
+// OpenDraws holds the totals of an account's draws that have no verdict.
+type OpenDraws struct {
+	Undelivered DrawTotal `cbor:"1,keyasint,omitzero"`
+	Delivered   DrawTotal `cbor:"2,keyasint,omitzero"`
+}
+
+// A DrawTotal sums up some draws.
+type DrawTotal struct {
+	Count uint32        `cbor:"1,keyasint"`
+	Held  record.Amount `cbor:"2,keyasint"`
+}
+
+// Sum returns the total of all open draws.
+func (o OpenDraws) Sum() DrawTotal {
+	return DrawTotal{o.Undelivered.Count + o.Delivered.Count, o.Undelivered.Held + o.Delivered.Held}
+}
+
+// totalOf returns the total that counts an open draw.
+func (o *OpenDraws) totalOf(d Draw) *DrawTotal {
+	if d.Delivered {
+		return &o.Delivered
+	}
+	return &o.Undelivered
+}
+
+func drawOf(s State, lease record.Ref) (d Draw, _ error) {
+	err := s.Fact(Name{FactDraw, lease}, &d)
+	return d, err
+}
+
+func openDrawsOf(s State, account record.NodeID) (o OpenDraws, _ error) {
+	err := s.Fact(Name{FactDraws, account}, &o)
+	return o, err
+}
+
+// setDraw stores the draw of the entry's lease, and keeps the totals of its provider's account in step.
+func (f *Effects) setDraw(s State, l Lease, d Draw) error {
+	was, errDraw := drawOf(s, f.Lease)
+	open, errOpen := openDrawsOf(s, l.account())
+	if was.IsOpen() {
+		total := open.totalOf(was)
+		*total = DrawTotal{total.Count - 1, total.Held - was.Held}
+	}
+	if d.IsOpen() {
+		total := open.totalOf(d)
+		*total = DrawTotal{total.Count + 1, total.Held + d.Held}
+	}
+	f.setFact(FactDraw, f.Lease, d)
+	f.setFact(FactDraws, l.account(), open)
+	return cmp.Or(errDraw, errOpen)
+}
+
+// awaitCheck marks the lease that an entry settles as drawn. Its pay would be split into the given earnings and
+// holdback. The result is the part of the earnings that is held until the check.
+func (f *Effects) awaitCheck(t entryContext, earned, held record.Amount) (record.Amount, error) {
 	l := f.LeaseAfter
 	l.DrawnOn = Day(t.now)
-	if t.Mesh().Params.Newcomers.Held > 0 {
-		l.Withheld = earned
+	switch level, err := levelOf(t); {
+	case err != nil:
+		return 0, err
+	case level < record.LevelDelivery:
+		return f.awaitLegacyCheck(t, earned)
 	}
-	w, err := awaitedChecksOf(t, l.account())
-	w.Counts[0]++
-	f.setFact(FactAwaitedChecks, l.account(), w)
-	return l.Withheld, err
+	l.Withheld = earned
+	return earned, f.setDraw(t, *l, Draw{Deadline: t.now + record.DeliveryPeriod, Held: earned + held})
+}
+
+// deliver applies a Delivered entry. The entry is not indexed under the job, because tenants with older releases read
+// all of a job's entries.
+func deliver(t entryContext, e record.Delivered) (Effects, error) {
+	l, errLease := t.Lease(e.Lease)
+	job, errJob := t.Job(l.Job)
+	d, errDraw := drawOf(t, e.Lease)
+	switch err := cmp.Or(requireLevel(t, record.LevelDelivery, "a delivery"), errLease, errJob, errDraw); {
+	case err != nil:
+		return Effects{}, err
+	case d.Deadline == 0:
+		return Effects{}, rejectf(ErrUnknown, "the lease was not drawn")
+	case !isGatewayOf(t, job):
+		return Effects{}, rejectf(ErrAuthor, "only a gateway of the job can record a delivery")
+	case d.Delivered || d.Ended:
+		return Effects{}, rejectf(ErrDuplicate, "the lease was already delivered or checked")
+	case e.Share > 1e6:
+		return Effects{}, rejectf(ErrEntry, "a share of %d ppm is above 100 %%", e.Share)
+	}
+	d.Delivered, d.Share = true, e.Share
+	f := Effects{Lease: e.Lease}
+	err := f.setDraw(t, l, d)
+	return f, err
+}
+
+// isGatewayOf reports whether an entry's author is one of a job's gateways.
+func isGatewayOf(t entryContext, job Job) bool {
+	return isGateway(t, t.by) && (job.Terms.HasGateway(t.by) || t.by == job.supervisor())
+}
+
+// validateVerdict verifies that a check's author may record it, and that it pays for nothing undelivered.
+func validateVerdict(t entryContext, c record.Check, job Job) error {
+	d, err := drawOf(t, c.Lease)
+	byDefault := record.Check{Job: c.Job, Lease: c.Lease, Provider: c.Provider, Result: d.DefaultResult()}
+	switch {
+	case err != nil:
+		return err
+	case d.IsAbandoned(t.now) && c == byDefault:
+		return nil
+	case !isGatewayOf(t, job):
+		return rejectf(ErrAuthor, "only a gateway of the job can record a check")
+	case d.IsOpen() && !d.Delivered && c.Result == record.CheckSkipped:
+		return rejectf(ErrEntry, "a lease that was not delivered cannot be paid unchecked")
+	case d.Deadline != 0 && c.Result == record.CheckUnproven:
+		return rejectf(ErrEntry, "a lease that was drawn from feature level %d on cannot be unproven", record.LevelDelivery)
+	}
+	return nil
 }
 
 // endAwaitedCheck unlocks the collateral of a checked lease, and pays out what was withheld unless the result is
-// refunded. After a late check, that amount vests like other holdback.
+// refunded.
 func (f *Effects) endAwaitedCheck(t entryContext, l Lease) error {
-	age := Day(t.now) - l.DrawnOn
-	if l.DrawnOn == 0 || age > 1 {
+	d, err := drawOf(t, f.Lease)
+	switch {
+	case err != nil:
+		return err
+	case !d.IsOpen():
+		return f.endLegacyCheck(t, l)
+	}
+	d.Ended = true
+	return cmp.Or(f.setDraw(t, l, d), f.releaseWithheld(t, l))
+}
+
+// releaseWithheld pays out what was withheld until a lease's check, unless the result is refunded.
+func (f *Effects) releaseWithheld(s State, l Lease) error {
+	if l.Checked.Refunds() || l.Withheld == 0 {
 		return nil
 	}
-	w, err := awaitedChecksOf(t, l.account())
-	w.Counts[age] -= min(w.Counts[age], 1) // The count is gone if ledger time has left the day and was rewound.
-	f.setFact(FactAwaitedChecks, l.account(), w)
-	if err != nil || l.Checked.Refunds() || l.Withheld == 0 {
-		return err
-	}
-	provider, errProvider := AccountOf(t, l.account())
-	payee, errPayee := AccountOf(t, l.payee())
-	paid, err := f.take(t, l.Withheld, ID{Provider, payee}, ID{Holdback, provider})
+	provider, errProvider := AccountOf(s, l.account())
+	payee, errPayee := AccountOf(s, l.payee())
+	paid, err := f.take(s, l.Withheld, ID{Provider, payee}, ID{Holdback, provider})
 	var v Vesting
-	err = cmp.Or(errProvider, errPayee, err, t.Fact(Name{FactVesting, provider}, &v))
+	err = cmp.Or(errProvider, errPayee, err, s.Fact(Name{FactVesting, provider}, &v))
 	f.setFact(FactVesting, provider, v.release(paid[0]))
 	return err
+}
+
+// priceOfDraw returns what the check of a lease earns, given the price of a whole one.
+func priceOfDraw(t entryContext, c record.Check, job Job, whole record.Amount) (record.Amount, error) {
+	d, err := drawOf(t, c.Lease)
+	switch {
+	case !isGatewayOf(t, job): // Nobody has recomputed an abandoned draw.
+		return 0, err
+	case c.Parts > 0 && d.Share > 0:
+		return share(whole, d.Share), err
+	}
+	return whole, err
 }
 
 // release is like deduct, but lets the rest vest as if the amount had never been withheld.

@@ -65,6 +65,8 @@ const (
 	// ID.FactKey, and the zero key holds all that invitations have granted.
 	FactInvitedCredits
 	FactRewinds // FactRewinds counts the Rewind entries, as a uint32. Its key is zero.
+	FactDraw    // FactDraw stores the state of a lease that was drawn from LevelDelivery on, as a Draw.
+	FactDraws   // FactDraws stores the totals of an account's draws that have no verdict, as an OpenDraws.
 )
 
 // A Fact is a key-value pair that an entry writes to the state. The value must be encodable with record.Encode.

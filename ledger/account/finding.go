@@ -34,14 +34,19 @@ func (x Finding) DefaultVerdict() record.Verdict {
 // checkNoFindings rejects an entry that would take an account's collateral out of reach of a fine.
 func checkNoFindings(t entryContext, of record.NodeID) error {
 	var open uint32
+	draws, errDraws := openDrawsOf(t, of)
 	w, err := awaitedChecksOf(t, of)
-	switch err = cmp.Or(err, t.Fact(Name{FactOpenFindings, of}, &open)); {
+	awaited := draws.Delivered.Count + w.Counts[0] + w.Counts[1]
+	switch err = cmp.Or(err, errDraws, t.Fact(Name{FactOpenFindings, of}, &open)); {
 	case err != nil:
 	case open > 0:
 		err = rejectf(ErrEntry, "the bond and holdback are locked until the ruling on %d failed checks", open)
-	case w.Counts != [2]uint32{}:
+	case draws.Undelivered.Count > 0:
+		err = rejectf(ErrEntry, "the bond and holdback are locked until the node has delivered the evidence for %d results; "+
+			"put its device up for sale", draws.Undelivered.Count)
+	case awaited > 0:
 		err = rejectf(ErrEntry, "the bond and holdback are locked while %d results are being checked; try again later",
-			w.Counts[0]+w.Counts[1])
+			awaited)
 	}
 	return err
 }
@@ -126,10 +131,13 @@ func rule(t entryContext, e record.Entry) (Effects, error) {
 	return f, cmp.Or(err, f.countFindings(t, x.Provider, -1), f.endForfeit(t, l, r.Lease))
 }
 
-// fineOf returns the fine for a wrong result with the given payout.
+// fineOf returns the fine for a wrong result with the given payout. It spares the pay of open draws, which their
+// tenants may get back.
 func fineOf(s State, of record.NodeID, paid record.Amount) (record.Amount, error) {
-	have, err := collateral(s, of)
-	return min(share(have, s.Mesh().Params.Slash), MaxFine(paid)), err
+	have, errHave := collateral(s, of)
+	draws, errDraws := openDrawsOf(s, of)
+	have -= min(have, draws.Sum().Held)
+	return min(share(have, s.Mesh().Params.Slash), MaxFine(paid)), cmp.Or(errHave, errDraws)
 }
 
 // fine moves a provider's collateral to the insurance account. The accuser gets none of it, so a false accusation

@@ -140,7 +140,7 @@ func (f *Effects) pay(t entryContext, l Lease, amount record.Amount, drawn bool)
 	}
 	fee := min(share(amount, p.Fee), amount-held)
 	if drawn {
-		withheld, err := f.awaitCheck(t, amount-held-fee)
+		withheld, err := f.awaitCheck(t, amount-held-fee, held)
 		if err != nil {
 			return err
 		}

@@ -77,6 +77,18 @@ type Check struct {
 	Order *Signed[CheckOrder] `cbor:"20,keyasint,omitempty"`
 }
 
+// Delivered is a gateway's statement that it holds the outputs, the trace and the drawn states of a drawn lease. The
+// provider then owes nothing more. A verdict that comes first takes its place. The entry needs LevelDelivery.
+type Delivered struct {
+	Lease Ref `cbor:"1,keyasint"`
+	// Share is the part of the lease's work that the drawn parts hold, in ppm. It sets the price of their check. It is
+	// zero if no parts were drawn.
+	Share uint32 `cbor:"2,keyasint,omitempty"`
+}
+
+// DeliveryPeriod is how long a drawn lease may wait for its evidence and for a checker, from LevelDelivery on.
+const DeliveryPeriod Millis = 30 * 86_400_000
+
 // A CheckOrder is a tenant's request to have a job's results checked. It lets the job's gateways take a lease's price
 // from the tenant's balance once more, for each result that a check accepts.
 type CheckOrder struct {
@@ -96,10 +108,10 @@ const (
 	CheckPassed   CheckResult = iota + 1 // the recomputed run has the same bits
 	CheckClose                           // the device is not exact, and its results are within the tolerance
 	CheckSuspect                         // the results differ, but an inexact device may be the cause
-	CheckFailed                          // a finding: the result or the bill is wrong
+	CheckFailed                          // a finding: the result or the bill is wrong, or the evidence was withheld
 	CheckTainted                         // the result is wrong because of the snapshot from which the lease resumed
 	CheckSkipped                         // the task could not be recomputed, through no fault of its provider
-	CheckUnproven                        // the provider has not supplied the evidence; it needs LevelEvidence
+	CheckUnproven                        // the provider has not supplied the evidence; only at LevelEvidence
 )
 
 var checkResults = [...]string{CheckPassed: "passed", CheckClose: "within-tolerance", CheckSuspect: "suspect",

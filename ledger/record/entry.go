@@ -73,6 +73,8 @@ const (
 	TypePayout     EntryType = 47 // Payout: approves a withdrawal for the exchange to pay
 
 	TypeRewind EntryType = 48 // Rewind: sets ledger time back after a wrong clock has moved it into the future
+
+	TypeDelivered EntryType = 49 // Delivered: a gateway holds all that the check of a drawn lease needs
 )
 
 var entryTypes = [...]string{TypeDeposit: "deposit", TypeJob: "job", TypeLease: "lease", TypeSettle: "settle",
@@ -88,7 +90,8 @@ var entryTypes = [...]string{TypeDeposit: "deposit", TypeJob: "job", TypeLease: 
 	TypeCheck: "check", TypeAppeal: "appeal", TypeRuling: "ruling", TypeBan: "ban",
 	TypeObservation: "observation", TypeEndorsement: "endorsement", TypeUptimeReward: "uptime-reward",
 	TypeInvitation: "invitation", TypeInvitationEnd: "invitation-end", TypeJoin: "join", TypeName: "name",
-	TypeExchange: "exchange", TypeChargeback: "chargeback", TypePayout: "payout", TypeRewind: "rewind"}
+	TypeExchange: "exchange", TypeChargeback: "chargeback", TypePayout: "payout", TypeRewind: "rewind",
+	TypeDelivered: "delivered"}
 
 // ParseEntryType reads a type's name.
 func ParseEntryType(s string) (EntryType, error) {
@@ -184,6 +187,8 @@ type Entry struct {
 	Payout     *Payout        `cbor:"56,keyasint,omitempty"`
 
 	Rewind *Rewind `cbor:"57,keyasint,omitempty"`
+
+	Delivered *Delivered `cbor:"58,keyasint,omitempty"`
 }
 
 // Type implements Record.

@@ -38,6 +38,9 @@ type Chargeback struct {
 	From     NodeID `cbor:"1,keyasint"`
 	Amount   Amount `cbor:"2,keyasint"`
 	External string `cbor:"3,keyasint"` // single-use reference, at most 128 bytes
+	// Purchase is the external reference of the deposit whose payment was reversed. From LevelDelivery on, a chargeback
+	// needs either that or the approval of a quorum of keepers.
+	Purchase string `cbor:"4,keyasint,omitempty"`
 }
 
 // A Payout approves a withdrawal for the exchange to pay. From then on, only a Confirm with Approved set can end the

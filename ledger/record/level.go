@@ -19,6 +19,7 @@ const (
 	LevelCommerce                  // invitations, names, the exchange, and a limit on the fees that checks spend
 	LevelKernels                   // gateways and keepers can recompute tasks that use version 6 of the kernel table
 	LevelState                     // gateways and keepers can recompute tasks with device requests or kernel table 7
+	LevelDelivery                  // pay follows the delivery of evidence, and is then final
 )
 
 // LevelBilling is the level from which a settlement pays exactly the price of its receipt, rounded up, providers have a
@@ -30,7 +31,7 @@ const LevelBilling = LevelKernels
 const LevelEvidence = LevelState
 
 // LatestLevel is the highest feature level that this release supports.
-const LatestLevel = LevelState
+const LatestLevel = LevelDelivery
 
 // FeatureLevel returns m's level, which is LevelBase if m names none.
 func (m Mesh) FeatureLevel() Level { return cmp.Or(m.Level, LevelBase) }
