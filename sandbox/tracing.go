@@ -60,6 +60,9 @@ type Recompute struct {
 	OnlyMeter bool `cbor:"12,keyasint,omitempty"`
 	// ControlSeed selects the perturbations of Control.
 	ControlSeed uint32 `cbor:"13,keyasint,omitempty"`
+	// DeviceMemory, unless it is zero, is the most device memory that the earlier run can have had, in bytes. A run that
+	// fails to get more has refuted the earlier one, and ends as Cancelled instead of with an error.
+	DeviceMemory uint64 `cbor:"14,keyasint,omitempty"`
 }
 
 // traceLimits returns the most bytes that the run may write to the outputs Events and Opening.

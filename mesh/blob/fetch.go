@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"slices"
 
 	"idlemesh/ledger/record"
@@ -114,10 +115,20 @@ func (s *Store) fetchFrom(
 	return publish()
 }
 
+// readAnswer is like readResponse for a request that stores nothing on the peer. The error of a download thus matches
+// ErrFull only if this store is full, whatever the peer says.
+func readAnswer(c io.Reader, a *response) error {
+	err := readResponse(c, a)
+	if errors.Is(err, ErrFull) {
+		return errors.New("the peer says that its disk is full or fails")
+	}
+	return err
+}
+
 // receiveAnswer reads the answer to a get. Unless it fails, the caller must call publish.
 func (s *Store) receiveAnswer(c *timeoutConn, o offer, progress func(int64)) (publish func() error, _ error) {
 	var a response
-	if err := readResponse(c, &a); err != nil {
+	if err := readAnswer(c, &a); err != nil {
 		return nil, err
 	}
 	if a.Size < 0 || o.Size >= 0 && a.Size != o.Size || a.Size > s.maxBlob() {

@@ -59,7 +59,7 @@ func (s *Store) dialFor(ctx context.Context, to record.NodeID, size int64) (*tim
 // roundTrip sends a request with a single Ref and returns the response.
 func roundTrip(l *timeoutConn, op uint8, name record.Ref) (a response, err error) {
 	if err = frames.Write(l, nil, request{version, op, []offer{{Ref: name}}}); err == nil {
-		err = readResponse(l, &a)
+		err = readAnswer(l, &a)
 	}
 	return a, err
 }

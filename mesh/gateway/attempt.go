@@ -174,7 +174,7 @@ func (g *Gateway) acceptEnd(ctx context.Context, a *attempt) attemptState {
 	return finished
 }
 
-// recordFailure stops a run that has no acceptable receipt. Below record.LevelBilling, it pays for the saved work.
+// recordFailure stops a run that has no acceptable receipt, and pays for the work that it has saved.
 func (g *Gateway) recordFailure(ctx context.Context, a *attempt) attemptState {
 	// The lease is written even though the run failed, so that the failure counts as an attempt.
 	if _, leased := a.task(); a.logged == leaseUnwritten && !leased {
@@ -194,6 +194,9 @@ func (g *Gateway) recordFailure(ctx context.Context, a *attempt) attemptState {
 	g.fleet.RecordLoss(a.Lease, a.err)
 	if g.env.Level() < record.LevelBilling {
 		a.err = errors.Join(a.err, g.paySaved(ctx, a))
+	}
+	if g.settleSavedWork(ctx, a) {
+		return finished
 	}
 	return cutting
 }

@@ -24,16 +24,21 @@ func (g *Gateway) erase(ctx context.Context, _ wire.Caller, q wire.JobQuery) (re
 	case j.signed.Value.Audit == record.AuditAny:
 		return rep, wire.Refuse(wire.Invalid, "erase: the keepers audit this job, so its data is kept for disputes")
 	}
-	if rep, err = g.storage.Erase(j.signed); err != nil {
+	erase := g.storage.Erase
+	if g.verifier.NeedsData(j.ref) {
+		erase = g.storage.EraseAfterChecks
+	}
+	if rep, err = erase(j.signed); err != nil {
 		return rep, err
 	}
 	j.mu.Lock()
 	j.body = record.Body{Service: j.body.Service}
 	j.mu.Unlock()
-	if j.signed.Value.NoRetention {
-		var freed int64
-		rep.Pending, freed, err = g.storage.EraseOnProviders(ctx, j.ref)
-		rep.Bytes += uint64(freed)
+	if !j.signed.Value.NoRetention {
+		return rep, nil
 	}
+	pending, freed, err := g.storage.EraseOnProviders(ctx, j.ref)
+	rep.Pending = append(rep.Pending, pending...)
+	rep.Bytes += uint64(freed)
 	return rep, err
 }

@@ -291,6 +291,7 @@ func (g *Gateway) sweep(now record.Millis) {
 	g.jobs.expire(now)
 	g.storage.Expire(now)
 	g.fleet.Expire(now)
+	g.storage.EraseDeferred(now, g.verifier.NeedsData)
 	g.verifier.Expire(now)
 }
 

@@ -111,7 +111,10 @@ func (j *job) roleLocked() role {
 
 // settledLocked returns a copy of the facts about a task that has a receipt.
 func (j *job) settledLocked(s plan.Settlement) verifier.Task {
-	return verifier.Task{Job: j.signed, Created: j.logged.created, Lease: *s.Lease, Receipt: *s.Receipt, Paid: s.Paid}
+	return verifier.Task{
+		Job: j.signed, Created: j.logged.created, Lease: *s.Lease, Receipt: *s.Receipt, Paid: s.Paid,
+		Settled: s.At, Drawn: s.Drawn,
+	}
 }
 
 // runningCostLocked returns what a task's running lease has cost so far, according to its vouchers.

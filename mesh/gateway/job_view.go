@@ -45,6 +45,16 @@ func (v jobView) IsOpen(ref record.Ref) bool {
 	return !j.endedLocked()
 }
 
+func (v jobView) IsRunning(ref, lease record.Ref) (running bool) {
+	v.withJob(ref, func(j *job) {
+		running = v.g.jobs.ofLease(lease) != nil
+		for _, a := range j.attempts { // A new lease is not in the ledger yet.
+			running = running || a.Lease.Ref() == lease
+		}
+	})
+	return running
+}
+
 func (v jobView) RestoreData(ctx context.Context, ref record.Ref) error {
 	j, err := v.g.lookUp(ctx, ref)
 	if err != nil {

@@ -41,13 +41,21 @@ func (a *attempt) linkToPool(ctx context.Context, pools *rendezvous.Service, che
 	p := a.job.elasticPoolLocked()
 	a.job.mu.Unlock()
 	link := rendezvous.Link{Route: a.route()}
-	if a.Fresh || a.From != nil { // After a takeover, the lease has had messages that no log here holds.
-		if log, done := checks.RecordPool(a.job.signed, link.Lease); log != nil {
-			defer done()
-			link.Log = log
-		}
+	if log, done := checks.RecordPool(a.job.signed, link.Lease, a.linkStart()); log != nil {
+		defer done()
+		link.Log = log
 	}
 	pools.LinkElastic(ctx, p, rank, link)
+}
+
+func (a *attempt) linkStart() verifier.LinkStart {
+	switch {
+	case a.Fresh || a.From != nil:
+		return verifier.NewLease
+	case a.epoch == a.Lease.Value.Epoch:
+		return verifier.Restarted
+	}
+	return verifier.TakenOver
 }
 
 func (j *job) elasticPoolLocked() *rendezvous.ElasticPool {

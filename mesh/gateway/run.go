@@ -20,6 +20,9 @@ func (g *Gateway) runTask(ctx context.Context, a *attempt) (end wire.LeaseEvent,
 	ctx, cancel := context.WithTimeoutCause(ctx, longest+env.OverrunAllowance(a.Terms),
 		wire.Refuse(wire.Invalid, "the provider sent no receipt, even well after the job's time limit"))
 	defer cancel()
+	if a.origin != nil {
+		g.verifier.Resumes(a.job.signed, a.Lease.Ref(), *a.origin)
+	}
 	if a.Body.Pool {
 		g.env.Work.Go(func(context.Context) { a.linkToPool(ctx, g.rendezvous, g.verifier) })
 	}
@@ -78,7 +81,7 @@ func (g *Gateway) streamEvents(ctx context.Context, a *attempt, req wire.StartRe
 		a.lastEvent = time.Now()
 		watch.Reset(env.ProviderTimeout)
 		if len(e.Saved) > 0 {
-			g.saveSnapshot(a, e.Saved, e.Before)
+			g.saveSnapshot(a, e)
 		}
 		if e.Lost != "" {
 			return e, wire.Refuse(wire.Internal, "the provider: "+e.Lost)

@@ -2,11 +2,15 @@ package gateway
 
 import (
 	"context"
+	"errors"
+	"slices"
 
 	"idlemesh/ledger/account"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/gateway/internal/follower"
 	"idlemesh/mesh/gateway/internal/verifier"
+	"idlemesh/mesh/plan"
+	"idlemesh/mesh/wire"
 )
 
 // settle verifies a receipt, stores the outputs and writes the settlement. Package ledger/account derives the payout,
@@ -42,6 +46,8 @@ func (g *Gateway) postReceipt(
 	j, l, r := a.job, a.Lease.Value, s.Receipt
 	j.mu.Lock()
 	t, last := j.plan.Tasks[l.Shard], j.plan.Last(r)
+	inDoubt := r.Value.Before != nil &&
+		slices.ContainsFunc(t.Interim, func(s plan.Settlement) bool { return s.Drawn || s.Checked.Rejects() })
 	settled := verifier.Task{Job: j.signed, Created: j.logged.created, Lease: a.Lease, Receipt: r}
 	j.mu.Unlock()
 	var list []record.Entry
@@ -60,7 +66,7 @@ func (g *Gateway) postReceipt(
 		return err
 	}
 	settled.Paid = v.Amount
-	drawn, err := g.verifier.Draw(ctx, settled, m, a.origin)
+	drawn, err := g.verifier.Draw(ctx, settled, m, inDoubt)
 	if err != nil {
 		return err
 	}
@@ -73,8 +79,23 @@ func (g *Gateway) postReceipt(
 	return err
 }
 
-// paySaved pays the provider of a lost run for the work saved in the run's last snapshot. Later work is not paid,
-// because another provider is paid to redo it.
+// settleSavedWork ends a lost lease with the receipt of its last snapshot, and reports whether it could. Later work is
+// not paid, because another provider is paid to redo it.
+func (g *Gateway) settleSavedWork(ctx context.Context, a *attempt) bool {
+	saved, ok := g.storage.SavedWork(a.Lease)
+	a.job.mu.Lock()
+	isKept := a.snapshotLocked() != nil
+	a.job.mu.Unlock()
+	if !ok || !isKept || g.env.Level() < record.LevelDelivery {
+		return false
+	}
+	a.end = wire.LeaseEvent{Receipt: &saved.Receipt, Manifest: saved.Manifest}
+	err := g.settle(ctx, a, a.preempted(), false)
+	a.err = errors.Join(a.err, err)
+	return err == nil
+}
+
+// paySaved is like settleSavedWork below record.LevelBilling, where a voucher needs no receipt.
 func (g *Gateway) paySaved(ctx context.Context, a *attempt) error {
 	j, l := a.job, a.Lease.Value
 	a.Took = g.env.Now() - a.begin

@@ -1,9 +1,12 @@
 package gateway
 
 import (
+	"errors"
+
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/gateway/internal/storage"
 	"idlemesh/mesh/plan"
+	"idlemesh/mesh/wire"
 )
 
 // A snapshot is the latest saved state of an unfinished task.
@@ -19,20 +22,24 @@ type snapshot struct {
 const maxResumes = 3
 
 // saveSnapshot keeps a snapshot that a provider has uploaded and reported, in place of the task's previous one.
-func (g *Gateway) saveSnapshot(a *attempt, sealed []byte, before record.Work) {
+func (g *Gateway) saveSnapshot(a *attempt, e wire.LeaseEvent) {
 	j := a.job
-	s, err := g.storage.OpenSnapshot(j.signed, a.provider(), sealed)
+	s, err := g.storage.OpenSnapshot(j.signed, a.provider(), e.Saved)
 	if err != nil {
 		g.env.Log.Warn("snapshot", "job", j.ref.JobID(), "node", a.provider().Short(), "err", err)
 		return
 	}
-	own, replaced, fresh := g.acceptSnapshot(a, s, before)
+	own, replaced, fresh := g.acceptSnapshot(a, s, e.Before)
 	if !fresh {
 		return
 	}
 	g.fleet.MarkSavable(j.signed.By(), a.Body.Module.Ref)
 	isOrigin := a.From != nil && a.From.Blob.Ref == replaced.Ref
-	if err := g.storage.SaveSnapshot(a.Lease, sealed, own, replaced, isOrigin); err != nil {
+	err = g.storage.SaveSnapshot(a.Lease, e.Saved, own, replaced, isOrigin)
+	if w := e.SavedWork; w != nil && w.Receipt.Value.Interim() && w.Receipt.Value.Usage.Work <= own {
+		err = errors.Join(err, g.storage.KeepSavedWork(a.Lease, *w))
+	}
+	if err != nil {
 		g.env.Log.Warn("cannot persist snapshot record", "job", j.ref.JobID(), "err", err)
 	}
 }

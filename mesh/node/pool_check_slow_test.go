@@ -3,11 +3,16 @@
 package node_test
 
 import (
+	"slices"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 
 	"idlemesh/ledger/record"
+	"idlemesh/mesh/client"
 	"idlemesh/mesh/meshtest"
+	"idlemesh/sandbox"
+	"idlemesh/sandbox/worker"
 )
 
 // Slow: It runs pools and recomputes their ranks.
@@ -49,4 +54,46 @@ func TestPoolThatOutgrowsTheQuotaIsPaidUnchecked(t *testing.T) {
 			t.Errorf("the verdicts are %+v", v)
 		}
 	})
+}
+
+// Slow: It runs pools and recomputes their ranks.
+func TestMessagesOfALostRankAreChecked(t *testing.T) {
+	for want, change := range map[record.CheckResult]byte{record.CheckPassed: 0, record.CheckTainted: 1} {
+		t.Run(want.String(), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) { testLostRank(t, change, want) })
+		})
+	}
+}
+
+// testLostRank has a rank add a change to its gradients, and end without a receipt.
+func testLostRank(t *testing.T, change byte, want record.CheckResult) {
+	var isLost atomic.Bool
+	forger := meshtest.Forger{
+		Respond: func(b []byte) []byte {
+			if len(b) > 1<<10 && !isLost.Load() {
+				b[len(b)-1] ^= change
+			}
+			return b
+		},
+		Result: func(r *sandbox.Result) {
+			if !isLost.Swap(true) {
+				r.End = sandbox.NodeLost
+			}
+		},
+	}
+	sellers := singleSlotSellers(2)
+	sellers[0].Config.Workers.Start = forger.Around(worker.InProcess)
+	m := meshtest.New(t, sellers...)
+	c := m.FundedClient()
+	job := submit(t, c, client.Request{
+		Module: meshtest.SteppedAllReduces(4, 1000), MaxPrice: meshtest.Price, MaxTotal: meshtest.Price,
+		Pool: true, Elastic: true, Shards: 2, Retries: 1, Verify: true,
+	})
+	watchToEnd(t, c, job)
+	verdicts := orFatal(c.Checks(t.Context(), job))(t).Verdicts
+	i := slices.IndexFunc(verdicts, func(v client.CheckReport) bool { return v.Attempt == 2 })
+	if i < 0 || verdicts[i].Result != want {
+		t.Errorf("the verdicts are %+v", verdicts)
+	}
+	m.Verify()
 }

@@ -6,7 +6,6 @@ import (
 	"sync"
 	"time"
 
-	"idlemesh/ledger/record"
 	"idlemesh/mesh/wire"
 )
 
@@ -71,12 +70,14 @@ func (c *collector) awaitLease(ctx context.Context, l *lease) bool {
 // errLeaseCut ends a run whose lease the gateway gave up, for example while this machine was asleep.
 var errLeaseCut = errors.New("the task's lease has ended in the ledger, so further work would not be paid")
 
-// dropIfCut cancels a run and frees its slot if the ledger shows that its lease was cut.
+// dropIfCut cancels a run and frees its slot if the ledger shows that its lease has ended.
 func (c *collector) dropIfCut(ctx context.Context, l *lease) error {
+	const lastEntries = 8 // A few entries about its check may follow the end of a lease.
 	lease := l.signed.Ref()
-	entries, err := c.ledger.Entries(ctx, wire.QueryRequest{Lease: lease, Kind: record.TypeCut, Limit: 1})
+	entries, err := c.ledger.Entries(ctx, wire.QueryRequest{Lease: lease, Reverse: true, Limit: lastEntries})
 	for _, e := range entries {
-		if cut := e.Value.Cut; cut != nil && cut.Lease == lease {
+		cut, settle := e.Value.Cut, e.Value.Settle
+		if cut != nil && cut.Lease == lease || settle != nil && settle.Receipt.Value.Lease == lease {
 			l.cancel(errLeaseCut)
 		}
 	}

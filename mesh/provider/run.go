@@ -30,6 +30,7 @@ type run struct {
 	ctx  context.Context // cancelled when the run ends
 	stop context.CancelFunc
 	*taskspec.Files
+	body    record.Body
 	sensors sensorTotals // the device's totals when the run began
 	early   *earlyUpload
 
@@ -62,6 +63,7 @@ func (ex *executor) stage(
 		ex: ex, l: l, ctx: ctx, stop: stop, Files: taskspec.NewFiles(ex.cfg.Blobs), outputs: map[string]record.Blob{},
 		sensors: ex.host.sensorsOf(l),
 	}
+	r.body = body
 	r.uploading = semaphore.NewWeighted(1)
 	r.early = newEarlyUpload(ctx, r.pushEarly)
 	ex.host.yieldChallenges(l.devices)
@@ -237,8 +239,7 @@ func (r *run) Event(e sandbox.Event) {
 	r.l.publish(ev)
 }
 
-// The manifest method builds the list of the task's outputs. It encrypts the list for the tenant, the job's gateways
-// and any keepers that audit the job.
+// The manifest method returns the sealed list of the task's outputs.
 func (ex *executor) manifest(r *run, l *lease, res sandbox.Result) ([]byte, error) {
 	m := record.Manifest{Stdout: r.outputs["stdout"], Stderr: r.outputs["stderr"],
 		Log: r.outputs["log"], Error: res.Error,
@@ -259,6 +260,11 @@ func (ex *executor) manifest(r *run, l *lease, res sandbox.Result) ([]byte, erro
 		}
 		m.Metrics = append(m.Metrics, record.Metric(x))
 	}
+	return ex.sealManifest(l, m)
+}
+
+// sealManifest encrypts a manifest for the tenant, the job's gateways and any keepers that audit the job.
+func (ex *executor) sealManifest(l *lease, m record.Manifest) ([]byte, error) {
 	plain, err := record.Encode(m)
 	if err != nil {
 		return nil, err

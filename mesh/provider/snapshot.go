@@ -37,6 +37,7 @@ type snapshotState struct {
 	// can wait for a failover, and those behind it must still keep their deadlines.
 	uploading *semaphore.Weighted
 	resender  sync.WaitGroup
+	level     record.Level // of the mesh at the first upload, or zero; guarded by uploading
 }
 
 // A snapshotOutput stores a snapshot. If the store is full, it discards the snapshot instead of failing the run.
@@ -194,6 +195,9 @@ func (r *run) uploadSnapshot(ctx context.Context, gateway record.NodeID, s recor
 		return err
 	}
 	e := wire.LeaseEvent{Beat: true}
+	if e.SavedWork, err = r.signSavedWork(ctx, gateway, s); err != nil && ctx.Err() == nil {
+		r.ex.cfg.Log.Warn("cannot sign a receipt for a snapshot", "job", r.l.signed.Value.Job.JobID(), "err", err)
+	}
 	if r.before != nil && r.l.job.Value.Replicated() {
 		e.Before = r.before.Work
 	}

@@ -31,6 +31,20 @@ type Recomputation struct {
 	Resume record.Blob `cbor:"5,keyasint,omitzero"`
 	// Reproduce asks the lease's own provider for a state instead of the outcome. It needs record.FeatureEvidence.
 	Reproduce *Reproduction `cbor:"6,keyasint,omitempty"`
+
+	// The remaining fields need a provider that supports record.LevelDelivery.
+
+	// FromCommitment and ToCommitment say that Resume and the trace's cut lie at commitments of the run.
+	FromCommitment bool `cbor:"7,keyasint,omitempty"`
+	ToCommitment   bool `cbor:"8,keyasint,omitempty"`
+	// Replay asks for the responses of a pool's task that has left no trace.
+	Replay *Replay `cbor:"9,keyasint,omitempty"`
+}
+
+// A Replay names the task of a pool that is sent its messages again. Recomputation.Trace.Events lists their digests, and
+// Recomputed.Outputs is the hash of the digests of the responses.
+type Replay struct {
+	Shard uint32 `cbor:"1,keyasint"`
 }
 
 // A Reproduction names a state to which a run has committed.
@@ -41,7 +55,7 @@ type Reproduction struct {
 }
 
 const (
-	// EvidencePeriod is how long a provider has to supply a state.
+	// EvidencePeriod limits one attempt to reproduce and fetch a state.
 	EvidencePeriod = 24 * time.Hour
 	// EvidenceRetry is the longest pause before a gateway asks for a state again.
 	EvidenceRetry = time.Minute

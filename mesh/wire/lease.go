@@ -74,6 +74,14 @@ type LeaseEvent struct {
 	Before record.Work `cbor:"15,keyasint,omitempty"`
 	// Activity accompanies each heartbeat from record.LevelBilling on.
 	Activity *Activity `cbor:"20,keyasint,omitempty"`
+	// SavedWork may accompany Saved from record.LevelDelivery on.
+	SavedWork *SavedWork `cbor:"21,keyasint,omitempty"`
+}
+
+// SavedWork is the interim receipt for a run up to a snapshot. The gateway settles it if no other receipt arrives.
+type SavedWork struct {
+	Receipt  record.Signed[record.Receipt] `cbor:"1,keyasint"`
+	Manifest []byte                        `cbor:"2,keyasint"` // sealed like LeaseEvent.Manifest
 }
 
 // An Activity tells a gateway whether a run advances, and how fast its device is. It has no part in the bill.

@@ -30,16 +30,16 @@ const (
 
 // Alloc implements Accelerator.
 func (d tracedDevice) Alloc(size uint64) (kernel.Buffer, error) {
-	return d.create(func() (kernel.Buffer, error) { return d.Accelerator.Alloc(size) })
+	return d.create(size, func() (kernel.Buffer, error) { return d.Accelerator.Alloc(size) })
 }
 
 // Load implements Accelerator.
 func (d tracedDevice) Load(name string, size uint64, fill func(uint64, []byte) error) (kernel.Buffer, error) {
-	return d.create(func() (kernel.Buffer, error) { return d.Accelerator.Load(name, size, fill) })
+	return d.create(size, func() (kernel.Buffer, error) { return d.Accelerator.Load(name, size, fill) })
 }
 
 // create makes a buffer. Whether that succeeds depends on the node, so a failure is an external event.
-func (d tracedDevice) create(do func() (kernel.Buffer, error)) (kernel.Buffer, error) {
+func (d tracedDevice) create(size uint64, do func() (kernel.Buffer, error)) (kernel.Buffer, error) {
 	t := d.t
 	t.begin()
 	defer t.end()
@@ -51,12 +51,26 @@ func (d tracedDevice) create(do func() (kernel.Buffer, error)) (kernel.Buffer, e
 	b, err := do()
 	switch {
 	case err == nil || t.r.life.stopping.Load():
-	case t.again != nil:
-		t.r.abort(recomputeError(err))
-	default:
+	case t.again == nil:
 		t.record(trace.Refusal, []byte(err.Error()))
+	case d.exceedsEarlierDevice(size):
+		t.r.stop(sandbox.Cancelled, "the module needs more memory than the device of the earlier run has")
+	default:
+		t.r.abort(recomputeError(err))
 	}
 	return b, err
+}
+
+// exceedsEarlierDevice reports whether the run that is being recomputed cannot have had room for another buffer.
+func (d tracedDevice) exceedsEarlierDevice(size uint64) bool {
+	left := d.t.again.DeviceMemory
+	if left == 0 {
+		return false
+	}
+	for _, b := range d.Save().Buffers {
+		left -= min(left, b.Size)
+	}
+	return size > left
 }
 
 // Read implements Accelerator.

@@ -21,6 +21,8 @@ type Claim struct {
 	Mode    record.CheckMode
 	// Untraced is set if the provider has signed a delivery that the trace lacks. See Runner.Traces.
 	Untraced bool
+	// Prefix is set if the run may have gone on after its trace, because the receipt may be that of a snapshot.
+	Prefix bool
 }
 
 // fuelSlack is how much further than the claimed fuel an interrupted run is recomputed.
@@ -79,10 +81,14 @@ type Cause string
 
 // These causes are shown by meshctl mesh status.
 const (
-	OptedOut   Cause = "opted-out"   // the job allows no checks
-	TooLarge   Cause = "too-large"   // no checker has the time or the memory
-	TraceFull  Cause = "trace-full"  // the task's external events have exceeded trace.Max
-	NoData     Cause = "no-data"     // the job's data was erased, has expired or cannot be read
+	OptedOut  Cause = "opted-out"  // the job allows no checks
+	TooLarge  Cause = "too-large"  // no checker has the time or the memory
+	TraceFull Cause = "trace-full" // the task's external events have exceeded trace.Max
+	NoData    Cause = "no-data"    // the job's data was erased, has expired or cannot be read
+)
+
+// These causes arise only below record.LevelDelivery, where a check does not wait.
+const (
 	Overloaded Cause = "overloaded"  // other checks have occupied the gateway
 	Undecided  Cause = "undecided"   // one checker contradicts the provider, without a proof
 	NoEvidence Cause = "no-evidence" // the provider has not supplied it

@@ -169,28 +169,22 @@ func (r *Runner) CheckInterval(ctx context.Context, run Run, c Claim, x Interval
 }
 
 func (r *Runner) checkInterval(ctx context.Context, run Run, c Claim, x Interval, state record.Blob) (Verdict, error) {
-	wrongState := Verdict{Result: record.CheckUnproven, Why: "the provider's state is not the one that it committed to"}
+	wrongState := rejected(record.CheckUnproven, WhyWrongState)
 	if !x.IsFirst() {
-		if opens, err := r.opens(ctx, state, x.From); err != nil || !opens {
+		if opens, err := r.Opens(ctx, state, x.From); err != nil || !opens {
 			return wrongState, err
 		}
 	}
-	run.Resume, run.Limit, run.fromCommitment = state, IntervalLimit, !x.IsFirst()
-	if x.To.Step > 0 {
-		run.endAt(x.To.Step)
-	}
+	part := c.IntervalPart(run.Recomputation, x, state)
+	run.Recomputation, run.Limit = part.Task, IntervalLimit
 	got, err := r.Recompute(ctx, run)
-	switch {
-	case errors.Is(err, errMalformedState):
-		return wrongState, nil
-	case err != nil:
+	if err != nil {
 		return Verdict{}, err
-	case x.To.Step == 0:
-		return c.verdict(got, difference(c.lastInterval(x, run.Body), got, true)), nil
-	case got.Trace.Committed != x.To:
-		return c.verdict(got, "the state or the bill differs from the provider's commitment"), nil
 	}
-	return Verdict{Result: record.CheckPassed}, nil
+	if v := part.Judge(got); v.Why != WhyWrongState {
+		return v, nil
+	}
+	return wrongState, nil
 }
 
 // lastInterval returns the claim without the work and the sleep before the given interval.
@@ -204,8 +198,8 @@ func (c Claim) lastInterval(x Interval, body record.Body) Claim {
 	return c
 }
 
-// opens reports whether a stored snapshot holds a committed state.
-func (r *Runner) opens(ctx context.Context, state record.Blob, c trace.Commitment) (bool, error) {
+// Opens reports whether a stored snapshot holds a committed state.
+func (r *Runner) Opens(ctx context.Context, state record.Blob, c trace.Commitment) (bool, error) {
 	h := newHost(r.Blobs, nil)
 	defer h.Close()
 	in, err := h.reader(h.RegisterForeign(state))

@@ -107,7 +107,8 @@ func (r *Runner) CompareRelayed(c Claim, origin record.Blob, all []Relayed) (why
 	}
 	unsent := all
 	unanswered := slices.DeleteFunc(slices.Clone(all), func(x Relayed) bool { return x.Response == trace.Digest{} })
-	var request trace.Digest
+	var request, received trace.Digest // the current request, and the response to it that has reached the gateway
+	diverged := false
 	err = r.eachEvent(c.Trace, func(e trace.Event) {
 		switch {
 		case e.Step <= began.Step || why != "":
@@ -116,16 +117,20 @@ func (r *Runner) CompareRelayed(c Claim, origin record.Blob, all []Relayed) (why
 			i := slices.IndexFunc(unsent, func(x Relayed) bool { return x.Request == request })
 			if i < 0 {
 				why = fmt.Sprintf("the gateway has not sent the message of step %d", e.Step)
+				return
 			}
+			received = unsent[i].Response
 			unsent = unsent[i+1:]
 		case e.Kind == trace.Response:
 			if len(unanswered) > 0 && unanswered[0] == (Relayed{request, trace.AsDigest(e.Data)}) {
 				unanswered = unanswered[1:]
+			} else if received != (trace.Digest{}) {
+				diverged = true
 			}
-			request = trace.Digest{} // Only the first response to a request is delivered.
+			request, received = trace.Digest{}, trace.Digest{} // Only the first response to a request is delivered.
 		}
 	})
-	return why, len(unanswered) > 0, err
+	return why, len(unanswered) > 0 && (diverged || !c.Prefix), err
 }
 
 // Refuted returns the verdict on a claim that its own deliveries contradict. It reports false if they do not, or if

@@ -45,32 +45,32 @@ type Run struct {
 	// Opening, if it is not nil, receives the blob that holds the opening of Probe.Open.
 	Opening *record.Blob
 	Limit   time.Duration // zero means Timeout
+	// DeviceMemory is sandbox.Recompute.DeviceMemory.
+	DeviceMemory uint64
 	// Message returns a request of the task. It is required for a job with record.FeatureDigests.
 	Message func(context.Context, trace.Digest) ([]byte, error)
 
-	fromCommitment, toCommitment bool      // see sandbox.Recompute
-	onlyMeter                    bool      // see sandbox.Recompute
-	control                      uint32    // the number of a control run, from 1
-	snapshot                     io.Writer // receives a snapshot of the state at the trace's cut, unless it is nil
+	onlyMeter bool      // see sandbox.Recompute
+	control   uint32    // the number of a control run, from 1
+	snapshot  io.Writer // receives a snapshot of the state at the trace's cut, unless it is nil
 }
 
 // endAt makes the run end at the commitment of a step.
 func (r *Run) endAt(step uint64) {
-	r.Trace.Cut, r.Trace.Steps, r.toCommitment = true, step, true
+	r.Trace.Cut, r.Trace.Steps, r.ToCommitment = true, step, true
 }
 
-// Timeout returns how long a recomputation of a job's task may take.
+// Timeout returns how long a recomputation of a job's task may take: a day, or twice the task's own limit.
 func Timeout(j record.Job) time.Duration {
-	if j.Check == record.CheckAll {
-		return 24 * time.Hour
-	}
-	return time.Hour
+	wall := record.Millis(min(j.Limits.Wall, uint64(record.DeliveryPeriod)))
+	return max(24*time.Hour, 2*wall.Duration())
 }
-
-var errMalformedState = errors.New("malformed state")
 
 // Recompute runs a task again. An error means that this node could not do so, and says nothing about the claim.
 func (r *Runner) Recompute(ctx context.Context, run Run) (wire.Recomputed, error) {
+	if run.Replay != nil {
+		return r.replay(ctx, run)
+	}
 	got, excess, err := r.measure(ctx, run)
 	got.Trace.Outliers = 0
 	if excess > 1 {
@@ -131,8 +131,8 @@ func (r *Runner) execute(ctx context.Context, run Run) (got wire.Recomputed, _ t
 	switch {
 	case err != nil || ctx.Err() != nil:
 		return got, nil, cmp.Or(err, context.Cause(ctx))
-	case res.End == sandbox.BadModule && run.fromCommitment:
-		return got, nil, fmt.Errorf("%w: %s", errMalformedState, res.Error)
+	case res.End == sandbox.BadModule && run.FromCommitment:
+		return wire.Recomputed{End: record.BadModule}, nil, nil
 	case res.Trace == nil || res.End == sandbox.TimedOut || res.End == sandbox.NodeLost && run.Message != nil:
 		return got, nil, fmt.Errorf("recompute: %v: %s", res.End, res.Error)
 	}
@@ -159,9 +159,9 @@ func (r *Runner) spec(h *host, run Run) (sandbox.Spec, error) {
 	again := &sandbox.Recompute{
 		Events: h.events(run.Trace), Cut: run.Trace.Cut, Steps: run.Trace.Steps,
 		Probe: run.Probe, Export: run.Opening != nil,
-		FromCommitment: run.fromCommitment, EndAtCommitment: run.toCommitment,
+		FromCommitment: run.FromCommitment, EndAtCommitment: run.ToCommitment,
 		Control: run.control > 0, ControlSeed: run.control,
-		ExactDevice: run.Job.Value.IsExact(), OnlyMeter: run.onlyMeter,
+		ExactDevice: run.Job.Value.IsExact(), OnlyMeter: run.onlyMeter, DeviceMemory: run.DeviceMemory,
 		// A snapshot does not say whether an inexact kernel came before it.
 		Exact: run.Job.Value.Check == record.CheckAll && run.Resume.Size == 0,
 	}

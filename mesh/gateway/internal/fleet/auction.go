@@ -95,6 +95,8 @@ func (f *Service) Solicit(
 			return wire.BidReply{}, err
 		case r.Kind == HeldRound:
 			return wire.Call(ctx, f.env.Open, id, wire.Claim, q)
+		case f.owing.has(id):
+			return wire.BidReply{}, wire.Refuse(wire.Unavailable, "bid: it has yet to deliver the evidence for an earlier task")
 		}
 		return f.screenedBids(ctx, body, id, q)
 	}

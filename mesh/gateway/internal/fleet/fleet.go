@@ -72,6 +72,7 @@ type Service struct {
 	warm     warmTable
 	modules  moduleTable
 	admitted admissions
+	owing    owingTable
 
 	mu         sync.Mutex
 	book       *market.Book

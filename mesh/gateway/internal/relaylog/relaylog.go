@@ -2,7 +2,7 @@
 // checked although their traces hold only digests.
 //
 // A message that goes to several ranks is stored once. The messages are evictable blobs whose keys exist only in
-// memory, so a log ends with the process. All types are safe for concurrent use.
+// the log and its Index. All types are safe for concurrent use.
 package relaylog
 
 import (
@@ -79,15 +79,6 @@ func (l *Log) addLocked(digest trace.Digest, message []byte) {
 	if l.room < 0 {
 		l.discardLocked()
 	} else if len(l.pending) >= chunkSize {
-		l.flushLocked()
-	}
-}
-
-// Flush moves the messages that are still in memory to the store.
-func (l *Log) Flush() {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if len(l.pending) > 0 {
 		l.flushLocked()
 	}
 }

@@ -1,6 +1,7 @@
 package storage
 
 import (
+	"slices"
 	"sync"
 
 	"idlemesh/ledger/record"
@@ -93,6 +94,22 @@ func (t *claimTable) seal(job record.Ref, until record.Millis) (own []record.Ref
 		}
 	}
 	return own, uint32(len(refs) - len(own)), true
+}
+
+// onlyOf returns those of a job's blobs that only the given jobs claim.
+func (t *claimTable) onlyOf(job record.Ref, jobs []record.Ref) []record.Ref {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	_, refs := t.blobsLocked(job)
+	return slices.DeleteFunc(refs, func(ref record.Ref) bool {
+		others, _ := t.count.Get(ref)
+		for _, j := range jobs {
+			if _, claims := t.links.Get(claimedBlob{j, ref}); claims {
+				others--
+			}
+		}
+		return others > 0
+	})
 }
 
 func (t *claimTable) release(job record.Ref) {

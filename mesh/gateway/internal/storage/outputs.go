@@ -23,7 +23,7 @@ type pendingFetch struct {
 
 // StoreOutputs verifies a task's outputs against its receipt, protects them from eviction and lets the tenant download
 // them. It returns their manifest, which is empty if the run has none or it could not be stored. If the gateway's disk
-// is full, the provider is still paid and the outputs are fetched later.
+// is full, the outputs are fetched later.
 func (s *Service) StoreOutputs(
 	ctx context.Context, j Job, run receipt.Run, r record.Receipt, sealed []byte,
 ) (m record.Manifest, _ error) {

@@ -16,9 +16,9 @@ const maxSnapshotFile = 64 << 10
 
 // A Snapshot is the saved state of an unfinished task.
 type Snapshot struct {
-	record.Snapshot
-	Lease     record.Ref  // lease whose run produced the snapshot
-	LeaseWork record.Work // work in the snapshot that was done under that lease
+	record.Snapshot `cbor:"1,keyasint"`
+	Lease           record.Ref  `cbor:"2,keyasint"` // lease whose run produced the snapshot
+	LeaseWork       record.Work `cbor:"3,keyasint"` // work in the snapshot that was done under that lease
 }
 
 // A snapshotFile is the record of a task's snapshot in the file DIR/JOB/SHARD. The snapshot's data is a separate blob.

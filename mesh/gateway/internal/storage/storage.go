@@ -75,6 +75,7 @@ type Service struct {
 	uploads   *uploadLog
 	published publicationTable
 	hubUse    hubTable
+	erasures  erasureTable
 }
 
 // New returns a service with the uploads, tombstones and publications of an earlier run.
@@ -85,6 +86,7 @@ func New(e *env.Env, c Config) *Service {
 	s.loadTombstones()
 	s.loadPublications()
 	s.loadKeptSnapshots()
+	s.erasures.all = env.LoadSealed[deferredErasure](e, erasuresDir)
 	return s
 }
 

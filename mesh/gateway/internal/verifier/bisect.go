@@ -78,7 +78,9 @@ func (v *Service) bisect(ctx context.Context, c *checkCase) {
 func (v *Service) seekProof(ctx context.Context, c *checkCase) proof {
 	first := c.opinions[0]
 	var opening record.Blob
-	ask := v.prober(c, first.Key, first.Devices, first.took)
+	// A probe runs the task from its beginning, although the checker may have run only parts.
+	took := max(first.took, min(c.Receipt.Value.Phases.Run.Duration(), time.Hour))
+	ask := v.prober(c, first.Key, first.Devices, took)
 	reference := func(ctx context.Context, p trace.Probe) (wire.Recomputed, error) {
 		got, err := ask(ctx, p)
 		opening = got.Opening

@@ -30,32 +30,51 @@ const (
 func (v *Service) askChecker(ctx context.Context, c *checkCase) opinion {
 	terms := c.Job.Value
 	// A tolerant trace holds the results, so a checker could confirm it without doing the work.
-	ownCheck := c.tolerant && (!c.large || terms.Check == record.CheckAll)
+	ownCheck := c.tolerant && (!c.large && !c.needsChecker || terms.Check == record.CheckAll)
+	if ownCheck || errors.Is(c.errCollect, errUndelivered) {
+		return opinion{}
+	}
+	checker, ok := v.hireChecker(ctx, c)
+	if !ok {
+		return opinion{}
+	}
+	begin := time.Now()
+	var r *recomputation
+	if c.large && c.usesParts() {
+		r = runParts(ctx, c.parts, v.on(c, checker))
+	}
+	if r == nil || wire.Is(r.err, wire.Invalid) { // A checker of an older release runs only whole tasks.
+		r = runPart(ctx, c.wholeTask(), v.on(c, checker))
+	}
+	if r.err != nil || r.verdict.Result == record.CheckSkipped {
+		v.noteIncapable(c, checker, r.err)
+		return opinion{}
+	}
+	return opinion{
+		Checker: checker, node: checker.Key.ID(), got: r.got, took: time.Since(begin),
+		confirms: r.verdict.Result.Accepts(), parts: r.parts, spansLeases: r.spansLeases,
+	}
+}
+
+// noteIncapable keeps a checker that has failed from being asked in every round, unless it was only busy or away.
+func (v *Service) noteIncapable(c *checkCase, checker fleet.Checker, why error) {
+	v.env.Log.Debug("checker", "node", checker.Key.ID().Short(), "err", why)
+	if !wire.Is(why, wire.Unavailable) {
+		c.incapable = append(c.incapable, checker.Key.ID())
+	}
+}
+
+// hireChecker returns a provider that may recompute a case's task, and would be paid for it. What the gateway has failed
+// to recompute goes to a provider however small its bill is.
+func (v *Service) hireChecker(ctx context.Context, c *checkCase) (_ fleet.Checker, ok bool) {
+	terms := c.Job.Value
 	// A checker comes from the open market, and gets a copy of the job's data.
 	private := terms.NoRetention || c.run.Body.Overflow < 0
-	if c.Receipt.Value.Usage.Work < delegatedWork || ownCheck || private {
-		return opinion{}
+	if private || c.Receipt.Value.Usage.Work < delegatedWork && !c.needsChecker {
+		return fleet.Checker{}, false
 	}
 	checker, ok := v.chooseChecker(c)
-	if !ok || terms.Check != record.CheckAll && c.order == nil && !v.canHire(ctx, c) {
-		return opinion{}
-	}
-	ctx, cancel := context.WithTimeout(ctx, check.Timeout(terms))
-	defer cancel()
-	begin := time.Now()
-	got, err := v.recomputeOn(ctx, c, c.run.Recomputation, checker.Key, checker.Devices, trace.Probe{})
-	if err == nil && !c.claim.Answers(got) {
-		err = errors.New("the checker's release cannot judge this trace")
-	}
-	if err != nil {
-		v.env.Log.Debug("checker", "node", checker.Key.ID().Short(), "err", err)
-		return opinion{}
-	}
-	result := check.Judge(c.claim, got, false).Result
-	if result == record.CheckSkipped {
-		return opinion{}
-	}
-	return opinion{checker, checker.Key.ID(), got, time.Since(begin), result.Accepts()}
+	return checker, ok && (terms.Check == record.CheckAll || c.order != nil || c.needsChecker || v.canHire(ctx, c))
 }
 
 // chooseChecker picks at random one of the providers that can check a task. It must have passed its own probation, and
@@ -66,7 +85,7 @@ func (v *Service) chooseChecker(c *checkCase) (fleet.Checker, bool) {
 	defer v.mu.Unlock()
 	list = slices.DeleteFunc(list, func(x fleet.Checker) bool {
 		id := x.Key.ID()
-		return v.passed[id] < record.ProbationChecks || v.distrusted[id] > v.env.Now() ||
+		return v.passed[id] < record.ProbationChecks || v.distrusted[id] > v.env.Now() || slices.Contains(c.incapable, id) ||
 			slices.ContainsFunc(c.opinions, func(o opinion) bool { return o.node == id })
 	})
 	if len(list) == 0 {

@@ -10,114 +10,181 @@ import (
 
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/blob"
-	"idlemesh/mesh/delay"
-	"idlemesh/mesh/gateway/internal/relaylog"
+	"idlemesh/mesh/gateway/internal/env"
+	"idlemesh/mesh/gateway/internal/follower"
 	"idlemesh/mesh/internal/check"
+	"idlemesh/mesh/verify"
 	"idlemesh/mesh/wire"
 	"idlemesh/sandbox/trace"
 )
 
-// This file checks the intervals between a run's commitments, for which the provider must supply the states.
+// This file collects the evidence for a drawn lease, and records its delivery. Nothing is required of the provider
+// afterwards.
 
-// errNoEvidence means that the provider has not supplied what it could have.
-var errNoEvidence = errors.New("the provider has not supplied the state that it committed to")
+var (
+	errUndelivered = errors.New("the provider has not delivered the evidence")
+	errWrongState  = errors.New(check.WhyWrongState)
+)
 
-// checkIntervals examines a random draw of a case's intervals, and also the one at which a checker has objected.
-func (v *Service) checkIntervals(ctx context.Context, c *checkCase) *recomputation {
-	list := c.division.intervals
-	drawn := check.DrawIntervals(list, rand.Uint64N)
-	if first := c.opinions[0]; first.answered() && !first.confirms {
-		ends := func(x check.Interval) bool { return x.To.Step == 0 || x.To.Step >= first.got.Trace.Steps }
-		drawn = slices.Compact(slices.Sorted(slices.Values(append(drawn, slices.IndexFunc(list, ends)))))
-	}
-	v.standAside(c)
-	own := &recomputation{partial: true}
-	own.verdict, own.parts, own.err = v.examineIntervals(ctx, c, drawn)
-	if errors.Is(own.err, errNoEvidence) {
-		own.verdict, own.err = check.Verdict{Result: record.CheckUnproven, Why: own.err.Error()}, nil
-	}
-	return own
+// collectsFirst reports whether a verdict is likely to take long, so that the provider should not have to wait for it.
+func (c *checkCase) collectsFirst() bool {
+	r := c.Receipt.Value
+	needsNoStates := !c.committed && r.Usage.Work >= delegatedWork
+	return c.large || c.isLong || needsNoStates || r.Phases.Run.Duration() > briefCheck
 }
 
-// examineIntervals fetches all states first, so that the provider need not stay while the gateway computes.
-func (v *Service) examineIntervals(ctx context.Context, c *checkCase, drawn []int) (check.Verdict, uint32, error) {
-	list, states := c.division.intervals, map[int]record.Blob{}
-	for _, i := range drawn {
-		state, err := v.awaitState(ctx, c, list[i])
-		if err != nil && !errors.Is(err, check.ErrTooLarge) {
-			return check.Verdict{}, 0, err
-		}
-		states[i] = state
+// collect completes a case's delivery and sets its parts. It makes at most one attempt in each round.
+func (v *Service) collect(ctx context.Context, c *checkCase) error {
+	if c.due == 0 || c.collected {
+		return c.errCollect
 	}
-	return check.ExamineIntervals(drawn, rand.Uint64N, func(i int) (check.Verdict, error) {
-		return v.checkInterval(ctx, c, list[i], states[i])
+	c.collected = true
+	c.parts, c.errCollect = nil, nil
+	var drawn []check.Interval
+	if c.committed && !c.hasOpinionOnWhole() {
+		drawn, c.errCollect = v.drawIntervals(c)
+	}
+	if c.errCollect == nil {
+		c.errCollect = v.deliver(ctx, c, drawn)
+	}
+	v.providers.SetOwing(c.entry.Provider, c.entry.Lease, errors.Is(c.errCollect, errUndelivered))
+	if c.errCollect == nil {
+		c.parts = v.heldParts(c, drawn)
+	}
+	return c.errCollect
+}
+
+// hasOpinionOnWhole reports whether a checker has run the whole task. Only another whole run can then test its answer.
+func (c *checkCase) hasOpinionOnWhole() bool {
+	return slices.ContainsFunc(c.opinions, func(o opinion) bool { return o.answered() && o.parts == 0 })
+}
+
+func (c *checkCase) usesParts() bool { return len(c.parts) > 0 && !c.hasOpinionOnWhole() }
+
+// drawIntervals returns the intervals to examine. The provider cannot predict them, and a restart does not change them.
+func (v *Service) drawIntervals(c *checkCase) (drawn []check.Interval, _ error) {
+	beacon, err := record.Sign(v.env.Key, verify.Draw{Root: c.entry.Lease, Of: c.Receipt.Ref()})
+	if err != nil {
+		return nil, err
+	}
+	list := c.division.intervals
+	for _, i := range check.DrawIntervals(list, rand.New(rand.NewChaCha8(beacon.Ref())).Uint64N) {
+		drawn = append(drawn, list[i])
+	}
+	return drawn, nil
+}
+
+// deliver fetches the states at which the drawn intervals begin, and writes the Delivered entry.
+func (v *Service) deliver(ctx context.Context, c *checkCase, drawn []check.Interval) error {
+	lease := c.entry.Lease
+	if v.isDelivered(lease) {
+		return nil
+	}
+	var work record.Work
+	for _, x := range drawn {
+		work += x.Work
+		if _, held := v.heldState(c, x); held {
+			continue
+		}
+		v.standAside(c)
+		if err := v.collectState(ctx, c, x.From); err != nil {
+			return err
+		}
+	}
+	entry := record.Delivered{Lease: lease}
+	if len(drawn) > 0 && !c.resumed { // The check of a resumed run also repeats the work of earlier leases.
+		entry.Share = uint32(record.MulDiv(uint64(work), 1e6, uint64(max(c.Receipt.Value.Usage.Work, 1))))
+	}
+	return v.env.Ledger.Write(ctx, record.Entry{
+		Kind: record.TypeDelivered, Idem: follower.Idem("delivered", lease), Delivered: &entry,
 	})
 }
 
-// checkInterval recomputes an interval. The state is zero unless it has been fetched before.
-func (v *Service) checkInterval(
-	ctx context.Context, c *checkCase, x check.Interval, state record.Blob,
-) (verdict check.Verdict, err error) {
-	for ctx.Err() == nil {
-		if state.Size == 0 || !v.data.Has([]record.Blob{state}) {
-			if state, err = v.awaitState(ctx, c, x); err != nil {
-				return verdict, err
-			}
-		}
-		release, err := v.awaitLongSlot(ctx, c)
-		if err != nil {
-			return verdict, err
-		}
-		if x.IsFirst() || v.data.Has([]record.Blob{state}) { // It may have been evicted during the wait.
-			defer release()
-			return v.runner.CheckInterval(ctx, c.run, c.claim, x, state)
-		}
-		release()
-	}
-	return verdict, ctx.Err()
+func (v *Service) isDelivered(lease record.Ref) bool {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	return v.delivered[lease]
 }
 
-// awaitState asks the provider for a state until it arrives, or the provider has had wire.EvidencePeriod.
-func (v *Service) awaitState(ctx context.Context, c *checkCase, x check.Interval) (record.Blob, error) {
-	deadline := time.Now().Add(wire.EvidencePeriod)
-	for pause := time.Second; ; pause = min(2*pause, wire.EvidenceRetry) {
-		state, err := v.fetchState(ctx, c, x)
-		if err != nil && c.messages != nil && !c.messages.IsComplete() { // The provider cannot do without them.
-			return state, fmt.Errorf("%w: %w", check.ErrTooLarge, relaylog.ErrIncomplete)
-		}
-		if err == nil || errors.Is(err, errNoEvidence) || errors.Is(err, check.ErrTooLarge) {
-			return state, err
-		}
-		if time.Now().After(deadline) {
-			return state, fmt.Errorf("%w: %w", errNoEvidence, err)
-		}
-		if err := v.wait(ctx, c, func() { delay.Sleep(ctx, pause) }); err != nil {
-			return state, err
-		}
+// collectState fetches and keeps a committed state. Every failure counts as undelivered, apart from a lack of room here.
+func (v *Service) collectState(ctx context.Context, c *checkCase, at trace.Commitment) error {
+	if c.lacksRoom {
+		return blob.ErrFull
 	}
+	// A provider that stalls the request must not go on getting work either.
+	slow := time.AfterFunc(env.TransferAllowance, func() { v.providers.SetOwing(c.entry.Provider, c.entry.Lease, true) })
+	defer slow.Stop()
+	state, err := v.requestState(ctx, c, at)
+	c.lacksRoom = errors.Is(err, blob.ErrFull)
+	switch {
+	case c.lacksRoom || errors.Is(err, errWrongState):
+		return err
+	case err != nil:
+		return fmt.Errorf("%w: %w", errUndelivered, err)
+	}
+	switch opens, err := v.runner.Opens(ctx, state, at); {
+	case err != nil:
+		return err
+	case !opens:
+		return errWrongState
+	}
+	return v.dossiers.update(c.entry.Job, c.entry.Lease, func(d *dossier) { d.States[at.Step] = state })
 }
 
-// fetchState makes one attempt to get the state at the beginning of an interval.
-func (v *Service) fetchState(ctx context.Context, c *checkCase, x check.Interval) (record.Blob, error) {
-	if x.IsFirst() {
-		return c.division.origin, nil
-	}
-	ctx, cancel := context.WithTimeout(ctx, wire.EvidencePeriod)
+// requestState has the provider reproduce a committed state, and downloads it. It continues an interrupted download if
+// the provider still offers that state.
+func (v *Service) requestState(ctx context.Context, c *checkCase, at trace.Commitment) (record.Blob, error) {
+	ctx, cancel := context.WithDeadline(ctx, time.Now().Add(wire.EvidencePeriod))
 	defer cancel()
 	task, bid := c.run.Recomputation, c.Lease.Value.Bid
-	task.Reproduce = &wire.Reproduction{Step: x.From.Step, Snapshots: c.division.snapshotsBefore(x.From)}
+	if state, offered := c.offered[at.Step]; offered {
+		if err := v.data.FetchEvidence(ctx, c.Job, bid.By(), state); err == nil || errors.Is(err, blob.ErrFull) {
+			return state, err
+		}
+	}
+	task.Reproduce = &wire.Reproduction{Step: at.Step, Snapshots: c.division.snapshotsBefore(at)}
 	got, err := v.recomputeOn(ctx, c, task, bid.Key, bid.Value.Devices(), trace.Probe{})
 	switch state := got.State; {
 	case err != nil:
 		return state, err
-	case state.Size == 0 || state.Size > check.MaxStateBlob(x.From) || len(state.Key) != blobKeySize:
-		return state, errNoEvidence
+	case state.Size == 0 || state.Size > check.MaxStateBlob(at) || len(state.Key) != blobKeySize:
+		return state, errWrongState
 	}
-	err = v.data.FetchEvidence(ctx, c.Job, bid.By(), got.State)
-	if errors.Is(err, blob.ErrFull) {
-		err = fmt.Errorf("%w: %w", check.ErrTooLarge, err)
+	c.offered[at.Step] = got.State
+	return got.State, v.data.FetchEvidence(ctx, c.Job, bid.By(), got.State)
+}
+
+// heldState returns the state from which an interval runs, and whether the gateway has it.
+func (v *Service) heldState(c *checkCase, x check.Interval) (record.Blob, bool) {
+	if x.IsFirst() {
+		return record.Blob{}, true
 	}
-	return got.State, err
+	state, known := v.dossiers.get(c.entry.Lease).States[x.From.Step]
+	return state, known && v.data.Has([]record.Blob{state})
+}
+
+// heldParts returns the parts for the drawn intervals. Those of a resumed run end with all that came before the lease's
+// first commitment. The result is nil if a state is not here, and the task is then checked whole.
+func (v *Service) heldParts(c *checkCase, drawn []check.Interval) (parts []check.Part) {
+	if c.resumed && len(drawn) > 0 {
+		drawn = append(slices.DeleteFunc(drawn, check.Interval.IsFirst), c.division.firstInterval())
+	}
+	for _, x := range drawn {
+		state, held := v.heldState(c, x)
+		if !held {
+			return nil
+		}
+		parts = append(parts, c.claim.IntervalPart(c.run.Recomputation, x, state))
+	}
+	return parts
+}
+
+// firstInterval returns the interval that ends at the lease's first commitment.
+func (d division) firstInterval() check.Interval {
+	if x := d.intervals[0]; !x.IsFirst() { // The origin is unknown.
+		return check.Interval{To: x.From}
+	}
+	return d.intervals[0]
 }
 
 const blobKeySize = 32

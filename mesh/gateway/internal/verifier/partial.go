@@ -10,14 +10,6 @@ import (
 	"idlemesh/mesh/internal/check"
 )
 
-// These constants limit the time of a check of segments, requests or samples. As with whole tasks, only one at a time
-// may be long. That one can repeat the minute between two snapshots of a device that is 100 times as fast as the
-// gateway's CPU.
-const (
-	longPartialCheck  = 2 * time.Hour
-	briefPartialCheck = 5 * time.Minute
-)
-
 // A division says into which parts a task can be divided.
 type division struct {
 	intervals []check.Interval
@@ -51,58 +43,48 @@ func (v *Service) divide(c *checkCase, m record.Manifest) (d division, err error
 	return d, err
 }
 
-// recomputeOrDraw runs a case's whole task if the gateway's CPU can do that within briefCheck. Otherwise it examines
-// parts, which it draws only now that the provider has committed to all of them. A task without parts gets its full
-// time limit. None of that depends on the bill, which is the provider's word.
-func (v *Service) recomputeOrDraw(ctx context.Context, c *checkCase) *recomputation {
-	limit := check.Timeout(c.Job.Value)
+// recomputeHere examines a case on the gateway's CPU. It runs the whole task if that takes less than briefCheck, and
+// otherwise its parts. The limits do not depend on the bill, which is the provider's word.
+func (v *Service) recomputeHere(ctx context.Context, c *checkCase) *recomputation {
 	if c.claim.Mode == record.CheckAll {
-		return v.recompute(ctx, c, limit)
+		return v.recompute(ctx, c, check.Timeout(c.Job.Value))
 	}
-	own := v.recompute(ctx, c, briefCheck)
-	if own.err == nil {
-		return own
-	}
-	isOneInterval := c.division.mustCommit && !c.committed && own.timedOut && (!c.resumed || c.origin.Blob.Size > 0)
-	if isOneInterval {
-		c.division.intervals = []check.Interval{{Work: c.claim.Receipt.Usage.Work}}
-	}
-	if len(c.division.intervals) > 0 {
-		own = v.checkIntervals(ctx, c)
-		if own.verdict.Cause != check.TooLarge {
+	if !c.isLong {
+		own := v.recompute(ctx, c, briefCheck)
+		if own.err == nil {
 			return own
 		}
-	}
-	// Another kind of part could neither confirm nor overrule a checker.
-	if !c.opinions[0].answered() {
-		parts := v.checkParts(ctx, c)
-		if parts.err == nil {
-			return parts
+		if c.isLegacy {
+			return v.recomputeLegacy(ctx, c, own)
 		}
-		if !errors.Is(parts.err, errNoParts) {
-			v.env.Log.Info("cannot check parts", "job", c.entry.Job.JobID(), "err", parts.err)
-		}
+		c.isLong = true
 	}
-	if !own.timedOut {
-		return own
+	if err := v.collect(ctx, c); errors.Is(err, errUndelivered) || errors.Is(err, errWrongState) {
+		return &recomputation{err: err}
 	}
 	release, err := v.awaitLongSlot(ctx, c)
 	if err != nil {
 		return &recomputation{err: err}
 	}
 	defer release()
-	return v.recompute(ctx, c, limit)
+	switch {
+	case c.usesParts():
+		if own := runParts(ctx, c.parts, v.here(c, check.IntervalLimit)); own.err == nil {
+			return own
+		}
+	// Another kind of part could neither confirm nor overrule a checker.
+	case !c.opinions[0].answered() && !c.division.mustCommit:
+		if own := v.checkParts(ctx, c, check.IntervalLimit); own.err == nil {
+			return own
+		}
+	}
+	return v.recompute(ctx, c, check.IntervalLimit)
 }
 
 var errNoParts = errors.New("the task has no parts")
 
 // checkParts examines a case's bill and its segments, requests or samples, as far as it has such.
-func (v *Service) checkParts(ctx context.Context, c *checkCase) *recomputation {
-	limit := briefPartialCheck
-	if v.tryLongSlot() {
-		defer v.releaseLongSlot()
-		limit = longPartialCheck
-	}
+func (v *Service) checkParts(ctx context.Context, c *checkCase, limit time.Duration) *recomputation {
 	own := &recomputation{partial: true}
 	d := c.division
 	if d.metered {

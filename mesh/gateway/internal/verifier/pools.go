@@ -2,7 +2,9 @@ package verifier
 
 import (
 	"context"
-	"errors"
+	"maps"
+	"slices"
+	"sync"
 
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/gateway/internal/env"
@@ -14,17 +16,53 @@ import (
 
 // This file keeps the messages of pools for their checks. See record.FeatureDigests.
 
-// poolRetention is how long a pool's messages are kept after their last use, in ms. A check may wait a day for its
-// provider, and another for the gateway's CPU.
+// poolRetention is how long a pool's messages are kept after their last use if no check is pending, in ms.
 const poolRetention = 3 * env.Day
+
+// poolsDir holds a savedPool for each job whose messages are kept and that is not being recorded.
+const poolsDir = "pools"
 
 // A relayedPool is what the gateway has relayed for one job.
 type relayedPool struct {
 	*relaylog.Log
-	leases map[record.Ref]bool // those whose every message was recorded
-	links  int                 // leases that are being recorded
-	until  record.Millis
+	leases   map[record.Ref]bool          // those whose every message was recorded
+	replayed map[record.Ref]check.Verdict // the verdicts on lost leases
+	links    int                          // leases that are being recorded
+	until    record.Millis
+	saving   sync.Mutex // orders the changes of links and of the pool's file
 }
+
+func newRelayedPool(log *relaylog.Log, now record.Millis) *relayedPool {
+	return &relayedPool{
+		Log: log, leases: map[record.Ref]bool{}, replayed: map[record.Ref]check.Verdict{}, until: now + poolRetention,
+	}
+}
+
+// A savedPool lets a relayedPool outlast a restart.
+type savedPool struct {
+	Index  relaylog.Index `cbor:"1,keyasint"`
+	Leases []record.Ref   `cbor:"2,keyasint"`
+}
+
+func (v *Service) loadPools() {
+	for job, saved := range env.LoadSealed[savedPool](v.env, poolsDir) {
+		p := newRelayedPool(relaylog.Open(v.runner.Blobs, saved.Index), v.env.Now())
+		for _, lease := range saved.Leases {
+			p.leases[lease] = true
+		}
+		v.pools[job] = p
+	}
+}
+
+// A LinkStart says what has happened to a lease before this process relays its messages.
+type LinkStart uint8
+
+// These are the ways in which a link starts.
+const (
+	NewLease  LinkStart = iota
+	Restarted           // only this gateway has supervised the lease
+	TakenOver           // another gateway may have sent it messages
+)
 
 // A messageReader is a provider that is recomputing a lease.
 type messageReader struct {
@@ -32,28 +70,50 @@ type messageReader struct {
 	node  record.NodeID
 }
 
-// RecordPool returns the log for the messages to a lease's task, or nil if no check needs them. The lease must not have
-// had messages from another process. Unless the log is nil, the caller calls done after the last message.
-func (v *Service) RecordPool(job record.Signed[record.Job], lease record.Ref) (_ *relaylog.Log, done func()) {
+// RecordPool returns the log for the messages to a lease's task, or nil if no check needs them. Unless the log is nil,
+// the caller calls done after the last message.
+func (v *Service) RecordPool(
+	job record.Signed[record.Job], lease record.Ref, start LinkStart,
+) (_ *relaylog.Log, done func()) {
 	if !job.Value.HasDigests() || v.runner == nil {
 		return nil, nil
 	}
 	limit := v.quota()
 	v.mu.Lock()
-	defer v.mu.Unlock()
 	p := v.pools[job.Ref()]
 	if p == nil {
-		p = &relayedPool{Log: relaylog.New(v.runner.Blobs, limit), leases: map[record.Ref]bool{}}
+		p = newRelayedPool(relaylog.New(v.runner.Blobs, limit), v.env.Now())
 		v.pools[job.Ref()] = p
 	}
-	p.leases[lease] = true
-	p.links++
-	return p.Log, func() {
-		p.Flush()
-		v.mu.Lock()
-		defer v.mu.Unlock()
-		p.links--
-		p.until = v.env.Now() + poolRetention
+	switch start {
+	case NewLease:
+		p.leases[lease] = true
+	case TakenOver:
+		delete(p.leases, lease)
+	}
+	v.mu.Unlock()
+	v.countLink(job.Ref(), p, 1)
+	return p.Log, func() { v.countLink(job.Ref(), p, -1) }
+}
+
+// countLink saves a pool when its last link ends. The file is removed while the log grows, because after a crash it
+// would make an honest trace look wrong.
+func (v *Service) countLink(job record.Ref, p *relayedPool, change int) {
+	p.saving.Lock()
+	defer p.saving.Unlock()
+	v.mu.Lock()
+	p.links += change
+	p.until = v.env.Now() + poolRetention
+	isIdle, leases := p.links == 0, slices.Collect(maps.Keys(p.leases))
+	v.mu.Unlock()
+	var err error
+	if isIdle {
+		err = v.env.SaveSealed(poolsDir, job, savedPool{p.Index(), leases})
+	} else {
+		err = v.env.RemoveSealed(poolsDir, job)
+	}
+	if err != nil {
+		v.env.Log.Warn("cannot record a pool's messages for a restart", "job", job.JobID(), "err", err)
 	}
 }
 
@@ -68,7 +128,8 @@ func (v *Service) expirePools(now record.Millis) {
 	}
 	v.mu.Unlock()
 	for job, until := range idle {
-		if until >= now && !v.data.IsErased(job) {
+		isKept := until >= now && !v.data.IsErased(job) || v.NeedsData(job)
+		if isKept || v.env.RemoveSealed(poolsDir, job) != nil {
 			continue
 		}
 		v.mu.Lock()
@@ -89,14 +150,15 @@ func (v *Service) checkRelayed(c *checkCase) error {
 	}
 	v.mu.Unlock()
 	if !isRecorded || c.resumed && c.origin.Blob.Size == 0 {
-		return errors.New("the gateway does not have the pool's messages, or the snapshot from which the task resumed")
+		c.verdict = uncheckable("the gateway lacks the pool's messages, or the snapshot from which the task resumed")
+		return nil
 	}
 	relayed, err := p.Relayed(c.entry.Lease)
 	if err != nil {
-		c.verdict = check.Verdict{Result: record.CheckSkipped, Why: err.Error(), Cause: check.TooLarge}
+		c.verdict = uncheckable(err.Error())
 		return nil
 	}
-	c.messages = p.Log
+	c.messages = p
 	c.run.Message = func(_ context.Context, d trace.Digest) ([]byte, error) { return p.Message(d) }
 	why, untraced, err := v.runner.CompareRelayed(c.claim, c.origin.Blob, relayed)
 	if err != nil {
@@ -119,7 +181,7 @@ func (v *Service) shareMessages(c *checkCase, with record.NodeID) (end func()) {
 	reader := messageReader{c.entry.Lease, with}
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	v.readers[reader] = c.messages
+	v.readers[reader] = c.messages.Log
 	return func() {
 		v.mu.Lock()
 		defer v.mu.Unlock()

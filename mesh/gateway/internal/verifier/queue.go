@@ -35,6 +35,11 @@ type pendingCase struct {
 	deadline time.Time                         // when an audit is given up
 	release  func()                            // ends the hold that the case has on the job's data
 	aside    bool                              // the case is in progress, but no longer counts towards the limit
+
+	isLegacy  bool          // the rules in legacy.go apply
+	due       record.Millis // deadline of a check whose lease's pay is held, and otherwise zero
+	postponed bool          // a round has ended without a verdict
+	retained  bool          // the job's data is kept until the deadline
 }
 
 type caseKey struct {
@@ -135,6 +140,9 @@ func (v *Service) runCase(ctx context.Context, c *pendingCase) {
 	} else {
 		v.runAudit(ctx, c)
 	}
+	if ctx.Err() != nil { // The checkpoint that a stopping gateway writes must still list the job.
+		return
+	}
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	v.queue.finish(c)
@@ -146,19 +154,42 @@ func (v *Service) Check(t Task) { v.add(&pendingCase{Task: t, kind: kindCheck}) 
 func (v *Service) add(c *pendingCase) bool {
 	v.mu.Lock()
 	defer v.mu.Unlock()
+	v.chooseRulesLocked(c)
 	return v.queue.add(c)
 }
 
-// Cancel removes a lease's check from the queue, because another gateway has taken over its job.
+// chooseRulesLocked sets a case's deadline. A lease that was drawn before an upgrade keeps the rules of its settlement.
+func (v *Service) chooseRulesLocked(c *pendingCase) {
+	isDrawn := c.kind == kindCheck && !c.recheck
+	c.isLegacy = v.deliverySince == never || isDrawn && c.Settled <= v.deliverySince
+	if isDrawn && !c.isLegacy {
+		c.due = c.Settled + record.DeliveryPeriod
+	}
+}
+
+// Cancel removes a lease's check from the queue, because another gateway has taken over its job. The check of a
+// delivered lease goes on, because that gateway lacks its states.
 func (v *Service) Cancel(lease record.Ref) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	v.cancelLocked(lease)
+	if !v.delivered[lease] {
+		delete(v.queue.pending, caseKey{kindCheck, lease})
+	}
 }
 
-func (v *Service) cancelLocked(lease record.Ref) {
-	delete(v.queue.pending, caseKey{kindCheck, lease})
-	delete(v.origins, lease)
+// NeedsData reports whether a job is open, or has a lease whose pay is held for a check by this gateway.
+func (v *Service) NeedsData(job record.Ref) bool {
+	if v.jobs.IsOpen(job) {
+		return true
+	}
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	for _, c := range v.queue.pending {
+		if c.due != 0 && c.Receipt.Value.Job == job {
+			return true
+		}
+	}
+	return false
 }
 
 // Checking lists the jobs that have pending checks.

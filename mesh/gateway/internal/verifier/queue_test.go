@@ -38,7 +38,7 @@ func TestAuditsDoNotDelayChecks(t *testing.T) {
 }
 
 func TestCancelledCheckDoesNotRun(t *testing.T) {
-	v := New(nil, Config{})
+	v := &Service{queue: newQueue()}
 	c := newCase(kindCheck, 1)
 	v.Check(c.Task)
 	if len(v.Checking()) != 1 {

@@ -8,7 +8,7 @@ import (
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/gateway/internal/env"
 	"idlemesh/mesh/gateway/internal/follower"
-	"idlemesh/mesh/gateway/internal/storage"
+	"idlemesh/mesh/gateway/internal/receipt"
 	"idlemesh/mesh/internal/check"
 	"idlemesh/mesh/verify"
 	"idlemesh/mesh/wire"
@@ -39,8 +39,8 @@ func (v *Service) sample(r record.Signed[record.Receipt], s stake) (bool, error)
 }
 
 // Draw decides whether a task that is about to be settled is checked. The settlement reveals the decision. The manifest
-// is the provider's, and origin is the snapshot from which the run resumed, or nil.
-func (v *Service) Draw(ctx context.Context, t Task, m record.Manifest, origin *storage.Snapshot) (bool, error) {
+// is the provider's. The flag says that an earlier lease of the task was drawn and has not passed.
+func (v *Service) Draw(ctx context.Context, t Task, m record.Manifest, inDoubt bool) (bool, error) {
 	r, provider := t.Receipt.Value, t.Receipt.By()
 	switch mode := t.Job.Value.Check; {
 	case mode == record.Unchecked || !r.End.Paid() && (!r.Interim() || t.Paid == 0):
@@ -49,6 +49,7 @@ func (v *Service) Draw(ctx context.Context, t Task, m record.Manifest, origin *s
 	// A node that checked itself would prove nothing, and a task that never ran has nothing to check.
 	case provider == v.env.ID || v.runner == nil || r.End != record.Exited && r.Usage.Billable() == 0:
 		return false, nil
+	case v.env.Level() >= record.LevelDelivery && (inDoubt || v.isAlwaysDrawn(t, m)):
 	default:
 		s := stake{price: t.Paid, constrained: m.Trace == nil}
 		s.passed, s.collateral = v.standing(ctx, provider)
@@ -60,12 +61,13 @@ func (v *Service) Draw(ctx context.Context, t Task, m record.Manifest, origin *s
 			return false, err
 		}
 	}
-	if origin != nil {
-		v.mu.Lock()
-		defer v.mu.Unlock()
-		v.origins[r.Lease] = *origin
-	}
 	return true, nil
+}
+
+// isAlwaysDrawn reports whether a task cannot be left to the sample. Outputs that are not here yet must not be paid, and
+// the result of a pool's rank holds the work of all the others.
+func (v *Service) isAlwaysDrawn(t Task, m record.Manifest) bool {
+	return t.Job.Value.HasDigests() || !v.data.Has(receipt.Outputs(m))
 }
 
 type cachedAmount struct {

@@ -8,7 +8,6 @@ import (
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/delay"
 	"idlemesh/mesh/internal/check"
-	"idlemesh/mesh/verify"
 	"idlemesh/mesh/wire"
 )
 
@@ -47,38 +46,9 @@ func (v *Service) Unbilled(t Task) {
 			return
 		}
 		entry := record.Check{Job: t.Job.Ref(), Lease: lease, Provider: provider, Recheck: true}
-		v.conclude(ctx, t, entry, check.Verdict{
+		c := &pendingCase{Task: t, isLegacy: v.env.Level() < record.LevelDelivery}
+		v.conclude(ctx, c, entry, check.Verdict{
 			Result: record.CheckUnproven, Why: "the lease has delivered responses, but has no receipt",
 		})
 	})
-}
-
-// A lapse is a result for which a provider has not supplied the evidence.
-type lapse struct {
-	at     record.Millis
-	tenant record.NodeID
-}
-
-// noteLapse suspends a provider that has again not supplied evidence. A lease that began before the earlier lapse does
-// not count, since one outage can affect many. Neither does another unbilled lease of the same tenant, since a module
-// may be able to crash its worker.
-func (v *Service) noteLapse(t Task) {
-	bid, now := t.Lease.Value.Bid, v.env.Now()
-	billed := t.Receipt.Value.Usage.Billable() > 0
-	v.mu.Lock()
-	earlier, known := v.lapses[bid.By()]
-	recurs := known && bid.Value.Expires > earlier.at && (billed || earlier.tenant != t.Job.By())
-	if !known || recurs {
-		v.lapses[bid.By()] = lapse{now, t.Job.By()}
-	}
-	v.mu.Unlock()
-	if !recurs {
-		return
-	}
-	period := record.Millis(suspectPeriod)
-	if billed && t.Job.Value.HasEvidence() {
-		period = verify.WithholdingSuspension
-	}
-	v.env.Log.Warn("provider suspended", "node", bid.By().Short(), "why", "it has again not supplied evidence")
-	v.providers.Suspend(bid.By(), now+period)
 }

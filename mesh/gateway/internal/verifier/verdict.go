@@ -1,6 +1,8 @@
 package verifier
 
 import (
+	"errors"
+	"slices"
 	"time"
 
 	"idlemesh/ledger/record"
@@ -29,10 +31,12 @@ type facts struct {
 // An opinion is a checker's answer. It is zero if no checker answered.
 type opinion struct {
 	fleet.Checker
-	node     record.NodeID
-	got      wire.Recomputed
-	took     time.Duration
-	confirms bool // the answer agrees with the provider's claim
+	node        record.NodeID
+	got         wire.Recomputed
+	took        time.Duration
+	confirms    bool   // the answer agrees with the provider's claim
+	parts       uint32 // see record.Check.Parts
+	spansLeases bool   // see recomputation
 }
 
 func (o opinion) answered() bool { return o.node != record.NodeID{} }
@@ -41,14 +45,25 @@ func (o opinion) agreesWith(other opinion) bool {
 	return o.got.Trace.Chain == other.got.Trace.Chain && o.got.Outputs == other.got.Outputs
 }
 
-// A recomputation is the outcome of a run on the gateway's CPU.
+// A recomputation is the outcome of a run of a task, or of some of its parts.
 type recomputation struct {
-	err      error
-	verdict  check.Verdict
-	stepped  bool   // the module can be snapshotted
-	partial  bool   // only parts of the task were recomputed
-	parts    uint32 // see record.Check.Parts
-	timedOut bool   // the error is that the run had too little time
+	err         error
+	verdict     check.Verdict
+	got         wire.Recomputed
+	spansLeases bool   // the run includes the work in any snapshot from which the lease resumed
+	partial     bool   // only parts of the task were recomputed
+	parts       uint32 // see record.Check.Parts
+	timedOut    bool   // the error is that the run had too little time
+}
+
+// refutes reports whether a recomputation, which may be nil, has contradicted the claim.
+func (r *recomputation) refutes() bool { return r != nil && r.err == nil && r.verdict.Result.Refunds() }
+
+// isContradicted reports whether a recomputation has differed from the claim, and none has agreed with it.
+func (f facts) isContradicted() bool {
+	confirmed := slices.ContainsFunc(f.opinions, func(o opinion) bool { return o.confirms })
+	accepted := f.own != nil && f.own.verdict.Result.Accepts()
+	return f.own.refutes() || !confirmed && !accepted && slices.ContainsFunc(f.opinions, opinion.answered)
 }
 
 // A proof is the outcome of a bisection between a provider and a checker.
@@ -95,6 +110,7 @@ func verdict(result record.CheckResult, why string) decision {
 func (d decision) assess(checker opinion, right bool) decision {
 	if right {
 		d.pay = checker.node
+		d.parts = max(d.parts, checker.parts)
 	} else {
 		d.distrust = checker.node
 	}
@@ -124,7 +140,7 @@ func decide(f facts) decision {
 	case f.own.err == nil:
 		return f.byOwnRun()
 	case first.confirms: // The gateway may lack the memory, and then the checker's word stands.
-		return verdict(record.CheckPassed, "").assess(first, true)
+		return f.confirmed().assess(first, true)
 	case provable:
 		return f.byProof()
 	}
@@ -152,9 +168,9 @@ func (f facts) byParts() decision {
 	case first.confirms && (!d.Result.Rejects() || d.Result == record.CheckUnproven):
 		return f.confirmed().assess(first, true)
 	case first.answered() && d.Result == record.CheckFailed:
-		return d.assess(first, !first.confirms)
+		d = d.assess(first, !first.confirms)
 	}
-	return d
+	return f.attribute(d, f.own.spansLeases)
 }
 
 // confirmed returns the verdict on a claim that checkers have confirmed.
@@ -167,10 +183,7 @@ func (f facts) confirmed() decision {
 
 // outvoted returns the verdict on a claim that two checkers contradict without a proof.
 func (f facts) outvoted() decision {
-	if f.resumed {
-		return verdict(record.CheckTainted, "two checkers contradict a task that resumed from a snapshot")
-	}
-	return verdict(record.CheckSuspect, "two checkers contradict the provider")
+	return f.attribute(verdict(record.CheckSuspect, "two checkers contradict the provider"), f.opinions[0].spansLeases)
 }
 
 // byProof decides an exact task that the first checker contradicts and the gateway cannot recompute. Only a wrong
@@ -216,24 +229,28 @@ func (f facts) byVote() (_ decision, enough bool) {
 	return d.assess(second, second.confirms == last.confirms).assess(first, !last.confirms), true
 }
 
-// byRecomputation decides a task that the gateway has recomputed. A lease that resumed from a snapshot is at fault only
-// if its result is also wrong for that snapshot.
+// byRecomputation decides a task that the gateway has recomputed.
 func (f facts) byRecomputation() decision {
 	d := decision{Verdict: f.own.verdict}
 	if first := f.opinions[0]; first.answered() && d.Result != record.CheckSkipped {
 		d = d.assess(first, first.confirms == d.Result.Accepts())
 	}
-	if d.disputed = d.Result.Refunds(); !d.disputed {
-		return d
-	}
+	d.disputed = d.Result.Refunds()
+	d = f.attribute(d, f.own.spansLeases)
+	d.locate = d.Result.Refunds()
+	return d
+}
+
+// attribute decides whose fault a refuted result is. If the run that differs spans several leases, the last is at fault
+// only if its result is also wrong for the snapshot from which it resumed.
+func (f facts) attribute(d decision, spansLeases bool) decision {
 	switch again := f.fromSnapshot; {
-	case !f.resumed || !f.retried || !f.own.stepped:
-		d.locate = true
+	case !d.Result.Refunds() || !f.resumed || !f.retried || !spansLeases || again.refutes():
 	case again == nil:
 		return decision{next: stepRecomputeFromSnapshot, disputed: true}
-	case again.err == nil && again.verdict.Result.Refunds():
-		d.locate = true
-	case again.err == nil && again.verdict.Result.Accepts() && f.wholeSnapshot:
+	case again.err != nil && !errors.Is(again.err, errNoOrigin):
+		return skip(check.TooLarge, again.err.Error())
+	case again.verdict.Result.Accepts() && f.wholeSnapshot:
 		d.snapshotResult, d.Result = d.Result, record.CheckTainted
 	default:
 		d.Result = record.CheckTainted

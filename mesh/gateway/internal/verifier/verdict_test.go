@@ -17,11 +17,11 @@ func confirming(node record.NodeID) opinion { return opinion{node: node, confirm
 
 // contradicting returns an opinion against the claim. Two with the same outputs agree with each other.
 func contradicting(node record.NodeID, outputs byte) opinion {
-	return opinion{node: node, got: wire.Recomputed{Outputs: record.Ref{outputs}}}
+	return opinion{node: node, spansLeases: true, got: wire.Recomputed{Outputs: record.Ref{outputs}}}
 }
 
 func ran(result record.CheckResult) *recomputation {
-	return &recomputation{verdict: check.Verdict{Result: result}, stepped: true}
+	return &recomputation{verdict: check.Verdict{Result: result}, spansLeases: true}
 }
 
 func ranParts(result record.CheckResult) *recomputation {
@@ -107,7 +107,8 @@ func TestDecide(t *testing.T) {
 		"two against": {facts{opinions: then(contradicting(second, 2)), large: true, tolerant: true},
 			want{result: suspect, pay: first}},
 		"two against a resumed run": {
-			facts{opinions: then(contradicting(second, 2)), large: true, tolerant: true, resumed: true},
+			facts{opinions: then(contradicting(second, 2)), large: true, tolerant: true, resumed: true,
+				retried: true, fromSnapshot: ran(passed)},
 			want{result: tainted, pay: first}},
 		"a tie needs a third": {facts{opinions: then(confirming(second)), large: true, tolerant: true},
 			want{next: stepAskChecker, disputed: true}},
@@ -128,7 +129,8 @@ func TestDecide(t *testing.T) {
 			want{result: tainted, disputed: true, snapshotResult: failed}},
 		"several leases made the snapshot": {resumed(ran(passed), false),
 			want{result: tainted, disputed: true}},
-		"the snapshot is lost": {resumed(broken, true),
+		"the run from the snapshot fails": {resumed(broken, true), want{result: skipped}},
+		"the snapshot is lost": {resumed(&recomputation{err: errNoOrigin}, true),
 			want{result: tainted, disputed: true}},
 	} {
 		d := decide(tc.facts)
@@ -145,7 +147,7 @@ func TestEveryCheckEndsWithASoundVerdict(t *testing.T) {
 	run := func() *recomputation {
 		r := ran([]record.CheckResult{
 			record.CheckPassed, record.CheckFailed, record.CheckSuspect, record.CheckSkipped}[rng.IntN(4)])
-		r.stepped = flip()
+		r.spansLeases = flip()
 		if rng.IntN(4) == 0 {
 			return &recomputation{err: errors.New("out of memory")}
 		}

@@ -2,7 +2,8 @@
 //
 // There are two kinds of case. A check recomputes a task and compares the results, and an audit replays a task's
 // transcript and compares the bill. Both are selected by one rule (sample.go) and wait in one queue (queue.go). The
-// verdict of a check is a pure function of the answers gathered so far (verdict.go).
+// verdict of a check is a pure function of the answers gathered so far (verdict.go). A drawn lease first has its
+// evidence collected (evidence.go), and is then examined in rounds until its deadline (rounds.go).
 //
 // A Service is safe for concurrent use. It calls Jobs, Data and Providers without holding its lock, so a caller may
 // hold a job's lock.
@@ -11,6 +12,7 @@ package verifier
 import (
 	"context"
 	"maps"
+	"math"
 	"sync"
 	"time"
 
@@ -34,12 +36,17 @@ type Task struct {
 	Lease   record.Signed[record.Lease]
 	Receipt record.Signed[record.Receipt]
 	Paid    record.Amount
+	Settled record.Millis // ledger time of the settlement
+	Drawn   bool          // the lease awaits its check
 	// Redeemed is set if the provider has just settled the lease without this gateway.
 	Redeemed bool
 }
 
 // Jobs is what the service needs from the job supervisor.
 type Jobs interface {
+	// IsOpen reports whether a job has yet to end, and IsRunning whether one of its leases has.
+	IsOpen(job record.Ref) bool
+	IsRunning(job, lease record.Ref) bool
 	// Terms returns a job's terms.
 	Terms(ctx context.Context, job record.Ref) (record.Job, error)
 	// Unchecked returns the task of a receipt, if the receipt is still the task's result and has had no check.
@@ -58,6 +65,7 @@ type Data interface {
 	LoadResult(context.Context, storage.Job, record.Signed[record.Receipt]) (record.Body, record.Manifest, error)
 	FetchEvidence(context.Context, storage.Job, record.NodeID, record.Blob) error
 	Retain(job record.Ref, until record.Millis, ref record.Ref) error
+	RetainForCheck(_ storage.Job, _ record.Receipt, until record.Millis) error
 	Grant(who record.NodeID, until record.Millis, blobs ...record.Blob)
 	AllowUploads(who record.NodeID, until record.Millis)
 }
@@ -67,6 +75,7 @@ type Providers interface {
 	Checkers(job record.Signed[record.Job], lease record.Lease) []fleet.Checker
 	Suspend(provider record.NodeID, until record.Millis)
 	Reinstate(provider record.NodeID)
+	SetOwing(provider record.NodeID, lease record.Ref, owing bool)
 }
 
 // Config configures a Service.
@@ -94,13 +103,14 @@ type Service struct {
 	runner    *check.Runner
 	auditor   record.PublicKey
 	long      chan struct{} // holds a token while a long recomputation is on the gateway's CPU
+	dossiers  *dossierTable // nil without a runner
 
 	mu         sync.Mutex
 	queue      queue
 	passed     map[record.NodeID]uint32 // checks that a provider has passed since its last refund
 	audited    map[record.NodeID]uint32 // audits of a provider since the gateway started
 	collateral map[record.NodeID]cachedAmount
-	origins    map[record.Ref]storage.Snapshot // snapshots from which drawn leases resumed, until their checks end
+	delivered  map[record.Ref]bool             // drawn leases that are delivered and have no verdict
 	reports    map[record.Ref]report           // what tenants have received, by job
 	findings   map[record.Ref]*finding         // findings without a ruling, by lease
 	rechecked  map[record.NodeID]uint64        // ledger index up to which a provider's results have been rechecked
@@ -109,20 +119,32 @@ type Service struct {
 	unchecked  map[string]uint64               // results since the gateway started, by check.Cause
 	pools      map[record.Ref]*relayedPool     // by job
 	readers    map[messageReader]*relaylog.Log
+
+	deliverySince record.Millis // ledger time at which the mesh reached record.LevelDelivery, or never
 }
+
+const never record.Millis = math.MaxInt64
 
 // New returns a service without cases.
 func New(e *env.Env, c Config) *Service {
-	return &Service{
+	v := &Service{
 		env: e, jobs: c.Jobs, data: c.Data, providers: c.Providers, runner: c.Runner, auditor: c.Auditor,
 		quota: c.Quota, long: make(chan struct{}, 1), queue: newQueue(),
 		pools: map[record.Ref]*relayedPool{}, readers: map[messageReader]*relaylog.Log{},
 		lapses: map[record.NodeID]lapse{}, unchecked: map[string]uint64{},
 		passed: map[record.NodeID]uint32{}, audited: map[record.NodeID]uint32{},
-		collateral: map[record.NodeID]cachedAmount{}, origins: map[record.Ref]storage.Snapshot{},
+		collateral: map[record.NodeID]cachedAmount{}, delivered: map[record.Ref]bool{},
 		findings: map[record.Ref]*finding{}, rechecked: map[record.NodeID]uint64{},
 		distrusted: map[record.NodeID]record.Millis{}, reports: map[record.Ref]report{},
 	}
+	if e.MeshFile.FeatureLevel() < record.LevelDelivery {
+		v.deliverySince = never
+	}
+	if c.Runner != nil {
+		v.dossiers = openDossiers(e, c.Runner.Blobs)
+		v.loadPools()
+	}
+	return v
 }
 
 // Register registers the RPCs about appeals, deliveries, messages and unchecked results.
@@ -138,11 +160,19 @@ func (v *Service) Run(ctx context.Context) {
 	work.All(ctx, v.runCases, work.Every(time.Minute, v.endFindings))
 }
 
-// Apply updates the service with a check, an appeal, a ruling, or an entry that may have released collateral.
+// Apply updates the service with the next ledger entry.
 func (v *Service) Apply(e follower.Entry) {
 	switch {
 	case e.Check != nil:
 		v.applyCheck(e)
+	case e.Delivered != nil:
+		v.mu.Lock()
+		defer v.mu.Unlock()
+		v.delivered[e.Delivered.Lease] = true
+	case e.Upgrade != nil && e.Upgrade.Level >= record.LevelDelivery:
+		v.mu.Lock()
+		defer v.mu.Unlock()
+		v.deliverySince = min(v.deliverySince, e.Time)
 	case e.Ruling != nil:
 		if provider, cleared := v.endFinding(*e.Ruling); cleared {
 			v.providers.Reinstate(provider)
@@ -167,7 +197,8 @@ func (v *Service) applyCheck(e follower.Entry) {
 	}
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	v.cancelLocked(c.Lease)
+	delete(v.queue.pending, caseKey{kindCheck, c.Lease})
+	delete(v.delivered, c.Lease)
 	switch {
 	case c.Result.Accepts() && !c.Recheck:
 		v.passed[c.Provider]++
@@ -184,9 +215,13 @@ func (v *Service) applyCheck(e follower.Entry) {
 	}
 }
 
-// Expire removes the cached balances, the reports, the messages, the lapses and the distrust whose time is over.
+// Expire removes the state whose time is over, and keeps what pending checks need.
 func (v *Service) Expire(now record.Millis) {
+	v.retainPending(now)
 	v.expirePools(now)
+	if v.dossiers != nil {
+		v.dossiers.sweep(v.needsDossier)
+	}
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	maps.DeleteFunc(v.collateral, func(_ record.NodeID, c cachedAmount) bool { return c.until < now })

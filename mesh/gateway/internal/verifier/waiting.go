@@ -14,7 +14,7 @@ import (
 
 var (
 	errErased     = errors.New("the job's data has been erased")
-	errOverloaded = errors.New("other checks have occupied the gateway for a day")
+	errOverloaded = errors.New("other checks occupy the gateway")
 	errWithdrawn  = errors.New("another gateway has taken over the check")
 )
 
@@ -31,16 +31,20 @@ func (v *Service) wait(ctx context.Context, c *checkCase, block func()) error {
 	c.release()
 	c.release = func() {}
 	block()
-	v.mu.Lock()
-	withdrawn := v.queue.pending[c.key()] != c.pendingCase
-	v.mu.Unlock()
 	switch {
 	case ctx.Err() != nil:
 		return ctx.Err()
-	case withdrawn:
+	case v.isWithdrawn(c):
 		return errWithdrawn
 	}
 	return v.holdData(c)
+}
+
+// isWithdrawn reports whether a case has been cancelled, or has got its verdict from another gateway.
+func (v *Service) isWithdrawn(c *checkCase) bool {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	return v.queue.pending[c.key()] != c.pendingCase
 }
 
 // holdData keeps the data of a case's job from being erased until c.release is called.
@@ -56,12 +60,16 @@ func (v *Service) holdData(c *checkCase) error {
 // awaitLongSlot waits until no other long recomputation is on the gateway's CPU, so that short ones still get their
 // turn. The caller must call release unless there is an error.
 func (v *Service) awaitLongSlot(ctx context.Context, c *checkCase) (release func(), _ error) {
+	patience := wire.EvidencePeriod
+	if c.due != 0 { // The check is tried again, and a provider may be free by then.
+		patience = wire.EvidenceRetry
+	}
 	acquired := false
 	err := v.wait(ctx, c, func() {
 		select {
 		case v.long <- struct{}{}:
 			acquired = true
-		case <-time.After(wire.EvidencePeriod):
+		case <-time.After(patience):
 		case <-ctx.Done():
 		}
 	})
@@ -74,16 +82,6 @@ func (v *Service) awaitLongSlot(ctx context.Context, c *checkCase) (release func
 		v.releaseLongSlot()
 	}
 	return nil, err
-}
-
-// tryLongSlot is like awaitLongSlot, but reports false instead of waiting.
-func (v *Service) tryLongSlot() bool {
-	select {
-	case v.long <- struct{}{}:
-		return true
-	default:
-		return false
-	}
 }
 
 func (v *Service) releaseLongSlot() { <-v.long }

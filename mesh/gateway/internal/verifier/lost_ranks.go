@@ -1,0 +1,111 @@
+package verifier
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"idlemesh/ledger/record"
+	"idlemesh/mesh/internal/check"
+	"idlemesh/mesh/wire"
+)
+
+// checkLostRanks returns the verdict on the result of a pool's rank, given that its own work is accepted. The result also
+// holds what lost leases have sent, for which there may be neither a trace nor a bill.
+func (v *Service) checkLostRanks(ctx context.Context, c *checkCase, own check.Verdict) check.Verdict {
+	if c.Receipt.Value.Interim() {
+		return own
+	}
+	lost, err := v.lostLeases(ctx, c.entry.Job)
+	switch {
+	case err != nil:
+		return skip(check.TooLarge, err.Error()).Verdict
+	case len(lost) > 0 && c.tolerant:
+		return uncheckable("the messages of a lost rank cannot be compared, because they are not exact")
+	}
+	for lease, shard := range lost {
+		switch verdict := v.replayOnce(ctx, c, lease, shard); {
+		case verdict.Result.Rejects():
+			return verdict
+		case !verdict.Result.Accepts():
+			own = verdict
+		}
+	}
+	return own
+}
+
+// lostLeases returns the shards of a job's leases that have ended without finishing their tasks.
+func (v *Service) lostLeases(ctx context.Context, job record.Ref) (map[record.Ref]uint32, error) {
+	shards, lost := map[record.Ref]uint32{}, map[record.Ref]uint32{}
+	for e, err := range v.env.Ledger.Query(ctx, wire.QueryRequest{Job: job}) {
+		switch {
+		case err != nil:
+			return nil, err
+		case e.Lease != nil:
+			shards[e.Lease.Ref()] = e.Lease.Value.Shard
+		case e.Cut != nil:
+			lost[e.Cut.Lease] = shards[e.Cut.Lease]
+		case e.Settle != nil && !e.Settle.Receipt.Value.End.Paid():
+			lost[e.Settle.Receipt.Value.Lease] = e.Settle.Receipt.Value.Shard
+		}
+	}
+	return lost, nil
+}
+
+// replayOnce returns the verdict on a lost lease's messages, which the checks of all ranks share.
+func (v *Service) replayOnce(ctx context.Context, c *checkCase, lease record.Ref, shard uint32) check.Verdict {
+	p := c.messages
+	v.mu.Lock()
+	verdict, known := p.replayed[lease]
+	isRecorded := p.leases[lease]
+	v.mu.Unlock()
+	if known {
+		return verdict
+	}
+	relayed, err := p.Relayed(lease)
+	if err != nil || !isRecorded {
+		return uncheckable("the gateway lacks the messages of a lost rank")
+	}
+	r := v.replayRank(ctx, c, shard, v.dossiers.get(lease).Origin.Blob, relayed)
+	if r.err != nil {
+		return skip(check.TooLarge, r.err.Error()).Verdict
+	}
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	p.replayed[lease] = r.verdict
+	return r.verdict
+}
+
+// replayRank sends a lost lease's messages to a new run, on a checker or else on the gateway's CPU.
+func (v *Service) replayRank(
+	ctx context.Context, c *checkCase, shard uint32, origin record.Blob, relayed []check.Relayed,
+) *recomputation {
+	part, responded, err := v.runner.ReplayPart(c.run.Recomputation, shard, origin, relayed)
+	if err != nil || !responded {
+		return &recomputation{err: err, verdict: check.Verdict{Result: record.CheckPassed}}
+	}
+	checker, ok := c.opinions[0].Checker, c.opinions[0].confirms
+	if !ok || slices.Contains(c.incapable, checker.Key.ID()) {
+		checker, ok = v.hireChecker(ctx, c)
+	}
+	if ok {
+		r := runPart(ctx, part, v.on(c, checker))
+		if r.err == nil {
+			return r
+		}
+		v.noteIncapable(c, checker, r.err)
+	}
+	if slices.Contains(c.incapable, v.env.ID) {
+		return &recomputation{err: errors.New("no checker could replay a lost rank")}
+	}
+	release, err := v.awaitLongSlot(ctx, c)
+	if err != nil {
+		return &recomputation{err: err}
+	}
+	defer release()
+	r := runPart(ctx, part, v.here(c, check.IntervalLimit))
+	if r.err != nil {
+		c.incapable = append(c.incapable, v.env.ID)
+	}
+	return r
+}

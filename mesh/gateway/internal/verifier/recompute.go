@@ -1,0 +1,122 @@
+package verifier
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"idlemesh/ledger/record"
+	"idlemesh/mesh/gateway/internal/fleet"
+	"idlemesh/mesh/internal/check"
+	"idlemesh/mesh/wire"
+	"idlemesh/sandbox/trace"
+)
+
+// An executor runs a recomputation, on the gateway's CPU or on a checker. An error says nothing about the claim.
+type executor func(context.Context, wire.Recomputation) (wire.Recomputed, error)
+
+// here returns the executor that gives each recomputation some time on the gateway's CPU.
+func (v *Service) here(c *checkCase, limit time.Duration) executor {
+	return func(ctx context.Context, task wire.Recomputation) (wire.Recomputed, error) {
+		ctx, cancel := context.WithTimeout(ctx, limit)
+		defer cancel()
+		run := c.run
+		run.Recomputation = task
+		run.Limit = max(limit, time.Hour) // A run counts the time that its task has waited only up to this limit.
+		got, err := v.runner.Recompute(ctx, run)
+		if err != nil {
+			err = fmt.Errorf("no provider could check the task, nor the gateway's CPU within %v: %w",
+				limit, cmp.Or(ctx.Err(), err))
+		}
+		return got, err
+	}
+}
+
+// on returns the executor that uses a checker.
+func (v *Service) on(c *checkCase, checker fleet.Checker) executor {
+	return func(ctx context.Context, task wire.Recomputation) (wire.Recomputed, error) {
+		ctx, cancel := context.WithTimeout(ctx, check.Timeout(c.Job.Value))
+		defer cancel()
+		long := time.AfterFunc(briefCheck, func() { v.standAside(c) })
+		defer long.Stop()
+		got, err := v.recomputeOn(ctx, c, task, checker.Key, checker.Devices, trace.Probe{})
+		if err == nil && !task.ToCommitment && !c.claim.Answers(got) {
+			err = errors.New("the checker's release cannot judge this trace")
+		}
+		return got, err
+	}
+}
+
+// runPart runs and judges one part.
+func runPart(ctx context.Context, p check.Part, run executor) *recomputation {
+	got, err := run(ctx, p.Task)
+	if err != nil {
+		return &recomputation{err: err, timedOut: errors.Is(err, context.DeadlineExceeded)}
+	}
+	verdict := p.Judge(got)
+	if verdict.Cause == check.TooLarge {
+		return &recomputation{err: errors.New(verdict.Why)}
+	}
+	return &recomputation{verdict: verdict, got: got, spansLeases: got.Trace.Stepped && p.Task.Resume.Size == 0}
+}
+
+// runParts returns the first part that rejects the claim. It goes on after a part that cannot be run, so that such a
+// part hides no other. The claim is accepted only if every part accepts it.
+func runParts(ctx context.Context, parts []check.Part, run executor) *recomputation {
+	var worst *recomputation
+	for i, p := range parts {
+		r := runPart(ctx, p, run)
+		r.partial, r.parts = true, uint32(i+1)
+		if r.verdict.Result.Rejects() {
+			return r
+		}
+		if worst == nil || r.err != nil || worst.verdict.Result == record.CheckPassed {
+			worst = r
+		}
+	}
+	worst.parts = uint32(len(parts))
+	return worst
+}
+
+// wholeTask returns the part that runs a case's task from its beginning.
+func (c *checkCase) wholeTask() check.Part {
+	return c.claim.WholePart(c.run.Recomputation, record.Blob{})
+}
+
+// recompute runs a case's whole task on the gateway's CPU, for up to the given time.
+func (v *Service) recompute(ctx context.Context, c *checkCase, limit time.Duration) *recomputation {
+	begin := time.Now()
+	own := runPart(ctx, c.wholeTask(), v.here(c, limit))
+	c.calls, c.took = own.got.Trace.Calls, time.Since(begin)
+	return own
+}
+
+var errNoOrigin = errors.New("the snapshot from which the lease resumed is not here")
+
+// recomputeFromSnapshot has whoever rejected a resumed run repeat it without the work of earlier leases.
+func (v *Service) recomputeFromSnapshot(ctx context.Context, c *checkCase) *recomputation {
+	origin := c.origin.Blob
+	if origin.Size == 0 || !v.data.Has([]record.Blob{origin}) {
+		return &recomputation{err: errNoOrigin}
+	}
+	c.wholeSnapshot = c.origin.LeaseWork == c.origin.Used.Work
+	first := c.opinions[0]
+	run, partial := v.on(c, first.Checker), first.parts > 0
+	if c.own.refutes() {
+		run, partial = v.here(c, check.Timeout(c.Job.Value)), c.own.partial
+	}
+	part := c.claim.WholePart(c.run.Recomputation, origin)
+	if partial {
+		part = c.claim.IntervalPart(c.run.Recomputation, c.division.firstInterval(), origin)
+	}
+	again := runPart(ctx, part, run)
+	switch {
+	case again.err != nil && c.due == 0: // The check has no other round.
+		again.err = errNoOrigin
+	case again.refutes() && !partial: // A bisection begins there too.
+		c.run.Resume, c.calls = origin, again.got.Trace.Calls
+	}
+	return again
+}

@@ -1,0 +1,142 @@
+package verifier
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"idlemesh/ledger/record"
+	"idlemesh/mesh/delay"
+	"idlemesh/mesh/gateway/internal/env"
+	"idlemesh/mesh/internal/check"
+	"idlemesh/mesh/wire"
+)
+
+// A drawn lease is examined in rounds, until one reaches a verdict or the lease's deadline has passed. A failure in a
+// round therefore never moves money, and its cause does not matter.
+
+// retryState holds what a case has tried.
+type retryState struct {
+	collected  bool  // this round has called collect
+	errCollect error // the result of that call
+
+	// Attempts that may take long are repeated only at retryAt, with a pause that doubles up to a day.
+	retryAt    record.Millis
+	retryPause record.Millis
+	incapable  []record.NodeID // checkers that have failed since
+	lacksRoom  bool            // a state has not fitted on the gateway's disk since
+}
+
+// examineUntilDecided sets a case's verdict. It reports false if the gateway stops or the case is withdrawn first.
+func (v *Service) examineUntilDecided(ctx context.Context, c *checkCase) bool {
+	for pause := time.Second; ; pause = min(2*pause, wire.EvidenceRetry) {
+		c.beginRound(v.env.Now())
+		err := v.examine(ctx, c)
+		if err == nil && c.due != 0 {
+			err = v.endRound(ctx, c)
+		}
+		switch {
+		case ctx.Err() != nil || v.isWithdrawn(c):
+			return false
+		case err == nil:
+			return true
+		case c.isLegacy:
+			c.verdict = v.unexamined(ctx, c.Task, err)
+			return true
+		case c.due == 0:
+			c.verdict = uncheckable(err.Error())
+			return true
+		// After a restart, the first rounds give the providers time to reconnect.
+		case v.env.Now() > c.due && pause == wire.EvidenceRetry:
+			c.entry.Checker = record.NodeID{}
+			c.verdict = overdueVerdict(v.isDelivered(c.entry.Lease), c.isContradicted(), err)
+			return true
+		}
+		v.postpone(c, err)
+		if !delay.Sleep(ctx, pause) || v.isWithdrawn(c) {
+			return false
+		}
+	}
+}
+
+// beginRound forgets the failures of earlier rounds, and keeps their answers.
+func (c *checkCase) beginRound(now record.Millis) {
+	c.verdict, c.collected, c.errCollect = check.Verdict{}, false, nil
+	c.opinions = slices.DeleteFunc(c.opinions, func(o opinion) bool { return !o.answered() })
+	if c.own != nil && c.own.err != nil && !errors.Is(c.own.err, errUndelivered) {
+		c.needsChecker = true
+	}
+	if c.own != nil && (errors.Is(c.own.err, errUndelivered) || errors.Is(c.own.err, errOverloaded)) {
+		c.own = nil
+	}
+	if now < c.retryAt {
+		return
+	}
+	pause := min(max(2*c.retryPause, record.Span(time.Second)), env.Day)
+	c.retryState = retryState{retryAt: now + pause, retryPause: pause}
+	c.referee, c.fromSnapshot = proofUntried, nil
+	if c.own != nil && c.own.err != nil && !c.own.timedOut {
+		c.own = nil
+	}
+}
+
+// endRound returns nil if a round's verdict is final, and otherwise the reason why the check has to wait.
+func (v *Service) endRound(ctx context.Context, c *checkCase) error {
+	switch {
+	case c.verdict.Result != record.CheckSkipped:
+		return nil
+	case c.verdict.Cause == check.NoData || c.verdict.Cause == check.TraceFull: // No checker could do better.
+		return v.deliver(ctx, c, nil)
+	}
+	return cmp.Or(v.collect(ctx, c), errors.New(c.verdict.Why))
+}
+
+// postpone lets a case's job and the other cases go on while it waits for its next round.
+func (v *Service) postpone(c *checkCase, why error) {
+	v.jobs.SetDisputed(c.entry.Job, c.entry.Lease, false)
+	v.providers.SetOwing(c.entry.Provider, c.entry.Lease, errors.Is(why, errUndelivered))
+	v.mu.Lock()
+	isFirst := !c.postponed
+	c.postponed = true
+	v.queue.standAside(c.pendingCase)
+	v.mu.Unlock()
+	if isFirst {
+		v.env.Log.Info("check postponed", "job", c.entry.Job.JobID(), "node", c.entry.Provider.Short(), "why", why)
+		v.retain(c.pendingCase)
+	}
+}
+
+// overdueVerdict returns the verdict on a lease whose deadline has passed, given why its last round has not decided it.
+func overdueVerdict(delivered, contradicted bool, why error) check.Verdict {
+	switch {
+	case !delivered && errors.Is(why, errUndelivered):
+		return check.Verdict{Result: record.CheckFailed, Why: why.Error()}
+	case !delivered || contradicted:
+		return check.Verdict{Result: record.CheckSuspect, Why: why.Error()}
+	}
+	return check.Verdict{Result: record.CheckSkipped, Why: why.Error(), Cause: check.TooLarge}
+}
+
+// retainPending keeps the data of slow checks from expiring, so that a short retention cannot end a check.
+func (v *Service) retainPending(now record.Millis) {
+	var slow []*pendingCase
+	v.mu.Lock()
+	for _, c := range v.queue.pending {
+		if c.due != 0 && !c.retained && c.Settled+record.Span(briefCheck) < now {
+			slow = append(slow, c)
+		}
+	}
+	v.mu.Unlock()
+	for _, c := range slow {
+		v.retain(c)
+	}
+}
+
+func (v *Service) retain(c *pendingCase) {
+	err := v.data.RetainForCheck(c.Job, c.Receipt.Value, c.due+record.Judging)
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	c.retained = err == nil // The next sweep tries again.
+}
