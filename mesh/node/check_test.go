@@ -17,13 +17,19 @@ import (
 // checkedMesh returns a mesh with the fee and the holdback that `mesh init` sets.
 func checkedMesh(t *testing.T, keepers, gateways int, sellers ...*meshtest.Node) *meshtest.Mesh {
 	t.Helper()
+	return checkedLayout(t, meshtest.Layout{Keepers: keepers, Gateways: gateways}, sellers...)
+}
+
+func checkedLayout(t *testing.T, l meshtest.Layout, sellers ...*meshtest.Node) *meshtest.Mesh {
+	t.Helper()
 	for _, s := range sellers {
 		s.Config.Workers.Device = "cpu"
 	}
-	return meshtest.NewLayout(t, meshtest.Layout{Keepers: keepers, Gateways: gateways, Params: func(p *record.Params) {
+	l.Params = func(p *record.Params) {
 		d := record.ParamsAt(record.LevelTrust)
 		p.Fee, p.Newcomers = d.Fee, d.Newcomers
-	}}, sellers...)
+	}
+	return meshtest.NewLayout(t, l, sellers...)
 }
 
 // cpuSeller returns a provider that cheats, or an honest one if the cheat is nil. Its floor is low enough for a CPU.

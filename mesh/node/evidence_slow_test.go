@@ -60,7 +60,7 @@ func TestHourOfTrainingGetsAVerdict(t *testing.T) {
 // Slow: It simulates a day.
 func TestEvidenceThatNeverArrivesIsRefundedAfterADay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m := newEvidenceMesh(t, meshtest.Call.Honest)
+		m := newEvidenceMeshAt(t, record.LevelEvidence, meshtest.Call.Honest)
 		p, _ := meshtest.Adder(100, 1)
 		job, price := m.settle(p)
 		m.seller.Stop()
@@ -87,7 +87,13 @@ func TestNoLieAboutAWrongRunIsPaid(t *testing.T) {
 //
 // Slow: its simulation of a whole mesh takes about a second or more.
 func TestSlowGatewayChecksIntervals(t *testing.T) {
-	const steps = 300
+	t.Run("level 7", func(t *testing.T) { testIntervals(t, record.LevelEvidence, record.CheckUnproven) })
+	t.Run("level 8", func(t *testing.T) { testIntervals(t, record.LevelDelivery, record.CheckFailed) })
+}
+
+// The last argument is the verdict on a provider that cannot reproduce a state.
+func testIntervals(t *testing.T, level record.Level, noState record.CheckResult) {
+	const steps, unreproducible = 300, "a fault that the provider cannot reproduce"
 	ended := false
 	onlyOnce := meshtest.WrongWhere(func(sum int) bool {
 		ended = ended || sum == steps
@@ -100,11 +106,11 @@ func TestSlowGatewayChecksIntervals(t *testing.T) {
 		"honest":            {meshtest.Call.Honest, record.CheckPassed},
 		"every tenth step":  {everyTenthStep(), record.CheckFailed},
 		"the final weights": {meshtest.WrongAt(steps), record.CheckFailed},
-		"a fault that the provider cannot reproduce": {onlyOnce, record.CheckUnproven},
+		unreproducible:      {onlyOnce, noState},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				m := newEvidenceMesh(t, tc.cheat)
+				m := newEvidenceMeshAt(t, level, tc.cheat)
 				p, _ := meshtest.Adder(steps, 1)
 				job, price := m.settle(p)
 				v := firstVerdict(t, m.c, job, 10*time.Minute)
@@ -112,7 +118,7 @@ func TestSlowGatewayChecksIntervals(t *testing.T) {
 					t.Errorf("the check of a task of %v: %+v", price, v)
 				}
 				calls := m.gateway.Calls.Load()
-				if calls > 31+3*10 || v.Parts == 0 && v.Result != record.CheckUnproven {
+				if calls > 31+3*10 || v.Parts == 0 && name != unreproducible {
 					t.Errorf("the gateway has repeated %d steps, in %d parts", calls, v.Parts)
 				}
 				m.Verify()
@@ -155,7 +161,7 @@ func TestWholeBillOfAServiceIsChecked(t *testing.T) {
 	}
 }
 
-// The second provider's first interval begins at the other's snapshot, and the gateway has that state already.
+// The check of the second provider's result also repeats the work of the first, which has crashed.
 //
 // Slow: it simulates a whole mesh.
 func TestResumedRunIsCheckedInIntervals(t *testing.T) {

@@ -31,11 +31,15 @@ type evidenceMesh struct {
 }
 
 func newEvidenceMesh(t *testing.T, cheat meshtest.Cheat) *evidenceMesh {
+	return newEvidenceMeshAt(t, record.LatestLevel, cheat)
+}
+
+func newEvidenceMeshAt(t *testing.T, level record.Level, cheat meshtest.Cheat) *evidenceMesh {
 	m := &evidenceMesh{t: t, seller: cpuSeller(0, cheat)}
 	m.gateway.Each = 200 * additionTime
 	m.seller.Config.Workers.Device = "cpu"
 	m.seller.Config.SaveEvery = 100 * time.Microsecond // In virtual time, only an Adder's little fuel counts as work.
-	m.Mesh = meshtest.NewLayout(t, meshtest.Layout{Keepers: 1, Gateways: 1, Params: func(p *record.Params) {
+	m.Mesh = meshtest.NewLayout(t, meshtest.Layout{Keepers: 1, Gateways: 1, Level: level, Params: func(p *record.Params) {
 		const bytesPerAddition = 768
 		d := record.ParamsAt(record.LevelTrust)
 		p.Fee, p.Newcomers, p.Bandwidth = d.Fee, d.Newcomers, bytesPerAddition*uint64(time.Second/additionTime)
@@ -219,10 +223,10 @@ func TestRequestsThatTheProviderAddsAreRefunded(t *testing.T) {
 }
 
 // A provider answers requests and then loses the lease, twice for one tenant and then for another.
-func TestLostLeaseWithResponsesIsUnproven(t *testing.T) {
+func TestLostLeaseWithResponsesIsUnprovenAtLevel7(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := cpuSeller(1, nil)
-		m := checkedMesh(t, 1, 1, p)
+		m := checkedLayout(t, meshtest.Layout{Keepers: 1, Gateways: 1, Level: record.LevelEvidence}, p)
 		p.Tamper(meshtest.Forger{Result: func(r *sandbox.Result) { r.End = sandbox.NodeLost }}.Around(worker.InProcess))
 		one, other := m.FundedClient(), m.Client(meshtest.NewKey(t))
 		orFatal(one.Deposit(t.Context(), other.ID(), 2*meshtest.Price, "other"))(t)

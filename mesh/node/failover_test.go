@@ -158,7 +158,10 @@ func TestTenantReclaimsEscrowWithoutGateways(t *testing.T) {
 		if info.Reason != record.ByTenant || info.Spent == 0 {
 			t.Errorf("the job is %+v, want it cancelled and its vouchers paid", info)
 		}
-		checkBalances(t, m, c, info.Spent, map[*meshtest.Node]record.Amount{m.Sellers[0]: info.Spent})
+		checkBalances(t, m, c, info.Spent, map[*meshtest.Node]record.Amount{m.Sellers[0]: 0})
+		if b := balanceOf(t, c, m.Sellers[0].Key.ID()); b.Held != info.Spent {
+			t.Errorf("no gateway has the outputs, so %v should be held, but the provider has %+v", info.Spent, b)
+		}
 		time.Sleep(10 * time.Second)
 		if n := leasesOf(t, m, m.Sellers[0]); n != 0 {
 			t.Errorf("the provider still runs %d leases", n)

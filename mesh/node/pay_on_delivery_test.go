@@ -57,7 +57,7 @@ func TestCrashedAttemptIsPaidUpToItsSnapshot(t *testing.T) {
 		m := newEvidenceMesh(t, meshtest.Call.Honest)
 		m.gateway.Each = time.Millisecond
 		p, _ := meshtest.Adder(300, 1)
-		_, whole := m.settle(p)
+		uncut, _ := m.settle(p)
 		time.Sleep(time.Minute)
 		p.Pause = additionTime
 		job := submit(t, m.c, client.Request{Module: p.Wasm(), MaxPrice: meshtest.Price, MaxTotal: meshtest.Price, Retries: 1})
@@ -66,10 +66,10 @@ func TestCrashedAttemptIsPaidUpToItsSnapshot(t *testing.T) {
 		m.seller.Crash()
 		time.Sleep(time.Minute)
 		m.seller.Restart()
-		events := watchToEnd(t, m.c, job)
-		rest, total := first(events, wire.Settled).Price, first(events, wire.Ended).Price
-		if rest > whole*9/10 || total < whole-2 || total > whole+2 {
-			t.Errorf("the second attempt costs %v and both %v, but the task in one piece %v", rest, total, whole)
+		watchToEnd(t, m.c, job)
+		whole, parts := m.paidWork(uncut)[0], m.paidWork(job)
+		if len(parts) != 2 || parts[0] < whole/10 || parts[0]+parts[1] != whole {
+			t.Errorf("the attempts are paid for %d ns of work, and the task in one piece for %d", parts, whole)
 		}
 		verdicts := orFatal(m.c.Checks(t.Context(), job))(t).Verdicts
 		if len(verdicts) != 2 || verdicts[0].Result != record.CheckPassed || verdicts[1].Result != record.CheckPassed {
@@ -77,4 +77,13 @@ func TestCrashedAttemptIsPaidUpToItsSnapshot(t *testing.T) {
 		}
 		m.Verify()
 	})
+}
+
+// paidWork returns the work in each of a job's settlements.
+func (m *evidenceMesh) paidWork(job record.Ref) (list []record.Work) {
+	for row, err := range m.c.Query(m.t.Context(), wire.QueryRequest{Job: job, Kind: record.TypeSettle}) {
+		must(m.t, err)
+		list = append(list, orFatal(row.Open(0))(m.t).Value.Settle.Voucher.Value.Work)
+	}
+	return list
 }

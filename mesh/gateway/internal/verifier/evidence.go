@@ -143,6 +143,9 @@ func (v *Service) requestState(ctx context.Context, c *checkCase, at trace.Commi
 		}
 	}
 	task.Reproduce = &wire.Reproduction{Step: at.Step, Snapshots: c.division.snapshotsBefore(at)}
+	if origin := c.division.origin; v.data.Has([]record.Blob{origin}) {
+		task.Resume = origin // A run from the beginning would miss the commitments if an earlier lease was wrong.
+	}
 	got, err := v.recomputeOn(ctx, c, task, bid.Key, bid.Value.Devices(), trace.Probe{})
 	switch state := got.State; {
 	case err != nil:

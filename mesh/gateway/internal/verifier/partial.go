@@ -74,8 +74,12 @@ func (v *Service) recomputeHere(ctx context.Context, c *checkCase) *recomputatio
 		}
 	// Another kind of part could neither confirm nor overrule a checker.
 	case !c.opinions[0].answered() && !c.division.mustCommit:
-		if own := v.checkParts(ctx, c, check.IntervalLimit); own.err == nil {
+		own := v.checkParts(ctx, c, check.IntervalLimit)
+		if own.err == nil {
 			return own
+		}
+		if !errors.Is(own.err, errNoParts) {
+			v.env.Log.Info("cannot check parts", "job", c.entry.Job.JobID(), "err", own.err)
 		}
 	}
 	return v.recompute(ctx, c, check.IntervalLimit)

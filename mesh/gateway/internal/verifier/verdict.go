@@ -208,6 +208,12 @@ func (f facts) byProof() decision {
 	case f.committed && f.own.err == nil:
 		return f.byOwnRun()
 	}
+	// The checker's word is enough to clear a resumed lease, but not to blame an earlier one.
+	d := f.attribute(verdict(record.CheckSuspect, "a checker contradicts the work of earlier leases"), first.spansLeases)
+	if d.next != stepNone || d.Result == record.CheckTainted && f.fromSnapshot.err == nil {
+		d.snapshotResult = 0
+		return d.assess(first, true)
+	}
 	return skip(check.Undecided, "a checker contradicts the provider, but has no proof, and no other checker agrees")
 }
 

@@ -90,6 +90,10 @@ func TestDecide(t *testing.T) {
 			want{next: stepAskChecker, disputed: true}},
 		"no proof and no checker": {facts{opinions: then(opinion{}), large: true, referee: proofFailed},
 			want{result: skipped}},
+		"the only checker clears a resumed lease": {
+			facts{opinions: then(opinion{}), large: true, referee: proofFailed, resumed: true, retried: true,
+				fromSnapshot: ran(passed), wholeSnapshot: true},
+			want{result: tainted, pay: first}},
 		"no proof and three answers": {
 			facts{opinions: then(contradicting(second, 2)), large: true, referee: proofFailed},
 			want{result: skipped}},
