@@ -67,8 +67,28 @@ func (t Commands) ExchangeCommand() *cli.Command {
 			ArgsUsage: "WITHDRAWAL", Description: "meshctl exchange approve WITHDRAWAL",
 			Action: term.WithOperands(1, 1, t.approveWithdrawal),
 		},
+		{
+			Name:      "chargeback",
+			Usage:     "Take back the credits of a reversed payment (requires the mint's key and a quorum of keepers)",
+			ArgsUsage: "ACCOUNT CREDITS",
+			Flags: append(ApprovalFlags(),
+				&cli.StringFlag{Name: "external", Usage: "Single-use `REF` of the refund or dispute (required)"}),
+			Description: "meshctl exchange chargeback ACCOUNT 10 --external re_123 --approve",
+			Action:      term.WithOperands(2, 2, t.chargeBack),
+		},
 	}
 	return &cli.Command{Name: "exchange", Usage: "Sell credits for money, and pay withdrawals", Subcommands: commands}
+}
+
+func (t Commands) chargeBack(c *cli.Context, args []string) error {
+	from, errFrom := t.PartyID(c, args[0])
+	amount, errAmount := amountOf(c, args[1])
+	external, errExternal := externalOf(c)
+	if err := cmp.Or(errFrom, errAmount, errExternal); err != nil {
+		return err
+	}
+	back := record.Chargeback{From: from, Amount: amount, External: external}
+	return t.Approved(c, record.Entry{Kind: record.TypeChargeback, Chargeback: &back}, mintOnly)
 }
 
 // termsOf returns the price of credits, or an error if the mesh has none.

@@ -58,7 +58,8 @@ func Apply(s State, by record.NodeID, now record.Millis, e record.Entry) (Effect
 		return Effects{}, err
 	}
 	t := entryContext{s, by, who, now}
-	if err := cmp.Or(checkNotBanned(t, e), checkAdmitted(t, e), checkNoDebt(t, e)); err != nil {
+	err = cmp.Or(checkNotBanned(t, e), checkNotPassedOn(t, e), checkAdmitted(t, e), checkNoDebt(t, e))
+	if err != nil {
 		return Effects{}, err
 	}
 	eff, err := effects(t, e)
@@ -175,7 +176,7 @@ func applyCommerce(t entryContext, e record.Entry) (Effects, error) {
 	case record.TypeExchange:
 		return setExchange(t, *e.Exchange)
 	case record.TypeChargeback:
-		return chargeBack(t, *e.Chargeback)
+		return chargeBack(t, e)
 	default:
 		return approvePayout(t, *e.Payout)
 	}
@@ -254,7 +255,8 @@ func check(e record.Entry) error {
 	case e.Idem == record.Ref{}:
 		return rejectf(ErrEntry, "no idempotency key")
 	case len(e.Approvals) > 0 && e.Deposit == nil && e.Reward == nil && e.Change == nil && e.Resolve == nil &&
-		e.Membership == nil && e.Ruling == nil && e.Ban == nil && e.Endorsement == nil && e.Rewind == nil:
+		e.Membership == nil && e.Ruling == nil && e.Ban == nil && e.Endorsement == nil && e.Rewind == nil &&
+		e.Chargeback == nil:
 		return rejectf(ErrEntry, "a %v entry must not carry approvals", e.Kind)
 	}
 	return nil

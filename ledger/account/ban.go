@@ -79,7 +79,7 @@ func banOf(s State, key record.NodeID, now record.Millis) (*record.Ban, error) {
 }
 
 // checkNotBanned rejects an entry in which a banned party starts new business or moves to another account. A banned
-// party can still end its jobs, be paid for earlier work, appeal, replace its key and take its credits out.
+// party can still end its jobs, be paid for earlier work, appeal, replace its key and withdraw its credits.
 func checkNotBanned(t entryContext, e record.Entry) error {
 	var keys []record.NodeID
 	switch {
@@ -115,4 +115,52 @@ func checkNotBanned(t entryContext, e record.Entry) error {
 		}
 	}
 	return nil
+}
+
+// checkNotPassedOn rejects, from LevelDelivery on, an entry by which a banned party's credits could reach an account
+// outside its ban. It covers the ways that checkNotBanned leaves open.
+func checkNotPassedOn(t entryContext, e record.Entry) error {
+	giver, err := giverIn(t, e)
+	if err != nil || giver == (record.NodeID{}) {
+		return err
+	}
+	if level, err := levelOf(t); err != nil || level < record.LevelDelivery {
+		return err
+	}
+	b, err := banOf(t, giver, t.now)
+	if err != nil || b == nil {
+		return err
+	}
+	if e.Transfer != nil { // The party may gather its own and its nodes' credits in order to withdraw them.
+		if theirs, err := banOf(t, e.Transfer.To, t.now); err != nil || theirs != nil && theirs.N == b.N {
+			return err
+		}
+	}
+	return rejectf(ErrAuthor, "%v", b)
+}
+
+// giverIn returns the key that could give credits to a party of its choice with an entry, or zero.
+func giverIn(t entryContext, e record.Entry) (none record.NodeID, _ error) {
+	switch {
+	case e.Transfer != nil, e.TopUp != nil && e.TopUp.Lease == record.Ref{}:
+		return t.by, nil
+	case e.Challenge != nil: // The provider gets the deposit of a challenge that is dismissed.
+		return t.by, nil
+	case e.Settle != nil && !isGateway(t, e.Settle.Voucher.By()): // A tenant can vouch for work that nobody has done.
+		return e.Settle.Voucher.By(), nil
+	case e.Check != nil && e.Check.Order != nil && e.Check.Checker != none && e.Check.Result.Accepts():
+		return e.Check.Order.By(), nil // The job's filters can select the checker that the tenant pays.
+	case e.Rotate != nil:
+		return joiningKey(t, e.Rotate.Next)
+	case e.Revoke != nil && e.Revoke.Next != nil:
+		return joiningKey(t, *e.Revoke.Next)
+	}
+	return none, nil
+}
+
+// joiningKey returns a successor's key, or zero if that already belongs to its account. A key that joins an account
+// brings along the nodes that it owns, and with them their holdback.
+func joiningKey(s State, next record.Signed[record.Successor]) (record.NodeID, error) {
+	of, err := AccountOf(s, next.By())
+	return zeroIfDefault(of, next.Value.Account), err
 }

@@ -71,3 +71,44 @@ func TestBannedProviderIsPaidButNotHired(t *testing.T) {
 		step{"settlement", now, gateway, settle(r, v, false), nil},
 	)
 }
+
+func TestBannedMemberCannotPassCreditsOn(t *testing.T) {
+	recovery, node, owner := newKey(50), newKey(51), newKey(52)
+	for level, want := range map[record.Level]error{record.LevelState: nil, record.LevelDelivery: account.ErrAuthor} {
+		c := newSettledJobAt(t, level, record.CheckSample, false)
+		banned := func(n uint32, key record.NodeID) record.Entry {
+			return banEntry(c.memState, record.Ban{N: n, Key: key, Reason: "spam", Until: now + day})
+		}
+		l, b := leaseAndBid(c.job)
+		l.Shard = 1
+		running := lease(l, b)
+		r, v := result(*running.Lease)
+		vouched := settle(r, v, false)
+		vouched.Settle.Voucher = sign(tenant, vouched.Settle.Voucher.Value)
+		ordered := c.check(record.CheckPassed, func(x *record.Check) {
+			x.Checker, x.Order = id(stranger), new(sign(tenant, record.CheckOrder{Job: c.job, Expires: now + day}))
+		})
+		own := record.Entry{Kind: record.TypeOwn, Own: &record.Own{Node: new(sign(node, record.Owned{Owner: id(tenant)}))}}
+		topUp := record.Entry{Kind: record.TypeTopUp, TopUp: &record.TopUp{Job: c.job, Amount: 1}}
+		other := accountID(stranger, recovery)
+		rotation := record.Entry{Kind: record.TypeRotate,
+			Rotate: &record.Rotate{Next: sign(owner, record.Successor{Account: other})}}
+		runSteps(t, c.memState,
+			step{"a node", now, tenant, own, nil}, step{"lease", now, gateway, running, nil},
+			step{"another account", now, stranger, register(stranger, recovery), nil},
+			step{"ban", now, mint, banned(1, id(tenant)), nil},
+			step{"ban of a key without credits", now, mint, banned(2, id(owner)), nil},
+			step{"rotation to that key", now, stranger, rotation, want},
+			step{"revocation in favour of that key", now, recovery, revoke(other, owner), want},
+			step{"transfer", now, tenant, transfer(third, 1, false), want},
+			step{"transfer under another ban", now, tenant, transfer(owner, 1, false), want},
+			step{"transfer to its node", now, tenant, transfer(node, 2, false), nil},
+			step{"transfer by its node", now, node, transfer(third, 1, false), want},
+			step{"top-up", now, tenant, topUp, want},
+			step{"its own voucher", now, tenant, vouched, want},
+			step{"challenge", now, tenant, challenge(c.lease, now+day), want},
+			step{"ordered check", now, gateway, ordered, want},
+			step{"withdrawal", now, tenant, withdraw(10, "bank", false), nil},
+			step{"after the expiry", now + day, tenant, transfer(third, 1, false), nil})
+	}
+}

@@ -34,7 +34,8 @@ func requireExchange(s State, feature string) error {
 }
 
 // chargeBack adds to an account's debt, and collects what the account has.
-func chargeBack(t entryContext, c record.Chargeback) (f Effects, _ error) {
+func chargeBack(t entryContext, e record.Entry) (f Effects, _ error) {
+	c := *e.Chargeback
 	from, err := AccountOf(t, c.From)
 	switch err = cmp.Or(requireMint(t, "take back credits"), requireExchange(t, "a chargeback"), err); {
 	case err != nil:
@@ -43,7 +44,8 @@ func chargeBack(t entryContext, c record.Chargeback) (f Effects, _ error) {
 		return f, rejectf(ErrEntry, "a chargeback needs an amount and an account")
 	}
 	f.Parties = []Party{{from, Payer}}
-	err = cmp.Or(f.useReference(t, record.TypeChargeback, c.External), f.collectDebt(t, from, c.Amount))
+	err = cmp.Or(f.useReference(t, record.TypeChargeback, c.External), f.justifyChargeback(t, from, e),
+		f.collectDebt(t, from, c.Amount))
 	return f, err
 }
 

@@ -67,6 +67,9 @@ const (
 	FactRewinds // FactRewinds counts the Rewind entries, as a uint32. Its key is zero.
 	FactDraw    // FactDraw stores the state of a lease that was drawn from LevelDelivery on, as a Draw.
 	FactDraws   // FactDraws stores the totals of an account's draws that have no verdict, as an OpenDraws.
+	// FactPurchase stores what the mint can still charge back of a purchase from LevelDelivery on, as a purchase struct.
+	// The key is the hash of the deposit's external reference.
+	FactPurchase
 )
 
 // A Fact is a key-value pair that an entry writes to the state. The value must be encodable with record.Encode.

@@ -53,7 +53,7 @@ func issue(t entryContext, e record.Entry) (Effects, error) {
 	}
 	f := Effects{External: d.External, Day: day, Minted: sum, Parties: []Party{{to, Payer}}}
 	f.move(Post, ID{Kind: Mint}, ID{Tenant, to}, d.Amount)
-	err = f.collectDebt(f.pending(t), to, 0)
+	err = cmp.Or(f.collectDebt(f.pending(t), to, 0), f.recordPurchase(t, to, d))
 	return f, err
 }
 

@@ -67,6 +67,7 @@ type Reversal struct {
 // A Ledger is the part of a client.Client that the exchange uses. Its key must be the mint.
 type Ledger interface {
 	Append(context.Context, record.Entry) (uint64, error)
+	Level(context.Context) (record.Level, error)
 	ExchangeTerms(context.Context) (record.ExchangeTerms, error)
 	Withdrawals(ctx context.Context, from uint64) ([]client.Withdrawal, error)
 	Entries(context.Context, wire.QueryRequest) iter.Seq2[wire.OpenRow, error]
@@ -102,32 +103,55 @@ func (x *Exchange) Reconcile(ctx context.Context, id string) error {
 	if err != nil || !p.Paid {
 		return err
 	}
-	deposit := func(reference string, credits record.Amount, purchased bool) error {
-		err := write(ctx, x.Ledger, reference, record.Entry{Kind: record.TypeDeposit,
-			Deposit: &record.Deposit{To: p.Account, Amount: credits, External: reference, Purchased: purchased}})
-		// The operator may have credited the payment by hand. The wire has no code for that, only the text.
-		if err != nil && strings.Contains(err.Error(), account.ErrDuplicate.Error()) {
-			return nil
-		}
-		return err
-	}
-	if err := deposit(id, p.Credits, !p.Test); err != nil {
+	err = x.deposit(ctx, record.Deposit{To: p.Account, Amount: p.Credits, External: id, Purchased: !p.Test})
+	if err != nil {
 		return fmt.Errorf("payment %s: %w", id, err)
 	}
+	var failed error
 	for _, r := range p.Reversals {
-		credits := record.Amount(mulDiv(uint64(p.Credits), min(r.Minor, p.Cost.Minor), p.Cost.Minor, false))
-		if credits == 0 {
-			continue
+		if err := x.reverse(ctx, id, p.Order, r); err != nil {
+			failed = errors.Join(failed, fmt.Errorf("reversal %s of payment %s: %w", r.ID, id, err))
 		}
-		err := write(ctx, x.Ledger, r.ID, record.Entry{Kind: record.TypeChargeback,
-			Chargeback: &record.Chargeback{From: p.Account, Amount: credits, External: r.ID}})
-		if err == nil && r.Undone {
-			// The chargeback may have taken granted credits, so returning purchased ones could create some.
-			err = deposit(r.ID+":undone", credits, false)
-		}
-		if err != nil {
-			return fmt.Errorf("reversal %s of payment %s: %w", r.ID, id, err)
-		}
+	}
+	return failed
+}
+
+// isRefusal reports whether the ledger has refused an entry for a reason. The wire has only the reason's text.
+func isRefusal(err, reason error) bool {
+	return err != nil && strings.Contains(err.Error(), reason.Error())
+}
+
+func (x *Exchange) deposit(ctx context.Context, d record.Deposit) error {
+	err := write(ctx, x.Ledger, d.External, record.Entry{Kind: record.TypeDeposit, Deposit: &d})
+	if isRefusal(err, account.ErrDuplicate) { // The operator has credited the payment by hand.
+		return nil
+	}
+	return err
+}
+
+// reverse takes back the credits of a reversal, and returns them if it was undone. A chargeback that needs the keepers
+// is an error until they have approved it.
+func (x *Exchange) reverse(ctx context.Context, payment string, o Order, r Reversal) error {
+	credits := record.Amount(mulDiv(uint64(o.Credits), min(r.Minor, o.Cost.Minor), o.Cost.Minor, false))
+	level, err := x.Ledger.Level(ctx)
+	if err != nil || credits == 0 {
+		return err
+	}
+	back := record.Chargeback{From: o.Account, Amount: credits, External: r.ID}
+	if level >= record.LevelDelivery {
+		back.Purchase = payment
+	}
+	// The idempotency key includes the purchase, because the same reversal had another entry before an upgrade.
+	err = write(ctx, x.Ledger, r.ID+back.Purchase, record.Entry{Kind: record.TypeChargeback, Chargeback: &back})
+	switch {
+	case isRefusal(err, account.ErrNoPurchase) && r.Undone:
+		return nil
+	case isRefusal(err, account.ErrNoPurchase):
+		return fmt.Errorf("%w: meshctl exchange chargeback %s %v --external %s --approve", err, o.Account, credits, r.ID)
+	case err != nil && !isRefusal(err, account.ErrDuplicate):
+		return err
+	case r.Undone: // The chargeback may have taken granted credits, so returning purchased ones could create some.
+		return x.deposit(ctx, record.Deposit{To: o.Account, Amount: credits, External: r.ID + ":undone"})
 	}
 	return nil
 }

@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"path"
+	"regexp"
 	"strings"
 	"sync"
 	"testing"
@@ -333,5 +334,48 @@ func TestMoney(t *testing.T) {
 		if want := fmt.Sprintln("1 credit =", tc.rate, tc.cost, tc.worth, tc.payable); got != want {
 			t.Errorf("got %s, want %s", got, want)
 		}
+	}
+}
+
+// approveChargebacks does what the errors of CatchUp ask the operator to do, and returns the number of chargebacks.
+func (s *shop) approveChargebacks() int {
+	command := regexp.MustCompile(`meshctl exchange chargeback \S+ (\S+) --external (\S+) --approve`)
+	all := command.FindAllStringSubmatch(fmt.Sprint(s.CatchUp(s.ctx, time.Time{})), -1)
+	for _, args := range all {
+		e := record.Entry{V: 1, Kind: record.TypeChargeback,
+			Chargeback: &record.Chargeback{From: member.ID(), Amount: must(record.ParseAmount(args[1])), External: args[2]}}
+		approval := record.Approval{Matter: must(record.Matter(s.ledger.Mesh(), e))}
+		e.Approvals = append(e.Approvals, must(record.Sign(keeper, approval)))
+		s.ledger.post(s.T, mint, e)
+	}
+	return len(all)
+}
+
+func TestReversalWithoutARecordedPurchaseWaitsForTheKeepers(t *testing.T) {
+	for name, credit := range map[string]func(s *shop, link string){
+		"by hand": func(s *shop, link string) { s.grant(10, link[strings.LastIndex(link, "/")+1:]) },
+		"before the upgrade": func(s *shop, link string) {
+			s.ledger.level = record.LevelState
+			_, win := s.stripe.Reverse(link, 10, true)
+			must(0, s.CatchUp(s.ctx, time.Time{}))
+			s.ledger.level = record.LevelDelivery
+			win()
+		},
+	} {
+		s := newShop(t)
+		link := s.link(10)
+		s.stripe.Pay(link)
+		credit(s, link)
+		_, undo := s.stripe.Reverse(link, 20, false)
+		undo()
+		if webhook, _ := s.stripe.Reverse(link, 30, false); s.deliver(webhook) {
+			t.Errorf("%s: the exchange has acknowledged a refund that it could not record", name)
+		}
+		s.want(name, 70, 100)
+		if n := s.approveChargebacks(); n != 1 {
+			t.Errorf("%s: the exchange asks for %d chargebacks, want 1", name, n)
+		}
+		must(0, s.CatchUp(s.ctx, time.Time{}))
+		s.want(name, 70, 70)
 	}
 }

@@ -23,7 +23,7 @@ func must[T any](v T, err error) T {
 	return v
 }
 
-var mint, member = must(identity.New()), must(identity.New())
+var mint, member, keeper = must(identity.New()), must(identity.New()), must(identity.New())
 
 // A memLedger applies the ledger's real rules to maps. Its step function runs before and after each write.
 type memLedger struct {
@@ -33,19 +33,23 @@ type memLedger struct {
 	used     map[string]bool
 	rows     []wire.OpenRow
 	step     func()
+	level    record.Level
 }
 
 func newLedger(t *testing.T) *memLedger {
 	l := &memLedger{balances: map[account.ID]account.Balance{}, facts: map[account.Name][]byte{}, used: map[string]bool{},
-		step: func() {}}
+		step: func() {}, level: record.LatestLevel}
 	l.post(t, mint, record.Entry{Kind: record.TypeExchange,
 		Exchange: &record.ExchangeTerms{Currency: "EUR", Price: 100_000, URL: "https://pay.invalid"}})
 	return l
 }
 
 func (l *memLedger) Mesh() record.Mesh {
-	return record.Mesh{Mint: mint.PublicKey(), Level: record.LatestLevel, Params: record.DefaultParams()}
+	return record.Mesh{Mint: mint.PublicKey(), Level: l.level, Params: record.DefaultParams(),
+		Keepers: []record.Member{{Key: keeper.PublicKey()}}, Quorum: 1}
 }
+
+func (l *memLedger) Level(context.Context) (record.Level, error) { return l.level, nil }
 
 func (l *memLedger) Balance(id account.ID) (account.Balance, error) { return l.balances[id], nil }
 func (l *memLedger) Deposited(external string) (bool, error)        { return l.used[external], nil }

@@ -27,6 +27,9 @@ func (v *EntryView) fillCommerce(e record.Entry) bool {
 		v.Reason = exchange.Rate(*e.Exchange)
 	case e.Chargeback != nil:
 		v.Of, v.Amount, v.Extern = &e.Chargeback.From, e.Chargeback.Amount, e.Chargeback.External
+		if e.Chargeback.Purchase != "" {
+			v.Reason = fmt.Sprintf("of purchase %q", e.Chargeback.Purchase)
+		}
 	case e.Payout != nil:
 		v.Withdrawal = &e.Payout.Withdrawal
 		v.Reason = exchange.Money{Currency: e.Payout.Currency, Minor: e.Payout.Amount}.String()
