@@ -28,7 +28,7 @@ func (t Commands) disputeCommands() []*cli.Command {
 				&cli.StringFlag{
 					Name:  "answer-within",
 					Value: "24h",
-					Usage: "`TIME` the provider has to answer, between an hour and seven days",
+					Usage: "`TIME` the gateway or the provider has to answer, between an hour and seven days",
 				},
 				&cli.BoolFlag{
 					Name:  "node",

@@ -1,6 +1,7 @@
 package account
 
 import (
+	"cmp"
 	"slices"
 
 	"idlemesh/ledger/record"
@@ -31,8 +32,7 @@ type Dispute struct {
 	Bond   record.Amount `cbor:"7,keyasint,omitempty"`
 	Fine   record.Amount `cbor:"8,keyasint,omitempty"`
 
-	// Deadline is when the provider's answer is due. After the provider answers, it is when the keepers' verdict is
-	// due.
+	// Deadline is when the answer is due. After the answer, it is when the keepers' verdict is due.
 	Deadline record.Millis  `cbor:"9,keyasint"`
 	Answered bool           `cbor:"10,keyasint,omitempty"`
 	Verdict  record.Verdict `cbor:"11,keyasint,omitempty"` // zero while the dispute is open
@@ -72,7 +72,7 @@ func challenge(t entryContext, c record.Challenge) (Effects, error) {
 	case c.Deadline < t.now+minAnswerTime || c.Deadline > t.now+maxAnswerTime:
 		return Effects{}, rejectf(ErrEntry, "the answer deadline must be between one hour and seven days from now")
 	}
-	if err := checkSpender(t, job, t.by, "a challenge"); err != nil {
+	if err := cmp.Or(checkSpender(t, job, t.by, "a challenge"), checkNotFinal(t, c.Lease, l, job)); err != nil {
 		return Effects{}, err
 	}
 	d = Dispute{Challenger: t.account, Deposit: max(l.Paid, t.Mesh().Params.Challenge), Deadline: c.Deadline}
@@ -83,6 +83,31 @@ func challenge(t entryContext, c record.Challenge) (Effects, error) {
 	f.freeze(Reserve, d)
 	f.setFact(FactDispute, c.Lease, d)
 	return f, nil
+}
+
+// checkNotFinal rejects, from LevelDelivery on, a challenge to a payout that a check has accepted or is about to
+// decide. A gateway need not wait for that check, because it challenges only what its audit has shown to be false.
+func checkNotFinal(t entryContext, ref record.Ref, l Lease, job Job) error {
+	level, errLevel := levelOf(t)
+	draw, errDraw := drawOf(t, ref)
+	switch err := cmp.Or(errLevel, errDraw); {
+	case err != nil || level < record.LevelDelivery:
+		return err
+	case l.Checked.Accepts():
+		return rejectf(ErrEntry, "the payout is final, because it has passed its check")
+	case draw.IsOpen() && !isGatewayOf(t, job):
+		return rejectf(ErrEntry, "the payout awaits its check, which refunds it if it is wrong")
+	}
+	return nil
+}
+
+// UnansweredVerdict returns the verdict on a challenge that nobody has answered in time. From LevelDelivery on, a
+// provider may be away, so its silence proves nothing.
+func UnansweredVerdict(level record.Level) record.Verdict {
+	if level < record.LevelDelivery {
+		return record.Upheld
+	}
+	return record.Undecided
 }
 
 // loadDispute returns a lease and the state of its dispute, which is zero if it was never challenged.
@@ -149,8 +174,8 @@ func (f *Effects) freeze(how Move, d Dispute) {
 	f.move(how, ID{Stake, d.Provider}, insurance, d.Bond+d.Fine)
 }
 
-// answer applies a provider's response to a challenge, which states that the provider has given its evidence to the
-// keepers. The keepers then have a week to reach a verdict.
+// answer applies the response to a challenge, which states that its author serves the evidence to the keepers. The
+// keepers then have a week to reach a verdict.
 func answer(t entryContext, a record.Answer) (Effects, error) {
 	l, d, err := loadDispute(t, a.Lease)
 	if err != nil {
@@ -160,12 +185,15 @@ func answer(t entryContext, a record.Answer) (Effects, error) {
 	if err != nil {
 		return Effects{}, err
 	}
-	of, err := AccountOf(t, l.account())
-	switch {
+	of, errAccount := AccountOf(t, l.account())
+	level, errLevel := levelOf(t)
+	switch err := cmp.Or(errAccount, errLevel); {
 	case err != nil:
 		return Effects{}, err
-	case t.account != of:
+	case t.account != of && level < record.LevelDelivery:
 		return Effects{}, rejectf(ErrAuthor, "only the lease's provider can answer a challenge")
+	case t.account != of && !isGatewayOf(t, job):
+		return Effects{}, rejectf(ErrAuthor, "only a gateway of the job or the lease's provider can answer a challenge")
 	case d.Deadline == 0:
 		return Effects{}, rejectf(ErrUnknown, "the payout has not been challenged")
 	case d.Answered || d.Verdict != 0:
@@ -193,8 +221,11 @@ func resolve(t entryContext, e record.Entry) (Effects, error) {
 	if err != nil {
 		return Effects{}, err
 	}
-	// After a missed deadline, the challenge is upheld by default, unless the provider answered in time.
-	defaultVerdict := record.Upheld
+	level, err := levelOf(t)
+	if err != nil {
+		return Effects{}, err
+	}
+	defaultVerdict := UnansweredVerdict(level)
 	if d.Answered {
 		defaultVerdict = record.Undecided
 	}

@@ -265,3 +265,51 @@ func TestVerdicts(t *testing.T) {
 		}
 	}
 }
+
+func TestSilenceUpholdsNoChallenge(t *testing.T) {
+	c := newSettledJobAt(t, record.LevelDelivery, record.CheckSample, false)
+	runSteps(t, c.memState,
+		step{"challenge", now, tenant, challenge(c.lease, now+hour), nil},
+		step{"too early", now + hour, provider, resolve(c.lease, record.Undecided), account.ErrEntry},
+		step{"upheld by default", now + day, tenant, resolve(c.lease, record.Upheld), account.ErrEntry},
+		step{"undecided", now + day, stranger, resolve(c.lease, record.Undecided), nil})
+	c.want(t, funds{tenant: 750, escrow: 80, earned: 8, held: 10, bond: 100, gateway: 50, fees: 2})
+}
+
+func TestGatewayAnswersAChallenge(t *testing.T) {
+	c := newSettledJobAt(t, record.LevelDelivery, record.CheckSample, false)
+	runSteps(t, c.memState,
+		step{"challenge", now, tenant, challenge(c.lease, now+hour), nil},
+		step{"by the tenant", now, tenant, answer(c.lease), account.ErrAuthor},
+		step{"by the gateway", now, gateway, answer(c.lease), nil},
+		step{"by the provider too", now, provider, answer(c.lease), account.ErrDuplicate},
+		step{"verdict", now, keeper, approve(c.memState, resolve(c.lease, record.Upheld), keeper, keeper2), nil})
+}
+
+func TestChallengeOfADrawnPayout(t *testing.T) {
+	for name, tc := range map[string]struct {
+		level  record.Level
+		result record.CheckResult
+		by     ed25519.PrivateKey
+		err    error
+	}{
+		"before the check":            {record.LevelDelivery, 0, tenant, account.ErrEntry},
+		"an audit before the check":   {record.LevelDelivery, 0, gateway, nil},
+		"passed":                      {record.LevelDelivery, record.CheckPassed, tenant, account.ErrEntry},
+		"an audit after a pass":       {record.LevelDelivery, record.CheckPassed, gateway, account.ErrEntry},
+		"within tolerance":            {record.LevelDelivery, record.CheckClose, tenant, account.ErrEntry},
+		"skipped":                     {record.LevelDelivery, record.CheckSkipped, tenant, nil},
+		"passed at an earlier level":  {record.LevelState, record.CheckPassed, tenant, nil},
+		"pending at an earlier level": {record.LevelState, 0, tenant, nil},
+	} {
+		c := newSettledJobAt(t, tc.level, record.CheckSample, true)
+		if tc.level == record.LevelDelivery {
+			delivered := record.Entry{Kind: record.TypeDelivered, Delivered: &record.Delivered{Lease: c.lease}}
+			runSteps(t, c.memState, step{name, now, gateway, delivered, nil})
+		}
+		if tc.result != 0 {
+			runSteps(t, c.memState, step{name, now, gateway, c.check(tc.result, nil), nil})
+		}
+		runSteps(t, c.memState, step{name, now, tc.by, challenge(c.lease, now+day), tc.err})
+	}
+}

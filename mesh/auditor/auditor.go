@@ -12,6 +12,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"log/slog"
@@ -90,6 +91,9 @@ func (a *Auditor) read(ctx context.Context, b record.Blob, limit uint64, from re
 	return readBlob(ctx, a.cfg.Blobs, a.cfg.Key.ID(), b, limit, from)
 }
 
+// errNoCopy marks a blob that this node could not get. That says nothing about the blob's content.
+var errNoCopy = errors.New("the blob is unavailable")
+
 // readBlob fetches a blob, unless it is stored locally, and decrypts it. A b.Size of 0 means that the size is
 // unknown.
 func readBlob(
@@ -106,12 +110,15 @@ func readBlob(
 	from = slices.DeleteFunc(slices.Clone(from), func(id record.NodeID) bool { return id == me })
 	if _, here := blobs.Size(b.Ref); !here {
 		if err := blobs.Fetch(ctx, b.Ref, size, nil, from...); err != nil {
-			return nil, err
+			return nil, fmt.Errorf("%w: %w", errNoCopy, err)
 		}
 	}
 	stored, err := blobs.Bytes(b.Ref, int64(limit))
-	if err != nil || b.Key == nil {
-		return stored, err
+	if err != nil {
+		return nil, fmt.Errorf("%w: %w", errNoCopy, err)
+	}
+	if b.Key == nil {
+		return stored, nil
 	}
 	if len(b.Key) != 32 {
 		return nil, fmt.Errorf("invalid blob key length %d", len(b.Key))

@@ -12,6 +12,7 @@ import (
 	"sync"
 	"time"
 
+	"idlemesh/ledger/account"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/author"
 	"idlemesh/mesh/blob"
@@ -39,7 +40,7 @@ type JudgeConfig struct {
 	Log *slog.Logger
 }
 
-// A Judge decides disputes on behalf of a keeper. It replays each task whose provider has answered the challenge,
+// A Judge decides disputes on behalf of a keeper. It replays each task whose challenge has been answered,
 // signs its own verdict, and writes the verdict to the ledger once a quorum agrees. It also resolves disputes whose
 // deadline has passed. If the keepers did not agree in time, the dispute ends undecided, because neither party is at
 // fault.
@@ -124,8 +125,8 @@ func (j *Judge) forget(open []dispute) {
 // A dispute is a challenge that the ledger has not resolved yet.
 type dispute struct {
 	lease    record.Ref
-	deadline record.Millis  // deadline for the provider's answer or, once it has answered, for the verdict
-	answer   *record.Answer // nil until the provider answers
+	deadline record.Millis  // deadline for the answer or, after that, for the verdict
+	answer   *record.Answer // nil until a gateway or the provider answers
 	by       record.NodeID  // author of the answer
 }
 
@@ -185,17 +186,21 @@ func (j *Judge) entries(
 // The judge method takes every step in a dispute that is possible now.
 func (j *Judge) judge(ctx context.Context, d dispute) error {
 	expired := record.At(j.cfg.Now()) > d.deadline
+	level, err := j.level(ctx)
+	if err != nil {
+		return err
+	}
 	if d.answer == nil {
 		if !expired {
 			return nil
 		}
-		return j.resolve(ctx, d.lease, record.Upheld, nil)
+		return j.resolve(ctx, d.lease, account.UnansweredVerdict(level), nil)
 	}
 	j.mu.Lock()
 	mine, known := j.verdicts[d.lease]
 	j.mu.Unlock()
 	if !known {
-		v, err := j.evaluate(ctx, d)
+		v, err := j.evaluate(ctx, d, level)
 		if err == nil {
 			mine, err = j.sign(verdictEntry(d.lease, v), v)
 		}
@@ -220,6 +225,14 @@ func (j *Judge) judge(ctx context.Context, d dispute) error {
 		return j.resolve(ctx, d.lease, record.Undecided, nil)
 	}
 	return nil
+}
+
+// level returns the mesh's feature level.
+func (j *Judge) level(ctx context.Context) (record.Level, error) {
+	level := j.cfg.Mesh.FeatureLevel()
+	q := wire.QueryRequest{Kind: record.TypeUpgrade, Reverse: true, Limit: 1}
+	err := j.entries(ctx, q, func(_ record.Millis, e record.Signed[record.Entry]) { level = e.Value.Upgrade.Level })
+	return level, err
 }
 
 func verdictEntry(lease record.Ref, v record.Verdict) record.Entry {
@@ -292,9 +305,9 @@ const replayRetryDelay = 3_600_000
 var errNotAuditor = errors.New("this keeper is not an auditor of the job")
 
 // The evaluate method replays a challenged task and returns the verdict. An error means that no verdict is possible
-// yet. The challenger's gateway must supply the job's body and module, and the provider must supply the transcript. A
-// party that has not done so after a day loses the dispute.
-func (j *Judge) evaluate(ctx context.Context, d dispute) (record.Verdict, error) {
+// yet. The challenger's gateway must supply the job's body and module within a day. The provider loses if the
+// manifest that it has signed yields no transcript. Below record.LevelDelivery, it also loses if nobody serves them.
+func (j *Judge) evaluate(ctx context.Context, d dispute, level record.Level) (record.Verdict, error) {
 	now := record.At(j.cfg.Now())
 	if now < j.retryAt[d.lease] {
 		return 0, errBackoff
@@ -307,15 +320,19 @@ func (j *Judge) evaluate(ctx context.Context, d dispute) (record.Verdict, error)
 	if !slices.Contains(j.mesh().Judges(x.Terms), j.cfg.Key.PublicKey()) {
 		return 0, errNotAuditor
 	}
-	if err := j.fetchModule(ctx, x, gateway); err != nil {
+	manifest, gateways := d.answer.Opening, []record.NodeID{gateway}
+	if level >= record.LevelDelivery { // Whoever answers first must not get to choose the evidence.
+		manifest, gateways = x.Receipt.Value.Outputs, append(x.Terms.Gateways(), d.by)
+	}
+	if err := j.fetchModule(ctx, x, gateways...); err != nil {
 		if late {
 			j.cfg.Log.Warn("judge: gateway did not serve the job body and module", "lease", d.lease, "err", err)
 			return record.Dismissed, nil
 		}
 		return 0, err
 	}
-	if err := j.fetchTranscript(ctx, x, *d.answer, d.by, gateway); err != nil {
-		if late {
+	if err := j.fetchTranscript(ctx, x, manifest, append(gateways, d.by)...); err != nil {
+		if late && (level < record.LevelDelivery || !errors.Is(err, errNoCopy)) {
 			j.cfg.Log.Warn("judge: provider did not serve the transcript", "lease", d.lease, "err", err)
 			return record.Upheld, nil
 		}
@@ -333,7 +350,7 @@ func (j *Judge) evaluate(ctx context.Context, d dispute) (record.Verdict, error)
 	return record.Upheld, nil
 }
 
-// evidenceTimeout is how long each party has to supply its evidence after the provider answers, in ms.
+// evidenceTimeout is how long each party has to supply its evidence after the answer, in ms.
 const evidenceTimeout = 24 * 3_600_000
 
 // loadCase reads a lease's receipt and job from the ledger. It also returns the gateway that supervised the job.
@@ -352,23 +369,23 @@ func (j *Judge) loadCase(ctx context.Context, lease record.Ref) (x *Case, gatewa
 	return x, x.Terms.Delegate, err
 }
 
-// fetchModule fetches the job's body and module from the gateway.
-func (j *Judge) fetchModule(ctx context.Context, x *Case, gateway record.NodeID) (err error) {
-	if err := j.readSealed(ctx, x.Terms.Body, wire.SealBody, &x.Body, gateway); err != nil {
+// fetchModule fetches the job's body and module from its gateways.
+func (j *Judge) fetchModule(ctx context.Context, x *Case, from ...record.NodeID) (err error) {
+	if err := j.readSealed(ctx, x.Terms.Body, wire.SealBody, &x.Body, from...); err != nil {
 		return fmt.Errorf("body: %w", err)
 	}
-	x.Module, err = j.read(ctx, x.Body.Module, maxModule, gateway)
+	x.Module, err = j.read(ctx, x.Body.Module, maxModule, from...)
 	return err
 }
 
-// fetchTranscript fetches the transcript listed in the manifest that the answer points to.
-func (j *Judge) fetchTranscript(ctx context.Context, x *Case, a record.Answer, from ...record.NodeID) (err error) {
+// fetchTranscript fetches the transcript that a manifest lists.
+func (j *Judge) fetchTranscript(ctx context.Context, x *Case, manifest record.Ref, from ...record.NodeID) (err error) {
 	var m record.Manifest
-	if err := j.readSealed(ctx, a.Opening, wire.SealManifest, &m, from...); err != nil {
+	if err := j.readSealed(ctx, manifest, wire.SealManifest, &m, from...); err != nil {
 		return fmt.Errorf("opening: %w", err)
 	}
 	if m.Transcript.Size == 0 {
-		return errors.New("the provider answered the challenge with an output manifest that lists no transcript")
+		return errors.New("the provider's output manifest lists no transcript")
 	}
 	x.Tape, err = j.read(ctx, m.Transcript, transcript.Max, from...)
 	return err

@@ -263,6 +263,7 @@ func (g *Gateway) run(ctx context.Context) error {
 		work.Every(250*time.Millisecond, func(context.Context) { g.scheduleAll() }),
 		work.Every(time.Second, func(context.Context) { g.preempt(); g.reservations.Supervise() }),
 		work.Every(time.Minute, g.retainer.renewAll),
+		g.answerChallenges,
 		work.Every(time.Minute, func(ctx context.Context) { g.sweep(g.env.Now()); g.fleet.Refresh(ctx) }),
 	} {
 		g.env.Work.Go(loop)
