@@ -137,6 +137,7 @@ func (t Commands) DryRunPlan(ctx context.Context, c *cli.Context, cl *client.Cli
 		}
 		v.refuse(supply.refusal(r.Shards))
 		if p.Work != nil && p.Work.Exchange != nil {
+			v.checkGradients(p.Work.Exchange, r.Verify)
 			v.addExchange(p.Work, offers, supply, r.Shards)
 		}
 	}

@@ -59,11 +59,19 @@ func (s poolSupply) refusal(ranks uint32) error {
 		Text: fmt.Sprintf("the job trains on %d devices, but the mesh has only %d that fit", ranks, s.devices)}
 }
 
+// checkGradients quotes a run as unchecked if the gateway could not keep the messages that its checks need.
+func (v *forecastView) checkGradients(e *Exchange, verify bool) {
+	if v.Checks == noChecks || v.Room == 0 || uint64(e.Steps)*e.Bytes <= v.Room {
+		return
+	}
+	v.Checks, v.ChecksReason = noChecks, "the gateway has no room to keep the gradients that the devices exchange"
+	if verify {
+		v.refuse(wire.CheckableReply{No: true, Why: v.ChecksReason}.VerifyError())
+	}
+}
+
 // addExchange makes a quote's duration that of ranks that all run at once, and wait for each other's gradients.
 func (v *forecastView) addExchange(w *Work, offers []wire.NodeOffer, s poolSupply, ranks uint32) {
-	if v.Checks == partChecks && v.Room > 0 && uint64(w.Exchange.Steps)*w.Exchange.Bytes > v.Room {
-		v.Checks = noChecks // The gateway could not keep the gradients.
-	}
 	together := w.duration(offers, 1)
 	if together == nil || len(s.roundTrips) == 0 {
 		return

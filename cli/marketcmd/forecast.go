@@ -32,6 +32,7 @@ type forecastView struct {
 	Room         uint64       `json:"free_storage_bytes,omitempty"` // in the account's quota, before the upload
 	Refusal      *refusalView `json:"refusal,omitempty"`
 	Checks       string       `json:"checks,omitempty"`  // noChecks, wholeChecks or partChecks
+	ChecksReason string `json:"checks_reason,omitempty"` // see client.Forecast.CheckNote
 	Inexact      bool         `json:"inexact,omitempty"` // see client.Forecast
 
 	// These fields are set for data-parallel training.
@@ -63,6 +64,7 @@ func (p Plan) view(offers []wire.NodeOffer, shards uint32) forecastView {
 	v.Timeout, v.Upload = record.Millis(f.Limits.Wall).Duration().Seconds(), &f.Upload
 	v.Fetch = f.Fetch
 	v.Room, v.Inexact = f.Room, f.Inexact
+	v.ChecksReason = f.CheckNote
 	switch {
 	case f.Check == record.Unchecked:
 		v.Checks = noChecks
@@ -153,11 +155,14 @@ func (v forecastView) resultsText() string {
 // checksText warns of a job whose results may be paid without a check, even if they are drawn.
 func (v forecastView) checksText() string {
 	const gatewayLimit = 60 // seconds on a provider, beyond which a gateway's CPU may need over an hour
+	text := v.Checks
 	switch {
 	case v.Checks == noChecks:
-		return "none; the results are paid unchecked"
+		text = "none; the results are paid unchecked"
 	case v.Checks == wholeChecks && v.Duration != nil && v.Duration[0] > gatewayLimit:
-		return "only of whole tasks; one that no node can repeat is paid unchecked"
+		text = "only of whole tasks; one that no node can repeat is paid unchecked"
+	case v.ChecksReason == "":
+		return ""
 	}
-	return ""
+	return strings.TrimSuffix(text+" · "+term.Clean(v.ChecksReason), " · ")
 }

@@ -18,11 +18,16 @@ func (c *Client) checkMode(r Request) record.CheckMode {
 	switch {
 	case r.Verify:
 		return record.CheckAll
-	// A tenant without retention erases the job as soon as it ends, which a check in progress would delay.
-	case c.choice.level < record.LevelTrust || r.Audit == record.AuditNone || len(r.Secrets) > 0 || r.NoRetention:
+	case c.choice.level < record.LevelTrust || r.optsOutOfChecks() || r.uncheckable:
 		return record.Unchecked
 	}
 	return record.CheckSample
+}
+
+// optsOutOfChecks reports whether a request's data is not available for sampled checks. A tenant without retention
+// erases the job as soon as it ends, which a check in progress would delay.
+func (r Request) optsOutOfChecks() bool {
+	return r.Audit == record.AuditNone || len(r.Secrets) > 0 || r.NoRetention
 }
 
 // partsFeature returns the features for a checked job that has responses or states to commit to. Other jobs do

@@ -7,7 +7,6 @@ import (
 	"slices"
 
 	"idlemesh/ledger/record"
-	"idlemesh/mesh/internal/sniff"
 	"idlemesh/mesh/wire"
 )
 
@@ -23,11 +22,13 @@ type Forecast struct {
 	// Room is how many more bytes the account may store on the gateway before the job, or 0 if that is not known.
 	Room uint64
 	// Refusal is nil if the job would be accepted. It has the code Funds if the balance or the storage quota is too
-	// small, and NoMatch if no provider would ever take the job.
+	// small, and NoMatch if no provider would ever take the job or no machine could verify it.
 	Refusal error
 	// Check says which tasks can be checked, and HasParts whether a task can be checked without repeating all of it.
 	Check    record.CheckMode
 	HasParts bool
+	// CheckNote says why the job would not be checked, or in which case a task would not. It is otherwise empty.
+	CheckNote string
 	// Inexact is set if the job may use a device or kernels whose results differ from a CPU's. It then has no parts.
 	Inexact bool
 }
@@ -46,13 +47,12 @@ func (c *Client) Forecast(ctx context.Context, r Request) (f Forecast, _ error) 
 		if err == nil {
 			f.Fetch = min(up.forecastFetch(ctx, r), f.Upload)
 			f.Upload -= f.Fetch
+			err = c.forecastChecks(ctx, r, body, &f)
 		}
 		return err
 	})
 	terms := c.terms(r, c.Gateway())
 	f.MaxTotal, f.Limits = terms.MaxTotal, terms.Limits
-	f.Inexact = asksForInexactMath(r.Args) || terms.HasEvidence() && sniff.UsesDevice(r.Module) && !terms.IsExact()
-	f.Check, f.HasParts = terms.Check, terms.HasParts() && !f.Inexact
 	return f, err
 }
 

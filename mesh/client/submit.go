@@ -65,7 +65,8 @@ type Request struct {
 	// all keepers.
 	Auditors []record.NodeID
 	// Verify has every task recomputed before the job ends, which doubles its price. Otherwise a sample of the tasks is
-	// checked at no charge, unless the job has Secrets, NoRetention or the audit mode none.
+	// checked at no charge, unless the job has Secrets, NoRetention or the audit mode none. A job that is too large
+	// for every checker is refused with Verify, and is otherwise not checked; see Forecast.
 	Verify bool
 	// Exact runs the job only on devices that compute the same bits as a CPU. Otherwise another device may get the job
 	// if no exact one matches, or if the job asks for inexact math.
@@ -92,6 +93,8 @@ type Request struct {
 
 	secret   []byte // replaces the tenant's secret for a job without retention
 	hashOnly bool   // nothing will be uploaded, so even a file that exceeds the quota is hashed
+
+	uncheckable bool // no machine could check the tasks
 }
 
 // An Input is a file or directory that the module sees at /in/Name.
@@ -208,6 +211,9 @@ func (c *Client) Prepare(ctx context.Context, r Request) (s Signed, err error) {
 	}
 	err = c.withBlobs(ctx, r, func(up *uploader, body record.Body) (err error) {
 		if err := c.preflight(ctx, r, body); err != nil {
+			return err
+		}
+		if err := c.chooseChecks(ctx, &r, body); err != nil {
 			return err
 		}
 		s, err = c.prepare(r, up, body)

@@ -72,6 +72,8 @@ type Config struct {
 	Auditor record.PublicKey
 	// Checker recomputes tasks on this node's CPU. If it is nil, no result is checked.
 	Checker *check.Runner
+	// CheckMemory is the device memory of Checker's workers, in bytes. Zero means 1 GiB.
+	CheckMemory uint64
 	// RTT returns the measured round-trip time to a peer. Nil means that it is unknown.
 	RTT func(record.NodeID) (time.Duration, bool)
 	// Patience is the grace period after the gateway starts, during which a job that no provider matches waits
@@ -168,6 +170,7 @@ func New(c Config) (*Gateway, error) {
 func (g *Gateway) Register(m *wire.Mux) {
 	wire.Handle(m, wire.Submit, g.submit)
 	wire.Handle(m, wire.Preflight, g.preflight)
+	wire.Handle(m, wire.Checkable, g.checkable)
 	wire.HandleStream(m, wire.Watch, g.watch)
 	wire.HandleStream(m, wire.Jobs, g.list)
 	wire.HandleStream(m, wire.Tasks, g.tasks)

@@ -36,6 +36,9 @@ func (g *Gateway) submit(ctx context.Context, _ wire.Caller, q wire.JobRequest) 
 		err = g.fleet.CheckJob(tenant, body.Module)
 	}
 	if err == nil {
+		err = g.checkVerifiable(ctx, q.Job.Value, body)
+	}
+	if err == nil {
 		return g.admit(ctx, q, body)
 	}
 	// A refused request may be the resubmission of a job that ended long ago.

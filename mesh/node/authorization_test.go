@@ -212,6 +212,7 @@ func everyRPC(
 		rpcCallOf(wire.Pay, wire.PayRequest{}),
 		rpcCallOf(wire.Peers, wire.PeersRequest{}),
 		rpcCallOf(wire.Ping, wire.Echo{}),
+		rpcCallOf(wire.Checkable, wire.CheckableRequest{}),
 		rpcCallOf(wire.Preflight, wire.PreflightRequest{}),
 		rpcCallOf(wire.Prove, wire.ProveRequest{}),
 		rpcCallOf(wire.Proxied, wire.ProxyRequest{}),

@@ -20,6 +20,36 @@ type PreflightReply struct {
 	Room uint64 `cbor:"3,keyasint,omitempty"`
 }
 
+// A CheckableRequest asks whether some machine could check a job's tasks.
+type CheckableRequest struct {
+	Job PreflightRequest `cbor:"1,keyasint"`
+	// GatewayOnly says that no provider may check the job, for a reason that its terms do not show.
+	GatewayOnly bool `cbor:"2,keyasint,omitempty"`
+}
+
+// A CheckableReply is zero if a checker exists whichever provider gets the job.
+type CheckableReply struct {
+	// No is set if the job should be submitted as record.Unchecked, and would be refused with record.CheckAll.
+	No bool `cbor:"1,keyasint,omitempty"`
+	// Why gives the reason for No, or else the case in which a task would lack a checker.
+	Why string `cbor:"2,keyasint,omitempty"`
+}
+
+// VerifyError returns the refusal of a job with record.CheckAll, or nil.
+func (r CheckableReply) VerifyError() error {
+	if !r.No {
+		return nil
+	}
+	return &Error{Code: NoMatch, Text: "the job cannot be verified: " + r.Why,
+		Next: "leave out --verify, or make the job smaller"}
+}
+
+// DeclaresSize reports whether a job asks for device memory, or for more of the module's memory than every gateway has.
+// Any other job is admitted as checkable.
+func DeclaresSize(j record.Job) bool {
+	return j.Needs.VRAM > 0 || j.Limits.VRAM > 0 || j.Limits.Memory > 1<<30
+}
+
 // An AbandonRequest names uploads that no job will use.
 type AbandonRequest struct {
 	Blobs []record.Ref `cbor:"1,keyasint"`

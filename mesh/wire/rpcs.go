@@ -177,6 +177,8 @@ var (
 	// Gateway RPCs. They concern only the caller's own quota and uploads.
 	Preflight = RPC[PreflightRequest, PreflightReply]{"preflight", Anyone}
 	Abandon   = RPC[AbandonRequest, Ack]{"abandon", Anyone}
+	// Checkable is a gateway's decision whether a job's results could be checked. It needs record.LevelDelivery.
+	Checkable = RPC[CheckableRequest, CheckableReply]{"checkable", Anyone}
 
 	// Provider RPC behind Preflight.
 	TaskMemory = RPC[Ack, TaskMemoryReply]{"task-memory", Gateway}

@@ -10,3 +10,6 @@ func ExportsStep(module []byte) bool { return bytes.Contains(module, []byte("\x0
 
 // UsesDevice reports whether a module may import the functions of a device.
 func UsesDevice(module []byte) bool { return bytes.Contains(module, []byte("mesh_gpu_v1")) }
+
+// VerifiesParts reports whether a module may examine parts of its own results; see guest.Checking.
+func VerifiesParts(module []byte) bool { return bytes.Contains(module, []byte("MESH_CHECK_SEED")) }

@@ -66,6 +66,10 @@ class Quote:
     """Whether the work, the price and the duration are those of an average image of a pipeline."""
     verified: bool = False
     """Whether the job has verify=True, so that its price includes a check that costs as much as the work."""
+    checks: str | None = None
+    """How a task can be checked: in "parts", only "whole", or with "none" not at all."""
+    checks_reason: str | None = None
+    """Why the job would not be checked, or in which case one of its tasks would not."""
 
     def scaled(self, factor: float | None) -> "Quote":
         """Returns the quote for a multiple of the work, or for an unknown amount of it."""
@@ -108,6 +112,8 @@ class Quote:
             parts.append(f"{_size(self.device_memory)} on the device")
         if self.upload_bytes:
             parts.append(f"{_size(self.upload_bytes)} to upload")
+        if self.checks == "none":
+            parts.append(f"unchecked, because {self.checks_reason}" if self.checks_reason else "unchecked")
         return "; ".join(parts)
 
     def _describe_price(self) -> str:
@@ -349,6 +355,8 @@ def quote(
         by_precision={name: total / 1e9 for name, total in (work or {}).get("by_precision", {}).items()},
         rent=(options.get("pool") or 0) * hourly_rent / MICROCREDITS,
         verified=bool(options.get("verify")),
+        checks=reply.get("checks"),
+        checks_reason=reply.get("checks_reason"),
     )
 
 

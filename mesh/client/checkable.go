@@ -1,0 +1,88 @@
+package client
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	"idlemesh/ledger/record"
+	"idlemesh/mesh/internal/sniff"
+	"idlemesh/mesh/wire"
+)
+
+// askCheckable asks a gateway whether some machine could check a request's tasks. The request's features must have been
+// chosen. Below record.LevelDelivery every job counts as checkable.
+func (c *Client) askCheckable(
+	ctx context.Context, r Request, body record.Body, wait bool,
+) (rep wire.CheckableReply, _ error) {
+	ids, quote, err := c.quoteOfTerms(r)
+	if err != nil || quote.Terms.Check == record.Unchecked {
+		return rep, err
+	}
+	if level, err := c.Level(ctx); err != nil || level < record.LevelDelivery {
+		return rep, err
+	}
+	// An inexact trace holds the results, so a provider's word would not verify it.
+	gatewayOnly := r.Overflow < 0 || r.Verify && asksForInexactMath(r.Args)
+	q := wire.CheckableRequest{Job: wire.PreflightRequest{Quote: quote, Wait: wait}, GatewayOnly: gatewayOnly}
+	for _, b := range body.Blobs() {
+		q.Job.Blobs = append(q.Job.Blobs, record.Blob{Ref: b.Ref, Size: b.Size})
+	}
+	return wire.CallAny(ctx, c.picker, ids, wire.Checkable, q)
+}
+
+func (r Request) declaresSize() bool {
+	return wire.DeclaresSize(record.Job{Needs: r.Needs, Limits: r.Limits})
+}
+
+// chooseChecks opts a request out of checks that no machine could make, so that its provider's pay does not wait for
+// them. It refuses such a request if it has Verify.
+func (c *Client) chooseChecks(ctx context.Context, r *Request, body record.Body) error {
+	if r.uncheckable || !r.declaresSize() {
+		return nil
+	}
+	rep, err := c.askCheckable(ctx, *r, body, r.Preflight || r.Verify)
+	if err == nil && r.Verify {
+		return rep.VerifyError()
+	}
+	r.uncheckable = rep.No
+	return err
+}
+
+// forecastChecks fills in how a request's tasks would be checked.
+func (c *Client) forecastChecks(ctx context.Context, r Request, body record.Body, f *Forecast) (err error) {
+	var rep wire.CheckableReply
+	if r.declaresSize() || sniff.UsesDevice(r.Module) {
+		rep, err = c.askCheckable(ctx, r, body, f.Refusal == nil)
+	}
+	terms := c.terms(r, c.Gateway())
+	f.Inexact = asksForInexactMath(r.Args) || terms.HasEvidence() && sniff.UsesDevice(r.Module) && !terms.IsExact()
+	f.Check, f.CheckNote = terms.Check, rep.Why
+	f.HasParts = terms.HasParts() && !f.Inexact && !rep.No && (!r.Service || r.servesInParts())
+	switch {
+	case rep.No:
+		f.Check = record.Unchecked
+		if r.Verify && f.Refusal == nil {
+			f.Refusal = rep.VerifyError()
+		}
+	case terms.Check == record.Unchecked && r.optsOutOfChecks():
+		f.CheckNote = "a job with secrets, without retention or with the audit mode none allows no checks"
+	case terms.Check == record.Unchecked:
+		f.CheckNote = "the mesh's feature level is too low for checks"
+	case r.Service && !f.HasParts && !r.Verify:
+		const note = "the service has no parts, so a session that no node can repeat is paid unchecked"
+		f.CheckNote = strings.TrimSuffix(note+"; "+rep.Why, "; ")
+	}
+	return err
+}
+
+// servesInParts reports whether a service can be checked without repeating its whole session. A module can verify its
+// responses only on one device, and the bundled chat module only if it holds the whole model.
+func (r Request) servesInParts() bool {
+	isStage := slices.ContainsFunc(r.Args, func(arg string) bool {
+		name, _, _ := strings.Cut(arg, "=")
+		return name == "-stage" || name == "--stage"
+	})
+	return sniff.ExportsStep(r.Module) ||
+		sniff.VerifiesParts(r.Module) && r.Needs.DeviceCount() == 1 && !r.Pool && !isStage
+}
