@@ -28,11 +28,7 @@ func (t commands) jobCheck(ctx context.Context, c *cli.Context, cl *client.Clien
 	if info.Ended == 0 {
 		return &term.Refusal{Status: 1, Text: id + " has not ended", Next: "meshctl job wait " + id}
 	}
-	scr := term.NewScreen(t.Terminal)
-	err := cl.CheckJob(ctx, info, func(p wire.CheckProgress) {
-		scr.At("check", uint64(p.Done), uint64(p.Total), fmt.Sprintf("%d of %d results checked", p.Done, p.Total))
-	})
-	scr.Close()
+	last, err := t.orderChecks(ctx, cl, info)
 	if err != nil {
 		return err
 	}
@@ -55,7 +51,49 @@ func (t commands) jobCheck(ctx context.Context, c *cli.Context, cl *client.Clien
 	if err != nil {
 		return err
 	}
-	return checkOutcome(ctx, cl, info, verdicts)
+	return checkOutcome(ctx, cl, info, verdicts, waitingError(info.Job, found.Open, last))
+}
+
+// orderChecks ends a job's abandoned draws, has its other results checked, and returns the gateway's last progress.
+func (t commands) orderChecks(
+	ctx context.Context, cl *client.Client, info wire.JobInfo,
+) (last wire.CheckProgress, _ error) {
+	ended, err := cl.EndAbandonedDraws(ctx, info.Job)
+	if err != nil {
+		return last, err
+	}
+	if ended > 0 {
+		t.State("abandoned", fmt.Sprintf("%d %s had no verdict in time; delivered work is paid, and the rest refunded",
+			ended, humanize.Plural(ended, "result")))
+	}
+	scr := term.NewScreen(t.Terminal)
+	defer scr.Close()
+	err = cl.CheckJob(ctx, info, func(p wire.CheckProgress) {
+		last = p
+		scr.At("check", uint64(p.Done), uint64(p.Total), fmt.Sprintf("%d of %d results checked", p.Done, p.Total))
+	})
+	if ended > 0 && (wire.Is(err, wire.NotFound) || wire.Is(err, wire.Unavailable)) { // The data or its gateway is gone.
+		return last, nil
+	}
+	return last, err
+}
+
+// waitingError says what a job's unfinished checks wait for, or returns nil if there are none.
+func waitingError(job record.Ref, open []wire.OpenDraw, last wire.CheckProgress) error {
+	var text string
+	switch {
+	case len(open) > 0 && open[0].Delivered:
+		text = fmt.Sprintf("task %d: the check is still waiting for a checker, until %v at the latest",
+			open[0].Shard, term.Stamp(open[0].Deadline))
+	case len(open) > 0:
+		text = fmt.Sprintf("task %d: the check is still waiting for the provider's evidence; "+
+			"without that, you are refunded at %v", open[0].Shard, term.Stamp(open[0].Deadline))
+	case last.Done < last.Total:
+		text = fmt.Sprintf("%d of %d checks are still waiting for a checker", last.Total-last.Done, last.Total)
+	default:
+		return nil
+	}
+	return &term.Refusal{Status: 1, Text: job.JobID() + ": " + text, Next: "meshctl job get " + job.JobID()}
 }
 
 // finalVerdicts returns the last verdict on each lease, by task and attempt.
@@ -69,13 +107,15 @@ func finalVerdicts(all []client.CheckReport) []client.CheckReport {
 }
 
 // checkOutcome returns an error unless every result of a job has been accepted. An attempt that was replaced has no
-// say.
-func checkOutcome(ctx context.Context, cl *client.Client, info wire.JobInfo, verdicts []client.CheckReport) error {
+// say. Only a rejection takes precedence over the waiting error, which may be nil.
+func checkOutcome(
+	ctx context.Context, cl *client.Client, info wire.JobInfo, verdicts []client.CheckReport, waiting error,
+) error {
 	results, id := map[record.Ref]record.CheckResult{}, info.Job.JobID()
 	for _, r := range verdicts {
 		results[r.Lease] = r.Result
 	}
-	var undecided error
+	undecided := waiting
 	for x, err := range cl.Tasks(ctx, info.Job) {
 		switch result := results[x.Lease]; {
 		case err != nil:

@@ -3,6 +3,7 @@ package cli
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/urfave/cli/v2"
@@ -36,6 +37,7 @@ func (t commands) jobErase(ctx context.Context, c *cli.Context, cl *client.Clien
 			}
 			return fmt.Sprintf("%d %s that other jobs retain", v.Shared, humanize.Plural(int(v.Shared), "blob"))
 		}},
+		{Head: "deferred", Cell: func(v erasureView) string { return deferralText(v.Erasure) }},
 		{Head: "providers", Cell: func(v erasureView) string {
 			switch {
 			case !v.Providers:
@@ -59,14 +61,25 @@ func (t commands) erase(ctx context.Context, cl *client.Client, info wire.JobInf
 	return cl.Erase(ctx, info.Job, info.Terms)
 }
 
-// pendingError returns an error that names the nodes which may still have a copy, or nil if there are none.
-func pendingError(info wire.JobInfo, e client.Erasure) error {
-	if len(e.Pending) == 0 {
-		return nil
+// deferralText says that gateways keep the data for a check, or returns "" if none does.
+func deferralText(e client.Erasure) string {
+	if len(e.Deferred) == 0 {
+		return ""
 	}
+	return "a check is pending, so the data is deleted after its verdict; it no longer counts towards your quota"
+}
+
+// pendingError returns an error that names the nodes which have neither erased their copies nor promised to, or nil if
+// there are none.
+func pendingError(info wire.JobInfo, e client.Erasure) error {
 	var names []string
 	for _, id := range e.Pending {
-		names = append(names, id.Short())
+		if !slices.Contains(e.Deferred, id) {
+			names = append(names, id.Short())
+		}
+	}
+	if len(names) == 0 {
+		return nil
 	}
 	return &term.Refusal{Status: 1, Next: "meshctl job erase " + info.Job.JobID(),
 		Text: fmt.Sprintf("%s: erasure is not confirmed by %s; a copy may remain there until the job's retention ends",
@@ -95,6 +108,8 @@ func (t commands) eraseDelivered(ctx context.Context, c *cli.Context, cl *client
 	}
 	if len(e.Pending) == 0 {
 		t.Hint("erased", "the job's module, inputs and outputs, on its gateways and providers")
+	} else if len(e.Deferred) > 0 {
+		t.State("erase", deferralText(e))
 	}
 	return pendingError(o.info, e)
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"idlemesh/cli/internal/ledgerview"
 	"idlemesh/cli/internal/pricing"
 	"idlemesh/cli/localnode"
 	"idlemesh/cli/term"
@@ -49,6 +50,10 @@ type nodeView struct {
 	Names map[record.NodeID]string `json:"names,omitempty"`
 	// Hours says in which time zone the policy's windows are, and when the next one opens.
 	Hours string `json:"hours,omitempty"`
+	// Draws comes from the ledger, so it is known even while the node is not running.
+	ledgerview.Draws
+	// DrawsUnknown is set if the ledger did not say in time what is undelivered.
+	DrawsUnknown bool `json:"draws_unknown,omitempty"`
 
 	reserve record.Amount
 }
@@ -123,6 +128,9 @@ func statusOf(
 			v.Nodes, ids = append(v.Nodes, n), append(ids, n.ID)
 		}
 		v.Names, v.reserve = localnode.Names(ctx, cl, ids...), localnode.ReservePrice(ctx, cl)
+		if joined {
+			v.readDraws(ctx, cl, u.Home)
+		}
 		return nil
 	}
 	if joined {
@@ -133,6 +141,28 @@ func statusOf(
 		err = localnode.Silent(base)
 	}
 	return v, err
+}
+
+// drawsTimeout keeps the status from waiting for keepers that have lost their quorum.
+const drawsTimeout = 5 * time.Second
+
+// readDraws fills in the tasks of the home's node whose pay is not final.
+func (v *nodeView) readDraws(ctx context.Context, cl *client.Client, home string) {
+	key, exists := localnode.ExistingKey(localnode.NodeKeyFile(home))
+	if !exists || v.Node != nil && !slices.Contains(v.Node.Roles, "provider") {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, drawsTimeout)
+	defer cancel()
+	draws, err := ledgerview.DrawsOf(ctx, cl, key.ID())
+	v.Draws, v.DrawsUnknown = draws, err != nil
+}
+
+func (v nodeView) undeliveredCell() string {
+	if v.DrawsUnknown {
+		return "unknown, because the ledger did not answer in time; try: meshctl account show"
+	}
+	return v.UndeliveredText()
 }
 
 // queryNode fills in the status that the local node reports.
@@ -331,6 +361,8 @@ func localNodeColumns() []term.Column[nodeView] {
 		{Head: "since", Cell: of(func(s wire.StatusReply) string { return term.Stamp(s.Since).String() }), Wide: true},
 		{Head: "jobs", Cell: of(supervisedJobs)},
 		{Head: "tasks", Cell: of(runningTasks)},
+		{Head: "undelivered", Cell: nodeView.undeliveredCell},
+		{Head: "awaits check", Cell: nodeView.AwaitingCheckText},
 		{Head: "entries", Cell: of(func(s wire.StatusReply) string { return fmt.Sprint(s.Entries) }), Wide: true},
 		{Head: "process", Cell: func(v nodeView) string {
 			if !v.Running {

@@ -37,6 +37,10 @@ func (t Commands) accountShow(c *cli.Context, args []string) (err error) {
 		if err != nil {
 			return err
 		}
+		draws, err := ledgerview.DrawsOf(ctx, cl, ids...)
+		if err != nil {
+			return err
+		}
 		sum := w.Free + escrow + w.Total.Earned + w.Total.Held + w.Total.Staked + w.Total.Pending
 		if w.Accounts == nil && len(args) == 0 && term.ForPeople(c) && w.Total.Earned+w.Total.Held == 0 {
 			defer t.Hint("next", localnode.HowToGetCredits(ctx, cl))
@@ -44,7 +48,7 @@ func (t Commands) accountShow(c *cli.Context, args []string) (err error) {
 		if w.Total.Held > 0 && term.ForPeople(c) {
 			defer t.Hint("held back", "a payout is held until its check, and a newcomer's half vests over the following weeks")
 		}
-		return term.Show(t.Terminal, c, wallet{w, escrow, sum}, walletColumns())
+		return term.Show(t.Terminal, c, wallet{w, escrow, sum, draws}, walletColumns())
 	})
 }
 
@@ -53,6 +57,7 @@ type wallet struct {
 	ledgerview.Wallet
 	Escrow record.Amount `json:"escrow_ucr"`
 	Sum    record.Amount `json:"sum_ucr"` // before any debt
+	ledgerview.Draws
 }
 
 func walletColumns() []term.Column[wallet] {
@@ -63,6 +68,8 @@ func walletColumns() []term.Column[wallet] {
 		{Head: "in escrow", Cell: func(v wallet) string { return humanize.Credits(v.Escrow) + " cr for open jobs" }},
 		{Head: "earned", Cell: func(v wallet) string { return humanize.Credits(v.Total.Earned) + " cr" }},
 		{Head: "held back", Cell: func(v wallet) string { return humanize.Credits(v.Total.Held) + " cr" }},
+		{Head: "undelivered", Cell: wallet.UndeliveredText},
+		{Head: "awaits check", Cell: wallet.AwaitingCheckText},
 		{Head: "bond", Cell: func(v wallet) string { return creditsIfAny(v.Total.Staked) }},
 		{Head: "pending", Cell: func(v wallet) string {
 			return humanize.Credits(v.Total.Pending) + " cr in withdrawals and disputes"

@@ -113,7 +113,7 @@ func (t Commands) paidLease(c *cli.Context, payout string) (lease record.Ref, er
 func (tr *tracer) disputed(ctx context.Context, lease record.Ref) error {
 	for _, kind := range []record.EntryType{
 		record.TypeChallenge, record.TypeAnswer, record.TypeResolve,
-		record.TypeCheck, record.TypeAppeal, record.TypeRuling,
+		record.TypeDelivered, record.TypeCheck, record.TypeAppeal, record.TypeRuling,
 	} {
 		for row, err := range tr.src.Query(ctx, wire.QueryRequest{Lease: lease, Kind: kind}) {
 			if err != nil {

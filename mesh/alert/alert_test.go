@@ -17,6 +17,7 @@ import (
 	"testing"
 	"time"
 
+	"idlemesh/ledger/account"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/history"
 	"idlemesh/mesh/wire"
@@ -48,6 +49,7 @@ type home struct {
 	now    record.Millis
 	online bool
 	rows   []wire.Row
+	owed   []wire.OpenDraw
 }
 
 func newHome(t *testing.T, config string) *home {
@@ -251,4 +253,16 @@ func TestParseRejectsInvalidConfig(t *testing.T) {
 			t.Errorf("%q: %v, want %q", text, err, want)
 		}
 	}
+}
+
+func (h *home) Undelivered(context.Context, record.NodeID) ([]wire.OpenDraw, error) { return h.owed, nil }
+
+func TestUndeliveredWorkIsReportedTwice(t *testing.T) {
+	h := newHome(t, "desktop: true")
+	h.owed = []wire.OpenDraw{{Draw: account.Draw{Deadline: h.now + record.DeliveryPeriod}}}
+	h.expect(hour / 2)
+	h.expect(hour/2, "1 undelivered task")
+	h.expect(22 * 24 * hour)
+	h.expect(24*hour, "1 undelivered task")
+	h.expect(24 * hour)
 }

@@ -31,9 +31,12 @@ const (
 	JobEnded        = "job-ended"
 	ObjectiveMissed = "objective-missed"
 	CheckFailed     = "check-failed"
+	Undelivered = "undelivered"
 )
 
-var kinds = []string{Idle, TooHot, HandBackLate, Offline, Payout, Budget, JobEnded, ObjectiveMissed, CheckFailed}
+var kinds = []string{
+	Idle, TooHot, HandBackLate, Offline, Payout, Budget, JobEnded, ObjectiveMissed, CheckFailed, Undelivered,
+}
 
 // An Alert is a notification about one event.
 type Alert struct {

@@ -13,7 +13,8 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// A Mesh is the part of client.Client that a Watcher needs.
+// A Mesh is the part of client.Client that a Watcher needs. The alert Undelivered also needs the client's method of
+// that name.
 type Mesh interface {
 	Query(context.Context, wire.QueryRequest) iter.Seq2[wire.Row, error]
 	Nodes(context.Context) iter.Seq2[wire.NodeInfo, error]
@@ -46,6 +47,9 @@ type State struct {
 	Reservations map[record.Ref]record.Reservation `json:"reservations"` // reservations that have not ended
 	Month        string                            `json:"month"`
 	Spent        spending                          `json:"spent"` // spending in Month
+
+	// Deliveries is when the watcher last looked for undelivered work.
+	Deliveries record.Millis `json:"deliveries_ms,omitempty"`
 }
 
 // A lastingCondition raises one alert once a condition has held for long enough.
@@ -114,7 +118,7 @@ func (w *Watcher) LookAtMesh(ctx context.Context, m Mesh, now record.Millis) err
 			return err
 		}
 	}
-	return cmp.Or(w.checkJobs(ctx, m), w.checkFindings(ctx, m))
+	return cmp.Or(w.checkJobs(ctx, m), w.checkFindings(ctx, m), w.checkDeliveries(ctx, m, now))
 }
 
 // Unreachable records that no gateway responds. Only the local node counts as offline, because the state of other

@@ -86,11 +86,14 @@ type CheckReport struct {
 type JobChecks struct {
 	Verdicts []CheckReport       // oldest first
 	Drawn    map[record.Ref]bool // leases that were drawn for a check
+	// Open lists the leases that were drawn from record.LevelDelivery on and have no verdict, oldest first.
+	Open []wire.OpenDraw
 }
 
 // Checks reads a job's checks from the ledger.
 func (c *Client) Checks(ctx context.Context, job record.Ref) (JobChecks, error) {
 	all, leases := JobChecks{Drawn: map[record.Ref]bool{}}, map[record.Ref]record.Lease{}
+	var drawn []record.Signed[record.Receipt]
 	for row, err := range c.Query(ctx, wire.QueryRequest{Job: job}) {
 		if err != nil {
 			return all, err
@@ -104,16 +107,31 @@ func (c *Client) Checks(ctx context.Context, job record.Ref) (JobChecks, error) 
 			leases[e.Lease.Ref()] = e.Lease.Value
 		case e.Settle != nil && e.Settle.Drawn:
 			all.Drawn[e.Settle.Receipt.Value.Lease] = true
+			drawn = append(drawn, e.Settle.Receipt)
 		case e.Check != nil:
 			l := leases[e.Check.Lease]
 			all.Verdicts = append(all.Verdicts,
 				CheckReport{Check: *e.Check, Shard: l.Shard, Attempt: l.Attempt, Entry: row.Index, Gateway: signed.By()})
 		}
 	}
+	if err := c.addOpenDraws(ctx, &all, drawn); err != nil {
+		return all, err
+	}
 	if !slices.ContainsFunc(all.Verdicts, func(r CheckReport) bool { return r.Result.Refunds() || r.Order != nil }) {
 		return all, nil
 	}
 	return all, c.addRefunds(ctx, job, all.Verdicts)
+}
+
+// addOpenDraws looks up those of the drawn receipts that have no verdict.
+func (c *Client) addOpenDraws(ctx context.Context, all *JobChecks, drawn []record.Signed[record.Receipt]) (err error) {
+	judged := map[record.Ref]bool{}
+	for _, r := range all.Verdicts {
+		judged[r.Lease] = true
+	}
+	drawn = slices.DeleteFunc(drawn, func(r record.Signed[record.Receipt]) bool { return judged[r.Value.Lease] })
+	all.Open, err = wire.OpenDrawsAmong(ctx, c.keepers, drawn)
+	return err
 }
 
 // addRefunds fills in what each verdict has added to the client's balance, or taken from it.

@@ -16,6 +16,8 @@ type Erasure struct {
 	// Pending lists the gateways and providers that have not confirmed their erasure. Each deletes its copies when the
 	// job's retention ends, or when it is reached by another call of Erase.
 	Pending []record.NodeID `json:"pending"`
+	// Deferred lists those gateways in Pending that keep the data for a check, and delete it after the verdict.
+	Deferred []record.NodeID `json:"deferred,omitempty"`
 }
 
 // Erase deletes an ended job's module, inputs and outputs on all of its gateways. For a job that was submitted with
@@ -33,6 +35,10 @@ func (c *Client) Erase(ctx context.Context, job record.Ref, terms record.Job) (E
 			continue
 		}
 		result.Bytes, result.Shared = result.Bytes+rep.Bytes, max(result.Shared, rep.Shared)
+		if c.hasDeferred(ctx, id, rep) {
+			result.Deferred = append(result.Deferred, id)
+			rep.Pending = slices.DeleteFunc(rep.Pending, func(p record.NodeID) bool { return p == id })
+		}
 		// A provider is connected to only some gateways, so one confirmation is enough.
 		if confirmed++; confirmed == 1 {
 			providers = rep.Pending
@@ -44,8 +50,18 @@ func (c *Client) Erase(ctx context.Context, job record.Ref, terms record.Job) (E
 	if confirmed == 0 {
 		return result, failed
 	}
-	result.Pending = append(result.Pending, providers...)
+	result.Pending = append(append(result.Pending, result.Deferred...), providers...)
 	return result, nil
+}
+
+// hasDeferred reports whether a gateway's reply says that it will erase the job after a verdict. Below
+// record.LevelDelivery, a gateway lists itself only as one of the job's providers.
+func (c *Client) hasDeferred(ctx context.Context, gateway record.NodeID, rep wire.EraseReply) bool {
+	if !slices.Contains(rep.Pending, gateway) {
+		return false
+	}
+	level, err := c.Level(ctx)
+	return err == nil && level >= record.LevelDelivery
 }
 
 func (c *Client) eraseOn(ctx context.Context, gateway record.NodeID, job record.Ref) (rep wire.EraseReply, err error) {

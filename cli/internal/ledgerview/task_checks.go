@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 
+	"idlemesh/cli/term"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/client"
 	"idlemesh/mesh/humanize"
@@ -23,6 +24,8 @@ type CheckView struct {
 	Fault    uint64         `json:"kernel_call,omitempty"` // the first wrong kernel call
 	Rounds   uint32         `json:"rounds,omitempty"`
 	Parts    uint32         `json:"parts,omitempty"` // how many were examined, unless the whole task was
+	// Deadline is when a pending check ends at the latest. It is zero below record.LevelDelivery.
+	Deadline term.Stamp `json:"deadline,omitzero"`
 }
 
 // States of a task that has no verdict.
@@ -50,9 +53,14 @@ func ChecksOf(
 			return nil, err
 		}
 	}
+	deadlines := map[record.Ref]term.Stamp{}
+	for _, d := range found.Open {
+		deadlines[d.Lease] = term.Stamp(d.Deadline)
+	}
 	for _, x := range tasks {
 		if x.Receipt != nil {
-			all[x.Shard] = TaskChecks{Check: &CheckView{Result: noCheck(info.Terms.Check, found.Drawn[x.Lease])}}
+			v := CheckView{Result: noCheck(info.Terms.Check, found.Drawn[x.Lease]), Deadline: deadlines[x.Lease]}
+			all[x.Shard] = TaskChecks{Check: &v}
 		}
 	}
 	for _, r := range found.Verdicts {

@@ -160,9 +160,9 @@ class History:
                 self._erase(stretch)
 
     def _erase(self, stretch: Stretch) -> None:
-        from .._training.stream import awaits_check
+        from .._training.stream import erasure_ends_check
 
-        if any(map(awaits_check, self._jobs[stretch])):
+        if any(map(erasure_ends_check, self._jobs[stretch])):
             return
         self._replaced.remove(stretch)
         for job in self._jobs.pop(stretch):

@@ -31,7 +31,7 @@ from .._inference.map import in_consecutive_jobs
 from .._training import origins
 from .._training.checkpoint import SMALL_BYTES, StateFile
 from .._training.download import latest_checkpoint, remaining_files
-from .._training.stream import awaits_check
+from .._training.stream import erasure_ends_check
 from .budget import Attachment, options_of_next_job
 from .deferred import Deferred
 from .outcomes import Tensors
@@ -155,7 +155,7 @@ class Generation:
         finally:
             for own in jobs:  # Their inputs would keep a copy of the weights for each evaluation.
                 with suppress(Error):
-                    if not awaits_check(own.id):
+                    if not erasure_ends_check(own.id):
                         meshctl.run("job", "erase", "--", own.id)
 
     def _run(self, jobs: list[Job], file: Path, inputs: Mapping[str, Path]) -> Job:

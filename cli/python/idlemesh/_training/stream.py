@@ -34,7 +34,7 @@ _FIRST_BYTES, _MAX_BYTES = 64 << 20, 4 << 30
 _FIRST_SECONDS, _MAX_SECONDS = 30, 600
 _MIN_BYTES = 1 << 20
 _QUOTA_SHARE = 8  # The gateway holds the data of three parts, their states and the frozen weights.
-_MAX_AWAITING_CHECKS = 2  # further parts that the gateway holds, because erasing a part ends its check
+_MAX_AWAITING_CHECKS = 2  # further parts that the gateway holds in a mesh where erasing a part ends its check
 _DISK_SHARE = 4
 
 
@@ -197,14 +197,14 @@ class Stream:
         return submitted
 
     def _erase(self, parts: list[str]) -> None:
-        """Erases parts. One with a kept checkpoint is tried again with the next, as are a few that are being checked."""
+        """Erases parts. One with a kept checkpoint is tried again with the next, as are a few that a check needs."""
         pending = dict.fromkeys(self._obsolete + parts)
         keeping = {place.job for place in self.preparation.kept.values()}
         self._obsolete = [part for part in pending if part in keeping]
         most = len(self._obsolete) + _MAX_AWAITING_CHECKS
         for part in itertools.filterfalse(keeping.__contains__, pending):
             try:
-                if len(self._obsolete) < most and awaits_check(part):
+                if len(self._obsolete) < most and erasure_ends_check(part):
                     self._obsolete.append(part)
                 else:
                     meshctl.run("job", "erase", "--", part)
@@ -223,8 +223,10 @@ class Stream:
         return replace(first.scaled(factor), upload_bytes=(first.upload_bytes or 0) + int(data * (factor - 1)))
 
 
-def awaits_check(part: str) -> bool:
-    return any(task.get("check", {}).get("result") == "pending" for task in Job(part).status().get("tasks") or ())
+def erasure_ends_check(part: str) -> bool:
+    """Returns whether erasing a job would end its check. From feature level 8, a check has a deadline and goes on."""
+    checks = (task.get("check", {}) for task in Job(part).status().get("tasks") or ())
+    return any(check.get("result") == "pending" and "deadline" not in check for check in checks)
 
 
 def _seconds_of(status: JobStatus) -> float:

@@ -1,0 +1,39 @@
+package client
+
+import (
+	"context"
+
+	"idlemesh/ledger/record"
+	"idlemesh/mesh/wire"
+)
+
+// OpenDraws returns a provider's leases whose pay waits for their delivery or their check, oldest first.
+func (c *Client) OpenDraws(ctx context.Context, provider record.NodeID) ([]wire.OpenDraw, error) {
+	return wire.OpenDrawsOf(ctx, c.keepers, provider, false)
+}
+
+// Undelivered is like OpenDraws, but returns only the leases for which the provider still owes evidence.
+func (c *Client) Undelivered(ctx context.Context, provider record.NodeID) ([]wire.OpenDraw, error) {
+	return wire.OpenDrawsOf(ctx, c.keepers, provider, true)
+}
+
+// EndAbandonedDraws records the default verdict on each of a job's drawn leases that its gateways have left without
+// one for too long, and returns their number. That refunds undelivered work, and needs no gateway.
+func (c *Client) EndAbandonedDraws(ctx context.Context, job record.Ref) (ended int, _ error) {
+	found, err := c.Checks(ctx, job)
+	if err != nil {
+		return 0, err
+	}
+	for _, d := range found.Open {
+		if !d.IsAbandoned(record.At(c.now())) {
+			continue
+		}
+		switch _, err := c.Append(ctx, d.DefaultVerdict()); {
+		case err == nil:
+			ended++
+		case !wire.Is(err, wire.Denied): // Another party was faster, or the ledger's time is behind this clock.
+			return ended, err
+		}
+	}
+	return ended, nil
+}
