@@ -105,6 +105,8 @@ const (
 	forSale   accessKind = iota
 	forOwner             // The tenant owns the node and uses it free of charge.
 	forBooker            // The tenant has an active reservation and pays nothing extra.
+	// With forDelivery the node reproduces a state that it owes. The policy and the limits have admitted that task before.
+	forDelivery
 )
 
 func (p *Provider) signBids(
@@ -161,7 +163,7 @@ func (p *Provider) reserve(
 		o.isRecomputation = isRecomputation
 	}
 	use := p.usageLocked(now)
-	if err := p.checkLimitsLocked(q); err != nil {
+	if err := p.checkLimitsLocked(q); err != nil && u != forDelivery {
 		return nil, err
 	}
 	for len(drafts) < int(max(q.N, 1)) {

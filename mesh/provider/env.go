@@ -4,6 +4,7 @@ import (
 	"idlemesh/ledger/record"
 	"idlemesh/mesh"
 	"idlemesh/mesh/identity"
+	"idlemesh/mesh/provider/internal/owed"
 	"idlemesh/mesh/provider/internal/proven"
 	"idlemesh/mesh/wire"
 )
@@ -16,6 +17,7 @@ type env struct {
 	opener   *identity.Opener
 	keepers  *wire.Keepers
 	ledger   *proven.Reader
+	owed *owed.Table
 	endpoint *mesh.Endpoint // set by RegisterPaths; nil means that all inputs come from the gateway
 }
 
@@ -24,10 +26,14 @@ func newEnv(c Config) (*env, error) {
 	if err != nil {
 		return nil, err
 	}
+	undelivered, err := openOwed(c)
+	if err != nil {
+		return nil, err
+	}
 	keepers := wire.KeepersOf(c.Mesh, c.Open, c.Key.ID())
 	return &env{
 		cfg: c, sealer: identity.NewSealer(), opener: opener, keepers: keepers,
-		ledger: proven.NewReader(c.File, c.Open, keepers),
+		ledger: proven.NewReader(c.File, c.Open, keepers), owed: undelivered,
 	}, nil
 }
 

@@ -10,7 +10,10 @@ import (
 // openErasures loads the lists of the data that the node must erase.
 func (p *Provider) openErasures() (*erasure.Table, error) {
 	c := erasure.Config{
-		Blobs: p.cfg.Blobs, InUse: p.leases.usesData, Log: p.cfg.Log,
+		Blobs: p.cfg.Blobs, Log: p.cfg.Log,
+		InUse: func(job record.Ref, blobs []record.Ref) bool {
+			return p.leases.usesData(job, blobs) || p.owed.HasOutputsOf(job)
+		},
 		EraseWorker: func(job record.Signed[record.Job]) error { return p.cfg.Pool.Erase(workerName(job)) },
 	}
 	if p.cfg.Dir != "" {

@@ -290,5 +290,5 @@ func (l *lease) expiry() record.Millis {
 // MayRead reports whether a peer may download a blob. Tenants and gateways may download the outputs of their own
 // leases, and keepers may download dispute evidence.
 func (p *Provider) MayRead(peer record.NodeID, ref record.Ref) bool {
-	return p.disputes.MayRead(peer, ref) || p.leases.isOutputFor(peer, ref)
+	return p.disputes.MayRead(peer, ref) || p.leases.isOutputFor(peer, ref) || p.owed.MayRead(peer, ref)
 }

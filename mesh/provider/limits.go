@@ -44,7 +44,7 @@ func (p *Provider) fits(_ context.Context, _ wire.Caller, q wire.FitRequest) (wi
 }
 
 // checkLimitsLocked returns an error unless the owner's limits allow a task now. The disk must have room for the task
-// beside the retained outputs, and beside the inputs of the jobs that hold a bid or a lease.
+// beside the retained outputs, the inputs of the jobs that hold a bid or a lease, and what deliveries need.
 func (p *Provider) checkLimitsLocked(q wire.Solicitation) error {
 	limits := p.policy.Limits
 	if err := limits.Admit(q.Job.Value.Limits, q.Size.Inputs, q.Size.Missing); err != nil {
@@ -53,7 +53,7 @@ func (p *Provider) checkLimitsLocked(q wire.Solicitation) error {
 	if limits.Disk == 0 {
 		return nil
 	}
-	others := p.inputsInUseLocked(q.Job.Ref())
+	others := p.roomInUseLocked(q.Job.Ref())
 	_, kept := p.cfg.Blobs.Usage()
 	if taken := others + uint64(kept); taken > limits.Data()-q.Size.Inputs-policy.OutputLimit(q.Job.Value.Limits) {
 		return wire.Refuse(wire.Unavailable, fmt.Sprintf(
@@ -63,14 +63,14 @@ func (p *Provider) checkLimitsLocked(q wire.Solicitation) error {
 	return nil
 }
 
-// inputsInUseLocked returns the bytes of the inputs of the jobs that hold a bid or a lease, except for one job.
-func (p *Provider) inputsInUseLocked(except record.Ref) (bytes uint64) {
-	inputs := map[record.Ref]uint64{}
+// roomInUseLocked returns the bytes that bids, leases and deliveries need, except for the inputs of one job.
+func (p *Provider) roomInUseLocked(except record.Ref) uint64 {
+	inputs, bytes := p.owed.Room()
 	for a := range p.slots.active {
-		inputs[a.inputsOf] = a.inputBytes
+		inputs[a.inputsOf] = max(inputs[a.inputsOf], a.inputBytes)
 	}
 	for _, h := range p.slots.reserved {
-		inputs[h.inputsOf] = h.inputBytes
+		inputs[h.inputsOf] = max(inputs[h.inputsOf], h.inputBytes)
 	}
 	delete(inputs, except)
 	for _, n := range inputs {

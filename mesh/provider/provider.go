@@ -222,8 +222,9 @@ func (p *Provider) Run(ctx context.Context) error {
 	defer p.shutdown(end)
 	p.reconcile()
 	var watch sync.WaitGroup
-	if len(p.cfg.File.Raw()) > 0 { // Without the keepers' keys, no challenge can be proven.
+	if len(p.cfg.File.Raw()) > 0 { // Without the keepers' keys, no entry can be proven.
 		watch.Go(func() { p.disputes.AnswerChallenges(ctx) })
+		watch.Go(func() { p.watchDraws(ctx) })
 	}
 	watch.Go(func() { p.disputes.AppealFindings(ctx) })
 	defer watch.Wait()

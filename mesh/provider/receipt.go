@@ -9,6 +9,7 @@ import (
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/blob"
 	"idlemesh/mesh/provider/internal/journal"
+	"idlemesh/mesh/provider/internal/owed"
 	"idlemesh/mesh/wire"
 )
 
@@ -68,7 +69,7 @@ func (ex *executor) uploadAndSign(
 	begin := ex.now()
 	l.mu.Lock()
 	l.result.outputs = append(outputs[:len(outputs):len(outputs)], r.Outputs)
-	send := l.result.outputs
+	all, send := l.result.outputs, l.result.outputs
 	l.payment.receipt = new(r)
 	l.mu.Unlock()
 	if len(sealed) <= maxInline {
@@ -79,6 +80,9 @@ func (ex *executor) uploadAndSign(
 	err := l.withGateway(ctx, func(ctx context.Context, gateway record.NodeID) error {
 		return ex.push(ctx, send, gateway)
 	})
+	if err != nil {
+		ex.keepForDelivery(l, owed.Lease{Outputs: all})
+	}
 	// The gateway still pays, and fetches the outputs once it has space or is back.
 	if isOutOfSpace(err) || err != nil && !isRefusal(err) && ex.host.paysOnlyReceipts() {
 		why := "gateway is out of space"

@@ -50,7 +50,8 @@ func TestFullGateway(t *testing.T) {
 			}
 			me := newKey(t).ID()
 			l := &lease{
-				signed: signed(t, record.Lease{Bid: signed(t, record.Bid{})}), job: signed(t, record.Job{Delegate: me}),
+				signed: signed(t, record.Lease{Bid: signed(t, record.Bid{})}),
+				job: signed(t, record.Job{Delegate: me, Check: record.CheckSample}),
 				supervisor: newSupervisor(me, 0),
 			}
 			sealed := []byte("sealed")
@@ -60,6 +61,10 @@ func TestFullGateway(t *testing.T) {
 			if err != nil || e.Receipt == nil || e.Receipt.Value.Outputs != r.Outputs || gateway.Has(out) {
 				t.Fatalf("deliver returned %+v, %v", e, err)
 			}
+			if !p.MayRead(me, out) || !p.MayRead(me, r.Outputs) {
+				t.Error("the outputs are served only for as long as the lease is in the table")
+			}
+			p.owed.Drop(l.signed.Ref())
 			p.leases.all[l.signed.Ref()] = l
 			l.result.delivered = true
 			if !p.MayRead(me, out) || !p.MayRead(me, r.Outputs) || p.MayRead(record.NodeID{9}, out) {

@@ -17,7 +17,7 @@ import (
 
 // A recomputerHost is what a recomputer needs from the provider.
 type recomputerHost interface {
-	holdForRecompute(context.Context, wire.RecomputeRequest, bool) (context.Context, *allotment, func(), error)
+	holdForRecompute(context.Context, wire.RecomputeRequest, accessKind) (context.Context, *allotment, func(), error)
 	noteEvidenceSlot(refusal error)
 	yieldChallenges(record.DeviceSet)
 	workloadRules() *workload.Rules
@@ -52,7 +52,12 @@ func (r *recomputer) recompute(
 	case !own && (q.Job.Value.NoRetention || run.Reproduce != nil):
 		return got, wire.Refuse(wire.Denied, "recompute: only the lease's provider may be given this task")
 	}
-	ctx, a, release, err := r.host.holdForRecompute(ctx, q, own)
+	access, rules := forSale, r.host.workloadRules()
+	if run.Reproduce != nil && r.owesState(ctx, q.Lease.Ref(), run.Body.Module.Ref) {
+		access, rules = forDelivery, nil
+		r.owed.MakeRoom(q.Lease.Ref())
+	}
+	ctx, a, release, err := r.host.holdForRecompute(ctx, q, access)
 	if run.Reproduce != nil {
 		r.host.noteEvidenceSlot(err)
 	}
@@ -67,7 +72,7 @@ func (r *recomputer) recompute(
 	}
 	r.host.yieldChallenges(a.devices)
 	if err == nil {
-		err = admitWorkload(r.cfg.Blobs, r.host.workloadRules(), run.Body)
+		err = admitWorkload(r.cfg.Blobs, rules, run.Body)
 	}
 	var opening record.Blob
 	if !own && q.Probe.Open > 0 {
@@ -103,10 +108,10 @@ func (r *recomputer) recompute(
 // holdForRecompute takes a slot on the requested devices. Checking another provider must pay this node's price. The
 // returned context ends when the owner reclaims a device or the provider stops.
 func (p *Provider) holdForRecompute(
-	ctx context.Context, q wire.RecomputeRequest, own bool,
+	ctx context.Context, q wire.RecomputeRequest, access accessKind,
 ) (_ context.Context, _ *allotment, release func(), _ error) {
 	request := wire.Solicitation{Job: q.Job, Devices: []record.DeviceSet{q.Devices}}
-	drafts, err := p.reserve(p.now(), request, forSale, true)
+	drafts, err := p.reserve(p.now(), request, access, true)
 	if err != nil {
 		return nil, nil, nil, err
 	}
@@ -127,6 +132,7 @@ func (p *Provider) holdForRecompute(
 			p.advertiser.advertiseSoon()
 		}
 	}
+	own := q.Lease.Value.Bid.By() == p.cfg.Key.ID()
 	if ask := d.Device.Rate(d.Ask); !own && ask > q.Lease.Value.Rate {
 		release()
 		return nil, nil, nil, wire.Refuse(wire.Denied, fmt.Sprintf("recompute: the node asks %v for an hour", ask))

@@ -122,6 +122,7 @@ func (r *run) close() {
 	r.resender.Wait()
 	r.senders.Wait()
 	r.Files.Close()
+	r.keepSnapshots()
 	for _, release := range r.holds {
 		release()
 	}

@@ -30,7 +30,7 @@ type Blobs interface {
 type Config struct {
 	Dir   string // for the lists; empty keeps them only in memory
 	Blobs Blobs
-	// InUse reports whether a running task belongs to a job or reads one of some blobs.
+	// InUse reports whether a job has a running or undelivered task, or a running task reads one of some blobs.
 	InUse func(job record.Ref, blobs []record.Ref) bool
 	// EraseWorker ends a job's worker and deletes its compiled module.
 	EraseWorker func(record.Signed[record.Job]) error
@@ -124,7 +124,7 @@ func (t *Table) update(job record.Signed[record.Job], change func(*list)) error 
 // Forget handles the Forget RPC. It succeeds if this node holds nothing of the job.
 func (t *Table) Forget(_ context.Context, c wire.Caller, q wire.ForgetRequest) (rep wire.ForgetReply, _ error) {
 	if t.cfg.InUse(q.Job, nil) {
-		return rep, wire.Refuse(wire.Unavailable, "forget: a task of the job is still running")
+		return rep, wire.Refuse(wire.Unavailable, "forget: a task of the job is still running or undelivered")
 	}
 	t.mu.Lock()
 	l, known := t.lists[q.Job]

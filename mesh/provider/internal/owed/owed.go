@@ -1,0 +1,217 @@
+// Package owed keeps the data and the disk space that a provider needs to deliver its ended leases.
+//
+// It lists each lease in a file that survives a restart. A Table is safe for concurrent use, and calls only the blob
+// store under its lock, so a caller may hold any other.
+package owed
+
+import (
+	"errors"
+	"io/fs"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+
+	"idlemesh/ledger/record"
+	"idlemesh/mesh/durable"
+)
+
+// MaxAge is the longest that a lease is listed. It allows a day for the settlement, with which the deadline begins.
+const MaxAge = record.DeliveryPeriod + 86_400_000
+
+// snapshotShare limits a lease's snapshots to that fraction of the spare space. They only save recomputation, and must
+// not crowd out other tasks.
+const snapshotShare = 4
+
+// Blobs is what a Table needs from the node's store.
+type Blobs interface {
+	Size(record.Ref) (int64, bool)
+	Capacity() int64
+	Usage() (used, kept int64)
+	Hold(...record.Ref) (release func()) // The function may be called more than once.
+	PinAll(until record.Millis, refs ...record.Ref) error
+}
+
+// A Lease describes what the delivery of an ended lease needs.
+type Lease struct {
+	Ref       record.Ref      `cbor:"1,keyasint"`
+	Job       record.Ref      `cbor:"2,keyasint"`
+	Gateways  []record.NodeID `cbor:"3,keyasint"` // which may download the blobs
+	Ended     record.Millis   `cbor:"4,keyasint"`
+	Outputs   []record.Ref    `cbor:"5,keyasint,omitempty"` // includes the manifest
+	Snapshots []record.Ref    `cbor:"6,keyasint,omitempty"` // oldest first
+	// Inputs and State are the bytes that a reproduction has to download again and to write.
+	Inputs uint64 `cbor:"7,keyasint,omitempty"`
+	State  uint64 `cbor:"8,keyasint,omitempty"`
+}
+
+type entry struct {
+	Lease
+	release func() // ends the hold on the snapshots
+}
+
+// A Table lists the leases that may still have to be delivered.
+type Table struct {
+	dir   string
+	blobs Blobs
+
+	writing sync.Mutex // orders the changes of the files, which no reader waits for
+	mu      sync.Mutex
+	entries map[record.Ref]entry
+}
+
+// Open returns a table with the leases in dir. If dir is empty, they are kept only in memory.
+func Open(dir string, blobs Blobs, log *slog.Logger) (*Table, error) {
+	t := &Table{dir: dir, blobs: blobs, entries: map[record.Ref]entry{}}
+	if dir == "" {
+		return t, nil
+	}
+	files, err := os.ReadDir(dir)
+	if errors.Is(err, fs.ErrNotExist) {
+		return t, nil
+	}
+	for _, f := range files {
+		var l Lease
+		b, err := os.ReadFile(filepath.Join(dir, f.Name()))
+		if err == nil {
+			err = record.Decode(b, &l)
+		}
+		if err != nil {
+			log.Warn("cannot read what an undelivered lease needs", "file", f.Name(), "err", err)
+		} else if l.Ref.String() == f.Name() {
+			t.entries[l.Ref] = entry{l, blobs.Hold(l.Snapshots...)}
+		}
+	}
+	return t, err
+}
+
+// Keep lists a lease, or adds outputs or snapshots to one that has none. The lease is listed in memory even after an
+// error. Outputs are pinned for MaxAge at once, because the node may be switched off before it learns of a draw.
+func (t *Table) Keep(l Lease) (err error) {
+	t.writing.Lock()
+	defer t.writing.Unlock()
+	l, changed := t.merge(l)
+	if changed && len(l.Outputs) > 0 {
+		err = t.blobs.PinAll(l.Ended+MaxAge, l.Outputs...)
+	}
+	if !changed || t.dir == "" {
+		return err
+	}
+	return errors.Join(err, t.write(l))
+}
+
+func (t *Table) merge(l Lease) (_ Lease, changed bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	e, known := t.entries[l.Ref]
+	if !known {
+		e = entry{Lease{Ref: l.Ref, Job: l.Job, Gateways: l.Gateways, Ended: l.Ended}, func() {}}
+	}
+	if len(e.Outputs) == 0 && len(l.Outputs) > 0 {
+		e.Outputs = l.Outputs
+		changed = true
+	}
+	if e.State == 0 && l.State > 0 {
+		e.Inputs, e.State = l.Inputs, l.State
+		e.Snapshots = t.thinLocked(l)
+		e.release = t.blobs.Hold(e.Snapshots...)
+		changed = true
+	}
+	if changed {
+		t.entries[l.Ref] = e
+	}
+	return e.Lease, changed
+}
+
+// thinLocked returns as many of a lease's stored snapshots as may be held, evenly spaced and ending with the newest.
+func (t *Table) thinLocked(l Lease) (kept []record.Ref) {
+	stored := slices.DeleteFunc(slices.Clone(l.Snapshots), func(ref record.Ref) bool {
+		_, here := t.blobs.Size(ref)
+		return !here
+	})
+	_, pinned := t.blobs.Usage()
+	_, others := t.roomLocked()
+	spare := max(t.blobs.Capacity()-pinned-int64(others+l.Inputs+l.State), 0)
+	n := int(min(uint64(len(stored)), uint64(spare)/snapshotShare/l.State))
+	for i := range n {
+		kept = append(kept, stored[(i+1)*len(stored)/n-1])
+	}
+	return kept
+}
+
+func (t *Table) write(l Lease) error {
+	b, err := record.Encode(l)
+	if err = errors.Join(err, os.MkdirAll(t.dir, 0o700)); err != nil {
+		return err
+	}
+	return durable.WriteFile(filepath.Join(t.dir, l.Ref.String()), b)
+}
+
+// Drop releases a lease that needs no delivery.
+func (t *Table) Drop(lease record.Ref) {
+	t.writing.Lock()
+	defer t.writing.Unlock()
+	if t.dir != "" {
+		_ = os.Remove(filepath.Join(t.dir, lease.String())) // A file that stays is dropped again after a restart.
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if e, known := t.entries[lease]; known {
+		e.release()
+		delete(t.entries, lease)
+	}
+}
+
+// List returns the leases in no order.
+func (t *Table) List() (list []Lease) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, e := range t.entries {
+		list = append(list, e.Lease)
+	}
+	return list
+}
+
+// Room returns the bytes that new tasks must leave free: those of the inputs by job, and those of all states.
+func (t *Table) Room() (inputs map[record.Ref]uint64, states uint64) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.roomLocked()
+}
+
+func (t *Table) roomLocked() (inputs map[record.Ref]uint64, states uint64) {
+	inputs = map[record.Ref]uint64{}
+	for _, e := range t.entries {
+		inputs[e.Job] = max(inputs[e.Job], e.Inputs)
+		states += e.State * uint64(len(e.Snapshots)+1)
+	}
+	return inputs, states
+}
+
+// MayRead reports whether a blob belongs to a listed lease of which the peer is a gateway.
+func (t *Table) MayRead(peer record.NodeID, ref record.Ref) bool {
+	return slices.ContainsFunc(t.List(), func(l Lease) bool {
+		return slices.Contains(l.Gateways, peer) && (slices.Contains(l.Outputs, ref) || slices.Contains(l.Snapshots, ref))
+	})
+}
+
+// HasOutputsOf reports whether a job's gateways may still need outputs that only this node has.
+func (t *Table) HasOutputsOf(job record.Ref) bool {
+	return slices.ContainsFunc(t.List(), func(l Lease) bool { return l.Job == job && len(l.Outputs) > 0 })
+}
+
+// MakeRoom lets the store evict all snapshots if it could not otherwise hold the reproduction of a lease's state. That
+// happens if the owner has lowered the limit, or tasks that were already running have left large outputs.
+func (t *Table) MakeRoom(lease record.Ref) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	_, pinned := t.blobs.Usage()
+	_, states := t.roomLocked()
+	if pinned+int64(states+t.entries[lease].Inputs) <= t.blobs.Capacity() {
+		return
+	}
+	for _, e := range t.entries {
+		e.release()
+	}
+}

@@ -1,0 +1,49 @@
+package provider
+
+import (
+	"testing"
+
+	"idlemesh/ledger/record"
+	"idlemesh/mesh/policy"
+	"idlemesh/mesh/provider/internal/owed"
+	"idlemesh/mesh/wire"
+)
+
+func TestDeliveryIsRefusedOnlyWhileTheDeviceIsNotForSale(t *testing.T) {
+	for name, tc := range map[string]struct {
+		change   func(*Provider)
+		delivers bool
+	}{
+		"other tenants": {func(p *Provider) { p.devices[0].policy.Tenants = []record.NodeID{{1}} }, true},
+		"other tiers":   {func(p *Provider) { p.devices[0].policy.Tiers = []record.Tier{record.Gold} }, true},
+		"a small disk":  {func(p *Provider) { p.policy.Limits.Disk = 1 << 20 }, true},
+		"draining":      {func(p *Provider) { p.devices[0].state.State = policy.Draining }, false},
+	} {
+		p := newTestProvider(t, 1)
+		tc.change(p)
+		q := wire.Solicitation{Job: signJob(t, newKey(t), newKey(t), record.Needs{}), Size: wire.TaskSize{Inputs: 1 << 20}}
+		if _, err := p.reserve(p.now(), q, forSale, true); err == nil {
+			t.Errorf("%s: the node takes new work", name)
+		}
+		if _, err := p.reserve(p.now(), q, forDelivery, true); (err == nil) != tc.delivers {
+			t.Errorf("%s: the delivery gets %v", name, err)
+		}
+	}
+}
+
+func TestNewWorkLeavesRoomForADelivery(t *testing.T) {
+	p := newTestProvider(t, 1)
+	p.policy.Limits.Disk = 8 << 30
+	l := owed.Lease{Inputs: 2 << 30, State: 2 << 30}
+	if err := p.owed.Keep(l); err != nil {
+		t.Fatal(err)
+	}
+	q := wire.Solicitation{Job: signJob(t, newKey(t), newKey(t), record.Needs{}), Size: wire.TaskSize{Inputs: 4 << 30}}
+	if _, err := p.reserve(p.now(), q, forSale, false); !wire.Is(err, wire.Unavailable) {
+		t.Errorf("before the delivery: %v", err)
+	}
+	p.owed.Drop(l.Ref)
+	if _, err := p.reserve(p.now(), q, forSale, false); err != nil {
+		t.Errorf("after the delivery: %v", err)
+	}
+}
