@@ -28,8 +28,7 @@ func (t commands) jobCheck(ctx context.Context, c *cli.Context, cl *client.Clien
 	if info.Ended == 0 {
 		return &term.Refusal{Status: 1, Text: id + " has not ended", Next: "meshctl job wait " + id}
 	}
-	last, err := t.orderChecks(ctx, cl, info)
-	if err != nil {
+	if err := t.orderChecks(ctx, cl, info); err != nil {
 		return err
 	}
 	found, err := cl.Checks(ctx, info.Job)
@@ -51,16 +50,14 @@ func (t commands) jobCheck(ctx context.Context, c *cli.Context, cl *client.Clien
 	if err != nil {
 		return err
 	}
-	return checkOutcome(ctx, cl, info, verdicts, waitingError(info.Job, found.Open, last))
+	return checkOutcome(ctx, cl, info, verdicts, waitingError(info.Job, found.Open))
 }
 
-// orderChecks ends a job's abandoned draws, has its other results checked, and returns the gateway's last progress.
-func (t commands) orderChecks(
-	ctx context.Context, cl *client.Client, info wire.JobInfo,
-) (last wire.CheckProgress, _ error) {
+// orderChecks ends a job's abandoned draws, and has its other results checked.
+func (t commands) orderChecks(ctx context.Context, cl *client.Client, info wire.JobInfo) error {
 	ended, err := cl.EndAbandonedDraws(ctx, info.Job)
 	if err != nil {
-		return last, err
+		return err
 	}
 	if ended > 0 {
 		t.State("abandoned", fmt.Sprintf("%d %s had no verdict in time; delivered work is paid, and the rest refunded",
@@ -69,31 +66,25 @@ func (t commands) orderChecks(
 	scr := term.NewScreen(t.Terminal)
 	defer scr.Close()
 	err = cl.CheckJob(ctx, info, func(p wire.CheckProgress) {
-		last = p
 		scr.At("check", uint64(p.Done), uint64(p.Total), fmt.Sprintf("%d of %d results checked", p.Done, p.Total))
 	})
 	if ended > 0 && (wire.Is(err, wire.NotFound) || wire.Is(err, wire.Unavailable)) { // The data or its gateway is gone.
-		return last, nil
-	}
-	return last, err
-}
-
-// waitingError says what a job's unfinished checks wait for, or returns nil if there are none.
-func waitingError(job record.Ref, open []wire.OpenDraw, last wire.CheckProgress) error {
-	var text string
-	switch {
-	case len(open) > 0 && open[0].Delivered:
-		text = fmt.Sprintf("task %d: the check is still waiting for a checker, until %v at the latest",
-			open[0].Shard, term.Stamp(open[0].Deadline))
-	case len(open) > 0:
-		text = fmt.Sprintf("task %d: the check is still waiting for the provider's evidence; "+
-			"without that, you are refunded at %v", open[0].Shard, term.Stamp(open[0].Deadline))
-	case last.Done < last.Total:
-		text = fmt.Sprintf("%d of %d checks are still waiting for a checker", last.Total-last.Done, last.Total)
-	default:
 		return nil
 	}
-	return &term.Refusal{Status: 1, Text: job.JobID() + ": " + text, Next: "meshctl job get " + job.JobID()}
+	return err
+}
+
+// waitingError says what the oldest of a job's open draws waits for, or returns nil if there is none.
+func waitingError(job record.Ref, open []wire.OpenDraw) error {
+	if len(open) == 0 {
+		return nil
+	}
+	d, what := open[0], "the provider's evidence; without that, you are refunded"
+	if d.Delivered {
+		what = "a checker; without one, the result is paid unchecked"
+	}
+	return &term.Refusal{Status: 1, Next: "meshctl job get " + job.JobID(), Text: fmt.Sprintf(
+		"%s: task %d: the check is still waiting for %s after %v", job.JobID(), d.Shard, what, term.Stamp(d.Deadline))}
 }
 
 // finalVerdicts returns the last verdict on each lease, by task and attempt.
@@ -126,6 +117,9 @@ func checkOutcome(
 		case result.Rejects():
 			return &term.Refusal{Status: 7, Text: fmt.Sprintf("%s: task %d: the result is wrong", id, x.Shard),
 				Next: "discard its outputs, and submit the job again"}
+		case x.Receipt != nil && result == 0 && undecided == nil:
+			undecided = &term.Refusal{Status: 1, Next: "meshctl job get " + id, Text: fmt.Sprintf(
+				"%s: task %d: the check is still waiting for a checker, unless the result is no longer retained", id, x.Shard)}
 		case x.Receipt != nil && !result.Accepts() && undecided == nil:
 			undecided = &term.Refusal{Status: 1, Next: "ask the gateway's operator why, or try again",
 				Text: fmt.Sprintf("%s: task %d: the result could not be checked, and you were not charged", id, x.Shard)}

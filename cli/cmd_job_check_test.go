@@ -13,12 +13,10 @@ import (
 
 func TestUnfinishedCheckSaysWhatItWaitsFor(t *testing.T) {
 	var job record.Ref
-	done := wire.CheckProgress{Done: 3, Total: 3}
 	for want, err := range map[string]error{
-		"<nil>":               waitingError(job, nil, done),
-		"2 of 3 checks":       waitingError(job, nil, wire.CheckProgress{Done: 1, Total: 3}),
-		"provider's evidence": waitingError(job, []wire.OpenDraw{{}}, done),
-		"for a checker":       waitingError(job, []wire.OpenDraw{{Draw: account.Draw{Delivered: true}}}, done),
+		"<nil>":               waitingError(job, nil),
+		"provider's evidence": waitingError(job, []wire.OpenDraw{{}}),
+		"for a checker":       waitingError(job, []wire.OpenDraw{{Draw: account.Draw{Delivered: true}}}),
 	} {
 		if !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("got %v, want %q", err, want)

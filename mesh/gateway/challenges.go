@@ -67,19 +67,21 @@ func (g *Gateway) answerChallenge(ctx context.Context, lease record.Ref, until r
 	if err != nil || disputes[0].Verdict != 0 || disputes[0].Deadline < g.env.Now() {
 		return err
 	}
-	var r record.Signed[record.Receipt]
+	var settled follower.Entry
 	for e, err := range g.env.Ledger.Query(ctx, wire.QueryRequest{Lease: lease, Kind: record.TypeSettle, Limit: 1}) {
 		if err != nil {
 			return err
 		}
-		r = e.Settle.Receipt
+		settled = e
 	}
+	if settled.Settle == nil {
+		return wire.Refuse(wire.NotFound, "the keeper does not list the lease's settlement")
+	}
+	r := settled.Settle.Receipt
 	j, err := g.find(ctx, r.Value.Job)
-	if err != nil {
+	// A receipt that no gateway has verified could name the hashes of other parties' data.
+	if err != nil || !j.outputsBelongOn(g.env.ID, settled) {
 		return err
-	}
-	if supervisor, _ := g.supervisorOf(j); supervisor != g.env.ID && !j.signed.Value.HasGateway(g.env.ID) {
-		return nil
 	}
 	if err := g.discloseToJudges(ctx, j.signed, r, until); err != nil || disputes[0].Answered {
 		return err
@@ -100,14 +102,15 @@ func (g *Gateway) discloseToJudges(
 	ctx context.Context, job record.Signed[record.Job], r record.Signed[record.Receipt], until record.Millis,
 ) error {
 	body, m, err := g.storage.LoadResult(ctx, job, r)
-	if err != nil {
+	// The job's other inputs and outputs may have expired, and a replay does without them.
+	if err != nil && (m.Transcript.Size == 0 || !g.storage.Has([]record.Blob{body.Module, m.Transcript})) {
 		return err
 	}
-	for _, b := range []record.Blob{{Ref: job.Value.Body}, body.Module, {Ref: r.Value.Outputs}, m.Transcript} {
-		// A tenant and a provider can settle without a gateway, and then name the hashes of other parties' data.
-		if !g.storage.MayRead(job.By(), b.Ref) {
-			continue
-		}
+	evidence := []record.Blob{{Ref: job.Value.Body}, body.Module, {Ref: r.Value.Outputs}}
+	if m.Transcript.Size > 0 {
+		evidence = append(evidence, m.Transcript)
+	}
+	for _, b := range evidence {
 		if err := g.storage.Retain(job.Ref(), until, b.Ref); err != nil {
 			return err
 		}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"idlemesh/ledger/record"
+	"idlemesh/mesh/client"
 	"idlemesh/mesh/meshtest"
 	"idlemesh/mesh/wire"
 )
@@ -70,7 +71,7 @@ func TestNamedAuditors(t *testing.T) {
 		}
 		named, other := m.Keepers[0], m.Keepers[1]
 		c := m.FundedClient()
-		r := runAuditable(t, c, honest, m.Gate.Key.ID(), named.Key.ID())
+		r := runUnchecked(t, m, c, m.Gate.Key.ID(), named.Key.ID())
 		challenge(t, c, r.Lease)
 		if v, n := awaitVerdict(t, c, r.Lease); v != record.Dismissed || n != 2 {
 			t.Errorf("%v by %d keepers", v, n)
@@ -98,7 +99,7 @@ func TestChallengeWithoutEvidenceIsDismissed(t *testing.T) {
 		honest := seller(10, 0)
 		m := meshtest.NewQuorum(t, 3, honest)
 		c := m.FundedClient()
-		r := runAuditable(t, c, honest)
+		r := runUnchecked(t, m, c)
 		challenge(t, c, r.Lease)
 		for answered := false; !answered; time.Sleep(10 * time.Second) {
 			for range c.Query(t.Context(), wire.QueryRequest{Lease: r.Lease, Kind: record.TypeAnswer}) {
@@ -147,7 +148,7 @@ func reliability(t *testing.T, m *meshtest.Mesh, gateway, of *meshtest.Node) uin
 func TestReputation(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		silent := seller(10, 0)
-		m := meshtest.NewGateways(t, 2, silent)
+		m := meshtest.NewLayout(t, meshtest.Layout{Keepers: 3, Gateways: 2, Level: record.LevelState}, silent)
 		other := m.Keepers[0]
 		c := m.FundedClient()
 		r := runAuditable(t, c, silent)
@@ -187,13 +188,14 @@ func TestReputation(t *testing.T) {
 	})
 }
 
-// A provider that does not answer a challenge loses the dispute by default. No keeper has to approve that verdict.
+// Below record.LevelDelivery, a provider that does not answer a challenge loses the dispute by default. No keeper has
+// to approve that verdict.
 //
 // Slow: its simulation of a whole mesh takes about a second or more.
 func TestUnansweredChallengeIsUpheld(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		silent := seller(10, 0)
-		m := meshtest.New(t, silent)
+		m := meshtest.NewLayout(t, meshtest.Layout{Keepers: 1, Gateways: 1, Level: record.LevelState}, silent)
 		m.Gate.Stop()
 		m.Gate.Config.Auditor = true
 		m.Gate.Start()
@@ -207,4 +209,56 @@ func TestUnansweredChallengeIsUpheld(t *testing.T) {
 		checkBalances(t, m, c, 0, nil)
 		m.Verify()
 	})
+}
+
+// runUnchecked is like runAuditable for a task whose payout no check makes final.
+func runUnchecked(t *testing.T, m *meshtest.Mesh, c *client.Client, auditors ...record.NodeID) record.Receipt {
+	t.Helper()
+	r := steps(2)
+	r.Audit, r.Auditors, r.Retention = record.AuditAny, auditors, time.Hour
+	in := orFatal(c.Send(t.Context(), prepareWithMode(t, m, c, r, record.Unchecked)))(t)
+	return first(until(t, c, in.Job, wire.Ended), wire.Settled).Receipt.Value
+}
+
+// The gateway answers for a provider that is away, and serves the evidence beyond the job's retention.
+//
+// Slow: its simulation of a whole mesh takes about a second or more.
+func TestChallengeIsDecidedWithoutTheProvider(t *testing.T) {
+	for name, tc := range map[string]struct {
+		lies, gatewayAnswers bool
+		want                 record.Verdict
+	}{
+		"honest":     {false, true, record.Dismissed},
+		"false bill": {true, true, record.Upheld},
+		"no answer":  {false, false, record.Undecided},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				away := seller(10, 0)
+				if tc.lies {
+					away.Config.Workers.Start = inflatingWorker
+				}
+				m := meshtest.NewLayout(t, meshtest.Layout{Keepers: 1, Gateways: 1, Separate: true}, away)
+				c := m.FundedClient()
+				r := runUnchecked(t, m, c)
+				away.Stop()
+				challenge(t, c, r.Lease)
+				if tc.gatewayAnswers {
+					time.Sleep(2 * time.Minute)
+				}
+				for _, n := range m.Members() {
+					n.Stop()
+				}
+				time.Sleep(12 * time.Hour)
+				for _, n := range m.Members() {
+					n.Config.Auditor = n.Config.Keeper
+					n.Start()
+				}
+				if v, _ := awaitVerdict(t, c, r.Lease); v != tc.want {
+					t.Errorf("got %v, want %v", v, tc.want)
+				}
+				m.Verify()
+			})
+		})
+	}
 }

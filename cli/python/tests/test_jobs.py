@@ -1,6 +1,7 @@
 import idlemesh
 import pytest
 import torch
+from idlemesh._training.stream import erasure_ends_check
 
 
 def test_job_from_quote_to_ledger(tmp_path):
@@ -35,6 +36,20 @@ def test_exceptions_name_the_cause(tmp_path):
     service.cancel()
     with pytest.raises(idlemesh.JobFailed, match="cancel"):
         service.wait()
+
+
+def test_quote_says_why_a_job_goes_unchecked():
+    checked, unchecked = idlemesh.quote("hello"), idlemesh.quote("hello", audit="none")
+    assert (checked.checks, unchecked.checks) == ("whole", "none")
+    assert "unchecked" not in str(checked) and f"unchecked, because {unchecked.checks_reason}" in str(unchecked)
+
+
+def test_only_a_check_without_a_deadline_delays_an_erasure(monkeypatch):
+    check = {"result": "pending"}
+    monkeypatch.setattr(idlemesh.Job, "status", lambda _: {"tasks": [{"check": check}, {}]})
+    assert erasure_ends_check("j-part")
+    check["deadline"] = "2027-02-01T00:00:00Z"
+    assert not erasure_ends_check("j-part")
 
 
 def test_quote_gives_a_range_only_if_the_prices_differ():

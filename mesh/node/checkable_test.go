@@ -1,0 +1,51 @@
+package node_test
+
+import (
+	"strings"
+	"testing"
+	"testing/synctest"
+
+	"idlemesh/ledger/record"
+	"idlemesh/mesh/client"
+	"idlemesh/mesh/meshtest"
+	"idlemesh/mesh/wire"
+)
+
+// prepareWithMode prepares a job with another check mode than the client would choose.
+func prepareWithMode(
+	t *testing.T, m *meshtest.Mesh, c *client.Client, r client.Request, mode record.CheckMode,
+) client.Signed {
+	t.Helper()
+	s := orFatal(c.Prepare(t.Context(), r))(t)
+	s.Job.Value.Check = mode
+	s.Job = orFatal(record.Sign(m.Tenant, s.Job.Value))(t)
+	return s
+}
+
+func TestJobTooLargeForEveryCheckerIsUnchecked(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := meshtest.New(t, seller(10, 0))
+		m.Gate.Config.CheckMemory = 1 << 20
+		m.Gate.Restart()
+		c := m.FundedClient()
+		r := steps(1)
+		for vram, want := range map[uint64]record.CheckMode{1 << 20: record.CheckSample, 2 << 20: record.Unchecked} {
+			r.Limits.VRAM = vram
+			f := orFatal(c.Forecast(t.Context(), r))(t)
+			signed := orFatal(c.Prepare(t.Context(), r))(t).Job.Value.Check
+			if f.Check != want || signed != want || strings.Contains(f.CheckNote, "memory") != (want == record.Unchecked) {
+				t.Errorf("%d bytes: the forecast is %+v and the job has %v, want %v", vram, f, signed, want)
+			}
+		}
+		r.Limits.VRAM = 2 << 20
+		_, errOlderClient := c.Send(t.Context(), prepareWithMode(t, m, c, r, record.CheckAll))
+		r.Verify = true
+		_, errSubmit := c.Submit(t.Context(), r)
+		for i, err := range []error{errOlderClient, errSubmit, orFatal(c.Forecast(t.Context(), r))(t).Refusal} {
+			if !wire.Is(err, wire.NoMatch) || !strings.Contains(err.Error(), "cannot be verified") {
+				t.Errorf("refusal %d: %v", i, err)
+			}
+		}
+		checkBalances(t, m, c, 0, nil)
+	})
+}
