@@ -9,7 +9,7 @@ import (
 
 func TestQuoteSaysWhatGoesUnchecked(t *testing.T) {
 	for want, f := range map[string]client.Forecast{
-		"": {Check: record.CheckSample, HasParts: true},
+		"":                {Check: record.CheckSample, HasParts: true},
 		"parts · no size": {Check: record.CheckSample, HasParts: true, CheckNote: "no size"},
 		"none; the results are paid unchecked · too large": {CheckNote: "too large"},
 	} {

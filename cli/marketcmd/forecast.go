@@ -31,9 +31,9 @@ type forecastView struct {
 	Fetch        uint64       `json:"hub_bytes,omitempty"`          // that the gateway gets from the hub instead
 	Room         uint64       `json:"free_storage_bytes,omitempty"` // in the account's quota, before the upload
 	Refusal      *refusalView `json:"refusal,omitempty"`
-	Checks       string       `json:"checks,omitempty"`  // noChecks, wholeChecks or partChecks
-	ChecksReason string `json:"checks_reason,omitempty"` // see client.Forecast.CheckNote
-	Inexact      bool         `json:"inexact,omitempty"` // see client.Forecast
+	Checks       string       `json:"checks,omitempty"`        // noChecks, wholeChecks or partChecks
+	ChecksReason string       `json:"checks_reason,omitempty"` // see client.Forecast.CheckNote
+	Inexact      bool         `json:"inexact,omitempty"`       // see client.Forecast
 
 	// These fields are set for data-parallel training.
 	Exchange    *[2]float64 `json:"exchange_s,omitempty"`   // the part of Duration that is spent on the network

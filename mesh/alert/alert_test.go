@@ -255,7 +255,9 @@ func TestParseRejectsInvalidConfig(t *testing.T) {
 	}
 }
 
-func (h *home) Undelivered(context.Context, record.NodeID) ([]wire.OpenDraw, error) { return h.owed, nil }
+func (h *home) Undelivered(context.Context, record.NodeID) ([]wire.OpenDraw, error) {
+	return h.owed, nil
+}
 
 func TestUndeliveredWorkIsReportedTwice(t *testing.T) {
 	h := newHome(t, "desktop: true")

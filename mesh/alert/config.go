@@ -31,7 +31,7 @@ const (
 	JobEnded        = "job-ended"
 	ObjectiveMissed = "objective-missed"
 	CheckFailed     = "check-failed"
-	Undelivered = "undelivered"
+	Undelivered     = "undelivered"
 )
 
 var kinds = []string{

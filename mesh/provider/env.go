@@ -17,7 +17,7 @@ type env struct {
 	opener   *identity.Opener
 	keepers  *wire.Keepers
 	ledger   *proven.Reader
-	owed *owed.Table
+	owed     *owed.Table
 	endpoint *mesh.Endpoint // set by RegisterPaths; nil means that all inputs come from the gateway
 }
 

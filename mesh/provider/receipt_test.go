@@ -50,8 +50,8 @@ func TestFullGateway(t *testing.T) {
 			}
 			me := newKey(t).ID()
 			l := &lease{
-				signed: signed(t, record.Lease{Bid: signed(t, record.Bid{})}),
-				job: signed(t, record.Job{Delegate: me, Check: record.CheckSample}),
+				signed:     signed(t, record.Lease{Bid: signed(t, record.Bid{})}),
+				job:        signed(t, record.Job{Delegate: me, Check: record.CheckSample}),
 				supervisor: newSupervisor(me, 0),
 			}
 			sealed := []byte("sealed")

@@ -314,6 +314,7 @@ func TestPaymentCreditedByHandIsStillChargedBack(t *testing.T) {
 	s.stripe.Pay(link)
 	s.grant(20, path.Base(link))
 	s.stripe.Reverse(link, 50, false)
+	s.approveChargebacks()
 	must(0, s.CatchUp(s.ctx, time.Time{}))
 	s.want("refunded in part", 150, 150)
 }
