@@ -58,7 +58,7 @@ func (c *Client) forecastChecks(ctx context.Context, r Request, body record.Body
 	terms := c.terms(r, c.Gateway())
 	f.Inexact = asksForInexactMath(r.Args) || terms.HasEvidence() && sniff.UsesDevice(r.Module) && !terms.IsExact()
 	f.Check, f.CheckNote = terms.Check, rep.Why
-	f.HasParts = terms.HasParts() && !f.Inexact && !rep.No && (!r.Service || r.servesInParts())
+	f.HasParts = terms.HasParts() && !f.Inexact && !rep.No && (!r.Service || r.servesInParts() && !rep.ExceedsGateway)
 	switch {
 	case rep.No:
 		f.Check = record.Unchecked

@@ -94,6 +94,7 @@ func (g *Gateway) checkable(ctx context.Context, _ wire.Caller, q wire.Checkable
 			return wire.CheckableReply{}, err
 		}
 		rep := capacity.decide(terms, gatewayOnly, others)
+		rep.ExceedsGateway = !fitsHere
 		lacksCheckers := !fitsHere && !gatewayOnly && (rep.No || others.Covered == 0)
 		if !lacksCheckers || others.Final || !q.Job.Wait {
 			return rep, nil

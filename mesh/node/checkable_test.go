@@ -25,8 +25,9 @@ func prepareWithMode(
 func TestJobTooLargeForEveryCheckerIsUnchecked(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := meshtest.New(t, seller(10, 0))
+		m.Gate.Stop()
 		m.Gate.Config.CheckMemory = 1 << 20
-		m.Gate.Restart()
+		m.Gate.Start()
 		c := m.FundedClient()
 		r := steps(1)
 		for vram, want := range map[uint64]record.CheckMode{1 << 20: record.CheckSample, 2 << 20: record.Unchecked} {

@@ -39,7 +39,7 @@ func TestProviderDeliversWhatItsPolicyNowRejects(t *testing.T) {
 		p := &m.seller.Config.Policy
 		p.Tenants, p.Tiers = []record.NodeID{{1}}, []record.Tier{record.Gold}
 		p.Workloads.Deny.Kinds = []workload.Kind{workload.Batch}
-		m.seller.Start()
+		m.seller.Restart()
 		if v := firstVerdict(t, m.c, job, 20*time.Minute); v.Result != record.CheckPassed || v.Parts == 0 {
 			t.Errorf("got %+v, want a pass on parts", v)
 		}
@@ -64,7 +64,7 @@ func TestEitherPartyEndsAnAbandonedDraw(t *testing.T) {
 				m.Gate.Config.Gateway = false
 				m.Gate.Start()
 				if party == "provider" {
-					m.seller.Start()
+					m.seller.Restart()
 				} else if n := orFatal(m.c.EndAbandonedDraws(t.Context(), job))(t); n != 1 {
 					t.Errorf("%d draws have ended, want 1", n)
 				}

@@ -27,12 +27,14 @@ type CheckableRequest struct {
 	GatewayOnly bool `cbor:"2,keyasint,omitempty"`
 }
 
-// A CheckableReply is zero if a checker exists whichever provider gets the job.
+// A CheckableReply has an empty Why if a checker exists whichever provider gets the job.
 type CheckableReply struct {
 	// No is set if the job should be submitted as record.Unchecked, and would be refused with record.CheckAll.
 	No bool `cbor:"1,keyasint,omitempty"`
 	// Why gives the reason for No, or else the case in which a task would lack a checker.
 	Why string `cbor:"2,keyasint,omitempty"`
+	// ExceedsGateway is set if only providers can hold a task. They do not examine a service's single responses.
+	ExceedsGateway bool `cbor:"3,keyasint,omitempty"`
 }
 
 // VerifyError returns the refusal of a job with record.CheckAll, or nil.

@@ -26,7 +26,7 @@ var notForTenants = []string{
 	"ledger rule", "account reward",
 	// the mint
 	"mesh invite", "mesh invitation", "account deposit", "account confirm", "exchange set", "exchange run",
-	"exchange withdrawals", "exchange approve",
+	"exchange withdrawals", "exchange approve", "exchange chargeback",
 	// developers, who simulate a mesh with these
 	"dev", "market simulate",
 }
