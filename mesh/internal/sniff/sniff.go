@@ -1,12 +1,9 @@
-// Package sniff guesses what a Wasm module uses from its bytes, without parsing it.
+// Package sniff guesses what a Wasm module uses from its bytes, without validating it.
 //
 // A guess may be wrong only by saying yes. The functions are pure.
 package sniff
 
 import "bytes"
-
-// ExportsStep reports whether a module may export a function "step".
-func ExportsStep(module []byte) bool { return bytes.Contains(module, []byte("\x04step\x00")) }
 
 // UsesDevice reports whether a module may import the functions of a device.
 func UsesDevice(module []byte) bool { return bytes.Contains(module, []byte("mesh_gpu_v1")) }
