@@ -155,3 +155,13 @@ func TestPushIsBounded(t *testing.T) {
 		}
 	}
 }
+
+func TestFullDiskOfAHolderIsNotOurs(t *testing.T) {
+	var answer bytes.Buffer
+	if err := frames.Write(&answer, nil, response{Status: statusFull}); err != nil {
+		t.Fatal(err)
+	}
+	if err := readAnswer(&answer, new(response)); err == nil || errors.Is(err, ErrFull) {
+		t.Errorf("the download fails with %v", err)
+	}
+}

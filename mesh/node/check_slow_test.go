@@ -154,8 +154,17 @@ func TestGatewayRefereesBetweenProviderAndChecker(t *testing.T) {
 				p, _ := meshtest.Adder(125, 4000)
 				p.Data = append(p.Data, make([]float32, 1000)...)
 				job := submit(t, c, client.Request{Module: p.Wasm(), MaxPrice: meshtest.Price, Verify: true})
-				_, _, checks := outcomeOf(t, c, job)
-				switch got := checks[0]; {
+				if !providerCheats { // The check waits for a third provider.
+					until(t, c, job, wire.Settled)
+					time.Sleep(10 * time.Second)
+					checker = cpuSeller(2, nil)
+					checker.Key, checker.Config.Provider = meshtest.NewKey(t), true
+					checker.Config.Workers.Device = "cpu"
+					m.Add(checker)
+					time.Sleep(time.Second)
+					passProbation(t, c, checker)
+				}
+				switch got := firstVerdict(t, c, job, 5*time.Minute); {
 				case got.Provider != checked.Key.ID():
 					t.Errorf("the task ran on the checker")
 				case providerCheats &&
@@ -163,8 +172,7 @@ func TestGatewayRefereesBetweenProviderAndChecker(t *testing.T) {
 					t.Errorf("%+v", got)
 				case providerCheats && awaitRuling(t, c, got.Lease, 3*time.Minute).Value.Ruling.Verdict != record.Upheld:
 					t.Error("the finding was not upheld")
-				case !providerCheats &&
-					(got.Result != record.CheckSkipped || jobInfo(t, c, job).Err.Code != wire.Unverified):
+				case !providerCheats && (got.Result != record.CheckPassed || got.Checker != checker.Key.ID()):
 					t.Errorf("%+v", got)
 				}
 				m.Verify()
@@ -204,7 +212,7 @@ func TestAppealDismissesAFalseFinding(t *testing.T) {
 	})
 }
 
-// A provider saves a wrong snapshot and vanishes unpaid. The finding goes to it, and not to the provider that resumed.
+// A provider saves a wrong snapshot and vanishes. The finding goes to it, and not to the provider that resumed.
 //
 // Slow: it simulates a whole mesh.
 func TestWrongSnapshotIsBlamedOnItsAuthor(t *testing.T) {
@@ -226,7 +234,7 @@ func TestWrongSnapshotIsBlamedOnItsAuthor(t *testing.T) {
 			t.Fatalf("printed %.4x after the checks %+v", printed, checks)
 		}
 		for i, w := range want {
-			if c := checks[i]; c.Provider != w.node.Key.ID() || c.Result != w.result || c.Refund > 0 {
+			if c := checks[i]; c.Provider != w.node.Key.ID() || c.Result != w.result || (c.Refund > 0) != (w.node == cheat) {
 				t.Errorf("check %d: %+v", i, c)
 			}
 		}

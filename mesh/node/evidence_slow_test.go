@@ -173,12 +173,13 @@ func TestResumedRunIsCheckedInIntervals(t *testing.T) {
 		until(t, m.c, job, wire.Leased)
 		second := cpuSeller(0, nil)
 		second.Key, second.Config.Provider, second.Config.Workers.Device = meshtest.NewKey(t), true, "cpu"
-		m.Add(second)
 		time.Sleep(25 * time.Second)
 		m.seller.Crash()
+		time.Sleep(2 * time.Minute) // A SlowCPU slows one run at a time, and the gateway first tries the lost lease.
+		m.Add(second)
 		r := first(until(t, m.c, job, wire.Settled), wire.Settled).Receipt.Value
 		v := firstVerdict(t, m.c, job, 10*time.Minute)
-		if v.Result != record.CheckPassed || v.Parts == 0 || r.Before == nil {
+		if v.Result != record.CheckPassed || v.Parts == 0 || r.Before == nil || m.gateway.Calls.Load() < 200 {
 			t.Errorf("a run that resumed from %+v has the verdict %+v", r.Before, v)
 		}
 		m.Verify()

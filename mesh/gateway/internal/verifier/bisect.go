@@ -2,6 +2,7 @@ package verifier
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"idlemesh/ledger/record"
@@ -91,8 +92,13 @@ func (v *Service) seekProof(ctx context.Context, c *checkCase) proof {
 		return proofFailed
 	}
 	a, err := v.runner.RunOpening(ctx, opening)
-	if claim := f.Call.Value; err != nil || a.Before != claim.Before || a.After == claim.After {
+	switch claim := f.Call.Value; {
+	case err != nil || a.Before != claim.Before:
 		return proofFailed
+	case a.After == claim.After: // The checker has given another result for this call, so its opinion is void.
+		v.distrust(c, first.node)
+		c.opinions = slices.DeleteFunc(c.opinions[1:], func(o opinion) bool { return !o.answered() })
+		return proofUntried
 	}
 	v.recordFault(c, f, opening)
 	return proofFound

@@ -139,10 +139,7 @@ func (v *Service) examine(ctx context.Context, c *checkCase) error {
 func (v *Service) enforce(ctx context.Context, c *checkCase, d decision) {
 	c.verdict, c.entry.Checker, c.entry.Parts = d.Verdict, d.pay, d.parts
 	if d.distrust != (record.NodeID{}) {
-		v.env.Log.Warn("a checker gave a wrong answer", "node", d.distrust.Short(), "job", c.entry.Job.JobID())
-		v.mu.Lock()
-		v.distrusted[d.distrust] = v.env.Now() + recheckAge
-		v.mu.Unlock()
+		v.distrust(c, d.distrust)
 	}
 	if d.snapshotResult != 0 {
 		v.blameSnapshot(ctx, c, d.snapshotResult)

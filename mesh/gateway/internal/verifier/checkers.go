@@ -139,3 +139,11 @@ func (v *Service) recomputeOn(
 	return wire.Call(ctx, v.env.Open, to.ID(), wire.Recompute,
 		wire.RecomputeRequest{Job: c.Job, Lease: c.Lease, Task: sealed, Devices: on, Probe: p})
 }
+
+// distrust keeps a checker that has given a wrong answer from checking for a while.
+func (v *Service) distrust(c *checkCase, checker record.NodeID) {
+	v.env.Log.Warn("a checker gave a wrong answer", "node", checker.Short(), "job", c.entry.Job.JobID())
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	v.distrusted[checker] = v.env.Now() + recheckAge
+}

@@ -22,7 +22,7 @@ type retryState struct {
 	collected  bool  // this round has called collect
 	errCollect error // the result of that call
 
-	// Attempts that may take long are repeated only at retryAt, with a pause that doubles up to a day.
+	// Attempts that may take long are repeated only at retryAt, with a pause that grows up to a day.
 	retryAt    record.Millis
 	retryPause record.Millis
 	incapable  []record.NodeID // checkers that have failed since
@@ -74,7 +74,7 @@ func (c *checkCase) beginRound(now record.Millis) {
 	if now < c.retryAt {
 		return
 	}
-	pause := min(max(2*c.retryPause, record.Span(time.Second)), env.Day)
+	pause := min(max(4*c.retryPause, record.Span(time.Second)), env.Day)
 	c.retryState = retryState{retryAt: now + pause, retryPause: pause}
 	c.referee, c.fromSnapshot = proofUntried, nil
 	if c.own != nil && c.own.err != nil && !c.own.timedOut {
