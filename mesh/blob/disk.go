@@ -29,6 +29,15 @@ type diskHealth struct {
 	passed  atomic.Pointer[time.Time] // when one last succeeded; nil if an error has made the next one due
 }
 
+func (s *Store) writeAt(f *os.File, b []byte, off int64) (int, error) {
+	if s.cfg.BeforeWrite != nil {
+		if err := s.cfg.BeforeWrite(); err != nil {
+			return 0, &fs.PathError{Op: "write", Path: f.Name(), Err: err}
+		}
+	}
+	return f.WriteAt(b, off)
+}
+
 // diskError classifies the error of a write to the store, and makes a test write due if the disk caused it.
 func (s *Store) diskError(err error) error {
 	file, ok := errors.AsType[*fs.PathError](err)

@@ -16,7 +16,7 @@ import (
 // load rebuilds the index from the files in the store's directory.
 func (s *Store) load() error {
 	s.log = &journal{
-		dir: filepath.Join(s.dir, "small"), write: (*os.File).WriteAt, sync: syncData, all: map[uint32]*segment{},
+		dir: filepath.Join(s.dir, "small"), write: s.writeAt, sync: syncData, all: map[uint32]*segment{},
 	}
 	// Files in tmp were left by interrupted puts.
 	if err := os.RemoveAll(filepath.Join(s.dir, "tmp")); err != nil {

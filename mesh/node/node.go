@@ -65,6 +65,8 @@ type Config struct {
 	CheckMemory uint64
 	// FreeSpace returns the free bytes on the disk of the blob store. Nil means blob.FreeSpace.
 	FreeSpace func(dir string) (uint64, error)
+	// BeforeWrite lets tests fail the writes of the blob store. See blob.Config.
+	BeforeWrite func() error
 	// Ledger configures the keeper's ledger.
 	Ledger ledger.Config
 	// Heartbeat is the raft timeout, which sets the heartbeat, election and leader lease timeouts. Zero means 300 ms.
@@ -256,7 +258,7 @@ const diskReserve = 96 << 20
 func (n *Node) openBlobs() (err error) {
 	n.blobs, err = blob.Open(filepath.Join(n.cfg.Dir, "blobs"), n.endpoint, blob.Config{
 		Size: max(10<<30, max(n.cfg.Quota, n.cfg.MinQuota)+5<<30), Elastic: true, Reserve: diskReserve,
-		FreeSpace: n.cfg.FreeSpace, May: n.authorizeBlob, Room: n.chargeQuota,
+		FreeSpace: n.cfg.FreeSpace, BeforeWrite: n.cfg.BeforeWrite, May: n.authorizeBlob, Room: n.chargeQuota,
 		// The store calls these two only for a peer that may write, which implies a gateway.
 		Knows:    func(peer record.NodeID, ref record.Ref) bool { return n.gateway.MayUse(peer, ref) },
 		Received: func(peer record.NodeID, refs ...record.Ref) { n.gateway.Uploaded(peer, refs...) },
