@@ -160,17 +160,25 @@ func (cheat Cheat) Start(ctx context.Context) (*sandbox.Process, error) {
 
 // StartAsGPU is like Start for a device that says that it is not a CPU.
 func (cheat Cheat) StartAsGPU(ctx context.Context) (*sandbox.Process, error) {
-	return worker.InProcessWith(ctx, func(_ string, quota uint64) (*gpu.Device, error) {
-		return gpu.New(renamedBackend{cheat.Backend(quota)}, quota), nil
-	})
+	return cheat.StartAs(kernel.Info{Model: "test", Backend: "test", VRAM: 1 << 30})(ctx)
 }
 
-type renamedBackend struct{ gpu.Backend }
+// StartAs returns a function like Start for a device with the given description.
+func (cheat Cheat) StartAs(info kernel.Info) sandbox.StartFunc {
+	return func(ctx context.Context) (*sandbox.Process, error) {
+		return worker.InProcessWith(ctx, func(_ string, quota uint64) (*gpu.Device, error) {
+			return gpu.New(renamedBackend{cheat.Backend(quota), info}, quota), nil
+		})
+	}
+}
+
+type renamedBackend struct {
+	gpu.Backend
+	info kernel.Info
+}
 
 // Info implements gpu.Backend.
-func (renamedBackend) Info() kernel.Info {
-	return kernel.Info{Model: "test", Backend: "test", VRAM: 1 << 30}
-}
+func (b renamedBackend) Info() kernel.Info { return b.info }
 
 // A cheatingBackend passes each call to a Cheat. It assumes one run at a time, which frees its buffers when it ends.
 type cheatingBackend struct {

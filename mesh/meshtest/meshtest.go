@@ -85,6 +85,8 @@ type Layout struct {
 	Level    record.Level // zero means the latest
 	// Params, if not nil, changes the mesh's parameters, which otherwise set no fee, holdback or rent.
 	Params func(*record.Params)
+	// Configure, if not nil, changes each gateway and keeper before its first start.
+	Configure func(*Node)
 }
 
 // NewLayout starts a mesh with the given layout.
@@ -107,6 +109,9 @@ func NewLayout(t *testing.T, l Layout, sellers ...*Node) *Mesh {
 	m.Gate, m.Keepers = nodes[0], nodes[1:]
 	m.sign(l)
 	for _, n := range nodes {
+		if l.Configure != nil {
+			l.Configure(n)
+		}
 		m.prepare(n)
 	}
 	for _, n := range nodes {

@@ -17,9 +17,14 @@ type Program struct {
 	List  []kernel.Command
 	Steps int
 	Pause time.Duration
+	// Padding is the number of zero bytes that follow Data on the device, unless the module serves or pools.
+	Padding int
 	// Serves makes the module a service without snapshots. It submits List for each request, and responds with the
 	// buffer's bytes.
 	Serves bool
+	// Pools makes the module a rank of an elastic pool, which all-reduces its buffer after each step. It ends after Steps
+	// sums, or with another rank. It prints four zero bytes unless the first two elements of some sum have differed.
+	Pools bool
 }
 
 // adderLength is the number of values in each of an Adder's two vectors.
@@ -64,17 +69,24 @@ func (a Program) Wasm() []byte {
 	imports := [][]byte{imported(wasi, "poll_oneoff", 1), imported(wasi, "fd_write", 1), imported(device, "alloc", 2),
 		imported(device, "write", 3), imported(device, "read", 3), imported(device, "submit", 4)}
 	name, code := "step", a.step()
-	if a.Serves {
+	requestTypes := [][]byte{function(i32, i32, i32), {0x60, 2, i32, i32, 0}}
+	requestImports := [][]byte{imported("mesh_job_v1", "next_request", 5), imported("mesh_job_v1", "respond", 6)}
+	switch {
+	case a.Serves:
 		types[0] = []byte{0x60, 0, 0}
-		types = append(types, function(i32, i32, i32), []byte{0x60, 2, i32, i32, 0})
-		imports[0], imports[1] = imported("mesh_job_v1", "next_request", 5), imported("mesh_job_v1", "respond", 6)
+		types = append(types, requestTypes...)
+		copy(imports, requestImports)
 		name, code = "_start", a.serve()
+	case a.Pools:
+		types = append(types, requestTypes...)
+		imports = append(imports, requestImports...)
+		memory, code = a.rank(memory)
 	}
 	return slices.Concat([]byte("\x00asm\x01\x00\x00\x00"),
 		section(1, types...), section(2, imports...),
 		section(3, []byte{0}),
 		section(5, []byte{0, byte(len(memory)>>16 + 1)}),
-		section(7, append(sized([]byte(name)), 0, 6), append(sized([]byte("memory")), 2, 0)),
+		section(7, append(sized([]byte(name)), 0, byte(len(imports))), append(sized([]byte("memory")), 2, 0)),
 		section(10, sized(append([]byte{0}, code...))),
 		section(11, slices.Concat([]byte{0, 0x41, 0, 0x0b}, sized(memory))))
 }
@@ -102,7 +114,7 @@ func (a Program) step() []byte {
 	const poll, print, alloc, write, read, submit, i64Eqz = 0, 1, 2, 3, 4, 5, 0x50
 	done, size := append(number(counterAddr), load, 3, 0), 4*len(a.Data)
 	return slices.Concat(
-		done, []byte{i64Eqz, opIf, none}, invoke(alloc, longNumber(size)),
+		done, []byte{i64Eqz, opIf, none}, invoke(alloc, longNumber(size+a.Padding)),
 		invoke(write, number(1), longNumber(0), number(textAddr), number(size)), []byte{end},
 		invoke(submit, number(textAddr+size), number(len(a.List))),
 		invoke(poll, number(subscriptionAddr), number(eventAddr), number(1), number(resultAddr)),

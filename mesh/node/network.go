@@ -32,6 +32,8 @@ type Network struct {
 	Metrics prometheus.Registerer
 	// Refused, if not nil, is called for each request that fails authorization.
 	Refused func(peer record.NodeID, why error)
+	// Intercept, if not nil, wraps the handler of each protocol. Tests inject faults with it.
+	Intercept func(protocol string, next mesh.Handler) mesh.Handler
 }
 
 // addressesEvery is how often a node refreshes the addresses of gateways and keepers.

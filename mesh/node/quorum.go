@@ -93,6 +93,11 @@ func (n *Node) handlers() map[string]mesh.Handler {
 	if n.cfg.Keeper {
 		all[mesh.Raft] = n.serveRaft
 	}
+	if intercept := n.cfg.Network.Intercept; intercept != nil {
+		for protocol, handler := range all {
+			all[protocol] = intercept(protocol, handler)
+		}
+	}
 	return all
 }
 

@@ -1,0 +1,218 @@
+package billingtest
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	"idlemesh/ledger/account"
+	"idlemesh/ledger/record"
+	"idlemesh/mesh/client"
+	"idlemesh/mesh/meshtest"
+	"idlemesh/mesh/wire"
+)
+
+func (w *world) assertInvariants() {
+	w.must(retry(w.t.Context(), w.readLedger))
+	for _, l := range w.book.leases[w.book.probations:] {
+		w.assertPaidOnlyIfRecomputed(l)
+		w.assertHonestLeaseIsPaid(l)
+		w.assertKeptWorkIsPaid(l)
+	}
+	w.assertHonestProvidersHaveTheirPay()
+	w.assertAcceptedResultsAreRight()
+	w.assertCreditsAreConservedAndFree()
+	for _, n := range w.mesh.Sellers {
+		n.Stop()
+	}
+	w.mesh.Verify()
+}
+
+func (w *world) isHonest(id record.NodeID) bool { return id != w.subject.Key.ID() || !w.cheats() }
+
+// hasCapableChecker reports whether a machine other than its provider could recompute a lease.
+func (w *world) hasCapableChecker(l *lease) bool {
+	if w.kind == pooled && w.mayHaveLostMessages() {
+		return false
+	}
+	return w.gateway != small || w.checker && l.provider != w.machines[theOther].Key.ID()
+}
+
+// mayHaveLostMessages reports whether the gateway has crashed, or its disk has failed. Nobody can recompute a rank
+// without the messages that the gateway has relayed to it.
+func (w *world) mayHaveLostMessages() bool {
+	disk := site{w.machines[theGateway], diskWrite}
+	return slices.ContainsFunc(w.firings(), func(f firing) bool {
+		return f.fault != "" && f.site == disk || f.target == theGateway && (f.action == fillDisk || f.action == crash)
+	})
+}
+
+// hasLostRankWithUnknownInput reports whether a pool has lost a rank, and a message to a rank may have gone unanswered.
+// Nobody can tell then what the lost rank should have sent, so the other ranks count as unchecked although their own
+// recomputations agree.
+func (w *world) hasLostRankWithUnknownInput() bool {
+	isLost := func(l *lease) bool { return !l.receipt.End.Paid() }
+	breaksRelay := func(f firing) bool {
+		return f.fault != "" && f.verb == "serve" || f.target == theGateway && f.action == switchOff
+	}
+	return w.kind == pooled && slices.ContainsFunc(w.book.leases, isLost) && slices.ContainsFunc(w.firings(), breaksRelay)
+}
+
+// hasOnlyACheatAsChecker reports whether a lease is its provider's word against a cheat's, with nobody to decide.
+func (w *world) hasOnlyACheatAsChecker(l *lease) bool { return w.bonded && w.cheats() && !w.hasCapableChecker(l) }
+
+// isSurelyWrong reports whether every check of a lease must meet a wrong step or a wrong bill.
+func (w *world) isSurelyWrong(l *lease) bool {
+	own := int(l.receipt.Usage.Work / w.stepWork)
+	last := int((l.workBefore() + l.receipt.Usage.Work) / w.stepWork)
+	switch {
+	case w.isHonest(l.provider) || own == 0:
+		return false
+	case w.overbills: // An interim receipt bills the work in a snapshot, which is true.
+		return !l.receipt.Interim()
+	}
+	// The last interval of an interrupted run may be empty, and the others are drawn at random.
+	return last >= w.wrongFrom && (w.wrongFrom == 1 || l.check.Parts == 0 || l.receipt.End == record.Exited)
+}
+
+// A drawn lease is never finally paid without a recomputation that agrees, while a capable checker exists.
+func (w *world) assertPaidOnlyIfRecomputed(l *lease) {
+	switch result := l.check.Result; {
+	case l.awaitsVerdict():
+		w.t.Errorf("a draw stays open for ever: %s", w.describe(l))
+	case !l.drawn || l.paid == 0 || l.isRefunded():
+	case result == record.CheckSkipped && !w.isSurelyWrong(l) && w.hasLostRankWithUnknownInput():
+	case result == record.CheckSkipped && w.hasCapableChecker(l):
+		w.t.Errorf("a drawn lease is paid unchecked: %s", w.describe(l))
+	case result != record.CheckSkipped && w.isSurelyWrong(l):
+		w.t.Errorf("a wrong lease is paid after its check: %s", w.describe(l))
+	}
+}
+
+// forfeits reports whether a lease's provider has left for good without delivering it.
+func (w *world) forfeits(l *lease) bool {
+	return w.machineOf(l.provider).hasLeft && l.drawn && !l.delivered && l.check.Result.Refunds() &&
+		l.checkedAt >= l.settledAt+record.Span(30*day)
+}
+
+// An honest provider that delivers is paid, and no verdict takes that back.
+func (w *world) assertHonestLeaseIsPaid(l *lease) {
+	due := account.Charge(l.Rate, l.receipt.Usage.Work)
+	switch {
+	case !w.isHonest(l.provider) || w.forfeits(l):
+	case l.check.Result == record.CheckSuspect && w.hasOnlyACheatAsChecker(l):
+	case l.isUpheld:
+		w.t.Errorf("a challenge takes an honest provider's pay: %s", w.describe(l))
+	case l.isRefunded():
+		w.t.Errorf("a check takes an honest provider's pay: %s", w.describe(l))
+	case l.receipt.End == record.Exited && l.paid < due && !w.tightBudget:
+		w.t.Errorf("an honest provider gets less than %v: %s", due, w.describe(l))
+	}
+}
+
+// The work in the snapshot from which a lease has resumed was paid to the honest providers that did it.
+func (w *world) assertKeptWorkIsPaid(l *lease) {
+	var billed record.Work
+	for _, earlier := range w.book.leases {
+		if earlier.Job != l.Job || earlier.Shard != l.Shard || earlier.Attempt >= l.Attempt {
+			continue
+		}
+		if !w.isHonest(earlier.provider) {
+			return
+		}
+		if earlier.paid > 0 {
+			billed += earlier.receipt.Usage.Work
+		}
+	}
+	if billed+w.stepWork/2 < l.workBefore() {
+		w.t.Errorf("the tenant keeps unpaid work: only %v was billed before %s", billed, w.describe(l))
+	}
+}
+
+func (w *world) balance(of record.NodeID) wire.BalanceReply {
+	b, err := w.observer.Balance(w.t.Context(), of)
+	w.must(err)
+	return b
+}
+
+// An honest provider has its bond and all its pay, less the fees and its share of the cost of hired checkers.
+func (w *world) assertHonestProvidersHaveTheirPay() {
+	for _, n := range w.mesh.Sellers {
+		id := n.Key.ID()
+		own := slices.DeleteFunc(slices.Clone(w.book.leases), func(l *lease) bool { return l.provider != id })
+		if !w.isHonest(id) || slices.ContainsFunc(own, (*lease).isRefunded) {
+			continue
+		}
+		var want record.Amount
+		if w.bonded && n == w.subject.Node {
+			want = bond
+		}
+		for _, l := range own {
+			want += l.paid - l.paid*record.Amount(w.mesh.File.Value.Params.Fee)/1e6
+			if l.drawn && l.check.Checker != (record.NodeID{}) {
+				want -= account.ProviderShare(l.paid)
+			}
+		}
+		if b := w.balance(id); b.Earned+b.Held+b.Staked < want {
+			w.t.Errorf("an honest provider lacks some of its pay: %v has %+v, want %v", w.machineOf(id), b, want)
+		}
+	}
+}
+
+// Once the faults are over, the gateway offers every honest provider again, sooner than any suspension would end.
+func (w *world) assertNoHonestProviderIsSuspended() {
+	r := client.Request{Module: meshtest.Guest{}.Wasm(), MaxPrice: meshtest.Price}
+	var offers []wire.NodeOffer
+	var missing *machine
+	isMissing := func(n *meshtest.Node) bool {
+		missing = w.machineOf(n.Key.ID())
+		isOffered := func(o wire.NodeOffer) bool { return o.Node == n.Key.ID() && len(o.Why) == 0 }
+		return w.isHonest(n.Key.ID()) && !missing.hasLeft && !slices.ContainsFunc(offers, isOffered)
+	}
+	if !w.runUntil(patience, func() bool {
+		ctx, cancel := context.WithTimeout(w.t.Context(), longOutage)
+		defer cancel()
+		offers, _ = w.observer.Offers(ctx, r) // After an error, everyone is missing.
+		return !slices.ContainsFunc(w.mesh.Sellers, isMissing)
+	}) {
+		w.t.Errorf("an honest provider is suspended: %v, in %+v", missing, offers)
+	}
+}
+
+// A result that --verify accepts has the right bytes, and so has any result of honest providers.
+func (w *world) assertAcceptedResultsAreRight() {
+	ctx, cancel := context.WithTimeout(w.t.Context(), longOutage)
+	defer cancel()
+	for _, j := range w.tenant.jobs {
+		if !j.isRead && !w.book.openJobs[j.Job] { // The tenant was off at the end. The outputs may have expired.
+			_ = w.awaitResult(ctx, j)
+		}
+		if j.succeeded && j.isWrong && (w.verify || !w.cheats()) {
+			w.t.Errorf("a wrong result is accepted: %s", j.Job.JobID())
+		}
+	}
+	isUndisturbed := len(w.fired) == 0 && !w.cheats() && !w.tightBudget && w.gateway == fast
+	if isUndisturbed && !slices.ContainsFunc(w.tenant.jobs, func(j *job) bool { return j.isRead }) {
+		w.t.Error("an undisturbed job has no result")
+	}
+}
+
+// All credits that were minted are in the accounts of the parties and the mesh, so none is in an escrow or frozen.
+func (w *world) assertCreditsAreConservedAndFree() {
+	owners := []record.NodeID{{}, w.tenant.ID()} // The zero ID owns the mesh's accounts.
+	for _, m := range w.machines {
+		owners = append(owners, m.Key.ID())
+	}
+	var free record.Amount
+	for _, id := range owners {
+		for _, a := range w.balance(id).Accounts {
+			if !strings.HasPrefix(a.Account, account.Mint.String()) {
+				free += a.Credit - a.Debit - a.Bound
+			}
+		}
+	}
+	if free != w.book.minted || len(w.book.openJobs) > 0 {
+		w.t.Errorf("credits are lost or held for ever: %v of %v are free, and %d jobs are open",
+			free, w.book.minted, len(w.book.openJobs))
+	}
+}
