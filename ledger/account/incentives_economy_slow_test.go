@@ -25,6 +25,7 @@ const (
 	offersPerDay   = 18  // The honest device fits two thirds of them.
 	costShare      = 0.6 // Computing a task costs this share of its price.
 	retention      = 7 * day
+	partsShare     = 30_000 // A check of parts repeats 3 of about 100 intervals. This is in ppm.
 	startingFunds  = 1000 * record.Credit
 	economyStart   = now / day * day
 
@@ -117,9 +118,9 @@ type economy struct {
 	passed    uint32
 	unchecked []sale // results that a finding would recheck
 	findings  []sale // findings without a ruling
+	withheld  []sale // draws that the provider does not deliver, oldest first
 
 	suspended, distrusted, deviated record.Millis
-	lapsed                          record.Millis // when the seller last withheld evidence
 	sold, checked                   record.Amount
 }
 
@@ -156,7 +157,7 @@ func (e *economy) post(by ed25519.PrivateKey, x record.Entry) {
 func (e *economy) seller() ed25519.PrivateKey { return e.keys[len(e.keys)-1] }
 
 func (e *economy) excuses() bool {
-	return e.constrained || e.withholds || e.inexact
+	return e.constrained || e.inexact
 }
 
 func (e *economy) deviate() {
@@ -174,6 +175,7 @@ func (e *economy) spend(r role, price record.Amount, share float64) {
 func (e *economy) run() outcome {
 	for o := range offer(economyDays * offersPerDay) {
 		e.now = o.at()
+		e.failOverdueDraws()
 		if o%(offersPerDay/2) == 0 {
 			e.keepBooks()
 		}
@@ -184,6 +186,10 @@ func (e *economy) run() outcome {
 		} else if e.ownChecker {
 			e.washWithOwnChecker(o)
 		}
+	}
+	if len(e.withheld) > 0 {
+		e.now += record.DeliveryPeriod
+		e.failOverdueDraws()
 	}
 	e.now += record.AppealPeriod + day
 	e.keepBooks()
@@ -263,11 +269,45 @@ func (e *economy) sell(o offer, by ed25519.PrivateKey) {
 	if e.cheats != nil { // A cheat moves its earnings out of reach before the verdict.
 		e.moveEarnings(key)
 	}
-	if !settle.Drawn {
+	switch {
+	case !settle.Drawn:
 		e.unchecked = append(e.unchecked, s)
-	} else if !e.check(s) && s.wrong {
+	case s.wrong && e.withholds:
+		e.withhold(s)
+	case !e.check(s) && s.wrong:
 		e.afterFinding()
 	}
+}
+
+// withhold leaves a draw undelivered, so that its key gets no work. The provider's other results are no longer
+// retained when the draw fails, and so escape their rechecks.
+func (e *economy) withhold(s sale) {
+	e.detect()
+	e.withheld = append(e.withheld, s)
+	e.restartProbation(record.DeliveryPeriod + day)
+}
+
+func (e *economy) failOverdueDraws() {
+	for len(e.withheld) > 0 && e.now >= e.withheld[0].at+record.DeliveryPeriod {
+		s := e.withheld[0]
+		e.withheld = e.withheld[1:]
+		e.post(gateway, record.Entry{Kind: record.TypeCheck, Check: &record.Check{
+			Job: s.job.Job.Ref(), Lease: s.ref(), Provider: id(s.seller), Result: record.CheckFailed,
+		}})
+		s.at = e.now
+		e.findings = append(e.findings, s)
+	}
+}
+
+// deliver records the delivery of a draw. It returns the number of parts to check, and their share of the work.
+func (e *economy) deliver(s sale) (parts uint32, share float64) {
+	d := record.Delivered{Lease: s.ref()}
+	share = 1
+	if e.inParts {
+		parts, share, d.Share = 3, partsShare/1e6, partsShare
+	}
+	e.post(gateway, record.Entry{Kind: record.TypeDelivered, Delivered: &d})
+	return parts, share
 }
 
 // postVoucher tries to have a voucher for a lease's whole reserve recorded.
@@ -331,13 +371,11 @@ func (e *economy) check(s sale) bool {
 		e.t.Error(err)
 	}
 	c.Recheck = !s.drawn
-	canHire := funds.CanHire(e.state.mesh.Params, s.price(), s.drawn)
-	if !canHire && s.wrong && e.withholds { // The gateway needs no checker to ask for a state.
-		c.Result = record.CheckUnproven
-		e.post(gateway, record.Entry{Kind: record.TypeCheck, Check: &c})
-		return false
+	work := 1.0 // A recheck has no states, and repeats the whole task.
+	if s.drawn {
+		c.Parts, work = e.deliver(s)
 	}
-	if !canHire {
+	if !funds.CanHire(e.state.mesh.Params, s.price(), s.drawn) {
 		return true // The task is too large for the gateway to check it alone.
 	}
 	if s.wrong && e.misses > 0 && e.rng.Float64() < e.misses {
@@ -358,17 +396,15 @@ func (e *economy) check(s sale) bool {
 		e.distrusted, repeated = e.now+30*day, true
 	case hired:
 		c.Checker = id(checkerKey)
-		e.spend(asChecker, s.price(), 1)
+		e.spend(asChecker, s.price(), work)
 	}
 	if repeated || fails {
-		e.spend(asGateway, s.price(), 1)
+		e.spend(asGateway, s.price(), work)
 	}
 	if s.drawn {
 		e.passed++
 	}
-	if fails && e.withholds {
-		c.Result = record.CheckUnproven
-	} else if fails && e.excuses() {
+	if fails && e.excuses() {
 		c.Result = record.CheckSuspect
 	} else if fails || e.accuses {
 		c.Result, c.Fault, c.Call = record.CheckFailed, 1, &s.call
@@ -391,19 +427,17 @@ func (e *economy) afterFinding() {
 			e.check(s)
 		}
 	}
-	e.unchecked, e.passed, e.suspended = nil, 0, e.now+day
 	if e.excuses() {
-		e.suspended = e.now + day/24
+		e.restartProbation(day / 24)
+	} else {
+		e.restartProbation(day)
 	}
-	if e.withholds {
-		e.suspended = 0
-		if e.lapsed > 0 && e.now < e.lapsed+verify.LapseMemory {
-			e.suspended = e.now + verify.WithholdingSuspension
-		}
-		e.lapsed = e.now
-	}
+}
+
+// restartProbation has the provider wait for the end of a suspension, or take a new key.
+func (e *economy) restartProbation(suspension record.Millis) {
+	e.unchecked, e.passed, e.suspended = nil, 0, e.now+suspension
 	if e.newKeys {
-		e.lapsed = 0
 		e.keys, e.suspended = append(e.keys, newKey(byte(30+len(e.keys)))), 0
 	}
 }

@@ -54,8 +54,12 @@ type strategy struct {
 
 	bond record.Amount
 	// A provider that gives an excuse with a wrong result is refunded but not fined.
-	constrained, withholds bool
-	inexact                bool // This excuse covers right results too, so the honest provider also has it.
+	constrained bool
+	inexact     bool // This excuse covers right results too, so the honest provider also has it.
+	// The provider delivers no wrong result that is drawn.
+	withholds bool
+	// Draws are checked in parts, also those of the honest provider. That makes the probation of a new key cheap.
+	inParts bool
 	// The provider also sells to itself under new keys, and its own checker confirms those tasks.
 	ownChecker bool
 
@@ -89,10 +93,13 @@ func strategies() []strategy {
 		{name: "false region", lie: func(a *record.Advert) { a.Region = "us" },
 			refute: func(e *market.Evidence) { e.Region = market.Disproved }},
 		{name: "one in 20, short of memory", cheats: rarely, saves: 1, constrained: true},
-		// No check of a wrong result finishes, because the provider supplies no evidence for it.
-		{name: "one in 20, no evidence", cheats: rarely, saves: 1, withholds: true},
-		{name: "large jobs, no evidence", cheats: large, saves: 1, withholds: true},
-		{name: "no evidence, new keys", cheats: large, saves: 1, withholds: true, newKeys: true},
+		{name: "one in 20, withheld when drawn", cheats: rarely, saves: 1, withholds: true},
+		{name: "large jobs, withheld when drawn", cheats: large, saves: 1, withholds: true},
+		{name: "large jobs withheld, new keys", cheats: large, saves: 1, withholds: true, newKeys: true},
+		{name: "in parts, new keys", cheats: trusted, saves: 1, newKeys: true, inParts: true},
+		{name: "in parts, all withheld, new keys", cheats: trusted, saves: 1, withholds: true, newKeys: true, inParts: true},
+		{name: "in parts, large withheld, new keys", cheats: large, saves: 1, withholds: true, newKeys: true, inParts: true},
+		{name: "in parts, few withheld, new keys", cheats: rarely, saves: 1, withholds: true, newKeys: true, inParts: true},
 		{name: "inexact, one in 20", cheats: rarely, saves: 1, inexact: true},
 		{name: "inexact, large jobs, colluders", cheats: large, saves: 1, inexact: true, colluders: 0.3},
 		{name: "the same with new keys", cheats: large, saves: 1, inexact: true, colluders: 0.3, newKeys: true},
@@ -106,8 +113,8 @@ func strategies() []strategy {
 		{name: "one answer or sample in 10, 8 examined", cheats: large, saves: 0.1, misses: math.Pow(0.9, 8)},
 		{name: "one answer or sample in 10, 64 examined", cheats: large, saves: 0.1, misses: math.Pow(0.9, 64)},
 		// A check of a fine-tune repeats the steps between two commitments, here ten or more.
-		{name: "one step in 10 skipped", cheats: large, saves: 0.1},
-		{name: "one interval in 10 skipped", cheats: large, saves: 0.1, misses: 0.9},
+		{name: "one step in 10 skipped", cheats: large, saves: 0.1, inParts: true},
+		{name: "one interval in 10 skipped", cheats: large, saves: 0.1, misses: 0.9, inParts: true},
 		{name: "wash trading", washes: true},
 		{name: "wash trading with its own checker", ownChecker: true},
 		{name: "lazy checker", role: asChecker, lazyChecker: true},
@@ -163,12 +170,13 @@ func medianDetection(outcomes []outcome) string {
 // Slow: This campaign simulates 90 days of each strategy with many seeds.
 func TestCheatingEarnsLessThanHonesty(t *testing.T) {
 	records, n := new(signedTasks), *incentiveSeeds
-	played := map[bool][]outcome{}
+	played := map[[2]bool][]outcome{}
 	baseline := func(s strategy, seeds int) []outcome {
-		if len(played[s.inexact]) < seeds {
-			played[s.inexact] = playSeeds(t, strategy{inexact: s.inexact}, records, seeds)
+		key := [2]bool{s.inexact, s.inParts}
+		if len(played[key]) < seeds {
+			played[key] = playSeeds(t, strategy{inexact: s.inexact, inParts: s.inParts}, records, seeds)
 		}
-		return played[s.inexact]
+		return played[key]
 	}
 	var text strings.Builder
 	table := tabwriter.NewWriter(&text, 0, 0, 2, ' ', 0)

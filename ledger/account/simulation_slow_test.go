@@ -77,7 +77,8 @@ func TestRulesMatchReferenceModel(t *testing.T) {
 		}
 	}
 	t.Logf("%d operations: %v", done, counts(taken))
-	// The model ends at LevelTrust. TestPurchasedCreditsAreConserved covers the later money entries.
+	// The model ends at LevelTrust. TestPurchasedCreditsAreConserved covers the later money entries, and
+	// TestDrawsMatchReferenceModel the deliveries.
 	for kind := record.TypeDeposit; kind <= record.TypeUptimeReward && seed == 0; kind++ {
 		if taken[kind] < ops/10_000 {
 			t.Errorf("only %d entries of type %v were accepted", taken[kind], kind)
