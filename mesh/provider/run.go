@@ -315,6 +315,9 @@ func (ex *executor) receipt(l *lease, r *run, body record.Body, res sandbox.Resu
 		Job: v.Job, Shard: v.Shard, Attempt: v.Attempt, Module: body.Module.Ref, Inputs: body.InputsRef(),
 		Device: v.Bid.Value.Device, Telemetry: ex.telemetry(r),
 		Exit: res.Exit, End: record.End(res.End), Usage: ex.usage(res.Usage), Root: r.root, Before: r.before}}
+	if res.End == sandbox.Cancelled || res.End == sandbox.TimedOut {
+		x.Root = record.Ref{} // The transcript has no ending, so an audit or a challenge would find it false.
+	}
 	// If the run used the legacy WASI implementation, copy the version and exit code from the transcript. An audit
 	// would fail if the receipt and the transcript disagreed.
 	if res.LegacyWASI {

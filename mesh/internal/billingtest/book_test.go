@@ -12,8 +12,8 @@ import (
 
 // A book is what the ledger says about a world's jobs.
 type book struct {
-	next       uint64 // index of the first unread entry
-	changed time.Time // when the last entry was read
+	next       uint64    // index of the first unread entry
+	changed    time.Time // when the last entry was read
 	minted     record.Amount
 	openJobs   map[record.Ref]bool
 	leases     []*lease // oldest first
@@ -28,9 +28,9 @@ type lease struct {
 	paid     record.Amount
 	check    record.Check // the last one
 
-	settledAt, checkedAt record.Millis
-	ended, drawn, delivered     bool
-	isDisputed, isUpheld bool
+	settledAt, checkedAt    record.Millis
+	ended, drawn, delivered bool
+	isDisputed, isUpheld    bool
 }
 
 func (l *lease) awaitsVerdict() bool { return l.drawn && l.check.Result == 0 }
@@ -67,7 +67,7 @@ func (w *world) readLedger() error {
 			return err
 		}
 		w.book.next = e.Index + 1
-w.book.changed = time.Now()
+		w.book.changed = time.Now()
 		if l := w.book.add(e.Value, e.Time); l != nil && w.hasBegun.Load() {
 			w.t.Logf("%v: ledger: %v: %s", e.Time.Time().Sub(w.began), e.Value.Kind, w.describe(l))
 		}
@@ -100,7 +100,7 @@ func (b *book) add(e record.Entry, at record.Millis) (l *lease) {
 		b.leases = append(b.leases, l)
 	case record.TypeCut:
 		l = b.lease(e.Cut.Lease)
-l.ended = true
+		l.ended = true
 	case record.TypeSettle:
 		l = b.lease(e.Settle.Receipt.Value.Lease)
 		l.receipt, l.paid, l.drawn = e.Settle.Receipt.Value, e.Settle.Voucher.Value.Amount, e.Settle.Drawn

@@ -59,7 +59,9 @@ func (w *world) hasLostRankWithUnknownInput() bool {
 }
 
 // hasOnlyACheatAsChecker reports whether a lease is its provider's word against a cheat's, with nobody to decide.
-func (w *world) hasOnlyACheatAsChecker(l *lease) bool { return w.bonded && w.cheats() && !w.hasCapableChecker(l) }
+func (w *world) hasOnlyACheatAsChecker(l *lease) bool {
+	return w.bonded && w.cheats() && !w.hasCapableChecker(l)
+}
 
 // isSurelyWrong reports whether every check of a lease must meet a wrong step or a wrong bill.
 func (w *world) isSurelyWrong(l *lease) bool {

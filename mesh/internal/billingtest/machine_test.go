@@ -48,7 +48,7 @@ type machine struct {
 	usual         policy.Policy
 	inForce       []action
 	isOff         bool
-	hasLeft       bool // an action will never be undone
+	hasLeft       bool  // an action will never be undone
 	wish          uint8 // the last one that the node has confirmed
 	crashed, full atomic.Bool
 }

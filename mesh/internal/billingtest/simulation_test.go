@@ -8,7 +8,7 @@ package billingtest
 import (
 	"flag"
 	"fmt"
-"slices"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
