@@ -247,8 +247,10 @@ func (g *Gateway) Run(ctx context.Context) error {
 func (g *Gateway) run(ctx context.Context) error {
 	defer g.fleet.Close()
 	defer g.storage.Close()
+	ctx, stop := context.WithCancel(ctx)
 	g.env.Work.Open(ctx)
 	defer g.env.Work.Close()
+	defer stop() // Close waits for the loops, also after an error.
 	g.env.Work.Go(g.monitorPeers)
 	covered, err := g.catchUp(ctx)
 	if ctx.Err() != nil {
@@ -280,14 +282,14 @@ func (g *Gateway) run(ctx context.Context) error {
 
 // catchUp applies the log from the checkpoint on, and returns the number of entries that the checkpoint covers.
 func (g *Gateway) catchUp(ctx context.Context) (covered uint64, err error) {
-	err = work.Retry(ctx, isUnavailable, func() (err error) {
+	err = work.Retry(ctx, follower.IsTransient, func() (err error) {
 		covered, err = g.restore(ctx)
 		return err
 	})
 	if err != nil {
 		return 0, err
 	}
-	return covered, work.Retry(ctx, isUnavailable, func() error { return g.env.Ledger.Sync(ctx) })
+	return covered, work.Retry(ctx, follower.IsTransient, func() error { return g.env.Ledger.Sync(ctx) })
 }
 
 // sweep removes expired state.

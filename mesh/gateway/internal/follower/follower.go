@@ -226,14 +226,16 @@ func (f *Follower) Append(ctx context.Context, list ...record.Entry) (last autho
 	return last, f.await(ctx, last.Index)
 }
 
+// IsTransient reports whether an error is a failure of the keepers, and not their answer to the request.
+func IsTransient(err error) bool {
+	return wire.Is(err, wire.Unavailable) || wire.Is(err, wire.Internal) || wire.IsDiskFull(err)
+}
+
 // Write appends entries that must not be lost, such as payments. It retries while the keepers are
 // unreachable or out of disk space. If the ledger rejects an entry, the gateway's state may be out of date, so Write
 // catches up with the ledger before returning.
 func (f *Follower) Write(ctx context.Context, list ...record.Entry) error {
-	retryable := func(err error) bool {
-		return wire.Is(err, wire.Unavailable) || wire.Is(err, wire.Internal) || wire.IsDiskFull(err)
-	}
-	err := work.Retry(ctx, retryable, func() error {
+	err := work.Retry(ctx, IsTransient, func() error {
 		_, err := f.Append(ctx, list...)
 		return err
 	})
