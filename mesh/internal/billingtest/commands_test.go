@@ -64,7 +64,8 @@ func (w *world) challenge(ctx context.Context, j *job) error {
 		if err != nil {
 			return err
 		}
-		c := record.Challenge{Lease: e.Value.Settle.Receipt.Value.Lease, Deadline: record.At(time.Now().Add(61 * time.Minute))}
+		deadline := record.At(time.Now().Add(61 * time.Minute))
+		c := record.Challenge{Lease: e.Value.Settle.Receipt.Value.Lease, Deadline: deadline}
 		_, err = w.tenant.Append(ctx, record.Entry{Kind: record.TypeChallenge, Idem: c.Lease, Challenge: &c})
 		w.logf("tenant: challenge of a payout: %v", err)
 		result = nil

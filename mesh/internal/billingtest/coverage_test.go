@@ -7,21 +7,17 @@ import (
 	"strings"
 )
 
-// reportFrom is the number of schedules from which a run prints its coverage.
-const reportFrom = 100
-
 // A coverage counts what has happened in some schedules, by topic and name. It shows what a passing run has tested.
-type coverage map[string]map[string]int
+type coverage map[string]int
 
-func (c coverage) count(topic string, name any) {
-	if c[topic] == nil {
-		c[topic] = map[string]int{}
-	}
-	c[topic][fmt.Sprint(name)]++
-}
+func (c coverage) count(topic string, name any) { c[fmt.Sprintf("%s: %v", topic, name)]++ }
 
 func (c coverage) add(w *world) {
+	c.count("schedules", map[bool]string{false: "passed", true: "failed"}[w.t.Failed()])
 	c.count("jobs", w.kind)
+	for _, why := range w.excused {
+		c.count("excused", why)
+	}
 	for _, f := range w.fired {
 		if f.fault == "" {
 			c.count("actions", f.action)
@@ -33,8 +29,6 @@ func (c coverage) add(w *world) {
 	for _, l := range w.book.leases[w.book.probations:] {
 		switch {
 		case l.check.Result == 0:
-		case w.isHonest(l.provider) && w.forfeits(l):
-			c.count("verdicts on honest providers that left without delivering", l.check.Result)
 		case w.isHonest(l.provider):
 			c.count("verdicts on honest providers", l.check.Result)
 		default:
@@ -48,14 +42,11 @@ func (c coverage) add(w *world) {
 	}
 }
 
+// String returns lines that the campaign adds up over its processes.
 func (c coverage) String() string {
 	var text strings.Builder
-	for _, topic := range slices.Sorted(maps.Keys(c)) {
-		var counts []string
-		for _, name := range slices.Sorted(maps.Keys(c[topic])) {
-			counts = append(counts, fmt.Sprintf("%s %d", name, c[topic][name]))
-		}
-		fmt.Fprintf(&text, "%s: %s\n", topic, strings.Join(counts, ", "))
+	for _, what := range slices.Sorted(maps.Keys(c)) {
+		fmt.Fprintf(&text, "count\t%d\t%s\n", c[what], what)
 	}
 	return text.String()
 }

@@ -30,39 +30,6 @@ func (w *world) assertInvariants() {
 
 func (w *world) isHonest(id record.NodeID) bool { return id != w.subject.Key.ID() || !w.cheats() }
 
-// hasCapableChecker reports whether a machine other than its provider could recompute a lease.
-func (w *world) hasCapableChecker(l *lease) bool {
-	if w.kind == pooled && w.mayHaveLostMessages() {
-		return false
-	}
-	return w.gateway != small || w.checker && l.provider != w.machines[theOther].Key.ID()
-}
-
-// mayHaveLostMessages reports whether the gateway has crashed, or its disk has failed. Nobody can recompute a rank
-// without the messages that the gateway has relayed to it.
-func (w *world) mayHaveLostMessages() bool {
-	disk := site{w.machines[theGateway], diskWrite}
-	return slices.ContainsFunc(w.firings(), func(f firing) bool {
-		return f.fault != "" && f.site == disk || f.target == theGateway && (f.action == fillDisk || f.action == crash)
-	})
-}
-
-// hasLostRankWithUnknownInput reports whether a pool has lost a rank, and a message to a rank may have gone unanswered.
-// Nobody can tell then what the lost rank should have sent, so the other ranks count as unchecked although their own
-// recomputations agree.
-func (w *world) hasLostRankWithUnknownInput() bool {
-	isLost := func(l *lease) bool { return !l.receipt.End.Paid() }
-	breaksRelay := func(f firing) bool {
-		return f.fault != "" && f.verb == "serve" || f.target == theGateway && f.action == switchOff
-	}
-	return w.kind == pooled && slices.ContainsFunc(w.book.leases, isLost) && slices.ContainsFunc(w.firings(), breaksRelay)
-}
-
-// hasOnlyACheatAsChecker reports whether a lease is its provider's word against a cheat's, with nobody to decide.
-func (w *world) hasOnlyACheatAsChecker(l *lease) bool {
-	return w.bonded && w.cheats() && !w.hasCapableChecker(l)
-}
-
 // isSurelyWrong reports whether every check of a lease must meet a wrong step or a wrong bill.
 func (w *world) isSurelyWrong(l *lease) bool {
 	own := int(l.receipt.Usage.Work / w.stepWork)
@@ -83,31 +50,47 @@ func (w *world) assertPaidOnlyIfRecomputed(l *lease) {
 	case l.awaitsVerdict():
 		w.t.Errorf("a draw stays open for ever: %s", w.describe(l))
 	case !l.drawn || l.paid == 0 || l.isRefunded():
-	case result == record.CheckSkipped && !w.isSurelyWrong(l) && w.hasLostRankWithUnknownInput():
-	case result == record.CheckSkipped && w.hasCapableChecker(l):
-		w.t.Errorf("a drawn lease is paid unchecked: %s", w.describe(l))
+	case result == record.CheckSkipped:
+		w.assertNobodyCouldCheck(l)
 	case result != record.CheckSkipped && w.isSurelyWrong(l):
 		w.t.Errorf("a wrong lease is paid after its check: %s", w.describe(l))
+	case result == record.CheckTainted:
+		w.excuseAs("paid as tainted: an earlier lease or another rank was wrong")
+		if !w.cheats() {
+			w.t.Errorf("a result of honest providers is rejected: %s", w.describe(l))
+		}
 	}
 }
 
-// forfeits reports whether a lease's provider has left for good without delivering it.
-func (w *world) forfeits(l *lease) bool {
-	return w.machineOf(l.provider).hasLeft && l.drawn && !l.delivered && l.check.Result.Refunds() &&
-		l.checkedAt >= l.settledAt+record.Span(30*day)
+func (w *world) assertNobodyCouldCheck(l *lease) {
+	switch {
+	case !w.hasCapableChecker(l):
+		w.excuseAs("paid unchecked: no machine is capable")
+	case w.kind == pooled && w.mayHaveLostMessages():
+		w.excuseAs("paid unchecked: the gateway has lost a pool's messages")
+	case !w.isSurelyWrong(l) && w.hasLostRankWithUnknownInput():
+		w.excuseAs("paid unchecked: the input of a lost rank is unknown")
+	default:
+		w.t.Errorf("a drawn lease is paid unchecked: %s", w.describe(l))
+	}
 }
 
 // An honest provider that delivers is paid, and no verdict takes that back.
 func (w *world) assertHonestLeaseIsPaid(l *lease) {
 	due := account.Charge(l.Rate, l.receipt.Usage.Work)
 	switch {
-	case !w.isHonest(l.provider) || w.forfeits(l):
+	case !w.isHonest(l.provider):
+	case w.forfeits(l):
+		w.excuseAs("honest but refunded: it has left for good without delivering")
 	case l.check.Result == record.CheckSuspect && w.hasOnlyACheatAsChecker(l):
+		w.excuseAs("honest but refunded: its only checker is a cheat")
 	case l.isUpheld:
 		w.t.Errorf("a challenge takes an honest provider's pay: %s", w.describe(l))
 	case l.isRefunded():
 		w.t.Errorf("a check takes an honest provider's pay: %s", w.describe(l))
-	case l.receipt.End == record.Exited && l.paid < due && !w.tightBudget:
+	case l.receipt.End == record.Exited && l.paid < due && w.tightBudget:
+		w.excuseAs("honest but underpaid: the job's budget has run out")
+	case l.receipt.End == record.Exited && l.paid < due:
 		w.t.Errorf("an honest provider gets less than %v: %s", due, w.describe(l))
 	}
 }

@@ -15,9 +15,10 @@ import (
 )
 
 var (
-	firstSeed = flag.Uint64("first-seed", 1, "seed of the first schedule in TestSchedules")
-	schedules = flag.Uint64("schedules", 12, "number of schedules in TestSchedules")
-	showAll   = flag.Bool("show-messages", false, "log every message and stored file")
+	firstSeed  = flag.Uint64("first-seed", 1, "seed of the first schedule in TestSchedules")
+	schedules  = flag.Uint64("schedules", 12, "number of schedules in TestSchedules")
+	showCounts = flag.Bool("show-counts", false, "print how often each fault, verdict and exception has occurred")
+	showAll    = flag.Bool("show-messages", false, "log every message and stored file")
 )
 
 // hangLimit is in real time, because heartbeats keep virtual time running for ever.
@@ -39,7 +40,7 @@ func TestSchedules(t *testing.T) {
 			})
 		})
 	}
-	if *schedules >= reportFrom {
+	if *showCounts {
 		fmt.Print(counts)
 	}
 }

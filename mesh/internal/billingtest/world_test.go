@@ -30,6 +30,7 @@ type world struct {
 	operator identity.Key   // of every provider; its messages meet no faults
 	observer *client.Client // has that key
 	book     book
+	excused  []string // see excuseAs
 
 	todo    chan func() // work for the test's goroutine
 	outages int         // brief actions that are in force
