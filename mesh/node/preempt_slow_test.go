@@ -66,7 +66,7 @@ func preemption(t *testing.T, g meshtest.Guest, after time.Duration) {
 		if a, b := printed(t, c, r), printed(t, c, baseline.Receipt.Value); a != b || a != "done\n" {
 			t.Errorf("it printed %q, undisturbed %q", a, b)
 		}
-		checkPaidOnce(t, c, r, false)
+		checkPaidOnce(t, c, r)
 		for x, err := range c.Tasks(t.Context(), leaves) {
 			if err != nil || x.Preempted != 1 {
 				t.Errorf("the task reports %d preemptions, want 1: %v", x.Preempted, err)

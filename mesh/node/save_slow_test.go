@@ -71,7 +71,7 @@ func TestKilledSteps(t *testing.T) {
 			continue
 		}
 		checkUndisturbed(t, c, wasm, r, "there are 216816\n")
-		checkPaidOnce(t, c, r, sig == syscall.SIGKILL)
+		checkPaidOnce(t, c, r)
 	}
 	s.verify()
 }
@@ -150,13 +150,12 @@ func TestKilledWithGateway(t *testing.T) {
 		t.Fatalf("the task did not resume from a snapshot: %+v, before %+v", r.Usage, r.Before)
 	}
 	checkUndisturbed(t, c, wasm, r, g.Says)
-	checkPaidOnce(t, c, r, true)
+	checkPaidOnce(t, c, r)
 	s.verify()
 }
 
-// checkPaidOnce checks that the task's leases together were paid for exactly the work that was done. A provider that
-// was killed has signed no receipt, so its part is not paid.
-func checkPaidOnce(t *testing.T, c *client.Client, r record.Receipt, killed bool) {
+// checkPaidOnce checks that the task's leases together were paid for exactly the work that was done.
+func checkPaidOnce(t *testing.T, c *client.Client, r record.Receipt) {
 	t.Helper()
 	last := map[record.Ref]record.Work{} // last voucher of each lease; vouchers are cumulative
 	for row, err := range c.Query(t.Context(), wire.QueryRequest{Job: r.Job}) {
@@ -179,10 +178,7 @@ func checkPaidOnce(t *testing.T, c *client.Client, r record.Receipt, killed bool
 		paid += w
 	}
 	const µcredit = 12e6 // tolerance for rounding: roughly the amount of work that costs one µcredit in this test
-	done := r.Usage.Work
-	if !killed {
-		done += r.Before.Work
-	}
+	done := r.Before.Work + r.Usage.Work
 	if paid > done || paid+µcredit < done {
 		t.Errorf("%v of work was paid, %v was done", paid, done)
 	}
