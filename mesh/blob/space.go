@@ -56,7 +56,7 @@ func (s *Store) dropStale(n int64) bool {
 		if at == nil || !s.isStale(at.Value.(*entry)) {
 			return false
 		}
-		if e := at.Value.(*entry); e.seg == nil {
+		if e := at.Value.(*entry); e.seg == nil && s.held[e.ref] == 0 {
 			list, n = append(list, e), n-e.size
 		}
 	}
