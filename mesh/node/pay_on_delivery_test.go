@@ -60,7 +60,8 @@ func TestCrashedAttemptIsPaidUpToItsSnapshot(t *testing.T) {
 		uncut, _ := m.settle(p)
 		time.Sleep(time.Minute)
 		p.Pause = additionTime
-		job := submit(t, m.c, client.Request{Module: p.Wasm(), MaxPrice: meshtest.Price, MaxTotal: meshtest.Price, Retries: 1})
+		r := client.Request{Module: p.Wasm(), MaxPrice: meshtest.Price, MaxTotal: meshtest.Price, Retries: 1}
+		job := submit(t, m.c, r)
 		until(t, m.c, job, wire.Leased)
 		time.Sleep(2 * time.Second)
 		m.seller.Crash()

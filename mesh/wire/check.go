@@ -41,8 +41,8 @@ type Recomputation struct {
 	Replay *Replay `cbor:"9,keyasint,omitempty"`
 }
 
-// A Replay names the task of a pool that is sent its messages again. Recomputation.Trace.Events lists their digests, and
-// Recomputed.Outputs is the hash of the digests of the responses.
+// A Replay names the task of a pool that is sent its messages again. Recomputation.Trace.Events lists their digests,
+// and Recomputed.Outputs is the hash of the digests of the responses.
 type Replay struct {
 	Shard uint32 `cbor:"1,keyasint"`
 }

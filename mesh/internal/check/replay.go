@@ -16,8 +16,8 @@ import (
 	"idlemesh/sandbox/trace"
 )
 
-// A rank of a pool may be lost without a trace of its last steps, although the other ranks have used its responses. This
-// file verifies such responses by sending the rank's messages to a new run.
+// A rank of a pool may be lost without a trace of its last steps, although the other ranks have used its responses.
+// This file verifies such responses by sending the rank's messages to a new run.
 
 // ReplayPart returns the part that verifies what a lost rank has contributed to a pool. The rank had resumed from the
 // given snapshot, unless that is zero. It reports false if the rank has never responded.

@@ -6,7 +6,6 @@ import (
 	"sync"
 
 	"idlemesh/ledger/record"
-	"idlemesh/mesh/gateway/internal/env"
 	"idlemesh/mesh/gateway/internal/receipt"
 	"idlemesh/mesh/wire"
 )
@@ -28,12 +27,16 @@ type erasureTable struct {
 	all map[record.Ref]deferredErasure
 }
 
-// deferErasure has a job's data erased after the given time, unless that is already due earlier.
+// atOnce is the time of an erasure that the tenant has asked for.
+const atOnce record.Millis = 0
+
+// deferErasure has a job's data erased after the given time. A longer retention postpones an earlier time, unless that
+// is atOnce.
 func (s *Service) deferErasure(j Job, after record.Millis) error {
 	t := &s.erasures
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if was, known := t.all[j.Ref()]; known && was.After <= after {
+	if was, known := t.all[j.Ref()]; known && (was.After == atOnce || after != atOnce && after <= was.After) {
 		return nil
 	}
 	x := deferredErasure{j, after}
@@ -44,9 +47,24 @@ func (s *Service) deferErasure(j Job, after record.Millis) error {
 	return nil
 }
 
+// postponeErasure keeps a deferred erasure, if the job has one, from cutting short a retention that has been renewed.
+func (s *Service) postponeErasure(j Job, until record.Millis) error {
+	if _, known := s.erasures.get(j.Ref()); !known {
+		return nil
+	}
+	return s.deferErasure(j, until)
+}
+
+func (t *erasureTable) get(job record.Ref) (_ deferredErasure, known bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	x, known := t.all[job]
+	return x, known
+}
+
 // EraseAfterChecks frees the quota that a job's data uses, and leaves the data itself to EraseDeferred.
 func (s *Service) EraseAfterChecks(j Job) (wire.EraseReply, error) {
-	if err := s.deferErasure(j, 0); err != nil {
+	if err := s.deferErasure(j, atOnce); err != nil {
 		return wire.EraseReply{}, err
 	}
 	for _, ref := range s.claims.onlyOf(j.Ref(), s.erasures.requested()) {
@@ -60,7 +78,7 @@ func (t *erasureTable) requested() (jobs []record.Ref) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for job, x := range t.all {
-		if x.After == 0 {
+		if x.After == atOnce {
 			jobs = append(jobs, job)
 		}
 	}
@@ -75,10 +93,7 @@ func (s *Service) RetainForCheck(j Job, r record.Receipt, until record.Millis) e
 		return err
 	}
 	if j.Value.Audit != record.AuditAny { // The keepers may need the data for a dispute.
-		after := RetainUntil(j.Value) + record.Span(env.OverrunAllowance(j.Value))
-		if j.Value.Check == record.CheckAll { // The job may stay open until the check, and its retention counts from then.
-			after = max(after, OutputsUntil(j.Value, until))
-		}
+		after := max(RetainUntil(j.Value), OutputsUntil(j.Value, s.env.Now()))
 		if err := s.deferErasure(j, after); err != nil {
 			return err
 		}
@@ -97,6 +112,9 @@ func (s *Service) EraseDeferred(now record.Millis, isNeeded func(job record.Ref)
 	t.mu.Unlock()
 	for job, x := range all {
 		if now < x.After || isNeeded(job) {
+			continue
+		}
+		if x, _ = t.get(job); now < x.After { // The job has just ended, which has renewed its retention.
 			continue
 		}
 		if _, err := s.Erase(x.Job); err != nil || s.env.RemoveSealed(erasuresDir, job) != nil {

@@ -78,3 +78,41 @@ func TestProviderCanHaveOnlyItsOwnLostUploadsErased(t *testing.T) {
 		}
 	})
 }
+
+func TestDeferredErasureFreesTheQuotaAtOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t, 0)
+		own, shared := f.upload(f.alice, 100), f.upload(f.alice, 200)
+		first, second := f.submit(f.alice, own, shared), f.submit(f.alice, shared)
+		for i, j := range []Job{first, second} {
+			_, err := f.EraseAfterChecks(j)
+			envtest.Must(t, err)
+			f.wantCharged(f.alice, []int64{200, 0}[i])
+		}
+		f.EraseDeferred(f.env.Now(), func(job record.Ref) bool { return job == second.Ref() })
+		if f.stores(own) || !f.stores(shared) {
+			t.Error("want exactly the data of the pending check to remain")
+		}
+	})
+}
+
+func TestDataKeptForACheckIsErasedOnlyAfterItsRetention(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFixture(t, 0)
+		j, output := f.submit(f.alice), f.upload(f.provider.Key, 20)
+		j.Value.Audit = record.AuditSelf
+		var r record.Receipt
+		var err error
+		r.Outputs, err = f.finish(j, output)
+		envtest.Must(t, err)
+		envtest.Must(t, f.RetainForCheck(j, r, f.env.Now()+record.DeliveryPeriod))
+		renewed := f.env.Now() + record.DeliveryPeriod/2
+		envtest.Must(t, f.Renew(j, Renewal{Until: renewed}))
+		for _, now := range []record.Millis{renewed - 1, renewed} {
+			f.EraseDeferred(now, func(record.Ref) bool { return false })
+			if f.stores(output) != (now < renewed) {
+				t.Errorf("%d ms before the end of the retention, the output is stored: %v", renewed-now, f.stores(output))
+			}
+		}
+	})
+}

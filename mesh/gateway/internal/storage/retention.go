@@ -1,6 +1,7 @@
 package storage
 
 import (
+	"errors"
 	"maps"
 
 	"idlemesh/ledger/record"
@@ -45,5 +46,5 @@ func (s *Service) Renew(j Job, r Renewal) error {
 		s.grantToTenant(j, r.Until, ref, receipt.Outputs(m))
 		refs = append(append(refs, ref), refsOf(receipt.Outputs(m))...)
 	}
-	return s.blobs.PinAll(r.Until, refs...)
+	return errors.Join(s.postponeErasure(j, r.Until), s.blobs.PinAll(r.Until, refs...))
 }

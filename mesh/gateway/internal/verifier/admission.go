@@ -6,5 +6,9 @@ import "idlemesh/ledger/record"
 func (v *Service) MayCheck(provider record.NodeID) bool {
 	v.mu.Lock()
 	defer v.mu.Unlock()
+	return v.mayCheckLocked(provider)
+}
+
+func (v *Service) mayCheckLocked(provider record.NodeID) bool {
 	return v.passed[provider] >= record.ProbationChecks && v.distrusted[provider] <= v.env.Now()
 }

@@ -64,8 +64,8 @@ func (v *Service) noteIncapable(c *checkCase, checker fleet.Checker, why error) 
 	}
 }
 
-// hireChecker returns a provider that may recompute a case's task, and would be paid for it. What the gateway has failed
-// to recompute goes to a provider however small its bill is.
+// hireChecker returns a provider that may recompute a case's task, and would be paid for it. What the gateway has
+// failed to recompute goes to a provider however small its bill is.
 func (v *Service) hireChecker(ctx context.Context, c *checkCase) (_ fleet.Checker, ok bool) {
 	terms := c.Job.Value
 	// A checker comes from the open market, and gets a copy of the job's data.
@@ -85,7 +85,7 @@ func (v *Service) chooseChecker(c *checkCase) (fleet.Checker, bool) {
 	defer v.mu.Unlock()
 	list = slices.DeleteFunc(list, func(x fleet.Checker) bool {
 		id := x.Key.ID()
-		return v.passed[id] < record.ProbationChecks || v.distrusted[id] > v.env.Now() || slices.Contains(c.incapable, id) ||
+		return !v.mayCheckLocked(id) || slices.Contains(c.incapable, id) ||
 			slices.ContainsFunc(c.opinions, func(o opinion) bool { return o.node == id })
 	})
 	if len(list) == 0 {

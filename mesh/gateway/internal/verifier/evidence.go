@@ -106,7 +106,8 @@ func (v *Service) isDelivered(lease record.Ref) bool {
 	return v.delivered[lease]
 }
 
-// collectState fetches and keeps a committed state. Every failure counts as undelivered, apart from a lack of room here.
+// collectState fetches and keeps a committed state. Every failure counts as undelivered, apart from a lack of room
+// here.
 func (v *Service) collectState(ctx context.Context, c *checkCase, at trace.Commitment) error {
 	if c.lacksRoom {
 		return blob.ErrFull

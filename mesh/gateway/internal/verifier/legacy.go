@@ -11,8 +11,8 @@ import (
 	"idlemesh/mesh/verify"
 )
 
-// This file and legacy_intervals.go hold the rules for leases that were settled below record.LevelDelivery. Their pay is
-// not held for long, so a check has one attempt, fetches evidence as it goes, and is skipped if it cannot decide.
+// This file and legacy_intervals.go hold the rules for leases that were settled below record.LevelDelivery. Their pay
+// is not held for long, so a check has one attempt, fetches evidence as it goes, and is skipped if it cannot decide.
 
 // These constants limit the time of a check of segments, requests or samples. As with whole tasks, only one at a time
 // may be long. That one can repeat the minute between two snapshots of a device that is 100 times as fast as the
@@ -22,7 +22,8 @@ const (
 	briefPartialCheck = 5 * time.Minute
 )
 
-// recomputeLegacy follows a brief run that has not reached a verdict. It examines parts, or gives the whole task an hour.
+// recomputeLegacy follows a brief run that has not reached a verdict. It examines parts, or gives the whole task an
+// hour.
 func (v *Service) recomputeLegacy(ctx context.Context, c *checkCase, own *recomputation) *recomputation {
 	isOneInterval := c.division.mustCommit && !c.committed && own.timedOut && (!c.resumed || c.origin.Blob.Size > 0)
 	if isOneInterval {

@@ -10,8 +10,8 @@ import (
 	"idlemesh/mesh/wire"
 )
 
-// checkLostRanks returns the verdict on the result of a pool's rank, given that its own work is accepted. The result also
-// holds what lost leases have sent, for which there may be neither a trace nor a bill.
+// checkLostRanks returns the verdict on the result of a pool's rank, given that its own work is accepted. The result
+// also holds what lost leases have sent, for which there may be neither a trace nor a bill.
 func (v *Service) checkLostRanks(ctx context.Context, c *checkCase, own check.Verdict) check.Verdict {
 	if c.Receipt.Value.Interim() {
 		return own

@@ -64,8 +64,8 @@ func (v *Service) Draw(ctx context.Context, t Task, m record.Manifest, inDoubt b
 	return true, nil
 }
 
-// isAlwaysDrawn reports whether a task cannot be left to the sample. Outputs that are not here yet must not be paid, and
-// the result of a pool's rank holds the work of all the others.
+// isAlwaysDrawn reports whether a task cannot be left to the sample. Outputs that are not here yet must not be paid,
+// and the result of a pool's rank holds the work of all the others.
 func (v *Service) isAlwaysDrawn(t Task, m record.Manifest) bool {
 	return t.Job.Value.HasDigests() || !v.data.Has(receipt.Outputs(m))
 }
