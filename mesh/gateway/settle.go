@@ -46,8 +46,8 @@ func (g *Gateway) postReceipt(
 	j, l, r := a.job, a.Lease.Value, s.Receipt
 	j.mu.Lock()
 	t, last := j.plan.Tasks[l.Shard], j.plan.Last(r)
-	inDoubt := r.Value.Before != nil &&
-		slices.ContainsFunc(t.Interim, func(s plan.Settlement) bool { return s.Drawn || s.Checked.Rejects() })
+	hasNotPassed := func(s plan.Settlement) bool { return s.Drawn || s.Checked != 0 && !s.Checked.Accepts() }
+	inDoubt := r.Value.Before != nil && slices.ContainsFunc(t.Interim, hasNotPassed)
 	settled := verifier.Task{Job: j.signed, Created: j.logged.created, Lease: a.Lease, Receipt: r}
 	j.mu.Unlock()
 	var list []record.Entry

@@ -27,11 +27,12 @@ type checkCase struct {
 	took   time.Duration    // duration of the gateway's run of the whole task
 	origin storage.Snapshot // snapshot from which the lease resumed; zero if there is none or it is unknown
 
-	isLoaded     bool
-	isLong       bool                   // the gateway has not finished the task within briefCheck
-	needsChecker bool                   // the gateway has failed to recompute the task in an earlier round
-	offered      map[uint64]record.Blob // states that the provider has reproduced, by step
-	parts        []check.Part           // the drawn intervals, once their states are here
+	isLoaded       bool
+	isLong         bool                   // the gateway has not finished the task within briefCheck
+	needsChecker   bool                   // the gateway has failed to recompute the task in an earlier round
+	exceedsGateway bool                   // see runHere
+	offered        map[uint64]record.Blob // states that the provider has reproduced, by step
+	parts          []check.Part           // the drawn intervals, once their states are here
 	retryState
 }
 

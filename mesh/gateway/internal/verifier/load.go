@@ -9,6 +9,7 @@ import (
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/blob"
 	"idlemesh/mesh/gateway/internal/receipt"
+	"idlemesh/mesh/gateway/internal/relaylog"
 	"idlemesh/mesh/internal/check"
 	"idlemesh/mesh/internal/delivery"
 	"idlemesh/mesh/verify"
@@ -16,6 +17,10 @@ import (
 
 // load reads the task's inputs and the provider's claim. It decides a case that needs no recomputation.
 func (v *Service) load(ctx context.Context, c *checkCase) error {
+	if c.messages != nil && !c.messages.IsComplete() { // Not even the provider can reproduce a state without them.
+		c.verdict = uncheckable(relaylog.ErrIncomplete.Error())
+		return nil
+	}
 	if c.isLoaded {
 		return nil
 	}

@@ -3,7 +3,6 @@ package verifier
 import (
 	"context"
 	"errors"
-	"slices"
 
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/internal/check"
@@ -34,20 +33,26 @@ func (v *Service) checkLostRanks(ctx context.Context, c *checkCase, own check.Ve
 	return own
 }
 
-// lostLeases returns the shards of a job's leases that have ended without finishing their tasks.
+// lostLeases returns the shards of a job's leases that have ended without finishing their tasks. It fails while a
+// lease is running, because that may yet be lost.
 func (v *Service) lostLeases(ctx context.Context, job record.Ref) (map[record.Ref]uint32, error) {
-	shards, lost := map[record.Ref]uint32{}, map[record.Ref]uint32{}
+	lost, running := map[record.Ref]uint32{}, 0
 	for e, err := range v.env.Ledger.Query(ctx, wire.QueryRequest{Job: job}) {
 		switch {
 		case err != nil:
 			return nil, err
 		case e.Lease != nil:
-			shards[e.Lease.Ref()] = e.Lease.Value.Shard
-		case e.Cut != nil:
-			lost[e.Cut.Lease] = shards[e.Cut.Lease]
-		case e.Settle != nil && !e.Settle.Receipt.Value.End.Paid():
-			lost[e.Settle.Receipt.Value.Lease] = e.Settle.Receipt.Value.Shard
+			lost[e.Lease.Ref()] = e.Lease.Value.Shard
+			running++
+		case e.Settle != nil && e.Settle.Receipt.Value.End.Paid():
+			delete(lost, e.Settle.Receipt.Value.Lease)
+			running--
+		case e.Settle != nil || e.Cut != nil:
+			running--
 		}
+	}
+	if running > 0 {
+		return nil, errors.New("another rank of the pool is still running")
 	}
 	return lost, nil
 }
@@ -84,28 +89,5 @@ func (v *Service) replayRank(
 	if err != nil || !responded {
 		return &recomputation{err: err, verdict: check.Verdict{Result: record.CheckPassed}}
 	}
-	checker, ok := c.opinions[0].Checker, c.opinions[0].confirms
-	if !ok || slices.Contains(c.incapable, checker.Key.ID()) {
-		checker, ok = v.hireChecker(ctx, c)
-	}
-	if ok {
-		r := runPart(ctx, part, v.on(c, checker))
-		if r.err == nil {
-			return r
-		}
-		v.noteIncapable(c, checker, r.err)
-	}
-	if slices.Contains(c.incapable, v.env.ID) {
-		return &recomputation{err: errors.New("no checker could replay a lost rank")}
-	}
-	release, err := v.awaitLongSlot(ctx, c)
-	if err != nil {
-		return &recomputation{err: err}
-	}
-	defer release()
-	r := runPart(ctx, part, v.here(c, check.IntervalLimit))
-	if r.err != nil {
-		c.incapable = append(c.incapable, v.env.ID)
-	}
-	return r
+	return v.runAnywhere(ctx, c, part)
 }

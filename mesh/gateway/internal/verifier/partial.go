@@ -67,11 +67,19 @@ func (v *Service) recomputeHere(ctx context.Context, c *checkCase) *recomputatio
 		return &recomputation{err: err}
 	}
 	defer release()
+	return v.recomputeAtLength(ctx, c)
+}
+
+// recomputeAtLength examines a case's parts, or else its whole task. The caller holds the long slot.
+func (v *Service) recomputeAtLength(ctx context.Context, c *checkCase) *recomputation {
+	partsTimedOut := false
 	switch {
 	case c.usesParts():
-		if own := runParts(ctx, c.parts, v.here(c, check.IntervalLimit)); own.err == nil {
+		own := runParts(ctx, c.parts, v.here(c, check.IntervalLimit))
+		if own.err == nil {
 			return own
 		}
+		partsTimedOut = own.timedOut
 	// Another kind of part could neither confirm nor overrule a checker.
 	case !c.opinions[0].answered() && !c.division.mustCommit:
 		own := v.checkParts(ctx, c, check.IntervalLimit)
@@ -82,7 +90,10 @@ func (v *Service) recomputeHere(ctx context.Context, c *checkCase) *recomputatio
 			v.env.Log.Info("cannot check parts", "job", c.entry.Job.JobID(), "err", own.err)
 		}
 	}
-	return v.recompute(ctx, c, check.IntervalLimit)
+	own := v.recompute(ctx, c, check.IntervalLimit)
+	// A run that has timed out is not repeated, unless states may yet arrive that make it shorter.
+	own.timedOut = (own.timedOut || partsTimedOut) && c.errCollect == nil
+	return own
 }
 
 var errNoParts = errors.New("the task has no parts")

@@ -167,17 +167,18 @@ func (v *Service) chooseRulesLocked(c *pendingCase) {
 	}
 }
 
-// Cancel removes a lease's check from the queue, because another gateway has taken over its job. The check of a
-// delivered lease goes on, because that gateway lacks its states.
+// Cancel removes a lease's check from the queue, because another gateway has taken over its job. The check of a lease
+// that was settled here goes on, because that gateway may lack its evidence.
 func (v *Service) Cancel(lease record.Ref) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
-	if !v.delivered[lease] {
+	if !v.settledHere[lease] {
 		delete(v.queue.pending, caseKey{kindCheck, lease})
 	}
 }
 
-// NeedsData reports whether a job is open, or has a lease whose pay is held for a check by this gateway.
+// NeedsData reports whether a job is open, or has a lease whose pay is held for a check by this gateway. An
+// appeal also needs the data, until the ruling.
 func (v *Service) NeedsData(job record.Ref) bool {
 	if v.jobs.IsOpen(job) {
 		return true
@@ -186,6 +187,11 @@ func (v *Service) NeedsData(job record.Ref) bool {
 	defer v.mu.Unlock()
 	for _, c := range v.queue.pending {
 		if c.due != 0 && c.Receipt.Value.Job == job {
+			return true
+		}
+	}
+	for _, x := range v.findings {
+		if x.job == job && x.Testable && x.Accuser == v.env.ID && v.deliverySince != never {
 			return true
 		}
 	}

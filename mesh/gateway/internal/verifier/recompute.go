@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"idlemesh/ledger/record"
@@ -95,23 +96,27 @@ func (v *Service) recompute(ctx context.Context, c *checkCase, limit time.Durati
 
 var errNoOrigin = errors.New("the snapshot from which the lease resumed is not here")
 
-// recomputeFromSnapshot has whoever rejected a resumed run repeat it without the work of earlier leases.
+// recomputeFromSnapshot repeats a rejected run without the work of earlier leases.
 func (v *Service) recomputeFromSnapshot(ctx context.Context, c *checkCase) *recomputation {
 	origin := c.origin.Blob
 	if origin.Size == 0 || !v.data.Has([]record.Blob{origin}) {
 		return &recomputation{err: errNoOrigin}
 	}
 	c.wholeSnapshot = c.origin.LeaseWork == c.origin.Used.Work
-	first := c.opinions[0]
-	run, partial := v.on(c, first.Checker), first.parts > 0
+	partial := c.opinions[0].parts > 0
 	if c.own.refutes() {
-		run, partial = v.here(c, check.Timeout(c.Job.Value)), c.own.partial
+		partial = c.own.partial
 	}
 	part := c.claim.WholePart(c.run.Recomputation, origin)
 	if partial {
 		part = c.claim.IntervalPart(c.run.Recomputation, c.division.firstInterval(), origin)
 	}
-	again := runPart(ctx, part, run)
+	var again *recomputation
+	if c.own.refutes() { // The verdict may be a fine, which no checker's word can justify.
+		again = v.runHere(ctx, c, part)
+	} else {
+		again = v.runAnywhere(ctx, c, part)
+	}
 	switch {
 	case again.err != nil && c.due == 0: // The check has no other round.
 		again.err = errNoOrigin
@@ -119,4 +124,47 @@ func (v *Service) recomputeFromSnapshot(ctx context.Context, c *checkCase) *reco
 		c.run.Resume, c.calls = origin, again.got.Trace.Calls
 	}
 	return again
+}
+
+// runAnywhere runs a further part of a case on one of its checkers, on a new one, or else on the gateway's CPU.
+func (v *Service) runAnywhere(ctx context.Context, c *checkCase, part check.Part) *recomputation {
+	var checkers []fleet.Checker
+	for _, o := range c.opinions {
+		if o.answered() && v.MayCheck(o.node) && !slices.Contains(c.incapable, o.node) {
+			checkers = append(checkers, o.Checker)
+		}
+	}
+	if another, ok := v.hireChecker(ctx, c); ok {
+		checkers = append(checkers, another)
+	}
+	for _, checker := range checkers {
+		r := runPart(ctx, part, v.on(c, checker))
+		if r.err == nil {
+			return r
+		}
+		v.noteIncapable(c, checker, r.err)
+	}
+	return v.runHere(ctx, c, part)
+}
+
+// runHere runs a further part of a case on the gateway's CPU. After one has timed out there, no other is tried.
+func (v *Service) runHere(ctx context.Context, c *checkCase, part check.Part) *recomputation {
+	if c.exceedsGateway || slices.Contains(c.incapable, v.env.ID) {
+		return &recomputation{err: errors.New("no checker could repeat the work of another lease")}
+	}
+	r := runPart(ctx, part, v.here(c, briefCheck))
+	if r.timedOut {
+		release, err := v.awaitLongSlot(ctx, c)
+		r = &recomputation{err: err}
+		if err == nil {
+			r = runPart(ctx, part, v.here(c, check.IntervalLimit))
+			release()
+		}
+	}
+	if r.err != nil {
+		c.incapable = append(c.incapable, v.env.ID)
+		c.needsChecker = true
+		c.exceedsGateway = r.timedOut
+	}
+	return r
 }

@@ -87,10 +87,19 @@ func (v *Service) endRound(ctx context.Context, c *checkCase) error {
 	switch {
 	case c.verdict.Result != record.CheckSkipped:
 		return nil
+	case c.verdict.Cause == check.NoData && v.isOfAnotherGateway(c): // That gateway may have the data.
+		return errors.New(c.verdict.Why)
 	case c.verdict.Cause == check.NoData || c.verdict.Cause == check.TraceFull: // No checker could do better.
 		return v.deliver(ctx, c, nil)
 	}
 	return cmp.Or(v.collect(ctx, c), errors.New(c.verdict.Why))
+}
+
+// isOfAnotherGateway reports whether another of a job's gateways may have settled a case's lease.
+func (v *Service) isOfAnotherGateway(c *checkCase) bool {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	return !v.settledHere[c.entry.Lease] && v.env.HasPeers()
 }
 
 // postpone lets a case's job and the other cases go on while it waits for its next round.

@@ -105,20 +105,21 @@ type Service struct {
 	long      chan struct{} // holds a token while a long recomputation is on the gateway's CPU
 	dossiers  *dossierTable // nil without a runner
 
-	mu         sync.Mutex
-	queue      queue
-	passed     map[record.NodeID]uint32 // checks that a provider has passed since its last refund
-	audited    map[record.NodeID]uint32 // audits of a provider since the gateway started
-	collateral map[record.NodeID]cachedAmount
-	delivered  map[record.Ref]bool             // drawn leases that are delivered and have no verdict
-	reports    map[record.Ref]report           // what tenants have received, by job
-	findings   map[record.Ref]*finding         // findings without a ruling, by lease
-	rechecked  map[record.NodeID]uint64        // ledger index up to which a provider's results have been rechecked
-	distrusted map[record.NodeID]record.Millis // when a checker that gave a wrong answer may check again
-	lapses     map[record.NodeID]lapse         // the last one of each provider
-	unchecked  map[string]uint64               // results since the gateway started, by check.Cause
-	pools      map[record.Ref]*relayedPool     // by job
-	readers    map[messageReader]*relaylog.Log
+	mu          sync.Mutex
+	queue       queue
+	passed      map[record.NodeID]uint32 // checks that a provider has passed since its last refund
+	audited     map[record.NodeID]uint32 // audits of a provider since the gateway started
+	collateral  map[record.NodeID]cachedAmount
+	delivered   map[record.Ref]bool             // drawn leases that are delivered and have no verdict
+	settledHere map[record.Ref]bool             // leases that this gateway has drawn, and whose pay is held
+	reports     map[record.Ref]report           // what tenants have received, by job
+	findings    map[record.Ref]*finding         // findings without a ruling, by lease
+	rechecked   map[record.NodeID]uint64        // ledger index up to which a provider's results have been rechecked
+	distrusted  map[record.NodeID]record.Millis // when a checker that gave a wrong answer may check again
+	lapses      map[record.NodeID]lapse         // the last one of each provider
+	unchecked   map[string]uint64               // results since the gateway started, by check.Cause
+	pools       map[record.Ref]*relayedPool     // by job
+	readers     map[messageReader]*relaylog.Log
 
 	deliverySince record.Millis // ledger time at which the mesh reached record.LevelDelivery, or never
 }
@@ -134,7 +135,8 @@ func New(e *env.Env, c Config) *Service {
 		lapses: map[record.NodeID]lapse{}, unchecked: map[string]uint64{},
 		passed: map[record.NodeID]uint32{}, audited: map[record.NodeID]uint32{},
 		collateral: map[record.NodeID]cachedAmount{}, delivered: map[record.Ref]bool{},
-		findings: map[record.Ref]*finding{}, rechecked: map[record.NodeID]uint64{},
+		settledHere: map[record.Ref]bool{},
+		findings:    map[record.Ref]*finding{}, rechecked: map[record.NodeID]uint64{},
 		distrusted: map[record.NodeID]record.Millis{}, reports: map[record.Ref]report{},
 	}
 	if e.MeshFile.FeatureLevel() < record.LevelDelivery {
@@ -165,6 +167,10 @@ func (v *Service) Apply(e follower.Entry) {
 	switch {
 	case e.Check != nil:
 		v.applyCheck(e)
+	case e.Settle != nil && e.Settle.Drawn && e.By == v.env.ID && v.env.Level() >= record.LevelDelivery:
+		v.mu.Lock()
+		defer v.mu.Unlock()
+		v.settledHere[e.Settle.Receipt.Value.Lease] = true
 	case e.Delivered != nil:
 		v.mu.Lock()
 		defer v.mu.Unlock()
@@ -199,6 +205,7 @@ func (v *Service) applyCheck(e follower.Entry) {
 	defer v.mu.Unlock()
 	delete(v.queue.pending, caseKey{kindCheck, c.Lease})
 	delete(v.delivered, c.Lease)
+	delete(v.settledHere, c.Lease)
 	switch {
 	case c.Result.Accepts() && !c.Recheck:
 		v.passed[c.Provider]++
