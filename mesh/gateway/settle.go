@@ -89,6 +89,10 @@ func (g *Gateway) settleSavedWork(ctx context.Context, a *attempt) bool {
 	if !ok || !isKept || g.env.Level() < record.LevelDelivery {
 		return false
 	}
+	if err := g.storage.StoreManifest(ctx, a.job.signed, saved); err != nil {
+		a.err = errors.Join(a.err, err)
+		return false
+	}
 	a.end = wire.LeaseEvent{Receipt: &saved.Receipt, Manifest: saved.Manifest}
 	err := g.settle(ctx, a, a.preempted(), false)
 	a.err = errors.Join(a.err, err)

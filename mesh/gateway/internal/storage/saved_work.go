@@ -1,7 +1,11 @@
 package storage
 
 import (
+	"context"
+	"time"
+
 	"idlemesh/ledger/record"
+	"idlemesh/mesh/gateway/internal/work"
 	"idlemesh/mesh/wire"
 )
 
@@ -28,4 +32,18 @@ func (s *Service) KeepSavedWork(lease record.Signed[record.Lease], w wire.SavedW
 func (s *Service) SavedWork(lease record.Signed[record.Lease]) (w wire.SavedWork, ok bool) {
 	err := s.env.ReadSealed(lease.Value.Job.String(), lease.Ref(), &w)
 	return w, err == nil
+}
+
+// manifestWait is how long a lost task waits for a disk that refuses the manifest of its saved work.
+const manifestWait = 5 * time.Minute
+
+// StoreManifest must succeed before saved work is settled. The provider keeps no copy of its manifest, and so could
+// never deliver it.
+func (s *Service) StoreManifest(ctx context.Context, j Job, w wire.SavedWork) error {
+	ctx, cancel := context.WithTimeout(ctx, manifestWait)
+	defer cancel()
+	return work.Retry(ctx, func(error) bool { return true }, func() error {
+		_, err := s.blobs.PutAll(OutputsUntil(j.Value, s.env.Now()), w.Manifest)
+		return err
+	})
 }
