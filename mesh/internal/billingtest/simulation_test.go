@@ -27,22 +27,25 @@ const hangLimit = 2 * time.Minute
 func TestSchedules(t *testing.T) {
 	counts := coverage{}
 	for i := range *schedules {
-		seed := *firstSeed + i
-		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			s := newSchedule(seed)
-			t.Logf("-first-seed %d -schedules 1: %v", seed, s)
-			defer time.AfterFunc(hangLimit, func() { panic(fmt.Sprintf("seed %d hangs: %v", seed, s)) }).Stop()
-			synctest.Test(t, func(t *testing.T) {
-				w := newWorld(t, s)
-				w.play()
-				w.assertInvariants()
-				counts.add(w)
-			})
-		})
+		playSeed(t, *firstSeed+i, counts)
 	}
 	if *showCounts {
 		fmt.Print(counts)
 	}
+}
+
+func playSeed(t *testing.T, seed uint64, counts coverage) {
+	t.Run(fmt.Sprint(seed), func(t *testing.T) {
+		s := newSchedule(seed)
+		t.Logf("-first-seed %d -schedules 1: %v", seed, s)
+		defer time.AfterFunc(hangLimit, func() { panic(fmt.Sprintf("seed %d hangs: %v", seed, s)) }).Stop()
+		synctest.Test(t, func(t *testing.T) {
+			w := newWorld(t, s)
+			w.play()
+			w.assertInvariants()
+			counts.add(w)
+		})
+	})
 }
 
 const (

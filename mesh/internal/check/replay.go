@@ -1,6 +1,7 @@
 package check
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -48,6 +49,8 @@ func (r *Runner) ReplayPart(
 		switch {
 		case got.Outputs == want:
 			return Verdict{Result: record.CheckPassed}
+		case got.Trace.Constrained:
+			return skipped(TooLarge, "the checker lacks the memory to replay a lost rank")
 		case uncertain:
 			return skipped(NoData, "it is unknown which messages a lost rank has received")
 		}
@@ -59,6 +62,25 @@ func (r *Runner) ReplayPart(
 type replayHost struct {
 	*host
 	requests chan sandbox.Request
+	traced   *bytes.Buffer // the events of the new run
+}
+
+// Create implements sandbox.Host.
+func (h replayHost) Create(name string) (io.WriteCloser, error) {
+	if name == sandbox.Events {
+		return nopCloser{h.traced}, nil
+	}
+	return h.host.Create(name)
+}
+
+// wasRefusedMemory reports whether the device has refused a buffer to the run, which must have ended.
+func (h replayHost) wasRefusedMemory() bool {
+	for e, err := range trace.All(h.traced) {
+		if err == nil && e.Kind == trace.Refusal {
+			return true
+		}
+	}
+	return false
 }
 
 // Requests implements sandbox.Server.
@@ -73,7 +95,7 @@ func (r *Runner) replay(ctx context.Context, run Run) (got wire.Recomputed, _ er
 	if err != nil {
 		return got, err
 	}
-	h := replayHost{newHost(r.Blobs, nil), make(chan sandbox.Request)}
+	h := replayHost{newHost(r.Blobs, nil), make(chan sandbox.Request), new(bytes.Buffer)}
 	h.snapshot = io.Discard
 	defer h.Close()
 	run.Shard = run.Replay.Shard
@@ -103,7 +125,9 @@ func (r *Runner) replay(ctx context.Context, run Run) (got wire.Recomputed, _ er
 		}
 		responses = append(responses, response[:]...)
 	}
-	return wire.Recomputed{Outputs: blob.Sum(responses)}, nil
+	stop(nil)
+	running.Wait()
+	return wire.Recomputed{Outputs: blob.Sum(responses), Trace: trace.State{Constrained: h.wasRefusedMemory()}}, nil
 }
 
 // exchange sends a request to the run, and returns the digest of its response.

@@ -1,0 +1,24 @@
+//go:build slow
+
+package billingtest
+
+import "testing"
+
+// These seeds have found faults. A change to newSchedule gives them other schedules.
+//
+// Slow: Each simulates a whole mesh.
+func TestSchedulesThatHaveFailed(t *testing.T) {
+	for _, seed := range []uint64{
+		47,   // A task exceeds the gateway, and its checker fails once.
+		70,   // An honest lease resumes from a cheat's snapshot, and has only one checker.
+		261,  // A rank poisons its pool and leaves.
+		263,  // A cheat says that its disk is full.
+		270,  // A tenant stops a job that has a transcript.
+		321,  // A keeper fails while the gateway starts.
+		1265, // Only the last commitment of an interim receipt is wrong.
+		1292, // The gateway lacks the memory to replay a lost rank.
+		1610, // The gateway's disk fails while it settles the work of a provider that has crashed.
+	} {
+		playSeed(t, seed, coverage{})
+	}
+}
