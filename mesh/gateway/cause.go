@@ -3,6 +3,7 @@ package gateway
 import (
 	"cmp"
 	"fmt"
+	"slices"
 
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/plan"
@@ -67,6 +68,21 @@ func checkFailure(shard int, t plan.Task, mode record.CheckMode) *wire.Error {
 			Next: "ask the gateway's operator why, or submit the job without --verify"}
 	}
 	return nil
+}
+
+// earlierResponsesFailureLocked returns an error if a verified service may have sent responses that no check has
+// accepted. Unlike outputs, those of an earlier attempt are not replaced by the next.
+func (j *job) earlierResponsesFailureLocked(shard int) *wire.Error {
+	if !j.body.Service || j.signed.Value.Check != record.CheckAll {
+		return nil
+	}
+	t := j.plan.Tasks[shard]
+	hasNotPassed := func(s plan.Settlement) bool { return !s.Checked.Accepts() }
+	if all := t.Settlements(); len(all) == int(t.Attempt) && !slices.ContainsFunc(all, hasNotPassed) {
+		return nil
+	}
+	return &wire.Error{Code: wire.Unverified, Next: "discard the service's responses, and submit the job again",
+		Text: fmt.Sprintf("task %d: an earlier attempt has not passed a check", shard)}
 }
 
 // endErrLocked returns the error with which an ended job is reported, or nil.

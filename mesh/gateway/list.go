@@ -90,7 +90,8 @@ func (j *job) info() wire.JobInfo {
 	for n, t := range j.plan.Tasks {
 		i.Spent += j.runningCostLocked(n)
 		if i.Err == nil && j.plan.Closed == record.Finished && t.Receipt != nil {
-			i.Err = cmp.Or(taskFailure(n, t.Receipt.Value, j.body.Service), checkFailure(n, t, i.Terms.Check))
+			i.Err = cmp.Or(taskFailure(n, t.Receipt.Value, j.body.Service), checkFailure(n, t, i.Terms.Check),
+				j.earlierResponsesFailureLocked(n))
 		}
 		switch t.Phase {
 		case plan.Waiting:

@@ -50,15 +50,25 @@ func (s *State) chargeCheck(t *Task, price record.Amount, result record.CheckRes
 	}
 }
 
-// awaitsCheck reports whether the job must stay open because a task may have to run again.
+// awaitsCheck reports whether the job must stay open because a task may have to run again, or its tenant
+// wants every attempt checked.
 func (s *State) awaitsCheck(now record.Millis) bool {
-	if s.drawn == 0 || s.cancelled || s.stopped {
+	switch {
+	case s.cancelled || s.stopped:
 		return false
+	case s.Job.Value.Check == record.CheckAll:
+		return s.drawn > 0 || s.count[Done] == len(s.Tasks) && slices.ContainsFunc(s.Tasks, Task.awaitsEarlierCheck)
 	}
-	return slices.ContainsFunc(s.Tasks, func(t Task) bool {
-		return t.Drawn && (s.Job.Value.Check == record.CheckAll ||
-			now < t.Since+CheckWait && t.Receipt.Value.End != record.TimedOut)
+	return s.drawn > 0 && slices.ContainsFunc(s.Tasks, func(t Task) bool {
+		return t.Drawn && now < t.Since+CheckWait && t.Receipt.Value.End != record.TimedOut
 	})
+}
+
+// awaitsEarlierCheck reports whether a finished task has ended like a service, and an earlier attempt has no verdict.
+// The check of any other result covers all that the tenant gets.
+func (t Task) awaitsEarlierCheck() bool {
+	return t.Receipt.Value.End == record.TimedOut &&
+		slices.ContainsFunc(t.Interim, func(x Settlement) bool { return x.Drawn })
 }
 
 // spendable returns the part of the unreserved escrow that new reserves may use. A job whose every task is checked pays

@@ -18,6 +18,8 @@ func TestSchedulesThatHaveFailed(t *testing.T) {
 		1265, // Only the last commitment of an interim receipt is wrong.
 		1292, // The gateway lacks the memory to replay a lost rank.
 		1610, // The gateway's disk fails while it settles the work of a provider that has crashed.
+		1820, // A cheat contradicts a large task without commitments, which the gateway can repeat.
+		2658, // An earlier attempt of a verified service has sent wrong responses.
 	} {
 		playSeed(t, seed, coverage{})
 	}

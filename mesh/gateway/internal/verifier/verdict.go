@@ -186,8 +186,8 @@ func (f facts) outvoted() decision {
 	return f.attribute(verdict(record.CheckSuspect, "two checkers contradict the provider"), f.opinions[0].spansLeases)
 }
 
-// byProof decides an exact task that the first checker contradicts and the gateway cannot recompute. Only a wrong
-// kernel call leads to a fine. Without one, a second checker decides whether the tenant is refunded.
+// byProof decides an exact task that the first checker contradicts. A wrong kernel call leads to a fine. Without one, a
+// second checker decides whether the tenant is refunded, and the gateway's CPU is the last resort.
 func (f facts) byProof() decision {
 	first := f.opinions[0]
 	switch {
@@ -203,9 +203,9 @@ func (f facts) byProof() decision {
 		return verdict(record.CheckPassed, "").assess(first, false).assess(second, true)
 	case second.answered() && second.agreesWith(first):
 		return f.outvoted().assess(second, true)
-	case f.committed && f.own == nil:
+	case f.own == nil:
 		return decision{next: stepRecompute, disputed: true}
-	case f.committed && f.own.err == nil:
+	case f.own.err == nil:
 		return f.byOwnRun()
 	}
 	// The checker's word is enough to clear a resumed lease, but not to blame an earlier one.

@@ -88,14 +88,15 @@ func TestDecide(t *testing.T) {
 			want{result: failed, pay: first}},
 		"no proof": {facts{opinions: no, large: true, referee: proofFailed},
 			want{next: stepAskChecker, disputed: true}},
-		"no proof and no checker": {facts{opinions: then(opinion{}), large: true, referee: proofFailed},
+		"no proof and no checker": {
+			facts{opinions: then(opinion{}), large: true, referee: proofFailed, own: broken},
 			want{result: skipped}},
 		"the only checker clears a resumed lease": {
 			facts{opinions: then(opinion{}), large: true, referee: proofFailed, resumed: true, retried: true,
-				fromSnapshot: ran(passed), wholeSnapshot: true},
+				own: broken, fromSnapshot: ran(passed), wholeSnapshot: true},
 			want{result: tainted, pay: first}},
 		"no proof and three answers": {
-			facts{opinions: then(contradicting(second, 2)), large: true, referee: proofFailed},
+			facts{opinions: then(contradicting(second, 2)), large: true, referee: proofFailed, own: broken},
 			want{result: skipped}},
 		"no proof, and the second confirms": {
 			facts{opinions: then(confirming(second)), large: true, referee: proofFailed},
