@@ -112,7 +112,8 @@ func (w *world) enforce(m *machine) {
 	m.FillDisk(m.has(fillDisk))
 	m.Config.Policy = m.policy()
 	wasOff := m.isOff
-	m.isOff = m.has(crash) || m.has(switchOff)
+	cannotStart := wasOff && m.Config.Keeper && m.has(fillDisk) // A ledger refuses to open on a full disk.
+	m.isOff = m.has(crash) || m.has(switchOff) || cannotStart
 	switch {
 	case m.isOff:
 		m.Stop()

@@ -20,6 +20,7 @@ func TestSchedulesThatHaveFailed(t *testing.T) {
 		1610, // The gateway's disk fails while it settles the work of a provider that has crashed.
 		1820, // A cheat contradicts a large task without commitments, which the gateway can repeat.
 		2658, // An earlier attempt of a verified service has sent wrong responses.
+		4697, // The gateway's disk refuses the manifest of a provider that leaves for longer than the retention.
 	} {
 		playSeed(t, seed, coverage{})
 	}

@@ -19,6 +19,7 @@ type pendingFetch struct {
 	manifest record.Ref
 	from     record.NodeID
 	until    record.Millis
+	sealed   []byte // the manifest, if it has come with the receipt
 }
 
 // StoreOutputs verifies a task's outputs against its receipt, protects them from eviction and lets the tenant download
@@ -30,7 +31,7 @@ func (s *Service) StoreOutputs(
 	if r.Outputs == (record.Ref{}) {
 		return m, nil
 	}
-	d := pendingFetch{j, r.Outputs, run.Lease.Value.Bid.By(), OutputsUntil(j.Value, s.env.Now())}
+	d := pendingFetch{j, r.Outputs, run.Lease.Value.Bid.By(), OutputsUntil(j.Value, s.env.Now()), sealed}
 	if len(sealed) == 0 { // A large manifest is uploaded as a blob.
 		if s.isForeign(j, d.from, r.Outputs) {
 			return m, receipt.Invalid("the manifest was not uploaded")
@@ -112,7 +113,7 @@ func (s *Service) grantOutputs(d pendingFetch, m record.Manifest) {
 // outputs, unless their retention period is over, and copies those that are missing here.
 func (s *Service) RestoreOutputs(j Job, e follower.Entry) {
 	r := e.Settle.Receipt
-	d := pendingFetch{j, r.Value.Outputs, r.By(), OutputsUntil(j.Value, e.Time)}
+	d := pendingFetch{j, r.Value.Outputs, r.By(), OutputsUntil(j.Value, e.Time), nil}
 	if d.manifest == (record.Ref{}) || d.until < s.env.Now() {
 		return
 	}
@@ -136,6 +137,11 @@ func (s *Service) copyOutputsLater(d pendingFetch) {
 
 // copyOutputs fetches a task's outputs from the job's other gateways or from the task's provider.
 func (s *Service) copyOutputs(ctx context.Context, d pendingFetch) error {
+	if len(d.sealed) > 0 { // The provider may have left, since its upload has succeeded.
+		if _, err := s.blobs.PutAll(d.until, d.sealed); err != nil {
+			return err
+		}
+	}
 	holders := append(d.job.Value.Gateways(), d.from)
 	if err := s.copyBlob(ctx, holders, record.Blob{Ref: d.manifest}); err != nil {
 		return err

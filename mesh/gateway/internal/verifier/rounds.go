@@ -107,12 +107,14 @@ func (v *Service) postpone(c *checkCase, why error) {
 	v.jobs.SetDisputed(c.entry.Job, c.entry.Lease, false)
 	v.providers.SetOwing(c.entry.Provider, c.entry.Lease, errors.Is(why, errUndelivered))
 	v.mu.Lock()
-	isFirst := !c.postponed
+	isFirst, isRetained := !c.postponed, c.retained
 	c.postponed = true
 	v.queue.standAside(c.pendingCase)
 	v.mu.Unlock()
 	if isFirst {
 		v.env.Log.Info("check postponed", "job", c.entry.Job.JobID(), "node", c.entry.Provider.Short(), "why", why)
+	}
+	if !isRetained {
 		v.retain(c.pendingCase)
 	}
 }

@@ -67,7 +67,7 @@ func (v *Service) Draw(ctx context.Context, t Task, m record.Manifest, inDoubt b
 // isAlwaysDrawn reports whether a task cannot be left to the sample. Outputs that are not here yet must not be paid,
 // and the result of a pool's rank holds the work of all the others.
 func (v *Service) isAlwaysDrawn(t Task, m record.Manifest) bool {
-	return t.Job.Value.HasDigests() || !v.data.Has(receipt.Outputs(m))
+	return t.Job.Value.HasDigests() || !v.runner.Blobs.Has(t.Receipt.Value.Outputs) || !v.data.Has(receipt.Outputs(m))
 }
 
 type cachedAmount struct {

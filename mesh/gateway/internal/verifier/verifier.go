@@ -159,6 +159,7 @@ func (v *Service) Register(m *wire.Mux) {
 
 // Run works off the queue and ends overdue findings until ctx is cancelled.
 func (v *Service) Run(ctx context.Context) {
+	v.retainPending(v.env.Now()) // A retention may have ended while the gateway was down.
 	work.All(ctx, v.runCases, work.Every(time.Minute, v.endFindings))
 }
 
