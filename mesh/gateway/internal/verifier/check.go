@@ -30,7 +30,7 @@ type checkCase struct {
 	isLoaded       bool
 	isLong         bool                   // the gateway has not finished the task within briefCheck
 	needsChecker   bool                   // the gateway has failed to recompute the task in an earlier round
-	exceedsGateway bool                   // see runHere
+	exceedsGateway bool                   // a run of another lease's work has timed out on the gateway's CPU
 	offered        map[uint64]record.Blob // states that the provider has reproduced, by step
 	parts          []check.Part           // the drawn intervals, once their states are here
 	retryState

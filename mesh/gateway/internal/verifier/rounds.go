@@ -25,8 +25,8 @@ type retryState struct {
 	// Attempts that may take long are repeated only at retryAt, with a pause that grows up to a day.
 	retryAt    record.Millis
 	retryPause record.Millis
-	incapable  []record.NodeID // checkers that have failed since
-	lacksRoom  bool            // a state has not fitted on the gateway's disk since
+	incapable  []record.NodeID // checkers that have failed since the last retry
+	lacksRoom  bool            // a state has not fitted on the gateway's disk since the last retry
 }
 
 // examineUntilDecided sets a case's verdict. It reports false if the gateway stops or the case is withdrawn first.
