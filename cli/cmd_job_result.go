@@ -44,7 +44,7 @@ func (t commands) jobResult(ctx context.Context, c *cli.Context, cl *client.Clie
 	if c.IsSet("max-size") {
 		most, err := jobspec.ParseSize(c.String("max-size"))
 		if err != nil {
-			return term.Usage("", "job result: --max-size: %q: expected a size such as 1MiB", c.String("max-size"))
+			return term.Usage("", "job result: --max-size: %v", err)
 		}
 		o.tasks = selectOutputs(o.tasks, func(out record.Output) bool { return out.Blob.Size <= most })
 	}

@@ -15,6 +15,7 @@ import (
 	"idlemesh/ledger/account"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/client"
+	"idlemesh/mesh/humanize"
 	"idlemesh/mesh/wire"
 )
 
@@ -29,7 +30,7 @@ func (t commands) banCommand() *cli.Command {
 			{
 				Name: "add", Usage: "Ban a key's account or a module until a given time", ArgsUsage: "KEY|SHA256",
 				Flags: flags(&cli.StringFlag{
-					Name: "until", Usage: "`DATE` (2027-01-31, at 00:00 UTC) or RFC 3339 time of the expiry (required)",
+					Name: "until", Usage: "`DATE` of the expiry in UTC, such as 2027-01-31 or 2027-01-31 18:00 (required)",
 				}),
 				Description: "meshctl mesh ban add KEY --reason spam --until 2027-01-31 --approve\n" +
 					"meshctl mesh ban add SHA256 --reason miner --until 2027-01-31 --approval-out approval",
@@ -56,13 +57,14 @@ func badBan(c *cli.Context, format string, args ...any) error {
 }
 
 func (t commands) addBan(c *cli.Context, args []string) error {
-	for _, layout := range []string{time.DateOnly, time.RFC3339} {
-		if until, err := time.Parse(layout, c.String("until")); err == nil && until.After(time.Now()) {
-			return t.postBan(c, args[0], record.At(until))
-		}
+	until, err := humanize.ParseDate(c.String("until"))
+	if err != nil {
+		return badBan(c, "--until: %v", err)
 	}
-	return badBan(c, "--until: %q: expected a future date such as 2027-01-31, or a time such as 2027-01-31T18:00:00Z",
-		c.String("until"))
+	if !until.After(time.Now()) {
+		return badBan(c, "--until: %q is not in the future", c.String("until"))
+	}
+	return t.postBan(c, args[0], record.At(until))
 }
 
 func (t commands) postBan(c *cli.Context, subject string, until record.Millis) error {

@@ -14,6 +14,7 @@ import (
 	"idlemesh/ledger/account"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/client"
+	"idlemesh/mesh/humanize"
 	"idlemesh/mesh/wire"
 )
 
@@ -24,7 +25,7 @@ func (t commands) parametersCommand() *cli.Command {
 		ArgsUsage: "[KEY=VALUE…]",
 		Flags: append(ledgercmd.ApprovalFlags(),
 			&cli.StringFlag{Name: "from", DefaultText: "the first midnight UTC that is at least a day away",
-				Usage: "`TIME` (RFC 3339) at which the change takes effect, at least a day ahead"}),
+				Usage: "`DATE` and time (UTC) at which the change takes effect, at least a day ahead"}),
 		Description: "meshctl mesh parameters\n" +
 			"meshctl mesh parameters fee_ppm=20000 --approve\n" +
 			"meshctl mesh parameters fee_ppm=20000 --from 2027-01-01T00:00:00Z --approval-out approval",
@@ -95,9 +96,9 @@ func (t commands) parameters(c *cli.Context, args []string) (err error) {
 		N: s.N + 1, Params: s.At(file, max(now, s.From)), From: record.Millis(account.Day(now)+2) * 86_400_000,
 	}
 	if when := c.String("from"); when != "" {
-		at, err := time.Parse(time.RFC3339, when)
+		at, err := humanize.ParseDate(when)
 		if err != nil {
-			return term.Usage("", "mesh parameters: --from: %q: expected a time such as 2027-01-01T00:00:00Z", when)
+			return term.Usage("", "mesh parameters: --from: %v", err)
 		}
 		change.From = record.At(at)
 	}

@@ -285,7 +285,7 @@ func (q prompter) keepInstalledSettings(s *service.Service) error {
 		q.t.State("service", "keeping the installed flags: "+command)
 	}
 	s.Args = args
-	if drain, err := time.ParseDuration(flagValue(args, "drain")); err == nil {
+	if drain, err := humanize.ParseDuration(flagValue(args, "drain")); err == nil {
 		s.Drain = drain
 	}
 	for _, variable := range env {

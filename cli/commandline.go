@@ -8,6 +8,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"idlemesh/cli/term"
+	"idlemesh/mesh/humanize"
 )
 
 // A parsedLine is a command line that has been parsed far enough to know its command.
@@ -84,7 +85,7 @@ func (p *permuter) enter(cmds []*cli.Command, name string) error {
 }
 
 func (p *permuter) flag(a []string) (int, error) {
-	dashed, _, hasValue := strings.Cut(a[0], "=")
+	dashed, value, hasValue := strings.Cut(a[0], "=")
 	name := strings.TrimLeft(dashed, "-")
 	if name == "help" || name == "h" {
 		p.line.help = true
@@ -113,14 +114,25 @@ func (p *permuter) flag(a []string) (int, error) {
 			next = p.line.name + " --" + s
 		}
 		return 0, term.Usage(next, "%sunknown flag %s", term.Prefix(p.line.name), dashed)
-	case isBool || hasValue:
+	case isBool:
 		*into = append(*into, a[0])
 		return 1, nil
-	case len(a) < 2:
+	case !hasValue && len(a) < 2:
 		return 0, term.Usage(p.line.name+" --help", "%s%s requires a value", term.Prefix(p.line.name), a[0])
 	}
-	*into = append(*into, a[0]+"="+a[1])
-	return 2, nil
+	consumed := 1
+	if !hasValue {
+		value, consumed = a[1], 2
+	}
+	if _, ok := f.(*cli.DurationFlag); ok { // urfave/cli reads only Go's spelling of a duration.
+		d, err := humanize.ParseDuration(value)
+		if err != nil {
+			return 0, term.Usage(p.line.name+" --help", "%s--%s: %v", term.Prefix(p.line.name), name, err)
+		}
+		value = d.String()
+	}
+	*into = append(*into, dashed+"="+value)
+	return consumed, nil
 }
 
 func findFlag(flags []cli.Flag, name string) cli.Flag {

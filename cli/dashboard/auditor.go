@@ -97,7 +97,7 @@ func sendStatement(w http.ResponseWriter, r *http.Request, cl *client.Client) er
 	}
 	since, until := record.Millis(0), record.At(time.Now())+1
 	if month != "" {
-		if since, until, err = books.Month(month); err != nil {
+		if since, until, err = ledgerview.ParseMonth(month); err != nil {
 			return term.Usage("", "%v", err)
 		}
 	}

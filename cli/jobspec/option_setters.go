@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"idlemesh/ledger/record"
+	"idlemesh/mesh/humanize"
 	"idlemesh/mesh/pool"
 	"idlemesh/mesh/wire"
 )
@@ -203,10 +204,12 @@ func setTimeout(d *Options, s Setting) error {
 }
 
 func setOverflow(d *Options, s Setting) (err error) {
-	switch s.Text {
-	case "never":
+	wait, err := humanize.ParseDuration(s.Text)
+	switch {
+	case s.Text == "never":
 		d.Overflow = -1
-	case "0", "0s":
+		return nil
+	case err == nil && wait == 0:
 		d.Overflow = time.Millisecond
 	default:
 		d.Overflow, err = ParseTime(s.Text)

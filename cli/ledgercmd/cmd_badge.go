@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"strings"
-	"time"
 
 	"github.com/urfave/cli/v2"
 
@@ -48,9 +47,9 @@ func (t Commands) vouch(c *cli.Context, args []string) error {
 	if err != nil {
 		return term.Usage(help, "market vouch: %v", err)
 	}
-	until, err := time.Parse(time.DateOnly, c.String("until"))
+	until, err := humanize.ParseDate(c.String("until"))
 	if err != nil {
-		return term.Usage(help, "market vouch: --until: %q: expected a date such as 2027-03-01", c.String("until"))
+		return term.Usage(help, "market vouch: --until: %v", err)
 	}
 	reason := c.String("reason")
 	if reason == "" || len(reason) > 128 {

@@ -77,7 +77,7 @@ func (t Commands) LedgerCommand() *cli.Command {
 					&cli.BoolFlag{Name: "all",
 						Usage: "Summarise every account; the table does so if yours has no entries"}),
 				Description: "meshctl ledger report\n" +
-					"meshctl ledger report --since 2026-01-01T00:00:00Z --until 2027-01-01T00:00:00Z --as csv",
+					"meshctl ledger report --since 2026-01-01 --until 2027-01-01 --as csv",
 				Action: t.ledgerReport,
 			},
 			{

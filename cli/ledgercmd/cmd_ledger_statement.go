@@ -21,7 +21,7 @@ import (
 func periodFlags() []cli.Flag {
 	return append(dirFlags(),
 		&cli.StringFlag{Name: "month", Usage: "Cover `MONTH`, such as 2026-12 (UTC)"},
-		&cli.StringFlag{Name: "since", Usage: "Start at `TIME`: RFC 3339, or a duration ago such as 24h"},
+		&cli.StringFlag{Name: "since", Usage: "Start at `TIME`: a date or time in UTC, or a duration ago such as 24h"},
 		&cli.StringFlag{Name: "until", Usage: "End before `TIME`"})
 }
 
@@ -33,7 +33,7 @@ func period(c *cli.Context) (since, until record.Millis, err error) {
 		if c.IsSet("since") || c.IsSet("until") {
 			return 0, 0, term.Usage("", "%s--month cannot be used with --since or --until", name)
 		}
-		since, until, err = books.Month(c.String("month"))
+		since, until, err = ledgerview.ParseMonth(c.String("month"))
 		if err != nil {
 			return 0, 0, term.Usage("", "%s--month: %v", name, err)
 		}

@@ -1,6 +1,7 @@
 package localnode
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -31,7 +32,7 @@ func SensorOf(device, owner string, log *slog.Logger) (provider.Sensor, error) {
 	case owner != "" && kind != "sim":
 		return nil, term.Usage("", "node run: --owner requires a simulated device; use it with --device sim:MODEL")
 	case owner != "":
-		o, err := simgpu.ParseOwner(owner, time.Now())
+		o, err := parseOwner(owner)
 		if err != nil {
 			return nil, term.Usage("", "node run: --owner: %v", err)
 		}
@@ -176,4 +177,17 @@ func DescribeGPU(x nvml.Sample) string {
 		text += ", throttled: " + strings.Join(x.Throttle, ", ")
 	}
 	return text
+}
+
+// parseOwner parses the BUSY/PERIOD of --owner. Package simgpu reads only Go's spelling of a duration.
+func parseOwner(schedule string) (simgpu.Owner, error) {
+	if first, second, ok := strings.Cut(schedule, "/"); ok {
+		busy, errBusy := humanize.ParseDuration(first)
+		period, errPeriod := humanize.ParseDuration(second)
+		if err := cmp.Or(errBusy, errPeriod); err != nil {
+			return simgpu.Owner{}, err
+		}
+		schedule = busy.String() + "/" + period.String()
+	}
+	return simgpu.ParseOwner(schedule, time.Now())
 }

@@ -10,7 +10,6 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"idlemesh/cli/jobspec"
 	"idlemesh/cli/localnode"
 	"idlemesh/cli/term"
 	"idlemesh/ledger/record"
@@ -128,9 +127,14 @@ func (t Commands) ExplainNodeCommand() *cli.Command {
 }
 
 func (t Commands) explainNode(c *cli.Context, args []string) error {
-	back, err := jobspec.ParseTime(c.String("since"))
-	if err != nil || back > auction.Retention {
-		return term.Usage("", "node explain: --since: %q: expected a duration of at most 30d, such as 24h",
+	now := time.Now().UTC()
+	start, err := humanize.ParseTime(c.String("since"), now, humanize.Past)
+	if err != nil {
+		return term.Usage("", "node explain: --since: %v", err)
+	}
+	back := now.Sub(start)
+	if back <= 0 || back > auction.Retention {
+		return term.Usage("", "node explain: --since: %q: expected a time in the last 30d, such as 24h",
 			c.String("since"))
 	}
 	id, err := t.nodeNamed(c, args)

@@ -48,27 +48,11 @@ func (t Commands) reserveCommand() *cli.Command {
 // parseStart parses the start of a reservation. A time of day means its next occurrence, in the time zone of the
 // "now" parameter.
 func parseStart(s string, now time.Time) (time.Time, error) {
-	if s == "now" {
-		return now.Add(reserveLead), nil
+	at, err := humanize.ParseTime(s, now, humanize.Future)
+	if at.Equal(now) {
+		at = now.Add(reserveLead)
 	}
-	if d, err := jobspec.ParseTime(s); err == nil {
-		return now.Add(d), nil
-	}
-	if at, err := time.Parse("15:04", s); err == nil {
-		if at = time.Date(now.Year(), now.Month(), now.Day(), at.Hour(), at.Minute(),
-			0, 0, now.Location()); at.Before(now) {
-			at = at.AddDate(0, 0, 1)
-		}
-		return at, nil
-	}
-	for _, layout := range []string{
-		time.RFC3339, time.DateTime, "2006-01-02 15:04", "2006-01-02T15:04", time.DateOnly,
-	} {
-		if at, err := time.ParseInLocation(layout, s, now.Location()); err == nil {
-			return at, nil
-		}
-	}
-	return now, fmt.Errorf("%q: expected now, 20:00, 2027-01-15 20:00, or a delay such as 2h", s)
+	return at, err
 }
 
 func readWindow(c *cli.Context) (w record.Window, _ error) {

@@ -64,11 +64,9 @@ func readKey(c *cli.Context, name string) (k apikey.Key, err error) {
 		}
 	}
 	if c.IsSet("expires") {
-		d, err := jobspec.ParseTime(c.String("expires"))
-		if err != nil {
+		if k.Expires, err = jobspec.ParseExpiry(c.String("expires"), k.Created); err != nil {
 			return k, fmt.Errorf("--expires: %w", err)
 		}
-		k.Expires = k.Created.Add(d)
 	}
 	if c.IsSet("cap") {
 		if k.Cap, err = record.ParseAmount(c.String("cap")); err != nil || k.Cap == 0 {

@@ -28,7 +28,9 @@ func (o *addOptions) readPipelineFlags(c *cli.Context) (err error) {
 	if !c.IsSet("memory") {
 		return nil
 	}
-	if o.memory, err = jobspec.ParseSize(c.String("memory")); err != nil || o.memory < 1<<20 {
+	if o.memory, err = jobspec.ParseSize(c.String("memory")); err != nil {
+		return term.Usage("", "models add: --memory must be a size: %v", err)
+	} else if o.memory < 1<<20 {
 		return term.Usage("", "models add: --memory must be a size of at least 1MiB, such as 2GiB")
 	}
 	return nil

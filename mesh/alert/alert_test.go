@@ -245,7 +245,7 @@ func TestEachChannelReceivesAlertOnce(t *testing.T) {
 func TestParseRejectsInvalidConfig(t *testing.T) {
 	for text, want := range map[string]string{"": "no channel", "desktpo: true": "line 1: unknown key desktpo",
 		"kinds: [hot]":   "too-hot",
-		"command: ls -l": "a list", "idle-after: 1d": "24h", "budget: much": "budget", "nodes: [x]": "nodes",
+		"command: ls -l": "a list", "idle-after: 1": "1s or 1min", "budget: much": "budget", "nodes: [x]": "nodes",
 		"desktop: true\nidle-after: -1s": "negative",
 		"mail: {server: x}":              "HOST:PORT", `mail: {server: "x:1", to: "a@b\nBcc: c@d"}`: "to:",
 		"webhook: {url: x}": "url", "webhook: {url: 'http://x'}": "secret"} {
@@ -267,4 +267,11 @@ func TestUndeliveredWorkIsReportedTwice(t *testing.T) {
 	h.expect(22 * 24 * hour)
 	h.expect(24*hour, "1 undelivered task")
 	h.expect(24 * hour)
+}
+
+func TestDurationsAreReadAsTyped(t *testing.T) {
+	c, err := Parse([]byte("desktop: true\nidle-after: 2 days\noffline-after:\npayout-every: 1w"))
+	if err != nil || c.IdleAfter != 48*time.Hour || c.OfflineAfter != 5*time.Minute || c.PayoutEvery != 168*time.Hour {
+		t.Errorf("got %+v and %v", c, err)
+	}
 }

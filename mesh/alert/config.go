@@ -18,6 +18,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"idlemesh/ledger/record"
+	"idlemesh/mesh/humanize"
 )
 
 // Kinds of alerts.
@@ -57,31 +58,57 @@ type Config struct {
 	Kinds        []string        `yaml:"kinds"` // empty means all kinds
 	Budget       record.Amount   `yaml:"-"`     // per calendar month; zero means no budget
 	Nodes        []record.NodeID `yaml:"-"`     // other nodes that are expected to be online
-	IdleAfter    time.Duration   `yaml:"idle-after"`
-	OfflineAfter time.Duration   `yaml:"offline-after"`
-	PayoutEvery  time.Duration   `yaml:"payout-every"`
+	IdleAfter    time.Duration   `yaml:"-"`
+	OfflineAfter time.Duration   `yaml:"-"`
+	PayoutEvery  time.Duration   `yaml:"-"`
 }
 
 var unknownKey = regexp.MustCompile(`field (\S+) not found in type .*`)
 
+// A duration is a time.Duration as people write it.
+type duration time.Duration
+
+// UnmarshalYAML parses the duration and adds the line number to any error.
+func (d *duration) UnmarshalYAML(n *yaml.Node) error {
+	parsed, err := humanize.ParseDuration(n.Value)
+	if err != nil {
+		return fmt.Errorf("line %d: %w", n.Line, err)
+	}
+	*d = duration(parsed)
+	return nil
+}
+
 // Parse parses and validates alerts.yaml.
 func Parse(text []byte) (Config, error) {
+	c, err := parse(text)
+	if err != nil {
+		return c, fmt.Errorf("%w%s", err, humanize.YAMLHint(text))
+	}
+	return c, nil
+}
+
+func parse(text []byte) (Config, error) {
 	type settings struct {
 		Config  `yaml:",inline"`
 		Credits string   `yaml:"budget"`
 		Names   []string `yaml:"nodes"`
+		Idle    duration `yaml:"idle-after"`
+		Offline duration `yaml:"offline-after"`
+		Payout  duration `yaml:"payout-every"`
 	}
-	f := settings{Config: Config{IdleAfter: 24 * time.Hour, OfflineAfter: 5 * time.Minute, PayoutEvery: 24 * time.Hour}}
+	f := settings{Idle: duration(24 * time.Hour), Offline: duration(5 * time.Minute), Payout: duration(24 * time.Hour)}
 	d := yaml.NewDecoder(bytes.NewReader(text))
 	d.KnownFields(true)
 	err := d.Decode(&f)
 	if wrong, ok := errors.AsType[*yaml.TypeError](err); ok {
-		plain := strings.NewReplacer("cannot unmarshal !!", "cannot read ", "into time.Duration",
-			"as a time such as 5m or 24h", "into []string", "as a list such as [a, b]")
+		plain := strings.NewReplacer("cannot unmarshal !!", "cannot read ", "into []string", "as a list such as [a, b]")
 		return Config{}, errors.New(plain.Replace(unknownKey.ReplaceAllString(wrong.Errors[0], "unknown key $1")))
 	} else if err != nil && err != io.EOF {
 		return Config{}, err
 	}
+	f.IdleAfter = time.Duration(f.Idle)
+	f.OfflineAfter = time.Duration(f.Offline)
+	f.PayoutEvery = time.Duration(f.Payout)
 	if f.Credits != "" {
 		if f.Budget, err = record.ParseAmount(f.Credits); err != nil {
 			return Config{}, fmt.Errorf("budget: %w", err)

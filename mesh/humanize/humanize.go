@@ -1,4 +1,7 @@
-// Package humanize formats amounts, sizes and durations for people to read.
+// Package humanize formats amounts, sizes and durations for people to read, and parses what they type.
+//
+// Every flag and file uses these parsers for sizes, rates, durations and dates. A parser never guesses: the error for
+// an ambiguous text gives both readings. Callers check the range.
 package humanize
 
 import (

@@ -6,6 +6,8 @@ import (
 	"strings"
 
 	"go.yaml.in/yaml/v3"
+
+	"idlemesh/mesh/humanize"
 )
 
 // A Change holds the common policy settings that an owner can edit without touching the YAML. Empty fields are left
@@ -73,16 +75,20 @@ func parseHours(hours string) (*yaml.Node, error) {
 	if hours = strings.ToLower(hours); hours == "always" {
 		return all, nil
 	}
+	hours = strings.NewReplacer(" – ", "-", "–", "-", " - ", "-", " to ", "-").Replace(hours)
 	for window := range strings.SplitSeq(hours, ";") {
-		words := strings.Fields(strings.ReplaceAll(window, ",", " "))
-		from, until, ok := "00:00", "24:00", len(words) > 0
-		if last := len(words) - 1; ok && strings.ContainsAny(words[last], "0123456789") {
-			from, until, ok = strings.Cut(words[last], "-")
-			words = words[:last]
+		from, until, ok := "00:00", "24:00", strings.Trim(window, ", \t") != ""
+		if i := strings.IndexAny(window, "0123456789"); i >= 0 {
+			from, until, ok = strings.Cut(window[i:], "-")
+			window = window[:i]
 		}
+		words := strings.Fields(strings.ReplaceAll(window, ",", " "))
 		if !ok {
 			return nil, fmt.Errorf("invalid hours %q: want always, or windows such as mon-fri 18:00-08:00; sat,sun",
 				hours)
+		}
+		if strings.HasSuffix(strings.Trim(until, ", "), "m") && !strings.HasSuffix(from, "m") {
+			return nil, fmt.Errorf("invalid hours %q: the start could mean %sam or %[2]spm; write one of these", hours, from)
 		}
 		w, days := &yaml.Node{Kind: yaml.MappingNode, Style: yaml.FlowStyle}, &yaml.Node{Kind: yaml.SequenceNode}
 		for _, d := range words {
@@ -98,13 +104,13 @@ func parseHours(hours string) (*yaml.Node, error) {
 	return all, nil
 }
 
-// fullTime expands times such as 8 or 8:00 to the HH:MM form that the file requires.
+// fullTime writes times such as 8, 8:00 or 8am as HH:MM. In a range such as 18-8, a number is on the 24-hour clock.
 func fullTime(s string) string {
-	if !strings.Contains(s, ":") {
-		s += ":00"
-	}
-	if len(s) == len("8:00") {
-		s = "0" + s
+	s = strings.Trim(s, ", ")
+	for _, text := range []string{s, s + ":00"} {
+		if minute, err := humanize.ParseTimeOfDay(text); err == nil {
+			return fmt.Sprintf("%02d:%02d", minute/60, minute%60)
+		}
 	}
 	return s
 }

@@ -292,7 +292,7 @@ func (t *yamlValue[T]) or(def T) T {
 
 // UnmarshalYAML parses the value and adds the line number to any error.
 func (t *yamlValue[T]) UnmarshalYAML(n *yaml.Node) (err error) {
-	words := []string{n.Value}
+	words := strings.Split(n.Value, ",")
 	switch v := any(&t.v).(type) {
 	case *[7]bool:
 		if n.Kind == yaml.SequenceNode {
@@ -307,7 +307,7 @@ func (t *yamlValue[T]) UnmarshalYAML(n *yaml.Node) (err error) {
 	case **time.Location:
 		*v, err = parseZone(n.Value)
 	case *int:
-		*v, err = parseMinute(n.Value)
+		*v, err = humanize.ParseTimeOfDay(n.Value)
 	case *uint32:
 		*v, err = parseCount(n.Value)
 	case *record.Millis:
@@ -341,17 +341,6 @@ func parseZone(s string) (*time.Location, error) {
 	return zone, nil
 }
 
-func parseMinute(s string) (int, error) {
-	t, err := time.Parse("15:04", s)
-	switch {
-	case s == "24:00":
-		return 24 * 60, nil
-	case err != nil:
-		return 0, fmt.Errorf("invalid time of day %q: use a quoted time such as \"18:00\"", s)
-	}
-	return t.Hour()*60 + t.Minute(), nil
-}
-
 // parseCount parses a non-negative integer. It rejects a value such as 1.5, which the YAML decoder would silently
 // truncate to 1.
 func parseCount(s string) (uint32, error) {
@@ -363,19 +352,30 @@ func parseCount(s string) (uint32, error) {
 }
 
 func parseDuration(s string) (record.Millis, error) {
-	d, err := time.ParseDuration(s)
-	if err != nil || d < 0 || d > 7*24*time.Hour {
+	d, err := humanize.ParseDuration(s)
+	if d < 0 || d > 7*24*time.Hour {
 		return 0, fmt.Errorf("invalid duration %q: use a duration of at most one week, such as 5s, 30m or 2h", s)
 	}
-	return record.Span(d), nil
+	return record.Span(d), err
 }
 
 var dayNames = []string{"sun", "mon", "tue", "wed", "thu", "fri", "sat"}
 
+// dayIndex returns the weekday that has the given name, or at least its first three letters, or -1.
+func dayIndex(name string) int {
+	name = strings.ToLower(strings.TrimSpace(name))
+	for i, short := range dayNames {
+		if strings.HasPrefix(name, short) && strings.HasPrefix(strings.ToLower(time.Weekday(i).String()), name) {
+			return i
+		}
+	}
+	return -1
+}
+
 func parseDays(words []string) (set [7]bool, err error) {
 	for _, w := range words {
-		first, last, isRange := strings.Cut(w, "-")
-		from, to := slices.Index(dayNames, first), slices.Index(dayNames, last)
+		first, last, isRange := strings.Cut(strings.ReplaceAll(w, "–", "-"), "-")
+		from, to := dayIndex(first), dayIndex(last)
 		if !isRange {
 			to = from
 		}

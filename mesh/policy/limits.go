@@ -2,8 +2,6 @@ package policy
 
 import (
 	"fmt"
-	"regexp"
-	"strconv"
 	"time"
 
 	"idlemesh/ledger/record"
@@ -84,36 +82,18 @@ func (f limitsFile) limits() Limits {
 	}
 }
 
-var quantity = regexp.MustCompile(`^(\d{1,6}(?:\.\d{1,6})?) ?(\S+)$`)
-
-// parseQuantity parses a number with one of the given units. It accepts 0 without a unit.
-func parseQuantity(s string, units map[string]float64) (n uint64, ok bool) {
-	if s == "0" {
-		return 0, true
-	}
-	parts := quantity.FindStringSubmatch(s)
-	if parts == nil {
-		return 0, false
-	}
-	number, err := strconv.ParseFloat(parts[1], 64)
-	n = uint64(number * units[parts[2]])
-	return n, err == nil && n > 0
-}
-
 func parseSize(s string) (byteSize, error) {
-	n, ok := parseQuantity(s, map[string]float64{
-		"MiB": 1 << 20, "GiB": 1 << 30, "TiB": 1 << 40, "MB": 1e6, "GB": 1e9, "TB": 1e12,
-	})
-	if !ok || n > 0 && n < minDisk {
+	n, err := humanize.ParseSize(s)
+	if n > 0 && n < minDisk {
 		return 0, fmt.Errorf("invalid size %q: use at least 2GB, such as 20GiB, or 0 for no limit", s)
 	}
-	return byteSize(n), nil
+	return byteSize(n), err
 }
 
 func parseRate(s string) (byteRate, error) {
-	n, ok := parseQuantity(s, map[string]float64{"Mbit/s": 1e6 / 8, "Gbit/s": 1e9 / 8, "MB/s": 1e6, "MiB/s": 1 << 20})
-	if !ok || n > 0 && n < minRate {
+	n, err := humanize.ParseRate(s)
+	if n > 0 && n < minRate {
 		return 0, fmt.Errorf("invalid rate %q: use at least 1Mbit/s, such as 10Mbit/s or 2MB/s, or 0 for no limit", s)
 	}
-	return byteRate(n), nil
+	return byteRate(n), err
 }

@@ -3,6 +3,7 @@ package policy_test
 import (
 	"errors"
 	"math"
+	"reflect"
 	"strings"
 	"testing"
 
@@ -33,6 +34,31 @@ func TestParseLimits(t *testing.T) {
 		if (err == nil) != (says == "") || err != nil && !strings.Contains(err.Error(), says) {
 			t.Errorf("%s: got %v, want %q", text, err, says)
 		}
+	}
+}
+
+func TestSpellingsGiveTheSamePolicy(t *testing.T) {
+	parse := func(text, hours string) policy.Policy {
+		file, errAmend := policy.Amend([]byte(text), policy.Change{Hours: hours})
+		p, err := policy.Parse(file)
+		if err := errors.Join(errAmend, err); err != nil {
+			t.Fatal(err)
+		}
+		return p
+	}
+	want := parse("limits: {disk: 50GiB, upload: 10Mbit/s, download: 10Mbit/s}\nquiet: 24h", "mon-fri 18:00-08:00")
+	const typed = "limits: {disk: 50G, upload: 10Mbps, download: 10 MBit/s}\nquiet: 1 day\n"
+	for _, got := range []policy.Policy{
+		parse(typed, "Monday to Friday 6 pm – 8 am"),
+		parse(typed+"windows: [{days: 'Monday, Tues-Fri', from: 6pm, until: 8:00}]", ""),
+	} {
+		if !reflect.DeepEqual(got, want) {
+			t.Errorf("got %+v, want %+v", got, want)
+		}
+	}
+	_, err := policy.Amend(nil, policy.Change{Hours: "6-11pm"})
+	if err == nil || !strings.Contains(err.Error(), "6am or 6pm") {
+		t.Errorf("6-11pm: got %v, want both readings", err)
 	}
 }
 

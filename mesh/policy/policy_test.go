@@ -84,7 +84,7 @@ func TestParseRefuses(t *testing.T) {
 		"the machine's zone": {"zone: Local\n", "want an IANA name"},
 		"a path as zone":     {"zone: ../../etc/passwd\n", "is not a time zone"},
 		"no day": {
-			"windows: [{days: monday, from: \"18:00\", until: \"08:00\"}]\n", `line 1: invalid days "monday"`,
+			"windows: [{days: month, from: \"18:00\", until: \"08:00\"}]\n", `line 1: invalid days "month"`,
 		},
 		"an empty list of days": {
 			"windows: [{days: [], from: \"18:00\", until: \"08:00\"}]\n", "a window needs at least one day",

@@ -52,11 +52,11 @@ func ParseTerms(value func(name string) string, now time.Time) (x record.Invitat
 	if x.Uses, err = jobspec.Count(get("uses")); err != nil {
 		return x, fmt.Errorf("uses: %w", err)
 	}
-	life, err := jobspec.ParseTime(get("expires"))
+	expiry, err := jobspec.ParseExpiry(get("expires"), now)
 	if err != nil {
 		return x, fmt.Errorf("expires: %w", err)
 	}
-	if x.Expires, x.Note = record.At(now.Add(life)), get("note"); len(x.Note) > 128 || !utf8.ValidString(x.Note) {
+	if x.Expires, x.Note = record.At(expiry), get("note"); len(x.Note) > 128 || !utf8.ValidString(x.Note) {
 		return x, errors.New("note: must be at most 128 bytes of UTF-8")
 	}
 	return x, nil

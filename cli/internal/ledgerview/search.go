@@ -9,8 +9,10 @@ import (
 	"idlemesh/cli/internal/members"
 	"idlemesh/cli/jobspec"
 	"idlemesh/cli/term"
+	"idlemesh/ledger/books"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/client"
+	"idlemesh/mesh/humanize"
 	"idlemesh/mesh/wire"
 )
 
@@ -43,7 +45,7 @@ var Filters = [...]Filter{
 			q.Kind, err = record.ParseEntryType(s)
 			return err
 		}},
-	{"since", "Only entries since `TIME`: RFC 3339, or a duration ago such as 24h",
+	{"since", "Only entries since `TIME`: a date or time in UTC, or a duration ago such as 24h",
 		func(q *wire.QueryRequest, s string) (err error) {
 			q.Since, err = ParseTimeOrAge(s)
 			return err
@@ -67,17 +69,22 @@ func (f Filter) NamesParty() bool {
 	return f.Name == "account" || f.Name == "author" || f.Name == "node"
 }
 
-// ParseTimeOrAge parses an RFC 3339 time, or an age such as 24h, which means 24 hours ago.
+// ParseTimeOrAge parses a time, by default in UTC, or an age such as 24h, which means 24 hours ago.
 func ParseTimeOrAge(s string) (record.Millis, error) {
-	if at, err := time.Parse(time.RFC3339, s); err == nil {
-		return record.At(at), nil
-	}
-	d, err := jobspec.ParseTime(s)
+	at, err := humanize.ParseTime(s, time.Now().UTC(), humanize.Past)
 	if err != nil {
-		return 0, fmt.Errorf("invalid time %q: use a time such as 2026-12-01T08:00:00Z, or a duration ago such as 24h",
-			s)
+		return 0, err
 	}
-	return record.At(time.Now().Add(-d)), nil
+	return record.At(at), nil
+}
+
+// ParseMonth parses a month, and returns its start and that of the next month in UTC.
+func ParseMonth(s string) (since, until record.Millis, err error) {
+	start, err := humanize.ParseMonth(s)
+	if err != nil {
+		return 0, 0, err
+	}
+	return books.Month(start.Format("2006-01"))
 }
 
 // ParseIndex parses the index of a ledger entry.
