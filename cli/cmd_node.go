@@ -22,6 +22,7 @@ import (
 	"idlemesh/cli/nodeweb"
 	"idlemesh/cli/term"
 	"idlemesh/ledger/record"
+	"idlemesh/mesh/humanize"
 	"idlemesh/mesh/identity"
 	"idlemesh/mesh/node"
 	"idlemesh/sandbox"
@@ -146,6 +147,9 @@ func (t commands) nodeRun(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+	if c.Duration("idle") == 0 { // A node that a command has started in the background runs only its owner's jobs.
+		cfg.PauseFile = pauseFile(dir)
+	}
 	stop, err := nodeweb.Start(c, dir, &cfg)
 	if err != nil {
 		return err
@@ -187,13 +191,11 @@ func (t commands) nodeConfig(c *cli.Context) (node.Config, error) {
 	if cfg.Policy, _, err = localnode.ReadPolicy(c); err != nil {
 		return cfg, err
 	}
-	if c.IsSet("quota") {
-		n, err := jobspec.ParseSize(c.String("quota"))
-		if err != nil || n == 0 || n > 1<<50 {
-			return cfg, term.Usage("", "node run: --quota: %q: expected a size such as 20GiB", c.String("quota"))
-		}
-		cfg.Quota = int64(n)
+	quota, err := sizeFlag(c, "quota", 1, 1<<50, "up to 1PiB")
+	if err != nil {
+		return cfg, err
 	}
+	cfg.Quota = int64(quota)
 	if cfg.Hub, err = localnode.ReadHub(c, cfg.Log); err != nil {
 		return cfg, err
 	}
@@ -204,20 +206,14 @@ func (t commands) nodeConfig(c *cli.Context) (node.Config, error) {
 		return cfg, err
 	}
 	cfg.CheckMemory = localnode.OwnMemory()
-	if c.IsSet("cpu-memory") {
-		n, err := jobspec.ParseSize(c.String("cpu-memory"))
-		if err != nil || n < 1<<20 || n > 1<<50 {
-			return cfg, term.Usage("", "node run: --cpu-memory: %q: expected a size such as 8GiB",
-				c.String("cpu-memory"))
-		}
-		cfg.Workers.CPUMemory = n
+	if cfg.Workers.CPUMemory, err = sizeFlag(c, "cpu-memory", 1<<20, 1<<50, "from 1MiB to 1PiB"); err != nil {
+		return cfg, err
 	}
-	taskMemory, err := jobspec.ParseSize(cmp.Or(c.String("task-memory"), "2GiB"))
-	if err != nil || taskMemory < 1<<20 || taskMemory > 4<<30 {
-		return cfg, term.Usage("", "node run: --task-memory: %q: expected a size from 1MiB to 4GiB",
-			c.String("task-memory"))
+	taskMemory, err := sizeFlag(c, "task-memory", 1<<20, 4<<30, "from 1MiB to 4GiB")
+	if err != nil {
+		return cfg, err
 	}
-	cfg.Workers.Memory = taskMemory + sandbox.WorkerOverhead
+	cfg.Workers.Memory = cmp.Or(taskMemory, 2<<30) + sandbox.WorkerOverhead
 	if cfg.SaveEvery, err = durationFlag(c, "snapshot-every", time.Second, time.Hour); err != nil {
 		return cfg, err
 	}
@@ -251,13 +247,31 @@ func raftTimeout(c *cli.Context) (time.Duration, error) {
 	return durationFlag(c, "raft-timeout", minRaftTimeout, maxRaftTimeout)
 }
 
+// sizeFlag returns the value of a flag of node run, or zero if it is empty. The last argument describes the range.
+func sizeFlag(c *cli.Context, name string, least, most uint64, bounds string) (uint64, error) {
+	if c.String(name) == "" {
+		return 0, nil
+	}
+	n, err := humanize.ParseSize(c.String(name))
+	if err != nil {
+		return 0, term.Usage("", "node run: --%s: %v", name, err)
+	}
+	if n < least || n > most {
+		return 0, term.Usage("", "node run: --%s: %q: expected a size %s", name, c.String(name), bounds)
+	}
+	return n, nil
+}
+
 // durationFlag returns the value of a flag of node run, or zero if it is not set.
 func durationFlag(c *cli.Context, name string, least, most time.Duration) (time.Duration, error) {
 	if !c.IsSet(name) {
 		return 0, nil
 	}
-	d, err := time.ParseDuration(c.String(name))
-	if err != nil || d < least || d > most {
+	d, err := humanize.ParseDuration(c.String(name))
+	if err != nil {
+		return 0, term.Usage("", "node run: --%s: %v", name, err)
+	}
+	if d < least || d > most {
 		return 0, term.Usage("", "node run: --%s: %q: expected a duration from %v to %v, such as 2s",
 			name, c.String(name), least, most)
 	}

@@ -3,6 +3,8 @@ package cli
 import (
 	"context"
 	"fmt"
+	"os"
+	"path/filepath"
 
 	"github.com/urfave/cli/v2"
 
@@ -25,8 +27,8 @@ func (t commands) ownerCommands() []*cli.Command {
 	}{
 		{
 			"pause",
-			"Reclaim the devices now; running tasks move to other nodes, and pay you up to their last snapshot, " +
-				"or for all work so far if they have none",
+			"Reclaim the devices until you resume, even after a restart; running tasks move to other nodes, " +
+				"and pay you up to their last snapshot, or for all work so far if they have none",
 			policy.Pause,
 		},
 		{"drain", "Let running tasks finish and accept no new ones", policy.Drain},
@@ -41,12 +43,19 @@ func (t commands) ownerCommands() []*cli.Command {
 	return all
 }
 
+// pauseFile returns the file that exists while the owner has paused the node of a home.
+func pauseFile(home string) string { return filepath.Join(home, "paused") }
+
 func (t commands) sendOwnerCommand(c *cli.Context, w policy.OwnerCommand) error {
 	dir, err := localnode.Home(c)
 	if err != nil {
 		return err
 	}
 	m, base, err := localnode.OwnMesh(dir)
+	if err == nil && w == policy.Sell && os.Remove(pauseFile(dir)) == nil && !localnode.IsLocked(base) {
+		t.State("resumed", "no node is running; it will sell again from its next start")
+		return nil
+	}
 	if err != nil {
 		return err
 	}
@@ -62,6 +71,9 @@ func (t commands) sendOwnerCommand(c *cli.Context, w policy.OwnerCommand) error 
 		})
 	if err != nil {
 		return err
+	}
+	if w == policy.Pause {
+		defer t.Hint("next", "meshctl node resume ends the pause")
 	}
 	return term.Show(t.Terminal, c, o, []term.Column[wire.Offer]{
 		{Head: "device", Cell: func(o wire.Offer) string { return term.Device(o.Device) }},

@@ -150,7 +150,7 @@ func (s supervisor) runOn(ctx context.Context, device string, gpuErr error) (nex
 // switchToGPU waits for a working GPU, drains the tasks that run on the CPU, and returns the GPU.
 func (s supervisor) switchToGPU(ctx context.Context, gpuErr error) string {
 	gpu := s.awaitGPU(ctx, "auto", gpuErr, "selling the CPU until the GPU works")
-	// Do not restart while the node is paused, because the new node would forget the pause.
+	// Do not restart while the node is off the market, because the new node would forget a drain or a cooldown.
 	for ctx.Err() == nil && !s.forSale(ctx) {
 		delay.Sleep(ctx, time.Second)
 	}

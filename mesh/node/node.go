@@ -56,6 +56,8 @@ type Config struct {
 	// Gauge is roughly how long the device benchmark should take. The benchmark runs only if no result is stored. See
 	// provider.Config.
 	Gauge time.Duration
+	// PauseFile is the path of the file that keeps the owner's pause across restarts. Empty means that none does.
+	PauseFile string
 	// Operator identifies an additional key that may pause, drain and resume the provider. The node's own key may
 	// always do so.
 	Operator record.NodeID

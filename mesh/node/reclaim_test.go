@@ -2,6 +2,10 @@ package node_test
 
 import (
 	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -110,6 +114,37 @@ func TestPause(t *testing.T) {
 		paid := interimOf(t, c, job).Voucher.Value.Amount + settled.Price
 		checkBalances(t, m, c, paid, map[*meshtest.Node]record.Amount{one: paid})
 		m.Verify()
+	})
+}
+
+func TestOnlyResumingEndsAPause(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		owner, one := meshtest.NewKey(t), seller(10, 0)
+		one.Config.Operator = owner.ID()
+		one.Config.PauseFile = filepath.Join(t.TempDir(), "paused")
+		m := meshtest.New(t, one)
+		for i, step := range []struct {
+			command policy.OwnerCommand
+			want    string
+		}{{policy.Drain, "free"}, {policy.Pause, "reclaimed"}, {policy.Drain, "reclaimed"}, {policy.Sell, "free"}} {
+			orFatal(m.Client(owner, one).Wish(t.Context(), one.Key.ID(), uint8(step.command)))(t)
+			one.Restart()
+			time.Sleep(5 * time.Second)
+			if o := orFatal(m.Client(owner, one).Status(t.Context(), one.Key.ID()))(t).Offer; o.State != step.want {
+				t.Errorf("step %d: the device is %s after a restart, want %s", i, o.State, step.want)
+			}
+		}
+
+		// A pause that cannot be saved still takes the device back.
+		if err := os.Mkdir(one.Config.PauseFile, 0o700); err != nil {
+			t.Fatal(err)
+		}
+		c := m.Client(owner, one)
+		_, err := c.Wish(t.Context(), one.Key.ID(), uint8(policy.Pause))
+		o := orFatal(c.Status(t.Context(), one.Key.ID()))(t).Offer
+		if o.State != "reclaimed" || !strings.Contains(fmt.Sprint(err), "until the node restarts") {
+			t.Errorf("the device is %s, and the pause gave %v", o.State, err)
+		}
 	})
 }
 

@@ -172,17 +172,13 @@ func (p *Provider) readSensor(d *device) (policy.SensorReading, error) {
 }
 
 // handleCommand applies the owner's sell, drain or pause command. For a pause, it waits until no worker is left.
-// Commands are deliberately forgotten on restart, so that an old pause cannot make the node look broken.
 func (p *Provider) handleCommand(ctx context.Context, _ wire.Caller, q wire.WishRequest) (wire.Offer, error) {
 	command := policy.OwnerCommand(q.Wish)
 	if command > policy.Pause {
 		return wire.Offer{}, wire.Refuse(wire.Invalid,
 			fmt.Sprintf("unknown owner command %d: want pause, drain or resume", q.Wish))
 	}
-	p.mu.Lock()
-	p.owner.command = command
-	p.mu.Unlock()
-	p.reconcile()
+	errRecord := p.setCommand(command)
 	for command == policy.Pause && p.busy() {
 		select {
 		case <-ctx.Done():
@@ -196,6 +192,10 @@ func (p *Provider) handleCommand(ctx context.Context, _ wire.Caller, q wire.Wish
 		}
 	}
 	p.reconcile()
+	if errRecord != nil {
+		return wire.Offer{}, wire.Refuse(wire.Internal,
+			fmt.Sprintf("the command holds only until the node restarts, because it could not be saved: %v", errRecord))
+	}
 	o := p.Offer()
 	if o == nil {
 		return wire.Offer{}, wire.Refuse(wire.Unavailable, "the node has not opened its device yet; try again")

@@ -44,6 +44,9 @@ type Config struct {
 	Post func(context.Context, record.Entry) error
 	// Dir stores state that must survive a restart, such as unsettled receipts. Empty disables persistence.
 	Dir string
+	// PauseFile is the path of a file that exists from the owner's pause until the owner resumes. If it is empty, a
+	// restart ends a pause.
+	PauseFile string
 	// Bench is the path of the file that stores the first device's benchmark. Empty means that it is not stored.
 	Bench string
 	// Gauge is the approximate duration of the start-up benchmark. That benchmark runs when the device first goes on
@@ -89,6 +92,8 @@ type Provider struct {
 	classes    classTable
 	ownership  ownership
 	devices    deviceList // The list is fixed, and mu guards the devices' state.
+
+	commandMu sync.Mutex // keeps Config.PauseFile in the order of the owner's commands; taken before mu
 
 	mu     sync.Mutex      // guards all fields below, because a bid depends on all of them at once
 	runCtx context.Context // parent context of all runs; nil until Run starts
@@ -149,6 +154,7 @@ func New(c Config) (*Provider, error) {
 	for _, d := range p.devices {
 		p.loadDemand(d)
 	}
+	p.restorePause()
 	p.Sell(c.Policy)
 	return p, nil
 }

@@ -1,0 +1,43 @@
+package provider
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"time"
+
+	"idlemesh/mesh/durable"
+	"idlemesh/mesh/policy"
+)
+
+// restorePause pauses a new provider if its owner has paused an earlier one.
+func (p *Provider) restorePause() {
+	info, err := os.Stat(p.cfg.PauseFile)
+	if err != nil {
+		return
+	}
+	p.owner.command = policy.Pause
+	p.cfg.Log.Warn("the node is still paused by its owner, and sells nothing until you run: meshctl node resume",
+		"since", info.ModTime().Format(time.DateTime))
+}
+
+// setCommand applies the owner's command, and then records it for the next start. The command holds even if that
+// fails. A drain leaves the record as it is, because every orderly shutdown drains.
+func (p *Provider) setCommand(command policy.OwnerCommand) error {
+	p.commandMu.Lock()
+	defer p.commandMu.Unlock()
+	p.mu.Lock()
+	p.owner.command = command
+	p.mu.Unlock()
+	p.reconcile()
+	switch {
+	case p.cfg.PauseFile == "" || command == policy.Drain:
+		return nil
+	case command == policy.Pause:
+		return durable.WriteFile(p.cfg.PauseFile, nil)
+	}
+	if err := os.Remove(p.cfg.PauseFile); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return nil
+}
