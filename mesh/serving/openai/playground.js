@@ -59,26 +59,28 @@ async function draft() {
   return urls.length ? [...urls.map(url => ({ type: 'image_url', image_url: { url } })), { type: 'text', text }] : text;
 }
 
+const decode = (base64, type) => new Blob([Uint8Array.from(atob(base64), c => c.charCodeAt(0))], { type });
+
 // A thumbnail is a canvas, because the content security policy allows no data URLs.
-function thumbnail(file) {
-  const canvas = Object.assign(document.createElement('canvas'), { role: 'img', ariaLabel: file.name, width: 160, height: 120 });
-  createImageBitmap(file).then(image => {
+function thumbnail({ name, url }) {
+  const canvas = Object.assign(document.createElement('canvas'), { role: 'img', ariaLabel: name, width: 160, height: 120 });
+  createImageBitmap(decode(url.split(',')[1] ?? '')).then(image => {
     const scale = Math.min(canvas.width / image.width, canvas.height / image.height);
     canvas.getContext('2d').drawImage(image, 0, 0, scale * image.width, scale * image.height);
-  }, () => canvas.replaceWith(file.name));
+  }, () => canvas.replaceWith(name));
   return canvas;
 }
 
 // A generated image is a canvas for the same reason. Its link saves the file itself, which holds the prompt and the settings.
 async function figure({ b64_json, seed }, prompt, facts) {
-  const file = new Blob([Uint8Array.from(atob(b64_json), c => c.charCodeAt(0))], { type: 'image/png' });
+  const file = decode(b64_json, 'image/png');
   const image = await createImageBitmap(file);
   const make = (tag, properties) => Object.assign(document.createElement(tag), properties);
   const canvas = make('canvas', { role: 'img', ariaLabel: prompt, width: image.width, height: image.height });
   canvas.getContext('2d').drawImage(image, 0, 0);
   const caption = make('figcaption', { className: 'muted', textContent: [`Seed ${seed}`, ...facts, ''].join(' · ') });
   caption.append(make('a', { href: URL.createObjectURL(file), download: `image-${seed}.png`, textContent: 'Save' }));
-  const result = make('figure');
+  const result = make('figure', { saved: { figure: [{ b64_json, seed }, prompt, facts] } });
   result.append(canvas, caption);
   return result;
 }
@@ -134,8 +136,35 @@ class Pane {
     for (const figure of ['.first', '.speed', '.cost']) this.show(figure, '–');
   }
 
+  // The snapshot method returns the chat as data for restore. An element with images carries its own data.
+  snapshot(withImages) {
+    const lines = [...this.chat.children].map(line => line.saved ?? { className: line.className, text: line.dataset.text ?? line.textContent });
+    const figures = ['.first', '.speed', '.cost'].map(selector => [selector, $(selector, this.root).textContent]);
+    const state = { model: this.select.value || this.restoredModel, lines, figures, messages: this.messages, cost: this.cost, lastImage: this.lastImage };
+    if (withImages) return state;
+    const lost = { className: 'muted', text: 'An image was too large to keep across the reload.' };
+    state.lines = lines.flatMap(({ figure, images, ...line }) => figure ? [lost] : images ? [line, lost] : [line]);
+    state.messages = this.messages.map(m => Array.isArray(m.content) ? { ...m, content: m.content.at(-1).text } : m);
+    return state;
+  }
+
+  async restore({ model, lines, figures, messages, cost, lastImage }) {
+    Object.assign(this, { restoredModel: model, messages, cost, lastImage });
+    for (const [selector, text] of figures) this.show(selector, text);
+    for (const line of lines) {
+      if (line.figure) this.chat.append(await figure(...line.figure));
+      else if (line.images) this.sayWithImages(line.text, line.images);
+      else if (line.className !== 'assistant') this.say(line.className, line.text);
+      else {
+        const reply = this.say('assistant', '');
+        reply.dataset.text = line.text;
+        this.render(reply);
+      }
+    }
+  }
+
   list(preferred) {
-    const chosen = this.select.value || preferred?.id;
+    const chosen = this.select.value || this.restoredModel || preferred?.id;
     const offer = m => m.image ? 'images' : `≈ ${credits(m.credits_per_million_tokens)}/M tokens`;
     this.select.replaceChildren(...models.map(m => new Option(`${m.id} · ${offer(m)}`, m.id, false, m.id === chosen)));
     this.describe();
@@ -197,11 +226,16 @@ class Pane {
     return p;
   }
 
+  sayWithImages(text, images) {
+    const line = Object.assign(this.say('user', ''), { saved: { className: 'user', text, images } });
+    line.append(...images.map(thumbnail), document.createElement('br'), text);
+  }
+
   // The ask method returns a promise that resolves to true if the model replied.
   async ask(content, files, signal) {
     if (this.model.image) return this.generateImage(content, signal);
     const question = { role: 'user', content };
-    if (files.length) this.say('user', '').append(...files.map(thumbnail), document.createElement('br'), content.at(-1).text);
+    if (files.length) this.sayWithImages(content.at(-1).text, files.map(({ name }, i) => ({ name, url: content[i].image_url.url })));
     else this.say('user', content);
     const p = this.say('muted', this.model.replicas ? 'Waiting for the first token…' : 'Loading the model…');
     this.chat.ariaBusy = $('.snippet', this.root).hidden = true;
@@ -320,6 +354,39 @@ async function load() {
   $('#send').disabled = !models.length;
 }
 
+// The chats and the settings stay in the tab's session storage, which a reload keeps. The API key is never stored.
+const storageKey = `playground${location.search}`; // A link to another model starts its own chat.
+const savedFields = ['message', 'system', 'temperature', 'tokens', 'size', 'steps', 'guidance', 'seed', 'negative'];
+
+// Nothing is saved during a reply, so a reload then puts its question back into the message box.
+function save() {
+  if (running) return;
+  const fields = savedFields.map(id => [id, $(`#${id}`).value]);
+  for (const withImages of [true, false]) {
+    try {
+      sessionStorage.removeItem(storageKey);
+      sessionStorage.setItem(storageKey, JSON.stringify({ fields, compare: $('#compare').checked, chats: panes.map(pane => pane.snapshot(withImages)) }));
+      return;
+    } catch { /* The storage is full or disabled. */ }
+  }
+}
+
+async function restore() {
+  try {
+    const saved = JSON.parse(sessionStorage.getItem(storageKey));
+    if (!saved) return;
+    $('#compare').checked = saved.compare;
+    $('#compare').onchange();
+    for (const [id, value] of saved.fields) {
+      if (id === 'size') $('#size').add(new Option(value)); // The models' sizes are not known yet.
+      $(`#${id}`).value = value;
+    }
+    await Promise.all(panes.map((pane, i) => pane.restore(saved.chats[i])));
+  } catch { // The storage is disabled, or holds something else.
+    panes.forEach(pane => pane.clear());
+  }
+}
+
 function run(controller) {
   running = controller;
   $('#send').hidden = $('#clear').disabled = Boolean(running);
@@ -331,6 +398,7 @@ $('#ask').onsubmit = async event => {
   event.preventDefault();
   const text = $('#message').value, files = [...$('#images').files];
   if (running || !text.trim() && !files.length || !models.length) return;
+  save();
   run(new AbortController());
   const content = await draft();
   $('#message').value = $('#images').value = '';
@@ -338,6 +406,7 @@ $('#ask').onsubmit = async event => {
   if (!answered.includes(true)) $('#message').value ||= text;
   await load();
   run(undefined);
+  save();
 };
 $('#ask').addEventListener('invalid', () => { $('#settings').open = true; }, true);
 $('#message').onkeydown = event => {
@@ -347,10 +416,12 @@ $('#message').onkeydown = event => {
 };
 $('#login').onsubmit = event => { event.preventDefault(); load().then(() => $('#message').focus()); };
 $('#stop').onclick = () => running?.abort();
-$('#clear').onclick = () => panes.forEach(pane => pane.clear());
+$('#clear').onclick = () => { panes.forEach(pane => pane.clear()); save(); };
 $('#compare').onchange = () => { panes[1].root.hidden = !$('#compare').checked; offerSettings(); };
 document.onkeydown = event => { if (event.key === 'Escape') running?.abort(); };
 
 $('#compare').onchange();
+await restore();
+addEventListener('pagehide', save);
 if (keyed) $('#key').focus();
 else load();

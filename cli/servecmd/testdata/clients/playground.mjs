@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict';
 import { execSync } from 'node:child_process';
 import { chromium } from 'playwright-core';
+import { reload } from './reload.mjs';
 
 const { OPENAI_BASE_URL: base, OPENAI_API_KEY: key, SCREENSHOTS: dir } = process.env;
 const run = (command, input) => execSync(command, { input, env: { ...process.env, IDLEMESH_API_KEY: key }, stdio: 'pipe' }).toString();
@@ -29,6 +30,13 @@ await page.getByPlaceholder('Message').fill(question);
 await page.keyboard.press('Enter');
 await page.locator('#send').waitFor();
 
+// A reload keeps both chats and the settings, on which the snippets below depend. It does not keep the key.
+const shown = () => page.locator('.chat, dd').allInnerTexts();
+const before = await shown();
+await reload(page, key);
+assert.deepEqual(await shown(), before);
+assert(!key || !(await page.evaluate(() => JSON.stringify([sessionStorage, localStorage]))).includes(key));
+
 assert.deepEqual(await page.locator('.user').allTextContents(), [question, question]);
 const answers = await page.locator('.assistant').evaluateAll(all => all.map(reply => reply.dataset.text));
 assert.equal(answers.filter(Boolean).length, 2);
@@ -55,6 +63,8 @@ assert.deepEqual(errors, []);
 
 // A chat that outgrows the context loses its oldest messages. The browser logs the request that was too long.
 await page.getByRole('button', { name: 'New chat' }).click();
+await reload(page, key);
+assert.equal(await page.locator('.chat > *').count(), 0);
 const trimmed = page.getByText('oldest messages are left out');
 for (let turn = 0; !await trimmed.count(); turn++) {
   assert(turn < 50, 'the chat was never trimmed');

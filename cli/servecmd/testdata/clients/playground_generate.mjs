@@ -3,6 +3,7 @@ import assert from 'node:assert/strict';
 import { execSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { chromium } from 'playwright-core';
+import { reload } from './reload.mjs';
 
 const { OPENAI_BASE_URL: base, OPENAI_API_KEY: key, SCREENSHOTS: dir } = process.env;
 const [prompt, file] = process.argv.slice(2);
@@ -29,6 +30,8 @@ await page.getByLabel('Steps').fill('3');
 await page.getByLabel('Seed').fill('5');
 assert.equal(await page.getByLabel('Temperature').isVisible(), false);
 await send(prompt);
+await reload(page, key);
+await page.getByText('Settings').click();
 
 assert.equal(await page.getByRole('img', { name: prompt }).count(), 1);
 assert.match(await page.locator('figcaption').innerText(), /^Seed 5 · [\d.]+ µcr · [\d.]+ m?s · Save$/);

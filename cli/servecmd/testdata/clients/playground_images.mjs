@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict';
 import { execSync } from 'node:child_process';
 import { chromium } from 'playwright-core';
+import { reload } from './reload.mjs';
 
 const { OPENAI_BASE_URL: base, OPENAI_API_KEY: key, SCREENSHOTS: dir } = process.env;
 const [file, question, answer] = process.argv.slice(2);
@@ -23,9 +24,16 @@ await page.getByLabel('Images').setInputFiles(file);
 await page.getByPlaceholder('Message').fill(question);
 await page.keyboard.press('Enter');
 await page.locator('#send').waitFor();
+await reload(page, key);
 
 if (dir) await page.screenshot({ path: `${dir}/image.png`, fullPage: true, caret: 'initial' });
 assert.deepEqual(await page.locator('.assistant').evaluateAll(all => all.map(reply => reply.dataset.text)), [answer]);
 assert.equal(await page.locator('.user').getByRole('img').count(), 1);
+
+// If the images exceed the browser's storage, the text is still kept.
+await page.evaluate(() => { document.querySelector('.user').saved.images[0].url += 'A'.repeat(12e6); });
+await reload(page, key);
+await page.getByText('too large to keep').waitFor();
+assert.deepEqual(await page.locator('.user').allTextContents(), [question]);
 assert.deepEqual(errors, []);
 await browser.close();
