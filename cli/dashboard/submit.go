@@ -32,7 +32,7 @@ func (d *Dashboard) submit(w http.ResponseWriter, r *http.Request, cl *client.Cl
 	defer r.MultipartForm.RemoveAll()
 	job, err := readJob(r)
 	if err == nil {
-		err = jobspec.FitModel(r.Context(), cl, &job.Request)
+		err = job.Fit(r.Context(), cl)
 	}
 	if err != nil {
 		return err
@@ -54,6 +54,12 @@ func (d *Dashboard) submit(w http.ResponseWriter, r *http.Request, cl *client.Cl
 // this machine.
 func readJob(r *http.Request) (*jobspec.Options, error) {
 	settings := []jobspec.Setting{{Option: "module", Text: term.StdinName}}
+	if name := r.FormValue("bundled"); name != "" {
+		if _, ok := formModules()[name]; !ok {
+			return nil, term.Usage("meshctl submit --help", "the form offers no module named %q", name)
+		}
+		settings[0] = jobspec.BundledModule(name)
+	}
 	for _, option := range []string{"arg", "label", "shards", "tier", "max-total", "max-price", "min-vram"} {
 		for line := range strings.Lines(r.FormValue(option)) {
 			if line = strings.TrimSpace(line); line != "" {
@@ -65,22 +71,58 @@ func readJob(r *http.Request) (*jobspec.Options, error) {
 	if err != nil {
 		return nil, err
 	}
-	module, header, err := r.FormFile("module")
-	if err != nil {
-		return nil, term.Usage("meshctl new", "a module is required: choose a .wasm file")
+	if err := loadModule(r, job); err != nil {
+		return nil, err
 	}
-	defer module.Close()
-	if err := jobspec.LoadModule(r.Context(), term.Terminal{In: module}, job); err != nil {
-		return nil, term.Usage("", "%s", strings.Replace(err.Error(), "stdin", header.Filename, 1))
-	}
-	job.Name = cmp.Or(strings.TrimSpace(r.FormValue("name")), header.Filename)
-	for _, f := range r.MultipartForm.File["input"] {
-		if slices.ContainsFunc(job.Inputs, func(in client.Input) bool { return in.Name == f.Filename }) {
-			return nil, term.Usage("", "two inputs are named %q", f.Filename)
+	job.Name = cmp.Or(strings.TrimSpace(r.FormValue("name")), job.Name)
+	names := r.MultipartForm.Value["input-name"]
+	for i, f := range r.MultipartForm.File["input"] {
+		name := f.Filename
+		if i < len(names) {
+			name = cmp.Or(strings.TrimSpace(names[i]), name)
+		}
+		if name == "." || name == ".." || strings.Contains(name, "/") {
+			return nil, term.Usage("", "invalid input name %q: use a file name without a directory", name)
+		}
+		if slices.ContainsFunc(job.Inputs, func(in client.Input) bool { return in.Name == name }) {
+			return nil, term.Usage("", "two inputs are named %q", name)
 		}
 		job.Inputs = append(job.Inputs, client.Input{
-			Name: f.Filename, Open: func() (io.ReadCloser, error) { return f.Open() },
+			Name: name, Open: func() (io.ReadCloser, error) { return f.Open() },
 		})
 	}
 	return job, nil
+}
+
+// loadModule loads the bundled module that the form has chosen, or else the uploaded one.
+func loadModule(r *http.Request, job *jobspec.Options) error {
+	if job.Source.Text != term.StdinName {
+		return jobspec.LoadModule(r.Context(), term.Terminal{Err: io.Discard}, job)
+	}
+	module, header, err := r.FormFile("module")
+	if err != nil {
+		return term.Usage("meshctl new", "a module is required: choose a .wasm file or a bundled module")
+	}
+	defer module.Close()
+	if err := jobspec.LoadModule(r.Context(), term.Terminal{In: module}, job); err != nil {
+		return term.Usage("", "%s", strings.Replace(err.Error(), "stdin", header.Filename, 1))
+	}
+	job.Name = header.Filename
+	return nil
+}
+
+// formModules describes the bundled modules that the form can run, by name. The others are services, or need a
+// directory or the quote of `meshctl submit`.
+func formModules() map[string]string {
+	return map[string]string{
+		"arrays":   "array computations",
+		"digits":   "train a classifier of digits",
+		"eigen":    "an eigenvalue computation",
+		"finetune": "fine-tune /in/model on /in/data",
+		"generate": "generate text with /in/model",
+		"hello":    "print a greeting",
+		"primes":   "count primes",
+		"sweep":    "a parameter sweep over several tasks",
+		"train":    "train a small language model on /in/text",
+	}
 }

@@ -95,11 +95,19 @@ func ModuleForms() string {
 		"or a bundled module (" + strings.Join(bundled.Names(), ", ") + ")"
 }
 
+// BundledModule returns the setting that selects one of the bundled modules, even if a local file has its name.
+func BundledModule(name string) Setting {
+	return Setting{Option: "module", Text: name, onlyBundled: true}
+}
+
 // isBundled reports whether the setting names a bundled module. A file of that name takes precedence, and so does a
 // directory of source code. A directory of data, such as train, does not.
 func (s Setting) isBundled() bool {
 	if !bundled.Has(s.Text) {
 		return false
+	}
+	if s.onlyBundled {
+		return true
 	}
 	path := resolvePath(s.dir, s.Text)
 	if isDir(path) {

@@ -26,6 +26,8 @@ type Setting struct {
 	Text   string
 	Where  string // origin, for error messages
 	dir    string // base for relative paths
+	// If onlyBundled is true, the module is never a local file.
+	onlyBundled bool
 }
 
 // The key method returns the KEY of a KEY=VALUE setting, or "" for other settings. Settings with different keys do
@@ -171,9 +173,10 @@ var Known = [...]option{
 	},
 	{Name: "max-rtt", Usage: "Maximum round-trip `TIME` between the gateway and the node, such as 50ms", set: setRTT},
 	{
-		Name:  "min-reliability",
-		Usage: "Require a node that finished at least this `FRACTION` of its recent tasks, such as 0.9",
-		set:   setReliability,
+		Name: "min-reliability",
+		Usage: "Require a reliability of `SCORE`, a cautious estimate of the share of tasks that a node finishes: " +
+			"without a loss, 0.78 takes 10 tasks and 0.9 takes 25",
+		set: setReliability,
 	},
 	{Name: "badge", Usage: "Require a node with at least this `BADGE`: verified, silver or gold", set: setBadge},
 	{Name: "isolation", Usage: "Require at least this isolation `GRADE`: standard or strict", set: setIsolation},
