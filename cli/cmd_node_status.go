@@ -354,7 +354,10 @@ func localNodeColumns() []term.Column[nodeView] {
 			if i < 0 {
 				return ""
 			}
-			return term.Reliability(v.Nodes[i].Q)
+			if v.Nodes[i].Q == 0 {
+				return term.Reliability(0)
+			}
+			return term.Reliability(v.Nodes[i].Q) + ", a cautious estimate that starts at 0 and rises with each finished task"
 		}},
 		resourceColumn("disk"), resourceColumn("upload"), resourceColumn("download"), resourceColumn("threads"),
 		{Head: "up", Cell: of(func(s wire.StatusReply) string { return term.Stamp(s.Since).Age() })},

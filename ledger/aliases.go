@@ -9,6 +9,18 @@ import (
 	"idlemesh/ledger/record"
 )
 
+// signers returns the IDs that a filter on a role matches. An account stands for all its keys. A key stands only for
+// itself, so that what a stolen key has signed can be listed.
+func (l *Ledger) signers(r pebble.Reader, party record.NodeID) ([]record.NodeID, error) {
+	if party == (record.NodeID{}) {
+		return nil, nil
+	}
+	if of, err := account.AccountOf(l.viewOf(r), party); err != nil || of != party {
+		return []record.NodeID{party}, err
+	}
+	return l.aliases(r, party)
+}
+
 // aliases returns the IDs under which a party's history is stored: its account, and then each key that the account
 // has had. A registered account needs all of them, because its jobs are indexed under the key that signed them, while
 // its balances are stored under the account.

@@ -54,6 +54,17 @@ func TestQueryFollowsAnAccountThroughItsKeys(t *testing.T) {
 			}
 		}
 	}
+	for q, want := range map[ledger.Query]int{
+		{Author: id, Kind: record.TypeRegister}:                  1,
+		{Author: public(first).ID(), Kind: record.TypeRegister}:  1,
+		{Author: public(second).ID(), Kind: record.TypeRegister}: 0,
+		{Node: other.Account(), Kind: record.TypeSettle}:         2,
+		{Node: id, Kind: record.TypeSettle}:                      0,
+	} {
+		if got := len(rows(t, l, q)); got != want {
+			t.Errorf("%+v: got %d entries, want %d", q, got, want)
+		}
+	}
 	if got := must(l.Accounts(id, 1)); len(got) != 1 || got[0].Balance.Free() != record.Credit {
 		t.Errorf("before the registration: got %+v, want the key's deposit", got)
 	}

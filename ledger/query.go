@@ -21,8 +21,8 @@ type Query struct {
 	// Account selects the entries that changed this party's balances, and reports the changes in Row.Moves. A
 	// registered account and all its keys, past and present, are one party.
 	Account record.NodeID
-	Author  record.NodeID // the entry's signer
-	Node    record.NodeID // the provider of the entry's lease
+	Author  record.NodeID // the entry's signer, or its account
+	Node    record.NodeID // the provider of the entry's lease, or its account
 	Job     record.Ref
 	Lease   record.Ref
 	Hash    record.Ref // hash of the signed entry
@@ -67,7 +67,11 @@ func (l *Ledger) Query(ctx context.Context, q Query) iter.Seq2[Row, error] {
 			size = min(size, q.Size)
 		}
 		s := search{q: q, r: snap, size: size, view: l.viewOf(snap)}
-		if s.aliases, err = l.aliases(snap, q.Account); err != nil {
+		var errAccount, errAuthor, errNode error
+		s.aliases, errAccount = l.aliases(snap, q.Account)
+		s.authors, errAuthor = l.signers(snap, q.Author)
+		s.sellers, errNode = l.signers(snap, q.Node)
+		if err := cmp.Or(errAccount, errAuthor, errNode); err != nil {
 			yield(Row{}, l.guard.checkRead(err))
 			return
 		}
@@ -179,6 +183,8 @@ type search struct {
 	r       pebble.Reader
 	size    uint64
 	aliases []record.NodeID // of q.Account
+	authors []record.NodeID // of q.Author
+	sellers []record.NodeID // of q.Node
 
 	cache   bucketCache
 	history *pebble.Iterator // iterator over balance lists, created on first use
@@ -197,14 +203,14 @@ func (s *search) filters() (out []filter) {
 	}
 	add(q.Lease != record.Ref{}, keyLease, q.Lease[:])
 	add(q.Job != record.Ref{}, keyJob, q.Job[:])
-	add(q.Node != record.NodeID{}, keyNode, q.Node[:])
-	add(q.Author != record.NodeID{}, keyNode, q.Author[:])
-	var party filter
-	for _, id := range s.aliases {
-		party = append(party, key(keyNode, id[:]))
-	}
-	if party != nil {
-		out = append(out, party)
+	for _, ids := range [...][]record.NodeID{s.sellers, s.authors, s.aliases} {
+		var party filter
+		for _, id := range ids {
+			party = append(party, key(keyNode, id[:]))
+		}
+		if party != nil {
+			out = append(out, party)
+		}
 	}
 	add(q.Kind != 0, keyKind, []byte{byte(q.Kind >> 8), byte(q.Kind)})
 	return out
@@ -309,12 +315,11 @@ func (s *search) row(index uint64, others []filter) (row Row, matches bool, err 
 			return row, false, err
 		}
 	}
-	for _, want := range [...]account.Party{
-		{ID: s.q.Node, Role: account.Seller}, {ID: s.q.Author, Role: account.Author},
-	} {
-		if ok, err := s.hasRole(want, index); err != nil || !ok {
-			return row, false, err
-		}
+	if ok, err := s.hasRole(s.sellers, account.Seller, index); err != nil || !ok {
+		return row, false, err
+	}
+	if ok, err := s.hasRole(s.authors, account.Author, index); err != nil || !ok {
+		return row, false, err
 	}
 	row.Index = index
 	leaf, raw, err := s.leaf(index)
@@ -397,13 +402,14 @@ func (s *search) jobOf(e record.Entry) (record.Ref, error) {
 	return record.Ref{}, nil
 }
 
-// hasRole reports whether the party has the wanted role in the entry at index. A zero party matches every entry.
-func (s *search) hasRole(want account.Party, index uint64) (bool, error) {
-	if want.ID == (record.NodeID{}) {
-		return true, nil
+// hasRole reports whether one of the IDs has the wanted role in the entry at index. An empty list matches every entry.
+func (s *search) hasRole(ids []record.NodeID, want account.Role, index uint64) (bool, error) {
+	for _, id := range ids {
+		if role, err := s.role(id, index); err != nil || role&want != 0 {
+			return err == nil, err
+		}
 	}
-	role, err := s.role(want.ID, index)
-	return role&want.Role != 0, err
+	return len(ids) == 0, nil
 }
 
 // An Account is an account's balance at one moment.

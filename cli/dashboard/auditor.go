@@ -42,8 +42,9 @@ func searchValue(r *http.Request, flag string) string {
 }
 
 type entriesView struct {
-	Entries []ledgerview.EntryView
-	Older   string
+	Entries        []ledgerview.EntryView
+	Older          string
+	WhyEmpty, Note string
 }
 
 func entries(r *http.Request, cl *client.Client) (_ any, err error) {
@@ -54,7 +55,10 @@ func entries(r *http.Request, cl *client.Client) (_ any, err error) {
 		return entriesView{Entries: []ledgerview.EntryView{e}}, err
 	}
 	var v entriesView
-	v.Entries, err = ledgerview.Search(r.Context(), cl, q, func(flag string) string { return searchValue(r, flag) })
+	kind, _ := record.ParseEntryType(searchValue(r, "type")) // Search reports an invalid type.
+	v.Note = ledgerview.TypeNote(kind)
+	v.Entries, v.WhyEmpty, err = ledgerview.Search(r.Context(), cl, q,
+		func(flag string) string { return searchValue(r, flag) })
 	if len(v.Entries) == pageRows && v.Entries[pageRows-1].Index > 0 {
 		next := r.URL.Query()
 		next.Set("before", fmt.Sprint(v.Entries[pageRows-1].Index))
@@ -80,7 +84,7 @@ func balances(r *http.Request, cl *client.Client) (any, error) {
 		return nil, err
 	}
 	b, err := cl.Balance(r.Context(), id)
-	return balancesView{b, id}, err
+	return balancesView{b, b.Account}, err
 }
 
 func sendStatement(w http.ResponseWriter, r *http.Request, cl *client.Client) error {

@@ -12,6 +12,7 @@ import (
 	"strings"
 	"time"
 
+	"idlemesh/cli/internal/ledgerview"
 	"idlemesh/cli/localnode"
 	"idlemesh/cli/term"
 	"idlemesh/ledger/record"
@@ -132,7 +133,12 @@ func (d *Dashboard) estimate(r *http.Request, cl *client.Client) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+	tenants, err := ledgerview.TenantKeys(r.Context(), cl, p.saved.Tenants, *market.Value)
+	if err != nil {
+		return nil, err
+	}
 	paid := func(p policy.Policy) record.Amount {
+		p.Tenants = tenants
 		seller := earnings.Seller{Node: id, Device: offer.Device, Policy: p, Tiered: level >= record.LevelBilling}
 		return seller.Estimate(*market.Value, cl.Mesh().Value.Params, time.Now(), days).Total.Paid
 	}

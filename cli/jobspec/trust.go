@@ -77,6 +77,23 @@ func (d *Options) resolveProviders(ctx context.Context, cl *client.Client) error
 			t.Providers = append(t.Providers, id)
 		}
 	}
+	if len(d.providerPrefixes) == 0 {
+		return nil
+	}
+	return addAccounts(ctx, cl, d.trust())
+}
+
+// addAccounts lists the account of each registered key too, because the market knows an owner only by its account.
+func addAccounts(ctx context.Context, cl *client.Client, t *record.Trust) error {
+	accounts, err := cl.Accounts(ctx, t.Providers...)
+	if err != nil {
+		return err
+	}
+	for _, id := range t.Providers {
+		if !slices.Contains(t.Providers, accounts[id]) && len(t.Providers) < record.MaxProviders {
+			t.Providers = append(t.Providers, accounts[id])
+		}
+	}
 	return nil
 }
 

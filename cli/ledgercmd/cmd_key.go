@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"slices"
 
 	"github.com/urfave/cli/v2"
 
@@ -45,6 +46,8 @@ type keyView struct {
 	Short   string `json:"short"`
 	Public  string `json:"public_key"`
 	File    string `json:"file"`
+	// KeyID differs from Account once the key is registered. A node is known by its key's ID.
+	KeyID string `json:"key_id"`
 }
 
 func (t Commands) key(c *cli.Context, create bool) error {
@@ -70,16 +73,30 @@ func (t Commands) key(c *cli.Context, create bool) error {
 	if err != nil {
 		return err
 	}
-	return term.Show(t.Terminal, c, keyView{k.ID().String(), k.ID().Short(), k.PublicKey().String(), path},
-		[]term.Column[keyView]{
-			{Head: "account", Cell: func(v keyView) string { return v.Account }},
-			{Head: "short", Cell: func(v keyView) string { return v.Short }},
-			{Head: "public key", Cell: func(v keyView) string { return v.Public }},
-			{Head: "file", Cell: func(v keyView) string { return v.File }},
-		})
+	account := k.ID()
+	onlyNodeID := c.Bool("node") && c.String("output") == "name"
+	if !create && !onlyNodeID {
+		if account, err = localnode.AccountOf(c.Context, dir, k.ID()); err != nil && term.ForPeople(c) {
+			t.State("note", "the ledger cannot be read now, so the key's ID stands for its account")
+		}
+	}
+	v := keyView{account.String(), account.Short(), k.PublicKey().String(), path, k.ID().String()}
+	ids := []term.Column[keyView]{{Head: "account", Cell: func(v keyView) string { return v.Account }}}
+	keyID := func(v keyView) string { return v.KeyID }
+	if c.Bool("node") {
+		v.Short = k.ID().Short()
+		ids = slices.Insert(ids, 0, term.Column[keyView]{Head: "node", Cell: keyID})
+	} else if account != k.ID() {
+		ids = append(ids, term.Column[keyView]{Head: "key ID", Cell: keyID})
+	}
+	return term.Show(t.Terminal, c, v, slices.Concat(ids[:1], []term.Column[keyView]{
+		{Head: "short", Cell: func(v keyView) string { return v.Short }},
+		{Head: "public key", Cell: func(v keyView) string { return v.Public }},
+		{Head: "file", Cell: func(v keyView) string { return v.File }},
+	}, ids[1:]))
 }
 
-// keyChanges returns the commands that register, rotate and revoke an account's keys.
+// keyChanges// keyChanges returns the commands that register, rotate and revoke an account's keys.
 func (t Commands) keyChanges() []*cli.Command {
 	recovery := &cli.StringFlag{Name: "recovery", Usage: "Sign with the recovery key in `FILE`"}
 	return []*cli.Command{

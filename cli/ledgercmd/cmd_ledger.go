@@ -30,7 +30,8 @@ func (t Commands) LedgerCommand() *cli.Command {
 				Name: "query", Usage: "List ledger entries", Flags: queryFlags(),
 				Description: "meshctl ledger query --limit 20 --reverse\n" +
 					"meshctl ledger query --job j-5wq2k7rn -o json\n" +
-					"meshctl ledger query --type settle --since 24h\n" +
+					"meshctl ledger query --job j-5wq2k7rn --type attestation\n" +
+					"meshctl ledger query --type settle --since 24h   # the payouts for tasks\n" +
 					"meshctl ledger query --account $(meshctl key show -o name) --follow",
 				Action: term.NoOperands(t.ledgerQuery),
 			},
@@ -82,8 +83,8 @@ func (t Commands) LedgerCommand() *cli.Command {
 			},
 			{
 				Name: "trace", Usage: "Trace a payout back to its job and verify each step",
-				ArgsUsage: "PAYOUT", Flags: dirFlags(),
-				Description: "meshctl ledger trace 42\nmeshctl ledger trace 42 -o json",
+				ArgsUsage: "PAYOUT|JOB", Flags: dirFlags(),
+				Description: "meshctl ledger trace 42\nmeshctl ledger trace j-5wq2k7rn\nmeshctl ledger trace 42 -o json",
 				Action:      term.WithOperands(1, 1, t.ledgerTrace),
 			},
 			t.verifyCommand(),
@@ -145,11 +146,52 @@ func (t Commands) ledgerQuery(c *cli.Context) error {
 				return err
 			}
 		}
+		t.noteType(c, q.Kind)
 		if q.Follow {
 			return t.printRows(ctx, c, src, src.Query(ctx, q), true)
 		}
-		return t.printRows(ctx, c, src, ledgerview.Pages(ctx, src, q), false)
+		return t.printMatches(ctx, c, src, q)
 	})
+}
+
+// printMatches prints the entries that match q. If a table stays empty, it says which filters are the cause.
+func (t Commands) printMatches(ctx context.Context, c *cli.Context, src ledgerview.Source, q wire.QueryRequest) error {
+	isEmpty := true
+	rows := func(yield func(wire.Row, error) bool) {
+		for row, err := range ledgerview.Matches(ctx, src, q) {
+			isEmpty = false
+			if !yield(row, err) {
+				return
+			}
+		}
+	}
+	if err := t.printRows(ctx, c, src, rows, false); err != nil || !isEmpty || !term.ForPeople(c) {
+		return err
+	}
+	if why := ledgerview.WhyEmpty(ctx, src, q, func(name string) string { return typedFlag(c, name) }); why != "" {
+		t.State("empty", why)
+	}
+	return nil
+}
+
+// noteType explains a type that is often mistaken for settle, and gives the same query for settle entries.
+func (t Commands) noteType(c *cli.Context, kind record.EntryType) {
+	note := ledgerview.TypeNote(kind)
+	if note == "" || !term.ForPeople(c) && kind != record.TypePayout {
+		return
+	}
+	command := "meshctl ledger query --type settle"
+	for _, f := range c.Command.Flags {
+		if f, ok := f.(*cli.StringFlag); ok && f.Name != "type" && c.IsSet(f.Name) {
+			command += " " + typedFlag(c, f.Name)
+		}
+	}
+	t.State("note", note)
+	t.State("see", command)
+}
+
+func typedFlag(c *cli.Context, name string) string {
+	return "--" + name + " " + term.ShellWord(c.String(name))
 }
 
 // readQuery parses the flags of `ledger query`. It returns the ID prefix of --job separately, because resolving it

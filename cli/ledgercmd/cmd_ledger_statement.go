@@ -224,7 +224,7 @@ func (t Commands) ledgerReport(c *cli.Context) error {
 			if err != nil {
 				return err
 			}
-			for _, m := range books.Months(p, s.Opening, s.Lines) {
+			for _, m := range books.Months(s.Party, s.Opening, s.Lines) {
 				rows = append(rows, sumView(m))
 			}
 		}

@@ -4,10 +4,12 @@ import (
 	"context"
 	"fmt"
 	"math"
+	"strings"
 
 	"github.com/urfave/cli/v2"
 
 	"idlemesh/cli/internal/ledgerview"
+	"idlemesh/cli/jobspec"
 	"idlemesh/cli/term"
 	"idlemesh/ledger/account"
 	"idlemesh/ledger/record"
@@ -67,11 +69,23 @@ func (tr *tracer) find(ctx context.Context, what string, q wire.QueryRequest) (u
 }
 
 func (t Commands) ledgerTrace(c *cli.Context, args []string) error {
-	q, err := payoutQuery(args[0])
+	var q wire.QueryRequest
+	var job string
+	var err error
+	if strings.HasPrefix(args[0], "j-") {
+		job, err = jobspec.JobPrefix(args[0])
+	} else {
+		q, err = payoutQuery(args[0])
+	}
 	if err != nil {
 		return err
 	}
 	return t.readLog(c, func(ctx context.Context, src ledgerview.Source) error {
+		if job != "" {
+			if q, err = onlyPayout(ctx, src, job); err != nil {
+				return err
+			}
+		}
 		tr := &tracer{src: src}
 		if err := tr.run(ctx, q); err != nil {
 			return err
@@ -86,6 +100,30 @@ func (t Commands) ledgerTrace(c *cli.Context, args []string) error {
 	})
 }
 
+// onlyPayout builds the query for the payout of the job with an ID prefix. It fails unless the job has exactly one.
+func onlyPayout(ctx context.Context, src ledgerview.Source, prefix string) (q wire.QueryRequest, err error) {
+	q = wire.QueryRequest{Kind: record.TypeSettle, Limit: 2}
+	if q.Job, err = resolveJob(ctx, src, prefix); err != nil {
+		return q, err
+	}
+	count, id := 0, q.Job.JobID()
+	for _, err := range src.Query(ctx, q) {
+		if err != nil {
+			return q, err
+		}
+		count++
+	}
+	switch count {
+	case 0:
+		return q, &term.Refusal{Status: 5, Text: "ledger trace: no task of " + id + " has been paid",
+			Next: "meshctl ledger query --job " + id}
+	case 1:
+		return q, nil
+	}
+	return q, term.Usage("meshctl ledger query --type settle --job "+id,
+		"ledger trace: %s has several payouts; give the index of one", id)
+}
+
 // payoutQuery builds the query for a payout given by its index, its entry's hash or its lease.
 func payoutQuery(s string) (wire.QueryRequest, error) {
 	if r, err := record.ParseRef(s); err == nil {
@@ -94,7 +132,7 @@ func payoutQuery(s string) (wire.QueryRequest, error) {
 	n, err := ledgerview.ParseIndex(s)
 	if err != nil {
 		return wire.QueryRequest{}, term.Usage("meshctl ledger query --type settle",
-			"ledger trace: invalid payout %q: use the index or hash of a settle entry, or a lease", s)
+			"ledger trace: invalid payout %q: use the index or hash of a settle entry, a lease or a job", s)
 	}
 	return wire.QueryRequest{From: n, Size: n + 1}, nil
 }

@@ -29,7 +29,8 @@ type Replay = ledgerview.Replay
 func Search(
 	ctx context.Context, cl *client.Client, q wire.QueryRequest, value func(flag string) string,
 ) ([]ledgerview.EntryView, error) {
-	return ledgerview.Search(ctx, cl, q, value)
+	entries, _, err := ledgerview.Search(ctx, cl, q, value)
+	return entries, err
 }
 
 // Deprecated: Use [ledgerview.StatementOf].

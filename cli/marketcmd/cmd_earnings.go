@@ -116,6 +116,9 @@ func (t Commands) readEarnings(c *cli.Context, node record.NodeID) (v earningsVi
 		if err != nil {
 			return err
 		}
+		if seller.Policy.Tenants, err = ledgerview.TenantKeys(ctx, cl, seller.Policy.Tenants, all); err != nil {
+			return err
+		}
 		seller.Tiered = level >= record.LevelBilling
 		if seller.Device, err = deviceOf(ctx, cl, node, own); err == nil {
 			v.WithPolicy = new(seller.Estimate(all, cl.Mesh().Value.Params, now, days))
@@ -193,7 +196,8 @@ func (v earningsView) summary() string {
 	var b strings.Builder
 	say := func(label, format string, a ...any) { fmt.Fprintf(&b, "\n%-13s%s", label, fmt.Sprintf(format, a...)) }
 	if u := v.Use; u.Offered > 0 {
-		say("sold", "%s of %s offered · fill %.0f %%", humanize.Span(u.Sold), humanize.Span(u.Offered), 100*u.Fill())
+		say("sold", "tasks ran for %s of the %s on offer · on average %.0f %% of the slots were busy",
+			humanize.Span(u.Sold), humanize.Span(u.Offered), 100*u.Fill())
 		say("electricity", "%s", electricityText(u, v.Total.Paid))
 	}
 	median, longest, late := v.HandBackTimes()

@@ -48,6 +48,11 @@ func (c *Client) Names(ctx context.Context, ids ...record.NodeID) (map[record.No
 	return names, err
 }
 
+// Accounts returns the account of each ID. An account and an unregistered key map to themselves.
+func (c *Client) Accounts(ctx context.Context, ids ...record.NodeID) (map[record.NodeID]record.NodeID, error) {
+	return wire.ReadAccounts(ctx, c.keepers, ids)
+}
+
 // Owner returns the account that receives a node's earnings, or zero if the node has no owner.
 func (c *Client) Owner(ctx context.Context, node record.NodeID) (record.NodeID, error) {
 	return factOf[record.NodeID](ctx, c, wire.FactsRequest{Kind: account.FactOwner, Accounts: true}, node)

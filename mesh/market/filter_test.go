@@ -185,6 +185,7 @@ func TestReliability(t *testing.T) {
 		"one good":            {Reputation{Good: ppm}, 269_830},
 		"one bad":             {Reputation{Bad: ppm}, 0},
 		"ten good":            {Reputation{Good: 10 * ppm}, 787_033},
+		"25 good":             {Reputation{Good: 25 * ppm}, 902_331}, // The help of --min-reliability cites it.
 		"200 good":            {Reputation{Good: 200 * ppm}, 986_650},
 		"90 of a hundred":     {Reputation{Good: 90 * ppm, Bad: 10 * ppm}, 839_638},
 		"counts at their cap": {Reputation{Good: maxLeaseWeight, Bad: maxLeaseWeight}, 499_418},

@@ -57,6 +57,7 @@ func (p *Provider) bidFor(
 	if !p.ledger.MayHire(ctx, gateway, q.Job) {
 		return wire.BidReply{}, wire.Refuse(wire.Denied, "bid: the job's tenant chose another gateway")
 	}
+	p.resolveTenant(ctx, q.Job.By())
 	if err := p.admit(q.Job, now); err != nil {
 		return wire.BidReply{}, wire.Refuse(wire.Denied, err.Error())
 	}
@@ -74,7 +75,7 @@ func (p *Provider) admit(job record.Signed[record.Job], now record.Millis) (refu
 	}
 	accept := 0
 	for _, d := range p.devices {
-		if err := d.policy.Admit(job.By(), job.Value, now); err != nil {
+		if err := d.policy.Admit(p.listedAs(d.policy.Tenants, job.By()), job.Value, now); err != nil {
 			refusal = err
 		} else if accept++; accept == job.Value.Needs.DeviceCount() {
 			return nil
@@ -233,7 +234,7 @@ func (p *Provider) draftLocked(
 			return draft{}, errors.New("the device is being benchmarked")
 		case u != forBooker && d.info.Backend != "cpu" && d.spare() < min(job.Value.Needs.VRAM, d.info.VRAM):
 			return draft{}, memoryInUse(job.Value.Needs.VRAM, d.spare())
-		case u == forSale && d.policy.Admit(job.By(), job.Value, now) != nil:
+		case u == forSale && d.policy.Admit(p.listedAs(d.policy.Tenants, job.By()), job.Value, now) != nil:
 			return draft{}, errors.New("the device's policy rejects the job")
 		case i == 0 || info.Rate(ask) > b.Device.Rate(b.Ask):
 			b.Device, b.Ask, b.Nonce = info, ask, record.BidNonce(d.index, set, 0)

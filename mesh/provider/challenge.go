@@ -155,13 +155,26 @@ func (p *Provider) runChallenge(ctx context.Context, d *device, r *challengeRun)
 		cancel()
 		<-finished
 	}
-	d.log.Debug("challenge ended", "memory", r.Spec.Keep, "rows", r.Spec.Rows, "why", r.cause())
+	r.logEnd(d)
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	d.interrupt, d.challenges.running = nil, nil
 	delete(p.slots.active, &r.memory)
 	if p.slots.advertisedFull {
 		p.advertiser.advertiseSoon()
+	}
+}
+
+// logEnd tells the owner why the device was busy. The manual calls a challenge a device test.
+func (r *challengeRun) logEnd(d *device) {
+	test := "a gateway's test of the device's speed"
+	if r.Spec.Keep {
+		test = "a gateway's test of the device's memory"
+	}
+	if why := r.cause(); errors.Is(why, errChallengeOver) {
+		d.log.Debug(test+" has finished", "result", "see meshctl market badge")
+	} else {
+		d.log.Debug(test+" has stopped early", "why", why)
 	}
 }
 

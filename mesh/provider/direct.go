@@ -50,11 +50,12 @@ func (n directNode) Go(f func(context.Context)) bool {
 }
 
 // Serves implements direct.Node.
-func (n directNode) Serves(tenant record.NodeID) bool {
+func (n directNode) Serves(ctx context.Context, tenant record.NodeID) bool {
+	n.p.resolveTenant(ctx, tenant)
 	n.p.mu.Lock()
 	defer n.p.mu.Unlock()
 	tenants := n.p.policy.Tenants
-	return len(tenants) == 0 || slices.Contains(tenants, tenant)
+	return len(tenants) == 0 || slices.Contains(tenants, n.p.listedAs(tenants, tenant))
 }
 
 // A directLease is a lease as a direct.Lease.

@@ -115,6 +115,7 @@ func (p *Provider) claim(ctx context.Context, c wire.Caller, q wire.Solicitation
 
 // tender returns signed terms for a reservation, or the reason why the node offers none.
 func (p *Provider) tender(ctx context.Context, c wire.Caller, q wire.TenderRequest) (wire.Vacancy, error) {
+	p.resolveTenant(ctx, q.Tenant)
 	r, err := p.terms(q)
 	if err != nil {
 		return wire.Vacancy{Why: err.Error()}, nil
@@ -135,7 +136,8 @@ func (p *Provider) terms(q wire.TenderRequest) (record.Reservation, error) {
 	if q.Window.From < now-tenderTTL || q.Window.Until > now+account.BookAhead || p.runCtx == nil {
 		return record.Reservation{}, errors.New("can only be booked from now to 30 days ahead")
 	}
-	r, err := d.policy.Tender(q.Tenant, q.Window)
+	r, err := d.policy.Tender(p.listedAs(d.policy.Tenants, q.Tenant), q.Window)
+	r.Tenant = q.Tenant
 	switch {
 	case err != nil:
 		return r, err

@@ -15,6 +15,8 @@ import (
 	"sync"
 	"time"
 
+	lru "github.com/hashicorp/golang-lru/v2"
+
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/blob"
 	"idlemesh/mesh/identity"
@@ -91,6 +93,7 @@ type Provider struct {
 	leases     leaseTable
 	classes    classTable
 	ownership  ownership
+	aliases    *lru.Cache[record.NodeID, tenantAliases]
 	devices    deviceList // The list is fixed, and mu guards the devices' state.
 
 	commandMu sync.Mutex // keeps Config.PauseFile in the order of the owner's commands; taken before mu
@@ -141,6 +144,7 @@ func New(c Config) (*Provider, error) {
 		slots: slots{reserved: map[record.Ref]slotReservation{}, active: map[*allotment]bool{},
 			recomputing: map[*allotment]context.CancelFunc{}},
 	}
+	p.aliases, _ = lru.New[record.NodeID, tenantAliases](maxAliased) // It fails only for a size below 1.
 	if p.erasures, err = p.openErasures(); err != nil {
 		return nil, errors.Join(fmt.Errorf("provider: %w", err), j.Close())
 	}
@@ -169,6 +173,7 @@ func (p *Provider) Sell(s policy.Policy) {
 	p.mu.Lock()
 	resized := p.policy.Limits.Threads != s.Limits.Threads
 	p.policy = s
+	p.aliases.Purge()
 	for _, d := range p.devices {
 		d.setPolicy(s)
 		if resized {

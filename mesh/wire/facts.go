@@ -1,8 +1,10 @@
 package wire
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"slices"
 
 	"idlemesh/ledger/account"
 	"idlemesh/ledger/record"
@@ -32,6 +34,30 @@ type FactsRequest struct {
 // A FactsReply holds the encoding of each requested fact, which is empty if the fact does not exist.
 type FactsReply struct {
 	Values [][]byte `cbor:"1,keyasint"`
+}
+
+// ReadAccounts returns the account of each ID. An account and an unregistered key map to themselves, and so does every
+// ID if the keepers are too old to be asked.
+func ReadAccounts(ctx context.Context, k *Keepers, ids []record.NodeID) (map[record.NodeID]record.NodeID, error) {
+	accounts := map[record.NodeID]record.NodeID{}
+	var distinct []record.Ref
+	for _, id := range ids {
+		if _, ok := accounts[id]; !ok {
+			accounts[id] = id
+			distinct = append(distinct, record.Ref(id))
+		}
+	}
+	for page := range slices.Chunk(distinct, MaxFacts) {
+		keys, err := ReadFacts[account.KeyState](ctx, k, FactsRequest{Kind: account.FactKey, Of: page})
+		if err != nil && !IsUnknownRPC(err) {
+			return nil, err
+		}
+		for i, key := range keys {
+			id := record.NodeID(page[i])
+			accounts[id] = cmp.Or(key.Account, id)
+		}
+	}
+	return accounts, nil
 }
 
 // ReadFacts returns the requested facts in order. A fact that does not exist is the zero value of T.

@@ -120,6 +120,23 @@ assert.equal(first.url(), second.url());
 assert.match(await (await post({ 'max-total': 'lots' })).text(), /max-total.*lots/);
 assert.match(await (await post({ module: { name: 'a.txt', mimeType: 'text/plain', buffer: Buffer.from('text') } })).text(), /a\.txt/);
 
+assert.match(await (await post({ bundled: wasm })).text(), /offers no module/);
+
+await page.goto('/tenant');
+await page.locator('[name=bundled]').selectOption('generate');
+assert(await page.locator('[name=module]').isHidden());
+await page.locator('[name=input]').setInputFiles(model);
+await page.getByLabel(/^Mount /).fill('model');
+await inspect('tenant-bundled');
+await page.locator('[name=bundled]').selectOption('hello');
+await press('Submit');
+await sees('h1', 'hello');
+await sees('#results pre', /hello/i);
+const renamed = name => post({ input: { name: 'other', mimeType: 'text/plain', buffer: Buffer.from('renamed') }, 'input-name': name });
+assert.match(await (await renamed('a/b')).text(), /invalid input name/);
+await page.goto((await renamed('note.txt')).url());
+await sees('#results pre', 'read renamed');
+
 await submit({ name: '=1+1', arg: markup });
 await sees('#log', 'still here: ' + markup);
 await sees('#curves figcaption', /^loss [\d.]+validation loss/);
@@ -184,6 +201,9 @@ await sees('#totals', 'Yes. The mint has issued 100.000000 cr');
 assert.match(read(await saved(() => press('Download'))), /deposit.*100\.000000/);
 await inspect('auditor');
 await page.getByLabel('ID or index').fill('j-' + job.split('/').at(-1).slice(0, 8));
+await page.getByLabel('Kind').selectOption('payout');
+await press('Search');
+await sees('#entries', /No entry matches type payout\..*tasks have the type settle/s);
 await page.getByLabel('Kind').selectOption('settle');
 await press('Search');
 await page.waitForURL(/settle/);

@@ -9,6 +9,7 @@ import (
 	"idlemesh/cli/internal/members"
 	"idlemesh/cli/term"
 	"idlemesh/ledger/record"
+	"idlemesh/ledger/sales"
 	"idlemesh/mesh/client"
 )
 
@@ -83,4 +84,29 @@ func FindParty(
 	}
 	return id, &term.Refusal{Status: 5, Next: "give more of the ID",
 		Text: fmt.Sprintf("%s is ambiguous: it matches %s and %s", prefix, found[0], found[1])}
+}
+
+// TenantKeys extends a policy's list of tenants by the keys with which their accounts have bought any of the sales.
+func TenantKeys(
+	ctx context.Context, cl *client.Client, listed []record.NodeID, sold []sales.Sale,
+) ([]record.NodeID, error) {
+	if len(listed) == 0 {
+		return nil, nil
+	}
+	ids := slices.Clone(listed)
+	for _, sale := range sold {
+		ids = append(ids, sale.Tenant)
+	}
+	accounts, err := cl.Accounts(ctx, ids...)
+	isListed := map[record.NodeID]bool{}
+	for _, id := range listed {
+		isListed[accounts[id]] = true
+	}
+	var keys []record.NodeID
+	for id, account := range accounts {
+		if isListed[account] {
+			keys = append(keys, id)
+		}
+	}
+	return keys, err
 }

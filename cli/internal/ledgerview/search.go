@@ -27,7 +27,7 @@ var Filters = [...]Filter{
 	{"account", "Only entries that change the balance of `ACCOUNT`", func(q *wire.QueryRequest, s string) error {
 		return q.Account.UnmarshalText([]byte(s))
 	}},
-	{"author", "Only entries signed by `NODE`", func(q *wire.QueryRequest, s string) error {
+	{"author", "Only entries signed by the key or account `ID`", func(q *wire.QueryRequest, s string) error {
 		return q.Author.UnmarshalText([]byte(s))
 	}},
 	{"node", "Only entries about the leases and benchmarks of the provider `NODE`",
@@ -40,9 +40,9 @@ var Filters = [...]Filter{
 	{"hash", "Only the entry with the hash `REF`", func(q *wire.QueryRequest, s string) error {
 		return q.Hash.UnmarshalText([]byte(s))
 	}},
-	{"type", "Only entries of `TYPE`, such as deposit, job, lease, settle, cancel, transfer or withdraw",
+	{"type", "Only entries of `TYPE`, such as job, lease, settle (a task's payout), attestation or withdraw",
 		func(q *wire.QueryRequest, s string) (err error) {
-			q.Kind, err = record.ParseEntryType(s)
+			q.Kind, err = parseType(s)
 			return err
 		}},
 	{"since", "Only entries since `TIME`: a date or time in UTC, or a duration ago such as 24h",
@@ -97,47 +97,51 @@ func ParseIndex(s string) (uint64, error) {
 }
 
 // Search returns the newest entries that match the filters of `ledger query`. It returns at most q.Limit entries, and
-// only considers indexes below q.Size. The value callback returns the value of a filter flag.
+// only considers indexes below q.Size. The value callback returns the value of a filter flag. If nothing matches,
+// the second result says why.
 func Search(
 	ctx context.Context, cl *client.Client, q wire.QueryRequest, value func(flag string) string,
-) (found []EntryView, _ error) {
+) (found []EntryView, whyEmpty string, _ error) {
 	q.Reverse = true
 	for _, f := range Filters {
 		if s := value(f.Name); s != "" && f.Name != "limit" {
 			if f.NamesParty() {
 				id, err := FindParty(ctx, cl, s, members.Kind(f.Name == "node"), cl.ID())
 				if err != nil {
-					return nil, err
+					return nil, "", err
 				}
 				s = id.String()
 			}
 			if err := f.Set(&q, s); err != nil {
-				return nil, term.Usage("", "%s: %v", f.Name, err)
+				return nil, "", term.Usage("", "%s: %v", f.Name, err)
 			}
 		}
 	}
 	if s := value("job"); s != "" {
 		prefix, err := jobspec.JobPrefix(s)
 		if err != nil {
-			return nil, err
+			return nil, "", err
 		}
 		if q.Job, err = record.ParseRef(prefix); err != nil { // A prefix may match any tenant's job.
 			q.Job, err = jobspec.FindJobIn(Pages(ctx, cl, wire.QueryRequest{Kind: record.TypeJob}), prefix)
 		}
 		if err != nil {
-			return nil, err
+			return nil, "", err
 		}
 	}
 	viewer := NewViewer(cl)
-	for row, err := range Pages(ctx, cl, q) {
+	for row, err := range Matches(ctx, cl, q) {
 		if err != nil {
-			return nil, err
+			return nil, "", err
 		}
 		v, err := viewer.View(ctx, row)
 		if err != nil {
-			return nil, err
+			return nil, "", err
 		}
 		found = append(found, v)
 	}
-	return found, nil
+	if len(found) == 0 && q.Size == 0 {
+		whyEmpty = WhyEmpty(ctx, cl, q, func(flag string) string { return flag + " " + value(flag) })
+	}
+	return found, whyEmpty, nil
 }

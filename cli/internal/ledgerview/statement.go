@@ -17,6 +17,11 @@ import (
 func StatementOf(
 	ctx context.Context, src Source, party record.NodeID, since, until record.Millis,
 ) (*books.Statement, error) {
+	current, err := src.BalanceAt(ctx, party, 0)
+	if err != nil {
+		return nil, err
+	}
+	party = current.Account // The party may be given by one of its keys.
 	s := books.NewStatement(party, since, until)
 	size, err := heightAt(ctx, src, until)
 	if err != nil || size == 0 {

@@ -44,7 +44,7 @@ type Node interface {
 	// Go runs f in a goroutine that the provider waits for. It returns false if the provider is shutting down.
 	Go(f func(context.Context)) bool
 	// Serves reports whether the owner's policy admits a tenant.
-	Serves(tenant record.NodeID) bool
+	Serves(ctx context.Context, tenant record.NodeID) bool
 }
 
 // A Lease is one run of a task.

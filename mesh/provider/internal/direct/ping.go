@@ -46,8 +46,8 @@ func RegisterPings(m *wire.Mux, node Node, c Config) {
 
 // allow grants a tenant some pings, and returns this node's addresses. It punches only the address that the gateway
 // observed, so a tenant without a lease cannot aim packets at a third party.
-func (t *pingTable) allow(_ context.Context, c wire.Caller, q wire.AllowPingRequest) (wire.Candidates, error) {
-	if !t.node.Serves(q.Tenant) {
+func (t *pingTable) allow(ctx context.Context, c wire.Caller, q wire.AllowPingRequest) (wire.Candidates, error) {
+	if !t.node.Serves(ctx, q.Tenant) {
 		return wire.Candidates{}, wire.Refuse(wire.Denied, "the provider does not serve this account")
 	}
 	if !t.introductions.Allow() {
