@@ -128,6 +128,7 @@ func TestOnlyResumingEndsAPause(t *testing.T) {
 			want    string
 		}{{policy.Drain, "free"}, {policy.Pause, "reclaimed"}, {policy.Drain, "reclaimed"}, {policy.Sell, "free"}} {
 			orFatal(m.Client(owner, one).Wish(t.Context(), one.Key.ID(), uint8(step.command)))(t)
+			one.Crash()
 			one.Restart()
 			time.Sleep(5 * time.Second)
 			if o := orFatal(m.Client(owner, one).Status(t.Context(), one.Key.ID()))(t).Offer; o.State != step.want {
