@@ -94,6 +94,7 @@ func (d *Options) estimate(j *job.Job, shapes []int, problems *problemList) {
 	problems.add("", d.reserveTraining(outputs, j.Count()))
 	if d.Exchange != nil { // Every rank gets all tensors.
 		d.Exchange.Bytes += outputs.tensors / uint64(max(d.Exchange.Steps, 1))
+		d.Exchanged = uint64(d.Exchange.Steps) * d.Exchange.Bytes
 	}
 	if !d.Fixed {
 		d.DeviceMemory = 0

@@ -18,13 +18,3 @@ func TestQuoteSaysWhatGoesUnchecked(t *testing.T) {
 		}
 	}
 }
-
-func TestGradientsBeyondTheQuotaCannotBeVerified(t *testing.T) {
-	for steps, refused := range map[int]bool{10: false, 11: true} {
-		v := forecastView{Checks: wholeChecks, Room: 100}
-		v.checkGradients(&Exchange{Steps: steps, Bytes: 10}, true)
-		if (v.Refusal != nil) != refused || (v.Checks == noChecks) != refused {
-			t.Errorf("%d steps: %+v", steps, v)
-		}
-	}
-}

@@ -107,18 +107,11 @@ func (t Commands) DryRunWork(
 
 // DryRunPlan is like DryRun, and also prints what a plan knows. A refusal in the plan's forecast is not an error.
 func (t Commands) DryRunPlan(ctx context.Context, c *cli.Context, cl *client.Client, r client.Request, p Plan) error {
-	q, err := cl.Quote(ctx, r)
+	m, err := readMarket(ctx, cl, r, p.Forecast)
 	if err != nil {
 		return err
 	}
-	offers, err := cl.Offers(ctx, r)
-	if err != nil {
-		return err
-	}
-	tiers, err := cl.Outlook(ctx, r)
-	if err != nil {
-		return err
-	}
+	q, offers, tiers := m.quote, m.offers, m.tiers
 	rent, err := quoteRent(ctx, cl, r, q, offers)
 	if err != nil {
 		return err
@@ -137,7 +130,6 @@ func (t Commands) DryRunPlan(ctx context.Context, c *cli.Context, cl *client.Cli
 		}
 		v.refuse(supply.refusal(r.Shards))
 		if p.Work != nil && p.Work.Exchange != nil {
-			v.checkGradients(p.Work.Exchange, r.Verify)
 			v.addExchange(p.Work, offers, supply, r.Shards)
 		}
 	}

@@ -59,17 +59,6 @@ func (s poolSupply) refusal(ranks uint32) error {
 		Text: fmt.Sprintf("the job trains on %d devices, but the mesh has only %d that fit", ranks, s.devices)}
 }
 
-// checkGradients quotes a run as unchecked if the gateway could not keep the messages that its checks need.
-func (v *forecastView) checkGradients(e *Exchange, verify bool) {
-	if v.Checks == noChecks || v.Room == 0 || uint64(e.Steps)*e.Bytes <= v.Room {
-		return
-	}
-	v.Checks, v.ChecksReason = noChecks, "the gateway has no room to keep the gradients that the devices exchange"
-	if verify {
-		v.refuse(wire.CheckableReply{No: true, Why: v.ChecksReason}.VerifyError())
-	}
-}
-
 // addExchange makes a quote's duration that of ranks that all run at once, and wait for each other's gradients.
 func (v *forecastView) addExchange(w *Work, offers []wire.NodeOffer, s poolSupply, ranks uint32) {
 	together := w.duration(offers, 1)

@@ -11,7 +11,7 @@ import (
 )
 
 // askCheckable asks a gateway whether some machine could check a request's tasks. The request's features must have been
-// chosen. Below record.LevelDelivery every job counts as checkable.
+// chosen. Below record.LevelDelivery only the room for its messages is examined.
 func (c *Client) askCheckable(
 	ctx context.Context, r Request, body record.Body, wait bool,
 ) (rep wire.CheckableReply, _ error) {
@@ -19,25 +19,35 @@ func (c *Client) askCheckable(
 	if err != nil || quote.Terms.Check == record.Unchecked {
 		return rep, err
 	}
+	if r.Exchanged > 0 {
+		storage, err := wire.CallAny(ctx, c.picker, ids, wire.Preflight, preflightRequest(quote, body, false))
+		if err != nil && !wire.IsUnknownRPC(err) {
+			return rep, err
+		}
+		if storage.Room > 0 && r.Exchanged > storage.Room {
+			const why = "the gateway has no room to keep the gradients that the devices exchange"
+			return wire.CheckableReply{No: true, Why: why}, nil
+		}
+	}
 	if level, err := c.Level(ctx); err != nil || level < record.LevelDelivery {
 		return rep, err
 	}
 	// An inexact trace holds the results, so a provider's word would not verify it.
 	gatewayOnly := r.Overflow < 0 || r.Verify && asksForInexactMath(r.Args)
-	q := wire.CheckableRequest{Job: wire.PreflightRequest{Quote: quote, Wait: wait}, GatewayOnly: gatewayOnly}
-	for _, b := range body.Blobs() {
-		q.Job.Blobs = append(q.Job.Blobs, record.Blob{Ref: b.Ref, Size: b.Size})
-	}
+	q := wire.CheckableRequest{Job: preflightRequest(quote, body, wait), GatewayOnly: gatewayOnly}
 	return wire.CallAny(ctx, c.picker, ids, wire.Checkable, q)
 }
 
 func (r Request) declaresSize() bool {
-	return wire.DeclaresSize(record.Job{Needs: r.Needs, Limits: r.Limits})
+	return r.Exchanged > 0 || wire.DeclaresSize(record.Job{Needs: r.Needs, Limits: r.Limits})
 }
 
 // chooseChecks opts a request out of checks that no machine could make, so that its provider's pay does not wait for
 // them. It refuses such a request if it has Verify.
 func (c *Client) chooseChecks(ctx context.Context, r *Request, body record.Body) error {
+	if !r.Verify { // The gateway may keep more messages than it can promise, and a free check need not be certain.
+		r.Exchanged = 0
+	}
 	if r.uncheckable || !r.declaresSize() {
 		return nil
 	}

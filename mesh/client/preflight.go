@@ -5,8 +5,12 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"sync"
+
+	"golang.org/x/sync/errgroup"
 
 	"idlemesh/ledger/record"
+	"idlemesh/mesh/market"
 	"idlemesh/mesh/wire"
 )
 
@@ -31,6 +35,8 @@ type Forecast struct {
 	CheckNote string
 	// Inexact is set if the job may use a device or kernels whose results differ from a CPU's. It then has no parts.
 	Inexact bool
+
+	body *record.Body // for Client.Declines
 }
 
 // Forecast hashes the request's inputs and asks whether the job would be accepted. Nothing is uploaded or charged.
@@ -45,6 +51,7 @@ func (c *Client) Forecast(ctx context.Context, r Request) (f Forecast, _ error) 
 	err := c.withBlobs(ctx, r, func(up *uploader, body record.Body) (err error) {
 		f, err = c.forecast(ctx, r, body, false)
 		if err == nil {
+			f.body = &body
 			f.Fetch = min(up.forecastFetch(ctx, r), f.Upload)
 			f.Upload -= f.Fetch
 			err = c.forecastChecks(ctx, r, body, &f)
@@ -62,9 +69,8 @@ func (c *Client) forecast(ctx context.Context, r Request, body record.Body, wait
 	if err != nil {
 		return f, err
 	}
-	q := wire.PreflightRequest{Quote: quote, Wait: wait}
-	for _, b := range body.Blobs() {
-		q.Blobs = append(q.Blobs, record.Blob{Ref: b.Ref, Size: b.Size})
+	q := preflightRequest(quote, body, wait)
+	for _, b := range q.Blobs {
 		f.Upload += b.Size
 	}
 	rep, err := wire.CallAny(ctx, c.picker, ids, wire.Preflight, q)
@@ -81,6 +87,52 @@ func (c *Client) forecast(ctx context.Context, r Request, body record.Body, wait
 	}
 	f.Refusal = cmp.Or(c.checkBalance(ctx, quote.Terms.MaxTotal), f.Refusal)
 	return f, nil
+}
+
+// preflightRequest leaves out the keys of the blobs.
+func preflightRequest(quote wire.QuoteRequest, body record.Body, wait bool) wire.PreflightRequest {
+	q := wire.PreflightRequest{Quote: quote, Wait: wait}
+	for _, b := range body.Blobs() {
+		q.Blobs = append(q.Blobs, record.Blob{Ref: b.Ref, Size: b.Size})
+	}
+	return q
+}
+
+// Declines returns the reason of each node whose offer fits a request, but whose owner's limits would keep it from
+// bidding. Adverts do not show these limits. The forecast must be that of the same request.
+func (c *Client) Declines(
+	ctx context.Context, r Request, f Forecast, offers []wire.NodeOffer,
+) (map[record.NodeID]string, error) {
+	const maxConcurrent = 8
+	ids, quote, err := c.quoteRequest(ctx, r)
+	if err != nil || f.body == nil {
+		return nil, err
+	}
+	var mu sync.Mutex
+	reasons, asked := map[record.NodeID]string{}, map[record.NodeID]bool{}
+	var asking errgroup.Group
+	asking.SetLimit(maxConcurrent)
+	for _, o := range offers {
+		if asked[o.Node] || slices.ContainsFunc(o.Why, market.IsLasting) {
+			continue
+		}
+		asked[o.Node] = true
+		asking.Go(func() error {
+			q := preflightRequest(quote, *f.body, false)
+			q.Quote.Terms.Needs.Node = o.Node
+			rep, err := wire.CallAny(ctx, c.picker, ids, wire.Preflight, q)
+			if reason, declines := rep.OwnersLimit(); declines {
+				mu.Lock()
+				defer mu.Unlock()
+				reasons[o.Node] = reason
+			}
+			return err
+		})
+	}
+	if err := asking.Wait(); err != nil && !wire.IsUnknownRPC(err) {
+		return nil, err
+	}
+	return reasons, nil
 }
 
 // fitsElsewhere reports whether a gateway other than the first has a provider for the job, and so could be handed it.

@@ -55,6 +55,9 @@ type Request struct {
 	// Elastic makes a pool with Retries replace a lost task while the others wait. The module must then handle
 	// guest.ErrPoolChanged, and rank 0 has the job's result. The tasks may run on separate devices of one node.
 	Elastic bool
+	// Exchanged is the number of bytes that each task of an elastic pool will receive from the others, if that is known.
+	// Unless the account's storage quota has room for them, the job is quoted as unchecked, and refused with Verify.
+	Exchanged uint64
 	// Overflow is how long tasks wait for the tenant's owned or reserved nodes before they go to the open market.
 	// Zero means 30 seconds, and a negative value means that they never do. A pool cannot have a negative value.
 	Overflow time.Duration

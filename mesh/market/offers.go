@@ -121,7 +121,7 @@ func (b *Book) Params() record.Params { return b.params }
 
 var explanations = [...]string{Stale: "no longer answers", WrongNode: "is not the node of --node",
 	WrongRegion: "is outside --region",
-	WrongTier:   "does not sell this --tier", WrongModel: "is not the model of --gpu",
+	WrongTier:   "does not sell this --tier", WrongModel: "has a device whose name does not match --gpu",
 	TooSmall:  "has less than --min-vram",
 	Simulated: "is simulated, which this mesh does not let earn", NoWindow: "is not for sale long enough",
 	TooFar:       "is farther than --max-rtt",
@@ -142,6 +142,14 @@ func (r Reason) Explain() string {
 	}
 	return explanations[r]
 }
+
+// IsLasting reports whether a phrase of Offer.Explain gives a reason that waiting does not remove.
+func IsLasting(phrase string) bool {
+	i := slices.Index(explanations[:], phrase)
+	return i > 0 && Reason(i).isLasting()
+}
+
+func (r Reason) isLasting() bool { return r != Stale && !transientReasons.has(r) }
 
 // Away reports whether a node is unavailable even though this book has assigned no task to it. In that case, the
 // node's owner or another gateway is using the device.

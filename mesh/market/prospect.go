@@ -25,10 +25,9 @@ func (b *Book) ProspectFor(now record.Millis, t Task) Prospect {
 		p.NoMatch, p.Final = n.noMatch(), p.Final || b.knowsHardware(all) && n.lacksHardware()
 		return p
 	}
-	isLasting := func(r Reason) bool { return (transientReasons|1<<Stale)&(1<<r) == 0 }
 	listed := map[record.NodeID]bool{}
 	for _, o := range b.OffersFor(now, t) {
-		if !slices.ContainsFunc(o.Why, isLasting) && !listed[o.Node] {
+		if !slices.ContainsFunc(o.Why, Reason.isLasting) && !listed[o.Node] {
 			p.Nodes, listed[o.Node] = append(p.Nodes, o.Node), true
 		}
 	}

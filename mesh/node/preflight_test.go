@@ -110,3 +110,24 @@ func TestOnlyItsUploaderCanAbandonABlob(t *testing.T) {
 		}
 	})
 }
+
+func TestPoolBeyondTheQuotaIsRefusedAsItIsQuoted(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := meshWithQuota(t, 350_000, seller(10, 0), seller(10, 0)).FundedClient()
+		time.Sleep(time.Minute)
+		for exchanged, fits := range map[uint64]bool{240_000: true, 360_000: false} {
+			r := withInputs("a")
+			r.Module, r.Exchanged = meshtest.SteppedAllReduces(2, 1), exchanged
+			r.Pool, r.Elastic, r.Shards, r.Retries = true, true, 2, 1
+			for _, r.Verify = range []bool{false, true} {
+				f := orFatal(c.Forecast(t.Context(), r))(t)
+				_, err := c.Prepare(t.Context(), r)
+				refused := r.Verify && !fits
+				if wire.Is(f.Refusal, wire.NoMatch) != refused || wire.Is(err, wire.NoMatch) != refused ||
+					(f.Check != record.Unchecked) != fits {
+					t.Errorf("%d bytes, verify %t: quoted %+v; got %v", exchanged, r.Verify, f, err)
+				}
+			}
+		}
+	})
+}

@@ -1,6 +1,10 @@
 package wire
 
-import "idlemesh/ledger/record"
+import (
+	"strings"
+
+	"idlemesh/ledger/record"
+)
 
 // A PreflightRequest asks whether a job would be refused, before its blobs are uploaded.
 type PreflightRequest struct {
@@ -18,6 +22,24 @@ type PreflightReply struct {
 	Err *Error `cbor:"2,keyasint,omitempty"`
 	// Room is how many more bytes the caller's quota holds, without the job's blobs.
 	Room uint64 `cbor:"3,keyasint,omitempty"`
+}
+
+// These hints of a PreflightReply's error also tell an owner's limit from an advert that does not fit.
+const (
+	HintTaskMemory = "a lower --memory or smaller outputs, or ask a provider to raise node run --task-memory"
+	HintLimits     = "smaller inputs or outputs, or ask a provider to raise the limits in its policy"
+)
+
+// OwnersLimit returns a phrase about the node of a pinned job, if only a limit of its owner refuses the job.
+func (r PreflightReply) OwnersLimit() (phrase string, ok bool) {
+	switch {
+	case r.Err == nil:
+	case r.Err.Next == HintTaskMemory:
+		return "grants a task less than --memory", true
+	case r.Err.Next == HintLimits:
+		return strings.TrimPrefix(r.Err.Text, "no provider fits: "), true
+	}
+	return "", false
 }
 
 // A CheckableRequest asks whether some machine could check a job's tasks.

@@ -69,7 +69,7 @@ func (u *quoter) checkTaskMemory(ctx context.Context, nodes []record.NodeID, mem
 	return &wire.Error{Code: wire.NoMatch,
 		Text: fmt.Sprintf("no provider fits: the job needs %s of memory for its module and its output files, "+
 			"but no node grants a task more than %s", humanize.Size(memory), humanize.Size(most)),
-		Next: "a lower --memory or smaller outputs, or ask a provider to raise node run --task-memory"}
+		Next: wire.HintTaskMemory}
 }
 
 // checkLimits returns an error if each of the nodes says that its owner's limits would never allow a task.
@@ -89,6 +89,5 @@ func (u *quoter) checkLimits(
 			return nil
 		}
 	}
-	return &wire.Error{Code: wire.NoMatch, Text: "no provider fits: " + refusal.Error(),
-		Next: "smaller inputs or outputs, or ask a provider to raise the limits in its policy"}
+	return &wire.Error{Code: wire.NoMatch, Text: "no provider fits: " + refusal.Error(), Next: wire.HintLimits}
 }
