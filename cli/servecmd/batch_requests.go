@@ -114,6 +114,8 @@ func (r *itemRequests) batchModel(replicas int) filebatch.Model {
 			switch refusal, refused := errors.AsType[*web.Error](err); {
 			case refused && (refusal.Status == 400 || refusal.Status == 413):
 				return nil, filebatch.Refusal(refusal.Message)
+			case wire.Is(err, wire.NoMatch):
+				return nil, fmt.Errorf("batch: %w", err)
 			case errors.Is(err, replica.ErrNoNode) || wire.Is(err, wire.Unavailable):
 				r.waiting <- err.Error()
 			case !errors.Is(err, replica.ErrFull):

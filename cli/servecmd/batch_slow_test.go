@@ -13,6 +13,7 @@ import (
 	"testing"
 
 	"idlemesh/cli/internal/proctest"
+	"idlemesh/gpu/model/gguf"
 )
 
 // TestInferenceFromFileToFile runs published models with `meshctl batch` in single-node mode.
@@ -95,4 +96,27 @@ func (m *mesh) batchOfRecordings() {
 	if lines[6].Text != "" || !strings.Contains(lines[7].Error, "not WAV") {
 		m.Errorf("silence and a text file give %+v", lines[6:])
 	}
+}
+
+// Slow: It runs a model on a mesh of processes.
+func TestBatchNeitherWaitsNorPaysForNobody(t *testing.T) {
+	t.Parallel()
+	m := newMesh(t, 1)
+	m.add("m", small(gguf.Q8))
+	input := m.WriteFile("in.txt", []byte("one\ntwo\n"))
+	batch := func(output string, flags ...string) *exec.Cmd {
+		return m.Command(gateway, append([]string{"batch", "m", input, m.Path(output)}, flags...)...)
+	}
+	hopeless := m.Start("hopeless", batch("hopeless.jsonl", "--gpu", "H100"))
+
+	killed := m.Start("killed", batch("killed.jsonl"))
+	m.AwaitOutput(" running ", gateway, "job", "list")
+	_ = killed.Stop(os.Kill) // The error only names the signal.
+	m.Match(m.MustExec(batch("out.jsonl", "--max-tokens", "3")).Stderr, "taking over a replica")
+	if jobs, _ := m.spent(); jobs != 1 || strings.Contains(m.Run(gateway, "job", "list"), " running ") {
+		t.Errorf("want one job, which has ended:\n%s", m.Run(gateway, "job", "list"))
+	}
+
+	m.Match(fmt.Sprint(hopeless.Wait()), "exit status 3")
+	m.Match(m.LogOf("hopeless"), "meshctl: batch: no node can run the model: .* does not match --gpu")
 }

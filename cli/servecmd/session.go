@@ -2,11 +2,11 @@ package servecmd
 
 import (
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"io"
 	"log/slog"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -90,11 +90,24 @@ func (t Commands) withSession(
 	}
 	var jobs jobList
 	mesh.Log, mesh.Submitted = slog.New(log), jobs.add
+	locks := takeSessionLocks(filepath.Join(lenderDir(home, cl), "sessions"))
+	defer locks.release()
+	mesh.Server = locks.own
+	adoptable := max(c.Int("max-replicas"), 1)
+	if o.ownReplica {
+		adoptable = 0
+	}
+	orphans, err := mesh.TakeOver(ctx, locks.killed, &o.model, adoptable)
+	if err != nil {
+		return bill, err
+	}
+	defer orphans.Cancel(ctx)
 	launch := explainWaits(mesh.Launch, o.events)
 	// Another command's replica need not meet the terms that these flags ask for.
 	if !o.ownReplica && !c.IsSet("trace") && !slices.ContainsFunc(jobOptions, c.IsSet) {
 		launch = borrowFirst(lenderDir(home, cl), launch, o.events)
 	}
+	launch = orphans.Before(launch)
 	cfg := replica.Config{Max: c.Int("max-replicas"), Demand: &mesh, Log: slog.New(warningsOnly{log})}
 	s := session{o.model, replica.New(func() []catalogue.Entry { return []catalogue.Entry{o.model} }, launch, cfg)}
 	stopLending := lend(lenderDir(home, cl), s.pool, cfg.Log)
@@ -132,7 +145,7 @@ func (t Commands) sessionMesh(
 		return replica.Mesh{}, err
 	}
 	job.WarnOfRegion(t.Terminal, cl.Mesh().Value)
-	return replica.Mesh{Client: cl, Terms: job.Request, Server: rand.Text(), Splitter: splitter}, nil
+	return replica.Mesh{Client: cl, Terms: job.Request, Splitter: splitter}, nil
 }
 
 // printBill says what a session has cost, unless that is nothing.

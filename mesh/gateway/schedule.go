@@ -56,6 +56,7 @@ func (g *Gateway) scheduleLocked(j *job) {
 		return
 	}
 	g.enforceBansLocked(j)
+	g.endIfUnattendedLocked(j, now)
 	if g.isSuspendedLocked(j) {
 		// The leases stay open, because ending them would use up a retry.
 		for _, l := range j.runningLocked() {
@@ -105,6 +106,7 @@ func (g *Gateway) loadLocked(j *job, now record.Millis) {
 		j.abortLocked(wire.Refuse(wire.NotFound, "the job's body is no longer on this gateway; submit it again"))
 	}
 	g.loadSnapshotsLocked(j)
+	j.feed.attended = now
 	j.onLocked(evLoaded)
 }
 
@@ -115,6 +117,18 @@ func (g *Gateway) enforceBansLocked(j *job) {
 	}
 	if ban, banned := errors.AsType[*wire.Error](g.fleet.CheckJob(j.signed.By(), j.body.Module)); banned {
 		j.abortLocked(ban)
+		g.fleet.Drop(j.ref)
+	}
+}
+
+// endIfUnattendedLocked ends a job whose client has gone; see wire.AttendedLabel.
+func (g *Gateway) endIfUnattendedLocked(j *job, now record.Millis) {
+	switch {
+	case j.body.Labels[wire.AttendedLabel] == "" || j.plan.Cancelled():
+	case j.feed.attended == 0 || len(j.feed.subscribers) > 0:
+		j.feed.attended = now
+	case (now - j.feed.attended).Duration() > wire.MaxUnattended:
+		j.abortLocked(wire.Refuse(wire.NotFound, "the job was ended because the program that used it has gone"))
 		g.fleet.Drop(j.ref)
 	}
 }

@@ -20,6 +20,8 @@ type feed struct {
 	auctionReported, waitingReported bool
 
 	watched bool // the job has had a watcher in this process
+	// The attended field is when the job last had a watcher, or else when this gateway began to schedule it.
+	attended record.Millis
 }
 
 // A subscriber is one watcher's queue of transient events. Events are dropped when the queue is full.

@@ -25,8 +25,9 @@ import (
 )
 
 const (
-	// lifetime is the timeout of a replica's job. It ensures that a replica ends even if the server never cancels it.
-	lifetime = time.Hour
+	// lifetime is the timeout of a replica's job. It ends a forgotten replica whose gateway is too old to do so.
+	lifetime   = time.Hour
+	renewAfter = lifetime * 3 / 4
 	// leaseWait is how long to wait for a lease on a node that appeared to be free.
 	leaseWait   = 10 * time.Second
 	serverLabel = "serve"
@@ -49,21 +50,8 @@ type Mesh struct {
 	Submitted func(record.Ref)
 }
 
-// Sweep cancels the replicas that an earlier run of this server left behind.
-func (m Mesh) Sweep(ctx context.Context) error {
-	for job, err := range m.Client.Jobs(ctx, wire.JobsRequest{Labels: map[string]string{serverLabel: m.Server}}) {
-		if err != nil {
-			return err
-		}
-		if job.Ended == 0 {
-			m.Log.Info("cancelling a replica left by the previous run", "job", job.Job.JobID())
-			m.stop(ctx, job.Job)
-		}
-	}
-	return nil
-}
-
-// Launch implements Launcher. On failure, the returned Job still names the node if one had been chosen.
+// Launch implements Launcher. On failure, the returned Job still names the node if one had been chosen. The error
+// has the code wire.NoMatch if no node of the mesh could run the model even after a wait.
 func (m Mesh) Launch(ctx context.Context, model *catalogue.Entry, avoid []record.NodeID) (Job, error) {
 	r := m.request(model)
 	offers, err := m.Client.Offers(ctx, r)
@@ -72,14 +60,16 @@ func (m Mesh) Launch(ctx context.Context, model *catalogue.Entry, avoid []record
 	}
 	if m.Splitter != nil && model.Pipeline == nil && len(offers) > 0 && !slices.ContainsFunc(offers, fitsSoon) {
 		if job, split, err := m.launchSplit(ctx, model, avoid); split {
-			return job, err
+			return job, m.markHopeless(ctx, model, offers, err)
 		}
 	}
 	if err := m.place(ctx, &r, offers, avoid); err != nil {
-		return Job{}, err
+		return Job{}, m.markHopeless(ctx, model, offers, err)
 	}
+	r.Labels[versionLabel] = m.version(model)
 	if r.Needs.Node == m.Terms.Needs.Node { // The price limit of a pinned replica comes from offers without a class.
 		r.Needs.Class = model.Class()
+		r.Preflight = true // Offers do not show the owners' limits.
 	}
 	if r.Inputs, err = model.WholeInputs(ctx, m.Client); err != nil {
 		return Job{}, err
@@ -105,11 +95,8 @@ func (m Mesh) start(ctx context.Context, r client.Request, model *catalogue.Entr
 		return Job{}, err
 	}
 	ref := signed.Job.Ref()
-	job := Job{Name: ref.JobID(), Node: r.Needs.Node, Escrow: signed.Job.Value.MaxTotal,
-		Renew: time.Now().Add(lifetime * 3 / 4),
-		Call:  func(ctx context.Context, b []byte) ([]byte, error) { return m.Client.Call(ctx, ref, b) },
-		Wait:  func(ctx context.Context) error { _, err := m.await(ctx, ref, 0); return err },
-		Stop:  func() { m.stop(ctx, ref) }, pathRTT: func() time.Duration { return m.pathRTT(ref) }}
+	job := m.jobOf(ctx, ref, signed.Job.Value.MaxTotal)
+	job.Node = r.Needs.Node
 	err = client.Retry(ctx, func() error { _, err := m.Client.Send(ctx, signed); return err })
 	if wire.Is(err, wire.Funds) { // The job was refused, so there is nothing to stop.
 		return job, err
@@ -118,17 +105,23 @@ func (m Mesh) start(ctx context.Context, r client.Request, model *catalogue.Entr
 		m.Submitted(ref)
 	}
 	if err == nil {
-		// Limit the loading time, because an unresponsive node would otherwise block every request. The limit is long
-		// enough to download the model at 1 MB/s.
-		loading, cancel := context.WithTimeoutCause(ctx, 5*time.Minute+time.Duration(model.Memory>>20)*time.Second,
-			errors.New("the node did not load the model in time"))
-		defer cancel()
-		err = m.load(loading, ref, &job)
+		err = m.load(ctx, ref, model, &job)
 	}
 	if err != nil {
 		job.Stop()
 	}
 	return job, err
+}
+
+// jobOf returns the Job of a replica that has the given budget, without what only its lease says.
+func (m Mesh) jobOf(ctx context.Context, ref record.Ref, escrow record.Amount) Job {
+	return Job{
+		Name: ref.JobID(), Escrow: escrow, Renew: time.Now().Add(renewAfter),
+		Call:    func(ctx context.Context, b []byte) ([]byte, error) { return m.Client.Call(ctx, ref, b) },
+		Wait:    func(ctx context.Context) error { _, err := m.await(ctx, ref, 0); return err },
+		Stop:    func() { m.stop(ctx, ref) },
+		pathRTT: func() time.Duration { return m.pathRTT(ref) },
+	}
 }
 
 func (m Mesh) pathRTT(job record.Ref) time.Duration {
@@ -142,7 +135,7 @@ func (m Mesh) pathRTT(job record.Ref) time.Duration {
 func (m Mesh) request(model *catalogue.Entry) client.Request {
 	r, p := m.Terms, m.Client.Mesh().Value.Params
 	r.Name, r.Service, r.Labels = model.Name, true, map[string]string{
-		catalogue.Label: model.Hash, serverLabel: m.Server,
+		catalogue.Label: model.Hash, serverLabel: m.Server, wire.AttendedLabel: "true",
 	}
 	r.MaxPrice = cmp.Or(r.MaxPrice, record.Credit/2)
 	// Compute the budget now, because Mesh.place may lower MaxPrice later.
@@ -218,7 +211,8 @@ func (m Mesh) place(
 	case isOnlyBusy(offers[0]) && len(avoid) == 0 && m.otherPoolMayYield(ctx, offers):
 		return nil
 	case len(offers[0].Why) > 0:
-		err = fmt.Errorf("%w: the best node %s", ErrNoNode, strings.Join(offers[0].Why, " and "))
+		err = fmt.Errorf("%w: the closest match, node %s (%s), %s",
+			ErrNoNode, offers[0].Node.Short(), offers[0].Device.Model, strings.Join(offers[0].Why, " and "))
 	}
 	if err != nil {
 		return err
@@ -248,7 +242,11 @@ func secondPrice(named wire.NodeOffer, offers []wire.NodeOffer) record.Amount {
 }
 
 // load waits until the job has a lease and has loaded the model, and measures the round-trip time to it.
-func (m Mesh) load(ctx context.Context, ref record.Ref, job *Job) error {
+func (m Mesh) load(ctx context.Context, ref record.Ref, model *catalogue.Entry, job *Job) error {
+	// An unresponsive node would otherwise block every request. The limit allows for a download at 1 MB/s.
+	ctx, stop := context.WithTimeoutCause(ctx, 5*time.Minute+time.Duration(model.Memory>>20)*time.Second,
+		errors.New("the node did not load the model in time"))
+	defer stop()
 	short, cancel := context.WithTimeoutCause(ctx, leaseWait, ErrNoNode)
 	defer cancel()
 	lease, err := m.await(short, ref, wire.Leased)

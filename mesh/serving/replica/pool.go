@@ -41,7 +41,8 @@ type Job struct {
 	// Renew is when the replica should be replaced, ahead of its timeout.
 	Renew time.Time
 	Call  func(context.Context, []byte) ([]byte, error)
-	// Wait blocks until the job ends or the context is cancelled, and returns the cause.
+	// Wait blocks until the job ends or the context is cancelled, and returns the cause. The gateway ends a job for
+	// which nobody waits; see wire.AttendedLabel.
 	Wait func(context.Context) error
 	Stop func()
 
@@ -50,6 +51,9 @@ type Job struct {
 	pathRTT func() time.Duration
 	// The lender field is the URL of the pool that owns a borrowed replica, and otherwise empty. See Borrow.
 	lender string
+	// These fields are set for an adopted replica: the number of its latest call, and the assumed size of its trace.
+	lastCall uint64
+	traced   int64
 }
 
 // currentRoundTrip returns the round trip of the next call.

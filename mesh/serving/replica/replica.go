@@ -126,6 +126,8 @@ func (r *replica) run(ctx context.Context) {
 	r.job = job
 	if err == nil {
 		r.state, s.lastStartError = serving, startError{}
+		s.lastStarted = r.model
+		r.traced.Store(job.traced)
 	} else if ctx.Err() == nil {
 		s.failedLocked(r, err)
 	}
@@ -184,7 +186,7 @@ func (r *replica) serve(ctx context.Context) {
 // drive calls the module whenever the replica has streams, until the replica fails or ctx is cancelled.
 func (r *replica) drive(ctx context.Context) error {
 	var failing time.Time
-	for number := uint64(1); ctx.Err() == nil; number++ {
+	for number := r.job.lastCall + 1; ctx.Err() == nil; number++ {
 		call, asked := r.nextCall(protocol.Call{Number: number, Reset: !failing.IsZero()})
 		if asked == nil {
 			select {

@@ -34,6 +34,7 @@ type service struct {
 	used           time.Time // last time that the service had a stream
 	needed         time.Time // last time that the service had no surplus replica
 	lastStartError startError
+	lastStarted    *catalogue.Entry // the version of the last replica that did start
 	backoff        map[record.NodeID]time.Time
 }
 
@@ -164,6 +165,9 @@ func (s *service) avoid(model *catalogue.Entry) []record.NodeID {
 
 // failedLocked records that a replica did not start, and fails the streams that have waited too long.
 func (s *service) failedLocked(r *replica, err error) {
+	if hopeless, ok := errors.AsType[hopelessError](err); ok && s.lastStarted != nil && s.lastStarted.Same(r.model) {
+		err = hopeless.cause // The node that has run the model may come back.
+	}
 	if s.lastStartError.err == nil || s.lastStartError.err.Error() != err.Error() {
 		s.pool.cfg.Log.Warn("replica failed to start", "model", s.model.Name, "why", err)
 	}

@@ -233,14 +233,20 @@ func (s *split) launchAcrossNodes(ctx context.Context, devices []device) (Job, e
 	starting, gang := errgroup.WithContext(ctx)
 	var blame sync.Once
 	var failed Job
+	var watching sync.WaitGroup
+	defer watching.Wait()
 	for i, d := range devices {
 		starting.Go(func() (err error) {
 			jobs[i], err = s.startStage(gang, i, d)
 			started[i] = err == nil
 			if err != nil {
 				blame.Do(func() { failed.Node = jobs[i].Node })
+				return err
 			}
-			return err
+			// The gateway would end a stage that nobody watches while the others load. The router handles its loss.
+			wait := jobs[i].Wait
+			watching.Go(func() { _ = wait(gang) })
+			return nil
 		})
 	}
 	if err := starting.Wait(); err != nil {
