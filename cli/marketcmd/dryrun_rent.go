@@ -62,6 +62,26 @@ func quoteRent(
 	return &v, nil
 }
 
+// DescribeRent says what a service with the given terms would pay while it waits for requests.
+func DescribeRent(ctx context.Context, cl *client.Client, r client.Request) (string, error) {
+	offers, err := cl.Offers(ctx, r)
+	if err != nil {
+		return "", err
+	}
+	if len(offers) == 0 || len(offers[0].Why) > 0 {
+		return "unknown, because no device with this much memory is free", nil
+	}
+	q, err := cl.Quote(ctx, r)
+	if err != nil {
+		return "", err
+	}
+	rent, err := quoteRent(ctx, cl, r, q, offers)
+	if rent == nil {
+		return "none", err
+	}
+	return priceRange(rent.Low, rent.High) + " cr per hour that it is loaded and idle", nil
+}
+
 // slotsOf returns the number of slots of the device that an offer is for.
 func slotsOf(n wire.NodeInfo, o wire.NodeOffer) uint32 {
 	if len(o.Devices) > 0 && o.Devices[0] > 0 && o.Devices[0] <= len(n.More) {

@@ -142,7 +142,9 @@ func (t Commands) showView(c *cli.Context, v modelView) error {
 		return err
 	}
 	if len(v.Figures) == 0 {
-		t.Hint("stats", "none yet; they are computed from the receipts of finished replicas")
+		if v.HasTokenRate() {
+			t.Hint("stats", "none yet; they are computed from the receipts of finished replicas")
+		}
 		return nil
 	}
 	fmt.Fprintln(t.Out)

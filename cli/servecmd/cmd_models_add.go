@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"slices"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -42,10 +43,14 @@ func (t Commands) addCommand() *cli.Command {
 			},
 			&cli.StringFlag{Name: "adapter", Usage: "Apply the LoRA adapter at `PATH`, as written by finetune or peft"},
 			&cli.IntFlag{
-				Name: "context", Value: 4096,
-				Usage: "Limit the context to `N` tokens per request; the model's own maximum also applies",
+				Name: "context", Value: catalogue.BaseContext,
+				Usage:       "Limit the context to `N` tokens per request; the model's own maximum also applies",
+				DefaultText: "8192 to 65536 for a language model, as memory allows, otherwise 4096",
 			},
-			&cli.IntFlag{Name: "cache", Usage: "KV cache size of `N` tokens per replica (default: twice the context)"},
+			&cli.IntFlag{
+				Name: "cache", Usage: "KV cache size of `N` tokens per replica",
+				DefaultText: "twice the context up to 8192, and at least the context",
+			},
 			&cli.IntFlag{
 				Name: "batch", Value: 16,
 				Usage:       "Give each replica up to `N` requests at once; only language models take more than 8",
@@ -76,14 +81,15 @@ type addOptions struct {
 
 // readAddOptions checks every flag, so that a mistake is reported before a long download.
 func readAddOptions(c *cli.Context) (o addOptions, err error) {
-	const maxCache = 1 << 22
-	l := llm.BatchLimits{
-		Texts: c.Int("batch"), Context: c.Int("context"), Cache: cmp.Or(c.Int("cache"), 2*c.Int("context")),
+	l := llm.BatchLimits{Texts: c.Int("batch"), Context: c.Int("context")}
+	l.Cache = cmp.Or(c.Int("cache"), catalogue.DefaultCache(l.Context))
+	if !c.IsSet("context") && l.Cache >= shortContext {
+		l.Context = min(l.Context, l.Cache)
 	}
-	if l.Texts < 1 || l.Texts > 64 || l.Context < 2 || l.Cache < l.Context || l.Cache > maxCache {
+	if l.Texts < 1 || l.Texts > 64 || l.Context < 2 || l.Cache < l.Context || l.Cache > catalogue.MaxContext {
 		return o, term.Usage("",
 			"models add: --batch must be between 1 and 64, --context at least 2, and --cache between --context and %d",
-			maxCache)
+			catalogue.MaxContext)
 	}
 	if err := catalogue.CheckName(c.String("name")); err != nil && c.IsSet("name") {
 		return o, term.Usage("", "models add: --%v", err)
@@ -106,15 +112,21 @@ const (
 )
 
 func (t Commands) addModel(c *cli.Context, args []string) error {
-	o, err := readAddOptions(c)
-	if err != nil {
-		return err
-	}
 	cat, err := catalogueOf(c)
 	if err != nil {
 		return err
 	}
+	if err := inheritFlags(c, cat, args[0]); err != nil {
+		return err
+	}
+	o, err := readAddOptions(c)
+	if err != nil {
+		return err
+	}
 	e, err := t.describeWithEngine(c, cat, args[0], o)
+	if err == nil {
+		err = t.chooseContext(c, cat, &e)
+	}
 	if err != nil {
 		return cmp.Or(c.Context.Err(), err)
 	}
@@ -132,7 +144,14 @@ func (t Commands) addModel(c *cli.Context, args []string) error {
 	}
 	defer t.Hint("next", "meshctl serve")
 	v := viewOf(cat, e)
-	return term.Show(t.Terminal, c, v, v.columns())
+	columns := v.columns()
+	if term.ForPeople(c) {
+		rent := rentOf(c, cat, e)
+		memory := slices.IndexFunc(columns, func(c term.Column[modelView]) bool { return c.Head == "memory" })
+		columns = slices.Insert(columns, memory+1,
+			term.Column[modelView]{Head: "rent", Cell: func(modelView) string { return rent }})
+	}
+	return term.Show(t.Terminal, c, v, columns)
 }
 
 // describe builds the catalogue entry for a model, after downloading and converting it as needed.

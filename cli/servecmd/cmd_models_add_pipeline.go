@@ -52,7 +52,10 @@ func (o addOptions) describePipeline(
 		return e, term.Usage("", "models add: --batch must be at most %d, except for a language model",
 			maxPipelineBatch)
 	}
-	options := pipeline.Options{Graph: graph, Pooling: o.pooling, MaxTokens: o.limits.Context}
+	options := pipeline.Options{Graph: graph, Pooling: o.pooling, MaxTokens: shortContext}
+	if c.IsSet("context") {
+		options.MaxTokens = o.limits.Context
+	}
 	e, err = catalogue.DescribePipeline(c.Context, root, options, progress)
 	if errors.Is(err, gguf.ErrFormat) {
 		return e, term.Usage(formatHint, "models add: %s: %s", source, term.Clean(err.Error()))

@@ -23,7 +23,6 @@ import (
 	"idlemesh/gpu/model/chattemplate"
 	"idlemesh/gpu/model/protocol"
 	"idlemesh/mesh/client"
-	"idlemesh/mesh/serving/replica"
 )
 
 // RunCommand returns `meshctl run`.
@@ -124,7 +123,7 @@ func (t Commands) readPiped(ctx context.Context) ([]byte, error) {
 	done := make(chan error, 1)
 	go func() {
 		var err error
-		piped, err = term.ReadAll(t.In, replica.MaxRequest)
+		piped, err = term.ReadAll(t.In, protocol.LargestPrompt)
 		done <- err
 	}()
 	for slow := time.After(500 * time.Millisecond); ; {
@@ -220,7 +219,7 @@ func (ch *chat) answer(ctx context.Context, prompt, typed string) error {
 		fmt.Fprintln(printer.out)
 	}
 	if errors.Is(err, errTooLong) {
-		return term.Usage("shorten it, or add the model with a larger --context",
+		return term.Usage("shorten it, or "+ch.model.ContextAdvice(a.Usage.Prompt),
 			"run: the prompt does not fit in the context of %d tokens", ch.model.Context)
 	} else if err != nil && (ctx.Err() == nil || a.Text == "") {
 		return cmp.Or(ctx.Err(), err)

@@ -51,7 +51,11 @@ func (t Commands) localModel(c *cli.Context, source string) (e catalogue.Entry, 
 
 // addForChat adds a model with the defaults of `meshctl models add`. Without a name, it picks one that is free.
 func (t Commands) addForChat(c *cli.Context, cat catalogue.Catalogue, source, name string) (catalogue.Entry, error) {
-	e, err := t.describe(c, cat, source, addOptions{limits: llm.BatchLimits{Texts: 16, Context: 4096, Cache: 8192}})
+	limits := llm.BatchLimits{Texts: 16, Context: catalogue.BaseContext, Cache: catalogue.BaseContext}
+	e, err := t.describe(c, cat, source, addOptions{limits: limits})
+	if err == nil {
+		err = t.chooseContext(c, cat, &e)
+	}
 	if err != nil {
 		return e, err
 	} else if e.Pipeline != nil {

@@ -60,6 +60,9 @@ func (t Commands) addDraft(c *cli.Context, cat catalogue.Catalogue, e *catalogue
 	} else if draft.Pipeline != nil || len(draft.Files) > 1 {
 		return catalogue.ErrDraft
 	}
+	if !c.IsSet("context") && draft.Context >= shortContext {
+		e.Context = min(e.Context, draft.Context)
+	}
 	scr := term.NewScreen(t.Terminal)
 	defer scr.Close()
 	if err := e.SetDraft(c.Context, draft.Files[0].Path, scr.Moved); err != nil {

@@ -53,4 +53,11 @@ func TestGeneratedImagesOnAMesh(t *testing.T) {
 	}
 
 	m.runClient("node", "playground_generate.mjs", prompt, circles[0])
+
+	m.Check(m.server.Stop(os.Interrupt))
+	var listed []struct{ Figures []any }
+	m.Decode(&listed, gateway, "models", "ls")
+	if len(listed) != 1 || len(listed[0].Figures) > 0 {
+		t.Errorf("an image model is listed with a speed in tokens: %v", listed)
+	}
 }

@@ -209,6 +209,7 @@ func (s session) complete(ctx context.Context, r protocol.Request, onText func([
 	r.Time = time.Now().Unix()
 	group, err := s.pool.Submit(s.model.Name, "", []protocol.Request{r}, func(apikey.Picocredits) error { return nil })
 	if errors.Is(err, replica.ErrTooLarge) {
+		a.Usage.Prompt = protocol.EstimateTokens(protocol.Encode(r))
 		return a, errTooLong
 	} else if err != nil {
 		return a, err

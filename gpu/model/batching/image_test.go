@@ -164,12 +164,12 @@ func TestUploadsAreBoundedAndCancelled(t *testing.T) {
 	var u uploads
 	parts := slices.Repeat([]protocol.Start{protocol.PixelPart(1, make([]byte, 1<<20))}, protocol.MaxHeldPixelBytes>>20+1)
 	u.receive(protocol.Call{Start: parts}, nil)
-	if u.size != protocol.MaxHeldPixelBytes {
-		t.Errorf("%d bytes are held", u.size)
+	if u.pixels.size != protocol.MaxHeldPixelBytes {
+		t.Errorf("%d bytes are held", u.pixels.size)
 	}
 	u.receive(protocol.Call{Reset: true, Start: parts[:2]}, nil)
 	u.receive(protocol.Call{Cancel: []uint64{1}}, nil)
-	if u.size+len(u.parts) != 0 {
-		t.Errorf("%d bytes are left", u.size)
+	if u.pixels.size+len(u.pixels.parts) != 0 {
+		t.Errorf("%d bytes are left", u.pixels.size)
 	}
 }

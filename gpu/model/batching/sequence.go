@@ -90,6 +90,7 @@ func (e *Engine) restore(seq *sequence, s protocol.Start, pixels []byte) (err er
 	if err := e.encodePrompt(seq, pixels); err != nil {
 		return err
 	}
+	seq.Text, seq.Messages, seq.Tools = "", nil, nil // A batch of long prompts would fill the module's memory.
 	if seq.promptLen = len(seq.tokens); seq.promptLen == 0 {
 		return errors.New("the prompt is empty")
 	}
@@ -130,18 +131,14 @@ func compileGrammar(r protocol.Request) (*grammar.State, error) {
 	return nil, nil
 }
 
-// maxPromptBytes bounds the time and memory of the tokenizer, which are nearly linear in the text. A template can make
-// a prompt much longer than its request.
-const maxPromptBytes = 512 << 10
-
 var errTooLong = errors.New("shorten it")
 
 // checkLength refuses a text that is far too long, without tokenizing all of it while other sequences wait.
 func (e *Engine) checkLength(r protocol.Request) error {
 	const bytesPerToken, slack = 8, 64 // The slack covers tokens that the end of the prefix cuts apart.
 	limit := e.model.Room.Context
-	if len(r.Text) > maxPromptBytes {
-		return fmt.Errorf("the prompt exceeds %d KiB after the chat template; %w", maxPromptBytes>>10, errTooLong)
+	if most := protocol.MaxPromptBytes(limit); len(r.Text) > most { // A template can make a prompt much longer.
+		return fmt.Errorf("the prompt exceeds %d KiB after the chat template; %w", most>>10, errTooLong)
 	}
 	if n := bytesPerToken * limit; !r.Options.Count && len(r.Text) > 2*n &&
 		len(e.model.Tokenizer.Encode(r.Text[:n])) > limit+slack {

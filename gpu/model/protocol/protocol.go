@@ -1,7 +1,6 @@
 // Package protocol defines the CBOR messages between meshctl serve and its modules, chat and infer.
 //
-// The server sends a Call and the module returns a Reply. The module computes only during a call, so a replica that
-// has lost its server costs nothing.
+// The server sends a Call and the module returns a Reply. The module computes only during a call.
 package protocol
 
 import "github.com/fxamacker/cbor/v2"
@@ -159,10 +158,11 @@ func Encode[T Call | Request | Reply](v T) []byte {
 
 // Decode parses a CBOR message.
 func Decode[T Call | Request | Reply](b []byte) (v T, err error) {
-	if r, ok := any(&v).(*Request); ok {
-		err = unmarshalPair(b, r, &r.Options)
-	} else {
+	r, isRequest := any(&v).(*Request)
+	if !isRequest {
 		err = cbor.Unmarshal(b, &v)
+	} else if b, err = longArrays.UnmarshalFirst(b, r); err == nil && len(b) > 0 {
+		err = cbor.Unmarshal(b, &r.Options)
 	}
 	return v, err
 }

@@ -41,8 +41,7 @@ func (e *Entry) SetDraft(ctx context.Context, path string, progress Progress) er
 	if err != nil {
 		return fmt.Errorf("%w: %v", ErrDraft, err)
 	}
-	arch, _ := draft.Values["general.architecture"].(string)
-	if n, _ := draft.Values[arch+".context_length"].(int64); n < int64(e.Context) {
+	if n := contextLength(draft); n < e.Context {
 		return fmt.Errorf("%w: its context has only %d tokens; pass --context %[2]d", ErrDraft, n)
 	}
 	e.Engine.Draft = &file

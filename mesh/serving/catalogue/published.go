@@ -135,6 +135,9 @@ func openListing(l wire.Listing) (p Published, err error) {
 	if err := errors.Join(CheckName(e.Name), e.checkPublished(len(model.Blobs)), checkFigures(d.Figures)); err != nil {
 		return p, err
 	}
+	if !e.HasTokenRate() {
+		d.Figures = nil
+	}
 	for i := range d.Figures { // A publisher's figures are claims, and must not pass for those of the ledger.
 		d.Figures[i].Benchmark, d.Figures[i].Entry = true, 0
 	}
@@ -177,7 +180,7 @@ func (e *Entry) checkPublished(blobs int) error {
 		return errors.New("its name could be taken for that of another publisher's model")
 	case len(e.Hash) != 2*sha256.Size || strings.Trim(e.Hash, "0123456789abcdef") != "":
 		return errors.New("its hash is invalid")
-	case e.Batch < 1 || e.Batch > 64 || min(e.Context, e.Cache) < 0 || max(e.Context, e.Cache) > 1<<22 ||
+	case e.Batch < 1 || e.Batch > 64 || min(e.Context, e.Cache) < 0 || max(e.Context, e.Cache) > MaxContext ||
 		slices.Max(append([]uint64{e.Memory, f.Head, f.Stage}, f.Layers...)) > maxMemory:
 		return errors.New("its limits are out of range")
 	case max(len(e.Family), len(e.Quantisation), len(e.Task())) > maxLabel:

@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"idlemesh/gpu/kernel"
+	"idlemesh/gpu/model/pipeline"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/client"
 	"idlemesh/mesh/serving/apikey"
@@ -50,6 +51,9 @@ type Placement struct {
 	Model string `json:"-"`
 }
 
+// HasTokenRate reports whether tokens measure the model's work. An image takes as long whatever its prompt's length.
+func (e *Entry) HasTokenRate() bool { return e.Task() != pipeline.Images }
+
 // Stats queries the mesh for the model's 32 most recent replicas.
 func (e *Entry) Stats(ctx context.Context, cl *client.Client) (Stats, error) {
 	s := Stats{Figures: []DeviceStats{}, Warm: []Placement{}}
@@ -67,7 +71,7 @@ func (e *Entry) Stats(ctx context.Context, cl *client.Client) (Stats, error) {
 					Node: task.Node, Device: *task.Device, Job: job.Job.JobID(), Model: model,
 				})
 				s.Rate = max(s.Rate, task.Rate)
-			case task.Receipt != nil && task.Receipt.Value.End.Paid():
+			case task.Receipt != nil && task.Receipt.Value.End.Paid() && e.HasTokenRate():
 				// Ignore the error, because the manifest is deleted once the job's retention period is over.
 				m, _ := cl.Manifest(ctx, task.Receipt.Value)
 				if i := slices.IndexFunc(m.Metrics, func(m record.Metric) bool {

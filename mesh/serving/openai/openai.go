@@ -130,10 +130,7 @@ func (a API) httpError(r *http.Request, err error) (e *web.Error) {
 			Message: err.Error() + "; GET /v1/models lists the available models",
 		}
 	case errors.Is(err, replica.ErrTooLarge):
-		return &web.Error{
-			Status: 400, Code: "context_length_exceeded",
-			Message: fmt.Sprintf("the prompt exceeds %d KiB; shorten it", replica.MaxRequest>>10),
-		}
+		return &web.Error{Status: 400, Code: "context_length_exceeded", Message: err.Error()}
 	case errors.Is(err, replica.ErrCrashed): // Clients do not retry this status, which would crash another replica.
 		a.Log.Warn("a request crashed its replica", "key", web.KeyOf(r).Name, "why", err)
 		return &web.Error{
@@ -169,7 +166,11 @@ func eventError(ev replica.Event) error {
 	case protocol.Invalid:
 		return invalid("", "%s", ev.Text)
 	case protocol.TooLong:
-		return &web.Error{Status: 400, Code: "context_length_exceeded", Message: string(ev.Text)}
+		message := string(ev.Text)
+		if ev.Model.Pipeline == nil {
+			message += ", or " + ev.Model.ContextAdvice(ev.Prompt)
+		}
+		return &web.Error{Status: 400, Code: "context_length_exceeded", Message: message}
 	}
 	return nil
 }

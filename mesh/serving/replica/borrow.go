@@ -127,6 +127,7 @@ func (r *replica) driveBorrowed(ctx context.Context) error {
 // loanRequestLocked marks a stream as sent, and returns the request that runs it from its last token.
 func (st *stream) loanRequestLocked() loanRequest {
 	st.sent = true
+	st.seenHere = 0
 	q := loanRequest{Start: st.Start, Pixels: st.pixels, MaxResult: st.maxResult, Background: st.group.background}
 	q.Start.Written = slices.Clone(st.Written)
 	if st.transfer != nil {

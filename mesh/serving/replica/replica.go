@@ -35,6 +35,8 @@ const (
 	maxCall    = 10 * time.Minute
 	maxFailing = time.Minute // how long consecutive calls may fail before the replica is given up
 	retryPause = 200 * time.Millisecond
+	// tokenizeTimePerByte allows half a minute for a MiB, for a slow CPU.
+	tokenizeTimePerByte = 30 * time.Microsecond
 	// maxTraced is the traffic in bytes after which a language model's replica is replaced. A check cannot pass a trace
 	// of more than half of trace.Max on its parts, because it may be full.
 	maxTraced = trace.Max / 8 * 3
@@ -68,7 +70,8 @@ type callTiming struct {
 	prefilling                    bool          // whether the call in progress includes prefill
 	runsTasks                     bool          // whether calls run whole tasks, which count as prefill
 	generatesImages               bool          // whether calls run steps of a diffusion pipeline
-	uploading, encodesImages      bool          // whether the call in progress carries pixels, or may run a tower
+	uploading, encodesImages      bool          // whether the call in progress carries parts, or may run a tower
+	promptBytes                   int           // of the requests that the call in progress starts
 }
 
 // The overdue method reports whether the current call is taking too long. Its timeout is much shorter than the mesh's
@@ -79,9 +82,11 @@ func (p *callTiming) overdue() bool {
 		timeout = 2*time.Second + 3*max(p.slowestPrefill, 16*p.slowestDecode)
 	}
 	// Past calls say little here, because one may be for a word and the next for images.
-	if p.runsTasks || p.encodesImages {
+	if p.runsTasks || p.encodesImages || p.uploading {
 		timeout += 8 * time.Second
 	}
+	// The module tokenizes a whole prompt in the call that starts it.
+	timeout += time.Duration(p.promptBytes) * tokenizeTimePerByte
 	// A call may load gigabytes of weights, and a failover repeats the whole image.
 	if p.generatesImages {
 		timeout += time.Minute
@@ -219,6 +224,7 @@ func (r *replica) nextCall(c protocol.Call) (protocol.Call, map[uint64]*stream) 
 		return c, nil
 	}
 	c.Steps, c.Cancel, r.cancel, r.began, r.prefilling = r.steps, r.cancel, nil, time.Now(), false
+	r.promptBytes = 0
 	asked, size := map[uint64]*stream{}, 0
 	for _, st := range r.streams {
 		st.fresh = !st.sent
@@ -228,11 +234,12 @@ func (r *replica) nextCall(c protocol.Call) (protocol.Call, map[uint64]*stream) 
 				c.Start, size = append(c.Start, part), size+part.Size()
 			}
 		} else if !st.sent && len(st.pixels) == 0 && size+st.Size() <= protocol.MaxBytes {
-			c.Start, size, st.sent, st.decoding = append(c.Start, st.Start), size+st.Size(), true, false
+			c.Start, size = append(c.Start, st.Start), size+st.Size()
+			r.markSent(st)
 		}
 		asked[st.ID], r.prefilling = st, r.prefilling || !st.decoding
 	}
-	r.addPixels(&c, size)
+	r.addUploads(&c, size)
 	return c, asked
 }
 

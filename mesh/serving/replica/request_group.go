@@ -7,6 +7,7 @@ import (
 
 	"idlemesh/gpu/model/pipeline"
 	"idlemesh/gpu/model/protocol"
+	"idlemesh/ledger/record"
 	"idlemesh/mesh/serving/apikey"
 	"idlemesh/mesh/serving/catalogue"
 )
@@ -47,18 +48,20 @@ type stream struct {
 	decoding bool // whether the current replica has produced a token
 	// The version field is the model version that the stream must keep using. It is set at the stream's first token,
 	// or when its group gets a slot.
-	version *catalogue.Entry
-	seen    int // prompt tokens already charged
-	queued  time.Time
-	losses  int // replicas lost since the last token
-	ended   bool
+	version  *catalogue.Entry
+	seen     int // prompt tokens already charged
+	seenHere int // prompt tokens that the current replica has reported
+	queued   time.Time
+	losses   int // replicas lost since the last token
+	ended    bool
 
 	fresh     bool      // whether the latest call is the first to carry the request
 	heldUntil time.Time // until when the stream is suspected of a crash, and may not move
 	probation int       // tokens that the stream must generate alone on a replica
 
 	pixels   []byte // of the request's images
-	uploaded int    // bytes of them that the current replica has, until it gets the request
+	uploaded int    // bytes of them and of the Start that the current replica has, until it has all
+	unsent   []byte // the rest of a Start that travels in parts
 
 	transfer  *transfer          // nil unless Request is a protocol.Task
 	maxResult int                // bytes that the task's result may have
@@ -90,8 +93,11 @@ func (p *Pool) SubmitAs(c Caller, model string, requests []protocol.Request) (*R
 		r.Owner = c.Owner
 		st := o.add(protocol.Encode(r))
 		st.pixels = r.Pixels
-		if st.Size() > MaxRequest || len(r.Pixels) > protocol.MaxPixelBytes {
+		if len(r.Pixels) > protocol.MaxPixelBytes {
 			return nil, ErrTooLarge
+		}
+		if err := checkPromptSize(p.known(model), st.Request); err != nil {
+			return nil, err
 		}
 	}
 	return p.admit(model, o)
@@ -136,10 +142,6 @@ func (p *Pool) admit(model string, o *RequestGroup) (*RequestGroup, error) {
 	}
 	return o, nil
 }
-
-// MaxRequest limits the encoded size of a request in bytes. The limit for a call to a replica is higher, because a
-// request that moves to another replica is resent with the tokens generated so far.
-const MaxRequest = 192 << 10
 
 // Next waits for events. It returns no events and no error if the idle channel fires first.
 func (o *RequestGroup) Next(ctx context.Context, idle <-chan time.Time) ([]Event, error) {
@@ -220,8 +222,15 @@ func (st *stream) deliverLocked(ev Event) {
 		st.receiveLocked(ev)
 		return
 	}
-	if ev.Kind == protocol.Read && ev.Seen <= st.seen { // Another replica has already prefilled these tokens.
+	from := max(st.seenHere, ev.Cached)
+	st.seenHere = ev.Seen
+	switch {
+	case ev.Kind == protocol.Read && ev.Seen <= st.seen: // Another replica has already prefilled these tokens.
 		return
+	case from < st.seen && st.seen < ev.Seen: // It has prefilled some of them, because its chunks ended elsewhere.
+		ev.Cost = apikey.Picocredits(record.MulDiv(uint64(ev.Cost), uint64(ev.Seen-st.seen), uint64(ev.Seen-from)))
+	case ev.Kind == protocol.TooLong && ev.Prompt == 0: // The module has not counted the tokens.
+		ev.Prompt = protocol.EstimateTokens(st.Request)
 	}
 	if err := o.charge(ev.Cost); err != nil {
 		o.failLocked(err)
@@ -239,8 +248,7 @@ func (st *stream) deliverLocked(ev Event) {
 		o.endLocked(st)
 	case ev.Kind == protocol.Wrote:
 		st.Written, st.version, st.decoding = append(st.Written, ev.Token), st.replica.model, true
-		// Enforce the size limit, because a stream beyond it could not be resent to another replica after a failure.
-		if st.Size() > protocol.MaxBytes || len(st.Written) > ev.Model.Context {
+		if len(st.Written) > ev.Model.Context { // An honest replica has ended the stream by now.
 			ev.Kind, ev.Cost = protocol.Cut, 0
 			o.events = append(o.events, ev)
 			o.endLocked(st)

@@ -15,7 +15,7 @@ import (
 
 const (
 	// These timeouts limit how long a stream waits when no replica can be started. queueTimeout applies before the
-	// stream's first token, and resumeTimeout applies afterwards.
+	// stream has been charged, and resumeTimeout applies afterwards.
 	queueTimeout, resumeTimeout = 15 * time.Second, 10 * time.Minute
 	// nodeBackoff is how long a node is avoided after a replica failed to start on it.
 	nodeBackoff = 10 * time.Second
@@ -189,7 +189,7 @@ func (s *service) failedLocked(r *replica, err error) {
 	}
 	for _, st := range slices.Clone(s.waiting) {
 		timeout := queueTimeout
-		if st.version != nil {
+		if st.version != nil || st.seen > 0 {
 			timeout = resumeTimeout
 		} else if wire.Is(err, wire.Funds) {
 			timeout = 0

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"idlemesh/gpu/model/protocol"
+	"idlemesh/mesh/serving/apikey"
 )
 
 func replicaWith(pixels ...[]byte) *replica {
@@ -67,5 +68,63 @@ func TestPixelsOfAReplicaAreBounded(t *testing.T) {
 	}
 	if _, err := new(Pool).Submit("m", "", []protocol.Request{{Pixels: pixels}}, nil); err != ErrTooLarge {
 		t.Errorf("Submit returns %v", err)
+	}
+}
+
+func TestStartsOfAnySizeArriveWholeAfterAReset(t *testing.T) {
+	source := rand.NewChaCha8([32]byte{})
+	random, data := rand.New(source), make([]byte, 4*protocol.MaxBytes)
+	source.Read(data[1:])
+	nearLimit := func() []byte { return data[:max(1, random.IntN(3)*protocol.MaxBytes+random.IntN(100)-80)] }
+	for range 20 {
+		r := replicaWith(nil, nearLimit(), nil)
+		for _, st := range r.streams {
+			st.Request, st.Written = nearLimit(), make([]int32, random.IntN(2)*60_000)
+		}
+		for range random.IntN(4) {
+			r.nextCall(protocol.Call{})
+		}
+		var pixels, parts [3][]byte
+		started := 0
+		for c, _ := r.nextCall(protocol.Call{Reset: true}); len(c.Start) > 0; c, _ = r.nextCall(protocol.Call{}) {
+			if n := len(protocol.Encode(c)); n > protocol.MaxBytes {
+				t.Fatalf("a call has %d bytes", n)
+			}
+			for _, s := range c.Start {
+				rgb, isPixels := s.Pixels()
+				part, last, isPart := s.Part()
+				pixels[s.ID], parts[s.ID] = append(pixels[s.ID], rgb...), append(parts[s.ID], part...)
+				if isPixels || isPart && !last {
+					continue
+				} else if !isPart {
+					parts[s.ID] = protocol.EncodeStart(s)
+				}
+				want := r.streams[s.ID]
+				if !bytes.Equal(parts[s.ID], protocol.EncodeStart(want.Start)) || !bytes.Equal(pixels[s.ID], want.pixels) {
+					t.Fatalf("a request of %d bytes has changed", want.Size())
+				}
+				started++
+			}
+		}
+		if started != len(r.streams) {
+			t.Fatalf("%d requests have started", started)
+		}
+	}
+}
+
+func TestPrefillIsChargedOnceWhereverTheChunksEnd(t *testing.T) {
+	var paid apikey.Picocredits
+	o := newRequestGroup(Caller{Charge: func(c apikey.Picocredits) error { paid += c; return nil }})
+	o.service = &service{pool: &Pool{metrics: newMetrics(nil)}, model: new(entry("m", "v1"))}
+	st := o.add(nil)
+	for _, chunk := range []int{66, 100, 7, 264} {
+		new(replica).markSent(st)
+		for i := range 3 {
+			read := protocol.Event{Kind: protocol.Read, Seen: (i + 1) * chunk}
+			st.deliverLocked(Event{Event: read, Cost: apikey.Picocredits(chunk), Model: o.service.model})
+		}
+	}
+	if paid != 3*264 {
+		t.Errorf("%d tokens were charged, want %d", paid, 3*264)
 	}
 }
