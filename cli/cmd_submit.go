@@ -199,6 +199,9 @@ func (t commands) submit(ctx context.Context, c *cli.Context, cl *client.Client,
 		}
 		return err
 	}
+	for _, warning := range s.Warnings {
+		t.State("warning", term.Clean(warning))
+	}
 	survey, err := s.MeasureNear(ctx, t.Terminal, cl)
 	if c.Bool("dry-run") && (err == nil || wire.Is(err, wire.NoMatch)) {
 		return cmp.Or(err, t.dryRun(ctx, c, cl, s, survey, err))

@@ -22,25 +22,35 @@ const (
 // FitModel checks a language model before it is uploaded. It fails if the model is unsupported or too large for every
 // node. A tenant can skip the memory check, and wait for a larger node, by setting --min-vram high enough.
 func FitModel(ctx context.Context, cl *client.Client, r *client.Request) error {
-	err := preflight.CheckKernels(r, func() (kernel.Version, error) { return cl.KernelVersion(ctx, r.Module) })
-	if err != nil {
-		return fmt.Errorf("submit: %w", err)
-	}
-	need, err := preflight.Prepare(r)
-	if err != nil {
-		return term.Usage("use complete files in the formats that docs/reference/models.md lists",
-			"submit: %s", term.Clean(err.Error()))
-	}
-	what, remedy := preflight.Explain(r)
-	_, err = fit(ctx, cl, r, need, what, remedy+", a smaller quantisation")
+	_, err := fitModel(ctx, cl, r)
 	return err
 }
 
-// Fit is like FitModel, and also covers an ONNX job that CheckONNX has accepted.
+func fitModel(ctx context.Context, cl *client.Client, r *client.Request) (warnings []string, _ error) {
+	err := preflight.CheckKernels(r, func() (kernel.Version, error) { return cl.KernelVersion(ctx, r.Module) })
+	if err != nil {
+		return nil, fmt.Errorf("submit: %w", err)
+	}
+	report, err := preflight.Examine(r)
+	if err != nil {
+		return nil, term.Usage("use complete files in the formats that docs/reference/models.md lists",
+			"submit: %s", term.Clean(err.Error()))
+	}
+	_, err = fit(ctx, cl, r, report.Memory, report.What, report.Remedy+", a smaller quantisation")
+	return report.Warnings, err
+}
+
+// Fit is like FitModel, and also covers an ONNX job that CheckONNX has accepted. It sets Warnings.
 func (d *Options) Fit(ctx context.Context, cl *client.Client) error {
+	if d.isONNX {
+		d.Warnings, _ = preflight.Ignored(onnxModule, &d.Request)
+	} else if d.Source.isBundled() {
+		d.Warnings, _ = preflight.Ignored(d.Source.Text, &d.Request)
+	}
 	if !d.isONNX {
 		asked := d.Needs.VRAM
-		err := FitModel(ctx, cl, &d.Request)
+		warnings, err := fitModel(ctx, cl, &d.Request)
+		d.Warnings = append(d.Warnings, warnings...)
 		if d.Needs.VRAM > asked {
 			d.DeviceMemory = d.Needs.VRAM
 		}

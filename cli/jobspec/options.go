@@ -50,6 +50,7 @@ type Options struct {
 	KeepAll          bool      // the dry run must take every checkpoint, because it cannot follow the plan
 	Preview          *Preview  // the samples from which the work is extrapolated; nil if all are metered
 	Exchange         *Exchange // nil unless the job trains an ONNX model in a pool
+	Warnings         []string  // what the module would ignore; Fit sets it
 	isONNX           bool      // whether the module is the bundled ONNX runner
 	modelMemory      uint64    // device memory that is certain to suffice for an ONNX job, or zero
 	holdsOutputs     bool      // DeviceMemory includes kept checkpoints or returned tensors

@@ -3,7 +3,10 @@
 // The job input "model" is a GGUF file, or a safetensors file that is accompanied by the inputs "config" and
 // "tokenizer". The input "data", and the optional input "validation", have one {"messages": […]}, one
 // {"prompt": "…", "completion": "…"} or one {"prompt": …, "chosen": …, "rejected": …} on each line. The outputs are
-// adapter.safetensors, the same adapter in the two files that peft loads, and losses.csv.
+// adapter.safetensors, the same adapter in the two files that peft loads, losses.csv and checkpoint.safetensors.
+//
+// The optional input "checkpoint" continues an earlier run. The optional input "adapter" starts a new run from an
+// adapter, which also needs the input "adapter_config" if it is from peft.
 package main
 
 import (
@@ -104,6 +107,10 @@ func start() (*session, error) {
 		fmt.Fprintln(os.Stderr, "finetune: warning:", w)
 	}
 	s := &session{r, o.Steps}
+	if !s.canSaveCheckpoint() {
+		fmt.Fprintln(os.Stderr, "finetune: warning: this run writes no checkpoint, "+
+			"because one of this size needs feature level 7 and a job without a transcript")
+	}
 	return s, s.validate()
 }
 
@@ -115,7 +122,7 @@ func (s *session) train() error {
 	}
 	done := len(s.Steps)
 	if done%max(1, s.steps/10) == 0 {
-		guest.Log(guest.Info, fmt.Sprintf("step %d: loss %.3f", done, result.Loss))
+		guest.Log(guest.Info, fmt.Sprintf("step %d: loss %.3f", s.Done(), result.Loss))
 	}
 	guest.Progress(uint64(done), uint64(s.steps), "steps")
 	guest.Metric("loss", result.Loss)
@@ -128,8 +135,8 @@ func (s *session) train() error {
 // validate prints to standard error, which the tenant sees while the job runs.
 func (s *session) validate() error {
 	err := s.Validate()
-	if loss, ok := s.Validations[len(s.Steps)]; ok {
-		fmt.Fprintf(os.Stderr, "step %d: validation loss %.3f\n", len(s.Steps), loss)
+	if loss, ok := s.Validations[s.Done()]; ok {
+		fmt.Fprintf(os.Stderr, "step %d: validation loss %.3f\n", s.Done(), loss)
 		guest.Metric("validation_loss", loss)
 	}
 	return err
@@ -149,12 +156,34 @@ func (s *session) finish() error {
 		fmt.Printf("an average step had %.0f tokens, and cost %.1f GFLOP and %.1f GB of memory traffic\n",
 			tokens/n, flop/n/1e9, bytes/n/1e9)
 	}
-	if loss, ok := s.Validations[s.steps]; ok {
-		fmt.Printf("the validation loss went from %.3f to %.3f\n", s.Validations[0], loss)
+	if loss, ok := s.Validations[s.Done()]; ok {
+		fmt.Printf("the validation loss went from %.3f to %.3f\n", s.Validations[s.Earlier], loss)
 	}
 	outputs, err := s.Outputs()
 	for _, o := range outputs {
 		err = errors.Join(err, save("/out/"+o.Name, o.Write))
+	}
+	if err != nil || !s.canSaveCheckpoint() {
+		return err
+	}
+	return s.saveCheckpoint()
+}
+
+// canSaveCheckpoint keeps a checkpoint that passes through the task's memory from costing the run its adapter.
+func (s *session) canSaveCheckpoint() bool {
+	const maxInMemory = 256 << 20
+	_, size := s.OutputBytes()
+	return guest.HasDeviceRequests() || size <= maxInMemory
+}
+
+func (s *session) saveCheckpoint() error {
+	const path = "/out/" + finetune.CheckpointName
+	if !guest.HasDeviceRequests() {
+		return save(path, s.WriteCheckpoint)
+	}
+	err := save(path, s.WriteCheckpointHeader)
+	for _, region := range s.State() {
+		err = errors.Join(err, guest.Device{}.AppendToOutput(path, region.Buffer, 0, region.Bytes))
 	}
 	return err
 }

@@ -13,7 +13,6 @@ import (
 	"io/fs"
 	"os"
 
-	"idlemesh/gpu/kernel"
 	"idlemesh/gpu/model/train/trainer"
 	"idlemesh/sandbox/guest"
 )
@@ -75,25 +74,14 @@ func advance() (more bool, err error) {
 	return true, err
 }
 
-func readFlags() (device guest.Device, p trainer.Plan, steps int) {
-	flag.IntVar(&steps, "steps", 300, "training steps in this run")
-	flag.IntVar(&p.Dim, "width", 64, "embedding dimension")
-	flag.IntVar(&p.Layers, "layers", 2, "number of transformer layers")
-	flag.IntVar(&p.Heads, "heads", 4, "attention heads in each layer")
-	flag.IntVar(&p.Length, "length", 64, "sequence length in bytes, which is the model's context")
-	flag.IntVar(&p.Batch, "batch", 8, "sequences in each step")
-	flag.Float64Var(&p.Rate, "rate", 0.003, "learning rate")
-	flag.Var(&device.Math, "math", kernel.MathUsage)
-	seed := flag.Uint("seed", 1, "random seed")
-	flag.Parse()
-	if flag.NArg() > 0 || steps < 0 {
-		fmt.Fprintln(os.Stderr,
-			"train: only flags are accepted, and -steps must not be negative; with a checkpoint, only -steps applies")
+func readFlags() trainer.Options {
+	o, err := trainer.ParseOptions(flag.CommandLine, os.Args[1:])
+	if err != nil {
+		fmt.Fprintln(os.Stderr, "train:", err)
 		flag.Usage()
 		os.Exit(2)
 	}
-	p.Seed = uint32(*seed)
-	return device, p, steps
+	return o
 }
 
 func (l *session) joinPool() error {
@@ -147,7 +135,8 @@ func (l *session) saveAll() error {
 }
 
 // start creates a trainer, from the checkpoint input if there is one.
-func start(device guest.Device, p trainer.Plan, steps int) (*session, error) {
+func start(o trainer.Options) (*session, error) {
+	device := guest.Device{Math: o.Math}
 	guest.KernelVersion() // The call asks for version 6 of the kernels, in which the backward pass is exact on GPUs.
 	text, err := os.ReadFile("/in/text")
 	if err != nil {
@@ -155,8 +144,8 @@ func start(device guest.Device, p trainer.Plan, steps int) (*session, error) {
 	}
 	f, err := os.Open("/in/checkpoint")
 	if errors.Is(err, fs.ErrNotExist) {
-		c, err := trainer.New(device, text, p)
-		return &session{Trainer: c, steps: steps}, err
+		c, err := trainer.New(device, text, o.Plan)
+		return &session{Trainer: c, steps: o.Steps}, err
 	}
 	if err != nil {
 		return nil, err
@@ -170,27 +159,10 @@ func start(device guest.Device, p trainer.Plan, steps int) (*session, error) {
 	if err != nil {
 		return nil, err
 	}
-	warnOfIgnoredFlags(p, c.Plan)
-	return &session{Trainer: c, steps: steps}, nil
-}
-
-// warnOfIgnoredFlags names each flag that was set to another value than the checkpoint has.
-func warnOfIgnoredFlags(asked, saved trainer.Plan) {
-	want, got := flagValues(asked), flagValues(saved)
-	flag.Visit(func(f *flag.Flag) {
-		if want[f.Name] != got[f.Name] {
-			text := fmt.Sprintf("-%s %s is ignored, because the checkpoint has %v", f.Name, f.Value, got[f.Name])
-			guest.Log(guest.Warn, text)
-		}
-	})
-}
-
-// flagValues returns a plan by the names of its flags, in the precision of a checkpoint.
-func flagValues(p trainer.Plan) map[string]any {
-	return map[string]any{
-		"width": p.Dim, "layers": p.Layers, "heads": p.Heads, "length": p.Length, "batch": p.Batch,
-		"rate": float32(p.Rate), "seed": p.Seed,
+	for _, warning := range o.Ignored(c.Plan) {
+		guest.Log(guest.Warn, warning)
 	}
+	return &session{Trainer: c, steps: o.Steps}, nil
 }
 
 func save(path string, write func(io.Writer) error) error {

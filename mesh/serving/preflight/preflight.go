@@ -11,11 +11,9 @@ import (
 	"flag"
 	"fmt"
 	"io"
-	"io/fs"
 	"os"
 	"regexp"
 	"slices"
-	"strings"
 
 	"idlemesh/gpu/kernel"
 	"idlemesh/gpu/model/gguf"
@@ -29,12 +27,36 @@ const input = "model"
 // Prepare adds the remaining parts of a split model to the inputs of r, and returns the device memory that the job
 // needs, in bytes. It returns zero for modules other than generate and finetune, and for inputs that it cannot read.
 func Prepare(r *client.Request) (uint64, error) {
+	report, err := Examine(r)
+	return report.Memory, err
+}
+
+// A Report says what a job needs, and what it would not use.
+type Report struct {
+	Memory       uint64 // see Prepare
+	What, Remedy string // see Explain
+	Warnings     []string
+}
+
+// Examine is like Prepare, and reports more. It also raises the default limit of the outputs if they would exceed it.
+func Examine(r *client.Request) (report Report, err error) {
+	report.What, report.Remedy = Explain(r)
+	if isFinetune(r) {
+		err = report.examineFinetune(r)
+	} else {
+		report.Memory, err = prepareGenerate(r)
+	}
+	return report, err
+}
+
+func quietFlags() *flag.FlagSet {
 	set := flag.NewFlagSet("", flag.ContinueOnError)
 	set.SetOutput(io.Discard)
-	if isFinetune(r) {
-		return prepareFinetune(r, set)
-	}
-	options, err := llm.ParseOptions(set, r.Args)
+	return set
+}
+
+func prepareGenerate(r *client.Request) (uint64, error) {
+	options, err := llm.ParseOptions(quietFlags(), r.Args)
 	if err != nil || !bytes.Contains(r.Module, []byte(llm.Signature)) {
 		return 0, nil // The module itself reports invalid arguments.
 	}
@@ -73,18 +95,8 @@ func Prepare(r *client.Request) (uint64, error) {
 	return dev.rounded(), err
 }
 
-// These are the finetune.Signature of older modules, which accept fewer inputs and allocate other buffers.
-const (
-	reader1 = "finetune, reader 1 of models and datasets"
-	reader2 = "finetune, reader 2 of models and datasets"
-)
-
 func hasSignature(r *client.Request, signature string) bool {
 	return bytes.Contains(r.Module, []byte(signature))
-}
-
-func isFinetune(r *client.Request) bool {
-	return hasSignature(r, finetune.Signature) || hasSignature(r, reader2) || hasSignature(r, reader1)
 }
 
 // Explain says what needs the memory that Prepare has returned, and which arguments would lower it.
@@ -110,51 +122,8 @@ func CheckKernels(r *client.Request, version func() (kernel.Version, error)) (er
 
 // finetuneOptions ignores invalid arguments, which the module itself reports.
 func finetuneOptions(r *client.Request) finetune.Options {
-	set := flag.NewFlagSet("", flag.ContinueOnError)
-	set.SetOutput(io.Discard)
-	options, _ := finetune.ParseOptions(set, r.Args)
+	options, _ := finetune.ParseOptions(quietFlags(), r.Args)
 	return options
-}
-
-// prepareFinetune also checks the dataset.
-func prepareFinetune(r *client.Request, set *flag.FlagSet) (uint64, error) {
-	options, err := finetune.ParseOptions(set, r.Args)
-	if err != nil {
-		return 0, nil // The module itself reports invalid arguments.
-	}
-	in := inputs{Request: r}
-	defer in.close()
-	if err := in.refuseDirectories("data", "validation", "adapter", "config", "tokenizer"); err != nil {
-		return 0, err
-	}
-	if _, err := in.open(input); err != nil {
-		return 0, nil
-	}
-	var dev countingDevice
-	unreadable := false
-	run, err := finetune.Load(&dev, func(path string) (f *io.SectionReader, err error) {
-		name := strings.TrimPrefix(path, finetune.InputDir)
-		if strings.HasPrefix(name, input) {
-			return in.part(name)
-		}
-		if in.find(name) < 0 {
-			return nil, fmt.Errorf("%w: add it with --input %s=FILE", fs.ErrNotExist, name)
-		}
-		f, err = in.open(name)
-		unreadable = unreadable || err != nil // The input may be the output of another job.
-		return f, err
-	}, options)
-	if unreadable {
-		return 0, nil
-	}
-	if err == nil && !hasSignature(r, finetune.Signature) {
-		now, older := run.ScratchBytes()
-		if hasSignature(r, reader2) {
-			older = run.Reader2ScratchBytes()
-		}
-		dev.bytes += older - now
-	}
-	return dev.rounded(), err
 }
 
 // The inputs type opens the input files of a request and tracks the open files. The first of them is the model.

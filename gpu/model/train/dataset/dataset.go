@@ -89,13 +89,13 @@ func parse(line []byte) (e Example, err error) {
 
 func parseFields(line []byte, fields map[string]json.RawMessage, nullPrompt bool) (e Example, err error) {
 	e.unusedPreference = fields["chosen"] != nil && fields["rejected"] != nil
+	if isPreference(fields) {
+		pair, err := parsePreference(fields)
+		return Example{pair: pair}, cmp.Or(err, checkPrompt(fields, nullPrompt))
+	}
 	if fields["messages"] != nil {
 		e.chat, err = parseConversation(fields["messages"], fields["tools"])
 		return e, err
-	}
-	if !hasCompletion(fields) && (fields["chosen"] != nil || fields["rejected"] != nil) {
-		pair, err := parsePreference(fields)
-		return Example{pair: pair}, cmp.Or(err, checkPrompt(fields, nullPrompt))
 	}
 	if json.Unmarshal(line, &e) != nil || nullPrompt {
 		return e, errors.New(`"prompt" and "completion" must be strings`)

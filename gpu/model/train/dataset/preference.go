@@ -17,9 +17,24 @@ var preferenceKeys = [2]string{"chosen", "rejected"}
 // IsPreference reports whether the example is a pair of a chosen and a rejected reply.
 func (l Example) IsPreference() bool { return l.pair != nil }
 
-// HasUnusedPreference reports whether the line has a chosen and a rejected reply, but is no pair because it also has
-// messages or a completion.
+// HasUnusedPreference reports whether the line has a chosen and a rejected reply, but is no pair because they are
+// incomplete without its messages or its completion.
 func (l Example) HasUnusedPreference() bool { return l.unusedPreference }
+
+// isPreference reports whether a line is meant as a pair. Datasets such as UltraFeedback repeat the chosen reply as
+// "messages", so a pair that has its own prompt takes precedence.
+func isPreference(fields map[string]json.RawMessage) bool {
+	if fields["messages"] == nil && !hasCompletion(fields) {
+		return fields["chosen"] != nil || fields["rejected"] != nil
+	}
+	for _, key := range preferenceKeys {
+		messages, err := asMessages(fields, key, "assistant")
+		if err != nil || len(messages) == 0 || len(messages) == 1 && fields["prompt"] == nil {
+			return false
+		}
+	}
+	return true
+}
 
 // parsePreference reads the forms that TRL uses. The prompt and the replies are strings or lists of messages. Without a
 // prompt, both replies begin with it.

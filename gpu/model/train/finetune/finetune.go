@@ -13,7 +13,7 @@ import (
 	"slices"
 
 	"idlemesh/gpu/kernel"
-	"idlemesh/gpu/model/lines"
+	"idlemesh/gpu/model/llm"
 	"idlemesh/gpu/model/tokenizer"
 	"idlemesh/gpu/model/train/dataset"
 	"idlemesh/gpu/model/train/transformer"
@@ -22,9 +22,13 @@ import (
 
 // A Run holds the model, the data and the history of a fine-tuning job.
 type Run struct {
-	// Steps holds the result of each training step so far.
+	// Warnings names the flags and the parts of the inputs that have no effect, or an unexpected one. Load sets it.
+	Warnings []string
+	// Earlier is the number of steps in the checkpoint that the run continues.
+	Earlier int
+	// Steps holds the result of each training step since then.
 	Steps []Step
-	// Validations holds the validation loss by the number of steps before it was measured.
+	// Validations holds the validation loss by the number of steps before it was measured, including earlier ones.
 	Validations map[int]float64
 
 	options           Options
@@ -32,6 +36,9 @@ type Run struct {
 	tokenizer         *tokenizer.Tokenizer
 	train, validation split
 	preferences       bool // the sequences form pairs
+	fromAdapter       bool // the first of the runs has started from an adapter
+	dev               llm.InputDevice
+	digests           inputDigests
 }
 
 // A split is the training or the validation data, before and after Tokenize.
@@ -50,12 +57,11 @@ type Step struct {
 
 const warmupSteps = 10
 
-// Tokenize encodes the examples, and must be called once before training. It returns warnings about them.
+// Tokenize encodes the examples, and must be called once before training. It returns Warnings, and more about lengths.
 func (r *Run) Tokenize() (warnings []string, err error) {
 	encoder := dataset.NewEncoder(r.tokenizer, r.options.Length)
-	var total, skipped, unusedPreferences int
-	var unused lines.UnusedKeys
-	conversations := false
+	var total, skipped int
+	warnings = slices.Clone(r.Warnings)
 	for _, s := range []*split{&r.train, &r.validation} {
 		for _, e := range s.examples {
 			sequences, err := encoder.Sequences(e)
@@ -63,14 +69,9 @@ func (r *Run) Tokenize() (warnings []string, err error) {
 				return nil, err
 			}
 			s.sequences = append(s.sequences, sequences...)
-			conversations = conversations || e.HasMessages()
-			unused.Add(encoder.UnusedKeys(e)...)
 			total++
 			if sequences == nil {
 				skipped++
-			}
-			if e.HasUnusedPreference() {
-				unusedPreferences++
 			}
 		}
 		s.examples = nil
@@ -82,18 +83,23 @@ func (r *Run) Tokenize() (warnings []string, err error) {
 		warnings = append(warnings, fmt.Sprintf("%d of %d examples exceed -length %d: %d truncated and %d skipped",
 			encoder.Truncated, total, r.options.Length, encoder.Truncated-skipped, skipped))
 	}
-	if unusedPreferences > 0 {
-		warnings = append(warnings, fmt.Sprintf(`"chosen" and "rejected" are not used in %d of %d examples; `+
-			`remove "messages" or "completion" to train on the preferences`, unusedPreferences, total))
-	}
-	if keys := unused.String(); keys != "" {
-		warnings = append(warnings, "these keys of the data are not used: "+keys)
-	}
-	if conversations && r.tokenizer.Template == "" {
-		warnings = append(warnings, "the model has no chat template, so messages are joined as plain text")
-	}
 	r.Validations = map[int]float64{}
 	return warnings, nil
+}
+
+// Done returns the number of steps so far, including earlier ones.
+func (r *Run) Done() int { return r.Earlier + len(r.Steps) }
+
+// Options returns the options, with the values that Load has chosen for the flags that were not set.
+func (r *Run) Options() Options { return r.options }
+
+// OutputBytes returns the size of the tensors in Outputs, and of those in the checkpoint.
+func (r *Run) OutputBytes() (adapters, checkpoint uint64) {
+	state := r.State()
+	for _, region := range state {
+		checkpoint += region.Bytes
+	}
+	return 2 * state[0].Bytes, checkpoint
 }
 
 // LossUnit returns the unit of the run's losses.
@@ -106,7 +112,7 @@ func (r *Run) LossUnit() string {
 
 // Step trains on the next batch.
 func (r *Run) Step() (s Step, err error) {
-	o, number, before := r.options, len(r.Steps)+1, r.net.Work
+	o, number, before := r.options, r.Done()+1, r.net.Work
 	selectBatch := dataset.Batch
 	if r.preferences {
 		selectBatch = dataset.PairBatch
@@ -148,7 +154,7 @@ func (r *Run) Validate() error {
 		count += weight
 	}
 	if count > 0 {
-		r.Validations[len(r.Steps)] = sum / float64(count)
+		r.Validations[r.Done()] = sum / float64(count)
 	}
 	return nil
 }
@@ -188,11 +194,11 @@ func (r *Run) Outputs() ([]Output, error) {
 
 func (r *Run) writeLosses(w io.Writer) error {
 	text := []byte("step,loss,tokens,flop,bytes,validation_loss\n")
-	for number := range len(r.Steps) + 1 {
-		if number == 0 {
-			text = append(text, "0,,,,,"...)
+	for number := r.Earlier; number <= r.Done(); number++ {
+		if number == r.Earlier {
+			text = fmt.Appendf(text, "%d,,,,,", number)
 		} else {
-			s := r.Steps[number-1]
+			s := r.Steps[number-r.Earlier-1]
 			text = fmt.Appendf(text, "%d,%.6f,%d,%d,%d,", number, s.Loss, s.Tokens, s.FLOP, s.Bytes)
 		}
 		if loss, ok := r.Validations[number]; ok {

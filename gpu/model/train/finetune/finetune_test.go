@@ -110,6 +110,27 @@ func TestPreferencesAreLearned(t *testing.T) {
 	}
 }
 
+func TestPreferencesHaveTheirOwnDefaults(t *testing.T) {
+	const turns = `[{"role": "user", "content": "who"}, {"role": "assistant", "content": "%s"}]`
+	ultraFeedback := fmt.Sprintf(`{"prompt": "who", "chosen": `+turns+`, "rejected": `+turns+`, "messages": `+turns+`}`,
+		"a", "b", "a")
+	for _, tc := range []struct{ data, args, want string }{
+		{chat, "", "0.001 256 nats per token []"},
+		{preference, "", "0.0001 1024 nats per pair []"},
+		{preference, "-rate 0.001 -length 256", "0.001 256 nats per pair []"},
+		{ultraFeedback, "", `0.0001 1024 nats per pair [training on the preferences in "chosen" and "rejected", ` +
+			`so these keys of the data are not used: "messages"]`},
+	} {
+		r, _, _, err := start(t, map[string]string{"data": tc.data}, strings.Fields(tc.args)...)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := fmt.Sprintln(r.Options().Rate, r.Options().Length, r.LossUnit(), r.Warnings); got != tc.want+"\n" {
+			t.Errorf("got %q, want %q", got, tc.want)
+		}
+	}
+}
+
 func TestWarningsAndErrors(t *testing.T) {
 	short := `{"prompt": "a", "completion": "b"}`
 	for _, tc := range []struct {
@@ -126,6 +147,10 @@ func TestWarningsAndErrors(t *testing.T) {
 		{map[string]string{"data": preference + chat}, "", "line 2: no valid example: the file mixes preferences"},
 		{map[string]string{"data": `{"chosen": "a", "rejected": "b", ` + chat[1:]}, "", "not used in 1 of 1 examples"},
 		{map[string]string{"data": preference}, "-length 3", "raise -length"},
+		{map[string]string{"data": chat, "validation": chat}, "-holdout 0.5", "-holdout is ignored"},
+		{map[string]string{"data": chat}, "-holdout 0.5", "nothing is validated"},
+		{map[string]string{"data": strings.Repeat(chat, 130)}, "-holdout 0.5", "at most 64"},
+		{map[string]string{"data": chat}, "-batch 2", "exceeds the number of examples"},
 		{nil, "-beta 0", "-beta"},
 		{nil, "-holdout 1", "-holdout"},
 		{nil, "-length 65537", "-length"},

@@ -2,6 +2,7 @@ package finetune
 
 import (
 	"cmp"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io"
@@ -10,6 +11,7 @@ import (
 
 	"idlemesh/gpu/model/gguf"
 	"idlemesh/gpu/model/huggingface"
+	"idlemesh/gpu/model/lines"
 	"idlemesh/gpu/model/llm"
 	"idlemesh/gpu/model/tokenizer"
 	"idlemesh/gpu/model/train/dataset"
@@ -22,52 +24,140 @@ const InputDir = "/in/"
 // Load reads a job's inputs and puts the model on the device. It does not run the model's chat template, so it is
 // safe outside a job. The error of open must wrap fs.ErrNotExist for a missing input.
 func Load(dev llm.InputDevice, open llm.Opener, o Options) (r *Run, err error) {
-	if _, err := open(InputDir + "adapter"); err == nil {
-		return nil, errors.New("the job has the input adapter, but training always starts a new one; " +
-			"leave it out, or name a model that has no adapter")
-	}
-	r = &Run{options: o}
-	if r.train.examples, err = readExamples(open, "data"); err != nil {
+	o.Beta = cmp.Or(o.Beta, defaultBeta)
+	r = &Run{options: o, dev: dev}
+	if err := r.readData(open); err != nil {
 		return nil, err
-	}
-	if r.validation.examples, err = readExamples(open, "validation"); errors.Is(err, fs.ErrNotExist) {
-		r.train.examples, r.validation.examples = holdOut(r.train.examples, o)
-	} else if err != nil {
-		return nil, err
-	}
-	r.preferences = r.train.examples[0].IsPreference()
-	if v := r.validation.examples; len(v) > 0 && v[0].IsPreference() != r.preferences {
-		return nil, errors.New("only one of the inputs data and validation has preferences; give both the same kind")
 	}
 	file, err := readModel(open)
 	if err != nil {
 		return nil, err
 	}
-	base := transformer.Base{Device: dev, Path: InputDir + "model", File: file, Kernels: o.Kernels, Precision: o.Precision}
-	if r.preferences {
-		r.net, err = transformer.AdaptToPreferences(base, o.Length, o.Batch, o.LoRA, cmp.Or(o.Beta, defaultBeta))
-	} else {
-		r.net, err = transformer.Adapt(base, o.Length, o.Batch, o.LoRA)
-	}
-	if errors.Is(err, transformer.ErrMemory) {
-		return nil, fmt.Errorf("%w; use %s", err, o.Remedy())
-	} else if err != nil {
+	restore, err := r.readStart(open, file)
+	if err != nil {
 		return nil, err
 	}
-	r.tokenizer, err = tokenizer.FromGGUF(file, r.net.Vocab)
-	return r, err
+	r.splitData()
+	if err := r.buildNetwork(file); err != nil {
+		return nil, err
+	}
+	if err := restore(); err != nil {
+		return nil, err
+	}
+	if r.tokenizer, err = tokenizer.FromGGUF(file, r.net.Vocab); err != nil {
+		return nil, err
+	}
+	r.warnOfUnusedData()
+	return r, nil
 }
 
-func readExamples(open llm.Opener, name string) ([]dataset.Example, error) {
+func (r *Run) readData(open llm.Opener) (err error) {
+	sum := sha256.New()
+	if r.train.examples, err = readExamples(open, "data", sum); err != nil {
+		return err
+	}
+	r.digests.Data = digest(sum)
+	r.validation.examples, err = readExamples(open, "validation", io.Discard)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	r.preferences = r.train.examples[0].IsPreference()
+	if v := r.validation.examples; len(v) > 0 && v[0].IsPreference() != r.preferences {
+		return errors.New("only one of the inputs data and validation has preferences; give both the same kind")
+	}
+	if r.preferences {
+		r.options.usePreferenceDefaults()
+	} else if r.options.isSet("beta") {
+		r.warnf("-beta is ignored, because the data has no preferences")
+	}
+	return nil
+}
+
+// readExamples also copies the input's bytes to a writer.
+func readExamples(open llm.Opener, name string, copyTo io.Writer) ([]dataset.Example, error) {
 	r, err := open(InputDir + name)
 	if err != nil {
 		return nil, err
 	}
-	all, err := dataset.Read(r)
+	all, err := dataset.Read(io.TeeReader(r, copyTo))
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", name, err)
 	}
 	return all, nil
+}
+
+// splitData holds examples out for validation, unless that has an input of its own.
+func (r *Run) splitData() {
+	o, hasInput := r.options, r.validation.examples != nil
+	wanted := int(o.Holdout * float64(len(r.train.examples)))
+	if !hasInput {
+		r.train.examples, r.validation.examples = holdOut(r.train.examples, o)
+	}
+	r.digests.Examples = len(r.train.examples)
+	switch {
+	case !o.isSet("holdout") || o.Holdout == 0:
+	case hasInput:
+		r.warnf("-holdout is ignored, because the job has the input validation")
+	case wanted == 0:
+		r.warnf("-holdout %v is less than one example, so nothing is validated", o.Holdout)
+	case wanted > maxHeldOut:
+		r.warnf("-holdout takes at most %d examples; give more with --input validation=FILE", maxHeldOut)
+	}
+	if o.isSet("batch") && o.Batch > len(r.train.examples) {
+		r.warnf("-batch %d exceeds the number of examples, which is %d", o.Batch, len(r.train.examples))
+	}
+}
+
+func (r *Run) buildNetwork(file *gguf.File) (err error) {
+	o := r.options
+	base := transformer.Base{
+		Device: r.dev, Path: InputDir + "model", File: file, Kernels: o.Kernels, Precision: o.Precision,
+		HasAdapter: r.fromAdapter,
+	}
+	if r.preferences {
+		r.net, err = transformer.AdaptToPreferences(base, o.Length, o.Batch, o.LoRA, o.Beta)
+	} else {
+		r.net, err = transformer.Adapt(base, o.Length, o.Batch, o.LoRA)
+	}
+	if errors.Is(err, transformer.ErrMemory) {
+		return fmt.Errorf("%w; use %s", err, o.Remedy())
+	} else if err != nil {
+		return err
+	}
+	return r.digests.addModel(file, r.net.Parameters())
+}
+
+func (r *Run) warnf(format string, args ...any) {
+	r.Warnings = append(r.Warnings, fmt.Sprintf(format, args...))
+}
+
+func (r *Run) warnOfUnusedData() {
+	encoder := dataset.NewEncoder(r.tokenizer, r.options.Length)
+	var total, unusedPreferences int
+	var unused lines.UnusedKeys
+	conversations := false
+	for _, s := range []split{r.train, r.validation} {
+		for _, e := range s.examples {
+			conversations = conversations || e.HasMessages()
+			unused.Add(encoder.UnusedKeys(e)...)
+			total++
+			if e.HasUnusedPreference() {
+				unusedPreferences++
+			}
+		}
+	}
+	if unusedPreferences > 0 {
+		r.warnf(`"chosen" and "rejected" are not used in %d of %d examples; `+
+			`to train on preferences, give two replies and their "prompt"`, unusedPreferences, total)
+	}
+	if keys := unused.String(); keys != "" && r.preferences {
+		r.warnf(`training on the preferences in "chosen" and "rejected", so these keys of the data are not used: %s`, keys)
+	} else if keys != "" {
+		r.warnf("these keys of the data are not used: %s", keys)
+	}
+	if conversations && r.tokenizer.Template == "" {
+		r.warnf("the model has no chat template, so messages are joined as plain text")
+	}
 }
 
 // maxHeldOut keeps validation cheap compared with training.

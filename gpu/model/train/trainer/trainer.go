@@ -72,20 +72,7 @@ func Resume(dev kernel.Device, text []byte, r io.ReaderAt, size int64) (*Trainer
 		return nil, err
 	}
 	c := &Trainer{}
-	var seed int
-	for name, v := range map[string]*int{"length": &c.Length, "batch": &c.Batch, "seed": &seed} {
-		n, err := gguf.Get[int64](f, "train."+name)
-		if err != nil {
-			return nil, err
-		}
-		*v = int(n)
-	}
-	if c.Length <= 0 || c.Length > 1<<16 || c.Batch <= 0 || c.Batch > 1<<16 {
-		return nil, fmt.Errorf("checkpoint: %w: invalid batch of %d sequences of length %d",
-			gguf.ErrFormat, c.Batch, c.Length)
-	}
-	c.Seed = uint32(seed)
-	if c.Rate, err = gguf.Get[float64](f, "train.rate"); err != nil {
+	if c.Plan, err = ReadPlan(f); err != nil {
 		return nil, err
 	}
 	if c.Losses, err = gguf.Get[[]float64](f, "train.losses"); err != nil {
@@ -97,8 +84,30 @@ func Resume(dev kernel.Device, text []byte, r io.ReaderAt, size int64) (*Trainer
 	if c.net, err = transformer.Resume(dev, f, c.Length, c.Batch, len(c.Losses)); err != nil {
 		return nil, err
 	}
-	c.Dim, c.Layers, c.Heads = c.net.Dim, c.net.Layers, c.net.Heads
 	return c, nil
+}
+
+// ReadPlan returns the plan of a checkpoint.
+func ReadPlan(f *gguf.File) (p Plan, err error) {
+	var seed int
+	for name, v := range map[string]*int{"length": &p.Length, "batch": &p.Batch, "seed": &seed} {
+		n, err := gguf.Get[int64](f, "train."+name)
+		if err != nil {
+			return p, err
+		}
+		*v = int(n)
+	}
+	if p.Length <= 0 || p.Length > 1<<16 || p.Batch <= 0 || p.Batch > 1<<16 {
+		return p, fmt.Errorf("checkpoint: %w: invalid batch of %d sequences of length %d",
+			gguf.ErrFormat, p.Batch, p.Length)
+	}
+	p.Seed = uint32(seed)
+	if p.Rate, err = gguf.Get[float64](f, "train.rate"); err != nil {
+		return p, err
+	}
+	config, err := llm.ConfigOf(f)
+	p.Dim, p.Layers, p.Heads = config.Dim, config.Layers, config.Heads
+	return p, err
 }
 
 func (c *Trainer) splitText(text []byte) error {

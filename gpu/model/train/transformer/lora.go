@@ -33,6 +33,8 @@ type Base struct {
 	Kernels kernel.Version
 	// Precision is the arithmetic of the model's large linear layers, including its head.
 	Precision kernel.Precision
+	// HasAdapter says that training starts from an adapter. DPO then keeps a copy of it for its reference model.
+	HasAdapter bool
 }
 
 // CheckPrecision returns an error if a version of the kernel table cannot train in the given precision.
@@ -78,6 +80,11 @@ func (b Base) adapt(n *Network) (_ *Network, err error) {
 	}
 	if err := n.attachLoRA(); err != nil {
 		return nil, err
+	}
+	if b.HasAdapter && n.beta > 0 {
+		if err := n.attachReference(); err != nil {
+			return nil, err
+		}
 	}
 	weightBytes := uint64(0)
 	for _, t := range b.File.Tensors {

@@ -13,6 +13,9 @@ func (n *Network) record(p *pass, lossScale float64) {
 	var reference tensor.Tensor
 	if n.beta > 0 {
 		n.decoder.Adapted = nil
+		if n.reference != nil {
+			n.decoder.Adapted = []decoder.AdaptedRows{{Adapter: &n.reference.Adapter, Rows: p.tokens.Rows}}
+		}
 		reference = n.tokenLosses(p, n.scoredStates(p), 0)
 	}
 	n.decoder.Adapted = []decoder.AdaptedRows{{Adapter: &n.adapter, Rows: p.tokens.Rows}}

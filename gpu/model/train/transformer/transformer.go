@@ -34,7 +34,8 @@ type Network struct {
 	params        *weights.Set
 	lora          LoRAConfig // zero unless an adapter is being trained
 	adapter       decoder.Adapter
-	beta          float64 // zero unless the network learns from preferences
+	beta          float64        // zero unless the network learns from preferences
+	reference     *frozenAdapter // nil unless DPO's reference model has an adapter
 
 	decoder    *decoder.Decoder
 	tape       *tensor.Tape

@@ -159,3 +159,15 @@ func (s *Set) Step(t int, r AdamW) []kernel.Command {
 func (s *Set) Gradients() (kernel.Operand, uint32) {
 	return kernel.Operand{Buffer: s.grads}, uint32(s.size)
 }
+
+// A Region is a named buffer of float32 values that belongs in a checkpoint.
+type Region struct {
+	Name   string
+	Buffer kernel.Buffer
+	Bytes  uint64
+}
+
+// State returns the buffers of all parameters, in the order of Tensors, and of AdamW's moment estimates.
+func (s *Set) State() (values, moments Region) {
+	return Region{"parameters", s.values, 4 * s.size}, Region{"moments", s.moments, 4 * s.Moments()}
+}

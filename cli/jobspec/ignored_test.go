@@ -1,0 +1,17 @@
+package jobspec
+
+import (
+	"testing"
+
+	"idlemesh/cli/internal/bundled"
+	"idlemesh/mesh/client"
+	"idlemesh/mesh/serving/preflight"
+)
+
+func TestEveryBundledModuleSaysWhatItIgnores(t *testing.T) {
+	for _, name := range bundled.Names() {
+		if warnings, known := preflight.Ignored(name, new(client.Request)); !known || len(warnings) > 0 {
+			t.Errorf("%s: known is %t, and an empty job gets the warnings %q", name, known, warnings)
+		}
+	}
+}

@@ -1,0 +1,89 @@
+package preflight
+
+import (
+	"bytes"
+	"cmp"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"idlemesh/gpu/model/modeltest"
+	"idlemesh/gpu/model/train/finetune"
+	"idlemesh/gpu/model/train/trainer"
+	"idlemesh/mesh/client"
+)
+
+func TestWhatAModuleIgnoresIsNamedBeforeItRuns(t *testing.T) {
+	plan := trainer.Plan{Dim: 16, Layers: 1, Heads: 2, Length: 8, Batch: 1, Rate: 0.5}
+	trained, err := trainer.New(modeltest.NewDevice(t, nil), make([]byte, 100), plan)
+	if err != nil {
+		t.Fatal(err)
+	}
+	var model, checkpoint bytes.Buffer
+	if err := cmp.Or(trained.WriteModel(&model), trained.WriteCheckpoint(&checkpoint)); err != nil {
+		t.Fatal(err)
+	}
+	files := map[string][]byte{
+		"model": model.Bytes(), "checkpoint": checkpoint.Bytes(), "data": []byte(`{"prompt":"a","completion":"b"}`),
+		"validation": []byte(`{"prompt":"a","completion":"b","score":1}`),
+	}
+	for _, tc := range []struct{ module, inputs, args, want string }{
+		{"sweep", "", "-steps 5", `arguments "-steps 5"`},
+		{"hello", "x", "", "input x"},
+		{"primes", "", "10", ""},
+		{"eigen", "", "1 2 3", `arguments "3"`},
+		{"arrays", "x y", "heat", "input y"},
+		{"search", "corpus", "-k 1 who", ""},
+		{"search", "corpus", "who -k 1", "put it first"},
+		{"digits", "images digits", "-draw=5", "-draw is ignored"},
+		{"digits", "digits", "-draw=5", "input digits"},
+		{"onnx", "x", "fast -precision int8", `"fast -precision int8"`},
+		{"train", "text checkpoint", "-rate 0.5 -width 32", "-width 32 is ignored, because the checkpoint has 16"},
+		{"train", "text", "-width 32", ""},
+		{"generate", "model model.2 prompts", "-seed 2", ""},
+		{"generate", "model tokenizer", "", "input tokenizer"},
+		{"generate", "model", "-seed 2 -temperature 0", "-seed is ignored"},
+		{"finetune", "model data", "", ""},
+		{"finetune", "model data eval", "", "input eval"},
+		{"finetune", "model data chat_template", "", "input chat_template"},
+		{"finetune", "model data validation", "", `"score"`},
+		{"finetune", "model data", "-beta 1", "-beta is ignored"},
+		{"finetune", "model data adapter", "", "input adapter is not a file on this machine"},
+	} {
+		r := client.Request{Args: strings.Fields(tc.args)}
+		if tc.module == "finetune" {
+			r.Module = []byte(finetune.Signature)
+		}
+		for name := range strings.FieldsSeq(tc.inputs) {
+			r.Inputs = append(r.Inputs, inputOf(t, name, files[name]))
+		}
+		warnings, _ := Ignored(tc.module, &r)
+		report, err := Examine(&r)
+		warnings = append(warnings, report.Warnings...)
+		if err != nil || len(warnings) != min(len(tc.want), 1) || !strings.Contains(fmt.Sprint(warnings), tc.want) {
+			t.Errorf("%+v: got %q, %v", tc, warnings, err)
+		}
+	}
+}
+
+// inputOf returns a local file, or an input on the mesh if the content is nil.
+func inputOf(t *testing.T, name string, content []byte) client.Input {
+	if content == nil {
+		return client.Input{Name: name, Stored: new(client.Stored)}
+	}
+	path := filepath.Join(t.TempDir(), name)
+	if err := os.WriteFile(path, content, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return client.Input{Name: name, Open: func() (io.ReadCloser, error) { return os.Open(path) }}
+}
+
+func TestOlderFinetuneGetsNoCheckpoint(t *testing.T) {
+	r := client.Request{Module: []byte(reader3), Inputs: []client.Input{{Name: "checkpoint"}}}
+	if _, err := Examine(&r); !strings.Contains(fmt.Sprint(err), "submit the bundled one") {
+		t.Errorf("got %v", err)
+	}
+}
