@@ -171,7 +171,7 @@ func (s *session) finish() error {
 
 // canSaveCheckpoint keeps a checkpoint that passes through the task's memory from costing the run its adapter.
 func (s *session) canSaveCheckpoint() bool {
-	const maxInMemory = 256 << 20
+	const maxInMemory = 128 << 20
 	_, size := s.OutputBytes()
 	return guest.HasDeviceRequests() || size <= maxInMemory
 }
