@@ -51,8 +51,8 @@ func Read(r io.Reader) ([]Example, error) {
 			return fmt.Errorf("%w: %v", ErrFormat, err)
 		}
 		if len(all) > 0 && e.IsPreference() != all[0].IsPreference() {
-			return fmt.Errorf("%w: the file mixes preferences with other examples; train on each kind in a job of its own",
-				ErrFormat)
+			return fmt.Errorf("%w: the file mixes preferences with other examples; "+
+				`give every line its "prompt", "chosen" and "rejected", or train on each kind in a job of its own`, ErrFormat)
 		}
 		all = append(all, e)
 		return nil
@@ -81,7 +81,11 @@ func parse(line []byte) (e Example, err error) {
 	nullPrompt := string(fields["prompt"]) == "null"
 	maps.DeleteFunc(fields, func(_ string, v json.RawMessage) bool { return string(v) == "null" })
 	e, err = parseFields(line, fields, nullPrompt)
-	if keys := slices.DeleteFunc(slices.Collect(maps.Keys(fields)), e.reads); len(keys) > 0 {
+	keys := slices.DeleteFunc(slices.Collect(maps.Keys(fields)), e.reads)
+	if e.pair != nil && e.pair.omits(fields["prompt"]) {
+		keys = append(keys, "prompt")
+	}
+	if len(keys) > 0 {
 		e.unusedKeys = &keys
 	}
 	return e, err

@@ -1,6 +1,7 @@
 package dataset
 
 import (
+	"encoding/json"
 	"slices"
 	"strings"
 )
@@ -50,4 +51,16 @@ func (e *Encoder) UnusedKeys(example Example) (keys []string) {
 	}
 	slices.Sort(keys)
 	return slices.Compact(keys)
+}
+
+// The omits method reports whether a prompt is a text that the pair's conversations, which replace it, do not repeat.
+func (p *preference) omits(prompt json.RawMessage) bool {
+	var text string
+	if p[0].chat == nil || json.Unmarshal(prompt, &text) != nil {
+		return false
+	}
+	return !slices.ContainsFunc(p[0].chat.messages, func(m message) bool {
+		var content string
+		return json.Unmarshal(m["content"], &content) == nil && strings.Contains(content, text)
+	})
 }
