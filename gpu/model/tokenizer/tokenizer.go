@@ -91,6 +91,9 @@ func (t *Tokenizer) encodeWord(word string) []int32 {
 			return []int32{id}
 		}
 	}
+	if len(tokens) > longWord {
+		return t.mergeInRuns(tokens)
+	}
 	return subword.MergeBPE(tokens, t.lookupMerge)
 }
 
