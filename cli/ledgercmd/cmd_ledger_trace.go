@@ -302,7 +302,7 @@ func (tr *tracer) receipt(
 		receipt.By().Short(), l.Bid.By().Short())
 	tr.check("receipt is of the lease", r.Lease == lease.Ref() && r.Job == job.Ref() && r.Shard == l.Shard &&
 		r.Attempt == l.Attempt,
-		"%s after %s of work, exit code %d", r.End, r.Usage.Work, r.ExitCode())
+		"%s after %s ms of work, exit code %d", r.End, r.Usage.Work, r.ExitCode())
 }
 
 // voucher checks the amount paid against the charge computed from the receipt.
