@@ -199,7 +199,7 @@ func (t commands) serviceEnv() (env []string) {
 		case strings.EqualFold(name, "https_proxy") && strings.Contains(value, "@"):
 			t.State("warning",
 				name+" contains a password and was left out, because other users can read a service definition (see "+
-					"docs/install.md for how to add it)")
+					"docs/node-service.md for how to add it)")
 		case value != "":
 			env = append(env, name+"="+value)
 		}

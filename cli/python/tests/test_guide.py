@@ -15,14 +15,16 @@ from campaigns import published
 from processes import ROOT
 
 PAGES = (
+    "docs/python-map.md",
+    "docs/python-loop.md",
     "docs/python.md",
     "docs/python-checkpoints.md",
     "docs/python-scale.md",
     "docs/python-generate.md",
     "docs/python-trainer.md",
     "README.md",
+    "docs/python-lightning.md",
 )
-PAGES += ("docs/python-lightning.md",)
 
 
 @pytest.fixture

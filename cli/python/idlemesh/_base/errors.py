@@ -14,7 +14,7 @@ class Error(Exception):
 
     def __init__(self, *args: object, code: str | None = None) -> None:
         super().__init__(*args)
-        self.code = code
+        self.code: str | None = code
         """The cause as a word that no release changes, such as "storage_quota", or None if the class says it all."""
 
 

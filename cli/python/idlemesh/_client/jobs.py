@@ -44,6 +44,7 @@ class Quote:
     device_memory: int | None = None
     """The most bytes that the job holds on its device."""
     upload_bytes: int | None = None
+    """The bytes that the mesh does not have yet."""
     max_total: float | None = None
     """The job's budget, which is the default if none was given."""
     timeout: float | None = None
@@ -181,7 +182,7 @@ class Job:
     """
 
     def __init__(self, id: str) -> None:
-        self.id = id
+        self.id: str = id
 
     def __repr__(self) -> str:
         return f"{type(self).__name__}({self.id!r})"

@@ -22,6 +22,7 @@ class Attachment:
     quote: Quote | None = None
     """The estimate for the latest training, from its first step."""
     jobs: list[str] = field(default_factory=list)
+    """The IDs of the jobs."""
     training_batches: int = 0
     evaluation_batches: int = 0
     spent: float = 0

@@ -31,6 +31,7 @@ class KeptCheckpoint(NamedTuple):
     """A checkpoint that a run has asked for with keep. Run.load, Run.save and the argument resume take it."""
 
     run: str
+    """The ID of the run."""
     name: str
     steps: int
     """The number of training steps up to it."""
@@ -89,14 +90,17 @@ class Run(Job):
     ) -> None:
         super().__init__(os.fspath(id))
         self._file = Path(id).expanduser() if _is_file(id) else None
-        self.model, self.optimizer = model, optimizer
+        self.model: torch.nn.Module | None = model
+        """The model of a run of train."""
+        self.optimizer: torch.optim.Optimizer | None = optimizer
+        """The optimizer of a run of train."""
         self.configuration: Mapping[str, Any] = {}
         """The run's entry in the list of a sweep."""
         self.quote: Quote | None = None
         """The quote from before the submission, in the process that submitted the run."""
-        self.compared = False
+        self.compared: bool = False
         """Whether the first step was compared with eager PyTorch, in the process that submitted the run."""
-        self.steps = 0
+        self.steps: int = 0
         """The number of training steps whose state has been loaded."""
         self.metrics: dict[str, list[float]] = {}
         """The values of each metric up to the loaded step. A validation's mean has val_ in front of its name."""
