@@ -30,6 +30,10 @@ func (d *Device) SelfTest(tuneAll bool, report func(Step)) (r kernel.Report, err
 	}
 	report(Step{Total: 1, Name: "golden vectors"})
 	err = selftest.Verify(d.b)
+	if b, ok := d.b.(interface{ Rejected() []kernel.Choice }); ok { // A CPU has tested ordinary inputs at its start.
+		r.Choices = append(r.Choices, b.Rejected()...)
+		err = cmp.Or(err, selftest.VerifyCPU(d.b, selftest.Tiny, selftest.Zeros, selftest.Special))
+	}
 	foundWrong := false
 	if errors.Is(err, selftest.ErrInexact) {
 		withTuner(d.b, func(t *simt.Tuner) { foundWrong = t.Recheck() })

@@ -1,10 +1,9 @@
-package cpu_test
+package cpu
 
 import (
 	"fmt"
 	"testing"
 
-	"idlemesh/gpu/cpu"
 	"idlemesh/gpu/internal/selftest"
 	"idlemesh/gpu/kernel"
 )
@@ -16,7 +15,8 @@ func BenchmarkMatmulOnce(b *testing.B) {
 			b.Run(fmt.Sprint(t.Format().Name, ",", rows), func(b *testing.B) {
 				c := selftest.NewCase("matmul", selftest.Ordinary, selftest.Linear(t, kernel.Chain, rows, 64, 1024))
 				for b.Loop() {
-					if _, err := c.Run(cpu.New(0)); err != nil {
+					// New would add the instructions of the self-test to the count.
+					if _, err := c.Run(newBackend(0, featuresUpTo(vnni))); err != nil {
 						b.Fatal(err)
 					}
 				}

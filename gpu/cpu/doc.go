@@ -5,6 +5,9 @@
 // validate commands with a kernel.Checker first. A Backend is safe for concurrent use, but launches that share
 // buffers must not overlap.
 //
+// Each process tests the assembly kernels before it uses them, and falls back to the next instruction set if one is
+// wrong: see instruction_set.go.
+//
 // # Matmul paths
 //
 // The function call.run in run.go dispatches each command. A matmul then takes one of several paths, which depends on

@@ -1,25 +1,8 @@
 package cpu
 
-import (
-	"golang.org/x/sys/cpu"
-
-	"idlemesh/gpu/kernel"
-)
+import "idlemesh/gpu/kernel"
 
 //go:generate go run -C asm . -out ../vector_amd64.s -stubs ../vector_amd64.go -pkg cpu
-
-// hasSIMD reports whether this CPU supports the AVX2 and FMA kernels. They perform the same operations as the plain
-// Go code, on several sums at once, so the results are bit-identical.
-func hasSIMD() bool { return cpu.X86.HasAVX2 && cpu.X86.HasFMA }
-
-// hasVNNI reports whether this CPU supports the AVX-512 VNNI int8 dot product instructions.
-func hasVNNI() bool { return hasAVX512() && cpu.X86.HasAVX512VNNI }
-
-// hasAVX512 reports whether this CPU supports the AVX-512 kernels.
-func hasAVX512() bool {
-	x := &cpu.X86
-	return hasSIMD() && x.HasAVX512F && x.HasAVX512BW && x.HasAVX512DQ && x.HasAVX512VL && x.HasBMI2
-}
 
 const (
 	// The GEMM microkernel accumulates a tile of mr rows and nr columns in registers.

@@ -6,8 +6,13 @@ import (
 	"idlemesh/gpu/kernel"
 )
 
-// hasSIMD reports whether this CPU has the dot product instructions of Armv8.2, which the NEON kernels need.
-func hasSIMD() bool { return cpu.ARM64.HasASIMDDP }
+// supportedSets returns NEON if this CPU has the dot product instructions of Armv8.2, which its kernels need.
+func supportedSets() []instructionSet {
+	if !cpu.ARM64.HasASIMDDP {
+		return nil
+	}
+	return []instructionSet{{"NEON", "NEON with dot products", features{simd: true}}}
+}
 
 // tileRows is the number of rows that tilePanel computes.
 const tileRows = 6

@@ -35,7 +35,7 @@ func (o *call) gemmWeights() {
 // toQ8 quantizes float32 values to Q8 blocks and writes them to dst. The result is identical to the Quantize
 // kernel's.
 func (o *call) toQ8(dst []float32, a []uint32) {
-	q := call{c: &kernel.Command{Dst: kernel.Operand{Type: kernel.Q8}}, dst: bitsOf(dst), a: a, simd: o.simd}
+	q := call{c: &kernel.Command{Dst: kernel.Operand{Type: kernel.Q8}}, dst: bitsOf(dst), a: a, features: o.features}
 	q.quantize(0, len(a)/kernel.Block)
 }
 

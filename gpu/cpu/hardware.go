@@ -17,15 +17,20 @@ func (b *Backend) Hardware() string {
 
 // How describes which kernel implementation this CPU uses and, if it is not the fastest one, why.
 func How() string {
+	s := selected()
+	how := "in plain Go"
+	if s.simd {
+		how = "in assembly for " + s.how
+	}
+	var failed []string
+	for _, c := range s.rejected {
+		failed = append(failed, c.Name)
+	}
 	switch {
-	case hasVNNI():
-		return "in assembly for AVX-512, AVX2 and FMA"
-	case hasAVX512():
-		return "in assembly for AVX-512 without VNNI, AVX2 and FMA"
-	case hasSIMD() && runtime.GOARCH == "arm64":
-		return "in assembly for NEON with dot products"
-	case hasSIMD():
-		return "in assembly for AVX2 and FMA"
+	case len(failed) > 0:
+		return how + ": " + strings.Join(failed, ", ") + " failed the self-test"
+	case s.simd:
+		return how
 	case runtime.GOARCH == "amd64":
 		return "in plain Go: this processor has no AVX2 and FMA, or they are switched off"
 	case runtime.GOARCH == "arm64":

@@ -11,11 +11,10 @@ import (
 // A call is one command with its operands resolved to slices. The slices dst, a, b and d hold the operands Dst, A, B
 // and C respectively. The struct is reused from one command to the next.
 type call struct {
+	features
 	c            *kernel.Command
 	dst, a, b, d []uint32
 	stop         <-chan struct{}
-	simd         bool
-	avx512, vnni bool
 	threads      int
 	pool         *workerPool
 	scratch      *sync.Pool

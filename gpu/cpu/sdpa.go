@@ -50,7 +50,7 @@ func (o *call) sdpaWorkers() []sdpaWorker {
 	for i := range workers {
 		w := &workers[i]
 		w.call = call{
-			c: o.c, dst: o.dst, a: o.a, b: o.b, d: o.d, stop: o.stop, simd: o.simd, avx512: o.avx512, threads: 1,
+			c: o.c, dst: o.dst, a: o.a, b: o.b, d: o.d, stop: o.stop, features: o.features, threads: 1,
 			scratch: o.scratch, group: &w.own,
 		}
 		w.weights, w.grads, w.gradKV, w.factors = take(scores), take(grads), take(gradKV), take(scorePitch(rows))

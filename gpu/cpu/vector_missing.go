@@ -6,10 +6,6 @@ import "idlemesh/gpu/kernel"
 
 // Only amd64 has SIMD versions of the functions in this file.
 
-func hasAVX512() bool { return false }
-
-func hasVNNI() bool { return false }
-
 func (o *call) axpy(v, x []float32, by float32) { axpy(v, x, by) }
 
 func (o *call) adamwSIMD(_, _, _, _ []float32, _ float32) int { return 0 }

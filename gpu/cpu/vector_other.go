@@ -4,8 +4,8 @@ package cpu
 
 import "idlemesh/gpu/kernel"
 
-// hasSIMD returns false, because there are no assembly kernels for this architecture.
-func hasSIMD() bool { return false }
+// supportedSets returns nil, because there are no assembly kernels for this architecture.
+func supportedSets() []instructionSet { return nil }
 
 func (o *call) tasks(_, _, _, _ int) grid { return grid{} }
 

@@ -106,12 +106,21 @@ const (
 	vnni
 )
 
+// featuresUpTo returns the features of the best instruction set that the CPU supports, up to the given one.
+func featuresUpTo(set int) features {
+	for _, s := range supportedSets() {
+		if set >= avx2 && (set >= avx512 || !s.avx512) && (set >= vnni || !s.vnni) {
+			return s.features
+		}
+	}
+	return features{}
+}
+
 // compute runs c on the given operands with the given instruction set, and returns the words of Dst.
 func compute(t testing.TB, c kernel.Command, in [4][]float32, set int) []uint32 {
 	t.Helper()
-	d := New(0)
+	d := newBackend(0, featuresUpTo(set))
 	defer d.Close() // Large buffers are not garbage collected.
-	d.simd, d.avx512, d.vnni = d.simd && set >= avx2, d.avx512 && set >= avx512, d.vnni && set >= vnni
 	for i, o := range []*kernel.Operand{&c.Dst, &c.A, &c.B, &c.C} {
 		if i < 3 || o.Buffer != 0 {
 			o.Buffer, _ = d.Alloc(uint64(4 * len(in[i])))

@@ -84,6 +84,9 @@ func (t Tree) AddPackages(dir string, source embed.FS) {
 // isSupplied reports whether the SDK has a file. It lacks tests and their helper packages, which need this repository,
 // and the source.go that embeds the others.
 func isSupplied(name string) bool {
+	if path.Dir(name) == "internal/selftest" { // The CPU backend imports this package, which embeds its golden vectors.
+		return !strings.HasSuffix(name, "_test.go")
+	}
 	isCode := path.Ext(name) == ".go" || path.Ext(name) == ".s"
 	isTest := strings.HasSuffix(name, "_test.go") || strings.HasSuffix(path.Dir(name), "test")
 	return isCode && !isTest && name != "source.go"

@@ -1,3 +1,7 @@
 package selftest
 
-var GoldenLine = goldenLine
+var (
+	GoldenLine  = goldenLine
+	CPUCommands = cpuCommands
+	Digest      = digest
+)

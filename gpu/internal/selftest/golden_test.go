@@ -13,7 +13,7 @@ import (
 	"idlemesh/gpu/kernel"
 )
 
-var update = flag.Bool("update", false, "rewrite golden.txt from the CPU backend")
+var update = flag.Bool("update", false, "rewrite the golden vectors from the CPU backend")
 
 func TestCPUReproducesTheGoldenVectors(t *testing.T) {
 	d := cpu.New(0)
@@ -34,6 +34,33 @@ func TestCPUReproducesTheGoldenVectors(t *testing.T) {
 		text = append(text, line...)
 	}
 	if err := os.WriteFile("golden.txt", text, 0o644); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestAssemblyKernelsReproduceTheirGoldenVectors(t *testing.T) {
+	d := cpu.New(0)
+	defer d.Close()
+	inputs := []selftest.Values{selftest.Ordinary, selftest.Tiny, selftest.Zeros, selftest.Special}
+	if !*update {
+		if err := selftest.VerifyCPU(d, inputs...); err != nil || len(d.Rejected()) > 0 {
+			t.Errorf("got %v, after rejecting %v", err, d.Rejected())
+		}
+		return
+	}
+	// No instruction set passes with outdated vectors, so new ones come from plain Go.
+	var text []byte
+	for _, c := range selftest.CPUCommands() {
+		for _, v := range inputs {
+			digest, err := selftest.Digest(d, c, v)
+			if err != nil {
+				t.Fatal(err)
+			}
+			text = append(text, digest+" "...)
+		}
+		text = append(text, selftest.Describe(c)+"\n"...)
+	}
+	if err := os.WriteFile("golden_cpu.txt", text, 0o644); err != nil {
 		t.Fatal(err)
 	}
 }

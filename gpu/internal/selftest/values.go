@@ -34,6 +34,7 @@ func (s *splitMix) next() uint64 {
 // generate returns some bytes of padding, followed by the contents of the n-th operand of a Case.
 func generate(n uint64, v Values, t kernel.DType, padding, size int) []byte {
 	rng, data := splitMix(n), make([]byte, padding+size)
+	blockWords, isWeight := t.BlockWords(), t.Format().Elements > 0
 	for i := range size / 4 {
 		r := rng.next()
 		word := uint32(r)
@@ -42,11 +43,11 @@ func generate(n uint64, v Values, t kernel.DType, padding, size int) []byte {
 			word = float(r, v, n)
 		case t == kernel.I32: // These are row and page numbers, of which some are out of range.
 			word %= 5
-		case t.BlockWords() > 0 && i%t.BlockWords() == 0:
+		case blockWords > 0 && i%blockWords == 0:
 			word = float(r, v, n) &^ (1 << 31)
 		case t == kernel.BF16:
 			word = float(r, Ordinary, n)>>16 | float(rng.next(), Ordinary, n)&0xffff0000
-		case t.Format().Elements > 0 && v != Special:
+		case isWeight && v != Special:
 			word = finiteHalves(word)
 		}
 		binary.LittleEndian.PutUint32(data[padding+4*i:], word)
