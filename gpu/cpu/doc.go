@@ -1,5 +1,5 @@
-// Package cpu runs kernels on the CPU. It uses plain Go, plus AVX2/FMA or AVX-512 assembly for the hot paths where
-// available.
+// Package cpu runs kernels on the CPU. It uses plain Go, plus AVX2/FMA, AVX-VNNI, AVX-512 or NEON assembly for the hot
+// paths where available.
 //
 // Results match kernel.Specs bit for bit, on every architecture and for any number of threads. The caller must
 // validate commands with a kernel.Checker first. A Backend is safe for concurrent use, but launches that share

@@ -55,6 +55,9 @@ func dotQ40(n int, k int, a *uint32, b *byte, sums *float32)
 func dotVNNIQ40(n int, k int, a *uint32, b *byte, sums *float32)
 
 //go:noescape
+func dotAVXVNNIQ40(n int, k int, a *uint32, b *byte, sums *float32)
+
+//go:noescape
 func stripQ40(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
 
 //go:noescape
@@ -73,6 +76,12 @@ func stripVNNIQ40(rows int, k int, a *uint32, b *byte, stride int, ahead int, su
 func tileVNNI32(groups int, a *uint32, b *float32, apart int, sums *float32, stride int)
 
 //go:noescape
+func stripAVXVNNIQ40(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
+
+//go:noescape
+func tileAVXVNNI32(groups int, a *uint32, b *float32, apart int, sums *float32, stride int)
+
+//go:noescape
 func unpackQ41(k int, b *byte, to *float32)
 
 //go:noescape
@@ -80,6 +89,9 @@ func dotQ41(n int, k int, a *uint32, b *byte, sums *float32)
 
 //go:noescape
 func dotVNNIQ41(n int, k int, a *uint32, b *byte, sums *float32)
+
+//go:noescape
+func dotAVXVNNIQ41(n int, k int, a *uint32, b *byte, sums *float32)
 
 //go:noescape
 func stripQ41(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
@@ -100,6 +112,12 @@ func stripVNNIQ41(rows int, k int, a *uint32, b *byte, stride int, ahead int, su
 func tileVNNI32Min(groups int, a *uint32, b *float32, apart int, sums *float32, stride int)
 
 //go:noescape
+func stripAVXVNNIQ41(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
+
+//go:noescape
+func tileAVXVNNI32Min(groups int, a *uint32, b *float32, apart int, sums *float32, stride int)
+
+//go:noescape
 func unpackQ50(k int, b *byte, to *float32)
 
 //go:noescape
@@ -107,6 +125,9 @@ func dotQ50(n int, k int, a *uint32, b *byte, sums *float32)
 
 //go:noescape
 func dotVNNIQ50(n int, k int, a *uint32, b *byte, sums *float32)
+
+//go:noescape
+func dotAVXVNNIQ50(n int, k int, a *uint32, b *byte, sums *float32)
 
 //go:noescape
 func stripQ50(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
@@ -124,6 +145,9 @@ func tileWide32(groups int, a *uint32, b *float32, apart int, sums *float32, str
 func stripVNNIQ50(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
 
 //go:noescape
+func stripAVXVNNIQ50(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
+
+//go:noescape
 func unpackQ51(k int, b *byte, to *float32)
 
 //go:noescape
@@ -131,6 +155,9 @@ func dotQ51(n int, k int, a *uint32, b *byte, sums *float32)
 
 //go:noescape
 func dotVNNIQ51(n int, k int, a *uint32, b *byte, sums *float32)
+
+//go:noescape
+func dotAVXVNNIQ51(n int, k int, a *uint32, b *byte, sums *float32)
 
 //go:noescape
 func stripQ51(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
@@ -148,6 +175,9 @@ func tileWide32Min(groups int, a *uint32, b *float32, apart int, sums *float32, 
 func stripVNNIQ51(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
 
 //go:noescape
+func stripAVXVNNIQ51(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
+
+//go:noescape
 func unpackQ80(k int, b *byte, to *float32)
 
 //go:noescape
@@ -155,6 +185,9 @@ func dotQ80(n int, k int, a *uint32, b *byte, sums *float32)
 
 //go:noescape
 func dotVNNIQ80(n int, k int, a *uint32, b *byte, sums *float32)
+
+//go:noescape
+func dotAVXVNNIQ80(n int, k int, a *uint32, b *byte, sums *float32)
 
 //go:noescape
 func stripQ80(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
@@ -172,6 +205,9 @@ func tileWide32Signed(groups int, a *uint32, b *float32, apart int, sums *float3
 func stripVNNIQ80(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
 
 //go:noescape
+func stripAVXVNNIQ80(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
+
+//go:noescape
 func unpackIQ4NL(k int, b *byte, to *float32)
 
 //go:noescape
@@ -179,6 +215,9 @@ func dotIQ4NL(n int, k int, a *uint32, b *byte, sums *float32)
 
 //go:noescape
 func dotVNNIIQ4NL(n int, k int, a *uint32, b *byte, sums *float32)
+
+//go:noescape
+func dotAVXVNNIIQ4NL(n int, k int, a *uint32, b *byte, sums *float32)
 
 //go:noescape
 func stripIQ4NL(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
@@ -190,6 +229,9 @@ func stripWideIQ4NL(rows int, k int, a *uint32, b *byte, stride int, ahead int, 
 func stripVNNIIQ4NL(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
 
 //go:noescape
+func stripAVXVNNIIQ4NL(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
+
+//go:noescape
 func unpackQ2K(k int, b *byte, to *float32)
 
 //go:noescape
@@ -197,6 +239,9 @@ func dotQ2K(n int, k int, a *uint32, b *byte, sums *float32)
 
 //go:noescape
 func dotVNNIQ2K(n int, k int, a *uint32, b *byte, sums *float32)
+
+//go:noescape
+func dotAVXVNNIQ2K(n int, k int, a *uint32, b *byte, sums *float32)
 
 //go:noescape
 func stripQ2K(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
@@ -217,6 +262,12 @@ func stripVNNIQ2K(rows int, k int, a *uint32, b *byte, stride int, ahead int, su
 func tileVNNI16Min(groups int, a *uint32, b *float32, apart int, sums *float32, stride int)
 
 //go:noescape
+func stripAVXVNNIQ2K(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
+
+//go:noescape
+func tileAVXVNNI16Min(groups int, a *uint32, b *float32, apart int, sums *float32, stride int)
+
+//go:noescape
 func unpackQ3K(k int, b *byte, to *float32)
 
 //go:noescape
@@ -224,6 +275,9 @@ func dotQ3K(n int, k int, a *uint32, b *byte, sums *float32)
 
 //go:noescape
 func dotVNNIQ3K(n int, k int, a *uint32, b *byte, sums *float32)
+
+//go:noescape
+func dotAVXVNNIQ3K(n int, k int, a *uint32, b *byte, sums *float32)
 
 //go:noescape
 func stripQ3K(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
@@ -244,6 +298,12 @@ func stripVNNIQ3K(rows int, k int, a *uint32, b *byte, stride int, ahead int, su
 func tileVNNI16(groups int, a *uint32, b *float32, apart int, sums *float32, stride int)
 
 //go:noescape
+func stripAVXVNNIQ3K(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
+
+//go:noescape
+func tileAVXVNNI16(groups int, a *uint32, b *float32, apart int, sums *float32, stride int)
+
+//go:noescape
 func unpackQ4K(k int, b *byte, to *float32)
 
 //go:noescape
@@ -251,6 +311,9 @@ func dotQ4K(n int, k int, a *uint32, b *byte, sums *float32)
 
 //go:noescape
 func dotVNNIQ4K(n int, k int, a *uint32, b *byte, sums *float32)
+
+//go:noescape
+func dotAVXVNNIQ4K(n int, k int, a *uint32, b *byte, sums *float32)
 
 //go:noescape
 func stripQ4K(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
@@ -262,6 +325,9 @@ func stripWideQ4K(rows int, k int, a *uint32, b *byte, stride int, ahead int, su
 func stripVNNIQ4K(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
 
 //go:noescape
+func stripAVXVNNIQ4K(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
+
+//go:noescape
 func unpackQ5K(k int, b *byte, to *float32)
 
 //go:noescape
@@ -269,6 +335,9 @@ func dotQ5K(n int, k int, a *uint32, b *byte, sums *float32)
 
 //go:noescape
 func dotVNNIQ5K(n int, k int, a *uint32, b *byte, sums *float32)
+
+//go:noescape
+func dotAVXVNNIQ5K(n int, k int, a *uint32, b *byte, sums *float32)
 
 //go:noescape
 func stripQ5K(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
@@ -280,6 +349,9 @@ func stripWideQ5K(rows int, k int, a *uint32, b *byte, stride int, ahead int, su
 func stripVNNIQ5K(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
 
 //go:noescape
+func stripAVXVNNIQ5K(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
+
+//go:noescape
 func unpackQ6K(k int, b *byte, to *float32)
 
 //go:noescape
@@ -287,6 +359,9 @@ func dotQ6K(n int, k int, a *uint32, b *byte, sums *float32)
 
 //go:noescape
 func dotVNNIQ6K(n int, k int, a *uint32, b *byte, sums *float32)
+
+//go:noescape
+func dotAVXVNNIQ6K(n int, k int, a *uint32, b *byte, sums *float32)
 
 //go:noescape
 func stripQ6K(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
@@ -304,6 +379,9 @@ func tileWide16(groups int, a *uint32, b *float32, apart int, sums *float32, str
 func stripVNNIQ6K(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
 
 //go:noescape
+func stripAVXVNNIQ6K(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
+
+//go:noescape
 func unpackIQ4XS(k int, b *byte, to *float32)
 
 //go:noescape
@@ -311,6 +389,9 @@ func dotIQ4XS(n int, k int, a *uint32, b *byte, sums *float32)
 
 //go:noescape
 func dotVNNIIQ4XS(n int, k int, a *uint32, b *byte, sums *float32)
+
+//go:noescape
+func dotAVXVNNIIQ4XS(n int, k int, a *uint32, b *byte, sums *float32)
 
 //go:noescape
 func stripIQ4XS(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
@@ -322,6 +403,9 @@ func stripWideIQ4XS(rows int, k int, a *uint32, b *byte, stride int, ahead int, 
 func stripVNNIIQ4XS(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
 
 //go:noescape
+func stripAVXVNNIIQ4XS(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
+
+//go:noescape
 func unpackMXFP4(k int, b *byte, to *float32)
 
 //go:noescape
@@ -331,6 +415,9 @@ func dotMXFP4(n int, k int, a *uint32, b *byte, sums *float32)
 func dotVNNIMXFP4(n int, k int, a *uint32, b *byte, sums *float32)
 
 //go:noescape
+func dotAVXVNNIMXFP4(n int, k int, a *uint32, b *byte, sums *float32)
+
+//go:noescape
 func stripMXFP4(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
 
 //go:noescape
@@ -338,3 +425,6 @@ func stripWideMXFP4(rows int, k int, a *uint32, b *byte, stride int, ahead int, 
 
 //go:noescape
 func stripVNNIMXFP4(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)
+
+//go:noescape
+func stripAVXVNNIMXFP4(rows int, k int, a *uint32, b *byte, stride int, ahead int, sums *float32, scratch *float32)

@@ -9,17 +9,22 @@ import (
 
 //go:generate go run -C asm . -weights -out ../formats_amd64.s -stubs ../formats_amd64.go -pkg cpu
 
+type (
+	dotKernel  func(n, k int, a *uint32, b *byte, sums *float32)
+	tileKernel func(groups int, a *uint32, b *float32, apart int, sums *float32, stride int)
+)
+
 // weightKernels holds the AVX2 and AVX-512 kernels for one weight type.
 type weightKernels struct {
 	// dot computes the dot products of n rows of k weights with one row of A. That row is in spreadQ8's layout for
 	// quantized weights, and float32 otherwise. For quantized weights, dotWide requires VNNI.
-	dot, dotWide func(n, k int, a *uint32, b *byte, sums *float32)
+	dot, dotWide dotKernel
 	// unpack decodes k weights into groups. A quantized group is unsigned integers, a scale and a minimum. An F16 or
 	// BF16 group is four float32 values.
 	unpack func(k int, b *byte, to *float32)
 	// tile computes 6 × 8 sums. The AVX-512 versions compute 6 × 32 sums from two panels, and their apart parameter
 	// is the distance between the panels in words.
-	tile, tileWide, tileVNNI func(groups int, a *uint32, b *float32, apart int, sums *float32, stride int)
+	tile, tileWide, tileVNNI tileKernel
 }
 
 var kernelsByType = [...]weightKernels{
@@ -38,6 +43,26 @@ var kernelsByType = [...]weightKernels{
 	kernel.Q6K:   {dotQ6K, dotVNNIQ6K, unpackQ6K, tile16, tileWide16, tileVNNI16},
 	kernel.IQ4XS: {dotIQ4XS, dotVNNIIQ4XS, unpackIQ4XS, tile32Signed, tileWide32Signed, tileVNNI32},
 	kernel.MXFP4: {dotMXFP4, dotVNNIMXFP4, unpackMXFP4, tile32Signed, tileWide32Signed, tileVNNI32},
+}
+
+// avxVNNIKernels holds what replaces the AVX2 kernels of each quantized type on a CPU with AVX-VNNI.
+var avxVNNIKernels = [...]struct {
+	dot  dotKernel
+	tile tileKernel
+}{
+	kernel.Q40:   {dotAVXVNNIQ40, tileAVXVNNI32},
+	kernel.Q41:   {dotAVXVNNIQ41, tileAVXVNNI32Min},
+	kernel.Q50:   {dotAVXVNNIQ50, tileAVXVNNI32},
+	kernel.Q51:   {dotAVXVNNIQ51, tileAVXVNNI32Min},
+	kernel.Q80:   {dotAVXVNNIQ80, tileAVXVNNI32},
+	kernel.IQ4NL: {dotAVXVNNIIQ4NL, tileAVXVNNI32},
+	kernel.Q2K:   {dotAVXVNNIQ2K, tileAVXVNNI16Min},
+	kernel.Q3K:   {dotAVXVNNIQ3K, tileAVXVNNI16},
+	kernel.Q4K:   {dotAVXVNNIQ4K, tileAVXVNNI32Min},
+	kernel.Q5K:   {dotAVXVNNIQ5K, tileAVXVNNI32Min},
+	kernel.Q6K:   {dotAVXVNNIQ6K, tileAVXVNNI16},
+	kernel.IQ4XS: {dotAVXVNNIIQ4XS, tileAVXVNNI32},
+	kernel.MXFP4: {dotAVXVNNIMXFP4, tileAVXVNNI32},
 }
 
 // gemmWeightsSIMD computes o.p with SIMD kernels. It returns false if the CPU has none.
@@ -89,6 +114,8 @@ func (o *call) weightDots(i int) {
 	dot := kernelsByType[t].dot
 	if (o.vnni || o.avx512 && t.Format().Group == 0) && p.k%64 == 0 {
 		dot = kernelsByType[t].dotWide
+	} else if o.avxVNNI && t.Format().Group > 0 {
+		dot = avxVNNIKernels[t].dot
 	}
 	s := o.getScratch()
 	defer o.scratch.Put(s)
@@ -188,10 +215,13 @@ func (o *call) weightTiles(i int) {
 		pack16(colWords, &s.a[0], apart, &s.b[j*colWords])
 	}
 	tile, step := use.tile, nr/2
-	if o.vnni {
+	switch {
+	case o.vnni:
 		tile, step = use.tileVNNI, 2*nr
-	} else if o.avx512 {
+	case o.avx512:
 		tile, step = use.tileWide, 2*nr
+	case o.avxVNNI && f.Group > 0:
+		tile = avxVNNIKernels[o.c.B.Type].tile
 	}
 	for r := 0; r < p.m; r += mr {
 		for j := 0; j < n; j += step {

@@ -67,6 +67,10 @@ func (o *call) affineColumnsSIMD(b *affineBlock, weights []uint32, r0, c0 int) b
 		return false
 	}
 	n, columns := int(o.c.N), len(weights)/(b.k/4)
+	multiply := affine4x16
+	if o.avxVNNI {
+		multiply = affineAVXVNNI4x16
+	}
 	for r := 0; r < b.rows; r += affineRows {
 		if o.vnni && columns == affineColumns && b.rows >= affineRows {
 			r = min(r, b.rows-affineRows) // The last strip may overlap the one before it.
@@ -76,7 +80,7 @@ func (o *call) affineColumnsSIMD(b *affineBlock, weights []uint32, r0, c0 int) b
 			continue
 		}
 		for j := 0; j < columns; j += kernel.PanelColumns {
-			affine4x16(b.k, &b.q[r*b.k], &weights[j*b.k/4], &b.sums[j], affineColumns*b.k+r*b.k/4)
+			multiply(b.k, &b.q[r*b.k], &weights[j*b.k/4], &b.sums[j], affineColumns*b.k+r*b.k/4)
 		}
 		for i := r; i < min(b.rows, r+affineRows); i++ {
 			dequantizeAffine8(columns, &floats(o.dst)[(r0+i)*n+c0], &b.sums[(i-r)*affineColumns], &o.d[c0], n,

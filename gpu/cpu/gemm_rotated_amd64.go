@@ -11,6 +11,8 @@ func (o *call) rotatedKernelSIMD() (multiply rotatedKernel, height, width int) {
 		return rotatedVNNI8x32, 8, 32
 	case o.avx512:
 		return rotated8x32, 8, 32
+	case o.avxVNNI:
+		return rotatedAVXVNNI4x16, 4, 16
 	}
 	return rotated4x16, 4, 16
 }

@@ -18,24 +18,26 @@ const (
 // the distance between columns, and its ahead parameter is the prefetch distance for the weights. Both are in bytes.
 type stripKernel func(rows, k int, a *uint32, b *byte, stride, ahead int, sums, scratch *float32)
 
-var stripKernels = [...]struct{ narrow, wide, vnni stripKernel }{
-	kernel.Q40:   {stripQ40, stripWideQ40, stripVNNIQ40},
-	kernel.Q41:   {stripQ41, stripWideQ41, stripVNNIQ41},
-	kernel.Q50:   {stripQ50, stripWideQ50, stripVNNIQ50},
-	kernel.Q51:   {stripQ51, stripWideQ51, stripVNNIQ51},
-	kernel.Q80:   {stripQ80, stripWideQ80, stripVNNIQ80},
-	kernel.IQ4NL: {stripIQ4NL, stripWideIQ4NL, stripVNNIIQ4NL},
-	kernel.Q2K:   {stripQ2K, stripWideQ2K, stripVNNIQ2K},
-	kernel.Q3K:   {stripQ3K, stripWideQ3K, stripVNNIQ3K},
-	kernel.Q4K:   {stripQ4K, stripWideQ4K, stripVNNIQ4K},
-	kernel.Q5K:   {stripQ5K, stripWideQ5K, stripVNNIQ5K},
-	kernel.Q6K:   {stripQ6K, stripWideQ6K, stripVNNIQ6K},
-	kernel.IQ4XS: {stripIQ4XS, stripWideIQ4XS, stripVNNIIQ4XS},
-	kernel.MXFP4: {stripMXFP4, stripWideMXFP4, stripVNNIMXFP4},
+var stripKernels = [...]struct{ narrow, wide, vnni, avxVNNI stripKernel }{
+	kernel.Q40:   {stripQ40, stripWideQ40, stripVNNIQ40, stripAVXVNNIQ40},
+	kernel.Q41:   {stripQ41, stripWideQ41, stripVNNIQ41, stripAVXVNNIQ41},
+	kernel.Q50:   {stripQ50, stripWideQ50, stripVNNIQ50, stripAVXVNNIQ50},
+	kernel.Q51:   {stripQ51, stripWideQ51, stripVNNIQ51, stripAVXVNNIQ51},
+	kernel.Q80:   {stripQ80, stripWideQ80, stripVNNIQ80, stripAVXVNNIQ80},
+	kernel.IQ4NL: {stripIQ4NL, stripWideIQ4NL, stripVNNIIQ4NL, stripAVXVNNIIQ4NL},
+	kernel.Q2K:   {stripQ2K, stripWideQ2K, stripVNNIQ2K, stripAVXVNNIQ2K},
+	kernel.Q3K:   {stripQ3K, stripWideQ3K, stripVNNIQ3K, stripAVXVNNIQ3K},
+	kernel.Q4K:   {stripQ4K, stripWideQ4K, stripVNNIQ4K, stripAVXVNNIQ4K},
+	kernel.Q5K:   {stripQ5K, stripWideQ5K, stripVNNIQ5K, stripAVXVNNIQ5K},
+	kernel.Q6K:   {stripQ6K, stripWideQ6K, stripVNNIQ6K, stripAVXVNNIQ6K},
+	kernel.IQ4XS: {stripIQ4XS, stripWideIQ4XS, stripVNNIIQ4XS, stripAVXVNNIIQ4XS},
+	kernel.MXFP4: {stripMXFP4, stripWideMXFP4, stripVNNIMXFP4, stripAVXVNNIMXFP4},
 }
 
 // usesSignMagnitude reports whether A must be packed with packSignMagnitude.
-func (o *call) usesSignMagnitude() bool { return o.c.B.Type.Format().Zero == 128 && !o.vnni }
+func (o *call) usesSignMagnitude() bool {
+	return o.c.B.Type.Format().Zero == 128 && !o.vnni && !o.avxVNNI
+}
 
 func (o *call) multiplyStrips() {
 	p := &o.p
@@ -93,10 +95,13 @@ func packSignMagnitude(to []uint32, stride int, q []uint32) {
 func (o *call) weightStrips(int) {
 	p, use, stride := &o.p, stripKernels[o.c.B.Type], o.c.B.Type.Format().Size(o.p.k)
 	strip, lanes := use.narrow, nr/2
-	if o.vnni {
+	switch {
+	case o.vnni:
 		strip, lanes = use.vnni, nr
-	} else if o.avx512 {
+	case o.avx512:
 		strip, lanes = use.wide, nr
+	case o.avxVNNI:
+		strip = use.avxVNNI
 	}
 	s := o.getScratch()
 	defer o.scratch.Put(s)

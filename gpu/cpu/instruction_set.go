@@ -10,9 +10,10 @@ import (
 
 // features selects the assembly kernels that run. The zero value means plain Go.
 type features struct {
-	simd   bool // use the AVX2 or NEON kernels
-	avx512 bool // also use the AVX-512 kernels
-	vnni   bool // also use the int8 dot products of AVX-512 VNNI
+	simd    bool // use the AVX2 or NEON kernels
+	avx512  bool // also use the AVX-512 kernels
+	vnni    bool // also use the int8 dot products of AVX-512 VNNI
+	avxVNNI bool // use the 256-bit int8 dot products of AVX-VNNI, instead of AVX-512
 }
 
 // An instructionSet is a combination of features that passes or fails the self-test as a whole.

@@ -16,6 +16,9 @@ func supportedSets() (sets []instructionSet) {
 		}
 		add("AVX-512", "AVX-512 without VNNI, AVX2 and FMA", features{simd: true, avx512: true})
 	}
+	if x.HasAVXVNNI {
+		add("AVX-VNNI", "AVX-VNNI, AVX2 and FMA", features{simd: true, avxVNNI: true})
+	}
 	add("AVX2", "AVX2 and FMA", features{simd: true})
 	return sets
 }

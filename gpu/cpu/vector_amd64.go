@@ -614,6 +614,11 @@ func dequantizeAffine8(n int, dst *float32, sums *int32, table *uint32, stride i
 //go:noescape
 func affine4x16(k int, a *byte, b *uint32, sums *int32, ahead int)
 
+// affineAVXVNNI4x16 is affine4x16 with AVX-VNNI.
+//
+//go:noescape
+func affineAVXVNNI4x16(k int, a *byte, b *uint32, sums *int32, ahead int)
+
 // affineVNNI4x64 does the work of affine4x16 and dequantizeAffine8 for four panels. The rows of dst have the
 // stride of the table.
 //
@@ -641,6 +646,11 @@ func transposeBlock16(from *float32, stride int, to *float32)
 //
 //go:noescape
 func rotated4x16(blocks int, a *uint32, b *uint32, dst *float32, stride int, bias *float32, addTo int)
+
+// rotatedAVXVNNI4x16 is a rotatedKernel.
+//
+//go:noescape
+func rotatedAVXVNNI4x16(blocks int, a *uint32, b *uint32, dst *float32, stride int, bias *float32, addTo int)
 
 // rotated8x32 is a rotatedKernel.
 //

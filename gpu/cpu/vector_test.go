@@ -102,6 +102,7 @@ func numbers(r *rand.Rand, n int, special bool) []float32 {
 const (
 	plainGo = iota
 	avx2
+	avxVNNI
 	avx512
 	vnni
 )
@@ -109,7 +110,7 @@ const (
 // featuresUpTo returns the features of the best instruction set that the CPU supports, up to the given one.
 func featuresUpTo(set int) features {
 	for _, s := range supportedSets() {
-		if set >= avx2 && (set >= avx512 || !s.avx512) && (set >= vnni || !s.vnni) {
+		if set >= avx2 && (set >= avxVNNI || !s.avxVNNI) && (set >= avx512 || !s.avx512) && (set >= vnni || !s.vnni) {
 			return s.features
 		}
 	}

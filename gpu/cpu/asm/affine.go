@@ -11,6 +11,7 @@ func affineKernels() {
 	quantizeAffine()
 	dequantizeAffine()
 	affineAVX2()
+	affineAVXVNNI()
 	affineVNNI()
 }
 
@@ -41,6 +42,33 @@ func affineAVX2() {
 			}
 		}
 	})
+	storeAffineSums(acc)
+}
+
+func affineAVXVNNI() {
+	function("affineAVXVNNI4x16", "func(k int, a *byte, b *uint32, sums *int32, ahead int)")
+	Doc("affineAVXVNNI4x16 is affine4x16 with AVX-VNNI.")
+	storeAffineSums(affineTile(YMM, 2, func(a, b func(i int) Mem, acc [][]reg.VecVirtual) {
+		weights := []reg.VecVirtual{YMM(), YMM()}
+		for j, w := range weights {
+			VMOVDQU(b(0).Offset(32*j), w)
+		}
+		addAffineProducts(a, YMM(), weights, acc)
+	}))
+}
+
+// addAffineProducts emits the VNNI products of the weights with each row of A, which it broadcasts into x.
+func addAffineProducts(a func(i int) Mem, x reg.VecVirtual, weights []reg.VecVirtual, acc [][]reg.VecVirtual) {
+	for i, row := range acc {
+		VPBROADCASTD(a(i), x)
+		for j, sum := range row {
+			VPDPBUSD(weights[j], x, sum)
+		}
+	}
+}
+
+// storeAffineSums emits the end of a microkernel for 4 × 16 sums.
+func storeAffineSums(acc [][]reg.VecVirtual) {
 	sums := word("sums")
 	for i := range 8 {
 		VMOVUPS(acc[i/2][i%2], at(sums, i/2*64+i%2*8))
@@ -67,12 +95,7 @@ func affineVNNI() {
 		for j, w := range weights {
 			VMOVDQU32(b(j), w)
 		}
-		for i, row := range acc {
-			VPBROADCASTD(a(i), x)
-			for j, sum := range row {
-				VPDPBUSD(weights[j], x, sum)
-			}
-		}
+		addAffineProducts(a, x, weights, acc)
 	})
 	stride, totals := inBytes("stride"), word("totals")
 	dst, table := rowPointers(word("dst"), stride), rowPointers(word("table"), stride)

@@ -211,7 +211,7 @@ func (c *columnDecoder) integers(e int, v reg.VecVirtual) {
 	case c.t != kernel.Q80:
 		c.extract(c.word(c.Bytes-c.Elements/2+e/32*16, 16, e%16), e%32/16*4, 0x0f0f0f0f, v)
 	case c.vnni:
-		VPXORD(c.word(2, 32, e), c.constant(eachByte(128)), v)
+		c.op(VPXOR, VPXORD, c.word(2, 32, e), c.loaded(eachByte(128)), v)
 	default:
 		VMOVUPS(c.word(2, 32, e), v)
 	}

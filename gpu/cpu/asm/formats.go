@@ -237,7 +237,9 @@ func (r *decoder) integers(run int) (v reg.VecVirtual) {
 		VMOVUPS(r.at(2), v.AsY())
 		if r.wide {
 			VINSERTI64X4(U8(1), r.at(2+r.Bytes), v, v)
-			VPXORD(r.constant(eachByte(128)), v, v)
+		}
+		if r.vnni {
+			r.op(VPXOR, VPXORD, r.constant(eachByte(128)), v, v)
 		}
 		return v
 	}

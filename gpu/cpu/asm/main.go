@@ -8,6 +8,7 @@ import (
 
 	. "github.com/mmcloughlin/avo/build"
 	. "github.com/mmcloughlin/avo/operand"
+	"github.com/mmcloughlin/avo/pass"
 	"github.com/mmcloughlin/avo/reg"
 )
 
@@ -15,6 +16,7 @@ func main() {
 	ofWeights := flag.Bool("weights", false, "generate the gemm_gguf kernels instead of the others")
 	flag.Parse()
 	ConstraintExpr("amd64")
+	pass.Compile = pass.Concat(pass.Compile, pass.FunctionPass(encodeAVXVNNI))
 	if *ofWeights {
 		weights()
 		Generate()

@@ -67,6 +67,7 @@ func rotatedKernels() {
 	rotateLines(simdWidth{64, ZMM, "rotate16Lines"})
 	transposeBlock()
 	rotatedTile(simdWidth{32, YMM, "rotated4x16"}, 4, false)
+	rotatedTile(simdWidth{32, YMM, "rotatedAVXVNNI4x16"}, 4, true)
 	rotatedTile(simdWidth{64, ZMM, "rotated8x32"}, 8, false)
 	rotatedTile(simdWidth{64, ZMM, "rotatedVNNI8x32"}, 8, true)
 	expandKernels()

@@ -70,19 +70,19 @@ func (c *columnDecoder) singleRowBlock(a, ahead reg.Register, sum reg.VecVirtual
 			}
 			v := c.vector()
 			c.integers(i*c.Group+4*w, v)
-			VPDPBUSD_BCST(packed.Offset(4*w), v, d)
+			c.with(packed.Offset(4*w), VPDPBUSD, VPDPBUSD_BCST, v, d)
 		}
 		scale, minimum := c.scales(i)
 		bias := packed.Offset(4*words + 4)
 		if c.Zero != 0 {
-			VPADDD_BCST(bias, d, d)
+			c.with(bias, VPADDD, VPADDD_BCST, d, d)
 		}
 		VCVTDQ2PS(d, d)
 		VMULPS(scale, d, d)
 		if c.Zero == 0 {
-			VFMADD231PS_BCST(bias, minimum, d)
+			c.with(bias, VFMADD231PS, VFMADD231PS_BCST, minimum, d)
 		}
-		VFMADD231PS_BCST(packed.Offset(4*words), d, sum)
+		c.with(packed.Offset(4*words), VFMADD231PS, VFMADD231PS_BCST, d, sum)
 	}
 	ADDQ(U32(4*groups*(words+2)), a)
 	ADDQ(U32(3*c.Bytes), ahead) // A stream advances by four blocks, and its column by one.
@@ -227,7 +227,7 @@ func (g group) products(rows int) []reg.VecVirtual {
 			if i == 0 {
 				d[row] = g.zero()
 			}
-			VPDPBUSD_BCST(g.word(row, i), w, d[row])
+			g.with(g.word(row, i), VPDPBUSD, VPDPBUSD_BCST, w, d[row])
 		}
 		for row := 0; !g.vnni && (i+1)%min(g.pairs(), len(g.ints)) == 0 && row < rows; row++ {
 			d[row], short[row] = join(VPADDD, d[row], g.widened(short[row])), nil

@@ -26,10 +26,12 @@ func weights() {
 		of(false, false).unpack()
 		of(false, false).dot()
 		of(true, quantised).dot()
-		if !quantised {
+		if quantised {
+			of(false, true).dot()
+		} else {
 			of(true, false).band()
 		}
-		for _, set := range [][2]bool{{false, false}, {true, false}, {true, quantised}} {
+		for _, set := range [][2]bool{{false, false}, {true, false}, {true, quantised}, {false, quantised}} {
 			if quantised {
 				of(set[0], set[1]).strip()
 			}
@@ -42,9 +44,12 @@ func weights() {
 }
 
 func (r *decoder) name(kind, of string) string {
-	if r.vnni {
+	switch {
+	case r.vnni && r.wide:
 		kind += "VNNI"
-	} else if r.wide {
+	case r.vnni:
+		kind += avxVNNI
+	case r.wide:
 		kind += "Wide"
 	}
 	return kind + strings.ReplaceAll(of, "_", "")
@@ -156,11 +161,17 @@ func (r *decoder) products(ints reg.VecVirtual, a, bias Mem) reg.VecVirtual {
 	switch {
 	case r.vnni:
 		if r.Zero == 0 {
-			VPXORD(d, d, d)
+			r.op(VPXOR, VPXORD, d, d, d)
 		} else {
 			VMOVUPS(bias, d)
 		}
-		VPDPBUSD(a, ints, d)
+		if r.wide {
+			VPDPBUSD(a, ints, d)
+		} else { // encodeAVXVNNI takes only registers.
+			activations := YMM()
+			VMOVDQU(a, activations)
+			VPDPBUSD(activations, ints, d)
+		}
 		return d
 	case r.signed():
 		VMOVDQU(a, d)

@@ -1,0 +1,54 @@
+package main
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/mmcloughlin/avo/ir"
+	"github.com/mmcloughlin/avo/reg"
+)
+
+// avxVNNI is part of the name of every kernel for CPUs that have VNNI without AVX-512.
+const avxVNNI = "AVXVNNI"
+
+// encodeAVXVNNI replaces each VPDPBUSD of an AVX-VNNI kernel by the bytes of its VEX form, because Go's assembler emits
+// only the EVEX form, which faults without AVX-512. It runs after register allocation, and fails if anything else in
+// the kernel needs EVEX.
+func encodeAVXVNNI(f *ir.Function) error {
+	if !strings.Contains(f.Name, avxVNNI) {
+		return nil
+	}
+	isAVX512 := func(isa string) bool { return strings.HasPrefix(isa, "AVX512") }
+	isHigh := func(r reg.Register) bool {
+		return reg.ToPhysical(r).PhysicalIndex() >= 16 && r.Kind() == reg.KindVector
+	}
+	for _, i := range f.Instructions() {
+		switch {
+		case slices.ContainsFunc(i.Registers(), isHigh):
+			return fmt.Errorf("%s needs more than 16 vector registers", f.Name)
+		case i.Opcode == "VPDPBUSD":
+			var n [3]int
+			for j, operand := range i.Operands {
+				if _, err := fmt.Sscanf(operand.Asm(), "Y%d", &n[j]); err != nil {
+					return fmt.Errorf("%s: VPDPBUSD takes YMM registers, not %s", f.Name, operand.Asm())
+				}
+			}
+			*i = ir.Instruction{Opcode: vexDotProduct(n[0], n[1], n[2])}
+		case slices.ContainsFunc(i.ISA, isAVX512):
+			return fmt.Errorf("%s: %s needs AVX-512", f.Name, i.Opcode)
+		}
+	}
+	f.ISA = append(slices.DeleteFunc(f.ISA, isAVX512), avxVNNI)
+	return nil
+}
+
+// vexDotProduct returns VEX.256.66.0F38.W0 50 /r for three registers. The prefix holds their bits inverted.
+func vexDotProduct(signed, unsigned, sum int) string {
+	const prefix, noIndex, map0F38, length256, implied66, opcode, direct = 0xc4, 0x40, 2, 4, 1, 0x50, 0xc0
+	first := (^sum&8)<<4 | noIndex | (^signed&8)<<2 | map0F38
+	second := (^unsigned&15)<<3 | length256 | implied66
+	modRM := direct | (sum&7)<<3 | signed&7
+	return fmt.Sprintf("LONG $%#x; BYTE $%#x // VPDPBUSD Y%d, Y%d, Y%d",
+		prefix|first<<8|second<<16|opcode<<24, modRM, signed, unsigned, sum)
+}
