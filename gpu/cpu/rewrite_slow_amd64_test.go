@@ -11,6 +11,8 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"golang.org/x/sys/cpu"
 )
 
 var (
@@ -24,21 +26,30 @@ var (
 type assemblyKernel struct{ requires, name, flags, frame, arguments, body string }
 
 // TestRewrittenAssembly builds this package with a switch in every assembly kernel that makes it wrong, and runs
-// testdata/planted_test.go in that build.
+// testdata/planted_test.go in that build. The build also has substitutes for the kinds of VNNI that this CPU lacks, and
+// compares their kernels with plain Go.
 func TestRewrittenAssembly(t *testing.T) {
 	if !hasSIMD() {
 		t.Skip("no SIMD kernels are available for this CPU")
 	}
 	best := supportedSets()[0]
-	files := map[string]string{}
+	if !best.avx512 {
+		t.Log("this CPU lacks AVX-512, so those kernels do not run, with or without VNNI")
+	}
+	claimVNNI := strings.NewReplacer("x.HasAVX512VNNI", "true", "x.HasAVXVNNI", "true")
+	files := map[string]string{"instruction_set_amd64.go": claimVNNI.Replace(readFile(t, "instruction_set_amd64.go"))}
 	var names []string
 	for _, file := range assemblyFiles {
 		source := readFile(t, file)
 		files[file] = kernelPattern.ReplaceAllStringFunc(source, func(text string) string {
 			m := kernelPattern.FindStringSubmatch(text)
 			k := assemblyKernel{m[1], m[2], m[3], m[4], m[5], m[6]}
+			if strings.Contains(k.requires, "AVX512VNNI") && !cpu.X86.HasAVX512VNNI ||
+				strings.Contains(k.requires, "AVXVNNI") && !cpu.X86.HasAVXVNNI {
+				k.substituteVNNI()
+			}
+			// Only the AVX-512 path calls foldBand, which itself needs just AVX2.
 			runs := best.avx512 || !strings.Contains(k.requires, "AVX512") && k.name != "foldBand"
-			runs = runs && !strings.Contains(k.requires, "VNNI")
 			if runs && k.name != "prefetchRow" { // A prefetch has no result.
 				k.plantError(len(names))
 				names = append(names, k.name)
@@ -48,7 +59,9 @@ func TestRewrittenAssembly(t *testing.T) {
 	}
 	files["planted_test.go"] = readFile(t, "testdata/planted_test.go") +
 		fmt.Sprintf("var kernelNames = [...]string{\"%s\"}\n", strings.Join(names, `", "`))
-	testWithOverlay(t, files, "TestErrorInAnyKernelCausesTheFallback")
+	testWithOverlay(t, files, "TestErrorInAnyKernelCausesTheFallback", "TestEveryInstructionSetReproducesTheGoldenVectors",
+		"TestWeightsMakeTheSameBits", "TestVectorsMakeTheSameBits/bytes",
+		"TestRotatedProductsHaveTheSameBitsWithEveryInstructionSet", "TestRotatedProductsOfExtremeBlocksAreNearlyExact")
 }
 
 // plantError makes the kernel set reached[i], and return at once if planted[i] is set.
