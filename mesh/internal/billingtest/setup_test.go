@@ -137,7 +137,17 @@ func (w *world) subjectWorkers(device kernel.Info) sandbox.StartFunc {
 	if !w.overbills {
 		return start
 	}
-	return meshtest.Forger{Result: func(r *sandbox.Result) { r.Usage.Work += r.Usage.Work / 4 }}.Around(start)
+	return meshtest.Forger{Result: w.overbill}.Around(start)
+}
+
+// overbill raises a bill above any that an honest provider could sign with the same trace. A cancelled run may honestly
+// bill the call that was in progress, which its trace lacks.
+func (w *world) overbill(r *sandbox.Result) {
+	excess := r.Usage.Work / 4
+	if r.End == sandbox.Cancelled && r.Usage.Work >= uint64(w.stepWork) {
+		excess += uint64(w.stepWork)
+	}
+	r.Usage.Work += excess
 }
 
 // passProbation runs tasks that need no device, so that any gateway can check them at once.
