@@ -16,6 +16,10 @@ const (
 	bounty = 300_000
 )
 
+// MaxDisputeAge is the longest that a dispute can last, in milliseconds. The answer and the verdict may each take a
+// week, and a day is left for recording the end.
+const MaxDisputeAge = 2*maxAnswerTime + dayMillis
+
 // A Dispute is the stored state of a challenge to a lease's payout. The disputed credits are frozen until the dispute
 // ends, and are then transferred exactly once.
 type Dispute struct {

@@ -1,9 +1,11 @@
 package blob
 
 import (
+	"bytes"
 	"crypto/aes"
 	"crypto/cipher"
 	"crypto/hmac"
+	"crypto/rand"
 	"crypto/sha256"
 	"encoding/binary"
 	"io"
@@ -80,4 +82,14 @@ func block(key [32]byte) cipher.Block {
 		panic(err) // unreachable: 32 bytes is a valid AES key size
 	}
 	return b
+}
+
+// PutEncrypted encrypts plain under a new random key, and stores it with put, such as Store.PutBytes.
+func PutEncrypted(put func([]byte) (record.Ref, error), plain []byte) (record.Blob, error) {
+	var key [32]byte
+	rand.Read(key[:])
+	encrypted := bytes.NewBuffer(make([]byte, 0, len(plain)))
+	_, _ = Encrypt(key, encrypted).Write(plain) // A buffer takes every write.
+	ref, err := put(encrypted.Bytes())
+	return record.Blob{Ref: ref, Size: uint64(len(plain)), Key: key[:]}, err
 }

@@ -7,7 +7,6 @@ import (
 	"idlemesh/ledger/account"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/delay"
-	"idlemesh/mesh/gateway/internal/env"
 	"idlemesh/mesh/gateway/internal/follower"
 	"idlemesh/mesh/wire"
 )
@@ -19,8 +18,6 @@ const (
 	// challengesEvery is the interval between polls for challenges, and the time limit of one attempt to answer. A
 	// challenge leaves at least an hour.
 	challengesEvery = time.Minute
-	// maxDisputeAge is the longest that a dispute can last. The answer and the verdict may each take a week.
-	maxDisputeAge = 15 * env.Day
 )
 
 // answerChallenges answers the challenges to the payouts of this gateway's jobs until ctx is cancelled.
@@ -36,7 +33,7 @@ func (g *Gateway) answerChallenges(ctx context.Context) {
 // answerChallengesFrom answers the challenges from a ledger index on, and returns the index at which to continue.
 func (g *Gateway) answerChallengesFrom(ctx context.Context, from uint64) uint64 {
 	var challenges []follower.Entry
-	q := wire.QueryRequest{Kind: record.TypeChallenge, From: from, Since: g.env.Now() - maxDisputeAge}
+	q := wire.QueryRequest{Kind: record.TypeChallenge, From: from, Since: g.env.Now() - account.MaxDisputeAge}
 	for e, err := range g.env.Ledger.Query(ctx, q) {
 		if err != nil {
 			return from
@@ -45,7 +42,7 @@ func (g *Gateway) answerChallengesFrom(ctx context.Context, from uint64) uint64 
 	}
 	hasFailed := false
 	for _, e := range challenges {
-		err := g.answerChallenge(ctx, e.Challenge.Lease, e.Time+maxDisputeAge)
+		err := g.answerChallenge(ctx, e.Challenge.Lease, e.Time+account.MaxDisputeAge)
 		if err != nil && ctx.Err() == nil {
 			g.env.Log.Warn("cannot answer a challenge yet", "lease", e.Challenge.Lease, "err", err)
 		}

@@ -1,9 +1,7 @@
 package provider
 
 import (
-	"bytes"
 	"context"
-	"crypto/rand"
 	"errors"
 	"io"
 	"slices"
@@ -103,16 +101,11 @@ func (r *run) manifestAt(ctx context.Context, gateway record.NodeID, s record.Sn
 
 // uploadEvents gives a gateway the events of a trace as an encrypted blob.
 func (r *run) uploadEvents(ctx context.Context, gateway record.NodeID, events []byte) (record.Blob, error) {
-	var key [32]byte
-	rand.Read(key[:])
-	var encrypted bytes.Buffer
-	_, _ = blob.Encrypt(key, &encrypted).Write(events) // A buffer takes every write.
 	store := r.ex.cfg.Blobs
-	ref, err := store.PutBytes(encrypted.Bytes())
+	b, err := blob.PutEncrypted(store.PutBytes, events)
 	if err != nil {
 		return record.Blob{}, err
 	}
-	defer store.MarkStale(ref)
-	err = errors.Join(r.ex.erasures.AddOutput(r.l.job, ref), store.PushAll(ctx, []record.Ref{ref}, gateway, nil))
-	return record.Blob{Ref: ref, Size: uint64(len(events)), Key: key[:]}, err
+	defer store.MarkStale(b.Ref)
+	return b, errors.Join(r.ex.erasures.AddOutput(r.l.job, b.Ref), store.PushAll(ctx, []record.Ref{b.Ref}, gateway, nil))
 }

@@ -6,8 +6,6 @@
 package relaylog
 
 import (
-	"bytes"
-	"crypto/rand"
 	"errors"
 	"slices"
 	"sync"
@@ -84,16 +82,12 @@ func (l *Log) addLocked(digest trace.Digest, message []byte) {
 }
 
 func (l *Log) flushLocked() {
-	var key [32]byte
-	rand.Read(key[:])
-	encrypted := bytes.NewBuffer(make([]byte, 0, len(l.pending)))
-	_, _ = blob.Encrypt(key, encrypted).Write(l.pending) // A buffer takes every write.
-	ref, err := l.store.PutBytes(encrypted.Bytes())
+	chunk, err := blob.PutEncrypted(l.store.PutBytes, l.pending)
 	if err != nil {
 		l.discardLocked()
 		return
 	}
-	l.chunks = append(l.chunks, record.Blob{Ref: ref, Size: uint64(len(l.pending)), Key: key[:]})
+	l.chunks = append(l.chunks, chunk)
 	l.pending = nil
 }
 

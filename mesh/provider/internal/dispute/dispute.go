@@ -13,6 +13,7 @@ import (
 	"sync"
 	"time"
 
+	"idlemesh/ledger/account"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/blob"
 	"idlemesh/mesh/delay"
@@ -26,8 +27,6 @@ const (
 	// largeMeshChallengesEvery applies to a provider with uplinks, which connects to a keeper for each poll. A challenge
 	// leaves at least an hour for the answer.
 	largeMeshChallengesEvery = 5 * time.Minute
-	// maxDisputeAge is the longest that a dispute can last, in ms. The answer and the verdict may each take a week.
-	maxDisputeAge = 15 * 24 * 3_600_000
 )
 
 // Ledger reads entries whose inclusion is proven.
@@ -86,7 +85,7 @@ func (s *Service) AnswerChallenges(ctx context.Context) {
 		if s.cfg.HasUplinks() {
 			wait = largeMeshChallengesEvery
 		}
-		q := wire.QueryRequest{Node: s.cfg.Node, Kind: record.TypeChallenge, Since: s.cfg.Now() - maxDisputeAge}
+		q := wire.QueryRequest{Node: s.cfg.Node, Kind: record.TypeChallenge, Since: s.cfg.Now() - account.MaxDisputeAge}
 		entries, err := s.cfg.Ledger.Entries(ctx, q)
 		if err != nil {
 			s.cfg.Log.Debug("cannot poll for challenges", "err", err)
@@ -131,7 +130,7 @@ func (s *Service) answer(ctx context.Context, lease record.Ref) error {
 	if err != nil {
 		return fmt.Errorf("read the lease's manifest: %w", err)
 	}
-	until := s.cfg.Now() + maxDisputeAge
+	until := s.cfg.Now() + account.MaxDisputeAge
 	if err := s.cfg.Blobs.PinAll(until, r.Outputs, m.Transcript.Ref); err != nil {
 		return err
 	}

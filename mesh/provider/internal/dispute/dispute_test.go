@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"idlemesh/ledger/account"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/blob"
 	"idlemesh/mesh/identity"
@@ -99,7 +100,7 @@ func TestOnlyKeepersReadEvidenceAndOnlyDuringADispute(t *testing.T) {
 		if before || !f.MayRead(keeper.ID(), transcript) || f.MayRead(gateway, transcript) {
 			t.Error("want the transcript to be readable only after the answer, and only by keepers")
 		}
-		time.Sleep(maxDisputeAge * time.Millisecond)
+		time.Sleep(account.MaxDisputeAge * time.Millisecond)
 		if f.MayRead(keeper.ID(), transcript) {
 			t.Error("the transcript is readable after the dispute")
 		}
