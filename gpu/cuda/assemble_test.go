@@ -1,7 +1,7 @@
 package cuda
 
 import (
-	"cmp"
+	"fmt"
 	"maps"
 	"os"
 	"os/exec"
@@ -11,6 +11,7 @@ import (
 	"strings"
 	"testing"
 
+	"idlemesh/gpu/internal/ptx"
 	"idlemesh/gpu/internal/simt"
 )
 
@@ -21,49 +22,51 @@ func TestAssemble(t *testing.T) {
 	if ptxas == "" {
 		t.Skip("set IDLEMESH_PTXAS to the path of ptxas to run this test")
 	}
-	kernels, err := modules()
-	if err != nil || len(kernels) == 0 {
-		t.Fatalf("%d kernels, %v", len(kernels), err)
-	}
-	dir := t.TempDir()
-	names, joined := slices.Sorted(maps.Keys(kernels)), ""
-	for _, name := range names {
-		head, entry, _ := strings.Cut(kernels[name], ".visible")
-		joined = cmp.Or(joined, forTuring(head)) + ".visible" + entry + "\n"
-	}
-	kernels["all"] = joined
-	for name, text := range kernels {
-		if err := os.WriteFile(filepath.Join(dir, name+".ptx"), []byte(text), 0o600); err != nil {
-			t.Fatal(err)
-		}
-	}
-	for _, arch := range []string{
-		"sm_75", "sm_80", "sm_86", "sm_87", "sm_88", "sm_89", "sm_90", "sm_100", "sm_103", "sm_110", "sm_120",
-	} {
+	for _, capability := range []int{75, 80, 86, 87, 88, 89, 90, 100, 103, 110, 120} {
+		arch := fmt.Sprint("sm_", capability)
 		t.Run(arch, func(t *testing.T) {
 			t.Parallel()
-			files := []string{"all"}
-			if arch == "sm_75" {
-				files = names
+			kernels := modulesFor(t, capability)
+			t.Logf("%s: %d kernels", arch, len(kernels))
+			if capability != ptx.Turing {
+				kernels = map[string]string{"all": joined(kernels)}
 			}
-			for _, name := range files {
-				cmd := exec.Command(ptxas, "--gpu-name", arch, "--warn-on-spills", "-o", arch+".cubin", name+".ptx")
+			dir := t.TempDir()
+			for name, text := range kernels {
+				if err := os.WriteFile(filepath.Join(dir, "k.ptx"), []byte(text), 0o600); err != nil {
+					t.Fatal(err)
+				}
+				cmd := exec.Command(ptxas, "--gpu-name", arch, "--warn-on-spills", "-o", "k.cubin", "k.ptx")
 				cmd.Dir = dir
 				if said, err := cmd.CombinedOutput(); err != nil || len(said) > 0 {
 					t.Errorf("%s: %v: %s", name, err, said)
 				}
 			}
-			t.Logf("%s: %d kernels", arch, len(names))
 		})
 	}
 }
 
+func modulesFor(t *testing.T, capability int) map[string]string {
+	t.Helper()
+	kernels, err := ptx.Modules(compressedPTX, capability)
+	if err != nil || len(kernels) == 0 {
+		t.Fatalf("%d kernels, %v", len(kernels), err)
+	}
+	return kernels
+}
+
+// joined returns one module with all kernels, under the header with the highest target.
+func joined(kernels map[string]string) string {
+	all, _, _ := strings.Cut(kernels["mma_rotated"], ".visible")
+	for _, name := range slices.Sorted(maps.Keys(kernels)) {
+		all += kernels[name][strings.Index(kernels[name], ".visible"):]
+	}
+	return all
+}
+
 // The assembler may fuse a multiplication and an addition that name no rounding mode, which would change results.
 func TestExactKernelsUseOnlyRoundedArithmetic(t *testing.T) {
-	kernels, err := modules()
-	if err != nil {
-		t.Fatal(err)
-	}
+	kernels := modulesFor(t, ptx.Ampere)
 	loose := regexp.MustCompile(`\b(add|sub|mul|mad|div|rcp|sqrt)\.f32|\S*\.(ftz|approx|full)\b\S*|mma\S*\.f16`)
 	for name, text := range kernels {
 		relaxed := name == "gemm_mma_f16" || strings.HasPrefix(name, "attention_flash")

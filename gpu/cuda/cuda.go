@@ -5,6 +5,7 @@ import (
 	"sync"
 	"time"
 
+	"idlemesh/gpu/internal/ptx"
 	"idlemesh/gpu/internal/simt"
 	"idlemesh/gpu/kernel"
 )
@@ -27,6 +28,7 @@ type Backend struct {
 	total       uint64 // bytes of memory, including the part that is not for sale
 	description string // description returned by Hardware
 	vram        uint64
+	capability  int // 10 × major + minor
 	exclusive   bool
 	onLost      func(error)
 
@@ -77,7 +79,8 @@ func open(library string, number int, cuBLAS ...string) (*Backend, error) {
 	b.uuid, b.total, b.exclusive = p.uuid, p.memory, p.computeMode == computeModeExclusiveProcess
 	b.description = fmt.Sprintf("%s, compute capability %d.%d, driver for CUDA %d.%d",
 		b.model, p.major, p.minor, p.driverVersion/1000, p.driverVersion%1000/10)
-	if p.major*10+p.minor < minCapability {
+	b.capability = int(p.major*10 + p.minor)
+	if b.capability < minCapability {
 		return nil, fmt.Errorf("%w: %s; the kernels require compute capability %d.%d",
 			ErrOld, b.description, minCapability/10, minCapability%10)
 	}
@@ -126,7 +129,7 @@ func (b *Backend) createContextLocked() error {
 	}
 	err := b.check(what, r)
 	if err == nil && b.kernels == nil {
-		b.kernels, err = modules()
+		b.kernels, err = ptx.Modules(compressedPTX, b.capability)
 	}
 	if err != nil {
 		b.gpu.end()

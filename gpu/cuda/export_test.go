@@ -3,6 +3,7 @@
 package cuda
 
 import (
+	"idlemesh/gpu/internal/ptx"
 	"idlemesh/gpu/internal/simt"
 	"idlemesh/gpu/kernel"
 )
@@ -52,8 +53,10 @@ func (b *Backend) Launches(cmds []kernel.Command) int {
 	return len(b.plan.Launches)
 }
 
-// Modules returns the PTX of each shipped kernel, by name.
-var Modules = modules
+// Modules returns the PTX of each shipped kernel, by name, for a compute capability.
+func Modules(capability int) (map[string]string, error) {
+	return ptx.Modules(compressedPTX, capability)
+}
 
 // SetModules replaces the PTX that b gives its driver. It must be called before the first Alloc.
 func (b *Backend) SetModules(ptx map[string]string) { b.kernels = ptx }

@@ -3,6 +3,7 @@
 package cuda_test
 
 import (
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -11,6 +12,7 @@ import (
 	"testing"
 
 	"idlemesh/gpu/cuda"
+	"idlemesh/gpu/internal/ptx"
 	"idlemesh/gpu/internal/selftest"
 	"idlemesh/gpu/kernel"
 )
@@ -18,7 +20,9 @@ import (
 // An interpreter is the driver in testdata/interpreter. Unlike the fake driver, it executes the PTX that is shipped.
 type interpreter struct{ library, cuBLAS, log string }
 
-func newInterpreter(t *testing.T) interpreter {
+func newInterpreter(t *testing.T) interpreter { return newInterpreterFor(t, ptx.Ampere) }
+
+func newInterpreterFor(t *testing.T, capability int) interpreter {
 	t.Helper()
 	if _, err := exec.LookPath("gcc"); err != nil {
 		t.Skip("gcc is required to build the PTX interpreter")
@@ -27,7 +31,7 @@ func newInterpreter(t *testing.T) interpreter {
 	in := interpreter{filepath.Join(dir, "libcuda.so"), filepath.Join(dir, "libcublas.so"), filepath.Join(dir, "log")}
 	for library, source := range map[string]string{in.library: "interpreter/libcuda.c", in.cuBLAS: "libcublas.c"} {
 		out, err := exec.Command("gcc", "-shared", "-fPIC", "-O2", "-w", "-DINTERPRETER", `-DLOG="`+in.log+`"`,
-			"-o", library, "testdata/"+source, "-lm").CombinedOutput()
+			fmt.Sprint("-DCAPABILITY=", capability), "-o", library, "testdata/"+source, "-lm").CombinedOutput()
 		if err != nil {
 			t.Fatalf("compile testdata/%s: %v\n%s", source, err, out)
 		}
@@ -47,7 +51,7 @@ func (in interpreter) open(t *testing.T) *cuda.Backend {
 
 func shippedModules(t *testing.T) map[string]string {
 	t.Helper()
-	all, err := cuda.Modules()
+	all, err := cuda.Modules(ptx.Ampere)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -135,23 +139,31 @@ func TestInterpreterTraps(t *testing.T) {
 		return err
 	}
 	const barrier, shuffle = "bar.sync 0;", "shfl.sync"
+	const store, copied = "st.shared.u32 [%rd4], %r1;", "cp.async.ca.shared.global [%rd4], [%rd1], 4;\n"
+	const commit, wait, early = "cp.async.commit_group;\n", "cp.async.wait_group 0;", "before its copy's wait"
 	for name, tc := range map[string]struct{ old, planted, trap string }{
-		"none":                     {},
-		"a misaligned store":       {"[%rd7]", "[%rd7+2]", "misaligned address"},
-		"a store past a buffer":    {"[%rd7]", "[%rd7+4]", "out of bounds"},
-		"a load past shared data":  {"[%rd6]", "[%rd6+4]", "outside its variable"},
-		"a missing barrier":        {barrier, "", "data race"},
-		"a divergent barrier":      {barrier, "@%p1 bar.sync 0;\n\t@!%p1 bar.sync 0;", "different barriers"},
-		"a divergent shuffle":      {shuffle, "@%p1 bra END;\n\t" + shuffle, "warp instruction together"},
-		"a false uniform branch":   {shuffle, "@%p1 bra.uni END;\n\t" + shuffle, "uniform branch diverges"},
-		"a missing return":         {"ret;", "", "passes the end"},
-		"an unwritten pointer":     {"ld.param.u64 %rd1, [dst];", "", "address"},
-		"an unknown instruction":   {"xor.b64", "cnot.b64", "compile kernel fill"},
-		"an unimplemented variant": {"0, 31, -1", "0, 15, -1", "unsupported form"},
+		"none":                      {},
+		"a misaligned store":        {"[%rd7]", "[%rd7+2]", "misaligned address"},
+		"a store past a buffer":     {"[%rd7]", "[%rd7+4]", "out of bounds"},
+		"a load past shared data":   {"[%rd6]", "[%rd6+4]", "outside its variable"},
+		"a missing barrier":         {barrier, "", "data race"},
+		"a divergent barrier":       {barrier, "@%p1 bar.sync 0;\n\t@!%p1 bar.sync 0;", "different barriers"},
+		"a divergent shuffle":       {shuffle, "@%p1 bra END;\n\t" + shuffle, "warp instruction together"},
+		"a false uniform branch":    {shuffle, "@%p1 bra.uni END;\n\t" + shuffle, "uniform branch diverges"},
+		"an awaited copy":           {store, copied + commit + wait, ""},
+		"an earlier group":          {store, copied + commit + commit + "cp.async.wait_group 1;", ""},
+		"a read before the wait":    {store, copied + commit, early},
+		"an uncommitted copy":       {store, copied + wait, early},
+		"a wait that spares it":     {store, copied + commit + "cp.async.wait_group 1;", early},
+		"a wait behind the barrier": {barrier, copied + commit + barrier + wait, "data race"},
+		"a missing return":          {"ret;", "", "passes the end"},
+		"an unwritten pointer":      {"ld.param.u64 %rd1, [dst];", "", "address"},
+		"an unknown instruction":    {"xor.b64", "cnot.b64", "compile kernel fill"},
+		"an unimplemented variant":  {"0, 31, -1", "0, 15, -1", "unsupported form"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			ptx := strings.Replace(soundKernel, tc.old, tc.planted, 1)
-			err := run(t, map[string]string{"fill": ptx}, kernel.Command{Op: kernel.Fill, M: 1, N: 256})
+			module := strings.Replace(soundKernel, tc.old, tc.planted, 1)
+			err := run(t, map[string]string{"fill": module}, kernel.Command{Op: kernel.Fill, M: 1, N: 256})
 			if (err == nil) != (tc.trap == "") || err != nil && !strings.Contains(err.Error(), tc.trap) {
 				t.Errorf("got %v, want %q", err, tc.trap)
 			}

@@ -77,15 +77,19 @@ func mmaKernel(opcode string, sizes ...int) string {
 }
 
 // The kernels and the interpreter could share a misreading of the PTX manual. The layouts here are those of MMA_Traits
-// in include/cute/atom/mma_traits_sm75.hpp of NVIDIA's CUTLASS, where A is M × K, B is N × K and C is M × N.
+// in include/cute/atom/mma_traits_sm75.hpp and mma_traits_sm80.hpp of NVIDIA's CUTLASS,
+// where A is M × K, B is N × K and C is M × N.
 //
 // Slow: it compiles the interpreter.
 func TestInterpreterMMAMatchesCuTe(t *testing.T) {
 	const n = 8
 	var (
-		rows8x8  = layout{[]int{4, 8, 2}, []int{16, 1, 8}}
-		rows8x16 = layout{[]int{4, 8, 4}, []int{32, 1, 8}}
-		rows16x8 = layout{[]int{4, 8, 2, 2}, []int{32, 1, 16, 8}}
+		rows8x8   = layout{[]int{4, 8, 2}, []int{16, 1, 8}}
+		rows8x16  = layout{[]int{4, 8, 4}, []int{32, 1, 8}}
+		rows8x32  = layout{[]int{4, 8, 4, 2}, []int{32, 1, 8, 128}}
+		rows16x16 = layout{[]int{4, 8, 4, 2}, []int{64, 1, 16, 8}}
+		rows16x32 = layout{[]int{4, 8, 4, 2, 2}, []int{64, 1, 16, 8, 256}}
+		rows16x8  = layout{[]int{4, 8, 2, 2}, []int{32, 1, 16, 8}}
 	)
 	cases := map[string]struct {
 		m, k         int
@@ -93,6 +97,8 @@ func TestInterpreterMMAMatchesCuTe(t *testing.T) {
 		element, sum func([]byte, int) []byte
 	}{
 		"m8n8k16.row.col.s32.s8.s8.s32":   {8, 16, rows8x16, rows8x16, rows8x8, appendInt8, appendInt32},
+		"m16n8k16.row.col.s32.s8.s8.s32":  {16, 16, rows16x16, rows8x16, rows16x8, appendInt8, appendInt32},
+		"m16n8k32.row.col.s32.s8.s8.s32":  {16, 32, rows16x32, rows8x32, rows16x8, appendInt8, appendInt32},
 		"m16n8k8.row.col.f32.f16.f16.f32": {16, 8, rows16x8, rows8x8, rows16x8, appendHalf, appendFloat},
 	}
 	for name, ptx := range shippedModules(t) {

@@ -6,14 +6,11 @@
 package cuda
 
 import (
-	"bytes"
-	"compress/gzip"
 	_ "embed"
 	"errors"
 	"fmt"
-	"io"
-	"regexp"
-	"strings"
+
+	"idlemesh/gpu/internal/ptx"
 )
 
 // The kernels are compiled to PTX for the oldest supported GPU, and the driver JIT-compiles that for newer ones.
@@ -40,42 +37,6 @@ var (
 	ErrLost = errors.New("the card is lost")
 )
 
-// ptxEntry matches one kernel in the PTX and captures its name.
-var ptxEntry = regexp.MustCompile(`(?ms)^\.visible \.entry (\w+)\(.*?^}$`)
-
-// modules splits the embedded PTX into one module per kernel, keyed by name. JIT compilation is slow and a job uses
-// few kernels, so each is compiled on demand.
-func modules() (map[string]string, error) {
-	r, err := gzip.NewReader(bytes.NewReader(compressedPTX))
-	if err != nil {
-		return nil, fmt.Errorf("kernels: %w", err)
-	}
-	text, err := io.ReadAll(r)
-	if err != nil {
-		return nil, fmt.Errorf("kernels: %w", err)
-	}
-	all := map[string]string{}
-	head, _, _ := strings.Cut(string(text), "\t// .globl")
-	for _, m := range ptxEntry.FindAllSubmatch(text, -1) {
-		module := head + string(m[0])
-		if strings.Contains(module, "mma.sync") {
-			module = forTuring(module)
-		}
-		// These kernels depend on having many loads in flight. The assembler would give that up to save registers,
-		// unless it knows that two work-groups per SM are enough.
-		if bytes.HasPrefix(m[1], []byte("gemv")) || bytes.HasPrefix(m[1], []byte("mma_batch")) {
-			module = strings.Replace(module, "\n{\n", "\n.reqntid 256, 1, 1\n.minnctapersm 2\n{\n", 1)
-		}
-		all[string(m[1])] = module
-	}
-	return all, nil
-}
-
-// forTuring raises a module's target to compute capability 7.5, the first with integer tensor cores.
-func forTuring(module string) string {
-	return strings.Replace(module, ".target sm_70", ".target sm_75", 1)
-}
-
 // compile has the driver JIT-compile the named kernel and caches the result. The caller holds b.mu.
 func (b *Backend) compile(name string) (uint64, error) {
 	if f, ok := b.functions[name]; ok {
@@ -87,7 +48,7 @@ func (b *Backend) compile(name string) (uint64, error) {
 	}
 	// Future drivers may drop support for the sm_70 target, so retry with sm_75.
 	if err != nil && !errors.Is(err, ErrMemory) {
-		f, err = b.load(name, forTuring(b.kernels[name]))
+		f, err = b.load(name, ptx.ForTuring(b.kernels[name]))
 	}
 	if err == nil {
 		b.functions[name] = f
@@ -95,8 +56,8 @@ func (b *Backend) compile(name string) (uint64, error) {
 	return f, err
 }
 
-func (b *Backend) load(name, ptx string) (uint64, error) {
-	switch f, log, r := b.gpu.loadFunction(ptx, name); r {
+func (b *Backend) load(name, module string) (uint64, error) {
+	switch f, log, r := b.gpu.loadFunction(module, name); r {
 	case success:
 		return f, nil
 	case outOfMemory:

@@ -59,7 +59,7 @@ func TestDecodeKernelsAreTimedWithAColdCache(t *testing.T) {
 
 // Slow: it compiles a driver.
 func TestCompileReportsEveryKernel(t *testing.T) {
-	modules, err := cuda.Modules()
+	modules, err := cuda.Modules(80)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -17,3 +17,10 @@ typedef struct {
 static inline const member *members_of(uint64_t scratch, const call *batch) {
   return (const member *)(scratch + 16ul * batch->q[0]);
 }
+
+// A record describes a launch, and the members of a batch follow it. It mirrors the type in package roofline.
+typedef struct {
+  char kernel[32];
+  uint64_t groups, operands[4];
+  call x;
+} record;

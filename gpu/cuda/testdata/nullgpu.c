@@ -65,27 +65,19 @@ static uint64_t cpu_ns(void) {
   return t.tv_sec * 1000000000ull + t.tv_nsec;
 }
 
-// A record describes a launch, or one member of its batch. It mirrors the type of that name in package roofline.
-typedef struct {
-  char kernel[32];
-  uint64_t groups;
-  address operands[4];
-  uint64_t member;
-  call x;
-} record;
-
-// log_record collects the records of a unit, and writes them when one without a kernel ends it.
-static void log_record(const record *r) {
+// log_bytes collects the launches of a unit, and writes them when it ends.
+static void log_bytes(const void *data, size_t n, int ends_unit) {
 #ifdef LAUNCH_LOG
-  static record *records;
-  static size_t count, capacity;
+  static char *bytes;
+  static size_t size, capacity;
   static int fd;
-  if (count == capacity) records = realloc(records, (capacity = 2 * capacity + 1024) * sizeof *r);
-  records[count++] = *r;
-  if (r->kernel[0]) return;
+  if (size + n > capacity) bytes = realloc(bytes, capacity = 2 * (size + n));
+  memcpy(bytes + size, data, n);
+  size += n;
+  if (!ends_unit) return;
   if (!fd) fd = open(LAUNCH_LOG, O_WRONLY | O_CREAT | O_APPEND, 0600);
-  if (write(fd, records, count * sizeof *r) != count * sizeof *r) abort();
-  count = 0;
+  if (write(fd, bytes, size) != size) abort();
+  size = 0;
 #endif
 }
 
@@ -99,7 +91,7 @@ static void end_unit(void) {
   COUNTERS(PRINT)
   p += sprintf(p, "}\n");
   if (write(fd, line, p - line) < 0) abort();
-  log_record(&(record){0});
+  log_bytes(&(record){0}, sizeof(record), 1);
   unit = (struct counts){0}, result_on_its_way = 0, began = cpu_ns();
 }
 
@@ -240,13 +232,10 @@ static launch decode(const function *f, unsigned groups, void **args) {
 
 static void log_launch(const launch *l) {
 #ifdef LAUNCH_LOG
-  record r = {"", l->groups, {(address)l->dst, l->a, l->b, (address)l->c}};
+  record r = {"", l->groups, {(address)l->dst, l->a, l->b, (address)l->c}, l->x};
   memcpy(r.kernel, l->f->name, sizeof r.kernel);
-  for (; r.member < (l->x.op == BATCH ? l->x.m : 1); r.member++) {
-    r.x = l->x.op == BATCH ? members_of(l->scratch, &l->x)[r.member].x : l->x;
-    r.x.first_wave = l->x.first_wave, r.x.slice = l->x.slice;
-    log_record(&r);
-  }
+  log_bytes(&r, sizeof r, 0);
+  if (l->x.op == BATCH) log_bytes(members_of(l->scratch, &l->x), l->x.m * sizeof(member), 0);
 #endif
 }
 

@@ -11,40 +11,31 @@ import (
 	"slices"
 
 	"idlemesh/gpu/internal/simt"
+	"idlemesh/gpu/kernel"
 )
 
-// A Launch is one launch of a kernel.
-type Launch struct {
-	Kernel string
-	Groups uint64
-	Addrs  [4]uint64 // of Dst, A, B and C; zero for an unused operand
-	// FirstWave and Slice are zero unless the launch continues the previous one.
-	FirstWave, Slice uint32
-	// Calls has the arguments of the launch's command, or those of each member of its batch.
-	Calls []Call
-}
-
-// A Call holds the arguments of one command in a launch.
-type Call struct {
-	simt.Args
-	HasOperand [4]bool
-}
-
-// continues reports whether l is a further kernel of the commands that the previous launch has begun.
-func (l Launch) continues(previous Launch) bool {
-	return l.Kernel != previous.Kernel && l.Addrs == previous.Addrs &&
-		slices.EqualFunc(l.Calls, previous.Calls, func(a, b Call) bool { return a.command() == b.command() })
-}
-
-// A record is the type of that name in gpu/cuda/testdata/nullgpu.c. A launch of a batch has one for each member. One
-// without a kernel ends a unit of work.
+// A record is the type of that name in gpu/cuda/testdata/call.h. One without a kernel ends a unit of work.
 type record struct {
 	Kernel [32]byte
 	Groups uint64
-	Addrs  [4]uint64
-	Member uint64
+	Addrs  [4]uint64 // of Dst, A, B and C; zero for an unused operand
 	Args   simt.Args
 }
+
+// A member is one command of a batch, as in the same file.
+type member struct {
+	Distances [5]uint64
+	End       [4]uint32
+	Args      simt.Args
+}
+
+// A Launch is one launch of a kernel.
+type Launch struct {
+	record
+	members []member
+}
+
+func (l Launch) name() string { return string(bytes.TrimRight(l.Kernel[:], "\x00")) }
 
 // TypicalStep reads the null GPU's log of launches, and returns the median of its last three units of work by their
 // length. Earlier units can be a node's self-test, and the first of a task also loads its model.
@@ -52,25 +43,17 @@ func TypicalStep(log io.Reader) ([]Launch, error) {
 	var units [][]Launch
 	var unit []Launch
 	for in := bufio.NewReader(log); ; {
-		var r record
-		if err := binary.Read(in, binary.LittleEndian, &r); err == io.EOF {
+		l, err := readLaunch(in)
+		if err == io.EOF {
 			break
 		} else if err != nil {
 			return nil, fmt.Errorf("read the log of launches: %w", err)
 		}
-		if r.Kernel[0] == 0 {
+		if l.name() == "" {
 			units, unit = append(units, unit), nil
-			continue
+		} else {
+			unit = append(unit, l)
 		}
-		if r.Member == 0 || len(unit) == 0 {
-			unit = append(unit, Launch{Kernel: string(bytes.TrimRight(r.Kernel[:], "\x00")), Groups: r.Groups,
-				Addrs: r.Addrs, FirstWave: r.Args.FirstWave, Slice: r.Args.Slice})
-		}
-		c, l := Call{Args: r.Args}, &unit[len(unit)-1]
-		for i, address := range r.Addrs {
-			c.HasOperand[i] = address != 0
-		}
-		l.Calls = append(l.Calls, c)
 	}
 	if len(units) < 2 {
 		return nil, errors.New("the log of launches has fewer than two steps; run more of them")
@@ -78,4 +61,97 @@ func TypicalStep(log io.Reader) ([]Launch, error) {
 	units = units[max(1, len(units)-3):]
 	slices.SortStableFunc(units, func(a, b []Launch) int { return cmp.Compare(len(a), len(b)) })
 	return units[len(units)/2], nil
+}
+
+func readLaunch(in io.Reader) (l Launch, err error) {
+	err = binary.Read(in, binary.LittleEndian, &l.record)
+	if isBatch := l.Args.Op == 0; err != nil || !isBatch {
+		return l, err
+	}
+	for range l.Args.M {
+		var m member
+		if err := binary.Read(in, binary.LittleEndian, &m); err != nil {
+			return l, io.ErrUnexpectedEOF
+		}
+		l.members = append(l.members, m)
+	}
+	return l, nil
+}
+
+// Plan returns the launches with which a GPU that uses every exact fast kernel runs a list of commands.
+func Plan(cmds []kernel.Command) ([]Launch, error) {
+	var names []string
+	p := simt.Plan{GroupSize: simt.LargeGroup, FlatMemory: true, Fast: map[string]bool{}}
+	p.Function = func(name string) (uint64, error) {
+		names = append(names, name)
+		return uint64(len(names)), nil
+	}
+	for _, name := range simt.FastNames() {
+		p.Fast[name] = name != simt.CuBLAS
+	}
+	p.AddList(cmds, func(c *kernel.Command) (addrs [4]uint64) {
+		for i, o := range [...]kernel.Operand{c.Dst, c.A, c.B, c.C} {
+			addrs[i] = uint64(o.Buffer)*bufferDistance + o.Offset
+		}
+		return addrs
+	})
+	table, offset := p.Finish(p.ScratchSize(0))
+	launches := make([]Launch, len(p.Launches))
+	for i, planned := range p.Launches {
+		l := &launches[i]
+		l.record = record{Groups: planned.Groups, Addrs: [4]uint64(planned.Addrs[:4]), Args: planned.Args}
+		copy(l.Kernel[:], names[planned.Function-1])
+		if l.Args.Op == 0 {
+			l.members = make([]member, l.Args.M)
+			if _, err := binary.Decode(table[16*uint64(l.Args.Q[0])-offset:], binary.LittleEndian, l.members); err != nil {
+				return nil, err
+			}
+		}
+	}
+	return launches, p.Err
+}
+
+// bufferDistance exceeds the size of any buffer.
+const bufferDistance = 1 << 36
+
+// shape encodes a launch without the addresses of its operands, so that the layers of a model share their profiles.
+func (l Launch) shape() string {
+	const alignment = 32
+	r := l.record
+	for i, address := range r.Addrs {
+		if address != 0 {
+			r.Addrs[i] = bufferDistance + address%alignment
+		}
+	}
+	members := slices.Clone(l.members)
+	for i := range members {
+		r.Args.Q[0] = 0 // This is the position of the table.
+		for j := range r.Addrs {
+			members[i].Distances[j] = uint64(i) * bufferDistance
+		}
+	}
+	encoded, _ := binary.Append(nil, binary.LittleEndian, r) // Types of fixed size cannot fail.
+	encoded, _ = binary.Append(encoded, binary.LittleEndian, members)
+	return string(encoded)
+}
+
+// commands returns the commands that a launch works on. The offset of each operand is its address.
+func (l Launch) commands() (all []kernel.Command) {
+	members := l.members
+	if members == nil {
+		members = []member{{Args: l.Args}}
+	}
+	for _, m := range members {
+		a := m.Args
+		c := kernel.Command{Op: kernel.Op(a.Op), Flags: uint16(a.Flags), M: a.M, N: a.N, K: a.K, L: a.L, Params: a.Params}
+		types := [...]uint32{a.Dst, a.A, a.B, a.C}
+		for i, o := range [...]*kernel.Operand{&c.Dst, &c.A, &c.B, &c.C} {
+			if l.Addrs[i] != 0 {
+				*o = kernel.Operand{Buffer: kernel.Buffer(i + 1), Type: kernel.DType(types[i])}
+				o.Offset = l.Addrs[i] + m.Distances[i]
+			}
+		}
+		all = append(all, c)
+	}
+	return all
 }

@@ -1,106 +1,143 @@
-// Package roofline estimates an upper limit for the speed of a training step on an RTX 4090, from the launches that the
-// null GPU has logged. It is safe for concurrent use.
+// Package roofline estimates how long a sequence of launches takes on some NVIDIA GPUs. No GPU has confirmed it.
 //
-// A launch takes the longer of the times that its instructions and its memory traffic need, plus LaunchSeconds. It
-// reads and writes each operand once, and its scratch memory stays in the L2 cache. Latency, bank conflicts, transfers
-// and the host's time are not modelled.
+// It has no formula for any kernel. A profiler interprets a sample of each launch's work-groups and counts their
+// instructions and memory accesses. The machine code for the card turns those counts into the time of an SM, and a
+// model of the L2 cache turns them into traffic. docs/reference/gpu-estimates.md explains the method.
+//
+// Only tests and tools use the package, because it runs gcc and the programs of package sass. An Estimator is not safe
+// for concurrent use.
 package roofline
 
 import (
 	"cmp"
+	"crypto/sha256"
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 
-	"idlemesh/gpu/internal/simt"
+	"idlemesh/gpu/internal/ptx"
+	"idlemesh/gpu/internal/sass"
+	"idlemesh/gpu/kernel"
 )
 
-// These figures are NVIDIA's for the RTX 4090.
-const (
-	SMs       = 128
-	SMCycles  = SMs * 2.52e9 // per second, at the boost clock
-	Bandwidth = 1008e9       // bytes per second
+// An Estimator estimates launches of one set of kernels.
+type Estimator struct {
+	// Progress, if set, is called before a kernel is analysed.
+	Progress func(done, total int, kernel string)
 
-	peakFLOPS = 2 * 128 * SMCycles // An SM does 128 float32 multiply-adds in a cycle.
-)
-
-// LaunchSeconds is the time that each launch adds. It is an assumption, not a measurement.
-const LaunchSeconds = 3e-6
-
-// A Kernel is the share of one kernel in a step.
-type Kernel struct {
-	Name     string
-	Launches int
-	// Instructions and Memory are the sums of its launches' two limits, in seconds.
-	Instructions, Memory float64
-	Seconds              float64
+	dir        string
+	compressed []byte
+	profiler   [sha256.Size]byte // hash of the program
 }
 
-// A Step lists its kernels, the most expensive first.
-type Step []Kernel
+// NewEstimator takes the contents of kernels.ptx.gz, the path of the profiler's main.c, and a directory to work in.
+func NewEstimator(compressedPTX []byte, profiler, dir string) (*Estimator, error) {
+	e := &Estimator{dir: dir, compressed: compressedPTX}
+	return e, e.buildProfiler(profiler)
+}
+
+// An analysis holds what all launches of one shape have in common.
+type analysis struct {
+	group
+	streams []stream
+}
 
 // Estimate returns the estimate for the launches of one step.
-func Estimate(launches []Launch) Step {
-	rates, kernels := Rates(), map[string]Kernel{}
-	var previous Launch
-	for len(launches) > 0 {
-		l, parts := joinParts(launches)
-		launches = launches[parts:]
-		var all work
-		for _, c := range l.Calls {
-			all = all.plus(workOf(l.Kernel, c, l.Groups, l.continues(previous)))
-		}
-		rate := cmp.Or(rates[l.Kernel], rates[simt.PortableName(l.Kernel)], peakFLOPS/2)
-		instructions, memory := all.products/rate, all.bytes/Bandwidth
-
-		k := kernels[l.Kernel]
-		k.Name = l.Kernel
-		k.Launches += parts
-		k.Instructions += instructions
-		k.Memory += memory
-		k.Seconds += max(instructions, memory) + float64(parts)*LaunchSeconds
-		kernels[l.Kernel], previous = k, l
+func (e *Estimator) Estimate(card Card, launches []Launch) (Step, error) {
+	analyses, err := e.analyse(card, launches)
+	if err != nil {
+		return Step{}, err
 	}
-	return slices.SortedFunc(maps.Values(kernels), func(a, b Kernel) int {
+	kernels := map[string]Kernel{}
+	l2 := cache{size: card.L2}
+	for i, l := range launches {
+		a, groups := analyses[i], float64(l.Groups)
+		t := l2.run(l, a.streams, min(groups, card.SMs*a.resident))
+		cycles, busy := a.cycles(groups, card.SMs, t.missRate)
+		ofL2 := t.l2 / (l2BytesPerCycle * card.SMs * card.Clock)
+		ofMemory := t.memory / (usableBandwidth * card.Bandwidth)
+
+		k := kernels[l.name()]
+		k.Name = l.name()
+		k.Launches++
+		k.Busy += busy / card.Clock
+		k.Waiting += (cycles - busy) / card.Clock
+		k.L2 += ofL2
+		k.Memory += ofMemory
+		k.Seconds += max(cycles/card.Clock, ofL2, ofMemory) + launchSeconds
+		kernels[k.Name] = k
+	}
+	sorted := slices.SortedFunc(maps.Values(kernels), func(a, b Kernel) int {
 		return cmp.Or(cmp.Compare(b.Seconds, a.Seconds), cmp.Compare(a.Name, b.Name))
 	})
+	return Step{Card: card.Name, Kernels: sorted, Commitments: commitmentShare * meteredSeconds(launches)}, nil
 }
 
-// joinParts returns the first launch as it was before the planner split it, and the number of its parts.
-func joinParts(launches []Launch) (whole Launch, parts int) {
-	whole = launches[0]
-	for parts = 1; parts < len(launches) && (launches[parts].FirstWave > 0 || launches[parts].Slice > 0); parts++ {
-		if launches[parts].Slice == 0 {
-			whole.Groups += launches[parts].Groups
+// analyse returns the analysis of each launch.
+func (e *Estimator) analyse(card Card, launches []Launch) ([]analysis, error) {
+	modules, err := ptx.Modules(e.compressed, card.Capability)
+	if err != nil {
+		return nil, err
+	}
+	shapes := make([]string, len(launches))
+	byKernel := map[string]map[string]bool{}
+	for i, l := range launches {
+		if byKernel[l.name()] == nil {
+			byKernel[l.name()] = map[string]bool{}
+		}
+		shapes[i] = l.shape()
+		byKernel[l.name()][shapes[i]] = true
+	}
+	byShape := map[string]analysis{}
+	for done, name := range slices.Sorted(maps.Keys(byKernel)) {
+		if e.Progress != nil {
+			e.Progress(done, len(byKernel), name)
+		}
+		if err := e.analyseKernel(card, modules[name], byKernel[name], byShape); err != nil {
+			return nil, fmt.Errorf("kernel %s: %w", name, err)
 		}
 	}
-	return whole, parts
+	all := make([]analysis, len(launches))
+	for i, shape := range shapes {
+		all[i] = byShape[shape]
+	}
+	return all, nil
 }
 
-// Seconds returns the least time of the step.
-func (s Step) Seconds() (seconds float64) {
-	for _, k := range s {
-		seconds += k.Seconds
+func (e *Estimator) analyseKernel(card Card, module string, shapes map[string]bool, into map[string]analysis) error {
+	module = sass.NumberLines(module)
+	code, err := sass.Assemble(module, card.Capability)
+	if err != nil {
+		return err
+	}
+	profiles, err := e.profile(module, shapes)
+	if err != nil {
+		return err
+	}
+	p := newProgram(code)
+	for shape := range shapes {
+		into[shape] = analysis{p.group(card.sm(), profiles[shape]), profiles[shape].Streams}
+	}
+	return nil
+}
+
+// commitmentShare is the time of a run's commitments for each second of metered work. A run hashes at most one byte of
+// its state for 32 ns of work. That takes a core 0.74 ns, and reading the byte from the device an assumed 0.1 ns.
+const commitmentShare = (0.74 + 0.1) / 32
+
+// meteredSeconds returns the work that the commands of some launches are billed as, on the default reference GPU.
+func meteredSeconds(launches []Launch) (seconds float64) {
+	reference := kernel.Reference{FLOPS: 20e12, Bandwidth: 500e9, Kernels: 7}
+	var checker kernel.Checker
+	var previous []kernel.Command
+	for _, l := range launches {
+		cmds := l.commands()
+		for _, c := range cmds {
+			if !slices.Contains(previous, c) { // A command can have several launches.
+				seconds += float64(reference.For(&c).Picoseconds(checker.Cost(&c))) / 1e12
+			}
+		}
+		previous = cmds
 	}
 	return seconds
-}
-
-// Report describes a step of so many tokens, and its ten most expensive kernels.
-func (s Step) Report(tokens int) string {
-	const shown = 10
-	launches := 0
-	for _, k := range s {
-		launches += k.Launches
-	}
-	var b strings.Builder
-	fmt.Fprintf(&b, "Estimated upper limit on an RTX 4090: %.0f tokens/s, at %.4f s a step with %d launches of %.0f µs\n",
-		float64(tokens)/s.Seconds(), s.Seconds(), launches, 1e6*LaunchSeconds)
-	fmt.Fprintf(&b, "%-24s %8s %18s %12s %8s %6s\n", "Kernel", "Launches",
-		"Instructions (ms)", "Memory (ms)", "ms", "Share")
-	for _, k := range s[:min(shown, len(s))] {
-		fmt.Fprintf(&b, "%-24s %8d %18.1f %12.1f %8.1f %4.0f %%\n", k.Name, k.Launches, 1e3*k.Instructions, 1e3*k.Memory,
-			1e3*k.Seconds, 100*k.Seconds/s.Seconds())
-	}
-	return b.String()
 }

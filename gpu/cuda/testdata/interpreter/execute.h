@@ -23,6 +23,7 @@ static inline unsigned char *locate(kernel *k, instruction *in, u64 at, u64 size
   if (v->shadows)
     for (u64 b = 0; b < size; b += size < 4 ? 1 : 4) {
       shadow *s = &v->shadows[at + b];
+      if (s->in_flight) TRAP("thread %d: byte %lu of a shared variable is used before its copy's wait", thread, at + b);
       if (in->op == op_atom) {  // Atomic operations race only with other accesses.
         if (s->written == phase && s->writer != ATOMIC && s->writer != thread || s->read == phase && s->reader != thread)
           TRAP("thread %d: data race at byte %lu of a shared variable", thread, at + b);
@@ -40,6 +41,8 @@ static inline unsigned char *locate(kernel *k, instruction *in, u64 at, u64 size
     }
   return v->data + at;
 }
+
+#include "copies.h"
 
 // multiply executes mma. In every shape, lane 4·g + t holds parts of rows g and g + 8 of A and C, and of column g of B.
 static void multiply(instruction *in, lanes *r) {
@@ -199,6 +202,7 @@ static void execute(kernel *k, instruction *in, lanes *r, u32 active, int first_
       if (is_signed) SET((s64)I(a) >> ((u32)b[l] < 63 ? b[l] : 63))
       SET((u32)b[l] < bits ? I(a) >> b[l] : 0)
     case op_shf:
+      if (HAS(l) && HAS(wrap)) SET((b[l] << 32 | (u32)a[l]) << (c[l] & 31) >> 32)
       if (HAS(r) && HAS(wrap)) SET((b[l] << 32 | (u32)a[l]) >> (c[l] & 31))
       break;
     case op_bfe:
@@ -260,6 +264,10 @@ static void execute(kernel *k, instruction *in, lanes *r, u32 active, int first_
         u32 *p = (u32 *)locate(k, in, a[l] + in->offset, 4, first_thread + l, 0), before = *p;
         *p += b[l], d[l] = before;
       }
+      return;
+    case op_cp:
+      EACH
+        execute_copy(k, in, first_thread + l, d[l], a[l], b[l]);
       return;
     case op_prefetch:
       EACH

@@ -12,6 +12,10 @@
 #include "execute.h"
 #include "schedule.h"
 
+#ifndef CAPABILITY
+#define CAPABILITY 86
+#endif
+
 typedef int result;
 typedef uint64_t address;
 enum { OK, INVALID, OUT_OF_MEMORY, BAD_DEVICE = 101, INVALID_PTX = 218, NOT_FOUND = 500, ILLEGAL_ADDRESS = 700 };
@@ -28,7 +32,10 @@ result cuDeviceGetCount(int *n) { return *n = 1, OK; }
 result cuDeviceGet(int *d, int n) { return *d = n, n ? BAD_DEVICE : OK; }
 result cuDeviceGetName(char *name, int n, int d) { return snprintf(name, n, "PTX interpreter"), OK; }
 result cuDeviceTotalMem_v2(size_t *n, int d) { return *n = memory, OK; }
-result cuDeviceGetAttribute(int *v, int which, int d) { return *v = which == 75 ? 7 : which == 76 ? 5 : 0, OK; }
+result cuDeviceGetAttribute(int *v, int which, int d) {
+  enum { MAJOR = 75, MINOR };
+  return *v = which == MAJOR ? CAPABILITY / 10 : which == MINOR ? CAPABILITY % 10 : 0, OK;
+}
 result cuDevicePrimaryCtxRetain(void **c, int d) { return *c = &lock, OK; }
 result cuDevicePrimaryCtxRelease_v2(int d) { return OK; }
 result cuCtxSetCurrent(void *c) { return OK; }

@@ -65,6 +65,7 @@ static void declare(kernel *k, char *text) {
 static void parse_instruction(kernel *k, char *text) {
   instruction *in = &k->code[k->count++];
   in->text = strdup(text);
+  in->line = k->line;
   char *open = strchr(text, '{'), *close = strchr(text, '}'), *rest, *inner, *w = strtok_r(text, " \t\n", &rest);
   if (open)
     for (in->listed = 1; open < close; open++) in->listed += *open == ',';
@@ -122,7 +123,9 @@ static kernel *parse(const char *ptx) {
       k->symbols = registers[1], p++;
     else if (!*p)
       TRAP("the kernel has no end");
-    else if (!strncmp(p, ".loc", 4) && p[4] <= ' ' || !strncmp(p, ".pragma", 7))
+    else if (!strncmp(p, ".loc", 4) && p[4] <= ' ')
+      k->line = atoi(p + strlen(".loc 1 ")), p += strcspn(p, "\n");
+    else if (!strncmp(p, ".pragma", 7))
       p += strcspn(p, "\n");
     else if (p[n] == ':')
       p[n] = 0, k->symbol[--most] = (symbol){p, k->count}, p += n + 1;

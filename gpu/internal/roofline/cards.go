@@ -1,0 +1,52 @@
+package roofline
+
+// A Card has NVIDIA's published figures for a GPU.
+type Card struct {
+	Name       string
+	Capability int // 10 × major + minor
+	SMs        float64
+	Clock      float64 // the boost clock, in Hz
+	Bandwidth  float64 // of the memory, in bytes per second
+	L2         float64 // bytes
+}
+
+// Cards lists the GPUs for which estimates are published.
+func Cards() []Card {
+	return []Card{
+		{"T4", 75, 40, 1.59e9, 320e9, 4 << 20},
+		{"RTX 3060", 86, 28, 1.78e9, 360e9, 3 << 20},
+		{"RTX 3090", 86, 82, 1.70e9, 936e9, 6 << 20},
+		{"RTX 4090", 89, 128, 2.52e9, 1008e9, 72 << 20},
+		{"RTX 5090", 120, 170, 2.41e9, 1792e9, 96 << 20},
+	}
+}
+
+// These figures are assumptions for every card, not measurements.
+const (
+	launchSeconds = 3e-6
+	// usableBandwidth is the share of the memory's bandwidth that a kernel can reach.
+	usableBandwidth = 0.9
+	// l2BytesPerCycle is the bandwidth of the L2 cache for each SM.
+	l2BytesPerCycle = 16
+
+	// These latencies are in cycles. The first is that of shared memory, the L1 cache and the special function units.
+	nearLatency   = 30
+	l2Latency     = 250
+	memoryLatency = 600
+)
+
+// An smLimits describes the SM of a generation.
+type smLimits struct {
+	groups      int // resident work-groups of 256 threads
+	sharedBytes int
+	reserved    int // bytes of shared memory that the driver takes for each work-group
+	rates       pipes
+}
+
+func (c Card) sm() smLimits {
+	const turing = 75
+	if c.Capability == turing {
+		return smLimits{4, 64 << 10, 0, pipes{issue: 4, float: 2, logic: 2, special: 0.5, loadStore: 0.5, tensor: 1024}}
+	}
+	return smLimits{6, 100 << 10, 1 << 10, pipes{issue: 4, float: 4, logic: 2, special: 0.5, loadStore: 1, tensor: 1024}}
+}
