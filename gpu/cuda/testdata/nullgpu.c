@@ -29,6 +29,9 @@
 #ifndef LARGE_DOWNLOAD_ENDS_UNIT
 #define LARGE_DOWNLOAD_ENDS_UNIT UINT64_MAX // the bytes, such as those of an image, that also end a unit
 #endif
+#ifndef MODEL
+#define MODEL "Null GPU"
+#endif
 #ifndef GIB
 #define GIB 24
 #endif
@@ -108,7 +111,7 @@ result cuDriverGetVersion(int *v) { return *v = 13000, OK; }
 result cuGetErrorString(result r, const char **s) { return *s = "an error", OK; }
 result cuDeviceGetCount(int *n) { return *n = 1, OK; }
 result cuDeviceGet(int *d, int n) { return *d = n, n ? BAD_DEVICE : OK; }
-result cuDeviceGetName(char *name, int n, int d) { return snprintf(name, n, "Null GPU"), OK; }
+result cuDeviceGetName(char *name, int n, int d) { return snprintf(name, n, MODEL), OK; }
 result cuDeviceTotalMem_v2(size_t *n, int d) { return *n = memory, OK; }
 result cuDeviceGetAttribute(int *v, int which, int d) {
   enum { L2_CACHE_SIZE = 38, MAJOR = 75, MINOR };
@@ -208,7 +211,7 @@ result cuModuleGetFunction(function **f, void *module, const char *name) {
   } kinds[] = {{"gemm_gguf_chain", SLOW}, {"gemm_gguf_lanes", SLOW}, {"attention", SLOW}, {"gemm", GEMM},
                {"argmax", ARGMAX},        {"sample", SAMPLE},        {"topk", TOPK},      {"adamw", ADAMW},
                {"gemm_gguf_tiled", SLOW}, {"gemm_mma_f16", HALF},    {"attention_flash__64", HALF},
-               {"attention_back", GEMM}};
+               {"attention_back", GEMM},  {"sdpa_sums", GEMM}};
   *f = calloc(1, sizeof **f);
   strncpy((*f)->name, name, sizeof(*f)->name);
   for (size_t i = 0; i < sizeof kinds / sizeof *kinds; i++)

@@ -13,17 +13,19 @@ import (
 // relaxed kernels. The sizes cross the edges of every tile.
 func Exact() (all []Case) {
 	for _, c := range slices.Concat(selftest.ExactCommands(), tiledCommands(kernel.Gemm, kernel.Attention),
-		packedCommands(), backwardCommands(), []kernel.Command{selftest.Attention(kernel.Attention, 66, 1, 1, 16, 70)}) {
+		packedCommands(), backwardCommands(), quadCommands(),
+		[]kernel.Command{selftest.Attention(kernel.Attention, 66, 1, 1, 16, 70)}) {
 		all = append(all, withAllValues(c)...)
 	}
 	for _, c := range slices.Concat(weightCommands(), largeBackwardCommands(), expertCommands(), rotatedCommands(),
-		integerCommands(), thinCommands(), wideCommands(), sdpaCommands()) {
+		integerCommands(), thinCommands(), wideCommands(), sdpaCommands(), largeQuadCommands()) {
 		all = append(all, Compared(selftest.Describe(c), selftest.Ordinary, 0, c))
 	}
 	for _, c := range tiledCommands(kernel.GemmF16, kernel.AttentionF16) {
 		all = append(all, Compared(selftest.Describe(c), selftest.Ordinary, 0x1p-8, c))
 	}
 	layers := []*selftest.Case{layer(1), layer(7), rotatedLayers(), rotatedResults()}
+	layers = append(layers, adaptedLayers()...)
 	return append(all, lists(append(layers, batchCases()...))...)
 }
 

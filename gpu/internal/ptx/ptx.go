@@ -17,12 +17,15 @@ const (
 	Ampere = 80 // also has m16n8k32 and cp.async
 )
 
-// ampereSuffix marks a kernel that replaces the one without the suffix from Ampere on. See kernels/warp.cl.
-const ampereSuffix = "_sm80"
+// These comments end the lines that are only for some generations. See kernels/tensor_cores.cl in package simt.
+const (
+	beforeAmpere = "// sm_75\n"
+	fromAmpere   = "// sm_80\n"
+)
 
 // inPairs matches the kernels that are written for two work-groups on an SM. Unless it knows that, the assembler gives
 // some of them too many registers, and saves registers in others by keeping fewer loads in flight.
-var inPairs = regexp.MustCompile(`^(gemv|mma_batch)`)
+var inPairs = regexp.MustCompile(`^(gemv|gemm_thin|mma_batch|sdpa_tiled$)`)
 
 // Modules returns the module of each kernel for GPUs of a compute capability, keyed by name. JIT compilation is slow
 // and a job uses few kernels, so each is compiled on demand.
@@ -46,16 +49,7 @@ func Modules(compressed []byte, capability int) (map[string]string, error) {
 		if inPairs.MatchString(name) {
 			module = strings.Replace(module, "\n{\n", "\n.reqntid 256, 1, 1\n.minnctapersm 2\n{\n", 1)
 		}
-		base, needsAmpere := strings.CutSuffix(name, ampereSuffix)
-		switch {
-		case needsAmpere && capability >= Ampere:
-			all[base] = forAmpere(strings.ReplaceAll(module, name, base))
-		case needsAmpere || all[name] != "":
-		case strings.Contains(module, "mma.sync"):
-			all[name] = ForTuring(module)
-		default:
-			all[name] = module
-		}
+		all[name] = forGeneration(module, capability)
 	}
 	return all, nil
 }
@@ -65,6 +59,21 @@ func ForTuring(module string) string {
 	return strings.Replace(module, ".target sm_70", ".target sm_75", 1)
 }
 
-func forAmpere(module string) string {
-	return strings.Replace(module, ".version 6.5\n.target sm_70", ".version 7.0\n.target sm_80", 1)
+// forGeneration drops the lines for other generations, and raises the target to what the remaining ones need.
+func forGeneration(module string, capability int) string {
+	if !strings.Contains(module, "mma.sync") {
+		return module
+	}
+	dropped := fromAmpere
+	if capability >= Ampere {
+		dropped = beforeAmpere
+		module = strings.Replace(module, ".version 6.5\n.target sm_70", ".version 7.0\n.target sm_80", 1)
+	}
+	var kept strings.Builder
+	for line := range strings.Lines(ForTuring(module)) {
+		if !strings.HasSuffix(line, dropped) {
+			kept.WriteString(line)
+		}
+	}
+	return kept.String()
 }

@@ -64,6 +64,9 @@ func (p *Plan) elementDepth(name string) (depth, bool) {
 	case "expression":
 		flopPerElement := p.checker.Cost(c).FLOP / (m * n * k * uint64(c.L))
 		return depth{fixed: 4 + flopPerElement/4 + kernel.MaxProgram/8}, true
+	case expressionQuads:
+		ofOne, _ := p.elementDepth("expression")
+		return depth{fixed: 4 * ofOne.fixed}, true
 	case "causal_conv":
 		return unsliced(k * k / 2), true
 	case "delta_rule":
@@ -90,7 +93,9 @@ func (p *Plan) matmulDepth(name string) (depth, bool) {
 		chains := size / columns
 		rounds := ceilDiv(k, chains*chainLength)
 		return inPasses(1, rounds*(min(k, chainLength)+chains/8)), true
-	case "gemm_tiled", gemmHalves, CuBLAS:
+	case gemmShallow:
+		return unsliced(min(uint64(p.c.M), shallowRows) / 2), true
+	case "gemm_tiled", gemmPipelined, gemmHalves, CuBLAS:
 		return unsliced(k), true
 	case gemmThin:
 		return unsliced(ceilDiv(k, thinChains*chainLength) * (chainLength/2 + thinChains)), true

@@ -15,6 +15,10 @@ const (
 
 	gemmHalves         = "gemm_mma_f16"
 	gemmThin           = "gemm_thin"
+	gemmShallow        = "gemm_shallow"
+	gemmPipelined      = "gemm_pipelined"
+	sdpaTiled          = "sdpa_tiled"
+	expressionQuads    = "expression_quads"
 	mmaRotated         = "mma_rotated"
 	mmaI8              = "mma_i8"
 	mmaAffine          = "mma_affine"
@@ -56,8 +60,14 @@ const gemvRows, batchRows = 4, 48
 // With fewer than leastTiledRows rows, a plain kernel that computes them one by one beats mostly empty tiles.
 const leastTiledRows = 16
 
+// An expression with fewer than leastUnbatched elements gains more from sharing a launch than from a fast kernel.
+const leastUnbatched = 1 << 18
+
+// With at most mostInQuads elements in an expression, 32 bits can index all planes of its operands.
+const mostInQuads = 1 << 28
+
 // candidates returns the fast kernels that can run c, the most promising first. Unused places are empty.
-func candidates(c *kernel.Command, eager bool) (names [3]string) {
+func candidates(c *kernel.Command, eager bool) (names [4]string) {
 	switch c.BaseOp() {
 	case kernel.Gemm:
 		return gemmCandidates(c, eager)
@@ -70,6 +80,15 @@ func candidates(c *kernel.Command, eager bool) (names [3]string) {
 	case kernel.AttentionBack:
 		if c.K%16 == 0 && c.K <= maxTiledHead && (eager || c.M >= leastTiledRows) {
 			names[0] = attentionBackTiled
+		}
+	case kernel.SDPA, kernel.SDPABack:
+		if c.K%4 == 0 && c.Params[kernel.SDPARows] <= heldScores*LargeGroup && allAligned(c) {
+			names[0] = sdpaTiled
+		}
+	case kernel.Expression:
+		elements := uint64(c.M) * uint64(c.N) * uint64(c.K) * uint64(c.L)
+		if c.L%4 == 0 && allAligned(c) && (eager || elements >= leastUnbatched) && elements <= mostInQuads {
+			names[0] = expressionQuads
 		}
 	case kernel.GemmRotated:
 		names[0] = mmaRotated
@@ -101,7 +120,11 @@ func fillsGPU(c *kernel.Command) bool { return min(c.M, c.N) > wideTile/2 && wid
 
 func aligned(o *kernel.Operand) bool { return o.Offset%16 == 0 }
 
-func gemmCandidates(c *kernel.Command, eager bool) (names [3]string) {
+func allAligned(c *kernel.Command) bool {
+	return aligned(&c.Dst) && aligned(&c.A) && aligned(&c.B) && aligned(&c.C)
+}
+
+func gemmCandidates(c *kernel.Command, eager bool) (names [4]string) {
 	if c.A.Type != kernel.F32 {
 		return names
 	}
@@ -114,20 +137,36 @@ func gemmCandidates(c *kernel.Command, eager bool) (names [3]string) {
 			names[1] = CuBLAS
 		}
 	}
-	if isThin(c) {
+	isLarge := eager || fillsGPU(c)
+	isLinear := c.B.Type == kernel.F32 && c.Flags&^(kernel.TransA|kernel.TransB) == 0 // It has no activation.
+	switch {
+	case isThin(c):
 		names[2] = gemmThin
-	} else if eager || fillsGPU(c) {
-		names[2] = gemmTiled[c.B.Type]
+		return names
+	case isLinear && c.K <= shallowTerms && (eager || c.N >= LargeGroup):
+		names[2] = gemmShallow
+	case isLinear && isLarge && readsQuads(c) && writesQuads(c):
+		names[2] = gemmPipelined
+	}
+	if isLarge {
+		names[3] = gemmTiled[c.B.Type]
 	}
 	return names
 }
 
-// isThin reports whether a GEMM has long sums and few rows or columns, as those of LoRA do, and operands that gemm_thin
-// can read four elements at a time.
+// isThin reports whether a GEMM has long sums and few rows or columns, as those of LoRA do.
 func isThin(c *kernel.Command) bool {
-	if c.B.Type != kernel.F32 || c.K <= chainLength || min(c.M, c.N) > 2*thinTile || min(c.M, c.N) < 4 {
-		return false
-	}
+	side := min(c.M, c.N)
+	return c.B.Type == kernel.F32 && c.K > chainLength && 4 <= side && side <= 2*thinTile && readsQuads(c)
+}
+
+// writesQuads reports whether the rows of a GEMM's result consist of aligned runs of four elements.
+func writesQuads(c *kernel.Command) bool {
+	return (c.N|c.Params[kernel.GemmLeadDst]|c.Params[kernel.GemmBatchDst])%4 == 0 && aligned(&c.Dst)
+}
+
+// readsQuads is like writesQuads for the stored rows of A and B.
+func readsQuads(c *kernel.Command) bool {
 	rowOfA, rowOfB := c.K, c.N
 	if c.Flags&kernel.TransA != 0 {
 		rowOfA = c.M
@@ -171,7 +210,7 @@ func groupedCandidate(c *kernel.Command) string {
 	return mmaBatch[c.B.Type]
 }
 
-func attentionCandidates(c *kernel.Command, eager bool) (names [3]string) {
+func attentionCandidates(c *kernel.Command, eager bool) (names [4]string) {
 	if c.K%16 != 0 || c.K > maxTiledHead || !aligned(&c.A) || !aligned(&c.B) ||
 		c.BaseOp() == kernel.Attention && !aligned(&c.C) {
 		return names

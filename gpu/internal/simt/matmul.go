@@ -8,8 +8,11 @@ const chainLength = 384
 // wideTile is the side of the tiles that most fast GEMMs compute.
 const wideTile = 128
 
-// These constants must match THIN and THIN_CHAINS in kernels/fast_products.cl.
+// These constants must match THIN and THIN_CHAINS in kernels/fast_adapters.cl.
 const thinTile, thinChains = 16, 16
+
+// These constants must match SHALLOW_ROWS and SHALLOW_TERMS in the same file.
+const shallowRows, shallowTerms = 64, 16
 
 func wideTiles(c *kernel.Command) uint64 {
 	return max(1, uint64(c.L)) * ceilDiv(uint64(c.M), wideTile) * ceilDiv(uint64(c.N), wideTile)
@@ -24,6 +27,8 @@ func (p *Plan) gemm() {
 		p.next.Function, p.next.Groups, p.next.Args.Q = 0, 1, [6]uint32{uint32(stride), uint32(stride >> 32)}
 		p.push(depth{})
 		p.threads("gemm_end", m*n*l)
+	case p.fast == gemmShallow:
+		p.run(p.fast, l*ceilDiv(m, shallowRows)*ceilDiv(n, LargeGroup))
 	case p.fast == gemmThin:
 		p.run(p.fast, l*ceilDiv(m, thinTile)*ceilDiv(n, thinTile))
 	case p.fast != "":

@@ -74,7 +74,10 @@ type Plan struct {
 	op      kernel.Op // of c as it was submitted, which determines its operands
 	fast    string    // fast kernel for c, if any
 	next    Launch
-	last    kernel.Command // the command before c
+
+	// These are the two commands before c, and the fast kernel of the later one.
+	last, beforeLast kernel.Command
+	lastFast         string
 
 	depths []depth  // of each launch before split
 	whole  []Launch // the launches before split
@@ -105,6 +108,7 @@ func (p *Plan) ScratchSize(current uint64) uint64 {
 // Add appends the kernel launches that execute command c. The array holds the locations of the command's four operands.
 // The launches are complete only after Finish.
 func (p *Plan) Add(c *kernel.Command, at [4]uint64) {
+	p.beforeLast, p.lastFast = p.last, p.fast
 	p.last, p.c, p.op = p.c, *c, c.Op
 	c = &p.c
 	p.fast = p.choose(c)
@@ -140,7 +144,11 @@ func (p *Plan) Add(c *kernel.Command, at [4]uint64) {
 	case kernel.Binary, kernel.Transpose, kernel.Rotary:
 		p.threads(name, m*n*k*l)
 	case kernel.Expression:
-		p.batchedThreads(name, m*n*k*l)
+		if p.fast != "" {
+			p.threads(p.fast, m*n*k*l/4)
+		} else {
+			p.batchedThreads(name, m*n*k*l)
+		}
 	case kernel.BatchNorm:
 		p.threads(name, m*n*k)
 	case kernel.RoPE:

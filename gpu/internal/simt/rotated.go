@@ -13,14 +13,21 @@ func (p *Plan) gemmRotated() {
 	lineBytes := ceilDiv(uint64(c.K), kernel.RotatedBlock) * rotatedBlockBytes
 	height := linesWithin(scratchBudget/2, m, lineBytes)
 	panelB := ceilDiv(height*lineBytes, 16)
-	width := linesWithin(scratchBudget-16*panelB, n, lineBytes)
-	p.needScratch(16*panelB + width*lineBytes)
+	adapterBytes := p.adapterBytes()
+	width := linesWithin(scratchBudget-16*panelB-adapterBytes, n, lineBytes)
+	behindPanels := panelB + ceilDiv(width*lineBytes, 16)
+	p.needScratch(16*behindPanels + adapterBytes)
+	var adapter uint32
+	previous := &p.last
+	if adapterBytes > 0 {
+		adapter, previous = p.packAdapter(behindPanels), &p.beforeLast
+	}
 
 	name, side := "gemm_rotated", p.tileSide()
 	if p.fast != "" {
 		name, side = p.fast, wideTile
 	}
-	hasPanelA := height == m && (sameRotatedRows(c, &p.last) || p.rotateInLastLaunch())
+	hasPanelA := height == m && (sameRotatedRows(c, previous) || p.rotateInLastLaunch())
 	for row := uint64(0); row < m; row += height {
 		rows := min(height, m-row)
 		if !hasPanelA {
@@ -32,7 +39,7 @@ func (p *Plan) gemmRotated() {
 				p.rotate(c.B.Type, c.Flags&kernel.TransB != 0, column, columns, panelB)
 			}
 			p.run(name, ceilDiv(rows, side)*ceilDiv(columns, side),
-				uint32(row), uint32(rows), uint32(column), uint32(columns), uint32(panelB))
+				uint32(row), uint32(rows), uint32(column), uint32(columns), uint32(panelB), adapter)
 		}
 	}
 }
@@ -71,7 +78,7 @@ func (p *Plan) rotateInLastLaunch() bool {
 	switch {
 	case (last.Op == kernel.RMSNorm || last.Op == kernel.LayerNorm) && last.N == c.K:
 		l = p.fuse(name, unsliced(own.fixed+own.sliced+p.rowSteps(uint64(c.K))))
-	case last.Op == kernel.SwiGLU || last.Op == kernel.Expression && p.openBatch().members == 1:
+	case last.Op == kernel.SwiGLU || last.Op == kernel.Expression && p.openBatch() != nil && p.openBatch().members == 1:
 		const ofGroup = fusedBlocks * kernel.RotatedBlock
 		l = p.fuse(name, unsliced(own.fixed*ofGroup/uint64(p.GroupSize)+kernel.RotatedBlock/2))
 		l.Groups = ceilDiv(elements, ofGroup)

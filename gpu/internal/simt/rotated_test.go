@@ -77,3 +77,30 @@ func TestOnlyTheKernelThatWroteAllOfAQuantizesIt(t *testing.T) {
 		}
 	}
 }
+
+func TestProductTakesOverOnlyAnAdapterWithTheSameResult(t *testing.T) {
+	const floats, weights, packed = "rotate_floats", "rotate_weights", "pack_adapter"
+	product := selftest.Rotated(kernel.Q80, kernel.TransB|kernel.AddTo, 64, 512, 128)
+	accept(&product)
+	for name, tc := range map[string]struct {
+		change func(adapter *kernel.Command)
+		want   []string
+	}{
+		"the same":     {func(*kernel.Command) {}, []string{packed}},
+		"another":      {func(c *kernel.Command) { c.Dst.Offset = 16 }, []string{gemmShallow, floats}},
+		"some rows":    {func(c *kernel.Command) { c.M = 63 }, []string{gemmShallow, floats}},
+		"a batch":      {func(c *kernel.Command) { c.L = 2 }, []string{gemmShallow, floats}},
+		"a bias":       {func(c *kernel.Command) { c.C.Buffer = 4 }, []string{gemmShallow, floats}},
+		"longer rows":  {func(c *kernel.Command) { c.Params[kernel.GemmLeadDst] = 516 }, []string{gemmShallow, floats}},
+		"a large rank": {func(c *kernel.Command) { c.K = 17 }, []string{"gemm", floats}},
+	} {
+		adapter := kernel.Command{Op: kernel.Gemm, M: 64, N: 512, K: 8}
+		accept(&adapter)
+		tc.change(&adapter)
+		got, _, _ := plan(t, true, []kernel.Command{product, adapter, product})
+		want := slices.Concat([]string{floats, weights, mmaRotated}, tc.want, []string{weights, mmaRotated})
+		if !slices.Equal(got, want) {
+			t.Errorf("%s: got %v, want %v", name, got, want)
+		}
+	}
+}

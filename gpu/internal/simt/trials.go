@@ -22,6 +22,8 @@ func trials() (all []trial) {
 	}
 	all = append(all,
 		gemmTrial(gemmTiled[kernel.F32], kernel.Gemm, 0),
+		linearTrial(gemmPipelined, 404, kernel.Command{Op: kernel.Gemm, M: 1536, N: 1536, K: 1536}),
+		linearTrial(gemmShallow, 9, kernel.Command{Op: kernel.Gemm, M: 2048, N: 4096, K: 16}),
 		gemmTrial(CuBLAS, kernel.GemmFast, 0x1p-16),
 		gemmTrial(gemmHalves, kernel.GemmF16, 0x1p-8),
 		attentionTrial(attentionTiled, kernel.Attention, 80, 1, 0),
@@ -29,6 +31,7 @@ func trials() (all []trial) {
 		attentionTrial(flash128, kernel.AttentionF16, 128, 256, 0x1p-7))
 	all = append(all, trainingTrials()...)
 	all = append(all, integerTrials()...)
+	all = append(all, sdpaTrial(), expressionTrial())
 	// Graphs save the time to launch kernels, so many small ones are timed.
 	norm := kernel.Command{Op: kernel.RMSNorm, M: 1, N: 100}
 	graphs := trial{name: Graphs}
@@ -101,4 +104,31 @@ func attentionTrial(name string, op kernel.Op, dim, tokens uint32, tolerance flo
 	return trial{name: name, tolerance: tolerance,
 		check: []kernel.Command{selftest.Attention(op, 5, 6, 2, dim, 401)},
 		timed: selftest.Attention(op, tokens, 32, 8, dim, 1024)}
+}
+
+// linearTrial is like gemmTrial for a kernel that has no activation, and may need rows of whole quads.
+func linearTrial(name string, k uint32, timed kernel.Command) trial {
+	t := gemmTrial(name, kernel.Gemm, 0)
+	t.timed = timed
+	for i := range t.check {
+		c := &t.check[i]
+		c.Flags &^= kernel.FlagReLU
+		c.M, c.N, c.K = 68, 36, k
+	}
+	return t
+}
+
+func sdpaTrial() trial {
+	narrow := selftest.SDPA{Sequences: 1, Tokens: 19, Heads: 6, KVHeads: 2, Dim: 8, Rows: 21, Flags: kernel.Causal}
+	wide := selftest.SDPA{Sequences: 1, Tokens: 3, Heads: 1, KVHeads: 1, Dim: 68, Rows: 390, Dropout: 0.5}
+	timed := selftest.SDPA{Sequences: 1, Tokens: 1024, Heads: 8, KVHeads: 2, Dim: 128, Rows: 1024, Flags: kernel.Causal}
+	return trial{name: sdpaTiled, check: append(narrow.Commands(), wide.Commands()...), timed: timed.Commands()[1]}
+}
+
+func expressionTrial() trial {
+	check := kernel.Command{Op: kernel.Expression, M: 2, N: 3, K: 5, L: 44}
+	check.Params = kernel.Load(0, 0).Apply(kernel.Erf).Params()
+	timed := check
+	timed.L = 1 << 17
+	return trial{name: expressionQuads, check: []kernel.Command{check}, timed: timed}
 }

@@ -3,12 +3,18 @@
 // These constants must match package kernel.
 enum { OP_CONSTANT = 1, OP_SELECT, OP_DUP, OP_LOAD = 0x20, OP_UNARY = 0x40, OP_BINARY = 0x60, MAX_PROGRAM = 40 };
 
-// program_byte selects its word instead of indexing, which would move the arguments to local memory.
-INLINE uint program_byte(const call *x, uint at) {
+// program_word selects its word instead of indexing, which would move the arguments to local memory.
+INLINE uint program_word(const call *x, uint number) {
   uint word = 0;
 #pragma unroll
-  for (uint i = 0; i < MAX_PROGRAM / 4; i++) word = at / 4 == i ? x->p[i] : word;
-  return word >> at % 4 * 8 & 255;
+  for (uint i = 0; i < MAX_PROGRAM / 4; i++) word = number == i ? x->p[i] : word;
+  return word;
+}
+
+INLINE uint program_byte(const call *x, uint at) { return program_word(x, at / 4) >> at % 4 * 8 & 255; }
+
+INLINE float program_constant(const call *x, uint at) {
+  return as_float((uint)(upsample(program_word(x, at / 4 + 1), program_word(x, at / 4)) >> at % 4 * 8));
 }
 
 static float combine_or_compare(uint f, float v, float w) {
@@ -35,9 +41,7 @@ INLINE float evaluate(global const float *a, global const float *b, global const
     } else {
       s3 = s2, s2 = s1, s1 = s0;
       if (op == OP_CONSTANT) {
-        uint bits = 0;
-        for (uint j = 0; j < 4; j++) bits |= program_byte(x, ++at) << 8 * j;
-        s0 = as_float(bits);
+        s0 = program_constant(x, at + 1), at += 4;
       } else if (op != OP_DUP) {
         uint operand = (op - OP_LOAD) / 8, broadcast = x->flags >> 4 * operand;
         size_t index = op % 8;

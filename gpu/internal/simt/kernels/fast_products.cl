@@ -58,69 +58,6 @@ INLINE void multiply_tiles(global float *dst, global const float *a, global cons
 VARIANT(gemm_tiled, F32, F32) VARIANT(gemm_tiled, F16, F16) VARIANT(gemm_tiled, BF16, BF16)
 ANY_VARIANT(gemm_tiled, x.b)
 
-// A work-group of gemm_thin has THIN × THIN results, and computes THIN_CHAINS of their chains at a time.
-enum { THIN = 16, THIN_CHAINS = SIZE / 16 };
-
-// load_square reads terms k to k + 3 of the four lines from the given one, with four loads. The lines are adjacent in
-// memory, or else the terms are. Lines past the end repeat earlier ones.
-INLINE void load_square(float *to, const view *m, bool along_k, size_t line, size_t lines, size_t k) {
-#pragma unroll
-  for (uint i = 0; i < 4; i++) {
-    size_t from = along_k ? min(line + i, lines - 1) * m->row_stride + k : (k + i) * m->k_stride + min(line, lines - 4);
-    float4 v = *(global const float4 *)(m->v + from);
-#pragma unroll
-    for (uint j = 0; j < 4; j++) to[along_k ? 4 * j + i : 4 * i + j] = float_of(v, j);
-  }
-}
-
-// add_squares adds the terms from k to end, a multiple of 4, to 4 × 4 chains.
-INLINE void add_squares(float *part, const view *va, bool a_along_k, const view *vb, bool b_along_k, const call *x,
-                        size_t row, size_t column, size_t k, size_t end) {
-#pragma nounroll
-  for (; k < end; k += 4) {
-    float u[16], w[16];
-    load_square(u, va, a_along_k, row, x->m, k), load_square(w, vb, b_along_k, column, x->n, k);
-#pragma unroll
-    for (uint i = 0; i < 64; i++) part[i % 16] = fma(u[i / 4], w[i / 16 * 4 + i % 4], part[i % 16]);
-  }
-}
-
-// gemm_thin gives the same bits as gemm for F32 operands whose stored rows are whole aligned float4. A product with few
-// rows or columns has too few tiles to fill a GPU, so this kernel also computes their chains in parallel.
-KERNEL(gemm_thin) {
-  local float s[THIN_CHAINS][THIN * THIN + 4];
-  tile o = own_tile(&x, THIN);
-  uint t = get_local_id(0), ty = t / 4 % 4 * 4, tx = t % 4 * 4;
-  size_t row = o.row + ty, column = o.column + tx;
-  view va = left(a, &x, o.batch), vb = right(b, &x, o.batch);
-  va.type = vb.type = F32;
-  float all = 0;
-  for (size_t from = 0; from < x.k; from += THIN_CHAINS * DEPTH) {
-    size_t k = from + t / 16 * DEPTH, end = min(k + DEPTH, (size_t)x.k), whole = end / 4 * 4;
-    float part[16] = {0};
-    switch (x.flags & (TRANS_A | TRANS_B)) {
-    case 0: add_squares(part, &va, true, &vb, false, &x, row, column, k, whole); break;
-    case TRANS_A: add_squares(part, &va, false, &vb, false, &x, row, column, k, whole); break;
-    case TRANS_B: add_squares(part, &va, true, &vb, true, &x, row, column, k, whole); break;
-    default: add_squares(part, &va, false, &vb, true, &x, row, column, k, whole);
-    }
-#pragma nounroll
-    for (k = max(k, whole); k < end; k++)
-#pragma unroll
-      for (uint i = 0; i < 16; i++)
-        part[i] = fma(at(&va, min(row + i / 4, (size_t)x.m - 1), k), at(&vb, min(column + i % 4, (size_t)x.n - 1), k),
-                      part[i]);
-#pragma unroll
-    for (uint i = 0; i < 16; i++) s[t / 16][(ty + i / 4) * THIN + tx + i % 4] = part[i];
-    barrier(CLK_LOCAL_MEM_FENCE);
-    for (uint chain = 0; chain < THIN_CHAINS; chain++) all += s[chain][t]; // As in add_chains, +0 changes nothing.
-    barrier(CLK_LOCAL_MEM_FENCE);
-  }
-  if (o.row + t / THIN < x.m && o.column + t % THIN < x.n)
-    keep_gemm(dst, c, &x, o.batch, o.row + t / THIN, o.column + t % THIN, all);
-  RECONVERGE
-}
-
 // A tile of halves has 32 columns. Its rows are padded, so that the fragments of a warp fall into different banks.
 enum { HALF_DEEP = 32, HALF_PITCH = HALF_DEEP / 2 + 4 };
 

@@ -69,9 +69,11 @@ typedef struct {
 
 INLINE local uint *staged_ints(stage s, uint row, uint block) { return s.ints + row * (8 * s.blocks + 4) + 8 * block; }
 
+INLINE local float4 *staged_header(stage s, uint row, uint block) { return s.headers + block * (s.rows + 1) + row; }
+
 INLINE void stage_block(stage s, uint row, uint block, uint4 low, uint4 high, float4 header) {
   local uint4 *to = (local uint4 *)staged_ints(s, row, block);
-  to[0] = low, to[1] = high, s.headers[block * (s.rows + 1) + row] = header;
+  to[0] = low, to[1] = high, *staged_header(s, row, block) = header;
 }
 
 // stage_weights decodes blocks from the matrix that starts at row base of the weights. Rows and blocks past its end
@@ -91,51 +93,95 @@ INLINE void stage_weights(stage s, global const float *b, const call *x, uint ty
 INLINE void stage_activations(stage s, activations in, const call *x, uint first, uint from) {
   uint t = get_local_id(0), row = t / s.blocks, blocks = x->k / 32;
   size_t i = (size_t)min(first + row, x->q[1] - 1) * blocks + min(from + t % s.blocks, blocks - 1);
-  if (row < s.rows) stage_block(s, row, t % s.blocks, in.ints[2 * i], in.ints[2 * i + 1], in.headers[i]);
+  if (row < s.rows && !has_async_copies())
+    stage_block(s, row, t % s.blocks, in.ints[2 * i], in.ints[2 * i + 1], in.headers[i]);
+  if (row < s.rows && has_async_copies()) {
+    UNROLL for (uint j = 0; j < 2; j++) copy_quad(staged_ints(s, row, t % s.blocks) + 4 * j, in.ints + 2 * i + j);
+    copy_quad(staged_header(s, row, t % s.blocks), in.headers + i);
+  }
+  commit_copies();
 }
 
-// multiply_block adds one staged block to the sums of a warp's side × side tiles, each of 8 × 8 results.
+// load_staged returns the fragments of a block, given the row and the half of it whose position this lane passes.
+INLINE uint4 load_staged(stage s, uint row, uint block, uint part, local uint *warp) {
+  return load_matrices((local const uint4 *)s.ints, row * (2 * s.blocks + 1) + 2 * block + part, warp);
+}
+
+// multiply_halves returns the products of each half of a block if they are apart, and otherwise their sum in *high. The
+// portable build knows the type only at run time, and a CPU's compiler is very slow with a branch around a barrier.
+INLINE void multiply_halves(int4 *low, int4 *high, bool are_apart, uint4 a, uint2 b, local uint *warp) {
+  if (!are_apart && MAY_SKIP_WARP_CALLS) {
+    *low = *high = mma_32(a, b, 0, warp);
+    return;
+  }
+  *low = mma_16(a.lo, b.x, 0, warp);
+  *high = mma_16(a.hi, b.y, are_apart ? (int4)0 : *low, warp);
+}
+
+// add_integers adds the integer products of both halves of a block to one sum. Without halves, high has them all.
+INLINE float add_integers(uint type, float sum, float4 token, float4 weight, int low, int high) {
+  float first = term(type, weight.x, weight.y, has_halves(type) ? low : high, has_halves(type) ? token.z : token.y);
+  return add_terms(type, sum, token.x, (float2)(first, term(type, weight.z, weight.w, high, token.w)));
+}
+
+// A warp has warp_rows(side) rows of 8·side columns. A lane has two adjacent sums in each square of 8 × 8.
+#define warp_rows(side) (side == 1 ? 16 : 8 * side)
+
+// multiply_block adds one staged block to the sums of a warp.
 INLINE void multiply_block(float2 *sums, uint side, uint type, stage tokens, uint row, stage weights, uint column,
                            uint block, local uint *warp) {
   uint lane = get_local_id(0) % WARP;
-  UNROLL for (uint i = 0; i < side * side; i++) {
-    uint r = row + i / side * 8 + lane / 4, c0 = column + i % side * 8;
-    local const uint *u = staged_ints(tokens, r, block) + lane % 4;
-    local const uint *w = staged_ints(weights, c0 + lane / 4, block) + lane % 4;
-    local const float4 *pair = weights.headers + block * (weights.rows + 1) + c0 + lane % 4 * 2;
-    float4 h = tokens.headers[block * (tokens.rows + 1) + r], p = pair[0], q = pair[1];
-    int2 low = mma_int8(u[0], w[0], 0, warp), high = mma_int8(u[4], w[4], has_halves(type) ? (int2)0 : low, warp);
-    int2 d = has_halves(type) ? low : high;
-    float negated = has_halves(type) ? h.z : h.y;
-    float2 v0 = (float2)(term(type, p.x, p.y, d.x, negated), term(type, p.z, p.w, high.x, h.w));
-    float2 v1 = (float2)(term(type, q.x, q.y, d.y, negated), term(type, q.z, q.w, high.y, h.w));
-    sums[i] = (float2)(add_terms(type, sums[i].x, h.x, v0), add_terms(type, sums[i].y, h.x, v1));
+  uint4 rows[2], columns[2];
+  float4 of_tokens[4];
+  UNROLL for (uint i = 0; i < warp_rows(side) / 16; i++) {
+    rows[i] = load_staged(tokens, row + 16 * i + lane % 16, block, lane / 16, warp);
+    columns[i] = load_staged(weights, column + (2 * i + lane / 16) % side * 8 + lane % 8, block, lane / 8 % 2, warp);
+  }
+  UNROLL for (uint i = 0; i < warp_rows(side) / 8; i++)
+    of_tokens[i] = *staged_header(tokens, row + 8 * i + lane / 4, block);
+  UNROLL for (uint j = 0; j < side; j++) {
+    local const float4 *pair = staged_header(weights, column + 8 * j + lane % 4 * 2, block);
+    float4 p = pair[0], q = pair[1];
+    uint2 w = j % 2 ? columns[j / 2].hi : columns[j / 2].lo;
+    UNROLL for (uint i = 0; i < warp_rows(side) / 16; i++) {
+      int4 low, high;
+      multiply_halves(&low, &high, has_halves(type), rows[i], w, warp);
+      float2 *upper = sums + 2 * i * side + j, *lower = upper + side;
+      *upper = (float2)(add_integers(type, (*upper).x, of_tokens[2 * i], p, low.x, high.x),
+                        add_integers(type, (*upper).y, of_tokens[2 * i], q, low.y, high.y));
+      *lower = (float2)(add_integers(type, (*lower).x, of_tokens[2 * i + 1], p, low.z, high.z),
+                        add_integers(type, (*lower).y, of_tokens[2 * i + 1], q, low.w, high.w));
+    }
   }
 }
 
-// mma_chain computes rows r0 to end, at most 16·side, of 32·side columns on the tensor cores. Their integer products are
-// exact, and every result stays in one thread, which adds its terms in order.
+// mma_chain computes rows r0 to end, at most 16·side, of 32·side columns on the tensor cores. Their integer products
+// are exact, and every result stays in one thread, which adds its terms in order. With a side of 1, half of the warps
+// only help to stage the operands.
 INLINE void mma_chain(global float *dst, global const float *b, global float *c, global float *scratch, const call *x,
                       uint type, uint size, uint side, uint r0, uint end, size_t c0, stage tokens, stage weights,
                       float2 *sums, local uint *warp) {
-  uint t = get_local_id(0), row = t / WARP / 4 * 8 * side, column = t / WARP % 4 * 8 * side;
+  uint t = get_local_id(0), row = t / WARP / 4 * warp_rows(side), column = t / WARP % 4 * 8 * side;
+  uint squares = warp_rows(side) / 8 * side;
+  bool is_spare = side == 1 && row > 0 && MAY_SKIP_WARP_CALLS;
   size_t base = side == 1 ? first_weight_row(c, x, r0) : 0;
   for (uint from = 0; from < x->k / 32; from += weights.blocks) {
-    stage_weights(weights, b, x, type, size, base, c0, from);
     stage_activations(tokens, activations_in(scratch, x->q[1], x->k), x, r0, from);
+    stage_weights(weights, b, x, type, size, base, c0, from);
+    await_copies();
     barrier(CLK_LOCAL_MEM_FENCE);
 #pragma nounroll
-    for (uint block = 0; block < min(weights.blocks, x->k / 32 - from); block++)
-      multiply_block(sums, side, type, tokens, row, weights, column, block, warp);
+    for (uint block = 0; !is_spare && block < min(weights.blocks, x->k / 32 - from); block++)
+      multiply_block(sums, side, type, tokens, row % tokens.rows, weights, column, block, warp);
     barrier(CLK_LOCAL_MEM_FENCE);
   }
   // The results pass through local memory, so that the activation function is compiled only once.
   local float2 *own = (local float2 *)weights.ints + t;
 #pragma nounroll
-  for (uint i = 0; i < 2 * side * side; i++) {
+  for (uint i = 0; i < 2 * squares; i++) {
     uint tile = i / 2, r = r0 + row + tile / side * 8 + t % WARP / 4;
     if (i % (2 * side) == 0) {
-      UNROLL for (uint j = 0; j < side * side; j++)
+      UNROLL for (uint j = 0; j < squares; j++)
         if (j / side == tile / side) own[j % side * SIZE] = sums[j];
     }
     size_t at = c0 + column + tile % side * 8 + t % 4 * 2 + i % 2;
@@ -157,7 +203,7 @@ INLINE void mma_chain(global float *dst, global const float *b, global float *c,
   uint down = (x.q[1] - 1) / (16 * side) + 1, first = (uint)group % down * 16 * side;            \
   for (uint last = min(first + 16 * side, x.q[1]), end;; first = end) {                          \
     end = side == 1 ? run_end(c, &x, first, last) : last;                                        \
-    float2 sums[side * side] = {0};                                                              \
+    float2 sums[warp_rows(side) / 8 * side] = {0};                                               \
     mma_chain(dst, b, c, scratch, &x, type, size, side, first, end,                              \
               (size_t)((uint)group / down) * 32 * side,                                          \
               (stage){tokens_ints, tokens_headers, 16 * side, blocks},                           \

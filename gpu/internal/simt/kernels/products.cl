@@ -104,8 +104,14 @@ KERNEL(gemm) {
   float part[16] = {0}, all[16];
   resume16(&u, all);
   for (size_t k0 = u.from; k0 < u.to; k0 += DEEP) {
-    load_tile(ta[0], TILE, &va, o.row, x.m, k0, x.k);
-    load_tile(tb[0], TILE, &vb, o.column, x.n, k0, x.k);
+    if (x.a == F32 && x.b == F32) { // Without a branch on the type of each element, all loads are in flight together.
+      view fa = {va.v, F32, va.row_stride, va.k_stride}, fb = {vb.v, F32, vb.row_stride, vb.k_stride};
+      load_tile(ta[0], TILE, &fa, o.row, x.m, k0, x.k);
+      load_tile(tb[0], TILE, &fb, o.column, x.n, k0, x.k);
+    } else {
+      load_tile(ta[0], TILE, &va, o.row, x.m, k0, x.k);
+      load_tile(tb[0], TILE, &vb, o.column, x.n, k0, x.k);
+    }
     barrier(CLK_LOCAL_MEM_FENCE);
     multiply(ta, tb, ty, tx, part);
     barrier(CLK_LOCAL_MEM_FENCE);

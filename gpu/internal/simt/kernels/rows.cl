@@ -23,13 +23,20 @@ KERNEL(rmsnorm) {
 INLINE void layernorm_row(cursor *u, global float *dst, global const float *a, global const float *b,
                           global const float *c, const call *x, local float *s) {
   float mean, inv = inv_stddev(u, a, x, true, &mean, s);
-  EACH(u, i, x->n) {
-    float v = inv * (a[i] - mean);
-    if (b && c) v = fma(v, b[i], c[i]);
-    else if (b) v *= b[i];
-    else if (c) v += c[i];
-    dst[i] = canon(v);
+  begin_pass(u, x->n, SIZE);
+  for (size_t from = u->from; from < u->to; from += STAGE) {
+    float v[STAGE / SIZE], factors[STAGE / SIZE], biases[STAGE / SIZE];
+    load_stage(v, a, from, u->to);
+    load_stage(factors, b, from, b ? u->to : 0);
+    load_stage(biases, c, from, c ? u->to : 0);
+#pragma unroll
+    for (uint i = 0; i < STAGE / SIZE; i++) {
+      size_t at = from + i * SIZE + get_local_id(0);
+      // A factor of 1 and a bias of -0 change no value.
+      if (at < u->to) dst[at] = canon(fma(inv * (v[i] - mean), b ? factors[i] : 1, c ? biases[i] : -0.0f));
+    }
   }
+  RECONVERGE
 }
 
 KERNEL(layernorm) {

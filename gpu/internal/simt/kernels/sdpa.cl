@@ -96,12 +96,17 @@ INLINE global const float *mask_row(global const float *b, const call *x, sdpa_t
   return b + 2 * all_keys(x) + row * x->p[SDPA_ROWS];
 }
 
+// dropout_words returns the random words of the four rows among which the given one is.
+INLINE uint4 dropout_words(const call *x, uint number, uint token, uint row) {
+  ulong counter = ((ulong)number * SDPA_BLOCK + token) * ((x->p[SDPA_ROWS] + 3) / 4) + row / 4;
+  return philox(upsample(x->p[3], x->p[2]) + counter, (uint2)(x->p[0], x->p[1]));
+}
+
+INLINE bool is_kept(const call *x, uint word) { return (float)(word >> 8) * 0x1p-24f < 1 - param(x, SDPA_DROPOUT); }
+
 INLINE float dropout_factor(const call *x, uint number, uint token, uint row) {
   if (!x->p[SDPA_DROPOUT]) return 1;
-  ulong counter = ((ulong)number * SDPA_BLOCK + token) * ((x->p[SDPA_ROWS] + 3) / 4) + row / 4;
-  uint4 words = philox(upsample(x->p[3], x->p[2]) + counter, (uint2)(x->p[0], x->p[1]));
-  float keep = 1 - param(x, SDPA_DROPOUT);
-  return (float)(word_of(words, row % 4) >> 8) * 0x1p-24f < keep ? 1 / keep : 0;
+  return is_kept(x, word_of(dropout_words(x, number, token, row), row % 4)) ? 1 / (1 - param(x, SDPA_DROPOUT)) : 0;
 }
 
 // sdpa_softmax turns scores into weights after dropout, and their gradients into those of the unscaled scores. A thread
@@ -173,11 +178,11 @@ INLINE uint chains_before(const call *x, uint number, uint end) {
 
 // sum_of_keys numbers its work-groups by runs, which are the tiles of one block that share a KV head. The launch's
 // first run of a KV head also does the work of the later ones, which keeps the order of the sum.
-INLINE sdpa_sum sum_of_keys(const call *x, uint g) {
-  uint across = (x->k - 1) / TILE + 1, down = (x->q[2] - 1) / TALL + 1, shared = x->n / x->l;
+INLINE sdpa_sum sum_of_keys(const call *x, uint g, uint width) {
+  uint across = (x->k - 1) / width + 1, down = (x->q[2] - 1) / TALL + 1, shared = x->n / x->l;
   uint own_run = g / across / down / 2, run = x->q[0] / shared + own_run, block = run / x->l % sdpa_blocks(x);
   uint number = run * shared - block * x->n;
-  patch o = {g / across % down * TALL, x->p[SDPA_ROWS], g % across * TILE, x->k};
+  patch o = {g / across % down * TALL, x->p[SDPA_ROWS], g % across * width, x->k};
   uint blind = x->flags & CAUSAL ? o.line / SDPA_BLOCK * shared : 0; // These tiles have no scores for the patch.
   uint first = max(blind, chains_before(x, number, x->q[0]));
   uint end = block == 0 || own_run < x->l ? chains_before(x, number, x->q[0] + x->q[1]) : 0;
@@ -189,7 +194,7 @@ INLINE sdpa_sum sum_of_keys(const call *x, uint g) {
 KERNEL(sdpa_sums) {
   local float s[TALL_WORDS] ALIGNED;
   uint g = group_id(&x), shared = x.n / x.l;
-  sdpa_sum work = g < x.q[3] ? sum_of_tokens(&x, g) : sum_of_keys(&x, g - x.q[3]);
+  sdpa_sum work = g < x.q[3] ? sum_of_tokens(&x, g) : sum_of_keys(&x, g - x.q[3], TILE);
   sdpa_tile own = sdpa_tile_at(&x, work.number);
   patch o = work.o;
   if (work.first >= work.end) o.lines = 0;

@@ -49,18 +49,45 @@ static float weight(float v, float m) { return v == m ? 1 : exp_(v - m); }
 enum { VALUES, SQUARES, EXPONENTIALS };
 enum { STAGE = 4 * SIZE };
 
+// load_stage loads a thread's elements of the stage that starts at from, so that all those loads are in flight
+// together.
+INLINE void load_stage(float *v, global const float *a, size_t from, size_t end) {
+#pragma unroll
+  for (uint i = 0; i < STAGE / SIZE; i++) {
+    size_t at = from + i * SIZE + get_local_id(0);
+    v[i] = at < end ? a[at] : 0;
+  }
+}
+
+// add_lane adds every LANES-th term from i to end to v, or its product with a factor. It reads 16 terms at a time, so
+// that it rarely waits for one.
+INLINE float add_lane(float v, local const float *terms, local const float *factors, bool has_factors, uint i,
+                      uint end) {
+#pragma nounroll
+  for (; i + 15 * LANES < end; i += 16 * LANES)
+#pragma unroll
+    for (uint j = 0; j < 16 * LANES; j += LANES)
+      v = has_factors ? fma((terms + i)[j], (factors + i)[j], v) : v + (terms + i)[j];
+#pragma nounroll
+  for (; i < end; i += LANES) v = has_factors ? fma(terms[i], factors[i], v) : v + terms[i];
+  return v;
+}
+
 // lane_sum returns the lane sum of a[i] - shift, of its squares or of its exponentials. It needs STAGE words in s.
-// All threads load the terms, so that the few that add them wait only for local memory.
+// All threads load the next terms while a few add the current ones, so those few wait only for local memory.
 INLINE float lane_sum(cursor *u, uint terms, global const float *a, size_t n, float shift, local float *s) {
   uint t = get_local_id(0);
   begin_pass(u, n, STAGE);
-  float v = resume(u, 0, 0);
+  float v = resume(u, 0, 0), next[STAGE / SIZE];
+  load_stage(next, a, u->from, u->to);
   for (size_t from = u->from; from < u->to; from += STAGE) {
     uint count = min(n - from, (size_t)STAGE);
-    for (uint i = t; i < count; i += SIZE)
-      s[i] = terms == EXPONENTIALS ? weight(a[from + i], shift) : a[from + i] - shift;
+#pragma unroll
+    for (uint i = 0; i < STAGE / SIZE; i++)
+      s[i * SIZE + t] = terms == EXPONENTIALS ? weight(next[i], shift) : next[i] - shift;
+    load_stage(next, a, from + STAGE, u->to);
     barrier(CLK_LOCAL_MEM_FENCE);
-    for (uint i = t; t < LANES && i < count; i += LANES) v = terms == SQUARES ? fma(s[i], s[i], v) : v + s[i];
+    if (t < LANES) v = add_lane(v, s, s, terms == SQUARES, t, count);
     barrier(CLK_LOCAL_MEM_FENCE);
   }
   suspend(u, v);

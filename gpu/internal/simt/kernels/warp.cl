@@ -4,9 +4,11 @@
 
 #ifdef __NVPTX__
 #define WARP_MEMORY local uint *warp = 0
+#define MAY_SKIP_WARP_CALLS true
 #define UNROLL _Pragma("unroll")
 #else
 #define WARP_MEMORY local uint warp[3 * SIZE]
+#define MAY_SKIP_WARP_CALLS false
 #define UNROLL _Pragma("nounroll") // Each copy of a barrier makes a CPU's compiler much slower.
 #endif
 
@@ -31,25 +33,6 @@ INLINE float warp_swap(float v, uint mask, local uint *warp) {
 
 // In the fragments of mma, a lane holds parts of row lane / 4 of A and of the result, and of column lane / 4 of B.
 // Its position along the other axis is lane % 4.
-
-// mma_int8 returns d + A·B for an 8 × 16 matrix A and a 16 × 8 matrix B of signed bytes. A lane holds four consecutive
-// elements of each, and two of the result.
-INLINE int2 mma_int8(uint a, uint b, int2 d, local uint *warp) {
-  int d0 = d.x, d1 = d.y;
-#ifdef __NVPTX__
-  __asm__ volatile("mma.sync.aligned.m8n8k16.row.col.s32.s8.s8.s32 {%0, %1}, {%2}, {%3}, {%0, %1};"
-                   : "+r"(d0), "+r"(d1) : "r"(a), "r"(b));
-#else
-  uint t = get_local_id(0);
-  warp[t] = a, warp[SIZE + t] = b;
-  barrier(CLK_LOCAL_MEM_FENCE);
-  local const uint *row = warp + t / 4 * 4, *columns = warp + SIZE + t / WARP * WARP + t % 4 * 8;
-  d0 = dot16(vload4(0, row), vload4(0, columns), d0);
-  d1 = dot16(vload4(0, row), vload4(1, columns), d1);
-  barrier(CLK_LOCAL_MEM_FENCE);
-#endif
-  return (int2)(d0, d1);
-}
 
 // pack_halves rounds two floats to binary16, with the first in the low bits.
 INLINE uint pack_halves(float low, float high) {

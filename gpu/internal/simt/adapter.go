@@ -1,0 +1,42 @@
+package simt
+
+import (
+	"math"
+
+	"idlemesh/gpu/kernel"
+)
+
+// readsDst must match READS_DST in kernels/fast_adapters.cl.
+const readsDst = 32
+
+// maxAdapterBytes leaves the panels of a product room for a tile of the longest lines.
+const maxAdapterBytes = 4 << 20
+
+// adapterBytes returns the scratch memory in which mma_rotated can take over the previous command, or zero if it
+// cannot. That command must be a gemm_shallow whose whole result the current one adds to.
+func (p *Plan) adapterBytes() uint64 {
+	c, last := &p.c, &p.last
+	if p.fast == "" || c.Flags&kernel.AddTo == 0 || last.Op != kernel.Gemm || p.lastFast != gemmShallow {
+		return 0
+	}
+	hasSameResult := last.Dst == c.Dst && last.M == c.M && last.N == c.N && last.L <= 1 &&
+		max(last.N, last.Params[kernel.GemmLeadDst]) == max(c.N, c.Params[kernel.GemmLeadDst])
+	size := 16 + 4*shallowTerms*(uint64(c.M)+uint64(c.N))
+	if !hasSameResult || last.C.Buffer != 0 || size > maxAdapterBytes {
+		return 0
+	}
+	return size
+}
+
+// packAdapter makes the last launch pack its operands at 16·at bytes into scratch memory, instead of multiplying them.
+// It returns the argument by which mma_rotated finds them.
+func (p *Plan) packAdapter(at uint64) uint32 {
+	argument := uint32(at)*2*readsDst + p.last.K
+	if math.Float32frombits(p.last.Params[kernel.GemmBeta]) != 0 {
+		argument += readsDst
+	}
+	l := p.fuse("pack_adapter", unsliced(0))
+	l.Groups = ceilDiv(uint64(p.c.M)+uint64(p.c.N), LargeGroup)
+	l.Args.Q[5] = argument
+	return argument
+}
