@@ -43,18 +43,24 @@ func (t *Tape) adaptersFirst() bool { return t.Precision != kernel.Float32Precis
 // projectForward records projections whose results are new values.
 func (t *Tape) projectForward(x Tensor, projections []Projection, o ProjectOptions) {
 	o.Precision = t.Precision
-	if t.adaptersFirst() {
-		projections = slices.Clone(projections)
-		for i := range projections {
-			p := &projections[i]
-			for _, a := range p.Adapters {
-				t.ops.adapt(p.Dst, x, a, p.Accumulate)
-				p.Accumulate = true
-			}
-			p.Adapters = nil
+	if !t.adaptersFirst() {
+		t.ops.Project(x, projections, o)
+		return
+	}
+	for _, p := range projections {
+		for _, a := range p.Adapters {
+			t.ops.toLowRank(x, a)
 		}
 	}
-	t.ops.Project(x, projections, o)
+	// A GPU takes an adapter's second product into the one that follows it, and still quantizes x only once.
+	for _, p := range projections {
+		for _, a := range p.Adapters {
+			t.ops.fromLowRank(p.Dst, a, p.Accumulate)
+			p.Accumulate = true
+		}
+		p.Adapters = nil
+		t.ops.Project(x, []Projection{p}, o)
+	}
 }
 
 // projectBackward adds the gradients that the projections and their adapters give x, in the order of the projections.

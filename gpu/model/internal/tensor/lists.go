@@ -6,7 +6,7 @@ import (
 	"idlemesh/gpu/kernel"
 )
 
-// Split divides commands into the fewest lists that stay within the limits of one Submit call. A matmul or an attention
+// Split divides commands into few lists that stay within the limits of one Submit call. A matmul or an attention
 // that exceeds them by itself becomes several commands.
 func Split(cmds []kernel.Command) [][]kernel.Command {
 	lists, _ := SplitWithCost(cmds)
@@ -58,7 +58,7 @@ func (s *splitter) add(rest []kernel.Command) {
 			return
 		}
 	}
-	if exceedsLimits(s.listCost.Add(counted)) || len(s.list) == kernel.MaxCommands {
+	if exceedsLimits(s.listCost.Add(s.withFused(counted, rest))) || len(s.list) == kernel.MaxCommands {
 		s.endList()
 	}
 	s.listCost = s.listCost.Add(counted)
@@ -74,6 +74,18 @@ func (s *splitter) add(rest []kernel.Command) {
 	default:
 		s.list = append(s.list, *c)
 	}
+}
+
+// withFused adds to the cost of the first command that of an int8 matmul which adds to its result, if both fit in one
+// list. A GPU can then run them as one.
+func (s *splitter) withFused(cost kernel.Cost, cmds []kernel.Command) kernel.Cost {
+	if len(cmds) < 2 || cmds[0].Op != kernel.Gemm || cmds[1].Op != kernel.GemmRotated || cmds[0].Dst != cmds[1].Dst {
+		return cost
+	}
+	if both := cost.Add(s.checker.Cost(&cmds[1]).InList(kernel.GemmRotated)); !exceedsLimits(both) {
+		return both
+	}
+	return cost
 }
 
 func (s *splitter) endList() {

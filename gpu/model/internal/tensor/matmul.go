@@ -90,16 +90,19 @@ func (r *Recorder) Project(x Tensor, projections []Projection, o ProjectOptions)
 	}
 	for i := range projections {
 		for _, a := range projections[i].Adapters {
-			r.adapt(projections[i].Dst, x, a, true)
+			r.toLowRank(x, a)
+			r.fromLowRank(projections[i].Dst, a, true)
 		}
 	}
 }
 
-// adapt writes an adapter's share of a projection of x to its rows of dst, or adds it to them.
-func (r *Recorder) adapt(dst, x Tensor, a LoRA, add bool) {
-	rows := a.LowRank.Rows
-	r.MatMul(a.LowRank, x.Slice(a.FirstRow, rows), a.A, MatMulOptions{})
-	r.MatMul(dst.Slice(a.FirstRow, rows), a.LowRank, a.B, MatMulOptions{Scale: a.Scale, Accumulate: add})
+func (r *Recorder) toLowRank(x Tensor, a LoRA) {
+	r.MatMul(a.LowRank, x.Slice(a.FirstRow, a.LowRank.Rows), a.A, MatMulOptions{})
+}
+
+// fromLowRank writes an adapter's share of a projection to its rows of dst, or adds it to them.
+func (r *Recorder) fromLowRank(dst Tensor, a LoRA, add bool) {
+	r.MatMul(dst.Slice(a.FirstRow, a.LowRank.Rows), a.LowRank, a.B, MatMulOptions{Scale: a.Scale, Accumulate: add})
 }
 
 // GroupedMatMul computes dst[i] = x[i]·w[which[i]]ᵀ, where w holds the rows of several matrices. Matrices that are not
