@@ -64,7 +64,8 @@ func (d *Device) chooseAll(report func(Step)) (all []kernel.Choice) {
 }
 
 // Compare measures the kernels that limit inference for about the given duration, and adds their ratios to a report
-// from SelfTest. Matmuls are compared with cuBLAS, and decode with the memory's bandwidth.
+// from SelfTest. Matmuls are compared with cuBLAS, and decode with the memory's bandwidth. A GPU then runs the kernels
+// of training and a whole step, which take their own time and are compared with their estimates.
 func (d *Device) Compare(ctx context.Context, r *kernel.Report, limit time.Duration, report func(Step)) error {
 	x := &bench{s: d.Session(0, kernel.Reference{}), vram: d.maxQuota}
 	defer x.s.Close()
@@ -104,7 +105,15 @@ func (d *Device) Compare(ctx context.Context, r *kernel.Report, limit time.Durat
 		product(fmt.Sprint("prefill Q4_K, ", prefillRows, " rows"), prefill),
 		stream("decode Q4_K", q4), stream("decode Q8_0", q8), stream("copy", copied),
 	}
-	return nil
+	if d.Info().OnCPU() || exact < leastWorkloadFLOPS {
+		return nil
+	}
+	if err := x.realloc(); err != nil {
+		return err
+	}
+	estimated, err := d.compareWithEstimates(ctx, report)
+	r.Ratios = append(r.Ratios, estimated...)
+	return err
 }
 
 // prefillRows is the number of tokens in the prefill benchmark.

@@ -5,9 +5,15 @@ package cuda_test
 import (
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"testing"
+	"time"
 
+	"idlemesh/gpu"
 	"idlemesh/gpu/cuda"
+	"idlemesh/gpu/internal/ptx"
+	"idlemesh/gpu/internal/workload"
+	"idlemesh/gpu/kernel"
 )
 
 // nullGPU opens the driver that computes nothing, and whose events report simulated times.
@@ -59,7 +65,7 @@ func TestDecodeKernelsAreTimedWithAColdCache(t *testing.T) {
 
 // Slow: it compiles a driver.
 func TestCompileReportsEveryKernel(t *testing.T) {
-	modules, err := cuda.Modules(80)
+	modules, err := cuda.Modules(ptx.Ampere)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -92,5 +98,22 @@ func TestLaterProcessesReuseTheChoices(t *testing.T) {
 	}
 	if got := nullGPU(t, "-DKERNEL_US=5000").Choose(name); !got.Used {
 		t.Errorf("a rejection has outlived the next self-test: %+v", got)
+	}
+}
+
+// Slow: it compiles a driver.
+func TestReportTimesTrainingBesideItsEstimate(t *testing.T) {
+	b := nullGPU(t, `-DMODEL="NVIDIA GeForce RTX 3090"`)
+	b.UseFastKernels(true)
+	var r kernel.Report
+	if err := gpu.New(b, 4<<30).Compare(t.Context(), &r, time.Second, nil); err != nil {
+		t.Fatal(err)
+	}
+	for _, w := range workload.All() {
+		want := uint64(float64(w.FLOP()) / w.EstimatedSeconds("NVIDIA GeForce RTX 3090"))
+		i := slices.IndexFunc(r.Ratios, func(x kernel.Ratio) bool { return x.Name == w.Name })
+		if i < 0 || r.Ratios[i].Speed == 0 || r.Ratios[i].Baseline != want {
+			t.Errorf("want %s beside an estimate of %d FLOP/s: %+v", w.Name, want, r.Ratios)
+		}
 	}
 }
