@@ -96,7 +96,7 @@ func (t Commands) key(c *cli.Context, create bool) error {
 	}, ids[1:]))
 }
 
-// keyChanges// keyChanges returns the commands that register, rotate and revoke an account's keys.
+// keyChanges returns the commands that register, rotate and revoke an account's keys.
 func (t Commands) keyChanges() []*cli.Command {
 	recovery := &cli.StringFlag{Name: "recovery", Usage: "Sign with the recovery key in `FILE`"}
 	return []*cli.Command{

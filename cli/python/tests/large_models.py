@@ -1,7 +1,7 @@
 """Trains the shapes of large models on a null GPU of 24 GB, with default flags: python large_models.py CASE...
 
-A case that ends in :int8, such as bert_base:int8, trains in that precision. Each prints the estimated upper limit of
-its speed on an RTX 4090, which needs Go.
+A case that ends in :int8, such as bert_base:int8, trains in that precision. Each prints the host's CPU time for a
+step and its estimated speed on some GPUs, which needs Go, ptxas and nvdisasm.
 
 The language models' weights are zeros, apart from one element that keeps the mesh from storing them as one. For the
 case llama_8b, the default quota needs 85 GB of free disk space. With 50 GB, set GATEWAY_FLAGS=--quota=20GiB.
@@ -122,7 +122,8 @@ def measure(name, directory):
         step, quote = typical_step(log), run.quote
         print(
             f"{name}: {quote.device_memory / 1e9:.2f} GB on the device, {quote.upload_bytes / 1e9:.2f} GB "
-            f"uploaded, {step['Stalls']} stalls a step, {time.monotonic() - began:.0f} s",
+            f"uploaded, {step['Stalls']} stalls and {step['CPU'] / 1e6:.0f} ms of CPU a step, "
+            f"{time.monotonic() - began:.0f} s",
             flush=True,
         )
         print_estimate(launches, batch_for(case)["input_ids"].numel())

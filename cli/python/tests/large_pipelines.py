@@ -1,7 +1,7 @@
 """Generates images of 1,024 x 1,024 with the shapes of large pipelines on a null GPU: python large_pipelines.py CASE...
 
 The cases are sdxl, on a GPU of 12 GB, and klein:int8, on one of 16 GB. Each prints the device memory, the stalls in a
-denoising step, the quote of an image and its estimated time on an RTX 4090. The weights are zeros, as in
+denoising step, the quote of an image and its estimated time on some GPUs. The weights are zeros, as in
 large_models.py.
 """
 
