@@ -98,7 +98,7 @@ func tableOf(micros map[string]map[string]int) string {
 //
 // Slow: it assembles and profiles some kernels.
 func TestEstimatesAgreeWithClosedForms(t *testing.T) {
-	const n, tile = 4096, 128
+	const n, tile = 2048, 128 // The planner would split a larger matmul into launches with a partial wave.
 	estimate, card := newEstimator(t), roofline.Cards()[3]
 	cycles, bandwidth := card.SMs*card.Clock, 0.9*card.Bandwidth
 	of := func(op kernel.Op, m, k uint32, weights kernel.DType) roofline.Kernel {
@@ -118,7 +118,7 @@ func TestEstimatesAgreeWithClosedForms(t *testing.T) {
 		}
 	}
 	for _, weights := range kernel.WeightTypes() {
-		c := kernel.Command{Op: kernel.GemmGGUF, Flags: kernel.Chain, M: 1, N: 4 * n, K: n}
+		c := kernel.Command{Op: kernel.GemmGGUF, Flags: kernel.Chain, M: 1, N: 8 * n, K: 2 * n}
 		c.Dst.Buffer, c.A.Buffer, c.B = 1, 2, kernel.Operand{Buffer: 3, Type: weights}
 		if weights.Format().Group == 0 {
 			c.Flags = kernel.Lanes
