@@ -3,6 +3,7 @@
 package cuda
 
 import (
+	"cmp"
 	"encoding/json"
 	"flag"
 	"fmt"
@@ -10,6 +11,7 @@ import (
 	"math"
 	"os"
 	"regexp"
+	"slices"
 	"testing"
 
 	"idlemesh/gpu/internal/roofline"
@@ -104,7 +106,8 @@ func TestEstimatesAgreeWithClosedForms(t *testing.T) {
 	of := func(op kernel.Op, m, k uint32, weights kernel.DType) roofline.Kernel {
 		c := kernel.Command{Op: op, M: m, N: n, K: k}
 		c.Dst.Buffer, c.A.Buffer, c.B = 1, 2, kernel.Operand{Buffer: 3, Type: weights}
-		return estimate(t, card, c).Kernels[0]
+		byBusy := func(a, b roofline.Kernel) int { return cmp.Compare(a.Busy, b.Busy) }
+		return slices.MaxFunc(estimate(t, card, c).Kernels, byBusy)
 	}
 	gemm := of(kernel.Gemm, n, n, kernel.F32)
 	for name, tc := range map[string]struct{ got, least, excess float64 }{
