@@ -54,7 +54,8 @@ var libraryOwners = map[string]string{
 	"testing": "gpu/kerneltest gpu/kerneltest/onnx gpu/model/modeltest mesh/meshtest sandbox/sandboxtest " +
 		"cli/internal/proctest wasm-examples/trial mesh/gateway/internal/envtest",
 	"os/exec": "sandbox mesh/alert cli cli/jobspec cli/localnode cli/service sandbox/sandboxtest " +
-		"cli/internal/proctest mesh/serving/internal/audio mesh/serving/internal/picture",
+		"cli/internal/proctest mesh/serving/internal/audio mesh/serving/internal/picture " +
+		"gpu/internal/roofline gpu/internal/sass",
 }
 
 // A sourcePackage describes one package of this module, without its tests and deprecated aliases.

@@ -62,7 +62,8 @@ func (p *program) demand(counted *profile) (d pipes) {
 			d[tensor] += n * in.MultiplyAdds() * halfCost
 		}
 		// A line without an instruction has been merged into a wider access, of which a wavefront serves 64 bits a lane.
-		if l := counted.Lines[in.Line]; isAccess(in.Opcode) && !isCounted[in.Line] {
+		if isAccess(in.Opcode) && !isCounted[in.Line] {
+			l := counted.Lines[in.Line]
 			isCounted[in.Line] = true
 			if strings.Contains(in.Text, ".128") {
 				l.Wavefronts = max(l.Wavefronts, 2*l.Executions)
