@@ -1,10 +1,12 @@
 package cli
 
 import (
+	"encoding/json"
 	"strings"
 	"testing"
 	"time"
 
+	"idlemesh/gpu/kernel"
 	"idlemesh/ledger/record"
 )
 
@@ -35,5 +37,17 @@ func TestCompareClock(t *testing.T) {
 		if f.State == "fail" && !strings.Contains(f.Remedy, "timedatectl") {
 			t.Errorf("%s: got the fix %q, want one that mentions timedatectl", name, f.Remedy)
 		}
+	}
+}
+
+func TestDeviceReportNamesSkippedWorkloads(t *testing.T) {
+	var r deviceReport
+	r.Skipped = []kernel.SkippedWorkload{{Name: "attention", Reason: "too slow"}}
+	if text := r.markdown(); !strings.Contains(text, "| attention | too slow |") {
+		t.Error(text)
+	}
+	text, err := json.Marshal(r)
+	if !strings.Contains(string(text), `"skipped_workloads":[{"name":"attention","reason":"too slow"}]`) {
+		t.Errorf("%s, %v", text, err)
 	}
 }

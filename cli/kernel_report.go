@@ -65,7 +65,7 @@ func oneLine(s string) string { return strings.ReplaceAll(s, "\n", "; ") }
 
 func markdownCell(s string) string { return strings.ReplaceAll(term.Clean(oneLine(s)), "|", `\|`) }
 
-// writeKernelTables writes a report's ratios and choices as Markdown tables.
+// writeKernelTables writes a report's ratios, skipped workloads and choices as Markdown tables.
 func writeKernelTables(w io.Writer, r kernel.Report) {
 	if len(r.Ratios) > 0 {
 		fmt.Fprintln(w, "\n| Kernel | Speed | Baseline | Ratio |\n|---|--:|---|--:|")
@@ -78,6 +78,12 @@ func writeKernelTables(w io.Writer, r kernel.Report) {
 			ratio = fmt.Sprintf("%.2f", float64(x.Speed)/float64(x.Baseline))
 		}
 		fmt.Fprintf(w, "| %s | %s | %s | %s |\n", x.Name, rate(x.Speed), baseline, ratio)
+	}
+	if len(r.Skipped) > 0 {
+		fmt.Fprintln(w, "\n| Skipped workload | Reason |\n|---|---|")
+	}
+	for _, s := range r.Skipped {
+		fmt.Fprintf(w, "| %s | %s |\n", s.Name, markdownCell(s.Reason))
 	}
 	if len(r.Choices) > 0 {
 		fmt.Fprintln(w, "\n| Fast kernel | Speedup | Used |\n|---|--:|---|")

@@ -105,13 +105,15 @@ func (d *Device) Compare(ctx context.Context, r *kernel.Report, limit time.Durat
 		product(fmt.Sprint("prefill Q4_K, ", prefillRows, " rows"), prefill),
 		stream("decode Q4_K", q4), stream("decode Q8_0", q8), stream("copy", copied),
 	}
-	if d.Info().OnCPU() || exact < leastWorkloadFLOPS {
+	workloads, skipped := selectWorkloads(d.Info().OnCPU(), exact, d.maxQuota)
+	r.Skipped = skipped
+	if len(workloads) == 0 {
 		return nil
 	}
 	if err := x.realloc(); err != nil {
 		return err
 	}
-	estimated, err := d.compareWithEstimates(ctx, report)
+	estimated, err := d.compareWithEstimates(ctx, workloads, report)
 	r.Ratios = append(r.Ratios, estimated...)
 	return err
 }

@@ -13,9 +13,31 @@ import (
 // leastWorkloadFLOPS is the speed of float32 matmuls below which the workloads would take many minutes.
 const leastWorkloadFLOPS = 1e12
 
-// compareWithEstimates times the workloads that fit the device, beside their estimates if it has any.
-func (d *Device) compareWithEstimates(ctx context.Context, report func(Step)) (ratios []kernel.Ratio, err error) {
-	all := slices.DeleteFunc(workload.All(), func(w *workload.Workload) bool { return w.Bytes() > d.maxQuota })
+// selectWorkloads returns the workloads that suit a device, and the reason for leaving out each of the others.
+func selectWorkloads(onCPU bool, flops, memory uint64) (suited []*workload.Workload, skipped []kernel.SkippedWorkload) {
+	for _, w := range workload.All() {
+		var reason string
+		switch {
+		case onCPU:
+			reason = "the device is not a GPU"
+		case flops < leastWorkloadFLOPS:
+			reason = fmt.Sprintf("it needs matmuls of %.0f GFLOP/s, and the device reaches %d",
+				leastWorkloadFLOPS/1e9, flops/1e9)
+		case w.Bytes() > memory:
+			reason = fmt.Sprintf("it needs %d MiB of memory, and the device offers %d", (w.Bytes()-1)>>20+1, memory>>20)
+		default:
+			suited = append(suited, w)
+			continue
+		}
+		skipped = append(skipped, kernel.SkippedWorkload{Name: w.Name, Reason: reason})
+	}
+	return suited, skipped
+}
+
+// compareWithEstimates times workloads, beside their estimates if the device has any.
+func (d *Device) compareWithEstimates(
+	ctx context.Context, all []*workload.Workload, report func(Step),
+) (ratios []kernel.Ratio, err error) {
 	if report == nil {
 		report = func(Step) {}
 	}

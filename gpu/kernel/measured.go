@@ -29,6 +29,14 @@ type Report struct {
 	// Choices is empty for a device without fast kernels.
 	Choices []Choice `cbor:"2,keyasint,omitempty" json:"fast_kernels,omitempty"`
 	Ratios  []Ratio  `cbor:"3,keyasint,omitempty" json:"ratios,omitempty"`
+	// Skipped lists the workloads of training that Ratios lacks.
+	Skipped []SkippedWorkload `cbor:"4,keyasint,omitempty" json:"skipped_workloads,omitempty"`
+}
+
+// A SkippedWorkload is a benchmark that a device is too slow or too small for.
+type SkippedWorkload struct {
+	Name   string `cbor:"1,keyasint" json:"name"`
+	Reason string `cbor:"2,keyasint" json:"reason"`
 }
 
 // A Ratio compares the speed of some kernels with a baseline on the same device. Speeds are in Unit per second.

@@ -108,6 +108,7 @@ func (t *tester) benchmarks(ctx context.Context) (string, error) {
 		return "", err
 	}
 	t.report.Ratios = r.Ratios
+	t.report.Skipped = r.Skipped
 	_, result, err := t.device.Measure(ctx, benchTime, t.step)
 	if err != nil {
 		return "", err
