@@ -3,6 +3,7 @@ package replica
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"time"
 
@@ -18,6 +19,15 @@ func (e hopelessError) Error() string { return e.cause.Error() }
 
 func (e hopelessError) Unwrap() []error {
 	return []error{e.cause, &wire.Error{Code: wire.NoMatch, Text: e.Error(), Next: "meshctl market offers"}}
+}
+
+// worthWaiting turns an error with the code wire.NoMatch into a plain ErrNoNode. A gateway also gives that code if the
+// owners' limits refuse a replica.
+func worthWaiting(err error) error {
+	if hopeless, ok := errors.AsType[hopelessError](err); ok {
+		return hopeless.cause
+	}
+	return fmt.Errorf("%w: %v", ErrNoNode, err)
 }
 
 // markHopeless turns an ErrNoNode into a hopelessError if the gateways would refuse the replica's job, by the rule that

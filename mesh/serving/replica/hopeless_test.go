@@ -3,6 +3,7 @@ package replica
 import (
 	"context"
 	"errors"
+	"fmt"
 	"testing"
 	"testing/synctest"
 
@@ -55,7 +56,11 @@ func TestBusyDevicesCountForASplit(t *testing.T) {
 }
 
 func TestModelThatHasRunIsNotHopeless(t *testing.T) {
-	for _, hasRun := range []bool{false, true} {
+	for cause, hasRun := range map[error]bool{
+		hopelessError{ErrNoNode}:                                        false,
+		hopelessError{fmt.Errorf("%w: it has left", ErrNoNode)}:         true,
+		wire.Refuse(wire.NoMatch, "the other node's disk is too small"): true,
+	} {
 		withFixture(t, 1, Config{}, func(t *testing.T, w *fixture) {
 			if hasRun {
 				<-w.ask("m", "", 1)
@@ -63,7 +68,7 @@ func TestModelThatHasRunIsNotHopeless(t *testing.T) {
 			synctest.Wait()
 			w.Pool.mu.Lock()
 			w.launch = func(context.Context, *catalogue.Entry, []record.NodeID) (Job, error) {
-				return Job{}, hopelessError{ErrNoNode}
+				return Job{}, cause
 			}
 			w.Pool.mu.Unlock()
 			if hasRun {

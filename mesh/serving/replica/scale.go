@@ -165,8 +165,8 @@ func (s *service) avoid(model *catalogue.Entry) []record.NodeID {
 
 // failedLocked records that a replica did not start, and fails the streams that have waited too long.
 func (s *service) failedLocked(r *replica, err error) {
-	if hopeless, ok := errors.AsType[hopelessError](err); ok && s.lastStarted != nil && s.lastStarted.Same(r.model) {
-		err = hopeless.cause // The node that has run the model may come back.
+	if wire.Is(err, wire.NoMatch) && s.lastStarted != nil && s.lastStarted.Same(r.model) {
+		err = worthWaiting(err) // The node that has run the model may come back.
 	}
 	if s.lastStartError.err == nil || s.lastStartError.err.Error() != err.Error() {
 		s.pool.cfg.Log.Warn("replica failed to start", "model", s.model.Name, "why", err)
