@@ -135,6 +135,8 @@ func (b *Batches) execute(
 	switch {
 	case err == nil:
 		return batch.Answer{Status: 200, Body: w.Bytes(), Ignored: w.ignored(), Usage: b.usageOf(w.Bytes())}, nil
+	case wire.Is(err, wire.NoMatch):
+		return batch.Answer{}, fmt.Errorf("%w; %w", err, batch.ErrUnrunnable)
 	case errors.Is(err, replica.ErrNoNode), errors.Is(err, replica.ErrFull), wire.Is(err, wire.Funds),
 		wire.Is(err, wire.Unavailable):
 		return batch.Answer{}, fmt.Errorf("%w: %w", batch.ErrNoCapacity, err)

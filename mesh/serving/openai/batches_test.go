@@ -2,15 +2,25 @@ package openai
 
 import (
 	"bytes"
+	"context"
+	"errors"
 	"fmt"
+	"log/slog"
 	"math"
 	"mime/multipart"
 	"net/http/httptest"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
+	"idlemesh/ledger/record"
 	"idlemesh/mesh/serving/apikey"
+	"idlemesh/mesh/serving/catalogue"
+	"idlemesh/mesh/serving/internal/batch"
+	"idlemesh/mesh/serving/preflight"
+	"idlemesh/mesh/serving/replica"
+	"idlemesh/mesh/wire"
 )
 
 func (s *server) uploadFile(t *testing.T, key, purpose, content string) (status int, id string) {
@@ -163,5 +173,28 @@ func TestListingFilesContinuesAfterADeletedOne(t *testing.T) {
 		if w, _ := s.send(t, "GET /v1/files?after=nonsense", "", ""); w.Code != 400 {
 			t.Errorf("an invalid cursor gave %d", w.Code)
 		}
+	}
+}
+
+func TestBatchWaitsOnlyIfSomeNodeCouldRunTheModel(t *testing.T) {
+	entries := []catalogue.Entry{{Name: "m", Facts: preflight.Facts{Batch: 1, Context: 200}}}
+	for want, cause := range map[error]error{
+		batch.ErrNoCapacity: replica.ErrNoNode,
+		batch.ErrUnrunnable: errors.Join(replica.ErrNoNode, wire.Refuse(wire.NoMatch, "too large")),
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			log := slog.New(slog.DiscardHandler)
+			launch := func(context.Context, *catalogue.Entry, []record.NodeID) (replica.Job, error) {
+				return replica.Job{}, cause
+			}
+			pool := replica.New(func() []catalogue.Entry { return entries }, launch, replica.Config{Log: log})
+			go pool.Run(t.Context())
+			b := must(OpenBatches(BatchConfig{API: API{Pool: pool, Log: log}, Dir: t.TempDir()}))
+			q := batch.Request{Method: "POST", URL: "/v1/completions", Body: []byte(`{"model":"m","prompt":"a"}`)}
+			_, err := b.execute(t.Context(), apikey.Key{}, q, func(apikey.Picocredits) error { return nil })
+			if !errors.Is(err, want) || !errors.Is(err, cause) {
+				t.Errorf("got %v, want %v with its cause", err, want)
+			}
+		})
 	}
 }

@@ -48,7 +48,7 @@ type Batch struct {
 	Keep time.Duration `json:"keep_ns"`
 
 	Status   string    `json:"status"`
-	Problems []Problem `json:"problems,omitempty"` // of the input of a failed batch
+	Problems []Problem `json:"problems,omitempty"` // of a failed batch
 	// These fields are Unix times, and zero until they apply.
 	Created    int64 `json:"created_at"`
 	Cancelling int64 `json:"cancelling_at,omitempty"`

@@ -25,7 +25,7 @@ import (
 
 const (
 	retryPause = time.Second
-	// maxAttempts limits the tries of a request that fails for another reason than ErrNoCapacity.
+	// maxAttempts limits the tries of a request that fails for another reason than a lack of nodes.
 	maxAttempts     = 5
 	maxJournalBytes = 2 << 30
 	// maxRunningBytes limits the bodies of one owner's running requests, over all of its batches.
@@ -86,6 +86,7 @@ type run struct {
 	stop    context.CancelCauseFunc
 	journal *journal
 	budget  *semaphore.Weighted // of maxRunningBytes
+	models  modelOutcomes
 }
 
 // supervise runs a batch. After a disk error, Run starts it again at its next tick.
@@ -107,6 +108,9 @@ func (r *run) process(ctx context.Context) (err error) {
 	}
 	defer r.journal.file.Close()
 	if err := r.settle(); err != nil {
+		return err
+	}
+	if err := r.recallModels(); err != nil {
 		return err
 	}
 	finished := maps.Clone(r.journal.spans)
@@ -171,7 +175,11 @@ func (r *run) dispatch(ctx context.Context, finished map[int][2]int64, results c
 
 // answer tries a request until it has a result. It reports false if the request is left for later, or for finish.
 func (r *run) answer(ctx context.Context, line int, q Request) (result, bool) {
+	model := q.model()
 	for failures := 0; ctx.Err() == nil; delay.Sleep(ctx, retryPause) {
+		if problem := r.models.problem(model); problem != nil {
+			return result{entry: r.entry(line, q, Answer{}, problem)}, true
+		}
 		key, err := r.cfg.Keys.ByID(r.batch.Owner)
 		if errors.Is(err, apikey.ErrUnknown) || errors.Is(err, apikey.ErrExpired) {
 			problem := &Problem{Code: "invalid_api_key", Message: err.Error()}
@@ -185,9 +193,10 @@ func (r *run) answer(ctx context.Context, line int, q Request) (result, bool) {
 				return r.cfg.Meter.Hold(key, cost)
 			})
 		}
+		r.models.observe(model, a, err)
 		held := apikey.Picocredits(charged.Load())
 		end, ended := errors.AsType[ending](context.Cause(ctx))
-		if !errors.Is(err, ErrNoCapacity) {
+		if !errors.Is(err, ErrNoCapacity) && !errors.Is(err, ErrUnrunnable) {
 			failures++
 		}
 		var problem *Problem
@@ -296,6 +305,9 @@ func (r *run) finish(end ending) error {
 	}
 	b := *r.batches[r.batch.ID]
 	b.Status, b.Ended, b.Progress, b.Output, b.Errors = end.status, now, p, files[0].ID, files[1].ID
+	if problems := r.models.allProblems(); len(problems) > 0 && b.Status == Completed && p.Completed == 0 {
+		b.Status, b.Problems = Failed, problems
+	}
 	if err := r.putLocked(b); err != nil {
 		return err
 	}
