@@ -32,7 +32,7 @@ func (d *Dashboard) submit(w http.ResponseWriter, r *http.Request, cl *client.Cl
 	defer r.MultipartForm.RemoveAll()
 	job, err := readJob(r)
 	if err == nil {
-		err = job.Fit(r.Context(), cl)
+		err = checkJob(r, cl, job)
 	}
 	if err != nil {
 		return err
@@ -48,6 +48,17 @@ func (d *Dashboard) submit(w http.ResponseWriter, r *http.Request, cl *client.Cl
 		d.submitted.Delete(nonce)
 	}
 	return redirect(w, r, "/tenant/jobs/"+a.Job.String(), err)
+}
+
+// checkJob runs the checks of `meshctl submit`. A warning stops the job if the form asks for that, because the next
+// page appears only once the job is paid for.
+func checkJob(r *http.Request, cl *client.Client, job *jobspec.Options) error {
+	err := job.Fit(r.Context(), cl)
+	if err != nil || len(job.Warnings) == 0 || r.FormValue("stop-on-warning") == "" {
+		return err
+	}
+	return term.Usage(`correct the job, or clear "Stop on a warning" to run it as it is`,
+		"nothing was submitted: %s", term.Clean(strings.Join(job.Warnings, "; ")))
 }
 
 // readJob parses form fields the way `meshctl submit` parses its flags, except that the form cannot refer to files on

@@ -130,6 +130,11 @@ await page.getByLabel(/^Mount /).fill('model');
 await inspect('tenant-bundled');
 await page.locator('[name=bundled]').selectOption('hello');
 await press('Submit');
+await sees('.problem', 'ignores the input model');
+await until(() => errors.length);
+assert.match(errors.pop(), /status of 400/); // Chromium logs every refused request.
+await page.getByLabel('Stop on a warning').uncheck();
+await press('Submit');
 await sees('h1', 'hello');
 await sees('#results pre', /hello/i);
 const renamed = name => post({ input: { name: 'other', mimeType: 'text/plain', buffer: Buffer.from('renamed') }, 'input-name': name });

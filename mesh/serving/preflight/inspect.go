@@ -59,7 +59,7 @@ func InspectAdapted(path, adapter string, limits llm.BatchLimits) (facts Facts, 
 		return facts, nil, err
 	}
 	for _, f := range in.files[1:] {
-		paths = append(paths, f.Name())
+		paths = append(paths, pathOf(f))
 	}
 	f, err := gguf.ReadSplit(func(part int) (*io.SectionReader, error) { return in.open(llm.PartPath(input, part)) })
 	if err != nil {

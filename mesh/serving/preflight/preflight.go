@@ -129,8 +129,22 @@ func finetuneOptions(r *client.Request) finetune.Options {
 // The inputs type opens the input files of a request and tracks the open files. The first of them is the model.
 type inputs struct {
 	*client.Request
-	files      []*os.File
+	files      []inputFile
 	extraParts int // number of parts requested after the first
+}
+
+// An inputFile is an input with random access, such as a local file or a form's upload.
+type inputFile interface {
+	io.ReaderAt
+	io.ReadSeekCloser
+}
+
+// pathOf returns the path of a local file, and is empty for any other input.
+func pathOf(f inputFile) string {
+	if local, ok := f.(*os.File); ok {
+		return local.Name()
+	}
+	return ""
 }
 
 func (in *inputs) find(name string) int {
@@ -161,7 +175,7 @@ func (in *inputs) open(name string) (*io.SectionReader, error) {
 	if err != nil {
 		return nil, err
 	}
-	f, ok := r.(*os.File)
+	f, ok := r.(inputFile)
 	if !ok {
 		return nil, errors.Join(missing, r.Close())
 	}
@@ -178,7 +192,7 @@ func (in *inputs) part(name string) (*io.SectionReader, error) {
 	if name != input {
 		in.extraParts++
 	}
-	if m := firstPart.FindStringSubmatch(in.files[0].Name()); m != nil && in.find(name) < 0 {
+	if m := firstPart.FindStringSubmatch(pathOf(in.files[0])); m != nil && in.find(name) < 0 {
 		path := fmt.Sprintf("%s%05d%s", m[1], 1+in.extraParts, m[2])
 		in.Inputs = append(in.Inputs, client.Input{
 			Name: name, Open: func() (io.ReadCloser, error) { return os.Open(path) },
