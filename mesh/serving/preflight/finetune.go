@@ -50,13 +50,17 @@ func (report *Report) examineFinetune(r *client.Request) error {
 	case loader.unreadable != "":
 		report.Warnings = []string{"the input " + loader.unreadable + " is not a file on this machine, " +
 			"so only the job checks its inputs and flags, and a large model needs --min-vram"}
+		if isCurrent {
+			reserveOutputs(r, estimateOutputs(r, options))
+		}
 		return nil
 	case err != nil:
 		return err
 	case isCurrent:
 		report.Warnings = append(run.Warnings, unusedInputs(r, loader.opened...)...)
 		report.Remedy = run.Options().Remedy()
-		reserveOutputs(r, run)
+		adapters, checkpoint := run.OutputBytes()
+		reserveOutputs(r, adapters+checkpoint)
 	case !hasSignature(r, reader3):
 		now, older := run.ScratchBytes()
 		if hasSignature(r, reader2) {
@@ -69,12 +73,48 @@ func (report *Report) examineFinetune(r *client.Request) error {
 }
 
 // reserveOutputs raises the default limit of a job's outputs, which would otherwise fail it after its last step.
-func reserveOutputs(r *client.Request, run *finetune.Run) {
+func reserveOutputs(r *client.Request, tensorBytes uint64) {
 	const defaultLimit, headersAndLosses = 1 << 30, 64 << 20
-	adapters, checkpoint := run.OutputBytes()
-	if need := adapters + checkpoint + headersAndLosses; r.Limits.Output == 0 && need > defaultLimit {
+	if need := tensorBytes + headersAndLosses; r.Limits.Output == 0 && need > defaultLimit {
 		r.Limits.Output = need
 	}
+}
+
+// estimateOutputs returns the bytes of the tensors that a job writes if some of its inputs are on the mesh. It returns
+// zero for a new adapter of a model that is on the mesh.
+func estimateOutputs(r *client.Request, options finetune.Options) uint64 {
+	// A checkpoint has the size of three or four adapters, and the outputs have two more.
+	const leastInCheckpoint, besideCheckpoint, mostInOutputs = 3, 2, 6
+	in := inputs{Request: r}
+	defer in.close()
+	if size := in.size("checkpoint"); size > 0 {
+		return size + besideCheckpoint*size/leastInCheckpoint
+	}
+	loader := finetuneLoader{inputs: &in}
+	run, err := finetune.Load(new(countingDevice), func(path string) (*io.SectionReader, error) {
+		if path != finetune.InputDir+"data" && path != finetune.InputDir+"validation" {
+			return loader.openPath(path)
+		}
+		example := strings.NewReader(`{"prompt":"a","chosen":"b","rejected":"c"}`) // Preferences have the most state.
+		return io.NewSectionReader(example, 0, example.Size()), nil
+	}, options)
+	if err != nil {
+		return mostInOutputs * in.size("adapter")
+	}
+	adapters, checkpoint := run.OutputBytes()
+	return adapters + checkpoint
+}
+
+// The size method returns the bytes of a file on this machine or on the mesh, or zero if the job lacks it.
+func (in *inputs) size(name string) uint64 {
+	if i := in.find(name); i >= 0 && in.Inputs[i].Stored != nil {
+		return in.Inputs[i].Stored.Blob.Size
+	}
+	f, err := in.open(name)
+	if err != nil {
+		return 0
+	}
+	return uint64(f.Size())
 }
 
 // A finetuneLoader opens the inputs of a request for finetune.Load.

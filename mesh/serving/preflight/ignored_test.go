@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"idlemesh/gpu/model/gguf"
 	"idlemesh/gpu/model/modeltest"
 	"idlemesh/gpu/model/train/finetune"
 	"idlemesh/gpu/model/train/trainer"
@@ -85,5 +86,26 @@ func TestOlderFinetuneGetsNoCheckpoint(t *testing.T) {
 	r := client.Request{Module: []byte(reader3), Inputs: []client.Input{{Name: "checkpoint"}}}
 	if _, err := Examine(&r); !strings.Contains(fmt.Sprint(err), "submit the bundled one") {
 		t.Errorf("got %v", err)
+	}
+}
+
+func TestOutputsAreReservedForInputsOnTheMesh(t *testing.T) {
+	var model bytes.Buffer
+	modeltest.Small("llama", gguf.Q8).Write(&model)
+	base := client.Request{
+		Module: []byte(finetune.Signature), Args: []string{"-length=16"},
+		Inputs: []client.Input{inputOf(t, "model", model.Bytes()), inputOf(t, "data", nil)},
+	}
+	if estimateOutputs(&base, finetuneOptions(&base)) == 0 {
+		t.Error("data on the mesh hides the size of a local model's adapter")
+	}
+	const adapter = 300 << 20
+	for name, size := range map[string]uint64{"adapter": adapter, "checkpoint": 3 * adapter} {
+		r, stored := base, inputOf(t, name, nil)
+		stored.Stored.Blob.Size = size
+		r.Inputs = append(r.Inputs, stored)
+		if _, err := Examine(&r); err != nil || r.Limits.Output <= 5*adapter {
+			t.Errorf("%s: the limit is %d, with the error %v", name, r.Limits.Output, err)
+		}
 	}
 }
