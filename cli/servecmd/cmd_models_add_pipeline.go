@@ -69,6 +69,7 @@ func (o addOptions) describePipeline(
 
 // exportCommand returns the shell commands that export a diffusers pipeline and add the result.
 func exportCommand(source string) string {
+	// diffusers 0.43 warns that torch_dtype is deprecated, but 0.39 ignores dtype and would load float32 weights.
 	const code = `import sys, diffusers, idlemesh, torch; idlemesh.export(` +
 		`diffusers.DiffusionPipeline.from_pretrained(sys.argv[1], torch_dtype=torch.float16), sys.argv[2])`
 	if catalogue.OnHub(source) {
