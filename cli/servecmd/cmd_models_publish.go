@@ -215,6 +215,14 @@ func (t Commands) findPublished(
 			return p, err
 		}
 		query = publisher + "/" + model
+		if len(catalogue.Select(all, query)) == 0 { // A listing names a key, whose account may have an ID of its own.
+			accounts, err := cl.Accounts(ctx, ids...)
+			if err != nil {
+				return p, err
+			}
+			all = publishedByAccount(all, accounts, publisher)
+			query = "/" + model
+		}
 	}
 	switch all = catalogue.Select(all, query); len(all) {
 	case 0:
@@ -235,6 +243,15 @@ func (t Commands) findPublished(
 	}
 	return p, term.Usage("name one of "+strings.Join(names, ", "), "%s%d keys have published a model named %q",
 		term.Prefix(term.CommandName(c)), len(all), name)
+}
+
+// publishedByAccount returns the models whose publisher's account has an ID with the given prefix.
+func publishedByAccount(
+	all []catalogue.Published, accounts map[record.NodeID]record.NodeID, prefix string,
+) []catalogue.Published {
+	return slices.DeleteFunc(slices.Clone(all), func(p catalogue.Published) bool {
+		return !strings.HasPrefix(accounts[p.Entry.Origin.Publisher].String(), prefix)
+	})
 }
 
 func (t Commands) warn(err error) { t.State("warning", term.Clean(err.Error())) }
