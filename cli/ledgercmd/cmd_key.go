@@ -41,13 +41,13 @@ var nodeKeyFlag = &cli.BoolFlag{
 	Usage: "Use this machine's node key instead of your account key",
 }
 
+// In JSON, a keyView's Account and Short are always the key's, because programs also use them as a node or a publisher.
 type keyView struct {
 	Account string `json:"account"`
 	Short   string `json:"short"`
 	Public  string `json:"public_key"`
 	File    string `json:"file"`
-	// KeyID differs from Account once the key is registered. A node is known by its key's ID.
-	KeyID string `json:"key_id"`
+	KeyID   string `json:"key_id"`
 }
 
 func (t Commands) key(c *cli.Context, create bool) error {
@@ -74,9 +74,8 @@ func (t Commands) key(c *cli.Context, create bool) error {
 		return err
 	}
 	account := k.ID()
-	onlyNodeID := c.Bool("node") && c.String("output") == "name"
-	if !create && !onlyNodeID {
-		if account, err = localnode.AccountOf(c.Context, dir, k.ID()); err != nil && term.ForPeople(c) {
+	if !create && term.ForPeople(c) {
+		if account, err = localnode.AccountOf(c.Context, dir, k.ID()); err != nil {
 			t.State("note", "the ledger cannot be read now, so the key's ID stands for its account")
 		}
 	}
