@@ -87,8 +87,8 @@ func parseHours(hours string) (*yaml.Node, error) {
 			return nil, fmt.Errorf("invalid hours %q: want always, or windows such as mon-fri 18:00-08:00; sat,sun",
 				hours)
 		}
-		if strings.HasSuffix(strings.Trim(until, ", "), "m") && !strings.HasSuffix(from, "m") {
-			return nil, fmt.Errorf("invalid hours %q: the start could mean %sam or %[2]spm; write one of these", hours, from)
+		if s := ambiguousEnd(strings.Trim(from, ", "), strings.Trim(until, ", ")); s != "" {
+			return nil, fmt.Errorf("invalid hours %q: %s could mean %[2]sam or %[2]spm; write one of these", hours, s)
 		}
 		w, days := &yaml.Node{Kind: yaml.MappingNode, Style: yaml.FlowStyle}, &yaml.Node{Kind: yaml.SequenceNode}
 		for _, d := range words {
@@ -102,6 +102,20 @@ func parseHours(hours string) (*yaml.Node, error) {
 		all.Content = append(all.Content, w)
 	}
 	return all, nil
+}
+
+// ambiguousEnd returns the end of a range such as 9am-5 that lacks the am or pm of the other, if it could take either.
+// A leading zero marks the 24-hour clock.
+func ambiguousEnd(from, until string) string {
+	if !strings.HasSuffix(from, "m") && !strings.HasSuffix(until, "m") {
+		return ""
+	}
+	for _, s := range []string{from, until} {
+		if _, err := humanize.ParseTimeOfDay(s + "pm"); err == nil && !strings.HasPrefix(s, "0") {
+			return s
+		}
+	}
+	return ""
 }
 
 // fullTime writes times such as 8, 8:00 or 8am as HH:MM. In a range such as 18-8, a number is on the 24-hour clock.

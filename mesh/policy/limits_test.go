@@ -50,15 +50,19 @@ func TestSpellingsGiveTheSamePolicy(t *testing.T) {
 	const typed = "limits: {disk: 50G, upload: 10Mbps, download: 10 MBit/s}\nquiet: 1 day\n"
 	for _, got := range []policy.Policy{
 		parse(typed, "Monday to Friday 6 pm – 8 am"),
+		parse(typed, "mon-fri 18:00-8am"),
+		parse(typed, "mon-fri 6pm-08:00"),
 		parse(typed+"windows: [{days: 'Monday, Tues-Fri', from: 6pm, until: 8:00}]", ""),
 	} {
 		if !reflect.DeepEqual(got, want) {
 			t.Errorf("got %+v, want %+v", got, want)
 		}
 	}
-	_, err := policy.Amend(nil, policy.Change{Hours: "6-11pm"})
-	if err == nil || !strings.Contains(err.Error(), "6am or 6pm") {
-		t.Errorf("6-11pm: got %v, want both readings", err)
+	for _, hours := range []string{"6-11pm", "9am-6"} {
+		_, err := policy.Amend(nil, policy.Change{Hours: hours})
+		if err == nil || !strings.Contains(err.Error(), "6am or 6pm") {
+			t.Errorf("%s: got %v, want both readings", hours, err)
+		}
 	}
 }
 
