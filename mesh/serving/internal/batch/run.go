@@ -177,7 +177,8 @@ func (r *run) dispatch(ctx context.Context, finished map[int][2]int64, results c
 func (r *run) answer(ctx context.Context, line int, q Request) (result, bool) {
 	model := q.model()
 	for failures := 0; ctx.Err() == nil; delay.Sleep(ctx, retryPause) {
-		if problem := r.models.problem(model); problem != nil {
+		if p := r.models.problem(model); p != nil {
+			problem := &Problem{Code: p.Code, Message: p.Message}
 			return result{entry: r.entry(line, q, Answer{}, problem)}, true
 		}
 		key, err := r.cfg.Keys.ByID(r.batch.Owner)
@@ -193,7 +194,7 @@ func (r *run) answer(ctx context.Context, line int, q Request) (result, bool) {
 				return r.cfg.Meter.Hold(key, cost)
 			})
 		}
-		r.models.observe(model, a, err)
+		r.models.observe(model, line, a, err)
 		held := apikey.Picocredits(charged.Load())
 		end, ended := errors.AsType[ending](context.Cause(ctx))
 		if !errors.Is(err, ErrNoCapacity) && !errors.Is(err, ErrUnrunnable) {

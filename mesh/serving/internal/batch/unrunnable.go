@@ -34,10 +34,10 @@ func (m *modelOutcomes) record(model string, p *Problem) {
 	}
 }
 
-// observe notes the result of Config.Execute.
-func (m *modelOutcomes) observe(model string, a Answer, err error) {
+// observe notes the result of Config.Execute for a line of the input.
+func (m *modelOutcomes) observe(model string, line int, a Answer, err error) {
 	if errors.Is(err, ErrUnrunnable) {
-		m.record(model, &Problem{Code: "no_matching_node", Message: fmt.Sprintf("%s: %v", model, err)})
+		m.record(model, &Problem{Code: "no_matching_node", Message: fmt.Sprintf("%s: %v", model, err), Line: line})
 	} else if err == nil && a.Status == 200 {
 		m.record(model, nil)
 	}

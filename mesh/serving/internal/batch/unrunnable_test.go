@@ -20,7 +20,8 @@ func TestUnrunnableModelFailsOnlyItsOwnRequests(t *testing.T) {
 		mixed := f.create(lines(8) + `{"custom_id":"s","method":"POST","url":"/u","body":{"model":"small"}}`)
 		time.Sleep(20 * time.Second)
 		b := must(f.Batch(f.key.ID, alone.ID))
-		if b.Status != Failed || b.Cost != 0 || !strings.Contains(fmt.Sprint(b.Problems), "m: too large") {
+		if b.Status != Failed || b.Cost != 0 || !strings.Contains(fmt.Sprint(b.Problems), "m: too large") ||
+			b.Problems[0].Line == 0 {
 			t.Errorf("one model: %+v", b)
 		}
 		b = must(f.Batch(f.key.ID, mixed.ID))
