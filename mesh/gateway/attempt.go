@@ -34,10 +34,12 @@ type attempt struct {
 	// The abandoned context is cancelled by calling abandon, when the job has moved to a later epoch.
 	abandoned context.Context
 	abandon   context.CancelFunc
+	inLedger  chan struct{} // closed if the lease is in the ledger while the run is followed
 
 	state     attemptState
 	logged    leaseState
 	end       wire.LeaseEvent // the run's last event, from settling or failing on
+	saved     wire.LeaseEvent // reports a snapshot that waits for the lease to reach the ledger, or is zero
 	err       error           // why the attempt has failed
 	lastEvent time.Time       // time of the provider's last event
 	limiter   eventLimiter
@@ -49,7 +51,7 @@ type attempt struct {
 
 func (j *job) newAttemptLocked(lease record.Signed[record.Lease], now record.Millis) *attempt {
 	a := &attempt{Run: receipt.Run{Lease: lease, Terms: j.signed.Value, Body: j.body}, job: j, begin: now,
-		lastEvent: time.Now(), limiter: newEventLimiter(),
+		lastEvent: time.Now(), limiter: newEventLimiter(), inLedger: make(chan struct{}),
 		payment: paymentState{last: record.Voucher{Lease: lease.Ref(), Epoch: lease.Value.Epoch}, posted: now}}
 	a.epoch = j.plan.Epoch
 	a.abandoned, a.abandon = context.WithCancel(context.Background())
@@ -118,7 +120,8 @@ func (g *Gateway) runAttempt(ctx context.Context, a *attempt) {
 }
 
 // awaitEnd follows a run to its end, and meanwhile writes its lease. The provider starts work before a new lease is in
-// the ledger, which is safe because both parties have already signed the terms.
+// the ledger, which is safe because both parties have already signed the terms. Checks know only the ledger's
+// leases, so until then the run's snapshots and its messages to an elastic pool reach no other task.
 func (g *Gateway) awaitEnd(ctx context.Context, a *attempt) attemptState {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -129,18 +132,23 @@ func (g *Gateway) awaitEnd(ctx context.Context, a *attempt) attemptState {
 			err := g.logLease(ctx, a)
 			if err != nil {
 				cancel(err)
+			} else {
+				close(a.inLedger)
 			}
 			written <- err
 		})
+	} else {
+		close(a.inLedger)
 	}
 	a.end, a.err = g.runTask(ctx, a)
 	a.Took = g.env.Now() - a.begin
-	if delayed != nil && !delayed.Stop() {
+	if delayed != nil && (len(a.saved.Saved) > 0 || !delayed.Stop()) {
 		if err := <-written; err != nil {
 			a.err = err
 			return finished
 		}
 		a.logged = leaseWritten
+		g.saveReportedSnapshot(a)
 	}
 	if a.err != nil {
 		return failing

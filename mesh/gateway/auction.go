@@ -55,9 +55,10 @@ func (g *Gateway) award(j *job, r *fleet.Round, refused []record.NodeID) error {
 		return err
 	}
 	var won []*attempt
+	reserve := j.plan.ReserveAfter(j.pendingLeasesLocked())
 	for _, w := range awards {
 		j.placement.recordedWait = false
-		w.Lease.Epoch, w.Lease.Reserve = j.plan.Epoch, j.plan.Reserve()
+		w.Lease.Epoch, w.Lease.Reserve = j.plan.Epoch, reserve
 		lease, errSign := record.Sign(g.env.Key, w.Lease)
 		err = errors.Join(err, errSign)
 		if errSign != nil || !j.needsProviderLocked(w.Task) {
@@ -86,6 +87,17 @@ func (g *Gateway) award(j *job, r *fleet.Round, refused []record.NodeID) error {
 		j.feed.record(g.env.Now(), wire.JobEvent{Kind: wire.Auctioned, Auction: &a})
 	}
 	return err
+}
+
+// pendingLeasesLocked sums up the leases that are on their way to the ledger.
+func (j *job) pendingLeasesLocked() (p plan.Pending) {
+	for shard, a := range j.attempts {
+		if t := &j.plan.Tasks[shard]; t.Phase == plan.Waiting && t.Attempt < a.Lease.Value.Attempt {
+			p.Leases++
+			p.Reserved += a.Lease.Value.Reserve
+		}
+	}
+	return p
 }
 
 // needsProviderLocked reports whether a task is still waiting for a provider.

@@ -127,7 +127,7 @@ func (g *Gateway) updatePaused(a *attempt, paused bool) {
 	j.feed.broadcast(g.env.Now(), wire.JobEvent{
 		Kind: wire.Paused, Shard: l.Shard, Attempt: l.Attempt, Node: a.provider(),
 	})
-	more := j.plan.Extra()
+	more := j.plan.ExtraAfter(j.pendingLeasesLocked())
 	if more == 0 || a.payment.toppingUp.Swap(true) {
 		return
 	}

@@ -45,7 +45,11 @@ func (a *attempt) linkToPool(ctx context.Context, pools *rendezvous.Service, che
 		defer done()
 		link.Log = log
 	}
-	pools.LinkElastic(ctx, p, rank, link)
+	select {
+	case <-a.inLedger:
+		pools.LinkElastic(ctx, p, rank, link)
+	case <-ctx.Done():
+	}
 }
 
 func (a *attempt) linkStart() verifier.LinkStart {

@@ -81,8 +81,9 @@ func (g *Gateway) streamEvents(ctx context.Context, a *attempt, req wire.StartRe
 		a.lastEvent = time.Now()
 		watch.Reset(env.ProviderTimeout)
 		if len(e.Saved) > 0 {
-			g.saveSnapshot(a, e)
+			a.saved = e
 		}
+		g.saveReportedSnapshot(a)
 		if e.Lost != "" {
 			return e, wire.Refuse(wire.Internal, "the provider: "+e.Lost)
 		}

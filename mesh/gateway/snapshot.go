@@ -21,6 +21,20 @@ type snapshot struct {
 // snapshot itself may be the cause, so the task restarts from the beginning.
 const maxResumes = 3
 
+// saveReportedSnapshot saves the run's latest snapshot once its lease is in the ledger. A lease that never gets there
+// counts as no attempt, so nobody would answer for the state from which the next one resumed.
+func (g *Gateway) saveReportedSnapshot(a *attempt) {
+	if len(a.saved.Saved) == 0 {
+		return
+	}
+	select {
+	case <-a.inLedger:
+		g.saveSnapshot(a, a.saved)
+		a.saved = wire.LeaseEvent{}
+	default:
+	}
+}
+
 // saveSnapshot keeps a snapshot that a provider has uploaded and reported, in place of the task's previous one.
 func (g *Gateway) saveSnapshot(a *attempt, e wire.LeaseEvent) {
 	j := a.job

@@ -67,14 +67,30 @@ func (s *State) over() bool { return s.cancelled || s.Closed != 0 || s.count[Fai
 // Reserve returns how much of the job's escrow to set aside for the next lease. It divides the unallocated escrow
 // evenly among the waiting tasks, rounding down, so that every task can start and the total never exceeds MaxTotal.
 // Credits that a lease does not spend return to the unallocated escrow.
-func (s *State) Reserve() record.Amount {
-	return s.spendable() / record.Amount(max(s.count[Waiting], 1))
+func (s *State) Reserve() record.Amount { return s.ReserveAfter(Pending{}) }
+
+// Pending sums up the leases of waiting tasks that are signed, but not yet in the ledger.
+type Pending struct {
+	Leases   int
+	Reserved record.Amount
 }
+
+// ReserveAfter returns what Reserve will return once the pending leases are applied. The ledger then accepts all of
+// these leases in any order.
+func (s *State) ReserveAfter(p Pending) record.Amount { return s.share(p, 0) }
 
 // Extra returns how much more escrow a running lease may get once it has spent its allocation. The lease gets the
 // same share of the unallocated escrow as each waiting task.
-func (s *State) Extra() record.Amount {
-	return s.spendable() / record.Amount(s.count[Waiting]+1)
+func (s *State) Extra() record.Amount { return s.ExtraAfter(Pending{}) }
+
+// ExtraAfter returns what Extra will return once the pending leases are applied.
+func (s *State) ExtraAfter(p Pending) record.Amount { return s.share(p, 1) }
+
+// share divides what the pending leases leave among the other waiting tasks and some running ones.
+func (s *State) share(p Pending, running int) record.Amount {
+	left := s.spendable()
+	left -= min(left, p.Reserved)
+	return left / record.Amount(max(s.count[Waiting]-p.Leases+running, 1))
 }
 
 // End reports whether the job should be closed at the given time, and why. It returns false while any lease is live

@@ -70,6 +70,23 @@ func apply(t testing.TB, s *State, at record.Millis, es ...record.Entry) {
 	}
 }
 
+// A lease may reach the ledger after another task has been paid and leased again.
+func TestPendingLeaseKeepsItsReserve(t *testing.T) {
+	for paid := record.Amount(0); paid < 300; paid += 7 {
+		var s State
+		open := job(t, 3, 1, 900)
+		id := open.Job.Ref()
+		first, late := lease(t, id, 0, 1, 1, 300), lease(t, id, 1, 1, 2, 300)
+		apply(t, &s, 10, open, first, settle(t, first, record.Exited, paid, false))
+		pending := Pending{Leases: 1, Reserved: 300}
+		reserve, extra := s.ReserveAfter(pending), s.ExtraAfter(pending)
+		apply(t, &s, 20, late)
+		if reserve != s.Reserve() || extra != s.Extra() {
+			t.Errorf("paid %d: predicted %d and %d, got %d and %d", paid, reserve, extra, s.Reserve(), s.Extra())
+		}
+	}
+}
+
 func TestOneJob(t *testing.T) {
 	var s State
 	open := job(t, 2, 1, 1001)

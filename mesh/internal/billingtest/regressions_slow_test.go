@@ -21,6 +21,7 @@ func TestSchedulesThatHaveFailed(t *testing.T) {
 		1820, // A cheat contradicts a large task without commitments, which the gateway can repeat.
 		2658, // An earlier attempt of a verified service has sent wrong responses.
 		4697, // The gateway's disk refuses the manifest of a provider that leaves for longer than the retention.
+		7867, // A rank's lease reaches the ledger after another rank has been paid and leased again.
 	} {
 		playSeed(t, seed, coverage{})
 	}
