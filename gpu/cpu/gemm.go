@@ -110,6 +110,7 @@ func (o *call) multiply(p matmul, l int) {
 		o.forBlocks(o.grid.colBlocks*l, (*call).gemvBlock)
 	case p.prepacked:
 		o.multiplyPrepacked()
+	case o.multiplyTiled(l):
 	case o.simd:
 		o.grid = o.tasks(m, n, k, l)
 		o.forBlocks(o.grid.rowBlocks*o.grid.colBlocks*l, (*call).task)
@@ -197,6 +198,7 @@ type scratch struct {
 	image      []float32
 	results    []float32 // results of the chunks of attentionPacked
 	unfolder   unfolder
+	queue      stealingQueue
 	// These arrays hold the byte offsets of a chunk's KV cache pages and of some more, in B and after expansion.
 	offsets, expanded [32]int
 	//lint:ignore U1000 Only the NEON kernels use it.

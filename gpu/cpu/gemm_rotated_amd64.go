@@ -22,7 +22,7 @@ func (o *call) transposeBlockSIMD(to, from []float32, stride int) bool {
 	case !o.simd:
 		return false
 	case o.avx512:
-		transposeBlock16(&from[0], stride, &to[0])
+		transposeRows16(kernel.RotatedBlock, &from[0], stride, &to[0], nr, 2*kernel.RotatedBlock)
 	default:
 		pack16(kernel.RotatedBlock, &from[0], stride, &to[0])
 	}

@@ -1,6 +1,7 @@
 package cpu
 
 import (
+	"math"
 	"math/rand/v2"
 	"runtime"
 	"slices"
@@ -21,6 +22,31 @@ func TestWideMatmulHasTheSameBitsForAnyDivisionIntoTasks(t *testing.T) {
 		runtime.GOMAXPROCS(threads)
 		if !slices.Equal(compute(t, c, in, avx512), compute(t, c, in, plainGo)) {
 			t.Errorf("%d × %d × %d with flags %d differs on %d threads", m, n, k, c.Flags, threads)
+		}
+	}
+}
+
+// The shapes suit multiplyTiled. AVX2 takes another path, which other tests compare with plain Go.
+func TestLargeMatmulsHaveTheSameBitsWithAVX512(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(0))
+	r := rand.New(rand.NewPCG(2, 2))
+	pool := [][]float32{numbers(r, 1<<21, false), numbers(r, 1<<21, true)}
+	for range 100 {
+		c := kernel.Command{Op: kernel.Gemm, Flags: uint16(r.IntN(4)), L: 1 + r.Uint32N(2)}
+		c.M = 150 + r.Uint32N(150)
+		c.N = 64*(1+r.Uint32N(6)) - r.Uint32N(2)*r.Uint32N(9)
+		c.K = []uint32{1 + r.Uint32N(60), 16 + 16*r.Uint32N(50), 1 + r.Uint32N(800)}[r.IntN(3)]
+		c.C.Buffer = kernel.Buffer(r.IntN(2))
+		c.Params[kernel.GemmAlpha] = math.Float32bits([]float32{1, -0.3}[r.IntN(2)])
+		c.Params[kernel.GemmBeta] = math.Float32bits([]float32{0, 1, 0.7}[r.IntN(3)])
+		c.Params[kernel.GemmLeadDst] = c.N + r.Uint32N(9)
+		var in [4][]float32
+		for i, n := range words(&c) {
+			in[i] = pool[pick(c.K < 40, 1, 0)][r.IntN(1000):][:n] // A longer sum of special values is always NaN.
+		}
+		runtime.GOMAXPROCS(1 + r.IntN(5))
+		if !slices.Equal(compute(t, c, in, avx512), compute(t, c, in, avx2)) {
+			t.Errorf("%+v differs", c)
 		}
 	}
 }

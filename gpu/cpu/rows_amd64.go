@@ -59,10 +59,10 @@ func (o *call) exponentialsAndMaximum(v []float32) (m, sum float32) {
 
 // softmaxSIMD reports false, and does nothing, unless AVX-512 can compute a row in whole vectors.
 func (o *call) softmaxSIMD(dst, a []float32) bool {
-	if !o.simd || !o.avx512 || len(a)%lanes != 0 {
+	if !o.isWide(len(a)) {
 		return false
 	}
-	m := max8(len(a), &a[0])
+	m := max16(len(a), &a[0])
 	if m-m != 0 { // m is NaN or infinite.
 		return false
 	}
@@ -150,6 +150,10 @@ func accumulateColumns(k int, x *float32, b []float32, stride int, sums []float3
 }
 
 func (o *call) add(dst, a, b []float32) {
+	if o.isWide(len(a)) {
+		plus16(len(a), &dst[0], &a[0], &b[0])
+		return
+	}
 	n := 0
 	if o.simd && len(a) >= 8 {
 		n = len(a) &^ 7
@@ -159,6 +163,10 @@ func (o *call) add(dst, a, b []float32) {
 }
 
 func (o *call) mul(dst, a, b []float32) {
+	if o.isWide(len(a)) {
+		times16(len(a), &dst[0], &a[0], &b[0])
+		return
+	}
 	n := 0
 	if o.simd && len(a) >= 8 {
 		n = len(a) &^ 7
@@ -189,6 +197,9 @@ func (o *call) unarySIMD(f kernel.Function, dst, a []float32, p, q float32) int 
 	n := len(a) &^ 7
 	if !o.simd || n == 0 {
 		return 0
+	}
+	if o.isWide(n) && unaryWide(f, dst[:n], a) {
+		return n
 	}
 	switch f {
 	case kernel.Neg:
@@ -266,6 +277,9 @@ func (o *call) affineSIMD(v, weight, bias []float32, by float32) int {
 }
 
 func (o *call) combine(f kernel.Function, dst, a, b []float32, sa, sb int) {
+	if o.isWide(len(dst)) && combineWide(f, dst, a, b, sa, sb) {
+		return
+	}
 	if o.simd && len(dst) >= 8 && f != kernel.PReLU && max(sa, sb) <= 1 {
 		combineSIMD(f, dst, a, b, sa, sb)
 	} else {
@@ -390,6 +404,10 @@ func (o *call) uniformSIMD(dst []float32, counter uint64, key [2]uint32) int {
 	n := len(dst) &^ 15
 	if !o.simd || n == 0 {
 		return 0
+	}
+	if o.avx512 && n%64 == 0 {
+		uniform64(n, &dst[0], counter, key[0], key[1])
+		return n
 	}
 	var keys [10][2]uint32
 	for i := range keys {

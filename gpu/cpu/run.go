@@ -31,6 +31,7 @@ type call struct {
 	grid         grid
 	queue        rangeQueue
 	p            matmul
+	tiled        tiledPass
 	rotated      rotatedProduct
 	conv         convolution
 	tile         weightTile

@@ -14,6 +14,9 @@ type sdpaWorker struct {
 	call
 	own commandGroup
 
+	workers            int
+	nextQuery, nextKey int // like query and key, for the tile that this worker will probably take next
+
 	number         uint64
 	tile           kernel.SDPATile
 	tokens, rows   int
@@ -53,6 +56,7 @@ func (o *call) sdpaWorkers() []sdpaWorker {
 			c: o.c, dst: o.dst, a: o.a, b: o.b, d: o.d, stop: o.stop, features: o.features, threads: 1,
 			scratch: o.scratch, group: &w.own,
 		}
+		w.workers = len(workers)
 		w.weights, w.grads, w.gradKV, w.factors = take(scores), take(grads), take(gradKV), take(scorePitch(rows))
 	}
 	return workers
@@ -84,9 +88,9 @@ func (o *call) sdpaBack() {
 		for i := range busy {
 			rows = max(rows, busy[i].rows)
 		}
-		o.forRows(rows, 8*len(busy)*int(o.c.K), func(_ *call, row int) {
+		o.forSpans(rows, min(grain, 4*len(busy)*int(o.c.K)), func(_ *call, lo, hi int) {
 			for i := range busy {
-				busy[i].addGradKV(row)
+				busy[i].addGradKV(lo, min(hi, busy[i].rows))
 			}
 		})
 	}
@@ -98,10 +102,34 @@ func (w *sdpaWorker) begin(i int) {
 	w.number = uint64(c.Params[kernel.SDPAFirstTile]) + uint64(i)
 	w.tile = c.SDPATile(w.number)
 	w.tokens, w.rows = int(w.tile.Tokens), int(w.tile.Rows)
-	sequence, head := int(w.tile.Sequence), int(w.tile.Head)
-	w.query = ((sequence*int(c.M)+int(w.tile.FirstToken))*int(c.N) + head) * int(c.K)
-	w.key = (sequence*int(c.Params[kernel.SDPARows])*int(c.L) + head/int(c.N/c.L)) * int(c.K)
+	w.query, w.key = tileStart(c, w.tile)
+	w.nextQuery, w.nextKey = tileStart(c, c.SDPATile(w.number+uint64(w.workers)))
 	w.scoresOf(w.weights, w.byToken(w.a), w.keys(), w.param(kernel.SDPAScale))
+}
+
+// tileStart returns the positions of a tile's first query and key.
+func tileStart(c *kernel.Command, t kernel.SDPATile) (query, key int) {
+	sequence, head := int(t.Sequence), int(t.Head)
+	query = ((sequence*int(c.M)+int(t.FirstToken))*int(c.N) + head) * int(c.K)
+	key = (sequence*int(c.Params[kernel.SDPARows])*int(c.L) + head/int(c.N/c.L)) * int(c.K)
+	return query, key
+}
+
+// prefetchNext asks for row i of each input of the worker's next tile. The rows of one head are too short and too far
+// apart for the hardware's prefetcher, and the memory is idle during the softmax.
+func (w *sdpaWorker) prefetchNext(i int) {
+	dim := int(w.c.K)
+	prefetch := func(operand []uint32, at int) {
+		if at < len(operand) {
+			prefetchRow(dim, &floats(operand)[at])
+		}
+	}
+	_, keys := sdpaLayout(w.c)
+	query, key := w.nextQuery+i*int(w.c.N)*dim, w.nextKey+i*int(w.c.L)*dim
+	prefetch(w.a, query)
+	prefetch(w.d, query)
+	prefetch(w.b, key)
+	prefetch(w.b, keys+key)
 }
 
 // byToken returns the tile's part of an operand with the layout of the queries.
@@ -147,6 +175,7 @@ func (w *sdpaWorker) sumOverTokens(dst, scores []float32, tokens matrix) {
 func (w *sdpaWorker) forward(i int) {
 	w.begin(i)
 	for token := range w.tokens {
+		w.prefetchNext(token)
 		p := w.maskedSoftmax(token)
 		if factors := w.dropout(token); factors != nil {
 			w.mul(p, p, factors)
@@ -160,13 +189,17 @@ func (w *sdpaWorker) backward(i int) {
 	gradOut := w.byToken(w.d)
 	w.scoresOf(w.grads, gradOut, w.values(), 1)
 	for token := range w.tokens {
+		w.prefetchNext(token)
 		p, grad := w.maskedSoftmax(token), w.scoreRow(w.grads, token)
 		factors := w.dropout(token)
 		if factors != nil {
 			w.mul(grad, grad, factors)
 		}
-		w.combineWith(kernel.Minus, grad, grad, w.dot(p, grad))
-		w.scale(grad, grad, p, w.param(kernel.SDPAScale))
+		projection, scale := w.dot(p, grad), w.param(kernel.SDPAScale)
+		if !w.softmaxGradientSIMD(grad, p, projection, scale) {
+			w.combineWith(kernel.Minus, grad, grad, projection)
+			w.scale(grad, grad, p, scale)
+		}
 		if factors != nil {
 			w.mul(p, p, factors)
 		}
@@ -176,16 +209,24 @@ func (w *sdpaWorker) backward(i int) {
 	w.sumOverTokens(w.gradKV[w.rows*int(w.c.K):], w.weights, gradOut)
 }
 
-// addGradKV adds the tile's terms for one key and its value to Dst. Several threads may call it for different rows.
-func (w *sdpaWorker) addGradKV(row int) {
-	if row >= w.rows {
+// addGradKV adds the tile's terms for the keys from lo to hi and their values to Dst. Several threads may call it for
+// different keys.
+func (w *sdpaWorker) addGradKV(lo, hi int) {
+	if lo >= hi {
 		return
 	}
-	dim := int(w.c.K)
+	dim, stride := int(w.c.K), int(w.c.L)*int(w.c.K)
 	queries, keys := sdpaLayout(w.c)
 	for part := range 2 {
-		sum := floats(w.dst)[queries+part*keys+w.key+row*int(w.c.L)*dim:][:dim]
-		w.add(sum, sum, w.gradKV[(part*w.rows+row)*dim:][:dim])
+		sums := rowMajor(floats(w.dst)[queries+part*keys+w.key+lo*stride:], stride)
+		terms := w.gradKV[(part*w.rows+lo)*dim:][:(hi-lo)*dim]
+		if w.addRowsSIMD(sums, terms, dim) {
+			continue
+		}
+		for row := range hi - lo {
+			sum := sums.v[row*stride:][:dim]
+			w.add(sum, sum, terms[row*dim:][:dim])
+		}
 	}
 }
 
@@ -219,7 +260,7 @@ func (w *sdpaWorker) maskedSoftmax(token int) []float32 {
 
 func (w *sdpaWorker) maskRow(position int) []float32 {
 	sequences, heads, tokens := w.c.SDPAMaskShape()
-	row := (w.tile.Sequence%sequences*heads+w.tile.Head%heads)*tokens + uint64(position)%tokens
+	row := (min(w.tile.Sequence, sequences-1)*heads+min(w.tile.Head, heads-1))*tokens + min(uint64(position), tokens-1)
 	_, keys := sdpaLayout(w.c)
 	return floats(w.b)[2*keys+int(row)*int(w.c.Params[kernel.SDPARows]):][:w.rows]
 }

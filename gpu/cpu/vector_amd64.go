@@ -191,6 +191,11 @@ func expo8(n int, dst *float32, a *float32)
 //go:noescape
 func erf8(n int, dst *float32, a *float32)
 
+// erf16 is erf8 for a multiple of 16 elements.
+//
+//go:noescape
+func erf16(n int, dst *float32, a *float32)
+
 // exp8 replaces n elements, a multiple of 8, with exp(v - most), where most is their maximum
 // and finite. It adds the results to 16 partial sums.
 //
@@ -228,10 +233,60 @@ func div16(n int, v *float32, by float32)
 //go:noescape
 func swiglu16(n int, dst *float32, a *float32, b *float32)
 
+// expo16 is expo8 for a multiple of 16 elements.
+//
+//go:noescape
+func expo16(n int, dst *float32, a *float32)
+
 // swigluBack16 sets n elements, a multiple of 16, of both results of swiglu_back.
 //
 //go:noescape
 func swigluBack16(n int, dGate *float32, dUp *float32, gate *float32, up *float32, dy *float32)
+
+// plus16 sets n elements, a multiple of 16, to a + b.
+//
+//go:noescape
+func plus16(n int, dst *float32, a *float32, b *float32)
+
+// plusNumber16 sets n elements, a multiple of 16, to a + b.
+//
+//go:noescape
+func plusNumber16(n int, dst *float32, a *float32, b float32)
+
+// minus16 sets n elements, a multiple of 16, to a - b.
+//
+//go:noescape
+func minus16(n int, dst *float32, a *float32, b *float32)
+
+// minusNumber16 sets n elements, a multiple of 16, to a - b.
+//
+//go:noescape
+func minusNumber16(n int, dst *float32, a *float32, b float32)
+
+// times16 sets n elements, a multiple of 16, to a·b.
+//
+//go:noescape
+func times16(n int, dst *float32, a *float32, b *float32)
+
+// timesNumber16 sets n elements, a multiple of 16, to a·b.
+//
+//go:noescape
+func timesNumber16(n int, dst *float32, a *float32, b float32)
+
+// addRows16 adds dense rows of n terms, a multiple of 16, to rows of sums that are stride elements apart.
+//
+//go:noescape
+func addRows16(rows int, n int, sums *float32, stride int, terms *float32)
+
+// softmaxGradient16 replaces n elements, a multiple of 16, with ((grad - projection)·by)·p.
+//
+//go:noescape
+func softmaxGradient16(n int, grad *float32, p *float32, projection float32, by float32)
+
+// max16 returns the maximum of n elements, a positive multiple of 16, or a NaN if there is one.
+//
+//go:noescape
+func max16(n int, v *float32) float32
 
 // direct1x16 is a directKernel.
 //
@@ -342,6 +397,22 @@ func direct6x48(k int, n int, a *float32, aStride int, b *float32, to *float32, 
 //
 //go:noescape
 func direct6x64(k int, n int, a *float32, aStride int, b *float32, to *float32, toStride int, flags int, alpha float32, rowBias *float32, columnBias *float32, residual *float32, nextA *float32, nextB *float32, nextBStride int)
+
+// tiledRowMajor is a tiledKernel.
+//
+//go:noescape
+func tiledRowMajor(k int, a *float32, aStride int, b *float32, rows int, columns uint64, sums *float32, sumsStride int, to *float32, toStride int, flags int, alpha float32, beta float32, bias *float32, ahead uintptr, aheadApart int, aheadStep int)
+
+// tiledColumnMajor is a tiledKernel.
+//
+//go:noescape
+func tiledColumnMajor(k int, a *float32, aStride int, b *float32, rows int, columns uint64, sums *float32, sumsStride int, to *float32, toStride int, flags int, alpha float32, beta float32, bias *float32, ahead uintptr, aheadApart int, aheadStep int)
+
+// transposeRows16 transposes 16 rows of n elements, a positive multiple of 16. With each load, it prefetches
+// what is ahead elements farther on.
+//
+//go:noescape
+func transposeRows16(n int, from *float32, fromStride int, to *float32, toStride int, ahead int)
 
 // evens8 sets n elements, a multiple of 8, to every other one of 2·n elements.
 //
@@ -598,6 +669,11 @@ func addEvens8(n int, dst *float32, src *float32)
 //go:noescape
 func uniform16(n int, dst *float32, counters *[4]uint64, keys *[10][2]uint32)
 
+// uniform64 stores n uniform numbers, a positive multiple of 64, from a counter on.
+//
+//go:noescape
+func uniform64(n int, dst *float32, counter uint64, key0 uint32, key1 uint32)
+
 // quantizeAffine8 converts n elements, a multiple of 8, to unsigned bytes, and stores 8 partial sums of them.
 //
 //go:noescape
@@ -636,11 +712,6 @@ func rotate8Lines(from *float32, stride int, work *float32, block *uint32, isB i
 //
 //go:noescape
 func rotate16Lines(from *float32, stride int, work *float32, block *uint32, isB int)
-
-// transposeBlock16 turns 16 rows of 64 elements into 64 rows of 16. It prefetches the rows' next elements.
-//
-//go:noescape
-func transposeBlock16(from *float32, stride int, to *float32)
 
 // rotated4x16 is a rotatedKernel.
 //

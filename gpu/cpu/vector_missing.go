@@ -61,3 +61,11 @@ func (o *call) transposeMatrix(to []float32, toStride int, from []float32, fromS
 }
 
 func prefetchRow(int, *float32) {}
+
+type tiledPass struct{}
+
+func (o *call) multiplyTiled(int) bool { return false }
+
+func (o *call) addRowsSIMD(matrix, []float32, int) bool { return false }
+
+func (o *call) softmaxGradientSIMD(_, _ []float32, _, _ float32) bool { return false }

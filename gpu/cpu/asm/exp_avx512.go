@@ -99,6 +99,21 @@ func wideExponentialKernels(e exponential) {
 	}, dst, a, b)
 	finish()
 
+	function("expo16", "func(n int, dst, a *float32)")
+	Doc("expo16 is expo8 for a multiple of 16 elements.")
+	n, dst, a, w = word("n"), word("dst"), word("a"), e.inRegisters()
+	inWideGroups(n, func(vectors int) {
+		xs := make([]reg.VecVirtual, vectors)
+		for i := range xs {
+			xs[i] = ZMM()
+			VMINPS(at(a, 16*i), w.most, xs[i])
+		}
+		for i, y := range w.of(xs) {
+			store(y, at(dst, 16*i))
+		}
+	}, dst, a)
+	finish()
+
 	function("swigluBack16", "func(n int, dGate, dUp, gate, up, dy *float32)")
 	Doc("swigluBack16 sets n elements, a multiple of 16, of both results of swiglu_back.")
 	n, w = word("n"), e.inRegisters()
@@ -154,5 +169,36 @@ func wideSoftmax(e exponential) {
 			VMOVUPS(x, at(dst, 16*i))
 		}
 	}, dst)
+	finish()
+}
+
+func wideErrorFunction(e exponential, c erfConstants) {
+	function("erf16", "func(n int, dst, a *float32)")
+	Doc("erf16 is erf8 for a multiple of 16 elements.")
+	const secondIfThird = 0xd8 // This truth table takes the second operand's bits where the third's are set.
+	n, dst, a, w, sign, nan := word("n"), word("dst"), word("a"), e.inRegisters(), wide(c.sign), wide(c.nan)
+	inWideGroups(n, func(vectors int) {
+		xs, ts := make([]reg.VecVirtual, vectors), make([]reg.VecVirtual, vectors)
+		for i := range xs {
+			xs[i], ts[i] = wideLoad(at(a, 16*i)), ZMM()
+			VANDNPS(xs[i], sign, ts[i])
+			VFMADD132PS_BCST(c.slope, w.one, ts[i])
+			VDIVPS(ts[i], w.one, ts[i])
+			VMULPS(xs[i], xs[i], xs[i])
+			VXORPS(sign, xs[i], xs[i])
+		}
+		for i, decayed := range w.of(xs) {
+			y := wide(c.coefficients[0])
+			for _, coefficient := range c.coefficients[1:] {
+				VFMADD213PS_BCST(coefficient, ts[i], y)
+			}
+			VMULPS(ts[i], y, y)
+			VMULPS(decayed, y, y)
+			VSUBPS(y, w.one, y)
+			VPTERNLOGD(Imm(secondIfThird), sign, wideLoad(at(a, 16*i)), y)
+			canonWide(nan, y)
+			VMOVUPS(y, at(dst, 16*i))
+		}
+	}, dst, a)
 	finish()
 }

@@ -1,6 +1,8 @@
 package main
 
 import (
+	"math"
+
 	. "github.com/mmcloughlin/avo/build"
 	. "github.com/mmcloughlin/avo/operand"
 	"github.com/mmcloughlin/avo/reg"
@@ -44,6 +46,59 @@ func uniform() {
 	VPADDQ(four, counters, counters)
 	ADDQ(Imm(64), dst)
 	SUBQ(Imm(16), n)
+	JNZ(LabelRef("loop"))
+	finish()
+}
+
+// wideUniform is uniform for AVX-512. It alternates between two vectors of counters to hide the multiplier's latency.
+func wideUniform() {
+	function("uniform64", "func(n int, dst *float32, counter uint64, key0, key1 uint32)")
+	Doc("uniform64 stores n uniform numbers, a positive multiple of 64, from a counter on.")
+	const xorOfThree, swapHalves = 0x96, 0xb1
+	w := simdWidth{64, ZMM, "uniform64"}
+	n, dst, counters := word("n"), word("dst"), ZMM()
+	VPBROADCASTQ(word("counter"), counters)
+	VPADDQ(w.all("order", 0, 0, 4, 0, 1, 0, 5, 0, 2, 0, 6, 0, 3, 0, 7, 0), counters, counters)
+	factors := [2]reg.VecVirtual{w.load(w.all("factor0", 0xD2511F53)), w.load(w.all("factor1", 0xCD9E8D57))}
+	increments := [2]Mem{w.all("increment0", 0x9E3779B9), w.all("increment1", 0xBB67AE85)}
+	eight, scale := w.all("eight", 8, 0), w.all("scale", math.Float32bits(0x1p-24))
+	Label("loop")
+	keys := [2]reg.VecVirtual{broadcastParam("key0", ZMM()), broadcastParam("key1", ZMM())}
+	var states [2][4]reg.VecVirtual
+	for i := range states {
+		states[i] = [4]reg.VecVirtual{ZMM(), ZMM(), wideZero(), wideZero()}
+		VMOVAPS(counters, states[i][0])
+		VPSRLQ(Imm(32), counters, states[i][1])
+		VPADDQ(eight, counters, counters)
+	}
+	for range 10 {
+		for i, c := range states {
+			for half, key := range keys {
+				high, low := ZMM(), ZMM()
+				VPMULUDQ(factors[1-half], c[2-2*half], low)
+				VPSHUFD(Imm(swapHalves), low, high)
+				VPTERNLOGD(Imm(xorOfThree), key, c[2*half+1], high)
+				states[i][2*half], states[i][2*half+1] = high, low
+			}
+		}
+		for half, key := range keys {
+			VPADDD(increments[half], key, key)
+		}
+	}
+	for _, c := range states {
+		for _, interleave := range []func(...Op){VPUNPCKLDQ, VPUNPCKHDQ} {
+			x, y := ZMM(), ZMM()
+			interleave(c[1], c[0], x)
+			interleave(c[3], c[2], y)
+			VPUNPCKLQDQ(y, x, x)
+			VPSRLD(Imm(8), x, x)
+			VCVTDQ2PS(x, x)
+			VMULPS(scale, x, x)
+			VMOVUPS(x, at(dst, 0))
+			ADDQ(Imm(64), dst)
+		}
+	}
+	SUBQ(Imm(64), n)
 	JNZ(LabelRef("loop"))
 	finish()
 }

@@ -65,32 +65,11 @@ const unordered, notLess = 3, 5
 func rotatedKernels() {
 	rotateLines(simdWidth{32, YMM, "rotate8Lines"})
 	rotateLines(simdWidth{64, ZMM, "rotate16Lines"})
-	transposeBlock()
 	rotatedTile(simdWidth{32, YMM, "rotated4x16"}, 4, false)
 	rotatedTile(simdWidth{32, YMM, "rotatedAVXVNNI4x16"}, 4, true)
 	rotatedTile(simdWidth{64, ZMM, "rotated8x32"}, 8, false)
 	rotatedTile(simdWidth{64, ZMM, "rotatedVNNI8x32"}, 8, true)
 	expandKernels()
-}
-
-func transposeBlock() {
-	function("transposeBlock16", "func(from *float32, stride int, to *float32)")
-	Doc("transposeBlock16 turns 16 rows of 64 elements into 64 rows of 16. It prefetches the rows' next elements.")
-	from, stride, to, row := word("from"), inBytes("stride"), word("to"), GP64()
-	for part := range 4 {
-		var v [16]reg.VecVirtual
-		LEAQ(at(from, 16*part), row)
-		for i := range v {
-			v[i] = ZMM()
-			VMOVUPS(at(row, 0), v[i])
-			PREFETCHT1(at(row, 128))
-			ADDQ(stride, row)
-		}
-		for i, column := range transpose16(v) {
-			VMOVUPS(column, at(to, 16*(16*part+i)))
-		}
-	}
-	finish()
 }
 
 // hadamard8 emits three stages of the Walsh-Hadamard transform across eight vectors.

@@ -110,12 +110,22 @@ func softmax(d decay) {
 	finish()
 }
 
+type erfConstants struct {
+	sign, slope, magnitude, nan Mem
+	coefficients                []Mem
+}
+
+func newErfConstants() erfConstants {
+	return erfConstants{
+		sign: constant("erfSign", 1<<31), slope: number("erfSlope", 0x1.4f740ap-2),
+		magnitude: constant("erfMagnitude", 1<<31-1), nan: constant("erfNaN", 0x7fc00000),
+		coefficients: []Mem{number("erf0", 0x1.0fb844p+0), number("erf1", -0x1.7401c6p+0),
+			number("erf2", 0x1.6be1c6p+0), number("erf3", -0x1.23531cp-2), number("erf4", 0x1.04f20cp-2)},
+	}
+}
+
 // errorFunction emits erf as in the kernel table.
-func errorFunction(d decay) {
-	sign, slope := constant("erfSign", 1<<31), number("erfSlope", 0x1.4f740ap-2)
-	magnitude, nan := constant("erfMagnitude", 1<<31-1), constant("erfNaN", 0x7fc00000)
-	coefficients := []Mem{number("erf0", 0x1.0fb844p+0), number("erf1", -0x1.7401c6p+0),
-		number("erf2", 0x1.6be1c6p+0), number("erf3", -0x1.23531cp-2), number("erf4", 0x1.04f20cp-2)}
+func errorFunction(d decay, c erfConstants) {
 	function("erf8", "func(n int, dst, a *float32)")
 	Doc("erf8 sets n elements, a multiple of 8, to erf(v), where v is the element of a.")
 	n, dst, a, scratch, one := word("n"), word("dst"), word("a"), AllocLocal(32*interleaved), YMM()
@@ -126,27 +136,27 @@ func errorFunction(d decay) {
 			xs[i] = YMM()
 			VMOVUPS(at(a, 8*i), xs[i])
 			VMULPS(xs[i], xs[i], xs[i])
-			VXORPS(sign, xs[i], xs[i])
+			VXORPS(c.sign, xs[i], xs[i])
 		}
 		for i, e := range d.of(xs, scratch) {
 			VMOVUPS(e, scratch.Offset(32*i))
 			ts[i] = YMM()
 			VMOVUPS(at(a, 8*i), ts[i])
-			VANDPS(magnitude, ts[i], ts[i])
-			VFMADD132PS(slope, one, ts[i])
+			VANDPS(c.magnitude, ts[i], ts[i])
+			VFMADD132PS(c.slope, one, ts[i])
 			VDIVPS(ts[i], one, ts[i])
 		}
-		for i, y := range horner(ts, coefficients) {
+		for i, y := range horner(ts, c.coefficients) {
 			t := ts[i]
 			VMULPS(t, y, y)
 			VMULPS(scratch.Offset(32*i), y, y)
 			VSUBPS(y, one, y)
-			VANDPS(magnitude, y, y)
+			VANDPS(c.magnitude, y, y)
 			VMOVUPS(at(a, 8*i), t)
-			VANDPS(sign, t, t)
+			VANDPS(c.sign, t, t)
 			VORPS(t, y, y)
 			VCMPPS(Imm(3), y, y, t)
-			VBLENDVPS(t, nan, y, y)
+			VBLENDVPS(t, c.nan, y, y)
 			VMOVUPS(y, at(dst, 8*i))
 		}
 	}, dst, a)

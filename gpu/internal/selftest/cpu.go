@@ -54,7 +54,27 @@ func cpuCommands() []kernel.Command {
 		kernel.Im2col, kernel.Col2im, kernel.WinogradInput, kernel.WinogradOutput, kernel.CausalConv, kernel.SDPA,
 	}
 	all := slices.DeleteFunc(ExactCommands(), func(c kernel.Command) bool { return !slices.Contains(shared, c.Op) })
-	return slices.Concat(cpuWeightMatmuls(), cpuFloatMatmuls(), cpuRowCommands(), cpuImageCommands(), all)
+	return slices.Concat(cpuWeightMatmuls(), cpuFloatMatmuls(), cpuRowCommands(), cpuImageCommands(), all,
+		cpuWholeVectorCommands())
+}
+
+// cpuWholeVectorCommands returns commands for the kernels that AVX-512 uses only on multiples of 16 elements.
+func cpuWholeVectorCommands() []kernel.Command {
+	const n = 64 + 16
+	all := SDPA{Sequences: 1, Tokens: 2, Heads: 1, KVHeads: 1, Dim: 16, Rows: 64, Dropout: 0.25}.Commands()
+	for _, f := range []kernel.Function{kernel.Exp, kernel.Erf} {
+		params := [10]uint32{kernel.UnaryFunction: f}
+		all = append(all, kernel.Command{Op: kernel.Unary, M: 1, N: n, Params: params})
+	}
+	for _, f := range []kernel.Function{kernel.Plus, kernel.Minus, kernel.Times} {
+		for stride := range uint32(2) {
+			params := [10]uint32{
+				kernel.BinaryFunction: f, kernel.BinaryLastStrideA: 1, kernel.BinaryLastStrideB: stride,
+			}
+			all = append(all, kernel.Command{Op: kernel.Binary, M: 1, N: 1, K: 1, L: n, Params: params})
+		}
+	}
+	return all
 }
 
 func cpuWeightMatmuls() (all []kernel.Command) {
@@ -85,6 +105,7 @@ func cpuFloatMatmuls() []kernel.Command {
 		{Op: kernel.Gemm, M: 1, N: 32 + 16 + 8, K: 9},
 		{Op: kernel.Gemm, M: 1, N: 256, K: 9},
 		{Op: kernel.Gemm, Flags: kernel.TransA | kernel.TransB | kernel.FlagGELU, M: 9, N: 17, K: 9},
+		{Op: kernel.Gemm, Flags: kernel.TransA, M: 49, N: 61, K: 59, C: Present}, // It takes both tiled kernels.
 	}
 	// Each number of rows has a microkernel for 8 columns, and for one to four panels of 16.
 	for m := uint32(2); m <= 6; m++ {
