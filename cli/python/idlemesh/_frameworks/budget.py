@@ -9,6 +9,9 @@ from .._client.jobs import MICROCREDITS, Quote
 from .._format.precision import Precision
 from .history import History
 
+BatchCounts = tuple[int, int]
+"""The numbers of a job's training and evaluation batches."""
+
 
 @dataclass
 class Attachment:
@@ -45,6 +48,25 @@ class Attachment:
             f"{self.training_batches:,} training and {self.evaluation_batches:,} evaluation batches ran on the mesh "
             f"for {self.spent:.6f} credits; jobs: {len(self.jobs)}"
         )
+
+
+class Estimator:
+    """Predicts the quotes of a trainer's jobs from those that were metered."""
+
+    def __init__(self) -> None:
+        self._metered: dict[tuple[bool, ...], tuple[Quote, BatchCounts]] = {}  # by the phases that the job has
+
+    def note(self, counts: BatchCounts, quote: Quote) -> None:
+        if quote.gpu_seconds is not None:
+            self._metered[tuple(map(bool, counts))] = quote, counts
+
+    def estimate(self, counts: BatchCounts) -> Quote | None:
+        """Scales by the phase that has grown most, because a quote does not say how its work is divided."""
+        metered = self._metered.get(tuple(map(bool, counts)))
+        if metered is None:
+            return None
+        quote, earlier = metered
+        return quote.scaled(max((new / old for new, old in zip(counts, earlier) if old), default=1))
 
 
 def options_of_next_job(attachment: Attachment) -> dict[str, Any]:

@@ -24,7 +24,7 @@ from .._training.preparation import Preparation
 from .._training.run import Run
 from .._training.start import prepared, start_prepared
 from .._training.submission import Prepared
-from .budget import Attachment, options_of_next_job
+from .budget import Attachment, Estimator, options_of_next_job
 from .callbacks import Edit, Edits, apply
 from .context import NeedsContext
 from .delivery import Delivery
@@ -72,6 +72,7 @@ class Deferred:
         self._is_replaying = False  # whether another process has submitted the last job
         self._traps: ExitStack | None = None
         self._delivery = Delivery(attachment)
+        self._estimator = Estimator()
 
     @property
     def has_refreshed_early(self) -> bool:
@@ -208,11 +209,11 @@ class Deferred:
         )
 
     @contextmanager
-    def _prepared(self, loop: Loop) -> Iterator[Prepared]:
+    def _prepared(self, loop: Loop, estimate: Quote | None = None) -> Iterator[Prepared]:
         attachment = self._attachment
         loop = replace(loop, options=options_of_next_job(attachment))
         with self._untrapped(), self._edits.undone(), ExitStack() as stack:
-            ready = self._with_context_if_needed(lambda: stack.enter_context(prepared(loop)))
+            ready = self._with_context_if_needed(lambda: stack.enter_context(prepared(loop, estimate)))
             self._history.note_quote(ready.quote)
             attachment.options = {
                 **attachment.options,
@@ -265,7 +266,7 @@ class Deferred:
             loop = replace(loop, resume=None)
         if earlier.interrupted is not None:
             loop = replace(loop, resume=earlier.interrupted, compare=False)
-        return self._submit(replace(loop, seed=self._seed), entries, stretch)
+        return self._submit(replace(loop, seed=self._seed), entries, len(batches), stretch)
 
     def _replay(self, loop: Loop, entries: Sequence[Entry], outcome: Outcome) -> list[Tensors]:
         """Takes the results of another process's job. The steps are traced, because they note their results' form."""
@@ -283,10 +284,13 @@ class Deferred:
         self._history.note_replaced(replaced)
         return results
 
-    def _submit(self, loop: Loop, entries: Sequence[Entry], stretch: Stretch) -> list[Tensors]:
+    def _submit(self, loop: Loop, entries: Sequence[Entry], evaluated: int, stretch: Stretch) -> list[Tensors]:
         history = self._history
         history.free_quota()
-        with self._prepared(loop) as ready:
+        counts = len(entries), evaluated
+        with self._prepared(loop, self._estimator.estimate(counts)) as ready:
+            if not ready.preparation.lines:  # The quote for an interrupted stretch covers only its remainder.
+                self._estimator.note(counts, ready.quote)
             run = start_prepared(ready, Run(""), history.labels(stretch))
             history.note_job(stretch, run.id)
             replaced = self._advance(run, entries)

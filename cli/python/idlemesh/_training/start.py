@@ -10,7 +10,7 @@ import torch
 
 from .._base.errors import NotFound, warn
 from .._capture.objects import Finder
-from .._client.jobs import Job, JobStatus, jobs
+from .._client.jobs import Job, JobStatus, Quote, jobs
 from .._client.parts import RESUMES_LABEL, has_finished, is_paused, part_of
 from . import origins
 from .checkpoint import Checkpoint, count_lines
@@ -39,11 +39,11 @@ def start(loop: Loop, run: Run) -> Run:
 
 
 @contextmanager
-def prepared(loop: Loop) -> Iterator[Prepared]:
+def prepared(loop: Loop, estimate: Quote | None = None) -> Iterator[Prepared]:
     """Traces and quotes a loop, and leaves the user's objects as they were. The files last as long as the context."""
     limits = check_options(loop)
     preparation, _ = _begin(loop)
-    with written(preparation, limits) as ready:
+    with written(preparation, limits, estimate) as ready:
         yield ready
 
 
