@@ -1,12 +1,18 @@
 """A trainer's later jobs repeat less work than its first, and still follow every change."""
 
+import os
 from unittest import mock
 
 import idlemesh
 import pytest
+import torch
+import transformers as T
+from idlemesh._compile import replay
+from idlemesh._dynamic_shapes.resizing import CachedPoints
 from idlemesh._frameworks.budget import Estimator
 from idlemesh._training import submission
-from trainer_tasks import classifier
+from trainer_tasks import arguments, classifier
+from trainers import train_both
 
 
 def test_later_job_is_metered_only_near_a_limit(tmp_path):
@@ -30,3 +36,61 @@ def test_estimate_follows_the_phase_that_has_grown_most():
     estimator.note((10, 2), idlemesh.Quote(1, (1, 1), 5, 1))
     assert estimator.estimate((5, 6)).gpu_seconds == pytest.approx(15)
     assert estimator.estimate((10, 0)) is None
+
+
+FIRST_LENGTHS, LATER_LENGTHS = [20, 4, 9, 12, 7, 15], [11, 6, 20, 13, 8, 17]
+
+
+class Regression(torch.nn.Module):
+    def __init__(self):
+        super().__init__()
+        self.layer, self.activation = torch.nn.Linear(3, 256), torch.nn.Tanh()
+
+    def forward(self, x, labels):
+        factor = float(os.environ["FACTOR"])
+        return {"loss": (self.activation(self.layer(x)) * factor - labels).square().mean()}
+
+
+class InOrder(T.Trainer):
+    def get_train_dataloader(self):
+        return torch.utils.data.DataLoader(self.train_dataset)
+
+
+def two_jobs(directory, between):
+    class Between(T.TrainerCallback):
+        def on_evaluate(self, *_, **__):
+            if trainer.state.global_step == len(FIRST_LENGTHS):
+                between(trainer)
+
+    os.environ["FACTOR"] = "2"
+    rows = [{"x": torch.randn(n, 3), "labels": torch.randn(1)} for n in FIRST_LENGTHS + LATER_LENGTHS]
+    options = arguments(directory, num_train_epochs=1, eval_strategy="steps", eval_steps=len(FIRST_LENGTHS))
+    trainer = InOrder(Regression(), options, train_dataset=rows, eval_dataset=rows[:1], callbacks=[Between])
+    return trainer
+
+
+@pytest.mark.usefixtures("unquoted", "empty_cache")
+@mock.patch.dict(os.environ)
+def test_later_job_lowers_nothing_for_new_lengths_and_gives_the_same_bits(tmp_path):
+    with mock.patch.object(replay, "_lower_anew", side_effect=replay._lower_anew) as lower:
+        got, _, _ = train_both(two_jobs, tmp_path, lambda _: lower.reset_mock())
+        assert not lower.called
+        with mock.patch.object(CachedPoints, "of", lambda *_: []):
+            want, _, _ = train_both(two_jobs, tmp_path, lambda _: lower.reset_mock())
+        assert lower.called
+    torch.testing.assert_close(got.model.state_dict(), want.model.state_dict(), rtol=0, atol=0)
+
+
+CHANGES = {
+    "layer": lambda trainer: setattr(trainer.model, "activation", torch.nn.Sigmoid()),
+    "frozen": lambda trainer: trainer.model.layer.bias.requires_grad_(False),
+    "optimizer": lambda trainer: trainer.optimizer.param_groups[0].update(weight_decay=5.0),
+    "environment": lambda _: os.environ.update(FACTOR="3"),
+}
+
+
+@pytest.mark.usefixtures("unquoted")
+@pytest.mark.parametrize("change", CHANGES)
+@mock.patch.dict(os.environ)
+def test_later_job_follows_a_change_between_jobs(change, tmp_path):
+    train_both(two_jobs, tmp_path, CHANGES[change])

@@ -19,6 +19,7 @@ from .._base.tree import flatten
 from .._capture.objects import Finder, name_of
 from .._capture.snapshot import RandomState, Snapshot
 from .._client.jobs import MICROCREDITS, Job, Quote
+from .._dynamic_shapes.resizing import CachedPoints
 from .._training.epochs import Loop
 from .._training.preparation import Preparation
 from .._training.run import Run
@@ -73,6 +74,7 @@ class Deferred:
         self._traps: ExitStack | None = None
         self._delivery = Delivery(attachment)
         self._estimator = Estimator()
+        self._cached_points = CachedPoints()
 
     @property
     def has_refreshed_early(self) -> bool:
@@ -206,6 +208,7 @@ class Deferred:
             resume=self._last,
             precision=attachment.precision,
             is_deferred=True,
+            cached_points=self._cached_points,
         )
 
     @contextmanager

@@ -16,6 +16,7 @@ from .._capture.function import Batch, Function
 from .._capture.objects import Path
 from .._capture.snapshot import Leaf
 from .._capture.state import State
+from .._dynamic_shapes.resizing import CachedPoints
 from .._format.contract import EVERY_RANK
 from .._format.precision import Precision
 from .checkpoint import POSITION, Header, Position
@@ -63,6 +64,8 @@ class Loop:
     """The number of batches that each device takes before an update."""
     is_deferred: bool = False
     """Whether the steps are a stretch of a framework's loop. Its validation then returns no means, but only tensors."""
+    cached_points: CachedPoints | None = None
+    """Is shared by the stretches of a framework's loop."""
 
     @property
     def divides_step(self) -> bool:
@@ -107,7 +110,13 @@ class Schedule:
     def __init__(self, loop: Loop, state: State, header: Header) -> None:
         reuses, divides = not loop.trace_every_step, loop.divides_step
         self.steps = Steps(
-            state, loop.length, compares=loop.compare, reuses=reuses, is_train=loop.is_train, divides=divides
+            state,
+            loop.length,
+            compares=loop.compare,
+            reuses=reuses,
+            is_train=loop.is_train,
+            divides=divides,
+            lowers_early=not loop.is_deferred,  # Its loader has run already, so an early refusal would save little.
         )
         self._take_step = Groups(self.steps, self._step).take if divides else self.steps.take
         self.seed = header.seed or 0
