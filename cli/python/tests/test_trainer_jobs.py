@@ -94,3 +94,14 @@ CHANGES = {
 @mock.patch.dict(os.environ)
 def test_later_job_follows_a_change_between_jobs(change, tmp_path):
     train_both(two_jobs, tmp_path, CHANGES[change])
+
+
+@pytest.mark.usefixtures("unquoted")
+def test_stand_ins_for_large_moments_do_not_reach_a_later_job(tmp_path):
+    def build(directory):
+        trainer = classifier(directory, max_steps=4, eval_strategy="steps", eval_steps=2)
+        trainer.model.resize_token_embeddings(20_000, mean_resizing=False)
+        return trainer
+
+    got, want, _ = train_both(build, tmp_path)
+    torch.testing.assert_close(*(x.optimizer.state_dict()["state"] for x in (got, want)), rtol=1e-3, atol=1e-6)

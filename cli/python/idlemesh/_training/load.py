@@ -56,6 +56,15 @@ def _is_finite(tensor: torch.Tensor) -> bool:
     return bool(tensor.detach().sum().isfinite() or tensor.isfinite().all())
 
 
+def _copy(elements: torch.Tensor, device: torch.device, dtype: torch.dtype) -> torch.Tensor:
+    """Copies a variable. A stand-in is one expanded zero, and NumPy's zeros take no memory until they are written."""
+    is_stand_in = elements.numel() > 1 and elements.untyped_storage().nbytes() == elements.element_size()
+    if not is_stand_in or device.type != "cpu" or any(elements.untyped_storage().tolist()):
+        return elements.to(device, dtype, copy=True)
+    zeros = np.zeros(elements.numel() * dtype.itemsize, np.uint8)
+    return torch.from_numpy(zeros).view(dtype).view(elements.shape).detach()
+
+
 def _check_form(roots: Mapping[str, Any], checkpoint: Checkpoint) -> None:
     """Refuses objects that are passed in another form than the run's, because none of them would be loaded."""
     if not roots:  # Run(id) asks only for the metrics.
@@ -200,7 +209,7 @@ class Loader:
         source = Source(name, row)
         if source not in self.tensors:  # Tensors that are one object on the mesh stay so.
             elements = source.select(self._elements_of(name))
-            self.tensors[source] = elements.to(device or self._device, _TYPES[dtype], copy=True)
+            self.tensors[source] = _copy(elements, device or self._device, _TYPES[dtype])
         return self.tensors[source]
 
     def _container(self, path: Path, node: _Node, old: Any) -> Any:
