@@ -37,10 +37,11 @@ def adamw_step(
 ) -> tuple[torch.Tensor, torch.Tensor]:
     """Returns the new parameter and both new moments. in_place allows the runner to overwrite the old ones."""
     rate, beta1, beta2, epsilon, decay, correction1, correction2 = row[:7].tolist()
-    first = beta1 * state[0] + (1 - beta1) * gradient
-    second = beta2 * state[1] + (1 - beta2) * gradient * gradient
-    step = first / correction1 / ((second / correction2).sqrt() + epsilon)
-    return parameter * (1 - rate * decay) - rate * step, torch.stack([first, second])
+    moments = state.clone()  # The rest works in place, since allocating large tensors takes longer than the arithmetic.
+    first = moments[0].mul_(beta1).add_(gradient, alpha=1 - beta1)
+    second = moments[1].mul_(beta2).addcmul_(gradient, gradient, value=1 - beta2)
+    denominator = (second / correction2).sqrt_().add_(epsilon)
+    return (parameter * (1 - rate * decay)).addcdiv_(first, denominator, value=-rate / correction1), moments
 
 
 def _step_shapes(parameter: Any, gradient: Any, row: Any, state: Any, in_place: bool) -> tuple[Any, Any]:

@@ -339,7 +339,7 @@ def _distance(a: torch.Tensor | None, b: torch.Tensor | None) -> float:
     if a is None or b is None or b.dim() and a.numel() != b.numel():
         return math.inf
     a, b = a.reshape(-1).float(), b.reshape(-1).float()
-    difference = a - b
+    difference = a if b.numel() == 1 and not b.any() else a - b  # A plain norm needs no copy.
     norm = float(torch.linalg.vector_norm(difference))
     if not _LEAST_FLOAT32_NORM < norm < math.inf:  # The general way takes several passes over a model's state.
         norm = float(torch.linalg.vector_norm(torch.where(a.isfinite(), difference, 0), dtype=torch.float64))
