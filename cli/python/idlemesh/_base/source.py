@@ -96,12 +96,13 @@ def callers(frame: FrameType | None) -> Iterator[FrameType]:
 def located(stack: Iterable[FrameType]) -> Location:
     """Is like here for any frames, the innermost first."""
     library: Location = ()
+    user = _Author.USER  # This loop runs for every recorded call, and looking up an enum's member is slow.
     for frame in stack:
         file = frame.f_code.co_filename
         author = _author(file)
-        if author is _Author.USER:
+        if author is user:
             return ((file, frame.f_lineno), *library)
-        if author is _Author.LIBRARY and not library:
+        if not library and author is _Author.LIBRARY:
             library = ((file, frame.f_lineno),)
     return library
 

@@ -14,6 +14,7 @@ from typing import Any
 
 import numpy as np
 
+from .._base.collector import collecting_rarely
 from .._base.errors import Unsupported
 from .._base.versions import check_torch
 from .._format.precision import INT8_ADVICE
@@ -64,7 +65,8 @@ class Patches:
         execute = spec.loader.exec_module
 
         def execute_and_patch(module: Any) -> None:
-            execute(module)
+            with collecting_rarely():  # These imports create a million objects and little garbage.
+                execute(module)
             self._patches[name](module)
 
         vars(spec.loader)["exec_module"] = execute_and_patch
