@@ -135,7 +135,7 @@ func (b *Batches) execute(
 	switch {
 	case err == nil:
 		return batch.Answer{Status: 200, Body: w.Bytes(), Ignored: w.ignored(), Usage: b.usageOf(w.Bytes())}, nil
-	case wire.Is(err, wire.NoMatch):
+	case wire.Is(err, wire.NoMatch) && !errors.Is(err, replica.ErrEmptyMesh): // Providers may return within the day.
 		return batch.Answer{}, fmt.Errorf("%w; %w", err, batch.ErrUnrunnable)
 	case errors.Is(err, replica.ErrNoNode), errors.Is(err, replica.ErrFull), wire.Is(err, wire.Funds),
 		wire.Is(err, wire.Unavailable):

@@ -178,9 +178,11 @@ func TestListingFilesContinuesAfterADeletedOne(t *testing.T) {
 
 func TestBatchWaitsOnlyIfSomeNodeCouldRunTheModel(t *testing.T) {
 	entries := []catalogue.Entry{{Name: "m", Facts: preflight.Facts{Batch: 1, Context: 200}}}
-	for want, cause := range map[error]error{
-		batch.ErrNoCapacity: replica.ErrNoNode,
-		batch.ErrUnrunnable: errors.Join(replica.ErrNoNode, wire.Refuse(wire.NoMatch, "too large")),
+	noMatch := errors.Join(replica.ErrNoNode, wire.Refuse(wire.NoMatch, "too large"))
+	for cause, want := range map[error]error{
+		replica.ErrNoNode: batch.ErrNoCapacity,
+		noMatch:           batch.ErrUnrunnable,
+		errors.Join(noMatch, replica.ErrEmptyMesh): batch.ErrNoCapacity,
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			log := slog.New(slog.DiscardHandler)

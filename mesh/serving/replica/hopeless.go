@@ -12,6 +12,9 @@ import (
 	"idlemesh/mesh/wire"
 )
 
+// ErrEmptyMesh is part of an ErrNoNode if no provider is online, so that nothing is known about the mesh's devices.
+var ErrEmptyMesh = errors.New("no node is offering its device")
+
 // A hopelessError is an ErrNoNode that waiting would not cure. It has the code wire.NoMatch.
 type hopelessError struct{ cause error }
 

@@ -200,7 +200,7 @@ func (m Mesh) place(
 	offers = slices.DeleteFunc(offers, func(o wire.NodeOffer) bool { return slices.Contains(avoid, o.Node) })
 	switch {
 	case len(offers) == 0 && len(avoid) == 0:
-		err = fmt.Errorf("%w: no node is offering its device", ErrNoNode)
+		err = fmt.Errorf("%w: %w", ErrNoNode, ErrEmptyMesh)
 	case len(offers) == 0:
 		err = fmt.Errorf("%w: every node already has a replica or has just failed to start one", ErrNoNode)
 	case offers[0].Device.VRAM < r.Needs.VRAM:
