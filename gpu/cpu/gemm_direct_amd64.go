@@ -95,9 +95,12 @@ func (o *call) directTask(p *matmul, s *scratch, sums matrix, r0, r1, c0, c1 int
 			if p.isRowMajor() {
 				b.predictNext(&o.upcoming, c1-c0 == p.n && p.prepacked)
 			}
-			if p.prepacked {
+			switch {
+			case p.prepacked:
 				b.packed = p.b.v[k0*p.b.rowStride+j*b.steps:]
-			} else {
+			case o.avx512 && p.image == nil:
+				packWideColumns(s.b, p.b, k0, b.steps, b.c0, b.c1)
+			default:
 				p.packB(s.b, s, k0, b.steps, b.c0, b.c1)
 			}
 			b.run(o.avx512)

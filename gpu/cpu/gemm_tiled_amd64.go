@@ -120,12 +120,13 @@ func (o *call) packTiledBlock(b *tiledBlock, i int) {
 			b.flags |= addColumnBias
 		}
 	}
+	// The last tile is padded with zeros, because subnormal leftovers are slow.
+	clear(b.packed[b.n/nr*nr*b.k : ceilDiv(b.n, tileColumns)*tileColumns*b.k])
 	packWideColumns(b.packed, p.b, k0, b.k, c0, c1)
 }
 
-// packWideColumns is packColumns for AVX-512. It pads the last tile with zeros, because subnormal leftovers are slow.
+// packWideColumns is packColumns for AVX-512. It prefetches the next panel of a column-major B.
 func packWideColumns(to []float32, b matrix, k0, steps, c0, c1 int) {
-	clear(to[(c1-c0)/nr*nr*steps : ceilDiv(c1-c0, tileColumns)*tileColumns*steps])
 	for ; b.colStride != 1 && steps%nr == 0 && c0+nr <= c1; c0 += nr {
 		transposeRows16(steps, &b.v[k0+c0*b.colStride], b.colStride, &to[0], nr, nr*b.colStride)
 		to = to[nr*steps:]
