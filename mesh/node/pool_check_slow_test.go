@@ -65,6 +65,28 @@ func TestMessagesOfALostRankAreChecked(t *testing.T) {
 	}
 }
 
+// Slow: It runs pools and recomputes their ranks.
+func TestMessagesOfARankThatClaimsNoWorkAreChecked(t *testing.T) {
+	for want, change := range map[record.CheckResult]byte{record.CheckPassed: 0, record.CheckTainted: 1} {
+		forger := meshtest.Forger{
+			Respond: func(b []byte) []byte {
+				if len(b) > 1<<10 {
+					b[len(b)-1] ^= change
+				}
+				return b
+			},
+			Result: func(r *sandbox.Result) { *r = sandbox.Result{End: sandbox.Trapped} },
+		}
+		t.Run(want.String(), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				if v := checkPool(t, forger, func(*meshtest.Mesh) {}); v[0].Result != 0 || v[1].Result != want {
+					t.Errorf("the verdicts are %+v", v)
+				}
+			})
+		})
+	}
+}
+
 // testLostRank has a rank add a change to its gradients, and end without a receipt.
 func testLostRank(t *testing.T, change byte, want record.CheckResult) {
 	var isLost atomic.Bool

@@ -33,8 +33,8 @@ func (v *Service) checkLostRanks(ctx context.Context, c *checkCase, own check.Ve
 	return own
 }
 
-// lostLeases returns the shards of a job's leases that have ended without finishing their tasks. It fails while a
-// lease is running, because that may yet be lost.
+// lostLeases returns the shards of a job's leases whose messages no check of their own covers: those that have not
+// finished their tasks, and those that claim no work. It fails while a lease is running, because that may yet be lost.
 func (v *Service) lostLeases(ctx context.Context, job record.Ref) (map[record.Ref]uint32, error) {
 	lost, running := map[record.Ref]uint32{}, 0
 	for e, err := range v.env.Ledger.Query(ctx, wire.QueryRequest{Job: job}) {
@@ -44,7 +44,7 @@ func (v *Service) lostLeases(ctx context.Context, job record.Ref) (map[record.Re
 		case e.Lease != nil:
 			lost[e.Lease.Ref()] = e.Lease.Value.Shard
 			running++
-		case e.Settle != nil && e.Settle.Receipt.Value.End.Paid():
+		case e.Settle != nil && e.Settle.Receipt.Value.End.Paid() && !claimsNoWork(e.Settle.Receipt.Value):
 			delete(lost, e.Settle.Receipt.Value.Lease)
 			running--
 		case e.Settle != nil || e.Cut != nil:

@@ -46,8 +46,8 @@ func (v *Service) Draw(ctx context.Context, t Task, m record.Manifest, inDoubt b
 	case mode == record.Unchecked || !r.End.Paid() && (!r.Interim() || t.Paid == 0):
 		return false, nil
 	case mode == record.CheckAll:
-	// A node that checked itself would prove nothing, and a task that never ran has nothing to check.
-	case provider == v.env.ID || v.runner == nil || r.End != record.Exited && r.Usage.Billable() == 0:
+	// A node that checked itself would prove nothing.
+	case provider == v.env.ID || v.runner == nil || claimsNoWork(r):
 		return false, nil
 	case v.env.Level() >= record.LevelDelivery && (inDoubt || v.isAlwaysDrawn(t, m)):
 	default:
@@ -63,6 +63,9 @@ func (v *Service) Draw(ctx context.Context, t Task, m record.Manifest, inDoubt b
 	}
 	return true, nil
 }
+
+// claimsNoWork reports whether a receipt says that its task never ran, so that it has nothing to check.
+func claimsNoWork(r record.Receipt) bool { return r.End != record.Exited && r.Usage.Billable() == 0 }
 
 // isAlwaysDrawn reports whether a task cannot be left to the sample. Outputs that are not here yet must not be paid,
 // and the result of a pool's rank holds the work of all the others.
@@ -98,7 +101,7 @@ func (v *Service) Settled(t Task, body record.Body) {
 	if t.Job.Value.Check == record.Unchecked && t.Paid > 0 {
 		v.countUnchecked(check.OptedOut)
 	}
-	if r.Usage.Billable() == 0 && r.End != record.Exited {
+	if claimsNoWork(r) {
 		v.Unbilled(t)
 	}
 	if v.auditor == (record.PublicKey{}) || t.Job.Value.Audit == record.AuditNone ||
