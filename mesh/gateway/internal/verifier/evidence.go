@@ -47,6 +47,12 @@ func (v *Service) collect(ctx context.Context, c *checkCase) error {
 	if c.errCollect == nil {
 		c.errCollect = v.deliver(ctx, c, drawn)
 	}
+	// Without its origin, an honest provider starts from the beginning, and misses its commitments if an earlier lease
+	// was wrong. The task is therefore checked whole.
+	if errors.Is(c.errCollect, errWrongState) && c.resumed && !v.holdsOrigin(c) {
+		drawn = nil
+		c.errCollect = v.deliver(ctx, c, drawn)
+	}
 	v.providers.SetOwing(c.entry.Provider, c.entry.Lease, errors.Is(c.errCollect, errUndelivered))
 	if c.errCollect == nil {
 		c.parts = v.heldParts(c, drawn)
@@ -144,8 +150,8 @@ func (v *Service) requestState(ctx context.Context, c *checkCase, at trace.Commi
 		}
 	}
 	task.Reproduce = &wire.Reproduction{Step: at.Step, Snapshots: c.division.snapshotsBefore(at)}
-	if origin := c.division.origin; v.data.Has([]record.Blob{origin}) {
-		task.Resume = origin // A run from the beginning would miss the commitments if an earlier lease was wrong.
+	if v.holdsOrigin(c) {
+		task.Resume = c.division.origin
 	}
 	got, err := v.recomputeOn(ctx, c, task, bid.Key, bid.Value.Devices(), trace.Probe{})
 	switch state := got.State; {
@@ -156,6 +162,12 @@ func (v *Service) requestState(ctx context.Context, c *checkCase, at trace.Commi
 	}
 	c.offered[at.Step] = got.State
 	return got.State, v.data.FetchEvidence(ctx, c.Job, bid.By(), got.State)
+}
+
+// holdsOrigin reports whether the gateway has the snapshot from which a lease has resumed. A standby has none.
+func (v *Service) holdsOrigin(c *checkCase) bool {
+	origin := c.division.origin
+	return origin.Size > 0 && v.data.Has([]record.Blob{origin})
 }
 
 // heldState returns the state from which an interval runs, and whether the gateway has it.
