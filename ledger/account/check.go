@@ -202,14 +202,19 @@ func (f *Effects) chargeTenant(t entryContext, c record.Check, l Lease, job Job)
 	if hired {
 		f.Parties = append(f.Parties, Party{ID: c.Checker})
 	}
+	level, err := levelOf(t)
+	// Closing a job refunds its escrow, but a cancellation must not leave a hired checker unpaid.
+	owesFromBalance := c.Order != nil || all && hired && level >= record.LevelDelivery
 	switch {
+	case err != nil:
+		return 0, err
 	case all && c.Result.Accepts() && !job.Closed():
 		to, errPayee := checkerAccount(t, c)
 		paid, err := f.take(t, l.Paid, to, ID{Escrow, l.Job})
 		job.Paid += paid[0]
 		f.JobAfter = &job
 		return 0, cmp.Or(errPayee, err)
-	case c.Order != nil && c.Result.Accepts():
+	case owesFromBalance && c.Result.Accepts():
 		to, errPayee := checkerAccount(t, c)
 		tenant, errTenant := AccountOf(t, job.Tenant)
 		price := l.Paid

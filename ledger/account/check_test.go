@@ -199,6 +199,20 @@ func TestFeesDoNotPayTheCheckerOfAVerifiedJob(t *testing.T) {
 	c.want(t, funds{770, 80, 0, 0, 98, 50, 2, 0})
 }
 
+func TestTenantPaysTheHiredCheckerOfAClosedJob(t *testing.T) {
+	for level, want := range map[record.Level]record.Amount{record.LevelEvidence: 0, record.LevelDelivery: 20} {
+		c := newSettledJobAt(t, level, record.CheckAll, true)
+		closing := record.Entry{Kind: record.TypeClose, Close: &record.Close{Job: c.job, Why: record.ByTenant}}
+		hired := func(x *record.Check) { x.Checker = pub(stranger).ID() }
+		runSteps(t, c.memState,
+			step{"close", now, gateway, closing, nil}, step{"check", now, gateway, c.check(record.CheckPassed, hired), nil})
+		earned, left := c.free(account.Provider, pub(stranger).ID()), c.free(account.Tenant, pub(tenant).ID())
+		if earned != want || left != 830-want {
+			t.Errorf("at level %d, the checker has earned %d, and the tenant has %d", level, earned, left)
+		}
+	}
+}
+
 func TestFailedChallengeDoesNotCancelARefund(t *testing.T) {
 	c := newCheckedJob(t, record.CheckSample)
 	runSteps(t, c.memState,
