@@ -57,6 +57,10 @@ func (p *Provider) windowsLocked(d *device, now record.Millis) []record.Window {
 		schedule = schedule.ForRunningTasks()
 	}
 	open := schedule.Open(now, now+advertHorizon)
+	if len(open) == 0 { // A job that can wait for days must learn of a device that sells only at weekends.
+		open = schedule.Open(now, now+week)
+		open = open[:min(len(open), 1)]
+	}
 	for _, b := range p.owner.held.bookings {
 		if d == p.devices.bookable() {
 			open = policy.Without(open, b.Value.Window)

@@ -113,6 +113,7 @@ const (
 	advertRetry   = time.Second // retry delay after a failed advert
 	bidTTL        = 2_000       // milliseconds
 	advertHorizon = 24 * 3_600_000
+	week          = 7 * advertHorizon
 )
 
 // New returns a provider in c.Mesh.
