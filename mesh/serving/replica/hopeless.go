@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"time"
 
@@ -41,7 +42,7 @@ func (m Mesh) markHopeless(ctx context.Context, model *catalogue.Entry, offers [
 	}
 	r := m.request(model)
 	r.Expires = 7 * 24 * time.Hour // A node that sells only at night or at weekends is worth waiting for.
-	if m.Splitter != nil && model.Pipeline == nil && memoryForStages(offers) >= model.Memory {
+	if m.Splitter != nil && model.Pipeline == nil && m.couldSplit(ctx, model, offers) {
 		r.Needs.VRAM = 0
 	}
 	if quote, failed := m.Client.Quote(ctx, r); failed != nil || quote.Err == nil {
@@ -50,13 +51,29 @@ func (m Mesh) markHopeless(ctx context.Context, model *catalogue.Entry, offers [
 	return hopelessError{err}
 }
 
-// memoryForStages returns the memory of the devices that could hold a part of a model at some time.
-func memoryForStages(offers []wire.NodeOffer) (total uint64) {
+// couldSplit reports whether a model's stages would fit the devices once these are free. It reads the model's layers
+// only if the memory suffices in all, and assumes that they fit if it cannot.
+func (m Mesh) couldSplit(ctx context.Context, model *catalogue.Entry, offers []wire.NodeOffer) bool {
+	devices, total := devicesForStages(offers)
+	if total < model.Memory {
+		return false
+	}
+	layers, err := model.ByLayers(ctx, m.Client)
+	if err != nil {
+		return true
+	}
+	stages, _ := acrossNodes(layers, devices)
+	return stages != nil
+}
+
+// devicesForStages returns the devices that could hold a part of a model at some time, and their total memory.
+func devicesForStages(offers []wire.NodeOffer) (devices []device, total uint64) {
 	excludes := func(why string) bool { return market.IsLasting(why) && why != market.TooSmall.Explain() }
 	for _, o := range offers {
 		if !slices.ContainsFunc(o.Why, excludes) {
+			devices = append(devices, device{NodeOffer: o, free: o.Device.VRAM, bandwidth: math.Inf(1)})
 			total += o.Device.VRAM
 		}
 	}
-	return total
+	return devices, total
 }

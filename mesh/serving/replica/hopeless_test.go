@@ -6,11 +6,13 @@ import (
 	"fmt"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"idlemesh/gpu/model/protocol"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/market"
 	"idlemesh/mesh/meshtest"
+	"idlemesh/mesh/policy"
 	"idlemesh/mesh/serving/catalogue"
 	"idlemesh/mesh/wire"
 )
@@ -45,14 +47,36 @@ func TestLaunchIsHopelessUnlessWaitingHelps(t *testing.T) {
 	})
 }
 
-func TestBusyDevicesCountForASplit(t *testing.T) {
+func TestSplitNeedsStagesThatFitDevicesWhichMayBecomeFree(t *testing.T) {
 	offer := func(vram uint64, why market.Reason) wire.NodeOffer {
 		return wire.NodeOffer{Device: record.Device{VRAM: vram}, Why: []string{market.TooSmall.Explain(), why.Explain()}}
 	}
-	offers := []wire.NodeOffer{offer(1, market.Busy), offer(2, market.Later), offer(4, market.WrongModel)}
-	if got := memoryForStages(offers); got != 3 {
-		t.Errorf("got %d, want 3", got)
+	for name, c := range map[string]struct {
+		offers []wire.NodeOffer
+		want   bool
+	}{
+		"busy and closed":    {[]wire.NodeOffer{offer(70, market.Busy), offer(70, market.Later)}, true},
+		"another GPU":        {[]wire.NodeOffer{offer(70, market.Busy), offer(70, market.WrongModel)}, false},
+		"only the sum holds": {[]wire.NodeOffer{offer(65, market.Busy), offer(75, market.Busy)}, false},
+	} {
+		devices, _ := devicesForStages(c.offers)
+		if stages, _ := acrossNodes(evenLayers{}, devices); (stages != nil) != c.want {
+			t.Errorf("%s: the stages are %v", name, stages)
+		}
 	}
+}
+
+func TestNodeThatOpensInSomeDaysIsWorthWaitingFor(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var hours policy.Weekly
+		hours.Days[time.Now().UTC().AddDate(0, 0, 4).Weekday()], hours.Until = true, 24*60
+		seller := new(meshtest.Node)
+		seller.Config.Policy.Windows = []policy.Weekly{hours}
+		m, model := simulatedMesh(t, seller)
+		if _, err := m.Launch(t.Context(), model, nil); !errors.Is(err, ErrNoNode) || wire.Is(err, wire.NoMatch) {
+			t.Errorf("got %v, want an error that waiting cures", err)
+		}
+	})
 }
 
 func TestModelThatHasRunIsNotHopeless(t *testing.T) {
