@@ -45,6 +45,9 @@ func (d *Options) Fit(ctx context.Context, cl *client.Client) error {
 	if d.isONNX {
 		d.Warnings, _ = preflight.Ignored(onnxModule, &d.Request)
 	} else if d.Source.isBundled() {
+		if err := preflight.CheckArguments(d.Source.Text, d.Args); err != nil {
+			return term.Usage("meshctl submit "+d.Source.Text+" -- -help", "submit: %s", term.Clean(err.Error()))
+		}
 		d.Warnings, _ = preflight.Ignored(d.Source.Text, &d.Request)
 	}
 	if !d.isONNX {

@@ -1,6 +1,7 @@
 package preflight
 
 import (
+	"errors"
 	"flag"
 	"fmt"
 	"slices"
@@ -9,6 +10,7 @@ import (
 	"idlemesh/gpu/model/gguf"
 	"idlemesh/gpu/model/llm"
 	"idlemesh/gpu/model/onnx/job"
+	"idlemesh/gpu/model/train/finetune"
 	"idlemesh/gpu/model/train/trainer"
 	"idlemesh/mesh/client"
 )
@@ -45,6 +47,21 @@ func Ignored(module string, r *client.Request) (warnings []string, known bool) {
 	}
 	// Examine covers finetune, and a pool of replicas writes the arguments of the others.
 	return nil, slices.Contains([]string{"finetune", "chat", "multichat", "infer"}, module)
+}
+
+// CheckArguments returns the error with which the bundled module of the given name would refuse its arguments. It knows
+// the modules whose inputs take long to upload.
+func CheckArguments(module string, args []string) (err error) {
+	switch module {
+	case "finetune":
+		_, err = finetune.ParseOptions(quietFlags(), args)
+	case "generate":
+		_, err = llm.ParseOptions(quietFlags(), args)
+	}
+	if errors.Is(err, flag.ErrHelp) {
+		return nil
+	}
+	return err
 }
 
 // unusedArguments names the arguments after the first n.

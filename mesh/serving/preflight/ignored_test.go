@@ -109,3 +109,15 @@ func TestOutputsAreReservedForInputsOnTheMesh(t *testing.T) {
 		}
 	}
 }
+
+func TestArgumentsThatAModuleWouldRefuseAreFoundBeforeTheUpload(t *testing.T) {
+	for command, isRefused := range map[string]bool{
+		"finetune -epochs 3": true, "finetune -holdout 5": true, "finetune -steps 3": false, "finetune -help": false,
+		"generate hello": true, "generate -prompt hello": false, "hello -epochs 3": false,
+	} {
+		words := strings.Fields(command)
+		if err := CheckArguments(words[0], words[1:]); (err != nil) != isRefused {
+			t.Errorf("%s: got %v", command, err)
+		}
+	}
+}
