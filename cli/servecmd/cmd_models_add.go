@@ -211,6 +211,9 @@ func (t Commands) describe(
 		e.Files[i].Hub = onHub[f.Hash]
 	}
 	e.Name, e.Licence = cmp.Or(known.Name, e.Name), cmp.Or(known.Licence, e.Licence, licence)
+	if cmp.Or(c.String("name"), e.Name) == known.Name && !c.IsSet("adapter") {
+		e.Source = known.Source // The command run finds a model by it.
+	}
 	return e, err
 }
 

@@ -28,7 +28,8 @@ func inheritFlags(c *cli.Context, cat catalogue.Catalogue, source string) error 
 		return err
 	}
 	values := map[string]any{"context": e.Context, "batch": e.Batch, "kv-type": e.Engine.KV, "public": e.Public}
-	if !c.IsSet("context") || e.Cache > max(2*e.Context, c.Int("context"), catalogue.BaseContext) {
+	usual := max(catalogue.DefaultCache(e.Context), catalogue.BaseContext)
+	if !c.IsSet("context") || e.Cache > max(usual, c.Int("context")) {
 		values["cache"] = e.Cache // A cache of a default size follows the context.
 	}
 	if !c.IsSet("draft") && !c.IsSet("no-speculation") {
