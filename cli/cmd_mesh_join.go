@@ -98,7 +98,7 @@ func (t commands) meshJoin(c *cli.Context, args []string) error {
 			return err
 		}
 		name := localnode.Names(ctx, cl, cl.ID())[cl.ID()]
-		fmt.Fprintf(t.Out, "account: %s\ncredits: %s\n", term.Named(cl.ID().Short(), name), humanize.Credits(b.Free))
+		fmt.Fprintf(t.Out, "account: %s\ncredits: %s\n", term.Named(b.Account.Short(), name), humanize.Credits(b.Free))
 		members.WarnIfLikeID(t.Terminal, name)
 		if err := cl.CheckAdmitted(ctx, cl.ID()); err != nil {
 			next = "this mesh admits only invited members; ask its operator for an invitation"

@@ -147,6 +147,10 @@ func (t Commands) ledgerQuery(c *cli.Context) error {
 			}
 		}
 		t.noteType(c, q.Kind)
+		if q.Follow && ledgerview.AsksForAttestationsOfLeases(q) {
+			return term.Usage("leave out --follow, or follow a provider with --node",
+				"ledger query: a job's attestations precede its leases, so they cannot be followed")
+		}
 		if q.Follow {
 			return t.printRows(ctx, c, src, src.Query(ctx, q), true)
 		}

@@ -14,7 +14,7 @@ import (
 // Matches is like Pages for a query that a person has written. The attestations of a job or a lease are those under
 // which its providers won it, although these entries name no job.
 func Matches(ctx context.Context, src Source, q wire.QueryRequest) iter.Seq2[wire.Row, error] {
-	if q.Kind != record.TypeAttest || q.Job == (record.Ref{}) && q.Lease == (record.Ref{}) {
+	if !AsksForAttestationsOfLeases(q) {
 		return Pages(ctx, src, q)
 	}
 	return func(yield func(wire.Row, error) bool) {
@@ -34,6 +34,12 @@ func Matches(ctx context.Context, src Source, q wire.QueryRequest) iter.Seq2[wir
 			}
 		}
 	}
+}
+
+// AsksForAttestationsOfLeases reports whether a query is one that Matches must answer, because an attestation names
+// neither a job nor a lease.
+func AsksForAttestationsOfLeases(q wire.QueryRequest) bool {
+	return q.Kind == record.TypeAttest && (q.Job != record.Ref{} || q.Lease != record.Ref{})
 }
 
 // attestationsOfLeases returns the hash of the provider's last attestation before each lease, once and in q's order.
