@@ -148,11 +148,16 @@ def test_cross_entropy():
 
 
 @pytest.mark.usefixtures("unquoted")
-def test_batch_without_targets_changes_nothing():
+@pytest.mark.parametrize("reduction", ["mean", "sum"])
+def test_batch_without_targets_changes_nothing(reduction):
+    def loss(model, batch):
+        count = (batch[1] >= 0).sum() if reduction == "sum" else 1  # A Trainer divides by the number of targets.
+        return F.cross_entropy(model(batch[0]), batch[1], reduction=reduction) / count
+
     model = nn.Linear(4, CLASSES)
     before, batch = copy.deepcopy(model), (torch.randn(3, 4), torch.full((3,), -100))
     sgd = torch.optim.SGD(model.parameters(), 1)
-    idlemesh.train(model, lambda model, batch: F.cross_entropy(model(batch[0]), batch[1]), sgd, [batch]).wait()
+    idlemesh.train(model, loss, sgd, [batch]).wait()
     assert torch.equal(model.weight, before.weight)
 
 

@@ -35,18 +35,21 @@ class _CrossEntropy(torch.autograd.Function):
     @staticmethod
     def forward(ctx: Any, logits: Tensor, target: Tensor, ignored: int, averages: bool) -> Any:
         loss, gradient = CROSS_ENTROPY(logits, target, ignored)
-        count = (target != ignored).sum() if averages else None
+        count = (target != ignored).sum()
         ctx.save_for_backward(logits, target, gradient, count)
-        ctx.ignored = ignored
-        return (loss if count is None else loss / count).to(logits.dtype)
+        ctx.ignored, ctx.averages = ignored, averages
+        return (loss / count if averages else loss).to(logits.dtype)
 
     @staticmethod
     def backward(ctx: Any, factor: Tensor) -> Any:
         logits, target, gradient, count = ctx.saved_tensors
         if torch.is_grad_enabled():  # With create_graph, the gradient must be differentiable itself.
             gradient = _gradient(logits, target, ctx.ignored)
-        if count is not None:  # Without any target, the loss is NaN but the gradient is zero.
+        # Without any target the gradient is zero, even if the mean or the caller divides the loss by their count.
+        if ctx.averages:
             factor = _precise(factor) / count.clamp(min=1)
+        else:
+            factor = torch.where(count > 0, factor, 0)
         return gradient * factor, None, None, None
 
 
