@@ -8,6 +8,7 @@ import pytest
 import tokenizers
 import torch
 import transformers as T
+from idlemesh._inference.tasks.batching import Batcher
 from nested import assert_same
 from PIL import Image
 
@@ -56,6 +57,13 @@ def case(*values):
 def test_text_pipeline(task, name, arguments):
     pipe = pipeline(task, name)
     check(pipe, pipe, TEXTS, **arguments)
+
+
+def test_probe_of_the_padding_leaves_a_model_that_adapts_to_it_unchanged():
+    model = pipeline("feature-extraction", "BigBirdModel", block_size=2, num_random_blocks=2).model
+    ids, layers = torch.ones(1, 64, dtype=torch.long), list(model.modules())
+    batcher = Batcher(model, tokenizer(), 4, {"input_ids": ids, "attention_mask": ids})
+    assert model.attention_type == "block_sparse" and list(model.modules()) == layers and not batcher._pads
 
 
 @long

@@ -9,6 +9,7 @@ import torch
 import torch.nn.functional as F
 
 from ..._base.tree import flatten
+from ..._capture.state import State
 from .libraries import POSITIONS, Call
 
 _BY_TOKEN = ("input_ids", "attention_mask", "token_type_ids")
@@ -55,13 +56,18 @@ class Batcher:
         if self._pads:
             call |= {name: x[:, :length] for name, x in _tensors(call).items() if name in _BY_TOKEN}
             call |= {POSITIONS: call[POSITIONS] * 0} if POSITIONS in call else {}
+        backup, layers = State({"": self._module}).backup(), list(self._module.modules())
         try:
             with torch.no_grad():
                 alone = flatten(self._module(**call))[0]
                 batch = self._join([call], 2, length + 3)
                 joined = flatten(self._part(self._module(**batch), batch, call, 0))[0]
+            if layers != list(self._module.modules()):  # BigBird replaces its attention after a short row.
+                return False
         except (ValueError, RuntimeError, IndexError, AssertionError):  # as from a decoder without a pad token
             return False
+        finally:
+            backup.restore()
         has_16_bits = any(x.element_size() == 2 for x in self._module.parameters())
         tolerance = _TOLERANCE_IN_16_BITS if has_16_bits else _TOLERANCE
         pairs = ((a.float(), b.float()) for a, b in zip(alone, joined, strict=True))
