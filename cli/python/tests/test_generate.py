@@ -152,6 +152,7 @@ def test_each_batch_gets_the_weights_of_its_time():
         ("logits_processor", [lambda _, scores: scores]),
         ("stopping_criteria", [T.MaxTimeCriteria(1)]),
         ("inputs_embeds", torch.zeros(3, 6, 32)),
+        ("return_segments", True),
         ("max_new_tokenz", 3),
     ],
 )

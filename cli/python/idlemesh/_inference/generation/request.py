@@ -24,7 +24,7 @@ _REFUSED = (
     *("assistant_model", "streamer", "synced_gpus", "custom_generate", "prefix_allowed_tokens_fn", "adapter_names"),
     *("return_dict_in_generate", "stop_strings", "max_time", "token_healing", "penalty_alpha", "dola_layers"),
     *("constraints", "force_words_ids", "prompt_lookup_num_tokens", "assistant_early_exit", "watermarking_config"),
-    *("return_timestamps", "return_token_timestamps", "monitor_progress"),
+    *("return_timestamps", "return_token_timestamps", "return_segments", "monitor_progress"),
     *("compression_ratio_threshold", "logprob_threshold", "no_speech_threshold"),
     *("inputs_embeds", "encoder_outputs", "pixel_values_videos", "cache_position", *CACHE_NAMES),
 )
