@@ -92,6 +92,26 @@ def test_hooks_never_see_stale_values(tmp_path):
     assert len(usage.jobs) == 5
 
 
+class Unregistered(Plain):
+    def __init__(self):
+        super().__init__()
+        self.scale = torch.ones((), requires_grad=True)
+
+    def training_step(self, batch, batch_idx):
+        return super().training_step(batch, batch_idx) * self.scale
+
+    def on_train_batch_end(self, *_):
+        self.has_gradient = self.net.bias.grad is not None
+
+    def configure_optimizers(self):
+        return torch.optim.SGD([*self.parameters(), self.scale], 0.05)
+
+
+def test_gradients_of_unregistered_tensors_are_cleared_and_a_late_read_gets_a_warning(tmp_path):
+    with pytest.warns(UserWarning, match="read it in the module's on_before_optimizer_step"):
+        run_both(tmp_path, Unregistered, lambda trainer, model: trainer.fit(model, loader(4)), max_epochs=1)
+
+
 class Counting(Plain):
     def __init__(self):
         super().__init__()

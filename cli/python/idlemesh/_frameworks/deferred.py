@@ -57,6 +57,8 @@ class Deferred:
         self.queue: list[Entry] = []
         self.carried: str | None = None
         """The name of a Python value that the steps change, and that is therefore stale until the next refresh."""
+        self.on_gradient: Callable[[], None] | None = None
+        """Is called when the user's code reads a gradient between steps, which have all cleared theirs."""
         self._attachment, self._step, self._seed = attachment, step, seed
         self._roots = {"state": {**objects, "optimizer": optimizer}}
         given = optimizer if isinstance(optimizer, list) else [optimizer]
@@ -346,7 +348,7 @@ class Deferred:
 
     def _set_traps(self) -> None:
         if self._traps is None and (self.queue or self._unloaded):
-            self._traps = trap_reads(self._tensors(), self._optimizers, self.refresh)
+            self._traps = trap_reads(self._tensors(), self._optimizers, self.refresh, self.on_gradient)
 
     @contextmanager
     def _untrapped(self) -> Iterator[None]:

@@ -7,7 +7,7 @@ from typing import Any
 
 import torch
 
-from .._base.tree import checksum
+from .._base.tree import checksum, flatten
 from .callbacks import Edit, apply
 
 Metrics = dict[str, Any]
@@ -48,3 +48,8 @@ class Batches:
         for entry in self.entries:
             apply(entry.edits)
             yield (entry.batch, entry.updates, entry.context) if self.has_context() else (entry.batch, entry.updates)
+
+
+def versions_of(x: Any) -> list[tuple[int, int]]:
+    """Returns a value that changes when one of a batch's tensors is replaced or written to."""
+    return [(id(tensor), tensor._version) for tensor in flatten(x, torch.is_tensor)[0] if not tensor.is_inference()]

@@ -13,6 +13,7 @@ from .._base.tree import flatten
 from .._capture.objects import PRIMITIVES, members, name_of
 from .._capture.snapshot import Snapshot
 from .._client.jobs import Quote
+from .entries import versions_of
 from .lightning_queue import Queue, wrap
 from .lightning_steps import has_own_hook, package_of
 from .outcomes import Tensors
@@ -31,10 +32,6 @@ class _Fetched:
             raise StopIteration
         item, self.done = self.items.popleft()
         return item
-
-
-def _versions(x: Any) -> list[tuple[int, int]]:
-    return [(id(tensor), tensor._version) for tensor in flatten(x, torch.is_tensor)[0] if not tensor.is_inference()]
 
 
 def evaluate(queue: Queue, loop: Any, stage: str, run: Callable[[], Any]) -> Any:
@@ -99,13 +96,13 @@ class _Evaluation:
 
     def _step(self, _: Any, batch: Any, *__: Any) -> Any:
         if self._arguments:
-            versions = [_versions(arguments[0]) for arguments in self._arguments]
+            versions = [versions_of(arguments[0]) for arguments in self._arguments]
             self._results.extend(zip(self._evaluate(), versions, strict=True))
             self._arguments = []
             if any(has_own_hook(self._trainer, f"on_{self._stage}_batch_{end}") for end in ("start", "end")):
                 self._snapshot = Snapshot({("self",): self._trainer.lightning_module})
         results, version = self._results.popleft()
-        changed = "the batch" if version != _versions(batch) else self._changed_attribute()
+        changed = "the batch" if version != versions_of(batch) else self._changed_attribute()
         if changed:
             raise Unsupported(
                 f"a hook changes {changed} between two calls of {self._stage}_step, which run together on the mesh; "

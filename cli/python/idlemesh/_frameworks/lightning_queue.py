@@ -11,6 +11,7 @@ from typing import Any
 
 import torch
 
+from .._base.errors import warn
 from .._base.tree import flatten
 from .._capture.placeholder import refuse
 from .budget import Attachment
@@ -37,6 +38,10 @@ def wrap(undo: ExitStack, owner: Any, name: str, hook: Callable[..., Any]) -> No
 def _log_in(hook: str, log: Callable[..., None], model: Any, /, *args: Any, **kwargs: Any) -> None:
     with replacing(model, _current_fx_name=hook):
         log(model, *args, **kwargs)
+
+
+def _warn_of_gradient() -> None:
+    warn("between batches, a parameter's .grad is None on the mesh; read it in the module's on_before_optimizer_step")
 
 
 class Queue:
@@ -73,6 +78,7 @@ class Queue:
             objects = {"model": self._model}
             with replacing(self.attachment.history, stages=self._stage):
                 self._deferred = Deferred(self.attachment, objects, self._optimizers, self.steps.train, seed, batches)
+            self._deferred.on_gradient = _warn_of_gradient
         return self._deferred
 
     def close(self) -> None:

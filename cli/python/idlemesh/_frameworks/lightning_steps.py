@@ -136,6 +136,7 @@ class Steps:
             outputs["loss"] = self._backward(loss / accumulation, optimizer)
         if updates:
             self._update(optimizer)
+            optimizer.zero_grad()  # It may have tensors that the model has not registered.
             self._model.zero_grad()
         return outputs
 

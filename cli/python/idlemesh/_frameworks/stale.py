@@ -1,6 +1,7 @@
 """Keeps code from reading tensors whose current elements are on the mesh, or have yet to be computed."""
 
 import copy
+import sys
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import ExitStack
 from typing import Any
@@ -8,7 +9,10 @@ from typing import Any
 import torch
 from torch import Tensor
 
+from .._base.source import is_users
+
 _PROPERTIES = ("shape", "dtype", "device", "ndim", "layout", "requires_grad", "grad", "is_leaf", "is_cuda", "is_meta")
+_READ_GRADIENT = vars(torch._C.TensorBase)["grad"].__get__
 # These functions need no elements, and a framework's loop calls them in every step.
 _HARMLESS = {
     *(getattr(Tensor, name).__get__ for name in _PROPERTIES),
@@ -18,13 +22,21 @@ _HARMLESS = {
 
 
 def trap_reads(
-    tensors: Iterable[Tensor], optimizers: Iterable[torch.optim.Optimizer], refresh: Callable[[], None]
+    tensors: Iterable[Tensor],
+    optimizers: Iterable[torch.optim.Optimizer],
+    refresh: Callable[[], None],
+    on_gradient: Callable[[], None] | None,
 ) -> ExitStack:
-    """Calls refresh before any use of the tensors' elements or the optimizers' state, until the result is closed."""
+    """Calls refresh before any use of the tensors' elements or the optimizers' state, until the result is closed.
+
+    It calls on_gradient when the user's own code reads a gradient, which no refresh would bring back.
+    """
 
     def call(cls: type, func: Any, types: Any, args: Sequence[Any] = (), kwargs: Any = None) -> Any:
         if func not in _HARMLESS:
             refresh()
+        elif on_gradient and func == _READ_GRADIENT and is_users(sys._getframe(1).f_code.co_filename):
+            on_gradient()
         with torch._C.DisableTorchFunctionSubclass():
             return func(*args, **kwargs or {})
 
