@@ -2,6 +2,8 @@
 
 import copy
 import json
+import math
+import re
 import subprocess
 import sys
 from pathlib import Path
@@ -12,6 +14,8 @@ import numpy as np
 import pytest
 import torch
 import transformers as T
+from idlemesh._frameworks import launch as launcher
+from idlemesh._frameworks.budget import Attachment
 from idlemesh._training.checkpoint import StateFile
 from idlemesh._training.steps import Steps
 from trainer_tasks import classifier, dpo, sft
@@ -118,6 +122,19 @@ def test_value_that_the_step_changes_is_current_at_each_log(tmp_path):
         train_both(classifier, tmp_path, Meter, logging_steps=4)
 
 
+def test_logs_leave_out_a_nan_and_end_after_a_short_epoch(tmp_path):
+    class Short(T.TrainerCallback):
+        def on_step_end(self, args, state, control, **_):
+            control.should_epoch_stop = state.global_step % 3 == 0
+
+    class Spoiled(T.Trainer):
+        def compute_loss(self, model, inputs, **_):
+            return model(**inputs).loss + (math.nan if self.state.global_step == 3 else 0)
+
+    got, _, _ = train_both(classifier, tmp_path, Spoiled, [Short])
+    assert got.state.global_step == 6 and got.state.log_history[-1]["train_loss"] > 0
+
+
 @pytest.mark.campaign("trainers")
 @pytest.mark.parametrize("build", [sft, dpo])
 def test_steps_of_trl_share_their_traces(build, tmp_path):
@@ -165,7 +182,7 @@ SCRIPT = """
 import sys
 from trainer_tasks import T, classifier, torch
 
-trainer = classifier(sys.argv[2], use_cpu=False, bf16=True, tf32=True)
+trainer = classifier(sys.argv[2], use_cpu=False, bf16=True, tf32=True, eval_on_start=True)
 trainer.model.cuda().save_pretrained(sys.argv[2])
 T.AutoModel.from_pretrained(sys.argv[2], device_map="cuda:0", attn_implementation="flash_attention_2").to("cuda")
 torch.cuda.synchronize()
@@ -186,8 +203,27 @@ def launch(directory, source, *flags):
 def test_dry_run_of_a_script_for_a_local_gpu_stops_after_the_quote(tmp_path):
     result = launch(tmp_path, SCRIPT, "--dry-run", "-o", "json")
     summary = json.loads(result.stdout.splitlines()[-1])
-    assert "10 steps like the first" in result.stderr and summary["quote"]["gpu_seconds"] > 0 and not summary["jobs"]
+    assert re.search("(?s)10 steps like the first.*an evaluation of 2 batches", result.stderr)
+    assert summary["quote"]["gpu_seconds"] > 0 and not summary["jobs"]
 
 
-def test_script_without_a_trainer_is_told_about_loop(tmp_path):
-    assert "use idlemesh.loop" in launch(tmp_path, "").stderr
+OWN_JOB = "import idlemesh; print(idlemesh.submit('hello').wait()['state'])"
+
+
+def test_script_without_a_trainer_is_told_about_loop_and_the_limit_of_its_own_jobs(tmp_path):
+    result = launch(tmp_path, OWN_JOB, "--max-total", "1")
+    assert "use idlemesh.loop" in result.stderr and "pass max_total to this call too" in result.stderr
+
+
+def test_dry_run_submits_no_job_of_the_script(tmp_path):
+    result = launch(tmp_path, OWN_JOB, "--dry-run")
+    assert "the dry run ends here" in result.stderr and not result.stdout
+
+
+@pytest.mark.parametrize("is_abandoned", [False, True])
+def test_script_that_catches_an_interrupt_keeps_its_jobs(is_abandoned, tmp_path, capsys):
+    attachment = Attachment({}, jobs=["job"], history=mock.Mock(branch="cut" if is_abandoned else ""))
+    (tmp_path / "train.py").touch()
+    launcher._run(str(tmp_path / "train.py"), attachment)
+    assert ("the paid steps are kept" in capsys.readouterr().err) == is_abandoned
+    assert attachment.history.finish.called != is_abandoned

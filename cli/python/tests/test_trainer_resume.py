@@ -63,6 +63,12 @@ def test_interrupted_run_continues_unless_its_arguments_differ(tmp_path):
     assert sum(steps_of(second)) == 10
 
 
+def test_earlier_evaluation_that_lacks_the_predictions_is_refused(tmp_path):
+    _, first = trained(tmp_path, max_steps=1, prediction_loss_only=True)
+    with pytest.raises(idlemesh.InvalidInput, match="has returned other tensors"):
+        trained(tmp_path, first.id, max_steps=1)
+
+
 def test_unknown_run_is_refused(tmp_path):
     with pytest.raises(idlemesh.NotFound, match="no job of run-0"):
         attached(tmp_path, "run-0")

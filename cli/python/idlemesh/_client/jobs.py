@@ -5,7 +5,8 @@ import os
 import subprocess
 import sys
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
+from contextvars import ContextVar
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypedDict
@@ -290,6 +291,10 @@ def _pause_of(bar: "tqdm[Any]") -> float:
     return math.inf if bar.disable else max(bar.mininterval, 1)
 
 
+before_submit: ContextVar[Callable[[Mapping[str, Any]], None] | None] = ContextVar("before_submit", default=None)
+"""Gets the options of each job, so that the launcher also knows of those that no trainer submits."""
+
+
 def submit_command(
     module: PathLike, args: Sequence[str], inputs: Mapping[str, PathLike] | None, options: Mapping[str, Any]
 ) -> list[str]:
@@ -320,6 +325,9 @@ def submit(
     Example:
         >>> idlemesh.submit("hello").wait()
     """
+    guard = before_submit.get()
+    if guard is not None:
+        guard(options)
     return Job(meshctl.query(*submit_command(module, args, inputs, {**options, "detach": True}))["job"])
 
 

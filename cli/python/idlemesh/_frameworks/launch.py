@@ -1,14 +1,17 @@
 """Runs a script whose trainers train on the mesh: python -m idlemesh [OPTION...] SCRIPT [ARGUMENT...]"""
 
 import argparse
+import functools
 import json
 import os
 import runpy
 import sys
+from collections.abc import Mapping
 from typing import Any
 
-from .._base.errors import BY_EXIT_CODE, Error
+from .._base.errors import BY_EXIT_CODE, Error, warn
 from .._base.progress import say
+from .._client.jobs import before_submit
 from .budget import Attachment, how_to_continue
 from .history import History
 from .patches import Patches
@@ -51,6 +54,7 @@ def main() -> int:
     resume = given.pop("resume")
     attachment.options = {name: value for name, value in given.items() if value is not None}
     patches = Patches(attachment)
+    before_submit.set(functools.partial(_guard_job, attachment.dry_run, "max_total" in attachment.options))
     try:
         attachment.history = History(resume)
         patches.install()
@@ -72,16 +76,30 @@ def main() -> int:
             say(f"idlemesh: {attachment}")
 
 
+def _guard_job(is_dry_run: bool, has_budget: bool, options: Mapping[str, Any]) -> None:
+    """Covers the script's own calls, such as generate. A trainer's job has a limit, and a dry run submits none."""
+    if is_dry_run:
+        say("idlemesh: the dry run ends here, because the script would submit a job of its own")
+        raise SystemExit(0)
+    if has_budget and options.get("max_total") is None:
+        warn("--max-total covers only the jobs of trainers; pass max_total to this call too")
+
+
 def _run(script: str, attachment: Attachment) -> None:
     try:
         runpy.run_path(script, run_name="__main__")
     except BaseException as e:
-        if isinstance(e, SystemExit) and not e.code:
-            attachment.history.finish()
-        elif attachment.jobs:
-            say(f"idlemesh: the paid steps are kept; {how_to_continue(attachment)}")
+        _end(attachment, has_succeeded=isinstance(e, SystemExit) and not e.code)
         raise
-    attachment.history.finish()
+    _end(attachment, has_succeeded=True)
+
+
+def _end(attachment: Attachment, has_succeeded: bool) -> None:
+    """Keeps the jobs that continuing needs, even if the script has caught the error that has ended its training."""
+    if has_succeeded and not attachment.history.branch:
+        attachment.history.finish()
+    elif attachment.jobs:
+        say(f"idlemesh: the paid steps are kept; {how_to_continue(attachment)}")
 
 
 def _summary(attachment: Attachment) -> dict[str, Any]:

@@ -1,41 +1,33 @@
 """Connects a transformers Trainer to the mesh.
 
 The trainer's loop, scheduler and callbacks run as they do locally. Its training_step only queues the batch, and a log is
-put off until the mesh reports that step. An evaluation runs all its batches in one job, and then hands out the results.
+put off until the mesh reports that step.
 """
 
 import ast
 import functools
 import inspect
+import math
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import replace
-from typing import Any
+from typing import Any, NoReturn
 
 import torch
 import transformers
 
-from .._base.errors import InvalidInput, Unsupported, warn
+from .._base.errors import InvalidInput, warn
 from .._base.progress import say
 from .._capture.objects import HIDDEN, is_optimizer
-from .._capture.snapshot import RandomState
-from .._client.jobs import Quote
 from .._training.submission import warn_of_quote
 from .budget import Attachment
 from .deferred import Deferred
 from .entries import Metrics
 from .trainer_checks import check
+from .trainer_evaluation import Evaluation
 from .trainer_generation import Generation, generates
-from .trainer_steps import (
-    PredictionStep,
-    TrainingStep,
-    position_of,
-    replacing,
-    report,
-    reporting_attributes,
-    schedule_of,
-)
+from .trainer_steps import TrainingStep, position_of, replacing, report, reporting_attributes, schedule_of
 
 _READ_BY_STEPS = {"args", "model", "compute_loss_func", "label_smoother"}
 _HOOKS = ("train", "training_step", "_maybe_log_save_evaluate", "evaluation_loop", "prediction_step", "log")
@@ -78,6 +70,7 @@ class OnMesh:
         updates = trainer.state.global_step
         self._deferred = Deferred(self._attachment, objects, optimizer, step, trainer.args.seed + updates, updates)
         self._model = trainer.model
+        self._is_training = optimizer is not None
         return self._deferred
 
     def _end(self) -> None:
@@ -99,6 +92,8 @@ class OnMesh:
                 "_maybe_log_save_evaluate": functools.partial(self._after_step, trainer._maybe_log_save_evaluate),
             }
             undo.enter_context(replacing(trainer, **hooks))
+            if self._attachment.dry_run:  # The evaluation's quote would end the script before that of the training.
+                undo.enter_context(replacing(trainer.args, eval_on_start=False))
             try:
                 result = original(*args, **kwargs)
             except BaseException:
@@ -122,7 +117,6 @@ class OnMesh:
                 functools.partial(self._update, deferred, optimizer), trainer.optimizer.step
             )
             undo.enter_context(replacing(trainer.optimizer, step=step))
-            self._is_training = True
         position = position_of(trainer)
         entry = deferred.add((arguments, trainer.current_gradient_accumulation_steps))
         entry.context = position, schedule_of(trainer)
@@ -139,15 +133,19 @@ class OnMesh:
         steps = self._trainer.state.max_steps - self._trainer.state.global_step
         quote = replace(deferred.quote().scaled(steps), timeout=None)
         warn_of_quote(quote, steps)
-        self._announce(quote, f"{steps:,} steps like the first, without evaluations")
+        self._attachment.quote = quote
+        say(f"idlemesh: {steps:,} steps like the first, without evaluations: {quote}")
         if self._attachment.dry_run:
-            raise SystemExit(0)
+            self._end_dry_run(deferred)
         if deferred.carried:
             self._keep_pace(f"the step changes {deferred.carried}, which other code sees only at logs and evaluations")
 
-    def _announce(self, quote: Quote, subject: str) -> None:
-        self._attachment.quote = quote
-        say(f"idlemesh: {subject}: {quote}")
+    def _end_dry_run(self, deferred: Deferred) -> NoReturn:
+        """Also quotes an evaluation, whose step a real run may first trace when the training has been paid for."""
+        deferred.abandon()
+        if self._trainer.eval_dataset is not None:
+            self._trainer.evaluate()
+        raise SystemExit(0)
 
     def _keep_pace(self, reason: str) -> None:
         if not self._keeps_pace:
@@ -155,11 +153,15 @@ class OnMesh:
         self._keeps_pace = True
 
     def _receive(self, position: dict[str, Any], metrics: Metrics) -> None:
-        self._loss += metrics["loss"]
+        trainer, loss = self._trainer, metrics["loss"]
+        if trainer.args.logging_nan_inf_filter and not math.isfinite(loss):
+            # Trainer counts such a batch with the mean loss since the last log.
+            loss = self._loss / (1 + position["global_step"] - trainer._globalstep_last_logged)
+        self._loss += loss
         self._norm = metrics.get("grad_norm", self._norm)
-        self._trainer._total_loss_scalar += metrics["loss"]
+        trainer._total_loss_scalar += loss
         with self._back_at(position):
-            report(self._trainer, metrics)
+            report(trainer, metrics)
 
     @contextmanager
     def _back_at(self, position: dict[str, Any]) -> Iterator[None]:
@@ -206,39 +208,21 @@ class OnMesh:
                 log({})
         original(loss, norm, *args, **kwargs)
         ends_epoch, self._has_updated = not self._has_updated, False
-        if ends_epoch and (
-            trainer.control.should_training_stop or trainer.state.epoch >= trainer.state.num_train_epochs
-        ):
+        if ends_epoch and self._is_last_epoch(loss, norm, *args, **kwargs):
             deferred.refresh()
 
-    def _evaluation_loop(self, original: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
-        trainer, deferred = self._trainer, self._deferred
-        if deferred is None or self._model is not trainer.model:
-            deferred = self._begin(None, bool)
-        given = inspect.signature(transformers.Trainer.evaluation_loop).bind(trainer, *args, **kwargs).arguments
-        only_loss = given.get("prediction_loss_only")
-        only_loss = trainer.args.prediction_loss_only if only_loss is None else only_loss
-        step: Any = PredictionStep(trainer, only_loss, given.get("ignore_keys"))
-        random = RandomState([])
-        batches = list(given["dataloader"])
-        random.restore()  # The trainer's own pass then gets the same batches, also from a collator that masks.
-        if batches and generates(trainer) and not only_loss:
-            step = Generation(trainer, self._attachment)
-            results = step.evaluate(deferred, batches)
-        else:
-            results = deferred.evaluate(step, batches) if batches else []
-        if isinstance(results, Quote):
-            self._announce(results, f"an evaluation of {len(batches):,} batches")
-            raise SystemExit(0)
-        results.reverse()
+    def _is_last_epoch(self, *args: Any, **kwargs: Any) -> bool:
+        """Takes the arguments of _maybe_log_save_evaluate. The state's epoch falls short if an epoch has ended early."""
+        trainer = self._trainer
+        given = inspect.signature(transformers.Trainer._maybe_log_save_evaluate).bind(trainer, *args, **kwargs)
+        is_last = given.arguments["epoch"] + 1 >= trainer.state.num_train_epochs
+        return bool(is_last or trainer.control.should_training_stop)
 
-        def next_result(*_: Any, **__: Any) -> Any:
-            if not results:
-                raise Unsupported("the evaluation's dataset must give the same batches twice")
-            return step.result_of(results.pop())
+    def _evaluation_loop(self, original: Callable[..., Any], dataloader: Any, *args: Any, **kwargs: Any) -> Any:
+        evaluation = Evaluation(self._trainer, self._attachment, self._deferred_of_model, dataloader)
+        return evaluation.run(original, *args, **kwargs)
 
-        with replacing(trainer, prediction_step=next_result, preprocess_logits_for_metrics=None):
-            output = original(*args, **kwargs)
-        if results:
-            raise Unsupported("the evaluation's dataset must give the same batches twice")
-        return output
+    def _deferred_of_model(self) -> Deferred:
+        if self._deferred is None or self._model is not self._trainer.model:
+            return self._begin(None, bool)
+        return self._deferred

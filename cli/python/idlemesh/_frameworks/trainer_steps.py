@@ -12,6 +12,7 @@ from typing import Any
 import torch
 import transformers
 
+from .._base.errors import InvalidInput
 from .._base.tree import Structure, flatten
 from .._capture.operands import as_metric
 from .._capture.placeholder import refuse
@@ -160,6 +161,7 @@ class PredictionStep:
     def __init__(self, trainer: Any, only_loss: bool, ignore_keys: list[str] | None) -> None:
         self._trainer, self._only_loss, self._ignored = trainer, only_loss, ignore_keys
         self._structure: Structure | None = None
+        self._count = 0  # of the structure's tensors
 
     def __call__(self, inputs: Any) -> dict[str, torch.Tensor]:
         trainer = self._trainer
@@ -172,13 +174,17 @@ class PredictionStep:
         tensors, structure = flatten((loss, logits, labels))
         if self._structure not in (None, structure) or any(x is not None for x in structure.constants()):
             refuse("prediction_step must return only tensors, and the same ones for each batch; set use_cache=False")
-        self._structure = structure
+        self._structure, self._count = structure, len(tensors)
         named = {name: x if isinstance(x, torch.Tensor) else as_metric(x) for name, x in numbers.items()}
         return {name: x[None] for name, x in ({str(i): x for i, x in enumerate(tensors)} | named).items()}
 
     def result_of(self, tensors: Mapping[str, torch.Tensor]) -> Any:
         """Returns what prediction_step would have returned, and reports its numbers."""
         assert self._structure is not None
+        if sum(map(str.isdigit, tensors)) != self._count:
+            raise InvalidInput(
+                "an evaluation of the run that is continued has returned other tensors, as after a change of "
+                "compute_metrics; undo the change, or pass resume_from_checkpoint to skip that evaluation"
+            )
         report(self._trainer, tensors)
-        count = sum(map(str.isdigit, tensors))
-        return self._structure.fill([tensors[str(i)][0] for i in range(count)])
+        return self._structure.fill([tensors[str(i)][0] for i in range(self._count)])
