@@ -23,7 +23,7 @@ import (
 const leaseLogDelay = 50 * time.Millisecond
 
 // An attempt is a lease that this process is supervising. Its goroutine owns all fields that change, except the atomic
-// ones.
+// ones and those that name a mutex.
 type attempt struct {
 	receipt.Run
 	job    *job

@@ -55,13 +55,14 @@ func (g *Gateway) award(j *job, r *fleet.Round, refused []record.NodeID) error {
 		return err
 	}
 	var won []*attempt
-	reserve := j.plan.ReserveAfter(j.pendingLeasesLocked())
+	reserve := j.plan.ReserveAfter(j.pendingLocked())
 	for _, w := range awards {
 		j.placement.recordedWait = false
 		w.Lease.Epoch, w.Lease.Reserve = j.plan.Epoch, reserve
 		lease, errSign := record.Sign(g.env.Key, w.Lease)
 		err = errors.Join(err, errSign)
-		if errSign != nil || !j.needsProviderLocked(w.Task) {
+		// A lease without a reserve would be refused, and would count against the task's snapshot.
+		if errSign != nil || reserve == 0 || !j.needsProviderLocked(w.Task) {
 			g.fleet.Release(w.Task)
 			continue
 		}
@@ -89,9 +90,10 @@ func (g *Gateway) award(j *job, r *fleet.Round, refused []record.NodeID) error {
 	return err
 }
 
-// pendingLeasesLocked sums up the leases that are on their way to the ledger.
-func (j *job) pendingLeasesLocked() (p plan.Pending) {
+// pendingLocked sums up the leases and the top-ups that are on their way to the ledger.
+func (j *job) pendingLocked() (p plan.Pending) {
 	for shard, a := range j.attempts {
+		p.Reserved += a.payment.toppingUp
 		if t := &j.plan.Tasks[shard]; t.Phase == plan.Waiting && t.Attempt < a.Lease.Value.Attempt {
 			p.Leases++
 			p.Reserved += a.Lease.Value.Reserve

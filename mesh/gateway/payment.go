@@ -5,7 +5,6 @@ import (
 	"crypto/sha256"
 	"encoding/binary"
 	"sync"
-	"sync/atomic"
 
 	"idlemesh/ledger/account"
 	"idlemesh/ledger/record"
@@ -21,7 +20,7 @@ const postEvery = 60_000
 type paymentState struct {
 	last      record.Voucher
 	posted    record.Millis // when a voucher was last posted to the ledger; initially the attempt's start
-	toppingUp atomic.Bool   // a top-up of the lease's reserve is in flight
+	toppingUp record.Amount // the top-up of the lease's reserve that is in flight; guarded by the job's mutex
 }
 
 // pay issues a voucher for the work that a running task has reported. The amount is capped at the work
@@ -127,12 +126,12 @@ func (g *Gateway) updatePaused(a *attempt, paused bool) {
 	j.feed.broadcast(g.env.Now(), wire.JobEvent{
 		Kind: wire.Paused, Shard: l.Shard, Attempt: l.Attempt, Node: a.provider(),
 	})
-	more := j.plan.ExtraAfter(j.pendingLeasesLocked())
-	if more == 0 || a.payment.toppingUp.Swap(true) {
+	more := j.plan.ExtraAfter(j.pendingLocked())
+	if more == 0 || a.payment.toppingUp > 0 {
 		return
 	}
+	a.payment.toppingUp = more
 	g.env.Work.Go(func(ctx context.Context) {
-		defer a.payment.toppingUp.Store(false)
 		key := sha256.Sum256(binary.BigEndian.AppendUint64(append([]byte("raise"), task.Lease[:]...),
 			uint64(task.Reserve)))
 		err := g.env.Ledger.Write(ctx, record.Entry{
@@ -142,6 +141,9 @@ func (g *Gateway) updatePaused(a *attempt, paused bool) {
 		if err != nil && ctx.Err() == nil {
 			g.env.Log.Warn("cannot top up a paused task", "job", j.ref.JobID(), "shard", l.Shard, "err", err)
 		}
+		j.mu.Lock()
+		defer j.mu.Unlock()
+		a.payment.toppingUp = 0
 	})
 }
 

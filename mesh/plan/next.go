@@ -36,10 +36,11 @@ func (s *State) Begun() bool {
 }
 
 // Todo yields the tasks that need a provider, in shard order. It skips tasks that are still in their retry backoff.
-// It yields nothing if a task has failed permanently or the job is expired, cancelled or closed.
+// It yields nothing if a task has failed permanently, if the job is expired, cancelled or closed, or while the escrow
+// has nothing left to reserve.
 func (s *State) Todo(now record.Millis) iter.Seq[Want] {
 	return func(yield func(Want) bool) {
-		if s.over() || now > s.Job.Value.Expires || s.count[Waiting] == 0 {
+		if s.over() || now > s.Job.Value.Expires || s.count[Waiting] == 0 || s.isExhausted() {
 			return
 		}
 		for i := range s.Tasks {
@@ -64,15 +65,18 @@ func (s *State) Todo(now record.Millis) iter.Seq[Want] {
 // those states.
 func (s *State) over() bool { return s.cancelled || s.Closed != 0 || s.count[Failed] > 0 }
 
+// isExhausted reports whether the next lease would have no reserve, for which its provider and the ledger refuse it.
+func (s *State) isExhausted() bool { return s.Reserve() == 0 && s.Job.Value.MaxTotal > 0 }
+
 // Reserve returns how much of the job's escrow to set aside for the next lease. It divides the unallocated escrow
 // evenly among the waiting tasks, rounding down, so that every task can start and the total never exceeds MaxTotal.
 // Credits that a lease does not spend return to the unallocated escrow.
 func (s *State) Reserve() record.Amount { return s.ReserveAfter(Pending{}) }
 
-// Pending sums up the leases of waiting tasks that are signed, but not yet in the ledger.
+// Pending sums up the claims on the escrow that are not yet in the ledger.
 type Pending struct {
-	Leases   int
-	Reserved record.Amount
+	Leases   int           // the signed leases of waiting tasks
+	Reserved record.Amount // by those leases, and by the top-ups of running ones
 }
 
 // ReserveAfter returns what Reserve will return once the pending leases are applied. The ledger then accepts all of
@@ -107,7 +111,7 @@ func (s *State) End(now record.Millis) (record.Reason, bool) {
 		return record.GivenUp, true
 	case now > s.Job.Value.Expires:
 		return record.Expired, true
-	case s.Reserve() == 0 && s.Job.Value.MaxTotal > 0:
+	case s.isExhausted():
 		return record.Unaffordable, true
 	}
 	return 0, false

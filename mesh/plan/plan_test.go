@@ -87,6 +87,21 @@ func TestPendingLeaseKeepsItsReserve(t *testing.T) {
 	}
 }
 
+func TestTaskWaitsWhileOthersHoldTheEscrow(t *testing.T) {
+	var s State
+	open := job(t, 2, 1, 100)
+	id := open.Job.Ref()
+	running := lease(t, id, 0, 1, 1, 100)
+	apply(t, &s, 0, open, running)
+	if todo := slices.Collect(s.Todo(0)); todo != nil || s.Waiting() != 1 {
+		t.Errorf("without credits to reserve, Todo = %+v, and %d tasks wait", todo, s.Waiting())
+	}
+	apply(t, &s, 0, settle(t, running, record.Exited, 70, false))
+	if todo := slices.Collect(s.Todo(0)); len(todo) != 1 || s.Reserve() != 30 {
+		t.Errorf("after a refund, Todo = %+v, and Reserve = %d", todo, s.Reserve())
+	}
+}
+
 func TestOneJob(t *testing.T) {
 	var s State
 	open := job(t, 2, 1, 1001)
@@ -367,7 +382,7 @@ func runRandomJob(t *testing.T, r *rand.Rand) {
 		switch {
 		case when == 0:
 			e = cancel(t, s.ID)
-		case len(todo) > 0 && (len(live) == 0 || r.IntN(2) == 0) && s.Reserve() > 0:
+		case len(todo) > 0 && (len(live) == 0 || r.IntN(2) == 0):
 			w := todo[r.IntN(len(todo))]
 			e = lease(t, s.ID, w.Shard, w.Attempt, byte(r.IntN(4)), s.Reserve())
 			live = append(live, e)
