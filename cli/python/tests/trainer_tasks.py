@@ -3,6 +3,7 @@
 Only a campaign installs TRL and sentence-transformers, so the tasks that need those import them.
 """
 
+import enum
 import random
 import sys
 from pathlib import Path
@@ -32,11 +33,24 @@ def accuracy(prediction):
     return {"accuracy": (prediction.predictions.argmax(-1) == prediction.label_ids).mean()}
 
 
+class Mode(enum.Enum):
+    TRAINING = True
+    INFERENCE = False
+
+
+class Classifier(T.BertForSequenceClassification):
+    """Keeps its mode in an enum too, as a pretrained model does if the package kernels is installed."""
+
+    def train(self, mode=True):
+        self.mode = Mode(mode)
+        return super().train(mode)
+
+
 def classifier(directory, kind=T.Trainer, callbacks=None, dropout=0, **changes):
     config = T.BertConfig(vocab_size=50, hidden_dropout_prob=dropout, attention_probs_dropout_prob=0, **SIZES)
     rows = [{"input_ids": x, "labels": x[0] % 2} for x in torch.randint(1, 50, (29, 6))]
     data = {"train_dataset": rows[:20], "eval_dataset": rows[20:], "compute_metrics": accuracy}
-    return kind(T.BertForSequenceClassification(config), arguments(directory, **changes), callbacks=callbacks, **data)
+    return kind(Classifier(config), arguments(directory, **changes), callbacks=callbacks, **data)
 
 
 def causal_lm(directory):

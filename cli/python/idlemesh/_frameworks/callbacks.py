@@ -2,6 +2,7 @@
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from enum import Enum
 from typing import Any, NamedTuple
 
 import numpy as np
@@ -40,7 +41,9 @@ def apply(edits: Iterable[Edit]) -> None:
 
 
 def _is_plain(x: Any) -> bool:
-    return all(map(_is_plain, x)) if type(x) is tuple else type(x) in PRIMITIVES or isinstance(x, np.generic)
+    if type(x) is tuple:
+        return all(map(_is_plain, x))
+    return type(x) in PRIMITIVES or isinstance(x, (np.generic, Enum))
 
 
 class Edits:
@@ -65,7 +68,7 @@ class Edits:
         return Snapshot(roots, ignored={id(group["params"]) for groups in roots.values() for group in groups})
 
     def note(self) -> str | None:
-        """Finds new edits. If one is more than a new number or text, so that no journal carries it, it names that."""
+        """Finds new edits. It names one that no journal carries, as it is no number, text or member of an enum."""
         structural = None
         for index, renew in enumerate((self._of_objects, self._of_settings)):
             snapshot = self._snapshots[index]
