@@ -164,7 +164,7 @@ func (r *run) restoreOutputs(in *snapshot.Reader, s snapshot.State) error {
 			err = r.recorder.resume(b)
 		case x.Name == sandbox.Events && r.tracer != nil:
 			r.tracer.resumeEvents(b)
-		case x.Name == sandbox.Transcript && r.tracer.recomputes():
+		case x.Name == sandbox.Transcript && r.tracer != nil: // A check records no transcript, even if its job does.
 		case r.spec.Export && (x.Name == sandbox.Transcript || x.Name == sandbox.Events):
 		default:
 			err = fmt.Errorf("%w: unknown stream %.20q", snapshot.ErrFormat, x.Name)
