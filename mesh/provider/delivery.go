@@ -17,6 +17,7 @@ type response struct {
 // newRequest returns a request to the lease's task, and its response. If the job has record.FeatureParts, every
 // response extends the lease's chain of deliveries, whether or not its caller asks for the signature.
 func (l *lease) newRequest(data, signature []byte) (sandbox.Request, *response) {
+	l.wasCalled.Store(true)
 	r := &response{data: make(chan []byte, 1)}
 	q := sandbox.Request{Body: data, Answer: r.data}
 	if l.job.Value.HasDigests() { // The gateway has its own record of the exchange.
@@ -33,6 +34,10 @@ func (l *lease) newRequest(data, signature []byte) (sandbox.Request, *response) 
 	}
 	return q, r
 }
+
+// mayRunAgain reports whether the task can start anew under the lease. A check looks for all of a lease's responses in
+// its trace, and that of a new run would lack the earlier ones.
+func (l *lease) mayRunAgain() bool { return !l.job.Value.HasParts() || !l.wasCalled.Load() }
 
 // acceptRequest returns an error if a check would not take a request as the tenant's. The node would then work unpaid.
 func (l *lease) acceptRequest(data, signature []byte) error {

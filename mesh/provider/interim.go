@@ -40,7 +40,7 @@ func (ex *executor) interruption(ctx context.Context, l *lease) (interim bool, w
 	switch {
 	case errors.Is(why, errLeaseCut) || errors.Is(why, errLeaseNotLogged):
 		return false, why
-	case errors.Is(why, errShuttingDown) && !attended: // The task runs again under the same lease after the restart.
+	case errors.Is(why, errShuttingDown) && !attended: // See journalShutdown.
 		return false, why
 	}
 	return ex.host.paysOnlyReceipts(), why

@@ -29,6 +29,7 @@ type lease struct {
 	preemption chan time.Duration   // delivers a preemption notice: the time that the run has left
 	requests   chan sandbox.Request // requests for a service task
 	waiting    atomic.Int32         // number of unanswered requests
+	wasCalled  atomic.Bool          // the task may have responded to a request
 	delivered  record.Ref           // head of the chain of deliveries; only sandbox.Request.Answered uses it
 	senders    requestSenders
 	finish     chan struct{} // closed when the lease ends

@@ -114,7 +114,8 @@ func (ex *executor) journalShutdown(ctx context.Context, l *lease) {
 	l.mu.Lock()
 	journaled := l.result.journaled
 	l.mu.Unlock()
-	if journaled || ctx.Err() == nil || context.Cause(ctx) == errStopped || cancelReason(ctx) != errShuttingDown {
+	isShutdown := ctx.Err() != nil && context.Cause(ctx) != errStopped && cancelReason(ctx) == errShuttingDown
+	if journaled || !isShutdown || !l.mayRunAgain() {
 		return
 	}
 	if err := ex.journal.Write(journal.Entry{Lease: l.signed, Job: l.job, Left: true, At: ex.now()}); err != nil {

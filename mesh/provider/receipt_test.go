@@ -77,6 +77,20 @@ func TestFullGateway(t *testing.T) {
 	}
 }
 
+func TestCheckedServiceDoesNotRunAgainUnderALeaseThatHasResponded(t *testing.T) {
+	for features, want := range map[record.Features]bool{0: true, record.FeatureParts: false} {
+		job := record.Job{Check: record.CheckSample, Needs: record.Needs{Features: features}}
+		l := &lease{job: signed(t, job)}
+		if !l.mayRunAgain() {
+			t.Errorf("with the features %v, a task without requests may not run again", features)
+		}
+		l.newRequest([]byte("request"), nil)
+		if got := l.mayRunAgain(); got != want {
+			t.Errorf("with the features %v, mayRunAgain = %v after a request", features, got)
+		}
+	}
+}
+
 // NaN and infinite metrics are omitted from the manifest.
 func TestNonFiniteMetricsAreOmitted(t *testing.T) {
 	p := newTestProvider(t, 1)
