@@ -45,6 +45,23 @@ def test_evaluation_sees_what_a_subclass_has_swapped_in(kind, batches, tmp_path)
     assert attachment.evaluation_batches == batches
 
 
+class Resetting(T.Trainer):
+    """Begins each evaluation with a new table, as the trainer of sentence-transformers does."""
+
+    def __init__(self, *args, **kwargs):
+        super().__init__(*args, **kwargs)
+        self.tables = {"eval": {}}
+
+    def evaluation_loop(self, *args, **kwargs):
+        self.tables["eval"] = {}
+        return super().evaluation_loop(*args, **kwargs)
+
+
+def test_new_empty_table_ends_no_job(tmp_path):
+    _, _, attachment = train_both(classifier, tmp_path, Resetting, max_steps=4, eval_strategy="steps", eval_steps=2)
+    assert len(attachment.jobs) == 2
+
+
 class OwnLoop(T.Trainer):
     @torch.inference_mode()
     def evaluation_loop(self, dataloader, *args, metric_key_prefix, **kwargs):

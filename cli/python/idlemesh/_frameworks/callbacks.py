@@ -46,6 +46,12 @@ def _is_plain(x: Any) -> bool:
     return type(x) in PRIMITIVES or isinstance(x, (np.generic, Enum))
 
 
+def _is_carried(before: Any, after: Any) -> bool:
+    """Reports whether a journal can describe an assignment, which then need not end a job."""
+    is_reset = type(after) in (dict, list) and type(before) is type(after) and not before and not after
+    return is_reset or _is_plain(after)
+
+
 class Edits:
     """The edits to some objects and to optimizers' settings since the state of a run was last loaded."""
 
@@ -68,7 +74,7 @@ class Edits:
         return Snapshot(roots, ignored={id(group["params"]) for groups in roots.values() for group in groups})
 
     def note(self) -> str | None:
-        """Finds new edits. It names one that no journal carries, as it is no number, text or member of an enum."""
+        """Finds new edits. If a journal cannot carry one of them, it names that."""
         structural = None
         for index, renew in enumerate((self._of_objects, self._of_settings)):
             snapshot = self._snapshots[index]
@@ -86,7 +92,7 @@ class Edits:
                         continue
                     self.pending.append(Edit(owner, label, after))
                     self.inverses.setdefault((id(owner), label), Edit(owner, label, before))
-                    if not _is_plain(after):
+                    if not _is_carried(before, after):
                         structural = name_of((*path, label))
             self._snapshots[index] = renew()
         return structural
