@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"time"
 
 	"github.com/urfave/cli/v2"
 
@@ -67,8 +66,11 @@ func (t commands) sendOwnerCommand(c *cli.Context, w policy.OwnerCommand) error 
 	var o wire.Offer
 	err = localnode.User{Home: dir, Key: key}.Own(c.Context, m, base,
 		func(ctx context.Context, cl *client.Client, id record.NodeID) error {
-			o, err = awaitOffer(ctx, func() (wire.Offer, error) { return cl.Wish(ctx, id, uint8(w)) })
-			return err
+			// A node that has just started may still be opening its device.
+			return client.Retry(ctx, func() (err error) {
+				o, err = cl.Wish(ctx, id, uint8(w))
+				return err
+			})
 		})
 	if err != nil {
 		return err
@@ -81,22 +83,6 @@ func (t commands) sendOwnerCommand(c *cli.Context, w policy.OwnerCommand) error 
 		{Head: "state", Cell: offerState},
 		{Head: "running", Cell: func(o wire.Offer) string { return fmt.Sprintf("%d of %d slots", o.Leases, o.Slots) }},
 	})
-}
-
-// awaitOffer repeats an owner's command until ctx ends, because a node that has just started may still be opening its
-// device. These commands are idempotent.
-func awaitOffer(ctx context.Context, command func() (wire.Offer, error)) (wire.Offer, error) {
-	for {
-		o, err := command()
-		if !wire.Is(err, wire.Unavailable) {
-			return o, err
-		}
-		select {
-		case <-ctx.Done():
-			return o, err
-		case <-time.After(localnode.PollInterval):
-		}
-	}
 }
 
 // offerState returns a device's state and, if it is not for sale, the reason.
