@@ -23,6 +23,7 @@ func TestSchedulesThatHaveFailed(t *testing.T) {
 		2110, // A rank's node restarts while its gateway still waits for the lease.
 		2658, // An earlier attempt of a verified service has sent wrong responses.
 		4697, // The gateway's disk refuses the manifest of a provider that leaves for longer than the retention.
+		7506, // A tenant cancels while the upload of a finished task is stalled.
 		7867, // A rank's lease reaches the ledger after another rank has been paid and leased again.
 	} {
 		playSeed(t, seed, coverage{})
