@@ -2,7 +2,9 @@ package blob
 
 import (
 	"cmp"
+	"context"
 	"errors"
+	"io"
 	"os"
 	"path/filepath"
 
@@ -82,6 +84,31 @@ func (d *blobWriter) add(b []byte) error {
 	}
 	d.tree.add(b)
 	return d.write(b)
+}
+
+// addAll adds the first n bytes of buf, and then the contents of r. It stores each group while it reads the next,
+// because a writer at the other end of a pipe could not work meanwhile.
+func (d *blobWriter) addAll(ctx context.Context, r io.Reader, buf *[groupBytes]byte, n int) error {
+	other := d.s.buffers.Get().(*[groupBytes]byte)
+	defer d.s.buffers.Put(other)
+	stored := make(chan error, 1)
+	stored <- nil
+	for {
+		m, err := io.ReadFull(r, buf[n:])
+		group := buf[:n+m]
+		isLast := err == io.EOF || err == io.ErrUnexpectedEOF
+		if isLast {
+			err = nil
+		}
+		if err := cmp.Or(<-stored, err, ctx.Err()); err != nil || len(group) == 0 {
+			return err
+		}
+		if isLast {
+			return d.add(group)
+		}
+		go func() { stored <- d.add(group) }()
+		buf, other, n = other, buf, 0
+	}
 }
 
 func (d *blobWriter) write(b []byte) error {
