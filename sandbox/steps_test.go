@@ -229,3 +229,25 @@ func TestPreemption(t *testing.T) {
 		})
 	}
 }
+
+func TestLargeStateGetsNoEarlySnapshot(t *testing.T) {
+	const every, flagAt = 20_000_000, 16 // Allocating the large buffer takes most of this fuel.
+	const small, large = 1 << 20, 257 << 20
+	p := openPool(t, sandbox.Config{Device: "cpu", CPUMemory: 2 * large})
+	for size, due := range map[int64]uint64{small: every / 4, large: every} {
+		load, store := []byte{0x28, 2, 0}, []byte{0x36, 2, 0}
+		ifZero, end := []byte{0x45, 0x04, 0x40}, []byte{0x0b}
+		allocateOnce := do(i32(flagAt), load, ifZero, i32(flagAt), i64(size), call(0), store, end)
+		wasm := guest{step: true, pages: 1, code: do(allocateOnce, i32(1)),
+			imports: []imp{{"mesh_gpu_v1", "alloc", []byte{vi64}, []byte{vi32}}}}.wasm()
+		s, h := spec(wasm), &savingHost{testHost: newHost(wasm)}
+		s.Every, s.Limits.VRAM, s.Limits.Fuel = every, 0, every+every/8
+		res, err := p.Execute(t.Context(), "alice", s, h)
+		if err != nil || len(h.snapshots) == 0 {
+			t.Fatalf("%d bytes: no snapshot: %+v, %v", size, res, err)
+		}
+		if first := h.snapshots[0].used.Fuel; first < due || first > due+every/4 {
+			t.Errorf("%d bytes: the first snapshot comes after %d fuel, want %d", size, first, due)
+		}
+	}
+}

@@ -44,7 +44,7 @@ func (r *run) takeSnapshot(ctx context.Context, m *module, g api.Module) error {
 		return nil
 	}
 	s.took, s.next = time.Since(began), r.busy()+s.every
-	if r.writableBytes() > largeState {
+	if r.hasLargeState() {
 		s.next = max(s.next, r.busy()+workPerSave*uint64(s.took))
 	}
 	used := r.usage()
@@ -60,17 +60,18 @@ const (
 	workPerSave = 20
 )
 
-// writableBytes returns the size of the device buffers that a snapshot has to hold.
-func (r *run) writableBytes() (sum uint64) {
+// hasLargeState reports whether the device buffers that a snapshot has to hold exceed largeState.
+func (r *run) hasLargeState() bool {
 	if r.life.acc == nil {
-		return 0
+		return false
 	}
+	var sum uint64
 	for _, b := range r.gpu.device.Save().Buffers {
 		if b.Loaded == "" && !r.gpu.requests.scratch[b.Handle] {
 			sum += b.Size
 		}
 	}
-	return sum
+	return sum > largeState
 }
 
 func (r *run) writeSnapshot(ctx context.Context, m *module, g api.Module) error {

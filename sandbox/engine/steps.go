@@ -186,6 +186,10 @@ func (s *saver) due(r *run) bool {
 	if s.why != "" {
 		return true
 	}
+	// A large state gets no early snapshot, which would take too large a share of the work that it saves.
+	if isEarly := s.next < s.every; isEarly && r.busy() >= s.next && r.hasLargeState() {
+		s.next = s.every
+	}
 	uplink, ok := r.control.(interface{ Uploading() bool })
 	return r.busy() >= s.next && !(ok && uplink.Uploading())
 }
