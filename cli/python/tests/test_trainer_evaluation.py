@@ -41,7 +41,7 @@ class OtherModel(T.Trainer):
 
 @pytest.mark.parametrize(("kind", "batches"), [(Swapping, 8), (OtherModel, 4)])
 def test_evaluation_sees_what_a_subclass_has_swapped_in(kind, batches, tmp_path):
-    _, _, attachment = train_both(classifier, tmp_path, kind, max_steps=3, eval_strategy="steps", eval_steps=2)
+    _, _, attachment = train_both(classifier, tmp_path, kind, max_steps=4, eval_strategy="steps", eval_steps=2)
     assert attachment.evaluation_batches == batches
 
 
