@@ -1,9 +1,9 @@
 """Compares the speed and the memory of training with eager PyTorch, on two threads: speed.py [ROUNDS [CASE[:int8]...]]
 
 The jobs run on a separate provider. Checks are off, since they would repeat a job on the same cores. A step's time is
-the mean over a minute of the progress that the tenant sees. That includes one snapshot, as each minute of a long run
-does, but not loading and saving the state. Each round compares one job with PyTorch's steps just before and after it.
-Weights and data are random, which changes no command.
+the mean over 65 seconds of the progress that the tenant sees. That includes a snapshot, even of a large state,
+but not loading and saving the state. Each round compares one job with PyTorch's steps just before and after it. Weights
+and data are random, which changes no command.
 """
 
 import os
@@ -23,7 +23,7 @@ import transformers as T
 from cases import own_loss
 from processes import Mesh, until
 
-THREADS, WARM_UP, SECONDS = 2, 2, 60
+THREADS, WARM_UP, SECONDS = 2, 2, 65
 
 
 def resnet18():
@@ -99,6 +99,7 @@ def time_job(name, provider, eager_seconds):
     start, first = await_step(job, WARM_UP)
     time.sleep(SECONDS)  # Each poll starts a process, which takes a core from the job.
     end, last = await_step(job, min(await_step(job, first)[1] + 1, steps))
+    job.stop()
     job.wait(progress=False)
     return (end - start) / (last - first), wait, peak_of_workers(provider)
 

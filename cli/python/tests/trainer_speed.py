@@ -51,7 +51,7 @@ def time_on_mesh(steps, precision):
         return time_script(steps, "-m", "idlemesh", f"--precision={precision}")
 
 
-def main(steps="500", *cases):
+def main(steps="280", *cases):
     os.sched_setaffinity(0, sorted(os.sched_getaffinity(0))[-2:])
     seconds = {}
     for case in cases or ("local", "float32", "int8"):
