@@ -71,7 +71,7 @@ func (ex *executor) uploadAndSign(
 	l.result.outputs = append(outputs[:len(outputs):len(outputs)], r.Outputs)
 	all, send := l.result.outputs, l.result.outputs
 	l.payment.receipt = new(r)
-	// Heartbeats now claim the whole bill, because a cancellation during a slow upload pays only the last voucher.
+	// Heartbeats must report the final work, because a cancellation during the upload pays only the last voucher.
 	l.payment.work = max(l.payment.work, r.Usage.Billable())
 	l.mu.Unlock()
 	if len(sealed) <= maxInline {

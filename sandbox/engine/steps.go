@@ -186,7 +186,7 @@ func (s *saver) due(r *run) bool {
 	if s.why != "" {
 		return true
 	}
-	// A large state gets no early snapshot, which would take too large a share of the work that it saves.
+	// A run with a large state skips the early first snapshot, because its pause is long for so little saved work.
 	if isEarly := s.next < s.every; isEarly && r.busy() >= s.next && r.hasLargeState() {
 		s.next = s.every
 	}
