@@ -92,6 +92,9 @@ func (g *Group) Write(b kernel.Buffer, off uint64, p []byte) error {
 	return g.memberOf(b).Write(b, off, p)
 }
 
+// Zero is like Session.Zero.
+func (g *Group) Zero(b kernel.Buffer) error { return g.memberOf(b).Zero(b) }
+
 // Read waits for the buffer's device, and then copies from the buffer at off into p.
 func (g *Group) Read(b kernel.Buffer, off uint64, p []byte) error {
 	m := g.memberOf(b)

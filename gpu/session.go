@@ -158,14 +158,32 @@ func (s *Session) freeLocked(b kernel.Buffer, buf buffer) {
 func (s *Session) Write(b kernel.Buffer, off uint64, p []byte) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	buf, err := s.checkRangeLocked(b, off, len(p))
-	if err == nil && buf.w != nil {
-		err = fmt.Errorf("%w: handle %d", ErrReadOnly, b)
-	}
+	buf, err := s.writableLocked(b, off, len(p))
 	if err != nil {
 		return fmt.Errorf("write: %w", err)
 	}
 	return s.d.fault(s.d.b.Write(buf.b, off, p))
+}
+
+// A zeroingBackend is a Backend that can zero a buffer, after all earlier work, without a transfer from the host.
+type zeroingBackend interface {
+	Zero(b kernel.Buffer) error
+}
+
+// Zero sets a whole buffer to zero on the device, after the submitted commands. It returns errors.ErrUnsupported if the
+// backend can only be sent the zeros.
+func (s *Session) Zero(b kernel.Buffer) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	buf, err := s.writableLocked(b, 0, 0)
+	if err != nil {
+		return fmt.Errorf("zero: %w", err)
+	}
+	backend, ok := s.d.b.(zeroingBackend)
+	if !ok {
+		return errors.ErrUnsupported
+	}
+	return s.d.fault(backend.Zero(buf.b))
 }
 
 // Read waits for the submitted commands, and copies from the buffer at off into p.
@@ -225,6 +243,15 @@ func (s *Session) checkRangeLocked(b kernel.Buffer, off uint64, n int) (buffer, 
 		return buf, fmt.Errorf("%w: %d bytes at %d of buffer %d, which has %d", ErrBuffer, n, off, b, buf.size)
 	}
 	return buf, nil
+}
+
+// writableLocked is like checkRangeLocked, but also refuses shared weights.
+func (s *Session) writableLocked(b kernel.Buffer, off uint64, n int) (buffer, error) {
+	buf, err := s.checkRangeLocked(b, off, n)
+	if err == nil && buf.w != nil {
+		err = fmt.Errorf("%w: handle %d", ErrReadOnly, b)
+	}
+	return buf, err
 }
 
 // Submit validates every command and then runs them in order. If any command is invalid, none runs. Once the first

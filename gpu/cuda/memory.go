@@ -131,6 +131,16 @@ func (b *Backend) Write(h kernel.Buffer, off uint64, p []byte) error {
 	return b.transfer("write", h, p, func(addr uint64) result { return b.gpu.copyIn(addr+off, p) })
 }
 
+// Zero sets a whole buffer to zero, after all earlier work. It does not wait for that work.
+func (b *Backend) Zero(h kernel.Buffer) error {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if !b.hasContext {
+		return b.check("zero", invalidContext)
+	}
+	return b.check("zero", b.gpu.zero(b.bufs[h]))
+}
+
 // Read copies from the buffer at off into p, after all earlier work.
 func (b *Backend) Read(h kernel.Buffer, off uint64, p []byte) error {
 	return b.transfer("read", h, p, func(addr uint64) result {

@@ -70,6 +70,21 @@ func (b *Backend) allocate(size uint64) (buffer, error) {
 	return buffer{}, b.check("alloc", s)
 }
 
+// Zero sets a whole buffer to zero, after all earlier work.
+func (b *Backend) Zero(h kernel.Buffer) error {
+	if m := b.lookup(h); m.segments == nil {
+		return b.check("zero", b.zero(m))
+	}
+	b.running.Lock() // A launch could move the cuts between the segments.
+	defer b.running.Unlock()
+	for _, seg := range b.lookup(h).segments {
+		if err := b.check("zero", b.zero(b.lookup(seg.handle))); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 func (b *Backend) zero(m buffer) status {
 	var pattern uint32
 	return b.finish(call(b.cl.enqueueFillBuffer, b.queue, m.mem, uintptr(unsafe.Pointer(&pattern)), 4,

@@ -52,6 +52,9 @@ func TestABufferMayExceedTheLimitForOneObject(t *testing.T) {
 			t.Fatalf("round %d: the contents are wrong (%v)", round, err)
 		}
 	}
+	if err := errors.Join(b.Zero(h), b.Read(h, 0, got)); err != nil || !bytes.Equal(got, make([]byte, size)) {
+		t.Errorf("some segment was not zeroed (%v)", err)
+	}
 	var held uint64
 	for _, m := range b.buffers {
 		held += m.size

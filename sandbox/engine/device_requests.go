@@ -179,12 +179,33 @@ func (r *run) clearScratch() error {
 	if len(r.gpu.requests.scratch) == 0 {
 		return nil
 	}
-	held := r.gpu.device.Save()
-	held.Buffers = slices.DeleteFunc(held.Buffers, func(b kernel.HeldBuffer) bool {
-		return !r.gpu.requests.scratch[b.Handle]
+	for _, b := range r.gpu.device.Save().Buffers {
+		if !r.gpu.requests.scratch[b.Handle] {
+			continue
+		}
+		if err := zeroBuffer(r.gpu.device, b); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// A zeroingDevice is an Accelerator that may be able to zero a buffer without a transfer, as gpu.Session.Zero does.
+type zeroingDevice interface {
+	Zero(b kernel.Buffer) error
+}
+
+// zeroBuffer uploads zeros only as a last resort, because a GPU would be idle while gigabytes cross its bus.
+func zeroBuffer(device Accelerator, b kernel.HeldBuffer) error {
+	if device, ok := device.(zeroingDevice); ok && b.Loaded == "" {
+		if err := device.Zero(b.Handle); !errors.Is(err, errors.ErrUnsupported) {
+			return err
+		}
+	}
+	zeros := make([]byte, min(b.Size, copyChunk))
+	return eachChunk(kernel.Held{Buffers: []kernel.HeldBuffer{b}}, func(h kernel.Buffer, off, n uint64) error {
+		return device.Write(h, off, zeros[:n])
 	})
-	zeros := make([]byte, copyChunk)
-	return eachChunk(held, func(b kernel.Buffer, off, n uint64) error { return r.gpu.device.Write(b, off, zeros[:n]) })
 }
 
 // repeatClear is the step of a trace between two calls of the module's step function, in a run that has scratch

@@ -35,6 +35,7 @@ func New() (*Suite, error) {
 	}
 	s := &Suite{model: m, tasks: []task{
 		{"loading", load}, {"decoding", m.decode}, {"batched decoding", m.decodeBatch}, {"training", m.train},
+		{"zeros", zeros},
 		{"snapshots", snapshots},
 	}}
 	reference := gpu.New(cpu.New(0), 0)

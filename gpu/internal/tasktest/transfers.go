@@ -40,6 +40,31 @@ func load(d *gpu.Device) ([]byte, error) {
 	return result, errors.Join(s.Read(weights, 0, result[:transferSize]), s.Read(fresh, 0, result[transferSize:]))
 }
 
+// zeros clears one of two buffers while a write to it may be in flight, and then changes its start. It returns both.
+func zeros(d *gpu.Device) ([]byte, error) {
+	s := d.Session(0, kernel.Reference{})
+	defer s.Close()
+	var buffers [2]kernel.Buffer
+	data := randomBytes(3, transferSize)
+	for i := range buffers {
+		var err error
+		if buffers[i], err = s.Alloc(transferSize); err != nil {
+			return nil, err
+		}
+		if err := s.Write(buffers[i], 0, data); err != nil {
+			return nil, err
+		}
+	}
+	const changed = 100
+	result := make([]byte, 2*transferSize)
+	err := errors.Join(s.Zero(buffers[0]), s.Write(buffers[0], 0, data[:changed]),
+		s.Read(buffers[0], 0, result[:transferSize]), s.Read(buffers[1], 0, result[transferSize:]))
+	if want := slices.Concat(data[:changed], make([]byte, transferSize-changed), data); !slices.Equal(result, want) {
+		err = errors.Join(err, errors.New("the buffers do not hold what was written last"))
+	}
+	return result, err
+}
+
 // snapshots moves a buffer from session to session as a resumed task does, and changes it between the moves.
 func snapshots(d *gpu.Device) (state []byte, err error) {
 	const handle = 1
