@@ -1,7 +1,7 @@
 """Trains the shapes of large models on a null GPU of 24 GB, with default flags: python large_models.py CASE...
 
-A case that ends in :int8, such as bert_base:int8, trains in that precision. Each prints the host's CPU time for a
-step and its estimated speed on some GPUs, which needs Go, ptxas and nvdisasm.
+A case that ends in :int8, such as bert_base:int8, trains in that precision. Each prints the host's CPU time for an
+unchecked step and its estimated speed on some GPUs, which needs Go, ptxas and nvdisasm.
 
 The language models' weights are zeros, apart from one element that keeps the mesh from storing them as one. For the
 case llama_8b, the default quota needs 85 GB of free disk space. With 50 GB, set GATEWAY_FLAGS=--quota=20GiB.
@@ -41,7 +41,9 @@ def fill_sparsely(model):
     if hasattr(model, "tie_weights"):
         model.tie_weights()
     for number, tensor in enumerate([*model.parameters(), *model.buffers()]):
-        zeros = torch.from_numpy(np.zeros(tensor.nbytes, np.uint8))  # NumPy does not write to fresh pages.
+        zeros = torch.from_numpy(
+            np.zeros(tensor.nbytes, np.uint8)
+        )  # NumPy does not write to fresh pages.
         tensor.data = zeros.view(tensor.dtype).view(tensor.shape)
         tensor.data.view(-1)[:2] = torch.tensor(divmod(number, 64))[: tensor.numel()]
     return model
@@ -49,25 +51,42 @@ def fill_sparsely(model):
 
 def lora(**sizes):
     model = empty_model(T.LlamaConfig(num_attention_heads=32, **sizes), torch.bfloat16)
-    return peft.get_peft_model(model, peft.LoraConfig(r=16, target_modules="all-linear"))
+    return peft.get_peft_model(
+        model, peft.LoraConfig(r=16, target_modules="all-linear")
+    )
 
 
 def smollm2():
     return lora(
-        vocab_size=49152, hidden_size=2048, intermediate_size=8192, num_hidden_layers=24, tie_word_embeddings=True
+        vocab_size=49152,
+        hidden_size=2048,
+        intermediate_size=8192,
+        num_hidden_layers=24,
+        tie_word_embeddings=True,
     )
 
 
 def llama_8b():
     return lora(
-        vocab_size=128256, hidden_size=4096, intermediate_size=14336, num_hidden_layers=32, num_key_value_heads=8
+        vocab_size=128256,
+        hidden_size=4096,
+        intermediate_size=14336,
+        num_hidden_layers=32,
+        num_key_value_heads=8,
     )
 
 
 def qwen3():
-    sizes = {"vocab_size": 151936, "hidden_size": 1024, "intermediate_size": 3072, "num_hidden_layers": 28}
+    sizes = {
+        "vocab_size": 151936,
+        "hidden_size": 1024,
+        "intermediate_size": 3072,
+        "num_hidden_layers": 28,
+    }
     heads = {"num_attention_heads": 16, "num_key_value_heads": 8, "head_dim": 128}
-    return empty_model(T.Qwen3Config(**sizes, **heads, tie_word_embeddings=True), torch.float32)
+    return empty_model(
+        T.Qwen3Config(**sizes, **heads, tie_word_embeddings=True), torch.float32
+    )
 
 
 def bert_base():
@@ -83,8 +102,25 @@ def batch_for(case):
     return {"input_ids": ids, "attention_mask": torch.ones_like(ids), "labels": labels}
 
 
-def train(case, **options):
-    model, batches = case(), [batch_for(case)] * STEPS
+def parse_case(name):
+    """Returns the function that makes a case's model, and the options of its run."""
+    function, _, precision = name.partition(":")
+    return globals()[function], {"precision": precision} if precision else {}
+
+
+def create(mesh, *flags):
+    """Creates a mesh whose gateway sells the null GPU. It shares its store, and checks none of its own results."""
+    mesh.create(
+        "--provider",
+        "--device=cuda:0",
+        *flags,
+        *os.environ.get("GATEWAY_FLAGS", "").split(),
+    )
+    mesh.await_providers(1)
+
+
+def train(case, steps=STEPS, **options):
+    model, batches = case(), [batch_for(case)] * steps
     optimizer = torch.optim.AdamW([p for p in model.parameters() if p.requires_grad])
 
     def step(batch):
@@ -95,8 +131,9 @@ def train(case, **options):
         optimizer.zero_grad()
         return {"loss": loss}
 
-    # The driver's results are wrong, so they must not be checked.
-    return idlemesh.loop(step, batches, state=[model, optimizer], compare=False, audit="none", **options)
+    return idlemesh.loop(
+        step, batches, state=[model, optimizer], compare=False, **options
+    )
 
 
 def print_estimate(launches, tokens):
@@ -106,16 +143,16 @@ def print_estimate(launches, tokens):
 
 
 def measure(name, directory):
-    function, _, precision = name.partition(":")
-    case, options = globals()[function], {"precision": precision} if precision else {}
+    case, options = parse_case(name)
+    options["audit"] = (
+        "none"  # The driver's results are wrong, so they must not be checked.
+    )
     launches = directory / "launches"
     launches.touch()
     environment, log = build_null_gpu(directory, f'-DLAUNCH_LOG="{launches}"')
     os.environ.update(environment, IDLEMESH_HOME=str(directory / "tenant"))
     with closing(Mesh(directory)) as mesh:
-        # A provider on the gateway's node shares its store.
-        mesh.create("--provider", "--device=cuda:0", *os.environ.get("GATEWAY_FLAGS", "").split())
-        mesh.await_providers(1)
+        create(mesh)
         began = time.monotonic()
         run = train(case, **options)
         idlemesh.Job(run.id).wait()
@@ -129,7 +166,9 @@ def measure(name, directory):
         print_estimate(launches, batch_for(case)["input_ids"].numel())
         if case is smollm2:
             quote = train(case, dry_run=True, **options).quote
-            print(f"another adapter uploads {quote.upload_bytes / 1e6:.1f} MB", flush=True)
+            print(
+                f"another adapter uploads {quote.upload_bytes / 1e6:.1f} MB", flush=True
+            )
 
 
 if __name__ == "__main__":
