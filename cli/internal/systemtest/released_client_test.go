@@ -95,7 +95,7 @@ func (c *releasedClient) start() {
 var (
 	commandRow  = regexp.MustCompile(`(?m)^ {2,5}([a-z][a-z-]*)(?:, \w+)*  `)
 	groupRow    = regexp.MustCompile(`(?m)^  [A-Z][a-z ]+   ([a-z, -]+)$`) // under "More commands"
-	hasCommands = regexp.MustCompile(`(?im)^commands:$`)
+	hasCommands = regexp.MustCompile(`(?im)^commands:?$`)                  // The first two releases print no colon.
 )
 
 // findCommands reads the release's help, from a command downwards.
