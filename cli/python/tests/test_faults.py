@@ -43,11 +43,12 @@ def map_with_a_killed_provider(mesh, model, batches, snapshot_every="8s"):
         mesh.nodes[homes[lost["provider"]]].kill()
     outputs, receipts = outputs.result(), paid_receipts(job)
 
-    # The killed provider signs nothing, so the bill lacks exactly the work in its snapshot.
-    assert [(r["shard"], r["attempt"]) for r in receipts] == [(0, 2), (1, 1), (2, 1)]
-    resumed, *others = (receipt["usage"]["flop"] for receipt in receipts)
+    # The killed provider is paid for the work in its snapshot, so the bill has each batch exactly once.
+    assert [(r["shard"], r["attempt"]) for r in receipts] == [(0, 1), (0, 2), (1, 1), (2, 1)]
+    saved, resumed, *others = (receipt["usage"]["flop"] for receipt in receipts)
     print(f"killed after {lost['done']} of {lost['total']} batches; {resumed / first_shard:.0%} of the work remained")
-    assert 0 < resumed < first_shard and sum(others) == quoted - first_shard
+    assert saved > 0 and resumed > 0 and saved + resumed == first_shard
+    assert sum(others) == quoted - first_shard
     return outputs
 
 
