@@ -26,10 +26,7 @@ LOSS_BYTES = 8
 # A run commits only if its device has passed the self-test, and if some machine has the memory to check it.
 EDITS = {
     "mesh/provider/selftest.go": ('valid && r.Inexact == ""', "valid"),
-    "cli/cmd_node.go": (
-        "cfg.CheckMemory = localnode.OwnMemory()",
-        "cfg.CheckMemory = 1 << 40",
-    ),
+    "cli/cmd_node.go": ("cfg.CheckMemory = localnode.OwnMemory()", "cfg.CheckMemory = 1 << 40"),
 }
 
 
@@ -43,11 +40,7 @@ def build_committing_meshctl(directory):
         replacements[str(source)] = str(changed)
     overlay, program = directory / "overlay.json", directory / "meshctl"
     overlay.write_text(json.dumps({"Replace": replacements}))
-    subprocess.run(
-        ["go", "build", f"-overlay={overlay}", "-o", program, "./cli/meshctl"],
-        cwd=ROOT,
-        check=True,
-    )
+    subprocess.run(["go", "build", f"-overlay={overlay}", "-o", program, "./cli/meshctl"], cwd=ROOT, check=True)
     return program
 
 
@@ -58,14 +51,8 @@ def whole_intervals(log):
         return []
     usual = statistics.median(step["DownloadBytes"] for step in steps)
     assert usual > LOSS_BYTES, "the run reads no samples, so it is not checked"
-    commitments = [
-        i for i, step in enumerate(steps) if step["DownloadBytes"] > 10 * usual
-    ]
-    return (
-        steps[commitments[0] + 1 : commitments[INTERVALS] + 1]
-        if len(commitments) > INTERVALS
-        else []
-    )
+    commitments = [i for i, step in enumerate(steps) if step["DownloadBytes"] > 10 * usual]
+    return steps[commitments[0] + 1 : commitments[INTERVALS] + 1] if len(commitments) > INTERVALS else []
 
 
 def measure(name, directory):

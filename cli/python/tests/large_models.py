@@ -41,9 +41,7 @@ def fill_sparsely(model):
     if hasattr(model, "tie_weights"):
         model.tie_weights()
     for number, tensor in enumerate([*model.parameters(), *model.buffers()]):
-        zeros = torch.from_numpy(
-            np.zeros(tensor.nbytes, np.uint8)
-        )  # NumPy does not write to fresh pages.
+        zeros = torch.from_numpy(np.zeros(tensor.nbytes, np.uint8))  # NumPy does not write to fresh pages.
         tensor.data = zeros.view(tensor.dtype).view(tensor.shape)
         tensor.data.view(-1)[:2] = torch.tensor(divmod(number, 64))[: tensor.numel()]
     return model
@@ -51,42 +49,25 @@ def fill_sparsely(model):
 
 def lora(**sizes):
     model = empty_model(T.LlamaConfig(num_attention_heads=32, **sizes), torch.bfloat16)
-    return peft.get_peft_model(
-        model, peft.LoraConfig(r=16, target_modules="all-linear")
-    )
+    return peft.get_peft_model(model, peft.LoraConfig(r=16, target_modules="all-linear"))
 
 
 def smollm2():
     return lora(
-        vocab_size=49152,
-        hidden_size=2048,
-        intermediate_size=8192,
-        num_hidden_layers=24,
-        tie_word_embeddings=True,
+        vocab_size=49152, hidden_size=2048, intermediate_size=8192, num_hidden_layers=24, tie_word_embeddings=True
     )
 
 
 def llama_8b():
     return lora(
-        vocab_size=128256,
-        hidden_size=4096,
-        intermediate_size=14336,
-        num_hidden_layers=32,
-        num_key_value_heads=8,
+        vocab_size=128256, hidden_size=4096, intermediate_size=14336, num_hidden_layers=32, num_key_value_heads=8
     )
 
 
 def qwen3():
-    sizes = {
-        "vocab_size": 151936,
-        "hidden_size": 1024,
-        "intermediate_size": 3072,
-        "num_hidden_layers": 28,
-    }
+    sizes = {"vocab_size": 151936, "hidden_size": 1024, "intermediate_size": 3072, "num_hidden_layers": 28}
     heads = {"num_attention_heads": 16, "num_key_value_heads": 8, "head_dim": 128}
-    return empty_model(
-        T.Qwen3Config(**sizes, **heads, tie_word_embeddings=True), torch.float32
-    )
+    return empty_model(T.Qwen3Config(**sizes, **heads, tie_word_embeddings=True), torch.float32)
 
 
 def bert_base():
@@ -110,12 +91,7 @@ def parse_case(name):
 
 def create(mesh, *flags):
     """Creates a mesh whose gateway sells the null GPU. It shares its store, and checks none of its own results."""
-    mesh.create(
-        "--provider",
-        "--device=cuda:0",
-        *flags,
-        *os.environ.get("GATEWAY_FLAGS", "").split(),
-    )
+    mesh.create("--provider", "--device=cuda:0", *flags, *os.environ.get("GATEWAY_FLAGS", "").split())
     mesh.await_providers(1)
 
 
@@ -131,9 +107,7 @@ def train(case, steps=STEPS, **options):
         optimizer.zero_grad()
         return {"loss": loss}
 
-    return idlemesh.loop(
-        step, batches, state=[model, optimizer], compare=False, **options
-    )
+    return idlemesh.loop(step, batches, state=[model, optimizer], compare=False, **options)
 
 
 def print_estimate(launches, tokens):
@@ -144,9 +118,7 @@ def print_estimate(launches, tokens):
 
 def measure(name, directory):
     case, options = parse_case(name)
-    options["audit"] = (
-        "none"  # The driver's results are wrong, so they must not be checked.
-    )
+    options["audit"] = "none"  # The driver's results are wrong, so they must not be checked.
     launches = directory / "launches"
     launches.touch()
     environment, log = build_null_gpu(directory, f'-DLAUNCH_LOG="{launches}"')
@@ -166,9 +138,7 @@ def measure(name, directory):
         print_estimate(launches, batch_for(case)["input_ids"].numel())
         if case is smollm2:
             quote = train(case, dry_run=True, **options).quote
-            print(
-                f"another adapter uploads {quote.upload_bytes / 1e6:.1f} MB", flush=True
-            )
+            print(f"another adapter uploads {quote.upload_bytes / 1e6:.1f} MB", flush=True)
 
 
 if __name__ == "__main__":
