@@ -171,7 +171,7 @@ type zeroingBackend interface {
 }
 
 // Zero sets a whole buffer to zero on the device, after the submitted commands. It returns errors.ErrUnsupported if the
-// backend can only be sent the zeros.
+// backend has no such operation, and the caller must then use Write.
 func (s *Session) Zero(b kernel.Buffer) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
