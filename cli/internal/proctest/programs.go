@@ -97,6 +97,11 @@ func Release(t testing.TB, commit string) string {
 	runIn(t, Source(t, "."), exec.Command("git", "archive", "-o", archive, commit))
 	runIn(t, tree, exec.Command("tar", "-xf", archive))
 	runIn(t, tree, exec.Command("go", "build", "-o", path+".partial", "./cli/meshctl"))
+	if commit == "d430356" { // This release has no bundled modules, and its serve looks for the module beside meshctl.
+		chat := exec.Command("go", "build", "-o", filepath.Join(filepath.Dir(path), "chat.wasm"), "./wasm-examples/chat")
+		chat.Env = append(os.Environ(), "GOOS=wasip1", "GOARCH=wasm")
+		runIn(t, tree, chat)
+	}
 	check(t, os.Rename(path+".partial", path))
 	return path
 }

@@ -31,10 +31,14 @@ var notForTenants = []string{
 	"dev", "market simulate",
 }
 
+// releases lists the commits whose programs must keep working, the oldest first.
+var releases = []string{"d6fc83e", "d430356", "9a5f91b3", "6e6008bd", "1788ba84"}
+
 // A releasedClient is a tenant that runs an earlier release, on a mesh whose nodes run this tree.
 type releasedClient struct {
 	mesh
-	release   string
+	commit    string
+	release   string          // is the path of that commit's meshctl
 	exercised map[string]bool // has a key for each command in the release's help
 }
 
@@ -42,10 +46,10 @@ type releasedClient struct {
 // the release's provider with today's client.
 func TestReleasedClient(t *testing.T) {
 	t.Parallel()
-	for _, commit := range []string{"d6fc83e", "d430356", "9a5f91b3", "6e6008bd", "1788ba84"} {
+	for _, commit := range releases {
 		t.Run(commit, func(t *testing.T) {
 			release := proctest.Release(t, commit)
-			c := &releasedClient{mesh: newMesh(t), release: release, exercised: map[string]bool{}}
+			c := &releasedClient{mesh: newMesh(t), commit: commit, release: release, exercised: map[string]bool{}}
 			c.start()
 			c.useMesh()
 			c.useLedger(c.useJobs())
@@ -61,6 +65,11 @@ func TestReleasedClient(t *testing.T) {
 			c.checkCoverage()
 		})
 	}
+}
+
+// predates reports whether the client is older than another release.
+func (c *releasedClient) predates(commit string) bool {
+	return slices.Index(releases, c.commit) < slices.Index(releases, commit)
 }
 
 // start has the release create the mesh, because a mesh keeps its feature level until all its users have upgraded.

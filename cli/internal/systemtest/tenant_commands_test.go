@@ -38,7 +38,11 @@ func (c *releasedClient) useMesh() {
 	if c.uses("mesh status") { // The exit code also depends on this machine's disk.
 		c.AwaitOutput(c.shortID(gateway), tenant, "mesh", "status")
 	}
-	c.expect("^fee_ppm +30000$", "mesh parameters")
+	if c.predates("9a5f91b3") { // A mesh keeps the fee with which it was created.
+		c.expect("^fee_ppm +0$", "mesh parameters")
+	} else {
+		c.expect("^fee_ppm +30000$", "mesh parameters")
+	}
 	c.expect(`^\[\]$`, "mesh ban list -o json")
 	c.expect("lab", "mesh leave")
 	c.expect(" lab +no$", "mesh list")
@@ -57,7 +61,7 @@ func (c *releasedClient) useJobs() (id string) {
 	c.expect("sent$", "alerts test")
 	c.expect("", "alerts watch --once")
 
-	c.expect("t4", "submit probe.wasm --dry-run")
+	c.expect("t4|^fit +1 of 1 node$", "submit probe.wasm --dry-run") // The first release names no device.
 	id = c.expect(jobPattern, "submit probe.wasm --transcript --audit any --input doc=doc.txt --detach -o name -- "+
 		"say=hello cat=/in/doc out=r.txt=result work=100")
 	c.expect("^hello\ncontent$", "job wait", id)
@@ -66,7 +70,11 @@ func (c *releasedClient) useJobs() (id string) {
 	c.expect(id, "job list -o name")
 	c.expect(`"name": "r.txt"`, "job result --output-dir out -o json", id)
 	equal(c, "the output", c.ReadFile("out/r.txt"), "result")
-	c.expect(replayPassed, "job replay", id)
+	if c.predates("d430356") { // Its sandbox answers WASI calls differently, so it must refuse and not accuse.
+		c.expectCode(1, "recorded by .*wasi 2", "job replay", id)
+	} else {
+		c.expect(replayPassed, "job replay", id)
+	}
 	c.expect(`"result": "passed"`, "job check -o json", id)
 	c.expect("went to "+c.shortID(provider), "job explain -o wide", id)
 	c.expect(c.shortID(provider)+" .* ok", "market audit", id)
@@ -168,7 +176,9 @@ func (c *releasedClient) useMoney() {
 	if !c.uses("exchange show") {
 		return
 	}
-	stripe := httptest.NewServer(new(stripetest.Server))
+	// The earliest exchange opened accounts only with Stripe's Accounts v1, so its clients send no email or country.
+	accountsV1 := c.predates("6e6008bd")
+	stripe := httptest.NewServer(&stripetest.Server{AccountsV1: accountsV1})
 	c.Cleanup(stripe.Close)
 	addr := proctest.Addr(c)
 	c.Run(gateway, "exchange", "set", "--currency", "EUR", "--rate", "0.10", "--url", "http://"+addr)
@@ -180,7 +190,11 @@ func (c *releasedClient) useMoney() {
 	})
 	c.expect("1 credit = 0.10 EUR", "exchange show")
 	c.expect(`https://checkout\.invalid/`, "account buy 20")
-	c.expect(`https://\w+\.invalid/`, "account payout --email buyer@example.org --country DE")
+	if accountsV1 {
+		c.expect(`https://\w+\.invalid/`, "account payout")
+	} else {
+		c.expect(`https://\w+\.invalid/`, "account payout --email buyer@example.org --country DE")
+	}
 }
 
 // useLocalCommands runs the commands that work on files, and the dashboard.
