@@ -204,7 +204,7 @@ func (n network) call(pattern string, calls int, disrupt func()) (paths string, 
 	gatewayShare = n.gatewayShare(func() {
 		caller, report := n.Stream(tenant, n.Command(tenant, "call", id, "--data", "@"+n.randomFile("request", 4000),
 			"--repeat", fmt.Sprint(calls), "-o", "json"))
-		n.AwaitOutput(peer, provider, "node", "peers")
+		n.AwaitOutput(peer, provider, "node", "peers", "-o", "wide")
 		disrupt()
 		n.Check(caller.Wait())
 		n.Log(strings.Join(strings.Fields(report()), " "))
@@ -230,7 +230,9 @@ func (n network) runPool(second access, path string, rounds int) (gatewayShare f
 	n.addProvider(tenant + ".second")
 	module := n.module("reduce")
 	gatewayShare = n.gatewayShare(func() {
-		n.Run(tenant, "submit", module, "--pool", "2", "--max-rtt", "1s", "--timeout", "2m", "--", fmt.Sprint(rounds))
+		// A check would bring the messages to the gateway after all, inside the tasks' traces.
+		n.Run(tenant, "submit", module, "--pool", "2", "--max-rtt", "1s", "--timeout", "2m", "--audit", "none",
+			"--", fmt.Sprint(rounds))
 	})
 	n.Match(n.LogOf(gateway), "pool communicates "+path)
 	return gatewayShare
