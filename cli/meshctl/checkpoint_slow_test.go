@@ -225,7 +225,7 @@ func TestInterruptedJobGivesItsLastBilledStep(t *testing.T) {
 }
 
 // TestCheckpointOutlivesProviderAndGateway reads the checkpoint of a running job, and again after its provider was
-// killed and its gateway restarted.
+// killed and its gateway restarted. The tenant pays for the lost attempt up to that checkpoint.
 //
 // Slow: It starts four nodes, and builds and compiles two large modules.
 func TestCheckpointOutlivesProviderAndGateway(t *testing.T) {
@@ -243,7 +243,7 @@ func TestCheckpointOutlivesProviderAndGateway(t *testing.T) {
 		c.StartNode("a")
 		c.StartNode("p")
 		lost := c.trainingResult(j, id, "--latest")
-		if spent := c.jobStatus(id).Spent; spent != 0 || lost.steps < running.steps {
+		if spent := c.jobStatus(id).Spent; spent == 0 || lost.steps < running.steps {
 			t.Errorf("%s: step %d after step %d, for %v credits", j.name, lost.steps, running.steps, spent)
 		}
 		c.Until("an offer", func() bool { return c.exitCode("submit", "hello", "--dry-run") == 0 })

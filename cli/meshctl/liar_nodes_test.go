@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"log"
 	"net"
 	"os/signal"
 	"reflect"
@@ -54,6 +55,7 @@ func runModifiedNode(name, home string) error {
 	wire.Handle(mux, wire.LimitSpeed, func(context.Context, wire.Caller, wire.SpeedLimit) (wire.Ack, error) {
 		return wire.Ack{}, nil
 	})
+	log.Print("started") // The test waits for this word, which the real command logs too.
 	return n.Run(ctx)
 }
 
