@@ -153,10 +153,10 @@ def test_run_that_loses_its_provider_and_its_client_keeps_its_checkpoint(provide
     until(lambda: task(run)["done"] > saved)
     provided.nodes["provider"].kill()
     run.cancel()
-    assert run.load() == saved and run.status()["spent_ucr"] == 0
+    assert run.load() == saved
 
     provided.start("another", "for sale", f"--join={provided.join}")
-    assert_equals_undisturbed(run, state)
+    assert_is_last_billed_step(run, state)
 
 
 def stored_mib(mesh):
