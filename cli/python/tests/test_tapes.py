@@ -1,5 +1,6 @@
 """Counters, rates and texts cost no trace, and give the results of a run that traces every step."""
 
+import contextlib
 import functools
 import hashlib
 import itertools
@@ -273,6 +274,7 @@ def test_ordinary_python_costs_no_trace(body):
     assert traces_of_right_run(body) <= 14
 
 
+@pytest.mark.filterwarnings("error:the package has repeated")
 @pytest.mark.parametrize("name", HIDDEN)
 def test_use_that_no_symbol_can_follow_is_traced(name):
     traces_of_right_run(HIDDEN[name])
@@ -317,6 +319,34 @@ def test_audit_finds_an_unseen_change_of_a_guard(monkeypatch):
 
     with pytest.raises(idlemesh.Unsupported, match=r"(?s)varying number.*i > math.limit"):
         prepare(lambda i: 1 if i > math.limit else 0, numbers(), [])
+
+
+def changing_unseen_weight(change, is_early):
+    def body(s, batch, loss):
+        if s.i == 20 and is_early:
+            math.weight = change(math.weight)
+        loss = loss * math.weight
+        if s.i == 20 and not is_early:
+            math.weight = change(math.weight)
+        return loss
+
+    return body
+
+
+@pytest.mark.parametrize("is_early", [True, False])
+@pytest.mark.parametrize("change", [lambda x: x / 2, lambda x: -x, lambda x: {1: 2}[x]])
+def test_unseen_change_that_a_trial_repeats_is_announced(change, is_early, monkeypatch):
+    monkeypatch.setattr(math, "weight", 1.0, raising=False)
+    message = r"(?s)repeated too.*trace_every_step=True.*(math.weight|KeyError)"
+    # An audit may then refuse the run.
+    with pytest.warns(UserWarning, match=message), contextlib.suppress(idlemesh.Unsupported):
+        prepare(*script(changing_unseen_weight(change, is_early)))
+
+
+@pytest.mark.filterwarnings("error:the package has repeated")
+def test_unseen_assignment_that_a_trial_repeats_is_harmless(monkeypatch):
+    monkeypatch.setattr(math, "weight", 1.0, raising=False)
+    prepare(*script(changing_unseen_weight(lambda _: 2.0, False), rows=[2] * 21))
 
 
 def test_skipped_step_does_not_write_into_an_object_that_the_loader_has_put_away():

@@ -13,7 +13,7 @@ from typing import Any
 
 import torch
 
-from .._base.errors import Unsupported
+from .._base.errors import Unsupported, warn
 from .._base.source import Location, describe
 from .._capture.function import Batch, Function
 from .._capture.objects import Path, name_of
@@ -117,6 +117,7 @@ class Auditor:
         self._unconfirmed: dict[Trace, tuple[int, int]] = {}  # with the first and the last step that have reused it
         self._reuses = 0
         self._next_audit = _FIRST_INTERVAL
+        self._has_warned = False
 
     def note_reuse(self, trace: Trace, step: int) -> None:
         """Takes note of a step that has ended, and audits its trace at growing intervals."""
@@ -137,6 +138,29 @@ class Auditor:
     def excuse(self) -> None:
         """Accepts the reuses so far, because a change whose step is known would now explain any difference."""
         self._unconfirmed.clear()
+
+    def note_failed_trial(self, trace: Trace) -> None:
+        """Warns if a trial has repeated a change that the package cannot see, which may be why the trial has failed.
+
+        A step that only reads the clock looks the same, and is harmless, so the run is not refused.
+        """
+        if self._has_warned:
+            return
+        difference = self._difference_between_repetitions(trace)
+        if difference is not None:
+            self._has_warned = True
+            warn(
+                "the package has repeated a call of the step, which then did something else; if the step changes what "
+                "the package cannot see, such as a variable of a library, that change was repeated too. Keep that "
+                f"value in an object in state, or pass trace_every_step=True. The calls differ in {difference}"
+            )
+
+    def _difference_between_repetitions(self, trace: Trace) -> str | None:
+        """Compares two repetitions, because only the first call may differ if it sets a value or fills a cache."""
+        try:
+            return self._retrace(trace).difference(self._retrace(trace))
+        except Exception as e:  # noqa: BLE001  # The step may have used up what it needs.
+            return f"whether they raise {e!r}"
 
     def _confirm(self, trace: Trace) -> None:
         first, last = self._unconfirmed.pop(trace)

@@ -248,7 +248,8 @@ class Steps:
         trace = Trace(function, empty, start.values, before, changing, state.varying, outline, torch.is_grad_enabled())
         cause = impurity or self._cause_at(start, recording)
         seconds = time.monotonic() - began
-        start, example, calls = self._generalize(start, trace, recorded, None if impurity else rewind)
+        rewind = None if impurity else rewind
+        start, example, calls = self._generalize(start, trace, recorded, rewind)
         member = start.member
         if member is not None:  # Formulas may round differently, and a step's result must not depend on being recorded.
             recording.scalars = member.family.scalars_at(member.point, recording.scalars)
@@ -274,6 +275,8 @@ class Steps:
         if cause is not None:
             self._slowness.note(cause, self._trained, seconds)
         self._end_recording()
+        if rewind is not None and trace.rewind is None:
+            self._auditor.note_failed_trial(trace)
         return transition.step(values, host, start), changes
 
     def _call(self, phase: Phase, function: Function, batch: Batch, is_preview: bool) -> tuple[Recorded, list[str]]:
