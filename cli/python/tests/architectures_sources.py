@@ -4,6 +4,7 @@ Each source lists names, and builds a model and a function that makes its batche
 configuration does not shrink in the general way.
 """
 
+import contextlib
 import inspect
 import re
 
@@ -58,8 +59,23 @@ def timm_model(family):
         shape = model.pretrained_cfg["input_size"]
         if not model.pretrained_cfg.get("fixed_input_size"):
             shape = shape[0], 96, 96
-        return name, model, lambda shape=shape: {"x": torch.randn(2, *shape)}
+        shape = 8 if normalises_single_values(model, shape) else 2, *shape
+        return name, model, lambda shape=shape: {"x": torch.randn(shape)}
     raise ValueError("no small model")
+
+
+def normalises_single_values(model, shape):
+    """Reports whether a batch norm gets one value of each image for a channel, as in ReXNet's squeeze and excitation.
+
+    With two images such a layer is nearly a step function, and PyTorch's own float32 is then far from its float64.
+    """
+    sizes = []
+    norms = [module for module in model.modules() if isinstance(module, torch.nn.modules.batchnorm._BatchNorm)]
+    with contextlib.ExitStack() as hooks, torch.no_grad():
+        for norm in norms:
+            hooks.enter_context(norm.register_forward_pre_hook(lambda _, args: sizes.append(args[0][:, 0].numel())))
+        model.eval()(torch.zeros(1, *shape))
+    return 1 in sizes
 
 
 def small_settings(config):
