@@ -129,7 +129,8 @@ def test_sorted_lengths_share_a_graph(graphs):
     tokens = [torch.randint(100, (2, length)) for length in range(8, 108)]
     batches = [{"input_ids": x, "attention_mask": (x > 20).long(), "labels": x} for x in tokens]
     calls = assert_follows_pytorch(model, lambda model, batch: model(**batch).loss, batches)
-    assert calls <= 20 and graphs == [1]
+    audits = 2  # after 16 reuses, and at the end
+    assert calls - audits <= 20 and graphs == [1]
 
 
 @pytest.mark.usefixtures("unquoted")
