@@ -96,7 +96,7 @@ func (r release) build(t target) (string, error) {
 	if _, err := os.Stat(path); err == nil {
 		return path, nil
 	}
-	log.Printf("compiling %s for %s; the first time takes a minute or two", r.version, t)
+	log.Printf("compiling %s for %s; the first time takes several minutes", r.version, t)
 	return path, goBuild(t, env, "-o", path,
 		fmt.Sprintf("-ldflags=-s -w -X %s/cli/localnode.release=%s -X %[1]s/cli/localnode.releaseCommit=%[3]s",
 			r.module, r.version, r.commit), "./cli/meshctl")
