@@ -105,9 +105,10 @@ func fit(
 	if most >= need {
 		return offers, nil
 	}
+	needed, largest := humanize.Sizes(need, most)
 	return nil, &term.Refusal{Status: term.Codes[wire.NoMatch],
 		Text: fmt.Sprintf("submit: %s need %s of device memory, but the largest node has %s; nothing was uploaded",
-			what, humanize.Size(need), humanize.Size(most)),
+			what, needed, largest),
 		Next: fmt.Sprintf("%s, or --min-vram %dMiB to wait for a larger node", remedy, need>>20)}
 }
 

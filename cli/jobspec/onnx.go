@@ -192,9 +192,10 @@ const (
 // step, when all the work has been paid for.
 func (d *Options) reserveFileMemory() error {
 	if d.stateFiles > maxFileMemory {
+		size, limit := humanize.Sizes(d.stateFiles, maxFileMemory)
 		return term.Usage("leave out --transcript and --audit any, or ask the operator to run meshctl mesh upgrade",
 			"submit: the states and tensors take %s, but with a transcript or below feature level %d a task can save %s",
-			humanize.Size(d.stateFiles), record.LevelState, humanize.Size(maxFileMemory))
+			size, record.LevelState, limit)
 	}
 	d.raiseFileMemory(d.stateFiles)
 	return nil

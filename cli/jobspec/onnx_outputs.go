@@ -89,15 +89,16 @@ func (d *Options) reserveTraining(o trainingOutputs, samples int) error {
 	if o.kept > 0 {
 		converted := states*(o.state-o.inFloat32) + headers
 		if converted > maxFileMemory {
+			size, limit := humanize.Sizes(converted, maxFileMemory)
 			return fmt.Errorf("%d states have %s that are not float32, but a task can save %s; keep fewer",
-				states, humanize.Size(converted), humanize.Size(maxFileMemory))
+				states, size, limit)
 		}
 		d.raiseFileMemory(converted)
 	}
 	memory := runnerMemory + tensorCopies*o.stepTensors
 	if memory > maxMemory {
-		return fmt.Errorf("a step returns %s of tensors, but the limit is %s; use smaller batches",
-			humanize.Size(o.stepTensors), humanize.Size((maxMemory-runnerMemory)/tensorCopies))
+		size, limit := humanize.Sizes(o.stepTensors, (maxMemory-runnerMemory)/tensorCopies)
+		return fmt.Errorf("a step returns %s of tensors, but the limit is %s; use smaller batches", size, limit)
 	}
 	if memory > defaultLimit {
 		d.Limits.Memory = max(d.Limits.Memory, memory)

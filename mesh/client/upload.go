@@ -122,9 +122,9 @@ func (u *uploader) checkQuota(size int64) error {
 	if rep.Quota == 0 || size <= rep.Quota {
 		return nil
 	}
+	file, quota := humanize.Sizes(uint64(size), uint64(rep.Quota))
 	return &wire.Error{Code: wire.Funds, Next: "use a smaller input, or ask the operator to raise node run --quota",
-		Text: fmt.Sprintf("a file of %s exceeds the gateway's quota of %s per account",
-			humanize.Size(uint64(size)), humanize.Size(uint64(rep.Quota)))}
+		Text: fmt.Sprintf("a file of %s exceeds the gateway's quota of %s per account", file, quota)}
 }
 
 // The file method adds the content from the open callback as a blob, without loading it into memory.

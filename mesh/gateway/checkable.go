@@ -45,13 +45,13 @@ func (c checkCapacity) perDevice(j record.Job) uint64 {
 func (c checkCapacity) shortage(j record.Job) string {
 	vram := declaredVRAM(j)
 	if vram > c.perDevice(j) {
-		return fmt.Sprintf("a task needs %s of device memory, the gateway has %s for a check",
-			humanize.Size(vram), humanize.Size(c.perDevice(j)))
+		need, has := humanize.Sizes(vram, c.perDevice(j))
+		return fmt.Sprintf("a task needs %s of device memory, the gateway has %s for a check", need, has)
 	}
 	total := vram*uint64(j.Needs.DeviceCount()) + min(j.Limits.Memory, maxGuestMemory)
 	if wire.DeclaresSize(j) && total > c.device+c.guest {
-		return fmt.Sprintf("a task needs %s of memory, the gateway has %s for a check",
-			humanize.Size(total), humanize.Size(c.device+c.guest))
+		need, has := humanize.Sizes(total, c.device+c.guest)
+		return fmt.Sprintf("a task needs %s of memory, the gateway has %s for a check", need, has)
 	}
 	return ""
 }

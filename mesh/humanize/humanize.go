@@ -22,16 +22,31 @@ func Credits(a record.Amount) string {
 }
 
 // Size formats a size in bytes with a readable unit.
-func Size(n uint64) string {
+func Size(n uint64) string { return sizeWithDigits(n, 0) }
+
+// Sizes formats two sizes that a message compares, such as a need and a limit. It adds digits until they look
+// different, unless they are equal.
+func Sizes(a, b uint64) (string, string) {
+	const maxExtraDigits = 2
+	for extra := range maxExtraDigits + 1 {
+		first, second := sizeWithDigits(a, extra), sizeWithDigits(b, extra)
+		if first != second || a == b {
+			return first, second
+		}
+	}
+	return fmt.Sprintf("%d B", a), fmt.Sprintf("%d B", b)
+}
+
+func sizeWithDigits(n uint64, extra int) string {
 	units := [...]string{"B", "kB", "MB", "GB", "TB", "PB", "EB"}
 	f, i := float64(n), 0
 	for ; f >= 1000 && i < len(units)-1; i++ {
 		f /= 1000
 	}
 	if i == 0 || f >= 100 {
-		return fmt.Sprintf("%.0f %s", f, units[i])
+		return fmt.Sprintf("%.*f %s", extra, f, units[i])
 	}
-	return fmt.Sprintf("%.1f %s", f, units[i])
+	return fmt.Sprintf("%.*f %s", extra+1, f, units[i])
 }
 
 // Span formats an elapsed time.

@@ -70,8 +70,8 @@ func (p *Provider) admit(job record.Signed[record.Job], now record.Millis) (refu
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if memory := job.Value.Limits.Memory; memory > p.taskMemoryLocked() {
-		return fmt.Errorf("bid: the job may use %s of memory, and this node grants a task %s",
-			humanize.Size(memory), humanize.Size(p.cfg.Pool.GuestMemory()))
+		asked, granted := humanize.Sizes(memory, p.cfg.Pool.GuestMemory())
+		return fmt.Errorf("bid: the job may use %s of memory, and this node grants a task %s", asked, granted)
 	}
 	accept := 0
 	for _, d := range p.devices {

@@ -137,8 +137,9 @@ func (d *device) checkMemory(u usage, a *allotment) error {
 	free := d.freeVRAM(u, a.workerKey)
 	switch isCPU := d.info.Backend == "cpu"; {
 	case isCPU && a.need > free && !a.isRecomputation:
+		needed, left := humanize.Sizes(a.need, free)
 		return fmt.Errorf("the task needs %s of device memory, and the tenant's other tasks leave %s of %s",
-			humanize.Size(a.need), humanize.Size(free), humanize.Size(d.info.VRAM))
+			needed, left, humanize.Size(d.info.VRAM))
 	case !isCPU && a.vram > free:
 		return memoryInUse(a.vram, free)
 	}
@@ -146,5 +147,6 @@ func (d *device) checkMemory(u usage, a *allotment) error {
 }
 
 func memoryInUse(need, free uint64) error {
-	return fmt.Errorf("the task needs %s of device memory, and %s is free", humanize.Size(need), humanize.Size(free))
+	needed, left := humanize.Sizes(need, free)
+	return fmt.Errorf("the task needs %s of device memory, and %s is free", needed, left)
 }

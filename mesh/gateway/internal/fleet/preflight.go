@@ -66,9 +66,10 @@ func (u *quoter) checkTaskMemory(ctx context.Context, nodes []record.NodeID, mem
 		}
 		most = max(most, rep.Bytes)
 	}
+	need, granted := humanize.Sizes(memory, most)
 	return &wire.Error{Code: wire.NoMatch,
 		Text: fmt.Sprintf("no provider fits: the job needs %s of memory for its module and its output files, "+
-			"but no node grants a task more than %s", humanize.Size(memory), humanize.Size(most)),
+			"but no node grants a task more than %s", need, granted),
 		Next: wire.HintTaskMemory}
 }
 

@@ -188,9 +188,10 @@ func (s *Service) checkFundedQuota(tenant record.NodeID, blobs []record.Blob) er
 		return wire.Refuse(wire.Unavailable, "submit: cannot read the account's balance: "+err.Error())
 	}
 	if n := s.access.bytesWith(tenant, blobs...); n > limit && n <= quota {
+		stored, backed := humanize.Sizes(uint64(n), uint64(limit))
 		return &wire.Error{Code: wire.Funds,
 			Text: fmt.Sprintf("submit: this account would store %s on the gateway, but its credits back only %s",
-				humanize.Size(uint64(n)), humanize.Size(uint64(limit))),
+				stored, backed),
 			Next: fmt.Sprintf("add credits; %s cr back the whole quota, and meshctl job erase frees space",
 				humanize.Credits(s.env.Params().Rent.MinBalance))}
 	}
