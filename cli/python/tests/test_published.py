@@ -123,6 +123,14 @@ def test_resnet18_follows_pytorch_up_to_its_kinks():
     assert_training_follows_pytorch(model, cases.classify, cases.images(224, 1000), 1e-3, gradients=0.05, losses=0.02)
 
 
+@pytest.fixture
+def large_provider(mesh):
+    """A CPU's default of 1 GiB holds none of these models together with its gradients and AdamW's moments."""
+    mesh.start("provider", "for sale", f"--join={mesh.join}", "--cpu-memory=4GiB")
+    mesh.await_providers(1)
+
+
+@pytest.mark.usefixtures("large_provider")
 def test_distilbert_returns_its_800_mb_of_adamw_state():
     model, loss_fn, batch = distilbert()
     local, batches = copy.deepcopy(model.train()), [batch() for _ in range(3)]
@@ -145,9 +153,8 @@ def gpt2():
 
 
 @pytest.mark.parametrize("case", [bert, gpt2])
-def test_all_weights_train_with_adamw_on_a_default_provider(mesh, case):
-    mesh.start("provider", "for sale", f"--join={mesh.join}", "--cpu-memory=4GiB")
-    mesh.await_providers(1)
+@pytest.mark.usefixtures("large_provider")
+def test_all_weights_train_with_adamw_on_a_default_provider(case):
     model, loss_fn, batch = case()
     local, batches = copy.deepcopy(model.train()), [batch() for _ in range(5)]
     optimizers = [torch.optim.AdamW(m.parameters(), 2e-5) for m in (model, local)]
