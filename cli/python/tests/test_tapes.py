@@ -344,7 +344,7 @@ def test_unseen_change_that_a_trial_repeats_is_announced(change, is_early, monke
 
 
 @pytest.mark.filterwarnings("error:the package has repeated")
-def test_unseen_assignment_that_a_trial_repeats_is_harmless(monkeypatch):
+def test_unseen_assignment_that_a_trial_repeats_causes_no_warning(monkeypatch):
     monkeypatch.setattr(math, "weight", 1.0, raising=False)
     prepare(*script(changing_unseen_weight(lambda _: 2.0, False), rows=[2] * 21))
 

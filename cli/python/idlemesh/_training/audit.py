@@ -150,16 +150,17 @@ class Auditor:
         if difference is not None:
             self._has_warned = True
             warn(
-                "the package has repeated a call of the step, which then did something else; if the step changes what "
-                "the package cannot see, such as a variable of a library, that change was repeated too. Keep that "
-                f"value in an object in state, or pass trace_every_step=True. The calls differ in {difference}"
+                "the package has repeated a call of the step while tracing it, and the calls disagree. If the step "
+                "changes what the package cannot see, such as a variable of a library, that change was repeated too, "
+                "and the run's result may be wrong. Keep that value in an object in state, or pass "
+                f"trace_every_step=True. The calls differ in {difference}"
             )
 
     def _difference_between_repetitions(self, trace: Trace) -> str | None:
-        """Compares two repetitions, because only the first call may differ if it sets a value or fills a cache."""
+        """Compares two repetitions, and not the original call, which may differ harmlessly by filling a cache."""
         try:
             return self._retrace(trace).difference(self._retrace(trace))
-        except Exception as e:  # noqa: BLE001  # The step may have used up what it needs.
+        except Exception as e:  # noqa: BLE001  # A repetition may fail, for example by popping an empty list.
             return f"whether they raise {e!r}"
 
     def _confirm(self, trace: Trace) -> None:
