@@ -40,7 +40,7 @@ def fill_sparsely(model):
     model.to_empty(device="cpu")
     if hasattr(model, "tie_weights"):
         model.tie_weights()
-    for number, tensor in enumerate([*model.parameters(), *model.buffers()]):
+    for number, tensor in enumerate([*model.parameters(), *model.buffers()], start=1):
         zeros = torch.from_numpy(np.zeros(tensor.nbytes, np.uint8))  # NumPy does not write to fresh pages.
         tensor.data = zeros.view(tensor.dtype).view(tensor.shape)
         tensor.data.view(-1)[:2] = torch.tensor(divmod(number, 64))[: tensor.numel()]
