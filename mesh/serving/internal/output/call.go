@@ -69,7 +69,9 @@ func (d *Decoder) parseObject(text string) (h header, _ outcome) {
 			break
 		}
 		isArguments := key == "arguments" || key == "parameters"
-		h.rest = strings.TrimLeft(text[decoder.InputOffset():], space+":")
+		// Only one colon is skipped, because a stream that stops after a second one has already been taken for text.
+		afterKey := strings.TrimLeft(text[decoder.InputOffset():], space)
+		h.rest = strings.TrimLeft(strings.TrimPrefix(afterKey, ":"), space)
 		if isArguments && h.tool.Name != "" && strings.HasPrefix(h.rest, "{") {
 			return header{tool: h.tool, rest: h.rest, wrapped: true}, complete
 		} else if !isArguments && key != "name" && key != "type" && key != "id" {

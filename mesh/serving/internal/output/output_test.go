@@ -38,6 +38,7 @@ var outputs = map[string]string{
 	`<function=f>{"n": 1}</function>`:                                    `f({"n": 1})`,
 	`<tool_call>{"name": "f"}</tool_call>`:                               "f({})",
 	`<tool_call>{"name": "f", "arguments": {"n": 1`:                      `f({"n": 1)`,
+	`{"name": "f", "arguments":: {}}`:                                    `text({"name": "f", "arguments":: {}})`,
 	`{"name": "g", "arguments": {}}`:                                     `text({"name": "g", "arguments": {}})`,
 	`{"name": "f", "age": 3}`:                                            `text({"name": "f", "age": 3})`,
 	`a <tool_call>{"name": "f", "arg`:                                    `text(a <tool_call>{"name": "f", "arg)`,
@@ -68,9 +69,7 @@ func decode(t *testing.T, s Syntax, written string, size int) (description strin
 	}
 	for i, p := range d.Parts {
 		description += fmt.Sprintf("%s(%s)", []string{"text", "think", p.Name}[p.Kind], p.Text)
-		if string(
-			p.Text,
-		) != texts[i] {
+		if string(p.Text) != texts[i] {
 			t.Fatalf("%q: the events give %q for the part %q", written, texts[i], p.Text)
 		}
 	}
@@ -85,6 +84,26 @@ func TestOutputIsIndependentOfTokenBoundaries(t *testing.T) {
 				break
 			}
 		}
+	}
+}
+
+// A model may omit, repeat or misplace any character of a call. A stream must read the result as a whole reply does.
+func TestDamagedOutputIsIndependentOfTokenBoundaries(t *testing.T) {
+	for written := range outputs {
+		for i := range len(written) {
+			before, after := written[:i], written[i:]
+			requireSameWhenStreamed(t, syntax, before+after[1:])
+			for _, inserted := range after[:1] + `:,"{}[]< ` {
+				requireSameWhenStreamed(t, syntax, before+string(inserted)+after)
+			}
+		}
+	}
+}
+
+func requireSameWhenStreamed(t *testing.T, s Syntax, written string) {
+	t.Helper()
+	if whole, bytewise := decode(t, s, written, len(written)+1), decode(t, s, written, 1); whole != bytewise {
+		t.Errorf("%q gives %q whole and %q byte by byte", written, whole, bytewise)
 	}
 }
 
@@ -139,10 +158,7 @@ func FuzzDecoder(f *testing.F) {
 		f.Add(written)
 	}
 	f.Fuzz(func(t *testing.T, written string) {
-		for _, s := range []Syntax{syntax, harmonySyntax()} {
-			if whole, bytewise := decode(t, s, written, len(written)+1), decode(t, s, written, 1); whole != bytewise {
-				t.Errorf("%q gives %q whole and %q byte by byte", written, whole, bytewise)
-			}
-		}
+		requireSameWhenStreamed(t, syntax, written)
+		requireSameWhenStreamed(t, harmonySyntax(), written)
 	})
 }
