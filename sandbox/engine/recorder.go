@@ -426,8 +426,11 @@ func (t *recorder) finish(res sandbox.Result) error {
 		if err := compareEndings(e.Data, end); err != nil {
 			return err
 		}
-		if _, err := t.replay.Next(); !errors.Is(err, io.EOF) {
+		switch _, err := t.replay.Next(); {
+		case err == nil, errors.Is(err, transcript.ErrFormat):
 			return fmt.Errorf("%w: trailing data", transcript.ErrFormat)
+		case !errors.Is(err, io.EOF):
+			return err
 		}
 	}
 	return errors.Join(t.w.Flush(), t.out.Close())

@@ -2,7 +2,6 @@ package snapshot
 
 import (
 	"bytes"
-	"encoding/binary"
 	"fmt"
 	"io"
 	"math"
@@ -10,6 +9,7 @@ import (
 
 	"github.com/fxamacker/cbor/v2"
 
+	"idlemesh/sandbox/internal/varint"
 	"idlemesh/sandbox/trace"
 )
 
@@ -91,13 +91,13 @@ type expander struct {
 // Read implements io.Reader.
 func (e *expander) Read(p []byte) (n int, err error) {
 	if e.empty == 0 && e.full == 0 {
-		if e.empty, err = binary.ReadUvarint(e.r.r); err == io.EOF {
+		if e.empty, err = varint.Read(e.r.r); err == io.EOF {
 			return 0, err
 		} else if err == nil {
-			e.full, err = binary.ReadUvarint(e.r.r)
+			e.full, err = varint.Read(e.r.r)
 		}
 		if err != nil {
-			return 0, truncated(err)
+			return 0, readError(err)
 		} else if max(e.empty, e.full) > math.MaxInt64 || e.empty+e.full == 0 {
 			return 0, fmt.Errorf("%w: invalid run of %d data bytes and %d zero bytes", ErrFormat, e.full, e.empty)
 		}
@@ -109,7 +109,7 @@ func (e *expander) Read(p []byte) (n int, err error) {
 		return n, nil
 	}
 	if n, err = io.ReadFull(e.r.r, p[:min(e.full, uint64(len(p)))]); err != nil {
-		return n, truncated(err)
+		return n, readError(err)
 	}
 	e.full -= uint64(n)
 	return n, nil

@@ -201,7 +201,7 @@ func (c *contentCopier) pass(n uint64, to func([]byte)) error {
 	for n > 0 {
 		p := c.buffer[:min(n, buffered)]
 		if _, err := io.ReadFull(&c.expander, p); err != nil {
-			return truncated(err)
+			return readError(err)
 		}
 		if err := c.cancelled(); err != nil {
 			return err

@@ -18,6 +18,7 @@ import (
 	"github.com/fxamacker/cbor/v2"
 
 	"idlemesh/gpu/kernel"
+	"idlemesh/sandbox/internal/varint"
 	"idlemesh/sandbox/trace"
 )
 
@@ -29,7 +30,7 @@ const (
 	maxState = 32 << 20
 )
 
-// ErrFormat is returned for data that is not a valid snapshot.
+// ErrFormat is returned for data that is not a valid snapshot, and never because its source has failed.
 var ErrFormat = errors.New("not a snapshot")
 
 // ErrFull is returned when a snapshot would exceed its limit.
@@ -260,18 +261,24 @@ func ContentsAt(snapshot *io.SectionReader, offset int64) *Reader {
 // NewReader reads the State from r and returns a Reader for the contents.
 func NewReader(r io.Reader) (*Reader, State, error) {
 	x, s := newReader(r, 0), State{}
-	start := make([]byte, len(magic))
-	if _, err := io.ReadFull(x.r, start); err != nil || string(start) != magic {
+	start, err := io.ReadAll(io.LimitReader(x.r, int64(len(magic))))
+	if err != nil {
+		return nil, s, readError(err)
+	}
+	if string(start) != magic {
 		return nil, s, fmt.Errorf("%w: missing magic string %q", ErrFormat, magic[:len(magic)-1])
 	}
-	n, err := binary.ReadUvarint(x.r)
-	if err != nil || n > maxState {
+	n, err := varint.Read(x.r)
+	if err != nil {
+		return nil, s, readError(err)
+	}
+	if n > maxState {
 		return nil, s, fmt.Errorf("%w: invalid state size %d", ErrFormat, n)
 	}
 	// ReadAll allocates only for data that is present, so a false length wastes no memory.
 	b, err := io.ReadAll(io.LimitReader(x.r, int64(n)))
 	if err != nil || uint64(len(b)) < n {
-		return nil, s, truncated(err)
+		return nil, s, readError(err)
 	}
 	if err := strict.Unmarshal(b, &s); err != nil {
 		return nil, s, fmt.Errorf("%w: state: %w", ErrFormat, err)
@@ -293,13 +300,13 @@ var strict = func() cbor.DecMode {
 // the same length. Read reports whether any of the data was non-zero.
 func (r *Reader) Read(p []byte) (nonZero bool, err error) {
 	for len(p) > 0 {
-		empty, err := binary.ReadUvarint(r.r)
+		empty, err := varint.Read(r.r)
 		if err != nil {
-			return nonZero, truncated(err)
+			return nonZero, readError(err)
 		}
-		full, err := binary.ReadUvarint(r.r)
+		full, err := varint.Read(r.r)
 		if err != nil {
-			return nonZero, truncated(err)
+			return nonZero, readError(err)
 		}
 		if left := uint64(len(p)); empty > left || full > left-empty || empty+full == 0 {
 			return nonZero, fmt.Errorf("%w: invalid run of %d data bytes and %d zero bytes, with %d bytes of memory left",
@@ -307,7 +314,7 @@ func (r *Reader) Read(p []byte) (nonZero bool, err error) {
 		}
 		wipe(p[:empty])
 		if _, err := io.ReadFull(r.r, p[empty:empty+full]); err != nil {
-			return nonZero, truncated(err)
+			return nonZero, readError(err)
 		}
 		nonZero, p = nonZero || full > 0, p[empty+full:]
 	}
@@ -316,13 +323,21 @@ func (r *Reader) Read(p []byte) (nonZero bool, err error) {
 
 // End returns an error if the snapshot has unread data.
 func (r *Reader) End() error {
-	if _, err := r.r.ReadByte(); !errors.Is(err, io.EOF) {
+	switch _, err := r.r.ReadByte(); {
+	case err == nil:
 		return fmt.Errorf("%w: trailing data", ErrFormat)
+	case errors.Is(err, io.EOF):
+		return nil
+	default:
+		return readError(err)
 	}
-	return nil
 }
 
-func truncated(err error) error {
+// readError explains a read that failed or came short. It returns ErrFormat unless the source itself has failed.
+func readError(err error) error {
+	if errors.Is(err, varint.ErrOverflow) {
+		return fmt.Errorf("%w: %w", ErrFormat, err)
+	}
 	if err == nil || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
 		return fmt.Errorf("%w: truncated data", ErrFormat)
 	}

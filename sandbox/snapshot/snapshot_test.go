@@ -5,8 +5,10 @@ import (
 	"errors"
 	"io"
 	"reflect"
+	"slices"
 	"strings"
 	"testing"
+	"testing/iotest"
 
 	"idlemesh/gpu/kernel"
 	"idlemesh/sandbox/snapshot"
@@ -97,6 +99,42 @@ func TestMalformedSnapshotsAreRejected(t *testing.T) {
 	} {
 		if err := read(tc.b, tc.n); !errors.Is(err, snapshot.ErrFormat) || !strings.Contains(err.Error(), tc.want) {
 			t.Errorf("%s: %v", name, err)
+		}
+	}
+}
+
+// A checker rejects a result for ErrFormat, and tries again after any other error.
+func TestOnlyBadDataIsBlamedOnTheSnapshot(t *testing.T) {
+	small, contents := state, []byte("memoryout")
+	small.Memory = uint64(len("memory"))
+	good := written(t, small, contents)
+	readers := map[string]func(io.Reader) error{
+		"Reader": func(source io.Reader) error {
+			r, _, err := snapshot.NewReader(source)
+			if err != nil {
+				return err
+			}
+			if _, err := r.Read(make([]byte, len(contents))); err != nil {
+				return err
+			}
+			return r.End()
+		},
+		"Equal": func(source io.Reader) error {
+			_, err := snapshot.Equal(bytes.NewReader(good), source)
+			return err
+		},
+	}
+	overflow, errDisk := bytes.Repeat([]byte{0xff}, 11), errors.New("the disk has failed")
+	for name, read := range readers {
+		for at := range len(good) + 1 {
+			err := read(bytes.NewReader(slices.Concat(good[:at], overflow, good[at:])))
+			if err != nil && !errors.Is(err, snapshot.ErrFormat) {
+				t.Errorf("%s, with an overflow at byte %d: %v", name, at, err)
+			}
+			err = read(io.MultiReader(bytes.NewReader(good[:at]), iotest.ErrReader(errDisk)))
+			if !errors.Is(err, errDisk) || errors.Is(err, snapshot.ErrFormat) {
+				t.Errorf("%s, with a failed read at byte %d: %v", name, at, err)
+			}
 		}
 	}
 }

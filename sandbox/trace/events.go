@@ -8,6 +8,8 @@ import (
 	"fmt"
 	"io"
 	"iter"
+
+	"idlemesh/sandbox/internal/varint"
 )
 
 // Max bounds the events of one task, and MaxData one event's data, in bytes.
@@ -16,7 +18,7 @@ const (
 	MaxData = 64 << 20
 )
 
-// ErrFormat is returned for data that is not a list of events.
+// ErrFormat is returned for data that is not a list of events, and never because its source has failed.
 var ErrFormat = errors.New("not a trace")
 
 // A Kind says what an Event holds. The numbers are stored and must never change.
@@ -110,16 +112,31 @@ func (r *Reader) read() (Event, error) {
 	if err != nil {
 		return Event{}, err
 	}
-	step, errStep := binary.ReadUvarint(r.r)
-	size, errSize := binary.ReadUvarint(r.r)
-	if Kind(kind) < Request || Kind(kind) > lastKind || errStep != nil || errSize != nil || size > MaxData {
+	step, err := varint.Read(r.r)
+	if err != nil {
+		return Event{}, readError(err)
+	}
+	size, err := varint.Read(r.r)
+	if err != nil {
+		return Event{}, readError(err)
+	}
+	if Kind(kind) < Request || Kind(kind) > lastKind || size > MaxData {
 		return Event{}, fmt.Errorf("%w: invalid event of kind %d with %d bytes", ErrFormat, kind, size)
 	}
 	var data bytes.Buffer // The buffer grows as data arrives, so a forged size allocates nothing.
-	if _, err := io.CopyN(&data, r.r, int64(size)); errors.Is(err, io.EOF) {
-		return Event{}, fmt.Errorf("%w: truncated event", ErrFormat)
-	} else if err != nil {
-		return Event{}, err
+	if _, err := io.CopyN(&data, r.r, int64(size)); err != nil {
+		return Event{}, readError(err)
 	}
 	return Event{Kind(kind), step, data.Bytes()}, nil
+}
+
+// readError explains a failed read within an event. It returns ErrFormat unless the source itself has failed.
+func readError(err error) error {
+	switch {
+	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF):
+		return fmt.Errorf("%w: truncated event", ErrFormat)
+	case errors.Is(err, varint.ErrOverflow):
+		return fmt.Errorf("%w: %w", ErrFormat, err)
+	}
+	return err
 }

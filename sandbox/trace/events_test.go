@@ -3,7 +3,10 @@ package trace
 import (
 	"bytes"
 	"errors"
+	"io"
+	"slices"
 	"testing"
+	"testing/iotest"
 )
 
 func sampleEvents() (b []byte) {
@@ -36,6 +39,24 @@ func TestDamagedEventsAreRejected(t *testing.T) {
 	for _, b := range [][]byte{{0, 1, 0}, {99, 1, 0}, {1}, {1, 1, 5, 'a'}, {1, 1, 0xff, 0xff, 0xff, 0xff, 0x0f}} {
 		if _, _, err := NewReader(bytes.NewReader(b)).Take(1, Request); !errors.Is(err, ErrFormat) {
 			t.Errorf("%v: got %v", b, err)
+		}
+	}
+}
+
+func TestOnlyBadDataIsBlamedOnTheTrace(t *testing.T) {
+	read := func(r io.Reader) (last error) {
+		for _, last = range All(r) {
+		}
+		return last
+	}
+	good, overflow, errDisk := sampleEvents(), bytes.Repeat([]byte{0xff}, 11), errors.New("the disk has failed")
+	for at := range len(good) + 1 {
+		if err := read(bytes.NewReader(slices.Concat(good[:at], overflow))); !errors.Is(err, ErrFormat) {
+			t.Errorf("an overflow at byte %d: %v", at, err)
+		}
+		err := read(io.MultiReader(bytes.NewReader(good[:at]), iotest.ErrReader(errDisk)))
+		if !errors.Is(err, errDisk) || errors.Is(err, ErrFormat) {
+			t.Errorf("a failed read at byte %d: %v", at, err)
 		}
 	}
 }

@@ -29,7 +29,7 @@ const (
 	maxErr    = 4 << 10
 )
 
-// ErrFormat is returned for data that is not a valid transcript.
+// ErrFormat is returned for data that is not a valid transcript, and never because its source has failed.
 var ErrFormat = errors.New("not a transcript")
 
 // ErrFull is returned for an Event that would make a transcript larger than Max.
@@ -156,7 +156,10 @@ func NewReader(r io.Reader) (*Reader, Header, error) {
 	t := &Reader{r: bufio.NewReaderSize(r, 64<<10), left: Max}
 	var h Header
 	start, err := t.bytes(uint64(len(magic)))
-	if err != nil || string(start) != magic {
+	if err != nil && !errors.Is(err, ErrFormat) {
+		return nil, h, err
+	}
+	if string(start) != magic {
 		return nil, h, fmt.Errorf("%w: missing magic string %q", ErrFormat, magic[:len(magic)-1])
 	}
 	n, err := t.uvarint()
@@ -208,8 +211,11 @@ func (t *Reader) Next() (e Event, err error) {
 		return e, err
 	}
 	n, err := t.uvarint()
-	if err != nil || n > maxErr {
-		return e, errors.Join(err, fmt.Errorf("%w: invalid error message length %d", ErrFormat, n))
+	if err != nil {
+		return e, err
+	}
+	if n > maxErr {
+		return e, fmt.Errorf("%w: invalid error message length %d", ErrFormat, n)
 	}
 	why, err := t.bytes(n)
 	if err != nil {

@@ -7,6 +7,7 @@ import (
 	"reflect"
 	"strings"
 	"testing"
+	"testing/iotest"
 
 	"idlemesh/sandbox/transcript"
 )
@@ -82,6 +83,16 @@ func TestTruncation(t *testing.T) {
 		}
 		if err == nil && len(got) >= len(events) {
 			t.Errorf("%d of %d bytes have all events", n, len(b))
+		}
+	}
+}
+
+func TestFailedReadIsNotBlamedOnTheTranscript(t *testing.T) {
+	good, errDisk := written(t, header, events), errors.New("the disk has failed")
+	for at := range len(good) + 1 {
+		_, _, err := read(io.MultiReader(bytes.NewReader(good[:at]), iotest.ErrReader(errDisk)))
+		if !errors.Is(err, errDisk) || errors.Is(err, transcript.ErrFormat) {
+			t.Errorf("a failed read at byte %d: %v", at, err)
 		}
 	}
 }
