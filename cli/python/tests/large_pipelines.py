@@ -89,7 +89,9 @@ def measure(name, directory):
     environment, log = build_null_gpu(directory, *flags)
     os.environ.update(environment, IDLEMESH_HOME=str(directory / "tenant"))
     with closing(Mesh(directory)) as mesh:
-        mesh.create("--provider", "--device=cuda:0", *os.environ.get("GATEWAY_FLAGS", "").split())
+        # The driver would take a snapshot's download for the end of an image.
+        node_flags = "--provider", "--device=cuda:0", "--snapshot-every=1h"
+        mesh.create(*node_flags, *os.environ.get("GATEWAY_FLAGS", "").split())
         mesh.await_providers(1)
         # The driver's results are wrong, so they must not be checked.
         options = {"precision": precision or "float32", "compare": False, "audit": "none"}

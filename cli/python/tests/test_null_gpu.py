@@ -52,6 +52,7 @@ def stalls_per_step(log, counts):
     """
     *_, shorter, longer = (json.loads(line) for line in log.read_text().splitlines())
     assert longer["Kernels"] > shorter["Kernels"]
+    assert longer["DownloadBytes"] == shorter["DownloadBytes"], "a unit holds more than one image's download"
     return (longer["Stalls"] - shorter["Stalls"]) / (counts[-1] - counts[-2]), longer["PeakBytes"]
 
 
@@ -59,7 +60,7 @@ def stalls_per_step(log, counts):
 def test_denoising_step_has_no_stall(mesh, tmp_path):
     pixels = pipelines.SIZE["height"] * pipelines.SIZE["width"]
     environment, log = build_null_gpu(tmp_path, f"-DLARGE_DOWNLOAD_ENDS_UNIT={3 * 4 * pixels}")
-    mesh.start("provider", "for sale", f"--join={mesh.join}", "--device=cuda:0", **environment)
+    mesh.start("provider", "for sale", f"--join={mesh.join}", "--device=cuda:0", "--snapshot-every=1h", **environment)
     counts = [3, 3, 9]
     for family in (pipelines.sdxl, pipelines.flux, pipelines.flux2_klein):
         items = [pipelines.FAMILIES[family] | {"prompt": "a fox", "num_inference_steps": n} for n in counts]
