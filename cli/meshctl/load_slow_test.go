@@ -215,33 +215,26 @@ func floor(samples [][]float64, resource int) float64 {
 // BenchmarkSoak runs jobs at a steady rate, and fails if a resource of a node grows over the second half. It compares
 // the floors of the sixth of the run that follows its middle, and of the last sixth. If the machine cannot keep the
 // pace, the run takes longer. That is reported as the metric pace and is no failure, because it depends on the machine.
+// No job is in flight during a sample, because the backlog of a slow machine would look like a leak.
 func BenchmarkSoak(b *testing.B) {
 	const samples = 180
 	m := newLoadMesh(b, 3)
 	_, c := m.tenant("tenant")
 	m.Check(meshtest.RunJob(b.Context(), c, cheapJob(0)))
 	var done, failed atomic.Int64
-	ended := func() int { return int(done.Load() + failed.Load()) }
-	var load sync.WaitGroup
-	b.Cleanup(load.Wait)
-	load.Go(func() {
-		run := func() {
-			if err := meshtest.RunJob(b.Context(), c, cheapJob(0)); err == nil {
-				done.Add(1)
-			} else if failed.Add(1) <= 5 {
-				fmt.Println("a job failed:", err)
-			}
+	run := func() {
+		if err := meshtest.RunJob(b.Context(), c, cheapJob(0)); err == nil {
+			done.Add(1)
+		} else if failed.Add(1) <= 5 {
+			fmt.Println("a job failed:", err)
 		}
-		rate := float64(*soakJobs) / soakTime.Seconds()
-		for period := *soakTime; ended() < *soakJobs && b.Context().Err() == nil; period = 10 * time.Second {
-			meshtest.Pace(rate, period, run)
-		}
-	})
+	}
+	rate := float64(*soakJobs) / soakTime.Seconds()
 	fmt.Println("columns: RSS, heap and workers in MB; descriptors, goroutines, temporary files")
 	series, begin := make([][][]float64, len(m.nodes)), time.Now()
 	for i := 1; i <= samples; i++ {
-		for ended() < *soakJobs*i/samples {
-			time.Sleep(100 * time.Millisecond)
+		for int(done.Load()+failed.Load()) < *soakJobs*i/samples {
+			meshtest.Pace(rate, *soakTime/samples, run)
 		}
 		for k, n := range m.nodes {
 			series[k] = append(series[k], m.sample(n))
@@ -250,7 +243,6 @@ func BenchmarkSoak(b *testing.B) {
 			}
 		}
 	}
-	load.Wait()
 	fmt.Printf("%d jobs finished, %d failed\n", done.Load(), failed.Load())
 	b.ReportMetric(soakTime.Seconds()/time.Since(begin).Seconds(), "pace")
 	if failed.Load() > 0 {
