@@ -68,7 +68,10 @@ func (b timedBackend) Launch(stop <-chan struct{}, list []kernel.Command) error 
 
 func (d *timedDevice) workers(cheat meshtest.Cheat) sandbox.StartFunc {
 	return func(ctx context.Context) (*sandbox.Process, error) {
-		return worker.InProcessWith(ctx, func(_ string, quota uint64) (*gpu.Device, error) {
+		return worker.InProcessWith(ctx, func(name string, quota uint64) (*gpu.Device, error) {
+			if name == gpu.Replay { // The check of a service's bill computes nothing, so it takes no device's time.
+				return gpu.Open(name, quota)
+			}
 			return gpu.New(timedBackend{cheat.Backend(quota), d}, quota), nil
 		})
 	}
