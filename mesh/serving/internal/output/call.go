@@ -69,7 +69,7 @@ func (d *Decoder) parseObject(text string) (h header, _ outcome) {
 			break
 		}
 		isArguments := key == "arguments" || key == "parameters"
-		// Only one colon is skipped, because a stream that stops after a second one has already been taken for text.
+		// The parser skips only one colon. A stream emits a call with two as text, and a whole reply must agree.
 		afterKey := strings.TrimLeft(text[decoder.InputOffset():], space)
 		h.rest = strings.TrimLeft(strings.TrimPrefix(afterKey, ":"), space)
 		if isArguments && h.tool.Name != "" && strings.HasPrefix(h.rest, "{") {
