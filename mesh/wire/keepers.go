@@ -35,6 +35,7 @@ const stallTimeout = 2 * time.Second
 // node ID. If that node is a keeper, it is tried first. The client follows membership changes; see Current.
 func KeepersOf(m record.Mesh, o Opener, me record.NodeID) *Keepers {
 	k := &Keepers{picker: PickerOf(o), mesh: m, self: me}
+	k.picker.markLocal(me)
 	k.last.Store(&me)
 	k.selfFailed.Store(new(time.Time))
 	return k
@@ -112,7 +113,6 @@ func askOne[Q, R any](
 			}
 			if id == k.self && Is(err, Unavailable) {
 				k.selfFailed.Store(new(time.Now()))
-				k.picker.Report(id, true) // The Picker would otherwise keep ranking it behind keepers that replied.
 			}
 			if !yield(r, err) {
 				return

@@ -151,6 +151,29 @@ func TestNodeReturnsToItsOwnKeeper(t *testing.T) {
 	})
 }
 
+// A node's other requests share its Picker, and may have heard from another keeper first.
+func TestOwnKeeperIsPreferredWhicheverRepliedFirst(t *testing.T) {
+	own, other := record.PublicKey{1}, record.PublicKey{2}
+	for name, history := range map[string]func(*wire.Picker){
+		"it was never asked": func(*wire.Picker) {},
+		"it failed long ago": func(p *wire.Picker) { p.Report(own.ID(), false); time.Sleep(time.Hour) },
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			k := &keepers{heads: map[record.NodeID]func(context.Context) (wire.HeadReply, error){
+				own.ID(): fine, other.ID(): fine,
+			}}
+			p := wire.PickerOf(k)
+			all := wire.KeepersOf(record.Mesh{Keepers: []record.Member{{Key: other}, {Key: own}}}, p, own.ID())
+			p.Report(other.ID(), true)
+			history(p)
+			_, err := wire.Ask(t.Context(), all, wire.Head, wire.HeadRequest{})
+			if err != nil || !slices.Equal(k.asked, []record.NodeID{own.ID()}) {
+				t.Errorf("%s: the node asked %v (%v), want only its own keeper", name, k.asked, err)
+			}
+		})
+	}
+}
+
 // A frozenNode accepts no stream for one node, and passes the others on.
 type frozenNode struct {
 	wire.Opener

@@ -33,6 +33,7 @@ type Picker struct {
 type health struct {
 	replied, failed time.Time
 	rtt             time.Duration // duration of the fastest probe; zero before the first
+	local           bool          // the node is the caller's own, so it counts as up unless it has failed recently
 }
 
 const (
@@ -67,6 +68,14 @@ func (p *Picker) Report(id record.NodeID, up bool) {
 	}
 }
 
+// markLocal records that a node is the caller's own. Otherwise it would rank behind every node that has replied first,
+// and would never be tried.
+func (p *Picker) markLocal(id record.NodeID) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.healthLocked(id).local = true
+}
+
 func (p *Picker) healthLocked(id record.NodeID) *health {
 	if p.nodes[id] == nil {
 		p.nodes[id] = &health{}
@@ -94,12 +103,12 @@ const (
 
 func (p *Picker) rank(id record.NodeID) int {
 	switch h := p.healthOf(id); {
-	case h.failed.IsZero() && !h.replied.IsZero():
+	case !h.failed.IsZero() && time.Since(h.failed) <= downTTL:
+		return rankDown
+	case h.local || h.failed.IsZero() && !h.replied.IsZero():
 		return rankUp
-	case h.failed.IsZero() || time.Since(h.failed) > downTTL:
-		return rankUnknown
 	}
-	return rankDown
+	return rankUnknown
 }
 
 // Order returns the nodes in the order in which to try them: first those that replied, then unknown ones, and last
