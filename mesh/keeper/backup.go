@@ -20,6 +20,7 @@ func (k *Keeper) backup(ctx context.Context, _ wire.Caller, q wire.BackupRequest
 	if !filepath.IsAbs(q.Dir) {
 		return wire.HeadReply{}, wire.Refuse(wire.Invalid, "backup: the directory must be an absolute path")
 	}
+	_ = k.catchUp(ctx) // Without a quorum, an older backup is better than none.
 	h := k.cfg.Quorum.Head(ctx)
 	if h.Note == "" { // The code Unavailable would tell the operator that this node does not respond.
 		return wire.HeadReply{}, &wire.Error{Code: wire.Internal, Text: "backup: " + errNoHead.Error(),

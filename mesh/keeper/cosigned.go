@@ -110,6 +110,9 @@ func (k *Keeper) reportFork(ctx context.Context, head tree.Head) error {
 		return err
 	}
 	for _, e := range all {
+		if err := k.catchUp(ctx); err != nil { // The sequence number must follow that of the previous evidence.
+			return err
+		}
 		seq, err := k.ledger.NextSeq(k.cfg.ID, record.Ref{})
 		if err != nil {
 			return err

@@ -26,9 +26,7 @@ func (e election) Fresh(context.Context) error {
 	return nil
 }
 
-// A read during an election waits for the new leader, so that it sees every acknowledged entry. It waits no longer
-// than catchUpTimeout.
-func TestReadsWaitForALeader(t *testing.T) {
+func openLedger(t *testing.T) *ledger.Ledger {
 	pub, key, _ := ed25519.GenerateKey(nil)
 	self := record.PublicKey(pub)
 	mesh, err := record.Sign(key, record.Mesh{
@@ -41,7 +39,14 @@ func TestReadsWaitForALeader(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer l.Close()
+	t.Cleanup(func() { l.Close() })
+	return l
+}
+
+// A read during an election waits for the new leader, so that it sees every acknowledged entry. It waits no longer
+// than catchUpTimeout.
+func TestReadsWaitForALeader(t *testing.T) {
+	l := openLedger(t)
 	for takes, want := range map[time.Duration]time.Duration{
 		0: 0, 15 * retryDelay: 15 * retryDelay, time.Hour: catchUpTimeout,
 	} {

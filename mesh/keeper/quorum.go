@@ -81,8 +81,8 @@ func (k *Keeper) order(ctx context.Context, q wire.AppendRequest) (rep wire.Appe
 	}
 }
 
-// forward sends an append to the leader, then waits until the local replica has the entries, so that clients can read
-// their own writes.
+// forward sends an append to the leader. It does not wait for the local replica, which learns of a commit only with the
+// leader's next message, tens of milliseconds later. Clients still read their own writes, because reads call catchUp.
 func (k *Keeper) forward(ctx context.Context, leader record.NodeID, q wire.AppendRequest) (wire.Appended, error) {
 	one, cancel := context.WithTimeoutCause(ctx, leaderTimeout/2,
 		wire.Refuse(wire.Unavailable, "append: the leader is not responding"))
@@ -94,14 +94,7 @@ func (k *Keeper) forward(ctx context.Context, leader record.NodeID, q wire.Appen
 		k.watchLeader(one, leader, lost)
 	}()
 	defer func() { lost(nil); <-watched }()
-	rep, err := wire.Call(one, k.cfg.Open, leader, wire.Append, wire.AppendRequest{Entries: q.Entries, Direct: true})
-	if err != nil {
-		return rep, err
-	}
-	if k.ledger.Err() == nil {
-		_ = k.ledger.Await(one, rep.Size) // the entries are durable even if this wait times out
-	}
-	return rep, nil
+	return wire.Call(one, k.cfg.Open, leader, wire.Append, wire.AppendRequest{Entries: q.Entries, Direct: true})
 }
 
 // watchLeader calls the given cancel function when another keeper becomes the leader. This aborts the pending RPC to
