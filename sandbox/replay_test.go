@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"errors"
 	"io"
+	"slices"
+	"strings"
 	"testing"
 
 	"github.com/fxamacker/cbor/v2"
@@ -71,4 +73,43 @@ func forge(t *testing.T, recording []byte, op transcript.Op, tamper func(*transc
 		t.Fatal(told, err)
 	}
 	return b.Bytes()
+}
+
+// A failingTapeHost serves its transcript from a disk that fails after the last byte.
+type failingTapeHost struct {
+	*testHost
+	err error
+}
+
+func (h failingTapeHost) Open(blob string) (io.ReaderAt, error) {
+	if blob != "tape" {
+		return h.testHost.Open(blob)
+	}
+	return h, nil
+}
+
+func (h failingTapeHost) ReadAt(p []byte, off int64) (int, error) {
+	n, err := bytes.NewReader(h.blobs["tape"]).ReadAt(p, off)
+	if err != nil {
+		return n, h.err
+	}
+	return n, nil
+}
+
+func TestReplayTellsTrailingDataFromAFailedRead(t *testing.T) {
+	wasm, recording := seekingGuest(), bytesOf(t, "testdata/1788ba84.transcript")
+	errDisk := errors.New("the disk has failed")
+	for want, tape := range map[string][]byte{
+		"trailing data": append(slices.Clone(recording), 1),
+		errDisk.Error(): recording,
+	} {
+		h, s := newHost(wasm), spec(wasm)
+		h.blobs["tape"] = tape
+		s.Record = true
+		s.Replay = sandbox.Input{Blob: "tape", Size: int64(len(recording)) + 1}
+		res := newEngine(t, false).Run(t.Context(), s, failingTapeHost{h, errDisk}, nil)
+		if res.End == sandbox.Exited || !strings.Contains(res.Error, want) {
+			t.Errorf("%+v, want an error that says %q", res, want)
+		}
+	}
 }
