@@ -152,9 +152,9 @@ func (m *mesh) restart() {
 		m.Fatalf("got model statistics %+v, want one figure of 4000 tokens", s)
 	}
 	share := charged / (s.Figures[0].PerMillion * 4000 / 1e6)
-	// The work that belongs to no request is 5 to 10 % of so short a lease, and varies between runs.
+	// Loading the model is 3 % of so short a lease.
 	m.Logf("keys were charged %.3f of the receipt", share)
-	if share < 0.85 || share > 1 {
+	if share < 0.95 || share > 1 {
 		m.Error("want keys to be charged for everything except loading the model")
 	}
 	m.Run(gateway, "ledger", "verify")

@@ -20,9 +20,24 @@ type Picocredits uint64
 
 const perAmount = 1e12 / Picocredits(record.Credit)
 
-// Price returns the cost of work at an hourly rate.
+// priceDivisor turns the product of work and an hourly rate into picocredits.
+const priceDivisor = uint64(3600e9 / perAmount)
+
+// Price returns the cost of work at an hourly rate, rounded down.
 func Price(work record.Work, rate record.Amount) Picocredits {
-	return Picocredits(record.MulDiv(uint64(work), uint64(rate), uint64(3600e9/perAmount)))
+	return Picocredits(record.MulDiv(uint64(work), uint64(rate), priceDivisor))
+}
+
+// A RunningPrice prices the pieces of one request's work, and carries what rounding leaves over to the next piece.
+// The costs therefore add up to the price of the whole, however small the pieces are. The zero value is ready to use.
+type RunningPrice struct{ remainder uint64 }
+
+// Add returns the cost of the next piece of work at an hourly rate.
+func (p *RunningPrice) Add(work record.Work, rate record.Amount) Picocredits {
+	p.remainder += (uint64(work) % priceDivisor) * (uint64(rate) % priceDivisor) % priceDivisor
+	carry := p.remainder / priceDivisor
+	p.remainder %= priceDivisor
+	return Price(work, rate) + Picocredits(carry)
 }
 
 // Amount rounds down to whole microcredits.

@@ -283,10 +283,10 @@ func (r *replica) handleReply(reply protocol.Reply, asked map[uint64]*stream, er
 		r.observe(took, r.job.currentRoundTrip())
 	}
 	for _, ev := range reply.Events {
-		cost := apikey.Price(record.Work(ev.Work), r.job.Rate)
-		r.spent += cost
+		work := record.Work(ev.Work)
+		r.spent += apikey.Price(work, r.job.Rate)
 		if st := asked[ev.ID]; st != nil && st.ID == ev.ID {
-			st.deliverLocked(Event{Event: ev, Cost: cost, Model: st.modelIn(r.model)})
+			st.deliverLocked(Event{Event: ev, Cost: st.price.Add(work, r.job.Rate), Model: st.modelIn(r.model)})
 		}
 	}
 	if len(r.streams) < before {

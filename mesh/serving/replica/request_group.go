@@ -54,6 +54,7 @@ type stream struct {
 	queued   time.Time
 	losses   int // replicas lost since the last token
 	ended    bool
+	price    apikey.RunningPrice
 
 	fresh     bool      // whether the latest call is the first to carry the request
 	heldUntil time.Time // until when the stream is suspected of a crash, and may not move
