@@ -59,7 +59,7 @@ func (m *machines) prepare(name string, cmd *exec.Cmd) {
 func (m *machines) clockFile(name string) string { return m.mesh.Path(name + ".clock") }
 
 // breakMachine applies one of the machineFaults to a node. The function that repairs it requires the node to have named
-// the fault in its log.
+// the fault in its log, and then the recovery.
 func (c *chaos) breakMachine(victim, role, kind string) (heal func()) {
 	var problem wire.ProblemKind
 	switch kind {
@@ -79,14 +79,18 @@ func (c *chaos) breakMachine(victim, role, kind string) (heal func()) {
 		}
 		problem = wire.ProblemUnreachable
 	}
-	reports := func() int { return strings.Count(c.LogOf(victim), "kind "+string(problem)) }
-	before, repair := reports(), heal
+	isReported := func() bool {
+		log, kind := c.LogOf(victim), "  kind "+string(problem)
+		return strings.LastIndex(log, "problem"+kind) > strings.LastIndex(log, "problem resolved"+kind)
+	}
+	repair := heal
 	return func() {
-		c.Until(fmt.Sprint(victim, " to report ", problem), func() bool { return reports() > before })
+		c.Until(fmt.Sprint(victim, " to report ", problem), isReported)
 		repair()
+		// The log must show the recovery too, because it merges two faults that are only a few seconds apart.
 		c.Until(victim+" to recover", func() bool {
 			out, err := c.Try(victim, "node", "status", "-o", "json")
-			return err == nil && !strings.Contains(out, string(`"`+problem+`"`))
+			return err == nil && !strings.Contains(out, string(`"`+problem+`"`)) && !isReported()
 		})
 	}
 }
