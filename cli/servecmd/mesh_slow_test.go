@@ -55,7 +55,8 @@ func (m *mesh) client(interpreter string, args ...string) *exec.Cmd {
 	cmd := m.Tool(interpreter, args...)
 	cmd.Dir = "testdata/clients"
 	cmd.Env = append(cmd.Env, "OPENAI_BASE_URL="+m.URL, "OPENAI_API_KEY="+m.Key,
-		"ANTHROPIC_BASE_URL="+strings.TrimSuffix(m.URL, "/v1"), "ANTHROPIC_API_KEY="+m.Key)
+		"ANTHROPIC_BASE_URL="+strings.TrimSuffix(m.URL, "/v1"), "ANTHROPIC_API_KEY="+m.Key,
+		"IDLEMESH_MESHCTL="+m.Program)
 	return cmd
 }
 
