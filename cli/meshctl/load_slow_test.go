@@ -218,6 +218,9 @@ func floor(samples [][]float64, resource int) float64 {
 // No job is in flight during a sample, because the backlog of a slow machine would look like a leak.
 func BenchmarkSoak(b *testing.B) {
 	const samples = 180
+	// A client keeps up to 32 idle streams, each with two goroutines in the gateway. Their number follows the last peak
+	// of concurrency, so a burst of more jobs fills that pool before every sample.
+	const burst = 48
 	m := newLoadMesh(b, 3)
 	_, c := m.tenant("tenant")
 	m.Check(meshtest.RunJob(b.Context(), c, cheapJob(0)))
@@ -229,12 +232,17 @@ func BenchmarkSoak(b *testing.B) {
 			fmt.Println("a job failed:", err)
 		}
 	}
-	rate := float64(*soakJobs) / soakTime.Seconds()
+	rate := float64(*soakJobs-samples*burst) / soakTime.Seconds()
 	fmt.Println("columns: RSS, heap and workers in MB; descriptors, goroutines, temporary files")
 	series, begin := make([][][]float64, len(m.nodes)), time.Now()
 	for i := 1; i <= samples; i++ {
 		for int(done.Load()+failed.Load()) < *soakJobs*i/samples {
 			meshtest.Pace(rate, *soakTime/samples, run)
+			var jobs sync.WaitGroup
+			for range burst {
+				jobs.Go(run)
+			}
+			jobs.Wait()
 		}
 		for k, n := range m.nodes {
 			series[k] = append(series[k], m.sample(n))
