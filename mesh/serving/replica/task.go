@@ -53,6 +53,7 @@ func maxResult(t protocol.Task) int {
 func (st *stream) nextPart(size int) (part protocol.Start, ok bool) {
 	if !st.sent {
 		*st.transfer = transfer{}
+		st.price = apikey.RunningPrice{} // A task that runs again must cost the same.
 	}
 	part.ID = st.ID
 	rest := st.Request[st.transfer.uploaded:]
