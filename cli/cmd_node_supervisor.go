@@ -137,14 +137,29 @@ func (s supervisor) runOn(ctx context.Context, device string, gpuErr error) (nex
 		s.drain(drainCtx)
 	})
 	s.c.Context = nodeCtx
-	for err = s.t.nodeRun(s.c); errors.Is(err, node.ErrRestart) && delay.Sleep(ctx, time.Second); {
-		s.log.Warn("restarting the node", "why", err)
-		err = s.t.nodeRun(s.c)
-	}
+	err = s.runWithRestarts(ctx, func() error { return s.t.nodeRun(s.c) })
 	stopNode()
 	stopWatch()
 	watch.Wait()
 	return next, err
+}
+
+// runWithRestarts runs the node again whenever it asks for a restart. Cancelling ctx during a restart is a normal stop,
+// so that a service manager does not record a failure.
+func (s supervisor) runWithRestarts(ctx context.Context, runNode func() error) error {
+	err := runNode()
+	for errors.Is(err, node.ErrRestart) {
+		if !delay.Sleep(ctx, time.Second) {
+			s.log.Info("stopped")
+			return nil
+		}
+		s.log.Warn("restarting the node", "why", err)
+		err = runNode()
+		if ctx.Err() != nil && errors.Is(err, context.Canceled) {
+			return nil
+		}
+	}
+	return err
 }
 
 // switchToGPU waits for a working GPU, drains the tasks that run on the CPU, and returns the GPU.
