@@ -299,12 +299,13 @@ def test_loop_refuses_what_devices_cannot_share(mesh):
 def test_batch_statistics_survive_the_loss_of_either_rank(mesh):
     homes = {mesh.provider(f"provider {i}"): f"provider {i}" for i in range(4)}
     mesh.await_providers(4)
-    got, want, data = Trainer(), Trainer(), rows([8] * 400)
+    got, want = Trainer(), Trainer()
+    data = rows([8] * 4000)  # The run must go on for several seconds after the last kill is due.
     for trainer in (got, want):
         trainer.model[1].momentum = 1e-4  # The statistics must remember a repeated batch until the end.
     want.loop(data).wait()
     run = got.loop(data)
-    for rank, sample in ((1, 3), (0, 300)):
+    for rank, sample in ((1, 3), (0, 1500)):
         until(lambda rank=rank, sample=sample: tasks(run)[rank]["done"] >= sample)
         mesh.nodes[homes[tasks(run)[rank]["provider"]]].kill()
     assert [task["attempt"] for task in run.wait()["tasks"]] == [2, 2]
