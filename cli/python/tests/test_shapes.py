@@ -9,7 +9,7 @@ import torch
 from PIL import Image
 from serving import add, served, serving
 
-STEPS = 1200
+STEPS = 2400  # After half as many, the worst picture of some seeds is too blurred, in eager PyTorch too.
 
 
 def train(pipeline):
