@@ -11,6 +11,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 	"time"
 
@@ -108,7 +109,7 @@ func (m *modelMesh) runWith(fault func(job record.Ref) (repair func())) {
 	until(m.T, m.tenant, job, wire.Progress)
 	time.Sleep(time.Duration(m.rng.IntN(500)) * time.Millisecond)
 	repair := fault(job)
-	m.count(job, int(r.Shards))
+	m.count(job)
 	repair()
 }
 
@@ -164,35 +165,39 @@ func (m *modelMesh) serveBatch() {
 	if tokens < 12 {
 		m.Errorf("the replica wrote %d tokens", tokens)
 	}
-	m.count(job, 1)
+	m.count(job)
 	m.batched++
 }
 
-// count waits for a job, and requires one passed check for each task.
-func (m *modelMesh) count(job record.Ref, tasks int) {
+// count waits for a job, and requires that all its checks pass. An attempt that was preempted has one too.
+func (m *modelMesh) count(job record.Ref) {
 	watchToEnd(m.T, m.tenant, job)
-	var verdicts []client.CheckReport
-	// A cancelled job ends before its check.
-	for end := time.Now().Add(time.Minute); len(verdicts) < tasks && time.Now().Before(end); {
-		time.Sleep(50 * time.Millisecond)
-		verdicts = orFatal(m.tenant.Checks(m.Context(), job))(m.T).Verdicts
+	for x, err := range m.tenant.Tasks(m.Context(), job) {
+		must(m.T, err)
+		m.awaitCheck(job, x)
+		if x.Receipt != nil && x.Receipt.Value.Before != nil {
+			m.resumed++
+		}
 	}
-	if len(verdicts) != tasks {
-		m.Errorf("%s has %d tasks, and the checks %+v", job.JobID(), tasks, verdicts)
-	}
+	verdicts := orFatal(m.tenant.Checks(m.Context(), job))(m.T).Verdicts
 	for _, v := range verdicts {
 		m.checks++
 		if v.Result != record.CheckPassed {
 			m.Errorf("%s: %+v", job.JobID(), v)
 		}
 	}
-	for x, err := range m.tenant.Tasks(m.Context(), job) {
-		must(m.T, err)
-		if x.Receipt != nil && x.Receipt.Value.Before != nil {
-			m.resumed++
-		}
-	}
 	if entries(m.T, m.tenant, job)[record.TypeAdopt] > 0 {
 		m.adopted += len(verdicts)
 	}
+}
+
+// awaitCheck waits for the verdict on a task's last attempt, because a cancelled job ends before its check.
+func (m *modelMesh) awaitCheck(job record.Ref, task wire.TaskInfo) {
+	isOfTask := func(v client.CheckReport) bool { return v.Shard == task.Shard && v.Attempt == task.Attempt }
+	for end := time.Now().Add(time.Minute); time.Now().Before(end); time.Sleep(50 * time.Millisecond) {
+		if slices.ContainsFunc(orFatal(m.tenant.Checks(m.Context(), job))(m.T).Verdicts, isOfTask) {
+			return
+		}
+	}
+	m.Errorf("%s: attempt %d of task %d has no check", job.JobID(), task.Attempt, task.Shard)
 }
