@@ -109,7 +109,7 @@ func (m *modelMesh) runWith(fault func(job record.Ref) (repair func())) {
 	until(m.T, m.tenant, job, wire.Progress)
 	time.Sleep(time.Duration(m.rng.IntN(500)) * time.Millisecond)
 	repair := fault(job)
-	m.count(job)
+	m.count(job, int(r.Shards))
 	repair()
 }
 
@@ -165,34 +165,40 @@ func (m *modelMesh) serveBatch() {
 	if tokens < 12 {
 		m.Errorf("the replica wrote %d tokens", tokens)
 	}
-	m.count(job)
+	m.count(job, 1)
 	m.batched++
 }
 
-// count waits for a job, and requires that all its checks pass. An attempt that was preempted has one too.
-func (m *modelMesh) count(job record.Ref) {
+// count waits for a job, and requires one passed check for each task's last attempt. A preempted attempt may have one
+// too, but no attempt may have two.
+func (m *modelMesh) count(job record.Ref, tasks int) {
 	watchToEnd(m.T, m.tenant, job)
 	for x, err := range m.tenant.Tasks(m.Context(), job) {
 		must(m.T, err)
-		m.awaitCheck(job, x)
+		m.awaitFinalCheck(job, x)
 		if x.Receipt != nil && x.Receipt.Value.Before != nil {
 			m.resumed++
 		}
 	}
 	verdicts := orFatal(m.tenant.Checks(m.Context(), job))(m.T).Verdicts
+	shards, leases := map[uint32]bool{}, map[record.Ref]bool{}
 	for _, v := range verdicts {
 		m.checks++
+		shards[v.Shard], leases[v.Lease] = true, true
 		if v.Result != record.CheckPassed {
 			m.Errorf("%s: %+v", job.JobID(), v)
 		}
+	}
+	if len(shards) != tasks || len(leases) != len(verdicts) {
+		m.Errorf("%s has %d tasks, and the checks %+v", job.JobID(), tasks, verdicts)
 	}
 	if entries(m.T, m.tenant, job)[record.TypeAdopt] > 0 {
 		m.adopted += len(verdicts)
 	}
 }
 
-// awaitCheck waits for the verdict on a task's last attempt, because a cancelled job ends before its check.
-func (m *modelMesh) awaitCheck(job record.Ref, task wire.TaskInfo) {
+// awaitFinalCheck waits until a task's last attempt is checked, because a cancelled job ends before that.
+func (m *modelMesh) awaitFinalCheck(job record.Ref, task wire.TaskInfo) {
 	isOfTask := func(v client.CheckReport) bool { return v.Shard == task.Shard && v.Attempt == task.Attempt }
 	for end := time.Now().Add(time.Minute); time.Now().Before(end); time.Sleep(50 * time.Millisecond) {
 		if slices.ContainsFunc(orFatal(m.tenant.Checks(m.Context(), job))(m.T).Verdicts, isOfTask) {

@@ -30,7 +30,7 @@ const (
 func BenchmarkScale(b *testing.B) {
 	providers, _ := strconv.Atoi(cmp.Or(os.Getenv("IDLEMESH_PROVIDERS"), "500"))
 	b.Setenv("GOMAXPROCS", "1") // Idle threads of so many processes would otherwise spin on the same few cores.
-	b.Setenv("GOGC", "")        // CI raises this for the compiler, which would double the gateways' memory.
+	b.Setenv("GOGC", "")        // CI's GOGC is meant for the compiler, and would inflate the gateways' memory.
 	s, keeper, gateways := newLargeCluster(b)
 	fleets := []*process{s.newProcess(roleEnv+"=fleet", fmt.Sprint(fleetEnv, "=", realProviders))}
 	// One process with all the connections would stall for seconds in its garbage collector.

@@ -9,7 +9,7 @@ import torch
 from PIL import Image
 from serving import add, served, serving
 
-STEPS = 2400  # After half as many, the worst picture of some seeds is too blurred, in eager PyTorch too.
+STEPS = 2400  # With 1,200 steps, some seeds miss the bound on a picture's error, also in eager PyTorch.
 
 
 def train(pipeline):
