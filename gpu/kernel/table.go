@@ -396,8 +396,11 @@ var tableIndex = func() (r [256]uint8) {
 	return r
 }()
 
-// Find returns the Specs entry for op, or nil if there is none.
+// Find returns the row of op, or nil if there is none.
 func Find(op Op) *Spec {
+	if op == Custom {
+		return &CustomSpec
+	}
 	if int(op) >= len(tableIndex) || tableIndex[op] == 0 {
 		return nil
 	}

@@ -9,8 +9,13 @@ type Version uint8
 // The zero Version stands for BaseVersion.
 const (
 	BaseVersion   Version = 5 // the version of a job that asks for no other
-	LatestVersion Version = 7
+	LatestVersion Version = 8
+	// CustomVersion is the first version with Custom. Providers may decline it, so only modules that need it ask for it.
+	CustomVersion Version = 8
 )
+
+// mapImport is the module and the name of the host function that runs an own kernel, as an import encodes them.
+const mapImport = "\x0bmesh_gpu_v1\x03map\x00"
 
 // VersionVariable names the environment variable that tells a module its version, if that is above BaseVersion. A
 // module whose binary contains this name thereby declares that it can use newer kernels.
@@ -37,8 +42,12 @@ func RequireVersion7() { link(VersionVariable + versionSuffix + "7") }
 func link(string) {}
 
 // RequestedVersion returns the version that a module's binary asks for. That is the highest of its markers, or
-// BaseVersion if it has none. VersionVariable outside a marker asks for LatestVersion.
+// BaseVersion if it has none. VersionVariable outside a marker asks for the last version before CustomVersion, and an
+// import of the host function map asks for CustomVersion.
 func RequestedVersion(module []byte) Version {
+	if bytes.Contains(module, []byte(mapImport)) {
+		return CustomVersion
+	}
 	version := BaseVersion
 	for {
 		_, rest, found := bytes.Cut(module, []byte(VersionVariable))
@@ -46,10 +55,11 @@ func RequestedVersion(module []byte) Version {
 			return min(version, LatestVersion)
 		}
 		rest, isMarker := bytes.CutPrefix(rest, []byte(versionSuffix))
-		if !isMarker || len(rest) == 0 {
-			return LatestVersion
+		if isMarker && len(rest) > 0 {
+			version = max(version, Version(rest[0]-'0'))
+		} else {
+			version = max(version, CustomVersion-1)
 		}
-		version = max(version, Version(rest[0]-'0'))
 		module = rest
 	}
 }

@@ -1,0 +1,123 @@
+package ir
+
+import "encoding/binary"
+
+// A Batch is a range of a command's items, with the memory that they use.
+type Batch struct {
+	First, Items uint32
+	Uniforms     []uint64
+	Rows         []byte // from that of the first item on
+	Inputs       []byte
+	Cells        []int64 // No other batch may use these at the same time.
+	Report       *Report
+}
+
+// An Interpreter runs a program on any CPU, and defines what the other back ends must compute. It is not safe for
+// concurrent use.
+type Interpreter struct {
+	// FetchInputs returns the inputs from an offset on, which are at least the 8 bytes or all that remain. Nil means
+	// that Batch.Inputs has them.
+	FetchInputs func(offset uint32) []byte
+
+	program *Program
+	labels  []int
+	values  []uint64
+	windows [Inputs + 1][]byte
+}
+
+// NewInterpreter returns an interpreter of p.
+func NewInterpreter(p *Program) *Interpreter {
+	m := &Interpreter{program: p, labels: make([]int, p.Labels), values: make([]uint64, len(p.Registers))}
+	for i, r := range p.Registers {
+		m.values[i] = r.Bits
+	}
+	for i, in := range p.Code {
+		if in.Op == Label || in.Op == Loop {
+			m.labels[in.Imm] = i
+		}
+	}
+	m.windows[Constants] = p.Constants
+	m.windows[Stack] = make([]byte, p.StackSize)
+	return m
+}
+
+// Run runs the items of a batch.
+func (m *Interpreter) Run(b Batch) {
+	m.windows[Inputs] = b.Inputs
+	rowSize := b.Uniforms[RowSize]
+	for i := range b.Items {
+		m.windows[Row] = b.Rows[uint64(i)*rowSize:][:rowSize]
+		m.runItem(b.First+i, &b)
+	}
+}
+
+func (m *Interpreter) runItem(item uint32, b *Batch) {
+	p, v := m.program, m.values
+	for pc := 0; ; pc++ {
+		switch in := &p.Code[pc]; in.Op {
+		case Label, Loop, EndLoop:
+		case Move:
+			v[in.Dst] = v[in.A]
+		case Item:
+			v[in.Dst] = uint64(item)
+		case Uniform:
+			v[in.Dst] = p.TypeOf(in.Dst).Wrap(b.Uniforms[in.Imm])
+		case Select:
+			chosen := in.B
+			if m.holds(in.Cond) {
+				chosen = in.A
+			}
+			v[in.Dst] = v[chosen]
+		case Load:
+			var word [8]byte
+			copy(word[:], m.memory(in))
+			v[in.Dst] = binary.LittleEndian.Uint64(word[:])
+		case Store:
+			var word [8]byte
+			binary.LittleEndian.PutUint64(word[:], v[in.B])
+			copy(m.memory(in), word[:])
+		case Accumulate:
+			cell := &b.Cells[v[in.A]]
+			*cell = Combine(in.Imm, *cell, int64(v[in.B]))
+		case Jump:
+			if m.holds(in.Cond) {
+				pc = m.labels[in.Imm]
+			}
+		case Stop:
+			if m.holds(in.Cond) {
+				b.Report.AddFault(item, Fault(in.Imm))
+				return
+			}
+		case Return:
+			b.Report.MostFuel = max(b.Report.MostFuel, b.Uniforms[FuelLimit]-v[in.A])
+			return
+		default:
+			v[in.Dst] = Evaluate(in.Op, p.TypeOf(in.Dst), p.TypeOf(in.A), v[in.A], v[in.B])
+		}
+	}
+}
+
+func (m *Interpreter) holds(c Cond) bool {
+	return c.Test == Always || Holds(c.Test, m.program.TypeOf(c.X), m.values[c.X], m.values[c.Y]) != c.Negated
+}
+
+// memory returns the bytes of a load or a store. Like a compiled kernel, it does not wrap the address.
+func (m *Interpreter) memory(in *Instr) []byte {
+	start := m.values[in.A] + uint64(in.Imm)
+	if in.Window == Inputs && m.FetchInputs != nil {
+		return m.FetchInputs(uint32(start))[:in.Size]
+	}
+	window := m.windows[in.Window]
+	return window[start : start+uint64(in.Size) : len(window)]
+}
+
+// Combine returns what a cell of the list Sums, Minima or Maxima holds after it has taken in a value.
+func Combine(list uint32, cell, value int64) int64 {
+	switch list {
+	case Minima:
+		return min(cell, value)
+	case Maxima:
+		return max(cell, value)
+	}
+	return cell + value
+}

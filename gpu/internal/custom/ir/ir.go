@@ -1,0 +1,194 @@
+// Package ir defines the typed form to which an own kernel is compiled, and from which every back end starts.
+//
+// A Program makes all checks of addresses, divisions and fuel itself, and no instruction has an undefined result. A
+// back end that translates each instruction faithfully is therefore safe, and has the bits of the interpreter. A
+// Program is immutable, and the package is safe for concurrent use.
+package ir
+
+import "fmt"
+
+// A Type is the type of a register. Its value is its code in Wasm.
+type Type uint8
+
+// These are the types.
+const (
+	I32 Type = 0x7f
+	I64 Type = 0x7e
+	F32 Type = 0x7d
+	F64 Type = 0x7c
+)
+
+// IsFloat reports whether t is F32 or F64.
+func (t Type) IsFloat() bool { return t == F32 || t == F64 }
+
+// Bits returns the width of t.
+func (t Type) Bits() int {
+	if t == I32 || t == F32 {
+		return 32
+	}
+	return 64
+}
+
+// Integer returns the integer type that has the width of t.
+func (t Type) Integer() Type {
+	if t.Bits() == 32 {
+		return I32
+	}
+	return I64
+}
+
+// SignBit returns the highest bit of t.
+func (t Type) SignBit() uint64 { return 1 << (t.Bits() - 1) }
+
+// String returns the type's name in Wasm.
+func (t Type) String() string {
+	if t < F64 || t > I32 {
+		return fmt.Sprintf("type %#x", uint8(t))
+	}
+	return [...]string{"f64", "f32", "i64", "i32"}[t-F64]
+}
+
+// A Reg is an index into Program.Registers. Zero means no register.
+type Reg int32
+
+// A Register is a variable or a constant. No path reads a variable before it has assigned it.
+type Register struct {
+	Type    Type
+	IsConst bool
+	Bits    uint64 // of a constant, extended with zeros
+}
+
+// An Op is the operation of an instruction. Unless its comment says otherwise, it assigns Dst from A, or from A and B,
+// which all have one type, and it means what Wasm's instruction of that name means.
+type Op uint8
+
+// These are the operations. The result of a float operation may be any NaN where Wasm's is one.
+const (
+	Move    Op = iota + 1
+	Item       // Dst is the item's number.
+	Uniform    // Dst is the uniform with the index Imm.
+	Add
+	Sub
+	Mul
+	Div  // Signed integers have a divisor other than 0 and -1.
+	DivU // The divisor is not 0.
+	Rem  // The divisor is neither 0 nor -1.
+	RemU // The divisor is not 0.
+	And
+	Or
+	Xor
+	Shl
+	Shr
+	ShrU
+	Rotl
+	Rotr
+	Clz
+	Ctz
+	Popcnt
+	Sqrt
+	Neg // Like Abs, it changes only the sign bit, even of a NaN.
+	Abs
+	Ceil
+	Floor
+	Trunc
+	Nearest
+	Min
+	Max
+	Canonical  // Dst is A, or the canonical NaN if A is a NaN.
+	Convert    // Dst is the value of A, where integers are signed and wrap. A float fits the integer that it becomes.
+	ExtendU    // Dst is the I32 A, extended with zeros.
+	Bitcast    // Dst has the bits of A.
+	Select     // Dst is A if the condition holds, and otherwise B.
+	Load       // Dst is the Size bytes at A+Imm of the Window, extended with zeros.
+	Store      // The Size bytes at A+Imm of the Window become the low bytes of B.
+	Accumulate // Cell A takes in the I64 B. Imm is Sums, Minima or Maxima, and A counts from the first sum.
+	Label      // Imm numbers the label.
+	Loop       // A Loop is a Label that is the target of backward jumps. Those all precede its EndLoop.
+	EndLoop    // An EndLoop does nothing.
+	Jump       // If the condition holds, execution continues at label Imm.
+	Stop       // If the condition holds, the item ends with the Fault Imm.
+	Return     // The item ends, with the fuel A left. Every program ends with its only Return.
+)
+
+// A Test compares two registers of one type. It is false if one of them is a NaN.
+type Test uint8
+
+// These are the tests. Less and AtMost take integers as signed.
+const (
+	Always Test = iota
+	Equal
+	Less
+	AtMost
+	LessU
+	AtMostU
+)
+
+// A Cond is the condition of an instruction. The zero value always holds.
+type Cond struct {
+	Test    Test
+	Negated bool // never true with Always
+	X, Y    Reg
+}
+
+// Not returns the opposite of a condition that compares something.
+func (c Cond) Not() Cond {
+	c.Negated = !c.Negated
+	return c
+}
+
+// A Window is a range of memory that an item can address. An access is aligned to its size, or to 4 if that is 8.
+type Window uint8
+
+// These are the windows.
+const (
+	Constants Window = iota
+	Stack
+	Row
+	Inputs
+)
+
+// An Instr is one instruction.
+type Instr struct {
+	Op        Op
+	Window    Window
+	Size      uint8
+	Dst, A, B Reg
+	Cond      Cond
+	Imm       uint32
+}
+
+// Sources returns the addresses of the fields that name the registers that in reads. Some may hold zero.
+func (in *Instr) Sources() [4]*Reg { return [4]*Reg{&in.A, &in.B, &in.Cond.X, &in.Cond.Y} }
+
+// These are the indices of the uniforms, which are the values that all items of a command share. All but the arguments
+// have the type I32.
+const (
+	RowSize    = iota // in bytes
+	InputsSize        // in bytes
+	FuelLimit
+	Sums // the number of such cells, as for Minima and Maxima
+	Minima
+	Maxima
+	FirstArgument
+)
+
+// A Program is a checked kernel, with every call inlined.
+type Program struct {
+	Name      string // the tenant's text, which no back end may use
+	Arguments []Type
+	Registers []Register
+	Code      []Instr
+	Labels    int
+	Constants []byte // the contents of that window, in whole words
+	StackSize uint32 // a multiple of 8
+	Sites     []Site
+}
+
+// A Site is an instruction of the kernel's module, as reached through one chain of calls.
+type Site struct {
+	Offset int32 // in the module
+	Caller int32 // the index of the call's site, or -1
+}
+
+// TypeOf returns the type of a register.
+func (p *Program) TypeOf(r Reg) Type { return p.Registers[r].Type }

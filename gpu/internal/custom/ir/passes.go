@@ -1,0 +1,116 @@
+package ir
+
+import (
+	"math"
+	"slices"
+)
+
+// A flow holds for each register those to which a property spreads from it.
+type flow [][]Reg
+
+// spread marks every register that the flow reaches from a marked one.
+func (f flow) spread(marked []bool) {
+	var work []Reg
+	for r, isMarked := range marked {
+		if isMarked {
+			work = append(work, Reg(r))
+		}
+	}
+	for len(work) > 0 {
+		from := work[len(work)-1]
+		work = work[:len(work)-1]
+		for _, to := range f[from] {
+			if !marked[to] {
+				marked[to] = true
+				work = append(work, to)
+			}
+		}
+	}
+}
+
+// removeDeadCode deletes the instructions whose results nothing needs.
+func (p *Program) removeDeadCode() {
+	isNeeded, needs := make([]bool, len(p.Registers)), make(flow, len(p.Registers))
+	isNeeded[0] = true // An instruction without a result has an effect.
+	for i := range p.Code {
+		in := &p.Code[i]
+		for _, r := range in.Sources() {
+			needs[in.Dst] = append(needs[in.Dst], *r)
+		}
+	}
+	needs.spread(isNeeded)
+	p.Code = slices.DeleteFunc(p.Code, func(in Instr) bool { return !isNeeded[in.Dst] })
+}
+
+// canonicalizeNaNs gives the program the results that it would have if every computed NaN were made canonical at once.
+// It does so only where the bits of a float can be observed, which is rarely inside a chain of arithmetic.
+func (p *Program) canonicalizeNaNs() {
+	keepsBits := p.findKeptBits()
+	isObserved, copiedFrom := make([]bool, len(p.Registers)), make(flow, len(p.Registers))
+	isObserved[0] = true
+	for i := range p.Code {
+		in := &p.Code[i]
+		for _, r := range p.copiedFloats(in) {
+			if keepsBits[*r] {
+				copiedFrom[p.copyOf(in)] = append(copiedFrom[p.copyOf(in)], *r)
+			}
+		}
+	}
+	copiedFrom.spread(isObserved)
+	code := make([]Instr, 0, len(p.Code))
+	for _, in := range p.Code {
+		for _, r := range p.copiedFloats(&in) {
+			if isObserved[p.copyOf(&in)] && !keepsBits[*r] && !p.Registers[*r].IsConst {
+				canonical := Reg(len(p.Registers))
+				p.Registers = append(p.Registers, Register{Type: p.TypeOf(*r)})
+				code = append(code, Instr{Op: Canonical, Dst: canonical, A: *r})
+				*r = canonical
+			}
+		}
+		code = append(code, in)
+	}
+	p.Code = code
+}
+
+// findKeptBits reports for each register whether it can hold a NaN that no arithmetic has made, whose bits must stay.
+func (p *Program) findKeptBits() []bool {
+	keepsBits, copiedTo := make([]bool, len(p.Registers)), make(flow, len(p.Registers))
+	for r, register := range p.Registers {
+		keepsBits[r] = register.IsConst && register.Type.IsFloat() && math.IsNaN(register.Type.Float(register.Bits))
+	}
+	for i := range p.Code {
+		switch in := &p.Code[i]; in.Op {
+		case Uniform, Load, Bitcast, Neg, Abs:
+			keepsBits[in.Dst] = true
+		case Move, Select:
+			for _, r := range p.copiedFloats(in) {
+				copiedTo[*r] = append(copiedTo[*r], in.Dst)
+			}
+		}
+	}
+	copiedTo.spread(keepsBits)
+	return keepsBits
+}
+
+// copiedFloats returns the operands of in that are floats whose bits it passes on.
+func (p *Program) copiedFloats(in *Instr) []*Reg {
+	switch {
+	case in.Op == Store && p.TypeOf(in.B).IsFloat():
+		return []*Reg{&in.B}
+	case !p.TypeOf(in.A).IsFloat():
+		return nil
+	case in.Op == Select:
+		return []*Reg{&in.A, &in.B}
+	case in.Op == Move, in.Op == Neg, in.Op == Abs, in.Op == Bitcast:
+		return []*Reg{&in.A}
+	}
+	return nil
+}
+
+// copyOf returns the float that gets the bits of copiedFloats. It is zero if they go to memory or to an integer.
+func (p *Program) copyOf(in *Instr) Reg {
+	if p.TypeOf(in.Dst).IsFloat() {
+		return in.Dst
+	}
+	return 0
+}
