@@ -3,7 +3,7 @@ package gpu
 import "embed"
 
 //go:embed array/*.go array/internal/*/*.go internal/runner/*/*.go cpu/*.go cpu/*.s
-//go:embed internal/selftest/*.go internal/selftest/*.txt
+//go:embed internal/selftest/*.go internal/selftest/*.txt internal/custom/*/*.go internal/custom/native/*.s
 var source embed.FS
 
 // Source returns the files below this directory that modules and their native tests need, apart from those that the

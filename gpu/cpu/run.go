@@ -19,6 +19,7 @@ type call struct {
 	pool         *workerPool
 	scratch      *sync.Pool
 	group        *commandGroup // group that this call belongs to
+	own          *ownKernels
 
 	prepacked bool // b holds panels; see layout
 	upcoming  upcoming
@@ -69,6 +70,8 @@ func (o *call) run() error {
 		o.gemmGrouped()
 	case kernel.GemmExperts:
 		o.gemmExperts()
+	case kernel.Custom:
+		o.custom()
 	case kernel.Rotary:
 		o.forRows(m*n*int(o.c.K), 3*int(o.c.L), (*call).rotary)
 	case kernel.SDPA:
