@@ -5,6 +5,7 @@ import (
 	"sync"
 	"time"
 
+	"idlemesh/gpu/internal/custom/offload"
 	"idlemesh/gpu/internal/ptx"
 	"idlemesh/gpu/internal/simt"
 	"idlemesh/gpu/kernel"
@@ -39,8 +40,11 @@ type Backend struct {
 	plan    simt.Plan
 	tuner   simt.Tuner
 
+	own offload.Runner // It takes running and mu itself.
+
 	mu          sync.Mutex // guards every use of the stream, the staging buffer and the graphs
 	hasContext  bool
+	contexts    uint64            // the number of contexts so far
 	functions   map[string]uint64 // handles of the kernels compiled so far
 	idle        *time.Timer
 	bufs        []buffer // indexed by handle; index 0 is unused
@@ -65,6 +69,7 @@ func open(library string, number int, cuBLAS ...string) (*Backend, error) {
 	b := &Backend{bufs: make([]buffer, 1), pool: map[uint64][]uint64{}, cuBLAS: cuBLAS}
 	b.plan = simt.Plan{GroupSize: simt.LargeGroup, Function: b.compile, FlatMemory: true}
 	b.tuner = simt.Tuner{Plan: &b.plan, Device: trialDevice{b}, Prepare: b.prepareFastPath}
+	b.own = offload.Runner{Memory: b, Compile: b.compileOwn, Enqueue: b.enqueueTable}
 	d, err := loadDriver(library)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrNoGPU, err)
@@ -136,11 +141,13 @@ func (b *Backend) createContextLocked() error {
 		return err
 	}
 	b.hasContext, b.functions = true, map[string]uint64{}
+	b.contexts++
 	return nil
 }
 
 // Close releases all of this process's resources on the GPU.
 func (b *Backend) Close() error {
+	b.own.Clear()
 	b.running.Lock()
 	defer b.running.Unlock()
 	b.mu.Lock()

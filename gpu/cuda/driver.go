@@ -53,7 +53,7 @@ type driver struct {
 
 	graphs graphCache
 
-	deviceGetUUID, memGetInfo, eventElapsedTime, streamQuery dl.Func // optional
+	deviceGetUUID, memGetInfo, eventElapsedTime, streamQuery, moduleUnload dl.Func // optional
 }
 
 // required lists the functions that every supported driver has. One that a driver may lack is bound with
@@ -130,6 +130,7 @@ func loadDriver(name string) (*driver, error) {
 	library.Optional([]dl.Symbol{
 		{Name: "cuDeviceGetUuid", Func: &d.deviceGetUUID}, {Name: "cuMemGetInfo_v2", Func: &d.memGetInfo},
 		{Name: "cuEventElapsedTime", Func: &d.eventElapsedTime}, {Name: "cuStreamQuery", Func: &d.streamQuery},
+		{Name: "cuModuleUnload", Func: &d.moduleUnload},
 	})
 	return d, nil
 }
@@ -267,21 +268,34 @@ func (d *device) end() {
 	d.context, d.stream, d.stage, d.spans.unused = 0, 0, staging{}, nil
 }
 
-// loadFunction JIT-compiles a PTX module and looks up the named kernel. It also returns the compiler's error log.
-func (d *device) loadFunction(ptx, name string) (function uint64, log string, r result) {
+// loadModule JIT-compiles a PTX module and looks up the named kernel. It also returns the compiler's error log.
+func (d *device) loadModule(ptx, name string) (m loadedModule, log string, r result) {
 	var text [8 << 10]byte
 	options := [...]int32{jitErrorLog, jitErrorLogSize}
 	values := struct {
 		log  *byte
 		size uintptr
 	}{&text[0], uintptr(len(text))}
-	var module uintptr
 	r = d.enter()
 	defer d.leave()
-	r.then(d.moduleLoadDataEx, uintptr(unsafe.Pointer(&module)), uintptr(unsafe.Pointer(dl.CString(ptx))),
+	r.then(d.moduleLoadDataEx, uintptr(unsafe.Pointer(&m.handle)), uintptr(unsafe.Pointer(dl.CString(ptx))),
 		uintptr(len(options)), uintptr(unsafe.Pointer(&options)), uintptr(unsafe.Pointer(&values)))
-	r.then(d.moduleGetFunction, uintptr(unsafe.Pointer(&function)), module, uintptr(unsafe.Pointer(dl.CString(name))))
-	return function, dl.BufferString(text[:]), r
+	r.then(d.moduleGetFunction, uintptr(unsafe.Pointer(&m.function)), m.handle,
+		uintptr(unsafe.Pointer(dl.CString(name))))
+	return m, dl.BufferString(text[:]), r
+}
+
+// A loadedModule is a compiled module and its only kernel.
+type loadedModule struct {
+	handle   uintptr
+	function uint64
+}
+
+// unload frees a module whose launches have finished. If that fails, the module stays until the context ends.
+func (d *device) unload(m loadedModule) {
+	r := d.enter()
+	defer d.leave()
+	r.then(d.moduleUnload, m.handle)
 }
 
 // enqueue adds a one-dimensional kernel launch to the stream. The context must be current. Each element of params

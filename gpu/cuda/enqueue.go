@@ -15,6 +15,11 @@ type span struct{ start, end uintptr }
 // must call wait once, before Close. That blocks until cmds have finished, and returns how long the GPU took, or zero
 // if the driver does not say.
 func (b *Backend) Enqueue(cmds []kernel.Command) (wait func() (time.Duration, error), err error) {
+	return b.own.Run(cmds)
+}
+
+// enqueueTable is like Enqueue for commands other than kernel.Custom.
+func (b *Backend) enqueueTable(cmds []kernel.Command) (wait func() (time.Duration, error), err error) {
 	b.running.Lock()
 	defer b.running.Unlock()
 	b.tuner.Tune(cmds)
@@ -38,13 +43,23 @@ func (b *Backend) enqueue(cmds []kernel.Command, times int) (wait func() (time.D
 	if err != nil {
 		return nil, err
 	}
+	return b.timedLocked(func() (r result) {
+		for i := 0; i < times && r == success; i++ {
+			r = b.gpu.run(b.plan.Launches, b.plan.Fast[simt.Graphs])
+		}
+		return r
+	})
+}
+
+// timedLocked calls launch with the context current. It returns a function that waits for what that has queued.
+func (b *Backend) timedLocked(launch func() result) (wait func() (time.Duration, error), err error) {
 	d := &b.gpu
 	r := d.enter()
 	defer d.leave()
 	s := b.takeSpan(&r)
 	r.then(d.eventRecord, s.start, d.stream)
-	for i := 0; i < times && r == success; i++ {
-		r = d.run(b.plan.Launches, b.plan.Fast[simt.Graphs])
+	if r == success {
+		r = launch()
 	}
 	r.then(d.eventRecord, s.end, d.stream)
 	if r != success {

@@ -11,15 +11,16 @@ import (
 // Launch runs cmds in order and returns when they have finished. Command lists are short, so the stop channel is
 // checked only once, before the first command.
 func (b *Backend) Launch(stop <-chan struct{}, cmds []kernel.Command) error {
-	b.running.Lock()
-	defer b.running.Unlock()
 	select {
 	case <-stop:
 		return ErrStopped
 	default:
 	}
-	b.tuner.Tune(cmds)
-	return b.launch(cmds)
+	wait, err := b.Enqueue(cmds)
+	if err == nil {
+		_, err = wait()
+	}
+	return err
 }
 
 // launch runs cmds with the kernels that the tuner has chosen so far. The caller holds b.running.

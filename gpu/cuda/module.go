@@ -42,27 +42,33 @@ func (b *Backend) compile(name string) (uint64, error) {
 	if f, ok := b.functions[name]; ok {
 		return f, nil
 	}
-	f, err := b.load(name, b.kernels[name])
+	m, err := b.loadLocked(name, b.kernels[name])
+	if err == nil {
+		b.functions[name] = m.function
+	}
+	return m.function, err
+}
+
+// loadLocked has the driver JIT-compile a module with one kernel.
+func (b *Backend) loadLocked(name, text string) (loadedModule, error) {
+	m, err := b.load(name, text)
 	if errors.Is(err, ErrMemory) && b.reclaimLocked() {
-		f, err = b.load(name, b.kernels[name])
+		m, err = b.load(name, text)
 	}
 	// Future drivers may drop support for the sm_70 target, so retry with sm_75.
 	if err != nil && !errors.Is(err, ErrMemory) {
-		f, err = b.load(name, ptx.ForTuring(b.kernels[name]))
+		m, err = b.load(name, ptx.ForTuring(text))
 	}
-	if err == nil {
-		b.functions[name] = f
-	}
-	return f, err
+	return m, err
 }
 
-func (b *Backend) load(name, module string) (uint64, error) {
-	switch f, log, r := b.gpu.loadFunction(module, name); r {
+func (b *Backend) load(name, text string) (loadedModule, error) {
+	switch m, log, r := b.gpu.loadModule(text, name); r {
 	case success:
-		return f, nil
+		return m, nil
 	case outOfMemory:
-		return 0, fmt.Errorf("compile kernel %s: %w", name, ErrMemory)
+		return m, fmt.Errorf("compile kernel %s: %w", name, ErrMemory)
 	default:
-		return 0, fmt.Errorf("compile kernel %s: %s: %s", name, b.gpu.errorString(r), log)
+		return m, fmt.Errorf("compile kernel %s: %s: %s", name, b.gpu.errorString(r), log)
 	}
 }

@@ -23,6 +23,8 @@ type Device struct {
 	maxGroup     uint64 // threads per work-group
 	exactDivide  bool   // the compiler can round division and square roots correctly
 	fastKernels  bool   // Tests set this to run the portable twins of the fast CUDA kernels under other implementations.
+
+	lackedForOwnKernels string // empty if the device can run them
 }
 
 // Devices lists the devices of all installed drivers. The list is not empty unless there is an error.
@@ -73,6 +75,7 @@ func describe(platform string, get func(property uintptr) []byte) Device {
 	d.maxObject = number(get(deviceMaxMemAllocSize)) &^ 3
 	d.maxGroup = min(number(get(deviceMaxWorkGroupSize)), number(get(deviceMaxWorkItemSizes)))
 	d.exactDivide = fp&fpCorrectDivideAndSqrt != 0
+	d.lackedForOwnKernels = lackedForOwnKernels(text(get(deviceExtensions)), fp)
 	var major, minor int
 	_, _ = fmt.Sscanf(version, "OpenCL %d.%d", &major, &minor) // A malformed version counts as too old.
 	switch {

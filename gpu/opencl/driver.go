@@ -26,12 +26,14 @@ const (
 	deviceName              = 0x102b
 	driverVersion           = 0x102d
 	deviceVersion           = 0x102f
+	deviceExtensions        = 0x1030
 	deviceBoardNameAMD      = 0x4038
 
 	typeCPU = 1 << 1
 	typeGPU = 1 << 2
 	typeAll = 0xffffffff
 
+	fpDenormals            = 1 << 0
 	fpInfNaN               = 1 << 1
 	fpRoundToNearest       = 1 << 2
 	fpCorrectDivideAndSqrt = 1 << 7

@@ -30,6 +30,11 @@ func (b *Backend) Launch(stop <-chan struct{}, cmds []kernel.Command) error {
 // must call wait once, before Close. That blocks until cmds have finished, and returns how long the device took, or
 // zero if the driver does not say.
 func (b *Backend) Enqueue(cmds []kernel.Command) (wait func() (time.Duration, error), err error) {
+	return b.own.Run(cmds)
+}
+
+// enqueueTable is like Enqueue for commands other than kernel.Custom.
+func (b *Backend) enqueueTable(cmds []kernel.Command) (wait func() (time.Duration, error), err error) {
 	b.running.Lock()
 	defer b.running.Unlock()
 	events := new([2]uintptr) // The events are those of the first and the last launch.

@@ -13,6 +13,7 @@ import (
 	"time"
 	"unsafe"
 
+	"idlemesh/gpu/internal/custom/offload"
 	"idlemesh/gpu/internal/simt"
 	"idlemesh/gpu/kernel"
 )
@@ -52,6 +53,7 @@ type Backend struct {
 	placed  []kernel.Command // result of place
 
 	transfers transfers
+	own       offload.Runner
 
 	mu      sync.Mutex
 	buffers []buffer // indexed by handle; index 0 is unused
@@ -79,6 +81,7 @@ func open(cl *driver, d Device) (*Backend, error) {
 		return nil, fmt.Errorf("%w: %s: %s", ErrUnsupported, d.Description, d.Unsupported)
 	}
 	b := &Backend{cl: cl, device: d, buffers: make([]buffer, 1)}
+	b.own = offload.Runner{Memory: b, Compile: b.compileOwn, Enqueue: b.enqueueTable}
 	if err := b.start(); err != nil {
 		return nil, errors.Join(fmt.Errorf("%s: %w", d.Description, err), b.Close())
 	}
@@ -153,6 +156,7 @@ func (b *Backend) finish(enqueued status) status {
 
 // Close zeroes and releases all of this process's resources on the device.
 func (b *Backend) Close() error {
+	b.own.Clear()
 	b.running.Lock()
 	defer b.running.Unlock()
 	b.mu.Lock()

@@ -44,27 +44,37 @@ func (b *Backend) compile() (p program, err error) {
 	return p, err
 }
 
-func (b *Backend) build(p *program) error {
+// buildSource returns a compiled program. The caller must release it if it is not zero, even after an error.
+func (b *Backend) buildSource(code string) (program uintptr, _ error) {
 	var s status
-	cl, device, kernels := b.cl, b.device.id, simt.Source()
-	if b.device.fastKernels {
-		kernels = simt.FastSource()
-	}
-	source := dl.CString(fmt.Sprintf(preamble, p.groupSize) + kernelStart.ReplaceAllString(kernels, "$0 PROLOGUE"))
-	p.id = create(cl.createProgramWithSource, b.context, 1, uintptr(unsafe.Pointer(&source)), 0,
+	cl, device, source := b.cl, b.device.id, dl.CString(code)
+	program = create(cl.createProgramWithSource, b.context, 1, uintptr(unsafe.Pointer(&source)), 0,
 		uintptr(unsafe.Pointer(&s)))
 	if s != success {
-		return fmt.Errorf("create the program: %w", s)
+		return 0, fmt.Errorf("create the program: %w", s)
 	}
 	options := "-cl-std=CL1.2 -w"
 	if b.device.exactDivide {
 		options += " -cl-fp32-correctly-rounded-divide-sqrt"
 	}
-	s = call(cl.buildProgram, p.id, 1, uintptr(unsafe.Pointer(&device)),
+	s = call(cl.buildProgram, program, 1, uintptr(unsafe.Pointer(&device)),
 		uintptr(unsafe.Pointer(dl.CString(options))), 0, 0)
 	if s != success {
-		return fmt.Errorf("compile the kernels: %w: %.2000s", s,
-			text(query(cl.getProgramBuildInfo, p.id, device, programBuildLog)))
+		return program, fmt.Errorf("compile the kernels: %w: %.2000s", s,
+			text(query(cl.getProgramBuildInfo, program, device, programBuildLog)))
+	}
+	return program, nil
+}
+
+func (b *Backend) build(p *program) (err error) {
+	var s status
+	cl, kernels := b.cl, simt.Source()
+	if b.device.fastKernels {
+		kernels = simt.FastSource()
+	}
+	p.id, err = b.buildSource(fmt.Sprintf(preamble, p.groupSize) + kernelStart.ReplaceAllString(kernels, "$0 PROLOGUE"))
+	if err != nil {
+		return err
 	}
 	for _, name := range simt.KernelNames(kernels) {
 		k := create(cl.createKernel, p.id, uintptr(unsafe.Pointer(dl.CString(name))), uintptr(unsafe.Pointer(&s)))

@@ -43,6 +43,7 @@ static inline unsigned char *locate(kernel *k, instruction *in, u64 at, u64 size
 }
 
 #include "copies.h"
+#include "doubles.h"
 
 // multiply executes mma. In every shape, lane 4·g + t holds parts of rows g and g + 8 of A and C, and of column g of B.
 static void multiply(instruction *in, lanes *r) {
@@ -140,6 +141,7 @@ static void execute(kernel *k, instruction *in, lanes *r, u32 active, int first_
 #define PRODUCT                                                                                            \
   (HAS(hi) ? (u64)((is_signed ? (__int128)(s64)I(a) * (s64)I(b) : (unsigned __int128)I(a) * I(b)) >> bits) \
            : I(a) * I(b))
+  if (has_double(in)) SET(execute_double(in, a[l], b[l]))
   switch (in->op) {
     case op_mov:
       if (in->listed == -2) SET(a[l] & ones(bits / 2) | b[l] << bits / 2)
@@ -209,6 +211,8 @@ static void execute(kernel *k, instruction *in, lanes *r, u32 active, int first_
       SET(extract(a[l], b[l] & 255, c[l] & 255, bits, is_signed))
     case op_clz:
       SET(I(a) ? __builtin_clzl(I(a)) - up : bits)
+    case op_popc:
+      SET(__builtin_popcountl(a[l] & mask))
     case op_prmt:
       SET(permute(b[l] << 32 | (u32)a[l], c[l]))
     case op_dp4a:
@@ -259,6 +263,14 @@ static void execute(kernel *k, instruction *in, lanes *r, u32 active, int first_
       return;
     }
     case op_atom:
+      if (HAS(global) && !real && bits == 64 && (HAS(add) || HAS(min) || HAS(max))) {
+        EACH {
+          u64 *p = (u64 *)locate(k, in, a[l] + in->offset, 8, first_thread + l, 0), before = *p;
+          int is_less = (b[l] ^ sign) < (before ^ sign);
+          *p = HAS(add) ? before + b[l] : is_less == HAS(min) ? b[l] : before, d[l] = before;
+        }
+        return;
+      }
       if (!HAS(add) || !HAS(shared) || real || bits != 32) break;
       EACH {
         u32 *p = (u32 *)locate(k, in, a[l] + in->offset, 4, first_thread + l, 0), before = *p;

@@ -11,7 +11,7 @@ static void define(kernel *k, char *name, int first, int n) {
 static int lookup(kernel *k, char *name) {
   char *end;
   if (*name == '-' || *name >= '0' && *name <= '9') {
-    u64 v = name[1] == 'f' ? strtoul(name + 2, &end, 16) : strtoul(name, &end, 0);
+    u64 v = name[1] == 'f' || name[1] == 'd' ? strtoul(name + 2, &end, 16) : strtoul(name, &end, 0);
     if (*end && *end != 'U') TRAP("bad number %s", name);
     return new_register(k, v, 64);
   }
@@ -82,7 +82,7 @@ static void parse_instruction(kernel *k, char *text) {
       if (++m == MODIFIER_COUNT) TRAP("unsupported modifier: %s", in->text);
     in->modifiers |= 1ul << m;
   }
-  if (in->t[0].kind == 'f' && in->t[0].bits != 32 && in->op != op_cvt || HAS(ftz) && in->op != op_ex2)
+  if (in->t[0].kind == 'f' && in->t[0].bits < 32 && in->op != op_cvt || HAS(ftz) && in->op != op_ex2)
     TRAP("unsupported type: %s", in->text);
   if (in->op == op_mov && in->listed && rest[strspn(rest, " \t")] != '{') in->listed = -in->listed;  // It packs.
   while ((w = strtok_r(0, " \t\n,{}[]", &rest))) {

@@ -15,14 +15,14 @@ typedef u64 lanes[32];
   X(mov)                                                                                                              \
   X(add) X(sub) X(mul) X(mad) X(fma) X(div) X(rem) X(rcp) X(sqrt) X(ex2) X(abs) X(neg) X(min) X(max) X(and) X(or)     \
       X(xor) X(not) X(shl) X(shr) X(shf) X(bfe) X(clz) X(prmt) X(dp4a) X(selp) X(setp) X(cvt) X(ld) X(st) X(prefetch) \
-          X(atom) X(cp) X(bra) X(ret) X(exit) X(bar) X(shfl) X(mma) X(ldmatrix)
+          X(popc) X(atom) X(cp) X(bra) X(ret) X(exit) X(bar) X(shfl) X(mma) X(ldmatrix)
 #define MODIFIERS(X)                                                                                                \
   X(eq)                                                                                                             \
   X(ne) X(lt) X(le) X(gt) X(ge) X(equ) X(neu) X(ltu) X(leu) X(gtu) X(geu) X(num) X(nan) X(lo) X(hi) X(wide) X(rn)   \
       X(rni) X(rzi) X(rmi) X(rpi) X(approx) X(ftz) X(global) X(shared) X(local) X(param) X(v2) X(v4) X(uni) X(sync) \
           X(aligned) X(idx) X(r) X(wrap) X(L2) X(row) X(col) X(m8n8k16) X(m16n8k8) X(m16n8k16) X(m16n8k32) X(m8n8)  \
               X(x1) X(x2) X(x4) X(trans) X(satfinite) X(add) X(async) X(ca) X(cg) X(commit_group) X(wait_group) \
-                  X(wait_all) X(l)
+                  X(wait_all) X(l) X(min) X(max)
 #define OP(name) op_##name,
 #define MODIFIER(name) mod_##name,
 #define NAME(name) #name,

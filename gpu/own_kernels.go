@@ -1,0 +1,36 @@
+package gpu
+
+import (
+	"fmt"
+
+	"idlemesh/gpu/internal/custom/offload"
+	"idlemesh/gpu/internal/custom/trial"
+)
+
+var (
+	// ErrCompiler is wrapped by the error of an own kernel that a device cannot compile, or has compiled wrongly.
+	ErrCompiler = offload.ErrCompiler
+	// ErrNoOwnKernels is wrapped by the error of a device that lacks something that own kernels need, such as float64.
+	ErrNoOwnKernels = offload.ErrUnsupported
+)
+
+// ownKernelTrials is the number of generated kernels that CheckOwnKernels runs after those with every instruction.
+const ownKernelTrials = 4
+
+// CheckOwnKernels tests the device's compiler of own kernels against the interpreter. A wrong result is an ErrCompiler.
+func (d *Device) CheckOwnKernels() error {
+	cases := trial.EveryInstruction()
+	for seed := range uint64(ownKernelTrials) {
+		cases = append(cases, trial.Generate(seed))
+	}
+	for i, c := range cases {
+		got, err := c.Run(d.b)
+		if err != nil {
+			return err
+		}
+		if difference := got.Compare(c.Interpret()); difference != "" {
+			return fmt.Errorf("%w: in test %d, %s", ErrCompiler, i, difference)
+		}
+	}
+	return nil
+}
