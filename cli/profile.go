@@ -33,6 +33,8 @@ type kernelView struct {
 	Calls uint64 `json:"calls"`
 	FLOP  uint64 `json:"flop"`
 	Bytes uint64 `json:"bytes"`
+	// ItemFuel is the most fuel that an item of an own kernel has used.
+	ItemFuel uint64 `json:"item_fuel,omitempty"`
 	expense
 }
 
@@ -102,7 +104,7 @@ func sumProfiles(tasks []taskProfile, params record.Params) *jobProfileView {
 	}
 	for _, k := range sum.Kernels {
 		spent := expense{k.Busy, record.Work(k.Work), costs[k.Name]}
-		v.Kernels = append(v.Kernels, kernelView{k.Name, k.Calls, k.FLOP, k.Bytes, spent})
+		v.Kernels = append(v.Kernels, kernelView{k.Name, k.Calls, k.FLOP, k.Bytes, k.ItemFuel, spent})
 	}
 	slices.SortStableFunc(v.Kernels, func(a, b kernelView) int { return cmp.Compare(b.Time, a.Time) })
 	return v
@@ -135,7 +137,11 @@ func (t commands) printProfile(v *jobProfileView, inTeam bool) {
 			costCell(fmt.Sprintf("%.9f", float64(e.Cost)/picoPerCredit)), calls, term.Clean(name))
 	}
 	for _, k := range v.Kernels {
-		row(k.Name, fmt.Sprint(k.Calls), k.expense)
+		name := k.Name
+		if k.ItemFuel > 0 {
+			name += fmt.Sprintf(", at most %d fuel for an item", k.ItemFuel)
+		}
+		row(name, fmt.Sprint(k.Calls), k.expense)
 	}
 	row("(Wasm)", "", v.Wasm)
 	row("(transfers)", "", expense{Time: v.Transfers})

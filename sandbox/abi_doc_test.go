@@ -81,7 +81,7 @@ A call costs the fuel listed in its row, in addition to the call instruction. It
 that it reads, writes, generates or zeroes, and 100 units per command in a list. [fuel.md](fuel.md) gives the cost of
 the module's own code.
 
-Host calls never trap. A failed device call returns handle 0 or status 1, ` + "`last_error`" +
+Apart from those of mesh_kernel_v1, host calls never trap. A failed device call returns handle 0 or status 1, ` + "`last_error`" +
 	` gives the reason, and the
 module may continue. A run that its tenant or a limit has stopped ends in its next host call or at its next fuel check.
 
@@ -118,7 +118,7 @@ func abiDocument(t *testing.T) []byte {
 	}
 	commandDocument(&b)
 	fmt.Fprintf(&b, "\n## Arithmetic\n\n%s\n## Kernels\n", tableComment(t))
-	for _, k := range kernel.Specs {
+	for _, k := range append(slices.Clone(kernel.Specs), kernel.CustomSpec) {
 		kind := "exact on every device that passes its self-test"
 		if !k.Exact {
 			kind = "exact on CPU backends, within a tolerance on others"

@@ -5,6 +5,7 @@ package profile
 
 import (
 	"slices"
+	"strings"
 	"time"
 )
 
@@ -35,6 +36,27 @@ type Kernel struct {
 	Work  uint64        `cbor:"4,keyasint"` // nanoseconds on the reference GPU
 	FLOP  uint64        `cbor:"5,keyasint"`
 	Bytes uint64        `cbor:"6,keyasint"`
+	// ItemFuel is the most fuel that an item of an own kernel has used. It is zero for the kernels of the table.
+	ItemFuel uint64 `cbor:"7,keyasint,omitempty"`
+}
+
+// maxName limits the length of Kernel.Name in bytes.
+const maxName = 64
+
+// OwnName returns the name of an own kernel's row, which differs from those of the table's kernels.
+func OwnName(name string) string {
+	const suffix = "()"
+	return strings.ToValidUTF8(name[:min(len(name), maxName-len(suffix))], "") + suffix
+}
+
+// Minus returns k without the commands that part counts.
+func (k Kernel) Minus(part Kernel) Kernel {
+	k.Calls -= part.Calls
+	k.Busy -= part.Busy
+	k.Work -= part.Work
+	k.FLOP -= part.FLOP
+	k.Bytes -= part.Bytes
+	return k
 }
 
 // Add adds another profile to r.
@@ -58,12 +80,12 @@ func (r *Run) Add(other Run) {
 		sum.Work += k.Work
 		sum.FLOP += k.FLOP
 		sum.Bytes += k.Bytes
+		sum.ItemFuel = max(sum.ItemFuel, k.ItemFuel)
 	}
 }
 
 // WithinLimits reports whether a profile from an untrusted source is small enough to keep.
 func (r *Run) WithinLimits() bool {
-	const maxName = 64
 	hasLongName := slices.ContainsFunc(r.Kernels, func(k Kernel) bool { return len(k.Name) > maxName })
 	return len(r.Kernels) <= MaxKernels && !hasLongName
 }

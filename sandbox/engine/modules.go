@@ -31,6 +31,8 @@ type module struct {
 	serves     bool   // that export is serve, so the module is a durable service
 	noSnapshot string // why the module cannot be snapshotted; empty if it can
 
+	kernels map[string][]byte // the module's own kernels, by name
+
 	// This mutex serialises instantiations until one has succeeded. It is needed because wazero builds internal
 	// tables during the first instantiation, and later reads them without a lock.
 	first sync.Mutex
@@ -95,7 +97,8 @@ func (ms *moduleCache) get(ctx context.Context, name sandbox.Input, h sandbox.Ho
 	if err != nil {
 		return nil, badModule{err}
 	}
-	m := &module{hash: hash, size: expansion * uint64(len(metered)), code: code}
+	kernels, kernelsSize := embeddedKernels(wasm)
+	m := &module{hash: hash, size: expansion*uint64(len(metered)) + kernelsSize, code: code, kernels: kernels}
 	if _, isCommand := code.ExportedFunctions()["_start"]; !isCommand {
 		m.steps, m.noSnapshot = true, bound
 		m.serves = code.ExportedFunctions()["step"] == nil

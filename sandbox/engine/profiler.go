@@ -2,10 +2,13 @@ package engine
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/tetratelabs/wazero/api"
 
+	"idlemesh/gpu/custom"
+	"idlemesh/gpu/kernel"
 	"idlemesh/gpu/profile"
 	"idlemesh/sandbox"
 )
@@ -21,7 +24,8 @@ type profiler struct {
 	profile.Run
 	began     time.Time
 	inDevice  time.Duration
-	submitted bool // the guest has neither read nor waited since its last submission
+	submitted bool        // the guest has neither read nor waited since its last submission
+	own       profile.Run // has a row for each own kernel, whose commands the device counts together
 }
 
 // profiled makes the device call with the given name report to the run's profiler, if there is one.
@@ -38,6 +42,8 @@ func (p *profiler) record(call string, began time.Time) {
 	took := time.Since(began)
 	p.inDevice += took
 	switch {
+	case call == "map":
+		p.Submits++
 	case call == "submit":
 		p.Submits++
 		p.submitted = true
@@ -60,7 +66,40 @@ func (r *run) finishProfile(used sandbox.Usage) *profile.Run {
 	p.Wasm = max(p.Elapsed-p.inDevice-time.Duration(used.Idle)*time.Millisecond, 0)
 	p.Fuel = r.sinceResume(used).Fuel
 	if d, ok := r.gpu.device.(profilingDevice); ok {
-		p.Kernels = d.Profile()
+		p.Kernels = p.withOwnKernels(d.Profile())
 	}
 	return &p.Run
+}
+
+// customRow returns the sums over all of a device's Custom commands.
+func customRow(rows []profile.Kernel) *profile.Kernel {
+	for i := range rows {
+		if rows[i].Name == kernel.CustomSpec.Name {
+			return &rows[i]
+		}
+	}
+	return new(profile.Kernel)
+}
+
+// profileOwnKernel returns a function that credits the Custom commands since this call to the named kernel.
+func (r *run) profileOwnKernel(name string, usage *custom.Usage) (finish func()) {
+	d, ok := r.gpu.device.(profilingDevice)
+	if !ok || r.profiler == nil || len(r.profiler.own.Kernels) >= profile.MaxKernels/2 {
+		return func() {}
+	}
+	before := customRow(d.Profile())
+	return func() {
+		row := customRow(d.Profile()).Minus(*before)
+		row.Name, row.ItemFuel = profile.OwnName(name), uint64(usage.MostFuel)
+		r.profiler.own.Add(profile.Run{Kernels: []profile.Kernel{row}})
+	}
+}
+
+// withOwnKernels divides the device's row of Custom commands among the own kernels that have issued them.
+func (p *profiler) withOwnKernels(rows []profile.Kernel) []profile.Kernel {
+	rest := customRow(rows)
+	for _, row := range p.own.Kernels {
+		*rest = rest.Minus(row)
+	}
+	return slices.DeleteFunc(append(rows, p.own.Kernels...), func(k profile.Kernel) bool { return k.Calls == 0 })
 }

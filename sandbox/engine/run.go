@@ -82,6 +82,7 @@ type deviceState struct {
 	selected  uint32        // index of the current device
 	lastError string        // last error of a mesh_gpu_v1 call
 	requests  requestState
+	own       ownKernels
 }
 
 // runTimes tracks the wall and CPU time of a run.
@@ -251,6 +252,7 @@ func (r *run) prepare() (m *module, err error) {
 		return nil, badModule{errNoServe}
 	}
 	r.task.save = r.saver(m)
+	r.gpu.own.byName = m.kernels
 	if m.serves {
 		r.task.durable = r.newDurableState()
 	}

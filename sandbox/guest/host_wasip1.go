@@ -70,3 +70,6 @@ func deviceCount() uint32
 
 //go:wasmimport mesh_gpu_v1 set_device
 func setDevice(index uint32) uint32
+
+//go:wasmimport mesh_gpu_v1 map
+func mapItems(request unsafe.Pointer) uint32

@@ -192,3 +192,17 @@ export declare function mesh_gpu_v1_write_from_request(buffer: u32, offset: u64,
 // Is like read, but appends the bytes to a durable service's response. They bypass guest memory. 1 means failure, for the reasons of read or write_reply. Since 4.
 @external("mesh_gpu_v1", "read_to_reply")
 export declare function mesh_gpu_v1_read_to_reply(buffer: u32, offset: u64, len: u32): u32;
+// Runs one of the module's own kernels for many items, and waits for them. ptr is the address of the request that kernel-format.md describes. 1 means that the request is invalid or that an item has faulted. A module that imports map runs only on providers that offer own kernels. Since 5.
+@external("mesh_gpu_v1", "map")
+export declare function mesh_gpu_v1_map(ptr: usize): u32;
+
+// mesh_kernel_v1
+// Adds to one of the sums of an own kernel. Outside a kernel, it ends the run. Since 1.
+@external("mesh_kernel_v1", "add")
+export declare function mesh_kernel_v1_add(cell: u32, value: u64): void;
+// Is like add, for one of the minima. Since 1.
+@external("mesh_kernel_v1", "min")
+export declare function mesh_kernel_v1_min(cell: u32, value: u64): void;
+// Is like add, for one of the maxima. Since 1.
+@external("mesh_kernel_v1", "max")
+export declare function mesh_kernel_v1_max(cell: u32, value: u64): void;

@@ -196,5 +196,19 @@ uint32_t mesh_gpu_v1_write_from_request(uint32_t buffer, uint64_t offset, uint32
 // Is like read, but appends the bytes to a durable service's response. They bypass guest memory. 1 means failure, for the reasons of read or write_reply. Since 4.
 __attribute__((import_module("mesh_gpu_v1"), import_name("read_to_reply")))
 uint32_t mesh_gpu_v1_read_to_reply(uint32_t buffer, uint64_t offset, uint32_t len);
+// Runs one of the module's own kernels for many items, and waits for them. ptr is the address of the request that kernel-format.md describes. 1 means that the request is invalid or that an item has faulted. A module that imports map runs only on providers that offer own kernels. Since 5.
+__attribute__((import_module("mesh_gpu_v1"), import_name("map")))
+uint32_t mesh_gpu_v1_map(const void *ptr);
+
+// mesh_kernel_v1
+// Adds to one of the sums of an own kernel. Outside a kernel, it ends the run. Since 1.
+__attribute__((import_module("mesh_kernel_v1"), import_name("add")))
+void mesh_kernel_v1_add(uint32_t cell, uint64_t value);
+// Is like add, for one of the minima. Since 1.
+__attribute__((import_module("mesh_kernel_v1"), import_name("min")))
+void mesh_kernel_v1_min(uint32_t cell, uint64_t value);
+// Is like add, for one of the maxima. Since 1.
+__attribute__((import_module("mesh_kernel_v1"), import_name("max")))
+void mesh_kernel_v1_max(uint32_t cell, uint64_t value);
 
 #endif

@@ -178,5 +178,20 @@ pub mod mesh_gpu_v1 {
         pub fn write_from_request(buffer: u32, offset: u64, request_offset: u32, len: u32) -> u32;
         // Is like read, but appends the bytes to a durable service's response. They bypass guest memory. 1 means failure, for the reasons of read or write_reply. Since 4.
         pub fn read_to_reply(buffer: u32, offset: u64, len: u32) -> u32;
+        // Runs one of the module's own kernels for many items, and waits for them. ptr is the address of the request that kernel-format.md describes. 1 means that the request is invalid or that an item has faulted. A module that imports map runs only on providers that offer own kernels. Since 5.
+        pub fn map(ptr: *const u8) -> u32;
+    }
+}
+
+// mesh_kernel_v1
+pub mod mesh_kernel_v1 {
+    #[link(wasm_import_module = "mesh_kernel_v1")]
+    extern "C" {
+        // Adds to one of the sums of an own kernel. Outside a kernel, it ends the run. Since 1.
+        pub fn add(cell: u32, value: u64);
+        // Is like add, for one of the minima. Since 1.
+        pub fn min(cell: u32, value: u64);
+        // Is like add, for one of the maxima. Since 1.
+        pub fn max(cell: u32, value: u64);
     }
 }
