@@ -1,8 +1,6 @@
 package gpu
 
 import (
-	"fmt"
-
 	"idlemesh/gpu/internal/custom/offload"
 	"idlemesh/gpu/internal/custom/trial"
 )
@@ -18,19 +16,4 @@ var (
 const ownKernelTrials = 4
 
 // CheckOwnKernels tests the device's compiler of own kernels against the interpreter. A wrong result is an ErrCompiler.
-func (d *Device) CheckOwnKernels() error {
-	cases := trial.EveryInstruction()
-	for seed := range uint64(ownKernelTrials) {
-		cases = append(cases, trial.Generate(seed))
-	}
-	for i, c := range cases {
-		got, err := c.Run(d.b)
-		if err != nil {
-			return err
-		}
-		if difference := got.Compare(c.Interpret()); difference != "" {
-			return fmt.Errorf("%w: in test %d, %s", ErrCompiler, i, difference)
-		}
-	}
-	return nil
-}
+func (d *Device) CheckOwnKernels() error { return trial.Check(d.b, 0, ownKernelTrials) }

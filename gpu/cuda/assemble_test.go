@@ -11,9 +11,14 @@ import (
 	"strings"
 	"testing"
 
+	"idlemesh/gpu/internal/custom/emit"
+	"idlemesh/gpu/internal/custom/trial"
+	"idlemesh/gpu/internal/custom/wasm"
 	"idlemesh/gpu/internal/ptx"
 	"idlemesh/gpu/internal/simt"
 )
+
+var capabilities = []int{75, 80, 86, 87, 88, 89, 90, 100, 103, 110, 120}
 
 // TestAssemble checks that NVIDIA's ptxas assembles every kernel for every GPU generation without spills. Starting
 // it is slow, so it gets the modules one by one, as the driver does, only for the oldest.
@@ -22,7 +27,7 @@ func TestAssemble(t *testing.T) {
 	if ptxas == "" {
 		t.Skip("set IDLEMESH_PTXAS to the path of ptxas to run this test")
 	}
-	for _, capability := range []int{75, 80, 86, 87, 88, 89, 90, 100, 103, 110, 120} {
+	for _, capability := range capabilities {
 		arch := fmt.Sprint("sm_", capability)
 		t.Run(arch, func(t *testing.T) {
 			t.Parallel()
@@ -40,6 +45,39 @@ func TestAssemble(t *testing.T) {
 				cmd.Dir = dir
 				if said, err := cmd.CombinedOutput(); err != nil || len(said) > 0 {
 					t.Errorf("%s: %v: %s", name, err, said)
+				}
+			}
+		})
+	}
+}
+
+// The kernels with every instruction need more registers than a thread has, so spills are allowed here.
+func TestAssembleOwnKernels(t *testing.T) {
+	ptxas := os.Getenv("IDLEMESH_PTXAS")
+	if ptxas == "" {
+		t.Skip("set IDLEMESH_PTXAS to the path of ptxas to run this test")
+	}
+	cases := trial.EveryInstruction()
+	for seed := range uint64(8) {
+		cases = append(cases, trial.GenerateWild(seed))
+	}
+	for _, capability := range capabilities {
+		arch := fmt.Sprint("sm_", capability)
+		t.Run(arch, func(t *testing.T) {
+			t.Parallel()
+			dir := t.TempDir()
+			for i, c := range cases {
+				program, err := wasm.Compile(c.Code)
+				if err != nil {
+					t.Fatal(err)
+				}
+				if err := os.WriteFile(filepath.Join(dir, "k.ptx"), []byte(emit.PTX(program)), 0o600); err != nil {
+					t.Fatal(err)
+				}
+				cmd := exec.Command(ptxas, "--gpu-name", arch, "-o", "k.cubin", "k.ptx")
+				cmd.Dir = dir
+				if said, err := cmd.CombinedOutput(); err != nil || len(said) > 0 {
+					t.Errorf("kernel %d: %v: %.1000s", i, err, said)
 				}
 			}
 		})

@@ -134,3 +134,30 @@ func (c Case) Run(d Backend) (r Result, err error) {
 	}
 	return r, err
 }
+
+// Check compares a backend with the interpreter, on every instruction and on some generated kernels, of which every
+// fourth is wild. A difference is an offload.ErrCompiler.
+func Check(d Backend, firstSeed, kernels uint64) error {
+	for _, c := range EveryInstruction() {
+		if err := c.check(d); err != nil {
+			return fmt.Errorf("the kernel with every instruction: %w", err)
+		}
+	}
+	for seed := firstSeed; seed < firstSeed+kernels; seed++ {
+		if err := generate(seed, seed%4 == 3).check(d); err != nil {
+			return fmt.Errorf("generated kernel %d: %w", seed, err)
+		}
+	}
+	return nil
+}
+
+func (c Case) check(d Backend) error {
+	got, err := c.Run(d)
+	if err != nil {
+		return err
+	}
+	if difference := got.Compare(c.Interpret()); difference != "" {
+		return fmt.Errorf("%w: %s", offload.ErrCompiler, difference)
+	}
+	return nil
+}
