@@ -17,6 +17,7 @@ type Array struct {
 	// parts has one tensor, or two of equal shape: the real and the imaginary part, or the limbs of large integers.
 	parts  []*lazy.Tensor
 	bounds interval // of booleans and integers
+	wide   *wide    // holds the elements instead of parts, if the type is only stored
 	err    error
 }
 
@@ -60,16 +61,22 @@ func (a *Array) Size() int {
 	if a.Err() != nil {
 		return 0
 	}
-	return a.tensor().Len()
+	return count(a.shape())
 }
 
 // tensor returns the first part.
 func (a *Array) tensor() *lazy.Tensor {
-	abort.On(a.Err())
+	a.requireArithmetic()
 	return a.parts[0]
 }
 
-func (a *Array) shape() []int { return a.tensor().Shape() }
+func (a *Array) shape() []int {
+	abort.On(a.Err())
+	if a.wide != nil {
+		return a.wide.shape
+	}
+	return a.tensor().Shape()
+}
 
 func (a *Array) rank() int { return len(a.shape()) }
 
@@ -97,7 +104,7 @@ func (a *Array) axes(list []int) (resolved []int) {
 
 // each applies f to every part. The result keeps the type and the bounds.
 func (a *Array) each(f func(*lazy.Tensor) *lazy.Tensor) *Array {
-	abort.On(a.Err())
+	a.requireArithmetic()
 	out := &Array{dtype: a.dtype, bounds: a.bounds}
 	for _, part := range a.parts {
 		out.parts = append(out.parts, f(part))

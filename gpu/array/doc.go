@@ -7,7 +7,8 @@
 // Broadcasting, indexing, negative axes, empty arrays and NaN follow NumPy. These things differ:
 //
 //   - Arrays are immutable. [Array.With] returns the array that an assignment would leave.
-//   - The types are bool, int32, float32 and complex64. Where NumPy would give 64 bits, the result has 32.
+//   - The types are bool, int32, float32 and complex64. Where NumPy would give 64 bits, the result has 32. Wider
+//     types are only stored, for [Map], which runs a Go function on the device once for each element.
 //   - An operation that fails returns a failed array, and so does every operation on that. The first [Error] comes out
 //     of whatever reads the result: [Array.Save], [Array.Item], [Array.Float32s] or [Eval].
 //

@@ -21,12 +21,23 @@ const (
 	Complex64
 )
 
+// These types are only stored: they carry the arguments and the results of [Map] without a loss. An array of one can be
+// reshaped, read, saved and converted with AsType. Any other operation fails.
+const (
+	Uint32 DType = Complex64 + 1 + iota
+	Int64
+	Uint64
+	Float64
+)
+
+func (t DType) isValid() bool { return t >= Bool && t <= Float64 }
+
 // String returns the type's name in NumPy.
 func (t DType) String() string {
-	if t < Bool || t > Complex64 {
+	if !t.isValid() {
 		return fmt.Sprintf("DType(%d)", int(t))
 	}
-	return [...]string{"bool", "int32", "float32", "complex64"}[t]
+	return [...]string{"bool", "int32", "float32", "complex64", "uint32", "int64", "uint64", "float64"}[t]
 }
 
 // An Operand is an *Array, or a Go number or bool, which stands for an array without axes.
@@ -34,7 +45,7 @@ type Operand = any
 
 func toArray(x Operand) *Array {
 	if a, ok := x.(*Array); ok {
-		abort.On(a.Err())
+		a.requireArithmetic()
 		return a
 	}
 	g := graph()
@@ -87,7 +98,7 @@ func toArrayBeside(t DType, x Operand) *Array {
 
 func promote(least DType, arrays ...*Array) []*Array {
 	for _, a := range arrays {
-		abort.On(a.Err())
+		a.requireArithmetic()
 		least = max(least, a.dtype)
 	}
 	promoted := make([]*Array, len(arrays))
@@ -99,13 +110,18 @@ func promote(least DType, arrays ...*Array) []*Array {
 
 // AsType converts the elements. A float becomes an integer by truncation; one beyond the range of int32 counts as the
 // nearest float32 within it, and NaN becomes zero.
-func (a *Array) AsType(t DType) *Array { return try(func() *Array { return a.as(t) }) }
+//
+// A conversion from or to a type that is only stored runs in the module. It fails if an integer does not fit, and gives
+// a float beyond the range the nearest integer.
+func (a *Array) AsType(t DType) *Array { return try(func() *Array { return a.asAny(t) }) }
 
 func (a *Array) as(t DType) *Array {
 	x := a.tensor()
 	switch {
-	case t < Bool || t > Complex64:
+	case !t.isValid():
 		abort.Errorf("%v is not a type", t)
+	case t.isWide():
+		refuseArithmetic(t)
 	case t == a.dtype:
 		return a
 	case t == Bool:

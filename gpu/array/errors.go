@@ -29,7 +29,7 @@ var errUnset = errors.New("the array has not been assigned; create it with a fun
 // Err returns the first error of the operations that have led to a. It does not run them, so a lack of device memory
 // shows only later.
 func (a *Array) Err() error {
-	if a == nil || a.err == nil && a.parts == nil {
+	if a == nil || a.err == nil && a.parts == nil && a.wide == nil {
 		return errUnset
 	}
 	return a.err
@@ -43,10 +43,10 @@ func try(operation func() *Array) (result *Array) {
 	return result
 }
 
-// then is like try for an operation on a, which runs only if a has not failed.
+// then is like try for an operation on a, which runs only if a has not failed and its type has arithmetic.
 func (a *Array) then(operation func() *Array) *Array {
 	return try(func() *Array {
-		abort.On(a.Err())
+		a.requireArithmetic()
 		return operation()
 	})
 }

@@ -25,7 +25,13 @@ const inSandbox = runtime.GOOS == "wasip1"
 // device.
 //
 // With an error, Load returns a failed array, so one check at the end of a computation covers it too.
-func Load(path string) (*Array, error) {
+func Load(path string) (*Array, error) { return load(path, false) }
+
+// LoadExact is like Load, except that a file of uint32, int64, uint64 or float64 gives an array of that type, for
+// [Map]. It fails for complex128.
+func LoadExact(path string) (*Array, error) { return load(path, true) }
+
+func load(path string, isExact bool) (*Array, error) {
 	a := try(func() (a *Array) {
 		file, err := os.Open(path)
 		if inSandbox && errors.Is(err, fs.ErrNotExist) {
@@ -34,7 +40,7 @@ func Load(path string) (*Array, error) {
 		}
 		abort.On(err)
 		defer file.Close()
-		if err := abort.Catch(func() { a = readNPY(file) }); err != nil {
+		if err := abort.Catch(func() { a = readNPY(file, isExact) }); err != nil {
 			abort.Errorf("%s: %w", path, err)
 		}
 		return a
@@ -42,13 +48,16 @@ func Load(path string) (*Array, error) {
 	return a, a.Err()
 }
 
-func readNPY(file *os.File) *Array {
+func readNPY(file *os.File, isExact bool) *Array {
 	stat, err := file.Stat()
 	abort.On(err)
 	if stat.IsDir() {
 		abort.Errorf("this is a directory; name a .npy file in it")
 	}
 	header, offset := npy.Read(io.NewSectionReader(file, 0, stat.Size()))
+	if t := DType(slices.Index(fileTypes(), header.Type)); isExact && t.isWide() {
+		return readWideFile(file, header, offset, t)
+	}
 	if header.Type == host.Float64 {
 		fmt.Fprintf(os.Stderr, "array: %s holds float64, which is rounded to float32\n", file.Name())
 	}
@@ -64,6 +73,32 @@ func readNPY(file *os.File) *Array {
 		return a.Reshape(header.Shape...).T()
 	}
 	return a.Reshape(header.Shape...)
+}
+
+// fileTypes returns the type in which a file holds each DType.
+func fileTypes() []host.Type {
+	return []host.Type{
+		Bool: host.Bool, Int32: host.Int32, Float32: host.Float32, Complex64: host.Float32,
+		Uint32: host.Uint32, Int64: host.Int64, Uint64: host.Uint64, Float64: host.Float64,
+	}
+}
+
+func readWideFile(file *os.File, header npy.Header, offset int64, t DType) *Array {
+	if header.Complex || header.BigEndian || header.ColumnMajor && len(header.Shape) > 1 {
+		abort.Errorf("an array of %v must be real, little-endian and row-major; save np.ascontiguousarray(a, '<%c%d'), "+
+			"or a.view('f8') if it is complex", t, t.String()[0], t.wideSize())
+	}
+	n, size := count(header.Shape), t.wideSize()
+	if name, isInput := strings.CutPrefix(filepath.Clean(file.Name()), "/in/"); isInput && inSandbox && n >= transferLen {
+		return wideArray(t, graph().Input(name, offset, []int{n * size / wordSize}).AsWords(), header.Shape)
+	}
+	buffer := make([]byte, min(n, transferLen)*size)
+	return uploadWide(t, header.Shape, func(start, end int) []byte {
+		data := buffer[:(end-start)*size]
+		_, err := file.ReadAt(data, offset+int64(start*size))
+		abort.On(err)
+		return data
+	})
 }
 
 // readNumbers returns the n numbers at an offset of a file as a vector.
@@ -129,8 +164,7 @@ func (a *Array) Save(path string) error {
 		}
 		abort.On(err)
 		defer file.Close()
-		types := [...]host.Type{Bool: host.Bool, Int32: host.Int32, Float32: host.Float32, Complex64: host.Float32}
-		_, err = file.Write(npy.Header{Type: types[a.dtype], Shape: a.shape(), Complex: !a.isReal()}.Bytes())
+		_, err = file.Write(npy.Header{Type: fileTypes()[a.dtype], Shape: a.shape(), Complex: !a.isReal()}.Bytes())
 		abort.On(err)
 		buffer := make([]float32, min(a.Size(), savedLen))
 		for start := 0; start < a.Size(); start += savedLen {
@@ -153,6 +187,10 @@ func (a *Array) readBytes(start int, buffer []float32) []byte {
 		return reinterpret[byte](a.readIntegers(start, len(buffer)))
 	case Complex64:
 		return reinterpret[byte](a.readComplex(start, len(buffer)))
+	case Uint32:
+		return reinterpret[byte](readWide[uint32](a, start, len(buffer)))
+	case Int64, Uint64, Float64:
+		return reinterpret[byte](readWide[uint64](a, start, len(buffer)))
 	}
 	a.tensor().Read(start, buffer)
 	return reinterpret[byte](buffer)

@@ -18,6 +18,9 @@ func Eval(arrays ...*Array) error {
 			for _, part := range a.parts {
 				part.Eval()
 			}
+			if a.wide != nil {
+				a.wide.words.Eval()
+			}
 		}
 	})
 }
@@ -25,34 +28,46 @@ func Eval(arrays ...*Array) error {
 // Item returns the only element of a real array.
 func (a *Array) Item() (item float64, err error) {
 	err = catch(func() {
-		if a.tensor().Len() != 1 {
+		if count(a.shape()) != 1 {
 			abort.Errorf("shape %v has %d elements, not one; use Float32s or Int32s", a.shape(), a.Size())
 		}
-		a.requireReal()
-		if a.dtype == Float32 {
-			item = float64(a.readPart(0, 0, 1)[0])
-		} else {
-			item = float64(a.readIntegers(0, 1)[0])
-		}
+		item = readAs[float64](a, 0, 1)[0]
 	})
 	return item, err
 }
 
 // Float32s returns the elements of a real array in row-major order, converted as by AsType.
 func (a *Array) Float32s() (elements []float32, err error) {
-	err = catch(func() { elements = a.as(Float32).readPart(0, 0, a.Size()) })
+	err = catch(func() { elements = a.asAny(Float32).readPart(0, 0, a.Size()) })
 	return elements, err
 }
 
 // Int32s is like Float32s for int32.
 func (a *Array) Int32s() (elements []int32, err error) {
-	err = catch(func() { elements = a.as(Int32).readIntegers(0, a.Size()) })
+	err = catch(func() { elements = a.asAny(Int32).readIntegers(0, a.Size()) })
 	return elements, err
 }
 
 // Complex64s is like Float32s for complex64.
 func (a *Array) Complex64s() (elements []complex64, err error) {
-	err = catch(func() { elements = a.as(Complex64).readComplex(0, a.Size()) })
+	err = catch(func() { elements = a.asAny(Complex64).readComplex(0, a.Size()) })
+	return elements, err
+}
+
+// Float64s is like Float32s for float64.
+func (a *Array) Float64s() ([]float64, error) { return readAll[float64](a) }
+
+// Int64s is like Float32s for int64.
+func (a *Array) Int64s() ([]int64, error) { return readAll[int64](a) }
+
+// Uint32s is like Float32s for uint32.
+func (a *Array) Uint32s() ([]uint32, error) { return readAll[uint32](a) }
+
+// Uint64s is like Float32s for uint64.
+func (a *Array) Uint64s() ([]uint64, error) { return readAll[uint64](a) }
+
+func readAll[T number](a *Array) (elements []T, err error) {
+	err = catch(func() { elements = readAs[T](a, 0, count(a.shape())) })
 	return elements, err
 }
 
@@ -135,6 +150,12 @@ func (a *Array) element(i int) any {
 		return a.readIntegers(i, 1)[0]
 	case Complex64:
 		return a.readComplex(i, 1)[0]
+	case Uint32, Uint64:
+		return readAs[uint64](a, i, 1)[0]
+	case Int64:
+		return readAs[int64](a, i, 1)[0]
+	case Float64:
+		return readAs[float64](a, i, 1)[0]
 	}
 	return a.readPart(0, i, 1)[0]
 }

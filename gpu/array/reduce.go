@@ -59,7 +59,7 @@ func (a *Array) Max(axes ...int) *Array {
 
 // Any returns whether some element is nonzero along the given axes, or along all.
 func (a *Array) Any(axes ...int) *Array {
-	return a.AsType(Bool).reduce(reduction{kernel.ReduceMax, (*Array).Or, false}, axes)
+	return a.then(func() *Array { return a.as(Bool) }).reduce(reduction{kernel.ReduceMax, (*Array).Or, false}, axes)
 }
 
 // All returns whether every element is nonzero along the given axes, or along all.

@@ -28,7 +28,8 @@ func sequence(start, end int) []int {
 
 // Reshape returns the elements in another shape. One length may be -1, which stands for the rest.
 func (a *Array) Reshape(shape ...int) *Array {
-	return a.then(func() *Array {
+	return try(func() *Array {
+		abort.On(a.Err())
 		lengths := slices.Clone(shape)
 		if i := slices.Index(shape, -1); i >= 0 {
 			others := replaced(shape, i)
@@ -39,6 +40,9 @@ func (a *Array) Reshape(shape ...int) *Array {
 		}
 		if count(lengths) != a.Size() {
 			abort.Errorf("cannot reshape %v to %v", a.shape(), shape)
+		}
+		if a.wide != nil {
+			return wideArray(a.dtype, a.wide.words, lengths)
 		}
 		return a.each(func(t *lazy.Tensor) *lazy.Tensor { return t.Reshape(lengths...) })
 	})

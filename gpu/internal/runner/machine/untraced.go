@@ -39,6 +39,9 @@ func (m *Machine) Download(v *Value, start int, data []byte) {
 	abort.On(m.device.Read(o.Buffer, o.Offset+4*uint64(start), data))
 }
 
+// Address returns where the dense tensor v is, for a host function. The caller must Flush before that reads it.
+func (m *Machine) Address(v *Value) kernel.Operand { return m.operand(v) }
+
 // Emit queues a command whose operands Dst, A, B and C are the given values, which may be nil. The command says as
 // which type it takes their words. A value that it writes must be dense.
 func (m *Machine) Emit(c kernel.Command, operands ...*Value) {

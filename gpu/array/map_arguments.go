@@ -1,0 +1,178 @@
+package array
+
+import (
+	"math"
+	"reflect"
+	"slices"
+	"unsafe"
+
+	"idlemesh/gpu/array/internal/lazy"
+	"idlemesh/gpu/internal/runner/abort"
+)
+
+// A source says where the items get a parameter's value.
+type source int
+
+const (
+	fromNumber   source = iota // All get the same number.
+	fromPosition               // Each gets its position.
+	fromElement                // Each gets the element at its position.
+	fromAll                    // All get all elements.
+	fromCells
+)
+
+// An argument is that of one parameter.
+type argument struct {
+	parameter reflect.Type
+	source    source
+	shape     []int // that broadcasts to the items
+	number    reflect.Value
+
+	// The elements are laid out as in Go, either in the module or on the device.
+	data   []byte
+	words  *lazy.Words
+	length int
+
+	// An item's position is item / divisor % length.
+	divisor int
+
+	cells           []int64
+	list, firstCell int
+}
+
+func newArgument(parameter reflect.Type, x any) *argument {
+	arg := &argument{parameter: parameter}
+	v := reflect.ValueOf(x)
+	if _, _, isAccumulator := cellsOf(reflect.Zero(parameter).Interface()); isAccumulator {
+		if reflect.TypeOf(x) != parameter {
+			abort.Errorf("the parameter takes %v, not %T", parameter, x)
+		}
+		arg.source = fromCells
+		arg.cells, arg.list, _ = cellsOf(x)
+		return arg
+	}
+	element := parameter
+	arg.source = fromElement
+	if parameter.Kind() == reflect.Slice {
+		element, arg.source = parameter.Elem(), fromAll
+	} else if parameter.Kind() == reflect.String {
+		element, arg.source = reflect.TypeFor[byte](), fromAll
+	}
+	if !isPlain(element) {
+		abort.Errorf("the parameter has the type %v; a kernel takes numbers, structs and arrays of numbers, slices of "+
+			"those, strings, and Sums, Minima and Maxima", parameter)
+	}
+	a, isArray := x.(*Array)
+	index, isIndex := x.(Positions)
+	switch {
+	case isArray:
+		arg.takeArray(a, element)
+	case isIndex && isInteger(parameter) && count(index.shape)-1 <= integerRange(parameter).high:
+		arg.source, arg.shape = fromPosition, index.shape
+	case isIndex:
+		abort.Errorf("an Iota needs an integer parameter that holds its %d positions, not %v", count(index.shape), parameter)
+	case v.Kind() == reflect.String && arg.source == fromAll && element.Kind() == reflect.Uint8:
+		arg.data, arg.shape = []byte(v.String()), []int{v.Len()}
+	case v.Kind() == reflect.Slice && v.Type().Elem() == element:
+		arg.data, arg.shape = unsafe.Slice((*byte)(v.UnsafePointer()), v.Len()*int(element.Size())), []int{v.Len()}
+	case arg.source == fromAll:
+		abort.Errorf("the parameter takes %v or an array, not %T", parameter, x)
+	default:
+		arg.takeValue(v)
+	}
+	arg.length = count(arg.shape)
+	if arg.source == fromAll {
+		arg.shape = nil
+		if arg.length == math.MaxInt32 { // The translator relies on this limit.
+			abort.Errorf("a slice has fewer than 2^31-1 elements")
+		}
+	}
+	return arg
+}
+
+func (arg *argument) takeArray(a *Array, element reflect.Type) {
+	layout, ok := layoutOf(element)
+	if !ok {
+		abort.Errorf("no array holds %v, whose numbers have several types; pass a Go value or slice", element)
+	}
+	outer := a.rank() - len(layout.axes)
+	if outer < 0 || !slices.Equal(a.shape()[outer:], layout.axes) {
+		abort.Errorf("%v needs an array whose shape ends with %v, not one of shape %v", element, layout.axes, a.shape())
+	}
+	arg.words, arg.shape = new(layout.encode(a)), a.shape()[:outer]
+}
+
+// takeValue takes what all items get.
+func (arg *argument) takeValue(v reflect.Value) {
+	value := reflect.New(arg.parameter).Elem()
+	switch {
+	case !v.IsValid():
+		abort.Errorf("the parameter takes %v or an array, not nil", arg.parameter)
+	case isInteger(arg.parameter) && isInteger(v.Type()):
+		value.Set(v.Convert(arg.parameter))
+		isNegative := func(v reflect.Value) bool { return v.CanInt() && v.Int() < 0 }
+		if !value.Convert(v.Type()).Equal(v) || isNegative(value) != isNegative(v) {
+			abort.Errorf("%v does not fit in %v", v, arg.parameter)
+		}
+	case value.CanComplex() && (isInteger(v.Type()) || v.CanFloat()):
+		value.SetComplex(complex(v.Convert(reflect.TypeFor[float64]()).Float(), 0))
+	case !isInteger(arg.parameter) && v.Kind() != reflect.Slice && v.CanConvert(arg.parameter):
+		value.Set(v.Convert(arg.parameter))
+	default:
+		abort.Errorf("the parameter takes %v, a slice of that or an array, not %v", arg.parameter, v.Type())
+	}
+	if isInteger(arg.parameter) || value.CanFloat() || value.Kind() == reflect.Bool {
+		arg.source, arg.number = fromNumber, value
+	} else {
+		arg.data = memoryOf(value)
+	}
+}
+
+// memoryOf returns the bytes of an addressable value.
+func memoryOf(v reflect.Value) []byte {
+	return unsafe.Slice((*byte)(v.Addr().UnsafePointer()), v.Type().Size())
+}
+
+// broadcast prepares an argument for the shape of the items. Only one that repeats between two of its own axes needs a
+// copy for that.
+func (arg *argument) broadcast(items []int) {
+	if arg.source != fromElement && arg.source != fromPosition {
+		return
+	}
+	shape := slices.Concat(slices.Repeat([]int{1}, len(items)-len(arg.shape)), arg.shape)
+	first, end := 0, len(shape)
+	for end > 0 && shape[end-1] == 1 {
+		end--
+	}
+	for first < end && shape[first] == 1 {
+		first++
+	}
+	arg.divisor = count(items[end:])
+	if count(items[first:end]) == arg.length {
+		return
+	}
+	if arg.source == fromPosition {
+		arg.source = fromElement
+		arg.takeArray(Arange(arg.length), arg.parameter)
+	}
+	size, elements := int(arg.parameter.Size()), arg.bytes()
+	expanded := make([]byte, 0, count(items)*size)
+	for _, position := range Arange(arg.length).Reshape(shape...).BroadcastTo(items...).readIntegers(0, count(items)) {
+		expanded = append(expanded, elements[int(position)*size:][:size]...)
+	}
+	arg.data, arg.words, arg.length, arg.divisor = expanded, nil, count(items), 1
+}
+
+// bytes returns a copy of the elements, which is aligned for every type.
+func (arg *argument) bytes() []byte {
+	if arg.words == nil {
+		data := alignedBytes(len(arg.data))
+		copy(data, arg.data)
+		return data
+	}
+	data := alignedBytes(arg.words.Len() * wordSize)
+	arg.words.Read(0, data)
+	return data
+}
+
+func alignedBytes(n int) []byte { return reinterpret[byte](make([]uint64, n/8+1))[:n] }

@@ -1,0 +1,144 @@
+package array_test
+
+import (
+	"fmt"
+	"math"
+	"os"
+	"path/filepath"
+	"reflect"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"idlemesh/gpu/array"
+	"idlemesh/gpu/array/testdata/maps"
+)
+
+func TestMapPassesEveryKindOfArgumentAndResult(t *testing.T) {
+	if have, want := maps.Report(), string(must(os.ReadFile("testdata/maps/want.txt"))); have != want {
+		t.Errorf("the report is\n%s\nwant\n%s", have, want)
+	}
+}
+
+func lookUp(i uint8, table []float32) float32 { return table[i] }
+
+func norm(v [3]float32) float32 { return v[0] }
+
+func takesPointer(*int) int { return 0 }
+
+func returnsSlice(int) []int { return nil }
+
+func countAndFail(i int, sums array.Sums) { sums.Add(i, 1) }
+
+func TestMapErrors(t *testing.T) {
+	table := []float32{1, 2, 3}
+	for want, have := range map[string]*array.Array{
+		`map_test.go:\d+: Map: kernel .*lookUp: item 3: map_test.go:\d+: .*index out of range`: array.Map(
+			lookUp, array.Iota(9), table),
+		"takes 2 arguments, not 1":                array.Map(lookUp, 1),
+		"argument 1 .* 256 does not fit in uint8": array.Map(lookUp, 256, table),
+		"-1 does not fit in uint8":                array.Map(lookUp, -1, table),
+		"range from -1 to 2":                      array.Map(lookUp, vector(2, -1), table),
+		"holds its 257 positions":                 array.Map(lookUp, array.Iota(257), table),
+		"takes uint8, .* not float64":             array.Map(lookUp, 0.5, table),
+		"would change an array of float32":        array.Map(lookUp, vector(0.0), table),
+		"would change an array of float64":        array.Map(lookUp, 0, array.FromSliceExact([]float64{1})),
+		`takes \[\]float32 or an array, not`:      array.Map(lookUp, 0, []float64{1}),
+		"not nil":                                 array.Map(lookUp, nil, table),
+		`shape ends with \[3\]`:                   array.Map(norm, array.Zeros(3, 2)),
+		"cannot reshape":                          array.Map(norm, array.Zeros(3).Reshape(2)),
+		`has the type \*int`:                      array.Map(takesPointer, 1),
+		"which no array holds":                    array.Map(returnsSlice, 1),
+		"has 0 results; use MapAll":               array.Map(countAndFail, 1, array.NewSums(1)),
+		"is a function literal":                   array.Map(func(int) int { return 0 }, 1),
+		"first argument is a function":            array.Map(7),
+	} {
+		if !regexp.MustCompile(want).MatchString(fmt.Sprint(have.Err())) {
+			t.Errorf("the error is %v, want %s", have.Err(), want)
+		}
+	}
+}
+
+func TestFailedMapLeavesAccumulatorsUnchanged(t *testing.T) {
+	sums := array.NewSums(2)
+	if _, err := array.MapAll(countAndFail, array.Iota(3), sums); err == nil || slices.Max(sums.Int64s()) != 0 {
+		t.Errorf("the error is %v, and the sums are %v", err, sums.Int64s())
+	}
+}
+
+func TestStoredTypesKeepTheirBitsInFiles(t *testing.T) {
+	long := make([]float64, 300_000)
+	for i := range long {
+		long[i] = 1 / float64(i+1)
+	}
+	path := filepath.Join(t.TempDir(), "a.npy")
+	for _, a := range []*array.Array{
+		array.FromSliceExact([]uint32{0x7fa00001, math.MaxUint32}), array.FromSliceExact([]int64{math.MinInt64, -1}, 2, 1),
+		array.FromSliceExact([]uint64{math.MaxUint64}).Reshape(), array.FromSliceExact([]int64{}), vector(0.5, 2),
+		array.FromSliceExact(long),
+	} {
+		must(0, a.Save(path))
+		loaded := must(array.LoadExact(path))
+		if loaded.DType() != a.DType() || loaded.String() != a.String() ||
+			!slices.Equal(must(loaded.Float64s()), must(a.Float64s())) {
+			t.Errorf("%v %v came back as %v %v", a.DType(), a, loaded.DType(), loaded)
+		}
+	}
+	if !slices.Equal(must(must(array.LoadExact(path)).Float64s()), long) {
+		t.Error("the elements have changed")
+	}
+}
+
+func TestConversionsOfStoredTypes(t *testing.T) {
+	floats := array.FromSliceExact([]float64{-1e300, -1.9, math.NaN(), 1e-300, 1e300})
+	for want, have := range map[string]*array.Array{
+		"[-9223372036854775808 -1 0 0 9223372036854775807]": floats.AsType(array.Int64),
+		"[-2147483648 -1 0 0 2147483647]":                   floats.AsType(array.Int32),
+		"[0 0 0 0 4294967295]":                              floats.AsType(array.Uint32),
+		"[0 0 0 0 18446744073709551615]":                    floats.AsType(array.Uint64),
+		"[true true true true true]":                        floats.AsType(array.Bool),
+		"[(2+0i)]":                                          array.FromSliceExact([]int64{2}).AsType(array.Complex64),
+		"[1.6777217e+07]":                                   vector(1<<24 + 1).AsType(array.Float64),
+		"-1 does not fit in uint64":                         vector(-1).AsType(array.Uint64),
+		"2147483648 does not fit in int32":                  array.FromSliceExact([]uint32{1 << 31}).AsType(array.Int32),
+		"the array is complex":                              array.Full(1i).AsType(array.Float64),
+	} {
+		if !strings.Contains(have.String(), want) {
+			t.Errorf("have %v, want %s", have, want)
+		}
+	}
+}
+
+// Every method that takes or has a stored array must refuse it, apart from the listed ones.
+func TestStoredTypesHaveNoArithmetic(t *testing.T) {
+	stored, plain := array.FromSliceExact([]int64{1, 0, 1, 0}, 2, 2), array.Eye(2)
+	for method := range reflect.TypeFor[*array.Array]().Methods() {
+		isAllowed := slices.Contains([]string{"AsType", "Reshape", "Real", "Conj", "Conv2D"}, method.Name)
+		if isAllowed || method.Type.Out(0) != reflect.TypeOf(stored) {
+			continue
+		}
+		for position := range method.Type.NumIn() {
+			args := []reflect.Value{}
+			for typ := range method.Type.Ins() {
+				value := reflect.Zero(typ)
+				if reflect.TypeOf(plain).AssignableTo(typ) {
+					value = reflect.ValueOf(plain)
+				}
+				args = append(args, value)
+			}
+			if args[position].Type() != reflect.TypeOf(stored) {
+				continue
+			}
+			args[position] = reflect.ValueOf(stored)
+			call := method.Func.Call
+			if method.Type.IsVariadic() {
+				call = method.Func.CallSlice
+			}
+			err := call(args)[0].Interface().(*array.Array).Err()
+			if !strings.Contains(fmt.Sprint(err), "int64") {
+				t.Errorf("%s with a stored operand %d: the error is %v", method.Name, position, err)
+			}
+		}
+	}
+}

@@ -1,0 +1,91 @@
+package array
+
+import (
+	"encoding/binary"
+	"slices"
+	"sync"
+
+	"idlemesh/gpu/array/internal/lazy"
+	"idlemesh/gpu/internal/runner/abort"
+	"idlemesh/gpu/kernel"
+	"idlemesh/sandbox/guest"
+)
+
+// This file implements the calling convention that docs/reference/go-kernels.md describes.
+
+// emptyInput is the address of a slice without elements. It is the start of the inputs' window.
+const emptyInput = 0x4000_0000
+
+// fuelEstimates holds the limit that the host has last found for each kernel. Graph.Lend guards it.
+var fuelEstimates = sync.OnceValue(func() map[string]uint32 { return map[string]uint32{} })
+
+// launch runs the items on the device.
+func (m *mapping) launch(rows *lazy.Tensor) {
+	items := count(m.shape)
+	cells := slices.Concat(m.cells[:]...)
+	operands := []lazy.Words{rows.AsWords(), uploadBytes(reinterpret[byte](cells))}
+	for _, arg := range m.arguments {
+		if arg.words == nil {
+			arg.words = new(uploadBytes(arg.data))
+		}
+		operands = append(operands, *arg.words)
+	}
+	abort.On(graph().Lend(operands, func(addresses []kernel.Operand) error {
+		call := kernel.Map{
+			Items: uint32(items), Rows: addresses[0], RowSize: uint32(m.rowSize), Cells: addresses[1],
+			Sums:   uint32(len(m.cells[sumList])),
+			Minima: uint32(len(m.cells[minimumList])), Maxima: uint32(len(m.cells[maximumList])),
+			Estimate: fuelEstimates()[m.name],
+		}
+		for i, arg := range m.arguments {
+			source, detail := arg.encode(addresses[2+i], items)
+			call.Arguments = append(call.Arguments, source, kernel.Argument{Type: kernel.I64Argument, Value: detail})
+		}
+		err := guest.Map(m.name, &call)
+		fuelEstimates()[m.name] = call.Estimate
+		return err
+	}))
+	operands[1].Read(0, reinterpret[byte](cells))
+	for _, list := range m.cells {
+		cells = cells[copy(list, cells):]
+	}
+}
+
+// encode returns the two arguments that the kernel gets for a parameter.
+func (arg *argument) encode(address kernel.Operand, items int) (source kernel.Argument, detail uint64) {
+	source = kernel.Argument{Type: kernel.I32Argument, Value: emptyInput}
+	if size := uint64(arg.words.Len() * wordSize); size > 0 {
+		source = kernel.Argument{Type: kernel.InputArgument, Buffer: address.Buffer, Value: address.Offset, Size: size}
+	}
+	switch arg.source {
+	case fromNumber:
+		source.Value = 0
+		if arg.number.CanInt() {
+			return source, uint64(arg.number.Int())
+		}
+		var bits [8]byte
+		copy(bits[:], memoryOf(arg.number))
+		return source, binary.LittleEndian.Uint64(bits[:])
+	case fromCells:
+		source.Value = uint64(arg.firstCell)
+		return source, uint64(len(arg.cells))
+	case fromAll:
+		return source, uint64(arg.length)
+	case fromPosition:
+		source.Value = 1
+	}
+	if arg.length == items {
+		return source, 0
+	}
+	return source, uint64(arg.divisor)<<32 | uint64(arg.length)
+}
+
+// uploadBytes returns the words that hold some bytes, of which the last is padded with zeros.
+func uploadBytes(data []byte) lazy.Words {
+	t, whole := graph().Empty(ceilDiv(len(data), wordSize)), len(data)/wordSize
+	t.Write(0, data[:whole*wordSize])
+	if rest := data[whole*wordSize:]; len(rest) > 0 {
+		t.Write(whole, slices.Concat(rest, make([]byte, wordSize-len(rest))))
+	}
+	return t.AsWords()
+}
