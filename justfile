@@ -92,6 +92,10 @@ serving *flags:
 compare-models:
     cli/servecmd/compare.sh
 
+# Check that five kernels in Go agree with their twins in C, OpenCL C and NumPy, and compare their CPU time
+twins rounds="1" *flags:
+    bash -c 'source .ci/env && go test -tags slow -timeout 0 -run "^$" -bench Twins -benchtime {{rounds}}x ./cli/internal/gokernel {{flags}}'
+
 # Run and train published PyTorch models beside eager PyTorch, with providers that are killed, leave or cheat
 pytorch:
     .ci/campaign pytorch-models pytorch-faults

@@ -31,7 +31,16 @@ func LoadBundled(ctx context.Context, t term.Terminal, name string) ([]byte, err
 		t.State("module", "building "+name+" (first use only)")
 		// The user's Go workspace and build flags are meant for the user's own code, so they are disabled for the
 		// bundled module.
-		return compile(ctx, t, dir, []string{"GOWORK=off", "GOFLAGS=-mod=readonly"}, flags...)
+		build, err := newGoBuild(ctx, t, dir, "GOWORK=off", "GOFLAGS=-mod=readonly")
+		if err != nil {
+			return nil, err
+		}
+		defer build.close()
+		module, err := build.compile(ctx, flags...)
+		if err != nil {
+			return nil, err
+		}
+		return build.embedKernels(ctx, module, flags...)
 	})
 }
 
@@ -48,15 +57,22 @@ func buildDirectory(ctx context.Context, t term.Terminal, dir string, files ...s
 			"install it from https://go.dev/dl or submit a .wasm file", dir)
 	}
 	t.Hint("module", "building "+dir)
-	command, err := compile(ctx, t, dir, nil, files...)
+	build, err := newGoBuild(ctx, t, dir)
 	if err != nil {
 		return nil, err
 	}
-	m, _ := sandbox.Admit(command) // LoadModule reports an invalid module.
-	if m.Command && m.Reactor && hasEmptyMain(ctx, dir, files) {
-		return compile(ctx, t, dir, nil, append([]string{"-buildmode=c-shared"}, files...)...)
+	defer build.close()
+	module, err := build.compile(ctx, files...)
+	if err != nil {
+		return nil, err
 	}
-	return command, nil
+	m, _ := sandbox.Admit(module) // LoadModule reports an invalid module.
+	if m.Command && m.Reactor && hasEmptyMain(ctx, dir, files) {
+		if module, err = build.compile(ctx, append([]string{"-buildmode=c-shared"}, files...)...); err != nil {
+			return nil, err
+		}
+	}
+	return build.embedKernels(ctx, module, files...)
 }
 
 // hasEmptyMain reports whether the main function that dir has for wasip1 is known to have no statements.
@@ -84,21 +100,68 @@ func hasEmptyMain(ctx context.Context, dir string, files []string) bool {
 	return false
 }
 
-// compile builds the Go main package in dir for wasip1. The build is reproducible, so unchanged sources are not
-// uploaded again.
-func compile(ctx context.Context, t term.Terminal, dir string, env []string, flags ...string) ([]byte, error) {
-	tmp, err := os.MkdirTemp("", "meshctl-")
+// A goBuild runs the go command on one main package for wasip1. The build is reproducible, so unchanged sources are
+// not uploaded again.
+type goBuild struct {
+	terminal   term.Terminal
+	dir        string // as the user has named it
+	realDir    string
+	scratch    string
+	overlay    string // may be ""
+	flags, env []string
+}
+
+// newGoBuild prepares a build, which the caller must close. If dir has no SDK, a build overlay supplies it, so nothing
+// is written to dir.
+func newGoBuild(ctx context.Context, t term.Terminal, dir string, env ...string) (*goBuild, error) {
+	scratch, err := os.MkdirTemp("", "meshctl-")
 	if err != nil {
 		return nil, fmt.Errorf("submit: build: %w", err)
 	}
-	defer os.RemoveAll(tmp)
-	out := filepath.Join(tmp, "module.wasm")
-	cmd, err := goBuildCommand(ctx, dir, out)
-	if err != nil {
+	b := &goBuild{terminal: t, dir: dir, scratch: scratch, flags: []string{"-trimpath", "-buildvcs=false"}, env: env}
+	if err := b.supplySDK(ctx); err != nil {
+		b.close()
 		return nil, fmt.Errorf("submit: build: %w", err)
 	}
-	cmd.Args, cmd.Env = append(cmd.Args, flags...), append(cmd.Env, env...)
-	cmd.Stdout, cmd.Stderr = t.Err, t.Err
+	return b, nil
+}
+
+func (b *goBuild) close() { os.RemoveAll(b.scratch) }
+
+func (b *goBuild) supplySDK(ctx context.Context) error {
+	dir, err := filepath.Abs(b.dir)
+	if err == nil {
+		dir, err = filepath.EvalSymlinks(dir)
+	}
+	if err != nil {
+		return err
+	}
+	b.realDir = dir
+	root := dir
+	if goMod := findGoMod(ctx, dir); goMod != os.DevNull {
+		root = filepath.Dir(goMod)
+		if goMod == "" || !project.LacksSDK(root) || !importsMissingSDK(ctx, dir) {
+			return nil
+		}
+		b.flags = append(b.flags, "-mod=readonly") // A vendor directory would lack the SDK.
+	}
+	b.overlay, err = project.Overlay(root, b.scratch)
+	b.flags, b.env = append(b.flags, "-overlay", b.overlay), append(b.env, "GOWORK=off")
+	return err
+}
+
+// command returns a go command that has the build's flags between a subcommand and further arguments.
+func (b *goBuild) command(ctx context.Context, subcommand []string, args ...string) *exec.Cmd {
+	cmd := goCommand(ctx, b.realDir, slices.Concat(subcommand, b.flags, args)...)
+	cmd.Env = append(cmd.Env, b.env...)
+	return cmd
+}
+
+// compile returns the module without its kernels. The arguments are flags and files for go build.
+func (b *goBuild) compile(ctx context.Context, args ...string) ([]byte, error) {
+	dir, out := b.dir, filepath.Join(b.scratch, "module.wasm")
+	cmd := b.command(ctx, []string{"build", "-o", out}, args...)
+	cmd.Stdout, cmd.Stderr = b.terminal.Err, b.terminal.Err
 	if err := cmd.Run(); err != nil {
 		// If the compiler was killed by a signal, the cause may be Ctrl-C, which can reach the compiler before it
 		// cancels ctx.
@@ -114,38 +177,14 @@ func compile(ctx context.Context, t term.Terminal, dir string, env []string, fla
 		}
 		return nil, term.Usage(updateHint(ctx, dir), "submit: go build in %s: %v; fix the errors above", dir, err)
 	}
-	b, err := os.ReadFile(out)
+	module, err := os.ReadFile(out)
 	if err != nil {
 		return nil, fmt.Errorf("submit: build: %w", err)
 	}
-	if bytes.HasPrefix(b, []byte("!<arch>")) {
+	if bytes.HasPrefix(module, []byte("!<arch>")) {
 		return nil, term.Usage("", "submit: %s is a Go package but not a main package, so there is nothing to run", dir)
 	}
-	return b, nil
-}
-
-// goBuildCommand returns the command that builds dir into the output file. If dir has no SDK, a build overlay
-// next to the output file supplies it, so nothing is written to dir.
-func goBuildCommand(ctx context.Context, dir, out string) (*exec.Cmd, error) {
-	dir, err := filepath.Abs(dir)
-	if err == nil {
-		dir, err = filepath.EvalSymlinks(dir)
-	}
-	if err != nil {
-		return nil, err
-	}
-	cmd := goCommand(ctx, dir, "build", "-trimpath", "-buildvcs=false", "-o", out)
-	root := dir
-	if goMod := findGoMod(ctx, dir); goMod != os.DevNull {
-		root = filepath.Dir(goMod)
-		if goMod == "" || !project.LacksSDK(root) || !importsMissingSDK(ctx, dir) {
-			return cmd, nil
-		}
-		cmd.Args = append(cmd.Args, "-mod=readonly") // A vendor directory would lack the SDK.
-	}
-	overlay, err := project.Overlay(root, filepath.Dir(out))
-	cmd.Args, cmd.Env = append(cmd.Args, "-overlay", overlay), append(cmd.Env, "GOWORK=off")
-	return cmd, err
+	return module, nil
 }
 
 // goCommand returns a go command whose target is the sandbox.

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"idlemesh/cli/term"
+	"idlemesh/gpu/custom"
 	"idlemesh/sandbox"
 )
 
@@ -60,5 +61,39 @@ func TestRunnerNeedsNoneOfTheChecksThatLoadModuleSkips(t *testing.T) {
 	m, err := sandbox.Admit(wasm)
 	if err != nil || m.Command || sandbox.SelectsDevices(m) {
 		t.Errorf("error %v, command %t, selects devices %t", err, m.Command, sandbox.SelectsDevices(m))
+	}
+}
+
+// Slow: Each case runs the Go compiler.
+func TestOnlyModulesThatCallMapImportItAndCarryKernels(t *testing.T) {
+	const start = "package main\nimport \"idlemesh/gpu/array\"\n//idlemesh:kernel\n"
+	const double = start + "func double(x int) int { return 2 * x }\n"
+	for name, tc := range map[string]struct {
+		source, file, refusal string
+		kernels               int
+	}{
+		"arrays":    {source: double + "func main() { println(array.Arange(3).AsType(array.Int64).String()) }"},
+		"directory": {source: double + "func main() { array.Map(double, 1) }", kernels: 1},
+		"file":      {source: double + "func main() { array.Map(double, 1) }", file: "main.go", kernels: 1},
+		"refused": {
+			source:  start + "func bad() int { return map[int]int{}[0] }\nfunc main() { array.Map(bad) }",
+			refusal: "main.go:4: a kernel has no maps",
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			dir := t.TempDir()
+			if err := os.WriteFile(filepath.Join(dir, "main.go"), []byte(tc.source), 0o600); err != nil {
+				t.Fatal(err)
+			}
+			d := Options{Source: Setting{Text: filepath.Join(dir, tc.file)}}
+			err := LoadModule(t.Context(), term.Terminal{Err: t.Output()}, &d)
+			if (err != nil) != (tc.refusal != "") || err != nil && !strings.Contains(err.Error(), tc.refusal) {
+				t.Fatalf("the error is %v, want %q", err, tc.refusal)
+			}
+			kernels, imports := len(custom.Embedded(d.Module)), bytes.Contains(d.Module, []byte(mapImport))
+			if kernels != tc.kernels || imports != (tc.kernels > 0) {
+				t.Errorf("the module has %d kernels, and imports map: %t", kernels, imports)
+			}
+		})
 	}
 }

@@ -1,0 +1,107 @@
+package gokernel
+
+import (
+	"errors"
+	"fmt"
+	"go/ast"
+	"go/token"
+	"go/types"
+	"slices"
+)
+
+// An exposure is a place that obtains a pointer into a package-level variable which the kernel reads.
+type exposure struct {
+	change
+	pkg    *source
+	name   string
+	readAt token.Pos
+}
+
+// global returns the value of a package-level variable. A kernel cannot see the module's memory, so that must be the
+// value of its initializer.
+func (t *translator) global(v *types.Var) operand {
+	name := globalName{v.Pkg().Path(), v.Name()}
+	if o, ok := t.globals[name]; ok {
+		return o
+	}
+	if t.countLeaves(v.Type()) == 0 {
+		return t.zero(v.Type())
+	}
+	isExposed := t.findChanges(v, name)
+	pkg := t.source(name.path)
+	initializer := pkg.values[name.name]
+	if initializer == nil {
+		t.refuse("the variable %s has no initializer of its own, and a kernel cannot see the module's memory; pass it "+
+			"as an argument", name.name)
+	}
+	outer := t.frame
+	t.frame = t.newFrame(pkg, initializer)
+	defer func() { t.frame = outer }()
+	// A small value is computed at each use, which lets the device fold its constants.
+	if !isExposed && !t.isLarge(v.Type()) && (isPlain(v.Type()) || is[*types.Signature](v.Type())) {
+		t.hoist(initializer)
+		return t.snapshot(t.evaluateAs(initializer, v.Type()), fixed)
+	}
+	o, ok := t.staticValue(initializer, v.Type())
+	if !ok {
+		t.refuse("the table %s is not a literal of constants, and a kernel cannot see the module's memory; pass it as "+
+			"an argument", name.name)
+	}
+	t.globals[name] = o
+	return o
+}
+
+// findChanges refuses a variable that any code assigns to, and reports whether some obtains a pointer into it.
+func (t *translator) findChanges(v *types.Var, name globalName) (isExposed bool) {
+	for _, listed := range t.packages {
+		mayRefer := v.Exported() && slices.Contains(listed.Imports, name.path)
+		if listed.ImportPath != name.path && !mayRefer {
+			continue
+		}
+		pkg := t.source(listed.ImportPath)
+		for _, c := range pkg.usage.changes[name] {
+			if c.isAssignment {
+				t.refuse("%s changes the variable %s, and a kernel cannot see the module's memory; pass it as an argument",
+					t.line(c.pos), name.name)
+			}
+			t.exposed = append(t.exposed, exposure{c, pkg, name.name, t.pos})
+			isExposed = true
+		}
+	}
+	return isExposed
+}
+
+// checkExposures accepts a pointer into a variable only within a function that has been translated, because that has
+// been checked not to write through it.
+func (p *program) checkExposures() (err error) {
+	reported := map[string]bool{}
+	for _, e := range p.exposed {
+		if !reported[e.name] && (!p.inlined[e.function] || canPassOn(e.pkg, e.function)) {
+			reported[e.name] = true
+			err = errors.Join(err, fmt.Errorf("%s: the variable %s might change through the pointer or slice that %s "+
+				"takes, and a kernel cannot see the module's memory; pass it as an argument",
+				p.line(e.readAt), e.name, p.line(e.pos)))
+		}
+	}
+	return err
+}
+
+// canPassOn reports whether a function can give a pointer to its caller.
+func canPassOn(pkg *source, decl *ast.FuncDecl) bool {
+	signature := pkg.info.Defs[decl.Name].(*types.Func).Signature()
+	canReceive := func(typ types.Type) bool {
+		switch u := typ.Underlying().(type) {
+		case *types.Pointer:
+			return hasReferences(u.Elem())
+		case *types.Slice:
+			return hasReferences(u.Elem())
+		}
+		return kindOf(typ) == types.Invalid
+	}
+	for v := range signature.Results().Variables() {
+		if hasReferences(v.Type()) {
+			return true
+		}
+	}
+	return slices.ContainsFunc(parametersOf(signature), func(v *types.Var) bool { return contains(v.Type(), canReceive) })
+}

@@ -1,0 +1,135 @@
+// Package gokernel translates the Go functions that are marked //idlemesh:kernel into own kernels.
+//
+// The Go compiler's Wasm needs the runtime, so this package works from the source. It inlines every call, which makes
+// most pointers and all function values known at translation, and keeps variables out of memory. A kernel has the
+// results that Go gives on a machine without fused multiply-add. Whatever cannot have them is refused with its line.
+//
+// The functions are safe for concurrent use.
+package gokernel
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"go/ast"
+	"go/token"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"idlemesh/gpu/custom"
+)
+
+const marker = "//idlemesh:kernel"
+
+// A Kernel is a translated function.
+type Kernel struct {
+	// Name is that of the function's symbol, without the prefix "main.".
+	Name string
+	// Code is a module that custom.Check accepts.
+	Code []byte
+}
+
+// Translate returns the kernels of a program. The listing is the output of the go command with ListArguments, for
+// wasip1. The overlay maps the paths that the build has replaced to their files.
+func Translate(listing []byte, overlay map[string]string) ([]Kernel, error) {
+	p, err := newProgram(listing, overlay)
+	if err != nil {
+		return nil, err
+	}
+	var kernels []Kernel
+	var failures []error
+	for _, listed := range p.packages {
+		if listed.Standard || !p.mentionsMarker(listed) {
+			continue
+		}
+		pkg, err := p.load(listed.ImportPath)
+		if err != nil {
+			return nil, err
+		}
+		marked, err := p.markedFunctions(pkg)
+		failures = append(failures, err)
+		for _, decl := range marked {
+			name := symbolPrefix(listed) + decl.Name.Name
+			code, err := p.translate(pkg, decl, name)
+			kernels = append(kernels, Kernel{name, code})
+			failures = append(failures, err)
+		}
+	}
+	if err := errors.Join(append(failures, p.checkExposures())...); err != nil {
+		return nil, err
+	}
+	return kernels, nil
+}
+
+// markedFunctions returns the kernels of a package, and an error for each marker that belongs to none.
+func (p *program) markedFunctions(pkg *source) (marked []*ast.FuncDecl, err error) {
+	for _, file := range pkg.files {
+		functions := map[*ast.CommentGroup]*ast.FuncDecl{}
+		for _, decl := range file.Decls {
+			if f, ok := decl.(*ast.FuncDecl); ok && f.Recv == nil && f.Type.TypeParams == nil && f.Body != nil {
+				functions[f.Doc] = f
+			}
+		}
+		for _, group := range file.Comments {
+			i := slices.IndexFunc(group.List, func(c *ast.Comment) bool { return strings.TrimSpace(c.Text) == marker })
+			switch {
+			case i < 0:
+			case functions[group] != nil:
+				marked = append(marked, functions[group])
+			default:
+				err = errors.Join(err, fmt.Errorf("%s: %s must stand directly above a top-level function without a "+
+					"receiver or type parameters; call other functions from such a one", p.line(group.List[i].Pos()), marker))
+			}
+		}
+	}
+	return marked, err
+}
+
+// symbolPrefix returns what precedes a function's name in its kernel's name. It escapes the path as the linker does.
+func symbolPrefix(listed *listedPackage) string {
+	if listed.Name == "main" {
+		return ""
+	}
+	var prefix strings.Builder
+	lastSlash := strings.LastIndexByte(listed.ImportPath, '/')
+	for i, c := range []byte(listed.ImportPath) {
+		if c <= ' ' || c == '.' && i > lastSlash || c == '%' || c == '"' || c >= 0x7f {
+			fmt.Fprintf(&prefix, "%%%02x", c)
+		} else {
+			prefix.WriteByte(c)
+		}
+	}
+	return prefix.String() + "."
+}
+
+// translate repeats the translation of a function until the hints hold all that it needs to know in advance.
+func (p *program) translate(pkg *source, decl *ast.FuncDecl, name string) ([]byte, error) {
+	h := newHints()
+	for {
+		t := newTranslator(p, h)
+		err := t.run(pkg, decl)
+		if err == errRestart {
+			continue
+		}
+		if err != nil {
+			return nil, err
+		}
+		code := t.encode(name)
+		_, err = custom.Check(code)
+		switch {
+		case err == nil:
+			return code, nil
+		case !h.neverUnrolls:
+			h.neverUnrolls = true
+		default:
+			return nil, fmt.Errorf("%s: kernel %s: %w", p.line(decl.Pos()), name, err)
+		}
+	}
+}
+
+// line returns a position in the form "main.go:12".
+func (p *program) line(pos token.Pos) string {
+	position := p.positions.Position(pos)
+	return fmt.Sprintf("%s:%d", filepath.Base(cmp.Or(position.Filename, "?")), position.Line)
+}

@@ -1,0 +1,164 @@
+// Package refused has kernels that cannot be translated. A comment marks the line that each error names.
+package refused
+
+import (
+	"math/bits"
+	"strconv"
+)
+
+var (
+	changed  = 1
+	sorted   = []int{3, 1, 2}
+	escaping = [2]int{1, 2}
+	computed = table()
+	written  = [2]int{1, 2}
+	unset    int
+)
+
+func table() (t [100]int) { return t }
+
+func leak() *[2]int { return &escaping } // refused: the variable escaping might change
+
+func change(s []int) { s[0] = 0 }
+
+// Main stands for the code of the module.
+func Main() {
+	changed++
+	change(sorted)
+	leak()[0] = 5
+}
+
+//idlemesh:kernel
+func changedGlobal() int { return changed } // refused: refused.go:26 changes the variable changed
+
+//idlemesh:kernel
+func passedGlobal() int { return sorted[0] } // refused: the variable sorted might change
+
+//idlemesh:kernel
+func leakedGlobal() int { return leak()[0] }
+
+//idlemesh:kernel
+func computedGlobal(i int) int { return computed[i] } // refused: not a literal of constants
+
+//idlemesh:kernel
+func unsetGlobal() int { return unset } // refused: has no initializer
+
+//idlemesh:kernel
+func writesGlobal() {
+	p := &written
+	p[0] = 1 // refused: can only read
+}
+
+//idlemesh:kernel
+func writesInput(s []int) {
+	s[0] = 1 // refused: can only read
+}
+
+//idlemesh:kernel
+func mayWriteInput(s []int) {
+	var local [3]int
+	either := local[:]
+	for range 2 {
+		clear(either) // refused: can only read
+		either = s
+	}
+}
+
+func newCounter() *int {
+	n := 0
+	return &n // refused: would outlive
+}
+
+//idlemesh:kernel
+func outlivesCall() int { return *newCounter() }
+
+//idlemesh:kernel
+func outlivesIteration(n int) int {
+	var previous *int
+	for i := range n {
+		previous = &i // refused: would outlive
+	}
+	return *previous
+}
+
+//idlemesh:kernel
+func carriesPointer(n int) int {
+	for i, p := 0, &n; i < *p; i++ {
+		p = &i // refused: would outlive
+	}
+	return n
+}
+
+//idlemesh:kernel
+func storesPointer(i int) int {
+	var pointers [2]*int
+	pointers[i] = &i // refused: keep an index
+	return *pointers[0]
+}
+
+//idlemesh:kernel
+func recursive(n int) int {
+	return recursive(n - 1) // refused: recursion
+}
+
+//idlemesh:kernel
+func appends(s []int) int { return len(append(s, 1)) } // refused: cannot append
+
+//idlemesh:kernel
+func allocates(n int) int { return len(make([]int, n)) } // refused: constant capacity
+
+//idlemesh:kernel
+func usesMap(n int) int { return map[int]int{}[n] } // refused: no maps
+
+//idlemesh:kernel
+func usesInterface(n int) { _ = any(n) } // refused: no interfaces
+
+//idlemesh:kernel
+func prints(n int) { println(n) } // refused: cannot call println
+
+//idlemesh:kernel
+func defers() { defer Main() } // refused: cannot defer
+
+//idlemesh:kernel
+func spawns() { go Main() } // refused: no goroutines
+
+//idlemesh:kernel
+func formats(n int) int { return len(strconv.Itoa(n)) } // refused: cannot make this call, because of
+
+//idlemesh:kernel
+func choosesFunction(n uint) int {
+	f := bits.Len // refused: must know which function
+	if n > 0 {
+		f = bits.OnesCount
+	}
+	return f(n)
+}
+
+//idlemesh:kernel
+func jumpsBack() {
+again:
+	goto again // refused: only jump forward
+}
+
+//idlemesh:kernel
+func overflowsStack(i int) int {
+	var cells [1025]int // refused: the stack of 8192 bytes has no room for [1025]int
+	return cells[i]
+}
+
+//idlemesh:kernel
+func takesPointer(p *int) {} // refused: the parameter p has the type *int
+
+type mixed struct {
+	a int32
+	b float32
+}
+
+//idlemesh:kernel
+func returnsMixed() mixed { return mixed{} } // refused: which no array holds
+
+//idlemesh:kernel
+func returnsTooMuch() (out [1<<20 + 1]int32) { return } // refused: at most 4 MiB
+
+//idlemesh:kernel
+func (mixed) method() {}
