@@ -18,7 +18,7 @@ import (
 func Names() []string {
 	return []string{
 		"arrays", "chat", "digits", "echo", "eigen", "finetune", "generate", "hello", "infer", "multichat", "onnx",
-		"primes", "search", "sweep", "tally", "tensors", "train",
+		"primes", "render", "search", "sweep", "tally", "tensors", "train",
 	}
 }
 
@@ -28,7 +28,9 @@ func Has(name string) bool { return slices.Contains(Names(), name) }
 // BuildMode returns the go build -buildmode of a module. A module that exports "step" or "serve" is built as a
 // library, which lets a node snapshot it between steps.
 func BuildMode(name string) string {
-	libraries := []string{"arrays", "eigen", "finetune", "generate", "onnx", "primes", "tally", "tensors", "train"}
+	libraries := []string{
+		"arrays", "eigen", "finetune", "generate", "onnx", "primes", "render", "tally", "tensors", "train",
+	}
 	if slices.Contains(libraries, name) {
 		return "c-shared"
 	}
