@@ -10,8 +10,21 @@ import (
 // OpenCLExtensions lists what a device needs for the text of OpenCL.
 const OpenCLExtensions = "cl_khr_fp64 cl_khr_int64_base_atomics cl_khr_int64_extended_atomics"
 
+// The driver's functions for rounding are not used, because PoCL's rint has undefined behaviour for large numbers. Adding
+// a number whose last digit is 1 rounds to an integer instead.
+const openCLRounding = `
+%[1]s signed_%[1]s(%[1]s x, %[1]s sign) { return as_%[1]s(as_%[2]s(x) & ~%[3]s | as_%[2]s(sign) & %[3]s); }
+%[1]s nearest_%[1]s(%[1]s x) {
+  %[1]s size = signed_%[1]s(x, 0);
+  return size < %[4]s ? signed_%[1]s(size + %[4]s - %[4]s, x) : x;
+}
+%[1]s floor_%[1]s(%[1]s x) { %[1]s n = nearest_%[1]s(x); return n > x ? n - 1 : n; }
+%[1]s ceil_%[1]s(%[1]s x) { return -floor_%[1]s(-x); }
+%[1]s trunc_%[1]s(%[1]s x) { return signed_%[1]s(floor_%[1]s(signed_%[1]s(x, 0)), x); }
+`
+
 // Memory is accessed only as bytes and as words, because C forbids reading one type through another.
-const openCLStart = `#pragma OPENCL FP_CONTRACT OFF
+const openCLStart = `
 typedef struct { ulong offsets[4]; uint first, items, uniforms[%d]; } parameters;
 kernel void %s(global uchar *row, global const uchar *inputs, global const uchar *arguments, global uchar *results,
     global const uchar *constants, const parameters p) {
@@ -44,6 +57,9 @@ func OpenCL(p *ir.Program) string {
 	for extension := range strings.FieldsSeq(OpenCLExtensions) {
 		w.line("#pragma OPENCL EXTENSION %s : enable", extension)
 	}
+	w.line("#pragma OPENCL FP_CONTRACT OFF")
+	w.defineRounding(ir.F32, 1<<23)
+	w.defineRounding(ir.F64, 1<<52)
 	fmt.Fprintf(w, openCLStart, ir.FirstArgument, EntryPoint, max(p.StackSize/4, 1), ir.RowSize)
 	for _, r := range variables(p) {
 		w.line("%s r%d;", cType(p.TypeOf(r)), r)
@@ -53,6 +69,11 @@ func OpenCL(p *ir.Program) string {
 	}
 	w.WriteString(openCLEnd)
 	return w.String()
+}
+
+func (w *openCLWriter) defineRounding(t ir.Type, leastWithoutFraction float64) {
+	fmt.Fprintf(w, openCLRounding, cType(t), cType(t.Integer()), cConstant(t.Integer(), t.SignBit()),
+		cConstant(t, t.Round(leastWithoutFraction)))
 }
 
 func (w *openCLWriter) line(format string, args ...any) { fmt.Fprintf(w, format+"\n", args...) }
@@ -219,6 +240,8 @@ func (w *openCLWriter) floatFunction(in *ir.Instr) string {
 	t, x, y := w.program.TypeOf(in.Dst), w.value(in.A), w.value(in.B)
 	mask := func(bits uint64) string { return cConstant(t.Integer(), bits) }
 	switch in.Op {
+	case ir.Sqrt:
+		return fmt.Sprintf("sqrt(%s)", x)
 	case ir.Neg:
 		return as(t, w.bits(in.A)+" ^ "+mask(t.SignBit()))
 	case ir.Abs:
@@ -232,6 +255,6 @@ func (w *openCLWriter) floatFunction(in *ir.Instr) string {
 		return fmt.Sprintf("%[1]s > %[2]s ? %[1]s : %[2]s > %[1]s ? %[2]s : %[1]s == %[2]s ? %[3]s : %[1]s + %[2]s",
 			x, y, as(t, w.bits(in.A)+" & "+w.bits(in.B)))
 	}
-	name := [...]string{ir.Sqrt: "sqrt", ir.Ceil: "ceil", ir.Floor: "floor", ir.Trunc: "trunc", ir.Nearest: "rint"}[in.Op]
-	return fmt.Sprintf("%s(%s)", name, x)
+	name := [...]string{ir.Ceil: "ceil", ir.Floor: "floor", ir.Trunc: "trunc", ir.Nearest: "nearest"}[in.Op]
+	return fmt.Sprintf("%s_%s(%s)", name, cType(t), x)
 }
