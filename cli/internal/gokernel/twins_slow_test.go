@@ -64,8 +64,10 @@ type route func(twin) (rows []byte, seconds float64)
 
 func newRoute(t testing.TB, name string) route {
 	switch name {
-	case "cpu", "opencl":
+	case "cpu":
 		return deviceRoute(t, name)
+	case "opencl":
+		return deviceRoute(t, "opencl:0")
 	case "numpy":
 		return programRoute(t, "python3", "testdata/twins/twins.py")
 	}
