@@ -142,8 +142,9 @@ def test_wrong_shape_raises_pytorchs_error_at_once(link):
 
 @pytest.mark.parametrize("labels", [[[0, -1]], [[0, 1], [0, 1], [3, 1], [0, 1]]], ids=["first", "later"])
 def test_label_out_of_range_names_its_line(labels):
-    with pytest.raises(idlemesh.JobFailed, match=r"(?s)(-1|3).*F\.cross_entropy\(model"), on_mesh():
+    with pytest.raises(idlemesh.JobFailed, match=r"(?s)(-1|3).*F\.cross_entropy\(model"), on_mesh() as session:
         classify(labels)
+    assert session.is_refused  # The launcher then does not advise --resume.
 
 
 def test_wrong_lowering_is_refused_before_anything_is_sent(monkeypatch, empty_cache):

@@ -82,6 +82,7 @@ class Executor:
         self._data_of_step = 0  # the checksum's part for data at that time
         self._reads_in_a_row = 0
         self._failure: BaseException | None = None
+        self.is_refused = False
 
     def note_data(self, tensor: torch.Tensor) -> None:
         """Takes note of a tensor that the script gives the device."""
@@ -401,6 +402,7 @@ class Executor:
             try:
                 yield
             except RunFailed as e:
+                self.is_refused = True
                 self._failure = JobFailed(e.reason + describe(self._graphs.location_of(e.graph, e.node)))
                 raise self._failure from None
             except BaseException as e:

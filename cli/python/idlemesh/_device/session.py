@@ -14,6 +14,7 @@ import torch
 from torch.optim.optimizer import register_optimizer_step_post_hook, register_optimizer_step_pre_hook
 
 from .._base.errors import Error
+from .._base.patching import wrap
 from .._capture.environment import on_cpu
 from .._capture.state import before_tracing
 from .._client.jobs import Quote
@@ -69,25 +70,26 @@ class Session:
         functions = Functions(self._dispatcher, self._placement)
         self._undo.enter_context(functions)
         self._undo.callback(functions.close)
-        self._patch(threading.Thread, "_bootstrap_inner", functions.run_within)
-        self._patch(torch.utils.data.DataLoader, "__iter__", self._iterate)
+        patch = functools.partial(wrap, undo=self._undo)
+        patch(threading.Thread, "_bootstrap_inner", functions.run_within)
+        patch(torch.utils.data.DataLoader, "__iter__", self._iterate)
         for module, name in hosts.exporters():
-            self._patch(module, name, self._export)
+            patch(module, name, self._export)
         self._undo.callback(register_optimizer_step_pre_hook(self._before_step).remove)
         self._undo.callback(register_optimizer_step_post_hook(self._after_step).remove)
         self._undo.callback(before_tracing.reset, before_tracing.set(self._placement.bring_back))
-        self._patch(torch.nn.Module, "_call_impl", self._call_module)
-        self._patch(torch.nn.Module, "to", self._move_module)
-        self._patch(torch.nn.Module, "cuda", lambda _, module, *__, **___: self._moved(module, keeps_aliases=False))
-        self._patch(torch.nn.Module, "cpu", lambda _, module: module)
-        self._patch(torch.optim.Optimizer, "add_param_group", self._add_parameters)
-        self._patch(torch.autocast, "__init__", lambda create, context, *_, **__: create(context, "cpu", None, False))
-        self._patch(torch.inference_mode, "__enter__", _enter_without_gradients)
-        self._patch(torch.inference_mode, "__exit__", lambda _, mode, *error: mode._plain.__exit__(*error))
+        patch(torch.nn.Module, "_call_impl", self._call_module)
+        patch(torch.nn.Module, "to", self._move_module)
+        patch(torch.nn.Module, "cuda", lambda _, module, *__, **___: self._moved(module, keeps_aliases=False))
+        patch(torch.nn.Module, "cpu", lambda _, module: module)
+        patch(torch.optim.Optimizer, "add_param_group", self._add_parameters)
+        patch(torch.autocast, "__init__", lambda create, context, *_, **__: create(context, "cpu", None, False))
+        patch(torch.inference_mode, "__enter__", _enter_without_gradients)
+        patch(torch.inference_mode, "__exit__", lambda _, mode, *error: mode._plain.__exit__(*error))
         for name, form in itertools.product(("adam", "adamw"), ("_single_tensor_", "_multi_tensor_")):
             module = sys.modules["torch.optim." + name]
             if hasattr(module, form + name):  # Newer versions implement both optimizers in one module.
-                self._patch(module, form + name, functools.partial(_prefer_fused, getattr(module, "_fused_" + name)))
+                patch(module, form + name, functools.partial(_prefer_fused, getattr(module, "_fused_" + name)))
 
     def close(self, has_succeeded: bool, keeps_tensors: bool) -> None:
         """Waits for the queue, and raises its error. With keeps_tensors, the script gets ordinary tensors back."""
@@ -109,6 +111,11 @@ class Session:
                     with suppress(Error):  # The script's own error is the one to report.
                         self._placement.bring_back()
 
+    @property
+    def is_refused(self) -> bool:
+        """Whether the device has refused an operation, as it would again if the run were continued."""
+        return self._executor.is_refused
+
     def repeater_for(self, model: torch.nn.Module) -> Repeater | None:
         """Begins a call of a model whose steps will be repeated. It returns None if the model stays on the host."""
         if id(model) not in self._placement.modules:
@@ -118,17 +125,6 @@ class Session:
         if not self._dispatcher.model_depth:
             self._dispatcher.begin_model_call()
         return Repeater(self._dispatcher, self._executor)
-
-    def _patch(self, owner: Any, name: str, replacement: Callable[..., Any]) -> None:
-        """Replaces a function by one that gets the original as its first argument."""
-        original = getattr(owner, name)
-
-        @functools.wraps(original)
-        def patched(*args: Any, **kwargs: Any) -> Any:
-            return replacement(original, *args, **kwargs)
-
-        setattr(owner, name, patched)
-        self._undo.callback(setattr, owner, name, original)
 
     def _write_weights(self, directory: Path) -> None:
         write_weights(directory, list(self._placement.modules.values()), self.precision)

@@ -66,7 +66,7 @@ class Driver:
             session.close(has_succeeded and not attachment.dry_run, keeps_tensors=not attachment.is_script)
             is_finished = has_succeeded
         finally:
-            if attachment.jobs and not is_finished:
+            if attachment.jobs and not is_finished and not session.is_refused:
                 say(f"idlemesh: the finished steps are kept; {how_to_continue(attachment)}")
             if not attachment.is_script:
                 self._link = self._new_link(attachment._usage)

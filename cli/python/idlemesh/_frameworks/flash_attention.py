@@ -9,7 +9,7 @@ from typing import Any
 
 import torch
 
-from .patching import wrap
+from .._base.patching import wrap
 
 
 def replace_in(module: Any) -> None:

@@ -5,7 +5,7 @@ from collections.abc import Callable
 from contextlib import ExitStack
 from typing import TYPE_CHECKING, Any
 
-from .patching import wrap
+from .._base.patching import wrap
 
 if TYPE_CHECKING:
     from .._device.session import Session

@@ -14,6 +14,7 @@ from typing import Any
 import numpy as np
 
 from .._base.errors import BY_EXIT_CODE, Error, warn
+from .._base.patching import patch_on_import
 from .._base.progress import say
 from .._base.versions import check_torch
 from .._client.jobs import before_submit
@@ -21,7 +22,6 @@ from . import local_training
 from .attachment import Attachment
 from .driver import Driver
 from .patches import patches_of_libraries
-from .patching import patch_on_import
 
 _INTERRUPTED = 130
 _SUMMARY = ("id", "jobs", "training_batches", "evaluation_batches", "spent", "waits", "idle_seconds")

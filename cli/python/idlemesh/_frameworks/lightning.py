@@ -6,8 +6,8 @@ from collections.abc import Callable
 from typing import Any
 
 from .._base.errors import Unsupported
+from .._base.patching import wrap
 from .driver import Driver
-from .patching import wrap
 
 _CHECKPOINT_POSITION = 4  # of ckpt_path among the arguments of fit
 

@@ -18,8 +18,8 @@ import torch
 import torch._dynamo  # It inspects the real functions when it is imported, which every optimizer causes.
 import torch.utils._device
 
+from .._base.patching import assign, overriding, wrap
 from .._base.source import is_users
-from .patching import assign, overriding, wrap
 
 # No provider is chosen before the first step, so these describe a typical one.
 _NAME, _MEMORY, _CAPABILITY, _PROCESSORS = "Idlemesh", 24 << 30, (8, 9), 128

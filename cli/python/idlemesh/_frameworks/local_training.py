@@ -5,10 +5,10 @@ import sys
 from collections.abc import Callable
 from typing import Any
 
+from .._base.patching import wrap
 from .._base.progress import say
 from .._base.source import PACKAGE, callers, describe, here
 from .attachment import Attachment
-from .patching import wrap
 
 _NOTHING_TO_QUOTE = 2  # the exit code for invalid input
 _TRACING = os.path.join(PACKAGE, "_training", "")

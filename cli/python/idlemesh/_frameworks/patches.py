@@ -3,11 +3,11 @@
 import functools
 from typing import Any
 
+from .._base.patching import Patch, overriding, wrap
 from . import lightning, pretrained, substitutes, trainer
 from .attach import LIGHTNING, TRANSFORMERS
 from .driver import Driver
 from .generation import GENERATION, patch_generation
-from .patching import Patch, overriding, wrap
 
 _FABRIC = ("lightning.fabric.fabric", "lightning_fabric.fabric")
 _PEFT = ("peft.utils.other", "peft.utils", "peft")  # Each of these has prepare_model_for_kbit_training.

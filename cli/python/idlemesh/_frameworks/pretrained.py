@@ -8,8 +8,8 @@ from importlib.metadata import PackageNotFoundError
 from typing import Any
 
 from .._base.errors import Unsupported
+from .._base.patching import wrap
 from .driver import Driver
-from .patching import wrap
 
 _QUANTIZING = ("quantization_config", "load_in_4bit", "load_in_8bit")
 

@@ -7,8 +7,8 @@ from collections.abc import Callable
 from typing import Any
 
 from .._base.errors import Unsupported
+from .._base.patching import wrap
 from .driver import Driver
-from .patching import wrap
 
 LIGER_NOTICE = "the model's own layers run in place of Liger's kernels; the mesh fuses them itself"
 

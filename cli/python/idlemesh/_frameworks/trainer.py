@@ -4,9 +4,9 @@ from collections.abc import Callable
 from typing import Any
 
 from .._base.errors import Unsupported
+from .._base.patching import wrap
 from .._format.precision import INT8_ADVICE
 from .driver import Driver
-from .patching import wrap
 from .substitutes import LIGER_NOTICE, notify_of_optimizer
 
 # These settings change only the speed or the precision of a local GPU.

@@ -9,7 +9,7 @@ from contextlib import ExitStack
 from importlib.machinery import ModuleSpec
 from typing import Any
 
-from .._base.collector import collecting_rarely
+from .collector import collecting_rarely
 
 Patch = Callable[[Any], None]
 """Changes a module."""
