@@ -50,10 +50,6 @@ func (t commands) newProject(c *cli.Context, args []string) error {
 	if _, err := os.Stat(filepath.Join(v.Folder, "vendor", "modules.txt")); err == nil {
 		v.Next = fmt.Sprintf("go -C %s mod vendor && %s", term.ShellWord(v.Folder), v.Next)
 	}
-	if v.Language != "go" {
-		v.Next = fmt.Sprintf("make -C %s && meshctl submit %s",
-			term.ShellWord(v.Folder), term.ShellWord(filepath.Join(v.Folder, "module.wasm")))
-	}
 	return term.Show(t.Terminal, c, v, []term.Column[projectView]{
 		{Head: "directory", Cell: func(v projectView) string { return v.Folder }},
 		{Head: "language", Cell: func(v projectView) string { return v.Language }},

@@ -48,9 +48,8 @@ func LoadBundled(ctx context.Context, t term.Terminal, name string) ([]byte, err
 // a library, because a node never calls the step function of a command. As with go run, naming files leaves out the
 // others in dir.
 func buildDirectory(ctx context.Context, t term.Terminal, dir string, files ...string) ([]byte, error) {
-	if !hasAny(dir, "*.go") && hasAny(dir, "Makefile") {
-		return nil, term.Usage("make -C "+term.ShellWord(dir),
-			"submit: %s has no Go files, and only Go is built automatically; build it and submit the .wasm file", dir)
+	if isCOrRust(dir) {
+		return buildCOrRust(ctx, t, dir)
 	}
 	if _, err := exec.LookPath("go"); err != nil {
 		return nil, term.Usage("", "submit: building directory %s requires the go command, which is not in PATH; "+

@@ -11,6 +11,7 @@ import (
 
 	"idlemesh/cli/fetch"
 	"idlemesh/cli/internal/bundled"
+	"idlemesh/cli/internal/kernellink"
 	"idlemesh/cli/term"
 	"idlemesh/ledger/record"
 	"idlemesh/mesh/humanize"
@@ -20,9 +21,9 @@ import (
 // maxModule limits how much is read into memory. The admission scan applies the real size limit.
 const maxModule = 256 << 20
 
-// LoadModule sets d.Name and d.Module from d.Source: a file, stdin, a URL, a directory with a Go main package, the
-// name of a bundled module, or an ONNX model, which becomes an input of the bundled runner. It rejects a module that a
-// node's admission scan would reject.
+// LoadModule sets d.Name and d.Module from d.Source: a file, stdin, a URL, a directory with a program in Go, C or
+// Rust, the name of a bundled module, or an ONNX model, which becomes an input of the bundled runner. It rejects a
+// module that a node's admission scan would reject.
 func LoadModule(ctx context.Context, t term.Terminal, d *Options) error {
 	path := d.Source.Text
 	name, b, err := "stdin", []byte(nil), error(nil)
@@ -69,6 +70,11 @@ func LoadModule(ctx context.Context, t term.Terminal, d *Options) error {
 	if sandbox.SelectsDevices(m) { // A number keeps the job from nodes that lack the host functions.
 		d.Needs.GPUs = max(d.Needs.GPUs, 1)
 	}
+	if kernellink.HasKernels(m) {
+		if b, err = linkKernels(b); err != nil {
+			return err
+		}
+	}
 	if d.passesStdin {
 		if b, err = sandbox.RedirectStdin(b); err != nil {
 			return term.Usage("", "submit: --stdin: %s: %v", name, err)
@@ -76,6 +82,15 @@ func LoadModule(ctx context.Context, t term.Terminal, d *Options) error {
 	}
 	d.Name, d.Module = name, b
 	return nil
+}
+
+// linkKernels embeds the kernels that a module in C or Rust exports.
+func linkKernels(module []byte) ([]byte, error) {
+	linked, err := kernellink.Link(module)
+	if refusal, ok := errors.AsType[*kernellink.Refusal](err); ok {
+		return nil, term.Usage(refusal.Next, "submit: %v", refusal)
+	}
+	return linked, err
 }
 
 // bundledClass returns the class of the kernels on which a bundled module spends most of its time.
@@ -91,7 +106,7 @@ func bundledClass(name string) record.Class {
 
 // ModuleForms lists the ways to specify a module, for help and error messages.
 func ModuleForms() string {
-	return "a .wasm file, an .onnx model, a URL, a directory with a Go main package, a .go file, - for stdin, " +
+	return "a .wasm file, an .onnx model, a URL, a directory with Go, C or Rust, a .go file, - for stdin, " +
 		"or a bundled module (" + strings.Join(bundled.Names(), ", ") + ")"
 }
 
@@ -111,7 +126,7 @@ func (s Setting) isBundled() bool {
 	}
 	path := resolvePath(s.dir, s.Text)
 	if isDir(path) {
-		return !hasAny(path, "*.go", "Makefile")
+		return !hasAny(path, "*.go") && !isCOrRust(path)
 	}
 	_, err := os.Lstat(path)
 	return errors.Is(err, fs.ErrNotExist)
@@ -162,9 +177,13 @@ func readModule(ctx context.Context, t term.Terminal, path string) (string, []by
 		name := filepath.Base(path)
 		b, err := buildDirectory(ctx, t, filepath.Dir(path), "./"+name)
 		return strings.TrimSuffix(name, ".go") + ".wasm", b, err
-	case ".c", ".cc", ".cpp", ".rs", ".zig":
+	case ".c", ".rs":
+		return "", nil, term.Usage("meshctl submit "+term.ShellWord(filepath.Dir(path)),
+			"submit: %s is source code, and C and Rust are built by directory", path)
+	case ".cc", ".cpp", ".zig":
 		return "", nil, term.Usage("meshctl new --help",
-			"submit: %s is source code, and only Go is built automatically; build it and submit the .wasm file", path)
+			"submit: %s is source code, and only Go, C and Rust are built automatically; build it and submit the .wasm file",
+			path)
 	}
 	f, err := os.Open(path)
 	if err != nil {

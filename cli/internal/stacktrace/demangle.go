@@ -22,8 +22,8 @@ var (
 	}
 )
 
-// demangle returns the path of a Rust symbol in the legacy or the v0 scheme, or the symbol if it cannot decode it.
-func demangle(symbol string) string {
+// Demangle returns the path of a Rust symbol in the legacy or the v0 scheme, or the symbol if it cannot decode it.
+func Demangle(symbol string) string {
 	if len(symbol) > maxSymbol {
 		return symbol
 	}

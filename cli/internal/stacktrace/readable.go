@@ -62,7 +62,7 @@ func readableFunction(line string) string {
 	}
 	line = strings.TrimPrefix(line, ".")
 	if symbol, signature, ok := strings.Cut(line, "("); ok {
-		return demangle(symbol) + "(" + signature
+		return Demangle(symbol) + "(" + signature
 	}
 	return line
 }

@@ -16,14 +16,14 @@ func FuzzDemangle(f *testing.F) {
 		{"_ZN99short", ""},
 		{"_RNvB_5cycle", ""},
 	} {
-		if got, want := demangle(c.symbol), cmp.Or(c.want, c.symbol); got != want {
+		if got, want := Demangle(c.symbol), cmp.Or(c.want, c.symbol); got != want {
 			f.Errorf("%s becomes %s, want %s", c.symbol, got, want)
 		}
 		f.Add(c.symbol)
 	}
 	f.Fuzz(func(t *testing.T, symbol string) {
 		for end := range len(symbol) {
-			if demangle(symbol[:end+1]) == "" {
+			if Demangle(symbol[:end+1]) == "" {
 				t.Errorf("%q has lost its name", symbol[:end+1])
 			}
 		}

@@ -5,10 +5,8 @@
 package stacktrace
 
 import (
-	"debug/dwarf"
 	"fmt"
 	"regexp"
-	"slices"
 	"strconv"
 	"strings"
 
@@ -30,21 +28,14 @@ func HasOffsets(text string) bool { return offsetLine.MatchString(text) }
 // A Symbolizer resolves the stack traces of one module.
 type Symbolizer struct {
 	code  wasmbin.SourceMap
-	debug *dwarf.Data
+	debug *DWARF
 }
 
 // New returns the Symbolizer of a module that has DWARF.
 func New(module []byte) (*Symbolizer, error) {
-	s := wasmbin.DWARF(module)
-	debug, err := dwarf.New(s[".debug_abbrev"], nil, nil, s[".debug_info"], s[".debug_line"], nil,
-		s[".debug_ranges"], s[".debug_str"])
+	debug, err := ReadDWARF(module)
 	if err != nil {
 		return nil, err
-	}
-	for name, content := range s { // This adds the sections of DWARF 5, and ignores the others.
-		if err := debug.AddSection(name, content); err != nil {
-			return nil, err
-		}
 	}
 	code, err := sandbox.SourceMap(module)
 	if err != nil {
@@ -67,57 +58,12 @@ func (s *Symbolizer) Resolve(text string) string {
 
 // linesAt returns the source line of an address, followed by the calls through which it was inlined.
 func (s *Symbolizer) linesAt(address uint64) (lines []string) {
-	entries := s.debug.Reader()
-	unit, _ := entries.Next()
-	for unit != nil && !s.covers(unit, address) {
-		entries.SkipChildren()
-		unit, _ = entries.Next()
-	}
-	if unit == nil {
-		return nil
-	}
-	table, _ := s.debug.LineReader(unit)
-	if table == nil {
-		return nil
-	}
-	row := rowAt(table, address)
-	if row.File == nil {
-		return nil
-	}
-	files := table.Files()
-	for e, _ := entries.Next(); e != nil && e.Tag != dwarf.TagCompileUnit; e, _ = entries.Next() {
-		if e.Tag != dwarf.TagInlinedSubroutine || !s.covers(e, address) {
-			continue
-		}
-		file, _ := e.Val(dwarf.AttrCallFile).(int64)
-		line, _ := e.Val(dwarf.AttrCallLine).(int64)
-		if uint64(file) < uint64(len(files)) && files[file] != nil {
-			lines = append(lines, fmt.Sprintf("inlined at %s:%d", files[file].Name, line))
+	for i, l := range s.debug.Locate([]uint64{address})[0].Lines {
+		if i == 0 {
+			lines = append(lines, strings.TrimSuffix(fmt.Sprintf("%s:%d", l.File, l.Line), ":0"))
+		} else {
+			lines = append(lines, fmt.Sprintf("inlined at %s:%d", l.File, l.Line))
 		}
 	}
-	lines = append(lines, strings.TrimSuffix(fmt.Sprintf("%s:%d", row.File.Name, row.Line), ":0"))
-	slices.Reverse(lines)
 	return lines
-}
-
-// covers reports whether an entry describes an address. Linkers move the ranges of discarded code to zero or beyond the
-// end of the code.
-func (s *Symbolizer) covers(e *dwarf.Entry, address uint64) bool {
-	ranges, _ := s.debug.Ranges(e)
-	return slices.ContainsFunc(ranges, func(r [2]uint64) bool { return 0 < r[0] && r[0] <= address && address < r[1] })
-}
-
-// rowAt returns the row for an address, or the zero row. Unlike SeekPC, it does not need sorted sequences.
-func rowAt(table *dwarf.LineReader, address uint64) dwarf.LineEntry {
-	row := dwarf.LineEntry{EndSequence: true}
-	var next dwarf.LineEntry
-	var discarded bool
-	for ; table.Next(&next) == nil; row = next {
-		if row.EndSequence {
-			discarded = next.Address == 0
-		} else if !discarded && row.Address <= address && address < next.Address {
-			return row
-		}
-	}
-	return dwarf.LineEntry{}
 }

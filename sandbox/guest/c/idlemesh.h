@@ -181,6 +181,7 @@ static inline uint32_t mesh_bits(float v) {
 #include "idlemesh_expr.h"
 #include "idlemesh_builders.h"
 #include "idlemesh_submit.h"
+#include "idlemesh_map.h"
 
 // The positional constructors below set only the required fields of some kernels. Prefer the builders of
 // idlemesh_builders.h, which cover every kernel and field.

@@ -1,6 +1,6 @@
 // This module computes a softmax on the provider's device. Run it with
 //
-//   make && meshctl submit module.wasm
+//   meshctl submit .
 //
 // Each --input NAME=PATH is mounted at /in/NAME. Files written to /out become the job's outputs.
 // idlemesh/idlemesh_builders.h has a builder for every kernel.

@@ -6,8 +6,9 @@ COMPILER ?= $(shell for c in rustc /usr/bin/rustc; do for t in wasm32-wasip1 was
 MISSING = no rustc for WASI: rustup target add wasm32-wasip1, or on Debian: apt install rustc libstd-rust-dev-wasm32
 RUST = $(or $(COMPILER),$(error $(MISSING))) --edition 2021 -O -g
 
-module.wasm: $(wildcard *.rs) target/libidlemesh.rlib
-	$(RUST) --extern idlemesh=target/libidlemesh.rlib -o $@ main.rs
+# PROJECT is empty, unless the SDK and the results are in another directory than the sources.
+$(PROJECT)module.wasm: $(wildcard *.rs) $(PROJECT)target/libidlemesh.rlib
+	$(RUST) --extern idlemesh=$(PROJECT)target/libidlemesh.rlib -o $@ main.rs
 
-target/libidlemesh.rlib: $(wildcard idlemesh/src/*.rs)
-	$(RUST) --crate-name idlemesh --crate-type rlib --out-dir target idlemesh/src/lib.rs
+$(PROJECT)target/libidlemesh.rlib: $(wildcard $(PROJECT)idlemesh/src/*.rs)
+	$(RUST) --crate-name idlemesh --crate-type rlib --out-dir $(@D) $(PROJECT)idlemesh/src/lib.rs

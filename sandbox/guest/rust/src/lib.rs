@@ -4,11 +4,13 @@
 //! a single thread, and every call blocks it.
 
 mod abi;
+mod array;
 mod call;
 mod command;
 mod encode;
 mod explain;
 mod expr;
+pub mod kernel;
 #[rustfmt::skip]
 mod notes;
 pub mod op;
@@ -16,6 +18,7 @@ mod split;
 
 pub use abi::{BY_ROW, CAUSAL, COMMAND_SIZE, GELU, HALVES, MAX_COMMANDS, RELU, SILU, TRANS_A, TRANS_B};
 pub use abi::{TYPE_F32, TYPE_I32};
+pub use array::{Array, Plain};
 pub use call::{serve_call, Call};
 pub use command::{Command, Operand};
 pub use encode::{require_version6, require_version7};

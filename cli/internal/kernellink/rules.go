@@ -1,0 +1,97 @@
+package kernellink
+
+import (
+	"fmt"
+
+	"idlemesh/gpu/custom"
+	"idlemesh/sandbox/wasmbin"
+)
+
+// Package custom has the last word on a kernel. This file finds the mistakes that are common in C and Rust first,
+// because it can name the library function that is the cause, and what to do instead.
+
+// A caller is the last call from the author's code on the way to an instruction.
+type caller struct {
+	position string
+	callee   string // empty if the instruction is itself the author's
+}
+
+func (c caller) refuse(what, next string) *Refusal {
+	text := "it " + what
+	if c.callee != "" {
+		text = fmt.Sprintf("it calls %s, which %s", c.callee, what)
+	}
+	return &Refusal{Position: c.position, Cause: text, Next: next}
+}
+
+// A ruleChecker visits a kernel's functions depth first.
+type ruleChecker struct {
+	data             wasmbin.Segment
+	started, checked map[*function]bool
+}
+
+// checkRules returns the first thing that the kernel does and must not, or nil.
+func (k *kernel) checkRules(data wasmbin.Segment) *Refusal {
+	c := ruleChecker{data: data, started: map[*function]bool{}, checked: map[*function]bool{}}
+	return c.checkFunction(k.root, caller{})
+}
+
+const moveToMain = "move that out of the kernel, which can neither print, use files, allocate nor call the host"
+
+func (c ruleChecker) checkFunction(f *function, from caller) *Refusal {
+	switch {
+	case c.checked[f]:
+		return nil
+	case f.Import != nil && f.Import.Module != custom.ImportModule:
+		return from.refuse("needs the host", moveToMain)
+	case c.started[f]:
+		return from.refuse("is recursive", "use a loop, with a small array as its stack")
+	}
+	c.started[f] = true
+	for i, in := range f.code {
+		here := from
+		if in.position != "" {
+			here = caller{position: in.position}
+		}
+		if refusal := c.checkInstruction(f.code[:i+1], here); refusal != nil {
+			return refusal
+		}
+	}
+	c.checked[f] = true
+	return nil
+}
+
+// checkInstruction checks the last of the given instructions.
+func (c ruleChecker) checkInstruction(code []instruction, here caller) *Refusal {
+	switch in := code[len(code)-1]; {
+	case in.Opcode == opCall:
+		if here.callee == "" {
+			here.callee = in.callee.name()
+		}
+		return c.checkFunction(in.callee, here)
+	case in.Opcode == opCallIndirect && here.callee != "":
+		return here.refuse("uses a pointer to a function", "call functions directly, and do not print in a kernel")
+	case in.Opcode == opCallIndirect:
+		return here.refuse("uses a pointer to a function", "call functions directly, for example from a switch")
+	case in.Opcode == opMemorySize || in.Opcode == opMemoryGrow:
+		return here.refuse("allocates memory", "use a local array of a fixed size, or a part of the row")
+	case in.position != "" && c.readsVariable(code): // A library may have such a read on a path that it never takes.
+		return here.refuse("reads a global variable that can change",
+			"make the variable constant, or pass its value as an argument or an input")
+	}
+	return nil
+}
+
+// readsVariable reports whether the last instruction loads from a fixed address outside the read-only data. Other
+// accesses to variables fault when they run.
+func (c ruleChecker) readsVariable(code []instruction) bool {
+	if len(code) < 2 {
+		return false
+	}
+	base, load := code[len(code)-2], code[len(code)-1]
+	if base.Opcode != opI32Const || load.Opcode < opFirstLoad || load.Opcode > opLastLoad {
+		return false
+	}
+	address := base.Operand + load.Operand
+	return address < custom.StackAddress && !contains(c.data, address)
+}
