@@ -44,6 +44,10 @@ func (t commands) setupCommand() *cli.Command {
 				Usage: "Take the device back on these `SIGNALS` of your presence: none, or a list of input, fullscreen and battery",
 			},
 			&cli.BoolFlag{
+				Name:  "own-kernels",
+				Usage: "Let other accounts run their own kernels; --own-kernels=false forbids it (default: on a CPU or in a team)",
+			},
+			&cli.BoolFlag{
 				Name:  "service",
 				Usage: "Install and start the node as a system service; use --service=false to skip this",
 			},
@@ -105,7 +109,7 @@ func (t commands) setup(c *cli.Context) error {
 		v.Service, err = q.service(s)
 	}
 	if err == nil {
-		err = q.sharing(v.Policy, describeHost())
+		err = q.sharing(v.Policy, describeHost(), mesh != "" && !term.InTeam(c))
 	}
 	return errors.Join(err, term.Show(t.Terminal, c, v, []term.Column[setupView]{
 		{Head: "policy", Cell: func(v setupView) string { return v.Policy }},
@@ -196,6 +200,7 @@ func (q prompter) policy(path string, advice *pricing.Advice) (zone string, err 
 		{"zone", policy.Change{Zone: q.c.String("zone")}},
 		{"memory", policy.Change{Memory: q.c.String("memory")}},
 		{"reclaim-on", policy.Change{ReclaimOn: q.c.String("reclaim-on")}},
+		{"own-kernels", policy.Change{OwnKernels: q.givenValue("own-kernels")}},
 	} {
 		if err := p.amend(flag.name, flag.change); err != nil {
 			return "", err
@@ -215,6 +220,14 @@ func (q prompter) policy(path string, advice *pricing.Advice) (zone string, err 
 		return "", err
 	}
 	return p.Zone.String(), p.write()
+}
+
+// givenValue returns the value of a flag as text, or "" if the command line lacks the flag.
+func (q prompter) givenValue(flag string) string {
+	if !q.c.IsSet(flag) {
+		return ""
+	}
+	return q.c.String(flag)
 }
 
 // localZone returns the name of this machine's time zone, or "" if it is unknown.

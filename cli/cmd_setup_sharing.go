@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"runtime"
+	"strconv"
 
 	"idlemesh/cli/localnode"
 	"idlemesh/mesh/humanize"
@@ -33,7 +34,7 @@ func describeHost() host {
 //
 // Scripts answer the other questions by their position or with flags. These therefore come last, need no answer, and
 // are left out if flags have answered the others. A node that is already running reloads the file.
-func (q prompter) sharing(path string, h host) error {
+func (q prompter) sharing(path string, h host, servesStrangers bool) error {
 	if q.answers == nil || q.c.IsSet("floor") && q.c.IsSet("hours") && q.c.IsSet("service") {
 		return nil
 	}
@@ -47,6 +48,9 @@ func (q prompter) sharing(path string, h host) error {
 	if err == nil && h.isDesktop && p.Presence.On == 0 && !q.c.IsSet("reclaim-on") {
 		err = q.proposeReclaim(p)
 	}
+	if err == nil && servesStrangers && !h.sellsCPU && p.OwnKernels == policy.KernelsByDefault {
+		err = q.askOwnKernels(p)
+	}
 	if errors.Is(err, errInputEnded) {
 		fmt.Fprintln(q.t.Err)
 	} else if err != nil {
@@ -59,6 +63,19 @@ func (q prompter) askMemory(p *policyDraft, m policy.HostMemory) error {
 	question := fmt.Sprintf("Memory to offer, of this machine's %s (you get it back when you run short) [%s]:",
 		humanize.Size(m.Total), humanize.Size(cmp.Or(p.Limits.Memory, m.ForSale())))
 	return q.ask("memory", question, func(answer string) error { return p.amend("memory", policy.Change{Memory: answer}) })
+}
+
+// askOwnKernels leaves the policy unchanged after an empty answer, so that a later setup asks again.
+func (q prompter) askOwnKernels(p *policyDraft) error {
+	const question = "Let strangers run their own kernels? That brings more jobs, but code that they have shaped " +
+		"reaches your GPU driver's compiler. [y/N]"
+	return q.ask("own-kernels", question, func(answer string) error {
+		wanted, err := parseConsent(answer)
+		if err != nil || answer == "" {
+			return err
+		}
+		return p.amend("own-kernels", policy.Change{OwnKernels: strconv.FormatBool(wanted)})
+	})
 }
 
 func (q prompter) proposeReclaim(p *policyDraft) error {

@@ -62,6 +62,8 @@ func (d *Device) Name() string { return d.name }
 type DeviceError struct {
 	Device int // index in Config.Devices
 	Why    string
+	// InCompiler says that only the compiler of own kernels is at fault. The device still runs all other work.
+	InCompiler bool
 
 	lost, hung bool // see frame.Fault
 }

@@ -28,6 +28,8 @@ type kernelsOff struct {
 	Changed time.Time `json:"changed"`
 	// Reasons says why each kernel is off.
 	Reasons map[string]string `json:"off"`
+	// Compiler says how the device's compiler of own kernels has failed, or is empty.
+	Compiler string `json:"own_kernels_off,omitempty"`
 }
 
 // These limits keep the names within a Setup frame, although they come from workers.
@@ -84,10 +86,10 @@ func (d *Device) noteHardware(hello frame.Hello) {
 		was := *off
 		off.Hardware, off.FastKernels = hello.Hardware, hello.FastKernels
 		isSame := was.Hardware == off.Hardware && was.FastKernels == off.FastKernels
-		if isSame || was.FastKernels == "" || len(was.Reasons) == 0 {
+		if isSame || was.FastKernels == "" || len(was.Reasons) == 0 && was.Compiler == "" {
 			return false
 		}
-		off.Reasons, off.Changed = nil, time.Now()
+		off.Reasons, off.Compiler, off.Changed = nil, "", time.Now()
 		return true
 	})
 }
@@ -149,6 +151,7 @@ func (d *Device) loadKernelsOff() {
 		return
 	}
 	d.off = kernelsOff{Hardware: stored.Hardware, FastKernels: stored.FastKernels, Changed: stored.Changed}
+	d.off.Compiler = stored.Compiler
 	for name, why := range stored.Reasons {
 		d.off.add(name, why, stored.Changed)
 	}

@@ -189,7 +189,11 @@ func (w *worker) fault(f frame.Frame) error {
 		return fmt.Errorf("%w: it reported a fault of unknown device %d", errProtocol, x.Device)
 	}
 	why := strings.ToValidUTF8(clip(x.Why, 512), "")
-	return &DeviceError{Device: w.devices[x.Device].index, Why: why, lost: x.Lost, hung: x.Hung}
+	d := w.devices[x.Device]
+	if x.Compiler {
+		d.noteCompilerFault(why)
+	}
+	return &DeviceError{Device: d.index, Why: why, InCompiler: x.Compiler, lost: x.Lost, hung: x.Hung}
 }
 
 // watch dispatches a worker's frames to its runs until the worker exits. It never blocks on a run.

@@ -36,8 +36,8 @@ const (
 // a large storage quota.
 func EmbeddedConfig() node.Config {
 	c := node.Config{
-		Gateway: true, Provider: true, Keeper: true, Policy: policy.Policy{Floor: 1}, MinQuota: 10 << 30,
-		Log: slog.New(slog.DiscardHandler),
+		Gateway: true, Provider: true, Keeper: true, MinQuota: 10 << 30,
+		Policy: policy.Policy{Floor: 1, OwnKernels: policy.KernelsAllowed}, Log: slog.New(slog.DiscardHandler),
 	}
 	c.Workers.CPUMemory, c.CheckMemory = OwnMemory(), OwnMemory()
 	c.Workers.Memory = min(max(OwnMemory(), 2<<30), 4<<30) + sandbox.WorkerOverhead

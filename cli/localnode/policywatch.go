@@ -39,6 +39,9 @@ func ReadPolicy(c *cli.Context) (policy.Policy, []byte, error) {
 	}
 	noDefault := c.IsSet("floor") || IsSingleNode(c) // A single node has no market whose price it could follow.
 	p.DefaultFloor = p.DefaultFloor && !noDefault
+	if IsSingleNode(c) { // The only tenant is the owner.
+		p.OwnKernels = policy.KernelsAllowed
+	}
 	if c.IsSet("region") {
 		if p.Region = c.String("region"); len(p.Region) > 64 { // The policy file has the same limit.
 			return p, text, term.Usage("", "node run: --region: must be at most 64 bytes")

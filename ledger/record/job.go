@@ -57,6 +57,9 @@ func (j Job) Replicated() bool { return len(j.Standbys) > 0 }
 // IsDurable reports whether the job is a durable service, whose state survives the loss of its provider.
 func (j Job) IsDurable() bool { return j.Needs.Features&FeatureDurable != 0 }
 
+// HasOwnKernels reports whether the job's module brings its own kernels.
+func (j Job) HasOwnKernels() bool { return j.Needs.Features&FeatureOwnKernels != 0 }
+
 // HasParts reports whether the job's providers commit to each response and snapshot. See FeatureParts.
 func (j Job) HasParts() bool { return j.Check != Unchecked && j.Needs.Features&FeatureParts != 0 }
 

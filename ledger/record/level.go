@@ -31,6 +31,9 @@ const LevelBilling = LevelKernels
 // check.
 const LevelEvidence = LevelState
 
+// LevelOwnKernels is the level from which gateways and keepers can recompute a task that brings its own kernels.
+const LevelOwnKernels = LevelTeam
+
 // LatestLevel is the highest feature level that this release supports.
 const LatestLevel = LevelTeam
 
@@ -77,6 +80,8 @@ const (
 	FeatureEvidence                            // commits to its states, and traces the signatures of requests
 	FeatureDigests                             // traces a pool's messages as digests; a recomputation asks the gateway
 	FeatureDurable                             // runs a module that exports serve, and gives its calls one order
+	FeatureOwnKernels                          // has version 8 of the kernel table, and no compiler that failed a test
+	FeatureOpenKernels                         // runs own kernels for all tenants; the market asks for it, and no job
 )
 
 // AllFeatures holds the features that every provider of this release has.

@@ -6,17 +6,21 @@ import (
 
 	"idlemesh/gpu/kernel"
 	"idlemesh/ledger/record"
+	"idlemesh/mesh/wire"
 )
 
 // KernelVersion returns the version of the kernel table that a job of the module would get. That is the one that the
 // module asks for, as far as the mesh's feature level allows. At a lower level, a gateway or keeper might lack the
-// kernels, and would take an honest result for a wrong one.
+// kernels, and would take an honest result for a wrong one. A module with own kernels cannot do without them, so it
+// gets an error there.
 func (c *Client) KernelVersion(ctx context.Context, module []byte) (kernel.Version, error) {
 	requested := kernel.RequestedVersion(module)
 	if requested == kernel.BaseVersion {
 		return kernel.BaseVersion, nil
 	}
 	switch level, err := c.Level(ctx); {
+	case err == nil && requested >= kernel.CustomVersion && level < record.LevelOwnKernels:
+		return kernel.BaseVersion, wire.RefuseOwnKernels()
 	case err != nil || level < record.LevelKernels:
 		return kernel.BaseVersion, err
 	case level < record.LevelState:
@@ -61,6 +65,9 @@ func (c *Client) chooseKernels(ctx context.Context, r *Request) error {
 	}
 	if version >= 7 {
 		r.Needs.Features |= record.FeatureKernels7
+	}
+	if version >= kernel.CustomVersion {
+		r.Needs.Features |= record.FeatureOwnKernels
 	}
 	return c.chooseExactness(ctx, r)
 }

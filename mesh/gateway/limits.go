@@ -100,6 +100,14 @@ func checkDurable(t record.Job, body record.Body, level record.Level) error {
 	return nil
 }
 
+// checkOwnKernels rejects a job with own kernels while a gateway or a keeper may be unable to recompute it.
+func checkOwnKernels(t record.Job, level record.Level) error {
+	if t.HasOwnKernels() && level < record.LevelOwnKernels {
+		return wire.RefuseOwnKernels()
+	}
+	return nil
+}
+
 // checkMode rejects a job that asks for checks that no one could run.
 func checkMode(t record.Job, body record.Body) error {
 	if t.Check != record.Unchecked && body.Secrets != nil {

@@ -42,6 +42,8 @@ const (
 	WeakIsolation                   // The node's isolation grade is below the job's.
 	NotListed                       // Neither the node nor its owner is among the job's providers.
 	Inexact                         // The job needs an exact device, and the node has one that has not proved to be.
+	NoOwnKernels                    // The job has own kernels, and the node's release or device cannot run them.
+	KernelsClosed                   // The job has own kernels, which the node runs only for its owner.
 )
 
 var reasons = [...]string{Stale: "stale-advert", WrongNode: "node", WrongRegion: "region", WrongTier: "tier",
@@ -50,7 +52,8 @@ var reasons = [...]string{Stale: "stale-advert", WrongNode: "node", WrongRegion:
 	Declined:   "declined",
 	OtherOffer: "other-offer", Avoided: "avoided", Busy: "busy", Later: "later", Outdated: "outdated",
 	TooFewGPUs: "gpus", Untested: "untested", Untestable: "untestable", Refuted: "refuted", LacksBadge: "badge",
-	WeakIsolation: "isolation", NotListed: "provider", Inexact: "inexact"}
+	WeakIsolation: "isolation", NotListed: "provider", Inexact: "inexact",
+	NoOwnKernels: "no-own-kernels", KernelsClosed: "own-kernels-off"}
 
 // String returns the reason's name.
 func (r Reason) String() string {
@@ -110,8 +113,10 @@ func assess(t *Task, c *Candidate, now record.Millis, p record.Params) (s reason
 	s.add(TooFar, !t.Nearby.Allows(c.ID))
 	s.add(Unreliable, need.Reliability > 0 && c.Standing.Reliability() < need.Reliability)
 	lacking := t.requires() & c.lacks()
-	s.add(Outdated, lacking&^record.FeatureExact != 0)
+	s.add(Outdated, lacking&^(record.FeatureExact|record.FeatureOwnKernels) != 0)
 	s.add(Inexact, lacking&record.FeatureExact != 0)
+	s.add(NoOwnKernels, lacking&record.FeatureOwnKernels != 0)
+	s.add(KernelsClosed, t.Terms.HasOwnKernels() && !s.has(NoOwnKernels) && c.Lacks&record.FeatureOpenKernels != 0)
 	s.add(Stale, a.Expires <= now)
 	only := need.Node != record.NodeID{}
 	s.add(WrongNode, only && c.ID != need.Node)

@@ -243,6 +243,10 @@ func (n *census) describeReason(r Reason, nodes int) string {
 		return one("must", "must") + " upgrade meshctl to run this job"
 	case Inexact:
 		return one("has", "have") + " not passed the self-test for exact results"
+	case NoOwnKernels:
+		return one("runs", "run") + " no own kernels, because of an older meshctl or a self-test that has not passed"
+	case KernelsClosed:
+		return one("does", "do") + " not run the kernels of strangers" + becauseOf("own-kernels")
 	case Untested, Untestable, Refuted, LacksBadge, WeakIsolation, NotListed:
 		return one(n.describeTrust(r))
 	case Declined:

@@ -148,7 +148,7 @@ func (b *Book) held(now record.Millis, h Holding, t Task) (list []Candidate, cos
 		if reserved { // A reservation books the first device, whose advert does not list reserved time as available.
 			devices, waived = devices[:1], waived|1<<NoWindow|1<<Later
 		} else {
-			waived |= evidenceReasons
+			waived |= evidenceReasons | 1<<KernelsClosed
 		}
 		var all []Candidate
 		for _, d := range devices {

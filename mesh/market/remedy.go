@@ -280,6 +280,9 @@ var providerRemedies = [...]string{
 	Outdated:     "upgrade meshctl",
 	Refuted:      "correct what its device claims",
 	LacksBadge:   "earn a badge",
+
+	NoOwnKernels:  "upgrade meshctl and test its device with meshctl doctor --full",
+	KernelsClosed: "set own-kernels: true in its policy",
 }
 
 // NoFlagHelps ends the advice for a job that only a provider can help.

@@ -20,6 +20,8 @@ type Change struct {
 	Memory string
 	// ReclaimOn is "none", or signals such as "input,battery".
 	ReclaimOn string
+	// OwnKernels is "true" or "false".
+	OwnKernels string
 }
 
 // Amend applies c to the contents of a policy.yaml, preserving its other keys and comments.
@@ -52,6 +54,9 @@ func Amend(file []byte, c Change) ([]byte, error) {
 	}
 	if c.ReclaimOn != "" {
 		put(doc.Content[0], "reclaim-on", signalList(c.ReclaimOn))
+	}
+	if c.OwnKernels != "" {
+		put(doc.Content[0], "own-kernels", &yaml.Node{Kind: yaml.ScalarNode, Value: c.OwnKernels})
 	}
 	var b bytes.Buffer
 	e := yaml.NewEncoder(&b)

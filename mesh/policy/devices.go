@@ -60,7 +60,7 @@ func devicePolicies(text []byte, f policyFile) (map[string]Policy, error) {
 
 // override returns the policy that has the common keys, except for those that a device replaces.
 func override(common, own map[string]yaml.Node) (Policy, error) {
-	for _, key := range []string{"region", "workloads", "limits", "devices"} {
+	for _, key := range []string{"region", "workloads", "own-kernels", "limits", "devices"} {
 		if n, has := own[key]; has {
 			return Policy{}, fmt.Errorf("line %d: %s applies to the whole node", n.Line, key)
 		}

@@ -83,6 +83,11 @@ tenants: []
 #     deny: {kinds: [service]}
 workloads: {}
 
+# own-kernels: whether other accounts may run kernels of their own here. On a GPU, code that
+# is generated from such a kernel reaches the driver's compiler. With null, they may on a CPU
+# and in a team's mesh, and otherwise not. Your own jobs always may.
+own-kernels: null
+
 # slots: the number of concurrent tasks on each device. 0 lets the node decide.
 slots: 0
 
@@ -121,7 +126,8 @@ max-celsius: 0
 max-watts: 0
 
 # devices: settings for single GPUs, by the name or UUID that "meshctl node status" shows.
-# Each may hold any key above except region, workloads and limits, and replaces it. Example:
+# Each may hold any key above except region, workloads, own-kernels and limits, and replaces
+# it. Example:
 #   devices:
 #     cuda:0: {floor: "0.30", windows: [{from: "22:00", until: "07:00"}]}
 devices: {}
@@ -148,6 +154,8 @@ type policyFile struct {
 	Reservations reservations `yaml:"reservations"`
 	Workloads    workloads    `yaml:"workloads"`
 	Limits       limitsFile   `yaml:"limits"`
+
+	OwnKernels *yamlValue[KernelRule] `yaml:"own-kernels"`
 
 	Devices map[string]deviceFile `yaml:"devices"`
 }
@@ -215,6 +223,7 @@ func (f policyFile) policy() (Policy, error) {
 			Load: int(f.Load.or(0)), Quiet: f.Quiet.or(0), MaxCelsius: int(f.Celsius.or(0)),
 			MaxWatts: int(f.Watts.or(0)), On: union(f.On), Dedicated: f.Dedicated,
 		}}
+	p.OwnKernels = f.OwnKernels.or(KernelsByDefault)
 	r := f.Reservations
 	p.Reservations = Reservations{
 		r.Price.or(0), record.Objectives{
@@ -321,6 +330,8 @@ func (t *yamlValue[T]) UnmarshalYAML(n *yaml.Node) (err error) {
 		*v, err = parseRate(n.Value)
 	case *Signals:
 		*v, err = parseSignal(n.Value)
+	case *KernelRule:
+		*v, err = parseKernelRule(n.Value)
 	case *record.Tier:
 		*v, err = record.ParseTier(n.Value)
 	case *record.NodeID:

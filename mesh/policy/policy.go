@@ -41,6 +41,8 @@ type Policy struct {
 	Reservations Reservations // terms on which tenants can reserve the device
 	// Workloads says which modules and kinds of job the node runs for others. It applies to all devices.
 	Workloads workload.Rules
+	// OwnKernels says whether the node runs the kernels that strangers bring. It applies to all devices.
+	OwnKernels KernelRule
 	// Limits bound the disk, the network, the CPU and its memory. They apply to the whole node.
 	Limits Limits
 

@@ -228,6 +228,9 @@ func (p *Provider) draftLocked(
 		return draft{}, fmt.Errorf("the job needs %d devices, and %q are not that many of this node's",
 			job.Value.Needs.DeviceCount(), set)
 	}
+	if err := p.checkOwnKernelsLocked(job.Value, u); err != nil {
+		return draft{}, err
+	}
 	b := record.Bid{Job: job.Ref(), Window: record.Window{Until: math.MaxInt64}, HandBack: math.MaxInt64}
 	trusted := p.classes.Trusts(job.By())
 	for i, d := range devices {

@@ -40,6 +40,7 @@ type health struct {
 	failedAt record.Millis
 
 	selfTested, exact bool // whether the self-test has run, and has passed, since the last failure
+	compiler          compilerTest
 }
 
 // whyUnchecked is the reason that a GPU is not for sale before its first check.
@@ -60,7 +61,7 @@ func (h *health) fail(now record.Millis, why error) {
 	if h.failure == "" {
 		h.faults++
 	}
-	h.selfTested, h.exact = false, false
+	h.selfTested, h.exact, h.compiler = false, false, compilerTest{}
 	if now-h.failedAt > streakTimeout {
 		h.recheck = 0
 	}
@@ -110,7 +111,13 @@ func (d *device) poke() {
 // runFailed draws conclusions about a lease's devices from an error of its worker, and returns the error to report.
 func (p *Provider) runFailed(l *lease.Lease, err error) error {
 	if fault, ok := errors.AsType[*sandbox.DeviceError](err); ok {
-		p.fail(p.devices[fault.Device], fault)
+		d := p.devices[fault.Device]
+		if fault.InCompiler {
+			d.log.Warn("the node no longer offers own kernels", "why", fault.Why)
+			p.advertiser.Soon()
+		} else {
+			p.fail(d, fault)
+		}
 		return fmt.Errorf("%s: %s", wire.LostToFault, fault.Why)
 	}
 	if errors.Is(err, sandbox.ErrWorkerLost) || errors.Is(err, sandbox.ErrWorkerStart) {
@@ -156,6 +163,7 @@ func (p *Provider) maintain(ctx context.Context, d *device, ready func()) {
 		p.warnOfFloor(d)
 		ready()
 		p.selfTestIfDue(ctx, d)
+		p.testCompilerIfDue(ctx, d)
 		p.mu.Lock()
 		p.updateSpeedLocked(d)
 		wait := (d.health.due - p.now()).Duration()

@@ -1,8 +1,12 @@
 package provider
 
-import "idlemesh/mesh/wire"
+import (
+	"slices"
+
+	"idlemesh/mesh/wire"
+)
 
 // Problems returns what is wrong with the provider now. It does not block.
 func (p *Provider) Problems() []wire.Problem {
-	return append(p.uplinks.Problems(p.env.Mesh()), p.devices.wrongKernelProblems()...)
+	return slices.Concat(p.uplinks.Problems(p.env.Mesh()), p.devices.wrongKernelProblems(), p.compilerProblems())
 }

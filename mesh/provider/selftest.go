@@ -133,10 +133,11 @@ func isCPU(d record.Device) bool {
 func (p *Provider) features() record.Features {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	features := record.AllFeatures | p.ownKernelFeaturesLocked()
 	if slices.ContainsFunc(p.devices, func(d *device) bool { return !d.health.exact }) {
-		return record.AllFeatures
+		return features
 	}
-	return record.AllFeatures | record.FeatureExact
+	return features | record.FeatureExact
 }
 
 // isExact reports whether all of the devices have passed their self-test.

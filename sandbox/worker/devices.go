@@ -52,12 +52,22 @@ func (w *process) openDevices(s frame.Setup) (memory uint64, err error) {
 		d.OnLost(func(why error) {
 			w.fail(frame.Fault{Device: uint8(i), Lost: true, Hung: errors.Is(why, gpu.ErrHung)}, why)
 		})
-		// The memory of any other device is the host's, whose limit is the tenant's to respect.
-		if hasDriver(d.Info().Backend) && !s.Measures {
-			d.OnFault(func(why error) { w.fail(frame.Fault{Device: uint8(i)}, why) })
+		if !s.Measures {
+			w.reportFaults(d, uint8(i))
 		}
 	}
 	return memory, nil
+}
+
+// reportFaults makes the worker fail when one of its devices does.
+func (w *process) reportFaults(d *gpu.Device, index uint8) {
+	// The memory of any other device is the host's, whose limit is the tenant's to respect.
+	isBehindDriver := hasDriver(d.Info().Backend)
+	d.OnFault(func(why error) {
+		if inCompiler := errors.Is(why, gpu.ErrCompiler); inCompiler || isBehindDriver {
+			w.fail(frame.Fault{Device: index, Compiler: inCompiler}, why)
+		}
+	})
 }
 
 // fail tells the agent which device has failed and exits, before a guest can see the error and be billed for it.

@@ -2,6 +2,7 @@ package worker
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 	"time"
@@ -39,7 +40,7 @@ func (w *process) measure(ctx context.Context, f frame.Frame) error {
 		}
 		return err
 	}
-	if q.Limit == 0 && !q.SelfTest && !q.Conform && !q.Load {
+	if q.Limit == 0 && !q.SelfTest && !q.Conform && !q.Load && !q.OwnKernels {
 		for _, p := range gpu.Paths() {
 			end.Paths = append(end.Paths, frame.Path{
 				Device: p.Device, Opens: p.Opens, Why: clipText(p.Why), UUID: p.UUID,
@@ -63,6 +64,8 @@ func (w *process) measure(ctx context.Context, f frame.Frame) error {
 		err = w.dev.Conform(int(q.From), q.Short, w.sendStep, w.sendVerdict)
 	case q.Load:
 		end.Load, err = w.loadTest(ctx, q)
+	case q.OwnKernels:
+		end.Lacks, err = w.testOwnKernels()
 	default:
 		var m any
 		if m, err = w.benchmark(ctx, q, w.sendStep); err == nil {
@@ -87,6 +90,15 @@ func (w *process) sendStep(s gpu.Step) {
 func (w *process) sendVerdict(v gpu.Verdict) {
 	v.Why, v.Unavailable = clipText(v.Why), clipText(v.Unavailable)
 	_ = w.conn.Send(frame.TypeMeasured, 0, frame.Measured{Verdict: new(frame.Verdict(v))})
+}
+
+// testOwnKernels returns what the device lacks for own kernels, or the error of its compiler.
+func (w *process) testOwnKernels() (lacks string, _ error) {
+	err := w.dev.CheckOwnKernels()
+	if errors.Is(err, gpu.ErrNoOwnKernels) {
+		return clipText(strings.TrimPrefix(err.Error(), gpu.ErrNoOwnKernels.Error()+": ")), nil
+	}
+	return "", err
 }
 
 // shortLoad is the most bytes that the short form of the load test fills.

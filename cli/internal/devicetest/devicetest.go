@@ -99,6 +99,7 @@ func Run(ctx context.Context, c Config) (Report, error) {
 		run  func(context.Context) (found string, err error)
 	}{
 		{"driver", t.open}, {"conformance", t.conformance}, {"self-test", t.selfTest},
+		{"own kernels", t.ownKernels},
 		{"language model", t.languageModel}, {"training", t.training}, {"two tenants", t.twoTenants},
 		{"hand-back", t.handBack}, {"load", t.load}, {"benchmarks", t.benchmarks},
 	} {

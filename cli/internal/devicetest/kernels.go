@@ -11,6 +11,7 @@ import (
 
 	"idlemesh/gpu/kernel"
 	"idlemesh/mesh/provider"
+	"idlemesh/sandbox"
 	"idlemesh/sandbox/frame"
 )
 
@@ -72,6 +73,15 @@ func (t *tester) selfTest(ctx context.Context) (string, error) {
 		return "", fmt.Errorf("these fast kernels fail their trials: %s", strings.Join(wrong, ", "))
 	}
 	return fmt.Sprintf("the golden vectors match, with %d of %d fast paths in use", used, len(r.Choices)), nil
+}
+
+// ownKernels runs the test by which a node decides whether it offers the kernels that modules bring.
+func (t *tester) ownKernels(ctx context.Context) (string, error) {
+	err := t.device.TestOwnKernels(ctx)
+	if errors.Is(err, sandbox.ErrNoOwnKernels) {
+		return "", fmt.Errorf("%w: %w", errSkipped, err)
+	}
+	return "the device's compiler gives the CPU's results", err
 }
 
 // The load test repeats its matmuls for loadTime, which is long enough for a GPU to reach its working temperature.

@@ -1,0 +1,166 @@
+package node_test
+
+import (
+	"encoding/binary"
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"idlemesh/gpu"
+	"idlemesh/gpu/kernel"
+	"idlemesh/ledger/record"
+	"idlemesh/mesh/client"
+	"idlemesh/mesh/meshtest"
+	"idlemesh/mesh/policy"
+	"idlemesh/mesh/wire"
+	"idlemesh/sandbox/wasmbin"
+)
+
+// tripling returns a job whose own kernel stores three times each item's number, and how its output must start.
+func tripling() (client.Request, string) {
+	const code = "\x00asm\x01\x00\x00\x00" + "\x01\x06\x01\x60\x02\x7f\x7f\x00" + "\x03\x02\x01\x00" +
+		"\x07\x05\x01\x01k\x00\x00" + "\x0a\x0e\x01\x0c\x00\x20\x01\x20\x00\x41\x03\x6c\x36\x02\x00\x0b"
+	const items, reportAt, codeAt = 4, 16, 16 + kernel.ReportSize
+	data := make([]float32, codeAt/4)
+	for word := range slices.Chunk([]byte(code), 4) {
+		data = append(data, math.Float32frombits(binary.LittleEndian.Uint32(append(word, 0, 0, 0))))
+	}
+	at := func(offset uint64) kernel.Operand { return kernel.Operand{Buffer: 1, Type: kernel.I32, Offset: offset} }
+	command := kernel.Command{
+		Op: kernel.Custom, Dst: at(0), B: at(codeAt), C: at(reportAt), M: items, N: 1, L: uint32(len(code)),
+		Params: [10]uint32{kernel.CustomFuel: 1 << 16},
+	}
+	module := meshtest.Program{Data: data, List: slices.Repeat([]kernel.Command{command}, 8), Steps: 2}.Wasm()
+	module = wasmbin.AppendCustom(module, "marker", []byte(kernel.VersionVariable+":needs=8"))
+	r := client.Request{Module: module, MaxPrice: meshtest.Price, Retries: 3}
+	return r, "\x00\x00\x00\x00\x03\x00\x00\x00\x06\x00\x00\x00\x09\x00\x00\x00"
+}
+
+// tripleOn runs the job of tripling on any kind of device, and returns the node that has finished it.
+func tripleOn(t *testing.T, c *client.Client) record.NodeID {
+	t.Helper()
+	r, want := tripling()
+	r.Args = []string{"-math", "fast"}
+	if c.IsTeam() {
+		r.MaxPrice = 0
+	}
+	events, printed, _ := outcomeOf(t, c, submit(t, c, r))
+	if !strings.HasPrefix(printed, want) {
+		t.Fatalf("printed %.16x after %+v", printed, events)
+	}
+	for _, e := range slices.Backward(events) {
+		if e.Kind == wire.Settled {
+			return e.Receipt.By()
+		}
+	}
+	return record.NodeID{}
+}
+
+// The GPU is cheaper than the CPU.
+func TestOwnKernelsRunOnlyWhereTheyAreAllowed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		gpu, cpu := inexactSeller(meshtest.Call.Honest), cpuSeller(2, nil)
+		m := checkedMesh(t, 1, 1, gpu, cpu)
+		owner := m.FundedClient()
+		stranger := otherTenant(t, m, owner)
+		if tripleOn(t, stranger) != cpu.Key.ID() {
+			t.Error("a GPU runs a stranger's kernel by default")
+		}
+		r, _ := tripling()
+		r.Needs.Node = gpu.Key.ID()
+		if err := orFatal(stranger.Quote(t.Context(), r))(t).Err; err == nil || !strings.Contains(err.Text, "own-kernels") {
+			t.Errorf("a job for the GPU gets %v", err)
+		}
+		ownNode(t, owner, gpu)
+		time.Sleep(time.Second)
+		if tripleOn(t, owner) != gpu.Key.ID() {
+			t.Error("the GPU does not run its owner's kernel")
+		}
+		allowing := gpu.Config.Policy
+		allowing.OwnKernels = policy.KernelsAllowed
+		gpu.Sell(allowing)
+		time.Sleep(time.Second)
+		if tripleOn(t, stranger) != gpu.Key.ID() {
+			t.Error("the GPU does not run a stranger's kernel although its policy allows that")
+		}
+	})
+}
+
+func TestGPUInATeamRunsOwnKernels(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m, _ := newTeam(t, inexactSeller(meshtest.Call.Honest))
+		tripleOn(t, joinTeam(t, m))
+	})
+}
+
+func TestOwnKernelsNeedTheirLevel(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		layout := meshtest.Layout{Keepers: 1, Gateways: 1, Level: record.LevelOwnKernels - 1}
+		c := meshtest.NewLayout(t, layout, cpuSeller(1, nil)).FundedClient()
+		r, _ := tripling()
+		if _, err := c.Prepare(t.Context(), r); err == nil || !strings.Contains(err.Error(), "feature level 9") {
+			t.Errorf("before the upload: %v", err)
+		}
+		r = steps(1)
+		r.Needs.Features = record.FeatureOwnKernels
+		if _, err := c.Submit(t.Context(), r); err == nil || !strings.Contains(err.Error(), "feature level 9") {
+			t.Errorf("at the gateway: %v", err)
+		}
+	})
+}
+
+// The cheat appeals, so the keeper runs the kernel that the disputed call carries.
+func TestWrongResultOfAnOwnKernelIsFoundAndUpheld(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		cheat, honest := cpuSeller(1, meshtest.FlipBit(16)), cpuSeller(2, nil)
+		c := checkedMesh(t, 1, 1, cheat, honest).FundedClient()
+		r, want := tripling()
+		r.Verify = true
+		_, printed, checks := outcomeOf(t, c, submit(t, c, r))
+		if len(checks) != 2 || checks[0].Result != record.CheckFailed || checks[1].Result != record.CheckPassed ||
+			!strings.HasPrefix(printed, want) {
+			t.Fatalf("printed %.16x after the checks %+v", printed, checks)
+		}
+		if v := awaitRuling(t, c, checks[0].Lease, 3*time.Minute).Value.Ruling.Verdict; v != record.Upheld {
+			t.Errorf("the finding was %v", v)
+		}
+	})
+}
+
+func TestWrongCompilerCostsNoFineAndStopsOnlyOwnKernels(t *testing.T) {
+	wrong := meshtest.Cheat(func(meshtest.Call) error { return fmt.Errorf("%w: item 3 differs", gpu.ErrCompiler) })
+	synctest.Test(t, func(t *testing.T) {
+		gpu := inexactSeller(wrong.When(func(c meshtest.Call) bool { return c.Op == kernel.Custom }))
+		gpu.Config.Policy.OwnKernels = policy.KernelsAllowed
+		cpu := cpuSeller(2, nil)
+		c := checkedMesh(t, 1, 1, gpu, cpu).FundedClient()
+		before := balanceOf(t, c, gpu.Key.ID())
+		if tripleOn(t, c) != cpu.Key.ID() {
+			t.Error("the CPU has not taken the task over")
+		}
+		for row, err := range c.Query(t.Context(), wire.QueryRequest{Kind: record.TypeCheck}) {
+			must(t, err)
+			if check := orFatal(row.Open(record.TypeCheck))(t).Value.Check; !check.Result.Accepts() {
+				t.Errorf("the ledger has the finding %+v", check)
+			}
+		}
+		if after := balanceOf(t, c, gpu.Key.ID()); after.Free != before.Free || after.Earned+after.Held != 0 {
+			t.Errorf("the GPU's balance went from %+v to %+v", before, after)
+		}
+		time.Sleep(time.Second)
+		r, _ := tripling()
+		r.Needs.Node = gpu.Key.ID()
+		if err := orFatal(c.Quote(t.Context(), r))(t).Err; err == nil || !strings.Contains(err.Text, "no own kernels") {
+			t.Errorf("the next job for the GPU gets %v", err)
+		}
+		r, want := adding(2, 10, 0)
+		r.Needs.Node = gpu.Key.ID()
+		if _, printed, _ := outcomeOf(t, c, submit(t, c, r)); printed != want {
+			t.Errorf("another job on the GPU printed %.16x", printed)
+		}
+	})
+}
