@@ -99,14 +99,11 @@ func (o occupancy) claim(v *interval) bool {
 	return true
 }
 
-// allocate gives variables a register for their whole interval, in the order of their priority. The others are spilled,
-// which costs little because most instructions can take an operand from memory.
-func allocate(p *ir.Program) map[ir.Reg]register {
-	general := []register{3, 6, 8, 9, 10, 11, 12, 13, 14, 15}
-	vector := []register{0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13}
-	var taken [2][16]occupancy
-	for i := range 2 * 16 {
-		taken[i/16][i%16] = make(occupancy, 2*len(p.Code)/64+1)
+// allocate gives variables a register for their whole interval, in the order of their priority. The others are spilled.
+func allocate(p *ir.Program, general, vector []register) map[ir.Reg]register {
+	var taken [2][32]occupancy
+	for i := range 2 * 32 {
+		taken[i/32][i%32] = make(occupancy, 2*len(p.Code)/64+1)
 	}
 	intervals := findIntervals(p)
 	var order []ir.Reg

@@ -1,5 +1,3 @@
-//go:build unix || windows
-
 package native
 
 import "golang.org/x/sys/cpu"

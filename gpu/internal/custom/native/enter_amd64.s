@@ -1,5 +1,3 @@
-//go:build unix || windows
-
 #include "textflag.h"
 
 // func enter(code *byte, frame *uint64)

@@ -1,13 +1,11 @@
-//go:build !amd64 || !(unix || windows)
+//go:build !amd64 && !arm64
 
 package native
 
-import "errors"
+import "idlemesh/gpu/internal/custom/ir"
 
 func canExecute() bool { return false }
 
+func generate(*ir.Program) (code, frame []byte) { return nil, nil }
+
 func enter(*byte, *uint64) { panic("this platform has no compiler for own kernels") }
-
-func mapExecutable([]byte) ([]byte, error) { return nil, errors.ErrUnsupported }
-
-func unmapExecutable([]byte) {}

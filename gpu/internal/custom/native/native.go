@@ -1,5 +1,5 @@
-// Package native runs own kernels on the CPU. It compiles them to machine code on x86-64 with AVX2, and interprets them
-// on other CPUs.
+// Package native runs own kernels on the CPU. It compiles them to machine code on x86-64 with AVX2 and on arm64, and
+// interprets them elsewhere.
 //
 // A Kernel is safe for concurrent use, and each thread takes a Runner of its own.
 package native

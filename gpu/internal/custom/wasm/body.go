@@ -200,9 +200,12 @@ func (m *module) blockType(r *reader) (s signature) {
 	switch code := r.signed(33); {
 	case code >= 0:
 		s = m.signatureAt(uint32(code), offset)
+		m.signatures[code].isChecked = true // A long signature may be that of many blocks.
 	case code&0x7f != empty:
 		s.results = []ir.Type{ir.Type(code & 0x7f)}
 	}
-	checkTypes(offset, s.params, s.results)
+	if !s.isChecked {
+		checkTypes(offset, s.params, s.results)
+	}
 	return s
 }

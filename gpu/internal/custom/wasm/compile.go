@@ -28,6 +28,7 @@ const (
 	maxName         = 256
 	maxConstants    = 256 << 10
 	maxInstructions = 50_000
+	maxFunctions    = 1 << 16
 	maxLocals       = 2048
 	maxDepth        = 1000
 	// maxEffort bounds the work that grows with the product of two other limits, such as of locals and branches.

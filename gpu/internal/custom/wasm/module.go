@@ -36,7 +36,10 @@ type module struct {
 	firstConstant uint32 // the address of constants, which is a multiple of 8
 }
 
-type signature struct{ params, results []ir.Type }
+type signature struct {
+	params, results []ir.Type
+	isChecked       bool // The signature has passed checkTypes.
+}
 
 type function struct {
 	signature signature
@@ -118,7 +121,7 @@ func (m *module) readTypes(r *reader) {
 			refuse(r.at, "it has a type that is not that of a function")
 		}
 		params := r.types()
-		m.signatures = append(m.signatures, signature{params, r.types()})
+		m.signatures = append(m.signatures, signature{params: params, results: r.types()})
 	}
 }
 
@@ -136,14 +139,21 @@ func (m *module) readImports(r *reader) {
 		if r.byte() != 0 {
 			refuse(r.at, "it imports %.100q, which is not a function", name)
 		}
-		m.functions = append(m.functions, function{signature: m.signatureAt(r.u32(), r.at), imported: name})
+		m.addFunction(r, name)
 	}
 	m.imports = len(m.functions)
 }
 
+func (m *module) addFunction(r *reader, imported string) {
+	if len(m.functions) == maxFunctions {
+		refuse(r.at, "it has more than %d functions", maxFunctions)
+	}
+	m.functions = append(m.functions, function{signature: m.signatureAt(r.u32(), r.at), imported: imported})
+}
+
 func (m *module) readFunctions(r *reader) {
 	for range r.u32() {
-		m.functions = append(m.functions, function{signature: m.signatureAt(r.u32(), r.at)})
+		m.addFunction(r, "")
 	}
 }
 

@@ -1,7 +1,6 @@
 package native
 
 import (
-	"encoding/binary"
 	"math"
 
 	"idlemesh/gpu/internal/custom/ir"
@@ -10,30 +9,16 @@ import (
 // A generator translates one program to x86-64. The upper half of a register that holds an I32 is always zero.
 type generator struct {
 	assembler
-	program   *ir.Program
-	registers map[ir.Reg]register
-
-	frame     []byte
-	stack     int            // the offset of that window in the frame
-	spills    map[ir.Reg]int // offsets in the frame
-	constants map[uint64]int // offsets in the frame, by the constants' bits
-
-	stops []stop
-}
-
-// A stop is code outside the main path that reports a fault.
-type stop struct {
-	label int
-	fault uint32
+	layout
 }
 
 func frameWord(index int) operand { return inFrame(8 * index) }
 
 // generate returns a function that runs items until none is left or one faults, and the initial contents of its frame.
 func generate(p *ir.Program) (code, frame []byte) {
-	g := &generator{program: p, registers: allocate(p), spills: map[ir.Reg]int{}, constants: map[uint64]int{}}
-	g.stack = 8 * (firstUniformWord + ir.FirstArgument + len(p.Arguments))
-	g.frame = make([]byte, g.stack+int(p.StackSize))
+	general := []register{3, 6, 8, 9, 10, 11, 12, 13, 14, 15}
+	vector := []register{0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13}
+	g := &generator{layout: newLayout(p, general, vector)}
 	g.labels = make([]int, p.Labels)
 	nextItem := g.newLabel()
 	g.place(nextItem)
@@ -56,35 +41,15 @@ func generate(p *ir.Program) (code, frame []byte) {
 	return g.finish(), g.frame
 }
 
-func (g *generator) newSlot(bits uint64) int {
-	g.frame = binary.LittleEndian.AppendUint64(g.frame, bits)
-	return len(g.frame) - 8
-}
-
-func (g *generator) constant(bits uint64) operand {
-	if g.constants[bits] == 0 {
-		g.constants[bits] = g.newSlot(bits)
-	}
-	return inFrame(g.constants[bits])
-}
+func (g *generator) constant(bits uint64) operand { return inFrame(g.constantSlot(bits)) }
 
 // locate returns the place of a variable or a constant.
 func (g *generator) locate(r ir.Reg) operand {
 	if reg, ok := g.registers[r]; ok {
 		return inRegister(reg)
 	}
-	if c := g.program.Registers[r]; c.IsConst {
-		return g.constant(c.Bits)
-	}
-	if g.spills[r] == 0 {
-		g.spills[r] = g.newSlot(0)
-	}
-	return inFrame(g.spills[r])
+	return inFrame(g.slot(r))
 }
-
-func (g *generator) isWide(r ir.Reg) bool { return g.program.TypeOf(r).Bits() == 64 }
-
-func (g *generator) isFloat(r ir.Reg) bool { return g.program.TypeOf(r).IsFloat() }
 
 // immediate returns an integer constant if it fits in an instruction.
 func (g *generator) immediate(r ir.Reg) (value int32, ok bool) {
@@ -156,9 +121,7 @@ func (g *generator) instruction(i int) {
 			g.jump(g.condition(in.Cond), int(in.Imm))
 		}
 	case ir.Stop:
-		s := stop{g.newLabel(), in.Imm}
-		g.stops = append(g.stops, s)
-		g.jump(g.condition(in.Cond), s.label)
+		g.jump(g.condition(in.Cond), g.stopLabel(in.Imm))
 	case ir.Return:
 		g.load(rdx, in.A)
 		g.combine(ir.Minima, frameWord(leastFuelWord))
@@ -171,21 +134,6 @@ func (g *generator) instruction(i int) {
 	default:
 		g.write(in.Dst, g.compute(in, g.target(in.Dst)))
 	}
-}
-
-// fallsThrough reports whether no machine code lies between instruction i and a label.
-func (g *generator) fallsThrough(i int, label uint32) bool {
-	const lookAhead = 32
-	for _, in := range g.program.Code[i:min(i+lookAhead, len(g.program.Code))] {
-		switch {
-		case in.Op == ir.Label && in.Imm == label:
-			return true
-		case in.Op == ir.Label, in.Op == ir.EndLoop, in.Op == ir.Move && g.locate(in.Dst) == g.locate(in.A):
-		default:
-			return false
-		}
-	}
-	return false
 }
 
 // compute emits an instruction that has a result. It returns the register that holds it, which is usually dst.
@@ -268,8 +216,7 @@ func (g *generator) address(in *ir.Instr) operand {
 		at.base, at.displacement = frameReg, int32(in.Imm)+int32(g.stack)
 		return at
 	}
-	word := [...]int{ir.Constants: constantsWord, ir.Row: rowWord, ir.Inputs: inputsWord}[in.Window]
-	g.op(opLoad, true, rax, frameWord(word))
+	g.op(opLoad, true, rax, frameWord(wordOf(in.Window)))
 	if in.Imm > math.MaxInt32 {
 		g.op(opAdd, true, rax, g.constant(uint64(in.Imm)))
 		at.displacement = 0

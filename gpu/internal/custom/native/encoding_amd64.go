@@ -2,9 +2,6 @@ package native
 
 import "encoding/binary"
 
-// A register is the number of a general or a vector register of x86-64.
-type register uint8
-
 // The generator keeps these registers for itself.
 const (
 	rax      register = 0
@@ -116,21 +113,8 @@ const (
 	vexRoundDouble   vexOp = 0x01030b
 )
 
-// An assembler encodes instructions, and resolves jumps at the end.
-type assembler struct {
-	code   []byte
-	labels []int // their positions
-	jumps  []jump
-}
-
-type jump struct{ end, label int }
-
-func bit(set bool) byte {
-	if set {
-		return 1
-	}
-	return 0
-}
+// An assembler encodes instructions of x86-64.
+type assembler struct{ buffer }
 
 func (a *assembler) bytes(b ...byte) { a.code = append(a.code, b...) }
 
@@ -190,13 +174,6 @@ func (a *assembler) loadImm(r register, value uint32) {
 	a.bytes(0x40|byte(r>>3), moveImm|byte(r&7))
 	a.imm32(int32(value))
 }
-
-func (a *assembler) newLabel() int {
-	a.labels = append(a.labels, 0)
-	return len(a.labels) - 1
-}
-
-func (a *assembler) place(label int) { a.labels[label] = len(a.code) }
 
 func (a *assembler) jump(cc conditionCode, label int) {
 	if cc == unconditional {

@@ -1,0 +1,11 @@
+package native
+
+import "runtime"
+
+// canExecute reports whether mapExecutable is enough. Windows would also need its instruction cache flushed.
+func canExecute() bool { return runtime.GOOS != "windows" }
+
+// enter calls machine code with the address of its frame in X0. The code leaves X18 and those from X27 on alone.
+//
+//go:noescape
+func enter(code *byte, frame *uint64)
