@@ -4,6 +4,7 @@ import (
 	"go/token"
 	"go/types"
 	"math"
+	"math/bits"
 )
 
 // normalize wraps the result of an operation on an integer of 8 or 16 bits.
@@ -69,9 +70,12 @@ func (t *translator) binary(op token.Token, left, right operand) operand {
 
 func (t *translator) divideIntegers(op token.Token, kind types.BasicKind, x, y term) term {
 	y = t.atom(y)
-	_, isConstant := y.bits()
-	if !isConstant || y.isConstant(0) {
+	divisor, isConstant := y.bits()
+	if !isConstant || divisor == 0 {
 		t.faultIf(apply(isZero, y), "integer divide by zero")
+	}
+	if _, isFolded := fold(divide, x, y); !isFolded && bits.OnesCount64(divisor) == 1 && y.isBelow(math.MaxInt32) {
+		return t.divideByPowerOfTwo(op, kind, x, divisor)
 	}
 	if op == token.REM {
 		return apply(bySign(kind, remainder, remainderU), x, y)
@@ -87,6 +91,26 @@ func (t *translator) divideIntegers(op token.Token, kind types.BasicKind, x, y t
 		func() { t.set(quotient, apply(subtract, constant(x.kind, 0), x)) },
 		func() { t.set(quotient, apply(divide, x, y)) })
 	return quotient
+}
+
+// divideByPowerOfTwo avoids the instruction, which takes up to 64 units of fuel.
+func (t *translator) divideByPowerOfTwo(op token.Token, kind types.BasicKind, x term, divisor uint64) term {
+	count, mask := constant(x.kind, uint64(bits.TrailingZeros64(divisor))), constant(x.kind, divisor-1)
+	if has(kind, types.IsUnsigned) || x.isBelow(math.MaxInt32) {
+		if op == token.REM {
+			return apply(and, x, mask)
+		}
+		quotient := apply(shiftRightU, x, count)
+		quotient.limit = x.limit
+		return quotient
+	}
+	// The bias makes a negative number round towards zero.
+	x = t.atom(x)
+	bias := t.atom(apply(and, apply(shiftRight, x, constant(x.kind, 32<<x.kind-1)), mask))
+	if op == token.REM {
+		return apply(subtract, apply(and, apply(add, x, bias), mask), bias)
+	}
+	return apply(shiftRight, apply(add, x, bias), count)
 }
 
 // shift shifts all bits out where Wasm would take the count modulo the width.

@@ -44,7 +44,7 @@ func (t *translator) global(v *types.Var) operand {
 	}
 	o, ok := t.staticValue(initializer, v.Type())
 	if !ok {
-		t.refuse("the table %s is not a literal of constants, and a kernel cannot see the module's memory; pass it as "+
+		t.refuse("the variable %s is not a literal of constants, and a kernel cannot see the module's memory; pass it as "+
 			"an argument", name.name)
 	}
 	t.globals[name] = o

@@ -4,6 +4,10 @@
 // most pointers and all function values known at translation, and keeps variables out of memory. A kernel has the
 // results that Go gives on a machine without fused multiply-add. Whatever cannot have them is refused with its line.
 //
+// The translator walks the syntax once, in statement.go and expression.go, and emits Wasm as it goes. A value is an
+// operand, which is in memory or consists of terms, one for each of its numbers. If the walk finds that a variable
+// needs memory after all, it starts again with a hint. docs/reference/go-kernels.md has the rules for authors.
+//
 // The functions are safe for concurrent use.
 package gokernel
 
@@ -56,7 +60,10 @@ func Translate(listing []byte, overlay map[string]string) ([]Kernel, error) {
 			failures = append(failures, err)
 		}
 	}
-	if err := errors.Join(append(failures, p.checkExposures())...); err != nil {
+	if err := errors.Join(failures...); err != nil {
+		return nil, err
+	}
+	if err := p.checkExposures(); err != nil {
 		return nil, err
 	}
 	return kernels, nil
@@ -67,19 +74,22 @@ func (p *program) markedFunctions(pkg *source) (marked []*ast.FuncDecl, err erro
 	for _, file := range pkg.files {
 		functions := map[*ast.CommentGroup]*ast.FuncDecl{}
 		for _, decl := range file.Decls {
-			if f, ok := decl.(*ast.FuncDecl); ok && f.Recv == nil && f.Type.TypeParams == nil && f.Body != nil {
+			if f, ok := decl.(*ast.FuncDecl); ok {
 				functions[f.Doc] = f
 			}
 		}
 		for _, group := range file.Comments {
 			i := slices.IndexFunc(group.List, func(c *ast.Comment) bool { return strings.TrimSpace(c.Text) == marker })
+			f := functions[group]
 			switch {
-			case i < 0:
-			case functions[group] != nil:
-				marked = append(marked, functions[group])
-			default:
-				err = errors.Join(err, fmt.Errorf("%s: %s must stand directly above a top-level function without a "+
-					"receiver or type parameters; call other functions from such a one", p.line(group.List[i].Pos()), marker))
+			case i >= 0 && f == nil:
+				err = errors.Join(err, fmt.Errorf("%s: %s must stand directly above a function; move it there",
+					p.line(group.List[i].Pos()), marker))
+			case i >= 0 && (f.Recv != nil || f.Type.TypeParams != nil):
+				err = errors.Join(err, fmt.Errorf("%s: a kernel is neither a method nor generic; call this function "+
+					"from a plain one, and mark that", p.line(f.Pos())))
+			case i >= 0:
+				marked = append(marked, f)
 			}
 		}
 	}

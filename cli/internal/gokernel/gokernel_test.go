@@ -6,6 +6,7 @@ import (
 	"math"
 	"os"
 	"os/exec"
+	"path/filepath"
 	"reflect"
 	"runtime"
 	"slices"
@@ -26,10 +27,10 @@ func must[T any](value T, err error) T {
 	return value
 }
 
-// translate returns the kernels of a package in testdata, by the names of their functions.
-func translate(t testing.TB, name string) (map[string][]byte, error) {
+// translate returns the kernels of a package or a file, by the names of their functions.
+func translate(t testing.TB, pattern string) (map[string][]byte, error) {
 	t.Helper()
-	list := exec.Command("go", append(gokernel.ListArguments(), "./testdata/"+name)...)
+	list := exec.Command("go", append(gokernel.ListArguments(), pattern)...)
 	list.Env = append(list.Environ(), "GOOS=wasip1", "GOARCH=wasm", "GOFLAGS=-trimpath -buildvcs=false")
 	list.Stderr = t.Output()
 	kernels, err := gokernel.Translate(must(list.Output()), nil)
@@ -82,7 +83,7 @@ func isClose(a, b uint64) bool {
 }
 
 func TestKernelsHaveTheResultsAndPanicsOfGo(t *testing.T) {
-	kernels, err := translate(t, "cases")
+	kernels, err := translate(t, "./testdata/cases")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -133,25 +134,25 @@ func hasSameReason(fault, panicked string) bool {
 }
 
 func TestRefusalsNameTheLineAndTheCause(t *testing.T) {
-	_, err := translate(t, "refused")
-	if err == nil {
-		t.Fatal("nothing was refused")
-	}
-	errors := strings.Split(err.Error(), "\n")
-	for i, line := range strings.Split(string(must(os.ReadFile("testdata/refused/refused.go"))), "\n") {
-		_, want, isMarked := strings.Cut(line, "// refused: ")
-		position := fmt.Sprintf("refused.go:%d: ", i+1)
-		found := slices.IndexFunc(errors, func(e string) bool {
-			return strings.HasPrefix(e, position) && strings.Contains(e, want)
-		})
-		if isMarked && found < 0 {
-			t.Errorf("no error at %ssays %q", position, want)
-		} else if isMarked {
-			errors = slices.Delete(errors, found, found+1)
+	for _, name := range []string{"refused", "exposed"} {
+		_, err := translate(t, "./testdata/"+name)
+		errors := strings.Split(fmt.Sprint(err), "\n")
+		source := must(os.ReadFile(filepath.Join("testdata", name, name+".go")))
+		for i, line := range strings.Split(string(source), "\n") {
+			_, want, isMarked := strings.Cut(line, "// refused: ")
+			position := fmt.Sprintf("%s.go:%d: ", name, i+1)
+			found := slices.IndexFunc(errors, func(e string) bool {
+				return strings.HasPrefix(e, position) && strings.Contains(e, want)
+			})
+			if isMarked && found < 0 {
+				t.Errorf("no error at %ssays %q", position, want)
+			} else if isMarked {
+				errors = slices.Delete(errors, found, found+1)
+			}
 		}
-	}
-	if len(errors) != 1 || !strings.Contains(errors[0], "must stand directly above a top-level function") {
-		t.Errorf("only the error about the marked method should remain:\n%s", strings.Join(errors, "\n"))
+		for _, unexpected := range errors {
+			t.Error(unexpected)
+		}
 	}
 }
 

@@ -119,7 +119,11 @@ func (t *translator) define(name *ast.Ident, value operand) {
 	}
 	v := t.info().Defs[name]
 	value = t.as(value, t.typeOf(name))
-	t.frame.variables[v] = t.declare(t.placeAt(name.Pos()), t.frame.pkg.usage.locals[v], value, fixed)
+	changes := t.frame.pkg.usage.locals[v]
+	if t.frame.counters[v] {
+		changes = fixed
+	}
+	t.frame.variables[v] = t.declare(t.placeAt(name.Pos()), changes, value, fixed)
 }
 
 func (t *translator) assignment(s *ast.AssignStmt) {

@@ -30,6 +30,7 @@ type term struct {
 	volatility volatility // of a single local
 
 	limit uint64 // is above the value as an unsigned number, unless it is zero
+	least uint64 // is at most the value as an unsigned number
 	below uint64 // is a fixed local with a length that is above the value, unless it is zero
 	// narrow is the result of converting the value to 32 bits, if that is simpler than the value.
 	narrow  *term
@@ -44,7 +45,8 @@ func constant(kind valueType, bits uint64) term {
 	if kind == i32 {
 		bits = uint64(uint32(bits))
 	}
-	return term{kind: kind, code: []instruction{{op: opConst + opcode(kind), immediate: bits}}, limit: bits + 1}
+	code := []instruction{{op: opConst + opcode(kind), immediate: bits}}
+	return term{kind: kind, code: code, limit: bits + 1, least: bits}
 }
 
 func word(n uint32) term { return constant(i32, uint64(n)) }
@@ -121,7 +123,16 @@ func apply(o operation, operands ...term) term {
 	if x.kind <= i64 {
 		result.limit = limitOf(o, x, y)
 	}
+	// The lower half of these results follows from those of the operands, so an index needs no 64-bit arithmetic.
+	if (o == add || o == subtract || o == multiply || o == and) && x.kind == i64 && hasNarrow(x) && hasNarrow(y) {
+		result.narrow = new(apply(o, wrap(x), wrap(y)))
+	}
 	return result
+}
+
+func hasNarrow(x term) bool {
+	_, isConstant := x.bits()
+	return isConstant || x.narrow != nil
 }
 
 func fold(o operation, x, y term) (bits uint64, ok bool) {
@@ -166,6 +177,8 @@ func limitOf(o operation, x, y term) uint64 {
 		return max(y.limit, 1) - 1
 	case o == add && x.isBelow(small) && y.isBelow(small):
 		return x.limit + y.limit - 1
+	case o == subtract && x.isBelow(small) && y.isBelow(x.least+1):
+		return x.limit - y.least
 	case o == multiply && x.isBelow(small) && y.isBelow(small):
 		return (x.limit-1)*(y.limit-1) + 1
 	}
@@ -199,12 +212,13 @@ func wrap(x term) term {
 		return x
 	case isConstant:
 		return constant(i32, bits)
-	case x.narrow != nil:
-		return *x.narrow
 	}
 	result := cast(i32, opWrap, x)
+	if x.narrow != nil {
+		result = *x.narrow
+	}
 	if x.isBelow(math.MaxInt32) {
-		result.limit = x.limit
+		result.limit, result.least = x.limit, x.least
 	}
 	result.below = x.below
 	return result
@@ -224,7 +238,7 @@ func extend(x term, isSigned bool) term {
 	result := cast(i64, opExtendS, x)
 	if !isSigned || x.isBelow(math.MaxInt32) {
 		result = cast(i64, opExtendU, x)
-		result.limit = x.limit
+		result.limit, result.least = x.limit, x.least
 	}
 	result.below, result.narrow = x.below, &x
 	return result

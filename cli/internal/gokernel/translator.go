@@ -74,6 +74,7 @@ type frame struct {
 	enclosing *frame // of a function literal
 	types     typeArguments
 	variables map[types.Object]operand
+	counters  map[types.Object]bool // of for statements that are translated like range clauses
 	hoisted   map[ast.Expr][]operand
 
 	results []operand
@@ -107,7 +108,7 @@ func (t *translator) run(pkg *source, decl *ast.FuncDecl) (err error) {
 
 func (t *translator) newFrame(pkg *source, body ast.Node) *frame {
 	f := &frame{
-		pkg: pkg, body: body, caller: t.frame, types: typeArguments{},
+		pkg: pkg, body: body, caller: t.frame, types: typeArguments{}, counters: map[types.Object]bool{},
 		variables: map[types.Object]operand{}, hoisted: map[ast.Expr][]operand{}, gotos: map[string]label{},
 	}
 	if t.frame != nil {

@@ -92,7 +92,7 @@ func programRoute(t testing.TB, program string, args ...string) route {
 
 // deviceRoute runs the kernels in Go as a module's first call of Map does, including the search for a limit of fuel.
 func deviceRoute(t testing.TB, name string) route {
-	kernels, device := must(translate(t, "twins")), openDevice(t, name)
+	kernels, device := must(translate(t, "./testdata/twins")), openDevice(t, name)
 	return func(w twin) ([]byte, float64) {
 		rows, k := make([]byte, w.items*w.rowSize), must(custom.Open(kernels[w.name]))
 		in, out := must(device.Alloc(uint64(len(w.input)))), must(device.Alloc(uint64(len(rows))))

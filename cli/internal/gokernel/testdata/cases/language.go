@@ -40,6 +40,19 @@ rows:
 	for x := a; x != 0 && (x&1 == 0 || !(x > b && out[3] > 3)); x >>= 1 {
 		out[3]++
 	}
+	var window [70]uint64
+	for i, end := 0, int8(b); i < 1; i++ {
+		for j := int8(3); j < end; j++ {
+			out[5] += uint64(j)
+		}
+	}
+	for i := 2; i < len(window); i++ {
+		window[i] = window[i-1] + window[i-2] + a
+	}
+	for i := 0; i < 9; i++ {
+		i += int(b % 3)
+		out[5] += window[69-i]
+	}
 	if a > b {
 		goto done
 	}

@@ -49,14 +49,17 @@ func Integers(a, b uint64) (out [10][12]uint64) {
 	return out
 }
 
-func division[T integer](a, b uint64) [5]uint64 {
+func division[T integer](a, b uint64) [8]uint64 {
 	x, y := T(a), T(b)
-	return [...]uint64{uint64(x / y), uint64(x % y), uint64(x / 7), uint64(x % 8), uint64(x / ^T(0))}
+	return [...]uint64{
+		uint64(x / y), uint64(x % y), uint64(x / 7), uint64(x % 8), uint64(x / ^T(0)), uint64(x / 64), uint64(x / 1),
+		uint64((x & 127) / 4 % 2),
+	}
 }
 
 //idlemesh:kernel
-func Divisions(a, b uint64) [8][5]uint64 {
-	return [...][5]uint64{
+func Divisions(a, b uint64) [8][8]uint64 {
+	return [...][8]uint64{
 		division[int8](a, b), division[int16](a, b), division[int32](a, b), division[int64](a, b),
 		division[uint8](a, b), division[uint16](a, b), division[uint32](a, b), division[uint64](a, b),
 	}

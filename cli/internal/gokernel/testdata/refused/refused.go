@@ -8,8 +8,6 @@ import (
 
 var (
 	changed  = 1
-	sorted   = []int{3, 1, 2}
-	escaping = [2]int{1, 2}
 	computed = table()
 	written  = [2]int{1, 2}
 	unset    int
@@ -17,25 +15,11 @@ var (
 
 func table() (t [100]int) { return t }
 
-func leak() *[2]int { return &escaping } // refused: the variable escaping might change
-
-func change(s []int) { s[0] = 0 }
-
 // Main stands for the code of the module.
-func Main() {
-	changed++
-	change(sorted)
-	leak()[0] = 5
-}
+func Main() { changed++ }
 
 //idlemesh:kernel
-func changedGlobal() int { return changed } // refused: refused.go:26 changes the variable changed
-
-//idlemesh:kernel
-func passedGlobal() int { return sorted[0] } // refused: the variable sorted might change
-
-//idlemesh:kernel
-func leakedGlobal() int { return leak()[0] }
+func changedGlobal() int { return changed } // refused: refused.go:19 changes the variable changed
 
 //idlemesh:kernel
 func computedGlobal(i int) int { return computed[i] } // refused: not a literal of constants
@@ -161,4 +145,4 @@ func returnsMixed() mixed { return mixed{} } // refused: which no array holds
 func returnsTooMuch() (out [1<<20 + 1]int32) { return } // refused: at most 4 MiB
 
 //idlemesh:kernel
-func (mixed) method() {}
+func (mixed) method() {} // refused: neither a method nor generic
