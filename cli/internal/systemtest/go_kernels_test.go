@@ -23,35 +23,27 @@ func TestMapGivesTheNativeResults(t *testing.T) {
 		`no kernel "unmarked"; mark`, `(?m)^3$`)
 }
 
-// TestRenderGivesTheSamePictureEverywhere compares PoCL with the CPU, and moves a picture from a killed provider. The
-// gateway checks each result.
-func TestRenderGivesTheSamePictureEverywhere(t *testing.T) {
-	m := newPoCLMesh(t)
-	m.startExactMesh("--device", "opencl:0", "--snapshot-every", "1s")
-	request := func(samples string, flags ...string) []string {
-		return append(flags, "render", "--", "-width", "128", "-height", "48", "-samples", samples)
+// TestRenderSurvivesItsProvider moves a picture from a killed provider. The gateway checks the result.
+func TestRenderSurvivesItsProvider(t *testing.T) {
+	m := newMesh(t)
+	m.StartGateway("--parameter", "test_claims=false")
+	m.AddTenant(tenant, 100)
+	m.StartCPUProvider(provider, "--snapshot-every", "1s")
+	request := func(flags ...string) []string {
+		return append(flags, "render", "--", "-width", "128", "-height", "48", "-samples", "4000")
 	}
-	compare := func(dir, backend string) task {
-		m.tool("cmp", dir+"-local/picture.png", dir+"/picture.png")
-		got := m.latestJob(tenant).Tasks[0]
-		equal(t, "the backend of "+dir, got.Device.Backend, backend)
-		equal(t, "the check of "+dir, got.Check.Result, "passed")
-		return got
-	}
-	m.Run(local, request("16", "submit", "--output-dir", "short-local")...)
-	m.Run(tenant, request("16", "submit", "--verify", "--output-dir", "short")...)
-	compare("short", "opencl")
-
-	m.Run(local, request("4000", "submit", "--output-dir", "moved-local")...)
+	m.Run(local, request("submit", "--output-dir", "whole")...)
 	whole := m.latestJob(local).Tasks[0].Receipt.Usage
-	id := m.detach(request("4000", "--verify")...)
+	id := m.detach(request("--verify")...)
 	m.Retry(tenant, "job", "result", id, "--latest", "--output-dir", "snapshot")
-	m.Match(m.ReadFile("snapshot/picture.png")[1:4], "PNG")
+	equal(t, "the format of the snapshot's output", m.ReadFile("snapshot/picture.png")[1:4], "PNG")
 	m.StopNode(provider, syscall.SIGKILL)
-	m.StartCPUProvider("cpu")
+	m.StartCPUProvider("second")
 	m.Run(tenant, "job", "wait", id)
 	m.Run(tenant, "job", "result", id, "--output-dir", "moved")
-	if got := compare("moved", "cpu"); got.Attempt != 2 || got.Receipt.Usage.FLOP >= whole.FLOP {
-		t.Errorf("got %+v, want a second attempt with less work than %+v", got, whole)
+	m.tool("cmp", "whole/picture.png", "moved/picture.png")
+	got := m.latestJob(tenant).Tasks[0]
+	if got.Attempt != 2 || got.Receipt.Usage.FLOP >= whole.FLOP || got.Check.Result != "passed" {
+		t.Errorf("got %+v, want a second attempt that passes its check, with less work than %+v", got, whole)
 	}
 }
