@@ -48,6 +48,8 @@ func (l *lockstep) OnLost(f func(error)) {
 
 func (l *lockstep) WithTuner(f func(*simt.Tuner)) { withTuner(l.Backend, f) }
 
+func (l *lockstep) NoteConfinement() { noteConfinement(l.Backend) }
+
 func (l *lockstep) Close() error { return errors.Join(l.Backend.Close(), l.cpu.Close()) }
 
 func (l *lockstep) Alloc(size uint64) (kernel.Buffer, error) {

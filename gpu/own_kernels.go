@@ -17,3 +17,13 @@ const ownKernelTrials = 4
 
 // CheckOwnKernels tests the device's compiler of own kernels against the interpreter. A wrong result is an ErrCompiler.
 func (d *Device) CheckOwnKernels() error { return trial.Check(d.b, 0, ownKernelTrials) }
+
+// NoteConfinement says that the process can no longer start programs, which some drivers need for compiling. Call it
+// before the first Session.
+func (d *Device) NoteConfinement() { noteConfinement(d.b) }
+
+func noteConfinement(b Backend) {
+	if b, ok := b.(interface{ NoteConfinement() }); ok {
+		b.NoteConfinement()
+	}
+}

@@ -30,6 +30,14 @@ func lackedForOwnKernels(extensions string, fp uint64) string {
 	return ""
 }
 
+// NoteConfinement says that the process can no longer start programs. PoCL starts a linker for each new kernel, and
+// ends the process if that fails. Call NoteConfinement before the first launch.
+func (b *Backend) NoteConfinement() {
+	if strings.Contains(b.device.Description, "Portable Computing Language") {
+		b.device.lackedForOwnKernels = "a linker, which a worker may not start; use the device cpu"
+	}
+}
+
 // An ownKernel is a module's kernel that the driver has compiled.
 type ownKernel struct {
 	backend           *Backend
