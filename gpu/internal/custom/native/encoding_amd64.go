@@ -110,6 +110,8 @@ const (
 	vexFromGeneral   vexOp = 0x01016e
 	vexToGeneral     vexOp = 0x01017e
 	vexRoundSingle   vexOp = 0x01030a
+	vexBlendSingle   vexOp = 0x01034a
+	vexBlendDouble   vexOp = 0x01034b
 	vexRoundDouble   vexOp = 0x01030b
 )
 

@@ -5,6 +5,8 @@ import "idlemesh/gpu/internal/custom/ir"
 // These are predicates of vexPredicate.
 const (
 	isEqual     = 0
+	isLess      = 1
+	isAtMost    = 2
 	isUnordered = 3
 )
 
@@ -64,6 +66,22 @@ func (g *generator) extreme(in *ir.Instr, dst, x register) {
 	g.vex(scalar(t)+vexPredicate, false, xmmA, g.read(in.A, xmmA), y) // The last step may have lost a NaN.
 	g.bytes(isUnordered)
 	g.vex(vexOr, false, dst, xmmA, inRegister(xmmB))
+}
+
+// blend emits a Select without a jump. Its condition must compare floats of the result's type.
+func (g *generator) blend(in *ir.Instr, dst register) {
+	t, chosen, otherwise := g.program.TypeOf(in.Dst), in.A, in.B
+	if in.Cond.Negated {
+		chosen, otherwise = otherwise, chosen
+	}
+	g.vex(scalar(t)+vexPredicate, false, xmmB, g.read(in.Cond.X, xmmB), g.locate(in.Cond.Y))
+	g.bytes([...]byte{ir.Equal: isEqual, ir.Less: isLess, ir.AtMost: isAtMost}[in.Cond.Test])
+	op := vexBlendSingle
+	if t == ir.F64 {
+		op = vexBlendDouble
+	}
+	g.vex(op, false, dst, g.read(otherwise, xmmA), g.locate(chosen))
+	g.bytes(byte(xmmB) << 4) // This names the mask.
 }
 
 func (g *generator) compareUnordered(t ir.Type, x register, y operand) {

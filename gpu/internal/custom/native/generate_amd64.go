@@ -179,6 +179,10 @@ func (g *generator) condition(c ir.Cond) conditionCode {
 }
 
 func (g *generator) choose(in *ir.Instr, dst register) {
+	if t := g.program.TypeOf(in.Dst); t.IsFloat() && g.program.TypeOf(in.Cond.X) == t {
+		g.blend(in, dst)
+		return
+	}
 	cc, chosen, otherwise := g.condition(in.Cond), in.A, in.B
 	if g.locate(chosen) == inRegister(dst) {
 		cc, chosen, otherwise = cc^1, otherwise, chosen

@@ -145,7 +145,7 @@ func (g *generator) statements(depth, most int) {
 
 func (g *generator) statement(depth int) {
 	t := g.anyType()
-	switch choice := g.IntN(8 + 6*min(depth, 1)); choice {
+	switch choice := g.IntN(8 + 7*min(depth, 1)); choice {
 	case 0, 1, 2:
 		g.expression(t, 3)
 		g.Op(LocalSet, g.variable(t))
@@ -170,6 +170,12 @@ func (g *generator) statement(depth int) {
 				g.Op(Else)
 				g.statements(depth-1, 3)
 			}
+		}, Void)
+	case 12: // Branches that are this short become selections.
+		g.expression(ir.I32, 1)
+		g.within(If, true, func() {
+			g.expression(t, 1)
+			g.Op(LocalSet, g.variable(t))
 		}, Void)
 	case 10:
 		g.within(Block, true, func() { g.statements(depth-1, 4) }, Void)

@@ -21,6 +21,8 @@ type block struct {
 	variables []ir.Reg
 
 	otherwise *branch // nil unless the block is the first part of an if
+	condition ir.Cond // of an if
+	fork      ir.Fork
 }
 
 // An edge is a path to the end of a block.
@@ -126,7 +128,7 @@ func (c *compiler) openIf(in *instruction) {
 	c.spend(len(c.call.locals))
 	b.otherwise = &branch{c.NewLabel(), slices.Clone(c.call.locals), slices.Clone(c.stack[b.height:])}
 	c.payFuel()
-	c.JumpIf(condition.Not(), b.otherwise.label)
+	b.condition, b.fork = condition, c.Fork(condition.Not(), b.otherwise.label)
 }
 
 func (c *compiler) startElse() {
@@ -163,12 +165,50 @@ func (c *compiler) close() {
 	c.blocks = c.blocks[:len(c.blocks)-1]
 }
 
-// join merges the paths to the end of b. A value that differs between them gets a variable, which each path assigns.
+// join continues with the paths to the end of b.
 func (c *compiler) join(b *block) {
 	c.payFuel()
 	if !c.isDead {
 		c.addEdge(b)
 	}
+	merged := c.flatten(b)
+	if merged == nil {
+		merged = c.merge(b)
+	}
+	locals := len(c.call.locals)
+	c.call.locals, c.stack = merged[:locals], append(c.stack[:b.height], merged[locals:]...)
+	c.isDead = false
+}
+
+// flatten returns the values after an if whose branches are so short that selecting is faster than jumping, or nil.
+func (c *compiler) flatten(b *block) []ir.Reg {
+	const maxSelections = 3
+	if b.condition.Test == ir.Always || len(b.edges) != 2 || c.isDead {
+		return nil
+	}
+	merged, second := slices.Clone(b.edges[0].values), b.edges[1].values
+	differences := 0
+	for i := range merged {
+		if merged[i] != second[i] {
+			differences++
+		}
+	}
+	if differences > maxSelections {
+		return nil
+	}
+	fuel, ok := c.Flatten(b.fork, c.fuel)
+	if !ok {
+		return nil
+	}
+	for i := range merged {
+		merged[i] = c.Choose(b.condition, merged[i], second[i])
+	}
+	c.Emit(ir.Instr{Op: ir.Add, Dst: c.fuel, A: c.fuel, B: c.Choose(b.condition, fuel[0], fuel[1])})
+	return merged
+}
+
+// merge returns the values after a block. One that differs between the paths gets a variable, which each path assigns.
+func (c *compiler) merge(b *block) []ir.Reg {
 	c.Place(b.label)
 	merged := slices.Clone(b.edges[0].values)
 	for i, first := range merged {
@@ -182,9 +222,7 @@ func (c *compiler) join(b *block) {
 		c.assignments += len(b.edges)
 		c.spend(0)
 	}
-	locals := len(c.call.locals)
-	c.call.locals, c.stack = merged[:locals], append(c.stack[:b.height], merged[locals:]...)
-	c.isDead = false
+	return merged
 }
 
 func (c *compiler) addEdge(b *block) {
