@@ -21,8 +21,10 @@ type block struct {
 	variables []ir.Reg
 
 	otherwise *branch // nil unless the block is the first part of an if
-	condition ir.Cond // of an if
-	fork      ir.Fork
+
+	isShort     bool // see isShortIf; only such a block has the following fields
+	condition   ir.Cond
+	firstValues []ir.Reg
 }
 
 // An edge is a path to the end of a block.
@@ -50,7 +52,7 @@ func (c *compiler) compileControl(pc int) {
 	case opLoop:
 		c.openLoop(pc)
 	case opIf:
-		c.openIf(in)
+		c.openIf(pc)
 	case opElse:
 		c.startElse()
 		c.innermost().next = in.next
@@ -122,24 +124,33 @@ func (c *compiler) peek(types []ir.Type) []ir.Reg {
 	return values
 }
 
-func (c *compiler) openIf(in *instruction) {
-	condition := c.NonZero(c.pop(ir.I32))
-	b := c.open(in)
+func (c *compiler) openIf(pc int) {
+	code, condition := c.call.body.code[pc:], c.NonZero(c.pop(ir.I32))
+	b := c.open(&code[0])
 	c.spend(len(c.call.locals))
 	b.otherwise = &branch{c.NewLabel(), slices.Clone(c.call.locals), slices.Clone(c.stack[b.height:])}
+	if isShortIf(code) {
+		b.isShort, b.condition = true, condition
+		return
+	}
 	c.payFuel()
-	b.condition, b.fork = condition, c.Fork(condition.Not(), b.otherwise.label)
+	c.JumpIf(condition.Not(), b.otherwise.label)
 }
 
 func (c *compiler) startElse() {
 	b := c.innermost()
-	if !c.isDead {
+	switch {
+	case b.isShort:
+		c.endFirstBranch(b)
+	case c.isDead:
+		c.unpaid = 0
+	default:
 		c.checkHeight(b)
 		c.branchIf(ir.Cond{}, 0)
 	}
 	c.Place(b.otherwise.label)
 	c.call.locals, c.stack = b.otherwise.locals, append(c.stack[:b.height], b.otherwise.params...)
-	c.isDead, c.unpaid, b.otherwise = false, 0, nil
+	c.isDead, b.otherwise = false, nil
 }
 
 func (c *compiler) checkHeight(b *block) {
@@ -157,58 +168,23 @@ func (c *compiler) close() {
 	if !c.isDead {
 		c.checkHeight(b)
 	}
-	if b.isLoop {
+	switch {
+	case b.isLoop:
 		c.Emit(ir.Instr{Op: ir.EndLoop})
-	} else if len(b.edges) > 0 {
+	case b.isShort:
+		c.selectBranch(b)
+	case len(b.edges) > 0:
 		c.join(b)
 	}
 	c.blocks = c.blocks[:len(c.blocks)-1]
 }
 
-// join continues with the paths to the end of b.
+// join merges the paths to the end of b. A value that differs between them gets a variable, which each path assigns.
 func (c *compiler) join(b *block) {
 	c.payFuel()
 	if !c.isDead {
 		c.addEdge(b)
 	}
-	merged := c.flatten(b)
-	if merged == nil {
-		merged = c.merge(b)
-	}
-	locals := len(c.call.locals)
-	c.call.locals, c.stack = merged[:locals], append(c.stack[:b.height], merged[locals:]...)
-	c.isDead = false
-}
-
-// flatten returns the values after an if whose branches are so short that selecting is faster than jumping, or nil.
-func (c *compiler) flatten(b *block) []ir.Reg {
-	const maxSelections = 3
-	if b.condition.Test == ir.Always || len(b.edges) != 2 || c.isDead {
-		return nil
-	}
-	merged, second := slices.Clone(b.edges[0].values), b.edges[1].values
-	differences := 0
-	for i := range merged {
-		if merged[i] != second[i] {
-			differences++
-		}
-	}
-	if differences > maxSelections {
-		return nil
-	}
-	fuel, ok := c.Flatten(b.fork, c.fuel)
-	if !ok {
-		return nil
-	}
-	for i := range merged {
-		merged[i] = c.Choose(b.condition, merged[i], second[i])
-	}
-	c.Emit(ir.Instr{Op: ir.Add, Dst: c.fuel, A: c.fuel, B: c.Choose(b.condition, fuel[0], fuel[1])})
-	return merged
-}
-
-// merge returns the values after a block. One that differs between the paths gets a variable, which each path assigns.
-func (c *compiler) merge(b *block) []ir.Reg {
 	c.Place(b.label)
 	merged := slices.Clone(b.edges[0].values)
 	for i, first := range merged {
@@ -222,14 +198,23 @@ func (c *compiler) merge(b *block) []ir.Reg {
 		c.assignments += len(b.edges)
 		c.spend(0)
 	}
-	return merged
+	c.continueWith(b, merged)
 }
 
-func (c *compiler) addEdge(b *block) {
-	values := slices.Concat(c.call.locals, c.peek(b.signature.results))
-	c.spend(len(values))
-	b.edges = append(b.edges, edge{c.Reserve(), values})
+// valuesAtEnd returns the values of the locals, and then those that b would have as its results if it ended now.
+func (c *compiler) valuesAtEnd(b *block) []ir.Reg {
+	c.spend(len(c.call.locals))
+	return slices.Concat(c.call.locals, c.peek(b.signature.results))
 }
+
+// continueWith sets the state after b from values like those of valuesAtEnd.
+func (c *compiler) continueWith(b *block, values []ir.Reg) {
+	locals := len(c.call.locals)
+	c.call.locals, c.stack = values[:locals], append(c.stack[:b.height], values[locals:]...)
+	c.isDead = false
+}
+
+func (c *compiler) addEdge(b *block) { b.edges = append(b.edges, edge{c.Reserve(), c.valuesAtEnd(b)}) }
 
 // branchIf goes to the label at a depth if a condition holds.
 func (c *compiler) branchIf(condition ir.Cond, depth uint32) {
