@@ -28,7 +28,7 @@ const (
 var (
 	width   = flag.Int("width", 640, "pixels in a row")
 	height  = flag.Int("height", 240, "rows")
-	samples = flag.Int("samples", 48, "paths for each pixel")
+	samples = flag.Int("samples", 128, "paths for each pixel")
 	light   *array.Array // the sum of the samples so far, with the shape [height, width, 3]
 	done    int
 )

@@ -82,7 +82,7 @@ func Report() string {
 	show(array.Map(digits, array.Iota(2, 1), array.Iota(3), 0.5))
 	show(array.Map(digits, array.Iota(2, 1, 2), array.Arange(2).Neg().Reshape(2, 1), array.Ones(2, 1, 2)))
 	show(array.Map(digits, []int{1, 2}, array.Full(true), array.Arange(4).Reshape(2, 2).T()))
-	show(array.Map(digits, 1, -2, 3), array.Map(digits, array.Iota(0, 3), 1, 1).Shape())
+	show(array.Map(digits, 1, -2, 3), array.Map(escape, array.Zeros(0, 3), 1).Shape())
 
 	showAll(array.MapAll(narrow, array.FromSlice([]bool{true, false, true}), array.FromSlice([]int{-128, 0, 127}),
 		array.FromSlice([]int{0, 128, 255}), array.FromSlice([]int{-32768, 256, 32767}),
