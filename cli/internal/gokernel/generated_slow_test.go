@@ -162,6 +162,9 @@ func (g *generator) simple() {
 			g.line("a, c = %s(%s, %s)", g.helper, g.number("uint64", 1), g.number("uint64", 1))
 			g.helper = ""
 		}
+	case 6:
+		g.line("if %s { a %s= %s } %s", g.condition(0), g.pick("", "+"), g.number("uint64", 1),
+			g.pick("", "else { a = b }", "else { c = a }", "else if b > c { a ^= c }", "else {}"))
 	case 5:
 		if g.loops > 0 {
 			g.line("if %s { %s }", g.condition(1), g.pick("break", "continue", "break", "continue", "return RESULTS"))

@@ -126,7 +126,7 @@ func (t *translator) sequenceOf(s *ast.RangeStmt) sequence {
 		clear(t.frame.hoisted) // Go needs nothing but the calls of an array whose elements are unused.
 	case is[*types.Slice](typ):
 		elements := t.spanOf(t.snapshot(t.evaluate(s.X), fixed))
-		q.length = elements.length
+		q.length = wrap(t.read(lengthAsInt(elements.length))[0]) // This gives it its limit.
 		if usesElements {
 			q.element = elements.at
 		}

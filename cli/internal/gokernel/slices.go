@@ -4,6 +4,7 @@ import (
 	"go/ast"
 	"go/types"
 	"math"
+	"slices"
 )
 
 // A span is the elements of a slice, a string or an array in memory.
@@ -59,9 +60,26 @@ func (t *translator) checkIndex(index operand, exceeds operation, length term, r
 	if isConstant && i.isBelow(n) || i.below != 0 && i.below == length.local() {
 		return wrap(i)
 	}
+	if i.isBelow(math.MaxInt32) {
+		i = wrap(i)
+	}
 	i = t.atom(i)
-	t.faultIf(apply(exceeds, i, resize(length, i.kind)), reason)
+	isRepeatable := i.volatility == fixed && length.volatility == fixed && len(length.code) == 1
+	this := check{i.code[0], length.code[0], exceeds}
+	isThis := func(passed []check) bool { return slices.Contains(passed, this) }
+	if !isRepeatable || !slices.ContainsFunc(t.passed, isThis) {
+		t.faultIf(apply(exceeds, i, resize(length, i.kind)), reason)
+	}
+	if isRepeatable {
+		t.passed[len(t.passed)-1] = append(t.passed[len(t.passed)-1], this)
+	}
 	return wrap(i)
+}
+
+// A check compares an index with a length, neither of which changes.
+type check struct {
+	index, length instruction
+	exceeds       operation
 }
 
 func (t *translator) slice(e *ast.SliceExpr) operand {

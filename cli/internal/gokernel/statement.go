@@ -199,7 +199,10 @@ func (t *translator) ifStatement(s *ast.IfStmt) {
 		if s.Else != nil {
 			otherwise = func() { t.statement(s.Else) }
 		}
-		t.ifElse(t.condition(s.Cond), func() { t.statement(s.Body) }, otherwise)
+		condition := t.condition(s.Cond)
+		start := len(t.code)
+		t.ifElse(condition, func() { t.statement(s.Body) }, otherwise)
+		t.convertIf(start, condition)
 		return
 	}
 	done := t.open(opBlock)

@@ -54,7 +54,8 @@ type translator struct {
 	locals     []valueType // Local 0 is the item's number, which no term reads directly.
 	parameters int
 	labels     uint64
-	loops      int // that are open
+	loops      int       // that are open
+	passed     [][]check // on the way to the current instruction, for the function and each open block
 
 	scope
 	stackSize uint32
@@ -87,7 +88,7 @@ type frame struct {
 type failure struct{ err error }
 
 func newTranslator(p *program, h *hints) *translator {
-	return &translator{program: p, hints: h, globals: map[globalName]operand{}}
+	return &translator{program: p, hints: h, passed: [][]check{nil}, globals: map[globalName]operand{}}
 }
 
 func (t *translator) run(pkg *source, decl *ast.FuncDecl) (err error) {
@@ -179,10 +180,14 @@ type label uint64
 func (t *translator) open(op opcode, operands ...term) label {
 	t.labels++
 	t.emit(instruction{op: op, immediate: t.labels}, operands...)
+	t.passed = append(t.passed, nil)
 	return label(t.labels)
 }
 
-func (t *translator) end() { t.emit(instruction{op: opEnd}) }
+func (t *translator) end() {
+	t.emit(instruction{op: opEnd})
+	t.passed = t.passed[:len(t.passed)-1]
+}
 
 func (t *translator) jump(to label) { t.emit(instruction{op: opBr, immediate: uint64(to)}) }
 
@@ -196,6 +201,7 @@ func (t *translator) ifElse(condition term, yes, no func()) {
 	yes()
 	if no != nil {
 		t.emit(instruction{op: opElse})
+		t.passed[len(t.passed)-1] = nil
 		no()
 	}
 	t.end()
