@@ -36,6 +36,8 @@ func Ignored(module string, r *client.Request) (warnings []string, known bool) {
 		return append(unusedArguments(set.Args(), 0), unusedInputs(r)...), true
 	case "arrays":
 		return unusedInputs(r, "x"), true
+	case "render":
+		return unusedInputs(r), true
 	case "search":
 		return append(ignoredBySearch(r.Args), unusedInputs(r, "corpus")...), true
 	case "digits":
