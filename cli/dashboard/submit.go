@@ -133,6 +133,7 @@ func formModules() map[string]string {
 		"generate": "generate text with /in/model",
 		"hello":    "print a greeting",
 		"primes":   "count primes",
+		"render":   "draw a picture with a path tracer",
 		"sweep":    "a parameter sweep over several tasks",
 		"train":    "train a small language model on /in/text",
 	}
