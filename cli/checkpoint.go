@@ -66,7 +66,7 @@ func (t commands) exportCheckpoints(
 	}
 	cache, release := dryRunCache(c)
 	defer release()
-	return discard, withPool(ctx, false, cache, func(ctx context.Context, pool *sandbox.Pool) error {
+	return discard, withPool(ctx, true, cache, func(ctx context.Context, pool *sandbox.Pool) error {
 		for i := range o.tasks {
 			x := &o.tasks[i]
 			s, ok := all[x.Shard]
@@ -79,7 +79,8 @@ func (t commands) exportCheckpoints(
 			})
 			scr.Close()
 			switch {
-			case err == nil:
+			case err == nil, errors.Is(err, checkpoint.ErrIncomplete):
+				x.exportFailure = err
 				m.Error = x.manifest.Error
 				x.manifest, x.exported = m, true
 			case !errors.Is(err, checkpoint.ErrOpaque):
@@ -88,6 +89,17 @@ func (t commands) exportCheckpoints(
 		}
 		return nil
 	})
+}
+
+// exportFailure returns an error if a module has failed while it wrote the outputs of a checkpoint.
+func (o outcome) exportFailure() error {
+	for _, x := range o.tasks {
+		if x.exportFailure != nil {
+			return fmt.Errorf("%s: task %d: %w; the files that it wrote before that are kept, and the last may be incomplete",
+				o.info.Job.JobID(), x.Shard, x.exportFailure)
+		}
+	}
+	return nil
 }
 
 // checkLatest returns an error if no task has outputs, and warns of those that the job's --verify does not cover.

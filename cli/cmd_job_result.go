@@ -66,7 +66,9 @@ func (t commands) jobResult(ctx context.Context, c *cli.Context, cl *client.Clie
 	if err != nil {
 		return err
 	}
-	if dir != "" && o.info.Ended != 0 && !c.IsSet("max-size") && !c.IsSet("include") {
+	if failure := o.exportFailure(); failure != nil { // The job's data stays, so that the export can be tried again.
+		defer func() { err = errors.Join(err, failure) }()
+	} else if dir != "" && o.info.Ended != 0 && !c.IsSet("max-size") && !c.IsSet("include") {
 		defer func() { err = errors.Join(err, t.eraseDelivered(ctx, c, cl, o, dir)) }()
 	}
 	if done, err := t.Encode(c, v); done {

@@ -42,6 +42,8 @@ type taskOutcome struct {
 	renamed  map[string]string // local file name of each output that was saved under a different name, by original name
 	stopped  bool              // `job stop` ended the task, which is not a failure
 	exported bool              // the manifest is that of the task's checkpoint
+
+	exportFailure error // why the module has not written all outputs of that checkpoint
 }
 
 // gather collects a job's results and verifies that the ledger includes each receipt. Receipt signatures are verified
@@ -234,8 +236,8 @@ func (t commands) conclude(ctx context.Context, c *cli.Context, cl *client.Clien
 	t.printBill(cl.Mesh().Value, o, billOptions{
 		exchange: exchangeTerms(ctx, cl), dir: dir, hasJobFile: w.settings != nil, wide: c.String("output") == "wide",
 	})
-	if unsaved != nil {
-		return unsaved
+	if err := cmp.Or(unsaved, o.exportFailure()); err != nil {
+		return err
 	}
 	failure := term.WithCode(o.failure(), failureCode(ctx, cl, o))
 	return errors.Join(failure, t.eraseDelivered(ctx, c, cl, o, dir))

@@ -71,7 +71,7 @@ module names that start with ` + "`idlemesh_`" + ` are reserved. A module must e
   ` + "`next_request`" + ` returns -1.
 
 A module with steps may also export ` + "`write_outputs`" + `, which takes nothing. The tenant's machine calls it on a
-snapshot, to write the outputs of an unfinished task. It can read device buffers, but cannot change them or run kernels.
+snapshot, to write the outputs of an unfinished task. Its kernels run on that machine's CPU.
 
 Pointers and lengths are i32 and count bytes of the module's memory. Sizes and offsets in device memory are i64 and
 also count bytes. A call with an out-of-bounds pointer fails, or does nothing if it has no result. Text is UTF-8

@@ -31,10 +31,12 @@ func (h *stoppingHost) Event(e sandbox.Event) {
 	}
 }
 
-// export turns a snapshot of the steps guest into outputs, on a node that has neither a device nor the inputs.
-func export(t *testing.T, p *sandbox.Pool, snapshot []byte) (*savingHost, sandbox.Result, error) {
+// export turns a snapshot of the steps guest into outputs, on a node that lacks the named inputs.
+func export(t *testing.T, p *sandbox.Pool, snapshot []byte, lacking ...string) (*savingHost, sandbox.Result, error) {
 	h, s := stepping(t)
-	delete(h.blobs, "lines")
+	for _, name := range lacking {
+		delete(h.blobs, name)
+	}
 	h.blobs["shot"] = snapshot
 	s.Record, s.Export, s.Resume = false, true, sandbox.Input{Blob: "shot", Size: int64(len(snapshot))}
 	res, err := p.Execute(t.Context(), "alice", s, h)
@@ -55,7 +57,7 @@ func TestStoppedRunIsExportedAsOfItsLastStep(t *testing.T) {
 		t.Errorf("the snapshot has the usage %+v, and the result %+v", last.used, res.Usage)
 	}
 
-	exported, res, err := export(t, tenant, last.bytes)
+	exported, res, err := export(t, tenant, last.bytes, "lines")
 	if err != nil || res.End != sandbox.Exited || exported.out("stdout") != h.out("stdout") {
 		t.Fatalf("%+v, %v, printed %q, want %q", res, err, exported.out("stdout"), h.out("stdout"))
 	}
@@ -69,6 +71,15 @@ func TestStoppedRunIsExportedAsOfItsLastStep(t *testing.T) {
 		exported.out("out/deep/er/text") != whole.out("out/deep/er/text") {
 		t.Errorf("the export has the sum %s and ran a kernel: %s; %d steps print:\n%s",
 			sum, ranKernel, h.lines, whole.out("stdout"))
+	}
+
+	computed, res, err := export(t, openPool(t, sandbox.Config{}), last.bytes)
+	further, s := stepping(t)
+	s.Args = []string{fmt.Sprint(h.lines + 1)}
+	execute(t, provider, s, further)
+	if next := computed.out("out/next"); err != nil || res.Exit == 0 && res.End == sandbox.Exited || len(next) != 128 ||
+		!strings.Contains(further.out("stdout"), "\n"+next+" ") {
+		t.Errorf("with a CPU, the export has computed %q: %+v, %v", next, res, err)
 	}
 
 	for _, cut := range []int{10, len(last.bytes) / 2, len(last.bytes) - 1} {

@@ -10,7 +10,7 @@ import (
 // Eval submits the work that the arrays still need, and returns their first error. It does not wait for the device.
 //
 // Reading an array does that too. Call Eval at the end of a module's step, so that the step's snapshot holds its
-// results, and write_outputs can save them.
+// results, and write_outputs need not compute them.
 func Eval(arrays ...*Array) error {
 	return catch(func() {
 		for _, a := range arrays {
@@ -71,7 +71,8 @@ func readAll[T number](a *Array) (elements []T, err error) {
 	return elements, err
 }
 
-// The following methods read n elements from start on. After Eval they run no kernel, as write_outputs requires.
+// The following methods read n elements from start on. After Eval they run no kernel, so write_outputs needs
+// no memory for the array.
 
 func (a *Array) readPart(part, start, n int) []float32 {
 	abort.On(a.Err())

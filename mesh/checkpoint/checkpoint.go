@@ -24,8 +24,12 @@ import (
 // ErrOpaque is returned by Export for the checkpoint that a module without a step function wrote itself.
 var ErrOpaque = errors.New("only its module can read a checkpoint from guest.Checkpoint")
 
+// ErrIncomplete is wrapped by the error of Export if the module has failed. The manifest then has what it has written.
+var ErrIncomplete = errors.New("the module could not write its outputs")
+
 // Export returns the outputs of a task as of a snapshot from Client.Checkpoints: its streams, its files under /out, and
-// what the module's write_outputs function adds to them. That function runs in the given pool, which needs no device.
+// what the module's write_outputs function adds to them. That function runs in the given pool, which needs a
+// device only if the function runs kernels.
 //
 // Export downloads the snapshot and the module, but only the inputs that the function reads. The outputs exist only in
 // the client's cache, where Client.Read finds them until Discard is called.
@@ -40,10 +44,6 @@ func Export(
 		return record.Manifest{}, err
 	}
 	res, err := pool.Execute(ctx, "export", spec, h)
-	if err == nil && (res.End != sandbox.Exited || res.Exit != 0) {
-		why := cmp.Or(res.Error, strings.TrimSpace(h.lastWords), fmt.Sprint("exit code ", res.Exit))
-		err = fmt.Errorf("the module could not write its outputs: %s", why)
-	}
 	if err = cmp.Or(ctx.Err(), err); err != nil {
 		return record.Manifest{}, errors.Join(err, Discard(c, h.manifest))
 	}
@@ -51,7 +51,11 @@ func Export(
 		h.manifest.Metrics = append(h.manifest.Metrics, record.Metric(m))
 	}
 	h.manifest.Snapshots = []record.Snapshot{s}
-	return h.manifest, nil
+	if res.End != sandbox.Exited || res.Exit != 0 {
+		why := cmp.Or(res.Error, strings.TrimSpace(h.lastWords), fmt.Sprint("exit code ", res.Exit))
+		err = fmt.Errorf("%w: %s", ErrIncomplete, why)
+	}
+	return h.manifest, err
 }
 
 // Discard removes the outputs of Export, and the snapshot that they came from, from the client's cache.

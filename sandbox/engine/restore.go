@@ -197,15 +197,7 @@ func (r *run) restoreOutputs(in *snapshot.Reader, s snapshot.State) error {
 func (r *run) restoreDevice(in *snapshot.Reader, h kernel.Held) error {
 	r.openDevice()
 	err := r.gpu.device.Restore(h, func(name string, off uint64, p []byte) error {
-		var x sandbox.Input
-		if _, err := fmt.Sscanf(name, loadedNameFormat, &x.Blob, &x.Offset, &x.Size); err != nil {
-			return fmt.Errorf("%w: a buffer %.60q: %w", snapshot.ErrFormat, name, err)
-		}
-		from, err := r.rawHost.Open(x.Blob)
-		if err == nil {
-			err = readFull(from, p, x.Offset+int64(off))
-		}
-		return err
+		return readLoaded(r.rawHost, name, off, p)
 	})
 	if err != nil {
 		return err
@@ -218,4 +210,17 @@ func (r *run) restoreDevice(in *snapshot.Reader, h kernel.Held) error {
 		}
 		return err
 	})
+}
+
+// readLoaded reads from the range of an input that a read-only buffer is named after.
+func readLoaded(h sandbox.Host, name string, off uint64, p []byte) error {
+	var x sandbox.Input
+	if _, err := fmt.Sscanf(name, loadedNameFormat, &x.Blob, &x.Offset, &x.Size); err != nil {
+		return fmt.Errorf("%w: a buffer %.60q: %w", snapshot.ErrFormat, name, err)
+	}
+	from, err := h.Open(x.Blob)
+	if err != nil {
+		return err
+	}
+	return readFull(from, p, x.Offset+int64(off))
 }

@@ -125,14 +125,27 @@ func step() bool {
 	return false
 }
 
-// writeOutputs saves buffer a, and whether the device took a kernel.
+// writeOutputs saves buffer a, and whether the device took a kernel. If it did, the function also saves what the
+// next step would make of a, and then fails.
 //
 //go:wasmexport write_outputs
 func writeOutputs() {
 	sum := make([]byte, 64)
 	ok(dev.Read(a, 0, sum))
-	_, err := dev.Submit([]kernel.Command{{Op: kernel.Fill, Dst: kernel.Operand{Buffer: a}, M: 1, N: 16}})
+	of := func(b kernel.Buffer) kernel.Operand { return kernel.Operand{Buffer: b} }
+	_, err := dev.Submit([]kernel.Command{{Op: kernel.Fill, Dst: of(b), M: 1, N: 16}})
 	ok(os.WriteFile("/out/sum", fmt.Appendf(nil, "%x %v", sum, err == nil), 0o600))
+	if err != nil {
+		return
+	}
+	next := must(dev.Alloc(64))
+	ok(dev.Wait(must(dev.Submit([]kernel.Command{
+		{Op: kernel.Add, Dst: of(next), A: of(a), B: of(fixed), M: 1, N: 16},
+		{Op: kernel.Add, Dst: of(a), A: of(a), B: of(next), M: 1, N: 16},
+	}))))
+	ok(dev.Read(a, 0, sum))
+	ok(os.WriteFile("/out/next", fmt.Appendf(nil, "%x", sum), 0o600))
+	panic("the files so far must be kept")
 }
 
 func main() {}

@@ -9,13 +9,10 @@ import (
 
 // explain adds the next step to a failure. The host reports only texts, which are part of the guest ABI.
 func (g *Graph) explain(err error) error {
-	switch text := err.Error(); {
-	case strings.Contains(text, "device memory"):
+	if strings.Contains(err.Error(), "device memory") {
 		mebibytes := 4 * float64(array.Count(g.current)) / (1 << 20)
 		return fmt.Errorf("no memory is left to compute an array of shape %v (%.0f MiB); raise submit's --min-vram, have "+
 			"the provider of a CPU raise --cpu-memory, or work on slices: %w", g.current, mebibytes, err)
-	case strings.Contains(text, "write_outputs"):
-		return fmt.Errorf("write_outputs cannot compute; do that in step, and pass the result to Eval: %w", err)
 	}
 	return fmt.Errorf("this or an earlier operation has failed: %w", err)
 }
