@@ -28,7 +28,17 @@ func Map(name string, call *kernel.Map) error {
 		Arguments: address(unsafe.Pointer(unsafe.SliceData(call.Arguments))), ArgumentCount: uint32(len(call.Arguments)),
 		Fuel: call.Fuel, Estimate: call.Estimate,
 	}
-	err := check(mapItems(unsafe.Pointer(&request)))
+	status := mapItems(unsafe.Pointer(&request))
 	call.Estimate = request.Estimate
-	return err
+	if status != 0 {
+		return kernelError(lastErrorText())
+	}
+	return nil
 }
+
+// A kernelError is an ErrDevice without that prefix, because its cause is usually in the kernel.
+type kernelError string
+
+func (e kernelError) Error() string { return string(e) }
+
+func (kernelError) Unwrap() error { return ErrDevice }
