@@ -43,6 +43,9 @@ func (o *call) custom() {
 	items, rowSize := uint64(c.M), uniforms[ir.RowSize]
 	size := batchFuel / kernel.ItemFLOP(c.Params[kernel.CustomFuel], c.N)
 	size = max(1, min(size, items/uint64(batchesPerThread*o.threads)))
+	if items >= native.Lanes*uint64(o.threads) {
+		size = (size + native.Lanes - 1) / native.Lanes * native.Lanes
+	}
 	var next atomic.Uint64
 	var merging sync.Mutex
 	o.forBlocks(int(min(uint64(o.threads), items)), func(o *call, _ int) {

@@ -100,7 +100,7 @@ func (o occupancy) claim(v *interval) bool {
 }
 
 // allocate gives variables a register for their whole interval, in the order of their priority. The others are spilled.
-func allocate(p *ir.Program, general, vector []register) map[ir.Reg]register {
+func allocate(p *ir.Program, general, vector []register, isVector []bool) map[ir.Reg]register {
 	var taken [2][32]occupancy
 	for i := range 2 * 32 {
 		taken[i/32][i%32] = make(occupancy, 2*len(p.Code)/64+1)
@@ -117,20 +117,20 @@ func allocate(p *ir.Program, general, vector []register) map[ir.Reg]register {
 	})
 	assigned := map[ir.Reg]register{}
 	for _, r := range order {
-		v, isFloat := &intervals[r], p.TypeOf(r).IsFloat()
+		v := &intervals[r]
 		var choices []register
 		for _, partner := range v.partners {
-			if choice, ok := assigned[partner]; ok && !slices.Contains(choices, choice) {
+			if choice, ok := assigned[partner]; ok && isVector[partner] == isVector[r] && !slices.Contains(choices, choice) {
 				choices = append(choices, choice)
 			}
 		}
-		if isFloat {
+		if isVector[r] {
 			choices = append(choices, vector...)
 		} else {
 			choices = append(choices, general...)
 		}
 		for _, choice := range choices {
-			if taken[bit(isFloat)][choice].claim(v) {
+			if taken[bit(isVector[r])][choice].claim(v) {
 				assigned[r] = choice
 				break
 			}

@@ -10,6 +10,14 @@ const (
 	isUnordered = 3
 )
 
+func predicateOf(test ir.Test) byte {
+	return [...]byte{ir.Equal: isEqual, ir.Less: isLess, ir.AtMost: isAtMost}[test]
+}
+
+func roundingMode(op ir.Op) byte {
+	return [...]byte{ir.Nearest: 0, ir.Floor: 1, ir.Ceil: 2, ir.Trunc: 3}[op]
+}
+
 // scalar returns the prefix of the instructions for one float of type t.
 func scalar(t ir.Type) vexOp {
 	if t == ir.F32 {
@@ -44,7 +52,7 @@ func (g *generator) float(in *ir.Instr, dst register) {
 			round = vexRoundDouble
 		}
 		g.vex(round, false, dst, x, inRegister(x))
-		g.bytes([...]byte{ir.Nearest: 0, ir.Floor: 1, ir.Ceil: 2, ir.Trunc: 3}[in.Op])
+		g.bytes(roundingMode(in.Op))
 	}
 }
 
@@ -75,7 +83,7 @@ func (g *generator) blend(in *ir.Instr, dst register) {
 		chosen, otherwise = otherwise, chosen
 	}
 	g.vex(scalar(t)+vexPredicate, false, xmmB, g.read(in.Cond.X, xmmB), g.locate(in.Cond.Y))
-	g.bytes([...]byte{ir.Equal: isEqual, ir.Less: isLess, ir.AtMost: isAtMost}[in.Cond.Test])
+	g.bytes(predicateOf(in.Cond.Test))
 	op := vexBlendSingle
 	if t == ir.F64 {
 		op = vexBlendDouble

@@ -10,25 +10,41 @@ import (
 type generator struct {
 	assembler
 	layout
+	row int // the offset in the frame of the row's address
 }
 
 func frameWord(index int) operand { return inFrame(8 * index) }
 
 // generate returns a function that runs items until none is left or one faults, and the initial contents of its frame.
 func generate(p *ir.Program) (code, frame []byte) {
-	general := []register{3, 6, 8, 9, 10, 11, 12, 13, 14, 15}
-	vector := []register{0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13}
-	g := &generator{layout: newLayout(p, general, vector)}
+	g := &generator{layout: newLayout(p, generalRegisters(), vectorRegistersBelow(xmmA), floatsOf(p)), row: 8 * rowWord}
 	g.labels = make([]int, p.Labels)
+	return g.loop(1, func() {
+		for i := range p.Code {
+			g.instruction(i)
+		}
+	})
+}
+
+func generalRegisters() []register { return []register{3, 6, 8, 9, 10, 11, 12, 13, 14, 15} }
+
+func vectorRegistersBelow(firstSpare register) (all []register) {
+	for r := range firstSpare {
+		all = append(all, r)
+	}
+	return all
+}
+
+// loop returns the whole function, and its frame, around a body that runs a number of items.
+func (g *generator) loop(items int32, body func()) (code, frame []byte) {
 	nextItem := g.newLabel()
 	g.place(nextItem)
-	for i := range p.Code {
-		g.instruction(i)
-	}
-	g.opImm(opAdd, true, frameWord(itemWord), 1)
-	g.op(opLoad, true, rax, frameWord(firstUniformWord+ir.RowSize))
+	body()
+	g.opImm(opAdd, true, frameWord(itemWord), items)
+	g.op(opMultiplyBy, true, rax, frameWord(firstUniformWord+ir.RowSize))
+	g.imm32(items)
 	g.op(opAddTo, true, rax, frameWord(rowWord))
-	g.opImm(opSub, true, frameWord(itemsLeftWord), 1)
+	g.opImm(opSub, true, frameWord(itemsLeftWord), items)
 	g.jump(notEqual, nextItem)
 	g.bytes(opReturn)
 	for _, s := range g.stops {
@@ -220,7 +236,11 @@ func (g *generator) address(in *ir.Instr) operand {
 		at.base, at.displacement = frameReg, int32(in.Imm)+int32(g.stack)
 		return at
 	}
-	g.op(opLoad, true, rax, frameWord(wordOf(in.Window)))
+	if in.Window == ir.Row {
+		g.op(opLoad, true, rax, inFrame(g.row))
+	} else {
+		g.op(opLoad, true, rax, frameWord(wordOf(in.Window)))
+	}
 	if in.Imm > math.MaxInt32 {
 		g.op(opAdd, true, rax, g.constant(uint64(in.Imm)))
 		at.displacement = 0

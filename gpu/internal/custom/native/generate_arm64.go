@@ -30,7 +30,7 @@ func generateWith(p *ir.Program, isLarge bool) (code, frame []byte) {
 			general = append(general, r)
 		}
 	}
-	g := &generator{layout: newLayout(p, general, vector)}
+	g := &generator{layout: newLayout(p, general, vector, floatsOf(p))}
 	g.isLarge, g.labels = isLarge, make([]int, p.Labels)
 	nextItem := g.newLabel()
 	g.place(nextItem)

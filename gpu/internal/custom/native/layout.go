@@ -13,6 +13,7 @@ type register uint8
 type layout struct {
 	program   *ir.Program
 	registers map[ir.Reg]register
+	isVector  []bool // whether each variable belongs in a vector register
 
 	frame     []byte         // its initial contents
 	stack     int            // the offset of that window in the frame
@@ -20,8 +21,17 @@ type layout struct {
 	constants map[uint64]int // offsets in the frame, by the constants' bits
 }
 
-func newLayout(p *ir.Program, general, vector []register) layout {
-	l := layout{program: p, registers: allocate(p, general, vector), spills: map[ir.Reg]int{}, constants: map[uint64]int{}}
+// floatsOf reports for each register whether it is a float.
+func floatsOf(p *ir.Program) (isFloat []bool) {
+	for _, r := range p.Registers {
+		isFloat = append(isFloat, r.Type.IsFloat())
+	}
+	return isFloat
+}
+
+func newLayout(p *ir.Program, general, vector []register, isVector []bool) layout {
+	l := layout{program: p, isVector: isVector, spills: map[ir.Reg]int{}, constants: map[uint64]int{}}
+	l.registers = allocate(p, general, vector, isVector)
 	l.stack = 8 * (firstUniformWord + ir.FirstArgument + len(p.Arguments))
 	l.frame = make([]byte, l.stack+int(p.StackSize))
 	return l
@@ -57,7 +67,7 @@ func (l *layout) isFloat(r ir.Reg) bool { return l.program.TypeOf(r).IsFloat() }
 func (l *layout) sharesRegister(a, b ir.Reg) bool {
 	first, hasFirst := l.registers[a]
 	second, hasSecond := l.registers[b]
-	return hasFirst && hasSecond && first == second
+	return hasFirst && hasSecond && first == second && l.isVector[a] == l.isVector[b]
 }
 
 // fallsThrough reports whether no machine code lies between instruction i and a label.

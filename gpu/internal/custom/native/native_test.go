@@ -14,8 +14,8 @@ func TestKernelIsCompiledWhereThatIsPossible(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got := Compile(p).IsCompiled(); got != canExecute() {
-		t.Errorf("IsCompiled = %v", got)
+	if got := Compile(p).single.code != nil; got != canExecute() {
+		t.Errorf("the kernel has machine code: %v", got)
 	}
 }
 

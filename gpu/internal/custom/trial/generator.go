@@ -35,6 +35,9 @@ type generator struct {
 	numerics []numeric
 	// A wild kernel does not keep its addresses and its cells in range, and its loops may be endless.
 	isWild bool
+	// In a regular kernel, all items mostly take the same jumps and use the same words of the stack, and none accumulates.
+	// A CPU can then run them in lockstep.
+	isRegular bool
 
 	index     int    // of the current function
 	variables int    // in each function; a multiple of 4, with the types in turn
@@ -48,8 +51,12 @@ func Generate(seed uint64) Case { return generate(seed, false) }
 // GenerateWild is like Generate, but the kernel's items also run into every kind of fault.
 func GenerateWild(seed uint64) Case { return generate(seed, true) }
 
+// IsRegular reports whether the kernels of a seed are made so that their items can run in lockstep.
+func IsRegular(seed uint64) bool { return seed%3 == 2 }
+
 func generate(seed uint64, isWild bool) Case {
 	g := &generator{Rand: rand.New(rand.NewPCG(seed, 0)), numerics: numerics(), isWild: isWild}
+	g.isRegular = IsRegular(seed)
 	g.variables = 4 << g.IntN(4) // The most are more than a CPU has registers.
 	g.module = Module{Functions: make([]*Function, 1+helpers), StackSize: (1 + helpers) * frameSize}
 	g.module.Constants = g.bytes(2 * reach)
@@ -155,15 +162,21 @@ func (g *generator) statement(depth int) {
 		a, b := g.variable(t), g.variable(t)
 		g.Op(LocalGet, a).Op(LocalGet, b).Op(LocalSet, a).Op(LocalSet, b)
 	case 5:
+		if g.isRegular {
+			g.store()
+			return
+		}
 		g.masked(CellsInList - 1)
 		g.expression(ir.I64, 2)
 		g.Op(Call, g.Uint32N(FirstFunction))
 	case 6:
-		g.bulk()
+		if !g.isRegular {
+			g.bulk()
+		}
 	case 7:
 		g.branch()
 	case 8, 9:
-		g.expression(ir.I32, 2)
+		g.condition(2)
 		g.within(If, true, func() {
 			g.statements(depth-1, 3)
 			if choice == 9 {
@@ -194,10 +207,11 @@ func (g *generator) branch() {
 		g.masked(7)
 		g.Op(BrTable, 4, g.label(), g.label(), g.label(), g.label(), g.label())
 	case 3:
-		g.masked(15)
+		g.expression(ir.I32, 1)
+		g.I32(15).Op(I32And)
 		g.I32(0).Op(I32Eq).Op(If, Void).Op(Unreachable).Op(End)
 	default:
-		g.expression(ir.I32, 2)
+		g.condition(2)
 		g.Op(BrIf, g.label())
 	}
 }
@@ -219,7 +233,7 @@ func (g *generator) loop(depth int) {
 			if g.oneIn(2) {
 				g.Op(Br, 0)
 			} else {
-				g.expression(ir.I32, 1)
+				g.condition(1)
 				g.Op(BrIf, 0)
 			}
 		}, Void)
@@ -242,9 +256,21 @@ func (g *generator) call() {
 	g.Op(LocalSet, g.variable(callee.Results[1])).Op(LocalSet, g.variable(callee.Results[0]))
 }
 
+// condition writes an i32 that decides a jump or an address.
+func (g *generator) condition(depth int) {
+	switch {
+	case !g.isRegular || g.oneIn(50):
+		g.expression(ir.I32, depth)
+	case g.oneIn(16): // This differs only between groups of items.
+		g.Op(LocalGet, itemLocal).I32(4).Op(I32ShrU).I32(1).Op(I32And)
+	default:
+		g.Op(LocalGet, firstCounter+g.Uint32N(maxLoops)).I32(g.Uint32N(3)).Op(I32Add)
+	}
+}
+
 // masked writes an i32 that has only the bits of a mask, except sometimes in a wild kernel.
 func (g *generator) masked(mask uint32) {
-	g.expression(ir.I32, 1)
+	g.condition(1)
 	if g.isWild && g.oneIn(12) {
 		mask = []uint32{2*mask + 1, 0xff, 0xffc, ^uint32(0)}[g.IntN(4)]
 	}
@@ -268,7 +294,7 @@ func (g *generator) expression(t ir.Type, depth int) {
 		g.expression(ir.I32, depth-1)
 		g.Op(Select)
 	case 4:
-		g.expression(ir.I32, depth-1)
+		g.condition(depth - 1)
 		g.within(If, false, func() {
 			operand()
 			g.Op(Else)
@@ -277,7 +303,7 @@ func (g *generator) expression(t ir.Type, depth int) {
 	case 5:
 		g.within(Block, false, func() {
 			operand()
-			g.expression(ir.I32, depth-1)
+			g.condition(depth - 1)
 			g.Op(BrIf, 0).Op(LocalSet, g.variable(t))
 			operand()
 		}, uint32(t))
@@ -308,18 +334,26 @@ func (g *generator) numeric(t ir.Type, depth int) {
 
 // address writes an address in one of the first few windows: the row, the stack, the inputs and the constants. It
 // returns the offset for the access, which may have a part of the address or all of its window.
-func (g *generator) address(windows int, alignment uint32, hasOffset bool) (offset uint32) {
+func (g *generator) address(windows int, alignment uint32, hasOffset, isWord bool) (offset uint32) {
 	if g.isWild && g.oneIn(20) {
 		windows = 4
 	}
 	window := g.IntN(windows)
-	g.masked(reach - alignment)
+	if g.isRegular && window == 1 && !isWord {
+		window = 0
+	}
+	if g.isRegular && window != 1 {
+		g.expression(ir.I32, 1)
+		g.I32(reach - alignment).Op(I32And)
+	} else {
+		g.masked(reach - alignment)
+	}
 	start := [...]uint32{wasm.RowAddress, wasm.StackAddress, wasm.InputsAddress + 4*8*edgeCount, ConstantsAddress}[window]
 	if hasOffset {
 		offset = alignment * g.Uint32N(3)
 	}
 	switch {
-	case hasOffset && g.oneIn(3):
+	case hasOffset && (g.isRegular || g.oneIn(3)):
 		return start + offset
 	case window == 0:
 		g.Op(LocalGet, rowLocal)
@@ -334,24 +368,25 @@ func (g *generator) address(windows int, alignment uint32, hasOffset bool) (offs
 
 // anyAccess returns the opcode and the logarithm of an alignment for a random load or store from a list, in which each
 // has the letter of its type and the logarithm of its size.
-func (g *generator) anyAccess(t ir.Type, first byte, list string) (opcode byte, alignment uint32) {
+func (g *generator) anyAccess(t ir.Type, first byte, list string) (opcode byte, alignment uint32, isWord bool) {
 	for {
 		if i := g.IntN(len(list) / 2); typeOfLetter(list[2*i]) == t {
 			natural := uint32(list[2*i+1] - '0')
-			return first + byte(i), min(natural, g.Uint32N(6))
+			alignment = min(natural, g.Uint32N(6))
+			return first + byte(i), alignment, natural == 2 && alignment == 2
 		}
 	}
 }
 
 func (g *generator) load(t ir.Type) {
-	opcode, alignment := g.anyAccess(t, I32Load, "i2I3f2F3i0i0i1i1I0I0I1I1I2I2")
-	g.Op(opcode, alignment, g.address(4, 1<<alignment, true))
+	opcode, alignment, isWord := g.anyAccess(t, I32Load, "i2I3f2F3i0i0i1i1I0I0I1I1I2I2")
+	g.Op(opcode, alignment, g.address(4, 1<<alignment, true, isWord))
 }
 
 func (g *generator) store() {
 	t := g.anyType()
-	opcode, alignment := g.anyAccess(t, I32Store, "i2I3f2F3i0i1I0I1I2")
-	offset := g.address(2, 1<<alignment, true)
+	opcode, alignment, isWord := g.anyAccess(t, I32Store, "i2I3f2F3i0i1I0I1I2")
+	offset := g.address(2, 1<<alignment, true, isWord)
 	g.expression(t, 2)
 	g.Op(opcode, alignment, offset)
 }
@@ -359,9 +394,9 @@ func (g *generator) store() {
 func (g *generator) bulk() {
 	const memoryCopy, memoryFill = 10, 11
 	alignment := uint32(1) << (2 * g.IntN(2))
-	g.address(2, alignment, false)
+	g.address(2, alignment, false, false)
 	if g.oneIn(2) {
-		g.address(4, alignment, false)
+		g.address(4, alignment, false, false)
 		g.masked(reach - alignment)
 		g.Op(Prefix, memoryCopy, 0, 0)
 		return

@@ -67,19 +67,24 @@ func (c Case) oldRows() []byte { return bytes.Repeat([]byte{0xa5}, int(c.Items*c
 
 // Interpret returns the result that every device must have.
 func (c Case) Interpret() Result {
-	command, b := c.command()
-	_, uniforms := operand.Split(&command, b)
-	r := Result{Rows: c.oldRows()}
 	program, err := wasm.Compile(c.Code)
 	if err != nil || len(program.Arguments) != len(c.Arguments) {
-		r.Report = operand.InvalidReport(&command)
-		return r
+		command, _ := c.command()
+		return Result{Rows: c.oldRows(), Report: operand.InvalidReport(&command)}
 	}
-	ir.NewInterpreter(program).Run(ir.Batch{
+	return c.RunWith(ir.NewInterpreter(program).Run)
+}
+
+// RunWith returns the result of a function that runs the case's kernel.
+func (c Case) RunWith(run func(ir.Batch)) Result {
+	command, b := c.command()
+	_, uniforms := operand.Split(&command, b)
+	r := &Result{Rows: c.oldRows()}
+	run(ir.Batch{
 		First: c.First, Items: c.Items, Uniforms: uniforms, Rows: r.Rows, Inputs: c.Inputs, Cells: r.Cells[:],
 		Report: &r.Report,
 	})
-	return r
+	return *r
 }
 
 // A Backend runs commands, as a gpu.Backend does.
