@@ -1,6 +1,7 @@
 // Package custom checks, embeds and runs a module's own kernels, whose format docs/reference/kernel-format.md defines.
 //
-// The package treats every kernel as hostile, and its work on one is bounded. Its functions are safe for concurrent use.
+// The package treats every kernel as hostile, and its work on one is bounded. Its functions are safe for concurrent
+// use.
 package custom
 
 import (

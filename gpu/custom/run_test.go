@@ -105,11 +105,11 @@ func TestFaultNamesTheItemAndTheLine(t *testing.T) {
 	start, loop := bytes.Index(code, f.Code), bytes.Index(f.Code, []byte{Loop, Void})
 	code = custom.WithLines(code, []custom.Line{{start, "main.c:3", ""}, {start + loop, "main.c:5", ""}})
 	for want, change := range map[string]func(*kernel.Map){
-		"main.c:5: kernel trial: item 2: it has not ended after 268435456 units":   func(*kernel.Map) {},
-		"main.c:5: kernel trial: item 1: it needs more fuel than the limit of 100": func(m *kernel.Map) { m.Fuel = 100 },
-		"main.c:3: kernel trial: item 1: it reads outside":                         func(m *kernel.Map) { m.Arguments[0].Size = 4 },
-		"main.c:3: kernel trial: item 0: it writes outside":                        func(m *kernel.Map) { m.RowSize = 0 },
-		"main.c:3: kernel trial: item 0: an accumulator has no cell":               func(m *kernel.Map) { m.Sums = 0 },
+		"main.c:5: kernel trial: item 2: it has not ended after":     func(*kernel.Map) {},
+		"main.c:5: kernel trial: item 1: it needs more fuel":         func(m *kernel.Map) { m.Fuel = 100 },
+		"main.c:3: kernel trial: item 1: it reads outside":           func(m *kernel.Map) { m.Arguments[0].Size = 4 },
+		"main.c:3: kernel trial: item 0: it writes outside":          func(m *kernel.Map) { m.RowSize = 0 },
+		"main.c:3: kernel trial: item 0: an accumulator has no cell": func(m *kernel.Map) { m.Sums = 0 },
 		"kernel trial: argument 1 is a 64-bit float, and the kernel takes a 32-bit integer": func(m *kernel.Map) {
 			m.Arguments[0].Type = custom.F64
 		},

@@ -10,8 +10,8 @@ import (
 // OpenCLExtensions lists what a device needs for the text of OpenCL.
 const OpenCLExtensions = "cl_khr_fp64 cl_khr_int64_base_atomics cl_khr_int64_extended_atomics"
 
-// The driver's functions for rounding are not used, because PoCL's rint has undefined behaviour for large numbers. Adding
-// a number whose last digit is 1 rounds to an integer instead.
+// The driver's functions for rounding are not used, because PoCL's rint has undefined behaviour for large numbers.
+// Adding a number whose last digit is 1 rounds to an integer instead.
 const openCLRounding = `
 %[1]s signed_%[1]s(%[1]s x, %[1]s sign) { return as_%[1]s(as_%[2]s(x) & ~%[3]s | as_%[2]s(sign) & %[3]s); }
 %[1]s nearest_%[1]s(%[1]s x) {

@@ -80,7 +80,8 @@ func forWidth(t ir.Type, narrow, wide string) string {
 	return wide
 }
 
-// suffix returns the type of an instruction on values of type t. The kind is b, u or s, and floats take f unless it is b.
+// suffix returns the type of an instruction on values of type t. The kind is b, u or s. Floats take f instead of
+// u and s.
 func suffix(kind string, t ir.Type) string {
 	if t.IsFloat() && kind != "b" {
 		kind = "f"

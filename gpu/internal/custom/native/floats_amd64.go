@@ -56,7 +56,7 @@ func (g *generator) float(in *ir.Instr, dst register) {
 	}
 }
 
-// extreme emits Min or Max. The CPU returns the second operand for two zeros and for a NaN, so both orders are combined.
+// extreme emits Min or Max. The CPU returns the second operand for two zeros and for a NaN, so it tries both orders.
 func (g *generator) extreme(in *ir.Instr, dst, x register) {
 	t, y := g.program.TypeOf(in.Dst), g.locate(in.B)
 	op, merge := scalar(t)+vexMin, vexOr
@@ -119,7 +119,8 @@ func (g *generator) compareFloats(c ir.Cond) conditionCode {
 
 func (g *generator) convert(in *ir.Instr, dst register) {
 	to, from := g.program.TypeOf(in.Dst), g.program.TypeOf(in.A)
-	switch source := g.locate(in.A); {
+	source := g.locate(in.A)
+	switch {
 	case in.Op == ir.Bitcast && to.IsFloat():
 		g.vex(vexFromGeneral, g.isWide(in.A), dst, 0, source)
 	case in.Op == ir.Bitcast:

@@ -249,7 +249,8 @@ func (g *generator) address(in *ir.Instr) operand {
 }
 
 func (g *generator) loadWindow(in *ir.Instr, dst register) {
-	switch at := g.address(in); {
+	at := g.address(in)
+	switch {
 	case g.isFloat(in.Dst):
 		g.loadFrom(dst, g.program.TypeOf(in.Dst), at)
 	case in.Size == 1:

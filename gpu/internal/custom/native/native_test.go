@@ -35,7 +35,9 @@ func TestLargeProgramJumpsFar(t *testing.T) {
 	b.Emit(ir.Instr{Op: ir.Accumulate, A: item, B: sum, Imm: ir.Sums})
 	b.Emit(ir.Instr{Op: ir.Return, A: b.Const(ir.I32, 0)})
 	b.Finish()
-	batch := ir.Batch{Items: 3, Uniforms: make([]uint64, ir.FirstArgument), Cells: make([]int64, 2), Report: new(ir.Report)}
+	batch := ir.Batch{
+		Items: 3, Uniforms: make([]uint64, ir.FirstArgument), Cells: make([]int64, 2), Report: new(ir.Report),
+	}
 	Compile(p).NewRunner().Run(batch)
 	want := [2]int64{1, 1 + additions<<40 + additions*(additions-1)/2}
 	if faulted, fault := batch.Report.Fault(); [2]int64(batch.Cells) != want || faulted != 2 || fault.Site() != 7 {

@@ -51,7 +51,8 @@ func floatKind(t ir.Type) vexOp {
 
 // hasVectorForm reports whether AVX2 can execute an instruction for all lanes at once.
 func hasVectorForm(p *ir.Program, in *ir.Instr, isVarying []bool) bool {
-	switch to, from := p.TypeOf(in.Dst), p.TypeOf(in.A); in.Op {
+	to, from := p.TypeOf(in.Dst), p.TypeOf(in.A)
+	switch in.Op {
 	case ir.Load:
 		return in.Window == ir.Stack || in.Window != ir.Row && !isVarying[in.A]
 	case ir.Store:

@@ -42,7 +42,8 @@ func (c *compiler) compileAccess(in *instruction) {
 		a.value = c.pop(a.t)
 	}
 	a.address = c.pop(ir.I32)
-	switch loaded := c.access(a); {
+	loaded := c.access(a)
+	switch {
 	case form.isSigned:
 		c.push(c.signExtend(loaded, 8*int(a.size)))
 	case a.value == 0:
@@ -127,7 +128,8 @@ func (c *compiler) accessAnywhere(a access) ir.Reg {
 	windows := c.candidates(a)
 	for i, w := range windows {
 		position, next := c.position(w, a), c.NewLabel()
-		if isInside := c.fits(w, position, a.size); i == len(windows)-1 {
+		isInside := c.fits(w, position, a.size)
+		if i == len(windows)-1 {
 			c.faultIf(isInside.Not(), a.fault())
 		} else {
 			c.JumpIf(isInside.Not(), next)
@@ -135,7 +137,8 @@ func (c *compiler) accessAnywhere(a access) ir.Reg {
 		if w == ir.Constants && a.offset != 0 { // The sum of the address and the offset must not have wrapped.
 			c.faultIf(c.Compare(ir.LessU, a.address, StackAddress).Not(), a.fault())
 		}
-		if loaded := c.transfer(w, a, position, 0); a.value == 0 {
+		loaded := c.transfer(w, a, position, 0)
+		if a.value == 0 {
 			c.Emit(ir.Instr{Op: ir.Move, Dst: result, A: loaded})
 		}
 		if i < len(windows)-1 {

@@ -100,7 +100,8 @@ func (r *reader) types() (list []ir.Type) {
 // constant reads an expression that is one i32.const.
 func (r *reader) constant(what string) uint32 {
 	if r.byte() == opI32Const {
-		if value := r.signed(32); r.byte() == opEnd {
+		value := r.signed(32)
+		if r.byte() == opEnd {
 			return uint32(value)
 		}
 	}
