@@ -1,6 +1,7 @@
 package worker
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -96,7 +97,8 @@ func (w *process) sendVerdict(v gpu.Verdict) {
 func (w *process) testOwnKernels() (lacks string, _ error) {
 	err := w.dev.CheckOwnKernels()
 	if errors.Is(err, gpu.ErrNoOwnKernels) {
-		return clipText(strings.TrimPrefix(err.Error(), gpu.ErrNoOwnKernels.Error()+": ")), nil
+		before, after, _ := strings.Cut(err.Error(), gpu.ErrNoOwnKernels.Error()+": ")
+		return clipText(cmp.Or(after, before)), nil
 	}
 	return "", err
 }

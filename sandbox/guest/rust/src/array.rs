@@ -34,7 +34,11 @@ impl<T: Plain> Array<T> {
     pub fn zeros(len: usize) -> Result<Self, Refused> {
         const SMALLEST_BUFFER: u64 = 4;
         let buffer = Buffer::alloc(Self::size_for(len).max(SMALLEST_BUFFER))?;
-        Ok(Array { buffer, len: len as u32, element: PhantomData })
+        Ok(Array {
+            buffer,
+            len: len as u32,
+            element: PhantomData,
+        })
     }
 
     /// Allocates an array and copies `values` into it.
@@ -47,7 +51,11 @@ impl<T: Plain> Array<T> {
     /// Returns a read-only array of `len` elements at the byte `offset` of a file; see [`Buffer::from_input`].
     pub fn from_input(path: &str, offset: u64, len: usize) -> Result<Self, Refused> {
         let buffer = Buffer::from_input(path, offset, Self::size_for(len))?;
-        Ok(Array { buffer, len: len as u32, element: PhantomData })
+        Ok(Array {
+            buffer,
+            len: len as u32,
+            element: PhantomData,
+        })
     }
 
     /// Waits for previously submitted work, then reads all elements.

@@ -110,7 +110,10 @@ impl Cells {
     /// Allocates sums of 0, minima of `i64::MAX` and maxima of `i64::MIN`.
     pub fn new(sums: u32, minima: u32, maxima: u32) -> Result<Cells, Refused> {
         let values = [vec![0; sums as usize], vec![i64::MAX; minima as usize], vec![i64::MIN; maxima as usize]].concat();
-        Ok(Cells { values: Array::of(&values)?, counts: [sums, minima, maxima] })
+        Ok(Cells {
+            values: Array::of(&values)?,
+            counts: [sums, minima, maxima],
+        })
     }
 
     /// Reads the cells from the device.
@@ -150,7 +153,11 @@ struct Request {
 impl Items<'_, ()> {
     /// Returns items without rows, for a kernel whose row is a `&mut ()`.
     pub fn count(count: u32) -> Self {
-        Items { request: Request { count, ..Request::default() }, found: None, rows: PhantomData }
+        Items {
+            request: Request { count, ..Request::default() },
+            found: None,
+            rows: PhantomData,
+        }
     }
 }
 
@@ -165,8 +172,17 @@ impl<'a, Row: Plain> Items<'a, Row> {
     pub fn new(rows: &'a mut Array<Row>) -> Self {
         let row_size = size_of::<Row>() as u32;
         let buffer = if row_size == 0 { 0 } else { rows.buffer().handle };
-        let request = Request { count: rows.len() as u32, rows: buffer, row_size, ..Request::default() };
-        Items { request, found: None, rows: PhantomData }
+        let request = Request {
+            count: rows.len() as u32,
+            rows: buffer,
+            row_size,
+            ..Request::default()
+        };
+        Items {
+            request,
+            found: None,
+            rows: PhantomData,
+        }
     }
 
     /// Numbers the items from `first` instead of 0. That item still writes the first row.
@@ -220,13 +236,19 @@ pub struct Argument {
 impl<T: Plain> From<&Array<T>> for Argument {
     fn from(input: &Array<T>) -> Self {
         const INPUT: u32 = 1;
-        Argument { kind: INPUT, buffer: input.buffer().handle, bits: 0, size: Array::<T>::size_for(input.len()) }
+        Argument {
+            kind: INPUT,
+            buffer: input.buffer().handle,
+            bits: 0,
+            size: Array::<T>::size_for(input.len()),
+        }
     }
 }
 
 macro_rules! numbers {
     ($kind:literal, $bits:expr, $($t:ty)*) => {
         $(impl From<$t> for Argument {
+            #[allow(clippy::unnecessary_cast)]
             fn from(value: $t) -> Self {
                 let bits: fn($t) -> u64 = $bits;
                 Argument { kind: $kind, buffer: 0, bits: bits(value), size: 0 }
