@@ -3,6 +3,7 @@ package array
 import (
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"idlemesh/gpu/array/internal/lazy"
 	"idlemesh/gpu/internal/runner/abort"
@@ -19,6 +20,8 @@ type Array struct {
 	bounds interval // of booleans and integers
 	wide   *wide    // holds the elements instead of parts, if the type is only stored
 	err    error
+
+	repeats atomic.Int32 // the result of mostRepeats, or zero
 }
 
 // graph holds all arrays, because a task has one current device.

@@ -35,7 +35,7 @@ func (a *Array) wholeMask(index []Index) *Array {
 }
 
 // AddAt returns the array that numpy.add.at(a, index, value) would leave, and does not change a. A position that
-// repeats gets all its values, so Full(0, n).AddAt(1, bins) is a histogram.
+// repeats gets all its values, so Full(0, n).AddAt(1, bins) is a histogram. The sums are as accurate as those of Sum.
 func (a *Array) AddAt(value Operand, index ...Index) *Array {
 	return a.then(func() *Array {
 		values := toArrayBeside(a.dtype, value)
@@ -62,20 +62,24 @@ func (a *Array) update(
 	case s.rows == nil:
 		return s.replaceView(a, onView(s.view(a), values))
 	}
-	table := onRows(s.table().enter(s.view(a)), s.rows.Reshape(-1), s.picked().enter(values))
+	numbers := s.rows
+	if numbers.rank() != 1 { // The program's own vector keeps what has been found out about it.
+		numbers = numbers.Reshape(-1)
+	}
+	table := onRows(s.table().enter(s.view(a)), numbers, s.picked().enter(values))
 	return s.replaceView(a, s.table().leave(table))
 }
 
 // addRows adds each of some rows to the row of the matrix a that has its number.
 func (a *Array) addRows(numbers, rows *Array) *Array {
-	words := numbers.words()
 	switch {
 	case a.dtype >= Float32:
-		return merge(func(t []*lazy.Tensor) *lazy.Tensor { return t[0].AddRows(words, t[1]) }, a, rows)
+		return a.addFloatRows(numbers, rows)
 	case numbers.Size() > maxExact:
 		first := a.addRows(numbers.Slice(0, 0, maxExact), rows.Slice(0, 0, maxExact))
 		return first.addRows(numbers.Slice(0, maxExact, End), rows.Slice(0, maxExact, End))
 	}
+	words := numbers.words()
 	sums := bilinearFunc(func(x, factor *lazy.Tensor) *lazy.Tensor {
 		return graph().Full(0, a.shape()...).AddRows(words, x.Mul(factor))
 	})

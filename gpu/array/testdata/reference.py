@@ -60,9 +60,9 @@ def assign(a, value, *index):
 
 
 def add_at(a, value, *index):
-    a, index = a.copy(), subscripts(index)
-    np.add.at(a, index, np.broadcast_to(value, a[index].shape).astype(a.dtype))
-    return a
+    sums, index = np.array(widen(a)), subscripts(index)
+    np.add.at(sums, index, np.broadcast_to(value, a[index].shape).astype(a.dtype))
+    return sums
 
 
 def as_type(a, target):
@@ -152,6 +152,8 @@ def tolerance(name, args, want):
     size = np.abs(widen(want))
     if name in ("Sum", "Mean", "CumSum", "MatMul", "Convolve", "Conv2D"):
         return 4 * EPSILON * OPERATIONS[name](*sizes)
+    if name == "AddAt":
+        return 4 * EPSILON * add_at(sizes[0], np.abs(widen(*promote(FLOAT, args[1]))), *args[2:])
     if name in ("Prod", "CumProd"):
         return EPSILON * size * max(args[0].size, 1)
     if name in ("Var", "Std"):
