@@ -21,9 +21,10 @@ STEPS = 3
 
 
 @contextmanager
-def null_mesh():
+def null_mesh(host=None):
     """Makes the package the tenant of a mesh with a null GPU, and returns the file that describes the GPU's work."""
     with tempfile.TemporaryDirectory() as directory, tenant_of(Mesh(Path(directory))) as mesh:
+        mesh.host = host or mesh.host
         environment, log = build_null_gpu(mesh.directory)
         (mesh.directory / "libnvidia-ml.so.1").unlink()  # It would report that other programs hold 4 GiB.
         # A service needs an exact device, which the null GPU is only in this build.

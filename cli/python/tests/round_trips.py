@@ -2,6 +2,7 @@
 
 It needs root on Linux. The mesh and the tenant get network namespaces of their own, between which a process delays the
 packets. Each round has 20 steps without a delay and 20 with one. The Trainer logs at the end of each such stretch.
+The device is the null GPU, so that no computing hides a wait, or drowns it in its noise.
 """
 
 import collections
@@ -17,14 +18,13 @@ import subprocess
 import sys
 import tempfile
 import time
-from pathlib import Path
 
 import speed
 import torch
 import transformers as T
 from devices import on_mesh
 from idlemesh._client import meshctl
-from processes import Mesh, tenant_of
+from large_script import null_mesh
 
 ROUND_TRIP, STRETCH = 0.05, 20
 NEW_NETWORK, TUNSETIFF, TUN_WITHOUT_HEADER = 0x40000000, 0x400454CA, 0x1001
@@ -87,13 +87,11 @@ def trainer(stretches, steps):
     T.Trainer(model, arguments, train_dataset=rows * STRETCH, callbacks=[stretches]).train()
 
 
-def main(rounds="3"):
+def main(rounds="10"):
     torch.set_num_threads(1)
     round_trip = multiprocessing.RawValue("d", 0)
-    with tempfile.TemporaryDirectory() as directory, tenant_of(Mesh(Path(directory))) as mesh:
-        links = [enter_namespace("10.0.0.1")]
-        mesh.host = "10.0.0.1"
-        mesh.create_with_provider()
+    links = [enter_namespace("10.0.0.1")]
+    with null_mesh("10.0.0.1"):
         links.append(enter_namespace("10.0.0.2"))
         multiprocessing.get_context("fork").Process(target=relay, args=(links, round_trip), daemon=True).start()
         meshctl.query("market", "offers")
